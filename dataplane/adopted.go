@@ -153,22 +153,9 @@ func (d *Dataplane) activateAdopted(ctx context.Context, s InterfaceSpec) error 
 	}
 	d.pins.Lock()
 	defer d.pins.Unlock()
-	var attached []int
-	err = d.node.do(func() (err error) {
-		attached, err = d.objs.Attached()
-		return err
-	})
+	learn, err := d.learner(s, ifindex)
 	if err != nil {
 		return err
-	}
-	known := map[connection]bool{}
-	learn := func(how ebpf.MapUpdateFlags) {
-		if slices.Contains(attached, ifindex) {
-			return
-		}
-		if err := d.learnFlows(s, ifindex, known, how); err != nil {
-			d.log.Warn("cannot read the connections of a container before policy applies to it; some may break", "interface", s.HostName, "error", err)
-		}
 	}
 	learn(ebpf.UpdateNoExist)
 	if err := d.refreshDevices(ctx); err != nil {
@@ -182,6 +169,43 @@ func (d *Dataplane) activateAdopted(ctx context.Context, s InterfaceSpec) error 
 	return nil
 }
 
+// prepareAdoption adds the existing connections of a container to conntrack before its rows are
+// written. If it is the client of a server that was adopted earlier, the first packet that
+// programs saw may have been a reply. Then the entry says that the server opened the
+// connection, and the container's ingress policy would drop the next packet.
+func (d *Dataplane) prepareAdoption(ctx context.Context, s InterfaceSpec) (ifindex int, err error) {
+	ifindex, err = d.findAdopted(ctx, s)
+	if err != nil {
+		return 0, err
+	}
+	d.pins.Lock()
+	defer d.pins.Unlock()
+	learn, err := d.learner(s, ifindex)
+	if err != nil {
+		return 0, err
+	}
+	learn(ebpf.UpdateNoExist)
+	return ifindex, nil
+}
+
+// learner returns a function that adds the container's new connections to conntrack. It does
+// nothing if the interface already has programs, which see them.
+func (d *Dataplane) learner(s InterfaceSpec, ifindex int) (learn func(ebpf.MapUpdateFlags), err error) {
+	var attached []int
+	if err := d.node.do(func() (err error) { attached, err = d.objs.Attached(); return err }); err != nil {
+		return nil, err
+	}
+	if slices.Contains(attached, ifindex) {
+		return func(ebpf.MapUpdateFlags) {}, nil
+	}
+	known := map[connection]bool{}
+	return func(how ebpf.MapUpdateFlags) {
+		if err := d.learnFlows(s, ifindex, known, how); err != nil {
+			d.log.Warn("cannot read the connections of a container before policy applies to it; some may break", "interface", s.HostName, "error", err)
+		}
+	}, nil
+}
+
 // adoptionSettles is how long after an adoption a reply can still arrive on a connection
 // that conntrack does not know.
 const adoptionSettles = 2 * time.Second
@@ -189,7 +213,6 @@ const adoptionSettles = 2 * time.Second
 // isOldAnswer reports whether an event seems to be about a reply that came first after an
 // adoption. Such a flow looks as if the server had opened it.
 func (d *Dataplane) isOldAnswer(e *Event) bool {
-	const ephemeral = 32768 // the start of net.ipv4.ip_local_port_range
 	if e.Type != abi.EventNewFlow || e.SrcPort >= ephemeral || e.DstPort < ephemeral || e.Protocol != unix.IPPROTO_TCP && e.Protocol != unix.IPPROTO_UDP {
 		return false
 	}
@@ -235,6 +258,14 @@ type connection struct {
 	protocol      uint8
 	local, remote netip.AddrPort
 	accepted      bool // the remote side opened it
+}
+
+// ephemeral is the start of net.ipv4.ip_local_port_range, from which clients get their ports.
+const ephemeral = 32768
+
+// asks reports whether the container is certainly the client of a UDP server.
+func (c connection) asks() bool {
+	return c.protocol == unix.IPPROTO_UDP && c.local.Port() >= ephemeral && c.remote.Port() < ephemeral
 }
 
 const listeningTCP = 1 << 10
@@ -363,8 +394,17 @@ func (d *Dataplane) learnFlow(s InterfaceSpec, ifindex int, c connection, now ui
 	for i, e := range ends {
 		binary.BigEndian.PutUint16(ports[i][:], e.Port())
 	}
+	m, key := d.objs.CT4, any(nil)
 	if c.local.Addr().Is4() {
-		return d.objs.CT4.Update(abi.CT4Key{Addr: [2][4]byte{ends[0].Addr().As4(), ends[1].Addr().As4()}, PortBE: ports, Protocol: c.protocol}, v, how)
+		key = abi.CT4Key{Addr: [2][4]byte{ends[0].Addr().As4(), ends[1].Addr().As4()}, PortBE: ports, Protocol: c.protocol}
+	} else {
+		m, key = d.objs.CT6, abi.CT6Key{Addr: [2][16]byte{ends[0].Addr().As16(), ends[1].Addr().As16()}, PortBE: ports, Protocol: c.protocol}
 	}
-	return d.objs.CT6.Update(abi.CT6Key{Addr: [2][16]byte{ends[0].Addr().As16(), ends[1].Addr().As16()}, PortBE: ports, Protocol: c.protocol}, v, how)
+	err := m.Update(key, v, how)
+	var old abi.CTValue
+	// See prepareAdoption.
+	if errors.Is(err, ebpf.ErrKeyExist) && c.asks() && m.Lookup(key, &old) == nil && (old.Flags^v.Flags)&abi.CTOrigin != 0 {
+		return m.Update(key, v, ebpf.UpdateAny)
+	}
+	return err
 }

@@ -459,6 +459,10 @@ func (d *Dataplane) Enforce(ctx context.Context, desired *projections.Tables, de
 // Clean removes the old rows that Enforce left.
 func (d *Dataplane) Clean() error { return d.syncer.Clean() }
 
+// RetireMaps frees the maps that TakeOver has replaced by some of another size. Call it when all
+// programs of an earlier run are replaced, also those for services and for the tunnel.
+func (d *Dataplane) RetireMaps(ctx context.Context) error { return d.objs.RetireMaps(ctx) }
+
 // Forget makes the next Sync read the maps again and repair differences.
 func (d *Dataplane) Forget() { d.syncer.Forget() }
 
