@@ -2,6 +2,7 @@ package netfilter
 
 import (
 	"net/netip"
+	"slices"
 
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
@@ -38,8 +39,13 @@ func (e Encrypted) leaveUntracked(conn *nftables.Conn, table *nftables.Table, in
 			continue
 		}
 		set := &nftables.Set{Table: table, Name: family.set, KeyType: family.kind, Size: uint32(len(nodes))} // with a size, the kernel finds elements faster
-		if err := conn.AddSet(set, nodes); err != nil {
+		if err := conn.AddSet(set, nil); err != nil {
 			return err
+		}
+		for some := range slices.Chunk(nodes, 2000) { // an attribute of netlink has at most 64 KiB
+			if err := conn.SetAddElements(set, some); err != nil {
+				return err
+			}
 		}
 		for _, way := range []struct {
 			add  rule

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/google/nftables"
+	"github.com/mdlayher/netlink"
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 )
@@ -276,7 +277,8 @@ func (r *Rules) inside(fn func(*nftables.Conn) error) error {
 			done <- fn(nil)
 			return
 		}
-		conn, err := nftables.New(nftables.AsLasting())
+		// A table is written in one message, which can list all nodes.
+		conn, err := nftables.New(nftables.AsLasting(), nftables.WithSockOptions(func(c *netlink.Conn) error { return c.SetWriteBuffer(8 << 20) }))
 		if err != nil {
 			done <- fmt.Errorf("nftables: %w", err)
 			return

@@ -181,3 +181,19 @@ func TestIdle(t *testing.T) {
 	s.run("nft add rule ip x idle masquerade; iptables-legacy -t mangle -A FORWARD -j MARK --set-mark 1")
 	is(3)
 }
+
+// The table has all nodes of the largest cluster, although they do not fit into one attribute of netlink.
+func TestManyEncryptedNodes(t *testing.T) {
+	const nodes = 5000
+	s, c := newSpace(t), config
+	for i := range nodes {
+		c.Encrypted.Nodes = append(c.Encrypted.Nodes, netip.AddrFrom4([4]byte{100, 64, byte(i >> 8), byte(i)}), netip.AddrFrom16([16]byte{0xfd, 0x64, 14: byte(i >> 8), byte(i)}))
+	}
+	if _, err := s.Ensure(c); err != nil {
+		t.Fatal(err)
+	}
+	text := s.run("nft list table inet varve")
+	if ipv4, ipv6 := strings.Count(text, "100.64."), strings.Count(text, "fd64::"); ipv4 != nodes || ipv6 != nodes {
+		t.Errorf("the table has %d and %d addresses, want %d of each family", ipv4, ipv6, nodes)
+	}
+}
