@@ -64,7 +64,6 @@ __noinline int enter_natively(struct __sk_buff *skb)
 	const struct tunnel *from, *here;
 	struct ct_value *ct = 0;
 	__u32 src, ifindex;
-	bool container;
 	int parsed;
 
 	if (!cfg || !o || !(o->native & NATIVE_TAKES))
@@ -88,10 +87,11 @@ __noinline int enter_natively(struct __sk_buff *skb)
 	from = tunnel_find(&p.src);
 	if (!from || (from->flags & TUNNEL_HERE))
 		return TC_ACT_UNSPEC;
-	here = tunnel_find(&p.dst);
-	container = here && here->flags == TUNNEL_HERE;
-	if ((from->flags & TUNNEL_NODE) && !container)
-		return TC_ACT_UNSPEC; /* a packet between the nodes themselves */
+	if (from->flags & TUNNEL_NODE) {
+		here = tunnel_find(&p.dst);
+		if (!here || here->flags != TUNNEL_HERE)
+			return TC_ACT_UNSPEC; /* a packet between the nodes themselves */
+	}
 	if (!came_from_node(skb, from))
 		return drop_at_tunnel(skb, &p, REASON_TUNNEL_SOURCE);
 	ipcache_peer(&p.dst, p.ethertype, &ifindex);
