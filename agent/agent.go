@@ -52,21 +52,23 @@ func Run(ctx context.Context, cfg Config) error {
 			socket.Close()
 		}
 	}()
+	// The parts start again when the node gets another role or larger maps. The socket stays open
+	// meanwhile: a client that connects has to wait, but gets its answer.
+	sizes := mapSizes(&cfg)
 	for removed := false; ; {
-		err := run(ctx, cfg, removed, ready, &socket)
-		again := errors.Is(err, member.ErrRemoved) && (cfg.Join != "" || cfg.Orchestrator != nil) && !removed
-		if !again && !errors.Is(err, member.ErrNewRole) {
+		err := run(ctx, &node{Config: new(cfg), removed: removed, mapSizes: sizes, began: time.Now(), ready: ready, held: &socket})
+		removed = errors.Is(err, member.ErrRemoved) && (cfg.Join != "" || cfg.Orchestrator != nil) && !removed
+		if larger, ok := errors.AsType[growth](err); ok {
+			cfg.Logger.Info("maps are nearly full, and are replaced by larger ones", "entries", map[string]uint32(larger))
+			maps.Copy(sizes, larger)
+		} else if !removed && !errors.Is(err, member.ErrNewRole) {
 			return err
 		}
-		removed = again
 	}
 }
 
-// run runs an agent until ctx ends or the node gets another role. removed says that the cluster has removed
-// the node, so that it may join again. socket stays open between runs: a client that connects while the node
-// changes its role has to wait, but gets its answer.
-func run(ctx context.Context, cfg Config, removed bool, ready func(), socket *net.Listener) (err error) {
-	n := &node{Config: &cfg, removed: removed, began: time.Now(), ready: ready, held: socket}
+// run starts the parts of an agent, and runs them until ctx ends or one of them returns an error.
+func run(ctx context.Context, n *node) (err error) {
 	defer func() { err = errors.Join(err, n.close()) }()
 	starting := startGarbage()
 	n.onRunQuietly(func(ctx context.Context) {
@@ -105,9 +107,10 @@ func run(ctx context.Context, cfg Config, removed bool, ready func(), socket *ne
 // node has the parts of an agent, in the order in which they are made.
 type node struct {
 	*Config
-	removed bool // the cluster has removed this node
-	began   time.Time
-	ready   func() // reports that the node enforces policy and answers calls
+	removed  bool // the cluster has removed this node
+	mapSizes map[string]uint32
+	began    time.Time
+	ready    func() // reports that the node enforces policy and answers calls
 
 	met          *metrics.Metrics
 	invitation   *Invitation // nil if the machine does not have to join a cluster
@@ -281,7 +284,7 @@ func (n *node) loadKernel(context.Context) error {
 	var g errgroup.Group
 	g.Go(func() (err error) {
 		n.kernel, err = dataplane.Load(dataplane.Config{
-			PinDir: n.BPFRoot, MapSizes: mapSizes(n.Config), EnableIPv4: n.EnableIPv4, EnableIPv6: n.EnableIPv6, Encrypted: n.Encryption != nil, Master: n.IPVLANMaster,
+			PinDir: n.BPFRoot, MapSizes: n.mapSizes, EnableIPv4: n.EnableIPv4, EnableIPv6: n.EnableIPv6, Encrypted: n.Encryption != nil, Master: n.IPVLANMaster,
 			NewFlowEvents: true, MaglevPlaces: n.MaglevPlaces, Owner: n.identity.ServerID, HostRecord: HostRecord(n.StateDir), Logger: n.Logger,
 		})
 		return err
@@ -400,8 +403,15 @@ func (n *node) enforce(ctx context.Context) (err error) {
 		return err
 	}
 	if n.written, err = n.projector.round(ctx); err != nil {
+		if larger := n.growth(); len(larger) > 0 {
+			return larger
+		}
 		return err
 	}
+	if err := n.kernel.RetireMaps(ctx); err != nil {
+		return err
+	}
+	n.onRun(n.growMaps)
 	n.met.Bootstrapped(phaseMaps, time.Since(n.began))
 	n.endpoints.Recover(ctx)
 	n.onRunQuietly(n.shipFacts)
@@ -509,22 +519,6 @@ func (n *node) findContainers(context.Context) error {
 		n.onRunQuietly(place.Run)
 	}
 	return nil
-}
-
-// mapSizes returns the sizes of BPF maps that are set in the configuration.
-func mapSizes(cfg *Config) map[string]uint32 {
-	sizes := map[string]uint32{}
-	if cfg.ConntrackMax > 0 {
-		sizes["ct4"], sizes["ct6"] = uint32(cfg.ConntrackMax), uint32(cfg.ConntrackMax)
-	}
-	if cfg.PolicyMax > 0 {
-		sizes["policy"] = uint32(cfg.PolicyMax)
-	}
-	if cfg.FragmentsMax > 0 {
-		sizes["fragments"] = uint32(cfg.FragmentsMax)
-	}
-	maps.Copy(sizes, cfg.MapMax)
-	return sizes
 }
 
 // ended returns nil if err only says that ctx has ended.

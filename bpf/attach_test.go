@@ -208,14 +208,11 @@ func testDetachGone(t *testing.T, w *world) {
 func TestLoadRefuses(t *testing.T) {
 	o := load(t, smallSizes())
 	dir := filepath.Dir(o.dir)
-	larger := smallSizes()
-	larger["ct4"] = 4096
 	for _, tt := range []struct {
 		name string
 		opts Options
 		want error
 	}{
-		{"other size than the pin", Options{PinDir: dir, MapSizes: larger}, ErrIncompatiblePin},
 		{"no such map", Options{PinDir: dir, MapSizes: map[string]uint32{"ct5": 1}}, ErrUnknownMap},
 		{"map of fixed size", Options{PinDir: dir, MapSizes: map[string]uint32{"config": 2}}, ErrUnknownMap},
 		{"not a bpffs", Options{PinDir: t.TempDir()}, ErrNotBPFFS},

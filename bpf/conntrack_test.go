@@ -252,7 +252,7 @@ func TestConntrackFull(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := sizeMaps(spec, smallSizes(), filepath.Join(w.o.dir, "maps")); err != nil {
+	if _, err := sizeMaps(spec, smallSizes(), filepath.Join(w.o.dir, "maps")); err != nil {
 		t.Fatal(err)
 	}
 	replacements := w.o.Maps()

@@ -5,10 +5,12 @@ import "errors"
 var (
 	// ErrNotBPFFS: the pin directory is not on a bpffs. MountBPFFS mounts one.
 	ErrNotBPFFS = errors.New("not on a bpffs; mount one there or choose another pin directory")
-	// ErrIncompatiblePin: a pinned map has another type, size or layout than these programs
+	// ErrIncompatiblePin: a pinned map has another type or layout than these programs
 	// need. RemoveAll removes the pins. Then there is no traffic until they are created
 	// again.
-	ErrIncompatiblePin = errors.New("pinned map is incompatible; configure the size that it has, or remove the pins with `varve cleanup` (then containers have no network until the agent runs again)")
+	ErrIncompatiblePin = errors.New("pinned map is incompatible; remove the pins with `varve cleanup` (then containers have no network until the agent runs again)")
+	// ErrTooSmall: a map has more rows than its new size allows.
+	ErrTooSmall = errors.New("the rows in use do not fit; configure a larger size, or none")
 	// ErrForeignFilter: on a kernel without TCX, somebody else's filter is in the place
 	// that ours needs. Remove it, or give it another priority.
 	ErrForeignFilter = errors.New("another filter has the first place on the interface's clsact qdisc; remove it or give it another priority")

@@ -1,6 +1,7 @@
 package bpf
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -24,7 +25,8 @@ type Options struct {
 	PinDir string
 	// MapSizes sets the number of entries of maps by name. For events, the value is in
 	// bytes, and must be a power of two and a multiple of the page size. Other maps keep
-	// the size of their pin or, without a pin, have the default size.
+	// the size of their pin or, without a pin, have the default size. If a pin has another
+	// size, the caller must call ReplaceMaps.
 	MapSizes map[string]uint32
 	// Clsact attaches programs with filters on a clsact qdisc, even if the kernel has TCX.
 	Clsact bool
@@ -84,6 +86,9 @@ type Objects struct {
 	slaves bool   // from Options
 	gen    *mapped[abi.Generations]
 	shares *mapped[abi.Shares]
+
+	unpinned []string // maps that wait for ReplaceMaps
+	opened   *opened  // nil, unless the maps are from OpenPinned
 
 	attaching    sync.Mutex     // held by Attach and Migrate
 	predecessors []*predecessor // layouts whose programs still run
@@ -147,9 +152,11 @@ func loadSpec(spec *ebpf.CollectionSpec, dir string, opts Options) (_ *Objects, 
 	if dir != "" {
 		pins = filepath.Join(dir, "maps")
 	}
-	if err := sizeMaps(spec, opts.MapSizes, pins); err != nil {
+	pinned, err := sizeMaps(spec, opts.MapSizes, pins)
+	if err != nil {
 		return nil, err
 	}
+	unpinned := toReplace(spec, pinned)
 	loaded, err := loadCollection(spec, ebpf.CollectionOptions{Maps: ebpf.MapOptions{PinPath: pins}})
 	if errors.Is(err, ebpf.ErrMapIncompatible) {
 		return nil, fmt.Errorf("%w: %w", ErrIncompatiblePin, err)
@@ -158,7 +165,7 @@ func loadSpec(spec *ebpf.CollectionSpec, dir string, opts Options) (_ *Objects, 
 		return nil, fmt.Errorf("load: %w", err)
 	}
 	defer loaded.Close() // closes only what objs does not take
-	objs := &Objects{dir: dir, clsact: opts.Clsact, slaves: opts.Slaves, others: map[string]*ebpf.Map{}}
+	objs := &Objects{dir: dir, unpinned: unpinned, clsact: opts.Clsact, slaves: opts.Slaves, others: map[string]*ebpf.Map{}}
 	if err := loaded.Assign(&objs.handles); err != nil {
 		return nil, fmt.Errorf("load: %w", err)
 	}
@@ -183,14 +190,19 @@ func loadSpec(spec *ebpf.CollectionSpec, dir string, opts Options) (_ *Objects, 
 }
 
 // sizeMaps sets the size of every map in spec: the requested one, or else that of its pin,
-// or else the default. The maps will be pinned by name, unless dir is empty.
-func sizeMaps(spec *ebpf.CollectionSpec, sizes map[string]uint32, dir string) error {
-	for name := range sizes {
+// or else the default. The maps will be pinned by name, unless dir is empty. It returns the
+// sizes of the existing pins whose size may change.
+func sizeMaps(spec *ebpf.CollectionSpec, sizes map[string]uint32, dir string) (pinned map[string]uint32, err error) {
+	for name, size := range sizes {
 		if _, ok := spec.Maps[name]; !ok || fixed[name] {
 			known := slices.DeleteFunc(slices.Sorted(maps.Keys(spec.Maps)), func(name string) bool { return fixed[name] || name[0] == '.' })
-			return fmt.Errorf("map size of %q: %w; known are %s", name, ErrUnknownMap, strings.Join(known, ", "))
+			return nil, fmt.Errorf("map size of %q: %w; known are %s", name, ErrUnknownMap, strings.Join(known, ", "))
+		}
+		if size == 0 {
+			return nil, fmt.Errorf("map size of %q: must be greater than 0", name)
 		}
 	}
+	pinned = map[string]uint32{}
 	for name, m := range spec.Maps {
 		if withPrograms[name] || name[0] == '.' {
 			continue
@@ -198,36 +210,27 @@ func sizeMaps(spec *ebpf.CollectionSpec, sizes map[string]uint32, dir string) er
 		if dir != "" {
 			m.Pinning = ebpf.PinByName
 		}
-		if n, ok := sizes[name]; ok {
-			if n == 0 {
-				return fmt.Errorf("map size of %q: must be greater than 0", name)
+		if dir != "" && !fixed[name] {
+			pin, err := ebpf.LoadPinnedMap(filepath.Join(dir, name), nil)
+			if err == nil {
+				pinned[name], m.Flags = pin.MaxEntries(), pin.Flags()
+				err = pin.Close()
 			}
-			m.MaxEntries = n
-			continue
+			if err != nil && !errors.Is(err, fs.ErrNotExist) {
+				return nil, fmt.Errorf("pinned map %s: %w", name, err)
+			}
 		}
-		if dir == "" {
-			continue
-		}
-		pinned, err := ebpf.LoadPinnedMap(filepath.Join(dir, name), nil)
-		if errors.Is(err, fs.ErrNotExist) {
-			continue
-		}
-		if err != nil {
-			return fmt.Errorf("pinned map %s: %w", name, err)
-		}
-		if !fixed[name] {
-			m.MaxEntries, m.Flags = pinned.MaxEntries(), pinned.Flags()
-		}
-		if err := pinned.Close(); err != nil {
-			return fmt.Errorf("pinned map %s: %w", name, err)
-		}
+		m.MaxEntries = cmp.Or(sizes[name], pinned[name], m.MaxEntries)
 	}
-	return nil
+	return pinned, nil
 }
 
 // Close releases programs and maps of this process. Pinned objects stay.
 func (o *Objects) Close() error {
 	var errs []error
+	if latest := o.Latest(); latest != o {
+		errs = append(errs, latest.Close())
+	}
 	for _, m := range o.Maps() {
 		errs = append(errs, m.Close())
 	}

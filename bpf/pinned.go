@@ -4,10 +4,13 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"path/filepath"
+	"slices"
 	"strings"
+	"sync"
+	"sync/atomic"
 
 	"github.com/cilium/ebpf"
+	"golang.org/x/sys/unix"
 
 	"github.com/varve-net/varve/bpf/abi"
 )
@@ -17,25 +20,82 @@ import (
 // and be closed. The error is fs.ErrNotExist if no agent with this layout has pinned its
 // maps there.
 func OpenPinned(pinDir string) (*Objects, error) {
-	o := &Objects{dir: layoutDir(pinDir)}
-	var err error
-	o.each(func(name string, m **ebpf.Map) {
-		if err != nil {
-			return
-		}
-		*m, err = ebpf.LoadPinnedMap(filepath.Join(o.dir, "maps", name), nil)
-		if errors.Is(err, fs.ErrNotExist) && (strings.HasSuffix(name, "_overflow") || name == "shares") {
-			err = nil // the agent has not been upgraded yet
-		}
-		if err != nil {
-			err = fmt.Errorf("pinned map %s: %w", name, err)
-		}
-	})
+	o := &Objects{dir: layoutDir(pinDir), opened: new(opened)}
+	o.opened.latest.Store(o)
+	o.opened.pins = o.pinNumbers()
+	err := o.openPins()
 	if err != nil {
-		return nil, errors.Join(err, o.Close())
+		return nil, err
 	}
 	if o.gen, err = mapMemory[abi.Generations](o.Generations); err != nil {
 		return nil, errors.Join(fmt.Errorf("map generations: %w", err), o.Close())
 	}
 	return o, nil
+}
+
+func (o *Objects) openPins() (err error) {
+	o.each(func(name string, m **ebpf.Map) {
+		if err != nil {
+			return
+		}
+		*m, err = ebpf.LoadPinnedMap(o.mapPin(name), nil)
+		if errors.Is(err, fs.ErrNotExist) && (strings.HasSuffix(name, "_overflow") || name == "shares") {
+			err = nil // the agent has not been upgraded yet
+		}
+		if err != nil {
+			err = errors.Join(fmt.Errorf("pinned map %s: %w", name, err), o.Close())
+		}
+	})
+	return err
+}
+
+// opened follows the pins when an agent replaces maps.
+type opened struct {
+	sync.Mutex
+	pins   []uint64 // from pinNumbers, read before latest was opened
+	latest atomic.Pointer[Objects]
+}
+
+// pinNumbers returns the inodes of the pins that ReplaceMaps can replace; 0 for a missing one.
+func (o *Objects) pinNumbers() (inodes []uint64) {
+	o.each(func(name string, _ **ebpf.Map) {
+		if !fixed[name] {
+			var pin unix.Stat_t
+			_ = unix.Stat(o.mapPin(name), &pin)
+			inodes = append(inodes, pin.Ino)
+		}
+	})
+	return inodes
+}
+
+// Reopen returns the maps that are pinned now. They differ from those of OpenPinned after an agent
+// has changed sizes, and then all generations increase. So who keeps a verdict must call Reopen
+// after GenerationSum. The result has only maps; the caller must not close it.
+func (o *Objects) Reopen() (*Objects, error) {
+	if o.opened == nil {
+		return o, nil
+	}
+	o.opened.Lock()
+	defer o.opened.Unlock()
+	if pins := o.pinNumbers(); !slices.Equal(pins, o.opened.pins) {
+		next := &Objects{dir: o.dir}
+		switch err := next.openPins(); {
+		case errors.Is(err, fs.ErrNotExist): // pins were removed, but the programs still use these maps
+		case err != nil:
+			return nil, err
+		default:
+			// Others may still use the maps before. The garbage collector closes them.
+			o.opened.pins = pins
+			o.opened.latest.Store(next)
+		}
+	}
+	return o.Latest(), nil
+}
+
+// Latest returns the last result of Reopen, without a system call.
+func (o *Objects) Latest() *Objects {
+	if o.opened == nil {
+		return o
+	}
+	return o.opened.latest.Load()
 }

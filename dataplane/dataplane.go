@@ -160,6 +160,9 @@ func (d *Dataplane) takeOver() (err error) {
 	if err := d.claim(); err != nil {
 		return err
 	}
+	if err := d.objs.ReplaceMaps(context.Background()); err != nil {
+		return err
+	}
 	if d.head, err = openHead(d.config.PinDir); err != nil {
 		return err
 	}
@@ -367,14 +370,14 @@ func (d *Dataplane) Idle() (idle []string, others int, err error) { return d.rul
 // either side is up. A new container side stays down until ActivateInterface. It can be
 // repeated.
 //
-// For an adopted interface, it only checks that the interface exists. Its traffic does not
-// change until ActivateInterface.
+// For an adopted interface, it checks that the interface exists, and notes the container's
+// connections. Its traffic does not change until ActivateInterface.
 //
 // The error is ErrNoNamespace, ErrForeignInterface or, for an adopted interface,
 // ErrNoInterface.
 func (d *Dataplane) EnsureInterface(ctx context.Context, s InterfaceSpec) (ifindex int, err error) {
 	if s.Adopted {
-		return d.findAdopted(ctx, s)
+		return d.prepareAdoption(ctx, s)
 	}
 	if d.config.Master != "" {
 		return d.ensureSlave(ctx, s)

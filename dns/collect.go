@@ -80,7 +80,11 @@ func (k *keeper) collect(ctx context.Context) error {
 		return nil
 	}
 	live := map[use]bool{}
-	err := dataplane.EachFlow(ctx, k.maps, func(f dataplane.Flow) error {
+	pinned, err := k.maps.Reopen()
+	if err != nil {
+		return err
+	}
+	err = dataplane.EachFlow(ctx, pinned, func(f dataplane.Flow) error {
 		if !f.Denied && f.ExpiresIn > 0 {
 			live[use{f.Src.Addr(), f.Dst.Addr()}] = true
 		}

@@ -85,7 +85,7 @@ func (j *judge) unlearned(f *found) bool {
 		return true
 	}
 	var v abi.FQDNValue
-	if !errors.Is(j.maps.FQDN.Lookup(&f.key, &v), ebpf.ErrKeyNotExist) {
+	if !errors.Is(j.maps.Latest().FQDN.Lookup(&f.key, &v), ebpf.ErrKeyNotExist) {
 		return false
 	}
 	f.opened.Store(opened)
@@ -96,12 +96,16 @@ func (j *judge) unlearned(f *found) bool {
 // something could not be read.
 func (j *judge) look(f *found, client, server abi.Addr, port uint16, protocol uint8) (lasts bool) {
 	r := f.rules
+	pinned, err := j.maps.Reopen()
+	if err != nil {
+		return false
+	}
 	var at abi.IPCacheValue
-	if err := j.maps.IPCache.Lookup(&abi.IPCacheKey{Addr: client}, &at); err != nil || at.Ifindex == 0 {
+	if err := pinned.IPCache.Lookup(&abi.IPCacheKey{Addr: client}, &at); err != nil || at.Ifindex == 0 {
 		return false
 	}
 	var ep abi.EndpointValue
-	if err := j.maps.Endpoints.Lookup(&abi.EndpointKey{Ifindex: at.Ifindex}, &ep); err != nil {
+	if err := pinned.Endpoints.Lookup(&abi.EndpointKey{Ifindex: at.Ifindex}, &ep); err != nil {
 		return false
 	}
 	out := &relay.Ruling{}
@@ -110,7 +114,7 @@ func (j *judge) look(f *found, client, server abi.Addr, port uint16, protocol ui
 		out.Endpoint, out.Namespace, out.Name = e.ID, e.Namespace, e.Name
 	}
 	f.key = abi.FQDNKey{Endpoint: ep.ID, Addr: server}
-	maps, known := bpf.Lookup{Objects: j.maps}, false
+	maps, known := bpf.Lookup{Objects: pinned}, false
 	d := abi.Decide(&maps, &ep.Egress, abi.Question{Direction: abi.Egress, Peer: maps.Peer(server), Protocol: protocol, Port: port}, func() (classes []uint64) {
 		classes, known = maps.Names(f.key, monotonicSeconds())
 		return classes

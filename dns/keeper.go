@@ -501,15 +501,15 @@ func (k *keeper) update(e *endpointMemory, addr netip.Addr, flags ebpf.MapUpdate
 		k.logger.Warn("an address has more classes of names than fit; some rules do not open it", "endpoint", e.key.name, "address", addr, "left_out", unfit)
 	}
 	if !ok {
-		err := k.maps.FQDN.Delete(key)
+		err := k.maps.Latest().FQDN.Delete(key)
 		if errors.Is(err, ebpf.ErrKeyNotExist) {
 			return nil
 		}
 		return err
 	}
-	err := k.maps.FQDN.Update(key, value, flags)
+	err := k.maps.Latest().FQDN.Update(key, value, flags)
 	if isFull(err) {
-		return fmt.Errorf("map fqdn: %s: %w, %d rows; raise its size with --bpf-map-max fqdn=ENTRIES", addr, errMapFull, k.maps.FQDN.MaxEntries())
+		return fmt.Errorf("map fqdn: %s: %w, %d rows; raise its size with --bpf-map-max fqdn=ENTRIES", addr, errMapFull, k.maps.Latest().FQDN.MaxEntries())
 	}
 	if err != nil {
 		return fmt.Errorf("map fqdn: %s: %w", addr, err)

@@ -30,7 +30,14 @@ type differences struct {
 // rows reads the map. It may contain or lack rows that are written meanwhile.
 func (k *keeper) rows(ctx context.Context) (map[abi.FQDNKey]abi.FQDNValue, error) {
 	out := map[abi.FQDNKey]abi.FQDNValue{}
-	err := dataplane.EachName(ctx, k.maps.FQDN, func(keys []abi.FQDNKey, values []abi.FQDNValue) error {
+	pinned, err := k.maps.Reopen()
+	if err != nil {
+		return nil, err
+	}
+	k.mu.Lock()
+	k.room = roomOf(int(pinned.FQDN.MaxEntries())) // the agent may have changed the size
+	k.mu.Unlock()
+	err = dataplane.EachName(ctx, pinned.FQDN, func(keys []abi.FQDNKey, values []abi.FQDNValue) error {
 		for i, key := range keys {
 			out[key] = values[i]
 		}
@@ -112,7 +119,7 @@ func (c *comparison) endpoint(of endpointKey, have map[abi.FQDNKey]abi.FQDNValue
 func (c *comparison) look(key abi.FQDNKey) {
 	var have, want *abi.FQDNValue
 	v := new(abi.FQDNValue)
-	switch err := c.maps.FQDN.Lookup(&key, v); {
+	switch err := c.maps.Latest().FQDN.Lookup(&key, v); {
 	case err == nil:
 		have = v
 	case !errors.Is(err, ebpf.ErrKeyNotExist):
@@ -144,7 +151,7 @@ func (c *comparison) look(key abi.FQDNKey) {
 		c.errs = append(c.errs, c.write(e, addr))
 		c.raised = append(c.raised, key.Addr)
 	default:
-		if err := c.maps.FQDN.Delete(&key); err != nil && !errors.Is(err, ebpf.ErrKeyNotExist) {
+		if err := c.maps.Latest().FQDN.Delete(&key); err != nil && !errors.Is(err, ebpf.ErrKeyNotExist) {
 			c.errs = append(c.errs, fmt.Errorf("map fqdn: %w", err))
 		}
 		c.raised = append(c.raised, key.Addr)

@@ -247,7 +247,11 @@ func (j *judge) Rule(client netip.Addr, server netip.AddrPort) *Ruling {
 var errUnknownRow = errors.New("the proxy has no rules for a policy row")
 
 func (j *judge) look(r *rules, client, server abi.Addr, port uint16) (*Ruling, error) {
-	maps := bpf.Lookup{Objects: j.maps}
+	pinned, err := j.maps.Reopen()
+	if err != nil {
+		return nil, err
+	}
+	maps := bpf.Lookup{Objects: pinned}
 	out := new(Ruling)
 	if e, ok := j.endpoint(client); ok {
 		out.id, out.client, out.leaves = e.ID, r.endpoints[e.ID], e.Flags&abi.EndpointLeaves != 0
@@ -293,11 +297,11 @@ func (j *judge) ingress(maps *bpf.Lookup, ref *abi.PolicyRef, client abi.Addr, p
 
 func (j *judge) endpoint(a abi.Addr) (*abi.EndpointValue, bool) {
 	var at abi.IPCacheValue
-	if j.maps.IPCache.Lookup(&abi.IPCacheKey{Addr: a}, &at) != nil || at.Ifindex == 0 {
+	if j.maps.Latest().IPCache.Lookup(&abi.IPCacheKey{Addr: a}, &at) != nil || at.Ifindex == 0 {
 		return nil, false
 	}
 	e := new(abi.EndpointValue)
-	return e, j.maps.Endpoints.Lookup(&abi.EndpointKey{Ifindex: at.Ifindex}, e) == nil
+	return e, j.maps.Latest().Endpoints.Lookup(&abi.EndpointKey{Ifindex: at.Ifindex}, e) == nil
 }
 
 // add adds the decision of one side's policy.

@@ -47,7 +47,8 @@ type Proxy struct {
 	policy    ruler
 	judge     *judge
 	listeners [2]*net.TCPListener
-	found     io.Closer // the program by which the kernel finds the listeners
+	foundBy   *bpf.Objects // the maps that found reads
+	found     io.Closer    // the program by which the kernel finds the listeners
 	port      uint16
 
 	most   int   // limit of open connections; 0: none
@@ -118,7 +119,7 @@ func Open(ctx context.Context, cfg Config) (_ *Proxy, err error) {
 	if err := p.listen(ctx); err != nil {
 		return nil, err
 	}
-	if p.found, err = p.maps.AttachListeners(p.listeners[0], p.listeners[1]); err != nil {
+	if err := p.attach(); err != nil {
 		return nil, err
 	}
 	var v abi.Proxy
@@ -130,6 +131,25 @@ func Open(ctx context.Context, cfg Config) (_ *Proxy, err error) {
 		return nil, fmt.Errorf("map proxy: %w", err)
 	}
 	return p, nil
+}
+
+// attach lets the kernel find the listeners. Its program reads a map, so it is replaced when the maps are.
+func (p *Proxy) attach() error {
+	pinned, err := p.maps.Reopen()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if err != nil || p.gone || pinned == p.foundBy {
+		return err
+	}
+	found, err := pinned.AttachListeners(p.listeners[0], p.listeners[1])
+	if err != nil {
+		return err
+	}
+	if p.found != nil {
+		err = p.found.Close()
+	}
+	p.found, p.foundBy = found, pinned
+	return err
 }
 
 // portTries is how many ports are tried until one is free for IPv4 and IPv6.
@@ -171,6 +191,9 @@ func (p *Proxy) Run(ctx context.Context) error {
 			accepting.Wait()
 			return nil
 		case <-t.C:
+			if err := p.attach(); err != nil {
+				p.cfg.Logger.Error("connections to new containers do not reach the proxy for requests", "error", err)
+			}
 			p.check()
 		}
 	}

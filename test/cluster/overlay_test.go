@@ -422,19 +422,37 @@ func requestsOfAnotherNode(t *testing.T, mode string) {
 		w.routes(n1, n2, true)
 		w.routes(n2, n1, true)
 	}
+	w.serveHTTP(api)
+	for _, policy := range []string{`"app": "api"}}, "ingress"`, `"app": "a"}}, "egress"`} {
+		w.policy(n1, "requests", `{"endpointSelector": {"matchLabels": {`+policy+`: `+onlyPublic+`}`)
+		w.reachesOnlyPublic(policy, a, api)
+	}
+}
+
+// onlyPublic are rules that allow one path of serveHTTP.
+const onlyPublic = `[{"toPorts": [{"ports": [{"port": "8080", "protocol": "TCP"}], "rules": {"http": [{"path": "/public"}]}}]}]`
+
+// serveHTTP answers all requests to port 8080 of a container.
+func (w *testCluster) serveHTTP(api *container) {
+	w.Helper()
 	var l net.Listener
 	err := api.Do(func() (err error) {
 		l, err = net.Listen("tcp", ":8080")
 		return err
 	})
 	if err != nil {
-		t.Fatal(err)
+		w.Fatal(err)
 	}
 	server := &http.Server{Handler: http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})}
 	go func() { _ = server.Serve(l) }()
-	t.Cleanup(func() { _ = server.Close() })
+	w.Cleanup(func() { _ = server.Close() })
+}
+
+// reachesOnlyPublic waits until the rules onlyPublic are in force between two containers.
+func (w *testCluster) reachesOnlyPublic(what string, from, api *container) {
+	w.Helper()
 	ask := func(at netip.AddrPort, path string, want int) error {
-		c, err := a.DialTCP(t.Context(), at)
+		c, err := from.DialTCP(w.Context(), at)
 		if err != nil {
 			return err
 		}
@@ -453,14 +471,10 @@ func requestsOfAnotherNode(t *testing.T, mode string) {
 		}
 		return nil
 	}
-	rules := `[{"toPorts": [{"ports": [{"port": "8080", "protocol": "TCP"}], "rules": {"http": [{"path": "/public"}]}}]}]`
-	for _, policy := range []string{`"app": "api"}}, "ingress"`, `"app": "a"}}, "egress"`} {
-		w.policy(n1, "requests", `{"endpointSelector": {"matchLabels": {`+policy+`: `+rules+`}`)
-		for _, addr := range api.addrs {
-			at := netip.AddrPortFrom(addr, 8080)
-			w.eventually(policy+", at "+at.String(), func(context.Context) error {
-				return errors.Join(ask(at, "/public", 200), ask(at, "/secret", 403))
-			})
-		}
+	for _, addr := range api.addrs {
+		at := netip.AddrPortFrom(addr, 8080)
+		w.eventually(what+", at "+at.String(), func(context.Context) error {
+			return errors.Join(ask(at, "/public", 200), ask(at, "/secret", 403))
+		})
 	}
 }

@@ -1,0 +1,139 @@
+package bpf
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/cilium/ebpf"
+	"golang.org/x/sys/unix"
+)
+
+// The kernel cannot change the size of a map. So a copy replaces it, in three steps (ADR 57):
+//
+//  1. Load gives the new programs empty maps that are not pinned.
+//  2. ReplaceMaps fills them, and pins them in the place of the old ones. Then the caller replaces
+//     the programs. Those that still run have the old maps, which no longer change.
+//  3. RetireMaps takes from the old programs the means to judge, and frees the old maps.
+
+// oldMark is between a map's name and a number in the pin of a replaced map.
+const oldMark = "-old-"
+
+// isTable reports whether only the agent writes a map. A verdict depends on several of these
+// maps, so they are replaced together: no program sees new rows in one and old rows in another.
+func isTable(name string, m *ebpf.MapSpec) bool {
+	return (m.Type == ebpf.Hash || m.Type == ebpf.LPMTrie) && name != "fqdn"
+}
+
+// toReplace returns the pinned maps that must be replaced, and keeps spec from using their pins.
+// pinned has the sizes of the pins.
+func toReplace(spec *ebpf.CollectionSpec, pinned map[string]uint32) (names []string) {
+	resized := false
+	for name, size := range pinned {
+		resized = resized || spec.Maps[name].MaxEntries != size
+	}
+	for name, size := range pinned {
+		if m := spec.Maps[name]; m.MaxEntries != size || resized && isTable(name, m) {
+			m.Pinning = ebpf.PinNone
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
+// ReplaceMaps pins the maps that got another size in Load, with the rows of the old ones. Call it
+// before Attach. If rows do not fit, the error is ErrTooSmall, and nothing has changed.
+func (o *Objects) ReplaceMaps(ctx context.Context) error {
+	if len(o.unpinned) == 0 {
+		return nil
+	}
+	all := o.Maps()
+	for _, name := range o.unpinned {
+		m, err := ebpf.LoadPinnedMap(o.mapPin(name), nil)
+		if err != nil {
+			return fmt.Errorf("map %s: %w", name, err)
+		}
+		if err := errors.Join(addMissing(ctx, m, all[name]), m.Close()); err != nil {
+			return fmt.Errorf("map %s with %d entries: %w", name, all[name].MaxEntries(), err)
+		}
+	}
+	for _, name := range o.unpinned {
+		// The exchange leaves no moment without a pin, and keeps the old map for RetireMaps, even
+		// if this process dies.
+		aside := o.mapPin(fmt.Sprint(name, oldMark, time.Now().UnixNano()))
+		err := all[name].Pin(aside)
+		if err == nil {
+			err = unix.Renameat2(unix.AT_FDCWD, aside, unix.AT_FDCWD, o.mapPin(name), unix.RENAME_EXCHANGE)
+		}
+		if err != nil {
+			return fmt.Errorf("pin map %s: %w", name, err)
+		}
+	}
+	o.unpinned = nil
+	o.BumpAllGenerations() // so the proxies call Reopen
+	return nil
+}
+
+// RetireMaps frees the maps that ReplaceMaps has replaced, also in an earlier process. Call it
+// when all programs are replaced.
+func (o *Objects) RetireMaps(ctx context.Context) error {
+	pins, err := os.ReadDir(o.mapPin(""))
+	if err != nil {
+		return fmt.Errorf("pins: %w", err)
+	}
+	for _, pin := range pins {
+		if name, _, old := strings.Cut(pin.Name(), oldMark); old {
+			if err := o.retire(ctx, name, o.mapPin(pin.Name())); err != nil {
+				return fmt.Errorf("old map %s: %w", name, err)
+			}
+		}
+	}
+	return nil
+}
+
+func (o *Objects) retire(ctx context.Context, name, pin string) error {
+	old, err := ebpf.LoadPinnedMap(pin, nil)
+	if err != nil {
+		return err
+	}
+	defer old.Close()
+	switch now := o.Maps()[name]; {
+	case now == o.Endpoints:
+		// An accelerated socket keeps its program for life. Without endpoints, that program cannot
+		// judge by the old policy, and leaves the verdict to the programs for packets.
+		err = each(ctx, old, map[string]bool{}, func(key, _ []byte) error { return old.Delete(key) })
+	case now != nil && old.Type() == ebpf.LRUHash:
+		err = addMissing(ctx, old, now) // flows that old programs have opened meanwhile
+	}
+	if err != nil {
+		return err
+	}
+	o.BumpAllGenerations()
+	return os.Remove(pin)
+}
+
+// addMissing copies the rows that to does not have yet.
+func addMissing(ctx context.Context, from, to *ebpf.Map) error {
+	if from.Type() != to.Type() || from.KeySize() != to.KeySize() || from.ValueSize() != to.ValueSize() {
+		return ErrIncompatiblePin
+	}
+	if from.Type() == ebpf.RingBuf {
+		return nil
+	}
+	return each(ctx, from, map[string]bool{}, func(key, value []byte) error {
+		switch err := to.Update(key, value, ebpf.UpdateNoExist); {
+		case errors.Is(err, unix.E2BIG), errors.Is(err, unix.ENOSPC):
+			return ErrTooSmall
+		case errors.Is(err, ebpf.ErrKeyExist):
+			return nil
+		default:
+			return err
+		}
+	})
+}
+
+func (o *Objects) mapPin(name string) string { return filepath.Join(o.dir, "maps", name) }

@@ -1,0 +1,43 @@
+package bpf
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/varve-net/varve/bpf/abi"
+)
+
+// An accelerated socket keeps the program that it got first, with the old maps. A policy in the new maps must
+// stop its connection all the same.
+func TestResizeUnderAcceleration(t *testing.T) {
+	onFastNode(t, abi.AcceleratedAlways, func(n *fastNode) {
+		client, server := n.connect(t, "tcp", n.b.v4, n.pods[1])
+		speak(t, client, server)
+		larger, err := Load(Options{PinDir: filepath.Dir(n.o.dir), MapSizes: map[string]uint32{"policy": 2 * n.o.Policy.MaxEntries()}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { _ = larger.Close() })
+		n.o = larger
+		do(t, n.ns, func() error {
+			return errors.Join(n.o.ReplaceMaps(t.Context()), n.o.Attach(int(n.a.ifindex)), n.o.Attach(int(n.b.ifindex)), n.o.RetireMaps(t.Context()))
+		})
+		if left, _ := filepath.Glob(n.o.mapPin("*" + oldMark + "*")); len(left) > 0 {
+			t.Errorf("old maps are still pinned: %v", left)
+		}
+		speak(t, client, server)
+		speak(t, server, client)
+
+		n.enforce(&n.b, abi.Ingress)
+		_, err = client.Write([]byte("x"))
+		if err := errors.Join(err, server.SetReadDeadline(time.Now().Add(silence))); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := server.Read(make([]byte, 1)); !os.IsTimeout(err) {
+			t.Errorf("policy denies the connection, and reading gives %v", err)
+		}
+	})
+}
