@@ -36,7 +36,8 @@ const (
 
 func (r *racer) run(ctx context.Context, t *testing.T, nodes []*testcluster.Machine, began time.Time) {
 	for n := 0; ctx.Err() == nil; n++ {
-		stream := fmt.Sprint("shared/", r.rnd.IntN(sharedStreams))
+		// The memory for the check grows with the square of a stream's length, so each minute has its own.
+		stream := fmt.Sprintf("shared/%d-%d", time.Since(began)/time.Minute, r.rnd.IntN(sharedStreams))
 		w := testlinear.Write{Stream: stream, Expected: r.known[stream]}
 		called := time.Since(began)
 		out, ok := r.write(context.WithoutCancel(ctx), t, nodes, w, fmt.Sprintf("race-%d-%d", r.id, n))
@@ -45,12 +46,12 @@ func (r *racer) run(ctx context.Context, t *testing.T, nodes []*testcluster.Mach
 		}
 		r.known[stream] = out.Revision
 		r.history = append(r.history, testlinear.Operation(r.id, w, called, out, time.Since(began)))
-		timing.Sleep(ctx, raceRest)
+		timing.Sleep(ctx, raceRest+*pace)
 	}
 }
 
 func (r *racer) write(ctx context.Context, t *testing.T, nodes []*testcluster.Machine, w testlinear.Write, id string) (out testlinear.Wrote, ok bool) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, patience+5*longFault)
 	defer cancel()
 	for {
 		req := noteIn(w.Stream, 0)
@@ -64,6 +65,7 @@ func (r *racer) write(ctx context.Context, t *testing.T, nodes []*testcluster.Ma
 			t.Errorf("append %s has no answer: %v", id, err)
 			return out, false
 		case err != nil:
+			timing.Sleep(ctx, raceRest)
 			continue
 		}
 		x := a.Msg.Results[0]

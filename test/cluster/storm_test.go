@@ -26,10 +26,15 @@ var (
 	storm   = flag.Duration("storm", 15*time.Second, "how long machines fail at random")
 	voters  = flag.Int("voters", 3, "how many nodes vote in the storm: 3 or 5")
 	workers = flag.Int("workers", 2, "how many nodes follow the log in the storm")
+	pace    = flag.Duration("pace", 0, "how long each client of the storm pauses between its calls; without a pause, long storms fill the disks")
 )
 
-// longestFault is the longest time that a machine fails.
-const longestFault = 3 * time.Second
+// A machine fails for up to shortFault. Every fourth failure lasts for up to longFault, if the storm is
+// much longer: then the others notice that it is silent, and its own watchdogs act.
+const (
+	shortFault = 3 * time.Second
+	longFault  = 40 * time.Second
+)
 
 // fault is a failure of a machine, with functions to start and end it.
 type fault struct {
@@ -55,8 +60,9 @@ var faults = []fault{
 const clockStep = time.Hour
 
 // Machines fail at random, one or several at once, and come back in any order, while clients append on all
-// nodes. At the end, all nodes must have the same log and state, and it must be in force. All acknowledged
-// events must be in the log, once and in order. No node may ever have gone back to an older revision.
+// nodes, and change policies and labels. At the end, all nodes must have the same log and state, and it must
+// be in force. All acknowledged events must be in the log, once and in order. No node may ever have gone
+// back to an older revision.
 func TestStorm(t *testing.T) {
 	seed := testseed.Get(t)
 	rnd := rand.New(rand.NewPCG(seed, 1))
@@ -72,6 +78,10 @@ func TestStorm(t *testing.T) {
 		w.start(m, args...)
 	}
 	w.voters(*voters)
+	var containers []*container
+	for _, m := range w.nodes {
+		containers = append(containers, w.run(m, "on-"+m.Name))
+	}
 	ctx, cancel := context.WithCancel(t.Context())
 	var running sync.WaitGroup
 	t.Cleanup(running.Wait)
@@ -80,34 +90,14 @@ func TestStorm(t *testing.T) {
 	for i, m := range w.nodes {
 		racers[i] = &racer{id: i, rnd: rand.New(rand.NewPCG(seed, uint64(i)+2)), known: map[string]log.Revision{}}
 		running.Go(func() { racers[i].run(ctx, t, w.nodes, began) })
-		counters[i] = &counter{stream: "test/" + m.Name}
+		counters[i] = &counter{stream: "test/" + m.Name, rest: *pace}
 		running.Go(func() { counters[i].run(ctx, t, m) })
 		running.Go(func() { neverBack(ctx, t, m) })
+		running.Go(func() { changeTables(ctx, containers[i]) })
 	}
 
 	for end := time.Now().Add(*storm); time.Now().Before(end) && !t.Failed(); {
-		f := faults[rnd.IntN(len(faults))]
-		victims := rnd.Perm(len(w.nodes))[:1+rnd.IntN(len(w.nodes))]
-		if rnd.IntN(2) == 0 {
-			victims = victims[:1]
-		}
-		if strings.HasPrefix(f.name, "clock") {
-			victims = victims[:1] // the time of most voters counts
-		}
-		length := time.Duration(rnd.Int64N(int64(longestFault)))
-		t.Logf("%s %s for %s: %s", time.Now().Format(time.StampMilli), f.name, length.Round(time.Millisecond), w.names(victims))
-		for _, i := range victims {
-			if err := f.begin(w.nodes[i]); err != nil {
-				t.Fatal(err)
-			}
-		}
-		<-time.After(length)
-		rnd.Shuffle(len(victims), func(i, j int) { victims[i], victims[j] = victims[j], victims[i] })
-		for _, i := range victims {
-			if err := f.end(w.nodes[i]); err != nil {
-				t.Fatal(err)
-			}
-		}
+		w.failAtRandom(rnd)
 		if rnd.IntN(2) == 0 { // otherwise the next fault comes before the cluster has recovered
 			w.together()
 		}
@@ -121,13 +111,62 @@ func TestStorm(t *testing.T) {
 		c.check(w)
 	}
 	oneLog(t, racers)
+	w.varve(w.nodes[0], "log", "verify", "--peers")
+	for _, c := range containers[1:] {
+		w.speaks("to "+c.name, containers[0].NS, c.addrs...)
+	}
 }
 
-func (w *testCluster) names(indexes []int) (names []string) {
-	for _, i := range indexes {
-		names = append(names, w.nodes[i].Name)
+// failAtRandom lets some machines fail for a while, all in the same way or each in its own.
+func (w *testCluster) failAtRandom(rnd *rand.Rand) {
+	w.Helper()
+	victims := rnd.Perm(len(w.nodes))[:1+rnd.IntN(len(w.nodes))]
+	if rnd.IntN(2) == 0 {
+		victims = victims[:1]
 	}
-	return names
+	longest := shortFault
+	if rnd.IntN(4) == 0 {
+		longest = max(shortFault, min(longFault, *storm/10))
+	}
+	length := time.Duration(rnd.Int64N(int64(longest)))
+	var said []string
+	var ends []func() error
+	kind, mixed := rnd.IntN(len(faults)), rnd.IntN(2) == 0
+	for _, i := range victims {
+		m, f := w.nodes[i], faults[kind]
+		if err := f.begin(m); err != nil {
+			w.Fatal(err)
+		}
+		said, ends = append(said, m.Name+" "+f.name), append(ends, func() error { return f.end(m) })
+		if strings.HasPrefix(f.name, "clock") {
+			break // only one clock may be wrong, since the time of most voters counts
+		}
+		if mixed {
+			kind = rnd.IntN(len(faults))
+		}
+	}
+	w.Logf("%s for %s: %s", time.Now().Format(time.StampMilli), length.Round(time.Millisecond), strings.Join(said, ", "))
+	<-time.After(length)
+	for _, i := range rnd.Perm(len(ends)) {
+		if err := ends[i](); err != nil {
+			w.Fatal(err)
+		}
+	}
+}
+
+// changeTables changes the labels and the policy of a container until ctx ends. The policy always allows
+// port 80. Calls may fail: the test checks only that all nodes agree on the result.
+func changeTables(ctx context.Context, c *container) {
+	const manifest = `{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: %s}, spec: {endpointSelector: {matchLabels: {app: %[1]s}},
+		ingress: [{fromEntities: [cluster], toPorts: [{ports: [{port: "80"}]}]}, {fromEntities: [cluster], icmps: [{fields: [{type: 8}, {family: IPv6, type: 128}]}]},
+			{fromEndpoints: [{matchLabels: {turn: "%s"}}]}]}}`
+	for n := 0; timing.Sleep(ctx, time.Second+10**pace); n++ {
+		turn := strconv.Itoa(n % 3)
+		call, cancel := context.WithTimeout(ctx, answerTime)
+		_, _ = c.node.Client.Endpoints.SetLabels(call, connect.NewRequest(&varvev1.SetEndpointLabelsRequest{Name: c.name, Set: map[string]string{"turn": turn}}))
+		_, _ = c.node.Client.Policies.Apply(call, connect.NewRequest(&varvev1.ApplyPolicyRequest{Manifest: fmt.Sprintf(manifest, c.name, turn)}))
+		cancel()
+	}
 }
 
 // together waits until all nodes have reached the newest revision of any node.
@@ -175,7 +214,7 @@ func (w *testCluster) verified() {
 // neverBack fails the test if a node shows an older revision than before.
 func neverBack(ctx context.Context, t *testing.T, m *testcluster.Machine) {
 	var log, force uint64
-	for tick := time.NewTicker(50 * time.Millisecond); ; {
+	for tick := time.NewTicker(50*time.Millisecond + *pace); ; {
 		wait, cancel := context.WithTimeout(ctx, time.Second)
 		s, err := m.Client.Agent.Status(wait, connect.NewRequest(&varvev1.StatusRequest{}))
 		cancel()
@@ -214,7 +253,7 @@ func (c *counter) run(ctx context.Context, t *testing.T, m *testcluster.Machine)
 		r, err := client.Log.Append(ctx, connect.NewRequest(noteIn(c.stream, c.sent)))
 		if err != nil {
 			c.lost++
-			timing.Sleep(ctx, 20*time.Millisecond)
+			timing.Sleep(ctx, 20*time.Millisecond+c.rest)
 			continue
 		}
 		if x := r.Msg.Results[0]; x.Outcome != varvev1.Outcome_OUTCOME_APPLIED {
@@ -236,6 +275,9 @@ func (c *counter) check(w *testCluster) {
 	defer stream.Close()
 	for stream.Receive() {
 		r := stream.Msg()
+		if r.Event.GetNote().GetStream() != c.stream {
+			continue // test/n10 begins like test/n1
+		}
 		n, err := strconv.Atoi(r.Event.GetNote().GetJson())
 		if err != nil {
 			w.Fatal(err)

@@ -30,6 +30,7 @@ var (
 	storm    = flag.Duration("storm", 5*time.Second, "for how long clusters lose each other")
 	clusters = flag.Int("clusters", 3, "how many there are: 2 or 3")
 	nodes    = flag.Int("nodes", 1, "how many nodes each of them has")
+	pace     = flag.Duration("pace", 10*time.Millisecond, "how long clients pause between their connections; backends change half as often")
 )
 
 // side is one of the clusters in this test.
@@ -215,8 +216,12 @@ func TestClustersLoseEachOther(t *testing.T) {
 	t.Cleanup(running.Wait)
 	t.Cleanup(cancel)
 	var served, denied atomic.Uint64
-	refusedForEver := func(who *container, name string) {
+	// refused tries to connect from a container until stop is called. It must never get through.
+	refused := func(who *container, name string) (stop func()) {
+		ctx, cancel := context.WithCancel(ctx)
+		ended := make(chan struct{})
 		running.Go(func() {
+			defer close(ended)
 			for ctx.Err() == nil {
 				for _, s := range sides {
 					if who.ExchangeTCP(netip.AddrPortFrom(s.web, 80), silence) == nil {
@@ -226,9 +231,10 @@ func TestClustersLoseEachOther(t *testing.T) {
 				}
 			}
 		})
+		return func() { cancel(); <-ended }
 	}
 	for i, s := range sides {
-		refusedForEver(s.stranger, "the stranger in "+s.Name)
+		refused(s.stranger, "the stranger in "+s.Name)
 		running.Go(func() {
 			for ctx.Err() == nil {
 				began := s.calm.Load()
@@ -237,13 +243,13 @@ func TestClustersLoseEachOther(t *testing.T) {
 					t.Errorf("%s the service in %s got a connection nowhere: %v\n%s", time.Now().Format(time.StampMilli), s.Name, err, seen(t.Context(), sides, s.client.addrs[0]))
 				}
 				served.Add(1)
-				<-time.After(10 * time.Millisecond)
+				<-time.After(*pace)
 			}
 		})
 		running.Go(func() {
 			for n := 0; ctx.Err() == nil; n++ {
 				s.change(ctx, 8+i, n)
-				<-time.After(20 * time.Millisecond)
+				<-time.After(2 * *pace)
 			}
 		})
 	}
@@ -252,6 +258,7 @@ func TestClustersLoseEachOther(t *testing.T) {
 			<-time.After(time.Millisecond)
 		}
 	}
+	var removals []func() // of new containers, so that a long storm does not run out of addresses
 	newcomers, order := 0, slices.Clone(sides)
 	for end := time.Now().Add(*storm); ; {
 		rnd.Shuffle(len(order), func(i, j int) { order[i], order[j] = order[j], order[i] })
@@ -317,7 +324,9 @@ func TestClustersLoseEachOther(t *testing.T) {
 				// The other clusters do not know this container yet when its first packet arrives.
 				newcomers++
 				name := fmt.Sprintf("new%d", newcomers)
-				refusedForEver(w.run(victim.all[rnd.IntN(*nodes)], name, "stranger"), name+" in "+victim.Name)
+				m := victim.all[rnd.IntN(*nodes)]
+				stop := refused(w.run(m, name, "stranger"), name+" in "+victim.Name)
+				removals = append(removals, func() { stop(); w.ready(m); w.varve(m, "endpoint", "delete", name) })
 			}
 			serve()
 			if err := blow.end(victim); err != nil {
@@ -338,6 +347,9 @@ func TestClustersLoseEachOther(t *testing.T) {
 			for _, s := range sides {
 				w.settled(s)
 				s.setCalm(true)
+			}
+			for ; len(removals) > 3; removals = removals[1:] {
+				removals[0]()
 			}
 		}
 	}
