@@ -1,17 +1,21 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
 	"strings"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
 	"github.com/varve-net/varve/cluster"
+	"github.com/varve-net/varve/cluster/member"
 	"github.com/varve-net/varve/dataplane"
+	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/log/raftlog"
@@ -120,18 +124,51 @@ type restored struct {
 	doubts []memory
 }
 
+// catchUpTime is how long a node waits for missing events before it asks for an operator.
+const catchUpTime = 10 * time.Second
+
 // checkBackup compares the log with the revisions that the kernel and witnesses remember. If the log is older
-// or different, the agent changes nothing in the kernel and answers every call with the reason, until an
-// operator confirms that this is a restored backup. It returns nil if the log agrees.
+// or different, the agent changes nothing in the kernel. It waits until other nodes have sent the missing
+// events, or an operator confirms that this is a restored backup. It returns nil if the log agrees.
 func checkBackup(ctx context.Context, cfg *Config, owner string, p *past.Past, rlog *raftlog.Log, witnesses map[string]cluster.Witness, met *metrics.Metrics) (*restored, error) {
 	known, err := remembered(cfg, owner, witnesses)
 	if err != nil {
 		return nil, err
 	}
-	found, reasons, err := doubts(ctx, p, rlog, known)
-	if err != nil || len(found) == 0 {
-		return nil, err
+	for {
+		head, _ := rlog.Head()
+		found, reasons, err := doubts(ctx, p, rlog, known)
+		if err != nil || len(found) == 0 {
+			return nil, err
+		}
+		if newestOf(found) <= head || member.Alone(cfg.StateDir, owner) {
+			return awaitOperator(ctx, cfg, rlog, found, reasons, met)
+		}
+		// This needs no backup: a worker whose disk is full enforces events that it cannot store.
+		met.NotReady("the node waits for events that it had before")
+		behind, stop := context.WithCancel(ctx)
+		go func() { _ = rlog.Wait(behind, newestOf(found)); stop() }()
+		var confirmed *restored
+		if timing.Sleep(behind, catchUpTime) {
+			confirmed, err = awaitOperator(behind, cfg, rlog, found, reasons, met)
+		}
+		err = cmp.Or(ctx.Err(), rlog.Err(), ended(behind, err))
+		stop()
+		if confirmed != nil || err != nil {
+			return confirmed, err
+		}
 	}
+}
+
+func newestOf(all []memory) (newest log.Revision) {
+	for _, m := range all {
+		newest = max(newest, m.revision)
+	}
+	return newest
+}
+
+// awaitOperator answers every call with the reasons, until an operator confirms a restored backup.
+func awaitOperator(ctx context.Context, cfg *Config, rlog *raftlog.Log, found []memory, reasons []string, met *metrics.Metrics) (*restored, error) {
 	head, _ := rlog.Head()
 	why := fmt.Errorf("the state directory %s is not the newest of this node, or was changed: %s. What the kernel enforces stays in force. "+
 		"If it is a restored backup, confirm it: varve log confirm-backup %d", cfg.StateDir, strings.Join(reasons, "; "), head)
@@ -141,10 +178,7 @@ func checkBackup(ctx context.Context, cfg *Config, owner string, p *past.Past, r
 	if err != nil {
 		return nil, err
 	}
-	newest := log.Revision(0)
-	for _, m := range found {
-		newest = max(newest, m.revision)
-	}
+	newest := newestOf(found)
 	by, err := server.AwaitBackup(ctx, server.Config{
 		Listener: listener, Group: cfg.Group, ReaderGroup: cfg.ReaderGroup, RestoreGroup: cfg.RestoreGroup, Logger: cfg.Logger,
 	}, why, head, newest)

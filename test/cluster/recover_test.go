@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"path/filepath"
 	"strings"
@@ -95,4 +96,36 @@ func TestExpiredCertificate(t *testing.T) {
 	if c, err := trust.Open(m.Credentials()); err != nil || !c.Certificate().NotAfter.After(expired.Add(time.Hour)) {
 		t.Errorf("it has no new certificate: %v", err)
 	}
+}
+
+// A worker whose disk is full enforces events that it cannot store. After a crash, it must get them from the voters
+// again without an operator, even if they come back later than it does.
+func TestWorkerCrashesWithAFullDisk(t *testing.T) {
+	w := found(t)
+	n1, worker := w.nodes[0], w.machine("w1")
+	if err := worker.OwnDisk(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	w.start(worker, append(w.invitation(), "--voter=false")...)
+	if err := worker.Fill(true); err != nil {
+		t.Fatal(err)
+	}
+	says := func(want string) error {
+		if !strings.Contains(worker.Agent.Log(), want) {
+			return fmt.Errorf("the worker does not say %q", want)
+		}
+		return nil
+	}
+	w.eventually("a full disk", func(context.Context) error { w.invitation(); return says("cannot store records") })
+	w.apply(n1, "unstored")
+	w.equal()
+	worker.Agent.Kill()
+	n1.Agent.Kill()
+	if err := errors.Join(worker.Fill(false), worker.Restart()); err != nil {
+		t.Fatal(err)
+	}
+	w.eventually("the tables do not go back", func(context.Context) error { return says("is not the newest of this node") })
+	w.start(n1)
+	w.equal()
+	w.verified()
 }
