@@ -51,6 +51,7 @@ func TestReadersOnlyRead(t *testing.T) {
 		"/varve.v1.LogService/Read/../Append":  false,
 		"/varve.v1.LogService/NoSuchMethod":    false,
 		"/varve.v1.LogService":                 false,
+		"/debug/pprof/heap":                    false,
 		"/":                                    false,
 		"//varve.v1.LogService/Read":           false,
 		"/varve.v1.LogService/Append?x=1/Read": false,

@@ -128,7 +128,8 @@ func (a authenticator) permit(actor Actor, procedure string) error {
 // ofThisNode returns whether a method changes only the called node. All other changing methods change the
 // state of the cluster.
 func ofThisNode(procedure string) bool {
-	return procedure == varvev1connect.LogServiceConfirmBackupProcedure || strings.HasPrefix(procedure, "/"+varvev1connect.EndpointServiceName+"/")
+	return procedure == varvev1connect.LogServiceConfirmBackupProcedure || strings.HasPrefix(procedure, "/"+varvev1connect.EndpointServiceName+"/") ||
+		strings.HasPrefix(procedure, profiles)
 }
 
 // askVoters returns the error for a call that only a voter can answer. It has the voters' addresses. If the

@@ -173,6 +173,7 @@ func New(cfg Config) *Server {
 	}
 
 	s.handleFQDN(mux, opts)
+	handleProfiles(mux)
 	if cfg.Flows != nil {
 		s.hubble().Handle(mux, opts)
 	}

@@ -1,0 +1,22 @@
+package server
+
+import (
+	"net/http"
+	"net/http/pprof"
+)
+
+const profiles = "/debug/pprof/"
+
+// handleProfiles serves Go's profiles on the unix socket, to those who may restore snapshots. The command line is left
+// out, because it may have a token.
+func handleProfiles(mux *http.ServeMux) {
+	for path, serve := range map[string]http.HandlerFunc{profiles: pprof.Index, profiles + "profile": pprof.Profile} {
+		mux.HandleFunc(path, func(w http.ResponseWriter, r *http.Request) {
+			if p, ok := r.Context().Value(peerKey{}).(*peer); !ok || p.certificate != nil || !p.actor.MayRestore {
+				http.Error(w, "only root may read profiles, on the agent's own machine", http.StatusForbidden)
+				return
+			}
+			serve(w, r)
+		})
+	}
+}
