@@ -369,6 +369,9 @@ func (n *node) enforce(ctx context.Context) (err error) {
 		return err
 	}
 	n.met.NotReady("the tables are being written")
+	var reading sync.WaitGroup
+	reading.Go(func() { n.kernel.ReadAhead(ctx) })
+	defer reading.Wait()
 	if n.digests, err = inforce.Open(n.StateDir); err != nil {
 		return err
 	}

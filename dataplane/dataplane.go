@@ -466,6 +466,9 @@ func (d *Dataplane) Clean() error { return d.syncer.Clean() }
 // programs of an earlier run are replaced, also those for services and for the tunnel.
 func (d *Dataplane) RetireMaps(ctx context.Context) error { return d.objs.RetireMaps(ctx) }
 
+// ReadAhead is Syncer.ReadAhead.
+func (d *Dataplane) ReadAhead(ctx context.Context) { d.syncer.ReadAhead(ctx) }
+
 // Forget makes the next Sync read the maps again and repair differences.
 func (d *Dataplane) Forget() { d.syncer.Forget() }
 

@@ -1,7 +1,6 @@
 package dataplane
 
 import (
-	"bytes"
 	"cmp"
 	"slices"
 
@@ -23,7 +22,7 @@ func comparePrefixes(a, b prefix) int {
 	if a.PrefixLen != b.PrefixLen {
 		return cmp.Compare(a.PrefixLen, b.PrefixLen)
 	}
-	return bytes.Compare(a.Addr[:], b.Addr[:])
+	return a.Addr.Compare(&b.Addr)
 }
 
 func shortestFirst(ps []prefix) { slices.SortFunc(ps, comparePrefixes) }

@@ -172,16 +172,18 @@ func differingPrefixes(was, is *prefixRows) (gone, fresh map[prefix]abi.IPCacheV
 	return gone, fresh
 }
 
-// readPrefixes reads the rows from the kernel. They may be the same as in a table, or not.
-func readPrefixes(ctx context.Context, m Maps, like *prefixTable) (*prefixRows, error) {
-	type row struct {
-		key   prefix
-		value abi.IPCacheValue
-	}
-	rows := make([]row, 0, like.Len())
+// prefixRow is a row of one of the two maps of the ipcache.
+type prefixRow struct {
+	key   prefix
+	value abi.IPCacheValue
+}
+
+// readPrefixes reads both maps, and sorts the rows. It expects about this many.
+func readPrefixes(ctx context.Context, m Maps, about int) ([]prefixRow, error) {
+	rows := make([]prefixRow, 0, about)
 	err := readAll(ctx, m.IPCacheLPM, func() { rows = rows[:0] }, func(keys []prefix, values []abi.IPCacheValue) {
 		for i, k := range keys {
-			rows = append(rows, row{k, values[i]})
+			rows = append(rows, prefixRow{k, values[i]})
 		}
 	})
 	if err != nil {
@@ -190,13 +192,18 @@ func readPrefixes(ctx context.Context, m Maps, like *prefixTable) (*prefixRows, 
 	ranges := len(rows)
 	err = readAll(ctx, m.IPCache, func() { rows = rows[:ranges] }, func(keys []abi.IPCacheKey, values []abi.IPCacheValue) {
 		for i, k := range keys {
-			rows = append(rows, row{prefix{PrefixLen: fullLength, Addr: k.Addr}, values[i]})
+			rows = append(rows, prefixRow{prefix{PrefixLen: fullLength, Addr: k.Addr}, values[i]})
 		}
 	})
 	if err != nil {
 		return nil, err
 	}
-	slices.SortFunc(rows, func(a, b row) int { return comparePrefixes(a.key, b.key) })
+	slices.SortFunc(rows, func(a, b prefixRow) int { return comparePrefixes(a.key, b.key) })
+	return rows, nil
+}
+
+// prefixRowsOf stores sorted rows as their differences from a table.
+func prefixRowsOf(rows []prefixRow, like *prefixTable) *prefixRows {
 	r := &prefixRows{table: like, other: make(map[prefix]abi.IPCacheValue), missing: make(map[prefix]struct{})}
 	for _, x := range rows {
 		r.lengths[x.key.PrefixLen]++
@@ -215,7 +222,7 @@ func readPrefixes(ctx context.Context, m Maps, like *prefixTable) (*prefixRows, 
 			r.missing[p] = struct{}{}
 		}
 	})
-	return r, nil
+	return r
 }
 
 // eachDifference compares a table with other rows, which next returns in the same order. It

@@ -21,11 +21,18 @@ type rows struct {
 }
 
 // readRows reads all maps. It needs less memory if most rows of the ipcache are as in like.
-func readRows(ctx context.Context, m Maps, like *prefixTable) (r *rows, err error) {
-	r = new(rows)
-	if r.prefixes, err = readPrefixes(ctx, m, like); err != nil {
-		return nil, err
+func readRows(ctx context.Context, m Maps, like *prefixTable) (*rows, error) {
+	return readRowsWith(ctx, m, like, nil)
+}
+
+// readRowsWith is readRows for a caller that may have the result of readPrefixes already.
+func readRowsWith(ctx context.Context, m Maps, like *prefixTable, prefixes []prefixRow) (r *rows, err error) {
+	if prefixes == nil {
+		if prefixes, err = readPrefixes(ctx, m, like.Len()); err != nil {
+			return nil, err
+		}
 	}
+	r = &rows{prefixes: prefixRowsOf(prefixes, like)}
 	if r.endpoints, err = m.Endpoints.Rows(ctx); err != nil {
 		return nil, err
 	}

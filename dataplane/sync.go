@@ -47,9 +47,10 @@ import (
 type Syncer struct {
 	maps Maps
 
-	mu   sync.Mutex
-	have *rows // nil: unknown, must be read
-	held held  // from the last Sync without an error
+	mu    sync.Mutex
+	have  *rows       // nil: unknown, must be read
+	ahead []prefixRow // from ReadAhead, until the next Sync
+	held  held        // from the last Sync without an error
 	// left is the change whose step 7 is still to do; nil: none.
 	left *change
 	// pending is a partial change whose policy and class rows are in the maps, but not in
@@ -66,6 +67,16 @@ type Syncer struct {
 // NewSyncer returns a Syncer that has not read the maps yet.
 func NewSyncer(m Maps) *Syncer {
 	return &Syncer{maps: m.noted(), released: map[abi.BackendKey]struct{}{}}
+}
+
+// ReadAhead reads the largest maps for the first Sync. Call it while the first tables are computed.
+// If it fails, Sync reads them again.
+func (s *Syncer) ReadAhead(ctx context.Context) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.have == nil {
+		s.ahead, _ = readPrefixes(ctx, s.maps, 0)
+	}
 }
 
 // Forget makes the next Sync read the maps again and repair differences.
@@ -200,7 +211,8 @@ func (s *Syncer) enforce(ctx context.Context, desired *projections.Tables, delta
 	// After a crash, a change may be complete except for its generations.
 	first := s.have == nil
 	if first {
-		have, err := readRows(ctx, s.maps, &desired.IPCache)
+		have, err := readRowsWith(ctx, s.maps, &desired.IPCache, s.ahead)
+		s.ahead = nil
 		if err != nil {
 			return Stats{}, err
 		}

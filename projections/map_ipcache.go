@@ -1,7 +1,6 @@
 package projections
 
 import (
-	"bytes"
 	"cmp"
 	"fmt"
 	"net/netip"
@@ -68,5 +67,5 @@ func lessPrefix(a, b Prefix) bool {
 	if a.PrefixLen != b.PrefixLen {
 		return before32(a.PrefixLen, b.PrefixLen)
 	}
-	return bytes.Compare(a.Addr[:], b.Addr[:]) < 0
+	return a.Addr.Compare(&b.Addr) < 0
 }

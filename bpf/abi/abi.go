@@ -6,6 +6,7 @@
 package abi
 
 import (
+	"cmp"
 	"encoding/binary"
 	"net/netip"
 )
@@ -153,6 +154,16 @@ type Addr [16]byte
 
 // AddrFrom converts a valid address.
 func AddrFrom(a netip.Addr) Addr { return a.As16() }
+
+// Compare orders addresses by their bytes. It is faster than bytes.Compare, which matters for
+// tables with hundreds of thousands of addresses.
+func (a *Addr) Compare(b *Addr) int {
+	x, y := binary.BigEndian.Uint64(a[:8]), binary.BigEndian.Uint64(b[:8])
+	if x == y {
+		x, y = binary.BigEndian.Uint64(a[8:]), binary.BigEndian.Uint64(b[8:])
+	}
+	return cmp.Compare(x, y)
+}
 
 // Addr converts the address back. An IPv4 address is returned as IPv4.
 func (a Addr) Addr() netip.Addr { return netip.AddrFrom16(a).Unmap() }

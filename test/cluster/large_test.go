@@ -1,19 +1,20 @@
 package cluster
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"flag"
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
 	"time"
 
 	"connectrpc.com/connect"
+	"golang.org/x/sys/unix"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/cluster"
@@ -69,23 +70,27 @@ func BenchmarkLargeCluster(b *testing.B) {
 			during()
 			return cpuOf(b, pid) - before
 		}
-		const pods = 100
-		began = time.Now()
-		busy := cost(func() {
-			for i := range pods {
-				add := &varvev1.AddEndpointRequest{Name: "pod", Netns: pod.Path(), Labels: map[string]string{"app": fmt.Sprint("app", i%7)}}
-				if _, err := founder.Client.Endpoints.Add(b.Context(), connect.NewRequest(add)); err != nil {
+		// The agent also checks the kernel and probes other nodes. That happens during few changes, so the
+		// median leaves it out.
+		var costs []time.Duration
+		for i := range 400 {
+			costs = append(costs, cost(func() {
+				if i%2 == 0 {
+					add := &varvev1.AddEndpointRequest{Name: "pod", Netns: pod.Path(), Labels: map[string]string{"app": fmt.Sprint("app", i%7)}}
+					_, err = founder.Client.Endpoints.Add(b.Context(), connect.NewRequest(add))
+				} else {
+					_, err = founder.Client.Endpoints.Delete(b.Context(), connect.NewRequest(&varvev1.DeleteEndpointRequest{Name: "pod"}))
+				}
+				if err != nil {
 					b.Fatal(err)
 				}
-				if _, err := founder.Client.Endpoints.Delete(b.Context(), connect.NewRequest(&varvev1.DeleteEndpointRequest{Name: "pod"})); err != nil {
-					b.Fatal(err)
-				}
-			}
-		})
-		took := time.Since(began)
-		idle := cost(func() { time.Sleep(took) })
-		b.Logf("%d pods came and went in %s: %s of CPU; as long without any: %s", pods, took.Round(time.Millisecond), busy, idle)
-		b.ReportMetric(float64((busy-idle).Microseconds())/pods/2, "us/pod")
+				time.Sleep(15 * time.Millisecond) // until the worker has it in force
+			}))
+		}
+		slices.Sort(costs)
+		b.ReportMetric(float64(costs[len(costs)/2].Microseconds()), "us/pod")
+		const idle = 10 * time.Second
+		b.ReportMetric(100*float64(cost(func() { time.Sleep(idle) }))/float64(idle), "%cpu-idle")
 		b.ReportMetric(float64(memoryOf(b, pid, "VmRSS"))/1024, "MiB/rss")
 		b.ReportMetric(float64(memoryOf(b, pid, "VmHWM"))/1024, "MiB/highest")
 	}
@@ -151,20 +156,11 @@ func writeLarge(ctx context.Context, dir string) (err error) {
 // cpuOf returns the processor time of a process, including its ended threads.
 func cpuOf(b *testing.B, pid int) time.Duration {
 	b.Helper()
-	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-	if err != nil {
+	var used unix.Timespec
+	if err := unix.ClockGettime(int32(^pid<<3|2), &used); err != nil { // as clock_getcpuclockid(3) computes it
 		b.Fatal(err)
 	}
-	fields := strings.Fields(string(text[bytes.LastIndexByte(text, ')')+2:]))
-	ticks := 0 // hundredths of a second, in user and in system mode
-	for _, f := range fields[11:13] {
-		n, err := strconv.Atoi(f)
-		if err != nil {
-			b.Fatal(err)
-		}
-		ticks += n
-	}
-	return time.Duration(ticks) * 10 * time.Millisecond
+	return time.Duration(used.Nano())
 }
 
 // memoryOf returns a number from /proc/PID/status, in kB.
