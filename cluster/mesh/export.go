@@ -12,20 +12,20 @@ import (
 	"github.com/varve-net/varve/service/clusterset"
 )
 
-// pieceFacts is how many endpoints or backends a piece of an export may have, so that it fits into an event.
-const pieceFacts = 1000
+// pieceObjects is how many endpoints or backends a piece of an export may have, so that it fits into an event.
+const pieceObjects = 1000
 
-// factOfLabels is how many bytes of labels count as one more endpoint.
-const factOfLabels = 512
+// labelBytes is how many bytes of labels count as one more endpoint.
+const labelBytes = 512
 
 // export collects what another cluster may know of a View. It has only objects of this cluster, since other
 // clusters send their own.
 type export struct {
-	view   fsm.View
-	to     *fsm.Cluster // the receiving cluster; nil: no restrictions
-	pieces []*eventpb.ClusterChanged
-	facts  int            // in the last piece
-	labels map[uint32]int // indexes of identities in the last piece
+	view    fsm.View
+	to      *fsm.Cluster // the receiving cluster; nil: no restrictions
+	pieces  []*eventpb.ClusterChanged
+	objects int            // in the last piece
+	labels  map[uint32]int // indexes of identities in the last piece
 }
 
 func newExport(v fsm.View, to *fsm.Cluster) *export {
@@ -38,15 +38,15 @@ func newExport(v fsm.View, to *fsm.Cluster) *export {
 func (x *export) next() {
 	chain := x.view.Chain()
 	x.pieces = append(x.pieces, &eventpb.ClusterChanged{Revision: uint64(x.view.Revision()), Chain: chain[:]})
-	x.facts, x.labels = 0, map[uint32]int{}
+	x.objects, x.labels = 0, map[uint32]int{}
 }
 
 // piece returns a piece that has room.
 func (x *export) piece() *eventpb.ClusterChanged {
-	if x.facts >= pieceFacts {
+	if x.objects >= pieceObjects {
 		x.next()
 	}
-	x.facts++
+	x.objects++
 	return x.pieces[len(x.pieces)-1]
 }
 
@@ -218,7 +218,7 @@ func (x *export) endpoint(ref fsm.EndpointRef) {
 		for _, l := range identity.Labels {
 			set.Labels = append(set.Labels, l.String())
 		}
-		x.facts += set.SizeVT() / factOfLabels
+		x.objects += set.SizeVT() / labelBytes
 		p.Identities = append(p.Identities, set)
 	}
 	pb := &eventpb.RemoteEndpoint{
@@ -274,7 +274,7 @@ func (x *export) list(ref fsm.BackendsRef) {
 	}
 	var now *eventpb.BackendsChanged
 	for b := range x.view.BackendsIn(ref) {
-		if now == nil || len(now.Changed) == pieceFacts {
+		if now == nil || len(now.Changed) == pieceObjects {
 			x.next()
 			p := x.piece()
 			now = &eventpb.BackendsChanged{Ref: name, Service: l.Service, Ports: portsOf(l), Replace: now == nil}

@@ -20,13 +20,13 @@ import (
 // readEvery is how often the files with the clusters to connect are read.
 const readEvery = 5 * time.Second
 
-// ParseFacts parses the output of `varve clustermesh describe`.
-func ParseFacts(text []byte) (*varvev1.ClusterFacts, error) {
-	facts := new(varvev1.ClusterFacts)
-	if err := (protojson.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(text, facts); err != nil {
+// ParseDescription parses the output of `varve clustermesh describe`.
+func ParseDescription(text []byte) (*varvev1.ClusterFacts, error) {
+	described := new(varvev1.ClusterFacts)
+	if err := (protojson.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(text, described); err != nil {
 		return nil, fmt.Errorf("is not the output of `varve clustermesh describe`: %w", err)
 	}
-	return facts, nil
+	return described, nil
 }
 
 // connectFiles connects the clusters that are described in the files of a folder. The name of a file is the
@@ -55,15 +55,15 @@ func (m *Mesh) connectFile(ctx context.Context, file string) error {
 	if err != nil {
 		return err
 	}
-	facts, err := ParseFacts(text)
+	described, err := ParseDescription(text)
 	if err != nil {
 		return err
 	}
 	name := strings.TrimSuffix(file, ".json")
-	if facts.Name == m.Cluster && name == m.Cluster {
+	if described.Name == m.Cluster && name == m.Cluster {
 		return nil // this cluster itself: all clusters may use the same Secret
 	}
-	want := &eventpb.ClusterConnected{Name: name, OwnName: facts.Name, Authority: facts.Authority, Addresses: facts.Addresses, Ranges: facts.Ranges}
+	want := &eventpb.ClusterConnected{Name: name, OwnName: described.Name, Authority: described.Authority, Addresses: described.Addresses, Ranges: described.Ranges}
 	if x, ok := m.Log.View().RemoteCluster(name); ok {
 		if want.Namespaces = x.Namespaces; proto.Equal(x.PB(), want) {
 			return nil

@@ -60,16 +60,16 @@ type pace struct {
 }
 
 // take returns how long the cluster has to wait before its next change.
-func (p *pace) take(facts int, now time.Time) time.Duration {
-	p.used = max(0, p.used-now.Sub(p.at).Seconds()*perSecond) + float64(facts)
+func (p *pace) take(objects int, now time.Time) time.Duration {
+	p.used = max(0, p.used-now.Sub(p.at).Seconds()*perSecond) + float64(objects)
 	p.at = now
 	return time.Duration(max(0, p.used-burst) / perSecond * float64(time.Second))
 }
 
 // slowDown waits if the cluster has changed too many objects. Changes that arrive meanwhile are appended as
 // one difference.
-func (f *follower) slowDown(ctx context.Context, m *varvev1.FollowClusterResponse, facts int) error {
-	for pause := f.pace.take(facts, time.Now()); pause > 0; pause = f.pace.take(0, time.Now()) {
+func (f *follower) slowDown(ctx context.Context, m *varvev1.FollowClusterResponse, objects int) error {
+	for pause := f.pace.take(objects, time.Now()); pause > 0; pause = f.pace.take(0, time.Now()) {
 		f.set(func(s *Status) {
 			s.Heard, s.Lag = time.Now(), f.lag(m)
 			s.Problems = slices.Concat(f.past, f.refused, []string{fmt.Sprintf("it changes more than %d objects a second, so changes are applied later", perSecond)})

@@ -57,8 +57,8 @@ const (
 	// The leader pauses before each append: for rest, and restEach for each object.
 	rest, restEach = 5 * time.Millisecond, 50 * time.Microsecond
 	// A cluster may change burst objects at once, and after that perSecond objects a second. Objects larger
-	// than factBytes count as several.
-	burst, perSecond, factBytes = 200_000, 1000, 256
+	// than objectBytes count as several.
+	burst, perSecond, objectBytes = 200_000, 1000, 256
 	// Repeated objects cause no append, but they have to be compared. So each message counts as one object,
 	// and as one more for each saidBytes. A message that repeats everything counts as saidAll objects, and as
 	// one more for each saidEach objects in it.
@@ -443,7 +443,7 @@ func (l *link) addresses() []string {
 // follower is the state of a link while it is connected.
 type follower struct {
 	*link
-	facts    *facts
+	mirror   *mirror
 	complete bool
 	offered  time.Time // when all objects were last compared with the log
 	received int       // bytes of the last message
@@ -468,31 +468,31 @@ func (f *follower) lag(m *varvev1.FollowClusterResponse) time.Duration {
 func (f *follower) hear(ctx context.Context, m *varvev1.FollowClusterResponse) error {
 	f.lag(m)
 	if m.Begins {
-		f.facts, f.complete, f.past = newFacts(), false, nil
+		f.mirror, f.complete, f.past = newMirror(), false, nil
 		if m.OtherPast {
 			f.past = []string{"its past has changed, probably because it was restored from a backup; its current state is used"}
 			f.Logger.Warn("the past of another cluster has changed; was it restored from a backup?", "cluster", f.to.Name)
 		}
 	}
-	if f.facts == nil || m.Changed == nil || len(m.Changed.Chain) != len(log.Hash{}) {
+	if f.mirror == nil || m.Changed == nil || len(m.Changed.Chain) != len(log.Hash{}) {
 		return errors.New("the other cluster has sent an invalid message")
 	}
 	if m.Changed.Revision < f.revision {
 		return fmt.Errorf("the other cluster went back from revision %d to %d while it was followed", f.revision, m.Changed.Revision)
 	}
 	f.revision = m.Changed.Revision
-	touched, err := f.facts.take(m.Changed, f.to.OwnName, f.to.Name)
+	touched, err := f.mirror.take(m.Changed, f.to.OwnName, f.to.Name)
 	if err != nil {
 		return err
 	}
-	if err := f.admit(f.link, f.facts.weight); err != nil {
+	if err := f.admit(f.link, f.mirror.weight); err != nil {
 		return err
 	}
 	f.complete = f.complete || m.Complete
 	f.set(func(s *Status) { s.Heard = time.Now() })
 	said := 1 + f.received/saidBytes
 	if m.Complete {
-		said += saidAll + f.facts.count()/saidEach
+		said += saidAll + f.mirror.count()/saidEach
 	}
 	if err := f.slowDown(ctx, m, said); err != nil {
 		return err
@@ -507,20 +507,20 @@ func (f *follower) hear(ctx context.Context, m *varvev1.FollowClusterResponse) e
 	}
 	whole := m.Complete || time.Since(f.offered) > offerAgain
 	if whole {
-		touched, f.offered = f.facts.everything(view, f.to.Name), time.Now()
+		touched, f.offered = f.mirror.everything(view, f.to.Name), time.Now()
 	}
 	identities := view.RemoteIdentities()
-	for _, c := range f.facts.difference(view, f.to.Name, touched) {
+	for _, c := range f.mirror.difference(view, f.to.Name, touched) {
 		c.Name, c.Revision, c.Chain = f.to.Name, m.Changed.Revision, m.Changed.Chain
 		if err := f.append(ctx, &eventpb.Event{Payload: &eventpb.Event_ClusterChanged{ClusterChanged: c}}); err != nil {
 			return fmt.Errorf("its changes cannot be recorded: %w", err)
 		}
-		facts := len(c.Endpoints) + len(c.Nodes) + len(c.Backends)
-		if err := wait(ctx, rest+time.Duration(facts)*restEach); err != nil {
+		objects := len(c.Endpoints) + len(c.Nodes) + len(c.Backends)
+		if err := wait(ctx, rest+time.Duration(objects)*restEach); err != nil {
 			return err
 		}
 		now := f.Log.View().RemoteIdentities()
-		if err := f.slowDown(ctx, m, max(facts, c.SizeVT()/factBytes)+newLabels*max(0, now-identities)); err != nil {
+		if err := f.slowDown(ctx, m, max(objects, c.SizeVT()/objectBytes)+newLabels*max(0, now-identities)); err != nil {
 			return err
 		}
 		identities = now
@@ -529,7 +529,7 @@ func (f *follower) hear(ctx context.Context, m *varvev1.FollowClusterResponse) e
 		f.check(ctx, false)
 	}
 	if refused := []string(nil); whole || !isEmpty(m.Changed) {
-		if refused = f.facts.refused(f.Log.View(), x, touched); whole || len(refused) > 0 {
+		if refused = f.mirror.refused(f.Log.View(), x, touched); whole || len(refused) > 0 {
 			f.refused = refused
 		}
 	}

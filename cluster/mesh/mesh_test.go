@@ -273,9 +273,9 @@ func TestPace(t *testing.T) {
 	var p pace
 	now := time.Unix(1, 0)
 	for _, c := range []struct {
-		after time.Duration
-		facts int
-		wait  time.Duration
+		after   time.Duration
+		objects int
+		wait    time.Duration
 	}{
 		{0, burst, 0},
 		{0, perSecond, time.Second},
@@ -284,8 +284,8 @@ func TestPace(t *testing.T) {
 		{time.Hour, burst, 0},
 	} {
 		now = now.Add(c.after)
-		if got := p.take(c.facts, now); got != c.wait {
-			t.Errorf("%d facts after %s: wait for %s, want %s", c.facts, c.after, got, c.wait)
+		if got := p.take(c.objects, now); got != c.wait {
+			t.Errorf("%d objects after %s: wait for %s, want %s", c.objects, c.after, got, c.wait)
 		}
 	}
 }

@@ -82,7 +82,7 @@ other one (-f).`,
 				if err != nil {
 					return err
 				}
-				if req.Facts, err = mesh.ParseFacts(text); err != nil {
+				if req.Facts, err = mesh.ParseDescription(text); err != nil {
 					return fmt.Errorf("%s: %w", file, err)
 				}
 			} else {

@@ -16,9 +16,9 @@ import (
 	"github.com/varve-net/varve/policy"
 )
 
-// facts has everything that another cluster has sent, in the form of this cluster's log. The leader appends
-// the difference between facts and log.
-type facts struct {
+// mirror has everything that another cluster has sent, in the form of this cluster's log. The leader appends
+// the difference between mirror and log.
+type mirror struct {
 	nodes     map[string]*eventpb.RemoteNode
 	endpoints map[fsm.EndpointRef]*endpoint
 	lists     map[fsm.BackendsRef]*list
@@ -60,8 +60,8 @@ func (l *list) addresses() map[string]bool {
 	return all
 }
 
-func newFacts() *facts {
-	return &facts{
+func newMirror() *mirror {
+	return &mirror{
 		nodes: map[string]*eventpb.RemoteNode{}, endpoints: map[fsm.EndpointRef]*endpoint{}, lists: map[fsm.BackendsRef]*list{}, exports: map[fsm.ServiceRef]*eventpb.ServiceExport{},
 	}
 }
@@ -73,29 +73,29 @@ const (
 	maxExports   = 10_000
 )
 
-// factOverhead is the approximate memory for one object in addition to its message, in bytes.
-const factOverhead = 500
+// objectOverhead is the approximate memory for one object in addition to its message, in bytes.
+const objectOverhead = 500
 
 // keep replaces an object, or removes it if the new one is nil, and updates the total size.
 func keep[K comparable, V interface {
 	comparable
 	SizeVT() int
-}](f *facts, in map[K]V, at K, fact V) {
+}](m *mirror, in map[K]V, at K, object V) {
 	if old, ok := in[at]; ok {
-		f.weight.Bytes -= factOverhead + old.SizeVT()
+		m.weight.Bytes -= objectOverhead + old.SizeVT()
 	}
 	var none V
-	if fact == none {
+	if object == none {
 		delete(in, at)
 		return
 	}
-	in[at] = fact
-	f.weight.Bytes += factOverhead + fact.SizeVT()
+	in[at] = object
+	m.weight.Bytes += objectOverhead + object.SizeVT()
 }
 
 // count returns the number of objects.
-func (f *facts) count() int {
-	return len(f.nodes) + len(f.endpoints) + len(f.lists) + len(f.exports) + f.weight.Backends
+func (m *mirror) count() int {
+	return len(m.nodes) + len(m.endpoints) + len(m.lists) + len(m.exports) + m.weight.Backends
 }
 
 // touched has the names of the objects in a message.
@@ -112,24 +112,24 @@ func newTouched() touched {
 
 // take stores the objects of a message. own is the other cluster's own name, which is in its workloads'
 // labels, and name its name here.
-func (f *facts) take(c *eventpb.ClusterChanged, own, name string) (touched, error) {
+func (m *mirror) take(c *eventpb.ClusterChanged, own, name string) (touched, error) {
 	t := newTouched()
 	for _, ref := range c.BackendsRemoved {
 		at := fsm.BackendsRef{Namespace: ref.GetNamespace(), Name: ref.GetName()}
-		f.dropList(at)
+		m.dropList(at)
 		t.backends[at] = nil
 	}
 	for _, ref := range c.EndpointsRemoved {
 		at := fsm.EndpointRef{Namespace: ref.GetNamespace(), Name: ref.GetName()}
-		f.putEndpoint(at, nil)
+		m.putEndpoint(at, nil)
 		t.endpoints[at] = true
 	}
 	for _, n := range c.NodesRemoved {
-		keep(f, f.nodes, n, nil)
+		keep(m, m.nodes, n, nil)
 		t.nodes[n] = true
 	}
 	for _, n := range c.Nodes {
-		keep(f, f.nodes, n.GetName(), n)
+		keep(m, m.nodes, n.GetName(), n)
 		t.nodes[n.GetName()] = true
 	}
 	labels := make([][]string, len(c.Identities))
@@ -144,66 +144,66 @@ func (f *facts) take(c *eventpb.ClusterChanged, own, name string) (touched, erro
 			return t, errors.New("an endpoint without labels")
 		}
 		at := fsm.EndpointRef{Namespace: e.GetRef().GetNamespace(), Name: e.GetRef().GetName()}
-		f.putEndpoint(at, &endpoint{e, labels[e.GetIdentity()]})
+		m.putEndpoint(at, &endpoint{e, labels[e.GetIdentity()]})
 		t.endpoints[at] = true
 	}
 	for _, b := range c.Backends {
-		f.takeBackends(b, t)
+		m.takeBackends(b, t)
 	}
 	for _, ref := range c.ExportsRemoved {
-		keep(f, f.exports, serviceOf(ref), nil)
+		keep(m, m.exports, serviceOf(ref), nil)
 		t.exports[serviceOf(ref)] = true
 	}
 	for _, e := range c.Exports {
-		keep(f, f.exports, serviceOf(e.GetService().GetRef()), e)
+		keep(m, m.exports, serviceOf(e.GetService().GetRef()), e)
 		t.exports[serviceOf(e.GetService().GetRef())] = true
 	}
-	f.weight.Exports = len(f.exports)
-	if len(f.nodes) > maxNodes || len(f.endpoints) > maxEndpoints || len(f.exports) > maxExports {
-		return t, fmt.Errorf("it has sent %d nodes, %d endpoints and %d exported services, which is above the limit for one cluster", len(f.nodes), len(f.endpoints), len(f.exports))
+	m.weight.Exports = len(m.exports)
+	if len(m.nodes) > maxNodes || len(m.endpoints) > maxEndpoints || len(m.exports) > maxExports {
+		return t, fmt.Errorf("it has sent %d nodes, %d endpoints and %d exported services, which is above the limit for one cluster", len(m.nodes), len(m.endpoints), len(m.exports))
 	}
 	return t, nil
 }
 
-func (f *facts) putEndpoint(at fsm.EndpointRef, e *endpoint) {
-	if old := f.endpoints[at]; old != nil {
-		f.weight.Addresses -= len(old.Addresses)
+func (m *mirror) putEndpoint(at fsm.EndpointRef, e *endpoint) {
+	if old := m.endpoints[at]; old != nil {
+		m.weight.Addresses -= len(old.Addresses)
 	}
 	if e != nil {
-		f.weight.Addresses += len(e.Addresses)
+		m.weight.Addresses += len(e.Addresses)
 	}
-	keep(f, f.endpoints, at, e)
+	keep(m, m.endpoints, at, e)
 }
 
-func (f *facts) dropList(at fsm.BackendsRef) {
-	l := f.lists[at]
+func (m *mirror) dropList(at fsm.BackendsRef) {
+	l := m.lists[at]
 	if l == nil {
 		return
 	}
-	f.weight.Backends -= l.rows()
+	m.weight.Backends -= l.rows()
 	for a := range l.backends {
-		keep(f, l.backends, a, nil)
+		keep(m, l.backends, a, nil)
 	}
-	keep(f, f.lists, at, nil)
+	keep(m, m.lists, at, nil)
 }
 
 func serviceOf(ref *eventpb.ServiceRef) fsm.ServiceRef {
 	return fsm.ServiceRef{Namespace: ref.GetNamespace(), Name: ref.GetName()}
 }
 
-func (f *facts) takeBackends(b *eventpb.BackendsChanged, t touched) {
+func (m *mirror) takeBackends(b *eventpb.BackendsChanged, t touched) {
 	at := fsm.BackendsRef{Namespace: b.GetRef().GetNamespace(), Name: b.GetRef().GetName()}
 	if b.Replace {
-		f.dropList(at)
+		m.dropList(at)
 	}
 	l := &list{service: b.Service, ports: b.Ports}
-	if old := f.lists[at]; old != nil {
-		f.weight.Backends -= old.rows()
+	if old := m.lists[at]; old != nil {
+		m.weight.Backends -= old.rows()
 		l.backends = old.backends
 	} else {
 		l.backends, t.backends[at] = map[string]*eventpb.Backend{}, nil
 	}
-	keep(f, f.lists, at, l)
+	keep(m, m.lists, at, l)
 	some, all := t.backends[at], false
 	if some == nil {
 		if _, all = t.backends[at]; !all {
@@ -212,18 +212,18 @@ func (f *facts) takeBackends(b *eventpb.BackendsChanged, t touched) {
 		}
 	}
 	for _, a := range b.Removed {
-		keep(f, l.backends, string(a), nil)
+		keep(m, l.backends, string(a), nil)
 		if !all {
 			some[string(a)] = true
 		}
 	}
 	for _, x := range b.Changed {
-		keep(f, l.backends, string(x.GetAddress()), x)
+		keep(m, l.backends, string(x.GetAddress()), x)
 		if !all {
 			some[string(x.GetAddress())] = true
 		}
 	}
-	f.weight.Backends += l.rows()
+	m.weight.Backends += l.rows()
 }
 
 // renamed replaces the cluster's own name in a workload's labels by its name here.
@@ -246,17 +246,17 @@ func renamed(labels []string, own, name string) ([]string, error) {
 	return texts, nil
 }
 
-// everything returns the names of all objects of the cluster, in f and in the log.
-func (f *facts) everything(v fsm.View, cluster string) touched {
+// everything returns the names of all objects of the cluster, in m and in the log.
+func (m *mirror) everything(v fsm.View, cluster string) touched {
 	t := newTouched()
 	prefix := cluster + "/"
-	for n := range f.nodes {
+	for n := range m.nodes {
 		t.nodes[n] = true
 	}
-	for e := range f.endpoints {
+	for e := range m.endpoints {
 		t.endpoints[e] = true
 	}
-	for l := range f.lists {
+	for l := range m.lists {
 		t.backends[l] = nil
 	}
 	for n := range v.AllNodes() {
@@ -274,7 +274,7 @@ func (f *facts) everything(v fsm.View, cluster string) touched {
 			t.backends[fsm.BackendsRef{Namespace: l.Ref.Namespace, Name: strings.TrimPrefix(l.Ref.Name, prefix)}] = nil
 		}
 	}
-	for e := range f.exports {
+	for e := range m.exports {
 		t.exports[e] = true
 	}
 	for e := range v.Exports() {
@@ -285,25 +285,25 @@ func (f *facts) everything(v fsm.View, cluster string) touched {
 	return t
 }
 
-// difference returns the events after which the log is equal to f, for all touched objects. Removals come
+// difference returns the events after which the log is equal to m, for all touched objects. Removals come
 // first, so that their addresses can be used again. No event is larger than the log accepts.
-func (f *facts) difference(v fsm.View, cluster string, t touched) []*eventpb.ClusterChanged {
-	d := diff{facts: f, view: v, cluster: cluster}
+func (m *mirror) difference(v fsm.View, cluster string, t touched) []*eventpb.ClusterChanged {
+	d := diff{mirror: m, view: v, cluster: cluster}
 	gone := d.add()
 	for _, ref := range sorted(t.backends, compareLists) {
-		if _, known := v.BackendList(d.list(ref)); known && f.lists[ref] == nil {
+		if _, known := v.BackendList(d.list(ref)); known && m.lists[ref] == nil {
 			gone.BackendsRemoved = append(gone.BackendsRemoved, &eventpb.BackendsRef{Namespace: ref.Namespace, Name: ref.Name})
 		}
 	}
 	for _, ref := range sorted(t.endpoints, compareEndpoints) {
-		e := f.endpoints[ref]
+		e := m.endpoints[ref]
 		if has, known := v.Endpoint(d.endpoint(ref)); known && (e == nil || !sameAddresses(e.Addresses, has.IPv4, has.IPv6)) {
 			gone.EndpointsRemoved = append(gone.EndpointsRemoved, &eventpb.EndpointRef{Namespace: ref.Namespace, Name: ref.Name})
 			gone = d.room(len(gone.EndpointsRemoved))
 		}
 	}
 	for _, name := range sorted(t.nodes, strings.Compare) {
-		n, want := f.nodes[name]
+		n, want := m.nodes[name]
 		has, known := v.Node(cluster + "/" + name)
 		switch {
 		case !want && known:
@@ -316,11 +316,11 @@ func (f *facts) difference(v fsm.View, cluster string, t touched) []*eventpb.Clu
 	now := d.add()
 	identities, labels := map[string]int{}, 0 // bytes of them
 	for _, ref := range sorted(t.endpoints, compareEndpoints) {
-		e := f.endpoints[ref]
+		e := m.endpoints[ref]
 		if e == nil || d.hasEndpoint(ref, e) {
 			continue
 		}
-		if len(now.Endpoints) == pieceFacts || labels > log.MaxEventBytes/2 {
+		if len(now.Endpoints) == pieceObjects || labels > log.MaxEventBytes/2 {
 			now, labels = d.add(), 0
 			clear(identities)
 		}
@@ -337,13 +337,13 @@ func (f *facts) difference(v fsm.View, cluster string, t touched) []*eventpb.Clu
 		})
 	}
 	for _, ref := range sorted(t.backends, compareLists) {
-		if l := f.lists[ref]; l != nil {
+		if l := m.lists[ref]; l != nil {
 			d.backends(ref, l, t.backends[ref])
 		}
 	}
 	now = d.add()
 	for _, ref := range sorted(t.exports, compareServices) {
-		e := f.exports[ref]
+		e := m.exports[ref]
 		switch has, known := v.ExportOf(cluster, ref); {
 		case e == nil && known:
 			now.ExportsRemoved = append(now.ExportsRemoved, &eventpb.ServiceRef{Namespace: ref.Namespace, Name: ref.Name})
@@ -361,7 +361,7 @@ func isExport(has *fsm.Export, want *eventpb.ServiceExport) bool {
 
 // diff collects the events of a difference.
 type diff struct {
-	*facts
+	*mirror
 	view    fsm.View
 	cluster string
 	out     []*eventpb.ClusterChanged
@@ -375,7 +375,7 @@ func (d *diff) add() *eventpb.ClusterChanged {
 
 // room returns an event with room for another object. n is how many the last event has.
 func (d *diff) room(n int) *eventpb.ClusterChanged {
-	if n >= pieceFacts {
+	if n >= pieceObjects {
 		return d.add()
 	}
 	return d.out[len(d.out)-1]
@@ -437,7 +437,7 @@ func (d *diff) backends(ref fsm.BackendsRef, want *list, some map[string]bool) {
 		case b != nil && !(there && d.isBackend(old, b)):
 			change.Changed = append(change.Changed, b)
 		}
-		if len(change.Changed)+len(change.Removed) == pieceFacts {
+		if len(change.Changed)+len(change.Removed) == pieceObjects {
 			put()
 		}
 	}
@@ -505,7 +505,7 @@ func compareAddresses(a, b string) int {
 const maxNamed = 5
 
 // refused returns which touched objects the log has refused, and why.
-func (f *facts) refused(v fsm.View, x *fsm.Cluster, t touched) (out []string) {
+func (m *mirror) refused(v fsm.View, x *fsm.Cluster, t touched) (out []string) {
 	count := 0
 	refuse := func(format string, args ...any) {
 		if count++; count <= maxNamed {
@@ -513,20 +513,20 @@ func (f *facts) refused(v fsm.View, x *fsm.Cluster, t touched) (out []string) {
 		}
 	}
 	for _, name := range sorted(t.nodes, strings.Compare) {
-		if n := f.nodes[name]; n != nil {
+		if n := m.nodes[name]; n != nil {
 			if has, ok := v.Node(x.Name + "/" + name); !ok || !isNode(has, n) {
 				refuse("node %.80q: its ranges %.200q are not among those with which the cluster was connected, or another node has its address or range", name, strings.Join(n.EndpointCidrs, " "))
 			}
 		}
 	}
-	d := diff{facts: f, view: v, cluster: x.Name}
+	d := diff{mirror: m, view: v, cluster: x.Name}
 	for _, ref := range sorted(t.endpoints, compareEndpoints) {
-		if e := f.endpoints[ref]; e != nil && !d.hasEndpoint(ref, e) {
+		if e := m.endpoints[ref]; e != nil && !d.hasEndpoint(ref, e) {
 			refuse("endpoint %.160q: its address is not in its node's ranges, or another endpoint has it, or its labels are invalid", ref.String())
 		}
 	}
 	for _, ref := range sorted(t.backends, compareLists) {
-		l := f.lists[ref]
+		l := m.lists[ref]
 		if l == nil {
 			continue
 		}
@@ -544,7 +544,7 @@ func (f *facts) refused(v fsm.View, x *fsm.Cluster, t touched) (out []string) {
 		}
 	}
 	for _, ref := range sorted(t.exports, compareServices) {
-		if e := f.exports[ref]; e != nil {
+		if e := m.exports[ref]; e != nil {
 			if has, ok := v.ExportOf(x.Name, ref); !ok || !isExport(has, e) {
 				refuse("exported service %.160q: its description is invalid", ref.String())
 			}

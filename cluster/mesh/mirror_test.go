@@ -53,7 +53,7 @@ func (f fold) serve(global string) log.Outcome {
 type told struct {
 	from, to fold
 	was      fsm.View
-	facts    *facts
+	mirror   *mirror
 }
 
 func newTold(t interface{ Fatal(...any) }) *told {
@@ -73,20 +73,20 @@ func (f fold) connectWest() {
 // hear sends the newest changes to the listening cluster, and returns them.
 func (x *told) hear() (pieces []*eventpb.ClusterChanged) {
 	is, ok := x.from.View(), false
-	if x.facts != nil {
+	if x.mirror != nil {
 		pieces, ok = Since(x.was, is, nil)
 	}
 	if !ok {
-		pieces, x.facts = Whole(is, nil), newFacts()
+		pieces, x.mirror = Whole(is, nil), newMirror()
 	}
 	x.was = is
 	for _, p := range pieces {
-		t, err := x.facts.take(p, "default", "west")
+		t, err := x.mirror.take(p, "default", "west")
 		if err != nil {
 			x.to.t.Fatal(err)
 		}
 		if !ok {
-			t = x.facts.everything(x.to.View(), "west")
+			t = x.mirror.everything(x.to.View(), "west")
 		}
 		x.record(p, t)
 	}
@@ -94,7 +94,7 @@ func (x *told) hear() (pieces []*eventpb.ClusterChanged) {
 }
 
 func (x *told) record(p *eventpb.ClusterChanged, t touched) {
-	for _, c := range x.facts.difference(x.to.View(), "west", t) {
+	for _, c := range x.mirror.difference(x.to.View(), "west", t) {
 		c.Name, c.Revision, c.Chain = "west", p.Revision, p.Chain
 		if x.to.admin(&eventpb.Event{Payload: &eventpb.Event_ClusterChanged{ClusterChanged: c}}) != log.OutcomeApplied {
 			x.to.t.Fatal("what the cluster said was not applied")
@@ -152,7 +152,7 @@ func TestBothKnowTheSame(t *testing.T) {
 			case 6:
 				x.from.serve([]string{"true", "false"}[small("global", 1)])
 			case 7:
-				x.facts = nil // the connection was lost
+				x.mirror = nil // the connection was lost
 			default:
 				x.hear()
 			}
@@ -161,10 +161,10 @@ func TestBothKnowTheSame(t *testing.T) {
 		if got, want := summary(x.to.View(), "west"), summary(x.from.View(), ""); got != want {
 			t.Fatalf("there is\n%s\nand known is\n%s", want, got)
 		}
-		if more := x.facts.difference(x.to.View(), "west", x.facts.everything(x.to.View(), "west")); len(more) > 0 {
+		if more := x.mirror.difference(x.to.View(), "west", x.mirror.everything(x.to.View(), "west")); len(more) > 0 {
 			t.Fatalf("what is known is appended again: %v", more)
 		}
-		if one, _ := x.to.View().RemoteCluster("west"); len(x.facts.refused(x.to.View(), one, x.facts.everything(x.to.View(), "west"))) > 0 {
+		if one, _ := x.to.View().RemoteCluster("west"); len(x.mirror.refused(x.to.View(), one, x.mirror.everything(x.to.View(), "west"))) > 0 {
 			t.Fatal("something was refused")
 		}
 	})
@@ -203,13 +203,13 @@ func TestNonsenseIsNamed(t *testing.T) {
 		Identities: []*eventpb.LabelSet{{Labels: []string{"k8s:app=a"}}},
 		Endpoints:  []*eventpb.RemoteEndpoint{{Ref: &eventpb.EndpointRef{Namespace: "shop", Name: "thief"}, Node: "w1", Addresses: [][]byte{{8, 8, 8, 8}}}},
 	}
-	touched, err := x.facts.take(bad, "default", "west")
+	touched, err := x.mirror.take(bad, "default", "west")
 	if err != nil {
 		t.Fatal(err)
 	}
 	x.record(bad, touched)
 	one, _ := x.to.View().RemoteCluster("west")
-	refused := strings.Join(x.facts.refused(x.to.View(), one, touched), "\n")
+	refused := strings.Join(x.mirror.refused(x.to.View(), one, touched), "\n")
 	if !strings.Contains(refused, `node "all"`) || !strings.Contains(refused, `"shop/thief"`) {
 		t.Errorf("refused is\n%s", refused)
 	}
