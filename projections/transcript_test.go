@@ -4,24 +4,20 @@ import (
 	"flag"
 	"fmt"
 	"net/netip"
-	"os"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
 	"testing"
 
-	"github.com/google/go-cmp/cmp"
-
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/transcript"
 )
 
 var update = flag.Bool("update", false, "write what the transcripts in testdata give now; review the difference")
 
 // TestTranscripts runs the scripts in testdata/transcripts. Each changes a small cluster
-// and looks at node "one". A script has a command, lines that belong to it, "----", and the
-// expected answer up to an empty line.
+// and looks at node "one".
 //
 //	node NAME ADDRESS           a node joins
 //	pod NODE APP ADDRESS        adds an endpoint with the label app=APP, and names it pod01, pod02 ...
@@ -32,52 +28,16 @@ var update = flag.Bool("update", false, "write what the transcripts in testdata 
 // Each command except ask answers with the rows that were added to the BPF maps (+) or
 // removed (-), and the reasons for each row.
 func TestTranscripts(t *testing.T) {
-	files, err := filepath.Glob("testdata/transcripts/*.txt")
-	if err != nil || len(files) == 0 {
-		t.Fatal("no transcripts", err)
-	}
-	for _, file := range files {
-		t.Run(strings.TrimSuffix(filepath.Base(file), ".txt"), func(t *testing.T) {
-			want, err := os.ReadFile(file)
-			if err != nil {
-				t.Fatal(err)
-			}
-			got := play(t, string(want))
-			if *update {
-				if err := os.WriteFile(file, []byte(got), 0o600); err != nil {
-					t.Fatal(err)
-				}
-			} else if diff := cmp.Diff(string(want), got); diff != "" {
-				t.Errorf("%s (-want +got):\n%s", file, diff)
-			}
-		})
-	}
-}
-
-// play runs a transcript, and returns it with the present answers.
-func play(t *testing.T, script string) string {
-	t.Helper()
-	c, rows := newCluster(t), map[string]string{}
-	var out strings.Builder
-	for block := range strings.SplitSeq(strings.TrimSpace(script), "\n\n") {
-		said, _, has := strings.Cut(block, "\n----")
-		out.WriteString(said)
-		if has {
-			out.WriteString("\n----\n" + c.answer(said, rows))
-		}
-		out.WriteString("\n\n")
-	}
-	return strings.TrimRight(out.String(), "\n") + "\n"
+	transcript.Run(t, *update, func(t *testing.T) transcript.Answer {
+		c, rows := newCluster(t), map[string]string{}
+		return func(words []string, input string) string { return c.answer(words, input, rows) }
+	})
 }
 
 // answer runs a command. It compares the maps with rows, and updates rows.
-func (c *cluster) answer(said string, rows map[string]string) string {
+func (c *cluster) answer(words []string, input string, rows map[string]string) string {
 	c.t.Helper()
-	for strings.HasPrefix(said, "#") { // comments above the command
-		_, said, _ = strings.Cut(said, "\n")
-	}
-	line, input, _ := strings.Cut(said, "\n")
-	switch words := strings.Fields(line); words[0] {
+	switch words[0] {
 	case "node":
 		c.addNode(words[1], false, words[2:]...)
 	case "pod":
@@ -90,7 +50,7 @@ func (c *cluster) answer(said string, rows map[string]string) string {
 	case "ask":
 		return c.verdict(words[1], words[2], words[3])
 	default:
-		c.t.Fatalf("unknown command %q", line)
+		c.t.Fatalf("unknown command %q", words)
 	}
 	before := map[string]string{}
 	for row, cause := range rows {
