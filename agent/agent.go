@@ -411,14 +411,11 @@ func (n *node) enforce(ctx context.Context) (err error) {
 		}
 		return err
 	}
-	if err := n.kernel.RetireMaps(ctx); err != nil {
-		return err
-	}
-	n.onRun(n.growMaps)
 	n.met.Bootstrapped(phaseMaps, time.Since(n.began))
 	n.endpoints.Recover(ctx)
 	n.onRunQuietly(n.shipFacts)
-	return nil
+	n.onRun(n.growMaps)
+	return n.kernel.RetireMaps(ctx) // only now do IPVLAN slaves have the new programs
 }
 
 // observe starts reading the kernel's events, and passes them to the flow record and to `varve monitor`.

@@ -13,6 +13,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/varve-net/varve/internal/testns"
 )
 
 // Containers with IPVLAN interfaces must be able to connect to each other, to other nodes and to the outside,
@@ -89,10 +91,9 @@ func TestIPVLAN(t *testing.T) {
 		m.Agent.Kill()
 	}
 	w.speaks("without agents", a.NS, c.addrs[0])
-	if err := n1.Restart(); err != nil {
-		t.Fatal(err)
-	}
-	w.ready(n1)
+	stop := w.load(a.NS, c.addrs[0])
+	w.start(n1, append(ipvlan, "--bpf-policy-map-max=4096")...)
+	t.Logf("%d exchanges while the agent started and replaced its maps", stop())
 	w.speaks("after a restart", a.NS, c.addrs[0])
 	w.varve(n1, "endpoint", "delete", "a")
 	if out, err := a.NS.Output(t.Context(), "ip", "-br", "link"); err != nil || strings.Contains(out, "eth0") {
@@ -106,6 +107,12 @@ func TestIPVLAN(t *testing.T) {
 	for _, setting := range []string{"routing-mode: ", "enable-ipv4-masquerade, "} {
 		if !strings.Contains(n2.Agent.Log(), setting) {
 			t.Errorf("the agent ends without naming %s\n%s", setting, n2.Agent.Log())
+		}
+	}
+	w.varve(n2, "cleanup", "--yes", "--state-dir", n2.State(), "--bpf-root", filepath.Join(n2.Dir, "bpf"))
+	for _, ns := range []*testns.NS{n2.NS, c.NS} {
+		if out, err := ns.Output(t.Context(), "ip", "link", "show", "type", "ipvlan"); err != nil || strings.TrimSpace(out) != "" {
+			t.Errorf("cleanup leaves a slave in %s: %q, %v", ns.Name(), out, err)
 		}
 	}
 }

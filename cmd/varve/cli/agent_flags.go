@@ -167,7 +167,7 @@ func (f *agentFlags) sizeFlags(cmd *cobra.Command, cfg *agent.Config) {
 	flags.IntVar(&cfg.ConntrackMax, "bpf-ct-max", 0, "entries of each of the conntrack maps, one for IPv4 and one for IPv6 (0: the built-in size)")
 	flags.IntVar(&f.ctTCP, "bpf-ct-global-tcp-max", 0, "for settings of Cilium: conntrack entries for TCP; all protocols share the maps, so it is added to --bpf-ct-global-any-max")
 	flags.IntVar(&f.ctAny, "bpf-ct-global-any-max", 0, "for settings of Cilium: conntrack entries for other protocols; added to --bpf-ct-global-tcp-max")
-	flags.IntVar(&cfg.PolicyMax, "bpf-policy-map-max", 0, "entries of the policy map (0: the built-in size)")
+	flags.IntVar(&cfg.PolicyMax, "bpf-policy-map-max", 0, "entries of the policy map (0: it grows by itself)")
 	flags.IntVar(&cfg.FragmentsMax, "bpf-fragments-map-max", 0, "entries of the map of fragmented datagrams (0: the built-in size)")
 	flags.StringSliceVar(&f.mapMax, "bpf-map-max", nil, "entries of any map, as MAP=ENTRIES, repeatable: classes=1048576; see \"varve status\" for their names")
 }
