@@ -148,7 +148,6 @@ func (e *encryption) run(ctx context.Context) {
 			case <-ctx.Done():
 				return
 			case <-ticks.C:
-				e.read()
 				e.countErrors()
 				again = true
 			case <-e.wake:
@@ -198,7 +197,10 @@ func (e *encryption) step(ctx context.Context) error {
 
 // apply updates the kernel's IPsec from the log, and returns what to announce there.
 func (e *encryption) apply(ctx context.Context) (*eventpb.NodeEncrypted, error) {
+	// The file must not be older than the View. Otherwise a node would answer `encrypt rotate --now` with a
+	// key that the operator has just removed, because it is no longer secret.
 	e.stepped = e.view()
+	e.read()
 	out, err := e.keeper.Step(ctx, e.stepped, e.keys, int64(sinceBoot()))
 	e.mu.Lock()
 	for _, what := range out.Changed {
