@@ -452,10 +452,10 @@ static __always_inline bool may_be_frame(const struct __sk_buff *skb)
 }
 
 /*
- * Reports whether skb is an encrypted packet of this node's tunnel. The programs have nothing
- * to do for it: they see its content before it is encrypted, or after it is decrypted.
+ * Reports whether skb is an encrypted packet for this node. The programs have nothing to do for
+ * it: they see its content after it is decrypted.
  */
-static __always_inline bool is_sealed(const struct __sk_buff *skb, enum direction direction)
+static __always_inline bool is_sealed(const struct __sk_buff *skb)
 {
 	const struct ethernet *eth = packet_start(skb);
 	const struct ipv4 *ip = (const void *)(eth + 1);
@@ -465,7 +465,7 @@ static __always_inline bool is_sealed(const struct __sk_buff *skb, enum directio
 	    eth->type != bpf_htons(ETHERTYPE_IPV4))
 		return false;
 	f = framing_get();
-	return f.encrypted && f.ipv4 && f.ipv4 == (direction == DIR_INGRESS ? ip->dst : ip->src);
+	return f.encrypted && f.ipv4 && f.ipv4 == ip->dst;
 }
 
 /* With TC_ACT_UNSPEC, the next program of the hook gets the packet. */
@@ -476,7 +476,7 @@ SEC("tc") int uplink_in(struct __sk_buff *skb)
 
 	if (slaves)
 		set_mark(skb, MARK_OUTSIDE);
-	if (skb->pkt_type == PACKET_OTHERHOST || is_sealed(skb, DIR_INGRESS))
+	if (skb->pkt_type == PACKET_OTHERHOST || is_sealed(skb))
 		return TC_ACT_UNSPEC;
 	if (skb->vlan_present && ((skb->vlan_tci & VLAN_ID) || bpf_skb_vlan_pop(skb)))
 		return TC_ACT_UNSPEC; /* it comes again through the interface of its VLAN */
@@ -500,12 +500,10 @@ SEC("tc") int uplink_out(struct __sk_buff *skb)
 	struct packet p = { .direction = DIR_INGRESS, .ifindex = skb->ifindex };
 	int result;
 
-	if ((skb->mark & MARK_MASK) == MARK_STRAIGHT) { /* from native_send() */
+	if ((skb->mark & MARK_MASK) == MARK_STRAIGHT) { /* from send_to_node() */
 		set_mark(skb, 0);
 		return TC_ACT_UNSPEC;
 	}
-	if (is_sealed(skb, DIR_EGRESS))
-		return TC_ACT_UNSPEC;
 	remember_native(skb);
 	if ((!serves() && !skb->ingress_ifindex && !endpoint_find(LOOPBACK)) ||
 	    !parse_flow(skb, &p))

@@ -335,6 +335,7 @@ func ProxyAddress(endpoint uint32, v6 bool) netip.Addr {
 const (
 	MarkMask      = 0xf00
 	MarkToProxy   = 0x200
+	MarkStraight  = 0x400 // between nodes, and checked by the programs
 	MarkByTunnel  = 0x600
 	MarkServed    = 0x900
 	MarkFromProxy = 0xb00

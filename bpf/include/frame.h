@@ -30,7 +30,7 @@ struct frame {
 	__be32 vxlan;
 	__be32 vni;
 	struct ethernet inner;
-} __attribute__((packed));
+} __attribute__((packed, aligned(2))); /* without an alignment, clang accesses each byte singly */
 
 #define FRAME_MORE (sizeof(struct frame) - ETH_LEN) /* bytes that are added to a packet */
 
@@ -164,6 +164,8 @@ static __noinline int send_to_node(struct __sk_buff *skb, const struct packet *p
 		return sent;
 	if (address_tunnel(skb, node, &p->dst, 0))
 		return TC_ACT_OK;
+	if (framing_get().encrypted)
+		set_mark(skb, MARK_STRAIGHT); /* so that nftables recognizes the frame at once */
 	return bpf_redirect(o->ifindex, 0);
 }
 

@@ -5,8 +5,11 @@ import (
 	"slices"
 
 	"github.com/google/nftables"
+	"github.com/google/nftables/binaryutil"
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
+
+	"github.com/varve-net/varve/bpf/abi"
 )
 
 // Encrypted describes the packets that nodes send each other with IPsec.
@@ -21,6 +24,13 @@ type rule func(parts ...[]expr.Any)
 // leaveUntracked adds rules that keep packets of the encrypted tunnel out of connection tracking. Each node sees
 // every packet twice, before and after IPsec, so the kernel would look up four connections for each.
 func (e Encrypted) leaveUntracked(conn *nftables.Conn, table *nftables.Table, in, out rule) error {
+	if len(e.Nodes) > 0 { // a shortcut for what containers send
+		out([]expr.Any{
+			&expr.Meta{Key: expr.MetaKeyMARK, Register: 1},
+			&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: binaryutil.NativeEndian.PutUint32(abi.MarkStraight)},
+			&expr.Notrack{},
+		}, verdict(expr.VerdictAccept))
+	}
 	for _, family := range []struct {
 		set  string
 		kind nftables.SetDatatype

@@ -43,10 +43,7 @@ func TestIPsecCost(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, size := range []int{64, 1300} {
-		var mine, other time.Duration = time.Hour, time.Hour
-		for range 12 { // the least disturbed of each
-			mine, other = min(mine, ours(size)), min(other, theirs(size))
-		}
+		mine, other := ours(size), theirs(size)
 		ratio := float64(mine) / float64(other)
 		t.Logf("%d bytes: %d ns with varve, %d ns by the kernel's own tunnel: %.3f", size, mine, other, ratio)
 		if slices.Contains(strings.Fields(string(counted)), "icount") && ratio > most {
@@ -55,7 +52,8 @@ func TestIPsecCost(t *testing.T) {
 	}
 }
 
-// oneWay measures how long a datagram takes from one namespace to another.
+// oneWay measures how long a datagram takes from one namespace to another. It returns the median, because
+// timers and other processes add their instructions to some datagrams.
 func (w *testCluster) oneWay(from, to *testns.NS, addr netip.Addr) func(size int) time.Duration {
 	w.Helper()
 	at := &unix.SockaddrInet4{Port: 9, Addr: addr.As4()}
@@ -74,18 +72,19 @@ func (w *testCluster) oneWay(from, to *testns.NS, addr netip.Addr) func(size int
 	}
 	receiver, sender := open(to, unix.Bind), open(from, unix.Connect)
 	return func(size int) time.Duration {
-		const packets = 200
-		buf := make([]byte, size)
-		began := time.Now()
-		for range packets {
+		buf, took := make([]byte, size), make([]time.Duration, 2000)
+		for i := range took {
+			began := time.Now()
 			if _, err := unix.Write(sender, buf); err != nil {
 				w.Fatal(err)
 			}
 			if _, err := unix.Read(receiver, buf); err != nil {
 				w.Fatalf("a datagram from %s to %s: %v", from.Name(), addr, err)
 			}
+			took[i] = time.Since(began)
 		}
-		return time.Since(began) / packets
+		slices.Sort(took)
+		return took[len(took)/2]
 	}
 }
 
