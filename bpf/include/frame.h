@@ -5,8 +5,8 @@
  * stack, twice on each node. The frames are the same as those of the device, so each end
  * can use any of the two ways. The device still handles
  *
- *  - received packets that are longer than a frame (GSO): only the device can tell the kernel
- *    that the tunnel ends there,
+ *  - received packets that are longer than a frame (GSO), unless they are TCP and the kernel
+ *    lets programs say that the tunnel ends there,
  *  - received packets that are not plain TCP or UDP, or that are translated here,
  *  - all sent packets if nodes encrypt, because the host's network stack does that. What
  *    the stack has decrypted comes back to the interface, where the programs read it.

@@ -87,6 +87,7 @@ enum bpf_map_type {
 #define BPF_F_ADJ_ROOM_NO_CSUM_RESET (1ULL << 5)
 #define BPF_F_ADJ_ROOM_ENCAP_L2_ETH (1ULL << 6)
 #define ADJ_ROOM_DECAP_L3_IPV6 (1ULL << 8) /* since Linux 6.4 */
+#define ADJ_ROOM_DECAP_L4_UDP (1ULL << 10) /* Linux 7.3 has it; those without refuse it */
 #define ADJ_ROOM_ENCAP_L2(len) ((__u64)(len) << 56)
 #define BPF_CSUM_LEVEL_DEC 2	  /* for bpf_csum_level: the outermost checksum was removed */
 #define BPF_F_CURRENT_NETNS (-1L) /* namespace for the socket look-ups */

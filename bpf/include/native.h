@@ -133,6 +133,27 @@ static __noinline bool is_decrypted(struct __sk_buff *skb, __u32 reqid)
 	       state.reqid == reqid;
 }
 
+/* Removes the frame around p. If it fails, skb is as it was. */
+static __always_inline long unframe(struct __sk_buff *skb, const struct packet *p)
+{
+	bool ipv6 = p->ethertype == bpf_htons(ETHERTYPE_IPV6);
+	__u64 flags = BPF_F_ADJ_ROOM_NO_CSUM_RESET | (ipv6 ? ADJ_ROOM_DECAP_L3_IPV6 : 0);
+
+	if (skb->gso_size) {
+		const struct ipv4 *ip = packet_start(skb) + sizeof(struct frame);
+		__u32 length;
+
+		if ((void *)(ip + 1) > packet_end(skb) || p->protocol != PROTO_TCP)
+			return -1;
+		length = ipv6 ? IPV6_LEN + bpf_ntohs(((const struct ipv6 *)ip)->length) :
+				bpf_ntohs(ip->length);
+		if (sizeof(struct frame) + length != skb->len)
+			return -1; /* not one long packet, but several frames in a row */
+		flags |= BPF_F_ADJ_ROOM_FIXED_GSO | ADJ_ROOM_DECAP_L4_UDP;
+	}
+	return bpf_skb_adjust_room(skb, -(__s32)FRAME_MORE, BPF_ADJ_ROOM_MAC, flags);
+}
+
 #define NO_FRAME (-9) /* differs from every TC_ACT_* */
 
 /*
@@ -160,7 +181,7 @@ __noinline int enter_framed(struct __sk_buff *skb)
 		return TC_ACT_UNSPEC; /* the host's network stack knows whether it had to be */
 	machine = machine_at(f->ip.src);
 	congested = (f->ip.tos & ECN_MASK) == ECN_CE; /* the device tells the receiver */
-	if (skb->gso_size || f->checksum || f->vxlan != FRAME_VXLAN || f->vni ||
+	if (f->checksum || f->vxlan != FRAME_VXLAN || f->vni ||
 	    !mac_equal(f->inner.dst, OVERLAY_MAC) || parse_framed(skb, &p))
 		return TC_ACT_UNSPEC;
 	src = ct_src_side(&p);
@@ -178,11 +199,7 @@ __noinline int enter_framed(struct __sk_buff *skb)
 	}
 	if (!encrypted && !came_from(skb, &machine)) /* a key proves it, too */
 		return TC_ACT_UNSPEC;
-	if (bpf_skb_adjust_room(skb, -(__s32)FRAME_MORE, BPF_ADJ_ROOM_MAC,
-				BPF_F_ADJ_ROOM_NO_CSUM_RESET |
-					(p.ethertype == bpf_htons(ETHERTYPE_IPV6) ?
-						 ADJ_ROOM_DECAP_L3_IPV6 :
-						 0)))
+	if (unframe(skb, &p))
 		return TC_ACT_UNSPEC;
 	bpf_csum_level(skb, BPF_CSUM_LEVEL_DEC);
 	eth = packet_start(skb);
