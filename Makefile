@@ -171,7 +171,7 @@ deps-vm:
 deps-kube:
 	@GO=$(GO) hack/deps.sh go root net kube
 deps-bench:
-	@GO=$(GO) hack/deps.sh go root net peers
+	@GO=$(GO) hack/deps.sh go root net peers vm
 deps-generate:
 	@GO=$(GO) hack/deps.sh go generate
 deps-format:

@@ -91,7 +91,7 @@ const iptablesWorkload = `-A cali-fw-IF -m conntrack --ctstate RELATED,ESTABLISH
 -A cali-fw-IF -m conntrack --ctstate INVALID -j DROP
 -A cali-fw-IF -j MARK --set-xmark 0x0/0x10000
 -A cali-fw-IF -p udp -m multiport --dports 4789 -j DROP
--A cali-fw-IF -p ipencap -j DROP
+-A cali-fw-IF -p 4 -j DROP
 -A cali-fw-IF -j cali-po-pol
 -A cali-fw-IF -m mark --mark 0x10000/0x10000 -j RETURN
 -A cali-fw-IF -j DROP

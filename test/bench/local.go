@@ -31,13 +31,14 @@ func runLocal(ctx context.Context, p *plan, out sink) error {
 	return p.measureWays(ctx, p.localWays(), out)
 }
 
-func (p *plan) localWays() []way {
+// localWays returns the ways. flags are for varve's agent.
+func (p *plan) localWays(flags ...string) []way {
 	peers := map[string]*path{}
 	for _, pt := range p.paths() {
 		peers[pt.name] = pt
 	}
-	varve := &path{name: "varve", label: "varve", setup: p.varveLocal()}
-	return append([]way{
+	varve := &path{name: "varve", label: "varve", setup: p.varveLocal(flags...)}
+	return slices.Concat([]way{
 		{label: "veth pair", path: peers["veth"]},
 		{label: "Unix socket", path: &path{name: "unix", label: "Unix socket", to: filepath.Join(p.dir, "unix"), setup: script("")}},
 		{label: "sockmap alone", path: &path{name: "sockmap", label: "sockmap alone", to: addrB, setup: sockmapAlone}},
@@ -45,7 +46,10 @@ func (p *plan) localWays() []way {
 		{label: "iptables, like Calico", path: peers["ipt"]},
 		{label: "a service, iptables", path: peers["ipt"], service: true},
 		{label: "a service, nftables", path: peers["nft"], service: true},
-	}, varveWays("varve", varve)...)
+	}, varveWays("varve", varve), []way{
+		{label: "varve, sockmap", path: varve, sockets: true},
+		{label: "varve, sockmap, no policy", path: varve, sockets: true, open: true},
+	})
 }
 
 func varveWays(label string, pt *path) []way {
@@ -53,8 +57,6 @@ func varveWays(label string, pt *path) []way {
 		{label: label, path: pt},
 		{label: label + ", no policy", path: pt, open: true},
 		{label: label + ", a service", path: pt, service: true},
-		{label: label + ", sockmap", path: pt, sockets: true},
-		{label: label + ", sockmap, no policy", path: pt, sockets: true, open: true},
 	}
 }
 
@@ -122,6 +124,10 @@ func (p *plan) measureWay(ctx context.Context, w way, mode string) (t Traffic, e
 
 // choose changes the agent's settings to those of a way.
 func (p *plan) choose(ctx context.Context, w way) error {
+	if w.chosen == w.label {
+		return nil
+	}
+	w.chosen = w.label
 	c, err := api.New(filepath.Join(p.dir, w.name, "s"))
 	if err != nil {
 		return err

@@ -23,6 +23,7 @@ type command func(ctx context.Context, args []string, stdout, stderr io.Writer) 
 var commands = map[string]command{
 	"run":         runCommand,
 	"report":      reportCommand,
+	"guest":       guestCommand,
 	"load":        loadCommand,
 	"replay":      replayCommand,
 	"history":     historyCommand,

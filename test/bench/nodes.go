@@ -14,6 +14,9 @@ import (
 	"github.com/varve-net/varve/internal/testcluster"
 )
 
+// The two paths without a tunnel, which are also compared with each other.
+const staticRoutes, nativeRouting = "IP forwarding, static routes", "varve, native"
+
 // runNodes sends packets between containers on two nodes. The nodes are network namespaces with a veth pair between
 // them. Both ends run on one CPU.
 func runNodes(ctx context.Context, p *plan, out sink) error {
@@ -30,11 +33,11 @@ side() { # node, its number, container, the other node, its number
   ip -n $3 link set eth0 mtu 1450 up; ip -n $3 addr add 10.1.$2.2/24 dev eth0; ip -n $3 route add default via 10.1.$2.1
 }
 side $N 1 $A $M 2; side $M 2 $B $N 1`), to: "10.1.2.2"},
-		{name: "static", label: "IP forwarding, static routes", setup: script(betweenNodes + routedPod + `
+		{name: "static", label: staticRoutes, setup: script(betweenNodes + routedPod + `
 pod $A va 10.1.1.2; N=$M pod $B vb 10.1.2.2
 ip -n $N route add 10.1.2.0/24 via 192.0.2.2; ip -n $M route add 10.1.1.0/24 via 192.0.2.1`), to: "10.1.2.2"},
 		{name: "tunnel", label: "varve, tunnel", setup: p.varveNodes("tunnel")},
-		{name: "native", label: "varve, native", setup: p.varveNodes("native")},
+		{name: "native", label: nativeRouting, setup: p.varveNodes("native")},
 	}, out)
 }
 

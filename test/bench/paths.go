@@ -17,6 +17,7 @@ type path struct {
 	agent     int    // process id of the agent, if there is one
 	cgroup    string // cgroup of a's processes, if it matters
 	only      string // measure only this mode; empty: all
+	chosen    string // label of the way whose settings the agent has
 	setup     func(ctx context.Context, pt *path) (func() error, error)
 }
 

@@ -40,7 +40,7 @@ func plot(r *Results, f figure, cases, subjects []string) string {
 	var body strings.Builder
 	y := plotTop
 	for _, column := range cases {
-		if f.metric == latencyMetric { // each column has its own scale, because high percentiles are so much longer
+		if f.metric == latencyMetric || f.metric == emulatedLatency { // each column has its own scale, because high percentiles are so much longer
 			scale = scaleOf(column)
 		}
 		fmt.Fprintf(&body, `<text class="h" x="8" y="%d">%s</text>`+"\n", y+12, html.EscapeString(column))

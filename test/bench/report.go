@@ -50,6 +50,10 @@ var figures = []figure{
 	{"local", latencyMetric, "Time of a transaction, µs", "veth pair", "local-latency"},
 	{"local", "stream, Gbit/s", "One TCP stream, Gbit/s", "veth pair", "local-stream"},
 	{"local", "TCP_CRR, 1/s", "TCP_CRR, connections per second", "veth pair", "local-crr"},
+	{"emulated", emulatedRR, "TCP_RR, instructions per transaction", "veth pair", "emulated-rr"},
+	{"emulated", emulatedLatency, "Instructions until the answer, with netfilter", "veth pair", "emulated-latency"},
+	{"emulated", emulatedStream, "One TCP stream, instructions per KiB", "veth pair", "emulated-stream"},
+	{"emulated", emulatedCRR, "TCP_CRR, instructions per connection", "veth pair", "emulated-crr"},
 	{"services", "TCP_RR, 1/s", "TCP_RR through a service, transactions per second", backendItself, ""},
 	{"services", "TCP_CRR, 1/s", "TCP_CRR through a service, connections per second", backendItself, "services"},
 	{"services", "UDP_RR, 1/s", "UDP_RR through a service, transactions per second", backendItself, ""},
@@ -122,25 +126,29 @@ func reportCommand(_ context.Context, args []string, _, stderr io.Writer) error 
 	return fill(filepath.Join(*docs, "benchmarks.md"), &r)
 }
 
-// fill replaces the figures of each section in the document.
+// fill replaces the figures of each measured section in the document. The others stay as they are.
 func fill(path string, r *Results) error {
 	b, err := os.ReadFile(path)
 	if err != nil {
 		return err
 	}
 	text := string(b)
-	for _, section := range []string{"machine", "append", "cluster", "replay", "history", "audit", "datapath", "local", "nodes", "services", "dns", "cni", "http", "policy", "agent"} {
+	measured := r.sections()
+	whole := len(measured) == len(sections)
+	if whole {
+		measured = append(measured, "machine")
+	}
+	for _, section := range measured {
 		head, rest, ok := strings.Cut(text, begin(section)+"\n")
 		_, tail, ended := strings.Cut(rest, end)
 		if !ok || !ended {
 			return fmt.Errorf("%s: has no line %q with %q after it", path, begin(section), end)
 		}
 		var figures strings.Builder
-		if section == "machine" {
+		if section == "machine" || !whole {
 			writeMachine(&figures, r)
-		} else {
-			writeSection(&figures, r, section)
 		}
+		writeSection(&figures, r, section)
 		text = head + begin(section) + "\n\n" + figures.String() + end + tail
 	}
 	return os.WriteFile(path, []byte(text), 0o644)
@@ -166,7 +174,7 @@ func writeMachine(w io.Writer, r *Results) {
 
 // writeTables writes all tables to a terminal.
 func writeTables(w io.Writer, r *Results) {
-	for _, section := range []string{"append", "cluster", "replay", "history", "audit", "datapath", "local", "nodes", "services", "dns", "cni", "http", "policy", "agent"} {
+	for _, section := range r.sections() {
 		writeSection(w, r, section)
 	}
 }
@@ -198,9 +206,15 @@ func cell(r *Results, f figure, column, subject string) string {
 	if s == nil {
 		return ""
 	}
-	text := fmt.Sprintf("%s (%s to %s)", number(median(s.Values)), number(quantile(s.Values, 0)), number(quantile(s.Values, 1)))
+	text := number(median(s.Values))
+	if len(s.Values) > 1 {
+		text += fmt.Sprintf(" (%s to %s)", number(quantile(s.Values, 0)), number(quantile(s.Values, 1)))
+	}
 	if ref := r.find(f.section, f.metric, column, f.reference); ref != nil && subject != f.reference {
 		text += fmt.Sprintf(", **%.2f**", ratio(s, ref))
+	}
+	if ref := r.find(f.section, f.metric, column, staticRoutes); ref != nil && subject == nativeRouting {
+		text += fmt.Sprintf("; **%.2f** of IP forwarding", ratio(s, ref))
 	}
 	return text
 }

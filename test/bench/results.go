@@ -67,6 +67,16 @@ func (r *Results) find(section, metric, column, subject string) *Series {
 	return nil
 }
 
+// sections returns the names of the sections that have figures.
+func (r *Results) sections() (names []string) {
+	for _, s := range r.Series {
+		if !slices.Contains(names, s.Section) {
+			names = append(names, s.Section)
+		}
+	}
+	return names
+}
+
 // cases returns the columns and rows of a metric's table, in the order in which they were measured.
 func (r *Results) cases(section, metric string) (cases, subjects []string) {
 	for _, s := range r.Series {

@@ -48,6 +48,7 @@ var sections = []struct {
 	{"datapath", runDatapath},
 	{"nodes", runNodes},
 	{"local", runLocal},
+	{"emulated", runEmulated},
 	{"services", runServices},
 	{"dns", runDNS},
 	{"cni", runCNI},
@@ -105,7 +106,7 @@ func runCommand(ctx context.Context, args []string, stdout, stderr io.Writer) er
 		if *only != "" && !slices.Contains(strings.Split(*only, ","), s.name) {
 			continue
 		}
-		p.say("%s: %d rounds", s.name, p.rounds)
+		p.say("%s", s.name)
 		if err := s.run(ctx, p, sink{results, s.name}); err != nil {
 			return fmt.Errorf("%s: %w", s.name, err)
 		}

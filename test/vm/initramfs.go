@@ -100,6 +100,9 @@ func writeInitramfs(file string, k kernel, dir string, with contents) (err error
 	for _, j := range with.jobs {
 		c.copy("src/"+j.pkg+"/test", 0o755, testBinary(dir, j.pkg))
 		c.tree("src/"+j.pkg+"/testdata", filepath.Join(j.pkg, "testdata"))
+		if err := addPlugins(c, j.plugins); err != nil {
+			return err
+		}
 		commands = append(append(commands, everyJob...), j.commands...)
 	}
 	if slices.ContainsFunc(with.jobs, wantsBinary) {
@@ -119,6 +122,19 @@ func writeInitramfs(file string, k kernel, dir string, with contents) (err error
 
 // everyJob are commands that the tests of all packages need.
 var everyJob = []string{"nsenter", "ip", "ethtool", "cat"}
+
+// addPlugins adds the libraries in a folder; "": none.
+func addPlugins(c *cpio, folder string) error {
+	if folder == "" {
+		return nil
+	}
+	files, err := os.ReadDir(folder)
+	for _, f := range files {
+		file := filepath.Join(folder, f.Name())
+		c.copy(file[1:], 0o755, file)
+	}
+	return err
+}
 
 // library matches a line of ldd's output: "libc.so.6 => /lib/libc.so.6 (0x7f..)", or only the path for the
 // loader.

@@ -20,6 +20,7 @@ type job struct {
 	args     []string // arguments for the test binary, which make tests smaller
 	binary   bool     // whether the tests need the varve binary
 	commands []string // further commands that the tests need, besides everyJob
+	plugins  string   // a folder with libraries that the commands load while they run
 }
 
 // left are tests that run only in `make test`.

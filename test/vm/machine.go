@@ -22,6 +22,7 @@ type machine struct {
 	kernel  kernel
 	initrd  string
 	console string
+	watch   func(line string) // gets the output of the jobs as it is; may be nil
 }
 
 // kernelParams are the kernel's parameters. no_timer_check is needed because on a busy host an emulated timer
@@ -119,6 +120,9 @@ func (r *reader) read(in io.Reader) error {
 
 func (r *reader) line(line string) error {
 	m, ok := wire.Parse(line)
+	if !ok && r.watch != nil {
+		r.watch(line)
+	}
 	switch {
 	case !ok && r.in != nil:
 		_, err := io.WriteString(r.in, line)

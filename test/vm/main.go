@@ -42,6 +42,8 @@ type config struct {
 	keep     bool
 	reuse    string // folder with the programs; empty: they are built
 	crash    int    // how often to kill a machine while it appends; 0: run tests
+	bench    string // path of the program test/bench; empty: run tests
+	varve    string // path of the binary that it measures
 }
 
 func main() {
@@ -75,6 +77,9 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	}
 	if c.crash > 0 {
 		return runCrash(ctx, c, work, stderr)
+	}
+	if c.bench != "" {
+		return runBench(ctx, c, work, stdout, stderr)
 	}
 	tell(stderr, c.jobs)
 	if c.reuse == "" {
@@ -114,6 +119,8 @@ func parse(args []string, stderr io.Writer) (config, error) {
 	fs.IntVar(&c.cpus, "cpus", 1, "processors of a machine; with more than 1, an emulated kernel sometimes panics when it changes its own code")
 	fs.BoolVar(&c.icount, "icount", false, "let a machine's clock count its instructions, so that tests do not time out on a busy host")
 	fs.IntVar(&c.crash, "crash", 0, "instead of tests, kill a machine with the first kernel this many times while it appends to the log on its disk")
+	fs.StringVar(&c.bench, "bench", "", "instead of tests, run the program test/bench at this absolute path with the first kernel, and print its results")
+	fs.StringVar(&c.varve, "varve", "", "absolute path of the varve binary for -bench")
 	fs.BoolVar(&c.keep, "keep", false, "keep the programs, the initramfs and the console output, and print their path")
 	fs.StringVar(&c.reuse, "reuse", "", "use the programs in this folder, which an earlier run with -keep has left, instead of building them")
 	if err := fs.Parse(args); err != nil {

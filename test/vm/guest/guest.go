@@ -92,4 +92,4 @@ func RemoveNetfilter() error {
 	}
 }
 
-var netfilter = regexp.MustCompile(`^(nf|ip_set|ip_tables|ipt|xt_|x_tables)`)
+var netfilter = regexp.MustCompile(`^(nf|br_netfilter|ip_set|ip_tables|ipt|xt_|x_tables)`)

@@ -95,6 +95,9 @@ func test(ctx context.Context, port io.Writer, job wire.Job, timeout time.Durati
 	}
 	dir := filepath.Join("/src", job.Package)
 	args := append([]string{"-test.v=test2json", "-test.timeout=" + timeout.String()}, job.Args...)
+	if job.Program {
+		args = job.Args
+	}
 	cmd := exec.CommandContext(ctx, filepath.Join(dir, "test"), args...)
 	cmd.Dir = dir
 	cmd.Env = []string{"PATH=/bin", "HOME=/tmp", "TMPDIR=/tmp", testbin.Env + "=/bin/varve", fmt.Sprintf("GOMAXPROCS=%d", runtime.NumCPU())}

@@ -22,6 +22,7 @@ type Plan struct {
 type Job struct {
 	Package string   // its directory in the module
 	Args    []string // further arguments for the binary
+	Program bool     // the binary is no test, and gets only Args
 }
 
 // Port is the device of the serial line in the machine.

@@ -1,0 +1,112 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"slices"
+	"time"
+
+	"github.com/varve-net/varve/test/vm/guest"
+)
+
+// The metrics of an emulated machine. Its clock advances by one nanosecond for each instruction.
+const (
+	emulatedRR      = "TCP_RR, instructions"
+	emulatedCRR     = "TCP_CRR, instructions"
+	emulatedStream  = "stream, instructions per KiB"
+	emulatedLatency = "instructions of a transaction"
+)
+
+// runEmulated compares the ways of runLocal in an emulated machine. Its kernel has IPVLAN, and can unload netfilter.
+func runEmulated(ctx context.Context, p *plan, out sink) error {
+	self, err := os.Executable()
+	if err != nil {
+		return err
+	}
+	vm := exec.CommandContext(ctx, "go", "run", "./test/vm", "-kernels", "trixie", "-bench", self, "-varve", p.varve)
+	vm.Stderr = p.progress
+	text, err := vm.Output()
+	if err != nil {
+		return fmt.Errorf("the emulated machine: %w", err)
+	}
+	var r Results
+	if err := json.Unmarshal(text, &r); err != nil {
+		return fmt.Errorf("results of the emulated machine: %w", err)
+	}
+	out.results.Machine.Versions["emulated Linux"] = r.Machine.Kernel
+	out.results.Series = append(out.results.Series, r.Series...)
+	return nil
+}
+
+// guestCommand is the part of runEmulated that runs in the machine.
+func guestCommand(ctx context.Context, _ []string, stdout, stderr io.Writer) (err error) {
+	p := &plan{varve: "/bin/varve", length: 100 * time.Millisecond, progress: stderr}
+	var r Results
+	if r.Machine, err = thisMachine(os.TempDir(), p.varve); err != nil {
+		return err
+	}
+	if err := p.countWays(ctx, true, sink{&r, "emulated"}); err != nil {
+		return err
+	}
+	if err := guest.RemoveNetfilter(); err != nil {
+		return err
+	}
+	if err := p.countWays(ctx, false, sink{&r, "emulated"}); err != nil {
+		return err
+	}
+	return json.NewEncoder(stdout).Encode(r)
+}
+
+// countWays measures all ways that the kernel can do. Nothing outside disturbs the count of instructions, so one
+// round is enough. But another path's agent would, so only one path exists at a time.
+func (p *plan) countWays(ctx context.Context, netfilter bool, out sink) (err error) {
+	if p.dir, err = os.MkdirTemp("", "bench-"); err != nil {
+		return err
+	}
+	defer os.RemoveAll(p.dir)
+	const byBPF = "--enable-bpf-masquerade"
+	column, ways := "with netfilter", p.localWays()
+	if !netfilter {
+		column = "without netfilter"
+		ways = slices.DeleteFunc(p.localWays(byBPF), func(w way) bool { return w.name == "ipt" || w.name == "nft" })
+	}
+	ways = append(ways, varveWays("varve, IPVLAN", &path{name: "ipvlan", label: "varve, IPVLAN",
+		setup: p.varveLocal(byBPF, "--routing-mode=native", "--datapath-mode=ipvlan", "--ipvlan-master-device=eth0")})...)
+	for _, pt := range pathsOf(ways) {
+		down, err := setUp(ctx, []*path{pt})
+		for _, w := range ways {
+			if w.path == pt && err == nil {
+				p.say("%s: %s", column, w.label)
+				err = p.countWay(ctx, w, column, netfilter, out)
+			}
+		}
+		down()
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (p *plan) countWay(ctx context.Context, w way, column string, percentiles bool, out sink) error {
+	for _, m := range []struct {
+		mode, metric string
+		unit         float64 // divided by Traffic.PerSecond, it gives nanoseconds
+	}{{"rr", emulatedRR, 1e9}, {"crr", emulatedCRR, 1e9}, {"stream", emulatedStream, 8 << 10}} {
+		t, err := p.measureWay(ctx, w, m.mode)
+		if err != nil {
+			return err
+		}
+		out.add(m.metric, column, w.label, m.unit/t.PerSecond)
+		for i, us := range t.Microseconds {
+			if percentiles {
+				out.add(emulatedLatency, latencies[i].name, w.label, 1000*us)
+			}
+		}
+	}
+	return p.checkAccelerated(ctx, []way{w})
+}
