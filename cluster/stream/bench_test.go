@@ -41,6 +41,7 @@ func BenchmarkManyFollowers(b *testing.B) {
 		followMany(b, address, n)
 		return
 	}
+	shareAlone, memoryAlone := 0.0, uint64(0)
 	for _, n := range []int{0, 1000} {
 		b.Run(fmt.Sprint(n), func(b *testing.B) {
 			voter := openVoter(b)
@@ -51,28 +52,33 @@ func BenchmarkManyFollowers(b *testing.B) {
 				crowd = startCrowd(b, s.listener.Addr().String(), n)
 				crowd.reach(b, voter)
 			}
-			tick := time.NewTicker(time.Second / 325)
-			defer tick.Stop()
+			var sum time.Duration
 			var took []time.Duration
 			used, began := processorTime(), time.Now()
 			for b.Loop() {
-				<-tick.C
+				time.Sleep(time.Until(began.Add(time.Duration(len(took)) * time.Second / 325)))
 				asked := time.Now()
 				fill(b, voter, 1)
 				took = append(took, time.Since(asked))
+				sum += took[len(took)-1]
 			}
 			length := time.Since(began)
 			slices.Sort(took)
+			b.ReportMetric(float64(sum.Microseconds())/float64(b.N), "us-mean")
 			b.ReportMetric(float64(took[len(took)/2].Microseconds()), "us-p50")
 			b.ReportMetric(float64(took[len(took)*99/100].Microseconds()), "us-p99")
-			b.ReportMetric(100*float64(processorTime()-used)/float64(length), "%cpu")
+			share := float64(processorTime()-used) / float64(length)
+			b.ReportMetric(100*share, "%cpu")
 			b.ReportMetric(float64(b.N)/length.Seconds(), "events/s")
 			var m runtime.MemStats
 			runtime.ReadMemStats(&m)
 			b.ReportMetric(float64(m.Sys>>20), "MiB")
 			if n == 0 {
+				shareAlone, memoryAlone = share, m.Sys
 				return
 			}
+			b.ReportMetric(1e6*(share-shareAlone)/float64(n), "cpu-us/s/follower")
+			b.ReportMetric(float64((m.Sys-memoryAlone)>>10)/float64(n), "KiB/follower")
 			bytes := crowd.reach(b, voter)
 			b.ReportMetric(float64(bytes)/float64(n)/length.Seconds(), "bytes/s/follower")
 			address := s.listener.Addr().String()
@@ -94,7 +100,8 @@ type crowd struct {
 
 func startCrowd(b *testing.B, address string, n int) *crowd {
 	b.Helper()
-	c := exec.CommandContext(b.Context(), os.Args[0], "-test.run=^$", "-test.bench=ManyFollowers$", "-test.benchtime=1x")
+	// Real followers have their own processors, so these get only the time that the voter does not need.
+	c := exec.CommandContext(b.Context(), "chrt", "--idle", "0", os.Args[0], "-test.run=^$", "-test.bench=ManyFollowers$", "-test.benchtime=1x")
 	c.Env = append(os.Environ(), fmt.Sprintf("%s=%s %d", followersEnv, address, n))
 	c.Stderr = os.Stderr
 	in, err := c.StdinPipe()
