@@ -23,6 +23,7 @@ func OpenPinned(pinDir string) (*Objects, error) {
 	o := &Objects{dir: layoutDir(pinDir), opened: new(opened)}
 	o.opened.latest.Store(o)
 	o.opened.pins = o.pinNumbers()
+	o.opened.checked.Store(-1)
 	err := o.openPins()
 	if err != nil {
 		return nil, err
@@ -52,8 +53,9 @@ func (o *Objects) openPins() (err error) {
 // opened follows the pins when an agent replaces maps.
 type opened struct {
 	sync.Mutex
-	pins   []uint64 // from pinNumbers, read before latest was opened
-	latest atomic.Pointer[Objects]
+	pins    []uint64 // from pinNumbers, read before latest was opened
+	latest  atomic.Pointer[Objects]
+	checked atomic.Int64 // the first generation when the pins were last compared; -1: never
 }
 
 // pinNumbers returns the inodes of the pins that ReplaceMaps can replace; 0 for a missing one.
@@ -69,11 +71,17 @@ func (o *Objects) pinNumbers() (inodes []uint64) {
 }
 
 // Reopen returns the maps that are pinned now. They differ from those of OpenPinned after an agent
-// has changed sizes, and then all generations increase. So who keeps a verdict must call Reopen
+// has changed sizes, and then all generations increase. A caller that caches verdicts must call it
 // after GenerationSum. The result has only maps; the caller must not close it.
 func (o *Objects) Reopen() (*Objects, error) {
 	if o.opened == nil {
 		return o, nil
+	}
+	// A container can cause a call for each question, so the usual case needs no lock and no system
+	// call. BumpAllGenerations begins with this slot.
+	generation := int64(atomic.LoadUint32(&o.gen.value.Slot[0]))
+	if generation == o.opened.checked.Load() {
+		return o.Latest(), nil
 	}
 	o.opened.Lock()
 	defer o.opened.Unlock()
@@ -84,11 +92,12 @@ func (o *Objects) Reopen() (*Objects, error) {
 		case err != nil:
 			return nil, err
 		default:
-			// Others may still use the maps before. The garbage collector closes them.
+			// Others may still use the old maps. The garbage collector closes them.
 			o.opened.pins = pins
 			o.opened.latest.Store(next)
 		}
 	}
+	o.opened.checked.Store(generation)
 	return o.Latest(), nil
 }
 
