@@ -18,7 +18,7 @@ import (
 //  1. Load gives the new programs empty maps that are not pinned.
 //  2. ReplaceMaps fills them, and pins them in the place of the old ones. Then the caller replaces
 //     the programs. Those that still run have the old maps, which no longer change.
-//  3. RetireMaps takes from the old programs the means to judge, and frees the old maps.
+//  3. RetireMaps frees the old maps. After that, old programs can no longer judge.
 
 // oldMark is between a map's name and a number in the pin of a replaced map.
 const oldMark = "-old-"
@@ -57,7 +57,11 @@ func (o *Objects) ReplaceMaps(ctx context.Context) error {
 		if err != nil {
 			return fmt.Errorf("map %s: %w", name, err)
 		}
-		if err := errors.Join(addMissing(ctx, m, all[name]), m.Close()); err != nil {
+		rows, err := addMissing(ctx, m, all[name])
+		if rows > int(all[name].MaxEntries()) {
+			err = ErrTooSmall // an LRU map reports no error, but forgets connections
+		}
+		if err := errors.Join(err, m.Close()); err != nil {
 			return fmt.Errorf("map %s with %d entries: %w", name, all[name].MaxEntries(), err)
 		}
 	}
@@ -107,7 +111,7 @@ func (o *Objects) retire(ctx context.Context, name, pin string) error {
 		// judge by the old policy, and leaves the verdict to the programs for packets.
 		err = each(ctx, old, map[string]bool{}, func(key, _ []byte) error { return old.Delete(key) })
 	case now != nil && old.Type() == ebpf.LRUHash:
-		err = addMissing(ctx, old, now) // flows that old programs have opened meanwhile
+		_, err = addMissing(ctx, old, now) // flows that old programs have opened meanwhile
 	}
 	if err != nil {
 		return err
@@ -116,24 +120,22 @@ func (o *Objects) retire(ctx context.Context, name, pin string) error {
 	return os.Remove(pin)
 }
 
-// addMissing copies the rows that to does not have yet.
-func addMissing(ctx context.Context, from, to *ebpf.Map) error {
+// addMissing copies rows into a map, but overwrites none. It returns how many it has read.
+func addMissing(ctx context.Context, from, to *ebpf.Map) (rows int, err error) {
 	if from.Type() != to.Type() || from.KeySize() != to.KeySize() || from.ValueSize() != to.ValueSize() {
-		return ErrIncompatiblePin
+		return 0, ErrIncompatiblePin
 	}
 	if from.Type() == ebpf.RingBuf {
-		return nil
+		return 0, nil
 	}
-	return each(ctx, from, map[string]bool{}, func(key, value []byte) error {
-		switch err := to.Update(key, value, ebpf.UpdateNoExist); {
-		case errors.Is(err, unix.E2BIG), errors.Is(err, unix.ENOSPC):
-			return ErrTooSmall
-		case errors.Is(err, ebpf.ErrKeyExist):
-			return nil
-		default:
+	err = each(ctx, from, map[string]bool{}, func(key, value []byte) error {
+		rows++
+		if err := to.Update(key, value, ebpf.UpdateNoExist); !errors.Is(err, ebpf.ErrKeyExist) {
 			return err
 		}
+		return nil
 	})
+	return rows, err
 }
 
 func (o *Objects) mapPin(name string) string { return filepath.Join(o.dir, "maps", name) }

@@ -41,3 +41,21 @@ func TestResizeUnderAcceleration(t *testing.T) {
 		}
 	})
 }
+
+// A mistake in a setting must not end connections.
+func TestResizeKeepsConnections(t *testing.T) {
+	o := load(t, smallSizes())
+	for i := range byte(20) {
+		if err := o.CT4.Put(abi.CT4Key{Protocol: i}, abi.CTValue{}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	smaller, err := Load(Options{PinDir: filepath.Dir(o.dir), MapSizes: map[string]uint32{"ct4": 10}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer smaller.Close()
+	if err := smaller.ReplaceMaps(t.Context()); !errors.Is(err, ErrTooSmall) {
+		t.Errorf("error %v, want %v", err, ErrTooSmall)
+	}
+}
