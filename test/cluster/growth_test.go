@@ -64,7 +64,7 @@ func TestMapsGrow(t *testing.T) {
 	if got := w.capacity(n1, "ipcache"); got != small {
 		t.Fatalf("without a setting, ipcache has %d entries instead of the %d that it had", got, small)
 	}
-	for i := range small / 2 {
+	for i := range small / 3 { // too many for the map, but too few to let it grow again at a random time
 		far = w.run(n2, fmt.Sprint("more", i))
 	}
 	w.equal()

@@ -51,7 +51,7 @@ func (r *racer) run(ctx context.Context, t *testing.T, nodes []*testcluster.Mach
 }
 
 func (r *racer) write(ctx context.Context, t *testing.T, nodes []*testcluster.Machine, w testlinear.Write, id string) (out testlinear.Wrote, ok bool) {
-	ctx, cancel := context.WithTimeout(ctx, patience+5*longFault)
+	ctx, cancel := context.WithTimeout(ctx, patience+5*(longestFault()-shortFault))
 	defer cancel()
 	for {
 		req := noteIn(w.Stream, 0)

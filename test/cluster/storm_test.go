@@ -36,6 +36,8 @@ const (
 	longFault  = 40 * time.Second
 )
 
+func longestFault() time.Duration { return max(shortFault, min(longFault, *storm/10)) }
+
 // fault is a failure of a machine, with functions to start and end it.
 type fault struct {
 	name  string
@@ -126,7 +128,7 @@ func (w *testCluster) failAtRandom(rnd *rand.Rand) {
 	}
 	longest := shortFault
 	if rnd.IntN(4) == 0 {
-		longest = max(shortFault, min(longFault, *storm/10))
+		longest = longestFault()
 	}
 	length := time.Duration(rnd.Int64N(int64(longest)))
 	var said []string
