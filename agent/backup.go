@@ -144,7 +144,7 @@ func checkBackup(ctx context.Context, cfg *Config, owner string, p *past.Past, r
 		if newestOf(found) <= head || member.Alone(cfg.StateDir, owner) {
 			return awaitOperator(ctx, cfg, rlog, found, reasons, met)
 		}
-		// This needs no backup: a worker whose disk is full enforces events that it cannot store.
+		// This can happen without a backup: a worker whose disk is full enforces events that it cannot store.
 		met.NotReady("the node waits for events that it had before")
 		behind, stop := context.WithCancel(ctx)
 		go func() { _ = rlog.Wait(behind, newestOf(found)); stop() }()

@@ -55,12 +55,18 @@ func (n *node) growth() growth {
 	if full, ok := errors.AsType[*dataplane.FullError](n.projector.Err()); ok {
 		need[full.Map] = full.Need
 	}
-	var machine unix.Sysinfo_t
-	_ = unix.Sysinfo(&machine)                                                                                                         // fails only for a bad pointer
-	return growthFor(need, n.kernel.Capacities(), mapSizes(n.Config), int(uint64(machine.Totalram)*uint64(machine.Unit)/memoryPerRow)) //nolint:unconvert // 32 bits on other architectures
+	return growthFor(need, n.kernel.Capacities(), mapSizes(n.Config), mostRows())
 }
 
-// growMaps returns a growth when maps are nearly full, and without delay when one is full.
+// mostRows returns the size beyond which no map grows on this machine.
+func mostRows() int {
+	var machine unix.Sysinfo_t
+	_ = unix.Sysinfo(&machine) // fails only for a bad pointer
+	return int(int64(machine.Totalram) * int64(machine.Unit) / memoryPerRow)
+}
+
+// growMaps watches the maps. When one is nearly full, it waits for a random time, and then returns the
+// new sizes as an error. If a map is full, it does not wait.
 func (n *node) growMaps(ctx context.Context) error {
 	wait := rand.N(growSpread)
 	for range timing.Every(ctx, retryInterval) {

@@ -462,8 +462,8 @@ func (d *Dataplane) Enforce(ctx context.Context, desired *projections.Tables, de
 // Clean removes the old rows that Enforce left.
 func (d *Dataplane) Clean() error { return d.syncer.Clean() }
 
-// RetireMaps frees the maps that TakeOver has replaced by some of another size. Call it when all
-// programs of an earlier run are replaced, also those for services and for the tunnel.
+// RetireMaps frees the old maps after TakeOver has changed the size of a map. The caller must first
+// replace all old programs, including those for services and for the tunnel.
 func (d *Dataplane) RetireMaps(ctx context.Context) error { return d.objs.RetireMaps(ctx) }
 
 // ReadAhead is Syncer.ReadAhead.

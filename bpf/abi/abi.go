@@ -155,8 +155,7 @@ type Addr [16]byte
 // AddrFrom converts a valid address.
 func AddrFrom(a netip.Addr) Addr { return a.As16() }
 
-// Compare orders addresses by their bytes. It is faster than bytes.Compare, which matters for
-// tables with hundreds of thousands of addresses.
+// Compare orders addresses by their bytes. It compares eight bytes at a time.
 func (a *Addr) Compare(b *Addr) int {
 	x, y := binary.BigEndian.Uint64(a[:8]), binary.BigEndian.Uint64(b[:8])
 	if x == y {

@@ -46,7 +46,7 @@ func Run(t *testing.T, update bool, begin func(*testing.T) Answer) {
 	}
 }
 
-// play returns a transcript with the present answers.
+// play runs all commands of a transcript, and returns it with the answers that they gave.
 func play(script string, answer Answer) string {
 	paragraphs := strings.Split(strings.TrimSpace(script), "\n\n")
 	for i, p := range paragraphs {

@@ -61,8 +61,8 @@ func guestCommand(ctx context.Context, _ []string, stdout, stderr io.Writer) (er
 	return json.NewEncoder(stdout).Encode(r)
 }
 
-// countWays measures all ways that the kernel can do. Nothing outside disturbs the count of instructions, so one
-// round is enough. But another path's agent would, so only one path exists at a time.
+// countWays measures all ways that the kernel can do. Each is measured once. The instructions of all
+// processes count, including those of agents, so only one path exists at a time.
 func (p *plan) countWays(ctx context.Context, netfilter bool, out sink) (err error) {
 	if p.dir, err = os.MkdirTemp("", "bench-"); err != nil {
 		return err
