@@ -2,6 +2,7 @@ package bpf
 
 import (
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"os"
@@ -11,6 +12,8 @@ import (
 
 	"github.com/cilium/ebpf"
 	"golang.org/x/sys/unix"
+
+	"github.com/varve-net/varve/bpf/abi"
 )
 
 // The kernel cannot change the size of a map. So a copy replaces it, in three steps (ADR 57):
@@ -18,7 +21,7 @@ import (
 //  1. Load gives the new programs empty maps that are not pinned.
 //  2. ReplaceMaps fills them, and pins them in the place of the old ones. Then the caller replaces
 //     the programs. Those that still run have the old maps, which no longer change.
-//  3. RetireMaps frees the old maps. After that, old programs can no longer judge.
+//  3. RetireMaps frees the old maps. After that, old programs allow nothing.
 
 // oldMark is between a map's name and a number in the pin of a replaced map.
 const oldMark = "-old-"
@@ -107,9 +110,7 @@ func (o *Objects) retire(ctx context.Context, name, pin string) error {
 	defer old.Close()
 	switch now := o.Maps()[name]; {
 	case now == o.Endpoints:
-		// An accelerated socket keeps its program for life. Without endpoints, that program cannot
-		// judge by the old policy, and leaves the verdict to the programs for packets.
-		err = each(ctx, old, map[string]bool{}, func(key, _ []byte) error { return old.Delete(key) })
+		err = denyAll(ctx, old)
 	case now != nil && old.Type() == ebpf.LRUHash:
 		_, err = addMissing(ctx, old, now) // flows that old programs have opened meanwhile
 	}
@@ -118,6 +119,25 @@ func (o *Objects) retire(ctx context.Context, name, pin string) error {
 	}
 	o.BumpAllGenerations()
 	return os.Remove(pin)
+}
+
+// denyAll gives each container in an old map of endpoints a policy that allows nothing. Two kinds of
+// readers may be left. The program of an accelerated socket then leaves the verdict to the programs
+// for packets. The proxy of an older build denies requests; without a row it would allow them.
+func denyAll(ctx context.Context, endpoints *ebpf.Map) error {
+	const node = 1 // the number of the loopback
+	return each(ctx, endpoints, map[string]bool{}, func(key, _ []byte) error {
+		if binary.NativeEndian.Uint32(key) == node {
+			return endpoints.Delete(key) // an old program must not lock out the operator
+		}
+		var row abi.EndpointValue
+		if err := endpoints.Lookup(key, &row); err != nil {
+			return err
+		}
+		row.Ingress = abi.PolicyRef{Flags: abi.PolicyEnforced}
+		row.Egress = row.Ingress
+		return endpoints.Put(key, &row)
+	})
 }
 
 // addMissing copies rows into a map, but overwrites none. It returns how many it has read.

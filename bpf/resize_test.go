@@ -21,10 +21,15 @@ func TestResizeUnderAcceleration(t *testing.T) {
 			t.Fatal(err)
 		}
 		t.Cleanup(func() { _ = larger.Close() })
+		old := n.o
 		n.o = larger
 		do(t, n.ns, func() error {
 			return errors.Join(n.o.ReplaceMaps(t.Context()), n.o.Attach(int(n.a.ifindex)), n.o.Attach(int(n.b.ifindex)), n.o.RetireMaps(t.Context()))
 		})
+		var row abi.EndpointValue
+		if err := old.Endpoints.Lookup(abi.EndpointKey{Ifindex: n.b.ifindex}, &row); err != nil || row.Ingress != (abi.PolicyRef{Flags: abi.PolicyEnforced}) {
+			t.Errorf("the old map has the policy %+v, %v; want one that allows nothing", row.Ingress, err)
+		}
 		if left, _ := filepath.Glob(n.o.mapPin("*" + oldMark + "*")); len(left) > 0 {
 			t.Errorf("old maps are still pinned: %v", left)
 		}
