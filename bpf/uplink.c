@@ -443,12 +443,13 @@ static __noinline bool forges_tunnel(const struct __sk_buff *skb, const struct p
 	return t && (t->flags & TUNNEL_NODE);
 }
 
-/* A quick check before enter_framed(): frames of the tunnel are UDP over IPv4. */
-static __always_inline bool may_be_frame(const struct __sk_buff *skb)
+/* A quick check before enter_framed(): frames are UDP over IPv4, to the tunnel's port. */
+static __always_inline bool may_be_frame(const struct __sk_buff *skb, const struct overlay *o)
 {
-	const struct ipv4 *ip = packet_start(skb) + ETH_LEN;
+	const struct frame *f = packet_start(skb);
 
-	return (void *)(ip + 1) > packet_end(skb) || ip->protocol == PROTO_UDP;
+	return (void *)(&f->ports + 1) > packet_end(skb) ||
+	       (f->ip.protocol == PROTO_UDP && f->ports.dst == o->port);
 }
 
 /*
@@ -472,7 +473,8 @@ static __always_inline bool is_sealed(const struct __sk_buff *skb)
 SEC("tc") int uplink_in(struct __sk_buff *skb)
 {
 	struct packet p = { .direction = DIR_INGRESS, .ifindex = skb->ifindex };
-	int result;
+	const struct overlay *o = overlay_get();
+	int result = TC_ACT_UNSPEC;
 
 	if (slaves)
 		set_mark(skb, MARK_OUTSIDE);
@@ -482,12 +484,15 @@ SEC("tc") int uplink_in(struct __sk_buff *skb)
 		return TC_ACT_UNSPEC; /* it comes again through the interface of its VLAN */
 	if ((skb->mark & MARK_MASK) == MARK_TO_PROXY)
 		return TC_ACT_UNSPEC; /* it comes from return_to_host() */
-	result = slaves || !may_be_frame(skb) ? NO_FRAME : enter_framed(skb);
-	if (result != NO_FRAME)
-		return result;
-	result = enter_natively(skb);
-	if (result != TC_ACT_UNSPEC)
-		return result;
+	if (o) {
+		result = slaves || !may_be_frame(skb, o) ? NO_FRAME : enter_framed(skb);
+		if (result != NO_FRAME)
+			return result;
+		result = enter_natively(skb, &p);
+		if (result != TC_ACT_UNSPEC)
+			return result;
+		p = (struct packet){ .direction = DIR_INGRESS, .ifindex = skb->ifindex };
+	}
 	if ((!serves() && !endpoint_find(LOOPBACK)) || !parse_flow(skb, &p))
 		return TC_ACT_UNSPEC;
 	if (serves())

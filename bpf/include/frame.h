@@ -132,28 +132,12 @@ static __noinline int frame_send(struct __sk_buff *skb, const struct packet *p, 
 	return send_to_hop(skb, hop);
 }
 
-/*
- * Sends an allowed packet to the node of its other side. node is its IPv4 address, if the
- * caller knows it. If the host has such a route, the packet is sent without the tunnel,
- * else in a frame or through the device.
- */
-static __noinline int send_to_node(struct __sk_buff *skb, const struct packet *p, __be32 node)
+/* Sends an allowed packet through the tunnel: in a frame, or else through the device. */
+static __noinline int send_by_tunnel(struct __sk_buff *skb, const struct packet *p,
+				     const struct overlay *o, __be32 node)
 {
-	const struct overlay *o = overlay_get();
-	struct hop *hop;
 	int sent;
 
-	if (!o)
-		return TC_ACT_OK; /* the host's network stack may have a route */
-	if (o->native & NATIVE_SENDS) {
-		hop = hop_to(skb, &p->dst);
-		if (hop && hop->ifindex != o->ifindex) {
-			if (!hop_fits(hop, skb, 0))
-				return TC_ACT_OK; /* the host's network stack sends it */
-			set_mark(skb, MARK_STRAIGHT);
-			return send_to_hop(skb, hop);
-		}
-	}
 	if (!node && o->enable_ipv4) {
 		const struct tunnel *t = tunnel_find(&p->dst);
 
@@ -167,6 +151,26 @@ static __noinline int send_to_node(struct __sk_buff *skb, const struct packet *p
 	if (framing_get().encrypted)
 		set_mark(skb, MARK_STRAIGHT); /* so that nftables recognizes the frame at once */
 	return bpf_redirect(o->ifindex, 0);
+}
+
+/*
+ * Sends an allowed packet to the node of its other side. node is its IPv4 address, if the
+ * caller knows it. If the host has such a route, the packet is sent without the tunnel.
+ */
+static __always_inline int send_to_node(struct __sk_buff *skb, const struct packet *p, __be32 node)
+{
+	const struct overlay *o = overlay_get();
+	struct hop *hop;
+
+	if (!o)
+		return TC_ACT_OK; /* the host's network stack may have a route */
+	hop = o->native & NATIVE_SENDS ? hop_to(skb, &p->dst) : 0;
+	if (!hop || hop->ifindex == o->ifindex)
+		return send_by_tunnel(skb, p, o, node);
+	if (!hop_fits(hop, skb, 0))
+		return TC_ACT_OK; /* the host's network stack sends it */
+	set_mark(skb, MARK_STRAIGHT);
+	return send_to_hop(skb, hop);
 }
 
 /*

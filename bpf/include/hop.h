@@ -84,7 +84,9 @@ static __always_inline bool hop_fits(const struct hop *hop, const struct __sk_bu
 	       (skb->gso_size ? skb->gso_size : skb->len - ETH_LEN) + more <= hop->mtu;
 }
 
-/* Sends it. One packet a second is the kernel's to address, so that it finds out whose MAC changes.
+/*
+ * Sends a packet to a hop. Once a second the kernel writes the MAC addresses, so that it
+ * notices if the neighbour has changed.
  */
 static __always_inline int send_to_hop(struct __sk_buff *skb, struct hop *hop)
 {

@@ -11,7 +11,7 @@
 #include "tunnel.h"
 
 /* Reports whether skb came from the next hop to a machine. */
-static __noinline bool came_from(struct __sk_buff *skb, const union addr *machine)
+static __always_inline bool came_from(struct __sk_buff *skb, const union addr *machine)
 {
 	const struct hop *hop = hop_to(skb, machine);
 	struct ethernet *eth = packet_start(skb);
@@ -51,57 +51,70 @@ static __noinline int enter_endpoint(struct __sk_buff *skb, struct packet *p,
 }
 
 /*
- * Delivers a packet for a container on this node: directly into the container if it belongs
- * to a flow, or else to the hook before it. It returns TC_ACT_UNSPEC for all other packets,
- * and for those that the host's network stack must handle. Global, so verified only once.
+ * Does the work of enter_natively() for a packet that is not the next one of a flow. parsed is
+ * the result of the parser, and ct the entry of p, if any. Global, so verified only once.
  */
-__noinline int enter_natively(struct __sk_buff *skb)
+__noinline int enter_first(struct __sk_buff *skb, struct packet *p, int parsed, struct ct_value *ct)
 {
-	struct packet p = { .direction = DIR_INGRESS, .ifindex = skb->ifindex };
-	const struct config *cfg = config_get();
-	const struct overlay *o = overlay_get();
 	const struct endpoint_value *to;
 	const struct tunnel *from, *here;
-	struct ct_value *ct = 0;
-	__u32 src, ifindex;
-	int parsed;
+	__u32 ifindex;
 
-	if (!cfg || !o || !(o->native & NATIVE_TAKES))
-		return TC_ACT_UNSPEC;
-	parsed = parse_plain(skb, &p);
-	if (parsed > 0 || (p.protocol == PROTO_UDP && p.dst_port == o->port))
-		return TC_ACT_UNSPEC;
-	src = ct_src_side(&p);
-	if (!parsed)
-		ct = flow_of(&p, src);
-	if (ct && !slaves) {
-		union addr machine = machine_at(side_node(&ct->side[src & 1]));
-
-		if (is_established(&p, ct, src, &machine) && came_from(skb, &machine)) {
-			int result = enter_flow(skb, &p, cfg, ct, src);
-
-			if (result != TC_ACT_UNSPEC)
-				return result;
-		}
-	}
-	from = tunnel_find(&p.src);
+	if (!p)
+		return TC_ACT_SHOT;
+	from = tunnel_find(&p->src);
 	if (!from || (from->flags & TUNNEL_HERE))
 		return TC_ACT_UNSPEC;
 	if (from->flags & TUNNEL_NODE) {
-		here = tunnel_find(&p.dst);
+		here = tunnel_find(&p->dst);
 		if (!here || here->flags != TUNNEL_HERE)
 			return TC_ACT_UNSPEC; /* a packet between the nodes themselves */
 	}
 	if (!came_from_node(skb, from))
-		return drop_at_tunnel(skb, &p, REASON_TUNNEL_SOURCE);
-	ipcache_peer(&p.dst, p.ethertype, &ifindex);
+		return drop_at_tunnel(skb, p, REASON_TUNNEL_SOURCE);
+	ipcache_peer(&p->dst, p->ethertype, &ifindex);
 	if (slaves || !ifindex || parsed == PARSED_RARE ||
-	    (ct && !ct->side[(src ^ 1) & 1].ifindex)) {
+	    (ct && !ct->side[(ct_src_side(p) ^ 1) & 1].ifindex)) {
 		set_mark(skb, MARK_BY_HOST);
 		return TC_ACT_UNSPEC;
 	}
 	to = endpoint_find(ifindex);
-	return to ? enter_endpoint(skb, &p, to, ifindex, ct) : TC_ACT_SHOT;
+	return to ? enter_endpoint(skb, p, to, ifindex, ct) : TC_ACT_SHOT;
+}
+
+/*
+ * Delivers a packet for a container on this node: directly into the container if it belongs
+ * to a flow, or else to the hook before it. It returns TC_ACT_UNSPEC for all other packets,
+ * and for those that the host's network stack must handle. It overwrites p. Global, so
+ * verified only once.
+ *
+ * For the next packet of a flow it calls no other function of ours. On processors whose returns
+ * the kernel must protect against speculation, a call costs as much as the work in it.
+ */
+__noinline int enter_natively(struct __sk_buff *skb, struct packet *p)
+{
+	const struct config *cfg = config_get();
+	const struct overlay *o = overlay_get();
+	struct ct_value *ct = 0;
+	int parsed;
+	__u32 src;
+
+	if (!p || !cfg || !o || !(o->native & NATIVE_TAKES))
+		return TC_ACT_UNSPEC;
+	parsed = parse_plain_at(skb, p, 0);
+	if (parsed > 0 || (p->protocol == PROTO_UDP && p->dst_port == o->port))
+		return TC_ACT_UNSPEC;
+	src = ct_src_side(p);
+	if (!parsed)
+		ct = ct_find_any(p, src);
+	if (ct && !slaves) {
+		union addr machine = machine_at(side_node(&ct->side[src & 1]));
+
+		if (ct->side[(src ^ 1) & 1].ifindex && is_established(p, ct, src, &machine) &&
+		    came_from(skb, &machine))
+			return enter_flow(skb, p, cfg, ct, src);
+	}
+	return enter_first(skb, p, parsed, ct);
 }
 
 /* Reports whether f is a frame of the tunnel that can be read here. */
