@@ -399,7 +399,7 @@ func (d *Dataplane) ActivateInterface(ctx context.Context, s InterfaceSpec) erro
 	if d.config.Master != "" {
 		return d.activateSlave(ctx, s)
 	}
-	return activateInterface(ctx, s)
+	return activateInterface(ctx, d.config.GatewayMAC[:], s)
 }
 
 // RemoveInterface removes an endpoint's veth pair, with its routes, neighbours and pins.

@@ -412,8 +412,11 @@ func removeOldRoutes(ctx context.Context, node *namespace, host netlink.Link, s 
 	return nil
 }
 
-// activateInterface sets the container side up and adds its routes.
-func activateInterface(ctx context.Context, s InterfaceSpec) error {
+// activateInterface sets the container side up and adds its routes. The gateway gets a
+// permanent neighbour entry: then the first packet need not wait for ARP, and the kernel
+// does not send packets the slow way while it checks an old entry. gatewayMAC is nil for
+// an IPVLAN slave, which has no neighbours.
+func activateInterface(ctx context.Context, gatewayMAC net.HardwareAddr, s InterfaceSpec) error {
 	s, err := s.withDefaults()
 	if err != nil {
 		return err
@@ -448,6 +451,13 @@ func activateInterface(ctx context.Context, s InterfaceSpec) error {
 		byGateway := &netlink.Route{LinkIndex: index, Dst: f.all, Gw: f.gateway.AsSlice(), Src: f.addr.AsSlice()}
 		if err := pod.handle.RouteReplace(byGateway); err != nil {
 			return fmt.Errorf("interface %s in %s: default route through %s: %w", s.ContainerName, s.NetnsPath, f.gateway, err)
+		}
+		if gatewayMAC == nil {
+			continue
+		}
+		neigh := &netlink.Neigh{LinkIndex: index, Family: f.netlink, State: netlink.NUD_PERMANENT, IP: f.gateway.AsSlice(), HardwareAddr: gatewayMAC}
+		if err := pod.handle.NeighSet(neigh); err != nil {
+			return fmt.Errorf("interface %s in %s: neighbour %s: %w", s.ContainerName, s.NetnsPath, f.gateway, err)
 		}
 	}
 	return nil

@@ -239,7 +239,7 @@ func (d *Dataplane) activateSlave(ctx context.Context, s InterfaceSpec) error {
 	}); err != nil {
 		return fmt.Errorf("interface %s: attach programs: %w", s.HostName, err)
 	}
-	return activateInterface(ctx, s)
+	return activateInterface(ctx, nil, s)
 }
 
 // withSlave calls fn with an endpoint's slave and its namespace. The error is
