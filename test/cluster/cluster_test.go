@@ -51,7 +51,9 @@ func newTestCluster(t testing.TB) *testCluster {
 	t.Cleanup(func() {
 		if t.Failed() {
 			for _, m := range w.nodes {
-				t.Logf("the agent of %s:\n%s", m.Name, m.Agent.Log())
+				if m.Agent != nil {
+					t.Logf("the agent of %s:\n%s", m.Name, m.Agent.Log())
+				}
 			}
 		}
 		if err := c.Close(); err != nil {

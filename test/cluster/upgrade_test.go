@@ -89,9 +89,9 @@ func TestUpgrade(t *testing.T) {
 			return fmt.Errorf("it says: %w", err)
 		})
 	}
-	run("", last)
-	run(older, w.nodes[0]) // nobody has used anything new yet
+	run(older, w.nodes[0]) // the cluster uses nothing new while a node has the older version
 	w.together()
+	run("", last)
 	run("", w.nodes[0])
 	w.eventually("services can be used", func(ctx context.Context) error { return apply(ctx, last) })
 	w.together()
