@@ -44,7 +44,7 @@ func runEmulated(ctx context.Context, p *plan, out sink) error {
 
 // guestCommand is the part of runEmulated that runs in the machine.
 func guestCommand(ctx context.Context, _ []string, stdout, stderr io.Writer) (err error) {
-	p := &plan{varve: "/bin/varve", length: 100 * time.Millisecond, progress: stderr}
+	p := &plan{varve: "/bin/varve", rounds: 3, length: 50 * time.Millisecond, progress: stderr}
 	var r Results
 	if r.Machine, err = thisMachine(os.TempDir(), p.varve); err != nil {
 		return err
@@ -61,8 +61,8 @@ func guestCommand(ctx context.Context, _ []string, stdout, stderr io.Writer) (er
 	return json.NewEncoder(stdout).Encode(r)
 }
 
-// countWays measures all ways that the kernel can do. Each is measured once. The instructions of all
-// processes count, including those of agents, so only one path exists at a time.
+// countWays measures all ways that the kernel can do. The instructions of all processes count,
+// including those of agents, so only one path exists at a time.
 func (p *plan) countWays(ctx context.Context, netfilter bool, out sink) (err error) {
 	if p.dir, err = os.MkdirTemp("", "bench-"); err != nil {
 		return err
@@ -92,11 +92,14 @@ func (p *plan) countWays(ctx context.Context, netfilter bool, out sink) (err err
 	return nil
 }
 
+// countWay measures a way in several rounds. Periodic work of an agent spoils one of them at most, so the median
+// leaves it out.
 func (p *plan) countWay(ctx context.Context, w way, column string, percentiles bool, out sink) error {
-	for _, m := range []struct {
+	modes := []struct {
 		mode, metric string
 		unit         float64 // divided by Traffic.PerSecond, it gives nanoseconds
-	}{{"rr", emulatedRR, 1e9}, {"crr", emulatedCRR, 1e9}, {"stream", emulatedStream, 8 << 10}} {
+	}{{"rr", emulatedRR, 1e9}, {"crr", emulatedCRR, 1e9}, {"stream", emulatedStream, 8 << 10}}
+	for _, m := range slices.Repeat(modes, p.rounds) {
 		t, err := p.measureWay(ctx, w, m.mode)
 		if err != nil {
 			return err
