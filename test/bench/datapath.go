@@ -16,6 +16,7 @@ import (
 	"github.com/cilium/ebpf/link"
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netns"
+	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 
 	"github.com/varve-net/varve/api"
@@ -40,16 +41,14 @@ func (p *plan) measurePaths(ctx context.Context, section string, paths []*path, 
 	}
 	for round := range p.rounds {
 		for _, m := range modes {
-			for i := range paths {
-				pt := paths[(i+round)%len(paths)]
-				if pt.only != "" && pt.only != m.mode {
-					continue
-				}
-				t, err := p.traffic(ctx, pt, m.mode)
-				if err != nil {
-					return fmt.Errorf("%s, %s: %w", pt.label, m.mode, err)
-				}
-				out.add(m.metric, "both ends on one CPU", pt.label, t.PerSecond)
+			order := slices.Concat(paths[round%len(paths):], paths[:round%len(paths)])
+			order = slices.DeleteFunc(order, func(pt *path) bool { return pt.only != "" && pt.only != m.mode })
+			all, err := p.takeTurns(ctx, order, m.mode)
+			if err != nil {
+				return err
+			}
+			for i, pt := range order {
+				out.add(m.metric, "both ends on one CPU", pt.label, all[i].PerSecond)
 			}
 		}
 		for _, pt := range paths {
@@ -92,13 +91,28 @@ func setUp(ctx context.Context, paths []*path) (down func(), err error) {
 	return down, nil
 }
 
-// traffic measures one path in one mode.
-func (p *plan) traffic(ctx context.Context, pt *path, mode string) (Traffic, error) {
-	return p.trafficFrom(ctx, pt, pt.a(), pt.to, mode, p.length)
+// takeTurns measures all paths in one mode. Their clients take short turns, because the speed of a virtual machine
+// changes from one second to the next by more than the paths differ.
+func (p *plan) takeTurns(ctx context.Context, paths []*path, mode string) ([]Traffic, error) {
+	const startTime = 200 * time.Millisecond // for the two processes of a path
+	n := time.Duration(len(paths))
+	first, all := time.Now().Add(n*startTime), make([]Traffic, len(paths))
+	g, ctx := errgroup.WithContext(ctx)
+	for i, pt := range paths {
+		g.Go(func() (err error) {
+			own := first.Add(time.Duration(i) * (turn + gap))
+			all[i], err = p.trafficFrom(ctx, pt, pt.a(), pt.to, mode, p.length, "-first", fmt.Sprint(own.UnixNano()), "-every", (n * (turn + gap)).String())
+			if err != nil {
+				return fmt.Errorf("%s, %s: %w", pt.label, mode, err)
+			}
+			return nil
+		})
+	}
+	return all, g.Wait()
 }
 
-// trafficFrom is like traffic, but from the namespace client to the address to.
-func (p *plan) trafficFrom(ctx context.Context, pt *path, client, to, mode string, length time.Duration) (Traffic, error) {
+// trafficFrom measures one path in one mode, from the namespace client to the address to. flags are for the client.
+func (p *plan) trafficFrom(ctx context.Context, pt *path, client, to, mode string, length time.Duration, flags ...string) (Traffic, error) {
 	var t Traffic
 	on := func(namespace string) []string {
 		// Without asyncpreemptoff, Go sends signals to its threads. They interrupt recv on sockets of a sockmap.
@@ -113,7 +127,7 @@ func (p *plan) trafficFrom(ctx context.Context, pt *path, client, to, mode strin
 		return t, err
 	}
 	defer s.kill()
-	return t, runSelfUnder(ctx, on(client), &t, "traffic", "-mode", mode, "-to", to, "-seconds", fmt.Sprint(length.Seconds()))
+	return t, runSelfUnder(ctx, on(client), &t, append([]string{"traffic", "-mode", mode, "-to", to, "-seconds", fmt.Sprint(length.Seconds())}, flags...)...)
 }
 
 // redirectPeer sets up the fastest possible BPF path over veth pairs: programs that only call bpf_redirect_peer.

@@ -73,16 +73,19 @@ func trafficCommand(_ context.Context, args []string, stdout, stderr io.Writer) 
 	to := fs.String("to", "", "the server's address, or the path of its Unix socket")
 	seconds := fs.Float64("seconds", 1, "how long to measure")
 	passes := fs.Int("passes", 1, "for the mode tuples: packets for each flow")
+	first := fs.Int64("first", 0, "when the first turn begins, in nanoseconds since 1970")
+	every := fs.Duration("every", 0, "time from one turn to the next (default: measure without pauses)")
 	if err := fs.Parse(args); err != nil {
 		return err
 	}
+	clock := &turns{next: time.Unix(0, *first), every: *every}
 	runtime.LockOSThread()
 	if strings.HasPrefix(*to, "/") {
 		at := &unix.SockaddrUnix{Name: *to}
 		if *serve {
 			return serveTraffic(*mode, at, stdout)
 		}
-		return tellTraffic(*mode, at, *seconds, stdout)
+		return tellTraffic(*mode, at, *seconds, clock, stdout)
 	}
 	if *serve {
 		return serveTraffic(*mode, &unix.SockaddrInet4{Port: trafficPort}, stdout)
@@ -98,11 +101,11 @@ func trafficCommand(_ context.Context, args []string, stdout, stderr io.Writer) 
 		}
 		return json.NewEncoder(stdout).Encode(t)
 	}
-	return tellTraffic(*mode, &unix.SockaddrInet4{Port: trafficPort, Addr: addr.As4()}, *seconds, stdout)
+	return tellTraffic(*mode, &unix.SockaddrInet4{Port: trafficPort, Addr: addr.As4()}, *seconds, clock, stdout)
 }
 
-func tellTraffic(mode string, to unix.Sockaddr, seconds float64, stdout io.Writer) error {
-	t, err := measureTraffic(mode, to, time.Duration(seconds*float64(time.Second)))
+func tellTraffic(mode string, to unix.Sockaddr, seconds float64, clock *turns, stdout io.Writer) error {
+	t, err := measureTraffic(mode, to, time.Duration(seconds*float64(time.Second)), clock)
 	if err != nil {
 		return fmt.Errorf("%s: %w", mode, err)
 	}
@@ -219,8 +222,33 @@ func dial(kind int, to unix.Sockaddr) (int, error) {
 	return fd, nil
 }
 
+// A client sends for one turn. In the gap after it, the server reads what is left.
+const turn, gap = 50 * time.Millisecond, 5 * time.Millisecond
+
+// turns is the clock of a client that takes turns with others. It stops between the turns.
+type turns struct {
+	every     time.Duration // 0: it never stops
+	end, next time.Time     // end of this turn, beginning of the next one
+	stopped   time.Duration
+}
+
+// now returns the clock's time. If the turn is over, it waits for the next one.
+func (t *turns) now() time.Time {
+	now := time.Now()
+	shown := now.Add(-t.stopped)
+	if t.every > 0 && now.After(t.end) {
+		for t.next.Before(now) {
+			t.next = t.next.Add(t.every)
+		}
+		time.Sleep(t.next.Sub(now))
+		t.end = t.next.Add(turn)
+		t.stopped += time.Since(now)
+	}
+	return shown
+}
+
 // measureTraffic repeats one transaction for the given time. The first tenth of the time is not counted.
-func measureTraffic(mode string, to unix.Sockaddr, length time.Duration) (Traffic, error) {
+func measureTraffic(mode string, to unix.Sockaddr, length time.Duration, clock *turns) (Traffic, error) {
 	var once func() (float64, error)
 	one := []byte{1}
 	switch mode {
@@ -259,7 +287,7 @@ func measureTraffic(mode string, to unix.Sockaddr, length time.Duration) (Traffi
 	default:
 		return Traffic{}, fmt.Errorf("-mode: %q is not known", mode)
 	}
-	began := time.Now()
+	began := clock.now()
 	var from, last time.Time
 	var sum float64
 	var took []float64
@@ -268,7 +296,7 @@ func measureTraffic(mode string, to unix.Sockaddr, length time.Duration) (Traffi
 		if err != nil {
 			return Traffic{}, err
 		}
-		now := time.Now()
+		now := clock.now()
 		if mode == "rr" && !from.IsZero() {
 			took = append(took, now.Sub(last).Seconds()*1e6)
 		}
