@@ -35,8 +35,7 @@ struct {
 	__type(value, struct admitted);
 } admitted SEC(".maps");
 
-/* Not inline, because open_flow() has no room on its stack for the key. */
-static __noinline struct admitted *admitted_slot(const struct packet *p)
+static __always_inline struct admitted *admitted_slot(const struct packet *p)
 {
 	__u64 src = p->src.d[0] ^ p->src.d[1], dst = p->dst.d[0] ^ p->dst.d[1];
 	__u64 mixed = (src + (dst << 1 | dst >> 63)) ^ (__u64)p->policy_port << 16 ^ p->protocol;
@@ -45,13 +44,14 @@ static __noinline struct admitted *admitted_slot(const struct packet *p)
 	return bpf_map_lookup_elem(&admitted, &slot);
 }
 
+/* Reports whether kept is the verdict for p, at the interface kept->ifindex. */
 static __always_inline bool admitted_is_of(const struct admitted *kept, const struct packet *p,
 					   __u32 sender, bool direct, __u32 generation)
 {
-	return kept->ifindex == p->ifindex && addr_equal(&kept->src, &p->src) &&
-	       addr_equal(&kept->dst, &p->dst) && kept->port == p->policy_port &&
-	       kept->protocol == p->protocol && kept->way == (p->direction | direct << 1) &&
-	       kept->admission.sender == sender && kept->admission.judged.generation == generation;
+	return addr_equal(&kept->src, &p->src) && addr_equal(&kept->dst, &p->dst) &&
+	       kept->port == p->policy_port && kept->protocol == p->protocol &&
+	       kept->way == (p->direction | direct << 1) && kept->admission.sender == sender &&
+	       kept->admission.judged.generation == generation;
 }
 
 static __always_inline void admitted_keep(struct admitted *kept, const struct packet *p,
@@ -86,7 +86,8 @@ static __always_inline int judge_first(struct __sk_buff *skb, const struct packe
 	bool direct = is_direct(skb, p), keep = false;
 	int reason = 0;
 
-	if (kept && admitted_is_of(kept, p, a->sender, direct, a->judged.generation)) {
+	if (kept && kept->ifindex == p->ifindex &&
+	    admitted_is_of(kept, p, a->sender, direct, a->judged.generation)) {
 		*a = kept->admission;
 		/*
 		 * The owner of p was read from own, whose memory may belong to another endpoint
@@ -125,6 +126,7 @@ static __always_inline const struct ct_side *open_known(struct __sk_buff *skb,
 
 	if (!cfg || !kept || !own || p->flags != PKT_OPENS || (own->flags & ENDPOINT_ADOPTED) ||
 	    (old && !ct_expired(old, now_seconds()) && !ct_opens_anew(old, p, ct_src_side(p))) ||
+	    kept->ifindex != p->ifindex ||
 	    !admitted_is_of(kept, p, sender, true, generation_sum_acquire(p)) ||
 	    kept->admission.t.flags || !endpoint_is(own, p->ifindex) ||
 	    !make_entry(p, own, &kept->admission, old))

@@ -163,12 +163,7 @@ static __always_inline struct ct_value *ct_find(const struct packet *p, __u32 si
 /* Does the same as ct_find() for flows beyond their holder's share. */
 static __noinline struct ct_value *ct_find_overflow(const struct packet *p, __u32 side)
 {
-	bool ipv4 = p->ethertype == bpf_htons(ETHERTYPE_IPV4);
-	struct shares *all = shares_get();
-
-	if (!all || all->overflowed[!ipv4] == all->drained[!ipv4])
-		return 0;
-	if (ipv4) {
+	if (p->ethertype == bpf_htons(ETHERTYPE_IPV4)) {
 		struct ct4_key key = ct4_key_of(p, side);
 
 		return bpf_map_lookup_elem(&ct4_overflow, &key);
@@ -180,9 +175,15 @@ static __noinline struct ct_value *ct_find_overflow(const struct packet *p, __u3
 
 static __always_inline struct ct_value *ct_find_any(const struct packet *p, __u32 side)
 {
+	__u32 family = p->ethertype != bpf_htons(ETHERTYPE_IPV4);
 	struct ct_value *ct = ct_find(p, side);
+	const struct shares *all;
 
-	return ct ? ct : ct_find_overflow(p, side);
+	if (ct)
+		return ct;
+	all = shares_get();
+	return all && all->overflowed[family] != all->drained[family] ? ct_find_overflow(p, side) :
+									0;
 }
 
 /* Reports whether a packet opens a new flow, although there is an entry. */

@@ -51,6 +51,25 @@ static __noinline int enter_endpoint(struct __sk_buff *skb, struct packet *p,
 }
 
 /*
+ * Returns the interface of the endpoint to which p goes, if the cache has a verdict for such a
+ * first packet, and p came from the same node. Otherwise it returns 0. This saves the search
+ * in `tunnels`, which is slow in a large cluster.
+ */
+static __always_inline __u32 known_receiver(struct __sk_buff *skb, const struct packet *p)
+{
+	const struct admitted *kept = p->flags == PKT_OPENS ? admitted_slot(p) : 0;
+	union addr machine;
+
+	if (!kept || !admitted_is_of(kept, p, SENDER_NODE, true, generation_sum(p)))
+		return 0;
+	machine = machine_at(side_node(&kept->admission.other));
+	if (!side_is_tunnelled(&kept->admission.other) || !machine.w[3] ||
+	    !came_from(skb, &machine))
+		return 0;
+	return kept->ifindex;
+}
+
+/*
  * Does the work of enter_natively() for a packet that is not the next one of a flow. parsed is
  * the result of the parser, and ct the entry of p, if any. Global, so verified only once.
  */
@@ -62,17 +81,20 @@ __noinline int enter_first(struct __sk_buff *skb, struct packet *p, int parsed, 
 
 	if (!p)
 		return TC_ACT_SHOT;
-	from = tunnel_find(&p->src);
-	if (!from || (from->flags & TUNNEL_HERE))
-		return TC_ACT_UNSPEC;
-	if (from->flags & TUNNEL_NODE) {
-		here = tunnel_find(&p->dst);
-		if (!here || here->flags != TUNNEL_HERE)
-			return TC_ACT_UNSPEC; /* a packet between the nodes themselves */
+	ifindex = known_receiver(skb, p);
+	if (!ifindex) {
+		from = tunnel_find(&p->src);
+		if (!from || (from->flags & TUNNEL_HERE))
+			return TC_ACT_UNSPEC;
+		if (from->flags & TUNNEL_NODE) {
+			here = tunnel_find(&p->dst);
+			if (!here || here->flags != TUNNEL_HERE)
+				return TC_ACT_UNSPEC; /* a packet between the nodes themselves */
+		}
+		if (!came_from_node(skb, from))
+			return drop_at_tunnel(skb, p, REASON_TUNNEL_SOURCE);
+		ipcache_peer(&p->dst, p->ethertype, &ifindex);
 	}
-	if (!came_from_node(skb, from))
-		return drop_at_tunnel(skb, p, REASON_TUNNEL_SOURCE);
-	ipcache_peer(&p->dst, p->ethertype, &ifindex);
 	if (slaves || !ifindex || parsed == PARSED_RARE ||
 	    (ct && !ct->side[(ct_src_side(p) ^ 1) & 1].ifindex)) {
 		set_mark(skb, MARK_BY_HOST);

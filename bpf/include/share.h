@@ -52,7 +52,7 @@ static __always_inline struct holder *holder_of(struct shares *all, const struct
  * Charges the holder of p for a new entry in ct4 or ct6. It returns false if the share is
  * used up.
  */
-static __noinline bool share_flow(const struct packet *p)
+static __always_inline bool share_flow(const struct packet *p)
 {
 	__u32 family = p->ethertype != bpf_htons(ETHERTYPE_IPV4);
 	struct shares *all = shares_get();
@@ -177,7 +177,7 @@ static __noinline int share_held_free(__u32 ifindex, __u32 direction, __u32 expi
  * buffer already contains its share. When the reader has read all of its events, the count
  * starts again.
  */
-static __noinline bool share_event(const struct packet *p)
+static __always_inline bool share_event(const struct packet *p)
 {
 	const __u32 size = sizeof(struct event) + BPF_RINGBUF_HDR_SZ;
 	struct shares *all = shares_get();

@@ -7,9 +7,12 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"os"
 	"strings"
 	"testing"
 	"time"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/varve-net/varve/internal/testcluster"
 	"github.com/varve-net/varve/internal/testns"
@@ -66,6 +69,50 @@ func TestNativeRouting(t *testing.T) {
 		t.Errorf("while the mode changed, nothing came for %s", longest)
 	}
 	w.speaks("after the change", a.NS, append(b.addrs, c.addrs...)...)
+}
+
+// A node remembers the verdict for a client that has connected before. A stranger with that client's address must
+// not get it.
+func TestKnownVerdictIsNotForStrangers(t *testing.T) {
+	w := found(t, native)
+	n1, n2 := w.nodes[0], w.join("n2", native)
+	a, b := w.run(n1, "a"), w.run(n2, "b")
+	w.routes(n1, n2, true)
+	w.speaks("a to b", a.NS, b.addrs...)
+	stranger, err := w.Add("stranger")
+	if err != nil {
+		t.Fatal(err)
+	}
+	// Each processor has its own verdicts. The thread ends after the call.
+	var allowed, one unix.CPUSet
+	if err := unix.SchedGetaffinity(0, &allowed); err != nil {
+		t.Fatal(err)
+	}
+	for cpu := 0; one.Count() == 0; cpu++ {
+		if allowed.IsSet(cpu) {
+			one.Set(cpu)
+		}
+	}
+	connect := func() error {
+		if err := unix.SchedSetaffinity(0, &one); err != nil {
+			return err
+		}
+		d := net.Dialer{Timeout: 500 * time.Millisecond, LocalAddr: &net.TCPAddr{IP: a.addrs[0].AsSlice()}}
+		conn, err := d.Dial("tcp", netip.AddrPortFrom(b.addrs[0], 80).String())
+		if err != nil {
+			return err
+		}
+		return conn.Close()
+	}
+	w.dropped(n2, "source of another node", func() error {
+		if err := a.Do(connect); err != nil {
+			return err
+		}
+		if err := doAs(stranger.NS, a.addrs[0], b.addrs[0], n2.Addr, connect); !errors.Is(err, context.DeadlineExceeded) && !os.IsTimeout(err) {
+			return fmt.Errorf("the stranger's connection did not time out: %w", err)
+		}
+		return nil
+	})
 }
 
 // A client that uses its port again for the next connection must have the same rights as with a new port, and
@@ -157,19 +204,8 @@ func (w *testCluster) talk(from, to *container) (stop func() time.Duration) {
 }
 
 // sendAs sends a datagram with a forged source address, through a node.
-func sendAs(from *testns.NS, src netip.AddrPort, dst, via netip.Addr) (err error) {
-	ip := func(args ...string) error {
-		_, err := from.Output(context.Background(), "ip", args...)
-		return err
-	}
-	address, route := []string{src.Addr().String() + "/32", "dev", "lo"}, []string{dst.String() + "/32", "via", via.String()}
-	if err := errors.Join(ip(append([]string{"address", "replace"}, address...)...), ip(append([]string{"route", "replace"}, route...)...)); err != nil {
-		return err
-	}
-	defer func() {
-		err = errors.Join(err, ip(append([]string{"route", "del"}, route...)...), ip(append([]string{"address", "del"}, address...)...))
-	}()
-	return from.Do(func() error {
+func sendAs(from *testns.NS, src netip.AddrPort, dst, via netip.Addr) error {
+	return doAs(from, src.Addr(), dst, via, func() error {
 		conn, err := net.DialUDP("udp", net.UDPAddrFromAddrPort(src), net.UDPAddrFromAddrPort(netip.AddrPortFrom(dst, 80)))
 		if err != nil {
 			return err
@@ -178,4 +214,20 @@ func sendAs(from *testns.NS, src netip.AddrPort, dst, via netip.Addr) (err error
 		_, err = conn.Write([]byte("x"))
 		return err
 	})
+}
+
+// doAs calls fn in a namespace that has another's address meanwhile, and a route to dst through a node.
+func doAs(from *testns.NS, src, dst, via netip.Addr, fn func() error) (err error) {
+	ip := func(args ...string) error {
+		_, err := from.Output(context.Background(), "ip", args...)
+		return err
+	}
+	address, route := []string{src.String() + "/32", "dev", "lo"}, []string{dst.String() + "/32", "via", via.String()}
+	if err := errors.Join(ip(append([]string{"address", "replace"}, address...)...), ip(append([]string{"route", "replace"}, route...)...)); err != nil {
+		return err
+	}
+	defer func() {
+		err = errors.Join(err, ip(append([]string{"route", "del"}, route...)...), ip(append([]string{"address", "del"}, address...)...))
+	}()
+	return from.Do(fn)
 }
