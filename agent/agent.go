@@ -141,6 +141,7 @@ type node struct {
 
 	digests    *inforce.Recorder
 	projector  *projector
+	grower     *grower
 	services   *services
 	sockOps    *sockOps
 	endpoints  *endpoint.Manager
@@ -304,7 +305,7 @@ func (n *node) openKernel(ctx context.Context) (err error) {
 	if err := n.loaded(); err != nil {
 		return err
 	}
-	if err := n.kernel.TakeOver(); err != nil {
+	if err := takeOver(ctx, n.Config, n.kernel); err != nil {
 		return err
 	}
 	n.onClose(func() error { n.met.NotReady("the agent is stopping"); return nil }) // before the parts are closed that scrapes read
@@ -395,6 +396,8 @@ func (n *node) enforce(ctx context.Context) (err error) {
 	n.onRunQuietly(n.sockOps.run)
 	n.projector = newProjector(n.Node, logWithFacts{n.log, n.facts}, n.writer(bindings), n.clean, n.roundDone, n.Logger)
 	n.onRun(n.projector.run)
+	n.grower = &grower{projector: n.projector, kernel: n.kernel, configured: mapSizes(n.Config), dnsSocket: n.DNSSocket, handOver: n.log.HandOver}
+	n.onRun(n.grower.run)
 	n.endpoints = endpoint.New(endpoint.Config{
 		Cluster: n.Cluster, Node: n.Node, IPv4Range: n.IPv4Range, IPv6Range: n.IPv6Range, MoreAddresses: n.moreAddresses, AdoptBehind: n.AdoptBehind,
 		MTU: mtu, MAC: n.sharedMAC(), IPv4BigTCP: n.IPv4BigTCP, IPv6BigTCP: n.IPv6BigTCP, Workloads: n.workloads(),
@@ -406,7 +409,7 @@ func (n *node) enforce(ctx context.Context) (err error) {
 		return err
 	}
 	if n.written, err = n.projector.round(ctx); err != nil {
-		if larger := n.growth(); len(larger) > 0 {
+		if larger := n.grower.needed(); len(larger) > 0 {
 			return larger
 		}
 		return err
@@ -414,7 +417,6 @@ func (n *node) enforce(ctx context.Context) (err error) {
 	n.met.Bootstrapped(phaseMaps, time.Since(n.began))
 	n.endpoints.Recover(ctx)
 	n.onRunQuietly(n.shipFacts)
-	n.onRun(n.growMaps)
 	return n.kernel.RetireMaps(ctx) // only now do IPVLAN slaves have the new programs
 }
 

@@ -83,7 +83,7 @@ func (d *dnsChild) left(ctx context.Context) int {
 	wait, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	s, err := d.proxy.Status(wait)
-	if err != nil || s.Cluster != d.cluster || s.Node != d.node || s.Version != d.version || s.PID <= 0 {
+	if err != nil || s.Cluster != d.cluster || s.Node != d.node || s.Version != d.version || !s.FollowsMaps || s.PID <= 0 {
 		return 0
 	}
 	return s.PID

@@ -6,11 +6,16 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/varve-net/varve/dataplane"
+	"github.com/varve-net/varve/dns/linkrpc"
+	"github.com/varve-net/varve/dns/process"
 	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/projections"
 )
@@ -46,18 +51,6 @@ func growthFor(need projections.Need, capacity map[string]int, configured map[st
 	return g
 }
 
-// growth returns the maps that are too small for the tables in force, or for those that did not fit.
-func (n *node) growth() growth {
-	need := projections.Need{}
-	if tables := n.projector.Current(); tables != nil {
-		need = tables.Need()
-	}
-	if full, ok := errors.AsType[*dataplane.FullError](n.projector.Err()); ok {
-		need[full.Map] = full.Need
-	}
-	return growthFor(need, n.kernel.Capacities(), mapSizes(n.Config), mostRows())
-}
-
 // mostRows returns the size beyond which no map grows on this machine.
 func mostRows() int {
 	var machine unix.Sysinfo_t
@@ -65,19 +58,91 @@ func mostRows() int {
 	return int(int64(machine.Totalram) * int64(machine.Unit) / memoryPerRow)
 }
 
-// growMaps watches the maps. When one is nearly full, it waits for a random time, and then returns the
-// new sizes as an error. If a map is full, it does not wait.
-func (n *node) growMaps(ctx context.Context) error {
+// grower decides when the maps grow.
+type grower struct {
+	projector  *projector
+	kernel     *dataplane.Dataplane
+	configured map[string]uint32 // sizes from the settings
+	dnsSocket  string
+	handOver   func() // lets another voter become the leader
+
+	heldBack atomic.Pointer[error] // why the maps must not grow now; nil: there is no reason
+}
+
+// needed returns the maps that are too small for the tables in force, or for those that did not fit.
+func (g *grower) needed() growth {
+	need := projections.Need{}
+	if tables := g.projector.Current(); tables != nil {
+		need = tables.Need()
+	}
+	if full, ok := errors.AsType[*dataplane.FullError](g.projector.Err()); ok {
+		need[full.Map] = full.Need
+	}
+	return growthFor(need, g.kernel.Capacities(), g.configured, mostRows())
+}
+
+// run watches the maps. When one is nearly full, it waits for a random time, and then returns the new
+// sizes as an error. If a map is full, it does not wait. In both cases the proxy must be able to follow.
+func (g *grower) run(ctx context.Context) error {
 	wait := rand.N(growSpread)
 	for range timing.Every(ctx, retryInterval) {
-		if g := n.growth(); len(g) > 0 {
-			if wait -= retryInterval; wait < 0 || errors.Is(n.projector.Err(), dataplane.ErrMapFull) {
-				n.log.HandOver()
-				return g
-			}
+		larger := g.needed()
+		if len(larger) == 0 {
+			g.heldBack.Store(nil)
+			continue
+		}
+		if err := checkProxyFollows(ctx, g.dnsSocket); err != nil {
+			g.heldBack.Store(new(fmt.Errorf("%s must grow, but %w", strings.Join(slices.Sorted(maps.Keys(larger)), ", "), err)))
+			continue
+		}
+		g.heldBack.Store(nil)
+		if wait -= retryInterval; wait < 0 || errors.Is(g.projector.Err(), dataplane.ErrMapFull) {
+			g.handOver()
+			return larger
 		}
 	}
 	return nil
+}
+
+// check is the health check. It fails while the proxy keeps maps from growing.
+func (g *grower) check(context.Context) (string, error) {
+	if err := g.heldBack.Load(); err != nil {
+		return "", *err
+	}
+	return "no map waits for the proxy", nil
+}
+
+// checkProxyFollows returns an error if a proxy runs that may keep the old maps after a change of their
+// size. Such a proxy would not find containers that come later, and would allow all their requests.
+func checkProxyFollows(ctx context.Context, socket string) error {
+	proxy := linkrpc.NewClient(socket)
+	defer proxy.Close()
+	ctx, cancel := context.WithTimeout(ctx, healthPatience)
+	defer cancel()
+	switch s, err := proxy.Status(ctx); {
+	case errors.Is(err, unix.ENOENT), errors.Is(err, unix.ECONNREFUSED):
+		return nil // no proxy runs; the next one opens the new maps
+	case err != nil:
+		return fmt.Errorf("the DNS proxy does not say whether it can use new maps; restart it: %w", err)
+	case !s.FollowsMaps:
+		return fmt.Errorf("the DNS proxy (process %d) is too old to use new maps, and would not enforce rules for HTTP; upgrade or stop it", s.PID)
+	}
+	return nil
+}
+
+// takeOver is Dataplane.TakeOver, but it changes the size of maps only if the proxy can follow.
+func takeOver(ctx context.Context, cfg *Config, kernel *dataplane.Dataplane) error {
+	if kernel.Resizes() {
+		done, err := process.TakeTurn(ctx, dnsDir(cfg.StateDir)) // so that no proxy starts between the check and the change
+		if err != nil {
+			return err
+		}
+		defer done()
+		if err := checkProxyFollows(ctx, cfg.DNSSocket); err != nil {
+			return fmt.Errorf("a map must get another size, but %w", err)
+		}
+	}
+	return kernel.TakeOver()
 }
 
 // mapSizes returns the sizes of BPF maps that are set in the configuration.

@@ -32,6 +32,7 @@ func (n *node) checks() []server.Check {
 			return "no other node has signed a different past", n.members.Heads.Err()
 		}},
 		{Name: "facts", Run: func(context.Context) (string, error) { return waitingFacts(n.facts) }},
+		{Name: "growth", Run: n.grower.check},
 		{Name: "retention", Run: func(ctx context.Context) (string, error) {
 			o, err := n.keeper.Outlook(ctx)
 			return o.String(), err

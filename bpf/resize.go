@@ -48,10 +48,13 @@ func toReplace(spec *ebpf.CollectionSpec, pinned map[string]uint32) (names []str
 	return names
 }
 
+// Resizes reports whether Load has given a map another size, so that ReplaceMaps has work to do.
+func (o *Objects) Resizes() bool { return len(o.unpinned) > 0 }
+
 // ReplaceMaps pins the maps that got another size in Load, with the rows of the old ones. Call it
 // before Attach. If rows do not fit, the error is ErrTooSmall, and nothing has changed.
 func (o *Objects) ReplaceMaps(ctx context.Context) error {
-	if len(o.unpinned) == 0 {
+	if !o.Resizes() {
 		return nil
 	}
 	all := o.Maps()

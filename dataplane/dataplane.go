@@ -462,6 +462,9 @@ func (d *Dataplane) Enforce(ctx context.Context, desired *projections.Tables, de
 // Clean removes the old rows that Enforce left.
 func (d *Dataplane) Clean() error { return d.syncer.Clean() }
 
+// Resizes reports whether TakeOver will change the size of a map.
+func (d *Dataplane) Resizes() bool { return d.objs.Resizes() }
+
 // RetireMaps frees the old maps after TakeOver has changed the size of a map. The caller must first
 // replace all old programs, including those for services and for the tunnel.
 func (d *Dataplane) RetireMaps(ctx context.Context) error { return d.objs.RetireMaps(ctx) }

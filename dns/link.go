@@ -17,7 +17,7 @@ import (
 // Status implements link.Proxy.
 func (p *Proxy) Status(context.Context) (link.Status, error) {
 	s := link.Status{
-		Cluster: p.cfg.Cluster, Node: p.cfg.Node, PID: os.Getpid(), Version: p.cfg.Version,
+		Cluster: p.cfg.Cluster, Node: p.cfg.Node, PID: os.Getpid(), Version: p.cfg.Version, FollowsMaps: true,
 		Rules: p.rules.Load().Revision, Last: p.journal.Last(), Overuses: append(p.keeper.overuses(), p.refusals.overuses(p.rules.Load())...),
 	}
 	p.keeper.mu.Lock()

@@ -69,6 +69,9 @@ type Status struct {
 	Last uint64
 	// Lost says that the journal was lost or damaged, and that the proxy waits for Seed.
 	Lost bool
+	// FollowsMaps says that the proxy opens the new maps after the agent has changed their size. Older builds
+	// keep the old maps.
+	FollowsMaps bool
 	// Err is why new answers are refused, for example a full disk; empty: they are not.
 	Err string
 	// Overuses are the endpoints that have used up a share within the last minute, sorted by name.

@@ -61,7 +61,10 @@ func (c *Client) Status(ctx context.Context) (link.Status, error) {
 		return link.Status{}, failure(err)
 	}
 	m := r.Msg
-	s := link.Status{Cluster: m.Cluster, Node: m.Node, PID: int(m.Pid), Version: m.Version, Rules: m.RulesRevision, Last: m.Last, Err: m.Error, Lost: m.Lost}
+	s := link.Status{
+		Cluster: m.Cluster, Node: m.Node, PID: int(m.Pid), Version: m.Version, Rules: m.RulesRevision, Last: m.Last, Err: m.Error, Lost: m.Lost,
+		FollowsMaps: m.FollowsMaps,
+	}
 	for _, o := range m.Overuses {
 		s.Overuses = append(s.Overuses, link.Overuse{
 			Namespace: o.Namespace, Name: o.Name, Of: o.Of, Addresses: int(o.Addresses), Limit: int(o.Limit), Refused: o.Refused,

@@ -43,6 +43,7 @@ func (h *handler) Status(ctx context.Context, _ *connect.Request[varvev1.DNSProx
 	s, err := h.proxy.Status(ctx)
 	m := &varvev1.DNSProxyStatusResponse{
 		Cluster: s.Cluster, Node: s.Node, Pid: uint64(s.PID), Version: s.Version, RulesRevision: s.Rules, Last: s.Last, Error: s.Err, Lost: s.Lost,
+		FollowsMaps: s.FollowsMaps,
 	}
 	for _, o := range s.Overuses {
 		m.Overuses = append(m.Overuses, &varvev1.DNSProxyOveruse{

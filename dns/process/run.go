@@ -58,7 +58,7 @@ func Run(ctx context.Context, cfg Config) (err error) {
 	}()
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
-	started, err := takeTurn(ctx, cfg.StateDir)
+	started, err := TakeTurn(ctx, cfg.StateDir)
 	if err != nil {
 		return err
 	}

@@ -19,10 +19,10 @@ const (
 	turnRetry    = 10 * time.Millisecond
 )
 
-// takeTurn waits until no other proxy is starting. If two started at once, neither would find the other one
+// TakeTurn waits until no other proxy is starting. If two started at once, neither would find the other one
 // to take over from, and one would fail. It waits for turnPatience at most. done ends the turn; it also ends
-// with the process.
-func takeTurn(ctx context.Context, stateDir string) (done func(), err error) {
+// with the process. The agent takes a turn too, while it replaces maps.
+func TakeTurn(ctx context.Context, stateDir string) (done func(), err error) {
 	if err := os.MkdirAll(stateDir, 0o700); err != nil {
 		return nil, fmt.Errorf("state directory: %w", err)
 	}

@@ -5,13 +5,17 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/http"
+	"net/http/httptest"
 	"net/netip"
+	"path/filepath"
 	"strings"
 	"testing"
 
 	"connectrpc.com/connect"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
 	"github.com/varve-net/varve/internal/testcluster"
 	"github.com/varve-net/varve/internal/testns"
 )
@@ -19,8 +23,7 @@ import (
 // Maps get another size when a setting changes, and grow by themselves when they are full. Open connections must
 // go on. Afterwards, new policies must apply everywhere: also in the proxy, which keeps running.
 func TestMapsGrow(t *testing.T) {
-	const small = 24
-	w := found(t, "--bpf-map-max", fmt.Sprint("ipcache=", small), "--bpf-ct-max", "4096")
+	w := found(t, "--bpf-map-max", fmt.Sprint("ipcache=", smallRows), "--bpf-ct-max", "4096")
 	n1, n2 := w.nodes[0], w.join("n2")
 	a, b, far := w.run(n1, "a"), w.run(n1, "b"), w.run(n2, "far")
 	w.speaks("to the other node", a.NS, far.addrs...)
@@ -61,14 +64,14 @@ func TestMapsGrow(t *testing.T) {
 		t.Errorf("the agent ends without saying %q", want)
 	}
 	w.start(n1, "--bpf-ct-max", "8192", "--bpf-map-max", "fqdn=1000,events=2097152")
-	if got := w.capacity(n1, "ipcache"); got != small {
-		t.Fatalf("without a setting, ipcache has %d entries instead of the %d that it had", got, small)
+	if got := w.capacity(n1, "ipcache"); got != smallRows {
+		t.Fatalf("without a setting, ipcache has %d entries instead of the %d that it had", got, smallRows)
 	}
-	for i := range small / 3 { // too many for the map, but too few to let it grow again at a random time
+	for i := range smallRows / 3 { // too many for the map, but too few to let it grow again at a random time
 		far = w.run(n2, fmt.Sprint("more", i))
 	}
 	w.equal()
-	if got := w.capacity(n1, "ipcache"); got <= small {
+	if got := w.capacity(n1, "ipcache"); got <= smallRows {
 		t.Errorf("ipcache still has %d entries", got)
 	}
 	stop()
@@ -85,6 +88,85 @@ func TestMapsGrow(t *testing.T) {
 		t.Error(err)
 	}
 	w.verified()
+}
+
+// The proxy of an older build would keep the old maps, and allow all requests of new containers. So no map may
+// change its size while such a proxy runs.
+func TestOldProxyHoldsBackGrowth(t *testing.T) {
+	w := found(t)
+	n1, n2 := w.nodes[0], w.join("n2", smallMap...)
+	stopProxy := w.restartWithOldProxy(n2)
+	w.overfill(n2, n1)
+	if got := w.capacity(n2, "ipcache"); got != smallRows {
+		t.Errorf("ipcache has grown to %d entries", got)
+	}
+
+	n2.Agent.Stop()
+	if err := n2.Start("--dns-proxy", "external", "--bpf-map-max", "ipcache=1000"); err != nil {
+		t.Fatal(err)
+	}
+	w.eventually("a new size is refused", func(context.Context) error { return logged(n2, "a map must get another size, but the DNS proxy") })
+	<-n2.Agent.Ended
+
+	stopProxy()
+	w.start(n2, "--dns-proxy", "external")
+	if got := w.capacity(n2, "ipcache"); got <= smallRows {
+		t.Errorf("without the old proxy, ipcache still has %d entries", got)
+	}
+}
+
+const smallRows = 24
+
+// smallMap has the flags of an agent with a small map of addresses, and without a proxy.
+var smallMap = []string{"--dns-proxy", "external", "--bpf-map-max", fmt.Sprint("ipcache=", smallRows)}
+
+// oldProxy answers like the proxy of a build whose maps could not grow.
+type oldProxy struct {
+	varvev1connect.UnimplementedDNSProxyServiceHandler
+}
+
+func (oldProxy) Status(context.Context, *connect.Request[varvev1.DNSProxyStatusRequest]) (*connect.Response[varvev1.DNSProxyStatusResponse], error) {
+	return connect.NewResponse(&varvev1.DNSProxyStatusResponse{Pid: 42}), nil
+}
+
+// restartWithOldProxy starts an oldProxy on a machine, and then its agent without sizes of maps, so that they may grow.
+func (w *testCluster) restartWithOldProxy(m *testcluster.Machine) (stopProxy func()) {
+	w.Helper()
+	m.Agent.Stop()
+	l, err := net.Listen("unix", filepath.Join(m.Dir, "dns.sock"))
+	if err != nil {
+		w.Fatal(err)
+	}
+	_, handler := varvev1connect.NewDNSProxyServiceHandler(oldProxy{})
+	proxy := &httptest.Server{Listener: l, Config: &http.Server{Handler: handler, ReadHeaderTimeout: patience}}
+	proxy.Start()
+	w.Cleanup(proxy.Close)
+	w.start(m, "--dns-proxy", "external")
+	return proxy.Close
+}
+
+// overfill runs containers on another machine until their addresses do not fit into the small map of m. It returns
+// when the status of m says that the old proxy keeps the map from growing.
+func (w *testCluster) overfill(m, other *testcluster.Machine) {
+	w.Helper()
+	for i := range smallRows / 2 {
+		w.run(other, fmt.Sprint("more", i))
+	}
+	w.eventually("the status names the proxy", func(ctx context.Context) error {
+		out, _ := m.Varve(ctx, "status", "-o", "json") // fails, because checks fail
+		if !strings.Contains(out, "ipcache must grow, but the DNS proxy (process 42) is too old") {
+			return errors.New(out)
+		}
+		return nil
+	})
+}
+
+// logged returns an error unless the agent of a machine has written a text to its log.
+func logged(m *testcluster.Machine, want string) error {
+	if !strings.Contains(m.Agent.Log(), want) {
+		return fmt.Errorf("%s does not say %q", m.Name, want)
+	}
+	return nil
 }
 
 // capacity returns how many rows a map of a node can have.

@@ -70,7 +70,8 @@ type DNSProxyStatusResponse struct {
 	Last          uint64                 `protobuf:"varint,6,opt,name=last,proto3" json:"last,omitempty"`  // number of the newest fact
 	Error         string                 `protobuf:"bytes,7,opt,name=error,proto3" json:"error,omitempty"` // why the proxy refuses new answers
 	Overuses      []*DNSProxyOveruse     `protobuf:"bytes,8,rep,name=overuses,proto3" json:"overuses,omitempty"`
-	Lost          bool                   `protobuf:"varint,9,opt,name=lost,proto3" json:"lost,omitempty"` // the journal was lost, and the proxy waits for Seed
+	Lost          bool                   `protobuf:"varint,9,opt,name=lost,proto3" json:"lost,omitempty"`                                   // the journal was lost, and the proxy waits for Seed
+	FollowsMaps   bool                   `protobuf:"varint,10,opt,name=follows_maps,json=followsMaps,proto3" json:"follows_maps,omitempty"` // the proxy opens the new maps after the agent has changed their size
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -164,6 +165,13 @@ func (x *DNSProxyStatusResponse) GetOveruses() []*DNSProxyOveruse {
 func (x *DNSProxyStatusResponse) GetLost() bool {
 	if x != nil {
 		return x.Lost
+	}
+	return false
+}
+
+func (x *DNSProxyStatusResponse) GetFollowsMaps() bool {
+	if x != nil {
+		return x.FollowsMaps
 	}
 	return false
 }
@@ -1027,7 +1035,7 @@ var File_api_varve_v1_dns_proto protoreflect.FileDescriptor
 const file_api_varve_v1_dns_proto_rawDesc = "" +
 	"\n" +
 	"\x16api/varve/v1/dns.proto\x12\bvarve.v1\"\x17\n" +
-	"\x15DNSProxyStatusRequest\"\x8e\x02\n" +
+	"\x15DNSProxyStatusRequest\"\xb1\x02\n" +
 	"\x16DNSProxyStatusResponse\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12\x10\n" +
@@ -1037,7 +1045,9 @@ const file_api_varve_v1_dns_proto_rawDesc = "" +
 	"\x04last\x18\x06 \x01(\x04R\x04last\x12\x14\n" +
 	"\x05error\x18\a \x01(\tR\x05error\x125\n" +
 	"\boveruses\x18\b \x03(\v2\x19.varve.v1.DNSProxyOveruseR\boveruses\x12\x12\n" +
-	"\x04lost\x18\t \x01(\bR\x04lost\"\xa1\x01\n" +
+	"\x04lost\x18\t \x01(\bR\x04lost\x12!\n" +
+	"\ffollows_maps\x18\n" +
+	" \x01(\bR\vfollowsMaps\"\xa1\x01\n" +
 	"\x0fDNSProxyOveruse\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1c\n" +
