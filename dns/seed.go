@@ -1,7 +1,6 @@
 package dns
 
 import (
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -32,21 +31,17 @@ func readSeed(path string) (facts []*eventpb.DnsObserved, err error) {
 	if len(raw) < len(seedMagic)+8 || string(raw[:len(seedMagic)]) != seedMagic {
 		return nil, fmt.Errorf("seed %s: %w", path, errSeed)
 	}
-	raw = raw[len(seedMagic):]
-	for raw = raw[8:]; len(raw) > 0; {
-		if len(raw) < 8 {
-			return nil, fmt.Errorf("seed %s: %w", path, errSeed)
-		}
-		n, sum := int(binary.LittleEndian.Uint32(raw)), binary.LittleEndian.Uint32(raw[4:])
-		if raw = raw[8:]; n > len(raw) || frame.Checksum(raw[:n]) != sum {
+	format := frame.Format{BodyOnly: true}
+	for raw = raw[len(seedMagic)+8:]; len(raw) > 0; {
+		whole := format.Cut(raw)
+		if whole == nil || format.Check(whole) != "" {
 			return nil, fmt.Errorf("seed %s: %w", path, errSeed)
 		}
 		f := new(eventpb.DnsObserved)
-		if err := proto.Unmarshal(raw[:n], f); err != nil {
+		if err := proto.Unmarshal(whole[frame.Header:], f); err != nil {
 			return nil, fmt.Errorf("seed %s: %w: %w", path, errSeed, err)
 		}
-		facts = append(facts, f)
-		raw = raw[n:]
+		facts, raw = append(facts, f), raw[len(whole):]
 	}
 	return facts, nil
 }

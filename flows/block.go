@@ -1,7 +1,6 @@
 package flows
 
 import (
-	"encoding/binary"
 	"fmt"
 	"math"
 	"net/netip"
@@ -160,28 +159,19 @@ const (
 	maxBody = 64 << 20
 )
 
-func appendHeader(b []byte) []byte {
-	b = append(b, magic...)
-	b = binary.LittleEndian.AppendUint32(b, version)
-	return binary.LittleEndian.AppendUint32(b, frame.Checksum(b[len(b)-12:]))
-}
+func appendHeader(b []byte) []byte { return frame.AppendFileHeader(b, magic, version, nil) }
 
 // checkHeader returns an error for an invalid header.
 func checkHeader(b []byte) error {
-	switch {
-	case len(b) < headerSize || string(b[:8]) != magic:
-		return fmt.Errorf("not a flow segment: it begins with %q", b[:min(len(b), 8)])
-	case frame.Checksum(b[:12]) != binary.LittleEndian.Uint32(b[12:]):
-		return fmt.Errorf("the header's checksum is wrong")
-	case binary.LittleEndian.Uint32(b[8:]) != version:
-		return fmt.Errorf("format %d: %w", binary.LittleEndian.Uint32(b[8:]), log.ErrUpgradeNeeded)
+	switch v, _, problem := frame.ParseFileHeader(b, magic, headerSize); {
+	case problem != "":
+		return fmt.Errorf("not a flow segment: %s", problem)
+	case v != version:
+		return fmt.Errorf("format %d: %w", v, log.ErrUpgradeNeeded)
 	}
 	return nil
 }
 
 func appendFrame(b, body []byte) []byte {
-	start := len(b)
-	b = append(frame.Begin(b), body...)
-	frame.End(b[start:])
-	return b
+	return frame.Plain.End(append(frame.Begin(b), body...), len(b))
 }

@@ -137,7 +137,7 @@ func (s *segment) readSpan(until, fromNS, toNS int64, fn func(b *block, end int6
 		case err != nil:
 			return err
 		}
-		size := int64(frame.Length(whole))
+		size := int64(frame.Plain.Size(whole) - frame.Header)
 		if size > maxBody {
 			return &problemError{at, fmt.Sprintf("a block claims %d bytes", size), false}
 		}
@@ -149,9 +149,9 @@ func (s *segment) readSpan(until, fromNS, toNS int64, fn func(b *block, end int6
 			return err
 		}
 		end := at + int64(len(whole))
-		if got, want := frame.Check(whole); got != want {
+		if problem := frame.Plain.Check(whole); problem != "" {
 			// The last frame may be half written, because the machine crashed.
-			return &problemError{at, fmt.Sprintf("CRC is %08x and should be %08x", got, want), end == until}
+			return &problemError{at, problem, end == until}
 		}
 		if from, to := blockSpan(whole[frame.Header:]); to < fromNS || from > toNS {
 			at = end

@@ -38,35 +38,22 @@ func parseRevision(name, suffix string) (log.Revision, bool) {
 }
 
 func appendHeader(b []byte, version uint32, first log.Revision, before log.Hash) []byte {
-	start := len(b)
-	b = append(b, magic...)
-	b = binary.LittleEndian.AppendUint32(b, version)
-	b = binary.LittleEndian.AppendUint32(b, 0)
-	b = binary.LittleEndian.AppendUint64(b, uint64(first))
-	b = append(b, before[:]...)
-	b = binary.LittleEndian.AppendUint32(b, log.Checksum(b[start:]))
+	fields := binary.LittleEndian.AppendUint64(make([]byte, 4), uint64(first))
+	b = frame.AppendFileHeader(b, magic, version, append(fields, before[:]...))
 	return binary.LittleEndian.AppendUint32(b, 0)
 }
 
 // parseHeader parses a header. problem describes an error; empty: there is none. For a
 // valid header of another version, only the field version is set.
 func parseHeader(b []byte) (header, string) {
-	var h header
 	if len(b) < headerSize {
-		return h, fmt.Sprintf("header has %d bytes, want %d", len(b), headerSize)
+		return header{}, fmt.Sprintf("the header has %d bytes instead of %d", len(b), headerSize)
 	}
-	if string(b[:8]) != magic {
-		return h, fmt.Sprintf("header begins with %q, not %q", b[:8], magic)
+	version, fields, problem := frame.ParseFileHeader(b, magic, headerSize-4) // zeros follow the CRC
+	if version == 0 || version > versionPacked {
+		return header{version: version}, problem
 	}
-	if got, want := log.Checksum(b[:56]), binary.LittleEndian.Uint32(b[56:]); got != want {
-		return h, fmt.Sprintf("header has CRC %08x and should have %08x", got, want)
-	}
-	if h.version = binary.LittleEndian.Uint32(b[8:]); h.version == 0 || h.version > versionPacked {
-		return h, ""
-	}
-	h.first = log.Revision(binary.LittleEndian.Uint64(b[16:]))
-	copy(h.before[:], b[24:56])
-	return h, ""
+	return header{version, log.Revision(binary.LittleEndian.Uint64(fields[4:])), log.Hash(fields[12:])}, ""
 }
 
 type header struct {
@@ -87,22 +74,21 @@ func appendRecord(b []byte, r *log.Record) []byte {
 	b = append(b, r.Reason...)
 	b = append(b, r.Event...)
 	b = append(b, r.Chain[:]...)
-	frame.End(b[start:])
-	return b
+	return frame.Plain.End(b, start)
 }
 
 // bodyLength reads the length field of a frame. It returns false if no record can have this
 // length.
 func bodyLength(header []byte) (int, bool) {
-	n := frame.Length(header)
-	return int(n), n >= fixedBody && n <= maxBody
+	n := frame.Plain.Size(header) - frame.Header
+	return n, n >= fixedBody && n <= maxBody
 }
 
 // parseRecord parses a complete frame. The record's Event points into it. problem describes
 // an error; empty: there is none.
 func parseRecord(whole []byte) (log.Record, string) {
-	if got, want := frame.Check(whole); got != want {
-		return log.Record{}, fmt.Sprintf("CRC is %08x and should be %08x", got, want)
+	if problem := frame.Plain.Check(whole); problem != "" {
+		return log.Record{}, problem
 	}
 	body := whole[frame.Header:]
 	reason := int(binary.LittleEndian.Uint32(body[17:]))

@@ -227,7 +227,7 @@ func (h *History) repair(f *os.File, seg *segment, size int64, problem string) (
 	if _, err := f.ReadAt(rest, seg.end); err != nil {
 		return false, err
 	}
-	if _, offset := findRecord(rest, seg.next); offset >= 0 {
+	if findRecord(rest, seg.next) >= 0 {
 		return false, nil
 	}
 	if h.readOnly {
@@ -284,23 +284,20 @@ func (h *History) openBefore(first log.Revision) error {
 	return nil
 }
 
-// findRecord checks every offset for a valid record with the given revision or a later one;
-// -1 if there is none. A revision cannot be higher than the number of records that fit, so
-// it computes hardly any checksums.
-func findRecord(b []byte, from log.Revision) (log.Revision, int) {
+// findRecord returns the offset of the first valid record with the given revision or a later
+// one; -1 if there is none. A revision cannot be higher than the number of records that fit,
+// so it computes hardly any checksums.
+func findRecord(b []byte, from log.Revision) int {
 	most := from + log.Revision(len(b)/minRecord)
-	for i := 0; i+minRecord <= len(b); i++ {
-		revision := log.Revision(binary.LittleEndian.Uint64(b[i+frame.Header:]))
-		if revision < from || revision > most {
-			continue
+	_, offset := frame.Plain.Find(b, func(whole []byte) bool {
+		if _, ok := bodyLength(whole); !ok {
+			return false
 		}
-		n, ok := bodyLength(b[i:])
-		if !ok || n > len(b)-i-frame.Header {
-			continue
+		if revision := log.Revision(binary.LittleEndian.Uint64(whole[frame.Header:])); revision < from || revision > most {
+			return false
 		}
-		if _, problem := parseRecord(b[i : i+frame.Header+n]); problem == "" {
-			return revision, i
-		}
-	}
-	return 0, -1
+		_, problem := parseRecord(whole)
+		return problem == ""
+	})
+	return offset
 }

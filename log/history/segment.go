@@ -154,7 +154,7 @@ func walkWhole(f io.ReaderAt, offset, size int64, next log.Revision, fn func(r *
 		if _, err := f.ReadAt(rest, offset); err != nil {
 			return err
 		}
-		_, at := findRecord(rest, next)
+		at := findRecord(rest, next)
 		if at < 0 {
 			return nil
 		}

@@ -299,6 +299,25 @@ func TestDamageIsTold(t *testing.T) {
 	}
 }
 
+// An earlier build wrote the file in testdata/v1: two records at once, and then a third. Never change it.
+func TestOldFile(t *testing.T) {
+	old, err := os.ReadFile(segmentPath("testdata/v1", 1))
+	if err != nil {
+		t.Fatal(err)
+	}
+	dir := t.TempDir()
+	if err := os.WriteFile(segmentPath(dir, 1), old, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	got := contents(t, open(t, Config{Dir: dir}))
+	if want := []Record{{1, data(1)}, {2, data(2)}, {3, data(3)}}; fmt.Sprint(got) != fmt.Sprint(want) {
+		t.Errorf("records %v, want %v", got, want)
+	}
+	if b := appendRecord(appendRecord(appendRecord([]byte(magic), 1, 0, data(1)), 2, 1, data(2)), 3, 0, data(3)); string(b) != string(old) {
+		t.Errorf("this build writes\n%x instead of\n%x", b, old)
+	}
+}
+
 func TestLocked(t *testing.T) {
 	dir := t.TempDir()
 	open(t, Config{Dir: dir})

@@ -1,7 +1,6 @@
 package journal
 
 import (
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -63,15 +62,13 @@ const furthest = 1 << 32
 
 // readable adds the valid records in b with numbers above last, wherever they begin.
 func readable(records [][]byte, b []byte, last uint64) (all [][]byte, newest uint64) {
-	for len(b) >= recordHeader {
-		if seq := binary.LittleEndian.Uint64(b[8:]); seq > last && seq-last < furthest {
-			if r, ok := parseRecord(b); ok {
-				records, last = append(records, r.data), r.seq
-				b = b[recordHeader+len(r.data):]
-				continue
-			}
+	follows := func(whole []byte) bool { r, ok := recordOf(whole); return ok && r.seq > last && r.seq-last < furthest }
+	for {
+		whole, at := format.Find(b, follows)
+		if at < 0 {
+			return records, last
 		}
-		b = b[1:]
+		r, _ := recordOf(whole)
+		records, last, b = append(records, r.data), r.seq, b[at+len(whole):]
 	}
-	return records, last
 }

@@ -24,6 +24,9 @@ const (
 	recordHeader = 4 + 4 + 8 + 4
 )
 
+// format is that of a record. Its body is: number u64 | earlier records in the same write u32 | data.
+var format = frame.Format{BodyOnly: true, Fixed: recordHeader - frame.Header}
+
 // segment is a file of the journal. It is open while somebody holds it.
 type segment struct {
 	dir   string
@@ -125,13 +128,9 @@ func lockDir(dir string) (*os.File, error) {
 // appendRecord adds a record. before is the number of earlier records in the same write.
 func appendRecord(b []byte, seq uint64, before int, data []byte) []byte {
 	start := len(b)
-	b = binary.LittleEndian.AppendUint32(b, uint32(len(data)))
-	b = append(b, 0, 0, 0, 0)
-	b = binary.LittleEndian.AppendUint64(b, seq)
+	b = binary.LittleEndian.AppendUint64(frame.Begin(b), seq)
 	b = binary.LittleEndian.AppendUint32(b, uint32(before))
-	b = append(b, data...)
-	binary.LittleEndian.PutUint32(b[start+4:], frame.Checksum(b[start+8:]))
-	return b
+	return format.End(append(b, data...), start)
 }
 
 // record is a record in a file. began is the number of the first one in the same write.
@@ -140,24 +139,22 @@ type record struct {
 	data       []byte
 }
 
+// recordOf reads a whole frame, without checking its CRC. ok is false if no record can have
+// this content.
+func recordOf(whole []byte) (r record, ok bool) {
+	seq, before := binary.LittleEndian.Uint64(whole[frame.Header:]), uint64(binary.LittleEndian.Uint32(whole[frame.Header+8:]))
+	r = record{seq, seq - before, whole[recordHeader:]}
+	return r, before < seq && len(r.data) <= MaxRecord
+}
+
 // parseRecord reads the record at the start of b. ok is false if it is not valid.
 func parseRecord(b []byte) (r record, ok bool) {
-	if len(b) < recordHeader {
+	whole := format.Cut(b)
+	if whole == nil {
 		return r, false
 	}
-	n := binary.LittleEndian.Uint32(b)
-	if n > MaxRecord || len(b) < recordHeader+int(n) {
-		return r, false
-	}
-	body := b[8 : recordHeader+int(n)]
-	if frame.Checksum(body) != binary.LittleEndian.Uint32(b[4:]) {
-		return r, false
-	}
-	seq, before := binary.LittleEndian.Uint64(body), binary.LittleEndian.Uint32(body[8:])
-	if uint64(before) >= seq {
-		return r, false
-	}
-	return record{seq, seq - uint64(before), body[12:]}, true
+	r, ok = recordOf(whole)
+	return r, ok && format.Check(whole) == ""
 }
 
 // scan calls fn for every record of the file. In the newest file, it cuts off everything
@@ -212,12 +209,8 @@ func (s *segment) scan(newest bool, fn func(seq uint64, offset int64, data []byt
 // with this number. Then the lost record was durable once, so this is not an incomplete
 // write.
 func laterWrite(b []byte, lost uint64) bool {
-	for i := 1; i+recordHeader <= len(b); i++ {
-		if r, ok := parseRecord(b[i:]); ok && r.began > lost {
-			return true
-		}
-	}
-	return false
+	_, at := format.Find(b, func(whole []byte) bool { r, ok := recordOf(whole); return ok && r.began > lost })
+	return at >= 0
 }
 
 // reserveBytes is how far the newest file is filled with zeros in advance. fdatasync is

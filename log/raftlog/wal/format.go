@@ -2,12 +2,11 @@ package wal
 
 import (
 	"encoding/binary"
-	"fmt"
 	"time"
 
 	"github.com/hashicorp/raft"
 
-	"github.com/varve-net/varve/log"
+	"github.com/varve-net/varve/internal/frame"
 )
 
 const (
@@ -16,7 +15,6 @@ const (
 	headerSize = 64
 	frameSize  = 24 // size of a frame without its body
 	entrySize  = 28 // size of an entry without data and extensions
-	align      = 8
 
 	suffix    = ".wal"
 	newSuffix = ".new" // suffix of a segment that is being prepared
@@ -30,15 +28,11 @@ const (
 )
 
 func appendHeader(b []byte, h header) []byte {
-	start := len(b)
-	b = append(b, magic...)
-	b = binary.LittleEndian.AppendUint32(b, version)
-	b = binary.LittleEndian.AppendUint32(b, 0)
-	b = binary.LittleEndian.AppendUint64(b, h.number)
-	b = binary.LittleEndian.AppendUint64(b, h.salt)
-	b = binary.LittleEndian.AppendUint64(b, h.size)
-	b = append(b, make([]byte, headerSize-4-(len(b)-start))...)
-	return binary.LittleEndian.AppendUint32(b, log.Checksum(b[start:]))
+	var fields [headerSize - len(magic) - 8]byte
+	binary.LittleEndian.PutUint64(fields[4:], h.number)
+	binary.LittleEndian.PutUint64(fields[12:], h.salt)
+	binary.LittleEndian.PutUint64(fields[20:], h.size)
+	return frame.AppendFileHeader(b, magic, version, fields[:])
 }
 
 // header is the start of a segment. If a valid header has another version, only the field
@@ -52,87 +46,63 @@ type header struct {
 
 // parseHeader returns the header and a description of the problem, or "" if there is none.
 func parseHeader(b []byte) (header, string) {
-	if len(b) < headerSize {
-		return header{}, fmt.Sprintf("the header has %d bytes instead of %d", len(b), headerSize)
+	v, fields, problem := frame.ParseFileHeader(b, magic, headerSize)
+	h := header{version: v}
+	if v == version {
+		h.number, h.salt, h.size = binary.LittleEndian.Uint64(fields[4:]), binary.LittleEndian.Uint64(fields[12:]), binary.LittleEndian.Uint64(fields[20:])
 	}
-	if string(b[:8]) != magic {
-		return header{}, fmt.Sprintf("the header begins with %q, not %q", b[:8], magic)
-	}
-	if got, want := log.Checksum(b[:headerSize-4]), binary.LittleEndian.Uint32(b[headerSize-4:]); got != want {
-		return header{}, fmt.Sprintf("the header has CRC %08x, but should have %08x", got, want)
-	}
-	h := header{version: binary.LittleEndian.Uint32(b[8:])}
-	if h.version == version {
-		h.number, h.salt, h.size = binary.LittleEndian.Uint64(b[16:]), binary.LittleEndian.Uint64(b[24:]), binary.LittleEndian.Uint64(b[32:])
-	}
-	return h, ""
+	return h, problem
 }
 
-// frame is a parsed frame. body shares memory with the parsed bytes.
-type frame struct {
+// unsalted is the format of frames, except for the salt of their segment.
+var unsalted = frame.Format{CRCFirst: true, Fixed: frameSize - frame.Header, Padded: true}
+
+// salted returns the format of the frames in a segment with this salt.
+func salted(salt uint64) frame.Format {
+	f := unsalted
+	f.Seed = frame.Checksum(binary.LittleEndian.AppendUint64(nil, salt))
+	return f
+}
+
+// content is what a frame contains. body shares memory with the parsed bytes.
+type content struct {
 	kind  uint32
 	first uint64
 	count int
 	body  []byte
 }
 
-// frameLength returns the padded size of the frame at the start of b, as its header states
-// it. It returns false if that size or the kind is impossible.
-func frameLength(b []byte) (int, bool) {
-	if len(b) < frameSize {
-		return 0, false
+// contentOf reads a whole frame, without checking its CRC. It returns false if no frame can
+// have this content.
+func contentOf(whole []byte) (content, bool) {
+	c := content{
+		kind:  binary.LittleEndian.Uint32(whole[20:]),
+		first: binary.LittleEndian.Uint64(whole[8:]),
+		count: int(binary.LittleEndian.Uint32(whole[16:])),
+		body:  whole[frameSize:unsalted.Size(whole)],
 	}
-	n := padded(frameSize + int(binary.LittleEndian.Uint32(b[4:])))
-	kind := binary.LittleEndian.Uint32(b[20:])
-	return n, n <= len(b) && kind >= kindEntries && kind <= kindClosing
+	if c.kind == kindEntries {
+		return c, c.count > 0 && c.count <= len(c.body)/entrySize
+	}
+	return c, c.kind == kindTruncation || c.kind == kindClosing
 }
-
-func padded(n int) int { return (n + align - 1) &^ (align - 1) }
 
 // parseFrame reads the frame at the start of b. problem is "" if the frame is valid.
-func parseFrame(b []byte, salt uint64) (f frame, size int, problem string) {
-	size, ok := frameLength(b)
-	if !ok {
-		return frame{}, 0, "the bytes are not a frame"
+func parseFrame(b []byte, format frame.Format) (c content, size int, problem string) {
+	if whole := format.Cut(b); whole != nil {
+		if c, ok := contentOf(whole); ok {
+			return c, len(whole), format.Check(whole)
+		}
 	}
-	if got, want := frameCRC(b[:size], salt), binary.LittleEndian.Uint32(b); got != want {
-		return frame{}, 0, fmt.Sprintf("the CRC is %08x, but should be %08x", got, want)
-	}
-	f = frame{
-		kind:  binary.LittleEndian.Uint32(b[20:]),
-		first: binary.LittleEndian.Uint64(b[8:]),
-		count: int(binary.LittleEndian.Uint32(b[16:])),
-		body:  b[frameSize : frameSize+int(binary.LittleEndian.Uint32(b[4:]))],
-	}
-	if f.kind == kindEntries && (f.count == 0 || f.count > len(f.body)/entrySize) {
-		return frame{}, 0, fmt.Sprintf("%d entries in %d bytes", f.count, len(f.body))
-	}
-	return f, size, ""
+	return content{}, 0, "the bytes are not a frame"
 }
 
-// frameCRC returns the CRC of the salt and of a frame with its padding, without the CRC
-// field.
-func frameCRC(b []byte, salt uint64) uint32 {
-	var s [8]byte
-	binary.LittleEndian.PutUint64(s[:], salt)
-	return log.Checksum(s[:], b[4:])
-}
-
-// beginFrame appends the header of a frame. The caller may append entries, and then calls
-// endFrame, which completes the header.
+// beginFrame appends the header of a frame. The caller may append entries, and then ends the
+// frame with the format of its segment.
 func beginFrame(b []byte, kind uint32, first uint64, count int) []byte {
-	b = append(b, make([]byte, 8)...)
-	b = binary.LittleEndian.AppendUint64(b, first)
+	b = binary.LittleEndian.AppendUint64(frame.Begin(b), first)
 	b = binary.LittleEndian.AppendUint32(b, uint32(count))
 	return binary.LittleEndian.AppendUint32(b, kind)
-}
-
-// endFrame completes the frame in b, which contains nothing else.
-func endFrame(b []byte, salt uint64) []byte {
-	binary.LittleEndian.PutUint32(b[4:], uint32(len(b)-frameSize))
-	b = append(b, make([]byte, padded(len(b))-len(b))...)
-	binary.LittleEndian.PutUint32(b, frameCRC(b, salt))
-	return b
 }
 
 // sizeOf returns the encoded size of an entry.
@@ -154,7 +124,7 @@ func appendEntry(b []byte, e *raft.Log) []byte {
 
 // entry copies the entry with an index out of a frame. It returns false if the frame does
 // not contain it.
-func (f *frame) entry(index uint64, e *raft.Log) bool {
+func (f *content) entry(index uint64, e *raft.Log) bool {
 	b := f.body
 	for i := f.first; ; i++ {
 		if len(b) < entrySize {

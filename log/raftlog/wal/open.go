@@ -2,7 +2,6 @@ package wal
 
 import (
 	"bytes"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
@@ -104,9 +103,9 @@ func (s *Store) openSegment(path string, number uint64, last bool) error {
 	case h.size != uint64(seg.size):
 		return corruptf(path, "the file has %d bytes, but should have %d", seg.size, h.size)
 	}
-	seg.salt = h.salt
+	seg.format = salted(h.salt)
 	for {
-		f, size, problem := parseFrame(b[seg.end:], seg.salt)
+		f, size, problem := parseFrame(b[seg.end:], seg.format)
 		if problem != "" {
 			return s.openEnd(seg, b[seg.end:], last, problem)
 		}
@@ -119,7 +118,7 @@ func (s *Store) openSegment(path string, number uint64, last bool) error {
 
 // replay updates the index with a frame of the newest segment. It returns a description of
 // the problem, or "" if there is none.
-func (s *Store) replay(seg *segment, f frame) string {
+func (s *Store) replay(seg *segment, f content) string {
 	switch f.kind {
 	case kindEntries:
 		if next := s.lastIndex() + 1; len(s.index) > 0 && f.first != next {
@@ -146,7 +145,7 @@ func (s *Store) openEnd(seg *segment, rest []byte, last bool, problem string) er
 	if !last {
 		return corruptf(seg.path, "offset %d, entry %d: %s, and there is a later segment, so this is not an incomplete write", seg.end, next, problem)
 	}
-	if at := findFrame(rest, seg.salt); at >= 0 {
+	if _, at := seg.format.Find(rest, func(whole []byte) bool { _, ok := contentOf(whole); return ok }); at >= 0 {
 		return corruptf(seg.path, "offset %d, entry %d: %s, and there is a valid frame at offset %d, so this is not an incomplete write", seg.end, next, problem, seg.end+int64(at))
 	}
 	if _, err := seg.file.WriteAt(make([]byte, used), seg.end); err != nil {
@@ -157,19 +156,6 @@ func (s *Store) openEnd(seg *segment, rest []byte, last bool, problem string) er
 	}
 	s.logger.Warn("removed a torn last write from the Raft log", "segment", seg.path, "offset", seg.end, "bytes", used, "entry", next, "problem", problem)
 	return nil
-}
-
-// findFrame returns the offset of the first valid frame after the start of b, or -1.
-func findFrame(b []byte, salt uint64) int {
-	for i := align; i+frameSize <= len(b); i += align {
-		if binary.LittleEndian.Uint32(b[i:]) == 0 && binary.LittleEndian.Uint32(b[i+4:]) == 0 {
-			continue
-		}
-		if _, _, problem := parseFrame(b[i:], salt); problem == "" {
-			return i
-		}
-	}
-	return -1
 }
 
 func corruptf(path, format string, args ...any) error {

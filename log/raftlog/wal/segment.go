@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 
 	"github.com/varve-net/varve/internal/durable"
+	"github.com/varve-net/varve/internal/frame"
 )
 
 // sizes are the file sizes of the first segment and of the largest ones.
@@ -24,7 +25,7 @@ var defaultSizes = sizes{1 << 20, 16 << 20}
 type segment struct {
 	path   string
 	number uint64
-	salt   uint64
+	format frame.Format
 	size   int64
 	file   *os.File
 	end    int64
@@ -34,14 +35,14 @@ type segment struct {
 func (s *segment) room(n int) bool { return s.end+int64(n) <= s.size }
 
 // write appends a frame and makes it durable.
-func (s *segment) write(frame []byte) error {
-	if _, err := s.file.WriteAt(frame, s.end); err != nil {
+func (s *segment) write(whole []byte) error {
+	if _, err := s.file.WriteAt(whole, s.end); err != nil {
 		return err
 	}
 	if err := durable.SyncData(s.file); err != nil {
 		return err
 	}
-	s.end += int64(len(frame))
+	s.end += int64(len(whole))
 	return nil
 }
 
@@ -50,14 +51,15 @@ var zeros [256 << 10]byte
 
 // makeSegment writes an empty segment. Its name ends in newSuffix, so Open ignores it.
 func makeSegment(dir string, number uint64, size int64) (s *segment, err error) {
-	var salt [8]byte
-	rand.Read(salt[:])
-	s = &segment{path: filepath.Join(dir, durable.Name(number, suffix)), number: number, salt: binary.LittleEndian.Uint64(salt[:]), size: size, end: headerSize}
+	var random [8]byte
+	rand.Read(random[:])
+	salt := binary.LittleEndian.Uint64(random[:])
+	s = &segment{path: filepath.Join(dir, durable.Name(number, suffix)), number: number, format: salted(salt), size: size, end: headerSize}
 	s.file, err = os.OpenFile(s.path+newSuffix, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o640)
 	if err != nil {
 		return nil, err
 	}
-	_, err = s.file.Write(appendHeader(nil, header{number: number, salt: s.salt, size: uint64(size)}))
+	_, err = s.file.Write(appendHeader(nil, header{number: number, salt: salt, size: uint64(size)}))
 	for at := int64(headerSize); err == nil && at < size; {
 		n := min(int64(len(zeros)), size-at)
 		_, err = s.file.Write(zeros[:n])

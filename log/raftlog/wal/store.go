@@ -1,7 +1,6 @@
 package wal
 
 import (
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -53,7 +52,7 @@ type place struct {
 // often reads one entry after the other. It is not larger than maxFrame.
 type recent struct {
 	place place
-	frame frame
+	frame content
 }
 
 var (
@@ -134,7 +133,7 @@ func (s *Store) GetLog(index uint64, entry *raft.Log) error {
 	if _, err := at.segment.file.ReadAt(head, at.offset); err != nil {
 		return err
 	}
-	size := padded(frameSize + int(binary.LittleEndian.Uint32(head[4:])))
+	size := unsalted.Pad(unsalted.Size(head))
 	if at.offset+int64(size) > at.segment.size {
 		return corruptf(at.segment.path, "offset %d, entry %d: the frame has %d bytes, more than the segment", at.offset, index, size)
 	}
@@ -142,7 +141,7 @@ func (s *Store) GetLog(index uint64, entry *raft.Log) error {
 	if _, err := at.segment.file.ReadAt(b, at.offset); err != nil {
 		return err
 	}
-	f, _, problem := parseFrame(b, at.segment.salt)
+	f, _, problem := parseFrame(b, at.segment.format)
 	if problem == "" && (f.kind != kindEntries || f.first != at.first || !f.entry(index, entry)) {
 		problem = "the frame does not contain the entry"
 	}
@@ -206,12 +205,12 @@ func (s *Store) write(b []byte) (*segment, int64, error) {
 	if s.broken != nil {
 		return nil, 0, s.broken
 	}
-	seg, err := s.room(padded(len(b)))
+	seg, err := s.room(unsalted.Pad(len(b)))
 	if err != nil {
 		return nil, 0, err
 	}
 	offset := seg.end
-	if err := seg.write(endFrame(b, seg.salt)); err != nil {
+	if err := seg.write(seg.format.End(b, 0)); err != nil {
 		s.broken = fmt.Errorf("the Raft log stores nothing more until it is opened again: %w", err)
 		return nil, 0, err
 	}

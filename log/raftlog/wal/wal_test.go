@@ -187,6 +187,32 @@ func TestStoreIsAList(t *testing.T) {
 	})
 }
 
+// An earlier build wrote the files in testdata/v1: entries 1 to 12, a truncation from entry 10 on, new entries
+// 10 to 14, and a closing frame. Never change them.
+func TestOldFiles(t *testing.T) {
+	dir := t.TempDir()
+	if err := os.CopyFS(dir, os.DirFS("testdata/v1")); err != nil {
+		t.Fatal(err)
+	}
+	s := mustOpen(t, dir)
+	checkEntries(t, s, 1, 14)
+	var e raft.Log
+	if err := s.GetLog(10, &e); err != nil || len(e.Data) != 7 {
+		t.Errorf("entry 10 has %d bytes, %v; want the 7 from after the truncation", len(e.Data), err)
+	}
+
+	// This build must write the same bytes.
+	old, err := os.ReadFile(segmentFiles(t, "testdata/v1")[0])
+	if err != nil {
+		t.Fatal(err)
+	}
+	h, _ := parseHeader(old)
+	b := appendEntry(beginFrame(appendHeader(nil, h), kindEntries, 1, 1), entry(1, 51))
+	if b = salted(h.salt).End(b, headerSize); !bytes.HasPrefix(old, b) {
+		t.Errorf("header and first frame are\n%x, but were\n%x", b, old[:len(b)])
+	}
+}
+
 func TestGapIsRefused(t *testing.T) {
 	s := mustOpen(t, t.TempDir())
 	store(t, s, 1, 3, 10)
