@@ -30,7 +30,7 @@ const addressSettle = 200 * time.Millisecond
 // announce appends the event that describes this node, with its public key, if anything in it is new.
 func (n *node) announce(ctx context.Context) error {
 	view := n.log.View()
-	joined, err := n.ownFacts(view)
+	joined, err := n.describe(view)
 	if err != nil {
 		return err
 	}
@@ -54,7 +54,7 @@ func (n *node) announceAgain(ctx context.Context) {
 	for pause := announceSoon; timing.Sleep(ctx, pause); {
 		lacks := func() bool {
 			view := n.log.View()
-			joined, err := n.ownFacts(view)
+			joined, err := n.describe(view)
 			return err == nil && !stated(view, joined)
 		}
 		pause = announceSoon
@@ -64,8 +64,8 @@ func (n *node) announceAgain(ctx context.Context) {
 	}
 }
 
-// ownFacts returns the description of this node as it is now.
-func (n *node) ownFacts(view fsm.View) (*eventpb.NodeJoined, error) {
+// describe returns the description of this node as it is now.
+func (n *node) describe(view fsm.View) (*eventpb.NodeJoined, error) {
 	addrs := slices.Clone(n.NodeAddresses)
 	if len(addrs) == 0 {
 		var err error

@@ -177,8 +177,8 @@ func (a *Auditor) addressesLearned(ctx context.Context, name string, view fsm.Vi
 			}
 			e, err := log.Unmarshal(r.Event)
 			for _, o := range openings(e, r.Revision) {
-				if o.fact.Name == name {
-					out = append(out, o.fact.Addr)
+				if o.learned.Name == name {
+					out = append(out, o.learned.Addr)
 				}
 			}
 			return err
@@ -191,7 +191,7 @@ func (a *Auditor) addressesLearned(ctx context.Context, name string, view fsm.Vi
 // opening is an address that an endpoint learned, as an event reports it.
 type opening struct {
 	endpoint string // namespace/name
-	fact     verdict.LearnedAddress
+	learned  verdict.LearnedAddress
 }
 
 // openings returns all learned addresses of an event.

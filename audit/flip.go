@@ -21,12 +21,12 @@ type Flip struct {
 	Revision      log.Revision
 	TimeNS        int64
 	Before, After Outcome
-	// Expired are the facts whose expiry changed the outcome. Nil: a record changed it.
+	// Expired are the learned addresses whose expiry changed the outcome. Nil: a record changed it.
 	Expired []verdict.LearnedAddress
 }
 
 // Cause returns the revision of the record that caused the flip. For an expiry, it is the
-// record of the fact that expired.
+// record that opened the address which expired.
 func (f *Flip) Cause() log.Revision {
 	if len(f.Expired) > 0 {
 		return f.Expired[0].Revision
@@ -128,7 +128,7 @@ func (a *Auditor) Flips(ctx context.Context, q Question, after, until log.Revisi
 }
 
 // search calls fn for each flip in a span, until fn fails. Flips come from records, and from
-// facts that expire before the last record or before endNS, whichever is later.
+// learned addresses that expire before the last record or before endNS, whichever is later.
 func (a *Auditor) search(ctx context.Context, q Question, after, until log.Revision, endNS int64, fn func(Flip) error) error {
 	if after >= until && endNS == 0 {
 		return nil
@@ -193,9 +193,9 @@ func (t *flipSearch) expireUntil(untilNS int64) error {
 		now := t.expiries[0]
 		t.expiries = t.expiries[1:]
 		f := Flip{Revision: t.at, TimeNS: now}
-		for _, fact := range t.learned() {
-			if fact.ExpiresNS == now {
-				f.Expired = append(f.Expired, fact)
+		for _, a := range t.learned() {
+			if a.ExpiresNS == now {
+				f.Expired = append(f.Expired, a)
 			}
 		}
 		if err := t.judge(f); err != nil {
@@ -222,9 +222,9 @@ func (t *flipSearch) judge(f Flip) error {
 // findExpiries finds out what expires after a time if no other record comes.
 func (t *flipSearch) findExpiries(nowNS int64) {
 	t.expiries = t.expiries[:0]
-	for _, fact := range t.learned() {
-		if fact.ExpiresNS > nowNS && fact.ExpiresNS != fsm.UntilClosed {
-			t.expiries = append(t.expiries, fact.ExpiresNS)
+	for _, a := range t.learned() {
+		if a.ExpiresNS > nowNS && a.ExpiresNS != fsm.UntilClosed {
+			t.expiries = append(t.expiries, a.ExpiresNS)
 		}
 	}
 	slices.Sort(t.expiries)

@@ -325,9 +325,9 @@ func (r *replayRun) readLearned(ctx context.Context, keep *recordFilter, start l
 				return err
 			}
 			for _, o := range openings(e, rec.Revision) {
-				key := learnedKey{o.endpoint, o.fact.Addr}
+				key := learnedKey{o.endpoint, o.learned.Addr}
 				if known, ok := r.learned[key]; ok {
-					r.learned[key] = append(known, o.fact)
+					r.learned[key] = append(known, o.learned)
 				}
 			}
 			return nil

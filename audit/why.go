@@ -145,7 +145,7 @@ func (c *chain) remember(of verdict.TablesOf) verdict.TablesOf {
 func (c *chain) follow(answer *verdict.Answer) {
 	c.party("from", answer.From)
 	c.party("to", answer.To)
-	c.facts(answer)
+	c.learned(answer)
 	c.side("egress", abi.Egress, answer.Egress, answer.From, answer.To)
 	c.side("ingress", abi.Ingress, answer.Ingress, answer.To, answer.From)
 }
@@ -184,8 +184,8 @@ func (c *chain) party(side string, p verdict.Party) {
 	}
 }
 
-// facts adds the DNS answers that the verdict depends on.
-func (c *chain) facts(answer *verdict.Answer) {
+// learned adds the DNS answers that the verdict depends on.
+func (c *chain) learned(answer *verdict.Answer) {
 	for _, f := range answer.Egress.Learned {
 		learned := fmt.Sprintf("egress: %s learned %s for %s", answer.From, f.Addr, strings.TrimSuffix(f.Name, "."))
 		switch f.Standing {

@@ -20,7 +20,7 @@ const seedMagic = "varve-dns-seed 1\n"
 var errSeed = errors.New("damaged; remove it and start the agent, which sends the names in the log again")
 
 // readSeed reads the events in that file. It returns none if there is no file.
-func readSeed(path string) (facts []*eventpb.DnsObserved, err error) {
+func readSeed(path string) (known []*eventpb.DnsObserved, err error) {
 	raw, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
@@ -41,7 +41,7 @@ func readSeed(path string) (facts []*eventpb.DnsObserved, err error) {
 		if err := proto.Unmarshal(whole[frame.Header:], f); err != nil {
 			return nil, fmt.Errorf("seed %s: %w: %w", path, errSeed, err)
 		}
-		facts, raw = append(facts, f), raw[len(whole):]
+		known, raw = append(known, f), raw[len(whole):]
 	}
-	return facts, nil
+	return known, nil
 }

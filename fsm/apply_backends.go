@@ -101,7 +101,7 @@ func (s *State) changeBackends(c *change, next BackendList, removed []netip.Addr
 		b.Created, b.Revision = c.rev, c.rev
 		if was, ok := lookup(s.backends, backendKey(key, b.Addr)); ok {
 			b.Created, b.FailedBy = was.Created, was.FailedBy
-			if b.sameFacts(was) {
+			if b.sameFields(was) {
 				continue
 			}
 			next.count(was, -1)
@@ -155,7 +155,7 @@ func (l *BackendList) count(b *Backend, by int) {
 	}
 }
 
-func (b *Backend) sameFacts(o *Backend) bool {
+func (b *Backend) sameFields(o *Backend) bool {
 	return b.Ready == o.Ready && b.Serving == o.Serving && b.Terminating == o.Terminating && b.Node == o.Node && b.Zone == o.Zone &&
 		b.Name == o.Name && b.Hostname == o.Hostname && b.FailedBy == o.FailedBy &&
 		slices.Equal(b.ForZones, o.ForZones) && slices.Equal(b.ForNodes, o.ForNodes) &&

@@ -16,7 +16,7 @@ import (
 // clusterConnected refuses a cluster that uses addresses of this one, or of another
 // connected cluster.
 func (s *State) clusterConnected(c *change, p *eventpb.ClusterConnected) error {
-	x, err := clusterFacts(p)
+	x, err := clusterRow(p)
 	if err != nil {
 		return err
 	}
@@ -137,8 +137,8 @@ func (s *State) clusterChecked(c *change, p *eventpb.ClusterChecked) error {
 	return nil
 }
 
-// maxRemoteFacts is how many items of each kind one event about another cluster may have.
-const maxRemoteFacts = 8192
+// maxRemoteItems is how many items of each kind one event about another cluster may have.
+const maxRemoteItems = 8192
 
 // clusterChanged stores what another cluster reports about itself. It checks each item
 // separately, and skips one that is wrong or claims addresses which are not of that
@@ -153,8 +153,8 @@ func (s *State) clusterChanged(c *change, p *eventpb.ClusterChanged) error {
 		return fmt.Errorf("chain: %d bytes, want 32", len(p.Chain))
 	}
 	for _, n := range []int{len(p.Nodes), len(p.NodesRemoved), len(p.Identities), len(p.Endpoints), len(p.EndpointsRemoved), len(p.Backends), len(p.BackendsRemoved), len(p.Exports), len(p.ExportsRemoved)} {
-		if n > maxRemoteFacts {
-			return fmt.Errorf("%d items of one kind, at most %d are allowed", n, maxRemoteFacts)
+		if n > maxRemoteItems {
+			return fmt.Errorf("%d items of one kind, at most %d are allowed", n, maxRemoteItems)
 		}
 	}
 	next.RemoteRevision, next.Revision = log.Revision(p.Revision), c.rev
@@ -194,7 +194,7 @@ func (s *State) clusterChanged(c *change, p *eventpb.ClusterChanged) error {
 		s.removeExport(&Export{Ref: ServiceRef{ref.GetNamespace(), ref.GetName()}, Cluster: x.Name})
 	}
 	for _, pb := range p.Exports {
-		if e, err := exportFacts(x.Name, pb); err == nil {
+		if e, err := exportRow(x.Name, pb); err == nil {
 			e.Revision = c.rev
 			s.putExport(e)
 		}
@@ -204,7 +204,7 @@ func (s *State) clusterChanged(c *change, p *eventpb.ClusterChanged) error {
 
 // remoteNode checks what another cluster reports about a node, and makes the node's row.
 func (s *State) remoteNode(x *Cluster, pb *eventpb.RemoteNode) (Node, error) {
-	n, err := anyNodeFacts(&eventpb.NodeJoined{
+	n, err := anyNodeRow(&eventpb.NodeJoined{
 		Name: x.Name + clusterSep + pb.GetName(), Addresses: pb.GetTunnelAddresses(), TunnelAddresses: pb.GetTunnelAddresses(),
 		EndpointCidrs: pb.GetEndpointCidrs(), Zone: pb.GetZone(),
 	})

@@ -25,7 +25,7 @@ func (s *State) dnsObserved(c *change, o *eventpb.DnsObserved) error {
 		return err
 	}
 	endpoint, e := cell.key, &cell.row
-	observed, err := nameFacts(c, o)
+	observed, err := observedAddresses(c, o)
 	if err != nil {
 		return fmt.Errorf("endpoint %s: %w", e.Ref, err)
 	}
@@ -44,8 +44,8 @@ func (s *State) dnsObserved(c *change, o *eventpb.DnsObserved) error {
 	return nil
 }
 
-// nameFacts checks an event and returns its addresses.
-func nameFacts(c *change, o *eventpb.DnsObserved) ([]NameAddress, error) {
+// observedAddresses checks an event and returns its addresses.
+func observedAddresses(c *change, o *eventpb.DnsObserved) ([]NameAddress, error) {
 	if err := checkNames(o.Name, o.Chain); err != nil {
 		return nil, err
 	}

@@ -9,12 +9,12 @@ import (
 	"github.com/varve-net/varve/log/eventpb"
 )
 
-// nodeJoined stores all facts about a node, for the first time or again. The node's
+// nodeJoined stores the description of a node, for the first time or again. The node's
 // counters go on, even if it had left: its agent continues the numbers of its facts from
 // Node.JournalSeq in the View, and no endpoint id is used twice. If another machine takes
 // the name, that machine starts again at 1.
 func (s *State) nodeJoined(c *change, j *eventpb.NodeJoined) error {
-	n, err := nodeFacts(j)
+	n, err := nodeRow(j)
 	if err == nil {
 		n.Keys, err = s.nodeKeys(c, j)
 	}
@@ -32,7 +32,7 @@ func (s *State) nodeJoined(c *change, j *eventpb.NodeJoined) error {
 
 // nodeUpdated changes addresses and ranges. It keeps what only a nodeJoined event has.
 func (s *State) nodeUpdated(c *change, u *eventpb.NodeUpdated) error {
-	n, err := nodeFacts(&eventpb.NodeJoined{
+	n, err := nodeRow(&eventpb.NodeJoined{
 		Name: u.Name, Addresses: u.Addresses, EndpointCidrs: u.EndpointCidrs, KubeApiserver: u.KubeApiserver, PolicyAuditMode: u.PolicyAuditMode,
 	})
 	if err != nil {

@@ -49,9 +49,9 @@ func checkRef(ref EndpointRef) error {
 	return nil
 }
 
-// endpointFacts checks an EndpointCreated and makes the endpoint's row, without ID,
+// endpointRow checks an EndpointCreated and makes the endpoint's row, without ID,
 // Identity and revisions: these follow from the state.
-func endpointFacts(c *eventpb.EndpointCreated) (Endpoint, error) {
+func endpointRow(c *eventpb.EndpointCreated) (Endpoint, error) {
 	if c == nil {
 		return Endpoint{}, errors.New("created: missing")
 	}
@@ -263,8 +263,8 @@ func checkText(s string, most int, slash bool) error {
 	return nil
 }
 
-// nodeFacts checks a NodeJoined, except for its key, and makes the node's row.
-func nodeFacts(j *eventpb.NodeJoined) (Node, error) {
+// nodeRow checks a NodeJoined, except for its key, and makes the node's row.
+func nodeRow(j *eventpb.NodeJoined) (Node, error) {
 	addresses, cidrs := j.GetAddresses(), j.GetEndpointCidrs()
 	n := Node{
 		Name: j.GetName(), KubeAPIServer: j.GetKubeApiserver(), AuditMode: j.GetPolicyAuditMode(),

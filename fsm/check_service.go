@@ -25,9 +25,9 @@ const (
 	maxCheckThreshold   = 100
 )
 
-// serviceFacts checks a ServiceSet and makes the service's row, without the fields that
+// serviceRow checks a ServiceSet and makes the service's row, without the fields that
 // follow from the state.
-func serviceFacts(set *eventpb.ServiceSet) (Service, error) {
+func serviceRow(set *eventpb.ServiceSet) (Service, error) {
 	x := Service{Ref: ServiceRef{set.GetRef().GetNamespace(), set.GetRef().GetName()}, Set: set}
 	if err := checkRef(EndpointRef(x.Ref)); err != nil {
 		return x, err
@@ -247,9 +247,9 @@ func backendPorts(pb *eventpb.BackendPorts) ([]BackendPort, error) {
 	return out, nil
 }
 
-// backendFacts checks a backend and makes its row, without the fields that follow from the
+// backendRow checks a backend and makes its row, without the fields that follow from the
 // state.
-func backendFacts(pb *eventpb.Backend) (Backend, error) {
+func backendRow(pb *eventpb.Backend) (Backend, error) {
 	b := Backend{
 		Ready: pb.GetReady(), Serving: pb.GetServing(), Terminating: pb.GetTerminating(), Node: pb.GetNode(), Zone: pb.GetZone(),
 		ForZones: pb.GetForZones(), ForNodes: pb.GetForNodes(), Name: pb.GetName(), Hostname: pb.GetHostname(),

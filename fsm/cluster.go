@@ -151,7 +151,7 @@ const (
 	minRangeBits4, minRangeBits6 = 8, 16
 )
 
-func clusterFacts(p *eventpb.ClusterConnected) (Cluster, error) {
+func clusterRow(p *eventpb.ClusterConnected) (Cluster, error) {
 	x := Cluster{Name: p.GetName(), OwnName: p.GetOwnName(), Authority: p.GetAuthority(), Addresses: p.GetAddresses()}
 	for _, name := range []string{x.Name, x.OwnName} {
 		if err := policy.CheckName(name); err != nil {
@@ -252,7 +252,7 @@ func clusterPB(x *Cluster) *eventpb.SnapshotCluster {
 }
 
 func (l *loader) cluster(pb *eventpb.SnapshotCluster) error {
-	x, err := clusterFacts(pb.Connected)
+	x, err := clusterRow(pb.Connected)
 	if err != nil {
 		return err
 	}
@@ -316,16 +316,16 @@ func (l *loader) remoteEndpoint(pb *eventpb.SnapshotRemoteEndpoint) error {
 	return l.revisions(pb.CreatedRevision, pb.IdentityRevision, pb.Revision)
 }
 
-// backendIn is backendFacts for any list. In a list of another cluster, the backend's node
+// backendIn is backendRow for any list. In a list of another cluster, the backend's node
 // belongs to that cluster, too.
 func backendIn(list BackendsRef, pb *eventpb.Backend) (Backend, error) {
 	cluster := clusterOf(list.Name)
 	if cluster == "" || pb.GetNode() == "" {
-		return backendFacts(pb)
+		return backendRow(pb)
 	}
 	plain := withoutHints(pb)
 	plain.Node = strings.TrimPrefix(pb.Node, cluster+clusterSep)
-	b, err := backendFacts(plain)
+	b, err := backendRow(plain)
 	b.Node = cluster + clusterSep + b.Node
 	return b, err
 }
@@ -339,13 +339,13 @@ func withoutHints(b *eventpb.Backend) *eventpb.Backend {
 	}
 }
 
-// anyNodeFacts is nodeFacts for a node of any cluster.
-func anyNodeFacts(j *eventpb.NodeJoined) (Node, error) {
+// anyNodeRow is nodeRow for a node of any cluster.
+func anyNodeRow(j *eventpb.NodeJoined) (Node, error) {
 	cluster, name, remote := strings.Cut(j.GetName(), clusterSep)
 	if !remote {
-		return nodeFacts(j)
+		return nodeRow(j)
 	}
-	n, err := nodeFacts(&eventpb.NodeJoined{
+	n, err := nodeRow(&eventpb.NodeJoined{
 		Name: name, Addresses: j.Addresses, TunnelAddresses: j.TunnelAddresses, EndpointCidrs: j.EndpointCidrs, Zone: j.Zone,
 	})
 	n.Name = cluster + clusterSep + n.Name

@@ -85,7 +85,7 @@ func TestAnotherClustersFactsAreItsOwn(t *testing.T) {
 		t.Errorf("%d nodes count as this cluster's", len(own))
 	}
 
-	// Facts about addresses of others are skipped, and the others are stored.
+	// Reports about addresses of others are skipped, and the others are stored.
 	wrong := &eventpb.ClusterChanged{
 		Nodes: []*eventpb.RemoteNode{
 			remoteNodeAt("w2", "192.0.2.9", "10.8.1.0/24"),   // the address of n1

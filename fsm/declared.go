@@ -7,7 +7,7 @@ import (
 	"github.com/varve-net/varve/log/eventpb"
 )
 
-// Users declare policies and namespaces. All other rows are facts, which nodes report, or
+// Users declare policies and namespaces. All other rows come from the facts of nodes, or
 // follow from both.
 //
 

@@ -60,7 +60,7 @@ func (d *Decoded) check() {
 	case *eventpb.Event_PolicySet:
 		d.policy, d.payloadErr = policy.CompileStored(p.PolicySet)
 	case *eventpb.Event_EndpointCreated:
-		d.endpoint, d.payloadErr = endpointFacts(p.EndpointCreated)
+		d.endpoint, d.payloadErr = endpointRow(p.EndpointCreated)
 		d.workload = workloadKey(d.workload[:0], &d.endpoint)
 	case *eventpb.Event_EndpointUpdated:
 		d.endpoint, d.payloadErr = endpointChanges(p.EndpointUpdated)

@@ -63,7 +63,7 @@ func (v View) BackendsDiff(whole *eventpb.BackendsChanged) *eventpb.BackendsChan
 			diff.Removed = append(diff.Removed, a)
 			continue
 		}
-		if row, err := backendFacts(next[0]); err != nil || !row.sameReport(b) {
+		if row, err := backendRow(next[0]); err != nil || !row.sameReport(b) {
 			diff.Changed = append(diff.Changed, next[0])
 		}
 		next = next[1:]
@@ -75,11 +75,11 @@ func (v View) BackendsDiff(whole *eventpb.BackendsChanged) *eventpb.BackendsChan
 	return diff
 }
 
-// sameReport is sameFacts without the fields that follow from other events.
+// sameReport is sameFields without the fields that follow from other events.
 func (b *Backend) sameReport(o *Backend) bool {
 	x := *b
 	x.FailedBy, x.Ports = o.FailedBy, o.Ports
-	return x.sameFacts(o)
+	return x.sameFields(o)
 }
 
 // compareRaw orders the addresses of backends as a list does: IPv4 first.

@@ -48,7 +48,7 @@ func (v View) ExportOf(cluster string, ref ServiceRef) (*Export, bool) {
 }
 
 func (s *State) serviceExported(c *change, p *eventpb.ServiceExported) error {
-	x, err := exportFacts("", &eventpb.ServiceExport{Service: &eventpb.ServiceSet{Ref: p.GetRef()}, SinceUnixNs: p.GetSinceUnixNs()})
+	x, err := exportRow("", &eventpb.ServiceExport{Service: &eventpb.ServiceSet{Ref: p.GetRef()}, SinceUnixNs: p.GetSinceUnixNs()})
 	if err != nil {
 		return err
 	}
@@ -78,9 +78,9 @@ func (s *State) removeExport(x *Export) {
 	remove(s, s.exports, &s.write.export, x.key())
 }
 
-// exportFacts checks what a cluster says about a service that it exports. cluster is "" for
+// exportRow checks what a cluster says about a service that it exports. cluster is "" for
 // this one.
-func exportFacts(cluster string, pb *eventpb.ServiceExport) (Export, error) {
+func exportRow(cluster string, pb *eventpb.ServiceExport) (Export, error) {
 	x := Export{Cluster: cluster, SinceNS: pb.GetSinceUnixNs(), Set: pb.GetService()}
 	x.Ref = ServiceRef{x.Set.GetRef().GetNamespace(), x.Set.GetRef().GetName()}
 	if err := checkRef(EndpointRef(x.Ref)); err != nil {
@@ -92,7 +92,7 @@ func exportFacts(cluster string, pb *eventpb.ServiceExport) (Export, error) {
 	if cluster == "" {
 		return x, nil
 	}
-	set, err := serviceFacts(x.Set)
+	set, err := serviceRow(x.Set)
 	if err != nil {
 		return x, err
 	}
@@ -117,7 +117,7 @@ func exportPB(x *Export) *eventpb.SnapshotExport {
 }
 
 func (l *loader) export(pb *eventpb.SnapshotExport) error {
-	x, err := exportFacts(pb.Cluster, pb.Export)
+	x, err := exportRow(pb.Cluster, pb.Export)
 	if err != nil {
 		return err
 	}

@@ -34,17 +34,17 @@ func laterEvents(v View) []*eventpb.Event {
 	gone := west()
 	gone.Nodes[0].EndpointCidrs, gone.Endpoints, gone.Backends = []string{"10.7.0.0/24"}, nil, nil
 	gone.Nodes[0].TunnelAddresses = [][]byte{ip("192.0.2.77")}
-	facts := west()
-	facts.Nodes[0].TunnelAddresses = [][]byte{ip("192.0.2.78")}
-	facts.Nodes[0].Encryption = &eventpb.Encryption{Keys: []*eventpb.EncryptionKey{encryptionKey(3, 9)}, Ready: 7, Since: 5}
-	facts.Exports = []*eventpb.ServiceExport{exported("web", 2, &eventpb.ServicePort{Protocol: 6, Port: 80})}
+	reported := west()
+	reported.Nodes[0].TunnelAddresses = [][]byte{ip("192.0.2.78")}
+	reported.Nodes[0].Encryption = &eventpb.Encryption{Keys: []*eventpb.EncryptionKey{encryptionKey(3, 9)}, Ready: 7, Since: 5}
+	reported.Exports = []*eventpb.ServiceExport{exported("web", 2, &eventpb.ServicePort{Protocol: 6, Port: 80})}
 	known := connectTo("west", "10.8.0.0/16")
 	known.GetClusterConnected().Namespaces = []string{"default", "shop"}
 	edge, closed := join("edge", nil), setPolicy(&eventpb.PolicyRef{Kind: policy.KindCiliumClusterwideNetworkPolicy, Name: "edge"}, "gate")
 	edge.GetNodeJoined().Labels, edge.GetNodeJoined().Native = labels("app", "gate"), true
 	closed.GetPolicySet().Specs[0].SelectsNodes = true
 	return []*eventpb.Event{
-		known, clusterChanged("west", facts), silent("west", true), exports("web", 3), exports("gone", 4), unexports("gone"),
+		known, clusterChanged("west", reported), silent("west", true), exports("web", 3), exports("gone", 4), unexports("gone"),
 		connectTo("north", "10.7.0.0/16"), clusterChanged("north", gone), disconnect("north"),
 		addRange(node, "", false), addRange(node, "172.30.0.0/24", true),
 		edge, closed,

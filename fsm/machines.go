@@ -70,7 +70,7 @@ const (
 
 // groupChanged changes the members that the event names, and keeps all others.
 func (s *State) groupChanged(c *change, p *eventpb.GroupChanged) error {
-	g, removed, err := groupFacts(p)
+	g, removed, err := groupRow(p)
 	if err != nil {
 		return err
 	}
@@ -110,7 +110,7 @@ func (s *State) machinesOf(g *policy.Group) (peers []policy.Peer, ok bool) {
 	return peers, true
 }
 
-func groupFacts(p *eventpb.GroupChanged) (g Group, removed []netip.Addr, err error) {
+func groupRow(p *eventpb.GroupChanged) (g Group, removed []netip.Addr, err error) {
 	if g.Group, err = policy.GroupFromPB(p.GetGroup()); err != nil {
 		return g, nil, fmt.Errorf("group: %w", err)
 	}
@@ -191,7 +191,7 @@ func groupPB(g *Group) *eventpb.SnapshotGroup {
 }
 
 func (l *loader) group(pb *eventpb.SnapshotGroup) error {
-	g, removed, err := groupFacts(pb.GetGroup())
+	g, removed, err := groupRow(pb.GetGroup())
 	switch {
 	case err != nil:
 		return err

@@ -8,7 +8,7 @@ import (
 	"github.com/varve-net/varve/log/eventpb"
 )
 
-// assign decides which ranges a node gets when it reports its facts: those that it names
+// assign decides which ranges a node gets when it describes itself: those that it names
 // itself and, with fromPools, one from the pool of each family for which it names none.
 // before are the ranges that it has now. The last added of them were given to it by
 // NodeRangeAdded events, and it keeps them. With an error nothing has changed.

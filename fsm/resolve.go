@@ -56,7 +56,7 @@ func (s *State) peersOf(x *Service) []policy.Peer {
 		}
 		selector, err := policy.CompileSelector(pb)
 		if err != nil {
-			return nil // selects nobody; cannot happen, because serviceFacts has checked the labels
+			return nil // selects nobody; cannot happen, because serviceRow has checked the labels
 		}
 		return []policy.Peer{{Selector: &selector}}
 	}

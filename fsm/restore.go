@@ -178,7 +178,7 @@ func (l *loader) namespace(pb *eventpb.SnapshotNamespace) error {
 }
 
 func (l *loader) node(pb *eventpb.SnapshotNode) error {
-	n, err := anyNodeFacts(pb.GetJoined())
+	n, err := anyNodeRow(pb.GetJoined())
 	if err != nil {
 		return err
 	}
@@ -273,7 +273,7 @@ func (l *loader) identity(pb *eventpb.SnapshotIdentity) error {
 }
 
 func (l *loader) endpoint(pb *eventpb.SnapshotEndpoint) error {
-	e, err := endpointFacts(pb.GetCreated())
+	e, err := endpointRow(pb.GetCreated())
 	if err != nil {
 		return err
 	}

@@ -214,12 +214,12 @@ type Hinted struct{ Zones, Nodes bool }
 func (v View) Hinted(ref ServiceRef) Hinted { return v.tables().hinted(ref) }
 
 func (t *tables) hinted(ref ServiceRef) Hinted {
-	ready, anyZone, anyNodeFacts := 0, 0, 0
+	ready, anyZone, anyNode := 0, 0, 0
 	for l := range t.listsOfService(ref) {
 		if l.Cluster() != "" {
 			continue // its hints are about other zones and nodes
 		}
-		ready, anyZone, anyNodeFacts = ready+l.Ready, anyZone+l.ForAnyZone, anyNodeFacts+l.ForAnyNode
+		ready, anyZone, anyNode = ready+l.Ready, anyZone+l.ForAnyZone, anyNode+l.ForAnyNode
 	}
-	return Hinted{Zones: ready > 0 && anyZone == 0, Nodes: ready > 0 && anyNodeFacts == 0}
+	return Hinted{Zones: ready > 0 && anyZone == 0, Nodes: ready > 0 && anyNode == 0}
 }

@@ -99,7 +99,7 @@ func backendPortsPB(ports []BackendPort) *eventpb.BackendPorts {
 }
 
 func (l *loader) service(pb *eventpb.SnapshotService) error {
-	x, err := serviceFacts(pb.GetSet())
+	x, err := serviceRow(pb.GetSet())
 	if err != nil {
 		return err
 	}

@@ -34,7 +34,7 @@ type baseSet uint32
 
 func (s baseSet) has(base uint64) bool { return s&(1<<base) != 0 }
 
-// env has the facts about the node that decide what rules and entities mean.
+// env has the properties of the node that decide what rules and entities mean.
 type env struct {
 	policies []*fsm.Policy
 	// hostServesAPI says that this node runs a Kubernetes API server. Then its host also

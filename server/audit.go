@@ -30,7 +30,7 @@ func (s auditService) At(ctx context.Context, req *connect.Request[varvev1.Audit
 	resp.Nodes = nodes(c.view)
 	resp.Identities = identities(c.view)
 	for ep := range c.view.Endpoints() {
-		resp.Endpoints = append(resp.Endpoints, endpointFacts(ep))
+		resp.Endpoints = append(resp.Endpoints, describeEndpoint(ep))
 	}
 	for p := range c.view.Policies() {
 		resp.Policies = append(resp.Policies, policyProto(c.view, p, ""))

@@ -57,7 +57,7 @@ func sideProto(direction string, subject verdict.Party, s verdict.Side) *varvev1
 		Direction: direction, Subject: subject.String(), Allowed: s.Allowed, Reason: string(s.Reason), Table: projections.IDText(s.Table), Class: s.ClassName,
 		ByName: s.ByName,
 	}
-	out.Facts = factProtos(s.Learned)
+	out.Facts = learnedProtos(s.Learned)
 	for _, r := range s.Rules {
 		out.Rules = append(out.Rules, r.RuleRef.String())
 	}
@@ -96,22 +96,22 @@ func flipProto(f *audit.Flip, e *audit.Event) *varvev1.AuditFlip {
 	}
 	out := &varvev1.AuditFlip{Revision: uint64(f.Revision), TimeUnixNs: f.TimeNS, Before: f.Before.String(), After: f.After.String(), Event: auditEvent(e)}
 	for _, x := range f.Expired {
-		out.Expired = append(out.Expired, factProto(x, string(verdict.Expired)))
+		out.Expired = append(out.Expired, learnedProto(x, string(verdict.Expired)))
 	}
 	return out
 }
 
-// factProto converts an address that an endpoint learned from DNS to the API's message.
-func factProto(f verdict.LearnedAddress, standing string) *varvev1.NameFact {
-	return &varvev1.NameFact{
+// learnedProto converts an address that an endpoint learned from DNS to the API's message.
+func learnedProto(f verdict.LearnedAddress, standing string) *varvev1.LearnedAddress {
+	return &varvev1.LearnedAddress{
 		Name: f.Name, Address: f.Addr.String(), Chain: f.Chain, ExpiresUnixNs: expiry(f.ExpiresNS), Revision: uint64(f.Revision), Standing: standing,
 	}
 }
 
-// factProtos is factProto of several such addresses, each with its effect on a connection.
-func factProtos(facts []verdict.JudgedAddress) (out []*varvev1.NameFact) {
-	for _, f := range facts {
-		out = append(out, factProto(f.LearnedAddress, string(f.Standing)))
+// learnedProtos is learnedProto of several such addresses, each with its effect on a connection.
+func learnedProtos(learned []verdict.JudgedAddress) (out []*varvev1.LearnedAddress) {
+	for _, f := range learned {
+		out = append(out, learnedProto(f.LearnedAddress, string(f.Standing)))
 	}
 	return out
 }

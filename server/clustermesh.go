@@ -72,7 +72,7 @@ func (s meshService) Connect(ctx context.Context, req *connect.Request[varvev1.C
 	if _, _, err := net.SplitHostPort(address); err != nil {
 		address = net.JoinHostPort(strings.Trim(address, "[]"), trust.Port)
 	}
-	own := s.clusterFacts()
+	own := s.describeCluster()
 	if len(req.Msg.OwnAddresses) > 0 {
 		own.Addresses = req.Msg.OwnAddresses
 	}
@@ -112,14 +112,14 @@ func (s meshService) Connect(ctx context.Context, req *connect.Request[varvev1.C
 	return connect.NewResponse(&varvev1.ConnectClusterResponse{Name: name, Called: met.Called, Revision: uint64(r.Revision)}), nil
 }
 
-func connectedTo(name string, f *varvev1.ClusterFacts) *eventpb.ClusterConnected {
+func connectedTo(name string, f *varvev1.ClusterDescription) *eventpb.ClusterConnected {
 	return &eventpb.ClusterConnected{Name: name, OwnName: f.GetName(), Authority: f.GetAuthority(), Addresses: f.GetAddresses(), Ranges: f.GetRanges()}
 }
 
 // connectKnown connects a cluster whose certificate authority the admin has provided, without calling that
 // cluster.
-func (s meshService) connectKnown(ctx context.Context, name string, facts *varvev1.ClusterFacts) (*connect.Response[varvev1.ConnectClusterResponse], error) {
-	connected := connectedTo(name, facts)
+func (s meshService) connectKnown(ctx context.Context, name string, described *varvev1.ClusterDescription) (*connect.Response[varvev1.ConnectClusterResponse], error) {
+	connected := connectedTo(name, described)
 	if old, ok := s.Log.View().RemoteCluster(name); ok {
 		connected.Namespaces = old.Namespaces
 	}
@@ -130,8 +130,8 @@ func (s meshService) connectKnown(ctx context.Context, name string, facts *varve
 	return connect.NewResponse(&varvev1.ConnectClusterResponse{Name: name, Revision: uint64(r.Revision)}), nil
 }
 
-func (s meshService) Describe(context.Context, *connect.Request[varvev1.DescribeClusterRequest]) (*connect.Response[varvev1.ClusterFacts], error) {
-	return connect.NewResponse(s.clusterFacts()), nil
+func (s meshService) Describe(context.Context, *connect.Request[varvev1.DescribeClusterRequest]) (*connect.Response[varvev1.ClusterDescription], error) {
+	return connect.NewResponse(s.describeCluster()), nil
 }
 
 // withRemedy adds what to do if two clusters use the same addresses.
@@ -194,10 +194,10 @@ func checkRanges(view fsm.View, ranges []string) error {
 // maxOwnAddresses is how many addresses of its nodes a cluster tells others.
 const maxOwnAddresses = 16
 
-// clusterFacts returns the description of this cluster for others.
-func (s *Server) clusterFacts() *varvev1.ClusterFacts {
+// describeCluster returns the description of this cluster for others.
+func (s *Server) describeCluster() *varvev1.ClusterDescription {
 	view := s.Log.View()
-	out := &varvev1.ClusterFacts{Name: s.Cluster, Authority: s.Members.Root}
+	out := &varvev1.ClusterDescription{Name: s.Cluster, Authority: s.Members.Root}
 	var ranges []netip.Prefix
 	for n := range view.Nodes() {
 		if n.Left {
@@ -348,7 +348,7 @@ func (s meetService) Meet(ctx context.Context, req *connect.Request[varvev1.Meet
 	if err := checkRanges(s.Log.View(), r.GetFacts().GetRanges()); err != nil {
 		return nil, err
 	}
-	out := &varvev1.MeetResponse{Facts: s.clusterFacts(), Called: name}
+	out := &varvev1.MeetResponse{Facts: s.describeCluster(), Called: name}
 	if r.OnlyAsk {
 		return connect.NewResponse(out), nil
 	}

@@ -258,7 +258,7 @@ func (s *Server) endpoint(ref fsm.EndpointRef) (*varvev1.Endpoint, error) {
 // endpointProto describes an endpoint. The state of a local endpoint is added only if present is set, since
 // the past does not have it.
 func (s *Server) endpointProto(ep *fsm.Endpoint, tables *projections.Tables, present bool) *varvev1.Endpoint {
-	out := endpointFacts(ep)
+	out := describeEndpoint(ep)
 	if ep.Node != s.Node {
 		out.State = "remote"
 		return out
@@ -276,8 +276,8 @@ func (s *Server) endpointProto(ep *fsm.Endpoint, tables *projections.Tables, pre
 	return out
 }
 
-// endpointFacts returns the description of an endpoint in the log.
-func endpointFacts(ep *fsm.Endpoint) *varvev1.Endpoint {
+// describeEndpoint returns the description of an endpoint in the log.
+func describeEndpoint(ep *fsm.Endpoint) *varvev1.Endpoint {
 	out := &varvev1.Endpoint{
 		Namespace: ep.Ref.Namespace, Name: ep.Ref.Name, Id: ep.ID, Identity: ep.Identity,
 		Labels: maps.Clone(ep.Labels), ServiceAccount: ep.ServiceAccount,

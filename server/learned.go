@@ -26,11 +26,11 @@ func (s *Server) told(ctx context.Context, e *fsm.Endpoint, addr netip.Addr, nam
 	}
 	ctx, cancel := context.WithTimeout(ctx, proxyTimeout)
 	defer cancel()
-	facts, err := s.Names.Learned(ctx, e.Ref, addr, name)
+	learned, err := s.Names.Learned(ctx, e.Ref, addr, name)
 	if err != nil {
 		s.Logger.Debug("the DNS proxy does not answer; using only the addresses in the log", "error", err)
 	}
-	return facts
+	return learned
 }
 
 // How an address of a name affects the verdict.
@@ -50,7 +50,7 @@ func nameVerdict(a *verdict.Answer, nowNS int64) *varvev1.NameVerdict {
 		case f.ExpiresNS <= nowNS:
 			standing = string(verdict.Expired)
 		}
-		out.Addresses = append(out.Addresses, factProto(f, standing))
+		out.Addresses = append(out.Addresses, learnedProto(f, standing))
 	}
 	if a.Name.Judged.IsValid() {
 		out.Judged = a.Name.Judged.String()
@@ -58,9 +58,9 @@ func nameVerdict(a *verdict.Answer, nowNS int64) *varvev1.NameVerdict {
 	return out
 }
 
-// facts returns the DNS answers with which an endpoint learned the destination of its packet, if only a DNS
+// learned returns the DNS answers with which an endpoint learned the destination of its packet, if only a DNS
 // name could allow the packet.
-func (s *Server) facts(ctx context.Context, e *explain.Event) (facts []*varvev1.NameFact, byName bool) {
+func (s *Server) learned(ctx context.Context, e *explain.Event) (learned []*varvev1.LearnedAddress, byName bool) {
 	decided := e.Type == abi.EventNewFlow || e.Reason == abi.PolicyDefaultDeny
 	if e.Drift != nil || e.Overuse != nil || e.Request != nil || e.Direction != abi.Egress || !decided || e.Subject == nil || e.Tables == nil || !e.Dst.IsValid() || e.Dest.Endpoint != nil {
 		return nil, false
@@ -80,5 +80,5 @@ func (s *Server) facts(ctx context.Context, e *explain.Event) (facts []*varvev1.
 	if a, err = verdict.Ask(e.View, tables, q); err != nil {
 		return nil, false
 	}
-	return factProtos(a.Egress.Learned), true
+	return learnedProtos(a.Egress.Learned), true
 }

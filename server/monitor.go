@@ -52,7 +52,7 @@ func (s datapathService) Monitor(ctx context.Context, req *connect.Request[varve
 		if len(req.Msg.Endpoints) > 0 && !slices.ContainsFunc([]string{out.Endpoint, out.SourceName, out.DestinationName}, func(name string) bool { return slices.Contains(req.Msg.Endpoints, name) }) {
 			return nil
 		}
-		out.Facts, out.ByName = s.facts(ctx, e)
+		out.Facts, out.ByName = s.learned(ctx, e)
 		return stream.Send(out)
 	})
 	return streamError(err)

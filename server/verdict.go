@@ -139,7 +139,7 @@ func verdictParty(view fsm.View, words string, p verdict.Party) *varvev1.Verdict
 func directionVerdict(s verdict.Side) *varvev1.DirectionVerdict {
 	out := &varvev1.DirectionVerdict{
 		Allowed: s.Allowed, Audited: s.Audited, Reason: string(s.Reason), Rules: decidingRules(s.Rules), Table: projections.IDText(s.Table), Peer: s.ClassName,
-		ByName: s.ByName, Facts: factProtos(s.Learned),
+		ByName: s.ByName, Facts: learnedProtos(s.Learned),
 	}
 	for _, i := range s.Isolated {
 		out.IsolatedBy = append(out.IsolatedBy, &varvev1.IsolatingSpec{Policy: i.Policy.PB(), Spec: uint32(i.Spec), Revision: uint64(i.Revision)})

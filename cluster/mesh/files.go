@@ -21,8 +21,8 @@ import (
 const readEvery = 5 * time.Second
 
 // ParseDescription parses the output of `varve clustermesh describe`.
-func ParseDescription(text []byte) (*varvev1.ClusterFacts, error) {
-	described := new(varvev1.ClusterFacts)
+func ParseDescription(text []byte) (*varvev1.ClusterDescription, error) {
+	described := new(varvev1.ClusterDescription)
 	if err := (protojson.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(text, described); err != nil {
 		return nil, fmt.Errorf("is not the output of `varve clustermesh describe`: %w", err)
 	}

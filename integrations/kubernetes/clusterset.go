@@ -268,15 +268,15 @@ func (w *writer) imported(view fsm.View, i *clusterset.Import, wanted map[object
 	set := i.Service
 	derived := object{servicesResource, i.Ref.Namespace, set.Ref.Name, ""}
 	spec := map[string]any{"ports": ports(set.Ports, true)}
-	facts := map[string]any{"ports": ports(set.Ports, false), "type": "ClusterSetIP"}
+	importSpec := map[string]any{"ports": ports(set.Ports, false), "type": "ClusterSetIP"}
 	if len(set.Selector) > 0 {
 		spec["selector"] = set.Selector
 	}
 	if set.Headless {
-		spec["clusterIP"], facts["type"] = "None", "Headless"
+		spec["clusterIP"], importSpec["type"] = "None", "Headless"
 	}
 	if set.AffinitySeconds > 0 {
-		for _, to := range []map[string]any{spec, facts} {
+		for _, to := range []map[string]any{spec, importSpec} {
 			to["sessionAffinity"] = "ClientIP"
 			to["sessionAffinityConfig"] = map[string]any{"clientIP": map[string]any{"timeoutSeconds": set.AffinitySeconds}}
 		}
@@ -309,12 +309,12 @@ func (w *writer) imported(view fsm.View, i *clusterset.Import, wanted map[object
 		for _, a := range x.ClusterIPs {
 			ips = append(ips, a.String())
 		}
-		facts["ips"] = ips
+		importSpec["ips"] = ips
 	} else if !set.Headless {
 		return // Kubernetes has not given it an address yet
 	}
 	at := object{importsResource, i.Ref.Namespace, i.Ref.Name, ""}
-	wanted[at] = map[string]any{"kind": "ServiceImport", "metadata": metadata(at, map[string]any{}), "spec": facts}
+	wanted[at] = map[string]any{"kind": "ServiceImport", "metadata": metadata(at, map[string]any{}), "spec": importSpec}
 	at.subresource = "status"
 	wanted[at] = map[string]any{"status": map[string]any{"clusters": clusters}}
 }

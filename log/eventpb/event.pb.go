@@ -462,8 +462,9 @@ func (Requirement_Operator) EnumDescriptor() ([]byte, []int) {
 	return file_log_eventpb_event_proto_rawDescGZIP(), []int{23, 0}
 }
 
-// Event is one fact, as its proposer and the leader encoded it. The log stores these bytes,
-// and the hash chain covers them. They are never encoded again. Revision and chain value
+// Event is something that happened or was asked for, as its proposer and the leader
+// encoded it. The log stores these bytes, and the hash chain covers them.
+// They are never encoded again. Revision and chain value
 // are not in them, because Apply assigns both later.
 type Event struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -472,7 +473,7 @@ type Event struct {
 	TimeUnixNs int64 `protobuf:"varint,1,opt,name=time_unix_ns,json=timeUnixNs,proto3" json:"time_unix_ns,omitempty"`
 	// Who appended the event. The server that took the request authenticated it.
 	Actor *Actor `protobuf:"bytes,2,opt,name=actor,proto3" json:"actor,omitempty"`
-	// Where the fact comes from.
+	// Where the event comes from.
 	Origin *Origin `protobuf:"bytes,3,opt,name=origin,proto3" json:"origin,omitempty"`
 	// A key that the client chose, 1 to 64 bytes, so that a retry is applied only once. May
 	// be empty.
@@ -3007,7 +3008,7 @@ func (x *EndpointRef) GetName() string {
 	return ""
 }
 
-// EndpointCreated creates an endpoint, or replaces all facts about one. The endpoint gets a
+// EndpointCreated creates an endpoint, or replaces all data of one. The endpoint gets a
 // new incarnation.
 type EndpointCreated struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3629,7 +3630,7 @@ func (x *NamedPort) GetPort() uint32 {
 	return 0
 }
 
-// NodeJoined states all facts about a node. A second one for the same node replaces them.
+// NodeJoined describes a node completely. A second one for the same node replaces the first.
 type NodeJoined struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -5413,14 +5414,14 @@ func (x *DnsCollected) GetAddresses() [][]byte {
 }
 
 // ClusterConnected connects this cluster to another one, or changes the connection. From
-// then on the leader asks the other cluster for its facts, and appends the changes.
+// then on the leader asks the other cluster for its state, and appends the changes.
 type ClusterConnected struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Name      string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`                      // what this cluster calls the other one
 	OwnName   string                 `protobuf:"bytes,2,opt,name=own_name,json=ownName,proto3" json:"own_name,omitempty"` // what the other cluster calls itself
 	Authority []byte                 `protobuf:"bytes,3,opt,name=authority,proto3" json:"authority,omitempty"`            // certificate of the other cluster's authority, DER; it identifies the cluster
 	Addresses []string               `protobuf:"bytes,4,rep,name=addresses,proto3" json:"addresses,omitempty"`            // "HOST:PORT" at which its nodes answer
-	// The address ranges of its endpoints, sorted. Facts about other addresses are not
+	// The address ranges of its endpoints, sorted. Reports about other addresses are not
 	// accepted from it.
 	Ranges []string `protobuf:"bytes,5,rep,name=ranges,proto3" json:"ranges,omitempty"`
 	// The namespaces of this cluster whose endpoints and services it may see. Empty: all.
@@ -5501,7 +5502,7 @@ func (x *ClusterConnected) GetNamespaces() []string {
 	return nil
 }
 
-// ClusterDisconnected removes the connection to another cluster and all facts from there.
+// ClusterDisconnected removes the connection to another cluster and all rows from there.
 type ClusterDisconnected struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -5547,11 +5548,11 @@ func (x *ClusterDisconnected) GetName() string {
 }
 
 // ClusterChanged contains changes in another cluster, as its nodes told the leader. The
-// leader leaves out facts that contradict this cluster's own.
+// leader leaves out rows that contradict this cluster's own.
 type ClusterChanged struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"` // of the other cluster
-	// The revision and chain value of the other cluster's log at which these facts are true.
+	// The revision and chain value of the other cluster's log at which it had these rows.
 	// An audit can use them to look up the other cluster's past.
 	Revision         uint64            `protobuf:"varint,2,opt,name=revision,proto3" json:"revision,omitempty"`
 	Chain            []byte            `protobuf:"bytes,3,opt,name=chain,proto3" json:"chain,omitempty"` // 32 bytes
@@ -6884,7 +6885,7 @@ func (x *SnapshotStaged) GetDigest() []byte {
 
 // SnapshotRestored replaces all policies and namespaces by the staged ones, in one step.
 // Those that were not staged are deleted. Nodes, endpoints and DNS names do not change,
-// because they are facts.
+// because they come from the facts of nodes.
 type SnapshotRestored struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Restore string                 `protobuf:"bytes,1,opt,name=restore,proto3" json:"restore,omitempty"`

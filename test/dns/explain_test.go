@@ -64,10 +64,10 @@ func (w *resolvers) verdict(to string) *varvev1.VerdictResponse {
 	return r.Msg
 }
 
-// told returns facts in short form: the name, its address, and whether it is open.
-func told(facts []*varvev1.NameFact) string {
+// told returns learned addresses in short form: the name, its address, and whether it is open.
+func told(learned []*varvev1.LearnedAddress) string {
 	var out []string
-	for _, f := range facts {
+	for _, f := range learned {
 		out = append(out, f.Name+" "+f.Address+" "+f.Standing)
 	}
 	return strings.Join(out, ", ")
@@ -96,9 +96,9 @@ func TestWhatNamesOpenIsExplained(t *testing.T) {
 	if v := w.verdict("n2.domain.com"); v.Allowed || v.Name.Judged != "" || len(v.Name.Addresses) != 0 || len(v.Name.Rules) == 0 {
 		t.Errorf("a name that was not asked for: %v", v)
 	}
-	is := func(kind string, dst netip.Addr, facts string) func(*varvev1.DatapathEvent) bool {
+	is := func(kind string, dst netip.Addr, learned string) func(*varvev1.DatapathEvent) bool {
 		return func(e *varvev1.DatapathEvent) bool {
-			return e.Type == kind && e.Destination == dst.String() && e.Endpoint == w.client.ref && e.ByName && told(e.Facts) == facts
+			return e.Type == kind && e.Destination == dst.String() && e.Endpoint == w.client.ref && e.ByName && told(e.Facts) == learned
 		}
 	}
 	if err := seen(is("new-flow", to, admits)); err != nil {

@@ -157,7 +157,7 @@ func TestFloods(t *testing.T) {
 	}
 	w.ready(hub)
 	w.connect(friend, hub)
-	facts, err := hub.Client.Mesh.Describe(t.Context(), connect.NewRequest(&varvev1.DescribeClusterRequest{}))
+	described, err := hub.Client.Mesh.Describe(t.Context(), connect.NewRequest(&varvev1.DescribeClusterRequest{}))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -170,7 +170,7 @@ func TestFloods(t *testing.T) {
 		hostile, connected := w.peer(hub, i, f.says(i))
 		w.add(hub, connected)
 		if i == 0 {
-			running.Go(func() { harass(ctx, hostile, hub, facts.Msg.Authority) })
+			running.Go(func() { harass(ctx, hostile, hub, described.Msg.Authority) })
 		}
 	}
 	for i, f := range floods {

@@ -2462,12 +2462,12 @@ type DatapathEvent struct {
 	IcmpCode            uint32                 `protobuf:"varint,22,opt,name=icmp_code,json=icmpCode,proto3" json:"icmp_code,omitempty"`
 	Drift               *Drift                 `protobuf:"bytes,23,opt,name=drift,proto3" json:"drift,omitempty"` // for the type drift
 	Log                 []string               `protobuf:"bytes,24,rep,name=log,proto3" json:"log,omitempty"`     // values of the field "log" in the rules' policies
-	// As in DirectionVerdict, for egress. Facts are missing if the DNS proxy does not answer and they are not
+	// As in DirectionVerdict, for egress. Addresses are missing if the DNS proxy does not answer and they are not
 	// in the log yet.
-	ByName        bool         `protobuf:"varint,25,opt,name=by_name,json=byName,proto3" json:"by_name,omitempty"`
-	Facts         []*NameFact  `protobuf:"bytes,26,rep,name=facts,proto3" json:"facts,omitempty"`
-	Services      []string     `protobuf:"bytes,27,rep,name=services,proto3" json:"services,omitempty"` // services for which the destination answers on this port
-	Request       *HTTPRequest `protobuf:"bytes,28,opt,name=request,proto3" json:"request,omitempty"`   // for the type request
+	ByName        bool              `protobuf:"varint,25,opt,name=by_name,json=byName,proto3" json:"by_name,omitempty"`
+	Facts         []*LearnedAddress `protobuf:"bytes,26,rep,name=facts,proto3" json:"facts,omitempty"`
+	Services      []string          `protobuf:"bytes,27,rep,name=services,proto3" json:"services,omitempty"` // services for which the destination answers on this port
+	Request       *HTTPRequest      `protobuf:"bytes,28,opt,name=request,proto3" json:"request,omitempty"`   // for the type request
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2677,7 +2677,7 @@ func (x *DatapathEvent) GetByName() bool {
 	return false
 }
 
-func (x *DatapathEvent) GetFacts() []*NameFact {
+func (x *DatapathEvent) GetFacts() []*LearnedAddress {
 	if x != nil {
 		return x.Facts
 	}
@@ -2904,7 +2904,7 @@ const file_api_varve_v1_agent_proto_rawDesc = "" +
 	"\aaudited\x18\x05 \x01(\bR\aaudited\"D\n" +
 	"\x0eMonitorRequest\x12\x14\n" +
 	"\x05types\x18\x01 \x03(\tR\x05types\x12\x1c\n" +
-	"\tendpoints\x18\x02 \x03(\tR\tendpoints\"\xf2\x06\n" +
+	"\tendpoints\x18\x02 \x03(\tR\tendpoints\"\xf8\x06\n" +
 	"\rDatapathEvent\x12 \n" +
 	"\ftime_unix_ns\x18\x01 \x01(\x03R\n" +
 	"timeUnixNs\x12\x12\n" +
@@ -2934,8 +2934,8 @@ const file_api_varve_v1_agent_proto_rawDesc = "" +
 	"\ticmp_code\x18\x16 \x01(\rR\bicmpCode\x12%\n" +
 	"\x05drift\x18\x17 \x01(\v2\x0f.varve.v1.DriftR\x05drift\x12\x10\n" +
 	"\x03log\x18\x18 \x03(\tR\x03log\x12\x17\n" +
-	"\aby_name\x18\x19 \x01(\bR\x06byName\x12(\n" +
-	"\x05facts\x18\x1a \x03(\v2\x12.varve.v1.NameFactR\x05facts\x12\x1a\n" +
+	"\aby_name\x18\x19 \x01(\bR\x06byName\x12.\n" +
+	"\x05facts\x18\x1a \x03(\v2\x18.varve.v1.LearnedAddressR\x05facts\x12\x1a\n" +
 	"\bservices\x18\x1b \x03(\tR\bservices\x12/\n" +
 	"\arequest\x18\x1c \x01(\v2\x15.varve.v1.HTTPRequestR\arequest*v\n" +
 	"\x03Map\x12\x13\n" +
@@ -3007,7 +3007,7 @@ var file_api_varve_v1_agent_proto_goTypes = []any{
 	(*DatapathEvent)(nil),    // 32: varve.v1.DatapathEvent
 	nil,                      // 33: varve.v1.MapRow.CellsEntry
 	(*Moment)(nil),           // 34: varve.v1.Moment
-	(*NameFact)(nil),         // 35: varve.v1.NameFact
+	(*LearnedAddress)(nil),   // 35: varve.v1.LearnedAddress
 	(*HTTPRequest)(nil),      // 36: varve.v1.HTTPRequest
 }
 var file_api_varve_v1_agent_proto_depIdxs = []int32{
@@ -3038,7 +3038,7 @@ var file_api_varve_v1_agent_proto_depIdxs = []int32{
 	22, // 24: varve.v1.FQDNRow.classes:type_name -> varve.v1.FQDNClass
 	30, // 25: varve.v1.CountersResponse.counters:type_name -> varve.v1.Counter
 	14, // 26: varve.v1.DatapathEvent.drift:type_name -> varve.v1.Drift
-	35, // 27: varve.v1.DatapathEvent.facts:type_name -> varve.v1.NameFact
+	35, // 27: varve.v1.DatapathEvent.facts:type_name -> varve.v1.LearnedAddress
 	36, // 28: varve.v1.DatapathEvent.request:type_name -> varve.v1.HTTPRequest
 	8,  // 29: varve.v1.AgentService.Status:input_type -> varve.v1.StatusRequest
 	1,  // 30: varve.v1.AgentService.OpenPage:input_type -> varve.v1.OpenPageRequest

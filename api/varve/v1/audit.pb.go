@@ -2121,7 +2121,7 @@ type AuditSide struct {
 	Table         string                 `protobuf:"bytes,8,opt,name=table,proto3" json:"table,omitempty"`                             // hex, id of the policy table
 	Class         string                 `protobuf:"bytes,9,opt,name=class,proto3" json:"class,omitempty"`                             // class of the other side, for people
 	ByName        bool                   `protobuf:"varint,10,opt,name=by_name,json=byName,proto3" json:"by_name,omitempty"`           // as in DirectionVerdict
-	Facts         []*NameFact            `protobuf:"bytes,11,rep,name=facts,proto3" json:"facts,omitempty"`
+	Facts         []*LearnedAddress      `protobuf:"bytes,11,rep,name=facts,proto3" json:"facts,omitempty"`
 	Requests      string                 `protobuf:"bytes,12,opt,name=requests,proto3" json:"requests,omitempty"` // which requests the port is open for; empty: for everything
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2227,7 +2227,7 @@ func (x *AuditSide) GetByName() bool {
 	return false
 }
 
-func (x *AuditSide) GetFacts() []*NameFact {
+func (x *AuditSide) GetFacts() []*LearnedAddress {
 	if x != nil {
 		return x.Facts
 	}
@@ -2367,7 +2367,7 @@ type AuditFlip struct {
 	Event      *AuditEvent `protobuf:"bytes,4,opt,name=event,proto3" json:"event,omitempty"`
 	TimeUnixNs int64       `protobuf:"varint,5,opt,name=time_unix_ns,json=timeUnixNs,proto3" json:"time_unix_ns,omitempty"`
 	// Set if no event changed the outcome, but these addresses of DNS names expired.
-	Expired       []*NameFact `protobuf:"bytes,6,rep,name=expired,proto3" json:"expired,omitempty"`
+	Expired       []*LearnedAddress `protobuf:"bytes,6,rep,name=expired,proto3" json:"expired,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2437,7 +2437,7 @@ func (x *AuditFlip) GetTimeUnixNs() int64 {
 	return 0
 }
 
-func (x *AuditFlip) GetExpired() []*NameFact {
+func (x *AuditFlip) GetExpired() []*LearnedAddress {
 	if x != nil {
 		return x.Expired
 	}
@@ -2798,7 +2798,7 @@ const file_api_varve_v1_audit_proto_rawDesc = "" +
 	"\aaddress\x18\x03 \x01(\tR\aaddress\x12\x1a\n" +
 	"\bidentity\x18\x04 \x01(\rR\bidentity\x12\x16\n" +
 	"\x06labels\x18\x05 \x03(\tR\x06labels\x12\x12\n" +
-	"\x04node\x18\x06 \x01(\tR\x04node\"\xc9\x02\n" +
+	"\x04node\x18\x06 \x01(\tR\x04node\"\xcf\x02\n" +
 	"\tAuditSide\x12\x1c\n" +
 	"\tdirection\x18\x01 \x01(\tR\tdirection\x12\x18\n" +
 	"\asubject\x18\x02 \x01(\tR\asubject\x12\x18\n" +
@@ -2811,8 +2811,8 @@ const file_api_varve_v1_audit_proto_rawDesc = "" +
 	"\x05table\x18\b \x01(\tR\x05table\x12\x14\n" +
 	"\x05class\x18\t \x01(\tR\x05class\x12\x17\n" +
 	"\aby_name\x18\n" +
-	" \x01(\bR\x06byName\x12(\n" +
-	"\x05facts\x18\v \x03(\v2\x12.varve.v1.NameFactR\x05facts\x12\x1a\n" +
+	" \x01(\bR\x06byName\x12.\n" +
+	"\x05facts\x18\v \x03(\v2\x18.varve.v1.LearnedAddressR\x05facts\x12\x1a\n" +
 	"\brequests\x18\f \x01(\tR\brequests\"\xfa\x01\n" +
 	"\n" +
 	"AuditEvent\x12\x1a\n" +
@@ -2827,15 +2827,15 @@ const file_api_varve_v1_audit_proto_rawDesc = "" +
 	"\brejected\x18\b \x01(\tR\brejected\x12\x12\n" +
 	"\x04text\x18\t \x01(\tR\x04text\x12\x14\n" +
 	"\x05roles\x18\n" +
-	" \x03(\tR\x05roles\"\xd1\x01\n" +
+	" \x03(\tR\x05roles\"\xd7\x01\n" +
 	"\tAuditFlip\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x16\n" +
 	"\x06before\x18\x02 \x01(\tR\x06before\x12\x14\n" +
 	"\x05after\x18\x03 \x01(\tR\x05after\x12*\n" +
 	"\x05event\x18\x04 \x01(\v2\x14.varve.v1.AuditEventR\x05event\x12 \n" +
 	"\ftime_unix_ns\x18\x05 \x01(\x03R\n" +
-	"timeUnixNs\x12,\n" +
-	"\aexpired\x18\x06 \x03(\v2\x12.varve.v1.NameFactR\aexpired\"\xb4\x01\n" +
+	"timeUnixNs\x122\n" +
+	"\aexpired\x18\x06 \x03(\v2\x18.varve.v1.LearnedAddressR\aexpired\"\xb4\x01\n" +
 	"\rBisectRequest\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\tR\x04from\x12\x0e\n" +
 	"\x02to\x18\x02 \x01(\tR\x02to\x12\x12\n" +
@@ -2914,7 +2914,7 @@ var file_api_varve_v1_audit_proto_goTypes = []any{
 	(*DumpResponse)(nil),        // 38: varve.v1.DumpResponse
 	(*KnownAddress)(nil),        // 39: varve.v1.KnownAddress
 	(*RequestQuestion)(nil),     // 40: varve.v1.RequestQuestion
-	(*NameFact)(nil),            // 41: varve.v1.NameFact
+	(*LearnedAddress)(nil),      // 41: varve.v1.LearnedAddress
 }
 var file_api_varve_v1_audit_proto_depIdxs = []int32{
 	2,  // 0: varve.v1.AuditDiffResponse.span:type_name -> varve.v1.AuditSpan
@@ -2954,9 +2954,9 @@ var file_api_varve_v1_audit_proto_depIdxs = []int32{
 	21, // 34: varve.v1.WhyResponse.others:type_name -> varve.v1.ClusterWhy
 	20, // 35: varve.v1.ClusterWhy.cluster:type_name -> varve.v1.KnownCluster
 	19, // 36: varve.v1.ClusterWhy.why:type_name -> varve.v1.WhyResponse
-	41, // 37: varve.v1.AuditSide.facts:type_name -> varve.v1.NameFact
+	41, // 37: varve.v1.AuditSide.facts:type_name -> varve.v1.LearnedAddress
 	24, // 38: varve.v1.AuditFlip.event:type_name -> varve.v1.AuditEvent
-	41, // 39: varve.v1.AuditFlip.expired:type_name -> varve.v1.NameFact
+	41, // 39: varve.v1.AuditFlip.expired:type_name -> varve.v1.LearnedAddress
 	40, // 40: varve.v1.BisectRequest.request:type_name -> varve.v1.RequestQuestion
 	25, // 41: varve.v1.BisectResponse.flips:type_name -> varve.v1.AuditFlip
 	14, // 42: varve.v1.AuditService.At:input_type -> varve.v1.AuditAtRequest

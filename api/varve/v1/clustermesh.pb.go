@@ -152,8 +152,8 @@ type ConnectClusterRequest struct {
 	// Addresses where the other cluster reaches this one, such as a load balancer's; empty: those of the nodes.
 	OwnAddresses []string `protobuf:"bytes,4,rep,name=own_addresses,json=ownAddresses,proto3" json:"own_addresses,omitempty"`
 	// The result of Describe in the other cluster, instead of address and token. The other cluster needs a
-	// Connect with this cluster's facts, too.
-	Facts         *ClusterFacts `protobuf:"bytes,5,opt,name=facts,proto3" json:"facts,omitempty"`
+	// Connect with this cluster's description, too.
+	Facts         *ClusterDescription `protobuf:"bytes,5,opt,name=facts,proto3" json:"facts,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -216,7 +216,7 @@ func (x *ConnectClusterRequest) GetOwnAddresses() []string {
 	return nil
 }
 
-func (x *ConnectClusterRequest) GetFacts() *ClusterFacts {
+func (x *ConnectClusterRequest) GetFacts() *ClusterDescription {
 	if x != nil {
 		return x.Facts
 	}
@@ -744,8 +744,8 @@ func (x *OtherCluster) GetLagNs() int64 {
 type MeetRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Token         string                 `protobuf:"bytes,1,opt,name=token,proto3" json:"token,omitempty"`
-	Facts         *ClusterFacts          `protobuf:"bytes,2,opt,name=facts,proto3" json:"facts,omitempty"`
-	OnlyAsk       bool                   `protobuf:"varint,3,opt,name=only_ask,json=onlyAsk,proto3" json:"only_ask,omitempty"` // change nothing, and only return the facts
+	Facts         *ClusterDescription    `protobuf:"bytes,2,opt,name=facts,proto3" json:"facts,omitempty"`
+	OnlyAsk       bool                   `protobuf:"varint,3,opt,name=only_ask,json=onlyAsk,proto3" json:"only_ask,omitempty"` // change nothing, and only return the description
 	TimeUnixNs    int64                  `protobuf:"varint,4,opt,name=time_unix_ns,json=timeUnixNs,proto3" json:"time_unix_ns,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -788,7 +788,7 @@ func (x *MeetRequest) GetToken() string {
 	return ""
 }
 
-func (x *MeetRequest) GetFacts() *ClusterFacts {
+func (x *MeetRequest) GetFacts() *ClusterDescription {
 	if x != nil {
 		return x.Facts
 	}
@@ -811,7 +811,7 @@ func (x *MeetRequest) GetTimeUnixNs() int64 {
 
 type MeetResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Facts         *ClusterFacts          `protobuf:"bytes,1,opt,name=facts,proto3" json:"facts,omitempty"`
+	Facts         *ClusterDescription    `protobuf:"bytes,1,opt,name=facts,proto3" json:"facts,omitempty"`
 	Called        string                 `protobuf:"bytes,2,opt,name=called,proto3" json:"called,omitempty"` // the caller's name in this cluster
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -847,7 +847,7 @@ func (*MeetResponse) Descriptor() ([]byte, []int) {
 	return file_api_varve_v1_clustermesh_proto_rawDescGZIP(), []int{13}
 }
 
-func (x *MeetResponse) GetFacts() *ClusterFacts {
+func (x *MeetResponse) GetFacts() *ClusterDescription {
 	if x != nil {
 		return x.Facts
 	}
@@ -861,8 +861,8 @@ func (x *MeetResponse) GetCalled() string {
 	return ""
 }
 
-// ClusterFacts is the information about a cluster that others need to connect.
-type ClusterFacts struct {
+// ClusterDescription is the information about a cluster that others need to connect.
+type ClusterDescription struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	Authority     []byte                 `protobuf:"bytes,2,opt,name=authority,proto3" json:"authority,omitempty"` // certificate, DER
@@ -872,20 +872,20 @@ type ClusterFacts struct {
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *ClusterFacts) Reset() {
-	*x = ClusterFacts{}
+func (x *ClusterDescription) Reset() {
+	*x = ClusterDescription{}
 	mi := &file_api_varve_v1_clustermesh_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *ClusterFacts) String() string {
+func (x *ClusterDescription) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*ClusterFacts) ProtoMessage() {}
+func (*ClusterDescription) ProtoMessage() {}
 
-func (x *ClusterFacts) ProtoReflect() protoreflect.Message {
+func (x *ClusterDescription) ProtoReflect() protoreflect.Message {
 	mi := &file_api_varve_v1_clustermesh_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -897,33 +897,33 @@ func (x *ClusterFacts) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use ClusterFacts.ProtoReflect.Descriptor instead.
-func (*ClusterFacts) Descriptor() ([]byte, []int) {
+// Deprecated: Use ClusterDescription.ProtoReflect.Descriptor instead.
+func (*ClusterDescription) Descriptor() ([]byte, []int) {
 	return file_api_varve_v1_clustermesh_proto_rawDescGZIP(), []int{14}
 }
 
-func (x *ClusterFacts) GetName() string {
+func (x *ClusterDescription) GetName() string {
 	if x != nil {
 		return x.Name
 	}
 	return ""
 }
 
-func (x *ClusterFacts) GetAuthority() []byte {
+func (x *ClusterDescription) GetAuthority() []byte {
 	if x != nil {
 		return x.Authority
 	}
 	return nil
 }
 
-func (x *ClusterFacts) GetAddresses() []string {
+func (x *ClusterDescription) GetAddresses() []string {
 	if x != nil {
 		return x.Addresses
 	}
 	return nil
 }
 
-func (x *ClusterFacts) GetRanges() []string {
+func (x *ClusterDescription) GetRanges() []string {
 	if x != nil {
 		return x.Ranges
 	}
@@ -1076,13 +1076,13 @@ const file_api_varve_v1_clustermesh_proto_rawDesc = "" +
 	"\x05token\x18\x01 \x01(\tR\x05token\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12&\n" +
 	"\x0fexpires_unix_ns\x18\x03 \x01(\x03R\rexpiresUnixNs\x12\x0e\n" +
-	"\x02id\x18\x04 \x01(\tR\x02id\"\xae\x01\n" +
+	"\x02id\x18\x04 \x01(\tR\x02id\"\xb4\x01\n" +
 	"\x15ConnectClusterRequest\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\tR\x05token\x12\x12\n" +
 	"\x04name\x18\x03 \x01(\tR\x04name\x12#\n" +
-	"\rown_addresses\x18\x04 \x03(\tR\fownAddresses\x12,\n" +
-	"\x05facts\x18\x05 \x01(\v2\x16.varve.v1.ClusterFactsR\x05facts\"\x18\n" +
+	"\rown_addresses\x18\x04 \x03(\tR\fownAddresses\x122\n" +
+	"\x05facts\x18\x05 \x01(\v2\x1c.varve.v1.ClusterDescriptionR\x05facts\"\x18\n" +
 	"\x16DescribeClusterRequest\"`\n" +
 	"\x16ConnectClusterResponse\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
@@ -1120,17 +1120,17 @@ const file_api_varve_v1_clustermesh_proto_rawDesc = "" +
 	"\n" +
 	"namespaces\x18\f \x03(\tR\n" +
 	"namespaces\x12\x15\n" +
-	"\x06lag_ns\x18\r \x01(\x03R\x05lagNs\"\x8e\x01\n" +
+	"\x06lag_ns\x18\r \x01(\x03R\x05lagNs\"\x94\x01\n" +
 	"\vMeetRequest\x12\x14\n" +
-	"\x05token\x18\x01 \x01(\tR\x05token\x12,\n" +
-	"\x05facts\x18\x02 \x01(\v2\x16.varve.v1.ClusterFactsR\x05facts\x12\x19\n" +
+	"\x05token\x18\x01 \x01(\tR\x05token\x122\n" +
+	"\x05facts\x18\x02 \x01(\v2\x1c.varve.v1.ClusterDescriptionR\x05facts\x12\x19\n" +
 	"\bonly_ask\x18\x03 \x01(\bR\aonlyAsk\x12 \n" +
 	"\ftime_unix_ns\x18\x04 \x01(\x03R\n" +
-	"timeUnixNs\"T\n" +
-	"\fMeetResponse\x12,\n" +
-	"\x05facts\x18\x01 \x01(\v2\x16.varve.v1.ClusterFactsR\x05facts\x12\x16\n" +
-	"\x06called\x18\x02 \x01(\tR\x06called\"v\n" +
-	"\fClusterFacts\x12\x12\n" +
+	"timeUnixNs\"Z\n" +
+	"\fMeetResponse\x122\n" +
+	"\x05facts\x18\x01 \x01(\v2\x1c.varve.v1.ClusterDescriptionR\x05facts\x12\x16\n" +
+	"\x06called\x18\x02 \x01(\tR\x06called\"|\n" +
+	"\x12ClusterDescription\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1c\n" +
 	"\tauthority\x18\x02 \x01(\fR\tauthority\x12\x1c\n" +
 	"\taddresses\x18\x03 \x03(\tR\taddresses\x12\x16\n" +
@@ -1145,11 +1145,11 @@ const file_api_varve_v1_clustermesh_proto_rawDesc = "" +
 	"\n" +
 	"other_past\x18\x04 \x01(\bR\totherPast\x12 \n" +
 	"\fsent_unix_ns\x18\x05 \x01(\x03R\n" +
-	"sentUnixNs2\xf6\x03\n" +
+	"sentUnixNs2\xfc\x03\n" +
 	"\x12ClusterMeshService\x12I\n" +
 	"\x06Invite\x12\x1e.varve.v1.InviteClusterRequest\x1a\x1f.varve.v1.InviteClusterResponse\x12L\n" +
-	"\aConnect\x12\x1f.varve.v1.ConnectClusterRequest\x1a .varve.v1.ConnectClusterResponse\x12I\n" +
-	"\bDescribe\x12 .varve.v1.DescribeClusterRequest\x1a\x16.varve.v1.ClusterFacts\"\x03\x90\x02\x01\x12U\n" +
+	"\aConnect\x12\x1f.varve.v1.ConnectClusterRequest\x1a .varve.v1.ConnectClusterResponse\x12O\n" +
+	"\bDescribe\x12 .varve.v1.DescribeClusterRequest\x1a\x1c.varve.v1.ClusterDescription\"\x03\x90\x02\x01\x12U\n" +
 	"\n" +
 	"Disconnect\x12\".varve.v1.DisconnectClusterRequest\x1a#.varve.v1.DisconnectClusterResponse\x12M\n" +
 	"\x06Export\x12 .varve.v1.ExportToClusterRequest\x1a!.varve.v1.ExportToClusterResponse\x12V\n" +
@@ -1187,16 +1187,16 @@ var file_api_varve_v1_clustermesh_proto_goTypes = []any{
 	(*OtherCluster)(nil),              // 11: varve.v1.OtherCluster
 	(*MeetRequest)(nil),               // 12: varve.v1.MeetRequest
 	(*MeetResponse)(nil),              // 13: varve.v1.MeetResponse
-	(*ClusterFacts)(nil),              // 14: varve.v1.ClusterFacts
+	(*ClusterDescription)(nil),        // 14: varve.v1.ClusterDescription
 	(*FollowClusterRequest)(nil),      // 15: varve.v1.FollowClusterRequest
 	(*FollowClusterResponse)(nil),     // 16: varve.v1.FollowClusterResponse
 	(*eventpb.ClusterChanged)(nil),    // 17: varve.event.v1.ClusterChanged
 }
 var file_api_varve_v1_clustermesh_proto_depIdxs = []int32{
-	14, // 0: varve.v1.ConnectClusterRequest.facts:type_name -> varve.v1.ClusterFacts
+	14, // 0: varve.v1.ConnectClusterRequest.facts:type_name -> varve.v1.ClusterDescription
 	11, // 1: varve.v1.ClusterMeshStatusResponse.clusters:type_name -> varve.v1.OtherCluster
-	14, // 2: varve.v1.MeetRequest.facts:type_name -> varve.v1.ClusterFacts
-	14, // 3: varve.v1.MeetResponse.facts:type_name -> varve.v1.ClusterFacts
+	14, // 2: varve.v1.MeetRequest.facts:type_name -> varve.v1.ClusterDescription
+	14, // 3: varve.v1.MeetResponse.facts:type_name -> varve.v1.ClusterDescription
 	17, // 4: varve.v1.FollowClusterResponse.changed:type_name -> varve.event.v1.ClusterChanged
 	0,  // 5: varve.v1.ClusterMeshService.Invite:input_type -> varve.v1.InviteClusterRequest
 	2,  // 6: varve.v1.ClusterMeshService.Connect:input_type -> varve.v1.ConnectClusterRequest
@@ -1208,7 +1208,7 @@ var file_api_varve_v1_clustermesh_proto_depIdxs = []int32{
 	15, // 12: varve.v1.ExportService.Follow:input_type -> varve.v1.FollowClusterRequest
 	1,  // 13: varve.v1.ClusterMeshService.Invite:output_type -> varve.v1.InviteClusterResponse
 	4,  // 14: varve.v1.ClusterMeshService.Connect:output_type -> varve.v1.ConnectClusterResponse
-	14, // 15: varve.v1.ClusterMeshService.Describe:output_type -> varve.v1.ClusterFacts
+	14, // 15: varve.v1.ClusterMeshService.Describe:output_type -> varve.v1.ClusterDescription
 	6,  // 16: varve.v1.ClusterMeshService.Disconnect:output_type -> varve.v1.DisconnectClusterResponse
 	8,  // 17: varve.v1.ClusterMeshService.Export:output_type -> varve.v1.ExportToClusterResponse
 	10, // 18: varve.v1.ClusterMeshService.Status:output_type -> varve.v1.ClusterMeshStatusResponse

@@ -1575,10 +1575,10 @@ type DirectionVerdict struct {
 	Peer       string           `protobuf:"bytes,8,opt,name=peer,proto3" json:"peer,omitempty"`                               // the other side, as the policy sees it
 	// Allowed only because of audit mode. The fields above have the reason for which it would be denied.
 	Audited bool `protobuf:"varint,9,opt,name=audited,proto3" json:"audited,omitempty"`
-	// Only a rule for DNS names can allow the connection. facts are the DNS answers with this address that the
-	// client got; empty if it got none.
-	ByName bool        `protobuf:"varint,10,opt,name=by_name,json=byName,proto3" json:"by_name,omitempty"`
-	Facts  []*NameFact `protobuf:"bytes,11,rep,name=facts,proto3" json:"facts,omitempty"`
+	// Only a rule for DNS names can allow the connection. The next field has the DNS answers with this address
+	// that the client got; empty if it got none.
+	ByName bool              `protobuf:"varint,10,opt,name=by_name,json=byName,proto3" json:"by_name,omitempty"`
+	Facts  []*LearnedAddress `protobuf:"bytes,11,rep,name=facts,proto3" json:"facts,omitempty"`
 	// Which requests the port is open for, for people; empty if policy does not check requests.
 	Requests string `protobuf:"bytes,12,opt,name=requests,proto3" json:"requests,omitempty"`
 	// For a question about a request: the rule that allows it, or why the rules were not checked.
@@ -1688,7 +1688,7 @@ func (x *DirectionVerdict) GetByName() bool {
 	return false
 }
 
-func (x *DirectionVerdict) GetFacts() []*NameFact {
+func (x *DirectionVerdict) GetFacts() []*LearnedAddress {
 	if x != nil {
 		return x.Facts
 	}
@@ -1875,8 +1875,8 @@ type NameVerdict struct {
 	// name, for their time to live.
 	Rules []*DecidingRule `protobuf:"bytes,2,rep,name=rules,proto3" json:"rules,omitempty"`
 	// The addresses that from got for the name.
-	Addresses     []*NameFact `protobuf:"bytes,3,rep,name=addresses,proto3" json:"addresses,omitempty"`
-	Judged        string      `protobuf:"bytes,4,opt,name=judged,proto3" json:"judged,omitempty"` // the address for which the directions are; empty if from knows none
+	Addresses     []*LearnedAddress `protobuf:"bytes,3,rep,name=addresses,proto3" json:"addresses,omitempty"`
+	Judged        string            `protobuf:"bytes,4,opt,name=judged,proto3" json:"judged,omitempty"` // the address for which the directions are; empty if from knows none
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1925,7 +1925,7 @@ func (x *NameVerdict) GetRules() []*DecidingRule {
 	return nil
 }
 
-func (x *NameVerdict) GetAddresses() []*NameFact {
+func (x *NameVerdict) GetAddresses() []*LearnedAddress {
 	if x != nil {
 		return x.Addresses
 	}
@@ -1939,8 +1939,8 @@ func (x *NameVerdict) GetJudged() string {
 	return ""
 }
 
-// NameFact is an address that an endpoint got for a DNS name, and its effect on a connection.
-type NameFact struct {
+// LearnedAddress is an address that an endpoint got for a DNS name, and its effect on a connection.
+type LearnedAddress struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"` // the name in the question, in lower case, with a dot at its end
 	Address       string                 `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
@@ -1955,20 +1955,20 @@ type NameFact struct {
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *NameFact) Reset() {
-	*x = NameFact{}
+func (x *LearnedAddress) Reset() {
+	*x = LearnedAddress{}
 	mi := &file_api_varve_v1_policy_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *NameFact) String() string {
+func (x *LearnedAddress) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*NameFact) ProtoMessage() {}
+func (*LearnedAddress) ProtoMessage() {}
 
-func (x *NameFact) ProtoReflect() protoreflect.Message {
+func (x *LearnedAddress) ProtoReflect() protoreflect.Message {
 	mi := &file_api_varve_v1_policy_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -1980,47 +1980,47 @@ func (x *NameFact) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use NameFact.ProtoReflect.Descriptor instead.
-func (*NameFact) Descriptor() ([]byte, []int) {
+// Deprecated: Use LearnedAddress.ProtoReflect.Descriptor instead.
+func (*LearnedAddress) Descriptor() ([]byte, []int) {
 	return file_api_varve_v1_policy_proto_rawDescGZIP(), []int{25}
 }
 
-func (x *NameFact) GetName() string {
+func (x *LearnedAddress) GetName() string {
 	if x != nil {
 		return x.Name
 	}
 	return ""
 }
 
-func (x *NameFact) GetAddress() string {
+func (x *LearnedAddress) GetAddress() string {
 	if x != nil {
 		return x.Address
 	}
 	return ""
 }
 
-func (x *NameFact) GetChain() []string {
+func (x *LearnedAddress) GetChain() []string {
 	if x != nil {
 		return x.Chain
 	}
 	return nil
 }
 
-func (x *NameFact) GetExpiresUnixNs() int64 {
+func (x *LearnedAddress) GetExpiresUnixNs() int64 {
 	if x != nil {
 		return x.ExpiresUnixNs
 	}
 	return 0
 }
 
-func (x *NameFact) GetRevision() uint64 {
+func (x *LearnedAddress) GetRevision() uint64 {
 	if x != nil {
 		return x.Revision
 	}
 	return 0
 }
 
-func (x *NameFact) GetStanding() string {
+func (x *LearnedAddress) GetStanding() string {
 	if x != nil {
 		return x.Standing
 	}
@@ -2154,7 +2154,7 @@ const file_api_varve_v1_policy_proto_rawDesc = "" +
 	"\x04node\x18\x03 \x01(\tR\x04node\x12\x18\n" +
 	"\aaddress\x18\x04 \x01(\tR\aaddress\x12\x1a\n" +
 	"\bidentity\x18\x05 \x01(\rR\bidentity\x12\x16\n" +
-	"\x06labels\x18\x06 \x03(\tR\x06labels\"\xc5\x03\n" +
+	"\x06labels\x18\x06 \x03(\tR\x06labels\"\xcb\x03\n" +
 	"\x10DirectionVerdict\x12\x18\n" +
 	"\aallowed\x18\x01 \x01(\bR\aallowed\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12,\n" +
@@ -2167,8 +2167,8 @@ const file_api_varve_v1_policy_proto_rawDesc = "" +
 	"\x04peer\x18\b \x01(\tR\x04peer\x12\x18\n" +
 	"\aaudited\x18\t \x01(\bR\aaudited\x12\x17\n" +
 	"\aby_name\x18\n" +
-	" \x01(\bR\x06byName\x12(\n" +
-	"\x05facts\x18\v \x03(\v2\x12.varve.v1.NameFactR\x05facts\x12\x1a\n" +
+	" \x01(\bR\x06byName\x12.\n" +
+	"\x05facts\x18\v \x03(\v2\x18.varve.v1.LearnedAddressR\x05facts\x12\x1a\n" +
 	"\brequests\x18\f \x01(\tR\brequests\x12!\n" +
 	"\frequest_rule\x18\r \x01(\tR\vrequestRule\x12'\n" +
 	"\x0frequest_problem\x18\x0e \x01(\tR\x0erequestProblem\"\xd1\x01\n" +
@@ -2183,13 +2183,13 @@ const file_api_varve_v1_policy_proto_rawDesc = "" +
 	"\rIsolatingSpec\x121\n" +
 	"\x06policy\x18\x01 \x01(\v2\x19.varve.event.v1.PolicyRefR\x06policy\x12\x12\n" +
 	"\x04spec\x18\x02 \x01(\rR\x04spec\x12\x1a\n" +
-	"\brevision\x18\x03 \x01(\x04R\brevision\"\x99\x01\n" +
+	"\brevision\x18\x03 \x01(\x04R\brevision\"\x9f\x01\n" +
 	"\vNameVerdict\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12,\n" +
-	"\x05rules\x18\x02 \x03(\v2\x16.varve.v1.DecidingRuleR\x05rules\x120\n" +
-	"\taddresses\x18\x03 \x03(\v2\x12.varve.v1.NameFactR\taddresses\x12\x16\n" +
-	"\x06judged\x18\x04 \x01(\tR\x06judged\"\xae\x01\n" +
-	"\bNameFact\x12\x12\n" +
+	"\x05rules\x18\x02 \x03(\v2\x16.varve.v1.DecidingRuleR\x05rules\x126\n" +
+	"\taddresses\x18\x03 \x03(\v2\x18.varve.v1.LearnedAddressR\taddresses\x12\x16\n" +
+	"\x06judged\x18\x04 \x01(\tR\x06judged\"\xb4\x01\n" +
+	"\x0eLearnedAddress\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x14\n" +
 	"\x05chain\x18\x03 \x03(\tR\x05chain\x12&\n" +
@@ -2245,7 +2245,7 @@ var file_api_varve_v1_policy_proto_goTypes = []any{
 	(*DecidingRule)(nil),           // 23: varve.v1.DecidingRule
 	(*IsolatingSpec)(nil),          // 24: varve.v1.IsolatingSpec
 	(*NameVerdict)(nil),            // 25: varve.v1.NameVerdict
-	(*NameFact)(nil),               // 26: varve.v1.NameFact
+	(*LearnedAddress)(nil),         // 26: varve.v1.LearnedAddress
 	(*eventpb.PolicyRef)(nil),      // 27: varve.event.v1.PolicyRef
 	(*eventpb.PolicySpec)(nil),     // 28: varve.event.v1.PolicySpec
 	(*Moment)(nil),                 // 29: varve.v1.Moment
@@ -2278,11 +2278,11 @@ var file_api_varve_v1_policy_proto_depIdxs = []int32{
 	20, // 24: varve.v1.VerdictService.backends:type_name -> varve.v1.VerdictBackend
 	23, // 25: varve.v1.DirectionVerdict.rules:type_name -> varve.v1.DecidingRule
 	24, // 26: varve.v1.DirectionVerdict.isolated_by:type_name -> varve.v1.IsolatingSpec
-	26, // 27: varve.v1.DirectionVerdict.facts:type_name -> varve.v1.NameFact
+	26, // 27: varve.v1.DirectionVerdict.facts:type_name -> varve.v1.LearnedAddress
 	27, // 28: varve.v1.DecidingRule.policy:type_name -> varve.event.v1.PolicyRef
 	27, // 29: varve.v1.IsolatingSpec.policy:type_name -> varve.event.v1.PolicyRef
 	23, // 30: varve.v1.NameVerdict.rules:type_name -> varve.v1.DecidingRule
-	26, // 31: varve.v1.NameVerdict.addresses:type_name -> varve.v1.NameFact
+	26, // 31: varve.v1.NameVerdict.addresses:type_name -> varve.v1.LearnedAddress
 	1,  // 32: varve.v1.PolicyService.Apply:input_type -> varve.v1.ApplyPolicyRequest
 	7,  // 33: varve.v1.PolicyService.Validate:input_type -> varve.v1.ValidatePolicyRequest
 	10, // 34: varve.v1.PolicyService.List:input_type -> varve.v1.ListPoliciesRequest

@@ -1878,7 +1878,7 @@ func (m *NameVerdict) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	return len(dAtA) - i, nil
 }
 
-func (m *NameFact) MarshalVT() (dAtA []byte, err error) {
+func (m *LearnedAddress) MarshalVT() (dAtA []byte, err error) {
 	if m == nil {
 		return nil, nil
 	}
@@ -1891,12 +1891,12 @@ func (m *NameFact) MarshalVT() (dAtA []byte, err error) {
 	return dAtA[:n], nil
 }
 
-func (m *NameFact) MarshalToVT(dAtA []byte) (int, error) {
+func (m *LearnedAddress) MarshalToVT(dAtA []byte) (int, error) {
 	size := m.SizeVT()
 	return m.MarshalToSizedBufferVT(dAtA[:size])
 }
 
-func (m *NameFact) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
+func (m *LearnedAddress) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	if m == nil {
 		return 0, nil
 	}
@@ -2721,7 +2721,7 @@ func (m *NameVerdict) SizeVT() (n int) {
 	return n
 }
 
-func (m *NameFact) SizeVT() (n int) {
+func (m *LearnedAddress) SizeVT() (n int) {
 	if m == nil {
 		return 0
 	}
@@ -6867,7 +6867,7 @@ func (m *DirectionVerdict) UnmarshalVT(dAtA []byte) error {
 			if postIndex > l {
 				return io.ErrUnexpectedEOF
 			}
-			m.Facts = append(m.Facts, &NameFact{})
+			m.Facts = append(m.Facts, &LearnedAddress{})
 			if err := m.Facts[len(m.Facts)-1].UnmarshalVT(dAtA[iNdEx:postIndex]); err != nil {
 				return err
 			}
@@ -7495,7 +7495,7 @@ func (m *NameVerdict) UnmarshalVT(dAtA []byte) error {
 			if postIndex > l {
 				return io.ErrUnexpectedEOF
 			}
-			m.Addresses = append(m.Addresses, &NameFact{})
+			m.Addresses = append(m.Addresses, &LearnedAddress{})
 			if err := m.Addresses[len(m.Addresses)-1].UnmarshalVT(dAtA[iNdEx:postIndex]); err != nil {
 				return err
 			}
@@ -7554,7 +7554,7 @@ func (m *NameVerdict) UnmarshalVT(dAtA []byte) error {
 	}
 	return nil
 }
-func (m *NameFact) UnmarshalVT(dAtA []byte) error {
+func (m *LearnedAddress) UnmarshalVT(dAtA []byte) error {
 	l := len(dAtA)
 	iNdEx := 0
 	for iNdEx < l {
@@ -7577,10 +7577,10 @@ func (m *NameFact) UnmarshalVT(dAtA []byte) error {
 		fieldNum := int32(wire >> 3)
 		wireType := int(wire & 0x7)
 		if wireType == 4 {
-			return fmt.Errorf("proto: NameFact: wiretype end group for non-group")
+			return fmt.Errorf("proto: LearnedAddress: wiretype end group for non-group")
 		}
 		if fieldNum <= 0 {
-			return fmt.Errorf("proto: NameFact: illegal tag %d (wire type %d)", fieldNum, wire)
+			return fmt.Errorf("proto: LearnedAddress: illegal tag %d (wire type %d)", fieldNum, wire)
 		}
 		switch fieldNum {
 		case 1:

@@ -146,7 +146,7 @@ func (a *app) showWhy(w *varvev1.WhyResponse) {
 	}
 	a.show(g, "")
 	for _, s := range w.Sides {
-		a.showFacts(s.Subject, s.ByName, s.Facts)
+		a.showLearned(s.Subject, s.ByName, s.Facts)
 	}
 	fmt.Fprintln(a.stdout)
 	a.showEvents(w.Events)

@@ -174,7 +174,7 @@ func everything(t *testing.T) *fakeAgent {
 		Egress: &varvev1.DirectionVerdict{Allowed: true, Reason: "rule", Row: "00ee", Table: "00bb", Events: []uint64{17}, Rules: []*varvev1.DecidingRule{
 			{Policy: cnp("default", "web"), Section: "egress", Index: 2, Revision: 17, Text: "cnp/default/web egress[2]"},
 			{Policy: ccnp("world"), Section: "egress", Revision: 9, Text: "ccnp/world egress[0]"},
-		}, ByName: true, Facts: []*varvev1.NameFact{
+		}, ByName: true, Facts: []*varvev1.LearnedAddress{
 			{Name: "api.example.com.", Address: "203.0.113.7", Chain: []string{"edge.example.net."}, ExpiresUnixNs: at.UnixNano(), Revision: 40, Standing: "admits"},
 			{Name: "old.example.com.", Address: "203.0.113.7", ExpiresUnixNs: at.UnixNano(), Standing: "expired"},
 		}},
@@ -182,7 +182,7 @@ func everything(t *testing.T) *fakeAgent {
 	})
 	f.on(v1c.AuditServiceBisectProcedure, &varvev1.BisectResponse{Outcome: "denied", At: 42, Flips: []*varvev1.AuditFlip{
 		{Revision: 40, Before: "denied", After: "allowed", TimeUnixNs: at.UnixNano(), Event: told},
-		{Revision: 41, Before: "allowed", After: "denied", TimeUnixNs: at.Add(time.Minute).UnixNano(), Event: told, Expired: []*varvev1.NameFact{
+		{Revision: 41, Before: "allowed", After: "denied", TimeUnixNs: at.Add(time.Minute).UnixNano(), Event: told, Expired: []*varvev1.LearnedAddress{
 			{Name: "api.example.com.", Address: "203.0.113.7", ExpiresUnixNs: at.Add(time.Minute).UnixNano(), Revision: 40, Standing: "expired"},
 		}},
 	}})

@@ -10,7 +10,7 @@ import (
 
 // learnedText describes an address that an endpoint got in a DNS answer, and whether the endpoint may connect
 // to it.
-func (a *app) learnedText(f *varvev1.NameFact) string {
+func (a *app) learnedText(f *varvev1.LearnedAddress) string {
 	standing := f.Standing
 	switch standing {
 	case "admits", "allowed":
@@ -40,23 +40,23 @@ func (a *app) until(ns int64) string {
 	return " until " + a.clock(ns)
 }
 
-// showFacts prints the DNS answers because of which a client may connect to an address that no other rule
+// showLearned prints the DNS answers because of which a client may connect to an address that no other rule
 // allows.
-func (a *app) showFacts(subject string, byName bool, facts []*varvev1.NameFact) {
+func (a *app) showLearned(subject string, byName bool, learned []*varvev1.LearnedAddress) {
 	switch {
 	case !byName:
-	case len(facts) == 0:
+	case len(learned) == 0:
 		fmt.Fprintf(a.stdout, "\nOnly a rule for names could allow it, but %s got this address in no DNS answer.\n", subject)
 	default:
 		fmt.Fprintf(a.stdout, "\nOnly a rule for names allows it. DNS answers that %s got:\n", subject)
-		for _, f := range facts {
+		for _, f := range learned {
 			fmt.Fprintf(a.stdout, "  %s\n", a.learnedText(f))
 		}
 	}
 }
 
-// factLine returns the DNS names behind a verdict, for the end of a line of `varve monitor`.
-func (a *app) factLine(e *varvev1.DatapathEvent) string {
+// learnedLine returns the DNS names behind a verdict, for the end of a line of `varve monitor`.
+func (a *app) learnedLine(e *varvev1.DatapathEvent) string {
 	if !e.ByName {
 		return ""
 	}

@@ -128,7 +128,7 @@ func (a *app) showVerdict(v *varvev1.VerdictResponse) {
 		fmt.Fprintf(a.stdout, "\nAudit mode lets it pass and reports it. Without audit mode it would be denied, as above.\n")
 	}
 	if v.Name == nil {
-		a.showFacts(v.From.Name, v.Egress.ByName, v.Egress.Facts)
+		a.showLearned(v.From.Name, v.Egress.ByName, v.Egress.Facts)
 		return
 	}
 	if v.Name.Judged == "" {

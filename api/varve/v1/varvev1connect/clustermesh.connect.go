@@ -70,7 +70,7 @@ type ClusterMeshServiceClient interface {
 	// Connect connects this cluster with the one that made the token.
 	Connect(context.Context, *connect.Request[v1.ConnectClusterRequest]) (*connect.Response[v1.ConnectClusterResponse], error)
 	// Describe returns what another cluster needs to connect with this one without a token.
-	Describe(context.Context, *connect.Request[v1.DescribeClusterRequest]) (*connect.Response[v1.ClusterFacts], error)
+	Describe(context.Context, *connect.Request[v1.DescribeClusterRequest]) (*connect.Response[v1.ClusterDescription], error)
 	// Disconnect removes another cluster with all its objects.
 	Disconnect(context.Context, *connect.Request[v1.DisconnectClusterRequest]) (*connect.Response[v1.DisconnectClusterResponse], error)
 	// Export sets the namespaces that another cluster can see.
@@ -102,7 +102,7 @@ func NewClusterMeshServiceClient(httpClient connect.HTTPClient, baseURL string, 
 			connect.WithSchema(clusterMeshServiceMethods.ByName("Connect")),
 			connect.WithClientOptions(opts...),
 		),
-		describe: connect.NewClient[v1.DescribeClusterRequest, v1.ClusterFacts](
+		describe: connect.NewClient[v1.DescribeClusterRequest, v1.ClusterDescription](
 			httpClient,
 			baseURL+ClusterMeshServiceDescribeProcedure,
 			connect.WithSchema(clusterMeshServiceMethods.ByName("Describe")),
@@ -135,7 +135,7 @@ func NewClusterMeshServiceClient(httpClient connect.HTTPClient, baseURL string, 
 type clusterMeshServiceClient struct {
 	invite     *connect.Client[v1.InviteClusterRequest, v1.InviteClusterResponse]
 	connect    *connect.Client[v1.ConnectClusterRequest, v1.ConnectClusterResponse]
-	describe   *connect.Client[v1.DescribeClusterRequest, v1.ClusterFacts]
+	describe   *connect.Client[v1.DescribeClusterRequest, v1.ClusterDescription]
 	disconnect *connect.Client[v1.DisconnectClusterRequest, v1.DisconnectClusterResponse]
 	export     *connect.Client[v1.ExportToClusterRequest, v1.ExportToClusterResponse]
 	status     *connect.Client[v1.ClusterMeshStatusRequest, v1.ClusterMeshStatusResponse]
@@ -152,7 +152,7 @@ func (c *clusterMeshServiceClient) Connect(ctx context.Context, req *connect.Req
 }
 
 // Describe calls varve.v1.ClusterMeshService.Describe.
-func (c *clusterMeshServiceClient) Describe(ctx context.Context, req *connect.Request[v1.DescribeClusterRequest]) (*connect.Response[v1.ClusterFacts], error) {
+func (c *clusterMeshServiceClient) Describe(ctx context.Context, req *connect.Request[v1.DescribeClusterRequest]) (*connect.Response[v1.ClusterDescription], error) {
 	return c.describe.CallUnary(ctx, req)
 }
 
@@ -178,7 +178,7 @@ type ClusterMeshServiceHandler interface {
 	// Connect connects this cluster with the one that made the token.
 	Connect(context.Context, *connect.Request[v1.ConnectClusterRequest]) (*connect.Response[v1.ConnectClusterResponse], error)
 	// Describe returns what another cluster needs to connect with this one without a token.
-	Describe(context.Context, *connect.Request[v1.DescribeClusterRequest]) (*connect.Response[v1.ClusterFacts], error)
+	Describe(context.Context, *connect.Request[v1.DescribeClusterRequest]) (*connect.Response[v1.ClusterDescription], error)
 	// Disconnect removes another cluster with all its objects.
 	Disconnect(context.Context, *connect.Request[v1.DisconnectClusterRequest]) (*connect.Response[v1.DisconnectClusterResponse], error)
 	// Export sets the namespaces that another cluster can see.
@@ -263,7 +263,7 @@ func (UnimplementedClusterMeshServiceHandler) Connect(context.Context, *connect.
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("varve.v1.ClusterMeshService.Connect is not implemented"))
 }
 
-func (UnimplementedClusterMeshServiceHandler) Describe(context.Context, *connect.Request[v1.DescribeClusterRequest]) (*connect.Response[v1.ClusterFacts], error) {
+func (UnimplementedClusterMeshServiceHandler) Describe(context.Context, *connect.Request[v1.DescribeClusterRequest]) (*connect.Response[v1.ClusterDescription], error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("varve.v1.ClusterMeshService.Describe is not implemented"))
 }
 
