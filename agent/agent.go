@@ -46,17 +46,13 @@ func Run(ctx context.Context, cfg Config) error {
 			close(cfg.Ready)
 		}
 	})
-	var socket net.Listener
-	defer func() {
-		if socket != nil {
-			socket.Close()
-		}
-	}()
-	// The parts start again when the node gets another role or larger maps. The socket stays open
-	// meanwhile: a client that connects has to wait, but gets its answer.
+	socket := &apiSocket{path: cfg.Socket, group: cfg.Group, readers: cfg.ReaderGroup}
+	defer socket.close()
+	defer context.AfterFunc(ctx, socket.close)() // new clients must not wait for an agent that is stopping
+	// The parts start again when the node gets another role or larger maps.
 	sizes := mapSizes(&cfg)
 	for removed := false; ; {
-		err := run(ctx, &node{Config: new(cfg), removed: removed, mapSizes: sizes, began: time.Now(), ready: ready, held: &socket})
+		err := run(ctx, &node{Config: new(cfg), removed: removed, mapSizes: sizes, began: time.Now(), ready: ready, socket: socket})
 		removed = errors.Is(err, member.ErrRemoved) && (cfg.Join != "" || cfg.Orchestrator != nil) && !removed
 		if larger, ok := errors.AsType[growth](err); ok {
 			cfg.Logger.Info("maps are nearly full, and are replaced by larger ones", "entries", map[string]uint32(larger))
@@ -109,6 +105,7 @@ type node struct {
 	*Config
 	removed  bool // the cluster has removed this node
 	mapSizes map[string]uint32
+	socket   *apiSocket
 	began    time.Time
 	ready    func() // reports that the node enforces policy and answers calls
 
@@ -130,8 +127,7 @@ type node struct {
 	backup       *restored    // a restored backup that an operator has confirmed; or nil
 
 	witnesses map[string]cluster.Witness
-	held      *net.Listener // the API's socket, which stays open between runs
-	socket    net.Listener
+	listener  net.Listener // of the socket
 	loaded    func() error // waits until the programs are loaded
 	kernel    *dataplane.Dataplane
 	machine   *machine
@@ -260,23 +256,15 @@ func (n *node) checkPast(ctx context.Context) (err error) {
 	if n.witnesses, err = openWitnesses(n.Config); err != nil {
 		return err
 	}
-	n.backup, err = checkBackup(ctx, n.Config, n.identity.ServerID, n.past, n.log, n.witnesses, n.met)
+	n.backup, err = n.checkBackup(ctx)
 	return err
 }
 
-func (n *node) bindSocket(ctx context.Context) (err error) {
-	if *n.held == nil {
-		l, err := server.Bind(n.Socket, n.Group, n.ReaderGroup)
-		if err != nil {
-			return err
-		}
-		*n.held = l
-		context.AfterFunc(ctx, func() { l.Close() })
-	}
-	if n.socket, err = server.Share(*n.held); err != nil {
+func (n *node) bindSocket(context.Context) (err error) {
+	if n.listener, err = n.socket.listen(); err != nil {
 		return err
 	}
-	n.onClose(func() error { n.socket.Close(); return nil }) // usually the server has closed it already
+	n.onClose(func() error { n.listener.Close(); return nil }) // usually the server has closed it already
 	return nil
 }
 
@@ -467,7 +455,7 @@ func (n *node) openServer(ctx context.Context) (err error) {
 		ReplayedEvents: n.log.Replayed(), ReplayNS: int64(n.replayed), BootstrapNS: int64(time.Since(n.began)), BootstrapWritten: uint64(n.written.Total()),
 	}
 	cfg := server.Config{
-		Listener: n.socket, Group: n.Group, ReaderGroup: n.ReaderGroup, RestoreGroup: n.RestoreGroup, Cluster: n.Cluster, Node: n.Node,
+		Listener: n.listener, Group: n.Group, ReaderGroup: n.ReaderGroup, RestoreGroup: n.RestoreGroup, Cluster: n.Cluster, Node: n.Node,
 		Info: info, Log: logWithFacts{n.log, n.facts}, Projector: n.projector, Endpoints: n.endpoints, Kernel: watchedKernel{n.kernel, n.met}, Monitor: n.events,
 		Past: n.past, Signer: n.heads, InForce: n.digests.All, Flows: n.events.recorded, Drift: n.drift.Report, Overuses: n.shares.List,
 		Border: n.kernel.Border, DNSSocket: n.DNSSocket, Logger: n.Logger, Checks: n.checks(), Members: n.members, Authority: n.members.Gate.Authority, Voters: n.peers.Addresses, Worker: n.Worker, OtherNodes: n.otherNodes,

@@ -130,29 +130,29 @@ const catchUpTime = 10 * time.Second
 // checkBackup compares the log with the revisions that the kernel and witnesses remember. If the log is older
 // or different, the agent changes nothing in the kernel. It waits until other nodes have sent the missing
 // events, or an operator confirms that this is a restored backup. It returns nil if the log agrees.
-func checkBackup(ctx context.Context, cfg *Config, owner string, p *past.Past, rlog *raftlog.Log, witnesses map[string]cluster.Witness, met *metrics.Metrics) (*restored, error) {
-	known, err := remembered(cfg, owner, witnesses)
+func (n *node) checkBackup(ctx context.Context) (*restored, error) {
+	known, err := remembered(n.Config, n.identity.ServerID, n.witnesses)
 	if err != nil {
 		return nil, err
 	}
 	for {
-		head, _ := rlog.Head()
-		found, reasons, err := doubts(ctx, p, rlog, known)
+		head, _ := n.log.Head()
+		found, reasons, err := doubts(ctx, n.past, n.log, known)
 		if err != nil || len(found) == 0 {
 			return nil, err
 		}
-		if newestOf(found) <= head || member.Alone(cfg.StateDir, owner) {
-			return awaitOperator(ctx, cfg, rlog, found, reasons, met)
+		if newestOf(found) <= head || member.Alone(n.StateDir, n.identity.ServerID) {
+			return n.awaitOperator(ctx, found, reasons)
 		}
 		// This can happen without a backup: a worker whose disk is full enforces events that it cannot store.
-		met.NotReady("the node waits for events that it had before")
+		n.met.NotReady("the node waits for events that it had before")
 		behind, stop := context.WithCancel(ctx)
-		go func() { _ = rlog.Wait(behind, newestOf(found)); stop() }()
+		go func() { _ = n.log.Wait(behind, newestOf(found)); stop() }()
 		var confirmed *restored
 		if timing.Sleep(behind, catchUpTime) {
-			confirmed, err = awaitOperator(behind, cfg, rlog, found, reasons, met)
+			confirmed, err = n.awaitOperator(behind, found, reasons)
 		}
-		err = cmp.Or(ctx.Err(), rlog.Err(), ended(behind, err))
+		err = cmp.Or(ctx.Err(), n.log.Err(), ended(behind, err))
 		stop()
 		if confirmed != nil || err != nil {
 			return confirmed, err
@@ -168,24 +168,24 @@ func newestOf(all []memory) (newest log.Revision) {
 }
 
 // awaitOperator answers every call with the reasons, until an operator confirms a restored backup.
-func awaitOperator(ctx context.Context, cfg *Config, rlog *raftlog.Log, found []memory, reasons []string, met *metrics.Metrics) (*restored, error) {
-	head, _ := rlog.Head()
+func (n *node) awaitOperator(ctx context.Context, found []memory, reasons []string) (*restored, error) {
+	head, _ := n.log.Head()
 	why := fmt.Errorf("the state directory %s is not the newest of this node, or was changed: %s. What the kernel enforces stays in force. "+
-		"If it is a restored backup, confirm it: varve log confirm-backup %d", cfg.StateDir, strings.Join(reasons, "; "), head)
-	cfg.Logger.Error("the agent waits for an operator", "error", why)
-	met.NotReady("the state directory is older than the log was; an operator has to confirm that it is a restored backup")
-	listener, err := server.Bind(cfg.Socket, cfg.Group, cfg.ReaderGroup)
+		"If it is a restored backup, confirm it: varve log confirm-backup %d", n.StateDir, strings.Join(reasons, "; "), head)
+	n.Logger.Error("the agent waits for an operator", "error", why)
+	n.met.NotReady("the state directory is older than the log was; an operator has to confirm that it is a restored backup")
+	listener, err := n.socket.listen()
 	if err != nil {
 		return nil, err
 	}
 	newest := newestOf(found)
 	by, err := server.AwaitBackup(ctx, server.Config{
-		Listener: listener, Group: cfg.Group, ReaderGroup: cfg.ReaderGroup, RestoreGroup: cfg.RestoreGroup, Logger: cfg.Logger,
+		Listener: listener, Group: n.Group, ReaderGroup: n.ReaderGroup, RestoreGroup: n.RestoreGroup, Logger: n.Logger,
 	}, why, head, newest)
 	if err != nil {
 		return nil, err
 	}
-	cfg.Logger.Warn("an operator has confirmed that the state directory is a restored backup", "by", by.Name, "revision", head, "known", newest)
+	n.Logger.Warn("an operator has confirmed that the state directory is a restored backup", "by", by.Name, "revision", head, "known", newest)
 	return &restored{by, found}, nil
 }
 

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -110,13 +111,7 @@ func TestWorkerCrashesWithAFullDisk(t *testing.T) {
 	if err := worker.Fill(true); err != nil {
 		t.Fatal(err)
 	}
-	says := func(want string) error {
-		if !strings.Contains(worker.Agent.Log(), want) {
-			return fmt.Errorf("the worker does not say %q", want)
-		}
-		return nil
-	}
-	w.eventually("a full disk", func(context.Context) error { w.invitation(); return says("cannot store records") })
+	w.eventually("a full disk", func(context.Context) error { w.invitation(); return logged(worker, "cannot store records") })
 	w.apply(n1, "unstored")
 	w.equal()
 	worker.Agent.Kill()
@@ -124,8 +119,41 @@ func TestWorkerCrashesWithAFullDisk(t *testing.T) {
 	if err := errors.Join(worker.Fill(false), worker.Restart()); err != nil {
 		t.Fatal(err)
 	}
-	w.eventually("the tables do not go back", func(context.Context) error { return says("is not the newest of this node") })
+	w.eventually("the tables do not go back", func(context.Context) error { return logged(worker, "is not the newest of this node") })
 	w.start(n1)
 	w.equal()
 	w.verified()
+}
+
+// The same worker starts its parts again when its maps grow. If no voter answers then, it must wait like after a
+// crash, although it has opened its socket already.
+func TestWorkerGrowsWithAFullDisk(t *testing.T) {
+	w := found(t)
+	n1, worker := w.nodes[0], w.machine("w1")
+	if err := worker.OwnDisk(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	w.start(worker, slices.Concat(w.invitation(), smallMap, []string{"--voter=false"})...)
+	stopProxy := w.restartWithOldProxy(worker) // lets the test choose when the maps grow
+	if err := worker.Fill(true); err != nil {
+		t.Fatal(err)
+	}
+	w.eventually("a full disk", func(context.Context) error { w.invitation(); return logged(worker, "cannot store records") })
+	w.apply(n1, "unstored")
+	w.equal()
+	w.overfill(worker, n1)
+	n1.Agent.Kill()
+	stopProxy()
+	w.eventually("the worker says why it waits", func(ctx context.Context) error {
+		if out, _ := worker.Varve(ctx, "status"); !strings.Contains(out, "is not the newest of this node") {
+			return errors.New(out)
+		}
+		return nil
+	})
+	if err := worker.Fill(false); err != nil {
+		t.Fatal(err)
+	}
+	w.start(n1)
+	w.ready(worker)
+	w.equal()
 }
