@@ -71,7 +71,9 @@ func run(ctx context.Context, n *node) (err error) {
 		starting.Stop() // it would overwrite the setting of boundGarbage
 		boundGarbage(ctx)
 	})
-	// Each step may use what the steps before it have made.
+	// Each step may use only what the steps before it have made. Three parts must work before another one
+	// exists, and get it later: the log (the council), the connections to voters (the log's state), and the
+	// port (the server's check of other clusters).
 	for _, step := range []func(context.Context) error{
 		n.openMetrics,
 		n.findIdentity,
@@ -81,10 +83,12 @@ func run(ctx context.Context, n *node) (err error) {
 		n.checkPast,
 		n.bindSocket, // before anything in the kernel changes, because this fails if another agent is running
 		n.openKernel,
+		n.openOverlay,
 		n.openFacts,
 		n.openDNS,
 		n.enforce,
 		n.observe,
+		n.openMembership,
 		n.openServer,
 		n.checkBackends,
 		n.followGroups,
@@ -131,6 +135,7 @@ type node struct {
 	loaded    func() error // waits until the programs are loaded
 	kernel    *dataplane.Dataplane
 	machine   *machine
+	overlay   *overlay
 	keys      *keys
 	facts     *cluster.Facts
 	dns       *dns // nil: there is no DNS proxy
@@ -141,7 +146,6 @@ type node struct {
 	services   *services
 	sockOps    *sockOps
 	endpoints  *endpoint.Manager
-	overlay    *overlay
 	encryption *encryption // nil: none
 	reach      *reach
 	masq       *masq           // nil: no configuration file of ip-masq-agent
@@ -321,6 +325,12 @@ func (n *node) openKernel(ctx context.Context) (err error) {
 	return nil
 }
 
+// openOverlay makes the part for the tunnel to other nodes. The first round of the projector sets the tunnel up.
+func (n *node) openOverlay(context.Context) error {
+	n.overlay = &overlay{cfg: n.Config, kernel: n.kernel, endpoints: endpoint.NewMTU(n.MTU), logger: n.Logger, native: make(chan struct{})}
+	return nil
+}
+
 // openFacts opens the journal for events about this node, and appends those that the log lacks.
 func (n *node) openFacts(ctx context.Context) error {
 	n.facts = &cluster.Facts{Log: n.log, View: n.log.View, Cluster: n.Cluster, Node: n.Node, Server: n.identity.ServerID}
@@ -365,8 +375,7 @@ func (n *node) enforce(ctx context.Context) (err error) {
 		return err
 	}
 	n.onClose(n.digests.Close)
-	bindings, mtu := endpoint.NewBindings(n.Node), endpoint.NewMTU(n.MTU)
-	n.overlay = &overlay{cfg: n.Config, kernel: n.kernel, endpoints: mtu, logger: n.Logger, native: make(chan struct{})}
+	bindings := endpoint.NewBindings(n.Node)
 	n.onRunQuietly(n.stateNative)
 	if n.Encryption != nil {
 		if n.encryption, err = n.newEncryption(ctx); err != nil {
@@ -388,7 +397,7 @@ func (n *node) enforce(ctx context.Context) (err error) {
 	n.onRun(n.grower.run)
 	n.endpoints = endpoint.New(endpoint.Config{
 		Cluster: n.Cluster, Node: n.Node, IPv4Range: n.IPv4Range, IPv6Range: n.IPv6Range, MoreAddresses: n.moreAddresses, AdoptBehind: n.AdoptBehind,
-		MTU: mtu, MAC: n.sharedMAC(), IPv4BigTCP: n.IPv4BigTCP, IPv6BigTCP: n.IPv6BigTCP, Workloads: n.workloads(),
+		MTU: n.overlay.endpoints, MAC: n.sharedMAC(), IPv4BigTCP: n.IPv4BigTCP, IPv6BigTCP: n.IPv6BigTCP, Workloads: n.workloads(),
 		View: n.facts.State, Facts: n.facts, Tables: n.projector, Links: n.kernel, Bindings: bindings, Logger: n.Logger,
 	})
 	// Traffic goes on during the start. So find the interfaces first, then correct the rows, and remove
@@ -447,9 +456,6 @@ func (n *node) observe(context.Context) error {
 }
 
 func (n *node) openServer(ctx context.Context) (err error) {
-	if n.members, err = n.membership(); err != nil {
-		return err
-	}
 	info := server.Info{
 		Version: n.Version, Cluster: n.Cluster, Node: n.Node, ServerID: n.identity.ServerID, PID: os.Getpid(), StartedUnixNS: n.began.UnixNano(),
 		ReplayedEvents: n.log.Replayed(), ReplayNS: int64(n.replayed), BootstrapNS: int64(time.Since(n.began)), BootstrapWritten: uint64(n.written.Total()),

@@ -399,7 +399,7 @@ func (n *node) startMembership(context.Context) error {
 		return nil
 	}
 	n.onRun(func(ctx context.Context) error {
-		err := n.duty.Run(ctx)
+		err := n.duty.Run(ctx, func() member.Report { return n.report(n.server.Health()) })
 		if errors.Is(err, member.ErrNewRole) {
 			n.server.Finish()
 		}
@@ -442,44 +442,63 @@ func (n *node) completeHistory(ctx context.Context) {
 // completeRetry is the pause before other voters are asked again for older records.
 const completeRetry = 10 * time.Second
 
-// membership returns what the API needs to know about the cluster.
-func (n *node) membership() (*server.Membership, error) {
+// openMembership makes the parts with which this node is a member of its cluster.
+func (n *node) openMembership(context.Context) error {
+	heads, err := n.headsOfOthers()
+	if err != nil {
+		return err
+	}
+	var council *member.Council
+	var clusters *mesh.Mesh
+	if n.votes {
+		council = &member.Council{Log: n.log, Self: n.identity.ServerID, Voters: n.Voters, Clock: &n.clock, Logger: n.Logger}
+		clusters = n.newMesh(council)
+		n.council.Store(council)
+	}
+	gate, err := n.newGate(council)
+	if err != nil {
+		return err
+	}
+	n.duty = &member.Duty{Peers: n.peers, Gate: gate, Council: council, Clock: &n.clock, Heads: heads, StateDir: n.StateDir, Logger: n.Logger}
+	n.members = &server.Membership{
+		Root: n.credentials.Authority(), Self: n.identity.ServerID, Address: n.peerAddress(), Report: n.report,
+		Peers: n.peers, Gate: gate, Council: council, Heads: heads, Mesh: clusters,
+		Commit: n.log.AppendEncoded, ProveLead: n.log.Linearize, Await: n.log.Wait, Changed: n.log.Changed, Current: n.connectedToLog,
+	}
+	return nil
+}
+
+// newGate returns the part that lets machines join. council is nil if this node does not vote.
+func (n *node) newGate(council *member.Council) (_ *member.Gate, err error) {
 	gate := &member.Gate{Log: n.log, Cluster: n.Cluster, Node: n.Node, Logger: n.Logger}
-	m := &server.Membership{
-		Root: n.credentials.Authority(), Peers: n.peers, Gate: gate, Self: n.identity.ServerID, Report: n.report, Commit: n.log.AppendEncoded, ProveLead: n.log.Linearize, Address: n.peerAddress(),
-	}
-	m.Await, m.Changed, m.Current = n.log.Wait, n.log.Changed, n.connectedToLog
-	var err error
-	if m.Heads, err = n.headsOfOthers(); err != nil {
-		return nil, err
-	}
-	n.duty = &member.Duty{Peers: n.peers, Gate: gate, Clock: &n.clock, Heads: m.Heads, StateDir: n.StateDir, Report: n.report, Logger: n.Logger}
-	if !n.votes {
-		err := os.Remove(filepath.Join(n.StateDir, member.AuthorityFile)) // only voters have the key of the authority
-		if errors.Is(err, fs.ErrNotExist) {
-			err = nil
+	key := filepath.Join(n.StateDir, member.AuthorityFile)
+	if council == nil {
+		if err := os.Remove(key); err != nil && !errors.Is(err, fs.ErrNotExist) { // only voters have the key of the authority
+			return nil, err
 		}
-		return m, err
+		return gate, nil
 	}
-	m.Council = &member.Council{Log: n.log, Self: n.identity.ServerID, Voters: n.Voters, Clock: &n.clock, Logger: n.Logger}
-	gate.AwaitSilence, n.duty.Council = m.Council.AwaitSilence, m.Council
-	n.council.Store(m.Council)
-	rows := n.kernel.Capacities() // other clusters may use only a part of these
-	room := mesh.Weight{Addresses: rows["ipcache"] * 2 / 5, Backends: rows["backends"] * 2 / 5}
-	room.Bytes = (room.Addresses + room.Backends) * 512 // enough for rows of usual length
-	m.Mesh = &mesh.Mesh{
-		Room: room,
-		Log:  n.log, Cluster: n.Cluster, Node: n.Node, Staleness: n.ClusterMeshStaleness, Files: n.ClusterMeshConfig, Logger: n.Logger,
-		Leads: func() bool { _, leads := m.Council.Leads(); return leads },
-	}
-	if n.port != nil {
-		m.Mesh.Dial = n.port.DialCluster
-	}
+	gate.AwaitSilence = council.AwaitSilence
 	if n.Orchestrator != nil {
 		gate.Review = n.Orchestrator.Review
 	}
-	gate.Authority, err = trust.Load(filepath.Join(n.StateDir, member.AuthorityFile))
-	return m, err
+	gate.Authority, err = trust.Load(key)
+	return gate, err
+}
+
+// newMesh returns the part that follows other clusters while this node is the leader.
+func (n *node) newMesh(council *member.Council) *mesh.Mesh {
+	rows := n.kernel.Capacities() // other clusters may use only a part of these
+	room := mesh.Weight{Addresses: rows["ipcache"] * 2 / 5, Backends: rows["backends"] * 2 / 5}
+	room.Bytes = (room.Addresses + room.Backends) * 512 // enough for rows of usual length
+	m := &mesh.Mesh{
+		Log: n.log, Cluster: n.Cluster, Node: n.Node, Room: room, Staleness: n.ClusterMeshStaleness, Files: n.ClusterMeshConfig, Logger: n.Logger,
+		Leads: func() bool { _, leads := council.Leads(); return leads },
+	}
+	if n.port != nil {
+		m.Dial = n.port.DialCluster
+	}
+	return m
 }
 
 // connectedToLog returns an error if this node does not get new events of its cluster.
@@ -519,12 +538,13 @@ func (n *node) headsOfOthers() (*member.Heads, error) {
 	}, nil
 }
 
-func (n *node) report() member.Report {
+// report describes this node for the leader. health has the results of its checks.
+func (n *node) report(health map[string]error) member.Report {
 	view := n.log.View()
 	r := member.Report{
 		Revision: view.Revision(), Chain: view.Chain(), Digest: view.Digest(), First: n.log.First(), Time: time.Now(), Voter: n.votes,
 	}
-	for check, err := range n.server.Health() {
+	for check, err := range health {
 		if err != nil {
 			r.Problems = append(r.Problems, check+": "+err.Error())
 		}

@@ -194,7 +194,7 @@ func (n *node) followOrchestrator(context.Context) error {
 }
 
 func (n *node) silent(ctx context.Context) (names []string) {
-	if states, err := n.members.Council.States(n.members.Report()); err == nil { // only the leader has the states
+	if states, err := n.members.Council.States(n.report(n.server.Health())); err == nil { // only the leader has the states
 		for i := range states {
 			if states[i].Silent() {
 				names = append(names, states[i].Name)

@@ -120,12 +120,8 @@ func (o *overlay) check(context.Context) (string, error) {
 	return fmt.Sprintf("%s, MTU %d", strings.Join(ways, "; "), o.mtu), nil
 }
 
-// takesNative returns whether this node accepts packets of other nodes without the tunnel. A nil overlay
-// accepts none.
+// takesNative returns whether this node accepts packets of other nodes without the tunnel.
 func (o *overlay) takesNative() bool {
-	if o == nil {
-		return false
-	}
 	select {
 	case <-o.native:
 		return true

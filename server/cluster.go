@@ -31,7 +31,8 @@ type Membership struct {
 	Gate    *member.Gate
 	Council *member.Council // nil: this node does not vote
 	Self    string          // id of this node's server
-	Report  func() member.Report
+	// Report describes this node for the leader, with the result of Server.Health.
+	Report func(health map[string]error) member.Report
 	// Commit appends events that another node has accepted. It is AppendEncoded of raftlog.Log.
 	Commit func(ctx context.Context, each bool, events [][]byte) ([]log.Result, error)
 	// ProveLead returns when this voter has proved that it is the leader. It is Linearize of raftlog.Log.
@@ -69,7 +70,7 @@ const leaderPatience = 2 * time.Second
 func (s clusterService) Status(ctx context.Context, req *connect.Request[varvev1.ClusterStatusRequest]) (*connect.Response[varvev1.ClusterStatusResponse], error) {
 	m := s.Members
 	if m.Council != nil {
-		if states, err := m.Council.States(m.Report()); err == nil {
+		if states, err := m.Council.States(m.Report(s.Health())); err == nil {
 			return connect.NewResponse(s.clusterStatus(ctx, states)), nil
 		}
 	}
@@ -168,7 +169,7 @@ func (s clusterService) withoutLeader(ctx context.Context, why error) *varvev1.C
 			out.Voters++
 		}
 		if n.ServerID == s.Members.Self {
-			x.Report, x.Heard = s.Members.Report(), time.Now()
+			x.Report, x.Heard = s.Members.Report(s.Health()), time.Now()
 		}
 		out.Nodes = append(out.Nodes, s.clusterNode(ctx, &x))
 	}

@@ -64,7 +64,6 @@ type Duty struct {
 	Clock    *Clock
 	Heads    *Heads
 	StateDir string
-	Report   func() Report
 	Logger   *slog.Logger
 
 	failing atomic.Pointer[failing]
@@ -88,11 +87,11 @@ func (d *Duty) Err() error {
 	return fmt.Errorf("no leader has heard of this node for %s: %w", time.Since(f.since).Round(time.Second), f.err)
 }
 
-// Run reports until ctx ends. The error is ErrNewRole or ErrRemoved.
-func (d *Duty) Run(ctx context.Context) error {
+// Run sends the results of current to the leader, until ctx ends. The error is ErrNewRole or ErrRemoved.
+func (d *Duty) Run(ctx context.Context, current func() Report) error {
 	for range timing.Every(ctx, reportEvery) {
 		began := time.Now()
-		err := d.report(ctx)
+		err := d.report(ctx, current)
 		switch {
 		case ctx.Err() != nil:
 			return nil
@@ -108,7 +107,7 @@ func (d *Duty) Run(ctx context.Context) error {
 	return nil
 }
 
-func (d *Duty) report(ctx context.Context) error {
+func (d *Duty) report(ctx context.Context, current func() Report) error {
 	if d.Council != nil {
 		leader, leads := d.Council.Leads()
 		if err := d.Peers.Know(d.Council.Peers(), leader); err != nil {
@@ -121,7 +120,7 @@ func (d *Duty) report(ctx context.Context) error {
 	running := ctx
 	ctx, cancel := context.WithTimeout(ctx, silentAfter/2)
 	defer cancel()
-	r := d.Report()
+	r := current()
 	m := &varvev1.ReportRequest{
 		Revision: uint64(r.Revision), FirstRevision: uint64(r.First), Problems: r.Problems,
 		TimeUnixNs: time.Now().UnixNano(), Voter: r.Voter, Chain: r.Chain[:], StateDigest: r.Digest[:],
