@@ -39,7 +39,7 @@ type Config struct {
 	// agents on one machine need different directories.
 	BPFRoot string
 
-	// DNSProxy says who runs the node's DNS proxy: DNSProxyChild, DNSProxyExternal or
+	// DNSProxy says what runs the node's DNS proxy: DNSProxyChild, DNSProxyExternal or
 	// DNSProxyOff. Empty: DNSProxyOff.
 	DNSProxy string
 	// DNSSocket is the unix socket of the node's DNS proxy; empty: dns.sock beside Socket.

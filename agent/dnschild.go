@@ -18,7 +18,7 @@ import (
 	"github.com/varve-net/varve/internal/timing"
 )
 
-// Who runs the node's DNS proxy.
+// The values of Config.DNSProxy say what runs the node's DNS proxy.
 const (
 	DNSProxyChild    = "child"    // the agent starts the proxy, and restarts it when it ends
 	DNSProxyExternal = "external" // another supervisor does, such as systemd

@@ -18,9 +18,9 @@ import (
 // have yet.
 const proxyTimeout = time.Second
 
-// told asks the DNS proxy which addresses an endpoint of this node learned for an address or a name. The
-// proxy knows them before the log. If it does not answer, told returns none.
-func (s *Server) told(ctx context.Context, e *fsm.Endpoint, addr netip.Addr, name string) []verdict.LearnedAddress {
+// askProxy asks the DNS proxy which addresses an endpoint of this node learned for an address or a name. The
+// proxy knows them before the log. If it does not answer, askProxy returns none.
+func (s *Server) askProxy(ctx context.Context, e *fsm.Endpoint, addr netip.Addr, name string) []verdict.LearnedAddress {
 	if s.Names == nil || e == nil || e.Node != s.Node {
 		return nil
 	}
@@ -76,7 +76,7 @@ func (s *Server) learned(ctx context.Context, e *explain.Event) (learned []*varv
 	if err != nil || !a.Egress.ByName {
 		return nil, false
 	}
-	q.More = s.told(ctx, e.Subject, e.Dst, "")
+	q.More = s.askProxy(ctx, e.Subject, e.Dst, "")
 	if a, err = verdict.Ask(e.View, tables, q); err != nil {
 		return nil, false
 	}

@@ -57,7 +57,7 @@ func (s policyService) verdict(ctx context.Context, c *viewAt, tables verdict.Ta
 	}
 	q.TimeNS = c.askedNS
 	if c.present() && q.To.Endpoint == nil && (q.To.Addr.IsValid() || q.To.Name != "") {
-		q.More = s.told(ctx, q.From.Endpoint, q.To.Addr, q.To.Name)
+		q.More = s.askProxy(ctx, q.From.Endpoint, q.To.Addr, q.To.Name)
 	}
 	a, err := verdict.Ask(view, tables, q)
 	switch {

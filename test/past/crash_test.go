@@ -43,19 +43,19 @@ type told struct {
 func tell(t *testing.T) *told {
 	t.Helper()
 	all := &told{m: shape(crashEvents), lines: map[log.Revision]map[string]string{}}
-	naive := newModel(all.m.Cluster)
-	all.lines[0] = naive.lines()
+	simple := newModel(all.m.Cluster)
+	all.lines[0] = simple.lines()
 	for e, err := range all.m.From(0) {
 		if err != nil {
 			t.Fatal(err)
 		}
 		all.events = append(all.events, proto.CloneOf(e))
 		at := log.Revision(len(all.events))
-		if err := naive.apply(at, e); err != nil {
+		if err := simple.apply(at, e); err != nil {
 			t.Fatal(err)
 		}
 		if at%crashStep == 0 {
-			all.lines[at] = naive.lines()
+			all.lines[at] = simple.lines()
 		}
 	}
 	return all

@@ -124,10 +124,10 @@ func walkAll(t *testing.T, archive *past.Archive, m genhistory.Mix, questions []
 	for len(w.digests) < samples {
 		w.digests[1+log.Revision(random.IntN(m.Events))] = log.Hash{}
 	}
-	naive, state := newModel(m.Cluster), fsm.New(m.Cluster)
+	simple, state := newModel(m.Cluster), fsm.New(m.Cluster)
 	outcomes := make([]audit.Outcome, len(questions))
 	for i, q := range questions {
-		outcomes[i] = naive.outcome(q)
+		outcomes[i] = simple.outcome(q)
 	}
 	next, stop := iter.Pull2(m.From(0))
 	defer stop()
@@ -143,17 +143,17 @@ func walkAll(t *testing.T, archive *past.Archive, m genhistory.Mix, questions []
 		if _, _, err := state.Apply(slices.Clone(r.Event)); err != nil {
 			return err
 		}
-		if err := naive.apply(r.Revision, e); err != nil {
+		if err := simple.apply(r.Revision, e); err != nil {
 			return err
 		}
 		for i, q := range questions {
-			if now := naive.outcome(q); now != outcomes[i] {
+			if now := simple.outcome(q); now != outcomes[i] {
 				w.flips[i] = append(w.flips[i], audit.Flip{Revision: r.Revision, TimeNS: r.TimeNS, Before: outcomes[i], After: now})
 				outcomes[i] = now
 			}
 		}
 		if _, sample := w.digests[r.Revision]; sample {
-			w.digests[r.Revision], w.lines[r.Revision], w.times[r.Revision] = state.View().Digest(), naive.lines(), r.TimeNS
+			w.digests[r.Revision], w.lines[r.Revision], w.times[r.Revision] = state.View().Digest(), simple.lines(), r.TimeNS
 		}
 		return nil
 	})
@@ -196,7 +196,7 @@ func (w *walk) checkStates(t *testing.T, archive *past.Archive) {
 			t.Fatalf("revision %d: digest %s, want %s; %v", at, v.Digest(), w.digests[at], err)
 		}
 		if diff := compare(w.lines[at], linesOf(v)); diff != "" {
-			t.Fatalf("revision %d (-naive +fsm):\n%.4000s", at, diff)
+			t.Fatalf("revision %d (-simple +fsm):\n%.4000s", at, diff)
 		}
 		views[at] = v
 		for _, back := range []log.Revision{1, 30, 500} {
@@ -251,7 +251,7 @@ func (w *walk) checkDiff(t *testing.T, was, is fsm.View) {
 		t.Fatal(err)
 	}
 	if diff := cmp.Diff(want, got); diff != "" {
-		t.Errorf("between revisions %d and %d (-naive +diff):\n%.4000s", was.Revision(), is.Revision(), diff)
+		t.Errorf("between revisions %d and %d (-simple +diff):\n%.4000s", was.Revision(), is.Revision(), diff)
 	}
 }
 
@@ -269,7 +269,7 @@ func (w *walk) checkAnswers(t *testing.T, archive *past.Archive, questions []aud
 		}
 		all = append(all, time.Since(began))
 		if diff := cmp.Diff(w.flips[i], found); diff != "" {
-			t.Fatalf("%+v: bisect (-naive +found):\n%.4000s", q, diff)
+			t.Fatalf("%+v: bisect (-simple +found):\n%.4000s", q, diff)
 		}
 		flips += len(found)
 		for range 4 {

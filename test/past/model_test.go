@@ -257,9 +257,9 @@ func nameLine(a netip.Addr, expiresNS int64, revision log.Revision) string {
 }
 
 // compare returns the differences between two states, or "" if they are equal.
-func compare(naive, got map[string]string) string {
-	if maps.Equal(naive, got) {
+func compare(simple, got map[string]string) string {
+	if maps.Equal(simple, got) {
 		return ""
 	}
-	return cmp.Diff(naive, got)
+	return cmp.Diff(simple, got)
 }

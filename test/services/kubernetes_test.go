@@ -82,8 +82,8 @@ func (c *cast) tells(ns *testns.NS, name string) {
 	}
 }
 
-// who connects to an address, and returns which backend answers: "b1:8080 10.244.0.9".
-func (c *cast) who(from *testns.NS, to string, timeout time.Duration) (answer string, err error) {
+// backendAt connects to an address, and returns which backend answers: "b1:8080 10.244.0.9".
+func (c *cast) backendAt(from *testns.NS, to string, timeout time.Duration) (answer string, err error) {
 	dial := func() error {
 		return from.Do(func() error {
 			conn, err := (&net.Dialer{Timeout: timeout}).Dial("tcp4", to)
@@ -111,7 +111,7 @@ func (c *cast) answer(from *testns.NS, to string, want ...string) {
 	c.eventually(fmt.Sprintf("%s at %s", want, to), func() error {
 		var got []string
 		for range 8 * len(want) {
-			a, err := c.who(from, to, limit)
+			a, err := c.backendAt(from, to, limit)
 			if err != nil {
 				return err
 			}
@@ -129,7 +129,7 @@ func (c *cast) answer(from *testns.NS, to string, want ...string) {
 // nobody checks that nobody answers, and returns the client's error.
 func (c *cast) nobody(from *testns.NS, to string) error {
 	c.t.Helper()
-	a, err := c.who(from, to, silence)
+	a, err := c.backendAt(from, to, silence)
 	if err == nil {
 		c.t.Errorf("%s answers at %s, want nobody", a, to)
 	}
@@ -189,7 +189,7 @@ func TestAsKubernetesExpects(t *testing.T) {
 	run("several ports and protocols", func() {
 		c.service(name, "spec: {clusterIP: 10.96.0.80, ports: [{name: a, port: 80}, {name: b, port: 81}, {name: u, port: 80, protocol: UDP}]}", all[0])
 		for to, port := range map[string]string{vip: "b1:8080", "10.96.0.80:81": "b1:8081"} {
-			if a, err := c.who(c.client, to, limit); err != nil || !strings.HasPrefix(a, port) {
+			if a, err := c.backendAt(c.client, to, limit); err != nil || !strings.HasPrefix(a, port) {
 				c.t.Errorf("%s: %s %v, want %s", to, a, err, port)
 			}
 		}
@@ -199,19 +199,19 @@ func TestAsKubernetesExpects(t *testing.T) {
 	})
 	run("affinity", func() {
 		c.service(name, "spec: {clusterIP: 10.96.0.80, sessionAffinity: ClientIP, "+ports+"}", all...)
-		first, err := c.who(c.client, vip, limit)
+		first, err := c.backendAt(c.client, vip, limit)
 		if err != nil {
 			c.t.Fatal(err)
 		}
 		for range 20 {
-			if a, err := c.who(c.client, vip, limit); err != nil || a != first {
+			if a, err := c.backendAt(c.client, vip, limit); err != nil || a != first {
 				c.t.Fatalf("%s %v, want %s as before", a, err, first)
 			}
 		}
 		c.service(name, "spec: {clusterIP: 10.96.0.80, sessionAffinity: ClientIP, sessionAffinityConfig: {clientIP: {timeoutSeconds: 1}}, "+ports+"}", all...)
 		c.eventually("another answers once the time is over", func() error {
 			time.Sleep(2500 * time.Millisecond) // the kernel counts whole seconds
-			if a, err := c.who(c.client, vip, limit); err != nil || a == first {
+			if a, err := c.backendAt(c.client, vip, limit); err != nil || a == first {
 				return fmt.Errorf("%s %w", a, err)
 			}
 			return nil
@@ -261,7 +261,7 @@ func TestAsKubernetesExpects(t *testing.T) {
 		c.answer(c.client, vip, "b1", "b2") // clients in the cluster may use all backends
 		for _, to := range []string{"198.51.100.1:30080", "203.0.113.80:80"} {
 			c.answer(c.outside, to, "b1")
-			if a, err := c.who(c.outside, to, limit); err != nil || a != "b1:8080 198.51.100.2" {
+			if a, err := c.backendAt(c.outside, to, limit); err != nil || a != "b1:8080 198.51.100.2" {
 				c.t.Errorf("%s: %q %v, want b1, which sees the client's address", to, a, err)
 			}
 		}
