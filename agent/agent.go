@@ -46,17 +46,13 @@ func Run(ctx context.Context, cfg Config) error {
 			close(cfg.Ready)
 		}
 	})
-	var socket net.Listener
-	defer func() {
-		if socket != nil {
-			socket.Close()
-		}
-	}()
-	// The parts start again when the node gets another role or larger maps. The socket stays open
-	// meanwhile: a client that connects has to wait, but gets its answer.
+	socket := &apiSocket{path: cfg.Socket, group: cfg.Group, readers: cfg.ReaderGroup}
+	defer socket.close()
+	defer context.AfterFunc(ctx, socket.close)() // new clients must not wait for an agent that is stopping
+	// The parts start again when the node gets another role or larger maps.
 	sizes := mapSizes(&cfg)
 	for removed := false; ; {
-		err := run(ctx, &node{Config: new(cfg), removed: removed, mapSizes: sizes, began: time.Now(), ready: ready, held: &socket})
+		err := run(ctx, &node{Config: new(cfg), removed: removed, mapSizes: sizes, began: time.Now(), ready: ready, socket: socket})
 		removed = errors.Is(err, member.ErrRemoved) && (cfg.Join != "" || cfg.Orchestrator != nil) && !removed
 		if larger, ok := errors.AsType[growth](err); ok {
 			cfg.Logger.Info("maps are nearly full, and are replaced by larger ones", "entries", map[string]uint32(larger))
@@ -75,7 +71,9 @@ func run(ctx context.Context, n *node) (err error) {
 		starting.Stop() // it would overwrite the setting of boundGarbage
 		boundGarbage(ctx)
 	})
-	// Each step may use what the steps before it have made.
+	// Each step may use only what the steps before it have made. Three parts must work before another one
+	// exists, and get it later: the log (the council), the connections to voters (the log's state), and the
+	// port (the server's check of other clusters).
 	for _, step := range []func(context.Context) error{
 		n.openMetrics,
 		n.findIdentity,
@@ -85,10 +83,12 @@ func run(ctx context.Context, n *node) (err error) {
 		n.checkPast,
 		n.bindSocket, // before anything in the kernel changes, because this fails if another agent is running
 		n.openKernel,
+		n.openOverlay,
 		n.openFacts,
 		n.openDNS,
 		n.enforce,
 		n.observe,
+		n.openMembership,
 		n.openServer,
 		n.checkBackends,
 		n.followGroups,
@@ -109,6 +109,7 @@ type node struct {
 	*Config
 	removed  bool // the cluster has removed this node
 	mapSizes map[string]uint32
+	socket   *apiSocket
 	began    time.Time
 	ready    func() // reports that the node enforces policy and answers calls
 
@@ -130,21 +131,21 @@ type node struct {
 	backup       *restored    // a restored backup that an operator has confirmed; or nil
 
 	witnesses map[string]cluster.Witness
-	held      *net.Listener // the API's socket, which stays open between runs
-	socket    net.Listener
+	listener  net.Listener // of the socket
 	loaded    func() error // waits until the programs are loaded
 	kernel    *dataplane.Dataplane
 	machine   *machine
+	overlay   *overlay
 	keys      *keys
 	facts     *cluster.Facts
 	dns       *dns // nil: there is no DNS proxy
 
 	digests    *inforce.Recorder
 	projector  *projector
+	grower     *grower
 	services   *services
 	sockOps    *sockOps
 	endpoints  *endpoint.Manager
-	overlay    *overlay
 	encryption *encryption // nil: none
 	reach      *reach
 	masq       *masq           // nil: no configuration file of ip-masq-agent
@@ -259,23 +260,15 @@ func (n *node) checkPast(ctx context.Context) (err error) {
 	if n.witnesses, err = openWitnesses(n.Config); err != nil {
 		return err
 	}
-	n.backup, err = checkBackup(ctx, n.Config, n.identity.ServerID, n.past, n.log, n.witnesses, n.met)
+	n.backup, err = n.checkBackup(ctx)
 	return err
 }
 
-func (n *node) bindSocket(ctx context.Context) (err error) {
-	if *n.held == nil {
-		l, err := server.Bind(n.Socket, n.Group, n.ReaderGroup)
-		if err != nil {
-			return err
-		}
-		*n.held = l
-		context.AfterFunc(ctx, func() { l.Close() })
-	}
-	if n.socket, err = server.Share(*n.held); err != nil {
+func (n *node) bindSocket(context.Context) (err error) {
+	if n.listener, err = n.socket.listen(); err != nil {
 		return err
 	}
-	n.onClose(func() error { n.socket.Close(); return nil }) // usually the server has closed it already
+	n.onClose(func() error { n.listener.Close(); return nil }) // usually the server has closed it already
 	return nil
 }
 
@@ -304,7 +297,7 @@ func (n *node) openKernel(ctx context.Context) (err error) {
 	if err := n.loaded(); err != nil {
 		return err
 	}
-	if err := n.kernel.TakeOver(); err != nil {
+	if err := takeOver(ctx, n.Config, n.kernel); err != nil {
 		return err
 	}
 	n.onClose(func() error { n.met.NotReady("the agent is stopping"); return nil }) // before the parts are closed that scrapes read
@@ -329,6 +322,12 @@ func (n *node) openKernel(ctx context.Context) (err error) {
 	}
 	n.met.Bootstrapped(phaseBPF, time.Since(n.began))
 	n.onRun(func(ctx context.Context) error { return collect(ctx, n.kernel) })
+	return nil
+}
+
+// openOverlay makes the part for the tunnel to other nodes. The first round of the projector sets the tunnel up.
+func (n *node) openOverlay(context.Context) error {
+	n.overlay = &overlay{cfg: n.Config, kernel: n.kernel, endpoints: endpoint.NewMTU(n.MTU), logger: n.Logger, native: make(chan struct{})}
 	return nil
 }
 
@@ -376,8 +375,7 @@ func (n *node) enforce(ctx context.Context) (err error) {
 		return err
 	}
 	n.onClose(n.digests.Close)
-	bindings, mtu := endpoint.NewBindings(n.Node), endpoint.NewMTU(n.MTU)
-	n.overlay = &overlay{cfg: n.Config, kernel: n.kernel, endpoints: mtu, logger: n.Logger, native: make(chan struct{})}
+	bindings := endpoint.NewBindings(n.Node)
 	n.onRunQuietly(n.stateNative)
 	if n.Encryption != nil {
 		if n.encryption, err = n.newEncryption(ctx); err != nil {
@@ -395,9 +393,11 @@ func (n *node) enforce(ctx context.Context) (err error) {
 	n.onRunQuietly(n.sockOps.run)
 	n.projector = newProjector(n.Node, logWithFacts{n.log, n.facts}, n.writer(bindings), n.clean, n.roundDone, n.Logger)
 	n.onRun(n.projector.run)
+	n.grower = &grower{projector: n.projector, kernel: n.kernel, configured: mapSizes(n.Config), dnsSocket: n.DNSSocket, handOver: n.log.HandOver}
+	n.onRun(n.grower.run)
 	n.endpoints = endpoint.New(endpoint.Config{
 		Cluster: n.Cluster, Node: n.Node, IPv4Range: n.IPv4Range, IPv6Range: n.IPv6Range, MoreAddresses: n.moreAddresses, AdoptBehind: n.AdoptBehind,
-		MTU: mtu, MAC: n.sharedMAC(), IPv4BigTCP: n.IPv4BigTCP, IPv6BigTCP: n.IPv6BigTCP, Workloads: n.workloads(),
+		MTU: n.overlay.endpoints, MAC: n.sharedMAC(), IPv4BigTCP: n.IPv4BigTCP, IPv6BigTCP: n.IPv6BigTCP, Workloads: n.workloads(),
 		View: n.facts.State, Facts: n.facts, Tables: n.projector, Links: n.kernel, Bindings: bindings, Logger: n.Logger,
 	})
 	// Traffic goes on during the start. So find the interfaces first, then correct the rows, and remove
@@ -406,7 +406,7 @@ func (n *node) enforce(ctx context.Context) (err error) {
 		return err
 	}
 	if n.written, err = n.projector.round(ctx); err != nil {
-		if larger := n.growth(); len(larger) > 0 {
+		if larger := n.grower.needed(); len(larger) > 0 {
 			return larger
 		}
 		return err
@@ -414,7 +414,6 @@ func (n *node) enforce(ctx context.Context) (err error) {
 	n.met.Bootstrapped(phaseMaps, time.Since(n.began))
 	n.endpoints.Recover(ctx)
 	n.onRunQuietly(n.shipFacts)
-	n.onRun(n.growMaps)
 	return n.kernel.RetireMaps(ctx) // only now do IPVLAN slaves have the new programs
 }
 
@@ -457,15 +456,12 @@ func (n *node) observe(context.Context) error {
 }
 
 func (n *node) openServer(ctx context.Context) (err error) {
-	if n.members, err = n.membership(); err != nil {
-		return err
-	}
 	info := server.Info{
 		Version: n.Version, Cluster: n.Cluster, Node: n.Node, ServerID: n.identity.ServerID, PID: os.Getpid(), StartedUnixNS: n.began.UnixNano(),
 		ReplayedEvents: n.log.Replayed(), ReplayNS: int64(n.replayed), BootstrapNS: int64(time.Since(n.began)), BootstrapWritten: uint64(n.written.Total()),
 	}
 	cfg := server.Config{
-		Listener: n.socket, Group: n.Group, ReaderGroup: n.ReaderGroup, RestoreGroup: n.RestoreGroup, Cluster: n.Cluster, Node: n.Node,
+		Listener: n.listener, Group: n.Group, ReaderGroup: n.ReaderGroup, RestoreGroup: n.RestoreGroup, Cluster: n.Cluster, Node: n.Node,
 		Info: info, Log: logWithFacts{n.log, n.facts}, Projector: n.projector, Endpoints: n.endpoints, Kernel: watchedKernel{n.kernel, n.met}, Monitor: n.events,
 		Past: n.past, Signer: n.heads, InForce: n.digests.All, Flows: n.events.recorded, Drift: n.drift.Report, Overuses: n.shares.List,
 		Border: n.kernel.Border, DNSSocket: n.DNSSocket, Logger: n.Logger, Checks: n.checks(), Members: n.members, Authority: n.members.Gate.Authority, Voters: n.peers.Addresses, Worker: n.Worker, OtherNodes: n.otherNodes,

@@ -18,7 +18,7 @@ import (
 	"github.com/varve-net/varve/internal/timing"
 )
 
-// Who runs the node's DNS proxy.
+// The values of Config.DNSProxy say what runs the node's DNS proxy.
 const (
 	DNSProxyChild    = "child"    // the agent starts the proxy, and restarts it when it ends
 	DNSProxyExternal = "external" // another supervisor does, such as systemd
@@ -83,7 +83,7 @@ func (d *dnsChild) left(ctx context.Context) int {
 	wait, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	s, err := d.proxy.Status(wait)
-	if err != nil || s.Cluster != d.cluster || s.Node != d.node || s.Version != d.version || s.PID <= 0 {
+	if err != nil || s.Cluster != d.cluster || s.Node != d.node || s.Version != d.version || !s.FollowsMaps || s.PID <= 0 {
 		return 0
 	}
 	return s.PID

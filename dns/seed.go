@@ -1,7 +1,6 @@
 package dns
 
 import (
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -21,7 +20,7 @@ const seedMagic = "varve-dns-seed 1\n"
 var errSeed = errors.New("damaged; remove it and start the agent, which sends the names in the log again")
 
 // readSeed reads the events in that file. It returns none if there is no file.
-func readSeed(path string) (facts []*eventpb.DnsObserved, err error) {
+func readSeed(path string) (known []*eventpb.DnsObserved, err error) {
 	raw, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
@@ -32,21 +31,17 @@ func readSeed(path string) (facts []*eventpb.DnsObserved, err error) {
 	if len(raw) < len(seedMagic)+8 || string(raw[:len(seedMagic)]) != seedMagic {
 		return nil, fmt.Errorf("seed %s: %w", path, errSeed)
 	}
-	raw = raw[len(seedMagic):]
-	for raw = raw[8:]; len(raw) > 0; {
-		if len(raw) < 8 {
-			return nil, fmt.Errorf("seed %s: %w", path, errSeed)
-		}
-		n, sum := int(binary.LittleEndian.Uint32(raw)), binary.LittleEndian.Uint32(raw[4:])
-		if raw = raw[8:]; n > len(raw) || frame.Checksum(raw[:n]) != sum {
+	format := frame.Format{BodyOnly: true}
+	for raw = raw[len(seedMagic)+8:]; len(raw) > 0; {
+		whole := format.Cut(raw)
+		if whole == nil || format.Check(whole) != "" {
 			return nil, fmt.Errorf("seed %s: %w", path, errSeed)
 		}
 		f := new(eventpb.DnsObserved)
-		if err := proto.Unmarshal(raw[:n], f); err != nil {
+		if err := proto.Unmarshal(whole[frame.Header:], f); err != nil {
 			return nil, fmt.Errorf("seed %s: %w: %w", path, errSeed, err)
 		}
-		facts = append(facts, f)
-		raw = raw[n:]
+		known, raw = append(known, f), raw[len(whole):]
 	}
-	return facts, nil
+	return known, nil
 }
