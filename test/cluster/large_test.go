@@ -2,9 +2,12 @@ package cluster
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"flag"
 	"fmt"
+	"net"
+	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
@@ -17,7 +20,11 @@ import (
 	"golang.org/x/sys/unix"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
 	"github.com/varve-net/varve/cluster"
+	"github.com/varve-net/varve/cluster/port"
+	"github.com/varve-net/varve/cluster/trust"
+	"github.com/varve-net/varve/internal/testcluster"
 	"github.com/varve-net/varve/internal/testns"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
@@ -31,11 +38,13 @@ const (
 	// podsOfApp is the number of pods with equal labels, and so one identity.
 	podsOfApp       = 30
 	largeNamespaces = 500
+	// churned is how many pods churn adds or removes; a multiple of 200.
+	churned = 3200
 )
 
 // BenchmarkLargeCluster measures the agent of a worker in a cluster of the largest size for Kubernetes: its
 // memory, the time from its start until policy is in force, and the costs when a pod is added or removed on
-// another node.
+// another node: alone, and as one of 325 in a second.
 func BenchmarkLargeCluster(b *testing.B) {
 	w := newTestCluster(b)
 	founder := w.machine("n1")
@@ -91,6 +100,8 @@ func BenchmarkLargeCluster(b *testing.B) {
 		b.ReportMetric(float64(costs[len(costs)/2].Microseconds()), "us/pod")
 		const idle = 10 * time.Second
 		b.ReportMetric(100*float64(cost(func() { time.Sleep(idle) }))/float64(idle), "%cpu-idle")
+		busy := cost(func() { w.churn(founder) }) // includes all that an idle agent does in this time
+		b.ReportMetric(float64(busy.Microseconds())/churned, "us/pod-at-325/s")
 		b.ReportMetric(float64(memoryOf(b, pid, "VmRSS"))/1024, "MiB/rss")
 		b.ReportMetric(float64(memoryOf(b, pid, "VmHWM"))/1024, "MiB/highest")
 	}
@@ -110,11 +121,7 @@ func writeLarge(ctx context.Context, dir string) (err error) {
 	defer func() { err = errors.Join(err, l.Close(ctx)) }()
 	var group []*eventpb.Event
 	add := func(role eventpb.Role, node string, e *eventpb.Event) error {
-		e.Actor, e.Origin = &eventpb.Actor{Role: role, Name: "large"}, &eventpb.Origin{Cluster: id.Cluster, Node: node}
-		if role == eventpb.Role_ROLE_NODE {
-			e.Origin.ServerId = "server-" + node
-		}
-		if e.Stream, err = log.StreamOf(e); err != nil {
+		if err := setSender(e, role, node); err != nil {
 			return err
 		}
 		if group = append(group, e); len(group) < 1000 {
@@ -138,19 +145,93 @@ func writeLarge(ctx context.Context, dir string) (err error) {
 		}}}))
 	}
 	for i := range 30 * *largeNodes {
-		node, number, app := i%*largeNodes, i / *largeNodes + 2, i/podsOfApp
-		ipv6 := []byte{0xfd, 0, 0, 0x10, 2, 0x44, byte(1 + node>>8), byte(node), 15: byte(number)}
-		name := fmt.Sprintf("node-%d", node)
-		err = errors.Join(err, add(eventpb.Role_ROLE_NODE, name, &eventpb.Event{Payload: &eventpb.Event_EndpointCreated{EndpointCreated: &eventpb.EndpointCreated{
-			Ref: &eventpb.EndpointRef{Namespace: fmt.Sprintf("team-%d", app%largeNamespaces), Name: fmt.Sprintf("app-%d-%d", app, i%podsOfApp)}, Incarnation: 1, Node: name,
-			Addresses: [][]byte{{10, byte(1 + node>>8), byte(node), byte(number)}, ipv6}, Mac: []byte{2, 0, 0, byte(i >> 16), byte(i >> 8), byte(i)},
-			Labels: map[string]string{"app": fmt.Sprintf("app-%d", app), "tier": []string{"web", "api", "db"}[app%3]}, HostInterface: "vv0", ContainerInterface: "eth0",
-		}}}))
+		pod := largePod(i, i/podsOfApp)
+		err = errors.Join(err, add(eventpb.Role_ROLE_NODE, pod.Node, &eventpb.Event{Payload: &eventpb.Event_EndpointCreated{EndpointCreated: pod}}))
 	}
 	for len(group) > 0 && err == nil {
 		err = add(eventpb.Role_ROLE_ADMIN, "n1", &eventpb.Event{Payload: &eventpb.Event_NamespaceSet{NamespaceSet: &eventpb.NamespaceSet{Name: fmt.Sprintf("team-%d", len(group))}}})
 	}
 	return err
+}
+
+// largePod returns the pod with a number. Pods are given to the nodes in turn.
+func largePod(i, app int) *eventpb.EndpointCreated {
+	node, number := i%*largeNodes, i / *largeNodes + 2
+	ipv6 := []byte{0xfd, 0, 0, 0x10, 2, 0x44, byte(1 + node>>8), byte(node), 15: byte(number)}
+	return &eventpb.EndpointCreated{
+		Ref:         &eventpb.EndpointRef{Namespace: fmt.Sprintf("team-%d", app%largeNamespaces), Name: fmt.Sprintf("app-%d-%d", app, i)},
+		Incarnation: 1, Node: fmt.Sprintf("node-%d", node),
+		Addresses: [][]byte{{10, byte(1 + node>>8), byte(node), byte(number)}, ipv6}, Mac: []byte{2, 0, 0, byte(i >> 16), byte(i >> 8), byte(i)},
+		Labels: map[string]string{"app": fmt.Sprintf("app-%d", app), "tier": []string{"web", "api", "db"}[app%3]}, HostInterface: "vv0", ContainerInterface: "eth0",
+	}
+}
+
+// setSender fills in actor, origin and stream of an event.
+func setSender(e *eventpb.Event, role eventpb.Role, node string) (err error) {
+	e.Actor, e.Origin = &eventpb.Actor{Role: role, Name: "large"}, &eventpb.Origin{Cluster: "default", Node: node}
+	if role == eventpb.Role_ROLE_NODE {
+		e.Origin.ServerId = "server-" + node
+	}
+	e.Stream, err = log.StreamOf(e)
+	return err
+}
+
+// churn adds and removes pods on the simulated nodes, 325 a second. It appends the events every 100 ms, because
+// a voter with many followers sends them so.
+func (w *testCluster) churn(leader *testcluster.Machine) {
+	const perSecond, every = 325, 100 * time.Millisecond
+	peer := w.asVoter(leader)
+	began := time.Now()
+	for events, at := 0, every; events < churned; at += every {
+		request := &varvev1.CommitRequest{Each: true}
+		for ; events < min(churned, int(perSecond*at/time.Second)); events++ {
+			// A hundred pods come, then the same hundred go.
+			i := events/200*100 + events%100
+			pod := largePod(30**largeNodes+i, i%*largeNodes)
+			pod.Incarnation = uint64(began.UnixNano())
+			e := &eventpb.Event{Payload: &eventpb.Event_EndpointCreated{EndpointCreated: pod}}
+			if events%200 >= 100 {
+				e.Payload = &eventpb.Event_EndpointDeleted{EndpointDeleted: &eventpb.EndpointDeleted{Ref: pod.Ref, Incarnation: pod.Incarnation}}
+			}
+			err := setSender(e, eventpb.Role_ROLE_NODE, pod.Node)
+			encoded, merr := log.Marshal(e)
+			if err := errors.Join(err, merr); err != nil {
+				w.Fatal(err)
+			}
+			request.Events = append(request.Events, encoded)
+		}
+		r, err := peer.Commit(w.Context(), connect.NewRequest(request))
+		if err != nil {
+			w.Fatal(err)
+		}
+		for _, x := range r.Msg.Results {
+			if log.Outcome(x.Outcome) != log.OutcomeApplied {
+				w.Fatalf("revision %d: %s", x.Revision, x.Reason)
+			}
+		}
+		time.Sleep(time.Until(began.Add(at)))
+	}
+}
+
+// asVoter returns a client that calls a voter with the voter's own certificate. It may append events of any node.
+func (w *testCluster) asVoter(m *testcluster.Machine) varvev1connect.PeerServiceClient {
+	credentials, err := trust.Open(m.Credentials())
+	if err != nil {
+		w.Fatal(err)
+	}
+	var c net.Conn
+	err = m.NS.Do(func() (err error) {
+		c, err = new(net.Dialer).DialContext(w.Context(), "tcp", net.JoinHostPort(m.Addr.String(), port.Default))
+		return err
+	})
+	if err != nil {
+		w.Fatal(err)
+	}
+	w.Cleanup(func() { c.Close() })
+	dial := func(context.Context, string, string) (net.Conn, error) {
+		return tls.Client(c, credentials.Client(credentials.ID())), nil
+	}
+	return varvev1connect.NewPeerServiceClient(&http.Client{Transport: &http.Transport{DialTLSContext: dial}}, "https://voter")
 }
 
 // cpuOf returns the processor time of a process, including its ended threads.
