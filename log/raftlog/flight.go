@@ -36,6 +36,12 @@ func (f *flight) add(e *entry) {
 	f.entries = append(f.entries, e)
 }
 
+func (f *flight) empty() bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return len(f.entries) == 0
+}
+
 // takeByData removes the entry with these bytes, which Raft passes to the machine. They must be
 // the same memory that was proposed. It returns nil for entries that were read from the
 // disk.

@@ -44,6 +44,29 @@ func (l *Log) Read(ctx context.Context, first, last log.Revision, fn func(log.Re
 	return l.history.Read(ctx, max(first, 1), min(last, head), fn)
 }
 
+// ReadRecent is Read for records that were committed a moment ago. It takes them from memory
+// if they are still there.
+func (l *Log) ReadRecent(ctx context.Context, first, last log.Revision, fn func(log.Record) error) error {
+	var buf [32]log.Record
+	for first = max(first, 1); first <= last; {
+		n, _, _ := l.feed.from(first, buf[:min(log.Revision(len(buf)-1), last-first)+1])
+		if n == 0 {
+			return l.Read(ctx, first, last, fn)
+		}
+		for _, r := range buf[:n] {
+			if err := fn(r); err != nil {
+				return err
+			}
+		}
+		first += log.Revision(n)
+	}
+	return nil
+}
+
+// Committing reports whether this node, as the leader, is making appends durable. Changed is
+// closed when that has succeeded. Work that can wait should leave the processor to them.
+func (l *Log) Committing() bool { return !l.flight.empty() }
+
 // History returns the store of records and checkpoints. Callers may read it and maintain it
 // (checkpoints, Pack, DropBefore), but must not append.
 func (l *Log) History() *history.History { return l.history }

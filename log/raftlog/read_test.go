@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
+	"slices"
 	"sync"
 	"testing"
 
@@ -179,6 +181,25 @@ func TestReadBounds(t *testing.T) {
 		}
 		if len(got) != int(tc.n) || tc.n > 0 && got[0] != tc.from {
 			t.Errorf("%+v: %v", tc, got)
+		}
+	}
+}
+
+func TestReadRecentIsRead(t *testing.T) {
+	l := open(t, testConfig(t.TempDir()))
+	fill(t, l, "a", 10)
+	l.feed.reset(l.Head()) // so these are only in the history
+	fill(t, l, "b", 70)
+	type read func(context.Context, log.Revision, log.Revision, func(log.Record) error) error
+	chains := func(read read, first, last log.Revision) (all []log.Hash) {
+		if err := read(t.Context(), first, last, func(r log.Record) error { all = append(all, r.Chain); return nil }); err != nil {
+			t.Errorf("revisions %d to %d: %v", first, last, err)
+		}
+		return all
+	}
+	for _, r := range [][2]log.Revision{{0, 0}, {0, 80}, {10, 11}, {11, 11}, {11, 42}, {11, 43}, {12, math.MaxUint64}, {81, 90}, {30, 20}} {
+		if got, want := chains(l.ReadRecent, r[0], r[1]), chains(l.Read, r[0], r[1]); !slices.Equal(got, want) {
+			t.Errorf("revisions %d to %d: got %d records, want the %d of Read", r[0], r[1], len(got), len(want))
 		}
 	}
 }
