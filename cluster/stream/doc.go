@@ -18,6 +18,8 @@
 // A block has the format of packed segments in package history. It contains its first revision, and the chain
 // values before and after it.
 //
+// Under load, groups of followers get their records in turn: see group and Publisher.round.
+//
 // A voter never waits for a follower. If a follower is too slow, messages to it are dropped. It sees the gap
 // in the revisions, and reads the missing records. It reads records from before its connection in the same
 // way.

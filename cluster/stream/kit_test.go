@@ -41,7 +41,7 @@ func closeLog(t testing.TB, l *raftlog.Log) {
 // station is a voter's port. Its Publisher can be replaced.
 type station struct {
 	t         testing.TB
-	log       *raftlog.Log
+	log       Log
 	listener  net.Listener
 	publisher *Publisher
 
@@ -49,7 +49,7 @@ type station struct {
 	conns []net.Conn // connections to it
 }
 
-func newStation(t testing.TB, l *raftlog.Log) *station {
+func newStation(t testing.TB, l Log) *station {
 	s := &station{t: t, log: l}
 	s.open()
 	t.Cleanup(s.close)
