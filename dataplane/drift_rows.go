@@ -23,38 +23,31 @@ const (
 
 // rowChecker finds rows in the kernel that somebody else has changed. It reads each map in
 // batches, and compares the rows with those that the Syncer remembers. The Syncer waits at
-// most for one batch. At the end of a sweep, the number of rows shows whether some are
-// missing. Before it reports a difference, it reads the whole map to confirm it. It is not
-// safe for concurrent use.
+// most for one batch. Before it reports a difference, it reads all maps to confirm it. It is
+// not safe for concurrent use.
 type rowChecker struct {
 	s      *Syncer
 	sweeps []sweeper
 }
 
 type sweeper interface {
-	// step does one pass and reports whether something differs.
+	// step does one pass and reports whether something may differ.
 	step(ctx context.Context, s *Syncer) (differs bool, err error)
 }
 
 func newRowChecker(s *Syncer) *rowChecker {
 	m := s.maps
 	c := &rowChecker{s: s, sweeps: []sweeper{
-		&sweep[abi.PolicyKey, abi.PolicyValue]{m: m.Policy, want: func(r *rows) map[abi.PolicyKey]abi.PolicyValue { return r.policy }},
-		&sweep[abi.ClassKey, abi.ClassValue]{m: m.Classes, want: func(r *rows) map[abi.ClassKey]abi.ClassValue { return r.classes }},
-		&sweep[abi.EndpointKey, abi.EndpointValue]{m: m.Endpoints, want: func(r *rows) map[abi.EndpointKey]abi.EndpointValue { return r.endpoints }},
-		&prefixSweep[abi.IPCacheKey]{
-			m: m.IPCache, prefix: func(k abi.IPCacheKey) prefix { return prefix{PrefixLen: fullLength, Addr: k.Addr} },
-			count: func(r *prefixRows) int { exact, _ := r.count(); return exact },
-		},
-		&prefixSweep[abi.IPCacheLPMKey]{
-			m: m.IPCacheLPM, prefix: func(k abi.IPCacheLPMKey) prefix { return k },
-			count: func(r *prefixRows) int { _, trie := r.count(); return trie },
-		},
+		sweepByRow(m.Policy, func(r *rows) map[abi.PolicyKey]abi.PolicyValue { return r.policy }),
+		sweepByRow(m.Classes, func(r *rows) map[abi.ClassKey]abi.ClassValue { return r.classes }),
+		sweepByRow(m.Endpoints, func(r *rows) map[abi.EndpointKey]abi.EndpointValue { return r.endpoints }),
+		sweepBySum(m.IPCache, true, func(k abi.IPCacheKey) prefix { return prefix{PrefixLen: fullLength, Addr: k.Addr} }),
+		sweepBySum(m.IPCacheLPM, false, func(k abi.IPCacheLPMKey) prefix { return k }),
+		sweepByRow(m.Sets, func(r *rows) map[string]string { return r.sets }),
+		sweepByRow(m.Slots, func(r *rows) map[string]string { return r.slots }),
 	}}
-	c.sweeps = append(c.sweeps, &sweep[string, string]{m: m.Sets, want: func(r *rows) map[string]string { return r.sets }},
-		&sweep[string, string]{m: m.Slots, want: func(r *rows) map[string]string { return r.slots }})
 	for i, p := range m.Plain {
-		c.sweeps = append(c.sweeps, &sweep[string, string]{m: p, want: func(r *rows) map[string]string { return r.plain[i] }})
+		c.sweeps = append(c.sweeps, sweepByRow(p, func(r *rows) map[string]string { return r.plain[i] }))
 	}
 	return c
 }
@@ -88,6 +81,8 @@ type scanner[K, V comparable] interface {
 type scanCursor struct {
 	at   ebpf.MapBatchCursor
 	size int // size of a batch; 0: the default
+	// keys and values are slices for a batch, or nil. They are reused, so that checks for drift make no garbage.
+	keys, values any
 }
 
 // errRestart: a hash bucket has more rows than a batch. The scan starts again with larger
@@ -96,11 +91,12 @@ var errRestart = errors.New("the scan starts again")
 
 // scan implements scanner.
 func (m *KernelMap[K, V]) scan(cursor *scanCursor, fn func([]K, []V)) (end bool, err error) {
-	size := cursor.sizeFor(m.m)
-	keys, values := make([]K, size), make([]V, size)
-	n, err := m.m.BatchLookup(&cursor.at, keys, values, nil)
+	if size := cursor.sizeFor(m.m); cursor.keys == nil {
+		cursor.keys, cursor.values = make([]K, size), make([]V, size)
+	}
+	n, err := m.m.BatchLookup(&cursor.at, cursor.keys, cursor.values, nil)
 	if end, err = cursor.after(m.name, err); err == nil {
-		fn(keys[:n], values[:n])
+		fn(cursor.keys.([]K)[:n], cursor.values.([]V)[:n])
 	}
 	return end, err
 }
@@ -127,131 +123,191 @@ func (c *scanCursor) after(name string, err error) (end bool, _ error) {
 	return false, fmt.Errorf("map %s: batch lookup: %w", name, err)
 }
 
-// sweep compares one map with the rows in want.
+// comparison compares the rows of one map, which come in batches, with those that the Syncer remembers.
+type comparison[K, V comparable] interface {
+	// count returns how many rows the map should have.
+	count(have *rows) int
+	// begin forgets all batches.
+	begin()
+	// batch takes the next rows. It returns true if it already knows that one of them is wrong.
+	batch(have *rows, keys []K, values []V) (differs bool)
+	// end reports whether all batches together differ from have. The Syncer has written some rows since
+	// begin. These may have been read or not, so end leaves them to the next sweep.
+	end(have *rows, written map[K]struct{}) (differs bool)
+}
+
+// sweep reads one map again and again, a part in each pass.
 type sweep[K, V comparable] struct {
-	m    Map[K, V]
-	want func(*rows) map[K]V
+	m       Map[K, V]
+	compare comparison[K, V]
 
-	progress
-}
-
-// progress says how far a sweep has come.
-type progress struct {
 	cursor scanCursor
-	right  []uint64 // hashes of the keys of correct rows
+	begun  bool
 }
 
-func (w *sweep[K, V]) step(ctx context.Context, s *Syncer) (bool, error) {
-	return walk(ctx, s, w.m, &w.progress,
-		func(r *rows) int { return len(w.want(r)) },
-		func(r *rows, k K) (V, bool) { v, ok := w.want(r)[k]; return v, ok })
-}
-
-// prefixSweep compares one of the two maps that contain the ipcache.
-type prefixSweep[K comparable] struct {
-	m      Map[K, abi.IPCacheValue]
-	prefix func(K) prefix
-	count  func(*prefixRows) int // how many rows are in this map
-
-	progress
-}
-
-func (w *prefixSweep[K]) step(ctx context.Context, s *Syncer) (bool, error) {
-	return walk(ctx, s, w.m, &w.progress,
-		func(r *rows) int { return w.count(r.prefixes) },
-		func(r *rows, k K) (abi.IPCacheValue, bool) { return r.prefixes.get(w.prefix(k)) })
-}
-
-// walk does one pass over one map.
-func walk[K, V comparable](ctx context.Context, s *Syncer, m Map[K, V], p *progress, count func(*rows) int, want func(*rows, K) (V, bool)) (differs bool, err error) {
-	restart := func() {
-		*p = progress{scanCursor{size: p.cursor.size}, p.right[:0]}
-		if n, ok := m.(*noted[K, V]); ok {
-			n.begin()
-		}
-	}
-	if len(p.right) == 0 {
-		restart()
-	}
-	budget := 0 // rows to read in this pass; counting all rows of a map may take long
+func (w *sweep[K, V]) step(ctx context.Context, s *Syncer) (differs bool, err error) {
+	budget := 0 // rows to read in this pass
 	for done := 0; ; {
 		if err := ctx.Err(); err != nil {
 			return false, err
 		}
-		batch, end := 0, false
-		err := s.withRows(func(have *rows) error {
-			wrong := 0
-			look := func(keys []K, values []V) {
-				batch = len(keys)
-				for i, k := range keys {
-					if v, ok := want(have, k); ok && v == values[i] {
-						p.right = append(p.right, maphash.Comparable(seed, k))
-					} else {
-						wrong++
-					}
-				}
-			}
-			var err error
-			if end, err = scan(ctx, m, &p.cursor, look); err != nil {
-				return err
-			}
-			if wrong > 0 {
-				differs = true
-			}
-			if end && !differs && lacksRows(m, p, have, count, want) {
-				differs, err = mapDiffers(ctx, m, have, count, want)
+		end := false
+		err := s.withRows(func(have *rows) (err error) {
+			if !w.begun {
+				w.begin()
 			}
 			if budget == 0 {
-				budget = min(max(sweepRows, count(have)/sweepPasses+1), mostSweepRows)
+				budget = rowsOfPass(w.compare.count(have))
+			}
+			end, err = scan(ctx, w.m, &w.cursor, func(keys []K, values []V) {
+				done += len(keys)
+				differs = w.compare.batch(have, keys, values) || differs
+			})
+			if err == nil && end && !differs {
+				written, known := w.written()
+				differs = !known || w.compare.end(have, written)
 			}
 			return err
 		})
-		done += batch
+		if err != nil || differs || end {
+			w.begun = false
+		}
 		switch {
 		case errors.Is(err, errUnknown):
-			restart()
 			return false, nil
 		case errors.Is(err, errRestart):
-			restart()
-			continue
-		case err != nil || differs || end:
-			restart()
+		case err != nil || differs || end || done >= budget:
 			return differs, err
-		case done >= budget:
-			return false, nil
 		}
 	}
 }
 
+// rowsOfPass returns after how many rows a pass ends, for a map with count rows.
+func rowsOfPass(count int) int {
+	if count <= sweepRows {
+		return sweepRows + 1
+	}
+	return min(count/sweepPasses+1, mostSweepRows)
+}
+
+func (w *sweep[K, V]) begin() {
+	w.begun, w.cursor.at = true, ebpf.MapBatchCursor{}
+	w.compare.begin()
+	if n, ok := w.m.(*noted[K, V]); ok {
+		n.begin()
+	}
+}
+
+// written returns the rows that the Syncer has written in this sweep; false: there were too many.
+func (w *sweep[K, V]) written() (map[K]struct{}, bool) {
+	if n, ok := w.m.(*noted[K, V]); ok {
+		return n.since()
+	}
+	return nil, true
+}
+
 var seed = maphash.MakeSeed()
 
-// lacksRows reports, at the end of a sweep, whether rows are missing in the map. Those that were
-// written during the sweep may have been read or not, so it leaves them to the next one.
-func lacksRows[K, V comparable](m Map[K, V], p *progress, have *rows, count func(*rows) int, want func(*rows, K) (V, bool)) bool {
-	missing := count(have) - len(p.right)
-	n, ok := m.(*noted[K, V])
-	if !ok {
-		return missing != 0
+// byRow looks up each row. At the end, the number of rows shows whether some are missing.
+type byRow[K, V comparable] struct {
+	want  func(*rows) map[K]V
+	right []uint64 // hashes of the keys of correct rows
+}
+
+func sweepByRow[K, V comparable](m Map[K, V], want func(*rows) map[K]V) sweeper {
+	return &sweep[K, V]{m: m, compare: &byRow[K, V]{want: want}}
+}
+
+func (c *byRow[K, V]) count(have *rows) int { return len(c.want(have)) }
+
+func (c *byRow[K, V]) begin() { c.right = c.right[:0] }
+
+func (c *byRow[K, V]) batch(have *rows, keys []K, values []V) bool {
+	want := c.want(have)
+	for i, k := range keys {
+		if v, ok := want[k]; !ok || v != values[i] {
+			return true
+		}
+		c.right = append(c.right, maphash.Comparable(seed, k))
 	}
-	written, ok := n.since()
-	if !ok {
-		return true // perhaps
-	}
-	hashes := make(map[uint64]struct{}, len(written))
+	return false
+}
+
+func (c *byRow[K, V]) end(have *rows, written map[K]struct{}) bool {
+	want := c.want(have)
+	missing := len(want) - len(c.right)
 	for k := range written {
-		hashes[maphash.Comparable(seed, k)] = struct{}{}
-		if _, ok := want(have, k); ok {
+		if _, ok := want[k]; ok {
 			missing--
 		}
 	}
-	if len(hashes) > 0 {
-		for _, h := range p.right {
-			if _, ok := hashes[h]; ok {
-				missing++
-			}
+	hashes := hashesOf(written)
+	for _, h := range c.right {
+		if _, ok := hashes[h]; ok {
+			missing++
 		}
 	}
 	return missing != 0
+}
+
+func hashesOf[K comparable](keys map[K]struct{}) map[uint64]struct{} {
+	hashes := make(map[uint64]struct{}, len(keys))
+	for k := range keys {
+		hashes[maphash.Comparable(seed, k)] = struct{}{}
+	}
+	return hashes
+}
+
+// bySum compares one of the two maps of the ipcache by the sum of its rows' hashes. To look
+// up each row in the tree of a large cluster would take five times as long as to read it.
+type bySum[K comparable] struct {
+	prefix func(K) prefix
+	exact  bool // this is the exact map, not the trie
+	read   []hashedRow
+}
+
+// hashedRow has the hashes of a row's key, and of the whole row.
+type hashedRow struct{ key, row uint64 }
+
+func sweepBySum[K comparable](m Map[K, abi.IPCacheValue], exact bool, prefix func(K) prefix) sweeper {
+	return &sweep[K, abi.IPCacheValue]{m: m, compare: &bySum[K]{prefix: prefix, exact: exact}}
+}
+
+func (c *bySum[K]) count(have *rows) int {
+	exact, trie := have.prefixes.count()
+	if c.exact {
+		return exact
+	}
+	return trie
+}
+
+func (c *bySum[K]) begin() { c.read = c.read[:0] }
+
+func (c *bySum[K]) batch(_ *rows, keys []K, values []abi.IPCacheValue) bool {
+	for i, k := range keys {
+		c.read = append(c.read, hashedRow{maphash.Comparable(seed, k), hashOf(c.prefix(k), values[i])})
+	}
+	return false
+}
+
+func (c *bySum[K]) end(have *rows, written map[K]struct{}) bool {
+	sums := have.prefixes.sum()
+	rest := sums.trie
+	if c.exact {
+		rest = sums.exact
+	}
+	for k := range written {
+		if v, ok := have.prefixes.get(c.prefix(k)); ok {
+			rest -= hashOf(c.prefix(k), v)
+		}
+	}
+	hashes := hashesOf(written)
+	for _, r := range c.read {
+		if _, ok := hashes[r.key]; !ok {
+			rest -= r.row
+		}
+	}
+	return rest != 0
 }
 
 // scan reads a scanner in steps, and any other map at once.
@@ -267,20 +323,6 @@ func scan[K, V comparable](ctx context.Context, m Map[K, V], cursor *scanCursor,
 		fn([]K{k}, []V{v})
 	}
 	return true, nil
-}
-
-func mapDiffers[K, V comparable](ctx context.Context, m Map[K, V], have *rows, count func(*rows) int, want func(*rows, K) (V, bool)) (bool, error) {
-	right, wrong := 0, 0
-	err := readAll(ctx, m, func() { right, wrong = 0, 0 }, func(keys []K, values []V) {
-		for i, k := range keys {
-			if v, ok := want(have, k); ok && v == values[i] {
-				right++
-			} else {
-				wrong++
-			}
-		}
-	})
-	return wrong > 0 || right != count(have), err
 }
 
 // readAll calls fn for all rows of a map, in batches. fn must not keep the slices. It calls

@@ -592,3 +592,61 @@ func TestEveryRowIsComparedWithinTheBound(t *testing.T) {
 		}
 	}
 }
+
+// The ipcache is compared by sums. The Syncer's own writes must not look like drift, and must not hide it.
+func TestSumsFindEveryChangedPrefix(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, nil)
+	w.add("a")
+	w.apply(rule{pod: "a", direction: abi.Ingress, peer: "any"})
+	key := func(i int) abi.IPCacheKey {
+		return abi.IPCacheKey{Addr: abi.AddrFrom(netip.AddrFrom4([4]byte{11, byte(i >> 16), byte(i >> 8), byte(i)}))}
+	}
+	have, m := w.syncer.have, w.syncer.maps.IPCache
+	put := func(i int, v abi.IPCacheValue) {
+		_, err := m.Put([]abi.IPCacheKey{key(i)}, []abi.IPCacheValue{v})
+		w.check(err)
+		have.prefixes.set(prefix{PrefixLen: fullLength, Addr: key(i).Addr}, v)
+	}
+	const rows = 20_000
+	for i := range rows {
+		put(i, abi.IPCacheValue{Peer: uint64(i)})
+	}
+	sweep := sweepBySum(m, true, func(k abi.IPCacheKey) prefix { return prefix{PrefixLen: fullLength, Addr: k.Addr} })
+	changes := 100
+	differs := func() bool {
+		for range 2 * sweepPasses {
+			changes += 2
+			put(rows+changes, abi.IPCacheValue{Peer: 1})
+			put(changes, abi.IPCacheValue{Peer: 2})
+			w.check(m.Delete([]abi.IPCacheKey{key(changes + 1)}))
+			have.prefixes.remove(prefix{PrefixLen: fullLength, Addr: key(changes + 1).Addr})
+			differs, err := sweep.step(t.Context(), w.syncer)
+			if w.check(err); differs {
+				return true
+			}
+		}
+		return false
+	}
+	kernel := w.objs.IPCache
+	for name, damage := range map[string]func() error{
+		"deleted": func() error { return kernel.Delete(key(1)) },
+		"edited":  func() error { return kernel.Put(key(1), abi.IPCacheValue{Peer: 1, Ifindex: 9}) },
+		"added":   func() error { return kernel.Put(key(9*rows), abi.IPCacheValue{}) },
+		"swapped": func() error {
+			return errors.Join(kernel.Put(key(1), abi.IPCacheValue{Peer: 2}), kernel.Put(key(2), abi.IPCacheValue{Peer: 1}))
+		},
+	} {
+		if differs() {
+			t.Fatal("the Syncer's own writes look like drift")
+		}
+		if w.check(damage()); !differs() {
+			t.Errorf("%s: was not found", name)
+		}
+		put(1, abi.IPCacheValue{Peer: 1})
+		put(2, abi.IPCacheValue{Peer: 2})
+		put(9*rows, abi.IPCacheValue{})
+		w.check(m.Delete([]abi.IPCacheKey{key(9 * rows)}))
+		have.prefixes.remove(prefix{PrefixLen: fullLength, Addr: key(9 * rows).Addr})
+	}
+}

@@ -6,7 +6,7 @@ import (
 	"sync"
 )
 
-// noted is a Map that remembers which rows were written during a sweep; see walk.
+// noted is a Map that remembers which rows were written during a sweep; see comparison.
 type noted[K, V comparable] struct {
 	Map[K, V]
 	mu      sync.Mutex

@@ -60,11 +60,12 @@ func (m *BytesMap) Rows(ctx context.Context) (map[string]string, error) {
 
 // scan implements scanner.
 func (m *BytesMap) scan(cursor *scanCursor, fn func(keys, values []string)) (end bool, err error) {
-	size := cursor.sizeFor(m.m)
-	keys, values := reflect.MakeSlice(m.keys, size, size), reflect.MakeSlice(m.values, size, size)
-	n, err := m.m.BatchLookup(&cursor.at, keys.Interface(), values.Interface(), nil)
+	if size := cursor.sizeFor(m.m); cursor.keys == nil {
+		cursor.keys, cursor.values = reflect.MakeSlice(m.keys, size, size).Interface(), reflect.MakeSlice(m.values, size, size).Interface()
+	}
+	n, err := m.m.BatchLookup(&cursor.at, cursor.keys, cursor.values, nil)
 	if end, err = cursor.after(m.name, err); err == nil {
-		fn(stringsOf(keys, n), stringsOf(values, n))
+		fn(stringsOf(reflect.ValueOf(cursor.keys), n), stringsOf(reflect.ValueOf(cursor.values), n))
 	}
 	return end, err
 }

@@ -2,6 +2,7 @@ package dataplane
 
 import (
 	"context"
+	"hash/maphash"
 	"iter"
 	"slices"
 
@@ -19,6 +20,34 @@ type prefixRows struct {
 	other   map[prefix]abi.IPCacheValue // rows that the table does not have, or has with another value
 	missing map[prefix]struct{}         // rows that only the table has
 	lengths [fullLength + 1]int         // number of rows, by the length of the prefix
+	sums    *prefixSums                 // nil until somebody asks for them
+}
+
+// prefixSums has the sums of all rows' hashes, for the exact map and for the trie. The order
+// of the rows does not change a sum.
+type prefixSums struct{ exact, trie uint64 }
+
+// of returns the sum to which a row belongs.
+func (s *prefixSums) of(p prefix) *uint64 {
+	if p.PrefixLen == fullLength {
+		return &s.exact
+	}
+	return &s.trie
+}
+
+// hashOf returns the hash of a row. Its seed is random, so nobody can choose wrong rows that
+// have the right sum.
+func hashOf(p prefix, v abi.IPCacheValue) uint64 { return maphash.Comparable(seed, prefixRow{p, v}) }
+
+// sum returns the sums. The first call reads all rows; from then on, set and remove update them.
+func (r *prefixRows) sum() prefixSums {
+	if r.sums == nil {
+		r.sums = new(prefixSums)
+		for p, v := range r.all() {
+			*r.sums.of(p) += hashOf(p, v)
+		}
+	}
+	return *r.sums
 }
 
 // newPrefixRows returns the rows of a table.
@@ -70,17 +99,29 @@ func (r *prefixRows) count() (exact, trie int) {
 }
 
 func (r *prefixRows) set(p prefix, v abi.IPCacheValue) {
-	if _, ok := r.get(p); !ok {
+	old, had := r.get(p)
+	if !had {
 		r.lengths[p.PrefixLen]++
+	}
+	if r.sums != nil {
+		*r.sums.of(p) += hashOf(p, v)
+		if had {
+			*r.sums.of(p) -= hashOf(p, old)
+		}
 	}
 	r.store(p, v, true)
 }
 
 func (r *prefixRows) remove(p prefix) {
-	if _, ok := r.get(p); ok {
-		r.lengths[p.PrefixLen]--
-		r.store(p, abi.IPCacheValue{}, false)
+	old, had := r.get(p)
+	if !had {
+		return
 	}
+	r.lengths[p.PrefixLen]--
+	if r.sums != nil {
+		*r.sums.of(p) -= hashOf(p, old)
+	}
+	r.store(p, abi.IPCacheValue{}, false)
 }
 
 // store notes how a row differs from the table.

@@ -117,6 +117,9 @@ func TestDeltasKeepTheOrderAndTheEnd(t *testing.T) {
 			if p := s.have.prefixes; p.table != &next.IPCache || p.lengths != kernel.prefixes.lengths || len(p.other) > 2*len(nextBind) || len(p.missing) > 0 {
 				t.Fatalf("prefixes %+v, want lengths %v", p, kernel.prefixes.lengths)
 			}
+			if got, want := s.have.prefixes.sum(), kernel.prefixes.sum(); got != want {
+				t.Fatalf("sums of the prefixes %v, want %v", got, want)
+			}
 			if s.held.tables != next || !maps.Equal(s.held.bind, nextBind) {
 				t.Fatalf("held %+v, want the newest tables and %v", s.held, nextBind)
 			}
