@@ -86,6 +86,10 @@ type Dataplane struct {
 	// noDirectRoutes: the host has no route from routeDirectly. noTunnelRule: it has no
 	// rule from routeMarked.
 	noDirectRoutes, noTunnelRule bool
+	// news is told by Watch about changes of the host. routed is from the last comparison of the routes to
+	// other nodes.
+	news   hostNews
+	routed routesCompared
 
 	mu   sync.Mutex
 	bind map[uint32]int // the interfaces of the last Sync

@@ -7,10 +7,12 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/cilium/ebpf"
 	"github.com/cilium/ebpf/asm"
@@ -22,6 +24,7 @@ import (
 	"github.com/varve-net/varve/bpf"
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/internal/testns"
+	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/projections"
 )
 
@@ -648,5 +651,46 @@ func TestSumsFindEveryChangedPrefix(t *testing.T) {
 		put(9*rows, abi.IPCacheValue{})
 		w.check(m.Delete([]abi.IPCacheKey{key(9 * rows)}))
 		have.prefixes.remove(prefix{PrefixLen: fullLength, Addr: key(9 * rows).Addr})
+	}
+}
+
+func TestRoutesToNodesAreReadOnlyAfterNews(t *testing.T) {
+	t.Parallel()
+	w := &driftWorld{world: newWorld(t, nil)}
+	w.wire(newNS(t, "outside"), "uplink", outsideNet)
+	o := Overlay{
+		Port: 8472, Addresses: []netip.Addr{outsideNet.Addr().Next()}, Gateway4: gateways.Gateway4,
+		Ranges: []netip.Prefix{netip.MustParsePrefix("10.78.0.0/24")},
+	}
+	ctx, stop := context.WithTimeout(t.Context(), routesEvery/2)
+	watched := make(chan error, 1)
+	go func() { watched <- w.Watch(ctx, func() {}) }()
+	defer func() { stop(); w.check(<-watched) }()
+	// until repeats the check until done returns true. read says whether the check has read the routes.
+	until := func(what string, done func(found []Drift, read bool) bool) {
+		t.Helper()
+		for range timing.Every(ctx, time.Millisecond) {
+			before := w.routed.at
+			found, _, err := w.EnsureOverlay(ctx, o)
+			if w.check(err); done(found, w.routed.at != before) {
+				return
+			}
+		}
+		t.Fatal("never:", what)
+	}
+	for _, damage := range []string{
+		"route del 10.78.0.0/24", "route replace 10.78.0.0/24 dev uplink", "route add 10.79.0.0/24 dev " + OverlayDevice + " proto static",
+		"link set " + OverlayDevice + " down", // the kernel does not announce that the route goes with it
+	} {
+		until("a check leaves out the routes", func(_ []Drift, read bool) bool { return !read })
+		w.ip(strings.Fields(damage)...)
+		until("repaired: "+damage, func(found []Drift, _ bool) bool {
+			return slices.ContainsFunc(found, func(d Drift) bool { return d.Kind == DriftRoute })
+		})
+	}
+	until("a check leaves out the routes", func(_ []Drift, read bool) bool { return !read })
+	o.Ranges = []netip.Prefix{o.Ranges[0], netip.MustParsePrefix("10.78.1.0/24")}
+	if found, _, err := w.EnsureOverlay(ctx, o); err != nil || len(found) != 1 {
+		t.Errorf("a new range: %v, %v", found, err)
 	}
 }

@@ -3,6 +3,7 @@ package dataplane
 import (
 	"context"
 	"fmt"
+	"sync/atomic"
 
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netns"
@@ -12,10 +13,16 @@ import (
 // watchBuffer limits how many messages of the kernel can wait for Watch.
 const watchBuffer = 256
 
+// hostNews counts the kernel's messages after which routes or neighbours may differ.
+type hostNews struct {
+	watching atomic.Bool // Watch gets all messages
+	count    atomic.Uint64
+}
+
 // Watch calls changed whenever the node loses an interface, an address, a route or a
 // neighbour, and when an interface changes. It returns nil when ctx ends. It returns an
 // error if it cannot follow the kernel's messages any more, for example because there were
-// too many at once.
+// too many at once. Only one call may run at a time.
 func (d *Dataplane) Watch(ctx context.Context, changed func()) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -53,6 +60,9 @@ func (d *Dataplane) Watch(ctx context.Context, changed func()) error {
 			return fmt.Errorf("follow %s: %w", what, err)
 		}
 	}
+	d.news.count.Add(1) // for all that has happened while nobody watched
+	d.news.watching.Store(true)
+	defer d.news.watching.Store(false)
 	for {
 		var news, open bool
 		select {
@@ -64,6 +74,7 @@ func (d *Dataplane) Watch(ctx context.Context, changed func()) error {
 			news, open = !a.NewAddr, ok
 		case r, ok := <-routes:
 			news, open = r.Type == unix.RTM_DELROUTE, ok
+			d.news.count.Add(1) // a new route may have replaced one of ours
 		case n, ok := <-neighbours:
 			news, open = n.Type == unix.RTM_DELNEIGH, ok
 		}
@@ -74,6 +85,7 @@ func (d *Dataplane) Watch(ctx context.Context, changed func()) error {
 			return fmt.Errorf("network namespace %s: the kernel's messages were lost", d.node.path)
 		}
 		if news {
+			d.news.count.Add(1)
 			changed()
 		}
 	}

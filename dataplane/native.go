@@ -98,8 +98,9 @@ func (d *Dataplane) attachNative(links []int) error {
 
 // routeDirectly corrects the routes to the nodes of this segment. It also makes the kernel
 // keep their MAC addresses up to date, because the programs use them to recognize the
-// sender. Ranges of other nodes go through the tunnel.
-func (d *Dataplane) routeDirectly(ctx context.Context, o *Overlay, u underlay) (changed []Drift, err error) {
+// sender. Ranges of other nodes go through the tunnel: it adds them to o.Ranges. Without
+// compare, that is all it does.
+func (d *Dataplane) routeDirectly(ctx context.Context, o *Overlay, u underlay, compare bool) (changed []Drift, err error) {
 	if len(o.Direct) == 0 && d.noDirectRoutes {
 		return nil, nil
 	}
@@ -108,7 +109,6 @@ func (d *Dataplane) routeDirectly(ctx context.Context, o *Overlay, u underlay) (
 		via  netip.Addr
 	}
 	want := map[netip.Prefix]hop{}
-	var hops []hop
 	o.Ranges = slices.Clone(o.Ranges)
 	for _, n := range o.Direct {
 		for _, r := range n.Ranges {
@@ -117,12 +117,17 @@ func (d *Dataplane) routeDirectly(ctx context.Context, o *Overlay, u underlay) (
 				o.Ranges = append(o.Ranges, r)
 				continue
 			}
-			h := hop{u.linkTo(n.Addresses[i]), n.Addresses[i]}
-			want[r.Masked()] = h
-			if !slices.Contains(hops, h) {
-				hops = append(hops, h)
+			if compare {
+				want[r.Masked()] = hop{u.linkTo(n.Addresses[i]), n.Addresses[i]}
 			}
 		}
+	}
+	if !compare {
+		return nil, nil
+	}
+	hops := map[hop]bool{}
+	for _, h := range want {
+		hops[h] = true
 	}
 	note := func(r netip.Prefix, what string) {
 		changed = append(changed, Drift{Kind: DriftRoute, Object: "range " + r.String(), What: what})
@@ -146,7 +151,7 @@ func (d *Dataplane) routeDirectly(ctx context.Context, o *Overlay, u underlay) (
 		}
 	}
 	if err := d.keepNeighbours(ctx, func(yield func(int, netip.Addr) bool) {
-		for _, h := range hops {
+		for h := range hops {
 			if !yield(h.link, h.via) {
 				return
 			}

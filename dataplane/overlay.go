@@ -8,7 +8,9 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"reflect"
 	"slices"
+	"time"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
@@ -65,9 +67,28 @@ const nativeRoutes = 'v'
 // addresses.
 var overlayHop = map[bool]net.IP{true: net.IPv4(169, 254, 86, 86).To4(), false: net.ParseIP("fe80::7661:7276")}
 
+// routesEvery is how often the routes to other nodes are compared if the kernel announces no
+// change.
+const routesEvery = time.Minute
+
+// routesCompared says when the routes to other nodes were compared, and with what. A large
+// cluster has ten thousand of them, which are too many to read at each check for drift.
+type routesCompared struct {
+	overlay Overlay
+	between underlay
+	news    uint64 // hostNews.count before the comparison
+	at      time.Time
+}
+
+// holds reports whether a new comparison would have the same result.
+func (c *routesCompared) holds(now *routesCompared) bool {
+	return c.news == now.news && now.at.Sub(c.at) < routesEvery && reflect.DeepEqual(c.overlay, now.overlay) && reflect.DeepEqual(c.between, now.between)
+}
+
 // EnsureOverlay sets up the tunnel, or removes it if there are no ranges. It returns what
 // it has changed. mtu is the size of a packet that fits into the tunnel; 0: there is no
 // tunnel. When it returns, the routes are in place. They are removed with their ranges.
+// While Watch runs, it reads the routes only after the kernel has announced a change.
 func (d *Dataplane) EnsureOverlay(ctx context.Context, o Overlay) (changed []Drift, mtu int, err error) {
 	device, err := d.node.link(OverlayDevice)
 	if err != nil {
@@ -86,7 +107,12 @@ func (d *Dataplane) EnsureOverlay(ctx context.Context, o Overlay) (changed []Dri
 	if mtu = between.tunnelMTU; o.Encrypted {
 		mtu = max(encrypted(mtu), 1280)
 	}
-	direct, err := d.routeDirectly(ctx, &o, between)
+	now := routesCompared{overlay: o, between: between, news: d.news.count.Load(), at: time.Now()}
+	compare := device == nil || !d.news.watching.Load() || !d.routed.holds(&now)
+	if compare {
+		d.routed = routesCompared{}
+	}
+	direct, err := d.routeDirectly(ctx, &o, between, compare)
 	changed = append(changed, direct...)
 	if err != nil {
 		return changed, 0, err
@@ -129,10 +155,13 @@ func (d *Dataplane) EnsureOverlay(ctx context.Context, o Overlay) (changed []Dri
 	if err := d.addressOverlay(device, o.Gateway4); err != nil {
 		return changed, mtu, err
 	}
-	routes, err := d.routeOverlay(ctx, device, o)
-	changed = append(changed, routes...)
-	if err != nil {
-		return changed, mtu, err
+	if compare || len(changed) > 0 { // a repaired device may have lost its routes
+		routes, err := d.routeOverlay(ctx, device, o)
+		if changed = append(changed, routes...); err != nil {
+			d.routed = routesCompared{}
+			return changed, mtu, err
+		}
+		d.routed = now
 	}
 	marked, err := d.routeMarked(ctx, device, o)
 	if len(o.Ranges) == 0 {
@@ -144,7 +173,8 @@ func (d *Dataplane) EnsureOverlay(ctx context.Context, o Overlay) (changed []Dri
 // removeOverlay removes the tunnel. Before that, it makes sure that no packets are sent
 // there any more.
 func (d *Dataplane) removeOverlay(ctx context.Context, device netlink.Link, o Overlay) error {
-	if _, err := d.routeDirectly(ctx, &Overlay{}, underlay{}); err != nil {
+	d.routed = routesCompared{}
+	if _, err := d.routeDirectly(ctx, &Overlay{}, underlay{}, true); err != nil {
 		return err
 	}
 	if _, err := d.routeMarked(ctx, nil, Overlay{Gateway4: o.Gateway4, Gateway6: o.Gateway6}); err != nil {
