@@ -1,7 +1,6 @@
 package agent
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -97,9 +96,9 @@ func (r *reach) run(ctx context.Context) {
 	defer t.Stop()
 	var seen log.Revision
 	for last := (time.Time{}); ; {
-		// Searching all endpoints of a large cluster is too expensive to do after each event.
-		if view := r.view(); view.Revision() != seen && (r.stale.Swap(false) || time.Since(last) >= probeEvery) {
+		if view := r.view(); view.Revision() != seen && time.Since(last) >= r.followPause() {
 			seen, last = view.Revision(), time.Now()
+			r.stale.Store(false)
 			r.follow(view)
 		}
 		for name, at := range r.take(time.Now()) {
@@ -111,6 +110,18 @@ func (r *reach) run(ctx context.Context) {
 		case <-t.C:
 		}
 	}
+}
+
+// followPause returns the least time between two calls of follow, which searches all endpoints of the cluster.
+// That is as long as it takes to probe all nodes, and a fifth of it if a probed endpoint no longer exists.
+func (r *reach) followPause() time.Duration {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	round := time.Duration(len(r.nodes)/probesAtOnce) * time.Second
+	if r.stale.Load() {
+		return round / 5
+	}
+	return max(probeEvery, round)
 }
 
 // follow chooses the addresses to probe.
@@ -306,38 +317,40 @@ func (r *reach) counts() map[string][3]int {
 
 // check names the nodes that do not answer. It never fails, because the reason may be on the other nodes.
 func (r *reach) check(context.Context) (string, error) {
-	var all, fine int
-	var slowest *varvev1.ReachedNode
-	var lost []string
-	for _, x := range r.report() {
-		all++
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	all, fine := len(r.nodes), 0
+	var slowest string
+	var lost []string // names of nodes
+	for name, x := range r.nodes {
 		switch {
-		case x.Host.Sent < 2 && !x.Host.Reached:
-			continue
-		case !x.Host.Reached:
-			lost = append(lost, "node "+x.Node)
-			continue
-		case x.Endpoint != nil && x.Endpoint.Sent > 1 && !x.Endpoint.Reached:
-			lost = append(lost, fmt.Sprintf("endpoint %s of node %s", x.Endpoint.Endpoint, x.Node))
-			continue
-		}
-		fine++
-		if slowest == nil || cmp.Less(slowest.Host.LatencyNs, x.Host.LatencyNs) {
-			slowest = x
+		case x.host.sent < 2 && !x.host.works():
+		case !x.host.works(), x.endpoint.sent > 1 && !x.endpoint.works():
+			lost = append(lost, name)
+		default:
+			if fine++; slowest == "" || r.nodes[slowest].host.latency < x.host.latency {
+				slowest = name
+			}
 		}
 	}
 	if all == 0 {
 		return "there is no other node", nil
 	}
 	text := fmt.Sprintf("%d of %d other nodes answer", fine, all)
-	if slowest != nil {
-		text += fmt.Sprintf(", the slowest (%s) in %s", slowest.Node, time.Duration(slowest.Host.LatencyNs).Round(10*time.Microsecond))
+	if slowest != "" {
+		text += fmt.Sprintf(", the slowest (%s) in %s", slowest, r.nodes[slowest].host.latency.Round(10*time.Microsecond))
 	}
 	if len(lost) > 0 {
 		const most = 8
+		slices.Sort(lost)
 		more := ""
 		if n := len(lost) - most; n > 0 {
 			lost, more = lost[:most], fmt.Sprintf(" and %d more", n)
+		}
+		for i, name := range lost {
+			if lost[i] = "node " + name; r.nodes[name].host.works() {
+				lost[i] = fmt.Sprintf("endpoint %s of node %s", r.nodes[name].endpoint.of, name)
+			}
 		}
 		text += "; no answer from " + strings.Join(lost, ", ") + more
 	}

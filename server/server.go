@@ -29,6 +29,7 @@ import (
 	"github.com/varve-net/varve/audit"
 	"github.com/varve-net/varve/cluster/trust"
 	"github.com/varve-net/varve/dataplane"
+	"github.com/varve-net/varve/endpoint"
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/integrations/hubble"
 	"github.com/varve-net/varve/integrations/hubble/observer/observerconnect"
@@ -128,6 +129,7 @@ type Config struct {
 type Server struct {
 	Config
 	auditor   *audit.Auditor
+	local     *endpoint.Local
 	http      *http.Server
 	handler   http.Handler // handles requests after the authentication
 	auth      authenticator
@@ -139,7 +141,7 @@ type Server struct {
 
 // New makes a server that is ready to Serve.
 func New(cfg Config) *Server {
-	s := &Server{Config: cfg, auditor: &audit.Auditor{Past: cfg.Past}}
+	s := &Server{Config: cfg, auditor: &audit.Auditor{Past: cfg.Past}, local: endpoint.NewLocal(cfg.Node)}
 	mux := http.NewServeMux()
 	opts := connect.WithHandlerOptions(
 		connect.WithReadMaxBytes(4*maxRequestBytes), // after decompression; limitMessages has the other limits

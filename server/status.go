@@ -90,10 +90,8 @@ func (s agentService) status(ctx context.Context, verify bool, view fsm.View, ta
 	for range view.Policies() {
 		resp.Policies++
 	}
-	for ep := range view.Endpoints() {
-		if ep.Node == s.Node {
-			resp.Endpoints++
-		}
+	for range s.local.Of(view) {
+		resp.Endpoints++
 	}
 	if tables != nil {
 		resp.AppliedRevision = uint64(tables.Revision)
@@ -239,10 +237,7 @@ func (s agentService) checkEndpoints(view fsm.View) func(context.Context) (strin
 	return func(context.Context) (string, error) {
 		var ready, bad int
 		var first string
-		for ep := range view.Endpoints() {
-			if ep.Node != s.Node {
-				continue
-			}
+		for _, ep := range s.local.Of(view) {
 			if state := s.Endpoints.State(ep.Ref); state == "ready" {
 				ready++
 			} else if bad++; bad == 1 {
