@@ -120,8 +120,10 @@ type Stats struct {
 // Total returns the number of rows that were added, updated or deleted in all maps.
 func (s *Stats) Total() int {
 	n := 0
-	for _, c := range s.ByMap() {
-		n += c.Added + c.Updated + c.Deleted
+	for _, all := range [][]Changes{{s.IPCache, s.IPCacheLPM, s.Endpoints, s.Classes, s.Policy}, s.Plain} {
+		for _, c := range all {
+			n += c.Added + c.Updated + c.Deleted
+		}
 	}
 	return n
 }

@@ -94,7 +94,7 @@ type Metrics struct {
 	encryptionErrors  *prometheus.CounterVec // error
 
 	rounds rounds
-	rows   atomic.Pointer[projections.Need] // rows in each map after the last write; nil before the first
+	rows   atomic.Pointer[written] // nil before the first round
 
 	mu       sync.RWMutex
 	sources  *Sources // nil while the agent starts or stops
@@ -251,10 +251,21 @@ func (m *Metrics) ObserveRound(r Round) {
 			m.mapOps.WithLabelValues(name, opDelete, success).Add(float64(c.Deleted))
 		}
 	}
-	rows := r.Tables.Need()
-	rows[projections.EndpointMap.Name()] -= len(r.Stats.Unbound)
-	m.rows.Store(&rows)
+	m.rows.Store(&written{r.Tables, len(r.Stats.Unbound)})
 	m.rounds.ended(r.Revision, r.Ended)
+}
+
+// written is what the last round wrote. Its rows are counted at a scrape, since rounds are far more frequent.
+type written struct {
+	tables  *projections.Tables
+	unbound int // endpoints without a row
+}
+
+// count returns the number of rows in each map.
+func (w *written) count() projections.Need {
+	rows := w.tables.Need()
+	rows[projections.EndpointMap.Name()] -= w.unbound
+	return rows
 }
 
 // countUnfit counts the rows that did not fit into full maps. Several maps may be full at once.

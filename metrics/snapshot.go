@@ -208,9 +208,10 @@ func (s snapshot) Collect(ch chan<- prometheus.Metric) {
 	for state, n := range states(view, src, c.endpoints) {
 		gauge(descEndpointState, float64(n), state)
 	}
-	if rows := s.m.rows.Load(); rows != nil {
+	if written := s.m.rows.Load(); written != nil {
+		rows := written.count()
 		for name, capacity := range src.Datapath.Capacities() {
-			gauge(descPressure, float64((*rows)[name])/float64(capacity), name)
+			gauge(descPressure, float64(rows[name])/float64(capacity), name)
 		}
 	}
 	for _, use := range src.Datapath.MapUses() {

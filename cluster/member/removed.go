@@ -30,7 +30,7 @@ func (p *Peers) left(seen log.Revision) bool {
 	return seen >= now.Revision()
 }
 
-// dropPause is the pause between two searches for removed nodes while the log changes.
+// dropPause is the pause between two searches for removed nodes while nodes change.
 const dropPause = 50 * time.Millisecond
 
 // DropRemoved calls drop for each node that is removed from the cluster, to close its connections, until ctx
@@ -53,14 +53,14 @@ func DropRemoved(ctx context.Context, l *raftlog.Log, drop func(id string)) {
 				}
 			}
 			before = now
+			if !timing.Sleep(ctx, dropPause) {
+				return
+			}
 		}
 		seen = view
 		select {
 		case <-changed:
 		case <-ctx.Done():
-			return
-		}
-		if !timing.Sleep(ctx, dropPause) {
 			return
 		}
 	}
