@@ -57,6 +57,10 @@ type Publisher struct {
 	states      states
 	gate        gate
 
+	// Memory that send reuses, because each garbage collection delays appends.
+	batch  []log.Record
+	events []byte
+
 	stop    context.CancelFunc
 	working sync.WaitGroup
 }

@@ -1,7 +1,6 @@
 package stream
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"time"
@@ -125,15 +124,16 @@ func (p *Publisher) turn(ctx context.Context, g *group, head dueHead) error {
 // send sends the records up to last to a group.
 func (p *Publisher) send(ctx context.Context, g *group, last log.Revision) error {
 	for g.sent < last {
-		var batch []log.Record
-		size := 0
+		batch, events := p.batch[:0], p.events[:0]
 		err := p.log.ReadRecent(ctx, g.sent+1, last, func(r log.Record) error {
-			r.Event = bytes.Clone(r.Event)
-			if batch, size = append(batch, r), size+len(r.Event); size >= batchBytes {
+			events = append(events, r.Event...)
+			r.Event = events[len(events)-len(r.Event):]
+			if batch = append(batch, r); len(events) >= batchBytes {
 				return errEnough
 			}
 			return nil
 		})
+		p.batch, p.events = batch, events
 		if err != nil && !errors.Is(err, errEnough) {
 			return err
 		}
