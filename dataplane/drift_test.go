@@ -7,10 +7,12 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/cilium/ebpf"
 	"github.com/cilium/ebpf/asm"
@@ -22,6 +24,7 @@ import (
 	"github.com/varve-net/varve/bpf"
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/internal/testns"
+	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/projections"
 )
 
@@ -590,5 +593,104 @@ func TestEveryRowIsComparedWithinTheBound(t *testing.T) {
 			}
 			w.syncer.have = want // the state after the next Sync
 		}
+	}
+}
+
+// The ipcache is compared by sums. The Syncer's own writes must not look like drift, and must not hide it.
+func TestSumsFindEveryChangedPrefix(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, nil)
+	w.add("a")
+	w.apply(rule{pod: "a", direction: abi.Ingress, peer: "any"})
+	key := func(i int) abi.IPCacheKey {
+		return abi.IPCacheKey{Addr: abi.AddrFrom(netip.AddrFrom4([4]byte{11, byte(i >> 16), byte(i >> 8), byte(i)}))}
+	}
+	have, m := w.syncer.have, w.syncer.maps.IPCache
+	put := func(i int, v abi.IPCacheValue) {
+		_, err := m.Put([]abi.IPCacheKey{key(i)}, []abi.IPCacheValue{v})
+		w.check(err)
+		have.prefixes.set(prefix{PrefixLen: fullLength, Addr: key(i).Addr}, v)
+	}
+	const rows = 20_000
+	for i := range rows {
+		put(i, abi.IPCacheValue{Peer: uint64(i)})
+	}
+	sweep := sweepBySum(m, true, func(k abi.IPCacheKey) prefix { return prefix{PrefixLen: fullLength, Addr: k.Addr} })
+	changes := 100
+	differs := func() bool {
+		for range 2 * sweepPasses {
+			changes += 2
+			put(rows+changes, abi.IPCacheValue{Peer: 1})
+			put(changes, abi.IPCacheValue{Peer: 2})
+			w.check(m.Delete([]abi.IPCacheKey{key(changes + 1)}))
+			have.prefixes.remove(prefix{PrefixLen: fullLength, Addr: key(changes + 1).Addr})
+			differs, err := sweep.step(t.Context(), w.syncer)
+			if w.check(err); differs {
+				return true
+			}
+		}
+		return false
+	}
+	kernel := w.objs.IPCache
+	for name, damage := range map[string]func() error{
+		"deleted": func() error { return kernel.Delete(key(1)) },
+		"edited":  func() error { return kernel.Put(key(1), abi.IPCacheValue{Peer: 1, Ifindex: 9}) },
+		"added":   func() error { return kernel.Put(key(9*rows), abi.IPCacheValue{}) },
+		"swapped": func() error {
+			return errors.Join(kernel.Put(key(1), abi.IPCacheValue{Peer: 2}), kernel.Put(key(2), abi.IPCacheValue{Peer: 1}))
+		},
+	} {
+		if differs() {
+			t.Fatal("the Syncer's own writes look like drift")
+		}
+		if w.check(damage()); !differs() {
+			t.Errorf("%s: was not found", name)
+		}
+		put(1, abi.IPCacheValue{Peer: 1})
+		put(2, abi.IPCacheValue{Peer: 2})
+		put(9*rows, abi.IPCacheValue{})
+		w.check(m.Delete([]abi.IPCacheKey{key(9 * rows)}))
+		have.prefixes.remove(prefix{PrefixLen: fullLength, Addr: key(9 * rows).Addr})
+	}
+}
+
+func TestRoutesToNodesAreReadOnlyAfterNews(t *testing.T) {
+	t.Parallel()
+	w := &driftWorld{world: newWorld(t, nil)}
+	w.wire(newNS(t, "outside"), "uplink", outsideNet)
+	o := Overlay{
+		Port: 8472, Addresses: []netip.Addr{outsideNet.Addr().Next()}, Gateway4: gateways.Gateway4,
+		Ranges: []netip.Prefix{netip.MustParsePrefix("10.78.0.0/24")},
+	}
+	ctx, stop := context.WithTimeout(t.Context(), routesEvery/2)
+	watched := make(chan error, 1)
+	go func() { watched <- w.Watch(ctx, func() {}) }()
+	defer func() { stop(); w.check(<-watched) }()
+	// until repeats the check until done returns true. read says whether the check has read the routes.
+	until := func(what string, done func(found []Drift, read bool) bool) {
+		t.Helper()
+		for range timing.Every(ctx, time.Millisecond) {
+			before := w.routed.at
+			found, _, err := w.EnsureOverlay(ctx, o)
+			if w.check(err); done(found, w.routed.at != before) {
+				return
+			}
+		}
+		t.Fatal("never:", what)
+	}
+	for _, damage := range []string{
+		"route del 10.78.0.0/24", "route replace 10.78.0.0/24 dev uplink", "route add 10.79.0.0/24 dev " + OverlayDevice + " proto static",
+		"link set " + OverlayDevice + " down", // the kernel does not announce that the route goes with it
+	} {
+		until("a check leaves out the routes", func(_ []Drift, read bool) bool { return !read })
+		w.ip(strings.Fields(damage)...)
+		until("repaired: "+damage, func(found []Drift, _ bool) bool {
+			return slices.ContainsFunc(found, func(d Drift) bool { return d.Kind == DriftRoute })
+		})
+	}
+	until("a check leaves out the routes", func(_ []Drift, read bool) bool { return !read })
+	o.Ranges = []netip.Prefix{o.Ranges[0], netip.MustParsePrefix("10.78.1.0/24")}
+	if found, _, err := w.EnsureOverlay(ctx, o); err != nil || len(found) != 1 {
+		t.Errorf("a new range: %v, %v", found, err)
 	}
 }
