@@ -61,6 +61,7 @@ func (s *states) get(q stateRequest) (*encoded, error) {
 		if found, err = s.encode(q.Oldest); err != nil {
 			return nil, err
 		}
+		now = time.Now() // on a busy voter, encoding may take longer than stateFresh
 		found.made = now
 		s.kept = append(s.kept, found)
 	case q.Offset < 0 || q.Offset > len(found.data):
