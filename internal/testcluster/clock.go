@@ -6,7 +6,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"runtime"
 	"strings"
@@ -30,12 +29,19 @@ var shiftedClock = []byte{
 // SetClock sets the wall clock of the machine's agent ahead of the real time, or behind it. The clocks of all other
 // processes stay as they are. After a restart, the agent has the real time again.
 func (m *Machine) SetClock(ahead time.Duration) error {
-	err := m.setClock(int64(ahead / time.Second))
-	if err != nil {
-		return fmt.Errorf("clock of machine %s: %w", m.Name, err)
+	for limit := time.Now().Add(time.Minute); ; time.Sleep(10 * time.Millisecond) {
+		err := m.setClock(int64(ahead / time.Second))
+		if err == nil {
+			return nil
+		}
+		if !errors.Is(err, errStarting) || time.Now().After(limit) {
+			return fmt.Errorf("clock of machine %s: %w", m.Name, err)
+		}
 	}
-	return nil
 }
+
+// errStarting: the kernel has not loaded the agent's program yet, or Go has not looked for the clock yet.
+var errStarting = errors.New("the agent has not started")
 
 func (m *Machine) setClock(seconds int64) error {
 	if runtime.GOARCH != "amd64" {
@@ -60,6 +66,13 @@ func (m *Machine) setClock(seconds int64) error {
 		return errors.New("the end of the vDSO is in use")
 	}
 	function, err := clockPointer(m.Agent.Cmd.Path)
+	pointer := make([]byte, 8)
+	if err == nil {
+		_, err = memory.ReadAt(pointer, function)
+	}
+	if err == nil && binary.LittleEndian.Uint64(pointer) == 0 {
+		err = errStarting
+	}
 	if err == nil {
 		_, err = memory.WriteAt(code, at)
 	}
@@ -82,7 +95,7 @@ func (m *Machine) vdsoEnd() (end int64, err error) {
 			return end, err
 		}
 	}
-	return 0, io.ErrUnexpectedEOF
+	return 0, errStarting
 }
 
 var clockPointers sync.Map // by path, since a binary has 100,000 symbols
