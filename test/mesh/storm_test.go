@@ -57,16 +57,16 @@ func (s *side) each(do func(*testcluster.Machine) error) (err error) {
 	return err
 }
 
-// blow is a failure of a cluster.
-type blow struct {
+// cut is a failure of a cluster.
+type cut struct {
 	what  string
 	hangs bool // nobody in the cluster answers
 	begin func(s *side, others []*side) error
 	end   func(*side) error
 }
 
-// blows are the failures after which a cluster and the others cannot reach each other.
-var blows = []blow{
+// cuts are the failures after which a cluster and the others cannot reach each other.
+var cuts = []cut{
 	{"is cut off from", false, func(s *side, others []*side) error {
 		return errors.Join(s.lose(testcluster.In, others), s.lose(testcluster.Out, others))
 	}, loseNone},
@@ -294,25 +294,25 @@ func TestClustersLoseEachOther(t *testing.T) {
 				}
 			}
 		} else {
-			blow := blows[rnd.IntN(len(blows))]
-			if !blow.hangs {
+			cut := cuts[rnd.IntN(len(cuts))]
+			if !cut.hangs {
 				others = others[rnd.IntN(len(others)):]
 			}
-			t.Logf("%s %s %s %d others, the first is %s", time.Now().Format(time.StampMilli), victim.Name, blow.what, len(others), others[0].Name)
+			t.Logf("%s %s %s %d others, the first is %s", time.Now().Format(time.StampMilli), victim.Name, cut.what, len(others), others[0].Name)
 			concerned := slices.Clone(others)
-			if !blow.hangs {
+			if !cut.hangs {
 				concerned = append(concerned, victim)
 			}
 			victim.setCalm(false)
 			for _, s := range concerned {
 				s.setCalm(false)
 			}
-			if err := blow.begin(victim, others); err != nil {
+			if err := cut.begin(victim, others); err != nil {
 				t.Fatal(err)
 			}
 			for _, s := range others {
 				w.state(s.Machine, victim.Name, "silent")
-				if !blow.hangs {
+				if !cut.hangs {
 					w.state(victim.Machine, s.Name, "silent")
 				}
 			}
@@ -320,7 +320,7 @@ func TestClustersLoseEachOther(t *testing.T) {
 				w.settled(s)
 				s.setCalm(s != victim)
 			}
-			if !blow.hangs {
+			if !cut.hangs {
 				// The other clusters do not know this container yet when its first packet arrives.
 				newcomers++
 				name := fmt.Sprintf("new%d", newcomers)
@@ -329,7 +329,7 @@ func TestClustersLoseEachOther(t *testing.T) {
 				removals = append(removals, func() { stop(); w.ready(m); w.varve(m, "endpoint", "delete", name) })
 			}
 			serve()
-			if err := blow.end(victim); err != nil {
+			if err := cut.end(victim); err != nil {
 				t.Fatal(err)
 			}
 		}
