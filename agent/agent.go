@@ -80,6 +80,7 @@ func run(ctx context.Context, n *node) (err error) {
 		n.openPort,
 		n.loadKernel,
 		n.openLog,
+		n.openCouncil,
 		n.checkPast,
 		n.bindSocket, // before anything in the kernel changes, because this fails if another agent is running
 		n.openKernel,

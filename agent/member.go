@@ -303,12 +303,27 @@ func (n *node) replica(ctx context.Context, c raftlog.Config) (*raftlog.Log, err
 	return raftlog.Open(ctx, c)
 }
 
+// openCouncil makes the part that a voter needs as the leader. It must be there before the node describes itself,
+// because the other nodes may have an older version.
+func (n *node) openCouncil(context.Context) error {
+	earlier, err := member.KeepVocabulary(n.StateDir, n.Version, n.log.View())
+	if err != nil { // the agent must start with a full disk, too
+		n.Logger.Warn("during the next upgrade, this node may refuse events until the others have reported to it", "error", err)
+	}
+	if n.votes {
+		n.council.Store(&member.Council{
+			Log: n.log, Self: n.identity.ServerID, Version: n.Version, Earlier: earlier, Voters: n.Voters, Clock: &n.clock, Logger: n.Logger,
+		})
+	}
+	return nil
+}
+
 // admit checks each event that this node commits as the leader.
 func (n *node) admit(e *eventpb.Event) error {
 	if c := n.council.Load(); c != nil {
 		return c.Admit(e)
 	}
-	return nil // the node has just started, and only repeats its own earlier events
+	return nil // the log is still being opened
 }
 
 // raftTimeout is the time limit for a message between voters. Snapshots get more time, depending on their
@@ -448,12 +463,10 @@ func (n *node) openMembership(context.Context) error {
 	if err != nil {
 		return err
 	}
-	var council *member.Council
+	council := n.council.Load()
 	var clusters *mesh.Mesh
 	if n.votes {
-		council = &member.Council{Log: n.log, Self: n.identity.ServerID, Voters: n.Voters, Clock: &n.clock, Logger: n.Logger}
 		clusters = n.newMesh(council)
-		n.council.Store(council)
 	}
 	gate, err := n.newGate(council)
 	if err != nil {

@@ -63,6 +63,10 @@ type Council struct {
 	Clock  *Clock
 	Logger *slog.Logger
 
+	// Version is that of this node. Earlier says what other versions can read: see KeepVocabulary.
+	Version string
+	Earlier map[string]log.Vocabulary
+
 	mu      sync.Mutex
 	reports map[string]heard     // by server id
 	chosen  map[string]bool      // the nodes that should vote, by server id

@@ -2,12 +2,20 @@ package member
 
 import (
 	"cmp"
+	"encoding/json"
 	"fmt"
+	"io"
+	"maps"
+	"os"
+	"path/filepath"
 	"slices"
+	"sync"
 
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/durable"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 )
@@ -42,27 +50,27 @@ func (c *Council) Admit(e *eventpb.Event) error {
 }
 
 // findOlder returns the nodes that cannot read all events that this one can. A node that has not reported yet
-// is compared by its version.
+// is judged by its version.
 func (c *Council) findOlder() *[]reader {
 	view, own := c.Log.View(), log.CurrentVocabulary().ID()
-	self, _ := view.NodeByServer(c.Self)
 	older := []reader{}
+	least := sync.OnceValue(func() log.Vocabulary { return leastVocabulary(view) })
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for n := range view.Nodes() {
 		if n.Left || n.ServerID == c.Self || n.ServerID == "" {
 			continue
 		}
-		reads := log.FirstVocabulary()
-		if r, ok := c.reports[n.ServerID]; ok {
-			if r.Vocabulary == own {
-				continue
-			}
-			if v, ok := c.spoken[r.Vocabulary]; ok {
-				reads = v
-			}
-		} else if sameVersion(self, n) {
+		r, reported := c.reports[n.ServerID]
+		if reported && r.Vocabulary == own || !reported && n.Version == c.Version {
 			continue
+		}
+		reads := c.spoken[r.Vocabulary]
+		if earlier := c.Earlier[n.Version]; reads == nil && (!reported || r.Vocabulary == earlier.ID()) {
+			reads = earlier
+		}
+		if reads == nil {
+			reads = least()
 		}
 		older = append(older, reader{n.Name, n.Version, reads})
 	}
@@ -70,7 +78,49 @@ func (c *Council) findOlder() *[]reader {
 	return &older
 }
 
-func sameVersion(a, b *fsm.Node) bool { return a != nil && a.Version != "" && a.Version == b.Version }
+// leastVocabulary is for a node of which nothing is known. Such a node must read what the log already has
+// about nodes. So these fields stay in a node's description; without them it would lose its tunnel.
+func leastVocabulary(view fsm.View) log.Vocabulary {
+	v := maps.Clone(log.FirstVocabulary())
+	joined := (&eventpb.NodeJoined{}).ProtoReflect().Descriptor()
+	known := slices.Clone(v[string(joined.Name())])
+	for n := range view.Nodes() {
+		for field, has := range map[protoreflect.Name]bool{"tunnel_addresses": len(n.TunnelAddresses) > 0, "labels": len(n.Labels) > 0, "native": n.Native} {
+			if number := joined.Fields().ByName(field).Number(); has && !slices.Contains(known, number) {
+				known = append(known, number)
+			}
+		}
+	}
+	slices.Sort(known)
+	v[string(joined.Name())] = known
+	return v
+}
+
+// vocabulariesFile has the vocabularies of the versions that have run in a state directory, by version.
+const vocabulariesFile = "vocabularies.json"
+
+// KeepVocabulary stores what this version can read. It returns the same for the versions that have run here
+// before and that some node still has. So after an upgrade, this node knows what the others can read before
+// they report. If there is an error, the result still has all that could be read.
+func KeepVocabulary(stateDir, version string, view fsm.View) (map[string]log.Vocabulary, error) {
+	path := filepath.Join(stateDir, vocabulariesFile)
+	var stored map[string]string
+	if b, err := os.ReadFile(path); err == nil {
+		_ = json.Unmarshal(b, &stored) // a damaged file is replaced
+	}
+	texts, earlier := map[string]string{version: log.CurrentVocabulary().String()}, map[string]log.Vocabulary{}
+	for n := range view.Nodes() {
+		if text := stored[n.Version]; text != "" && texts[n.Version] == "" {
+			if v, err := log.ParseVocabulary(text); err == nil {
+				texts[n.Version], earlier[n.Version] = text, v
+			}
+		}
+	}
+	if maps.Equal(texts, stored) {
+		return earlier, nil
+	}
+	return earlier, durable.Replace(path, 0o640, func(w io.Writer) error { return json.NewEncoder(w).Encode(texts) })
+}
 
 // maxVocabularies is how many vocabularies the leader stores.
 const maxVocabularies = 64

@@ -117,3 +117,35 @@ func TestUpgrade(t *testing.T) {
 		c.check(w)
 	}
 }
+
+// A cluster is upgraded while a node of the older version is off, so that it cannot say what it can read. The
+// upgraded nodes must keep their tunnel. The leader must refuse only what is really new, if it has run the older
+// version itself.
+func TestUpgradeWhileANodeIsOff(t *testing.T) {
+	older := testbin.BuildOlder(t, "v0.9.0", "varve.event.v1.Event.service_set")
+	w := newTestCluster(t)
+	n1, n2 := w.machine("n1"), w.machine("n2")
+	n1.Binary, n2.Binary = older, older
+	w.start(n1)
+	w.start(n2, w.invitation()...)
+	a, b := w.run(n1, "a"), w.run(n2, "b")
+	w.speaks("before the upgrade", a.NS, b.addrs...)
+	n2.Agent.Stop() // its kernel goes on
+
+	n1.Agent.Stop()
+	n1.Binary = ""
+	w.start(n1)
+	w.varve(n1, "node", "add-range", "n1") // the first versions did not have this event
+
+	// Without its memory of the older version, n1 is like a new machine. A new zone makes it describe itself.
+	n1.Agent.Stop()
+	if err := os.Remove(filepath.Join(n1.State(), "vocabularies.json")); err != nil {
+		t.Fatal(err)
+	}
+	w.start(n1, "--zone", "first")
+	w.varve(n1, "status", "--wait")
+	if out, err := n1.Varve(t.Context(), "node", "add-range", "n1"); err == nil || !strings.Contains(err.Error(), "upgrade that node first") {
+		t.Errorf("an event that n2 may not know: %s, %v", out, err)
+	}
+	w.speaks("after the upgrade", a.NS, b.addrs...)
+}
