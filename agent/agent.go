@@ -160,7 +160,7 @@ type node struct {
 	server  *server.Server
 	members *server.Membership
 	duty    *member.Duty
-	council atomic.Pointer[member.Council] // nil while the node starts, and if it does not vote
+	council atomic.Pointer[member.Council] // nil until the log is open, and if the node does not vote
 
 	tasks   []func(context.Context) error // they run until the agent ends
 	closers []func() error                // in the order of opening; called in reverse order

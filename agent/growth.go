@@ -134,10 +134,11 @@ func checkProxyFollows(ctx context.Context, socket string) error {
 func takeOver(ctx context.Context, cfg *Config, kernel *dataplane.Dataplane) error {
 	if kernel.Resizes() {
 		done, err := process.TakeTurn(ctx, dnsDir(cfg.StateDir)) // so that no proxy starts between the check and the change
-		if err != nil {
+		if err == nil {
+			defer done()
+		} else if !errors.Is(err, unix.ENOSPC) { // then no proxy can start either
 			return err
 		}
-		defer done()
 		if err := checkProxyFollows(ctx, cfg.DNSSocket); err != nil {
 			return fmt.Errorf("a map must get another size, but %w", err)
 		}

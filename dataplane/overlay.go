@@ -161,6 +161,8 @@ func (d *Dataplane) EnsureOverlay(ctx context.Context, o Overlay) (changed []Dri
 			d.routed = routesCompared{}
 			return changed, mtu, err
 		}
+	}
+	if compare {
 		d.routed = now
 	}
 	marked, err := d.routeMarked(ctx, device, o)
