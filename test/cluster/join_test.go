@@ -67,6 +67,7 @@ func TestRemove(t *testing.T) {
 		if m == leader {
 			continue
 		}
+		w.ready(m) // a new voter starts again, and would end with another message meanwhile
 		credentials := m.Credentials()
 		if err := w.dial(leader, credentials, port.Log); err != nil {
 			t.Errorf("%s cannot have the log: %v", n.Name, err)
