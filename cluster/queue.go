@@ -43,7 +43,8 @@ type queue struct {
 
 // waiting is a fact in the queue.
 type waiting struct {
-	event *eventpb.Event
+	event *eventpb.Event // the log changes it while it is sent
+	bytes []byte         // the event as it was queued, for all other readers
 	since time.Time
 	needs error       // what only the log can give; nil: this node already acts on the fact
 	done  chan result // of capacity 1
@@ -80,7 +81,7 @@ func (f *Facts) Open(dir string, logger *slog.Logger) error {
 			return fmt.Errorf("record %d: %w", r.Seq, err)
 		}
 		if n, ok := f.View().Node(f.Node); !ok || e.JournalSeq > n.JournalSeq {
-			q.facts = append(q.facts, &waiting{event: e, since: time.Now(), done: make(chan result, 1)})
+			q.facts = append(q.facts, &waiting{event: e, bytes: slices.Clone(r.Data), since: time.Now(), done: make(chan result, 1)})
 		}
 		f.last = max(f.last, e.JournalSeq)
 		return nil
@@ -181,7 +182,7 @@ func (q *queue) add(view fsm.View, e *eventpb.Event) (late *waiting, err error) 
 	if err != nil {
 		return nil, err
 	}
-	w := &waiting{event: e, since: time.Now(), done: make(chan result, 1)}
+	w := &waiting{event: e, bytes: b, since: time.Now(), done: make(chan result, 1)}
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.redraft(view)
@@ -211,8 +212,8 @@ func (q *queue) redraft(view fsm.View) {
 	}
 	q.draft, q.base = view.Draft(), view.Revision()
 	for _, w := range q.facts {
-		if b, err := log.Marshal(w.event); err == nil && w.needs == nil {
-			_ = q.draft.Apply(b)
+		if w.needs == nil {
+			_ = q.draft.Apply(w.bytes)
 		}
 	}
 }

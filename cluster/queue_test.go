@@ -27,6 +27,7 @@ const (
 	dawdling // it is recorded after the caller has given up
 	repeats  // its first answer gets lost on the way, so it is sent again
 	slow     // it answers after a second
+	stamps   // it hangs in the middle of changing the event
 )
 
 // unreliable is a log with a real state that fails in these ways.
@@ -98,6 +99,12 @@ func (l *unreliable) Append(ctx context.Context, events ...*eventpb.Event) ([]lo
 		return nil, log.ErrNotLeader
 	case hangs:
 		<-ctx.Done()
+		return nil, ctx.Err()
+	case stamps:
+		payload := events[0].Payload
+		events[0].Payload = nil
+		<-ctx.Done()
+		events[0].Payload = payload
 		return nil, ctx.Err()
 	case forgets:
 		l.commit(events[0])
@@ -182,6 +189,23 @@ func names(v fsm.View) (out []string) {
 		out = append(out, e.Ref.Name)
 	}
 	return out
+}
+
+// The log writes the time and the session into an event while it sends it. So nobody else may read the event then.
+func TestStateWhileAFactIsSent(t *testing.T) {
+	dir := t.TempDir()
+	synctest.Test(t, func(t *testing.T) {
+		l := newUnreliable(t)
+		p := start(t, l, dir)
+		defer p.kill(t)
+		l.setMood(stamps)
+		p.must(t, endpointEvent("a", 1, "web"))
+		synctest.Wait()
+		l.apply(t, eventpb.Role_ROLE_ADMIN, &eventpb.Event{Payload: &eventpb.Event_NamespaceSet{NamespaceSet: &eventpb.NamespaceSet{Name: "other"}}})
+		if got := names(p.State()); !slices.Equal(got, []string{"a", "seed"}) {
+			t.Errorf("true on the node: %v", got)
+		}
+	})
 }
 
 // Whatever the log does, and whenever the process dies: the node acts on each fact at once, and the log gets
