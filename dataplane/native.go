@@ -98,8 +98,8 @@ func (d *Dataplane) attachNative(links []int) error {
 
 // routeDirectly corrects the routes to the nodes of this segment. It also makes the kernel
 // keep their MAC addresses up to date, because the programs use them to recognize the
-// sender. Ranges of other nodes go through the tunnel: it adds them to o.Ranges. Without
-// compare, that is all it does.
+// sender. Ranges of other nodes go through the tunnel: it adds them to o.Ranges. If compare
+// is false, it only adds these ranges, and does not look at the kernel's routes.
 func (d *Dataplane) routeDirectly(ctx context.Context, o *Overlay, u underlay, compare bool) (changed []Drift, err error) {
 	if len(o.Direct) == 0 && d.noDirectRoutes {
 		return nil, nil

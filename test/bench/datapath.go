@@ -91,8 +91,8 @@ func setUp(ctx context.Context, paths []*path) (down func(), err error) {
 	return down, nil
 }
 
-// takeTurns measures all paths in one mode. Their clients take short turns, because the speed of a virtual machine
-// changes from one second to the next by more than the paths differ.
+// takeTurns measures all paths in one mode. It switches between the paths every 50 ms. The speed of a
+// virtual machine changes all the time, and so all paths get the same changes.
 func (p *plan) takeTurns(ctx context.Context, paths []*path, mode string) ([]Traffic, error) {
 	const startTime = 200 * time.Millisecond // for the two processes of a path
 	n := time.Duration(len(paths))

@@ -83,7 +83,7 @@ func TestKnownVerdictIsNotForStrangers(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// Each processor has its own verdicts. The thread ends after the call.
+	// Each processor has its own cache of verdicts, so both clients must connect from the same processor.
 	var allowed, one unix.CPUSet
 	if err := unix.SchedGetaffinity(0, &allowed); err != nil {
 		t.Fatal(err)
