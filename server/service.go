@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/netip"
@@ -225,10 +226,12 @@ func serviceProto(view fsm.View, x *fsm.Service) *varvev1.Service {
 			out.Addresses = append(out.Addresses, a.String())
 		}
 	}
-	usable := map[netip.Addr]bool{}
+	// A workload is one backend, also if it has an address of each family.
+	type workload struct{ cluster, name string }
+	usable := map[workload]bool{}
 	for l, b := range view.BackendsOf(x.Ref) {
 		if b.Usable() {
-			usable[b.Addr] = true
+			usable[workload{l.Cluster(), cmp.Or(b.Name, b.Addr.String())}] = true
 		}
 		pb := &varvev1.ServiceBackend{
 			Address: b.Addr.String(), State: backendState(b), Name: b.Name, Node: b.Node, Zone: b.Zone,

@@ -80,7 +80,7 @@ func TestExportedServices(t *testing.T) {
 	w.run(east, "web", "web")
 	w.apply(east, "service", `{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {selector: {app: web}, ports: [{name: http, port: 80}]}}`)
 	w.varve(east, "service", "export", "web")
-	w.eventually("a conflict", func(ctx context.Context) error {
+	w.eventually("a conflict, and one backend from each cluster", func(ctx context.Context) error {
 		var errs []error
 		for _, m := range []*testcluster.Machine{west, east} {
 			if out, err := m.Varve(ctx, "service", "exports"); err == nil || !strings.Contains(out, "other ports") || !strings.Contains(out, "  2  ") {

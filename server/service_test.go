@@ -1,0 +1,31 @@
+package server
+
+import (
+	"testing"
+
+	"connectrpc.com/connect"
+
+	varvev1 "github.com/varve-net/varve/api/varve/v1"
+)
+
+func TestAWorkloadWithTwoAddressesIsOneBackend(t *testing.T) {
+	k := newKit(t)
+	const manifest = `
+{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {clusterIP: 10.96.0.9, ports: [{port: 80}]}}
+---
+{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {name: web-4, labels: {kubernetes.io/service-name: web}}, addressType: IPv4, ports: [{port: 80}],
+ endpoints: [{addresses: [10.2.0.1], targetRef: {kind: Pod, name: both}}, {addresses: [10.2.0.2]}, {addresses: [10.2.0.3]}]}
+---
+{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {name: web-6, labels: {kubernetes.io/service-name: web}}, addressType: IPv6, ports: [{port: 80}],
+ endpoints: [{addresses: ["fd00::1"], targetRef: {kind: Pod, name: both}}]}`
+	if _, err := k.Services.Apply(t.Context(), connect.NewRequest(&varvev1.ApplyServicesRequest{Manifest: manifest})); err != nil {
+		t.Fatal(err)
+	}
+	r, err := k.Services.Get(t.Context(), connect.NewRequest(&varvev1.GetServiceRequest{Address: "10.96.0.9"}))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if s := r.Msg.Service; len(s.Backends) != 4 || s.Usable != 3 {
+		t.Errorf("%d addresses and %d usable backends, want 4 and 3", len(s.Backends), s.Usable)
+	}
+}
