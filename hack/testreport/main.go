@@ -11,6 +11,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 )
@@ -33,6 +34,7 @@ type report struct {
 	output                  map[testKey]*bytes.Buffer // of tests that have not ended yet
 	passed, failed, skipped int
 	skips, badPackages      []string
+	failures                []string // names of failed tests, each with its first messages
 }
 
 func run(in io.Reader, out io.Writer) int {
@@ -93,6 +95,7 @@ func (r *report) line(line []byte) {
 			return
 		}
 		r.failed++
+		r.failures = append(r.failures, e.Test+firstMessages(r.output[key]))
 		r.flush(key)
 	}
 }
@@ -126,6 +129,22 @@ func (r *report) orphans(pkg string) {
 	}
 }
 
+// A failed test often ends with long logs of its agents, and readers of CI see only the end of the report. So
+// the end repeats the first lines of the test's first messages.
+const messagesRepeated = 5
+
+var message = regexp.MustCompile(`(?m)^ +(\w+\.go:\d+: .{0,300})`)
+
+func firstMessages(b *bytes.Buffer) (text string) {
+	if b == nil {
+		return ""
+	}
+	for _, m := range message.FindAllSubmatch(b.Bytes(), messagesRepeated) {
+		text += "\n    " + string(m[1])
+	}
+	return text
+}
+
 // reason returns the last line of a skipped test's output.
 func reason(b *bytes.Buffer) string {
 	if b == nil {
@@ -142,6 +161,9 @@ func reason(b *bytes.Buffer) string {
 
 func (r *report) close() int {
 	code := 0
+	if len(r.failures) > 0 {
+		fmt.Fprintf(r.out, "\nfailed:\n  %s\n", strings.Join(r.failures, "\n  "))
+	}
 	if len(r.badPackages) > 0 {
 		slices.Sort(r.badPackages)
 		fmt.Fprintf(r.out, "\nFAIL in:\n  %s\n", strings.Join(slices.Compact(r.badPackages), "\n  "))

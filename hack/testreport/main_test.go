@@ -48,6 +48,13 @@ func TestRun(t *testing.T) {
 			code: 1, want: []string{"got 1, want 2", "FAIL in:\n  p\n", "0 passed, 1 failed, 0 skipped"},
 		},
 		{
+			name: "the end repeats why a test failed, without its logs",
+			in: `{"Action":"output","Package":"p","Test":"TestA","Output":"    a_test.go:7: got 1\n    a_test.go:9: the log:\n        a long log\n"}
+{"Action":"fail","Package":"p","Test":"TestA"}
+`,
+			code: 1, want: []string{"failed:\n  TestA\n    a_test.go:7: got 1\n    a_test.go:9: the log:\n\n0 passed"},
+		},
+		{
 			name: "a panic shows the output of the test that never ended",
 			in: `{"Action":"output","Package":"p","Test":"TestA","Output":"panic: boom\n"}
 {"Action":"fail","Package":"p"}
