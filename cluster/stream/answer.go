@@ -89,10 +89,11 @@ func (p *Publisher) read(ctx context.Context, q readRequest) (a *nats.Msg, whole
 	a = &nats.Msg{}
 	var before log.Hash
 	var batch []log.Record
+	var blocks history.BlockEncoder
 	size := 0
 	flush := func() {
 		if len(batch) > 0 {
-			a.Data = append(a.Data, history.EncodeBlock(before, batch)...)
+			a.Data = append(a.Data, blocks.Encode(before, batch)...)
 			before, batch, size = batch[len(batch)-1].Chain, batch[:0], 0
 		}
 	}

@@ -60,6 +60,7 @@ type Publisher struct {
 	// Memory that send reuses, because each garbage collection delays appends.
 	batch  []log.Record
 	events []byte
+	blocks history.BlockEncoder
 
 	stop    context.CancelFunc
 	working sync.WaitGroup

@@ -7,7 +7,6 @@ import (
 
 	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/log"
-	"github.com/varve-net/varve/log/history"
 )
 
 const (
@@ -140,7 +139,7 @@ func (p *Publisher) send(ctx context.Context, g *group, last log.Revision) error
 		if len(batch) == 0 {
 			return &log.CorruptError{Revision: g.sent + 1, What: "the record is committed but missing from the history"}
 		}
-		p.say(g, subjectRecords, history.EncodeBlock(g.chain, batch))
+		p.say(g, subjectRecords, p.blocks.Encode(g.chain, batch))
 		g.sent, g.chain = batch[len(batch)-1].Revision, batch[len(batch)-1].Chain
 	}
 	return nil

@@ -118,6 +118,7 @@ type blockBuilder struct {
 	raw    []byte
 	header blockHeader
 	lastNS int64
+	packed []byte
 	out    []byte
 }
 
@@ -157,10 +158,11 @@ func (b *blockBuilder) take() []byte {
 
 // pack compresses a payload and adds its header.
 func (b *blockBuilder) pack(h blockHeader, raw []byte) []byte {
-	var packed []byte
+	packed := b.packed[:0]
 	if len(raw) > 0 {
-		packed = encoder.EncodeAll(raw, nil)
+		packed = encoder.EncodeAll(raw, packed)
 	}
+	b.packed = packed
 	h.raw, h.payload, h.crc = uint32(len(raw)), uint32(len(packed)), log.Checksum(packed)
 	b.out = append(h.append(b.out[:0]), packed...)
 	return b.out

@@ -144,14 +144,17 @@ func (b *blocks) load() (h blockHeader, payload []byte, got found) {
 	return h, payload, found{}
 }
 
-// EncodeBlock encodes consecutive records as one block, as in a packed segment. before is
-// the chain value before them. It is also used to send records to other nodes.
-func EncodeBlock(before log.Hash, records []log.Record) []byte {
-	b := blockBuilder{chain: before}
+// BlockEncoder encodes records for other nodes. It reuses its memory. The zero value is ready.
+type BlockEncoder struct{ builder blockBuilder }
+
+// Encode encodes consecutive records as one block, as in a packed segment. before is the
+// chain value before them. The result is valid until the next call.
+func (e *BlockEncoder) Encode(before log.Hash, records []log.Record) []byte {
+	e.builder.chain = before
 	for i := range records {
-		b.add(&records[i])
+		e.builder.add(&records[i])
 	}
-	return b.take()
+	return e.builder.take()
 }
 
 // DecodeBlock decodes the first block in b, and returns the bytes after it. It checks the

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 
 	"github.com/varve-net/varve/internal/durable"
@@ -133,7 +134,9 @@ func TestInsertRefuses(t *testing.T) {
 
 func TestBlocksOutsideOfFiles(t *testing.T) {
 	records := chainOf(5, 70, log.Hash{7})
-	b := append(EncodeBlock(log.Hash{7}, records[:30]), EncodeBlock(records[29].Chain, records[30:])...)
+	var e BlockEncoder
+	b := slices.Clone(e.Encode(log.Hash{7}, records[:30]))
+	b = append(b, e.Encode(records[29].Chain, records[30:])...)
 	var got []log.Record
 	for rest := b; len(rest) > 0; {
 		part, after, err := DecodeBlock(rest)
