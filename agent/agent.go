@@ -11,7 +11,6 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -26,7 +25,6 @@ import (
 	"github.com/varve-net/varve/endpoint"
 	"github.com/varve-net/varve/integrations/groups"
 	"github.com/varve-net/varve/internal/timing"
-	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/raftlog"
 	"github.com/varve-net/varve/metrics"
 	"github.com/varve-net/varve/past"
@@ -71,16 +69,14 @@ func run(ctx context.Context, n *node) (err error) {
 		starting.Stop() // it would overwrite the setting of boundGarbage
 		boundGarbage(ctx)
 	})
-	// Each step may use only what the steps before it have made. Three parts must work before another one
-	// exists, and get it later: the log (the council), the connections to voters (the log's state), and the
-	// port (the server's check of other clusters).
+	// Each step may use only what the steps before it have made.
 	for _, step := range []func(context.Context) error{
 		n.openMetrics,
 		n.findIdentity,
 		n.openPort,
 		n.loadKernel,
+		n.openReaders,
 		n.openLog,
-		n.openCouncil,
 		n.checkPast,
 		n.bindSocket, // before anything in the kernel changes, because this fails if another agent is running
 		n.openKernel,
@@ -119,8 +115,10 @@ type node struct {
 	identity     cluster.Identity
 	votes        bool // this node replicates the log with Raft; if false, it follows the voters
 	credentials  *trust.Credentials
-	port         *port.Port // nil: no other node can reach this one
+	port         *port.Port     // nil: no other node can reach this one
+	latest       raftlog.Latest // the log's state, for the parts that the log needs
 	peers        *member.Peers
+	readers      *member.Readers
 	clock        member.Clock
 	source       *stream.Source // where the log comes from; nil if this node votes
 	log          *raftlog.Log
@@ -160,7 +158,6 @@ type node struct {
 	server  *server.Server
 	members *server.Membership
 	duty    *member.Duty
-	council atomic.Pointer[member.Council] // nil until the log is open, and if the node does not vote
 
 	tasks   []func(context.Context) error // they run until the agent ends
 	closers []func() error                // in the order of opening; called in reverse order
@@ -206,54 +203,6 @@ func (n *node) openMetrics(context.Context) (err error) {
 		return err
 	}
 	n.onClose(stop)
-	return nil
-}
-
-// closeTimeout is how long closing the log may take.
-const closeTimeout = 10 * time.Second
-
-func (n *node) openLog(ctx context.Context) (err error) {
-	n.met.NotReady("the log is being read")
-	if n.historyLimit, err = historyLimit(n.Config); err != nil {
-		return err
-	}
-	if n.log, err = n.replica(ctx, raftlog.Config{
-		Dir: filepath.Join(n.StateDir, "log"), Cluster: n.Cluster, Raft: cluster.RaftConfig(n.identity),
-		Logger: n.Logger, SnapshotThreshold: n.SnapshotThreshold, SegmentBytes: segmentSize(n.historyLimit), Observe: n.met.ObserveCommit,
-	}); err != nil {
-		return err
-	}
-	n.peers.Follow(n.log.View)
-	n.onClose(func() error {
-		stop, cancel := context.WithTimeout(context.Background(), closeTimeout)
-		defer cancel()
-		return n.log.Close(stop)
-	})
-	n.onRun(func(ctx context.Context) error {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-n.log.Done():
-			return n.log.Err()
-		}
-	})
-	n.replayed = time.Since(n.began)
-	n.Logger.Info("log replayed", "revision", n.log.View().Revision(), "took", n.replayed)
-	n.met.Bootstrapped(phaseRestore, n.replayed)
-	n.onRunQuietly(func(ctx context.Context) { watchClock(ctx, clockOffset(), n.Logger) })
-
-	if err := n.readOwnRecord(ctx); err != nil {
-		return err
-	}
-	if n.historyLimit, err = keepOldHistory(n.Config, n.log.History(), n.historyLimit); err != nil {
-		return err
-	}
-	n.past = past.New(past.Config{Log: n.log, Cluster: n.Cluster, Checkpoints: n.log.History(), Logger: n.Logger})
-	n.keeper = keeper.New(keeper.Config{
-		Log: n.log, Past: n.past, Events: log.Revision(n.CheckpointEvents), MaxAge: n.HistoryMaxAge, MaxBytes: n.historyLimit, Logger: n.Logger,
-	})
-	n.onRunQuietly(n.keeper.Run)
-	n.compareState(ctx)
 	return nil
 }
 
@@ -333,9 +282,9 @@ func (n *node) openOverlay(context.Context) error {
 }
 
 // openFacts opens the journal for events about this node, and appends those that the log lacks.
-func (n *node) openFacts(ctx context.Context) error {
-	n.facts = &cluster.Facts{Log: n.log, View: n.log.View, Cluster: n.Cluster, Node: n.Node, Server: n.identity.ServerID}
-	if err := n.facts.Open(filepath.Join(n.StateDir, "facts"), n.Logger); err != nil {
+func (n *node) openFacts(ctx context.Context) (err error) {
+	c := cluster.FactsConfig{Log: n.log, View: n.log.View, Cluster: n.Cluster, Node: n.Node, Server: n.identity.ServerID}
+	if n.facts, err = cluster.OpenFacts(c, filepath.Join(n.StateDir, "facts"), n.Logger); err != nil {
 		return err
 	}
 	n.onClose(n.facts.Close)
@@ -481,7 +430,7 @@ func (n *node) openServer(ctx context.Context) (err error) {
 	n.met.Bootstrapped(phaseOverall, time.Since(n.began))
 	n.server.Look(ctx)
 	n.onRunQuietly(n.server.WatchHealth)
-	n.met.Attach(n.sources())
+	n.met.Ready(n.sources())
 	if n.PrometheusServeAddr != "" {
 		n.onRunQuietly(func(ctx context.Context) { follow(ctx, n.met, n.log, n.projector, n.Logger) })
 	}

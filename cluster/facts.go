@@ -28,17 +28,25 @@ const (
 // While the log does not answer, facts wait in a queue. This node already acts on them, unless they need a
 // number that only the log can give.
 type Facts struct {
+	FactsConfig
+
+	mu       sync.Mutex  // held while a fact gets its number
+	last     uint64      // the highest number in use
+	shipping atomic.Bool // Ship is running
+	queue    *queue      // nil: each Append waits for the log
+}
+
+// FactsConfig says to which log a node appends its facts.
+type FactsConfig struct {
 	Log     log.Appender
 	View    func() fsm.View
 	Cluster string
 	Node    string
 	Server  string // Identity.ServerID; empty: the events do not name the machine
-
-	mu       sync.Mutex  // held while a fact gets its number
-	last     uint64      // the highest number in use
-	shipping atomic.Bool // Ship is running
-	queue    *queue      // nil until Open; without a queue, each Append waits for the log
 }
+
+// NewFacts returns Facts without a queue. OpenFacts returns them with one.
+func NewFacts(c FactsConfig) *Facts { return &Facts{FactsConfig: c} }
 
 // Append appends a fact, on behalf of an actor, and returns the revision at which it was applied. It returns
 // 0 if the log will have the fact later, and this node already acts on it. The error says why the fact was

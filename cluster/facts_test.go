@@ -26,7 +26,7 @@ func (l *late) Append(ctx context.Context, events ...*eventpb.Event) ([]log.Resu
 
 func TestFactWhoseNumberIsTakenGetsTheNext(t *testing.T) {
 	l, facts := testlog.Open(t)
-	other := &cluster.Facts{Log: l, View: l.View, Cluster: testlog.Cluster, Node: testlog.Node}
+	other := cluster.NewFacts(cluster.FactsConfig{Log: l, View: l.View, Cluster: testlog.Cluster, Node: testlog.Node})
 	overtaken := &late{Appender: l, overtake: func() {
 		if _, err := other.Append(t.Context(), testlog.Actor, testlog.Joined(7)); err != nil {
 			t.Error(err)

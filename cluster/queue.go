@@ -55,9 +55,10 @@ type result struct {
 	err      error
 }
 
-// Open opens the journal in a directory. The node acts again at once on the facts that an earlier process
-// left there.
-func (f *Facts) Open(dir string, logger *slog.Logger) error {
+// OpenFacts returns Facts whose queue has its journal in a directory. The node acts again at once on the facts
+// that an earlier process left there.
+func OpenFacts(config FactsConfig, dir string, logger *slog.Logger) (*Facts, error) {
+	f := NewFacts(config)
 	c := journal.Config{Dir: dir, MaxBytes: queueBytes, SegmentBytes: 1 << 20}
 	j, err := journal.Open(c)
 	if errors.Is(err, journal.ErrDamaged) {
@@ -69,7 +70,7 @@ func (f *Facts) Open(dir string, logger *slog.Logger) error {
 		}
 	}
 	if err != nil {
-		return fmt.Errorf("events that wait for the log: %w", err)
+		return nil, fmt.Errorf("events that wait for the log: %w", err)
 	}
 	q := &queue{journal: j, logger: logger, changed: make(chan struct{}), ended: make(chan struct{})}
 	err = j.Replay(func(r journal.Record) error {
@@ -93,11 +94,11 @@ func (f *Facts) Open(dir string, logger *slog.Logger) error {
 		began, err = j.Append([]byte{})
 	}
 	if err != nil {
-		return errors.Join(fmt.Errorf("events that wait for the log: %s: %w", dir, err), j.Close())
+		return nil, errors.Join(fmt.Errorf("events that wait for the log: %s: %w", dir, err), j.Close())
 	}
 	f.last = max(f.last, began<<32)
 	f.queue = q
-	return nil
+	return f, nil
 }
 
 // Close closes the directory. The facts in it stay.

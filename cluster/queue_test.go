@@ -148,10 +148,11 @@ type process struct {
 
 func start(t *testing.T, l *unreliable, dir string) *process {
 	t.Helper()
-	p := &process{Facts: &cluster.Facts{Log: l, View: l.View, Cluster: "test", Node: "n1"}, ended: make(chan struct{})}
-	if err := p.Open(dir, slog.New(slog.DiscardHandler)); err != nil {
+	f, err := cluster.OpenFacts(cluster.FactsConfig{Log: l, View: l.View, Cluster: "test", Node: "n1"}, dir, slog.New(slog.DiscardHandler))
+	if err != nil {
 		t.Fatal(err)
 	}
+	p := &process{Facts: f, ended: make(chan struct{})}
 	ctx, stop := context.WithCancel(context.Background())
 	p.stop = stop
 	go func() {
@@ -350,8 +351,8 @@ func TestNewKeyWhileTheLogIsSlow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newUnreliable(t)
 		l.setMood(slow)
-		f := &cluster.Facts{Log: l, View: l.View, Cluster: "test", Node: "n1"}
-		if err := f.Open(dir, slog.New(slog.DiscardHandler)); err != nil {
+		f, err := cluster.OpenFacts(cluster.FactsConfig{Log: l, View: l.View, Cluster: "test", Node: "n1"}, dir, slog.New(slog.DiscardHandler))
+		if err != nil {
 			t.Fatal(err)
 		}
 		defer f.Close()

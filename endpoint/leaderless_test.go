@@ -31,8 +31,8 @@ func (g *gate) Append(ctx context.Context, events ...*eventpb.Event) ([]log.Resu
 func TestEndpointsWithoutALeader(t *testing.T) {
 	n := newNode(t)
 	g := &gate{Appender: n.log}
-	facts := &cluster.Facts{Log: g, View: n.log.View, Cluster: testlog.Cluster, Node: testlog.Node}
-	if err := facts.Open(t.TempDir(), slog.New(slog.DiscardHandler)); err != nil {
+	facts, err := cluster.OpenFacts(cluster.FactsConfig{Log: g, View: n.log.View, Cluster: testlog.Cluster, Node: testlog.Node}, t.TempDir(), slog.New(slog.DiscardHandler))
+	if err != nil {
 		t.Fatal(err)
 	}
 	defer func() {
@@ -66,7 +66,7 @@ func TestEndpointsWithoutALeader(t *testing.T) {
 		t.Errorf("interfaces %v; the log went from revision %d to %d", n.links.up, recorded, n.log.View().Revision())
 	}
 
-	other := &cluster.Facts{Log: n.log, View: n.log.View, Cluster: testlog.Cluster, Node: "n2"}
+	other := cluster.NewFacts(cluster.FactsConfig{Log: n.log, View: n.log.View, Cluster: testlog.Cluster, Node: "n2"})
 	joined := &eventpb.NodeJoined{Name: "n2", Addresses: [][]byte{{10, 9, 0, 77}}}
 	if _, err := other.Append(t.Context(), testlog.Actor, &eventpb.Event{Payload: &eventpb.Event_NodeJoined{NodeJoined: joined}}); err != nil {
 		t.Fatal(err)

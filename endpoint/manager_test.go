@@ -253,7 +253,7 @@ func TestStatesHaveFewWords(t *testing.T) {
 // Each node numbers its own endpoints.
 func TestNameOfIsOfThisNode(t *testing.T) {
 	n := newNode(t)
-	far := &cluster.Facts{Log: n.log, View: n.log.View, Cluster: testlog.Cluster, Node: "n2"}
+	far := cluster.NewFacts(cluster.FactsConfig{Log: n.log, View: n.log.View, Cluster: testlog.Cluster, Node: "n2"})
 	for _, e := range []*eventpb.Event{
 		{Payload: &eventpb.Event_NodeJoined{NodeJoined: &eventpb.NodeJoined{Name: "n2"}}},
 		{Payload: &eventpb.Event_EndpointCreated{EndpointCreated: &eventpb.EndpointCreated{

@@ -90,7 +90,7 @@ func newKit(t *testing.T) *kit {
 }
 
 func (k *kit) attach() {
-	k.Attach(Sources{
+	k.Ready(Sources{
 		Node: testNode, Log: k.log, Datapath: k.kernel,
 		InForce: func() log.Revision { return log.Revision(k.inForce.Load()) },
 		Unready: func() map[fsm.EndpointRef]string { return k.unready },

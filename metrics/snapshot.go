@@ -62,14 +62,14 @@ type Sources struct {
 	HistoryMaxBytes int64
 }
 
-// Attach makes scrapes and /healthz use s.
-func (m *Metrics) Attach(s Sources) {
+// Ready makes scrapes and /healthz use s.
+func (m *Metrics) Ready(s Sources) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.sources = &s
 }
 
-// NotReady ends the use of the attached sources. When it returns, no scrape uses them any more. From then on
+// NotReady ends the use of the sources. When it returns, no scrape uses them any more. From then on
 // /healthz fails with reason.
 func (m *Metrics) NotReady(reason string) {
 	m.mu.Lock()

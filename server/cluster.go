@@ -378,7 +378,7 @@ func (s peersService) Report(ctx context.Context, req *connect.Request[varvev1.R
 		return nil, err
 	}
 	out := &varvev1.ReportResponse{TimeUnixNs: time.Now().Add(-m.Council.Clock.Ahead()).UnixNano(), Leader: m.Self, Vote: vote, Peers: peersProto(m.Council.Peers())}
-	out.WantVocabulary = m.Council.Learn(req.Msg.VocabularyId, req.Msg.Vocabulary)
+	out.WantVocabulary = m.Council.Readers.Learn(req.Msg.VocabularyId, req.Msg.Vocabulary)
 	if vote && !r.Voter {
 		if out.Authority, err = m.Gate.Authority.Encode(); err != nil {
 			return nil, err

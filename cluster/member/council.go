@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/varve-net/varve/cluster/port"
@@ -57,23 +56,18 @@ type heard struct {
 // Council tracks the other nodes while this voter is the leader, and chooses the voters. Nodes report only to
 // the leader, so a new leader starts with no reports.
 type Council struct {
-	Log    *raftlog.Log
-	Self   string // server id of this node
-	Voters int    // how many nodes should vote if there are enough: 3 or 5
-	Clock  *Clock
-	Logger *slog.Logger
-
-	// Version is that of this node. Earlier says what other versions can read: see KeepVocabulary.
-	Version string
-	Earlier map[string]log.Vocabulary
+	Log     *raftlog.Log
+	Self    string // server id of this node
+	Voters  int    // how many nodes should vote if there are enough: 3 or 5
+	Clock   *Clock
+	Readers *Readers
+	Logger  *slog.Logger
 
 	mu      sync.Mutex
 	reports map[string]heard     // by server id
 	chosen  map[string]bool      // the nodes that should vote, by server id
 	since   time.Time            // since when this node is the leader; zero: it is not
 	awaited map[string]time.Time // since when the leader has been waiting for a node's first report, by server id
-	spoken  map[string]log.Vocabulary
-	older   atomic.Pointer[[]reader] // nodes that cannot read all events; nil: not known yet
 }
 
 // Leads returns whether this node is the leader, and otherwise the id of the leader.
@@ -95,6 +89,7 @@ func (c *Council) Hear(id string, r Report) (vote bool, err error) {
 		c.reports = map[string]heard{}
 	}
 	c.reports[id] = heard{r, time.Now()}
+	c.Readers.hear(id, r.Vocabulary)
 	_, member := c.members()[id]
 	return member || c.chosen[id] || c.chosen == nil && r.Voter, nil
 }
@@ -144,14 +139,14 @@ func (c *Council) begin(now time.Time) {
 	defer c.mu.Unlock()
 	if c.since.IsZero() != now.IsZero() {
 		c.since, c.reports, c.chosen, c.awaited = now, nil, nil, map[string]time.Time{}
-		c.older.Store(nil)
+		c.Readers.forget()
 	}
 }
 
 // sit makes the next change towards the right set of voters. Only one member changes at a time.
 func (c *Council) sit(ctx context.Context) error {
 	c.begin(time.Now())
-	c.findOlder()
+	c.Readers.findOlder()
 	members := c.members()
 	c.compareClocks(members)
 	view := c.Log.View()

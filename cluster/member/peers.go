@@ -44,18 +44,18 @@ type Dial func(ctx context.Context, address, protocol, id string) (*tls.Conn, er
 // them before it has the log. If none of them answers, the voters may have changed; then the log has the
 // other nodes.
 type Peers struct {
-	self string
-	path string
-	dial Dial
+	self  string
+	path  string
+	dial  Dial
+	state *raftlog.Latest
 
 	calls     http.Client
 	transport http.Transport
 
 	mu     sync.Mutex
 	voters []Peer
-	leader string          // id of the leader, if it is known
-	named  chan struct{}   // closed when the leader changes; nil: nobody waits for it
-	view   func() fsm.View // nil before the log is open
+	leader string        // id of the leader, if it is known
+	named  chan struct{} // closed when the leader changes; nil: nobody waits for it
 }
 
 // silence is how long a connection may be silent before it is checked with a ping.
@@ -65,12 +65,12 @@ const silence = 500 * time.Millisecond
 const File = "voters.json"
 
 // OpenPeers reads the list of voters in a state directory. self is the id of this node.
-func OpenPeers(stateDir, self string, dial Dial) (*Peers, error) {
+func OpenPeers(stateDir, self string, dial Dial, state *raftlog.Latest) (*Peers, error) {
 	voters, err := readVoters(stateDir)
 	if err != nil {
 		return nil, err
 	}
-	peers := &Peers{self: self, path: filepath.Join(stateDir, File), dial: dial, voters: voters}
+	peers := &Peers{self: self, path: filepath.Join(stateDir, File), dial: dial, state: state, voters: voters}
 	// Requests use a server's id as the host name, because its address may change.
 	peers.transport = http.Transport{
 		ForceAttemptHTTP2: true,
@@ -136,13 +136,11 @@ func (p *Peers) DialLog(ctx context.Context) (net.Conn, error) {
 
 // Others returns all other nodes that have an address, also those that never vote.
 func (p *Peers) Others() (all []Peer) {
-	p.mu.Lock()
-	view := p.view
-	p.mu.Unlock()
-	if view == nil {
+	view, open := p.state.View()
+	if !open {
 		return nil
 	}
-	for n := range view().Nodes() {
+	for n := range view.Nodes() {
 		if !n.Left && n.PeerAddress != "" && n.ServerID != p.self {
 			all = append(all, Peer{ID: n.ServerID, Name: n.Name, Address: n.PeerAddress})
 		}
@@ -152,13 +150,6 @@ func (p *Peers) Others() (all []Peer) {
 
 // HTTP returns a client for calls to other nodes. URLs have the node's id as the host: "https://ID/...".
 func (p *Peers) HTTP() *http.Client { return &p.calls }
-
-// Follow makes Peers use the nodes in the log from now on.
-func (p *Peers) Follow(view func() fsm.View) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.view = view
-}
 
 // Allow returns nil if a server may read the log, because it is a node of the cluster. Before the log is
 // open, only the last known voters may.
@@ -178,14 +169,12 @@ func (p *Peers) AllowVoter(id string) error {
 }
 
 func (p *Peers) node(id string) (*fsm.Node, error) {
-	p.mu.Lock()
-	view := p.view
-	p.mu.Unlock()
-	if view == nil {
+	view, open := p.state.View()
+	if !open {
 		_, err := p.peer(id)
 		return new(fsm.Node), err
 	}
-	if n, ok := view().NodeByServer(id); ok {
+	if n, ok := view.NodeByServer(id); ok {
 		return n, nil
 	}
 	return nil, fmt.Errorf("server %s: is not a node of this cluster", id)
@@ -220,13 +209,11 @@ func (p *Peers) peer(id string) (Peer, error) {
 			return v, nil
 		}
 	}
-	p.mu.Lock()
-	view := p.view
-	p.mu.Unlock()
-	if view == nil {
+	view, open := p.state.View()
+	if !open {
 		return Peer{}, fmt.Errorf("server %s: is not a known voter", id)
 	}
-	if n, ok := view().NodeByServer(id); ok && n.PeerAddress != "" {
+	if n, ok := view.NodeByServer(id); ok && n.PeerAddress != "" {
 		return Peer{ID: n.ServerID, Name: n.Name, Address: n.PeerAddress}, nil
 	}
 	return Peer{}, fmt.Errorf("server %s: is not a reachable node of this cluster", id)
@@ -235,13 +222,12 @@ func (p *Peers) peer(id string) (Peer, error) {
 // all returns the voters, followed by other nodes that may vote. Addresses in the log have precedence over
 // those in the file, because they are newer.
 func (p *Peers) all() (all []Peer) {
-	p.mu.Lock()
-	all, view := slices.Clone(p.voters), p.view
-	p.mu.Unlock()
-	if view == nil {
+	all = p.Voters()
+	view, open := p.state.View()
+	if !open {
 		return all
 	}
-	for n := range view().Nodes() {
+	for n := range view.Nodes() {
 		if n.Left || n.Worker || n.PeerAddress == "" {
 			continue
 		}

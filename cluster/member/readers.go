@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
@@ -18,10 +19,63 @@ import (
 	"github.com/varve-net/varve/internal/durable"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
+	"github.com/varve-net/varve/log/raftlog"
 )
 
-// While a cluster is upgraded, older nodes cannot read new kinds of events, and would stop at the first one.
-// So the leader knows which events each node can read, and refuses all others (ADR 24).
+// Readers knows which events each node can read. While a cluster is upgraded, older nodes cannot read new
+// kinds of events, and would stop at the first one. So the leader refuses these events (ADR 24).
+type Readers struct {
+	self, version string // server id and version of this node
+	state         *raftlog.Latest
+	earlier       map[string]log.Vocabulary // of other versions that have run on this node, by version
+
+	mu       sync.Mutex
+	reported map[string]string         // ids of vocabularies, by server id
+	spoken   map[string]log.Vocabulary // by their ids
+	older    atomic.Pointer[[]reader]  // nodes that cannot read all events; nil: not known yet
+}
+
+// vocabulariesFile has the vocabularies of the versions that have run in a state directory, by version.
+const vocabulariesFile = "vocabularies.json"
+
+// OpenReaders stores what this version can read, and loads the same for earlier ones. So after an upgrade,
+// this node knows what the others can read before they report. The result is usable also after an error.
+func OpenReaders(stateDir, self, version string, state *raftlog.Latest) (*Readers, error) {
+	rs := &Readers{
+		self: self, version: version, state: state,
+		earlier: map[string]log.Vocabulary{}, reported: map[string]string{}, spoken: map[string]log.Vocabulary{},
+	}
+	path := filepath.Join(stateDir, vocabulariesFile)
+	var stored map[string]string
+	if b, err := os.ReadFile(path); err == nil {
+		_ = json.Unmarshal(b, &stored) // a damaged file is replaced
+	}
+	texts := map[string]string{version: log.CurrentVocabulary().String()}
+	for other, text := range stored {
+		if v, err := log.ParseVocabulary(text); err == nil && text != "" && other != version {
+			texts[other], rs.earlier[other] = text, v
+		}
+	}
+	if maps.Equal(texts, stored) {
+		return rs, nil
+	}
+	return rs, durable.Replace(path, 0o640, func(w io.Writer) error { return json.NewEncoder(w).Encode(texts) })
+}
+
+// hear stores which vocabulary a node has named in its report.
+func (rs *Readers) hear(server, vocabulary string) {
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
+	rs.reported[server] = vocabulary
+}
+
+// forget drops all reports. Nodes report only to the leader, so they may be out of date in the next term.
+func (rs *Readers) forget() {
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
+	clear(rs.reported)
+	rs.older.Store(nil)
+}
 
 // reader is a node that cannot read all events that this one can.
 type reader struct {
@@ -32,10 +86,10 @@ type reader struct {
 
 // Admit returns an error if some node of the cluster cannot read an event. If a node describes itself, Admit
 // only removes the new fields. The node sends them again when all nodes are upgraded.
-func (c *Council) Admit(e *eventpb.Event) error {
-	older := c.older.Load()
+func (rs *Readers) Admit(e *eventpb.Event) error {
+	older := rs.older.Load()
 	if older == nil { // not checked yet since this node became the leader
-		older = c.findOlder()
+		older = rs.findOlder()
 	}
 	for _, r := range *older {
 		if joined := e.GetNodeJoined(); joined != nil {
@@ -51,22 +105,25 @@ func (c *Council) Admit(e *eventpb.Event) error {
 
 // findOlder returns the nodes that cannot read all events that this one can. A node that has not reported yet
 // is judged by its version.
-func (c *Council) findOlder() *[]reader {
-	view, own := c.Log.View(), log.CurrentVocabulary().ID()
-	older := []reader{}
+func (rs *Readers) findOlder() *[]reader {
+	older, own := []reader{}, log.CurrentVocabulary().ID()
+	view, open := rs.state.View()
+	if !open {
+		return &older
+	}
 	least := sync.OnceValue(func() log.Vocabulary { return leastVocabulary(view) })
-	c.mu.Lock()
-	defer c.mu.Unlock()
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
 	for n := range view.Nodes() {
-		if n.Left || n.ServerID == c.Self || n.ServerID == "" {
+		if n.Left || n.ServerID == rs.self || n.ServerID == "" {
 			continue
 		}
-		r, reported := c.reports[n.ServerID]
-		if reported && r.Vocabulary == own || !reported && n.Version == c.Version {
+		id, reported := rs.reported[n.ServerID]
+		if reported && id == own || !reported && n.Version == rs.version {
 			continue
 		}
-		reads := c.spoken[r.Vocabulary]
-		if earlier := c.Earlier[n.Version]; reads == nil && (!reported || r.Vocabulary == earlier.ID()) {
+		reads := rs.spoken[id]
+		if earlier := rs.earlier[n.Version]; reads == nil && (!reported || id == earlier.ID()) {
 			reads = earlier
 		}
 		if reads == nil {
@@ -74,7 +131,7 @@ func (c *Council) findOlder() *[]reader {
 		}
 		older = append(older, reader{n.Name, n.Version, reads})
 	}
-	c.older.Store(&older)
+	rs.older.Store(&older)
 	return &older
 }
 
@@ -96,54 +153,25 @@ func leastVocabulary(view fsm.View) log.Vocabulary {
 	return v
 }
 
-// vocabulariesFile has the vocabularies of the versions that have run in a state directory, by version.
-const vocabulariesFile = "vocabularies.json"
-
-// KeepVocabulary stores what this version can read. It returns the same for the versions that have run here
-// before and that some node still has. So after an upgrade, this node knows what the others can read before
-// they report. If there is an error, the result still has all that could be read.
-func KeepVocabulary(stateDir, version string, view fsm.View) (map[string]log.Vocabulary, error) {
-	path := filepath.Join(stateDir, vocabulariesFile)
-	var stored map[string]string
-	if b, err := os.ReadFile(path); err == nil {
-		_ = json.Unmarshal(b, &stored) // a damaged file is replaced
-	}
-	texts, earlier := map[string]string{version: log.CurrentVocabulary().String()}, map[string]log.Vocabulary{}
-	for n := range view.Nodes() {
-		if text := stored[n.Version]; text != "" && texts[n.Version] == "" {
-			if v, err := log.ParseVocabulary(text); err == nil {
-				texts[n.Version], earlier[n.Version] = text, v
-			}
-		}
-	}
-	if maps.Equal(texts, stored) {
-		return earlier, nil
-	}
-	return earlier, durable.Replace(path, 0o640, func(w io.Writer) error { return json.NewEncoder(w).Encode(texts) })
-}
-
 // maxVocabularies is how many vocabularies the leader stores.
 const maxVocabularies = 64
 
 // Learn stores a Vocabulary that a node has sent. It returns whether the leader has to ask for the text of
 // the named one.
-func (c *Council) Learn(id, text string) (want bool) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
+func (rs *Readers) Learn(id, text string) (want bool) {
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
 	if id == "" || id == log.CurrentVocabulary().ID() {
 		return false
 	}
-	if _, known := c.spoken[id]; known {
+	if _, known := rs.spoken[id]; known {
 		return false
 	}
 	v, err := log.ParseVocabulary(text)
-	if text == "" || err != nil || v.ID() != id || len(c.spoken) >= maxVocabularies {
+	if text == "" || err != nil || v.ID() != id || len(rs.spoken) >= maxVocabularies {
 		return true
 	}
-	if c.spoken == nil {
-		c.spoken = map[string]log.Vocabulary{}
-	}
-	c.spoken[id] = v
+	rs.spoken[id] = v
 	return false
 }
 

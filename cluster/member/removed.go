@@ -17,13 +17,10 @@ var ErrRemoved = fmt.Errorf("%w: this node was removed from its cluster; its ker
 
 // left returns whether this node was removed, if a voter that has the log up to a revision does not know it.
 func (p *Peers) left(seen log.Revision) bool {
-	p.mu.Lock()
-	view := p.view
-	p.mu.Unlock()
-	if view == nil {
+	now, open := p.state.View()
+	if !open {
 		return false
 	}
-	now := view()
 	if n, ok := now.NodeByServer(p.self); ok {
 		return seen >= n.Revision
 	}

@@ -88,9 +88,12 @@ func (p *Port) Listener(protocol string) net.Listener {
 	return l
 }
 
-// AllowClusters sets the function that checks the certificates of nodes of other clusters, for the protocol
-// Mesh. Without it, they are refused.
-func (p *Port) AllowClusters(check func([]*x509.Certificate) error) { p.foreign.Store(&check) }
+// Clusters returns the listener for nodes of other clusters, with the protocol Mesh. check decides whose
+// certificates are accepted. A port without this listener refuses all of them.
+func (p *Port) Clusters(check func([]*x509.Certificate) error) net.Listener {
+	p.foreign.Store(&check)
+	return p.Listener(Mesh)
+}
 
 // Drop closes all connections to and from the peer with an id. The caller must first make sure that new ones
 // are refused.

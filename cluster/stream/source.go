@@ -34,7 +34,10 @@ const (
 // Config has the settings of a Source.
 type Config struct {
 	// Dial connects to a voter. After an error it should choose another one.
-	Dial   func(ctx context.Context) (net.Conn, error)
+	Dial func(ctx context.Context) (net.Conn, error)
+	// Own is this node's state. The Source compares it with the voter's whenever both are at the same
+	// revision; see Health.Diverged. Optional.
+	Own    *raftlog.Latest
 	Logger *slog.Logger
 }
 
@@ -48,7 +51,6 @@ type Source struct {
 
 	mu     sync.Mutex
 	health Health
-	view   func() fsm.View // returns this node's state; set by CompareWith
 }
 
 var _ raftlog.Source = (*Source)(nil)
@@ -72,14 +74,6 @@ func (s *Source) Close() {
 	if s.conn != nil {
 		s.conn.Close()
 	}
-}
-
-// CompareWith makes the Source compare this node's state with the voter's, whenever both are at the same
-// revision; see Health.Diverged. view is the method View of the log that raftlog.Follow returns.
-func (s *Source) CompareWith(view func() fsm.View) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.view = view
 }
 
 // Health returns what is known from the last message of a voter.
@@ -297,8 +291,8 @@ func (f *following) head(ctx context.Context, b []byte) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	health := Health{Heard: time.Now(), Head: h}
-	if s.view != nil {
-		health.Diverged = h.compare(s.view())
+	if view, ok := s.Own.View(); ok {
+		health.Diverged = h.compare(view)
 	}
 	if health.Diverged != nil && s.health.Diverged == nil {
 		s.Logger.Error("the state of this node differs from that of the voters", "error", health.Diverged)

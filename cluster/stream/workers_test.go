@@ -22,7 +22,8 @@ type worker struct {
 
 func newWorker(t testing.TB, name string, dial func(context.Context) (net.Conn, error)) *worker {
 	w := &worker{config: config(t.TempDir(), name)}
-	w.source = NewSource(Config{Dial: dial, Logger: slog.New(slog.DiscardHandler)})
+	w.config.Latest = new(raftlog.Latest)
+	w.source = NewSource(Config{Dial: dial, Own: w.config.Latest, Logger: slog.New(slog.DiscardHandler)})
 	w.start(t)
 	t.Cleanup(func() {
 		closeLog(t, w.Log)
@@ -38,7 +39,6 @@ func (w *worker) start(t testing.TB) {
 		t.Fatal(err)
 	}
 	w.Log = l
-	w.source.CompareWith(l.View)
 }
 
 // same waits until a worker has all records of the voter, and compares everything.

@@ -46,7 +46,7 @@ func Open(t testing.TB) (*raftlog.Log, *cluster.Facts) {
 			t.Error(err)
 		}
 	})
-	facts := &cluster.Facts{Log: l, View: l.View, Cluster: Cluster, Node: Node}
+	facts := cluster.NewFacts(cluster.FactsConfig{Log: l, View: l.View, Cluster: Cluster, Node: Node})
 	if _, err := facts.Append(t.Context(), Actor, Joined(1)); err != nil {
 		t.Fatal(err)
 	}

@@ -30,6 +30,8 @@ type Config struct {
 	// Join: with an empty directory, do not found a cluster, but wait until a leader adds
 	// this server (AddLearner).
 	Join bool
+	// Latest shows the log's state from the moment when the log is open. Optional.
+	Latest *Latest
 	// Admit checks each event before this server commits it as the leader. It can reject
 	// the event, or remove parts that some nodes cannot read. nil: all are accepted.
 	Admit func(*eventpb.Event) error
@@ -131,6 +133,7 @@ func (c Config) withDefaults() (Config, error) {
 	if c.NoTrailingLogs {
 		c.TrailingLogs = 0
 	}
+	setDefault(&c.Latest, new(Latest))
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}

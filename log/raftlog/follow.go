@@ -40,6 +40,7 @@ func Follow(ctx context.Context, config Config, source Source) (*Log, error) {
 		l.stop(err)
 		return nil, fmt.Errorf("log %s: %w", config.Dir, errors.Join(wrapDiskError(err), l.release()))
 	}
+	config.Latest.log.Store(l)
 	w.start()
 	return l, nil
 }

@@ -101,6 +101,7 @@ func Open(ctx context.Context, config Config) (*Log, error) {
 		l.stop(err)
 		return nil, fmt.Errorf("log %s: %w", config.Dir, errors.Join(wrapDiskError(err), l.release()))
 	}
+	config.Latest.log.Store(l)
 	return l, nil
 }
 

@@ -137,11 +137,11 @@ func (w *world) peer(m *testcluster.Machine, number int, tells varvev1connect.Ex
 		return err
 	}))
 	w.Cleanup(func() { _ = p.Close() })
-	p.AllowClusters(func([]*x509.Certificate) error { return nil })
+	clusters := p.Clusters(func([]*x509.Certificate) error { return nil })
 	mux := http.NewServeMux()
 	mux.Handle(varvev1connect.NewExportServiceHandler(tells))
 	h := &http.Server{Handler: mux, ReadHeaderTimeout: time.Minute}
-	go func() { _ = h.Serve(plain{p.Listener(port.Mesh)}) }()
+	go func() { _ = h.Serve(plain{clusters}) }()
 	w.Cleanup(func() { _ = h.Close() })
 	name := simulatedName(number)
 	return p, &eventpb.Event{Payload: &eventpb.Event_ClusterConnected{ClusterConnected: &eventpb.ClusterConnected{

@@ -1,0 +1,172 @@
+package agent
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/varve-net/varve/cluster"
+	"github.com/varve-net/varve/cluster/member"
+	"github.com/varve-net/varve/dataplane"
+	"github.com/varve-net/varve/endpoint"
+	"github.com/varve-net/varve/past"
+)
+
+// findIdentity sets the node's identity: the one in the state directory if there is one, or else a new one,
+// by joining a cluster or starting one.
+func (n *node) findIdentity(ctx context.Context) error {
+	id, err := cluster.Load(n.StateDir)
+	known := err == nil
+	if n.Orchestrator != nil {
+		if err := n.askOrchestrator(ctx, !known || n.removed); err != nil {
+			return err
+		}
+	}
+	switch {
+	case n.invitation != nil:
+		n.met.NotReady("the node is joining a cluster")
+		if id, err = n.join(ctx, id); err != nil {
+			return err
+		}
+	case n.Join != "" && (errors.Is(err, fs.ErrNotExist) || known && (n.removed || member.MayJoin(n.StateDir, id.ServerID))):
+		n.met.NotReady("the node is joining a cluster")
+		if id, err = n.join(ctx, id); err != nil {
+			return err
+		}
+	case errors.Is(err, fs.ErrNotExist):
+		if id, err = cluster.LoadOrCreate(n.StateDir, cmp.Or(n.Cluster, DefaultCluster), n.Node); err != nil {
+			return err
+		}
+	case err != nil:
+		return err
+	}
+	if n.Cluster != "" && n.Cluster != id.Cluster || n.Node != id.Node {
+		_, err := cluster.LoadOrCreate(n.StateDir, cmp.Or(n.Cluster, id.Cluster), n.Node)
+		return err
+	}
+	n.identity, n.Cluster, n.votes = id, id.Cluster, member.Votes(n.StateDir)
+	return nil
+}
+
+// join makes this machine a node of another cluster. own is its identity until now, if it has one. The
+// machine gives it up only when the new cluster has accepted it.
+func (n *node) join(ctx context.Context, own cluster.Identity) (none cluster.Identity, err error) {
+	listen := n.ClusterAddress
+	if listen == ClusterAddressOff {
+		return none, fmt.Errorf("%w: cluster-address: is off, but a node needs one to join a cluster", ErrConfig)
+	}
+	if own.Node != "" && !n.Reset {
+		if err := n.mayLeave(ctx, own); err != nil {
+			return none, err
+		}
+	}
+	if host := n.advertised(); host != "" && len(n.NodeAddresses) > 0 {
+		_, number, _ := net.SplitHostPort(listen)
+		listen = net.JoinHostPort(host, number)
+	}
+	a := member.Application{
+		Token: n.Token, Node: n.Node, PeerAddress: listen, Version: n.Version, Zone: n.Zone, Worker: n.Worker, Cluster: n.Cluster,
+	}
+	for _, r := range []netip.Prefix{n.IPv4Range, n.IPv6Range} {
+		if r.IsValid() {
+			a.Ranges = append(a.Ranges, r.String())
+		}
+	}
+	slow := time.AfterFunc(joinTakes, func() {
+		n.Logger.Info("no answer yet; if this machine lost its disk, the cluster waits until the old one has been silent for 30 seconds", "node", n.Node)
+	})
+	joined, err := n.joinAny(ctx, a)
+	slow.Stop()
+	if err != nil {
+		return none, err
+	}
+	if own.Node != "" {
+		if err := n.leave(ctx, own); err != nil {
+			return none, err
+		}
+	}
+	if err := joined.Settle(n.StateDir); err != nil {
+		return none, err
+	}
+	n.Logger.Info("joined the cluster", "cluster", joined.Cluster, "node", joined.Node)
+	return joined.Identity, nil
+}
+
+// joinTakes is how long joining normally takes at most.
+const joinTakes = 5 * time.Second
+
+// leave gives up the machine's old identity. It moves the old log to another folder, and removes its
+// endpoints from the kernel. Otherwise the machine would keep addresses that the cluster gives to others.
+func (n *node) leave(ctx context.Context, own cluster.Identity) error {
+	left, release, err := dataplane.Leftovers(ctx, dataplane.Config{PinDir: n.BPFRoot, HostRecord: HostRecord(n.StateDir)}, endpoint.HostPrefix)
+	if err != nil {
+		return err
+	}
+	for _, l := range left {
+		if l.Remove != nil {
+			err = errors.Join(err, l.Remove())
+		}
+	}
+	if err = errors.Join(err, release()); err != nil {
+		return err
+	}
+	aside := filepath.Join(n.StateDir, asidePrefix+time.Now().UTC().Format("20060102T150405"))
+	n.Logger.Warn("the machine's old log was moved to another folder", "cluster", own.Cluster, "to", aside)
+	return moveAside(n.StateDir, aside)
+}
+
+// mayLeave returns an error if the old log has endpoints on this machine, because the new log would not have
+// them.
+func (n *node) mayLeave(ctx context.Context, own cluster.Identity) error {
+	a, err := past.OpenArchive(ctx, n.StateDir, n.Logger)
+	if err != nil {
+		return err
+	}
+	head, _ := a.History.Last()
+	view, err := a.View(ctx, head)
+	if err = errors.Join(err, a.History.Close()); err != nil {
+		return err
+	}
+	for e := range view.Endpoints() {
+		if e.Node == own.Node {
+			return fmt.Errorf("%w: join: this machine has endpoints, such as %s, in its log of cluster %q; the new cluster would not know them; "+
+				"delete them first, or start with --reset, which disconnects them and moves the old log to another folder", ErrConfig, e.Ref, own.Cluster)
+		}
+	}
+	return nil
+}
+
+// asidePrefix is how names of folders with old logs begin.
+const asidePrefix = "before-joining-"
+
+// moveAside moves everything in a directory into a folder inside it. It moves the identity first. So after a
+// crash there is never an identity without its log.
+func moveAside(dir, to string) error {
+	entries, err := os.ReadDir(dir)
+	if err != nil {
+		return err
+	}
+	if err := os.Mkdir(to, 0o750); err != nil {
+		return err
+	}
+	names := []string{cluster.IdentityFile}
+	for _, e := range entries {
+		if e.Name() != cluster.IdentityFile && !strings.HasPrefix(e.Name(), asidePrefix) {
+			names = append(names, e.Name())
+		}
+	}
+	for _, name := range names {
+		if err := os.Rename(filepath.Join(dir, name), filepath.Join(to, name)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
