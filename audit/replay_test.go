@@ -121,7 +121,7 @@ func parse(t *testing.T, manifest string) []*policy.Policy {
 
 // A replay finds the same flows as a simple one, which computes the supposed state again
 // for each flow.
-func TestReplayEqualsNaive(t *testing.T) {
+func TestReplayEqualsASimpleImplementation(t *testing.T) {
 	differ := 0
 	for seed := range uint64(4) {
 		r := rand.New(rand.NewPCG(seed, 9))

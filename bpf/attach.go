@@ -139,11 +139,11 @@ func (o *Objects) attachNew(ifindex int, h hook, prog *ebpf.Program, old holder)
 	return old.detach(ifindex, h)
 }
 
-// pinHolder pins p for a hook. An existing pin is replaced in one step.
-func (o *Objects) pinHolder(p pin.Pinner, ifindex int, h hook) error {
-	path := o.linkPin(ifindex, h)
-	next := filepath.Join(o.dir, "next", filepath.Base(path))
-	if err := os.MkdirAll(filepath.Dir(next), 0o700); err != nil {
+// pinAt pins an object, even if it was pinned elsewhere before. An existing pin is replaced in one step.
+// The pin is made in the directory via first. Callers that may run at the same time need different ones.
+func (o *Objects) pinAt(p pin.Pinner, path, via string) error {
+	next := filepath.Join(o.dir, via, filepath.Base(path))
+	if err := errors.Join(os.MkdirAll(filepath.Dir(next), 0o700), os.MkdirAll(filepath.Dir(path), 0o700)); err != nil {
 		return fmt.Errorf("pin: %w", err)
 	}
 	if err := os.Remove(next); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -156,6 +156,11 @@ func (o *Objects) pinHolder(p pin.Pinner, ifindex int, h hook) error {
 		return errors.Join(fmt.Errorf("pin: %w", err), os.Remove(next))
 	}
 	return nil
+}
+
+// pinHolder pins p for a hook.
+func (o *Objects) pinHolder(p pin.Pinner, ifindex int, h hook) error {
+	return o.pinAt(p, o.linkPin(ifindex, h), "next")
 }
 
 // Detach detaches both programs from an interface in the caller's network namespace and

@@ -384,27 +384,7 @@ func (g *Guard) loadSpare() error {
 	return err
 }
 
-// pin pins an object, even if it was pinned elsewhere before. An existing pin is replaced
-// in one step. The name of the directory for new pins is never used for a pin.
-func (g *Guard) pin(p pin.Pinner, path string) error {
-	next := filepath.Join(g.o.dir, "guard", filepath.Base(path))
-	if err := os.MkdirAll(filepath.Dir(next), 0o700); err != nil {
-		return fmt.Errorf("pin: %w", err)
-	}
-	if err := os.Remove(next); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("pin left by a crash: %w", err)
-	}
-	if err := p.Pin(next); err != nil {
-		return err
-	}
-	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
-		return fmt.Errorf("pin: %w", err)
-	}
-	if err := os.Rename(next, path); err != nil {
-		return errors.Join(fmt.Errorf("pin: %w", err), os.Remove(next))
-	}
-	return nil
-}
+func (g *Guard) pin(p pin.Pinner, path string) error { return g.o.pinAt(p, path, "guard") }
 
 // MapPins checks that every map is pinned where the next agent expects it, and repairs the
 // pins.

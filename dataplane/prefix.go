@@ -64,7 +64,7 @@ func (r resolver) peer(p prefix) uint64 {
 		if n > p.PrefixLen {
 			continue
 		}
-		if v, ok := r.get(prefix{PrefixLen: n, Addr: mask(p.Addr, n)}); ok {
+		if v, ok := r.get(prefix{PrefixLen: n, Addr: p.Addr.Masked(n)}); ok {
 			return v.Peer
 		}
 	}
@@ -73,20 +73,7 @@ func (r resolver) peer(p prefix) uint64 {
 
 // contains reports whether q is completely in p.
 func contains(p, q prefix) bool {
-	return p.PrefixLen <= q.PrefixLen && mask(q.Addr, p.PrefixLen) == p.Addr
+	return p.PrefixLen <= q.PrefixLen && q.Addr.Masked(p.PrefixLen) == p.Addr
 }
 
 func isIPv4(p prefix) bool { return contains(allIPv4, p) }
-
-func mask(a abi.Addr, bits uint32) abi.Addr {
-	for i := range a {
-		switch keep := int(bits) - 8*i; {
-		case keep >= 8:
-		case keep <= 0:
-			a[i] = 0
-		default:
-			a[i] &= 0xff << (8 - keep)
-		}
-	}
-	return a
-}

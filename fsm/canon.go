@@ -159,9 +159,10 @@ func canonIdentity(b []byte, i *Identity) []byte {
 	return appendUint(b, uint64(i.ReleasedTimeNS))
 }
 
-func appendPorts(b []byte, ports []NamedPort) []byte {
+func appendPorts[P NamedPort | BackendPort](b []byte, ports []P) []byte {
 	b = appendUint(b, uint64(len(ports)))
-	for _, p := range ports {
+	for _, port := range ports {
+		p := NamedPort(port)
 		b = appendString(b, p.Name)
 		b = append(b, p.Protocol)
 		b = appendUint(b, uint64(p.Port))

@@ -23,7 +23,7 @@ func canonBackendList(b []byte, l *BackendList) []byte {
 	b = appendString(b, l.Ref.Namespace)
 	b = appendString(b, l.Ref.Name)
 	b = appendString(b, l.Service)
-	b = appendBackendPorts(b, l.Ports)
+	b = appendPorts(b, l.Ports)
 	return appendUint(b, uint64(l.Revision))
 }
 
@@ -44,19 +44,9 @@ func canonBackend(b []byte, x *Backend) []byte {
 		}
 	}
 	b = appendBool(b, x.Ports != nil)
-	b = appendBackendPorts(b, x.Ports)
+	b = appendPorts(b, x.Ports)
 	b = appendUint(b, uint64(x.Created))
 	return appendUint(b, uint64(x.Revision))
-}
-
-func appendBackendPorts(b []byte, ports []BackendPort) []byte {
-	b = appendUint(b, uint64(len(ports)))
-	for _, p := range ports {
-		b = appendString(b, p.Name)
-		b = append(b, p.Protocol)
-		b = appendUint(b, uint64(p.Port))
-	}
-	return b
 }
 
 func servicePB(x *Service) *eventpb.SnapshotService {

@@ -193,5 +193,5 @@ func PrefixFrom(p netip.Prefix) Prefix {
 	if p.Addr().Is4() {
 		bits += 96
 	}
-	return Prefix{PrefixLen: uint32(bits), Addr: maskAddr(abi.AddrFrom(p.Addr()), bits)}
+	return Prefix{PrefixLen: uint32(bits), Addr: abi.AddrFrom(p.Addr()).Masked(uint32(bits))}
 }

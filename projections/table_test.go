@@ -204,7 +204,7 @@ func TestCIDRPeersContainTheirFamily(t *testing.T) {
 func TestMaskAddr(t *testing.T) {
 	ones := abi.Addr(slices.Repeat([]byte{0xff}, 16))
 	for bits := range 129 {
-		got := maskAddr(ones, bits)
+		got := ones.Masked(uint32(bits))
 		want := netip.PrefixFrom(netip.AddrFrom16(ones), bits).Masked().Addr().As16()
 		if got != abi.Addr(want) {
 			t.Errorf("%d bits: %x, want %x", bits, got, want)

@@ -46,7 +46,7 @@ type Answer struct {
 func (t *Tables) PeerOf(a netip.Addr) uint64 {
 	addr := abi.AddrFrom(a)
 	for bits := 128; bits >= 0; bits-- {
-		if row, ok := t.IPCache.Get(Prefix{PrefixLen: uint32(bits), Addr: maskAddr(addr, bits)}); ok {
+		if row, ok := t.IPCache.Get(Prefix{PrefixLen: uint32(bits), Addr: addr.Masked(uint32(bits))}); ok {
 			return row.Value.Peer
 		}
 	}
@@ -112,17 +112,4 @@ func (t rows) Policy(k abi.PolicyKey) (v abi.PolicyValue, ok bool) {
 		v = row.Value
 	}
 	return v, ok
-}
-
-func maskAddr(a abi.Addr, bits int) abi.Addr {
-	for i := range a {
-		switch keep := bits - 8*i; {
-		case keep >= 8:
-		case keep <= 0:
-			a[i] = 0
-		default:
-			a[i] &= 0xff << (8 - keep)
-		}
-	}
-	return a
 }

@@ -167,6 +167,20 @@ func (a *Addr) Compare(b *Addr) int {
 // Addr converts the address back. An IPv4 address is returned as IPv4.
 func (a Addr) Addr() netip.Addr { return netip.AddrFrom16(a).Unmap() }
 
+// Masked returns a with all but its first bits set to zero.
+func (a Addr) Masked(bits uint32) Addr {
+	for i := range a {
+		switch keep := int(bits) - 8*i; {
+		case keep >= 8:
+		case keep <= 0:
+			a[i] = 0
+		default:
+			a[i] &= 0xff << (8 - keep)
+		}
+	}
+	return a
+}
+
 // IsZero reports whether a is not set.
 func (a Addr) IsZero() bool { return a == Addr{} }
 

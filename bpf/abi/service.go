@@ -133,25 +133,6 @@ type AffinityValue struct {
 	Used   uint32 // last use, in seconds of CLOCK_MONOTONIC
 }
 
-// SocketTranslations is how many services an unconnected socket can use at the same time.
-const SocketTranslations = 8
-
-// Translation contains a service that a socket uses, and the backend for it.
-type Translation struct {
-	Service       Addr
-	Backend       Addr
-	ServicePortBE [2]byte
-	BackendPortBE [2]byte
-	Used          uint32
-}
-
-// SocketValue is what the programs remember about one socket.
-type SocketValue struct {
-	Translation [SocketTranslations]Translation
-	Serial      uint32
-	_           uint32
-}
-
 // NodeAddress is an address of the node at which node ports can be reached.
 type NodeAddress struct {
 	Ifindex uint32 // number of an interface with this address

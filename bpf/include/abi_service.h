@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: (GPL-2.0-only OR BSD-2-Clause) */
 /*
- * Layout of the maps for services. bpf/abi/service.go contains the same in Go. The first
+ * Layout of the maps for services. bpf/abi/service.go has those that Go uses. The first
  * three maps contain rows from the log. The others are computed from them by package
  * dataplane, or filled by the programs.
  */

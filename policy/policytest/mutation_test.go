@@ -64,7 +64,7 @@ func TestMutations(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	t.Logf("%d mutants: %d fail a case, %d more a naive verdict, %d no packet can tell", sum.total, sum.byCases, sum.byReference, sum.silent)
+	t.Logf("%d mutants: %d fail a case, %d more differ from the reference implementation, %d change no verdict", sum.total, sum.byCases, sum.byReference, sum.silent)
 	for _, s := range sum.survived {
 		t.Errorf("survived: %s", s)
 	}
