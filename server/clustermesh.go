@@ -4,16 +4,12 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"crypto/tls"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"net"
-	"net/http"
 	"net/netip"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"connectrpc.com/connect"
@@ -24,9 +20,6 @@ import (
 	"github.com/varve-net/varve/cluster/port"
 	"github.com/varve-net/varve/cluster/trust"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/clients"
-	"github.com/varve-net/varve/internal/timing"
-	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 )
 
@@ -374,215 +367,4 @@ func (s meetService) Meet(ctx context.Context, req *connect.Request[varvev1.Meet
 		}
 	}
 	return connect.NewResponse(out), nil
-}
-
-// exportService answers nodes of connected clusters.
-type exportService struct{ *Server }
-
-var _ varvev1connect.ExportServiceHandler = exportService{}
-
-// caller identifies the other cluster in the context of its calls.
-type caller struct {
-	net.Conn
-	shown []*x509.Certificate
-}
-
-type callerKey struct{}
-
-// unread is how long an ended stream waits until the follower has read the remaining data.
-const unread = 5 * time.Second
-
-// connectionsEach is how many connections a cluster may have to this node if other clusters need some, too.
-// It normally needs one. There may be more after a change of the leader, or if the network has lost
-// connections.
-const connectionsEach = 8
-
-// ServeClusters answers nodes of other clusters, until ctx ends. The connections come from package port, with
-// its protocol Mesh.
-func (s *Server) ServeClusters(ctx context.Context, l net.Listener) error {
-	mux := http.NewServeMux()
-	mux.Handle(varvev1connect.NewExportServiceHandler(exportService{s}, connect.WithReadMaxBytes(maxJoinBytes), connect.WithInterceptors(stopping{})))
-	h := &http.Server{Handler: logPanics(mux, s.Logger), ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 10 * time.Second}
-	var open clients.Connections[string]
-	h.ConnContext = func(ctx context.Context, c net.Conn) context.Context {
-		if p, ok := c.(plainConn); ok {
-			if secure, ok := p.Conn.(*tls.Conn); ok {
-				shown := secure.ConnectionState().PeerCertificates
-				if x, err := s.clusterBy(shown); err == nil {
-					open.Add(c, x.Name, connectionsEach*len(slices.Collect(s.Log.View().RemoteClusters())))
-				}
-				return context.WithValue(ctx, callerKey{}, caller{c, shown})
-			}
-		}
-		return ctx
-	}
-	h.ConnState = func(c net.Conn, state http.ConnState) {
-		if state == http.StateClosed {
-			open.Remove(c)
-		}
-	}
-	return ServeHTTP(ctx, h, plain{l})
-}
-
-// CheckCluster returns nil if the certificates belong to a node of a connected cluster.
-func (s *Server) CheckCluster(shown []*x509.Certificate) error {
-	_, err := s.clusterBy(shown)
-	return err
-}
-
-func (s *Server) clusterBy(shown []*x509.Certificate) (*fsm.Cluster, error) {
-	err := errors.New("no cluster is connected")
-	for x := range s.Log.View().RemoteClusters() {
-		if err = trust.CheckNodeOf(shown, x.Authority); err == nil {
-			return x, nil
-		}
-	}
-	return nil, denied("this node does not belong to a connected cluster: %w", err)
-}
-
-// exportPause is the shortest time between two messages, so that changes under load are sent together.
-const exportPause = 10 * time.Millisecond
-
-func (s exportService) Follow(ctx context.Context, req *connect.Request[varvev1.FollowClusterRequest], stream *connect.ServerStream[varvev1.FollowClusterResponse]) error {
-	from, _ := ctx.Value(callerKey{}).(caller)
-	to, err := s.clusterBy(from.shown)
-	if err != nil {
-		return err
-	}
-	ctx, end := s.followers.begin(ctx, to.Name)
-	defer end()
-	// If a follower reads nothing, its unsent data would use memory, even after it has opened another stream.
-	// So set a time limit for writing.
-	defer context.AfterFunc(ctx, func() { _ = from.SetWriteDeadline(time.Now().Add(unread)) })()
-	if err := s.followers.wait(ctx, to.Name); err != nil {
-		return err
-	}
-	otherPast, err := s.isOtherPast(ctx, req.Msg)
-	if err != nil {
-		return err
-	}
-	sign := time.NewTicker(mesh.SignOfLife)
-	defer sign.Stop()
-	var was fsm.View
-	for begins := true; ; {
-		// A node that is cut off from its own cluster must not report old data.
-		if err := s.Members.Current(); err != nil {
-			return connect.NewError(connect.CodeUnavailable, err)
-		}
-		changed := s.Members.Changed()
-		is := s.Log.View()
-		now, ok := is.RemoteCluster(to.Name)
-		if !ok || !bytes.Equal(now.Authority, to.Authority) {
-			return denied("the clusters are not connected any more")
-		}
-		pieces, follows := []*eventpb.ClusterChanged(nil), false
-		if !begins && slices.Equal(now.Namespaces, to.Namespaces) {
-			pieces, follows = mesh.Since(was, is, now)
-		}
-		if !follows {
-			pieces, begins = mesh.Whole(is, now), true
-		}
-		for i, p := range pieces {
-			m := &varvev1.FollowClusterResponse{Changed: p, Begins: begins && i == 0, Complete: begins && i == len(pieces)-1, SentUnixNs: time.Now().UnixNano()}
-			m.OtherPast = m.Begins && otherPast
-			if err := stream.Send(m); err != nil {
-				return err
-			}
-		}
-		was, to, begins, otherPast = is, now, false, false
-		if !timing.Sleep(ctx, exportPause) {
-			return context.Cause(ctx)
-		}
-		select {
-		case <-ctx.Done():
-			return context.Cause(ctx)
-		case <-changed:
-		case <-sign.C:
-			chain := is.Chain()
-			alive := &varvev1.FollowClusterResponse{Changed: &eventpb.ClusterChanged{Revision: uint64(is.Revision()), Chain: chain[:]}, SentUnixNs: time.Now().UnixNano()}
-			if err := stream.Send(alive); err != nil {
-				return err
-			}
-		}
-	}
-}
-
-// followers allows each connected cluster one stream at a time.
-type followers struct {
-	mu      sync.Mutex
-	streams map[string]*context.CancelCauseFunc
-	next    map[string]time.Time // when a cluster may begin again after too many attempts
-}
-
-// For each new stream, a cluster gets all data again. It may open beginsAtOnce streams in a row, and then one
-// in each period of beginsEvery.
-const (
-	beginsAtOnce = 10
-	beginsEvery  = 2 * time.Second
-)
-
-// wait delays a cluster that opens new streams again and again.
-func (f *followers) wait(ctx context.Context, cluster string) error {
-	f.mu.Lock()
-	if f.next == nil {
-		f.next = map[string]time.Time{}
-	}
-	now := time.Now()
-	next := f.next[cluster]
-	if earliest := now.Add(-beginsAtOnce * beginsEvery); next.Before(earliest) {
-		next = earliest
-	}
-	f.next[cluster] = next.Add(beginsEvery)
-	if latest := now.Add(beginsEvery); latest.Before(f.next[cluster]) {
-		f.next[cluster] = latest // only one call of a cluster waits at a time, since begin ends the others
-	}
-	f.mu.Unlock()
-	if !timing.Sleep(ctx, time.Until(next)) {
-		return context.Cause(ctx)
-	}
-	return nil
-}
-
-// begin registers a new stream of a cluster and ends its old one. The other cluster may have a new leader, or
-// the network may have lost the old connection. The caller must call end.
-func (f *followers) begin(ctx context.Context, cluster string) (_ context.Context, end func()) {
-	ctx, cancel := context.WithCancelCause(ctx)
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if old := f.streams[cluster]; old != nil {
-		(*old)(connect.NewError(connect.CodeAborted, fmt.Errorf("cluster %s has opened a new stream, and only one at a time is allowed", cluster)))
-	}
-	if f.streams == nil {
-		f.streams = map[string]*context.CancelCauseFunc{}
-	}
-	f.streams[cluster] = &cancel
-	return ctx, func() {
-		cancel(nil)
-		f.mu.Lock()
-		defer f.mu.Unlock()
-		if f.streams[cluster] == &cancel {
-			delete(f.streams, cluster)
-		}
-	}
-}
-
-// isOtherPast returns whether the caller knows another past of this log. If this node's log is not long
-// enough to compare, it returns an error.
-func (s exportService) isOtherPast(ctx context.Context, known *varvev1.FollowClusterRequest) (bool, error) {
-	if known.Revision == 0 {
-		return false, nil
-	}
-	revision := log.Revision(known.Revision)
-	if _, leads := s.Members.leader(); s.Log.View().Revision() < revision && !leads {
-		wait, cancel := context.WithTimeout(ctx, leaderPatience)
-		defer cancel()
-		if err := s.Members.Await(wait, revision); err != nil {
-			return false, connect.NewError(connect.CodeUnavailable, fmt.Errorf("this node's log ends before revision %d; the leader's may not", revision))
-		}
-	}
-	if s.Log.View().Revision() < revision {
-		return true, nil
-	}
-	chain, err := s.Past.ChainAt(ctx, revision)
-	return err == nil && !bytes.Equal(chain[:], known.Chain), nil
 }

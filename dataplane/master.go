@@ -1,0 +1,198 @@
+package dataplane
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+
+	"github.com/varve-net/varve/bpf/abi"
+)
+
+// nodeSlaveRule sends the node's own packets to its containers through its slave. It must
+// not match other packets: on the way from one namespace to another, the kernel forgets who
+// sent them.
+func nodeSlaveRule(family int) *netlink.Rule {
+	r := netlink.NewRule()
+	r.Family, r.IifName, r.Table, r.Priority = family, "lo", abi.SlaveTable, tunnelRulePriority+1
+	return r
+}
+
+// joinMaster adds what the node needs in addition to the containers' slaves, and returns
+// what was missing. These are the programs that mark packets from outside, and the node's
+// own slave with the gateway addresses, because containers cannot reach these addresses on
+// any other interface.
+func (d *Dataplane) joinMaster(ctx context.Context, s NodeSpec) (changed []Drift, err error) {
+	master, err := d.master()
+	if err != nil {
+		return nil, err
+	}
+	object := "interface " + NodeSlave
+	note := func(kind DriftKind, format string, args ...any) {
+		changed = append(changed, Drift{Kind: kind, Object: object, What: fmt.Sprintf(format, args...)})
+	}
+	h := d.node.handle
+	l, err := d.node.link(NodeSlave)
+	if err != nil {
+		return nil, err
+	}
+	if l != nil && (!ownerOf(d.config).madeSlave(l) || l.Attrs().ParentIndex != master.Attrs().Index) {
+		return nil, fmt.Errorf("%s: %w: it is not a slave of %s that this agent made; remove it", object, ErrForeignInterface, d.config.Master)
+	}
+	if err := d.markOutside(master.Attrs().Index, l == nil); err != nil {
+		return nil, fmt.Errorf("interface %s: attach programs: %w", d.config.Master, err)
+	}
+	if l == nil {
+		note(DriftInterface, "was missing")
+		attrs := netlink.NewLinkAttrs()
+		attrs.Name, attrs.ParentIndex, attrs.Group = NodeSlave, master.Attrs().Index, ownerOf(d.config).group
+		if err := h.LinkAdd(&netlink.IPVlan{LinkAttrs: attrs, Mode: netlink.IPVLAN_MODE_L3}); err != nil {
+			return changed, fmt.Errorf("%s: create IPVLAN slave of %s: %w", object, d.config.Master, err)
+		}
+		if l, err = d.node.link(NodeSlave); err == nil && l == nil {
+			err = ErrNoInterface
+		}
+		if err == nil {
+			err = d.node.setSysctls(ipv6Sysctls(d.node, NodeSlave, s.Gateway6.IsValid(), false))
+		}
+		if err != nil {
+			return changed, fmt.Errorf("%s: %w", object, err)
+		}
+	}
+	if l.Attrs().Flags&net.FlagUp == 0 {
+		if len(changed) == 0 {
+			note(DriftInterface, "was down")
+		}
+		if err := h.LinkSetUp(l); err != nil {
+			return changed, fmt.Errorf("%s: up: %w", object, err)
+		}
+	}
+	return changed, d.routeSlaves(ctx, l, s, note)
+}
+
+// routeSlaves adds the addresses of the node's slave, and the routes from the node to its
+// containers.
+func (d *Dataplane) routeSlaves(ctx context.Context, l netlink.Link, s NodeSpec, note func(DriftKind, string, ...any)) error {
+	h := d.node.handle
+	addrs, err := dump(ctx, func() ([]netlink.Addr, error) { return h.AddrList(l, netlink.FAMILY_ALL) })
+	if err != nil {
+		return fmt.Errorf("interface %s: addresses: %w", NodeSlave, err)
+	}
+	routes, err := d.node.routes(ctx, netlink.FAMILY_ALL, &netlink.Route{Table: abi.SlaveTable, LinkIndex: l.Attrs().Index}, netlink.RT_FILTER_TABLE|netlink.RT_FILTER_OIF)
+	if err != nil {
+		return fmt.Errorf("interface %s: routes: %w", NodeSlave, err)
+	}
+	for _, gateway := range s.gateways() {
+		if !slices.ContainsFunc(addrs, func(a netlink.Addr) bool { return addrOf(a.IP) == gateway }) {
+			note(DriftAddress, "had lost the address %s", gateway)
+			a := &netlink.Addr{IPNet: single(gateway)}
+			if gateway.Is6() {
+				a.Flags = unix.IFA_F_NODAD
+			}
+			if err := h.AddrReplace(l, a); err != nil {
+				return fmt.Errorf("interface %s: address %s: %w", NodeSlave, gateway, err)
+			}
+		}
+		family := netlink.FAMILY_V4
+		if gateway.Is6() {
+			family = netlink.FAMILY_V6
+		}
+		rule := nodeSlaveRule(family)
+		has, err := hasRule(ctx, d.node, rule)
+		if err != nil {
+			return err
+		}
+		if !has {
+			note(DriftRoute, "had lost its routing rule")
+			if err := h.RuleAdd(rule); err != nil && !errors.Is(err, unix.EEXIST) {
+				return fmt.Errorf("node: rule for containers: %w", err)
+			}
+		}
+		for _, r := range s.Ranges {
+			if r.Addr().Is4() != gateway.Is4() || slices.ContainsFunc(routes, func(have netlink.Route) bool { return have.Dst != nil && have.Dst.String() == r.Masked().String() }) {
+				continue
+			}
+			note(DriftRoute, "had lost the route to %s", r)
+			if err := h.RouteReplace(slaveRoute(l, r, gateway)); err != nil {
+				return fmt.Errorf("interface %s: route to %s: %w", NodeSlave, r, err)
+			}
+		}
+	}
+	return nil
+}
+
+func slaveRoute(l netlink.Link, r netip.Prefix, source netip.Addr) *netlink.Route {
+	return &netlink.Route{
+		LinkIndex: l.Attrs().Index, Table: abi.SlaveTable, Scope: netlink.SCOPE_LINK, Src: source.AsSlice(), Protocol: unix.RTPROT_STATIC,
+		Dst: &net.IPNet{IP: r.Masked().Addr().AsSlice(), Mask: net.CIDRMask(r.Bits(), r.Addr().BitLen())},
+	}
+}
+
+// leaveMaster undoes joinMaster. The programs at the master are removed when nothing else
+// needs them.
+func (d *Dataplane) leaveMaster() error {
+	l, err := d.node.link(NodeSlave)
+	if err != nil || l == nil || !ownerOf(d.config).madeSlave(l) {
+		return err
+	}
+	for _, family := range []int{netlink.FAMILY_V4, netlink.FAMILY_V6} {
+		if err := d.node.handle.RuleDel(nodeSlaveRule(family)); err != nil && !errors.Is(err, unix.ENOENT) && !errors.Is(err, unix.EAFNOSUPPORT) {
+			return fmt.Errorf("node: rule for containers: %w", err)
+		}
+	}
+	if err := d.node.handle.LinkDel(l); err != nil && !errors.Is(err, unix.ENODEV) {
+		return fmt.Errorf("interface %s: remove: %w", NodeSlave, err)
+	}
+	return nil
+}
+
+// markOutside attaches programs to the master that mark packets from outside for the
+// containers' programs. When an agent starts, those of its predecessor continue for now,
+// unless there were no slaves before, because the new programs do not know yet what to
+// translate.
+func (d *Dataplane) markOutside(master int, first bool) error {
+	d.pins.Lock()
+	defer d.pins.Unlock()
+	start := d.masterIndex == 0
+	d.masterIndex = master
+	if start && !first {
+		var there []int
+		if err := d.node.do(func() (err error) { there, err = d.objs.AttachedUplinks(); return err }); err != nil {
+			return err
+		}
+		if slices.Contains(there, master) {
+			return nil
+		}
+	}
+	return d.attachUplinks([]int{master}, false)
+}
+
+// checkMode returns an error if containers are connected in another mode than the
+// configured one. All programs of a node support only one mode. The settings for IPVLAN are
+// removed only when no container uses it.
+func (d *Dataplane) checkMode(ctx context.Context) error {
+	if d.config.Master != "" {
+		pairs, err := d.listPairs(ctx)
+		if err == nil && len(pairs) > 0 {
+			err = fmt.Errorf("%w: containers have veth pairs (%s and so on); disconnect them before the agent starts with IPVLAN", ErrOtherMode, pairs[0])
+		}
+		return err
+	}
+	l, err := d.node.link(NodeSlave)
+	if err != nil || l == nil || !ownerOf(d.config).madeSlave(l) {
+		return err
+	}
+	names, err := d.listSlaves(ctx)
+	if err == nil && len(names) > 0 {
+		err = fmt.Errorf("%w: %d containers have IPVLAN slaves; disconnect them before the agent starts without IPVLAN", ErrOtherMode, len(names))
+	}
+	if err != nil {
+		return err
+	}
+	return d.leaveMaster()
+}

@@ -1,0 +1,226 @@
+package dns
+
+import (
+	"bufio"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"time"
+)
+
+// Place is the position of a reader in the log. The caller must call Close.
+type Place struct{ file *os.File }
+
+// Close closes the place's file.
+func (p *Place) Close() error { return p.file.Close() }
+
+// Read calls fn for each entry since a time, oldest first, and returns where it ended.
+func (l *Log) Read(since time.Time, fn func(*Entry) error) (*Place, error) {
+	seen := func(e *Entry) error {
+		if e.Time.Before(since) {
+			return nil
+		}
+		return fn(e)
+	}
+	old, f, err := l.both()
+	if err != nil {
+		return nil, fmt.Errorf("log of questions: %w", err)
+	}
+	p := &Place{f}
+	if old != nil {
+		if !sameFile(old, f) { // another process may have just renamed it
+			err = readEntries(old, seen)
+		}
+		err = errors.Join(err, old.Close())
+	}
+	if err == nil {
+		err = readEntries(f, seen)
+	}
+	if err != nil {
+		return nil, errors.Join(err, p.Close())
+	}
+	return p, nil
+}
+
+// both opens the two files while no rotation is in progress. The older one may not exist.
+func (l *Log) both() (older, newer *os.File, err error) {
+	l.replacing.RLock()
+	defer l.replacing.RUnlock()
+	if newer, err = os.Open(filepath.Join(l.dir, logFile)); err != nil {
+		return nil, nil, err
+	}
+	if older, err = os.Open(filepath.Join(l.dir, oldFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, nil, errors.Join(err, newer.Close())
+	}
+	return older, newer, nil
+}
+
+// newest opens the newer file.
+func (l *Log) newest() (*os.File, error) {
+	l.replacing.RLock()
+	defer l.replacing.RUnlock()
+	return os.Open(filepath.Join(l.dir, logFile))
+}
+
+func sameFile(a, b *os.File) bool {
+	x, err := a.Stat()
+	y, yerr := b.Stat()
+	return err == nil && yerr == nil && os.SameFile(x, y)
+}
+
+// Follow calls fn for each entry after a place, until ctx ends. It reads the files, so a slow fn delays
+// nobody, but may miss entries that are deleted meanwhile.
+func (l *Log) Follow(ctx context.Context, p *Place, fn func(*Entry) error) error {
+	for {
+		l.mu.Lock()
+		change := l.change
+		l.mu.Unlock()
+		if again, err := l.next(p, entries(fn)); again || err != nil {
+			if err != nil {
+				return err
+			}
+			continue
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-change:
+		}
+	}
+}
+
+// next reads from a place to the end of its file, and returns whether there is a newer file.
+func (l *Log) next(p *Place, fn func([]byte) error) (again bool, err error) {
+	if err := readLines(p.file, fn); err != nil {
+		return false, err
+	}
+	f, err := l.newest()
+	if err != nil {
+		return false, fmt.Errorf("log of questions: %w", err)
+	}
+	if sameFile(f, p.file) {
+		return false, f.Close()
+	}
+	// Read the rest of this file, then continue with the new one.
+	err = errors.Join(readLines(p.file, fn), p.file.Close())
+	p.file = f
+	return true, err
+}
+
+// followEvery is how often FollowLog checks for new lines, and followSoon the pause if there were some.
+const (
+	followEvery = 200 * time.Millisecond
+	followSoon  = 10 * time.Millisecond
+	// After this many lines, it yields the processor.
+	followLines = 256
+	followPause = time.Millisecond
+)
+
+// FollowLog calls fn for each new line that another process adds to the log in a directory, until ctx ends.
+// fn must not keep the line. The log need not exist yet.
+func FollowLog(ctx context.Context, dir string, fn func(line []byte) error) error {
+	l := &Log{dir: dir}
+	t := time.NewTicker(followEvery)
+	defer t.Stop()
+	var p *Place
+	defer func() {
+		if p != nil {
+			_ = p.Close()
+		}
+	}()
+	from := io.SeekEnd
+	for {
+		f, err := l.newest()
+		if err == nil {
+			p = &Place{f}
+			if _, err = f.Seek(0, from); err == nil {
+				break
+			}
+		}
+		if !errors.Is(err, fs.ErrNotExist) {
+			return fmt.Errorf("log of requests: %w", err)
+		}
+		from = io.SeekStart // there was no file, so all lines are new
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-t.C:
+		}
+	}
+	found := 0
+	take := func(line []byte) error {
+		if found++; found%followLines == 0 {
+			time.Sleep(followPause)
+		}
+		return fn(line)
+	}
+	for {
+		// During a rotation, there may be no file for a moment.
+		again, err := l.next(p, take)
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+		if again {
+			continue
+		}
+		pause := followEvery
+		if found > 0 {
+			pause, found = followSoon, 0
+		}
+		t.Reset(pause)
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-t.C:
+		}
+	}
+}
+
+// readEntries is readLines of entries.
+func readEntries(f *os.File, fn func(*Entry) error) error { return readLines(f, entries(fn)) }
+
+// entries calls fn for the entry in a line.
+func entries(fn func(*Entry) error) func([]byte) error {
+	return func(line []byte) error {
+		var e Entry
+		if json.Unmarshal(line, &e) != nil {
+			return nil //nolint:nilerr // an incomplete line after a crash
+		}
+		return fn(&e)
+	}
+}
+
+// readLines reads complete lines up to the end of the file. It leaves an incomplete line for the next call.
+func readLines(f *os.File, fn func([]byte) error) error {
+	start, err := f.Seek(0, io.SeekCurrent)
+	if err != nil {
+		return fmt.Errorf("log of questions: %w", err)
+	}
+	r := bufio.NewReaderSize(f, 64<<10)
+	var long []byte // a line that is longer than the reader's buffer
+	for {
+		line, err := r.ReadSlice('\n')
+		switch {
+		case errors.Is(err, bufio.ErrBufferFull):
+			long = append(long, line...)
+			continue
+		case errors.Is(err, io.EOF):
+			_, err = f.Seek(start, io.SeekStart)
+			return err
+		case err != nil:
+			return fmt.Errorf("log of questions: %w", err)
+		}
+		if len(long) > 0 {
+			line, long = append(long, line...), nil
+		}
+		start += int64(len(line))
+		if err := fn(line); err != nil {
+			return err
+		}
+	}
+}

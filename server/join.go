@@ -1,0 +1,82 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"net"
+	"net/http"
+	"slices"
+	"time"
+
+	"connectrpc.com/connect"
+
+	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
+	"github.com/varve-net/varve/cluster/member"
+	"github.com/varve-net/varve/log"
+)
+
+// joinService answers machines that have only a token.
+type joinService struct{ *Server }
+
+var _ varvev1connect.JoinServiceHandler = joinService{}
+
+func (s joinService) Join(ctx context.Context, req *connect.Request[varvev1.JoinRequest]) (*connect.Response[varvev1.JoinResponse], error) {
+	r, m := req.Msg, s.Members
+	token, err := m.Gate.Token(r.Token)
+	if r.NodeToken != "" {
+		token, err = m.Gate.NodeToken(ctx, r.NodeToken, r.Node)
+	}
+	if err != nil {
+		return nil, connect.NewError(connect.CodePermissionDenied, err)
+	}
+	out := &varvev1.JoinResponse{Cluster: s.Cluster, Authority: m.Root}
+	if r.AskVoters {
+		out.Peers = peersProto(slices.DeleteFunc(m.Peers.Voters(), func(p member.Peer) bool { return p.Address == "" }))
+		return connect.NewResponse(out), nil
+	}
+	leader, leads := m.leader()
+	if !leads {
+		out.Peers = peersProto(slices.DeleteFunc(m.Peers.Voters(), func(p member.Peer) bool { return p.ID != leader }))
+		return connect.NewResponse(out), nil
+	}
+	out.Certificate, err = m.Gate.Admit(ctx, member.Application{
+		Node: r.Node, PublicKey: r.PublicKey, PeerAddress: r.PeerAddress, Ranges: r.EndpointCidrs,
+		Version: r.Version, Zone: r.Zone, Worker: r.Worker, Time: time.Unix(0, r.TimeUnixNs), Cluster: r.Cluster,
+	}, token)
+	switch {
+	case errors.Is(err, log.ErrNotLeader), errors.Is(err, log.ErrUncertain), errors.Is(err, member.ErrAskAgain): // the machine tries another node
+		return connect.NewResponse(out), nil
+	case err != nil:
+		return nil, connect.NewError(connect.CodeFailedPrecondition, err)
+	}
+	out.Peers = peersProto(m.Council.Peers())
+	return connect.NewResponse(out), nil
+}
+
+// ServeJoins answers machines that want to join, until ctx ends. The connections come from package port, with
+// its protocol Join.
+func (s *Server) ServeJoins(ctx context.Context, l net.Listener) error {
+	mux := http.NewServeMux()
+	mux.Handle(varvev1connect.NewJoinServiceHandler(joinService{s}, connect.WithReadMaxBytes(maxJoinBytes)))
+	mux.Handle(varvev1connect.NewMeetServiceHandler(meetService{s}, connect.WithReadMaxBytes(maxJoinBytes)))
+	h := &http.Server{Handler: logPanics(mux, s.Logger), ReadHeaderTimeout: 10 * time.Second}
+	return ServeHTTP(ctx, h, plain{l})
+}
+
+// maxJoinBytes is the size limit for a request to join, since anybody can send one.
+const maxJoinBytes = 64 << 10
+
+// plain hides that the connections use TLS. Otherwise package http would look for a function for their TLS
+// protocol, instead of serving them.
+type plain struct{ net.Listener }
+
+func (l plain) Accept() (net.Conn, error) {
+	c, err := l.Listener.Accept()
+	if err != nil {
+		return nil, err
+	}
+	return plainConn{c}, nil
+}
+
+type plainConn struct{ net.Conn }

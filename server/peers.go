@@ -1,0 +1,216 @@
+package server
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+	"unicode"
+
+	"connectrpc.com/connect"
+
+	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
+	"github.com/varve-net/varve/cluster/member"
+	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/log"
+	"github.com/varve-net/varve/log/eventpb"
+)
+
+// peersService answers other nodes.
+type peersService struct{ *Server }
+
+var _ varvev1connect.PeerServiceHandler = peersService{}
+
+var errNoNode = denied("only nodes of the cluster may call this")
+
+// Commit appends events that another node has accepted. A node that never votes may append only events about
+// itself. Without events, the answer has only the newest revision.
+func (s peersService) Commit(ctx context.Context, req *connect.Request[varvev1.CommitRequest]) (*connect.Response[varvev1.CommitResponse], error) {
+	from, ok := s.Log.View().NodeByServer(ActorFrom(ctx).ID)
+	if !ok {
+		return nil, errNoNode
+	}
+	if len(req.Msg.Events) == 0 && s.Members.Council != nil {
+		if err := s.Members.ProveLead(ctx); err != nil {
+			leader, _ := s.Members.leader()
+			return nil, member.NotLeader(leader)
+		}
+		return connect.NewResponse(&varvev1.CommitResponse{Head: uint64(s.Log.View().Revision())}), nil
+	}
+	if from.Worker {
+		for _, b := range req.Msg.Events {
+			if err := ownFact(s.Log.View(), from, b); err != nil {
+				return nil, appendError(err)
+			}
+		}
+	}
+	results, err := s.Members.Commit(ctx, req.Msg.Each, req.Msg.Events)
+	if errors.Is(err, log.ErrNotLeader) {
+		leader, _ := s.Members.leader()
+		return nil, member.NotLeader(leader)
+	}
+	if err != nil {
+		return nil, appendError(err)
+	}
+	out := new(varvev1.CommitResponse)
+	for _, r := range results {
+		out.Results = append(out.Results, &varvev1.AppendResult{Outcome: varvev1.Outcome(r.Outcome), Revision: uint64(r.Revision), Reason: r.Reason})
+		out.Head = max(out.Head, uint64(r.Head))
+	}
+	return connect.NewResponse(out), nil
+}
+
+// ownFact checks an event of a node that never votes. Such a node may append only events about itself, and
+// may ask for an address range from the pool. It may not report that it has left, because it could then join
+// again as a voter.
+func ownFact(view fsm.View, n *fsm.Node, event []byte) error {
+	e, err := log.Unmarshal(event)
+	if err != nil {
+		return err
+	}
+	kind, err := log.KindOf(e)
+	if err != nil {
+		return err
+	}
+	server := cmp.Or(e.GetOrigin().GetServerId(), n.ServerID)
+	asks := e.GetNodeRangeAdded() != nil && e.GetNodeRangeAdded().EndpointCidr == ""
+	if !kind.IsNodeFact() && !asks || kind == log.KindNodeLeft || e.GetActor().GetRole() != eventpb.Role_ROLE_NODE || e.GetOrigin().GetNode() != n.Name || server != n.ServerID {
+		return fmt.Errorf("%w: node %s never votes, so it may change only facts about itself; call a voter with your own certificate (varve certificate create)", log.ErrForbidden, n.Name)
+	}
+	if err := harmsOthers(view, n, e); err != nil {
+		return fmt.Errorf("%w: node %s never votes, so it may change only facts about itself: %w", log.ErrForbidden, n.Name, err)
+	}
+	return nil
+}
+
+// harmsOthers returns an error if a node's event about itself would harm others: by taking an endpoint of
+// another node, by taking addresses that the cluster did not give to it, or by pretending to be an API
+// server.
+func harmsOthers(view fsm.View, n *fsm.Node, e *eventpb.Event) error {
+	own := func(text string) error {
+		p, err := netip.ParsePrefix(text)
+		if err == nil && !slices.ContainsFunc(n.EndpointCIDRs, func(r netip.Prefix) bool { return r.Bits() <= p.Bits() && r.Contains(p.Addr()) }) {
+			err = fmt.Errorf("endpoint_cidrs: %s: the cluster gave it %v; `varve node add-range` gives it more", text, n.EndpointCIDRs)
+		}
+		return err
+	}
+	ranges, server := e.GetNodeUpdated().GetEndpointCidrs(), e.GetNodeUpdated().GetKubeApiserver()
+	if j := e.GetNodeJoined(); j != nil {
+		ranges, server = j.EndpointCidrs, j.KubeApiserver
+	}
+	for _, r := range ranges {
+		if err := own(r); err != nil {
+			return err
+		}
+	}
+	if server && !n.KubeAPIServer {
+		return errors.New("kube_apiserver: a node that never votes cannot have an API server; let the agent run as a node that may vote")
+	}
+	created := e.GetEndpointCreated()
+	ref := fsm.EndpointRef{Namespace: created.GetRef().GetNamespace(), Name: created.GetRef().GetName()}
+	if old, ok := view.Endpoint(ref); ok && created != nil && old.Node != n.Name {
+		return fmt.Errorf("endpoint %s: belongs to node %s; delete it there, or remove that node, before you add it here", ref, old.Node)
+	}
+	for _, b := range created.GetAddresses() {
+		a, _ := netip.AddrFromSlice(b)
+		if err := own(netip.PrefixFrom(a, a.BitLen()).String()); err != nil {
+			return fmt.Errorf("endpoint %s: %w", ref, err)
+		}
+	}
+	return nil
+}
+
+func (s peersService) Report(ctx context.Context, req *connect.Request[varvev1.ReportRequest]) (*connect.Response[varvev1.ReportResponse], error) {
+	m, id := s.Members, ActorFrom(ctx).ID
+	from, ok := s.Log.View().NodeByServer(id)
+	if !ok {
+		return nil, errNoNode
+	}
+	if m.Council == nil {
+		return nil, member.NotLeader(m.Peers.Leader())
+	}
+	r := member.Report{
+		Revision: log.Revision(req.Msg.Revision), First: log.Revision(req.Msg.FirstRevision), Problems: legible(req.Msg.Problems),
+		Time: time.Unix(0, req.Msg.TimeUnixNs), Voter: req.Msg.Voter, Vocabulary: req.Msg.VocabularyId,
+	}
+	copy(r.Chain[:], req.Msg.Chain)
+	copy(r.Digest[:], req.Msg.StateDigest)
+	if err := s.samePast(ctx, &r); err != nil {
+		r.Problems = append(r.Problems, err.Error())
+	}
+	vote, err := m.Council.Hear(id, r)
+	if err != nil {
+		return nil, err
+	}
+	out := &varvev1.ReportResponse{TimeUnixNs: time.Now().Add(-m.Council.Clock.Ahead()).UnixNano(), Leader: m.Self, Vote: vote, Peers: peersProto(m.Council.Peers())}
+	out.WantVocabulary = m.Council.Readers.Learn(req.Msg.VocabularyId, req.Msg.Vocabulary)
+	if vote && !r.Voter {
+		if out.Authority, err = m.Gate.Authority.Encode(); err != nil {
+			return nil, err
+		}
+	}
+	if req.Msg.Head != "" {
+		m.Heads.Hear(ctx, []string{req.Msg.Head})
+		out.Heads = m.Heads.Others(from.Name)
+	}
+	if len(req.Msg.PublicKey) > 0 {
+		if out.Certificate, err = m.Gate.Certify(id, req.Msg.PublicKey, from.PeerAddress); err != nil {
+			return nil, connect.NewError(connect.CodeInvalidArgument, err)
+		}
+	}
+	return connect.NewResponse(out), nil
+}
+
+// samePast compares the log and state of another node with this one. Raft compares only the numbers of
+// entries, so it would not notice changed files. Nodes that do not vote compare the chain with each record, so
+// only their state remains.
+func (s peersService) samePast(ctx context.Context, r *member.Report) error {
+	if r.Chain.IsZero() {
+		return nil
+	}
+	const remedy = "somebody changed the files of one of the two nodes. Find out which one with a head that you have kept (varve log verify --witness); remove that node and let it join again"
+	if r.Voter {
+		chain, err := s.Past.ChainAt(ctx, r.Revision)
+		if err == nil && chain != r.Chain {
+			return fmt.Errorf("its past differs from that of node %s: at revision %d its chain value is %.8s, there it is %.8s; %s", s.Node, r.Revision, r.Chain, chain, remedy)
+		}
+	}
+	if now := s.Log.View(); now.Revision() == r.Revision && now.Digest() != r.Digest {
+		return fmt.Errorf("its state differs from that of node %s: at revision %d its digest is %.8s, there it is %.8s; %s", s.Node, r.Revision, r.Digest, now.Digest(), remedy)
+	}
+	return nil // or they cannot be compared, because this node no longer has the record, or does not have it yet
+}
+
+const (
+	maxProblems     = 32
+	maxProblemBytes = 512
+)
+
+// legible limits the length of problems that another node reports, and removes control characters, which
+// could affect the reader's terminal.
+func legible(problems []string) []string {
+	out := slices.Clone(problems[:min(len(problems), maxProblems)])
+	for i, p := range out {
+		p = strings.ToValidUTF8(p[:min(len(p), maxProblemBytes)], "")
+		out[i] = strings.Map(func(r rune) rune {
+			if unicode.IsPrint(r) {
+				return r
+			}
+			return ' '
+		}, p)
+	}
+	return out
+}
+
+func peersProto(all []member.Peer) []*varvev1.Peer {
+	out := make([]*varvev1.Peer, len(all))
+	for i, p := range all {
+		out[i] = &varvev1.Peer{Id: p.ID, Name: p.Name, Address: p.Address}
+	}
+	return out
+}
