@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -208,18 +209,25 @@ func isGuarded(view fsm.View, identity uint32) bool {
 	return false
 }
 
-// take returns the nodes to probe now, with the addresses.
+// take returns the nodes to probe now, with the addresses. If too many are due, it takes those that have
+// waited longest.
 func (r *reach) take(now time.Time) map[string]reached {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	out := map[string]reached{}
+	type waiting struct {
+		name string
+		long time.Duration
+	}
+	var due []waiting
 	for name, x := range r.nodes {
-		if now.Before(x.due) {
-			continue
+		if !now.Before(x.due) {
+			due = append(due, waiting{name, now.Sub(x.due)})
 		}
-		if len(out) == probesAtOnce {
-			break // the others follow in the next second; the order of the map is random
-		}
+	}
+	slices.SortFunc(due, func(a, b waiting) int { return cmp.Compare(b.long, a.long) })
+	out := map[string]reached{}
+	for _, w := range due[:min(len(due), probesAtOnce)] {
+		name, x := w.name, r.nodes[w.name]
 		x.due = now.Add(probeEvery)
 		out[name] = *x
 	}
