@@ -15,9 +15,9 @@ const (
 	// headEvery is how often a voter sends its head to all followers.
 	headEvery = time.Second
 	// roundEach is how long a round takes for each follower, and roundMost is the longest round. Sending a
-	// message to one follower takes some 30 µs, so a thousand of them need a third of a core.
-	roundEach = 100 * time.Microsecond
-	roundMost = 100 * time.Millisecond
+	// message to one follower takes some 50 µs, so up to a thousand of them need a fifth of a core.
+	roundEach = 250 * time.Microsecond
+	roundMost = 250 * time.Millisecond
 )
 
 // dueHead is a head that followers must get directly after the record with its revision, so that they can
