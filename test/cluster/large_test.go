@@ -98,8 +98,16 @@ func BenchmarkLargeCluster(b *testing.B) {
 		}
 		slices.Sort(costs)
 		b.ReportMetric(float64(costs[len(costs)/2].Microseconds()), "us/pod")
-		const idle = 10 * time.Second
-		b.ReportMetric(100*float64(cost(func() { time.Sleep(idle) }))/float64(idle), "%cpu-idle")
+		// Soon after its start, the agent writes a checkpoint for audits once. The mean has that, the median not.
+		var seconds []time.Duration
+		idle := cost(func() {
+			for range 10 {
+				seconds = append(seconds, cost(func() { time.Sleep(time.Second) }))
+			}
+		})
+		slices.Sort(seconds)
+		b.ReportMetric(100*idle.Seconds()/float64(len(seconds)), "%cpu-idle")
+		b.ReportMetric(100*seconds[len(seconds)/2].Seconds(), "%cpu-idle-median")
 		busy := cost(func() { w.churn(founder) }) // includes all that an idle agent does in this time
 		b.ReportMetric(float64(busy.Microseconds())/churned, "us/pod-at-325/s")
 		b.ReportMetric(float64(memoryOf(b, pid, "VmRSS"))/1024, "MiB/rss")
@@ -176,8 +184,8 @@ func setSender(e *eventpb.Event, role eventpb.Role, node string) (err error) {
 	return err
 }
 
-// churn adds and removes pods on the simulated nodes, 325 a second. It appends the events every 100 ms, because
-// a voter with many followers sends them so.
+// churn adds and removes pods on the simulated nodes, 325 a second. It appends the events every 100 ms, as
+// a voter with 400 followers sends them.
 func (w *testCluster) churn(leader *testcluster.Machine) {
 	const perSecond, every = 325, 100 * time.Millisecond
 	peer := w.asVoter(leader)
