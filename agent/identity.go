@@ -16,6 +16,7 @@ import (
 	"github.com/varve-net/varve/cluster"
 	"github.com/varve-net/varve/cluster/member"
 	"github.com/varve-net/varve/dataplane"
+	"github.com/varve-net/varve/dns/process"
 	"github.com/varve-net/varve/endpoint"
 	"github.com/varve-net/varve/past"
 )
@@ -63,9 +64,18 @@ func (n *node) join(ctx context.Context, own cluster.Identity) (none cluster.Ide
 	if listen == ClusterAddressOff {
 		return none, fmt.Errorf("%w: cluster-address: is off, but a node needs one to join a cluster", ErrConfig)
 	}
-	if own.Node != "" && !n.Reset {
-		if err := n.mayLeave(ctx, own); err != nil {
+	var left []dataplane.Leftover
+	if own.Node != "" {
+		// This fails if the machine's own agent still runs. So it comes before the cluster records a new node.
+		var release func() error
+		if left, release, err = dataplane.Leftovers(ctx, dataplane.Config{PinDir: n.BPFRoot, HostRecord: HostRecord(n.StateDir)}, endpoint.HostPrefix); err != nil {
 			return none, err
+		}
+		defer func() { err = errors.Join(err, release()) }()
+		if !n.Reset {
+			if err := n.mayLeave(ctx, own); err != nil {
+				return none, err
+			}
 		}
 	}
 	if host := n.advertised(); host != "" && len(n.NodeAddresses) > 0 {
@@ -89,7 +99,7 @@ func (n *node) join(ctx context.Context, own cluster.Identity) (none cluster.Ide
 		return none, err
 	}
 	if own.Node != "" {
-		if err := n.leave(ctx, own); err != nil {
+		if err := n.leave(ctx, own, left); err != nil {
 			return none, err
 		}
 	}
@@ -105,18 +115,22 @@ const joinTakes = 5 * time.Second
 
 // leave gives up the machine's old identity. It moves the old log to another folder, and removes its
 // endpoints from the kernel. Otherwise the machine would keep addresses that the cluster gives to others.
-func (n *node) leave(ctx context.Context, own cluster.Identity) error {
-	left, release, err := dataplane.Leftovers(ctx, dataplane.Config{PinDir: n.BPFRoot, HostRecord: HostRecord(n.StateDir)}, endpoint.HostPrefix)
-	if err != nil {
-		return err
-	}
+func (n *node) leave(ctx context.Context, own cluster.Identity, left []dataplane.Leftover) (err error) {
 	for _, l := range left {
 		if l.Remove != nil {
 			err = errors.Join(err, l.Remove())
 		}
 	}
-	if err = errors.Join(err, release()); err != nil {
+	if err != nil {
 		return err
+	}
+	// The proxy would keep the old maps and files. It ends last, because a supervisor may start it again at once.
+	if proxy, ok := process.Find(ctx, n.DNSSocket); ok && proxy.Cluster == own.Cluster && proxy.Node == own.Node {
+		defer func() {
+			if err := proxy.End(); err != nil {
+				n.Logger.Error("DNS rules do not work until the DNS proxy is restarted", "error", err)
+			}
+		}()
 	}
 	aside := filepath.Join(n.StateDir, asidePrefix+time.Now().UTC().Format("20060102T150405"))
 	n.Logger.Warn("the machine's old log was moved to another folder", "cluster", own.Cluster, "to", aside)

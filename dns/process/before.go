@@ -33,12 +33,8 @@ func (r *running) HandOver(ctx context.Context) error {
 	return nil
 }
 
-const (
-	// beforePatience is how long the running proxy may take to answer, and to hand over.
-	beforePatience = 3 * time.Second
-	// endPatience is how long a proxy that cannot hand over may take to end.
-	endPatience = 3 * time.Second
-)
+// beforePatience is how long the running proxy may take to answer, and to hand over.
+const beforePatience = 3 * time.Second
 
 // before is the proxy that is already running on this node.
 type before struct {
@@ -99,19 +95,5 @@ func (b *before) end(ctx context.Context) error {
 		return nil
 	}
 	b.logger.Warn("the old DNS proxy cannot hand over, and is killed", "pid", b.pid, "error", err)
-	process, err := unix.PidfdOpen(b.pid, 0)
-	if err != nil {
-		return nil //nolint:nilerr // the process has ended already
-	}
-	defer unix.Close(process)
-	for _, signal := range []unix.Signal{unix.SIGTERM, unix.SIGKILL} {
-		if err := unix.PidfdSendSignal(process, signal, nil, 0); err != nil && !errors.Is(err, unix.ESRCH) {
-			return fmt.Errorf("process %d: %w", b.pid, err)
-		}
-		fds := []unix.PollFd{{Fd: int32(process), Events: unix.POLLIN}}
-		if n, err := unix.Poll(fds, int(endPatience.Milliseconds())); err == nil && n > 0 {
-			return nil
-		}
-	}
-	return fmt.Errorf("process %d does not end", b.pid)
+	return Found{PID: b.pid}.End()
 }

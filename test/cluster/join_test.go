@@ -123,6 +123,24 @@ func (w *testCluster) dial(to *testcluster.Machine, credentials, protocol string
 	})
 }
 
+// The DNS proxy outlives its agent. It must not go on with the maps and files of the machine's old cluster.
+func TestNamesAfterAMachineChangedItsCluster(t *testing.T) {
+	w := found(t)
+	m := w.machine("n2")
+	w.start(m)
+	w.varve(m, "status", "--wait")
+	own := m.Agent
+
+	w.refused(m, "another agent", w.invitation()...)
+	if nodes := w.varve(w.nodes[0], "node", "list"); strings.Contains(nodes, "n2") {
+		t.Errorf("the cluster has a node whose agent could not start:\n%s", nodes)
+	}
+
+	own.Stop()
+	w.start(m, w.invitation()...)
+	w.resolves(m, w.nodes[0])
+}
+
 // A machine with its own cluster joins another one. If it has endpoints, that must need --reset. If it is not
 // accepted, it must keep its log.
 func TestJoinWithOwnLog(t *testing.T) {

@@ -369,7 +369,12 @@ func (w *testCluster) policy(m *testcluster.Machine, name, spec string) {
 // A container with DNS rules must be able to use a DNS server on another node, such as kube-dns.
 func TestNamesOfAnotherNode(t *testing.T) {
 	w := found(t)
-	n1, n2 := w.nodes[0], w.join("n2")
+	w.resolves(w.nodes[0], w.join("n2"))
+}
+
+// resolves checks DNS rules for a container on n1 whose DNS server is on n2.
+func (w *testCluster) resolves(n1, n2 *testcluster.Machine) {
+	t := w.TB
 	a, resolver := w.run(n1, "a"), w.run(n2, "resolver")
 	stop, err := testdns.Serve(resolver.NS, netip.IPv6Unspecified(), func(rw dns.ResponseWriter, m *dns.Msg) {
 		_ = rw.WriteMsg(new(dns.Msg).SetRcode(m, dns.RcodeNameError))

@@ -16,19 +16,15 @@ import (
 
 	"connectrpc.com/connect"
 	"github.com/spf13/cobra"
-	"golang.org/x/sys/unix"
 
 	"github.com/varve-net/varve/agent"
 	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/dataplane"
-	"github.com/varve-net/varve/dns/linkrpc"
+	"github.com/varve-net/varve/dns/process"
 	"github.com/varve-net/varve/endpoint"
 	"github.com/varve-net/varve/integrations/cni"
 )
-
-// proxyPatience is how long a DNS proxy may take to end before it is killed.
-const proxyPatience = 3 * time.Second
 
 // cleanupItem is one thing that `varve cleanup` removes, as printed by -o json.
 type cleanupItem struct {
@@ -182,37 +178,11 @@ func refuseIfAgentRuns(ctx context.Context, socket string) error {
 
 // leftProxy finds a DNS proxy that still runs after its agent has ended.
 func leftProxy(ctx context.Context, socket string) []dataplane.Leftover {
-	c := linkrpc.NewClient(socket)
-	defer c.Close()
-	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
-	defer cancel()
-	s, err := c.Status(ctx)
-	if err != nil || s.PID <= 0 {
+	proxy, ok := process.Find(ctx, socket)
+	if !ok {
 		return nil
 	}
-	return []dataplane.Leftover{{Kind: "process", Name: fmt.Sprintf("DNS proxy, pid %d", s.PID), What: "end", Remove: func() error { return end(s.PID) }}}
-}
-
-// end ends a process. If that takes longer than proxyPatience, it kills the process.
-func end(pid int) error {
-	fd, err := unix.PidfdOpen(pid, 0)
-	if errors.Is(err, unix.ESRCH) {
-		return nil
-	}
-	if err != nil {
-		return err
-	}
-	defer unix.Close(fd)
-	for _, signal := range []unix.Signal{unix.SIGTERM, unix.SIGKILL} {
-		if err := unix.PidfdSendSignal(fd, signal, nil, 0); errors.Is(err, unix.ESRCH) {
-			return nil
-		}
-		fds := []unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}
-		if n, err := unix.Poll(fds, int(proxyPatience.Milliseconds())); err == nil && n > 0 {
-			return nil
-		}
-	}
-	return fmt.Errorf("process %d does not end", pid)
+	return []dataplane.Leftover{{Kind: "process", Name: fmt.Sprintf("DNS proxy, pid %d", proxy.PID), What: "end", Remove: proxy.End}}
 }
 
 func leftFiles(socket, dnsSocket, stateDir string, state bool) (found []dataplane.Leftover) {
