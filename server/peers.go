@@ -143,7 +143,7 @@ func (s peersService) Report(ctx context.Context, req *connect.Request[varvev1.R
 	if err := s.samePast(ctx, &r); err != nil {
 		r.Problems = append(r.Problems, err.Error())
 	}
-	vote, err := m.Council.Hear(id, r)
+	vote, err := m.Council.Hear(id, r, func() bool { return s.hasOtherEvents(ctx, &r) })
 	if err != nil {
 		return nil, err
 	}
@@ -164,6 +164,18 @@ func (s peersService) Report(ctx context.Context, req *connect.Request[varvev1.R
 		}
 	}
 	return connect.NewResponse(out), nil
+}
+
+// hasOtherEvents reports whether a node's log is longer than this one, or differs from it.
+func (s peersService) hasOtherEvents(ctx context.Context, r *member.Report) bool {
+	if r.Chain.IsZero() {
+		return false // its log is empty, or its version does not report the chain value
+	}
+	if r.Revision > s.Log.View().Revision() {
+		return true
+	}
+	chain, err := s.Past.ChainAt(ctx, r.Revision)
+	return err == nil && chain != r.Chain
 }
 
 // samePast compares the log and state of another node with this one. Raft compares only the numbers of

@@ -29,7 +29,7 @@ func TestClockOfTheLeader(t *testing.T) {
 		c := &Council{Self: "a", Clock: new(Clock), since: now.Add(-test.since), reports: map[string]heard{}}
 		c.Clock.set(time.Hour, now)
 		for id, differs := range test.reports {
-			c.reports[id] = heard{Report{Time: now.Add(differs)}, now}
+			c.reports[id] = heard{Report: Report{Time: now.Add(differs)}, at: now}
 		}
 		c.compareClocks(members)
 		if got := c.Clock.Ahead().Round(time.Minute); got != test.want {

@@ -50,7 +50,8 @@ type Report struct {
 // heard is a report with the time when it arrived.
 type heard struct {
 	Report
-	at time.Time
+	at    time.Time
+	apart bool // the node has events that the leader lacks
 }
 
 // Council tracks the other nodes while this voter is the leader, and chooses the voters. Nodes report only to
@@ -79,19 +80,30 @@ func (c *Council) Leads() (leader string, ok bool) {
 // Hear handles a node's report. vote says whether the node must replicate the log with Raft. A voter must
 // continue until it is no longer a member of Raft. If it stopped earlier, the others could lack a quorum. If
 // another node is the leader, the error names it.
-func (c *Council) Hear(id string, r Report) (vote bool, err error) {
+//
+// hasOtherEvents says whether the node has events that the leader lacks, as after `varve cluster recover`. Such
+// a node gets no vote: it would stop, and the others could lack a quorum. Hear asks only if that matters.
+func (c *Council) Hear(id string, r Report, hasOtherEvents func() bool) (vote bool, err error) {
 	if leader, ok := c.Leads(); !ok {
 		return false, NotLeader(leader)
 	}
+	_, member := c.members()[id]
+	c.mu.Lock()
+	wanted, undecided, apart := member || c.chosen[id], c.chosen == nil, c.reports[id].apart
+	c.mu.Unlock()
+	apart = (wanted || apart) && hasOtherEvents()
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.reports == nil {
 		c.reports = map[string]heard{}
 	}
-	c.reports[id] = heard{r, time.Now()}
+	c.reports[id] = heard{r, time.Now(), apart}
 	c.Readers.hear(id, r.Vocabulary)
-	_, member := c.members()[id]
-	return member || c.chosen[id] || c.chosen == nil && r.Voter, nil
+	if r.Voter {
+		return wanted || undecided, nil
+	}
+	return wanted && !apart, nil
 }
 
 // members returns the members of Raft by id.
@@ -166,8 +178,8 @@ func (c *Council) sit(ctx context.Context) error {
 		case member && m.Address != address && n.PeerAddress != "":
 			return c.Log.AddLearner(ctx, id, address) // existing voters keep their vote
 		case member && m.Voter:
-		case !reported || !r.Voter:
-			waiting = append(waiting, id) // it has not become a learner yet
+		case !reported || !r.Voter || r.apart:
+			waiting = append(waiting, id) // it has not become a learner yet, or must not
 		case !member:
 			return c.Log.AddLearner(ctx, id, address)
 		case r.Revision+mayLag < view.Revision() || r.First > c.Log.First():
@@ -216,13 +228,14 @@ func (c *Council) choose(view fsm.View, members map[string]raftlog.Member) map[s
 		if n.Left || n.Worker || n.ServerID == "" {
 			continue
 		}
-		last := c.since
-		if r, ok := c.reports[n.ServerID]; ok {
+		last, votes := c.since, members[n.ServerID].Voter
+		r, reported := c.reports[n.ServerID]
+		if reported {
 			last = r.at
 		}
 		all = append(all, candidate{
-			id: n.ServerID, zone: n.Zone, joined: n.Revision, votes: members[n.ServerID].Voter,
-			gone: drained(n) || n.ServerID != c.Self && time.Since(last) > goneAfter,
+			id: n.ServerID, zone: n.Zone, joined: n.Revision, votes: votes,
+			gone: drained(n) || r.apart && !votes || n.ServerID != c.Self && time.Since(last) > goneAfter,
 		})
 	}
 	c.chosen = electorate(c.Voters, all)

@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -58,6 +60,49 @@ func TestRecoverFromAFollower(t *testing.T) {
 	// The lost machine comes back with its old disk. It must not get access until it joins again.
 	w.nodes = append(w.nodes, dead)
 	w.start(dead, append(w.invitation(), "--reset")...)
+	w.voters(3)
+	w.equal()
+}
+
+// The operator recovers from a voter that lacks events which the workers have. They must not get a vote, because
+// they stop, and the cluster would lose its quorum again. They come back as docs/disasters.md says.
+func TestRecoverWhileWorkersAreAhead(t *testing.T) {
+	w := found(t)
+	n1, n2, n3 := w.nodes[0], w.join("n2"), w.join("n3")
+	w.voters(3)
+	workers := []*testcluster.Machine{w.join("n4"), w.join("n5")}
+	w.equal()
+	n3.Agent.Stop()
+	for i := range 8 {
+		w.apply(n1, fmt.Sprint("lost-", i))
+	}
+	w.equal()
+	n1.Agent.Kill()
+	n2.Agent.Kill()
+	w.recover(n3)
+	if err := n3.Restart(); err != nil {
+		t.Fatal(err)
+	}
+	w.ready(n3)
+	for _, m := range workers {
+		w.ends(m, "the voters have a different event")
+	}
+	w.apply(n3, "later")
+
+	confirm := regexp.MustCompile(`varve log confirm-backup (\d+)`)
+	for _, m := range workers {
+		if err := errors.Join(os.Rename(filepath.Join(m.State(), "log"), filepath.Join(m.Dir, "old-log")), m.Restart()); err != nil {
+			t.Fatal(err)
+		}
+		w.eventually("the return of "+m.Name, func(ctx context.Context) error {
+			if asked := confirm.FindStringSubmatch(m.Agent.Log()); asked != nil { // its kernel is newer than the log
+				_, _ = m.Varve(ctx, "log", "confirm-backup", asked[1]) // fails if it was confirmed before
+			}
+			_, err := m.Varve(ctx, "policy", "get", "later")
+			return err
+		})
+	}
+	w.nodes = append([]*testcluster.Machine{n3}, workers...)
 	w.voters(3)
 	w.equal()
 }
