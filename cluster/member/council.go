@@ -234,7 +234,7 @@ func (c *Council) choose(view fsm.View, members map[string]raftlog.Member) map[s
 			last = r.at
 		}
 		all = append(all, candidate{
-			id: n.ServerID, zone: n.Zone, joined: n.Revision, votes: votes,
+			id: n.ServerID, zone: n.Zone, joined: n.Revision, votes: votes, heard: reported || n.ServerID == c.Self,
 			gone: drained(n) || r.apart && !votes || n.ServerID != c.Self && time.Since(last) > goneAfter,
 		})
 	}

@@ -14,10 +14,12 @@ type candidate struct {
 	joined log.Revision // when it joined
 	votes  bool         // it is already a member of Raft
 	gone   bool         // it has been silent for a long time, or was drained
+	heard  bool         // it has reported to this leader, or is the leader
 }
 
 // electorate chooses the voters: one node until three may vote, then three, or five if wanted is 5 and there
-// are enough. A voter stays a voter, unless it is gone and another node can replace it. New voters come from the zones with the fewest voters, and the oldest nodes come first.
+// are enough. New voters come from the zones with the fewest voters, and the oldest nodes come first. A voter
+// stays a voter, unless it is gone, or its zone has at least two more voters than that of another node.
 func electorate(wanted int, all []candidate) map[string]bool {
 	size := 1
 	if len(all) >= 3 {
@@ -27,20 +29,34 @@ func electorate(wanted int, all []candidate) map[string]bool {
 		size = 5
 	}
 	all = slices.Clone(all)
-	chosen := map[string]bool{}
+	var voters []candidate
 	inZone := map[string]int{}
-	for len(chosen) < size && len(all) > 0 {
-		best := slices.MinFunc(all, func(a, b candidate) int {
-			return cmp.Or(
-				cmp.Compare(rank(a), rank(b)),
-				cmp.Compare(inZone[a.zone], inZone[b.zone]),
-				cmp.Compare(a.joined, b.joined),
-				cmp.Compare(a.id, b.id),
-			)
-		})
-		chosen[best.id] = true
+	better := func(a, b candidate) int {
+		return cmp.Or(
+			cmp.Compare(rank(a), rank(b)),
+			cmp.Compare(inZone[a.zone], inZone[b.zone]),
+			cmp.Compare(a.joined, b.joined),
+			cmp.Compare(a.id, b.id),
+		)
+	}
+	for len(voters) < size && len(all) > 0 {
+		best := slices.MinFunc(all, better)
+		voters = append(voters, best)
 		inZone[best.zone]++
 		all = slices.DeleteFunc(all, func(c candidate) bool { return c.id == best.id })
+	}
+	// The first nodes may all be in one zone. Those that were chosen last give way first.
+	chosen := map[string]bool{}
+	for _, v := range slices.Backward(voters) {
+		others := slices.DeleteFunc(slices.Clone(all), func(c candidate) bool {
+			return c.gone || !c.heard || c.zone == "" || v.zone == "" || chosen[c.id] || inZone[v.zone]-inZone[c.zone] < 2
+		})
+		if len(others) > 0 {
+			inZone[v.zone]--
+			v = slices.MinFunc(others, better)
+			inZone[v.zone]++
+		}
+		chosen[v.id] = true
 	}
 	return chosen
 }

@@ -7,6 +7,14 @@ import (
 	"testing"
 )
 
+// voting returns voters with the names a, b, c and so on, one for each zone.
+func voting(zones ...string) (all []candidate) {
+	for i, zone := range zones {
+		all = append(all, candidate{id: string(rune('a' + i)), zone: zone, votes: true, heard: true})
+	}
+	return all
+}
+
 func TestElectorate(t *testing.T) {
 	for name, c := range map[string]struct {
 		wanted int
@@ -20,6 +28,12 @@ func TestElectorate(t *testing.T) {
 		"apart by zone":                         {3, []candidate{{id: "a", zone: "x", votes: true}, {id: "b", zone: "x"}, {id: "c", zone: "y"}, {id: "d", zone: "z"}}, "a c d"},
 		"who is gone gives way":                 {3, []candidate{{id: "a", votes: true}, {id: "b", votes: true, gone: true}, {id: "c", votes: true}, {id: "d"}}, "a c d"},
 		"not if nobody can take the vote":       {3, []candidate{{id: "a", votes: true}, {id: "b", votes: true, gone: true}, {id: "c", votes: true}}, "a b c"},
+		"a third zone gets a vote":              {3, append(voting("x", "x", "y"), candidate{id: "d", zone: "z", heard: true}), "a c d"},
+		"two new zones get one each":            {3, append(voting("x", "x", "x"), candidate{id: "d", zone: "y", heard: true}, candidate{id: "e", zone: "y", heard: true}, candidate{id: "f", zone: "z", heard: true}), "a d f"},
+		"the old voter leaves afterwards":       {3, voting("x", "x", "y", "z"), "a c d"},
+		"not for a node that is silent":         {3, append(voting("x", "x", "y"), candidate{id: "d", zone: "z"}), "a b c"},
+		"not for a node without a zone":         {3, append(voting("x", "x", "y"), candidate{id: "d", heard: true}), "a b c"},
+		"not if nothing is gained":              {3, append(voting("x", "x", "y"), candidate{id: "d", zone: "y", heard: true}), "a b c"},
 		"five if there are five":                {5, []candidate{{id: "a"}, {id: "b"}, {id: "c"}, {id: "d"}, {id: "e"}}, "a b c d e"},
 		"three if there are four":               {5, []candidate{{id: "a"}, {id: "b"}, {id: "c"}, {id: "d"}}, "a b c"},
 	} {

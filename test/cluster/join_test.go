@@ -123,6 +123,35 @@ func (w *testCluster) dial(to *testcluster.Machine, credentials, protocol string
 	})
 }
 
+// If a node comes in a zone that has no voter, it must get the vote from a zone that has two.
+func TestVotersSpreadOverZones(t *testing.T) {
+	w := found(t, "--zone", "a")
+	w.join("n2", "--zone", "a")
+	w.join("n3", "--zone", "b")
+	w.voters(3)
+	w.join("n4", "--zone", "c")
+	w.eventually("a voter in each zone", func(ctx context.Context) error {
+		s, err := w.status(ctx, w.nodes[0])
+		if err != nil {
+			return err
+		}
+		var workers []string
+		for _, n := range s.Nodes {
+			if n.Role != "voter" && n.Role != "leader" {
+				workers = append(workers, n.Name+" "+n.Role)
+			}
+		}
+		if len(workers) != 1 || workers[0] != "n1 worker" && workers[0] != "n2 worker" {
+			return fmt.Errorf("these do not vote: %q", workers)
+		}
+		return nil
+	})
+	for _, name := range []string{"n3", "n1", "n2"} { // the first event shows that the old voter follows as a worker
+		w.apply(w.node(name), "from-"+name)
+		w.equal()
+	}
+}
+
 // The DNS proxy outlives its agent. It must not go on with the maps and files of the machine's old cluster.
 func TestNamesAfterAMachineChangedItsCluster(t *testing.T) {
 	w := found(t)
