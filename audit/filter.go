@@ -55,8 +55,9 @@ var (
 	restoreStreams     = []byte("restore/")
 	serviceStreams     = []byte("service/") // policies may refer to services by name, for their backends
 	backendsStreams    = []byte("backends/")
-	clusterStreams     = []byte("clustermesh/") // one event of another cluster may be about many endpoints
-	groupStreams       = []byte("group/")       // policies may refer to groups by name, for their machines
+	clusterStreams     = []byte("clustermesh/")     // one event of another cluster may be about many endpoints
+	settingsStream     = []byte("cluster/settings") // the ranges of nodes and other clusters are checked against its pools
+	groupStreams       = []byte("group/")           // policies may refer to groups by name, for their machines
 )
 
 const dnsStreams = "dns/"
@@ -69,7 +70,8 @@ func (f *recordFilter) matches(r *log.Record) bool {
 	stream := log.PeekStream(r.Event)
 	switch {
 	case bytes.HasPrefix(stream, nodeStreams), bytes.HasPrefix(stream, clusterwideStreams), bytes.HasPrefix(stream, rangesStreams), bytes.HasPrefix(stream, restoreStreams),
-		bytes.HasPrefix(stream, serviceStreams), bytes.HasPrefix(stream, backendsStreams), bytes.HasPrefix(stream, clusterStreams), bytes.HasPrefix(stream, groupStreams):
+		bytes.HasPrefix(stream, serviceStreams), bytes.HasPrefix(stream, backendsStreams), bytes.HasPrefix(stream, clusterStreams), bytes.HasPrefix(stream, groupStreams),
+		bytes.Equal(stream, settingsStream):
 		return true
 	case bytes.HasPrefix(stream, policyStreams):
 		// policy/KIND/NAMESPACE/NAME

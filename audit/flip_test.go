@@ -11,6 +11,7 @@ import (
 	"github.com/google/go-cmp/cmp/cmpopts"
 
 	"github.com/varve-net/varve/log"
+	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/verdict"
 )
@@ -226,5 +227,27 @@ spec: {endpointSelector: {matchLabels: {app: db}}, ingress: [{}]}`
 	}
 	if diff := cmp.Diff([]string{"3 allowed", "4 denied", "5 allowed", "6 denied"}, got); diff != "" {
 		t.Errorf("(-want +got):\n%s", diff)
+	}
+}
+
+// The other cluster has the default pool, so the audit must know that this cluster has another one.
+func TestFlipsInAClusterWithItsOwnPool(t *testing.T) {
+	m := newMemory(t)
+	m.must(m.append(eventpb.Role_ROLE_ADMIN, "", &eventpb.Event{Payload: &eventpb.Event_ClusterConfigured{ClusterConfigured: &eventpb.ClusterConfigured{
+		Ipv4Pool: &eventpb.Pool{Cidr: "10.8.0.0/16"},
+	}}}))
+	m.must(m.join("one", 1))
+	m.must(m.pod("one", "default", "web", 5, nil))
+	m.must(m.append(eventpb.Role_ROLE_ADMIN, "", &eventpb.Event{Payload: &eventpb.Event_ClusterConnected{ClusterConnected: &eventpb.ClusterConnected{
+		Name: "east", OwnName: "default", Authority: []byte("authority"), Addresses: []string{"192.0.2.1:4747"}, Ranges: []string{"10.244.0.0/16"},
+	}}}))
+	m.must(m.pod("one", "default", "db", 6, nil))
+	var got []string
+	err := (&Auditor{Past: m}).Flips(t.Context(), Question{From: "web", To: "db", Port: Port{Protocol: 6, Number: 80}}, 0, m.Newest(), func(f Flip) error {
+		got = append(got, fmt.Sprintf("%d %s", f.Revision, f.After))
+		return nil
+	})
+	if diff := cmp.Diff([]string{"5 allowed"}, got); diff != "" || err != nil {
+		t.Errorf("%v (-want +got):\n%s", err, diff)
 	}
 }
