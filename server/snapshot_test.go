@@ -190,3 +190,16 @@ func TestRestoreRefuses(t *testing.T) {
 		t.Error("something was changed")
 	}
 }
+
+func TestNoSnapshotOfATimeBeforeTheLog(t *testing.T) {
+	k := newKit(t)
+	stream, err := k.Snapshots.Save(t.Context(), connect.NewRequest(&varvev1.SaveSnapshotRequest{At: "-1h"}))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer stream.Close()
+	if stream.Receive() || connect.CodeOf(stream.Err()) != connect.CodeInvalidArgument {
+		t.Errorf("the error is %v", stream.Err())
+	}
+	k.save(t, "0")
+}

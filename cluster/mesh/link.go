@@ -72,6 +72,9 @@ func (l *link) run(ctx context.Context) {
 
 func problem(err error) string {
 	if refused, ok := errors.AsType[*net.OpError](err); ok && refused.Op == "remote error" {
+		if strings.Contains(refused.Error(), "no application protocol") { // crypto/tls has no type for alerts that it receives
+			return "a node of the other cluster does not serve other clusters yet; it is probably starting"
+		}
 		return "the other cluster does not know this one; was it disconnected there? (" + refused.Error() + ")"
 	}
 	if errors.Is(err, trust.ErrOtherAuthority) {

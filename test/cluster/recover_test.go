@@ -9,9 +9,11 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
+	"github.com/varve-net/varve/cluster"
 	"github.com/varve-net/varve/cluster/trust"
 	"github.com/varve-net/varve/internal/testcluster"
 )
@@ -121,6 +123,25 @@ func TestNodesCompare(t *testing.T) {
 			}
 			return nil
 		})
+	}
+
+	n1 := w.nodes[0]
+	archive := filepath.Join(t.TempDir(), "copy")
+	following, stop := context.WithCancel(t.Context())
+	var follower sync.WaitGroup
+	follower.Go(func() { _, _ = n1.Varve(following, "log", "follow", archive) })
+	w.eventually("a copy of the log", func(context.Context) error {
+		_, err := cluster.Load(archive)
+		return err
+	})
+	stop()
+	follower.Wait()
+	w.varve(n1, "log", "verify", "--log", archive)
+
+	w.nodes[1].Agent.Kill()
+	w.nodes[2].Agent.Kill()
+	if out, err := n1.Varve(t.Context(), "log", "verify", "--peers"); err == nil || strings.Count(out, "cannot be compared") != 2 || strings.Contains(out, "wrong one") {
+		t.Errorf("the others do not answer, which must not count against this node: %v\n%s", err, out)
 	}
 }
 

@@ -50,7 +50,7 @@ func (a *app) endpointList() *cobra.Command {
 				g := newGrid("NAMESPACE", "NAME", "ID", "IDENTITY", "IPV4", "IPV6", "INGRESS", "EGRESS", "STATE", "LABELS").optional("ID", "IPV6", "IDENTITY", "LABELS", "NAMESPACE")
 				for _, e := range resp.Msg.Endpoints {
 					g.add(e.Namespace, e.Name, number(e.Id), number(e.Identity), dash(e.Ipv4), dash(e.Ipv6),
-						enforced(e.IngressEnforced, e.PolicyAuditMode), enforced(e.EgressEnforced, e.PolicyAuditMode), a.endpointState(e.State), dash(labelList(e.Labels)))
+						enforced(e, e.IngressEnforced), enforced(e, e.EgressEnforced), a.endpointState(e.State), dash(labelList(e.Labels)))
 				}
 				a.show(g, "no endpoints")
 			})
@@ -101,8 +101,8 @@ func (a *app) showEndpoint(resp *varvev1.GetEndpointResponse) {
 	g.addIf("IPv6", e.GetIpv6())
 	g.addIf("MAC", e.GetMac())
 	g.addIf("Named ports", strings.Join(ports, ", "))
-	g.add("Ingress policy", enforced(e.GetIngressEnforced(), e.GetPolicyAuditMode()))
-	g.add("Egress policy", enforced(e.GetEgressEnforced(), e.GetPolicyAuditMode()))
+	g.add("Ingress policy", enforced(e, e.GetIngressEnforced()))
+	g.add("Egress policy", enforced(e, e.GetEgressEnforced()))
 	g.addIf("Node", e.GetNode())
 	g.addIf("Network namespace", e.GetNetns())
 	g.addIf("Host interface", e.GetHostInterface())
@@ -126,9 +126,11 @@ func perSecond(bits uint64) string {
 }
 
 // enforced returns a text for what policy does with packets in one direction.
-func enforced(on, audit bool) string {
+func enforced(e *varvev1.Endpoint, on bool) string {
 	switch {
-	case on && audit:
+	case e.GetState() == "remote":
+		return "-" // only its own node has its tables
+	case on && e.GetPolicyAuditMode():
 		return "audited"
 	case on:
 		return "enforced"

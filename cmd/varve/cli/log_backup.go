@@ -219,6 +219,9 @@ func (b *backup) fill(dir, records string) error {
 // rehearse checks whether an agent could start with a copy of a state directory. It returns the problem, or
 // "" if there is none or if the path is no state directory. v is the result of replaying the records.
 func (a *app) rehearse(ctx context.Context, path string, v *varvev1.VerifyResponse) (problem string, err error) {
+	if _, err := os.Stat(historyOfCopy(path)); err == nil {
+		return "", nil // `varve log follow` has made it, and no agent will start with it
+	}
 	identity, err := cluster.Load(path)
 	if err != nil {
 		if info, statErr := os.Stat(filepath.Join(path, "log")); statErr != nil || !info.IsDir() {

@@ -50,7 +50,7 @@ on, and ends with exit code 1.
 Every user who may read the log can do this, also from another machine with --server.
 Every reading command answers from DIR with --log. Signed heads of the nodes are kept in
 DIR/heads.`,
-		Example: "  varve log follow --server 192.0.2.1 /srv/audit\n  varve audit why --log /srv/audit --log-node n1 default/web default/db",
+		Example: "  varve log follow --server 192.0.2.1 /srv/audit\n  varve audit why --log /srv/audit --log-node n1 --from web --to db --port 5432",
 		Args:    oneArg("DIR"),
 		RunE: a.calls(func(c *api.Client, cmd *cobra.Command, args []string) error {
 			return a.followLog(cmd.Context(), c, filepath.Clean(args[0]))

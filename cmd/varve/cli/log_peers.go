@@ -19,9 +19,12 @@ func (a *app) comparePeers(ctx context.Context, c *api.Client) error {
 		return err
 	}
 	r := resp.Msg
-	differ := 0
+	problems, differ := 0, 0
 	for _, n := range r.Nodes {
 		if n.Problem != "" {
+			problems++
+		}
+		if n.DiffersSince > 0 || len(n.Tables) > 0 { // a node that does not answer proves nothing
 			differ++
 		}
 	}
@@ -37,7 +40,7 @@ func (a *app) comparePeers(ctx context.Context, c *api.Client) error {
 	}); err != nil {
 		return err
 	}
-	if differ > 0 {
+	if problems > 0 {
 		return errNo
 	}
 	return nil
