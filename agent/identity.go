@@ -128,7 +128,7 @@ func (n *node) leave(ctx context.Context, own cluster.Identity, left []dataplane
 	if proxy, ok := process.Find(ctx, n.DNSSocket); ok && proxy.Cluster == own.Cluster && proxy.Node == own.Node {
 		defer func() {
 			if err := proxy.End(); err != nil {
-				n.Logger.Error("DNS rules do not work until the DNS proxy is restarted", "error", err)
+				n.Logger.Warn("the old DNS proxy could not be ended; it ends by itself when it notices the new folder", "error", err)
 			}
 		}()
 	}

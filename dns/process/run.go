@@ -149,11 +149,23 @@ func Run(ctx context.Context, cfg Config) (err error) {
 // drainLimit is longer than any question waits for its server.
 const drainLimit = 15 * time.Second
 
-// watchDir returns an error when the state directory is removed. Then varve was removed from the machine, and
-// nothing else would end the proxy.
+// watchEvery is how often the proxy checks its state directory.
+const watchEvery = 2 * time.Second
+
+// watchDir returns an error when the state directory is removed, or replaced by another one. Then varve was
+// removed from the machine, or the machine has joined another cluster. Perhaps nothing else would end the proxy.
 func watchDir(ctx context.Context, dir string) error {
-	for timing.Sleep(ctx, 2*time.Second) {
-		if _, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) {
+	held, err := os.Open(dir) // while it is open, no new directory gets its inode number
+	if err != nil {
+		return err
+	}
+	defer held.Close()
+	own, err := held.Stat()
+	if err != nil {
+		return err
+	}
+	for timing.Sleep(ctx, watchEvery) {
+		if now, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) || err == nil && !os.SameFile(own, now) {
 			return fmt.Errorf("state directory %s was removed", dir)
 		}
 	}
