@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/cluster"
+	"github.com/varve-net/varve/cluster/member"
 	"github.com/varve-net/varve/cluster/trust"
 	"github.com/varve-net/varve/internal/testcluster"
 )
@@ -74,6 +75,13 @@ func TestRecoverWhileWorkersAreAhead(t *testing.T) {
 	w.voters(3)
 	workers := []*testcluster.Machine{w.join("n4"), w.join("n5")}
 	w.equal()
+	w.eventually("both other voters in the files of n3", func(context.Context) error {
+		s, err := member.OpenSurvivor(n3.State())
+		if err == nil && len(s.Voters) != 2 {
+			err = fmt.Errorf("it knows %v", s.Voters)
+		}
+		return err
+	})
 	n3.Agent.Stop()
 	for i := range 8 {
 		w.apply(n1, fmt.Sprint("lost-", i))
