@@ -28,6 +28,8 @@ const (
 	nameFreeAfter = 30 * time.Second
 	// goneAfter is how long a voter may be silent before another node becomes a voter instead.
 	goneAfter = 10 * time.Minute
+	// passedOverAfter is how long a node may be silent before a free vote goes to another one.
+	passedOverAfter = 30 * time.Second
 	// councilEvery is how often the leader checks whether the right nodes vote.
 	councilEvery = time.Second
 	// mayLag is how many events a learner may lack when it becomes a voter. It gets them in a moment.
@@ -233,9 +235,13 @@ func (c *Council) choose(view fsm.View, members map[string]raftlog.Member) map[s
 		if reported {
 			last = r.at
 		}
+		patience := passedOverAfter
+		if _, member := members[n.ServerID]; member {
+			patience = goneAfter
+		}
 		all = append(all, candidate{
 			id: n.ServerID, zone: n.Zone, joined: n.Revision, votes: votes, heard: reported || n.ServerID == c.Self,
-			gone: drained(n) || r.apart && !votes || n.ServerID != c.Self && time.Since(last) > goneAfter,
+			gone: drained(n) || r.apart && !votes || n.ServerID != c.Self && time.Since(last) > patience,
 		})
 	}
 	c.chosen = electorate(c.Voters, all)

@@ -3,9 +3,16 @@ package member
 import (
 	"context"
 	"errors"
+	"maps"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/testevent"
+	"github.com/varve-net/varve/log/eventpb"
+	"github.com/varve-net/varve/log/raftlog"
 )
 
 // Another machine can get the name of a node after 30 seconds of silence, but never the name of the leader.
@@ -44,4 +51,20 @@ func TestNamesOfSilentNodes(t *testing.T) {
 			}
 		}
 	})
+}
+
+// A free vote must not wait ten minutes for a dead node, only because that is the oldest.
+func TestASilentNodeIsPassedOver(t *testing.T) {
+	state := fsm.New("test")
+	log := testevent.Writer{T: t, Cluster: "test", State: state}
+	for _, name := range []string{"leader", "voter", "dead", "young"} {
+		log.Node(name, testevent.Node(name, func(n *eventpb.NodeJoined) { n.ServerId = name }))
+	}
+	c := &Council{Self: "leader", Voters: 3, since: time.Now().Add(-time.Hour), awaited: map[string]time.Time{}, reports: map[string]heard{
+		"voter": {at: time.Now().Add(-time.Minute)}, "dead": {at: time.Now().Add(-time.Minute)}, "young": {at: time.Now()},
+	}}
+	chosen := c.choose(state.View(), map[string]raftlog.Member{"leader": {Voter: true}, "voter": {Voter: true}})
+	if got := slices.Sorted(maps.Keys(chosen)); !slices.Equal(got, []string{"leader", "voter", "young"}) {
+		t.Errorf("%v are chosen", got)
+	}
 }
