@@ -95,5 +95,8 @@ func (b *before) end(ctx context.Context) error {
 		return nil
 	}
 	b.logger.Warn("the old DNS proxy cannot hand over, and is killed", "pid", b.pid, "error", err)
+	if b.pid == 0 {
+		return nil // it runs in another container, so this process cannot end it
+	}
 	return Found{PID: b.pid}.End()
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/varve-net/varve/dns/linkrpc"
 )
 
-// endPatience is how long a proxy may take to answer, and to end before it is killed.
+// endPatience is how long a proxy may take to end. Then it is killed.
 const endPatience = 3 * time.Second
 
 // Found is a running proxy.
@@ -24,7 +24,7 @@ type Found struct {
 
 // Find returns the proxy that answers at a unix socket; false if there is none.
 func Find(ctx context.Context, socket string) (Found, bool) {
-	ctx, cancel := context.WithTimeout(ctx, endPatience)
+	ctx, cancel := context.WithTimeout(ctx, beforePatience)
 	defer cancel()
 	c := linkrpc.NewClient(socket)
 	defer c.Close()
@@ -61,8 +61,8 @@ func (f Found) End() error {
 	}
 	defer unix.Close(fd)
 	for _, signal := range []unix.Signal{unix.SIGTERM, unix.SIGKILL} {
-		if err := unix.PidfdSendSignal(fd, signal, nil, 0); errors.Is(err, unix.ESRCH) {
-			return nil
+		if err := unix.PidfdSendSignal(fd, signal, nil, 0); err != nil && !errors.Is(err, unix.ESRCH) {
+			return fmt.Errorf("process %d: %w", f.PID, err)
 		}
 		fds := []unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}
 		if n, err := unix.Poll(fds, int(endPatience.Milliseconds())); err == nil && n > 0 {

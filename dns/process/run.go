@@ -166,7 +166,7 @@ func watchDir(ctx context.Context, dir string) error {
 	}
 	for timing.Sleep(ctx, watchEvery) {
 		if now, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) || err == nil && !os.SameFile(own, now) {
-			return fmt.Errorf("state directory %s was removed", dir)
+			return fmt.Errorf("state directory %s was removed or replaced", dir)
 		}
 	}
 	return nil
