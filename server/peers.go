@@ -171,7 +171,9 @@ func (s peersService) hasOtherEvents(ctx context.Context, r *member.Report) bool
 	if r.Chain.IsZero() {
 		return false // its log is empty, or its version does not report the chain value
 	}
-	if r.Revision > s.Log.View().Revision() {
+	soon, cancel := context.WithTimeout(ctx, time.Second) // another voter may have applied an event before the leader
+	defer cancel()
+	if s.Members.Await(soon, r.Revision) != nil {
 		return true
 	}
 	chain, err := s.Past.ChainAt(ctx, r.Revision)

@@ -100,12 +100,14 @@ func (c *Council) Hear(id string, r Report, hasOtherEvents func() bool) (vote bo
 	if c.reports == nil {
 		c.reports = map[string]heard{}
 	}
+	vote = wanted && !apart
+	if r.Voter {
+		vote = wanted || undecided
+	}
+	r.Voter = r.Voter && vote // after this answer it becomes a worker, and must not be promoted meanwhile
 	c.reports[id] = heard{r, time.Now(), apart}
 	c.Readers.hear(id, r.Vocabulary)
-	if r.Voter {
-		return wanted || undecided, nil
-	}
-	return wanted && !apart, nil
+	return vote, nil
 }
 
 // members returns the members of Raft by id.
@@ -181,11 +183,13 @@ func (c *Council) sit(ctx context.Context) error {
 			return c.Log.AddLearner(ctx, id, address) // existing voters keep their vote
 		case member && m.Voter:
 		case !reported || !r.Voter || r.apart:
-			waiting = append(waiting, id) // it has not become a learner yet, or must not
+			waiting = append(waiting, id) // it is not ready to be a learner
 		case !member:
 			return c.Log.AddLearner(ctx, id, address)
 		case r.Revision+mayLag < view.Revision() || r.First > c.Log.First():
 			waiting = append(waiting, id)
+		case time.Since(c.Log.Reached(id)) > reportEvery || !r.stores():
+			waiting = append(waiting, id) // it would count for the quorum without adding to it
 		default:
 			ready = append(ready, id)
 		}
@@ -235,13 +239,16 @@ func (c *Council) choose(view fsm.View, members map[string]raftlog.Member) map[s
 		if reported {
 			last = r.at
 		}
+		if r.apart && !votes {
+			continue
+		}
 		patience := passedOverAfter
 		if _, member := members[n.ServerID]; member {
 			patience = goneAfter
 		}
 		all = append(all, candidate{
-			id: n.ServerID, zone: n.Zone, joined: n.Revision, votes: votes, heard: reported || n.ServerID == c.Self,
-			gone: drained(n) || r.apart && !votes || n.ServerID != c.Self && time.Since(last) > patience,
+			id: n.ServerID, zone: n.Zone, joined: n.Revision, votes: votes, heard: reported && time.Since(last) < passedOverAfter || n.ServerID == c.Self,
+			gone: drained(n) || n.ServerID != c.Self && time.Since(last) > patience,
 		})
 	}
 	c.chosen = electorate(c.Voters, all)
@@ -363,8 +370,10 @@ func (c *Council) States(own Report) ([]State, error) {
 const CheckAppends = "appends"
 
 // stores returns whether a voter can store new events, and so counts for the quorum.
-func (s *State) stores() bool {
-	return !s.Silent() && !slices.ContainsFunc(s.Report.Problems, func(p string) bool { return strings.HasPrefix(p, CheckAppends+": ") })
+func (s *State) stores() bool { return !s.Silent() && s.Report.stores() }
+
+func (r *Report) stores() bool {
+	return !slices.ContainsFunc(r.Problems, func(p string) bool { return strings.HasPrefix(p, CheckAppends+": ") })
 }
 
 // awaitedSince returns since when this leader has been waiting for a node's first report.

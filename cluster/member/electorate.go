@@ -12,14 +12,14 @@ type candidate struct {
 	id     string
 	zone   string
 	joined log.Revision // when it joined
-	votes  bool         // it is already a member of Raft
+	votes  bool         // it is already a voter
 	gone   bool         // it has been silent for a long time, or was drained
-	heard  bool         // it has reported to this leader, or is the leader
+	heard  bool         // it has reported to this leader lately, or is the leader
 }
 
 // electorate chooses the voters: one node until three may vote, then three, or five if wanted is 5 and there
 // are enough. New voters come from the zones with the fewest voters, and the oldest nodes come first. A voter
-// stays a voter, unless it is gone, or its zone has at least two more voters than that of another node.
+// stays a voter unless it is gone, or another node is in a zone with at least two voters less.
 func electorate(wanted int, all []candidate) map[string]bool {
 	size := 1
 	if len(all) >= 3 {
@@ -35,6 +35,7 @@ func electorate(wanted int, all []candidate) map[string]bool {
 		return cmp.Or(
 			cmp.Compare(rank(a), rank(b)),
 			cmp.Compare(inZone[a.zone], inZone[b.zone]),
+			cmp.Compare(silentVoter(a), silentVoter(b)),
 			cmp.Compare(a.joined, b.joined),
 			cmp.Compare(a.id, b.id),
 		)
@@ -44,6 +45,9 @@ func electorate(wanted int, all []candidate) map[string]bool {
 		voters = append(voters, best)
 		inZone[best.zone]++
 		all = slices.DeleteFunc(all, func(c candidate) bool { return c.id == best.id })
+	}
+	if slices.ContainsFunc(voters, func(c candidate) bool { return !c.heard }) {
+		all = nil // move no vote while a voter is missing, since the living ones would give way
 	}
 	// The first nodes may all be in one zone. Those that were chosen last give way first.
 	chosen := map[string]bool{}
@@ -59,6 +63,13 @@ func electorate(wanted int, all []candidate) map[string]bool {
 		chosen[v.id] = true
 	}
 	return chosen
+}
+
+func silentVoter(c candidate) int {
+	if c.votes && !c.heard {
+		return 1
+	}
+	return 0
 }
 
 // rank sorts candidates: first voters that are alive, last silent nodes that do not vote.

@@ -34,6 +34,8 @@ func TestElectorate(t *testing.T) {
 		"not for a node that is silent":         {3, append(voting("x", "x", "y"), candidate{id: "d", zone: "z"}), "a b c"},
 		"not for a node without a zone":         {3, append(voting("x", "x", "y"), candidate{id: "d", heard: true}), "a b c"},
 		"not if nothing is gained":              {3, append(voting("x", "x", "y"), candidate{id: "d", zone: "y", heard: true}), "a b c"},
+		"not while a voter is silent":           {3, []candidate{{id: "a", zone: "x", votes: true}, voting("x", "x")[1], voting("", "", "y")[2], {id: "d", zone: "z", heard: true}}, "a b c"},
+		"of four voters, the silent one leaves": {3, append(voting("x", "x", "y", "z")[1:], candidate{id: "a", zone: "x", votes: true}), "b c d"},
 		"five if there are five":                {5, []candidate{{id: "a"}, {id: "b"}, {id: "c"}, {id: "d"}, {id: "e"}}, "a b c d e"},
 		"three if there are four":               {5, []candidate{{id: "a"}, {id: "b"}, {id: "c"}, {id: "d"}}, "a b c"},
 	} {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -53,6 +54,17 @@ func (l *Log) AddLearner(ctx context.Context, id, address string) error {
 	return l.change(ctx, "add", id, func(r *raft.Raft) raft.IndexFuture {
 		return r.AddNonvoter(raft.ServerID(id), raft.ServerAddress(address), 0, 0)
 	})
+}
+
+// Reached returns when a member last accepted a message from this server as its leader;
+// zero: never.
+func (l *Log) Reached(id string) time.Time {
+	if l.transport == nil {
+		return time.Time{}
+	}
+	answered, _ := l.transport.answered.Load(raft.ServerID(id))
+	at, _ := answered.(time.Time)
+	return at
 }
 
 // Promote makes a learner a voter. If the quorum needs its vote, appends are slow until it

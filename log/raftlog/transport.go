@@ -2,6 +2,8 @@ package raftlog
 
 import (
 	"errors"
+	"sync"
+	"time"
 
 	"github.com/hashicorp/raft"
 )
@@ -19,6 +21,8 @@ type transport struct {
 	ahead  *ahead
 	hangs  func() bool
 	stored func(raft.ServerID, raft.ServerAddress, *raft.AppendEntriesRequest) // called when a follower has stored entries
+
+	answered sync.Map // by raft.ServerID: the time.Time at which it last accepted a message
 }
 
 var errDiskHangs = errors.New("this server's disk does not answer, so another server must lead")
@@ -43,10 +47,14 @@ func (t *transport) AppendEntries(id raft.ServerID, to raft.ServerAddress, req *
 		return errDiskHangs
 	}
 	err := t.ahead.answer(id, to, req, resp)
-	if err == nil && resp.Success && len(req.Entries) > 0 {
+	if err != nil || !resp.Success {
+		return err
+	}
+	if len(req.Entries) > 0 {
 		t.stored(id, to, req)
 	}
-	return err
+	t.answered.Store(id, time.Now())
+	return nil
 }
 
 // AppendEntriesPipeline implements raft.Transport.

@@ -129,7 +129,33 @@ func TestVotersSpreadOverZones(t *testing.T) {
 	w.join("n2", "--zone", "a")
 	w.join("n3", "--zone", "b")
 	w.voters(3)
-	w.join("n4", "--zone", "c")
+
+	// The others cannot connect to n4 at first. With a vote, it would only make the quorum harder to reach.
+	n4 := w.machine("n4")
+	inbound := func(rules string) {
+		if _, err := n4.NS.Output(t.Context(), "nft", rules); err != nil {
+			t.Fatal(err)
+		}
+	}
+	inbound("add table inet closed; add chain inet closed in { type filter hook input priority 0; }; add rule inet closed in tcp dport 4747 drop")
+	w.start(n4, append(w.invitation(), "--zone", "c")...)
+	reports := map[int64]bool{}
+	w.eventually("four reports of a learner, between which the leader could promote it", func(ctx context.Context) error {
+		s, err := w.status(ctx, w.nodes[0])
+		for _, n := range s.GetNodes() {
+			if n.Name == "n4" && n.Role == "voter" {
+				t.Fatal("a node votes that the leader cannot reach")
+			}
+			if n.Name == "n4" && n.Role == "learner" {
+				reports[n.HeardUnixNs] = true
+			}
+		}
+		if err == nil && len(reports) < 4 {
+			err = fmt.Errorf("there were %d", len(reports))
+		}
+		return err
+	})
+	inbound("delete table inet closed")
 	w.eventually("a voter in each zone", func(ctx context.Context) error {
 		s, err := w.status(ctx, w.nodes[0])
 		if err != nil {

@@ -98,7 +98,7 @@ func BenchmarkLargeCluster(b *testing.B) {
 		}
 		slices.Sort(costs)
 		b.ReportMetric(float64(costs[len(costs)/2].Microseconds()), "us/pod")
-		// Soon after its start, the agent writes a checkpoint for audits once. The mean has that, the median not.
+		// Soon after its start, the agent writes a checkpoint for audits once. The mean includes it; the median does not.
 		var seconds []time.Duration
 		idle := cost(func() {
 			for range 10 {
