@@ -19,7 +19,7 @@ type candidate struct {
 
 // electorate chooses the voters: one node until three may vote, then three, or five if wanted is 5 and there
 // are enough. New voters come from the zones with the fewest voters, and the oldest nodes come first. A voter
-// stays a voter unless it is gone, or another node is in a zone with at least two voters less.
+// stays a voter unless it is gone, or another node is in a zone with at least two fewer voters.
 func electorate(wanted int, all []candidate) map[string]bool {
 	size := 1
 	if len(all) >= 3 {
