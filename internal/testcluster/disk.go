@@ -11,10 +11,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// LowSpace is less than an agent wants to keep free, in bytes.
+const LowSpace = 8 << 20
+
 const (
 	diskSize = 8 << 30 // bytes; what is not written takes no space
-	// leftOver is less than an agent wants to keep free.
-	leftOver = 8 << 20
+	filler   = "filler"
 )
 
 // OwnDisk puts the state of a machine, whose agent has not started yet, on a disk of its own, which
@@ -45,22 +47,28 @@ func (m *Machine) Freeze(still bool) error {
 	return run(exec.Command("fsfreeze", "--unfreeze", m.State()))
 }
 
-// Fill takes nearly all space of the machine's own disk, or gives it back.
-func (m *Machine) Fill(full bool) error {
-	path := filepath.Join(m.State(), "filler")
-	if !full {
-		return os.Remove(path)
-	}
+// Fill takes the space of the machine's own disk, except for a number of bytes.
+func (m *Machine) Fill(except int64) error {
 	var disk unix.Statfs_t
 	if err := unix.Statfs(m.State(), &disk); err != nil {
 		return err
 	}
-	f, err := os.Create(path)
+	f, err := os.Create(filepath.Join(m.State(), filler))
 	if err != nil {
 		return err
 	}
-	return errors.Join(unix.Fallocate(int(f.Fd()), 0, 0, int64(disk.Bavail)*disk.Bsize-leftOver), f.Close())
+	err = unix.Fallocate(int(f.Fd()), 0, 0, int64(disk.Bavail)*disk.Bsize-except)
+	if errors.Is(err, unix.ENOSPC) {
+		err = nil // the agent took some of the space meanwhile, and the file keeps the rest
+	}
+	if err = errors.Join(err, f.Close()); err != nil {
+		return fmt.Errorf("filling the disk of machine %s: %w", m.Name, err)
+	}
+	return nil
 }
+
+// Free gives back the space that Fill took.
+func (m *Machine) Free() error { return os.Remove(filepath.Join(m.State(), filler)) }
 
 // thaw lets go of who waits for the machine's own disk, so that they can end.
 func (m *Machine) thaw() {

@@ -182,7 +182,7 @@ func TestWorkerCrashesWithAFullDisk(t *testing.T) {
 		t.Fatal(err)
 	}
 	w.start(worker, append(w.invitation(), "--voter=false")...)
-	if err := worker.Fill(true); err != nil {
+	if err := worker.Fill(testcluster.LowSpace); err != nil {
 		t.Fatal(err)
 	}
 	w.eventually("a full disk", func(context.Context) error { w.invitation(); return logged(worker, "cannot store records") })
@@ -190,7 +190,7 @@ func TestWorkerCrashesWithAFullDisk(t *testing.T) {
 	w.equal()
 	worker.Agent.Kill()
 	n1.Agent.Kill()
-	if err := errors.Join(worker.Fill(false), worker.Restart()); err != nil {
+	if err := errors.Join(worker.Free(), worker.Restart()); err != nil {
 		t.Fatal(err)
 	}
 	w.eventually("the tables do not go back", func(context.Context) error { return logged(worker, "is not the newest of this node") })
@@ -209,7 +209,7 @@ func TestWorkerGrowsWithAFullDisk(t *testing.T) {
 	}
 	w.start(worker, slices.Concat(w.invitation(), smallMap, []string{"--voter=false"})...)
 	stopProxy := w.restartWithOldProxy(worker) // lets the test choose when the maps grow
-	if err := worker.Fill(true); err != nil {
+	if err := worker.Fill(testcluster.LowSpace); err != nil {
 		t.Fatal(err)
 	}
 	w.eventually("a full disk", func(context.Context) error { w.invitation(); return logged(worker, "cannot store records") })
@@ -224,7 +224,7 @@ func TestWorkerGrowsWithAFullDisk(t *testing.T) {
 		}
 		return nil
 	})
-	if err := worker.Fill(false); err != nil {
+	if err := worker.Free(); err != nil {
 		t.Fatal(err)
 	}
 	w.start(n1)
