@@ -24,21 +24,12 @@ func do(t *testing.T, ns *testns.NS, fn func() error) {
 	}
 }
 
-func kernelHasTCX(t *testing.T) bool {
-	t.Helper()
-	has, err := testns.HasTCX()
-	if err != nil {
-		t.Fatal(err)
-	}
-	return has
-}
-
 // eachWay runs a test for each way of attaching that the kernel supports. All other tests
 // of this package use the better one.
 func eachWay(t *testing.T, test func(t *testing.T, w *world)) {
 	t.Helper()
 	ways := map[string]bool{"clsact": true}
-	if kernelHasTCX(t) {
+	if testns.HasTCX(t) {
 		ways["TCX"] = false
 	}
 	for name, clsact := range ways {
@@ -309,7 +300,7 @@ func testRemoveAll(t *testing.T, w *world) {
 func programs(t *testing.T, w *world, ifindex int, h hook) (n int) {
 	t.Helper()
 	do(t, w.ns, func() error {
-		if kernelHasTCX(t) {
+		if testns.HasTCX(t) {
 			q, err := link.QueryPrograms(link.QueryOptions{Target: ifindex, Attach: h.attach})
 			if err != nil {
 				return err
@@ -337,7 +328,7 @@ func TestTakeOverFilters(t *testing.T) {
 	do(t, w.ns, func() error { return w.o.Attach(ifindex) })
 	w.o.clsact = false
 	do(t, w.ns, func() error { return errors.Join(w.o.Attach(ifindex), w.o.Attach(ifindex)) })
-	tcx := kernelHasTCX(t)
+	tcx := testns.HasTCX(t)
 	links := make(map[hook]link.ID)
 	for _, h := range both {
 		if links[h], _ = attachedProgram(t, w, ifindex, h); (links[h] != 0) != tcx {

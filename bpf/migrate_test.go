@@ -208,7 +208,7 @@ func TestMigrate(t *testing.T) {
 		name     string
 		old, new bool // use clsact
 	}{{"clsact to clsact", true, true}}
-	if kernelHasTCX(t) {
+	if testns.HasTCX(t) {
 		ways = append(ways, []struct {
 			name     string
 			old, new bool
@@ -325,7 +325,7 @@ func TestMigrateFlows(t *testing.T) {
 
 // TestHandoverWall: during the handover, an interface with only our programs drops packets.
 func TestHandoverWall(t *testing.T) {
-	if !kernelHasTCX(t) {
+	if !testns.HasTCX(t) {
 		return // filters do not pass packets on
 	}
 	n := newNode(t)

@@ -241,7 +241,7 @@ type damage struct {
 
 // hookDamages returns the damages for the way in which this kernel attaches programs.
 func (w *driftWorld) hookDamages(t *testing.T) []damage {
-	if !kernelHasTCX(t) {
+	if !testns.HasTCX(t) {
 		return []damage{
 			{"egress filter removed", func(t *testing.T) {
 				w.withFilter(t, "b", (*netlink.Handle).FilterDel)
@@ -313,13 +313,4 @@ func (w *driftWorld) firstFilterTaken(t *testing.T) {
 	if got := reach(w.pods["a"].ns, w.pods["b"].spec.IPv4, 80, allBack); got != allBack {
 		t.Errorf("after the repair: %+v", got)
 	}
-}
-
-func kernelHasTCX(t *testing.T) bool {
-	t.Helper()
-	has, err := testns.HasTCX()
-	if err != nil {
-		t.Fatal(err)
-	}
-	return has
 }

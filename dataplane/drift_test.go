@@ -107,7 +107,7 @@ func TestDriftIsFoundAndRepairedUnderTraffic(t *testing.T) {
 func TestOursIsFirstAgainAfterOthersAreBeforeIt(t *testing.T) {
 	t.Parallel()
 	w := newDriftWorld(t)
-	if !kernelHasTCX(t) {
+	if !testns.HasTCX(t) {
 		w.firstFilterTaken(t)
 		return
 	}

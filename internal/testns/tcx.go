@@ -3,6 +3,7 @@ package testns
 import (
 	"errors"
 	"sync"
+	"testing"
 
 	"github.com/cilium/ebpf"
 	"github.com/cilium/ebpf/asm"
@@ -10,8 +11,17 @@ import (
 	"github.com/vishvananda/netlink"
 )
 
-// HasTCX tells whether the kernel has TCX (Linux 6.6), by trying it. Tests of TCX make no sense without it.
-var HasTCX = sync.OnceValues(func() (bool, error) {
+// HasTCX reports whether the kernel has TCX (Linux 6.6).
+func HasTCX(t testing.TB) bool {
+	t.Helper()
+	has, err := tryTCX()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return has
+}
+
+var tryTCX = sync.OnceValues(func() (bool, error) {
 	const next = -1 // TCX_NEXT
 	ns, err := New("probe")
 	if err != nil {
