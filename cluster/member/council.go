@@ -90,6 +90,12 @@ func (c *Council) Hear(id string, r Report, hasOtherEvents func() bool) (vote bo
 		return false, NotLeader(leader)
 	}
 	_, member := c.members()[id]
+	return c.record(id, r, member, hasOtherEvents), nil
+}
+
+// record stores the report of a node, which may be a member of Raft, and returns whether the node must
+// replicate the log with Raft.
+func (c *Council) record(id string, r Report, member bool, hasOtherEvents func() bool) (vote bool) {
 	c.mu.Lock()
 	wanted, undecided, apart := member || c.chosen[id], c.chosen == nil, c.reports[id].apart
 	c.mu.Unlock()
@@ -107,7 +113,7 @@ func (c *Council) Hear(id string, r Report, hasOtherEvents func() bool) (vote bo
 	r.Voter = r.Voter && vote // after this answer it becomes a worker, and must not be promoted meanwhile
 	c.reports[id] = heard{r, time.Now(), apart}
 	c.Readers.hear(id, r.Vocabulary)
-	return vote, nil
+	return vote
 }
 
 // members returns the members of Raft by id.

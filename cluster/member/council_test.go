@@ -68,3 +68,31 @@ func TestASilentNodeIsPassedOver(t *testing.T) {
 		t.Errorf("%v are chosen", got)
 	}
 }
+
+// The leader's answer to a report tells a node whether to replicate the log with Raft.
+func TestWhoIsToldToVote(t *testing.T) {
+	chosen, passedOver := map[string]bool{"n": true}, map[string]bool{}
+	for name, tc := range map[string]struct {
+		chosen               map[string]bool // nil: the leader is new, and has not chosen yet
+		member, voter, apart bool
+		want                 bool
+	}{
+		"a worker that is chosen":                           {chosen: chosen, want: true},
+		"a worker that is not chosen":                       {chosen: passedOver},
+		"a worker, before the leader has chosen":            {},
+		"a chosen worker with events that the leader lacks": {chosen: chosen, apart: true},
+		"a voter that is not chosen, but still a member":    {chosen: passedOver, member: true, voter: true, want: true},
+		"a voter that is no longer a member":                {chosen: passedOver, voter: true},
+		"a voter, before the leader has chosen":             {voter: true, want: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c := &Council{chosen: tc.chosen, Readers: &Readers{reported: map[string]string{}}}
+			if got := c.record("n", Report{Voter: tc.voter}, tc.member, func() bool { return tc.apart }); got != tc.want {
+				t.Errorf("told to vote: %t, want %t", got, tc.want)
+			}
+			if r, _ := c.report("n"); r.Voter != (tc.voter && tc.want) {
+				t.Errorf("may be promoted: %t", r.Voter)
+			}
+		})
+	}
+}
