@@ -65,6 +65,10 @@ func runVarve(t *testing.T, args ...string) (int, string) {
 func TestBackup(t *testing.T) {
 	from := &stateDir{t: t, path: filepath.Join(t.TempDir(), "node")}
 	to := filepath.Join(t.TempDir(), "backup")
+	other := to + ".new"
+	if err := os.Mkdir(other, 0o700); err != nil {
+		t.Fatal(err)
+	}
 	for _, n := range []int{400, 300, 0} {
 		from.grow(n)
 		if code, said := runVarve(t, "log", "backup", "--log", from.path, to); code != 0 || !strings.Contains(said, fmt.Sprintf("revision %d", from.n)) {
@@ -74,6 +78,9 @@ func TestBackup(t *testing.T) {
 		if code != 0 || !strings.Contains(said, fmt.Sprintf("1 to %d", from.n)) || !strings.Contains(said, "intact") {
 			t.Fatalf("verify: %d, %s", code, said)
 		}
+	}
+	if _, err := os.Stat(other); err != nil {
+		t.Errorf("a directory beside the backup: %v", err)
 	}
 	copied := &stateDir{t: t, path: filepath.Join(t.TempDir(), "copy"), n: from.n}
 	if err := os.CopyFS(copied.path, os.DirFS(to)); err != nil {

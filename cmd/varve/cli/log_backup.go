@@ -52,10 +52,8 @@ interrupted.`,
 	return cmd
 }
 
-// backup is one run of `varve log backup`. It builds the new state in work.
-//
-//	DIR.new identity.json, log/history: links to the files in DIR, and new files, log/...
-//	DIR       changes places with it, and is removed
+// backup is one run of `varve log backup`. It builds the new backup in the directory work, from hard links to the
+// files of the old one and from new files. Then it exchanges the two directories, and removes the old one.
 type backup struct {
 	*app
 	agent     *api.Client
@@ -68,7 +66,7 @@ func (b *backup) run(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	b.work = b.dir + ".new"
+	b.work = b.dir + ".varve-partial" // it is removed, so no other directory may have this name by chance
 	if err := errors.Join(os.RemoveAll(b.work), os.MkdirAll(b.work, 0o750)); err != nil {
 		return err
 	}
