@@ -14,6 +14,7 @@ import (
 
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/integrations/hubble/flow"
+	"github.com/varve-net/varve/internal/selector"
 	"github.com/varve-net/varve/policy"
 )
 
@@ -204,16 +205,16 @@ func (e *end) terms() (m matcher, err error) {
 		})
 	}
 	if len(e.labels) > 0 {
-		selectors := make([]selector, len(e.labels))
+		selectors := make([]selector.Selector, len(e.labels))
 		for i, text := range e.labels {
-			if selectors[i], err = parseSelector(text); err != nil {
+			if selectors[i], err = selector.Parse(text); err != nil {
 				return nil, fmt.Errorf("%s_label: %w", e.field, err)
 			}
 		}
 		m = append(m, func(t *converter, f *flows.Flow) bool {
 			_, _, identity := e.of(f)
 			labels := t.labelsOf(identity)
-			return slices.ContainsFunc(selectors, func(s selector) bool { return s.matches(labels) })
+			return slices.ContainsFunc(selectors, func(s selector.Selector) bool { return selects(s, labels) })
 		})
 	}
 	if len(e.workloads) > 0 {

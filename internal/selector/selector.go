@@ -1,50 +1,69 @@
-package cli
+// Package selector parses label selectors in the syntax of kubectl, such as "app=web,tier in (a, b)".
+// Policies have their own selectors, which are structured; see package policy.
+package selector
 
 import (
+	"fmt"
 	"regexp"
 	"slices"
 	"strings"
 )
 
+// Selector is a list of terms, all of which must match. An empty one matches everything.
+type Selector []Term
+
+// Term is a condition on one label.
+type Term struct {
+	Key    string
+	Values []string // nil: any value
+	Not    bool     // the term matches if there is no such label
+}
+
 var (
-	// selectorTerm matches one condition of a selector, in the forms that kubectl accepts.
-	selectorTerm = regexp.MustCompile(`^(!?)\s*([^\s!=,()]+)\s*(?:(==?|!=)\s*([^\s!=,()]*)|\s(in|notin)\s*\(([^()]*)\))?$`)
-	// selectorTerms splits a selector at its commas, except those in parentheses.
-	selectorTerms = regexp.MustCompile(`(?:[^,()]|\([^()]*\))+`)
+	// termsPattern splits a selector at its commas, except those in parentheses.
+	termsPattern = regexp.MustCompile(`(?:[^,()]|\([^()]*\))+`)
+	termPattern  = regexp.MustCompile(`^(!?)\s*([^\s!=,()]+)\s*(?:(==?|!=)\s*([^\s!=,()]*)|\s(in|notin)\s*\(([^()]*)\))?$`)
 )
 
-// parseSelector parses a selector for labels, in kubectl's syntax. An empty selector matches everything.
-func parseSelector(s string) (matches func(labels map[string]string) bool, err error) {
-	type term struct {
-		key    string
-		values []string // nil: any value
-		not    bool
+// Parse parses a selector.
+func Parse(text string) (s Selector, err error) {
+	terms := termsPattern.FindAllString(text, -1)
+	if strings.Join(terms, ",") != text {
+		return nil, fmt.Errorf("%q: a comma or parenthesis is missing, or there is one too many", text)
 	}
-	var terms []term
-	texts := selectorTerms.FindAllString(s, -1)
-	if strings.Join(texts, ",") != s {
-		return nil, usagef("--selector: %q: a comma or parenthesis is missing, or there is one too many", s)
-	}
-	for _, text := range texts {
-		m := selectorTerm.FindStringSubmatch(strings.TrimSpace(text))
+	for _, term := range terms {
+		term = strings.TrimSpace(term)
+		m := termPattern.FindStringSubmatch(term)
 		if m == nil || m[1] != "" && m[3]+m[5] != "" {
-			return nil, usagef("--selector: %q is not one of KEY=VALUE, KEY!=VALUE, KEY in (A,B), KEY notin (A,B), KEY, !KEY", strings.TrimSpace(text))
+			return nil, fmt.Errorf("%q is not one of KEY=VALUE, KEY!=VALUE, KEY in (A,B), KEY notin (A,B), KEY, !KEY", term)
 		}
-		t := term{key: m[2], not: m[1] == "!" || m[3] == "!=" || m[5] == "notin"}
-		if m[3] != "" {
-			t.values = []string{m[4]}
-		}
-		if m[5] != "" {
+		t := Term{Key: m[2], Not: m[1] == "!" || m[3] == "!=" || m[5] == "notin"}
+		switch {
+		case m[3] != "":
+			t.Values = []string{m[4]}
+		case m[5] != "":
 			for v := range strings.SplitSeq(m[6], ",") {
-				t.values = append(t.values, strings.TrimSpace(v))
+				t.Values = append(t.Values, strings.TrimSpace(v))
 			}
 		}
-		terms = append(terms, t)
+		s = append(s, t)
 	}
-	return func(labels map[string]string) bool {
-		return !slices.ContainsFunc(terms, func(t term) bool {
-			value, has := labels[t.key]
-			return t.not == (has && (t.values == nil || slices.Contains(t.values, value)))
-		})
-	}, nil
+	return s, nil
 }
+
+// Matches reports whether a set of labels matches.
+func (s Selector) Matches(labels map[string]string) bool {
+	return s.MatchesFunc(func(t Term) bool {
+		value, ok := labels[t.Key]
+		return ok && t.Accepts(value)
+	})
+}
+
+// MatchesFunc is Matches for labels in another form. has must report whether there is a label with the term's
+// key and a value that the term accepts.
+func (s Selector) MatchesFunc(has func(Term) bool) bool {
+	return !slices.ContainsFunc(s, func(t Term) bool { return has(t) == t.Not })
+}
+
+// Accepts reports whether the term names a value, or names none.
+func (t Term) Accepts(value string) bool { return t.Values == nil || slices.Contains(t.Values, value) }

@@ -90,24 +90,6 @@ func (f *fakeAgent) questions() int {
 }
 
 func TestSelector(t *testing.T) {
-	labels := map[string]string{"app": "web", "tier": "front", "old": ""}
-	for selector, want := range map[string]bool{
-		"": true, "app=web": true, "app==web": true, "app=db": false, "app!=web": false, "app!=db": true, "none!=x": true,
-		"app=web,tier=back": false, "app=web, tier in (back, front)": true, "tier notin (back,front)": false, "none notin (a)": true,
-		"old": true, "!old": false, "!none": true, "none": false, "old=": true,
-	} {
-		matches, err := parseSelector(selector)
-		if err != nil {
-			t.Errorf("%q: %v", selector, err)
-		} else if got := matches(labels); got != want {
-			t.Errorf("%q: %v, want %v", selector, got, want)
-		}
-	}
-	for _, bad := range []string{",", "a,,b", "a=b,", "a in b", "a in (b", "!a=b", "a b", "=b", "a=b=c"} {
-		if _, err := parseSelector(bad); err == nil {
-			t.Errorf("%q: is taken for a selector", bad)
-		}
-	}
 	f := startFakeAgent(t)
 	f.on(v1c.EndpointServiceListProcedure, &varvev1.ListEndpointsResponse{Endpoints: []*varvev1.Endpoint{webEndpoint(), brokenEndpoint()}})
 	got := varve(t, f, "", "endpoint", "list", "-l", "app=web")

@@ -10,6 +10,7 @@ import (
 
 	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/internal/selector"
 )
 
 func (a *app) endpointCommand() *cobra.Command {
@@ -27,7 +28,7 @@ pair, addresses, routes, an identity that follows from its labels, and policy.`,
 }
 
 func (a *app) endpointList() *cobra.Command {
-	var at, selector string
+	var at, labels string
 	cmd := &cobra.Command{
 		Use:     "list",
 		Aliases: []string{"ls"},
@@ -35,16 +36,16 @@ func (a *app) endpointList() *cobra.Command {
 		Example: "  varve endpoint list\n  varve endpoint list -n shop -l app=web -o yaml\n  varve endpoint list --at 2026-03-01T03:00:00Z",
 		Args:    noArgs,
 		RunE: a.calls(func(c *api.Client, cmd *cobra.Command, _ []string) error {
-			matches, err := parseSelector(selector)
+			wanted, err := selector.Parse(labels)
 			if err != nil {
-				return err
+				return usagef("--selector: %v", err)
 			}
 			ns, _ := cmd.Flags().GetString("namespace")
 			resp, err := c.Endpoints.List(cmd.Context(), connect.NewRequest(&varvev1.ListEndpointsRequest{Namespace: ns, At: at}))
 			if err != nil {
 				return err
 			}
-			resp.Msg.Endpoints = slices.DeleteFunc(resp.Msg.Endpoints, func(e *varvev1.Endpoint) bool { return !matches(e.Labels) })
+			resp.Msg.Endpoints = slices.DeleteFunc(resp.Msg.Endpoints, func(e *varvev1.Endpoint) bool { return !wanted.Matches(e.Labels) })
 			return a.print(resp.Msg, func() {
 				a.sayWhen(resp.Msg.At)
 				g := newGrid("NAMESPACE", "NAME", "ID", "IDENTITY", "IPV4", "IPV6", "INGRESS", "EGRESS", "STATE", "LABELS").optional("ID", "IPV6", "IDENTITY", "LABELS", "NAMESPACE")
@@ -56,7 +57,7 @@ func (a *app) endpointList() *cobra.Command {
 			})
 		}),
 	}
-	cmd.Flags().StringVarP(&selector, "selector", "l", "", "only endpoints with these labels: app=web,tier!=back,env in (a,b),!old")
+	cmd.Flags().StringVarP(&labels, "selector", "l", "", "only endpoints with these labels: app=web,tier!=back,env in (a,b),!old")
 	return a.withNamespace(a.withAt(a.withOutput(cmd), &at), "")
 }
 
