@@ -10,13 +10,14 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"syscall"
 
 	"connectrpc.com/connect"
-	"golang.org/x/sys/unix"
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
 	"google.golang.org/protobuf/types/descriptorpb"
 
+	"github.com/varve-net/varve/internal/socket"
 	"github.com/varve-net/varve/log/eventpb"
 )
 
@@ -50,31 +51,15 @@ func (a authenticator) identify(ctx context.Context, c net.Conn) context.Context
 		return context.WithValue(ctx, peerKey{}, &peer{certificate: shown})
 	}
 	var p peer
-	p.actor, p.err = a.actor(peerCredentials(c))
-	if uc, ok := c.(*net.UnixConn); ok && p.err == nil {
-		p.actor.Name += loginOf(uc)
+	var cred *syscall.Ucred // nil: the caller is unknown, and is refused
+	uc, isUnix := c.(*net.UnixConn)
+	if isUnix {
+		cred, _ = socket.Peer(uc)
+	}
+	if p.actor, p.err = a.actor(cred); p.err == nil {
+		p.actor.Name += loginOf(uc, cred)
 	}
 	return context.WithValue(ctx, peerKey{}, &p)
-}
-
-// peerCredentials asks the kernel who connected. It returns nil if c is not a unix socket.
-func peerCredentials(c net.Conn) *unix.Ucred {
-	uc, ok := c.(*net.UnixConn)
-	if !ok {
-		return nil
-	}
-	raw, err := uc.SyscallConn()
-	if err != nil {
-		return nil
-	}
-	var cred *unix.Ucred
-	var credErr error
-	if err := raw.Control(func(fd uintptr) {
-		cred, credErr = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED)
-	}); err != nil || credErr != nil {
-		return nil
-	}
-	return cred
 }
 
 // authenticator decides who may call: on the unix socket root, the agent's own user and members of groups;
@@ -91,7 +76,7 @@ type authenticator struct {
 }
 
 // actor turns a connection's credentials, nil for none, into an Actor.
-func (a authenticator) actor(cred *unix.Ucred) (Actor, error) {
+func (a authenticator) actor(cred *syscall.Ucred) (Actor, error) {
 	if cred == nil {
 		return Actor{}, connect.NewError(connect.CodeUnauthenticated, fmt.Errorf("the connection carries no credential: connect over the agent's unix socket"))
 	}
@@ -106,7 +91,7 @@ func (a authenticator) actor(cred *unix.Ucred) (Actor, error) {
 	return Actor{}, denied("user %d may not use varve: run as root or join the group %q", cred.Uid, a.group)
 }
 
-func inGroup(group string, cred *unix.Ucred) bool {
+func inGroup(group string, cred *syscall.Ucred) bool {
 	if group == "" {
 		return false
 	}

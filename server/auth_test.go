@@ -7,10 +7,10 @@ import (
 	"net/http/httptest"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 
 	"connectrpc.com/connect"
-	"golang.org/x/sys/unix"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/log/eventpb"
@@ -20,12 +20,12 @@ func TestOnlyRootOwnerAndGroupAreLetIn(t *testing.T) {
 	a := authenticator{uid: 1000, group: "no-such-group"}
 	for _, tt := range []struct {
 		name string
-		cred *unix.Ucred
+		cred *syscall.Ucred
 		want connect.Code // 0: let in
 	}{
-		{"root", &unix.Ucred{Uid: 0}, 0},
-		{"the agent's user", &unix.Ucred{Uid: 1000}, 0},
-		{"another user", &unix.Ucred{Uid: 1001, Gid: 1001}, connect.CodePermissionDenied},
+		{"root", &syscall.Ucred{Uid: 0}, 0},
+		{"the agent's user", &syscall.Ucred{Uid: 1000}, 0},
+		{"another user", &syscall.Ucred{Uid: 1001, Gid: 1001}, connect.CodePermissionDenied},
 		{"no credential", nil, connect.CodeUnauthenticated},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -42,19 +42,19 @@ func TestOnlyRootOwnerAndGroupAreLetIn(t *testing.T) {
 
 func TestGroupMembersAreLetIn(t *testing.T) {
 	a := authenticator{uid: 1000, group: "root"} // gid 0 exists everywhere
-	if _, err := a.actor(&unix.Ucred{Uid: 4711, Gid: 0}); err != nil {
+	if _, err := a.actor(&syscall.Ucred{Uid: 4711, Gid: 0}); err != nil {
 		t.Error(err)
 	}
 }
 
 // Not everybody who may call may restore.
 func TestWhoMayRestore(t *testing.T) {
-	root := &unix.Ucred{Uid: 0}
-	own := &unix.Ucred{Uid: 1000, Gid: 1000}
-	member := &unix.Ucred{Uid: 4711, Gid: 0} // of the group "root"
+	root := &syscall.Ucred{Uid: 0}
+	own := &syscall.Ucred{Uid: 1000, Gid: 1000}
+	member := &syscall.Ucred{Uid: 4711, Gid: 0} // of the group "root"
 	for _, tt := range []struct {
 		group, restorers string
-		cred             *unix.Ucred
+		cred             *syscall.Ucred
 		want             bool
 	}{
 		{"root", "", root, true},

@@ -6,6 +6,7 @@ import (
 	"net"
 	"os"
 	"strings"
+	"syscall"
 
 	"golang.org/x/sys/unix"
 )
@@ -16,19 +17,14 @@ const noLogin = "4294967295"
 // loginOf returns the user who logged in, for example before sudo, as a part of an actor's name:
 // ",login=1000". It is empty if the kernel does not know (audit(8)), and before Linux 6.5, where another
 // process may already have the client's pid.
-func loginOf(c *net.UnixConn) string {
+func loginOf(c *net.UnixConn, cred *syscall.Ucred) string {
 	raw, err := c.SyscallConn()
 	if err != nil {
 		return ""
 	}
-	var cred *unix.Ucred
 	var pidfd int
 	var asked error // Control's error does not include errors of the function
-	err = raw.Control(func(fd uintptr) {
-		if cred, asked = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED); asked == nil {
-			pidfd, asked = unix.GetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_PEERPIDFD)
-		}
-	})
+	err = raw.Control(func(fd uintptr) { pidfd, asked = unix.GetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_PEERPIDFD) })
 	if err != nil || asked != nil {
 		return ""
 	}

@@ -15,7 +15,6 @@ import (
 	"testing"
 
 	"connectrpc.com/connect"
-	"golang.org/x/sys/unix"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/varve-net/varve/api"
@@ -26,11 +25,11 @@ import (
 // Members of the reader group can use only calls that change nothing.
 func TestReadersOnlyRead(t *testing.T) {
 	a := authenticator{uid: 1000, group: "no-such-group", readers: "root"}
-	reader, err := a.actor(&unix.Ucred{Uid: 4711, Gid: 0})
+	reader, err := a.actor(&syscall.Ucred{Uid: 4711, Gid: 0})
 	if err != nil || reader.Role != eventpb.Role_ROLE_READER {
 		t.Fatalf("%+v, %v", reader, err)
 	}
-	if both, _ := (authenticator{uid: 1000, group: "root", readers: "root"}).actor(&unix.Ucred{Uid: 4711, Gid: 0}); both.Role != eventpb.Role_ROLE_ADMIN {
+	if both, _ := (authenticator{uid: 1000, group: "root", readers: "root"}).actor(&syscall.Ucred{Uid: 4711, Gid: 0}); both.Role != eventpb.Role_ROLE_ADMIN {
 		t.Errorf("a member of both groups: %+v", both)
 	}
 	reached := false

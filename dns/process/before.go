@@ -2,13 +2,9 @@ package process
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
-	"net"
 	"time"
-
-	"golang.org/x/sys/unix"
 
 	"github.com/varve-net/varve/dns"
 	"github.com/varve-net/varve/dns/link"
@@ -46,14 +42,9 @@ type before struct {
 // findBefore returns the proxy that answers on the socket, or nil if there is none. If another program
 // answers, the error names it.
 func findBefore(ctx context.Context, cfg *Config) (*before, error) {
-	c, err := net.DialTimeout("unix", cfg.Socket, time.Second)
-	if err != nil {
-		return nil, nil //nolint:nilerr // nobody listens there
-	}
-	pid, err := peerOf(c.(*net.UnixConn))
-	c.Close()
-	if err != nil {
-		return nil, fmt.Errorf("socket %s: cannot find out which process uses it: %w", cfg.Socket, err)
+	pid, listens := listenerOf(cfg.Socket)
+	if !listens {
+		return nil, nil
 	}
 	b := &before{proxy: linkrpc.NewClient(cfg.Socket), pid: pid, logger: cfg.Logger}
 	wait, cancel := context.WithTimeout(ctx, beforePatience)
@@ -66,21 +57,6 @@ func findBefore(ctx context.Context, cfg *Config) (*before, error) {
 		return nil, fmt.Errorf("socket %s: the DNS proxy of node %s/%s, process %d, uses it; choose another --dns-socket", cfg.Socket, s.Cluster, s.Node, pid)
 	}
 	return b, nil
-}
-
-// peerOf returns the process at the other end of a connection.
-func peerOf(c *net.UnixConn) (pid int, err error) {
-	raw, err := c.SyscallConn()
-	if err != nil {
-		return 0, err
-	}
-	cerr := raw.Control(func(fd uintptr) {
-		var peer *unix.Ucred
-		if peer, err = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED); err == nil {
-			pid = int(peer.Pid)
-		}
-	})
-	return pid, errors.Join(cerr, err)
 }
 
 // end makes the running proxy hand over. If it cannot, because it hangs or is too old, end kills it. Its open

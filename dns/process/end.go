@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/varve-net/varve/dns/linkrpc"
+	"github.com/varve-net/varve/internal/socket"
 )
 
 // endPatience is how long a proxy may take to end. Then it is killed.
@@ -23,28 +24,32 @@ type Found struct {
 }
 
 // Find returns the proxy that answers at a unix socket; false if there is none.
-func Find(ctx context.Context, socket string) (Found, bool) {
+func Find(ctx context.Context, path string) (Found, bool) {
 	ctx, cancel := context.WithTimeout(ctx, beforePatience)
 	defer cancel()
-	c := linkrpc.NewClient(socket)
+	c := linkrpc.NewClient(path)
 	defer c.Close()
 	s, err := c.Status(ctx)
 	if err != nil {
 		return Found{}, false
 	}
 	// The id in the status is from the proxy's own namespace. Here it could belong to any other process.
-	return Found{Cluster: s.Cluster, Node: s.Node, PID: listenerOf(ctx, socket)}, true
+	pid, _ := listenerOf(path)
+	return Found{Cluster: s.Cluster, Node: s.Node, PID: pid}, true
 }
 
-// listenerOf asks the kernel which process listens at a unix socket; 0: it does not say.
-func listenerOf(ctx context.Context, socket string) (pid int) {
-	c, err := new(net.Dialer).DialContext(ctx, "unix", socket)
+// listenerOf reports whether a process listens on a unix socket, and returns its id. The id is 0 if the
+// process is in another PID namespace.
+func listenerOf(path string) (pid int, listens bool) {
+	c, err := net.DialUnix("unix", nil, &net.UnixAddr{Name: path})
 	if err != nil {
-		return 0
+		return 0, false
 	}
 	defer c.Close()
-	pid, _ = peerOf(c.(*net.UnixConn)) //nolint:forcetypeassert // the network is "unix"
-	return pid
+	if peer, err := socket.Peer(c); err == nil {
+		pid = int(peer.Pid)
+	}
+	return pid, true
 }
 
 // End ends the proxy. If that takes too long, it kills the process.
@@ -64,10 +69,20 @@ func (f Found) End() error {
 		if err := unix.PidfdSendSignal(fd, signal, nil, 0); err != nil && !errors.Is(err, unix.ESRCH) {
 			return fmt.Errorf("process %d: %w", f.PID, err)
 		}
-		fds := []unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}
-		if n, err := unix.Poll(fds, int(endPatience.Milliseconds())); err == nil && n > 0 {
+		if endsWithin(fd, endPatience) {
 			return nil
 		}
 	}
 	return fmt.Errorf("process %d does not end", f.PID)
+}
+
+// endsWithin waits until a process has ended, and reports whether it did so in time.
+func endsWithin(pidfd int, timeout time.Duration) bool {
+	left := unix.NsecToTimespec(timeout.Nanoseconds()) // the kernel counts it down
+	for {
+		n, err := unix.Ppoll([]unix.PollFd{{Fd: int32(pidfd), Events: unix.POLLIN}}, &left, nil)
+		if !errors.Is(err, unix.EINTR) {
+			return n > 0
+		}
+	}
 }

@@ -1,4 +1,4 @@
-// Package socket has the path of the agent's unix socket.
+// Package socket has the path of the agent's unix socket, and tells who is at the other end of a connection.
 package socket
 
 import (
