@@ -80,6 +80,7 @@ type Refusal struct {
 // call.
 func (o *Objects) Refusals() (all []Refusal) {
 	uses := o.MapUses()
+	ct4, ct6, fragments, held := uses[0], uses[1], uses[2], uses[3]
 	for i := range o.shares.value.Holder {
 		h := &o.shares.value.Holder[i]
 		id := abi.HolderID(atomic.LoadUint32((*uint32)(&h.ID)))
@@ -94,17 +95,17 @@ func (o *Objects) Refusals() (all []Refusal) {
 			r := Refusal{Holder: id, Of: kind, Times: times}
 			switch kind {
 			case abi.ShareFlows:
-				r.Uses, r.Limit = share(uses[0], atomic.LoadUint32(&h.Flows[0]))
-				if used, limit := share(uses[1], atomic.LoadUint32(&h.Flows[1])); used > r.Uses {
+				r.Uses, r.Limit = share(ct4, atomic.LoadUint32(&h.Flows[0]))
+				if used, limit := share(ct6, atomic.LoadUint32(&h.Flows[1])); used > r.Uses {
 					r.Uses, r.Limit = used, limit
 				}
 			case abi.ShareFragments:
-				r.Uses, r.Limit = share(uses[2], uint32(atomic.LoadInt32(&h.Recent.Firsts[0])+atomic.LoadInt32(&h.Recent.Firsts[1])))
+				r.Uses, r.Limit = share(fragments, uint32(atomic.LoadInt32(&h.Recent.Firsts[0])+atomic.LoadInt32(&h.Recent.Firsts[1])))
 				if r.Uses < r.Limit { // refused because of incomplete datagrams
 					r.Uses, r.Limit = abi.PartialRoom/2, abi.PartialRoom/2
 				}
 			case abi.ShareHeld:
-				r.Uses, r.Limit = share(uses[3], uint32(atomic.LoadInt32(&h.Recent.Held[0])+atomic.LoadInt32(&h.Recent.Held[1])))
+				r.Uses, r.Limit = share(held, uint32(atomic.LoadInt32(&h.Recent.Held[0])+atomic.LoadInt32(&h.Recent.Held[1])))
 			case abi.ShareEvents:
 				const size = uint32(unsafe.Sizeof(abi.Event{})) + 8 // with its header
 				r.Uses, r.Limit = int(atomic.LoadUint32(&h.Events)/size), int(atomic.LoadUint32(&o.shares.value.Room[abi.RoomEvents])/size/2)

@@ -143,7 +143,7 @@ func FollowLog(ctx context.Context, dir string, fn func(line []byte) error) erro
 			}
 		}
 		if !errors.Is(err, fs.ErrNotExist) {
-			return fmt.Errorf("log of requests: %w", err)
+			return fmt.Errorf("following the log in %s: %w", dir, err)
 		}
 		from = io.SeekStart // there was no file, so all lines are new
 		select {

@@ -13,9 +13,6 @@ import (
 	"github.com/varve-net/varve/internal/timing"
 )
 
-// refusedTold is how long an endpoint is still named after it last exceeded its share.
-const refusedTold = time.Minute
-
 // refusals records which endpoints have exceeded their share of the proxy's sockets and time. It is safe for
 // concurrent use.
 type refusals struct {
@@ -52,7 +49,7 @@ func (r *refusals) overuses(by *rules) (out []link.Overuse) {
 	defer r.mu.Unlock()
 	for key, x := range r.counts {
 		e := by.endpoints[key.endpoint]
-		if e == nil || time.Since(x.last) > refusedTold {
+		if e == nil || time.Since(x.last) > overuseTold {
 			delete(r.counts, key)
 			continue
 		}

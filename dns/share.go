@@ -33,7 +33,7 @@ const (
 	growthBurst = 4 << 20
 	// growthPerSecond is how many bytes it may write per second after that: some 200 new names.
 	growthPerSecond = 32 << 10
-	// overuseTold is how long an endpoint is still named after an answer to it was refused.
+	// overuseTold is how long an endpoint is still named after it last exceeded its share.
 	overuseTold = time.Minute
 )
 
@@ -227,6 +227,8 @@ func (k *keeper) fit(ctx context.Context) error {
 	}
 	// The first round closes the surplus, the second one removes it.
 	err := errors.Join(k.collect(ctx), k.collect(ctx))
+	k.mu.Lock()
+	defer k.mu.Unlock()
 	k.logger.Warn("there is not enough room for all known DNS names: those that expire first are removed, and containers have to ask for them again",
 		"room", k.room, "known", before, "kept", k.memory.size)
 	return err

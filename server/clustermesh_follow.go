@@ -234,5 +234,6 @@ func (s exportService) isOtherPast(ctx context.Context, known *varvev1.FollowClu
 		return true, nil
 	}
 	chain, err := s.Past.ChainAt(ctx, revision)
-	return err == nil && !bytes.Equal(chain[:], known.Chain), nil
+	// A record that retention has removed, or that is damaged, proves nothing.
+	return err == nil && !bytes.Equal(chain[:], known.Chain), ctx.Err()
 }

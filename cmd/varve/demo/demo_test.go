@@ -136,7 +136,7 @@ func TestFlowCountsLosses(t *testing.T) {
 					t.Fatal(err)
 				}
 				loopback := [2]netip.Addr{netip.MustParseAddr("127.0.0.1"), netip.IPv6Loopback()}
-				s := &run{actors: map[string]*actor{"here": {name: "here", makeNamespace: ns, addr: loopback}}}
+				s := &run{actors: map[string]*actor{"here": {name: "here", ns: ns, addr: loopback}}}
 				if q.protocol != "ICMP" {
 					if err := s.serve(ns, strings.ToLower(q.protocol), q.port); err != nil {
 						t.Fatal(err)

@@ -46,7 +46,7 @@ const (
 // startFlow opens a flow and starts to send.
 func (s *run) startFlow(ctx context.Context, q question, f family) (*flow, error) {
 	fl := &flow{question: q, family: f, stop: make(chan struct{})}
-	from, to := s.actors[q.from].makeNamespace, s.actors[q.to].addr[f]
+	from, to := s.actors[q.from].ns, s.actors[q.to].addr[f]
 	ctx, cancel := context.WithTimeout(ctx, allowLimit)
 	defer cancel()
 	var err error

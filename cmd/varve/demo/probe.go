@@ -94,7 +94,7 @@ func (s *run) ask(ctx context.Context, questions []question, expect func(questio
 
 // try sends one request, and waits for its answer.
 func (s *run) try(q question, f family, limit time.Duration) error {
-	from, to := s.actors[q.from].makeNamespace, s.actors[q.to].addr[f]
+	from, to := s.actors[q.from].ns, s.actors[q.to].addr[f]
 	switch q.protocol {
 	case "TCP":
 		return from.ExchangeTCP(netip.AddrPortFrom(to, q.port), limit)

@@ -31,10 +31,10 @@ func (f family) String() string { return [...]string{"IPv4", "IPv6"}[f] }
 
 // actor is a client or server in the demo.
 type actor struct {
-	name          string // "frontend"
-	ref           string // name in the API, "shop/frontend"; "" if it is not an endpoint
-	makeNamespace *testns.NS
-	addr          [2]netip.Addr // its addresses
+	name string // "frontend"
+	ref  string // name in the API, "shop/frontend"; "" if it is not an endpoint
+	ns   *testns.NS
+	addr [2]netip.Addr // its addresses
 	// source are the source addresses of its packets, if they differ from addr: the node uses the gateway's
 	// address for packets to its pods.
 	source [2]netip.Addr
@@ -221,12 +221,12 @@ func (s *run) makeNode() error {
 		return fmt.Errorf("node: %w", err)
 	}
 	s.actors["host"] = &actor{
-		name: "host", makeNamespace: s.node, addr: [2]netip.Addr{nodeAddr[v4].Addr(), nodeAddr[v6].Addr()},
+		name: "host", ns: s.node, addr: [2]netip.Addr{nodeAddr[v4].Addr(), nodeAddr[v6].Addr()},
 		source: [2]netip.Addr{podRange[v4].Addr().Next(), podRange[v6].Addr().Next()},
 	}
-	s.actors["visitor"] = &actor{name: "visitor", makeNamespace: outside, addr: [2]netip.Addr{outsideAddr[v4].Addr(), outsideAddr[v6].Addr()}}
-	s.actors["supplier"] = &actor{name: "supplier", makeNamespace: outside, addr: supplier}
-	s.actors["stranger"] = &actor{name: "stranger", makeNamespace: outside, addr: stranger}
+	s.actors["visitor"] = &actor{name: "visitor", ns: outside, addr: [2]netip.Addr{outsideAddr[v4].Addr(), outsideAddr[v6].Addr()}}
+	s.actors["supplier"] = &actor{name: "supplier", ns: outside, addr: supplier}
+	s.actors["stranger"] = &actor{name: "stranger", ns: outside, addr: stranger}
 	if err := s.serve(s.node, "tcp", 9100); err != nil {
 		return err
 	}
@@ -255,7 +255,7 @@ func (s *run) addWorkloads(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		made[i] = &actor{name: w.name, ref: w.namespace + "/" + w.name, makeNamespace: ns}
+		made[i] = &actor{name: w.name, ref: w.namespace + "/" + w.name, ns: ns}
 		for _, port := range w.tcp {
 			if err := s.serve(ns, "tcp", port); err != nil {
 				return err
@@ -272,7 +272,7 @@ func (s *run) addWorkloads(ctx context.Context) error {
 		group.Go(func() error {
 			resp, err := s.client.Endpoints.Add(ctx, connect.NewRequest(&varvev1.AddEndpointRequest{
 				Namespace: w.namespace, Name: w.name, Labels: map[string]string{"app": w.name},
-				Netns: made[i].makeNamespace.Path(), NamedPorts: w.namedPorts,
+				Netns: made[i].ns.Path(), NamedPorts: w.namedPorts,
 			}))
 			if err != nil {
 				return fmt.Errorf("endpoint add %s: %w", made[i].ref, err)

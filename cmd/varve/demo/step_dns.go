@@ -111,9 +111,9 @@ func (s *run) addNames(ctx context.Context) error {
 		if err != nil {
 			return fmt.Errorf("endpoint %s: %w", w.name, err)
 		}
-		s.actors[w.name] = &actor{name: w.name, ref: w.namespace + "/" + w.name, makeNamespace: ns, addr: [2]netip.Addr{v4: addr}}
+		s.actors[w.name] = &actor{name: w.name, ref: w.namespace + "/" + w.name, ns: ns, addr: [2]netip.Addr{v4: addr}}
 	}
-	return s.serveNames(s.actors[dnsServer].makeNamespace)
+	return s.serveNames(s.actors[dnsServer].ns)
 }
 
 // serveNames starts a DNS server for knownNames.
@@ -146,7 +146,7 @@ func (s *run) serveNames(ns *testns.NS) error {
 func (s *run) lookUp(ctx context.Context, name string, want int) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*dnsLimit)
 	defer cancel()
-	client := s.actors[dnsClient].makeNamespace
+	client := s.actors[dnsClient].ns
 	c, err := client.DialUDP(ctx, netip.AddrPortFrom(s.actors[dnsServer].addr[v4], 53))
 	if err != nil {
 		return fmt.Errorf("look-up of %s: %w", name, err)
@@ -175,12 +175,12 @@ func (s *run) lookUp(ctx context.Context, name string, want int) error {
 
 // reaches connects from the client's container to port 443 of an address. It returns an error if that fails.
 func (s *run) reaches(a netip.Addr) error {
-	return s.actors[dnsClient].makeNamespace.ExchangeTCP(netip.AddrPortFrom(a, 443), dnsLimit)
+	return s.actors[dnsClient].ns.ExchangeTCP(netip.AddrPortFrom(a, 443), dnsLimit)
 }
 
 // dropped checks that such a connection gets no answer.
 func (s *run) dropped(a netip.Addr, format string, args ...any) {
-	err := s.actors[dnsClient].makeNamespace.ExchangeTCP(netip.AddrPortFrom(a, 443), dropLimit)
+	err := s.actors[dnsClient].ns.ExchangeTCP(netip.AddrPortFrom(a, 443), dropLimit)
 	text := fmt.Sprintf(format, args...)
 	if err == nil || !timedOut(err) {
 		text += fmt.Sprintf("; but: %v", err)

@@ -48,7 +48,7 @@ func (w *watcher) awaitFirst(ctx context.Context, s *run) error {
 	defer cancel()
 	from, to := s.actors["intruder"], netip.AddrPortFrom(s.actors["batch"].addr[v4], 9)
 	for {
-		conn, err := from.makeNamespace.DialUDP(ctx, to)
+		conn, err := from.ns.DialUDP(ctx, to)
 		if err != nil {
 			return err
 		}
