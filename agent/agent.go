@@ -148,7 +148,7 @@ type node struct {
 	encryption *encryption // nil: none
 	reach      *reach
 	masq       *masq           // nil: no configuration file of ip-masq-agent
-	written    dataplane.Stats // by the first round
+	written    dataplane.Stats // what the first round wrote
 
 	events  *events
 	names   *names // nil: there is no DNS proxy
@@ -250,7 +250,7 @@ func (n *node) openKernel(ctx context.Context) (err error) {
 	if err := takeOver(ctx, n.Config, n.kernel); err != nil {
 		return err
 	}
-	n.onClose(func() error { n.met.NotReady("the agent is stopping"); return nil }) // before the parts are closed that scrapes read
+	n.onClose(func() error { n.met.NotReady("the agent is stopping"); return nil }) // runs before the scraped parts close
 	if private, err := bpf.IsPrivate(n.BPFRoot); err == nil && private {
 		n.Logger.Warn("the pins are in a mount namespace of this process's own, as `ip netns exec` makes one: when its last process ends, "+
 			"containers lose network and policy; start the agent with `nsenter --net=/run/netns/NAME varve agent` instead", "bpf_root", n.BPFRoot)
@@ -438,7 +438,7 @@ func (n *node) openServer(ctx context.Context) (err error) {
 	return nil
 }
 
-// followGroups has the leader keep the log's groups of machines up to date.
+// followGroups starts the task that updates the log's groups of machines while this node is the leader.
 func (n *node) followGroups(context.Context) error {
 	if n.members.Council == nil {
 		return nil
@@ -454,7 +454,7 @@ func (n *node) followGroups(context.Context) error {
 	return nil
 }
 
-// findContainers connects containers that runtimes start, and adopts those that others connect.
+// findContainers starts the tasks that install the CNI plugin, and that adopt containers of other networks.
 func (n *node) findContainers(context.Context) error {
 	if n.ManageExisting {
 		n.onRunQuietly(n.adoptExisting)

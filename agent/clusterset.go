@@ -86,7 +86,7 @@ func (d *clustersetDNS) runTCP(ctx context.Context) {
 			return
 		}
 		if err != nil {
-			time.Sleep(time.Millisecond) // the process has no free file descriptors
+			time.Sleep(time.Millisecond) // usually the process is out of file descriptors
 			continue
 		}
 		open.Add(c, c.RemoteAddr().(*net.TCPAddr).AddrPort().Addr(), clustersetStreams)

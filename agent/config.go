@@ -89,8 +89,8 @@ type Config struct {
 
 	IPv4Range netip.Prefix
 	IPv6Range netip.Prefix
-	// With Masquerade, packets of endpoints that leave the cluster get the node's address as their source,
-	// except for destinations in NativeRouting, which have a route to the endpoints.
+	// With Masquerade, packets of endpoints that leave the cluster get the node's address as their source, except for
+	// destinations in IPv4NativeRouting and IPv6NativeRouting, which have a route to the endpoints.
 	IPv4Masquerade, IPv6Masquerade       bool
 	IPv4NativeRouting, IPv6NativeRouting netip.Prefix // the zero Prefix: nowhere
 	// MasqFile is the configuration file of ip-masq-agent. It has more destinations for which endpoints keep

@@ -63,7 +63,7 @@ func (d *dnsChild) run(ctx context.Context) {
 		var err error
 		if pid := d.left(ctx); pid > 0 {
 			err = d.watch(ctx, pid)
-		} else if ctx.Err() == nil { // otherwise the proxy was not asked
+		} else if ctx.Err() == nil { // if ctx has ended, left may have missed a running proxy
 			err = d.start(ctx)
 		}
 		if err != nil && ctx.Err() == nil {

@@ -55,9 +55,8 @@ type drift struct {
 	repaired   func(mapName string, rows int) // counts rows
 	// validated counts complete checks.
 	validated func()
-	// names lets the DNS proxy repair its map. It returns how many rows were wrong, and the first of them.
-	// nil: there is no proxy. If the proxy does not answer, that is no drift, because it repairs the map when
-	// it starts.
+	// names lets the DNS proxy repair its map. It returns how many rows were wrong, and the first of them. nil: there
+	// is no proxy. If the proxy does not answer, that is not drift, because it repairs the map when it starts.
 	names  func(context.Context) (int, []dataplane.Difference, error)
 	logger *slog.Logger
 

@@ -46,8 +46,8 @@ type encryption struct {
 	view   func() fsm.View
 	state  func(context.Context, *eventpb.NodeEncrypted) error
 	keeper ipsec.Keeper
-	// before is a file with keys that are still in use but no longer in the key file. It is beside the
-	// socket, so a reboot deletes it. After a reboot these keys are useless.
+	// before is the path of a file with keys that are still in use but no longer in the key file. The file is beside
+	// the socket, so a reboot deletes it. After a reboot these keys are useless.
 	before string
 	wake   chan struct{}
 	report func(states map[string]int)
@@ -218,7 +218,7 @@ func (e *encryption) apply(ctx context.Context) (*eventpb.NodeEncrypted, error) 
 		states[p.State.String()]++
 	}
 	e.report(states)
-	return out.Announce, e.save() // before others use keys that depend on them
+	return out.Announce, e.save() // save the keys before others learn of them
 }
 
 // save stores the keys in use for the next agent, until the next reboot.
@@ -316,7 +316,7 @@ func (n *node) endEncryption(ctx context.Context) {
 	}
 }
 
-// encryptionEnds is how long others may still send encrypted packets.
+// encryptionEnds is how long this node still accepts encrypted packets after it has announced the end of encryption.
 const encryptionEnds = 10 * time.Second
 
 // stateEncryption announces in the log what this node can receive.

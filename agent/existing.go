@@ -87,9 +87,8 @@ func (x *existing) round(ctx context.Context) {
 			}
 		}
 	}
-	// Policies select containers by labels. So the kernel must know all containers before policy applies to
-	// the first one. The containers are added in reverse order, and adding the last one waits until the
-	// kernel has all of them.
+	// Policies select containers by labels. So the kernel must know all containers before policy applies to the first
+	// one. This loop goes in reverse order, so its first Add waits for the newest event, and so for all containers.
 	for _, a := range slices.Backward(all) {
 		a.spec.RecordOnly = false
 		if x.seen[a.key] = x.add(ctx, a.of, a.spec); x.seen[a.key] {

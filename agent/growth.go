@@ -21,8 +21,8 @@ import (
 )
 
 const (
-	// growSpread is the longest wait before a map grows that still has room. All nodes reach that
-	// point at the same revision, and the voters should not pause together.
+	// growSpread is the longest random delay before a nearly full map grows. All nodes reach that point at the same
+	// revision, and the voters should not pause together.
 	growSpread = time.Minute
 	// memoryPerRow limits a map to one row for this many bytes of the machine's memory. A row takes
 	// some 100 bytes, so no map takes more than a fortieth.
@@ -104,7 +104,7 @@ func (g *grower) run(ctx context.Context) error {
 	return nil
 }
 
-// check is the health check. It fails while the proxy keeps maps from growing.
+// check is the health check. It fails while maps cannot grow because of the running proxy.
 func (g *grower) check(context.Context) (string, error) {
 	if err := g.heldBack.Load(); err != nil {
 		return "", *err
@@ -136,7 +136,7 @@ func takeOver(ctx context.Context, cfg *Config, kernel *dataplane.Dataplane) err
 		done, err := process.TakeTurn(ctx, dnsDir(cfg.StateDir)) // so that no proxy starts between the check and the change
 		if err == nil {
 			defer done()
-		} else if !errors.Is(err, unix.ENOSPC) { // then no proxy can start either
+		} else if !errors.Is(err, unix.ENOSPC) { // with a full disk, no proxy can start either
 			return err
 		}
 		if err := checkProxyFollows(ctx, cfg.DNSSocket); err != nil {

@@ -67,7 +67,7 @@ func (n *node) checks() []server.Check {
 	return all
 }
 
-// checkNetfilter says which firewall chains slow down packets for nothing.
+// checkNetfilter lists the firewall chains that have no rules but slow down packets.
 func (n *node) checkNetfilter(context.Context) (string, error) {
 	idle, others, err := n.kernel.Idle()
 	switch {
@@ -128,8 +128,8 @@ func followerHealth(h stream.Health) (string, error) {
 	return fmt.Sprintf("at revision %d", h.Head.Revision), nil
 }
 
-// waitingFacts returns how many events of this node still wait for the log. It fails only if they wait longer
-// than an election takes.
+// waitingFacts returns how many events of this node still wait for the log. It fails only after an error, if they have
+// waited longer than healthPatience.
 func waitingFacts(facts *cluster.Facts) (string, error) {
 	n, since, err := facts.Waiting()
 	if n == 0 {

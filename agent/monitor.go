@@ -28,8 +28,8 @@ func newEvents(node string, inForce func() (fsm.View, *projections.Tables), reco
 
 func (x *events) publish(e dataplane.Event) { x.tell(x.explainer.Explain(e), e.Ifindex) }
 
-// tell records an event and passes it to all listeners. holder is whose share of the record it uses
-// (flows.Store.Observe).
+// tell records an event and passes it to all listeners. holder identifies the share of the flow record that the event
+// uses (flows.Store.Observe).
 func (x *events) tell(e *explain.Event, holder int) {
 	if x.recorded != nil {
 		if f, ok := e.Flow(); ok {

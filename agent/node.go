@@ -175,7 +175,7 @@ func (n *node) moreAddresses(ctx context.Context, full netip.Prefix) (log.Revisi
 	return r.Revision, nil
 }
 
-// appendPatience is how long an event of append may take; a container may wait for it.
+// appendPatience is the timeout of node.append. It is short, because a container may wait for the event.
 const appendPatience = 5 * time.Second
 
 // append adds an event of this node to the log.

@@ -27,8 +27,8 @@ type overlay struct {
 	}
 	endpoints *endpoint.MTU
 	logger    *slog.Logger
-	// native is closed when this node accepts packets of other nodes without the tunnel, if it is configured
-	// to.
+	// native is closed as soon as this node accepts packets of other nodes without the tunnel. That happens only with
+	// Config.Native.
 	native chan struct{}
 
 	mu       sync.Mutex
@@ -68,7 +68,7 @@ func (o *overlay) repair(ctx context.Context) ([]dataplane.Drift, error) {
 	failed := o.err != nil
 	found, err := o.ensure(ctx)
 	if failed && err == nil {
-		found = nil // the last attempt had failed, so this is no drift
+		found = nil // the last attempt had failed, so this is not drift
 	}
 	return found, err
 }

@@ -18,7 +18,7 @@ const (
 	// overuseInterval is how often the agent asks the kernel and the DNS proxy which containers have used up
 	// their share.
 	overuseInterval = 2 * time.Second
-	// overuseLasts is how long a container is still named after the kernel last refused it something.
+	// overuseLasts is how long a container stays in the list after the kernel last refused it a resource.
 	overuseLasts = 30 * time.Second
 )
 
@@ -36,7 +36,7 @@ type overuses struct {
 	kernel  interface{ Refusals() []dataplane.Refusal }
 	nameOf  func(id uint32) string                  // returns an endpoint's "namespace/name"; empty if it no longer exists
 	proxy   link.Proxy                              // nil: no DNS proxy
-	beyond  interface{ List() []dataplane.Overuse } // the node
+	beyond  interface{ List() []dataplane.Overuse } // overuse of connections to the outside
 	publish func(dataplane.Event)
 	logger  *slog.Logger
 
@@ -79,7 +79,7 @@ func (o *overuses) run(ctx context.Context) {
 	}
 }
 
-// ofKernel returns endpoints to which the kernel has recently refused something.
+// ofKernel returns the endpoints that have recently exceeded a share in the kernel.
 func (o *overuses) ofKernel(now time.Time) (all []dataplane.Overuse) {
 	first := o.refused == nil
 	before := o.refused

@@ -25,18 +25,17 @@ const retryInterval = time.Second
 // After a quiet time, a change is applied at once.
 const pace = 10 * time.Millisecond
 
-// projector makes the kernel follow the log. When the state has changed, it starts a round: it updates the
-// tables to the newest view, lets the dataplane write the differences, and wakes those who wait. One round
-// handles all events since the last one, and its cost depends only on what has changed.
+// projector makes the kernel follow the log. When the state has changed, it starts a round: it updates the tables to
+// the newest view, lets the dataplane write the differences, and wakes the waiting callers. One round handles all
+// events since the last one, and its cost depends only on what has changed.
 type projector struct {
 	node   string
 	views  viewSource
 	sync   syncFunc
 	logger *slog.Logger
-	// clean removes rows that are no longer used. It runs after those who wait were woken.
+	// clean removes rows that are no longer used. It runs after the waiting callers were woken.
 	clean func() error
-	// observe is called after each round, with the view that is then in force. Those who wait are woken
-	// first.
+	// observe is called after each round, with the view that is then in force. The waiting callers are woken first.
 	observe func(metrics.Round, fsm.View)
 
 	writing    sync.Mutex // held while a round writes to the kernel, or while somebody reads the kernel's rows
@@ -120,7 +119,7 @@ func (p *projector) Resync(ctx context.Context) error {
 	return err
 }
 
-// tell records the result of a round, and wakes those who wait for it.
+// tell records the result of a round, and wakes the waiting callers.
 func (p *projector) tell(view fsm.View, tables *projections.Tables, err error) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()

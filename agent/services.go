@@ -18,7 +18,7 @@ import (
 // services.
 const attachInterval = 10 * time.Second
 
-// services attaches the programs for services when there is a first one. Without services, no process and no
+// services attaches the programs for services when the first service appears. Without services, no process and no
 // interface of the machine is affected.
 type services struct {
 	node   string
@@ -50,7 +50,7 @@ func (n *node) newServices() (*services, error) {
 	return s, err
 }
 
-// follow is called with the tables in force.
+// follow attaches the programs for services and for the node's own policies when the tables in force first need them.
 func (s *services) follow(t *projections.Tables) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -95,7 +95,7 @@ func (s *services) checkHost() (string, error) {
 	return "policies for this node are enforced at its interfaces to other machines", s.guardErr
 }
 
-// look updates the attached programs.
+// look attaches the programs for services at the node's current interfaces and addresses.
 func (s *services) look() {
 	spec := *s.spec
 	s.complete(&spec)
@@ -137,8 +137,8 @@ func (n *node) checkMasquerade(context.Context) (string, error) {
 	return "by nftables, until the programs are in place", nil
 }
 
-// run updates the attached programs at regular intervals, and ends connections to removed backends. On a node
-// with many containers this takes a while, so it must not delay the next tables.
+// run updates the attached programs at regular intervals, and ends connections to removed backends. Ending them is slow
+// on a node with many containers, so the projector does not do it.
 func (s *services) run(ctx context.Context) {
 	t := time.NewTicker(attachInterval)
 	defer t.Stop()

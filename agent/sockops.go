@@ -17,7 +17,7 @@ import (
 	"github.com/varve-net/varve/log/eventpb"
 )
 
-// judgeInterval is how often new processes are checked. Before that, no data is sent directly to their
+// judgeInterval is how often new processes are checked. Until a process is checked, no data is sent directly to its
 // sockets.
 const judgeInterval = 500 * time.Millisecond
 

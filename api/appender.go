@@ -34,10 +34,9 @@ var ErrAppenderClosed = errors.New("appender is closed")
 // errNotSent is the error of a group that was not sent to the agent, or of which nothing was recorded.
 var errNotSent = errors.New("not sent")
 
-// Appender appends over one stream (LogService.AppendStream): groups are sent
-// without waiting for the answers to those before, and many share a message. It
-// is safe for concurrent use. Groups get their revisions in the order in which
-// Begin took them, and their answers come in that order.
+// Appender appends over one stream (LogService.AppendStream). It sends groups without waiting for earlier answers,
+// and many groups share a message. It is safe for concurrent use. Groups get their revisions and their answers in the
+// order of the calls to Begin.
 //
 // If the connection to the agent breaks, the Appender tries for a minute to connect again, and sends all
 // unanswered groups again. Each group is recorded once, and in order.
@@ -91,9 +90,8 @@ func newAppender(ctx context.Context, service varvev1connect.LogServiceClient, s
 	return a
 }
 
-// Append appends one atomic group and waits for its answer: a result for each
-// event. Other goroutines' groups share the stream meanwhile. The error is a
-// *connect.Error as of LogService.Append.
+// Append appends one atomic group and waits for its answer: a result for each event. Other goroutines' groups share
+// the stream meanwhile. The error is a *connect.Error, the same as from LogService.Append.
 func (a *Appender) Append(ctx context.Context, events ...*eventpb.Event) (*varvev1.AppendAnswer, error) {
 	p, err := a.Begin(ctx, events...)
 	if err != nil {
@@ -102,8 +100,7 @@ func (a *Appender) Append(ctx context.Context, events ...*eventpb.Event) (*varve
 	return p.Wait(ctx)
 }
 
-// Begin sends one atomic group and does not wait for its answer. It waits only
-// while too many groups have none.
+// Begin sends one atomic group and does not wait for its answer. It blocks only while too many groups are unanswered.
 func (a *Appender) Begin(ctx context.Context, events ...*eventpb.Event) (*PendingAppend, error) {
 	return a.begin(ctx, &varvev1.AppendRequest{Events: events})
 }
@@ -263,7 +260,8 @@ func (a *Appender) finished() bool {
 	return a.closed && len(a.send) == 0
 }
 
-// worthRetrying returns false if the agent could not be reached and has no unanswered group.
+// worthRetrying returns whether to open a new stream after err. If the agent could not be reached, that is so only if
+// a sent group has no answer, or if a patient Appender has had an answer before.
 func (a *Appender) worthRetrying(err error) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -75,10 +75,9 @@ func WithGRPC() Option {
 	return func(o *options) { o.connect = append(o.connect, connect.WithGRPC()) }
 }
 
-// WithUnaryAppends sends each call of Log.Append as a separate request. Otherwise, calls that run at the same
-// time share one AppendStream, which costs a third. The result of a call is the same in both cases: one
-// atomic group with one answer or error. If the context ends before the answer, the group may or may not have
-// been recorded.
+// WithUnaryAppends sends each call of Log.Append as a separate request. Otherwise, calls that run at the same time
+// share one AppendStream, which takes a third of the time. The result of a call is the same in both cases: one atomic
+// group with one answer or error. If the context ends before the answer, the group may or may not have been recorded.
 func WithUnaryAppends() Option { return func(o *options) { o.unary = true } }
 
 // WithoutSession is for programs that append only once. Without this option, the first append of a Client

@@ -54,7 +54,7 @@ func (codec) Marshal(m any) ([]byte, error) {
 	return proto.Marshal(p)
 }
 
-// MarshalAppend saves Connect a buffer.
+// MarshalAppend encodes m at the end of dst, so that Connect needs no other buffer.
 func (codec) MarshalAppend(dst []byte, m any) ([]byte, error) {
 	if g, ok := onAppendPath(m); ok {
 		n := len(dst)
@@ -72,8 +72,7 @@ func (codec) MarshalAppend(dst []byte, m any) ([]byte, error) {
 	return proto.MarshalOptions{}.MarshalAppend(dst, p)
 }
 
-// MarshalStable and IsBinary are what Connect needs to send a call without side
-// effects as a GET.
+// MarshalStable is needed by Connect, together with IsBinary, to send a call without side effects as a GET.
 func (codec) MarshalStable(m any) ([]byte, error) {
 	p, err := protoMessage(m)
 	if err != nil {

@@ -19,7 +19,7 @@ import (
 )
 
 const (
-	// sessionWindow is for how many of a session's newest numbers the log remembers the results.
+	// sessionWindow is the number of a session's newest events whose results the log remembers.
 	sessionWindow = 4096
 	// sessionIdle is how long a session may be unused before the client opens a new one. The log ends unused
 	// sessions after a day.
@@ -192,14 +192,14 @@ func retrying[T any](ctx context.Context, fn func(attempt int) (T, error)) (T, e
 	}
 }
 
-// patience limits the number and frequency of attempts.
+// patience decides whether to retry a call, and pauses between the attempts.
 type patience struct {
 	since time.Time
 	pause time.Duration
 }
 
-// again waits before the next attempt. It returns false if there should be no other: err is an answer, or the
-// time is up.
+// again waits before the next attempt. It returns false if the caller must not retry: the agent has answered with
+// err, or the time is up.
 func (p *patience) again(ctx context.Context, err error) bool {
 	if ctx.Err() != nil || !lost(err) {
 		return false

@@ -15,7 +15,7 @@ import (
 // DefaultSocket is the default path of an agent's socket.
 const DefaultSocket = socket.Default
 
-// SocketEnv is the environment variable with the address for an empty address.
+// SocketEnv is the environment variable that New reads if its address is empty.
 const SocketEnv = socket.Env
 
 // dialTimeout is how long connecting may take. On a unix socket it takes time only if the agent's queue of

@@ -205,7 +205,7 @@ func describe(e *eventpb.Event, kind log.Kind) string {
 	return kind.String() + " " + name
 }
 
-// rangesText says which ranges a joining node takes the addresses of its endpoints from.
+// rangesText describes the ranges from which a joining node takes the addresses of its endpoints.
 func rangesText(j *eventpb.NodeJoined) string {
 	var parts []string
 	if len(j.EndpointCidrs) > 0 {

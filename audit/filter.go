@@ -122,9 +122,9 @@ func (f *recordFilter) selects(view fsm.View, ref policy.Ref) bool {
 	return false
 }
 
-// filterFor finds out who the parties of a question were in a span of revisions. View is the
-// state at the beginning of the span. If a party is a DNS name, it stands for everyone who
-// has an address that was learned for the name.
+// filterFor returns the filter for a question in a span of revisions. For that it finds all endpoints that were a
+// party in the span. view is the state at the beginning of the span. A party that is a DNS name stands for every
+// endpoint with an address that was learned for the name.
 func (a *Auditor) filterFor(ctx context.Context, q Question, view fsm.View, last log.Revision) (*recordFilter, error) {
 	var endpoints []fsm.EndpointRef
 	var addrs []netip.Addr

@@ -70,8 +70,8 @@ func (a *Auditor) LastFlip(ctx context.Context, q Question, at log.Revision) (*F
 		if err := a.search(ctx, q, from, at, end, func(f Flip) error { last = &f; return nil }); err != nil {
 			return nil, err
 		}
-		// The next span, which is earlier, ends with its last record: what expired later
-		// was searched here.
+		// The next span is earlier, and its search ends at its last record. Expiries after that record
+		// were searched in this span.
 		end = 0
 		if last != nil || from == first {
 			return last, nil

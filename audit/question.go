@@ -191,7 +191,7 @@ func podOf(party string) (fsm.EndpointRef, bool) {
 	return ref, ref.Name != "" && ref.Namespace != ""
 }
 
-// addrOf returns the address that the text of a party is, if it is one.
+// addrOf parses the text of a party as an address; false if it is not an address.
 func addrOf(party string) (netip.Addr, bool) {
 	addr, err := netip.ParseAddr(party)
 	return addr.Unmap().WithZone(""), err == nil

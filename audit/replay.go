@@ -222,7 +222,7 @@ func (r *replayRun) run(ctx context.Context) error {
 			if err := supposed.fold(&rec); err != nil || !bytes.HasPrefix(log.PeekStream(rec.Event), restoreStreams) {
 				return err
 			}
-			r.suppose(supposed) // it may have restored policies that the supposition changes
+			r.suppose(supposed) // the record may have restored policies that the Supposition changes
 			return nil
 		})
 		if err != nil {

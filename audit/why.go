@@ -128,7 +128,7 @@ type chain struct {
 	tables map[fsm.EndpointRef]*projections.Tables
 }
 
-// remember keeps the tables that a verdict was read from.
+// remember wraps a TablesOf, so that c keeps the tables from which a verdict was read.
 func (c *chain) remember(of verdict.TablesOf) verdict.TablesOf {
 	return func(e *fsm.Endpoint) (*projections.Tables, error) {
 		if t, ok := c.tables[e.Ref]; ok {

@@ -16,8 +16,8 @@ import (
 	"github.com/vishvananda/netlink"
 )
 
-// hook is one of the two places of an interface that run a program. Containers' interfaces
-// have other programs than those to the outside, and pins with other names.
+// hook is the ingress or the egress of an interface, where a program runs. Containers' interfaces, the tunnel device
+// and interfaces to the outside have different programs, and pins with different suffixes.
 type hook struct {
 	suffix string
 	attach ebpf.AttachType // for TCX
@@ -139,8 +139,8 @@ func (o *Objects) attachNew(ifindex int, h hook, prog *ebpf.Program, old holder)
 	return old.detach(ifindex, h)
 }
 
-// pinAt pins an object, even if it was pinned elsewhere before. An existing pin is replaced in one step.
-// The pin is made in the directory via first. Callers that may run at the same time need different ones.
+// pinAt pins an object, even if it was pinned elsewhere before. An existing pin is replaced in one step. pinAt first
+// makes the pin in the directory named via, and then renames it. Concurrent callers need different directories.
 func (o *Objects) pinAt(p pin.Pinner, path, via string) error {
 	next := filepath.Join(o.dir, via, filepath.Base(path))
 	if err := errors.Join(os.MkdirAll(filepath.Dir(next), 0o700), os.MkdirAll(filepath.Dir(path), 0o700)); err != nil {

@@ -2,9 +2,9 @@ package bpf
 
 import "fmt"
 
-// slaveHooks returns the hooks of a container's IPVLAN slave, in the order in which
-// programs are attached. Packets from the container leave a namespace there, while at a
-// veth pair they enter that of the node. So the hooks are exchanged.
+// slaveHooks returns the hooks of a container's IPVLAN slave, in the order in which programs are attached. Packets
+// from the container pass the egress hook of a slave, but the ingress hook of a veth pair's host side. So the two
+// programs are swapped.
 func (o *Objects) slaveHooks() []slaveHook {
 	return []slaveHook{{hookFrom, &filter{o.ToContainer}}, {hookTo, &filter{o.FromContainer}}}
 }

@@ -97,8 +97,7 @@ type Objects struct {
 // fixed are the maps whose number of entries is part of the layout.
 var fixed = map[string]bool{"generations": true, "config": true, "counters": true, "held": true, "clock": true, "proxy": true, "admitted": true, "shares": true, "service_config": true, "overlay": true, "framing": true, "kept_open": true}
 
-// withPrograms are maps that only contain what the programs using them remember. They are
-// not pinned, and disappear with these programs.
+// withPrograms are the maps that are not pinned. They disappear with the programs that use them.
 var withPrograms = map[string]bool{"admitted": true, "maglev": true, "masquerade": true, "uplink_sources": true, "listeners": true, "hops": true}
 
 // Load loads the programs. It uses the pinned maps in PinDir, and creates and pins those

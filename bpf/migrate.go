@@ -178,7 +178,8 @@ func (o *Objects) Migrate(ctx context.Context) (taken []int, err error) {
 	return taken, nil
 }
 
-// takeOver makes p's programs run after ours, and without any effect.
+// takeOver attaches our programs before those of p, and copies p's flows. Afterwards p's programs have no effect. It
+// returns the interfaces that were taken over.
 func (o *Objects) takeOver(ctx context.Context, p *predecessor) (taken []int, err error) {
 	pins, err := pinsIn(p.dir)
 	if err != nil {
@@ -276,9 +277,8 @@ func (o *Objects) beginHandover(hooks map[int][]hookPin) (h handover, err error)
 	return h, o.putConfig(c)
 }
 
-// attachWalls attaches a program that drops everything behind our programs on interfaces
-// without old ones, which were created later. Packets that are passed on there must not
-// pass.
+// attachWalls attaches a program that drops every packet. It runs after our programs, on newer interfaces that have
+// no old programs. Without it, packets that our programs pass on would be allowed there.
 func (h *handover) attachWalls(old map[int][]hookPin) error {
 	pins, err := pinsIn(h.o.dir)
 	if err != nil {

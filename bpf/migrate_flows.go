@@ -56,9 +56,9 @@ func unjudgedCopy(v *abi.CTValue) *abi.CTValue {
 	return v
 }
 
-// each calls fn for all entries whose key is not in done, and adds the key to done. If
-// entries are removed meanwhile, an iteration can jump back to its start and end too early.
-// Then each starts again. A nil map has no entries.
+// each calls fn for all entries whose key is not in done, and adds the key to done. If entries are
+// removed meanwhile, an iteration can jump back to its start and end too early. In that case the
+// function iterates again. A nil map has no entries.
 func each(ctx context.Context, m *ebpf.Map, done map[string]bool, fn func(key, value []byte) error) error {
 	if m == nil {
 		return nil

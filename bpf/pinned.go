@@ -50,7 +50,7 @@ func (o *Objects) openPins() (err error) {
 	return err
 }
 
-// opened follows the pins when an agent replaces maps.
+// opened has the state with which Reopen notices that an agent has replaced maps.
 type opened struct {
 	sync.Mutex
 	pins    []uint64 // from pinNumbers, read before latest was opened

@@ -124,9 +124,9 @@ func (o *Objects) retire(ctx context.Context, name, pin string) error {
 	return os.Remove(pin)
 }
 
-// denyAll gives each container in an old map of endpoints a policy that allows nothing. Two kinds of
-// readers may be left. The program of an accelerated socket then leaves the verdict to the programs
-// for packets. The proxy of an older build denies requests; without a row it would allow them.
+// denyAll gives each container in an old map of endpoints a policy that allows nothing. Two kinds of readers may
+// still use that map. The program of an accelerated socket then leaves the verdict to the programs for packets. The
+// proxy of an older build then denies requests; without a row it would allow them.
 func denyAll(ctx context.Context, endpoints *ebpf.Map) error {
 	const node = 1 // the number of the loopback
 	return each(ctx, endpoints, map[string]bool{}, func(key, _ []byte) error {

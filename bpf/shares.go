@@ -116,8 +116,8 @@ func (o *Objects) Refusals() (all []Refusal) {
 	return all
 }
 
-// share returns how much a holder has of a map, and how much it can have: then as much
-// would be free.
+// share returns how many entries of a map a holder has, and its limit. At the limit, the holder has as
+// many entries as are still free.
 func share(m MapUse, own uint32) (uses, limit int) {
 	uses = max(int(int32(own)), 0)
 	return uses, max(m.Room-m.Used+uses, 0) / 2

@@ -18,10 +18,10 @@ type Uplinks struct {
 	collection *ebpf.Collection
 }
 
-// LoadUplinks loads the programs, with the maps of o. places is the size of the Maglev
-// tables. With decrypted, they read frames of the tunnel that the kernel has decrypted, and
-// deliver them into containers. This needs a kernel that then forgets the decryption:
-// otherwise it drops the packet there, because the container has no IPsec.
+// LoadUplinks loads the programs, with the maps of o. places is the size of the Maglev tables. If
+// decrypted is set, the programs read frames of the tunnel that the kernel has decrypted, and deliver
+// them into containers. The kernel must then clear the packet's IPsec state. Otherwise it drops the
+// packet in the container, because the container has no IPsec.
 func (o *Objects) LoadUplinks(places int, decrypted bool) (*Uplinks, error) {
 	spec, err := loadUplink()
 	if err != nil {

@@ -48,9 +48,8 @@ type FactsConfig struct {
 // NewFacts returns Facts without a queue. OpenFacts returns them with one.
 func NewFacts(c FactsConfig) *Facts { return &Facts{FactsConfig: c} }
 
-// Append appends a fact, on behalf of an actor, and returns the revision at which it was applied. It returns
-// 0 if the log will have the fact later, and this node already acts on it. The error says why the fact was
-// refused.
+// Append appends a fact, on behalf of an actor, and returns the revision at which it was applied. It returns 0 if the
+// fact is queued for the log, and this node already acts on it. The error says why the fact was refused.
 func (f *Facts) Append(ctx context.Context, actor string, e *eventpb.Event) (log.Revision, error) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), FactTimeout)
 	defer cancel()

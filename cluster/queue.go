@@ -43,7 +43,7 @@ type queue struct {
 
 // waiting is a fact in the queue.
 type waiting struct {
-	event *eventpb.Event // the log changes it while it is sent
+	event *eventpb.Event // the log sets its time during an append
 	bytes []byte         // the event as it was queued, for all other readers
 	since time.Time
 	needs error       // what only the log can give; nil: this node already acts on the fact

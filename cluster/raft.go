@@ -8,9 +8,9 @@ import (
 
 // The intervals of Raft. A lone server elects itself at once and waits for none of them.
 const (
-	// heartbeat is the shortest time after which a follower misses its leader. It is some hundred times as
-	// long as a message takes, because a busy machine answers late. A new leader needs a quorum of nodes that
-	// miss the old one. With two followers this takes 0.9 s (median), and 1.3 s in 99 of 100 cases.
+	// heartbeat is the shortest time without a message after which a follower considers its leader dead. It is some
+	// hundred times as long as a message takes, because a busy machine answers late. An election needs a quorum of
+	// nodes that have reached this timeout. With two followers this takes 0.9 s (median), and 1.3 s in 99 of 100 cases.
 	heartbeat = 450 * time.Millisecond
 	// lease is how long a leader stays the leader without an answer from a quorum.
 	lease = 400 * time.Millisecond

@@ -165,14 +165,14 @@ func (d *Dataplane) activateAdopted(ctx context.Context, s InterfaceSpec) error 
 	if err := d.node.do(func() error { return d.guard.Attach(ifindex) }); err != nil {
 		return fmt.Errorf("interface %s: attach programs: %w", s.HostName, err)
 	}
-	learn(ebpf.UpdateAny) // connections opened since the first call, whose reply the programs may have taken for a first packet
+	learn(ebpf.UpdateAny) // connections opened since the first call, which the programs may have seen reversed
 	return nil
 }
 
-// prepareAdoption adds the existing connections of a container to conntrack before its rows are
-// written. If it is the client of a server that was adopted earlier, the first packet that
-// programs saw may have been a reply. Then the entry says that the server opened the
-// connection, and the container's ingress policy would drop the next packet.
+// prepareAdoption adds the existing connections of a container to conntrack before its rows are written. If the
+// container is the client of a server that was adopted earlier, the first packet that the programs saw may have been a
+// reply. Then the entry says that the server opened the connection, and the container's ingress policy would drop the
+// next packet.
 func (d *Dataplane) prepareAdoption(ctx context.Context, s InterfaceSpec) (ifindex int, err error) {
 	ifindex, err = d.findAdopted(ctx, s)
 	if err != nil {
@@ -402,7 +402,7 @@ func (d *Dataplane) learnFlow(s InterfaceSpec, ifindex int, c connection, now ui
 	}
 	err := m.Update(key, v, how)
 	var old abi.CTValue
-	// See prepareAdoption.
+	// Replace an entry that has the wrong direction; see prepareAdoption.
 	if errors.Is(err, ebpf.ErrKeyExist) && c.asks() && m.Lookup(key, &old) == nil && (old.Flags^v.Flags)&abi.CTOrigin != 0 {
 		return m.Update(key, v, ebpf.UpdateAny)
 	}

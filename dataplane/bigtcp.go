@@ -6,8 +6,8 @@ import (
 	"github.com/vishvananda/netlink"
 )
 
-// How large a TCP packet may grow before it is split for the wire: the kernel's
-// GSO_LEGACY_MAX_SIZE, and the usual size for BIG TCP, with which it was measured.
+// These are the largest sizes of a TCP packet before segmentation: the kernel's GSO_LEGACY_MAX_SIZE, and the usual size
+// for BIG TCP, which the measurements used.
 const (
 	legacyPacket = 65536
 	bigPacket    = 196608

@@ -13,16 +13,15 @@ type change struct {
 	have, want *rows
 	// was and is are the old and new rows of the prefixes that may differ.
 	was, is map[prefix]abi.IPCacheValue
-	// part: have and want contain only the endpoints that may differ. The fields classes and
-	// policy contain the differences in two of the other maps.
+	// part says that the change is partial. Then have and want contain only the endpoints that may differ, and classes
+	// and policy contain the changes of these two maps.
 	part    bool
 	classes *projections.Changes[abi.ClassKey, abi.ClassValue]
 	policy  *projections.Changes[abi.PolicyKey, abi.PolicyValue]
 	plain   []plainChange // in the order of projections.PlainMaps
 
 	goneEndpoints []abi.EndpointKey
-	// turned are the endpoints that stay but use another policy. renamed are those that get
-	// another identity.
+	// turned are the remaining endpoints whose policy changes. renamed are those that get another identity.
 	turned, renamed []abi.EndpointKey
 	// moved are prefixes, of have or want, that now belong to another peer, with the peers
 	// before and after. It is empty if neither goneEndpoints nor turned has an endpoint, because

@@ -46,8 +46,8 @@ type Config struct {
 	EnableIPv4, EnableIPv6 bool
 	Encrypted              bool // packets to other nodes are encrypted; see Encrypter
 	NewFlowEvents          bool // send an event for each allowed flow
-	// MaglevPlaces is the size of the Maglev tables, a prime number. With them, clients of
-	// other machines find the backends of a service. 0: choose these backends at random.
+	// MaglevPlaces is the size of the Maglev tables, a prime number. The tables choose the backend for clients on other
+	// machines. 0: choose it at random.
 	MaglevPlaces int
 	// Netns is the path of the node's network namespace; empty: that of this process.
 	Netns string
@@ -86,7 +86,7 @@ type Dataplane struct {
 	// noDirectRoutes: the host has no route from routeDirectly. noTunnelRule: it has no
 	// rule from routeMarked.
 	noDirectRoutes, noTunnelRule bool
-	// news is told by Watch about changes of the host. routed is from the last comparison of the routes to
+	// news counts the changes of the host that Watch has seen. routed describes the last comparison of the routes to
 	// other nodes.
 	news   hostNews
 	routed routesCompared
@@ -100,8 +100,7 @@ type Dataplane struct {
 	// them disappears meanwhile.
 	pins    sync.Mutex
 	serving serving
-	// masterIndex is the interface number of Config.Master, after it has got the programs
-	// for outside traffic.
+	// masterIndex is the interface number of Config.Master. It is 0 until markOutside has run.
 	masterIndex int
 	slaves      slaves
 	fast        sockOps
@@ -297,12 +296,10 @@ func (d *Dataplane) restoreNode(ctx context.Context, s NodeSpec) error {
 type firewall struct {
 	sync.Mutex
 	node NodeSpec // from the last ensureRules
-	// untranslated are ranges that know the route back to endpoints, by the name of the
-	// caller.
+	// untranslated has the destination ranges that need no masquerading, by the name of the caller of Untranslated.
 	untranslated map[string][]netip.Prefix
-	// byPrograms is the map that tells the programs whose addresses to masquerade; nil
-	// before they are loaded. They do it if on is set. unable is the reason why they
-	// cannot.
+	// byPrograms is the map with the address ranges that the programs masquerade; nil before they are loaded. on says
+	// that the programs masquerade. unable is the reason why they cannot.
 	byPrograms Map[abi.IPCacheLPMKey, uint32]
 	on         bool
 	unable     error
@@ -316,8 +313,8 @@ func (d *Dataplane) ensureRules(s NodeSpec) (changed []string, err error) {
 	return d.applyRules()
 }
 
-// Untranslated sets ranges to which endpoints keep their own addresses, in addition to
-// those of SetupNode. Each caller has its own list, under the name by.
+// Untranslated sets destination ranges that are not masqueraded, in addition to those of SetupNode. Each caller has its
+// own list, under the name by.
 func (d *Dataplane) Untranslated(by string, ranges []netip.Prefix) error {
 	f := &d.firewall
 	f.Lock()
@@ -362,8 +359,8 @@ func tableOf(pinDir string) string {
 	return "varve"
 }
 
-// Border says how packets of containers leave the node. It returns the firewalls of others
-// that were told to let them pass. The error says why they may be blocked.
+// Border returns the chains of other firewalls in which our rules let packets of containers pass. The error says why
+// such packets may not leave the node.
 func (d *Dataplane) Border() (admitted []string, err error) { return d.rules.Report() }
 
 // Idle is netfilter.Rules.Idle in the node's namespace.

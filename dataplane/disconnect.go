@@ -16,7 +16,7 @@ import (
 func (s *Syncer) release(rows []string) error {
 	var left []abi.BackendKey
 	for _, k := range rows {
-		b := abi.BackendKey{Protocol: k[26]} // of any set
+		b := abi.BackendKey{Protocol: k[26]} // Set stays 0: any set
 		copy(b.Addr[:], k[setBytes:])
 		copy(b.PortBE[:], k[setBytes+len(b.Addr):])
 		s.released[b] = struct{}{}

@@ -60,11 +60,10 @@ func (d Drift) String() string {
 	return s
 }
 
-// CheckRows compares a part of the maps with what Sync wrote. Five calls in a row compare
-// every row, and each call compares maps of up to some thousand rows completely. If it
-// finds differences, it repairs only what is urgent. Then the caller must call Sync, which
-// reads the maps again and repairs the rest. Only one call may run at a time. t is used to
-// name the rows, and may be nil.
+// CheckRows compares a part of the maps with what Sync wrote. Each call compares small maps (some thousand rows)
+// completely. Five calls compare every row of all but the largest maps. If it finds differences, it repairs only what
+// is urgent. Then the caller must call Sync, which reads the maps again and repairs the rest. Only one call may run at
+// a time. t is used to name the rows, and may be nil.
 func (d *Dataplane) CheckRows(ctx context.Context, t *projections.Tables) ([]Difference, error) {
 	ds, err := d.rows.pass(ctx, t)
 	if err != nil {

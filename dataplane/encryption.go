@@ -51,23 +51,23 @@ const (
 	neighbourAdvertisement = 136
 )
 
-// replayWindow is how many packets late a packet may arrive.
+// replayWindow is the size of ESP's anti-replay window, in packets.
 const replayWindow = 1024
 
-// Bytes that ESP adds to a tunnel packet: SPI and sequence number, IV, padding length and
-// next header, and ICV. The kernel also reserves 8 bytes for IPv4 options. The length is
-// padded to a multiple of four bytes.
+// espOverhead is the number of bytes that ESP adds to a tunnel packet: SPI and sequence number, IV, padding length and
+// next header, and ICV. The kernel also reserves 8 bytes for IPv4 options. The length is padded to a multiple of four
+// bytes.
 const espOverhead = 8 + 8 + 2 + 16 + 8
 
-// forgetful has the first releases with the correction of CVE-2025-37959, by their first two
-// numbers. Newer ones than 6.14 all have it.
+// forgetful has, for each stable branch of Linux, the first patch level with the fix for CVE-2025-37959. All branches
+// after 6.14 have the fix.
 var forgetful = map[[2]int]int{{6, 1}: 139, {6, 6}: 91, {6, 12}: 29, {6, 14}: 7}
 
 var releaseNumbers = regexp.MustCompile(`\b(\d+)\.(\d+)\.(\d+)\b`)
 
-// forgetsDecryption reports whether a kernel forgets that a packet was decrypted when a
-// program moves it into a container. Without that, the kernel drops it there. names are the
-// release and the version of uname(2): Debian tells the release of Linux only in the second.
+// forgetsDecryption reports whether a kernel clears a packet's IPsec state when a program moves the packet into a
+// container. A kernel that does not clear it drops the packet there. names are the release and the version of uname(2):
+// on Debian, only the version has the Linux release.
 func forgetsDecryption(names ...string) bool {
 	return slices.ContainsFunc(releaseNumbers.FindAllStringSubmatch(strings.Join(names, " "), -1), func(m []string) bool {
 		var n [3]int
@@ -222,9 +222,8 @@ func (e *Encrypter) Direct(ctx context.Context, peers []ipsec.Peer) (changed []s
 // everyone has the ranges with all addresses.
 var everyone = []netip.Prefix{netip.PrefixFrom(netip.IPv4Unspecified(), 0), netip.PrefixFrom(netip.IPv6Unspecified(), 0)}
 
-// policies returns the policies that make packets to peers use the state that each peer
-// requires. Those that apply to all nodes are there before the first packet comes, and
-// before this node knows another one.
+// policies returns the policies that make packets to peers use the state that each peer requires. The policies for all
+// nodes exist from the start, before this node knows any peer.
 func (e *Encrypter) policies(peers []ipsec.Peer) map[espSelector]espPolicy {
 	out := map[espSelector]espPolicy{}
 	if e.set.Port == 0 {
@@ -235,7 +234,7 @@ func (e *Encrypter) policies(peers []ipsec.Peer) map[espSelector]espPolicy {
 		if e.set.Strict {
 			out[tunnel] = espPolicy{priority: policyRest, action: netlink.XFRM_POLICY_BLOCK}
 		}
-		// Without a policy, the kernel drops what it has decrypted.
+		// Without an inbound policy, the kernel drops the packets that it has decrypted.
 		tunnel.dir = netlink.XFRM_DIR_IN
 		out[tunnel] = espPolicy{priority: policyRest, esp: true, optional: !e.set.Strict}
 		if e.set.Nodes {
@@ -266,7 +265,7 @@ func (e *Encrypter) policies(peers []ipsec.Peer) map[espSelector]espPolicy {
 			s.dir, s.src, s.dst, s.proto = all.dir, all.src, all.dst, unix.IPPROTO_TCP
 			out[s] = espPolicy{priority: policyBypass}
 		}
-		if p.Src.Is6() { // IPv6 needs it to find neighbours. For IPsec the type is the source port.
+		if p.Src.Is6() { // neighbour discovery bypasses IPsec; a selector has the ICMPv6 type as its source port
 			all.proto = unix.IPPROTO_ICMPV6
 			for _, all.srcPort = range []uint16{neighbourSolicitation, neighbourAdvertisement} {
 				out[all] = espPolicy{priority: policyBypass}

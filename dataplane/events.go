@@ -35,7 +35,8 @@ type Event struct {
 	// Drift is set if the event does not come from the ring buffer, but reports what
 	// somebody else has changed. Then only SinceBoot and Endpoint are also valid.
 	Drift *Drift
-	// Overuse is similar. It reports an endpoint that begins to use more than its share.
+	// Overuse is set if the event reports an endpoint that begins to use more than its share. Like Drift, it does not
+	// come from the ring buffer.
 	Overuse *Overuse
 }
 
@@ -64,7 +65,7 @@ func (d *Dataplane) Events(ctx context.Context, fn func(Event) error) error {
 		return fmt.Errorf("map events: %w", err)
 	}
 	defer r.Close()
-	// SetDeadline would wait for the read that it should end. Close interrupts it.
+	// Close interrupts a blocked read. SetDeadline cannot do that: it would wait for the read.
 	defer context.AfterFunc(ctx, func() { _ = r.Close() })()
 	pause := time.NewTimer(eventPause)
 	defer pause.Stop()

@@ -38,7 +38,7 @@ func expedited(fn func() error) error {
 			return
 		}
 		if was, err := os.ReadFile(file); err == nil && strings.TrimSpace(string(was)) == ours {
-			_ = os.WriteFile(file, []byte("0"), 0) // it could be written a moment ago
+			_ = os.WriteFile(file, []byte("0"), 0) // an error is unlikely: the last write succeeded
 		}
 	}()
 	return fn()

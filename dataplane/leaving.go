@@ -19,11 +19,9 @@ import (
 )
 
 const (
-	// answerPatience is how long the answer to a container's DNS question may take to reach
-	// the proxy while the container leaves.
+	// answerPatience is how long the removal of a container waits for DNS answers to reach the proxy.
 	answerPatience = time.Second
-	// requestPatience is how long a proxy may still use a connection of a container that
-	// leaves.
+	// requestPatience is how long the removal of a container waits for its proxied connections to end.
 	requestPatience = 10 * time.Second
 )
 
@@ -68,7 +66,7 @@ func finishProxied(ctx context.Context, node *namespace, objs *bpf.Objects, put 
 			}
 		}
 	}
-	var open map[connection]bool // connections of a proxy at the start; it may use others to send requests to a container
+	var open map[connection]bool // proxied connections at the start; later ones may be a proxy's requests to a container
 	for began := time.Now(); len(leaving) > 0; {
 		var now map[connection]bool
 		if err := node.do(func() (err error) { now, err = proxied(leaving); return err }); err != nil {
@@ -93,8 +91,8 @@ const (
 	diagMark         = 15 // INET_DIAG_MARK
 )
 
-// proxied returns the TCP connections that a proxy has with the given addresses, or in
-// their name, in the calling thread's network namespace.
+// proxied returns the TCP connections that a proxy has with the given addresses, or with these addresses as its source,
+// in the calling thread's network namespace.
 func proxied(addrs map[netip.Addr]bool) (map[connection]bool, error) {
 	found := map[connection]bool{}
 	for _, family := range []uint8{unix.AF_INET, unix.AF_INET6} {

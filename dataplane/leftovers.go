@@ -104,7 +104,7 @@ func leftInterfaces(ctx context.Context, node *namespace, by owner) (found []Lef
 	err = eachSlave(ctx, by, func(n *namespace, l netlink.Link) error {
 		alias, path := l.Attrs().Alias, n.path
 		if alias == "" {
-			return nil // the node itself needs it
+			return nil // the node's own slave
 		}
 		found = append(found, Leftover{"interface", alias, "remove: its container loses the network", func() error {
 			pod, err := openNamespace(path)

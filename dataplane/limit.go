@@ -9,7 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// How much a limited interface may send at once after a pause, and how much may wait.
+// These are the burst size and the queue size of a rate-limited interface: a time at its rate, and a minimum.
 const (
 	burstTime, leastBurst = 5 * time.Millisecond, 32 << 10 // bytes
 	queueTime, leastQueue = 50 * time.Millisecond, 64 << 10

@@ -219,9 +219,8 @@ func createPair(node, pod *namespace, by owner, s InterfaceSpec) (netlink.Link, 
 		ns *namespace
 		l  netlink.Link
 	}{{node, host}, {pod, peer}} {
-		// ipv6Sysctls sets it too. But a write to that file keeps a processor busy while
-		// others change interfaces (rtnl_trylock), and here the thread sleeps. If this
-		// fails, the file will do.
+		// ipv6Sysctls sets this too. But a write to the sysctl spins on rtnl_trylock while other interfaces change,
+		// whereas this call sleeps. If it fails, the sysctl still sets the mode.
 		_ = side.ns.handle.LinkSetIP6AddrGenMode(side.l, addrGenNone)
 	}
 	return host, sizePair(node, pod, host, peer, s)

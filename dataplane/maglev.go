@@ -87,9 +87,9 @@ func (s *Syncer) useMaglev(tables Map[string, string], places int) error {
 	return (&writer{Maps: s.maps, have: s.have, maglev: s.maglev}).spread(map[string]string{}, true)
 }
 
-// spread updates the tables after the slots of some sets have changed. Until then, a
-// connection may go to a wrong backend of the right set, but none breaks. frontends says
-// whether other sets may be reachable from outside now.
+// spread updates the Maglev tables after the slots of some sets have changed. Until then, a connection may go to a
+// wrong backend of the right set, but none breaks. frontends says that frontends have changed, so other sets may be
+// reachable from outside now.
 func (w *writer) spread(changed map[string]string, frontends bool) error {
 	x := w.maglev
 	if x == nil || len(changed) == 0 && !frontends {

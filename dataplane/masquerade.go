@@ -13,9 +13,9 @@ import (
 	"github.com/varve-net/varve/projections"
 )
 
-// masquerade records through which address packets leave the node. If on is set, the
-// programs masquerade packets of containers, and the firewall rules stop doing so. If the
-// programs cannot do it, the rules continue: see Masquerading.
+// masquerade sets the source address for packets that leave the node, for each uplink. If on is set, the programs
+// masquerade packets of containers, and the firewall rules stop doing so. If the programs cannot do it, the rules
+// continue: see Masquerading.
 func (d *Dataplane) masquerade(on bool, at []uplink, main []netip.Addr) error {
 	ranges, sources := d.serving.uplinks.Masquerade()
 	var unable error
@@ -80,7 +80,7 @@ func masqueradeRows(all []netfilter.Masquerade) map[abi.IPCacheLPMKey]uint32 {
 	rows := map[abi.IPCacheLPMKey]uint32{}
 	for _, m := range all {
 		for _, r := range m.Except {
-			// A part of the containers' own range uses the row of the whole range.
+			// Skip an exception that is inside one of the containers' own ranges. The row of that range covers it.
 			if !slices.ContainsFunc(m.From, func(own netip.Prefix) bool { return own.Bits() <= r.Bits() && own.Contains(r.Addr()) }) {
 				rows[projections.PrefixFrom(r)] = abi.MasqueradeKeep
 			}

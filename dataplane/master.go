@@ -151,10 +151,9 @@ func (d *Dataplane) leaveMaster() error {
 	return nil
 }
 
-// markOutside attaches programs to the master that mark packets from outside for the
-// containers' programs. When an agent starts, those of its predecessor continue for now,
-// unless there were no slaves before, because the new programs do not know yet what to
-// translate.
+// markOutside attaches programs to the master that mark packets from outside for the containers' programs. At its first
+// call it keeps the programs of the previous agent, because the new ones do not know yet what to translate. With first
+// (there were no slaves before), it always attaches.
 func (d *Dataplane) markOutside(master int, first bool) error {
 	d.pins.Lock()
 	defer d.pins.Unlock()

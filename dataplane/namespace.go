@@ -157,7 +157,7 @@ func (n *namespace) routes(ctx context.Context, family int, filter *netlink.Rout
 			continue
 		}
 		some, err := dump(ctx, func() ([]netlink.Route, error) { return h.RouteListFiltered(f, filter, mask) })
-		if err != nil && !errors.Is(err, unix.ENOENT) { // a table that never had a route
+		if err != nil && !errors.Is(err, unix.ENOENT) { // ENOENT: the table never had a route
 			return nil, err
 		}
 		all = append(all, some...)

@@ -35,7 +35,7 @@ type NodeSpec struct {
 	HostPrefix string
 	// Masquerade applies to packets that leave the cluster.
 	Masquerade []netfilter.Masquerade
-	// ClusterPort is where nodes take connections of each other's agents; 0: nowhere.
+	// ClusterPort is the TCP port at which agents accept connections from other nodes; 0: none.
 	ClusterPort uint16
 	Encrypted   netfilter.Encrypted
 }

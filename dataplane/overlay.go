@@ -35,8 +35,8 @@ type Overlay struct {
 	Addresses []netip.Addr
 	// Ranges are the ranges of other nodes' endpoints.
 	Ranges []netip.Prefix
-	// Native: packets can also leave without the tunnel, if they go to the nodes of Direct
-	// or to no address in Ranges. Takes: the node only accepts such packets.
+	// Native says that this node sends packets without the tunnel to the nodes of Direct, and to addresses outside of
+	// Ranges. It also accepts such packets. Takes says that it accepts them even if Native is false.
 	Native, Takes bool
 	// Direct are nodes that accept packets without the tunnel. If they are in this node's
 	// segment, there is a route to their ranges. Otherwise their packets go through the
@@ -80,7 +80,7 @@ type routesCompared struct {
 	at      time.Time
 }
 
-// holds reports whether a new comparison would have the same result.
+// holds reports whether the last comparison c is still valid now, so that no new one is needed.
 func (c *routesCompared) holds(now *routesCompared) bool {
 	return c.news == now.news && now.at.Sub(c.at) < routesEvery && reflect.DeepEqual(c.overlay, now.overlay) && reflect.DeepEqual(c.between, now.between)
 }

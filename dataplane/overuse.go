@@ -8,7 +8,7 @@ type Overuse struct {
 	Endpoint string // namespace/name
 	// Of is the name of the resource, e.g. "DNS names".
 	Of string
-	// Uses is how much it has, and Limit its share. 0: only Refused matters.
+	// Uses is how much the endpoint has, and Limit is its share. If they are 0, only Refused has a meaning.
 	Uses, Limit uint64
 	// Refused is how often it could not get more.
 	Refused uint64

@@ -55,10 +55,9 @@ func lengthsOf(counted *[fullLength + 1]int, rows map[prefix]abi.IPCacheValue) [
 	return out
 }
 
-// peer returns the peer that the programs find for an address. For a shorter prefix, it is
-// the peer of those addresses in it that no longer prefix contains. If no row contains
-// them, the peer is the world of their family. A prefix that contains both families counts
-// as IPv6, because allIPv4 is resolved separately.
+// peer returns the peer that the programs find for an address. For a shorter prefix, it returns the peer of the
+// addresses in it that match no more specific prefix. If no row contains them, the peer is the world of their family. A
+// prefix that contains both families counts as IPv6, because allIPv4 is resolved separately.
 func (r resolver) peer(p prefix) uint64 {
 	for _, n := range r.lengths {
 		if n > p.PrefixLen {

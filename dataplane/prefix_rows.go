@@ -219,7 +219,7 @@ type prefixRow struct {
 	value abi.IPCacheValue
 }
 
-// readPrefixes reads both maps, and sorts the rows. It expects about this many.
+// readPrefixes reads both maps, and sorts the rows. about is the expected number of rows.
 func readPrefixes(ctx context.Context, m Maps, about int) ([]prefixRow, error) {
 	rows := make([]prefixRow, 0, about)
 	err := readAll(ctx, m.IPCacheLPM, func() { rows = rows[:0] }, func(keys []prefix, values []abi.IPCacheValue) {

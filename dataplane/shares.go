@@ -19,8 +19,8 @@ type Refusal struct {
 // cannot fail, so health checks can use it.
 func (d *Dataplane) MapUses() []MapUse { return d.objs.MapUses() }
 
-// Refusals returns who has tried to use more than its share, and how often, since the maps
-// were created. Compare two results to find out who does so now. It is as fast as MapUses.
+// Refusals lists the containers that have tried to use more than their share, and how often, since the maps were
+// created. Compare two results to see which ones still do. It is as fast as MapUses.
 func (d *Dataplane) Refusals() (all []Refusal) {
 	refused := d.objs.Refusals()
 	if len(refused) == 0 {

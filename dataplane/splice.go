@@ -9,12 +9,10 @@ import (
 	"strings"
 )
 
-// maySplice reports whether a process could call splice(2), whose program file has the
-// given size. That call does not see data that was sent from socket to socket (Linux up to
-// 6.18). A process cannot call it if it is linked dynamically, and neither its program nor
-// a library imports the function. For all others the answer is yes, also if the process has
-// ended or runs another program now. Go programs call splice when they copy one connection
-// to another.
+// maySplice reports whether a process could call splice(2). size is the size of its program file. splice does not see
+// data that was sent from socket to socket (Linux up to 6.18). The answer is no only if the process is linked
+// dynamically, and neither its program nor a library imports splice. It is yes if the process has ended or runs another
+// program now. Go programs call splice when they copy one connection to another.
 func maySplice(pid int, size int64) bool {
 	dir := fmt.Sprintf("/proc/%d", pid)
 	program, err := os.Stat(filepath.Join(dir, "exe"))

@@ -53,9 +53,8 @@ type Syncer struct {
 	held  held        // from the last Sync without an error
 	// left is the change whose step 7 is still to do; nil: none.
 	left *change
-	// pending is a partial change whose policy and class rows are in the maps, but not in
-	// have yet. So a caller of Enforce need not wait until have is updated. Nil: none; see
-	// note.
+	// pending is a partial change whose policy and class rows are in the maps, but not in have yet. So a caller of
+	// Enforce need not wait until have is updated. Nil: none; see updateRows.
 	pending *change
 	// released are backends that were removed from their service, but whose addresses still
 	// belong to someone. Connections to them continue. They are also in the map Left, for
@@ -210,7 +209,7 @@ func (s *Syncer) enforce(ctx context.Context, desired *projections.Tables, delta
 		return Stats{}, err
 	}
 
-	// After a crash, a change may be complete except for its generations.
+	// A crash may have come after the rows were written, but before the generations were increased.
 	first := s.have == nil
 	if first {
 		have, err := readRowsWith(ctx, s.maps, &desired.IPCache, s.ahead)

@@ -8,8 +8,8 @@ import (
 	"github.com/varve-net/varve/projections"
 )
 
-// held contains what a Syncer knows about the tables in force, in addition to the rows. It
-// is enough to apply a delta to them. The zero held knows nothing.
+// held contains what a Syncer knows about the tables in force, in addition to the rows. It is enough to apply a delta
+// to them. The zero value means that the tables are unknown.
 type held struct {
 	tables *projections.Tables
 	bind   map[uint32]int

@@ -15,7 +15,7 @@ type knownAddress struct {
 	at      uint32 // the expiry in the maps' format
 	kept    int64  // the expiry in the journal
 	seq     uint64
-	live    int64 // when a live connection was last seen after it had expired
+	live    int64 // when a live connection was last seen after the address had expired
 
 	open   bool   // whether it was open at the last call of keeper.settle
 	opened uint64 // number of the change that opened it

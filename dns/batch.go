@@ -14,10 +14,10 @@ type observed struct {
 	key     endpointKey
 	event   *eventpb.DnsObserved
 	expires []expiry // may contain an address twice until events is called
-	// anew says that the addresses must first be removed from the journal.
+	// anew says that the journal must first get a record that removes the addresses.
 	anew   bool
 	record int // number of the event's record in the batch
-	// lessons are the answers from which the event was made. They get the error if it cannot be applied.
+	// lessons are the answers from which the event was made. If the event cannot be applied, they get the error.
 	lessons []*lesson
 }
 
@@ -35,8 +35,8 @@ type batch struct {
 	// limit is the limit for each endpoint. It was computed when the batch had limitAt addresses; 0: not
 	// computed yet.
 	limit, limitAt int
-	size           map[endpointKey]int // how much each endpoint gets in this batch
-	sum            int                 // of size
+	size           map[endpointKey]int // number of addresses that each endpoint gets in this batch
+	sum            int                 // sum of all values in size
 }
 
 type batchKey struct {

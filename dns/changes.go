@@ -87,7 +87,7 @@ func (k *keeper) settle(n *knownName, x *knownAddress, now int64) {
 	}
 }
 
-// sweep calls settle for all addresses, to notice expired ones. It releases the lock again and again, so that
+// sweep calls settle for all addresses, to notice expired ones. It releases the lock at short intervals, so that
 // answers need not wait long.
 func (k *keeper) sweep() {
 	k.mu.Lock()
@@ -151,8 +151,8 @@ func (e *endpointMemory) tell(whole bool, now int64) link.Names {
 	return out
 }
 
-// changesAfter returns the changes after a number that the agent has. If that is not the last number that was
-// sent, it returns all open addresses. It returns nil if there is nothing new.
+// changesAfter returns the changes after the answer with the number after. If that is not the number of the last
+// answer, it returns all open addresses. It returns nil if there is nothing new.
 func (k *keeper) changesAfter(after uint64) *link.Changes {
 	k.mu.Lock()
 	defer k.mu.Unlock()

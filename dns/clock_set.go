@@ -6,10 +6,9 @@ import "time"
 // written again. NTP makes smaller corrections all the time.
 const clockTolerance = 5 * time.Second
 
-// followClock writes all addresses to the journal again after somebody has set the wall clock. The times in
-// the journal are those of the old clock. After a reboot, they would keep addresses open for too long, or
-// close them too early. Until then, nothing changes, because the maps use the monotonic clock. If writing
-// fails, it is tried again.
+// followClock writes all addresses to the journal again after somebody has set the wall clock. The times in the
+// journal are those of the old clock. After a reboot, they would keep addresses open for too long, or close them too
+// early. Before a reboot they do no harm, because the maps use the monotonic clock. A failed write is retried.
 func (k *keeper) followClock() {
 	k.writing.Lock()
 	defer k.writing.Unlock()

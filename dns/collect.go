@@ -206,9 +206,9 @@ func (k *keeper) grace(e *endpointMemory, n *knownName, x *knownAddress, now int
 	return k.write(e, x.addr)
 }
 
-// expireSurplus handles names with more than MaxAddresses addresses. It closes those that expire first to new
-// connections, but none that is in use. The next round removes them, unless a connection has used them in
-// between. The caller holds k.mu.
+// expireSurplus handles names with more than MaxAddresses addresses. It expires the unused addresses that would
+// expire first, so that they get no new connections. The next round removes them, unless a connection has used them
+// meanwhile. The caller holds k.mu.
 func (k *keeper) expireSurplus(e *endpointMemory, n *knownName, going int, now int64, inUse func(netip.Addr) bool) error {
 	surplus := len(n.addresses) - going - k.cfg.MaxAddresses
 	if surplus <= 0 {

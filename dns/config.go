@@ -67,8 +67,8 @@ const (
 	DefaultLogBytes        = 64 << 20
 )
 
-// maxEndpointMax is the highest limit for which the log can store all addresses, including the quarter above
-// it.
+// maxEndpointMax is the highest allowed MaxEndpointAddresses. An endpoint may exceed its limit by a quarter, and the
+// log must still be able to store all its addresses.
 const maxEndpointMax = 52_000
 
 // ErrConfig is returned for a setting that cannot work. The message names it.

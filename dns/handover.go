@@ -14,14 +14,14 @@ import (
 
 // A new proxy takes over from the old one without losing a question:
 //
-//	next                                  before
-//	----                                  ------
+//	new proxy                             old proxy
+//	---------                             ---------
 //	opens its sockets
-//	HandOver             ------------->   writes down what it has learned; gives up journal,
+//	HandOver             ------------->   writes pending records; releases the journal,
 //	                                      map `fqdn` and unix socket
-//	writes its port to the map `proxy`    takes questions until then
-//	reads the journal, and answers        answers what it was asked ...
-//	keeps it             <-------------   ... and tells what the answers said (Learn)
+//	writes its port to the map `proxy`    receives questions until then
+//	reads the journal, and answers        answers its open questions ...
+//	stores the addresses <-------------   ... and sends the addresses in the answers (Learn)
 //	                                      ends
 
 // learner stores answers in the keeper, or, after HandOverTo, sends them to the next proxy.
@@ -66,12 +66,12 @@ func (l *learner) Learn(e *relay.Exchange, w relay.Waiter) {
 }
 
 const (
-	// teachPatience is how long an answer waits for the next proxy, which may still be reading its journal.
+	// teachPatience is the timeout for sending an answer to the next proxy, which may still be reading its journal.
 	teachPatience = 10 * time.Second
 	teachRetry    = 10 * time.Millisecond
 )
 
-// teach sends an answer to the next proxy. It tries again if that does not answer yet.
+// teach sends an answer to the next proxy. After an error it retries, for up to teachPatience.
 func teach(next link.Proxy, l link.Lesson) error {
 	ctx, cancel := context.WithTimeout(context.Background(), teachPatience)
 	defer cancel()

@@ -34,7 +34,7 @@ type asked struct {
 	protocol uint8
 }
 
-// found is a cached ruling, with the counters at that time.
+// found is a cached ruling, with the values that the counters had when it was computed.
 type found struct {
 	generation uint32
 	rules      *rules

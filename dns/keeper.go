@@ -29,8 +29,8 @@ type keeper struct {
 	metrics *Metrics
 	logger  *slog.Logger
 
-	// writing is held from choosing the next events until they are applied, so that they are applied in the
-	// order of the journal. Lock it before mu.
+	// writing is held while the next events are chosen, written and applied, so that they are applied in the order of
+	// the journal. Lock it before mu.
 	writing sync.Mutex
 	// mu guards the following fields, and writes to the map.
 	mu     sync.Mutex
@@ -38,7 +38,7 @@ type keeper struct {
 	// refreshes are names with an expiry that is later than in the journal.
 	refreshes map[*knownName]bool
 	broken    error // the error of the last write to the journal
-	// row is memory for writing to the map.
+	// row is a buffer for writes to the map.
 	row struct {
 		key   abi.FQDNKey
 		value abi.FQDNValue
@@ -54,14 +54,14 @@ type keeper struct {
 	ready   chan struct{}
 
 	collectNow chan struct{}
-	room       int   // roomOf the map
-	compacted  int64 // size of the journal after it was last compacted; the collector's
+	room       int   // number of addresses that fit into the map; see roomOf
+	compacted  int64 // size of the journal after it was last compacted; used only by the collector
 
 	// Changes for the agent; guarded by mu.
 
 	changed     uint64        // number of the newest change
 	answered    uint64        // the last number that was sent to the agent
-	changesWait chan struct{} // closed when there are new changes
+	changesWait chan struct{} // gets a value when there are new changes
 	// lost says that the journal was lost or damaged. Then the map may have correct rows that are not in
 	// memory, until the agent has sent the addresses in the log.
 	lost bool
@@ -92,9 +92,9 @@ func (k *keeper) lifetime(ttlSeconds uint32) time.Duration {
 	return max(time.Duration(ttlSeconds)*time.Second, k.cfg.MinTTL, minLifetime)
 }
 
-// The expiry in the journal may be earlier than the real one: by one refreshShare-th of the address's
-// lifetime, and always by refreshLeast. So a name that containers ask for all the time is not written each
-// time. Only after a crash of the machine, its addresses may expire earlier by this time.
+// The expiry in the journal may be earlier than the real one, by the address's lifetime divided by refreshShare, or
+// by refreshLeast if that is more. So the proxy does not write a record for each answer about a popular name. The
+// difference matters only after a crash of the machine: then the address may expire that much earlier.
 const (
 	refreshShare = 4
 	refreshLeast = 30 * time.Second
@@ -200,8 +200,8 @@ func (k *keeper) run(ctx context.Context) error {
 	}
 }
 
-// batch handles all waiting answers and, if refresh is set, some later expiries. It returns whether more of
-// these are waiting.
+// batch handles all waiting answers and, if refresh is set, some later expiries. It returns whether
+// more expiries are waiting.
 func (k *keeper) batch(refresh bool) (more bool) {
 	k.queueMu.Lock()
 	lessons := k.queue

@@ -40,7 +40,8 @@ func (k *keeper) restore(seed []*eventpb.DnsObserved) error {
 	return err
 }
 
-// begin marks all open addresses as not yet sent to the agent.
+// begin sets the flag open of every address that has not expired. It records no changes, because the agent's first
+// call gets all open addresses.
 func (k *keeper) begin() {
 	k.mu.Lock()
 	defer k.mu.Unlock()

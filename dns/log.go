@@ -72,8 +72,8 @@ type Log struct {
 	replacing sync.RWMutex // held while the files are renamed
 }
 
-// maxWaiting is how many bytes may wait to be written. In the second half, an endpoint may use as much as is
-// still free.
+// maxWaiting is how many bytes may wait to be written. Once half of it is used, an endpoint may add only as many
+// bytes as are still free.
 const maxWaiting = 8 << 20
 
 // Lines are written at this interval, or when this many bytes are waiting. Larger batches would delay

@@ -116,7 +116,7 @@ func (l *Log) next(p *Place, fn func([]byte) error) (again bool, err error) {
 const (
 	followEvery = 200 * time.Millisecond
 	followSoon  = 10 * time.Millisecond
-	// After this many lines, it yields the processor.
+	// FollowLog sleeps for followPause after each followLines lines, so that other goroutines can run.
 	followLines = 256
 	followPause = time.Millisecond
 )
@@ -181,10 +181,10 @@ func FollowLog(ctx context.Context, dir string, fn func(line []byte) error) erro
 	}
 }
 
-// readEntries is readLines of entries.
+// readEntries is like readLines, but calls fn with the parsed entry of each line.
 func readEntries(f *os.File, fn func(*Entry) error) error { return readLines(f, entries(fn)) }
 
-// entries calls fn for the entry in a line.
+// entries returns a function that parses a line and calls fn with its entry.
 func entries(fn func(*Entry) error) func([]byte) error {
 	return func(line []byte) error {
 		var e Entry

@@ -20,7 +20,7 @@ type memory struct {
 	endpoints map[endpointKey]*endpointMemory
 	names     int
 	addresses int
-	size      int // of all endpoints
+	size      int // sum of the sizes of all endpoints
 	// backing counts, for each record of the journal, the addresses that need it.
 	backing map[uint64]int
 }
@@ -43,7 +43,7 @@ type endpointMemory struct {
 	orphanNS int64 // since when it has no rules, on the monotonic clock; 0: it has some
 }
 
-// tidy removes an endpoint without names and changes.
+// tidy removes an endpoint that has no names, rules or changes.
 func (f *memory) tidy(e *endpointMemory) {
 	if len(e.names) == 0 && e.rules == nil && e.changes.none() {
 		delete(f.endpoints, e.key)

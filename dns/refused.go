@@ -71,7 +71,7 @@ func (p *Proxy) exceeded(client netip.Addr, share relay.Share) {
 // shareLogged is the share of the log of questions.
 const shareLogged relay.Share = "the log of DNS questions"
 
-// unlogged records that an endpoint has lost entries in favour of others.
+// unlogged records that entries of an endpoint were removed from the log, to keep those of other endpoints.
 func (p *Proxy) unlogged(endpoint string, entries uint64) {
 	for _, e := range p.rules.Load().endpoints {
 		if e.Namespace+"/"+e.Name == endpoint {

@@ -18,10 +18,10 @@ import (
 // Each endpoint has a share of the resources that its questions use: rows of the map `fqdn`, the proxy's
 // memory, and the journal. There are two limits:
 //
-//	size    addresses under all its names. From its limit on, those that expire first are
-//	        closed, none with a live connection among them. A quarter above the limit,
-//	        new answers are refused until there is room again.
-//	growth  bytes that new answers write to the journal, by a bucket that fills again.
+//	size    the number of addresses for all its names. Above the limit, the proxy closes those
+//	        that expire first, except those with a live connection. At a quarter above the
+//	        limit, it refuses new answers until there is room again.
+//	growth  the bytes that new answers write to the journal, limited by a token bucket.
 //
 // The limit is Config.MaxEndpointAddresses. It is lower while the node's endpoints together have more
 // addresses than there is room for. Then those with the most addresses lose some. An endpoint with less than
@@ -41,10 +41,10 @@ const (
 // limit is lowered. Each endpoint may have a quarter above its limit, so the map is still never full.
 func roomOf(mapSize int) int { return max(1, mapSize*3/4) }
 
-// ceiling returns the number of addresses from which on new answers are refused.
+// ceiling returns how many addresses an endpoint may have before its new answers are refused.
 func ceiling(limit int) int { return limit + limit/4 }
 
-// bucket limits how fast something is used. It fills again with time.
+// bucket is a token bucket that limits the rate at which something is used.
 type bucket struct {
 	used   float64
 	lastNS int64
@@ -68,7 +68,7 @@ func (b *bucket) take(n, burst, perSecond float64, nowNS int64) bool {
 	return true
 }
 
-// nameWeight returns as how many additional addresses a long name counts.
+// nameWeight returns how many additional addresses a long name counts for.
 func nameWeight(name string, chain []string) int {
 	n := len(name)
 	for _, c := range chain {
@@ -161,9 +161,9 @@ func (k *keeper) overuses() (out []link.Overuse) {
 // trimAtOnce is how many addresses are closed at once, while answers wait.
 const trimAtOnce = 512
 
-// trim closes addresses of endpoints above their limit, and an eighth more, to make room for new ones. It
-// closes those that expire first, and none that is in use. The next round of the collector removes them. trim
-// returns whether there were any.
+// trim closes addresses of each endpoint that is above its limit: the surplus and an eighth of the limit, to make
+// room for new ones. It closes those that expire first, and none that is in use. The next round of the collector
+// removes them. trim returns whether there were any.
 func (k *keeper) trim(now int64, inUse func(*endpointMemory, netip.Addr) bool) (trimmed bool, err error) {
 	type candidate struct {
 		e       *endpointMemory

@@ -68,9 +68,9 @@ func (m *Manager) Detach(ctx context.Context, actor string, a Attachment) (delet
 	return m.deleteIf(ctx, actor, local[i].Ref, m.disconnectEnded, is)
 }
 
-// disconnectEnded disconnects an endpoint whose container the runtime is ending. It leaves an
-// interface that another plugin made, and will remove: until then its BPF programs drop
-// every packet, because the endpoint has no row any more.
+// disconnectEnded disconnects an endpoint whose container the runtime is stopping. It leaves an adopted interface,
+// because the plugin that made it will remove it. Until then the BPF programs drop every packet, because the endpoint
+// has no row any more.
 func (m *Manager) disconnectEnded(ctx context.Context, host string, adopted bool) error {
 	if adopted {
 		return nil

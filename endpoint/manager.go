@@ -77,7 +77,7 @@ type Config struct {
 	MTU           *MTU
 	// MAC is the MAC address of every interface; nil: each one gets its own.
 	MAC func() ([6]byte, error)
-	// BigTCP enables BIG TCP for endpoints that do not request it themselves.
+	// IPv4BigTCP and IPv6BigTCP enable BIG TCP for endpoints that do not request it themselves.
 	IPv4BigTCP, IPv6BigTCP bool
 
 	// AdoptBehind is the name of a bridge: only interfaces behind it can be adopted. Empty:
@@ -96,11 +96,10 @@ type Config struct {
 	Logger   *slog.Logger
 }
 
-// Manager connects workloads. No packet can leave a container before its programs and rows
-// are in the kernel. To guarantee that, Add works in this order: it creates the interface,
-// down, with programs; appends the event; waits for the rows; and sets the interface up.
-// After a crash between two steps, Recover at the next start completes the work, or a
-// repeated Add. It is safe for concurrent use.
+// Manager connects workloads. No packet can leave a container before its programs and rows are in the kernel. To
+// guarantee that, Add works in this order: it creates the interface, down, with programs; appends the event; waits for
+// the rows; and sets the interface up. After a crash between two steps, Recover or a repeated Add completes the work.
+// It is safe for concurrent use.
 type Manager struct {
 	Config
 	addresses *addresses

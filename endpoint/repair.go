@@ -57,7 +57,7 @@ func (m *Manager) recreate(ctx context.Context, ep *fsm.Endpoint) error {
 	if err != nil {
 		m.Bindings.remove(ep.HostInterface)
 		m.setState(ep.Ref, "no interface: "+err.Error())
-		// The kernel may soon use its number for another interface.
+		// Remove the endpoint's row now: the kernel may soon give the interface number to another interface.
 		return errors.Join(err, m.Tables.Resync(ctx), m.disconnect(ctx, ep.HostInterface, ep.Adopted))
 	}
 	m.Bindings.set(ep.HostInterface, ifindex)
@@ -105,8 +105,8 @@ func (m *Manager) interfaceGone(ctx context.Context, ep *fsm.Endpoint) bool {
 	return errors.Is(err, dataplane.ErrNoInterface) || err == nil && found.HostName != ep.HostInterface
 }
 
-// MTU is the MTU for interfaces without an own setting. New interfaces get it at once,
-// existing ones by Manager.Resize. It is safe for concurrent use.
+// MTU is the MTU for interfaces that have no setting of their own. New interfaces get it at once, and existing ones
+// through Manager.Resize. It is safe for concurrent use.
 type MTU struct {
 	now   atomic.Int64
 	given atomic.Bool // every interface has the current MTU

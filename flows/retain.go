@@ -25,10 +25,9 @@ func (k *Key) owner() owner {
 	return owner{k.DstName, k.Direction}
 }
 
-// expire deletes old data. Segments that are too old are deleted. If the rest is still too
-// large, and one owner has more than half of the flows, then the oldest flows of this owner
-// are deleted, or else the oldest segment. It holds no lock while it reads and writes
-// files, so that Observe is not blocked.
+// expire deletes old data. First it deletes segments that are too old. While the rest is too large, it deletes the
+// oldest flows of the owner that has more than half of all flows. If there is no such owner, it deletes the oldest
+// segment. It holds no lock while it reads and writes files, so that Observe is not blocked.
 func (s *Store) expire(now int64) error {
 	before := len(s.segments)
 	defer func() {

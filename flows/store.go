@@ -35,7 +35,7 @@ const segmentParts = 16
 // 250 bytes.
 const maxFlows = 100_000
 
-// followBuffer is how many flows a follower may be late.
+// followBuffer is how many flows can wait for a slow follower.
 const followBuffer = 4096
 
 // Config holds the settings of a Store.
@@ -158,9 +158,9 @@ func (s *Store) resume(last *segment) error {
 	return nil
 }
 
-// Observe counts one event: a flow with a Count of 1 or more, seen at its LastNS. The
-// holder is a number for whoever caused the flow. It limits how many distinct flows one
-// container can have in memory, so that there is room for the others.
+// Observe counts one event: a flow with a Count of 1 or more, seen at its LastNS. holder identifies the container
+// that caused the flow. The store limits how many distinct flows one container can have in memory, so that there is
+// room for the others.
 func (s *Store) Observe(f Flow, holder int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -178,7 +178,7 @@ func (s *Store) Observe(f Flow, holder int) {
 		have.LastNS, have.LastRevision = max(have.LastNS, f.LastNS), max(have.LastRevision, f.LastRevision)
 		have.Count += f.Count
 		have.LatencyNS += f.LatencyNS
-	case len(s.counts)+s.held[holder] >= maxFlows: // the holder has more than what is free
+	case len(s.counts)+s.held[holder] >= maxFlows: // the holder already has as many flows as are still free
 		s.overflowed += f.Count
 	default:
 		f := f

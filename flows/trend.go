@@ -13,8 +13,8 @@ import (
 
 // Link is the connection from one workload to another on one port.
 type Link struct {
-	// From and To are workloads (see Workload). Empty means a party outside. If a workload
-	// called it, Peer is its address. The addresses of callers from outside are not kept,
+	// From and To are workloads (see Workload). Empty means a party that is no workload. If To is
+	// empty, Peer is the destination's address. The addresses of callers from outside are not kept,
 	// because anyone can use any number of them.
 	From, To string
 	Peer     netip.Addr

@@ -221,8 +221,8 @@ func (s *State) setFailed(c *change, was *Backend, by string) {
 	s.putList(list)
 }
 
-// Checker returns the node that checks whether a backend answers: the node on which it
-// runs, else one that every node computes in the same way. "" if there is none.
+// Checker returns the node that runs the health check of a backend. That is the backend's own node, or else a node that
+// all nodes choose in the same way. It returns "" if there is none.
 func (v View) Checker(b *Backend) string { return v.tables().checker(b) }
 
 func (t *tables) checker(b *Backend) string {

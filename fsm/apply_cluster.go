@@ -140,9 +140,8 @@ func (s *State) clusterChecked(c *change, p *eventpb.ClusterChecked) error {
 // maxRemoteItems is how many items of each kind one event about another cluster may have.
 const maxRemoteItems = 8192
 
-// clusterChanged stores what another cluster reports about itself. It checks each item
-// separately, and skips one that is wrong or claims addresses which are not of that
-// cluster. The others are stored all the same.
+// clusterChanged stores what another cluster reports about itself. It checks each item separately, and skips one that
+// is wrong or claims addresses which do not belong to that cluster. It still stores the other items.
 func (s *State) clusterChanged(c *change, p *eventpb.ClusterChanged) error {
 	x, ok := lookup(s.clusters, p.Name)
 	if !ok {

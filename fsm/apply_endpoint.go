@@ -82,7 +82,7 @@ func (e *Endpoint) keep(key string, n *need, node *Node) {
 	}
 }
 
-// endpointUpdated changes an endpoint in place, as far as its node may change it.
+// endpointUpdated changes those fields of an endpoint that its node may change.
 func (s *State) endpointUpdated(c *change, u *eventpb.EndpointUpdated) error {
 	cell, err := s.liveEndpoint(c, u.Ref, u.Incarnation)
 	if err != nil {

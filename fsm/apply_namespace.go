@@ -72,8 +72,7 @@ func needsOf(changes []relabelling) []*need {
 	return needs
 }
 
-// canRelabel reports whether there are enough identities for all changes. It changes
-// nothing.
+// canRelabel returns an error unless there are enough identities for all changes. It changes nothing.
 func (s *State) canRelabel(c *change, changes []relabelling) error {
 	return s.canAcquire(needsOf(changes), c.rev, c.now)
 }

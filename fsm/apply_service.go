@@ -143,9 +143,8 @@ func (s *State) selectAll(c *change, x *Service) {
 	s.changeBackends(c, next, removed, changed)
 }
 
-// reselect updates the lists of selected endpoints after an endpoint has changed. had are
-// its addresses before, e is the endpoint now, or nil. anew says that it is another
-// workload.
+// reselect updates the lists of selected endpoints after an endpoint has changed. had are its previous addresses. e is
+// the endpoint now, or nil. anew says that e is another workload than before.
 func (s *State) reselect(c *change, namespace string, had [2]netip.Addr, e *Endpoint, anew bool) {
 	for _, ref := range s.selectingIn(namespace) {
 		x, _ := lookup(s.services, ref.key())

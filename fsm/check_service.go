@@ -11,8 +11,7 @@ import (
 	"github.com/varve-net/varve/policy"
 )
 
-// Limits, so that a hostile event cannot make rows that are costly for everybody. Nobody
-// needs as much.
+// Limits, so that a hostile event cannot create rows that slow down every node. They are far above normal use.
 const (
 	maxServicePorts     = 1024
 	maxServiceAddresses = 256 // of each kind

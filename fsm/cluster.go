@@ -19,8 +19,8 @@ import (
 // backends are "CLUSTER/LIST" in the namespace of their service. Names of this cluster have
 // no slash, so its own events cannot change such rows.
 type Cluster struct {
-	Name      string // by which this cluster knows it
-	OwnName   string // by which it knows itself
+	Name      string // the name that this cluster uses for it
+	OwnName   string // the name that it uses for itself
 	Authority []byte // its certificate authority, DER
 	Addresses []string
 	// Ranges are all addresses that the cluster may use, ascending.

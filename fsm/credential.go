@@ -9,8 +9,8 @@ import (
 	"github.com/varve-net/varve/log/eventpb"
 )
 
-// Credential says what its holder may do. The holder proves who he is with a secret, whose
-// hash is SecretHash, or with a certificate that has the ID.
+// Credential says what its holder may do. The holder authenticates with a secret, whose hash is SecretHash, or with a
+// certificate that has the ID.
 type Credential struct {
 	ID         string
 	Kind       eventpb.CredentialKind
@@ -18,7 +18,7 @@ type Credential struct {
 	Name       string   // of the holder, for people
 	SecretHash log.Hash // zero for a certificate
 	ExpiresNS  int64    // nanoseconds since the Unix epoch; 0: never
-	Worker     bool     // for nodes that never vote
+	Worker     bool     // a node that joins with it never votes
 	Revision   log.Revision
 }
 

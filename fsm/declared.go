@@ -7,10 +7,6 @@ import (
 	"github.com/varve-net/varve/log/eventpb"
 )
 
-// Users declare policies and namespaces. All other rows come from the facts of nodes, or
-// follow from both.
-//
-
 // DeclaredDigest is the digest of policies and namespaces as users declared them. It does
 // not cover revisions, so it does not depend on when and in which order they were set. The
 // cost grows with their number.

@@ -17,7 +17,7 @@ func (v View) SameService(set *eventpb.ServiceSet) bool {
 		return false
 	}
 	next := proto.Clone(set).(*eventpb.ServiceSet)
-	// The service asks for addresses and ports from the pools again; it would get the same.
+	// If the event asks the pools again, the service keeps the addresses and ports that it has.
 	for _, a := range x.Set.ClusterIps {
 		if wanted := len(a) == 4 && next.Ipv4FromPool || len(a) == 16 && next.Ipv6FromPool; wanted && !hasFamily(next.ClusterIps, a) {
 			next.ClusterIps = append(next.ClusterIps, a)

@@ -8,8 +8,8 @@ import (
 	"github.com/varve-net/varve/log/eventpb"
 )
 
-// ErrLogDecides: the event needs a number or a range that only the log can give, because
-// another node could be getting the same one at this moment.
+// ErrLogDecides is returned by Draft.Apply if the event needs a number or a range that only the log can allocate.
+// Another node could be asking for the same one at this moment.
 var ErrLogDecides = errors.New("only the log can give what it needs")
 
 // Draft is the state as it will be when the log has also stored some facts of this node. A

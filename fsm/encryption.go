@@ -95,7 +95,7 @@ func (s *State) nodeEncrypted(c *change, p *eventpb.NodeEncrypted) error {
 			kept, *k = true, old.Keys[at]
 		}
 	}
-	if kept && next.Ready < old.Ready { // other nodes already send by what it promised
+	if kept && next.Ready < old.Ready { // other nodes already rely on the old value
 		return fmt.Errorf("node %s: ready: it cannot go back from revision %d to %d with the same keys", p.Name, old.Ready, next.Ready)
 	}
 	s.setEncryption(n, next)

@@ -79,8 +79,8 @@ func (v View) Excerpt(endpoints []EndpointRef, keep func(policy.Ref) bool) *Stat
 	return s
 }
 
-// shareServices copies all services and their backends, and which policies refer to them.
-// That costs next to nothing. The digest of an excerpt does not cover them.
+// shareServices copies all services and their backends, and which policies refer to them. That is cheap. The digest of
+// an excerpt does not cover them.
 func (s *State) shareServices(from *tables) {
 	freezing.Lock()
 	defer freezing.Unlock()
@@ -127,10 +127,9 @@ func (s *State) Fold(r *log.Record) error {
 	return nil
 }
 
-// Suppose adds a policy that the log does not have, or replaces the one of the same name:
-// what if it had been in force? Its revision is 0. Call it only on an Excerpt.
+// Suppose adds a policy that the log does not have, or replaces the one of the same name, to simulate its effect. Its
+// revision is 0. Call it only on an Excerpt.
 func (s *State) Suppose(p *policy.Policy) { s.putPolicy(Policy{Policy: s.resolve(p)}) }
 
-// SupposeNot removes a policy that the log has: what if it had not been in force? Call it
-// only on an Excerpt.
+// SupposeNot removes a policy that the log has, to simulate its absence. Call it only on an Excerpt.
 func (s *State) SupposeNot(ref policy.Ref) { s.removePolicy(ref) }

@@ -37,8 +37,7 @@ func frontendKey(a netip.Addr, port uint16, protocol uint8) string {
 	return string(binary.BigEndian.AppendUint16(append(b[:], protocol), port))
 }
 
-// claim returns the key of a claim. For one address and port, the key of the service with
-// the best right is the smallest.
+// claim returns the key of a claim. For one address and port, the service with the smallest key gets the frontend.
 func (x *Service) claim(f Frontend) string {
 	b := append([]byte(frontendKey(f.Addr, f.Port, f.Protocol)), byte(f.Kind))
 	return string(binary.BigEndian.AppendUint64(b, uint64(x.Created))) + x.Ref.key()
@@ -90,9 +89,8 @@ func (v View) Frontends(x *Service) []Frontend {
 	})
 }
 
-// ServiceAt is the service that is reached at an address and port, and the port's own
-// ServiceAt returns the service that clients reach at an address and port, and the port's
-// description. Ask for a node port with the unspecified address.
+// ServiceAt returns the service that clients reach at an address and port, and the port's description. For a node port,
+// pass the unspecified address.
 func (v View) ServiceAt(a netip.Addr, port uint16, protocol uint8) (*Service, *eventpb.ServicePort, bool) {
 	key, ok := v.tables().claimant(a, port, protocol)
 	if !ok {
@@ -143,7 +141,7 @@ func (s *State) claimFor(x *Service, claims bool) {
 	}
 }
 
-// answeringKey is the common prefix of a service's lists that have an address.
+// answeringKey is the key prefix, in the index answering, of a service's lists that contain the address.
 func answeringKey(a netip.Addr, service ServiceRef) string {
 	b := a.As16()
 	return string(b[:]) + service.key() + keySep

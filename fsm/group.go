@@ -11,9 +11,8 @@ import (
 // each. Else nothing is recorded and the state stays as it was. Then the Result of the
 // refused event says why, and the other Results are OutcomeAborted.
 //
-// A refusal is expensive if earlier events of the group have already taken effect: its cost
-// grows with the number of endpoints. It is cheap if the expected revision of a stream is
-// wrong which the group has not changed before.
+// A refusal is expensive if earlier events of the group have already taken effect: its cost grows with the number of
+// endpoints. It is cheap if the cause is a wrong expected revision, in a stream that the group has not changed yet.
 func (s *State) ApplyGroup(events [][]byte) ([]log.Record, []log.Result, error) {
 	if i, r, err := s.findConflict(events); err != nil || i >= 0 {
 		return nil, aborted(len(events), i, r), err
@@ -39,9 +38,9 @@ func (s *State) ApplyGroup(events [][]byte) ([]log.Record, []log.Result, error) 
 	return records, results, nil
 }
 
-// findConflict finds an event whose expected revision is wrong no matter what the events before
-// it do: these can give a stream only new revisions, or remove it. i is -1 if there is no
-// such event. The error is that of an event that cannot be read.
+// findConflict finds an event whose expected revision is wrong whatever the earlier events of the group do. They can
+// only give a stream a newer revision, or remove it. i is -1 if there is no such event. The error is that of an event
+// that cannot be read.
 func (s *State) findConflict(events [][]byte) (i int, r log.Result, err error) {
 	for i, event := range events {
 		s.decoded.Decode(event)

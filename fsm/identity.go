@@ -23,10 +23,9 @@ const (
 	maxRemoteIdentity = 1<<24 - 1
 )
 
-// When the last endpoint with an identity is gone, its labels keep the number until this
-// many revisions and this much time have passed. In the meantime all projections and all
-// nodes' maps forget the number, packets on their way arrive, and slow nodes catch up. A
-// workload that restarts gets its old number again.
+// When the last endpoint with an identity is gone, its labels keep the number until this many revisions and this much
+// time have passed. In the meantime all projections and all nodes' maps forget the number, packets in flight arrive,
+// and slow nodes catch up. A workload that restarts gets its old number again.
 const (
 	graceRevisions = 10_000
 	graceNS        = 10 * 60 * 1_000_000_000
@@ -151,7 +150,7 @@ func (t *tables) namespaceLabels(name string) map[string]string {
 	return map[string]string{labelNamespaceName: name}
 }
 
-// canAcquire reports whether there are numbers for all needs. It changes nothing.
+// canAcquire returns an error unless there are numbers for all needs. It changes nothing.
 func (s *State) canAcquire(needs []*need, rev log.Revision, now int64) error {
 	if s.tables.identities.Len()-s.remote+len(needs) <= identityCount {
 		return nil
@@ -283,8 +282,8 @@ func (s *State) release(id uint32, rev log.Revision, now int64) {
 	s.released.Set(row.releasedKey(), id)
 }
 
-// collect frees every number that was released long enough ago. They are sorted by release,
-// so the first one that is too young ends the search.
+// collect frees every number that was released long enough ago. The numbers are sorted by release, so it stops at the
+// first one that is still in its grace period.
 func (s *State) collect(rev log.Revision, now int64) {
 	for key, id, ok := s.released.Min(); ok; key, id, ok = s.released.Min() {
 		c, _ := s.write.identity.find(s.tables.identities, id)

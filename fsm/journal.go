@@ -108,8 +108,8 @@ func changesOf[K cmp.Ordered, T any](t *table[K, T], name func(*T) Change) iter.
 // never needs as many. They take at most 1 MiB.
 const journalChanges = 8192
 
-// journal remembers the newest changes of rows. It is no part of the replicated state, and
-// so in no digest and no snapshot.
+// journal remembers the newest changes of rows. It is not part of the replicated state, so digests and snapshots do not
+// include it.
 //
 //	older  [ old ........ ]  changes  [ ...... new ]
 //	         ^ all with Revision > after          ^ Views end here
@@ -126,7 +126,7 @@ type journal struct {
 	// previous older is forgotten.
 	older, changes []Change
 	noted          uint64 // number of all changes, including forgotten ones
-	// These say whether a View can see the slice.
+	// olderSeen and seen say whether a View shares older and changes.
 	olderSeen, seen bool
 
 	// drafting says that the State is a Draft. Its changes are not in the log; they go to

@@ -9,8 +9,8 @@ import (
 	"github.com/varve-net/varve/log/eventpb"
 )
 
-// maxNotes is how many streams keep their newest note at least. When there are twice as
-// many, the older half is forgotten.
+// maxNotes is the minimum number of streams whose newest note is remembered. When there are twice as many, the older
+// half is forgotten.
 const maxNotes = 16384
 
 // Note says where the newest note of a stream is. The log has its text.

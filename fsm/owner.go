@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// owner is who has an address: the key of an endpoint, or the name of a node.
+// owner identifies the holder of an address: the key of an endpoint, or the name of a node.
 type owner string
 
 func (o owner) String() string {
@@ -23,7 +23,7 @@ func (o owner) node() string {
 	return string(o)
 }
 
-// ownerOf returns who has an address; "" if nobody has it.
+// ownerOf returns the owner of an address; "" if it has none.
 func (t *tables) ownerOf(a netip.Addr) owner {
 	o, _ := t.owners.Get(addressKey(a))
 	return o

@@ -121,7 +121,7 @@ func (s *State) lowest(node string, pool Pool) (netip.Prefix, error) {
 
 // choose does the work of assign, after the node's current ranges were marked as free.
 func (s *State) choose(n *Node, before []netip.Prefix, fromPools bool) error {
-	// Earlier versions did not check this. Their nodes do not say which machine they are.
+	// Earlier versions did not check for overlaps. Their nodes have no ServerID, so their logs still replay.
 	if n.ServerID != "" {
 		for _, p := range n.EndpointCIDRs {
 			if s.ranges.overlap(p) {

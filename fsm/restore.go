@@ -457,8 +457,8 @@ func (l *loader) finish() (*State, error) {
 	return l.s, nil
 }
 
-// setOwners records who has each address. It does so in the order of the addresses, which is several times
-// faster than in any other order. It refuses an address that belongs to two.
+// setOwners records the owner of each address. It does so in the order of the addresses, which is several times faster
+// than in any other order. It refuses an address that has two owners.
 func (l *loader) setOwners() error {
 	type claim struct {
 		address string

@@ -30,8 +30,8 @@ type rows[K cmp.Ordered, T any] struct {
 	name     string // in the digest
 	canon    func([]byte, *T) []byte
 	unhashed []*cell[K, T]
-	// cells caches cells that were looked up: finding one here is much cheaper than in the
-	// tree. It is nil for tables in which events seldom look.
+	// cells caches cells that were looked up: finding one here is much cheaper than in the tree. It is nil for tables
+	// that events seldom read.
 	cells map[K]*cell[K, T]
 }
 
@@ -58,7 +58,7 @@ func (w *rows[K, T]) set(t *table[K, T], c *cell[K, T]) {
 // maxUnhashed limits the memory of cells that are not hashed yet.
 const maxUnhashed = 131072
 
-// writers has a rows for each table.
+// writers has one writer (type rows) for each table.
 type writers struct {
 	namespace rows[string, Namespace]
 	node      rows[string, Node]
@@ -155,7 +155,7 @@ func hashPending[K cmp.Ordered, T any](s *State, w *rows[K, T]) {
 	w.unhashed = w.unhashed[:0]
 }
 
-// hashLater adds a cell to the list of those that settle must hash.
+// hashLater adds a cell to the list of those that hashPending must hash.
 func hashLater[K cmp.Ordered, T any](s *State, w *rows[K, T], c *cell[K, T]) {
 	if len(w.unhashed) == maxUnhashed {
 		live := w.unhashed[:0]

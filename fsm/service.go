@@ -41,7 +41,7 @@ const selectedPrefix = "~"
 
 func selectedList(r ServiceRef) BackendsRef { return BackendsRef{r.Namespace, selectedPrefix + r.Name} }
 
-// Service is an address, or several, for many backends. Rows in a View are immutable.
+// Service is one or more addresses that lead to a set of backends. Rows in a View are immutable.
 type Service struct {
 	Ref ServiceRef
 	// Set describes the service, with the addresses and ports that it got from the pools.
@@ -103,7 +103,7 @@ func (l *BackendList) PortsOf(b *Backend) []BackendPort {
 type Backend struct {
 	List BackendsRef
 	Addr netip.Addr
-	// As reported. Usable and Draining say what follows.
+	// These fields are as reported. The methods Usable and Draining combine them.
 	Ready, Serving, Terminating bool
 	Node, Zone                  string
 	// Topology hints: the zones and nodes whose clients should use the backend, ascending.
@@ -217,7 +217,7 @@ func (t *tables) hinted(ref ServiceRef) Hinted {
 	ready, anyZone, anyNode := 0, 0, 0
 	for l := range t.listsOfService(ref) {
 		if l.Cluster() != "" {
-			continue // its hints are about other zones and nodes
+			continue // its hints name zones and nodes of the other cluster
 		}
 		ready, anyZone, anyNode = ready+l.Ready, anyZone+l.ForAnyZone, anyNode+l.ForAnyNode
 	}

@@ -24,8 +24,7 @@ const (
 // DNS.
 const reservedServiceIPs = 16
 
-// serviceIndex counts who has each address and port of the pools. It follows from the
-// services.
+// serviceIndex counts the services that use each address and node port. It is derived from the services.
 type serviceIndex struct {
 	ips       map[netip.Addr]int
 	nodePorts map[nodePort]int
@@ -69,9 +68,8 @@ func mark(set *btree.Map[string, struct{}], key string, is bool) {
 	}
 }
 
-// fromPools gives a service the addresses and ports that it asks for: those that it had or,
-// for a new service, some that follow from its name. So a service that is deleted and
-// created again usually gets the same.
+// fromPools gives a service the addresses and ports that it asks for: those that it had or, for a new service, some
+// that follow from its name. So a service that is deleted and created again usually gets the same ones.
 func (s *State) fromPools(x, old *Service) error {
 	settings := s.settingsNow()
 	for _, f := range []struct {

@@ -59,9 +59,9 @@ func answersKey(b []byte, session log.Revision, block uint64) []byte {
 // certified is the prefix of the name of an actor with a certificate.
 const certified = "tls:"
 
-// sessionOwner returns who owns a session that an event opens: a user of one node, with any of
-// his processes; a node itself; or whoever has a certificate. The last one may continue at
-// any node, so a retry is applied only once even if the first node is gone.
+// sessionOwner returns the owner of a session that an event opens. That is a node, the holder of a certificate, or a
+// user of one node (any process of that user). The holder of a certificate may continue at any node, so a retry is
+// applied only once even if the first node is gone.
 func sessionOwner(e *eventpb.Event) string {
 	if e.GetActor().GetRole() == eventpb.Role_ROLE_NODE {
 		return "node/" + e.GetOrigin().GetNode()
@@ -72,7 +72,7 @@ func sessionOwner(e *eventpb.Event) string {
 	return e.GetOrigin().GetNode() + "/" + userOf(e)
 }
 
-// userOf returns the actor without the part that differs between his processes.
+// userOf returns the actor without the part that differs between the user's processes.
 func userOf(e *eventpb.Event) string {
 	user, _, _ := strings.Cut(e.GetActor().GetName(), ",")
 	return user

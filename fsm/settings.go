@@ -95,8 +95,8 @@ func settingsOf(p *eventpb.ClusterConfigured) (Settings, error) {
 	return s, nil
 }
 
-// set changes the fields that are given. longest leaves at least two bits for the addresses
-// of a node's range: one address is its gateway, another is an endpoint's.
+// set changes the fields that are given. longest is the largest mask size. It leaves at least two bits for a node's
+// range, which needs a gateway and an endpoint address.
 func (p *Pool) set(pb *eventpb.Pool, longest int) error {
 	p.MaskSize = cmp.Or(int(pb.GetMaskSize()), p.MaskSize)
 	if text := pb.GetCidr(); text != "" {

@@ -14,10 +14,9 @@ import (
 	"github.com/varve-net/varve/log/eventpb"
 )
 
-// ReadSnapshot reads what View.WriteSnapshot wrote, to the end of r. It returns a State
-// only if all checks succeed: checksums, order, references between rows, and the state
-// digest. The error is ErrCorrupt if the file is damaged, incomplete or no snapshot,
-// ErrUpgradeNeeded if a later version wrote it, or an error of r. The caller must check
+// ReadSnapshot reads what View.WriteSnapshot wrote, to the end of r. It returns a State only if all checks succeed:
+// checksums, order, references between rows, and the state digest. The error is ErrCorrupt if the file is damaged,
+// incomplete or not a snapshot, ErrUpgradeNeeded if a later version wrote it, or an error of r. The caller must check
 // that the snapshot is of the right cluster and chain.
 func ReadSnapshot(r io.Reader) (*State, error) {
 	sr := snapshotReader{r: bufio.NewReaderSize(r, 1<<16), sum: sha256.New()}

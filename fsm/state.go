@@ -91,9 +91,8 @@ type change struct {
 // anything else, and the journal sequence number before the expected revision. So the retry
 // of a successful request is a repeat, not a conflict.
 //
-// An error means that the node must stop. It is ErrUpgradeNeeded, or ErrCorrupt if the
-// bytes are no event, which log.Marshal never writes. The state is then unchanged. The
-// Record's Event aliases event.
+// An error means that the node must stop. It is ErrUpgradeNeeded, or ErrCorrupt if the bytes are not an event, which
+// log.Marshal never writes. The state is then unchanged. The Record's Event aliases event.
 func (s *State) Apply(event []byte) (log.Record, log.Result, error) {
 	s.decoded.Decode(event)
 	return s.ApplyDecoded(s.decoded)

@@ -122,7 +122,7 @@ type Node struct {
 	// Keys are the keys with which it has signed heads of the log. The last one is in use.
 	// Only the newest keys are kept.
 	Keys []NodeKey
-	// the machine that has the name; "" in logs of earlier versions
+	// ServerID is the machine that has this node's name; "" in logs of earlier versions.
 	ServerID    string
 	PeerAddress string // "HOST:PORT" at which other nodes reach it
 	Version     string // version of varve on the node

@@ -53,7 +53,7 @@ type tables struct {
 
 	// These indexes follow from the rows above. A State that continues from a View needs them.
 	servers   *btree.Map[string, string]   // name of each node that has not left, by ServerID
-	owners    *btree.Map[string, owner]    // who has an address
+	owners    *btree.Map[string, owner]    // the owner of each address
 	byLabels  *btree.Map[string, uint32]   // number of an identity, by labelKey
 	released  *btree.Map[string, uint32]   // identities without endpoints, by releasedKey: the oldest first
 	remote    int                          // number of identities of other clusters
@@ -63,7 +63,7 @@ type tables struct {
 
 	journal
 
-	// recorded has the tables without the facts of a Draft; nil if this is no Draft.
+	// recorded has the tables without the facts of a Draft; nil if this is not a Draft.
 	recorded *tables
 }
 

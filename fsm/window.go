@@ -109,8 +109,8 @@ func newRequestID(id string) requestID {
 
 func (id *requestID) String() string { return string(id.bytes[:id.size]) }
 
-// sum is no cryptographic hash: a client could choose ids that collide. But then it only
-// makes the search through the window slower, and it needs the right to append.
+// sum is not a cryptographic hash: a client could choose ids that collide. That only slows down the search in the
+// window, and the client needs the right to append.
 func (id *requestID) sum() uint64 {
 	const odd = 0x9e3779b97f4a7c15 // 2^64 / golden ratio
 	h := uint64(id.size)
@@ -183,8 +183,8 @@ func (x *requestIndex) place(slot uint64) {
 	x.slots[i] = slot
 }
 
-// remove removes the request at a position. If a request after it could not be found across
-// the gap, it moves into the gap.
+// remove removes the request at a position. It moves later entries back into the free slot where needed, so that linear
+// probing still finds them.
 func (x *requestIndex) remove(id *requestID, position uint64) {
 	want := id.hash&slotHash | slotUsed | uint64(uint32(position))
 	gap := x.home(want)

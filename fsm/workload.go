@@ -85,7 +85,7 @@ func (s *State) describe(c *change, cell *cell[string, Endpoint], w *Workload) e
 	return nil
 }
 
-// describes reports whether the endpoint already has them.
+// describes reports whether the endpoint already has the workload's labels, service account and ports.
 func (w *Workload) describes(e *Endpoint) bool {
 	return maps.Equal(w.Labels, e.Labels) && w.ServiceAccount == e.ServiceAccount && slices.Equal(w.NamedPorts, e.NamedPorts)
 }

@@ -18,8 +18,8 @@ type Kernel interface {
 	States(ctx context.Context) (map[State]uint64, error)
 	// Add adds a state. The error is ErrTaken if another state prevents it.
 	Add(ctx context.Context, a Association) error
-	// Direct makes the kernel use the State of each Peer for packets to it, without a gap.
-	// It returns what somebody else had changed.
+	// Direct makes the kernel encrypt packets to each Peer as the Peer says, without an interruption. It returns the
+	// changes that somebody else had made in the kernel.
 	Direct(ctx context.Context, peers []Peer) (changed []string, err error)
 	Remove(ctx context.Context, s State) error
 }
@@ -182,8 +182,8 @@ func (k *Keeper) add(ctx context.Context, plan Plan, have map[State]uint64) (los
 	return lost, err
 }
 
-// remove removes states that nobody uses any more. A state for sending goes a while after
-// its last packet, and a state for receiving a while after the first packet of a newer one.
+// remove removes states that nobody uses any more. A state for sending is removed graceNS after the plan stops using
+// it. A state for receiving is removed graceNS after a newer one has received its first packet.
 func (k *Keeper) remove(ctx context.Context, plan Plan, file []Key, have map[State]uint64, now int64) (err error) {
 	wanted, follows := map[State]bool{}, map[State]bool{}
 	for _, a := range plan.Receive {

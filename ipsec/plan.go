@@ -163,10 +163,10 @@ func (n *Node) associations(from, to []fsm.EncryptionKey, ready, seen log.Revisi
 	return out
 }
 
-// KeysToAnnounce returns the keys that a node should announce at a View: one for each key of
-// the file that has none since the last rotation, and the earlier ones as long as somebody
-// needs them. The node sends with the last of them. That is the last key of the file, even if
-// the node announced it before another one. draw returns a new nonce.
+// KeysToAnnounce returns the keys that a node should announce at a View. Each key of the file gets a new nonce if it
+// has had none since the last rotation. Earlier keys stay as long as some node needs them. The node sends with the
+// last key of the result. This is always the last key of the file, even if the node announced it before another one.
+// draw returns a new nonce.
 func (n *Node) KeysToAnnounce(v fsm.View, file []Key, draw func() [16]byte) []fsm.EncryptionKey {
 	me, ok := v.Node(n.Name)
 	if !ok {
@@ -234,8 +234,8 @@ func newest(keys []fsm.EncryptionKey) (rev log.Revision) {
 	return rev
 }
 
-// Ready returns the revisions up to which a node has the keys of others, for this cluster
-// and for each other one. It is true as soon as the kernel matches the Plan of the View.
+// Ready returns the revisions up to which a node has the keys of others, for this cluster and for each other one. The
+// result is valid as soon as the kernel matches the Plan of the View.
 func Ready(v fsm.View, own string) (log.Revision, []fsm.ClusterReady) {
 	var clusters []fsm.ClusterReady
 	for p := range peers(v, own) { // sorted by name, so nodes of one cluster are together

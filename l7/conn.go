@@ -30,7 +30,7 @@ type conn struct {
 
 	held atomic.Int64 // approximate memory in bytes
 
-	clientText, serverText string // for entries
+	clientText, serverText string // the two addresses as text, for each Entry
 }
 
 // stream is a connection with a read buffer.
@@ -45,7 +45,7 @@ type stream struct {
 
 const (
 	bufferSize = 16 << 10
-	// spliceFrom is the size from which on the kernel copies a body directly between the sockets.
+	// spliceFrom is the smallest size of a body that the kernel copies directly between the sockets.
 	spliceFrom = 64 << 10
 )
 

@@ -12,7 +12,7 @@ import (
 	"github.com/varve-net/varve/policy"
 )
 
-// exchange is a request without its response yet.
+// exchange is a request that has no response yet.
 type exchange struct {
 	entry  *Entry // nil: do not record it
 	method string
@@ -40,8 +40,8 @@ type session struct {
 	fewer   chan struct{} // gets a value when waiting has become shorter
 }
 
-// mostWaiting is how many unanswered requests a client may have. While it has more, the proxy reads nothing
-// from it, to limit the memory.
+// mostWaiting is how many unanswered requests a client may have. At this limit, the proxy reads
+// nothing from it, to limit the memory.
 const mostWaiting = 64
 
 func (c *conn) serveHTTP1(ctx context.Context) {

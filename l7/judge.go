@@ -277,9 +277,9 @@ func (j *judge) look(r *rules, client, server abi.Addr, port uint16) (*Ruling, e
 	return out, maps.Err
 }
 
-// ingress finds the ingress rules by the client's address. Unlike the BPF programs, the proxy does not know
-// by which interface packets came. Connections of the host itself never go to the proxy. So if the address
-// belongs to a node, its host has translated the address of another client.
+// ingress finds the ingress rules by the client's address. Unlike the BPF programs, the proxy does not know by which
+// interface packets came. Connections of the host itself never go to the proxy. So if the address belongs to a node,
+// that node has translated the source address of another client.
 func (j *judge) ingress(maps *bpf.Lookup, ref *abi.PolicyRef, client abi.Addr, port uint16) (d abi.Decision, hidden bool) {
 	decide := func(peer uint64) abi.Decision {
 		return abi.Decide(maps, ref, abi.Question{Direction: abi.Ingress, Peer: peer, Protocol: policy.ProtoTCP, Port: port}, nil)

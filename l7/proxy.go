@@ -47,7 +47,7 @@ type Proxy struct {
 	policy    ruler
 	judge     *judge
 	listeners [2]*net.TCPListener
-	foundBy   *bpf.Objects // the maps that found reads
+	foundBy   *bpf.Objects // the maps that the program in found reads
 	found     io.Closer    // the program by which the kernel finds the listeners
 	port      uint16
 
@@ -65,7 +65,7 @@ type Proxy struct {
 // keepAlive is how often an idle connection is checked.
 const keepAlive = 30 * time.Second
 
-// listening sets up a socket for connections of containers, and reaching one for connections to servers.
+// listening sets up a socket for connections from containers. reaching does the same for connections to servers.
 func listening(network, _ string, c syscall.RawConn) error {
 	return transparent(network, c, abi.MarkFromProxy|abi.MarkAnswers)
 }
@@ -133,7 +133,8 @@ func Open(ctx context.Context, cfg Config) (_ *Proxy, err error) {
 	return p, nil
 }
 
-// attach lets the kernel find the listeners. Its program reads a map, so it is replaced when the maps are.
+// attach attaches the BPF program that delivers connections to the listeners. The program reads a map, so attach
+// replaces it when the agent has replaced the maps.
 func (p *Proxy) attach() error {
 	pinned, err := p.maps.Reopen()
 	p.mu.Lock()
@@ -277,7 +278,7 @@ func (p *Proxy) accept(ctx context.Context, l *net.TCPListener) {
 	}
 }
 
-// shareOf limits the connections of one client to a shareOf-th of all.
+// shareOf limits one client to 1/shareOf of all connections.
 const shareOf = 8
 
 // admit accepts a connection, unless its client has used up its share.
@@ -325,8 +326,8 @@ func (p *Proxy) noteIdle() {
 	}
 }
 
-// overlap is how long a proxy still accepts connections after the next one has taken over, because the kernel
-// may have opened some before.
+// overlap is how long a proxy still accepts connections after the next one has taken over, because some may already
+// be waiting in its listeners.
 const overlap = 200 * time.Millisecond
 
 // HandOver waits until another proxy accepts connections, and until this proxy's own connections have ended.

@@ -8,8 +8,8 @@ import (
 
 // Authorize decides by (role, kind, origin) whether an event may be appended:
 //
-//   - an admin appends policies, namespaces, settings and credentials. Endpoints and
-//     nodes only the node itself may report; but an admin may say that a node has left;
+//   - an admin appends policies, namespaces, settings and credentials. Only a node may
+//     report itself and its endpoints, but an admin may say that a node has left;
 //   - a node appends facts about itself and asks for more ranges, nothing else;
 //   - a restorer restores all policies and namespaces of a snapshot, nothing else;
 //   - admins and nodes open sessions and write notes;

@@ -45,11 +45,10 @@ func AppendEvent(b []byte, e *eventpb.Event) ([]byte, error) {
 	return out, nil
 }
 
-// Unmarshal decodes an event. It is stricter than protobuf. A field that this version does
-// not know, at any depth, is ErrUpgradeNeeded and never skipped. ErrCorrupt are: bytes that
-// do not decode, numbers out of range, strings that are not UTF-8, and a field or a oneof
-// that is given twice. The event does not alias b. All its strings share one copy of b, so
-// a caller that keeps one string keeps the whole copy in memory.
+// Unmarshal decodes an event. It is stricter than protobuf. A field that this version does not know, at any depth, is
+// ErrUpgradeNeeded and never skipped. The error is ErrCorrupt for bytes that do not decode, numbers out of range,
+// strings that are not UTF-8, and a field or a oneof that is given twice. The event does not alias b. All its strings
+// share one copy of b, so a caller that keeps one string keeps the whole copy in memory.
 func Unmarshal(b []byte) (*eventpb.Event, error) {
 	if err := checkEvent(b); err != nil {
 		return nil, err
@@ -70,8 +69,7 @@ func checkEvent(b []byte) error {
 	return eventSchema.check(b)
 }
 
-// MarshalMessage encodes any message of package eventpb in the way in which Marshal encodes
-// an event, but of any size.
+// MarshalMessage encodes any message of package eventpb like Marshal, but without a size limit.
 func MarshalMessage(m Message) ([]byte, error) {
 	s, err := schemaOf(m)
 	if err != nil {
@@ -114,11 +112,10 @@ func UnmarshalMessage(b []byte, m Message) error {
 	return nil
 }
 
-// Fingerprint is equal for two events only if they are the same request. A retry has the
-// same fingerprint, so it leaves out what may differ then: time, the actor's name (which
-// has a process id), the node that took the request, and the number in a session. It covers
-// the actor's role, the stream, the expected revision, the journal sequence number and the
-// payload. event is the encoding of e as stored; Unmarshal has accepted it.
+// Fingerprint is equal for two events only if they are the same request. A retry has the same fingerprint, because it
+// leaves out the fields that may differ in a retry: time, the actor's name (which has a process id), the node that took
+// the request, and the number in a session. It covers the actor's role, the stream, the expected revision, the journal
+// sequence number and the payload. event is the encoding of e as stored; Unmarshal has accepted it.
 func Fingerprint(event []byte, e *eventpb.Event) Hash {
 	var stack [1024]byte
 	b := protowire.AppendVarint(stack[:0], uint64(uint32(e.GetActor().GetRole())))

@@ -91,8 +91,8 @@ func (d *Decoder) emptyCreated() *eventpb.EndpointCreated {
 	return m
 }
 
-// SnapshotRecord decodes a record of a snapshot, as strictly as UnmarshalMessage. If it is an
-// endpoint, as most are, all of it is valid until the next call only, and as long as b is not written to.
+// SnapshotRecord decodes a record of a snapshot, as strictly as UnmarshalMessage. Most records are endpoints. Such a
+// result is valid only until the next call, and only while b does not change.
 func (d *Decoder) SnapshotRecord(b []byte) (*eventpb.SnapshotRecord, error) {
 	record := new(eventpb.SnapshotRecord)
 	if num, _, _ := protowire.ConsumeTag(b); num != fieldSnapshotEndpoint {

@@ -10,9 +10,8 @@ import (
 // depend on the order of the rows, and adding or removing one costs the same
 // however many there are. The zero value is the digest of no rows.
 //
-// It finds replicas that diverged, and tables that drifted. It is no signature: somebody
-// who can choose rows freely can, with effort, find two sets with the same sum. The hash
-// chain protects the past against that.
+// It finds replicas that diverged, and tables that drifted. It is not a signature: somebody who can choose rows freely
+// can, with effort, find two sets with the same sum. The hash chain protects the past against that.
 type Digest struct {
 	limbs [4]uint64 // least significant first
 }

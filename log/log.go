@@ -51,7 +51,7 @@ type Record struct {
 type Result struct {
 	Outcome  Outcome
 	Revision Revision // of the event; for a conflict the stream's actual revision
-	// Head is the log's last revision at the time when this append had been applied.
+	// Head is the log's last revision right after this append was applied.
 	Head   Revision
 	Reason string
 }

@@ -60,8 +60,8 @@ func schemaOf(m Message) (*schema, error) {
 	return nil, fmt.Errorf("%w: %s is no message of the log", ErrInvalid, name)
 }
 
-// newer is the name of a field that this build must not know. Only internal/testbin sets it, with
-// the linker, to get an older version to which that field is new.
+// newer is the name of a field that this build treats as unknown. Only internal/testbin sets it, with the linker, to
+// simulate an older version.
 var newer string
 
 func canRead(f protoreflect.FieldDescriptor) bool { return string(f.FullName()) != newer }
@@ -219,7 +219,7 @@ func (s *schema) mapsSorted(b []byte) bool {
 	if !s.hasMaps {
 		return true
 	}
-	var field protowire.Number // of the previous entry; 0 if the previous field is no map
+	var field protowire.Number // of the previous entry; 0 if the previous field is not a map
 	var key []byte
 	for len(b) > 0 {
 		num, wire, n := protowire.ConsumeTag(b)

@@ -129,7 +129,7 @@ func (v Vocabulary) findUnknown(m protoreflect.Message, remove bool) string {
 			m.Clear(f)
 			continue
 		}
-		if f.Message() == nil || f.IsMap() { // values of the log's maps are no messages
+		if f.Message() == nil || f.IsMap() { // values of the log's maps are never messages
 			continue
 		}
 		if !f.IsList() {

@@ -10,8 +10,7 @@ import (
 	"github.com/varve-net/varve/log"
 )
 
-// keepRounds is for how many rounds the time of their end is kept. If Follow is further behind, it uses the
-// oldest time.
+// keepRounds is the number of rounds whose end time is kept. If Follow is further behind, it uses the oldest time.
 const keepRounds = 1024
 
 // rounds keeps the times at which revisions came into force.

@@ -73,7 +73,7 @@ var outcomes = map[log.Outcome]string{
 	log.OutcomeRepeat:   "repeat",
 }
 
-// Metrics is all metrics of an agent. Safe for concurrent use.
+// Metrics has all metrics of an agent. It is safe for concurrent use.
 type Metrics struct {
 	registry *prometheus.Registry
 	logger   *slog.Logger
@@ -191,8 +191,8 @@ func buildInfo(v version.Info) prometheus.Collector {
 	return g
 }
 
-// histogram makes a histogram with count buckets: the first ends at first seconds, each next one at twice the
-// time.
+// histogram makes a histogram with count buckets. The argument first is the upper bound of the first bucket, in
+// seconds; each next bound is twice as high.
 func histogram(name, help string, first float64, count int) prometheus.Histogram {
 	return prometheus.NewHistogram(prometheus.HistogramOpts{
 		Namespace: namespace, Name: name, Help: help, Buckets: prometheus.ExponentialBuckets(first, 2, count),
@@ -283,7 +283,7 @@ func (m *Metrics) countUnfit(err error) {
 	}
 }
 
-// Bootstrapped records that a phase of the agent's start ended so long after the start of the process.
+// Bootstrapped records the end of a phase of the agent's start. after is the time since the start of the process.
 func (m *Metrics) Bootstrapped(scope string, after time.Duration) {
 	m.bootstrap.WithLabelValues(scope, success).Observe(after.Seconds())
 }

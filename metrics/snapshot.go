@@ -62,7 +62,8 @@ type Sources struct {
 	HistoryMaxBytes int64
 }
 
-// Ready makes scrapes and /healthz use s.
+// Ready marks the agent as started. From now on, scrapes read their gauges from s, and /healthz
+// reports the result of s.Health.
 func (m *Metrics) Ready(s Sources) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -162,8 +163,8 @@ func (s snapshot) Collect(ch chan<- prometheus.Metric) {
 	view := src.Log.View()
 	head, chain := src.Log.Head()
 	gauge(descRevision, float64(head))
-	// A value of a metric has only 53 bits. Two values are long enough that nobody can make another log with
-	// the same ones.
+	// The value of a metric has only 53 bits, so the chain value is split into two values of 52 bits. Together they
+	// are long enough that nobody can forge a log with the same values.
 	for _, digits := range []struct {
 		label       string
 		first, last int

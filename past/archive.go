@@ -22,7 +22,7 @@ type Archive struct {
 	Path    string
 }
 
-// Kept is a history in the form that a Past reads.
+// Kept adapts a history.History to the interface Log.
 type Kept struct{ *history.History }
 
 // Head implements Log.

@@ -26,7 +26,7 @@ type Moment struct {
 //
 //	4711                        a revision
 //	2026-03-01T03:00:00Z        a time (RFC 3339): the last revision until then
-//	2026-03-01, 2026-03-01T03:00, 2026-03-01 03:00:00     the same, in UTC (but Zoned)
+//	2026-03-01, 2026-03-01T03:00, 2026-03-01 03:00:00     the same, in UTC (see Zoned)
 //	-2h, -90m, -1h30m, -7d      that long before now
 //	now                         the newest revision
 //

@@ -30,7 +30,7 @@ var (
 	ErrMoment = errors.New("is neither a revision nor a time")
 )
 
-// Log gives a Past its records. It is a raftlog.Log, a history.History or an Archive.
+// Log gives a Past its records. It is a raftlog.Log, or a history.History wrapped in a Kept.
 type Log interface {
 	Head() (log.Revision, log.Hash)
 	// First returns the oldest revision that is kept.
@@ -38,7 +38,7 @@ type Log interface {
 	Read(ctx context.Context, first, last log.Revision, fn func(log.Record) error) error
 }
 
-// Checkpoints is a Log that also stores states.
+// Checkpoints gives a Past the stored states from which a replay can start.
 type Checkpoints interface {
 	// Checkpoints returns the revisions that have a checkpoint, sorted.
 	Checkpoints() []log.Revision
@@ -79,8 +79,8 @@ func New(config Config) *Past {
 	return &Past{Config: config, turn: make(chan struct{}, 1), views: newRecent[log.Revision, fsm.View](keptViews), tables: newTablesCache()}
 }
 
-// keptViews is how many Views are kept as starting points. Each needs memory only for what
-// differs from its nearDistance, a few megabytes at most.
+// keptViews is how many Views are kept as starting points. Each needs memory only for what differs from its
+// neighbours, a few megabytes at most.
 const keptViews = 40
 
 // keepBefore lists the distances before a requested revision at which a replay keeps Views. So a
@@ -171,9 +171,9 @@ func (p *Past) replayTo(ctx context.Context, revision, minSaved log.Revision) (f
 	return state.View(), nil
 }
 
-// nearest returns the State that the last replay left, if none is nearer, or else a new one
-// from start. To continue the old State costs nothing, and fsm.View.ChangesSince then knows
-// what has changed since its last View.
+// nearest returns the State from which to replay to a revision. That is the State of the last replay if no other is
+// nearer, or else a new one from p.start. Continuing the old State costs nothing, and fsm.View.ChangesSince then
+// knows what has changed since its last View.
 func (p *Past) nearest(ctx context.Context, revision, minSaved log.Revision) (*fsm.State, error) {
 	last := p.last
 	p.last = nil // after a failed replay, nobody must continue with the half-changed State
@@ -253,7 +253,7 @@ const (
 //
 //	earlier one           checkpoint   requested revision
 //	   |......................|...............|
-//	                   its nearDistance
+//	                   nearDistance
 func (p *Past) withNeighbours(checkpoints []log.Revision, revision log.Revision) []log.Revision {
 	if len(checkpoints) == 0 || checkpoints[0] == revision || revision-checkpoints[0] >= nearDistance {
 		return checkpoints

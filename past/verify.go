@@ -39,7 +39,7 @@ func (p *Past) Verify(ctx context.Context, store Verifier, last log.Revision) (V
 	if last == 0 {
 		return v, nil
 	}
-	// A new Past has no kept Views, so that the check reads everything from the disk.
+	// Do not use the kept Views, so that the check reads everything from the disk.
 	state, err := p.oldestState(ctx)
 	if err != nil {
 		return v, err

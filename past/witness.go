@@ -94,9 +94,8 @@ func (p *Past) CheckChain(ctx context.Context, now fsm.View, revision log.Revisi
 	return other
 }
 
-// explains finds the restored backup that explains why an older head does not match this
-// log. After the restore, the log used the revision a second time, or it differs from an
-// unknown revision on.
+// explains finds the restored backup that explains why an older head does not match this log. Either the log used the
+// head's revision again after the restore, or it is unknown where the two logs begin to differ.
 func explains(now fsm.View, revision log.Revision, timeNS int64) (found *fsm.Rewind) {
 	for r := range now.Rewinds() {
 		if timeNS <= r.TimeNS && revision <= r.Known && (revision >= r.Revision || r.Known < r.Revision) {

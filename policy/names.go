@@ -8,8 +8,8 @@ import (
 	"unicode/utf8"
 )
 
-// Limits for one policy. Some are Cilium's. The others only keep hostile events small;
-// nobody needs as much.
+// Limits for one policy. Some are Cilium's. The others only limit the size of malicious events; real
+// policies stay far below them.
 const (
 	maxPortsEntry   = 40 // entries of one toPorts, and of one icmps; Cilium's limit
 	maxSpecs        = 256

@@ -222,8 +222,8 @@ func (w *walker) endpointSelector(o object, ref Ref, pb *eventpb.PolicySpec) boo
 	return ts.names("init", SourceReserved)
 }
 
-// defaultDeny can remove the isolation of a direction. It cannot isolate a direction that
-// has no rule.
+// defaultDeny reads enableDefaultDeny. That field can remove the isolation of a direction, but it cannot isolate a
+// direction that has no rule.
 func (w *walker) defaultDeny(v *value, path string, pb *eventpb.PolicySpec) {
 	o, ok := w.object(v, path, defaultDenySchema)
 	if !ok {

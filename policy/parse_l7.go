@@ -129,8 +129,8 @@ func (w *walker) fqdnPeer(v *value, path string) *eventpb.Peer {
 	return &eventpb.Peer{Peer: &eventpb.Peer_Fqdn{Fqdn: names[0].PB()}}
 }
 
-// fqdns reads a matchName or matchPattern. With both set, the item may have both; then a
-// name needs to match only one of them.
+// fqdns reads a matchName or matchPattern. If the argument both is true, the item may have the two fields together;
+// then a name needs to match only one of them.
 func (w *walker) fqdns(v *value, path string, both bool) []FQDNSelector {
 	o, ok := w.object(v, path, fqdnSchema)
 	if !ok {

@@ -121,7 +121,7 @@ func (w *walker) ciliumPort(v *value, path string) []*eventpb.Port {
 	}
 	port, p := o.get("port")
 	if port == nil {
-		if protos != nil { // else the protocol may have no ports
+		if protos != nil { // nil: an invalid protocol, which may have no ports
 			w.invalid(v.line, p, "missing", `write "0" for every port`)
 		}
 		return nil
@@ -176,7 +176,7 @@ func portRange(protos []uint8, first, last uint32) []*eventpb.Port {
 	return out
 }
 
-// portNumber refuses leading zeros: some programs read such numbers as octal.
+// portNumber parses a decimal port number. It refuses leading zeros, because some programs read such numbers as octal.
 func portNumber(s string) (int64, bool) {
 	n, err := strconv.ParseUint(s, 10, 16)
 	if err != nil || strconv.FormatUint(n, 10) != s {
@@ -185,7 +185,7 @@ func portNumber(s string) (int64, bool) {
 	return int64(n), true
 }
 
-// ciliumProtocol returns nil if it has reported a problem.
+// ciliumProtocol reads the field protocol. It returns nil if it has reported a problem.
 func (w *walker) ciliumProtocol(o object) []uint8 {
 	v, p := o.get("protocol")
 	if v == nil {

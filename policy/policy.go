@@ -30,7 +30,7 @@ type Policy struct {
 	Set       *eventpb.PolicySet // the form that the log stores; read only
 	Specs     []Spec
 	CIDRGroup *CIDRGroup
-	written   *Policy // if Resolve has made it: the policy that it was made from
+	written   *Policy // the original policy, if Resolve has made this one
 }
 
 // Spec is one selector of subjects, with its rules.

@@ -145,9 +145,9 @@ func contains(sorted []string, v string) bool {
 	return ok
 }
 
-// Within yields a label and its values for each requirement that needs one of these values.
-// A set without any of them cannot match. So an index of sets by label finds all
-// candidates. The values are sorted; do not change them.
+// Within yields the label and the values of each In requirement, except those with SourceAny. A set of labels that
+// has none of the values cannot match. So the caller can find all candidates in an index by label. The values are
+// sorted; do not change them.
 func (s Selector) Within(yield func(source, key string, values []string) bool) {
 	for i := range s.reqs {
 		r := &s.reqs[i]
@@ -170,8 +170,8 @@ func (s Selector) String() string {
 	return s.text
 }
 
-// render needs no escaping: compileRequirement refuses keys and values with the characters
-// that separate them here.
+// render returns the canonical text. It needs no escaping: compileRequirement refuses keys and values with the
+// characters that separate them here.
 func (s Selector) render() string {
 	var b strings.Builder
 	for i, r := range s.reqs {

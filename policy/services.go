@@ -66,8 +66,8 @@ func (s *Services) Select(namespace, name string, labels map[string]string) bool
 // named reports whether a peer is only a name, which Resolve replaces.
 func (p *Peer) named() bool { return p.Service != nil || p.Group != nil || p.CIDRGroups != nil }
 
-// Names reports whether match accepts one of the services and groups with which the policy
-// was written, even if Resolve has replaced them.
+// Names reports whether match accepts one of the services and groups that the policy refers to. It looks at the
+// original policy, so it also works after Resolve.
 func (p *Policy) Names(match func(*Peer) bool) bool {
 	if p.written != nil {
 		p = p.written

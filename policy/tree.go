@@ -186,11 +186,11 @@ func canonicalFloat(s string) (string, bool) {
 	return strconv.FormatFloat(f, 'g', -1, 64), true
 }
 
-// place is a path. It becomes a string only if there is a problem: after expanding aliases,
+// place is the path of a value in the input. It becomes a string only if there is a problem: after expanding aliases,
 // an input can have many more places than bytes.
 type place struct {
 	parent *place
-	key    string // or, if "", index
+	key    string // "": the value is an item of a list, at index
 	index  int
 }
 

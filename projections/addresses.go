@@ -90,8 +90,8 @@ func (s *subject) ref() abi.PolicyRef {
 
 type ipcacheRow = Row[Prefix, abi.IPCacheValue]
 
-// ipcacheRows says who has each address. If several claim it, the first of these gets it:
-// an endpoint of this node, another endpoint, a node, another node's range, a rule's CIDR.
+// ipcacheRows returns the owner of each address. If several claim it, the first of these gets it: an endpoint of this
+// node, another endpoint, a node, another node's range, a rule's CIDR.
 func (b *builder) ipcacheRows(nodes []*fsm.Node) []*ipcacheRow {
 	var rows []*ipcacheRow
 	seen := make(map[Prefix]bool)

@@ -17,9 +17,7 @@ import (
 // the same View and node always give the same tables. The error is ErrUnknownNode if the
 // node is not in the cluster, or ErrCollision if two different contents have the same id.
 //
-// These are the steps. Each depends only on the ones before it.
-//
-// The steps, each a function of the ones before it and of nothing else:
+// These are the steps. Each depends only on the ones before it:
 //
 //	endpoints, policies -> ruleSet per subject -> table, scope
 //	endpoints, identities, prefixes of scopes -> universe

@@ -52,7 +52,7 @@ type editor[K, V comparable] struct {
 	tree    *tree[K, V]
 	digest  log.Digest
 	edits   []edit[K, V] // since the last freeze, in the order of time
-	frozen  bool         // at least once. Nobody needs the edits before that
+	frozen  bool         // freeze was called at least once; edits are recorded only after that
 	scratch []byte
 }
 
@@ -136,7 +136,7 @@ func (e *editor[K, V]) remove(k K) (*Row[K, V], bool) {
 	return old.row, true
 }
 
-// rowsWhile returns the rows that begin with key from, as long as in returns true.
+// rowsWhile returns the rows from the key from on, as long as in returns true for their keys.
 func (e *editor[K, V]) rowsWhile(from K, in func(K) bool) []*Row[K, V] {
 	var out []*Row[K, V]
 	e.tree.Ascend(entry[K, V]{key: from}, func(x entry[K, V]) bool {

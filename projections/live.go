@@ -51,7 +51,7 @@ type live struct {
 	claims     map[Prefix][]claimant // see claimants
 	alone      []ipcacheRow          // to be written
 
-	// What the present change has touched, and settle must update.
+	// The dirty sets have what the current change has touched. settle must update these.
 	dirtySubjects map[*liveSubject]struct{}
 	dirtyTables   map[*liveTable]struct{} // new, without subject, or with other causes
 	dirtyScopes   map[*liveScope]struct{}
@@ -144,7 +144,7 @@ func (x *live) settle(policies func(func(*fsm.Policy) bool)) {
 		}
 	}
 	//purity:ordered a scope takes its own rows; classes and uses are counted
-	for s := range x.dirtyScopes { // last, so that selectors in use all the time stay
+	for s := range x.dirtyScopes { // last, so that a selector that a new scope also uses is kept
 		if len(s.tables) == 0 {
 			x.dropScope(s)
 		}
@@ -173,7 +173,7 @@ func (x *live) settle(policies func(func(*fsm.Policy) bool)) {
 	x.dirtyPrefixes = emptied(x.dirtyPrefixes)
 }
 
-// keptRoom limits how large an emptied set may have been to be used again.
+// keptRoom is the largest size of a set that emptied reuses.
 const keptRoom = 1024
 
 // emptied returns an empty map: m itself, unless it was large. A large map would keep its

@@ -6,7 +6,7 @@ import (
 	"slices"
 )
 
-// Ranks of those who claim an address. The lowest rank gets it.
+// Ranks of the claimants of an address. The lowest rank gets the address.
 const (
 	rankLocalEndpoint uint8 = iota
 	rankRemoteEndpoint
@@ -19,7 +19,7 @@ const (
 	rankDefault
 )
 
-// claimant is somebody to whom a prefix could belong.
+// claimant is a possible owner of a prefix.
 type claimant struct {
 	rank  uint8
 	name  string // distinguishes claimants of the same rank, and sorts them; empty if there is at most one
@@ -57,8 +57,8 @@ func (x *live) unclaim(p netip.Prefix, rank uint8, name string) {
 	x.dirtyPrefixes[key] = struct{}{}
 }
 
-// claimants returns who claims a prefix. Most addresses are claimed only by one endpoint of another node.
-// For these there is no entry in claims, to save memory: the row of the ipcache says the same.
+// claimants returns the claimants of a prefix. Most addresses are claimed only by one endpoint of another node. For
+// these there is no entry in claims, to save memory: the row of the ipcache says the same.
 func (x *live) claimants(key Prefix) []claimant {
 	if all, known := x.claims[key]; known {
 		return all

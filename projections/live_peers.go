@@ -10,7 +10,7 @@ import (
 	"github.com/varve-net/varve/policy"
 )
 
-// livePeer is one number of the peers in a group: an identity with one set of named ports.
+// livePeer is one peer of a group: an identity with one set of named ports.
 type livePeer struct {
 	number uint64
 	ports  []fsm.NamedPort

@@ -24,8 +24,7 @@ type Map[K, V comparable] struct {
 	text    func(*Legend, *Row[K, V]) RowText
 	// byEndpoint says that the text of each key begins with the name of an endpoint.
 	byEndpoint bool
-	// get finds the row for a key that a user gives. Nil means that such a key is the text of
-	// a row.
+	// get finds the row for a key that a user gives. If get is nil, the key is compared with the text of each row.
 	get func(*Tables, string) (*Row[K, V], bool)
 	// Rows with short keys are in a second BPF map, a trie. They sort before the others.
 	// Empty means that there is no second map.

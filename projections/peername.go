@@ -20,8 +20,8 @@ func IdentityOf(peer uint64, addr netip.Addr) uint32 {
 	}
 }
 
-// PeerName returns the name of a peer that is no endpoint: a reserved identity, or a range
-// that rules name. With nil Tables, ranges have no name.
+// PeerName returns the name of a peer that is not an endpoint: a reserved identity, or a range that rules name. With
+// nil Tables, ranges have no name.
 func (t *Tables) PeerName(peer uint64) string {
 	if peer&abi.PeerCIDR != 0 {
 		if t != nil && t.Names[peer] != "" {

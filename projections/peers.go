@@ -87,7 +87,7 @@ type peer struct {
 type group struct {
 	labels policy.Labels
 	base   uint64
-	first  int // of peers[first:last]
+	first  int // the group's peers are peers[first:last]
 	last   int
 }
 

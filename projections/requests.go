@@ -13,7 +13,7 @@ type RequestKey struct{ Row uint64 }
 // RequestRules is the text of a policy.L7Rules.
 type RequestRules string
 
-// The table is for the proxy; it is in no BPF map.
+// requestRow is a row of a table for the proxy. No BPF map holds that table.
 type requestRow = Row[RequestKey, RequestRules]
 
 var requestCodec = codec[RequestKey, RequestRules]{
@@ -46,7 +46,7 @@ func (t *table) l7At(c *class, n node) *policy.L7Rules {
 		return nil
 	}
 	var enforced, audited []*policy.L7Rules
-	narrowest, plain := 0, 1<<16+1 // the fewest ports for which there is a rule with and without restrictions
+	narrowest, plain := 0, 1<<16+1 // width of the narrowest rule with restrictions, and without
 	for _, r := range t.rules {
 		if r.deny {
 			continue
@@ -83,8 +83,7 @@ func (t *table) l7At(c *class, n node) *policy.L7Rules {
 	return out
 }
 
-// covers returns how many ports p has, if rule r allows all of node n for peers of c with
-// it; else 0.
+// covers returns the number of ports in p, if p of rule r allows all of node n for peers of c. Otherwise it returns 0.
 func (t *table) covers(r *rule, p *policy.Port, c *class, n node) int {
 	if p.Name != "" || p.First == p.Last {
 		if n.bits == 16 && t.isPort(r, p, c, n) {

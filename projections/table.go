@@ -35,8 +35,8 @@ type codec[K, V comparable] struct {
 	less  func(a, b K) bool // the order of the keys' bytes
 }
 
-// All machines use the byte order of the ABI on a little-endian machine, so that digests
-// agree between architectures.
+// Keys and values are encoded as on a little-endian machine, on every architecture. So digests agree between
+// architectures.
 var (
 	le = binary.LittleEndian
 	be = binary.BigEndian

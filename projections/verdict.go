@@ -24,7 +24,7 @@ type Question struct {
 // Answer has the verdict and the reason for it.
 type Answer struct {
 	Verdict abi.Verdict // allow or deny, never none
-	// Default says that no row decided, but the default of the direction.
+	// Default says that no row matched, so the default of the direction decided.
 	Default bool
 	// Audited says that the policies would deny the connection, but audit mode allows it.
 	// Then Verdict is allow, and Default and Row say what would deny it.
@@ -65,9 +65,8 @@ func (t *Tables) WorldPeer(ipv6 bool) uint64 {
 	return abi.WorldPeer(ipv6)
 }
 
-// Verdict decides in the same way as the BPF programs for the first packet of a flow. One
-// exception is missing: an endpoint can always reach itself. The error is
-// ErrUnknownEndpoint if the endpoint is not on this node.
+// Verdict decides in the same way as the BPF programs for the first packet of a flow. There is one difference: the
+// programs always let an endpoint reach itself. The error is ErrUnknownEndpoint if the endpoint is not on this node.
 func (t *Tables) Verdict(q Question) (Answer, error) {
 	ep, ok := t.Endpoints.Get(EndpointKey{ID: q.Endpoint})
 	if !ok {

@@ -10,14 +10,14 @@ import (
 // Tags of entries of an access control list (linux/posix_acl.h).
 const (
 	aclOwner      = 0x01
-	aclGroup      = 0x04 // the file's
+	aclGroup      = 0x04 // the group of the file
 	aclNamedGroup = 0x08
 	aclMask       = 0x10
 	aclOther      = 0x20
 )
 
-// admit allows a socket's owner, its group if fileGroup is set, and a second group to connect, with an access
-// control list (acl(5)).
+// admit sets an access control list (acl(5)) on a socket. The list allows the owner and the group gid to connect. If
+// fileGroup is set, it also allows the socket's own group.
 func admit(path string, fileGroup bool, gid int) error {
 	const open, closed = 6, 0
 	group := uint16(closed)

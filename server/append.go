@@ -54,8 +54,8 @@ func (s *Server) append(ctx context.Context, e *eventpb.Event) (log.Result, erro
 	return results[0], outcomeError(e.Stream, results[0])
 }
 
-// outcomeError returns an error if an event was not applied. It returns nil if the event was applied now or
-// at an earlier attempt, or if only another event of its group has the error.
+// outcomeError returns an error if an event was not applied. It returns nil if the event was applied now or at an
+// earlier attempt. It also returns nil if only another event of the group has the error.
 func outcomeError(stream string, r log.Result) error {
 	switch r.Outcome {
 	case log.OutcomeConflict, log.OutcomeExpired:
@@ -70,7 +70,7 @@ func outcomeError(stream string, r log.Result) error {
 	}
 }
 
-// appendError gives errors of the log their code in the API.
+// appendError converts an error of the log to an API error with a code.
 func appendError(err error) error {
 	if asConnect(err) != nil {
 		return err

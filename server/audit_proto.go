@@ -108,7 +108,7 @@ func learnedProto(f verdict.LearnedAddress, standing string) *varvev1.LearnedAdd
 	}
 }
 
-// learnedProtos is learnedProto of several such addresses, each with its effect on a connection.
+// learnedProtos converts several learned addresses, each with its effect on a connection.
 func learnedProtos(learned []verdict.JudgedAddress) (out []*varvev1.LearnedAddress) {
 	for _, f := range learned {
 		out = append(out, learnedProto(f.LearnedAddress, string(f.Standing)))

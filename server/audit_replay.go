@@ -60,7 +60,7 @@ func (s auditService) supposition(req *varvev1.AuditReplayRequest) (audit.Suppos
 	return what, nil
 }
 
-// existed returns an error if the request wants to try without a policy that exists neither now nor at the
+// existed checks the policies that the request wants to delete. Each must exist now, or at the
 // beginning of the time range.
 func (s auditService) existed(ctx context.Context, what audit.Supposition, fromNS int64) error {
 	for i, ref := range what.Delete {

@@ -45,7 +45,7 @@ type peer struct {
 
 type peerKey struct{}
 
-// identify is an http.Server's ConnContext.
+// identify finds the client of a new connection, and stores it in the context. It is used as http.Server.ConnContext.
 func (a authenticator) identify(ctx context.Context, c net.Conn) context.Context {
 	if shown := certificateOf(c); shown != nil && a.holder != nil {
 		return context.WithValue(ctx, peerKey{}, &peer{certificate: shown})
@@ -68,7 +68,7 @@ type authenticator struct {
 	uid       uint32
 	group     string // members may call, "" for none
 	readers   string // members may use calls that change nothing, "" for none
-	restorers string // members who may call may also restore snapshots, "" for none
+	restorers string // members may also restore snapshots, if they may call; "" for none
 
 	holder func(*x509.Certificate) (Actor, error) // nil: no calls over TCP
 	worker bool                                   // this node refuses users' changes of the cluster; voters accept them

@@ -14,10 +14,9 @@ import (
 	"github.com/varve-net/varve/log"
 )
 
-// AwaitBackup waits until an operator confirms that the state directory is a restored backup, and returns who
-// did. Until then it answers every other call with the error why. revision is the log's last revision, and
-// known the newest one that the log had before. Of the Config it uses Listener, which it closes, the groups
-// and Logger.
+// AwaitBackup waits until an operator confirms that the state directory is a restored backup, and returns that operator.
+// Until then, every other call gets the error in why. revision is the log's last revision; known is the newest revision
+// that the log had before. AwaitBackup uses only Listener, Logger and the groups of c, and it closes Listener.
 func AwaitBackup(ctx context.Context, c Config, why error, revision, known log.Revision) (Actor, error) {
 	ctx, done := context.WithCancel(ctx)
 	defer done()

@@ -49,7 +49,7 @@ func (m *Membership) leader() (id string, self bool) {
 	return m.Peers.Leader(), false
 }
 
-// clusterService answers users.
+// clusterService answers users' calls about this cluster and its nodes.
 type clusterService struct{ *Server }
 
 var _ varvev1connect.ClusterServiceHandler = clusterService{}

@@ -127,7 +127,7 @@ func (s meshService) Describe(context.Context, *connect.Request[varvev1.Describe
 	return connect.NewResponse(s.describeCluster()), nil
 }
 
-// withRemedy adds what to do if two clusters use the same addresses.
+// withRemedy adds advice to the error that two clusters use the same addresses.
 func withRemedy(err error) error {
 	c := asConnect(err)
 	if c == nil || !strings.Contains(c.Message(), "overlaps") {
@@ -153,15 +153,15 @@ func meet(ctx context.Context, address string, token trust.Token, ask *varvev1.M
 	return r.Msg, token.CheckAuthority(r.Msg.GetFacts().GetAuthority())
 }
 
-// forPods are the networks for private use.
+// forPods are the private address ranges. A cluster that connects with a token may use only these.
 var forPods = []netip.Prefix{
 	netip.MustParsePrefix("10.0.0.0/8"), netip.MustParsePrefix("172.16.0.0/12"), netip.MustParsePrefix("192.168.0.0/16"), netip.MustParsePrefix("100.64.0.0/10"),
 	netip.MustParsePrefix("fc00::/7"),
 }
 
-// checkRanges checks the address ranges of a cluster that connects with a token, because no admin has looked
-// at them. Packets to these ranges will be sent to that cluster, so they must not contain addresses of
-// others.
+// checkRanges checks the address ranges of a cluster that connects with a token, because no admin has looked at them.
+// Packets to these ranges will be sent to that cluster, so they must not contain public addresses, or the address of
+// this cluster's API server.
 func checkRanges(view fsm.View, ranges []string) error {
 	const remedy = "if these ranges are correct, connect both clusters by files: see `varve clustermesh describe --help`"
 	refuse := func(format string, args ...any) error {

@@ -31,7 +31,7 @@ type exportService struct{ *Server }
 
 var _ varvev1connect.ExportServiceHandler = exportService{}
 
-// caller identifies the other cluster in the context of its calls.
+// caller is a connection from another cluster, with its certificates. It is stored in the context of each call.
 type caller struct {
 	net.Conn
 	shown []*x509.Certificate
@@ -39,7 +39,7 @@ type caller struct {
 
 type callerKey struct{}
 
-// unread is how long an ended stream waits until the follower has read the remaining data.
+// unread is how long a follower has to read the remaining data after its stream has ended.
 const unread = 5 * time.Second
 
 // connectionsEach is how many connections a cluster may have to this node if other clusters need some, too.
@@ -47,8 +47,8 @@ const unread = 5 * time.Second
 // connections.
 const connectionsEach = 8
 
-// ServeClusters answers nodes of other clusters, until ctx ends. The connections come from package port, with
-// its protocol Mesh.
+// ServeClusters answers nodes of other clusters, until ctx ends. l must accept the TLS connections that have
+// negotiated the protocol port.Mesh.
 func (s *Server) ServeClusters(ctx context.Context, l net.Listener) error {
 	mux := http.NewServeMux()
 	mux.Handle(varvev1connect.NewExportServiceHandler(exportService{s}, connect.WithReadMaxBytes(maxJoinBytes), connect.WithInterceptors(stopping{})))
@@ -216,8 +216,8 @@ func (f *followers) begin(ctx context.Context, cluster string) (_ context.Contex
 	}
 }
 
-// isOtherPast returns whether the caller knows another past of this log. If this node's log is not long
-// enough to compare, it returns an error.
+// isOtherPast returns whether the follower has seen another history of this log: a revision that does not exist, or
+// another chain value. It returns an error if this node is not the leader and its log is too short to compare.
 func (s exportService) isOtherPast(ctx context.Context, known *varvev1.FollowClusterRequest) (bool, error) {
 	if known.Revision == 0 {
 		return false, nil

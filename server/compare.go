@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	// comparePatience is how long the comparison with one node may take.
+	// comparePatience is the timeout for the comparison with one node.
 	comparePatience = 30 * time.Second
 	// compareAtOnce is how many nodes are compared at the same time.
 	compareAtOnce = 8
@@ -84,7 +84,7 @@ func (s clusterService) compare(ctx context.Context, n *fsm.Node, c *varvev1.Com
 	return err
 }
 
-// since finds the first revision at which a node differs. It must differ at the revision last.
+// since finds the first revision at which node n differs from this node. The two must differ at the revision last.
 func (s clusterService) since(ctx context.Context, n *fsm.Node, first, last uint64, tables bool) (uint64, error) {
 	var failed error
 	i := sort.Search(int(last-first), func(i int) bool {

@@ -104,7 +104,7 @@ func endpointSpec(req *varvev1.AddEndpointRequest) (endpoint.Spec, error) {
 	return spec, nil
 }
 
-// endpointError gives errors of package endpoint their code in the API.
+// endpointError converts an error of package endpoint to an API error with a code.
 func endpointError(err error) error {
 	if asConnect(err) != nil {
 		return err

@@ -20,12 +20,12 @@ const (
 	reachTimeout = 3 * time.Second
 	// forceTimeout is how long a reachable node may take until a revision is in force.
 	forceTimeout = 30 * time.Second
-	// strangerPause is the pause before this node asks again at a node that does not know it yet.
+	// strangerPause is the pause before a retry, if the other node does not know this node yet.
 	strangerPause = 50 * time.Millisecond
 )
 
-// inForceEverywhere waits until a revision is in force on all reachable nodes. It returns on how many nodes
-// it is in force, and the other nodes.
+// inForceEverywhere waits until a revision is in force on all reachable nodes. It returns the number of nodes that
+// enforce it, and a list of those that do not.
 func (s *Server) inForceEverywhere(ctx context.Context, revision log.Revision) (nodes uint32, behind []*varvev1.NodeBehind) {
 	nodes = 1
 	askOthers(ctx, s, func(ctx context.Context, o OtherNode) (struct{}, error) {

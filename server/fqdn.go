@@ -45,8 +45,7 @@ func (s *Server) handleFQDN(mux *http.ServeMux, opts ...connect.HandlerOption) {
 	mux.Handle("/"+varvev1connect.HTTPServiceName+"/", passOn(s.DNSSocket, s.Logger))
 }
 
-// passOn forwards calls unchanged to the server on another unix socket. Whoever may call this server may also
-// call that one.
+// passOn forwards calls unchanged to the server on another unix socket. Every client of this server may make these calls.
 func passOn(socket string, logger *slog.Logger) http.Handler {
 	if socket == "" {
 		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -57,7 +56,7 @@ func passOn(socket string, logger *slog.Logger) http.Handler {
 	return &httputil.ReverseProxy{
 		Rewrite:       func(r *httputil.ProxyRequest) { r.SetURL(&url.URL{Scheme: "http", Host: passedOn}) },
 		Transport:     proxyTransport(socket),
-		FlushInterval: -1, // streams
+		FlushInterval: -1, // flush at once, because of streams
 		ErrorLog:      slog.NewLogLogger(logger.Handler(), slog.LevelDebug),
 		ErrorHandler: func(w http.ResponseWriter, r *http.Request, err error) {
 			if errors.Is(err, context.Canceled) {

@@ -54,8 +54,8 @@ func (s joinService) Join(ctx context.Context, req *connect.Request[varvev1.Join
 	return connect.NewResponse(out), nil
 }
 
-// ServeJoins answers machines that want to join, until ctx ends. The connections come from package port, with
-// its protocol Join.
+// ServeJoins answers machines that want to join, and clusters that want to connect, until ctx ends. l must accept the
+// TLS connections that have negotiated the protocol port.Join.
 func (s *Server) ServeJoins(ctx context.Context, l net.Listener) error {
 	mux := http.NewServeMux()
 	mux.Handle(varvev1connect.NewJoinServiceHandler(joinService{s}, connect.WithReadMaxBytes(maxJoinBytes)))

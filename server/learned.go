@@ -58,8 +58,8 @@ func nameVerdict(a *verdict.Answer, nowNS int64) *varvev1.NameVerdict {
 	return out
 }
 
-// learned returns the DNS answers with which an endpoint learned the destination of its packet, if only a DNS
-// name could allow the packet.
+// learned returns the DNS answers from which an endpoint learned the destination of its packet. byName is true if
+// only a rule for DNS names could allow the packet; otherwise there are no answers.
 func (s *Server) learned(ctx context.Context, e *explain.Event) (learned []*varvev1.LearnedAddress, byName bool) {
 	decided := e.Type == abi.EventNewFlow || e.Reason == abi.PolicyDefaultDeny
 	if e.Drift != nil || e.Overuse != nil || e.Request != nil || e.Direction != abi.Egress || !decided || e.Subject == nil || e.Tables == nil || !e.Dst.IsValid() || e.Dest.Endpoint != nil {

@@ -73,8 +73,8 @@ func (s *Server) noFlows() error {
 	return connect.NewError(connect.CodeFailedPrecondition, errors.New(why))
 }
 
-// flowSpan is the time of the flow record that a request is about. It ends at end if until is
-// empty; 0: now.
+// flowSpan returns the time range of the flow record that a request asks for. If until is empty, the range ends at
+// end, or now if end is 0.
 func (s *Server) flowSpan(since, until string, end int64) (from, to int64, err error) {
 	if s.Flows == nil {
 		return 0, 0, s.noFlows()
@@ -89,7 +89,7 @@ func (s *Server) flowSpan(since, until string, end int64) (from, to int64, err e
 	return from, to, err
 }
 
-// flowTime returns the time that a field names.
+// flowTime parses the time in a field of a request. If the field is not set, it returns empty.
 func flowTime(field, text string, now time.Time, empty int64) (int64, error) {
 	if text == "" {
 		return empty, nil

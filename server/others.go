@@ -10,17 +10,18 @@ import (
 	"github.com/varve-net/varve/log/eventpb"
 )
 
-// otherNodeTimeout is how long an answer waits for other nodes: whoever is silent is named in it.
+// otherNodeTimeout is the timeout for calls to other nodes. The response lists the nodes that did not answer.
 const otherNodeTimeout = 3 * time.Second
 
-// OtherNode is a node that can be asked for what it has seen.
+// OtherNode is another node of the cluster, with a client for its API.
 type OtherNode struct {
 	Name string
 	HTTP connect.HTTPClient
 	URL  string // of its API
 }
 
-// others are the nodes to ask for a call: none if another node calls, which asks them itself.
+// others returns the nodes to which a call is forwarded. It returns none if the caller is a node, because that node
+// asks all others itself.
 func (s *Server) others(ctx context.Context) []OtherNode {
 	if s.OtherNodes == nil || ActorFrom(ctx).Role == eventpb.Role_ROLE_NODE {
 		return nil

@@ -28,8 +28,8 @@ func (s agentService) OpenPage(ctx context.Context, req *connect.Request[varvev1
 	return connect.NewResponse(&varvev1.OpenPageResponse{Url: s.Page(s.as(p), req.Msg.AllowChanges)}), nil
 }
 
-// as answers requests with the rights of a peer. If the peer has a certificate, it is looked up in the log at
-// each request.
+// as returns a handler that serves requests with the rights of p. If p has a certificate, the handler looks it up in
+// the log at each request.
 func (s *Server) as(p *peer) http.Handler {
 	h := logPanics(s.auth.authenticate(s.handler), s.Logger)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

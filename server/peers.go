@@ -21,7 +21,7 @@ import (
 	"github.com/varve-net/varve/log/eventpb"
 )
 
-// peersService answers other nodes.
+// peersService answers calls from other nodes of this cluster.
 type peersService struct{ *Server }
 
 var _ varvev1connect.PeerServiceHandler = peersService{}
@@ -180,9 +180,9 @@ func (s peersService) hasOtherEvents(ctx context.Context, r *member.Report) bool
 	return err == nil && chain != r.Chain
 }
 
-// samePast compares the log and state of another node with this one. Raft compares only the numbers of
-// entries, so it would not notice changed files. Nodes that do not vote compare the chain with each record, so
-// only their state remains.
+// samePast compares the log and state of another node with this one. Raft compares only the numbers of entries, so it
+// would not notice changed files. For a node that does not vote, only the state is compared, because such a node
+// checks the chain itself at each record.
 func (s peersService) samePast(ctx context.Context, r *member.Report) error {
 	if r.Chain.IsZero() {
 		return nil
@@ -197,7 +197,7 @@ func (s peersService) samePast(ctx context.Context, r *member.Report) error {
 	if now := s.Log.View(); now.Revision() == r.Revision && now.Digest() != r.Digest {
 		return fmt.Errorf("its state differs from that of node %s: at revision %d its digest is %.8s, there it is %.8s; %s", s.Node, r.Revision, r.Digest, now.Digest(), remedy)
 	}
-	return nil // or they cannot be compared, because this node no longer has the record, or does not have it yet
+	return nil // equal, or not comparable: this node has deleted the record, or does not have it yet
 }
 
 const (

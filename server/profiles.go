@@ -7,8 +7,8 @@ import (
 
 const profiles = "/debug/pprof/"
 
-// handleProfiles serves Go's profiles on the unix socket, to those who may restore snapshots. The command line is left
-// out, because it may have a token.
+// handleProfiles serves Go's profiles on the unix socket, to callers who may restore snapshots. It does not serve the
+// command line, which may contain a token.
 func handleProfiles(mux *http.ServeMux) {
 	for path, serve := range map[string]http.HandlerFunc{profiles: pprof.Index, profiles + "profile": pprof.Profile} {
 		mux.HandleFunc(path, func(w http.ResponseWriter, r *http.Request) {

@@ -85,11 +85,10 @@ type Config struct {
 	Authority *trust.Authority
 	// Voters returns the addresses of the voters; nil if nobody can make calls over TCP.
 	Voters func() []string
-	// Worker tells that this node never votes, and may append only facts about itself. Users' changes must go
-	// to a voter.
+	// Worker says that this node never votes, and may append only facts about itself. Users' changes must go to a voter.
 	Worker bool
-	// Archive tells that the server answers from an archive: the log does not change, there is no kernel, and
-	// "now" means the newest revision.
+	// Archive says that the server answers from an archive: the log does not change, there is no kernel, and "now"
+	// means the newest revision.
 	Archive bool
 	Flows   *flows.Store       // nil: flows are not recorded
 	Drift   func() DriftReport // nil: the kernel is not checked for changes

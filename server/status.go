@@ -165,7 +165,7 @@ func (s agentService) checkClock(context.Context) (string, error) {
 	return "not behind the log's time", nil
 }
 
-// checkProjection waits a moment until a view is in force.
+// checkProjection returns the health check that fails if the view is not in force within checkTimeout.
 func (s agentService) checkProjection(view fsm.View, tables *projections.Tables) func(context.Context) (string, error) {
 	return func(ctx context.Context) (string, error) {
 		if err := s.Projector.Err(); err != nil {
@@ -183,8 +183,8 @@ func (s agentService) checkProjection(view fsm.View, tables *projections.Tables)
 	}
 }
 
-// A map that is fuller than pressure is a problem. The next change may not fit, since during a change the map
-// has the old and the new rows.
+// pressure is how full a map may be before its health check fails. In a fuller map the next change may not fit, since
+// during a change the map has the old and the new rows.
 const pressure = 0.9
 
 // checkMaps reports maps that are nearly full.
@@ -219,7 +219,7 @@ func (s agentService) checkMaps(tables *projections.Tables) func(context.Context
 	}
 }
 
-// checkShares names the endpoints that have used up a share. It does not fail, since that affects no others.
+// checkShares lists the endpoints that have used up a share. It does not fail, since other endpoints are not affected.
 func (s agentService) checkShares(context.Context) (string, error) {
 	var all []string
 	for _, o := range s.Overuses() {

@@ -9,8 +9,8 @@ import (
 	"github.com/varve-net/varve/api"
 )
 
-// errStopping is the error for open calls when the server stops. An append without another answer may or may
-// not have been recorded.
+// errStopping is the error for open calls when the server stops. An append that gets this error may or
+// may not have been recorded.
 var errStopping = connect.NewError(connect.CodeUnavailable, errors.New(api.Stopping))
 
 // stopping replaces the error of calls whose context has ended with the reason: the server stops, or the

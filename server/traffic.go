@@ -89,7 +89,7 @@ func (s trafficService) Timeline(ctx context.Context, req *connect.Request[varve
 const (
 	// causeTime is the longest time between a change and the first drop that it causes.
 	causeTime = 2 * time.Minute
-	// maxCauses is for how many failures before the timeline the cause is searched.
+	// maxCauses limits the number of failures before the timeline for which addCauses searches a cause.
 	maxCauses = 8
 )
 
@@ -117,7 +117,7 @@ func (s trafficService) addCauses(ctx context.Context, out *varvev1.TimelineResp
 	return nil
 }
 
-// policyChanges returns the events that changed policies in a time.
+// policyChanges returns the events that changed policies in a time range.
 func (s trafficService) policyChanges(ctx context.Context, fromNS, toNS int64) ([]*varvev1.AuditEvent, error) {
 	last, err := s.revisionAt(ctx, toNS)
 	if err != nil {
@@ -184,10 +184,10 @@ func (s trafficService) Map(ctx context.Context, req *connect.Request[varvev1.Tr
 	return connect.NewResponse(out), nil
 }
 
-// span is the time before a moment, with the names of addresses at that time.
+// span is a time range that ends at the requested moment, with the names that addresses had in it.
 type span struct {
 	fromNS, toNS int64
-	view         fsm.View // state at the end of the time
+	view         fsm.View // state at toNS
 	names        *traffic.Names
 }
 
@@ -211,8 +211,8 @@ func (s trafficService) span(ctx context.Context, at string, seconds uint32) (*s
 	out := &span{view: c.view, toNS: toNS}
 	out.fromNS = out.toNS - int64(cmp.Or(seconds, defaultSeconds))*int64(time.Second)
 	views := []fsm.View{out.view}
-	// An address may have been open because of a DNS name that the pod does not know any more. So names from
-	// the beginning of the time are also needed.
+	// An address may have been open because of a DNS name that the pod does not know any more. So names from the
+	// beginning of the time range are also needed.
 	if first, err := s.revisionAt(ctx, out.fromNS); err == nil {
 		if earlier, err := s.Past.View(ctx, first); err == nil {
 			views = append(views, earlier)

@@ -45,7 +45,7 @@ func addTimeline(to, more *varvev1.TimelineResponse) {
 	}
 }
 
-// sheet collects the data of a map. It has each workload and each connection once.
+// sheet collects the data of a traffic map. It has each workload and each connection once.
 type sheet struct {
 	out     *varvev1.TrafficMapResponse
 	parties map[string]uint32
@@ -94,8 +94,8 @@ func (s *sheet) addLine(l *varvev1.TrafficLine) {
 	have.Allowed += l.Allowed
 	have.Refused += l.Refused
 	have.Audited += l.Audited
-	// Prefer the node on which the connection had worked before. If both or neither have that, take the
-	// earlier first drop.
+	// Prefer the node on which the connection had worked before. If it had worked on both or on neither, prefer the
+	// node with the earlier first drop.
 	worked, has := l.WorkedUntilUnixNs != 0, have.WorkedUntilUnixNs != 0
 	if l.Refused > 0 && (have.Reason == "" || worked && !has || worked == has && l.RefusedSinceUnixNs < have.RefusedSinceUnixNs) {
 		have.Reason, have.RefusedBy = l.Reason, l.RefusedBy

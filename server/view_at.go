@@ -45,7 +45,7 @@ func (s *Server) viewAt(ctx context.Context, at string) (*viewAt, error) {
 	return &viewAt{s: s, view: view, at: &varvev1.Moment{Revision: uint64(moment.Revision), TimeUnixNs: moment.TimeNS}, askedNS: moment.AskedNS}, nil
 }
 
-// moment is the revision and the time that a field of a request names.
+// moment resolves a field of a request to a revision and a time.
 func (s *Server) moment(ctx context.Context, field, text string) (past.Moment, error) {
 	m, err := s.Past.Resolve(ctx, text)
 	if err != nil {

@@ -12,9 +12,9 @@ import (
 	"github.com/varve-net/varve/past"
 )
 
-// vouched returns the state in a snapshot file, and what proves that this log once had that
-// state: the log itself, if it still has that revision, or else the signature of a node. A
-// file without either is accepted only if unverified is set.
+// vouched returns the state in a snapshot file, and the proof that this log once had that state. The
+// proof is the log itself, if it still has that revision, or else the signature of a node. A file
+// without a proof is accepted only if unverified is set.
 func (s snapshotService) vouched(ctx context.Context, source *past.Source, unverified bool) (fsm.View, string, error) {
 	v := source.State.View()
 	head, _ := s.Log.Head()

@@ -46,9 +46,8 @@ type Manifests struct {
 // endpoints that match a service's selector are its backends, and the service gets missing
 // addresses and ports from the pools.
 //
-// source is the name of the input in errors. Parse returns everything or nothing. The
-// errors are joined; each names line and field.
-// names the line and the field.
+// source is the name of the input in errors. Parse returns everything or nothing. The errors are joined; each names
+// the line and the field.
 func Parse(source string, data []byte) (Manifests, error) {
 	if len(data) > maxInput {
 		return Manifests{}, fmt.Errorf("%s: %d bytes, at most %d are allowed; split the input", source, len(data), maxInput)

@@ -28,7 +28,7 @@ func standalone(s *Service) (*eventpb.ServiceSet, error) {
 	if len(families) == 0 {
 		families = []string{"IPv4"}
 		if len(set.ClusterIps) > 0 {
-			families = nil // what is given is all
+			families = nil // add no family to those of the given addresses
 		}
 		switch s.Spec.IPFamilyPolicy {
 		case "", "SingleStack":

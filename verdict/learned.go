@@ -94,9 +94,8 @@ func Join(learned, more []LearnedAddress) []LearnedAddress {
 	return out
 }
 
-// Admit returns the classes of a policy table by which learned addresses open a connection
-// at a time. All of them must be for the same address. The result is for
-// projections.Question.Learned.
+// Admit returns the classes of a policy table that the learned addresses have at the time nowNS. All items of learned
+// must have the same address. The result is for projections.Question.Learned.
 func Admit(t *projections.Tables, table uint64, learned []LearnedAddress, nowNS int64) []uint64 {
 	var classes []uint64
 	for _, f := range learned {

@@ -19,8 +19,8 @@ type Near struct {
 	Missing []policy.Miss
 }
 
-// Nearest finds this rule among the specs that isolate a subject; false if they have no
-// rule for the direction.
+// Nearest finds the rule that comes closest to allowing a connection, among the specs that isolate a subject; false
+// if they have no rule for the direction.
 func Nearest(view fsm.View, isolated []Isolation, d policy.Direction, other Party, protocol uint8, port uint16) (best Near, ok bool) {
 	section := policy.SectionEgress
 	if d == policy.Ingress {

@@ -141,8 +141,8 @@ func Projected(view fsm.View) TablesOf {
 	}
 }
 
-// Ask answers a question at a View. The tables must belong to the same View. The error is
-// ErrFamily, ErrParty, or one of tables.
+// Ask answers a question at a View. The tables must belong to the same View. The error is ErrFamily,
+// ErrParty, or an error from tables.
 func Ask(view fsm.View, tables TablesOf, q Question) (*Answer, error) {
 	if q.From.Name != "" {
 		return nil, fmt.Errorf("from %s: %w; a connection cannot come from a DNS name; give an address", q.From, ErrParty)
@@ -286,7 +286,7 @@ func (s *Side) byName(view fsm.View, t *projections.Tables, asked projections.Qu
 	return t.Verdict(asked)
 }
 
-// hostOf returns the node that a party is, if its policies apply to connections with other.
+// hostOf returns the node whose address p has, if the node's policies apply to connections with other; otherwise nil.
 // They do not apply between a node and its own containers.
 func hostOf(view fsm.View, p, other Party) *fsm.Endpoint {
 	if !p.Addr.IsValid() {

@@ -450,7 +450,7 @@ type HeldValue struct {
 // Clock is the only element of the map clock.
 type Clock struct {
 	MonotonicSeconds uint32
-	Jiffy            uint32 // the time at which they were read
+	Jiffy            uint32 // the jiffy in which MonotonicSeconds was read
 }
 
 // Device contains the MAC address of an interface of the node, by interface number. With

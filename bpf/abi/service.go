@@ -179,8 +179,8 @@ const (
 const (
 	// OpenedAtOnce is how many connections to other hosts a container may open at once.
 	OpenedAtOnce = 16384
-	// OpenedPart is the part of all tracked connections that a container may open per second
-	// in the long run: 2,048 of 262,144. The kernel keeps a connection for two minutes after
+	// OpenedPart limits how fast a container may open connections in the long run. Each second, it may open
+	// 1/OpenedPart of all tracked connections: 2,048 of 262,144. The kernel keeps a connection for two minutes after
 	// its end, so a faster container could fill the table alone.
 	OpenedPart = 128
 )

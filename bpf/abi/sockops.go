@@ -1,7 +1,7 @@
 package abi
 
-// AcceleratedIfindex is a bit in the second key of an accelerated container. That key
-// contains its interface number, the first one the cookie of its network namespace.
+// AcceleratedIfindex marks a key that contains an interface number. An accelerated container has two keys: the cookie
+// of its network namespace, and its interface number with this bit.
 const AcceleratedIfindex uint64 = 1 << 63
 
 // AcceleratedAlways is a flag of Accelerated: all sockets of the container are accelerated,

@@ -11,8 +11,8 @@ import (
 // Clock compares this node's clock with the cluster's time, which is the median of the voters' clocks.
 type Clock struct{ last atomic.Pointer[reading] }
 
-// reading is the time of another clock when this node heard of it. heard also has the monotonic clock, which
-// nobody can set. So it shows at once if this node's clock is set later.
+// reading is the time of another clock, and the local time at which this node received it. heard includes the monotonic
+// clock, which nobody can set. So a later jump of this node's wall clock is noticed at once.
 type reading struct{ time, heard time.Time }
 
 // ahead returns how far this node's clock is ahead of the other one.

@@ -195,7 +195,7 @@ func (c *Council) sit(ctx context.Context) error {
 		case r.Revision+mayLag < view.Revision() || r.First > c.Log.First():
 			waiting = append(waiting, id)
 		case time.Since(c.Log.Reached(id)) > reportEvery || !r.stores():
-			waiting = append(waiting, id) // it would count for the quorum without adding to it
+			waiting = append(waiting, id) // it would raise the quorum, but could not store entries
 		default:
 			ready = append(ready, id)
 		}
@@ -261,14 +261,14 @@ func (c *Council) choose(view fsm.View, members map[string]raftlog.Member) map[s
 	return c.chosen
 }
 
-// drained returns whether Kubernetes gives a node no more pods, because somebody has drained it.
+// drained returns whether Kubernetes has marked a node as unschedulable, for example to drain it.
 func drained(n *fsm.Node) bool {
 	_, yes := n.OrchestratorLabels["node.kubernetes.io/unschedulable"]
 	return yes
 }
 
-// AwaitSilence waits until a node has been silent for nameFreeAfter. It returns false as soon as the node
-// reports. If it takes too long, the error is ErrAskAgain.
+// AwaitSilence waits until a node has been silent for nameFreeAfter. It returns false as soon as the node reports. The
+// error is ErrAskAgain after silentAfter, or if this node is not the leader.
 func (c *Council) AwaitSilence(ctx context.Context, id string) (bool, error) {
 	if id == c.Self {
 		return false, nil

@@ -47,9 +47,9 @@ func electorate(wanted int, all []candidate) map[string]bool {
 		all = slices.DeleteFunc(all, func(c candidate) bool { return c.id == best.id })
 	}
 	if slices.ContainsFunc(voters, func(c candidate) bool { return !c.heard }) {
-		all = nil // move no vote while a voter is missing, since the living ones would give way
+		all = nil // move no vote while a voter is silent: a live voter could lose its vote
 	}
-	// The first nodes may all be in one zone. Those that were chosen last give way first.
+	// The first nodes may all be in one zone. Move votes to other zones, beginning with the voter that was chosen last.
 	chosen := map[string]bool{}
 	for _, v := range slices.Backward(voters) {
 		others := slices.DeleteFunc(slices.Clone(all), func(c candidate) bool {

@@ -173,8 +173,8 @@ func (p *Peers) Newest(ctx context.Context) (head log.Revision, err error) {
 	return head, err
 }
 
-// likeFirst changes the results of repeated events to those of the first attempt. Events of nodes and those
-// with a request id are not changed, because their senders handle repeats themselves.
+// likeFirst changes the results of repeated events to those of the first attempt. It does so only for events with a
+// session. The senders of other events handle repeats themselves.
 func likeFirst(events [][]byte, results []log.Result) error {
 	for i := range results {
 		r := &results[i]

@@ -80,8 +80,8 @@ func (g *Gate) Token(line string) (*fsm.Credential, error) {
 	return c, nil
 }
 
-// NodeToken replaces Token if an orchestrator says which machine has a name. Its answer is current, so it
-// overrides older records of this name in the log.
+// NodeToken is Token for a machine with an orchestrator's token. The orchestrator says which node the machine is. Its
+// answer is current, so it overrides older records of this name in the log.
 func (g *Gate) NodeToken(ctx context.Context, line, node string) (*fsm.Credential, error) {
 	if g.Review == nil {
 		return nil, errNoEntry

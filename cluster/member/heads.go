@@ -43,11 +43,11 @@ type Heads struct {
 	Logger  *slog.Logger
 
 	mu      sync.Mutex
-	sent    time.Time                // when this node's own was last sent
+	sent    time.Time                // when this node's own head was last sent
 	written time.Time                // when a head was last written to Kept
 	newest  map[string]*witness.Head // by node
 	early   []*witness.Head          // heads of revisions that this node does not have yet
-	found   atomic.Pointer[error]    // mu may be locked for as long as the disk hangs
+	found   atomic.Pointer[error]    // not guarded by mu, which stays locked while the disk hangs
 }
 
 // Err returns an error that names a node which has signed a different past, or nil.

@@ -98,7 +98,7 @@ const reachPatience = 5 * time.Second
 func reaches(ctx context.Context, address string, token trust.Token, a Application) error {
 	answer, err := ask(ctx, address, token, a, true)
 	if err != nil || len(answer.Certificate) > 0 || len(answer.Peers) == 0 {
-		return err // a node with an older version has admitted this machine
+		return err // with a certificate, an older version has already admitted this machine
 	}
 	ctx, cancel := context.WithTimeout(ctx, reachPatience)
 	defer cancel()
@@ -164,7 +164,7 @@ func (j *Joined) Settle(stateDir string) error {
 	return cluster.Write(stateDir, j.Identity)
 }
 
-// unreachable adds to a connection error what to check.
+// unreachable adds advice for the user to a connection error.
 func unreachable(address string, err error) error {
 	timeout, ok := errors.AsType[net.Error](err)
 	switch {

@@ -61,7 +61,7 @@ type Peers struct {
 // silence is how long a connection may be silent before it is checked with a ping.
 const silence = 500 * time.Millisecond
 
-// File is the name of the file in a state directory.
+// File is the name of the file with the voters' addresses, in a state directory.
 const File = "voters.json"
 
 // OpenPeers reads the list of voters in a state directory. self is the id of this node.
@@ -391,9 +391,8 @@ func (p *Peers) candidates() (ids []string) {
 	return ids
 }
 
-// learnLeader stores the leader that a node has named. If a node names none or does not answer, only the
-// belief that this node itself is the leader is dropped, because another node may have just named the new
-// leader.
+// learnLeader stores the leader that the node from has named. If that node names none or does not answer, learnLeader
+// forgets the known leader only if it is that node. Another node may have just named the new leader.
 func (p *Peers) learnLeader(from, leader string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -411,7 +410,7 @@ func NotLeader(leader string) error {
 	return err
 }
 
-// detail returns the additional message of an error from another node.
+// detail returns the error detail of type T in an error from another node.
 func detail[T proto.Message](err error) (found T, ok bool) {
 	c, is := errors.AsType[*connect.Error](err)
 	if !is {

@@ -135,8 +135,9 @@ func (rs *Readers) findOlder() *[]reader {
 	return &older
 }
 
-// leastVocabulary is for a node of which nothing is known. Such a node must read what the log already has
-// about nodes. So these fields stay in a node's description; without them it would lose its tunnel.
+// leastVocabulary returns the vocabulary to assume for a node of which nothing is known. It is the first vocabulary,
+// plus the fields of NodeJoined that the log already uses: every node must be able to read these. Without them, a
+// node's description would lose its tunnel addresses.
 func leastVocabulary(view fsm.View) log.Vocabulary {
 	v := maps.Clone(log.FirstVocabulary())
 	joined := (&eventpb.NodeJoined{}).ProtoReflect().Descriptor()
@@ -156,8 +157,8 @@ func leastVocabulary(view fsm.View) log.Vocabulary {
 // maxVocabularies is how many vocabularies the leader stores.
 const maxVocabularies = 64
 
-// Learn stores a Vocabulary that a node has sent. It returns whether the leader has to ask for the text of
-// the named one.
+// Learn stores a Vocabulary that a node has sent as text. It returns true if the vocabulary with this id is still
+// unknown, so that the leader has to ask for its text.
 func (rs *Readers) Learn(id, text string) (want bool) {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()

@@ -17,8 +17,8 @@ import (
 	"github.com/varve-net/varve/log/raftlog"
 )
 
-// Survivor is a stopped node of a cluster that has lost most of its voters for good. It can continue alone,
-// and let others join.
+// Survivor is a stopped node of a cluster that has lost most of its voters permanently. It can continue alone, and let
+// others join.
 type Survivor struct {
 	cluster.Identity
 	StateDir string

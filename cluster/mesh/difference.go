@@ -44,7 +44,7 @@ func (m *mirror) difference(v fsm.View, cluster string, t touched) []*eventpb.Cl
 		}
 	}
 	now := d.add()
-	identities, labels := map[string]int{}, 0 // bytes of them
+	identities, labels := map[string]int{}, 0 // labels counts the bytes of the labels in now
 	for _, ref := range sorted(t.endpoints, compareEndpoints) {
 		e := m.endpoints[ref]
 		if e == nil || d.hasEndpoint(ref, e) {

@@ -71,8 +71,8 @@ func Whole(v fsm.View, to *fsm.Cluster) []*eventpb.ClusterChanged {
 	return x.pieces
 }
 
-// Since returns what changed between two Views, for a cluster that knows the first. Nothing comes back if
-// no change concerns that cluster. ok is false if the changes are no longer known: then send the Whole.
+// Since returns what changed between two Views, for a cluster that knows the first. It returns no pieces if no change
+// concerns that cluster. ok is false if the changes are no longer known: then send the Whole.
 func Since(was, is fsm.View, to *fsm.Cluster) (pieces []*eventpb.ClusterChanged, ok bool) {
 	changes, ok := is.ChangesSince(was)
 	if !ok {
@@ -153,7 +153,7 @@ func isEmpty(c *eventpb.ClusterChanged) bool {
 	return len(c.Nodes)+len(c.NodesRemoved)+len(c.Endpoints)+len(c.EndpointsRemoved)+len(c.Backends)+len(c.BackendsRemoved)+len(c.Exports)+len(c.ExportsRemoved) == 0
 }
 
-// sameNode returns whether nothing has changed in a node that other clusters know.
+// sameNode returns whether a node is unchanged in the fields that other clusters get.
 func sameNode(was, is fsm.View, name string) bool {
 	a, knownA := was.Node(name)
 	b, knownB := is.Node(name)

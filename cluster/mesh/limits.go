@@ -22,8 +22,8 @@ func roomForExports(s fsm.Settings) int {
 	return min(free(s.ServiceIPv4), free(s.ServiceIPv6))
 }
 
-// admit returns an error if the room for other clusters is used up, and this cluster has more than an equal
-// part.
+// admit returns an error if all other clusters together would exceed their room, and the cluster of l has more than an
+// equal share of it.
 func (m *Mesh) admit(l *link, w Weight) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -55,7 +55,7 @@ func (m *Mesh) admit(l *link, w Weight) error {
 
 // pace slows down a cluster that changes too much.
 type pace struct {
-	used float64 // of burst
+	used float64 // how much of burst is used up
 	at   time.Time
 }
 

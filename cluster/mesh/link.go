@@ -204,7 +204,7 @@ func (l *link) dial(ctx context.Context) (*tls.Conn, error) {
 		var more <-chan time.Time
 		if next < len(addresses) {
 			more = time.After(dialNext)
-			if next == len(errs) { // no call is open
+			if next == len(errs) { // no dial is in progress
 				more = time.After(0)
 			}
 		}
@@ -335,7 +335,7 @@ func (f *follower) hear(ctx context.Context, m *varvev1.FollowClusterResponse) e
 		}
 		identities = now
 	}
-	if x.Silent && !f.isStale() { // it may have fallen silent again while its news were taken over
+	if x.Silent && !f.isStale() { // it may have become silent again while its changes were appended
 		f.check(ctx, false)
 	}
 	if refused := []string(nil); whole || !isEmpty(m.Changed) {

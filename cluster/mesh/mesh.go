@@ -48,8 +48,8 @@ const (
 	// and as one more for each saidBytes. A message that repeats everything counts as saidAll objects, and as
 	// one more for each saidEach objects in it.
 	saidBytes, saidAll, saidEach = 4096, 1000, 10
-	// newLabels is as how many objects a new identity counts, because all nodes keep it for a while after its
-	// last workload.
+	// newLabels is the cost of a new identity, in objects. All nodes keep an identity for a while after its last
+	// workload.
 	newLabels = 20
 	// maxErrorText limits the length of stored errors, because another cluster may have written them.
 	maxErrorText = 500

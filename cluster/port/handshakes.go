@@ -23,13 +23,13 @@ type handshakes struct {
 }
 
 type budget struct {
-	used float64 // of handshakesAtOnce
+	used float64 // how much of handshakesAtOnce is used up
 	at   time.Time
 	over bool // the limit was exceeded, and not all of the allowance has returned since
 }
 
-// allow counts another handshake, and returns whether it may begin. If not, begins says whether the network
-// was allowed until now.
+// allow counts another handshake, and returns whether it may begin. begins is true for the first refusal since the
+// network had its whole allowance.
 func (h *handshakes) allow(from netip.Prefix, now time.Time) (ok, begins bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -20,8 +20,8 @@ const (
 	maxGroups = 64
 )
 
-// group is some followers that get the same messages at the same time. NATS wakes one goroutine for each
-// receiver of a message. A thousand of them at once would keep appends from the processor for milliseconds.
+// group is a set of followers that get the same messages at the same time. NATS wakes one goroutine for each receiver
+// of a message. A thousand of them at once would delay appends by milliseconds.
 //
 // Each group is a NATS account. So all groups have the same subjects, and followers know nothing of them.
 type group struct {

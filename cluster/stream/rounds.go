@@ -67,8 +67,8 @@ func (p *Publisher) publish(ctx context.Context) error {
 	}
 }
 
-// round gives each group a turn, in which it gets all records that it does not have yet. The turns are spread
-// evenly over long, so that records gather for each group, and appends find a free processor between them.
+// round gives each group a turn, in which it gets all records that it does not have yet. The turns are spread evenly
+// over long, so that records gather for each group, and appends get the CPU between the turns.
 func (p *Publisher) round(ctx context.Context, long time.Duration, withHead bool) (err error) {
 	if err := errors.Join(ctx.Err(), p.log.Err()); err != nil {
 		return err
@@ -78,11 +78,11 @@ func (p *Publisher) round(ctx context.Context, long time.Duration, withHead bool
 	if withHead && followersOf(groups) > 0 {
 		view := p.log.View()
 		head = dueHead{view.Revision(), p.head.of(view)}
-		err = p.log.Wait(ctx, head.revision) // a View may be there before its records
+		err = p.log.Wait(ctx, head.revision) // a View may be published before its records
 	}
 	slot := long / time.Duration(len(groups))
 	for i := 0; i < len(groups) && err == nil; i++ {
-		if long >= time.Millisecond { // timers are not more exact
+		if long >= time.Millisecond { // timers are too coarse for shorter rounds
 			p.awaitTurn(ctx, began.Add(time.Duration(i+1)*slot), slot)
 		}
 		err = p.turn(ctx, groups[i], head)

@@ -151,7 +151,7 @@ const (
 	pemCertificate = "CERTIFICATE"
 )
 
-// encodePEM writes the key behind the first certificate, where curl and OpenSSL look for both.
+// encodePEM writes the key after the first certificate, where curl and OpenSSL look for both.
 func encodePEM(key *ecdsa.PrivateKey, certificates ...[]byte) ([]byte, error) {
 	private, err := x509.MarshalPKCS8PrivateKey(key)
 	if err != nil {

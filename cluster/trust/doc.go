@@ -2,9 +2,9 @@
 // lets a machine ask for its first certificate, and Credentials are a certificate with its
 // key, for TLS.
 //
-// A certificate contains only an id. The log says to whom the id belongs, and which role he
-// has. So one event changes or ends a role, and strangers who look at a certificate learn
-// neither names nor roles. This package opens no connection.
+// A certificate contains only an id. The log says to whom the id belongs, and which role the holder has. So one event
+// changes or ends a role, and strangers who look at a certificate learn neither names nor roles. This package opens no
+// connection.
 package trust
 
 // Port is the default port of a node, for other nodes and for remote clients.

@@ -91,7 +91,7 @@ func (c *connection) parse(attributes []byte, containers []netip.Prefix) error {
 	case within(opened.dst):
 		c.holder = Holder{opened.dst, true}
 	}
-	if !c.holder.Incoming && !within(answered.dst) { // through the node's address
+	if !c.holder.Incoming && !within(answered.dst) { // the connection is masqueraded
 		c.takes = place{answered.protocol, answered.dst, answered.src, answered.srcPort}
 	}
 	return err

@@ -14,8 +14,8 @@ import (
 
 // Encrypted describes the packets that nodes send each other with IPsec.
 type Encrypted struct {
-	Nodes []netip.Addr // the other ones
-	Port  uint16       // UDP, of the tunnel
+	Nodes []netip.Addr // addresses of the other nodes
+	Port  uint16       // UDP port of the tunnel
 }
 
 // rule adds a rule with these parts to a chain.
@@ -24,7 +24,7 @@ type rule func(parts ...[]expr.Any)
 // leaveUntracked adds rules that keep packets of the encrypted tunnel out of connection tracking. Each node sees
 // every packet twice, before and after IPsec, so the kernel would look up four connections for each.
 func (e Encrypted) leaveUntracked(conn *nftables.Conn, table *nftables.Table, in, out rule) error {
-	if len(e.Nodes) > 0 { // a shortcut for what containers send
+	if len(e.Nodes) > 0 { // a fast path for the packets of containers
 		out([]expr.Any{
 			&expr.Meta{Key: expr.MetaKeyMARK, Register: 1},
 			&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: binaryutil.NativeEndian.PutUint32(abi.MarkStraight)},

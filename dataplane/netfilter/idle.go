@@ -10,9 +10,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Idle names the chains and tables that have no rule. Each packet through the host's stack passes
-// them all the same, and one for translation has the kernel track every connection. Others is how many have
-// rules. It reads no rule of iptables-legacy, of which there may be thousands.
+// Idle returns the chains and tables that have no rule. Packets through the host's stack still pass them, and an empty
+// NAT chain makes the kernel track every connection. others is the number of chains and tables that have rules. Idle
+// does not read the rules of iptables-legacy, because there may be thousands.
 func (r *Rules) Idle() (idle []string, others int, err error) {
 	err = r.inside(func(conn *nftables.Conn) error {
 		chains, err := listChains(conn)
@@ -21,7 +21,7 @@ func (r *Rules) Idle() (idle []string, others int, err error) {
 		}
 		for _, ch := range chains {
 			if ch.Hooknum == nil {
-				continue // others lead to it
+				continue // not a base chain: only other chains jump to it
 			}
 			rules, err := conn.GetRules(ch.Table, ch)
 			if err != nil {
@@ -58,12 +58,12 @@ const getInfo = 64
 // tableInfo is struct ipt_getinfo.
 type tableInfo struct {
 	name              [32]byte
-	hooks             uint32 // a bit each
+	hooks             uint32 // one bit for each hook
 	entries, defaults [5]uint32
 	count, size       uint32 // of all entries
 }
 
-// legacyCount is how many rules a table has, beside a policy for each hook and a mark at its end.
+// legacyCount returns the number of rules in a table. It does not count the policy of each hook and the end mark.
 func legacyCount(family, level int, table string) (int, error) {
 	fd, err := unix.Socket(family, unix.SOCK_RAW|unix.SOCK_CLOEXEC, unix.IPPROTO_RAW)
 	if err != nil {

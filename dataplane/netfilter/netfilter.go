@@ -25,8 +25,8 @@ import (
 type Masquerade struct {
 	// From are source ranges, all of one family.
 	From []netip.Prefix
-	// Except are destinations that know the route back to From. The ranges in From always
-	// know it.
+	// Except are destinations that are not masqueraded, because they have a route back to From. The ranges in From are
+	// always excepted.
 	Except []netip.Prefix
 }
 
@@ -45,7 +45,7 @@ type Config struct {
 	// ByPrograms: BPF programs masquerade instead of the rules, and can track this many
 	// connections. 0: the rules masquerade.
 	ByPrograms int
-	// ClusterPort is where nodes take connections of each other's agents; 0: nowhere.
+	// ClusterPort is the TCP port at which agents accept connections from other nodes; 0: none.
 	ClusterPort uint16
 
 	opening openingLimit // zero: it depends on how many connections the kernel can track
@@ -93,7 +93,7 @@ func (r *Rules) Ensure(c Config) (changed []string, err error) {
 	return changed, err
 }
 
-// ErrNoMasquerade is returned by Ensure where only programs can masquerade, and do not yet.
+// ErrNoMasquerade is returned by Ensure if the rules must masquerade, but the kernel has no nftables.
 var ErrNoMasquerade = errors.New("the kernel has no nftables, so nobody gives what containers send to the outside the node's address; " +
 	"load its modules (nf_tables, nft_masq, nft_fib_inet, nft_ct), or have BPF do it with --enable-bpf-masquerade")
 
@@ -144,8 +144,8 @@ func (r *Rules) ensureNFT(conn *nftables.Conn, c Config) (changed []string, err 
 	if err != nil {
 		return changed, err
 	}
-	// Our own changes have increased the generation. If somebody else changed rules at the
-	// same time, the next call notices it and compares everything again.
+	// Remember the generation only if we changed nothing. After our own changes, the next call compares everything
+	// again, and so notices what somebody else changed at the same time.
 	if len(changed) == 0 {
 		r.generation, err = generation()
 	}
@@ -272,7 +272,7 @@ func (r *Rules) inside(fn func(*nftables.Conn) error) error {
 			done <- fmt.Errorf("setns: %w", err)
 			return
 		}
-		// To ask has the kernel load the module, if there is one.
+		// This request makes the kernel load the nftables module, if there is one.
 		if _, err := r.ask(); errors.Is(err, unix.EPROTONOSUPPORT) || errors.Is(err, unix.EINVAL) {
 			done <- fn(nil)
 			return

@@ -12,21 +12,19 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// All traffic that leaves the node shares two limited resources: the kernel's connection
-// tracking table, which is needed for answers, and the ports of the node's own address for
-// each destination. A container that uses up one of them would block all others. So the
-// rules limit how fast a container may open connections, and before a resource is full, the
-// containers with the most connections lose some.
+// All traffic that leaves the node shares two limited resources: the kernel's connection tracking table, which is
+// needed for answers, and the ports of the node's own address for each destination. A container that uses up one of
+// them would block all others. So the rules limit how fast a container may open connections, and the containers with
+// the most connections lose some before a resource is full.
 const (
 	// usablePorts is how many masqueraded connections one port of one host can have.
 	usablePorts = 65536 - 1024
-	// nearlyFull is the used part from which on shares apply. roomLeft is the used part
-	// after connections were removed.
+	// Shares apply when the used fraction of a resource reaches nearlyFull. Connections are then removed until the used
+	// fraction is roomLeft.
 	nearlyFull, roomLeft = 0.75, 0.5
-	// full is the used part from which on an error is reported.
+	// full is the used fraction at which an error is reported.
 	full = 0.95
-	// leastShare is the part that every container may use, however much the host itself
-	// uses.
+	// leastShare is the fraction that every container may use, no matter how much the host itself uses.
 	leastShare = 1.0 / 64
 	// lookEvery is how often connections are read if there are many and their number does
 	// not grow.
@@ -111,16 +109,15 @@ type connection struct {
 	id             []byte // the attributes that identify it
 }
 
-// place is where a masqueraded connection needs a port: an address of the node and a port
-// of a host.
+// place is a pool of source ports for masqueraded connections: one for each node address and destination.
 type place struct {
 	protocol   uint8
 	from, host netip.Addr // from: an address of the node
 	port       uint16
 }
 
-// trim makes room in the connection tracking table, which holds table connections, and
-// among the ports for each destination.
+// trim makes room in the connection tracking table, and among the source ports for each destination. table is the
+// capacity of the table, and ports is the number of ports for one destination.
 func trim(containers []netip.Prefix, table, ports int) ([]Overuse, error) {
 	var all []connection
 	taken := map[place]int{}
@@ -160,8 +157,8 @@ func newForgetter() (forgetter, error) {
 	return forgetter{s}, nil
 }
 
-// share limits how many of some connections each holder may keep, so that all fit into a
-// part of the room. It sets the id of removed connections to nil.
+// share removes connections until those that some selects fit into the fraction roomLeft of room. It limits all holders
+// to the same number, and sets the id of removed connections to nil.
 func (f forgetter) share(all []connection, room int, some func(*connection) bool) (out []Overuse) {
 	byHolder, own := map[Holder][]*connection{}, 0
 	for i := range all {

@@ -9,7 +9,7 @@
 //	reads the map `fqdn`  <--------------------------  writes it, and `proxy`; nobody else does
 //	log: dns-changed  <------------------------------  opened and closed addresses
 //
-// # What a packet meets
+// # How packets reach the proxy
 //
 // A policy row with abi.PolicyDNS allows DNS questions, not all packets. The BPF programs pass these packets
 // to the proxy's sockets, with the mark abi.MarkToProxy. If there are no such sockets, they drop the packets
@@ -19,28 +19,26 @@
 //   - listeners: one port, written to the map `proxy`, for UDP and TCP; the wildcard
 //     address of each family (IPv6 with V6ONLY); IP_TRANSPARENT or IPV6_TRANSPARENT.
 //     Each endpoint with rules has such sockets of its own, bound to abi.ProxyAddress.
-//   - answers to a container: from the address and port that it asked, to where it
-//     asked from, with the mark on the packet.
-//   - questions to a server: from the container's address and a port of the host's
-//     choice, by a socket with the mark, IP_TRANSPARENT, and connected: the programs
-//     find it by the answer's addresses and ports, and by nothing else. Nothing else
-//     needs to be remembered of it, so its port may well be one that the container
-//     uses itself.
+//   - answers to a container: sent from the address and port of the server that the
+//     container asked, with the mark on the packet.
+//   - questions to a server: sent from the container's address and a port that the host
+//     chooses. The socket is connected, and has the mark and IP_TRANSPARENT. The programs
+//     find it only by the addresses and ports of the answer, and keep no other state. So
+//     the container may use the same port itself.
 //
 // # Which names a container may ask for
 //
-// The proxy finds the rules for a question like the BPF programs do (bpf/README.md): the endpoint by the
-// source address (ipcache, its ifindex, endpoints), the class of the server, then the row of that class and
-// the row of abi.ClassAny; if neither allows and the server is in the world, the rows of the live pairs in
-// `fqdn`. Of the rows that allow, each is either in Rules.Rows, and admits the names of its set, or it is
-// not, and admits every name. A denying row, or none in an enforcing direction, refuses all. A direction that
-// enforces nothing admits every name.
+// The proxy finds the rules for a question like the BPF programs do (bpf/README.md): the endpoint by the source
+// address (ipcache, its ifindex, endpoints), the class of the server, then the row of that class and the row of
+// abi.ClassAny; if neither allows and the server is in the world, the rows of the live pairs in `fqdn`. An allowing
+// row with abi.PolicyDNS allows the names of its set in Rules.Rows; if it is not listed there, it allows none. Any
+// other allowing row allows every name. A denying row refuses all names. If no row matches, all names are refused,
+// unless the direction enforces no policy.
 //
 // # What an answer opens
 //
-// The addresses of an answer for name N to endpoint E are put under (E, address) in
-// `fqdn`, with every class of Rules.Classes that belongs to the egress table of E's
-// row in `endpoints` and of which the set matches N. More than abi.FQDNPairs classes
-// do not fit; the rest are left out and counted. The answer leaves once the rows are
-// in the map and the fact is in the journal.
+// When endpoint E gets an answer for name N, the proxy writes a row (E, address) to `fqdn` for each address. The row
+// has every class in Rules.Classes that belongs to an egress table of E and whose set matches N. A row has room for
+// abi.FQDNPairs classes; further classes are left out and counted. The proxy sends the answer when the rows are in
+// the map and the record is in the journal.
 package link

@@ -16,7 +16,7 @@ var ErrOtherNode = errors.New("the DNS proxy is of another node")
 // Proxy has the calls from the agent to the proxy. Package dns implements it, and package dns/linkrpc carries
 // the calls over the proxy's unix socket. It is safe for concurrent use.
 type Proxy interface {
-	// Status is answered at once and at any time.
+	// Status returns the proxy's state. It can be called at any time, and returns at once.
 	Status(ctx context.Context) (Status, error)
 	// Load reads the rules file, and returns when the map `fqdn` agrees with it. Only then may the agent
 	// write rows to the kernel that refer to new rules. Load increases the generations of addresses that got
@@ -82,7 +82,7 @@ type Status struct {
 // endpoints are not affected.
 type Overuse struct {
 	Namespace, Name string
-	Of              string // empty: names and addresses; else only Refused counts
+	Of              string // empty: names and addresses; otherwise only Refused is valid
 	Addresses       int    // for all its names; a long name counts as several
 	Limit           int    // above this number, addresses that expire first are closed
 	Refused         uint64 // answers, since the proxy started

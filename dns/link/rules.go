@@ -12,7 +12,7 @@ type Rules struct {
 	Revision uint64 `json:"revision"`
 	// Sets are the sets of selectors that Rows and Classes point into, each sorted.
 	Sets [][]string `json:"sets"`
-	// Endpoints are those of this node with a table that has rows or classes below.
+	// Endpoints are the endpoints of this node whose tables have entries in Rows or Classes.
 	Endpoints []Endpoint `json:"endpoints"`
 	Rows      []Row      `json:"rows"`
 	Classes   []Class    `json:"classes"`
@@ -49,7 +49,7 @@ type Row struct {
 // EveryName is the set of a Row that admits every name.
 const EveryName = -1
 
-// Class is a class of the names that some rule of a table admits (toFQDNs).
+// Class is a class of DNS names that a rule of a table allows (toFQDNs). Set is the index of its names in Sets.
 type Class struct {
 	Table uint64 `json:"table"`
 	ID    uint64 `json:"id"`

@@ -17,7 +17,7 @@ import (
 	"github.com/varve-net/varve/verdict"
 )
 
-// changesWait is how long the proxy waits for changes before it answers a call, and the client calls again.
+// changesWait is how long the proxy waits for changes before it answers a call. Then the client calls again.
 const changesWait = 10 * time.Second
 
 // Client calls the proxy from another process. Calls fail while no proxy runs, and work again when there is
@@ -30,7 +30,7 @@ type Client struct {
 
 var _ link.Proxy = (*Client)(nil)
 
-// NewClient is a client of the proxy at a unix socket. It does not connect.
+// NewClient returns a client of the proxy at a unix socket. It does not connect.
 func NewClient(socket string) *Client {
 	transport := &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 		return new(net.Dialer).DialContext(ctx, "unix", socket)

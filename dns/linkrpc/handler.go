@@ -19,14 +19,14 @@ import (
 	"github.com/varve-net/varve/log/eventpb"
 )
 
-// NewHandler serves p, under the path that it returns.
+// NewHandler returns an HTTP handler for p, and the path at which to register it.
 func NewHandler(p link.Proxy, opts ...connect.HandlerOption) (path string, h http.Handler) {
 	return varvev1connect.NewDNSProxyServiceHandler(&handler{p}, opts...)
 }
 
 type handler struct{ proxy link.Proxy }
 
-// answer gives errors that the client must distinguish their own codes.
+// answer returns m as a response, or converts err to an error with a code that the client can distinguish.
 func answer[T any](m *T, err error) (*connect.Response[T], error) {
 	switch {
 	case err == nil:

@@ -29,7 +29,7 @@ func (r *running) HandOver(ctx context.Context) error {
 	return nil
 }
 
-// beforePatience is how long the running proxy may take to answer, and to hand over.
+// beforePatience is the timeout for calls to the running proxy, including the handover.
 const beforePatience = 3 * time.Second
 
 // before is the proxy that is already running on this node.

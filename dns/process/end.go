@@ -13,10 +13,10 @@ import (
 	"github.com/varve-net/varve/internal/socket"
 )
 
-// endPatience is how long a proxy may take to end. Then it is killed.
+// endPatience is how long End waits for the proxy to exit after each signal.
 const endPatience = 3 * time.Second
 
-// Found is a running proxy.
+// Found describes the proxy process that Find has found: its cluster, its node and its process id.
 type Found struct {
 	Cluster, Node string
 	// PID is its process id; 0 if it runs in a namespace whose processes the caller cannot see.
@@ -52,7 +52,7 @@ func listenerOf(path string) (pid int, listens bool) {
 	return pid, true
 }
 
-// End ends the proxy. If that takes too long, it kills the process.
+// End stops the proxy with SIGTERM, or with SIGKILL if it has not exited after endPatience.
 func (f Found) End() error {
 	if f.PID == 0 {
 		return errors.New("the DNS proxy runs in another container; stop it there")

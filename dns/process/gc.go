@@ -13,7 +13,7 @@ const (
 	softMemory = 512 << 20 // bytes
 )
 
-// tuneGC sets this, unless the environment has other values.
+// tuneGC sets gcPercent and softMemory, unless GOGC or GOMEMLIMIT is set.
 func tuneGC() {
 	if os.Getenv("GOGC") == "" {
 		debug.SetGCPercent(gcPercent)

@@ -152,8 +152,8 @@ const drainLimit = 15 * time.Second
 // watchEvery is how often the proxy checks its state directory.
 const watchEvery = 2 * time.Second
 
-// watchDir returns an error when the state directory is removed, or replaced by another one. Then varve was
-// removed from the machine, or the machine has joined another cluster. Perhaps nothing else would end the proxy.
+// watchDir returns an error when the state directory is removed, or replaced by another one. Then varve was removed
+// from the machine, or the machine has joined another cluster. Without this check, the proxy might run for ever.
 func watchDir(ctx context.Context, dir string) error {
 	held, err := os.Open(dir) // while it is open, no new directory gets its inode number
 	if err != nil {

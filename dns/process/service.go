@@ -16,7 +16,7 @@ import (
 	"github.com/varve-net/varve/policy"
 )
 
-// service answers users' questions.
+// service answers users' calls about known DNS names and the log of questions.
 type service struct{ proxy *dns.Proxy }
 
 var _ varvev1connect.FQDNServiceHandler = service{}

@@ -10,7 +10,7 @@ import (
 	"github.com/varve-net/varve/dns/wire"
 )
 
-// Protocols that questions come by: IP's numbers.
+// IP protocol numbers of the transports for questions.
 const (
 	TCP uint8 = 6
 	UDP uint8 = 17
@@ -22,7 +22,7 @@ type Config struct {
 	Port uint16
 	// Mark is on all sockets and packets.
 	Mark uint32
-	// Workers is the number of threads for UDP; 0: one a CPU, at most 4.
+	// Workers is the number of threads for UDP; 0: one for each CPU, at most 4.
 	Workers int
 	// RejectCode is the code for questions that no rule allows: wire.Refused or wire.NXDomain.
 	RejectCode int
@@ -154,7 +154,7 @@ type Exchange struct {
 	Name     []byte // empty if the question could not be read
 	Type     uint16
 	Verdict  Verdict
-	Row      uint64 // that admitted it
+	Row      uint64 // the policy row that allowed the question
 	Selector string
 
 	RCode     int

@@ -15,9 +15,8 @@ import (
 	"github.com/varve-net/varve/dns/sock"
 )
 
-// door is the sockets that receive the questions of one endpoint, or of all endpoints without
-// sockets of their own (endpoint 0). If an endpoint floods its sockets, only its own questions
-// are lost.
+// door is the set of sockets that receive the questions of one endpoint, or of all endpoints without sockets of their
+// own (endpoint 0). If an endpoint floods its sockets, only its own questions are lost.
 type door struct {
 	endpoint uint32
 	udp      []int
@@ -31,7 +30,7 @@ const noEndpoint = 0x0ffffffe
 // portTries is how many free UDP ports are tried until one is free for TCP too.
 const portTries = 16
 
-// openAnywhere opens a door on a port and returns the port; 0: a free one.
+// openAnywhere opens a door on a port, and returns the port. If port is 0, it chooses a free one.
 func openAnywhere(ctx context.Context, endpoint uint32, port uint16, mark uint32) (d *door, at uint16, err error) {
 	for range portTries {
 		if d, at, err = openDoor(ctx, endpoint, port, mark); err == nil || port != 0 || !errors.Is(err, unix.EADDRINUSE) {

@@ -18,7 +18,7 @@ import (
 	"github.com/varve-net/varve/internal/timing"
 )
 
-// Relay is a running relay.
+// Relay receives the DNS questions of containers, forwards the allowed ones, and returns the answers.
 type Relay struct {
 	cfg Config
 	// late sends the answers that a Learner releases.
@@ -167,7 +167,8 @@ func (r *Relay) maxDelay() time.Duration {
 	return r.cfg.MaxDelay
 }
 
-// Patient allows answers to wait longer, because the next proxy has to start first.
+// Patient raises the time that answers may wait from MaxDelay to Timeout. Call it at a handover, because the next
+// proxy has to start first.
 func (r *Relay) Patient() { r.patient.Store(true) }
 
 // drainQuiet is how long there must be no question before the relay counts as drained. By then, packets that

@@ -132,7 +132,7 @@ func (w *worker) step(patience int) (ended bool, err error) {
 // sweepEvery is how often unused sockets are closed.
 const sweepEvery = 2 * time.Second
 
-// patience returns how many milliseconds the loop may sleep; -1: for ever.
+// patience returns the timeout for the next step in milliseconds; -1: none.
 func (w *worker) patience() int {
 	next := time.Duration(-1)
 	sooner := func(t time.Time) {

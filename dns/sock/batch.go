@@ -51,8 +51,7 @@ type Datagram struct {
 	Usable bool // both addresses are known
 }
 
-// Batch receives several datagrams with one system call. It is not safe for
-// concurrent use, and must stay where it is.
+// Batch receives several datagrams with one system call. It is not safe for concurrent use, and must not be copied.
 type Batch struct {
 	msgs    [BatchSize]message
 	iovs    [BatchSize]unix.Iovec

@@ -9,8 +9,8 @@ const (
 	answerSize = 1 << 16
 )
 
-// Inbox receives several datagrams of a connected socket with one system call. It is
-// not safe for concurrent use, and must stay where it is.
+// Inbox receives several datagrams of a connected socket with one system call. It is not safe for
+// concurrent use, and must not be copied.
 type Inbox struct {
 	msgs [InboxSize]message
 	iovs [InboxSize]unix.Iovec

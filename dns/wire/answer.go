@@ -45,8 +45,8 @@ type Answer struct {
 
 // owned is a record in the answer section that may lead to an address.
 type owned struct {
-	hash       uint64 // of the owner
-	start, end int    // of the owner in names
+	hash       uint64 // hash of the record's name
+	start, end int    // position of the record's name in Answer.names
 	record
 	next int
 }
@@ -178,7 +178,7 @@ func (a *Answer) follow(msg []byte, qtype uint16) error {
 		if a.passed(name, asked) {
 			return nil // a loop
 		}
-		a.Chain = append(a.Chain, name) // names are not moved by append
+		a.Chain = append(a.Chain, name) // stays valid when a.names grows
 	}
 	return nil // longer than any resolver follows
 }

@@ -14,8 +14,8 @@ const (
 // point to an earlier place after the header, so that there can be no endless loop.
 func appendName(dst, msg []byte, off int) (name []byte, next int, ok bool) {
 	size := 0     // in wire form
-	before := off // where a pointer must lead to before
-	next = -1     // behind the first pointer, once there was one
+	before := off // a pointer must point to an offset below this one
+	next = -1     // the offset after the first pointer; -1: no pointer yet
 	start := len(dst)
 	for {
 		if off >= len(msg) {

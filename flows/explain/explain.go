@@ -1,8 +1,6 @@
-// Package explain finds out what an event from the ring buffer means: which workloads sent
-// and received the packet, which rule decided, since which revision, and when. Monitor,
-// flow record and all other readers use the explained Event, so they all describe a packet
-// in the same way.
-// them can name one packet differently.
+// Package explain finds out what an event from the ring buffer means: which workloads sent and received the packet,
+// which rule decided, since which revision, and when. Monitor, flow record and all other readers use the explained
+// Event, so they all describe a packet in the same way.
 package explain
 
 import (
@@ -139,7 +137,7 @@ func (x *Explainer) at(a netip.Addr) *fsm.Endpoint {
 	return e
 }
 
-// follow updates the endpoints to a view.
+// follow updates the indexes of endpoints to match a view.
 func (x *Explainer) follow(view fsm.View) {
 	if view.Revision() == x.view.Revision() {
 		return
@@ -173,7 +171,7 @@ func (x *Explainer) follow(view fsm.View) {
 
 func (x *Explainer) add(e *fsm.Endpoint) {
 	if x.remove(e); e.Node != x.node {
-		return // until its address is looked up
+		return // an endpoint of another node is added when its address is looked up
 	}
 	x.byID[e.ID] = e
 	for _, a := range []netip.Addr{e.IPv4, e.IPv6} {
@@ -187,7 +185,7 @@ func (x *Explainer) remove(e *fsm.Endpoint) {
 	if e.Node == x.node {
 		delete(x.byID, e.ID)
 	} else if e.Private() {
-		return // one of this node may have the same address
+		return // an endpoint of this node may have the same address
 	}
 	delete(x.byAddr, e.IPv4)
 	delete(x.byAddr, e.IPv6)

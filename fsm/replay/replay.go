@@ -59,7 +59,7 @@ func (b *batch) decode() {
 func Run(ctx context.Context, from Reader, last log.Revision, state *fsm.State) error {
 	work, ctx := errgroup.WithContext(ctx)
 	decoders := max(1, runtime.GOMAXPROCS(0)-1)
-	under := 4 * (decoders + 1) // way
+	under := 4 * (decoders + 1) // number of batches in flight
 	empty := make(chan *batch, under)
 	todo := make(chan *batch, under)
 	ordered := make(chan *batch, under)

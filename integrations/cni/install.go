@@ -50,7 +50,7 @@ type Place struct {
 	// With Chaining, another plugin connects the containers, and varve only applies policy. The
 	// configurations of others then stay.
 	Chaining Chaining
-	// Routed tells, for ChainVeth, that other nodes can reach the containers' own addresses.
+	// Routed says, for ChainVeth, that other nodes can reach the containers' own addresses.
 	Routed bool
 	Logger *slog.Logger
 

@@ -77,8 +77,8 @@ type config struct {
 	} `json:"args"`
 	RuntimeConfig struct {
 		IPs []string `json:"ips"`
-		// In bits a second. There are also fields for bursts, which are ignored, since runtimes always give
-		// the highest number.
+		// Bandwidth has rates in bits a second. The fields for bursts are ignored, since runtimes
+		// always give the highest number.
 		Bandwidth struct {
 			IngressRate uint64 `json:"ingressRate"`
 			EgressRate  uint64 `json:"egressRate"`

@@ -40,8 +40,8 @@ func remembered(cacheDir, socket string) (found []Left, err error) {
 	return found, err
 }
 
-// forget removes the plugin of the agent at this socket from a container's stored configuration. It returns
-// nil if the plugin is not there. alone tells that there is no other plugin.
+// forget removes the plugin of the agent at this socket from a container's stored configuration. It returns nil if
+// the plugin is not there. alone says that there is no other plugin.
 func forget(text []byte, socket string) (without []byte, alone bool, err error) {
 	var cached, conf map[string]json.RawMessage
 	var config []byte

@@ -44,7 +44,7 @@ type Follower struct {
 const (
 	// lookEvery is how often the leader checks which groups policies name.
 	lookEvery = 500 * time.Millisecond
-	// askPatience is how long one refresh may take, with all pages and retries.
+	// askPatience is the timeout for one refresh, with all pages and retries.
 	askPatience = time.Minute
 	// maxMembers is how many addresses one event can change. A larger change needs several events.
 	maxMembers = 4096
@@ -81,7 +81,7 @@ func (f *Follower) look(ctx context.Context, due map[string]time.Time) {
 	}
 }
 
-// refresh updates a group in the log, and returns the time of the next refresh.
+// refresh updates a group in the log, and returns how long to wait until the next refresh.
 func (f *Follower) refresh(ctx context.Context, g *policy.Group) time.Duration {
 	ask, what := f.AWS, "AWS"
 	if g.File != "" {

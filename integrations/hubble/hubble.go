@@ -40,7 +40,7 @@ type Config struct {
 	Others func(context.Context) []Other
 }
 
-// Other is another node.
+// Other is another node of the cluster, with a client for its Hubble API.
 type Other struct {
 	Name   string
 	Client observerconnect.ObserverClient

@@ -40,7 +40,7 @@ type Follower struct {
 	Addresses func() []string
 	// BlocksMatchPods makes an ipBlock of a NetworkPolicy also select pods whose addresses are in it.
 	BlocksMatchPods bool
-	// Connects tells that varve, and not another CNI plugin, connects the pods.
+	// Connects says that varve, and not another CNI plugin, connects the pods.
 	Connects bool
 	// Silent returns the nodes that have not answered for a long time.
 	Silent func(context.Context) []string
@@ -60,8 +60,8 @@ const (
 	batch = 256
 	// retryAfter is how long to wait if the log does not accept events.
 	retryAfter = time.Second
-	// listPatience is how long pods have to wait for the list of policies, so that no pod starts without its
-	// policies.
+	// listPatience is how long pods wait at most for the list of policies. They wait so that no pod
+	// starts without its policies.
 	listPatience = 30 * time.Second
 )
 

@@ -154,7 +154,7 @@ func (c *Client) Invite(ctx context.Context, authority string, addresses func() 
 		}
 		if apierrors.IsNotFound(err) { // the cluster is older than this installation
 			s := &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Name: secretName, Namespace: c.namespace}}
-			_ = c.core.Post().Namespace(c.namespace).Resource("secrets").Body(s).Do(ctx).Error() // the next attempt tells
+			_ = c.core.Post().Namespace(c.namespace).Resource("secrets").Body(s).Do(ctx).Error() // an error shows at the next Patch
 		}
 		if err != nil {
 			logger.Warn("new nodes may not find this cluster", "secret", c.namespace+"/"+secretName, "error", err)

@@ -131,7 +131,7 @@ func (f *Follower) slices(reports *reporter) kind {
 			case w == nil, w.event == nil:
 				return nil
 			case ok && old.Service != w.event.GetBackendsChanged().Service:
-				return deleted(ref) // and compared again
+				return deleted(ref) // the follower then compares the slice again
 			}
 			if diff := view.BackendsDiff(w.event.GetBackendsChanged()); diff != nil {
 				return &eventpb.Event{Payload: &eventpb.Event_BackendsChanged{BackendsChanged: diff}}

@@ -125,7 +125,7 @@ func Manifests(namespace string) ([]byte, error) {
 // Dashboard is a page of Grafana.
 type Dashboard struct {
 	UID, Title string
-	Served     string // a metric that all nodes to choose from have: one of the agent or of the DNS proxy
+	Served     string // a metric of the agent or the DNS proxy; the user can choose the nodes that have it
 	Rows       []Row
 }
 

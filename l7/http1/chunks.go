@@ -2,7 +2,7 @@ package http1
 
 import "bytes"
 
-// Chunks follows a chunked body (RFC 9112, 7.1). The zero Chunks is at its beginning.
+// Chunks finds the end of a chunked body (RFC 9112, 7.1). The zero Chunks is at the beginning of the body.
 type Chunks struct {
 	part part
 	size uint64 // rest of the current chunk

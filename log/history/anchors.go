@@ -56,7 +56,7 @@ func (h *History) anchor(first log.Revision, before log.Hash) error {
 	return errors.Join(err, f.Close())
 }
 
-// anchorOrLog does the same as anchor, but only logs an error. The next Open repeats it.
+// anchorOrLog is like anchor, but logs an error instead of returning it. The next Open tries again.
 func (h *History) anchorOrLog(first log.Revision, before log.Hash) {
 	if err := h.anchor(first, before); err != nil {
 		h.logger.Warn("cannot store the anchor of a history segment; the next start tries again", "revision", first, "error", err)

@@ -21,8 +21,8 @@ type reader interface {
 type found struct {
 	offset  int64
 	problem string // why there is no record, as text
-	// skips is set if the end of the damage is known, so that the reader can continue. Its
-	// value is the next revision or, in a plain segment, 1: then any revision can follow.
+	// skips is set if the end of the damage is known, so that the reader can continue. It is the first revision after
+	// the damage. In a plain segment it is 1, which means that any revision can follow.
 	skips log.Revision
 	err   error // io.EOF after the last record, or an error of the file
 }
@@ -90,7 +90,7 @@ func (h *History) Cursor(first log.Revision) (*Cursor, error) {
 	return &Cursor{h: h, revision: first}, nil
 }
 
-// storedCursor returns a cursor for a caller who checks the chain itself.
+// storedCursor returns a cursor for a caller that checks the chain itself.
 func (h *History) storedCursor(first log.Revision) (*Cursor, error) {
 	c, err := h.Cursor(first)
 	if err == nil {

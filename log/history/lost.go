@@ -66,9 +66,8 @@ func (h *History) openDamaged(f *os.File, seg *segment, size int64, chain log.Ha
 	return h.sealUnchanged(f, seg, chain)
 }
 
-// openWithoutHeader does the same for a segment with an invalid header, which cannot be read at
-// all. If it contains records, they are lost, and the segment keeps its name. Otherwise it
-// is renamed.
+// openWithoutHeader is openDamaged for a segment with an invalid header, which cannot be read at all. If it contains
+// records, they are lost, and the segment keeps its name. Otherwise it is renamed.
 func (h *History) openWithoutHeader(f *os.File, seg *segment, first log.Revision, size int64, cause error) error {
 	seg.first, seg.next, seg.bad = first, first, cause
 	var chain log.Hash
@@ -252,7 +251,7 @@ func (c *checker) readSpan(ctx context.Context, last log.Revision) error {
 			c.chain, c.known = seg.before, true
 		}
 		if want := log.Next(c.chain, log.Leaf(r.Event)); c.known && want != r.Chain {
-			// Its checksum is right, so it was written like this.
+			// The record's checksum is right, so the wrong chain value was written, not damaged later.
 			c.exclude(seg, seg.corrupt(cursor.at, r.Revision, fmt.Sprintf("chain value is %s and should be %s", r.Chain, want)))
 			return nil
 		}

@@ -165,7 +165,7 @@ func (h *History) openLast(seg *segment, first log.Revision) (err error) {
 			rec, problem = parseRecord(whole)
 		}
 		if problem == "" && rec.Revision != seg.next {
-			// The checksum is right, so this does not come from a crash.
+			// The checksum is right, so no crash caused the wrong revision.
 			return h.openDamaged(f, seg, info.Size(), chain, fmt.Sprintf("has revision %d, want %d", rec.Revision, seg.next))
 		}
 		if problem != "" {
@@ -189,8 +189,8 @@ func (h *History) openLast(seg *segment, first log.Revision) (err error) {
 	return nil
 }
 
-// openLastPacked does the same for a packed segment, which is no longer written to. It is
-// the last one if a crash came before the first record after it. It has an end mark.
+// openLastPacked is openLast for a packed segment, which is no longer written to. It is the last one if a crash came
+// before the first record after it. It has an end mark.
 func (h *History) openLastPacked(f *os.File, seg *segment, size int64) error {
 	ended, end := false, int64(0)
 	seg.next, h.chain = seg.first, seg.before
@@ -284,9 +284,8 @@ func (h *History) openBefore(first log.Revision) error {
 	return nil
 }
 
-// findRecord returns the offset of the first valid record with the given revision or a later
-// one; -1 if there is none. A revision cannot be higher than the number of records that fit,
-// so it computes hardly any checksums.
+// findRecord returns the offset of the first valid record with the given revision or a later one; -1 if there is none.
+// It computes few checksums: it first skips revisions that are too high for the number of records that fit into b.
 func findRecord(b []byte, from log.Revision) int {
 	most := from + log.Revision(len(b)/minRecord)
 	_, offset := frame.Plain.Find(b, func(whole []byte) bool {

@@ -12,9 +12,8 @@ import (
 	"github.com/varve-net/varve/log"
 )
 
-// markEvery is the distance in bytes between two marks in the index of a plain segment. A
-// seek reads at most this many bytes in vain, and the index for 64 MiB needs 16 KiB of
-// memory.
+// markEvery is the distance in bytes between two marks in the index of a plain segment. A seek reads at most this many
+// extra bytes, and the index for 64 MiB needs 16 KiB of memory.
 const markEvery = 64 << 10
 
 // mark contains the offset of a record or, in a packed segment, that of the block that
@@ -124,9 +123,8 @@ func (s *segment) walkFrames(f *os.File, size int64) error {
 	})
 }
 
-// walkWhole calls fn for each valid record of a plain segment from an offset on, if its
-// revision is at least next and they ascend. after says that there was damage or a gap
-// before the record.
+// walkWhole calls fn for each valid record of a plain segment, from an offset on. It skips records with a revision
+// below next or out of order. after says that revisions are missing before the record.
 func walkWhole(f io.ReaderAt, offset, size int64, next log.Revision, fn func(r *log.Record, offset int64, after bool)) error {
 	r := frames{f: f, offset: offset, end: size}
 	for {

@@ -11,11 +11,10 @@ import (
 	"github.com/varve-net/varve/log"
 )
 
-// A packed segment ends with an index of its streams. For each block, it contains a Bloom
-// filter with the streams of its events and the folders of these streams. So the events of
-// one stream can be read without most other blocks: only one block in fifty is read in
-// vain. The end mark contains the offset of the index instead of a time. If there is no
-// index, as in segments of older versions, or if it is damaged, all blocks are read.
+// A packed segment ends with an index of its streams. For each block, it contains a Bloom filter with the streams of
+// its events and the folders of these streams. So the events of one stream can be read without most other blocks: the
+// false positive rate is one block in fifty. The end mark contains the offset of the index instead of a time. If there
+// is no index, as in segments of older versions, or if it is damaged, all blocks are read.
 //
 //	index = (records uvarint | bytes of the block uvarint | filter length uvarint | filter)*, one for each block
 const (

@@ -8,8 +8,8 @@ import (
 	"github.com/varve-net/varve/internal/durable"
 )
 
-// Shipped says that the log has the records up to a number, so that compaction can remove
-// those that are not needed. It is not remembered after a restart.
+// Shipped tells the journal that the log has the records up to a number. Compaction may then remove those that are not
+// needed. The journal forgets the number at a restart.
 func (j *Journal) Shipped(seq uint64) {
 	j.mu.Lock()
 	defer j.mu.Unlock()

@@ -56,8 +56,8 @@ func Salvage(c Config) (kept int, err error) {
 	return kept, nil
 }
 
-// furthest limits how much greater a number can be than the one before. If it seems to be
-// greater, the record is treated as damaged, without computing its checksum.
+// furthest is the largest step from one record's number to the next. A record with a larger step counts as damaged, and
+// its checksum is not computed.
 const furthest = 1 << 32
 
 // readable adds the valid records in b with numbers above last, wherever they begin.

@@ -205,9 +205,8 @@ func (s *segment) scan(newest bool, fn func(seq uint64, offset int64, data []byt
 	return s.file.Sync()
 }
 
-// laterWrite reports whether b contains a record from a write that began after the record
-// with this number. Then the lost record was durable once, so this is not an incomplete
-// write.
+// laterWrite reports whether b contains a record from a write that began after the record with this number. If so, the
+// lost record was durable once: the file is damaged, and not just cut off by a crash.
 func laterWrite(b []byte, lost uint64) bool {
 	_, at := format.Find(b, func(whole []byte) bool { r, ok := recordOf(whole); return ok && r.began > lost })
 	return at >= 0

@@ -6,11 +6,10 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// ahead sends a leader's new entries to its followers while the leader's own disk is still
-// writing them. Raft allows this (Ongaro's thesis, 10.2.1): an entry is committed when a
-// majority of servers has stored it, whoever was first. hashicorp/raft sends entries only
-// after its own store has returned. Then the followers' answers have already arrived, or
-// will soon, and it gets these answers:
+// ahead sends a leader's new entries to its followers while the leader's own disk is still writing them. Raft allows
+// this (Ongaro's thesis, 10.2.1): an entry is committed when a majority of servers has stored it, in any order.
+// hashicorp/raft sends entries only after its own store has returned. ahead then gives Raft the responses to the early
+// requests, which have arrived or will soon:
 //
 //	StoreLogs     |-- the leader's disk --|
 //	send          |-- network -- a follower's disk -- network --|
@@ -36,7 +35,7 @@ type upToDate struct {
 // entryID identifies an entry. No two entries have the same one.
 type entryID struct{ term, index uint64 }
 
-// sending is a request that was sent before Raft has made it.
+// sending is an AppendEntries request that ahead sent before Raft asked for it.
 type sending struct {
 	term     uint64 // term of the leader
 	last     entryID
@@ -74,8 +73,8 @@ func (a *ahead) start(entries []*raft.Log, committed uint64) bool {
 	return some
 }
 
-// answer handles a request of Raft. If its entries were sent already, it waits for that
-// answer. Otherwise it makes the request.
+// answer handles an AppendEntries request of Raft. If ahead has sent the entries already, answer waits for that
+// response. Otherwise it sends the request.
 func (a *ahead) answer(id raft.ServerID, to raft.ServerAddress, request *raft.AppendEntriesRequest, response *raft.AppendEntriesResponse) error {
 	s := a.take(id, request)
 	if s == nil {
@@ -107,7 +106,8 @@ func (a *ahead) take(id raft.ServerID, request *raft.AppendEntriesRequest) *send
 	return s
 }
 
-// remember remembers what a follower has. Heartbeats do not contain that.
+// remember records the last entry that a follower has, or forgets the follower if has is false. It ignores successful
+// heartbeats, which name no entry.
 func (a *ahead) remember(id raft.ServerID, to raft.ServerAddress, request *raft.AppendEntriesRequest, has bool) {
 	last := entryID{request.PrevLogTerm, request.PrevLogEntry}
 	if n := len(request.Entries); n > 0 {

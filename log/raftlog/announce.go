@@ -7,8 +7,7 @@ import (
 )
 
 const (
-	// idlePause: after a pause of this length without replication, an entry counts as a
-	// single one.
+	// idlePause: if entries are at least this far apart, announce does not expect the next one soon.
 	idlePause = 10 * time.Millisecond
 	// commitPause is how long Raft may take to process an answer to its request.
 	commitPause = 200 * time.Microsecond
@@ -17,10 +16,9 @@ const (
 	announceTries = 10
 )
 
-// announce tells a follower that the entries which it has just stored are committed, so
-// that it applies them now. Raft itself says that only with the next entry, or after
-// CommitTimeout. If entries follow each other quickly, it is enough to wait for the next
-// one, and one message is saved for each entry.
+// announce tells a follower that the entries which it has just stored are committed, so that it applies them now. Raft
+// itself sends the commit index only with the next entry, or after CommitTimeout. If entries follow each other quickly,
+// announce waits for the next one instead, which saves one message for each entry.
 func (l *Log) announce(id raft.ServerID, to raft.ServerAddress, req *raft.AppendEntriesRequest) {
 	last := req.Entries[len(req.Entries)-1]
 	notice := raft.AppendEntriesRequest{
@@ -48,7 +46,7 @@ func (l *Log) announce(id raft.ServerID, to raft.ServerAddress, req *raft.Append
 		if r.CurrentTerm() != req.Term {
 			return
 		}
-		// If the message is lost, Raft says the same later.
+		// If the message is lost, Raft sends the commit index later.
 		_ = l.transport.Transport.AppendEntries(id, to, &notice, new(raft.AppendEntriesResponse))
 	}
 	time.AfterFunc(rest, func() { try(announceTries) })

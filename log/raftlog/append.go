@@ -32,7 +32,7 @@ func (l *Log) append(ctx context.Context, each bool, events []*eventpb.Event) ([
 	case a := <-r.answer:
 		r.recycle()
 		return a.unpack()
-	case <-ctx.Done(): // the entry may not contain it
+	case <-ctx.Done(): // the request may be dropped without an answer
 		return r.ended(ctx)
 	}
 }
@@ -93,7 +93,7 @@ func (r *request) Wait(ctx context.Context) ([]log.Result, error) {
 	select {
 	case a := <-r.answer:
 		return a.unpack()
-	case <-r.ctx.Done(): // the entry may not contain it
+	case <-r.ctx.Done(): // the request may be dropped without an answer
 		return r.ended(r.ctx)
 	case <-ctx.Done():
 		return r.ended(ctx)

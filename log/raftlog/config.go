@@ -30,7 +30,7 @@ type Config struct {
 	// Join: with an empty directory, do not found a cluster, but wait until a leader adds
 	// this server (AddLearner).
 	Join bool
-	// Latest shows the log's state from the moment when the log is open. Optional.
+	// Latest gives access to the log's state as soon as the log is open. Optional.
 	Latest *Latest
 	// Admit checks each event before this server commits it as the leader. It can reject
 	// the event, or remove parts that some nodes cannot read. nil: all are accepted.

@@ -22,9 +22,9 @@ type entry struct {
 	settled chan struct{} // closed when its requests have their answers
 }
 
-// flight contains the entries that were proposed but are not durable yet, in order. Two
-// parties remove entries: the machine that is about to apply one, and the watcher if Raft
-// gives it up. Whoever removes an entry answers its requests.
+// flight contains the entries that were proposed but are not durable yet, in order. The machine removes an entry before
+// it applies it. The watcher removes an entry for which Raft returns an error. The one that removes an entry answers
+// its requests.
 type flight struct {
 	mu      sync.Mutex
 	entries []*entry
@@ -67,8 +67,8 @@ func (f *flight) take(which func(*entry) bool) *entry {
 	return e
 }
 
-// settle calls the observer for an entry, and answers its requests. In this order, a client
-// that has its answer finds it counted. Only the party that removed the entry may call it.
+// settle calls the observer for an entry, and then answers its requests. So the metrics already count a request when
+// its client gets the answer. Only the goroutine that removed the entry from flight may call settle.
 func (l *Log) settle(e *entry, results []log.Result, err error) {
 	if l.config.Observe != nil && len(e.batch) > 0 {
 		events := 0
@@ -141,8 +141,8 @@ func encode(batch []*request) []byte {
 	return log.EncodeBatch(events, groups...)
 }
 
-// watch waits for the end of each entry, in order. It answers an entry if Raft gives it up,
-// or if the log stops first.
+// watch waits for the end of each entry, in order. It answers an entry if Raft returns an error for it, or if the log
+// stops first.
 func (l *Log) watch(proposed <-chan *entry) {
 	defer close(l.watcher)
 	for e := range proposed {

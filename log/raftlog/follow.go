@@ -96,7 +96,7 @@ func (w *worker) open(ctx context.Context) (err error) {
 	return nil
 }
 
-// showLastState shows the state that was in force last. An empty directory has none.
+// showLastState publishes the state that this worker had when it stopped. An empty directory has none.
 func (w *worker) showLastState(ctx context.Context) error {
 	l := w.log
 	state := l.nearestState(l.View())

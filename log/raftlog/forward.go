@@ -12,9 +12,8 @@ import (
 // forwardTimeout limits one call of Forward, because all later ones wait for it.
 const forwardTimeout = 10 * time.Second
 
-// route returns the requests that must be committed here. While another server is the
-// leader, it passes this node's own requests to Forward. It does the same with later ones
-// until all of them have their answer, so that the order stays the same.
+// route returns the requests that must be committed here. While another server is the leader, it passes this node's own
+// requests to Forward. It also forwards later requests until all forwarded ones have their answer, to keep the order.
 func (l *Log) route(batch []*request) []*request {
 	leads := l.leads()
 	if l.config.Forward == nil || leads && l.forwarding.idle() {

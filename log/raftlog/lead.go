@@ -30,7 +30,7 @@ func (l *Log) lead(ctx context.Context) error {
 	if err := l.electSelf(ctx); err != nil {
 		return err
 	}
-	// When a barrier after them is applied, all earlier entries are applied too.
+	// When the barrier is applied, all earlier entries are applied too.
 	if err := l.await(ctx, l.server().Barrier(0)); err != nil {
 		return err
 	}
@@ -49,8 +49,8 @@ func (l *Log) lead(ctx context.Context) error {
 
 func (l *Log) electSelf(ctx context.Context) error {
 	r := l.server()
-	// When its timeout becomes shorter, a follower immediately checks whether it has a
-	// leader. So we need not wait for the timeout.
+	// A Raft follower checks for a leader at once when its heartbeat timeout gets shorter. So the election starts
+	// without waiting for the timeout.
 	shorter := r.ReloadableConfig()
 	shorter.HeartbeatTimeout--
 	if err := r.ReloadConfig(shorter); err != nil {
@@ -104,8 +104,8 @@ func (l *Log) refusalReason() error {
 	return l.config.checkSpace(l.config.ReserveBytes / 2)
 }
 
-// yieldRest is how long a server keeps the leadership if it gets it back after giving it
-// up. Otherwise, servers that should all not lead would transfer it for ever.
+// yieldRest is how long a server keeps the leadership if it is elected again after giving it up. Otherwise the
+// leadership would move in circles when no server is fit to lead.
 const yieldRest = time.Minute
 
 // yieldLeadership gives up the leadership for a reason. It returns false if no other server

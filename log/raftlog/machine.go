@@ -27,7 +27,7 @@ type machine struct {
 
 	unsaved unsaved
 
-	missed      []log.Record // replayed records that history cannot read; the memory is our own
+	missed      []log.Record // replayed records that history cannot read; they are copies
 	missedBytes int
 }
 
@@ -35,7 +35,7 @@ type machine struct {
 // the rest.
 const maxMissed = 256 << 20
 
-// answered is an entry that this node has proposed, or nil, with the results of its events.
+// answered has the results of one entry's events. entry is nil if this node did not propose the entry.
 type answered struct {
 	entry   *entry
 	results []log.Result
@@ -67,8 +67,7 @@ func (m *machine) ApplyBatch(entries []*raft.Log) []any {
 	return make([]any, len(entries))
 }
 
-// applyAll applies entries, stores their results in landed, and then publishes the new
-// state to readers.
+// applyAll applies entries, stores their results in m.answered, and then publishes the new state to readers.
 func (m *machine) applyAll(entries []*raft.Log) error {
 	if err := m.log.Err(); err != nil {
 		return err
@@ -161,8 +160,8 @@ func (m *machine) keep(records []log.Record) error {
 	return wrapDiskError(m.log.history.Append(records[known:]))
 }
 
-// compare compares a replayed record with that in history. If the latter is lost, the
-// record from the Raft log, which has its own checksum, is accepted, and stored for heal.
+// compare compares a replayed record with that in history. If history has lost the record, compare accepts the replayed
+// one, because the Raft log has its own checksum, and stores it for heal.
 func (m *machine) compare(replayed *log.Record) (err error) {
 	if m.replay == nil {
 		m.replay, err = m.log.history.Cursor(replayed.Revision)
@@ -193,8 +192,8 @@ func (m *machine) keepMissed(r *log.Record) {
 	m.missed = append(m.missed, kept)
 }
 
-// heal restores records to history that a replay had and history could not read. If that
-// fails, they stay lost, and history reports that.
+// heal gives history the replayed records that it could not read. If that fails, they stay lost, and history reports
+// them as lost.
 func (l *Log) heal() {
 	missed := l.machine.missed
 	if l.machine.missed = nil; len(missed) == 0 {

@@ -1,7 +1,6 @@
-// Package raftlog is the replicated log. It uses hashicorp/raft, which stores its entries
-// with package wal. One Raft entry contains all appends that were waiting. Every record is
-// kept in package history, and the state is computed from the records. No other package
-// brings the time of a clock into the log.
+// Package raftlog is the replicated log. It uses hashicorp/raft, which stores its entries with package wal. One Raft
+// entry contains all appends that were waiting. Every record is kept in package history, and the state is computed from
+// the records. No other package reads a clock for the log's time.
 //
 //	Append --> queue --> proposer --> wal (durable) --> fsm.State.Apply --> history --> answer
 //	                                                              |                 |
@@ -302,9 +301,9 @@ func (l *Log) Err() error {
 // Done is closed when the log has stopped. Err says why. Close must still be called.
 func (l *Log) Done() <-chan struct{} { return l.stopped }
 
-// fail stops the log because of an error of its own. Any goroutine may call it, also
-// Raft's. Only the first call has an effect. Raft runs on until Close so that all who wait
-// for it get an answer, but the machine applies nothing more.
+// fail stops the log because of an error of its own. Any goroutine may call it, also Raft's. Only the first call has an
+// effect. Raft keeps running until Close so that all waiting callers get an answer, but the machine applies nothing
+// more.
 func (l *Log) fail(err error) {
 	if l.stop(err) {
 		l.config.Logger.Error("the log stopped", "dir", l.config.Dir, "error", err)
@@ -342,9 +341,9 @@ func (l *Log) halt() {
 	}
 }
 
-// Close ends the log in order: another voter becomes the leader, new appends fail, entries
-// in progress are finished, the history is made durable, and the directory is unlocked. If
-// ctx ends first, Close returns its error and goes on in the background.
+// Close shuts the log down cleanly: another voter becomes the leader, new appends fail, entries in progress are
+// finished, the history is made durable, and the directory is unlocked. If ctx ends first, Close returns its error and
+// goes on in the background.
 func (l *Log) Close(ctx context.Context) error {
 	l.closing.Do(func() {
 		go func() {

@@ -63,8 +63,8 @@ func (l *Log) ReadRecent(ctx context.Context, first, last log.Revision, fn func(
 	return nil
 }
 
-// Committing reports whether this node, as the leader, is making appends durable. Changed is
-// closed when that has succeeded. Work that can wait should leave the processor to them.
+// Committing reports whether this node, as the leader, is making appends durable. Changed is closed when that has
+// succeeded. Work that can wait should leave the CPU to these appends.
 func (l *Log) Committing() bool { return !l.flight.empty() }
 
 // History returns the store of records and checkpoints. Callers may read it and maintain it
@@ -141,8 +141,7 @@ func (l *Log) Subscribe(ctx context.Context, after log.Revision, fn func(log.Rec
 					return err
 				}
 			}
-			// Read only to the head from above: after that the feed may have the other
-			// records.
+			// Read history only up to the head that the feed returned. The feed may have the later records.
 			for ; next <= head; next++ {
 				if err := ctx.Err(); err != nil {
 					return err

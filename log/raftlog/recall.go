@@ -10,10 +10,10 @@ import (
 	"github.com/varve-net/varve/log"
 )
 
-// showLastState shows the state that was in force when this server stopped. Raft starts
-// with the newest snapshot, and applies later entries only after a leader has told which of
-// them are committed. All records in history were committed, so their state can be shown at
-// once. Raft applies them again later, and machine.compare checks that it gets the same.
+// showLastState publishes the state that this server had when it stopped. Raft starts with the newest snapshot, and
+// applies later entries only after a leader has said which of them are committed. All records in history were
+// committed, so their state can be shown at once. Raft applies them again later, and machine.compare checks that it
+// gets the same.
 //
 //	the snapshot     end of history          committed
 //	      |---- recalled ----|---- shown as Raft applies it ----

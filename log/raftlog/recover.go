@@ -14,10 +14,9 @@ import (
 	"github.com/varve-net/varve/fsm/replay"
 )
 
-// Recover opens the log in a directory whose cluster has lost its majority for good, and
-// makes this server the only member. This server leads when Recover returns. Events that
-// the others had committed and this server never received are lost. voted tells whether the
-// directory belongs to a voter or to a worker. After a crash, call Recover again.
+// Recover opens the log in a directory whose cluster has lost its majority permanently, and makes this server the only
+// member. This server leads when Recover returns. Events that the others had committed and this server never received
+// are lost. voted tells whether the directory belongs to a voter or to a worker. After a crash, call Recover again.
 //
 // A voter keeps its whole Raft log, including entries that it does not know to be
 // committed. Somebody may have got an answer for them, so they are applied now.
@@ -94,8 +93,8 @@ func becomeOnlyMember(config Config) (err error) {
 // recoverWorker gives a follower a Raft log of its own, which continues from the follower's
 // state.
 func recoverWorker(ctx context.Context, config Config) (*Log, error) {
-	// Servers that join later need the state: so keep no entries from which they could
-	// begin without it.
+	// Keep no trailing entries. A server that joins later must install the snapshot, because the entries alone do not
+	// give the state.
 	config.NoTrailingLogs = true
 	config, err := config.withDefaults()
 	if err != nil {

@@ -55,8 +55,8 @@ func Seed(ctx context.Context, config Config, state *fsm.State, fill func(dir st
 }
 
 func seed(ctx context.Context, config Config, state *fsm.State, view fsm.View) error {
-	// Servers that join later need the state: so keep no entries from which they could
-	// begin without it.
+	// Keep no trailing entries. A server that joins later must install the snapshot, because the entries alone do not
+	// give the state.
 	config.NoTrailingLogs = true
 	config, err := config.withDefaults()
 	if err != nil {

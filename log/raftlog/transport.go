@@ -22,7 +22,7 @@ type transport struct {
 	hangs  func() bool
 	stored func(raft.ServerID, raft.ServerAddress, *raft.AppendEntriesRequest) // called when a follower has stored entries
 
-	answered sync.Map // by raft.ServerID: the time.Time at which it last accepted a message
+	answered sync.Map // by raft.ServerID: the time.Time at which that server last accepted a message
 }
 
 var errDiskHangs = errors.New("this server's disk does not answer, so another server must lead")

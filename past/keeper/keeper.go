@@ -140,7 +140,7 @@ func (k *Keeper) Run(ctx context.Context) {
 	}
 }
 
-// Due does all pending work now, without the pauses on a busy node.
+// Due does all pending work now. Unlike Run, it does not pause on a busy node.
 func (k *Keeper) Due(ctx context.Context) error {
 	for {
 		if did, err := k.round(ctx, false); !did || err != nil {

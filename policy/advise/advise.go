@@ -41,8 +41,7 @@ func Warnings(view fsm.View, given []*policy.Policy) []Warning {
 	return a.out
 }
 
-// labelsOf returns the labels of every endpoint and of the reserved identities. Selectors
-// are tried on them.
+// labelsOf returns the labels of every endpoint and of the reserved identities. The adviser tests selectors against them.
 func labelsOf(view fsm.View) (l known) {
 	seen := map[uint32]bool{}
 	for e := range view.AllEndpoints() {

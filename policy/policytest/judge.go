@@ -15,8 +15,7 @@ const (
 	egressAllowed  = 2
 )
 
-// opinion has the verdicts of one engine for a case: for each probe a matrix like that of
-// the truth.
+// opinion has the verdicts of one engine for a case: one matrix for each probe, in the format of the expected verdicts.
 type opinion struct {
 	engine string
 	judge  Judge
@@ -49,7 +48,7 @@ func judgeCase(ctx context.Context, engines []Engine, c *testCase, sets []*event
 	return nil
 }
 
-// form asks the engine for every verdict that the truth has.
+// form asks the engine about every connection that has an expected verdict.
 func (o *opinion) form(ctx context.Context, probes []probe, parties []party, truth [][]string, r *Result) error {
 	for i, p := range probes {
 		if err := ctx.Err(); err != nil {

@@ -86,7 +86,7 @@ const loopback = 1
 // gatewayMAC is the MAC address of the host side.
 var gatewayMAC = [6]byte{2, 'g', 'a', 't', 'e', 'w'}
 
-// Small sizes are enough: the tables are small, and conntrack is always empty.
+// kernelSizes are the sizes of the maps. They can be small: the tables are small, and conntrack is always empty.
 var kernelSizes = map[string]uint32{
 	"ipcache": 16384, "endpoints": 16, "ct4": 256, "ct6": 256, "fragments": 256, "events": 1 << 16,
 	"ct4_overflow": 256, "ct6_overflow": 256, "frag_overflow": 256,
@@ -256,8 +256,8 @@ func isNeighbourDiscovery(q Question) bool {
 	return q.Protocol == policy.ProtoICMPv6 && first <= q.Port && q.Port <= last
 }
 
-// recountEvery is after how many flows the endpoint's share of conntrack is counted again.
-// An endpoint may have far more flows.
+// recountEvery is the number of flows after which the endpoint's share of conntrack is counted again. The share has
+// room for far more flows.
 const recountEvery = 32
 
 // forget removes from conntrack the flow that a packet has opened.

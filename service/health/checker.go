@@ -24,10 +24,9 @@ type Log interface {
 }
 
 const (
-	// appendRetry is how long the Checker waits before it appends again what the log
-	// refused.
+	// appendRetry is the pause before the Checker retries an event that the log refused.
 	appendRetry = time.Second
-	// lookEvery is how often it looks for missing nodes.
+	// lookEvery is how often the Checker looks for missing nodes.
 	lookEvery = time.Second
 )
 
@@ -40,8 +39,8 @@ type Checker struct {
 	Logger *slog.Logger
 	// Probe checks a backend; nil means Ask.
 	Probe func(context.Context, Target) error
-	// Missing returns the nodes and other clusters that do not answer, both sorted. This
-	// node checks their backends instead of them. Nil: it does not do that.
+	// Missing returns the nodes and other clusters that do not answer, both sorted. This node then checks their
+	// backends, too. If Missing is nil, it checks only its own.
 	Missing func() (nodes, clusters []string)
 
 	probes  sync.WaitGroup
@@ -120,8 +119,8 @@ func concerns(seen, view fsm.View) bool {
 	return view.MayDiffer(seen, fsm.ChangeService, fsm.ChangeBackend, fsm.ChangeNode)
 }
 
-// follow starts and ends checks. Afterwards, they are those for which this node is
-// responsible, and those of missing nodes.
+// follow starts and stops checks. Afterwards, the Checker checks the backends for which this node is responsible, and
+// those of missing nodes.
 func (c *Checker) follow(ctx context.Context, view fsm.View, missing missing) {
 	targets := map[Target]bool{} // with the state that the log has for each
 	for x := range view.Services() {
@@ -185,8 +184,8 @@ func checkOf(h *eventpb.HealthCheck) check {
 	}
 }
 
-// watch checks a backend again and again. It reports a change after as many equal results
-// in a row as the check demands.
+// watch checks a backend at regular intervals. It reports a change after as many equal results in a
+// row as the check demands.
 func (c *Checker) watch(ctx context.Context, t Target, answers bool) {
 	probe := c.Probe
 	if probe == nil {

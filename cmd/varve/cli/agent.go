@@ -65,7 +65,7 @@ var (
 	logFormats = []string{"text", "json"}
 )
 
-// newLogger takes one of logLevels and one of logFormats.
+// newLogger makes a logger that writes to w. level must be one of logLevels, and format one of logFormats.
 func newLogger(w io.Writer, level, format string) (*slog.Logger, error) {
 	var l slog.Level
 	if err := l.UnmarshalText([]byte(level)); err != nil {

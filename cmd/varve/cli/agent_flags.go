@@ -69,7 +69,7 @@ const (
 	routingNative = "native"
 )
 
-// placeFlags say where the agent keeps its state, and who may call it.
+// placeFlags adds the flags for where the agent keeps its state, and who may call it.
 func (f *agentFlags) placeFlags(cmd *cobra.Command, cfg *agent.Config, file string) {
 	flags := cmd.Flags()
 	flags.StringVar(&f.config, configFlag, file, "YAML file with settings; the default file may be missing")
@@ -88,7 +88,7 @@ func (f *agentFlags) placeFlags(cmd *cobra.Command, cfg *agent.Config, file stri
 	_ = cmd.MarkFlagDirname("bpf-root")
 }
 
-// clusterFlags say what the node is in its cluster.
+// clusterFlags adds the flags for the node's membership in its cluster.
 func (f *agentFlags) clusterFlags(cmd *cobra.Command, cfg *agent.Config) {
 	flags := cmd.Flags()
 	flags.StringVar(&cfg.Cluster, "cluster-name", "", "name of the cluster (default \"default\" for a new one)")
@@ -113,7 +113,7 @@ func (f *agentFlags) clusterFlags(cmd *cobra.Command, cfg *agent.Config) {
 	flags.BoolVar(&cfg.PolicyAuditMode, "policy-audit-mode", false, "let packets of this node's endpoints pass that policy would drop, and only report them")
 }
 
-// addressFlags say which addresses endpoints have, and where others see them.
+// addressFlags adds the flags for the addresses of endpoints, and for where these addresses are visible.
 func (f *agentFlags) addressFlags(cmd *cobra.Command, cfg *agent.Config) {
 	flags := cmd.Flags()
 	flags.BoolVar(&cfg.EnableIPv4, "enable-ipv4", true, "give endpoints IPv4 addresses")
@@ -131,7 +131,7 @@ func (f *agentFlags) addressFlags(cmd *cobra.Command, cfg *agent.Config) {
 	_ = cmd.MarkFlagFilename("ip-masq-agent-config-path")
 }
 
-// routingFlags say how packets get to containers and to other nodes.
+// routingFlags adds the flags for how packets get to containers and to other nodes.
 func (f *agentFlags) routingFlags(cmd *cobra.Command, cfg *agent.Config) {
 	flags := cmd.Flags()
 	choose(cmd, &f.routing, "routing-mode", routingTunnel, "how containers' packets reach other nodes: tunnel, or native (unchanged, if the other node is native too)", routingTunnel, routingNative)
@@ -146,7 +146,7 @@ func (f *agentFlags) routingFlags(cmd *cobra.Command, cfg *agent.Config) {
 	_ = cmd.MarkFlagFilename("ipsec-key-file")
 }
 
-// serviceFlags say how clients reach services.
+// serviceFlags adds the flags for how clients reach services.
 func (f *agentFlags) serviceFlags(cmd *cobra.Command, cfg *agent.Config) {
 	flags := cmd.Flags()
 	flags.BoolVar(&cfg.IPv4BigTCP, "enable-ipv4-big-tcp", false, "let IPv4 TCP packets between endpoints grow to 192 KiB (Linux 6.3)")
@@ -161,7 +161,7 @@ func (f *agentFlags) serviceFlags(cmd *cobra.Command, cfg *agent.Config) {
 	flags.StringSliceVar(&f.services.Devices, "devices", nil, "interface where clients on other machines reach services, repeatable (default those with a default route or an address of the node)")
 }
 
-// sizeFlags bound the BPF maps.
+// sizeFlags adds the flags for the sizes of the BPF maps.
 func (f *agentFlags) sizeFlags(cmd *cobra.Command, cfg *agent.Config) {
 	flags := cmd.Flags()
 	flags.IntVar(&cfg.ConntrackMax, "bpf-ct-max", 0, "entries of each of the conntrack maps, one for IPv4 and one for IPv6 (0: the built-in size)")
@@ -172,7 +172,7 @@ func (f *agentFlags) sizeFlags(cmd *cobra.Command, cfg *agent.Config) {
 	flags.StringSliceVar(&f.mapMax, "bpf-map-max", nil, "entries of any map, as MAP=ENTRIES, repeatable: classes=1048576; see \"varve status\" for their names")
 }
 
-// recordFlags say how long what has happened is kept.
+// recordFlags adds the flags for snapshots, the history, the flow record and the check for drift.
 func (f *agentFlags) recordFlags(cmd *cobra.Command, cfg *agent.Config) {
 	flags := cmd.Flags()
 	flags.Uint64Var(&cfg.SnapshotThreshold, "snapshot-threshold", agent.DefaultSnapshotThreshold, "events between two snapshots of the state; the agent's start replays the events after the last one")
@@ -184,7 +184,7 @@ func (f *agentFlags) recordFlags(cmd *cobra.Command, cfg *agent.Config) {
 	flags.DurationVar(&cfg.DriftInterval, "drift-interval", agent.DefaultDriftInterval, "how often to check the kernel for changes by other programs, and repair them")
 }
 
-// containerFlags say who starts and connects containers.
+// containerFlags adds the flags for who starts and connects containers.
 func (f *agentFlags) containerFlags(cmd *cobra.Command, cfg *agent.Config) {
 	flags := cmd.Flags()
 	flags.BoolVar(&f.kube, "kubernetes", false, "the agent runs as a pod on this node of Kubernetes: follow its pods, namespaces and policies, and join the other nodes' cluster")
@@ -204,7 +204,7 @@ func (f *agentFlags) containerFlags(cmd *cobra.Command, cfg *agent.Config) {
 	flags.StringVar(&f.place.Version, "cni-version", cni.DefaultVersion, "version of CNI in the configuration; 1.1.0 lets runtimes ask for the plugin's status, and containerd 1.6 refuses it")
 }
 
-// reportFlags say how others can watch this node.
+// reportFlags adds the flags for the web page, metrics, logging and the DNS proxy.
 func (f *agentFlags) reportFlags(cmd *cobra.Command, cfg *agent.Config, df *dnsProxyFlags, proxy *dns.Config) {
 	flags := cmd.Flags()
 	flags.StringVar(&f.page.Address, "ui-serve-addr", "", "address and port where this node serves the web page of \"varve ui\", such as 192.0.2.1:12000 (empty: nowhere)")
@@ -219,7 +219,7 @@ func (f *agentFlags) reportFlags(cmd *cobra.Command, cfg *agent.Config, df *dnsP
 	_ = cmd.MarkFlagFilename("ui-tls-key-file", "pem", "key")
 }
 
-// Values of --ipam, as Cilium has them.
+// Values of --ipam, the same as in Cilium.
 const (
 	ipamPool       = "cluster-pool"
 	ipamKubernetes = "kubernetes"

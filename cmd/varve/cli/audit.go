@@ -30,7 +30,7 @@ who had it then. Moments are revisions, times or how long ago:
 
 const momentHelp = "4711, 2026-03-01T03:00:00Z, -2h, now"
 
-// addQuestionFlags are the flags of a question about one connection.
+// addQuestionFlags adds the flags of a question about one connection.
 func (a *app) addQuestionFlags(cmd *cobra.Command, from, to, port *string, about *varvev1.RequestQuestion) {
 	flags := cmd.Flags()
 	flags.StringVar(from, "from", "", "client: [NAMESPACE/]NAME, an address or reserved:IDENTITY")

@@ -235,7 +235,7 @@ func (a *app) showFQDNMap(resp *varvev1.DumpResponse) {
 	a.show(g, "no addresses of DNS names in the kernel")
 }
 
-// expiry returns when a row expires: how soon, or for rows of the past the time, if the log has it.
+// expiry returns a text for when a row expires: the time left or, for a row of the past, the time of the expiry.
 func (a *app) expiry(ns int64, at *varvev1.Moment) string {
 	if ns == 0 {
 		return stillOpen

@@ -184,7 +184,8 @@ const (
 	groupOther   = "other"
 )
 
-// finish makes every command set running, and removes the empty lines around its texts.
+// finish prepares a command and its subcommands. It makes each set a.running when it starts, and removes the empty
+// lines around the help texts.
 func (a *app) finish(cmd *cobra.Command) {
 	cmd.Long, cmd.Example = strings.TrimSpace(cmd.Long), strings.Trim(cmd.Example, "\n")
 	if run := cmd.RunE; run != nil {

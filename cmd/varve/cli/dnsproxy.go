@@ -101,7 +101,7 @@ func settingsOf(cmd *cobra.Command) (names []string) {
 	return names
 }
 
-// fqdnFlags are the settings that Cilium also has, under the same names.
+// fqdnFlags adds the flags that Cilium also has, under the same names.
 func (f *dnsProxyFlags) fqdnFlags(cmd *cobra.Command, cfg *dns.Config) {
 	flags := cmd.Flags()
 	flags.Uint16Var(&cfg.Port, "tofqdns-proxy-port", 0, "port of the proxy, not visible to containers (0: a free one)")
@@ -149,7 +149,7 @@ var refusedFlags = []refused{
 
 type refused struct{ name, reason string }
 
-// refused is the value of such a flag: setting it is always an error.
+// refusedFlag is the value of a flag in refusedFlags. Setting it is always an error.
 type refusedFlag refused
 
 func (r refusedFlag) String() string   { return "" }

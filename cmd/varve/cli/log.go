@@ -166,7 +166,7 @@ func lastRecords(ctx context.Context, c *api.Client, filter *varvev1.Filter, n u
 	return head, status.Msg.Chain, nil
 }
 
-// recordPrinter returns a function that prints one record.
+// recordPrinter prints records one by one, as lines of a table or as items of the chosen format.
 type recordPrinter struct {
 	*app
 	header bool

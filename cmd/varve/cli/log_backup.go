@@ -87,7 +87,7 @@ func (b *backup) run(ctx context.Context) (err error) {
 	identity := cluster.Identity{Cluster: status.Msg.Cluster, Node: status.Msg.Node, ServerID: status.Msg.ServerId}
 	if identity.ServerID != "" {
 		err = cluster.Write(b.work, identity)
-	} else { // an exported file stands alone
+	} else { // the source is an exported file, which has no server id
 		identity, err = cluster.LoadOrCreate(b.work, identity.Cluster, identity.Node)
 	}
 	if err != nil {

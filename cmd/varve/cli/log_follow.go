@@ -58,7 +58,7 @@ DIR/heads.`,
 	}
 }
 
-// copied is the growing copy of a log.
+// copied is the local copy of a log, to which `varve log follow` adds records.
 type copied struct {
 	dir     string
 	history *history.History

@@ -65,8 +65,8 @@ With -o json, each event is one line of JSON.`,
 	return a.withOutput(cmd)
 }
 
-// receive calls fn for each message of a stream, and closes the stream. With follows, an end of
-// the stream is an error, unless the user has ended the command.
+// receive calls fn for each message of a stream, and closes the stream. If follows is set, an end of the stream is an
+// error, unless the user has ended the command.
 func receive[T any](ctx context.Context, stream *connect.ServerStreamForClient[T], follows bool, fn func(*T) error) error {
 	defer func() { _ = stream.Close() }()
 	for stream.Receive() {
@@ -80,7 +80,7 @@ func receive[T any](ctx context.Context, stream *connect.ServerStreamForClient[T
 	return stream.Err()
 }
 
-// printLine prints a message of a stream: the line for people, or the whole as an item.
+// printLine prints a message of a stream. In the table format it prints line, otherwise the whole message.
 func (a *app) printLine(m proto.Message, line string) error {
 	if a.output != formatTable {
 		return a.printItem(m)
@@ -89,7 +89,7 @@ func (a *app) printLine(m proto.Message, line string) error {
 	return err
 }
 
-// streamEnd returns the error if a stream ended that should not end. Ctrl-C is no error.
+// streamEnd returns the error for an endless stream that has ended. It returns nil after Ctrl-C.
 func streamEnd(ctx context.Context, err error) error {
 	select {
 	case <-ctx.Done():

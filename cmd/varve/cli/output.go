@@ -71,7 +71,7 @@ func (a *app) print(m proto.Message, human func()) error {
 	return a.printJSON(doc)
 }
 
-// ask calls a method of the API, and prints what it returns as print does.
+// ask calls a method of the API, and prints the response with a.print.
 func ask[Q, R any, M interface {
 	*R
 	proto.Message

@@ -61,7 +61,7 @@ them. --offline asks no agent.`,
 	return a.withOutput(cmd)
 }
 
-// validateThere lets the agent check a manifest. It returns nil if no agent answers.
+// validateThere lets the agent check the manifests. It returns nil if no agent answers.
 func (a *app) validateThere(ctx context.Context, manifests []manifest) (*varvev1.ValidatePolicyResponse, error) {
 	c, err := a.dial()
 	if err != nil {

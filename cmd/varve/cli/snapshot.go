@@ -116,7 +116,8 @@ func countAll[T any](seq func(func(T) bool)) (n int) {
 	return n
 }
 
-// fileError turns an error about a file's content into the answer no. A missing file stays an ordinary error.
+// fileError turns an error about a file's content into the answer no (exit code 1). A missing or unreadable file
+// stays an ordinary error.
 func fileError(path string, err error) error {
 	if errors.Is(err, os.ErrNotExist) || errors.Is(err, os.ErrPermission) {
 		return err

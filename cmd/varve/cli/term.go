@@ -57,7 +57,7 @@ func (a *app) width() int {
 	return widthOf(f)
 }
 
-// widthOf returns the width of a terminal, or 0 if w is no terminal.
+// widthOf returns the width of a terminal, or 0 if f is not a terminal.
 func widthOf(f *os.File) int {
 	width, _, err := term.GetSize(int(f.Fd()))
 	if err != nil {

@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// choice is a flag that takes one of some values, in any case of letters.
+// choice is a flag that takes one value from a list. It ignores upper and lower case.
 type choice struct {
 	to *string
 	of []string
@@ -27,7 +27,7 @@ func (c choice) Set(s string) error {
 	return nil
 }
 
-// choose gives a command a choice.
+// choose adds a flag of the type choice to a command, with its default value and shell completion.
 func choose(cmd *cobra.Command, to *string, name, value, usage string, of ...string) {
 	*to = value
 	cmd.Flags().Var(choice{to, of}, name, usage)

@@ -134,7 +134,7 @@ func (fl *flow) receive() {
 func (fl *flow) next(buf []byte) (n uint64, ok bool, err error) {
 	switch conn := fl.conn.(type) {
 	case *net.IPConn:
-		// Unlike Read, it strips the IPv4 header.
+		// Unlike Read, ReadFromIP strips the IPv4 header.
 		size, _, err := conn.ReadFromIP(buf)
 		reply := [2]byte{0, 129}[fl.family]
 		if err != nil || size != icmpHeader+messageSize || buf[0] != reply || binary.BigEndian.Uint16(buf[4:]) != fl.port {

@@ -20,7 +20,7 @@ import (
 	"github.com/varve-net/varve/internal/timing"
 )
 
-// Names that the demo's DNS server knows, with the addresses of two hosts outside.
+// knownNames are the names that the demo's DNS server knows, with the addresses of two hosts outside.
 var knownNames = map[string]netip.Addr{"www.carriers.example.": supplier[v4], "new.carriers.example.": stranger[v4], "www.example.org.": stranger[v4]}
 
 const (

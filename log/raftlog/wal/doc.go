@@ -18,11 +18,10 @@
 //	header, 64 bytes: magic | version u32 | 0 u32 | number u64 | salt u64 | file size u64 | 0 ... | CRC32C u32
 //	frame, padded to 8 bytes: CRC32C u32 | length u32 | first u64 | count u32 | kind u32 | body
 //
-// All numbers are little endian. The CRC of a frame covers the salt of the segment, which
-// is a random number, and everything after the CRC. So data in Raft entries, which clients
-// choose, cannot look like a frame. The body of an entries frame contains count entries
-// with consecutive indexes, beginning with first. A truncation frame deletes the entries
-// from first on. A closing frame says that the store was closed in order.
+// All numbers are little endian. The CRC of a frame covers the salt of the segment, which is a random number, and
+// everything after the CRC. So data in Raft entries, which clients choose, cannot look like a frame. The body of an
+// entries frame contains count entries with consecutive indexes, beginning with first. A truncation frame deletes the
+// entries from first on. A closing frame says that the store was closed cleanly.
 //
 // # What a crash may leave behind
 //
@@ -34,8 +33,8 @@
 //
 //   - there is no valid frame after them.
 //
-// Open returns an error for all other damage and leaves the files unchanged. That includes
-// a flipped bit in any frame except the last one, and also in the last one if the store was
-// closed in order. If the process was killed, a flipped bit in the last frame looks like a
-// torn write. Package raftlog notices that loss, because its history contains the events.
+// Open returns an error for all other damage and leaves the files unchanged. That includes a flipped bit in any frame
+// except the last one, and also in the last one if the store was closed cleanly. If the process was killed, a flipped
+// bit in the last frame looks like a torn write. Package raftlog notices that loss, because its history contains the
+// events.
 package wal

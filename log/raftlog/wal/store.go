@@ -48,8 +48,8 @@ type place struct {
 	first   uint64 // index of the first entry in the frame
 }
 
-// recent is the frame that was read last, if it contains several entries, because Raft
-// often reads one entry after the other. It is not larger than maxFrame.
+// recent caches the frame that was read last, if it contains several entries. Raft often reads consecutive entries. The
+// frame is not larger than maxFrame.
 type recent struct {
 	place place
 	frame content
