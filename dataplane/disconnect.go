@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"unsafe"
 
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
@@ -16,7 +17,7 @@ import (
 func (s *Syncer) release(rows []string) error {
 	var left []abi.BackendKey
 	for _, k := range rows {
-		b := abi.BackendKey{Protocol: k[26]} // Set stays 0: any set
+		b := abi.BackendKey{Protocol: k[unsafe.Offsetof(abi.BackendKey{}.Protocol)]} // Set stays 0: any set
 		copy(b.Addr[:], k[setBytes:])
 		copy(b.PortBE[:], k[setBytes+len(b.Addr):])
 		s.released[b] = struct{}{}

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"math"
 	"slices"
+	"unsafe"
 
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/projections"
@@ -66,7 +67,7 @@ func spread(backends []string, places int) []uint16 {
 
 // outside returns the sets that clients from outside can reach.
 func (r *rows) outside() map[string]bool {
-	const scopeAt = 19 // offset in abi.FrontendKey
+	const scopeAt = unsafe.Offsetof(abi.FrontendKey{}.Scope)
 	sets := map[string]bool{}
 	for k, v := range r.plain[frontendsIndex] {
 		if k[scopeAt] == byte(abi.ScopeOutside) {

@@ -16,6 +16,7 @@ import (
 
 	"github.com/varve-net/varve/bpf"
 	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/fsm"
 )
 
 // ServiceSpec describes how the node translates addresses of services.
@@ -40,12 +41,6 @@ type ServiceSpec struct {
 	// firewall rules.
 	Masquerade bool
 }
-
-// The range of node ports, as in Kubernetes.
-const (
-	nodePortMin = 30000
-	nodePortMax = 32767
-)
 
 // serving contains what this run of the agent has loaded and attached for services.
 type serving struct {
@@ -78,7 +73,7 @@ func (d *Dataplane) ServeServices(s ServiceSpec) error {
 	defer d.pins.Unlock()
 	// If the sockets of containers are not translated, their packets are translated when
 	// they leave the container.
-	c := abi.ServiceConfig{NodePortMin: nodePortMin, NodePortMax: nodePortMax, Flags: abi.ServicesPackets}
+	c := abi.ServiceConfig{NodePortMin: fsm.FirstNodePort, NodePortMax: fsm.LastNodePort, Flags: abi.ServicesPackets}
 	if s.Sockets {
 		c.Flags |= abi.ServicesSockets
 	}

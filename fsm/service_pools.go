@@ -15,8 +15,8 @@ import (
 
 // Node ports that services get from the pool. They are the same as in Kubernetes.
 const (
-	firstNodePort = 30000
-	lastNodePort  = 32767
+	FirstNodePort = 30000
+	LastNodePort  = 32767
 )
 
 // reservedServiceIPs is how many addresses at the start of a large pool are never given
@@ -112,17 +112,17 @@ func (s *State) fromPools(x, old *Service) error {
 		if i := slices.IndexFunc(old.Set.Ports, func(o *eventpb.ServicePort) bool { return o.Name == p.Name && o.Protocol == p.Protocol }); i >= 0 && free(old.Set.Ports[i].NodePort) {
 			p.NodePort = old.Set.Ports[i].NodePort
 		} else {
-			const size = lastNodePort - firstNodePort + 1
+			const size = LastNodePort - FirstNodePort + 1
 			start := nameHash(x.Ref, fmt.Sprint(p.Port))
 			for n := range uint64(size) {
-				if port := uint32(firstNodePort + (start+n)%size); free(port) {
+				if port := uint32(FirstNodePort + (start+n)%size); free(port) {
 					p.NodePort = port
 					break
 				}
 			}
 		}
 		if p.NodePort == 0 {
-			return fmt.Errorf("ports: no node port from %d to %d is free", firstNodePort, lastNodePort)
+			return fmt.Errorf("ports: no node port from %d to %d is free", FirstNodePort, LastNodePort)
 		}
 		got[nodePort{p.Protocol, p.NodePort}] = true
 	}

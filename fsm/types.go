@@ -201,33 +201,3 @@ type Policy struct {
 	Created  log.Revision
 	Revision log.Revision
 }
-
-// The methods of View that readers need. A View is immutable and costs O(1) to take. All
-// iteration is in the order of keys.
-//
-//	func (v View) Revision() log.Revision
-//	func (v View) Chain() log.Hash
-//	func (v View) TimeNS() int64
-//	func (v View) Cluster() string
-//	func (v View) Digest() log.Hash
-//	func (v View) Endpoint(EndpointRef) (*Endpoint, bool)
-//	func (v View) Endpoints() iter.Seq[*Endpoint]              // by namespace, name
-//	func (v View) Workload(EndpointRef) (*Workload, bool)
-//	func (v View) Workloads() iter.Seq[*Workload]              // by namespace, name
-//	func (v View) Identity(id uint32) (*Identity, bool)
-//	func (v View) Identities() iter.Seq[*Identity]             // by id; reserved ones not included
-//	func (v View) Namespace(name string) (*Namespace, bool)
-//	func (v View) Namespaces() iter.Seq[*Namespace]
-//	func (v View) Node(name string) (*Node, bool)
-//	func (v View) Nodes() iter.Seq[*Node]
-//	func (v View) NodeByServer(id string) (*Node, bool)
-//	func (v View) Settings() Settings
-//	func (v View) Groups() iter.Seq[*Group]                    // by id
-//	func (v View) Exports() iter.Seq[*Export]                  // by service and cluster
-//	func (v View) Credential(id string) (*Credential, bool)
-//	func (v View) Credentials() iter.Seq[*Credential]          // by id
-//	func (v View) Policy(policy.Ref) (*Policy, bool)
-//	func (v View) Policies() iter.Seq[*Policy]                 // by kind, namespace, name
-//	func (v View) Names() iter.Seq[*Name]                      // by endpoint, name
-//	func (v View) NamesOf(EndpointRef) iter.Seq[*Name]         // by name
-//	func (v View) StreamRevision(stream string) log.Revision   // 0: does not exist

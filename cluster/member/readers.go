@@ -165,11 +165,11 @@ func (rs *Readers) Learn(id, text string) (want bool) {
 	if id == "" || id == log.CurrentVocabulary().ID() {
 		return false
 	}
-	if _, known := rs.spoken[id]; known {
+	if _, known := rs.spoken[id]; known || len(rs.spoken) >= maxVocabularies {
 		return false
 	}
 	v, err := log.ParseVocabulary(text)
-	if text == "" || err != nil || v.ID() != id || len(rs.spoken) >= maxVocabularies {
+	if text == "" || err != nil || v.ID() != id {
 		return true
 	}
 	rs.spoken[id] = v

@@ -107,9 +107,13 @@ func (r *Rules) ensure(conn *nftables.Conn, c Config) (changed []string, err err
 			return nil, err
 		}
 		if now != r.generation || now == 0 {
+			r.generation = 0
 			if changed, err = r.ensureNFT(conn, c); err != nil {
 				return changed, err
 			}
+			// This is the generation from before the comparison. So after a change meanwhile, our own or another
+			// program's, the next call compares everything again.
+			r.generation = now
 		}
 	}
 	if now := time.Now(); now.After(r.legacyDue) {
@@ -124,7 +128,6 @@ func (r *Rules) ensure(conn *nftables.Conn, c Config) (changed []string, err err
 }
 
 func (r *Rules) ensureNFT(conn *nftables.Conn, c Config) (changed []string, err error) {
-	r.generation = 0
 	have, err := readTable(conn, c.Table)
 	if err != nil {
 		return nil, err
@@ -140,16 +143,7 @@ func (r *Rules) ensureNFT(conn *nftables.Conn, c Config) (changed []string, err 
 	}
 	admitted, added, err := allowByNFT(conn, c)
 	r.nft = admitted
-	changed = append(changed, added...)
-	if err != nil {
-		return changed, err
-	}
-	// Remember the generation only if we changed nothing. After our own changes, the next call compares everything
-	// again, and so notices what somebody else changed at the same time.
-	if len(changed) == 0 {
-		r.generation, err = generation()
-	}
-	return changed, err
+	return append(changed, added...), err
 }
 
 // generation returns a number that the kernel increases with every change of a rule.
