@@ -53,6 +53,7 @@ func Parse(source string, data []byte) (Manifests, error) {
 		return Manifests{}, fmt.Errorf("%s: %d bytes, at most %d are allowed; split the input", source, len(data), maxInput)
 	}
 	p := parser{source: source}
+	left := maxGrowth * len(data)
 	for dec := yaml.NewDecoder(bytes.NewReader(data)); ; {
 		var doc yaml.Node
 		err := dec.Decode(&doc)
@@ -63,6 +64,9 @@ func Parse(source string, data []byte) (Manifests, error) {
 			return Manifests{}, fmt.Errorf("%s: not YAML: %s", source, strings.TrimPrefix(err.Error(), "yaml: "))
 		}
 		if len(doc.Content) > 0 && doc.Content[0].ShortTag() != "!!null" {
+			if !fits(doc.Content[0], &left) {
+				return Manifests{}, fmt.Errorf("%s:%d: aliases make the document too large; write the values without aliases", source, doc.Line)
+			}
 			p.object(doc.Content[0])
 		}
 	}
@@ -73,6 +77,25 @@ func Parse(source string, data []byte) (Manifests, error) {
 		return Manifests{}, errors.Join(p.errs...)
 	}
 	return p.out, nil
+}
+
+// maxGrowth is how many YAML nodes the input may have for each of its bytes, with its aliases expanded. An alias can
+// even refer to a node that contains it.
+const maxGrowth = 4
+
+// fits subtracts the nodes of a tree from left, with aliases expanded, and reports whether left was enough.
+func fits(n *yaml.Node, left *int) bool {
+	for todo := []*yaml.Node{n}; len(todo) > 0; {
+		n, todo = todo[len(todo)-1], todo[:len(todo)-1]
+		if n.Alias != nil {
+			n = n.Alias
+		}
+		if *left -= len(n.Content); *left < 0 {
+			return false
+		}
+		todo = append(todo, n.Content...)
+	}
+	return true
 }
 
 type parser struct {

@@ -2,6 +2,7 @@ package service
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -63,7 +64,7 @@ func healthCheck(annotations map[string]string) (*eventpb.HealthCheck, error) {
 	millis := map[string]*uint32{AnnotationInterval: &h.IntervalMs, AnnotationTimeout: &h.TimeoutMs}
 	counts := map[string]*uint32{AnnotationUnhealthy: &h.UnhealthyThreshold, AnnotationHealthy: &h.HealthyThreshold}
 	given := false
-	for _, name := range sortedKeys(annotations) {
+	for _, name := range slices.Sorted(maps.Keys(annotations)) {
 		value, path := annotations[name], "metadata.annotations."+name
 		switch {
 		case !strings.HasPrefix(name, annotationPrefix):
@@ -116,13 +117,4 @@ func probe(h *eventpb.HealthCheck, text string) error {
 		return fmt.Errorf("want tcp, tcp:PORT, http/PATH or http:PORT/PATH")
 	}
 	return nil
-}
-
-func sortedKeys(m map[string]string) []string {
-	keys := make([]string, 0, len(m))
-	for k := range m {
-		keys = append(keys, k)
-	}
-	slices.Sort(keys)
-	return keys
 }

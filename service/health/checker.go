@@ -1,6 +1,7 @@
 package health
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"maps"
@@ -171,16 +172,10 @@ func portOf(x *fsm.Service, l *fsm.BackendList, b *fsm.Backend) uint16 {
 }
 
 func checkOf(h *eventpb.HealthCheck) check {
-	or := func(value, usual uint32) uint32 {
-		if value == 0 {
-			return usual
-		}
-		return value
-	}
 	return check{
 		path: h.HttpPath, host: h.HttpHost,
-		interval: time.Duration(or(h.IntervalMs, 5000)) * time.Millisecond, timeout: time.Duration(or(h.TimeoutMs, 2000)) * time.Millisecond,
-		unhealthy: int(or(h.UnhealthyThreshold, 3)), healthy: int(or(h.HealthyThreshold, 1)),
+		interval: time.Duration(cmp.Or(h.IntervalMs, 5000)) * time.Millisecond, timeout: time.Duration(cmp.Or(h.TimeoutMs, 2000)) * time.Millisecond,
+		unhealthy: int(cmp.Or(h.UnhealthyThreshold, 3)), healthy: int(cmp.Or(h.HealthyThreshold, 1)),
 	}
 }
 
