@@ -285,3 +285,18 @@ func checkName(name string) error {
 	}
 	return nil
 }
+
+// AcceptedPart returns the part of a name's change that the log accepts. A DNS server may answer with an address
+// such as 0.0.0.0, or with any bytes in a CNAME, and the log would reject the whole event of the node for that.
+func AcceptedPart(n *eventpb.DnsName) *eventpb.DnsName {
+	out := &eventpb.DnsName{Name: n.Name}
+	if checkName(n.Name) != nil {
+		return out
+	}
+	if checkNames(n.Name, n.Chain) == nil {
+		out.Chain = n.Chain
+	}
+	refused := func(b []byte) bool { _, err := address(b); return err != nil }
+	out.Opened, out.Closed = slices.DeleteFunc(slices.Clone(n.Opened), refused), slices.DeleteFunc(slices.Clone(n.Closed), refused)
+	return out
+}

@@ -54,7 +54,8 @@ func (v View) BackendsDiff(whole *eventpb.BackendsChanged) *eventpb.BackendsChan
 		diff.Ports = whole.Ports
 	}
 	next := whole.Changed
-	for b := range v.BackendsIn(ref) {
+	// Events have IPv4 addresses first, but the table is sorted by bytes.
+	for _, b := range slices.SortedFunc(v.BackendsIn(ref), func(a, b *Backend) int { return a.Addr.Compare(b.Addr) }) {
 		a := b.Addr.AsSlice()
 		for len(next) > 0 && compareRaw(next[0].Address, a) < 0 {
 			diff.Changed, next = append(diff.Changed, next[0]), next[1:]

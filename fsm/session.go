@@ -83,7 +83,7 @@ func userOf(e *eventpb.Event) string {
 func (x *session) mayUse(e *eventpb.Event) bool {
 	node, user, _ := strings.Cut(x.owner, "/")
 	if strings.HasPrefix(user, certified) && node == "" && user == e.GetActor().GetName() {
-		return true
+		return e.GetActor().GetRole() != eventpb.Role_ROLE_NODE // a node chooses the name in its events itself
 	}
 	origin := e.GetOrigin().GetNode()
 	return node == origin && user == userOf(e) || node == "node" && user == origin
@@ -129,7 +129,10 @@ func (s *State) answersOf(id log.Revision, block uint64) (*cell[string, answers]
 // answer records the result of an event for which answered has returned false.
 func (s *State) answer(c *change, outcome log.Outcome) {
 	id, block := log.Revision(c.event.Session), c.event.SessionSeq/blockAnswers
-	cell, _ := s.write.session.find(s.sessions, id)
+	cell, ok := s.write.session.find(s.sessions, id)
+	if !ok {
+		return // the event has opened another session, and that has ended this one
+	}
 	if block > cell.row.last || c.now-cell.row.usedNS >= usedStepNS {
 		row := edit(s, s.sessions, &s.write.session, cell)
 		s.forgetAnswers(row, max(block, keptBlocks)-keptBlocks)

@@ -127,3 +127,23 @@ func TestNotes(t *testing.T) {
 	}
 	sameViews(t, "restored", restore(t, snapshot(t, f.View())).View(), f.View())
 }
+
+// A worker chooses every field of its events. It must neither use up an admin's numbers, nor spoil snapshots.
+func TestSessionsOfAHostileNode(t *testing.T) {
+	f := newFold(t)
+	f.ok(join("n1", nil))
+	admins := uint64(f.ok(openSession("c", by("tls:anna"))))
+	if r := f.do(note("a", "1", as(eventpb.Role_ROLE_NODE), by("tls:anna"), inSession(admins, 1))); r.Outcome != log.OutcomeExpired {
+		t.Errorf("in the session of an admin: %+v", r)
+	}
+	own := uint64(f.ok(openSession("n1", as(eventpb.Role_ROLE_NODE))))
+	f.do(note("a", "1", inSession(own, 0)))
+	restore(t, snapshot(t, f.View()))
+}
+
+func TestAnEventEndsItsOwnSession(t *testing.T) {
+	f := newFold(t)
+	old := uint64(f.ok(openSession("c")))
+	f.ok(openSession("c", inSession(old, 1), at(f.View().TimeNS()+2*sessionNS)))
+	restore(t, snapshot(t, f.View()))
+}

@@ -31,8 +31,8 @@ import (
 const (
 	snapshotMagic  = "VARVESN\x01"
 	snapshotFormat = 1
-	// maxFrame has room for the largest row: an event and the labels of a namespace.
-	maxFrame = 4 * log.MaxEventBytes
+	// maxFrame has room for the largest row, which is a group with the most members.
+	maxFrame = 8 * log.MaxEventBytes
 )
 
 // WriteSnapshot writes the whole state. ReadSnapshot makes an equal State of it. The State
@@ -158,6 +158,9 @@ func (w *snapshotWriter) frame(m log.Message) {
 		return
 	}
 	b, err := log.MarshalMessage(m)
+	if len(b) > maxFrame { // nobody could read the snapshot
+		err = fmt.Errorf("a row has %d bytes, but a snapshot has room for only %d", len(b), maxFrame)
+	}
 	if err != nil {
 		w.err = err
 		return

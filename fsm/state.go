@@ -135,7 +135,7 @@ func (s *State) ApplyDecoded(d *Decoded) (log.Record, log.Result, error) {
 	}
 	s.revision, s.timeNS, s.chain = record.Revision, record.TimeNS, record.Chain
 	s.countNodeFact(&c)
-	if e.Session != 0 {
+	if e.Session != 0 && e.SessionSeq != 0 { // without a number, the event was rejected
 		s.answer(&c, record.Outcome)
 	}
 	if remembered(e) {
