@@ -184,6 +184,8 @@ func (h *History) Check(ctx context.Context) error {
 	for _, l := range h.lost {
 		if l.Last < h.segments[0].first { // lost by a Skip at the beginning
 			c.lost = append([]Lost{l}, c.lost...)
+		} else if l.First > last { // lost by a Skip during the check
+			c.lost = append(c.lost, l)
 		}
 	}
 	h.lost = c.lost

@@ -184,31 +184,10 @@ func (h *History) DropBefore(first log.Revision) error {
 	if h.readOnly {
 		return fmt.Errorf("history %s: %w", h.dir, errReadOnly)
 	}
-	h.mu.RLock()
-	n := 0
-	for n < len(h.segments)-1 && h.segments[n].next <= first {
-		n++
-	}
-	kept := log.Revision(0)
-	if len(h.segments) > 0 {
-		kept = h.segments[n].first
-	}
-	h.mu.RUnlock()
-	// The next start must not report deleted segments as missing.
-	h.syncing.Lock()
-	var err error
-	if kept > h.floor {
-		err = h.setFloor(kept)
-	}
-	h.syncing.Unlock()
+	dropped, kept, err := h.unlist(first)
 	if err != nil {
 		return fmt.Errorf("history %s: %w", h.dir, err)
 	}
-	h.mu.Lock()
-	dropped := slices.Clone(h.segments[:n])
-	h.segments = slices.Clone(h.segments[n:])
-	h.lost = slices.DeleteFunc(h.lost, func(l Lost) bool { return l.Last < kept })
-	h.mu.Unlock()
 	var errs []error
 	for _, s := range dropped {
 		errs = append(errs, os.Remove(s.path))
@@ -222,4 +201,29 @@ func (h *History) DropBefore(first log.Revision) error {
 		return fmt.Errorf("history %s: %w", h.dir, err)
 	}
 	return nil
+}
+
+// unlist takes the segments that end before a revision off the list, except for the last one. kept is the first
+// revision that remains.
+func (h *History) unlist(first log.Revision) (dropped []*segment, kept log.Revision, err error) {
+	h.syncing.Lock() // the appending goroutine reads the list with only this lock
+	defer h.syncing.Unlock()
+	h.mu.RLock()
+	for i, s := range h.segments {
+		if kept = s.first; i == len(h.segments)-1 || s.next > first {
+			break
+		}
+	}
+	h.mu.RUnlock()
+	if kept > h.floor { // the next start must not report deleted segments as missing
+		if err := h.setFloor(kept); err != nil {
+			return nil, 0, err
+		}
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	n := max(0, slices.IndexFunc(h.segments, func(s *segment) bool { return s.first >= kept }))
+	dropped, h.segments = h.segments[:n], slices.Clone(h.segments[n:])
+	h.lost = slices.DeleteFunc(h.lost, func(l Lost) bool { return l.Last < kept })
+	return dropped, kept, nil
 }

@@ -39,6 +39,10 @@ type Config struct {
 	// if it is behind. If they differ by more than ClockTolerance, the leader transfers the
 	// leadership. It is called for each entry. Optional.
 	ClockAhead func() time.Duration
+	// Abstain keeps this server out of elections until Vote is called, unless it is the only voter. It still gets
+	// entries from a leader. A server whose directory may be an old copy must abstain: with its vote, a leader
+	// could be elected that lacks committed entries.
+	Abstain bool
 	// Forward sends appends to the leader if this node cannot commit them itself. Without
 	// it, they fail with log.ErrNotLeader.
 	Forward Forward

@@ -152,7 +152,7 @@ func (w *worker) keep(records []log.Record) error {
 		}
 	}
 	if err == nil {
-		err = l.history.Append(records)
+		err = l.appendHistory(records)
 	}
 	if err = wrapDiskError(err); !errors.Is(err, log.ErrNoSpace) {
 		return err

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/varve-net/varve/fsm"
 )
 
 // alone reports whether this server is the only voter. Then it is always the leader.
@@ -170,5 +172,17 @@ func (l *Log) restartRaft() error {
 	if err := ends.Error(); err != nil {
 		return err
 	}
+	// Raft applies all entries after its newest snapshot again. Without a snapshot, it does not reset the state.
+	l.machine.state = fsm.New(l.config.Cluster)
+	if err := l.machine.endReplay(); err != nil {
+		return err
+	}
 	return l.run()
+}
+
+// Vote lets this server take part in elections; see Config.Abstain.
+func (l *Log) Vote() {
+	if l.store != nil { // nil on a worker
+		l.store.abstains.Store(false)
+	}
 }

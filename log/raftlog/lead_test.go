@@ -208,6 +208,22 @@ func TestFollowerWithAFullDiskWaits(t *testing.T) {
 	}
 }
 
+// Raft is restarted if a full disk refuses the entries that replace removed ones. Without a snapshot, it then applies
+// its whole log again.
+func TestRestartOfRaftAppliesNothingTwice(t *testing.T) {
+	t.Parallel()
+	vs := newVoters(t, 3, nil)
+	mustAppend(t, vs.leader(), namespaceSet("a", "")) // without a request id, which would hide a second time
+	i := (vs.index(vs.leader()) + 1) % 3
+	vs.wait(i, 1)
+	vs.all[i].log.askRestart()
+	mustAppend(t, vs.leader(), namespaceSet("b", ""))
+	vs.wait(i, 2)
+	if got, want := vs.all[i].log.View().Chain(), vs.leader().View().Chain(); got != want {
+		t.Errorf("its chain value is %s, the leader's is %s", got, want)
+	}
+}
+
 // The leader refuses an event, for example because an older node cannot read it. Events of others that a follower
 // sends in the same call are committed.
 func TestRefusedEventHarmsNoOther(t *testing.T) {

@@ -157,7 +157,7 @@ func (m *machine) keep(records []log.Record) error {
 		return err
 	}
 	m.log.heal()
-	return wrapDiskError(m.log.history.Append(records[known:]))
+	return wrapDiskError(m.log.appendHistory(records[known:]))
 }
 
 // compare compares a replayed record with that in history. If history has lost the record, compare accepts the replayed

@@ -75,6 +75,8 @@ type Log struct {
 	cause    error         // why the log has stopped; ErrClosed after Close
 	stopped  chan struct{} // closed when cause is set
 	shutdown raft.Future   // of raft.Shutdown, or nil
+
+	appending atomic.Pointer[time.Time] // since when records are being appended to the history; or nil
 }
 
 var (
@@ -136,6 +138,7 @@ func (l *Log) open(ctx context.Context) (err error) {
 		return err
 	}
 	if alone {
+		l.Vote()
 		err = l.lead(ctx)
 	} else {
 		err = l.showLastState(ctx)
@@ -191,6 +194,8 @@ func (l *Log) start() error {
 	if l.transport, err = newTransport(c); err != nil {
 		return err
 	}
+	l.store.abstains.Store(c.Abstain)
+	l.transport.abstains = l.store.abstains.Load
 	l.transport.hangs, l.transport.stored, l.store.sendAhead = l.store.hangs, l.announce, l.sendAhead
 	newest, err := l.snapshots.newest()
 	if err != nil {

@@ -11,12 +11,18 @@ import (
 	"github.com/varve-net/varve/log"
 )
 
+// reserveFiles is how many more files the log must be able to create.
+const reserveFiles = 32
+
 // freeBytes returns how much an unprivileged process may still write to the file system of
 // a directory.
 func freeBytes(dir string) (uint64, error) {
 	var s unix.Statfs_t
 	for {
 		err := unix.Statfs(dir, &s)
+		if err == nil && s.Files > 0 && s.Ffree < reserveFiles {
+			return 0, fmt.Errorf("%s: the file system has only %d free inodes; delete some files, and the log continues by itself: %w", dir, s.Ffree, log.ErrNoSpace)
+		}
 		if err == nil {
 			return s.Bavail * uint64(s.Frsize), nil
 		}
@@ -46,12 +52,35 @@ func (l *Log) CheckSpace() error { return l.config.checkSpace(l.config.ReserveBy
 // CheckDisk returns an error while the log cannot store anything, because the disk has too
 // little space or does not answer.
 func (l *Log) CheckDisk() error {
-	if l.store != nil { // nil on a worker
-		if hangs := l.store.hangsFor(); hangs > 0 {
-			return fmt.Errorf("%s: the disk has not answered for %s", l.config.Dir, hangs.Round(time.Second))
-		}
+	if err := l.CheckHang(); err != nil {
+		return err
 	}
 	return l.CheckSpace()
+}
+
+// CheckHang returns an error while a write takes too long. It does not use the disk itself.
+func (l *Log) CheckHang() error {
+	var hangs time.Duration
+	if since := l.appending.Load(); since != nil && time.Since(*since) > appendTimeout {
+		hangs = time.Since(*since)
+	}
+	if l.store != nil { // nil on a worker
+		hangs = max(hangs, l.store.hangsFor())
+	}
+	if hangs > 0 {
+		return fmt.Errorf("%s: the disk has not answered for %s", l.config.Dir, hangs.Round(time.Second))
+	}
+	return nil
+}
+
+// appendTimeout is how long an append to the history may take before the disk counts as hanging.
+const appendTimeout = 3 * time.Second
+
+// appendHistory appends records to the history, and lets CheckHang see how long that takes.
+func (l *Log) appendHistory(records []log.Record) error {
+	l.appending.Store(new(time.Now()))
+	defer l.appending.Store(nil)
+	return l.history.Append(records)
 }
 
 // Sparing returns a writer to w that fails with log.ErrNoSpace before it uses up the space

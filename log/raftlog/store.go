@@ -27,6 +27,7 @@ type store struct {
 	writing          atomic.Pointer[time.Time] // start of the current write, or nil
 	installed        atomic.Bool               // a snapshot of another server was installed, and no entry was stored after it
 	cut              atomic.Bool               // entries were removed at the end, and none was stored after that
+	abstains         atomic.Bool               // see Config.Abstain
 	recent           newestLogs
 	last             time.Time    // when entries were stored last; only Raft's own goroutine uses it
 	gap              atomic.Int64 // nanoseconds between the last two times that entries were stored
@@ -37,6 +38,11 @@ type store struct {
 	// inside Open, which recovers the panic.
 	running atomic.Bool
 }
+
+// keyVote is the key under which Raft stores the term of its last vote.
+const keyVote = "LastVoteTerm"
+
+var errAbstains = errors.New("this server does not vote until it knows that its log is not an old copy")
 
 var (
 	_ raft.MonotonicLogStore = (*store)(nil)
@@ -160,6 +166,9 @@ func (s *store) Set(key, value []byte) error {
 
 // SetUint64 makes a number of Raft durable, for example its term.
 func (s *store) SetUint64(key []byte, value uint64) error {
+	if s.abstains.Load() && string(key) == keyVote {
+		return errAbstains // Raft gives no vote that it cannot store, not even to itself
+	}
 	err := s.StableStore.SetUint64(key, value)
 	if err != nil {
 		err = fmt.Errorf("store Raft's %s: %w", key, wrapDiskError(err))

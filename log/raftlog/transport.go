@@ -18,9 +18,10 @@ import (
 type transport struct {
 	raft.Transport
 	raft.WithPreVote
-	ahead  *ahead
-	hangs  func() bool
-	stored func(raft.ServerID, raft.ServerAddress, *raft.AppendEntriesRequest) // called when a follower has stored entries
+	ahead    *ahead
+	hangs    func() bool
+	abstains func() bool
+	stored   func(raft.ServerID, raft.ServerAddress, *raft.AppendEntriesRequest) // called when a follower has stored entries
 
 	answered sync.Map // by raft.ServerID: the time.Time at which that server last accepted a message
 }
@@ -55,6 +56,14 @@ func (t *transport) AppendEntries(id raft.ServerID, to raft.ServerAddress, req *
 	}
 	t.answered.Store(id, time.Now())
 	return nil
+}
+
+// RequestPreVote implements raft.WithPreVote. An election begins with it.
+func (t *transport) RequestPreVote(id raft.ServerID, to raft.ServerAddress, req *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
+	if t.abstains() {
+		return errAbstains
+	}
+	return t.WithPreVote.RequestPreVote(id, to, req, resp)
 }
 
 // AppendEntriesPipeline implements raft.Transport.

@@ -99,11 +99,11 @@ func (s *segment) discard() error {
 
 // remove deletes a segment.
 func (s *segment) remove() error {
-	err := os.Remove(s.path)
-	if errors.Is(err, fs.ErrNotExist) {
-		err = nil
+	if err := os.Remove(s.path); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
 	}
-	return errors.Join(err, s.file.Close())
+	_ = s.file.Close() // its content no longer matters
+	return nil
 }
 
 // spare is the next segment, which is prepared in the background.

@@ -8,6 +8,8 @@ import (
 	"sync/atomic"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/varve-net/varve/internal/durable"
 )
 
 // ErrGap is the error for entries that do not directly follow the last one. Raft never
@@ -319,7 +321,10 @@ func (s *Store) deleteAll() error {
 		return err
 	}
 	s.index, s.first = nil, 0
-	return s.removeSegments(len(s.segments) - 1)
+	if err := s.removeSegments(len(s.segments) - 1); err != nil {
+		return err
+	}
+	return durable.SyncDir(s.dir) // the next entries do not continue the removed ones
 }
 
 // removeSegments removes the first n segments. After an error the next call tries again, in
