@@ -23,6 +23,8 @@ import (
 const (
 	// silence is how long a voter may be silent before the worker changes to another one.
 	silence = 4 * headEvery
+	// maxLag is how long a voter may lack a revision of the leader before the worker changes to another one.
+	maxLag = 2 * headEvery
 	// answerTime is how long an answer may take.
 	answerTime = 15 * time.Second
 	// reconnectMost is the longest pause before the worker connects to the next voter. The pause is random,
@@ -49,8 +51,10 @@ type Source struct {
 	conn       *nats.Conn
 	closed     bool
 
-	mu     sync.Mutex
-	health Health
+	mu       sync.Mutex
+	health   Health
+	expected log.Revision // the leader has this revision
+	since    time.Time    // when the leader said so
 }
 
 var _ raftlog.Source = (*Source)(nil)
@@ -81,6 +85,17 @@ func (s *Source) Health() Health {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.health
+}
+
+// Expect tells the Source a revision that the leader has. A voter whose disk is full or hangs, or that is cut off from
+// the others, still sends heads, but no new records. The Source leaves a voter that does not reach the revision soon.
+func (s *Source) Expect(revision log.Revision) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	// An older revision stays until the voter has it. The leader's revision goes back only after a recovery.
+	if s.health.Head.Revision >= s.expected || revision < s.expected {
+		s.expected, s.since = revision, time.Now()
+	}
 }
 
 // connected returns the connection, and opens a new one if it has ended.
@@ -290,6 +305,9 @@ func (f *following) head(ctx context.Context, b []byte) error {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if h.Revision < s.expected && time.Since(s.since) > maxLag {
+		return fmt.Errorf("the voter stays at revision %d, but the leader has %d", h.Revision, s.expected)
+	}
 	health := Health{Heard: time.Now(), Head: h}
 	if view, ok := s.Own.View(); ok {
 		health.Diverged = h.compare(view)

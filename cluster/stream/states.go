@@ -54,6 +54,8 @@ func (s *states) get(q stateRequest) (*encoded, error) {
 	clear(s.kept[len(kept):])
 	s.kept = kept
 	switch {
+	case q.Offset < 0:
+		return nil, fmt.Errorf("offset %d: is negative", q.Offset)
 	case found == nil && q.Offset > 0:
 		return nil, errGone
 	case found == nil:
@@ -64,7 +66,7 @@ func (s *states) get(q stateRequest) (*encoded, error) {
 		now = time.Now() // on a busy voter, encoding may take longer than stateFresh
 		found.made = now
 		s.kept = append(s.kept, found)
-	case q.Offset < 0 || q.Offset > len(found.data):
+	case q.Offset > len(found.data):
 		return nil, fmt.Errorf("offset %d of a state of %d bytes", q.Offset, len(found.data))
 	}
 	found.used = now

@@ -164,3 +164,11 @@ func TestGate(t *testing.T) {
 		t.Error("who went away without a word keeps others out")
 	}
 }
+
+// Any worker can send this request.
+func TestNegativeOffset(t *testing.T) {
+	s := states{log: openVoter(t)}
+	if _, _, err := s.piece(stateRequest{Offset: -1}); err == nil {
+		t.Error("it was answered")
+	}
+}

@@ -7,9 +7,11 @@ import (
 	"net"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/raftlog"
 )
 
@@ -168,4 +170,29 @@ func BenchmarkIdleLatency(b *testing.B) {
 	slices.Sort(took)
 	b.ReportMetric(float64(took[len(took)/2].Microseconds()), "p50-us")
 	b.ReportMetric(float64(took[len(took)*99/100].Microseconds()), "p99-us")
+}
+
+// A voter with a full disk still sends heads, but no new records.
+func TestStuckVoter(t *testing.T) {
+	stuck := newStation(t, openVoter(t))
+	again := make(chan struct{})
+	var dials atomic.Int64
+	source := NewSource(Config{Logger: slog.New(slog.DiscardHandler), Dial: func(ctx context.Context) (net.Conn, error) {
+		if dials.Add(1) == 2 {
+			close(again)
+		}
+		return stuck.dial(ctx)
+	}})
+	defer source.Close()
+	ctx, stop := context.WithTimeout(t.Context(), time.Minute)
+	ended := make(chan error)
+	source.Expect(1000)
+	go func() { ended <- source.Follow(ctx, func([]log.Record) error { return nil }) }()
+	select {
+	case <-again:
+	case <-ctx.Done():
+		t.Error("the worker stays with the voter")
+	}
+	stop()
+	<-ended
 }

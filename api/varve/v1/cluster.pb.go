@@ -70,7 +70,8 @@ type ClusterStatusResponse struct {
 	Problems []string               `protobuf:"bytes,7,rep,name=problems,proto3" json:"problems,omitempty"` // for people
 	// The node cannot reach a leader, so the answer has only what this node knows.
 	Partial       bool           `protobuf:"varint,8,opt,name=partial,proto3" json:"partial,omitempty"`
-	Pools         []*AddressPool `protobuf:"bytes,9,rep,name=pools,proto3" json:"pools,omitempty"` // pools from which nodes get address ranges for their endpoints
+	Pools         []*AddressPool `protobuf:"bytes,9,rep,name=pools,proto3" json:"pools,omitempty"`                                    // pools from which nodes get address ranges for their endpoints
+	ServicePools  []string       `protobuf:"bytes,10,rep,name=service_pools,json=servicePools,proto3" json:"service_pools,omitempty"` // ranges for the addresses of services: IPv4, then IPv6
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -164,6 +165,13 @@ func (x *ClusterStatusResponse) GetPartial() bool {
 func (x *ClusterStatusResponse) GetPools() []*AddressPool {
 	if x != nil {
 		return x.Pools
+	}
+	return nil
+}
+
+func (x *ClusterStatusResponse) GetServicePools() []string {
+	if x != nil {
+		return x.ServicePools
 	}
 	return nil
 }
@@ -1642,6 +1650,7 @@ type ReportResponse struct {
 	Certificate    []byte                 `protobuf:"bytes,6,opt,name=certificate,proto3" json:"certificate,omitempty"`                              // DER
 	Heads          []string               `protobuf:"bytes,7,rep,name=heads,proto3" json:"heads,omitempty"`                                          // signed heads from other nodes
 	WantVocabulary bool                   `protobuf:"varint,8,opt,name=want_vocabulary,json=wantVocabulary,proto3" json:"want_vocabulary,omitempty"` // the leader does not know this vocabulary_id, and wants the whole list
+	Revision       uint64                 `protobuf:"varint,9,opt,name=revision,proto3" json:"revision,omitempty"`                                   // the leader's newest revision; a worker leaves a voter that stays behind it
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -1730,6 +1739,13 @@ func (x *ReportResponse) GetWantVocabulary() bool {
 		return x.WantVocabulary
 	}
 	return false
+}
+
+func (x *ReportResponse) GetRevision() uint64 {
+	if x != nil {
+		return x.Revision
+	}
+	return 0
 }
 
 type InForceRequest struct {
@@ -1937,7 +1953,7 @@ var File_api_varve_v1_cluster_proto protoreflect.FileDescriptor
 const file_api_varve_v1_cluster_proto_rawDesc = "" +
 	"\n" +
 	"\x1aapi/varve/v1/cluster.proto\x12\bvarve.v1\x1a\x16api/varve/v1/log.proto\"\x16\n" +
-	"\x14ClusterStatusRequest\"\xa8\x02\n" +
+	"\x14ClusterStatusRequest\"\xcd\x02\n" +
 	"\x15ClusterStatusResponse\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x16\n" +
 	"\x06leader\x18\x02 \x01(\tR\x06leader\x12\x16\n" +
@@ -1947,7 +1963,9 @@ const file_api_varve_v1_cluster_proto_rawDesc = "" +
 	"\x05nodes\x18\x06 \x03(\v2\x15.varve.v1.ClusterNodeR\x05nodes\x12\x1a\n" +
 	"\bproblems\x18\a \x03(\tR\bproblems\x12\x18\n" +
 	"\apartial\x18\b \x01(\bR\apartial\x12+\n" +
-	"\x05pools\x18\t \x03(\v2\x15.varve.v1.AddressPoolR\x05pools\">\n" +
+	"\x05pools\x18\t \x03(\v2\x15.varve.v1.AddressPoolR\x05pools\x12#\n" +
+	"\rservice_pools\x18\n" +
+	" \x03(\tR\fservicePools\">\n" +
 	"\vAddressPool\x12\x12\n" +
 	"\x04cidr\x18\x01 \x01(\tR\x04cidr\x12\x1b\n" +
 	"\tmask_size\x18\x02 \x01(\rR\bmaskSize\"\xd0\x02\n" +
@@ -2059,7 +2077,7 @@ const file_api_varve_v1_cluster_proto_rawDesc = "" +
 	" \x01(\tR\fvocabularyId\x12\x1e\n" +
 	"\n" +
 	"vocabulary\x18\v \x01(\tR\n" +
-	"vocabulary\"\x83\x02\n" +
+	"vocabulary\"\x9f\x02\n" +
 	"\x0eReportResponse\x12 \n" +
 	"\ftime_unix_ns\x18\x01 \x01(\x03R\n" +
 	"timeUnixNs\x12$\n" +
@@ -2069,7 +2087,8 @@ const file_api_varve_v1_cluster_proto_rawDesc = "" +
 	"\tauthority\x18\x05 \x01(\fR\tauthority\x12 \n" +
 	"\vcertificate\x18\x06 \x01(\fR\vcertificate\x12\x14\n" +
 	"\x05heads\x18\a \x03(\tR\x05heads\x12'\n" +
-	"\x0fwant_vocabulary\x18\b \x01(\bR\x0ewantVocabulary\",\n" +
+	"\x0fwant_vocabulary\x18\b \x01(\bR\x0ewantVocabulary\x12\x1a\n" +
+	"\brevision\x18\t \x01(\x04R\brevision\",\n" +
 	"\x0eInForceRequest\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\"\x11\n" +
 	"\x0fInForceResponse\"D\n" +
