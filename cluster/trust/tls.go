@@ -29,9 +29,16 @@ func (c *Credentials) Server() *tls.Config {
 
 // Client returns the configuration for a client. The server must be a node of the cluster, with the given id
 // if that is not empty. Its host name does not matter, because a node may have several.
+//
+// The certificate of a node with the given id may have expired, since the caller knows that it belongs to the cluster.
+// Only a leader renews certificates, so a cluster that was off for a month could otherwise never elect one.
 func (c *Credentials) Client(id string) *tls.Config {
 	config := dialling(func(peer []*x509.Certificate) error {
-		if err := checkServer(peer, c.current().authority); err != nil {
+		if err := checkPeer(peer, c.current().authority, x509.ExtKeyUsageServerAuth); err != nil {
+			return err
+		}
+		now := time.Now()
+		if err := checkClock(peer[0], now); err != nil && (id == "" || now.Before(peer[0].NotBefore)) {
 			return err
 		}
 		got, err := IDOf(peer[0])
