@@ -3,6 +3,7 @@ package mesh
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 	"strings"
@@ -23,6 +24,7 @@ func (m *mirror) difference(v fsm.View, cluster string, t touched) []*eventpb.Cl
 	for _, ref := range sorted(t.backends, compareLists) {
 		if _, known := v.BackendList(d.list(ref)); known && m.lists[ref] == nil {
 			gone.BackendsRemoved = append(gone.BackendsRemoved, &eventpb.BackendsRef{Namespace: ref.Namespace, Name: ref.Name})
+			gone = d.room(len(gone.BackendsRemoved))
 		}
 	}
 	for _, ref := range sorted(t.endpoints, compareEndpoints) {
@@ -38,6 +40,7 @@ func (m *mirror) difference(v fsm.View, cluster string, t touched) []*eventpb.Cl
 		switch {
 		case !want && known:
 			gone.NodesRemoved = append(gone.NodesRemoved, name)
+			gone = d.room(len(gone.NodesRemoved))
 		case want && (!known || !isNode(has, n)):
 			gone.Nodes = append(gone.Nodes, n)
 			gone = d.room(len(gone.Nodes))
@@ -78,6 +81,9 @@ func (m *mirror) difference(v fsm.View, cluster string, t touched) []*eventpb.Cl
 		case e == nil && known:
 			now.ExportsRemoved = append(now.ExportsRemoved, &eventpb.ServiceRef{Namespace: ref.Namespace, Name: ref.Name})
 		case e != nil && !(known && isExport(has, e)):
+			if now.SizeVT()+e.SizeVT() > log.MaxEventBytes/2 {
+				now = d.add()
+			}
 			now.Exports = append(now.Exports, e)
 		}
 		now = d.room(len(now.Exports) + len(now.ExportsRemoved))
@@ -203,12 +209,7 @@ func sameAddresses(want [][]byte, has ...netip.Addr) bool {
 }
 
 func sorted[K comparable, V any](m map[K]V, compare func(a, b K) int) []K {
-	out := make([]K, 0, len(m))
-	for k := range m {
-		out = append(out, k)
-	}
-	slices.SortFunc(out, compare)
-	return out
+	return slices.SortedFunc(maps.Keys(m), compare)
 }
 
 func compareEndpoints(a, b fsm.EndpointRef) int {

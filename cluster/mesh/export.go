@@ -22,6 +22,7 @@ const labelBytes = 512
 // clusters send their own.
 type export struct {
 	view    fsm.View
+	was     *fsm.View    // what the receiving cluster knows already; nil: nothing
 	to      *fsm.Cluster // the receiving cluster; nil: no restrictions
 	pieces  []*eventpb.ClusterChanged
 	objects int            // in the last piece
@@ -33,6 +34,10 @@ func newExport(v fsm.View, to *fsm.Cluster) *export {
 	x.next()
 	return x
 }
+
+// visible reports whether the receiving cluster may see a namespace. If not, it must not even get the names of
+// removed objects there.
+func (x *export) visible(namespace string) bool { return x.to == nil || x.to.MaySee(namespace) }
 
 // next starts a new piece.
 func (x *export) next() {
@@ -79,6 +84,7 @@ func Since(was, is fsm.View, to *fsm.Cluster) (pieces []*eventpb.ClusterChanged,
 		return nil, false
 	}
 	x := newExport(is, to)
+	x.was = &was
 	// Nodes come before their endpoints, as in Whole.
 	changes = slices.SortedStableFunc(slices.Values(changes), func(a, b fsm.Change) int { return cmp.Compare(a.Kind, b.Kind) })
 	type row struct {
@@ -99,7 +105,7 @@ func Since(was, is fsm.View, to *fsm.Cluster) (pieces []*eventpb.ClusterChanged,
 		}
 		old, had := was.Endpoint(c.Endpoint())
 		now, has := is.Endpoint(c.Endpoint())
-		if had && old.Cluster() == "" && (!has || old.IPv4 != now.IPv4 || old.IPv6 != now.IPv6) {
+		if had && old.Cluster() == "" && x.visible(old.Ref.Namespace) && (!has || old.IPv4 != now.IPv4 || old.IPv6 != now.IPv6) {
 			left[old.Ref] = true
 			p := x.piece()
 			p.EndpointsRemoved = append(p.EndpointsRemoved, &eventpb.EndpointRef{Namespace: old.Ref.Namespace, Name: old.Ref.Name})
@@ -142,7 +148,7 @@ func Since(was, is fsm.View, to *fsm.Cluster) (pieces []*eventpb.ClusterChanged,
 				seen[row{c.Kind, ref.String()}] = true
 				x.list(ref)
 			} else {
-				x.backend(was, ref, addr)
+				x.backend(ref, addr)
 			}
 		}
 	}
@@ -200,9 +206,12 @@ func (x *export) encryption(n *fsm.Node) *eventpb.Encryption {
 }
 
 func (x *export) endpoint(ref fsm.EndpointRef) {
+	if !x.visible(ref.Namespace) {
+		return
+	}
 	p := x.piece()
 	e, ok := x.view.Endpoint(ref)
-	if !ok || x.to != nil && !x.to.MaySee(ref.Namespace) {
+	if !ok {
 		p.EndpointsRemoved = append(p.EndpointsRemoved, &eventpb.EndpointRef{Namespace: ref.Namespace, Name: ref.Name})
 		return
 	}
@@ -238,7 +247,7 @@ func (x *export) endpoint(ref fsm.EndpointRef) {
 // described returns the description of a service that this cluster exports, or nil.
 func (x *export) described(v fsm.View, ref fsm.ServiceRef) *eventpb.ServiceExport {
 	e, ok := v.Export(ref)
-	if !ok || x.to != nil && !x.to.MaySee(ref.Namespace) {
+	if !ok || !x.visible(ref.Namespace) {
 		return nil
 	}
 	said, _, _ := clusterset.Describe(v, e)
@@ -255,21 +264,23 @@ func (x *export) service(ref fsm.ServiceRef) {
 }
 
 // exported returns a list of backends, if the other cluster may use them.
-func (x *export) exported(ref fsm.BackendsRef) (*fsm.BackendList, bool) {
-	l, ok := x.view.BackendList(ref)
-	return l, ok && ref.Cluster() == "" && shared(x.view, l.ServiceRef()) && (x.to == nil || x.to.MaySee(ref.Namespace))
+func (x *export) exported(v fsm.View, ref fsm.BackendsRef) (*fsm.BackendList, bool) {
+	l, ok := v.BackendList(ref)
+	return l, ok && ref.Cluster() == "" && shared(v, l.ServiceRef()) && x.visible(ref.Namespace)
 }
 
 // list adds a whole list, or its removal.
 func (x *export) list(ref fsm.BackendsRef) {
-	if ref.Cluster() != "" {
-		return
-	}
-	l, ok := x.exported(ref)
+	l, ok := x.exported(x.view, ref)
 	name := &eventpb.BackendsRef{Namespace: ref.Namespace, Name: ref.Name}
 	if !ok {
-		p := x.piece()
-		p.BackendsRemoved = append(p.BackendsRemoved, name)
+		if x.was == nil {
+			return
+		}
+		if _, had := x.exported(*x.was, ref); had {
+			p := x.piece()
+			p.BackendsRemoved = append(p.BackendsRemoved, name)
+		}
 		return
 	}
 	var now *eventpb.BackendsChanged
@@ -289,12 +300,10 @@ func (x *export) list(ref fsm.BackendsRef) {
 }
 
 // backend adds the change of one backend in a list that the other cluster already has.
-func (x *export) backend(was fsm.View, ref fsm.BackendsRef, addr netip.Addr) {
-	l, ok := x.exported(ref)
+func (x *export) backend(ref fsm.BackendsRef, addr netip.Addr) {
+	l, ok := x.exported(x.view, ref)
 	if !ok {
-		if old, known := was.BackendList(ref); known && shared(was, old.ServiceRef()) {
-			x.list(ref)
-		}
+		x.list(ref)
 		return
 	}
 	p := x.piece()

@@ -217,3 +217,24 @@ func TestNonsenseIsNamed(t *testing.T) {
 		t.Error("what was right before is gone")
 	}
 }
+
+// Not even the names of objects in a hidden namespace may reach the other cluster.
+func TestHiddenNamespace(t *testing.T) {
+	f, to := fold{fsm.New("default"), t}, &fsm.Cluster{Name: "west", Namespaces: []string{"other"}}
+	f.join("n1", 1)
+	was := f.View()
+	check := func(after string, outcome log.Outcome) {
+		t.Helper()
+		changes, ok := Since(was, f.View(), to)
+		if was = f.View(); !ok || outcome != log.OutcomeApplied {
+			t.Fatalf("%s: %v, %t", after, outcome, ok)
+		}
+		if text := fmt.Sprint(changes, Whole(was, to)); strings.Contains(text, "shop") {
+			t.Errorf("after %s: %s", after, text)
+		}
+	}
+	check("a new endpoint", f.run("n1", 1, "secret", 1, 5, "a"))
+	check("a global service", f.serve("true"))
+	check("a new address", f.run("n1", 1, "secret", 2, 6, "a"))
+	check("a local service", f.serve("false"))
+}
