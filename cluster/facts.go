@@ -81,7 +81,7 @@ func (f *Facts) state(ctx context.Context, e *eventpb.Event) (rev log.Revision, 
 		soon, cancel := context.WithTimeout(ctx, factPatience)
 		defer cancel()
 		rev, err = f.record(soon, e)
-		if !errors.Is(err, errNoAnswer) || errors.Is(err, log.ErrNoSpace) { // a journal would only fill the disk further
+		if !errors.Is(err, ErrNoAnswer) || errors.Is(err, log.ErrNoSpace) { // a journal would only fill the disk further
 			return rev, nil, err
 		}
 	}
@@ -108,8 +108,8 @@ func (f *Facts) number(e *eventpb.Event) {
 	e.JournalSeq = f.last
 }
 
-// errNoAnswer is wrapped by errors after which the fact may still be recorded.
-var errNoAnswer = errors.New("the log does not answer")
+// ErrNoAnswer is wrapped by errors after which the fact may still be recorded.
+var ErrNoAnswer = errors.New("the log does not answer")
 
 // record appends a fact to the log.
 func (f *Facts) record(ctx context.Context, e *eventpb.Event) (log.Revision, error) {
@@ -119,14 +119,18 @@ func (f *Facts) record(ctx context.Context, e *eventpb.Event) (log.Revision, err
 		case errors.Is(err, log.ErrInvalid), errors.Is(err, log.ErrTooLarge), errors.Is(err, log.ErrForbidden):
 			return 0, fmt.Errorf("%s: %w", e.Stream, err)
 		case err != nil:
-			return 0, fmt.Errorf("%s: %w: %w", e.Stream, errNoAnswer, err)
+			return 0, fmt.Errorf("%s: %w: %w", e.Stream, ErrNoAnswer, err)
 		}
 		switch r := results[0]; {
 		case r.Outcome == log.OutcomeApplied:
 			return r.Revision, nil
 		case r.Outcome == log.OutcomeRepeat && f.queue != nil:
 			// No other fact has this number, so the log already has this fact from an earlier attempt.
-			return outcome(f.View(), e)
+			view := f.View()
+			if n, ok := view.Node(f.Node); ok && n.JournalSeq < e.JournalSeq {
+				return 0, fmt.Errorf("%s: %w: the leader has the event, but this node does not have its result yet", e.Stream, ErrNoAnswer)
+			}
+			return outcome(view, e)
 		case r.Outcome == log.OutcomeRepeat:
 			// Another fact has this number: one that seemed lost was committed after all. So this one had no
 			// effect, and gets the next number.

@@ -145,7 +145,7 @@ func (f *Facts) Ship(ctx context.Context, refused func(context.Context, *eventpb
 		wait, cancel := context.WithTimeout(ctx, FactTimeout)
 		rev, err := f.record(wait, first.event)
 		cancel()
-		if errors.Is(err, errNoAnswer) {
+		if errors.Is(err, ErrNoAnswer) {
 			f.queue.fail(err)
 			timing.Sleep(ctx, shipRetry)
 			continue

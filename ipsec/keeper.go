@@ -51,7 +51,6 @@ type Keeper struct {
 	made    map[[16]byte]map[State]bool // key: own nonce
 	started bool
 	idle    map[State]int64 // since when a state is not needed
-	peers   []Peer
 }
 
 // Outcome is the result of a Step.
@@ -106,7 +105,7 @@ func (k *Keeper) Step(ctx context.Context, v fsm.View, file []Key, now int64) (o
 	}
 	k.started = true
 	changed, directed := k.Kernel.Direct(ctx, plan.Peers)
-	out.Changed, out.Peers, k.peers = append(out.Changed, changed...), plan.Peers, plan.Peers
+	out.Changed, out.Peers = append(out.Changed, changed...), plan.Peers
 	if err = errors.Join(err, directed); err != nil {
 		return out, err
 	}

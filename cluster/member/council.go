@@ -245,7 +245,8 @@ func (c *Council) choose(view fsm.View, members map[string]raftlog.Member) map[s
 		if reported {
 			last = r.at
 		}
-		if r.apart && !votes {
+		// If the leader has lost records too, the node may lack only those.
+		if !votes && (r.apart || r.fails(CheckHistory) && len(c.Log.History().Lost()) == 0) {
 			continue
 		}
 		patience := passedOverAfter
@@ -372,14 +373,19 @@ func (c *Council) States(own Report) ([]State, error) {
 	return out, nil
 }
 
-// CheckAppends is the name of the health check that fails while a node cannot store new events.
-const CheckAppends = "appends"
+// Names of the health checks that matter for a vote.
+const (
+	CheckAppends = "appends" // fails while a node cannot store new events
+	CheckHistory = "history" // fails while a node lacks old records
+)
 
 // stores returns whether a voter can store new events, and so counts for the quorum.
 func (s *State) stores() bool { return !s.Silent() && s.Report.stores() }
 
-func (r *Report) stores() bool {
-	return !slices.ContainsFunc(r.Problems, func(p string) bool { return strings.HasPrefix(p, CheckAppends+": ") })
+func (r *Report) stores() bool { return !r.fails(CheckAppends) }
+
+func (r *Report) fails(check string) bool {
+	return slices.ContainsFunc(r.Problems, func(p string) bool { return strings.HasPrefix(p, check+": ") })
 }
 
 // awaitedSince returns since when this leader has been waiting for a node's first report.
@@ -413,7 +419,7 @@ func Problems(all []State) (out []string) {
 	case voters == 2:
 		out = append(out, "there are only two voters, so nothing can be appended when either fails; add a node that may vote")
 	case voters > 1 && mayFail == 0:
-		out = append(out, fmt.Sprintf("no other voter may fail: of %d voters, only just enough store new events; repair the others, or remove them with `varve node remove`", voters))
+		out = append(out, fmt.Sprintf("no other voter may fail: of %d voters, too few store new events; repair the others, or remove them with `varve node remove`", voters))
 	}
 	for i := range all {
 		s := &all[i]

@@ -64,7 +64,9 @@ type Duty struct {
 	Clock    *Clock
 	Heads    *Heads
 	StateDir string
-	Logger   *slog.Logger
+	// Expect gets the leader's newest revision; nil: this node votes.
+	Expect func(log.Revision)
+	Logger *slog.Logger
 
 	failing atomic.Pointer[failing]
 	hearing atomic.Bool // see hear
@@ -151,6 +153,9 @@ func (d *Duty) report(ctx context.Context, current func() Report) error {
 		return err
 	}
 	d.hear(running, answer.Heads)
+	if d.Expect != nil {
+		d.Expect(log.Revision(answer.Revision))
+	}
 	d.tell = answer.WantVocabulary
 	d.Clock.compareWith(time.Unix(0, answer.TimeUnixNs), asked)
 	if err := d.renewed(key, answer.Certificate); err != nil {

@@ -34,8 +34,9 @@ type Gate struct {
 	Node      string // name of this node
 	// AwaitSilence returns whether a node is gone, so that another machine may get its name.
 	AwaitSilence func(ctx context.Context, id string) (bool, error)
-	// Review returns the node to which an orchestrator's token belongs; nil: there is no orchestrator.
-	Review func(ctx context.Context, token string) (node string, err error)
+	// Review returns the node to which an orchestrator's token belongs, and whether it may vote; nil: there is no
+	// orchestrator.
+	Review func(ctx context.Context, token string) (node string, votes bool, err error)
 	Logger *slog.Logger
 }
 
@@ -86,14 +87,14 @@ func (g *Gate) NodeToken(ctx context.Context, line, node string) (*fsm.Credentia
 	if g.Review == nil {
 		return nil, errNoEntry
 	}
-	is, err := g.Review(ctx, line)
+	is, votes, err := g.Review(ctx, line)
 	if err != nil {
 		return nil, err
 	}
 	if is != node {
 		return nil, fmt.Errorf("node-name: the machine is node %q, not %q", is, node)
 	}
-	return &fsm.Credential{ID: "of-node-" + node, Kind: eventpb.CredentialKind_TOKEN, Role: eventpb.Role_ROLE_NODE, Revision: math.MaxInt64}, nil
+	return &fsm.Credential{ID: "of-node-" + node, Kind: eventpb.CredentialKind_TOKEN, Role: eventpb.Role_ROLE_NODE, Revision: math.MaxInt64, Worker: !votes}, nil
 }
 
 // Admit makes a machine a node, and returns its certificate (DER). Only the leader admits machines, because

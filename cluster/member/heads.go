@@ -8,7 +8,6 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/varve-net/varve/cluster"
@@ -38,31 +37,37 @@ type Heads struct {
 	Kept   cluster.Witness      // heads on this node's disk
 	Log    func() log.Revision  // the last revision of this node's log
 	// Compare returns an error if this node's log contradicts a head. It returns nil if they agree, or if
-	// they can no longer be compared. known says whether the log has the key that signed the head.
-	Compare func(ctx context.Context, h *witness.Head) (known bool, err error)
-	Logger  *slog.Logger
+	// they can no longer be compared. server is the id of the node that has signed the head; "": the log does
+	// not know its key.
+	Compare func(ctx context.Context, h *witness.Head) (server string, err error)
+	// Member reports whether a server still belongs to the cluster.
+	Member func(server string) bool
+	Logger *slog.Logger
+
+	sent time.Time // when this node's own head was last sent; only next uses it
 
 	mu      sync.Mutex
-	sent    time.Time                // when this node's own head was last sent
 	written time.Time                // when a head was last written to Kept
 	newest  map[string]*witness.Head // by node
 	early   []*witness.Head          // heads of revisions that this node does not have yet
-	found   atomic.Pointer[error]    // not guarded by mu, which stays locked while the disk hangs
+	found   sync.Map                 // errors by server id; not guarded by mu, which stays locked while the disk hangs
 }
 
-// Err returns an error that names a node which has signed a different past, or nil.
+// Err returns an error that names a node which has signed a different past, or nil. Removing that node ends the
+// error; its head stays on the disk.
 func (h *Heads) Err() error {
-	if found := h.found.Load(); found != nil {
-		return *found
+	for server, err := range h.found.Range {
+		if h.Member(server.(string)) {
+			return err.(error)
+		}
 	}
 	return nil
 }
 
-// next returns this node's newest head if it is time to send it to others, or "".
+// next returns this node's newest head if it is time to send it to others, or "". It takes no lock, so the node
+// still reports while its disk hangs.
 func (h *Heads) next() string {
 	newest := h.Newest()
-	h.mu.Lock()
-	defer h.mu.Unlock()
 	if newest == nil || time.Since(h.sent) < headEvery {
 		return ""
 	}
@@ -109,8 +114,8 @@ func (h *Heads) confront(ctx context.Context, head *witness.Head) {
 		}
 		return
 	}
-	known, err := h.Compare(ctx, head)
-	if !known || ctx.Err() != nil {
+	server, err := h.Compare(ctx, head)
+	if server == "" || ctx.Err() != nil {
 		return
 	}
 	if h.newest == nil {
@@ -119,7 +124,7 @@ func (h *Heads) confront(ctx context.Context, head *witness.Head) {
 	h.newest[head.Node] = head
 	if err != nil {
 		found := fmt.Errorf("node %s has signed a different past than this node has: %w; `varve log verify --peers` shows which node differs from the others", head.Node, err)
-		h.found.Store(&found)
+		h.found.Store(server, found)
 		h.Logger.Error("two nodes have different pasts", "signed_by", head.Node, "revision", head.Revision, "error", err, "head", head.String())
 	}
 	if err == nil && time.Since(h.written) < keepEvery {

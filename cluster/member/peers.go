@@ -101,12 +101,7 @@ func (p *Peers) Close() { p.transport.CloseIdleConnections() }
 func (p *Peers) connect(ctx context.Context, protocol, id string) (*tls.Conn, error) {
 	peer, err := p.peer(id)
 	if err != nil {
-		others := p.Others()
-		i := slices.IndexFunc(others, func(o Peer) bool { return o.ID == id })
-		if i < 0 {
-			return nil, err
-		}
-		peer = others[i]
+		return nil, err
 	}
 	return p.dial(ctx, peer.Address, protocol, id)
 }
@@ -115,8 +110,8 @@ func (p *Peers) connect(ctx context.Context, protocol, id string) (*tls.Conn, er
 // followers are spread evenly.
 func (p *Peers) DialLog(ctx context.Context) (net.Conn, error) {
 	var errs []error
-	voters := len(p.Voters())
 	all := p.all()
+	voters := min(len(p.Voters()), len(all)) // the voters may have changed since the line before
 	rand.Shuffle(voters, func(i, j int) { all[i], all[j] = all[j], all[i] })
 	for _, v := range all {
 		if v.ID == p.self {
