@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"connectrpc.com/connect"
 
@@ -40,18 +41,41 @@ func (s *Server) eventOf(actor Actor, e *eventpb.Event) (*eventpb.Event, error) 
 	return e, nil
 }
 
-// append appends one event for a caller and turns every outcome that is not
-// "applied" (or a repeat of what was applied) into a typed error.
+// append appends one event for a caller. It returns an error unless the event was applied, now or at an earlier
+// attempt.
 func (s *Server) append(ctx context.Context, e *eventpb.Event) (log.Result, error) {
-	e, err := s.event(ctx, e)
+	results, err := s.appendAs(ctx, ActorFrom(ctx), e)
 	if err != nil {
 		return log.Result{}, err
 	}
-	results, err := s.Log.Append(ctx, e)
-	if err != nil {
-		return log.Result{}, appendError(err)
+	return results[0], nil
+}
+
+// appendAs is like append, for a given actor and a group of events. Either all of them are applied, or none.
+func (s *Server) appendAs(ctx context.Context, actor Actor, group ...*eventpb.Event) ([]log.Result, error) {
+	for _, e := range group {
+		if _, err := s.eventOf(actor, e); err != nil {
+			return nil, err
+		}
 	}
-	return results[0], outcomeError(e.Stream, results[0])
+	results, err := s.Log.Append(ctx, group...)
+	if err != nil {
+		return nil, appendError(err)
+	}
+	for i, r := range results {
+		if err := outcomeError(group[i].Stream, r); err != nil {
+			return nil, err
+		}
+	}
+	return results, nil
+}
+
+// newestOf returns the highest revision in results.
+func newestOf(results []log.Result) (revision log.Revision) {
+	for _, r := range results {
+		revision = max(revision, r.Revision)
+	}
+	return revision
 }
 
 // outcomeError returns an error if an event was not applied. It returns nil if the event was applied now or at an
@@ -65,6 +89,11 @@ func outcomeError(stream string, r log.Result) error {
 			return failedPrecondition("%s: rejected, nothing was recorded: %s", stream, r.Reason)
 		}
 		return failedPrecondition("%s: rejected at revision %d: %s", stream, r.Revision, r.Reason)
+	case log.OutcomeRepeat:
+		if r.Reason != "" {
+			return failedPrecondition("%s: the first attempt was rejected at revision %d: %s", stream, r.Revision, r.Reason)
+		}
+		return nil
 	default:
 		return nil
 	}
@@ -97,9 +126,22 @@ func appendError(err error) error {
 	return connect.NewError(code, err)
 }
 
+// arrivalTimeout is how long a call waits until this node has an event that the leader has committed.
+const arrivalTimeout = 5 * time.Second
+
 // inForce waits until the kernel enforces a revision.
 func (s *Server) inForce(ctx context.Context, revision log.Revision) error {
-	if err := s.Projector.Wait(ctx, revision); err != nil {
+	soon, cancel := context.WithTimeout(ctx, arrivalTimeout)
+	defer cancel()
+	err := s.Projector.Wait(soon, revision)
+	if err != nil && soon.Err() != nil && ctx.Err() == nil {
+		if head, _ := s.Log.Head(); head < revision {
+			err = fmt.Errorf("this node stays at revision %d; `varve status` says why", head)
+		} else {
+			err = s.Projector.Wait(ctx, revision) // large tables take long
+		}
+	}
+	if err != nil {
 		return connect.NewError(connect.CodeUnavailable, fmt.Errorf("recorded at revision %d, but not in force in the kernel: %w", revision, err))
 	}
 	return nil

@@ -83,7 +83,7 @@ func (s clusterService) clusterStatus(ctx context.Context, states []member.State
 	voters, mayFail := member.MayFail(states)
 	view := s.Log.View()
 	out := &varvev1.ClusterStatusResponse{
-		Cluster: s.Cluster, Voters: uint32(voters), MayFail: uint32(mayFail), Revision: uint64(view.Revision()), Problems: member.Problems(states), Pools: pools(view),
+		Cluster: s.Cluster, Voters: uint32(voters), MayFail: uint32(mayFail), Revision: uint64(view.Revision()), Problems: member.Problems(states), Pools: pools(view), ServicePools: servicePools(view),
 	}
 	for i := range states {
 		x := &states[i]
@@ -121,6 +121,10 @@ func pools(view fsm.View) (out []*varvev1.AddressPool) {
 	return out
 }
 
+func servicePools(view fsm.View) []string {
+	return []string{view.Settings().ServiceIPv4.String(), view.Settings().ServiceIPv6.String()}
+}
+
 // joined returns when a node joined, from the record of its first key; 0 if the log no longer has this
 // record.
 func (s *Server) joined(ctx context.Context, n *fsm.Node) int64 {
@@ -146,7 +150,7 @@ func (s clusterService) withoutLeader(ctx context.Context, why error) *varvev1.C
 	if why != nil {
 		problem = fmt.Sprintf("the leader does not answer (%v): everything in force stays in force", why)
 	}
-	out := &varvev1.ClusterStatusResponse{Cluster: s.Cluster, Revision: uint64(view.Revision()), Partial: true, Problems: []string{problem}, Pools: pools(view)}
+	out := &varvev1.ClusterStatusResponse{Cluster: s.Cluster, Revision: uint64(view.Revision()), Partial: true, Problems: []string{problem}, Pools: pools(view), ServicePools: servicePools(view)}
 	voters := map[string]bool{}
 	for _, v := range s.Members.Peers.Voters() {
 		voters[v.ID] = true

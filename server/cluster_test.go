@@ -65,6 +65,9 @@ func TestWorkersTakeNothingFromOthers(t *testing.T) {
 		event *eventpb.Event
 		want  string // part of the error; empty: the event is allowed
 	}{
+		"the health of any backend": {&eventpb.Event{Payload: &eventpb.Event_BackendsChecked{BackendsChecked: &eventpb.BackendsChecked{
+			Service: &eventpb.ServiceRef{Namespace: "default", Name: "web"}, Node: "w", InPlace: true, Failed: [][]byte{{10, 244, 0, 7}},
+		}}}, "only the leader"},
 		"a part of its range":       {joined(&eventpb.NodeJoined{EndpointCidrs: []string{"10.244.3.0/25"}}), ""},
 		"addresses of the internet": {joined(&eventpb.NodeJoined{EndpointCidrs: []string{"10.244.3.0/24", "8.8.8.0/24"}}), "the cluster gave it"},
 		"the rest of the pool": {&eventpb.Event{Payload: &eventpb.Event_NodeUpdated{NodeUpdated: &eventpb.NodeUpdated{

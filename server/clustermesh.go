@@ -1,12 +1,10 @@
 package server
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"net/netip"
 	"slices"
 	"strings"
@@ -14,12 +12,14 @@ import (
 
 	"connectrpc.com/connect"
 
+	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
 	"github.com/varve-net/varve/cluster/mesh"
 	"github.com/varve-net/varve/cluster/port"
 	"github.com/varve-net/varve/cluster/trust"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 )
 
@@ -61,9 +61,9 @@ func (s meshService) Connect(ctx context.Context, req *connect.Request[varvev1.C
 	if err != nil {
 		return nil, connect.NewError(connect.CodeInvalidArgument, err)
 	}
-	address := req.Msg.Address
-	if _, _, err := net.SplitHostPort(address); err != nil {
-		address = net.JoinHostPort(strings.Trim(address, "[]"), trust.Port)
+	address, err := api.HostPort(req.Msg.Address)
+	if err != nil {
+		return nil, connect.NewError(connect.CodeInvalidArgument, err)
 	}
 	own := s.describeCluster()
 	if len(req.Msg.OwnAddresses) > 0 {
@@ -85,14 +85,10 @@ func (s meshService) Connect(ctx context.Context, req *connect.Request[varvev1.C
 	if !slices.Contains(other.Addresses, address) {
 		other.Addresses = append([]string{address}, other.Addresses...)
 	}
-	old, known := s.Log.View().RemoteCluster(name)
-	connected := connectedTo(name, other)
-	if known {
-		connected.Namespaces = old.Namespaces
-	}
-	r, err := s.append(ctx, &eventpb.Event{Payload: &eventpb.Event_ClusterConnected{ClusterConnected: connected}})
+	_, known := s.Log.View().RemoteCluster(name)
+	revision, err := s.connectCluster(ctx, ActorFrom(ctx), name, other, "")
 	if err != nil {
-		return nil, withRemedy(err)
+		return nil, err
 	}
 	ask.OnlyAsk = false
 	if _, err := meet(ctx, address, token, ask); err != nil {
@@ -102,25 +98,58 @@ func (s meshService) Connect(ctx context.Context, req *connect.Request[varvev1.C
 		}
 		return nil, err
 	}
-	return connect.NewResponse(&varvev1.ConnectClusterResponse{Name: name, Called: met.Called, Revision: uint64(r.Revision)}), nil
+	return connect.NewResponse(&varvev1.ConnectClusterResponse{Name: name, Called: met.Called, Revision: uint64(revision)}), nil
 }
 
-func connectedTo(name string, f *varvev1.ClusterDescription) *eventpb.ClusterConnected {
-	return &eventpb.ClusterConnected{Name: name, OwnName: f.GetName(), Authority: f.GetAuthority(), Addresses: f.GetAddresses(), Ranges: f.GetRanges()}
+// connectCluster records another cluster. If it is connected already, the limits on what it may see stay. If tokenID
+// is not "", that token is used up in the same step.
+func (s *Server) connectCluster(ctx context.Context, by Actor, name string, d *varvev1.ClusterDescription, tokenID string) (log.Revision, error) {
+	revision, err := s.changeCluster(ctx, by, name, func(old *fsm.Cluster) ([]*eventpb.Event, error) {
+		next := &eventpb.ClusterConnected{Name: name, OwnName: d.GetName(), Authority: d.GetAuthority(), Addresses: d.GetAddresses(), Ranges: d.GetRanges()}
+		if old != nil {
+			next.Namespaces = old.Namespaces
+		}
+		group := []*eventpb.Event{{Payload: &eventpb.Event_ClusterConnected{ClusterConnected: next}}}
+		if tokenID != "" {
+			group = append(group, &eventpb.Event{Payload: &eventpb.Event_CredentialRevoked{CredentialRevoked: &eventpb.CredentialRevoked{Id: tokenID}}})
+		}
+		return group, nil
+	})
+	return revision, withRemedy(err)
+}
+
+// changeCluster appends a group of events whose first one replaces the row of another cluster. change makes the
+// group from the current row, which is nil if there is none. If the row changes meanwhile, change is called again.
+// So a change never reverts another one, such as a disconnect.
+func (s *Server) changeCluster(ctx context.Context, by Actor, name string, change func(old *fsm.Cluster) ([]*eventpb.Event, error)) (log.Revision, error) {
+	for {
+		view := s.Log.View()
+		old, _ := view.RemoteCluster(name)
+		group, err := change(old)
+		if err != nil {
+			return 0, err
+		}
+		if stream, err := log.StreamOf(group[0]); err == nil { // otherwise appendAs returns the error
+			group[0].ExpectedRevision = new(uint64(view.StreamRevision(stream)))
+		}
+		results, err := s.appendAs(ctx, by, group...)
+		if err == nil {
+			return results[0].Revision, nil
+		}
+		if connect.CodeOf(err) != connect.CodeAborted || s.Members.Await(ctx, view.Revision()+1) != nil {
+			return 0, err
+		}
+	}
 }
 
 // connectKnown connects a cluster whose certificate authority the admin has provided, without calling that
 // cluster.
 func (s meshService) connectKnown(ctx context.Context, name string, described *varvev1.ClusterDescription) (*connect.Response[varvev1.ConnectClusterResponse], error) {
-	connected := connectedTo(name, described)
-	if old, ok := s.Log.View().RemoteCluster(name); ok {
-		connected.Namespaces = old.Namespaces
-	}
-	r, err := s.append(ctx, &eventpb.Event{Payload: &eventpb.Event_ClusterConnected{ClusterConnected: connected}})
+	revision, err := s.connectCluster(ctx, ActorFrom(ctx), name, described, "")
 	if err != nil {
-		return nil, withRemedy(err)
+		return nil, err
 	}
-	return connect.NewResponse(&varvev1.ConnectClusterResponse{Name: name, Revision: uint64(r.Revision)}), nil
+	return connect.NewResponse(&varvev1.ConnectClusterResponse{Name: name, Revision: uint64(revision)}), nil
 }
 
 func (s meshService) Describe(context.Context, *connect.Request[varvev1.DescribeClusterRequest]) (*connect.Response[varvev1.ClusterDescription], error) {
@@ -217,8 +246,8 @@ func (s *Server) describeCluster() *varvev1.ClusterDescription {
 }
 
 func (s meshService) Disconnect(ctx context.Context, req *connect.Request[varvev1.DisconnectClusterRequest]) (*connect.Response[varvev1.DisconnectClusterResponse], error) {
-	if _, err := s.other(req.Msg.Name); err != nil {
-		return nil, err
+	if _, ok := s.Log.View().RemoteCluster(req.Msg.Name); !ok {
+		return nil, notConnected(req.Msg.Name)
 	}
 	r, err := s.append(ctx, &eventpb.Event{Payload: &eventpb.Event_ClusterDisconnected{ClusterDisconnected: &eventpb.ClusterDisconnected{Name: req.Msg.Name}}})
 	if err != nil {
@@ -227,26 +256,23 @@ func (s meshService) Disconnect(ctx context.Context, req *connect.Request[varvev
 	return connect.NewResponse(&varvev1.DisconnectClusterResponse{Revision: uint64(r.Revision)}), nil
 }
 
-func (s meshService) other(name string) (*fsm.Cluster, error) {
-	x, ok := s.Log.View().RemoteCluster(name)
-	if !ok {
-		return nil, notFound("cluster %q is not connected; `varve clustermesh status` shows the connected ones", name)
-	}
-	return x, nil
+func notConnected(name string) error {
+	return notFound("cluster %q is not connected; `varve clustermesh status` shows the connected ones", name)
 }
 
 func (s meshService) Export(ctx context.Context, req *connect.Request[varvev1.ExportToClusterRequest]) (*connect.Response[varvev1.ExportToClusterResponse], error) {
-	x, err := s.other(req.Msg.Name)
+	revision, err := s.changeCluster(ctx, ActorFrom(ctx), req.Msg.Name, func(old *fsm.Cluster) ([]*eventpb.Event, error) {
+		if old == nil {
+			return nil, notConnected(req.Msg.Name)
+		}
+		next := old.PB()
+		next.Namespaces = slices.Compact(slices.Sorted(slices.Values(req.Msg.Namespaces)))
+		return []*eventpb.Event{{Payload: &eventpb.Event_ClusterConnected{ClusterConnected: next}}}, nil
+	})
 	if err != nil {
 		return nil, err
 	}
-	next := x.PB()
-	next.Namespaces = slices.Compact(slices.Sorted(slices.Values(req.Msg.Namespaces)))
-	r, err := s.append(ctx, &eventpb.Event{Payload: &eventpb.Event_ClusterConnected{ClusterConnected: next}})
-	if err != nil {
-		return nil, err
-	}
-	return connect.NewResponse(&varvev1.ExportToClusterResponse{Revision: uint64(r.Revision)}), nil
+	return connect.NewResponse(&varvev1.ExportToClusterResponse{Revision: uint64(revision)}), nil
 }
 
 func (s meshService) Status(ctx context.Context, req *connect.Request[varvev1.ClusterMeshStatusRequest]) (*connect.Response[varvev1.ClusterMeshStatusResponse], error) {
@@ -345,26 +371,8 @@ func (s meetService) Meet(ctx context.Context, req *connect.Request[varvev1.Meet
 	if r.OnlyAsk {
 		return connect.NewResponse(out), nil
 	}
-	connected := connectedTo(name, r.Facts)
-	if old, ok := s.Log.View().RemoteCluster(name); ok && bytes.Equal(old.Authority, connected.Authority) {
-		connected.Namespaces = old.Namespaces
-	}
-	by := Actor{Role: eventpb.Role_ROLE_ADMIN, Name: "token:" + token.ID}
-	for _, payload := range []*eventpb.Event{
-		{Payload: &eventpb.Event_ClusterConnected{ClusterConnected: connected}},
-		{Payload: &eventpb.Event_CredentialRevoked{CredentialRevoked: &eventpb.CredentialRevoked{Id: token.ID}}},
-	} {
-		e, err := s.eventOf(by, payload)
-		if err != nil {
-			return nil, err
-		}
-		results, err := s.Log.Append(ctx, e)
-		if err != nil {
-			return nil, appendError(err)
-		}
-		if err := outcomeError(e.Stream, results[0]); err != nil {
-			return nil, withRemedy(err)
-		}
+	if _, err := s.connectCluster(ctx, Actor{Role: eventpb.Role_ROLE_ADMIN, Name: "token:" + token.ID}, name, r.Facts, token.ID); err != nil {
+		return nil, err
 	}
 	return connect.NewResponse(out), nil
 }

@@ -51,7 +51,7 @@ const connectionsEach = 8
 // negotiated the protocol port.Mesh.
 func (s *Server) ServeClusters(ctx context.Context, l net.Listener) error {
 	mux := http.NewServeMux()
-	mux.Handle(varvev1connect.NewExportServiceHandler(exportService{s}, connect.WithReadMaxBytes(maxJoinBytes), connect.WithInterceptors(stopping{})))
+	mux.Handle(varvev1connect.NewExportServiceHandler(exportService{s}, connect.WithReadMaxBytes(maxJoinBytes), connect.WithInterceptors(stopping{context.Background()})))
 	h := &http.Server{Handler: logPanics(mux, s.Logger), ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 10 * time.Second}
 	var open clients.Connections[string]
 	h.ConnContext = func(ctx context.Context, c net.Conn) context.Context {

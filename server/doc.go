@@ -38,6 +38,8 @@ type Projector interface {
 	Wait(ctx context.Context, revision log.Revision) error
 	// Current returns the tables in force, or nil before the first ones are written.
 	Current() *projections.Tables
+	// InForce returns the view and the tables in force. It never waits.
+	InForce() (fsm.View, *projections.Tables)
 	// Hold calls fn with the view and the tables in force, while nothing is
 	// written to the kernel.
 	Hold(ctx context.Context, fn func(fsm.View, *projections.Tables) error) error

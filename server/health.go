@@ -5,9 +5,8 @@ import (
 	"errors"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/cluster/member"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/projections"
@@ -26,7 +25,7 @@ func (s *Server) checks(view fsm.View, tables *projections.Tables) []Check {
 	a := agentService{s}
 	checks := []Check{
 		{"log", a.checkLog(view)},
-		{"history", a.checkHistory},
+		{member.CheckHistory, a.checkHistory},
 		{"clock", a.checkClock},
 		{"projection", a.checkProjection(view, tables)},
 		{"endpoints", a.checkEndpoints(view)},
@@ -50,25 +49,42 @@ func (s *Server) checks(view fsm.View, tables *projections.Tables) []Check {
 // checkTimeout is how long one check may take.
 const checkTimeout = 5 * time.Second
 
-// run runs checks in parallel.
+// run runs checks in parallel. It does not wait for a check that ignores its timeout, because it waits for a disk.
 func run(ctx context.Context, checks []Check) []*varvev1.Check {
-	out := make([]*varvev1.Check, len(checks))
-	var g errgroup.Group
+	results := make([]chan *varvev1.Check, len(checks))
 	for i, c := range checks {
-		g.Go(func() error {
-			began := time.Now()
-			ctx, cancel := context.WithTimeout(ctx, checkTimeout)
-			defer cancel()
-			msg, err := c.Run(ctx)
-			if err != nil {
-				msg = err.Error()
-			}
-			out[i] = &varvev1.Check{Name: c.Name, Ok: err == nil, Message: msg, Nanoseconds: uint64(time.Since(began))}
-			return nil
-		})
+		results[i] = make(chan *varvev1.Check, 1)
+		go func() { results[i] <- c.result(ctx) }()
 	}
-	_ = g.Wait() // none fails
+	late := make(chan struct{})
+	defer time.AfterFunc(checkTimeout+time.Second, func() { close(late) }).Stop()
+	out := make([]*varvev1.Check, len(checks))
+	for i, c := range checks {
+		select {
+		case out[i] = <-results[i]:
+			continue
+		case <-late:
+		}
+		select {
+		case out[i] = <-results[i]:
+		default:
+			out[i] = &varvev1.Check{Name: c.Name, Message: "the check hangs: " + hangs, Nanoseconds: uint64(checkTimeout)}
+		}
+	}
 	return out
+}
+
+const hangs = "a disk, the kernel or another process does not answer"
+
+func (c Check) result(ctx context.Context) *varvev1.Check {
+	began := time.Now()
+	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
+	defer cancel()
+	msg, err := c.Run(ctx)
+	if err != nil {
+		msg = err.Error()
+	}
+	return &varvev1.Check{Name: c.Name, Ok: err == nil, Message: msg, Nanoseconds: uint64(time.Since(began))}
 }
 
 const (
@@ -108,7 +124,7 @@ func (s *Server) Health() map[string]error {
 	}
 	out := map[string]error{"health": nil}
 	if time.Since(h.at) > healthStale {
-		out["health"] = errors.New("the checks hang: a disk, the kernel or another process does not answer")
+		out["health"] = errors.New("the checks hang: " + hangs)
 	}
 	for _, c := range h.checks {
 		out[c.Name] = nil

@@ -149,7 +149,8 @@ func (p projector) Current() *projections.Tables {
 func (p projector) Hold(_ context.Context, fn func(fsm.View, *projections.Tables) error) error {
 	return fn(p.log.View(), p.Current())
 }
-func (p projector) Err() error { return nil }
+func (p projector) InForce() (fsm.View, *projections.Tables) { return p.log.View(), p.Current() }
+func (p projector) Err() error                               { return nil }
 
 type endpoints struct{}
 

@@ -18,7 +18,7 @@ var errTooLarge = connect.NewError(connect.CodeOutOfRange, fmt.Errorf("the messa
 // for streams each message.
 func limitMessages(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path != varvev1connect.LogServiceAppendStreamProcedure {
+		if r.URL.Path != varvev1connect.LogServiceAppendStreamProcedure && r.URL.Path != varvev1connect.SnapshotServiceRestoreProcedure {
 			r.Body = &limitedBody{r.Body, maxRequestBytes + 1}
 		}
 		h.ServeHTTP(w, r)

@@ -58,10 +58,7 @@ func (s peersService) Commit(ctx context.Context, req *connect.Request[varvev1.C
 		return nil, appendError(err)
 	}
 	out := new(varvev1.CommitResponse)
-	for _, r := range results {
-		out.Results = append(out.Results, &varvev1.AppendResult{Outcome: varvev1.Outcome(r.Outcome), Revision: uint64(r.Revision), Reason: r.Reason})
-		out.Head = max(out.Head, uint64(r.Head))
-	}
+	out.Results, out.Head = resultsProto(results)
 	return connect.NewResponse(out), nil
 }
 
@@ -89,8 +86,8 @@ func ownFact(view fsm.View, n *fsm.Node, event []byte) error {
 }
 
 // harmsOthers returns an error if a node's event about itself would harm others: by taking an endpoint of
-// another node, by taking addresses that the cluster did not give to it, or by pretending to be an API
-// server.
+// another node, by taking addresses that the cluster did not give to it, by pretending to be an API server, or
+// by reporting the health of backends that other nodes check.
 func harmsOthers(view fsm.View, n *fsm.Node, e *eventpb.Event) error {
 	own := func(text string) error {
 		p, err := netip.ParsePrefix(text)
@@ -110,6 +107,9 @@ func harmsOthers(view fsm.View, n *fsm.Node, e *eventpb.Event) error {
 	}
 	if server && !n.KubeAPIServer {
 		return errors.New("kube_apiserver: a node that never votes cannot have an API server; let the agent run as a node that may vote")
+	}
+	if e.GetBackendsChecked().GetInPlace() {
+		return errors.New("in_place: only the leader checks backends in the place of another node")
 	}
 	created := e.GetEndpointCreated()
 	ref := fsm.EndpointRef{Namespace: created.GetRef().GetNamespace(), Name: created.GetRef().GetName()}
@@ -148,6 +148,7 @@ func (s peersService) Report(ctx context.Context, req *connect.Request[varvev1.R
 		return nil, err
 	}
 	out := &varvev1.ReportResponse{TimeUnixNs: time.Now().Add(-m.Council.Clock.Ahead()).UnixNano(), Leader: m.Self, Vote: vote, Peers: peersProto(m.Council.Peers())}
+	out.Revision = uint64(s.Log.View().Revision())
 	out.WantVocabulary = m.Council.Readers.Learn(req.Msg.VocabularyId, req.Msg.Vocabulary)
 	if vote && !r.Voter {
 		if out.Authority, err = m.Gate.Authority.Encode(); err != nil {

@@ -66,17 +66,14 @@ func (s policyService) Apply(ctx context.Context, req *connect.Request[varvev1.A
 	}
 	revision := view.Revision()
 	if len(events) > 0 {
-		results, err := s.Log.Append(ctx, events...)
+		results, err := s.appendAs(ctx, ActorFrom(ctx), events...)
 		if err != nil {
-			return nil, appendError(err)
+			return nil, err
 		}
 		for i, r := range results {
-			if err := outcomeError(events[i].Stream, r); err != nil {
-				return nil, err
-			}
 			changed[i].Revision = uint64(r.Revision)
-			revision = max(revision, r.Revision)
 		}
+		revision = max(revision, newestOf(results))
 	}
 	if err := s.inForce(ctx, revision); err != nil {
 		return nil, err

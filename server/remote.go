@@ -91,9 +91,9 @@ func (a authenticator) serveHolder(w http.ResponseWriter, r *http.Request, c *x5
 	look = time.AfterFunc(time.Hour, func() {
 		if _, err := a.holder(c); err != nil {
 			end(err)
-			return
+		} else if ctx.Err() == nil { // Stop has no effect while this function runs
+			look.Reset(recheck)
 		}
-		look.Reset(recheck)
 	})
 	look.Reset(recheck) // start the timer only now, because the function uses the variable
 	defer look.Stop()

@@ -127,20 +127,23 @@ type Config struct {
 // Server answers the API.
 type Server struct {
 	Config
-	auditor   *audit.Auditor
-	local     *endpoint.Local
-	http      *http.Server
-	handler   http.Handler // handles requests after the authentication
-	auth      authenticator
-	health    atomic.Pointer[health]
-	restoring sync.Mutex // locked while a snapshot is restored
-	followers followers
-	times     sync.Map // when nodes joined, in ns since 1970; key: log.Revision
+	auditor    *audit.Auditor
+	local      *endpoint.Local
+	http       *http.Server
+	handler    http.Handler // handles requests after the authentication
+	auth       authenticator
+	health     atomic.Pointer[health]
+	restoring  sync.Mutex // locked while a snapshot is restored
+	followers  followers
+	endStreams context.CancelFunc
+	times      sync.Map // when nodes joined, in ns since 1970; key: log.Revision
 }
 
 // New makes a server that is ready to Serve.
 func New(cfg Config) *Server {
 	s := &Server{Config: cfg, auditor: &audit.Auditor{Past: cfg.Past}, local: endpoint.NewLocal(cfg.Node)}
+	streams, endStreams := context.WithCancel(context.Background())
+	s.endStreams = endStreams
 	mux := http.NewServeMux()
 	opts := connect.WithHandlerOptions(
 		connect.WithReadMaxBytes(4*maxRequestBytes), // after decompression; limitMessages has the other limits
@@ -150,7 +153,7 @@ func New(cfg Config) *Server {
 			}
 			return []connect.HandlerOption{connect.WithReadMaxBytes(maxRequestBytes)}
 		}),
-		connect.WithCodec(api.Codec()), connect.WithCodec(jsonCodec{}), connect.WithInterceptors(stopping{}, linearizable{cfg.Members}),
+		connect.WithCodec(api.Codec()), connect.WithCodec(jsonCodec{}), connect.WithInterceptors(stopping{streams}, linearizable{cfg.Members}),
 	)
 	mux.Handle(varvev1connect.NewLogServiceHandler(logService{s}, opts))
 	mux.Handle(varvev1connect.NewPolicyServiceHandler(policyService{s}, opts))
@@ -313,11 +316,12 @@ func groupID(name string) (int, error) {
 // Serve answers calls until ctx ends.
 func (s *Server) Serve(ctx context.Context) error { return ServeHTTP(ctx, s.http, s.Listener) }
 
-// Finish accepts no new calls, and waits a moment for the running ones. Then Serve returns.
+// Finish accepts no new calls, ends all streams, and waits a moment for the other running calls.
 func (s *Server) Finish() {
+	s.endStreams()
 	grace, cancel := context.WithTimeout(context.Background(), shutdownGrace)
 	defer cancel()
-	_ = s.http.Shutdown(grace) // streams never end by themselves
+	_ = s.http.Shutdown(grace) // the remaining calls end with the context of Serve
 }
 
 // ServeHTTP runs a server of NewHTTP until ctx ends.
@@ -337,7 +341,9 @@ func ServeHTTP(ctx context.Context, h *http.Server, l net.Listener) error {
 	defer stop()
 	h.BaseContext = func(net.Listener) context.Context { return serving }
 	if err := h.Serve(l); err != nil && !errors.Is(err, http.ErrServerClosed) {
+		h.SetKeepAlivesEnabled(false) // clients must connect again, to whoever listens now
 		return fmt.Errorf("api: %w", err)
 	}
+	<-ctx.Done() // after Finish, the running calls need their context
 	return nil
 }

@@ -43,21 +43,16 @@ func (s serviceService) Apply(ctx context.Context, req *connect.Request[varvev1.
 	if req.Msg.DryRun || len(events) == 0 {
 		return connect.NewResponse(p.resp), nil
 	}
-	results, err := s.Log.Append(ctx, events...)
+	results, err := s.appendAs(ctx, ActorFrom(ctx), events...)
 	if err != nil {
-		return nil, appendError(err)
+		return nil, err
 	}
-	var revision log.Revision
 	for i, r := range results {
-		if err := outcomeError(events[i].Stream, r); err != nil {
-			return nil, err
-		}
-		revision = max(revision, r.Revision)
 		if a := p.of[i]; a != nil {
 			a.Revision = uint64(r.Revision)
 		}
 	}
-	if err := s.inForce(ctx, revision); err != nil {
+	if err := s.inForce(ctx, newestOf(results)); err != nil {
 		return nil, err
 	}
 	now := s.Log.View()
@@ -198,21 +193,20 @@ func (s serviceService) Delete(ctx context.Context, req *connect.Request[varvev1
 	}
 	payloads := []*eventpb.Event{{ExpectedRevision: req.Msg.ExpectedRevision, Payload: &eventpb.Event_ServiceDeleted{ServiceDeleted: &eventpb.ServiceDeleted{Ref: req.Msg.Ref}}}}
 	for l := range view.BackendListsOf(ref) {
-		if !l.Ref.Selected() {
+		if !l.Ref.Selected() && l.Cluster() == "" {
 			payloads = append(payloads, &eventpb.Event{Payload: &eventpb.Event_BackendsDeleted{
 				BackendsDeleted: &eventpb.BackendsDeleted{Ref: &eventpb.BackendsRef{Namespace: l.Ref.Namespace, Name: l.Ref.Name}},
 			}})
 		}
 	}
-	var revision log.Revision
 	for i, payload := range payloads {
 		payload.RequestId = subRequestID(req.Msg.RequestId, i)
-		r, err := s.append(ctx, payload)
-		if err != nil {
-			return nil, err
-		}
-		revision = max(revision, r.Revision)
 	}
+	results, err := s.appendAs(ctx, ActorFrom(ctx), payloads...)
+	if err != nil {
+		return nil, err
+	}
+	revision := newestOf(results)
 	if err := s.inForce(ctx, revision); err != nil {
 		return nil, err
 	}

@@ -6,6 +6,7 @@ import (
 	"connectrpc.com/connect"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/log/eventpb"
 )
 
 func TestAWorkloadWithTwoAddressesIsOneBackend(t *testing.T) {
@@ -27,5 +28,22 @@ func TestAWorkloadWithTwoAddressesIsOneBackend(t *testing.T) {
 	}
 	if s := r.Msg.Service; len(s.Backends) != 4 || s.Usable != 3 {
 		t.Errorf("%d addresses and %d usable backends, want 4 and 3", len(s.Backends), s.Usable)
+	}
+}
+
+func TestAListThatContainsItself(t *testing.T) {
+	_, err := newKit(t).Services.Apply(t.Context(), connect.NewRequest(&varvev1.ApplyServicesRequest{Manifest: "&a {apiVersion: v1, kind: List, items: [*a]}"}))
+	if connect.CodeOf(err) != connect.CodeInvalidArgument {
+		t.Errorf("%v", err)
+	}
+}
+
+func TestARejectedRequestFailsAgain(t *testing.T) {
+	k := newKit(t)
+	for attempt := range 2 {
+		missing := &varvev1.DeleteServiceRequest{Ref: &eventpb.ServiceRef{Namespace: "default", Name: "none"}, RequestId: "r1"}
+		if _, err := k.Services.Delete(t.Context(), connect.NewRequest(missing)); connect.CodeOf(err) != connect.CodeFailedPrecondition {
+			t.Errorf("attempt %d: %v", attempt, err)
+		}
 	}
 }

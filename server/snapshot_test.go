@@ -203,3 +203,17 @@ func TestNoSnapshotOfATimeBeforeTheLog(t *testing.T) {
 	}
 	k.save(t, "0")
 }
+
+// The limit for a request must not apply to the whole upload.
+func TestRestoreReadsALargeFile(t *testing.T) {
+	stream := newKit(t).Snapshots.Restore(t.Context())
+	piece := make([]byte, 1<<20)
+	for range maxRequestBytes/len(piece) + 1 {
+		if stream.Send(&varvev1.RestoreSnapshotRequest{Data: piece}) != nil {
+			break
+		}
+	}
+	if _, err := stream.CloseAndReceive(); err == nil || strings.Contains(err.Error(), "too large") {
+		t.Errorf("%v, want an error about the content", err)
+	}
+}

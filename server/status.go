@@ -23,14 +23,19 @@ type agentService struct{ *Server }
 
 func (s agentService) Status(ctx context.Context, req *connect.Request[varvev1.StatusRequest]) (*connect.Response[varvev1.StatusResponse], error) {
 	s.settle(ctx)
-	var resp *varvev1.StatusResponse
-	err := s.Projector.Hold(ctx, func(view fsm.View, tables *projections.Tables) (err error) {
-		resp, err = s.status(ctx, req.Msg.Verify, view, tables)
-		return err
-	})
-	if err != nil {
-		return nil, err
+	view, tables := s.Projector.InForce()
+	resp := s.status(view, tables)
+	if req.Msg.Verify {
+		err := s.Projector.Hold(ctx, func(v fsm.View, t *projections.Tables) error {
+			view, tables, resp = v, t, s.status(v, t)
+			resp.Checks = []*varvev1.Check{Check{"kernel", s.checkKernel(t, resp)}.result(ctx)}
+			return nil
+		})
+		if err != nil {
+			return nil, err
+		}
 	}
+	resp.Checks = append(run(ctx, s.checks(view, tables)), resp.Checks...) // outside of Hold, so that a slow check delays no policy
 	if req.Msg.Reach {
 		resp.Reach = s.reach(ctx)
 	}
@@ -74,7 +79,7 @@ func (s *Server) settle(ctx context.Context) {
 
 // status describes the view in force. The view does not change meanwhile, but the log may already be ahead of
 // it.
-func (s agentService) status(ctx context.Context, verify bool, view fsm.View, tables *projections.Tables) (*varvev1.StatusResponse, error) {
+func (s agentService) status(view fsm.View, tables *projections.Tables) *varvev1.StatusResponse {
 	info := s.Info
 	head, chain := s.Log.Head()
 	digest := view.Digest()
@@ -99,19 +104,13 @@ func (s agentService) status(ctx context.Context, verify bool, view fsm.View, ta
 		resp.TablesDigest = d[:]
 		resp.Tables = s.tableStatus(tables)
 	}
-
-	checks := s.checks(view, tables)
 	if s.Drift != nil {
 		resp.Drift = driftStatus(s.Drift())
 	}
 	if s.Flows != nil {
 		resp.Flows = s.flowStatus()
 	}
-	if verify {
-		checks = append(checks, Check{"kernel", s.checkKernel(tables, resp)})
-	}
-	resp.Checks = run(ctx, checks)
-	return resp, nil
+	return resp
 }
 
 func (s agentService) tableStatus(t *projections.Tables) []*varvev1.TableStatus {

@@ -15,7 +15,9 @@ var errStopping = connect.NewError(connect.CodeUnavailable, errors.New(api.Stopp
 
 // stopping replaces the error of calls whose context has ended with the reason: the server stops, or the
 // caller's certificate is no longer valid.
-type stopping struct{}
+type stopping struct {
+	streams context.Context // streams end with it, since they never end by themselves
+}
 
 var _ connect.Interceptor = stopping{}
 
@@ -26,8 +28,11 @@ func (stopping) WrapUnary(next connect.UnaryFunc) connect.UnaryFunc {
 	}
 }
 
-func (stopping) WrapStreamingHandler(next connect.StreamingHandlerFunc) connect.StreamingHandlerFunc {
+func (s stopping) WrapStreamingHandler(next connect.StreamingHandlerFunc) connect.StreamingHandlerFunc {
 	return func(ctx context.Context, conn connect.StreamingHandlerConn) error {
+		ctx, end := context.WithCancelCause(ctx)
+		defer end(nil)
+		defer context.AfterFunc(s.streams, func() { end(errStopping) })()
 		return stopped(ctx, next(ctx, conn))
 	}
 }

@@ -74,6 +74,8 @@ func (p projector) Current() *projections.Tables {
 	return t
 }
 
+func (p projector) InForce() (fsm.View, *projections.Tables) { return p.view(), p.Current() }
+
 func (p projector) Hold(_ context.Context, fn func(fsm.View, *projections.Tables) error) error {
 	return fn(p.view(), p.Current())
 }
