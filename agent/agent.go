@@ -78,6 +78,7 @@ func run(ctx context.Context, n *node) (err error) {
 		n.openReaders,
 		n.openLog,
 		n.checkPast,
+		n.readOwnRecord,
 		n.bindSocket, // before anything in the kernel changes, because this fails if another agent is running
 		n.openKernel,
 		n.openOverlay,
@@ -112,6 +113,7 @@ type node struct {
 
 	met          *metrics.Metrics
 	invitation   *Invitation // nil if the machine does not have to join a cluster
+	undescribed  bool        // the orchestrator has not described this machine, so the log's description counts
 	identity     cluster.Identity
 	votes        bool // this node replicates the log with Raft; if false, it follows the voters
 	credentials  *trust.Credentials
@@ -210,8 +212,11 @@ func (n *node) checkPast(ctx context.Context) (err error) {
 	if n.witnesses, err = openWitnesses(n.Config); err != nil {
 		return err
 	}
-	n.backup, err = n.checkBackup(ctx)
-	return err
+	if n.backup, err = n.checkBackup(ctx); err != nil {
+		return err
+	}
+	n.log.Vote()
+	return nil
 }
 
 func (n *node) bindSocket(context.Context) (err error) {
@@ -292,7 +297,7 @@ func (n *node) openFacts(ctx context.Context) (err error) {
 		return err
 	}
 	n.keys = newKeys(n.Config)
-	if err := n.announce(ctx); err != nil {
+	if err := n.announceWith(ctx, false); err != nil { // a change of the key would need a quorum
 		return err
 	}
 	n.onRun(func(ctx context.Context) error { return watchAddresses(ctx, n.Config, n.announce) })
@@ -373,7 +378,7 @@ func (n *node) observe(context.Context) error {
 	if err != nil {
 		return err
 	}
-	n.events = newEvents(n.Node, n.projector.inForce, recorded)
+	n.events = newEvents(n.Node, n.projector.InForce, recorded)
 	if recorded != nil {
 		n.onClose(recorded.Close)
 		n.onRunQuietly(recorded.Run)

@@ -128,7 +128,7 @@ type restored struct {
 const catchUpTime = 10 * time.Second
 
 // checkBackup compares the log with the revisions that the kernel and witnesses remember. If the log is older
-// or different, the agent changes nothing in the kernel. It waits until other nodes have sent the missing
+// or different, the agent changes nothing in the kernel, and does not vote. It waits until other nodes have sent the missing
 // events, or an operator confirms that this is a restored backup. It returns nil if the log agrees.
 func (n *node) checkBackup(ctx context.Context) (*restored, error) {
 	known, err := remembered(n.Config, n.identity.ServerID, n.witnesses)
@@ -201,8 +201,15 @@ func (r *restored) record(ctx context.Context, cfg *Config, f *cluster.Facts) er
 		b.Known = max(b.Known, uint64(m.revision))
 		b.Witnesses = append(b.Witnesses, fmt.Sprintf("%s: revision %d, chain %s", m.who, m.revision, m.chain))
 	}
-	if _, err := f.Append(ctx, r.by.Name, &eventpb.Event{Payload: &eventpb.Event_BackupRestored{BackupRestored: b}}); err != nil {
-		return fmt.Errorf("the restored backup is not recorded: %w", err)
+	for {
+		_, err := f.Append(ctx, r.by.Name, &eventpb.Event{Payload: &eventpb.Event_BackupRestored{BackupRestored: b}})
+		if err == nil {
+			return nil
+		}
+		// Other voters may be backups, too. They do not vote until the operator has confirmed them.
+		if !errors.Is(err, cluster.ErrNoAnswer) || !timing.Sleep(ctx, retryInterval) {
+			return fmt.Errorf("the restored backup is not recorded: %w", err)
+		}
+		cfg.Logger.Warn("the restored backup is recorded when most voters run; confirm the backups of the others", "error", err)
 	}
-	return nil
 }

@@ -227,6 +227,9 @@ var ErrConfig = errors.New("configuration")
 
 // normalize sets default values, and returns an error for invalid settings that names the flag.
 func (c *Config) normalize() error {
+	if at, err := netip.ParseAddrPort(c.ClusterAddress); err == nil && at.Addr().IsUnspecified() {
+		c.ClusterAddress = fmt.Sprint(":", at.Port()) // other nodes cannot connect to 0.0.0.0
+	}
 	if c.Node == "" {
 		host, err := os.Hostname()
 		if err != nil {

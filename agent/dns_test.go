@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"net/netip"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -250,5 +251,27 @@ func TestDNSChangesAreDivided(t *testing.T) {
 	}
 	if open != 6*5000 {
 		t.Errorf("%d addresses are open", open)
+	}
+}
+
+// Resolvers with a blocklist answer with 0.0.0.0. The log refuses that address, but must get the others.
+func TestAnOddAnswerSpoilsNoOther(t *testing.T) {
+	s := dnsState(t)
+	d := &dnsFacts{log: s, view: s.View, cluster: "c", node: "n", logger: slog.New(slog.DiscardHandler)}
+	x := opens(true)
+	x.Names = []*eventpb.DnsName{
+		{Name: "blocked.io.", Opened: [][]byte{{0, 0, 0, 0}}},
+		{Name: "odd.io.", Chain: []string{"a b.io."}, Opened: [][]byte{{127, 0, 0, 1}, {192, 0, 2, 1}}},
+		{Name: "usual.io.", Opened: [][]byte{{192, 0, 2, 2}}},
+	}
+	if _, err := d.append(t.Context(), difference(s.View(), "n", &link.Changes{Whole: true, Endpoints: []link.Names{x}})); err != nil {
+		t.Fatal(err)
+	}
+	var got []string
+	for n := range s.View().Names() {
+		got = append(got, fmt.Sprint(n.Name, len(n.Addresses)))
+	}
+	if want := []string{"odd.io.1", "usual.io.1"}; !slices.Equal(got, want) {
+		t.Errorf("the log has %q, want %q", got, want)
 	}
 }

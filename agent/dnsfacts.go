@@ -230,7 +230,7 @@ func difference(view fsm.View, node string, c *link.Changes) (out []*eventpb.Dns
 		for _, n := range x.Names {
 			names[n.Name] = true
 			known, _ := view.NameOf(ref, n.Name)
-			d.Names = append(d.Names, nameDifference(known, n)...)
+			d.Names = append(d.Names, nameDifference(known, fsm.AcceptedPart(n))...)
 		}
 		if x.Whole || c.Whole {
 			d.Names = append(d.Names, closing(view, ref, names)...)

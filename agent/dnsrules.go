@@ -101,10 +101,8 @@ func (d *dnsRules) change(ctx context.Context, next *link.Rules, sync func() err
 		return sync()
 	}
 	both := unite(d.inFile, next)
-	if err := d.write(ctx, both); err != nil {
-		return err
-	}
-	if err := sync(); err != nil {
+	// The kernel gets the tables even if the disk is full. The proxy allows nothing for rows that it does not know.
+	if err := cmp.Or(d.write(ctx, both), sync()); err != nil {
 		return err
 	}
 	if sameRules(both, next) {

@@ -30,11 +30,12 @@ type existing struct {
 	seen map[string]bool
 	// there has the interfaces that the last round found. Several containers may share an interface.
 	there map[string]bool
-	said  map[string]string
+	// failed has the errors of this round, and failedBefore those of the round before, by container.
+	failed, failedBefore map[string]string
 }
 
 func (n *node) adoptExisting(ctx context.Context) {
-	x := existing{node: n, seen: map[string]bool{}, said: map[string]string{}}
+	x := existing{node: n, seen: map[string]bool{}}
 	for range timing.Every(ctx, existingEvery) {
 		x.round(ctx)
 	}
@@ -42,14 +43,17 @@ func (n *node) adoptExisting(ctx context.Context) {
 
 // say logs once that a container cannot be adopted.
 func (x *existing) say(ctx context.Context, about string, err error) {
-	if err != nil && ctx.Err() == nil && x.said[about] != err.Error() {
-		x.said[about] = err.Error()
+	if err == nil || ctx.Err() != nil {
+		return
+	}
+	logged := x.failed[about] == err.Error() || x.failedBefore[about] == err.Error()
+	if x.failed[about] = err.Error(); !logged {
 		x.Logger.Warn("a container is not adopted", "container", about, "error", err)
 	}
 }
 
 func (x *existing) round(ctx context.Context) {
-	x.there = map[string]bool{}
+	x.there, x.failed, x.failedBefore = map[string]bool{}, map[string]string{}, x.failed
 	for _, e := range x.endpoints.Local() {
 		key := e.NetnsID + e.HostInterface
 		x.there[key], x.seen[key] = true, true
@@ -60,6 +64,7 @@ func (x *existing) round(ctx context.Context) {
 	}
 	found, err := list(ctx)
 	x.say(ctx, "list of containers", err)
+	complete := err == nil
 	type adoption struct {
 		key  string
 		of   containers.Container
@@ -69,7 +74,13 @@ func (x *existing) round(ctx context.Context) {
 	for _, c := range found {
 		interfaces, err := x.kernel.ContainerInterfaces(ctx, c.Netns)
 		id, gone := dataplane.NetnsID(c.Netns)
-		if err != nil || gone != nil {
+		if gone != nil {
+			continue
+		}
+		if err != nil { // its interfaces may still exist
+			for key := range x.seen {
+				x.there[key] = x.there[key] || strings.HasPrefix(key, id)
+			}
 			continue
 		}
 		for _, name := range slices.Sorted(maps.Keys(interfaces)) {
@@ -95,7 +106,9 @@ func (x *existing) round(ctx context.Context) {
 			x.Logger.Info("adopted a container", "runtime", a.of.Runtime, "container", a.of.Name, "interface", a.spec.ContainerInterface, "endpoint", a.spec.Ref)
 		}
 	}
-	maps.DeleteFunc(x.seen, func(key string, _ bool) bool { return !x.there[key] })
+	if complete {
+		maps.DeleteFunc(x.seen, func(key string, _ bool) bool { return !x.there[key] })
+	}
 }
 
 // add adopts one interface of a container, if it should be adopted.

@@ -2,6 +2,7 @@ package agent
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"time"
@@ -19,7 +20,7 @@ func (n *node) checks() []server.Check {
 	all := []server.Check{
 		{Name: member.CheckAppends, Run: func(context.Context) (string, error) {
 			if err := n.log.CheckDisk(); err != nil && len(n.peers.Voters()) > 1 {
-				return "", fmt.Errorf("other nodes accept events, but this one cannot store them: %w", err)
+				return "", fmt.Errorf("this node cannot store events; the others go on if most voters can: %w", err)
 			} else if err != nil {
 				return "", fmt.Errorf("appends are refused: %w", err)
 			}
@@ -121,6 +122,9 @@ const voterSilence = 10 * time.Second
 func followerHealth(h stream.Health) (string, error) {
 	if h.Diverged != nil {
 		return "", fmt.Errorf("the state of this node differs from that of the voters: %w; remove the node and let it join again", h.Diverged)
+	}
+	if h.Heard.IsZero() {
+		return "", errors.New("no voter has answered yet: this node still enforces its last policies, but gets no changes")
 	}
 	if silent := time.Since(h.Heard); silent > voterSilence {
 		return "", fmt.Errorf("no voter has answered for %s: this node still enforces its last policies, but gets no changes", silent.Round(time.Second))

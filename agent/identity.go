@@ -26,27 +26,22 @@ import (
 func (n *node) findIdentity(ctx context.Context) error {
 	id, err := cluster.Load(n.StateDir)
 	known := err == nil
+	if !known && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
 	if n.Orchestrator != nil {
 		if err := n.askOrchestrator(ctx, !known || n.removed); err != nil {
 			return err
 		}
 	}
 	switch {
-	case n.invitation != nil:
+	case n.invitation != nil, n.Join != "" && (!known || n.removed || member.MayJoin(n.StateDir, id.ServerID)):
 		n.met.NotReady("the node is joining a cluster")
-		if id, err = n.join(ctx, id); err != nil {
-			return err
-		}
-	case n.Join != "" && (errors.Is(err, fs.ErrNotExist) || known && (n.removed || member.MayJoin(n.StateDir, id.ServerID))):
-		n.met.NotReady("the node is joining a cluster")
-		if id, err = n.join(ctx, id); err != nil {
-			return err
-		}
-	case errors.Is(err, fs.ErrNotExist):
-		if id, err = cluster.LoadOrCreate(n.StateDir, cmp.Or(n.Cluster, DefaultCluster), n.Node); err != nil {
-			return err
-		}
-	case err != nil:
+		id, err = n.join(ctx, id)
+	case !known:
+		id, err = cluster.LoadOrCreate(n.StateDir, cmp.Or(n.Cluster, DefaultCluster), n.Node)
+	}
+	if err != nil {
 		return err
 	}
 	if n.Cluster != "" && n.Cluster != id.Cluster || n.Node != id.Node {
@@ -98,7 +93,8 @@ func (n *node) join(ctx context.Context, own cluster.Identity) (none cluster.Ide
 	if err != nil {
 		return none, err
 	}
-	if own.Node != "" {
+	// There is a log without an identity if a crash has interrupted leave.
+	if _, err := os.Stat(filepath.Join(n.StateDir, "log")); own.Node != "" || err == nil {
 		if err := n.leave(ctx, own, left); err != nil {
 			return none, err
 		}
@@ -178,7 +174,7 @@ func moveAside(dir, to string) error {
 		}
 	}
 	for _, name := range names {
-		if err := os.Rename(filepath.Join(dir, name), filepath.Join(to, name)); err != nil {
+		if err := os.Rename(filepath.Join(dir, name), filepath.Join(to, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
 	}

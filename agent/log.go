@@ -1,10 +1,12 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/netip"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -53,9 +55,6 @@ func (n *node) openLog(ctx context.Context) (err error) {
 	n.met.Bootstrapped(phaseRestore, n.replayed)
 	n.onRunQuietly(func(ctx context.Context) { watchClock(ctx, clockOffset(), n.Logger) })
 
-	if err := n.readOwnRecord(ctx); err != nil {
-		return err
-	}
 	if n.historyLimit, err = keepOldHistory(n.Config, n.log.History(), n.historyLimit); err != nil {
 		return err
 	}
@@ -94,6 +93,7 @@ func (n *node) replica(ctx context.Context, c raftlog.Config) (*raftlog.Log, err
 		n.onClose(t.Close)
 		c.Transport = t
 	}
+	c.Abstain = true // until checkPast
 	c.Join = !member.Alone(n.StateDir, n.identity.ServerID)
 	return raftlog.Open(ctx, c)
 }
@@ -113,26 +113,46 @@ func (n *node) readOwnRecord(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	var own []netip.Prefix
 	if self, ok := n.self(view); ok {
-		own = self.EndpointCIDRs
 		n.Worker = n.Worker || self.Worker // a worker stays a worker until it is removed
-	}
-	settle := func(on bool, given netip.Prefix, pool fsm.Pool) netip.Prefix {
-		if !on || given.IsValid() {
-			return given
+		if n.undescribed {
+			n.KubeAPIServer, n.Zone = n.KubeAPIServer || self.KubeAPIServer, cmp.Or(n.Zone, self.Zone)
 		}
-		for _, r := range own {
-			if r.Addr().Is4() == pool.CIDR.Addr().Is4() {
-				return r
+	}
+	for _, f := range []struct {
+		on   bool
+		r    *netip.Prefix
+		pool fsm.Pool
+	}{{n.EnableIPv4, &n.IPv4Range, view.Settings().IPv4Pool}, {n.EnableIPv6, &n.IPv6Range, view.Settings().IPv6Pool}} {
+		if f.on && !f.r.IsValid() {
+			if *f.r, err = n.rangeOf(ctx, f.pool); err != nil {
+				return err
 			}
 		}
-		return netip.PrefixFrom(pool.CIDR.Addr(), pool.MaskSize)
 	}
-	settings := view.Settings()
-	n.IPv4Range = settle(n.EnableIPv4, n.IPv4Range, settings.IPv4Pool)
-	n.IPv6Range = settle(n.EnableIPv6, n.IPv6Range, settings.IPv6Pool)
 	return nil
+}
+
+// rangeOf returns this node's first range in the address family of a pool. A node that has run without this family
+// asks the cluster for one.
+func (n *node) rangeOf(ctx context.Context, pool fsm.Pool) (netip.Prefix, error) {
+	ipv6 := pool.CIDR.Addr().Is6()
+	for {
+		self, ok := n.self(n.log.View())
+		if !ok || self.Left {
+			return netip.PrefixFrom(pool.CIDR.Addr(), pool.MaskSize), nil
+		}
+		if i := slices.IndexFunc(self.EndpointCIDRs, func(r netip.Prefix) bool { return r.Addr().Is6() == ipv6 }); i >= 0 {
+			return self.EndpointCIDRs[i], nil
+		}
+		r, err := n.append(ctx, &eventpb.Event{Payload: &eventpb.Event_NodeRangeAdded{NodeRangeAdded: &eventpb.NodeRangeAdded{Name: n.Node, Ipv6: ipv6}}})
+		if err == nil {
+			err = n.log.Wait(ctx, r.Revision)
+		}
+		if err != nil {
+			return netip.Prefix{}, fmt.Errorf("this node has no range of the pool %s, and does not get one: %w", pool.CIDR, err)
+		}
+	}
 }
 
 // configure writes the address pools of a new cluster as the first event of its log.

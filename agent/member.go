@@ -15,7 +15,6 @@ import (
 	"github.com/varve-net/varve/cluster/port"
 	"github.com/varve-net/varve/cluster/stream"
 	"github.com/varve-net/varve/cluster/trust"
-	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/witness"
@@ -89,6 +88,9 @@ func (n *node) openMembership(context.Context) error {
 		return err
 	}
 	n.duty = &member.Duty{Peers: n.peers, Gate: gate, Council: council, Clock: &n.clock, Heads: heads, StateDir: n.StateDir, Logger: n.Logger}
+	if n.source != nil {
+		n.duty.Expect = n.source.Expect
+	}
 	n.members = &server.Membership{
 		Root: n.credentials.Authority(), Self: n.identity.ServerID, Address: n.peerAddress(), Report: n.report,
 		Peers: n.peers, Gate: gate, Council: council, Heads: heads, Mesh: clusters,
@@ -109,7 +111,7 @@ func (n *node) newGate(council *member.Council) (_ *member.Gate, err error) {
 	}
 	gate.AwaitSilence = council.AwaitSilence
 	if n.Orchestrator != nil {
-		gate.Review = n.Orchestrator.Review
+		gate.Review = n.review
 	}
 	gate.Authority, err = trust.Load(key)
 	return gate, err
@@ -151,18 +153,20 @@ func (n *node) headsOfOthers() (*member.Heads, error) {
 	}
 	return &member.Heads{
 		Self: n.Node, Newest: n.heads.newest.Load, Kept: kept, Logger: n.Logger,
-		Log: func() log.Revision { return n.log.View().Revision() },
-		Compare: func(ctx context.Context, h *witness.Head) (known bool, err error) {
+		Log:    func() log.Revision { return n.log.View().Revision() },
+		Member: func(server string) bool { _, ok := n.log.View().NodeByServer(server); return ok },
+		Compare: func(ctx context.Context, h *witness.Head) (server string, err error) {
 			view := n.log.View()
 			by, ok := view.Node(h.Node)
-			if !ok || !slices.ContainsFunc(by.Keys, func(k fsm.NodeKey) bool { return k.Key == h.Key }) {
-				return false, nil
+			// An older key may belong to another machine that had this name.
+			if !ok || by.Left || len(by.Keys) == 0 || by.Keys[len(by.Keys)-1].Key != h.Key {
+				return "", nil
 			}
 			err = n.past.CheckChain(ctx, view, h.Revision, h.Chain, h.SignedNS)
 			if other, contradicts := errors.AsType[*past.OtherPastError](err); !contradicts || other.Rewind != nil {
-				return true, nil
+				return by.ServerID, nil
 			}
-			return true, err
+			return by.ServerID, err
 		},
 	}, nil
 }
@@ -172,6 +176,9 @@ func (n *node) report(health map[string]error) member.Report {
 	view := n.log.View()
 	r := member.Report{
 		Revision: view.Revision(), Chain: view.Chain(), Digest: view.Digest(), First: n.log.First(), Time: time.Now(), Voter: n.votes,
+	}
+	if err := n.log.CheckHang(); err != nil { // the checks in health may be older
+		health[member.CheckAppends] = err
 	}
 	for check, err := range health {
 		if err != nil {

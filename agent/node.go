@@ -28,13 +28,16 @@ import (
 const addressSettle = 200 * time.Millisecond
 
 // announce appends the event that describes this node, with its public key, if anything in it is new.
-func (n *node) announce(ctx context.Context) error {
+func (n *node) announce(ctx context.Context) error { return n.announceWith(ctx, true) }
+
+// announceWith is like announce. Unless nextKey is set, a key that is in use stays.
+func (n *node) announceWith(ctx context.Context, nextKey bool) error {
 	view := n.log.View()
 	joined, err := n.describe(view)
 	if err != nil {
 		return err
 	}
-	if newKey := n.keys.state(view, joined); !newKey && stated(view, joined) {
+	if newKey := n.keys.state(view, joined, nextKey); !newKey && stated(view, joined) {
 		return n.keys.settle(view)
 	}
 	if _, err := n.facts.Append(ctx, "agent:"+n.Node, &eventpb.Event{Payload: &eventpb.Event_NodeJoined{NodeJoined: joined}}); err != nil {

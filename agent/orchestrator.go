@@ -83,6 +83,7 @@ func (n *node) askOrchestrator(ctx context.Context, isNew bool) error {
 	if err != nil {
 		if !isNew {
 			n.Logger.Warn("the orchestrator does not answer; the node uses its earlier answer", "error", err)
+			n.undescribed = true
 			return nil
 		}
 		return err
@@ -106,6 +107,16 @@ func (n *node) askOrchestrator(ctx context.Context, isNew bool) error {
 	}
 	n.invitation, err = n.Orchestrator.Invitation(ctx, n.Node, !n.Worker)
 	return err
+}
+
+// review returns the machine to which the token of an Invitation belongs, and whether it may vote. The machine must
+// not decide that itself, because voters have the key of the cluster's authority.
+func (n *node) review(ctx context.Context, token string) (node string, votes bool, err error) {
+	if node, err = n.Orchestrator.Review(ctx, token); err != nil {
+		return "", false, err
+	}
+	m, err := n.Orchestrator.Machine(ctx, node, false)
+	return node, m.Votes, err
 }
 
 // joinAny joins the cluster at the address of --join, or at the first address of the invitation that accepts

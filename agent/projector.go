@@ -101,7 +101,7 @@ func (p *projector) round(ctx context.Context) (dataplane.Stats, error) {
 	}
 	seen.Ended, seen.Stats, seen.Err = time.Now(), stats, err
 	defer func() {
-		view, _ := p.inForce()
+		view, _ := p.InForce()
 		p.observe(seen, view)
 	}()
 	if err = p.tell(view, tables, err); err == nil {
@@ -226,8 +226,8 @@ func (p *projector) Current() *projections.Tables {
 	return p.current
 }
 
-// inForce returns the state that is in force, and its tables.
-func (p *projector) inForce() (fsm.View, *projections.Tables) {
+// InForce implements server.Projector.
+func (p *projector) InForce() (fsm.View, *projections.Tables) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.view, p.current

@@ -79,15 +79,15 @@ func (s *keys) known(view fsm.View) []byte {
 	return nil
 }
 
-// state adds the public key to an event: the next key if there is one, or else the key in use. If the log has none of
+// state adds the public key to an event: the next key if there is one and nextKey is set, or else the key in use. If the log has none of
 // this node's keys, it makes a new one. The old key signs the next one. If no key can be made, the node runs without a
 // key.
-func (s *keys) state(view fsm.View, joined *eventpb.NodeJoined) (isNew bool) {
+func (s *keys) state(view fsm.View, joined *eventpb.NodeJoined, nextKey bool) (isNew bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	known := s.known(view)
 	inUse := s.key != nil && bytes.Equal(public(s.key), known)
-	if inUse && !cluster.HasNextKey(s.dir) {
+	if inUse && !(nextKey && cluster.HasNextKey(s.dir)) {
 		joined.Key = known
 		return false
 	}

@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/fsm"
 )
 
@@ -31,7 +30,7 @@ func (m *Manager) Adopt(ctx context.Context) error {
 			m.Bindings.set(ep.HostInterface, ifindex)
 			continue
 		}
-		if id, nerr := dataplane.NetnsID(ep.Netns); nerr == nil && id == ep.NetnsID && !ep.Adopted {
+		if ContainerExists(ep) && !ep.Adopted {
 			// The container still runs: the crash came after the event and before the
 			// interface.
 			if ifindex, err = m.Links.EnsureInterface(ctx, m.specOf(ep)); err == nil {
@@ -52,10 +51,7 @@ func (m *Manager) Recover(ctx context.Context) {
 	known := map[string]bool{}
 	for _, ep := range m.Local() {
 		known[ep.HostInterface] = true
-		if m.State(ep.Ref) != Ready {
-			continue
-		}
-		if id, err := dataplane.NetnsID(ep.Netns); err != nil || id != ep.NetnsID {
+		if m.State(ep.Ref) != Ready || !ContainerExists(ep) {
 			continue
 		}
 		if err := m.Links.ActivateInterface(ctx, m.specOf(ep)); err != nil {

@@ -85,7 +85,7 @@ func (m *Manager) DeleteGone(ctx context.Context) error {
 	var errs []error
 	for _, ep := range m.Local() {
 		if ep.Adopted && m.interfaceGone(ctx, ep) {
-			_, err := m.deleteIf(ctx, "agent:"+m.Node, ep.Ref, m.disconnect, func(now *fsm.Endpoint) bool { return now.Incarnation == ep.Incarnation })
+			_, err := m.deleteIf(ctx, "agent:"+m.Node, ep.Ref, m.disconnect, func(now *fsm.Endpoint) bool { return now.ID == ep.ID && now.Incarnation == ep.Incarnation })
 			errs = append(errs, err)
 		}
 	}

@@ -231,3 +231,81 @@ func TestWorkerGrowsWithAFullDisk(t *testing.T) {
 	w.ready(worker)
 	w.equal()
 }
+
+// A cluster that was off for a month must elect a leader with expired certificates.
+func TestAllCertificatesExpired(t *testing.T) {
+	w := found(t)
+	w.join("n2")
+	w.join("n3")
+	w.voters(3)
+	for _, m := range w.nodes {
+		m.Agent.Stop()
+	}
+	for _, m := range w.nodes {
+		if err := errors.Join(m.ExpireCertificate(m), m.Restart()); err != nil {
+			t.Fatal(err)
+		}
+	}
+	w.voters(3)
+	w.apply(w.nodes[1], "after-they-came-back")
+}
+
+// A voter that starts from an old copy of its directory has forgotten entries that it had acknowledged. With its
+// vote, a voter that never got them would become the leader, and they would be lost.
+func TestARolledBackVoterDoesNotVote(t *testing.T) {
+	w := found(t)
+	n1, behind, rolled := w.nodes[0], w.join("n2"), w.join("n3")
+	w.voters(3)
+	behind.Agent.Stop()
+	rolled.Agent.Stop()
+	logDir, old := filepath.Join(rolled.State(), "log"), filepath.Join(rolled.Dir, "old")
+	if err := errors.Join(os.CopyFS(old, os.DirFS(logDir)), rolled.Restart()); err != nil {
+		t.Fatal(err)
+	}
+	w.ready(rolled)
+	w.apply(n1, "acknowledged")
+	w.equal()
+	n1.Agent.Kill()
+	rolled.Agent.Kill()
+	if err := errors.Join(os.RemoveAll(logDir), os.Rename(old, logDir), rolled.Restart(), behind.Restart()); err != nil {
+		t.Fatal(err)
+	}
+	w.eventually("a refused vote", func(context.Context) error { return logged(rolled, "does not vote until") })
+	if err := n1.Restart(); err != nil {
+		t.Fatal(err)
+	}
+	w.voters(3)
+	w.equal()
+	w.varve(behind, "policy", "get", "acknowledged")
+}
+
+// The change of a signing key needs a quorum, but the start of an agent must not.
+func TestStartWithAPendingKey(t *testing.T) {
+	w := found(t)
+	worker := w.join("w1", "--voter=false")
+	w.equal()
+	worker.Agent.Stop()
+	w.nodes[0].Agent.Stop()
+	if _, err := cluster.NextKey(worker.State()); err != nil {
+		t.Fatal(err)
+	}
+	if err := worker.Restart(); err != nil {
+		t.Fatal(err)
+	}
+	w.eventually("the worker enforces", func(ctx context.Context) error { _, err := worker.Varve(ctx, "policy", "list"); return err })
+}
+
+// Each node must get its own range if IPv6 is turned on later.
+func TestIPv6Later(t *testing.T) {
+	w := found(t, "--enable-ipv6=false")
+	worker := w.join("w1", "--voter=false", "--enable-ipv6=false")
+	for _, m := range []*testcluster.Machine{w.nodes[0], worker} {
+		m.Agent.Stop()
+		w.start(m)
+	}
+	for _, n := range w.voters(1).Nodes {
+		if len(n.EndpointCidrs) != 2 {
+			t.Errorf("%s has the ranges %q", n.Name, n.EndpointCidrs)
+		}
+	}
+}
