@@ -49,7 +49,9 @@ func (k *keeper) compact() error {
 	if size < compactBytes || size < 2*k.compacted {
 		return nil
 	}
+	k.writing.Lock() // a batch first appends its records, and then counts the addresses that need them
 	k.journal.Shipped(k.journal.Last())
+	k.writing.Unlock()
 	err := k.journal.Compact(func(seq uint64) bool {
 		k.mu.Lock()
 		defer k.mu.Unlock()

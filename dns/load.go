@@ -128,6 +128,7 @@ func (k *keeper) load(raw *link.Rules) error {
 		for _, n := range e.names {
 			n.classes = e.classes(n.name)
 		}
+		k.memory.tidy(e)
 	}
 	k.rules.Store(r)
 	k.mu.Unlock()

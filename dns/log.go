@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -294,7 +295,8 @@ func (l *Log) rotate() {
 	shared, err := l.shareOut()
 	l.replacing.Lock()
 	defer l.replacing.Unlock()
-	if os.Rename(filepath.Join(l.dir, logFile), filepath.Join(l.dir, oldFile)) != nil {
+	// The file is missing if the last call could not open a new one.
+	if err := os.Rename(filepath.Join(l.dir, logFile), filepath.Join(l.dir, oldFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return
 	}
 	if shared && err == nil { // otherwise the file replaces the older one unchanged

@@ -1,6 +1,7 @@
 package dns
 
 import (
+	"cmp"
 	"net/netip"
 	"slices"
 
@@ -203,24 +204,11 @@ func (e *endpointMemory) row(addr netip.Addr) (v abi.FQDNValue, unfit int, ok bo
 		}
 	}
 	if len(pairs) > abi.FQDNPairs {
-		slices.SortFunc(pairs, func(a, b pair) int {
-			if a.expires != b.expires {
-				return int(int64(b.expires) - int64(a.expires))
-			}
-			if a.class < b.class {
-				return -1
-			}
-			return 1
-		})
+		slices.SortFunc(pairs, func(a, b pair) int { return cmp.Or(cmp.Compare(b.expires, a.expires), cmp.Compare(a.class, b.class)) })
 		unfit = len(pairs) - abi.FQDNPairs
 		pairs = pairs[:abi.FQDNPairs]
 	}
-	slices.SortFunc(pairs, func(a, b pair) int {
-		if a.class < b.class {
-			return -1
-		}
-		return 1
-	})
+	slices.SortFunc(pairs, func(a, b pair) int { return cmp.Compare(a.class, b.class) })
 	for i, p := range pairs {
 		v.Class[i], v.ExpiresSeconds[i] = p.class, p.expires
 	}

@@ -14,7 +14,7 @@ type held struct {
 	r        *Relay
 	deadline time.Time
 	done     atomic.Bool // set by the goroutine that answers
-	send     func(msg []byte)
+	session  *session    // nil: the client has asked over UDP
 
 	e     Exchange
 	reply []byte
@@ -24,7 +24,7 @@ type held struct {
 
 var _ Waiter = (*held)(nil)
 
-// hold copies an answer. It is later sent over UDP, unless send is set.
+// hold copies an answer. It is later sent over UDP, unless session is set.
 func hold(r *Relay, e *Exchange, msg, text []byte, query *wire.Query) *held {
 	size := len(msg) + len(text) + len(e.Name)
 	for _, n := range e.Chain {
@@ -71,11 +71,11 @@ func (h *held) give(p Problem) {
 		h.e.Problem, h.e.RCode = p, wire.ServFail
 		msg = servfail(nil, h.text, &h.query, p)
 	}
-	if h.send != nil {
-		h.send(msg)
-	} else {
-		h.r.sendLate(&h.e, msg)
+	if h.session != nil {
+		h.session.sendLate(&h.e, msg)
+		return
 	}
+	h.r.sendLate(&h.e, msg)
 	h.r.observe(&h.e)
 }
 

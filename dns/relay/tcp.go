@@ -11,6 +11,7 @@ import (
 	"net"
 	"net/netip"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/varve-net/varve/dns/sock"
@@ -26,6 +27,8 @@ const (
 	tcpWrite = 10 * time.Second
 	// maxPipelined is how many unanswered questions a connection may have.
 	maxPipelined = 128
+	// maxUnsent is how much memory a connection may use for held answers that its client has not read.
+	maxUnsent = 4 << 20
 )
 
 // sessions has the clients' connections.
@@ -125,6 +128,7 @@ type session struct {
 
 	writing sync.Mutex
 	conn    *net.TCPConn
+	unsent  atomic.Int64 // memory of the answers in sendLate, in bytes
 
 	mu sync.Mutex
 	up *tcpUpstream
@@ -198,6 +202,21 @@ func (s *session) send(msg []byte) {
 	if writeMessage(s.conn, msg, tcpWrite) != nil {
 		s.conn.Close()
 	}
+}
+
+// sendLate is like send, but returns at once. Its caller works for all clients, and must not wait for one that does
+// not read.
+func (s *session) sendLate(e *Exchange, msg []byte) {
+	const goroutineBytes = 8 << 10
+	size := int64(len(msg) + goroutineBytes)
+	if s.unsent.Add(size) > maxUnsent {
+		s.conn.Close()
+	}
+	go func() {
+		defer s.unsent.Add(-size)
+		s.send(msg)
+		s.r.observe(e)
+	}()
 }
 
 // question handles a message of the client. If it returns false, the session ends.
@@ -350,7 +369,7 @@ func (s *session) release(q *tcpQuestion, msg []byte, answer *wire.Answer) {
 	q.e.Upstream = time.Since(q.e.Time)
 	if q.e.opens() && !s.r.cfg.Learner.Known(&q.e) {
 		h := hold(s.r, &q.e, msg, q.text, &q.query)
-		h.send = s.send
+		h.session = s
 		time.AfterFunc(s.r.maxDelay(), func() { h.give(NotApplied) })
 		s.r.cfg.Learner.Learn(&h.e, h)
 		return

@@ -40,10 +40,10 @@ type worker struct {
 	free    []*question
 }
 
-func newWorker(r *Relay) (w *worker, err error) {
+func newWorker(r *Relay) (_ *worker, err error) {
 	var seed [32]byte
 	crand.Read(seed[:])
-	w = &worker{
+	w := &worker{
 		r: r, epoll: -1, stop: -1, batch: sock.NewBatch(), inbox: sock.NewInbox(), random: rand.NewChaCha8(seed),
 		pools: map[poolKey]*pool{}, clients: map[netip.Addr]*client{}, now: time.Now(),
 	}
