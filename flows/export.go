@@ -2,7 +2,9 @@ package flows
 
 import (
 	"context"
+	"errors"
 	"io"
+	"io/fs"
 )
 
 // FileName returns the name of the file whose first block begins at a time.
@@ -51,7 +53,8 @@ func (s *Store) Export(ctx context.Context, fromNS, toNS int64, to io.Writer) er
 		if seg.toNS < fromNS || seg.fromNS > toNS {
 			continue
 		}
-		if err := seg.readSpan(seg.end, fromNS, toNS, func(b *block, _ int64) error { return write(b) }); err != nil {
+		err := seg.readSpan(seg.end, fromNS, toNS, func(b *block, _ int64) error { return write(b) })
+		if err != nil && !errors.Is(err, fs.ErrNotExist) { // retention may have deleted the file meanwhile
 			return err
 		}
 	}

@@ -2,12 +2,14 @@ package flows
 
 import (
 	"errors"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
 
 	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/internal/durable"
 )
 
 // owner says which container's share of the files a flow uses: the container whose policy
@@ -108,6 +110,9 @@ func (s *Store) trim() (bool, error) {
 		from--
 	}
 	next := &segment{name: s.segments[at].name + 1}
+	if next.name == s.segments[at+1].name { // the clock was set back; delete the oldest segment instead
+		return false, nil
+	}
 	data := appendHeader(nil)
 	for _, seg := range s.segments[from : at+1] {
 		err := seg.read(seg.end, func(b *block, _ int64) error {
@@ -131,7 +136,7 @@ func (s *Store) trim() (bool, error) {
 		}
 	}
 	next.path, next.end = filepath.Join(s.Dir, segmentName(next.name)), int64(len(data))
-	if err := os.WriteFile(next.path, data, 0o640); err != nil {
+	if err := durable.Replace(next.path, 0o640, func(w io.Writer) error { _, err := w.Write(data); return err }); err != nil {
 		return false, err
 	}
 	for _, seg := range s.segments[from : at+1] {

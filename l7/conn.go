@@ -21,6 +21,8 @@ type conn struct {
 	to     netip.AddrPort
 	client *stream
 	server *stream // nil until the first request is passed on
+	// dialled is the connection of server, for other goroutines.
+	dialled atomic.Pointer[net.TCPConn]
 
 	// standing returns whether policy still allows a long connection: after an upgrade, with TLS, or with
 	// HTTP/2 streams. nil: each request is judged separately.
@@ -144,9 +146,13 @@ func (c *conn) abort() {
 	}
 }
 
-// cut resets the client's connection; the goroutine that serves it then closes the other one. Unlike abort,
-// it may be called from any goroutine.
-func (c *conn) cut() { _ = errors.Join(c.client.SetLinger(0), c.client.Close()) }
+// cut resets both connections. Unlike abort, it may be called from any goroutine.
+func (c *conn) cut() {
+	_ = errors.Join(c.client.SetLinger(0), c.client.Close())
+	if server := c.dialled.Load(); server != nil { // after the client's FIN, nothing else would end the wait for the server
+		_ = errors.Join(server.SetLinger(0), server.Close())
+	}
+}
 
 // dial connects to the server, with the client's address.
 func (c *conn) dial(ctx context.Context) error {
@@ -161,6 +167,7 @@ func (c *conn) dial(ctx context.Context) error {
 		return err
 	}
 	c.server = newStream(up.(*net.TCPConn), &c.held)
+	c.dialled.Store(c.server.TCPConn)
 	return nil
 }
 

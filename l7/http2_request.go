@@ -154,6 +154,8 @@ func requestOf(f *http2.MetaHeadersFrame) (r policy.HTTPRequest, problem string)
 	switch {
 	case r.Method == "":
 		return r, "no method"
+	case !http1.IsToken([]byte(r.Method)), !http1.IsHost(r.Host): // a later hop may convert the request to HTTP/1
+		return r, "a character that is not allowed in the method or the host"
 	case strings.ContainsFunc(r.Path, func(c rune) bool { return c <= ' ' || c == 127 }):
 		return r, "a control character in the path"
 	case tunnel && r.Path != "", !tunnel && !strings.HasPrefix(r.Path, "/") && (r.Path != "*" || r.Method != "OPTIONS"):

@@ -386,6 +386,7 @@ func (p *Proxy) Close() error {
 
 func (p *Proxy) observe(e *Entry) {
 	if p.cfg.Observe != nil {
+		e.Host, e.Problem = brief(e.Host), brief(e.Problem) // both can contain text of the client
 		p.cfg.Observe(e)
 	}
 }

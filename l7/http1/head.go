@@ -77,7 +77,7 @@ func ParseRequest(b []byte, h *Head) error {
 	}
 	*h = Head{first: b[:len(b)-len(rest)], Fields: h.Fields[:0], Length: NoLength}
 	method, line, ok := bytes.Cut(line, []byte(" "))
-	if !ok || !isToken(method) {
+	if !ok || !IsToken(method) {
 		return malformed("no request")
 	}
 	target, version, ok := bytes.Cut(line, []byte(" "))
@@ -110,17 +110,23 @@ func (h *Head) checkRequest() error {
 	switch {
 	case hosts > 1, hosts == 0 && !h.Old:
 		return malformed("%d Host fields", hosts)
-	case strings.ContainsAny(h.Host, " \t,/@?#"):
-		return malformed("Host %q", h.Host)
+	case !IsHost(h.Host):
+		return malformed("Host %.80q", h.Host)
 	case h.Chunked && h.Old:
 		return malformed("chunks in HTTP/1.0")
 	case h.Method == "CONNECT":
-		return nil
+		h.Host = h.Target // a proxy connects to the target, whatever the field Host says
+		if !IsHost(h.Host) {
+			return malformed("CONNECT to %.80q", h.Target)
+		}
 	case h.Target[0] != '/' && (h.Target != "*" || h.Method != "OPTIONS"):
 		return malformed("the request is for no path: %.80q", h.Target)
 	}
 	return nil
 }
+
+// IsHost reports whether a text has no character that could make a server see another host in it.
+func IsHost(s string) bool { return !strings.ContainsAny(s, " \t,/@?#") }
 
 // ParseResponse is like ParseRequest, for a response.
 func ParseResponse(b []byte, h *Head) error {
@@ -242,7 +248,7 @@ func (h *Head) parseFields(b []byte) error {
 
 func parseField(line []byte) (Field, error) {
 	colon := bytes.IndexByte(line, ':')
-	if colon < 1 || !isToken(line[:colon]) {
+	if colon < 1 || !IsToken(line[:colon]) {
 		return Field{}, malformed("a line that is no field: %.40q", line)
 	}
 	value := bytes.Trim(line[colon+1:], " \t")
@@ -337,7 +343,7 @@ var token = func() (t [256]bool) {
 	return t
 }()
 
-func isToken(b []byte) bool {
+func IsToken(b []byte) bool {
 	for _, c := range b {
 		if !token[c] {
 			return false

@@ -30,6 +30,14 @@ func TestRequest(t *testing.T) {
 	}
 }
 
+// A proxy connects to the target, so rules must see that as the host.
+func TestHostOfConnect(t *testing.T) {
+	var h Head
+	if err := ParseRequest([]byte("CONNECT evil.io:443 HTTP/1.1\r\nHost: allowed.io:443\r\n\r\n"), &h); err != nil || h.Host != "evil.io:443" {
+		t.Errorf("host %q, %v", h.Host, err)
+	}
+}
+
 // Requests that two servers could read differently must be refused.
 func TestSmuggling(t *testing.T) {
 	post := func(fields string) string { return "POST / HTTP/1.1\r\nHost: x\r\n" + fields + "\r\n" }
