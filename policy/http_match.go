@@ -152,11 +152,11 @@ func newTextMatcher(expr string) (textMatcher, error) {
 	if expr == "" {
 		return textMatcher{every: true}, nil
 	}
-	re, err := regexp.Compile(`\A(?:` + expr + `)\z`)
+	parsed, err := syntax.Parse(expr, syntax.Perl)
 	if err != nil {
 		return textMatcher{}, err
 	}
-	parsed, err := syntax.Parse(expr, syntax.Perl)
+	re, err := regexp.Compile(`\A(?:` + parsed.String() + `)\z`) // not expr: a \Q in it would quote the rest
 	if err != nil {
 		return textMatcher{}, err
 	}

@@ -15,6 +15,7 @@ func TestHTTPMatch(t *testing.T) {
 		{Path: "/team", Headers: []HTTPHeader{{Name: "x-team", Value: "blue"}, {Name: "x-any"}}},
 		{Path: "/log", Headers: []HTTPHeader{{Name: "x-team", Value: "blue", Mismatch: "LOG"}, {Name: "x-any", Mismatch: "DELETE"}}},
 		{Path: "/add", Headers: []HTTPHeader{{Name: "x-team", Value: "blue", Mismatch: "ADD"}}},
+		{Path: `\Q/v1.0`},
 	}}
 	m, err := rules.Matcher()
 	if err != nil {
@@ -27,7 +28,7 @@ func TestHTTPMatch(t *testing.T) {
 		{"GET /public/ x", 0}, {"GET /public/a?b=c x", 0}, {"GET /public x", -1}, {"POST /public/ x", -1}, {"GET /x/public/ x", -1},
 		{"HEAD /v2/x a.example.com", 1}, {"GET /v2/x/ a.example.com", -1}, {"GET /v2/x a.example.com.evil", -1}, {"GETX /v1/x a.example.com", -1},
 		{"PUT /team x x-team=blue x-any=", 2}, {"PUT /team x x-team=red x-any=1", -1}, {"PUT /team x x-team=blue", -1}, {"PUT /team x x-team=red x-team=blue x-any=1", -1},
-		{"GET /log x", 3}, {"GET /add x x-team=red", 4},
+		{"GET /v1.0 x", 5}, {"GET /v1x0 x", -1}, {"GET /log x", 3}, {"GET /add x x-team=red", 4},
 		{"GET /public/../secret x", -1}, {"GET /public//a x", -1}, {"GET /public/%2e%2e/secret x", -1},
 	} {
 		f := strings.Fields(c.request)

@@ -266,6 +266,12 @@ func (w *walker) policy(v *value, path string, kind Kind) *Policy {
 	o, _ := w.object(v, path, s)
 	ref, _ := w.ref(o, kind)
 	set := &eventpb.PolicySet{Ref: ref.PB()}
+	// This comes first, because with aliases a short text can take hours to compile.
+	var ok bool
+	if set.Manifest, ok = manifest(v, maxManifest); !ok {
+		w.invalid(v.line, path, fmt.Sprintf("over %d bytes as JSON", maxManifest), "split the policy")
+		return nil
+	}
 	switch kind {
 	case KindNetworkPolicy:
 		set.Specs = w.networkPolicy(o, ref)
@@ -278,10 +284,6 @@ func (w *walker) policy(v *value, path string, kind Kind) *Policy {
 		for _, s := range set.Specs {
 			s.Audit = true
 		}
-	}
-	var ok bool
-	if set.Manifest, ok = manifest(v, maxManifest); !ok {
-		w.invalid(v.line, path, fmt.Sprintf("over %d bytes as JSON", maxManifest), "split the policy")
 	}
 	if len(w.errs) > before {
 		return nil

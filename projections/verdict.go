@@ -39,6 +39,8 @@ type Answer struct {
 	// Requests are the allowed requests. A request may match any of them. None means that
 	// every request is allowed.
 	Requests []RequestRules
+	// AuditMode says that the endpoint is in audit mode, so that other requests pass, too.
+	AuditMode bool
 }
 
 // PeerOf returns the peer for an address. It searches in the same order as the BPF
@@ -80,6 +82,7 @@ func (t *Tables) Verdict(q Question) (Answer, error) {
 		func() []uint64 { return q.Learned })
 	why, audited, row := d.Outcome(ref.Flags)
 	a := Answer{Verdict: abi.VerdictAllow, Default: row == nil, Audited: audited, Table: ref.Table, Class: d.Class, ByName: d.ByName}
+	a.AuditMode = ref.Flags&abi.PolicyAudit != 0
 	if why != abi.Forwarded && !audited {
 		a.Verdict = abi.VerdictDeny
 	}

@@ -219,19 +219,19 @@ func side(view fsm.View, tables TablesOf, d policy.Direction, subject, other Par
 		s.Reason = DefaultDeny
 		s.Isolated = isolations(view, d, e, s.Audited)
 	}
-	if err := s.judgeRequest(got.Requests, q); err != nil {
+	if err := s.judgeRequest(got.Requests, got.AuditMode, q); err != nil {
 		return Side{}, fmt.Errorf("%s of %s: %w", d, e.Ref, err)
 	}
 	return s, nil
 }
 
 // judgeRequest decides about the question's request, as the proxy does. The request may
-// match any of the rules.
-func (s *Side) judgeRequest(texts []projections.RequestRules, q Question) error {
+// match any of the rules. audited says that the endpoint is in audit mode.
+func (s *Side) judgeRequest(texts []projections.RequestRules, audited bool, q Question) error {
 	if !s.Allowed || len(texts) == 0 {
 		return nil
 	}
-	all, audited := make([]*policy.L7Rules, len(texts)), false
+	all := make([]*policy.L7Rules, len(texts))
 	for i, text := range texts {
 		rules, err := policy.ParseL7Rules(string(text))
 		if err != nil {

@@ -70,7 +70,7 @@ type deny struct {
 	ref     policy.Ref
 	subject string // text of the selector; equal texts select the same
 	rule    *policy.Rule
-	spec    int
+	nodes   bool // the selector is for nodes, not for endpoints
 }
 
 func (a *adviser) add(p *policy.Policy) {
@@ -82,7 +82,7 @@ func (a *adviser) add(p *policy.Policy) {
 		for j := range spec.Rules {
 			// A deny rule in audit mode drops nothing.
 			if r := &spec.Rules[j]; r.Section.Denies() && !spec.Audit {
-				a.denies = append(a.denies, deny{p.Ref, spec.Subject.String(), r, i})
+				a.denies = append(a.denies, deny{p.Ref, spec.Subject.String(), r, spec.Nodes})
 			}
 		}
 	}
@@ -107,7 +107,7 @@ func (a *adviser) policy(p *policy.Policy) {
 				continue
 			}
 			for _, d := range a.denies {
-				if d.subject == spec.Subject.String() && d.rule.Section.Direction() == r.Section.Direction() && covers(d.rule, r) {
+				if d.nodes == spec.Nodes && d.subject == spec.Subject.String() && d.rule.Section.Direction() == r.Section.Direction() && covers(d.rule, r) {
 					a.warn(p.Ref, path, fmt.Sprintf("allows nothing: %s %s[%d] denies everything that it allows, and a deny always wins", d.ref, d.rule.Section, d.rule.Index),
 						"remove one of the two")
 					break

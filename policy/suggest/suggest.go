@@ -122,20 +122,24 @@ func Policies(flows []Flow, known []Workload) []Policy {
 		}
 	}
 	var out []Policy
-	taken := map[string]int{}
+	taken := map[string]bool{}
 	for _, key := range slices.Sorted(maps.Keys(s.subjects)) {
 		w := s.subjects[key]
 		name := cmp.Or(w.Labels["app.kubernetes.io/name"], w.Labels["app"], w.Labels["k8s-app"], "all")
 		name = "seen-" + strings.Trim(strings.Map(nameRune, strings.ToLower(name)), "-.")
-		if taken[w.Namespace+"/"+name]++; taken[w.Namespace+"/"+name] > 1 {
-			name += fmt.Sprint("-", taken[w.Namespace+"/"+name])
+		for n, base := 2, name; taken[w.Namespace+"/"+name]; n++ {
+			name = fmt.Sprint(base, "-", n)
 		}
+		taken[w.Namespace+"/"+name] = true
 		out = append(out, Policy{"cilium.io/v2", "CiliumNetworkPolicy", Metadata{name, w.Namespace}, Spec{
 			"allows what was seen, and nothing else", s.selector(w.Workload, ""), s.rules(w.peers[true], true), s.rules(w.peers[false], false),
 		}})
 	}
 	return out
 }
+
+// maxPorts is how many ports one entry of toPorts may have.
+const maxPorts = 40
 
 func nameRune(r rune) rune {
 	if r >= 'a' && r <= 'z' || r >= '0' && r <= '9' || r == '.' {
@@ -243,10 +247,11 @@ func (s *suggester) rules(peers map[string]*peer, in bool) []Rule {
 					}
 					r.ICMPs[0].Fields = append(r.ICMPs[0].Fields, Field{x.number, family})
 				default:
-					if r.ToPorts == nil {
-						r.ToPorts = []Ports{{}}
+					if n := len(r.ToPorts); n == 0 || len(r.ToPorts[n-1].Ports) == maxPorts {
+						r.ToPorts = append(r.ToPorts, Ports{})
 					}
-					r.ToPorts[0].Ports = append(r.ToPorts[0].Ports, Port{fmt.Sprint(x.number), x.protocol})
+					last := &r.ToPorts[len(r.ToPorts)-1]
+					last.Ports = append(last.Ports, Port{fmt.Sprint(x.number), x.protocol})
 				}
 			}
 			if len(r.ICMPs)+len(r.ToPorts) > 0 {
