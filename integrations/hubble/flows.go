@@ -60,10 +60,10 @@ func (s *Service) GetFlows(ctx context.Context, req *connect.Request[observer.Ge
 	if err := byTime(ctx, sources, out); err != nil {
 		return err
 	}
-	if n := int(r.Number); n < len(last) {
-		if last = last[len(last)-n:]; r.First {
-			last = last[:n]
-		}
+	if n := int(min(r.Number, uint64(len(last)))); r.First {
+		last = last[:n]
+	} else {
+		last = last[len(last)-n:]
 	}
 	for _, m := range last {
 		if err := stream.Send(m); err != nil {

@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -185,7 +186,9 @@ func (w *writer) bring(ctx context.Context, view fsm.View) error {
 		}
 	}
 	var errs []error
-	for o, content := range wanted {
+	// A status comes after its object.
+	for _, o := range slices.SortedFunc(maps.Keys(wanted), func(a, b object) int { return strings.Compare(a.subresource, b.subresource) }) {
+		content := wanted[o]
 		if _, ok := view.Namespace(o.namespace); !ok {
 			delete(wanted, o) // the service is not shared between the clusters
 			continue
@@ -194,6 +197,8 @@ func (w *writer) bring(ctx context.Context, view fsm.View) error {
 		if err == nil && !bytes.Equal(text, w.written[o]) {
 			if err = w.put(ctx, o, content); err == nil {
 				w.written[o] = text
+			} else if o.subresource != "" && apierrors.IsNotFound(err) {
+				err = nil // the user has just deleted the object, or it could not be written
 			}
 		}
 		errs = append(errs, err)
@@ -224,9 +229,6 @@ func (w *writer) put(ctx context.Context, o object, content map[string]any) erro
 		patch, err := json.Marshal(content)
 		if err == nil {
 			_, err = at.Patch(ctx, o.name, types.MergePatchType, patch, metav1.PatchOptions{FieldManager: userAgent}, o.subresource)
-		}
-		if apierrors.IsNotFound(err) {
-			return nil // the user has just deleted it, or it will exist in a moment
 		}
 		return err
 	}

@@ -161,7 +161,8 @@ func (f *Follower) catchUp(ctx context.Context, sources []*source, epoch uint64,
 	return nil
 }
 
-// append appends the changes as one group. If the log refuses one of them, it appends each separately.
+// append appends the changes as one group. If the log refuses one of them, it appends the others. A group
+// that is too large is split.
 func (f *Follower) append(ctx context.Context, changes []change, epoch uint64) error {
 	events := make([]*eventpb.Event, len(changes))
 	for i, c := range changes {
@@ -184,7 +185,13 @@ func (f *Follower) append(ctx context.Context, changes []change, epoch uint64) e
 		return nil
 	}
 	results, err := f.Log.Append(ctx, events...)
-	if err != nil {
+	switch tooLarge, half := errors.Is(err, log.ErrTooLarge), len(changes)/2; {
+	case tooLarge && half == 0:
+		f.refused(changes[0], err.Error())
+		return nil
+	case tooLarge:
+		return errors.Join(f.append(ctx, changes[:half], epoch), f.append(ctx, changes[half:], epoch))
+	case err != nil:
 		for _, c := range changes {
 			c.giveBack()
 		}

@@ -322,3 +322,13 @@ func TestNodes(t *testing.T) {
 		t.Errorf("a list without the node made %d events", now-head)
 	}
 }
+
+func TestOddObjectsStopNothing(t *testing.T) {
+	s := newStation(t)
+	s.list(nodesName, &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "without-labels"}, Spec: corev1.NodeSpec{Unschedulable: true}})
+	huge := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "huge", Labels: map[string]string{"a": strings.Repeat("x", 2<<20)}}}
+	s.list("namespaces", huge, &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "shop"}})
+	if _, ok := s.log.View().Namespace("shop"); !ok {
+		t.Error("an object that is too large for the log has kept another one out")
+	}
+}

@@ -31,8 +31,8 @@ func (f *Follower) nodes() kind {
 			}
 			labels := n.Labels
 			if n.Spec.Unschedulable {
-				labels = maps.Clone(labels)
-				labels[corev1.TaintNodeUnschedulable] = ""
+				labels = map[string]string{corev1.TaintNodeUnschedulable: ""}
+				maps.Copy(labels, n.Labels)
 			}
 			return &want{manager: managerOf(n), event: &eventpb.Event{Payload: &eventpb.Event_NodeLabelled{NodeLabelled: &eventpb.NodeLabelled{Name: n.Name, Labels: labels}}}}
 		},

@@ -109,7 +109,7 @@ func (f *Follower) slices(reports *reporter) kind {
 		known: func(view fsm.View) iter.Seq[string] {
 			return names(fsm.View.BackendLists, func(l *fsm.BackendList) (string, bool) {
 				x, ok := view.Service(fsm.ServiceRef{Namespace: l.Ref.Namespace, Name: l.Service})
-				return l.Ref.String(), !ok || fromKubernetes(x)
+				return l.Ref.String(), l.Cluster() == "" && (!ok || fromKubernetes(x))
 			})(view)
 		},
 		change: func(view fsm.View, name string, w *want) *eventpb.Event {
