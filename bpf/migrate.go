@@ -187,7 +187,7 @@ func (o *Objects) takeOver(ctx context.Context, p *predecessor) (taken []int, er
 	}
 	hooks := make(map[int][]hookPin)
 	for _, pin := range pins {
-		if pin.live {
+		if pin.live && pin.hook.ofContainer() {
 			hooks[pin.ifindex] = append(hooks[pin.ifindex], pin)
 		}
 	}
@@ -293,7 +293,7 @@ func (h *handover) attachWalls(old map[int][]hookPin) error {
 	}
 	defer wall.Close()
 	for _, p := range pins {
-		if !p.live || len(old[p.ifindex]) == 2 {
+		if !p.live || !p.hook.ofContainer() || len(old[p.ifindex]) == 2 {
 			continue
 		}
 		l, err := link.AttachTCX(link.TCXOptions{Interface: p.ifindex, Program: wall, Attach: p.hook.attach, Anchor: link.Tail()})

@@ -90,6 +90,8 @@ type Dataplane struct {
 	// other nodes.
 	news   hostNews
 	routed routesCompared
+	// configuredOverlay is the index of the tunnel device that this agent has configured; 0: none.
+	configuredOverlay int
 
 	mu   sync.Mutex
 	bind map[uint32]int // the interfaces of the last Sync

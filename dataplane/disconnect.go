@@ -17,9 +17,7 @@ import (
 func (s *Syncer) release(rows []string) error {
 	var left []abi.BackendKey
 	for _, k := range rows {
-		b := abi.BackendKey{Protocol: k[unsafe.Offsetof(abi.BackendKey{}.Protocol)]} // Set stays 0: any set
-		copy(b.Addr[:], k[setBytes:])
-		copy(b.PortBE[:], k[setBytes+len(b.Addr):])
+		b := backendOf(k)
 		s.released[b] = struct{}{}
 		if s.has(b.Addr) {
 			left = append(left, b)
@@ -31,13 +29,21 @@ func (s *Syncer) release(rows []string) error {
 	return nil // backends that do not fit are remembered only by this agent
 }
 
+// backendOf returns the backend in a key of the map of backends, without its set.
+func backendOf(key string) abi.BackendKey {
+	b := abi.BackendKey{Protocol: key[unsafe.Offsetof(abi.BackendKey{}.Protocol)]}
+	copy(b.Addr[:], key[setBytes:])
+	copy(b.PortBE[:], key[setBytes+len(b.Addr):])
+	return b
+}
+
 // has reports whether an endpoint or a node has an address.
 func (s *Syncer) has(a abi.Addr) bool {
 	_, there := s.have.prefixes.get(prefix{PrefixLen: fullLength, Addr: a})
 	return there
 }
 
-// GoneBackends returns the backends that were removed from their services and whose address
+// GoneBackends returns the backends that were removed from all services and whose address
 // no endpoint has any more. It returns each of them once.
 func (d *Dataplane) GoneBackends() ([]abi.BackendKey, error) { return d.syncer.goneBackends() }
 
@@ -53,7 +59,22 @@ func (s *Syncer) goneBackends() (gone []abi.BackendKey, err error) {
 			delete(s.released, b)
 		}
 	}
-	return gone, s.maps.Left.Delete(gone)
+	if len(gone) == 0 {
+		return nil, nil
+	}
+	err = s.maps.Left.Delete(gone)
+	// No endpoint has the address of a backend outside of the cluster, but another service may still use it.
+	used := make(map[abi.BackendKey]bool, len(gone))
+	for _, b := range gone {
+		used[b] = false
+	}
+	for k := range s.have.plain[backendsIndex] {
+		b := backendOf(k)
+		if _, ok := used[b]; ok {
+			used[b] = true
+		}
+	}
+	return slices.DeleteFunc(gone, func(b abi.BackendKey) bool { return used[b] }), err
 }
 
 // Disconnect closes the connections to removed backends in the node's network namespace and

@@ -204,6 +204,7 @@ func (e *Encrypter) Direct(ctx context.Context, peers []ipsec.Peer) (changed []s
 		} else if failed != nil {
 			err = errors.Join(err, fmt.Errorf("policy of IPsec %s: %w", s, failed))
 			delete(want, s)
+			delete(have, s) // the old policy stays; without any, packets would not be encrypted
 		}
 	}
 	for s, p := range have {

@@ -45,6 +45,9 @@ func ReadHead(pinDir, owner string) (Head, error) {
 	if err != nil {
 		return Head{}, fmt.Errorf("pinned map %s: %w", headPin, err)
 	}
+	if len(b) != headSize {
+		return Head{}, nil // of a version with another layout
+	}
 	h := Head{Revision: log.Revision(binary.LittleEndian.Uint64(b)), TimeNS: int64(binary.LittleEndian.Uint64(b[8:])), Chain: log.Hash(b[16:48])}
 	if [32]byte(b[48:headSize]) != ownerBytes(owner) {
 		return Head{}, nil

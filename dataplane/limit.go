@@ -100,11 +100,15 @@ func limitIngress(pod *namespace, l netlink.Link, rate uint64, there bool) error
 	if err := pod.setSysctls(ipv6Sysctls(pod, name, false, false)); err != nil {
 		return err
 	}
-	if err := pod.handle.LinkSetUp(in); err != nil || there {
+	if err := pod.handle.LinkSetUp(in); err != nil {
 		return err
 	}
-	if err := pod.handle.QdiscAdd(way); err != nil {
-		return err
+	if !there {
+		if err := pod.handle.QdiscAdd(way); err != nil {
+			return err
+		}
+	} else if filters, err := pod.handle.FilterList(l, way.Handle); err != nil || len(filters) > 0 {
+		return err // an earlier call may have failed before it added the filter
 	}
 	return pod.handle.FilterAdd(&netlink.U32{
 		FilterAttrs: netlink.FilterAttrs{LinkIndex: l.Attrs().Index, Parent: way.Handle, Priority: 1, Protocol: unix.ETH_P_ALL},

@@ -89,10 +89,11 @@ func (d *Dataplane) attachNative(links []int) error {
 	if slices.Equal(d.serving.forNodes, links) && time.Since(d.serving.nodesLooked) < nativeEvery {
 		return nil
 	}
-	d.serving.forNodes, d.serving.nodesLooked = links, time.Now()
+	d.serving.forNodes, d.serving.nodesLooked = links, time.Time{}
 	if err := d.attachUplinks(links, false); err != nil {
 		return fmt.Errorf("network between nodes: %w", err)
 	}
+	d.serving.nodesLooked = time.Now()
 	return nil
 }
 

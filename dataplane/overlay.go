@@ -133,6 +133,12 @@ func (d *Dataplane) EnsureOverlay(ctx context.Context, o Overlay) (changed []Dri
 			return changed, mtu, err
 		}
 	}
+	if d.configuredOverlay != device.Attrs().Index {
+		if err := d.configureOverlay(device, o); err != nil {
+			return changed, mtu, err
+		}
+		d.configuredOverlay = device.Attrs().Index
+	}
 	if device.Attrs().MTU != mtu {
 		note(DriftInterface, object, fmt.Sprintf("had MTU %d, want %d", device.Attrs().MTU, mtu))
 		if err := d.node.handle.LinkSetMTU(device, mtu); err != nil {
@@ -220,13 +226,18 @@ func (d *Dataplane) makeOverlay(o Overlay, mtu int) (netlink.Link, error) {
 	if err == nil && l == nil {
 		err = fmt.Errorf("interface %s: %w: something removed it right after its creation", OverlayDevice, ErrNoInterface)
 	}
-	if err != nil {
-		return nil, err
+	return l, err
+}
+
+// configureOverlay applies the settings that a device cannot get at its creation. An earlier agent may have died
+// before it did so, or may have run without IPv6.
+func (d *Dataplane) configureOverlay(l netlink.Link, o Overlay) error {
+	if l.Attrs().RawFlags&unix.IFF_NOARP == 0 {
+		if err := d.node.handle.LinkSetARPOff(l); err != nil {
+			return fmt.Errorf("interface %s: no ARP: %w", OverlayDevice, err)
+		}
 	}
-	if err := d.node.handle.LinkSetARPOff(l); err != nil {
-		return nil, fmt.Errorf("interface %s: no ARP: %w", OverlayDevice, err)
-	}
-	return l, d.node.setSysctls(d.overlaySysctls(o))
+	return d.node.setSysctls(d.overlaySysctls(o))
 }
 
 // overlaySysctls returns the settings of the device. The programs check that each node uses

@@ -1,6 +1,7 @@
 package dataplane
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"maps"
@@ -161,11 +162,13 @@ func (d *Dataplane) StopServices() error {
 // interfaces.
 func (d *Dataplane) attachUplinks(devices []int, all bool) (err error) {
 	x := &d.serving
+	places := d.config.MaglevPlaces
 	if x.uplinks == nil {
-		places := d.config.MaglevPlaces
 		if x.uplinks, err = d.objs.LoadUplinks(places, d.config.Encrypted && forgetsDecryption(thisKernel()...)); err != nil {
 			return err
 		}
+	}
+	if x.devices == nil {
 		if places > 0 {
 			if err := d.syncer.useMaglev(NewBytesMap("maglev", x.uplinks.Maglev()), places); err != nil {
 				return err
@@ -269,13 +272,13 @@ func indexes(all []uplink) (out []int) {
 
 // outside returns the interfaces to clients on other machines.
 func (d *Dataplane) outside(s ServiceSpec) (devices []uplink, err error) {
-	links, err := d.node.handle.LinkList()
+	links, err := dump(context.Background(), d.node.handle.LinkList)
 	if err != nil {
 		return nil, fmt.Errorf("interfaces: %w", err)
 	}
 	byRoute := map[int]bool{}
 	for _, family := range []int{netlink.FAMILY_V4, netlink.FAMILY_V6} {
-		routes, err := d.node.handle.RouteList(nil, family)
+		routes, err := dump(context.Background(), func() ([]netlink.Route, error) { return d.node.handle.RouteList(nil, family) })
 		if err != nil {
 			return nil, fmt.Errorf("routes: %w", err)
 		}
@@ -294,7 +297,7 @@ func (d *Dataplane) outside(s ServiceSpec) (devices []uplink, err error) {
 		if at.Flags&net.FlagLoopback != 0 || at.Name == OverlayDevice || at.Name == NodeSlave || s.HostPrefix != "" && strings.HasPrefix(at.Name, s.HostPrefix) {
 			continue
 		}
-		addrs, err := d.node.handle.AddrList(l, netlink.FAMILY_ALL)
+		addrs, err := dump(context.Background(), func() ([]netlink.Addr, error) { return d.node.handle.AddrList(l, netlink.FAMILY_ALL) })
 		if err != nil {
 			return nil, fmt.Errorf("interface %s: addresses: %w", at.Name, err)
 		}

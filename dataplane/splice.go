@@ -2,6 +2,7 @@ package dataplane
 
 import (
 	"debug/elf"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -40,15 +41,39 @@ func maySplice(pid int, size int64) bool {
 
 // splices reports whether a program or a library imports splice. If that is unknown, the
 // answer is yes.
-func splices(path string) bool {
-	f, err := elf.Open(path)
+func splices(path string) (yes bool) {
+	defer func() { yes = recover() != nil || yes }() // a container has made the file, and package elf may panic
+	file, err := os.Open(path)
 	if err != nil {
 		return true
 	}
-	defer f.Close()
-	if f.Section(".dynamic") == nil || f.Section(".go.buildinfo") != nil {
+	defer file.Close()
+	f, err := elf.NewFile(&limitedFile{file, maxELFBytes})
+	if err != nil || f.Section(".dynamic") == nil || f.Section(".go.buildinfo") != nil {
+		return true
+	}
+	// Only sections for debuggers are normally compressed.
+	if slices.ContainsFunc(f.Sections, func(s *elf.Section) bool {
+		return (s.Flags&elf.SHF_COMPRESSED != 0 || strings.HasPrefix(s.Name, ".zdebug")) && s.Type != elf.SHT_PROGBITS
+	}) {
 		return true
 	}
 	imports, err := f.ImportedSymbols()
 	return err != nil || slices.ContainsFunc(imports, func(s elf.ImportedSymbol) bool { return s.Name == "splice" })
+}
+
+// maxELFBytes is how much splices reads of a file. The headers of its sections may claim any size.
+const maxELFBytes = 32 << 20
+
+// limitedFile fails when too many bytes were read.
+type limitedFile struct {
+	file *os.File
+	left int
+}
+
+func (f *limitedFile) ReadAt(b []byte, offset int64) (int, error) {
+	if f.left -= len(b); f.left < 0 {
+		return 0, errors.New("the symbols are too large")
+	}
+	return f.file.ReadAt(b, offset)
 }

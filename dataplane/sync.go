@@ -211,23 +211,23 @@ func (s *Syncer) enforce(ctx context.Context, desired *projections.Tables, delta
 
 	// A crash may have come after the rows were written, but before the generations were increased.
 	first := s.have == nil
+	if err := ctx.Err(); err != nil {
+		return Stats{}, err
+	}
 	if first {
 		have, err := readRowsWith(ctx, s.maps, &desired.IPCache, s.ahead)
 		s.ahead = nil
 		if err != nil {
 			return Stats{}, err
 		}
-		s.have = have
 		left, err := s.maps.Left.Rows(ctx)
 		if err != nil {
 			return Stats{}, err
 		}
+		s.have = have // only now, because the next call must be a first one again after an error
 		for b := range left {
 			s.released[b] = struct{}{}
 		}
-	}
-	if err := ctx.Err(); err != nil {
-		return Stats{}, err
 	}
 	c, unbound := s.partial(desired, &delta, bind), unboundOf(desired, bind)
 	if c == nil {

@@ -91,6 +91,7 @@ func allowByNFT(conn *nftables.Conn, c Config) (admitted, added []string, err er
 	if err != nil {
 		return nil, nil, err
 	}
+	var refused error
 	for _, ch := range chains {
 		rules, err := conn.GetRules(ch.Table, ch)
 		if err != nil {
@@ -128,13 +129,14 @@ func allowByNFT(conn *nftables.Conn, c Config) (admitted, added []string, err er
 			}
 		}
 		if err := conn.Flush(); err != nil {
-			return admitted, added, fmt.Errorf("nftables: %s drops packets of containers, and varve cannot add a rule to it: %w; "+
+			refused = errors.Join(refused, fmt.Errorf("nftables: %s drops packets of containers, and varve cannot add a rule to it: %w; "+
 				"if it belongs to firewalld, add the containers' addresses to a trusted zone: firewall-cmd --permanent --zone=trusted --add-source=%s && firewall-cmd --reload",
-				chainName(ch), err, rangesOf(c))
+				chainName(ch), err, rangesOf(c)))
+			continue // other chains may need the rules, too
 		}
 		added = append(added, chainName(ch))
 	}
-	return admitted, added, nil
+	return admitted, added, refused
 }
 
 func rangesOf(c Config) string {
@@ -235,11 +237,13 @@ func legacy(command string, args ...string) error {
 	return nil
 }
 
-// deleteLegacy deletes our rules from a chain, beginning with the last one.
+// deleteLegacy deletes our rules from a chain. It names them by their content, because another program may change
+// their numbers meanwhile.
 func deleteLegacy(command string, rules []string) error {
-	for i := len(rules); i > 0; i-- {
-		if isOurLegacy(rules[i-1]) {
-			if err := legacy(command, "-D", "FORWARD", strconv.Itoa(i)); err != nil {
+	for _, line := range rules {
+		if before, after, ours := strings.Cut(line, `"`+comment+`"`); ours {
+			rule := slices.Concat(strings.Fields(before)[1:], []string{comment}, strings.Fields(after)) // without -A
+			if err := legacy(command, append([]string{"-D"}, rule...)...); err != nil {
 				return err
 			}
 		}

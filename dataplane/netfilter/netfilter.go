@@ -101,6 +101,7 @@ func (r *Rules) ensure(conn *nftables.Conn, c Config) (changed []string, err err
 	if conn == nil && c.ByPrograms == 0 && len(c.Masquerade) > 0 {
 		return nil, ErrNoMasquerade
 	}
+	var failed error // iptables-legacy needs its rules anyway
 	if conn != nil {
 		now, err := generation()
 		if err != nil {
@@ -108,23 +109,22 @@ func (r *Rules) ensure(conn *nftables.Conn, c Config) (changed []string, err err
 		}
 		if now != r.generation || now == 0 {
 			r.generation = 0
-			if changed, err = r.ensureNFT(conn, c); err != nil {
-				return changed, err
+			if changed, failed = r.ensureNFT(conn, c); failed == nil {
+				// This is the generation from before the comparison. So after a change meanwhile, our own or another
+				// program's, the next call compares everything again.
+				r.generation = now
 			}
-			// This is the generation from before the comparison. So after a change meanwhile, our own or another
-			// program's, the next call compares everything again.
-			r.generation = now
 		}
 	}
 	if now := time.Now(); now.After(r.legacyDue) {
 		more, err := r.ensureLegacy(c)
 		changed = append(changed, more...)
 		if err != nil {
-			return changed, err
+			return changed, errors.Join(failed, err)
 		}
 		r.legacyDue = now.Add(legacyEvery)
 	}
-	return changed, nil
+	return changed, failed
 }
 
 func (r *Rules) ensureNFT(conn *nftables.Conn, c Config) (changed []string, err error) {
