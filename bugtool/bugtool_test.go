@@ -20,13 +20,14 @@ func TestFileNames(t *testing.T) {
 func TestSecretsAreRemoved(t *testing.T) {
 	text := `level=info msg=joining token=varve1.abcdef.ghi other=kept
 ExecStart=varve agent --join 10.0.0.1 --token varve1.xyz --node-name one
+Authorization: Bearer eyJhbGci
 {"password": "hunter2", "user": "anna"}
 -----BEGIN PRIVATE KEY-----
 MC4CAQAwBQYDK2Vw
 -----END PRIVATE KEY-----
 3+ rfc4106(gcm(aes)) 41049390e1e2b5d6543901daab6435f4042155fe 128`
 	got := string(withoutSecrets([]byte(text)))
-	for _, secret := range []string{"abcdef", "xyz", "hunter2", "MC4CAQ", "4104939"} {
+	for _, secret := range []string{"abcdef", "xyz", "hunter2", "eyJhbGci", "MC4CAQ", "4104939"} {
 		if strings.Contains(got, secret) {
 			t.Errorf("%q is still there:\n%s", secret, got)
 		}

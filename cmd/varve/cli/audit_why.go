@@ -96,7 +96,7 @@ func (a *app) askOther(ctx context.Context, own *varvev1.WhyResponse, req *varve
 	if err != nil {
 		return err
 	}
-	ask := &varvev1.WhyRequest{From: own.From.Address, To: own.To.Address, Port: req.Port}
+	ask := &varvev1.WhyRequest{From: own.From.Address, To: own.To.Address, Port: req.Port, Request: req.Request}
 	if req.At != "" {
 		ask.At = time.Unix(0, cmp.Or(own.AskedUnixNs, own.TimeUnixNs)).UTC().Format(time.RFC3339Nano)
 	}

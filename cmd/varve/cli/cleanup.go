@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 
 	"connectrpc.com/connect"
@@ -173,7 +174,7 @@ func refuseIfAgentRuns(ctx context.Context, socket string) error {
 	if err != nil {
 		return nil // if an agent runs but does not answer, dataplane.Leftovers finds that its pins are in use
 	}
-	return nof("an agent runs (pid %d) and would put everything back; stop it first: `systemctl stop varve`, or `kill %d`", s.Msg.Pid, s.Msg.Pid)
+	return nof("an agent runs (pid %d) and would put everything back; stop it first: `systemctl stop varve-agent`, or `kill %d`", s.Msg.Pid, s.Msg.Pid)
 }
 
 // leftProxy finds a DNS proxy that still runs after its agent has ended.
@@ -210,7 +211,7 @@ func leftFiles(socket, dnsSocket, stateDir string, state bool) (found []dataplan
 	}
 	if state {
 		return append(found, dataplane.Leftover{
-			Kind: "state", Name: stateDir, What: "delete the log and all other files in it", Remove: func() error { return os.RemoveAll(stateDir) },
+			Kind: "state", Name: stateDir, What: "delete the log and all other files in it", Remove: func() error { return removeAll(stateDir) },
 		})
 	}
 	if record := agent.HostRecord(stateDir); exists(record) {
@@ -222,4 +223,13 @@ func leftFiles(socket, dnsSocket, stateDir string, state bool) (found []dataplan
 func exists(path string) bool {
 	_, err := os.Stat(path)
 	return err == nil
+}
+
+// removeAll is like os.RemoveAll, but a mount point only has to become empty.
+func removeAll(dir string) error {
+	err := os.RemoveAll(dir)
+	if left, failed := os.ReadDir(dir); failed == nil && len(left) == 0 && errors.Is(err, syscall.EBUSY) {
+		return nil
+	}
+	return err
 }

@@ -45,6 +45,9 @@ from the old one.`,
 				now := resp.Msg.Pools[i]
 				p.Cidr, p.MaskSize = cmp.Or(p.Cidr, now.Cidr), cmp.Or(p.MaskSize, now.MaskSize)
 			}
+			if now := resp.Msg.ServicePools; len(now) == 2 {
+				want.ServiceIpv4Cidr, want.ServiceIpv6Cidr = now[0], now[1]
+			}
 			return a.appendEvents(cmd, &varvev1.AppendRequest{Events: []*eventpb.Event{{Payload: &eventpb.Event_ClusterConfigured{ClusterConfigured: want}}}})
 		}),
 	}

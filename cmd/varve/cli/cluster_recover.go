@@ -51,7 +51,7 @@ highest revision; --dry-run shows the revision of each. Never start the agent of
 voter again with its old state: two of three such voters would go on without this node.
 
 Stop the agent first. The command says what it will do, and asks.`,
-		Example: "  varve cluster recover --dry-run\n  varve cluster recover --yes && systemctl start varve",
+		Example: "  varve cluster recover --dry-run\n  varve cluster recover --yes && systemctl start varve-agent",
 		Args:    noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if a.output != formatTable && !yes && !dryRun {
@@ -97,7 +97,7 @@ func (a *app) recoverCluster(ctx context.Context, dir string, yes, dryRun bool) 
 	if !dryRun {
 		r.Revision, r.Removed, err = s.Recover(ctx, slog.New(slog.DiscardHandler))
 		if errors.Is(err, raftlog.ErrInUse) {
-			return nof("the agent runs with %s: stop it first, `systemctl stop varve`", dir)
+			return nof("the agent runs with %s: stop it first, `systemctl stop varve-agent`", dir)
 		}
 		if err != nil {
 			return err

@@ -62,15 +62,21 @@ type backup struct {
 }
 
 func (b *backup) run(ctx context.Context) (err error) {
+	// This directory is removed, so no other one may have its name by chance.
+	partial := b.dir + ".varve-partial"
+	lock, err := durable.Lock(partial)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, os.RemoveAll(partial), lock.Close()) }()
 	have, err := b.last(ctx)
 	if err != nil {
 		return err
 	}
-	b.work = b.dir + ".varve-partial" // it is removed, so no other directory may have this name by chance
-	if err := errors.Join(os.RemoveAll(b.work), os.MkdirAll(b.work, 0o750)); err != nil {
+	b.work = filepath.Join(partial, "backup")
+	if err := errors.Join(os.RemoveAll(b.work), os.Mkdir(b.work, 0o750)); err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, os.RemoveAll(b.work)) }()
 	status, err := b.agent.Agent.Status(ctx, connect.NewRequest(&varvev1.StatusRequest{}))
 	if err != nil {
 		return err
@@ -217,14 +223,11 @@ func (b *backup) fill(dir, records string) error {
 // rehearse checks whether an agent could start with a copy of a state directory. It returns the problem, or
 // "" if there is none or if the path is no state directory. v is the result of replaying the records.
 func (a *app) rehearse(ctx context.Context, path string, v *varvev1.VerifyResponse) (problem string, err error) {
-	if _, err := os.Stat(historyOfCopy(path)); err == nil {
-		return "", nil // `varve log follow` has made it, and no agent will start with it
+	if info, err := os.Stat(filepath.Join(path, "log")); err != nil || !info.IsDir() {
+		return "", nil // an exported file, only a history, or a copy that `varve log follow` has made
 	}
 	identity, err := cluster.Load(path)
 	if err != nil {
-		if info, statErr := os.Stat(filepath.Join(path, "log")); statErr != nil || !info.IsDir() {
-			return "", nil // an exported file, or only a history
-		}
 		return err.Error(), nil
 	}
 	state, err := raftlog.Rehearse(ctx, raftlog.Config{
@@ -235,7 +238,9 @@ func (a *app) rehearse(ctx context.Context, path string, v *varvev1.VerifyRespon
 		fmt.Fprintf(a.stderr, "an agent is using %s, so no test start was made\n", path)
 	case err != nil:
 		return err.Error(), nil
-	case uint64(state.Revision()) == v.Last && state.Digest().String() != hex.EncodeToString(v.StateDigest):
+	case uint64(state.Revision()) != v.Last:
+		fmt.Fprintf(a.stderr, "an agent would start at revision %d, so its state was not compared with that at revision %d\n", state.Revision(), v.Last)
+	case state.Digest().String() != hex.EncodeToString(v.StateDigest):
 		return fmt.Sprintf("its state would be %s, but its events lead to another one: somebody changed a snapshot in %s",
 			state.Digest(), filepath.Join(path, "log", "snapshots")), nil
 	}

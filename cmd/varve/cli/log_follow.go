@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"connectrpc.com/connect"
@@ -44,8 +45,8 @@ func (a *app) logFollow() *cobra.Command {
 		Long: `
 Keep a verified copy of the log in DIR, until interrupted. The command checks the hash
 chain and computes the outcome of each event again. The next run goes on where this one
-ended. If the node's past differs from the copy, the command says from which revision
-on, and ends with exit code 1.
+ended. If the node's past differs from the copy, the command says so, and ends with
+exit code 1. After ` + "`varve cluster recover`" + `, keep DIR, and start a new copy.
 
 Every user who may read the log can do this, also from another machine with --server.
 Every reading command answers from DIR with --log. Signed heads of the nodes are kept in
@@ -65,9 +66,15 @@ type copied struct {
 	state   *fsm.State // after the last record
 	since   int        // number of events since the last saved state
 	heads   *cluster.File
+	signed  *witness.Head // waits until the copy has its revision; or nil
 }
 
 func (a *app) followLog(ctx context.Context, c *api.Client, dir string) (err error) {
+	lock, err := durable.Lock(dir)
+	if err != nil {
+		return err
+	}
+	defer lock.Close()
 	l, err := a.openCopy(ctx, c, dir)
 	if err != nil {
 		return streamEnd(ctx, err)
@@ -76,13 +83,17 @@ func (a *app) followLog(ctx context.Context, c *api.Client, dir string) (err err
 	fmt.Fprintf(a.stderr, "%s has the log up to revision %d, waiting for new records\n", dir, l.state.View().Revision())
 	for {
 		err := l.follow(ctx, c)
+		last, _ := l.history.Last()
 		switch {
 		case ctx.Err() != nil:
 			return nil
 		case errors.Is(err, log.ErrCorrupt), errors.Is(err, log.ErrUpgradeNeeded), connect.CodeOf(err) == connect.CodeFailedPrecondition:
-			return nof("%s ends at revision %d: %w", dir, l.state.View().Revision(), err)
+			return nof("%s ends at revision %d: %w", dir, last, err)
 		case connect.CodeOf(err) == connect.CodePermissionDenied, connect.CodeOf(err) == connect.CodeUnauthenticated, connect.CodeOf(err) == connect.CodeOutOfRange:
 			return err
+		}
+		if last != l.state.View().Revision() { // the state has a record that was not stored
+			return fmt.Errorf("%s ends at revision %d: %w", dir, last, err)
 		}
 		message, _ := explain(ctx, err)
 		fmt.Fprintf(a.stderr, "cannot get new records at the moment, trying again: %s\n", message)
@@ -94,7 +105,11 @@ func (a *app) followLog(ctx context.Context, c *api.Client, dir string) (err err
 
 // openCopy opens the copy. If there is none, it makes one that begins with the node's oldest record.
 func (a *app) openCopy(ctx context.Context, c *api.Client, dir string) (*copied, error) {
-	if entries, err := os.ReadDir(dir); errors.Is(err, fs.ErrNotExist) || err == nil && len(entries) == 0 {
+	entries, err := os.ReadDir(dir)
+	if err != nil {
+		return nil, err
+	}
+	if len(entries) == 0 || slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() == incompleteMark }) {
 		if err := a.beginCopy(ctx, c, dir); err != nil {
 			return nil, err
 		}
@@ -121,8 +136,10 @@ func (a *app) openCopy(ctx context.Context, c *api.Client, dir string) (*copied,
 
 func historyOfCopy(dir string) string { return filepath.Join(dir, "history") }
 
-// beginCopy starts a copy with the oldest record, and the state before it. It writes the file identity.json
-// last, so a copy without that file is incomplete.
+// incompleteMark is a file that a copy has until beginCopy has finished. It also holds the first record meanwhile.
+const incompleteMark = "incomplete"
+
+// beginCopy starts a copy with the oldest record, and the state before it.
 func (a *app) beginCopy(ctx context.Context, c *api.Client, dir string) (err error) {
 	status, err := c.Agent.Status(ctx, connect.NewRequest(&varvev1.StatusRequest{}))
 	if err != nil {
@@ -136,11 +153,10 @@ func (a *app) beginCopy(ctx context.Context, c *api.Client, dir string) (err err
 	if err != nil && !errors.Is(err, errFound) {
 		return err
 	}
-	path := dir + ".first"
-	if err := os.MkdirAll(dir, 0o750); err != nil {
+	path := filepath.Join(dir, incompleteMark)
+	if err := errors.Join(os.WriteFile(path, nil, 0o640), os.RemoveAll(historyOfCopy(dir))); err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, os.RemoveAll(path)) }()
 	if err := a.writeFile(path, func(w io.Writer) error {
 		stream, err := c.Log.Export(ctx, connect.NewRequest(&varvev1.ReadRequest{First: first, Last: first}))
 		if err != nil {
@@ -168,7 +184,10 @@ func (a *app) beginCopy(ctx context.Context, c *api.Client, dir string) (err err
 	if err = errors.Join(err, to.Close()); err != nil {
 		return err
 	}
-	return cluster.Write(dir, cluster.Identity{Cluster: status.Msg.Cluster, Node: status.Msg.Node, ServerID: cluster.NewServerID()})
+	if err := cluster.Write(dir, cluster.Identity{Cluster: status.Msg.Cluster, Node: status.Msg.Node, ServerID: cluster.NewServerID()}); err != nil {
+		return err
+	}
+	return errors.Join(os.Remove(path), durable.SyncDir(dir))
 }
 
 // errFound stops reading when the searched record is found.
@@ -243,6 +262,9 @@ func (l *copied) add(r *varvev1.Record) error {
 	if err := l.history.Append([]log.Record{ours}); err != nil {
 		return err
 	}
+	if err := l.checkHead(); err != nil {
+		return err
+	}
 	if l.since++; l.since >= followStates {
 		return l.keepState()
 	}
@@ -265,9 +287,11 @@ func (l *copied) keepState() error {
 	return err
 }
 
-// keepHead saves a head that the node has signed. It first checks that the head agrees with the copy, which
-// nobody on the node can change.
+// keepHead asks the node for a signed head, unless the last one is still waiting.
 func (l *copied) keepHead(ctx context.Context, c *api.Client) error {
+	if l.signed != nil {
+		return nil
+	}
 	r, err := c.Log.Head(ctx, connect.NewRequest(&varvev1.HeadRequest{}))
 	if err != nil {
 		return err
@@ -276,8 +300,22 @@ func (l *copied) keepHead(ctx context.Context, c *api.Client) error {
 	if err != nil {
 		return err
 	}
+	if last, _ := l.history.Last(); h.Revision < last {
+		return nil // another node, or one that has just started
+	}
+	l.signed = h
+	return l.checkHead()
+}
+
+// checkHead saves the waiting head when the copy has reached its revision. The head must agree with the copy, which
+// nobody on the node can change.
+func (l *copied) checkHead() error {
+	h := l.signed
 	last, chain := l.history.Last()
-	if h.Revision == last && h.Chain != chain {
+	if h == nil || h.Revision != last {
+		return nil
+	}
+	if l.signed = nil; h.Chain != chain {
 		return &log.CorruptError{Revision: last, What: "the node has signed a different history than it has sent: " + h.String()}
 	}
 	return l.heads.Keep(h)
@@ -285,7 +323,7 @@ func (l *copied) keepHead(ctx context.Context, c *api.Client) error {
 
 func (l *copied) close() error {
 	var err error
-	if l.since > 0 {
+	if last, _ := l.history.Last(); l.since > 0 && last == l.state.View().Revision() {
 		err = l.keepState()
 	}
 	return errors.Join(err, l.history.Close(), durable.SyncDir(l.dir))

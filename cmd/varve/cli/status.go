@@ -2,6 +2,7 @@ package cli
 
 import (
 	"bytes"
+	"context"
 	"encoding/hex"
 	"fmt"
 	"strings"
@@ -13,6 +14,9 @@ import (
 	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 )
+
+// lastAnswerTimeout is how long `status --wait` waits for the last answer, after its time is up.
+const lastAnswerTimeout = 15 * time.Second
 
 // waitInterval is how often `varve status --wait` asks the agent.
 const waitInterval = 100 * time.Millisecond
@@ -33,8 +37,14 @@ each: the latency of the last answer, and how many of the last ten probes were l
 		Example: "  varve status\n  varve status --verify\n  varve status --verbose\n  varve status --wait=30s",
 		Args:    noArgs,
 		RunE: a.calls(func(c *api.Client, cmd *cobra.Command, _ []string) error {
+			ctx := cmd.Context()
+			if wait > 0 { // also for an agent that does not answer at all
+				var cancel context.CancelFunc
+				ctx, cancel = context.WithTimeout(ctx, wait+lastAnswerTimeout)
+				defer cancel()
+			}
 			ask := func() (*connect.Response[varvev1.StatusResponse], error) {
-				return c.Agent.Status(cmd.Context(), connect.NewRequest(&req))
+				return c.Agent.Status(ctx, connect.NewRequest(&req))
 			}
 			resp, err := ask()
 			for end := time.After(wait); wait > 0 && (err != nil || !healthy(resp.Msg, req.Verify)); resp, err = ask() {
