@@ -64,10 +64,10 @@ func Run(ctx context.Context, cfg Config) error {
 // run starts the parts of an agent, and runs them until ctx ends or one of them returns an error.
 func run(ctx context.Context, n *node) (err error) {
 	defer func() { err = errors.Join(err, n.close()) }()
-	starting := startGarbage()
-	n.onRunQuietly(func(ctx context.Context) {
-		starting.Stop() // it would overwrite the setting of boundGarbage
-		boundGarbage(ctx)
+	starting := delayFirstGC()
+	n.onRunNoError(func(ctx context.Context) {
+		starting.Stop() // it would overwrite the setting of tuneGC
+		tuneGC(ctx)
 	})
 	// Each step may use only what the steps before it have made.
 	for _, step := range []func(context.Context) error{
@@ -75,7 +75,7 @@ func run(ctx context.Context, n *node) (err error) {
 		n.findIdentity,
 		n.openPort,
 		n.loadKernel,
-		n.openReaders,
+		n.openVocabularies,
 		n.openLog,
 		n.checkPast,
 		n.readOwnRecord,
@@ -111,35 +111,35 @@ type node struct {
 	began    time.Time
 	ready    func() // reports that the node enforces policy and answers calls
 
-	met          *metrics.Metrics
-	invitation   *Invitation // nil if the machine does not have to join a cluster
-	undescribed  bool        // the orchestrator has not described this machine, so the log's description counts
-	identity     cluster.Identity
-	votes        bool // this node replicates the log with Raft; if false, it follows the voters
-	credentials  *trust.Credentials
-	port         *port.Port     // nil: no other node can reach this one
-	latest       raftlog.Latest // the log's state, for the parts that the log needs
-	peers        *member.Peers
-	readers      *member.Readers
-	clock        member.Clock
-	source       *stream.Source // where the log comes from; nil if this node votes
-	log          *raftlog.Log
-	replayed     time.Duration // how long it took until the log was replayed
-	historyLimit int64         // bytes; 0: none
-	keeper       *keeper.Keeper
-	past         *past.Past
-	compared     func() error // waits for the comparison of the state with the history
-	backup       *restored    // a restored backup that an operator has confirmed; or nil
+	met            *metrics.Metrics
+	invitation     *Invitation // nil if the machine does not have to join a cluster
+	undescribed    bool        // the orchestrator has not described this machine, so the log's description counts
+	identity       cluster.Identity
+	votes          bool // this node replicates the log with Raft; if false, it follows the voters
+	credentials    *trust.Credentials
+	port           *port.Port     // nil: no other node can reach this one
+	latest         raftlog.Latest // the log's state, for the parts that the log needs
+	peers          *member.Peers
+	vocabularies   *member.Vocabularies
+	clock          member.Clock
+	source         *stream.Source // where the log comes from; nil if this node votes
+	log            *raftlog.Log
+	replayed       time.Duration // how long it took until the log was replayed
+	historyLimit   int64         // bytes; 0: none
+	keeper         *keeper.Keeper
+	past           *past.Past
+	waitStateCheck func() error     // waits for the comparison of the state with the history
+	backup         *confirmedBackup // a restored backup that an operator has confirmed; or nil
 
-	witnesses map[string]cluster.Witness
-	listener  net.Listener // of the socket
-	loaded    func() error // waits until the programs are loaded
-	kernel    *dataplane.Dataplane
-	machine   *machine
-	overlay   *overlay
-	keys      *keys
-	facts     *cluster.Facts
-	dns       *dns // nil: there is no DNS proxy
+	witnesses  map[string]cluster.Witness
+	listener   net.Listener // of the socket
+	waitLoaded func() error // waits until the programs are loaded
+	kernel     *dataplane.Dataplane
+	hostSetup  *hostSetup
+	overlay    *overlay
+	keys       *keys
+	facts      *cluster.Facts
+	dns        *dns // nil: there is no DNS proxy
 
 	digests    *inforce.Recorder
 	projector  *projector
@@ -148,18 +148,18 @@ type node struct {
 	sockOps    *sockOps
 	endpoints  *endpoint.Manager
 	encryption *encryption // nil: none
-	reach      *reach
+	reach      *prober
 	masq       *masq           // nil: no configuration file of ip-masq-agent
 	written    dataplane.Stats // what the first round wrote
 
-	events  *events
-	names   *names // nil: there is no DNS proxy
-	shares  *overuses
-	drift   *drift
-	heads   *heads
-	server  *server.Server
-	members *server.Membership
-	duty    *member.Duty
+	events   *events
+	names    *names // nil: there is no DNS proxy
+	shares   *overuses
+	drift    *drift
+	heads    *headSigner
+	server   *server.Server
+	members  *server.Membership
+	reporter *member.Reporter
 
 	tasks   []func(context.Context) error // they run until the agent ends
 	closers []func() error                // in the order of opening; called in reverse order
@@ -180,8 +180,8 @@ func (n *node) close() error {
 // ends.
 func (n *node) onRun(f func(context.Context) error) { n.tasks = append(n.tasks, f) }
 
-// onRunQuietly is onRun for a task that never ends the agent.
-func (n *node) onRunQuietly(f func(context.Context)) {
+// onRunNoError is onRun for a task that never ends the agent.
+func (n *node) onRunNoError(f func(context.Context)) {
 	n.onRun(func(ctx context.Context) error { f(ctx); return nil })
 }
 
@@ -237,9 +237,9 @@ func (n *node) loadKernel(context.Context) error {
 		})
 		return err
 	})
-	n.loaded = g.Wait
+	n.waitLoaded = g.Wait
 	n.onClose(func() error {
-		if n.loaded() != nil {
+		if n.waitLoaded() != nil {
 			return nil // openKernel has returned the error
 		}
 		return n.kernel.Close()
@@ -249,7 +249,7 @@ func (n *node) loadKernel(context.Context) error {
 
 func (n *node) openKernel(ctx context.Context) (err error) {
 	n.met.NotReady("the datapath is being loaded")
-	if err := n.loaded(); err != nil {
+	if err := n.waitLoaded(); err != nil {
 		return err
 	}
 	if err := takeOver(ctx, n.Config, n.kernel); err != nil {
@@ -268,15 +268,15 @@ func (n *node) openKernel(ctx context.Context) (err error) {
 	if err := n.kernel.Untranslated("nodes", overlayOf(n.Config, n.log.View()).Endpoints); err != nil {
 		return err
 	}
-	n.machine = &machine{cfg: n.Config, port: n.clusterPort(), kernel: n.kernel}
-	if err := n.machine.follow(ctx, n.log.View()); err != nil {
+	n.hostSetup = &hostSetup{cfg: n.Config, port: n.clusterPort(), kernel: n.kernel}
+	if err := n.hostSetup.follow(ctx, n.log.View()); err != nil {
 		return err
 	}
-	if err := n.kernel.KeepOpen(n.clusterPort(), uint16(n.TunnelPort)); err != nil {
+	if err := n.kernel.SetAlwaysOpenPorts(n.clusterPort(), uint16(n.TunnelPort)); err != nil {
 		return err
 	}
 	n.met.Bootstrapped(phaseBPF, time.Since(n.began))
-	n.onRun(func(ctx context.Context) error { return collect(ctx, n.kernel) })
+	n.onRun(func(ctx context.Context) error { return collectConntrack(ctx, n.kernel) })
 	return nil
 }
 
@@ -313,13 +313,13 @@ func (n *node) openDNS(context.Context) (err error) {
 		return err
 	}
 	n.onClose(func() error { n.dns.client.Close(); return nil })
-	n.onRunQuietly(n.dns.run)
+	n.onRunNoError(n.dns.run)
 	return nil
 }
 
 // enforce writes the tables of the newest revision to the kernel.
 func (n *node) enforce(ctx context.Context) (err error) {
-	if err := n.compared(); err != nil {
+	if err := n.waitStateCheck(); err != nil {
 		return err
 	}
 	n.met.NotReady("the tables are being written")
@@ -331,21 +331,21 @@ func (n *node) enforce(ctx context.Context) (err error) {
 	}
 	n.onClose(n.digests.Close)
 	bindings := endpoint.NewBindings(n.Node)
-	n.onRunQuietly(n.stateNative)
+	n.onRunNoError(n.announceNative)
 	if n.Encryption != nil {
 		if n.encryption, err = n.newEncryption(ctx); err != nil {
 			return err
 		}
-		n.onRunQuietly(n.encryption.run)
+		n.onRunNoError(n.encryption.run)
 	} else {
-		n.onRunQuietly(n.endEncryption)
+		n.onRunNoError(n.endEncryption)
 	}
 	if n.services, err = n.newServices(); err != nil {
 		return err
 	}
-	n.onRunQuietly(n.services.run)
+	n.onRunNoError(n.services.run)
 	n.sockOps = n.newSockOps()
-	n.onRunQuietly(n.sockOps.run)
+	n.onRunNoError(n.sockOps.run)
 	n.projector = newProjector(n.Node, logWithFacts{n.log, n.facts}, n.writer(bindings), n.clean, n.roundDone, n.Logger)
 	n.onRun(n.projector.run)
 	n.grower = &grower{projector: n.projector, kernel: n.kernel, configured: mapSizes(n.Config), dnsSocket: n.DNSSocket, handOver: n.log.HandOver}
@@ -368,7 +368,7 @@ func (n *node) enforce(ctx context.Context) (err error) {
 	}
 	n.met.Bootstrapped(phaseMaps, time.Since(n.began))
 	n.endpoints.Recover(ctx)
-	n.onRunQuietly(n.shipFacts)
+	n.onRunNoError(n.shipFacts)
 	return n.kernel.RetireMaps(ctx) // only now do IPVLAN slaves have the new programs
 }
 
@@ -381,32 +381,32 @@ func (n *node) observe(context.Context) error {
 	n.events = newEvents(n.Node, n.projector.InForce, recorded)
 	if recorded != nil {
 		n.onClose(recorded.Close)
-		n.onRunQuietly(recorded.Run)
+		n.onRunNoError(recorded.Run)
 	}
 	n.onRun(func(ctx context.Context) error {
-		return ended(ctx, n.kernel.Events(ctx, func(e dataplane.Event) error { n.events.publish(e); return nil }))
+		return ignoreIfCanceled(ctx, n.kernel.Events(ctx, func(e dataplane.Event) error { n.events.publish(e); return nil }))
 	})
 	if n.dns != nil {
-		n.onRunQuietly(func(ctx context.Context) { n.events.followRequests(ctx, n.StateDir, n.Logger) })
+		n.onRunNoError(func(ctx context.Context) { n.events.followRequests(ctx, n.StateDir, n.Logger) })
 		n.names = &names{proxy: n.dns.client, view: n.log.View, current: n.projector.Current, node: n.Node}
 	}
-	outside := &outsideShare{share: n.kernel.ShareBeyond, local: n.endpoints.Local, logger: n.Logger}
-	n.onRunQuietly(outside.run)
+	outside := &outsideShare{share: n.kernel.EnforceConntrackShares, local: n.endpoints.Local, logger: n.Logger}
+	n.onRunNoError(outside.run)
 	n.shares = &overuses{kernel: n.kernel, nameOf: n.endpoints.NameOf, proxy: n.dns.proxy(), beyond: outside, publish: n.events.publish, logger: n.Logger}
-	n.onRunQuietly(n.shares.run)
+	n.onRunNoError(n.shares.run)
 	if n.MasqFile != "" {
 		n.masq = &masq{path: n.MasqFile, apply: func(r []netip.Prefix) error { return n.kernel.Untranslated("ip-masq-agent", r) }, logger: n.Logger}
-		n.onRunQuietly(n.masq.run)
+		n.onRunNoError(n.masq.run)
 	}
-	n.reach = &reach{cfg: n.Config, view: n.log.View, observe: n.met.ObserveReach, logger: n.Logger}
-	n.onRunQuietly(n.reach.run)
+	n.reach = &prober{cfg: n.Config, view: n.log.View, observe: n.met.ObserveReach, logger: n.Logger}
+	n.onRunNoError(n.reach.run)
 	n.drift = &drift{
-		dp: n.kernel, eps: n.endpoints, host: n.machine.repair, every: n.DriftInterval, current: n.projector.Current,
+		dp: n.kernel, eps: n.endpoints, host: n.hostSetup.repair, every: n.DriftInterval, current: n.projector.Current,
 		overlay: n.overlay.repair, encryption: n.encryption.drifted, publish: n.events.publish, repaired: n.met.MapDriftRepaired, validated: n.met.DatapathValidated, names: n.names.repairer(), logger: n.Logger,
 	}
-	n.onRunQuietly(n.drift.run)
-	n.heads = &heads{keys: n.keys, hold: n.projector.Hold, witnesses: n.witnesses, logger: n.Logger}
-	n.onRunQuietly(func(ctx context.Context) { n.heads.run(ctx, n.announce) })
+	n.onRunNoError(n.drift.run)
+	n.heads = &headSigner{keys: n.keys, hold: n.projector.Hold, witnesses: n.witnesses, logger: n.Logger}
+	n.onRunNoError(func(ctx context.Context) { n.heads.run(ctx, n.announce) })
 	return nil
 }
 
@@ -419,7 +419,7 @@ func (n *node) openServer(ctx context.Context) (err error) {
 		Listener: n.listener, Group: n.Group, ReaderGroup: n.ReaderGroup, RestoreGroup: n.RestoreGroup, Cluster: n.Cluster, Node: n.Node,
 		Info: info, Log: logWithFacts{n.log, n.facts}, Projector: n.projector, Endpoints: n.endpoints, Kernel: watchedKernel{n.kernel, n.met}, Monitor: n.events,
 		Past: n.past, Signer: n.heads, InForce: n.digests.All, Flows: n.events.recorded, Drift: n.drift.Report, Overuses: n.shares.List,
-		Border: n.kernel.Border, DNSSocket: n.DNSSocket, Logger: n.Logger, Checks: n.checks(), Members: n.members, Authority: n.members.Gate.Authority, Voters: n.peers.Addresses, Worker: n.Worker, OtherNodes: n.otherNodes,
+		Firewalls: n.kernel.FirewallStatus, DNSSocket: n.DNSSocket, Logger: n.Logger, Checks: n.checks(), Members: n.members, Authority: n.members.Admitter.Authority, Voters: n.peers.Addresses, Worker: n.Worker, OtherNodes: n.otherNodes,
 		Reach: n.reach.report, TunnelPort: n.TunnelPort, StaysOpen: n.staysOpen(), NoProxies: n.noProxies(),
 	}
 	if n.names != nil {
@@ -433,11 +433,11 @@ func (n *node) openServer(ctx context.Context) (err error) {
 	n.server = server.New(cfg)
 	n.onRun(n.server.Serve)
 	n.met.Bootstrapped(phaseOverall, time.Since(n.began))
-	n.server.Look(ctx)
-	n.onRunQuietly(n.server.WatchHealth)
+	n.server.RunChecks(ctx)
+	n.onRunNoError(n.server.WatchHealth)
 	n.met.Ready(n.sources())
 	if n.PrometheusServeAddr != "" {
-		n.onRunQuietly(func(ctx context.Context) { follow(ctx, n.met, n.log, n.projector, n.Logger) })
+		n.onRunNoError(func(ctx context.Context) { measurePolicyDelay(ctx, n.met, n.log, n.projector, n.Logger) })
 	}
 	n.Logger.Info("enforcing", "revision", n.projector.Current().Revision, "rows_written", n.written.Total(), "took", time.Since(n.began), "socket", n.Socket)
 	return nil
@@ -445,44 +445,44 @@ func (n *node) openServer(ctx context.Context) (err error) {
 
 // followGroups starts the task that updates the log's groups of machines while this node is the leader.
 func (n *node) followGroups(context.Context) error {
-	if n.members.Council == nil {
+	if n.members.Coordinator == nil {
 		return nil
 	}
 	f := groups.Follower{
 		Log: n.log, Cluster: n.Cluster, Node: n.Node, AWS: &groups.AWS{Every: n.GroupsInterval}, Logger: n.Logger,
-		Leads: func() bool { _, leads := n.members.Council.Leads(); return leads },
+		IsLeader: func() bool { _, leads := n.members.Coordinator.Leads(); return leads },
 	}
 	if n.GroupsFile != "" {
 		f.File = groups.File{Path: n.GroupsFile}
 	}
-	n.onRunQuietly(f.Run)
+	n.onRunNoError(f.Run)
 	return nil
 }
 
 // findContainers starts the tasks that install the CNI plugin, and that adopt containers of other networks.
 func (n *node) findContainers(context.Context) error {
 	if n.ManageExisting {
-		n.onRunQuietly(n.adoptExisting)
+		n.onRunNoError(n.adoptExisting)
 	}
 	if n.CNI != nil {
 		place := *n.CNI
 		place.Socket, place.Logger = n.Socket, n.Logger
-		n.onRunQuietly(place.Run)
+		n.onRunNoError(place.Run)
 	}
 	return nil
 }
 
-// ended returns nil if err only says that ctx has ended.
-func ended(ctx context.Context, err error) error {
+// ignoreIfCanceled returns nil if err only says that ctx has ended.
+func ignoreIfCanceled(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		return nil
 	}
 	return err
 }
 
-// collect removes expired conntrack entries at regular intervals, which are shorter while a map is more than
+// collectConntrack removes expired conntrack entries at regular intervals, which are shorter while a map is more than
 // half full.
-func collect(ctx context.Context, dp *dataplane.Dataplane) error {
+func collectConntrack(ctx context.Context, dp *dataplane.Dataplane) error {
 	var last time.Time // zero: the shares have not been counted yet
 	for range timing.Every(ctx, gcPressedInterval) {
 		if time.Since(last) >= gcInterval || slices.ContainsFunc(dp.MapUses(), func(m dataplane.MapUse) bool { return m.Used > m.Room/2 }) {

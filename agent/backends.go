@@ -15,10 +15,10 @@ func (n *node) checkBackends(context.Context) error {
 		return err
 	}}
 	if n.votes {
-		checker.Missing = func() (nodes, clusters []string) { return n.members.Council.Missing(), n.members.Mesh.Missing() }
+		checker.Missing = func() (nodes, clusters []string) { return n.members.Coordinator.Missing(), n.members.Mesh.Missing() }
 	}
-	n.onRunQuietly(checker.Run)
+	n.onRunNoError(checker.Run)
 	ports := health.Ports{Node: n.Node, Log: n.log, Logger: n.Logger, Healthy: func() bool { return n.projector.Current() != nil }}
-	n.onRunQuietly(ports.Run)
+	n.onRunNoError(ports.Run)
 	return nil
 }

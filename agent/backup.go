@@ -24,30 +24,30 @@ import (
 	"github.com/varve-net/varve/server"
 )
 
-// memory is a revision of the log that the kernel or a witness remembers.
-type memory struct {
+// knownHead is a revision of the log that the kernel or a witness remembers.
+type knownHead struct {
 	who      string
 	revision log.Revision
 	chain    log.Hash
 	timeNS   int64
 }
 
-// remembered returns the revisions that the kernel and each witness remember, the newest first.
-func remembered(cfg *Config, owner string, witnesses map[string]cluster.Witness) (out [][]memory, err error) {
+// knownHeads returns the revisions that the kernel and each witness remember, the newest first.
+func knownHeads(cfg *Config, owner string, witnesses map[string]cluster.Witness) (out [][]knownHead, err error) {
 	head, err := dataplane.ReadHead(cfg.BPFRoot, owner)
 	if err != nil {
 		return nil, err
 	}
 	if head.Revision > 0 {
-		out = append(out, []memory{{"the kernel", head.Revision, head.Chain, head.TimeNS}})
+		out = append(out, []knownHead{{"the kernel", head.Revision, head.Chain, head.TimeNS}})
 	}
 	for who, w := range witnesses {
-		var known []memory
+		var known []knownHead
 		heads := w.Heads()
 		for i := range heads {
 			h := heads[len(heads)-1-i]
 			if h.Cluster == cfg.Cluster && h.Node == cfg.Node {
-				known = append(known, memory{who, h.Revision, h.Chain, h.SignedNS})
+				known = append(known, knownHead{who, h.Revision, h.Chain, h.SignedNS})
 			}
 		}
 		out = append(out, known)
@@ -55,15 +55,15 @@ func remembered(cfg *Config, owner string, witnesses map[string]cluster.Witness)
 	return out, nil
 }
 
-// doubts returns the remembered revisions that contradict the log, unless a confirmed backup explains the
+// findConflicts returns the remembered revisions that contradict the log, unless a confirmed backup explains the
 // difference. A chain value covers all earlier events. So for each witness, the search ends at the newest
 // revision that agrees with the log.
-func doubts(ctx context.Context, p *past.Past, rlog *raftlog.Log, known [][]memory) (out []memory, reasons []string, err error) {
+func findConflicts(ctx context.Context, p *past.Past, rlog *raftlog.Log, known [][]knownHead) (out []knownHead, reasons []string, err error) {
 	now := rlog.View()
 	for _, memories := range known {
 		for _, m := range memories {
 			err := p.CheckChain(ctx, now, m.revision, m.chain, m.timeNS)
-			other, contradicts := errors.AsType[*past.OtherPastError](err)
+			other, contradicts := errors.AsType[*past.DivergedError](err)
 			switch {
 			case ctx.Err() != nil:
 				return nil, nil, ctx.Err()
@@ -87,13 +87,13 @@ var ErrState = errors.New("a snapshot or a checkpoint of the log was changed, an
 // its state from the history anyway.
 func (n *node) compareState(ctx context.Context) {
 	if !n.votes {
-		n.compared = func() error { return nil }
+		n.waitStateCheck = func() error { return nil }
 		return
 	}
 	ctx, stop := context.WithCancel(ctx)
 	var g errgroup.Group
 	g.Go(func() error { return checkState(ctx, n.past, n.log, n.met, n.Logger) })
-	n.compared = g.Wait
+	n.waitStateCheck = g.Wait
 	n.onClose(func() error {
 		stop()
 		_ = g.Wait() // enforce has returned the error
@@ -118,10 +118,10 @@ func checkState(ctx context.Context, p *past.Past, rlog *raftlog.Log, met *metri
 	return nil
 }
 
-// restored is a backup that an operator has confirmed.
-type restored struct {
-	by     server.Actor
-	doubts []memory
+// confirmedBackup is a backup that an operator has confirmed.
+type confirmedBackup struct {
+	by        server.Actor
+	conflicts []knownHead
 }
 
 // catchUpTime is how long a node waits for missing events before it asks for an operator.
@@ -130,14 +130,14 @@ const catchUpTime = 10 * time.Second
 // checkBackup compares the log with the revisions that the kernel and witnesses remember. If the log is older
 // or different, the agent changes nothing in the kernel, and does not vote. It waits until other nodes have sent the missing
 // events, or an operator confirms that this is a restored backup. It returns nil if the log agrees.
-func (n *node) checkBackup(ctx context.Context) (*restored, error) {
-	known, err := remembered(n.Config, n.identity.ServerID, n.witnesses)
+func (n *node) checkBackup(ctx context.Context) (*confirmedBackup, error) {
+	known, err := knownHeads(n.Config, n.identity.ServerID, n.witnesses)
 	if err != nil {
 		return nil, err
 	}
 	for {
 		head, _ := n.log.Head()
-		found, reasons, err := doubts(ctx, n.past, n.log, known)
+		found, reasons, err := findConflicts(ctx, n.past, n.log, known)
 		if err != nil || len(found) == 0 {
 			return nil, err
 		}
@@ -148,11 +148,11 @@ func (n *node) checkBackup(ctx context.Context) (*restored, error) {
 		n.met.NotReady("the node waits for events that it had before")
 		behind, stop := context.WithCancel(ctx)
 		go func() { _ = n.log.Wait(behind, newestOf(found)); stop() }()
-		var confirmed *restored
+		var confirmed *confirmedBackup
 		if timing.Sleep(behind, catchUpTime) {
 			confirmed, err = n.awaitOperator(behind, found, reasons)
 		}
-		err = cmp.Or(ctx.Err(), n.log.Err(), ended(behind, err))
+		err = cmp.Or(ctx.Err(), n.log.Err(), ignoreIfCanceled(behind, err))
 		stop()
 		if confirmed != nil || err != nil {
 			return confirmed, err
@@ -160,7 +160,7 @@ func (n *node) checkBackup(ctx context.Context) (*restored, error) {
 	}
 }
 
-func newestOf(all []memory) (newest log.Revision) {
+func newestOf(all []knownHead) (newest log.Revision) {
 	for _, m := range all {
 		newest = max(newest, m.revision)
 	}
@@ -168,7 +168,7 @@ func newestOf(all []memory) (newest log.Revision) {
 }
 
 // awaitOperator answers every call with the reasons, until an operator confirms a restored backup.
-func (n *node) awaitOperator(ctx context.Context, found []memory, reasons []string) (*restored, error) {
+func (n *node) awaitOperator(ctx context.Context, found []knownHead, reasons []string) (*confirmedBackup, error) {
 	head, _ := n.log.Head()
 	why := fmt.Errorf("the state directory %s is not the newest of this node, or was changed: %s. What the kernel enforces stays in force. "+
 		"If it is a restored backup, confirm it: varve log confirm-backup %d", n.StateDir, strings.Join(reasons, "; "), head)
@@ -186,18 +186,18 @@ func (n *node) awaitOperator(ctx context.Context, found []memory, reasons []stri
 		return nil, err
 	}
 	n.Logger.Warn("an operator has confirmed that the state directory is a restored backup", "by", by.Name, "revision", head, "known", newest)
-	return &restored{by, found}, nil
+	return &confirmedBackup{by, found}, nil
 }
 
 // record appends an event which says that the log continues from a backup, for consumers and audits.
-func (r *restored) record(ctx context.Context, cfg *Config, f *cluster.Facts) error {
+func (r *confirmedBackup) record(ctx context.Context, cfg *Config, f *cluster.Facts) error {
 	if r == nil {
 		return nil
 	}
 	view := f.View()
 	chain := view.Chain()
 	b := &eventpb.BackupRestored{Node: cfg.Node, Revision: uint64(view.Revision()), Chain: chain[:]}
-	for _, m := range r.doubts {
+	for _, m := range r.conflicts {
 		b.Known = max(b.Known, uint64(m.revision))
 		b.Witnesses = append(b.Witnesses, fmt.Sprintf("%s: revision %d, chain %s", m.who, m.revision, m.chain))
 	}

@@ -41,7 +41,7 @@ func (n *node) answerClustersetDNS(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	n.onRunQuietly(d.run)
+	n.onRunNoError(d.run)
 	return nil
 }
 

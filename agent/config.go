@@ -174,7 +174,7 @@ type Config struct {
 
 	// CNI says where to install the CNI plugin, so that container runtimes connect containers with varve;
 	// nil: the plugin is not installed. The agent fills in its Socket and Logger.
-	CNI *cni.Place
+	CNI *cni.Installer
 
 	Version string
 	Logger  *slog.Logger

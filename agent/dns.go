@@ -83,7 +83,7 @@ func (d *dns) run(ctx context.Context) {
 // wrap returns a syncFunc that also updates the DNS proxy's rules, in the right order.
 func (d *dnsRules) wrap(view func() fsm.View, sync syncFunc) syncFunc {
 	return func(ctx context.Context, t *projections.Tables, delta projections.Delta) (stats dataplane.Stats, err error) {
-		err = d.around(ctx, view(), t, &delta, func() error {
+		err = d.update(ctx, view(), t, &delta, func() error {
 			stats, err = sync(ctx, t, delta)
 			return err
 		})

@@ -51,7 +51,7 @@ func (p *fakeProxy) Changes(_ context.Context, after uint64, _ time.Duration) (*
 func (p *fakeProxy) Repair(context.Context) (int, []link.Difference, error) { return 0, nil, nil }
 func (p *fakeProxy) Verify(context.Context) (int, []link.Difference, error) { return 0, nil, nil }
 func (p *fakeProxy) HandOver(context.Context) error                         { return nil }
-func (p *fakeProxy) Learn(context.Context, link.Lesson) error               { return nil }
+func (p *fakeProxy) Learn(context.Context, link.Answer) error               { return nil }
 func (p *fakeProxy) Load(context.Context) error {
 	r, err := link.ReadRules(p.rules)
 	p.loaded = append(p.loaded, r)
@@ -174,7 +174,7 @@ func TestDNSChangesAreShipped(t *testing.T) {
 	ship("open", true, all, 1, "a.io. 10.0.0.1 10.0.0.2, b.io. 10.0.0.3")
 	d.view = func() fsm.View { return old }
 	p.changes = []*link.Changes{{Last: 1, Whole: true}, {Last: 2, Whole: true, Endpoints: all}}
-	if err := d.follow(t.Context()); !errors.Is(err, errOutrun) {
+	if err := d.follow(t.Context()); !errors.Is(err, errStaleDiff) {
 		t.Errorf("from an older state: %v", err)
 	}
 
@@ -202,7 +202,7 @@ func TestDNSRulesCoverBothSides(t *testing.T) {
 	if err := d.write(t.Context(), old); err != nil {
 		t.Fatal(err)
 	}
-	both := unite(old, next)
+	both := mergeRules(old, next)
 	if err := d.write(t.Context(), both); err != nil {
 		t.Fatal(err)
 	}
@@ -216,7 +216,7 @@ func TestDNSRulesCoverBothSides(t *testing.T) {
 	if diff := cmp.Diff(want, p.loaded[1], same); diff != "" {
 		t.Errorf("rules of both sides (-want +got):\n%s", diff)
 	}
-	if !sameRules(unite(next, next), next) {
+	if !sameRules(mergeRules(next, next), next) {
 		t.Error("rules united with themselves differ")
 	}
 }

@@ -61,7 +61,7 @@ func (d *dnsChild) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		began := time.Now()
 		var err error
-		if pid := d.left(ctx); pid > 0 {
+		if pid := d.runningPID(ctx); pid > 0 {
 			err = d.watch(ctx, pid)
 		} else if ctx.Err() == nil { // if ctx has ended, left may have missed a running proxy
 			err = d.start(ctx)
@@ -78,8 +78,8 @@ func (d *dnsChild) run(ctx context.Context) {
 	}
 }
 
-// left returns the process id of a running proxy of this node and version, or 0.
-func (d *dnsChild) left(ctx context.Context) int {
+// runningPID returns the process id of a running proxy of this node and version, or 0.
+func (d *dnsChild) runningPID(ctx context.Context) int {
 	wait, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	s, err := d.proxy.Status(wait)

@@ -30,8 +30,8 @@ const (
 	shipRetry = 500 * time.Millisecond
 )
 
-// errOutrun means that another event of this node came first. So the differences have to be computed again.
-var errOutrun = errors.New("another event of this node's names came first")
+// errStaleDiff means that another event of this node came first. So the differences have to be computed again.
+var errStaleDiff = errors.New("another event of this node's names came first")
 
 // dnsFacts records in the log which addresses are open on this node because of DNS answers. It compares the
 // state with the addresses that the DNS proxy has open, and appends the difference as an event. At its start
@@ -69,7 +69,7 @@ func (d *dnsFacts) run(ctx context.Context) {
 		if ctx.Err() != nil {
 			return
 		}
-		if text := fmt.Sprint(err); err != nil && !errors.Is(err, errOutrun) && text != said && time.Since(began) > healthPatience { // at a node's first start, the proxy may not run yet
+		if text := fmt.Sprint(err); err != nil && !errors.Is(err, errStaleDiff) && text != said && time.Since(began) > unhealthyAfter { // at a node's first start, the proxy may not run yet
 			d.logger.Warn("the DNS proxy does not answer; until it does, the log lacks new addresses of DNS names", "error", err)
 			said = text
 		}
@@ -104,7 +104,7 @@ func (d *dnsFacts) follow(ctx context.Context) error {
 			return err
 		}
 		if d.behind != nil && d.behind() {
-			return errOutrun
+			return errStaleDiff
 		}
 		n, err := d.append(ctx, difference(d.view(), d.node, changes))
 		if err != nil {
@@ -189,7 +189,7 @@ func (d *dnsFacts) append(ctx context.Context, changed []*eventpb.DnsNames) (int
 		case log.OutcomeRejected:
 			d.logger.Error("the log refused an event about addresses of DNS names", "reason", r.Reason)
 		default:
-			return 0, errOutrun
+			return 0, errStaleDiff
 		}
 	}
 	return len(events), nil

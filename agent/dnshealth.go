@@ -15,8 +15,8 @@ import (
 const (
 	// healthEvery is how often the agent asks the DNS proxy for its status.
 	healthEvery = time.Second
-	// healthPatience is how long the proxy may be silent. It is longer than a proxy takes to start.
-	healthPatience = 5 * time.Second
+	// unhealthyAfter is how long the proxy may be silent. It is longer than a proxy takes to start.
+	unhealthyAfter = 5 * time.Second
 	// If a proxy ends healthEnds times within healthWindow, the check fails.
 	healthEnds   = 3
 	healthWindow = time.Minute
@@ -49,7 +49,7 @@ func (h *dnsHealth) Err() error {
 	switch {
 	case len(h.ends) >= healthEnds:
 		return fmt.Errorf("the DNS proxy keeps ending, %d times within %s: %w", len(h.ends), healthWindow, h.last)
-	case h.silent != nil && now.Sub(h.answered) > healthPatience:
+	case h.silent != nil && now.Sub(h.answered) > unhealthyAfter:
 		return fmt.Errorf("the DNS proxy has not answered for %s: %w", now.Sub(h.answered).Round(time.Second), h.silent)
 	case h.refuses != "":
 		return fmt.Errorf("the DNS proxy refuses new answers: %s", h.refuses)
@@ -65,11 +65,11 @@ func (h *dnsHealth) run(ctx context.Context) {
 }
 
 func (h *dnsHealth) ask(ctx context.Context) {
-	wait, cancel := context.WithTimeout(ctx, healthPatience)
+	wait, cancel := context.WithTimeout(ctx, unhealthyAfter)
 	defer cancel()
 	s, err := h.proxy.Status(wait)
 	if err != nil {
-		err = h.because(err)
+		err = h.exitReason(err)
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -80,14 +80,14 @@ func (h *dnsHealth) ask(ctx context.Context) {
 
 // ended records that the proxy has ended.
 func (h *dnsHealth) ended(err error) {
-	err = h.because(err)
+	err = h.exitReason(err)
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.ends, h.last = append(h.ends, h.now()), err
 }
 
-// because returns the error that the proxy itself wrote before it ended, or else err.
-func (h *dnsHealth) because(err error) error {
+// exitReason returns the error that the proxy itself wrote before it ended, or else err.
+func (h *dnsHealth) exitReason(err error) error {
 	if reason := link.Failure(h.dir); reason != "" {
 		return errors.New(reason)
 	}

@@ -37,7 +37,7 @@ func TestDNSHealth(t *testing.T) {
 	want("")
 
 	proxy.err = errors.New("connection refused")
-	now = now.Add(healthPatience)
+	now = now.Add(unhealthyAfter)
 	want("") // one restart does not make the check fail
 	now = now.Add(time.Second)
 	want("has not answered for 6s: connection refused")

@@ -40,13 +40,13 @@ type dnsRules struct {
 	endpoints []*fsm.Endpoint
 }
 
-// around adds the new rules to the file, calls sync, which writes the tables to the kernel, and then removes
+// update adds the new rules to the file, calls sync, which writes the tables to the kernel, and then removes
 // the old rules from the file. delta is the change that leads to tables.
-func (d *dnsRules) around(ctx context.Context, view fsm.View, tables *projections.Tables, delta *projections.Delta, sync func() error) error {
+func (d *dnsRules) update(ctx context.Context, view fsm.View, tables *projections.Tables, delta *projections.Delta, sync func() error) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	endpoints := d.local.Of(view)
-	alike := d.alike(endpoints, delta)
+	alike := d.unchanged(endpoints, delta)
 	d.builtFrom = nil
 	var err error
 	if alike {
@@ -60,9 +60,9 @@ func (d *dnsRules) around(ctx context.Context, view fsm.View, tables *projection
 	return err
 }
 
-// alike returns whether the tables after delta give the same rules as those in the file. Then the file need
+// unchanged returns whether the tables after delta give the same rules as those in the file. Then the file need
 // not change.
-func (d *dnsRules) alike(endpoints []*fsm.Endpoint, delta *projections.Delta) bool {
+func (d *dnsRules) unchanged(endpoints []*fsm.Endpoint, delta *projections.Delta) bool {
 	if d.builtFrom == nil || d.builtFrom != delta.From || delta.Questions.Len()+delta.Requests.Len()+delta.Learned.Len() > 0 || !slices.Equal(endpoints, d.endpoints) {
 		return false
 	}
@@ -100,7 +100,7 @@ func (d *dnsRules) change(ctx context.Context, next *link.Rules, sync func() err
 	if sameRules(d.inFile, next) {
 		return sync()
 	}
-	both := unite(d.inFile, next)
+	both := mergeRules(d.inFile, next)
 	// The kernel gets the tables even if the disk is full. The proxy allows nothing for rows that it does not know.
 	if err := cmp.Or(d.write(ctx, both), sync()); err != nil {
 		return err
@@ -199,9 +199,9 @@ func sameRules(a, b *link.Rules) bool {
 	return reflect.DeepEqual(x, y)
 }
 
-// unite merges old and new rules. Rows and classes are named by their content, so they cannot conflict. An
+// mergeRules merges old and new rules. Rows and classes are named by their content, so they cannot conflict. An
 // endpoint gets the tables of both.
-func unite(old, new *link.Rules) *link.Rules {
+func mergeRules(old, new *link.Rules) *link.Rules {
 	r := &link.Rules{Cluster: new.Cluster, Node: new.Node, Revision: new.Revision}
 	sets := newSets(r)
 	rows, requests, classes, endpoints := map[uint64]bool{}, map[uint64]bool{}, map[[2]uint64]bool{}, map[uint32]int{}

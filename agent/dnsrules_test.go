@@ -37,10 +37,10 @@ func TestDNSRulesFollowTheTables(t *testing.T) {
 				t.Fatal(err)
 			}
 			fails := rapid.IntRange(0, 5).Draw(t, "fails") == 0
-			if d.alike(d.local.Of(view), &delta) {
+			if d.unchanged(d.local.Of(view), &delta) {
 				alike++
 			}
-			err = d.around(context.Background(), view, tables, &delta, func() error {
+			err = d.update(context.Background(), view, tables, &delta, func() error {
 				if fails {
 					return failed
 				}

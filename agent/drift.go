@@ -29,9 +29,9 @@ const (
 	// driftLogEvery is how often the same drift is logged if it comes back again and again. It is still
 	// repaired each time.
 	driftLogEvery = time.Minute
-	// driftTold is how many drifts of one check are logged and sent to monitors. All are repaired and
+	// maxDriftsReported is how many drifts of one check are logged and sent to monitors. All are repaired and
 	// counted.
-	driftTold = 20
+	maxDriftsReported = 20
 )
 
 // driftPlane has the methods of the dataplane that drift needs.
@@ -74,8 +74,8 @@ type logged struct {
 	again int
 }
 
-// found is a drift and its endpoint, if it belongs to one.
-type found struct {
+// endpointDrift is a drift and its endpoint, if it belongs to one.
+type endpointDrift struct {
 	dataplane.Drift
 	endpoint uint32
 }
@@ -148,38 +148,38 @@ func (d *drift) pass(ctx context.Context, rows bool) {
 		all, err = append(append(all, more...), d.nameRows(ctx)...), errors.Join(err, rerr)
 	}
 	if ctx.Err() == nil {
-		d.tell(all, err)
+		d.record(all, err)
 	}
 }
 
-func (d *drift) shared(ctx context.Context) ([]found, error) {
+func (d *drift) shared(ctx context.Context) ([]endpointDrift, error) {
 	ds, err := d.host(ctx)
 	if d.overlay != nil {
 		more, oerr := d.overlay(ctx)
-		ds, err = append(ds, more...), errors.Join(err, oerr, d.eps.Resize(ctx))
+		ds, err = append(ds, more...), errors.Join(err, oerr, d.eps.ApplyMTU(ctx))
 	}
 	if d.encryption != nil {
 		ds = append(ds, d.encryption()...)
 	}
-	var out []found
+	var out []endpointDrift
 	for _, x := range ds {
-		out = append(out, found{x, 0})
+		out = append(out, endpointDrift{x, 0})
 	}
 	return out, err
 }
 
 // rows compares the maps with what was written, and lets the projector write wrong rows again.
-func (d *drift) rows(ctx context.Context) ([]found, error) {
+func (d *drift) rows(ctx context.Context) ([]endpointDrift, error) {
 	ds, err := d.dp.CheckRows(ctx, d.current())
 	if len(ds) == 0 {
 		return nil, err
 	}
 	err = errors.Join(err, d.eps.Tables.Resync(ctx))
-	var out []found
+	var out []endpointDrift
 	by := make(map[string]int)
 	for _, x := range ds {
 		by[x.Map]++
-		out = append(out, found{dataplane.Drift{Kind: dataplane.DriftRow, Object: x.Map, What: x.String(), Err: err}, 0})
+		out = append(out, endpointDrift{dataplane.Drift{Kind: dataplane.DriftRow, Object: x.Map, What: x.String(), Err: err}, 0})
 	}
 	if err == nil {
 		for name, n := range by {
@@ -194,7 +194,7 @@ func (d *drift) rows(ctx context.Context) ([]found, error) {
 const namesShare = 50
 
 // nameRows lets the DNS proxy compare and repair its map.
-func (d *drift) nameRows(ctx context.Context) []found {
+func (d *drift) nameRows(ctx context.Context) []endpointDrift {
 	began := time.Now()
 	if d.names == nil || began.Before(d.namesDue) {
 		return nil
@@ -205,9 +205,9 @@ func (d *drift) nameRows(ctx context.Context) []found {
 		d.logger.Debug("the map of DNS names could not be compared", "error", err)
 		return nil
 	}
-	var out []found
+	var out []endpointDrift
 	for _, x := range ds {
-		out = append(out, found{dataplane.Drift{Kind: dataplane.DriftRow, Object: x.Map, What: x.String()}, 0})
+		out = append(out, endpointDrift{dataplane.Drift{Kind: dataplane.DriftRow, Object: x.Map, What: x.String()}, 0})
 	}
 	if count > 0 {
 		d.repaired(projections.FQDNMap.Name(), count)
@@ -215,7 +215,7 @@ func (d *drift) nameRows(ctx context.Context) []found {
 	return out
 }
 
-func (d *drift) interfaces(ctx context.Context) ([]found, error) {
+func (d *drift) interfaces(ctx context.Context) ([]endpointDrift, error) {
 	var all []dataplane.Bound
 	var lost []string // an earlier repair failed, for example because the container prevented it
 	eps := make(map[string]*fsm.Endpoint)
@@ -230,20 +230,20 @@ func (d *drift) interfaces(ctx context.Context) ([]found, error) {
 	suspects, err := d.dp.SuspectInterfaces(ctx, all)
 	err = errors.Join(err, d.eps.DeleteGone(ctx))
 	suspects = append(suspects, lost...)
-	var out []found
+	var out []endpointDrift
 	for _, name := range suspects {
 		ep := eps[name]
 		ds, rerr := d.eps.Repair(ctx, ep)
 		err = errors.Join(err, rerr)
 		for _, x := range ds {
-			out = append(out, found{x, ep.ID})
+			out = append(out, endpointDrift{x, ep.ID})
 		}
 	}
 	return out, err
 }
 
-// tell counts, logs and publishes the drifts that a check found.
-func (d *drift) tell(all []found, err error) {
+// record counts, logs and publishes the drifts that a check found.
+func (d *drift) record(all []endpointDrift, err error) {
 	now := time.Now()
 	d.mu.Lock()
 	r := &d.report
@@ -259,7 +259,7 @@ func (d *drift) tell(all []found, err error) {
 		r.Last = &seen
 		if f.Err == nil {
 			r.Repaired++
-		} else if len(r.Open) < driftTold {
+		} else if len(r.Open) < maxDriftsReported {
 			r.Open = append(r.Open, seen)
 		}
 	}
@@ -268,18 +268,18 @@ func (d *drift) tell(all []found, err error) {
 	if failed {
 		d.logger.Error("the check for drift failed; it is repeated", "error", err)
 	}
-	for _, f := range all[:min(len(all), driftTold)] {
+	for _, f := range all[:min(len(all), maxDriftsReported)] {
 		d.log(f, now)
 		d.publish(dataplane.Event{Drift: &f.Drift, Endpoint: f.endpoint, SinceBoot: sinceBoot()})
 	}
-	if n := len(all) - driftTold; n > 0 {
+	if n := len(all) - maxDriftsReported; n > 0 {
 		d.logger.Warn("others changed more than is logged here", "more", n)
 	}
 	maps.DeleteFunc(d.logged, func(_ string, l *logged) bool { return now.Sub(l.at) > 2*driftLogEvery })
 }
 
 // log logs a drift, unless the same one was logged a moment ago.
-func (d *drift) log(f found, now time.Time) {
+func (d *drift) log(f endpointDrift, now time.Time) {
 	key := string(f.Kind) + " " + f.Object
 	if f.Err != nil {
 		key += " stays"

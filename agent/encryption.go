@@ -42,18 +42,18 @@ const encryptionEvery = 2 * time.Second
 // encryption sets up the kernel's IPsec according to the log and the key file, and announces in the log which
 // keys this node can receive.
 type encryption struct {
-	cfg    *Config
-	view   func() fsm.View
-	state  func(context.Context, *eventpb.NodeEncrypted) error
-	keeper ipsec.Keeper
-	// before is the path of a file with keys that are still in use but no longer in the key file. The file is beside
+	cfg      *Config
+	view     func() fsm.View
+	announce func(context.Context, *eventpb.NodeEncrypted) error
+	keeper   ipsec.Keeper
+	// savedKeysPath is the path of a file with keys that are still in use but no longer in the key file. The file is beside
 	// the socket, so a reboot deletes it. After a reboot these keys are useless.
-	before string
-	wake   chan struct{}
-	report func(states map[string]int)
-	failed func(reason string, packets uint64)
-	errors map[string]uint64 // the kernel's error counters when last read
-	logger *slog.Logger
+	savedKeysPath string
+	wake          chan struct{}
+	report        func(states map[string]int)
+	failed        func(reason string, packets uint64)
+	errors        map[string]uint64 // the kernel's error counters when last read
+	logger        *slog.Logger
 
 	keys  []ipsec.Key // keys of the last valid key file
 	saved []byte
@@ -68,21 +68,21 @@ type encryption struct {
 // newEncryption sets up the kernel's IPsec, before the first packet can leave for another node.
 func (n *node) newEncryption(ctx context.Context) (*encryption, error) {
 	kernel, err := n.kernel.Encrypter(dataplane.Encryption{
-		Port: uint16(n.TunnelPort), Strict: n.Encryption.Strict, Nodes: n.Encryption.Nodes, Open: n.clusterPort(),
+		Port: uint16(n.TunnelPort), Strict: n.Encryption.Strict, Nodes: n.Encryption.Nodes, ClusterPort: n.clusterPort(),
 	})
 	if err != nil {
 		return nil, fmt.Errorf("%w: enable-ipsec: %w", ErrConfig, err)
 	}
 	n.onClose(kernel.Close)
 	e := &encryption{
-		cfg: n.Config, view: n.log.View, state: n.stateEncryption, before: filepath.Join(filepath.Dir(n.Socket), "ipsec-keys"),
+		cfg: n.Config, view: n.log.View, announce: n.announceEncryption, savedKeysPath: filepath.Join(filepath.Dir(n.Socket), "ipsec-keys"),
 		wake: make(chan struct{}, 1), report: n.met.ObserveEncryption, failed: n.met.EncryptionFailed, logger: n.Logger,
-		keeper: ipsec.Keeper{Name: n.Node, Kernel: kernel, Draw: func() (nonce [16]byte) { _, _ = rand.Read(nonce[:]); return nonce }},
+		keeper: ipsec.Keeper{Name: n.Node, Kernel: kernel, NewNonce: func() (nonce [16]byte) { _, _ = rand.Read(nonce[:]); return nonce }},
 	}
 	if e.read(); e.fileErr != nil {
 		return nil, fmt.Errorf("%w: %w", ErrConfig, e.fileErr)
 	}
-	if e.saved, err = os.ReadFile(e.before); err == nil {
+	if e.saved, err = os.ReadFile(e.savedKeysPath); err == nil {
 		for line := range strings.Lines(string(e.saved)) {
 			if keys, err := ipsec.ParseKeys([]byte(line)); err == nil {
 				e.keeper.Known = append(e.keeper.Known, keys...)
@@ -192,7 +192,7 @@ func (e *encryption) step(ctx context.Context) error {
 	if err != nil || announce == nil {
 		return err
 	}
-	return e.state(ctx, announce)
+	return e.announce(ctx, announce)
 }
 
 // apply updates the kernel's IPsec from the log, and returns what to announce there.
@@ -230,7 +230,7 @@ func (e *encryption) save() error {
 	if bytes.Equal(text, e.saved) {
 		return nil
 	}
-	if err := durable.Replace(e.before, 0o600, func(w io.Writer) error { _, err := w.Write(text); return err }); err != nil {
+	if err := durable.Replace(e.savedKeysPath, 0o600, func(w io.Writer) error { _, err := w.Write(text); return err }); err != nil {
 		return fmt.Errorf("keys in use: %w", err)
 	}
 	e.saved = text
@@ -299,7 +299,7 @@ func (n *node) endEncryption(ctx context.Context) {
 			}
 		}
 		if said {
-			if err := n.stateEncryption(ctx, &eventpb.NodeEncrypted{Name: n.Node}); err != nil || !timing.Sleep(ctx, encryptionEnds) {
+			if err := n.announceEncryption(ctx, &eventpb.NodeEncrypted{Name: n.Node}); err != nil || !timing.Sleep(ctx, encryptionEnds) {
 				return err
 			}
 		}
@@ -319,8 +319,8 @@ func (n *node) endEncryption(ctx context.Context) {
 // encryptionEnds is how long this node still accepts encrypted packets after it has announced the end of encryption.
 const encryptionEnds = 10 * time.Second
 
-// stateEncryption announces in the log what this node can receive.
-func (n *node) stateEncryption(ctx context.Context, what *eventpb.NodeEncrypted) error {
+// announceEncryption announces in the log what this node can receive.
+func (n *node) announceEncryption(ctx context.Context, what *eventpb.NodeEncrypted) error {
 	if _, err := n.append(ctx, &eventpb.Event{Payload: &eventpb.Event_NodeEncrypted{NodeEncrypted: what}}); err != nil {
 		return fmt.Errorf("tell others what this node can receive: %w", err)
 	}

@@ -22,27 +22,27 @@ import (
 // existingEvery is how often the agent asks the container runtimes for their containers.
 const existingEvery = 10 * time.Second
 
-// existing adopts containers that other networks have connected, also those that start later.
-type existing struct {
+// adopter adopts containers that other networks have connected, also those that start later.
+type adopter struct {
 	*node
 	// seen has the interfaces that were adopted once, by network namespace and interface on the host. If one
 	// is no longer an endpoint, somebody has released it, and it stays released until the agent restarts.
 	seen map[string]bool
-	// there has the interfaces that the last round found. Several containers may share an interface.
-	there map[string]bool
+	// present has the interfaces that the last round found. Several containers may share an interface.
+	present map[string]bool
 	// failed has the errors of this round, and failedBefore those of the round before, by container.
 	failed, failedBefore map[string]string
 }
 
 func (n *node) adoptExisting(ctx context.Context) {
-	x := existing{node: n, seen: map[string]bool{}}
+	x := adopter{node: n, seen: map[string]bool{}}
 	for range timing.Every(ctx, existingEvery) {
 		x.round(ctx)
 	}
 }
 
-// say logs once that a container cannot be adopted.
-func (x *existing) say(ctx context.Context, about string, err error) {
+// warnOnce logs once that a container cannot be adopted.
+func (x *adopter) warnOnce(ctx context.Context, about string, err error) {
 	if err == nil || ctx.Err() != nil {
 		return
 	}
@@ -52,18 +52,18 @@ func (x *existing) say(ctx context.Context, about string, err error) {
 	}
 }
 
-func (x *existing) round(ctx context.Context) {
-	x.there, x.failed, x.failedBefore = map[string]bool{}, map[string]string{}, x.failed
+func (x *adopter) round(ctx context.Context) {
+	x.present, x.failed, x.failedBefore = map[string]bool{}, map[string]string{}, x.failed
 	for _, e := range x.endpoints.Local() {
 		key := e.NetnsID + e.HostInterface
-		x.there[key], x.seen[key] = true, true
+		x.present[key], x.seen[key] = true, true
 	}
 	list := containers.List
 	if x.Orchestrator != nil {
 		list = x.pods
 	}
 	found, err := list(ctx)
-	x.say(ctx, "list of containers", err)
+	x.warnOnce(ctx, "list of containers", err)
 	complete := err == nil
 	type adoption struct {
 		key  string
@@ -79,13 +79,13 @@ func (x *existing) round(ctx context.Context) {
 		}
 		if err != nil { // its interfaces may still exist
 			for key := range x.seen {
-				x.there[key] = x.there[key] || strings.HasPrefix(key, id)
+				x.present[key] = x.present[key] || strings.HasPrefix(key, id)
 			}
 			continue
 		}
 		for _, name := range slices.Sorted(maps.Keys(interfaces)) {
 			key := id + interfaces[name]
-			if x.there[key] = true; x.seen[key] {
+			if x.present[key] = true; x.seen[key] {
 				continue
 			}
 			spec := endpoint.Spec{
@@ -107,17 +107,17 @@ func (x *existing) round(ctx context.Context) {
 		}
 	}
 	if complete {
-		maps.DeleteFunc(x.seen, func(key string, _ bool) bool { return !x.there[key] })
+		maps.DeleteFunc(x.seen, func(key string, _ bool) bool { return !x.present[key] })
 	}
 }
 
 // add adopts one interface of a container, if it should be adopted.
-func (x *existing) add(ctx context.Context, c containers.Container, spec endpoint.Spec) bool {
+func (x *adopter) add(ctx context.Context, c containers.Container, spec endpoint.Spec) bool {
 	_, _, err := x.endpoints.Add(ctx, "agent:"+x.Node, spec)
 	if errors.Is(err, endpoint.ErrOtherBridge) {
 		return false
 	}
-	x.say(ctx, c.Runtime+" "+c.Name, err)
+	x.warnOnce(ctx, c.Runtime+" "+c.Name, err)
 	return err == nil
 }
 
@@ -126,7 +126,7 @@ const podNamespaces = "/var/run/netns"
 
 // pods returns the pods of this node that other networks have connected. If the agent itself runs in a pod,
 // it cannot call a runtime's commands. So it finds a pod's network namespace by the pod's address.
-func (x *existing) pods(ctx context.Context) (found []containers.Container, err error) {
+func (x *adopter) pods(ctx context.Context) (found []containers.Container, err error) {
 	files, err := filepath.Glob(filepath.Join(podNamespaces, "*"))
 	if err != nil {
 		return nil, err
@@ -138,7 +138,7 @@ func (x *existing) pods(ctx context.Context) (found []containers.Container, err 
 		if err != nil || gone != nil {
 			continue
 		}
-		if x.there[id+s.HostName] = true; !x.seen[id+s.HostName] {
+		if x.present[id+s.HostName] = true; !x.seen[id+s.HostName] {
 			at[s.IPv4], at[s.IPv6] = file, file
 		}
 	}

@@ -19,7 +19,7 @@ func (l logWithFacts) View() fsm.View { return l.facts.State() }
 
 // shipFacts appends the events that wait for the log, and updates the kernel.
 func (n *node) shipFacts(ctx context.Context) {
-	n.facts.Ship(ctx, n.endpoints.Refused, func(ctx context.Context) {
+	n.facts.Ship(ctx, n.endpoints.UndoRefused, func(ctx context.Context) {
 		if err := n.projector.Resync(ctx); err != nil && ctx.Err() == nil {
 			n.Logger.Warn("the tables do not follow the log yet; it is tried again", "error", err)
 		}

@@ -51,8 +51,8 @@ func growthFor(need projections.Need, capacity map[string]int, configured map[st
 	return g
 }
 
-// mostRows returns the size beyond which no map grows on this machine.
-func mostRows() int {
+// maxMapRows returns the size beyond which no map grows on this machine.
+func maxMapRows() int {
 	var machine unix.Sysinfo_t
 	_ = unix.Sysinfo(&machine) // fails only for a bad pointer
 	return int(int64(machine.Totalram) * int64(machine.Unit) / memoryPerRow)
@@ -78,7 +78,7 @@ func (g *grower) needed() growth {
 	if full, ok := errors.AsType[*dataplane.FullError](g.projector.Err()); ok {
 		need[full.Map] = full.Need
 	}
-	return growthFor(need, g.kernel.Capacities(), g.configured, mostRows())
+	return growthFor(need, g.kernel.Capacities(), g.configured, maxMapRows())
 }
 
 // run watches the maps. When one is nearly full, it waits for a random time, and then returns the new
@@ -117,7 +117,7 @@ func (g *grower) check(context.Context) (string, error) {
 func checkProxyFollows(ctx context.Context, socket string) error {
 	proxy := linkrpc.NewClient(socket)
 	defer proxy.Close()
-	ctx, cancel := context.WithTimeout(ctx, healthPatience)
+	ctx, cancel := context.WithTimeout(ctx, unhealthyAfter)
 	defer cancel()
 	switch s, err := proxy.Status(ctx); {
 	case errors.Is(err, unix.ENOENT), errors.Is(err, unix.ECONNREFUSED):
@@ -133,7 +133,7 @@ func checkProxyFollows(ctx context.Context, socket string) error {
 // takeOver is Dataplane.TakeOver, but it changes the size of maps only if the proxy can follow.
 func takeOver(ctx context.Context, cfg *Config, kernel *dataplane.Dataplane) error {
 	if kernel.Resizes() {
-		done, err := process.TakeTurn(ctx, dnsDir(cfg.StateDir)) // so that no proxy starts between the check and the change
+		done, err := process.LockStartup(ctx, dnsDir(cfg.StateDir)) // so that no proxy starts between the check and the change
 		if err == nil {
 			defer done()
 		} else if !errors.Is(err, unix.ENOSPC) { // with a full disk, no proxy can start either

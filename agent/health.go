@@ -24,7 +24,7 @@ func (n *node) checks() []server.Check {
 			} else if err != nil {
 				return "", fmt.Errorf("appends are refused: %w", err)
 			}
-			if err := n.duty.Err(); err != nil {
+			if err := n.reporter.Err(); err != nil {
 				return "", fmt.Errorf("nothing can be appended; the last policies stay in force: %w", err)
 			}
 			return "accepted", nil
@@ -35,7 +35,7 @@ func (n *node) checks() []server.Check {
 		{Name: "facts", Run: func(context.Context) (string, error) { return waitingFacts(n.facts) }},
 		{Name: "growth", Run: n.grower.check},
 		{Name: "retention", Run: func(ctx context.Context) (string, error) {
-			o, err := n.keeper.Outlook(ctx)
+			o, err := n.keeper.Forecast(ctx)
 			return o.String(), err
 		}},
 	}
@@ -70,7 +70,7 @@ func (n *node) checks() []server.Check {
 
 // checkNetfilter lists the firewall chains that have no rules but slow down packets.
 func (n *node) checkNetfilter(context.Context) (string, error) {
-	idle, others, err := n.kernel.Idle()
+	idle, others, err := n.kernel.EmptyChains()
 	switch {
 	case err != nil:
 		return "", err
@@ -133,14 +133,14 @@ func followerHealth(h stream.Health) (string, error) {
 }
 
 // waitingFacts returns how many events of this node still wait for the log. It fails only after an error, if they have
-// waited longer than healthPatience.
+// waited longer than unhealthyAfter.
 func waitingFacts(facts *cluster.Facts) (string, error) {
 	n, since, err := facts.Waiting()
 	if n == 0 {
 		return "the log has all events of this node", nil
 	}
 	text := fmt.Sprintf("%d events of this node have been waiting for the log since %s", n, since.UTC().Format(time.RFC3339))
-	if err == nil || time.Since(since) < healthPatience {
+	if err == nil || time.Since(since) < unhealthyAfter {
 		return text, nil
 	}
 	return "", fmt.Errorf("%s: %w", text, err)

@@ -7,9 +7,9 @@ import (
 	"github.com/vishvananda/netlink"
 )
 
-// faraway are addresses for documentation (RFC 5737, RFC 3849). Since nobody uses them, the route to them is
+// internetTargets are addresses for documentation (RFC 5737, RFC 3849). Since nobody uses them, the route to them is
 // the route to the internet.
-var faraway = []net.IP{net.ParseIP("192.0.2.0"), net.ParseIP("2001:db8::")}
+var internetTargets = []net.IP{net.ParseIP("192.0.2.0"), net.ParseIP("2001:db8::")}
 
 // advertised returns the address or host name under which other machines reach this one: from
 // --cluster-address or --node-ip, or else the source address of connections to the known voters, or to the
@@ -29,7 +29,7 @@ func (n *node) advertised() string {
 			}
 		}
 	}
-	for _, to := range append(others, faraway...) {
+	for _, to := range append(others, internetTargets...) {
 		routes, err := netlink.RouteGet(to)
 		if err == nil && len(routes) > 0 && routes[0].Src.IsGlobalUnicast() {
 			return routes[0].Src.String()

@@ -24,7 +24,7 @@ import (
 // findIdentity sets the node's identity: the one in the state directory if there is one, or else a new one,
 // by joining a cluster or starting one.
 func (n *node) findIdentity(ctx context.Context) error {
-	id, err := cluster.Load(n.StateDir)
+	id, err := cluster.LoadIdentity(n.StateDir)
 	known := err == nil
 	if !known && !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -39,13 +39,13 @@ func (n *node) findIdentity(ctx context.Context) error {
 		n.met.NotReady("the node is joining a cluster")
 		id, err = n.join(ctx, id)
 	case !known:
-		id, err = cluster.LoadOrCreate(n.StateDir, cmp.Or(n.Cluster, DefaultCluster), n.Node)
+		id, err = cluster.LoadOrCreateIdentity(n.StateDir, cmp.Or(n.Cluster, DefaultCluster), n.Node)
 	}
 	if err != nil {
 		return err
 	}
 	if n.Cluster != "" && n.Cluster != id.Cluster || n.Node != id.Node {
-		_, err := cluster.LoadOrCreate(n.StateDir, cmp.Or(n.Cluster, id.Cluster), n.Node)
+		_, err := cluster.LoadOrCreateIdentity(n.StateDir, cmp.Or(n.Cluster, id.Cluster), n.Node)
 		return err
 	}
 	n.identity, n.Cluster, n.votes = id, id.Cluster, member.Votes(n.StateDir)
@@ -77,7 +77,7 @@ func (n *node) join(ctx context.Context, own cluster.Identity) (none cluster.Ide
 		_, number, _ := net.SplitHostPort(listen)
 		listen = net.JoinHostPort(host, number)
 	}
-	a := member.Application{
+	a := member.JoinRequest{
 		Token: n.Token, Node: n.Node, PeerAddress: listen, Version: n.Version, Zone: n.Zone, Worker: n.Worker, Cluster: n.Cluster,
 	}
 	for _, r := range []netip.Prefix{n.IPv4Range, n.IPv6Range} {
@@ -99,7 +99,7 @@ func (n *node) join(ctx context.Context, own cluster.Identity) (none cluster.Ide
 			return none, err
 		}
 	}
-	if err := joined.Settle(n.StateDir); err != nil {
+	if err := joined.Save(n.StateDir); err != nil {
 		return none, err
 	}
 	n.Logger.Info("joined the cluster", "cluster", joined.Cluster, "node", joined.Node)
@@ -123,7 +123,7 @@ func (n *node) leave(ctx context.Context, own cluster.Identity, left []dataplane
 	// The proxy would keep the old maps and files. It ends last, because a supervisor may start it again at once.
 	if proxy, ok := process.Find(ctx, n.DNSSocket); ok && proxy.Cluster == own.Cluster && proxy.Node == own.Node {
 		defer func() {
-			if err := proxy.End(); err != nil {
+			if err := proxy.Stop(); err != nil {
 				n.Logger.Warn("the old DNS proxy could not be ended; it ends by itself when it notices the new folder", "error", err)
 			}
 		}()

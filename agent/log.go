@@ -53,7 +53,7 @@ func (n *node) openLog(ctx context.Context) (err error) {
 	n.replayed = time.Since(n.began)
 	n.Logger.Info("log replayed", "revision", n.log.View().Revision(), "took", n.replayed)
 	n.met.Bootstrapped(phaseRestore, n.replayed)
-	n.onRunQuietly(func(ctx context.Context) { watchClock(ctx, clockOffset(), n.Logger) })
+	n.onRunNoError(func(ctx context.Context) { watchClock(ctx, clockOffset(), n.Logger) })
 
 	if n.historyLimit, err = keepOldHistory(n.Config, n.log.History(), n.historyLimit); err != nil {
 		return err
@@ -62,14 +62,14 @@ func (n *node) openLog(ctx context.Context) (err error) {
 	n.keeper = keeper.New(keeper.Config{
 		Log: n.log, Past: n.past, Events: log.Revision(n.CheckpointEvents), MaxAge: n.HistoryMaxAge, MaxBytes: n.historyLimit, Logger: n.Logger,
 	})
-	n.onRunQuietly(n.keeper.Run)
+	n.onRunNoError(n.keeper.Run)
 	n.compareState(ctx)
 	return nil
 }
 
-// openReaders makes the part that knows which events the other nodes can read.
-func (n *node) openReaders(context.Context) (err error) {
-	n.readers, err = member.OpenReaders(n.StateDir, n.identity.ServerID, n.Version, &n.latest)
+// openVocabularies makes the part that knows which events the other nodes can read.
+func (n *node) openVocabularies(context.Context) (err error) {
+	n.vocabularies, err = member.OpenVocabularies(n.StateDir, n.identity.ServerID, n.Version, &n.latest)
 	if err != nil { // the agent must start with a full disk, too
 		n.Logger.Warn("during the next upgrade, this node may refuse events until the others have reported to it", "error", err)
 	}
@@ -78,7 +78,7 @@ func (n *node) openReaders(context.Context) (err error) {
 
 // replica opens this node's copy of the log.
 func (n *node) replica(ctx context.Context, c raftlog.Config) (*raftlog.Log, error) {
-	c.Latest, c.Clock, c.ClockAhead, c.Admit = &n.latest, n.clock.Now, n.clock.Ahead, n.readers.Admit
+	c.Latest, c.Clock, c.ClockAhead, c.Admit = &n.latest, n.clock.Now, n.clock.Ahead, n.vocabularies.Admit
 	c.Forward = member.NewForwarder(n.peers, n.Cluster, n.Node).Forward
 	if !n.votes {
 		n.source = stream.NewSource(stream.Config{Dial: n.peers.DialLog, Own: &n.latest, Logger: n.Logger})

@@ -84,14 +84,14 @@ type masq struct {
 
 func (m *masq) run(ctx context.Context) {
 	for {
-		m.look()
+		m.reload()
 		if !timing.Sleep(ctx, masqEvery) {
 			return
 		}
 	}
 }
 
-func (m *masq) look() {
+func (m *masq) reload() {
 	text, err := os.ReadFile(m.path)
 	if errors.Is(err, fs.ErrNotExist) {
 		err = nil

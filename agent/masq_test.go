@@ -31,7 +31,7 @@ func TestMasqFile(t *testing.T) {
 		if err := os.WriteFile(path, []byte(step.text), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		m.look()
+		m.reload()
 		_, err := m.check(t.Context())
 		if (err == nil) != (step.problem == "") || err != nil && !strings.Contains(err.Error(), step.problem) {
 			t.Errorf("%q: %v, want %q", step.text, err, step.problem)
@@ -50,7 +50,7 @@ func TestMasqFile(t *testing.T) {
 	if err := os.Remove(path); err != nil {
 		t.Fatal(err)
 	}
-	m.look()
+	m.reload()
 	if _, err := m.check(t.Context()); err != nil || !slices.Contains(applied, private) {
 		t.Errorf("without a file: %v, %v", applied, errors.Unwrap(err))
 	}

@@ -28,14 +28,14 @@ func (n *node) startMembership(context.Context) error {
 		return nil
 	}
 	n.onRun(func(ctx context.Context) error {
-		err := n.duty.Run(ctx, func() member.Report { return n.report(n.server.Health()) })
+		err := n.reporter.Run(ctx, func() member.Report { return n.report(n.server.Health()) })
 		if errors.Is(err, member.ErrNewRole) {
 			n.server.Finish()
 		}
 		return err
 	})
-	n.onRunQuietly(n.announceAgain)
-	n.onRunQuietly(func(ctx context.Context) { member.DropRemoved(ctx, n.log, n.port.Drop) })
+	n.onRunNoError(n.announceAgain)
+	n.onRunNoError(func(ctx context.Context) { member.DropRemoved(ctx, n.log, n.port.Drop) })
 	n.onRun(func(ctx context.Context) error { return n.server.ServeJoins(ctx, n.port.Listener(port.Join)) })
 	n.onRun(func(ctx context.Context) error { return n.server.ServeRemote(ctx, n.port.Listener(port.API)) })
 	clusters := n.port.Clusters(n.server.CheckCluster)
@@ -43,16 +43,16 @@ func (n *node) startMembership(context.Context) error {
 	if !n.votes {
 		return errors.Join(n.port.Listener(port.Raft).Close(), n.port.Listener(port.Log).Close()) // so that others connect to a voter instead
 	}
-	n.onRunQuietly(n.members.Council.Run)
-	n.onRunQuietly(n.members.Mesh.Run)
-	n.onRunQuietly(func(ctx context.Context) { n.peers.FollowLeader(ctx, n.log) })
-	n.onRunQuietly(n.completeHistory)
+	n.onRunNoError(n.members.Coordinator.Run)
+	n.onRunNoError(n.members.Mesh.Run)
+	n.onRunNoError(func(ctx context.Context) { n.peers.FollowLeader(ctx, n.log) })
+	n.onRunNoError(n.completeHistory)
 	publisher, err := stream.Publish(n.log, n.Logger)
 	if err != nil {
 		return err
 	}
 	n.onClose(publisher.Close)
-	followers := port.Only(n.port.Listener(port.Log), n.peers.Allow)
+	followers := port.FilterListener(n.port.Listener(port.Log), n.peers.Allow)
 	n.onRun(func(ctx context.Context) error {
 		defer context.AfterFunc(ctx, func() { followers.Close() })()
 		return publisher.Serve(followers)
@@ -64,7 +64,7 @@ func (n *node) startMembership(context.Context) error {
 func (n *node) completeHistory(ctx context.Context) {
 	source := stream.NewSource(stream.Config{Dial: n.peers.DialLog, Logger: n.Logger})
 	defer source.Close()
-	for n.log.Complete(ctx, source) != nil && timing.Sleep(ctx, completeRetry) {
+	for n.log.Backfill(ctx, source) != nil && timing.Sleep(ctx, completeRetry) {
 	}
 }
 
@@ -77,39 +77,39 @@ func (n *node) openMembership(context.Context) error {
 	if err != nil {
 		return err
 	}
-	var council *member.Council
+	var coordinator *member.Coordinator
 	var clusters *mesh.Mesh
 	if n.votes {
-		council = &member.Council{Log: n.log, Self: n.identity.ServerID, Voters: n.Voters, Clock: &n.clock, Readers: n.readers, Logger: n.Logger}
-		clusters = n.newMesh(council)
+		coordinator = &member.Coordinator{Log: n.log, Self: n.identity.ServerID, Voters: n.Voters, Clock: &n.clock, Vocabularies: n.vocabularies, Logger: n.Logger}
+		clusters = n.newMesh(coordinator)
 	}
-	gate, err := n.newGate(council)
+	gate, err := n.newAdmitter(coordinator)
 	if err != nil {
 		return err
 	}
-	n.duty = &member.Duty{Peers: n.peers, Gate: gate, Council: council, Clock: &n.clock, Heads: heads, StateDir: n.StateDir, Logger: n.Logger}
+	n.reporter = &member.Reporter{Peers: n.peers, Admitter: gate, Coordinator: coordinator, Clock: &n.clock, Heads: heads, StateDir: n.StateDir, Logger: n.Logger}
 	if n.source != nil {
-		n.duty.Expect = n.source.Expect
+		n.reporter.OnLeaderRevision = n.source.Expect
 	}
 	n.members = &server.Membership{
 		Root: n.credentials.Authority(), Self: n.identity.ServerID, Address: n.peerAddress(), Report: n.report,
-		Peers: n.peers, Gate: gate, Council: council, Heads: heads, Mesh: clusters,
+		Peers: n.peers, Admitter: gate, Coordinator: coordinator, Heads: heads, Mesh: clusters,
 		Commit: n.log.AppendEncoded, ProveLead: n.log.Linearize, Await: n.log.Wait, Changed: n.log.Changed, Current: n.connectedToLog,
 	}
 	return nil
 }
 
-// newGate returns the part that lets machines join. council is nil if this node does not vote.
-func (n *node) newGate(council *member.Council) (_ *member.Gate, err error) {
-	gate := &member.Gate{Log: n.log, Cluster: n.Cluster, Node: n.Node, Logger: n.Logger}
+// newAdmitter returns the part that lets machines join. coordinator is nil if this node does not vote.
+func (n *node) newAdmitter(coordinator *member.Coordinator) (_ *member.Admitter, err error) {
+	gate := &member.Admitter{Log: n.log, Cluster: n.Cluster, Node: n.Node, Logger: n.Logger}
 	key := filepath.Join(n.StateDir, member.AuthorityFile)
-	if council == nil {
+	if coordinator == nil {
 		if err := os.Remove(key); err != nil && !errors.Is(err, fs.ErrNotExist) { // only voters have the key of the authority
 			return nil, err
 		}
 		return gate, nil
 	}
-	gate.AwaitSilence = council.AwaitSilence
+	gate.AwaitSilence = coordinator.AwaitSilence
 	if n.Orchestrator != nil {
 		gate.Review = n.review
 	}
@@ -118,13 +118,13 @@ func (n *node) newGate(council *member.Council) (_ *member.Gate, err error) {
 }
 
 // newMesh returns the part that follows other clusters while this node is the leader.
-func (n *node) newMesh(council *member.Council) *mesh.Mesh {
+func (n *node) newMesh(coordinator *member.Coordinator) *mesh.Mesh {
 	rows := n.kernel.Capacities() // other clusters may use only a part of these
 	room := mesh.Weight{Addresses: rows["ipcache"] * 2 / 5, Backends: rows["backends"] * 2 / 5}
 	room.Bytes = (room.Addresses + room.Backends) * 512 // enough for rows of usual length
 	m := &mesh.Mesh{
-		Log: n.log, Cluster: n.Cluster, Node: n.Node, Room: room, Staleness: n.ClusterMeshStaleness, Files: n.ClusterMeshConfig, Logger: n.Logger,
-		Leads: func() bool { _, leads := council.Leads(); return leads },
+		Log: n.log, Cluster: n.Cluster, Node: n.Node, Quota: room, Staleness: n.ClusterMeshStaleness, Files: n.ClusterMeshConfig, Logger: n.Logger,
+		Leads: func() bool { _, leads := coordinator.Leads(); return leads },
 	}
 	if n.port != nil {
 		m.Dial = n.port.DialCluster
@@ -147,14 +147,14 @@ func (n *node) connectedToLog() error {
 // headsOfOthers returns the part that stores heads signed by other nodes, and compares this node's log with
 // them.
 func (n *node) headsOfOthers() (*member.Heads, error) {
-	kept, err := cluster.OpenFile(filepath.Join(n.StateDir, member.HeadsFile))
+	kept, err := cluster.OpenWitnessFile(filepath.Join(n.StateDir, member.HeadsFile))
 	if err != nil {
 		return nil, err
 	}
 	return &member.Heads{
 		Self: n.Node, Newest: n.heads.newest.Load, Kept: kept, Logger: n.Logger,
-		Log:    func() log.Revision { return n.log.View().Revision() },
-		Member: func(server string) bool { _, ok := n.log.View().NodeByServer(server); return ok },
+		LastRevision: func() log.Revision { return n.log.View().Revision() },
+		Member:       func(server string) bool { _, ok := n.log.View().NodeByServer(server); return ok },
 		Compare: func(ctx context.Context, h *witness.Head) (server string, err error) {
 			view := n.log.View()
 			by, ok := view.Node(h.Node)
@@ -163,7 +163,7 @@ func (n *node) headsOfOthers() (*member.Heads, error) {
 				return "", nil
 			}
 			err = n.past.CheckChain(ctx, view, h.Revision, h.Chain, h.SignedNS)
-			if other, contradicts := errors.AsType[*past.OtherPastError](err); !contradicts || other.Rewind != nil {
+			if other, contradicts := errors.AsType[*past.DivergedError](err); !contradicts || other.Rewind != nil {
 				return by.ServerID, nil
 			}
 			return by.ServerID, err

@@ -24,15 +24,15 @@ const (
 	leastGarbage = 64 << 20
 )
 
-// boundGarbage chooses the limit by the size of the heap, once a minute until ctx ends.
-func boundGarbage(ctx context.Context) {
+// tuneGC chooses the limit by the size of the heap, once a minute until ctx ends.
+func tuneGC(ctx context.Context) {
 	live := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
 	for {
 		metrics.Read(live)
 		if heap := live[0].Value.Uint64(); heap > largeHeap {
-			setGarbage(gcLarge)
+			setGCPercent(gcLarge)
 		} else {
-			setGarbage(max(gcSmall, int(100*leastGarbage/max(heap, 16<<20))))
+			setGCPercent(max(gcSmall, int(100*leastGarbage/max(heap, 16<<20))))
 		}
 		if !timing.Sleep(ctx, time.Minute) {
 			return
@@ -40,20 +40,20 @@ func boundGarbage(ctx context.Context) {
 	}
 }
 
-// startGarbage delays the first garbage collection until the heap has startHeap bytes. After it, the limit is
+// delayFirstGC delays the first garbage collection until the heap has startHeap bytes. After it, the limit is
 // gcSmall until the agent has started, unless the caller stops the returned cleanup: nearly everything that a
 // start allocates is needed later, so more collections would only take time.
-func startGarbage() (then runtime.Cleanup) {
+func delayFirstGC() (then runtime.Cleanup) {
 	if os.Getenv("GOGC") != "" || os.Getenv("GOMEMLIMIT") != "" {
 		return then
 	}
 	debug.SetGCPercent(-1)
 	debug.SetMemoryLimit(startHeap)
-	return runtime.AddCleanup(new([64]byte), setGarbage, gcSmall) // runs after the first collection
+	return runtime.AddCleanup(new([64]byte), setGCPercent, gcSmall) // runs after the first collection
 }
 
-// setGarbage sets the limit, unless the environment has GOGC.
-func setGarbage(percent int) {
+// setGCPercent sets the limit, unless the environment has GOGC.
+func setGCPercent(percent int) {
 	if os.Getenv("GOGC") == "" {
 		debug.SetGCPercent(percent)
 	}

@@ -56,8 +56,8 @@ func (n *node) sources() metrics.Sources {
 	return s
 }
 
-// follow measures how long policy changes take until they are in force. An error does not end the agent.
-func follow(ctx context.Context, met *metrics.Metrics, l *raftlog.Log, proj *projector, logger *slog.Logger) {
+// measurePolicyDelay measures how long policy changes take until they are in force. An error does not end the agent.
+func measurePolicyDelay(ctx context.Context, met *metrics.Metrics, l *raftlog.Log, proj *projector, logger *slog.Logger) {
 	if err := met.Follow(ctx, l, l.View(), proj.Current().Revision); ctx.Err() == nil && !errors.Is(err, log.ErrClosed) {
 		logger.Warn("varve_policy_implementation_delay is no longer updated", "error", err)
 	}

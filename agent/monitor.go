@@ -26,11 +26,11 @@ func newEvents(node string, inForce func() (fsm.View, *projections.Tables), reco
 	return &events{monitor: monitor{listeners: map[*listener]struct{}{}}, explainer: explain.New(node, inForce), inForce: inForce, recorded: recorded}
 }
 
-func (x *events) publish(e dataplane.Event) { x.tell(x.explainer.Explain(e), e.Ifindex) }
+func (x *events) publish(e dataplane.Event) { x.dispatch(x.explainer.Explain(e), e.Ifindex) }
 
-// tell records an event and passes it to all listeners. holder identifies the share of the flow record that the event
+// dispatch records an event and passes it to all listeners. holder identifies the share of the flow record that the event
 // uses (flows.Store.Observe).
-func (x *events) tell(e *explain.Event, holder int) {
+func (x *events) dispatch(e *explain.Event, holder int) {
 	if x.recorded != nil {
 		if f, ok := e.Flow(); ok {
 			x.recorded.Observe(f, holder)

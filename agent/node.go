@@ -37,13 +37,13 @@ func (n *node) announceWith(ctx context.Context, nextKey bool) error {
 	if err != nil {
 		return err
 	}
-	if newKey := n.keys.state(view, joined, nextKey); !newKey && stated(view, joined) {
-		return n.keys.settle(view)
+	if newKey := n.keys.addPublicKey(view, joined, nextKey); !newKey && alreadyAnnounced(view, joined) {
+		return n.keys.promoteNextKey(view)
 	}
 	if _, err := n.facts.Append(ctx, "agent:"+n.Node, &eventpb.Event{Payload: &eventpb.Event_NodeJoined{NodeJoined: joined}}); err != nil {
 		return err
 	}
-	return n.keys.settle(n.log.View())
+	return n.keys.promoteNextKey(n.log.View())
 }
 
 const (
@@ -58,7 +58,7 @@ func (n *node) announceAgain(ctx context.Context) {
 		lacks := func() bool {
 			view := n.log.View()
 			joined, err := n.describe(view)
-			return err == nil && !stated(view, joined)
+			return err == nil && !alreadyAnnounced(view, joined)
 		}
 		pause = announceSoon
 		if lacks() && n.announce(ctx) == nil && lacks() {
@@ -76,7 +76,7 @@ func (n *node) describe(view fsm.View) (*eventpb.NodeJoined, error) {
 			return nil, err
 		}
 		// Leave out addresses that other nodes have, too, such as that of Docker's bridge.
-		addrs = slices.DeleteFunc(addrs, func(a netip.Addr) bool { return ofAnother(view, n.Node, a) })
+		addrs = slices.DeleteFunc(addrs, func(a netip.Addr) bool { return ownedByOtherNode(view, n.Node, a) })
 	}
 	joined := &eventpb.NodeJoined{
 		Name: n.Node, KubeApiserver: n.KubeAPIServer, PolicyAuditMode: n.PolicyAuditMode,
@@ -110,10 +110,10 @@ func announcedNative(view fsm.View, name string) bool {
 	return ok && !n.Left && n.Native
 }
 
-// ofAnother returns whether an address belongs to another node or to a range of its endpoints. The nodes' own
+// ownedByOtherNode returns whether an address belongs to another node or to a range of its endpoints. The nodes' own
 // addresses of other clusters do not count, because another cluster must not take an address away from this
 // one.
-func ofAnother(view fsm.View, name string, a netip.Addr) bool {
+func ownedByOtherNode(view fsm.View, name string, a netip.Addr) bool {
 	for n := range view.AllNodes() {
 		inRange := func(r netip.Prefix) bool { return r.Contains(a) }
 		if n.Name != name && !n.Left && (n.Cluster() == "" && slices.Contains(n.Addresses, a) || slices.ContainsFunc(n.EndpointCIDRs, inRange)) {
@@ -123,8 +123,8 @@ func ofAnother(view fsm.View, name string, a netip.Addr) bool {
 	return false
 }
 
-// stated returns whether the log has the same description already, except for the key.
-func stated(view fsm.View, j *eventpb.NodeJoined) bool {
+// alreadyAnnounced returns whether the log has the same description already, except for the key.
+func alreadyAnnounced(view fsm.View, j *eventpb.NodeJoined) bool {
 	n, ok := view.Node(j.Name)
 	if !ok || n.Left {
 		return false
@@ -178,20 +178,20 @@ func (n *node) moreAddresses(ctx context.Context, full netip.Prefix) (log.Revisi
 	return r.Revision, nil
 }
 
-// appendPatience is the timeout of node.append. It is short, because a container may wait for the event.
-const appendPatience = 5 * time.Second
+// appendTimeout is the timeout of node.append. It is short, because a container may wait for the event.
+const appendTimeout = 5 * time.Second
 
 // append adds an event of this node to the log.
 func (n *node) append(ctx context.Context, e *eventpb.Event) (log.Result, error) {
 	e.Actor = &eventpb.Actor{Role: eventpb.Role_ROLE_NODE, Name: "agent:" + n.Node}
 	e.Origin = &eventpb.Origin{Cluster: n.Cluster, Node: n.Node, ServerId: n.identity.ServerID}
-	ctx, cancel := context.WithTimeout(ctx, appendPatience)
+	ctx, cancel := context.WithTimeout(ctx, appendTimeout)
 	defer cancel()
 	return log.AppendOne(ctx, n.log, e)
 }
 
-// machine sets up the host for the node's endpoints.
-type machine struct {
+// hostSetup sets up the host for the node's endpoints.
+type hostSetup struct {
 	cfg    *Config
 	port   uint16 // of this node, for others
 	kernel *dataplane.Dataplane
@@ -202,7 +202,7 @@ type machine struct {
 }
 
 // follow sets up the host for the address ranges that the node has in a view.
-func (m *machine) follow(ctx context.Context, view fsm.View) error {
+func (m *hostSetup) follow(ctx context.Context, view fsm.View) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	differs := view.MayDiffer(m.seen, fsm.ChangeNode)
@@ -220,7 +220,7 @@ func (m *machine) follow(ctx context.Context, view fsm.View) error {
 }
 
 // repair corrects what others have changed, and returns the changes.
-func (m *machine) repair(ctx context.Context) ([]dataplane.Drift, error) {
+func (m *hostSetup) repair(ctx context.Context) ([]dataplane.Drift, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.kernel.CheckShared(ctx, m.spec)

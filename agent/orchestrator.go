@@ -38,7 +38,7 @@ type Orchestrator interface {
 	Ready(ctx context.Context, node string) error
 	// Follow appends the orchestrator's changes to the log, and publishes how others can join, until ctx
 	// ends. All voters call it, but only one of them does the work at a time.
-	Follow(ctx context.Context, f Following)
+	Follow(ctx context.Context, f FollowConfig)
 }
 
 // Machine is an orchestrator's description of a machine.
@@ -56,8 +56,8 @@ type Invitation struct {
 	Token     string   // proves to the orchestrator which machine this is
 }
 
-// Following is what Orchestrator.Follow needs.
-type Following struct {
+// FollowConfig is what Orchestrator.Follow needs.
+type FollowConfig struct {
 	Log interface {
 		log.Appender
 		View() fsm.View
@@ -76,7 +76,7 @@ func (n *node) askOrchestrator(ctx context.Context, isNew bool) error {
 	n.met.NotReady("waiting for the orchestrator's description of this machine")
 	asking, cancel := ctx, context.CancelFunc(func() {})
 	if !isNew { // the log still has the earlier answer
-		asking, cancel = context.WithTimeout(ctx, orchestratorPatience)
+		asking, cancel = context.WithTimeout(ctx, orchestratorTimeout)
 	}
 	defer cancel()
 	m, err := n.Orchestrator.Machine(asking, n.Node, n.PodRanges)
@@ -121,7 +121,7 @@ func (n *node) review(ctx context.Context, token string) (node string, votes boo
 
 // joinAny joins the cluster at the address of --join, or at the first address of the invitation that accepts
 // the machine.
-func (n *node) joinAny(ctx context.Context, a member.Application) (*member.Joined, error) {
+func (n *node) joinAny(ctx context.Context, a member.JoinRequest) (*member.Joined, error) {
 	if n.invitation == nil {
 		return member.Join(ctx, n.Join, a)
 	}
@@ -137,8 +137,8 @@ func (n *node) joinAny(ctx context.Context, a member.Application) (*member.Joine
 	return nil, errors.Join(errs...)
 }
 
-// orchestratorPatience is how long a node that is already in the log waits for the orchestrator at its start.
-const orchestratorPatience = 5 * time.Second
+// orchestratorTimeout is how long a node that is already in the log waits for the orchestrator at its start.
+const orchestratorTimeout = 5 * time.Second
 
 // askAfter is how long a node waits for a workload in the log before it asks the orchestrator.
 const askAfter = time.Second
@@ -185,13 +185,13 @@ func (n *node) followOrchestrator(context.Context) error {
 	if n.Orchestrator == nil {
 		return nil
 	}
-	n.onRunQuietly(func(ctx context.Context) {
+	n.onRunNoError(func(ctx context.Context) {
 		for n.Orchestrator.Ready(ctx, n.Node) != nil && timing.Sleep(ctx, readyRetry) {
 		}
 	})
-	if authority := n.members.Gate.Authority; n.votes && authority != nil {
-		n.onRunQuietly(func(ctx context.Context) {
-			n.Orchestrator.Follow(ctx, Following{
+	if authority := n.members.Admitter.Authority; n.votes && authority != nil {
+		n.onRunNoError(func(ctx context.Context) {
+			n.Orchestrator.Follow(ctx, FollowConfig{
 				Log: n.log, Cluster: n.Cluster, Node: n.Node, Authority: authority.NewToken().Line(), Silent: n.silent,
 				Addresses: func() []string {
 					all := append(slices.Clone(n.peers.Addresses()), n.peerAddress())
@@ -205,7 +205,7 @@ func (n *node) followOrchestrator(context.Context) error {
 }
 
 func (n *node) silent(ctx context.Context) (names []string) {
-	if states, err := n.members.Council.States(n.report(n.server.Health())); err == nil { // only the leader has the states
+	if states, err := n.members.Coordinator.States(n.report(n.server.Health())); err == nil { // only the leader has the states
 		for i := range states {
 			if states[i].Silent() {
 				names = append(names, states[i].Name)
@@ -213,7 +213,7 @@ func (n *node) silent(ctx context.Context) (names []string) {
 		}
 		return names
 	}
-	ctx, cancel := context.WithTimeout(ctx, orchestratorPatience)
+	ctx, cancel := context.WithTimeout(ctx, orchestratorTimeout)
 	defer cancel()
 	status, err := n.members.Peers.Cluster(n.members.Peers.Leader()).Status(ctx, connect.NewRequest(&varvev1.ClusterStatusRequest{}))
 	if err != nil || status.Msg.Partial {

@@ -60,14 +60,14 @@ func (b *outsideShare) round(now time.Time) error {
 			continue
 		}
 		u := recent[x.Holder]
-		u.at, u.Endpoint, u.Of = now, name, "connections beyond this node"
+		u.at, u.Endpoint, u.Resource = now, name, "connections beyond this node"
 		if x.Incoming {
-			u.Of = "connections to it from beyond this node"
+			u.Resource = "connections to it from beyond this node"
 		}
-		if x.Forgotten > 0 {
+		if x.Removed > 0 {
 			u.Uses, u.Limit = uint64(x.Had), uint64(x.Limit)
 		}
-		u.forgotten += uint64(x.Forgotten)
+		u.forgotten += uint64(x.Removed)
 		u.dropped = max(u.dropped, x.Refused)
 		u.Refused = u.forgotten + u.dropped
 		recent[x.Holder] = u

@@ -154,7 +154,7 @@ func overlayOf(cfg *Config, view fsm.View) dataplane.Overlay {
 		case n.Name == cfg.Node:
 			o.Addresses = n.TunnelAddresses
 		case len(n.TunnelAddresses) > 0:
-			o.Takes = o.Takes || n.Native
+			o.AcceptNative = o.AcceptNative || n.Native
 			direct := dataplane.DirectNode{Addresses: n.TunnelAddresses}
 			for _, r := range n.EndpointCIDRs {
 				switch {
@@ -212,9 +212,9 @@ func (n *node) tunnelAddresses(addrs []netip.Addr) (out []netip.Addr, err error)
 	return nil, errors.New("no interface has the address " + main.String() + ", under which other nodes reach this one")
 }
 
-// stateNative announces in the log that this node accepts packets without the tunnel, as soon as it does.
+// announceNative announces in the log that this node accepts packets without the tunnel, as soon as it does.
 // Only then do others send them.
-func (n *node) stateNative(ctx context.Context) {
+func (n *node) announceNative(ctx context.Context) {
 	select {
 	case <-ctx.Done():
 		return

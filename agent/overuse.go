@@ -22,9 +22,9 @@ const (
 	overuseLasts = 30 * time.Second
 )
 
-// inKernel has the names of the shares in the kernel: for packets that a container sends, and for packets
+// shareNames has the names of the shares in the kernel: for packets that a container sends, and for packets
 // sent to it.
-var inKernel = [abi.ShareCount][2]string{
+var shareNames = [abi.ShareCount][2]string{
 	abi.ShareFlows:     {"connections", "connections to it"},
 	abi.ShareFragments: {"fragmented datagrams", "fragmented datagrams to it"},
 	abi.ShareHeld:      {"fragments that came too early", "fragments to it that came too early"},
@@ -85,7 +85,7 @@ func (o *overuses) ofKernel(now time.Time) (all []dataplane.Overuse) {
 	before := o.refused
 	o.refused = map[refusal]refusedMore{}
 	for _, r := range o.kernel.Refusals() {
-		key := refusal{r.Holder, r.Of}
+		key := refusal{r.Holder, r.Resource}
 		is := before[key]
 		if is.times != r.Times {
 			is.times = r.Times
@@ -99,7 +99,7 @@ func (o *overuses) ofKernel(now time.Time) (all []dataplane.Overuse) {
 		}
 		if name := o.nameOf(r.Endpoint); name != "" {
 			all = append(all, dataplane.Overuse{
-				Endpoint: name, Of: inKernel[r.Of][r.Holder.Direction()], Uses: uint64(r.Uses), Limit: uint64(max(r.Limit, 1)), Refused: uint64(r.Times),
+				Endpoint: name, Resource: shareNames[r.Resource][r.Holder.Direction()], Uses: uint64(r.Uses), Limit: uint64(max(r.Limit, 1)), Refused: uint64(r.Times),
 			})
 		}
 	}
@@ -109,7 +109,7 @@ func (o *overuses) ofKernel(now time.Time) (all []dataplane.Overuse) {
 func ofProxy(all []link.Overuse) (out []dataplane.Overuse) {
 	for _, x := range all {
 		out = append(out, dataplane.Overuse{
-			Endpoint: x.Namespace + "/" + x.Name, Of: cmp.Or(x.Of, "DNS names and addresses"), Uses: uint64(x.Addresses), Limit: uint64(x.Limit), Refused: x.Refused,
+			Endpoint: x.Namespace + "/" + x.Name, Resource: cmp.Or(x.Of, "DNS names and addresses"), Uses: uint64(x.Addresses), Limit: uint64(x.Limit), Refused: x.Refused,
 		})
 	}
 	return out
@@ -120,11 +120,11 @@ func (o *overuses) take(now []dataplane.Overuse) {
 	type use struct{ endpoint, of string }
 	before := map[use]bool{}
 	for _, u := range o.List() {
-		before[use{u.Endpoint, u.Of}] = true
+		before[use{u.Endpoint, u.Resource}] = true
 	}
 	for _, u := range now {
-		if !before[use{u.Endpoint, u.Of}] {
-			o.logger.Warn("a container has used up its share", "endpoint", u.Endpoint, "of", u.Of, "uses", u.Uses, "limit", u.Limit, "refused", u.Refused)
+		if !before[use{u.Endpoint, u.Resource}] {
+			o.logger.Warn("a container has used up its share", "endpoint", u.Endpoint, "of", u.Resource, "uses", u.Uses, "limit", u.Limit, "refused", u.Refused)
 			o.publish(dataplane.Event{Overuse: &u, SinceBoot: sinceBoot()})
 		}
 	}

@@ -20,10 +20,10 @@ import (
 // retryInterval is the pause after a failed write to the kernel.
 const retryInterval = time.Second
 
-// pace is the shortest time between the starts of two rounds, unless somebody waits for a revision. If
+// minRoundInterval is the shortest time between the starts of two rounds, unless somebody waits for a revision. If
 // hundreds of events arrive each second, one round for each would take too much processor time from appends.
 // After a quiet time, a change is applied at once.
-const pace = 10 * time.Millisecond
+const minRoundInterval = 10 * time.Millisecond
 
 // projector makes the kernel follow the log. When the state has changed, it starts a round: it updates the tables to
 // the newest view, lets the dataplane write the differences, and wakes the waiting callers. One round handles all
@@ -104,10 +104,10 @@ func (p *projector) round(ctx context.Context) (dataplane.Stats, error) {
 		view, _ := p.InForce()
 		p.observe(seen, view)
 	}()
-	if err = p.tell(view, tables, err); err == nil {
+	if err = p.setResult(view, tables, err); err == nil {
 		if err = p.clean(); err != nil {
 			p.projection.Forget()
-			err = p.tell(view, tables, err)
+			err = p.setResult(view, tables, err)
 		}
 	}
 	return stats, err
@@ -119,8 +119,8 @@ func (p *projector) Resync(ctx context.Context) error {
 	return err
 }
 
-// tell records the result of a round, and wakes the waiting callers.
-func (p *projector) tell(view fsm.View, tables *projections.Tables, err error) error {
+// setResult records the result of a round, and wakes the waiting callers.
+func (p *projector) setResult(view fsm.View, tables *projections.Tables, err error) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.tried = view.Revision()
@@ -154,7 +154,7 @@ func (p *projector) run(ctx context.Context) error {
 		case err != nil && !(failed && errors.Is(err, context.DeadlineExceeded)):
 			return err
 		}
-		p.rest(ctx, time.Until(began.Add(pace)))
+		p.pause(ctx, time.Until(began.Add(minRoundInterval)))
 		began = time.Now()
 		stats, err := p.round(ctx)
 		switch {
@@ -168,8 +168,8 @@ func (p *projector) run(ctx context.Context) error {
 	}
 }
 
-// rest pauses, but ends the pause as soon as somebody waits for a revision that no round has tried.
-func (p *projector) rest(ctx context.Context, long time.Duration) {
+// pause pauses, but ends the pause as soon as somebody waits for a revision that no round has tried.
+func (p *projector) pause(ctx context.Context, long time.Duration) {
 	if long <= 0 {
 		return
 	}
@@ -260,7 +260,7 @@ func (n *node) writer(bindings *endpoint.Bindings) syncFunc {
 		interfaces := bindings.Of(view)
 		stats, err := n.kernel.Enforce(ctx, t, d, interfaces)
 		if err == nil {
-			if err := n.machine.follow(ctx, view); err != nil && ctx.Err() == nil {
+			if err := n.hostSetup.follow(ctx, view); err != nil && ctx.Err() == nil {
 				n.Logger.Error("the host could not be set up for all address ranges of this node; it is tried again", "error", err)
 			}
 			n.overlay.follow(ctx, view)

@@ -114,7 +114,7 @@ func TestRoundsHurryForWhoWaits(t *testing.T) {
 		defer cancel()
 		go func() { _ = p.run(ctx) }()
 
-		time.Sleep(100 * pace)
+		time.Sleep(100 * minRoundInterval)
 		if n := rounds.Load(); n < 95 || n > 101 {
 			t.Errorf("%d rounds in a time for 100, with an event a millisecond and nobody who waits", n)
 		}

@@ -37,9 +37,9 @@ const (
 	probedOfCluster = 2
 )
 
-// reach probes other nodes, and one endpoint on each of them. It uses addresses in the endpoints' ranges, so
+// prober probes other nodes, and one endpoint on each of them. It uses addresses in the endpoints' ranges, so
 // the probes take the same path as packets of containers. In other clusters it probes a few nodes.
-type reach struct {
+type prober struct {
 	cfg     *Config
 	view    func() fsm.View
 	ping    func(context.Context, netip.Addr) (time.Duration, error)
@@ -49,26 +49,26 @@ type reach struct {
 	stale atomic.Bool // a probed endpoint no longer exists
 
 	mu    sync.Mutex
-	nodes map[string]*reached
+	nodes map[string]*probedNode
 }
 
-// reached has the results for another node and its endpoint.
-type reached struct {
+// probedNode has the results for another node and its endpoint.
+type probedNode struct {
 	cluster        string // empty: this one
 	due            time.Time
-	host, endpoint way
+	host, endpoint probeStats
 }
 
-// way has the results of the last probes to an address.
-type way struct {
-	to      netip.Addr // the zero Addr: nothing to probe
-	of      string     // the endpoint, "namespace/name"
-	sent    int
-	lost    uint16 // one bit for each of the last probes; the newest is the lowest bit
-	latency time.Duration
+// probeStats has the results of the last probes to an address.
+type probeStats struct {
+	to       netip.Addr // the zero Addr: nothing to probe
+	endpoint string     // the endpoint, "namespace/name"
+	sent     int
+	lost     uint16 // one bit for each of the last probes; the newest is the lowest bit
+	latency  time.Duration
 }
 
-func (w *way) note(latency time.Duration, err error) {
+func (w *probeStats) note(latency time.Duration, err error) {
 	w.sent = min(w.sent+1, probesKept)
 	w.lost = w.lost << 1 & (1<<probesKept - 1)
 	if err != nil {
@@ -79,12 +79,12 @@ func (w *way) note(latency time.Duration, err error) {
 }
 
 // silent returns whether the last two probes were lost. One may get lost by chance.
-func (w *way) silent() bool { return w.lost&3 == 3 }
+func (w *probeStats) silent() bool { return w.lost&3 == 3 }
 
-func (w *way) works() bool { return w.latency > 0 && !w.silent() }
+func (w *probeStats) works() bool { return w.latency > 0 && !w.silent() }
 
 // run probes until ctx ends.
-func (r *reach) run(ctx context.Context) {
+func (r *prober) run(ctx context.Context) {
 	socket, err := echo.Open()
 	if err != nil {
 		r.logger.Warn("other nodes cannot be probed", "error", err)
@@ -102,7 +102,7 @@ func (r *reach) run(ctx context.Context) {
 			r.stale.Store(false)
 			r.follow(view)
 		}
-		for name, at := range r.take(time.Now()) {
+		for name, at := range r.takeDue(time.Now()) {
 			probing.Go(func() { r.probe(ctx, name, at) })
 		}
 		select {
@@ -115,7 +115,7 @@ func (r *reach) run(ctx context.Context) {
 
 // followPause returns the least time between two calls of follow, which searches all endpoints of the cluster.
 // That is as long as it takes to probe all nodes, and a fifth of it if a probed endpoint no longer exists.
-func (r *reach) followPause() time.Duration {
+func (r *prober) followPause() time.Duration {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	round := time.Duration(len(r.nodes)/probesAtOnce) * time.Second
@@ -126,11 +126,11 @@ func (r *reach) followPause() time.Duration {
 }
 
 // follow chooses the addresses to probe.
-func (r *reach) follow(view fsm.View) {
+func (r *prober) follow(view fsm.View) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	have := r.nodes
-	r.nodes = map[string]*reached{}
+	r.nodes = map[string]*probedNode{}
 	of := map[string]int{}
 	for n := range view.AllNodes() {
 		cluster := n.Cluster()
@@ -140,28 +140,28 @@ func (r *reach) follow(view fsm.View) {
 		of[cluster]++
 		x := have[n.Name]
 		if x == nil {
-			x = &reached{cluster: cluster}
+			x = &probedNode{cluster: cluster}
 		}
 		if to := r.gatewayOf(n); to != x.host.to {
-			x.host = way{to: to}
+			x.host = probeStats{to: to}
 		}
 		if x.host.to.IsValid() {
 			r.nodes[n.Name] = x
 		}
 	}
-	found, tried, guarded := map[string]way{}, map[string]int{}, map[uint32]bool{}
+	found, tried, guarded := map[string]probeStats{}, map[string]int{}, map[uint32]bool{}
 	for e := range view.Endpoints() {
 		x := r.nodes[e.Node]
-		if x == nil || found[e.Node].of == x.endpoint.of && x.endpoint.of != "" {
+		if x == nil || found[e.Node].endpoint == x.endpoint.endpoint && x.endpoint.endpoint != "" {
 			continue
 		}
 		to := e.IPv4
 		if !r.cfg.EnableIPv4 || !to.IsValid() {
 			to = e.IPv6
 		}
-		now := way{to: to, of: e.Ref.String()}
-		asked := now.to == x.endpoint.to && now.of == x.endpoint.of
-		if !asked && (found[e.Node].of != "" || tried[e.Node] == probeTries) || !to.IsValid() {
+		now := probeStats{to: to, endpoint: e.Ref.String()}
+		asked := now.to == x.endpoint.to && now.endpoint == x.endpoint.endpoint
+		if !asked && (found[e.Node].endpoint != "" || tried[e.Node] == probeTries) || !to.IsValid() {
 			continue
 		}
 		tried[e.Node]++
@@ -175,14 +175,14 @@ func (r *reach) follow(view fsm.View) {
 		}
 	}
 	for name, x := range r.nodes {
-		if now := found[name]; now.to != x.endpoint.to || now.of != x.endpoint.of {
+		if now := found[name]; now.to != x.endpoint.to || now.endpoint != x.endpoint.endpoint {
 			x.endpoint, x.due = now, time.Time{}
 		}
 	}
 }
 
 // gatewayOf returns the node's own address in its range.
-func (r *reach) gatewayOf(n *fsm.Node) (to netip.Addr) {
+func (r *prober) gatewayOf(n *fsm.Node) (to netip.Addr) {
 	for _, p := range n.EndpointCIDRs {
 		if p.Addr().Is4() && r.cfg.EnableIPv4 || p.Addr().Is6() && r.cfg.EnableIPv6 && !to.IsValid() {
 			to = endpoint.Gateway(p)
@@ -209,9 +209,9 @@ func isGuarded(view fsm.View, identity uint32) bool {
 	return false
 }
 
-// take returns the nodes to probe now, with the addresses. If too many are due, it takes those that have
+// takeDue returns the nodes to probe now, with the addresses. If too many are due, it takes those that have
 // waited longest.
-func (r *reach) take(now time.Time) map[string]reached {
+func (r *prober) takeDue(now time.Time) map[string]probedNode {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	type waiting struct {
@@ -225,7 +225,7 @@ func (r *reach) take(now time.Time) map[string]reached {
 		}
 	}
 	slices.SortFunc(due, func(a, b waiting) int { return cmp.Compare(b.long, a.long) })
-	out := map[string]reached{}
+	out := map[string]probedNode{}
 	for _, w := range due[:min(len(due), probesAtOnce)] {
 		name, x := w.name, r.nodes[w.name]
 		x.due = now.Add(probeEvery)
@@ -234,8 +234,8 @@ func (r *reach) take(now time.Time) map[string]reached {
 	return out
 }
 
-func (r *reach) probe(ctx context.Context, name string, at reached) {
-	one := func(kind string, to netip.Addr, place func(*reached) *way) {
+func (r *prober) probe(ctx context.Context, name string, at probedNode) {
+	one := func(kind string, to netip.Addr, place func(*probedNode) *probeStats) {
 		if !to.IsValid() {
 			return
 		}
@@ -261,13 +261,13 @@ func (r *reach) probe(ctx context.Context, name string, at reached) {
 			}
 		}
 	}
-	one(reachNode, at.host.to, func(x *reached) *way { return &x.host })
-	one(reachEndpoint, at.endpoint.to, func(x *reached) *way { return &x.endpoint })
+	one(reachNode, at.host.to, func(x *probedNode) *probeStats { return &x.host })
+	one(reachEndpoint, at.endpoint.to, func(x *probedNode) *probeStats { return &x.endpoint })
 }
 
 // isThere returns whether a probed endpoint still has its address.
-func (r *reach) isThere(w way) bool {
-	namespace, name, _ := strings.Cut(w.of, "/")
+func (r *prober) isThere(w probeStats) bool {
+	namespace, name, _ := strings.Cut(w.endpoint, "/")
 	e, ok := r.view().Endpoint(fsm.EndpointRef{Namespace: namespace, Name: name})
 	return ok && (e.IPv4 == w.to || e.IPv6 == w.to)
 }
@@ -279,7 +279,7 @@ const (
 )
 
 // report returns all results, sorted by name.
-func (r *reach) report() (out []*varvev1.ReachedNode) {
+func (r *prober) report() (out []*varvev1.ReachedNode) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, name := range slices.Sorted(maps.Keys(r.nodes)) {
@@ -289,17 +289,17 @@ func (r *reach) report() (out []*varvev1.ReachedNode) {
 	return out
 }
 
-func (w *way) proto() *varvev1.Path {
+func (w *probeStats) proto() *varvev1.Path {
 	if !w.to.IsValid() {
 		return nil
 	}
 	return &varvev1.Path{
-		Address: w.to.String(), Endpoint: w.of, Sent: uint32(w.sent), Lost: uint32(bits.OnesCount16(w.lost)), LatencyNs: int64(w.latency), Reached: w.works(),
+		Address: w.to.String(), Endpoint: w.endpoint, Sent: uint32(w.sent), Lost: uint32(bits.OnesCount16(w.lost)), LatencyNs: int64(w.latency), Reached: w.works(),
 	}
 }
 
 // counts returns how many nodes and endpoints of this cluster are reachable, are not, and were not probed yet.
-func (r *reach) counts() map[string][3]int {
+func (r *prober) counts() map[string][3]int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	out := map[string][3]int{reachNode: {}, reachEndpoint: {}}
@@ -307,7 +307,7 @@ func (r *reach) counts() map[string][3]int {
 		if x.cluster != "" {
 			continue
 		}
-		for kind, w := range map[string]*way{reachNode: &x.host, reachEndpoint: &x.endpoint} {
+		for kind, w := range map[string]*probeStats{reachNode: &x.host, reachEndpoint: &x.endpoint} {
 			n := out[kind]
 			switch {
 			case w.works():
@@ -324,7 +324,7 @@ func (r *reach) counts() map[string][3]int {
 }
 
 // check names the nodes that do not answer. It never fails, because the reason may be on the other nodes.
-func (r *reach) check(context.Context) (string, error) {
+func (r *prober) check(context.Context) (string, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	all, fine := len(r.nodes), 0
@@ -357,7 +357,7 @@ func (r *reach) check(context.Context) (string, error) {
 		}
 		for i, name := range lost {
 			if lost[i] = "node " + name; r.nodes[name].host.works() {
-				lost[i] = fmt.Sprintf("endpoint %s of node %s", r.nodes[name].endpoint.of, name)
+				lost[i] = fmt.Sprintf("endpoint %s of node %s", r.nodes[name].endpoint.endpoint, name)
 			}
 		}
 		text += "; no answer from " + strings.Join(lost, ", ") + more

@@ -80,5 +80,5 @@ func (x *events) request(e *l7.Entry) {
 	if explained.Source.Endpoint != nil {
 		holder = -int(explained.Source.Endpoint.ID) // negative, to distinguish it from interface numbers
 	}
-	x.tell(explained, holder)
+	x.dispatch(explained, holder)
 }

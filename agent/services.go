@@ -41,7 +41,7 @@ type services struct {
 }
 
 func (n *node) newServices() (*services, error) {
-	s := &services{node: n.Node, spec: n.Services, serve: n.kernel.ServeServices, guard: n.kernel.GuardHost, view: n.log.View, logger: n.Logger, gone: make(chan []abi.BackendKey, 1), disconnect: n.disconnect}
+	s := &services{node: n.Node, spec: n.Services, serve: n.kernel.ServeServices, guard: n.kernel.AttachHostPolicy, view: n.log.View, logger: n.Logger, gone: make(chan []abi.BackendKey, 1), disconnect: n.disconnect}
 	if s.spec == nil {
 		return s, n.kernel.StopServices()
 	}
@@ -55,7 +55,7 @@ func (s *services) follow(t *projections.Tables) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.spec != nil && !s.serving && (s.served || s.spec.Masquerade || projections.FrontendMap.In(t).Len() > 0) {
-		s.look()
+		s.attach()
 	}
 	_, selected := t.Endpoints.Get(projections.EndpointKey{ID: projections.HostID})
 	if selected && !s.guarded {
@@ -95,8 +95,8 @@ func (s *services) checkHost() (string, error) {
 	return "policies for this node are enforced at its interfaces to other machines", s.guardErr
 }
 
-// look attaches the programs for services at the node's current interfaces and addresses.
-func (s *services) look() {
+// attach attaches the programs for services at the node's current interfaces and addresses.
+func (s *services) attach() {
 	spec := *s.spec
 	s.complete(&spec)
 	before := s.err
@@ -153,7 +153,7 @@ func (s *services) run(ctx context.Context) {
 		case <-t.C:
 			s.mu.Lock()
 			if s.serving {
-				s.look()
+				s.attach()
 			}
 			if s.guarded {
 				s.guardHost()

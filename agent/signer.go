@@ -60,7 +60,7 @@ func openWitnesses(cfg *Config) (map[string]cluster.Witness, error) {
 	}
 	out := map[string]cluster.Witness{}
 	for _, path := range paths {
-		f, err := cluster.OpenFile(path)
+		f, err := cluster.OpenWitnessFile(path)
 		if err != nil {
 			return nil, err
 		}
@@ -79,10 +79,10 @@ func (s *keys) known(view fsm.View) []byte {
 	return nil
 }
 
-// state adds the public key to an event: the next key if there is one and nextKey is set, or else the key in use. If the log has none of
+// addPublicKey adds the public key to an event: the next key if there is one and nextKey is set, or else the key in use. If the log has none of
 // this node's keys, it makes a new one. The old key signs the next one. If no key can be made, the node runs without a
 // key.
-func (s *keys) state(view fsm.View, joined *eventpb.NodeJoined, nextKey bool) (isNew bool) {
+func (s *keys) addPublicKey(view fsm.View, joined *eventpb.NodeJoined, nextKey bool) (isNew bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	known := s.known(view)
@@ -103,8 +103,8 @@ func (s *keys) state(view fsm.View, joined *eventpb.NodeJoined, nextKey bool) (i
 	return !bytes.Equal(joined.Key, known)
 }
 
-// settle starts to use the next key if the log has it.
-func (s *keys) settle(view fsm.View) error {
+// promoteNextKey starts to use the next key if the log has it.
+func (s *keys) promoteNextKey(view fsm.View) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	known := s.known(view)
@@ -135,8 +135,8 @@ func (s *keys) Sign(h witness.Head) (*witness.Head, error) {
 	return h.Sign(s.key)
 }
 
-// heads signs heads of the log and stores them with the witnesses.
-type heads struct {
+// headSigner signs heads of the log and stores them with the witnesses.
+type headSigner struct {
 	*keys
 	hold      func(context.Context, func(fsm.View, *projections.Tables) error) error
 	witnesses map[string]cluster.Witness // by name, for messages
@@ -145,7 +145,7 @@ type heads struct {
 }
 
 // Head implements server.Signer. It signs the newest state that is in force.
-func (s *heads) Head(ctx context.Context) (signed *witness.Head, err error) {
+func (s *headSigner) Head(ctx context.Context) (signed *witness.Head, err error) {
 	err = s.hold(ctx, func(view fsm.View, tables *projections.Tables) error {
 		h := past.HeadOf(view)
 		if tables != nil && tables.Revision == view.Revision() && !view.IsDraft() {
@@ -159,7 +159,7 @@ func (s *heads) Head(ctx context.Context) (signed *witness.Head, err error) {
 
 // run stores a new head at regular intervals, and a last one when ctx ends. It also replaces an old key.
 // announce appends the description of the node, with the new key.
-func (s *heads) run(ctx context.Context, announce func(context.Context) error) {
+func (s *headSigner) run(ctx context.Context, announce func(context.Context) error) {
 	t := time.NewTicker(signInterval)
 	defer t.Stop()
 	last := log.Revision(0)
@@ -178,7 +178,7 @@ func (s *heads) run(ctx context.Context, announce func(context.Context) error) {
 }
 
 // keep stores the current head if it is newer than after, and returns the newest stored revision.
-func (s *heads) keep(ctx context.Context, after log.Revision) log.Revision {
+func (s *headSigner) keep(ctx context.Context, after log.Revision) log.Revision {
 	h, err := s.Head(ctx)
 	if err == nil && h.Revision <= after {
 		return after
@@ -201,7 +201,7 @@ func (s *heads) keep(ctx context.Context, after log.Revision) log.Revision {
 }
 
 // renew makes a new key if the one in use is too old.
-func (s *heads) renew(ctx context.Context, announce func(context.Context) error) {
+func (s *headSigner) renew(ctx context.Context, announce func(context.Context) error) {
 	_, since, err := cluster.LoadKey(s.dir)
 	if err != nil || time.Since(since) < keyLife {
 		return

@@ -26,7 +26,7 @@ const judgeInterval = 500 * time.Millisecond
 type sockOps struct {
 	enabled    bool // for endpoints without their own setting
 	local      *endpoint.Local
-	accelerate func([]dataplane.FastContainer) error
+	accelerate func([]dataplane.AcceleratedContainer) error
 	judge      func() error
 	paths      func() ([abi.PathMax]abi.CounterValue, error)
 	logger     *slog.Logger
@@ -39,25 +39,25 @@ type sockOps struct {
 func (n *node) newSockOps() *sockOps {
 	return &sockOps{
 		enabled: n.SockOps, local: endpoint.NewLocal(n.Node),
-		accelerate: func(c []dataplane.FastContainer) error {
+		accelerate: func(c []dataplane.AcceleratedContainer) error {
 			if n.IPVLANMaster != "" && len(c) > 0 {
 				return errors.New("not possible with --datapath-mode ipvlan")
 			}
 			return n.kernel.Accelerate(c, n.CgroupRoot)
 		},
-		judge: n.kernel.JudgePrograms, paths: n.kernel.PathsTaken, logger: n.Logger,
+		judge: n.kernel.ClassifyExecutables, paths: n.kernel.PathsTaken, logger: n.Logger,
 	}
 }
 
 // follow is called with the state in force, and the interface numbers of the node's endpoints.
 func (s *sockOps) follow(view fsm.View, interfaces map[uint32]int) {
-	var containers []dataplane.FastContainer
+	var containers []dataplane.AcceleratedContainer
 	for _, e := range s.local.Of(view) {
 		ifindex, ok := interfaces[e.ID]
 		if !ok || e.IngressBandwidth|e.EgressBandwidth != 0 || e.SockOps == eventpb.SockOps_SOCK_OPS_DISABLED || e.SockOps == eventpb.SockOps_SOCK_OPS_AS_NODE && !s.enabled {
 			continue
 		}
-		containers = append(containers, dataplane.FastContainer{Netns: e.Netns, Ifindex: ifindex, Always: e.SockOps == eventpb.SockOps_SOCK_OPS_ALWAYS})
+		containers = append(containers, dataplane.AcceleratedContainer{Netns: e.Netns, Ifindex: ifindex, Always: e.SockOps == eventpb.SockOps_SOCK_OPS_ALWAYS})
 	}
 	err := s.accelerate(containers)
 	s.mu.Lock()
@@ -77,8 +77,8 @@ func (s *sockOps) run(ctx context.Context) {
 	}
 }
 
-// ordinaryWays has the reasons why messages went through the network stack.
-var ordinaryWays = [abi.PathMax]string{
+// slowPathReasons has the reasons why messages went through the network stack.
+var slowPathReasons = [abi.PathMax]string{
 	abi.PathAlone:   "the other end is closed or not accelerated",
 	abi.PathPolicy:  "policy denies it or has changed",
 	abi.PathSplices: "the receiver's program can call splice",
@@ -104,7 +104,7 @@ func (s *sockOps) check(context.Context) (string, error) {
 	}
 	var ordinary uint64
 	var why []string
-	for path, words := range ordinaryWays {
+	for path, words := range slowPathReasons {
 		if c := paths[path]; words != "" && c.Bytes > 0 {
 			ordinary += c.Bytes
 			why = append(why, fmt.Sprintf("%s: %s", words, bytesText(c.Bytes)))

@@ -47,11 +47,11 @@ type Appender struct {
 	ended   chan struct{} // closed when no more answers will come
 	ctx     context.Context
 	cancel  context.CancelFunc
-	// patient makes the Appender connect again even if all groups have their answers.
-	patient bool
+	// keepAlive makes the Appender connect again even if all groups have their answers.
+	keepAlive bool
 
 	mu       sync.Mutex
-	send     []*PendingAppend // not sent yet, or to be sent again
+	unsent   []*PendingAppend // not sent yet, or to be sent again
 	sent     []*PendingAppend // sent but unanswered; the reader removes them from the front
 	closed   bool
 	answered bool          // at least one group was answered
@@ -61,14 +61,14 @@ type Appender struct {
 
 // PendingAppend is a group that may not have its answer yet.
 type PendingAppend struct {
-	group    []byte // an encoded AppendRequest without the fields of ticket
-	ids      []bool // which events have their own request ids; nil: none
-	ticket   ticket
-	own      bool // the caller has chosen session and number
-	attempts int
-	done     chan struct{}
-	answer   *varvev1.AppendAnswer
-	err      error
+	group          []byte // an encoded AppendRequest without the fields of ticket
+	ids            []bool // which events have their own request ids; nil: none
+	ticket         ticket
+	callerNumbered bool // the caller has chosen session and number
+	attempts       int
+	done           chan struct{}
+	answer         *varvev1.AppendAnswer
+	err            error
 }
 
 // NewAppender opens a stream. It lives until Close, or until ctx ends.
@@ -78,12 +78,12 @@ func (c *Client) NewAppender(ctx context.Context) *Appender {
 
 func newAppender(ctx context.Context, service varvev1connect.LogServiceClient, s *session, patient bool) *Appender {
 	a := &Appender{
-		service: service,
-		session: s,
-		window:  make(chan struct{}, appenderWindow),
-		ended:   make(chan struct{}),
-		wake:    make(chan struct{}, 1),
-		patient: patient,
+		service:   service,
+		session:   s,
+		window:    make(chan struct{}, appenderWindow),
+		ended:     make(chan struct{}),
+		wake:      make(chan struct{}, 1),
+		keepAlive: patient,
 	}
 	a.ctx, a.cancel = context.WithCancel(ctx)
 	go a.run()
@@ -115,7 +115,7 @@ func (a *Appender) BeginNumbered(ctx context.Context, session, first uint64, eve
 // begin encodes the group in the caller's goroutine. So callers do this work in parallel, and may use the
 // events again when it returns.
 func (a *Appender) begin(ctx context.Context, group *varvev1.AppendRequest) (*PendingAppend, error) {
-	p := &PendingAppend{done: make(chan struct{}), own: group.Session != 0}
+	p := &PendingAppend{done: make(chan struct{}), callerNumbered: group.Session != 0}
 	for i, e := range group.Events {
 		if e.GetRequestId() != "" {
 			if p.ids == nil {
@@ -137,8 +137,8 @@ func (a *Appender) begin(ctx context.Context, group *varvev1.AppendRequest) (*Pe
 		return nil, ctx.Err()
 	case <-a.ended:
 	}
-	if !p.own && !a.over() {
-		if p.ticket, err = a.session.take(ctx, len(group.Events)); err != nil {
+	if !p.callerNumbered && !a.hasEnded() {
+		if p.ticket, err = a.session.reserve(ctx, len(group.Events)); err != nil {
 			<-a.window
 			return nil, err
 		}
@@ -152,10 +152,10 @@ func (a *Appender) begin(ctx context.Context, group *varvev1.AppendRequest) (*Pe
 		err = fmt.Errorf("append stream ended: %w: %w", errNotSent, a.cause)
 	}
 	if err != nil {
-		a.session.done(p.ticket)
+		a.session.release(p.ticket)
 		return nil, err
 	}
-	a.send = append(a.send, p)
+	a.unsent = append(a.unsent, p)
 	a.notify()
 	return p, nil
 }
@@ -181,7 +181,7 @@ func (p *PendingAppend) appendTo(b []byte) []byte {
 }
 
 // repeatable returns whether the group may be sent again.
-func (p *PendingAppend) repeatable() bool { return p.own || p.ticket.session != 0 }
+func (p *PendingAppend) repeatable() bool { return p.callerNumbered || p.ticket.session != 0 }
 
 // Wait returns the answer to a group. If ctx ends first, or the agent stays away for too long, the group may
 // or may not have been recorded.
@@ -204,7 +204,7 @@ func (a *Appender) Close(ctx context.Context) error {
 	a.mu.Unlock()
 	select {
 	case <-a.ended:
-		if err := a.why(); !errors.Is(err, io.EOF) {
+		if err := a.endCause(); !errors.Is(err, io.EOF) {
 			return err
 		}
 		return nil
@@ -213,10 +213,10 @@ func (a *Appender) Close(ctx context.Context) error {
 	}
 }
 
-// over returns whether the Appender has ended.
-func (a *Appender) over() bool { return a.why() != nil }
+// hasEnded returns whether the Appender has ended.
+func (a *Appender) hasEnded() bool { return a.endCause() != nil }
 
-func (a *Appender) why() error {
+func (a *Appender) endCause() error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.cause
@@ -232,13 +232,13 @@ func (a *Appender) notify() {
 // run opens a new stream whenever one breaks, until Close, or until a new one would not help.
 func (a *Appender) run() {
 	defer a.cancel()
-	var p patience
+	var p backoff
 	for {
-		progress, err := a.follow()
+		progress, err := a.runStream()
 		if progress {
-			p = patience{}
+			p = backoff{}
 		}
-		a.recall(err)
+		a.requeue(err)
 		switch {
 		case a.ctx.Err() != nil:
 			a.end(contextError(a.ctx))
@@ -246,7 +246,7 @@ func (a *Appender) run() {
 		case a.finished():
 			a.end(io.EOF)
 			return
-		case !a.worthRetrying(err) || !p.again(a.ctx, err):
+		case !a.worthRetrying(err) || !p.wait(a.ctx, err):
 			a.end(err)
 			return
 		}
@@ -257,7 +257,7 @@ func (a *Appender) run() {
 func (a *Appender) finished() bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return a.closed && len(a.send) == 0
+	return a.closed && len(a.unsent) == 0
 }
 
 // worthRetrying returns whether to open a new stream after err. If the agent could not be reached, that is so only if
@@ -265,12 +265,12 @@ func (a *Appender) finished() bool {
 func (a *Appender) worthRetrying(err error) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return !errors.As(err, new(*DialError)) || a.patient && a.answered ||
-		slices.ContainsFunc(a.send, func(p *PendingAppend) bool { return p.attempts > 0 })
+	return !errors.As(err, new(*DialError)) || a.keepAlive && a.answered ||
+		slices.ContainsFunc(a.unsent, func(p *PendingAppend) bool { return p.attempts > 0 })
 }
 
-// recall moves the unanswered groups of a broken stream back to the front of the queue.
-func (a *Appender) recall(cause error) {
+// requeue moves the unanswered groups of a broken stream back to the front of the queue.
+func (a *Appender) requeue(cause error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	again := a.sent[:0]
@@ -279,16 +279,16 @@ func (a *Appender) recall(cause error) {
 			p.attempts-- // it was not sent
 		}
 		if p.attempts > 0 && !p.repeatable() {
-			a.settle(p, nil, fmt.Errorf("append stream ended before the answer: %w", cause))
+			a.complete(p, nil, fmt.Errorf("append stream ended before the answer: %w", cause))
 			continue
 		}
 		again = append(again, p)
 	}
-	a.send, a.sent = append(again, a.send...), nil
+	a.unsent, a.sent = append(again, a.unsent...), nil
 }
 
-// follow opens a stream, writes and reads until it ends, and returns whether there was any answer.
-func (a *Appender) follow() (progress bool, err error) {
+// runStream opens a stream, writes and reads until it ends, and returns whether there was any answer.
+func (a *Appender) runStream() (progress bool, err error) {
 	ctx, cancel := context.WithCancel(a.ctx)
 	stream := a.service.AppendStream(ctx)
 	written := make(chan struct{})
@@ -302,7 +302,7 @@ func (a *Appender) follow() (progress bool, err error) {
 			break
 		}
 		for _, answer := range resp.Answers {
-			if err = a.take(answer); err != nil {
+			if err = a.handleAnswer(answer); err != nil {
 				break
 			}
 			progress = true
@@ -319,15 +319,15 @@ func (a *Appender) next(b []byte) (groups []byte, closed bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	n := 0
-	for n < len(a.send) && (n == 0 || len(b)+len(a.send[n].group) <= maxStreamMessage) {
-		b = a.send[n].appendTo(b)
-		a.send[n].attempts++
+	for n < len(a.unsent) && (n == 0 || len(b)+len(a.unsent[n].group) <= maxStreamMessage) {
+		b = a.unsent[n].appendTo(b)
+		a.unsent[n].attempts++
 		n++
 	}
-	a.sent = append(a.sent, a.send[:n]...)
-	left := copy(a.send, a.send[n:])
-	clear(a.send[left:])
-	a.send = a.send[:left]
+	a.sent = append(a.sent, a.unsent[:n]...)
+	left := copy(a.unsent, a.unsent[n:])
+	clear(a.unsent[left:])
+	a.unsent = a.unsent[:left]
 	return b, a.closed
 }
 
@@ -360,9 +360,9 @@ func (a *Appender) write(ctx context.Context, stream *connect.BidiStreamForClien
 	}
 }
 
-// take passes an answer to the oldest unanswered group. It returns an error, which ends the stream, if the
+// handleAnswer passes an answer to the oldest unanswered group. It returns an error, which ends the stream, if the
 // log is not available.
-func (a *Appender) take(answer *varvev1.AppendAnswer) error {
+func (a *Appender) handleAnswer(answer *varvev1.AppendAnswer) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if len(a.sent) == 0 {
@@ -375,22 +375,22 @@ func (a *Appender) take(answer *varvev1.AppendAnswer) error {
 			return err
 		}
 		answer = nil
-	} else if !p.own {
-		err = a.session.settled(p.ticket, p.attempts-1, answer.Results, func(i int) bool { return p.ids != nil && p.ids[i] })
+	} else if !p.callerNumbered {
+		err = a.session.resolveResults(p.ticket, p.attempts-1, answer.Results, func(i int) bool { return p.ids != nil && p.ids[i] })
 	}
 	a.sent[0] = nil
 	a.sent, a.answered = a.sent[1:], true
-	a.settle(p, answer, err)
+	a.complete(p, answer, err)
 	return nil
 }
 
-// settle completes a group with its answer.
-func (a *Appender) settle(p *PendingAppend, answer *varvev1.AppendAnswer, err error) {
+// complete completes a group with its answer.
+func (a *Appender) complete(p *PendingAppend, answer *varvev1.AppendAnswer, err error) {
 	if p.err = err; err == nil {
 		p.answer = answer
 	}
 	if p.ticket.session != 0 {
-		a.session.done(p.ticket)
+		a.session.release(p.ticket)
 	}
 	p.group = nil
 	close(p.done)
@@ -402,14 +402,14 @@ func (a *Appender) end(cause error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.cause = cause
-	for _, p := range a.send {
+	for _, p := range a.unsent {
 		if p.attempts > 0 {
-			a.settle(p, nil, fmt.Errorf("append stream ended before the answer: %w", cause))
+			a.complete(p, nil, fmt.Errorf("append stream ended before the answer: %w", cause))
 		} else {
-			a.settle(p, nil, fmt.Errorf("append stream ended: %w: %w", errNotSent, cause))
+			a.complete(p, nil, fmt.Errorf("append stream ended: %w: %w", errNotSent, cause))
 		}
 	}
-	a.send = nil
+	a.unsent = nil
 	close(a.ended)
 }
 

@@ -54,11 +54,11 @@ type Client struct {
 type Option func(*options)
 
 type options struct {
-	connect []connect.ClientOption
-	unary   bool
-	once    bool
-	dial    func(context.Context) (net.Conn, error)
-	remote  *trust.Credentials // nil: over a unix socket
+	connect   []connect.ClientOption
+	unary     bool
+	noSession bool
+	dial      func(context.Context) (net.Conn, error)
+	remote    *trust.Credentials // nil: over a unix socket
 }
 
 // WithCredentials makes the client call over TCP with TLS. The address is HOST or HOST:PORT of any node. If
@@ -83,7 +83,7 @@ func WithUnaryAppends() Option { return func(o *options) { o.unary = true } }
 // WithoutSession is for programs that append only once. Without this option, the first append of a Client
 // opens a session, which adds an event to the log. In a session, the client can safely send an append again
 // if its answer got lost.
-func WithoutSession() Option { return func(o *options) { o.once = true } }
+func WithoutSession() Option { return func(o *options) { o.noSession = true } }
 
 // WithConnect passes options to Connect, such as interceptors. It implies WithUnaryAppends, so that
 // interceptors see each call.
@@ -108,7 +108,7 @@ func New(address string, opts ...Option) (*Client, error) {
 	h, url, c := &http.Client{Transport: at.transport}, at.url, append(at.options, o.connect...)
 	log := varvev1connect.NewLogServiceClient(h, url, c...)
 	shared := &sharedLog{LogServiceClient: log, session: newSession(log), unary: o.unary}
-	shared.session.none = o.once
+	shared.session.disabled = o.noSession
 	return &Client{
 		Log:          shared,
 		Policies:     varvev1connect.NewPolicyServiceClient(h, url, c...),
@@ -169,13 +169,13 @@ func (c *Client) Address() string { return c.address }
 // AddEndpoint connects a container. If the agent restarts during the call, the client asks again. This is
 // safe, since an existing endpoint stays as it is.
 func (c *Client) AddEndpoint(ctx context.Context, req *varvev1.AddEndpointRequest) (*varvev1.AddEndpointResponse, error) {
-	var p patience
+	var p backoff
 	for {
 		resp, err := c.Endpoints.Add(ctx, connect.NewRequest(req))
 		if err == nil {
 			return resp.Msg, nil
 		}
-		if !isStopping(err) || !p.again(ctx, err) {
+		if !isStopping(err) || !p.wait(ctx, err) {
 			return nil, err
 		}
 	}

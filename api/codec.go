@@ -17,15 +17,15 @@ func Codec() connect.Codec { return codec{} }
 
 type codec struct{}
 
-type generated interface {
+type vtMessage interface {
 	MarshalVT() ([]byte, error)
 	MarshalToVT([]byte) (int, error)
 	SizeVT() int
 	UnmarshalVT([]byte) error
 }
 
-// onAppendPath returns m if it has generated code.
-func onAppendPath(m any) (generated, bool) {
+// asVTMessage returns m if it has generated code.
+func asVTMessage(m any) (vtMessage, bool) {
 	switch m := m.(type) {
 	case *varvev1.AppendRequest:
 		return m, true
@@ -44,7 +44,7 @@ func onAppendPath(m any) (generated, bool) {
 func (codec) Name() string { return "proto" }
 
 func (codec) Marshal(m any) ([]byte, error) {
-	if g, ok := onAppendPath(m); ok {
+	if g, ok := asVTMessage(m); ok {
 		return g.MarshalVT()
 	}
 	p, err := protoMessage(m)
@@ -56,7 +56,7 @@ func (codec) Marshal(m any) ([]byte, error) {
 
 // MarshalAppend encodes m at the end of dst, so that Connect needs no other buffer.
 func (codec) MarshalAppend(dst []byte, m any) ([]byte, error) {
-	if g, ok := onAppendPath(m); ok {
+	if g, ok := asVTMessage(m); ok {
 		n := len(dst)
 		size := g.SizeVT()
 		if cap(dst)-n < size {
@@ -84,7 +84,7 @@ func (codec) MarshalStable(m any) ([]byte, error) {
 func (codec) IsBinary() bool { return true }
 
 func (codec) Unmarshal(b []byte, m any) error {
-	if g, ok := onAppendPath(m); ok {
+	if g, ok := asVTMessage(m); ok {
 		return g.UnmarshalVT(b)
 	}
 	p, err := protoMessage(m)

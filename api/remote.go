@@ -23,7 +23,7 @@ func remoteRoute(address string, c *trust.Credentials) (*route, error) {
 	}
 	return &route{
 		address: hostPort, url: "https://" + hostPort, transport: remoteTransports(c),
-		options: []connect.ClientOption{connect.WithInterceptors(askVoters{})},
+		options: []connect.ClientOption{connect.WithInterceptors(voterRetry{})},
 	}, nil
 }
 
@@ -45,7 +45,7 @@ func remoteTransports(c *trust.Credentials) *transports {
 	protocols := new(http.Protocols)
 	protocols.SetHTTP2(true)
 	return &transports{
-		single:  &http.Transport{DialTLSContext: tlsDialer(c, "http/1.1"), MaxIdleConnsPerHost: maxIdle, DisableCompression: true},
+		unary:   &http.Transport{DialTLSContext: tlsDialer(c, "http/1.1"), MaxIdleConnsPerHost: maxIdle, DisableCompression: true},
 		streams: &http.Transport{DialTLSContext: tlsDialer(c, "h2"), Protocols: protocols, DisableCompression: true},
 	}
 }
@@ -64,19 +64,19 @@ func tlsDialer(c *trust.Credentials, protocol string) func(context.Context, stri
 		if errors.As(err, new(tls.RecordHeaderError)) {
 			err = errors.New("the server there is not varve")
 		}
-		return nil, &DialError{Address: address, Remote: true, Err: reason(err)}
+		return nil, &DialError{Address: address, Remote: true, Err: dialCause(err)}
 	}
 }
 
-// askVoters is an interceptor that repeats a call at a voter if the first node may not make this change.
-type askVoters struct{}
+// voterRetry is an interceptor that repeats a call at a voter if the first node may not make this change.
+type voterRetry struct{}
 
-var _ connect.Interceptor = askVoters{}
+var _ connect.Interceptor = voterRetry{}
 
 // hostKey is the context key for a host that replaces the client's address in one call.
 type hostKey struct{}
 
-func (askVoters) WrapUnary(next connect.UnaryFunc) connect.UnaryFunc {
+func (voterRetry) WrapUnary(next connect.UnaryFunc) connect.UnaryFunc {
 	return func(ctx context.Context, r connect.AnyRequest) (connect.AnyResponse, error) {
 		resp, err := next(ctx, r)
 		for _, voter := range Voters(err) {
@@ -88,11 +88,11 @@ func (askVoters) WrapUnary(next connect.UnaryFunc) connect.UnaryFunc {
 	}
 }
 
-func (askVoters) WrapStreamingClient(next connect.StreamingClientFunc) connect.StreamingClientFunc {
+func (voterRetry) WrapStreamingClient(next connect.StreamingClientFunc) connect.StreamingClientFunc {
 	return next
 }
 
-func (askVoters) WrapStreamingHandler(next connect.StreamingHandlerFunc) connect.StreamingHandlerFunc {
+func (voterRetry) WrapStreamingHandler(next connect.StreamingHandlerFunc) connect.StreamingHandlerFunc {
 	return next
 }
 

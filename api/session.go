@@ -41,8 +41,8 @@ type session struct {
 	mu       sync.Mutex
 	id, next uint64
 	used     time.Time
-	none     bool          // the agent's version does not support sessions
-	underway []uint64      // the first number of each unanswered group, ascending
+	disabled bool          // the agent's version does not support sessions
+	inFlight []uint64      // the first number of each unanswered group, ascending
 	freed    chan struct{} // closed when underway changes; nil if nobody waits
 }
 
@@ -54,26 +54,26 @@ func newSession(log varvev1connect.LogServiceClient) *session {
 // sent twice.
 type ticket struct{ session, first uint64 }
 
-// take returns the numbers for the next events. It waits if the oldest unanswered event would leave the
+// reserve returns the numbers for the next events. It waits if the oldest unanswered event would leave the
 // session's window. The caller must call done after the answer.
-func (s *session) take(ctx context.Context, events int) (ticket, error) {
+func (s *session) reserve(ctx context.Context, events int) (ticket, error) {
 	for {
 		s.mu.Lock()
 		now := time.Now()
-		if s.none {
+		if s.disabled {
 			s.mu.Unlock()
 			return ticket{}, nil
 		}
-		if s.id == 0 || len(s.underway) == 0 && now.Sub(s.used) > sessionIdle {
+		if s.id == 0 || len(s.inFlight) == 0 && now.Sub(s.used) > sessionIdle {
 			s.mu.Unlock()
 			if err := s.open(ctx); err != nil {
 				return ticket{}, err
 			}
 			continue
 		}
-		if len(s.underway) == 0 || s.next+uint64(events)-s.underway[0] <= sessionWindow {
+		if len(s.inFlight) == 0 || s.next+uint64(events)-s.inFlight[0] <= sessionWindow {
 			t := ticket{s.id, s.next}
-			s.underway = append(s.underway, s.next)
+			s.inFlight = append(s.inFlight, s.next)
 			s.next, s.used = s.next+uint64(events), now
 			s.mu.Unlock()
 			return t, nil
@@ -91,21 +91,21 @@ func (s *session) take(ctx context.Context, events int) (ticket, error) {
 	}
 }
 
-// done records that a group will not be sent again.
-func (s *session) done(t ticket) {
+// release records that a group will not be sent again.
+func (s *session) release(t ticket) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if t.session != s.id {
 		return
 	}
-	for i, first := range s.underway {
+	for i, first := range s.inFlight {
 		if first != t.first {
 			continue
 		}
 		if i == 0 {
-			s.underway = s.underway[1:]
+			s.inFlight = s.inFlight[1:]
 		} else {
-			s.underway = append(s.underway[:i], s.underway[i+1:]...)
+			s.inFlight = append(s.inFlight[:i], s.inFlight[i+1:]...)
 		}
 		break
 	}
@@ -140,7 +140,7 @@ func (s *session) open(ctx context.Context) error {
 		return contextError(ctx)
 	}
 	s.mu.Lock()
-	opened := s.id != before || s.none
+	opened := s.id != before || s.disabled
 	s.mu.Unlock()
 	if opened {
 		return nil
@@ -164,7 +164,7 @@ func (s *session) open(ctx context.Context) error {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.id, s.next, s.used, s.none, s.underway = id, 1, time.Now(), none, nil
+	s.id, s.next, s.used, s.disabled, s.inFlight = id, 1, time.Now(), none, nil
 	s.wake()
 	return nil
 }
@@ -183,25 +183,25 @@ func clientName() string {
 // retrying calls fn again if its answer got lost, for up to a minute. If the agent cannot be reached at the
 // first attempt, it returns the error, since the agent did not get the call.
 func retrying[T any](ctx context.Context, fn func(attempt int) (T, error)) (T, error) {
-	var p patience
+	var p backoff
 	for attempt := 0; ; attempt++ {
 		out, err := fn(attempt)
-		if err == nil || attempt == 0 && errors.As(err, new(*DialError)) || !p.again(ctx, err) {
+		if err == nil || attempt == 0 && errors.As(err, new(*DialError)) || !p.wait(ctx, err) {
 			return out, err
 		}
 	}
 }
 
-// patience decides whether to retry a call, and pauses between the attempts.
-type patience struct {
+// backoff decides whether to retry a call, and pauses between the attempts.
+type backoff struct {
 	since time.Time
 	pause time.Duration
 }
 
-// again waits before the next attempt. It returns false if the caller must not retry: the agent has answered with
+// wait waits before the next attempt. It returns false if the caller must not retry: the agent has answered with
 // err, or the time is up.
-func (p *patience) again(ctx context.Context, err error) bool {
-	if ctx.Err() != nil || !lost(err) {
+func (p *backoff) wait(ctx context.Context, err error) bool {
+	if ctx.Err() != nil || !isRetryable(err) {
 		return false
 	}
 	if p.since.IsZero() {
@@ -217,15 +217,15 @@ func (p *patience) again(ctx context.Context, err error) bool {
 	return true
 }
 
-// lost returns whether a call ended without an answer, or because the agent or the log is not available at
+// isRetryable returns whether a call ended without an answer, or because the agent or the log is not available at
 // the moment.
-func lost(err error) bool {
+func isRetryable(err error) bool {
 	return !connect.IsWireError(err) || connect.CodeOf(err) == connect.CodeUnavailable
 }
 
-// settled changes the results of a group that was sent more than once to those of the first attempt. It
+// resolveResults changes the results of a group that was sent more than once to those of the first attempt. It
 // returns an error if the session has ended.
-func (s *session) settled(t ticket, attempt int, results []*varvev1.AppendResult, own func(i int) bool) error {
+func (s *session) resolveResults(t ticket, attempt int, results []*varvev1.AppendResult, own func(i int) bool) error {
 	for i, r := range results {
 		switch {
 		case r.Outcome == varvev1.Outcome_OUTCOME_EXPIRED && t.session != 0:

@@ -25,7 +25,7 @@ type sharedLog struct {
 	varvev1connect.LogServiceClient
 	session  *session
 	unary    bool // each call is a separate request
-	underway atomic.Int64
+	inFlight atomic.Int64
 
 	mu     sync.Mutex
 	stream *Appender // nil: not opened yet, or ended
@@ -33,9 +33,9 @@ type sharedLog struct {
 
 // Append implements LogServiceClient.
 func (l *sharedLog) Append(ctx context.Context, req *connect.Request[varvev1.AppendRequest]) (*connect.Response[varvev1.AppendResponse], error) {
-	defer l.underway.Add(-1)
-	if l.underway.Add(1) == 1 || l.unary || len(req.Header()) > 0 || req.Msg.SizeVT() > maxShared {
-		return l.alone(ctx, req)
+	defer l.inFlight.Add(-1)
+	if l.inFlight.Add(1) == 1 || l.unary || len(req.Header()) > 0 || req.Msg.SizeVT() > maxShared {
+		return l.appendUnary(ctx, req)
 	}
 	p, err := l.appender().begin(ctx, req.Msg)
 	if err == nil {
@@ -50,7 +50,7 @@ func (l *sharedLog) Append(ctx context.Context, req *connect.Request[varvev1.App
 	case errors.Is(err, errNotSent) || Voters(err) != nil:
 		// The stream has ended, for example because the agent stopped. A separate request connects again, or
 		// returns the reason. It can also be repeated at a voter.
-		return l.alone(ctx, req)
+		return l.appendUnary(ctx, req)
 	case errors.As(err, new(*connect.Error)):
 		return nil, err
 	default:
@@ -58,21 +58,21 @@ func (l *sharedLog) Append(ctx context.Context, req *connect.Request[varvev1.App
 	}
 }
 
-// alone sends a separate request, and repeats it if the answer got lost.
-func (l *sharedLog) alone(ctx context.Context, req *connect.Request[varvev1.AppendRequest]) (*connect.Response[varvev1.AppendResponse], error) {
+// appendUnary sends a separate request, and repeats it if the answer got lost.
+func (l *sharedLog) appendUnary(ctx context.Context, req *connect.Request[varvev1.AppendRequest]) (*connect.Response[varvev1.AppendResponse], error) {
 	if own := (ticket{req.Msg.Session, req.Msg.SessionSeq}); own.session != 0 {
 		resp, _, err := l.send(ctx, req, own)
 		return resp, err
 	}
 	for renewed := false; ; renewed = true {
-		t, err := l.session.take(ctx, len(req.Msg.Events))
+		t, err := l.session.reserve(ctx, len(req.Msg.Events))
 		if err != nil {
 			return nil, err
 		}
 		resp, attempt, err := l.send(ctx, req, t)
-		l.session.done(t)
+		l.session.release(t)
 		if err == nil {
-			err = l.session.settled(t, attempt, resp.Msg.Results, func(i int) bool { return req.Msg.Events[i].GetRequestId() != "" })
+			err = l.session.resolveResults(t, attempt, resp.Msg.Results, func(i int) bool { return req.Msg.Events[i].GetRequestId() != "" })
 		}
 		if renewed || !errors.Is(err, errNotSent) {
 			return resp, err
@@ -108,7 +108,7 @@ func contextError(ctx context.Context) error {
 func (l *sharedLog) appender() *Appender {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.stream == nil || l.stream.over() {
+	if l.stream == nil || l.stream.hasEnded() {
 		l.stream = newAppender(context.Background(), l.LogServiceClient, l.session, false)
 	}
 	return l.stream
@@ -127,7 +127,7 @@ func (l *sharedLog) close(then func()) {
 		}
 		then()
 	}
-	if l.underway.Load() > 0 {
+	if l.inFlight.Load() > 0 {
 		go end()
 		return
 	}

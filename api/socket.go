@@ -42,7 +42,7 @@ func (e *DialError) Unwrap() error { return e.Err }
 // transports sends calls over the socket without TLS. Calls with one message in each direction use HTTP/1.1,
 // which takes a quarter less time than an HTTP/2 stream. All others, and gRPC, share one HTTP/2 connection.
 type transports struct {
-	single, streams *http.Transport
+	unary, streams *http.Transport
 }
 
 // maxIdle is how many unused connections are kept for later calls.
@@ -52,7 +52,7 @@ func newTransports(dial func(context.Context, string, string) (net.Conn, error))
 	protocols := new(http.Protocols)
 	protocols.SetUnencryptedHTTP2(true)
 	return &transports{
-		single:  &http.Transport{DialContext: dial, MaxIdleConnsPerHost: maxIdle, DisableCompression: true},
+		unary:   &http.Transport{DialContext: dial, MaxIdleConnsPerHost: maxIdle, DisableCompression: true},
 		streams: &http.Transport{DialContext: dial, Protocols: protocols, DisableCompression: true},
 	}
 }
@@ -65,14 +65,14 @@ func (t *transports) RoundTrip(r *http.Request) (*http.Response, error) {
 	}
 	switch r.Header.Get("Content-Type") {
 	case "application/proto", "application/json":
-		return t.single.RoundTrip(r)
+		return t.unary.RoundTrip(r)
 	default:
 		return t.streams.RoundTrip(r)
 	}
 }
 
 func (t *transports) closeIdle() {
-	t.single.CloseIdleConnections()
+	t.unary.CloseIdleConnections()
 	t.streams.CloseIdleConnections()
 }
 
@@ -84,13 +84,13 @@ func dialer(path string) func(context.Context, string, string) (net.Conn, error)
 		if err == nil {
 			return conn, nil
 		}
-		return nil, &DialError{Address: path, Err: reason(err)}
+		return nil, &DialError{Address: path, Err: dialCause(err)}
 	}
 }
 
-// reason removes the address from a connection error, because the caller names it. Usually only the errno
+// dialCause removes the address from a connection error, because the caller names it. Usually only the errno
 // remains.
-func reason(err error) error {
+func dialCause(err error) error {
 	var opErr *net.OpError
 	if errors.As(err, &opErr) {
 		err = opErr.Err

@@ -143,7 +143,7 @@ func describe(e *eventpb.Event, kind log.Kind) string {
 		c := p.DnsCollected
 		return fmt.Sprintf("endpoint %s loses %s for %s, which had expired", name, addresses(c.Addresses), strings.TrimSuffix(c.Name, "."))
 	case *eventpb.Event_DnsChanged:
-		return changedText(p.DnsChanged)
+		return dnsChangedText(p.DnsChanged)
 	case *eventpb.Event_NodeLeft:
 		return fmt.Sprintf("node %s leaves; its endpoints are removed", name)
 	case *eventpb.Event_NodeLabelled:
@@ -245,11 +245,11 @@ func credentialText(c *eventpb.CredentialIssued) string {
 	return text
 }
 
-// maxChangesTold limits how many changed names the text of an event lists.
-const maxChangesTold = 8
+// maxListedChanges limits how many changed names the text of an event lists.
+const maxListedChanges = 8
 
-// changedText lists the addresses that opened and closed for the endpoints of a node.
-func changedText(d *eventpb.DnsChanged) string {
+// dnsChangedText lists the addresses that opened and closed for the endpoints of a node.
+func dnsChangedText(d *eventpb.DnsChanged) string {
 	var out []string
 	count := 0
 	for _, x := range d.Endpoints {
@@ -262,14 +262,14 @@ func changedText(d *eventpb.DnsChanged) string {
 				if len(part.addresses) == 0 {
 					continue
 				}
-				if count++; count <= maxChangesTold {
+				if count++; count <= maxListedChanges {
 					out = append(out, fmt.Sprintf(part.format, addresses(part.addresses), endpoint, strings.TrimSuffix(n.Name, ".")))
 				}
 			}
 		}
 	}
 	text := strings.Join(out, "; ")
-	if more := count - maxChangesTold; more > 0 {
+	if more := count - maxListedChanges; more > 0 {
 		text += fmt.Sprintf("; %d more", more)
 	}
 	return text

@@ -27,8 +27,8 @@ type recordFilter struct {
 	streams    map[string]bool // streams of the endpoints and their namespaces
 	dns        map[string]bool // streams of the addresses that the endpoints learn
 	namespaces map[string]bool
-	// about, if not nil, restricts the DNS answers: one must contain one of these texts.
-	about [][]byte
+	// dnsTerms, if not nil, restricts the DNS answers: one must contain one of these texts.
+	dnsTerms [][]byte
 }
 
 func newRecordFilter(endpoints []fsm.EndpointRef) *recordFilter {
@@ -77,14 +77,14 @@ func (f *recordFilter) matches(r *log.Record) bool {
 		// policy/KIND/NAMESPACE/NAME
 		parts := bytes.SplitN(stream, []byte("/"), 4)
 		return len(parts) == 4 && f.namespaces[string(parts[2])]
-	case f.mayTeach(r.Event):
-		return f.about == nil || slices.ContainsFunc(f.about, func(b []byte) bool { return bytes.Contains(r.Event, b) })
+	case f.mayAddAddress(r.Event):
+		return f.dnsTerms == nil || slices.ContainsFunc(f.dnsTerms, func(b []byte) bool { return bytes.Contains(r.Event, b) })
 	}
 	return f.streams[string(stream)]
 }
 
-// mayTeach reports whether an event may say that one of the endpoints learned an address.
-func (f *recordFilter) mayTeach(event []byte) bool {
+// mayAddAddress reports whether an event may say that one of the endpoints learned an address.
+func (f *recordFilter) mayAddAddress(event []byte) bool {
 	stream := log.PeekStream(event)
 	subject, ok := bytes.CutPrefix(stream, []byte(dnsStreams))
 	if !ok || bytes.IndexByte(subject, '/') >= 0 {
@@ -159,7 +159,7 @@ func (a *Auditor) filterFor(ctx context.Context, q Question, view fsm.View, last
 		endpoints = append(endpoints, users...)
 	}
 	f := newRecordFilter(endpoints)
-	f.about = about
+	f.dnsTerms = about
 	return f, nil
 }
 

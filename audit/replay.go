@@ -18,9 +18,9 @@ import (
 	"github.com/varve-net/varve/verdict"
 )
 
-// Supposition describes other policies than the real ones: those in Set replace the ones
+// PolicyOverride describes other policies than the real ones: those in Set replace the ones
 // with the same names, and those in Delete do not exist.
-type Supposition struct {
+type PolicyOverride struct {
 	Set    []*policy.Policy
 	Delete []policy.Ref
 }
@@ -35,7 +35,7 @@ var ErrTooMany = errors.New("more than a million distinct flows; choose a shorte
 
 const maxDistinct = 1_000_000
 
-// Replay says which recorded flows would have had another verdict under a Supposition.
+// Replay says which recorded flows would have had another verdict under a PolicyOverride.
 type Replay struct {
 	FromNS, ToNS int64 // the part of the flow record that was read
 	// Flows counts distinct flows, and Events how often they were seen.
@@ -59,7 +59,7 @@ type ReplayGroup struct {
 	Protocol uint8
 	Port     uint16
 	Was, Is  Outcome
-	Reason   string // what decides under the Supposition
+	Reason   string // what decides under the PolicyOverride
 	Flows    uint64 // distinct
 	Events   uint64
 	FirstNS  int64
@@ -72,10 +72,10 @@ type ReplayGroup struct {
 // maxSamples limits how many flows of a group are listed.
 const maxSamples = 5
 
-// ReplayFlows judges the recorded flows of a node as if a Supposition had held all the
+// ReplayFlows judges the recorded flows of a node as if a PolicyOverride had held all the
 // time. It judges each flow at the revision that was in force when the flow was first seen.
-func (a *Auditor) ReplayFlows(ctx context.Context, record Recording, node string, fromNS, toNS int64, what Supposition) (*Replay, error) {
-	r := &replayRun{Auditor: a, node: node, what: what, out: &Replay{FromNS: fromNS, ToNS: toNS}, groups: map[groupKey]*ReplayGroup{}}
+func (a *Auditor) ReplayFlows(ctx context.Context, record Recording, node string, fromNS, toNS int64, what PolicyOverride) (*Replay, error) {
+	r := &replayRun{Auditor: a, node: node, override: what, out: &Replay{FromNS: fromNS, ToNS: toNS}, groups: map[groupKey]*ReplayGroup{}}
 	for _, p := range what.Set {
 		r.changed = append(r.changed, p.Ref)
 	}
@@ -106,7 +106,7 @@ type distinct struct {
 	revision         log.Revision
 }
 
-type seen struct {
+type flowCount struct {
 	distinct
 	events          uint64
 	firstNS, lastNS int64
@@ -123,18 +123,18 @@ type groupKey struct {
 // replayRun is the state of one replay.
 type replayRun struct {
 	*Auditor
-	node    string
-	what    Supposition
-	changed []policy.Ref
-	learned map[learnedKey][]verdict.LearnedAddress
-	out     *Replay
-	flows   []*seen // by revision
-	groups  map[groupKey]*ReplayGroup
+	node     string
+	override PolicyOverride
+	changed  []policy.Ref
+	learned  map[learnedKey][]verdict.LearnedAddress
+	out      *Replay
+	flows    []*flowCount // by revision
+	groups   map[groupKey]*ReplayGroup
 }
 
 // gather reads the flow record.
 func (r *replayRun) gather(ctx context.Context, record Recording, fromNS, toNS int64) error {
-	all := map[distinct]*seen{}
+	all := map[distinct]*flowCount{}
 	err := record.Read(ctx, fromNS, toNS, func(f *flows.Flow) error {
 		r.out.Events += f.Count
 		if f.Verdict == flows.Dropped && !f.Reason.ByPolicy() || !f.Src.IsValid() || !f.Dst.IsValid() {
@@ -148,7 +148,7 @@ func (r *replayRun) gather(ctx context.Context, record Recording, fromNS, toNS i
 			if len(all) == maxDistinct {
 				return ErrTooMany
 			}
-			s = &seen{distinct: d, firstNS: f.FirstNS}
+			s = &flowCount{distinct: d, firstNS: f.FirstNS}
 			all[d] = s
 		}
 		s.events += f.Count
@@ -165,14 +165,14 @@ func (r *replayRun) gather(ctx context.Context, record Recording, fromNS, toNS i
 	for _, s := range all {
 		r.flows = append(r.flows, s)
 	}
-	slices.SortFunc(r.flows, func(x, y *seen) int {
+	slices.SortFunc(r.flows, func(x, y *flowCount) int {
 		return cmp.Or(cmp.Compare(x.revision, y.revision), cmp.Compare(x.firstNS, y.firstNS), x.src.Compare(y.src), x.dst.Compare(y.dst), cmp.Compare(x.port, y.port))
 	})
 	return nil
 }
 
 // run reads the log once, over all revisions at which flows were seen. It folds the records
-// into two states: the real one, and the one under the Supposition. It judges each flow in
+// into two states: the real one, and the one under the PolicyOverride. It judges each flow in
 // both.
 func (r *replayRun) run(ctx context.Context) error {
 	first, head := r.Past.Oldest(), r.Past.Newest()
@@ -195,7 +195,7 @@ func (r *replayRun) run(ctx context.Context) error {
 	}
 	real := &replayState{state: keep.excerpt(view)}
 	supposed := &replayState{state: view.Excerpt(keep.endpoints, func(ref policy.Ref) bool { return keep.maySelect(ref) && !slices.Contains(r.changed, ref) })}
-	r.suppose(supposed)
+	r.applyOverride(supposed)
 	judge := func(until log.Revision) error {
 		for len(r.flows) > 0 && r.flows[0].revision <= until {
 			if err := r.judge(real, supposed, r.flows[0]); err != nil {
@@ -222,7 +222,7 @@ func (r *replayRun) run(ctx context.Context) error {
 			if err := supposed.fold(&rec); err != nil || !bytes.HasPrefix(log.PeekStream(rec.Event), restoreStreams) {
 				return err
 			}
-			r.suppose(supposed) // the record may have restored policies that the Supposition changes
+			r.applyOverride(supposed) // the record may have restored policies that the PolicyOverride changes
 			return nil
 		})
 		if err != nil {
@@ -232,13 +232,13 @@ func (r *replayRun) run(ctx context.Context) error {
 	return judge(last)
 }
 
-// suppose applies the Supposition to a state.
-func (r *replayRun) suppose(w *replayState) {
-	for _, ref := range r.what.Delete {
-		w.state.SupposeNot(ref)
+// applyOverride applies the PolicyOverride to a state.
+func (r *replayRun) applyOverride(w *replayState) {
+	for _, ref := range r.override.Delete {
+		w.state.SimulatePolicyRemoval(ref)
 	}
-	for _, p := range r.what.Set {
-		w.state.Suppose(p)
+	for _, p := range r.override.Set {
+		w.state.SimulatePolicy(p)
 	}
 }
 
@@ -258,8 +258,8 @@ func (r *replayRun) endpoints() []fsm.EndpointRef {
 	return out
 }
 
-// judge compares the real verdict on a flow with the one under the Supposition.
-func (r *replayRun) judge(real, supposed *replayState, f *seen) error {
+// judge compares the real verdict on a flow with the one under the PolicyOverride.
+func (r *replayRun) judge(real, supposed *replayState, f *flowCount) error {
 	more := r.learnedAfter(f)
 	was, _, err := real.judge(r.node, f, more)
 	if err != nil {
@@ -317,7 +317,7 @@ func (r *replayRun) readLearned(ctx context.Context, keep *recordFilter, start l
 	}
 	if head := r.Past.Newest(); len(r.learned) > 0 && start < head {
 		return r.Past.Read(ctx, start+1, head, func(rec log.Record) error {
-			if !keep.mayTeach(rec.Event) || rec.Outcome != log.OutcomeApplied {
+			if !keep.mayAddAddress(rec.Event) || rec.Outcome != log.OutcomeApplied {
 				return nil
 			}
 			e, err := log.Unmarshal(rec.Event)
@@ -338,7 +338,7 @@ func (r *replayRun) readLearned(ctx context.Context, keep *recordFilter, start l
 
 // learnedAfter returns the learned addresses that the log recorded only after a flow, but that may
 // have allowed it. A dropped flow needs none.
-func (r *replayRun) learnedAfter(f *seen) []verdict.LearnedAddress {
+func (r *replayRun) learnedAfter(f *flowCount) []verdict.LearnedAddress {
 	if !f.allowed {
 		return nil
 	}
@@ -380,14 +380,14 @@ func (w *replayState) tablesOf(e *fsm.Endpoint) (*projections.Tables, error) {
 
 // judge returns the verdict of a node on a flow, for the directions that this node
 // enforces. It is Absent if one of the endpoints did not exist.
-func (w *replayState) judge(node string, f *seen, more []verdict.LearnedAddress) (Outcome, string, error) {
+func (w *replayState) judge(node string, f *flowCount, more []verdict.LearnedAddress) (Outcome, string, error) {
 	w.refresh()
 	from, okFrom := w.party(f.src, f.srcName)
 	to, okTo := w.party(f.dst, f.dstName)
 	if !okFrom || !okTo {
 		return Absent, "", nil
 	}
-	question := verdict.Question{From: from, To: to, Protocol: f.protocol, Port: f.port, TimeNS: f.firstNS, More: more}
+	question := verdict.Question{From: from, To: to, Protocol: f.protocol, Port: f.port, TimeNS: f.firstNS, ExtraLearned: more}
 	switch r := &f.request; {
 	case r.Method != "":
 		// The flow record has neither queries nor headers. If a rule needs them, the result
@@ -413,17 +413,17 @@ func (w *replayState) judge(node string, f *seen, more []verdict.LearnedAddress)
 			continue
 		}
 		if !s.side.Allowed {
-			return Denied, s.name + ": " + because(s.side), nil
+			return Denied, s.name + ": " + reasonText(s.side), nil
 		}
 		if s.side.Reason == verdict.ByRule {
-			reasons = append(reasons, s.name+": "+because(s.side))
+			reasons = append(reasons, s.name+": "+reasonText(s.side))
 		}
 	}
 	return Allowed, strings.Join(reasons, "; "), nil
 }
 
-// because says in a few words what decided one direction.
-func because(s verdict.Side) string {
+// reasonText says in a few words what decided one direction.
+func reasonText(s verdict.Side) string {
 	var names []string
 	for _, r := range s.Rules {
 		names = append(names, r.RuleRef.String())

@@ -84,9 +84,9 @@ func onNode(t *testing.T, view fsm.View, f *flows.Flow) bool {
 	return (from.Endpoint == nil || from.Endpoint.Node != "one" || a.Egress.Allowed) && (to.Endpoint == nil || to.Endpoint.Node != "one" || a.Ingress.Allowed)
 }
 
-// supposed computes the state at a revision under a Supposition. It uses a log without the
+// supposed computes the state at a revision under a PolicyOverride. It uses a log without the
 // events of the changed policies.
-func supposed(t *testing.T, m *memory, at log.Revision, what Supposition) fsm.View {
+func supposed(t *testing.T, m *memory, at log.Revision, what PolicyOverride) fsm.View {
 	t.Helper()
 	changed := slices.Clone(what.Delete)
 	for _, p := range what.Set {
@@ -130,7 +130,7 @@ func TestReplayEqualsASimpleImplementation(t *testing.T) {
 		for range 150 {
 			m.churn(r)
 		}
-		what := Supposition{
+		what := PolicyOverride{
 			Set:    parse(t, drawPolicy(r, "default")+"\n---\n"+"apiVersion: cilium.io/v2\nkind: CiliumClusterwideNetworkPolicy\nmetadata: {name: c9}\nspec: {endpointSelector: {matchLabels: {app: web}}, egress: [{toEntities: [world]}]}"),
 			Delete: []policy.Ref{{Kind: policy.KindCiliumNetworkPolicy, Namespace: "shop", Name: "p1"}},
 		}
@@ -193,7 +193,7 @@ func TestReplayTellsWhatItLacks(t *testing.T) {
 	}
 	record.flows[1].Count = 10
 	m.first = 3
-	got, err := (&Auditor{Past: m}).ReplayFlows(t.Context(), record, "one", 0, 1<<62, Supposition{
+	got, err := (&Auditor{Past: m}).ReplayFlows(t.Context(), record, "one", 0, 1<<62, PolicyOverride{
 		Set: parse(t, "apiVersion: cilium.io/v2\nkind: CiliumNetworkPolicy\nmetadata: {name: lockdown, namespace: shop}\nspec: {endpointSelector: {}, ingressDeny: [{fromEntities: [all]}]}"),
 	})
 	if err != nil {

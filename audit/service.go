@@ -9,8 +9,8 @@ import (
 	"github.com/varve-net/varve/log/eventpb"
 )
 
-// maxBackendsTold limits how many backends the text of an event lists.
-const maxBackendsTold = 8
+// maxListedBackends limits how many backends the text of an event lists.
+const maxListedBackends = 8
 
 // serviceText describes a ServiceSet in one line.
 func serviceText(name string, set *eventpb.ServiceSet) string {
@@ -62,7 +62,7 @@ func backendsText(name string, p *eventpb.BackendsChanged) string {
 		parts = append(parts, "replaces all backends")
 	}
 	for i, b := range p.Changed {
-		if i == maxBackendsTold {
+		if i == maxListedBackends {
 			parts = append(parts, fmt.Sprintf("%d more", len(p.Changed)-i))
 			break
 		}
@@ -78,7 +78,7 @@ func backendsText(name string, p *eventpb.BackendsChanged) string {
 		a, _ := netip.AddrFromSlice(b.Address)
 		parts = append(parts, fmt.Sprintf("%s %s", a, state))
 	}
-	if n := len(p.Removed); n > maxBackendsTold {
+	if n := len(p.Removed); n > maxListedBackends {
 		parts = append(parts, fmt.Sprintf("%d removed", n))
 	} else if n > 0 {
 		parts = append(parts, addresses(p.Removed)+" removed")

@@ -81,7 +81,7 @@ func (a *Auditor) Why(ctx context.Context, q Question, at log.Revision) (*Why, e
 	if err != nil {
 		return nil, err
 	}
-	chain := chain{causes: causes{}, view: part, tables: map[fsm.EndpointRef]*projections.Tables{}}
+	chain := causeTracer{causes: causes{}, view: part, tables: map[fsm.EndpointRef]*projections.Tables{}}
 	answer, err := verdict.Ask(part, chain.remember(verdict.Projected(part)), resolved)
 	if errors.Is(err, verdict.ErrFamily) {
 		return nil, a.absent(ctx, absent{err}, at, flip)
@@ -121,15 +121,15 @@ func (a *Auditor) absent(ctx context.Context, err error, at log.Revision, flip *
 	return out
 }
 
-// chain follows an answer back to the events that led to it.
-type chain struct {
+// causeTracer follows an answer back to the events that led to it.
+type causeTracer struct {
 	causes
 	view   fsm.View
 	tables map[fsm.EndpointRef]*projections.Tables
 }
 
 // remember wraps a TablesOf, so that c keeps the tables from which a verdict was read.
-func (c *chain) remember(of verdict.TablesOf) verdict.TablesOf {
+func (c *causeTracer) remember(of verdict.TablesOf) verdict.TablesOf {
 	return func(e *fsm.Endpoint) (*projections.Tables, error) {
 		if t, ok := c.tables[e.Ref]; ok {
 			return t, nil
@@ -142,7 +142,7 @@ func (c *chain) remember(of verdict.TablesOf) verdict.TablesOf {
 	}
 }
 
-func (c *chain) follow(answer *verdict.Answer) {
+func (c *causeTracer) follow(answer *verdict.Answer) {
 	c.party("from", answer.From)
 	c.party("to", answer.To)
 	c.learned(answer)
@@ -151,7 +151,7 @@ func (c *chain) follow(answer *verdict.Answer) {
 }
 
 // party adds the events behind a party: its endpoint, identity and namespace.
-func (c *chain) party(side string, p verdict.Party) {
+func (c *causeTracer) party(side string, p verdict.Party) {
 	if p.Endpoint == nil {
 		for n := range c.view.Nodes() {
 			for _, addr := range n.Addresses {
@@ -185,10 +185,10 @@ func (c *chain) party(side string, p verdict.Party) {
 }
 
 // learned adds the DNS answers that the verdict depends on.
-func (c *chain) learned(answer *verdict.Answer) {
+func (c *causeTracer) learned(answer *verdict.Answer) {
 	for _, f := range answer.Egress.Learned {
 		learned := fmt.Sprintf("egress: %s learned %s for %s", answer.From, f.Addr, strings.TrimSuffix(f.Name, "."))
-		switch f.Standing {
+		switch f.Status {
 		case verdict.Admits:
 			c.add(f.Revision, "%s, which allows it%s", learned, untilText(f.ExpiresNS))
 		case verdict.Expired:
@@ -216,7 +216,7 @@ func untilText(expiresNS int64) string {
 }
 
 // side adds the events that decided one direction.
-func (c *chain) side(name string, d abi.Direction, s verdict.Side, subject, other verdict.Party) {
+func (c *causeTracer) side(name string, d abi.Direction, s verdict.Side, subject, other verdict.Party) {
 	for _, r := range s.Rules {
 		c.add(r.Revision, "%s: rule %s decides", name, r.RuleRef)
 	}
@@ -247,7 +247,7 @@ func (c *chain) side(name string, d abi.Direction, s verdict.Side, subject, othe
 }
 
 // class adds the events that put a peer into the class of the deciding row.
-func (c *chain) class(name string, t *projections.Tables, key abi.ClassKey, other verdict.Party) {
+func (c *causeTracer) class(name string, t *projections.Tables, key abi.ClassKey, other verdict.Party) {
 	row, ok := t.Classes.Get(key)
 	if !ok {
 		key.Peer = uint64(uint32(key.Peer)) // ingress scopes know an endpoint by this part

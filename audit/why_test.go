@@ -260,7 +260,7 @@ spec:
 		record.flows = append(record.flows, f)
 	}
 	record.flows = append(record.flows, m.flow(closed, "10.0.0.5", "10.0.0.6", 80, true)) // their connection
-	got, err := a.ReplayFlows(t.Context(), record, "one", 0, 1<<62, Supposition{Set: parse(t, rules("{path: /secret}"))})
+	got, err := a.ReplayFlows(t.Context(), record, "one", 0, 1<<62, PolicyOverride{Set: parse(t, rules("{path: /secret}"))})
 	if err != nil || got.Unexplained != 0 || len(got.Groups) != 2 {
 		t.Fatalf("%+v, %v", got, err)
 	}

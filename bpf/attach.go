@@ -43,8 +43,8 @@ var allHooks = []hook{hookFrom, hookFromOverlay, hookTo, hookToOverlay, hookIn, 
 // ofContainer reports whether a hook belongs to a container's interface, and not to the tunnel or an uplink.
 func (h hook) ofContainer() bool { return h == hookFrom || h == hookTo }
 
-// holder is the object that keeps a program on a hook. It is pinned.
-type holder interface {
+// attachment is the object that keeps a program on a hook. It is pinned.
+type attachment interface {
 	// live reports whether the holder is on that hook of that interface.
 	live(ifindex int, h hook) (bool, error)
 	// detach detaches the program. If it is not attached, that is no error.
@@ -53,7 +53,7 @@ type holder interface {
 }
 
 // openPin opens the pin of a hook. The error is fs.ErrNotExist if there is none.
-func openPin(path string) (holder, error) {
+func openPin(path string) (attachment, error) {
 	pinned, err := pin.Load(path, nil)
 	if err != nil {
 		return nil, err
@@ -127,7 +127,7 @@ func (o *Objects) attach(ifindex int, h hook, prog *ebpf.Program) error {
 
 // attachNew attaches a program in the best way that the kernel supports. old is the pinned
 // filter that is running, or nil.
-func (o *Objects) attachNew(ifindex int, h hook, prog *ebpf.Program, old holder) error {
+func (o *Objects) attachNew(ifindex int, h hook, prog *ebpf.Program, old attachment) error {
 	if o.clsact {
 		return o.attachFilter(ifindex, h, prog)
 	}
@@ -161,8 +161,8 @@ func (o *Objects) pinAt(p pin.Pinner, path, via string) error {
 	return nil
 }
 
-// pinHolder pins p for a hook.
-func (o *Objects) pinHolder(p pin.Pinner, ifindex int, h hook) error {
+// pinAttachment pins p for a hook.
+func (o *Objects) pinAttachment(p pin.Pinner, ifindex int, h hook) error {
 	return o.pinAt(p, o.linkPin(ifindex, h), "next")
 }
 

@@ -15,7 +15,7 @@ import (
 // pinned program. So this works only in the interface's network namespace.
 type filter struct{ *ebpf.Program }
 
-var _ holder = (*filter)(nil)
+var _ attachment = (*filter)(nil)
 
 // The place of our filter on a hook is the first one. Because it is fixed, a new request
 // replaces the old filter under RCU, without a gap (cls_bpf_change).
@@ -35,7 +35,7 @@ func (o *Objects) attachFilter(ifindex int, h hook, prog *ebpf.Program) error {
 	if err != nil {
 		return fmt.Errorf("program: %w", err)
 	}
-	return errors.Join(o.pinHolder(pinned, ifindex, h), pinned.Close())
+	return errors.Join(o.pinAttachment(pinned, ifindex, h), pinned.Close())
 }
 
 // putFilter attaches or replaces our filter. If there is no qdisc, it creates one. It never
@@ -50,7 +50,7 @@ func putFilter(ifindex int, h hook, prog *ebpf.Program) error {
 	if err := nl.QdiscAdd(qdisc); err != nil && !errors.Is(err, unix.EEXIST) {
 		return fmt.Errorf("clsact qdisc: %w", err)
 	}
-	there, err := first(nl, ifindex, h)
+	there, err := findFilter(nl, ifindex, h)
 	if err != nil {
 		return err
 	}
@@ -68,9 +68,9 @@ func filterAttrs(ifindex int, h hook) netlink.FilterAttrs {
 	return netlink.FilterAttrs{LinkIndex: ifindex, Parent: h.parent, Handle: filterHandle, Priority: filterPriority, Protocol: unix.ETH_P_ALL}
 }
 
-// first returns the filter in our place on a hook. It returns nil if there is no filter, no
+// findFilter returns the filter in our place on a hook. It returns nil if there is no filter, no
 // qdisc or no such interface.
-func first(nl *netlink.Handle, ifindex int, h hook) (netlink.Filter, error) {
+func findFilter(nl *netlink.Handle, ifindex int, h hook) (netlink.Filter, error) {
 	for {
 		filters, err := nl.FilterList(&netlink.Dummy{LinkAttrs: netlink.LinkAttrs{Index: ifindex}}, h.parent)
 		if errors.Is(err, netlink.ErrDumpInterrupted) {
@@ -120,7 +120,7 @@ func (f *filter) find(ifindex int, h hook, fn func(*netlink.Handle, netlink.Filt
 		return fmt.Errorf("netlink: %w", err)
 	}
 	defer nl.Close()
-	there, err := first(nl, ifindex, h)
+	there, err := findFilter(nl, ifindex, h)
 	if err != nil {
 		return err
 	}

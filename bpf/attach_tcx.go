@@ -12,7 +12,7 @@ import (
 // its interface is removed.
 type tcxLink struct{ link.Link }
 
-var _ holder = (*tcxLink)(nil)
+var _ attachment = (*tcxLink)(nil)
 
 // attachTCX attaches a program as the first one on the hook, and pins its link. The error
 // is ebpf.ErrNotSupported if the kernel has no TCX.
@@ -22,7 +22,7 @@ func (o *Objects) attachTCX(ifindex int, h hook, prog *ebpf.Program) error {
 		return err
 	}
 	// If a link is closed without a pin, the kernel detaches it.
-	return errors.Join(o.pinHolder(l, ifindex, h), l.Close())
+	return errors.Join(o.pinAttachment(l, ifindex, h), l.Close())
 }
 
 func (l *tcxLink) live(ifindex int, _ hook) (bool, error) {

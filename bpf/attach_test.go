@@ -62,7 +62,7 @@ func attachedProgram(t *testing.T, w *world, ifindex int, h hook) (id link.ID, p
 			return err
 		}
 		defer nl.Close()
-		f, err := first(nl, ifindex, h)
+		f, err := findFilter(nl, ifindex, h)
 		if f != nil {
 			prog = ebpf.ProgramID(f.(*netlink.BpfFilter).Id)
 		}

@@ -126,8 +126,8 @@ func pinnedTCX(path string) (link.Link, error) {
 	return nil, pinned.Close()
 }
 
-// Release closes the links of removed interfaces.
-func (g *Guard) Release() error {
+// CloseStaleLinks closes the links of removed interfaces.
+func (g *Guard) CloseStaleLinks() error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	var errs []error
@@ -141,9 +141,9 @@ func (g *Guard) Release() error {
 	return errors.Join(errs...)
 }
 
-// Sound reports whether Interface would find nothing. That is also true for an interface
+// IsIntact reports whether RepairInterface would find nothing. That is also true for an interface
 // that keeps the programs of another layout until Migrate.
-func (g *Guard) Sound(ifindex int) (bool, error) {
+func (g *Guard) IsIntact(ifindex int) (bool, error) {
 	if kept, err := g.o.hasOldPrograms(ifindex); err != nil || kept {
 		return kept, err
 	}
@@ -157,9 +157,9 @@ func (g *Guard) Sound(ifindex int) (bool, error) {
 	return true, nil
 }
 
-// Interface checks both hooks of an interface and repairs them. It finds a removed pin, a
+// RepairInterface checks both hooks of an interface and repairs them. It finds a removed pin, a
 // detached link, another program in the link, and other programs that run before ours.
-func (g *Guard) Interface(ifindex int) ([]Finding, error) {
+func (g *Guard) RepairInterface(ifindex int) ([]Finding, error) {
 	if kept, err := g.o.hasOldPrograms(ifindex); err != nil || kept {
 		return nil, err
 	}
@@ -235,7 +235,7 @@ func (g *Guard) check(ifindex int, h hook) (what []string, err error) {
 	if info.Program != ours {
 		what = append(what, "its link runs "+programName(info.Program))
 	}
-	before, err := g.before(ifindex, h, info.ID)
+	before, err := g.programsBefore(ifindex, h, info.ID)
 	if len(before) > 0 {
 		what = append(what, "runs after "+strings.Join(before, ", "))
 	}
@@ -251,8 +251,8 @@ func (g *Guard) checkFilter(ifindex int) ([]string, error) {
 	return []string{"its filter is gone"}, nil
 }
 
-// before returns the names of the programs that run before a link.
-func (g *Guard) before(ifindex int, h hook, ours link.ID) ([]string, error) {
+// programsBefore returns the names of the programs that run before a link.
+func (g *Guard) programsBefore(ifindex int, h hook, ours link.ID) ([]string, error) {
 	result, err := link.QueryPrograms(link.QueryOptions{Target: ifindex, Attach: h.attach})
 	if err != nil {
 		return nil, err
@@ -280,7 +280,7 @@ func (g *Guard) repair(ifindex int) error {
 		return err
 	}
 	for _, h := range hooks {
-		if err := g.first(ifindex, h); err != nil {
+		if err := g.ensureFirst(ifindex, h); err != nil {
 			return fmt.Errorf("%s: %w", h, err)
 		}
 		if what, err := g.check(ifindex, h); err != nil || len(what) > 0 {
@@ -316,8 +316,8 @@ func (g *Guard) repin(ifindex int, h hook) error {
 	return g.pin(held, path)
 }
 
-// first moves the link of a hook before all others.
-func (g *Guard) first(ifindex int, h hook) error {
+// ensureFirst moves the link of a hook before all others.
+func (g *Guard) ensureFirst(ifindex int, h hook) error {
 	path := g.o.linkPin(ifindex, h)
 	if err := g.hold(path); err != nil {
 		return err
@@ -330,7 +330,7 @@ func (g *Guard) first(ifindex int, h hook) error {
 	if err != nil {
 		return fmt.Errorf("link info: %w", err)
 	}
-	if before, err := g.before(ifindex, h, info.ID); err != nil || len(before) == 0 {
+	if before, err := g.programsBefore(ifindex, h, info.ID); err != nil || len(before) == 0 {
 		return err
 	}
 	return g.promote(ifindex, h)
@@ -386,9 +386,9 @@ func (g *Guard) loadSpare() error {
 
 func (g *Guard) pin(p pin.Pinner, path string) error { return g.o.pinAt(p, path, "guard") }
 
-// MapPins checks that every map is pinned where the next agent expects it, and repairs the
+// RepairMapPins checks that every map is pinned where the next agent expects it, and repairs the
 // pins.
-func (g *Guard) MapPins() []Finding {
+func (g *Guard) RepairMapPins() []Finding {
 	var found []Finding
 	all := g.o.Maps()
 	for _, name := range slices.Sorted(maps.Keys(all)) {

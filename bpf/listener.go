@@ -32,7 +32,7 @@ func (o *Objects) AttachListeners(ipv4, ipv6 syscall.Conn) (_ io.Closer, err err
 			err = errors.Join(fmt.Errorf("program for listening sockets: %w", err), l.Close())
 		}
 	}()
-	if l.collection, err = o.loadBeside(spec); err != nil {
+	if l.collection, err = o.loadSharingMaps(spec); err != nil {
 		return nil, err
 	}
 	for i, socket := range []syscall.Conn{ipv4, ipv6} {

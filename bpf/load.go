@@ -78,8 +78,8 @@ func (h *handles) each(fn func(name string, m **ebpf.Map)) {
 type Objects struct {
 	handles
 	others map[string]*ebpf.Map // the maps without a field in handles
-	// admitted is the cache of verdicts. Programs of uplinks read it too.
-	admitted *ebpf.Map
+	// verdictCache is the cache of verdicts. Programs of uplinks read it too.
+	verdictCache *ebpf.Map
 
 	dir    string // PinDir/v1
 	clsact bool   // from Options
@@ -87,18 +87,18 @@ type Objects struct {
 	gen    *mapped[abi.Generations]
 	shares *mapped[abi.Shares]
 
-	unpinned []string // maps that wait for ReplaceMaps
-	opened   *opened  // nil, unless the maps are from OpenPinned
+	unpinned []string     // maps that wait for ReplaceMaps
+	opened   *reopenState // nil, unless the maps are from OpenPinned
 
 	attaching    sync.Mutex     // held by Attach and Migrate
 	predecessors []*predecessor // layouts whose programs still run
 }
 
-// fixed are the maps whose number of entries is part of the layout.
-var fixed = map[string]bool{"generations": true, "config": true, "counters": true, "held": true, "clock": true, "proxy": true, "admitted": true, "shares": true, "service_config": true, "overlay": true, "framing": true, "kept_open": true}
+// fixedSizeMaps are the maps whose number of entries is part of the layout.
+var fixedSizeMaps = map[string]bool{"generations": true, "config": true, "counters": true, "held": true, "clock": true, "proxy": true, "admitted": true, "shares": true, "service_config": true, "overlay": true, "framing": true, "kept_open": true}
 
-// withPrograms are the maps that are not pinned. They disappear with the programs that use them.
-var withPrograms = map[string]bool{"admitted": true, "maglev": true, "masquerade": true, "uplink_sources": true, "listeners": true, "hops": true}
+// unpinnedMaps are the maps that are not pinned. They disappear with the programs that use them.
+var unpinnedMaps = map[string]bool{"admitted": true, "maglev": true, "masquerade": true, "uplink_sources": true, "listeners": true, "hops": true}
 
 // Load loads the programs. It uses the pinned maps in PinDir, and creates and pins those
 // that are missing. Programs that are running in the kernel do not change: Attach replaces
@@ -168,10 +168,10 @@ func loadSpec(spec *ebpf.CollectionSpec, dir string, opts Options) (_ *Objects, 
 	if err := loaded.Assign(&objs.handles); err != nil {
 		return nil, fmt.Errorf("load: %w", err)
 	}
-	objs.admitted = loaded.Maps["admitted"]
+	objs.verdictCache = loaded.Maps["admitted"]
 	delete(loaded.Maps, "admitted")
 	for name, m := range loaded.Maps {
-		if !withPrograms[name] && name[0] != '.' { // such as .rodata
+		if !unpinnedMaps[name] && name[0] != '.' { // such as .rodata
 			objs.others[name] = m
 			delete(loaded.Maps, name)
 		}
@@ -193,8 +193,8 @@ func loadSpec(spec *ebpf.CollectionSpec, dir string, opts Options) (_ *Objects, 
 // sizes of the existing pins whose size may change.
 func sizeMaps(spec *ebpf.CollectionSpec, sizes map[string]uint32, dir string) (pinned map[string]uint32, err error) {
 	for name, size := range sizes {
-		if _, ok := spec.Maps[name]; !ok || fixed[name] {
-			known := slices.DeleteFunc(slices.Sorted(maps.Keys(spec.Maps)), func(name string) bool { return fixed[name] || name[0] == '.' })
+		if _, ok := spec.Maps[name]; !ok || fixedSizeMaps[name] {
+			known := slices.DeleteFunc(slices.Sorted(maps.Keys(spec.Maps)), func(name string) bool { return fixedSizeMaps[name] || name[0] == '.' })
 			return nil, fmt.Errorf("map size of %q: %w; known are %s", name, ErrUnknownMap, strings.Join(known, ", "))
 		}
 		if size == 0 {
@@ -203,13 +203,13 @@ func sizeMaps(spec *ebpf.CollectionSpec, sizes map[string]uint32, dir string) (p
 	}
 	pinned = map[string]uint32{}
 	for name, m := range spec.Maps {
-		if withPrograms[name] || name[0] == '.' {
+		if unpinnedMaps[name] || name[0] == '.' {
 			continue
 		}
 		if dir != "" {
 			m.Pinning = ebpf.PinByName
 		}
-		if dir != "" && !fixed[name] {
+		if dir != "" && !fixedSizeMaps[name] {
 			pin, err := ebpf.LoadPinnedMap(filepath.Join(dir, name), nil)
 			if err == nil {
 				pinned[name], m.Flags = pin.MaxEntries(), pin.Flags()
@@ -233,7 +233,7 @@ func (o *Objects) Close() error {
 	for _, m := range o.Maps() {
 		errs = append(errs, m.Close())
 	}
-	errs = append(errs, o.admitted.Close(), o.FromContainer.Close(), o.ToContainer.Close(), o.FromOverlay.Close(), o.ToOverlay.Close())
+	errs = append(errs, o.verdictCache.Close(), o.FromContainer.Close(), o.ToContainer.Close(), o.FromOverlay.Close(), o.ToOverlay.Close())
 	errs = append(errs, o.gen.close(), o.shares.close())
 	o.gen, o.shares = nil, nil
 	for _, p := range o.predecessors {

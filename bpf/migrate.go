@@ -215,7 +215,7 @@ func (o *Objects) takeOver(ctx context.Context, p *predecessor) (taken []int, er
 	}
 	// Do this before the old programs are removed: without a program behind it, the switch
 	// would let packets pass that must be dropped.
-	if err := errors.Join(h.judge(), copied.run(ctx), h.end()); err != nil {
+	if err := errors.Join(h.passOnlyDrops(), copied.run(ctx), h.end()); err != nil {
 		return nil, err
 	}
 	for _, ifindex := range half {
@@ -249,10 +249,10 @@ func (o *Objects) runsBefore(hooks map[int][]hookPin) (bool, error) {
 
 // handover is the switch that makes our programs pass packets on to the old ones.
 type handover struct {
-	o      *Objects
-	config abi.Config // the configuration before the handover
-	front  bool
-	walls  []link.Link // attached behind our programs where there are no old ones
+	o         *Objects
+	config    abi.Config // the configuration before the handover
+	front     bool
+	dropLinks []link.Link // attached behind our programs where there are no old ones
 }
 
 // beginHandover makes our programs pass on all packets. To do so, it disables both address
@@ -269,7 +269,7 @@ func (o *Objects) beginHandover(hooks map[int][]hookPin) (h handover, err error)
 	if !h.front {
 		return h, nil
 	}
-	if err := h.attachWalls(hooks); err != nil {
+	if err := h.attachDroppers(hooks); err != nil {
 		return h, errors.Join(err, h.end())
 	}
 	c := h.config
@@ -277,9 +277,9 @@ func (o *Objects) beginHandover(hooks map[int][]hookPin) (h handover, err error)
 	return h, o.putConfig(c)
 }
 
-// attachWalls attaches a program that drops every packet. It runs after our programs, on newer interfaces that have
+// attachDroppers attaches a program that drops every packet. It runs after our programs, on newer interfaces that have
 // no old programs. Without it, packets that our programs pass on would be allowed there.
-func (h *handover) attachWalls(old map[int][]hookPin) error {
+func (h *handover) attachDroppers(old map[int][]hookPin) error {
 	pins, err := pinsIn(h.o.dir)
 	if err != nil {
 		return err
@@ -303,13 +303,13 @@ func (h *handover) attachWalls(old map[int][]hookPin) error {
 		if err != nil {
 			return fmt.Errorf("interface %d: %w", p.ifindex, err)
 		}
-		h.walls = append(h.walls, l)
+		h.dropLinks = append(h.dropLinks, l)
 	}
 	return nil
 }
 
-// judge makes our programs pass on only those packets that they would drop.
-func (h handover) judge() error {
+// passOnlyDrops makes our programs pass on only those packets that they would drop.
+func (h handover) passOnlyDrops() error {
 	c := h.config
 	c.Handover = h.front
 	return h.o.putConfig(c)
@@ -318,7 +318,7 @@ func (h handover) judge() error {
 // end turns the switch off, and then removes what was needed only for it.
 func (h handover) end() error {
 	err := h.o.putConfig(h.config)
-	for _, l := range h.walls {
+	for _, l := range h.dropLinks {
 		err = errors.Join(err, l.Close()) // detaches the program, because the link is not pinned
 	}
 	return err

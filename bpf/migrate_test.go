@@ -342,13 +342,13 @@ func TestHandoverWall(t *testing.T) {
 		if h.config, err = n.o.readConfig(); err != nil {
 			return err
 		}
-		if err := h.judge(); err != nil {
+		if err := h.passOnlyDrops(); err != nil {
 			return err
 		}
 		if err := reach(patience); err != nil {
 			t.Errorf("without the wall: %v, so this test proves nothing", err)
 		}
-		if err := h.attachWalls(nil); err != nil {
+		if err := h.attachDroppers(nil); err != nil {
 			return err
 		}
 		if err := reach(silence); err == nil {

@@ -20,7 +20,7 @@ import (
 // and be closed. The error is fs.ErrNotExist if no agent with this layout has pinned its
 // maps there.
 func OpenPinned(pinDir string) (*Objects, error) {
-	o := &Objects{dir: layoutDir(pinDir), opened: new(opened)}
+	o := &Objects{dir: layoutDir(pinDir), opened: new(reopenState)}
 	o.opened.latest.Store(o)
 	o.opened.pins = o.pinNumbers()
 	o.opened.checked.Store(-1)
@@ -50,8 +50,8 @@ func (o *Objects) openPins() (err error) {
 	return err
 }
 
-// opened has the state with which Reopen notices that an agent has replaced maps.
-type opened struct {
+// reopenState has the state with which Reopen notices that an agent has replaced maps.
+type reopenState struct {
 	sync.Mutex
 	pins    []uint64 // from pinNumbers, read before latest was opened
 	latest  atomic.Pointer[Objects]
@@ -61,7 +61,7 @@ type opened struct {
 // pinNumbers returns the inodes of the pins that ReplaceMaps can replace; 0 for a missing one.
 func (o *Objects) pinNumbers() (inodes []uint64) {
 	o.each(func(name string, _ **ebpf.Map) {
-		if !fixed[name] {
+		if !fixedSizeMaps[name] {
 			var pin unix.Stat_t
 			_ = unix.Stat(o.mapPin(name), &pin)
 			inodes = append(inodes, pin.Ino)

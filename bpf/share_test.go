@@ -39,7 +39,7 @@ func TestFlowShare(t *testing.T) {
 			out.srcPort, answer.dstPort = 2000+port, 2000+port
 			w.from(w.a, out).accepted(t, passed, abi.Egress)
 		}
-		if n := w.o.shares.value.Holder[holderPlace(w.o.shares.value, abi.HolderOf(w.a.ifindex, abi.Egress))].Flows; n[0]+n[1] != 101 {
+		if n := w.o.shares.value.Holder[holderSlot(w.o.shares.value, abi.HolderOf(w.a.ifindex, abi.Egress))].Flows; n[0]+n[1] != 101 {
 			t.Errorf("a is charged for %d flows, want 101", n)
 		}
 		// A host outside that floods b does not affect others either, nor b's share for its
@@ -56,7 +56,7 @@ func TestFlowShare(t *testing.T) {
 		}
 		refused := map[abi.HolderID]bool{}
 		for _, r := range w.o.Refusals() {
-			if r.Of == abi.ShareFlows {
+			if r.Resource == abi.ShareFlows {
 				refused[r.Holder] = true
 			}
 		}
@@ -79,11 +79,11 @@ func TestRecount(t *testing.T) {
 	count := w.o.Recount(0)
 	w.flood(t, v, w.b, 3) // while the count is running
 	for range 6 {
-		count.Saw(&abi.CTValue{Side: [2]abi.CTSide{{Ifindex: w.a.ifindex}, {}}})
+		count.Add(&abi.CTValue{Side: [2]abi.CTSide{{Ifindex: w.a.ifindex}, {}}})
 	}
 	count.End()
 	s := w.o.shares.value
-	a, b := s.Holder[holderPlace(s, abi.HolderOf(w.a.ifindex, abi.Egress))], s.Holder[holderPlace(s, abi.HolderOf(w.b.ifindex, abi.Egress))]
+	a, b := s.Holder[holderSlot(s, abi.HolderOf(w.a.ifindex, abi.Egress))], s.Holder[holderSlot(s, abi.HolderOf(w.b.ifindex, abi.Egress))]
 	if a.Flows[0] != 6 || b.Flows[0] != 3 || s.Flows[0] != 9 {
 		t.Errorf("a is charged for %d, b for %d, all for %d; want 6, 3 and 9", a.Flows[0], b.Flows[0], s.Flows[0])
 	}
@@ -176,7 +176,7 @@ func TestPartialShare(t *testing.T) {
 		whole(w.a, "while another has used up its share")
 		var refused []Refusal
 		for _, r := range w.o.Refusals() {
-			if r.Of == abi.ShareFragments {
+			if r.Resource == abi.ShareFragments {
 				refused = append(refused, r)
 			}
 		}

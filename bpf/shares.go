@@ -65,8 +65,8 @@ func (o *Objects) MapUses() []MapUse {
 
 // Refusal says that a holder tried to use more than its share.
 type Refusal struct {
-	Holder abi.HolderID
-	Of     abi.Share
+	Holder   abi.HolderID
+	Resource abi.Share
 	// Uses is how much it has now, and Limit how much it could have at most, because of
 	// what the others use now.
 	Uses, Limit int
@@ -92,7 +92,7 @@ func (o *Objects) Refusals() (all []Refusal) {
 			if times == 0 {
 				continue
 			}
-			r := Refusal{Holder: id, Of: kind, Times: times}
+			r := Refusal{Holder: id, Resource: kind, Times: times}
 			switch kind {
 			case abi.ShareFlows:
 				r.Uses, r.Limit = share(ct4, atomic.LoadUint32(&h.Flows[0]))
@@ -123,9 +123,9 @@ func share(m MapUse, own uint32) (uses, limit int) {
 	return uses, max(m.Room-m.Used+uses, 0) / 2
 }
 
-// holderPlace does the same as holder_get() of include/share.h. If the holder has no place,
+// holderSlot does the same as holder_get() of include/share.h. If the holder has no place,
 // it takes a free one.
-func holderPlace(s *abi.Shares, id abi.HolderID) int {
+func holderSlot(s *abi.Shares, id abi.HolderID) int {
 	place := 0
 	for i := range holderProbes {
 		place = (int(id) + i) % abi.HolderSlots
@@ -157,8 +157,8 @@ func (o *Objects) Recount(family int) *Recount {
 	return r
 }
 
-// Saw counts a flow.
-func (r *Recount) Saw(v *abi.CTValue) { r.found[holderPlace(r.shares, v.Holder())]++ }
+// Add counts a flow.
+func (r *Recount) Add(v *abi.CTValue) { r.found[holderSlot(r.shares, v.Holder())]++ }
 
 // End corrects the counters. A flow that was created during the count may count twice until
 // the next one.
@@ -195,11 +195,11 @@ func (o *Objects) ForgetHolders() error {
 	return nil
 }
 
-// HasShare reports whether a holder may have one more flow of a family within its share. If
+// TryReserveFlow reports whether a holder may have one more flow of a family within its share. If
 // so, it counts the flow.
-func (o *Objects) HasShare(id abi.HolderID, family int) bool {
+func (o *Objects) TryReserveFlow(id abi.HolderID, family int) bool {
 	s := o.shares.value
-	own := &s.Holder[holderPlace(s, id)].Flows[family]
+	own := &s.Holder[holderSlot(s, id)].Flows[family]
 	if atomic.LoadUint32(own)+atomic.LoadUint32(&s.Flows[family]) >= atomic.LoadUint32(&s.Room[family]) {
 		return false
 	}
@@ -209,13 +209,13 @@ func (o *Objects) HasShare(id abi.HolderID, family int) bool {
 }
 
 // Overflowed returns how many flows of a family were ever written to the overflow map. If
-// the caller then finds this map empty, it should call Drained: then the programs need not
+// the caller then finds this map empty, it should call MarkDrained: then the programs need not
 // search it for each first packet.
 func (o *Objects) Overflowed(family int) uint32 {
 	return atomic.LoadUint32(&o.shares.value.Overflowed[family])
 }
 
-// Drained says that the overflow map was empty after Overflowed had returned this number.
-func (o *Objects) Drained(family int, overflowed uint32) {
+// MarkDrained says that the overflow map was empty after Overflowed had returned this number.
+func (o *Objects) MarkDrained(family int, overflowed uint32) {
 	atomic.StoreUint32(&o.shares.value.Drained[family], overflowed)
 }

@@ -50,23 +50,23 @@ func (o *Objects) LoadSockets() (*Sockets, error) {
 		return nil, fmt.Errorf("programs at the socket: %w", err)
 	}
 	s := &Sockets{dir: filepath.Join(o.dir, "sockets")}
-	if s.collection, err = o.loadBeside(spec); err != nil {
+	if s.collection, err = o.loadSharingMaps(spec); err != nil {
 		return nil, fmt.Errorf("programs at the socket: %w", err)
 	}
 	return s, nil
 }
 
-// loadBeside loads another object file with the maps of o, by name. Maps that o does not
+// loadSharingMaps loads another object file with the maps of o, by name. Maps that o does not
 // have are created and pinned beside them.
-func (o *Objects) loadBeside(spec *ebpf.CollectionSpec) (*ebpf.Collection, error) {
+func (o *Objects) loadSharingMaps(spec *ebpf.CollectionSpec) (*ebpf.Collection, error) {
 	options := ebpf.CollectionOptions{MapReplacements: map[string]*ebpf.Map{}}
 	shared := o.Maps()
-	shared["admitted"] = o.admitted
+	shared["admitted"] = o.verdictCache
 	for name, m := range spec.Maps {
 		if has := shared[name]; has != nil {
 			options.MapReplacements[name] = has
 			m.MaxEntries, m.Flags = has.MaxEntries(), has.Flags()
-		} else if o.dir != "" && name[0] != '.' && !withPrograms[name] { // such as .rodata
+		} else if o.dir != "" && name[0] != '.' && !unpinnedMaps[name] { // such as .rodata
 			m.Pinning = ebpf.PinByName
 			options.Maps.PinPath = filepath.Join(o.dir, "maps")
 		}

@@ -25,7 +25,7 @@ func (o *Objects) LoadSockOps() (*SockOps, error) {
 		return nil, fmt.Errorf("embedded object: %w", err)
 	}
 	s := &SockOps{pin: sockOpsPin(o.dir)}
-	if s.collection, err = o.loadBeside(spec); err != nil {
+	if s.collection, err = o.loadSharingMaps(spec); err != nil {
 		return nil, fmt.Errorf("programs for accelerated sockets: %w", err)
 	}
 	return s, nil

@@ -38,7 +38,7 @@ var objectFiles = map[string]func() (*ebpf.CollectionSpec, error){"endpoint": lo
 func stackFits(t *testing.T, spec *ebpf.CollectionSpec) {
 	const limit, unit = 512, 32
 	for name, m := range spec.Maps {
-		if !fixed[name] && m.Type != ebpf.RingBuf && m.Type != ebpf.SkStorage && name[0] != '.' {
+		if !fixedSizeMaps[name] && m.Type != ebpf.RingBuf && m.Type != ebpf.SkStorage && name[0] != '.' {
 			m.MaxEntries = 64
 		}
 	}

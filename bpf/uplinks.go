@@ -35,7 +35,7 @@ func (o *Objects) LoadUplinks(places int, decrypted bool) (*Uplinks, error) {
 		spec.Variables["reads_decrypted"].Set(decrypted), spec.Variables["opening_ns"].Set(uint64(time.Second)/uint64(perSecond))); err != nil {
 		return nil, fmt.Errorf("programs of uplinks: %w", err)
 	}
-	c, err := o.loadBeside(spec)
+	c, err := o.loadSharingMaps(spec)
 	if err != nil {
 		return nil, fmt.Errorf("programs of uplinks: %w", err)
 	}

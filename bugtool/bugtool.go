@@ -31,9 +31,9 @@ const (
 	flowsFile = "flows/00000000000000000001.flows"
 )
 
-// partTime is how long one file may take. A command that hangs may be the very problem that the archive is
+// partTimeout is how long one file may take. A command that hangs may be the very problem that the archive is
 // for, so it must not stop the rest.
-const partTime = 30 * time.Second
+const partTimeout = 30 * time.Second
 
 // maxPart is the largest size of one file, since it is built in memory. What is longer is cut off.
 const maxPart = 256 << 20
@@ -68,7 +68,7 @@ func Write(ctx context.Context, w io.Writer, c *api.Client, opts Options) (missi
 	var problems strings.Builder
 	for _, p := range append(fromAgent(c, opts), fromMachine()...) {
 		var data bytes.Buffer
-		ending, cancel := context.WithTimeout(ctx, partTime)
+		ending, cancel := context.WithTimeout(ctx, partTimeout)
 		err := p.make(ending, &limitedWriter{&data, maxPart})
 		cancel()
 		if ctx.Err() != nil {

@@ -26,7 +26,7 @@ Authorization: Bearer eyJhbGci
 MC4CAQAwBQYDK2Vw
 -----END PRIVATE KEY-----
 3+ rfc4106(gcm(aes)) 41049390e1e2b5d6543901daab6435f4042155fe 128`
-	got := string(withoutSecrets([]byte(text)))
+	got := string(redact([]byte(text)))
 	for _, secret := range []string{"abcdef", "xyz", "hunter2", "eyJhbGci", "MC4CAQ", "4104939"} {
 		if strings.Contains(got, secret) {
 			t.Errorf("%q is still there:\n%s", secret, got)

@@ -40,7 +40,7 @@ func fromMachine() (parts []part) {
 		parts = append(parts, part{"machine" + name, func(_ context.Context, w io.Writer) error {
 			data, err := os.ReadFile(name)
 			if err == nil {
-				_, err = w.Write(withoutSecrets(data))
+				_, err = w.Write(redact(data))
 			}
 			return err
 		}})
@@ -71,7 +71,7 @@ func run(ctx context.Context, w io.Writer, command []string) error {
 	if errors.Is(err, exec.ErrNotFound) {
 		return nil
 	}
-	if _, werr := w.Write(withoutSecrets(out.Bytes())); werr != nil {
+	if _, werr := w.Write(redact(out.Bytes())); werr != nil {
 		return werr
 	}
 	if err != nil && out.Len() == 0 {
@@ -88,7 +88,7 @@ var secrets = []*regexp.Regexp{
 	regexp.MustCompile(`(rfc4106\(gcm\(aes\)\)\s+(?:0x)?)[0-9a-fA-F]+`),
 }
 
-func withoutSecrets(text []byte) []byte {
+func redact(text []byte) []byte {
 	for _, s := range secrets {
 		text = s.ReplaceAll(text, []byte("${1}[removed]"))
 	}

@@ -12,18 +12,18 @@ import (
 	"strings"
 )
 
-// Opened is an archive whose log and flows were unpacked into a temporary folder.
-type Opened struct {
+// Archive is an archive whose log and flows were unpacked into a temporary folder.
+type Archive struct {
 	Log   string // file with the exported log
 	Flows string // folder with the flow record; "" if the archive has none
 	dir   string
 }
 
 // Close removes the folder.
-func (o *Opened) Close() error { return os.RemoveAll(o.dir) }
+func (o *Archive) Close() error { return os.RemoveAll(o.dir) }
 
 // Open unpacks the log and the flows of an archive. It returns nil if the file is not an archive.
-func Open(name string) (*Opened, error) {
+func Open(name string) (*Archive, error) {
 	f, err := os.Open(name)
 	if err != nil {
 		return nil, err
@@ -41,14 +41,14 @@ func Open(name string) (*Opened, error) {
 	if err != nil {
 		return nil, err
 	}
-	o := &Opened{dir: dir}
+	o := &Archive{dir: dir}
 	if err := o.unpack(tar.NewReader(unpacked)); err != nil {
 		return nil, errors.Join(fmt.Errorf("%s: %w", name, err), o.Close())
 	}
 	return o, nil
 }
 
-func (o *Opened) unpack(files *tar.Reader) error {
+func (o *Archive) unpack(files *tar.Reader) error {
 	for {
 		h, err := files.Next()
 		if errors.Is(err, io.EOF) {

@@ -17,8 +17,8 @@ const (
 	// FactTimeout is how long appending one fact may take. The append continues even if the request that
 	// caused it ends, because the log must have what was done to the machine.
 	FactTimeout = 30 * time.Second
-	// factPatience is how long a fact waits for the log before it goes to the node's queue.
-	factPatience = 100 * time.Millisecond
+	// queueAfter is how long a fact waits for the log before it goes to the node's queue.
+	queueAfter = 100 * time.Millisecond
 )
 
 // Facts appends events that only this node can know: about its own address ranges and its endpoints. The node
@@ -31,7 +31,7 @@ type Facts struct {
 	FactsConfig
 
 	mu       sync.Mutex  // held while a fact gets its number
-	last     uint64      // the highest number in use
+	lastSeq  uint64      // the highest number in use
 	shipping atomic.Bool // Ship is running
 	queue    *queue      // nil: each Append waits for the log
 }
@@ -60,34 +60,34 @@ func (f *Facts) Append(ctx context.Context, actor string, e *eventpb.Event) (log
 		return 0, err
 	}
 	e.Stream = stream
-	rev, late, err := f.state(ctx, e)
+	rev, late, err := f.appendOrEnqueue(ctx, e)
 	if late == nil {
 		return rev, err
 	}
-	return f.queue.answer(ctx, late)
+	return f.queue.wait(ctx, late)
 }
 
-// state appends a fact directly if no other fact is waiting. Otherwise, or if the log does not answer soon,
+// appendOrEnqueue appends a fact directly if no other fact is waiting. Otherwise, or if the log does not answer soon,
 // it puts the fact into the queue. late is not nil if the caller has to wait for the log's answer.
-func (f *Facts) state(ctx context.Context, e *eventpb.Event) (rev log.Revision, late *waiting, err error) {
+func (f *Facts) appendOrEnqueue(ctx context.Context, e *eventpb.Event) (rev log.Revision, late *queuedFact, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.number(e)
+	f.assignSeq(e)
 	if f.queue == nil {
-		rev, err = f.record(ctx, e)
+		rev, err = f.appendToLog(ctx, e)
 		return rev, nil, err
 	}
 	if f.queue.empty() {
-		soon, cancel := context.WithTimeout(ctx, factPatience)
+		soon, cancel := context.WithTimeout(ctx, queueAfter)
 		defer cancel()
-		rev, err = f.record(soon, e)
+		rev, err = f.appendToLog(soon, e)
 		if !errors.Is(err, ErrNoAnswer) || errors.Is(err, log.ErrNoSpace) { // a journal would only fill the disk further
 			return rev, nil, err
 		}
 	}
 	view := f.View()
 	if n, ok := view.Node(f.Node); ok && n.JournalSeq >= e.JournalSeq { // the log has it; the answer was late, or got lost
-		rev, err = outcome(view, e)
+		rev, err = outcomeFromState(view, e)
 		return rev, nil, err
 	}
 	late, err = f.queue.add(view, e)
@@ -95,24 +95,24 @@ func (f *Facts) state(ctx context.Context, e *eventpb.Event) (rev log.Revision, 
 		return 0, late, err
 	}
 	f.queue.remove(late) // while the node starts, Ship does not run yet, so this call sends it itself
-	rev, err = f.record(ctx, e)
+	rev, err = f.appendToLog(ctx, e)
 	return rev, nil, err
 }
 
-// number gives the next number to a fact.
-func (f *Facts) number(e *eventpb.Event) {
+// assignSeq gives the next number to a fact.
+func (f *Facts) assignSeq(e *eventpb.Event) {
 	if n, ok := f.View().Node(f.Node); ok {
-		f.last = max(f.last, n.JournalSeq)
+		f.lastSeq = max(f.lastSeq, n.JournalSeq)
 	}
-	f.last++
-	e.JournalSeq = f.last
+	f.lastSeq++
+	e.JournalSeq = f.lastSeq
 }
 
 // ErrNoAnswer is wrapped by errors after which the fact may still be recorded.
 var ErrNoAnswer = errors.New("the log does not answer")
 
-// record appends a fact to the log.
-func (f *Facts) record(ctx context.Context, e *eventpb.Event) (log.Revision, error) {
+// appendToLog appends a fact to the log.
+func (f *Facts) appendToLog(ctx context.Context, e *eventpb.Event) (log.Revision, error) {
 	for {
 		results, err := f.Log.Append(ctx, e)
 		switch {
@@ -130,20 +130,20 @@ func (f *Facts) record(ctx context.Context, e *eventpb.Event) (log.Revision, err
 			if n, ok := view.Node(f.Node); ok && n.JournalSeq < e.JournalSeq {
 				return 0, fmt.Errorf("%s: %w: the leader has the event, but this node does not have its result yet", e.Stream, ErrNoAnswer)
 			}
-			return outcome(view, e)
+			return outcomeFromState(view, e)
 		case r.Outcome == log.OutcomeRepeat:
 			// Another fact has this number: one that seemed lost was committed after all. So this one had no
 			// effect, and gets the next number.
-			f.number(e)
+			f.assignSeq(e)
 		default:
 			return 0, fmt.Errorf("%s: %s", e.Stream, r.Reason)
 		}
 	}
 }
 
-// outcome returns the result of a fact whose answer got lost. For created endpoints it looks into the state.
+// outcomeFromState returns the result of a fact whose answer got lost. For created endpoints it looks into the state.
 // For other facts it does not matter whether they were refused, because nothing has to be undone.
-func outcome(view fsm.View, e *eventpb.Event) (log.Revision, error) {
+func outcomeFromState(view fsm.View, e *eventpb.Event) (log.Revision, error) {
 	c := e.GetEndpointCreated()
 	if c == nil {
 		return view.Revision(), nil

@@ -27,29 +27,29 @@ type Witness interface {
 // HeadsFile is the name of the file of a node's own heads in its state directory.
 const HeadsFile = "heads"
 
-// File is a Witness in a text file with one head in each line. Users may copy lines and add some. It is safe
+// WitnessFile is a Witness in a text file with one head in each line. Users may copy lines and add some. It is safe
 // for concurrent use, by one process.
-type File struct {
+type WitnessFile struct {
 	path string
 
 	mu    sync.Mutex
 	heads []*witness.Head
 }
 
-var _ Witness = (*File)(nil)
+var _ Witness = (*WitnessFile)(nil)
 
 // maxHeads is how many heads a file has at most. When it is full, every second head in the older half is
 // deleted, except for the first one.
 const maxHeads = 1024
 
-// OpenFile reads the file of a path. The file need not exist. Incomplete lines, which a crash can leave, are
+// OpenWitnessFile reads the file of a path. The file need not exist. Incomplete lines, which a crash can leave, are
 // ignored.
-func OpenFile(path string) (*File, error) {
+func OpenWitnessFile(path string) (*WitnessFile, error) {
 	b, err := os.ReadFile(path)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("heads: %w", err)
 	}
-	f := &File{path: path}
+	f := &WitnessFile{path: path}
 	for line := range strings.Lines(string(b)) {
 		if heads, err := witness.Find(line); err == nil {
 			f.heads = append(f.heads, heads...)
@@ -59,14 +59,14 @@ func OpenFile(path string) (*File, error) {
 }
 
 // Heads implements Witness.
-func (f *File) Heads() []*witness.Head {
+func (f *WitnessFile) Heads() []*witness.Head {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return slices.Clone(f.heads)
 }
 
 // Keep implements Witness.
-func (f *File) Keep(h *witness.Head) error {
+func (f *WitnessFile) Keep(h *witness.Head) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.heads = append(f.heads, h)
@@ -94,7 +94,7 @@ func (f *File) Keep(h *witness.Head) error {
 	return nil
 }
 
-func (f *File) append(h *witness.Head) error {
+func (f *WitnessFile) append(h *witness.Head) error {
 	file, err := os.OpenFile(f.path, os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o640)
 	if err != nil {
 		return fmt.Errorf("heads: %w", err)

@@ -22,7 +22,7 @@ func head(t *testing.T, key ed25519.PrivateKey, revision log.Revision) *witness.
 func TestHeadsFile(t *testing.T) {
 	_, key, _ := ed25519.GenerateKey(nil)
 	path := filepath.Join(t.TempDir(), "heads")
-	f, err := OpenFile(path)
+	f, err := OpenWitnessFile(path)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -40,13 +40,13 @@ func TestHeadsFile(t *testing.T) {
 	if err := os.WriteFile(path, append(whole, "varvehead1abc"...), 0o640); err != nil {
 		t.Fatal(err)
 	}
-	if f, err = OpenFile(path); err != nil {
+	if f, err = OpenWitnessFile(path); err != nil {
 		t.Fatal(err)
 	}
 	if err := f.Keep(head(t, key, all+1)); err != nil {
 		t.Fatal(err)
 	}
-	if f, err = OpenFile(path); err != nil {
+	if f, err = OpenWitnessFile(path); err != nil {
 		t.Fatal(err)
 	}
 	heads := f.Heads()

@@ -17,7 +17,7 @@ import (
 	"github.com/varve-net/varve/internal/durable"
 )
 
-// ErrOtherNode is returned by LoadOrCreate for a directory that belongs to
+// ErrOtherNode is returned by LoadOrCreateIdentity for a directory that belongs to
 // another node or another cluster.
 var ErrOtherNode = errors.New("directory belongs to another node")
 
@@ -40,25 +40,25 @@ const (
 	maxName         = 253 // the length limit of DNS names
 )
 
-// stored is the content of identity.json.
-type stored struct {
+// identityJSON is the content of identity.json.
+type identityJSON struct {
 	Version  int    `json:"version"`
 	Cluster  string `json:"cluster"`
 	Node     string `json:"node"`
 	ServerID string `json:"server_id"`
 }
 
-// LoadOrCreate reads the identity kept in a directory. If there is none, it
+// LoadOrCreateIdentity reads the identity kept in a directory. If there is none, it
 // makes one with a new ServerID and returns once that is durable. The error is
 // ErrOtherNode if the directory's names are not the given ones.
-func LoadOrCreate(dir, cluster, node string) (Identity, error) {
+func LoadOrCreateIdentity(dir, cluster, node string) (Identity, error) {
 	if err := checkName("cluster name", cluster); err != nil {
 		return Identity{}, err
 	}
 	if err := checkName("node name", node); err != nil {
 		return Identity{}, err
 	}
-	id, err := Load(dir)
+	id, err := LoadIdentity(dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return create(dir, cluster, node)
 	}
@@ -72,15 +72,15 @@ func LoadOrCreate(dir, cluster, node string) (Identity, error) {
 	return id, nil
 }
 
-// Load reads the identity kept in a directory. The error is fs.ErrNotExist if there is
+// LoadIdentity reads the identity kept in a directory. The error is fs.ErrNotExist if there is
 // none.
-func Load(dir string) (Identity, error) {
+func LoadIdentity(dir string) (Identity, error) {
 	path := filepath.Join(dir, IdentityFile)
 	b, err := os.ReadFile(path)
 	if err != nil {
 		return Identity{}, err
 	}
-	var s stored
+	var s identityJSON
 	d := json.NewDecoder(bytes.NewReader(b))
 	d.DisallowUnknownFields()
 	if err := d.Decode(&s); err != nil {
@@ -98,7 +98,7 @@ func Load(dir string) (Identity, error) {
 
 func create(dir, cluster, node string) (Identity, error) {
 	id := Identity{Cluster: cluster, Node: node, ServerID: NewServerID()}
-	if err := Write(dir, id); err != nil {
+	if err := WriteIdentity(dir, id); err != nil {
 		return Identity{}, err
 	}
 	return id, nil
@@ -111,10 +111,10 @@ func NewServerID() string {
 	return hex.EncodeToString(random)
 }
 
-// Write stores an identity in a directory, and returns when it is durable. It writes the file under another
+// WriteIdentity stores an identity in a directory, and returns when it is durable. It writes the file under another
 // name and then renames it, so identity.json is always complete.
-func Write(dir string, id Identity) error {
-	b, err := json.MarshalIndent(stored{identityVersion, id.Cluster, id.Node, id.ServerID}, "", "  ")
+func WriteIdentity(dir string, id Identity) error {
+	b, err := json.MarshalIndent(identityJSON{identityVersion, id.Cluster, id.Node, id.ServerID}, "", "  ")
 	if err != nil {
 		return err
 	}

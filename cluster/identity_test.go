@@ -12,18 +12,18 @@ import (
 
 func TestLoadOrCreate(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "new")
-	made, err := LoadOrCreate(dir, "c1", "n1")
+	made, err := LoadOrCreateIdentity(dir, "c1", "n1")
 	if err != nil {
 		t.Fatal(err)
 	}
 	if made.Cluster != "c1" || made.Node != "n1" || len(made.ServerID) != 32 {
 		t.Errorf("created %+v", made)
 	}
-	loaded, err := LoadOrCreate(dir, "c1", "n1")
+	loaded, err := LoadOrCreateIdentity(dir, "c1", "n1")
 	if err != nil || loaded != made {
 		t.Errorf("loaded %+v, %v; created %+v", loaded, err, made)
 	}
-	other, err := LoadOrCreate(t.TempDir(), "c1", "n1")
+	other, err := LoadOrCreateIdentity(t.TempDir(), "c1", "n1")
 	if err != nil || other.ServerID == made.ServerID {
 		t.Errorf("another directory: %+v, %v: the id must be random", other, err)
 	}
@@ -35,11 +35,11 @@ func TestLoadOrCreate(t *testing.T) {
 
 func TestLoadOrCreateRefusesOthers(t *testing.T) {
 	dir := t.TempDir()
-	if _, err := LoadOrCreate(dir, "c1", "n1"); err != nil {
+	if _, err := LoadOrCreateIdentity(dir, "c1", "n1"); err != nil {
 		t.Fatal(err)
 	}
 	for _, names := range [][2]string{{"c2", "n1"}, {"c1", "n2"}} {
-		_, err := LoadOrCreate(dir, names[0], names[1])
+		_, err := LoadOrCreateIdentity(dir, names[0], names[1])
 		if !errors.Is(err, ErrOtherNode) {
 			t.Fatalf("%v: error %v, want ErrOtherNode", names, err)
 		}
@@ -72,7 +72,7 @@ func TestLoadOrCreateBadInput(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			_, err := LoadOrCreate(dir, tc.cluster, tc.node)
+			_, err := LoadOrCreateIdentity(dir, tc.cluster, tc.node)
 			if err == nil || !strings.Contains(err.Error(), tc.want) {
 				t.Errorf("error %v, want one with %q", err, tc.want)
 			}

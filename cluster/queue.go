@@ -32,7 +32,7 @@ type queue struct {
 	logger  *slog.Logger
 
 	mu      sync.Mutex
-	facts   []*waiting
+	facts   []*queuedFact
 	err     error         // why the first fact could not be appended
 	changed chan struct{} // closed and replaced when the queue becomes empty or gets its first fact
 	ended   chan struct{} // closed when Ship has ended
@@ -41,13 +41,13 @@ type queue struct {
 	base  log.Revision
 }
 
-// waiting is a fact in the queue.
-type waiting struct {
-	event *eventpb.Event // the log sets its time during an append
-	bytes []byte         // the event as it was queued, for all other readers
-	since time.Time
-	needs error       // what only the log can give; nil: this node already acts on the fact
-	done  chan result // of capacity 1
+// queuedFact is a fact in the queue.
+type queuedFact struct {
+	event    *eventpb.Event // the log sets its time during an append
+	bytes    []byte         // the event as it was queued, for all other readers
+	since    time.Time
+	needsLog error       // what only the log can give; nil: this node already acts on the fact
+	done     chan result // of capacity 1
 }
 
 type result struct {
@@ -82,9 +82,9 @@ func OpenFacts(config FactsConfig, dir string, logger *slog.Logger) (*Facts, err
 			return fmt.Errorf("record %d: %w", r.Seq, err)
 		}
 		if n, ok := f.View().Node(f.Node); !ok || e.JournalSeq > n.JournalSeq {
-			q.facts = append(q.facts, &waiting{event: e, bytes: slices.Clone(r.Data), since: time.Now(), done: make(chan result, 1)})
+			q.facts = append(q.facts, &queuedFact{event: e, bytes: slices.Clone(r.Data), since: time.Now(), done: make(chan result, 1)})
 		}
-		f.last = max(f.last, e.JournalSeq)
+		f.lastSeq = max(f.lastSeq, e.JournalSeq)
 		return nil
 	})
 	// The last process may have ended while it was sending a fact, and its number is not known. So each
@@ -96,7 +96,7 @@ func OpenFacts(config FactsConfig, dir string, logger *slog.Logger) (*Facts, err
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("events that wait for the log: %s: %w", dir, err), j.Close())
 	}
-	f.last = max(f.last, began<<32)
+	f.lastSeq = max(f.lastSeq, began<<32)
 	f.queue = q
 	return f, nil
 }
@@ -110,10 +110,10 @@ func (f *Facts) State() fsm.View {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	view := f.View() // must be read first, so that no fact is missing that leaves the queue meanwhile
-	if !slices.ContainsFunc(q.facts, func(w *waiting) bool { return w.needs == nil }) {
+	if !slices.ContainsFunc(q.facts, func(w *queuedFact) bool { return w.needsLog == nil }) {
 		return view
 	}
-	q.redraft(view)
+	q.updateDraft(view)
 	return q.draft.View()
 }
 
@@ -143,16 +143,16 @@ func (f *Facts) Ship(ctx context.Context, refused func(context.Context, *eventpb
 			continue
 		}
 		wait, cancel := context.WithTimeout(ctx, FactTimeout)
-		rev, err := f.record(wait, first.event)
+		rev, err := f.appendToLog(wait, first.event)
 		cancel()
 		if errors.Is(err, ErrNoAnswer) {
-			f.queue.fail(err)
+			f.queue.setErr(err)
 			timing.Sleep(ctx, shipRetry)
 			continue
 		}
 		empty := f.queue.remove(first)
 		first.done <- result{rev, err}
-		undo := err != nil && first.needs == nil
+		undo := err != nil && first.needsLog == nil
 		if undo {
 			refused(ctx, first.event, err)
 		}
@@ -168,7 +168,7 @@ func (q *queue) empty() bool {
 }
 
 // first returns the oldest waiting fact, or nil and a channel that is closed when there is one.
-func (q *queue) first() (*waiting, <-chan struct{}) {
+func (q *queue) first() (*queuedFact, <-chan struct{}) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if len(q.facts) == 0 {
@@ -178,18 +178,18 @@ func (q *queue) first() (*waiting, <-chan struct{}) {
 }
 
 // add appends a fact to the queue. It returns the fact if the caller has to wait for the log.
-func (q *queue) add(view fsm.View, e *eventpb.Event) (late *waiting, err error) {
+func (q *queue) add(view fsm.View, e *eventpb.Event) (late *queuedFact, err error) {
 	b, err := log.Marshal(e)
 	if err != nil {
 		return nil, err
 	}
-	w := &waiting{event: e, bytes: b, since: time.Now(), done: make(chan result, 1)}
+	w := &queuedFact{event: e, bytes: b, since: time.Now(), done: make(chan result, 1)}
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.redraft(view)
+	q.updateDraft(view)
 	switch err := q.draft.Apply(b); {
-	case errors.Is(err, fsm.ErrLogDecides):
-		w.needs, late = err, w
+	case errors.Is(err, fsm.ErrNeedsLog):
+		w.needsLog, late = err, w
 	case err != nil:
 		return nil, fmt.Errorf("%s: %w", e.Stream, err)
 	default:
@@ -205,45 +205,45 @@ func (q *queue) add(view fsm.View, e *eventpb.Event) (late *waiting, err error) 
 	return late, nil
 }
 
-// redraft computes the state with the waiting facts on top of a state of the log. A fact that cannot be
+// updateDraft computes the state with the waiting facts on top of a state of the log. A fact that cannot be
 // applied is skipped: the log has it already, or will refuse it.
-func (q *queue) redraft(view fsm.View) {
+func (q *queue) updateDraft(view fsm.View) {
 	if q.draft != nil && q.base == view.Revision() {
 		return
 	}
 	q.draft, q.base = view.Draft(), view.Revision()
 	for _, w := range q.facts {
-		if w.needs == nil {
+		if w.needsLog == nil {
 			_ = q.draft.Apply(w.bytes)
 		}
 	}
 }
 
-// answer waits for the result of a fact.
-func (q *queue) answer(ctx context.Context, w *waiting) (log.Revision, error) {
+// wait waits for the result of a fact.
+func (q *queue) wait(ctx context.Context, w *queuedFact) (log.Revision, error) {
 	select {
 	case r := <-w.done:
 		return r.revision, r.err
 	case <-q.ended:
 		q.remove(w)
-		return 0, fmt.Errorf("%s: %w; the agent stops", w.event.Stream, w.needs)
+		return 0, fmt.Errorf("%s: %w; the agent stops", w.event.Stream, w.needsLog)
 	case <-ctx.Done():
 		q.mu.Lock()
 		why := q.err
 		q.mu.Unlock()
 		q.remove(w)
-		return 0, fmt.Errorf("%s: %w; try again when the log answers: %w", w.event.Stream, w.needs, cmp.Or(why, ctx.Err()))
+		return 0, fmt.Errorf("%s: %w; try again when the log answers: %w", w.event.Stream, w.needsLog, cmp.Or(why, ctx.Err()))
 	}
 }
 
-func (q *queue) fail(err error) {
+func (q *queue) setErr(err error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.err = err
 }
 
 // remove removes a fact, and returns whether the queue is now empty. Then it also empties the journal.
-func (q *queue) remove(w *waiting) (empty bool) {
+func (q *queue) remove(w *queuedFact) (empty bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	i := slices.Index(q.facts, w)

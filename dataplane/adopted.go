@@ -153,7 +153,7 @@ func (d *Dataplane) activateAdopted(ctx context.Context, s InterfaceSpec) error 
 	}
 	d.pins.Lock()
 	defer d.pins.Unlock()
-	learn, err := d.learner(s, ifindex)
+	learn, err := d.flowImporter(s, ifindex)
 	if err != nil {
 		return err
 	}
@@ -180,7 +180,7 @@ func (d *Dataplane) prepareAdoption(ctx context.Context, s InterfaceSpec) (ifind
 	}
 	d.pins.Lock()
 	defer d.pins.Unlock()
-	learn, err := d.learner(s, ifindex)
+	learn, err := d.flowImporter(s, ifindex)
 	if err != nil {
 		return 0, err
 	}
@@ -188,9 +188,9 @@ func (d *Dataplane) prepareAdoption(ctx context.Context, s InterfaceSpec) (ifind
 	return ifindex, nil
 }
 
-// learner returns a function that adds the container's new connections to conntrack. It does
+// flowImporter returns a function that adds the container's new connections to conntrack. It does
 // nothing if the interface already has programs, which see them.
-func (d *Dataplane) learner(s InterfaceSpec, ifindex int) (learn func(ebpf.MapUpdateFlags), err error) {
+func (d *Dataplane) flowImporter(s InterfaceSpec, ifindex int) (learn func(ebpf.MapUpdateFlags), err error) {
 	var attached []int
 	if err := d.node.do(func() (err error) { attached, err = d.objs.Attached(); return err }); err != nil {
 		return nil, err
@@ -200,24 +200,24 @@ func (d *Dataplane) learner(s InterfaceSpec, ifindex int) (learn func(ebpf.MapUp
 	}
 	known := map[connection]bool{}
 	return func(how ebpf.MapUpdateFlags) {
-		if err := d.learnFlows(s, ifindex, known, how); err != nil {
+		if err := d.importFlows(s, ifindex, known, how); err != nil {
 			d.log.Warn("cannot read the connections of a container before policy applies to it; some may break", "interface", s.HostName, "error", err)
 		}
 	}, nil
 }
 
-// adoptionSettles is how long after an adoption a reply can still arrive on a connection
+// adoptionGrace is how long after an adoption a reply can still arrive on a connection
 // that conntrack does not know.
-const adoptionSettles = 2 * time.Second
+const adoptionGrace = 2 * time.Second
 
-// isOldAnswer reports whether an event seems to be about a reply that came first after an
+// isReversedFlow reports whether an event seems to be about a reply that came first after an
 // adoption. Such a flow looks as if the server had opened it.
-func (d *Dataplane) isOldAnswer(e *Event) bool {
-	if e.Type != abi.EventNewFlow || e.SrcPort >= ephemeral || e.DstPort < ephemeral || e.Protocol != unix.IPPROTO_TCP && e.Protocol != unix.IPPROTO_UDP {
+func (d *Dataplane) isReversedFlow(e *Event) bool {
+	if e.Type != abi.EventNewFlow || e.SrcPort >= firstEphemeralPort || e.DstPort < firstEphemeralPort || e.Protocol != unix.IPPROTO_TCP && e.Protocol != unix.IPPROTO_UDP {
 		return false
 	}
 	at, ok := d.adoptions.Load(e.Ifindex)
-	if ok && time.Since(at.(time.Time)) >= adoptionSettles {
+	if ok && time.Since(at.(time.Time)) >= adoptionGrace {
 		d.adoptions.Delete(e.Ifindex)
 		return false
 	}
@@ -233,7 +233,7 @@ func (d *Dataplane) ReleaseInterface(ctx context.Context, hostName string) error
 		return err
 	}
 	if host != nil {
-		if err := finishProxied(ctx, d.node, d.objs, d.syncer.putEndpoint, host.Attrs().Index); err != nil {
+		if err := drainProxied(ctx, d.node, d.objs, d.syncer.putEndpoint, host.Attrs().Index); err != nil {
 			d.log.Warn("a container leaves while a proxy may still handle its requests; some may fail", "interface", hostName, "error", err)
 		}
 	}
@@ -260,12 +260,12 @@ type connection struct {
 	accepted      bool // the remote side opened it
 }
 
-// ephemeral is the start of net.ipv4.ip_local_port_range, from which clients get their ports.
-const ephemeral = 32768
+// firstEphemeralPort is the start of net.ipv4.ip_local_port_range, from which clients get their ports.
+const firstEphemeralPort = 32768
 
-// asks reports whether the container is certainly the client of a UDP server.
-func (c connection) asks() bool {
-	return c.protocol == unix.IPPROTO_UDP && c.local.Port() >= ephemeral && c.remote.Port() < ephemeral
+// isUDPClient reports whether the container is certainly the client of a UDP server.
+func (c connection) isUDPClient() bool {
+	return c.protocol == unix.IPPROTO_UDP && c.local.Port() >= firstEphemeralPort && c.remote.Port() < firstEphemeralPort
 }
 
 const listeningTCP = 1 << 10
@@ -313,11 +313,11 @@ func connectionOf(id [diagIDBytes]byte, family uint8) connection {
 	return connection{local: end(0, 4), remote: end(2, 20)}
 }
 
-// learnFlows adds the connections of a container to conntrack, except for those in known.
+// importFlows adds the connections of a container to conntrack, except for those in known.
 // The entries look as if they were judged before the last change of policy. So the next
 // packet of each is judged, in the direction in which the connection was opened. Readers of
 // events get an event for each connection. Each connection is added to known.
-func (d *Dataplane) learnFlows(s InterfaceSpec, ifindex int, known map[connection]bool, how ebpf.MapUpdateFlags) error {
+func (d *Dataplane) importFlows(s InterfaceSpec, ifindex int, known map[connection]bool, how ebpf.MapUpdateFlags) error {
 	pod, err := openNamespace(s.NetnsPath)
 	if err != nil {
 		return err
@@ -335,19 +335,19 @@ func (d *Dataplane) learnFlows(s InterfaceSpec, ifindex int, known map[connectio
 		if a := c.local.Addr(); known[c] || a != s.IPv4 && a != s.IPv6 || a == c.remote.Addr() {
 			continue // it uses another interface
 		}
-		if err := d.learnFlow(s, ifindex, c, now, how); err != nil && !errors.Is(err, ebpf.ErrKeyExist) {
+		if err := d.importFlow(s, ifindex, c, now, how); err != nil && !errors.Is(err, ebpf.ErrKeyExist) {
 			return fmt.Errorf("connection %s to %s: %w", c.local, c.remote, err)
 		}
 		known[c] = true
-		d.reportLearned(ifindex, c)
+		d.reportImportedFlow(ifindex, c)
 	}
 	return nil
 }
 
-// reportLearned reports an existing connection as a flow that was seen. Otherwise a policy
+// reportImportedFlow reports an existing connection as a flow that was seen. Otherwise a policy
 // that is generated from the flow record would not allow it.
-func (d *Dataplane) reportLearned(ifindex int, c connection) {
-	tell := d.reader.Load()
+func (d *Dataplane) reportImportedFlow(ifindex int, c connection) {
+	tell := d.eventHandler.Load()
 	var own abi.EndpointValue
 	if tell == nil || d.objs.Endpoints.Lookup(&abi.EndpointKey{Ifindex: uint32(ifindex)}, &own) != nil {
 		return
@@ -368,7 +368,7 @@ func (d *Dataplane) reportLearned(ifindex int, c connection) {
 	})
 }
 
-func (d *Dataplane) learnFlow(s InterfaceSpec, ifindex int, c connection, now uint32, how ebpf.MapUpdateFlags) error {
+func (d *Dataplane) importFlow(s InterfaceSpec, ifindex int, c connection, now uint32, how ebpf.MapUpdateFlags) error {
 	ends, local := [2]netip.AddrPort{c.local, c.remote}, uint32(0)
 	if c.local.Compare(c.remote) > 0 {
 		ends, local = [2]netip.AddrPort{c.remote, c.local}, 1
@@ -403,7 +403,7 @@ func (d *Dataplane) learnFlow(s InterfaceSpec, ifindex int, c connection, now ui
 	err := m.Update(key, v, how)
 	var old abi.CTValue
 	// Replace an entry that has the wrong direction; see prepareAdoption.
-	if errors.Is(err, ebpf.ErrKeyExist) && c.asks() && m.Lookup(key, &old) == nil && (old.Flags^v.Flags)&abi.CTOrigin != 0 {
+	if errors.Is(err, ebpf.ErrKeyExist) && c.isUDPClient() && m.Lookup(key, &old) == nil && (old.Flags^v.Flags)&abi.CTOrigin != 0 {
 		return m.Update(key, v, ebpf.UpdateAny)
 	}
 	return err

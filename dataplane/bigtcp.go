@@ -13,22 +13,22 @@ const (
 	bigPacket    = 196608
 )
 
-// sizePair sets the sizes for sending and merging on both sides of a pair. Both get the
+// setPairGSO sets the sizes for sending and merging on both sides of a pair. Both get the
 // same, because programs and redirect_peer pass packets of any size.
-func sizePair(node, pod *namespace, host, peer netlink.Link, s InterfaceSpec) error {
+func setPairGSO(node, pod *namespace, host, peer netlink.Link, s InterfaceSpec) error {
 	for _, side := range []struct {
 		ns *namespace
 		l  netlink.Link
 	}{{node, host}, {pod, peer}} {
-		if err := sizeLink(side.ns.handle, side.l, s.BigTCP4, s.BigTCP6); err != nil {
+		if err := setLinkGSO(side.ns.handle, side.l, s.BigTCP4, s.BigTCP6); err != nil {
 			return fmt.Errorf("interface %s in %s: %w", side.l.Attrs().Name, side.ns.path, err)
 		}
 	}
 	return nil
 }
 
-// sizeLink sets the sizes that differ.
-func sizeLink(h *netlink.Handle, l netlink.Link, ipv4, ipv6 bool) error {
+// setLinkGSO sets the sizes that differ.
+func setLinkGSO(h *netlink.Handle, l netlink.Link, ipv4, ipv6 bool) error {
 	want := func(big bool) uint32 {
 		if big {
 			return bigPacket

@@ -11,33 +11,33 @@ import (
 // change is the difference between the current and the desired rows of the maps.
 type change struct {
 	have, want *rows
-	// was and is are the old and new rows of the prefixes that may differ.
-	was, is map[prefix]abi.IPCacheValue
-	// part says that the change is partial. Then have and want contain only the endpoints that may differ, and classes
+	// oldPrefixes and newPrefixes are the old and new rows of the prefixes that may differ.
+	oldPrefixes, newPrefixes map[prefix]abi.IPCacheValue
+	// partial says that the change is partial. Then have and want contain only the endpoints that may differ, and classes
 	// and policy contain the changes of these two maps.
-	part    bool
+	partial bool
 	classes *projections.Changes[abi.ClassKey, abi.ClassValue]
 	policy  *projections.Changes[abi.PolicyKey, abi.PolicyValue]
 	plain   []plainChange // in the order of projections.PlainMaps
 
 	goneEndpoints []abi.EndpointKey
-	// turned are the remaining endpoints whose policy changes. renamed are those that get another identity.
-	turned, renamed []abi.EndpointKey
+	// policyChanged are the remaining endpoints whose policy changes. renamed are those that get another identity.
+	policyChanged, identityChanged []abi.EndpointKey
 	// moved are prefixes, of have or want, that now belong to another peer, with the peers
 	// before and after. It is empty if neither goneEndpoints nor turned has an endpoint, because
 	// then the order of writes does not matter.
 	moved map[prefix]move
 
-	// flowsOf are the addresses whose flows must be judged again.
-	flowsOf  []abi.Addr
-	allFlows bool
+	// staleAddrs are the addresses whose flows must be judged again.
+	staleAddrs []abi.Addr
+	allFlows   bool
 }
 
 type move struct{ before, after uint64 }
 
 func newChange(have, want *rows) *change {
 	c := &change{have: have, want: want}
-	c.was, c.is = differingPrefixes(have.prefixes, want.prefixes)
+	c.oldPrefixes, c.newPrefixes = differingPrefixes(have.prefixes, want.prefixes)
 	c.compareEndpoints()
 	c.comparePrefixes(newResolver(have.prefixes), newResolver(want.prefixes))
 	for i := range want.plain {
@@ -55,7 +55,7 @@ func (c *change) notePlain() {
 }
 
 func (c *change) compareEndpoints() {
-	involved := func(v abi.EndpointValue) { c.flowsOf = append(c.flowsOf, addresses(v)...) }
+	involved := func(v abi.EndpointValue) { c.staleAddrs = append(c.staleAddrs, addresses(v)...) }
 	for k, old := range c.have.endpoints {
 		v, stays := c.want.endpoints[k]
 		if stays && old == v {
@@ -68,10 +68,10 @@ func (c *change) compareEndpoints() {
 		}
 		involved(v)
 		if old.Egress != v.Egress || old.Ingress != v.Ingress {
-			c.turned = append(c.turned, k)
+			c.policyChanged = append(c.policyChanged, k)
 		}
 		if old.Identity != v.Identity {
-			c.renamed = append(c.renamed, k)
+			c.identityChanged = append(c.identityChanged, k)
 		}
 	}
 	for k, v := range c.want.endpoints {
@@ -89,13 +89,13 @@ func (c *change) comparePrefixes(before, after resolver) {
 			c.moved[p] = m
 		}
 	}
-	ordered := len(c.turned)+len(c.goneEndpoints) > 0
+	ordered := len(c.policyChanged)+len(c.goneEndpoints) > 0
 	if ordered {
 		c.moved = make(map[prefix]move)
 	}
 	differs := func(p prefix) {
 		if p.PrefixLen == fullLength {
-			c.flowsOf = append(c.flowsOf, p.Addr)
+			c.staleAddrs = append(c.staleAddrs, p.Addr)
 		} else {
 			c.allFlows = true
 		}
@@ -108,20 +108,22 @@ func (c *change) comparePrefixes(before, after resolver) {
 			compare(allIPv4)
 		}
 	}
-	for p, old := range c.was {
-		if v, ok := c.is[p]; !ok || v != old {
+	for p, old := range c.oldPrefixes {
+		if v, ok := c.newPrefixes[p]; !ok || v != old {
 			differs(p)
 		}
 	}
-	for p := range c.is {
-		if _, ok := c.was[p]; !ok {
+	for p := range c.newPrefixes {
+		if _, ok := c.oldPrefixes[p]; !ok {
 			differs(p)
 		}
 	}
 }
 
-// mixed reports whether policy and peers change at the same time.
-func (c *change) mixed() bool { return len(c.turned) > 0 && len(c.moved)+len(c.renamed) > 0 }
+// needsTransition reports whether policy and peers change at the same time.
+func (c *change) needsTransition() bool {
+	return len(c.policyChanged) > 0 && len(c.moved)+len(c.identityChanged) > 0
+}
 
 // stayingEndpoints returns the new rows of the endpoints that have an old one.
 func (c *change) stayingEndpoints() map[abi.EndpointKey]abi.EndpointValue {
@@ -148,12 +150,12 @@ func (c *change) fitPrefixes(m Maps, have *prefixRows, t *transition) error {
 			trie++
 		}
 	}
-	for p := range c.is {
+	for p := range c.newPrefixes {
 		add(p)
 	}
 	if t != nil {
 		for p := range t.prefixes {
-			if _, counted := c.is[p]; !counted {
+			if _, counted := c.newPrefixes[p]; !counted {
 				add(p)
 			}
 		}
@@ -166,10 +168,10 @@ func (c *change) fitPrefixes(m Maps, have *prefixRows, t *transition) error {
 
 // leavingPrefixes returns the prefixes whose rows must be removed at the end.
 func (c *change) leavingPrefixes(t *transition) []prefix {
-	leaving := unwanted(c.was, c.is)
+	leaving := unwanted(c.oldPrefixes, c.newPrefixes)
 	if t != nil {
-		for _, p := range unwanted(t.prefixes, c.is) {
-			if _, listed := c.was[p]; !listed {
+		for _, p := range unwanted(t.prefixes, c.newPrefixes) {
+			if _, listed := c.oldPrefixes[p]; !listed {
 				leaving = append(leaving, p)
 			}
 		}
@@ -181,14 +183,14 @@ func (c *change) stats() Stats {
 	s := Stats{
 		Endpoints:  count(c.have.endpoints, c.want.endpoints),
 		AllFlows:   c.allFlows,
-		Transition: c.mixed(),
+		Transition: c.needsTransition(),
 	}
-	if c.part {
+	if c.partial {
 		s.Classes, s.Policy = countChanges(c.classes), countChanges(c.policy)
 	} else {
 		s.Classes, s.Policy = count(c.have.classes, c.want.classes), count(c.have.policy, c.want.policy)
 	}
-	s.IPCache, s.IPCacheLPM = countPrefixes(c.was, c.is)
+	s.IPCache, s.IPCacheLPM = countPrefixes(c.oldPrefixes, c.newPrefixes)
 	for i := range c.plain {
 		s.Plain = append(s.Plain, c.plain[i].Changes)
 	}
@@ -234,6 +236,6 @@ func countChanges[K, V comparable](d *projections.Changes[K, V]) Changes {
 	return Changes{Added: len(d.Added), Updated: len(d.Changed), Deleted: len(d.Removed)}
 }
 
-func sorted(keys []abi.EndpointKey) []abi.EndpointKey {
+func sortedByIfindex(keys []abi.EndpointKey) []abi.EndpointKey {
 	return slices.SortedFunc(slices.Values(keys), func(a, b abi.EndpointKey) int { return int(a.Ifindex) - int(b.Ifindex) })
 }

@@ -25,7 +25,7 @@ type Flow struct {
 	Denied      bool // judged again and denied: packets are dropped in both directions
 	SeenReply   bool
 	Proxy       bool // Src talks to the DNS proxy, whatever address Dst shows
-	Beyond      bool // the owner has used up its share, so its other flows may replace this one
+	Overflow    bool // the owner has used up its share, so its other flows may replace this one
 	// TCP flags that each side has sent: abi.TCPSyn and so on.
 	SrcTCP, DstTCP uint8
 	// Interface numbers of the host sides, if the source or the destination is a local
@@ -89,7 +89,7 @@ func flow(addrs [2]netip.Addr, portsBE [2][2]byte, protocol uint8, v abi.CTValue
 	return Flow{
 		Src: end(src), Dst: end(dst), Protocol: protocol, SrcIdentity: v.SrcIdentity,
 		Denied: v.Flags&abi.CTDenied != 0, SeenReply: v.Flags&abi.CTSeenReply != 0,
-		Proxy: v.Flags&abi.CTProxy != 0, Beyond: v.Flags&abi.CTOverflow != 0,
+		Proxy: v.Flags&abi.CTProxy != 0, Overflow: v.Flags&abi.CTOverflow != 0,
 		SrcTCP: v.Side[src].TCP, DstTCP: v.Side[dst].TCP,
 		SrcIfindex: int(v.Side[src].Ifindex), DstIfindex: int(v.Side[dst].Ifindex),
 		ExpiresIn: time.Duration(int64(v.ExpiresSeconds)-int64(now)) * time.Second,
@@ -126,7 +126,7 @@ func (d *Dataplane) CollectFlows(ctx context.Context) (int, error) {
 func collect[K comparable](ctx context.Context, o *bpf.Objects, family int, m, overflow *ebpf.Map, now uint32) (removed int, err error) {
 	count := o.Recount(family)
 	removed, err = removeExpired[K](ctx, m, now, func(_ *K, v *abi.CTValue) error {
-		count.Saw(v)
+		count.Add(v)
 		return nil
 	})
 	if err != nil {
@@ -135,7 +135,7 @@ func collect[K comparable](ctx context.Context, o *bpf.Objects, family int, m, o
 	count.End()
 	overflowed, left := o.Overflowed(family), 0
 	more, err := removeExpired[K](ctx, overflow, now, func(k *K, v *abi.CTValue) error {
-		if !o.HasShare(v.Holder(), family) {
+		if !o.TryReserveFlow(v.Holder(), family) {
 			left++
 			return nil
 		}
@@ -149,7 +149,7 @@ func collect[K comparable](ctx context.Context, o *bpf.Objects, family int, m, o
 		return overflow.Delete(k)
 	})
 	if err == nil && left == 0 {
-		o.Drained(family, overflowed)
+		o.MarkDrained(family, overflowed)
 	}
 	return removed + more, err
 }

@@ -76,20 +76,20 @@ type Dataplane struct {
 	maps   Maps
 	syncer *Syncer
 
-	settings abi.Config // the settings that were written last
-	guard    *bpf.Guard
-	rows     *rowChecker
-	turn     int // counts the calls of SuspectInterfaces
+	settings  abi.Config // the settings that were written last
+	guard     *bpf.Guard
+	rows      *rowChecker
+	driftPass int // counts the calls of SuspectInterfaces
 	// overlayAttached: the programs of this process are attached to the device of the
 	// tunnel.
 	overlayAttached bool
 	// noDirectRoutes: the host has no route from routeDirectly. noTunnelRule: it has no
 	// rule from routeMarked.
 	noDirectRoutes, noTunnelRule bool
-	// news counts the changes of the host that Watch has seen. routed describes the last comparison of the routes to
+	// hostChanges counts the changes of the host that Watch has seen. routed describes the last comparison of the routes to
 	// other nodes.
-	news   hostNews
-	routed routesCompared
+	hostChanges    hostChangeCounter
+	lastRouteCheck routeCheck
 	// configuredOverlay is the index of the tunnel device that this agent has configured; 0: none.
 	configuredOverlay int
 
@@ -100,16 +100,16 @@ type Dataplane struct {
 
 	// pins must be held to create, list or remove pinned links. A listing fails if one of
 	// them disappears meanwhile.
-	pins    sync.Mutex
-	serving serving
-	// masterIndex is the interface number of Config.Master. It is 0 until markOutside has run.
+	pins     sync.Mutex
+	services serviceState
+	// masterIndex is the interface number of Config.Master. It is 0 until attachMaster has run.
 	masterIndex int
 	slaves      slaves
-	fast        sockOps
+	accel       sockOps
 
-	eventsBusy sync.Mutex
-	reader     atomic.Pointer[func(Event) error] // the current function of Events
-	adoptions  sync.Map                          // key: interface number, value: time of its adoption
+	eventsBusy   sync.Mutex
+	eventHandler atomic.Pointer[func(Event) error] // the current function of Events
+	adoptions    sync.Map                          // key: interface number, value: time of its adoption
 }
 
 // Load loads the programs into the kernel, and opens the pinned maps of an earlier run, if
@@ -233,8 +233,8 @@ func (d *Dataplane) Close() error {
 		errs = append(errs, d.guard.Close())
 		d.guard = nil
 	}
-	d.serving.close()
-	d.fast.close()
+	d.services.close()
+	d.accel.close()
 	if d.objs != nil {
 		errs = append(errs, d.objs.Close())
 		d.objs = nil
@@ -256,7 +256,7 @@ func (d *Dataplane) Close() error {
 
 // SetupNode adds the gateway addresses to the loopback, makes the node a router, and lets
 // it deliver packets to the DNS proxy. It can be repeated. If firewall rules cannot be
-// added, that is no error, but Border reports it.
+// added, that is no error, but FirewallStatus reports it.
 func (d *Dataplane) SetupNode(ctx context.Context, s NodeSpec) error {
 	if err := errors.Join(d.removeOldRanges(s), d.restoreNode(ctx, s)); err != nil {
 		return err
@@ -273,7 +273,7 @@ func (d *Dataplane) SetupNode(ctx context.Context, s NodeSpec) error {
 		}
 	}
 	if d.config.Master != "" {
-		if _, err := d.joinMaster(ctx, s); err != nil {
+		if _, err := d.setupIPVLAN(ctx, s); err != nil {
 			return err
 		}
 	}
@@ -286,7 +286,7 @@ func (d *Dataplane) SetupNode(ctx context.Context, s NodeSpec) error {
 func (d *Dataplane) restoreNode(ctx context.Context, s NodeSpec) error {
 	settings, err := nodeSysctls(d.node, s)
 	if err == nil {
-		err = d.remember(s, settings)
+		err = d.recordHostChanges(s, settings)
 	}
 	if err != nil {
 		return err
@@ -300,11 +300,11 @@ type firewall struct {
 	node NodeSpec // from the last ensureRules
 	// untranslated has the destination ranges that need no masquerading, by the name of the caller of Untranslated.
 	untranslated map[string][]netip.Prefix
-	// byPrograms is the map with the address ranges that the programs masquerade; nil before they are loaded. on says
+	// bpfRanges is the map with the address ranges that the programs masquerade; nil before they are loaded. on says
 	// that the programs masquerade. unable is the reason why they cannot.
-	byPrograms Map[abi.IPCacheLPMKey, uint32]
-	on         bool
-	unable     error
+	bpfRanges  Map[abi.IPCacheLPMKey, uint32]
+	bpfEnabled bool
+	bpfErr     error
 }
 
 // ensureRules adds the firewall rules that the node needs and that are missing.
@@ -361,12 +361,14 @@ func tableOf(pinDir string) string {
 	return "varve"
 }
 
-// Border returns the chains of other firewalls in which our rules let packets of containers pass. The error says why
+// FirewallStatus returns the chains of other firewalls in which our rules let packets of containers pass. The error says why
 // such packets may not leave the node.
-func (d *Dataplane) Border() (admitted []string, err error) { return d.rules.Report() }
+func (d *Dataplane) FirewallStatus() (admitted []string, err error) { return d.rules.Report() }
 
-// Idle is netfilter.Rules.Idle in the node's namespace.
-func (d *Dataplane) Idle() (idle []string, others int, err error) { return d.rules.Idle() }
+// EmptyChains is netfilter.Rules.EmptyChains in the node's namespace.
+func (d *Dataplane) EmptyChains() (idle []string, others int, err error) {
+	return d.rules.EmptyChains()
+}
 
 // EnsureInterface creates an endpoint's veth pair, or completes and repairs an existing
 // one. It returns the interface number of the host side. The programs are attached before

@@ -19,7 +19,7 @@ func (s *Syncer) release(rows []string) error {
 	for _, k := range rows {
 		b := backendOf(k)
 		s.released[b] = struct{}{}
-		if s.has(b.Addr) {
+		if s.hasAddr(b.Addr) {
 			left = append(left, b)
 		}
 	}
@@ -37,8 +37,8 @@ func backendOf(key string) abi.BackendKey {
 	return b
 }
 
-// has reports whether an endpoint or a node has an address.
-func (s *Syncer) has(a abi.Addr) bool {
+// hasAddr reports whether an endpoint or a node has an address.
+func (s *Syncer) hasAddr(a abi.Addr) bool {
 	_, there := s.have.prefixes.get(prefix{PrefixLen: fullLength, Addr: a})
 	return there
 }
@@ -54,7 +54,7 @@ func (s *Syncer) goneBackends() (gone []abi.BackendKey, err error) {
 		return nil, nil // the current addresses are unknown
 	}
 	for b := range s.released {
-		if !s.has(b.Addr) {
+		if !s.hasAddr(b.Addr) {
 			gone = append(gone, b)
 			delete(s.released, b)
 		}

@@ -77,7 +77,7 @@ func (d *Dataplane) CheckRows(ctx context.Context, t *projections.Tables) ([]Dif
 func (d *Dataplane) CheckShared(ctx context.Context, s NodeSpec) ([]Drift, error) {
 	var out []Drift
 	d.pins.Lock()
-	for _, f := range d.guard.MapPins() {
+	for _, f := range d.guard.RepairMapPins() {
 		out = append(out, Drift{Kind: DriftPin, Object: f.Object, What: f.What, Err: f.Err})
 	}
 	uplinks, err := d.uplinkDrift()
@@ -86,7 +86,7 @@ func (d *Dataplane) CheckShared(ctx context.Context, s NodeSpec) ([]Drift, error
 		return out, err
 	}
 	if d.config.Master != "" {
-		missing, err := d.joinMaster(ctx, s)
+		missing, err := d.setupIPVLAN(ctx, s)
 		if out = append(out, missing...); err != nil {
 			return out, err
 		}
@@ -221,17 +221,17 @@ func (d *Dataplane) SuspectInterfaces(ctx context.Context, all []Bound) ([]strin
 		return nil, err
 	}
 	var suspects []string
-	d.turn++
+	d.driftPass++
 	err = d.node.do(func() error {
 		d.pins.Lock()
 		defer d.pins.Unlock()
 		for i, b := range all {
 			bad := len(s.drift(d.config.GatewayMAC, b)) > 0
 			if !bad {
-				sound, err := d.guard.Sound(b.Ifindex)
+				sound, err := d.guard.IsIntact(b.Ifindex)
 				bad = err != nil || !sound
 			}
-			if !bad && (i+d.turn)%sweepPasses == 0 {
+			if !bad && (i+d.driftPass)%sweepPasses == 0 {
 				for _, c := range hostSysctls(d.node, b.InterfaceSpec) {
 					now, err := os.ReadFile(filepath.Join("/proc/sys/net", c.file))
 					bad = bad || err == nil && strings.TrimSpace(string(now)) != c.value
@@ -241,7 +241,7 @@ func (d *Dataplane) SuspectInterfaces(ctx context.Context, all []Bound) ([]strin
 				suspects = append(suspects, b.HostName)
 			}
 		}
-		return d.guard.Release()
+		return d.guard.CloseStaleLinks()
 	})
 	return suspects, err
 }
@@ -265,7 +265,7 @@ func (d *Dataplane) RepairInterface(ctx context.Context, b Bound) ([]Drift, erro
 	err = d.node.do(func() error {
 		d.pins.Lock()
 		defer d.pins.Unlock()
-		found, err := d.guard.Interface(b.Ifindex)
+		found, err := d.guard.RepairInterface(b.Ifindex)
 		for _, f := range found {
 			out = append(out, Drift{Kind: DriftLink, Object: "interface " + b.HostName + " " + f.Object, What: f.What, Err: f.Err})
 		}

@@ -193,15 +193,15 @@ func rowsOfPass(count int) int {
 func (w *sweep[K, V]) begin() {
 	w.begun, w.cursor.at = true, ebpf.MapBatchCursor{}
 	w.compare.begin()
-	if n, ok := w.m.(*noted[K, V]); ok {
+	if n, ok := w.m.(*writeTracker[K, V]); ok {
 		n.begin()
 	}
 }
 
 // written returns the rows that the Syncer has written in this sweep; false: there were too many.
 func (w *sweep[K, V]) written() (map[K]struct{}, bool) {
-	if n, ok := w.m.(*noted[K, V]); ok {
-		return n.since()
+	if n, ok := w.m.(*writeTracker[K, V]); ok {
+		return n.writtenKeys()
 	}
 	return nil, true
 }

@@ -351,7 +351,7 @@ func TestRoutesToNodesAreReadOnlyAfterNews(t *testing.T) {
 		Port: 8472, Addresses: []netip.Addr{outsideNet.Addr().Next()}, Gateway4: gateways.Gateway4,
 		Ranges: []netip.Prefix{netip.MustParsePrefix("10.78.0.0/24")},
 	}
-	ctx, stop := context.WithTimeout(t.Context(), routesEvery/2)
+	ctx, stop := context.WithTimeout(t.Context(), routeCheckInterval/2)
 	watched := make(chan error, 1)
 	go func() { watched <- w.Watch(ctx, func() {}) }()
 	defer func() { stop(); w.check(<-watched) }()
@@ -359,9 +359,9 @@ func TestRoutesToNodesAreReadOnlyAfterNews(t *testing.T) {
 	until := func(what string, done func(found []Drift, read bool) bool) {
 		t.Helper()
 		for range timing.Every(ctx, time.Millisecond) {
-			before := w.routed.at
+			before := w.lastRouteCheck.at
 			found, _, err := w.EnsureOverlay(ctx, o)
-			if w.check(err); done(found, w.routed.at != before) {
+			if w.check(err); done(found, w.lastRouteCheck.at != before) {
 				return
 			}
 		}

@@ -13,8 +13,8 @@ import (
 // watchBuffer limits how many messages of the kernel can wait for Watch.
 const watchBuffer = 256
 
-// hostNews counts the kernel's messages after which routes or neighbours may differ.
-type hostNews struct {
+// hostChangeCounter counts the kernel's messages after which routes or neighbours may differ.
+type hostChangeCounter struct {
 	watching atomic.Bool // Watch gets all messages
 	count    atomic.Uint64
 }
@@ -60,9 +60,9 @@ func (d *Dataplane) Watch(ctx context.Context, changed func()) error {
 			return fmt.Errorf("follow %s: %w", what, err)
 		}
 	}
-	d.news.count.Add(1) // for all that has happened while nobody watched
-	d.news.watching.Store(true)
-	defer d.news.watching.Store(false)
+	d.hostChanges.count.Add(1) // for all that has happened while nobody watched
+	d.hostChanges.watching.Store(true)
+	defer d.hostChanges.watching.Store(false)
 	for {
 		var news, open bool
 		select {
@@ -74,7 +74,7 @@ func (d *Dataplane) Watch(ctx context.Context, changed func()) error {
 			news, open = !a.NewAddr, ok
 		case r, ok := <-routes:
 			news, open = r.Type == unix.RTM_DELROUTE, ok
-			d.news.count.Add(1) // a new route may have replaced one of ours
+			d.hostChanges.count.Add(1) // a new route may have replaced one of ours
 		case n, ok := <-neighbours:
 			news, open = n.Type == unix.RTM_DELNEIGH, ok
 		}
@@ -85,7 +85,7 @@ func (d *Dataplane) Watch(ctx context.Context, changed func()) error {
 			return fmt.Errorf("network namespace %s: the kernel's messages were lost", d.node.path)
 		}
 		if news {
-			d.news.count.Add(1)
+			d.hostChanges.count.Add(1)
 			changed()
 		}
 	}

@@ -24,10 +24,10 @@ type Encryption struct {
 	Port uint16 // UDP port of the tunnel, whose packets are encrypted
 	// Strict drops tunnel packets in clear text, in both directions.
 	Strict bool
-	// Nodes also encrypts all other traffic between nodes, except for the TCP port Open,
+	// Nodes also encrypts all other traffic between nodes, except for ClusterPort,
 	// which uses TLS.
-	Nodes bool
-	Open  uint16
+	Nodes       bool
+	ClusterPort uint16
 }
 
 // espReqid marks the states that the agent has made. The priorities mark its policies.
@@ -59,40 +59,40 @@ const replayWindow = 1024
 // bytes.
 const espOverhead = 8 + 8 + 2 + 16 + 8
 
-// forgetful has, for each stable branch of Linux, the first patch level with the fix for CVE-2025-37959. All branches
+// firstFixedPatch has, for each stable branch of Linux, the first patch level with the fix for CVE-2025-37959. All branches
 // after 6.14 have the fix.
-var forgetful = map[[2]int]int{{6, 1}: 139, {6, 6}: 91, {6, 12}: 29, {6, 14}: 7}
+var firstFixedPatch = map[[2]int]int{{6, 1}: 139, {6, 6}: 91, {6, 12}: 29, {6, 14}: 7}
 
 var releaseNumbers = regexp.MustCompile(`\b(\d+)\.(\d+)\.(\d+)\b`)
 
-// forgetsDecryption reports whether a kernel clears a packet's IPsec state when a program moves the packet into a
+// clearsIPsecState reports whether a kernel clears a packet's IPsec state when a program moves the packet into a
 // container. A kernel that does not clear it drops the packet there. names are the release and the version of uname(2):
 // on Debian, only the version has the Linux release.
-func forgetsDecryption(names ...string) bool {
+func clearsIPsecState(names ...string) bool {
 	return slices.ContainsFunc(releaseNumbers.FindAllStringSubmatch(strings.Join(names, " "), -1), func(m []string) bool {
 		var n [3]int
 		for i := range n {
 			n[i], _ = strconv.Atoi(m[i+1])
 		}
 		branch := [2]int(n[:2])
-		first, known := forgetful[branch]
+		first, known := firstFixedPatch[branch]
 		return known && n[2] >= first || slices.Compare(branch[:], []int{6, 14}) > 0
 	})
 }
 
-// thisKernel returns the names for forgetsDecryption.
+// thisKernel returns the names for clearsIPsecState.
 func thisKernel() []string {
 	var u unix.Utsname
 	_ = unix.Uname(&u) // fails only for a bad pointer
 	return []string{unix.ByteSliceToString(u.Release[:]), unix.ByteSliceToString(u.Version[:])}
 }
 
-// encrypted returns how much of an MTU is left in an encrypted tunnel.
-func encrypted(mtu int) int { return (mtu - espOverhead) &^ 3 }
+// encryptedMTU returns how much of an MTU is left in an encrypted tunnel.
+func encryptedMTU(mtu int) int { return (mtu - espOverhead) &^ 3 }
 
 // Encrypter manages the kernel's IPsec between nodes. Only one caller may use it at a time.
 type Encrypter struct {
-	set    Encryption
+	config Encryption
 	handle *netlink.Handle
 
 	mu      sync.Mutex
@@ -112,7 +112,7 @@ func newEncrypter(node *namespace, e Encryption) (*Encrypter, error) {
 	} else if err != nil {
 		return nil, fmt.Errorf("netlink for IPsec: %w", err)
 	}
-	return &Encrypter{set: e, handle: h, written: map[espSelector]espPolicy{}}, nil
+	return &Encrypter{config: e, handle: h, written: map[espSelector]espPolicy{}}, nil
 }
 
 // Close closes the connection to the kernel.
@@ -159,7 +159,7 @@ func (e *Encrypter) Remove(_ context.Context, s ipsec.State) error {
 func stateOf(s ipsec.State) *netlink.XfrmState {
 	return &netlink.XfrmState{
 		Src: s.Src.AsSlice(), Dst: s.Dst.AsSlice(), Proto: netlink.XFRM_PROTO_ESP, Mode: espMode, Spi: int(s.SPI), Reqid: espReqid,
-		Selector: &netlink.XfrmPolicy{Src: single(s.Src), Dst: single(s.Dst)}, // the addresses after decryption
+		Selector: &netlink.XfrmPolicy{Src: hostPrefixNet(s.Src), Dst: hostPrefixNet(s.Dst)}, // the addresses after decryption
 	}
 }
 
@@ -220,25 +220,25 @@ func (e *Encrypter) Direct(ctx context.Context, peers []ipsec.Peer) (changed []s
 	return changed, err
 }
 
-// everyone has the ranges with all addresses.
-var everyone = []netip.Prefix{netip.PrefixFrom(netip.IPv4Unspecified(), 0), netip.PrefixFrom(netip.IPv6Unspecified(), 0)}
+// allPrefixes has the ranges with all addresses.
+var allPrefixes = []netip.Prefix{netip.PrefixFrom(netip.IPv4Unspecified(), 0), netip.PrefixFrom(netip.IPv6Unspecified(), 0)}
 
 // policies returns the policies that make packets to peers use the state that each peer requires. The policies for all
 // nodes exist from the start, before this node knows any peer.
 func (e *Encrypter) policies(peers []ipsec.Peer) map[espSelector]espPolicy {
 	out := map[espSelector]espPolicy{}
-	if e.set.Port == 0 {
+	if e.config.Port == 0 {
 		return out
 	}
-	for _, all := range everyone {
-		tunnel := espSelector{dir: netlink.XFRM_DIR_OUT, src: all, dst: all, proto: unix.IPPROTO_UDP, dstPort: e.set.Port}
-		if e.set.Strict {
+	for _, all := range allPrefixes {
+		tunnel := espSelector{dir: netlink.XFRM_DIR_OUT, src: all, dst: all, proto: unix.IPPROTO_UDP, dstPort: e.config.Port}
+		if e.config.Strict {
 			out[tunnel] = espPolicy{priority: policyRest, action: netlink.XFRM_POLICY_BLOCK}
 		}
 		// Without an inbound policy, the kernel drops the packets that it has decrypted.
 		tunnel.dir = netlink.XFRM_DIR_IN
-		out[tunnel] = espPolicy{priority: policyRest, esp: true, optional: !e.set.Strict}
-		if e.set.Nodes {
+		out[tunnel] = espPolicy{priority: policyRest, esp: true, optional: !e.config.Strict}
+		if e.config.Nodes {
 			for _, dir := range []netlink.Dir{netlink.XFRM_DIR_IN, netlink.XFRM_DIR_FWD} { // the host may forward packets to its own address
 				out[espSelector{dir: dir, src: all, dst: all}] = espPolicy{priority: policyLast, esp: true, optional: true}
 			}
@@ -250,19 +250,19 @@ func (e *Encrypter) policies(peers []ipsec.Peer) map[espSelector]espPolicy {
 		switch {
 		case p.State == ipsec.Encrypted:
 			way = espPolicy{priority: policyPeer, esp: true, spi: p.Send.SPI}
-		case p.State == ipsec.Plain && !e.set.Strict:
+		case p.State == ipsec.Plain && !e.config.Strict:
 			continue
 		}
 		all := espSelector{dir: netlink.XFRM_DIR_OUT, src: one(p.Src), dst: one(p.Dst)}
 		tunnel := all
-		tunnel.proto, tunnel.dstPort = unix.IPPROTO_UDP, e.set.Port
+		tunnel.proto, tunnel.dstPort = unix.IPPROTO_UDP, e.config.Port
 		out[tunnel] = way
-		if !e.set.Nodes || p.State != ipsec.Encrypted {
+		if !e.config.Nodes || p.State != ipsec.Encrypted {
 			continue
 		}
 		out[all] = way
 		// The log must reach a node even if its keys are wrong.
-		for _, s := range []espSelector{{srcPort: e.set.Open}, {dstPort: e.set.Open}} {
+		for _, s := range []espSelector{{srcPort: e.config.ClusterPort}, {dstPort: e.config.ClusterPort}} {
 			s.dir, s.src, s.dst, s.proto = all.dir, all.src, all.dst, unix.IPPROTO_TCP
 			out[s] = espPolicy{priority: policyBypass}
 		}
@@ -333,7 +333,7 @@ func policyOf(s espSelector, p espPolicy) *netlink.XfrmPolicy {
 // End removes everything that any Encrypter has set up. After that, packets are sent in
 // clear text.
 func (e *Encrypter) End(ctx context.Context) error {
-	e.set = Encryption{}
+	e.config = Encryption{}
 	_, err := e.Direct(ctx, nil)
 	states, failed := e.States(ctx)
 	err = errors.Join(err, failed)

@@ -25,7 +25,7 @@ func TestForgetsDecryption(t *testing.T) {
 		{"7.0.1", "#1 SMP", true},
 		{"5.15.200", "#1 SMP", false},
 	} {
-		if got := forgetsDecryption(tt.release, tt.version); got != tt.want {
+		if got := clearsIPsecState(tt.release, tt.version); got != tt.want {
 			t.Errorf("%s, %s: %t, want %t", tt.release, tt.version, got, tt.want)
 		}
 	}
@@ -33,7 +33,7 @@ func TestForgetsDecryption(t *testing.T) {
 
 // TestStrictBeforeOthers: in strict mode, nothing leaves in clear text even before this node knows another one.
 func TestStrictBeforeOthers(t *testing.T) {
-	e := &Encrypter{set: Encryption{Port: 8472, Strict: true}}
+	e := &Encrypter{config: Encryption{Port: 8472, Strict: true}}
 	blocked := map[bool]bool{}
 	for s, p := range e.policies(nil) {
 		if s.dir == netlink.XFRM_DIR_OUT && s.dstPort == 8472 && s.dst.Bits() == 0 {
@@ -62,7 +62,7 @@ func TestDirect(t *testing.T) {
 			peers = append(peers, p)
 		}
 	}
-	for _, set := range []Encryption{{Port: 8472}, {Port: 8472, Strict: true, Nodes: true, Open: 4747}} {
+	for _, set := range []Encryption{{Port: 8472}, {Port: 8472, Strict: true, Nodes: true, ClusterPort: 4747}} {
 		e, err := newEncrypter(ns, set)
 		if err != nil {
 			t.Fatal(err)

@@ -58,8 +58,8 @@ func (d *Dataplane) Events(ctx context.Context, fn func(Event) error) error {
 		return ErrEventsBusy
 	}
 	defer d.eventsBusy.Unlock()
-	d.reader.Store(&fn)
-	defer d.reader.Store(nil)
+	d.eventHandler.Store(&fn)
+	defer d.eventHandler.Store(nil)
 	r, err := ringbuf.NewReader(d.objs.Events)
 	if err != nil {
 		return fmt.Errorf("map events: %w", err)
@@ -82,7 +82,7 @@ func (d *Dataplane) Events(ctx context.Context, fn func(Event) error) error {
 		if err != nil {
 			return err
 		}
-		if !d.isOldAnswer(&e) {
+		if !d.isReversedFlow(&e) {
 			if err := fn(e); err != nil {
 				return err
 			}

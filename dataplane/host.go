@@ -14,25 +14,25 @@ import (
 // itself. It is that of the loopback.
 const HostIndex = 1
 
-// KeepOpen sets the ports that nodes use among each other. No policy for nodes can close
+// SetAlwaysOpenPorts sets the ports that nodes use among each other. No policy for nodes can close
 // them.
-func (d *Dataplane) KeepOpen(cluster, tunnel uint16) error {
+func (d *Dataplane) SetAlwaysOpenPorts(cluster, tunnel uint16) error {
 	var k abi.KeptOpen
 	binary.BigEndian.PutUint16(k.ClusterBE[:], cluster)
 	binary.BigEndian.PutUint16(k.TunnelBE[:], tunnel)
 	return d.objs.SetKeptOpen(k)
 }
 
-// GuardHost attaches the programs for policies of the node itself to the interfaces to the
+// AttachHostPolicy attaches the programs for policies of the node itself to the interfaces to the
 // outside. It leaves programs that are attached already. Call it again when the node's
 // addresses or interfaces may have changed.
-func (d *Dataplane) GuardHost(s ServiceSpec) error {
+func (d *Dataplane) AttachHostPolicy(s ServiceSpec) error {
 	d.pins.Lock()
 	defer d.pins.Unlock()
-	devices, err := d.outside(s)
+	devices, err := d.findUplinks(s)
 	if err == nil {
-		d.serving.forHost = indexes(devices)
-		err = d.attachUplinks(d.serving.forHost, false)
+		d.services.hostPolicyLinks = indexes(devices)
+		err = d.attachUplinks(d.services.hostPolicyLinks, false)
 	}
 	if err != nil {
 		return fmt.Errorf("policy of the node: %w", err)

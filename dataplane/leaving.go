@@ -19,17 +19,17 @@ import (
 )
 
 const (
-	// answerPatience is how long the removal of a container waits for DNS answers to reach the proxy.
-	answerPatience = time.Second
-	// requestPatience is how long the removal of a container waits for its proxied connections to end.
-	requestPatience = 10 * time.Second
+	// answerTimeout is how long the removal of a container waits for DNS answers to reach the proxy.
+	answerTimeout = time.Second
+	// requestTimeout is how long the removal of a container waits for its proxied connections to end.
+	requestTimeout = 10 * time.Second
 )
 
-// finishProxied prepares adopted containers for the removal of their programs. New
+// drainProxied prepares adopted containers for the removal of their programs. New
 // connections do not go to a proxy any more, and those in a proxy get time to end. Without
 // the programs, they would break. put writes an endpoint's row. Without interfaces, it
 // handles all adopted containers.
-func finishProxied(ctx context.Context, node *namespace, objs *bpf.Objects, put func(abi.EndpointKey, abi.EndpointValue) error, interfaces ...int) error {
+func drainProxied(ctx context.Context, node *namespace, objs *bpf.Objects, put func(abi.EndpointKey, abi.EndpointValue) error, interfaces ...int) error {
 	if len(interfaces) == 0 {
 		var key abi.EndpointKey
 		var value abi.EndpointValue
@@ -76,7 +76,7 @@ func finishProxied(ctx context.Context, node *namespace, objs *bpf.Objects, put 
 			open = now
 		}
 		maps.DeleteFunc(open, func(c connection, _ bool) bool { return !now[c] })
-		if past := time.Since(began); past >= requestPatience || len(open) == 0 && (!asked || past >= answerPatience) {
+		if past := time.Since(began); past >= requestTimeout || len(open) == 0 && (!asked || past >= answerTimeout) {
 			return nil
 		}
 		if !timing.Sleep(ctx, 20*time.Millisecond) {

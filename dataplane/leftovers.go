@@ -171,7 +171,7 @@ func leftRoutes(ctx context.Context, node *namespace, record hostRecord) (found 
 		}
 		for _, r := range routes {
 			ours := r.Table == abi.ProxyTable || r.Type == unix.RTN_UNREACHABLE && r.Priority == math.MaxInt32 && r.Protocol == unix.RTPROT_STATIC
-			if r.Protocol == nativeRoutes {
+			if r.Protocol == nativeRouteProtocol {
 				found = append(found, Leftover{"route", fmt.Sprintf("%s via %s", r.Dst, r.Gw), "remove: containers can no longer reach that node", func() error { return removeNativeRoute(node, &r) }})
 			}
 			if ours {
@@ -198,7 +198,7 @@ var forwards = regexp.MustCompile(`/(ip_forward|forwarding|accept_ra)$`)
 // enabled if another firewall has rules for forwarded packets, because it probably needs
 // forwarding.
 func leftSysctls(node *namespace, c Config, hostPrefix string, record hostRecord) (found []Leftover, err error) {
-	by4, by6, err := netfilter.New(node.file).Others(netfilter.Config{Table: tableOf(c.PinDir), Interfaces: hostPrefix})
+	by4, by6, err := netfilter.New(node.file).ForeignForwardChains(netfilter.Config{Table: tableOf(c.PinDir), Interfaces: hostPrefix})
 	if err != nil {
 		return nil, err
 	}
@@ -235,7 +235,7 @@ func leftPins(ctx context.Context, node *namespace, dir string) (found []Leftove
 		// If another version left maps that this one cannot read, the proxy's connections
 		// break here.
 		if objs, err := bpf.OpenPinned(dir); err == nil {
-			proxied = errors.Join(finishProxied(ctx, node, objs, func(k abi.EndpointKey, v abi.EndpointValue) error { return objs.Endpoints.Put(&k, &v) }), objs.Close())
+			proxied = errors.Join(drainProxied(ctx, node, objs, func(k abi.EndpointKey, v abi.EndpointValue) error { return objs.Endpoints.Put(&k, &v) }), objs.Close())
 		}
 		if err := node.do(func() error { return bpf.RemoveAll(dir) }); err != nil {
 			return errors.Join(proxied, err)

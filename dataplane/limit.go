@@ -63,7 +63,7 @@ func limitLink(pod *namespace, l netlink.Link, rate uint64) error {
 // limitIngress makes packets for l wait in a second device. there says that l already has
 // one.
 func limitIngress(pod *namespace, l netlink.Link, rate uint64, there bool) error {
-	name := detourName(l.Attrs().Name)
+	name := ifbName(l.Attrs().Name)
 	in, err := pod.link(name)
 	if err != nil {
 		return err
@@ -116,8 +116,8 @@ func limitIngress(pod *namespace, l netlink.Link, rate uint64, there bool) error
 	})
 }
 
-// detourName returns the name of the device in which packets for an interface wait.
-func detourName(container string) string {
+// ifbName returns the name of the device in which packets for an interface wait.
+func ifbName(container string) string {
 	const prefix = "in-"
 	return prefix + container[:min(len(container), unix.IFNAMSIZ-1-len(prefix))]
 }

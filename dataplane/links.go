@@ -223,7 +223,7 @@ func createPair(node, pod *namespace, by owner, s InterfaceSpec) (netlink.Link, 
 		// whereas this call sleeps. If it fails, the sysctl still sets the mode.
 		_ = side.ns.handle.LinkSetIP6AddrGenMode(side.l, addrGenNone)
 	}
-	return host, sizePair(node, pod, host, peer, s)
+	return host, setPairGSO(node, pod, host, peer, s)
 }
 
 // addrGenNone is IN6_ADDR_GEN_MODE_NONE: the kernel adds no addresses to the interface by
@@ -237,7 +237,7 @@ func repairPair(node, pod *namespace, host, peer netlink.Link, s InterfaceSpec) 
 			return fmt.Errorf("interface %s in %s: MAC: %w", s.ContainerName, s.NetnsPath, err)
 		}
 	}
-	if err := sizePair(node, pod, host, peer, s); err != nil {
+	if err := setPairGSO(node, pod, host, peer, s); err != nil {
 		return err
 	}
 	if s.MTU == 0 {
@@ -328,7 +328,7 @@ func prepareContainer(ctx context.Context, pod *namespace, s InterfaceSpec, isNe
 		}
 	}
 	for _, f := range s.families() {
-		a := &netlink.Addr{IPNet: single(f.addr)}
+		a := &netlink.Addr{IPNet: hostPrefixNet(f.addr)}
 		if f.addr.Is6() {
 			a.Flags = unix.IFA_F_NODAD
 		}
@@ -364,7 +364,7 @@ func removeOldAddresses(ctx context.Context, pod *namespace, peer netlink.Link, 
 func hostRoutes(node *namespace, host netlink.Link, s InterfaceSpec) error {
 	ifindex := host.Attrs().Index
 	for _, f := range s.families() {
-		route := &netlink.Route{LinkIndex: ifindex, Dst: single(f.addr), Src: f.gateway.AsSlice(), Scope: netlink.SCOPE_LINK}
+		route := &netlink.Route{LinkIndex: ifindex, Dst: hostPrefixNet(f.addr), Src: f.gateway.AsSlice(), Scope: netlink.SCOPE_LINK}
 		if err := node.handle.RouteReplace(route); err != nil {
 			return fmt.Errorf("route to %s from %s: %w; does the node have the gateway's address?", f.addr, f.gateway, err)
 		}
@@ -443,7 +443,7 @@ func activateInterface(ctx context.Context, gatewayMAC net.HardwareAddr, s Inter
 	}
 	index := peer.Attrs().Index
 	for _, f := range s.families() {
-		onLink := &netlink.Route{LinkIndex: index, Dst: single(f.gateway), Src: f.addr.AsSlice(), Scope: netlink.SCOPE_LINK}
+		onLink := &netlink.Route{LinkIndex: index, Dst: hostPrefixNet(f.gateway), Src: f.addr.AsSlice(), Scope: netlink.SCOPE_LINK}
 		if err := pod.handle.RouteReplace(onLink); err != nil {
 			return fmt.Errorf("interface %s in %s: route to gateway %s: %w", s.ContainerName, s.NetnsPath, f.gateway, err)
 		}
@@ -479,7 +479,7 @@ func removeInterface(node *namespace, gatewayMAC [6]byte, hostName string) (int,
 	return host.Attrs().Index, nil
 }
 
-// single returns the prefix that contains only a.
-func single(a netip.Addr) *net.IPNet {
+// hostPrefixNet returns the prefix that contains only a.
+func hostPrefixNet(a netip.Addr) *net.IPNet {
 	return &net.IPNet{IP: a.AsSlice(), Mask: net.CIDRMask(a.BitLen(), a.BitLen())}
 }

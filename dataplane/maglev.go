@@ -24,14 +24,14 @@ var frontendsIndex = slices.Index(projections.PlainMaps(), projections.FrontendM
 // The algorithm is from D. Eisenbud et al., "Maglev: A Fast and Reliable Software Network
 // Load Balancer" (NSDI 2016), section 3.4.
 type maglev struct {
-	places  int // size of a table: a prime number
-	tables  Map[string, string]
-	outside map[string]bool // sets that can be reached from outside
+	tableSize int // size of a table: a prime number
+	tables    Map[string, string]
+	outside   map[string]bool // sets that can be reached from outside
 }
 
-// spread assigns each place to one of the backends, as evenly as possible. The result
+// maglevTable assigns each place to one of the backends, as evenly as possible. The result
 // depends only on which backends there are, not on their order.
-func spread(backends []string, places int) []uint16 {
+func maglevTable(backends []string, places int) []uint16 {
 	type turn struct {
 		backend  uint16
 		at, skip int
@@ -65,8 +65,8 @@ func spread(backends []string, places int) []uint16 {
 	}
 }
 
-// outside returns the sets that clients from outside can reach.
-func (r *rows) outside() map[string]bool {
+// externalSets returns the sets that clients from outside can reach.
+func (r *rows) externalSets() map[string]bool {
 	const scopeAt = unsafe.Offsetof(abi.FrontendKey{}.Scope)
 	sets := map[string]bool{}
 	for k, v := range r.plain[frontendsIndex] {
@@ -81,23 +81,23 @@ func (r *rows) outside() map[string]bool {
 func (s *Syncer) useMaglev(tables Map[string, string], places int) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.maglev = &maglev{places: places, tables: tables}
+	s.maglev = &maglev{tableSize: places, tables: tables}
 	if s.have == nil {
 		return nil // the next Sync writes the tables
 	}
-	return (&writer{Maps: s.maps, have: s.have, maglev: s.maglev}).spread(map[string]string{}, true)
+	return (&writer{Maps: s.maps, have: s.have, maglev: s.maglev}).updateMaglev(map[string]string{}, true)
 }
 
-// spread updates the Maglev tables after the slots of some sets have changed. Until then, a connection may go to a
+// updateMaglev updates the Maglev tables after the slots of some sets have changed. Until then, a connection may go to a
 // wrong backend of the right set, but none breaks. frontends says that frontends have changed, so other sets may be
 // reachable from outside now.
-func (w *writer) spread(changed map[string]string, frontends bool) error {
+func (w *writer) updateMaglev(changed map[string]string, frontends bool) error {
 	x := w.maglev
 	if x == nil || len(changed) == 0 && !frontends {
 		return nil
 	}
 	if frontends {
-		outside := w.have.outside()
+		outside := w.have.externalSets()
 		changed = maps.Clone(changed)
 		for _, sets := range [][2]map[string]bool{{outside, x.outside}, {x.outside, outside}} {
 			for set := range sets[0] {
@@ -118,8 +118,8 @@ func (w *writer) spread(changed map[string]string, frontends bool) error {
 			gone = append(gone, set)
 			continue
 		}
-		table := make([]byte, 0, 2*x.places)
-		for _, slot := range spread(slots, x.places) {
+		table := make([]byte, 0, 2*x.tableSize)
+		for _, slot := range maglevTable(slots, x.tableSize) {
 			table = binary.LittleEndian.AppendUint16(table, slot)
 		}
 		if _, err := x.tables.Put([]string{set}, []string{string(table)}); err != nil {

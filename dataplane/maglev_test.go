@@ -9,7 +9,7 @@ import (
 // owners returns the backend of each place.
 func owners(backends []string, places int) []string {
 	out := make([]string, places)
-	for place, i := range spread(backends, places) {
+	for place, i := range maglevTable(backends, places) {
 		out[place] = backends[i]
 	}
 	return out

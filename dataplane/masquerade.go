@@ -17,26 +17,26 @@ import (
 // masquerade packets of containers, and the firewall rules stop doing so. If the programs cannot do it, the rules
 // continue: see Masquerading.
 func (d *Dataplane) masquerade(on bool, at []uplink, main []netip.Addr) error {
-	ranges, sources := d.serving.uplinks.Masquerade()
+	ranges, sources := d.services.uplinks.Masquerade()
 	var unable error
 	want := map[uint32]abi.UplinkSource{}
 	for _, u := range at {
-		if on && !u.frames {
+		if on && !u.ethernet {
 			unable = errors.Join(unable, fmt.Errorf("interface %s has no Ethernet header", u.name))
 		}
 		var s abi.UplinkSource
 		s.IPv4, s.IPv6 = sourceOf(slices.Concat(u.addrs, main))
 		want[uint32(u.index)] = s
 	}
-	if _, err := equalize(NewKernelMap[uint32, abi.UplinkSource]("uplink_sources", sources), want); err != nil {
+	if _, err := syncMap(NewKernelMap[uint32, abi.UplinkSource]("uplink_sources", sources), want); err != nil {
 		return err
 	}
 	f := &d.firewall
 	f.Lock()
 	defer f.Unlock()
-	f.unable = unable
-	f.byPrograms = NewKernelMap[abi.IPCacheLPMKey, uint32]("masquerade", ranges)
-	f.on = on && unable == nil
+	f.bpfErr = unable
+	f.bpfRanges = NewKernelMap[abi.IPCacheLPMKey, uint32]("masquerade", ranges)
+	f.bpfEnabled = on && unable == nil
 	if f.node.HostPrefix == "" {
 		return nil // SetupNode comes later and adds the rules
 	}
@@ -49,7 +49,7 @@ func (d *Dataplane) masquerade(on bool, at []uplink, main []netip.Addr) error {
 func (d *Dataplane) Masquerading() (bool, error) {
 	d.firewall.Lock()
 	defer d.firewall.Unlock()
-	return d.firewall.on, d.firewall.unable
+	return d.firewall.bpfEnabled, d.firewall.bpfErr
 }
 
 // applyRules sets up the programs and the firewall rules for the node, and returns what was
@@ -57,13 +57,13 @@ func (d *Dataplane) Masquerading() (bool, error) {
 func (d *Dataplane) applyRules() (changed []string, err error) {
 	f := &d.firewall
 	c := d.rulesOf(f.node)
-	if f.byPrograms != nil {
+	if f.bpfRanges != nil {
 		want := map[abi.IPCacheLPMKey]uint32{}
-		if f.on {
+		if f.bpfEnabled {
 			want = masqueradeRows(c.Masquerade)
 			c.ByPrograms = int(d.objs.Maps()["nat"].MaxEntries()) / 2 // each connection needs two rows
 		}
-		wrote, err := equalize(f.byPrograms, want)
+		wrote, err := syncMap(f.bpfRanges, want)
 		if err != nil {
 			return nil, err
 		}
@@ -92,9 +92,9 @@ func masqueradeRows(all []netfilter.Masquerade) map[abi.IPCacheLPMKey]uint32 {
 	return rows
 }
 
-// equalize gives a small map exactly these rows, and reports whether it had to change
+// syncMap gives a small map exactly these rows, and reports whether it had to change
 // something.
-func equalize[K, V comparable](m Map[K, V], want map[K]V) (wrote bool, err error) {
+func syncMap[K, V comparable](m Map[K, V], want map[K]V) (wrote bool, err error) {
 	have, err := m.Rows(context.Background())
 	if err != nil {
 		return false, err

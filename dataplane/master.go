@@ -23,11 +23,11 @@ func nodeSlaveRule(family int) *netlink.Rule {
 	return r
 }
 
-// joinMaster adds what the node needs in addition to the containers' slaves, and returns
+// setupIPVLAN adds what the node needs in addition to the containers' slaves, and returns
 // what was missing. These are the programs that mark packets from outside, and the node's
 // own slave with the gateway addresses, because containers cannot reach these addresses on
 // any other interface.
-func (d *Dataplane) joinMaster(ctx context.Context, s NodeSpec) (changed []Drift, err error) {
+func (d *Dataplane) setupIPVLAN(ctx context.Context, s NodeSpec) (changed []Drift, err error) {
 	master, err := d.master()
 	if err != nil {
 		return nil, err
@@ -44,7 +44,7 @@ func (d *Dataplane) joinMaster(ctx context.Context, s NodeSpec) (changed []Drift
 	if l != nil && (!ownerOf(d.config).madeSlave(l) || l.Attrs().ParentIndex != master.Attrs().Index) {
 		return nil, fmt.Errorf("%s: %w: it is not a slave of %s that this agent made; remove it", object, ErrForeignInterface, d.config.Master)
 	}
-	if err := d.markOutside(master.Attrs().Index, l == nil); err != nil {
+	if err := d.attachMaster(master.Attrs().Index, l == nil); err != nil {
 		return nil, fmt.Errorf("interface %s: attach programs: %w", d.config.Master, err)
 	}
 	if l == nil {
@@ -90,7 +90,7 @@ func (d *Dataplane) routeSlaves(ctx context.Context, l netlink.Link, s NodeSpec,
 	for _, gateway := range s.gateways() {
 		if !slices.ContainsFunc(addrs, func(a netlink.Addr) bool { return addrOf(a.IP) == gateway }) {
 			note(DriftAddress, "had lost the address %s", gateway)
-			a := &netlink.Addr{IPNet: single(gateway)}
+			a := &netlink.Addr{IPNet: hostPrefixNet(gateway)}
 			if gateway.Is6() {
 				a.Flags = unix.IFA_F_NODAD
 			}
@@ -133,9 +133,9 @@ func slaveRoute(l netlink.Link, r netip.Prefix, source netip.Addr) *netlink.Rout
 	}
 }
 
-// leaveMaster undoes joinMaster. The programs at the master are removed when nothing else
+// teardownIPVLAN undoes setupIPVLAN. The programs at the master are removed when nothing else
 // needs them.
-func (d *Dataplane) leaveMaster() error {
+func (d *Dataplane) teardownIPVLAN() error {
 	l, err := d.node.link(NodeSlave)
 	if err != nil || l == nil || !ownerOf(d.config).madeSlave(l) {
 		return err
@@ -151,10 +151,10 @@ func (d *Dataplane) leaveMaster() error {
 	return nil
 }
 
-// markOutside attaches programs to the master that mark packets from outside for the containers' programs. At its first
+// attachMaster attaches programs to the master that mark packets from outside for the containers' programs. At its first
 // call it keeps the programs of the previous agent, because the new ones do not know yet what to translate. With first
 // (there were no slaves before), it always attaches.
-func (d *Dataplane) markOutside(master int, first bool) error {
+func (d *Dataplane) attachMaster(master int, first bool) error {
 	d.pins.Lock()
 	defer d.pins.Unlock()
 	start := d.masterIndex == 0
@@ -193,5 +193,5 @@ func (d *Dataplane) checkMode(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return d.leaveMaster()
+	return d.teardownIPVLAN()
 }

@@ -78,22 +78,22 @@ func (d *Dataplane) findUnderlay(ctx context.Context, addresses []netip.Addr) (u
 	return u, nil
 }
 
-// nativeEvery is how often the agent checks that the programs are still on the interfaces.
-const nativeEvery = 10 * time.Second
+// nativeCheckInterval is how often the agent checks that the programs are still on the interfaces.
+const nativeCheckInterval = 10 * time.Second
 
 // attachNative attaches the programs to interfaces that receive packets from other nodes
 // without the tunnel. Services use the same programs.
 func (d *Dataplane) attachNative(links []int) error {
 	d.pins.Lock()
 	defer d.pins.Unlock()
-	if slices.Equal(d.serving.forNodes, links) && time.Since(d.serving.nodesLooked) < nativeEvery {
+	if slices.Equal(d.services.nativeLinks, links) && time.Since(d.services.nodesCheckedAt) < nativeCheckInterval {
 		return nil
 	}
-	d.serving.forNodes, d.serving.nodesLooked = links, time.Time{}
+	d.services.nativeLinks, d.services.nodesCheckedAt = links, time.Time{}
 	if err := d.attachUplinks(links, false); err != nil {
 		return fmt.Errorf("network between nodes: %w", err)
 	}
-	d.serving.nodesLooked = time.Now()
+	d.services.nodesCheckedAt = time.Now()
 	return nil
 }
 
@@ -163,7 +163,7 @@ func (d *Dataplane) routeDirectly(ctx context.Context, o *Overlay, u underlay, c
 	for to, h := range want {
 		r := &netlink.Route{
 			LinkIndex: h.link, Dst: &net.IPNet{IP: to.Addr().AsSlice(), Mask: net.CIDRMask(to.Bits(), to.Addr().BitLen())},
-			Gw: h.via.AsSlice(), Protocol: nativeRoutes,
+			Gw: h.via.AsSlice(), Protocol: nativeRouteProtocol,
 		}
 		if err := d.node.handle.RouteReplace(r); err != nil {
 			return changed, fmt.Errorf("range %s: route through %s: %w", to, h.via, err)
@@ -189,7 +189,7 @@ func removeNativeRoute(node *namespace, r *netlink.Route) error {
 
 // listNativeRoutes returns the routes that routeDirectly has made.
 func listNativeRoutes(ctx context.Context, node *namespace) ([]netlink.Route, error) {
-	all, err := node.routes(ctx, netlink.FAMILY_ALL, &netlink.Route{Protocol: nativeRoutes}, netlink.RT_FILTER_PROTOCOL)
+	all, err := node.routes(ctx, netlink.FAMILY_ALL, &netlink.Route{Protocol: nativeRouteProtocol}, netlink.RT_FILTER_PROTOCOL)
 	if err != nil {
 		return nil, fmt.Errorf("routes between nodes: %w", err)
 	}

@@ -68,7 +68,7 @@ func setupNode(ctx context.Context, node *namespace, s NodeSpec, settings []sysc
 		return fmt.Errorf("node: loopback up: %w", err)
 	}
 	for _, g := range s.gateways() {
-		a := &netlink.Addr{IPNet: single(g)}
+		a := &netlink.Addr{IPNet: hostPrefixNet(g)}
 		if g.Is6() {
 			a.Flags = unix.IFA_F_NODAD
 		}
@@ -107,7 +107,7 @@ func (d *Dataplane) removeOldRanges(s NodeSpec) error {
 		for _, name := range []string{"lo", OverlayDevice} {
 			l, err := d.node.link(name)
 			if err == nil && l != nil {
-				err = d.node.handle.AddrDel(l, &netlink.Addr{IPNet: single(g)})
+				err = d.node.handle.AddrDel(l, &netlink.Addr{IPNet: hostPrefixNet(g)})
 			}
 			if err != nil && !errors.Is(err, unix.EADDRNOTAVAIL) {
 				return fmt.Errorf("node: gateway %s of an earlier range on %s: %w", g, name, err)

@@ -37,7 +37,7 @@ type Overlay struct {
 	Ranges []netip.Prefix
 	// Native says that this node sends packets without the tunnel to the nodes of Direct, and to addresses outside of
 	// Ranges. It also accepts such packets. Takes says that it accepts them even if Native is false.
-	Native, Takes bool
+	Native, AcceptNative bool
 	// Direct are nodes that accept packets without the tunnel. If they are in this node's
 	// segment, there is a route to their ranges. Otherwise their packets go through the
 	// tunnel.
@@ -58,31 +58,31 @@ type DirectNode struct {
 	Ranges    []netip.Prefix
 }
 
-// nativeRoutes is the protocol (ip-route(8)) of our routes to other nodes of this segment.
+// nativeRouteProtocol is the protocol (ip-route(8)) of our routes to other nodes of this segment.
 // It marks them as varve's.
-const nativeRoutes = 'v'
+const nativeRouteProtocol = 'v'
 
 // overlayHop is the next hop of every route into the tunnel. So the host needs only one
 // neighbour entry there, and not one for each container in the cluster. No host has these
 // addresses.
 var overlayHop = map[bool]net.IP{true: net.IPv4(169, 254, 86, 86).To4(), false: net.ParseIP("fe80::7661:7276")}
 
-// routesEvery is how often the routes to other nodes are compared if the kernel announces no
+// routeCheckInterval is how often the routes to other nodes are compared if the kernel announces no
 // change.
-const routesEvery = time.Minute
+const routeCheckInterval = time.Minute
 
-// routesCompared says when the routes to other nodes were compared, and with what. A large
+// routeCheck says when the routes to other nodes were compared, and with what. A large
 // cluster has ten thousand of them, which are too many to read at each check for drift.
-type routesCompared struct {
-	overlay Overlay
-	between underlay
-	news    uint64 // hostNews.count before the comparison
-	at      time.Time
+type routeCheck struct {
+	overlay     Overlay
+	underlay    underlay
+	changeCount uint64 // hostChangeCounter.count before the comparison
+	at          time.Time
 }
 
-// holds reports whether the last comparison c is still valid now, so that no new one is needed.
-func (c *routesCompared) holds(now *routesCompared) bool {
-	return c.news == now.news && now.at.Sub(c.at) < routesEvery && reflect.DeepEqual(c.overlay, now.overlay) && reflect.DeepEqual(c.between, now.between)
+// stillValid reports whether the last comparison c is still valid now, so that no new one is needed.
+func (c *routeCheck) stillValid(now *routeCheck) bool {
+	return c.changeCount == now.changeCount && now.at.Sub(c.at) < routeCheckInterval && reflect.DeepEqual(c.overlay, now.overlay) && reflect.DeepEqual(c.underlay, now.underlay)
 }
 
 // EnsureOverlay sets up the tunnel, or removes it if there are no ranges. It returns what
@@ -105,12 +105,12 @@ func (d *Dataplane) EnsureOverlay(ctx context.Context, o Overlay) (changed []Dri
 		return nil, 0, err
 	}
 	if mtu = between.tunnelMTU; o.Encrypted {
-		mtu = max(encrypted(mtu), 1280)
+		mtu = max(encryptedMTU(mtu), 1280)
 	}
-	now := routesCompared{overlay: o, between: between, news: d.news.count.Load(), at: time.Now()}
-	compare := device == nil || !d.news.watching.Load() || !d.routed.holds(&now)
+	now := routeCheck{overlay: o, underlay: between, changeCount: d.hostChanges.count.Load(), at: time.Now()}
+	compare := device == nil || !d.hostChanges.watching.Load() || !d.lastRouteCheck.stillValid(&now)
 	if compare {
-		d.routed = routesCompared{}
+		d.lastRouteCheck = routeCheck{}
 	}
 	direct, err := d.routeDirectly(ctx, &o, between, compare)
 	changed = append(changed, direct...)
@@ -164,12 +164,12 @@ func (d *Dataplane) EnsureOverlay(ctx context.Context, o Overlay) (changed []Dri
 	if compare || len(changed) > 0 { // a repaired device may have lost its routes
 		routes, err := d.routeOverlay(ctx, device, o)
 		if changed = append(changed, routes...); err != nil {
-			d.routed = routesCompared{}
+			d.lastRouteCheck = routeCheck{}
 			return changed, mtu, err
 		}
 	}
 	if compare {
-		d.routed = now
+		d.lastRouteCheck = now
 	}
 	marked, err := d.routeMarked(ctx, device, o)
 	if len(o.Ranges) == 0 {
@@ -181,7 +181,7 @@ func (d *Dataplane) EnsureOverlay(ctx context.Context, o Overlay) (changed []Dri
 // removeOverlay removes the tunnel. Before that, it makes sure that no packets are sent
 // there any more.
 func (d *Dataplane) removeOverlay(ctx context.Context, device netlink.Link, o Overlay) error {
-	d.routed = routesCompared{}
+	d.lastRouteCheck = routeCheck{}
 	if _, err := d.routeDirectly(ctx, &Overlay{}, underlay{}, true); err != nil {
 		return err
 	}
@@ -280,7 +280,7 @@ func (o *Overlay) framing() (f abi.Framing) {
 func (d *Dataplane) attachOverlay(l netlink.Link, o Overlay) (what string, err error) {
 	want := abi.Overlay{Ifindex: uint32(l.Attrs().Index), EnableIPv4: slices.ContainsFunc(o.Addresses, netip.Addr.Is4)}
 	binary.BigEndian.PutUint16(want.PortBE[:], o.Port)
-	if o.Takes || o.Native {
+	if o.AcceptNative || o.Native {
 		want.Native |= abi.NativeTakes
 	}
 	if o.Native {

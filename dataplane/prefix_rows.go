@@ -78,13 +78,13 @@ func (r *prefixRows) get(p prefix) (abi.IPCacheValue, bool) {
 func (r *prefixRows) inTable(p prefix) (v abi.IPCacheValue, ok bool) {
 	row, ok := r.table.Get(p)
 	if ok {
-		v = unbound(row)
+		v = withoutIfindex(row)
 	}
 	return v, ok
 }
 
-// unbound returns the value of a row in a table, without an interface number.
-func unbound(row *projections.Row[prefix, abi.IPCacheValue]) abi.IPCacheValue {
+// withoutIfindex returns the value of a row in a table, without an interface number.
+func withoutIfindex(row *projections.Row[prefix, abi.IPCacheValue]) abi.IPCacheValue {
 	v := row.Value
 	v.Ifindex = 0
 	return v
@@ -167,7 +167,7 @@ func (r *prefixRows) all() iter.Seq2[prefix, abi.IPCacheValue] {
 		for row := range r.table.All() {
 			_, differs := r.other[row.Key]
 			_, gone := r.missing[row.Key]
-			if !differs && !gone && !yield(row.Key, unbound(row)) {
+			if !differs && !gone && !yield(row.Key, withoutIfindex(row)) {
 				return
 			}
 		}
@@ -205,7 +205,7 @@ func differingPrefixes(was, is *prefixRows) (gone, fresh map[prefix]abi.IPCacheV
 		eachDifference(was.table, func() (p prefix, v abi.IPCacheValue, ok bool) {
 			row, ok := next()
 			if ok {
-				p, v = row.Key, unbound(row)
+				p, v = row.Key, withoutIfindex(row)
 			}
 			return p, v, ok
 		}, func(p prefix, _ abi.IPCacheValue, _ bool) { compare(p) })
@@ -280,7 +280,7 @@ func eachDifference(t *prefixTable, next func() (prefix, abi.IPCacheValue, bool)
 			fn(row.Key, abi.IPCacheValue{}, false)
 			continue
 		}
-		if v != unbound(row) {
+		if v != withoutIfindex(row) {
 			fn(p, v, true)
 		}
 		p, v, more = next()

@@ -42,8 +42,8 @@ func readRecord(path string) (r hostRecord, err error) {
 	return r, nil
 }
 
-// remember records what SetupNode is about to change, if there is a file for that.
-func (d *Dataplane) remember(s NodeSpec, settings []sysctl) error {
+// recordHostChanges records what SetupNode is about to change, if there is a file for that.
+func (d *Dataplane) recordHostChanges(s NodeSpec, settings []sysctl) error {
 	path := d.config.HostRecord
 	if path == "" {
 		return nil

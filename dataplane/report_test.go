@@ -142,7 +142,7 @@ func TestCollectFlowsTakesBack(t *testing.T) {
 	}
 	beyond := 0
 	w.check(w.Flows(context.Background(), func(f Flow) error {
-		if f.Beyond {
+		if f.Overflow {
 			beyond++
 		}
 		return nil

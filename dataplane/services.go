@@ -43,27 +43,27 @@ type ServiceSpec struct {
 	Masquerade bool
 }
 
-// serving contains what this run of the agent has loaded and attached for services.
-type serving struct {
+// serviceState contains what this run of the agent has loaded and attached for services.
+type serviceState struct {
 	sockets *bpf.Sockets
 	uplinks *bpf.Uplinks
 	cgroup  string
 	devices map[int]bool
-	// forNodes are the interfaces to endpoints of other nodes without the tunnel.
-	forNodes    []int
-	nodesLooked time.Time
-	// forHost are the interfaces at which policies for the node itself apply.
-	forHost []int
+	// nativeLinks are the interfaces to endpoints of other nodes without the tunnel.
+	nativeLinks    []int
+	nodesCheckedAt time.Time
+	// hostPolicyLinks are the interfaces at which policies for the node itself apply.
+	hostPolicyLinks []int
 }
 
-func (x *serving) close() {
+func (x *serviceState) close() {
 	if x.sockets != nil {
 		x.sockets.Close()
 	}
 	if x.uplinks != nil {
 		x.uplinks.Close()
 	}
-	*x = serving{}
+	*x = serviceState{}
 }
 
 // ServeServices makes the node translate packets to services. The programs stay attached
@@ -81,13 +81,13 @@ func (d *Dataplane) ServeServices(s ServiceSpec) error {
 	if s.HostSockets {
 		c.Flags |= abi.ServicesHostSockets
 	}
-	outside, err := d.outside(s)
+	outside, err := d.findUplinks(s)
 	if err != nil {
 		return fmt.Errorf("services: %w", err)
 	}
 	var main []netip.Addr
 	for _, u := range outside {
-		if u.byRoute {
+		if u.hasDefaultRoute {
 			main = append(main, u.addrs...)
 		}
 	}
@@ -108,7 +108,7 @@ func (d *Dataplane) ServeServices(s ServiceSpec) error {
 	if err := d.objs.SetServiceConfig(c); err != nil {
 		return err
 	}
-	needed := slices.Concat(indexes(outside), d.serving.forNodes, d.serving.forHost)
+	needed := slices.Concat(indexes(outside), d.services.nativeLinks, d.services.hostPolicyLinks)
 	if d.masterIndex != 0 {
 		needed = append(needed, d.masterIndex)
 	}
@@ -142,7 +142,7 @@ func (d *Dataplane) Serves() (bool, error) {
 func (d *Dataplane) StopServices() error {
 	d.pins.Lock()
 	defer d.pins.Unlock()
-	d.serving.close()
+	d.services.close()
 	errs := []error{d.objs.DetachSockets(), d.objs.SetServiceConfig(abi.ServiceConfig{})}
 	host, err := d.hasHostPolicy()
 	if o, oerr := d.objs.GetOverlay(); host || err != nil || oerr != nil || o.Native != 0 || d.config.Master != "" {
@@ -161,10 +161,10 @@ func (d *Dataplane) StopServices() error {
 // do not have them. If devices is the complete list (all), it detaches them from all other
 // interfaces.
 func (d *Dataplane) attachUplinks(devices []int, all bool) (err error) {
-	x := &d.serving
+	x := &d.services
 	places := d.config.MaglevPlaces
 	if x.uplinks == nil {
-		if x.uplinks, err = d.objs.LoadUplinks(places, d.config.Encrypted && forgetsDecryption(thisKernel()...)); err != nil {
+		if x.uplinks, err = d.objs.LoadUplinks(places, d.config.Encrypted && clearsIPsecState(thisKernel()...)); err != nil {
 			return err
 		}
 	}
@@ -204,7 +204,7 @@ func (d *Dataplane) attachUplinks(devices []int, all bool) (err error) {
 // uplinkDrift attaches the programs again if somebody has removed them from an interface to
 // the outside. The caller must hold d.pins.
 func (d *Dataplane) uplinkDrift() (out []Drift, err error) {
-	x := &d.serving
+	x := &d.services
 	if len(x.devices) == 0 {
 		return nil, nil
 	}
@@ -238,7 +238,7 @@ func (d *Dataplane) attachSockets(s ServiceSpec) (err error) {
 	if err != nil {
 		return err
 	}
-	x := &d.serving
+	x := &d.services
 	if x.cgroup == root {
 		return nil
 	}
@@ -256,11 +256,11 @@ func (d *Dataplane) attachSockets(s ServiceSpec) (err error) {
 
 // uplink is an interface to clients on other machines.
 type uplink struct {
-	name    string
-	index   int
-	byRoute bool         // it has a default route
-	frames  bool         // it uses Ethernet frames
-	addrs   []netip.Addr // addresses of the node on it
+	name            string
+	index           int
+	hasDefaultRoute bool         // it has a default route
+	ethernet        bool         // it uses Ethernet frames
+	addrs           []netip.Addr // addresses of the node on it
 }
 
 func indexes(all []uplink) (out []int) {
@@ -270,8 +270,8 @@ func indexes(all []uplink) (out []int) {
 	return out
 }
 
-// outside returns the interfaces to clients on other machines.
-func (d *Dataplane) outside(s ServiceSpec) (devices []uplink, err error) {
+// findUplinks returns the interfaces to clients on other machines.
+func (d *Dataplane) findUplinks(s ServiceSpec) (devices []uplink, err error) {
 	links, err := dump(context.Background(), d.node.handle.LinkList)
 	if err != nil {
 		return nil, fmt.Errorf("interfaces: %w", err)
@@ -301,13 +301,13 @@ func (d *Dataplane) outside(s ServiceSpec) (devices []uplink, err error) {
 		if err != nil {
 			return nil, fmt.Errorf("interface %s: addresses: %w", at.Name, err)
 		}
-		u := uplink{name: at.Name, index: at.Index, byRoute: byRoute[at.Index], frames: at.EncapType == "ether"}
+		u := uplink{name: at.Name, index: at.Index, hasDefaultRoute: byRoute[at.Index], ethernet: at.EncapType == "ether"}
 		for _, a := range addrs {
 			if addr := addrOf(a.IP); slices.Contains(s.Addresses, addr) {
 				u.addrs = append(u.addrs, addr)
 			}
 		}
-		if len(s.Devices) == 0 && (len(u.addrs) > 0 || u.byRoute) || slices.Contains(s.Devices, at.Name) {
+		if len(s.Devices) == 0 && (len(u.addrs) > 0 || u.hasDefaultRoute) || slices.Contains(s.Devices, at.Name) {
 			devices = append(devices, u)
 		}
 	}
@@ -320,7 +320,7 @@ func (d *Dataplane) setNodeAddresses(addrs []netip.Addr) error {
 	for _, a := range addrs {
 		want[abi.IPCacheKey{Addr: abi.AddrFrom(a)}] = abi.NodeAddress{}
 	}
-	_, err := equalize(NewKernelMap[abi.IPCacheKey, abi.NodeAddress]("node_addresses", d.objs.Maps()["node_addresses"]), want)
+	_, err := syncMap(NewKernelMap[abi.IPCacheKey, abi.NodeAddress]("node_addresses", d.objs.Maps()["node_addresses"]), want)
 	return err
 }
 

@@ -38,5 +38,7 @@ func (d *Dataplane) Refusals() (all []Refusal) {
 	return all
 }
 
-// ShareBeyond calls netfilter.Rules.Share in the node's namespace.
-func (d *Dataplane) ShareBeyond() ([]netfilter.Overuse, error) { return d.rules.Share() }
+// EnforceConntrackShares calls netfilter.Rules.EnforceShares in the node's namespace.
+func (d *Dataplane) EnforceConntrackShares() ([]netfilter.Overuse, error) {
+	return d.rules.EnforceShares()
+}

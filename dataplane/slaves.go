@@ -87,9 +87,9 @@ func (d *Dataplane) MasterMAC() (mac [6]byte, err error) {
 	return mac, err
 }
 
-// addressPatience is how long a container waits for its address. The slave that had it
+// addressTimeout is how long a container waits for its address. The slave that had it
 // before disappears only some time after its namespace.
-const addressPatience = 10 * time.Second
+const addressTimeout = 10 * time.Second
 
 // ensureSlave does the work of EnsureInterface with IPVLAN.
 func (d *Dataplane) ensureSlave(ctx context.Context, s InterfaceSpec) (int, error) {
@@ -221,7 +221,7 @@ func (d *Dataplane) prepareSlave(ctx context.Context, pod *namespace, l netlink.
 	}
 	for began := time.Now(); ; {
 		err := prepareContainer(ctx, pod, s, false)
-		if !errors.Is(err, unix.EADDRINUSE) || time.Since(began) > addressPatience {
+		if !errors.Is(err, unix.EADDRINUSE) || time.Since(began) > addressTimeout {
 			return err
 		}
 		if !timing.Sleep(ctx, 10*time.Millisecond) {
@@ -336,9 +336,9 @@ func eachSlave(ctx context.Context, by owner, fn func(*namespace, netlink.Link) 
 // suspectSlaves does the work of SuspectInterfaces with IPVLAN. Each call checks a fifth of
 // the containers.
 func (d *Dataplane) suspectSlaves(ctx context.Context, all []Bound) (suspects []string, err error) {
-	d.turn++
+	d.driftPass++
 	for i, b := range all {
-		if (i+d.turn)%sweepPasses != 0 {
+		if (i+d.driftPass)%sweepPasses != 0 {
 			continue
 		}
 		if wrong, err := d.slaveDrift(ctx, b, false); err != nil || len(wrong) > 0 {

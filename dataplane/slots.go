@@ -48,8 +48,8 @@ func slotKey(set string, i int) string {
 	return string(append(binary.LittleEndian.AppendUint32([]byte(set), uint32(i)), 0, 0, 0, 0))
 }
 
-// follow processes new, changed and removed rows of the map of backends.
-func (d slotTables) follow(keys, values, gone []string) slotEdit {
+// update processes new, changed and removed rows of the map of backends.
+func (d slotTables) update(keys, values, gone []string) slotEdit {
 	e := slotEdit{map[string]string{}, map[string]string{}}
 	touched := map[string][]string{}
 	for i, k := range keys {
@@ -71,7 +71,7 @@ func (d slotTables) follow(keys, values, gone []string) slotEdit {
 	}
 	for set, keys := range touched {
 		s := d[set]
-		s.settle(set, keys, e)
+		s.updateSlots(set, keys, e)
 		if len(s.members) == 0 {
 			delete(d, set)
 		}
@@ -88,8 +88,8 @@ func (s *slotSet) forget(key string) {
 	}
 }
 
-// settle updates the slots after some members have changed.
-func (s *slotSet) settle(set string, changed []string, e slotEdit) {
+// updateSlots updates the slots after some members have changed.
+func (s *slotSet) updateSlots(set string, changed []string, e slotEdit) {
 	lowest := abi.TierKept
 	for tier := range s.tiers {
 		lowest = min(lowest, tier)
@@ -146,7 +146,7 @@ func (s *slotSet) settle(set string, changed []string, e slotEdit) {
 func (w *writer) updateSlots(c *change) (sets map[string]string, err error) {
 	var e slotEdit
 	if d := &c.plain[backendsIndex]; w.have.slotTables != nil {
-		e = w.have.slotTables.follow(d.keys, d.values, d.gone)
+		e = w.have.slotTables.update(d.keys, d.values, d.gone)
 	} else {
 		w.have.slotTables = slotTables{}
 		rows := w.have.plain[backendsIndex]
@@ -164,7 +164,7 @@ func (w *writer) updateSlots(c *change) (sets map[string]string, err error) {
 		for _, k := range keys {
 			values = append(values, rows[k])
 		}
-		e = w.have.slotTables.follow(keys, values, nil)
+		e = w.have.slotTables.update(keys, values, nil)
 		for k := range w.have.sets {
 			e.sets[k] = e.sets[k]
 		}

@@ -38,7 +38,7 @@ func TestSlots(t *testing.T) {
 			v := string([]byte{tiers[random.IntN(len(tiers))], byte(random.IntN(2)), 7: 0})
 			keys, values, backends[k] = append(keys, k), append(values, v), v
 		}
-		e := d.follow(keys, values, gone)
+		e := d.update(keys, values, gone)
 		for _, m := range []struct{ have, edited map[string]string }{{have.sets, e.sets}, {have.slots, e.slots}} {
 			maps.Copy(m.have, m.edited)
 			maps.DeleteFunc(m.have, func(_, v string) bool { return v == "" })
@@ -92,11 +92,11 @@ func TestSlotsChangeFewRows(t *testing.T) {
 	for i := range uint32(10_000) {
 		keys, values = append(keys, key(i)), append(values, value)
 	}
-	d.follow(keys, values, nil)
-	if e := d.follow(nil, nil, keys[:1]); len(e.slots)+len(e.sets) != 3 {
+	d.update(keys, values, nil)
+	if e := d.update(nil, nil, keys[:1]); len(e.slots)+len(e.sets) != 3 {
 		t.Errorf("removing one backend changed %d rows", len(e.slots)+len(e.sets))
 	}
-	if e := d.follow(keys[:1], values[:1], nil); len(e.slots)+len(e.sets) != 2 {
+	if e := d.update(keys[:1], values[:1], nil); len(e.slots)+len(e.sets) != 2 {
 		t.Errorf("adding one backend changed %d rows", len(e.slots)+len(e.sets))
 	}
 }

@@ -11,9 +11,9 @@ import (
 	"github.com/varve-net/varve/bpf/abi"
 )
 
-// FastContainer is a container whose processes send TCP data to others on the node directly
+// AcceleratedContainer is a container whose processes send TCP data to others on the node directly
 // from socket to socket.
-type FastContainer struct {
+type AcceleratedContainer struct {
 	Netns   string // path
 	Ifindex int    // interface number of the host side
 	// Always accelerates all of its sockets. Otherwise only those are accelerated that lose
@@ -39,10 +39,10 @@ func (x *sockOps) close() {
 // Accelerate sets the containers that send from socket to socket. All others stop doing so.
 // Open connections do not change. root is the cgroup2 of their processes, as in
 // ServiceSpec.CgroupRoot. The programs stay attached when the agent ends.
-func (d *Dataplane) Accelerate(containers []FastContainer, root string) error {
+func (d *Dataplane) Accelerate(containers []AcceleratedContainer, root string) error {
 	d.pins.Lock()
 	defer d.pins.Unlock()
-	x := &d.fast
+	x := &d.accel
 	if len(containers) == 0 {
 		if x.settled && x.programs == nil {
 			return nil
@@ -86,7 +86,7 @@ func (d *Dataplane) Accelerate(containers []FastContainer, root string) error {
 }
 
 // rows returns the rows for all containers whose network namespace exists.
-func (x *sockOps) rows(containers []FastContainer) (map[uint64]abi.Accelerated, error) {
+func (x *sockOps) rows(containers []AcceleratedContainer) (map[uint64]abi.Accelerated, error) {
 	var errs []error
 	rows, cookies := map[uint64]abi.Accelerated{}, map[int]uint64{}
 	for _, c := range containers {
@@ -123,16 +123,16 @@ func netnsCookie(path string) (cookie uint64, err error) {
 	return cookie, errors.Join(err, ns.close())
 }
 
-// JudgePrograms checks the executable files of processes that have begun to use accelerated
+// ClassifyExecutables checks the executable files of processes that have begun to use accelerated
 // sockets since the last call. Until then, such a process receives nothing directly from
 // another socket.
-func (d *Dataplane) JudgePrograms() error {
+func (d *Dataplane) ClassifyExecutables() error {
 	d.pins.Lock()
 	defer d.pins.Unlock()
-	if d.fast.programs == nil {
+	if d.accel.programs == nil {
 		return nil
 	}
-	m := d.fast.programs.Programs()
+	m := d.accel.programs.Programs()
 	var key abi.ProgramKey
 	var value abi.ProgramValue
 	var errs []error
@@ -158,8 +158,8 @@ func (d *Dataplane) JudgePrograms() error {
 func (d *Dataplane) PathsTaken() (paths [abi.PathMax]abi.CounterValue, err error) {
 	d.pins.Lock()
 	defer d.pins.Unlock()
-	if d.fast.programs == nil {
+	if d.accel.programs == nil {
 		return paths, nil
 	}
-	return d.fast.programs.Paths()
+	return d.accel.programs.Paths()
 }

@@ -23,9 +23,9 @@ func TestAccelerate(t *testing.T) {
 	t.Cleanup(func() { w.check(cgroup.Close()) })
 	w.check(w.Accelerate(nil, cgroup.Path())) // like an agent that starts without accelerated containers
 
-	chosen := func(always bool) (all []FastContainer) {
+	chosen := func(always bool) (all []AcceleratedContainer) {
 		for _, p := range []*pod{a, b} {
-			all = append(all, FastContainer{Netns: p.ns.Path(), Ifindex: w.bind[p.id], Always: always})
+			all = append(all, AcceleratedContainer{Netns: p.ns.Path(), Ifindex: w.bind[p.id], Always: always})
 		}
 		return all
 	}
@@ -50,7 +50,7 @@ func TestAccelerate(t *testing.T) {
 	if p := exchange(); p[abi.PathSplices].Packets != 2 {
 		t.Errorf("the program was not checked, and messages went %v", p)
 	}
-	w.check(w.JudgePrograms())
+	w.check(w.ClassifyExecutables())
 	if p := exchange(); p[abi.PathSocket].Packets+p[abi.PathSplices].Packets != 0 {
 		t.Errorf("the program can call splice, and messages went %v", p)
 	}

@@ -47,12 +47,12 @@ import (
 type Syncer struct {
 	maps Maps
 
-	mu    sync.Mutex
-	have  *rows       // nil: unknown, must be read
-	ahead []prefixRow // from ReadAhead, until the next Sync
-	held  held        // from the last Sync without an error
-	// left is the change whose step 7 is still to do; nil: none.
-	left *change
+	mu     sync.Mutex
+	have   *rows        // nil: unknown, must be read
+	ahead  []prefixRow  // from ReadAhead, until the next Sync
+	synced syncedTables // from the last Sync without an error
+	// uncleaned is the change whose step 7 is still to do; nil: none.
+	uncleaned *change
 	// pending is a partial change whose policy and class rows are in the maps, but not in have yet. So a caller of
 	// Enforce need not wait until have is updated. Nil: none; see updateRows.
 	pending *change
@@ -65,7 +65,7 @@ type Syncer struct {
 
 // NewSyncer returns a Syncer that has not read the maps yet.
 func NewSyncer(m Maps) *Syncer {
-	return &Syncer{maps: m.noted(), released: map[abi.BackendKey]struct{}{}}
+	return &Syncer{maps: m.tracked(), released: map[abi.BackendKey]struct{}{}}
 }
 
 // ReadAhead reads the largest maps for the first Sync. Call it while the first tables are computed.
@@ -82,7 +82,7 @@ func (s *Syncer) ReadAhead(ctx context.Context) {
 func (s *Syncer) Forget() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.have, s.held, s.left, s.pending = nil, held{}, nil, nil
+	s.have, s.synced, s.uncleaned, s.pending = nil, syncedTables{}, nil, nil
 }
 
 // putEndpoint writes the row of an endpoint that will be removed soon. It is not written
@@ -192,13 +192,13 @@ func (s *Syncer) Clean() error {
 
 func (s *Syncer) clean() error {
 	s.updateRows()
-	c := s.left
-	if s.left = nil; c == nil || s.have == nil {
+	c := s.uncleaned
+	if s.uncleaned = nil; c == nil || s.have == nil {
 		return nil
 	}
 	w := &writer{Maps: s.maps, have: s.have, maglev: s.maglev}
 	if err := w.clean(c); err != nil {
-		s.have, s.held = nil, held{}
+		s.have, s.synced = nil, syncedTables{}
 		return err
 	}
 	return s.release(c.plain[backendsIndex].gone)
@@ -245,15 +245,15 @@ func (s *Syncer) enforce(ctx context.Context, desired *projections.Tables, delta
 	if err := w.apply(c); err != nil {
 		// If a full map was detected before the first write, the known rows are still
 		// right.
-		s.held = held{}
+		s.synced = syncedTables{}
 		if full := (*FullError)(nil); first || !errors.As(err, &full) || w.wrote {
 			s.have = nil
 		}
 		return stats, err
 	}
 	s.done(c, desired, bind)
-	s.left = c
-	if c.part {
+	s.uncleaned = c
+	if c.partial {
 		s.pending = c
 	}
 	return stats, nil
@@ -269,9 +269,9 @@ func (s *Syncer) updateRows() {
 }
 
 func (s *Syncer) done(c *change, desired *projections.Tables, bind map[uint32]int) {
-	if c.part {
-		s.follow(c, desired, bind)
+	if c.partial {
+		s.recordPartial(c, desired, bind)
 	} else {
-		s.hold(c, desired, bind)
+		s.recordFull(c, desired, bind)
 	}
 }

@@ -8,26 +8,26 @@ import (
 	"github.com/varve-net/varve/projections"
 )
 
-// held contains what a Syncer knows about the tables in force, in addition to the rows. It is enough to apply a delta
+// syncedTables contains what a Syncer knows about the tables in force, in addition to the rows. It is enough to apply a delta
 // to them. The zero value means that the tables are unknown.
-type held struct {
+type syncedTables struct {
 	tables *projections.Tables
 	bind   map[uint32]int
 }
 
-// hold records that the maps match tables, after all rows were compared.
-func (s *Syncer) hold(c *change, tables *projections.Tables, bind map[uint32]int) {
-	s.held = held{tables: tables, bind: maps.Clone(bind)}
+// recordFull records that the maps match tables, after all rows were compared.
+func (s *Syncer) recordFull(c *change, tables *projections.Tables, bind map[uint32]int) {
+	s.synced = syncedTables{tables: tables, bind: maps.Clone(bind)}
 	s.have.prefixes = c.want.prefixes // the same rows, but it refers to the new table
 }
 
-// follow does the same as hold after a partial change.
-func (s *Syncer) follow(c *change, tables *projections.Tables, bind map[uint32]int) {
-	s.held.tables = tables
-	if !maps.Equal(s.held.bind, bind) {
-		s.held.bind = maps.Clone(bind)
+// recordPartial does the same as hold after a partial change.
+func (s *Syncer) recordPartial(c *change, tables *projections.Tables, bind map[uint32]int) {
+	s.synced.tables = tables
+	if !maps.Equal(s.synced.bind, bind) {
+		s.synced.bind = maps.Clone(bind)
 	}
-	s.have.prefixes.rebase(&tables.IPCache, c.was, c.is)
+	s.have.prefixes.rebase(&tables.IPCache, c.oldPrefixes, c.newPrefixes)
 }
 
 // partial returns the change from the held tables to desired, with only those rows that may
@@ -35,14 +35,14 @@ func (s *Syncer) follow(c *change, tables *projections.Tables, bind map[uint32]i
 // held tables, if policy and peers change at the same time, or if a map has too little
 // room.
 func (s *Syncer) partial(desired *projections.Tables, delta *projections.Delta, bind map[uint32]int) *change {
-	if delta.From == nil || s.have == nil || s.held.tables != delta.From {
+	if delta.From == nil || s.have == nil || s.synced.tables != delta.From {
 		return nil
 	}
 	have, want := &rows{endpoints: make(map[abi.EndpointKey]abi.EndpointValue)}, &rows{endpoints: make(map[abi.EndpointKey]abi.EndpointValue)}
 	owners := s.touchedEndpoints(have, want, desired, delta, bind)
 	was, is := s.touchedPrefixes(desired, delta, owners)
 
-	c := &change{have: have, want: want, was: was, is: is, part: true, classes: &delta.Classes, policy: &delta.Policy, plain: make([]plainChange, len(s.maps.Plain))}
+	c := &change{have: have, want: want, oldPrefixes: was, newPrefixes: is, partial: true, classes: &delta.Classes, policy: &delta.Policy, plain: make([]plainChange, len(s.maps.Plain))}
 	for i := range delta.Plain {
 		c.plain[i] = plainChangeOf(&delta.Plain[i])
 	}
@@ -59,7 +59,7 @@ func (s *Syncer) partial(desired *projections.Tables, delta *projections.Delta, 
 		return s.have.prefixes.get(p)
 	}}
 	c.comparePrefixes(before, after)
-	if c.mixed() || s.fitPartial(c) != nil {
+	if c.needsTransition() || s.fitPartial(c) != nil {
 		return nil
 	}
 	return c
@@ -78,18 +78,18 @@ func (s *Syncer) touchedEndpoints(have, want *rows, desired *projections.Tables,
 		}
 	}
 	for id, ifindex := range bind {
-		if s.held.bind[id] != ifindex {
+		if s.synced.bind[id] != ifindex {
 			touched[id] = struct{}{}
 		}
 	}
-	for id := range s.held.bind {
+	for id := range s.synced.bind {
 		if _, ok := bind[id]; !ok {
 			touched[id] = struct{}{}
 		}
 	}
 	owners := make(map[abi.Addr]uint32)
 	for id := range touched {
-		k := abi.EndpointKey{Ifindex: uint32(s.held.bind[id])}
+		k := abi.EndpointKey{Ifindex: uint32(s.synced.bind[id])}
 		if v, ok := s.have.endpoints[k]; ok && v.ID == id {
 			have.endpoints[k] = v
 			for _, a := range addresses(v) {
@@ -124,7 +124,7 @@ func (s *Syncer) touchedPrefixes(desired *projections.Tables, delta *projections
 		if !ok {
 			return
 		}
-		v := unbound(row)
+		v := withoutIfindex(row)
 		if p.PrefixLen == fullLength {
 			if ifindex, ok := owners[p.Addr]; ok {
 				v.Ifindex = ifindex

@@ -120,8 +120,8 @@ func TestDeltasKeepTheOrderAndTheEnd(t *testing.T) {
 			if got, want := s.have.prefixes.sum(), kernel.prefixes.sum(); got != want {
 				t.Fatalf("sums of the prefixes %v, want %v", got, want)
 			}
-			if s.held.tables != next || !maps.Equal(s.held.bind, nextBind) {
-				t.Fatalf("held %+v, want the newest tables and %v", s.held, nextBind)
+			if s.synced.tables != next || !maps.Equal(s.synced.bind, nextBind) {
+				t.Fatalf("held %+v, want the newest tables and %v", s.synced, nextBind)
 			}
 			old = next
 		}
@@ -175,7 +175,7 @@ func TestADeltaThatDoesNotFollowIsNotTrusted(t *testing.T) {
 			watch(m, func() error { return ErrMapFull })
 			_, err := s.SyncDelta(context.Background(), b, deltaOf(a, b), bindB)
 			watch(m, nil)
-			if err != nil && s.held.tables != nil {
+			if err != nil && s.synced.tables != nil {
 				t.Fatal("the Syncer holds tables that are not in force")
 			}
 		}

@@ -32,27 +32,27 @@ import (
 type transition struct {
 	prefixes map[prefix]abi.IPCacheValue     // rows of moved prefixes, with aliases
 	classes  map[abi.ClassKey]abi.ClassValue // rows for aliases and copied scopes
-	// renamed are the current rows of endpoints whose identity changes, with an alias.
-	renamed map[abi.EndpointKey]abi.EndpointValue
-	// turned are the new rows of endpoints whose policy changes, with aliases and copied
+	// withAlias are the current rows of endpoints whose identity changes, with an alias.
+	withAlias map[abi.EndpointKey]abi.EndpointValue
+	// withNewPolicy are the new rows of endpoints whose policy changes, with aliases and copied
 	// scopes.
-	turned map[abi.EndpointKey]abi.EndpointValue
-	// settled are the rows of the renamed endpoints with their new identity instead of the
+	withNewPolicy map[abi.EndpointKey]abi.EndpointValue
+	// withNewIdentity are the rows of the renamed endpoints with their new identity instead of the
 	// alias, but still with the scopes from turned. All aliases must be removed before an
 	// endpoint changes from a copied scope to the scope itself.
-	settled map[abi.EndpointKey]abi.EndpointValue
+	withNewIdentity map[abi.EndpointKey]abi.EndpointValue
 }
 
 // newTransition returns nil if c needs no transition.
 func newTransition(c *change) *transition {
-	if !c.mixed() {
+	if !c.needsTransition() {
 		return nil
 	}
 	b := newTransitionBuilder(c)
 	b.aliasPrefixes()
 	b.aliasIdentities()
 	b.oldClasses()
-	b.turnEndpoints()
+	b.switchPolicies()
 	b.settleIdentities()
 	return b.t
 }
@@ -63,7 +63,7 @@ func (w *writer) enterTransition(t *transition) error {
 	if err := w.putClasses(t.classes); err != nil {
 		return err
 	}
-	if err := w.putEndpoints(t.renamed); err != nil {
+	if err := w.putEndpoints(t.withAlias); err != nil {
 		return err
 	}
 	if err := w.putPrefixes(t.prefixes); err != nil {
@@ -72,7 +72,7 @@ func (w *writer) enterTransition(t *transition) error {
 	if err := w.quiesce(); err != nil {
 		return err
 	}
-	if err := w.putEndpoints(t.turned); err != nil {
+	if err := w.putEndpoints(t.withNewPolicy); err != nil {
 		return err
 	}
 	return w.quiesce()
@@ -95,11 +95,11 @@ func newTransitionBuilder(c *change) *transitionBuilder {
 	b := &transitionBuilder{
 		c: c,
 		t: &transition{
-			prefixes: make(map[prefix]abi.IPCacheValue, len(c.moved)),
-			classes:  make(map[abi.ClassKey]abi.ClassValue),
-			renamed:  make(map[abi.EndpointKey]abi.EndpointValue),
-			turned:   make(map[abi.EndpointKey]abi.EndpointValue),
-			settled:  make(map[abi.EndpointKey]abi.EndpointValue),
+			prefixes:        make(map[prefix]abi.IPCacheValue, len(c.moved)),
+			classes:         make(map[abi.ClassKey]abi.ClassValue),
+			withAlias:       make(map[abi.EndpointKey]abi.EndpointValue),
+			withNewPolicy:   make(map[abi.EndpointKey]abi.EndpointValue),
+			withNewIdentity: make(map[abi.EndpointKey]abi.EndpointValue),
 		},
 		aliases: make(map[uint64]move, len(c.moved)),
 		idOf:    make(map[abi.EndpointKey]uint32),
@@ -163,9 +163,9 @@ func (b *transitionBuilder) aliasPrefixes() {
 	ps := slices.Collect(maps.Keys(b.c.moved))
 	longestFirst(ps)
 	for _, p := range ps {
-		v, ok := b.c.is[p]
+		v, ok := b.c.newPrefixes[p]
 		if !ok {
-			v = b.c.was[p]
+			v = b.c.oldPrefixes[p]
 		}
 		v.Peer = b.alias(p, b.c.moved[p])
 		b.t.prefixes[p] = v
@@ -173,14 +173,14 @@ func (b *transitionBuilder) aliasPrefixes() {
 }
 
 func (b *transitionBuilder) aliasIdentities() {
-	for _, k := range sorted(b.c.renamed) {
+	for _, k := range sortedByIfindex(b.c.identityChanged) {
 		v, want := b.c.have.endpoints[k], b.c.want.endpoints[k]
 		n := b.fresh(0)
 		b.aliases[n] = move{uint64(v.Identity), uint64(want.Identity)}
 		b.idOnly[n] = true
 		b.idOf[k] = uint32(n)
 		v.Identity = uint32(n)
-		b.t.renamed[k] = v
+		b.t.withAlias[k] = v
 	}
 }
 
@@ -198,11 +198,11 @@ func (b *transitionBuilder) oldClasses() {
 	}
 }
 
-// turnEndpoints adds the new class of every alias to the new scopes of endpoints. If such a
+// switchPolicies adds the new class of every alias to the new scopes of endpoints. If such a
 // scope is in use, it uses a copy of it.
-func (b *transitionBuilder) turnEndpoints() {
+func (b *transitionBuilder) switchPolicies() {
 	added := make(map[uint64]abi.Direction)
-	for _, k := range sorted(b.c.turned) {
+	for _, k := range sortedByIfindex(b.c.policyChanged) {
 		old, v := b.c.have.endpoints[k], b.c.want.endpoints[k]
 		if id, ok := b.idOf[k]; ok {
 			v.Identity = id
@@ -218,7 +218,7 @@ func (b *transitionBuilder) turnEndpoints() {
 				added[ref.Scope] = abi.Direction(d)
 			}
 		}
-		b.t.turned[k] = v
+		b.t.withNewPolicy[k] = v
 	}
 	for scope, d := range added {
 		b.rows(scope, d, func(m move) uint64 { return b.c.want.classOf(scope, m.after, d) })
@@ -239,13 +239,13 @@ func (b *transitionBuilder) turnEndpoints() {
 }
 
 func (b *transitionBuilder) settleIdentities() {
-	for _, k := range b.c.renamed {
-		v, ok := b.t.turned[k]
+	for _, k := range b.c.identityChanged {
+		v, ok := b.t.withNewPolicy[k]
 		if !ok {
 			v = b.c.want.endpoints[k]
 		}
 		v.Identity = b.c.want.endpoints[k].Identity
-		b.t.settled[k] = v
+		b.t.withNewIdentity[k] = v
 	}
 }
 

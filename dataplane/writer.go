@@ -18,7 +18,7 @@ type writer struct {
 
 func (w *writer) apply(c *change) error {
 	t := newTransition(c)
-	if !c.part { // a partial change was checked before
+	if !c.partial { // a partial change was checked before
 		if err := w.fit(c, t); err != nil {
 			return err
 		}
@@ -40,7 +40,7 @@ func (w *writer) apply(c *change) error {
 	if err := w.deleteEndpoints(c.goneEndpoints); err != nil {
 		return err
 	}
-	if len(c.goneEndpoints) > 0 && len(c.moved)+len(c.renamed) > 0 {
+	if len(c.goneEndpoints) > 0 && len(c.moved)+len(c.identityChanged) > 0 {
 		if err := w.quiesce(); err != nil {
 			return err
 		}
@@ -53,11 +53,11 @@ func (w *writer) apply(c *change) error {
 		return err
 	}
 	if t != nil {
-		if err := w.putEndpoints(t.settled); err != nil {
+		if err := w.putEndpoints(t.withNewIdentity); err != nil {
 			return err
 		}
 	}
-	if err := w.putPrefixes(c.is); err != nil {
+	if err := w.putPrefixes(c.newPrefixes); err != nil {
 		return err
 	}
 	if err := w.deletePrefixes(c.leavingPrefixes(t)); err != nil {
@@ -74,20 +74,20 @@ func (w *writer) apply(c *change) error {
 	if err := w.putPlain(c, after); err != nil {
 		return err
 	}
-	if err := w.spread(sets, c.plain[frontendsIndex].Changes != Changes{}); err != nil {
+	if err := w.updateMaglev(sets, c.plain[frontendsIndex].Changes != Changes{}); err != nil {
 		return err
 	}
 	if c.allFlows {
 		w.Generations.BumpAllGenerations()
 	} else {
-		w.Generations.BumpGenerations(c.flowsOf...)
+		w.Generations.BumpGenerations(c.staleAddrs...)
 	}
 	return nil
 }
 
 // add writes new and changed policy and class rows.
 func (w *writer) add(c *change) error {
-	if c.part {
+	if c.partial {
 		if err := putChanges(w, w.Policy, w.have.policy, c.policy); err != nil {
 			return err
 		}
@@ -104,7 +104,7 @@ func (w *writer) add(c *change) error {
 func (w *writer) clean(c *change) error {
 	var policy []abi.PolicyKey
 	var classes []abi.ClassKey
-	if c.part {
+	if c.partial {
 		policy, classes = keysOf(c.policy.Removed), keysOf(c.classes.Removed)
 	} else {
 		policy, classes = unwanted(w.have.policy, c.want.policy), unwanted(w.have.classes, c.want.classes)

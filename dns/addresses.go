@@ -11,11 +11,11 @@ type knownAddress struct {
 
 	// Times are nanoseconds of the monotonic clock.
 
-	expires int64
-	at      uint32 // the expiry in the maps' format
-	kept    int64  // the expiry in the journal
-	seq     uint64
-	live    int64 // when a live connection was last seen after the address had expired
+	expires       int64
+	mapExpiry     uint32 // the expiry in the maps' format
+	journalExpiry int64  // the expiry in the journal
+	seq           uint64
+	lastUsed      int64 // when a live connection was last seen after the address had expired
 
 	open   bool   // whether it was open at the last call of keeper.settle
 	opened uint64 // number of the change that opened it
@@ -23,9 +23,9 @@ type knownAddress struct {
 
 // extend changes the expiry, and returns whether the value in the maps changes, too.
 func (x *knownAddress) extend(expires int64) bool {
-	before := x.at
-	x.expires, x.at = expires, deadline(expires)
-	return x.at != before
+	before := x.mapExpiry
+	x.expires, x.mapExpiry = expires, deadline(expires)
+	return x.mapExpiry != before
 }
 
 // knownAddresses has the addresses of a name, sorted. Most names have one or two, for which a Go map would
@@ -45,11 +45,11 @@ func (s knownAddresses) get(a netip.Addr) *knownAddress {
 	return nil
 }
 
-// make returns an address, and adds it if it is missing.
-func (s *knownAddresses) make(a netip.Addr) (x *knownAddress, made bool) {
+// getOrAdd returns an address, and adds it if it is missing.
+func (s *knownAddresses) getOrAdd(a netip.Addr) (x *knownAddress, made bool) {
 	i, ok := s.find(a)
 	if !ok {
-		*s = slices.Insert(*s, i, &knownAddress{addr: a, expires: longAgo, kept: longAgo, live: longAgo})
+		*s = slices.Insert(*s, i, &knownAddress{addr: a, expires: longAgo, journalExpiry: longAgo, lastUsed: longAgo})
 	}
 	return (*s)[i], !ok
 }

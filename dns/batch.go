@@ -14,11 +14,11 @@ type observed struct {
 	key     endpointKey
 	event   *eventpb.DnsObserved
 	expires []expiry // may contain an address twice until events is called
-	// anew says that the journal must first get a record that removes the addresses.
-	anew   bool
-	record int // number of the event's record in the batch
-	// lessons are the answers from which the event was made. If the event cannot be applied, they get the error.
-	lessons []*lesson
+	// removeFirst says that the journal must first get a record that removes the addresses.
+	removeFirst bool
+	record      int // number of the event's record in the batch
+	// answers are the answers from which the event was made. If the event cannot be applied, they get the error.
+	answers []*pendingAnswer
 }
 
 // expiry is when an address expires by the monotonic clock.
@@ -76,7 +76,7 @@ func (o *observed) events() (out []*observed) {
 		return []*observed{o}
 	}
 	for part := range slices.Chunk(o.expires, eventpb.MaxNameAddresses) {
-		out = append(out, &observed{key: o.key, expires: part, anew: o.anew, lessons: o.lessons, event: &eventpb.DnsObserved{
+		out = append(out, &observed{key: o.key, expires: part, removeFirst: o.removeFirst, answers: o.answers, event: &eventpb.DnsObserved{
 			Node: o.event.Node, Ref: o.event.Ref, Incarnation: o.event.Incarnation, Name: o.event.Name, Chain: o.event.Chain,
 		}})
 	}
@@ -90,7 +90,7 @@ func (o *observed) records(now clock) (records [][]byte, err error) {
 		o.event.Addresses[i] = &eventpb.DnsAddress{Address: x.addr.AsSlice(), ExpiresUnixNs: now.unix(x.at)}
 	}
 	events := []*eventpb.Event{{Payload: &eventpb.Event_DnsObserved{DnsObserved: o.event}}}
-	if o.anew {
+	if o.removeFirst {
 		var all [][]byte
 		for _, a := range o.event.Addresses {
 			all = append(all, a.Address)
@@ -109,7 +109,7 @@ func (o *observed) records(now clock) (records [][]byte, err error) {
 	return records, nil
 }
 
-func (b *batch) add(l *lesson) {
+func (b *batch) add(l *pendingAnswer) {
 	r := b.k.rules.Load().endpoints[l.answer.Ruling.Endpoint]
 	if r == nil {
 		return // the endpoint was removed
@@ -118,7 +118,7 @@ func (b *batch) add(l *lesson) {
 		return
 	}
 	o := b.event(r.key(), string(l.answer.Name))
-	o.lessons = append(o.lessons, l)
+	o.answers = append(o.answers, l)
 	o.event.Chain = textsOf(l.answer.Chain)
 	for _, a := range l.answer.Addresses {
 		o.add(a.Addr, l.at+int64(b.k.lifetime(a.TTLSeconds)))
@@ -133,12 +133,12 @@ func textsOf(names [][]byte) (texts []string) {
 }
 
 // admit returns an error if an endpoint's share has no room for an answer.
-func (b *batch) admit(key endpointKey, l *lesson) error {
+func (b *batch) admit(key endpointKey, l *pendingAnswer) error {
 	k := b.k
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if b.limit == 0 || b.sum-b.limitAt > k.room/64 && k.memory.size+b.sum > k.room/2 {
-		b.limit, b.limitAt = k.memory.limit(k.cfg.MaxEndpointAddresses, k.room, b.size), b.sum
+	if b.limit == 0 || b.sum-b.limitAt > k.capacity/64 && k.memory.size+b.sum > k.capacity/2 {
+		b.limit, b.limitAt = k.memory.limit(k.cfg.MaxEndpointAddresses, k.capacity, b.size), b.sum
 	}
 	if err := k.admit(k.memory.endpoint(key, k.rules.Load()), l, b.size[key], b.limit); err != nil {
 		return err
@@ -167,7 +167,7 @@ func (b *batch) refresh() (more bool) {
 			o.event.Chain = n.chain
 		}
 		for _, x := range n.addresses {
-			if x.expires > x.kept {
+			if x.expires > x.journalExpiry {
 				o.add(x.addr, x.expires)
 			}
 		}
@@ -210,16 +210,16 @@ func (b *batch) commit() error {
 			if err := k.write(e, a); err != nil {
 				// The address is not open. Reset its expiry, so that the next answer tries again.
 				x.extend(longAgo)
-				for _, l := range o.lessons {
+				for _, l := range o.answers {
 					l.err = err
 				}
 			}
-			k.settle(e.names[o.event.Name], x, now.monotonicNS)
+			k.noteOpenState(e.names[o.event.Name], x, now.monotonicNS)
 		}
 		if n := e.names[o.event.Name]; n != nil && len(n.addresses) > k.cfg.MaxAddresses {
 			k.wakeCollector()
 		}
 	}
-	k.gauge()
+	k.updateGauges()
 	return nil
 }

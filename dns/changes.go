@@ -35,22 +35,22 @@ type endpointChanges struct {
 	names map[string]*nameChange
 	bytes int // of names
 	// whole: changes were dropped because there were too many, so all open addresses must be sent.
-	whole  bool
-	told   uint64 // number of the newest change that the agent has
-	logged bucket
+	whole    bool
+	lastSent uint64 // number of the newest change that the agent has
+	logged   bucket
 }
 
 // nameChange has changes of a name, in addition to its open addresses.
 type nameChange struct {
 	chain []string
-	// passed are addresses that opened and closed again before the agent got them.
-	passed []netip.Addr
+	// transient are addresses that opened and closed again before the agent got them.
+	transient []netip.Addr
 }
 
-func (c *endpointChanges) none() bool { return len(c.names) == 0 && !c.whole }
+func (c *endpointChanges) empty() bool { return len(c.names) == 0 && !c.whole }
 
-// settle records whether an address has opened or closed. The caller holds k.mu.
-func (k *keeper) settle(n *knownName, x *knownAddress, now int64) {
+// noteOpenState records whether an address has opened or closed. The caller holds k.mu.
+func (k *keeper) noteOpenState(n *knownName, x *knownAddress, now int64) {
 	open := x.expires > now
 	if open == x.open {
 		return
@@ -74,8 +74,8 @@ func (k *keeper) settle(n *knownName, x *knownAddress, now int64) {
 		c.bytes += len(n.name) + addressBytes
 	}
 	change.chain = n.chain
-	if !open && x.opened > c.told {
-		change.passed = append(change.passed, x.addr)
+	if !open && x.opened > c.lastSent {
+		change.transient = append(change.transient, x.addr)
 		c.bytes += addressBytes
 	}
 	if c.bytes > changesBytes {
@@ -108,14 +108,14 @@ func (k *keeper) sweep() {
 				k.mu.Lock()
 			}
 			for _, x := range n.addresses {
-				k.settle(n, x, now)
+				k.noteOpenState(n, x, now)
 			}
 		}
 	}
 }
 
-// tell returns the changed names of an endpoint, or all of them.
-func (e *endpointMemory) tell(whole bool, now int64) link.Names {
+// changedNames returns the changed names of an endpoint, or all of them.
+func (e *endpointMemory) changedNames(whole bool, now int64) link.Names {
 	out := link.Names{Whole: whole || e.changes.whole, DnsNames: &eventpb.DnsNames{
 		Ref: &eventpb.EndpointRef{Namespace: e.key.namespace, Name: e.key.name}, Incarnation: e.key.incarnation,
 	}}
@@ -132,8 +132,8 @@ func (e *endpointMemory) tell(whole bool, now int64) link.Names {
 		x := &eventpb.DnsName{Name: name}
 		if change := e.changes.names[name]; change != nil {
 			x.Chain = change.chain
-			slices.SortFunc(change.passed, netip.Addr.Compare)
-			for _, a := range slices.Compact(change.passed) {
+			slices.SortFunc(change.transient, netip.Addr.Compare)
+			for _, a := range slices.Compact(change.transient) {
 				x.Closed = append(x.Closed, a.AsSlice())
 			}
 		}
@@ -160,18 +160,18 @@ func (k *keeper) changesAfter(after uint64) *link.Changes {
 	out := &link.Changes{Whole: after == 0 || after != k.answered}
 	for _, e := range k.memory.endpoints {
 		c := &e.changes
-		if !out.Whole && (c.none() || !c.logged.has(loggedBurst, loggedPerSecond, now)) {
+		if !out.Whole && (c.empty() || !c.logged.has(loggedBurst, loggedPerSecond, now)) {
 			continue
 		}
-		names := e.tell(out.Whole, now)
+		names := e.changedNames(out.Whole, now)
 		if !out.Whole {
 			for _, n := range names.Names {
 				c.logged.used += float64(n.SizeVT())
 			}
 		}
 		out.Endpoints = append(out.Endpoints, names)
-		c.names, c.bytes, c.whole, c.told = nil, 0, false, k.changed
-		k.memory.tidy(e)
+		c.names, c.bytes, c.whole, c.lastSent = nil, 0, false, k.changed
+		k.memory.removeIfEmpty(e)
 	}
 	if !out.Whole && len(out.Endpoints) == 0 {
 		return nil

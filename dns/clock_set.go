@@ -24,10 +24,10 @@ func (k *keeper) followClock() {
 			o := b.event(e.key, n.name)
 			// In the journal, a later expiry replaces an earlier one. For an earlier expiry, the old one must
 			// first be removed.
-			o.event.Chain, o.anew = n.chain, by < 0
+			o.event.Chain, o.removeFirst = n.chain, by < 0
 			for _, x := range n.addresses {
 				o.add(x.addr, x.expires)
-				x.kept = longAgo
+				x.journalExpiry = longAgo
 			}
 		}
 	}

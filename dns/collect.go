@@ -68,34 +68,34 @@ const (
 	collectShare = 5
 )
 
-// use is a live flow from an endpoint's address to another.
-type use struct{ from, to netip.Addr }
+// liveFlow is a live flow from an endpoint's address to another.
+type liveFlow struct{ from, to netip.Addr }
 
 // collect removes the addresses that have expired and that no live connection uses. The kernel allows no new
 // connection to an expired address. So if an address is not in use now, it stays unused.
 func (k *keeper) collect(ctx context.Context) error {
 	k.mu.Lock()
 	now := k.clock().monotonicNS
-	due := k.due(now)
+	due := k.needsCollection(now)
 	k.mu.Unlock()
 	if !due {
 		return nil
 	}
-	live := map[use]bool{}
+	live := map[liveFlow]bool{}
 	pinned, err := k.maps.Reopen()
 	if err != nil {
 		return err
 	}
 	err = dataplane.EachFlow(ctx, pinned, func(f dataplane.Flow) error {
 		if !f.Denied && f.ExpiresIn > 0 {
-			live[use{f.Src.Addr(), f.Dst.Addr()}] = true
+			live[liveFlow{f.Src.Addr(), f.Dst.Addr()}] = true
 		}
 		return nil
 	})
 	if err != nil {
 		return err
 	}
-	events, err := k.pick(now, live)
+	events, err := k.pickExpired(now, live)
 	if err != nil {
 		return err
 	}
@@ -121,8 +121,8 @@ const (
 )
 
 // uses returns whether the endpoint has a live flow to an address.
-func (e *endpointMemory) uses(live map[use]bool, a netip.Addr) bool {
-	return e.rules != nil && (live[use{e.rules.IPv4, a}] || live[use{e.rules.IPv6, a}])
+func (e *endpointMemory) uses(live map[liveFlow]bool, a netip.Addr) bool {
+	return e.rules != nil && (live[liveFlow{e.rules.IPv4, a}] || live[liveFlow{e.rules.IPv6, a}])
 }
 
 // orphanGrace is how long the addresses of an endpoint are kept when it no longer has rules. The endpoint may
@@ -133,8 +133,8 @@ func (e *endpointMemory) orphaned(now int64) bool {
 	return e.orphanNS != 0 && now-e.orphanNS > int64(orphanGrace) && len(e.names) > 0
 }
 
-// due returns whether an address has expired, or a name or an endpoint has too many. The caller holds k.mu.
-func (k *keeper) due(now int64) bool {
+// needsCollection returns whether an address has expired, or a name or an endpoint has too many. The caller holds k.mu.
+func (k *keeper) needsCollection(now int64) bool {
 	limit := k.limitNow()
 	for _, e := range k.memory.endpoints {
 		if e.size > limit || e.orphaned(now) {
@@ -154,9 +154,9 @@ func (k *keeper) due(now int64) bool {
 	return false
 }
 
-// pick chooses the addresses to remove, as they were before the flows were read. It releases the lock in
+// pickExpired chooses the addresses to remove, as they were before the flows were read. It releases the lock in
 // between. stillExpired later keeps addresses that were renewed meanwhile.
-func (k *keeper) pick(now int64, live map[use]bool) (events []*eventpb.DnsCollected, err error) {
+func (k *keeper) pickExpired(now int64, live map[liveFlow]bool) (events []*eventpb.DnsCollected, err error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	var errs []error
@@ -177,9 +177,9 @@ func (k *keeper) pick(now int64, live map[use]bool) (events []*eventpb.DnsCollec
 				}
 				switch {
 				case inUse(x.addr):
-					x.live = now
+					x.lastUsed = now
 					errs = append(errs, k.grace(e, n, x, now))
-				case x.expires <= now && x.live+int64(k.cfg.IdleGrace) <= now:
+				case x.expires <= now && x.lastUsed+int64(k.cfg.IdleGrace) <= now:
 					gone = append(gone, x.addr)
 				}
 			}
@@ -263,17 +263,17 @@ func (k *keeper) remove(events []*eventpb.DnsCollected) error {
 			case x == nil:
 			case x.expires > now:
 				// It was renewed while the removal was written, so it has to be written again.
-				x.kept = longAgo
+				x.journalExpiry = longAgo
 				k.refreshes[e.names[c.GetName()]] = true
 			default:
-				k.settle(e.names[c.GetName()], x, now)
+				k.noteOpenState(e.names[c.GetName()], x, now)
 				k.memory.forget(e, c.GetName(), []netip.Addr{a})
 				errs = append(errs, k.write(e, a))
 				k.metrics.collected.Inc()
 			}
 		}
 	}
-	k.gauge()
+	k.updateGauges()
 	return errors.Join(errs...)
 }
 

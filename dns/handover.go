@@ -53,66 +53,66 @@ func (l *learner) Learn(e *relay.Exchange, w relay.Waiter) {
 		l.keeper.Learn(e, w)
 		return
 	}
-	lesson := link.Lesson{Endpoint: e.Ruling.Endpoint, Name: e.Name, Chain: e.Chain}
+	answer := link.Answer{Endpoint: e.Ruling.Endpoint, Name: e.Name, Chain: e.Chain}
 	for _, a := range e.Addresses {
-		lesson.Addresses = append(lesson.Addresses, a.Addr)
-		lesson.TTLSeconds = append(lesson.TTLSeconds, a.TTLSeconds)
+		answer.Addresses = append(answer.Addresses, a.Addr)
+		answer.TTLSeconds = append(answer.TTLSeconds, a.TTLSeconds)
 	}
 	next := l.next
 	go func() {
-		w.Learned(teach(next, lesson))
+		w.Learned(forwardAnswer(next, answer))
 		l.keeper.flush()
 	}()
 }
 
 const (
-	// teachPatience is the timeout for sending an answer to the next proxy, which may still be reading its journal.
-	teachPatience = 10 * time.Second
-	teachRetry    = 10 * time.Millisecond
+	// forwardTimeout is the timeout for sending an answer to the next proxy, which may still be reading its journal.
+	forwardTimeout = 10 * time.Second
+	forwardRetry   = 10 * time.Millisecond
 )
 
-// teach sends an answer to the next proxy. After an error it retries, for up to teachPatience.
-func teach(next link.Proxy, l link.Lesson) error {
-	ctx, cancel := context.WithTimeout(context.Background(), teachPatience)
+// forwardAnswer sends an answer to the next proxy. After an error it retries, for up to forwardTimeout.
+func forwardAnswer(next link.Proxy, l link.Answer) error {
+	ctx, cancel := context.WithTimeout(context.Background(), forwardTimeout)
 	defer cancel()
 	for {
 		err := next.Learn(ctx, l)
 		if err == nil {
 			return nil
 		}
-		if !timing.Sleep(ctx, teachRetry) {
+		if !timing.Sleep(ctx, forwardRetry) {
 			return err
 		}
 	}
 }
 
 // HandOverTo makes this proxy send all further answers to the next one. When it returns, everything is in the
-// journal, and the journal is closed. Run continues until Drained.
+// journal, and the journal is closed. Run continues until Drain.
 func (p *Proxy) HandOverTo(ctx context.Context, next link.Proxy) error {
 	p.loading.Lock()
 	defer p.loading.Unlock()
 	if p.learner.successor() != nil {
 		return errors.New("another process is already taking over")
 	}
-	p.relay.Patient()
+	p.relay.ExtendMaxDelay()
 	p.learner.mu.Lock()
 	p.learner.next = next
 	p.learner.mu.Unlock()
-	p.stopKeeping()
+	p.stopKeeper()
 	select {
 	case <-ctx.Done():
 		return ctx.Err()
-	case <-p.kept:
+	case <-p.keeperDone:
 	}
 	p.log.Share()
 	return p.journal.Close()
 }
 
-// Drained returns when all questions from before the handover are answered, or when ctx ends.
-func (p *Proxy) Drained(ctx context.Context) { p.relay.Drained(ctx) }
+// Drain returns when all questions from before the handover are answered, or when ctx ends.
+func (p *Proxy) Drain(ctx context.Context) { p.relay.Drain(ctx) }
 
 // Learn implements link.Proxy.
-func (p *Proxy) Learn(ctx context.Context, l link.Lesson) error {
+func (p *Proxy) Learn(ctx context.Context, l link.Answer) error {
 	e := relay.Exchange{Ruling: &relay.Ruling{Endpoint: l.Endpoint}, Name: l.Name, Chain: l.Chain}
 	for i, a := range l.Addresses {
 		e.Addresses = append(e.Addresses, wire.Address{Addr: a.Unmap(), TTLSeconds: l.TTLSeconds[i]})
@@ -120,7 +120,7 @@ func (p *Proxy) Learn(ctx context.Context, l link.Lesson) error {
 	if p.learner.Known(&e) {
 		return nil
 	}
-	done := make(learned, 1)
+	done := make(chanWaiter, 1)
 	p.learner.Learn(&e, done)
 	select {
 	case <-ctx.Done():
@@ -130,8 +130,8 @@ func (p *Proxy) Learn(ctx context.Context, l link.Lesson) error {
 	}
 }
 
-// learned is a relay.Waiter for one answer.
-type learned chan error
+// chanWaiter is a relay.Waiter for one answer.
+type chanWaiter chan error
 
 // Learned implements relay.Waiter.
-func (l learned) Learned(err error) { l <- err }
+func (l chanWaiter) Learned(err error) { l <- err }

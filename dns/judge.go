@@ -21,65 +21,65 @@ type judge struct {
 	// opened is a counter that the keeper increases after adding a row to the map `fqdn`.
 	opened *atomic.Uint64
 
-	mu   sync.RWMutex
-	seen map[asked]*found
+	mu    sync.RWMutex
+	cache map[rulingKey]*cachedRuling
 }
 
 var _ relay.Policy = (*judge)(nil)
 
-// asked is the key of a cached ruling.
-type asked struct {
+// rulingKey is the key of a cached ruling.
+type rulingKey struct {
 	client   netip.Addr
 	server   netip.AddrPort
 	protocol uint8
 }
 
-// found is a cached ruling, with the values that the counters had when it was computed.
-type found struct {
+// cachedRuling is a cached ruling, with the values that the counters had when it was computed.
+type cachedRuling struct {
 	generation uint32
 	rules      *rules
 	ruling     *relay.Ruling
-	// learns says that the ruling would change if the endpoint learned the server's address from DNS. The
+	// dependsOnName says that the ruling would change if the endpoint learned the server's address from DNS. The
 	// ruling was made when the map had no such row, and is valid until there is one.
-	learns bool
-	key    abi.FQDNKey
-	opened atomic.Uint64
+	dependsOnName bool
+	key           abi.FQDNKey
+	opened        atomic.Uint64
 }
 
-// maxSeen is the size of the cache.
-const maxSeen = 1 << 16
+// maxCachedRulings is the size of the cache.
+const maxCachedRulings = 1 << 16
 
 func newJudge(maps *bpf.Objects, r *atomic.Pointer[rules], opened *atomic.Uint64) *judge {
-	return &judge{maps: maps, rules: r, opened: opened, seen: map[asked]*found{}}
+	return &judge{maps: maps, rules: r, opened: opened, cache: map[rulingKey]*cachedRuling{}}
 }
 
 // Rule implements relay.Policy.
 func (j *judge) Rule(client netip.Addr, server netip.AddrPort, protocol uint8) *relay.Ruling {
-	key := asked{client, server, protocol}
+	key := rulingKey{client, server, protocol}
 	src, dst := abi.AddrFrom(client), abi.AddrFrom(server.Addr())
 	// Read both before the policy rows, so that a cached ruling is never older than its counters.
 	generation, r := j.maps.GenerationSum(src, dst), j.rules.Load()
 	j.mu.RLock()
-	f := j.seen[key]
+	f := j.cache[key]
 	j.mu.RUnlock()
-	if f != nil && f.generation == generation && f.rules == r && (!f.learns || j.unlearned(f)) {
+	if f != nil && f.generation == generation && f.rules == r && (!f.dependsOnName || j.stillNoRow(f)) {
 		return f.ruling
 	}
-	f = &found{generation: generation, rules: r}
+	f = &cachedRuling{generation: generation, rules: r}
 	f.opened.Store(j.opened.Load())
-	if lasts := j.look(f, src, dst, server.Port(), protocol); lasts {
+	if lasts := j.lookup(f, src, dst, server.Port(), protocol); lasts {
 		j.mu.Lock()
 		defer j.mu.Unlock()
-		if len(j.seen) >= maxSeen {
-			clear(j.seen)
+		if len(j.cache) >= maxCachedRulings {
+			clear(j.cache)
 		}
-		j.seen[key] = f
+		j.cache[key] = f
 	}
 	return f.ruling
 }
 
-// unlearned returns whether the map `fqdn` certainly has no row for f's key.
-func (j *judge) unlearned(f *found) bool {
+// stillNoRow returns whether the map `fqdn` certainly has no row for f's key.
+func (j *judge) stillNoRow(f *cachedRuling) bool {
 	opened := j.opened.Load()
 	if f.opened.Load() == opened {
 		return true
@@ -92,9 +92,9 @@ func (j *judge) unlearned(f *found) bool {
 	return true
 }
 
-// look finds the ruling in the maps and rules. lasts is false if the ruling depends on the time, or if
+// lookup finds the ruling in the maps and rules. lasts is false if the ruling depends on the time, or if
 // something could not be read.
-func (j *judge) look(f *found, client, server abi.Addr, port uint16, protocol uint8) (lasts bool) {
+func (j *judge) lookup(f *cachedRuling, client, server abi.Addr, port uint16, protocol uint8) (lasts bool) {
 	r := f.rules
 	pinned, err := j.maps.Reopen()
 	if err != nil {
@@ -122,7 +122,7 @@ func (j *judge) look(f *found, client, server abi.Addr, port uint16, protocol ui
 	if maps.Err != nil {
 		return false
 	}
-	f.learns = d.ByName
+	f.dependsOnName = d.ByName
 	switch {
 	case d.Verdict == abi.VerdictDeny:
 	case d.Verdict == abi.VerdictNone:

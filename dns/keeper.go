@@ -36,8 +36,8 @@ type keeper struct {
 	mu     sync.Mutex
 	memory *memory
 	// refreshes are names with an expiry that is later than in the journal.
-	refreshes map[*knownName]bool
-	broken    error // the error of the last write to the journal
+	refreshes  map[*knownName]bool
+	journalErr error // the error of the last write to the journal
 	// row is a buffer for writes to the map.
 	row struct {
 		key   abi.FQDNKey
@@ -50,11 +50,11 @@ type keeper struct {
 	offset int64        // difference of the clocks for the times in the journal; guarded by writing
 
 	queueMu sync.Mutex
-	queue   []*lesson
+	queue   []*pendingAnswer
 	ready   chan struct{}
 
 	collectNow chan struct{}
-	room       int   // number of addresses that fit into the map; see roomOf
+	capacity   int   // number of addresses that fit into the map; see capacityOf
 	compacted  int64 // size of the journal after it was last compacted; used only by the collector
 
 	// Changes for the agent; guarded by mu.
@@ -62,17 +62,17 @@ type keeper struct {
 	changed     uint64        // number of the newest change
 	answered    uint64        // the last number that was sent to the agent
 	changesWait chan struct{} // gets a value when there are new changes
-	// lost says that the journal was lost or damaged. Then the map may have correct rows that are not in
+	// journalLost says that the journal was lost or damaged. Then the map may have correct rows that are not in
 	// memory, until the agent has sent the addresses in the log.
-	lost bool
+	journalLost bool
 }
 
 var _ relay.Learner = (*keeper)(nil)
 
 var errMapFull = errors.New("no room")
 
-// lesson is an answer whose addresses are not all open yet.
-type lesson struct {
+// pendingAnswer is an answer whose addresses are not all open yet.
+type pendingAnswer struct {
 	answer *relay.Exchange
 	at     int64 // on the monotonic clock
 	waiter relay.Waiter
@@ -83,7 +83,7 @@ func newKeeper(cfg *Config, maps *bpf.Objects, r *atomic.Pointer[rules], m *Metr
 	return &keeper{
 		cfg: cfg, maps: maps, rules: r, metrics: m, logger: cfg.Logger, flush: func() {},
 		memory: newMemory(), refreshes: map[*knownName]bool{}, clock: readClock, offset: readClock().offset(),
-		ready: make(chan struct{}, 1), collectNow: make(chan struct{}, 1), changesWait: make(chan struct{}, 1), room: roomOf(int(maps.FQDN.MaxEntries())),
+		ready: make(chan struct{}, 1), collectNow: make(chan struct{}, 1), changesWait: make(chan struct{}, 1), capacity: capacityOf(int(maps.FQDN.MaxEntries())),
 	}
 }
 
@@ -103,7 +103,7 @@ const (
 // Known implements relay.Learner.
 func (k *keeper) Known(answer *relay.Exchange) bool {
 	r := k.rules.Load().endpoints[answer.Ruling.Endpoint]
-	if r == nil || !keepable(answer.Name) {
+	if r == nil || !loggableName(answer.Name) {
 		return true // no rule limits what this endpoint may reach
 	}
 	now := k.clock().monotonicNS
@@ -140,16 +140,16 @@ func (k *keeper) Known(answer *relay.Exchange) bool {
 				return false
 			}
 		}
-		k.settle(n, x, now)
-		if x.expires-x.kept > int64(max(lifetime/refreshShare, refreshLeast)) {
+		k.noteOpenState(n, x, now)
+		if x.expires-x.journalExpiry > int64(max(lifetime/refreshShare, refreshLeast)) {
 			k.refreshes[n] = true
 		}
 	}
 	return true
 }
 
-// keepable returns whether a name can be in an event. No rule matches other names.
-func keepable(name []byte) bool {
+// loggableName returns whether a name can be in an event. No rule matches other names.
+func loggableName(name []byte) bool {
 	if len(name) > 255 {
 		return false
 	}
@@ -163,7 +163,7 @@ func keepable(name []byte) bool {
 
 // Learn implements relay.Learner.
 func (k *keeper) Learn(e *relay.Exchange, w relay.Waiter) {
-	l := &lesson{answer: e, at: k.clock().monotonicNS, waiter: w}
+	l := &pendingAnswer{answer: e, at: k.clock().monotonicNS, waiter: w}
 	k.queueMu.Lock()
 	k.queue = append(k.queue, l)
 	k.queueMu.Unlock()
@@ -204,12 +204,12 @@ func (k *keeper) run(ctx context.Context) error {
 // more expiries are waiting.
 func (k *keeper) batch(refresh bool) (more bool) {
 	k.queueMu.Lock()
-	lessons := k.queue
+	answers := k.queue
 	k.queue = nil
 	k.queueMu.Unlock()
 	k.writing.Lock()
 	b := newBatch(k)
-	for _, l := range lessons {
+	for _, l := range answers {
 		b.add(l)
 	}
 	if refresh {
@@ -217,13 +217,13 @@ func (k *keeper) batch(refresh bool) (more bool) {
 	}
 	err := b.commit()
 	k.writing.Unlock()
-	for _, l := range lessons {
+	for _, l := range answers {
 		if l.err == nil {
 			l.err = err
 		}
 		l.waiter.Learned(l.err)
 	}
-	if len(lessons) > 0 {
+	if len(answers) > 0 {
 		k.flush()
 	}
 	return more
@@ -234,13 +234,13 @@ func (k *keeper) append(records [][]byte) (uint64, error) {
 	first, err := k.journal.Append(records...)
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if err != nil && k.broken == nil {
+	if err != nil && k.journalErr == nil {
 		k.logger.Error("DNS answers are refused, because they cannot be written to disk", "error", err)
 	}
-	if err == nil && k.broken != nil {
+	if err == nil && k.journalErr != nil {
 		k.logger.Info("DNS answers can be written to disk again")
 	}
-	k.broken = err
+	k.journalErr = err
 	return first, err
 }
 
@@ -299,8 +299,8 @@ func (k *keeper) update(e *endpointMemory, addr netip.Addr, flags ebpf.MapUpdate
 	return nil
 }
 
-// gauge updates the metrics with the number of names and addresses. The caller holds k.mu.
-func (k *keeper) gauge() {
+// updateGauges updates the metrics with the number of names and addresses. The caller holds k.mu.
+func (k *keeper) updateGauges() {
 	k.metrics.names.Set(float64(k.memory.names))
 	k.metrics.addresses.Set(float64(k.memory.addresses))
 }

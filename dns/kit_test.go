@@ -18,7 +18,7 @@ import (
 	"github.com/varve-net/varve/log/eventpb"
 )
 
-const testPatience = 2 * time.Minute
+const testTimeout = 2 * time.Minute
 
 const (
 	podID    = 7

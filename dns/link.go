@@ -22,9 +22,9 @@ func (p *Proxy) Status(context.Context) (link.Status, error) {
 	}
 	p.keeper.mu.Lock()
 	defer p.keeper.mu.Unlock()
-	s.Lost = p.keeper.lost
-	if p.keeper.broken != nil {
-		s.Err = p.keeper.broken.Error()
+	s.Lost = p.keeper.journalLost
+	if p.keeper.journalErr != nil {
+		s.Err = p.keeper.journalErr.Error()
 	}
 	return s, nil
 }
@@ -37,15 +37,15 @@ func (p *Proxy) Load(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := p.mine(raw); err != nil {
+	if err := p.checkNode(raw); err != nil {
 		return err
 	}
-	p.serve(context.WithoutCancel(ctx), raw)
+	p.openEndpointSockets(context.WithoutCancel(ctx), raw)
 	return p.keeper.load(raw)
 }
 
-// mine returns an error if rules belong to another node.
-func (p *Proxy) mine(r *link.Rules) error {
+// checkNode returns an error if rules belong to another node.
+func (p *Proxy) checkNode(r *link.Rules) error {
 	if r.Cluster != p.cfg.Cluster || r.Node != p.cfg.Node {
 		return fmt.Errorf("rules file %s: %w: it belongs to node %s/%s, but this is %s/%s", p.cfg.Rules, link.ErrOtherNode, r.Cluster, r.Node, p.cfg.Cluster, p.cfg.Node)
 	}
@@ -91,7 +91,7 @@ func (p *Proxy) Seed(ctx context.Context, known []*eventpb.DnsObserved) error {
 		return err
 	}
 	k.mu.Lock()
-	k.lost = false
+	k.journalLost = false
 	k.mu.Unlock()
 	_, err = k.repair(ctx)
 	return err
@@ -117,5 +117,5 @@ func (p *Proxy) compare(ctx context.Context, repair bool) (int, []link.Differenc
 	if d == nil {
 		return 0, nil, err
 	}
-	return d.count, d.told, err
+	return d.count, d.listed, err
 }

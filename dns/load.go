@@ -36,13 +36,13 @@ func (k *keeper) restore(seed []*eventpb.DnsObserved) error {
 		}
 		return nil
 	})
-	k.gauge()
+	k.updateGauges()
 	return err
 }
 
-// begin sets the flag open of every address that has not expired. It records no changes, because the agent's first
+// markOpen sets the flag open of every address that has not expired. It records no changes, because the agent's first
 // call gets all open addresses.
-func (k *keeper) begin() {
+func (k *keeper) markOpen() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	now := k.clock().monotonicNS
@@ -90,9 +90,9 @@ func addrsOf(raw [][]byte) (out []netip.Addr) {
 	return out
 }
 
-// adopt takes the expiries from the kernel's map, which an earlier process has written. They may be later
+// adoptExpiries takes the expiries from the kernel's map, which an earlier process has written. They may be later
 // than in the journal, if it had not written them yet, or earlier, if the wall clock was set back.
-func (k *keeper) adopt(rows map[abi.FQDNKey]abi.FQDNValue) {
+func (k *keeper) adoptExpiries(rows map[abi.FQDNKey]abi.FQDNValue) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	r := k.rules.Load()
@@ -105,9 +105,9 @@ func (k *keeper) adopt(rows map[abi.FQDNKey]abi.FQDNValue) {
 		if e == nil {
 			continue
 		}
-		for _, n := range e.by[key.Addr.Addr()] {
+		for _, n := range e.namesByAddr[key.Addr.Addr()] {
 			least := leastExpiry(v, n.classes)
-			if f := n.addresses.get(key.Addr.Addr()); least != 0 && least != f.at {
+			if f := n.addresses.get(key.Addr.Addr()); least != 0 && least != f.mapExpiry {
 				f.extend(int64(least) * int64(time.Second))
 			}
 		}
@@ -128,7 +128,7 @@ func (k *keeper) load(raw *link.Rules) error {
 		for _, n := range e.names {
 			n.classes = e.classes(n.name)
 		}
-		k.memory.tidy(e)
+		k.memory.removeIfEmpty(e)
 	}
 	k.rules.Store(r)
 	k.mu.Unlock()

@@ -58,13 +58,13 @@ type Log struct {
 
 	// mu guards the lines that wait to be written. Questions hold it only for a moment, and never wait for
 	// the disk.
-	mu     sync.Mutex
-	lines  []byte
-	count  int
-	late   map[uint32]int // bytes of each endpoint, by id, in the second half of the waiting lines
-	spare  []byte
-	change chan struct{} // closed and replaced when lines were written
-	enough chan struct{} // gets a value when writeSize bytes are waiting
+	mu       sync.Mutex
+	lines    []byte
+	count    int
+	late     map[uint32]int // bytes of each endpoint, by id, in the second half of the waiting lines
+	spare    []byte
+	change   chan struct{} // closed and replaced when lines were written
+	flushNow chan struct{} // gets a value when writeSize bytes are waiting
 
 	file   *os.File
 	size   int64
@@ -99,7 +99,7 @@ func OpenLog(dir string, max int64) (*Log, error) {
 	if err := finishRotation(dir); err != nil {
 		return nil, fmt.Errorf("log of questions: %w", err)
 	}
-	l := &Log{dir: dir, max: max, change: make(chan struct{}), enough: make(chan struct{}, 1), late: map[uint32]int{}}
+	l := &Log{dir: dir, max: max, change: make(chan struct{}), flushNow: make(chan struct{}, 1), late: map[uint32]int{}}
 	return l, l.open()
 }
 
@@ -136,7 +136,7 @@ func (l *Log) Add(endpoint uint32, line func([]byte) []byte) {
 	l.count++
 	if had < writeSize && len(l.lines) >= writeSize {
 		select {
-		case l.enough <- struct{}{}:
+		case l.flushNow <- struct{}{}:
 		default:
 		}
 	}
@@ -254,7 +254,7 @@ func (l *Log) Run(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case <-t.C:
-		case <-l.enough:
+		case <-l.flushNow:
 		}
 		l.write()
 	}
@@ -292,7 +292,7 @@ func (l *Log) Share() { l.shared.Store(true) }
 // rotate makes the newer file the older one, without entries of endpoints above their share. If that fails,
 // the file grows until it works.
 func (l *Log) rotate() {
-	shared, err := l.shareOut()
+	shared, err := l.rebalance()
 	l.replacing.Lock()
 	defer l.replacing.Unlock()
 	// The file is missing if the last call could not open a new one.

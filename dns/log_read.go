@@ -13,25 +13,25 @@ import (
 	"time"
 )
 
-// Place is the position of a reader in the log. The caller must call Close.
-type Place struct{ file *os.File }
+// LogCursor is the position of a reader in the log. The caller must call Close.
+type LogCursor struct{ file *os.File }
 
 // Close closes the place's file.
-func (p *Place) Close() error { return p.file.Close() }
+func (p *LogCursor) Close() error { return p.file.Close() }
 
 // Read calls fn for each entry since a time, oldest first, and returns where it ended.
-func (l *Log) Read(since time.Time, fn func(*Entry) error) (*Place, error) {
+func (l *Log) Read(since time.Time, fn func(*Entry) error) (*LogCursor, error) {
 	seen := func(e *Entry) error {
 		if e.Time.Before(since) {
 			return nil
 		}
 		return fn(e)
 	}
-	old, f, err := l.both()
+	old, f, err := l.openBoth()
 	if err != nil {
 		return nil, fmt.Errorf("log of questions: %w", err)
 	}
-	p := &Place{f}
+	p := &LogCursor{f}
 	if old != nil {
 		if !sameFile(old, f) { // another process may have just renamed it
 			err = readEntries(old, seen)
@@ -47,8 +47,8 @@ func (l *Log) Read(since time.Time, fn func(*Entry) error) (*Place, error) {
 	return p, nil
 }
 
-// both opens the two files while no rotation is in progress. The older one may not exist.
-func (l *Log) both() (older, newer *os.File, err error) {
+// openBoth opens the two files while no rotation is in progress. The older one may not exist.
+func (l *Log) openBoth() (older, newer *os.File, err error) {
 	l.replacing.RLock()
 	defer l.replacing.RUnlock()
 	if newer, err = os.Open(filepath.Join(l.dir, logFile)); err != nil {
@@ -75,7 +75,7 @@ func sameFile(a, b *os.File) bool {
 
 // Follow calls fn for each entry after a place, until ctx ends. It reads the files, so a slow fn delays
 // nobody, but may miss entries that are deleted meanwhile.
-func (l *Log) Follow(ctx context.Context, p *Place, fn func(*Entry) error) error {
+func (l *Log) Follow(ctx context.Context, p *LogCursor, fn func(*Entry) error) error {
 	for {
 		l.mu.Lock()
 		change := l.change
@@ -95,7 +95,7 @@ func (l *Log) Follow(ctx context.Context, p *Place, fn func(*Entry) error) error
 }
 
 // next reads from a place to the end of its file, and returns whether there is a newer file.
-func (l *Log) next(p *Place, fn func([]byte) error) (again bool, err error) {
+func (l *Log) next(p *LogCursor, fn func([]byte) error) (again bool, err error) {
 	if err := readLines(p.file, fn); err != nil {
 		return false, err
 	}
@@ -127,7 +127,7 @@ func FollowLog(ctx context.Context, dir string, fn func(line []byte) error) erro
 	l := &Log{dir: dir}
 	t := time.NewTicker(followEvery)
 	defer t.Stop()
-	var p *Place
+	var p *LogCursor
 	defer func() {
 		if p != nil {
 			_ = p.Close()
@@ -137,7 +137,7 @@ func FollowLog(ctx context.Context, dir string, fn func(line []byte) error) erro
 	for {
 		f, err := l.newest()
 		if err == nil {
-			p = &Place{f}
+			p = &LogCursor{f}
 			if _, err = f.Seek(0, from); err == nil {
 				break
 			}

@@ -64,7 +64,7 @@ func TestLogIsBounded(t *testing.T) {
 	}
 	defer at.Close()
 	const n = 2000
-	ctx, cancel := context.WithTimeout(context.Background(), testPatience)
+	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 	defer cancel()
 	seen := make(chan string, n)
 	done := make(chan error, 1)

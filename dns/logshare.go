@@ -124,9 +124,9 @@ func (x *logIndex) choose(size, share int64) (stays []bool) {
 	return stays
 }
 
-// shareOut writes the next older file to nextFile, if an endpoint has used up its share. Otherwise the newer
+// rebalance writes the next older file to nextFile, if an endpoint has used up its share. Otherwise the newer
 // file can be renamed unchanged.
-func (l *Log) shareOut() (bool, error) {
+func (l *Log) rebalance() (bool, error) {
 	older, newer := filepath.Join(l.dir, oldFile), filepath.Join(l.dir, logFile)
 	x := &logIndex{owners: map[string]int32{}}
 	if err := eachLine(older, x.add); err != nil {

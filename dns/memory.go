@@ -31,8 +31,8 @@ type endpointMemory struct {
 	key   endpointKey
 	rules *endpointRules // nil: it has no rules
 	names map[string]*knownName
-	// by has the names for each address.
-	by map[netip.Addr][]*knownName
+	// namesByAddr has the names for each address.
+	namesByAddr map[netip.Addr][]*knownName
 
 	size      int // used part of its share: addresses, and long names
 	growth    bucket
@@ -44,9 +44,9 @@ type endpointMemory struct {
 	orphanNS int64 // since when it has no rules, on the monotonic clock; 0: it has some
 }
 
-// tidy removes an endpoint that has no names, rules or changes.
-func (f *memory) tidy(e *endpointMemory) {
-	if len(e.names) == 0 && e.rules == nil && e.changes.none() {
+// removeIfEmpty removes an endpoint that has no names, rules or changes.
+func (f *memory) removeIfEmpty(e *endpointMemory) {
+	if len(e.names) == 0 && e.rules == nil && e.changes.empty() {
 		delete(f.endpoints, e.key)
 	}
 }
@@ -75,7 +75,7 @@ func newMemory() *memory {
 func (f *memory) endpoint(key endpointKey, r *rules) *endpointMemory {
 	e := f.endpoints[key]
 	if e == nil {
-		e = &endpointMemory{key: key, names: map[string]*knownName{}, by: map[netip.Addr][]*knownName{}}
+		e = &endpointMemory{key: key, names: map[string]*knownName{}, namesByAddr: map[netip.Addr][]*knownName{}}
 		f.endpoints[key] = e
 		e.rules = r.byKey[key]
 	}
@@ -99,37 +99,37 @@ func (f *memory) observe(e *endpointMemory, seq uint64, o *eventpb.DnsObserved, 
 		if !ok {
 			continue
 		}
-		x, made := n.addresses.make(addr)
+		x, made := n.addresses.getOrAdd(addr)
 		if made {
 			x.seq = seq
 			f.backing[seq]++
-			e.by[addr] = append(e.by[addr], n)
+			e.namesByAddr[addr] = append(e.namesByAddr[addr], n)
 			f.addresses++
 			f.grow(e, 1)
 		}
-		if expires := now.monotonic(a.GetExpiresUnixNs()); expires >= x.kept {
-			x.kept = expires
-			f.rest(x, seq)
+		if expires := now.monotonic(a.GetExpiresUnixNs()); expires >= x.journalExpiry {
+			x.journalExpiry = expires
+			f.setBacking(x, seq)
 		}
-		if x.kept > x.expires {
-			x.extend(x.kept)
+		if x.journalExpiry > x.expires {
+			x.extend(x.journalExpiry)
 		}
 		moved = append(moved, addr)
 	}
 	return moved
 }
 
-// rest records that x needs a record of the journal.
-func (f *memory) rest(x *knownAddress, seq uint64) {
+// setBacking records that x needs a record of the journal.
+func (f *memory) setBacking(x *knownAddress, seq uint64) {
 	if x.seq == seq {
 		return
 	}
-	f.unrest(x)
+	f.releaseBacking(x)
 	x.seq = seq
 	f.backing[seq]++
 }
 
-func (f *memory) unrest(x *knownAddress) {
+func (f *memory) releaseBacking(x *knownAddress) {
 	if f.backing[x.seq]--; f.backing[x.seq] <= 0 {
 		delete(f.backing, x.seq)
 	}
@@ -146,14 +146,14 @@ func (f *memory) forget(e *endpointMemory, name string, addrs []netip.Addr) {
 		if x == nil {
 			continue
 		}
-		f.unrest(x)
+		f.releaseBacking(x)
 		f.addresses--
 		f.grow(e, -1)
 		n.addresses.remove(addr)
-		if rest := slices.DeleteFunc(e.by[addr], func(o *knownName) bool { return o == n }); len(rest) > 0 {
-			e.by[addr] = rest
+		if rest := slices.DeleteFunc(e.namesByAddr[addr], func(o *knownName) bool { return o == n }); len(rest) > 0 {
+			e.namesByAddr[addr] = rest
 		} else {
-			delete(e.by, addr)
+			delete(e.namesByAddr, addr)
 		}
 	}
 	if len(n.addresses) == 0 {
@@ -161,7 +161,7 @@ func (f *memory) forget(e *endpointMemory, name string, addrs []netip.Addr) {
 		f.grow(e, -n.weight)
 		delete(e.names, name)
 	}
-	f.tidy(e)
+	f.removeIfEmpty(e)
 }
 
 // address returns an address of a name, or nil.
@@ -183,8 +183,8 @@ func (e *endpointMemory) classes(name string) []uint64 {
 // row returns the row for an address in the map `fqdn`, or false if it needs none. If there are too many
 // classes, those that expire first are left out; unfit is their number.
 func (e *endpointMemory) row(addr netip.Addr) (v abi.FQDNValue, unfit int, ok bool) {
-	if by := e.by[addr]; len(by) == 1 && len(by[0].classes) == 1 { // the most common case
-		v.Class[0], v.ExpiresSeconds[0] = by[0].classes[0], by[0].addresses.get(addr).at
+	if by := e.namesByAddr[addr]; len(by) == 1 && len(by[0].classes) == 1 { // the most common case
+		v.Class[0], v.ExpiresSeconds[0] = by[0].classes[0], by[0].addresses.get(addr).mapExpiry
 		return v, 0, true
 	}
 	type pair struct {
@@ -193,8 +193,8 @@ func (e *endpointMemory) row(addr netip.Addr) (v abi.FQDNValue, unfit int, ok bo
 	}
 	var buf [2 * abi.FQDNPairs]pair
 	pairs := buf[:0]
-	for _, n := range e.by[addr] {
-		at := n.addresses.get(addr).at
+	for _, n := range e.namesByAddr[addr] {
+		at := n.addresses.get(addr).mapExpiry
 		for _, class := range n.classes {
 			if i := slices.IndexFunc(pairs, func(p pair) bool { return p.class == class }); i < 0 {
 				pairs = append(pairs, pair{class, at})

@@ -41,7 +41,7 @@ func (p *Proxy) Names(filter NameFilter) []Name {
 		switch {
 		case filter.Endpoint != "" && (key.namespace != filter.Namespace || key.name != filter.Endpoint):
 		case filter.Addr.IsValid():
-			for _, n := range e.by[filter.Addr] {
+			for _, n := range e.namesByAddr[filter.Addr] {
 				out = append(out, n.show(filter.Addr, now))
 			}
 		default:

@@ -37,9 +37,9 @@ type Proxy struct {
 
 	refusals refusals
 
-	keeping     context.Context // of the keeper's loops; at a handover it ends before the context of Run
-	stopKeeping context.CancelFunc
-	kept        chan struct{} // closed when the keeper's loops have ended
+	keeperCtx  context.Context // of the keeper's loops; at a handover it ends before the context of Run
+	stopKeeper context.CancelFunc
+	keeperDone chan struct{} // closed when the keeper's loops have ended
 
 	loading sync.Mutex
 	damaged bool // the journal was damaged
@@ -52,11 +52,11 @@ func Open(ctx context.Context, cfg Config, metrics prometheus.Registerer) (_ *Pr
 	if err := cfg.normalize(); err != nil {
 		return nil, err
 	}
-	p := &Proxy{cfg: cfg, refusals: refusals{counts: map[refusalKey]*refusal{}}, kept: make(chan struct{})}
-	p.keeping, p.stopKeeping = context.WithCancel(context.WithoutCancel(ctx))
+	p := &Proxy{cfg: cfg, refusals: refusals{counts: map[refusalKey]*refusal{}}, keeperDone: make(chan struct{})}
+	p.keeperCtx, p.stopKeeper = context.WithCancel(context.WithoutCancel(ctx))
 	defer func() {
 		if err != nil {
-			err = errors.Join(err, p.giveUp(), p.Close())
+			err = errors.Join(err, p.closeRelay(), p.Close())
 		}
 	}()
 	if err := os.MkdirAll(cfg.StateDir, 0o700); err != nil {
@@ -101,7 +101,7 @@ func Open(ctx context.Context, cfg Config, metrics prometheus.Registerer) (_ *Pr
 	if p.log, err = OpenLog(filepath.Join(cfg.StateDir, "log"), cfg.LogBytes); err != nil {
 		return nil, err
 	}
-	p.log.lost, p.log.exceeded = met.logLost, p.unlogged
+	p.log.lost, p.log.exceeded = met.logLost, p.logEntriesDropped
 	return p, p.restore()
 }
 
@@ -122,8 +122,8 @@ func openJournal(c journal.Config, logger *slog.Logger) (j *journal.Journal, dam
 	return j, true, err
 }
 
-// giveUp closes the sockets if the proxy does not reach Run.
-func (p *Proxy) giveUp() error {
+// closeRelay closes the sockets if the proxy does not reach Run.
+func (p *Proxy) closeRelay() error {
 	if p.relay == nil {
 		return nil
 	}
@@ -144,7 +144,7 @@ func (p *Proxy) restore() error {
 	case err != nil:
 		return err
 	default:
-		if err := p.mine(raw); err != nil {
+		if err := p.checkNode(raw); err != nil {
 			return err
 		}
 		r, err := compile(raw, nil)
@@ -152,7 +152,7 @@ func (p *Proxy) restore() error {
 			return err
 		}
 		p.rules.Store(r)
-		p.serve(context.Background(), raw)
+		p.openEndpointSockets(context.Background(), raw)
 	}
 	seed, err := readSeed(p.seedPath())
 	if errors.Is(err, errSeed) {
@@ -164,12 +164,12 @@ func (p *Proxy) restore() error {
 	if err != nil {
 		return err
 	}
-	p.keeper.lost = len(rows) > 0 && (p.damaged || p.journal.Last() == 0)
+	p.keeper.journalLost = len(rows) > 0 && (p.damaged || p.journal.Last() == 0)
 	if err := p.keeper.restore(seed); err != nil {
 		return err
 	}
-	p.keeper.adopt(rows)
-	p.keeper.begin()
+	p.keeper.adoptExpiries(rows)
+	p.keeper.markOpen()
 	if err := p.keeper.fit(context.Background()); err != nil {
 		p.cfg.Logger.Error("there is not enough room for all known DNS names", "error", err)
 	}
@@ -228,7 +228,7 @@ func (p *Proxy) Log() *Log { return p.log }
 func (p *Proxy) Health() error {
 	p.keeper.mu.Lock()
 	defer p.keeper.mu.Unlock()
-	return p.keeper.broken
+	return p.keeper.journalErr
 }
 
 // Run answers questions until ctx ends.
@@ -236,9 +236,9 @@ func (p *Proxy) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return p.relay.Run(ctx) })
 	g.Go(func() error {
-		defer close(p.kept)
-		defer context.AfterFunc(ctx, p.stopKeeping)()
-		keepers, keeping := errgroup.WithContext(p.keeping)
+		defer close(p.keeperDone)
+		defer context.AfterFunc(ctx, p.stopKeeper)()
+		keepers, keeping := errgroup.WithContext(p.keeperCtx)
 		keepers.Go(func() error { return p.keeper.run(keeping) })
 		keepers.Go(func() error { return p.keeper.runCollector(keeping) })
 		return keepers.Wait()
@@ -252,7 +252,7 @@ func (p *Proxy) Run(ctx context.Context) error {
 // stay open.
 func (p *Proxy) Close() error {
 	var errs []error
-	p.stopKeeping()
+	p.stopKeeper()
 	if p.log != nil {
 		errs = append(errs, p.log.Close())
 	}

@@ -49,7 +49,7 @@ func (r *refusals) overuses(by *rules) (out []link.Overuse) {
 	defer r.mu.Unlock()
 	for key, x := range r.counts {
 		e := by.endpoints[key.endpoint]
-		if e == nil || time.Since(x.last) > overuseTold {
+		if e == nil || time.Since(x.last) > overuseWindow {
 			delete(r.counts, key)
 			continue
 		}
@@ -71,8 +71,8 @@ func (p *Proxy) exceeded(client netip.Addr, share relay.Share) {
 // shareLogged is the share of the log of questions.
 const shareLogged relay.Share = "the log of DNS questions"
 
-// unlogged records that entries of an endpoint were removed from the log, to keep those of other endpoints.
-func (p *Proxy) unlogged(endpoint string, entries uint64) {
+// logEntriesDropped records that entries of an endpoint were removed from the log, to keep those of other endpoints.
+func (p *Proxy) logEntriesDropped(endpoint string, entries uint64) {
 	for _, e := range p.rules.Load().endpoints {
 		if e.Namespace+"/"+e.Name == endpoint {
 			p.refusals.add(e.ID, shareLogged, entries)
@@ -90,8 +90,8 @@ func (p *Proxy) watchOverflow(ctx context.Context) error {
 	return nil
 }
 
-// serve opens sockets for the endpoints in the rules.
-func (p *Proxy) serve(ctx context.Context, r *link.Rules) {
+// openEndpointSockets opens sockets for the endpoints in the rules.
+func (p *Proxy) openEndpointSockets(ctx context.Context, r *link.Rules) {
 	ids := make([]uint32, len(r.Endpoints))
 	for i := range r.Endpoints {
 		ids[i] = r.Endpoints[i].ID

@@ -17,14 +17,14 @@ import (
 const (
 	// rowsBatch is how many rows of the map are compared at once. Answers wait for at most one batch.
 	rowsBatch = 4096
-	// differencesTold is how many differences are described. All are counted.
-	differencesTold = 100
+	// maxListedDifferences is how many differences are described. All are counted.
+	maxListedDifferences = 100
 )
 
 // differences has the wrong rows of the map.
 type differences struct {
-	count int
-	told  []link.Difference
+	count  int
+	listed []link.Difference
 }
 
 // rows reads the map. It may contain or lack rows that are written meanwhile.
@@ -35,7 +35,7 @@ func (k *keeper) rows(ctx context.Context) (map[abi.FQDNKey]abi.FQDNValue, error
 		return nil, err
 	}
 	k.mu.Lock()
-	k.room = roomOf(int(pinned.FQDN.MaxEntries())) // the agent may have changed the size
+	k.capacity = capacityOf(int(pinned.FQDN.MaxEntries())) // the agent may have changed the size
 	k.mu.Unlock()
 	err = dataplane.EachName(ctx, pinned.FQDN, func(keys []abi.FQDNKey, values []abi.FQDNValue) error {
 		for i, key := range keys {
@@ -75,12 +75,12 @@ func (k *keeper) compare(ctx context.Context, repair bool) (*differences, error)
 	for batch := range slices.Chunk(append(slices.Collect(maps.Keys(have)), suspects...), rowsBatch) {
 		k.mu.Lock()
 		for _, key := range batch {
-			c.look(key)
+			c.checkRow(key)
 		}
 		k.mu.Unlock()
 	}
-	if len(c.raised) > 0 {
-		k.maps.BumpGenerations(c.raised...)
+	if len(c.toBump) > 0 {
+		k.maps.BumpGenerations(c.toBump...)
 	}
 	return &c.differences, errors.Join(c.errs...)
 }
@@ -90,7 +90,7 @@ type comparison struct {
 	*keeper
 	differences
 	repair bool
-	raised []abi.Addr
+	toBump []abi.Addr
 	errs   []error
 }
 
@@ -103,7 +103,7 @@ func (c *comparison) endpoint(of endpointKey, have map[abi.FQDNKey]abi.FQDNValue
 	if e == nil || e.rules == nil {
 		return nil
 	}
-	for addr := range e.by {
+	for addr := range e.namesByAddr {
 		key := abi.FQDNKey{Endpoint: e.rules.ID, Addr: abi.AddrFrom(addr)}
 		v, _, ok := e.row(addr)
 		was, found := have[key]
@@ -115,8 +115,8 @@ func (c *comparison) endpoint(of endpointKey, have map[abi.FQDNKey]abi.FQDNValue
 	return suspects
 }
 
-// look compares a row with the kernel's. The caller holds c.mu, so that nothing is written.
-func (c *comparison) look(key abi.FQDNKey) {
+// checkRow compares a row with the kernel's. The caller holds c.mu, so that nothing is written.
+func (c *comparison) checkRow(key abi.FQDNKey) {
 	var have, want *abi.FQDNValue
 	v := new(abi.FQDNValue)
 	switch err := c.maps.Latest().FQDN.Lookup(&key, v); {
@@ -135,25 +135,25 @@ func (c *comparison) look(key abi.FQDNKey) {
 			}
 		}
 	}
-	if want == nil && c.lost {
+	if want == nil && c.journalLost {
 		return
 	}
 	if have == nil && want == nil || have != nil && want != nil && *have == *want {
 		return
 	}
 	c.count++
-	if len(c.told) < differencesTold {
-		c.told = append(c.told, link.Difference{Endpoint: key.Endpoint, Addr: addr, Have: have, Want: want})
+	if len(c.listed) < maxListedDifferences {
+		c.listed = append(c.listed, link.Difference{Endpoint: key.Endpoint, Addr: addr, Have: have, Want: want})
 	}
 	switch {
 	case !c.repair:
 	case want != nil:
 		c.errs = append(c.errs, c.write(e, addr))
-		c.raised = append(c.raised, key.Addr)
+		c.toBump = append(c.toBump, key.Addr)
 	default:
 		if err := c.maps.Latest().FQDN.Delete(&key); err != nil && !errors.Is(err, ebpf.ErrKeyNotExist) {
 			c.errs = append(c.errs, fmt.Errorf("map fqdn: %w", err))
 		}
-		c.raised = append(c.raised, key.Addr)
+		c.toBump = append(c.toBump, key.Addr)
 	}
 }

@@ -33,13 +33,13 @@ const (
 	growthBurst = 4 << 20
 	// growthPerSecond is how many bytes it may write per second after that: some 200 new names.
 	growthPerSecond = 32 << 10
-	// overuseTold is how long an endpoint is still named after it last exceeded its share.
-	overuseTold = time.Minute
+	// overuseWindow is how long an endpoint is still named after it last exceeded its share.
+	overuseWindow = time.Minute
 )
 
-// roomOf returns how many addresses all endpoints together may have in a map of a given size, before the
+// capacityOf returns how many addresses all endpoints together may have in a map of a given size, before the
 // limit is lowered. Each endpoint may have a quarter above its limit, so the map is still never full.
-func roomOf(mapSize int) int { return max(1, mapSize*3/4) }
+func capacityOf(mapSize int) int { return max(1, mapSize*3/4) }
 
 // ceiling returns how many addresses an endpoint may have before its new answers are refused.
 func ceiling(limit int) int { return limit + limit/4 }
@@ -101,14 +101,14 @@ func (f *memory) limit(most, room int, more map[endpointKey]int) int {
 
 // limitNow returns the current limit for each endpoint. The caller holds k.mu.
 func (k *keeper) limitNow() int {
-	if k.memory.size <= k.room {
+	if k.memory.size <= k.capacity {
 		return k.cfg.MaxEndpointAddresses
 	}
-	return k.memory.limit(k.cfg.MaxEndpointAddresses, k.room, nil)
+	return k.memory.limit(k.cfg.MaxEndpointAddresses, k.capacity, nil)
 }
 
 // admit returns relay.ErrShare if an endpoint's share has no room for an answer. The caller holds k.mu.
-func (k *keeper) admit(e *endpointMemory, l *lesson, waiting, limit int) error {
+func (k *keeper) admit(e *endpointMemory, l *pendingAnswer, waiting, limit int) error {
 	name, chain := string(l.answer.Name), textsOf(l.answer.Chain)
 	more, bytes := nameWeight(name, chain), nameUnit/4+len(name)
 	for _, n := range chain {
@@ -125,7 +125,7 @@ func (k *keeper) admit(e *endpointMemory, l *lesson, waiting, limit int) error {
 	}
 	now := k.clock().monotonicNS
 	if e.size+waiting+more > ceiling(limit) || !e.growth.take(float64(bytes), growthBurst, growthPerSecond, now) {
-		if e.refused++; e.refusedNS+int64(overuseTold) < now || e.refusedNS == 0 {
+		if e.refused++; e.refusedNS+int64(overuseWindow) < now || e.refusedNS == 0 {
 			k.logger.Warn("a container has used up its share of names and addresses; new answers to it are refused until it holds less",
 				"endpoint", e.key.namespace+"/"+e.key.name, "addresses", e.size, "limit", limit)
 		}
@@ -142,7 +142,7 @@ func (k *keeper) overuses() (out []link.Overuse) {
 	defer k.mu.Unlock()
 	limit, now := k.limitNow(), k.clock().monotonicNS
 	for _, e := range k.memory.endpoints {
-		refused := e.refusedNS != 0 && now-e.refusedNS < int64(overuseTold)
+		refused := e.refusedNS != 0 && now-e.refusedNS < int64(overuseWindow)
 		if !refused && e.size <= limit {
 			continue
 		}
@@ -203,7 +203,7 @@ func (k *keeper) trim(now int64, inUse func(*endpointMemory, netip.Addr) bool) (
 			for _, c := range some {
 				if e.address(c.name, c.x.addr) == c.x && c.x.expires == c.expires {
 					c.x.extend(now)
-					k.settle(e.names[c.name], c.x, now)
+					k.noteOpenState(e.names[c.name], c.x, now)
 					errs = append(errs, k.close(e, c.x.addr))
 				}
 			}
@@ -230,7 +230,7 @@ func (k *keeper) fit(ctx context.Context) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.logger.Warn("there is not enough room for all known DNS names: those that expire first are removed, and containers have to ask for them again",
-		"room", k.room, "known", before, "kept", k.memory.size)
+		"room", k.capacity, "known", before, "kept", k.memory.size)
 	return err
 }
 

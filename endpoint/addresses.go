@@ -77,7 +77,7 @@ func (a *addresses) takeFrom(r netip.Prefix, used map[netip.Addr]bool) (netip.Ad
 	if !ok {
 		addr = Gateway(r)
 	}
-	broadcast := lastOf(r)
+	broadcast := broadcastAddr(r)
 	for range min(maxProbes, sizeOf(r)) {
 		addr = addr.Next()
 		if !r.Contains(addr) || (addr.Is4() && addr == broadcast) {
@@ -105,7 +105,7 @@ func (a *addresses) claim(addr netip.Addr) error {
 		if addr == Gateway(r) {
 			return withKind(ErrExists, fmt.Errorf("address %s: is the address of the gateway; choose another one", addr))
 		}
-		if addr == r.Addr() || addr.Is4() && addr == lastOf(r) {
+		if addr == r.Addr() || addr.Is4() && addr == broadcastAddr(r) {
 			return withKind(ErrExists, fmt.Errorf("address %s: is the first or last address of range %s; choose another one", addr, r))
 		}
 	}
@@ -149,8 +149,8 @@ func sizeOf(r netip.Prefix) int {
 	return maxProbes
 }
 
-// lastOf returns the highest address of an IPv4 range, its broadcast address.
-func lastOf(r netip.Prefix) netip.Addr {
+// broadcastAddr returns the highest address of an IPv4 range, its broadcast address.
+func broadcastAddr(r netip.Prefix) netip.Addr {
 	if !r.Addr().Is4() {
 		return netip.Addr{}
 	}

@@ -37,7 +37,7 @@ func attachmentOf(e *fsm.Endpoint) Attachment {
 
 // addWorkload adds what the orchestrator knows about the workload. So the workload has its own
 // policy from its first packet.
-func (m *Manager) addWorkload(ctx context.Context, w *wanted) error {
+func (m *Manager) addWorkload(ctx context.Context, w *checkedSpec) error {
 	if m.Workloads == nil {
 		return nil
 	}

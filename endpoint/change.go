@@ -46,7 +46,7 @@ func (m *Manager) change(ctx context.Context, actor string, ref fsm.EndpointRef,
 	if err != nil {
 		return err
 	}
-	if err := m.inForce(ctx, rev); err != nil {
+	if err := m.waitInForce(ctx, rev); err != nil {
 		return withKind(ErrIncomplete, fmt.Errorf("endpoint %s: recorded at revision %d, but not in force in the kernel: %w", ref, rev, err))
 	}
 	return nil
@@ -144,7 +144,7 @@ func (m *Manager) remove(ctx context.Context, actor string, old *fsm.Endpoint, d
 		return withKind(ErrIncomplete, fmt.Errorf("endpoint %s: disconnected, but still recorded; delete it again: %w", old.Ref, err))
 	}
 	m.setState(old.Ref, Ready)
-	if err := m.inForce(ctx, rev); err != nil {
+	if err := m.waitInForce(ctx, rev); err != nil {
 		return withKind(ErrIncomplete, fmt.Errorf("endpoint %s: deleted at revision %d, but its rows are still in the kernel: %w", old.Ref, rev, err))
 	}
 	m.Bindings.remove(old.HostInterface)

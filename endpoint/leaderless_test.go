@@ -73,7 +73,7 @@ func TestEndpointsWithoutALeader(t *testing.T) {
 	}
 	g.disconnectEnded.Store(false)
 	ctx, stop := context.WithCancel(t.Context())
-	facts.Ship(ctx, n.eps.Refused, func(context.Context) {
+	facts.Ship(ctx, n.eps.UndoRefused, func(context.Context) {
 		if waiting, _, _ := facts.Waiting(); waiting == 0 {
 			stop()
 		}

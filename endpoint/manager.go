@@ -211,7 +211,7 @@ func (m *Manager) Add(ctx context.Context, actor string, spec Spec) (ref fsm.End
 }
 
 // create makes a new incarnation of an endpoint. old is the previous one, or nil.
-func (m *Manager) create(ctx context.Context, actor string, w wanted, old *fsm.Endpoint) (err error) {
+func (m *Manager) create(ctx context.Context, actor string, w checkedSpec, old *fsm.Endpoint) (err error) {
 	var undos []func()
 	undo := func(f func()) { undos = append(undos, f) }
 	defer func() {
@@ -236,7 +236,7 @@ func (m *Manager) create(ctx context.Context, actor string, w wanted, old *fsm.E
 		}
 		w.ipv4, w.ipv6, mac, host = found.IPv4, found.IPv6, found.MAC, found.HostName
 	} else {
-		if err := m.address(ctx, &w); err != nil {
+		if err := m.reserveAddresses(ctx, &w); err != nil {
 			return fmt.Errorf("endpoint %s: %w", w.Ref, err)
 		}
 		defer m.addresses.release(w.ipv4, w.ipv6)
@@ -290,7 +290,7 @@ func (m *Manager) create(ctx context.Context, actor string, w wanted, old *fsm.E
 }
 
 // find describes the interface to adopt. It must not belong to another endpoint.
-func (m *Manager) find(ctx context.Context, w wanted) (dataplane.InterfaceSpec, error) {
+func (m *Manager) find(ctx context.Context, w checkedSpec) (dataplane.InterfaceSpec, error) {
 	found, err := m.Links.FindInterface(ctx, w.Netns, w.ContainerInterface)
 	if err != nil {
 		return found, err
@@ -323,8 +323,8 @@ func (m *Manager) disconnect(ctx context.Context, host string, adopted bool) err
 	return m.Links.RemoveInterface(ctx, host)
 }
 
-// address chooses the missing addresses of w, and reserves all of them.
-func (m *Manager) address(ctx context.Context, w *wanted) error {
+// reserveAddresses chooses the missing addresses of w, and reserves all of them.
+func (m *Manager) reserveAddresses(ctx context.Context, w *checkedSpec) error {
 	pick := func(addr *netip.Addr, r netip.Prefix) error {
 		switch {
 		case !r.IsValid():
@@ -368,18 +368,18 @@ func (m *Manager) takeFree(ctx context.Context, first netip.Prefix) (netip.Addr,
 	return m.addresses.take(first)
 }
 
-// inForce returns when a fact is in force in the kernel. rev is its revision, or 0 if the
+// waitInForce returns when a fact is in force in the kernel. rev is its revision, or 0 if the
 // log does not have it yet.
-func (m *Manager) inForce(ctx context.Context, rev log.Revision) error {
+func (m *Manager) waitInForce(ctx context.Context, rev log.Revision) error {
 	if rev == 0 {
 		return m.Tables.Resync(ctx)
 	}
 	return m.Tables.Wait(ctx, rev)
 }
 
-// Refused disconnects an endpoint that was connected before the log had its event, and
+// UndoRefused disconnects an endpoint that was connected before the log had its event, and
 // whose event the log then rejected. For other kinds of facts, the tables undo the change.
-func (m *Manager) Refused(ctx context.Context, e *eventpb.Event, reason error) {
+func (m *Manager) UndoRefused(ctx context.Context, e *eventpb.Event, reason error) {
 	m.Logger.Error("the log rejected an event that was already in force on this node; it is undone", "error", reason)
 	c := e.GetEndpointCreated()
 	if c == nil {
@@ -398,7 +398,7 @@ func (m *Manager) Refused(ctx context.Context, e *eventpb.Event, reason error) {
 
 // activate sets the interface up, after the kernel has the endpoint's rows.
 func (m *Manager) activate(ctx context.Context, ref fsm.EndpointRef, rev log.Revision, spec dataplane.InterfaceSpec) error {
-	err := m.inForce(ctx, rev)
+	err := m.waitInForce(ctx, rev)
 	if err == nil {
 		err = m.Links.ActivateInterface(ctx, spec)
 	}
@@ -412,7 +412,7 @@ func (m *Manager) activate(ctx context.Context, ref fsm.EndpointRef, rev log.Rev
 
 // addAgain handles an Add of an existing endpoint. It repairs the interface, and applies new
 // labels, ports and interface settings.
-func (m *Manager) addAgain(ctx context.Context, actor string, old *fsm.Endpoint, w wanted) error {
+func (m *Manager) addAgain(ctx context.Context, actor string, old *fsm.Endpoint, w checkedSpec) error {
 	if old.Adopted != w.Adopt || old.Routed != w.Routed {
 		return withKind(ErrExists, fmt.Errorf("endpoint %s: exists with adopt %t and routed %t; delete it first", w.Ref, old.Adopted, old.Routed))
 	}

@@ -106,10 +106,10 @@ func (m *Manager) interfaceGone(ctx context.Context, ep *fsm.Endpoint) bool {
 }
 
 // MTU is the MTU for interfaces that have no setting of their own. New interfaces get it at once, and existing ones
-// through Manager.Resize. It is safe for concurrent use.
+// through Manager.ApplyMTU. It is safe for concurrent use.
 type MTU struct {
-	now   atomic.Int64
-	given atomic.Bool // every interface has the current MTU
+	now     atomic.Int64
+	applied atomic.Bool // every interface has the current MTU
 }
 
 // NewMTU returns an MTU with its first value.
@@ -122,13 +122,13 @@ func NewMTU(mtu int) *MTU {
 // Set changes the MTU for new interfaces.
 func (m *MTU) Set(mtu int) {
 	if m.now.Swap(int64(mtu)) != int64(mtu) {
-		m.given.Store(false)
+		m.applied.Store(false)
 	}
 }
 
-// Resize applies a changed MTU to the interfaces of running containers.
-func (m *Manager) Resize(ctx context.Context) error {
-	if m.MTU.given.Swap(true) {
+// ApplyMTU applies a changed MTU to the interfaces of running containers.
+func (m *Manager) ApplyMTU(ctx context.Context) error {
+	if m.MTU.applied.Swap(true) {
 		return nil
 	}
 	var errs []error
@@ -138,7 +138,7 @@ func (m *Manager) Resize(ctx context.Context) error {
 		}
 	}
 	if len(errs) > 0 {
-		m.MTU.given.Store(false)
+		m.MTU.applied.Store(false)
 	}
 	return errors.Join(errs...)
 }

@@ -50,15 +50,15 @@ const DefaultNamespace = "default"
 
 const defaultInterface = "eth0"
 
-// wanted is a checked Spec.
-type wanted struct {
+// checkedSpec is a checked Spec.
+type checkedSpec struct {
 	Spec
 	netnsID    string
 	ipv4, ipv6 netip.Addr // the zero Addr: choose one
 }
 
-func (m *Manager) check(s Spec) (wanted, error) {
-	w := wanted{Spec: s}
+func (m *Manager) check(s Spec) (checkedSpec, error) {
+	w := checkedSpec{Spec: s}
 	if w.Ref.Namespace == "" {
 		w.Ref.Namespace = DefaultNamespace
 	}
@@ -72,7 +72,7 @@ func (m *Manager) check(s Spec) (wanted, error) {
 		w.ContainerInterface = defaultInterface
 	}
 	if w.ServiceAccount == "" {
-		w.ServiceAccount = policy.DefaultNamed
+		w.ServiceAccount = policy.DefaultName
 	}
 	if w.Ref.Name == "" {
 		return w, errors.New("name: empty; give the endpoint a name")
@@ -112,7 +112,7 @@ func (m *Manager) check(s Spec) (wanted, error) {
 	return w, nil
 }
 
-func (m *Manager) checkAddress(w *wanted, addr netip.Addr) error {
+func (m *Manager) checkAddress(w *checkedSpec, addr netip.Addr) error {
 	slot, on, flag := &w.ipv6, m.IPv6Range.IsValid(), "enable-ipv6"
 	if addr.Is4() {
 		slot, on, flag = &w.ipv4, m.IPv4Range.IsValid(), "enable-ipv4"

@@ -83,7 +83,7 @@ func (s *Store) snapshotLocked() snapshot {
 		out.pending.fromNS = min(out.pending.fromNS, f.FirstNS)
 		out.pending.flows = append(out.pending.flows, *f)
 	}
-	byAge(out.pending.flows)
+	sortByAge(out.pending.flows)
 	return out
 }
 
@@ -168,6 +168,6 @@ func (w *window) end() error {
 	return nil
 }
 
-func byAge(all []Flow) {
+func sortByAge(all []Flow) {
 	slices.SortFunc(all, func(x, y Flow) int { return cmp.Compare(x.FirstNS, y.FirstNS) })
 }

@@ -73,9 +73,9 @@ func remove(seg *segment) error {
 	return nil
 }
 
-// greedy returns the owner of more than half of all flows in finished segments, if there is
+// dominantOwner returns the owner of more than half of all flows in finished segments, if there is
 // one.
-func (s *Store) greedy() (owner, bool) {
+func (s *Store) dominantOwner() (owner, bool) {
 	all, sums := 0, map[owner]int{}
 	for _, seg := range s.segments[:len(s.segments)-1] {
 		for o, n := range seg.owners {
@@ -97,7 +97,7 @@ func (s *Store) greedy() (owner, bool) {
 // crash happens before the old files are deleted, their flows exist twice. It returns false
 // if no owner is greedy.
 func (s *Store) trim() (bool, error) {
-	who, ok := s.greedy()
+	who, ok := s.dominantOwner()
 	if !ok {
 		return false, nil
 	}

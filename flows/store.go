@@ -245,7 +245,7 @@ func (s *Store) writeLocked(must bool) error {
 		b.fromNS = min(b.fromNS, f.FirstNS)
 		b.flows = append(b.flows, *f)
 	}
-	byAge(b.flows)
+	sortByAge(b.flows)
 	// Flows that cannot be written are lost, because memory is limited and a full disk may
 	// stay full. The next block that can be written records the gap.
 	s.counts, s.held = map[Key]*Flow{}, map[int]int{}

@@ -68,7 +68,7 @@ const (
 	maxOutages = 64
 )
 
-type history struct {
+type linkHistory struct {
 	workedNS, lastNS int64 // the last allowed flow, and the last flow of any kind
 	outages          []Outage
 }
@@ -78,10 +78,10 @@ type history struct {
 type trend struct {
 	mu    sync.Mutex
 	slots map[int64]*Slot // key: time / slotNS
-	links map[Link]*history
+	links map[Link]*linkHistory
 }
 
-func newTrend() *trend { return &trend{slots: map[int64]*Slot{}, links: map[Link]*history{}} }
+func newTrend() *trend { return &trend{slots: map[int64]*Slot{}, links: map[Link]*linkHistory{}} }
 
 // note adds a block. Blocks must be sorted by age.
 func (t *trend) note(b *block) {
@@ -103,7 +103,7 @@ func (t *trend) note(b *block) {
 			if len(t.links) >= maxLinks {
 				t.forget()
 			}
-			h = new(history)
+			h = new(linkHistory)
 			t.links[link] = h
 		}
 		h.lastNS = max(h.lastNS, f.LastNS)
@@ -121,7 +121,7 @@ func (t *trend) note(b *block) {
 }
 
 // drop adds a dropped flow to the current outage, or begins a new one.
-func (h *history) drop(f *Flow) *Outage {
+func (h *linkHistory) drop(f *Flow) *Outage {
 	n := len(h.outages)
 	if n == 0 || h.over(&h.outages[n-1], f.FirstNS) {
 		if n == maxOutages {
@@ -136,7 +136,7 @@ func (h *history) drop(f *Flow) *Outage {
 }
 
 // over reports whether a drop at atNS belongs to a new outage.
-func (h *history) over(last *Outage, atNS int64) bool {
+func (h *linkHistory) over(last *Outage, atNS int64) bool {
 	return h.workedNS > last.ToNS+recoveryTime || h.workedNS > last.ToNS && atNS > last.ToNS+10*recoveryTime
 }
 
@@ -153,7 +153,7 @@ func (t *trend) expire(firstNS int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	maps.DeleteFunc(t.slots, func(at int64, _ *Slot) bool { return (at+1)*slotNS < firstNS })
-	maps.DeleteFunc(t.links, func(_ Link, h *history) bool { return h.lastNS < firstNS })
+	maps.DeleteFunc(t.links, func(_ Link, h *linkHistory) bool { return h.lastNS < firstNS })
 }
 
 // Slots divides a period into n equal parts and returns the counts of each.

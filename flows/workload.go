@@ -18,9 +18,9 @@ func Workload(pod string) string {
 	last, rest := name[cut+1:], name[:cut]
 	switch {
 	case digits(last):
-	case len(last) == 5 && random(last):
+	case len(last) == 5 && looksGenerated(last):
 		// The suffix is the hash of a ReplicaSet, or the time of a CronJob.
-		if cut := strings.LastIndexByte(rest, '-'); cut > 0 && (len(rest)-cut-1 >= 8 && random(rest[cut+1:]) || len(rest)-cut-1 == 8 && digits(rest[cut+1:])) {
+		if cut := strings.LastIndexByte(rest, '-'); cut > 0 && (len(rest)-cut-1 >= 8 && looksGenerated(rest[cut+1:]) || len(rest)-cut-1 == 8 && digits(rest[cut+1:])) {
 			rest = rest[:cut]
 		}
 	default:
@@ -31,6 +31,6 @@ func Workload(pod string) string {
 
 func digits(s string) bool { return s != "" && strings.Trim(s, "0123456789") == "" }
 
-// random reports whether Kubernetes may have generated a string. It uses only these
+// looksGenerated reports whether Kubernetes may have generated a string. It uses only these
 // characters, which cannot form words (k8s.io/apimachinery/pkg/util/rand).
-func random(s string) bool { return strings.Trim(s, "bcdfghjklmnpqrstvwxz2456789") == "" }
+func looksGenerated(s string) bool { return strings.Trim(s, "bcdfghjklmnpqrstvwxz2456789") == "" }

@@ -43,7 +43,7 @@ func (s *State) changeList(c *change, next BackendList, p *eventpb.BackendsChang
 		}
 		next.Ports = ports
 	}
-	removed, err := addresses(p.Removed, len(p.Removed))
+	removed, err := parseAddrs(p.Removed, len(p.Removed))
 	if err != nil {
 		return fmt.Errorf("removed%w", err)
 	}
@@ -176,7 +176,7 @@ func (s *State) backendsChecked(c *change, p *eventpb.BackendsChecked) error {
 		raw  [][]byte
 		by   string
 	}{{"failed", p.Failed, p.Node}, {"recovered", p.Recovered, ""}} {
-		addrs, err := addresses(f.raw, len(f.raw))
+		addrs, err := parseAddrs(f.raw, len(f.raw))
 		if err != nil {
 			return fmt.Errorf("%s%w", f.name, err)
 		}
@@ -253,7 +253,7 @@ func (s *State) putBackend(b Backend) {
 	key := backendKey(b.List.key(), b.Addr)
 	if _, known := s.backends.Get(key); !known {
 		l, _ := lookup(s.lists, b.List.key())
-		s.answering.Set(answeringKey(b.Addr, l.ServiceRef())+b.List.Name, b.List.key())
+		s.listsByAddr.Set(listsByAddrKey(b.Addr, l.ServiceRef())+b.List.Name, b.List.key())
 	}
 	put(s, s.backends, &s.write.backends, key, b)
 	s.noteBackend(&b)
@@ -262,7 +262,7 @@ func (s *State) putBackend(b Backend) {
 func (s *State) removeBackend(b *Backend) {
 	s.noteBackend(b)
 	l, _ := lookup(s.lists, b.List.key())
-	s.answering.Delete(answeringKey(b.Addr, l.ServiceRef()) + b.List.Name)
+	s.listsByAddr.Delete(listsByAddrKey(b.Addr, l.ServiceRef()) + b.List.Name)
 	remove(s, s.backends, &s.write.backends, backendKey(b.List.key(), b.Addr))
 }
 
@@ -270,7 +270,7 @@ func (s *State) removeBackend(b *Backend) {
 // same address. Only one of them is used, and which one depends on all.
 func (s *State) noteBackend(b *Backend) {
 	l, _ := lookup(s.lists, b.List.key())
-	for _, twin := range s.backendsAt(answeringKey(b.Addr, l.ServiceRef()), b.Addr) {
+	for _, twin := range s.backendsAt(listsByAddrKey(b.Addr, l.ServiceRef()), b.Addr) {
 		s.note(Change{Kind: ChangeBackend, namespace: twin.List.Namespace, name: twin.List.Name, within: string(b.Addr.AsSlice())})
 	}
 }

@@ -50,7 +50,7 @@ func (s *State) clusterConnected(c *change, p *eventpb.ClusterConnected) error {
 
 // checkClusterRanges returns an error if a range of the other cluster overlaps one of this cluster.
 func (s *State) checkClusterRanges(x *Cluster) error {
-	now := s.settingsNow()
+	now := s.currentSettings()
 	if err := x.checkOverlap("pool of this cluster", []netip.Prefix{now.IPv4Pool.CIDR, now.IPv6Pool.CIDR}); err != nil {
 		return err
 	}
@@ -177,7 +177,7 @@ func (s *State) clusterChanged(c *change, p *eventpb.ClusterChanged) error {
 			s.setRemoteNode(c, n)
 		}
 	}
-	needs := make([]*need, len(p.Identities))
+	needs := make([]*identityNeed, len(p.Identities))
 	for i, pb := range p.Identities {
 		needs[i] = remoteNeed(&next, pb)
 	}
@@ -226,7 +226,7 @@ func (s *State) remoteNode(x *Cluster, pb *eventpb.RemoteNode) (Node, error) {
 	if s.ranges == nil {
 		s.indexRanges()
 	}
-	now := s.settingsNow()
+	now := s.currentSettings()
 	for _, a := range n.Addresses {
 		one := netip.PrefixFrom(a, a.BitLen())
 		if s.ranges.overlap(one) || slices.ContainsFunc([]netip.Prefix{now.IPv4Pool.CIDR, now.IPv6Pool.CIDR, now.ServiceIPv4, now.ServiceIPv6}, one.Overlaps) {
@@ -284,7 +284,7 @@ func (s *State) removeRemoteNode(c *change, n *Node) {
 
 // remoteNeed returns the need for an identity that workloads of another cluster have. It is
 // nil if their labels are not valid, or name a third cluster.
-func remoteNeed(x *Cluster, pb *eventpb.LabelSet) *need {
+func remoteNeed(x *Cluster, pb *eventpb.LabelSet) *identityNeed {
 	if len(pb.GetLabels()) > 2*maxLabels {
 		return nil
 	}
@@ -300,7 +300,7 @@ func remoteNeed(x *Cluster, pb *eventpb.LabelSet) *need {
 	if !slices.Contains(labels, own) || !policy.NewLabels(labels...).Equal(labels) {
 		return nil
 	}
-	return &need{labels: labels, key: string(labelKey(nil, labels)), remote: true}
+	return &identityNeed{labels: labels, key: string(labelKey(nil, labels)), remote: true}
 }
 
 // remoteEndpoint checks what another cluster reports about an endpoint, and makes the
@@ -315,7 +315,7 @@ func remoteEndpoint(cluster string, pb *eventpb.RemoteEndpoint) (Endpoint, error
 	}
 	e := Endpoint{Ref: EndpointRef{cluster + clusterSep + ref.Namespace, ref.Name}, Incarnation: pb.Revision, Node: cluster + clusterSep + pb.Node}
 	for i, b := range pb.Addresses {
-		a, err := address(b)
+		a, err := parseAddr(b)
 		if err != nil {
 			return e, fmt.Errorf("addresses[%d]: %w", i, err)
 		}
@@ -335,7 +335,7 @@ func remoteEndpoint(cluster string, pb *eventpb.RemoteEndpoint) (Endpoint, error
 
 // setRemoteEndpoint skips an endpoint whose address is not in a range of its node, or
 // belongs to somebody else.
-func (s *State) setRemoteEndpoint(c *change, x *Cluster, pb *eventpb.RemoteEndpoint, n *need) {
+func (s *State) setRemoteEndpoint(c *change, x *Cluster, pb *eventpb.RemoteEndpoint, n *identityNeed) {
 	e, err := remoteEndpoint(x.Name, pb)
 	if err != nil || n == nil {
 		return

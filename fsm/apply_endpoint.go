@@ -14,10 +14,10 @@ import (
 // may be on another node: a workload can move before its old node reports that it is gone,
 // and even if that node never does.
 func (s *State) endpointCreated(c *change) error {
-	if err := c.ahead.payloadErr; err != nil {
+	if err := c.decoded.payloadErr; err != nil {
 		return err
 	}
-	e := &c.ahead.endpoint
+	e := &c.decoded.endpoint
 	node, ok := s.node(e.Node)
 	if !ok || node.Left {
 		return fmt.Errorf("endpoint %s: node %s is not in the cluster", e.Ref, e.Node)
@@ -46,7 +46,7 @@ func (s *State) endpointCreated(c *change) error {
 		return fmt.Errorf("endpoint %s: %w", e.Ref, err)
 	}
 	c.tookEndpointID = true
-	e.keep(key, need, node)
+	e.copyStrings(key, need, node)
 	e.ID, e.Identity = node.NextEndpointID, id
 	e.Created, e.Revision, e.IdentityRevision = c.rev, c.rev, c.rev
 	if moved := e.IPv4 != old.IPv4 || e.IPv6 != old.IPv6 || e.Private() != old.Private(); moved {
@@ -64,9 +64,9 @@ func (s *State) endpointCreated(c *change) error {
 	return nil
 }
 
-// keep replaces the strings and labels that alias the decoded event. Endpoints of one workload share their
+// copyStrings replaces the strings and labels that alias the decoded event. Endpoints of one workload share their
 // labels, and all other strings of an endpoint share one allocation.
-func (e *Endpoint) keep(key string, n *need, node *Node) {
+func (e *Endpoint) copyStrings(key string, n *identityNeed, node *Node) {
 	e.Ref, e.Node, e.Labels, e.ServiceAccount = refOf(key), node.Name, n.workload, n.account
 	own := [...]*string{&e.HostInterface, &e.ContainerInterface, &e.Netns, &e.NetnsID, &e.ContainerID, &e.CNINetwork, &e.WorkloadUID}
 	size := 0
@@ -88,8 +88,8 @@ func (s *State) endpointUpdated(c *change, u *eventpb.EndpointUpdated) error {
 	if err != nil {
 		return err
 	}
-	live, e := &cell.row, &c.ahead.endpoint
-	if err := c.ahead.payloadErr; err != nil {
+	live, e := &cell.row, &c.decoded.endpoint
+	if err := c.decoded.payloadErr; err != nil {
 		return fmt.Errorf("endpoint %s: %w", live.Ref, err)
 	}
 	need := s.needOf(live.Ref.Namespace, e, s.applyWorkload(c, live.Ref, live.WorkloadUID))
@@ -149,7 +149,7 @@ func (s *State) removeEndpoint(c *change, key string, e *Endpoint) {
 
 // exchangeIdentity replaces the identity that an endpoint has (held, 0 for none) by the one that n
 // needs. With an error nothing has changed.
-func (s *State) exchangeIdentity(c *change, held uint32, n *need) (uint32, error) {
+func (s *State) exchangeIdentity(c *change, held uint32, n *identityNeed) (uint32, error) {
 	id, ok := s.identityOf(n)
 	switch {
 	case ok && id == held:
@@ -157,10 +157,10 @@ func (s *State) exchangeIdentity(c *change, held uint32, n *need) (uint32, error
 	case ok:
 		s.retain(id)
 	default:
-		if err := s.onlyLog("an identity for new labels"); err != nil {
+		if err := s.refuseInDraft("an identity for new labels"); err != nil {
 			return 0, err
 		}
-		needs := []*need{n}
+		needs := []*identityNeed{n}
 		if err := s.canAcquire(needs, c.rev, c.now); err != nil && !n.remote {
 			return 0, err
 		}

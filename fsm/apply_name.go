@@ -13,9 +13,9 @@ import (
 // Limits of what endpoints learn from DNS. A name has at most 255 bytes (RFC 1035), and
 // escaping makes it at most four times as long.
 const (
-	maxName    = 4 * 255
-	maxChain   = 64
-	maxLearned = 65536 // addresses of an endpoint, under all its names
+	maxName     = 4 * 255
+	maxChain    = 64
+	maxDNSAddrs = 65536 // addresses of an endpoint, under all its names
 )
 
 // dnsObserved adds addresses to a name that an endpoint has asked for.
@@ -36,10 +36,10 @@ func (s *State) dnsObserved(c *change, o *eventpb.DnsObserved) error {
 		n.Addresses, known = mergeAddresses(old.Addresses, observed), len(old.Addresses)
 	}
 	more := len(n.Addresses) - known
-	if has, _ := s.learned.Get(endpoint); has+more > maxLearned {
-		return fmt.Errorf("endpoint %s: name %.300s: the endpoint already has %d addresses under all its names, at most %d are allowed", e.Ref, o.Name, has, maxLearned)
+	if has, _ := s.dnsAddrCount.Get(endpoint); has+more > maxDNSAddrs {
+		return fmt.Errorf("endpoint %s: name %.300s: the endpoint already has %d addresses under all its names, at most %d are allowed", e.Ref, o.Name, has, maxDNSAddrs)
 	}
-	s.learn(endpoint, more)
+	s.addDNSAddrCount(endpoint, more)
 	s.putName(key, n)
 	return nil
 }
@@ -54,7 +54,7 @@ func observedAddresses(c *change, o *eventpb.DnsObserved) ([]NameAddress, error)
 	}
 	observed := make([]NameAddress, len(o.Addresses))
 	for i, x := range o.Addresses {
-		a, err := address(x.GetAddress())
+		a, err := parseAddr(x.GetAddress())
 		if err != nil {
 			return nil, fmt.Errorf("addresses[%d]: %w", i, err)
 		}
@@ -103,7 +103,7 @@ func (s *State) dnsCollected(c *change, o *eventpb.DnsCollected) error {
 	if n := len(o.Addresses); n == 0 || n > eventpb.MaxNameAddresses {
 		return fmt.Errorf("endpoint %s: addresses: got %d, want 1 to %d", e.Ref, n, eventpb.MaxNameAddresses)
 	}
-	gone, err := ascending("addresses", o.Addresses)
+	gone, err := parseSortedAddrs("addresses", o.Addresses)
 	if err != nil {
 		return fmt.Errorf("endpoint %s: %w", e.Ref, err)
 	}
@@ -115,7 +115,7 @@ func (s *State) dnsCollected(c *change, o *eventpb.DnsCollected) error {
 	n := *old
 	n.Revision = c.rev
 	n.Addresses = without(n.Addresses, gone)
-	s.learn(endpoint, len(n.Addresses)-len(old.Addresses))
+	s.addDNSAddrCount(endpoint, len(n.Addresses)-len(old.Addresses))
 	if len(n.Addresses) == 0 {
 		s.removeName(key, &n)
 		return nil
@@ -124,12 +124,12 @@ func (s *State) dnsCollected(c *change, o *eventpb.DnsCollected) error {
 	return nil
 }
 
-// ascending decodes addresses that must be sorted, each only once.
-func ascending(field string, raw [][]byte) ([]netip.Addr, error) {
+// parseSortedAddrs decodes addresses that must be sorted, each only once.
+func parseSortedAddrs(field string, raw [][]byte) ([]netip.Addr, error) {
 	out := make([]netip.Addr, len(raw))
 	for i, b := range raw {
 		var err error
-		if out[i], err = address(b); err != nil {
+		if out[i], err = parseAddr(b); err != nil {
 			return nil, fmt.Errorf("%s[%d]: %w", field, i, err)
 		}
 		if i > 0 && out[i-1].Compare(out[i]) >= 0 {
@@ -159,10 +159,10 @@ func checkNameChange(n *eventpb.DnsName) (c nameChange, err error) {
 	if sum, most := len(n.Opened)+len(n.Closed), max(len(n.Opened), len(n.Closed)); sum == 0 || most > eventpb.MaxNameAddresses {
 		return c, fmt.Errorf("%d addresses are opened and %d closed; want at least one, and at most %d of each", len(n.Opened), len(n.Closed), eventpb.MaxNameAddresses)
 	}
-	if c.opened, err = ascending("opened", n.Opened); err != nil {
+	if c.opened, err = parseSortedAddrs("opened", n.Opened); err != nil {
 		return c, err
 	}
-	c.closed, err = ascending("closed", n.Closed)
+	c.closed, err = parseSortedAddrs("closed", n.Closed)
 	return c, err
 }
 
@@ -210,10 +210,10 @@ func (s *State) changeName(c *change, asking *cell[string, Endpoint], reported *
 	before := len(n.Addresses)
 	n.Addresses = without(mergeAddresses(n.Addresses, opened), by.closed)
 	more := len(n.Addresses) - before
-	if has, _ := s.learned.Get(asking.key); more > 0 && has+more > maxLearned {
+	if has, _ := s.dnsAddrCount.Get(asking.key); more > 0 && has+more > maxDNSAddrs {
 		return
 	}
-	s.learn(asking.key, more)
+	s.addDNSAddrCount(asking.key, more)
 	n.Revision = c.rev
 	switch {
 	case len(n.Addresses) > 0:
@@ -228,18 +228,18 @@ func (s *State) removeName(key string, n *Name) {
 	remove(s, s.names, &s.write.name, key)
 }
 
-// learn adds to the number of addresses that an endpoint has under all its names.
-func (t *tables) learn(endpoint string, more int) {
-	if has, _ := t.learned.Get(endpoint); has+more == 0 {
-		t.learned.Delete(endpoint)
+// addDNSAddrCount adds to the number of addresses that an endpoint has under all its names.
+func (t *tables) addDNSAddrCount(endpoint string, more int) {
+	if has, _ := t.dnsAddrCount.Get(endpoint); has+more == 0 {
+		t.dnsAddrCount.Delete(endpoint)
 	} else if more != 0 {
-		t.learned.Set(endpoint, has+more)
+		t.dnsAddrCount.Set(endpoint, has+more)
 	}
 }
 
 // forgetNames removes all names of an endpoint.
 func (s *State) forgetNames(endpoint string) {
-	if _, any := s.learned.Delete(endpoint); !any {
+	if _, any := s.dnsAddrCount.Delete(endpoint); !any {
 		return
 	}
 	gone := map[string]*Name{}
@@ -296,7 +296,7 @@ func AcceptedPart(n *eventpb.DnsName) *eventpb.DnsName {
 	if checkNames(n.Name, n.Chain) == nil {
 		out.Chain = n.Chain
 	}
-	refused := func(b []byte) bool { _, err := address(b); return err != nil }
+	refused := func(b []byte) bool { _, err := parseAddr(b); return err != nil }
 	out.Opened, out.Closed = slices.DeleteFunc(slices.Clone(n.Opened), refused), slices.DeleteFunc(slices.Clone(n.Closed), refused)
 	return out
 }

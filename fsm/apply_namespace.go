@@ -40,12 +40,12 @@ func (s *State) namespaceSet(c *change, set *eventpb.NamespaceSet) error {
 type relabelling struct {
 	namespace string
 	endpoints []*cell[string, Endpoint] // those that need another identity
-	needs     []*need                   // what each of these needs
-	made      map[string]*need          // needs of all workloads in the namespace, by workloadKey
+	needs     []*identityNeed           // what each of these needs
+	made      map[string]*identityNeed  // needs of all workloads in the namespace, by workloadKey
 }
 
 func (s *State) relabelling(namespace string, labels map[string]string) relabelling {
-	r := relabelling{namespace: namespace, made: map[string]*need{}}
+	r := relabelling{namespace: namespace, made: map[string]*identityNeed{}}
 	s.inNamespace(namespace, func(c *cell[string, Endpoint]) bool {
 		e := &c.row
 		s.scratch = workloadKey(s.scratch[:0], e)
@@ -64,8 +64,8 @@ func (s *State) relabelling(namespace string, labels map[string]string) relabell
 }
 
 // needsOf returns the needs of several relabellings, in their order.
-func needsOf(changes []relabelling) []*need {
-	var needs []*need
+func needsOf(changes []relabelling) []*identityNeed {
+	var needs []*identityNeed
 	for _, r := range changes {
 		needs = append(needs, r.needs...)
 	}

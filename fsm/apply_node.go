@@ -110,8 +110,8 @@ func serverOf(e *eventpb.Event) string {
 	return cmp.Or(e.Origin.ServerId, e.GetNodeJoined().GetServerId())
 }
 
-// isOther reports whether server is not the machine that has, or had, this node's name.
-func (n *Node) isOther(server string) bool {
+// isOtherServer reports whether server is not the machine that has, or had, this node's name.
+func (n *Node) isOtherServer(server string) bool {
 	return server != "" && n.ServerID != "" && server != n.ServerID
 }
 
@@ -128,7 +128,7 @@ func (s *State) setNode(c *change, n Node, fromPools bool) error {
 		if known && n.ServerID != "" && n.ServerID == old.ServerID {
 			return fmt.Errorf("node %s: server %s was removed from the cluster; to join again it needs a new token", n.Name, n.ServerID)
 		}
-		if err := s.onlyLog("node " + n.Name + ", a new one"); err != nil {
+		if err := s.refuseInDraft("node " + n.Name + ", a new one"); err != nil {
 			return err
 		}
 	}
@@ -140,16 +140,16 @@ func (s *State) setNode(c *change, n Node, fromPools bool) error {
 		n.ServerID = cmp.Or(n.ServerID, old.ServerID)
 		// A worker stays a worker: a node cannot give itself the right to vote.
 		n.Worker = n.Worker || old.Worker
-		if !old.isOther(n.ServerID) {
+		if !old.isOtherServer(n.ServerID) {
 			n.Encryption = old.Encryption
 		}
 	}
-	if err := s.assign(&n, ranges, added, fromPools); err != nil {
+	if err := s.assignRanges(&n, ranges, added, fromPools); err != nil {
 		return err
 	}
 	if known {
 		n.NextEndpointID = old.NextEndpointID
-		if !old.isOther(n.ServerID) {
+		if !old.isOtherServer(n.ServerID) {
 			n.JournalSeq, n.DNSSeq = old.JournalSeq, old.DNSSeq
 		}
 	}

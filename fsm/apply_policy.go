@@ -10,10 +10,10 @@ import (
 // policySet stores a policy, and replaces one of the same name. The revision changes even
 // if the policy is the same, as with a put in etcd.
 func (s *State) policySet(c *change, set *eventpb.PolicySet) error {
-	if err := c.ahead.payloadErr; err != nil {
+	if err := c.decoded.payloadErr; err != nil {
 		return err
 	}
-	compiled := c.ahead.policy
+	compiled := c.decoded.policy
 	row := Policy{Policy: s.resolve(compiled), Created: c.rev, Revision: c.rev}
 	if old, ok := lookup(s.policies, policyKey(compiled.Ref)); ok {
 		row.Created = old.Created
@@ -42,6 +42,6 @@ func (s *State) policyDeleted(d *eventpb.PolicyDeleted) error {
 
 func (s *State) removePolicy(ref policy.Ref) {
 	s.notePolicy(ref)
-	s.naming.Delete(policyKey(ref))
+	s.policiesWithRefs.Delete(policyKey(ref))
 	remove(s, s.policies, &s.write.policy, policyKey(ref))
 }

@@ -24,13 +24,13 @@ func (s *State) snapshotStaged(c *change, staged *eventpb.SnapshotStaged) error 
 			return err
 		}
 		next = *underWay
-	case s.underWay(c.now):
+	case s.restoreInProgress(c.now):
 		return fmt.Errorf("restore %s: %w", staged.Restore, s.restoreBusyError())
 	}
-	if err := c.ahead.payloadErr; err != nil {
+	if err := c.decoded.payloadErr; err != nil {
 		return fmt.Errorf("restore %s: %w", staged.Restore, err)
 	}
-	p := part{restore: staged.Restore, set: staged, policies: c.ahead.policies, node: c.event.GetOrigin().GetNode(), revision: c.rev, timeNS: c.now}
+	p := part{restore: staged.Restore, set: staged, policies: c.decoded.policies, node: c.event.GetOrigin().GetNode(), revision: c.rev, timeNS: c.now}
 	if err := next.add(&p); err != nil {
 		return fmt.Errorf("restore %s: %w", staged.Restore, err)
 	}
@@ -62,7 +62,7 @@ func (s *State) snapshotRestored(c *change, r *eventpb.SnapshotRestored) error {
 	if err != nil {
 		return fmt.Errorf("restore %.80s: %w", r.Restore, err)
 	}
-	names, want := s.otherNamespaces(parts)
+	names, want := s.changedNamespaces(parts)
 	var changes []relabelling
 	for _, name := range names {
 		labels, stays := want[name]
@@ -105,7 +105,7 @@ func (s *State) stagedParts(c *change, r *eventpb.SnapshotRestored) ([]*part, er
 			return nil, err
 		}
 		parts = slices.Collect(all(s.parts))
-	case s.underWay(c.now):
+	case s.restoreInProgress(c.now):
 		return nil, s.restoreBusyError()
 	}
 	if staged.Parts != r.Parts {
@@ -123,9 +123,9 @@ func (s *State) restoreBusyError() error {
 		s.staged.Restore, s.staged.Node, s.staged.Revision)
 }
 
-// otherNamespaces returns the sorted names of all namespaces that the restore changes, adds
+// changedNamespaces returns the sorted names of all namespaces that the restore changes, adds
 // or removes, and the labels of all staged namespaces.
-func (s *State) otherNamespaces(parts []*part) (other []string, want map[string]map[string]string) {
+func (s *State) changedNamespaces(parts []*part) (other []string, want map[string]map[string]string) {
 	want = map[string]map[string]string{}
 	for _, p := range parts {
 		for _, n := range p.set.Namespaces {

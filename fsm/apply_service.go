@@ -28,7 +28,7 @@ func (s *State) serviceSet(c *change, set *eventpb.ServiceSet) error {
 	}
 	pools := s.pools()
 	pools.count(old, -1)
-	if err := s.fromPools(&x, old); err != nil {
+	if err := s.allocateFromPools(&x, old); err != nil {
 		pools.count(old, 1)
 		return fmt.Errorf("service %s: %w", x.Ref, err)
 	}
@@ -66,8 +66,8 @@ func (s *State) serviceDeleted(p *eventpb.ServiceDeleted) error {
 		return fmt.Errorf("service %.300s: does not exist", ref)
 	}
 	s.pools().count(x, -1)
-	s.selecting.Delete(ref.key())
-	s.claimFor(x, false)
+	s.selectorServices.Delete(ref.key())
+	s.setClaims(x, false)
 	s.noteService(ref)
 	s.noteBackendsOf(ref)
 	remove(s, s.services, &s.write.service, ref.key())
@@ -81,13 +81,13 @@ func (s *State) putService(x Service) {
 	balanced, local, global, affinity := false, false, false, ""
 	if old, ok := lookup(s.services, x.Ref.key()); ok {
 		balanced, local, global, affinity = old.Balanced(), old.Local(), old.Global(), old.ClusterAffinity()
-		s.claimFor(old, false)
+		s.setClaims(old, false)
 	}
-	s.claimFor(&x, true)
+	s.setClaims(&x, true)
 	if balanced != x.Balanced() || local != x.Local() || global != x.Global() || affinity != x.ClusterAffinity() {
 		s.noteBackendsOf(x.Ref)
 	}
-	mark(s.selecting, x.Ref.key(), x.selects())
+	setMember(s.selectorServices, x.Ref.key(), x.selects())
 	put(s, s.services, &s.write.service, x.Ref.key(), x)
 }
 
@@ -127,7 +127,7 @@ func (s *State) selectAll(c *change, x *Service) {
 	found := map[netip.Addr]bool{}
 	s.inNamespace(x.Ref.Namespace, func(cell *cell[string, Endpoint]) bool {
 		if selects(x.Set, &cell.row) {
-			changed = s.selected(changed, x, &cell.row)
+			changed = s.appendBackends(changed, x, &cell.row)
 		}
 		return true
 	})
@@ -155,7 +155,7 @@ func (s *State) reselect(c *change, namespace string, had [2]netip.Addr, e *Endp
 		next := *l
 		var changed []Backend
 		if e != nil && selects(x.Set, e) {
-			changed = s.selected(nil, x, e)
+			changed = s.appendBackends(nil, x, e)
 		}
 		var removed []netip.Addr
 		for _, a := range had {
@@ -177,7 +177,7 @@ func (s *State) reselectNode(c *change, node string) {
 			s.noteBackend(b) // the node's own clients may now prefer another backend
 		}
 	}
-	if s.selecting.Len() == 0 {
+	if s.selectorServices.Len() == 0 {
 		return
 	}
 	for _, e := range slices.Collect(all(s.endpoints)) {
@@ -189,10 +189,10 @@ func (s *State) reselectNode(c *change, node string) {
 
 // selectingIn returns the services of a namespace that have a selector.
 func (t *tables) selectingIn(namespace string) (refs []ServiceRef) {
-	if t.selecting.Len() == 0 {
+	if t.selectorServices.Len() == 0 {
 		return nil
 	}
-	t.selecting.Ascend(namespace+keySep, func(key string, _ struct{}) bool {
+	t.selectorServices.Ascend(namespace+keySep, func(key string, _ struct{}) bool {
 		in, name, _ := strings.Cut(key, keySep)
 		if in == namespace {
 			refs = append(refs, ServiceRef{in, name})
@@ -211,8 +211,8 @@ func selects(set *eventpb.ServiceSet, e *Endpoint) bool {
 	return true
 }
 
-// selected appends one backend for each address of an endpoint that the service selects.
-func (s *State) selected(to []Backend, x *Service, e *Endpoint) []Backend {
+// appendBackends appends one backend for each address of an endpoint that the service selects.
+func (s *State) appendBackends(to []Backend, x *Service, e *Endpoint) []Backend {
 	b := Backend{List: selectedList(x.Ref), Ready: true, Serving: true, Node: e.Node, Name: e.Ref.Name}
 	if n, ok := s.node(e.Node); ok {
 		b.Zone = n.Zone

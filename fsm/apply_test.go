@@ -141,7 +141,7 @@ func TestReasonIsBounded(t *testing.T) {
 	if r.Outcome != log.OutcomeRejected || len(r.Reason) > maxReason || !utf8.ValidString(r.Reason) {
 		t.Errorf("outcome %d, reason of %d bytes", r.Outcome, len(r.Reason))
 	}
-	if got := clip("x" + strings.Repeat("é", maxReason)); len(got) > maxReason || !utf8.ValidString(got) {
+	if got := truncateReason("x" + strings.Repeat("é", maxReason)); len(got) > maxReason || !utf8.ValidString(got) {
 		t.Errorf("clipped to %d bytes, valid %v", len(got), utf8.ValidString(got))
 	}
 }
@@ -250,7 +250,7 @@ func TestRequestWindowForgetsTheOldest(t *testing.T) {
 	first := s.revision + 1
 	for i := range requestWindow + 1 {
 		s.revision++
-		s.remember(&request{id: newRequestID("r" + addr(i)), revision: s.revision, outcome: log.OutcomeApplied})
+		s.rememberRequest(&request{id: newRequestID("r" + addr(i)), revision: s.revision, outcome: log.OutcomeApplied})
 	}
 	gone := newRequestID("r" + addr(0))
 	if _, ok := s.requestOf(&gone); ok || s.requests.len() != requestWindow || s.requestIndex.used != requestWindow {

@@ -46,7 +46,7 @@ func (s *State) nodeKeys(c *change, j *eventpb.NodeJoined) ([]NodeKey, error) {
 	if slices.ContainsFunc(keys, func(old NodeKey) bool { return old.Key == key.Key }) {
 		return nil, fmt.Errorf("node %s: key: the node has used this key before; make a new one", j.Name)
 	}
-	if err := s.onlyLog("a new key"); err != nil {
+	if err := s.refuseInDraft("a new key"); err != nil {
 		return nil, err
 	}
 	return append(slices.Clone(keys[max(0, len(keys)+1-maxNodeKeys):]), key), nil

@@ -86,7 +86,7 @@ func endpointRow(c *eventpb.EndpointCreated) (Endpoint, error) {
 	if err := checkLabels(e.Labels); err != nil {
 		return Endpoint{}, err
 	}
-	err := sockOps(c.SockOps)
+	err := checkSockOps(c.SockOps)
 	if err != nil {
 		return Endpoint{}, err
 	}
@@ -97,7 +97,7 @@ func endpointRow(c *eventpb.EndpointCreated) (Endpoint, error) {
 		return Endpoint{}, err
 	}
 	for i, b := range c.Addresses {
-		a, err := address(b)
+		a, err := parseAddr(b)
 		if err != nil {
 			return Endpoint{}, fmt.Errorf("addresses[%d]: %w", i, err)
 		}
@@ -149,7 +149,7 @@ func endpointChanges(u *eventpb.EndpointUpdated) (Endpoint, error) {
 	e.IngressBandwidth, e.EgressBandwidth = u.GetIngressBandwidth(), u.GetEgressBandwidth()
 	err := checkLabels(e.Labels)
 	if err == nil {
-		err = sockOps(e.SockOps)
+		err = checkSockOps(e.SockOps)
 	}
 	if err == nil {
 		e.MTU, err = interfaceMTU(u.GetMtu())
@@ -163,7 +163,7 @@ func endpointChanges(u *eventpb.EndpointUpdated) (Endpoint, error) {
 	return e, err
 }
 
-func sockOps(o eventpb.SockOps) error {
+func checkSockOps(o eventpb.SockOps) error {
 	if o < 0 || o > eventpb.SockOps_SOCK_OPS_ALWAYS {
 		return fmt.Errorf("sock_ops: %d: must be 0 to %d", o, eventpb.SockOps_SOCK_OPS_ALWAYS)
 	}
@@ -181,7 +181,7 @@ func interfaceMTU(mtu uint32) (uint16, error) {
 
 func serviceAccount(name string) (string, error) {
 	if name == "" {
-		return policy.DefaultNamed, nil
+		return policy.DefaultName, nil
 	}
 	if err := policy.CheckName(name); err != nil {
 		return "", fmt.Errorf("service_account: %w", err)
@@ -189,8 +189,8 @@ func serviceAccount(name string) (string, error) {
 	return name, nil
 }
 
-// address decodes 4 or 16 bytes. It refuses addresses that other hosts cannot reach.
-func address(b []byte) (netip.Addr, error) {
+// parseAddr decodes 4 or 16 bytes. It refuses addresses that other hosts cannot reach.
+func parseAddr(b []byte) (netip.Addr, error) {
 	a, ok := netip.AddrFromSlice(b)
 	switch {
 	case !ok:
@@ -290,7 +290,7 @@ func nodeRow(j *eventpb.NodeJoined) (Node, error) {
 		return Node{}, fmt.Errorf("endpoint_cidrs: got %d, at most %d are allowed", len(cidrs), maxNodeCIDRs)
 	}
 	for i, b := range addresses {
-		a, err := address(b)
+		a, err := parseAddr(b)
 		if err != nil {
 			return Node{}, fmt.Errorf("addresses[%d]: %w", i, err)
 		}
@@ -328,7 +328,7 @@ func rangeOf(text string) (netip.Prefix, error) {
 // the node's own addresses.
 func (n *Node) setTunnelAddresses(addresses [][]byte) error {
 	for i, b := range addresses {
-		a, err := address(b)
+		a, err := parseAddr(b)
 		if err != nil {
 			return fmt.Errorf("tunnel_addresses[%d]: %w", i, err)
 		}

@@ -80,7 +80,7 @@ func checkAnnotations(annotations map[string]string) error {
 
 func (x *Service) setAddresses(set *eventpb.ServiceSet) error {
 	var err error
-	if x.ClusterIPs, err = addresses(set.ClusterIps, 2); err != nil {
+	if x.ClusterIPs, err = parseAddrs(set.ClusterIps, 2); err != nil {
 		return fmt.Errorf("cluster_ips%w", err)
 	}
 	if len(x.ClusterIPs) == 2 && x.ClusterIPs[0].Is4() == x.ClusterIPs[1].Is4() {
@@ -94,7 +94,7 @@ func (x *Service) setAddresses(set *eventpb.ServiceSet) error {
 		from [][]byte
 		to   *[]netip.Addr
 	}{{"external_ips", set.ExternalIps, &x.ExternalIPs}, {"load_balancer_ips", set.LoadBalancerIps, &x.LoadBalancerIPs}} {
-		if *f.to, err = addresses(f.from, maxServiceAddresses); err != nil {
+		if *f.to, err = parseAddrs(f.from, maxServiceAddresses); err != nil {
 			return fmt.Errorf("%s%w", f.name, err)
 		}
 		if !ascendingAddrs(*f.to) {
@@ -117,15 +117,15 @@ func (x *Service) setAddresses(set *eventpb.ServiceSet) error {
 	return nil
 }
 
-// addresses parses a list of addresses. The caller puts the field's name directly before
+// parseAddrs parses a list of addresses. The caller puts the field's name directly before
 // the error.
-func addresses(raw [][]byte, most int) ([]netip.Addr, error) {
+func parseAddrs(raw [][]byte, most int) ([]netip.Addr, error) {
 	if len(raw) > most {
 		return nil, fmt.Errorf(": got %d, at most %d are allowed", len(raw), most)
 	}
 	var out []netip.Addr
 	for i, b := range raw {
-		a, err := address(b)
+		a, err := parseAddr(b)
 		if err != nil {
 			return nil, fmt.Errorf("[%d]: %w", i, err)
 		}
@@ -254,7 +254,7 @@ func backendRow(pb *eventpb.Backend) (Backend, error) {
 		ForZones: pb.GetForZones(), ForNodes: pb.GetForNodes(), Name: pb.GetName(), Hostname: pb.GetHostname(),
 	}
 	var err error
-	if b.Addr, err = address(pb.GetAddress()); err != nil {
+	if b.Addr, err = parseAddr(pb.GetAddress()); err != nil {
 		return b, fmt.Errorf("address: %w", err)
 	}
 	for _, f := range []struct{ name, value string }{{"node", b.Node}, {"zone", b.Zone}, {"name", b.Name}, {"hostname", b.Hostname}} {

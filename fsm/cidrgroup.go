@@ -18,7 +18,7 @@ func (s *State) rangesOf(groups *policy.CIDRGroups) (peers []policy.Peer) {
 		return nil
 	}
 	for g := range s.cidrGroups {
-		if groups.Select(g.Policy.Ref.Name, g.Policy.CIDRGroup) {
+		if groups.Selects(g.Policy.Ref.Name, g.Policy.CIDRGroup) {
 			peers = append(peers, groups.Peers(g.Policy.CIDRGroup)...)
 		}
 	}

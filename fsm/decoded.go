@@ -22,8 +22,8 @@ type Decoded struct {
 	// Results of the checks that depend only on the event. Apply rejects an event by the
 	// first of these errors: role, stream, payloadErr.
 	kind       log.Kind
-	role       error // if the kind is unknown, or the actor may not append it
-	stream     error // if the stream or the journal sequence number is wrong
+	roleErr    error // if the kind is unknown, or the actor may not append it
+	streamErr  error // if the stream or the journal sequence number is wrong
 	policy     *policy.Policy
 	policies   []*policy.Policy
 	endpoint   Endpoint // as the event describes it; copy its strings before you keep them
@@ -35,13 +35,13 @@ type Decoded struct {
 // work. So a replay can decode events in several goroutines, and apply them in one.
 // The caller must not change the bytes until the event has been applied.
 func (d *Decoded) Decode(event []byte) {
-	d.bytes, d.kind, d.role, d.stream = event, 0, nil, nil
+	d.bytes, d.kind, d.roleErr, d.streamErr = event, 0, nil, nil
 	d.policy, d.policies, d.payloadErr = nil, nil, nil
 	if d.event, d.err = d.decoder.Unmarshal(event); d.err != nil {
 		return
 	}
 	d.leaf = log.Leaf(event)
-	if remembered(d.event) {
+	if hasRequestID(d.event) {
 		d.request, d.fingerprint = newRequestID(d.event.RequestId), log.Fingerprint(event, d.event)
 	}
 	d.check()
@@ -50,10 +50,10 @@ func (d *Decoded) Decode(event []byte) {
 // check does the checks that do not need the state.
 func (d *Decoded) check() {
 	e := d.event
-	if d.kind, d.role = checkRole(e); d.role != nil {
+	if d.kind, d.roleErr = checkRole(e); d.roleErr != nil {
 		return
 	}
-	if d.stream = checkStream(e, d.kind); d.stream != nil {
+	if d.streamErr = checkStream(e, d.kind); d.streamErr != nil {
 		return
 	}
 	switch p := e.Payload.(type) {
@@ -70,8 +70,10 @@ func (d *Decoded) check() {
 	}
 }
 
-// remembered reports whether the event's request id is kept, to recognize a repetition.
-func remembered(e *eventpb.Event) bool { return e.RequestId != "" && len(e.RequestId) <= maxRequestID }
+// hasRequestID reports whether the event's request id is kept, to recognize a repetition.
+func hasRequestID(e *eventpb.Event) bool {
+	return e.RequestId != "" && len(e.RequestId) <= maxRequestID
+}
 
 // checkRole returns the event's kind, and an error if the actor may not append it.
 func checkRole(e *eventpb.Event) (log.Kind, error) {

@@ -36,7 +36,7 @@ func TestStateDoesNotAliasEvents(t *testing.T) {
 		}
 		applyPoisoned(t, got, history...)
 		sameViews(t, "over bytes that were overwritten", got.View(), want.View())
-		if !sameTree(got.owners, want.owners) || !sameTree(got.byLabels, want.byLabels) || !sameTree(got.learned, want.learned) {
+		if !sameTree(got.owners, want.owners) || !sameTree(got.byLabels, want.byLabels) || !sameTree(got.dnsAddrCount, want.dnsAddrCount) {
 			t.Fatal("the indexes differ")
 		}
 		if !slices.Equal(got.changes, want.changes) {

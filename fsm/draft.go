@@ -8,9 +8,9 @@ import (
 	"github.com/varve-net/varve/log/eventpb"
 )
 
-// ErrLogDecides is returned by Draft.Apply if the event needs a number or a range that only the log can allocate.
+// ErrNeedsLog is returned by Draft.Apply if the event needs a number or a range that only the log can allocate.
 // Another node could be asking for the same one at this moment.
-var ErrLogDecides = errors.New("only the log can give what it needs")
+var ErrNeedsLog = errors.New("only the log can give what it needs")
 
 // Draft is the state as it will be when the log has also stored some facts of this node. A
 // Draft has one writer, but any goroutine may use its Views. They have the revision, chain,
@@ -26,20 +26,20 @@ func (v View) Draft() *Draft {
 	return &Draft{s}
 }
 
-// Apply adds a fact. With an error nothing has changed: it is ErrLogDecides, or the reason
+// Apply adds a fact. With an error nothing has changed: it is ErrNeedsLog, or the reason
 // for which the log would reject the event now.
 func (d *Draft) Apply(event []byte) error {
 	s := d.s
 	s.decoded.Decode(event)
 	x := s.decoded
-	if err := cmp.Or(x.err, x.role, x.stream); err != nil {
+	if err := cmp.Or(x.err, x.roleErr, x.streamErr); err != nil {
 		return err
 	}
-	c := change{event: x.event, kind: x.kind, now: s.timeNS, ahead: x}
+	c := change{event: x.event, kind: x.kind, now: s.timeNS, decoded: x}
 	switch x.event.Payload.(type) {
 	case *eventpb.Event_EndpointCreated, *eventpb.Event_EndpointUpdated, *eventpb.Event_EndpointDeleted, *eventpb.Event_NodeJoined:
 	default:
-		return fmt.Errorf("%s: %w", x.kind, ErrLogDecides)
+		return fmt.Errorf("%s: %w", x.kind, ErrNeedsLog)
 	}
 	if err := s.admit(&c); err != nil {
 		return err
@@ -66,10 +66,10 @@ func (v View) log() *tables {
 	return t
 }
 
-// onlyLog returns ErrLogDecides if s is a Draft, and nil if s is the state of the log.
-func (s *State) onlyLog(what string) error {
+// refuseInDraft returns ErrNeedsLog if s is a Draft, and nil if s is the state of the log.
+func (s *State) refuseInDraft(what string) error {
 	if !s.drafting {
 		return nil
 	}
-	return fmt.Errorf("%s: %w", what, ErrLogDecides)
+	return fmt.Errorf("%s: %w", what, ErrNeedsLog)
 }

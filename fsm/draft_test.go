@@ -32,7 +32,7 @@ func TestDraft(t *testing.T) {
 			}
 			refused := d.Apply(b)
 			seen = append(seen, d.View())
-			if errors.Is(refused, ErrLogDecides) {
+			if errors.Is(refused, ErrNeedsLog) {
 				continue
 			}
 			_, r, err := s.Apply(b)

@@ -60,7 +60,7 @@ func (v View) Excerpt(endpoints []EndpointRef, keep func(policy.Ref) bool) *Stat
 		s.setOwner(c.row.claimed(), owner(c.key))
 		namesOf(from.names, ref.key(), func(key string, n *Name) bool {
 			s.putName(key, *n)
-			s.learn(ref.key(), len(n.Addresses))
+			s.addDNSAddrCount(ref.key(), len(n.Addresses))
 			return true
 		})
 		refs[c.row.Identity]++
@@ -82,11 +82,11 @@ func (v View) Excerpt(endpoints []EndpointRef, keep func(policy.Ref) bool) *Stat
 // shareServices copies all services and their backends, and which policies refer to them. That is cheap. The digest of
 // an excerpt does not cover them.
 func (s *State) shareServices(from *tables) {
-	freezing.Lock()
-	defer freezing.Unlock()
+	freezeMu.Lock()
+	defer freezeMu.Unlock()
 	s.services, s.lists, s.backends = from.services.Copy(), from.lists.Copy(), from.backends.Copy()
-	s.listsOf, s.answering, s.claims = from.listsOf.Copy(), from.answering.Copy(), from.claims.Copy()
-	s.selecting, s.naming = from.selecting.Copy(), from.naming.Copy()
+	s.listsOf, s.listsByAddr, s.claims = from.listsOf.Copy(), from.listsByAddr.Copy(), from.claims.Copy()
+	s.selectorServices, s.policiesWithRefs = from.selectorServices.Copy(), from.policiesWithRefs.Copy()
 }
 
 func copyRows[T any](s *State, to, from *table[string, T], keep func(*T) bool) {
@@ -113,10 +113,10 @@ func (s *State) Fold(r *log.Record) error {
 	if r.Outcome == log.OutcomeApplied {
 		d := s.decoded
 		d.Decode(r.Event)
-		if err := cmp.Or(d.err, d.role, d.stream); err != nil {
+		if err := cmp.Or(d.err, d.roleErr, d.streamErr); err != nil {
 			return fmt.Errorf("revision %d: %w", r.Revision, err)
 		}
-		c := change{event: d.event, kind: d.kind, rev: r.Revision, now: r.TimeNS, authorized: true, ahead: d}
+		c := change{event: d.event, kind: d.kind, rev: r.Revision, now: r.TimeNS, authorized: true, decoded: d}
 		s.begin(c.rev)
 		if err := s.apply(&c); err != nil {
 			return fmt.Errorf("revision %d: %w", r.Revision, err)
@@ -127,9 +127,9 @@ func (s *State) Fold(r *log.Record) error {
 	return nil
 }
 
-// Suppose adds a policy that the log does not have, or replaces the one of the same name, to simulate its effect. Its
+// SimulatePolicy adds a policy that the log does not have, or replaces the one of the same name, to simulate its effect. Its
 // revision is 0. Call it only on an Excerpt.
-func (s *State) Suppose(p *policy.Policy) { s.putPolicy(Policy{Policy: s.resolve(p)}) }
+func (s *State) SimulatePolicy(p *policy.Policy) { s.putPolicy(Policy{Policy: s.resolve(p)}) }
 
-// SupposeNot removes a policy that the log has, to simulate its absence. Call it only on an Excerpt.
-func (s *State) SupposeNot(ref policy.Ref) { s.removePolicy(ref) }
+// SimulatePolicyRemoval removes a policy that the log has, to simulate its absence. Call it only on an Excerpt.
+func (s *State) SimulatePolicyRemoval(ref policy.Ref) { s.removePolicy(ref) }

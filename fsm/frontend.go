@@ -118,9 +118,9 @@ func (t *tables) claimant(a netip.Addr, port uint16, protocol uint8) (service st
 	return service, ok
 }
 
-// claimFor adds or removes a service's claims to its frontends. Other services with a claim
+// setClaims adds or removes a service's claims to its frontends. Other services with a claim
 // to the same address and port may get or lose it, so they are marked as changed.
-func (s *State) claimFor(x *Service, claims bool) {
+func (s *State) setClaims(x *Service, claims bool) {
 	for _, f := range x.frontends() {
 		if key := x.claim(f); claims {
 			s.claims.Set(key, x.Ref.key())
@@ -141,8 +141,8 @@ func (s *State) claimFor(x *Service, claims bool) {
 	}
 }
 
-// answeringKey is the key prefix, in the index answering, of a service's lists that contain the address.
-func answeringKey(a netip.Addr, service ServiceRef) string {
+// listsByAddrKey is the key prefix, in the index answering, of a service's lists that contain the address.
+func listsByAddrKey(a netip.Addr, service ServiceRef) string {
 	b := a.As16()
 	return string(b[:]) + service.key() + keySep
 }
@@ -156,12 +156,12 @@ func (v View) BackendsAt(a netip.Addr) func(func(*BackendList, *Backend) bool) {
 // Duplicates yields the backends at an address in all lists of the service that l belongs to,
 // with their lists.
 func (v View) Duplicates(l *BackendList, a netip.Addr) func(func(*BackendList, *Backend) bool) {
-	return v.tables().backendsAt(answeringKey(a, l.ServiceRef()), a)
+	return v.tables().backendsAt(listsByAddrKey(a, l.ServiceRef()), a)
 }
 
 func (t *tables) backendsAt(from string, a netip.Addr) func(func(*BackendList, *Backend) bool) {
 	return func(yield func(*BackendList, *Backend) bool) {
-		t.answering.Ascend(from, func(key, list string) bool {
+		t.listsByAddr.Ascend(from, func(key, list string) bool {
 			if !strings.HasPrefix(key, from) {
 				return false
 			}

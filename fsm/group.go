@@ -50,13 +50,13 @@ func (s *State) findConflict(events [][]byte) (i int, r log.Result, err error) {
 			return i, log.Result{}, err
 		}
 		expected := d.event.ExpectedRevision
-		if expected == nil || i > 0 && (*expected == 0 || *expected > uint64(s.revision)) || d.role != nil || d.stream != nil {
+		if expected == nil || i > 0 && (*expected == 0 || *expected > uint64(s.revision)) || d.roleErr != nil || d.streamErr != nil {
 			continue
 		}
 		if _, seen := s.seenBefore(d); seen {
 			continue
 		}
-		if r, ok := s.ordered(&change{event: d.event, kind: d.kind}); !ok {
+		if r, ok := s.checkOrder(&change{event: d.event, kind: d.kind}); !ok {
 			return i, r, nil
 		}
 	}
@@ -69,7 +69,7 @@ func aborted(n, i int, refused log.Result) []log.Result {
 	for j := range results {
 		results[j] = log.Result{
 			Outcome: log.OutcomeAborted, Head: refused.Head,
-			Reason: clip(fmt.Sprintf("events[%d] of its group was refused: %s", i, refused.Reason)),
+			Reason: truncateReason(fmt.Sprintf("events[%d] of its group was refused: %s", i, refused.Reason)),
 		}
 	}
 	if i >= 0 {

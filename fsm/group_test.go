@@ -126,7 +126,7 @@ func TestGroupsReplayAsTheirRecords(t *testing.T) {
 			history = history[n:]
 		}
 		sameViews(t, "by records", byRecord.View(), s.View())
-		if !sameTree(s.owners, byRecord.owners) || !sameTree(s.byLabels, byRecord.byLabels) || !sameTree(s.learned, byRecord.learned) || s.requestIndex.used != byRecord.requestIndex.used {
+		if !sameTree(s.owners, byRecord.owners) || !sameTree(s.byLabels, byRecord.byLabels) || !sameTree(s.dnsAddrCount, byRecord.dnsAddrCount) || s.requestIndex.used != byRecord.requestIndex.used {
 			t.Fatal("the indexes differ")
 		}
 	})

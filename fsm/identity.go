@@ -37,7 +37,7 @@ var errIdentitiesExhausted = errors.New("identities: all 65280 numbers are taken
 // needs is a cache: the needs of workloads seen before, by namespace and workloadKey. When
 // the labels of a namespace change, its needs are replaced.
 type needs struct {
-	known      map[string]map[string]*need
+	known      map[string]map[string]*identityNeed
 	knownCount int
 }
 
@@ -51,8 +51,8 @@ func labelKey(b []byte, labels policy.Labels) []byte {
 	return b
 }
 
-// need is a set of labels for which an event needs an identity.
-type need struct {
+// identityNeed is a set of labels for which an event needs an identity.
+type identityNeed struct {
 	labels policy.Labels
 	key    string
 	// workload and account are the part of the labels that comes from the endpoint itself.
@@ -67,7 +67,7 @@ type need struct {
 }
 
 // identityOf returns the identity that a need's labels have, if there is one.
-func (s *State) identityOf(n *need) (uint32, bool) {
+func (s *State) identityOf(n *identityNeed) (uint32, bool) {
 	if c, ok := s.write.identity.find(s.tables.identities, n.id); ok && c.row.Revision == n.revision {
 		return n.id, true
 	}
@@ -79,13 +79,13 @@ func (s *State) identityOf(n *need) (uint32, bool) {
 	return id, ok
 }
 
-// maxKnown limits the memory of needs: how many are cached.
-const maxKnown = 16384
+// maxCachedNeeds limits the memory of needs: how many are cached.
+const maxCachedNeeds = 16384
 
 // needOf returns the need of an endpoint. It caches needs, because many endpoints have the
 // same one and a lookup is cheaper than making it. workload is the endpoint's workloadKey.
 // The need does not alias the endpoint.
-func (s *State) needOf(namespace string, e *Endpoint, workload []byte) *need {
+func (s *State) needOf(namespace string, e *Endpoint, workload []byte) *identityNeed {
 	if n, ok := s.known[namespace][string(workload)]; ok {
 		return n
 	}
@@ -98,13 +98,13 @@ func (s *State) needOf(namespace string, e *Endpoint, workload []byte) *need {
 		own.Labels = labels
 	}
 	n := s.makeNeed(&own, s.namespaceLabels(own.Ref.Namespace))
-	if s.knownCount == maxKnown {
+	if s.knownCount == maxCachedNeeds {
 		clear(s.known)
 		s.knownCount = 0
 	}
 	cached := s.known[own.Ref.Namespace]
 	if cached == nil {
-		cached = map[string]*need{}
+		cached = map[string]*identityNeed{}
 		s.known[own.Ref.Namespace] = cached
 	}
 	cached[string(workload)] = n
@@ -113,20 +113,20 @@ func (s *State) needOf(namespace string, e *Endpoint, workload []byte) *need {
 }
 
 // replaceNeeds replaces the cached needs of a namespace.
-func (s *State) replaceNeeds(namespace string, needs map[string]*need) {
+func (s *State) replaceNeeds(namespace string, needs map[string]*identityNeed) {
 	s.knownCount -= len(s.known[namespace])
 	delete(s.known, namespace)
-	if n := s.knownCount + len(needs); len(needs) > 0 && n <= maxKnown {
+	if n := s.knownCount + len(needs); len(needs) > 0 && n <= maxCachedNeeds {
 		s.known[namespace], s.knownCount = needs, n
 	}
 }
 
 // makeNeed makes the need of an endpoint in a namespace with these labels. The need keeps
 // the endpoint's strings.
-func (s *State) makeNeed(e *Endpoint, nsLabels map[string]string) *need {
+func (s *State) makeNeed(e *Endpoint, nsLabels map[string]string) *identityNeed {
 	labels := s.securityLabels(e, nsLabels)
 	s.scratch = labelKey(s.scratch[:0], labels)
-	return &need{labels: labels, key: string(s.scratch), workload: e.Labels, account: e.ServiceAccount}
+	return &identityNeed{labels: labels, key: string(s.scratch), workload: e.Labels, account: e.ServiceAccount}
 }
 
 // workloadKey encodes the part of an endpoint's labels that does not come from its
@@ -151,8 +151,8 @@ func (t *tables) namespaceLabels(name string) map[string]string {
 }
 
 // canAcquire returns an error unless there are numbers for all needs. It changes nothing.
-func (s *State) canAcquire(needs []*need, rev log.Revision, now int64) error {
-	if s.tables.identities.Len()-s.remote+len(needs) <= identityCount {
+func (s *State) canAcquire(needs []*identityNeed, rev log.Revision, now int64) error {
+	if s.tables.identities.Len()-s.remoteIdentities+len(needs) <= identityCount {
 		return nil
 	}
 	fresh := map[string]bool{}
@@ -164,7 +164,7 @@ func (s *State) canAcquire(needs []*need, rev log.Revision, now int64) error {
 			fresh[n.key] = true
 		}
 	}
-	over := s.tables.identities.Len() - s.remote + len(fresh) - identityCount
+	over := s.tables.identities.Len() - s.remoteIdentities + len(fresh) - identityCount
 	if len(fresh) == 0 || over <= 0 {
 		return nil
 	}
@@ -186,7 +186,7 @@ func (s *State) canAcquire(needs []*need, rev log.Revision, now int64) error {
 
 // acquire adds one reference for each need, and returns the numbers in the same order.
 // canAcquire must have succeeded before.
-func (s *State) acquire(needs []*need, rev log.Revision, now int64) []uint32 {
+func (s *State) acquire(needs []*identityNeed, rev log.Revision, now int64) []uint32 {
 	ids := make([]uint32, len(needs))
 	for i, n := range needs { // first those that exist, so that collect does not free them
 		if id, ok := s.identityOf(n); ok {
@@ -203,15 +203,15 @@ func (s *State) acquire(needs []*need, rev log.Revision, now int64) []uint32 {
 			ids[i] = id
 			continue
 		}
-		if s.tables.identities.Len()-s.remote == identityCount {
-			s.collect(rev, now)
+		if s.tables.identities.Len()-s.remoteIdentities == identityCount {
+			s.freeExpiredIdentities(rev, now)
 		}
 		ids[i] = s.allocate(n, rev)
 	}
 	return ids
 }
 
-func (s *State) allocate(n *need, rev log.Revision) uint32 {
+func (s *State) allocate(n *identityNeed, rev log.Revision) uint32 {
 	id := s.nextIdentity
 	if n.remote {
 		id = firstRemote(n.key)
@@ -223,7 +223,7 @@ func (s *State) allocate(n *need, rev log.Revision) uint32 {
 		id = identityAfter(id)
 	}
 	if n.remote {
-		s.remote++
+		s.remoteIdentities++
 	} else {
 		s.nextIdentity = identityAfter(id)
 	}
@@ -254,7 +254,7 @@ func firstRemote(labels string) uint32 {
 // countRemote counts an identity if it belongs to workloads of another cluster.
 func (s *State) countRemote(id uint32, by int) {
 	if id > maxIdentity {
-		s.remote += by
+		s.remoteIdentities += by
 	}
 }
 
@@ -282,9 +282,9 @@ func (s *State) release(id uint32, rev log.Revision, now int64) {
 	s.released.Set(row.releasedKey(), id)
 }
 
-// collect frees every number that was released long enough ago. The numbers are sorted by release, so it stops at the
+// freeExpiredIdentities frees every number that was released long enough ago. The numbers are sorted by release, so it stops at the
 // first one that is still in its grace period.
-func (s *State) collect(rev log.Revision, now int64) {
+func (s *State) freeExpiredIdentities(rev log.Revision, now int64) {
 	for key, id, ok := s.released.Min(); ok; key, id, ok = s.released.Min() {
 		c, _ := s.write.identity.find(s.tables.identities, id)
 		i := &c.row
@@ -301,7 +301,7 @@ func (s *State) collect(rev log.Revision, now int64) {
 }
 
 // RemoteIdentities returns how many identities belong to workloads of other clusters.
-func (v View) RemoteIdentities() int { return v.tables().remote }
+func (v View) RemoteIdentities() int { return v.tables().remoteIdentities }
 
 // releasedKey sorts identities by the revision that released them. The order within one
 // revision does not matter: they are freed together.

@@ -97,7 +97,9 @@ func TestIdentityIsFreedAfterBothGraces(t *testing.T) {
 	}
 }
 
-func (f *fold) needFor(e *Endpoint) *need { return f.needOf(e.Ref.Namespace, e, workloadKey(nil, e)) }
+func (f *fold) needFor(e *Endpoint) *identityNeed {
+	return f.needOf(e.Ref.Namespace, e, workloadKey(nil, e))
+}
 
 // fill uses up identities until only some are left. It bypasses Apply, because 65,000
 // events would take long.
@@ -105,7 +107,7 @@ func (f *fold) fill(left int) {
 	for i := 0; f.tables.identities.Len() < identityCount-left; i++ {
 		e := Endpoint{Ref: EndpointRef{"fill", fmt.Sprintf("e%d", i)}, Labels: labels("n", fmt.Sprint(i)), Node: "n1"}
 		e.ServiceAccount, e.ID, e.Incarnation, e.MAC = "default", 1_000_000+uint32(i), 1, [6]byte{2}
-		e.Identity = f.acquire([]*need{f.needFor(&e)}, f.revision, f.timeNS)[0]
+		e.Identity = f.acquire([]*identityNeed{f.needFor(&e)}, f.revision, f.timeNS)[0]
 		e.Created, e.Revision, e.IdentityRevision = f.revision, f.revision, f.revision
 		f.putEndpoint(e.Ref.key(), e)
 	}
@@ -185,13 +187,13 @@ func TestAcquireKeepsWhatItNeeds(t *testing.T) {
 	web := Endpoint{Ref: EndpointRef{"default", "web"}, Labels: labels("app", "web"), ServiceAccount: "default"}
 	more := Endpoint{Ref: EndpointRef{"default", "more"}, Labels: labels("app", "more"), ServiceAccount: "default"}
 	rev, now := f.revision+1, f.timeNS
-	if err := f.canAcquire([]*need{f.needFor(&more)}, rev, now); err != nil {
+	if err := f.canAcquire([]*identityNeed{f.needFor(&more)}, rev, now); err != nil {
 		t.Errorf("one new: %v", err)
 	}
-	if err := f.canAcquire([]*need{f.needFor(&web)}, rev, now); err != nil {
+	if err := f.canAcquire([]*identityNeed{f.needFor(&web)}, rev, now); err != nil {
 		t.Errorf("one that exists: %v", err)
 	}
-	if err := f.canAcquire([]*need{f.needFor(&more), f.needFor(&web)}, rev, now); err == nil {
+	if err := f.canAcquire([]*identityNeed{f.needFor(&more), f.needFor(&web)}, rev, now); err == nil {
 		t.Error("two identities were promised, but only one number can be freed")
 	}
 }

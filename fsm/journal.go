@@ -210,15 +210,15 @@ func (to *tables) changesSince(from *tables) ([]Change, bool) {
 	if from.revision < to.after {
 		return nil, false
 	}
-	changes := newer(to.changes, from.revision)
+	changes := changesAfter(to.changes, from.revision)
 	if len(changes) < len(to.changes) {
 		return changes, true
 	}
-	return slices.Concat(newer(to.older, from.revision), changes), true
+	return slices.Concat(changesAfter(to.older, from.revision), changes), true
 }
 
-// newer returns the changes after a revision.
-func newer(changes []Change, than log.Revision) []Change {
+// changesAfter returns the changes after a revision.
+func changesAfter(changes []Change, than log.Revision) []Change {
 	first := len(changes)
 	for first > 0 && changes[first-1].Revision > than {
 		first--

@@ -362,7 +362,7 @@ func contentsOf(v View) contents {
 		v.tables().nextIdentity,
 		slices.Collect(all(v.tables().credentials)), v.tables().settings, append(v.tables().servers.Keys(), v.tables().servers.Values()...),
 		slices.Collect(v.Services()), slices.Collect(v.BackendLists()), slices.Collect(v.Backends()),
-		slices.Concat(v.tables().listsOf.Keys(), v.tables().answering.Keys(), v.tables().claims.Keys()),
+		slices.Concat(v.tables().listsOf.Keys(), v.tables().listsByAddr.Keys(), v.tables().claims.Keys()),
 		slices.Collect(v.Workloads()), v.Epoch(),
 		slices.Collect(v.RemoteClusters()), slices.Collect(v.Groups()), slices.Collect(v.Exports()),
 	}
@@ -406,7 +406,7 @@ func digestFromScratch(v View) log.Hash {
 		s.putName(nameKey(n.Endpoint.key(), n.Name), *n)
 	}
 	for r := range v.tables().requests.all() {
-		s.remember(r)
+		s.rememberRequest(r)
 	}
 	for p := range all(v.tables().parts) {
 		s.putPart(*p)

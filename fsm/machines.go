@@ -40,7 +40,7 @@ func (v View) Group(id string) (*Group, bool) { return lookup(v.tables().groups,
 func (v View) WantedGroups() map[string]*policy.Group {
 	out := map[string]*policy.Group{}
 	for p := range v.Policies() {
-		p.Names(func(peer *policy.Peer) bool {
+		p.RefersTo(func(peer *policy.Peer) bool {
 			if peer.Group != nil {
 				out[peer.Group.ID()] = peer.Group
 			}
@@ -122,7 +122,7 @@ func groupRow(p *eventpb.GroupChanged) (g Group, removed []netip.Addr, err error
 		return g, nil, fmt.Errorf("failure: %w", err)
 	}
 	for i, m := range p.Members {
-		a, err := address(m.GetAddress())
+		a, err := parseAddr(m.GetAddress())
 		if err == nil {
 			err = checkPhrase(m.GetMachine(), maxMachine)
 		}
@@ -135,7 +135,7 @@ func groupRow(p *eventpb.GroupChanged) (g Group, removed []netip.Addr, err error
 		g.Members = append(g.Members, GroupMember{a, m.Machine})
 	}
 	for i, b := range p.Removed {
-		a, err := address(b)
+		a, err := parseAddr(b)
 		if err == nil && i > 0 && removed[i-1].Compare(a) >= 0 {
 			err = errors.New("want ascending addresses, each only once")
 		}

@@ -74,8 +74,8 @@ func TestNames(t *testing.T) {
 		t.Errorf("left behind: %v", got)
 	}
 	f.ok(observe("n1", "default", "web", 6, "a.io.", map[string]int64{"203.0.113.1": 60}), leave("n1"))
-	if got := slices.Collect(f.View().Names()); len(got) != 0 || f.learned.Len() != 0 {
-		t.Errorf("left behind with the node: %v, %v", got, f.learned.Keys())
+	if got := slices.Collect(f.View().Names()); len(got) != 0 || f.dnsAddrCount.Len() != 0 {
+		t.Errorf("left behind with the node: %v, %v", got, f.dnsAddrCount.Keys())
 	}
 }
 
@@ -118,14 +118,14 @@ func TestBadNames(t *testing.T) {
 func TestLearnedIsBounded(t *testing.T) {
 	f := base(t)
 	a := netip.MustParseAddr("2001:db8::")
-	for i := range maxLearned/eventpb.MaxNameAddresses + 1 {
+	for i := range maxDNSAddrs/eventpb.MaxNameAddresses + 1 {
 		told := map[string]int64{}
 		for range eventpb.MaxNameAddresses {
 			a = a.Next()
 			told[a.String()] = 60
 		}
 		r := f.do(observe("n1", "default", "web", 5, fmt.Sprintf("n%d.io.", i), told))
-		if full := i == maxLearned/eventpb.MaxNameAddresses; (r.Outcome == log.OutcomeRejected) != full {
+		if full := i == maxDNSAddrs/eventpb.MaxNameAddresses; (r.Outcome == log.OutcomeRejected) != full {
 			t.Fatalf("name %d: %+v", i, r)
 		}
 	}
@@ -167,8 +167,8 @@ func TestNamesChange(t *testing.T) {
 	// An address that opens and closes in one event leaves nothing. A name is deleted with
 	// its last address.
 	f.ok(changed("n1", 5, "b.io.", "+203.0.113.7 -203.0.113.7"), changed("n1", 5, "a.io.", "-203.0.113.2 -203.0.113.3"))
-	if got := open(f.View()); got != nil || f.learned.Len() != 0 {
-		t.Errorf("left: %v, %v", got, f.learned.Keys())
+	if got := open(f.View()); got != nil || f.dnsAddrCount.Len() != 0 {
+		t.Errorf("left: %v, %v", got, f.dnsAddrCount.Keys())
 	}
 	// Changes for an endpoint that is gone are skipped. The others in the same event are
 	// applied.

@@ -8,11 +8,11 @@ import (
 	"github.com/varve-net/varve/log/eventpb"
 )
 
-// assign decides which ranges a node gets when it describes itself: those that it names
-// itself and, with fromPools, one from the pool of each family for which it names none.
+// assignRanges decides which ranges a node gets when it describes itself: those that it names
+// itself and, with allocateFromPools, one from the pool of each family for which it names none.
 // before are the ranges that it has now. The last added of them were given to it by
 // NodeRangeAdded events, and it keeps them. With an error nothing has changed.
-func (s *State) assign(n *Node, before []netip.Prefix, added int, fromPools bool) error {
+func (s *State) assignRanges(n *Node, before []netip.Prefix, added int, fromPools bool) error {
 	if !fromPools && added == 0 && slices.Equal(n.EndpointCIDRs, before) {
 		return nil
 	}
@@ -21,9 +21,9 @@ func (s *State) assign(n *Node, before []netip.Prefix, added int, fromPools bool
 	}
 	s.ranges.count(before, -1)
 	stated := len(before) - added
-	err := s.choose(n, before[:stated], fromPools)
+	err := s.chooseRanges(n, before[:stated], fromPools)
 	if err == nil {
-		err = n.keep(before[stated:])
+		err = n.keepAddedRanges(before[stated:])
 	}
 	if err != nil {
 		s.ranges.count(before, 1)
@@ -33,8 +33,8 @@ func (s *State) assign(n *Node, before []netip.Prefix, added int, fromPools bool
 	return nil
 }
 
-// keep gives the node back its added ranges, except those that it names itself now.
-func (n *Node) keep(added []netip.Prefix) error {
+// keepAddedRanges gives the node back its added ranges, except those that it names itself now.
+func (n *Node) keepAddedRanges(added []netip.Prefix) error {
 	for _, p := range added {
 		if !slices.ContainsFunc(n.EndpointCIDRs, p.Overlaps) {
 			n.EndpointCIDRs = append(n.EndpointCIDRs, p)
@@ -53,7 +53,7 @@ func (s *State) nodeRangeAdded(c *change, a *eventpb.NodeRangeAdded) error {
 	if err := s.checkMember(a.Name); err != nil {
 		return err
 	}
-	if err := s.onlyLog("a range"); err != nil {
+	if err := s.refuseInDraft("a range"); err != nil {
 		return err
 	}
 	if s.ranges == nil {
@@ -78,11 +78,11 @@ func (s *State) nodeRangeAdded(c *change, a *eventpb.NodeRangeAdded) error {
 
 func (s *State) additionalRange(to *Node, a *eventpb.NodeRangeAdded) (netip.Prefix, error) {
 	if a.EndpointCidr == "" {
-		settings := s.settingsNow()
+		settings := s.currentSettings()
 		if a.Ipv6 {
-			return s.lowest(to.Name, settings.IPv6Pool)
+			return s.lowestFreeRange(to.Name, settings.IPv6Pool)
 		}
-		return s.lowest(to.Name, settings.IPv4Pool)
+		return s.lowestFreeRange(to.Name, settings.IPv4Pool)
 	}
 	p, err := rangeOf(a.EndpointCidr)
 	if err != nil {
@@ -110,8 +110,8 @@ func (s *State) additionalRange(to *Node, a *eventpb.NodeRangeAdded) (netip.Pref
 	return p, nil
 }
 
-// lowest returns the first range of a pool that no node has.
-func (s *State) lowest(node string, pool Pool) (netip.Prefix, error) {
+// lowestFreeRange returns the first range of a pool that no node has.
+func (s *State) lowestFreeRange(node string, pool Pool) (netip.Prefix, error) {
 	p, ok := s.ranges.lowest(pool)
 	if !ok {
 		return p, fmt.Errorf("node %s: the pool %s has no free range of /%d; configure a larger pool, or give the node a range by hand", node, pool.CIDR, pool.MaskSize)
@@ -119,8 +119,8 @@ func (s *State) lowest(node string, pool Pool) (netip.Prefix, error) {
 	return p, nil
 }
 
-// choose does the work of assign, after the node's current ranges were marked as free.
-func (s *State) choose(n *Node, before []netip.Prefix, fromPools bool) error {
+// chooseRanges does the work of assignRanges, after the node's current ranges were marked as free.
+func (s *State) chooseRanges(n *Node, before []netip.Prefix, fromPools bool) error {
 	// Earlier versions did not check for overlaps. Their nodes have no ServerID, so their logs still replay.
 	if n.ServerID != "" {
 		for _, p := range n.EndpointCIDRs {
@@ -132,17 +132,17 @@ func (s *State) choose(n *Node, before []netip.Prefix, fromPools bool) error {
 	if !fromPools {
 		return nil
 	}
-	settings := s.settingsNow()
+	settings := s.currentSettings()
 	for _, pool := range []Pool{settings.IPv4Pool, settings.IPv6Pool} {
 		if ofFamily(n.EndpointCIDRs, pool) != nil {
 			continue
 		}
 		ranges := ofFamily(before, pool)
 		if ranges == nil {
-			if err := s.onlyLog("a range of the pool " + pool.CIDR.String()); err != nil {
+			if err := s.refuseInDraft("a range of the pool " + pool.CIDR.String()); err != nil {
 				return err
 			}
-			lowest, err := s.lowest(n.Name, pool)
+			lowest, err := s.lowestFreeRange(n.Name, pool)
 			if err != nil {
 				return err
 			}
@@ -218,7 +218,7 @@ func (x *rangeIndex) lowest(pool Pool) (netip.Prefix, bool) {
 		if t.nodes > 0 || inside && t.free > pool.MaskSize {
 			return netip.Prefix{}, false
 		}
-		if inside && t.half[0].room(depth+1) > pool.MaskSize {
+		if inside && t.half[0].shortestFree(depth+1) > pool.MaskSize {
 			addr[depth/8] |= 0x80 >> (depth % 8)
 		}
 		t = t.half[bit(addr, depth)]
@@ -239,7 +239,7 @@ type rangeTree struct {
 // noRoom means that nothing is free. It is longer than every prefix.
 const noRoom = 129
 
-func (t *rangeTree) room(depth int) int {
+func (t *rangeTree) shortestFree(depth int) int {
 	if t == nil {
 		return depth
 	}
@@ -263,7 +263,7 @@ func (t *rangeTree) count(addr []byte, bits, depth, by int) *rangeTree {
 	case t.half == [2]*rangeTree{}:
 		return nil
 	default:
-		t.free = min(t.half[0].room(depth+1), t.half[1].room(depth+1))
+		t.free = min(t.half[0].shortestFree(depth+1), t.half[1].shortestFree(depth+1))
 	}
 	return t
 }

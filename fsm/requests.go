@@ -19,8 +19,8 @@ type request struct {
 	fingerprint log.Hash
 }
 
-// remember adds a request to the window, and removes the oldest if the window is full.
-func (s *State) remember(r *request) {
+// rememberRequest adds a request to the window, and removes the oldest if the window is full.
+func (s *State) rememberRequest(r *request) {
 	s.requestIndex.add(&r.id, s.requests.end)
 	s.requests.push(r)
 	for s.requests.len() > requestWindow {

@@ -35,7 +35,7 @@ func (s *State) namedBy(named *policy.Services) func(func(*Service) bool) {
 			return
 		}
 		for x := range all(s.services) {
-			if named.Select(x.Ref.Namespace, x.Ref.Name, x.Set.Labels) && !yield(x) {
+			if named.Selects(x.Ref.Namespace, x.Ref.Name, x.Set.Labels) && !yield(x) {
 				return
 			}
 		}
@@ -84,9 +84,9 @@ func requirement(key, value string) *eventpb.Requirement {
 // resolveAgain resolves policies again after services or groups have changed. It does so only for policies that refer
 // to a peer for which match returns true.
 func (s *State) resolveAgain(match func(*policy.Peer) bool) {
-	for _, key := range s.naming.Keys() {
+	for _, key := range s.policiesWithRefs.Keys() {
 		row, ok := lookup(s.policies, key)
-		if !ok || !row.Names(match) {
+		if !ok || !row.RefersTo(match) {
 			continue
 		}
 		if resolved := s.resolve(row.Policy); !resolved.SamePeers(row.Policy) {
@@ -113,7 +113,7 @@ func (v View) PoliciesAfter(set []*policy.Policy) (out []*policy.Policy) {
 		put(s, s.policies, &s.write.policy, policyKey(p.Ref), Policy{Policy: p})
 	}
 	for row := range all(s.policies) {
-		if row.Revision == 0 || others && row.Names(isCIDRGroup) {
+		if row.Revision == 0 || others && row.RefersTo(isCIDRGroup) {
 			out = append(out, s.resolve(row.Policy))
 		}
 	}

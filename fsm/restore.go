@@ -65,55 +65,55 @@ func hashOf(b []byte) (h log.Hash, ok bool) {
 func (l *loader) add(r *eventpb.SnapshotRecord) error {
 	switch p := r.Record.(type) {
 	case *eventpb.SnapshotRecord_Namespace:
-		return named("namespace", p.Namespace.GetSet().GetName(), l.namespace(p.Namespace))
+		return recordError("namespace", p.Namespace.GetSet().GetName(), l.namespace(p.Namespace))
 	case *eventpb.SnapshotRecord_Node:
-		return named("node", p.Node.GetJoined().GetName(), l.node(p.Node))
+		return recordError("node", p.Node.GetJoined().GetName(), l.node(p.Node))
 	case *eventpb.SnapshotRecord_Identity:
-		return named("identity", fmt.Sprint(p.Identity.GetId()), l.identity(p.Identity))
+		return recordError("identity", fmt.Sprint(p.Identity.GetId()), l.identity(p.Identity))
 	case *eventpb.SnapshotRecord_Endpoint:
 		ref := p.Endpoint.GetCreated().GetRef()
-		return named("endpoint", ref.GetNamespace()+"/"+ref.GetName(), l.endpoint(p.Endpoint))
+		return recordError("endpoint", ref.GetNamespace()+"/"+ref.GetName(), l.endpoint(p.Endpoint))
 	case *eventpb.SnapshotRecord_RemoteEndpoint:
 		ref := p.RemoteEndpoint.GetEndpoint().GetRef()
-		return named("endpoint", ref.GetNamespace()+"/"+ref.GetName(), l.remoteEndpoint(p.RemoteEndpoint))
+		return recordError("endpoint", ref.GetNamespace()+"/"+ref.GetName(), l.remoteEndpoint(p.RemoteEndpoint))
 	case *eventpb.SnapshotRecord_Cluster:
-		return named("cluster", p.Cluster.GetConnected().GetName(), l.cluster(p.Cluster))
+		return recordError("cluster", p.Cluster.GetConnected().GetName(), l.cluster(p.Cluster))
 	case *eventpb.SnapshotRecord_Policy:
-		return named("policy", p.Policy.GetSet().GetRef().GetName(), l.policy(p.Policy))
+		return recordError("policy", p.Policy.GetSet().GetRef().GetName(), l.policy(p.Policy))
 	case *eventpb.SnapshotRecord_Request:
-		return named("request", p.Request.GetId(), l.request(p.Request))
+		return recordError("request", p.Request.GetId(), l.request(p.Request))
 	case *eventpb.SnapshotRecord_Name:
-		return named("name", p.Name.GetName(), l.name(p.Name))
+		return recordError("name", p.Name.GetName(), l.name(p.Name))
 	case *eventpb.SnapshotRecord_Part:
-		return named("part", fmt.Sprint(p.Part.GetStaged().GetPart()), l.part(p.Part))
+		return recordError("part", fmt.Sprint(p.Part.GetStaged().GetPart()), l.part(p.Part))
 	case *eventpb.SnapshotRecord_Session:
-		return named("session", fmt.Sprint(p.Session.GetId()), l.session(p.Session))
+		return recordError("session", fmt.Sprint(p.Session.GetId()), l.session(p.Session))
 	case *eventpb.SnapshotRecord_Note:
-		return named("note", p.Note.GetStream(), l.note(p.Note))
+		return recordError("note", p.Note.GetStream(), l.note(p.Note))
 	case *eventpb.SnapshotRecord_Rewind:
-		return named("rewind", fmt.Sprint(p.Rewind.GetRevision()), l.rewind(p.Rewind))
+		return recordError("rewind", fmt.Sprint(p.Rewind.GetRevision()), l.rewind(p.Rewind))
 	case *eventpb.SnapshotRecord_Credential:
-		return named("credential", p.Credential.GetIssued().GetId(), l.credential(p.Credential))
+		return recordError("credential", p.Credential.GetIssued().GetId(), l.credential(p.Credential))
 	case *eventpb.SnapshotRecord_Settings:
-		return named("settings", "cluster", l.settings(p.Settings))
+		return recordError("settings", "cluster", l.settings(p.Settings))
 	case *eventpb.SnapshotRecord_Service:
-		return named("service", p.Service.GetSet().GetRef().GetName(), l.service(p.Service))
+		return recordError("service", p.Service.GetSet().GetRef().GetName(), l.service(p.Service))
 	case *eventpb.SnapshotRecord_Backends:
-		return named("list of backends", p.Backends.GetRef().GetName(), l.backendList(p.Backends))
+		return recordError("list of backends", p.Backends.GetRef().GetName(), l.backendList(p.Backends))
 	case *eventpb.SnapshotRecord_Backend:
-		return named("backend", fmt.Sprintf("%s %x", p.Backend.GetRef().GetName(), p.Backend.GetBackend().GetAddress()), l.backend(p.Backend))
+		return recordError("backend", fmt.Sprintf("%s %x", p.Backend.GetRef().GetName(), p.Backend.GetBackend().GetAddress()), l.backend(p.Backend))
 	case *eventpb.SnapshotRecord_Group:
-		return named("group", p.Group.GetGroup().GetId(), l.group(p.Group))
+		return recordError("group", p.Group.GetGroup().GetId(), l.group(p.Group))
 	case *eventpb.SnapshotRecord_Export:
-		return named("export", p.Export.GetExport().GetService().GetRef().GetName(), l.export(p.Export))
+		return recordError("export", p.Export.GetExport().GetService().GetRef().GetName(), l.export(p.Export))
 	case *eventpb.SnapshotRecord_Workload:
-		return named("workload", p.Workload.GetSet().GetRef().GetName(), l.workload(p.Workload))
+		return recordError("workload", p.Workload.GetSet().GetRef().GetName(), l.workload(p.Workload))
 	default:
 		return corruptf("the record is empty")
 	}
 }
 
-func named(what, name string, err error) error {
+func recordError(what, name string, err error) error {
 	if err == nil {
 		return nil
 	}
@@ -303,7 +303,7 @@ func (l *loader) endpoint(pb *eventpb.SnapshotEndpoint) error {
 	if has, ok := l.s.identityOf(need); !ok || has != e.Identity {
 		return fmt.Errorf("identity %d has the labels %s, want %s", e.Identity, identity.row.Labels, need.labels)
 	}
-	e.keep(key, need, node)
+	e.copyStrings(key, need, node)
 	l.s.countRef(e.Identity, 1)
 	add(l.s, l.s.endpoints, &l.s.write.endpoint, key, e)
 	return l.revisions(pb.CreatedRevision, pb.IdentityRevision, pb.Revision)
@@ -352,7 +352,7 @@ func (l *loader) request(pb *eventpb.SnapshotRequest) error {
 	if err := l.next(sectionRequests, fmt.Sprintf("%020d", pb.Revision)); err != nil {
 		return err
 	}
-	l.s.remember(&r)
+	l.s.rememberRequest(&r)
 	return l.revisions(pb.Revision)
 }
 
@@ -371,7 +371,7 @@ func (l *loader) name(pb *eventpb.SnapshotName) error {
 	}
 	revisions := []uint64{pb.Revision}
 	for i, x := range pb.Addresses {
-		a, err := address(x.Address)
+		a, err := parseAddr(x.Address)
 		if err != nil {
 			return fmt.Errorf("addresses[%d]: %w", i, err)
 		}
@@ -383,9 +383,9 @@ func (l *loader) name(pb *eventpb.SnapshotName) error {
 		}
 		n.Addresses = append(n.Addresses, NameAddress{a, x.ExpiresUnixNs, log.Revision(x.Revision)})
 	}
-	l.s.learn(key, len(n.Addresses))
-	if has, _ := l.s.learned.Get(key); has > maxLearned {
-		return fmt.Errorf("more than %d addresses", maxLearned)
+	l.s.addDNSAddrCount(key, len(n.Addresses))
+	if has, _ := l.s.dnsAddrCount.Get(key); has > maxDNSAddrs {
+		return fmt.Errorf("more than %d addresses", maxDNSAddrs)
 	}
 	if err := l.next(sectionNames, nameKey(key, n.Name)); err != nil {
 		return err

@@ -246,7 +246,7 @@ func TestRestoreFromAnyStateToAny(t *testing.T) {
 		}
 		want := rapid.SampledFrom(views).Draw(t, "to")
 		had := s.View()
-		if s.underWay(s.timeNS) {
+		if s.restoreInProgress(s.timeNS) {
 			had = applied(t, s, abandon(s.staged.Restore))
 		}
 		events := want.RestoreEvents("drawn", rapid.IntRange(1, 2000).Draw(t, "bytes"))

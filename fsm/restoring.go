@@ -11,16 +11,16 @@ import (
 // restore must be a new name for the restore.
 func (v View) RestoreEvents(restore string, partBytes int) []*eventpb.Event {
 	chain, digest, declared := v.Chain(), v.Digest(), v.DeclaredDigest()
-	b := partBuilder{restore: restore, most: partBytes}
+	b := partBuilder{restore: restore, maxBytes: partBytes}
 	for n := range v.Namespaces() {
 		set := &eventpb.NamespaceSet{Name: n.Name, Labels: n.Labels}
 		b.scratch = appendMap(b.scratch[:0], n.Labels)
-		p := b.room(set.SizeVT(), declaredNamespace(n.Name, b.scratch))
+		p := b.partFor(set.SizeVT(), declaredNamespace(n.Name, b.scratch))
 		p.Namespaces = append(p.Namespaces, set)
 	}
 	for row := range v.Policies() {
 		b.scratch = appendPolicySet(b.scratch[:0], row.Set)
-		p := b.room(len(b.scratch), declaredPolicy(policyKey(row.Policy.Ref), b.scratch))
+		p := b.partFor(len(b.scratch), declaredPolicy(policyKey(row.Policy.Ref), b.scratch))
 		p.Policies = append(p.Policies, row.Set)
 	}
 	b.end()
@@ -34,9 +34,9 @@ func (v View) RestoreEvents(restore string, partBytes int) []*eventpb.Event {
 
 // partBuilder distributes the rows over parts.
 type partBuilder struct {
-	restore string
-	most    int
-	events  []*eventpb.Event
+	restore  string
+	maxBytes int
+	events   []*eventpb.Event
 
 	part    *eventpb.SnapshotStaged
 	bytes   int
@@ -44,9 +44,9 @@ type partBuilder struct {
 	scratch []byte
 }
 
-// room returns the part for the next row, a new one if the current part is full.
-func (b *partBuilder) room(size int, hash log.Hash) *eventpb.SnapshotStaged {
-	if b.part != nil && b.bytes+size > b.most {
+// partFor returns the part for the next row, a new one if the current part is full.
+func (b *partBuilder) partFor(size int, hash log.Hash) *eventpb.SnapshotStaged {
+	if b.part != nil && b.bytes+size > b.maxBytes {
 		b.end()
 	}
 	if b.part == nil {

@@ -18,16 +18,16 @@ func Resume(v View) *State {
 	return s
 }
 
-// freezing is held while the tables of a View are copied, because that marks them as
+// freezeMu is held while the tables of a View are copied, because that marks them as
 // shared.
-var freezing sync.Mutex
+var freezeMu sync.Mutex
 
 // resume is Resume without the remembered requests.
 func resume(v View) *State {
 	s := New(v.Cluster())
-	freezing.Lock()
+	freezeMu.Lock()
 	s.tables = *v.log().freeze()
-	freezing.Unlock()
+	freezeMu.Unlock()
 	s.journal = newJournal()
 	s.rebuildStaged()
 	return s

@@ -41,7 +41,7 @@ func TestResumeWhileTheStateGoesOn(t *testing.T) {
 	resumed := make(chan *State)
 	for i := range 2 * blockRequests {
 		go func() { resumed <- Resume(at) }()
-		s.remember(&request{id: newRequestID(fmt.Sprint("request-", i))})
+		s.rememberRequest(&request{id: newRequestID(fmt.Sprint("request-", i))})
 		if r := <-resumed; r.requests.len() != i {
 			t.Fatalf("%d requests are remembered, want %d", r.requests.len(), i)
 		}

@@ -11,10 +11,10 @@ import (
 // the State replaces it. A cell that no View has seen is changed in place, which makes a
 // long replay cheap.
 type cell[K cmp.Ordered, T any] struct {
-	key  K
-	row  T
-	hash log.Hash // valid if hashed
-	born *epoch
+	key   K
+	row   T
+	hash  log.Hash // valid if hashed
+	epoch *epoch
 	// hashed says that hash is part of State.rows. Rows are only hashed when a View is
 	// taken: most rows of a replay are gone before anybody asks for a digest.
 	hashed bool
@@ -25,8 +25,8 @@ type cell[K cmp.Ordered, T any] struct {
 // of two States are never equal.
 type epoch struct{ _ byte }
 
-// rows writes the rows of one table, and keeps the digest up to date.
-type rows[K cmp.Ordered, T any] struct {
+// tableWriter writes the rows of one table, and keeps the digest up to date.
+type tableWriter[K cmp.Ordered, T any] struct {
 	name     string // in the digest
 	canon    func([]byte, *T) []byte
 	unhashed []*cell[K, T]
@@ -36,7 +36,7 @@ type rows[K cmp.Ordered, T any] struct {
 }
 
 // find returns the cell of a key.
-func (w *rows[K, T]) find(t *table[K, T], key K) (*cell[K, T], bool) {
+func (w *tableWriter[K, T]) find(t *table[K, T], key K) (*cell[K, T], bool) {
 	c, ok := w.cells[key]
 	if ok {
 		return c, true
@@ -48,7 +48,7 @@ func (w *rows[K, T]) find(t *table[K, T], key K) (*cell[K, T], bool) {
 }
 
 // set stores a cell in the table.
-func (w *rows[K, T]) set(t *table[K, T], c *cell[K, T]) {
+func (w *tableWriter[K, T]) set(t *table[K, T], c *cell[K, T]) {
 	t.Set(c.key, c)
 	if w.cells != nil {
 		w.cells[c.key] = c
@@ -60,52 +60,52 @@ const maxUnhashed = 131072
 
 // writers has one writer (type rows) for each table.
 type writers struct {
-	namespace rows[string, Namespace]
-	node      rows[string, Node]
-	identity  rows[uint32, Identity]
-	endpoint  rows[string, Endpoint]
-	policy    rows[string, Policy]
-	name      rows[string, Name]
-	part      rows[uint32, part]
-	session   rows[log.Revision, session]
-	answers   rows[string, answers]
-	note      rows[string, Note]
-	rewind    rows[log.Revision, Rewind]
+	namespace tableWriter[string, Namespace]
+	node      tableWriter[string, Node]
+	identity  tableWriter[uint32, Identity]
+	endpoint  tableWriter[string, Endpoint]
+	policy    tableWriter[string, Policy]
+	name      tableWriter[string, Name]
+	part      tableWriter[uint32, part]
+	session   tableWriter[log.Revision, session]
+	answers   tableWriter[string, answers]
+	note      tableWriter[string, Note]
+	rewind    tableWriter[log.Revision, Rewind]
 
-	service  rows[string, Service]
-	list     rows[string, BackendList]
-	backends rows[string, Backend]
+	service  tableWriter[string, Service]
+	list     tableWriter[string, BackendList]
+	backends tableWriter[string, Backend]
 
-	credential rows[string, Credential]
-	workload   rows[string, Workload]
-	cluster    rows[string, Cluster]
-	group      rows[string, Group]
-	export     rows[string, Export]
+	credential tableWriter[string, Credential]
+	workload   tableWriter[string, Workload]
+	cluster    tableWriter[string, Cluster]
+	group      tableWriter[string, Group]
+	export     tableWriter[string, Export]
 }
 
 func newWriters() writers {
 	return writers{
-		namespace: rows[string, Namespace]{name: "namespace", canon: canonNamespace},
-		node:      rows[string, Node]{name: "node", canon: canonNode, cells: map[string]*cell[string, Node]{}},
-		identity:  rows[uint32, Identity]{name: "identity", canon: canonIdentity, cells: map[uint32]*cell[uint32, Identity]{}},
-		endpoint:  rows[string, Endpoint]{name: "endpoint", canon: canonEndpoint, cells: map[string]*cell[string, Endpoint]{}},
-		policy:    rows[string, Policy]{name: "policy", canon: canonPolicy},
-		name:      rows[string, Name]{name: "name", canon: canonName},
-		part:      rows[uint32, part]{name: "part", canon: canonPart},
-		session:   rows[log.Revision, session]{name: "session", canon: canonSession, cells: map[log.Revision]*cell[log.Revision, session]{}},
-		answers:   rows[string, answers]{name: "answers", canon: canonAnswers, cells: map[string]*cell[string, answers]{}},
-		note:      rows[string, Note]{name: "note", canon: canonNote},
-		rewind:    rows[log.Revision, Rewind]{name: "rewind", canon: canonRewind},
+		namespace: tableWriter[string, Namespace]{name: "namespace", canon: canonNamespace},
+		node:      tableWriter[string, Node]{name: "node", canon: canonNode, cells: map[string]*cell[string, Node]{}},
+		identity:  tableWriter[uint32, Identity]{name: "identity", canon: canonIdentity, cells: map[uint32]*cell[uint32, Identity]{}},
+		endpoint:  tableWriter[string, Endpoint]{name: "endpoint", canon: canonEndpoint, cells: map[string]*cell[string, Endpoint]{}},
+		policy:    tableWriter[string, Policy]{name: "policy", canon: canonPolicy},
+		name:      tableWriter[string, Name]{name: "name", canon: canonName},
+		part:      tableWriter[uint32, part]{name: "part", canon: canonPart},
+		session:   tableWriter[log.Revision, session]{name: "session", canon: canonSession, cells: map[log.Revision]*cell[log.Revision, session]{}},
+		answers:   tableWriter[string, answers]{name: "answers", canon: canonAnswers, cells: map[string]*cell[string, answers]{}},
+		note:      tableWriter[string, Note]{name: "note", canon: canonNote},
+		rewind:    tableWriter[log.Revision, Rewind]{name: "rewind", canon: canonRewind},
 
-		service:  rows[string, Service]{name: "service", canon: canonService},
-		list:     rows[string, BackendList]{name: "backends", canon: canonBackendList},
-		backends: rows[string, Backend]{name: "backend", canon: canonBackend},
+		service:  tableWriter[string, Service]{name: "service", canon: canonService},
+		list:     tableWriter[string, BackendList]{name: "backends", canon: canonBackendList},
+		backends: tableWriter[string, Backend]{name: "backend", canon: canonBackend},
 
-		credential: rows[string, Credential]{name: "credential", canon: canonCredential},
-		workload:   rows[string, Workload]{name: "workload", canon: canonWorkload, cells: map[string]*cell[string, Workload]{}},
-		cluster:    rows[string, Cluster]{name: "cluster", canon: canonCluster},
-		group:      rows[string, Group]{name: "group", canon: canonGroup},
-		export:     rows[string, Export]{name: "export", canon: canonExport},
+		credential: tableWriter[string, Credential]{name: "credential", canon: canonCredential},
+		workload:   tableWriter[string, Workload]{name: "workload", canon: canonWorkload, cells: map[string]*cell[string, Workload]{}},
+		cluster:    tableWriter[string, Cluster]{name: "cluster", canon: canonCluster},
+		group:      tableWriter[string, Group]{name: "group", canon: canonGroup},
+		export:     tableWriter[string, Export]{name: "export", canon: canonExport},
 	}
 }
 
@@ -139,7 +139,7 @@ func (s *State) sum() log.Hash {
 	return s.tables.sum()
 }
 
-func hashPending[K cmp.Ordered, T any](s *State, w *rows[K, T]) {
+func hashPending[K cmp.Ordered, T any](s *State, w *tableWriter[K, T]) {
 	for _, c := range w.unhashed {
 		if c.gone {
 			continue
@@ -156,7 +156,7 @@ func hashPending[K cmp.Ordered, T any](s *State, w *rows[K, T]) {
 }
 
 // hashLater adds a cell to the list of those that hashPending must hash.
-func hashLater[K cmp.Ordered, T any](s *State, w *rows[K, T], c *cell[K, T]) {
+func hashLater[K cmp.Ordered, T any](s *State, w *tableWriter[K, T], c *cell[K, T]) {
 	if len(w.unhashed) == maxUnhashed {
 		live := w.unhashed[:0]
 		for _, c := range w.unhashed {
@@ -174,7 +174,7 @@ func hashLater[K cmp.Ordered, T any](s *State, w *rows[K, T], c *cell[K, T]) {
 
 // put stores a row, and replaces the one with the same key. A pointer to the old row may
 // see the change.
-func put[K cmp.Ordered, T any](s *State, t *table[K, T], w *rows[K, T], key K, row T) {
+func put[K cmp.Ordered, T any](s *State, t *table[K, T], w *tableWriter[K, T], key K, row T) {
 	if c, ok := w.find(t, key); ok {
 		*edit(s, t, w, c) = row
 		return
@@ -183,19 +183,19 @@ func put[K cmp.Ordered, T any](s *State, t *table[K, T], w *rows[K, T], key K, r
 }
 
 // add stores a row whose key the table lacks.
-func add[K cmp.Ordered, T any](s *State, t *table[K, T], w *rows[K, T], key K, row T) {
-	c := &cell[K, T]{key: key, row: row, born: s.epoch}
+func add[K cmp.Ordered, T any](s *State, t *table[K, T], w *tableWriter[K, T], key K, row T) {
+	c := &cell[K, T]{key: key, row: row, epoch: s.epoch}
 	w.set(t, c)
 	hashLater(s, w, c)
 }
 
 // edit returns a cell's row for writing. If a View may have the cell, it first puts a copy
 // into the table.
-func edit[K cmp.Ordered, T any](s *State, t *table[K, T], w *rows[K, T], c *cell[K, T]) *T {
+func edit[K cmp.Ordered, T any](s *State, t *table[K, T], w *tableWriter[K, T], c *cell[K, T]) *T {
 	switch {
-	case c.born != s.epoch:
+	case c.epoch != s.epoch:
 		s.rows.Remove(c.hash)
-		c = &cell[K, T]{key: c.key, row: c.row, born: s.epoch}
+		c = &cell[K, T]{key: c.key, row: c.row, epoch: s.epoch}
 		w.set(t, c)
 	case c.hashed:
 		s.rows.Remove(c.hash)
@@ -208,7 +208,7 @@ func edit[K cmp.Ordered, T any](s *State, t *table[K, T], w *rows[K, T], c *cell
 }
 
 // remove deletes a row from table and digest, if it exists.
-func remove[K cmp.Ordered, T any](s *State, t *table[K, T], w *rows[K, T], key K) {
+func remove[K cmp.Ordered, T any](s *State, t *table[K, T], w *tableWriter[K, T], key K) {
 	c, ok := t.Delete(key)
 	if !ok {
 		return
@@ -225,8 +225,8 @@ func remove[K cmp.Ordered, T any](s *State, t *table[K, T], w *rows[K, T], key K
 func (s *State) countRef(id uint32, by int) *Identity {
 	t, w := s.tables.identities, &s.write.identity
 	c, _ := w.find(t, id)
-	if c.born != s.epoch {
-		c = &cell[uint32, Identity]{key: id, row: c.row, hash: c.hash, hashed: true, born: s.epoch}
+	if c.epoch != s.epoch {
+		c = &cell[uint32, Identity]{key: id, row: c.row, hash: c.hash, hashed: true, epoch: s.epoch}
 		w.set(t, c)
 	}
 	c.row.Refs += by
@@ -297,7 +297,7 @@ func (s *State) putName(key string, n Name) {
 
 func (s *State) putPolicy(p Policy) {
 	s.notePolicy(p.Policy.Ref)
-	mark(s.naming, policyKey(p.Policy.Ref), p.Names(anyPeer))
+	setMember(s.policiesWithRefs, policyKey(p.Policy.Ref), p.RefersTo(anyPeer))
 	put(s, s.policies, &s.write.policy, policyKey(p.Policy.Ref), p)
 }
 

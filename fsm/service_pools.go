@@ -36,13 +36,13 @@ type nodePort struct {
 
 // pools returns the index. It is built when an event first needs it.
 func (s *State) pools() *serviceIndex {
-	if s.taken == nil {
-		s.taken = &serviceIndex{map[netip.Addr]int{}, map[nodePort]int{}}
+	if s.serviceUsage == nil {
+		s.serviceUsage = &serviceIndex{map[netip.Addr]int{}, map[nodePort]int{}}
 		for x := range all(s.services) {
-			s.taken.count(x, 1)
+			s.serviceUsage.count(x, 1)
 		}
 	}
-	return s.taken
+	return s.serviceUsage
 }
 
 func (i *serviceIndex) count(x *Service, by int) {
@@ -59,8 +59,8 @@ func (i *serviceIndex) count(x *Service, by int) {
 	}
 }
 
-// mark adds a key to a set, or removes it.
-func mark(set *btree.Map[string, struct{}], key string, is bool) {
+// setMember adds a key to a set, or removes it.
+func setMember(set *btree.Map[string, struct{}], key string, is bool) {
 	if is {
 		set.Set(key, struct{}{})
 	} else {
@@ -68,10 +68,10 @@ func mark(set *btree.Map[string, struct{}], key string, is bool) {
 	}
 }
 
-// fromPools gives a service the addresses and ports that it asks for: those that it had or, for a new service, some
+// allocateFromPools gives a service the addresses and ports that it asks for: those that it had or, for a new service, some
 // that follow from its name. So a service that is deleted and created again usually gets the same ones.
-func (s *State) fromPools(x, old *Service) error {
-	settings := s.settingsNow()
+func (s *State) allocateFromPools(x, old *Service) error {
+	settings := s.currentSettings()
 	for _, f := range []struct {
 		wanted bool
 		pool   netip.Prefix
@@ -142,7 +142,7 @@ func (s *State) freeServiceIP(pool netip.Prefix, ref ServiceRef) (netip.Addr, bo
 	}
 	start, usable := nameHash(ref, ""), size-first-1
 	for n := range usable {
-		a := plus(pool.Addr(), uint32(first+(start+n)%usable))
+		a := addToAddr(pool.Addr(), uint32(first+(start+n)%usable))
 		if s.ownerOf(a) == "" && s.pools().ips[a] == 0 {
 			return a, true
 		}
@@ -150,8 +150,8 @@ func (s *State) freeServiceIP(pool netip.Prefix, ref ServiceRef) (netip.Addr, bo
 	return netip.Addr{}, false
 }
 
-// plus adds n to the last 32 bits of an address. It must not overflow them.
-func plus(a netip.Addr, n uint32) netip.Addr {
+// addToAddr adds n to the last 32 bits of an address. It must not overflow them.
+func addToAddr(a netip.Addr, n uint32) netip.Addr {
 	b := a.AsSlice()
 	last := b[len(b)-4:]
 	binary.BigEndian.PutUint32(last, binary.BigEndian.Uint32(last)+n)
@@ -175,7 +175,7 @@ func servicePool(text string, usual netip.Prefix) (netip.Prefix, error) {
 	if p != p.Masked() || p.Addr().Is4() != usual.Addr().Is4() || p.Addr().Is4In6() {
 		return p, fmt.Errorf("%s: want a prefix such as %s, with zeros after the prefix", p, usual)
 	}
-	if _, err := address(p.Addr().AsSlice()); err != nil {
+	if _, err := parseAddr(p.Addr().AsSlice()); err != nil {
 		return p, err
 	}
 	if p.Addr().BitLen()-p.Bits() < 3 {

@@ -56,8 +56,8 @@ func answersKey(b []byte, session log.Revision, block uint64) []byte {
 	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(b, uint64(session)), block)
 }
 
-// certified is the prefix of the name of an actor with a certificate.
-const certified = "tls:"
+// certActorPrefix is the prefix of the name of an actor with a certificate.
+const certActorPrefix = "tls:"
 
 // sessionOwner returns the owner of a session that an event opens. That is a node, the holder of a certificate, or a
 // user of one node (any process of that user). The holder of a certificate may continue at any node, so a retry is
@@ -66,7 +66,7 @@ func sessionOwner(e *eventpb.Event) string {
 	if e.GetActor().GetRole() == eventpb.Role_ROLE_NODE {
 		return "node/" + e.GetOrigin().GetNode()
 	}
-	if name := e.GetActor().GetName(); strings.HasPrefix(name, certified) {
+	if name := e.GetActor().GetName(); strings.HasPrefix(name, certActorPrefix) {
 		return "/" + name
 	}
 	return e.GetOrigin().GetNode() + "/" + userOf(e)
@@ -82,24 +82,24 @@ func userOf(e *eventpb.Event) string {
 // session for events that it forwards.
 func (x *session) mayUse(e *eventpb.Event) bool {
 	node, user, _ := strings.Cut(x.owner, "/")
-	if strings.HasPrefix(user, certified) && node == "" && user == e.GetActor().GetName() {
+	if strings.HasPrefix(user, certActorPrefix) && node == "" && user == e.GetActor().GetName() {
 		return e.GetActor().GetRole() != eventpb.Role_ROLE_NODE // a node chooses the name in its events itself
 	}
 	origin := e.GetOrigin().GetNode()
 	return node == origin && user == userOf(e) || node == "node" && user == origin
 }
 
-// answered returns the result of an event that has a number in a session. It returns false
+// sessionResult returns the result of an event that has a number in a session. It returns false
 // if the event is new.
-func (s *State) answered(e *eventpb.Event) (log.Result, bool) {
+func (s *State) sessionResult(e *eventpb.Event) (log.Result, bool) {
 	id := log.Revision(e.Session)
 	c, ok := s.write.session.find(s.sessions, id)
 	if !ok || !c.row.mayUse(e) {
-		return s.expired("session %d: it has ended, or belongs to somebody else; open a new one", id), true
+		return s.expiredResult("session %d: it has ended, or belongs to somebody else; open a new one", id), true
 	}
 	block := e.SessionSeq / blockAnswers
 	if block+keptBlocks < c.row.last {
-		return s.expired("session_seq %d: only the newest %d numbers of session %d are remembered", e.SessionSeq, sessionWindow, id), true
+		return s.expiredResult("session_seq %d: only the newest %d numbers of session %d are remembered", e.SessionSeq, sessionWindow, id), true
 	}
 	a, ok := s.answersOf(id, block)
 	if !ok {
@@ -113,7 +113,7 @@ func (s *State) answered(e *eventpb.Event) (log.Result, bool) {
 	return r, r.Revision != 0
 }
 
-func (s *State) expired(format string, args ...any) log.Result {
+func (s *State) expiredResult(format string, args ...any) log.Result {
 	return log.Result{Outcome: log.OutcomeExpired, Head: s.revision, Reason: fmt.Sprintf(format, args...)}
 }
 
@@ -126,8 +126,8 @@ func (s *State) answersOf(id log.Revision, block uint64) (*cell[string, answers]
 	return s.write.answers.find(s.answers, string(s.scratch))
 }
 
-// answer records the result of an event for which answered has returned false.
-func (s *State) answer(c *change, outcome log.Outcome) {
+// recordAnswer records the result of an event for which answered has returned false.
+func (s *State) recordAnswer(c *change, outcome log.Outcome) {
 	id, block := log.Revision(c.event.Session), c.event.SessionSeq/blockAnswers
 	cell, ok := s.write.session.find(s.sessions, id)
 	if !ok {

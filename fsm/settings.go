@@ -32,9 +32,9 @@ var defaultSettings = Settings{
 }
 
 // Settings returns the current settings.
-func (v View) Settings() Settings { return v.tables().settingsNow() }
+func (v View) Settings() Settings { return v.tables().currentSettings() }
 
-func (t *tables) settingsNow() Settings {
+func (t *tables) currentSettings() Settings {
 	if t.settings == nil {
 		return defaultSettings
 	}
@@ -48,7 +48,7 @@ func (s *State) clusterConfigured(c *change, p *eventpb.ClusterConfigured) error
 	if err != nil {
 		return err
 	}
-	now := s.settingsNow()
+	now := s.currentSettings()
 	for _, f := range []struct {
 		field     string
 		old, next Pool
@@ -107,7 +107,7 @@ func (p *Pool) set(pb *eventpb.Pool, longest int) error {
 		if cidr != cidr.Masked() || cidr.Addr().Is4() != p.CIDR.Addr().Is4() {
 			return fmt.Errorf("cidr: %s: want a prefix such as %s, with zeros after the prefix", cidr, p.CIDR)
 		}
-		if _, err := address(cidr.Addr().AsSlice()); err != nil {
+		if _, err := parseAddr(cidr.Addr().AsSlice()); err != nil {
 			return fmt.Errorf("cidr: %w", err)
 		}
 		p.CIDR = cidr

@@ -134,8 +134,8 @@ func checkRestore(id string) error {
 	return nil
 }
 
-// underWay reports whether a restore is under way at a time.
-func (s *State) underWay(now int64) bool {
+// restoreInProgress reports whether a restore is under way at a time.
+func (s *State) restoreInProgress(now int64) bool {
 	return s.staged.Restore != "" && now-s.staged.TimeNS < stagingNS
 }
 
@@ -144,7 +144,7 @@ func (s *State) stagingOf(c *change, restore string) (*staging, error) {
 	if err := checkRestore(restore); err != nil {
 		return nil, err
 	}
-	if !s.underWay(c.now) || s.staged.Restore != restore {
+	if !s.restoreInProgress(c.now) || s.staged.Restore != restore {
 		return nil, fmt.Errorf("restore %s: is not under way: it never began, has ended, or nothing of it arrived for 10 minutes; start the restore again", restore)
 	}
 	return &s.staged, nil
@@ -170,7 +170,7 @@ func (s *State) unstage() {
 
 // collectStaged removes a restore whose next part did not arrive in time.
 func (s *State) collectStaged(now int64) {
-	if s.staged.Restore != "" && !s.underWay(now) {
+	if s.staged.Restore != "" && !s.restoreInProgress(now) {
 		s.unstage()
 	}
 }

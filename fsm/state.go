@@ -23,7 +23,7 @@ type State struct {
 	requestsHashed uint64        // requests before this position are in tables.rows
 	staged         staging       // of all parts
 	ranges         *rangeIndex   // nil until needed
-	taken          *serviceIndex // nil until needed
+	serviceUsage   *serviceIndex // nil until needed
 
 	write   writers
 	epoch   *epoch // the one since the last View
@@ -38,7 +38,7 @@ func (r EndpointRef) String() string { return r.Namespace + "/" + r.Name }
 func New(cluster string) *State {
 	return &State{
 		tables:  newTables(cluster),
-		needs:   needs{known: map[string]map[string]*need{}},
+		needs:   needs{known: map[string]map[string]*identityNeed{}},
 		write:   newWriters(),
 		epoch:   new(epoch),
 		decoded: new(Decoded),
@@ -66,8 +66,8 @@ type change struct {
 	authorized bool
 	// tookEndpointID says that the event has used the NextEndpointID of its node.
 	tookEndpointID bool
-	// ahead has the results of decoding the event.
-	ahead *Decoded
+	// decoded has the results of decoding the event.
+	decoded *Decoded
 }
 
 // Apply changes the state by one event, given as its bytes in the log. The result depends
@@ -109,7 +109,7 @@ func (s *State) ApplyDecoded(d *Decoded) (log.Record, log.Result, error) {
 		return log.Record{}, log.Result{}, fmt.Errorf("revision %d: %w", s.revision+1, err)
 	}
 	e := d.event
-	c := change{event: e, rev: s.revision + 1, now: max(s.timeNS, e.TimeUnixNs), ahead: d}
+	c := change{event: e, rev: s.revision + 1, now: max(s.timeNS, e.TimeUnixNs), decoded: d}
 	s.begin(c.rev)
 
 	if r, seen := s.seenBefore(d); seen {
@@ -117,7 +117,7 @@ func (s *State) ApplyDecoded(d *Decoded) (log.Record, log.Result, error) {
 	}
 	rejection := s.admit(&c)
 	if rejection == nil {
-		if r, ok := s.ordered(&c); !ok {
+		if r, ok := s.checkOrder(&c); !ok {
 			return log.Record{}, r, nil
 		}
 		rejection = s.apply(&c)
@@ -131,19 +131,19 @@ func (s *State) ApplyDecoded(d *Decoded) (log.Record, log.Result, error) {
 		Chain:    log.Next(s.chain, d.leaf),
 	}
 	if rejection != nil {
-		record.Outcome, record.Reason = log.OutcomeRejected, clip(rejection.Error())
+		record.Outcome, record.Reason = log.OutcomeRejected, truncateReason(rejection.Error())
 	}
 	s.revision, s.timeNS, s.chain = record.Revision, record.TimeNS, record.Chain
 	s.countNodeFact(&c)
 	if e.Session != 0 && e.SessionSeq != 0 { // without a number, the event was rejected
-		s.answer(&c, record.Outcome)
+		s.recordAnswer(&c, record.Outcome)
 	}
-	if remembered(e) {
-		s.remember(&request{d.request, c.rev, record.Outcome, record.Reason, d.fingerprint})
+	if hasRequestID(e) {
+		s.rememberRequest(&request{d.request, c.rev, record.Outcome, record.Reason, d.fingerprint})
 	}
 	if rejection == nil {
 		s.followerEpoch = max(s.followerEpoch, e.Epoch)
-		s.collect(c.rev, c.now)
+		s.freeExpiredIdentities(c.rev, c.now)
 		s.collectStaged(c.now)
 	}
 	return record, log.Result{Outcome: record.Outcome, Revision: c.rev, Head: c.rev, Reason: record.Reason}, nil
@@ -152,20 +152,20 @@ func (s *State) ApplyDecoded(d *Decoded) (log.Record, log.Result, error) {
 // seenBefore returns the answer to an event that came before, or that is too old to tell.
 func (s *State) seenBefore(d *Decoded) (log.Result, bool) {
 	if d.event.Session != 0 {
-		if r, ok := s.answered(d.event); ok {
+		if r, ok := s.sessionResult(d.event); ok {
 			return r, true
 		}
 	}
-	if remembered(d.event) {
+	if hasRequestID(d.event) {
 		if first, ok := s.requestOf(&d.request); ok {
-			return s.seen(d.event, first, d.fingerprint), true
+			return s.resultForKnownID(d.event, first, d.fingerprint), true
 		}
 	}
 	return log.Result{}, false
 }
 
-// seen returns the answer to an event whose request id is remembered.
-func (s *State) seen(e *eventpb.Event, first *request, fingerprint log.Hash) log.Result {
+// resultForKnownID returns the answer to an event whose request id is remembered.
+func (s *State) resultForKnownID(e *eventpb.Event, first *request, fingerprint log.Hash) log.Result {
 	if fingerprint == first.fingerprint {
 		return log.Result{Outcome: log.OutcomeRepeat, Revision: first.revision, Head: s.revision, Reason: first.reason}
 	}
@@ -179,15 +179,15 @@ func (s *State) seen(e *eventpb.Event, first *request, fingerprint log.Hash) log
 
 // admit checks everything except the payload. An error rejects the event.
 func (s *State) admit(c *change) error {
-	d := c.ahead
-	if c.kind = d.kind; d.role != nil {
-		return d.role
+	d := c.decoded
+	if c.kind = d.kind; d.roleErr != nil {
+		return d.roleErr
 	}
 	if origin := c.event.GetOrigin().GetCluster(); origin != s.cluster {
 		return fmt.Errorf("%w: origin.cluster: %.80q, but this log belongs to cluster %q", log.ErrForbidden, origin, s.cluster)
 	}
 	if d.kind.IsNodeFact() {
-		if n, ok := s.node(c.event.Origin.Node); ok && !n.Left && n.isOther(serverOf(c.event)) {
+		if n, ok := s.node(c.event.Origin.Node); ok && !n.Left && n.isOtherServer(serverOf(c.event)) {
 			return fmt.Errorf("%w: node %s: name taken: it belongs to server %s; choose another name, or remove that node first", log.ErrForbidden, n.Name, n.ServerID)
 		}
 	}
@@ -195,16 +195,16 @@ func (s *State) admit(c *change) error {
 	if e := c.event.Epoch; e != 0 && e < s.followerEpoch {
 		return fmt.Errorf("%w: epoch: %d has ended, the current one is %d", log.ErrForbidden, e, s.followerEpoch)
 	}
-	return d.stream
+	return d.streamErr
 }
 
-// ordered checks the event's sequence number and expected revision. If it returns false,
+// checkOrder checks the event's sequence number and expected revision. If it returns false,
 // the event takes no revision and the Result is its answer.
-func (s *State) ordered(c *change) (log.Result, bool) {
+func (s *State) checkOrder(c *change) (log.Result, bool) {
 	e := c.event
 	if e.JournalSeq != 0 {
 		n, ok := s.node(e.Origin.Node)
-		if ok && !n.isOther(serverOf(e)) && e.JournalSeq <= *n.seqOf(c.kind) {
+		if ok && !n.isOtherServer(serverOf(e)) && e.JournalSeq <= *n.seqOf(c.kind) {
 			return log.Result{
 				Outcome: log.OutcomeRepeat,
 				Head:    s.revision,
@@ -344,8 +344,8 @@ func (n *Node) seqOf(k log.Kind) *uint64 {
 	return &n.JournalSeq
 }
 
-// clip shortens a reason to maxReason bytes, without cutting a character.
-func clip(s string) string {
+// truncateReason shortens a reason to maxReason bytes, without cutting a character.
+func truncateReason(s string) string {
 	if len(s) <= maxReason {
 		return s
 	}

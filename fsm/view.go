@@ -29,7 +29,7 @@ type tables struct {
 	endpoints  *table[string, Endpoint] // by EndpointRef.key
 	policies   *table[string, Policy]   // by policyKey
 	names      *table[string, Name]     // by nameKey
-	requests   window
+	requests   requestRing
 	parts      *table[uint32, part] // of the restore that is under way
 	sessions   *table[log.Revision, session]
 	answers    *table[string, answers] // by answersKey
@@ -40,9 +40,9 @@ type tables struct {
 	lists    *table[string, BackendList] // by BackendsRef.key
 	backends *table[string, Backend]     // by backendKey
 	// These indexes follow from the three tables above. listsOf finds the lists of a
-	// service (listsOfKey). answering finds the lists that have an address (answeringKey).
+	// service (listsOfKey). answering finds the lists that have an address (listsByAddrKey).
 	// claims finds the services that claim a frontend (Service.claim).
-	listsOf, answering, claims *btree.Map[string, string]
+	listsOf, listsByAddr, claims *btree.Map[string, string]
 
 	credentials *table[string, Credential]
 	settings    *Settings                // nil until somebody sets them
@@ -52,14 +52,14 @@ type tables struct {
 	exports     *table[string, Export]   // by Export.key
 
 	// These indexes follow from the rows above. A State that continues from a View needs them.
-	servers   *btree.Map[string, string]   // name of each node that has not left, by ServerID
-	owners    *btree.Map[string, owner]    // the owner of each address
-	byLabels  *btree.Map[string, uint32]   // number of an identity, by labelKey
-	released  *btree.Map[string, uint32]   // identities without endpoints, by releasedKey: the oldest first
-	remote    int                          // number of identities of other clusters
-	selecting *btree.Map[string, struct{}] // services with a selector, by ServiceRef.key
-	naming    *btree.Map[string, struct{}] // policies that refer to services or groups, by policyKey
-	learned   *btree.Map[string, int]      // number of addresses under all names of an endpoint
+	servers          *btree.Map[string, string]   // name of each node that has not left, by ServerID
+	owners           *btree.Map[string, owner]    // the owner of each address
+	byLabels         *btree.Map[string, uint32]   // number of an identity, by labelKey
+	released         *btree.Map[string, uint32]   // identities without endpoints, by releasedKey: the oldest first
+	remoteIdentities int                          // number of identities of other clusters
+	selectorServices *btree.Map[string, struct{}] // services with a selector, by ServiceRef.key
+	policiesWithRefs *btree.Map[string, struct{}] // policies that refer to services or groups, by policyKey
+	dnsAddrCount     *btree.Map[string, int]      // number of addresses under all names of an endpoint
 
 	journal
 
@@ -75,38 +75,38 @@ const endpointDegree = 16
 
 func newTables(cluster string) tables {
 	return tables{
-		cluster:      cluster,
-		nextIdentity: minIdentity,
-		namespaces:   new(table[string, Namespace]),
-		nodes:        new(table[string, Node]),
-		identities:   new(table[uint32, Identity]),
-		endpoints:    btree.NewMap[string, *cell[string, Endpoint]](endpointDegree),
-		policies:     new(table[string, Policy]),
-		names:        new(table[string, Name]),
-		parts:        new(table[uint32, part]),
-		sessions:     new(table[log.Revision, session]),
-		answers:      new(table[string, answers]),
-		notes:        new(table[string, Note]),
-		rewinds:      new(table[log.Revision, Rewind]),
-		services:     new(table[string, Service]),
-		lists:        new(table[string, BackendList]),
-		backends:     btree.NewMap[string, *cell[string, Backend]](endpointDegree),
-		listsOf:      new(btree.Map[string, string]),
-		answering:    new(btree.Map[string, string]),
-		claims:       new(btree.Map[string, string]),
-		credentials:  new(table[string, Credential]),
-		workloads:    btree.NewMap[string, *cell[string, Workload]](endpointDegree),
-		clusters:     new(table[string, Cluster]),
-		groups:       new(table[string, Group]),
-		exports:      new(table[string, Export]),
-		servers:      new(btree.Map[string, string]),
-		owners:       btree.NewMap[string, owner](endpointDegree),
-		byLabels:     new(btree.Map[string, uint32]),
-		released:     new(btree.Map[string, uint32]),
-		selecting:    new(btree.Map[string, struct{}]),
-		naming:       new(btree.Map[string, struct{}]),
-		learned:      new(btree.Map[string, int]),
-		journal:      newJournal(),
+		cluster:          cluster,
+		nextIdentity:     minIdentity,
+		namespaces:       new(table[string, Namespace]),
+		nodes:            new(table[string, Node]),
+		identities:       new(table[uint32, Identity]),
+		endpoints:        btree.NewMap[string, *cell[string, Endpoint]](endpointDegree),
+		policies:         new(table[string, Policy]),
+		names:            new(table[string, Name]),
+		parts:            new(table[uint32, part]),
+		sessions:         new(table[log.Revision, session]),
+		answers:          new(table[string, answers]),
+		notes:            new(table[string, Note]),
+		rewinds:          new(table[log.Revision, Rewind]),
+		services:         new(table[string, Service]),
+		lists:            new(table[string, BackendList]),
+		backends:         btree.NewMap[string, *cell[string, Backend]](endpointDegree),
+		listsOf:          new(btree.Map[string, string]),
+		listsByAddr:      new(btree.Map[string, string]),
+		claims:           new(btree.Map[string, string]),
+		credentials:      new(table[string, Credential]),
+		workloads:        btree.NewMap[string, *cell[string, Workload]](endpointDegree),
+		clusters:         new(table[string, Cluster]),
+		groups:           new(table[string, Group]),
+		exports:          new(table[string, Export]),
+		servers:          new(btree.Map[string, string]),
+		owners:           btree.NewMap[string, owner](endpointDegree),
+		byLabels:         new(btree.Map[string, uint32]),
+		released:         new(btree.Map[string, uint32]),
+		selectorServices: new(btree.Map[string, struct{}]),
+		policiesWithRefs: new(btree.Map[string, struct{}]),
+		dnsAddrCount:     new(btree.Map[string, int]),
+		journal:          newJournal(),
 	}
 }
 
@@ -127,14 +127,14 @@ func (t *tables) freeze() *tables {
 	c.services = t.services.Copy()
 	c.lists = t.lists.Copy()
 	c.backends = t.backends.Copy()
-	c.listsOf, c.answering, c.claims = t.listsOf.Copy(), t.answering.Copy(), t.claims.Copy()
+	c.listsOf, c.listsByAddr, c.claims = t.listsOf.Copy(), t.listsByAddr.Copy(), t.claims.Copy()
 	c.credentials = t.credentials.Copy()
 	c.workloads = t.workloads.Copy()
 	c.clusters = t.clusters.Copy()
 	c.groups = t.groups.Copy()
 	c.exports = t.exports.Copy()
 	c.servers, c.owners, c.byLabels, c.released = t.servers.Copy(), t.owners.Copy(), t.byLabels.Copy(), t.released.Copy()
-	c.selecting, c.naming, c.learned = t.selecting.Copy(), t.naming.Copy(), t.learned.Copy()
+	c.selectorServices, c.policiesWithRefs, c.dnsAddrCount = t.selectorServices.Copy(), t.policiesWithRefs.Copy(), t.dnsAddrCount.Copy()
 	return &c
 }
 
@@ -347,7 +347,7 @@ func (t *tables) streamRevision(stream string) log.Revision {
 		}
 	case "cluster":
 		if rest == "settings" {
-			return t.settingsNow().Revision
+			return t.currentSettings().Revision
 		}
 		var newest log.Revision
 		if rest == "keys" {

@@ -9,7 +9,7 @@ import (
 	"github.com/varve-net/varve/log"
 )
 
-// window has the newest requests of a log, the oldest first. Every event adds one at the end
+// requestRing has the newest requests of a log, the oldest first. Every event adds one at the end
 // and removes one at the front, so they are stored in blocks and not in a tree:
 //
 //	blocks   [ . . 2 3 4 5 ] [ 6 7 8 9 . . ]
@@ -17,7 +17,7 @@ import (
 //
 // A View has a copy that shares the blocks. That is safe: nobody changes a request before
 // the View's end, and the View never reads those after it.
-type window struct {
+type requestRing struct {
 	blocks     []*requestBlock // the first block has the position first
 	first, end uint64
 	spare      *requestBlock // an empty block for the next push, or nil
@@ -31,21 +31,21 @@ type requestBlock struct {
 	hashes [blockRequests]log.Hash
 }
 
-func (w *window) len() int { return int(w.end - w.first) }
+func (w *requestRing) len() int { return int(w.end - w.first) }
 
-func (w *window) block(position uint64) *requestBlock {
+func (w *requestRing) block(position uint64) *requestBlock {
 	return w.blocks[position/blockRequests-w.first/blockRequests]
 }
 
-func (w *window) at(position uint64) *request {
+func (w *requestRing) at(position uint64) *request {
 	return &w.block(position).requests[position%blockRequests]
 }
 
-func (w *window) hash(position uint64) *log.Hash {
+func (w *requestRing) hash(position uint64) *log.Hash {
 	return &w.block(position).hashes[position%blockRequests]
 }
 
-func (w *window) push(r *request) {
+func (w *requestRing) push(r *request) {
 	if w.end%blockRequests == 0 {
 		if w.spare == nil {
 			w.spare = new(requestBlock)
@@ -58,7 +58,7 @@ func (w *window) push(r *request) {
 
 // pop removes the oldest request. A View may have requests before the position seen, so a
 // block with such requests must not be used again.
-func (w *window) pop(seen uint64) {
+func (w *requestRing) pop(seen uint64) {
 	if w.first++; w.first%blockRequests == 0 {
 		if w.first-blockRequests >= seen {
 			w.spare = w.blocks[0]
@@ -68,7 +68,7 @@ func (w *window) pop(seen uint64) {
 }
 
 // all yields the requests, the oldest first.
-func (w *window) all() iter.Seq[*request] {
+func (w *requestRing) all() iter.Seq[*request] {
 	return func(yield func(*request) bool) {
 		for position := w.first; position < w.end; position++ {
 			if !yield(w.at(position)) {
@@ -79,7 +79,7 @@ func (w *window) all() iter.Seq[*request] {
 }
 
 // fork returns a copy that another State may change.
-func (w *window) fork() window {
+func (w *requestRing) fork() requestRing {
 	c := *w
 	c.blocks, c.spare = slices.Clone(w.blocks), nil
 	if used := c.end % blockRequests; used != 0 {
@@ -143,7 +143,7 @@ func (x *requestIndex) home(slot uint64) int {
 func (x *requestIndex) after(i int) int { return (i + 1) & (len(x.slots) - 1) }
 
 // find returns the position of the request with an id.
-func (x *requestIndex) find(w *window, id *requestID) (uint64, bool) {
+func (x *requestIndex) find(w *requestRing, id *requestID) (uint64, bool) {
 	if x.used == 0 {
 		return 0, false
 	}

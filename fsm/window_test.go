@@ -30,7 +30,7 @@ func TestRequestIndexAgainstMap(t *testing.T) {
 		for _, n := range steps {
 			for range max(n, 0) {
 				want[fmt.Sprint("request-", next)] = s.requests.end
-				s.remember(&request{id: newRequestID(fmt.Sprint("request-", next))})
+				s.rememberRequest(&request{id: newRequestID(fmt.Sprint("request-", next))})
 				next++
 			}
 			for range min(-n, s.requests.len()) {
@@ -43,8 +43,8 @@ func TestRequestIndexAgainstMap(t *testing.T) {
 		}
 		view := s.requests
 		forked := State{tables: tables{requests: s.requests.fork()}}
-		forked.remember(&request{id: newRequestID("forked")})
-		s.remember(&request{id: newRequestID("original")})
+		forked.rememberRequest(&request{id: newRequestID("forked")})
+		s.rememberRequest(&request{id: newRequestID("original")})
 		if got := s.requests.at(s.requests.end - 1).id; got != newRequestID("original") {
 			t.Fatalf("adding to the fork changed the original: %s", got.String())
 		}

@@ -27,16 +27,16 @@ func (v View) Epoch() uint64 { return v.tables().followerEpoch }
 // orchestrator reports for its workload. It returns the endpoint's workloadKey.
 func (s *State) applyWorkload(c *change, ref EndpointRef, uid string) []byte {
 	if uid == "" {
-		return c.ahead.workload
+		return c.decoded.workload
 	}
 	w, ok := s.write.workload.find(s.workloads, ref.key())
 	if !ok || w.row.UID != uid {
-		return c.ahead.workload
+		return c.decoded.workload
 	}
-	e := &c.ahead.endpoint
+	e := &c.decoded.endpoint
 	e.Labels, e.ServiceAccount, e.NamedPorts = w.row.Labels, w.row.ServiceAccount, w.row.NamedPorts
-	c.ahead.workload = workloadKey(c.ahead.workload[:0], e)
-	return c.ahead.workload
+	c.decoded.workload = workloadKey(c.decoded.workload[:0], e)
+	return c.decoded.workload
 }
 
 // workloadSet stores a workload. If the workload has an endpoint, that changes, too.
@@ -49,7 +49,7 @@ func (s *State) workloadSet(c *change, p *eventpb.WorkloadSet) error {
 	if cell, ok := s.endpointCell(w.Ref); ok {
 		switch e := &cell.row; {
 		case e.WorkloadUID == w.UID && !w.describes(e):
-			err = s.describe(c, cell, &w)
+			err = s.updateFromWorkload(c, cell, &w)
 		case e.WorkloadUID != w.UID && e.WorkloadUID != "" && p.Node != "" && p.Node != e.Node:
 			s.removeEndpoint(c, cell.key, e)
 		}
@@ -69,8 +69,8 @@ func (s *State) putWorkload(w Workload) {
 	put(s, s.workloads, &s.write.workload, key, w)
 }
 
-// describe gives an endpoint the labels, service account and ports of its workload.
-func (s *State) describe(c *change, cell *cell[string, Endpoint], w *Workload) error {
+// updateFromWorkload gives an endpoint the labels, service account and ports of its workload.
+func (s *State) updateFromWorkload(c *change, cell *cell[string, Endpoint], w *Workload) error {
 	e := Endpoint{Labels: w.Labels, ServiceAccount: w.ServiceAccount}
 	need := s.needOf(w.Ref.Namespace, &e, workloadKey(nil, &e))
 	id, err := s.exchangeIdentity(c, cell.row.Identity, need)
@@ -166,8 +166,8 @@ func (l *loader) workload(pb *eventpb.SnapshotWorkload) error {
 	return l.revisions(pb.Revision)
 }
 
-// Is reports whether an event would change nothing about the workload.
-func (w *Workload) Is(p *eventpb.WorkloadSet) bool {
+// Matches reports whether an event would change nothing about the workload.
+func (w *Workload) Matches(p *eventpb.WorkloadSet) bool {
 	other, err := workloadOf(p)
 	return err == nil && w.UID == other.UID && maps.Equal(w.Labels, other.Labels) && w.ServiceAccount == other.ServiceAccount && slices.Equal(w.NamedPorts, other.NamedPorts)
 }

@@ -38,9 +38,9 @@ const graceNS = 5e9
 // removed only after its successor was used. A removed state is never created again,
 // because its counter would start again with the same key.
 type Keeper struct {
-	Name   string
-	Kernel Kernel
-	Draw   func() [16]byte
+	Name     string
+	Kernel   Kernel
+	NewNonce func() [16]byte
 	// Known are keys that were in the key file and are still in use. When an agent
 	// restarts, it must get the keys of the previous one. Without them, nodes that do not
 	// have the new keys yet cannot accept new nonces.
@@ -66,7 +66,7 @@ type Outcome struct {
 // the key file, and now is in nanoseconds.
 func (k *Keeper) Step(ctx context.Context, v fsm.View, file []Key, now int64) (out Outcome, err error) {
 	for _, f := range file {
-		if !slices.ContainsFunc(k.Known, f.is) {
+		if !slices.ContainsFunc(k.Known, f.equal) {
 			k.Known = append(k.Known, f)
 		}
 	}
@@ -87,7 +87,7 @@ func (k *Keeper) Step(ctx context.Context, v fsm.View, file []Key, now int64) (o
 	var plan Plan
 	for range 4 { // one round is enough, unless somebody else removed states
 		n = Node{Name: k.Name, File: k.Known, Own: k.own, Spent: k.spent}
-		n.Own = n.KeysToAnnounce(v, file, k.Draw)
+		n.Own = n.KeysToAnnounce(v, file, k.NewNonce)
 		k.own = n.Own
 		plan = n.Plan(v)
 		lost, adding := k.add(ctx, plan, have)
@@ -208,7 +208,7 @@ func (k *Keeper) remove(ctx context.Context, plan Plan, file []Key, have map[Sta
 		}
 	}
 	k.Known = slices.DeleteFunc(k.Known, func(f Key) bool {
-		return !slices.ContainsFunc(file, f.is) && !slices.ContainsFunc(k.own, func(o fsm.EncryptionKey) bool { return o.ID == f.ID && o.Check == f.Check })
+		return !slices.ContainsFunc(file, f.equal) && !slices.ContainsFunc(k.own, func(o fsm.EncryptionKey) bool { return o.ID == f.ID && o.Check == f.Check })
 	})
 	own := map[[16]byte]bool{}
 	for _, o := range k.own {

@@ -152,7 +152,7 @@ func (n *network) restart(m *machine) {
 		known = m.Known
 	}
 	m.left, m.dead = 0, false
-	m.Keeper = &Keeper{Name: m.name, Kernel: m.kernel, Known: known, Draw: func() (out [16]byte) {
+	m.Keeper = &Keeper{Name: m.name, Kernel: m.kernel, Known: known, NewNonce: func() (out [16]byte) {
 		n.drawn++
 		copy(out[:], fmt.Sprintf("%016d", n.drawn))
 		return out

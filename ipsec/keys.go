@@ -43,7 +43,7 @@ type Key struct {
 	Check  [8]byte
 }
 
-func (k Key) is(o Key) bool { return k.ID == o.ID && k.Check == o.Check }
+func (k Key) equal(o Key) bool { return k.ID == o.ID && k.Check == o.Check }
 
 // maxID is the highest possible id of a key.
 const maxID = 15

@@ -24,13 +24,13 @@ type conn struct {
 	// dialled is the connection of server, for other goroutines.
 	dialled atomic.Pointer[net.TCPConn]
 
-	// standing returns whether policy still allows a long connection: after an upgrade, with TLS, or with
+	// stillAllowed returns whether policy still allows a long connection: after an upgrade, with TLS, or with
 	// HTTP/2 streams. nil: each request is judged separately.
-	standing atomic.Pointer[func() bool]
-	// leave ends the connection between two requests, if the protocol allows it. nil: it does not.
-	leave atomic.Pointer[func()]
+	stillAllowed atomic.Pointer[func() bool]
+	// closeGracefully ends the connection between two requests, if the protocol allows it. nil: it does not.
+	closeGracefully atomic.Pointer[func()]
 
-	held atomic.Int64 // approximate memory in bytes
+	memoryBytes atomic.Int64 // approximate memory in bytes
 
 	clientText, serverText string // the two addresses as text, for each Entry
 }
@@ -146,8 +146,8 @@ func (c *conn) abort() {
 	}
 }
 
-// cut resets both connections. Unlike abort, it may be called from any goroutine.
-func (c *conn) cut() {
+// resetClient resets both connections. Unlike abort, it may be called from any goroutine.
+func (c *conn) resetClient() {
 	_ = errors.Join(c.client.SetLinger(0), c.client.Close())
 	if server := c.dialled.Load(); server != nil { // after the client's FIN, nothing else would end the wait for the server
 		_ = errors.Join(server.SetLinger(0), server.Close())
@@ -156,7 +156,7 @@ func (c *conn) cut() {
 
 // dial connects to the server, with the client's address.
 func (c *conn) dial(ctx context.Context) error {
-	d := net.Dialer{LocalAddr: &net.TCPAddr{IP: c.from.Addr().AsSlice()}, Control: reaching, Timeout: c.proxy.cfg.DialTimeout, KeepAlive: keepAlive}
+	d := net.Dialer{LocalAddr: &net.TCPAddr{IP: c.from.Addr().AsSlice()}, Control: dialControl, Timeout: c.proxy.cfg.DialTimeout, KeepAlive: keepAlive}
 	d.SetMultipathTCP(false)
 	network := "tcp4"
 	if c.to.Addr().Is6() {
@@ -166,7 +166,7 @@ func (c *conn) dial(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	c.server = newStream(up.(*net.TCPConn), &c.held)
+	c.server = newStream(up.(*net.TCPConn), &c.memoryBytes)
 	c.dialled.Store(c.server.TCPConn)
 	return nil
 }
@@ -186,8 +186,8 @@ func (c *conn) serve(ctx context.Context) {
 		c.abort()
 		return
 	}
-	if ruling.Every() {
-		c.stand(func() bool { return c.proxy.policy.Rule(c.from.Addr(), c.to).Every() })
+	if ruling.AllowsAll() {
+		c.setRecheck(func() bool { return c.proxy.policy.Rule(c.from.Addr(), c.to).AllowsAll() })
 		if c.dial(ctx) != nil {
 			c.abort()
 			return
@@ -216,13 +216,13 @@ func (c *conn) serve(ctx context.Context) {
 
 // check ends the connection if policy no longer allows it.
 func (c *conn) check() {
-	if allowed := c.standing.Load(); allowed != nil && !(*allowed)() {
-		c.cut()
+	if allowed := c.stillAllowed.Load(); allowed != nil && !(*allowed)() {
+		c.resetClient()
 	}
-	if leave := c.leave.Load(); leave != nil && c.proxy.policy.Rule(c.from.Addr(), c.to).leaves {
+	if leave := c.closeGracefully.Load(); leave != nil && c.proxy.policy.Rule(c.from.Addr(), c.to).draining {
 		(*leave)()
 	}
 }
 
-// stand sets the function that check uses for a long connection.
-func (c *conn) stand(allowed func() bool) { c.standing.Store(&allowed) }
+// setRecheck sets the function that check uses for a long connection.
+func (c *conn) setRecheck(allowed func() bool) { c.stillAllowed.Store(&allowed) }

@@ -74,21 +74,21 @@ func (c *conn) identify(e *Entry, r *Ruling) {
 func (c *conn) entry(start time.Time, protocol string, asked *policy.HTTPRequest, by *Ruling, answer *Answer) *Entry {
 	path, _, asks := strings.Cut(asked.Path, "?")
 	if asks {
-		path = strings.Clone(path[:min(len(path), longest)]) // a copy, so that the long query does not stay in memory
+		path = strings.Clone(path[:min(len(path), maxTextLen)]) // a copy, so that the long query does not stay in memory
 	}
-	e := &Entry{Time: start, Protocol: protocol, Method: brief(asked.Method), Path: brief(path), Host: brief(asked.Host)}
+	e := &Entry{Time: start, Protocol: protocol, Method: truncate(asked.Method), Path: truncate(path), Host: truncate(asked.Host)}
 	c.identify(e, by)
 	e.judged(answer)
 	return e
 }
 
-// longest is the length limit for texts in an entry, in bytes.
-const longest = 1 << 10
+// maxTextLen is the length limit for texts in an entry, in bytes.
+const maxTextLen = 1 << 10
 
-// brief returns the beginning of a text that is too long to keep until the server has answered.
-func brief(s string) string {
-	if len(s) > longest {
-		return strings.Clone(s[:longest])
+// truncate returns the beginning of a text that is too long to keep until the server has answered.
+func truncate(s string) string {
+	if len(s) > maxTextLen {
+		return strings.Clone(s[:maxTextLen])
 	}
 	return s
 }

@@ -25,7 +25,7 @@ type exchange struct {
 }
 
 // exchangeSize is the memory limit for an exchange with its entry, in bytes.
-const exchangeSize = 3 * longest
+const exchangeSize = 3 * maxTextLen
 
 // session is an HTTP/1 connection. Two goroutines serve it: one reads from the client and writes to the
 // server, the other one does the opposite. The client gets its responses in the order of its requests.
@@ -40,9 +40,9 @@ type session struct {
 	fewer   chan struct{} // gets a value when waiting has become shorter
 }
 
-// mostWaiting is how many unanswered requests a client may have. At this limit, the proxy reads
+// maxWaiting is how many unanswered requests a client may have. At this limit, the proxy reads
 // nothing from it, to limit the memory.
-const mostWaiting = 64
+const maxWaiting = 64
 
 func (c *conn) serveHTTP1(ctx context.Context) {
 	s := &session{conn: c, fewer: make(chan struct{}, 1)}
@@ -53,7 +53,7 @@ func (c *conn) serveHTTP1(ctx context.Context) {
 			_ = c.client.CloseWrite()
 		}
 	}
-	c.leave.Store(&leave)
+	c.closeGracefully.Store(&leave)
 	defer func() {
 		if s.done != nil {
 			<-s.done
@@ -91,7 +91,7 @@ var (
 // request reads, judges and forwards the next request, but not its response. It returns io.EOF if there is
 // none.
 func (s *session) request(ctx context.Context, h *http1.Head) error {
-	if err := s.room(); err != nil {
+	if err := s.waitForRoom(); err != nil {
 		return err
 	}
 	if err := s.await(); err != nil {
@@ -109,7 +109,7 @@ func (s *session) request(ctx context.Context, h *http1.Head) error {
 	ruling := s.proxy.policy.Rule(s.from.Addr(), s.to)
 	if err := http1.ParseRequest(raw, h); err != nil {
 		if s.server == nil && ruling.audited() {
-			return s.passUnread(ctx, &Entry{Time: start, Problem: err.Error()})
+			return s.tunnelUnparsed(ctx, &Entry{Time: start, Problem: err.Error()})
 		}
 		return s.refuse(&Entry{Problem: strings.TrimPrefix(err.Error(), http1.ErrMalformed.Error()+": ")}, 400)
 	}
@@ -124,7 +124,7 @@ func (s *session) request(ctx context.Context, h *http1.Head) error {
 		if err := s.answer(&exchange{entry: entry, method: entry.Method, start: start, reply: denial(h.Method)}); err != nil {
 			return err
 		}
-		if h.Expects { // it is unknown whether the client will send the body
+		if h.ExpectsContinue { // it is unknown whether the client will send the body
 			s.linger()
 			return errLast
 		}
@@ -138,7 +138,7 @@ func (s *session) request(ctx context.Context, h *http1.Head) error {
 		s.done = make(chan struct{})
 		go s.readServer()
 	}
-	x := &exchange{entry: entry, method: entry.Method, start: start, last: h.HasOddBody() || ruling.leaves && h.Upgrade == "" && h.Method != "CONNECT"}
+	x := &exchange{entry: entry, method: entry.Method, start: start, last: h.HasOddBody() || ruling.draining && h.Upgrade == "" && h.Method != "CONNECT"}
 	drop, more := edits(answer.Edits)
 	switch {
 	case x.last:
@@ -147,7 +147,7 @@ func (s *session) request(ctx context.Context, h *http1.Head) error {
 		drop, more = append(drop, "connection", "upgrade"), append(more, "Connection: close\r\n")
 	case h.Method == "CONNECT", h.Upgrade != "" && passesUpgrade(h.Upgrade):
 		x.switched = make(chan bool, 1)
-		held := hold(asked, h)
+		held := cloneRequest(asked, h)
 		x.allowed = func() bool { return s.proxy.policy.Rule(s.from.Addr(), s.to).Request(&held).Allowed }
 	case h.Upgrade != "":
 		// After this upgrade, the proxy could not read further requests. So remove it; the server then
@@ -155,7 +155,7 @@ func (s *session) request(ctx context.Context, h *http1.Head) error {
 		drop = append(drop, "upgrade", "http2-settings")
 	}
 	s.mu.Lock()
-	s.wait(x)
+	s.enqueue(x)
 	s.mu.Unlock()
 	if len(drop)+len(more) > 0 {
 		raw = h.Append(nil, drop, more)
@@ -181,7 +181,7 @@ func (s *session) request(ctx context.Context, h *http1.Head) error {
 		if !switched {
 			return nil
 		}
-		s.stand(x.allowed)
+		s.setRecheck(x.allowed)
 	case <-s.done:
 		return errLast
 	}
@@ -203,13 +203,13 @@ func (s *session) await() error {
 	return s.client.fill(http1.MaxHead)
 }
 
-// room waits until the client may send another request. It returns errLast if the server has ended.
-func (s *session) room() error {
+// waitForRoom waits until the client may send another request. It returns errLast if the server has ended.
+func (s *session) waitForRoom() error {
 	for {
 		s.mu.Lock()
 		n := len(s.waiting)
 		s.mu.Unlock()
-		if n < mostWaiting {
+		if n < maxWaiting {
 			return nil
 		}
 		select {
@@ -220,12 +220,12 @@ func (s *session) room() error {
 	}
 }
 
-// passUnread passes on data that is not HTTP, since audit mode refuses nothing.
-func (s *session) passUnread(ctx context.Context, e *Entry) error {
+// tunnelUnparsed passes on data that is not HTTP, since audit mode refuses nothing.
+func (s *session) tunnelUnparsed(ctx context.Context, e *Entry) error {
 	s.complete(e)
 	e.Verdict = VerdictAudited
 	s.proxy.observe(e)
-	s.stand(func() bool { return s.proxy.policy.Rule(s.from.Addr(), s.to).audited() })
+	s.setRecheck(func() bool { return s.proxy.policy.Rule(s.from.Addr(), s.to).audited() })
 	if err := s.dial(ctx); err != nil {
 		s.abort()
 		return errLast
@@ -234,8 +234,8 @@ func (s *session) passUnread(ctx context.Context, e *Entry) error {
 	return errLast
 }
 
-// hold copies a request, so that it stays valid when the memory of its head is used again.
-func hold(r policy.HTTPRequest, h *http1.Head) policy.HTTPRequest {
+// cloneRequest copies a request, so that it stays valid when the memory of its head is used again.
+func cloneRequest(r policy.HTTPRequest, h *http1.Head) policy.HTTPRequest {
 	values := map[string][]string{}
 	for i := range h.Fields {
 		name := strings.ToLower(string(h.Fields[i].Name))

@@ -15,16 +15,16 @@ func (s *session) answer(x *exchange) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(s.waiting) > 0 {
-		s.wait(x)
+		s.enqueue(x)
 		return nil
 	}
 	return s.reply(x)
 }
 
-// wait adds a request to the waiting ones. The caller holds mu.
-func (s *session) wait(x *exchange) {
+// enqueue adds a request to the waiting ones. The caller holds mu.
+func (s *session) enqueue(x *exchange) {
 	s.waiting = append(s.waiting, x)
-	s.held.Add(exchangeSize)
+	s.memoryBytes.Add(exchangeSize)
 }
 
 func (s *session) reply(x *exchange) error {
@@ -40,7 +40,7 @@ func (s *session) refuse(e *Entry, status int) error {
 	if status == 503 {
 		e.Verdict = VerdictAllowed
 	}
-	if err := s.answer(&exchange{entry: e, start: time.Now(), reply: own(status, e.Problem, true)}); err != nil {
+	if err := s.answer(&exchange{entry: e, start: time.Now(), reply: localResponse(status, e.Problem, true)}); err != nil {
 		return err
 	}
 	if s.server != nil {
@@ -100,7 +100,7 @@ func (s *session) response(h *http1.Head) error {
 	s.mu.Lock()
 	unasked := len(s.waiting) == 0
 	if unasked { // a response without a request, such as 408 after a time-out
-		s.wait(new(exchange)) // so that the proxy sends no response of its own
+		s.enqueue(new(exchange)) // so that the proxy sends no response of its own
 	}
 	x := s.waiting[0]
 	s.mu.Unlock()
@@ -155,7 +155,7 @@ func (s *session) next() error {
 		copy(s.waiting, s.waiting[1:])
 		s.waiting[len(s.waiting)-1] = nil
 		s.waiting = s.waiting[:len(s.waiting)-1]
-		s.held.Add(-exchangeSize)
+		s.memoryBytes.Add(-exchangeSize)
 		select {
 		case s.fewer <- struct{}{}:
 		default:
@@ -179,7 +179,7 @@ func (s *session) badResponse(err error) error {
 		}
 		s.record(s.waiting[0], 502)
 	}
-	_, werr := s.client.Write(own(502, err.Error(), true))
+	_, werr := s.client.Write(localResponse(502, err.Error(), true))
 	return errors.Join(werr, errLast)
 }
 
@@ -212,8 +212,8 @@ var reasons = map[int]string{
 	400: "Bad Request", 403: "Forbidden", 431: "Request Header Fields Too Large", 502: "Bad Gateway", 503: "Service Unavailable",
 }
 
-// own returns a response of the proxy itself. last says that the connection ends after it.
-func own(status int, text string, last bool) []byte {
+// localResponse returns a response of the proxy itself. last says that the connection ends after it.
+func localResponse(status int, text string, last bool) []byte {
 	connection := ""
 	if last {
 		connection = "Connection: close\r\n"
@@ -227,7 +227,7 @@ func own(status int, text string, last bool) []byte {
 const deniedText = "Access denied by network policy"
 
 var deniedReply, deniedHead = func() (whole, head []byte) {
-	whole = own(403, deniedText, false)
+	whole = localResponse(403, deniedText, false)
 	return whole, whole[:http1.Size(whole)]
 }()
 
@@ -239,7 +239,7 @@ func denial(method string) []byte {
 	return deniedReply
 }
 
-// replyStatus returns the status of a response made by own.
+// replyStatus returns the status of a response made by localResponse.
 func replyStatus(reply []byte) int {
 	return int(reply[9]-'0')*100 + int(reply[10]-'0')*10 + int(reply[11]-'0')
 }

@@ -24,9 +24,9 @@ const preface = http2.ClientPreface
 // new ones (RFC 9113, 6.8).
 const anyStream = 1<<31 - 1
 
-// half is one of the two connections of an HTTP/2 session. The proxy decodes header blocks and encodes them
+// h2Conn is one of the two connections of an HTTP/2 session. The proxy decodes header blocks and encodes them
 // again without a dynamic table. So a denied request has no effect on the other connection's table.
-type half struct {
+type h2Conn struct {
 	*http2.Framer
 	in source
 
@@ -41,8 +41,8 @@ const (
 	// largestFrame is the frame size that the proxy announces. It needs memory for a whole frame as soon as
 	// the first bytes arrive.
 	largestFrame = smallestFrame
-	// mostCalls is how many open streams a client may have, because each needs memory.
-	mostCalls = 1000
+	// maxStreams is how many open streams a client may have, because each needs memory.
+	maxStreams = 1000
 )
 
 // source reads from a connection, and calls idle whenever all earlier data was handled.
@@ -57,9 +57,9 @@ func (s *source) Read(b []byte) (int, error) {
 	return s.Reader.Read(b)
 }
 
-func newHalf(s *stream) *half {
+func newH2Conn(s *stream) *h2Conn {
 	s.held.Add(3 * bufferSize) // buffers for reading, for writing, and for a frame
-	h := &half{in: source{Reader: io.MultiReader(bytes.NewReader(bytes.Clone(s.rest())), s)}, out: bufio.NewWriterSize(s, bufferSize)}
+	h := &h2Conn{in: source{Reader: io.MultiReader(bytes.NewReader(bytes.Clone(s.rest())), s)}, out: bufio.NewWriterSize(s, bufferSize)}
 	s.use(len(s.rest()))
 	h.Framer = http2.NewFramer(h.out, bufio.NewReaderSize(&h.in, bufferSize))
 	h.ReadMetaHeaders, h.MaxHeaderListSize = hpack.NewDecoder(4096, nil), http1.MaxHead
@@ -71,17 +71,17 @@ func newHalf(s *stream) *half {
 }
 
 // write calls fn, which writes frames. flush sends them.
-func (h *half) write(fn func() error) error {
+func (h *h2Conn) write(fn func() error) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return fn()
 }
 
 // flush sends the written frames. It can ignore errors, because the reading goroutine gets them, too.
-func (h *half) flush() { _ = h.write(h.out.Flush) }
+func (h *h2Conn) flush() { _ = h.write(h.out.Flush) }
 
 // headers writes a header block. The caller holds mu.
-func (h *half) headers(id uint32, fields []hpack.HeaderField, end bool) error {
+func (h *h2Conn) headers(id uint32, fields []hpack.HeaderField, end bool) error {
 	h.block.Reset()
 	for _, f := range fields {
 		if err := h.enc.WriteField(f); err != nil {
@@ -118,10 +118,10 @@ func (x *call) take(n int, end bool) bool {
 	return x.left >= 0 && (!end || x.left == 0)
 }
 
-// session2 is an HTTP/2 connection.
-type session2 struct {
+// h2Session is an HTTP/2 connection.
+type h2Session struct {
 	*conn
-	near, far *half // the connections to client and server
+	downstream, upstream *h2Conn // the connections to client and server
 	// ready is closed when the client has the server's settings, which must be the first frame, or when the
 	// server has ended.
 	ready     chan struct{}
@@ -138,30 +138,32 @@ func (c *conn) serveHTTP2(ctx context.Context) {
 		return
 	}
 	c.client.use(len(preface))
-	s := &session2{conn: c, near: newHalf(c.client), far: newHalf(c.server), calls: map[uint32]*call{}, ready: make(chan struct{})}
-	s.near.in.idle, s.far.in.idle = s.far.flush, s.near.flush
-	c.stand(func() bool { return c.proxy.policy.Rule(c.from.Addr(), c.to).Allowed() })
+	s := &h2Session{conn: c, downstream: newH2Conn(c.client), upstream: newH2Conn(c.server), calls: map[uint32]*call{}, ready: make(chan struct{})}
+	s.downstream.in.idle, s.upstream.in.idle = s.upstream.flush, s.downstream.flush
+	c.setRecheck(func() bool { return c.proxy.policy.Rule(c.from.Addr(), c.to).Allowed() })
 	var once sync.Once
 	leave := func() {
 		if s.isReady() { // in a goroutine, because a slow client must not delay the caller
 			once.Do(func() {
-				go func() { _ = s.tell(func() error { return s.near.WriteGoAway(anyStream, http2.ErrCodeNo, nil) }) }()
+				go func() {
+					_ = s.writeToClient(func() error { return s.downstream.WriteGoAway(anyStream, http2.ErrCodeNo, nil) })
+				}()
 			})
 		}
 	}
-	c.leave.Store(&leave)
-	if _, err := s.far.out.WriteString(preface); err != nil {
+	c.closeGracefully.Store(&leave)
+	if _, err := s.upstream.out.WriteString(preface); err != nil {
 		c.abort()
 		return
 	}
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		err := s.pump(s.far, s.fromServer)
+		err := s.pump(s.upstream, s.fromServer)
 		s.readyOnce.Do(func() { close(s.ready) })
 		s.end(err, c.client)
 	}()
-	s.end(s.pump(s.near, s.fromClient), c.server)
+	s.end(s.pump(s.downstream, s.fromClient), c.server)
 	<-done
 	for _, x := range s.calls {
 		s.finish(x)
@@ -169,14 +171,14 @@ func (c *conn) serveHTTP2(ctx context.Context) {
 }
 
 // end ends one connection in the same way as the other one has ended.
-func (s *session2) end(err error, to *stream) {
+func (s *h2Session) end(err error, to *stream) {
 	if errors.Is(err, io.EOF) {
 		_ = to.CloseWrite()
 		return
 	}
 	var bad http2.ConnectionError
 	if errors.As(err, &bad) {
-		for _, h := range []*half{s.near, s.far} {
+		for _, h := range []*h2Conn{s.downstream, s.upstream} {
 			_ = h.write(func() error { return errors.Join(h.WriteGoAway(s.last.Load(), http2.ErrCode(bad), nil), h.out.Flush()) })
 		}
 	}
@@ -184,15 +186,15 @@ func (s *session2) end(err error, to *stream) {
 }
 
 // pump calls take for each frame of from.
-func (s *session2) pump(from *half, take func(f http2.Frame) error) error {
+func (s *h2Session) pump(from *h2Conn, take func(f http2.Frame) error) error {
 	for {
 		f, err := from.ReadFrame()
 		var bad http2.StreamError
-		if _, first := f.(*http2.SettingsFrame); from == s.far && err == nil && !first && !s.isReady() {
+		if _, first := f.(*http2.SettingsFrame); from == s.upstream && err == nil && !first && !s.isReady() {
 			err = http2.ConnectionError(http2.ErrCodeProtocol)
 		}
 		switch {
-		case errors.As(err, &bad) && from == s.far && !s.isReady():
+		case errors.As(err, &bad) && from == s.upstream && !s.isReady():
 			err = http2.ConnectionError(http2.ErrCodeProtocol)
 		case errors.As(err, &bad):
 			err = s.reset(bad.StreamID, bad.Code)
@@ -205,7 +207,7 @@ func (s *session2) pump(from *half, take func(f http2.Frame) error) error {
 	}
 }
 
-func (s *session2) isReady() bool {
+func (s *h2Session) isReady() bool {
 	select {
 	case <-s.ready:
 		return true
@@ -214,33 +216,33 @@ func (s *session2) isReady() bool {
 	}
 }
 
-// tell sends frames of the proxy itself to the client.
-func (s *session2) tell(fn func() error) error {
+// writeToClient sends frames of the proxy itself to the client.
+func (s *h2Session) writeToClient(fn func() error) error {
 	if !s.isReady() {
-		s.far.flush()
+		s.upstream.flush()
 		<-s.ready
 	}
-	return s.near.write(func() error { return errors.Join(fn(), s.near.out.Flush()) })
+	return s.downstream.write(func() error { return errors.Join(fn(), s.downstream.out.Flush()) })
 }
 
 // reset ends a stream on both connections.
-func (s *session2) reset(id uint32, code http2.ErrCode) error {
-	err := s.tell(func() error { return s.near.WriteRSTStream(id, code) })
+func (s *h2Session) reset(id uint32, code http2.ErrCode) error {
+	err := s.writeToClient(func() error { return s.downstream.WriteRSTStream(id, code) })
 	if x := s.call(id); x != nil {
-		err = errors.Join(err, s.far.write(func() error { return s.far.WriteRSTStream(id, code) }))
+		err = errors.Join(err, s.upstream.write(func() error { return s.upstream.WriteRSTStream(id, code) }))
 		s.forget(id, x)
 	}
 	return err
 }
 
-func (s *session2) call(id uint32) *call {
+func (s *h2Session) call(id uint32) *call {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.calls[id]
 }
 
 // ended records that one direction of a stream has ended.
-func (s *session2) ended(id uint32, x *call, client bool) {
+func (s *h2Session) ended(id uint32, x *call, client bool) {
 	s.mu.Lock()
 	if client {
 		x.clientEnded = true
@@ -254,18 +256,18 @@ func (s *session2) ended(id uint32, x *call, client bool) {
 	}
 }
 
-func (s *session2) forget(id uint32, x *call) {
+func (s *h2Session) forget(id uint32, x *call) {
 	s.mu.Lock()
 	_, there := s.calls[id]
 	delete(s.calls, id)
 	s.mu.Unlock()
 	if there {
-		s.held.Add(-exchangeSize)
+		s.memoryBytes.Add(-exchangeSize)
 		s.finish(x)
 	}
 }
 
-func (s *session2) finish(x *call) {
+func (s *h2Session) finish(x *call) {
 	s.mu.Lock()
 	x.entry.Status = x.status
 	s.mu.Unlock()
@@ -274,7 +276,7 @@ func (s *session2) finish(x *call) {
 }
 
 // fromClient handles a frame from the client.
-func (s *session2) fromClient(f http2.Frame) error {
+func (s *h2Session) fromClient(f http2.Frame) error {
 	id := f.Header().StreamID
 	switch f := f.(type) {
 	case *http2.MetaHeadersFrame:
@@ -287,10 +289,10 @@ func (s *session2) fromClient(f http2.Frame) error {
 			if f.Length == 0 {
 				return nil
 			}
-			return s.tell(func() error {
-				err := s.near.WriteWindowUpdate(0, f.Length)
+			return s.writeToClient(func() error {
+				err := s.downstream.WriteWindowUpdate(0, f.Length)
 				if !f.StreamEnded() {
-					err = errors.Join(err, s.near.WriteWindowUpdate(id, f.Length))
+					err = errors.Join(err, s.downstream.WriteWindowUpdate(id, f.Length))
 				}
 				return err
 			})
@@ -298,7 +300,7 @@ func (s *session2) fromClient(f http2.Frame) error {
 		if !x.take(len(f.Data()), f.StreamEnded()) {
 			return s.reset(id, http2.ErrCodeProtocol)
 		}
-		if err := s.far.write(func() error { return s.far.data(f) }); err != nil {
+		if err := s.upstream.write(func() error { return s.upstream.data(f) }); err != nil {
 			return err
 		}
 		if f.StreamEnded() {
@@ -308,11 +310,11 @@ func (s *session2) fromClient(f http2.Frame) error {
 	case *http2.PushPromiseFrame:
 		return http2.ConnectionError(http2.ErrCodeProtocol)
 	}
-	return s.pass(f, s.far)
+	return s.pass(f, s.upstream)
 }
 
 // fromServer handles a frame from the server.
-func (s *session2) fromServer(f http2.Frame) error {
+func (s *h2Session) fromServer(f http2.Frame) error {
 	id := f.Header().StreamID
 	switch f := f.(type) {
 	case *http2.MetaHeadersFrame:
@@ -325,7 +327,7 @@ func (s *session2) fromServer(f http2.Frame) error {
 			x.status = status
 			s.mu.Unlock()
 		}
-		if err := s.near.write(func() error { return s.near.headers(id, f.Fields, f.StreamEnded()) }); err != nil {
+		if err := s.downstream.write(func() error { return s.downstream.headers(id, f.Fields, f.StreamEnded()) }); err != nil {
 			return err
 		}
 		if f.StreamEnded() {
@@ -333,7 +335,7 @@ func (s *session2) fromServer(f http2.Frame) error {
 		}
 		return nil
 	case *http2.DataFrame:
-		if err := s.near.write(func() error { return s.near.data(f) }); err != nil {
+		if err := s.downstream.write(func() error { return s.downstream.data(f) }); err != nil {
 			return err
 		}
 		if x := s.call(id); x != nil && f.StreamEnded() {
@@ -343,11 +345,11 @@ func (s *session2) fromServer(f http2.Frame) error {
 	case *http2.PushPromiseFrame: // cannot happen: the proxy has told the server that the client accepts no pushes
 		return http2.ConnectionError(http2.ErrCodeProtocol)
 	}
-	return s.pass(f, s.near)
+	return s.pass(f, s.downstream)
 }
 
 // data passes on a frame with its padding, because flow control counts the padding, too.
-func (h *half) data(f *http2.DataFrame) error {
+func (h *h2Conn) data(f *http2.DataFrame) error {
 	if !f.Flags.Has(http2.FlagDataPadded) {
 		return h.WriteData(f.StreamID, f.StreamEnded(), f.Data())
 	}
@@ -355,7 +357,7 @@ func (h *half) data(f *http2.DataFrame) error {
 }
 
 // pass passes on a frame without headers and data.
-func (s *session2) pass(f http2.Frame, to *half) error {
+func (s *h2Session) pass(f http2.Frame, to *h2Conn) error {
 	id := f.Header().StreamID
 	x := s.call(id)
 	if id != 0 && x == nil {
@@ -380,21 +382,21 @@ func (s *session2) pass(f http2.Frame, to *half) error {
 
 // settings passes on the settings of one side, except those for the header table and pushes, which are only
 // for the proxy.
-func (s *session2) settings(f *http2.SettingsFrame, to *half) error {
+func (s *h2Session) settings(f *http2.SettingsFrame, to *h2Conn) error {
 	if f.IsAck() {
 		return to.write(to.WriteSettingsAck)
 	}
 	out := []http2.Setting{{ID: http2.SettingHeaderTableSize, Val: 4096}}
-	if to == s.far {
+	if to == s.upstream {
 		out = append(out, http2.Setting{ID: http2.SettingEnablePush, Val: 0})
 	} else if _, limited := f.Value(http2.SettingMaxConcurrentStreams); !limited && !s.isReady() {
-		out = append(out, http2.Setting{ID: http2.SettingMaxConcurrentStreams, Val: mostCalls})
+		out = append(out, http2.Setting{ID: http2.SettingMaxConcurrentStreams, Val: maxStreams})
 	}
 	err := f.ForeachSetting(func(x http2.Setting) error {
 		switch x.ID {
 		case http2.SettingHeaderTableSize, http2.SettingEnablePush:
 		case http2.SettingMaxConcurrentStreams:
-			x.Val = min(x.Val, mostCalls)
+			x.Val = min(x.Val, maxStreams)
 			out = append(out, x)
 		case http2.SettingMaxFrameSize:
 			x.Val = min(x.Val, largestFrame)
@@ -408,7 +410,7 @@ func (s *session2) settings(f *http2.SettingsFrame, to *half) error {
 		return err
 	}
 	err = to.write(func() error { return to.WriteSettings(out...) })
-	if to == s.near {
+	if to == s.downstream {
 		s.readyOnce.Do(func() { close(s.ready) })
 	}
 	return err

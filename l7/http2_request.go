@@ -13,13 +13,13 @@ import (
 )
 
 // request judges a request and passes it on, or passes on the trailers of one.
-func (s *session2) request(f *http2.MetaHeadersFrame) error {
+func (s *h2Session) request(f *http2.MetaHeadersFrame) error {
 	id := f.StreamID
 	if x := s.call(id); x != nil { // trailers
 		if !f.StreamEnded() || x.clientEnded || len(f.PseudoFields()) > 0 || !x.take(0, true) {
 			return s.reset(id, http2.ErrCodeProtocol)
 		}
-		err := s.far.write(func() error { return s.far.headers(id, f.Fields, true) })
+		err := s.upstream.write(func() error { return s.upstream.headers(id, f.Fields, true) })
 		s.ended(id, x, true)
 		return err
 	}
@@ -39,7 +39,7 @@ func (s *session2) request(f *http2.MetaHeadersFrame) error {
 		e := &Entry{Verdict: VerdictMalformed, Problem: problem, Protocol: protocolHTTP2}
 		s.complete(e)
 		s.proxy.observe(e)
-		return s.tell(func() error { return s.near.WriteRSTStream(id, http2.ErrCodeProtocol) })
+		return s.writeToClient(func() error { return s.downstream.WriteRSTStream(id, http2.ErrCodeProtocol) })
 	}
 	start := time.Now()
 	ruling := s.proxy.policy.Rule(s.from.Addr(), s.to)
@@ -53,22 +53,22 @@ func (s *session2) request(f *http2.MetaHeadersFrame) error {
 	}
 	x.exchange = exchange{entry: entry, start: start}
 	s.mu.Lock()
-	many := len(s.calls) >= mostCalls
+	many := len(s.calls) >= maxStreams
 	if !many {
 		s.calls[id] = x
-		s.held.Add(exchangeSize)
+		s.memoryBytes.Add(exchangeSize)
 	}
 	s.mu.Unlock()
 	if many {
 		entry.Problem = "the client has too many streams open"
 		s.finish(x)
-		return s.tell(func() error { return s.near.WriteRSTStream(id, http2.ErrCodeRefusedStream) })
+		return s.writeToClient(func() error { return s.downstream.WriteRSTStream(id, http2.ErrCodeRefusedStream) })
 	}
 	fields := f.Fields
 	for _, e := range answer.Edits {
 		fields = edit(fields, e)
 	}
-	return s.far.write(func() error { return s.far.headers(id, fields, f.StreamEnded()) })
+	return s.upstream.write(func() error { return s.upstream.headers(id, fields, f.StreamEnded()) })
 }
 
 func edit(fields []hpack.HeaderField, e policy.HTTPEdit) []hpack.HeaderField {
@@ -85,18 +85,18 @@ func edit(fields []hpack.HeaderField, e policy.HTTPEdit) []hpack.HeaderField {
 }
 
 // deny answers a request that policy denies. A gRPC call gets PERMISSION_DENIED.
-func (s *session2) deny(f *http2.MetaHeadersFrame) error {
+func (s *h2Session) deny(f *http2.MetaHeadersFrame) error {
 	id := f.StreamID
-	return s.tell(func() error {
+	return s.writeToClient(func() error {
 		var err error
 		if strings.HasPrefix(regular(f, "content-type"), "application/grpc") {
-			err = s.near.headers(id, []hpack.HeaderField{
+			err = s.downstream.headers(id, []hpack.HeaderField{
 				{Name: ":status", Value: "200"}, {Name: "content-type", Value: "application/grpc"},
 				{Name: "grpc-status", Value: "7"}, {Name: "grpc-message", Value: deniedText},
 			}, true)
 		} else {
 			// Without a body, because flow control may not allow one yet.
-			err = s.near.headers(id, []hpack.HeaderField{{Name: ":status", Value: "403"}, {Name: "server", Value: "varve"}, {Name: "content-length", Value: "0"}}, true)
+			err = s.downstream.headers(id, []hpack.HeaderField{{Name: ":status", Value: "403"}, {Name: "server", Value: "varve"}, {Name: "content-length", Value: "0"}}, true)
 		}
 		return err
 	})

@@ -18,7 +18,7 @@ type Ruling struct {
 	id             uint32 // id of the client's endpoint; 0: not an endpoint of this node
 	client, server string // endpoints of this node, "namespace/name"; empty: none
 	sides          []side
-	leaves         bool // policy will no longer apply to one of the two, so the connection must end between two requests
+	draining       bool // policy will no longer apply to one of the two, so the connection must end between two requests
 }
 
 // side has the rules of the client's egress policy or of the server's ingress policy.
@@ -58,8 +58,8 @@ func (r *Ruling) Allowed() bool {
 	return true
 }
 
-// Every returns whether all data may pass, even if it is not HTTP.
-func (r *Ruling) Every() bool {
+// AllowsAll returns whether all data may pass, even if it is not HTTP.
+func (r *Ruling) AllowsAll() bool {
 	for i := range r.sides {
 		if s := &r.sides[i]; s.denies || len(s.rows) > 0 && !s.every() {
 			return false
@@ -153,16 +153,16 @@ type judge struct {
 	rules   atomic.Pointer[rules]
 	reading sync.Mutex
 
-	mu   sync.RWMutex
-	seen map[pair]*found
+	mu    sync.RWMutex
+	cache map[rulingKey]*cachedRuling
 }
 
-type pair struct {
+type rulingKey struct {
 	client netip.Addr
 	server netip.AddrPort
 }
 
-type found struct {
+type cachedRuling struct {
 	generation uint32
 	rules      *rules
 	ruling     *Ruling
@@ -175,8 +175,8 @@ type rules struct {
 	endpoints map[uint32]string
 }
 
-// maxSeen is the size of the cache.
-const maxSeen = 1 << 16
+// maxCachedRulings is the size of the cache.
+const maxCachedRulings = 1 << 16
 
 // reload reads the file if it has changed.
 func (j *judge) reload() error {
@@ -217,36 +217,36 @@ func (j *judge) reload() error {
 
 // Rule returns the ruling for a client and a server.
 func (j *judge) Rule(client netip.Addr, server netip.AddrPort) *Ruling {
-	key := pair{client, server}
+	key := rulingKey{client, server}
 	src, dst := abi.AddrFrom(client), abi.AddrFrom(server.Addr())
 	// Read both before the policy rows, so that a cached ruling is never older than its generation.
 	generation, r := j.maps.GenerationSum(src, dst), j.rules.Load()
 	j.mu.RLock()
-	f := j.seen[key]
+	f := j.cache[key]
 	j.mu.RUnlock()
 	if f != nil && f.generation == generation && f.rules == r {
 		return f.ruling
 	}
-	ruling, err := j.look(r, src, dst, server.Port())
+	ruling, err := j.lookup(r, src, dst, server.Port())
 	if errors.Is(err, errUnknownRow) && j.reload() == nil {
 		r = j.rules.Load()
-		ruling, err = j.look(r, src, dst, server.Port())
+		ruling, err = j.lookup(r, src, dst, server.Port())
 	}
 	if err != nil {
 		return &Ruling{sides: []side{{denies: true, problem: err.Error()}}}
 	}
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	if len(j.seen) >= maxSeen {
-		clear(j.seen)
+	if len(j.cache) >= maxCachedRulings {
+		clear(j.cache)
 	}
-	j.seen[key] = &found{generation, r, ruling}
+	j.cache[key] = &cachedRuling{generation, r, ruling}
 	return ruling
 }
 
 var errUnknownRow = errors.New("the proxy has no rules for a policy row")
 
-func (j *judge) look(r *rules, client, server abi.Addr, port uint16) (*Ruling, error) {
+func (j *judge) lookup(r *rules, client, server abi.Addr, port uint16) (*Ruling, error) {
 	pinned, err := j.maps.Reopen()
 	if err != nil {
 		return nil, err
@@ -254,7 +254,7 @@ func (j *judge) look(r *rules, client, server abi.Addr, port uint16) (*Ruling, e
 	maps := bpf.Lookup{Objects: pinned}
 	out := new(Ruling)
 	if e, ok := j.endpoint(client); ok {
-		out.id, out.client, out.leaves = e.ID, r.endpoints[e.ID], e.Flags&abi.EndpointLeaves != 0
+		out.id, out.client, out.draining = e.ID, r.endpoints[e.ID], e.Flags&abi.EndpointLeaves != 0
 		q := abi.Question{Direction: abi.Egress, Peer: maps.Peer(server), Protocol: policy.ProtoTCP, Port: port}
 		d := abi.Decide(&maps, &e.Egress, q, func() []uint64 {
 			// Ignore the expiry: the programs have checked it when the connection was opened.
@@ -266,7 +266,7 @@ func (j *judge) look(r *rules, client, server abi.Addr, port uint16) (*Ruling, e
 		}
 	}
 	if e, ok := j.endpoint(server); ok {
-		out.server, out.leaves = r.endpoints[e.ID], out.leaves || e.Flags&abi.EndpointLeaves != 0
+		out.server, out.draining = r.endpoints[e.ID], out.draining || e.Flags&abi.EndpointLeaves != 0
 		d, hidden := j.ingress(&maps, &e.Ingress, client, port)
 		if hidden {
 			out.sides = append(out.sides, side{direction: abi.Ingress, denies: true, problem: "the host has translated the client's address, so the client is unknown"})

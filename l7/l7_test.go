@@ -68,7 +68,7 @@ func newKit(t testing.TB, rules *policy.L7Rules, server net.Addr) *kit {
 				return
 			}
 			c := &conn{proxy: k.proxy, from: unmapped(raw.RemoteAddr()), to: unmapped(server)}
-			c.client = newStream(raw.(*net.TCPConn), &c.held)
+			c.client = newStream(raw.(*net.TCPConn), &c.memoryBytes)
 			k.proxy.mu.Lock()
 			k.proxy.conns[c] = struct{}{}
 			k.proxy.mu.Unlock()
@@ -78,7 +78,7 @@ func newKit(t testing.TB, rules *policy.L7Rules, server net.Addr) *kit {
 	t.Cleanup(func() {
 		cancel()
 		_ = l.Close()
-		k.proxy.each((*conn).cut) // clients keep some connections open
+		k.proxy.each((*conn).resetClient) // clients keep some connections open
 		wg.Wait()
 	})
 	return k
@@ -148,7 +148,7 @@ func newServer(t testing.TB, h http.HandlerFunc) *httptest.Server {
 	s.Config.Protocols = new(http.Protocols)
 	s.Config.Protocols.SetHTTP1(true)
 	s.Config.Protocols.SetUnencryptedHTTP2(true)
-	s.Config.HTTP2 = &http.HTTP2Config{MaxConcurrentStreams: 10 * mostCalls}
+	s.Config.HTTP2 = &http.HTTP2Config{MaxConcurrentStreams: 10 * maxStreams}
 	s.Start()
 	t.Cleanup(s.Close)
 	return s
@@ -416,7 +416,7 @@ func TestStreamsWithoutResponse(t *testing.T) {
 	f := http2.NewFramer(c, c)
 	err := f.WriteSettings()
 	go func() {
-		for id := range uint32(mostCalls + 1) {
+		for id := range uint32(maxStreams + 1) {
 			_ = f.WriteHeaders(http2.HeadersFrameParam{StreamID: 2*id + 1, BlockFragment: block.Bytes(), EndStream: true, EndHeaders: true})
 		}
 	}()
@@ -427,14 +427,14 @@ func TestStreamsWithoutResponse(t *testing.T) {
 		}
 		switch got := got.(type) {
 		case *http2.SettingsFrame:
-			if most, ok := got.Value(http2.SettingMaxConcurrentStreams); !got.IsAck() && (!ok || most > mostCalls) {
+			if most, ok := got.Value(http2.SettingMaxConcurrentStreams); !got.IsAck() && (!ok || most > maxStreams) {
 				t.Errorf("the client may open %d streams", most)
 			}
 			if size, ok := got.Value(http2.SettingMaxFrameSize); ok && size > smallestFrame {
 				t.Errorf("the client may send frames of %d bytes", size)
 			}
 		case *http2.RSTStreamFrame:
-			if got.StreamID != 2*mostCalls+1 || got.ErrCode != http2.ErrCodeRefusedStream {
+			if got.StreamID != 2*maxStreams+1 || got.ErrCode != http2.ErrCodeRefusedStream {
 				t.Errorf("%v", got)
 			}
 			return
@@ -504,7 +504,7 @@ func TestServerName(t *testing.T) {
 
 // One client can use only its share of the connections, so that others can still connect.
 func TestShareOfConnections(t *testing.T) {
-	p := &Proxy{cfg: Config{Logger: slog.New(slog.DiscardHandler)}, most: 3 * shareOf, conns: map[*conn]struct{}{}, perClient: map[netip.Addr]int{}}
+	p := &Proxy{cfg: Config{Logger: slog.New(slog.DiscardHandler)}, maxConns: 3 * shareOf, conns: map[*conn]struct{}{}, perClient: map[netip.Addr]int{}}
 	from := func(client string) *conn { return &conn{from: netip.AddrPortFrom(netip.MustParseAddr(client), 1)} }
 	var first *conn
 	for range 3 {
@@ -550,7 +550,7 @@ func TestShareOfMemory(t *testing.T) {
 	k.proxy.memory = 4 * bufferSize
 	go func() {
 		for t.Context().Err() == nil {
-			k.proxy.spare()
+			k.proxy.limitMemory()
 			<-time.After(10 * time.Millisecond)
 		}
 	}()

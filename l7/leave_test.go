@@ -18,7 +18,7 @@ type leaving struct {
 
 func (l *leaving) Rule(a netip.Addr, b netip.AddrPort) *Ruling {
 	out := *l.fixed.Rule(a, b)
-	out.leaves = l.now.Load()
+	out.draining = l.now.Load()
 	return &out
 }
 

@@ -42,34 +42,34 @@ type ruler interface {
 
 // Proxy is a node's proxy for HTTP requests and TLS.
 type Proxy struct {
-	cfg       Config
-	maps      *bpf.Objects
-	policy    ruler
-	judge     *judge
-	listeners [2]*net.TCPListener
-	foundBy   *bpf.Objects // the maps that the program in found reads
-	found     io.Closer    // the program by which the kernel finds the listeners
-	port      uint16
+	cfg        Config
+	maps       *bpf.Objects
+	policy     ruler
+	judge      *judge
+	listeners  [2]*net.TCPListener
+	lookupMaps *bpf.Objects // the maps that the program in found reads
+	lookupLink io.Closer    // the program by which the kernel finds the listeners
+	port       uint16
 
-	most   int   // limit of open connections; 0: none
-	memory int64 // memory limit for all connections in bytes; 0: none
+	maxConns int   // limit of open connections; 0: none
+	memory   int64 // memory limit for all connections in bytes; 0: none
 
-	mu        sync.Mutex
-	conns     map[*conn]struct{}
-	perClient map[netip.Addr]int // open connections of each client
-	told      time.Time          // when a client with too many connections was last logged
-	idle      chan struct{}      // closed when the last connection after Retire has ended
-	gone      bool               // Retire was called
+	mu         sync.Mutex
+	conns      map[*conn]struct{}
+	perClient  map[netip.Addr]int // open connections of each client
+	lastWarned time.Time          // when a client with too many connections was last logged
+	idle       chan struct{}      // closed when the last connection after Retire has ended
+	retired    bool               // Retire was called
 }
 
 // keepAlive is how often an idle connection is checked.
 const keepAlive = 30 * time.Second
 
-// listening sets up a socket for connections from containers. reaching does the same for connections to servers.
-func listening(network, _ string, c syscall.RawConn) error {
+// listenControl sets up a socket for connections from containers. dialControl does the same for connections to servers.
+func listenControl(network, _ string, c syscall.RawConn) error {
 	return transparent(network, c, abi.MarkFromProxy|abi.MarkAnswers)
 }
-func reaching(network, _ string, c syscall.RawConn) error {
+func dialControl(network, _ string, c syscall.RawConn) error {
 	return transparent(network, c, abi.MarkFromProxy)
 }
 
@@ -97,7 +97,7 @@ func Open(ctx context.Context, cfg Config) (_ *Proxy, err error) {
 	if err := unix.Getrlimit(unix.RLIMIT_NOFILE, &files); err != nil {
 		return nil, fmt.Errorf("limit of open files: %w", err)
 	}
-	p.most = int(min(files.Cur, 1<<20) / 4) // each needs two files; half of the files are for DNS
+	p.maxConns = int(min(files.Cur, 1<<20) / 4) // each needs two files; half of the files are for DNS
 	var machine unix.Sysinfo_t
 	if err := unix.Sysinfo(&machine); err != nil {
 		return nil, fmt.Errorf("memory of the machine: %w", err)
@@ -139,17 +139,17 @@ func (p *Proxy) attach() error {
 	pinned, err := p.maps.Reopen()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if err != nil || p.gone || pinned == p.foundBy {
+	if err != nil || p.retired || pinned == p.lookupMaps {
 		return err
 	}
 	found, err := pinned.AttachListeners(p.listeners[0], p.listeners[1])
 	if err != nil {
 		return err
 	}
-	if p.found != nil {
-		err = p.found.Close()
+	if p.lookupLink != nil {
+		err = p.lookupLink.Close()
 	}
-	p.found, p.foundBy = found, pinned
+	p.lookupLink, p.lookupMaps = found, pinned
 	return err
 }
 
@@ -158,7 +158,7 @@ const portTries = 16
 
 // listen opens a listener for each address family, on the same port.
 func (p *Proxy) listen(ctx context.Context) error {
-	config := net.ListenConfig{Control: listening, KeepAlive: keepAlive}
+	config := net.ListenConfig{Control: listenControl, KeepAlive: keepAlive}
 	config.SetMultipathTCP(false) // sk_lookup works only with normal TCP sockets
 	var err error
 	for range portTries {
@@ -188,7 +188,7 @@ func (p *Proxy) Run(ctx context.Context) error {
 	for {
 		select {
 		case <-ctx.Done():
-			p.each((*conn).cut)
+			p.each((*conn).resetClient)
 			accepting.Wait()
 			return nil
 		case <-t.C:
@@ -207,15 +207,15 @@ const checkEvery = time.Second
 func (p *Proxy) check() {
 	_ = p.judge.reload() // on an error, the old rules stay in use
 	p.each((*conn).check)
-	p.spare()
+	p.limitMemory()
 }
 
-// spare limits the memory of all connections. If they need too much, it resets those of the client that uses
+// limitMemory limits the memory of all connections. If they need too much, it resets those of the client that uses
 // the most.
-func (p *Proxy) spare() {
+func (p *Proxy) limitMemory() {
 	held, all := map[netip.Addr]int64{}, int64(0)
 	p.each(func(c *conn) {
-		n := c.held.Load()
+		n := c.memoryBytes.Load()
 		held[c.from.Addr()] += n
 		all += n
 	})
@@ -231,7 +231,7 @@ func (p *Proxy) spare() {
 	p.cfg.Logger.Warn("the connections of a client use too much memory; they are reset", "client", greediest, "bytes", held[greediest], "all", all)
 	p.each(func(c *conn) {
 		if c.from.Addr() == greediest {
-			c.cut()
+			c.resetClient()
 		}
 	})
 }
@@ -265,9 +265,9 @@ func (p *Proxy) accept(ctx context.Context, l *net.TCPListener) {
 			continue
 		}
 		c := &conn{proxy: p, from: from, to: to}
-		c.client = newStream(raw, &c.held)
+		c.client = newStream(raw, &c.memoryBytes)
 		if !p.admit(c) {
-			c.cut()
+			c.resetClient()
 			c.client.free()
 			continue
 		}
@@ -286,9 +286,9 @@ func (p *Proxy) admit(c *conn) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	client := c.from.Addr()
-	if p.most > 0 && (len(p.conns) >= p.most || p.perClient[client] >= max(1, p.most/shareOf)) {
-		if time.Since(p.told) > time.Minute {
-			p.told = time.Now()
+	if p.maxConns > 0 && (len(p.conns) >= p.maxConns || p.perClient[client] >= max(1, p.maxConns/shareOf)) {
+		if time.Since(p.lastWarned) > time.Minute {
+			p.lastWarned = time.Now()
 			p.cfg.Logger.Warn("a client has too many connections; further ones are reset", "client", client, "connections", p.perClient[client], "all", len(p.conns))
 		}
 		return false
@@ -317,7 +317,7 @@ func (p *Proxy) ended(c *conn) {
 
 // noteIdle closes idle if there are no more connections. The caller holds mu.
 func (p *Proxy) noteIdle() {
-	if p.gone && len(p.conns) == 0 {
+	if p.retired && len(p.conns) == 0 {
 		select {
 		case <-p.idle:
 		default:
@@ -366,11 +366,11 @@ func (p *Proxy) Retire() error {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.found != nil {
-		errs = append(errs, p.found.Close())
-		p.found = nil
+	if p.lookupLink != nil {
+		errs = append(errs, p.lookupLink.Close())
+		p.lookupLink = nil
 	}
-	p.gone = true
+	p.retired = true
 	p.noteIdle()
 	return errors.Join(errs...)
 }
@@ -386,13 +386,13 @@ func (p *Proxy) Close() error {
 
 func (p *Proxy) observe(e *Entry) {
 	if p.cfg.Observe != nil {
-		e.Host, e.Problem = brief(e.Host), brief(e.Problem) // both can contain text of the client
+		e.Host, e.Problem = truncate(e.Host), truncate(e.Problem) // both can contain text of the client
 		p.cfg.Observe(e)
 	}
 }
 
 func newJudge(maps *bpf.Objects, path string) *judge {
-	j := &judge{maps: maps, path: path, seen: map[pair]*found{}}
+	j := &judge{maps: maps, path: path, cache: map[rulingKey]*cachedRuling{}}
 	j.rules.Store(&rules{rows: map[uint64]*policy.L7Matcher{}, endpoints: map[uint32]string{}})
 	return j
 }

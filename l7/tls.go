@@ -36,7 +36,7 @@ func (c *conn) serveTLS(ctx context.Context) {
 		_, _ = io.Copy(io.Discard, io.LimitReader(c.client.TCPConn, bufferSize))
 		return
 	}
-	c.stand(func() bool { return c.proxy.policy.Rule(c.from.Addr(), c.to).ServerName(name).Allowed })
+	c.setRecheck(func() bool { return c.proxy.policy.Rule(c.from.Addr(), c.to).ServerName(name).Allowed })
 	err = c.dial(ctx)
 	if err != nil {
 		e.Problem = err.Error()
@@ -77,7 +77,7 @@ var errSeen = errors.New("seen")
 // readServerName reads a ClientHello and returns the server name in it, or "".
 func readServerName(r io.Reader) (string, error) {
 	var name string
-	err := tls.Server(onlyReads{r}, &tls.Config{GetConfigForClient: func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
+	err := tls.Server(readOnlyConn{r}, &tls.Config{GetConfigForClient: func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 		name = hello.ServerName
 		return nil, errSeen
 	}}).Handshake()
@@ -87,15 +87,15 @@ func readServerName(r io.Reader) (string, error) {
 	return "", err
 }
 
-// onlyReads is a connection that ignores writes.
-type onlyReads struct{ io.Reader }
+// readOnlyConn is a connection that ignores writes.
+type readOnlyConn struct{ io.Reader }
 
-var _ net.Conn = onlyReads{}
+var _ net.Conn = readOnlyConn{}
 
-func (onlyReads) Write(b []byte) (int, error)      { return len(b), nil }
-func (onlyReads) Close() error                     { return nil }
-func (onlyReads) LocalAddr() net.Addr              { return nil }
-func (onlyReads) RemoteAddr() net.Addr             { return nil }
-func (onlyReads) SetDeadline(time.Time) error      { return nil }
-func (onlyReads) SetReadDeadline(time.Time) error  { return nil }
-func (onlyReads) SetWriteDeadline(time.Time) error { return nil }
+func (readOnlyConn) Write(b []byte) (int, error)      { return len(b), nil }
+func (readOnlyConn) Close() error                     { return nil }
+func (readOnlyConn) LocalAddr() net.Addr              { return nil }
+func (readOnlyConn) RemoteAddr() net.Addr             { return nil }
+func (readOnlyConn) SetDeadline(time.Time) error      { return nil }
+func (readOnlyConn) SetReadDeadline(time.Time) error  { return nil }
+func (readOnlyConn) SetWriteDeadline(time.Time) error { return nil }

@@ -237,7 +237,7 @@ func TestAppendEvent(t *testing.T) {
 // Marshal also sorts maps that are larger than the memory which the sorter keeps. The next
 // map gets nothing of them.
 func TestMarshalSortsLargeMaps(t *testing.T) {
-	for _, n := range []int{3, 2 * maxSorter, 2, 0} {
+	for _, n := range []int{3, 2 * maxPooledEntries, 2, 0} {
 		labels := map[string]string{}
 		for i := range n {
 			labels[fmt.Sprintf("key-%04d", (i*7919)%10000)] = "v"

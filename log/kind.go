@@ -72,7 +72,7 @@ type kindInfo struct {
 	// role is the only role that may append it. anyRole means: admins and nodes may.
 	role eventpb.Role
 	// stream returns the name of the event's stream, which follows from the payload.
-	stream func(*eventpb.Event) (subject, error)
+	stream func(*eventpb.Event) (streamName, error)
 	// owner returns the node that the payload names; it must be the event's origin. Nil if
 	// payloads of this kind name no node.
 	owner func(*eventpb.Event) string
@@ -84,192 +84,208 @@ const anyRole = eventpb.Role_ROLE_UNSPECIFIED
 var kinds = [...]kindInfo{
 	{
 		KindPolicySet, "policy-set", eventpb.Role_ROLE_ADMIN,
-		func(e *eventpb.Event) (subject, error) { return policyStream(e.GetPolicySet().GetRef()) }, nil,
+		func(e *eventpb.Event) (streamName, error) { return policyStream(e.GetPolicySet().GetRef()) }, nil,
 	},
 	{
 		KindPolicyDeleted, "policy-deleted", eventpb.Role_ROLE_ADMIN,
-		func(e *eventpb.Event) (subject, error) { return policyStream(e.GetPolicyDeleted().GetRef()) }, nil,
+		func(e *eventpb.Event) (streamName, error) { return policyStream(e.GetPolicyDeleted().GetRef()) }, nil,
 	},
 	{
 		KindNamespaceSet, "namespace-set", eventpb.Role_ROLE_ADMIN,
-		func(e *eventpb.Event) (subject, error) { return stream("namespace", e.GetNamespaceSet().GetName()) }, nil,
+		func(e *eventpb.Event) (streamName, error) {
+			return newStreamName("namespace", e.GetNamespaceSet().GetName())
+		}, nil,
 	},
 	{
 		KindNamespaceDeleted, "namespace-deleted", eventpb.Role_ROLE_ADMIN,
-		func(e *eventpb.Event) (subject, error) {
-			return stream("namespace", e.GetNamespaceDeleted().GetName())
+		func(e *eventpb.Event) (streamName, error) {
+			return newStreamName("namespace", e.GetNamespaceDeleted().GetName())
 		}, nil,
 	},
 	{
 		KindEndpointCreated, "endpoint-created", eventpb.Role_ROLE_NODE,
-		func(e *eventpb.Event) (subject, error) { return endpointStream(e.GetEndpointCreated().GetRef()) },
+		func(e *eventpb.Event) (streamName, error) { return endpointStream(e.GetEndpointCreated().GetRef()) },
 		func(e *eventpb.Event) string { return e.GetEndpointCreated().GetNode() },
 	},
 	{
 		KindEndpointUpdated, "endpoint-updated", eventpb.Role_ROLE_NODE,
-		func(e *eventpb.Event) (subject, error) { return endpointStream(e.GetEndpointUpdated().GetRef()) }, nil,
+		func(e *eventpb.Event) (streamName, error) { return endpointStream(e.GetEndpointUpdated().GetRef()) }, nil,
 	},
 	{
 		KindEndpointDeleted, "endpoint-deleted", eventpb.Role_ROLE_NODE,
-		func(e *eventpb.Event) (subject, error) { return endpointStream(e.GetEndpointDeleted().GetRef()) }, nil,
+		func(e *eventpb.Event) (streamName, error) { return endpointStream(e.GetEndpointDeleted().GetRef()) }, nil,
 	},
 	{
 		KindWorkloadSet, "workload-set", eventpb.Role_ROLE_ADMIN,
-		func(e *eventpb.Event) (subject, error) { return endpointStream(e.GetWorkloadSet().GetRef()) }, nil,
+		func(e *eventpb.Event) (streamName, error) { return endpointStream(e.GetWorkloadSet().GetRef()) }, nil,
 	},
 	{
 		KindWorkloadDeleted, "workload-deleted", eventpb.Role_ROLE_ADMIN,
-		func(e *eventpb.Event) (subject, error) { return endpointStream(e.GetWorkloadDeleted().GetRef()) }, nil,
+		func(e *eventpb.Event) (streamName, error) { return endpointStream(e.GetWorkloadDeleted().GetRef()) }, nil,
 	},
 	{
 		KindNodeJoined, "node-joined", eventpb.Role_ROLE_NODE,
-		func(e *eventpb.Event) (subject, error) { return stream("node", e.GetNodeJoined().GetName()) },
+		func(e *eventpb.Event) (streamName, error) { return newStreamName("node", e.GetNodeJoined().GetName()) },
 		func(e *eventpb.Event) string { return e.GetNodeJoined().GetName() },
 	},
 	{
 		KindNodeUpdated, "node-updated", eventpb.Role_ROLE_NODE,
-		func(e *eventpb.Event) (subject, error) { return stream("node", e.GetNodeUpdated().GetName()) },
+		func(e *eventpb.Event) (streamName, error) { return newStreamName("node", e.GetNodeUpdated().GetName()) },
 		func(e *eventpb.Event) string { return e.GetNodeUpdated().GetName() },
 	},
 	{
 		KindNodeLeft, "node-left", anyRole,
-		func(e *eventpb.Event) (subject, error) { return stream("node", e.GetNodeLeft().GetName()) },
+		func(e *eventpb.Event) (streamName, error) { return newStreamName("node", e.GetNodeLeft().GetName()) },
 		func(e *eventpb.Event) string { return e.GetNodeLeft().GetName() },
 	},
 	{
 		KindNodeLabelled, "node-labelled", eventpb.Role_ROLE_ADMIN,
-		func(e *eventpb.Event) (subject, error) { return stream("node", e.GetNodeLabelled().GetName()) }, nil,
+		func(e *eventpb.Event) (streamName, error) {
+			return newStreamName("node", e.GetNodeLabelled().GetName())
+		}, nil,
 	},
 	{
 		KindServiceSet, "service-set", eventpb.Role_ROLE_ADMIN,
-		func(e *eventpb.Event) (subject, error) { return serviceStream(e.GetServiceSet().GetRef()) }, nil,
+		func(e *eventpb.Event) (streamName, error) { return serviceStream(e.GetServiceSet().GetRef()) }, nil,
 	},
 	{
 		KindServiceDeleted, "service-deleted", eventpb.Role_ROLE_ADMIN,
-		func(e *eventpb.Event) (subject, error) { return serviceStream(e.GetServiceDeleted().GetRef()) }, nil,
+		func(e *eventpb.Event) (streamName, error) { return serviceStream(e.GetServiceDeleted().GetRef()) }, nil,
 	},
 	{
 		KindBackendsChanged, "backends-changed", eventpb.Role_ROLE_ADMIN,
-		func(e *eventpb.Event) (subject, error) { return backendsStream(e.GetBackendsChanged().GetRef()) }, nil,
+		func(e *eventpb.Event) (streamName, error) { return backendsStream(e.GetBackendsChanged().GetRef()) }, nil,
 	},
 	{
 		KindBackendsDeleted, "backends-deleted", eventpb.Role_ROLE_ADMIN,
-		func(e *eventpb.Event) (subject, error) { return backendsStream(e.GetBackendsDeleted().GetRef()) }, nil,
+		func(e *eventpb.Event) (streamName, error) { return backendsStream(e.GetBackendsDeleted().GetRef()) }, nil,
 	},
 	{
 		KindBackendsChecked, "backends-checked", eventpb.Role_ROLE_NODE,
-		func(e *eventpb.Event) (subject, error) { return stream("checks", e.GetBackendsChecked().GetNode()) },
+		func(e *eventpb.Event) (streamName, error) {
+			return newStreamName("checks", e.GetBackendsChecked().GetNode())
+		},
 		func(e *eventpb.Event) string { return e.GetBackendsChecked().GetNode() },
 	},
 	{
 		KindDNSObserved, "dns-observed", eventpb.Role_ROLE_NODE,
-		func(e *eventpb.Event) (subject, error) { return dnsStream(e.GetDnsObserved().GetRef()) },
+		func(e *eventpb.Event) (streamName, error) { return dnsStream(e.GetDnsObserved().GetRef()) },
 		func(e *eventpb.Event) string { return e.GetDnsObserved().GetNode() },
 	},
 	{
 		KindDNSCollected, "dns-collected", eventpb.Role_ROLE_NODE,
-		func(e *eventpb.Event) (subject, error) { return dnsStream(e.GetDnsCollected().GetRef()) },
+		func(e *eventpb.Event) (streamName, error) { return dnsStream(e.GetDnsCollected().GetRef()) },
 		func(e *eventpb.Event) string { return e.GetDnsCollected().GetNode() },
 	},
 	{
 		KindDNSChanged, "dns-changed", eventpb.Role_ROLE_NODE,
-		func(e *eventpb.Event) (subject, error) { return stream("dns", e.GetDnsChanged().GetNode()) },
+		func(e *eventpb.Event) (streamName, error) { return newStreamName("dns", e.GetDnsChanged().GetNode()) },
 		func(e *eventpb.Event) string { return e.GetDnsChanged().GetNode() },
 	},
 	{
 		KindClusterConnected, "cluster-connected", eventpb.Role_ROLE_ADMIN,
-		func(e *eventpb.Event) (subject, error) {
-			return stream("clustermesh", e.GetClusterConnected().GetName())
+		func(e *eventpb.Event) (streamName, error) {
+			return newStreamName("clustermesh", e.GetClusterConnected().GetName())
 		}, nil,
 	},
 	{
 		KindClusterDisconnected, "cluster-disconnected", eventpb.Role_ROLE_ADMIN,
-		func(e *eventpb.Event) (subject, error) {
-			return stream("clustermesh", e.GetClusterDisconnected().GetName())
+		func(e *eventpb.Event) (streamName, error) {
+			return newStreamName("clustermesh", e.GetClusterDisconnected().GetName())
 		}, nil,
 	},
 	{
 		KindClusterChanged, "cluster-changed", eventpb.Role_ROLE_ADMIN,
-		func(e *eventpb.Event) (subject, error) {
-			return stream("clustermesh", e.GetClusterChanged().GetName())
+		func(e *eventpb.Event) (streamName, error) {
+			return newStreamName("clustermesh", e.GetClusterChanged().GetName())
 		}, nil,
 	},
 	{
 		KindClusterChecked, "cluster-checked", eventpb.Role_ROLE_ADMIN,
-		func(e *eventpb.Event) (subject, error) {
-			return stream("clustermesh", e.GetClusterChecked().GetName())
+		func(e *eventpb.Event) (streamName, error) {
+			return newStreamName("clustermesh", e.GetClusterChecked().GetName())
 		}, nil,
 	},
 	{
 		KindServiceExported, "service-exported", eventpb.Role_ROLE_ADMIN,
-		func(e *eventpb.Event) (subject, error) { return exportStream(e.GetServiceExported().GetRef()) }, nil,
+		func(e *eventpb.Event) (streamName, error) { return exportStream(e.GetServiceExported().GetRef()) }, nil,
 	},
 	{
 		KindServiceUnexported, "service-unexported", eventpb.Role_ROLE_ADMIN,
-		func(e *eventpb.Event) (subject, error) { return exportStream(e.GetServiceUnexported().GetRef()) }, nil,
+		func(e *eventpb.Event) (streamName, error) { return exportStream(e.GetServiceUnexported().GetRef()) }, nil,
 	},
 	{
 		KindNodeEncrypted, "node-encrypted", eventpb.Role_ROLE_NODE,
-		func(e *eventpb.Event) (subject, error) { return stream("encryption", e.GetNodeEncrypted().GetName()) },
+		func(e *eventpb.Event) (streamName, error) {
+			return newStreamName("encryption", e.GetNodeEncrypted().GetName())
+		},
 		func(e *eventpb.Event) string { return e.GetNodeEncrypted().GetName() },
 	},
 	{
 		KindKeysRotated, "keys-rotated", eventpb.Role_ROLE_ADMIN,
-		func(*eventpb.Event) (subject, error) { return stream("cluster", "keys") }, nil,
+		func(*eventpb.Event) (streamName, error) { return newStreamName("cluster", "keys") }, nil,
 	},
 	{
 		KindGroupChanged, "group-changed", eventpb.Role_ROLE_ADMIN,
-		func(e *eventpb.Event) (subject, error) { return stream("group", e.GetGroupChanged().GetId()) }, nil,
+		func(e *eventpb.Event) (streamName, error) { return newStreamName("group", e.GetGroupChanged().GetId()) }, nil,
 	},
 	{
 		KindGroupForgotten, "group-forgotten", eventpb.Role_ROLE_ADMIN,
-		func(e *eventpb.Event) (subject, error) { return stream("group", e.GetGroupForgotten().GetId()) }, nil,
+		func(e *eventpb.Event) (streamName, error) {
+			return newStreamName("group", e.GetGroupForgotten().GetId())
+		}, nil,
 	},
 	{
 		KindClusterConfigured, "cluster-configured", eventpb.Role_ROLE_ADMIN,
-		func(*eventpb.Event) (subject, error) { return stream("cluster", "settings") }, nil,
+		func(*eventpb.Event) (streamName, error) { return newStreamName("cluster", "settings") }, nil,
 	},
 	{
 		KindNodeRangeAdded, "node-range-added", anyRole,
-		func(e *eventpb.Event) (subject, error) { return stream("node", e.GetNodeRangeAdded().GetName()) },
+		func(e *eventpb.Event) (streamName, error) {
+			return newStreamName("node", e.GetNodeRangeAdded().GetName())
+		},
 		func(e *eventpb.Event) string { return e.GetNodeRangeAdded().GetName() },
 	},
 	{
 		KindSnapshotStaged, "snapshot-staged", eventpb.Role_ROLE_RESTORER,
-		func(e *eventpb.Event) (subject, error) { return stream("restore", e.GetSnapshotStaged().GetRestore()) }, nil,
+		func(e *eventpb.Event) (streamName, error) {
+			return newStreamName("restore", e.GetSnapshotStaged().GetRestore())
+		}, nil,
 	},
 	{
 		KindSnapshotRestored, "snapshot-restored", eventpb.Role_ROLE_RESTORER,
-		func(e *eventpb.Event) (subject, error) {
-			return stream("restore", e.GetSnapshotRestored().GetRestore())
+		func(e *eventpb.Event) (streamName, error) {
+			return newStreamName("restore", e.GetSnapshotRestored().GetRestore())
 		}, nil,
 	},
 	{
 		KindSnapshotAbandoned, "snapshot-abandoned", eventpb.Role_ROLE_RESTORER,
-		func(e *eventpb.Event) (subject, error) {
-			return stream("restore", e.GetSnapshotAbandoned().GetRestore())
+		func(e *eventpb.Event) (streamName, error) {
+			return newStreamName("restore", e.GetSnapshotAbandoned().GetRestore())
 		}, nil,
 	},
 	{
 		KindBackupRestored, "backup-restored", eventpb.Role_ROLE_NODE,
-		func(e *eventpb.Event) (subject, error) { return stream("backup", e.GetBackupRestored().GetNode()) },
+		func(e *eventpb.Event) (streamName, error) {
+			return newStreamName("backup", e.GetBackupRestored().GetNode())
+		},
 		func(e *eventpb.Event) string { return e.GetBackupRestored().GetNode() },
 	},
 	{
 		KindSessionOpened, "session-opened", anyRole,
-		func(e *eventpb.Event) (subject, error) { return sessionStream(e.GetSessionOpened()) }, nil,
+		func(e *eventpb.Event) (streamName, error) { return sessionStream(e.GetSessionOpened()) }, nil,
 	},
 	{
 		KindNote, "note", anyRole,
-		func(e *eventpb.Event) (subject, error) { return noteStream(e.GetNote()) }, nil,
+		func(e *eventpb.Event) (streamName, error) { return noteStream(e.GetNote()) }, nil,
 	},
 	{
 		KindCredentialIssued, "credential-issued", eventpb.Role_ROLE_ADMIN,
-		func(e *eventpb.Event) (subject, error) { return credentialStream(e.GetCredentialIssued().GetId()) }, nil,
+		func(e *eventpb.Event) (streamName, error) { return credentialStream(e.GetCredentialIssued().GetId()) }, nil,
 	},
 	{
 		KindCredentialRevoked, "credential-revoked", eventpb.Role_ROLE_ADMIN,
-		func(e *eventpb.Event) (subject, error) { return credentialStream(e.GetCredentialRevoked().GetId()) }, nil,
+		func(e *eventpb.Event) (streamName, error) { return credentialStream(e.GetCredentialRevoked().GetId()) }, nil,
 	},
 }
 

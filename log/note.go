@@ -30,32 +30,32 @@ func CheckNoteStream(name string) error {
 
 // noteStream returns the stream of a note. No event of another kind has a stream that
 // begins with "note".
-func noteStream(n *eventpb.Note) (subject, error) {
+func noteStream(n *eventpb.Note) (streamName, error) {
 	if err := CheckNoteStream(n.GetStream()); err != nil {
-		return subject{}, err
+		return streamName{}, err
 	}
 	switch {
 	case len(n.GetJson()) > MaxNoteBytes:
-		return subject{}, fmt.Errorf("%w: note.json: %d bytes, at most %d are allowed; store the rest elsewhere and write only its location into the note", ErrInvalid, len(n.GetJson()), MaxNoteBytes)
+		return streamName{}, fmt.Errorf("%w: note.json: %d bytes, at most %d are allowed; store the rest elsewhere and write only its location into the note", ErrInvalid, len(n.GetJson()), MaxNoteBytes)
 	case !json.Valid([]byte(n.GetJson())):
-		return subject{}, fmt.Errorf(`%w: note.json: is not valid JSON; a plain text needs quotes: "..."`, ErrInvalid)
+		return streamName{}, fmt.Errorf(`%w: note.json: is not valid JSON; a plain text needs quotes: "..."`, ErrInvalid)
 	}
-	return subject{prefix: "note", first: n.GetStream()}, nil
+	return streamName{prefix: "note", first: n.GetStream()}, nil
 }
 
-func sessionStream(o *eventpb.SessionOpened) (subject, error) {
+func sessionStream(o *eventpb.SessionOpened) (streamName, error) {
 	return shortStream("session", "session_opened.client", o.GetClient())
 }
 
-func credentialStream(id string) (subject, error) {
+func credentialStream(id string) (streamName, error) {
 	return shortStream("credential", "credential.id", id)
 }
 
-func shortStream(prefix, field, name string) (subject, error) {
+func shortStream(prefix, field, name string) (streamName, error) {
 	if len(name) > maxNameBytes || !plainName(name) {
-		return subject{}, fmt.Errorf("%w: %s: %.80q: want 1 to %d of a-z, A-Z, 0-9, '.', '_' and '-'", ErrInvalid, field, name, maxNameBytes)
+		return streamName{}, fmt.Errorf("%w: %s: %.80q: want 1 to %d of a-z, A-Z, 0-9, '.', '_' and '-'", ErrInvalid, field, name, maxNameBytes)
 	}
-	return subject{prefix: prefix, first: name}, nil
+	return streamName{prefix: prefix, first: name}, nil
 }
 
 func plainName(s string) bool {

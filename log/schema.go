@@ -277,13 +277,13 @@ func (m *mapSorter) sort(b []byte) {
 	m.run = m.run[:0]
 }
 
-// maxSorter limits the memory that an idle mapSorter keeps: this many entries, with 64
+// maxPooledEntries limits the memory that an idle mapSorter keeps: this many entries, with 64
 // bytes for each.
-const maxSorter = 256
+const maxPooledEntries = 256
 
 func (m *mapSorter) release() {
 	m.run = m.run[:0]
-	if cap(m.run) <= maxSorter && cap(m.sorted) <= 64*maxSorter {
+	if cap(m.run) <= maxPooledEntries && cap(m.sorted) <= 64*maxPooledEntries {
 		mapSorters.Put(m)
 	}
 }

@@ -53,24 +53,24 @@ func CheckStream(e *eventpb.Event) error {
 	if err != nil {
 		return err
 	}
-	if !s.is(e.Stream) {
+	if !s.equals(e.Stream) {
 		return fmt.Errorf("stream: %.300q, but by its payload the event belongs to stream %.300q", e.Stream, s)
 	}
 	return nil
 }
 
-// subject has the parts of a stream's name. Only the last part may be empty.
-type subject struct{ prefix, first, second string }
+// streamName has the parts of a stream's name. Only the last part may be empty.
+type streamName struct{ prefix, first, second string }
 
-func (s subject) String() string {
+func (s streamName) String() string {
 	if s.second == "" {
 		return s.prefix + "/" + s.first
 	}
 	return s.prefix + "/" + s.first + "/" + s.second
 }
 
-// is reports whether name equals String(), without allocating that string.
-func (s subject) is(name string) bool {
+// equals reports whether name equals String(), without allocating that string.
+func (s streamName) equals(name string) bool {
 	rest, ok := strings.CutPrefix(name, s.prefix)
 	for _, part := range [...]string{s.first, s.second} {
 		if part == "" {
@@ -85,54 +85,54 @@ func (s subject) is(name string) bool {
 	return ok && rest == ""
 }
 
-func policyStream(ref *eventpb.PolicyRef) (subject, error) {
+func policyStream(ref *eventpb.PolicyRef) (streamName, error) {
 	switch ref.GetKind() {
 	case eventpb.PolicyKind_NETWORK_POLICY:
-		return stream("policy/np", ref.GetNamespace(), ref.GetName())
+		return newStreamName("policy/np", ref.GetNamespace(), ref.GetName())
 	case eventpb.PolicyKind_CILIUM_NETWORK_POLICY:
-		return stream("policy/cnp", ref.GetNamespace(), ref.GetName())
+		return newStreamName("policy/cnp", ref.GetNamespace(), ref.GetName())
 	case eventpb.PolicyKind_CILIUM_CLUSTERWIDE_NETWORK_POLICY:
 		if ref.GetNamespace() != "" {
-			return subject{}, fmt.Errorf("%w: ref.namespace: must be empty for a cluster-wide policy", ErrInvalid)
+			return streamName{}, fmt.Errorf("%w: ref.namespace: must be empty for a cluster-wide policy", ErrInvalid)
 		}
-		return stream("policy/ccnp", ref.GetName())
+		return newStreamName("policy/ccnp", ref.GetName())
 	case eventpb.PolicyKind_CILIUM_CIDR_GROUP:
 		if ref.GetNamespace() != "" {
-			return subject{}, fmt.Errorf("%w: ref.namespace: must be empty for a CIDR group", ErrInvalid)
+			return streamName{}, fmt.Errorf("%w: ref.namespace: must be empty for a CIDR group", ErrInvalid)
 		}
-		return stream("policy/ccg", ref.GetName())
+		return newStreamName("policy/ccg", ref.GetName())
 	default:
-		return subject{}, fmt.Errorf("%w: ref.kind: %v is no known kind of policy", ErrInvalid, ref.GetKind())
+		return streamName{}, fmt.Errorf("%w: ref.kind: %v is no known kind of policy", ErrInvalid, ref.GetKind())
 	}
 }
 
-func endpointStream(ref *eventpb.EndpointRef) (subject, error) {
-	return stream("endpoint", ref.GetNamespace(), ref.GetName())
+func endpointStream(ref *eventpb.EndpointRef) (streamName, error) {
+	return newStreamName("endpoint", ref.GetNamespace(), ref.GetName())
 }
 
-func serviceStream(ref *eventpb.ServiceRef) (subject, error) {
-	return stream("service", ref.GetNamespace(), ref.GetName())
+func serviceStream(ref *eventpb.ServiceRef) (streamName, error) {
+	return newStreamName("service", ref.GetNamespace(), ref.GetName())
 }
 
-func backendsStream(ref *eventpb.BackendsRef) (subject, error) {
-	return stream("backends", ref.GetNamespace(), ref.GetName())
+func backendsStream(ref *eventpb.BackendsRef) (streamName, error) {
+	return newStreamName("backends", ref.GetNamespace(), ref.GetName())
 }
 
-func exportStream(ref *eventpb.ServiceRef) (subject, error) {
-	return stream("export", ref.GetNamespace(), ref.GetName())
+func exportStream(ref *eventpb.ServiceRef) (streamName, error) {
+	return newStreamName("export", ref.GetNamespace(), ref.GetName())
 }
 
-func dnsStream(ref *eventpb.EndpointRef) (subject, error) {
-	return stream("dns", ref.GetNamespace(), ref.GetName())
+func dnsStream(ref *eventpb.EndpointRef) (streamName, error) {
+	return newStreamName("dns", ref.GetNamespace(), ref.GetName())
 }
 
-func stream(prefix string, parts ...string) (subject, error) {
+func newStreamName(prefix string, parts ...string) (streamName, error) {
 	for _, p := range parts {
 		if p == "" || strings.IndexByte(p, '/') >= 0 {
-			return subject{}, fmt.Errorf("%w: stream %s: name %.80q must not be empty and must have no slash", ErrInvalid, prefix, p)
+			return streamName{}, fmt.Errorf("%w: stream %s: name %.80q must not be empty and must have no slash", ErrInvalid, prefix, p)
 		}
 	}
-	s := subject{prefix: prefix, first: parts[0]}
+	s := streamName{prefix: prefix, first: parts[0]}
 	if len(parts) > 1 {
 		s.second = parts[1]
 	}

@@ -74,8 +74,8 @@ func (v Vocabulary) ID() string {
 	return hex.EncodeToString(sum[:8])
 }
 
-// maxNumber limits the field numbers that ParseVocabulary accepts.
-const maxNumber = 1 << 12
+// maxFieldNumber limits the field numbers that ParseVocabulary accepts.
+const maxFieldNumber = 1 << 12
 
 // ParseVocabulary reads what String wrote.
 func ParseVocabulary(text string) (Vocabulary, error) {
@@ -93,7 +93,7 @@ func ParseVocabulary(text string) (Vocabulary, error) {
 			if err == nil && to != "" {
 				last, err = strconv.Atoi(to)
 			}
-			if err != nil || first < 1 || last > maxNumber {
+			if err != nil || first < 1 || last > maxFieldNumber {
 				return nil, fmt.Errorf("vocabulary: message %s: %q is no field number", words[0], w)
 			}
 			for n := first; n <= last; n++ {
@@ -105,9 +105,11 @@ func ParseVocabulary(text string) (Vocabulary, error) {
 	return v, nil
 }
 
-// Lacks returns the first field of an event that the Vocabulary does not have, such as
+// FirstUnknown returns the first field of an event that the Vocabulary does not have, such as
 // "NodeJoined.zone"; "" if it has all.
-func (v Vocabulary) Lacks(e *eventpb.Event) string { return v.findUnknown(e.ProtoReflect(), false) }
+func (v Vocabulary) FirstUnknown(e *eventpb.Event) string {
+	return v.findUnknown(e.ProtoReflect(), false)
+}
 
 // Trim removes from a message all fields that the Vocabulary does not have.
 func (v Vocabulary) Trim(m Message) { v.findUnknown(m.ProtoReflect(), true) }

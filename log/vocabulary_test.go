@@ -32,18 +32,18 @@ func TestVocabulary(t *testing.T) {
 func TestVocabularyLacks(t *testing.T) {
 	joined := &eventpb.NodeJoined{Name: "n1", Zone: "a"}
 	e := &eventpb.Event{Actor: &eventpb.Actor{Name: "me"}, Payload: &eventpb.Event_NodeJoined{NodeJoined: joined}}
-	if got := CurrentVocabulary().Lacks(e); got != "" {
+	if got := CurrentVocabulary().FirstUnknown(e); got != "" {
 		t.Errorf("this version lacks %s", got)
 	}
 	older := Vocabulary{"Event": {2, 40}, "Actor": {1, 2}, "NodeJoined": {1, 2}}
-	if got := older.Lacks(e); got != "NodeJoined.zone" {
+	if got := older.FirstUnknown(e); got != "NodeJoined.zone" {
 		t.Errorf("an older version lacks %q", got)
 	}
 	older.Trim(joined)
-	if got := older.Lacks(e); got != "" || joined.Name != "n1" || joined.Zone != "" {
+	if got := older.FirstUnknown(e); got != "" || joined.Name != "n1" || joined.Zone != "" {
 		t.Errorf("after Trim it lacks %q, and the event is %v", got, e)
 	}
-	if got := (Vocabulary{"Event": {2}, "Actor": {1, 2}}).Lacks(e); got != "Event.node_joined" {
+	if got := (Vocabulary{"Event": {2}, "Actor": {1, 2}}).FirstUnknown(e); got != "Event.node_joined" {
 		t.Errorf("a version without the kind lacks %q", got)
 	}
 }

@@ -96,7 +96,7 @@ func (k *kit) attach() {
 		Unready: func() map[fsm.EndpointRef]string { return k.unready },
 		Health:  func() map[string]error { return map[string]error{"projection": k.health, "log": nil} },
 		Overuses: func() []dataplane.Overuse {
-			return []dataplane.Overuse{{Endpoint: "default/web", Of: "names", Uses: 6, Limit: 4}}
+			return []dataplane.Overuse{{Endpoint: "default/web", Resource: "names", Uses: 6, Limit: 4}}
 		},
 		Reach: func() map[string][3]int { return map[string][3]int{"node": {2, 1, 0}, "endpoint": {2, 0, 0}} },
 		Flows: func() flows.Stats {

@@ -94,7 +94,7 @@ type Metrics struct {
 	encryptionErrors  *prometheus.CounterVec // error
 
 	rounds rounds
-	rows   atomic.Pointer[written] // nil before the first round
+	rows   atomic.Pointer[writtenTables] // nil before the first round
 
 	mu       sync.RWMutex
 	sources  *Sources // nil while the agent starts or stops
@@ -139,18 +139,18 @@ func New(v version.Info, logger *slog.Logger) *Metrics {
 	}, []string{"state"})
 	m.encryptionErrors = counters("ipsec_xfrm_error_total",
 		"Packets that the kernel's IPsec has dropped since the agent's start, by the kernel's name for the reason.", "error")
-	m.preset()
+	m.initSeries()
 
 	m.registry.MustRegister(
 		m.policyDelay, m.regenerationTime, m.regenerations, m.mapOps, m.bootstrap, m.commits, m.appends,
-		m.digestMismatches, m.mapDriftsRepaired, m.nodeEvents, m.validations, m.reach, m.encryptedNodes, m.encryptionErrors, buildInfo(v), snapshot{m},
+		m.digestMismatches, m.mapDriftsRepaired, m.nodeEvents, m.validations, m.reach, m.encryptedNodes, m.encryptionErrors, buildInfo(v), scrapeCollector{m},
 		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}),
 	)
 	return m
 }
 
-// preset creates all series with known labels at 0. Otherwise Prometheus would not see the first increase.
-func (m *Metrics) preset() {
+// initSeries creates all series with known labels at 0. Otherwise Prometheus would not see the first increase.
+func (m *Metrics) initSeries() {
 	for name := range new(dataplane.Stats).ByMap() {
 		m.mapOps.WithLabelValues(name, opUpdate, success)
 		m.mapOps.WithLabelValues(name, opDelete, success)
@@ -242,7 +242,7 @@ func (m *Metrics) ObserveRound(r Round) {
 	m.regenerationTime.WithLabelValues(scopeTotal, outcome).Observe((r.Build + r.Sync).Seconds())
 	m.regenerations.WithLabelValues(outcome).Inc()
 	if r.Err != nil {
-		m.countUnfit(r.Err)
+		m.countOverflow(r.Err)
 		return
 	}
 	for name, c := range r.Stats.ByMap() {
@@ -251,29 +251,29 @@ func (m *Metrics) ObserveRound(r Round) {
 			m.mapOps.WithLabelValues(name, opDelete, success).Add(float64(c.Deleted))
 		}
 	}
-	m.rows.Store(&written{r.Tables, len(r.Stats.Unbound)})
+	m.rows.Store(&writtenTables{r.Tables, len(r.Stats.Unbound)})
 	m.rounds.ended(r.Revision, r.Ended)
 }
 
-// written is what the last round wrote. Its rows are counted at a scrape, since rounds are far more frequent.
-type written struct {
+// writtenTables is what the last round wrote. Its rows are counted at a scrape, since rounds are far more frequent.
+type writtenTables struct {
 	tables  *projections.Tables
 	unbound int // endpoints without a row
 }
 
 // count returns the number of rows in each map.
-func (w *written) count() projections.Need {
+func (w *writtenTables) count() projections.Need {
 	rows := w.tables.Need()
 	rows[projections.EndpointMap.Name()] -= w.unbound
 	return rows
 }
 
-// countUnfit counts the rows that did not fit into full maps. Several maps may be full at once.
-func (m *Metrics) countUnfit(err error) {
+// countOverflow counts the rows that did not fit into full maps. Several maps may be full at once.
+func (m *Metrics) countOverflow(err error) {
 	var several interface{ Unwrap() []error }
 	if errors.As(err, &several) {
 		for _, e := range several.Unwrap() {
-			m.countUnfit(e)
+			m.countOverflow(e)
 		}
 		return
 	}

@@ -132,11 +132,11 @@ var (
 	descHistoryFirst  = desc("log_history_first_revision", "Oldest revision in the history.")
 )
 
-// snapshot collects the metrics that are read from Sources. It collects none while no sources are attached.
-type snapshot struct{ m *Metrics }
+// scrapeCollector collects the metrics that are read from Sources. It collects none while no sources are attached.
+type scrapeCollector struct{ m *Metrics }
 
 // Describe implements prometheus.Collector.
-func (snapshot) Describe(ch chan<- *prometheus.Desc) {
+func (scrapeCollector) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
 		descPolicy, descPolicyMax, descIdentity, descNodes, descReach, descClusters, descGlobal, descEndpointState, descPressure, descDropCount, descDropBytes,
 		descForwardCount, descForwardBytes, descEventsLost, descRevision, descChain, descLag, descHistoryBytes, descHistoryMax, descHealth, descHistoryFirst, descHistoryLost, descClockBehind,
@@ -147,7 +147,7 @@ func (snapshot) Describe(ch chan<- *prometheus.Desc) {
 }
 
 // Collect implements prometheus.Collector.
-func (s snapshot) Collect(ch chan<- prometheus.Metric) {
+func (s scrapeCollector) Collect(ch chan<- prometheus.Metric) {
 	s.m.mu.RLock()
 	defer s.m.mu.RUnlock()
 	src := s.m.sources
@@ -225,7 +225,7 @@ func (s snapshot) Collect(ch chan<- prometheus.Metric) {
 			if o.Limit > 0 {
 				used = float64(o.Uses) / float64(o.Limit)
 			}
-			gauge(descOveruse, used, o.Endpoint, o.Of)
+			gauge(descOveruse, used, o.Endpoint, o.Resource)
 		}
 	}
 	if src.Flows != nil {

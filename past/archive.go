@@ -22,15 +22,15 @@ type Archive struct {
 	Path    string
 }
 
-// Kept adapts a history.History to the interface Log.
-type Kept struct{ *history.History }
+// HistoryLog adapts a history.History to the interface Log.
+type HistoryLog struct{ *history.History }
 
 // Head implements Log.
-func (k Kept) Head() (log.Revision, log.Hash) { return k.Last() }
+func (k HistoryLog) Head() (log.Revision, log.Hash) { return k.Last() }
 
 var (
-	_ Log         = Kept{}
-	_ Checkpoints = Kept{}
+	_ Log         = HistoryLog{}
+	_ Checkpoints = HistoryLog{}
 )
 
 // OpenArchive opens an exported file, the state directory of an agent, or the log or the
@@ -49,7 +49,7 @@ func OpenArchive(ctx context.Context, path string, logger *slog.Logger) (*Archiv
 	if err != nil {
 		return nil, err
 	}
-	kept := Kept{a.History}
+	kept := HistoryLog{a.History}
 	cluster, err := clusterOf(ctx, kept)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", path, err)
@@ -81,7 +81,7 @@ func historyIn(dir string) string {
 }
 
 // clusterOf finds the name of the cluster that wrote a history.
-func clusterOf(ctx context.Context, h Kept) (string, error) {
+func clusterOf(ctx context.Context, h HistoryLog) (string, error) {
 	if meta := h.Exported(); meta != nil {
 		return meta.Cluster, nil
 	}
@@ -117,7 +117,7 @@ func clusterOf(ctx context.Context, h Kept) (string, error) {
 
 var errFound = errors.New("found")
 
-func clusterOfCheckpoint(h Kept, at log.Revision) (string, error) {
+func clusterOfCheckpoint(h HistoryLog, at log.Revision) (string, error) {
 	r, err := h.OpenCheckpoint(at)
 	if err != nil {
 		return "", err

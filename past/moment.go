@@ -26,7 +26,7 @@ type Moment struct {
 //
 //	4711                        a revision
 //	2026-03-01T03:00:00Z        a time (RFC 3339): the last revision until then
-//	2026-03-01, 2026-03-01T03:00, 2026-03-01 03:00:00     the same, in UTC (see Zoned)
+//	2026-03-01, 2026-03-01T03:00, 2026-03-01 03:00:00     the same, in UTC (see WithZone)
 //	-2h, -90m, -1h30m, -7d      that long before now
 //	now                         the newest revision
 //
@@ -90,8 +90,8 @@ var layouts = []string{
 	"2006-01-02T15:04", "2006-01-02 15:04", "2006-01-02",
 }
 
-// Zoned adds a time zone to a time that has none. It returns any other text unchanged.
-func Zoned(text string, zone *time.Location) string {
+// WithZone adds a time zone to a time that has none. It returns any other text unchanged.
+func WithZone(text string, zone *time.Location) string {
 	trimmed := strings.TrimSpace(text)
 	for _, layout := range layouts {
 		if t, err := time.ParseInLocation(layout, trimmed, zone); err == nil && !strings.HasSuffix(layout, "Z07:00") {

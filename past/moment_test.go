@@ -13,7 +13,7 @@ func TestZoned(t *testing.T) {
 		"2026-03-01T03:00Z": "2026-03-01T03:00Z", "2026-03-01T03:00:00+01:00": "2026-03-01T03:00:00+01:00",
 		"4711": "4711", "-2h": "-2h", "5m": "5m", "now": "now", "": "", "yesterday": "yesterday",
 	} {
-		if got := Zoned(text, zone); got != want {
+		if got := WithZone(text, zone); got != want {
 			t.Errorf("%q: %q, want %q", text, got, want)
 		}
 	}

@@ -30,7 +30,7 @@ var (
 	ErrMoment = errors.New("is neither a revision nor a time")
 )
 
-// Log gives a Past its records. It is a raftlog.Log, or a history.History wrapped in a Kept.
+// Log gives a Past its records. It is a raftlog.Log, or a history.History wrapped in a HistoryLog.
 type Log interface {
 	Head() (log.Revision, log.Hash)
 	// First returns the oldest revision that is kept.
@@ -62,10 +62,10 @@ type Config struct {
 // runs at a time.
 type Past struct {
 	Config
-	turn   chan struct{} // a lock of capacity 1; the replay that runs holds it
-	last   *fsm.State    // the state after the last replay, or nil; guarded by turn
-	views  *recent[log.Revision, fsm.View]
-	tables tablesCache
+	replayLock chan struct{} // a lock of capacity 1; the replay that runs holds it
+	last       *fsm.State    // the state after the last replay, or nil; guarded by turn
+	views      *lru[log.Revision, fsm.View]
+	tables     tablesCache
 }
 
 // New returns a Past.
@@ -76,7 +76,7 @@ func New(config Config) *Past {
 	if config.Logger == nil {
 		config.Logger = slog.New(slog.DiscardHandler)
 	}
-	return &Past{Config: config, turn: make(chan struct{}, 1), views: newRecent[log.Revision, fsm.View](keptViews), tables: newTablesCache()}
+	return &Past{Config: config, replayLock: make(chan struct{}, 1), views: newLRU[log.Revision, fsm.View](keptViews), tables: newTablesCache()}
 }
 
 // keptViews is how many Views are kept as starting points. Each needs memory only for what differs from its
@@ -121,14 +121,14 @@ func (p *Past) ViewOnce(ctx context.Context, revision log.Revision) (fsm.View, e
 
 func (p *Past) acquire(ctx context.Context) error {
 	select {
-	case p.turn <- struct{}{}:
+	case p.replayLock <- struct{}{}:
 		return nil
 	case <-ctx.Done():
 		return ctx.Err()
 	}
 }
 
-func (p *Past) release() { <-p.turn }
+func (p *Past) release() { <-p.replayLock }
 
 func (p *Past) view(ctx context.Context, revision log.Revision) (fsm.View, error) {
 	head, _ := p.Log.Head()

@@ -6,19 +6,19 @@ import (
 	"sync"
 )
 
-// recent keeps the values that were used last, up to a limit.
-type recent[K cmp.Ordered, V any] struct {
+// lru keeps the values that were used last, up to a limit.
+type lru[K cmp.Ordered, V any] struct {
 	mu   sync.Mutex
 	most int
 	used []K // the least recently used key first
 	all  map[K]V
 }
 
-func newRecent[K cmp.Ordered, V any](most int) *recent[K, V] {
-	return &recent[K, V]{most: most, all: map[K]V{}}
+func newLRU[K cmp.Ordered, V any](most int) *lru[K, V] {
+	return &lru[K, V]{most: most, all: map[K]V{}}
 }
 
-func (r *recent[K, V]) get(key K) (V, bool) {
+func (r *lru[K, V]) get(key K) (V, bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	v, ok := r.all[key]
@@ -29,7 +29,7 @@ func (r *recent[K, V]) get(key K) (V, bool) {
 }
 
 // floor returns the value with the highest key up to the given one.
-func (r *recent[K, V]) floor(key K) (best V, ok bool) {
+func (r *lru[K, V]) floor(key K) (best V, ok bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	var at K
@@ -45,7 +45,7 @@ func (r *recent[K, V]) floor(key K) (best V, ok bool) {
 	return r.all[at], true
 }
 
-func (r *recent[K, V]) put(key K, value V) {
+func (r *lru[K, V]) put(key K, value V) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.all[key] = value
@@ -56,7 +56,7 @@ func (r *recent[K, V]) put(key K, value V) {
 	}
 }
 
-func (r *recent[K, V]) touch(key K) {
+func (r *lru[K, V]) touch(key K) {
 	if i := slices.Index(r.used, key); i >= 0 {
 		r.used = slices.Delete(r.used, i, i+1)
 	}

@@ -22,16 +22,16 @@ const (
 )
 
 type tablesCache struct {
-	done *recent[string, *projections.Tables]
+	done *lru[string, *projections.Tables]
 
 	mu    sync.Mutex // held while tables are computed
-	nodes *recent[string, *projections.Projection]
+	nodes *lru[string, *projections.Projection]
 }
 
 func newTablesCache() tablesCache {
 	return tablesCache{
-		done:  newRecent[string, *projections.Tables](keptTables),
-		nodes: newRecent[string, *projections.Projection](keptNodes),
+		done:  newLRU[string, *projections.Tables](keptTables),
+		nodes: newLRU[string, *projections.Projection](keptNodes),
 	}
 }
 

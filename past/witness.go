@@ -20,16 +20,16 @@ func HeadOf(view fsm.View) witness.Head {
 	return h
 }
 
-// OtherPastError says that a node or an operator remembers a revision that this log does
+// DivergedError says that a node or an operator remembers a revision that this log does
 // not have, or has with other events.
-type OtherPastError struct {
+type DivergedError struct {
 	Revision log.Revision // the remembered revision
 	What     string
 	// Rewind is the confirmed restore of a backup that explains the difference, or nil.
 	Rewind *fsm.Rewind
 }
 
-func (e *OtherPastError) Error() string {
+func (e *DivergedError) Error() string {
 	if r := e.Rewind; r != nil {
 		return fmt.Sprintf("%s; node %s was restored from a backup that ended at revision %d, as an operator confirmed at revision %d",
 			e.What, r.Node, r.Revision-1, r.Revision)
@@ -78,10 +78,10 @@ func chainLeftOut(c *history.Cursor, err error) (log.Hash, error) {
 }
 
 // CheckChain compares the log with a chain value that was recorded at a time. It returns
-// nil, an *OtherPastError, or the error of ChainAt if the value at that revision is
+// nil, an *DivergedError, or the error of ChainAt if the value at that revision is
 // unknown. now is the newest state, which lists the restored backups.
 func (p *Past) CheckChain(ctx context.Context, now fsm.View, revision log.Revision, chain log.Hash, timeNS int64) error {
-	other := &OtherPastError{Revision: revision, Rewind: explains(now, revision, timeNS)}
+	other := &DivergedError{Revision: revision, Rewind: findRewind(now, revision, timeNS)}
 	if head, _ := p.Log.Head(); revision > head {
 		other.What = fmt.Sprintf("the log ends at revision %d, but it had reached revision %d before: the events after its end are lost", head, revision)
 		return other
@@ -94,9 +94,9 @@ func (p *Past) CheckChain(ctx context.Context, now fsm.View, revision log.Revisi
 	return other
 }
 
-// explains finds the restored backup that explains why an older head does not match this log. Either the log used the
+// findRewind finds the restored backup that explains why an older head does not match this log. Either the log used the
 // head's revision again after the restore, or it is unknown where the two logs begin to differ.
-func explains(now fsm.View, revision log.Revision, timeNS int64) (found *fsm.Rewind) {
+func findRewind(now fsm.View, revision log.Revision, timeNS int64) (found *fsm.Rewind) {
 	for r := range now.Rewinds() {
 		if timeNS <= r.TimeNS && revision <= r.Known && (revision >= r.Revision || r.Known < r.Revision) {
 			found = r
@@ -109,7 +109,7 @@ func explains(now fsm.View, revision log.Revision, timeNS int64) (found *fsm.Rew
 // the tables that the node had in force. It returns the same errors as CheckChain.
 func (p *Past) CheckHead(ctx context.Context, now fsm.View, h *witness.Head) error {
 	if h.Cluster != p.Cluster {
-		return &OtherPastError{Revision: h.Revision, What: fmt.Sprintf("it belongs to cluster %q, the log to %q", h.Cluster, p.Cluster)}
+		return &DivergedError{Revision: h.Revision, What: fmt.Sprintf("it belongs to cluster %q, the log to %q", h.Cluster, p.Cluster)}
 	}
 	if err := p.CheckChain(ctx, now, h.Revision, h.Chain, h.SignedNS); err != nil {
 		return err
@@ -126,7 +126,7 @@ func (p *Past) CheckHead(ctx context.Context, now fsm.View, h *witness.Head) err
 		for _, i := range tables {
 			names = append(names, fsm.TableNames()[i])
 		}
-		return &OtherPastError{Revision: h.Revision, What: fmt.Sprintf(
+		return &DivergedError{Revision: h.Revision, What: fmt.Sprintf(
 			"the state at revision %d is not the one that was signed, though the events are: a checkpoint from which it follows was changed (%s)",
 			h.Revision, strings.Join(names, ", "))}
 	}
@@ -141,7 +141,7 @@ func (p *Past) CheckHead(ctx context.Context, now fsm.View, h *witness.Head) err
 		return err
 	}
 	if got := tables.Digest(); got != h.InForce {
-		return &OtherPastError{Revision: h.Revision, What: fmt.Sprintf(
+		return &DivergedError{Revision: h.Revision, What: fmt.Sprintf(
 			"node %s had tables of digest %s in force at revision %d, the log gives %s", h.Node, h.InForce, h.Revision, got)}
 	}
 	return nil

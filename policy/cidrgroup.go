@@ -82,8 +82,8 @@ func compileCIDRGroups(pb *eventpb.CidrGroupPeer) (*CIDRGroups, error) {
 	return s, nil
 }
 
-// Select reports whether s selects a group.
-func (s *CIDRGroups) Select(name string, g *CIDRGroup) bool {
+// Selects reports whether s selects a group.
+func (s *CIDRGroups) Selects(name string, g *CIDRGroup) bool {
 	if s.Labels == nil {
 		return s.Name == name
 	}
@@ -142,7 +142,7 @@ func (w *walker) cidrGroup(o object) *eventpb.CidrGroup {
 	}
 	var ranges []netip.Prefix
 	for i, item := range w.list(list, p, maxRanges) {
-		if r, ok := w.prefix(item, index(p, i)); ok {
+		if r, ok := w.prefix(item, indexPath(p, i)); ok {
 			ranges = append(ranges, r)
 		}
 	}
@@ -168,7 +168,7 @@ func (w *walker) cidrGroupPeer(o object) *eventpb.Peer {
 	}
 	if except, p := o.get("except"); except != nil {
 		for i, item := range w.list(except, p, maxExcept) {
-			if r, ok := w.prefix(item, index(p, i)); ok {
+			if r, ok := w.prefix(item, indexPath(p, i)); ok {
 				pb.Except = append(pb.Except, r.String())
 			}
 		}
@@ -177,7 +177,7 @@ func (w *walker) cidrGroupPeer(o object) *eventpb.Peer {
 	}
 	peer := &eventpb.Peer{Peer: &eventpb.Peer_CidrGroup{CidrGroup: pb}}
 	if _, err := compilePeer(peer); err != nil {
-		w.invalid(o.v.line, o.path, withoutClass(err), "")
+		w.invalid(o.v.line, o.path, trimErrInvalid(err), "")
 		return nil
 	}
 	return peer

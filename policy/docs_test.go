@@ -92,7 +92,7 @@ func TestDocsTableOfFields(t *testing.T) {
 			}
 		}
 	}
-	for _, s := range []schema{specSchema, sides[Ingress].allow, sides[Egress].allow, sides[Ingress].deny, sides[Egress].deny, toPortsSchema, l7Schema, cidrSetSchema} {
+	for _, s := range []schema{specSchema, peerFieldsByDirection[Ingress].allow, peerFieldsByDirection[Egress].allow, peerFieldsByDirection[Ingress].deny, peerFieldsByDirection[Egress].deny, toPortsSchema, l7Schema, cidrSetSchema} {
 		known := append([]string(nil), s.fields...)
 		for f := range s.unsupported {
 			known = append(known, f)

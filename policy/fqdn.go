@@ -20,8 +20,8 @@ const maxFQDN = 255
 //	**.example.com.    "**." at the beginning stands for one or more whole labels
 //	*                  every name, and the root
 type FQDNSelector struct {
-	text string // lower case; ends with a dot, unless it is "*"
-	wild bool   // text is a pattern
+	text      string // lower case; ends with a dot, unless it is "*"
+	isPattern bool   // text is a pattern
 }
 
 // matchEverything is the pattern for every name.
@@ -104,7 +104,7 @@ func FQDNFromPB(pb *eventpb.FqdnSelector) (FQDNSelector, error) {
 	if err != nil {
 		return s, err
 	}
-	if text := pb.GetMatchName() + pb.GetMatchPattern(); text != s.text || s.wild != (pb.GetMatchPattern() != "") {
+	if text := pb.GetMatchName() + pb.GetMatchPattern(); text != s.text || s.isPattern != (pb.GetMatchPattern() != "") {
 		return FQDNSelector{}, fmt.Errorf("%q: %w: not in canonical form, which is %s", text, ErrInvalid, s)
 	}
 	return s, nil
@@ -112,7 +112,7 @@ func FQDNFromPB(pb *eventpb.FqdnSelector) (FQDNSelector, error) {
 
 // PB returns the selector as events store it.
 func (s FQDNSelector) PB() *eventpb.FqdnSelector {
-	if s.wild {
+	if s.isPattern {
 		return &eventpb.FqdnSelector{MatchPattern: s.text}
 	}
 	return &eventpb.FqdnSelector{MatchName: s.text}
@@ -136,12 +136,12 @@ func (s FQDNSelector) Matches(name string) bool {
 	case s.text == "":
 		return false
 	case s.IsEverything():
-		return name == "." || afterLabels(name, func(rest string) bool { return rest == "" })
-	case !s.wild:
+		return name == "." || anySuffix(name, func(rest string) bool { return rest == "" })
+	case !s.isPattern:
 		return name == s.text
 	}
 	if suffix, deep := strings.CutPrefix(s.text, "**."); deep {
-		return afterLabels(name, func(rest string) bool { return glob(suffix, rest) })
+		return anySuffix(name, func(rest string) bool { return glob(suffix, rest) })
 	}
 	return glob(s.text, name)
 }
@@ -155,10 +155,10 @@ func NormalizeFQDN(name string) string {
 	return name
 }
 
-// afterLabels removes the first label of name, then the second, and so on. It reports
+// anySuffix removes the first label of name, then the second, and so on. It reports
 // whether accept returns true for one of the remaining texts. It stops at an empty label,
 // or at one with an illegal character.
-func afterLabels(name string, accept func(rest string) bool) bool {
+func anySuffix(name string, accept func(rest string) bool) bool {
 	start := 0
 	for i := range len(name) {
 		switch {

@@ -166,9 +166,9 @@ func (w *walker) groupPeer(v *value, path string) *eventpb.Peer {
 		if o, ok = w.object(file, filePath, fileGroupSchema); !ok {
 			return nil
 		}
-		pb := &eventpb.Peer{Peer: &eventpb.Peer_FileGroup{FileGroup: &eventpb.FileGroup{Name: w.required(o, "name")}}}
+		pb := &eventpb.Peer{Peer: &eventpb.Peer_FileGroup{FileGroup: &eventpb.FileGroup{Name: w.requiredString(o, "name")}}}
 		if _, err := compilePeer(pb); err != nil {
-			w.invalid(file.line, filePath, withoutClass(err), "")
+			w.invalid(file.line, filePath, trimErrInvalid(err), "")
 			return nil
 		}
 		return pb
@@ -190,7 +190,7 @@ func (w *walker) groupPeer(v *value, path string) *eventpb.Peer {
 		pb.Region, _ = w.str(region, p)
 	}
 	if _, err := compileGroup(pb); err != nil {
-		w.invalid(aws.line, p, withoutClass(err), "")
+		w.invalid(aws.line, p, trimErrInvalid(err), "")
 		return nil
 	}
 	return &eventpb.Peer{Peer: &eventpb.Peer_AwsGroup{AwsGroup: pb}}
@@ -204,7 +204,7 @@ func (w *walker) groupTerms(o object, field string) []string {
 	}
 	var out []string
 	for i, item := range w.list(list, path, maxGroupTerms) {
-		if s, ok := w.str(item, index(path, i)); ok {
+		if s, ok := w.str(item, indexPath(path, i)); ok {
 			out = append(out, s)
 		}
 	}

@@ -42,9 +42,9 @@ type HTTPHeader struct {
 	Mismatch string `json:"mismatch,omitempty"`
 }
 
-// mismatches has the actions of HTTPHeader.Mismatch, at the index of their number in
+// mismatchActions has the actions of HTTPHeader.Mismatch, at the index of their number in
 // events.
-var mismatches = []string{"", "LOG", "ADD", "DELETE", "REPLACE"}
+var mismatchActions = []string{"", "LOG", "ADD", "DELETE", "REPLACE"}
 
 // Text returns the canonical form: equal rules have equal texts. ParseL7Rules reads it.
 func (r *L7Rules) Text() string {
@@ -112,19 +112,19 @@ func (r *HTTPRule) String() string {
 	return strings.Join(parts, " ")
 }
 
-// unite adds the rules of more.
-func (r *L7Rules) unite(more *L7Rules) {
+// merge adds the rules of more.
+func (r *L7Rules) merge(more *L7Rules) {
 	r.Every = r.Every || more.Every
 	r.HTTP = append(r.HTTP, more.HTTP...)
 	r.ServerNames = append(r.ServerNames, more.ServerNames...)
 }
 
-// UniteL7 returns rules that allow whatever one of the given rules allows, in canonical
+// MergeL7 returns rules that allow whatever one of the given rules allows, in canonical
 // form.
-func UniteL7(all ...*L7Rules) *L7Rules {
+func MergeL7(all ...*L7Rules) *L7Rules {
 	out := new(L7Rules)
 	for _, r := range all {
-		out.unite(r)
+		out.merge(r)
 	}
 	if out.Every {
 		return &L7Rules{Every: true}
@@ -174,10 +174,10 @@ func compileL7(port *eventpb.Port) (*L7Rules, error) {
 			if !isHeaderName(h.GetName()) || strings.ToLower(h.GetName()) != h.GetName() {
 				return nil, fmt.Errorf("rules[%d]: %w: %q is no lower-case name of a header", i, ErrInvalid, h.GetName())
 			}
-			if !isHeaderValue(h.GetValue()) || h.GetMismatch() < 0 || int(h.GetMismatch()) >= len(mismatches) {
+			if !isHeaderValue(h.GetValue()) || h.GetMismatch() < 0 || int(h.GetMismatch()) >= len(mismatchActions) {
 				return nil, fmt.Errorf("rules[%d]: %w: header %s", i, ErrInvalid, h.GetName())
 			}
-			r.Headers = append(r.Headers, HTTPHeader{h.GetName(), h.GetValue(), mismatches[h.GetMismatch()]})
+			r.Headers = append(r.Headers, HTTPHeader{h.GetName(), h.GetValue(), mismatchActions[h.GetMismatch()]})
 		}
 		out.HTTP = append(out.HTTP, r)
 	}
@@ -187,7 +187,7 @@ func compileL7(port *eventpb.Port) (*L7Rules, error) {
 		}
 		out.ServerNames = append(out.ServerNames, n)
 	}
-	return UniteL7(out), nil
+	return MergeL7(out), nil
 }
 
 // serverName parses the name of a TLS server, or a pattern for such names.

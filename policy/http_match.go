@@ -92,7 +92,7 @@ func (m *L7Matcher) Request(r *HTTPRequest) L7Answer {
 		}
 		a := L7Answer{Allowed: true, Rule: h.text}
 		for j := range h.rule.Headers {
-			a.Allowed = a.Allowed && a.header(&h.rule.Headers[j], r)
+			a.Allowed = a.Allowed && a.checkHeader(&h.rule.Headers[j], r)
 		}
 		if a.Allowed {
 			return a
@@ -115,9 +115,9 @@ func (m *L7Matcher) ServerName(name string) L7Answer {
 	return L7Answer{}
 }
 
-// header reports whether a rule with header h still matches the request. It adds the
+// checkHeader reports whether a rule with header h still matches the request. It adds the
 // consequences of a mismatch to a.
-func (a *L7Answer) header(h *HTTPHeader, r *HTTPRequest) bool {
+func (a *L7Answer) checkHeader(h *HTTPHeader, r *HTTPRequest) bool {
 	values := r.Header(h.Name)
 	// If there are several values, a server may use any of them. So all must match.
 	other := func(v string) bool { return h.Value != "" && v != h.Value }
@@ -142,15 +142,15 @@ func (a *L7Answer) header(h *HTTPHeader, r *HTTPRequest) bool {
 // textMatcher matches a whole text with a regular expression. Most expressions are a fixed
 // text, or a fixed text followed by anything; these are matched without package regexp.
 type textMatcher struct {
-	every  bool
-	prefix bool // the text only has to begin with text
-	text   string
-	re     *regexp.Regexp // nil if text is enough
+	matchAll bool
+	prefix   bool // the text only has to begin with text
+	text     string
+	re       *regexp.Regexp // nil if text is enough
 }
 
 func newTextMatcher(expr string) (textMatcher, error) {
 	if expr == "" {
-		return textMatcher{every: true}, nil
+		return textMatcher{matchAll: true}, nil
 	}
 	parsed, err := syntax.Parse(expr, syntax.Perl)
 	if err != nil {
@@ -164,21 +164,21 @@ func newTextMatcher(expr string) (textMatcher, error) {
 	switch x := parsed.Simplify(); {
 	case literal(x):
 		return textMatcher{text: string(x.Rune)}, nil
-	case x.Op == syntax.OpConcat && len(x.Sub) == 2 && literal(x.Sub[0]) && isAnything(x.Sub[1]):
+	case x.Op == syntax.OpConcat && len(x.Sub) == 2 && literal(x.Sub[0]) && isDotStar(x.Sub[1]):
 		return textMatcher{prefix: true, text: string(x.Sub[0].Rune)}, nil
 	}
 	return textMatcher{re: re}, nil
 }
 
-// isAnything reports whether x is ".*". It does not match a line feed, but no request has
+// isDotStar reports whether x is ".*". It does not match a line feed, but no request has
 // one.
-func isAnything(x *syntax.Regexp) bool {
+func isDotStar(x *syntax.Regexp) bool {
 	return x.Op == syntax.OpStar && (x.Sub[0].Op == syntax.OpAnyCharNotNL || x.Sub[0].Op == syntax.OpAnyChar)
 }
 
 func (m *textMatcher) matches(s string) bool {
 	switch {
-	case m.every:
+	case m.matchAll:
 		return true
 	case m.re != nil:
 		return m.re.MatchString(s)
@@ -204,7 +204,7 @@ func PathProblem(path string) string {
 				return "the path escapes a character that needs none"
 			case d == '/' || d == '\\' || d < ' ' || d == 127:
 				return "the path escapes a slash or a control character"
-			case d == '%' && escapesAgain(path[i+3:]):
+			case d == '%' && isDoubleEscape(path[i+3:]):
 				return "the path escapes a dot or a slash more than once"
 			}
 			i += 2
@@ -223,9 +223,9 @@ func PathProblem(path string) string {
 	return ""
 }
 
-// escapesAgain reports whether an escaped '%' and the text after it become a dot or a slash
+// isDoubleEscape reports whether an escaped '%' and the text after it become a dot or a slash
 // if a path is decoded more than once. Some servers behind other servers do that.
-func escapesAgain(rest string) bool {
+func isDoubleEscape(rest string) bool {
 	for strings.HasPrefix(rest, "25") {
 		rest = rest[2:]
 	}

@@ -24,8 +24,8 @@ const (
 	ownKeyPrefix = "io.cilium.k8s."
 )
 
-// DefaultNamed is the cluster, namespace or service account if none is named.
-const DefaultNamed = "default"
+// DefaultName is the cluster, namespace or service account if none is named.
+const DefaultName = "default"
 
 // NewLabels sorts labels and removes duplicates. If two labels have the same source and
 // key, the last one stays.
@@ -148,9 +148,9 @@ func EndpointLabels(cluster, namespace string, nsLabels, podLabels map[string]st
 		out = append(out, Label{SourceK8s, KeyNamespaceLabelPrefix + k, v})
 	}
 	out = append(out,
-		Label{SourceK8s, KeyNamespace, cmp.Or(namespace, DefaultNamed)},
-		Label{SourceK8s, KeyCluster, cmp.Or(cluster, DefaultNamed)},
-		Label{SourceK8s, KeyServiceAccount, cmp.Or(serviceAccount, DefaultNamed)},
+		Label{SourceK8s, KeyNamespace, cmp.Or(namespace, DefaultName)},
+		Label{SourceK8s, KeyCluster, cmp.Or(cluster, DefaultName)},
+		Label{SourceK8s, KeyServiceAccount, cmp.Or(serviceAccount, DefaultName)},
 	)
 	return NewLabels(out...)
 }

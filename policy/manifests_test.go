@@ -111,7 +111,7 @@ func TestManifestsHaveEveryField(t *testing.T) {
 		l7Schema, fqdnSchema, httpSchema, headerSchema, secretSchema, toPortsSchema, toPortsDenySchema, portSchema,
 		selectorSchema, requirementSchema,
 	}
-	for _, s := range sides {
+	for _, s := range peerFieldsByDirection {
 		schemas = append(schemas, s.allow, s.deny)
 	}
 	for _, s := range schemas {

@@ -32,7 +32,7 @@ type Options struct {
 // ErrInvalid or ErrUnsupported. It refuses whatever it does not know. It returns warnings in
 // both cases.
 func Parse(source string, data []byte, opt Options) ([]*Policy, []Warning, error) {
-	w := &walker{source: source, cluster: cmp.Or(opt.Cluster, DefaultNamed)}
+	w := &walker{source: source, cluster: cmp.Or(opt.Cluster, DefaultName)}
 	policies := w.documents(data)
 	if len(w.errs) > 0 {
 		return nil, w.warnings, errors.Join(w.errs...)
@@ -48,7 +48,7 @@ func (w *walker) documents(data []byte) []*Policy {
 	var policies []*Policy
 	lines := make(map[Ref]int)
 	found := false
-	t := tree{w: w, left: maxTree}
+	t := treeBuilder{w: w, valuesLeft: maxTreeValues}
 	dec := yaml.NewDecoder(bytes.NewReader(data))
 	for {
 		w.document++
@@ -105,16 +105,16 @@ func (w *walker) resource(v *value, path string, emit func(*Policy, *value, stri
 		return
 	}
 	o := object{path, v}
-	apiVersion, kind := w.required(o, "apiVersion"), w.required(o, "kind")
+	apiVersion, kind := w.requiredString(o, "apiVersion"), w.requiredString(o, "kind")
 	if apiVersion == "v1" && kind == "List" {
-		w.listOf(v, path, emit)
+		w.resourceList(v, path, emit)
 		return
 	}
 	for _, k := range kinds {
 		if k.name != kind {
 			continue
 		}
-		if apiVersion != "" && apiVersion != k.apiVersion && (k.former == "" || apiVersion != k.former) {
+		if apiVersion != "" && apiVersion != k.apiVersion && (k.oldAPIVersion == "" || apiVersion != k.oldAPIVersion) {
 			_, p := o.get("apiVersion")
 			w.unsupported(v.line, p, fmt.Sprintf("%s of %q is not supported", kind, apiVersion), "write "+k.apiVersion)
 			if slices.ContainsFunc(kinds, func(other kindInfo) bool { return other.apiVersion == apiVersion }) {
@@ -135,7 +135,7 @@ func (w *walker) resource(v *value, path string, emit func(*Policy, *value, stri
 		"use CiliumNetworkPolicy, CiliumClusterwideNetworkPolicy, NetworkPolicy, CiliumCIDRGroup or List")
 }
 
-func (w *walker) required(o object, name string) string {
+func (w *walker) requiredString(o object, name string) string {
 	v, path := o.get(name)
 	if v == nil {
 		w.invalid(o.v.line, path, "missing", "add it")
@@ -148,19 +148,19 @@ func (w *walker) required(o object, name string) string {
 	return s
 }
 
-func (w *walker) listOf(v *value, path string, emit func(*Policy, *value, string)) {
+func (w *walker) resourceList(v *value, path string, emit func(*Policy, *value, string)) {
 	o, _ := w.object(v, path, schema{fields: []string{"apiVersion", "kind", "metadata", "items"}})
 	items, p := o.get("items")
 	if items == nil {
 		w.invalid(v.line, p, "missing", "")
 		return
 	}
-	for i, item := range w.list(items, p, maxTree) {
+	for i, item := range w.list(items, p, maxTreeValues) {
 		if k, _ := (object{"", item}).get("kind"); item.kind == kindMap && k != nil && k.text == "List" {
-			w.invalid(item.line, index(p, i), "a List within a List", "put its items into the outer one")
+			w.invalid(item.line, indexPath(p, i), "a List within a List", "put its items into the outer one")
 			continue
 		}
-		w.resource(item, index(p, i), emit)
+		w.resource(item, indexPath(p, i), emit)
 	}
 }
 
@@ -193,14 +193,14 @@ func (w *walker) ref(o object, kind Kind) (Ref, bool) {
 	if !ok {
 		return r, false
 	}
-	if r.Name = w.required(m, "name"); r.Name != "" {
+	if r.Name = w.requiredString(m, "name"); r.Name != "" {
 		if problem := checkSubdomain(r.Name); problem != "" {
 			v, p := m.get("name")
 			w.invalid(v.line, p, fmt.Sprintf("%q %s", r.Name, problem), "")
 		}
 	}
 	if KindNamespaced(kind) {
-		r.Namespace = DefaultNamed
+		r.Namespace = DefaultName
 	}
 	if v, p := m.get("namespace"); v != nil {
 		ns, ok := w.str(v, p)
@@ -242,7 +242,7 @@ func (w *walker) auditMode(o object) (on bool) {
 		return false
 	}
 	for _, f := range annotations.fields {
-		p := join(path, f.key)
+		p := fieldPath(path, f.key)
 		switch {
 		case !strings.HasPrefix(f.key, annotationPrefix):
 		case f.key != AnnotationAuditMode:

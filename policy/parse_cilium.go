@@ -23,31 +23,31 @@ var (
 	logSchema         = schema{fields: []string{"value"}}
 )
 
-// side has the names of fields that differ between ingress and egress rules.
-type side struct {
+// peerFields has the names of fields that differ between ingress and egress rules.
+type peerFields struct {
 	endpoints, cidr, cidrSet, entities, groups string
 	services                                   string // "" if services cannot be peers
 	fqdns                                      string // "" if DNS names cannot be peers
 	allow, deny                                schema
-	foreign                                    []string // kinds of peers that are not supported
+	unsupportedPeers                           []string // kinds of peers that are not supported
 }
 
-var sides = [...]side{
-	Ingress: newSide("from", "", map[string]refusal{
+var peerFieldsByDirection = [...]peerFields{
+	Ingress: newPeerFields("from", "", map[string]refusal{
 		"fromRequires": {"a requirement narrows every other rule", "repeat it in the selectors of fromEndpoints"},
 		"fromNodes":    {"nodes have no labels to select by", "write fromEntities: [remote-node]"},
 	}),
-	Egress: newSide("to", "toFQDNs", map[string]refusal{
+	Egress: newPeerFields("to", "toFQDNs", map[string]refusal{
 		"toRequires": {"a requirement narrows every other rule", "repeat it in the selectors of toEndpoints"},
 		"toNodes":    {"nodes have no labels to select by", "write toEntities: [remote-node]"},
 	}),
 }
 
-func newSide(prefix, fqdns string, refused map[string]refusal) side {
-	s := side{
+func newPeerFields(prefix, fqdns string, refused map[string]refusal) peerFields {
+	s := peerFields{
 		endpoints: prefix + "Endpoints", cidr: prefix + "CIDR", cidrSet: prefix + "CIDRSet",
 		entities: prefix + "Entities", groups: prefix + "Groups", fqdns: fqdns,
-		foreign: []string{prefix + "Nodes"},
+		unsupportedPeers: []string{prefix + "Nodes"},
 	}
 	fields := []string{s.endpoints, s.cidr, s.cidrSet, s.entities, "toPorts", "icmps"}
 	deny := maps.Clone(refused)
@@ -77,19 +77,19 @@ func (w *walker) ciliumSpecs(o object, ref Ref) []*eventpb.PolicySpec {
 	specs, ps := o.get("specs")
 	if specs != nil {
 		for i, s := range w.list(specs, ps, maxSpecs) {
-			out = append(out, w.ciliumSpec(s, index(ps, i), ref))
+			out = append(out, w.ciliumSpec(s, indexPath(ps, i), ref))
 		}
 	}
-	w.warnUnlearned(out, o)
+	w.warnFQDNWithoutDNS(out, o)
 	if spec == nil && (specs == nil || specs.kind == kindList && len(specs.items) == 0) {
 		w.invalid(o.v.line, p, "missing", "give spec or specs")
 	}
 	return out
 }
 
-// warnUnlearned warns if a policy allows DNS names but no questions to a DNS server.
+// warnFQDNWithoutDNS warns if a policy allows DNS names but no questions to a DNS server.
 // Without an answer, no address of these names is known.
-func (w *walker) warnUnlearned(specs []*eventpb.PolicySpec, o object) {
+func (w *walker) warnFQDNWithoutDNS(specs []*eventpb.PolicySpec, o object) {
 	named, asks := false, false
 	for _, s := range specs {
 		for _, r := range s.Egress {
@@ -137,11 +137,11 @@ func (w *walker) ciliumSpec(v *value, path string, ref Ref) *eventpb.PolicySpec 
 			given++
 		}
 		for i, r := range w.list(list, p, maxRules) {
-			*s.rules = append(*s.rules, w.ciliumRule(r, index(p, i), s.section, ref, subjectInit))
+			*s.rules = append(*s.rules, w.ciliumRule(r, indexPath(p, i), s.section, ref, subjectInit))
 		}
 	}
 	if pb.SelectsNodes {
-		w.nodeRules(v.line, path, pb)
+		w.checkNodeRules(v.line, path, pb)
 	}
 	if given == 0 {
 		w.invalid(v.line, path, "needs at least one rule in ingress, ingressDeny, egress or egressDeny",
@@ -155,9 +155,9 @@ func (w *walker) ciliumSpec(v *value, path string, ref Ref) *eventpb.PolicySpec 
 	return pb
 }
 
-// nodeRules refuses rules that cannot apply to a node: nodes do not use the proxies for DNS
+// checkNodeRules refuses rules that cannot apply to a node: nodes do not use the proxies for DNS
 // and requests, and their ports have no names.
-func (w *walker) nodeRules(line int, path string, pb *eventpb.PolicySpec) {
+func (w *walker) checkNodeRules(line int, path string, pb *eventpb.PolicySpec) {
 	for _, r := range slices.Concat(pb.Ingress, pb.Egress, pb.IngressDeny, pb.EgressDeny) {
 		if slices.ContainsFunc(r.Peers, func(p *eventpb.Peer) bool { return p.GetFqdn() != nil }) || slices.ContainsFunc(r.Ports, func(p *eventpb.Port) bool { return p.Dns != nil }) {
 			w.unsupported(line, path, "toFQDNs and rules.dns do not work with a nodeSelector: nodes do not use the DNS proxy", "name addresses with toCIDR")
@@ -219,7 +219,7 @@ func (w *walker) endpointSelector(o object, ref Ref, pb *eventpb.PolicySpec) boo
 		return false
 	}
 	pb.Subject = w.ciliumSubject(ts, ref)
-	return ts.names("init", SourceReserved)
+	return ts.hasKey("init", SourceReserved)
 }
 
 // defaultDeny reads enableDefaultDeny. That field can remove the isolation of a direction, but it cannot isolate a
@@ -252,7 +252,7 @@ func (w *walker) defaultDeny(v *value, path string, pb *eventpb.PolicySpec) {
 //	peer fields               those that they select; nobody if one of the lists is empty
 func (w *walker) ciliumRule(v *value, path string, section Section, ref Ref, subjectInit bool) *eventpb.Rule {
 	pb := &eventpb.Rule{}
-	s := &sides[section.Direction()]
+	s := &peerFieldsByDirection[section.Direction()]
 	sch := s.allow
 	if section.Denies() {
 		sch = s.deny
@@ -261,7 +261,7 @@ func (w *walker) ciliumRule(v *value, path string, section Section, ref Ref, sub
 	if !ok {
 		return pb
 	}
-	w.onePeerKind(o, s)
+	w.checkOnePeerKind(o, s)
 	given, empty := false, ""
 	for _, read := range []struct {
 		field string
@@ -293,7 +293,7 @@ func (w *walker) ciliumRule(v *value, path string, section Section, ref Ref, sub
 			}
 		}
 		for i, item := range w.list(list, p, maxPeers) {
-			if peer := read.peer(item, index(p, i)); peer != nil {
+			if peer := read.peer(item, indexPath(p, i)); peer != nil {
 				pb.Peers = append(pb.Peers, peer)
 			}
 		}
@@ -307,12 +307,12 @@ func (w *walker) ciliumRule(v *value, path string, section Section, ref Ref, sub
 	return pb
 }
 
-// onePeerKind refuses a rule that names peers in two ways. That includes ways that are not
+// checkOnePeerKind refuses a rule that names peers in two ways. That includes ways that are not
 // supported.
-func (w *walker) onePeerKind(o object, s *side) {
+func (w *walker) checkOnePeerKind(o object, s *peerFields) {
 	var used []string
 	line := 0
-	for _, name := range append([]string{s.endpoints, s.cidr, s.cidrSet, s.entities, s.groups, s.fqdns, s.services}, s.foreign...) {
+	for _, name := range append([]string{s.endpoints, s.cidr, s.cidrSet, s.entities, s.groups, s.fqdns, s.services}, s.unsupportedPeers...) {
 		if v, _ := o.get(name); v != nil && len(v.items) > 0 {
 			used = append(used, name)
 			line = v.line
@@ -378,7 +378,7 @@ func (w *walker) cidr(v *value, path string, except *value, exceptPath string, s
 	pb := &eventpb.Cidr{Prefix: outer.String()}
 	if except != nil {
 		for i, item := range w.list(except, exceptPath, maxExcept) {
-			p := index(exceptPath, i)
+			p := indexPath(exceptPath, i)
 			inner, ok := w.prefix(item, p)
 			if !ok || !outerOK {
 				continue

@@ -45,7 +45,7 @@ func (w *walker) icmps(v *value, path string) []*eventpb.Port {
 	}
 	var out []*eventpb.Port
 	for i, item := range w.list(fields, p, maxPortsEntry) {
-		if port := w.icmpField(item, index(p, i)); port != nil {
+		if port := w.icmpField(item, indexPath(p, i)); port != nil {
 			out = append(out, port)
 		}
 	}

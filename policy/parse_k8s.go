@@ -61,7 +61,7 @@ func (w *walker) policyTypes(spec object, hasEgress bool) (isolates [2]bool) {
 		return isolates
 	}
 	for i, t := range w.list(types, path, 2) {
-		p := index(path, i)
+		p := indexPath(path, i)
 		switch s, ok := w.str(t, p); {
 		case !ok:
 		case s == "Ingress":
@@ -81,7 +81,7 @@ func (w *walker) npRules(list *value, path, peers string, s schema, ref Ref) []*
 	}
 	var out []*eventpb.Rule
 	for i, v := range w.list(list, path, maxRules) {
-		o, ok := w.object(v, index(path, i), s)
+		o, ok := w.object(v, indexPath(path, i), s)
 		if !ok {
 			continue
 		}
@@ -89,14 +89,14 @@ func (w *walker) npRules(list *value, path, peers string, s schema, ref Ref) []*
 		if list, p := o.get(peers); list != nil {
 			for i, item := range w.list(list, p, maxPeers) {
 				pb.AnyPeer = false
-				if peer := w.npPeer(item, index(p, i), ref); peer != nil {
+				if peer := w.npPeer(item, indexPath(p, i), ref); peer != nil {
 					pb.Peers = append(pb.Peers, peer)
 				}
 			}
 		}
 		if list, p := o.get("ports"); list != nil {
 			for i, item := range w.list(list, p, maxPorts) {
-				if port := w.npPort(item, index(p, i)); port != nil {
+				if port := w.npPort(item, indexPath(p, i)); port != nil {
 					pb.Ports = append(pb.Ports, port)
 				}
 			}
@@ -137,7 +137,7 @@ func (w *walker) npPeer(v *value, path string, ref Ref) *eventpb.Peer {
 		more, _ := w.selector(namespaces, np, namespaceKey)
 		ts = append(ts, more...).require(KeyNamespace)
 	}
-	return endpointsPeer(w.localCluster(ts).pb())
+	return endpointsPeer(w.requireLocalCluster(ts).pb())
 }
 
 func (w *walker) ipBlock(v *value, path string) *eventpb.Peer {

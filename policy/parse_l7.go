@@ -40,7 +40,7 @@ func (w *walker) l7Rules(v *value, path string, section Section, ports []*eventp
 	}
 	kinds := 0
 	for _, f := range v.fields {
-		p := join(path, f.key)
+		p := fieldPath(path, f.key)
 		if f.key == "l7proto" || f.val.kind == kindNull || f.val.kind == kindList && len(f.val.items) == 0 {
 			continue
 		}
@@ -53,22 +53,22 @@ func (w *walker) l7Rules(v *value, path string, section Section, ports []*eventp
 		case f.key == "dns" && len(ports) == 0:
 			w.invalid(f.line, p, "DNS rules need a port", `name it under ports: port "53", protocol ANY`)
 		}
-		w.l7Ports(f, p, ports)
+		w.checkL7Ports(f, p, ports)
 		switch f.key {
 		case "dns":
 			out.dns = w.dnsRules(f.val, p)
 		case "http":
 			out.http = new(eventpb.HttpRules)
 			for i, item := range w.list(f.val, p, maxRules) {
-				out.http.Rules = append(out.http.Rules, w.httpRule(item, index(p, i)))
+				out.http.Rules = append(out.http.Rules, w.httpRule(item, indexPath(p, i)))
 			}
 		}
 	}
 	return out
 }
 
-// l7Ports refuses ports that cannot have rules about the content of connections.
-func (w *walker) l7Ports(f field, path string, ports []*eventpb.Port) {
+// checkL7Ports refuses ports that cannot have rules about the content of connections.
+func (w *walker) checkL7Ports(f field, path string, ports []*eventpb.Port) {
 	for _, port := range ports {
 		switch {
 		case port.Name == "" && port.First == 0 && port.Last == 65535:
@@ -88,7 +88,7 @@ func (w *walker) l7Ports(f field, path string, ports []*eventpb.Port) {
 func (w *walker) dnsRules(v *value, path string) *eventpb.DnsRules {
 	var names []FQDNSelector
 	for i, item := range w.list(v, path, maxNames) {
-		names = append(names, w.fqdns(item, index(path, i), true)...)
+		names = append(names, w.fqdns(item, indexPath(path, i), true)...)
 	}
 	slices.SortFunc(names, FQDNSelector.Compare)
 	out := &eventpb.DnsRules{}
@@ -157,7 +157,7 @@ func (w *walker) fqdns(v *value, path string, both bool) []FQDNSelector {
 		case s == "":
 			w.invalid(text.line, p, "empty", "give a name like api.example.com")
 		case err != nil:
-			w.invalid(text.line, p, withoutClass(err), "write it like api.example.com, or as a matchPattern like *.example.com")
+			w.invalid(text.line, p, trimErrInvalid(err), "write it like api.example.com, or as a matchPattern like *.example.com")
 		case !CheckFQDNSchema(name, pattern):
 			w.invalid(text.line, p, fmt.Sprintf("%q has an empty label", s), "write it like api.example.com")
 		default:
@@ -175,8 +175,8 @@ func (w *walker) fqdns(v *value, path string, both bool) []FQDNSelector {
 	return out
 }
 
-// withoutClass returns the text of err without "invalid: ".
-func withoutClass(err error) string {
+// trimErrInvalid returns the text of err without "invalid: ".
+func trimErrInvalid(err error) string {
 	return strings.Replace(err.Error(), ErrInvalid.Error()+": ", "", 1)
 }
 
@@ -204,19 +204,19 @@ func (w *walker) httpRule(v *value, path string) *eventpb.HttpRule {
 	}
 	if headers, p := o.get("headers"); headers != nil {
 		for i, h := range w.list(headers, p, maxValues) {
-			if s, ok := w.str(h, index(p, i)); ok {
+			if s, ok := w.str(h, indexPath(p, i)); ok {
 				// Like Cilium, accept "Name: value" or only a name.
 				name, value, given := strings.Cut(s, " ")
 				if given {
 					name = strings.TrimRight(name, ":")
 				}
-				pb.Headers = append(pb.Headers, w.header(h, index(p, i), name, value))
+				pb.Headers = append(pb.Headers, w.header(h, indexPath(p, i), name, value))
 			}
 		}
 	}
 	if matches, p := o.get("headerMatches"); matches != nil {
 		for i, m := range w.list(matches, p, maxValues) {
-			if h := w.headerMatch(m, index(p, i)); h != nil {
+			if h := w.headerMatch(m, indexPath(p, i)); h != nil {
 				pb.Headers = append(pb.Headers, h)
 			}
 		}
@@ -240,7 +240,7 @@ func (w *walker) headerMatch(v *value, path string) *eventpb.HttpHeader {
 	if !ok {
 		return nil
 	}
-	w.required(o, "name")
+	w.requiredString(o, "name")
 	text := func(field string) string {
 		f, p := o.get(field)
 		if f == nil {
@@ -256,13 +256,13 @@ func (w *walker) headerMatch(v *value, path string) *eventpb.HttpHeader {
 	h := w.header(v, path, name, value)
 	secret, sp := o.get("secret")
 	if secret != nil {
-		if o, ok := w.object(secret, sp, secretSchema); ok && w.required(o, "name") != "" {
+		if o, ok := w.object(secret, sp, secretSchema); ok && w.requiredString(o, "name") != "" {
 			w.unsupported(secret.line, sp, "secrets are not read", "write the value itself; everybody who can read policies will see it")
 		}
 	}
 	if m, p := o.get("mismatch"); m != nil {
 		if s, ok := w.str(m, p); ok {
-			switch i := slices.Index(mismatches, s); {
+			switch i := slices.Index(mismatchActions, s); {
 			case i < 0:
 				w.invalid(m.line, p, fmt.Sprintf("unknown action %q", s), "use LOG, ADD, DELETE or REPLACE")
 			case (s == "ADD" || s == "REPLACE") && h.Value == "" && secret == nil:
@@ -284,7 +284,7 @@ func (w *walker) serverNames(o object, rules *value, ports []*eventpb.Port) []st
 	}
 	var out []string
 	for i, n := range w.list(names, p, maxNames) {
-		at := index(p, i)
+		at := indexPath(p, i)
 		text, ok := w.str(n, at)
 		if !ok {
 			continue
@@ -294,7 +294,7 @@ func (w *walker) serverNames(o object, rules *value, ports []*eventpb.Port) []st
 		case text == "":
 			w.invalid(n.line, at, "empty", "remove it")
 		case err != nil:
-			w.invalid(n.line, at, withoutClass(err), "write it like api.example.com or *.example.com")
+			w.invalid(n.line, at, trimErrInvalid(err), "write it like api.example.com or *.example.com")
 		default:
 			out = append(out, s.String())
 		}
@@ -302,7 +302,7 @@ func (w *walker) serverNames(o object, rules *value, ports []*eventpb.Port) []st
 	if len(names.items) == 0 {
 		return nil
 	}
-	w.l7Ports(field{key: "serverNames", line: names.line}, p, ports)
+	w.checkL7Ports(field{key: "serverNames", line: names.line}, p, ports)
 	if tls, _ := o.get("terminatingTLS"); tls == nil && rules != nil {
 		for _, f := range rules.fields {
 			if len(f.val.items) > 0 {

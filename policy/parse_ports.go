@@ -48,13 +48,13 @@ func (w *walker) ciliumPorts(o object, section Section, pb *eventpb.Rule) bool {
 	if toPorts != nil {
 		for i, v := range w.list(toPorts, tp, maxPorts) {
 			given = true
-			pb.Ports = append(pb.Ports, w.toPorts(v, index(tp, i), section)...)
+			pb.Ports = append(pb.Ports, w.toPorts(v, indexPath(tp, i), section)...)
 		}
 	}
 	if icmps != nil {
 		for i, v := range w.list(icmps, ip, maxPorts) {
 			given = true
-			pb.Ports = append(pb.Ports, w.icmps(v, index(ip, i))...)
+			pb.Ports = append(pb.Ports, w.icmps(v, indexPath(ip, i))...)
 		}
 	}
 	pb.Ports = uniquePorts(pb.Ports)
@@ -90,7 +90,7 @@ func (w *walker) toPorts(v *value, path string, section Section) []*eventpb.Port
 	ports, p := o.get("ports")
 	if ports != nil {
 		for i, item := range w.list(ports, p, maxPortsEntry) {
-			out = append(out, w.ciliumPort(item, index(p, i))...)
+			out = append(out, w.ciliumPort(item, indexPath(p, i))...)
 		}
 	}
 	if section.Denies() {

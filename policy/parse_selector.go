@@ -63,9 +63,9 @@ func namespaceKey(key string) (source, rest, problem string) {
 	return SourceK8s, KeyNamespaceLabelPrefix + key, checkLabelKey(key)
 }
 
-// sourcesOfOthers are sources of labels that identities have in Cilium, but not here. So a
+// ciliumOnlySources are sources of labels that identities have in Cilium, but not here. So a
 // selector with such a source would not select what its user expects.
-var sourcesOfOthers = []string{"cidr", "cidrgroup", "fqdn", "node", "group"}
+var ciliumOnlySources = []string{"cidr", "cidrgroup", "fqdn", "node", "group"}
 
 func (w *walker) selector(v *value, path string, read keyReader) (terms, bool) {
 	before := len(w.errs)
@@ -79,7 +79,7 @@ func (w *walker) selector(v *value, path string, read keyReader) (terms, bool) {
 	}
 	if exprs, p := o.get("matchExpressions"); exprs != nil {
 		for i, e := range w.list(exprs, p, maxRequirements) {
-			if t, ok := w.matchExpression(e, index(p, i), read); ok {
+			if t, ok := w.matchExpression(e, indexPath(p, i), read); ok {
 				ts = append(ts, t)
 			}
 		}
@@ -95,7 +95,7 @@ func (w *walker) matchLabels(v *value, path string, read keyReader) terms {
 	var ts terms
 	seen := make(map[string]bool)
 	for _, f := range v.fields {
-		p := join(path, f.key)
+		p := fieldPath(path, f.key)
 		t := term{op: eventpb.Requirement_IN, fromLabels: true, line: f.line, path: p}
 		if !w.key(&t, f.key, read) {
 			continue
@@ -127,7 +127,7 @@ func (w *walker) key(t *term, key string, read keyReader) bool {
 		return false
 	}
 	switch {
-	case slices.Contains(sourcesOfOthers, t.source):
+	case slices.Contains(ciliumOnlySources, t.source):
 		w.unsupported(t.line, t.path, fmt.Sprintf("labels of source %q are not supported", t.source), "")
 		return false
 	case !slices.Contains([]string{SourceK8s, SourceAny, SourceReserved, sourceUnspec}, t.source):
@@ -154,8 +154,8 @@ func (w *walker) matchExpression(v *value, path string, read keyReader) (term, b
 	if !ok {
 		return t, false
 	}
-	key := w.required(o, "key")
-	operator := w.required(o, "operator")
+	key := w.requiredString(o, "key")
+	operator := w.requiredString(o, "operator")
 	keyOK := key != "" && w.key(&t, key, read)
 	if t.op, ok = operators[operator]; !ok && operator != "" {
 		v, p := o.get("operator")
@@ -164,7 +164,7 @@ func (w *walker) matchExpression(v *value, path string, read keyReader) (term, b
 	values, p := o.get("values")
 	if values != nil {
 		for i, item := range w.list(values, p, maxValues) {
-			if s, ok := w.labelValue(item, index(p, i)); ok {
+			if s, ok := w.labelValue(item, indexPath(p, i)); ok {
 				t.values = append(t.values, s)
 			}
 		}
@@ -183,8 +183,8 @@ func (w *walker) matchExpression(v *value, path string, read keyReader) (term, b
 	return t, keyOK
 }
 
-// names reports whether a term is about the key, with one of these sources.
-func (ts terms) names(key string, sources ...string) bool {
+// hasKey reports whether a term is about the key, with one of these sources.
+func (ts terms) hasKey(key string, sources ...string) bool {
 	return slices.ContainsFunc(ts, func(t term) bool {
 		return t.key == key && slices.Contains(sources, t.source)
 	})
@@ -259,7 +259,7 @@ func (w *walker) ciliumPeer(ts terms, ref Ref, subjectInit bool) *eventpb.Select
 	namesNamespaceLabel := slices.ContainsFunc(ts, func(t term) bool {
 		return (t.source == SourceK8s || t.source == SourceAny) && strings.HasPrefix(t.key, KeyNamespaceLabelPrefix)
 	})
-	if !ts.names(KeyNamespace, SourceK8s, SourceAny) {
+	if !ts.hasKey(KeyNamespace, SourceK8s, SourceAny) {
 		switch {
 		case ref.Namespace == "" && !subjectInit:
 			ts = ts.require(KeyNamespace)
@@ -267,11 +267,11 @@ func (w *walker) ciliumPeer(ts terms, ref Ref, subjectInit bool) *eventpb.Select
 			ts = ts.require(KeyNamespace, ref.Namespace)
 		}
 	}
-	return w.localCluster(ts).pb()
+	return w.requireLocalCluster(ts).pb()
 }
 
-func (w *walker) localCluster(ts terms) terms {
-	if ts.names(KeyCluster, SourceK8s, SourceAny) {
+func (w *walker) requireLocalCluster(ts terms) terms {
+	if ts.hasKey(KeyCluster, SourceK8s, SourceAny) {
 		return ts
 	}
 	return ts.require(KeyCluster, w.cluster)

@@ -26,11 +26,11 @@ type Ref struct {
 
 // Policy is a compiled, immutable policy. It has either Specs or a CIDRGroup.
 type Policy struct {
-	Ref       Ref
-	Set       *eventpb.PolicySet // the form that the log stores; read only
-	Specs     []Spec
-	CIDRGroup *CIDRGroup
-	written   *Policy // the original policy, if Resolve has made this one
+	Ref        Ref
+	Set        *eventpb.PolicySet // the form that the log stores; read only
+	Specs      []Spec
+	CIDRGroup  *CIDRGroup
+	unresolved *Policy // the original policy, if Resolve has made this one
 }
 
 // Spec is one selector of subjects, with its rules.

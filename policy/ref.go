@@ -17,12 +17,12 @@ const (
 )
 
 type kindInfo struct {
-	kind       Kind
-	name       string
-	short      string
-	apiVersion string
-	namespaced bool
-	former     string // an earlier apiVersion with the same fields
+	kind          Kind
+	name          string
+	short         string
+	apiVersion    string
+	namespaced    bool
+	oldAPIVersion string // an earlier apiVersion with the same fields
 }
 
 var kinds = []kindInfo{

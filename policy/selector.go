@@ -145,10 +145,10 @@ func contains(sorted []string, v string) bool {
 	return ok
 }
 
-// Within yields the label and the values of each In requirement, except those with SourceAny. A set of labels that
+// InRequirements yields the label and the values of each In requirement, except those with SourceAny. A set of labels that
 // has none of the values cannot match. So the caller can find all candidates in an index by label. The values are
 // sorted; do not change them.
-func (s Selector) Within(yield func(source, key string, values []string) bool) {
+func (s Selector) InRequirements(yield func(source, key string, values []string) bool) {
 	for i := range s.reqs {
 		r := &s.reqs[i]
 		if r.op == eventpb.Requirement_IN && r.source != SourceAny && !yield(r.source, r.key, r.values) {

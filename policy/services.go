@@ -47,8 +47,8 @@ func (s *Services) String() string {
 	return text + " with " + s.Labels.String()
 }
 
-// Select reports whether s selects a service.
-func (s *Services) Select(namespace, name string, labels map[string]string) bool {
+// Selects reports whether s selects a service.
+func (s *Services) Selects(namespace, name string, labels map[string]string) bool {
 	if s.Namespace != "" && s.Namespace != namespace {
 		return false
 	}
@@ -63,19 +63,19 @@ func (s *Services) Select(namespace, name string, labels map[string]string) bool
 	return s.Labels.Matches(NewLabels(all...))
 }
 
-// named reports whether a peer is only a name, which Resolve replaces.
-func (p *Peer) named() bool { return p.Service != nil || p.Group != nil || p.CIDRGroups != nil }
+// isReference reports whether a peer is only a name, which Resolve replaces.
+func (p *Peer) isReference() bool { return p.Service != nil || p.Group != nil || p.CIDRGroups != nil }
 
-// Names reports whether match accepts one of the services and groups that the policy refers to. It looks at the
+// RefersTo reports whether match accepts one of the services and groups that the policy refers to. It looks at the
 // original policy, so it also works after Resolve.
-func (p *Policy) Names(match func(*Peer) bool) bool {
-	if p.written != nil {
-		p = p.written
+func (p *Policy) RefersTo(match func(*Peer) bool) bool {
+	if p.unresolved != nil {
+		p = p.unresolved
 	}
 	for _, s := range p.Specs {
 		for _, r := range s.Rules {
 			for i := range r.Peers {
-				if r.Peers[i].named() && match(&r.Peers[i]) {
+				if r.Peers[i].isReference() && match(&r.Peers[i]) {
 					return true
 				}
 			}
@@ -87,13 +87,13 @@ func (p *Policy) Names(match func(*Peer) bool) bool {
 // Resolve returns the policy with its services and groups replaced by the peers that find
 // returns. If find returns false, the peer stays. The result can be resolved again.
 func (p *Policy) Resolve(find func(*Peer) ([]Peer, bool)) *Policy {
-	if p.written != nil {
-		p = p.written
+	if p.unresolved != nil {
+		p = p.unresolved
 	}
-	if !p.Names(func(*Peer) bool { return true }) {
+	if !p.RefersTo(func(*Peer) bool { return true }) {
 		return p
 	}
-	out := &Policy{Ref: p.Ref, Set: p.Set, Specs: slices.Clone(p.Specs), CIDRGroup: p.CIDRGroup, written: p}
+	out := &Policy{Ref: p.Ref, Set: p.Set, Specs: slices.Clone(p.Specs), CIDRGroup: p.CIDRGroup, unresolved: p}
 	for i := range out.Specs {
 		out.Specs[i].Rules = slices.Clone(out.Specs[i].Rules)
 		for j := range out.Specs[i].Rules {
@@ -101,7 +101,7 @@ func (p *Policy) Resolve(find func(*Peer) ([]Peer, bool)) *Policy {
 			var peers []Peer
 			for k := range r.Peers {
 				found, ok := []Peer(nil), false
-				if r.Peers[k].named() {
+				if r.Peers[k].isReference() {
 					found, ok = find(&r.Peers[k])
 				}
 				if !ok {
@@ -156,7 +156,7 @@ func (w *walker) servicePeer(v *value, path string, ref Ref) *eventpb.Peer {
 			return nil
 		}
 		namespace(named)
-		pb.Name = w.required(named, "serviceName")
+		pb.Name = w.requiredString(named, "serviceName")
 		return &eventpb.Peer{Peer: &eventpb.Peer_Service{Service: pb}}
 	}
 	labelled, ok := w.object(byLabels, lp, serviceSelectorSchema)

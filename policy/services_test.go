@@ -31,12 +31,12 @@ spec: {endpointSelector: {}, egress: [{toServices: [PEER]}]}
 		}
 		p := policies[0]
 		service := func(peer *Peer) bool { return peer.Service != nil }
-		if got := p.Specs[0].Rules[0].Peers[0].Key(); got != c.want || !p.Names(service) {
+		if got := p.Specs[0].Rules[0].Peers[0].Key(); got != c.want || !p.RefersTo(service) {
 			t.Errorf("%s: %s, want %s", name, got, c.want)
 		}
 		range1 := Peer{CIDR: netip.MustParsePrefix("10.0.0.1/32")}
 		resolved := p.Resolve(func(*Peer) ([]Peer, bool) { return []Peer{range1}, true })
-		if resolved.Specs[0].Rules[0].Peers[0].Key() != "cidr:10.0.0.1/32" || !resolved.Names(service) || resolved.SamePeers(p) {
+		if resolved.Specs[0].Rules[0].Peers[0].Key() != "cidr:10.0.0.1/32" || !resolved.RefersTo(service) || resolved.SamePeers(p) {
 			t.Errorf("%s: resolved to %v", name, resolved.Specs[0].Rules[0].Peers)
 		}
 		if again := resolved.Resolve(func(*Peer) ([]Peer, bool) { return nil, false }); !again.SamePeers(p) {
@@ -58,7 +58,7 @@ func TestServicesSelect(t *testing.T) {
 		{Services{Namespace: "a", Name: "x"}, true}, {Services{Name: "x"}, true}, {Services{Namespace: "b", Name: "x"}, false}, {Services{Name: "y"}, false},
 		{Services{Labels: &selector}, true}, {Services{Namespace: "b", Labels: &selector}, false},
 	} {
-		if got := c.s.Select("a", "x", db); got != c.want {
+		if got := c.s.Selects("a", "x", db); got != c.want {
 			t.Errorf("%s selects a/x: %t", &c.s, got)
 		}
 	}

@@ -12,10 +12,10 @@ import (
 
 // Limits for the input of Parse.
 const (
-	maxInput = 16 << 20
-	maxTree  = 1 << 20 // number of values in one input, after expanding aliases
-	maxDepth = 64
-	maxKey   = 512 // bytes; YAML allows at most 1024 for some keys
+	maxInput      = 16 << 20
+	maxTreeValues = 1 << 20 // number of values in one input, after expanding aliases
+	maxDepth      = 64
+	maxKey        = 512 // bytes; YAML allows at most 1024 for some keys
 )
 
 type valueKind uint8
@@ -53,16 +53,16 @@ type field struct {
 // errTooLarge ends the reading, because the rest could be endless.
 var errTooLarge = errors.New("too large")
 
-// tree converts YAML nodes, and checks these limits.
-type tree struct {
-	w    *walker
-	left int
+// treeBuilder converts YAML nodes, and checks these limits.
+type treeBuilder struct {
+	w          *walker
+	valuesLeft int
 }
 
-func (t *tree) value(n *yaml.Node, at *place, depth int) (*value, error) {
-	t.left--
-	if t.left < 0 {
-		t.w.invalid(n.Line, at.path(), fmt.Sprintf("over %d values with aliases expanded", maxTree), "split the input")
+func (t *treeBuilder) value(n *yaml.Node, at *pathNode, depth int) (*value, error) {
+	t.valuesLeft--
+	if t.valuesLeft < 0 {
+		t.w.invalid(n.Line, at.path(), fmt.Sprintf("over %d values with aliases expanded", maxTreeValues), "split the input")
 		return nil, errTooLarge
 	}
 	if depth > maxDepth {
@@ -84,7 +84,7 @@ func (t *tree) value(n *yaml.Node, at *place, depth int) (*value, error) {
 	case yaml.SequenceNode:
 		v := &value{kind: kindList, line: n.Line}
 		for i, c := range n.Content {
-			item, err := t.value(c, &place{parent: at, index: i}, depth+1)
+			item, err := t.value(c, &pathNode{parent: at, index: i}, depth+1)
 			if err != nil {
 				return nil, err
 			}
@@ -99,7 +99,7 @@ func (t *tree) value(n *yaml.Node, at *place, depth int) (*value, error) {
 	return &value{line: n.Line}, nil
 }
 
-func (t *tree) mapping(n *yaml.Node, at *place, depth int) (*value, error) {
+func (t *treeBuilder) mapping(n *yaml.Node, at *pathNode, depth int) (*value, error) {
 	v := &value{kind: kindMap, line: n.Line}
 	seen := make(map[string]int, len(n.Content)/2)
 	for i := 0; i+1 < len(n.Content); i += 2 {
@@ -118,7 +118,7 @@ func (t *tree) mapping(n *yaml.Node, at *place, depth int) (*value, error) {
 			t.w.invalid(k.Line, at.path(), fmt.Sprintf("a key of over %d bytes", maxKey), "")
 			continue
 		}
-		sub := &place{parent: at, key: k.Value}
+		sub := &pathNode{parent: at, key: k.Value}
 		if first, ok := seen[k.Value]; ok {
 			t.w.invalid(k.Line, sub.path(), fmt.Sprintf("the key is given twice, first on line %d", first), "remove one")
 			continue
@@ -133,7 +133,7 @@ func (t *tree) mapping(n *yaml.Node, at *place, depth int) (*value, error) {
 	return v, nil
 }
 
-func (t *tree) scalar(n *yaml.Node, at *place) *value {
+func (t *treeBuilder) scalar(n *yaml.Node, at *pathNode) *value {
 	v := &value{kind: kindString, line: n.Line, text: n.Value}
 	v.plain = n.Style&(yaml.DoubleQuotedStyle|yaml.SingleQuotedStyle|yaml.LiteralStyle|yaml.FoldedStyle) == 0
 	ok := true
@@ -186,29 +186,29 @@ func canonicalFloat(s string) (string, bool) {
 	return strconv.FormatFloat(f, 'g', -1, 64), true
 }
 
-// place is the path of a value in the input. It becomes a string only if there is a problem: after expanding aliases,
+// pathNode is the path of a value in the input. It becomes a string only if there is a problem: after expanding aliases,
 // an input can have many more places than bytes.
-type place struct {
-	parent *place
+type pathNode struct {
+	parent *pathNode
 	key    string // "": the value is an item of a list, at index
 	index  int
 }
 
-func (p *place) path() string {
+func (p *pathNode) path() string {
 	switch {
 	case p == nil:
 		return ""
 	case p.key != "":
-		return join(p.parent.path(), p.key)
+		return fieldPath(p.parent.path(), p.key)
 	}
-	return index(p.parent.path(), p.index)
+	return indexPath(p.parent.path(), p.index)
 }
 
-func join(path, key string) string {
+func fieldPath(path, key string) string {
 	if path == "" {
 		return key
 	}
 	return path + "." + key
 }
 
-func index(path string, i int) string { return path + "[" + strconv.Itoa(i) + "]" }
+func indexPath(path string, i int) string { return path + "[" + strconv.Itoa(i) + "]" }

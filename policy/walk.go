@@ -76,9 +76,9 @@ func (w *walker) object(v *value, path string, s schema) (object, bool) {
 		switch {
 		case known && f.val.kind == kindNull:
 		case known:
-			w.unsupported(f.line, join(path, f.key), "field "+f.key+" is not supported: "+why.reason, why.remedy)
+			w.unsupported(f.line, fieldPath(path, f.key), "field "+f.key+" is not supported: "+why.reason, why.remedy)
 		default:
-			w.unsupported(f.line, join(path, f.key), "unknown field "+strconv.Quote(f.key)+", not supported", s.suggest(f.key))
+			w.unsupported(f.line, fieldPath(path, f.key), "unknown field "+strconv.Quote(f.key)+", not supported", s.suggest(f.key))
 		}
 	}
 	return object{path, v}, true
@@ -88,10 +88,10 @@ func (w *walker) object(v *value, path string, s schema) (object, bool) {
 func (o object) get(name string) (*value, string) {
 	for _, f := range o.v.fields {
 		if f.key == name && f.val.kind != kindNull {
-			return f.val, join(o.path, name)
+			return f.val, fieldPath(o.path, name)
 		}
 	}
-	return nil, join(o.path, name)
+	return nil, fieldPath(o.path, name)
 }
 
 func (s schema) suggest(key string) string {
@@ -100,7 +100,7 @@ func (s schema) suggest(key string) string {
 	}
 	best, bestDistance := "", 3
 	for _, name := range s.fields {
-		d := distance(strings.ToLower(key), strings.ToLower(name))
+		d := editDistance(strings.ToLower(key), strings.ToLower(name))
 		if d < bestDistance {
 			best, bestDistance = name, d
 		}
@@ -111,8 +111,8 @@ func (s schema) suggest(key string) string {
 	return "known here: " + strings.Join(s.fields, ", ")
 }
 
-// distance is the Levenshtein distance.
-func distance(a, b string) int {
+// editDistance is the Levenshtein distance.
+func editDistance(a, b string) int {
 	if len(a) > 64 || len(b) > 64 {
 		return 64
 	}
@@ -147,7 +147,7 @@ func (w *walker) list(v *value, path string, most int) iter.Seq2[int, *value] {
 	}
 	for i, item := range items {
 		if item.kind == kindNull {
-			w.invalid(item.line, index(path, i), "the entry is null", "remove it or write it out")
+			w.invalid(item.line, indexPath(path, i), "the entry is null", "remove it or write it out")
 		}
 	}
 	return func(yield func(int, *value) bool) {
@@ -201,7 +201,7 @@ func (w *walker) stringMap(v *value, path string) {
 	}
 	for _, f := range v.fields {
 		if f.val.kind != kindNull {
-			w.str(f.val, join(path, f.key))
+			w.str(f.val, fieldPath(path, f.key))
 		}
 	}
 }

@@ -115,14 +115,14 @@ func BenchmarkScopes(b *testing.B) {
 
 func scopeCosts(f input) (perSet, perSubject, perNode [2]int) {
 	bl := &builder{
-		env: env{policies: f.policies}, ids: newIDs(f.cluster), node: "node00", names: make(map[uint64]string), namesakes: make(map[uint64]uint32),
+		env: env{policies: f.policies}, ids: newIDs(f.cluster), node: "node00", names: make(map[uint64]string), tableIdentity: make(map[uint64]uint32),
 		subjects: make(map[string]*subject), tables: make(map[uint64]*table), scopes: make(map[uint64]*scope),
 	}
 	for _, e := range f.endpoints {
 		id, _ := f.identity(e.Identity)
 		bl.addEndpoint(e, id)
 	}
-	bl.divideScopes()
+	bl.computeClasses()
 	for _, s := range bl.scopes {
 		perSet[0] += len(s.members)
 	}
@@ -144,7 +144,7 @@ func scopeCosts(f input) (perSet, perSubject, perNode [2]int) {
 		for key, it := range whole.items {
 			matches[key] = u.matches(it)
 		}
-		whole.divide(u, matches, bl.ids)
+		whole.computeClasses(u, matches, bl.ids)
 		perNode[0] += len(whole.members)
 		for _, t := range bl.tables {
 			if t.scope.direction != whole.direction {

@@ -91,7 +91,7 @@ func build(f input, node string) (*Tables, error) {
 		scopes:   make(map[uint64]*scope),
 		names:    make(map[uint64]string),
 
-		namesakes: make(map[uint64]uint32),
+		tableIdentity: make(map[uint64]uint32),
 	}
 	for _, e := range f.endpoints {
 		id, ok := f.identity(e.Identity)
@@ -102,7 +102,7 @@ func build(f input, node string) (*Tables, error) {
 	}
 	b.addHost(f.nodes[i])
 	b.nameBases()
-	b.divideScopes()
+	b.computeClasses()
 	out := &Tables{Node: node, Revision: f.revision, Names: b.names}
 	var err error
 	if out.Endpoints, err = EndpointMap.Table(b.endpointRows()); err != nil {
@@ -150,15 +150,15 @@ type builder struct {
 	// wanted says which endpoints of the node get policy tables; nil means all.
 	wanted func(*fsm.Endpoint, *fsm.Identity) bool
 
-	endpoints []endpoint // of the cluster, by namespace and name
-	host      *endpoint  // the node itself; nil if no policy selects it
-	subjects  map[string]*subject
-	tables    map[uint64]*table // of local subjects
-	scopes    map[uint64]*scope
-	universes [2]*universe // by direction
-	cidrs     map[netip.Prefix]Cause
-	names     map[uint64]string
-	namesakes map[uint64]uint32 // the identity after which each table is named
+	endpoints     []endpoint // of the cluster, by namespace and name
+	host          *endpoint  // the node itself; nil if no policy selects it
+	subjects      map[string]*subject
+	tables        map[uint64]*table // of local subjects
+	scopes        map[uint64]*scope
+	universes     [2]*universe // by direction
+	cidrs         map[netip.Prefix]Cause
+	names         map[uint64]string
+	tableIdentity map[uint64]uint32 // the identity after which each table is named
 }
 
 // endpoint is an endpoint with the results for it.
@@ -203,8 +203,8 @@ func (b *builder) subject(d policy.Direction, id *fsm.Identity, ports []fsm.Name
 		b.scopes[sc.id] = sc
 		b.tables[t.id] = t
 	}
-	if first, ok := b.namesakes[t.id]; t.id != 0 && (!ok || id.ID < first) {
-		b.namesakes[t.id] = id.ID
+	if first, ok := b.tableIdentity[t.id]; t.id != 0 && (!ok || id.ID < first) {
+		b.tableIdentity[t.id] = id.ID
 		b.names[t.id] = tableName(d, id)
 	}
 	s := &subject{table: t, enforced: rs.enforced, audited: rs.audited, revisions: rs.revisions}
@@ -226,8 +226,8 @@ func (b *builder) nameBases() {
 	b.names[baseMesh] = "other clusters"
 }
 
-// divideScopes computes the classes of every scope.
-func (b *builder) divideScopes() {
+// computeClasses computes the classes of every scope.
+func (b *builder) computeClasses() {
 	b.cidrs = b.usedPrefixes()
 	cidrs := slices.SortedFunc(maps.Keys(b.cidrs), netip.Prefix.Compare)
 	variants := b.variants()
@@ -245,7 +245,7 @@ func (b *builder) divideScopes() {
 					matches[key] = u.matches(s.items[key])
 				}
 			}
-			s.divide(u, matches, b.ids)
+			s.computeClasses(u, matches, b.ids)
 		}
 	}
 }
@@ -263,7 +263,7 @@ func (b *builder) usedPrefixes() map[netip.Prefix]Cause {
 					continue
 				}
 				for _, prefix := range append([]netip.Prefix{p.CIDR}, p.Except...) {
-					out[prefix] = join(out[prefix], t.cause([]int{i}))
+					out[prefix] = mergeCauses(out[prefix], t.cause([]int{i}))
 				}
 			}
 		}
@@ -315,7 +315,7 @@ func (b *builder) classRows() (rows []*classRow, reasons []*reasonRow) {
 		for _, c := range s.classes {
 			var cause Cause
 			for _, t := range c.tokens {
-				cause = join(cause, causes[s][t.item])
+				cause = mergeCauses(cause, causes[s][t.item])
 			}
 			reasons = append(reasons, &reasonRow{Key: ClassIn{s.id, c.id}, Cause: cause})
 			b.names[c.id] = joinTokens(c.tokens) + " (" + b.names[c.base] + ")"
@@ -345,18 +345,18 @@ func (b *builder) itemCauses() map[*scope]map[string]Cause {
 		for i, r := range t.rules {
 			cause := t.cause([]int{i})
 			for _, key := range r.items {
-				causes[key] = join(causes[key], cause)
+				causes[key] = mergeCauses(causes[key], cause)
 			}
 			for _, key := range r.named {
-				causes[key] = join(causes[key], cause)
+				causes[key] = mergeCauses(causes[key], cause)
 			}
 		}
 	}
 	return out
 }
 
-// join merges two causes.
-func join(a, b Cause) Cause {
+// mergeCauses merges two causes.
+func mergeCauses(a, b Cause) Cause {
 	out := Cause{
 		Events: ascending(slices.Concat(a.Events, b.Events)),
 		Rules:  slices.Concat(a.Rules, b.Rules),

@@ -70,9 +70,9 @@ func (e env) newScope(rs *ruleSet, ids *ids) *scope {
 	return s
 }
 
-// divide computes the classes of s. matches has the result of universe.matches for each
+// computeClasses computes the classes of s. matches has the result of universe.matches for each
 // item of the scope.
-func (s *scope) divide(u *universe, matches map[string][]match, ids *ids) {
+func (s *scope) computeClasses(u *universe, matches map[string][]match, ids *ids) {
 	tokens := make([][]token, len(u.peers))
 	for _, key := range s.keys {
 		for _, m := range matches[key] {

@@ -21,7 +21,7 @@ func (r *rule) asksDNS() bool {
 //
 // Rules for every peer also count for a class. So if a packet finds a row for its class and
 // one for ClassAny, the row of the class has all names.
-func (t *table) dnsAt(c *class, n node) *policy.DNSRules {
+func (t *table) dnsAt(c *class, n portPrefix) *policy.DNSRules {
 	if !t.asksDNS || n.bits != 16 {
 		return nil
 	}
@@ -57,7 +57,7 @@ func (t *table) dnsAt(c *class, n node) *policy.DNSRules {
 }
 
 // isPort reports whether port p of rule r is exactly port n, for peers of c.
-func (t *table) isPort(r *rule, p *policy.Port, c *class, n node) bool {
+func (t *table) isPort(r *rule, p *policy.Port, c *class, n portPrefix) bool {
 	switch {
 	case p.Protocol != n.protocol:
 		return false

@@ -33,7 +33,7 @@ func dnsRows(t *testing.T, rules string) []string {
 	for _, key := range scope.keys {
 		matches[key] = u.matches(scope.items[key])
 	}
-	scope.divide(u, matches, ids)
+	scope.computeClasses(u, matches, ids)
 	pod := &class{base: basePod}
 	for _, m := range scope.members {
 		if u.peers[m.peer].number == 256 {

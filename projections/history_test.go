@@ -409,7 +409,7 @@ func (x *live) checkNoLeaks(t testing.TB) {
 		}
 	}
 	for _, tbl := range x.tables {
-		if len(tbl.subjects) == 0 || !tbl.filled || tbl.recaused {
+		if len(tbl.subjects) == 0 || !tbl.filled || tbl.causesStale {
 			t.Fatalf("table %x has %d subjects", tbl.id, len(tbl.subjects))
 		}
 	}

@@ -35,8 +35,8 @@ type live struct {
 	learned   *editor[LearnedKey, NameSet]
 	plain     []*plainEditor // by plainMaps
 
-	names      map[uint64]string
-	namesTaken bool // the last Tables has this map: copy it before the next change
+	names       map[uint64]string
+	namesShared bool // the last Tables has this map: copy it before the next change
 
 	peers
 	scopes     map[uint64]*liveScope
@@ -49,9 +49,9 @@ type live struct {
 	cidrs      map[netip.Prefix]*cidr
 	filling    []classRow            // scratch
 	claims     map[Prefix][]claimant // see claimants
-	alone      []ipcacheRow          // to be written
+	remoteRows []ipcacheRow          // to be written
 
-	// The dirty sets have what the current change has touched. settle must update these.
+	// The dirty sets have what the current change has touched. reconcile must update these.
 	dirtySubjects map[*liveSubject]struct{}
 	dirtyTables   map[*liveTable]struct{} // new, without subject, or with other causes
 	dirtyScopes   map[*liveScope]struct{}
@@ -101,8 +101,8 @@ func (x *live) name(id uint64, name string) {
 	if x.names[id] == name {
 		return
 	}
-	if x.namesTaken {
-		x.names, x.namesTaken = maps.Clone(x.names), false
+	if x.namesShared {
+		x.names, x.namesShared = maps.Clone(x.names), false
 	}
 	if name == "" {
 		delete(x.names, id)
@@ -111,7 +111,7 @@ func (x *live) name(id uint64, name string) {
 	}
 }
 
-// settle updates the rows after endpoints, nodes or policies have changed. policies yields
+// reconcile updates the rows after endpoints, nodes or policies have changed. policies yields
 // every policy; new subjects need them. These are the steps. Each relies on the ones before
 // it.
 //
@@ -122,25 +122,25 @@ func (x *live) name(id uint64, name string) {
 //	fill new scopes with peers; update causes
 //	add the rows of new tables
 //	update the rows of endpoints and addresses
-func (x *live) settle(policies func(func(*fsm.Policy) bool)) {
-	x.settlePeers()
+func (x *live) reconcile(policies func(func(*fsm.Policy) bool)) {
+	x.reconcilePeers()
 	//purity:ordered a subject finds its table by content and marks what is to be settled
 	for s := range x.dirtySubjects {
-		x.settleSubject(s, policies)
+		x.reconcileSubject(s, policies)
 	}
 	x.dirtySubjects = emptied(x.dirtySubjects)
 	//purity:ordered a table enters or leaves sets, and its scope is found by content
 	for t := range x.dirtyTables {
-		x.settleTable(t)
+		x.reconcileTable(t)
 	}
 	//purity:ordered a prefix has rows of its own; classes are counted and found by content
 	for p := range x.dirtyCIDRs {
-		x.settleCIDR(p)
+		x.reconcileCIDR(p)
 	}
 	//purity:ordered a scope has rows of its own; selectors keep their uses in no order
 	for s := range x.dirtyScopes {
 		if len(s.tables) > 0 {
-			x.settleScope(s)
+			x.reconcileScope(s)
 		}
 	}
 	//purity:ordered a scope takes its own rows; classes and uses are counted
@@ -152,7 +152,7 @@ func (x *live) settle(policies func(func(*fsm.Policy) bool)) {
 	x.dirtyScopes = emptied(x.dirtyScopes)
 	//purity:ordered a table has rows of its own
 	for t := range x.dirtyTables {
-		x.settleRows(t)
+		x.reconcileRows(t)
 	}
 	x.dirtyTables = emptied(x.dirtyTables)
 	//purity:ordered a prefix has one claim of this rank
@@ -162,24 +162,24 @@ func (x *live) settle(policies func(func(*fsm.Policy) bool)) {
 	x.dirtyCIDRs = emptied(x.dirtyCIDRs)
 	//purity:ordered an endpoint has a row of its own
 	for l := range x.dirtyLocals {
-		x.settleLocal(l)
+		x.reconcileLocal(l)
 	}
 	x.dirtyLocals = emptied(x.dirtyLocals)
-	x.settleAlone()
+	x.flushRemoteRows()
 	//purity:ordered a prefix has a row of its own
 	for p := range x.dirtyPrefixes {
-		x.settlePrefix(p)
+		x.reconcilePrefix(p)
 	}
 	x.dirtyPrefixes = emptied(x.dirtyPrefixes)
 }
 
-// keptRoom is the largest size of a set that emptied reuses.
-const keptRoom = 1024
+// maxReusedSet is the largest size of a set that emptied reuses.
+const maxReusedSet = 1024
 
 // emptied returns an empty map: m itself, unless it was large. A large map would keep its
 // memory, and iterating over it would stay slow.
 func emptied[K comparable, V any](m map[K]V) map[K]V {
-	if len(m) > keptRoom {
+	if len(m) > maxReusedSet {
 		return make(map[K]V)
 	}
 	clear(m)
@@ -189,7 +189,7 @@ func emptied[K comparable, V any](m map[K]V) map[K]V {
 // freeze returns the present tables, and the changes since the last call.
 func (x *live) freeze(revision log.Revision) (*Tables, Delta) {
 	t := &Tables{Node: x.node, Revision: revision, Names: x.names}
-	x.namesTaken = true
+	x.namesShared = true
 	var d Delta
 	t.Endpoints, d.Endpoints = x.endpoints.freeze()
 	t.IPCache, d.IPCache = x.ipcache.freeze()

@@ -34,9 +34,9 @@ func compareClaimants(a, b claimant) int {
 func (x *live) claim(p netip.Prefix, c claimant) {
 	key := PrefixFrom(p)
 	if _, known := x.claims[key]; !known && c.rank == rankRemoteEndpoint {
-		x.alone = append(x.alone, ipcacheRow{key, ipcacheValue(c.peer), c.cause})
-		if len(x.alone) == roomAlone {
-			x.settleAlone()
+		x.remoteRows = append(x.remoteRows, ipcacheRow{key, ipcacheValue(c.peer), c.cause})
+		if len(x.remoteRows) == remoteRowsBatch {
+			x.flushRemoteRows()
 		}
 		return
 	}
@@ -63,24 +63,24 @@ func (x *live) claimants(key Prefix) []claimant {
 	if all, known := x.claims[key]; known {
 		return all
 	}
-	x.settleAlone()
+	x.flushRemoteRows()
 	if row, ok := x.ipcache.get(key); ok {
 		return []claimant{{rank: rankRemoteEndpoint, peer: row.Value.Peer, cause: row.Cause}}
 	}
 	return nil
 }
 
-// roomAlone is how many rows are written together. That is faster, because they are sorted first.
-const roomAlone = 4096
+// remoteRowsBatch is how many rows are written together. That is faster, because they are sorted first.
+const remoteRowsBatch = 4096
 
-// settleAlone writes the rows of addresses that only one endpoint claims.
-func (x *live) settleAlone() {
-	x.ipcache.setAll(x.alone, 1)
-	clear(x.alone)
-	x.alone = x.alone[:0]
+// flushRemoteRows writes the rows of addresses that only one endpoint claims.
+func (x *live) flushRemoteRows() {
+	x.ipcache.setAll(x.remoteRows, 1)
+	clear(x.remoteRows)
+	x.remoteRows = x.remoteRows[:0]
 }
 
-func (x *live) settlePrefix(p Prefix) {
+func (x *live) reconcilePrefix(p Prefix) {
 	all := x.claims[p]
 	if len(all) == 0 {
 		delete(x.claims, p)
@@ -125,8 +125,8 @@ func (x *live) unuseCIDR(p netip.Prefix, t *liveTable) {
 	x.dirtyCIDRs[p] = struct{}{}
 }
 
-// settleCIDR adds a prefix to the peers if a table uses it, else removes it.
-func (x *live) settleCIDR(p netip.Prefix) {
+// reconcileCIDR adds a prefix to the peers if a table uses it, else removes it.
+func (x *live) reconcileCIDR(p netip.Prefix) {
 	c := x.cidrs[p]
 	switch used := len(c.tables) > 0; {
 	case used && !c.placed:
@@ -152,7 +152,7 @@ func (x *live) claimCIDR(p netip.Prefix) {
 	var cause Cause
 	//purity:ordered join sorts
 	for t := range c.tables {
-		cause = join(cause, t.prefixes[p])
+		cause = mergeCauses(cause, t.prefixes[p])
 	}
 	x.claim(p, claimant{rank: rankCIDR, peer: c.number, cause: cause})
 }

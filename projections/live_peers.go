@@ -156,7 +156,7 @@ func (p *peers) selectorOf(s *policy.Selector) *liveSelector {
 	out := &liveSelector{selector: s}
 	p.selectors[text] = out
 	best := -1
-	s.Within(func(source, key string, values []string) bool {
+	s.InRequirements(func(source, key string, values []string) bool {
 		size := 0
 		for _, v := range values {
 			size += len(p.byLabel[string(p.labelKey(source, key, v))])
@@ -245,8 +245,8 @@ func (p *peers) unuse(identity uint32, number uint64) {
 	p.dirtyGroups[identity] = struct{}{}
 }
 
-// settlePeers adds new peers to the scopes, and removes those that are gone.
-func (x *live) settlePeers() {
+// reconcilePeers adds new peers to the scopes, and removes those that are gone.
+func (x *live) reconcilePeers() {
 	//purity:ordered a group has rows of its own; classes are counted and found by content
 	for id := range x.dirtyGroups {
 		g := x.groups[id]

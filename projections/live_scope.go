@@ -41,9 +41,9 @@ func newLiveScope(s *scope) *liveScope {
 	}
 }
 
-// settleScope fills a new scope. In an existing scope, it updates the reasons of the
+// reconcileScope fills a new scope. In an existing scope, it updates the reasons of the
 // classes.
-func (x *live) settleScope(s *liveScope) {
+func (x *live) reconcileScope(s *liveScope) {
 	if !s.filled {
 		s.causes = s.gatherCauses()
 		x.fill(s)
@@ -68,7 +68,7 @@ func (s *liveScope) gatherCauses() map[string]Cause {
 		//purity:ordered join sorts
 		for key, cause := range t.itemCauses {
 			if have, ok := out[key]; ok {
-				cause = join(have, cause)
+				cause = mergeCauses(have, cause)
 			}
 			out[key] = cause
 		}
@@ -82,7 +82,7 @@ func (s *liveScope) causeOf(c *class) Cause {
 		if i == 0 {
 			out = s.causes[t.item]
 		} else if t.item != c.tokens[i-1].item {
-			out = join(out, s.causes[t.item])
+			out = mergeCauses(out, s.causes[t.item])
 		}
 	}
 	return out
@@ -140,7 +140,7 @@ func (x *live) fill(s *liveScope) {
 func (x *live) fillCIDRs(s *liveScope, rows []classRow) []classRow {
 	for _, c := range x.sorted {
 		world := x.groups[uint32(worldOf(c.prefix))]
-		s.pending = s.own(s.pending[:0], world.pending, nil)
+		s.pending = s.appendPeerTokens(s.pending[:0], world.pending, nil)
 		for _, u := range s.cidrs {
 			if covers(u.item.peer, c.prefix) {
 				s.pending = append(s.pending, token32{index: u.index})
@@ -155,9 +155,9 @@ func (x *live) fillCIDRs(s *liveScope, rows []classRow) []classRow {
 	return rows
 }
 
-// own appends to out those tokens of a group that one of its peers has. The peer's ports
+// appendPeerTokens appends to out those tokens of a group that one of its peers has. The peer's ports
 // decide which named ports count.
-func (s *liveScope) own(out, pending []token32, ports []fsm.NamedPort) []token32 {
+func (s *liveScope) appendPeerTokens(out, pending []token32, ports []fsm.NamedPort) []token32 {
 	for _, t := range pending {
 		out = s.inOrder[t.index].tokens(out, t.index, ports)
 	}
@@ -168,7 +168,7 @@ func (s *liveScope) own(out, pending []token32, ports []fsm.NamedPort) []token32
 // that match its labels, not yet checked against named ports.
 func (x *live) fillGroup(s *liveScope, g *liveGroup, rows []classRow) []classRow {
 	join := func(number uint64, ports []fsm.NamedPort) {
-		s.pending = s.own(s.pending[:0], g.pending, ports)
+		s.pending = s.appendPeerTokens(s.pending[:0], g.pending, ports)
 		if len(s.pending) > 0 {
 			sortTokens(s.pending)
 			rows = append(rows, x.member(s, g, number, s.pending))

@@ -16,7 +16,7 @@ type subjectKey struct {
 	peer      uint64
 }
 
-// liveSubject is a subject of local endpoints. Its table is nil until settleSubject.
+// liveSubject is a subject of local endpoints. Its table is nil until reconcileSubject.
 type liveSubject struct {
 	subject
 	key      subjectKey
@@ -43,13 +43,13 @@ type localEndpoint struct {
 // liveTable is a table in use.
 type liveTable struct {
 	*table
-	in         *liveScope // nil if the table has no items
-	subjects   map[*liveSubject]struct{}
-	itemCauses map[string]Cause
-	prefixes   map[netip.Prefix]Cause // the prefixes that its rules name
-	filled     bool                   // its rows exist
-	recaused   bool                   // its rules have newer revisions than its rows
-	gone       bool
+	in          *liveScope // nil if the table has no items
+	subjects    map[*liveSubject]struct{}
+	itemCauses  map[string]Cause
+	prefixes    map[netip.Prefix]Cause // the prefixes that its rules name
+	filled      bool                   // its rows exist
+	causesStale bool                   // its rules have newer revisions than its rows
+	gone        bool
 }
 
 func (x *live) subject(key subjectKey, id *fsm.Identity, ports []fsm.NamedPort) *liveSubject {
@@ -74,9 +74,9 @@ func (x *live) subject(key subjectKey, id *fsm.Identity, ports []fsm.NamedPort) 
 	return s
 }
 
-// settleSubject finds the table of a subject. If nobody uses the subject any more, it
+// reconcileSubject finds the table of a subject. If nobody uses the subject any more, it
 // removes it.
-func (x *live) settleSubject(s *liveSubject, policies func(func(*fsm.Policy) bool)) {
+func (x *live) reconcileSubject(s *liveSubject, policies func(func(*fsm.Policy) bool)) {
 	if len(s.users) == 0 {
 		x.leaveTable(s)
 		delete(x.subjects, s.key)
@@ -102,7 +102,7 @@ func (x *live) settleSubject(s *liveSubject, policies func(func(*fsm.Policy) boo
 	s.enforced, s.audited, s.revisions = rs.enforced, rs.audited, rs.revisions
 	if s.table != nil && s.table.id == t.id {
 		if known, ok := x.tables[t.id]; ok && !slices.EqualFunc(known.rules, t.rules, func(a, b *rule) bool { return a.revision == b.revision }) {
-			known.rules, known.recaused = t.rules, true
+			known.rules, known.causesStale = t.rules, true
 			x.dirtyTables[known] = struct{}{}
 		}
 		if known, ok := x.tables[t.id]; ok {
@@ -135,16 +135,16 @@ func (x *live) joinTable(s *liveSubject, t *table) {
 		known = &liveTable{table: t, subjects: make(map[*liveSubject]struct{})}
 		x.tables[t.id] = known
 	} else if !slices.EqualFunc(known.rules, t.rules, func(a, b *rule) bool { return a.revision == b.revision }) {
-		known.rules, known.recaused = t.rules, true
+		known.rules, known.causesStale = t.rules, true
 	}
 	s.table = known.table
 	known.subjects[s] = struct{}{}
 	x.dirtyTables[known] = struct{}{}
 }
 
-// settleTable removes a table without subjects, and connects a new one to its scope and
+// reconcileTable removes a table without subjects, and connects a new one to its scope and
 // prefixes.
-func (x *live) settleTable(t *liveTable) {
+func (x *live) reconcileTable(t *liveTable) {
 	if len(t.subjects) == 0 {
 		x.dropTable(t)
 		return
@@ -157,7 +157,7 @@ func (x *live) settleTable(t *liveTable) {
 		}
 	}
 	x.name(t.id, tableName(first.key.direction, first.identity.Identity))
-	if t.filled && !t.recaused {
+	if t.filled && !t.causesStale {
 		return
 	}
 	t.gatherCauses()
@@ -185,7 +185,7 @@ func (t *liveTable) gatherCauses() {
 	t.itemCauses, t.prefixes = make(map[string]Cause), make(map[netip.Prefix]Cause)
 	add := func(key string, cause Cause) {
 		if have, ok := t.itemCauses[key]; ok {
-			cause = join(have, cause)
+			cause = mergeCauses(have, cause)
 		}
 		t.itemCauses[key] = cause
 	}
@@ -200,9 +200,9 @@ func (t *liveTable) gatherCauses() {
 			if !p.CIDR.IsValid() {
 				continue
 			}
-			t.prefixes[p.CIDR] = join(t.prefixes[p.CIDR], cause)
+			t.prefixes[p.CIDR] = mergeCauses(t.prefixes[p.CIDR], cause)
 			for _, e := range p.Except {
-				t.prefixes[e] = join(t.prefixes[e], cause)
+				t.prefixes[e] = mergeCauses(t.prefixes[e], cause)
 			}
 		}
 		for _, key := range r.named {
@@ -242,14 +242,14 @@ func (x *live) dropRows(table uint64, more func(abi.PolicyKey) bool, first abi.P
 	}
 }
 
-// settleRows adds the rows of a new table, and updates the causes of a table with newer
+// reconcileRows adds the rows of a new table, and updates the causes of a table with newer
 // rules.
-func (x *live) settleRows(t *liveTable) {
-	if t.gone || (t.filled && !t.recaused) {
+func (x *live) reconcileRows(t *liveTable) {
+	if t.gone || (t.filled && !t.causesStale) {
 		return
 	}
 	x.putLearned(t)
-	t.filled, t.recaused = true, false
+	t.filled, t.causesStale = true, false
 	x.putRows(t, abi.ClassAny, t.anyRows())
 	for _, base := range rowBases {
 		x.putRows(t, base, t.baseRows(base))
@@ -307,8 +307,8 @@ func (x *live) dropLearned(class uint64) {
 	}
 }
 
-// settleLocal adds, updates or removes the row of an endpoint.
-func (x *live) settleLocal(l *localEndpoint) {
+// reconcileLocal adds, updates or removes the row of an endpoint.
+func (x *live) reconcileLocal(l *localEndpoint) {
 	if x.locals[l.Ref] != l {
 		if !x.isLocal(l.ID) {
 			x.endpoints.remove(EndpointKey{l.ID})

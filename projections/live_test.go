@@ -34,7 +34,7 @@ func TestReusedIdentityNumberIsAnotherPeer(t *testing.T) {
 			id, _ := c.identity(e.Identity)
 			x.addEndpoint(e, id)
 		}
-		x.settle(all)
+		x.reconcile(all)
 		return x
 	}
 	for _, pair := range [][2]int{{1, 2}, {2, 1}, {0, 1}} {
@@ -48,7 +48,7 @@ func TestReusedIdentityNumberIsAnotherPeer(t *testing.T) {
 			x.removeEndpoint(e)
 			c.identities[pair[0]] = &taken
 			x.addEndpoint(e, &taken)
-			x.settle(all)
+			x.reconcile(all)
 			got, _ := x.freeze(c.revision)
 			sameTables(t, c.build(), got)
 			x.checkNoLeaks(t)

@@ -39,8 +39,8 @@ type RowText struct {
 	Also       []string // other texts by which the row can be found
 }
 
-// described lists every Map, in the order in which people see them.
-var described = []interface {
+// allMaps lists every Map, in the order in which people see them.
+var allMaps = []interface {
 	summary(*Tables) Summary
 	count(*Tables, Need)
 	countNew(t, other *Tables, need Need)
@@ -80,7 +80,7 @@ func (m *Map[K, V]) Find(l *Legend, t *Table[K, V], key string) (RowText, bool) 
 		return m.text(l, row), true
 	}
 	if name, _, _ := strings.Cut(key, " "); m.byEndpoint && !strings.Contains(name, "/") && strings.Trim(name, "0123456789") != "" {
-		key = policy.DefaultNamed + "/" + key
+		key = policy.DefaultName + "/" + key
 	}
 	for row := range t.All() {
 		r := m.text(l, row)
@@ -104,8 +104,8 @@ type Summary struct {
 
 // Summaries returns the summaries of all tables that BPF maps hold.
 func (t *Tables) Summaries() []Summary {
-	out := make([]Summary, len(described))
-	for i, m := range described {
+	out := make([]Summary, len(allMaps))
+	for i, m := range allMaps {
 		out[i] = m.summary(t)
 	}
 	return out
@@ -115,7 +115,7 @@ func (t *Tables) Summaries() []Summary {
 // table's name, so equal digests mean equal tables.
 func (t *Tables) Digest() log.Hash {
 	var d log.Digest
-	for _, m := range described {
+	for _, m := range allMaps {
 		d.Add(m.summary(t).Digest)
 	}
 	return d.Sum()
@@ -133,7 +133,7 @@ type Need map[string]int
 // Need returns the number of rows that t itself needs. It is cheap.
 func (t *Tables) Need() Need {
 	need := Need{}
-	for _, m := range described {
+	for _, m := range allMaps {
 		m.count(t, need)
 	}
 	return need
@@ -164,6 +164,6 @@ func (m *Map[K, V]) countNew(t, other *Tables, need Need) {
 
 // In the bytes of keys, numbers are little-endian, so the lowest byte comes first.
 
-func before32(a, b uint32) bool { return bits.ReverseBytes32(a) < bits.ReverseBytes32(b) }
+func lessLE32(a, b uint32) bool { return bits.ReverseBytes32(a) < bits.ReverseBytes32(b) }
 
-func before64(a, b uint64) bool { return bits.ReverseBytes64(a) < bits.ReverseBytes64(b) }
+func lessLE64(a, b uint64) bool { return bits.ReverseBytes64(a) < bits.ReverseBytes64(b) }

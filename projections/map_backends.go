@@ -29,7 +29,7 @@ var BackendMap = AddMap(Plain[abi.BackendKey, abi.BackendValue]{
 		}
 		var rows []Row[abi.BackendKey, abi.BackendValue]
 		for _, p := range l.PortsOf(b) {
-			if !speaksFor(v, l, b, p) {
+			if !ownsBackendRow(v, l, b, p) {
 				continue
 			}
 			flags := backendFlags(v, self, b)
@@ -80,10 +80,10 @@ var BackendMap = AddMap(Plain[abi.BackendKey, abi.BackendValue]{
 	},
 })
 
-// speaksFor reports whether the row for a backend's port comes from this list. If several
+// ownsBackendRow reports whether the row for a backend's port comes from this list. If several
 // lists of a service have the same address, the most useful entry makes the row; among
 // equal ones, the first.
-func speaksFor(v fsm.View, l *fsm.BackendList, b *fsm.Backend, p fsm.BackendPort) bool {
+func ownsBackendRow(v fsm.View, l *fsm.BackendList, b *fsm.Backend, p fsm.BackendPort) bool {
 	before := true
 	for other, twin := range v.Duplicates(l, b.Addr) {
 		if other.Ref == l.Ref {

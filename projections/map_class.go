@@ -25,9 +25,9 @@ func appendClassValue(b []byte, v abi.ClassValue) []byte { return le.AppendUint6
 
 func lessClassKey(a, b abi.ClassKey) bool {
 	if a.Scope != b.Scope {
-		return before64(a.Scope, b.Scope)
+		return lessLE64(a.Scope, b.Scope)
 	}
-	return before64(a.Peer, b.Peer)
+	return lessLE64(a.Peer, b.Peer)
 }
 
 // ClassIn is a class in a scope.
@@ -45,9 +45,9 @@ var reasonCodec = codec[ClassIn, struct{}]{
 	func(b []byte, _ struct{}) []byte { return b },
 	func(a, b ClassIn) bool {
 		if a.Scope != b.Scope {
-			return before64(a.Scope, b.Scope)
+			return lessLE64(a.Scope, b.Scope)
 		}
-		return before64(a.Class, b.Class)
+		return lessLE64(a.Class, b.Class)
 	},
 }
 

@@ -66,4 +66,4 @@ func appendPolicyRef(b []byte, r abi.PolicyRef) []byte {
 	return le.AppendUint32(b, r.BaseLens)
 }
 
-func lessEndpointKey(a, b EndpointKey) bool { return before32(a.ID, b.ID) }
+func lessEndpointKey(a, b EndpointKey) bool { return lessLE32(a.ID, b.ID) }

@@ -65,7 +65,7 @@ func appendIPCacheValue(b []byte, v abi.IPCacheValue) []byte {
 
 func lessPrefix(a, b Prefix) bool {
 	if a.PrefixLen != b.PrefixLen {
-		return before32(a.PrefixLen, b.PrefixLen)
+		return lessLE32(a.PrefixLen, b.PrefixLen)
 	}
 	return a.Addr.Compare(&b.Addr) < 0
 }

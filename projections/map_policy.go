@@ -80,9 +80,9 @@ func appendPolicyValue(b []byte, v abi.PolicyValue) []byte {
 func lessPolicyKey(a, b abi.PolicyKey) bool {
 	switch {
 	case a.Table != b.Table:
-		return before64(a.Table, b.Table)
+		return lessLE64(a.Table, b.Table)
 	case a.Class != b.Class:
-		return before64(a.Class, b.Class)
+		return lessLE64(a.Class, b.Class)
 	case a.PortBE != b.PortBE:
 		return be.Uint16(a.PortBE[:]) < be.Uint16(b.PortBE[:])
 	case a.Protocol != b.Protocol:

@@ -52,16 +52,16 @@ var (
 	questionCodec = codec[QuestionKey, NameSet]{
 		"questions",
 		func(b []byte, k QuestionKey) []byte { return le.AppendUint64(b, k.Row) }, appendNameSet,
-		func(a, b QuestionKey) bool { return before64(a.Row, b.Row) },
+		func(a, b QuestionKey) bool { return lessLE64(a.Row, b.Row) },
 	}
 	learnedCodec = codec[LearnedKey, NameSet]{
 		"learned",
 		func(b []byte, k LearnedKey) []byte { return le.AppendUint64(le.AppendUint64(b, k.Table), k.Class) }, appendNameSet,
 		func(a, b LearnedKey) bool {
 			if a.Table != b.Table {
-				return before64(a.Table, b.Table)
+				return lessLE64(a.Table, b.Table)
 			}
-			return before64(a.Class, b.Class)
+			return lessLE64(a.Class, b.Class)
 		},
 	}
 )
@@ -136,7 +136,7 @@ func (t *table) learnedRows(s NameSet) []decision {
 		}
 	}
 	c := &class{learned: s}
-	return resolve(claims, func(n node) inside { return t.insideAt(c, n) })
+	return resolve(claims, func(n portPrefix) inside { return t.contentRulesAt(c, n) })
 }
 
 // learnedCause returns the rules that open addresses by this set.

@@ -109,7 +109,7 @@ func AddMap[K, V comparable](p Plain[K, V]) *PlainMap {
 		panic("map " + p.Name + ": AllFlows needs an Order of at least 1")
 	}
 	plainMaps = append(plainMaps, m)
-	described = append(described, m)
+	allMaps = append(allMaps, m)
 	return m
 }
 

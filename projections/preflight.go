@@ -75,7 +75,7 @@ func PreflightState(current *Tables, v fsm.View) (Need, error) {
 // many of them are new in the ipcache.
 func (t *Tables) needWith(other *Tables) (need Need, ranges int) {
 	need = t.Need()
-	for _, m := range described {
+	for _, m := range allMaps {
 		m.countNew(t, other, need)
 	}
 	need[EndpointMap.name] = t.Endpoints.Len() // old endpoints are removed before new ones are added

@@ -44,7 +44,7 @@ func (p *Projection) Update(v fsm.View) (*Tables, Delta, error) {
 			return nil, Delta{}, err
 		}
 	}
-	p.live.settle(v.Policies())
+	p.live.reconcile(v.Policies())
 	if err := p.live.ids.err; err != nil {
 		p.Forget()
 		return nil, Delta{}, err

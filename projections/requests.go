@@ -20,7 +20,7 @@ var requestCodec = codec[RequestKey, RequestRules]{
 	"requests",
 	func(b []byte, k RequestKey) []byte { return le.AppendUint64(b, k.Row) },
 	func(b []byte, r RequestRules) []byte { return append(b, r...) },
-	func(a, b RequestKey) bool { return before64(a.Row, b.Row) },
+	func(a, b RequestKey) bool { return lessLE64(a.Row, b.Row) },
 }
 
 // asksL7 reports whether the rule restricts requests.
@@ -28,9 +28,9 @@ func (r *rule) asksL7() bool {
 	return slices.ContainsFunc(r.ports, func(p policy.Port) bool { return p.L7 != nil })
 }
 
-// insideAt returns what peers of class c may send to port n. c is nil for rules about every
+// contentRulesAt returns what peers of class c may send to port n. c is nil for rules about every
 // peer.
-func (t *table) insideAt(c *class, n node) inside {
+func (t *table) contentRulesAt(c *class, n portPrefix) inside {
 	return inside{t.dnsAt(c, n), t.l7At(c, n)}
 }
 
@@ -41,7 +41,7 @@ func (t *table) insideAt(c *class, n node) inside {
 //
 // Rules of a policy in audit mode refuse nothing. They are used only if there are no
 // others.
-func (t *table) l7At(c *class, n node) *policy.L7Rules {
+func (t *table) l7At(c *class, n portPrefix) *policy.L7Rules {
 	if !t.asksL7 {
 		return nil
 	}
@@ -76,15 +76,15 @@ func (t *table) l7At(c *class, n node) *policy.L7Rules {
 	case plain <= narrowest:
 		return &policy.L7Rules{Every: true}
 	case len(enforced) > 0:
-		return policy.UniteL7(enforced...)
+		return policy.MergeL7(enforced...)
 	}
-	out := policy.UniteL7(audited...)
+	out := policy.MergeL7(audited...)
 	out.Audit = !out.Every
 	return out
 }
 
 // covers returns the number of ports in p, if p of rule r allows all of node n for peers of c. Otherwise it returns 0.
-func (t *table) covers(r *rule, p *policy.Port, c *class, n node) int {
+func (t *table) covers(r *rule, p *policy.Port, c *class, n portPrefix) int {
 	if p.Name != "" || p.First == p.Last {
 		if n.bits == 16 && t.isPort(r, p, c, n) {
 			return 1

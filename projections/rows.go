@@ -47,7 +47,7 @@ func (e env) newTable(rs *ruleSet, s *scope, ids *ids) *table {
 			}
 		}
 		if len(r.named) > 0 {
-			t.classLens |= node{protocol: 1, bits: 16}.lens()
+			t.classLens |= portPrefix{protocol: 1, bits: 16}.lens()
 		}
 	}
 	t.id = ids.id("table", &c)
@@ -94,7 +94,7 @@ func (t *table) anyRows() []decision {
 			claims = r.claimNodes(claims, i)
 		}
 	}
-	return resolve(claims, func(n node) inside { return t.insideAt(nil, n) })
+	return resolve(claims, func(n portPrefix) inside { return t.contentRulesAt(nil, n) })
 }
 
 // baseRows returns the rows for peers of a base class, without those for every peer.
@@ -105,7 +105,7 @@ func (t *table) baseRows(base uint64) []decision {
 			claims = r.claimNodes(claims, i)
 		}
 	}
-	return resolve(claims, func(n node) inside { return t.insideAt(&class{id: base, base: base}, n) })
+	return resolve(claims, func(n portPrefix) inside { return t.contentRulesAt(&class{id: base, base: base}, n) })
 }
 
 // classRows returns the rows for peers of class c, without those of its base class and
@@ -119,12 +119,12 @@ func (t *table) classRows(c *class) []decision {
 		}
 		for _, key := range r.named {
 			for _, port := range c.ports(key) {
-				n := node{protocol: t.scope.items[key].protocol, bits: 16, port: port}
+				n := portPrefix{protocol: t.scope.items[key].protocol, bits: 16, port: port}
 				claims = append(claims, claim{node: n, deny: r.deny, audit: r.audit, rule: i})
 			}
 		}
 	}
-	return resolve(claims, func(n node) inside { return t.insideAt(c, n) })
+	return resolve(claims, func(n portPrefix) inside { return t.contentRulesAt(c, n) })
 }
 
 // rulesOf returns the positions of the rules that use an item of c.

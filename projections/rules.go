@@ -29,7 +29,7 @@ type rule struct {
 	// The ports to which it applies: nodes and, for egress, named ports of the peers
 	// (named). A named port is also an item of the scope, because its number depends on the
 	// peer's class.
-	nodes []node
+	nodes []portPrefix
 	named []string     // keys of items, sorted
 	from  *policy.Rule // nil for an implicit rule
 	// ports are the ports of from. For ingress, named ports are replaced by the subject's
@@ -97,7 +97,7 @@ func (e env) rulesOf(d policy.Direction, selected []selection, ports []fsm.Named
 		s.rules = append(s.rules, &rule{
 			ref:   RuleRef{Implicit: allowLocalhost},
 			bases: e.entityBases(policy.EntityHost),
-			nodes: []node{{}},
+			nodes: []portPrefix{{}},
 		})
 	}
 	return s
@@ -116,12 +116,12 @@ func (e env) rule(s *ruleSet, r *policy.Rule, ref RuleRef, revision log.Revision
 	}
 	switch {
 	case r.AllPorts:
-		out.nodes = []node{{}}
+		out.nodes = []portPrefix{{}}
 	case s.direction == policy.Ingress:
 		out.ports = resolvePorts(r.Ports, ports)
-		out.nodes = numericNodes(out.ports)
+		out.nodes = numericPrefixes(out.ports)
 	default:
-		out.nodes = numericNodes(r.Ports)
+		out.nodes = numericPrefixes(r.Ports)
 		for i := range r.Ports {
 			if r.Ports[i].Name != "" {
 				out.addNamed(s, r, &r.Ports[i])
@@ -168,15 +168,15 @@ func (s *ruleSet) add(it item) string {
 	return key
 }
 
-// numericNodes returns the nodes of all ports with numbers, without duplicates.
-func numericNodes(ports []policy.Port) []node {
-	var out []node
+// numericPrefixes returns the nodes of all ports with numbers, without duplicates.
+func numericPrefixes(ports []policy.Port) []portPrefix {
+	var out []portPrefix
 	for _, p := range ports {
 		if p.Name == "" {
-			out = append(out, rangeNodes(p.Protocol, p.First, p.Last)...)
+			out = append(out, rangePrefixes(p.Protocol, p.First, p.Last)...)
 		}
 	}
-	slices.SortFunc(out, compareNodes)
+	slices.SortFunc(out, comparePortPrefixes)
 	return slices.Compact(out)
 }
 

@@ -77,7 +77,7 @@ func TestEncodersWriteTheABI(t *testing.T) {
 		{"ipcache value", appendIPCacheValue(nil, abi.IPCacheValue{Peer: 1 << 62, Flags: 9}), abi.IPCacheValue{Peer: 1 << 62, Flags: 9}},
 		{"class key", appendClassKey(nil, abi.ClassKey{Scope: 5, Peer: 6}), abi.ClassKey{Scope: 5, Peer: 6}},
 		{"class value", appendClassValue(nil, abi.ClassValue{Class: 1 << 63}), abi.ClassValue{Class: 1 << 63}},
-		{"policy key", appendPolicyKey(nil, policyKey(7, 8, node{6, 9, 0x8080})), policyKey(7, 8, node{6, 9, 0x8080})},
+		{"policy key", appendPolicyKey(nil, policyKey(7, 8, portPrefix{6, 9, 0x8080})), policyKey(7, 8, portPrefix{6, 9, 0x8080})},
 		{"policy value", appendPolicyValue(nil, abi.PolicyValue{Row: 1 << 61, Verdict: 2}), abi.PolicyValue{Row: 1 << 61, Verdict: 2}},
 	} {
 		want, err := binary.Append(nil, binary.LittleEndian, c.value)
@@ -113,7 +113,7 @@ func TestRangeNodesCoverExactlyTheRange(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		first := rapid.Uint16().Draw(t, "first")
 		last := rapid.Uint16Min(first).Draw(t, "last")
-		nodes := rangeNodes(6, first, last)
+		nodes := rangePrefixes(6, first, last)
 		if len(nodes) > 30 {
 			t.Fatalf("%d nodes", len(nodes))
 		}
@@ -131,9 +131,9 @@ func TestRangeNodesCoverExactlyTheRange(t *testing.T) {
 }
 
 func TestResolve(t *testing.T) {
-	root, tcp := node{}, node{protocol: 6}
-	tcp80 := node{6, 16, 80}
-	tcp64 := node{6, 10, 64}
+	root, tcp := portPrefix{}, portPrefix{protocol: 6}
+	tcp80 := portPrefix{6, 16, 80}
+	tcp64 := portPrefix{6, 10, 64}
 	allow, deny := abi.VerdictAllow, abi.VerdictDeny
 	for _, c := range []struct {
 		name   string
@@ -163,8 +163,8 @@ func TestResolve(t *testing.T) {
 			[]decision{{node: tcp, verdict: allow, rules: []int{2}}, {node: tcp80, verdict: deny, rules: []int{0}}},
 		},
 	} {
-		got := resolve(c.claims, func(node) inside { return inside{} })
-		if diff := cmp.Diff(c.want, got, cmp.AllowUnexported(decision{}, node{}, inside{})); diff != "" {
+		got := resolve(c.claims, func(portPrefix) inside { return inside{} })
+		if diff := cmp.Diff(c.want, got, cmp.AllowUnexported(decision{}, portPrefix{}, inside{})); diff != "" {
 			t.Errorf("%s (-want +got):\n%s", c.name, diff)
 		}
 	}

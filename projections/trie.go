@@ -8,28 +8,28 @@ import (
 	"github.com/varve-net/varve/policy"
 )
 
-// node is a set of protocols and ports, as a node of a tree. The root has every protocol.
+// portPrefix is a set of protocols and ports, as a node of a tree. The root has every protocol.
 // Its children are the protocols, and below each is a binary tree of its ports.
 //
 //	{0, 0, 0} -> {6, 0, 0} -> {6, 1, 0x8000} -> ... -> {6, 16, 0x8050}
-type node struct {
+type portPrefix struct {
 	protocol uint8  // 0: every protocol, then the rest is zero
 	bits     uint8  // how many bits of port count, 0 to 16
 	port     uint16 // the other bits are zero
 }
 
 // parent returns the parent of a node. The root has none.
-func (n node) parent() node {
+func (n portPrefix) parent() portPrefix {
 	if n.bits == 0 {
-		return node{}
+		return portPrefix{}
 	}
-	return node{n.protocol, n.bits - 1, maskPort(n.port, int(n.bits)-1)}
+	return portPrefix{n.protocol, n.bits - 1, maskPort(n.port, int(n.bits)-1)}
 }
 
-func (n node) isRoot() bool { return n == node{} }
+func (n portPrefix) isRoot() bool { return n == portPrefix{} }
 
 // depth is lower for ancestors than for their descendants.
-func (n node) depth() int {
+func (n portPrefix) depth() int {
 	if n.protocol == 0 {
 		return 0
 	}
@@ -38,14 +38,14 @@ func (n node) depth() int {
 
 // lens returns the bit that stands for the node's depth in a set of prefix lengths
 // (abi.PolicyRef).
-func (n node) lens() uint32 {
+func (n portPrefix) lens() uint32 {
 	if n.protocol == 0 {
 		return abi.LensAllProtocols
 	}
 	return 1 << n.bits
 }
 
-func compareNodes(a, b node) int {
+func comparePortPrefixes(a, b portPrefix) int {
 	return cmp.Or(
 		cmp.Compare(a.depth(), b.depth()),
 		cmp.Compare(a.protocol, b.protocol),
@@ -55,23 +55,23 @@ func compareNodes(a, b node) int {
 
 func maskPort(port uint16, bits int) uint16 { return port &^ (0xffff >> bits) }
 
-// rangeNodes returns the fewest nodes that together cover exactly the ports from first to
+// rangePrefixes returns the fewest nodes that together cover exactly the ports from first to
 // last. There are at most 30.
-func rangeNodes(protocol uint8, first, last uint16) []node {
-	var out []node
+func rangePrefixes(protocol uint8, first, last uint16) []portPrefix {
+	var out []portPrefix
 	for lo, hi := uint32(first), uint32(last); lo <= hi; {
 		bits, size := 16, uint32(1)
 		for bits > 0 && lo&(2*size-1) == 0 && lo+2*size-1 <= hi {
 			bits--
 			size *= 2
 		}
-		out = append(out, node{protocol, uint8(bits), uint16(lo)})
+		out = append(out, portPrefix{protocol, uint8(bits), uint16(lo)})
 		lo += size
 	}
 	return out
 }
 
-func policyKey(table, class uint64, n node) abi.PolicyKey {
+func policyKey(table, class uint64, n portPrefix) abi.PolicyKey {
 	return abi.PolicyKey{
 		Table: table, Class: class, Protocol: n.protocol, PortBits: n.bits,
 		PortBE: [2]byte{byte(n.port >> 8), byte(n.port)},
@@ -80,7 +80,7 @@ func policyKey(table, class uint64, n node) abi.PolicyKey {
 
 // claim says what one rule decides for a node and everything below it.
 type claim struct {
-	node  node
+	node  portPrefix
 	deny  bool
 	audit bool // a deny drops nothing
 	rule  int  // index in the table's rules
@@ -88,7 +88,7 @@ type claim struct {
 
 // decision is a policy row without its key.
 type decision struct {
-	node    node
+	node    portPrefix
 	verdict abi.Verdict // none only if audited
 	// audited says that a policy in audit mode would deny the node.
 	audited bool
@@ -115,16 +115,16 @@ func (d *decision) flags() (f uint8) {
 // resolve turns claims into rows for which the longest match decides. A node is denied if a
 // claim for it or an ancestor denies; else it is allowed. If the nearest row above it says
 // the same, a node needs no row of its own, unless DNS questions are checked there.
-func resolve(claims []claim, insideAt func(node) inside) []decision {
-	byNode := make(map[node][]claim, len(claims))
-	nodes := make([]node, 0, len(claims))
+func resolve(claims []claim, insideAt func(portPrefix) inside) []decision {
+	byNode := make(map[portPrefix][]claim, len(claims))
+	nodes := make([]portPrefix, 0, len(claims))
 	for _, c := range claims {
 		if _, ok := byNode[c.node]; !ok {
 			nodes = append(nodes, c.node)
 		}
 		byNode[c.node] = append(byNode[c.node], c)
 	}
-	slices.SortFunc(nodes, compareNodes)
+	slices.SortFunc(nodes, comparePortPrefixes)
 
 	type state struct {
 		verdict abi.Verdict
@@ -132,7 +132,7 @@ func resolve(claims []claim, insideAt func(node) inside) []decision {
 		l7      string
 	}
 	var out []decision
-	states := make(map[node]state, len(nodes))
+	states := make(map[portPrefix]state, len(nodes))
 	for _, n := range nodes {
 		var allow, deny, audit []int
 		var above state

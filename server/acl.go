@@ -16,9 +16,9 @@ const (
 	aclOther      = 0x20
 )
 
-// admit sets an access control list (acl(5)) on a socket. The list allows the owner and the group gid to connect. If
+// setSocketACL sets an access control list (acl(5)) on a socket. The list allows the owner and the group gid to connect. If
 // fileGroup is set, it also allows the socket's own group.
-func admit(path string, fileGroup bool, gid int) error {
+func setSocketACL(path string, fileGroup bool, gid int) error {
 	const open, closed = 6, 0
 	group := uint16(closed)
 	if fileGroup {

@@ -23,8 +23,8 @@ const (
 	groupBytes = 256
 )
 
-// underway is an unanswered group.
-type underway struct {
+// pendingGroup is an unanswered group.
+type pendingGroup struct {
 	pending log.Pending // nil if err is set
 	err     error
 	bytes   int64
@@ -34,7 +34,7 @@ type underway struct {
 // the reading goroutine ends after that.
 func (s logService) AppendStream(ctx context.Context, stream *connect.BidiStream[varvev1.AppendStreamRequest, varvev1.AppendStreamResponse]) error {
 	window := semaphore.NewWeighted(streamWindowBytes)
-	groups := make(chan underway, streamWindowGroups)
+	groups := make(chan pendingGroup, streamWindowGroups)
 	work, ctx := errgroup.WithContext(ctx)
 	work.Go(func() error { return answerGroups(ctx, stream, groups, window) })
 	read := make(chan error, 1)
@@ -54,7 +54,7 @@ func (s logService) AppendStream(ctx context.Context, stream *connect.BidiStream
 	return err
 }
 
-func (s logService) readGroups(ctx context.Context, stream *connect.BidiStream[varvev1.AppendStreamRequest, varvev1.AppendStreamResponse], groups chan<- underway, window *semaphore.Weighted) error {
+func (s logService) readGroups(ctx context.Context, stream *connect.BidiStream[varvev1.AppendStreamRequest, varvev1.AppendStreamResponse], groups chan<- pendingGroup, window *semaphore.Weighted) error {
 	for {
 		msg, err := stream.Receive()
 		if errors.Is(err, io.EOF) {
@@ -67,7 +67,7 @@ func (s logService) readGroups(ctx context.Context, stream *connect.BidiStream[v
 			return err
 		}
 		for _, group := range msg.Groups {
-			u := underway{bytes: min(int64(group.SizeVT())+groupBytes, streamWindowBytes)}
+			u := pendingGroup{bytes: min(int64(group.SizeVT())+groupBytes, streamWindowBytes)}
 			if err := window.Acquire(ctx, u.bytes); err != nil {
 				return err
 			}
@@ -94,8 +94,8 @@ func (s logService) propose(ctx context.Context, group *varvev1.AppendRequest) (
 }
 
 // answerGroups sends the answers in order. Each message has all answers that are ready.
-func answerGroups(ctx context.Context, stream *connect.BidiStream[varvev1.AppendStreamRequest, varvev1.AppendStreamResponse], groups <-chan underway, window *semaphore.Weighted) error {
-	var next underway
+func answerGroups(ctx context.Context, stream *connect.BidiStream[varvev1.AppendStreamRequest, varvev1.AppendStreamResponse], groups <-chan pendingGroup, window *semaphore.Weighted) error {
+	var next pendingGroup
 	more, drained := true, true
 	for {
 		if drained {
@@ -134,10 +134,10 @@ func answerGroups(ctx context.Context, stream *connect.BidiStream[varvev1.Append
 	}
 }
 
-func (u underway) ready() bool { return u.err != nil || u.pending.Ready() }
+func (u pendingGroup) ready() bool { return u.err != nil || u.pending.Ready() }
 
 // answer waits for the group's result. It returns an error only if the stream has ended.
-func (u underway) answer(ctx context.Context) (*varvev1.AppendAnswer, error) {
+func (u pendingGroup) answer(ctx context.Context) (*varvev1.AppendAnswer, error) {
 	err := u.err
 	if err == nil {
 		var results []log.Result

@@ -111,7 +111,7 @@ func learnedProto(f verdict.LearnedAddress, standing string) *varvev1.LearnedAdd
 // learnedProtos converts several learned addresses, each with its effect on a connection.
 func learnedProtos(learned []verdict.JudgedAddress) (out []*varvev1.LearnedAddress) {
 	for _, f := range learned {
-		out = append(out, learnedProto(f.LearnedAddress, string(f.Standing)))
+		out = append(out, learnedProto(f.LearnedAddress, string(f.Status)))
 	}
 	return out
 }

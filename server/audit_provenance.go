@@ -36,7 +36,7 @@ func (s auditService) Provenance(ctx context.Context, req *connect.Request[varve
 		return nil, connect.NewError(connect.CodeInternal, err)
 	}
 	if !ok {
-		return nil, notFound("map %s has no row %q%s on node %s; `varve bpf %s list` prints the keys", req.Msg.Map, key, c.then(), node, req.Msg.Map)
+		return nil, notFound("map %s has no row %q%s on node %s; `varve bpf %s list` prints the keys", req.Msg.Map, key, c.atSuffix(), node, req.Msg.Map)
 	}
 	resp := &varvev1.ProvenanceResponse{At: c.at, Node: node, Map: req.Msg.Map, Key: row.Key, Value: row.Value}
 	resp.Rules, _ = causeStrings(row.Cause)

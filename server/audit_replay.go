@@ -20,11 +20,11 @@ func (s auditService) Replay(ctx context.Context, req *connect.Request[varvev1.A
 	if err != nil {
 		return nil, err
 	}
-	what, err := s.supposition(req.Msg)
+	what, err := s.parseWhatIf(req.Msg)
 	if err != nil {
 		return nil, err
 	}
-	if err := s.existed(ctx, what, from); err != nil {
+	if err := s.checkDeletable(ctx, what, from); err != nil {
 		return nil, err
 	}
 	r, err := s.auditor.ReplayFlows(ctx, s.Flows, s.Node, from, to, what)
@@ -37,9 +37,9 @@ func (s auditService) Replay(ctx context.Context, req *connect.Request[varvev1.A
 	return connect.NewResponse(replayProto(s.Node, traffic.NewNames(s.Node, s.Log.View()), r)), nil
 }
 
-// supposition returns the changes of policies that a request wants to try.
-func (s auditService) supposition(req *varvev1.AuditReplayRequest) (audit.Supposition, error) {
-	var what audit.Supposition
+// parseWhatIf returns the changes of policies that a request wants to try.
+func (s auditService) parseWhatIf(req *varvev1.AuditReplayRequest) (audit.PolicyOverride, error) {
+	var what audit.PolicyOverride
 	if req.Manifest != "" {
 		policies, _, err := policy.Parse(req.Source, []byte(req.Manifest), policy.Options{Cluster: s.Cluster})
 		if err != nil {
@@ -60,9 +60,9 @@ func (s auditService) supposition(req *varvev1.AuditReplayRequest) (audit.Suppos
 	return what, nil
 }
 
-// existed checks the policies that the request wants to delete. Each must exist now, or at the
+// checkDeletable checks the policies that the request wants to delete. Each must exist now, or at the
 // beginning of the time range.
-func (s auditService) existed(ctx context.Context, what audit.Supposition, fromNS int64) error {
+func (s auditService) checkDeletable(ctx context.Context, what audit.PolicyOverride, fromNS int64) error {
 	for i, ref := range what.Delete {
 		if _, ok := s.Log.View().Policy(ref); ok {
 			continue

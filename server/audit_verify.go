@@ -27,10 +27,10 @@ func (s auditService) Verify(ctx context.Context, req *connect.Request[varvev1.A
 		return nil, connect.NewError(connect.CodeInternal, err)
 	}
 	resp := &varvev1.AuditVerifyResponse{Node: s.Node}
-	if resp.Testimonies, err = s.testimonies(ctx, req.Msg.Witnesses); err != nil {
+	if resp.Testimonies, err = s.checkWitnesses(ctx, req.Msg.Witnesses); err != nil {
 		return nil, err
 	}
-	if records, err = s.chosen(ctx, req.Msg, records, resp); err != nil {
+	if records, err = s.selectRecords(ctx, req.Msg, records, resp); err != nil {
 		return nil, err
 	}
 	if err := s.compare(ctx, records, resp); err != nil {
@@ -39,8 +39,8 @@ func (s auditService) Verify(ctx context.Context, req *connect.Request[varvev1.A
 	return connect.NewResponse(resp), nil
 }
 
-// chosen returns the records that a request selects and that can be computed again, sorted by revision.
-func (s auditService) chosen(ctx context.Context, req *varvev1.AuditVerifyRequest, records []inforce.Record, resp *varvev1.AuditVerifyResponse) ([]inforce.Record, error) {
+// selectRecords returns the records that a request selects and that can be computed again, sorted by revision.
+func (s auditService) selectRecords(ctx context.Context, req *varvev1.AuditVerifyRequest, records []inforce.Record, resp *varvev1.AuditVerifyResponse) ([]inforce.Record, error) {
 	oldest, err := s.Past.Replayable()
 	if err != nil {
 		return nil, pastError(ctx, err)

@@ -47,7 +47,7 @@ type peerKey struct{}
 
 // identify finds the client of a new connection, and stores it in the context. It is used as http.Server.ConnContext.
 func (a authenticator) identify(ctx context.Context, c net.Conn) context.Context {
-	if shown := certificateOf(c); shown != nil && a.holder != nil {
+	if shown := certificateOf(c); shown != nil && a.lookupCertificate != nil {
 		return context.WithValue(ctx, peerKey{}, &peer{certificate: shown})
 	}
 	var p peer
@@ -70,9 +70,9 @@ type authenticator struct {
 	readers   string // members may use calls that change nothing, "" for none
 	restorers string // members may also restore snapshots, if they may call; "" for none
 
-	holder func(*x509.Certificate) (Actor, error) // nil: no calls over TCP
-	worker bool                                   // this node refuses users' changes of the cluster; voters accept them
-	voters func() []string                        // their addresses
+	lookupCertificate func(*x509.Certificate) (Actor, error) // nil: no calls over TCP
+	worker            bool                                   // this node refuses users' changes of the cluster; voters accept them
+	voters            func() []string                        // their addresses
 }
 
 // actor turns a connection's credentials, nil for none, into an Actor.
@@ -169,7 +169,7 @@ func (a authenticator) authenticate(h http.Handler) http.Handler {
 	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if p, ok := r.Context().Value(peerKey{}).(*peer); ok && p.certificate != nil {
-			a.serveHolder(w, r, p.certificate, serve)
+			a.serveWithCertificate(w, r, p.certificate, serve)
 			return
 		}
 		serve(w, r)

@@ -5,10 +5,10 @@ import (
 	"strings"
 )
 
-// checkBorder checks that containers can reach machines outside the node. Its message names the firewall
+// checkFirewalls checks that containers can reach machines outside the node. Its message names the firewall
 // chains to which varve has added rules for this.
-func (s agentService) checkBorder(context.Context) (string, error) {
-	admitted, err := s.Border()
+func (s agentService) checkFirewalls(context.Context) (string, error) {
+	admitted, err := s.Firewalls()
 	if err != nil {
 		return "", err
 	}

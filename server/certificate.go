@@ -27,7 +27,7 @@ func (s certificateService) Create(ctx context.Context, req *connect.Request[var
 	m := req.Msg
 	switch {
 	case s.Authority == nil:
-		return nil, s.auth.askVoters("this node does not vote, and cannot issue certificates")
+		return nil, s.auth.needVoterError("this node does not vote, and cannot issue certificates")
 	case m.Name == "" || strings.ContainsAny(m.Name, " ,="): // the name becomes part of an actor's name
 		return nil, invalid("name: %q; give one without spaces, commas and equals signs", m.Name)
 	case m.Role != eventpb.Role_ROLE_ADMIN && m.Role != eventpb.Role_ROLE_READER && m.Role != eventpb.Role_ROLE_RESTORER:
@@ -57,7 +57,7 @@ func (s certificateService) Create(ctx context.Context, req *connect.Request[var
 func (s certificateService) List(context.Context, *connect.Request[varvev1.ListCertificatesRequest]) (*connect.Response[varvev1.ListCertificatesResponse], error) {
 	out := new(varvev1.ListCertificatesResponse)
 	for c := range s.Log.View().Credentials() {
-		if isPersons(c) && time.Now().UnixNano() < c.ExpiresNS {
+		if isUserCertificate(c) && time.Now().UnixNano() < c.ExpiresNS {
 			out.Certificates = append(out.Certificates, &varvev1.Certificate{
 				Id: c.ID, Name: c.Name, Role: c.Role, ExpiresUnixNs: c.ExpiresNS, Revision: uint64(c.Revision),
 			})
@@ -67,12 +67,12 @@ func (s certificateService) List(context.Context, *connect.Request[varvev1.ListC
 	return connect.NewResponse(out), nil
 }
 
-func isPersons(c *fsm.Credential) bool {
+func isUserCertificate(c *fsm.Credential) bool {
 	return c.Kind == eventpb.CredentialKind_CERTIFICATE && c.Role != eventpb.Role_ROLE_NODE
 }
 
 func (s certificateService) Revoke(ctx context.Context, req *connect.Request[varvev1.RevokeCertificateRequest]) (*connect.Response[varvev1.RevokeCertificateResponse], error) {
-	if c, ok := s.Log.View().Credential(req.Msg.Id); !ok || !isPersons(c) {
+	if c, ok := s.Log.View().Credential(req.Msg.Id); !ok || !isUserCertificate(c) {
 		return nil, notFound("certificate %q does not exist; `varve certificate list` shows the valid ones", req.Msg.Id)
 	}
 	r, err := s.append(ctx, &eventpb.Event{Payload: &eventpb.Event_CredentialRevoked{CredentialRevoked: &eventpb.CredentialRevoked{Id: req.Msg.Id}}})

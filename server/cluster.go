@@ -18,11 +18,11 @@ import (
 
 // Membership has the parts that the API needs for calls about the cluster.
 type Membership struct {
-	Root    []byte // certificate of the cluster's authority, DER
-	Peers   *member.Peers
-	Gate    *member.Gate
-	Council *member.Council // nil: this node does not vote
-	Self    string          // id of this node's server
+	Root        []byte // certificate of the cluster's authority, DER
+	Peers       *member.Peers
+	Admitter    *member.Admitter
+	Coordinator *member.Coordinator // nil: this node does not vote
+	Self        string              // id of this node's server
 	// Report describes this node for the leader, with the result of Server.Health.
 	Report func(health map[string]error) member.Report
 	// Commit appends events that another node has accepted. It is AppendEncoded of raftlog.Log.
@@ -43,8 +43,8 @@ type Membership struct {
 
 // leader returns the id of the leader, if it is known, and whether it is this node.
 func (m *Membership) leader() (id string, self bool) {
-	if m.Council != nil {
-		return m.Council.Leads()
+	if m.Coordinator != nil {
+		return m.Coordinator.Leads()
 	}
 	return m.Peers.Leader(), false
 }
@@ -54,21 +54,21 @@ type clusterService struct{ *Server }
 
 var _ varvev1connect.ClusterServiceHandler = clusterService{}
 
-// leaderPatience is how long this node waits for an answer of the leader.
-const leaderPatience = 2 * time.Second
+// leaderTimeout is how long this node waits for an answer of the leader.
+const leaderTimeout = 2 * time.Second
 
 // Status asks the leader, because only the leader gets reports from all nodes. Without a leader, the answer
 // has only what this node's log says.
 func (s clusterService) Status(ctx context.Context, req *connect.Request[varvev1.ClusterStatusRequest]) (*connect.Response[varvev1.ClusterStatusResponse], error) {
 	m := s.Members
-	if m.Council != nil {
-		if states, err := m.Council.States(m.Report(s.Health())); err == nil {
+	if m.Coordinator != nil {
+		if states, err := m.Coordinator.States(m.Report(s.Health())); err == nil {
 			return connect.NewResponse(s.clusterStatus(ctx, states)), nil
 		}
 	}
 	var why error
 	if leader := m.Peers.Leader(); leader != "" && leader != m.Self {
-		wait, cancel := context.WithTimeout(ctx, leaderPatience)
+		wait, cancel := context.WithTimeout(ctx, leaderTimeout)
 		defer cancel()
 		r, err := m.Peers.Cluster(leader).Status(wait, connect.NewRequest(req.Msg))
 		if err == nil && !r.Msg.Partial {
@@ -102,7 +102,7 @@ func (s clusterService) clusterStatus(ctx context.Context, states []member.State
 func (s clusterService) clusterNode(ctx context.Context, x *member.State) *varvev1.ClusterNode {
 	n := &varvev1.ClusterNode{
 		Name: x.Name, Address: x.PeerAddress, Role: x.Role, Version: x.Node.Version, Revision: uint64(x.Report.Revision), Problems: x.Problems,
-		Silent: x.Silent(), Zone: x.Zone, JoinedUnixNs: s.joined(ctx, x.Node),
+		Silent: x.Silent(), Zone: x.Zone, JoinedUnixNs: s.joinTime(ctx, x.Node),
 	}
 	if !x.Heard.IsZero() {
 		n.HeardUnixNs = x.Heard.UnixNano()
@@ -125,21 +125,21 @@ func servicePools(view fsm.View) []string {
 	return []string{view.Settings().ServiceIPv4.String(), view.Settings().ServiceIPv6.String()}
 }
 
-// joined returns when a node joined, from the record of its first key; 0 if the log no longer has this
+// joinTime returns when a node joined, from the record of its first key; 0 if the log no longer has this
 // record.
-func (s *Server) joined(ctx context.Context, n *fsm.Node) int64 {
+func (s *Server) joinTime(ctx context.Context, n *fsm.Node) int64 {
 	if len(n.Keys) == 0 {
 		return 0
 	}
 	at := n.Keys[0].Revision
-	if ns, ok := s.times.Load(at); ok {
+	if ns, ok := s.joinTimes.Load(at); ok {
 		return ns.(int64)
 	}
 	r, err := s.Past.Record(ctx, at)
 	if err != nil {
 		return 0
 	}
-	s.times.Store(at, r.TimeNS)
+	s.joinTimes.Store(at, r.TimeNS)
 	return r.TimeNS
 }
 
@@ -174,7 +174,7 @@ func (s clusterService) withoutLeader(ctx context.Context, why error) *varvev1.C
 
 func (s clusterService) CreateToken(ctx context.Context, req *connect.Request[varvev1.CreateTokenRequest]) (*connect.Response[varvev1.CreateTokenResponse], error) {
 	if s.Authority == nil {
-		return nil, s.auth.askVoters("this node does not vote, and cannot let others in")
+		return nil, s.auth.needVoterError("this node does not vote, and cannot let others in")
 	}
 	if s.Members.Address == "" {
 		return nil, failedPrecondition("no other machine can reach this node: its agent runs with --cluster-address off, or the port is taken; see its log")
@@ -182,7 +182,7 @@ func (s clusterService) CreateToken(ctx context.Context, req *connect.Request[va
 	if req.Msg.LifetimeNs < 0 {
 		return nil, invalid("lifetime: is negative")
 	}
-	token, expires, err := s.Members.Gate.CreateToken(ctx, ActorFrom(ctx).Proto(), time.Duration(req.Msg.LifetimeNs), req.Msg.Worker)
+	token, expires, err := s.Members.Admitter.CreateToken(ctx, ActorFrom(ctx).Proto(), time.Duration(req.Msg.LifetimeNs), req.Msg.Worker)
 	if err != nil {
 		return nil, appendError(err)
 	}

@@ -41,7 +41,7 @@ func TestWorkersStateOwnFactsAlone(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := ownFact(fsm.New("test").View(), worker, b); (err == nil) != c.ok || err != nil && !errors.Is(err, log.ErrForbidden) {
+		if err := checkWorkerEvent(fsm.New("test").View(), worker, b); (err == nil) != c.ok || err != nil && !errors.Is(err, log.ErrForbidden) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
@@ -84,7 +84,7 @@ func TestWorkersTakeNothingFromOthers(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		err = ownFact(k.log.View(), worker, b)
+		err = checkWorkerEvent(k.log.View(), worker, b)
 		if (err == nil) != (c.want == "") || err != nil && (!errors.Is(err, log.ErrForbidden) || !strings.Contains(err.Error(), c.want)) {
 			t.Errorf("%s: %v, want %q", name, err, c.want)
 		}

@@ -31,7 +31,7 @@ var _ varvev1connect.ClusterMeshServiceHandler = meshService{}
 func (s meshService) Invite(ctx context.Context, req *connect.Request[varvev1.InviteClusterRequest]) (*connect.Response[varvev1.InviteClusterResponse], error) {
 	switch {
 	case s.Authority == nil:
-		return nil, s.auth.askVoters("this node does not vote, and cannot let others in")
+		return nil, s.auth.needVoterError("this node does not vote, and cannot let others in")
 	case s.Members.Address == "":
 		return nil, failedPrecondition("no other machine can reach this node: its agent runs with --cluster-address off, or the port is taken; see its log")
 	case req.Msg.LifetimeNs < 0:
@@ -52,7 +52,7 @@ func (s meshService) Invite(ctx context.Context, req *connect.Request[varvev1.In
 // other cluster is not changed.
 func (s meshService) Connect(ctx context.Context, req *connect.Request[varvev1.ConnectClusterRequest]) (*connect.Response[varvev1.ConnectClusterResponse], error) {
 	if s.Authority == nil {
-		return nil, s.auth.askVoters("this node does not vote, and cannot let others in")
+		return nil, s.auth.needVoterError("this node does not vote, and cannot let others in")
 	}
 	if req.Msg.Facts != nil {
 		return s.connectKnown(ctx, cmp.Or(req.Msg.Name, req.Msg.Facts.Name), req.Msg.Facts)
@@ -182,8 +182,8 @@ func meet(ctx context.Context, address string, token trust.Token, ask *varvev1.M
 	return r.Msg, token.CheckAuthority(r.Msg.GetFacts().GetAuthority())
 }
 
-// forPods are the private address ranges. A cluster that connects with a token may use only these.
-var forPods = []netip.Prefix{
+// privateRanges are the private address ranges. A cluster that connects with a token may use only these.
+var privateRanges = []netip.Prefix{
 	netip.MustParsePrefix("10.0.0.0/8"), netip.MustParsePrefix("172.16.0.0/12"), netip.MustParsePrefix("192.168.0.0/16"), netip.MustParsePrefix("100.64.0.0/10"),
 	netip.MustParsePrefix("fc00::/7"),
 }
@@ -201,7 +201,7 @@ func checkRanges(view fsm.View, ranges []string) error {
 		if err != nil {
 			continue // the log refuses an invalid range with an error
 		}
-		if !slices.ContainsFunc(forPods, func(p netip.Prefix) bool { return p.Overlaps(r) && p.Bits() <= r.Bits() }) {
+		if !slices.ContainsFunc(privateRanges, func(p netip.Prefix) bool { return p.Overlaps(r) && p.Bits() <= r.Bits() }) {
 			return refuse("range %s of the other cluster has public addresses", r)
 		}
 		for l, b := range view.BackendsOf(fsm.ServiceRef{Namespace: "default", Name: "kubernetes"}) {
@@ -279,7 +279,7 @@ func (s meshService) Status(ctx context.Context, req *connect.Request[varvev1.Cl
 	m := s.Members
 	leader, leads := m.leader()
 	if !leads && leader != "" && leader != m.Self {
-		wait, cancel := context.WithTimeout(ctx, leaderPatience)
+		wait, cancel := context.WithTimeout(ctx, leaderTimeout)
 		defer cancel()
 		if r, err := m.Peers.Mesh(leader).Status(wait, connect.NewRequest(req.Msg)); err == nil && !r.Msg.Partial {
 			return connect.NewResponse(r.Msg), nil
@@ -292,7 +292,7 @@ func (s meshService) Status(ctx context.Context, req *connect.Request[varvev1.Cl
 		c := &varvev1.OtherCluster{Name: x.Name, OwnName: x.OwnName, State: mesh.StateConnecting, Revision: uint64(x.RemoteRevision), Addresses: x.Addresses, Namespaces: x.Namespaces, Ranges: x.PB().Ranges}
 		if m.Mesh != nil {
 			if now, ok := m.Mesh.Status(x.Name); ok {
-				c.State, c.HeardUnixNs, c.Revision, c.Problems = now.State, now.Heard.UnixNano(), max(c.Revision, uint64(now.Revision)), legible(now.Problems)
+				c.State, c.HeardUnixNs, c.Revision, c.Problems = now.State, now.Heard.UnixNano(), max(c.Revision, uint64(now.Revision)), sanitizeProblems(now.Problems)
 				c.LagNs = int64(now.Lag)
 			}
 		}

@@ -34,18 +34,18 @@ var _ varvev1connect.ExportServiceHandler = exportService{}
 // caller is a connection from another cluster, with its certificates. It is stored in the context of each call.
 type caller struct {
 	net.Conn
-	shown []*x509.Certificate
+	certs []*x509.Certificate
 }
 
 type callerKey struct{}
 
-// unread is how long a follower has to read the remaining data after its stream has ended.
-const unread = 5 * time.Second
+// drainTimeout is how long a follower has to read the remaining data after its stream has ended.
+const drainTimeout = 5 * time.Second
 
-// connectionsEach is how many connections a cluster may have to this node if other clusters need some, too.
+// maxConnsPerCluster is how many connections a cluster may have to this node if other clusters need some, too.
 // It normally needs one. There may be more after a change of the leader, or if the network has lost
 // connections.
-const connectionsEach = 8
+const maxConnsPerCluster = 8
 
 // ServeClusters answers nodes of other clusters, until ctx ends. l must accept the TLS connections that have
 // negotiated the protocol port.Mesh.
@@ -55,11 +55,11 @@ func (s *Server) ServeClusters(ctx context.Context, l net.Listener) error {
 	h := &http.Server{Handler: logPanics(mux, s.Logger), ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 10 * time.Second}
 	var open clients.Connections[string]
 	h.ConnContext = func(ctx context.Context, c net.Conn) context.Context {
-		if p, ok := c.(plainConn); ok {
+		if p, ok := c.(hideTLSConn); ok {
 			if secure, ok := p.Conn.(*tls.Conn); ok {
 				shown := secure.ConnectionState().PeerCertificates
 				if x, err := s.clusterBy(shown); err == nil {
-					open.Add(c, x.Name, connectionsEach*len(slices.Collect(s.Log.View().RemoteClusters())))
+					open.Add(c, x.Name, maxConnsPerCluster*len(slices.Collect(s.Log.View().RemoteClusters())))
 				}
 				return context.WithValue(ctx, callerKey{}, caller{c, shown})
 			}
@@ -71,7 +71,7 @@ func (s *Server) ServeClusters(ctx context.Context, l net.Listener) error {
 			open.Remove(c)
 		}
 	}
-	return ServeHTTP(ctx, h, plain{l})
+	return ServeHTTP(ctx, h, hideTLSListener{l})
 }
 
 // CheckCluster returns nil if the certificates belong to a node of a connected cluster.
@@ -95,7 +95,7 @@ const exportPause = 10 * time.Millisecond
 
 func (s exportService) Follow(ctx context.Context, req *connect.Request[varvev1.FollowClusterRequest], stream *connect.ServerStream[varvev1.FollowClusterResponse]) error {
 	from, _ := ctx.Value(callerKey{}).(caller)
-	to, err := s.clusterBy(from.shown)
+	to, err := s.clusterBy(from.certs)
 	if err != nil {
 		return err
 	}
@@ -103,15 +103,15 @@ func (s exportService) Follow(ctx context.Context, req *connect.Request[varvev1.
 	defer end()
 	// If a follower reads nothing, its unsent data would use memory, even after it has opened another stream.
 	// So set a time limit for writing.
-	defer context.AfterFunc(ctx, func() { _ = from.SetWriteDeadline(time.Now().Add(unread)) })()
+	defer context.AfterFunc(ctx, func() { _ = from.SetWriteDeadline(time.Now().Add(drainTimeout)) })()
 	if err := s.followers.wait(ctx, to.Name); err != nil {
 		return err
 	}
-	otherPast, err := s.isOtherPast(ctx, req.Msg)
+	otherPast, err := s.hasDiverged(ctx, req.Msg)
 	if err != nil {
 		return err
 	}
-	sign := time.NewTicker(mesh.SignOfLife)
+	sign := time.NewTicker(mesh.HeartbeatInterval)
 	defer sign.Stop()
 	var was fsm.View
 	for begins := true; ; {
@@ -127,10 +127,10 @@ func (s exportService) Follow(ctx context.Context, req *connect.Request[varvev1.
 		}
 		pieces, follows := []*eventpb.ClusterChanged(nil), false
 		if !begins && slices.Equal(now.Namespaces, to.Namespaces) {
-			pieces, follows = mesh.Since(was, is, now)
+			pieces, follows = mesh.ExportChanges(was, is, now)
 		}
 		if !follows {
-			pieces, begins = mesh.Whole(is, now), true
+			pieces, begins = mesh.ExportAll(is, now), true
 		}
 		for i, p := range pieces {
 			m := &varvev1.FollowClusterResponse{Changed: p, Begins: begins && i == 0, Complete: begins && i == len(pieces)-1, SentUnixNs: time.Now().UnixNano()}
@@ -164,11 +164,11 @@ type followers struct {
 	next    map[string]time.Time // when a cluster may begin again after too many attempts
 }
 
-// For each new stream, a cluster gets all data again. It may open beginsAtOnce streams in a row, and then one
-// in each period of beginsEvery.
+// For each new stream, a cluster gets all data again. It may open streamBurst streams in a row, and then one
+// in each period of streamRefillInterval.
 const (
-	beginsAtOnce = 10
-	beginsEvery  = 2 * time.Second
+	streamBurst          = 10
+	streamRefillInterval = 2 * time.Second
 )
 
 // wait delays a cluster that opens new streams again and again.
@@ -179,11 +179,11 @@ func (f *followers) wait(ctx context.Context, cluster string) error {
 	}
 	now := time.Now()
 	next := f.next[cluster]
-	if earliest := now.Add(-beginsAtOnce * beginsEvery); next.Before(earliest) {
+	if earliest := now.Add(-streamBurst * streamRefillInterval); next.Before(earliest) {
 		next = earliest
 	}
-	f.next[cluster] = next.Add(beginsEvery)
-	if latest := now.Add(beginsEvery); latest.Before(f.next[cluster]) {
+	f.next[cluster] = next.Add(streamRefillInterval)
+	if latest := now.Add(streamRefillInterval); latest.Before(f.next[cluster]) {
 		f.next[cluster] = latest // only one call of a cluster waits at a time, since begin ends the others
 	}
 	f.mu.Unlock()
@@ -216,15 +216,15 @@ func (f *followers) begin(ctx context.Context, cluster string) (_ context.Contex
 	}
 }
 
-// isOtherPast returns whether the follower has seen another history of this log: a revision that does not exist, or
+// hasDiverged returns whether the follower has seen another history of this log: a revision that does not exist, or
 // another chain value. It returns an error if this node is not the leader and its log is too short to compare.
-func (s exportService) isOtherPast(ctx context.Context, known *varvev1.FollowClusterRequest) (bool, error) {
+func (s exportService) hasDiverged(ctx context.Context, known *varvev1.FollowClusterRequest) (bool, error) {
 	if known.Revision == 0 {
 		return false, nil
 	}
 	revision := log.Revision(known.Revision)
 	if _, leads := s.Members.leader(); s.Log.View().Revision() < revision && !leads {
-		wait, cancel := context.WithTimeout(ctx, leaderPatience)
+		wait, cancel := context.WithTimeout(ctx, leaderTimeout)
 		defer cancel()
 		if err := s.Members.Await(wait, revision); err != nil {
 			return false, connect.NewError(connect.CodeUnavailable, fmt.Errorf("this node's log ends before revision %d; the leader's may not", revision))

@@ -24,17 +24,17 @@ func TestFollowersBeginAnew(t *testing.T) {
 			}
 			return time.Since(began)
 		}
-		if d := took("west", beginsAtOnce); d > 0 {
+		if d := took("west", streamBurst); d > 0 {
 			t.Errorf("it had to wait for %s at first", d)
 		}
-		if d := took("west", 100); d < 40*beginsEvery {
+		if d := took("west", 100); d < 40*streamRefillInterval {
 			t.Errorf("100 times more took %s", d)
 		}
 		if d := took("east", 1); d > 0 {
 			t.Errorf("another cluster had to wait for %s", d)
 		}
-		time.Sleep(2 * beginsAtOnce * beginsEvery) //nolint:forbidigo // the bubble's clock
-		if d := took("west", beginsAtOnce); d > 0 {
+		time.Sleep(2 * streamBurst * streamRefillInterval) //nolint:forbidigo // the bubble's clock
+		if d := took("west", streamBurst); d > 0 {
 			t.Errorf("it had to wait for %s after it had been quiet", d)
 		}
 	})

@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	// comparePatience is the timeout for the comparison with one node.
-	comparePatience = 30 * time.Second
+	// compareTimeout is the timeout for the comparison with one node.
+	compareTimeout = 30 * time.Second
 	// compareAtOnce is how many nodes are compared at the same time.
 	compareAtOnce = 8
 )
@@ -36,7 +36,7 @@ func (s clusterService) Compare(ctx context.Context, _ *connect.Request[varvev1.
 		c := &varvev1.ComparedNode{Name: n.Name}
 		out.Nodes = append(out.Nodes, c)
 		g.Go(func() error {
-			ctx, cancel := context.WithTimeout(ctx, comparePatience)
+			ctx, cancel := context.WithTimeout(ctx, compareTimeout)
 			defer cancel()
 			if err := s.compare(ctx, n, c); err != nil {
 				c.Problem = fmt.Sprintf("cannot be compared: %v", err)
@@ -50,7 +50,7 @@ func (s clusterService) Compare(ctx context.Context, _ *connect.Request[varvev1.
 
 // compare compares one node, and writes the differences to c.
 func (s clusterService) compare(ctx context.Context, n *fsm.Node, c *varvev1.ComparedNode) error {
-	theirs, err := s.ask(ctx, n, 0, true)
+	theirs, err := s.remoteState(ctx, n, 0, true)
 	if err != nil {
 		return err
 	}
@@ -64,28 +64,28 @@ func (s clusterService) compare(ctx context.Context, n *fsm.Node, c *varvev1.Com
 	}
 	first := max(ours.FirstRevision, theirs.FirstRevision)
 	if !bytes.Equal(ours.Chain, theirs.Chain) {
-		c.DiffersSince, err = s.since(ctx, n, first, theirs.Revision, false)
+		c.DiffersSince, err = s.firstDifference(ctx, n, first, theirs.Revision, false)
 		c.Problem = "has other events"
 		return err
 	}
-	if c.Tables = otherTables(ours, theirs); len(c.Tables) == 0 {
+	if c.Tables = differingTables(ours, theirs); len(c.Tables) == 0 {
 		return nil
 	}
 	c.Problem = "has the same events, but another state"
-	replayed, err := s.ask(ctx, n, theirs.Revision, true)
+	replayed, err := s.remoteState(ctx, n, theirs.Revision, true)
 	if err != nil {
 		return err
 	}
-	if len(otherTables(ours, replayed)) == 0 {
+	if len(differingTables(ours, replayed)) == 0 {
 		c.Problem = "has the same events, but another state than its history gives; restart its agent, or let it join again"
 		return nil
 	}
-	c.DiffersSince, err = s.since(ctx, n, first, theirs.Revision, true)
+	c.DiffersSince, err = s.firstDifference(ctx, n, first, theirs.Revision, true)
 	return err
 }
 
-// since finds the first revision at which node n differs from this node. The two must differ at the revision last.
-func (s clusterService) since(ctx context.Context, n *fsm.Node, first, last uint64, tables bool) (uint64, error) {
+// firstDifference finds the first revision at which node n differs from this node. The two must differ at the revision last.
+func (s clusterService) firstDifference(ctx context.Context, n *fsm.Node, first, last uint64, tables bool) (uint64, error) {
 	var failed error
 	i := sort.Search(int(last-first), func(i int) bool {
 		if failed != nil {
@@ -95,8 +95,8 @@ func (s clusterService) since(ctx context.Context, n *fsm.Node, first, last uint
 		ours, err := s.stateAt(ctx, at, tables)
 		if err == nil {
 			var theirs *varvev1.StateAtResponse
-			if theirs, err = s.ask(ctx, n, at, tables); err == nil {
-				return !bytes.Equal(ours.Chain, theirs.Chain) || len(otherTables(ours, theirs)) > 0
+			if theirs, err = s.remoteState(ctx, n, at, tables); err == nil {
+				return !bytes.Equal(ours.Chain, theirs.Chain) || len(differingTables(ours, theirs)) > 0
 			}
 		}
 		failed = err
@@ -105,9 +105,9 @@ func (s clusterService) since(ctx context.Context, n *fsm.Node, first, last uint
 	return first + uint64(i), failed
 }
 
-// otherTables returns the names of the tables that differ. Tables that only one of the two versions has are
+// differingTables returns the names of the tables that differ. Tables that only one of the two versions has are
 // not compared.
-func otherTables(ours, theirs *varvev1.StateAtResponse) (names []string) {
+func differingTables(ours, theirs *varvev1.StateAtResponse) (names []string) {
 	for name, hash := range ours.Tables {
 		if other, ok := theirs.Tables[name]; ok && !bytes.Equal(hash, other) {
 			names = append(names, name)
@@ -117,7 +117,7 @@ func otherTables(ours, theirs *varvev1.StateAtResponse) (names []string) {
 	return names
 }
 
-func (s clusterService) ask(ctx context.Context, n *fsm.Node, revision uint64, tables bool) (*varvev1.StateAtResponse, error) {
+func (s clusterService) remoteState(ctx context.Context, n *fsm.Node, revision uint64, tables bool) (*varvev1.StateAtResponse, error) {
 	r, err := s.Members.Peers.Node(n.ServerID).StateAt(ctx, connect.NewRequest(&varvev1.StateAtRequest{Revision: revision, Tables: tables}))
 	if err != nil {
 		return nil, err

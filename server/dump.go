@@ -24,13 +24,13 @@ func (s datapathService) Dump(ctx context.Context, req *connect.Request[varvev1.
 	if err != nil {
 		return nil, err
 	}
-	only, err := c.only(req.Msg.Endpoint)
+	only, err := c.endpointFilter(req.Msg.Endpoint)
 	if err != nil {
 		return nil, err
 	}
 	resp := &varvev1.DumpResponse{At: c.at}
 	if req.Msg.Map == varvev1.Map_MAP_CT {
-		if !c.present() {
+		if !c.isCurrent() {
 			return nil, invalid("map: flows are not in the log, so only a running agent can list its current flows")
 		}
 		resp.Flows, err = s.flows(ctx, only)
@@ -42,12 +42,12 @@ func (s datapathService) Dump(ctx context.Context, req *connect.Request[varvev1.
 	}
 	d, have := dump{Legend: newLegend(c.view, desired, s.Node), only: only}, desired
 	switch {
-	case c.present() && req.Msg.Map == varvev1.Map_MAP_FQDN && desired == nil:
+	case c.isCurrent() && req.Msg.Map == varvev1.Map_MAP_FQDN && desired == nil:
 		return nil, connect.NewError(connect.CodeUnavailable, errors.New("nothing is in force yet"))
-	case c.present() && req.Msg.Map == varvev1.Map_MAP_FQDN:
+	case c.isCurrent() && req.Msg.Map == varvev1.Map_MAP_FQDN:
 		resp.Names, err = s.kernelNames(ctx, d)
 		return connect.NewResponse(resp), internal(err)
-	case c.present():
+	case c.isCurrent():
 		d.ifindex = s.Kernel.Ifindex
 		if have, err = s.Kernel.KernelTables(ctx); err != nil {
 			return nil, internal(err)

@@ -139,7 +139,7 @@ func (s endpointService) List(ctx context.Context, req *connect.Request[varvev1.
 	resp := &varvev1.ListEndpointsResponse{Revision: uint64(c.view.Revision()), At: c.at}
 	for ep := range c.view.Endpoints() {
 		if req.Msg.Namespace == "" || ep.Ref.Namespace == req.Msg.Namespace {
-			resp.Endpoints = append(resp.Endpoints, s.endpointProto(ep, tables, c.present()))
+			resp.Endpoints = append(resp.Endpoints, s.endpointProto(ep, tables, c.isCurrent()))
 		}
 	}
 	return connect.NewResponse(resp), nil
@@ -156,13 +156,13 @@ func (s endpointService) Get(ctx context.Context, req *connect.Request[varvev1.G
 	}
 	ep, ok := c.view.Endpoint(ref)
 	if !ok {
-		return nil, notFound("endpoint %s does not exist%s; `varve endpoint list` shows what does", ref, c.then())
+		return nil, notFound("endpoint %s does not exist%s; `varve endpoint list` shows what does", ref, c.atSuffix())
 	}
 	tables, err := c.tables(ctx)
 	if err != nil {
 		return nil, err
 	}
-	resp := &varvev1.GetEndpointResponse{Endpoint: s.endpointProto(ep, tables, c.present()), Revision: uint64(c.view.Revision()), At: c.at}
+	resp := &varvev1.GetEndpointResponse{Endpoint: s.endpointProto(ep, tables, c.isCurrent()), Revision: uint64(c.view.Revision()), At: c.at}
 	if id, ok := c.view.Identity(ep.Identity); ok {
 		resp.IdentityLabels = id.Labels.Strings()
 	}

@@ -20,8 +20,8 @@ const (
 	reachTimeout = 3 * time.Second
 	// forceTimeout is how long a reachable node may take until a revision is in force.
 	forceTimeout = 30 * time.Second
-	// strangerPause is the pause before a retry, if the other node does not know this node yet.
-	strangerPause = 50 * time.Millisecond
+	// unknownNodePause is the pause before a retry, if the other node does not know this node yet.
+	unknownNodePause = 50 * time.Millisecond
 )
 
 // inForceEverywhere waits until a revision is in force on all reachable nodes. It returns the number of nodes that
@@ -51,8 +51,8 @@ func inForceAt(ctx context.Context, node varvev1connect.PeerServiceClient, revis
 		return err
 	}
 	err := wait(1, reachTimeout)
-	for end := time.Now().Add(forceTimeout); isStranger(err) && time.Now().Before(end) && ctx.Err() == nil; err = wait(1, reachTimeout) {
-		time.Sleep(strangerPause)
+	for end := time.Now().Add(forceTimeout); isUnknownNode(err) && time.Now().Before(end) && ctx.Err() == nil; err = wait(1, reachTimeout) {
+		time.Sleep(unknownNodePause)
 	}
 	if err != nil {
 		return fmt.Errorf("cannot be reached: %w", err)
@@ -64,9 +64,9 @@ func inForceAt(ctx context.Context, node varvev1connect.PeerServiceClient, revis
 	return err
 }
 
-// isStranger returns whether a node refused the call because it does not know this node yet. This happens if
+// isUnknownNode returns whether a node refused the call because it does not know this node yet. This happens if
 // one of the two has just joined.
-func isStranger(err error) bool {
+func isUnknownNode(err error) bool {
 	code := connect.CodeOf(err)
 	return err != nil && (code == connect.CodePermissionDenied || code == connect.CodeUnauthenticated)
 }

@@ -17,8 +17,8 @@ import (
 
 var errNoProxy = failedPrecondition("this node has no DNS proxy")
 
-// passedOn is the host name in requests that are forwarded to the DNS proxy.
-const passedOn = "dns-proxy"
+// proxyHost is the host name in requests that are forwarded to the DNS proxy.
+const proxyHost = "dns-proxy"
 
 // proxyTransport connects to the DNS proxy's socket.
 func proxyTransport(socket string) *http.Transport {
@@ -37,16 +37,16 @@ func proxyTransport(socket string) *http.Transport {
 func (s *Server) handleFQDN(mux *http.ServeMux, opts ...connect.HandlerOption) {
 	lister := nameLister{Server: s}
 	if s.DNSSocket != "" {
-		lister.proxy = varvev1connect.NewFQDNServiceClient(&http.Client{Transport: proxyTransport(s.DNSSocket)}, "http://"+passedOn)
+		lister.proxy = varvev1connect.NewFQDNServiceClient(&http.Client{Transport: proxyTransport(s.DNSSocket)}, "http://"+proxyHost)
 	}
 	mux.Handle(varvev1connect.FQDNServiceListNamesProcedure, connect.NewUnaryHandler(
 		varvev1connect.FQDNServiceListNamesProcedure, lister.list, append(opts, connect.WithIdempotency(connect.IdempotencyNoSideEffects))...))
-	mux.Handle("/"+varvev1connect.FQDNServiceName+"/", passOn(s.DNSSocket, s.Logger))
-	mux.Handle("/"+varvev1connect.HTTPServiceName+"/", passOn(s.DNSSocket, s.Logger))
+	mux.Handle("/"+varvev1connect.FQDNServiceName+"/", forwardToProxy(s.DNSSocket, s.Logger))
+	mux.Handle("/"+varvev1connect.HTTPServiceName+"/", forwardToProxy(s.DNSSocket, s.Logger))
 }
 
-// passOn forwards calls unchanged to the server on another unix socket. Every client of this server may make these calls.
-func passOn(socket string, logger *slog.Logger) http.Handler {
+// forwardToProxy forwards calls unchanged to the server on another unix socket. Every client of this server may make these calls.
+func forwardToProxy(socket string, logger *slog.Logger) http.Handler {
 	if socket == "" {
 		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			_ = connect.NewErrorWriter().Write(w, r, errNoProxy)
@@ -54,7 +54,7 @@ func passOn(socket string, logger *slog.Logger) http.Handler {
 	}
 	writer := connect.NewErrorWriter()
 	return &httputil.ReverseProxy{
-		Rewrite:       func(r *httputil.ProxyRequest) { r.SetURL(&url.URL{Scheme: "http", Host: passedOn}) },
+		Rewrite:       func(r *httputil.ProxyRequest) { r.SetURL(&url.URL{Scheme: "http", Host: proxyHost}) },
 		Transport:     proxyTransport(socket),
 		FlushInterval: -1, // flush at once, because of streams
 		ErrorLog:      slog.NewLogLogger(logger.Handler(), slog.LevelDebug),

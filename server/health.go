@@ -34,8 +34,8 @@ func (s *Server) checks(view fsm.View, tables *projections.Tables) []Check {
 	if s.Overuses != nil {
 		checks = append(checks, Check{"shares", a.checkShares})
 	}
-	if s.Border != nil {
-		checks = append(checks, Check{"border", a.checkBorder})
+	if s.Firewalls != nil {
+		checks = append(checks, Check{"border", a.checkFirewalls})
 	}
 	if s.Flows != nil {
 		checks = append(checks, Check{"flows", a.checkFlows})
@@ -49,8 +49,8 @@ func (s *Server) checks(view fsm.View, tables *projections.Tables) []Check {
 // checkTimeout is how long one check may take.
 const checkTimeout = 5 * time.Second
 
-// run runs checks in parallel. It does not wait for a check that ignores its timeout, because it waits for a disk.
-func run(ctx context.Context, checks []Check) []*varvev1.Check {
+// runChecks runs checks in parallel. It does not wait for a check that ignores its timeout, because it waits for a disk.
+func runChecks(ctx context.Context, checks []Check) []*varvev1.Check {
 	results := make([]chan *varvev1.Check, len(checks))
 	for i, c := range checks {
 		results[i] = make(chan *varvev1.Check, 1)
@@ -101,18 +101,18 @@ type health struct {
 	checks []*varvev1.Check
 }
 
-// Look runs all checks, and stores the results for Health.
-func (s *Server) Look(ctx context.Context) {
-	checks := run(ctx, s.checks(s.Log.View(), s.Projector.Current()))
+// RunChecks runs all checks, and stores the results for Health.
+func (s *Server) RunChecks(ctx context.Context) {
+	checks := runChecks(ctx, s.checks(s.Log.View(), s.Projector.Current()))
 	if ctx.Err() == nil {
 		s.health.Store(&health{time.Now(), checks})
 	}
 }
 
-// WatchHealth calls Look at regular intervals, until ctx ends.
+// WatchHealth calls RunChecks at regular intervals, until ctx ends.
 func (s *Server) WatchHealth(ctx context.Context) {
 	for timing.Sleep(ctx, healthEvery) {
-		s.Look(ctx)
+		s.RunChecks(ctx)
 	}
 }
 

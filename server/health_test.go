@@ -16,7 +16,7 @@ func TestHealthIsOne(t *testing.T) {
 	k := newKit(t, func(c *Config) {
 		c.Checks = []Check{{"appends", func(context.Context) (string, error) { return "", full }}}
 	})
-	k.server.Look(t.Context())
+	k.server.RunChecks(t.Context())
 	health := k.server.Health()
 	resp, err := k.Agent.Status(t.Context(), connect.NewRequest(&varvev1.StatusRequest{}))
 	if err != nil {

@@ -23,9 +23,9 @@ var _ varvev1connect.JoinServiceHandler = joinService{}
 
 func (s joinService) Join(ctx context.Context, req *connect.Request[varvev1.JoinRequest]) (*connect.Response[varvev1.JoinResponse], error) {
 	r, m := req.Msg, s.Members
-	token, err := m.Gate.Token(r.Token)
+	token, err := m.Admitter.Token(r.Token)
 	if r.NodeToken != "" {
-		token, err = m.Gate.NodeToken(ctx, r.NodeToken, r.Node)
+		token, err = m.Admitter.NodeToken(ctx, r.NodeToken, r.Node)
 	}
 	if err != nil {
 		return nil, connect.NewError(connect.CodePermissionDenied, err)
@@ -40,7 +40,7 @@ func (s joinService) Join(ctx context.Context, req *connect.Request[varvev1.Join
 		out.Peers = peersProto(slices.DeleteFunc(m.Peers.Voters(), func(p member.Peer) bool { return p.ID != leader }))
 		return connect.NewResponse(out), nil
 	}
-	out.Certificate, err = m.Gate.Admit(ctx, member.Application{
+	out.Certificate, err = m.Admitter.Admit(ctx, member.JoinRequest{
 		Node: r.Node, PublicKey: r.PublicKey, PeerAddress: r.PeerAddress, Ranges: r.EndpointCidrs,
 		Version: r.Version, Zone: r.Zone, Worker: r.Worker, Time: time.Unix(0, r.TimeUnixNs), Cluster: r.Cluster,
 	}, token)
@@ -50,7 +50,7 @@ func (s joinService) Join(ctx context.Context, req *connect.Request[varvev1.Join
 	case err != nil:
 		return nil, connect.NewError(connect.CodeFailedPrecondition, err)
 	}
-	out.Peers = peersProto(m.Council.Peers())
+	out.Peers = peersProto(m.Coordinator.Peers())
 	return connect.NewResponse(out), nil
 }
 
@@ -61,22 +61,22 @@ func (s *Server) ServeJoins(ctx context.Context, l net.Listener) error {
 	mux.Handle(varvev1connect.NewJoinServiceHandler(joinService{s}, connect.WithReadMaxBytes(maxJoinBytes)))
 	mux.Handle(varvev1connect.NewMeetServiceHandler(meetService{s}, connect.WithReadMaxBytes(maxJoinBytes)))
 	h := &http.Server{Handler: logPanics(mux, s.Logger), ReadHeaderTimeout: 10 * time.Second}
-	return ServeHTTP(ctx, h, plain{l})
+	return ServeHTTP(ctx, h, hideTLSListener{l})
 }
 
 // maxJoinBytes is the size limit for a request to join, since anybody can send one.
 const maxJoinBytes = 64 << 10
 
-// plain hides that the connections use TLS. Otherwise package http would look for a function for their TLS
+// hideTLSListener hides that the connections use TLS. Otherwise package http would look for a function for their TLS
 // protocol, instead of serving them.
-type plain struct{ net.Listener }
+type hideTLSListener struct{ net.Listener }
 
-func (l plain) Accept() (net.Conn, error) {
+func (l hideTLSListener) Accept() (net.Conn, error) {
 	c, err := l.Listener.Accept()
 	if err != nil {
 		return nil, err
 	}
-	return plainConn{c}, nil
+	return hideTLSConn{c}, nil
 }
 
-type plainConn struct{ net.Conn }
+type hideTLSConn struct{ net.Conn }

@@ -44,7 +44,7 @@ type kit struct {
 func newKit(t *testing.T, change ...func(*Config)) *kit {
 	t.Helper()
 	dir := t.TempDir()
-	id, err := cluster.LoadOrCreate(dir, testCluster, testNode)
+	id, err := cluster.LoadOrCreateIdentity(dir, testCluster, testNode)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -76,7 +76,7 @@ func (s *Server) learned(ctx context.Context, e *explain.Event) (learned []*varv
 	if err != nil || !a.Egress.ByName {
 		return nil, false
 	}
-	q.More = s.askProxy(ctx, e.Subject, e.Dst, "")
+	q.ExtraLearned = s.askProxy(ctx, e.Subject, e.Dst, "")
 	if a, err = verdict.Ask(e.View, tables, q); err != nil {
 		return nil, false
 	}

@@ -162,7 +162,7 @@ func (s logService) Subscribe(ctx context.Context, req *connect.Request[varvev1.
 	if after == 0 {
 		after = max(s.Log.First(), 1) - 1
 	} else if req.Msg.Tail == nil {
-		if err := s.continues(ctx, after, req.Msg.AfterChain); err != nil {
+		if err := s.checkResume(ctx, after, req.Msg.AfterChain); err != nil {
 			return err
 		}
 	}
@@ -243,7 +243,7 @@ func (f filter) match(r *varvev1.Record) bool {
 	if len(f.kinds) > 0 && !slices.Contains(f.kinds, r.Kind) {
 		return false
 	}
-	if len(f.actors) > 0 && !slices.ContainsFunc(f.actors, func(a string) bool { return holdsWhole(r.Event.GetActor().GetName(), a) }) {
+	if len(f.actors) > 0 && !slices.ContainsFunc(f.actors, func(a string) bool { return containsWord(r.Event.GetActor().GetName(), a) }) {
 		return false
 	}
 	return f.matchStream(r.Event.GetStream())
@@ -256,9 +256,9 @@ func inStream(stream, name string) bool {
 	return ok && (rest == "" && !strings.HasSuffix(name, "/") || strings.HasPrefix(rest, "/")) || name == ""
 }
 
-// holdsWhole returns whether an actor's name contains part as complete words: "uid=1000" does not match
+// containsWord returns whether an actor's name contains part as complete words: "uid=1000" does not match
 // "uid=100".
-func holdsWhole(name, part string) bool {
+func containsWord(name, part string) bool {
 	inside := func(i int) bool { return i > 0 && i < len(name) && isWord(name[i-1]) && isWord(name[i]) }
 	for from := 0; ; {
 		i := strings.Index(name[from:], part)
@@ -328,7 +328,7 @@ func (s logService) Verify(ctx context.Context, req *connect.Request[varvev1.Ver
 			resp.Bytes += uint64(seg.Bytes)
 		}
 	}
-	if resp.Testimonies, err = s.testimonies(ctx, req.Msg.Witnesses); err != nil {
+	if resp.Testimonies, err = s.checkWitnesses(ctx, req.Msg.Witnesses); err != nil {
 		return nil, err
 	}
 	if h := s.Log.History(); h.Exported() != nil && resp.Problem == "" {

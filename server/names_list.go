@@ -28,11 +28,11 @@ func (s nameLister) list(ctx context.Context, req *connect.Request[varvev1.ListN
 	if err != nil {
 		return nil, err
 	}
-	only, err := s.only(c, req.Msg.Endpoint)
+	only, err := s.endpointFilter(c, req.Msg.Endpoint)
 	if err != nil {
 		return nil, err
 	}
-	if !c.present() {
+	if !c.isCurrent() {
 		return s.past(ctx, c, only, req.Msg)
 	}
 	if s.proxy == nil {
@@ -48,11 +48,11 @@ func (s nameLister) list(ctx context.Context, req *connect.Request[varvev1.ListN
 	return connect.NewResponse(resp.Msg), nil
 }
 
-// only is like viewAt.only, but the endpoint must be on this node.
-func (s nameLister) only(c *viewAt, name string) (*fsm.Endpoint, error) {
-	e, err := c.only(name)
+// endpointFilter is like viewAt.only, but the endpoint must be on this node.
+func (s nameLister) endpointFilter(c *viewAt, name string) (*fsm.Endpoint, error) {
+	e, err := c.endpointFilter(name)
 	if e != nil && e.Node != s.Node {
-		return nil, notFound("endpoint %s is on node %s%s; ask that node", e.Ref, e.Node, c.then())
+		return nil, notFound("endpoint %s is on node %s%s; ask that node", e.Ref, e.Node, c.atSuffix())
 	}
 	return e, err
 }
@@ -77,7 +77,7 @@ func (s nameLister) past(ctx context.Context, c *viewAt, only *fsm.Endpoint, req
 	if err != nil {
 		return nil, err
 	}
-	opened := openers(tables)
+	opened := nameSetsByEndpoint(tables)
 	out := &varvev1.ListNamesResponse{At: c.at, AskedUnixNs: c.askedNS}
 	for n := range c.view.Names() {
 		e, ok := c.view.Endpoint(n.Endpoint)
@@ -105,8 +105,8 @@ func knownAddresses(n *fsm.Name, only netip.Addr) (out []*varvev1.KnownAddress) 
 	return out
 }
 
-// openers returns, for each endpoint id, the DNS names in the endpoint's rules.
-func openers(t *projections.Tables) map[uint32][]projections.NameSet {
+// nameSetsByEndpoint returns, for each endpoint id, the DNS names in the endpoint's rules.
+func nameSetsByEndpoint(t *projections.Tables) map[uint32][]projections.NameSet {
 	if t == nil {
 		return nil
 	}

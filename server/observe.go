@@ -41,7 +41,7 @@ func (s flowService) Observe(ctx context.Context, req *connect.Request[varvev1.O
 	if err := stream.Send(nil); err != nil {
 		return err
 	}
-	out := observed{node: s.Node, view: s.Log.View, keep: keep, last: req.Msg.Last, stream: stream}
+	out := flowSender{node: s.Node, view: s.Log.View, keep: keep, last: req.Msg.Last, stream: stream}
 	if req.Msg.Follow {
 		return streamError(s.Flows.Follow(ctx, from, out.flow, out.gap, out.flush))
 	}
@@ -101,9 +101,9 @@ func flowTime(field, text string, now time.Time, empty int64) (int64, error) {
 	return t.UnixNano(), nil
 }
 
-// observed sends the flows that a filter keeps. With a limit, it sends only the last ones, when flush is
+// flowSender sends the flows that a filter keeps. With a limit, it sends only the last ones, when flush is
 // called.
-type observed struct {
+type flowSender struct {
 	node   string
 	view   func() fsm.View
 	keep   flowFilter
@@ -113,7 +113,7 @@ type observed struct {
 	stream *connect.ServerStream[varvev1.ObserveResponse]
 }
 
-func (o *observed) flow(f *flows.Flow) error {
+func (o *flowSender) flow(f *flows.Flow) error {
 	if !o.keep.match(f) {
 		return nil
 	}
@@ -135,14 +135,14 @@ func (o *observed) flow(f *flows.Flow) error {
 }
 
 // gap sends a gap of the record, unless there is a limit.
-func (o *observed) gap(g flows.Gap) error {
+func (o *flowSender) gap(g flows.Gap) error {
 	if o.last > 0 {
 		return nil
 	}
 	return o.stream.Send(&varvev1.ObserveResponse{Response: &varvev1.ObserveResponse_Gap{Gap: GapProto(g)}})
 }
 
-func (o *observed) flush() error {
+func (o *flowSender) flush() error {
 	for i := range o.kept {
 		if err := o.stream.Send(o.kept[(o.next+i)%len(o.kept)]); err != nil {
 			return err
@@ -195,9 +195,9 @@ func (s *Server) hubble() *hubble.Service {
 	info := s.Info
 	return &hubble.Service{Config: hubble.Config{
 		Cluster: s.Cluster, Node: s.Node, Version: info.Version, Started: time.Unix(0, info.StartedUnixNS), Flows: s.Flows, View: s.Log.View, Log: s.Log,
-		Others: func(ctx context.Context) (all []hubble.Other) {
-			for _, o := range s.others(ctx) {
-				all = append(all, hubble.Other{Name: o.Name, Client: observerconnect.NewObserverClient(o.HTTP, o.URL)})
+		RemoteNodes: func(ctx context.Context) (all []hubble.RemoteNode) {
+			for _, o := range s.forwardTargets(ctx) {
+				all = append(all, hubble.RemoteNode{Name: o.Name, Client: observerconnect.NewObserverClient(o.HTTP, o.URL)})
 			}
 			return all
 		},

@@ -20,9 +20,9 @@ type OtherNode struct {
 	URL  string // of its API
 }
 
-// others returns the nodes to which a call is forwarded. It returns none if the caller is a node, because that node
+// forwardTargets returns the nodes to which a call is forwarded. It returns none if the caller is a node, because that node
 // asks all others itself.
-func (s *Server) others(ctx context.Context) []OtherNode {
+func (s *Server) forwardTargets(ctx context.Context) []OtherNode {
 	if s.OtherNodes == nil || ActorFrom(ctx).Role == eventpb.Role_ROLE_NODE {
 		return nil
 	}
@@ -33,7 +33,7 @@ func (s *Server) others(ctx context.Context) []OtherNode {
 func askOthers[T any](ctx context.Context, s *Server, ask func(context.Context, OtherNode) (T, error), take func(node string, answer T, err error)) {
 	var mu sync.Mutex
 	var asked sync.WaitGroup
-	for _, o := range s.others(ctx) {
+	for _, o := range s.forwardTargets(ctx) {
 		asked.Go(func() {
 			answer, err := ask(ctx, o)
 			mu.Lock()

@@ -25,12 +25,12 @@ func (s agentService) OpenPage(ctx context.Context, req *connect.Request[varvev1
 			return nil, err
 		}
 	}
-	return connect.NewResponse(&varvev1.OpenPageResponse{Url: s.Page(s.as(p), req.Msg.AllowChanges)}), nil
+	return connect.NewResponse(&varvev1.OpenPageResponse{Url: s.Page(s.handlerFor(p), req.Msg.AllowChanges)}), nil
 }
 
-// as returns a handler that serves requests with the rights of p. If p has a certificate, the handler looks it up in
+// handlerFor returns a handler that serves requests with the rights of p. If p has a certificate, the handler looks it up in
 // the log at each request.
-func (s *Server) as(p *peer) http.Handler {
+func (s *Server) handlerFor(p *peer) http.Handler {
 	h := logPanics(s.auth.authenticate(s.handler), s.Logger)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		h.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), peerKey{}, p)))

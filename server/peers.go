@@ -35,7 +35,7 @@ func (s peersService) Commit(ctx context.Context, req *connect.Request[varvev1.C
 	if !ok {
 		return nil, errNoNode
 	}
-	if len(req.Msg.Events) == 0 && s.Members.Council != nil {
+	if len(req.Msg.Events) == 0 && s.Members.Coordinator != nil {
 		if err := s.Members.ProveLead(ctx); err != nil {
 			leader, _ := s.Members.leader()
 			return nil, member.NotLeader(leader)
@@ -44,7 +44,7 @@ func (s peersService) Commit(ctx context.Context, req *connect.Request[varvev1.C
 	}
 	if from.Worker {
 		for _, b := range req.Msg.Events {
-			if err := ownFact(s.Log.View(), from, b); err != nil {
+			if err := checkWorkerEvent(s.Log.View(), from, b); err != nil {
 				return nil, appendError(err)
 			}
 		}
@@ -62,10 +62,10 @@ func (s peersService) Commit(ctx context.Context, req *connect.Request[varvev1.C
 	return connect.NewResponse(out), nil
 }
 
-// ownFact checks an event of a node that never votes. Such a node may append only events about itself, and
+// checkWorkerEvent checks an event of a node that never votes. Such a node may append only events about itself, and
 // may ask for an address range from the pool. It may not report that it has left, because it could then join
 // again as a voter.
-func ownFact(view fsm.View, n *fsm.Node, event []byte) error {
+func checkWorkerEvent(view fsm.View, n *fsm.Node, event []byte) error {
 	e, err := log.Unmarshal(event)
 	if err != nil {
 		return err
@@ -79,16 +79,16 @@ func ownFact(view fsm.View, n *fsm.Node, event []byte) error {
 	if !kind.IsNodeFact() && !asks || kind == log.KindNodeLeft || e.GetActor().GetRole() != eventpb.Role_ROLE_NODE || e.GetOrigin().GetNode() != n.Name || server != n.ServerID {
 		return fmt.Errorf("%w: node %s never votes, so it may change only facts about itself; call a voter with your own certificate (varve certificate create)", log.ErrForbidden, n.Name)
 	}
-	if err := harmsOthers(view, n, e); err != nil {
+	if err := checkOwnership(view, n, e); err != nil {
 		return fmt.Errorf("%w: node %s never votes, so it may change only facts about itself: %w", log.ErrForbidden, n.Name, err)
 	}
 	return nil
 }
 
-// harmsOthers returns an error if a node's event about itself would harm others: by taking an endpoint of
+// checkOwnership returns an error if a node's event about itself would harm others: by taking an endpoint of
 // another node, by taking addresses that the cluster did not give to it, by pretending to be an API server, or
 // by reporting the health of backends that other nodes check.
-func harmsOthers(view fsm.View, n *fsm.Node, e *eventpb.Event) error {
+func checkOwnership(view fsm.View, n *fsm.Node, e *eventpb.Event) error {
 	own := func(text string) error {
 		p, err := netip.ParsePrefix(text)
 		if err == nil && !slices.ContainsFunc(n.EndpointCIDRs, func(r netip.Prefix) bool { return r.Bits() <= p.Bits() && r.Contains(p.Addr()) }) {
@@ -131,36 +131,36 @@ func (s peersService) Report(ctx context.Context, req *connect.Request[varvev1.R
 	if !ok {
 		return nil, errNoNode
 	}
-	if m.Council == nil {
+	if m.Coordinator == nil {
 		return nil, member.NotLeader(m.Peers.Leader())
 	}
 	r := member.Report{
-		Revision: log.Revision(req.Msg.Revision), First: log.Revision(req.Msg.FirstRevision), Problems: legible(req.Msg.Problems),
+		Revision: log.Revision(req.Msg.Revision), First: log.Revision(req.Msg.FirstRevision), Problems: sanitizeProblems(req.Msg.Problems),
 		Time: time.Unix(0, req.Msg.TimeUnixNs), Voter: req.Msg.Voter, Vocabulary: req.Msg.VocabularyId,
 	}
 	copy(r.Chain[:], req.Msg.Chain)
 	copy(r.Digest[:], req.Msg.StateDigest)
-	if err := s.samePast(ctx, &r); err != nil {
+	if err := s.checkSameHistory(ctx, &r); err != nil {
 		r.Problems = append(r.Problems, err.Error())
 	}
-	vote, err := m.Council.Hear(id, r, func() bool { return s.hasOtherEvents(ctx, &r) })
+	vote, err := m.Coordinator.HandleReport(id, r, func() bool { return s.hasOtherEvents(ctx, &r) })
 	if err != nil {
 		return nil, err
 	}
-	out := &varvev1.ReportResponse{TimeUnixNs: time.Now().Add(-m.Council.Clock.Ahead()).UnixNano(), Leader: m.Self, Vote: vote, Peers: peersProto(m.Council.Peers())}
+	out := &varvev1.ReportResponse{TimeUnixNs: time.Now().Add(-m.Coordinator.Clock.Ahead()).UnixNano(), Leader: m.Self, Vote: vote, Peers: peersProto(m.Coordinator.Peers())}
 	out.Revision = uint64(s.Log.View().Revision())
-	out.WantVocabulary = m.Council.Readers.Learn(req.Msg.VocabularyId, req.Msg.Vocabulary)
+	out.WantVocabulary = m.Coordinator.Vocabularies.Learn(req.Msg.VocabularyId, req.Msg.Vocabulary)
 	if vote && !r.Voter {
-		if out.Authority, err = m.Gate.Authority.Encode(); err != nil {
+		if out.Authority, err = m.Admitter.Authority.Encode(); err != nil {
 			return nil, err
 		}
 	}
 	if req.Msg.Head != "" {
-		m.Heads.Hear(ctx, []string{req.Msg.Head})
+		m.Heads.Receive(ctx, []string{req.Msg.Head})
 		out.Heads = m.Heads.Others(from.Name)
 	}
 	if len(req.Msg.PublicKey) > 0 {
-		if out.Certificate, err = m.Gate.Certify(id, req.Msg.PublicKey, from.PeerAddress); err != nil {
+		if out.Certificate, err = m.Admitter.IssueCertificate(id, req.Msg.PublicKey, from.PeerAddress); err != nil {
 			return nil, connect.NewError(connect.CodeInvalidArgument, err)
 		}
 	}
@@ -181,10 +181,10 @@ func (s peersService) hasOtherEvents(ctx context.Context, r *member.Report) bool
 	return err == nil && chain != r.Chain
 }
 
-// samePast compares the log and state of another node with this one. Raft compares only the numbers of entries, so it
+// checkSameHistory compares the log and state of another node with this one. Raft compares only the numbers of entries, so it
 // would not notice changed files. For a node that does not vote, only the state is compared, because such a node
 // checks the chain itself at each record.
-func (s peersService) samePast(ctx context.Context, r *member.Report) error {
+func (s peersService) checkSameHistory(ctx context.Context, r *member.Report) error {
 	if r.Chain.IsZero() {
 		return nil
 	}
@@ -206,9 +206,9 @@ const (
 	maxProblemBytes = 512
 )
 
-// legible limits the length of problems that another node reports, and removes control characters, which
+// sanitizeProblems limits the length of problems that another node reports, and removes control characters, which
 // could affect the reader's terminal.
-func legible(problems []string) []string {
+func sanitizeProblems(problems []string) []string {
 	out := slices.Clone(problems[:min(len(problems), maxProblems)])
 	for i, p := range out {
 		p = strings.ToValidUTF8(p[:min(len(p), maxProblemBytes)], "")

@@ -157,7 +157,7 @@ func (s policyService) Get(ctx context.Context, req *connect.Request[varvev1.Get
 	}
 	p, ok := c.view.Policy(ref)
 	if !ok {
-		return nil, notFound("%s does not exist%s; `varve policy list` shows all policies", ref, c.then())
+		return nil, notFound("%s does not exist%s; `varve policy list` shows all policies", ref, c.atSuffix())
 	}
 	return connect.NewResponse(&varvev1.GetPolicyResponse{Policy: policyProto(c.view, p, s.Node), Revision: uint64(c.view.Revision()), At: c.at}), nil
 }

@@ -137,7 +137,7 @@ func TestFiltersMatchWholeNames(t *testing.T) {
 	for part, want := range map[string]bool{
 		"uid=1000": true, "uid=100": false, "gid=100": true, "id=100": false, "login=10": true, "login=1": false, "1000": true, "uid=1000,gid=100": true, "unix": true, "": true, actor: true,
 	} {
-		if got := holdsWhole(actor, part); got != want {
+		if got := containsWord(actor, part); got != want {
 			t.Errorf("actor by %q: %t", part, got)
 		}
 	}

@@ -42,10 +42,10 @@ func certificateOf(c net.Conn) *x509.Certificate {
 	return shown[0]
 }
 
-// holder returns to whom a certificate belongs, according to the log's current state. A node's certificate is
+// certificateActor returns to whom a certificate belongs, according to the log's current state. A node's certificate is
 // valid as long as the node belongs to the cluster, even after it has expired, so that a node that was off
 // for a long time can ask for a new one.
-func holder(view fsm.View, c *x509.Certificate) (Actor, error) {
+func certificateActor(view fsm.View, c *x509.Certificate) (Actor, error) {
 	id, err := trust.IDOf(c)
 	if err != nil {
 		return Actor{}, connect.NewError(connect.CodeUnauthenticated, err)
@@ -78,24 +78,24 @@ func holder(view fsm.View, c *x509.Certificate) (Actor, error) {
 	}
 }
 
-// recheck is how often the server checks whether the certificate of a running call is still valid.
-const recheck = time.Second
+// certRecheckInterval is how often the server checks whether the certificate of a running call is still valid.
+const certRecheckInterval = time.Second
 
-// serveHolder answers a call over TCP. It ends the call if the certificate becomes invalid meanwhile.
-func (a authenticator) serveHolder(w http.ResponseWriter, r *http.Request, c *x509.Certificate, serve http.HandlerFunc) {
+// serveWithCertificate answers a call over TCP. It ends the call if the certificate becomes invalid meanwhile.
+func (a authenticator) serveWithCertificate(w http.ResponseWriter, r *http.Request, c *x509.Certificate, serve http.HandlerFunc) {
 	now := &peer{certificate: c}
-	now.actor, now.err = a.holder(c)
+	now.actor, now.err = a.lookupCertificate(c)
 	ctx, end := context.WithCancelCause(context.WithValue(r.Context(), peerKey{}, now))
 	defer end(nil)
 	var look *time.Timer
 	look = time.AfterFunc(time.Hour, func() {
-		if _, err := a.holder(c); err != nil {
+		if _, err := a.lookupCertificate(c); err != nil {
 			end(err)
 		} else if ctx.Err() == nil { // Stop has no effect while this function runs
-			look.Reset(recheck)
+			look.Reset(certRecheckInterval)
 		}
 	})
-	look.Reset(recheck) // start the timer only now, because the function uses the variable
+	look.Reset(certRecheckInterval) // start the timer only now, because the function uses the variable
 	defer look.Stop()
 	serve(w, r.WithContext(ctx))
 }
@@ -118,23 +118,23 @@ func (a authenticator) permit(actor Actor, procedure string) error {
 		return denied("you may only read: %s needs the certificate of an admin", method)
 	case actor.Role == eventpb.Role_ROLE_READER:
 		return denied("you may only read: to call %s, run as root or join the group %q", method, a.group)
-	case a.worker && !ofThisNode(procedure):
-		return a.askVoters("this node never votes, so it may change only its own part of the cluster")
+	case a.worker && !isNodeLocal(procedure):
+		return a.needVoterError("this node never votes, so it may change only its own part of the cluster")
 	default:
 		return nil
 	}
 }
 
-// ofThisNode returns whether a method changes only the called node. All other changing methods change the
+// isNodeLocal returns whether a method changes only the called node. All other changing methods change the
 // state of the cluster.
-func ofThisNode(procedure string) bool {
+func isNodeLocal(procedure string) bool {
 	return procedure == varvev1connect.LogServiceConfirmBackupProcedure || strings.HasPrefix(procedure, "/"+varvev1connect.EndpointServiceName+"/") ||
 		strings.HasPrefix(procedure, profiles)
 }
 
-// askVoters returns the error for a call that only a voter can answer. It has the voters' addresses. If the
+// needVoterError returns the error for a call that only a voter can answer. It has the voters' addresses. If the
 // client of package api calls over TCP, it then calls a voter automatically.
-func (a authenticator) askVoters(why string) error {
+func (a authenticator) needVoterError(why string) error {
 	var voters []string
 	if a.voters != nil {
 		voters = a.voters()

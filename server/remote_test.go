@@ -215,7 +215,7 @@ func TestExpiredCertificateIsRefusedInWords(t *testing.T) {
 			t.Fatal(err)
 		}
 		time.Sleep(2 * time.Hour) //nolint:forbidigo // the bubble's clock
-		_, err = holder(k.log.View(), credentials.Certificate())
+		_, err = certificateActor(k.log.View(), credentials.Certificate())
 		if connect.CodeOf(err) != connect.CodeUnauthenticated || !strings.Contains(err.Error(), "expired at") {
 			t.Error(err)
 		}

@@ -41,7 +41,7 @@ func (s snapshotService) Restore(ctx context.Context, stream *connect.ClientStre
 	if err != nil {
 		return nil, err
 	}
-	want, vouched, err := s.vouched(ctx, source, options.unverified)
+	want, vouched, err := s.verifySource(ctx, source, options.unverified)
 	if err != nil {
 		return nil, err
 	}
@@ -57,7 +57,7 @@ func (s snapshotService) Restore(ctx context.Context, stream *connect.ClientStre
 	if len(resp.Streams) == 0 {
 		return connect.NewResponse(resp), nil
 	}
-	events, err := s.rehearse(ActorFrom(ctx), have, want)
+	events, err := s.planRestore(ActorFrom(ctx), have, want)
 	if err != nil || options.dryRun {
 		return connect.NewResponse(resp), err
 	}
@@ -76,9 +76,9 @@ func (s snapshotService) Restore(ctx context.Context, stream *connect.ClientStre
 	return connect.NewResponse(resp), nil
 }
 
-// rehearse makes the events of a restore, and applies them to a copy of the state. So if the log would reject
+// planRestore makes the events of a restore, and applies them to a copy of the state. So if the log would reject
 // them, or this node's maps are too small, it returns an error before anything is recorded.
-func (s snapshotService) rehearse(actor Actor, have, want fsm.View) ([]*eventpb.Event, error) {
+func (s snapshotService) planRestore(actor Actor, have, want fsm.View) ([]*eventpb.Event, error) {
 	id := make([]byte, 16)
 	rand.Read(id) // never fails
 	actor.Role = eventpb.Role_ROLE_RESTORER
@@ -91,7 +91,7 @@ func (s snapshotService) rehearse(actor Actor, have, want fsm.View) ([]*eventpb.
 		}
 		b, err := log.Marshal(events[i])
 		if err != nil {
-			return nil, refused(fmt.Errorf("%s: %w", contents(e), err))
+			return nil, refused(fmt.Errorf("%s: %w", describePart(e), err))
 		}
 		_, r, err := state.Apply(b)
 		if err != nil {
@@ -112,8 +112,8 @@ func refused(err error) error {
 	return failedPrecondition("the restore is refused, nothing was changed: %w", err)
 }
 
-// contents describes a staged part for messages.
-func contents(e *eventpb.Event) string {
+// describePart describes a staged part for messages.
+func describePart(e *eventpb.Event) string {
 	staged := e.GetSnapshotStaged()
 	if p := staged.GetPolicies(); len(p) == 1 {
 		return "policy " + p[0].GetRef().GetName()
@@ -140,7 +140,7 @@ func (s snapshotService) restore(ctx context.Context, events []*eventpb.Event) (
 		if err == nil {
 			err = refused(fmt.Errorf("rejected at revision %d: %s", results[0].Revision, results[0].Reason))
 		} else {
-			err = appendError(fmt.Errorf("%s of %d: %w", contents(e), len(events)-1, err))
+			err = appendError(fmt.Errorf("%s of %d: %w", describePart(e), len(events)-1, err))
 		}
 		if i > 0 {
 			s.abandon(ctx, e, err)
@@ -157,7 +157,7 @@ func (s snapshotService) abandon(ctx context.Context, failed *eventpb.Event, cau
 	name := failed.Stream[len("restore/"):]
 	e := &eventpb.Event{
 		Actor: failed.Actor, Origin: failed.Origin, Stream: failed.Stream,
-		Payload: &eventpb.Event_SnapshotAbandoned{SnapshotAbandoned: &eventpb.SnapshotAbandoned{Restore: name, Reason: brief(message(cause))}},
+		Payload: &eventpb.Event_SnapshotAbandoned{SnapshotAbandoned: &eventpb.SnapshotAbandoned{Restore: name, Reason: truncateReason(message(cause))}},
 	}
 	if _, err := s.Log.Append(ctx, e); err != nil {
 		s.Logger.Warn("a failed restore could not be ended; it expires 10 minutes after its last part", "restore", name, "error", err)
@@ -167,7 +167,7 @@ func (s snapshotService) abandon(ctx context.Context, failed *eventpb.Event, cau
 // maxAbandonReason is the longest reason that is recorded, in bytes.
 const maxAbandonReason = 512
 
-func brief(text string) string {
+func truncateReason(text string) string {
 	return strings.ToValidUTF8(text[:min(len(text), maxAbandonReason)], "")
 }
 
@@ -241,14 +241,14 @@ func (s snapshotService) receive(ctx context.Context, stream *connect.ClientStre
 	source, err := past.ReadSource(ctx, f.Name())
 	switch {
 	case errors.Is(err, log.ErrUpgradeNeeded), errors.Is(err, log.ErrCorrupt):
-		return nil, o, invalid("the file is refused, nothing was changed: %s", unnamed(err, f.Name()))
+		return nil, o, invalid("the file is refused, nothing was changed: %s", hideTempName(err, f.Name()))
 	case err != nil:
 		return nil, o, pastError(ctx, err)
 	}
 	return source, o, nil
 }
 
-// unnamed replaces the name of the temporary file in an error, because the client does not know it.
-func unnamed(err error, name string) string {
+// hideTempName replaces the name of the temporary file in an error, because the client does not know it.
+func hideTempName(err error, name string) string {
 	return strings.NewReplacer("exported file "+name, "the file", "exported log "+name, "the file", name, "the file").Replace(err.Error())
 }

@@ -92,9 +92,9 @@ type Config struct {
 	Archive bool
 	Flows   *flows.Store       // nil: flows are not recorded
 	Drift   func() DriftReport // nil: the kernel is not checked for changes
-	// Border returns the firewalls of other programs to which varve has added rules for containers' packets,
+	// Firewalls returns the firewalls of other programs to which varve has added rules for containers' packets,
 	// or why such packets cannot leave the node. It is nil if that is not checked.
-	Border func() (admitted []string, err error)
+	Firewalls func() (admitted []string, err error)
 	// Overuses returns the endpoints that have used up their share of a common resource; nil if that is not
 	// checked.
 	Overuses func() []dataplane.Overuse
@@ -136,7 +136,7 @@ type Server struct {
 	restoring  sync.Mutex // locked while a snapshot is restored
 	followers  followers
 	endStreams context.CancelFunc
-	times      sync.Map // when nodes joined, in ns since 1970; key: log.Revision
+	joinTimes  sync.Map // when nodes joined, in ns since 1970; key: log.Revision
 }
 
 // New makes a server that is ready to Serve.
@@ -191,7 +191,7 @@ func New(cfg Config) *Server {
 	s.handler = limitMessages(jsonLines(mux))
 	s.auth = authenticator{
 		uid: uint32(os.Geteuid()), group: cfg.Group, readers: cfg.ReaderGroup, restorers: cfg.RestoreGroup,
-		holder: func(c *x509.Certificate) (Actor, error) { return holder(cfg.Log.View(), c) }, worker: cfg.Worker, voters: cfg.Voters,
+		lookupCertificate: func(c *x509.Certificate) (Actor, error) { return certificateActor(cfg.Log.View(), c) }, worker: cfg.Worker, voters: cfg.Voters,
 	}
 	s.http = newHTTP(s.handler, s.auth, cfg.Logger)
 	return s
@@ -294,7 +294,7 @@ func restrict(path, group, readers string) error {
 	if err != nil || reading < 0 || reading == gid {
 		return err
 	}
-	if err := admit(path, gid >= 0, reading); err != nil {
+	if err := setSocketACL(path, gid >= 0, reading); err != nil {
 		return fmt.Errorf("socket %s: permissions for group %s: %w; choose a file system with access control lists for the socket, or leave out --reader-group", path, readers, err)
 	}
 	return nil

@@ -24,7 +24,7 @@ func (s serviceService) Apply(ctx context.Context, req *connect.Request[varvev1.
 		return nil, connect.NewError(connect.CodeInvalidArgument, err)
 	}
 	view := s.Log.View()
-	p := applying{view: view, resp: new(varvev1.ApplyServicesResponse)}
+	p := servicePlan{view: view, resp: new(varvev1.ApplyServicesResponse)}
 	for _, set := range manifests.Services {
 		p.service(set)
 	}
@@ -48,7 +48,7 @@ func (s serviceService) Apply(ctx context.Context, req *connect.Request[varvev1.
 		return nil, err
 	}
 	for i, r := range results {
-		if a := p.of[i]; a != nil {
+		if a := p.results[i]; a != nil {
 			a.Revision = uint64(r.Revision)
 		}
 	}
@@ -70,15 +70,15 @@ const (
 	kindBackends = "backends"
 )
 
-// applying has the events that Apply will append.
-type applying struct {
-	view   fsm.View
-	events []*eventpb.Event
-	of     []*varvev1.AppliedService // the result for each event; nil if it has none
-	resp   *varvev1.ApplyServicesResponse
+// servicePlan has the events that Apply will append.
+type servicePlan struct {
+	view    fsm.View
+	events  []*eventpb.Event
+	results []*varvev1.AppliedService // the result for each event; nil if it has none
+	resp    *varvev1.ApplyServicesResponse
 }
 
-func (p *applying) add(kind, namespace, name string, old log.Revision) *varvev1.AppliedService {
+func (p *servicePlan) add(kind, namespace, name string, old log.Revision) *varvev1.AppliedService {
 	a := &varvev1.AppliedService{Kind: kind, Namespace: namespace, Name: name, Action: varvev1.AppliedService_CREATED, Revision: uint64(old)}
 	if old != 0 {
 		a.Action = varvev1.AppliedService_CONFIGURED
@@ -87,15 +87,15 @@ func (p *applying) add(kind, namespace, name string, old log.Revision) *varvev1.
 	return a
 }
 
-func (p *applying) append(a *varvev1.AppliedService, e *eventpb.Event) {
-	p.events, p.of = append(p.events, e), append(p.of, a)
+func (p *servicePlan) append(a *varvev1.AppliedService, e *eventpb.Event) {
+	p.events, p.results = append(p.events, e), append(p.results, a)
 }
 
-func (p *applying) warn(format string, args ...any) {
+func (p *servicePlan) warn(format string, args ...any) {
 	p.resp.Warnings = append(p.resp.Warnings, fmt.Sprintf(format, args...))
 }
 
-func (p *applying) service(set *eventpb.ServiceSet) {
+func (p *servicePlan) service(set *eventpb.ServiceSet) {
 	ref := fsm.ServiceRef{Namespace: set.Ref.Namespace, Name: set.Ref.Name}
 	var revision log.Revision
 	if old, ok := p.view.Service(ref); ok {
@@ -119,7 +119,7 @@ func (p *applying) service(set *eventpb.ServiceSet) {
 	p.append(a, &eventpb.Event{Payload: &eventpb.Event_ServiceSet{ServiceSet: set}})
 }
 
-func (p *applying) list(whole *eventpb.BackendsChanged) {
+func (p *servicePlan) list(whole *eventpb.BackendsChanged) {
 	ref := fsm.BackendsRef{Namespace: whole.Ref.Namespace, Name: whole.Ref.Name}
 	var revision log.Revision
 	old, known := p.view.BackendList(ref)
@@ -171,7 +171,7 @@ func findService(c *viewAt, req *varvev1.GetServiceRequest) (*fsm.Service, error
 		if x, ok := c.view.Service(ref); ok {
 			return x, nil
 		}
-		return nil, notFound("service %s does not exist%s; `varve service list` shows what does", ref, c.then())
+		return nil, notFound("service %s does not exist%s; `varve service list` shows what does", ref, c.atSuffix())
 	}
 	a, err := netip.ParseAddr(req.Address)
 	if err != nil {
@@ -182,7 +182,7 @@ func findService(c *viewAt, req *varvev1.GetServiceRequest) (*fsm.Service, error
 			return x, nil
 		}
 	}
-	return nil, notFound("no service has the address %s%s", a, c.then())
+	return nil, notFound("no service has the address %s%s", a, c.atSuffix())
 }
 
 func (s serviceService) Delete(ctx context.Context, req *connect.Request[varvev1.DeleteServiceRequest]) (*connect.Response[varvev1.DeleteServiceResponse], error) {

@@ -17,7 +17,7 @@ func (s snapshotService) Save(ctx context.Context, req *connect.Request[varvev1.
 	if err != nil {
 		return err
 	}
-	if !c.present() && c.view.Revision() == 0 && c.askedNS != 0 { // a restore of this snapshot would delete every policy
+	if !c.isCurrent() && c.view.Revision() == 0 && c.askedNS != 0 { // a restore of this snapshot would delete every policy
 		return invalid("at: %s is before the first event of the log; choose a later time, or 0 for an empty snapshot", req.Msg.At)
 	}
 	out := &chunks{send: func(b []byte) error { return stream.Send(&varvev1.ExportChunk{Data: b}) }}

@@ -22,7 +22,7 @@ import (
 type agentService struct{ *Server }
 
 func (s agentService) Status(ctx context.Context, req *connect.Request[varvev1.StatusRequest]) (*connect.Response[varvev1.StatusResponse], error) {
-	s.settle(ctx)
+	s.awaitInForce(ctx)
 	view, tables := s.Projector.InForce()
 	resp := s.status(view, tables)
 	if req.Msg.Verify {
@@ -35,7 +35,7 @@ func (s agentService) Status(ctx context.Context, req *connect.Request[varvev1.S
 			return nil, err
 		}
 	}
-	resp.Checks = append(run(ctx, s.checks(view, tables)), resp.Checks...) // outside of Hold, so that a slow check delays no policy
+	resp.Checks = append(runChecks(ctx, s.checks(view, tables)), resp.Checks...) // outside of Hold, so that a slow check delays no policy
 	if req.Msg.Reach {
 		resp.Reach = s.reach(ctx)
 	}
@@ -69,9 +69,9 @@ func (s agentService) reach(ctx context.Context) *varvev1.ReachResponse {
 	return out
 }
 
-// settle waits a moment until the newest revision is in force. If that does not happen, one of the checks
+// awaitInForce waits a moment until the newest revision is in force. If that does not happen, one of the checks
 // reports it.
-func (s *Server) settle(ctx context.Context) {
+func (s *Server) awaitInForce(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	_ = s.Projector.Wait(ctx, s.Log.View().Revision())
@@ -182,9 +182,9 @@ func (s agentService) checkProjection(view fsm.View, tables *projections.Tables)
 	}
 }
 
-// pressure is how full a map may be before its health check fails. In a fuller map the next change may not fit, since
+// maxMapPressure is how full a map may be before its health check fails. In a fuller map the next change may not fit, since
 // during a change the map has the old and the new rows.
-const pressure = 0.9
+const maxMapPressure = 0.9
 
 // checkMaps reports maps that are nearly full.
 func (s agentService) checkMaps(tables *projections.Tables) func(context.Context) (string, error) {
@@ -206,7 +206,7 @@ func (s agentService) checkMaps(tables *projections.Tables) func(context.Context
 			if full >= most {
 				fullest, most = m.Map, full
 			}
-			if full >= pressure {
+			if full >= maxMapPressure {
 				errs = append(errs, fmt.Errorf("map %s is %.0f%% full, %d of %d rows; raise its size with %s",
 					m.Map, 100*full, m.Used, m.Room, dataplane.SizeFlag(m.Map)))
 			}

@@ -71,7 +71,7 @@ func (s trafficService) Timeline(ctx context.Context, req *connect.Request[varve
 			return nil, err
 		}
 		request := &varvev1.TimelineRequest{Since: stamp(from), Until: stamp(to), Parts: parts, ThisNode: true}
-		out.Silent = everywhere(ctx, s.Server, func(ctx context.Context, c varvev1connect.TrafficServiceClient) (*connect.Response[varvev1.TimelineResponse], error) {
+		out.Silent = askTraffic(ctx, s.Server, func(ctx context.Context, c varvev1connect.TrafficServiceClient) (*connect.Response[varvev1.TimelineResponse], error) {
 			return c.Timeline(ctx, connect.NewRequest(request))
 		}, func(more *varvev1.TimelineResponse) { addTimeline(out, more) })
 	}
@@ -165,7 +165,7 @@ func (s trafficService) Map(ctx context.Context, req *connect.Request[varvev1.Tr
 	if err != nil {
 		return nil, streamError(err)
 	}
-	sheet := newSheet()
+	sheet := newTrafficMap()
 	for way, line := range lines {
 		sheet.add(way, line)
 	}
@@ -177,7 +177,7 @@ func (s trafficService) Map(ctx context.Context, req *connect.Request[varvev1.Tr
 			sheet.party(traffic.Party{Name: flows.Workload(e.Ref.String()), Kind: traffic.Workload}).Pods++
 		}
 		request := &varvev1.TrafficMapRequest{At: stamp(span.toNS), Seconds: req.Msg.Seconds, ThisNode: true}
-		out.Silent = everywhere(ctx, s.Server, func(ctx context.Context, c varvev1connect.TrafficServiceClient) (*connect.Response[varvev1.TrafficMapResponse], error) {
+		out.Silent = askTraffic(ctx, s.Server, func(ctx context.Context, c varvev1connect.TrafficServiceClient) (*connect.Response[varvev1.TrafficMapResponse], error) {
 			return c.Map(ctx, connect.NewRequest(request))
 		}, func(more *varvev1.TrafficMapResponse) { sheet.merge(more) })
 	}
@@ -235,7 +235,7 @@ func (s trafficService) Explain(ctx context.Context, req *connect.Request[varvev
 	if err != nil {
 		return nil, err
 	}
-	way := traffic.Way{From: traffic.Party{Name: req.Msg.From}, To: traffic.Party{Name: req.Msg.To}, Protocol: port.Protocol, Port: port.Number}
+	way := traffic.Edge{From: traffic.Party{Name: req.Msg.From}, To: traffic.Party{Name: req.Msg.To}, Protocol: port.Protocol, Port: port.Number}
 	flow, err := traffic.Sample(ctx, s.Flows, span.names, way, span.fromNS, span.toNS)
 	if err != nil {
 		return nil, streamError(err)
@@ -254,7 +254,7 @@ func (s trafficService) Explain(ctx context.Context, req *connect.Request[varvev
 	var found *varvev1.ExplainTrafficResponse
 	if !req.Msg.ThisNode {
 		request := &varvev1.ExplainTrafficRequest{From: req.Msg.From, To: req.Msg.To, Port: req.Msg.Port, At: stamp(span.toNS), Seconds: req.Msg.Seconds, ThisNode: true}
-		everywhere(ctx, s.Server, func(ctx context.Context, c varvev1connect.TrafficServiceClient) (*connect.Response[varvev1.ExplainTrafficResponse], error) {
+		askTraffic(ctx, s.Server, func(ctx context.Context, c varvev1connect.TrafficServiceClient) (*connect.Response[varvev1.ExplainTrafficResponse], error) {
 			return c.Explain(ctx, connect.NewRequest(request))
 		}, func(more *varvev1.ExplainTrafficResponse) { found = more })
 	}
@@ -287,13 +287,13 @@ func (s trafficService) explain(ctx context.Context, f *flows.Flow) *varvev1.Exp
 	out.Why = whyProto(view, why)
 	out.Policies = sourceProtos(traffic.Deciding(view, why.Answer))
 	if why.FlipEvent != nil {
-		out.Before = s.before(ctx, why)
+		out.Before = s.previousPolicy(ctx, why)
 	}
 	return out
 }
 
-// before returns the old version of the policy whose change has caused the current outcome.
-func (s trafficService) before(ctx context.Context, why *audit.Why) *varvev1.PolicySource {
+// previousPolicy returns the old version of the policy whose change has caused the current outcome.
+func (s trafficService) previousPolicy(ctx context.Context, why *audit.Why) *varvev1.PolicySource {
 	ref, err := policy.ParseStream(why.FlipEvent.Stream)
 	if err != nil || why.Flip.Revision == 0 {
 		return nil

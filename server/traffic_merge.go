@@ -12,8 +12,8 @@ import (
 	"github.com/varve-net/varve/traffic"
 )
 
-// everywhere asks all other nodes and calls take with each answer. It returns the nodes that did not answer.
-func everywhere[T any](ctx context.Context, s *Server, ask func(context.Context, varvev1connect.TrafficServiceClient) (*connect.Response[T], error), take func(*T)) (silent []*varvev1.SilentNode) {
+// askTraffic asks all other nodes and calls take with each answer. It returns the nodes that did not answer.
+func askTraffic[T any](ctx context.Context, s *Server, ask func(context.Context, varvev1connect.TrafficServiceClient) (*connect.Response[T], error), take func(*T)) (silent []*varvev1.SilentNode) {
 	ctx, cancel := context.WithTimeout(ctx, otherNodeTimeout)
 	defer cancel()
 	askOthers(ctx, s, func(ctx context.Context, o OtherNode) (*connect.Response[T], error) {
@@ -45,8 +45,8 @@ func addTimeline(to, more *varvev1.TimelineResponse) {
 	}
 }
 
-// sheet collects the data of a traffic map. It has each workload and each connection once.
-type sheet struct {
+// trafficMap collects the data of a traffic map. It has each workload and each connection once.
+type trafficMap struct {
 	out     *varvev1.TrafficMapResponse
 	parties map[string]uint32
 	lines   map[lineKey]*varvev1.TrafficLine
@@ -57,11 +57,11 @@ type lineKey struct {
 	port     string
 }
 
-func newSheet() *sheet {
-	return &sheet{out: new(varvev1.TrafficMapResponse), parties: map[string]uint32{}, lines: map[lineKey]*varvev1.TrafficLine{}}
+func newTrafficMap() *trafficMap {
+	return &trafficMap{out: new(varvev1.TrafficMapResponse), parties: map[string]uint32{}, lines: map[lineKey]*varvev1.TrafficLine{}}
 }
 
-func (s *sheet) index(p traffic.Party) uint32 {
+func (s *trafficMap) index(p traffic.Party) uint32 {
 	i, ok := s.parties[p.Name]
 	if !ok {
 		i = uint32(len(s.out.Parties))
@@ -71,9 +71,9 @@ func (s *sheet) index(p traffic.Party) uint32 {
 	return i
 }
 
-func (s *sheet) party(p traffic.Party) *varvev1.TrafficParty { return s.out.Parties[s.index(p)] }
+func (s *trafficMap) party(p traffic.Party) *varvev1.TrafficParty { return s.out.Parties[s.index(p)] }
 
-func (s *sheet) add(way traffic.Way, l *traffic.Line) {
+func (s *trafficMap) add(way traffic.Edge, l *traffic.EdgeStats) {
 	line := &varvev1.TrafficLine{
 		From: s.index(way.From), To: s.index(way.To), Port: way.PortText(), Allowed: l.Allowed, Refused: l.Refused, Audited: l.Audited,
 	}
@@ -83,7 +83,7 @@ func (s *sheet) add(way traffic.Way, l *traffic.Line) {
 	s.addLine(line)
 }
 
-func (s *sheet) addLine(l *varvev1.TrafficLine) {
+func (s *trafficMap) addLine(l *varvev1.TrafficLine) {
 	key := lineKey{l.From, l.To, l.Port}
 	have := s.lines[key]
 	if have == nil {
@@ -104,7 +104,7 @@ func (s *sheet) addLine(l *varvev1.TrafficLine) {
 }
 
 // merge adds the map of another node.
-func (s *sheet) merge(more *varvev1.TrafficMapResponse) {
+func (s *trafficMap) merge(more *varvev1.TrafficMapResponse) {
 	at := make([]uint32, len(more.Parties))
 	for i, p := range more.Parties {
 		at[i] = s.index(traffic.Party{Name: p.Name, Kind: traffic.Kind(p.Kind)})

@@ -56,8 +56,8 @@ func (s policyService) verdict(ctx context.Context, c *viewAt, tables verdict.Ta
 		return nil, err
 	}
 	q.TimeNS = c.askedNS
-	if c.present() && q.To.Endpoint == nil && (q.To.Addr.IsValid() || q.To.Name != "") {
-		q.More = s.askProxy(ctx, q.From.Endpoint, q.To.Addr, q.To.Name)
+	if c.isCurrent() && q.To.Endpoint == nil && (q.To.Addr.IsValid() || q.To.Name != "") {
+		q.ExtraLearned = s.askProxy(ctx, q.From.Endpoint, q.To.Addr, q.To.Name)
 	}
 	a, err := verdict.Ask(view, tables, q)
 	switch {
@@ -87,7 +87,7 @@ func (s policyService) viewAndTables(ctx context.Context, at string) (*viewAt, v
 		}
 		return c, verdict.Projected(c.view), nil
 	}
-	s.settle(ctx)
+	s.awaitInForce(ctx)
 	c := &viewAt{s: s.Server, askedNS: time.Now().UnixNano()}
 	var here *projections.Tables
 	err := s.Projector.Hold(ctx, func(v fsm.View, t *projections.Tables) error {

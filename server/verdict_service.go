@@ -97,7 +97,7 @@ func (s policyService) serviceVerdict(
 		return nil, other
 	}
 	if shown == nil {
-		return nil, failedPrecondition("service %s has no backend for port %s%s: connections are refused", through.service.Ref, req.Port, c.then())
+		return nil, failedPrecondition("service %s has no backend for port %s%s: connections are refused", through.service.Ref, req.Port, c.atSuffix())
 	}
 	shown.Service = about
 	return connect.NewResponse(shown), nil

@@ -54,20 +54,20 @@ func (s *Server) moment(ctx context.Context, field, text string) (past.Moment, e
 	return m, nil
 }
 
-// present tells whether this is the current state of a running node.
-func (c *viewAt) present() bool { return c.at == nil }
+// isCurrent tells whether this is the current state of a running node.
+func (c *viewAt) isCurrent() bool { return c.at == nil }
 
-// then returns the moment as text for the end of a sentence; "" for now.
-func (c *viewAt) then() string {
-	if c.present() {
+// atSuffix returns the moment as text for the end of a sentence; "" for now.
+func (c *viewAt) atSuffix() string {
+	if c.isCurrent() {
 		return ""
 	}
 	return fmt.Sprintf(" at revision %d", c.view.Revision())
 }
 
-// only returns the endpoint with this [NAMESPACE/]NAME, to which an answer is limited. If the name is "", it
+// endpointFilter returns the endpoint with this [NAMESPACE/]NAME, to which an answer is limited. If the name is "", it
 // returns nil, and there is no limit.
-func (c *viewAt) only(name string) (*fsm.Endpoint, error) {
+func (c *viewAt) endpointFilter(name string) (*fsm.Endpoint, error) {
 	if name == "" {
 		return nil, nil
 	}
@@ -78,14 +78,14 @@ func (c *viewAt) only(name string) (*fsm.Endpoint, error) {
 	ref := fsm.EndpointRef{Namespace: namespace, Name: short}
 	e, ok := c.view.Endpoint(ref)
 	if !ok {
-		return nil, notFound("endpoint %s does not exist%s; `varve endpoint list` shows what does", ref, c.then())
+		return nil, notFound("endpoint %s does not exist%s; `varve endpoint list` shows what does", ref, c.atSuffix())
 	}
 	return e, nil
 }
 
 // tables returns this node's tables at that moment, or nil if it had none.
 func (c *viewAt) tables(ctx context.Context) (*projections.Tables, error) {
-	if c.present() {
+	if c.isCurrent() {
 		return c.s.Projector.Current(), nil
 	}
 	t, err := c.s.Past.Tables(ctx, c.view.Revision(), c.s.Node)

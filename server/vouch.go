@@ -12,10 +12,10 @@ import (
 	"github.com/varve-net/varve/past"
 )
 
-// vouched returns the state in a snapshot file, and the proof that this log once had that state. The
+// verifySource returns the state in a snapshot file, and the proof that this log once had that state. The
 // proof is the log itself, if it still has that revision, or else the signature of a node. A file
 // without a proof is accepted only if unverified is set.
-func (s snapshotService) vouched(ctx context.Context, source *past.Source, unverified bool) (fsm.View, string, error) {
+func (s snapshotService) verifySource(ctx context.Context, source *past.Source, unverified bool) (fsm.View, string, error) {
 	v := source.State.View()
 	head, _ := s.Log.Head()
 	switch {
@@ -43,7 +43,7 @@ func (s snapshotService) vouched(ctx context.Context, source *past.Source, unver
 	if h := source.Signed; h != nil {
 		// Only a node that may change policies can confirm them.
 		signer, _ := s.Log.View().Node(h.Node)
-		switch known := keyOf(s.Log.View(), h); {
+		switch known := isKeyKnown(s.Log.View(), h); {
 		case known && signer.Left:
 			why = fmt.Sprintf("the log has deleted its state at revision %d, and node %s, which signed the file, was removed from the cluster", v.Revision(), h.Node)
 		case known && signer.Worker:
@@ -59,7 +59,7 @@ func (s snapshotService) vouched(ctx context.Context, source *past.Source, unver
 		return v, "", failedPrecondition(
 			"the file is refused, and nothing was changed: neither the log nor a signature confirms it: %s; if you know where it comes from, restore it with --unverified", why)
 	}
-	return v, "nobody", s.manifestsHold(v)
+	return v, "nobody", s.checkManifests(v)
 }
 
 func notOfThisLog(format string, args ...any) error {
@@ -78,9 +78,9 @@ func sameDeclared(own, file fsm.View) error {
 	return nil
 }
 
-// manifestsHold returns an error if a policy's rules differ from its manifest, since users only see the
+// checkManifests returns an error if a policy's rules differ from its manifest, since users only see the
 // manifest.
-func (s snapshotService) manifestsHold(v fsm.View) error {
+func (s snapshotService) checkManifests(v fsm.View) error {
 	for p := range v.Policies() {
 		if err := logService(s).fillPolicy(proto.CloneOf(p.Set)); err != nil {
 			return invalid("the file is refused, nothing was changed: %s: %s", p.Policy.Ref.Stream(), message(err))

@@ -29,7 +29,7 @@ func (s logService) Head(ctx context.Context, _ *connect.Request[varvev1.HeadReq
 	if s.Signer == nil {
 		return nil, connect.NewError(connect.CodeFailedPrecondition, errNoSigner)
 	}
-	s.settle(ctx)
+	s.awaitInForce(ctx)
 	h, err := s.Signer.Head(ctx)
 	if err != nil {
 		return nil, connect.NewError(connect.CodeUnavailable, err)
@@ -48,8 +48,8 @@ func headProto(h *witness.Head) *varvev1.SignedHead {
 	return out
 }
 
-// testimonies compares the log with heads that were kept elsewhere.
-func (s *Server) testimonies(ctx context.Context, lines []string) ([]*varvev1.Testimony, error) {
+// checkWitnesses compares the log with heads that were kept elsewhere.
+func (s *Server) checkWitnesses(ctx context.Context, lines []string) ([]*varvev1.Testimony, error) {
 	var out []*varvev1.Testimony
 	now := s.Log.View()
 	for i, line := range lines {
@@ -57,9 +57,9 @@ func (s *Server) testimonies(ctx context.Context, lines []string) ([]*varvev1.Te
 		if err != nil {
 			return nil, invalid("witnesses[%d]: %v", i, err)
 		}
-		t := &varvev1.Testimony{Head: headProto(h), KeyKnown: keyOf(now, h)}
+		t := &varvev1.Testimony{Head: headProto(h), KeyKnown: isKeyKnown(now, h)}
 		err = s.Past.CheckHead(ctx, now, h)
-		_, contradicts := errors.AsType[*past.OtherPastError](err)
+		_, contradicts := errors.AsType[*past.DivergedError](err)
 		switch {
 		case err == nil:
 			t.Verdict = varvev1.Testimony_SAME
@@ -77,15 +77,15 @@ func (s *Server) testimonies(ctx context.Context, lines []string) ([]*varvev1.Te
 	return out, nil
 }
 
-// keyOf tells whether a head was signed with a key that the state has for the head's node.
-func keyOf(view fsm.View, h *witness.Head) bool {
+// isKeyKnown tells whether a head was signed with a key that the state has for the head's node.
+func isKeyKnown(view fsm.View, h *witness.Head) bool {
 	n, ok := view.Node(h.Node)
 	return ok && slices.ContainsFunc(n.Keys, func(k fsm.NodeKey) bool { return k.Key == h.Key })
 }
 
-// continues returns an error if a client has read other events up to a revision than this log has, since it
+// checkResume returns an error if a client has read other events up to a revision than this log has, since it
 // would then miss events. chain is the chain value that the client has for that revision; it may be empty.
-func (s *Server) continues(ctx context.Context, after log.Revision, chain []byte) error {
+func (s *Server) checkResume(ctx context.Context, after log.Revision, chain []byte) error {
 	now := s.Log.View()
 	if len(chain) == 0 {
 		for r := range now.Rewinds() {
@@ -101,7 +101,7 @@ func (s *Server) continues(ctx context.Context, after log.Revision, chain []byte
 		return invalid("after_chain: %d bytes, want %d", len(chain), len(log.Hash{}))
 	}
 	err := s.Past.CheckChain(ctx, now, after, log.Hash(chain), 0)
-	if _, contradicts := errors.AsType[*past.OtherPastError](err); contradicts {
+	if _, contradicts := errors.AsType[*past.DivergedError](err); contradicts {
 		return failedPrecondition("after_chain: this log differs from the one that you have read: %w", err)
 	}
 	return nil // equal, or the records to compare were deleted

@@ -72,7 +72,7 @@ func FromKubernetes(s *Service) (*eventpb.ServiceSet, error) {
 		}
 		set.SourceRanges = append(set.SourceRanges, p.Masked().String())
 	}
-	if err := traffic(set, &s.Spec); err != nil {
+	if err := setTrafficPolicy(set, &s.Spec); err != nil {
 		return nil, err
 	}
 	for i := range s.Spec.Ports {
@@ -145,8 +145,8 @@ func compareAddresses(a, b []byte) int {
 	return cmp.Or(cmp.Compare(len(a), len(b)), bytes.Compare(a, b))
 }
 
-// traffic sets the fields that decide which clients get which backends.
-func traffic(set *eventpb.ServiceSet, spec *ServiceSpec) error {
+// setTrafficPolicy sets the fields that decide which clients get which backends.
+func setTrafficPolicy(set *eventpb.ServiceSet, spec *ServiceSpec) error {
 	for _, f := range []struct {
 		name, value string
 		local       *bool

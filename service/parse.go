@@ -156,7 +156,7 @@ func (p *parser) object(n *yaml.Node) {
 // decode fills an object, and refuses unknown fields.
 func (p *parser) decode(n *yaml.Node, to any) bool {
 	before := len(p.errs)
-	p.known(n, reflect.TypeOf(to), "")
+	p.checkFields(n, reflect.TypeOf(to), "")
 	if len(p.errs) > before {
 		return false
 	}
@@ -169,8 +169,8 @@ func (p *parser) decode(n *yaml.Node, to any) bool {
 	return true
 }
 
-// known checks that each field of a mapping exists in the type.
-func (p *parser) known(n *yaml.Node, t reflect.Type, path string) {
+// checkFields checks that each field of a mapping exists in the type.
+func (p *parser) checkFields(n *yaml.Node, t reflect.Type, path string) {
 	if n.Kind == yaml.AliasNode {
 		n = n.Alias
 	}
@@ -180,7 +180,7 @@ func (p *parser) known(n *yaml.Node, t reflect.Type, path string) {
 	switch {
 	case t.Kind() == reflect.Slice && n.Kind == yaml.SequenceNode:
 		for i, item := range n.Content {
-			p.known(item, t.Elem(), fmt.Sprintf("%s[%d]", path, i))
+			p.checkFields(item, t.Elem(), fmt.Sprintf("%s[%d]", path, i))
 		}
 	case t.Kind() == reflect.Struct && n.Kind == yaml.MappingNode:
 		fields := map[string]reflect.Type{}
@@ -192,16 +192,16 @@ func (p *parser) known(n *yaml.Node, t reflect.Type, path string) {
 			key := n.Content[i].Value
 			at := strings.TrimPrefix(path+"."+key, ".")
 			if field, ok := fields[key]; ok {
-				p.known(n.Content[i+1], field, at)
+				p.checkFields(n.Content[i+1], field, at)
 			} else {
-				p.fail(n.Content[i].Line, fieldError(at, "unknown field%s", similar(key, fields)))
+				p.fail(n.Content[i].Line, fieldError(at, "unknown field%s", suggestField(key, fields)))
 			}
 		}
 	}
 }
 
-// similar suggests a field that differs only in upper and lower case, or at its end.
-func similar(key string, fields map[string]reflect.Type) string {
+// suggestField suggests a field that differs only in upper and lower case, or at its end.
+func suggestField(key string, fields map[string]reflect.Type) string {
 	var found []string
 	for name := range fields {
 		a, b := strings.ToLower(name), strings.ToLower(key)

@@ -12,7 +12,7 @@ func ToKubernetes(set *eventpb.ServiceSet) *Service {
 		Name: set.GetRef().GetName(), Namespace: set.GetRef().GetNamespace(), Labels: set.Labels, Annotations: set.Annotations,
 	}}
 	s.Spec = ServiceSpec{
-		Selector: set.Selector, ExternalName: set.ExternalName, ClusterIPs: texts(set.ClusterIps), ExternalIPs: texts(set.ExternalIps),
+		Selector: set.Selector, ExternalName: set.ExternalName, ClusterIPs: addrStrings(set.ClusterIps), ExternalIPs: addrStrings(set.ExternalIps),
 		LoadBalancerSourceRanges: set.SourceRanges, PublishNotReadyAddresses: set.PublishNotReady, HealthCheckNodePort: set.HealthCheckNodePort,
 	}
 	switch set.Type {
@@ -60,7 +60,7 @@ func ToKubernetes(set *eventpb.ServiceSet) *Service {
 		}
 		s.Spec.Ports = append(s.Spec.Ports, port)
 	}
-	for _, a := range texts(set.LoadBalancerIps) {
+	for _, a := range addrStrings(set.LoadBalancerIps) {
 		s.Status.LoadBalancer.Ingress = append(s.Status.LoadBalancer.Ingress, struct {
 			IP       string  `json:"ip,omitempty" yaml:"ip,omitempty"`
 			Hostname string  `json:"hostname,omitempty" yaml:"hostname,omitempty"`
@@ -71,7 +71,7 @@ func ToKubernetes(set *eventpb.ServiceSet) *Service {
 	return s
 }
 
-func texts(raw [][]byte) []string {
+func addrStrings(raw [][]byte) []string {
 	var out []string
 	for _, b := range raw {
 		if a, ok := netip.AddrFromSlice(b); ok {

@@ -70,7 +70,7 @@ func healthCheck(annotations map[string]string) (*eventpb.HealthCheck, error) {
 		case !strings.HasPrefix(name, annotationPrefix):
 			continue
 		case name == AnnotationHealthCheck:
-			if err := probe(h, value); err != nil {
+			if err := parseProbe(h, value); err != nil {
 				return nil, fieldError(path, "%q: %v", value, err)
 			}
 		case millis[name] != nil:
@@ -99,8 +99,8 @@ func healthCheck(annotations map[string]string) (*eventpb.HealthCheck, error) {
 	return h, nil
 }
 
-// probe reads tcp, tcp:8080, http/healthz or http:8080/healthz.
-func probe(h *eventpb.HealthCheck, text string) error {
+// parseProbe reads tcp, tcp:8080, http/healthz or http:8080/healthz.
+func parseProbe(h *eventpb.HealthCheck, text string) error {
 	how, path, _ := strings.Cut(text, "/")
 	how, port, hasPort := strings.Cut(how, ":")
 	if hasPort {

@@ -14,23 +14,23 @@ import (
 	"github.com/varve-net/varve/policy"
 )
 
-// Way is a connection from one party to another on one port.
-type Way struct {
+// Edge is a connection from one party to another on one port.
+type Edge struct {
 	From, To Party
 	Protocol uint8
 	Port     uint16
 }
 
 // PortText returns the port in the syntax of `varve audit why`: "5432/tcp".
-func (w Way) PortText() string { return PortText(w.Protocol, w.Port) }
+func (w Edge) PortText() string { return PortText(w.Protocol, w.Port) }
 
 // PortText returns a port in the syntax of the commands.
 func PortText(protocol uint8, port uint16) string {
 	return fmt.Sprintf("%d/%s", port, strings.ToLower(policy.ProtocolName(protocol)))
 }
 
-// Line holds the counts of a Way.
-type Line struct {
+// EdgeStats holds the counts of an Edge.
+type EdgeStats struct {
 	Allowed, Audited uint64 // number of flows
 	Refused          uint64 // number of packets
 	Reason           abi.Reason
@@ -42,9 +42,9 @@ type Line struct {
 
 // Map adds up the flows of a period. A flow between two nodes is in the records of both,
 // and counts on the node of its source. A dropped flow is in only one of the records.
-func Map(ctx context.Context, record *flows.Store, names *Names, view fsm.View, fromNS, toNS int64) (map[Way]*Line, error) {
-	lines := map[Way]*Line{}
-	ways := map[flows.Key]*Line{} // avoids resolving the same names for each block
+func Map(ctx context.Context, record *flows.Store, names *Names, view fsm.View, fromNS, toNS int64) (map[Edge]*EdgeStats, error) {
+	lines := map[Edge]*EdgeStats{}
+	ways := map[flows.Key]*EdgeStats{} // avoids resolving the same names for each block
 	err := record.Read(ctx, fromNS, toNS, func(f *flows.Flow) error {
 		if f.Request.Protocol != "" {
 			return nil // its connection is counted already
@@ -53,11 +53,11 @@ func Map(ctx context.Context, record *flows.Store, names *Names, view fsm.View, 
 		key.Row = 0
 		line, known := ways[key]
 		if !known {
-			if f.Verdict == flows.Dropped || !elsewhere(view, f.SrcName, names.node) {
-				way := Way{Protocol: f.Protocol, Port: f.Port}
+			if f.Verdict == flows.Dropped || !onOtherNode(view, f.SrcName, names.node) {
+				way := Edge{Protocol: f.Protocol, Port: f.Port}
 				way.From, way.To = names.Ends(&f.Key)
 				if line = lines[way]; line == nil {
-					line = new(Line)
+					line = new(EdgeStats)
 					lines[way] = line
 				}
 			}
@@ -72,7 +72,7 @@ func Map(ctx context.Context, record *flows.Store, names *Names, view fsm.View, 
 		return nil, err
 	}
 	record.Outages(fromNS, toNS, func(l flows.Link, s flows.Outage) {
-		way := Way{Protocol: l.Protocol, Port: l.Port}
+		way := Edge{Protocol: l.Protocol, Port: l.Port}
 		way.From, way.To = names.LinkEnds(l)
 		// If several links become one way, use the times of the one that worked.
 		line := lines[way]
@@ -86,7 +86,7 @@ func Map(ctx context.Context, record *flows.Store, names *Names, view fsm.View, 
 	return lines, nil
 }
 
-func (l *Line) add(f *flows.Flow) {
+func (l *EdgeStats) add(f *flows.Flow) {
 	switch f.Verdict {
 	case flows.Dropped:
 		if l.Refused == 0 {
@@ -102,8 +102,8 @@ func (l *Line) add(f *flows.Flow) {
 	}
 }
 
-// elsewhere reports whether a pod is on another node, which has the flow in its own record.
-func elsewhere(view fsm.View, pod, node string) bool {
+// onOtherNode reports whether a pod is on another node, which has the flow in its own record.
+func onOtherNode(view fsm.View, pod, node string) bool {
 	namespace, name, ok := strings.Cut(pod, "/")
 	if !ok {
 		return false
@@ -114,7 +114,7 @@ func elsewhere(view fsm.View, pod, node string) bool {
 
 // Sample returns the newest flow of a way in a period. It prefers a dropped one. It returns
 // nil if there is none.
-func Sample(ctx context.Context, record *flows.Store, names *Names, way Way, fromNS, toNS int64) (found *flows.Flow, err error) {
+func Sample(ctx context.Context, record *flows.Store, names *Names, way Edge, fromNS, toNS int64) (found *flows.Flow, err error) {
 	err = record.Read(ctx, fromNS, toNS, func(f *flows.Flow) error {
 		if f.Request.Protocol != "" || f.Protocol != way.Protocol || f.Port != way.Port || found != nil && found.Verdict == flows.Dropped && f.Verdict != flows.Dropped {
 			return nil
@@ -131,7 +131,7 @@ func Sample(ctx context.Context, record *flows.Store, names *Names, way Way, fro
 // Requests returns the requests on a way in a period, if policy checks requests there.
 // Denied requests come first, then the most frequent ones. It returns at most limit
 // requests.
-func Requests(ctx context.Context, record *flows.Store, names *Names, way Way, fromNS, toNS int64, limit int) ([]*flows.Flow, error) {
+func Requests(ctx context.Context, record *flows.Store, names *Names, way Edge, fromNS, toNS int64, limit int) ([]*flows.Flow, error) {
 	type kind struct {
 		flows.Request
 		flows.Verdict

@@ -23,7 +23,7 @@ const (
 	Node     Kind = 4 // "node one"
 )
 
-// Party is the source or the destination of a Line.
+// Party is the source or the destination of an Edge.
 type Party struct {
 	Name string
 	Kind Kind

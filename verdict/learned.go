@@ -21,23 +21,23 @@ type LearnedAddress struct {
 	Revision log.Revision
 }
 
-// Standing says what a LearnedAddress does for a connection.
-type Standing string
+// AddressStatus says what a LearnedAddress does for a connection.
+type AddressStatus string
 
 // Standings.
 const (
 	// Admits: a rule opens the address by this name, on this port.
-	Admits Standing = "admits"
+	Admits AddressStatus = "admits"
 	// Expired: a rule would open it, but the address has expired.
-	Expired Standing = "expired"
+	Expired AddressStatus = "expired"
 	// NoRule: no rule opens addresses of this name on this port.
-	NoRule Standing = "no rule"
+	NoRule AddressStatus = "no rule"
 )
 
 // JudgedAddress is a LearnedAddress, and what it does for the connection in question.
 type JudgedAddress struct {
 	LearnedAddress
-	Standing Standing
+	Status AddressStatus
 }
 
 // LearnedAt returns what an endpoint has learned about an address, sorted by name. It
@@ -75,10 +75,10 @@ func learned(n *fsm.Name, a fsm.NameAddress) LearnedAddress {
 	return LearnedAddress{Name: n.Name, Addr: a.Addr, Chain: n.Chain, ExpiresNS: a.ExpiresNS, Revision: a.Revision}
 }
 
-// Join merges addresses from the log with those from another source. For an address in
+// MergeLearned merges addresses from the log with those from another source. For an address in
 // both, it keeps the log's revision and the later expiry. But if the log only knows that
 // the address is open, it takes the other expiry.
-func Join(learned, more []LearnedAddress) []LearnedAddress {
+func MergeLearned(learned, more []LearnedAddress) []LearnedAddress {
 	out := slices.Clone(learned)
 	for _, m := range more {
 		i := slices.IndexFunc(out, func(f LearnedAddress) bool { return f.Name == m.Name && f.Addr == m.Addr })
@@ -94,9 +94,9 @@ func Join(learned, more []LearnedAddress) []LearnedAddress {
 	return out
 }
 
-// Admit returns the classes of a policy table that the learned addresses have at the time nowNS. All items of learned
+// LearnedClasses returns the classes of a policy table that the learned addresses have at the time nowNS. All items of learned
 // must have the same address. The result is for projections.Question.Learned.
-func Admit(t *projections.Tables, table uint64, learned []LearnedAddress, nowNS int64) []uint64 {
+func LearnedClasses(t *projections.Tables, table uint64, learned []LearnedAddress, nowNS int64) []uint64 {
 	var classes []uint64
 	for _, f := range learned {
 		if f.ExpiresNS > nowNS {

@@ -70,7 +70,7 @@ func TestLearnedAddressesAdmit(t *testing.T) {
 		{"dns", "never.example.com", "443/tcp", 999, nil, false, ""},
 		{"dns", "other.net", "443/tcp", 999, nil, false, "other.net. no rule @13"},
 	} {
-		q := verdict.Question{TimeNS: c.at, More: c.more}
+		q := verdict.Question{TimeNS: c.at, ExtraLearned: c.more}
 		var err error
 		for words, party := range map[string]*verdict.Party{c.from: &q.From, c.to: &q.To} {
 			if *party, err = verdict.ParseParty(view, words); err != nil {
@@ -86,7 +86,7 @@ func TestLearnedAddressesAdmit(t *testing.T) {
 		}
 		var learned []string
 		for _, f := range a.Egress.Learned {
-			learned = append(learned, fmt.Sprintf("%s %s @%d", f.Name, f.Standing, f.Revision))
+			learned = append(learned, fmt.Sprintf("%s %s @%d", f.Name, f.Status, f.Revision))
 		}
 		if a.Allowed() != c.allowed || strings.Join(learned, ", ") != c.learned {
 			t.Errorf("%s to %s, %s at %d: allowed %v by %v, want %v by %s", c.from, c.to, c.port, c.at, a.Allowed(), learned, c.allowed, c.learned)

@@ -46,16 +46,16 @@ func dnsName(s string) (Party, error) {
 // that it may reach, else the first that has not expired. If there is none, it answers for
 // an address in the world that no rule names.
 func askName(view fsm.View, tables TablesOf, q Question) (*Answer, error) {
-	name := &Name{Selected: selecting(view, q)}
+	name := &Name{Selected: rulesSelectingName(view, q)}
 	var answer *Answer
 	if e := q.From.Endpoint; e != nil {
 		otherName := func(f LearnedAddress) bool { return f.Name != q.To.Name }
-		name.Known = Join(LearnedAs(view, e, q.To.Name), slices.DeleteFunc(slices.Clone(q.More), otherName))
+		name.Known = MergeLearned(LearnedAs(view, e, q.To.Name), slices.DeleteFunc(slices.Clone(q.ExtraLearned), otherName))
 	}
 	name.Passes = make([]bool, len(name.Known))
 	for i, f := range name.Known {
 		asked := q
-		asked.To = addressed(view, f.Addr)
+		asked.To = partyAt(view, f.Addr)
 		a, err := Ask(view, tables, asked)
 		if errors.Is(err, ErrFamily) {
 			continue
@@ -79,9 +79,9 @@ func askName(view fsm.View, tables TablesOf, q Question) (*Answer, error) {
 	return answer, nil
 }
 
-// selecting returns the egress rules of the subject that select the name and the port, in
+// rulesSelectingName returns the egress rules of the subject that select the name and the port, in
 // the order of policies.
-func selecting(view fsm.View, q Question) []Rule {
+func rulesSelectingName(view fsm.View, q Question) []Rule {
 	if q.From.Endpoint == nil {
 		return nil
 	}

@@ -11,8 +11,8 @@ import (
 	"github.com/varve-net/varve/projections"
 )
 
-// Near is the rule that comes closest to allowing a connection, if no rule allows it.
-type Near struct {
+// NearestRule is the rule that comes closest to allowing a connection, if no rule allows it.
+type NearestRule struct {
 	Rule projections.RuleRef
 	// Missing says why it does not allow it, as the rest of sentences about the other
 	// party: "has no label db-access", "uses port 5432/TCP, not 80/TCP".
@@ -21,7 +21,7 @@ type Near struct {
 
 // Nearest finds the rule that comes closest to allowing a connection, among the specs that isolate a subject; false
 // if they have no rule for the direction.
-func Nearest(view fsm.View, isolated []Isolation, d policy.Direction, other Party, protocol uint8, port uint16) (best Near, ok bool) {
+func Nearest(view fsm.View, isolated []Isolation, d policy.Direction, other Party, protocol uint8, port uint16) (best NearestRule, ok bool) {
 	section := policy.SectionEgress
 	if d == policy.Ingress {
 		section = policy.SectionIngress
@@ -39,7 +39,7 @@ func Nearest(view fsm.View, isolated []Isolation, d policy.Direction, other Part
 			}
 			missing := append(missesPeer(view, r, other), missesPort(r, protocol, port)...)
 			if !ok || len(missing) < len(best.Missing) {
-				best, ok = Near{projections.RuleRef{Policy: i.Policy, Spec: i.Spec, Section: section, Index: r.Index}, missing}, true
+				best, ok = NearestRule{projections.RuleRef{Policy: i.Policy, Spec: i.Spec, Section: section, Index: r.Index}, missing}, true
 			}
 		}
 	}

@@ -35,7 +35,7 @@ const reservedPrefix = policy.SourceReserved + ":"
 // has this name.
 func ParseParty(view fsm.View, s string) (Party, error) {
 	if addr, err := netip.ParseAddr(s); err == nil {
-		return addressed(view, addr.Unmap().WithZone("")), nil
+		return partyAt(view, addr.Unmap().WithZone("")), nil
 	}
 	if key, ok := strings.CutPrefix(s, reservedPrefix); ok {
 		return reserved(key)
@@ -54,8 +54,8 @@ func ParseParty(view fsm.View, s string) (Party, error) {
 	return Party{Endpoint: e}, nil
 }
 
-// addressed returns the party that has an address.
-func addressed(view fsm.View, addr netip.Addr) Party {
+// partyAt returns the party that has an address.
+func partyAt(view fsm.View, addr netip.Addr) Party {
 	for e := range view.AllEndpoints() {
 		if e.IPv4 == addr || e.IPv6 == addr {
 			return Party{Endpoint: e, Addr: addr}

@@ -35,9 +35,9 @@ type Question struct {
 	// TimeNS is the time of the connection, in Unix time, because learned addresses expire.
 	// 0 means the time of the View.
 	TimeNS int64
-	// More are addresses that From has learned, but that are not in the View. The log gets
+	// ExtraLearned are addresses that From has learned, but that are not in the View. The log gets
 	// them a moment after the kernel.
-	More []LearnedAddress
+	ExtraLearned []LearnedAddress
 	// Request, if set, is a request over the connection. ServerName is the server's name
 	// that a TLS client sends.
 	Request    *policy.HTTPRequest
@@ -239,7 +239,7 @@ func (s *Side) judgeRequest(texts []projections.RequestRules, audited bool, q Qu
 		}
 		all[i], audited = rules, audited || rules.Audit
 	}
-	s.Requests = policy.UniteL7(all...)
+	s.Requests = policy.MergeL7(all...)
 	matcher, err := s.Requests.Matcher()
 	if err != nil {
 		return err
@@ -264,7 +264,7 @@ func (s *Side) judgeRequest(texts []projections.RequestRules, audited bool, q Qu
 // byName asks the tables again, now with what the subject has learned about the address.
 func (s *Side) byName(view fsm.View, t *projections.Tables, asked projections.Question, table uint64, addr netip.Addr, q Question) (projections.Answer, error) {
 	otherAddress := func(f LearnedAddress) bool { return f.Addr != addr }
-	learned := Join(LearnedAt(view, q.From.Endpoint, addr), slices.DeleteFunc(slices.Clone(q.More), otherAddress))
+	learned := MergeLearned(LearnedAt(view, q.From.Endpoint, addr), slices.DeleteFunc(slices.Clone(q.ExtraLearned), otherAddress))
 	now := cmp.Or(q.TimeNS, view.TimeNS())
 	for _, f := range learned {
 		one := asked
@@ -276,13 +276,13 @@ func (s *Side) byName(view fsm.View, t *projections.Tables, asked projections.Qu
 		known := JudgedAddress{f, NoRule}
 		switch opens := got.Row != nil && slices.Contains(one.Learned, got.Row.Key.Class); {
 		case opens && f.ExpiresNS > now:
-			known.Standing = Admits
+			known.Status = Admits
 		case opens:
-			known.Standing = Expired
+			known.Status = Expired
 		}
 		s.Learned = append(s.Learned, known)
 	}
-	asked.Learned = Admit(t, table, learned, now)
+	asked.Learned = LearnedClasses(t, table, learned, now)
 	return t.Verdict(asked)
 }
 

@@ -44,19 +44,19 @@ func (c *Clock) Now() int64 {
 func (c *Clock) compareWith(cluster, asked time.Time) {
 	now := time.Now()
 	most := now.Round(0).Sub(cluster)
-	c.set(between(most-now.Sub(asked), most), now)
+	c.set(nearestToZero(most-now.Sub(asked), most), now)
 }
 
 func (c *Clock) set(ahead time.Duration, now time.Time) {
 	c.last.Store(&reading{now.Round(0).Add(-ahead), now})
 }
 
-// between returns the value from low to high that is nearest to 0.
-func between(low, high time.Duration) time.Duration { return max(low, min(0, high)) }
+// nearestToZero returns the value from low to high that is nearest to 0.
+func nearestToZero(low, high time.Duration) time.Duration { return max(low, min(0, high)) }
 
 // compareClocks compares the leader's clock with the median of all voters' clocks. A new leader uses what it
 // knows from the last one until all voters have reported or are silent.
-func (c *Council) compareClocks(members map[string]raftlog.Member) {
+func (c *Coordinator) compareClocks(members map[string]raftlog.Member) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	ahead := []time.Duration{0}
@@ -65,7 +65,7 @@ func (c *Council) compareClocks(members map[string]raftlog.Member) {
 			continue
 		}
 		r, reported := c.reports[id]
-		if !reported && time.Since(c.since) < silentAfter {
+		if !reported && time.Since(c.leaderSince) < silentAfter {
 			return
 		}
 		if reported {
@@ -77,5 +77,5 @@ func (c *Council) compareClocks(members map[string]raftlog.Member) {
 		return
 	}
 	slices.Sort(ahead)
-	c.Clock.set(between(ahead[(len(ahead)-1)/2], ahead[len(ahead)/2]), time.Now())
+	c.Clock.set(nearestToZero(ahead[(len(ahead)-1)/2], ahead[len(ahead)/2]), time.Now())
 }

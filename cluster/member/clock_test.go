@@ -26,10 +26,10 @@ func TestClockOfTheLeader(t *testing.T) {
 		{time.Second, map[string]time.Duration{"b": -2 * time.Hour, "c": -2 * time.Hour}, 2 * time.Hour},
 		{time.Second, map[string]time.Duration{"b": 2 * time.Hour, "c": 2 * time.Hour}, -2 * time.Hour},
 	} {
-		c := &Council{Self: "a", Clock: new(Clock), since: now.Add(-test.since), reports: map[string]heard{}}
+		c := &Coordinator{Self: "a", Clock: new(Clock), leaderSince: now.Add(-test.since), reports: map[string]receivedReport{}}
 		c.Clock.set(time.Hour, now)
 		for id, differs := range test.reports {
-			c.reports[id] = heard{Report: Report{Time: now.Add(differs)}, at: now}
+			c.reports[id] = receivedReport{Report: Report{Time: now.Add(differs)}, at: now}
 		}
 		c.compareClocks(members)
 		if got := c.Clock.Ahead().Round(time.Minute); got != test.want {

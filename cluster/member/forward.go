@@ -14,8 +14,8 @@ import (
 	"github.com/varve-net/varve/log/eventpb"
 )
 
-// forwardPatience is how long an append waits for a leader. An election takes less time.
-const forwardPatience = 10 * time.Second
+// forwardTimeout is how long an append waits for a leader. An election takes less time.
+const forwardTimeout = 10 * time.Second
 
 // Forwarder sends events that were appended at this node to the leader. If an event has no number or request
 // id of its own, it gets a number in a session of this node. So it can be sent twice, and is applied only
@@ -39,7 +39,7 @@ func NewForwarder(peers *Peers, cluster, node string) *Forwarder {
 
 // Forward implements raftlog.Forward.
 func (f *Forwarder) Forward(ctx context.Context, each bool, events [][]byte) ([]log.Result, error) {
-	ctx, cancel := context.WithTimeout(ctx, forwardPatience)
+	ctx, cancel := context.WithTimeout(ctx, forwardTimeout)
 	defer cancel()
 	numbered, own, s, err := f.number(ctx, events)
 	if err != nil {
@@ -138,7 +138,7 @@ func (f *Forwarder) commit(ctx context.Context, each bool, events [][]byte) (res
 	lost, err = f.peers.askLeader(ctx, func(id string) error {
 		r, err := f.peers.service(id).Commit(ctx, connect.NewRequest(request))
 		if connect.IsWireError(err) && connect.CodeOf(err) == connect.CodeInternal { // older versions return this code for events that they cannot read
-			if known, changed, terr := forEarlier(events); terr == nil && changed {
+			if known, changed, terr := trimForOldLeader(events); terr == nil && changed {
 				r, err = f.peers.service(id).Commit(ctx, connect.NewRequest(&varvev1.CommitRequest{Events: known, Each: each}))
 			}
 		}
@@ -155,7 +155,7 @@ func (f *Forwarder) commit(ctx context.Context, each bool, events [][]byte) (res
 		return nil
 	})
 	if err == nil && lost {
-		err = likeFirst(events, results)
+		err = restoreFirstOutcomes(events, results)
 	}
 	return results, lost, err
 }
@@ -173,9 +173,9 @@ func (p *Peers) Newest(ctx context.Context) (head log.Revision, err error) {
 	return head, err
 }
 
-// likeFirst changes the results of repeated events to those of the first attempt. It does so only for events with a
+// restoreFirstOutcomes changes the results of repeated events to those of the first attempt. It does so only for events with a
 // session. The senders of other events handle repeats themselves.
-func likeFirst(events [][]byte, results []log.Result) error {
+func restoreFirstOutcomes(events [][]byte, results []log.Result) error {
 	for i := range results {
 		r := &results[i]
 		if r.Outcome != log.OutcomeRepeat {

@@ -18,7 +18,7 @@ func TestRepeatsOnTheWayAreNotSeen(t *testing.T) {
 		events = append(events, b)
 	}
 	results := []log.Result{{Outcome: log.OutcomeRepeat}, {Outcome: log.OutcomeRepeat, Reason: "was rejected"}, {Outcome: log.OutcomeRepeat}, {Outcome: log.OutcomeRepeat}}
-	if err := likeFirst(events, results); err != nil {
+	if err := restoreFirstOutcomes(events, results); err != nil {
 		t.Fatal(err)
 	}
 	want := []log.Outcome{log.OutcomeApplied, log.OutcomeRejected, log.OutcomeRepeat, log.OutcomeRepeat}

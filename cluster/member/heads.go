@@ -24,18 +24,18 @@ const (
 	// keepEvery is the shortest time between two writes of other nodes' heads to the disk. The leader may get
 	// thousands of heads.
 	keepEvery = 10 * time.Second
-	// headsTold is how many heads of other nodes the leader sends to a node at once.
-	headsTold = 3
+	// maxHeadsSent is how many heads of other nodes the leader sends to a node at once.
+	maxHeadsSent = 3
 )
 
 // Heads stores heads that other nodes have signed, and compares this node's log with each of them. So if
 // somebody changes the past of one machine, even of the leader, all others notice it, and have the signed
 // proof.
 type Heads struct {
-	Self   string               // name of this node
-	Newest func() *witness.Head // the newest head that this node has signed; nil: none yet
-	Kept   cluster.Witness      // heads on this node's disk
-	Log    func() log.Revision  // the last revision of this node's log
+	Self         string               // name of this node
+	Newest       func() *witness.Head // the newest head that this node has signed; nil: none yet
+	Kept         cluster.Witness      // heads on this node's disk
+	LastRevision func() log.Revision  // the last revision of this node's log
 	// Compare returns an error if this node's log contradicts a head. It returns nil if they agree, or if
 	// they can no longer be compared. server is the id of the node that has signed the head; "": the log does
 	// not know its key.
@@ -46,17 +46,17 @@ type Heads struct {
 
 	sent time.Time // when this node's own head was last sent; only next uses it
 
-	mu      sync.Mutex
-	written time.Time                // when a head was last written to Kept
-	newest  map[string]*witness.Head // by node
-	early   []*witness.Head          // heads of revisions that this node does not have yet
-	found   sync.Map                 // errors by server id; not guarded by mu, which stays locked while the disk hangs
+	mu        sync.Mutex
+	written   time.Time                // when a head was last written to Kept
+	newest    map[string]*witness.Head // by node
+	early     []*witness.Head          // heads of revisions that this node does not have yet
+	conflicts sync.Map                 // errors by server id; not guarded by mu, which stays locked while the disk hangs
 }
 
 // Err returns an error that names a node which has signed a different past, or nil. Removing that node ends the
 // error; its head stays on the disk.
 func (h *Heads) Err() error {
-	for server, err := range h.found.Range {
+	for server, err := range h.conflicts.Range {
 		if h.Member(server.(string)) {
 			return err.(error)
 		}
@@ -84,32 +84,32 @@ func (h *Heads) Others(node string) (lines []string) {
 	defer h.mu.Unlock()
 	names := slices.DeleteFunc(slices.Collect(maps.Keys(h.newest)), func(n string) bool { return n == node })
 	rand.Shuffle(len(names), func(i, j int) { names[i], names[j] = names[j], names[i] })
-	for _, n := range names[:min(len(names), headsTold)] {
+	for _, n := range names[:min(len(names), maxHeadsSent)] {
 		lines = append(lines, h.newest[n].String())
 	}
 	return lines
 }
 
-// Hear handles heads that another node has sent. It ignores invalid ones, and those of unknown nodes.
-func (h *Heads) Hear(ctx context.Context, lines []string) {
+// Receive handles heads that another node has sent. It ignores invalid ones, and those of unknown nodes.
+func (h *Heads) Receive(ctx context.Context, lines []string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	heard := h.early
 	h.early = nil
-	for _, line := range lines[:min(len(lines), headsTold+1)] {
+	for _, line := range lines[:min(len(lines), maxHeadsSent+1)] {
 		head, err := witness.Parse(line)
 		if err == nil && head.Node != h.Self && (h.newest[head.Node] == nil || h.newest[head.Node].SignedNS < head.SignedNS) {
 			heard = append(heard, head)
 		}
 	}
 	for _, head := range heard {
-		h.confront(ctx, head)
+		h.verify(ctx, head)
 	}
 }
 
-func (h *Heads) confront(ctx context.Context, head *witness.Head) {
-	if head.Revision > h.Log() {
-		if len(h.early) < headsTold+1 {
+func (h *Heads) verify(ctx context.Context, head *witness.Head) {
+	if head.Revision > h.LastRevision() {
+		if len(h.early) < maxHeadsSent+1 {
 			h.early = append(h.early, head)
 		}
 		return
@@ -124,7 +124,7 @@ func (h *Heads) confront(ctx context.Context, head *witness.Head) {
 	h.newest[head.Node] = head
 	if err != nil {
 		found := fmt.Errorf("node %s has signed a different past than this node has: %w; `varve log verify --peers` shows which node differs from the others", head.Node, err)
-		h.found.Store(server, found)
+		h.conflicts.Store(server, found)
 		h.Logger.Error("two nodes have different pasts", "signed_by", head.Node, "revision", head.Revision, "error", err, "head", head.String())
 	}
 	if err == nil && time.Since(h.written) < keepEvery {

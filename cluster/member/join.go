@@ -22,9 +22,9 @@ import (
 	"github.com/varve-net/varve/internal/timing"
 )
 
-// joinPatience is how long joining may take. The cluster may have to elect a leader, and to wait for
+// joinTimeout is how long joining may take. The cluster may have to elect a leader, and to wait for
 // nameFreeAfter until the name is free.
-const joinPatience = time.Minute
+const joinTimeout = time.Minute
 
 // Joined has the cluster's answer for a new node, before it is written to the state directory.
 type Joined struct {
@@ -34,7 +34,7 @@ type Joined struct {
 }
 
 // Join asks a node of a cluster, "HOST" or "HOST:PORT", to let this machine in.
-func Join(ctx context.Context, address string, a Application) (*Joined, error) {
+func Join(ctx context.Context, address string, a JoinRequest) (*Joined, error) {
 	token, err := trust.ParseToken(a.Token)
 	if err != nil {
 		return nil, err
@@ -47,12 +47,12 @@ func Join(ctx context.Context, address string, a Application) (*Joined, error) {
 		return nil, err
 	}
 	a.PublicKey = key.Public()
-	ctx, cancel := context.WithTimeout(ctx, joinPatience)
+	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
-	err = reaches(ctx, address, token, a)
+	err = checkVotersReachable(ctx, address, token, a)
 	var answer *varvev1.JoinResponse
 	if err == nil {
-		answer, err = apply(ctx, address, token, a)
+		answer, err = requestAdmission(ctx, address, token, a)
 	}
 	if refused, ok := errors.AsType[*connect.Error](err); ok {
 		err = errors.New(refused.Message())
@@ -68,16 +68,16 @@ func Join(ctx context.Context, address string, a Application) (*Joined, error) {
 	return &Joined{id, bundle, PeersOf(answer.Peers)}, nil
 }
 
-// apply asks nodes until the leader has admitted the machine, or until it is refused.
-func apply(ctx context.Context, address string, token trust.Token, a Application) (*varvev1.JoinResponse, error) {
+// requestAdmission asks nodes until the leader has admitted the machine, or until it is refused.
+func requestAdmission(ctx context.Context, address string, token trust.Token, a JoinRequest) (*varvev1.JoinResponse, error) {
 	for {
-		answer, err := ask(ctx, address, token, a, false)
+		answer, err := sendJoin(ctx, address, token, a, false)
 		if err != nil || len(answer.Certificate) > 0 {
 			return answer, err
 		}
 		last := errors.New("the cluster has no leader at the moment; `varve cluster status` on one of its nodes says why")
 		for _, p := range answer.Peers {
-			answer, err := ask(ctx, p.Address, token, a, false)
+			answer, err := sendJoin(ctx, p.Address, token, a, false)
 			if err == nil && len(answer.Certificate) > 0 || connect.IsWireError(err) {
 				return answer, err
 			}
@@ -89,18 +89,18 @@ func apply(ctx context.Context, address string, token trust.Token, a Application
 	}
 }
 
-// reachPatience is how long a voter may take to accept a connection.
-const reachPatience = 5 * time.Second
+// reachTimeout is how long a voter may take to accept a connection.
+const reachTimeout = 5 * time.Second
 
-// reaches returns an error if this machine cannot reach any voter at the address that the cluster's nodes
+// checkVotersReachable returns an error if this machine cannot reach any voter at the address that the cluster's nodes
 // use. The address for joining may be a different one. A node that reaches no voter would wait for the log
 // for ever.
-func reaches(ctx context.Context, address string, token trust.Token, a Application) error {
-	answer, err := ask(ctx, address, token, a, true)
+func checkVotersReachable(ctx context.Context, address string, token trust.Token, a JoinRequest) error {
+	answer, err := sendJoin(ctx, address, token, a, true)
 	if err != nil || len(answer.Certificate) > 0 || len(answer.Peers) == 0 {
 		return err // with a certificate, an older version has already admitted this machine
 	}
-	ctx, cancel := context.WithTimeout(ctx, reachPatience)
+	ctx, cancel := context.WithTimeout(ctx, reachTimeout)
 	defer cancel()
 	tried := make(chan error, len(answer.Peers))
 	for _, p := range answer.Peers {
@@ -124,9 +124,9 @@ func reaches(ctx context.Context, address string, token trust.Token, a Applicati
 		"or start their agents with a --cluster-address that all nodes can reach: %w", errors.Join(errs...))
 }
 
-// ask sends one request to one node. If the machine gives no address, other nodes will use the address that
+// sendJoin sends one request to one node. If the machine gives no address, other nodes will use the address that
 // this node sees. With voters, the request only asks for the voters.
-func ask(ctx context.Context, address string, token trust.Token, a Application, voters bool) (*varvev1.JoinResponse, error) {
+func sendJoin(ctx context.Context, address string, token trust.Token, a JoinRequest, voters bool) (*varvev1.JoinResponse, error) {
 	c, err := port.DialToJoin(ctx, address, token)
 	if err != nil {
 		return nil, unreachable(address, err)
@@ -146,22 +146,22 @@ func ask(ctx context.Context, address string, token trust.Token, a Application, 
 	return r.Msg, token.CheckAuthority(r.Msg.Authority)
 }
 
-// Settle writes the new node's files to the state directory. It writes the identity last, so if that exists,
+// Save writes the new node's files to the state directory. It writes the identity last, so if that exists,
 // all files do.
-func (j *Joined) Settle(stateDir string) error {
+func (j *Joined) Save(stateDir string) error {
 	if err := os.MkdirAll(stateDir, 0o750); err != nil {
 		return err
 	}
 	err := errors.Join(
 		trust.Save(filepath.Join(stateDir, CredentialsFile), j.credentials),
-		writeVoters(filepath.Join(stateDir, File), j.voters),
+		writeVoters(filepath.Join(stateDir, VotersFile), j.voters),
 		setVotes(stateDir, false),
 		os.WriteFile(filepath.Join(stateDir, joinedFile), nil, 0o640),
 	)
 	if err != nil {
 		return err
 	}
-	return cluster.Write(stateDir, j.Identity)
+	return cluster.WriteIdentity(stateDir, j.Identity)
 }
 
 // unreachable adds advice for the user to a connection error.

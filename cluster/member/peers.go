@@ -52,17 +52,17 @@ type Peers struct {
 	calls     http.Client
 	transport http.Transport
 
-	mu     sync.Mutex
-	voters []Peer
-	leader string        // id of the leader, if it is known
-	named  chan struct{} // closed when the leader changes; nil: nobody waits for it
+	mu            sync.Mutex
+	voters        []Peer
+	leader        string        // id of the leader, if it is known
+	leaderChanged chan struct{} // closed when the leader changes; nil: nobody waits for it
 }
 
-// silence is how long a connection may be silent before it is checked with a ping.
-const silence = 500 * time.Millisecond
+// pingTimeout is how long a connection may be silent before it is checked with a ping.
+const pingTimeout = 500 * time.Millisecond
 
-// File is the name of the file with the voters' addresses, in a state directory.
-const File = "voters.json"
+// VotersFile is the name of the file with the voters' addresses, in a state directory.
+const VotersFile = "voters.json"
 
 // OpenPeers reads the list of voters in a state directory. self is the id of this node.
 func OpenPeers(stateDir, self string, dial Dial, state *raftlog.Latest) (*Peers, error) {
@@ -70,18 +70,18 @@ func OpenPeers(stateDir, self string, dial Dial, state *raftlog.Latest) (*Peers,
 	if err != nil {
 		return nil, err
 	}
-	peers := &Peers{self: self, path: filepath.Join(stateDir, File), dial: dial, state: state, voters: voters}
+	peers := &Peers{self: self, path: filepath.Join(stateDir, VotersFile), dial: dial, state: state, voters: voters}
 	// Requests use a server's id as the host name, because its address may change.
 	peers.transport = http.Transport{
 		ForceAttemptHTTP2: true,
 		// Pings notice a dead node while calls wait for it.
-		HTTP2: &http.HTTP2Config{SendPingTimeout: silence, PingTimeout: silence},
+		HTTP2: &http.HTTP2Config{SendPingTimeout: pingTimeout, PingTimeout: pingTimeout},
 		DialTLSContext: func(ctx context.Context, _, addr string) (net.Conn, error) {
 			id, _, err := net.SplitHostPort(addr)
 			if err != nil {
 				return nil, err
 			}
-			ctx, cancel := context.WithTimeout(ctx, 2*silence)
+			ctx, cancel := context.WithTimeout(ctx, 2*pingTimeout)
 			defer cancel()
 			c, err := peers.connect(ctx, port.API, id)
 			if err != nil {
@@ -236,16 +236,16 @@ func (p *Peers) all() (all []Peer) {
 	return all
 }
 
-// Know stores the voters and the leader that another node has just named. An empty leader means that it is
+// Update stores the voters and the leader that another node has just named. An empty leader means that it is
 // not known.
-func (p *Peers) Know(voters []Peer, leader string) error {
+func (p *Peers) Update(voters []Peer, leader string) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if leader != "" && leader != p.leader {
 		p.leader = leader
-		if p.named != nil {
-			close(p.named)
-			p.named = nil
+		if p.leaderChanged != nil {
+			close(p.leaderChanged)
+			p.leaderChanged = nil
 		}
 	}
 	slices.SortFunc(voters, func(a, b Peer) int { return strings.Compare(a.ID, b.ID) })
@@ -265,7 +265,7 @@ func (p *Peers) FollowLeader(ctx context.Context, l *raftlog.Log) {
 	for {
 		changed := l.LeaderChanged()
 		leader, _ := l.Leader()
-		_ = p.Know(nil, leader) // without voters, it writes no file and cannot fail
+		_ = p.Update(nil, leader) // without voters, it writes no file and cannot fail
 		select {
 		case <-changed:
 		case <-ctx.Done():
@@ -278,14 +278,14 @@ func (p *Peers) FollowLeader(ctx context.Context, l *raftlog.Log) {
 func (p *Peers) nextLeader() <-chan struct{} {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.named == nil {
-		p.named = make(chan struct{})
+	if p.leaderChanged == nil {
+		p.leaderChanged = make(chan struct{})
 	}
-	return p.named
+	return p.leaderChanged
 }
 
 func readVoters(stateDir string) (voters []Peer, err error) {
-	path := filepath.Join(stateDir, File)
+	path := filepath.Join(stateDir, VotersFile)
 	b, err := os.ReadFile(path)
 	if err == nil {
 		err = json.Unmarshal(b, &voters)
@@ -347,7 +347,7 @@ func (p *Peers) askLeader(ctx context.Context, fn func(id string) error) (lost b
 				return lost, nil
 			}
 			if seen, ok := detail[*varvev1.NotInLog](err); ok {
-				if p.left(log.Revision(seen.Revision)) {
+				if p.wasRemoved(log.Revision(seen.Revision)) {
 					return lost, ErrRemoved
 				}
 				p.learnLeader(id, "") // the other node does not know yet that this node has joined

@@ -35,7 +35,7 @@ func TestTheNewLeaderIsAskedAtOnce(t *testing.T) {
 		elected := time.Now().Add(time.Second + maxAskPause/2)
 		go func() {
 			time.Sleep(time.Until(elected)) //nolint:forbidigo // the bubble's clock
-			if err := p.Know(nil, "b"); err != nil {
+			if err := p.Update(nil, "b"); err != nil {
 				t.Error(err)
 			}
 		}()

@@ -31,7 +31,7 @@ type Survivor struct {
 
 // OpenSurvivor reads the identity and the voters from a state directory. It changes nothing.
 func OpenSurvivor(stateDir string) (*Survivor, error) {
-	id, err := cluster.Load(stateDir)
+	id, err := cluster.LoadIdentity(stateDir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("%s is not the state directory of a node", stateDir)
 	}
@@ -47,9 +47,9 @@ func OpenSurvivor(stateDir string) (*Survivor, error) {
 	return s, nil
 }
 
-// NewAuthority returns whether the cluster needs a new certificate authority, because no node has the key of
+// NeedsNewAuthority returns whether the cluster needs a new certificate authority, because no node has the key of
 // the old one. Then the certificates of all other nodes become invalid.
-func (s *Survivor) NewAuthority() bool {
+func (s *Survivor) NeedsNewAuthority() bool {
 	_, err := os.Stat(filepath.Join(s.StateDir, AuthorityFile))
 	return errors.Is(err, fs.ErrNotExist)
 }
@@ -77,11 +77,11 @@ func (s *Survivor) Recover(ctx context.Context, logger *slog.Logger) (head log.R
 	if err = errors.Join(err, l.Close(ctx)); err != nil {
 		return 0, nil, err
 	}
-	return head, removed, s.settle(self)
+	return head, removed, s.saveAsOnlyVoter(self)
 }
 
 func (s *Survivor) removeOthers(ctx context.Context, l *raftlog.Log) (removed []string, err error) {
-	all := s.NewAuthority()
+	all := s.NeedsNewAuthority()
 	gone := func(n *fsm.Node) bool {
 		return all || slices.ContainsFunc(s.Voters, func(p Peer) bool { return p.ID == n.ServerID })
 	}
@@ -102,17 +102,17 @@ func (s *Survivor) removeOthers(ctx context.Context, l *raftlog.Log) (removed []
 	return removed, nil
 }
 
-// settle writes the files that make this node the only voter at its next start. The change from worker to
+// saveAsOnlyVoter writes the files that make this node the only voter at its next start. The change from worker to
 // voter comes last.
-func (s *Survivor) settle(self *fsm.Node) error {
+func (s *Survivor) saveAsOnlyVoter(self *fsm.Node) error {
 	path := func(name string) string { return filepath.Join(s.StateDir, name) }
-	if s.NewAuthority() { // the agent will make a new authority and its own certificate
+	if s.NeedsNewAuthority() { // the agent will make a new authority and its own certificate
 		if err := os.Remove(path(CredentialsFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
 	}
 	err := errors.Join(
-		writeVoters(path(File), []Peer{{ID: s.ServerID, Name: s.Node, Address: self.PeerAddress}}),
+		writeVoters(path(VotersFile), []Peer{{ID: s.ServerID, Name: s.Node, Address: self.PeerAddress}}),
 		os.WriteFile(path(joinedFile), nil, 0o640), // so that the agent ignores --join in a unit file, which names the lost cluster
 	)
 	if err != nil {

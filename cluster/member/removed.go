@@ -15,9 +15,9 @@ import (
 var ErrRemoved = fmt.Errorf("%w: this node was removed from its cluster; its kernel still enforces the last policies; "+
 	"to join again, start the agent with the line that `varve token create` prints on another node", log.ErrForbidden)
 
-// left reports whether this node was removed. The caller has found that a voter with the log up to seen does not know
+// wasRemoved reports whether this node was removed. The caller has found that a voter with the log up to seen does not know
 // this node.
-func (p *Peers) left(seen log.Revision) bool {
+func (p *Peers) wasRemoved(seen log.Revision) bool {
 	now, open := p.state.View()
 	if !open {
 		return false

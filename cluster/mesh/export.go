@@ -55,9 +55,9 @@ func (x *export) piece() *eventpb.ClusterChanged {
 	return x.pieces[len(x.pieces)-1]
 }
 
-// Whole returns everything that another cluster may know of a View, in pieces. Nodes come before their
+// ExportAll returns everything that another cluster may know of a View, in pieces. Nodes come before their
 // endpoints, and labels are in the same piece as their endpoints.
-func Whole(v fsm.View, to *fsm.Cluster) []*eventpb.ClusterChanged {
+func ExportAll(v fsm.View, to *fsm.Cluster) []*eventpb.ClusterChanged {
 	x := newExport(v, to)
 	for n := range v.Nodes() {
 		x.node(n.Name)
@@ -76,16 +76,16 @@ func Whole(v fsm.View, to *fsm.Cluster) []*eventpb.ClusterChanged {
 	return x.pieces
 }
 
-// Since returns what changed between two Views, for a cluster that knows the first. It returns no pieces if no change
-// concerns that cluster. ok is false if the changes are no longer known: then send the Whole.
-func Since(was, is fsm.View, to *fsm.Cluster) (pieces []*eventpb.ClusterChanged, ok bool) {
+// ExportChanges returns what changed between two Views, for a cluster that knows the first. It returns no pieces if no change
+// concerns that cluster. ok is false if the changes are no longer known: then use ExportAll.
+func ExportChanges(was, is fsm.View, to *fsm.Cluster) (pieces []*eventpb.ClusterChanged, ok bool) {
 	changes, ok := is.ChangesSince(was)
 	if !ok {
 		return nil, false
 	}
 	x := newExport(is, to)
 	x.was = &was
-	// Nodes come before their endpoints, as in Whole.
+	// Nodes come before their endpoints, as in ExportAll.
 	changes = slices.SortedStableFunc(slices.Values(changes), func(a, b fsm.Change) int { return cmp.Compare(a.Kind, b.Kind) })
 	type row struct {
 		kind fsm.ChangeKind

@@ -37,14 +37,14 @@ func (m *Mesh) admit(l *link, w Weight) error {
 		}
 	}
 	n := max(1, len(m.links)) // there may be no links, if this node has just lost leadership
-	if a := w.Addresses; a > m.Room.Addresses/n && all.Addresses+a > m.Room.Addresses {
-		return fmt.Errorf("it has %d addresses of endpoints, but there is room for only %d from all other clusters together; raise --bpf-map-max ipcache=", a, m.Room.Addresses)
+	if a := w.Addresses; a > m.Quota.Addresses/n && all.Addresses+a > m.Quota.Addresses {
+		return fmt.Errorf("it has %d addresses of endpoints, but there is room for only %d from all other clusters together; raise --bpf-map-max ipcache=", a, m.Quota.Addresses)
 	}
-	if b := w.Backends; b > m.Room.Backends/n && all.Backends+b > m.Room.Backends {
-		return fmt.Errorf("its global services have %d backends, but there is room for only %d from all other clusters together; raise --bpf-map-max backends=", b, m.Room.Backends)
+	if b := w.Backends; b > m.Quota.Backends/n && all.Backends+b > m.Quota.Backends {
+		return fmt.Errorf("its global services have %d backends, but there is room for only %d from all other clusters together; raise --bpf-map-max backends=", b, m.Quota.Backends)
 	}
-	if b := w.Bytes; b > m.Room.Bytes/n && all.Bytes+b > m.Room.Bytes {
-		return fmt.Errorf("its objects need %d MiB of memory, but there is room for only %d from all other clusters together; raise --bpf-map-max ipcache=", b>>20, m.Room.Bytes>>20)
+	if b := w.Bytes; b > m.Quota.Bytes/n && all.Bytes+b > m.Quota.Bytes {
+		return fmt.Errorf("its objects need %d MiB of memory, but there is room for only %d from all other clusters together; raise --bpf-map-max ipcache=", b>>20, m.Quota.Bytes>>20)
 	}
 	if e, room := w.Exports, roomForExports(m.Log.View().Settings()); e > room/n && all.Exports+e > room {
 		return fmt.Errorf("it exports %d services, but there are addresses for only %d from all other clusters together", e, room)
@@ -53,14 +53,14 @@ func (m *Mesh) admit(l *link, w Weight) error {
 	return nil
 }
 
-// pace slows down a cluster that changes too much.
-type pace struct {
+// rateLimiter slows down a cluster that changes too much.
+type rateLimiter struct {
 	used float64 // how much of burst is used up
 	at   time.Time
 }
 
 // take returns how long the cluster has to wait before its next change.
-func (p *pace) take(objects int, now time.Time) time.Duration {
+func (p *rateLimiter) take(objects int, now time.Time) time.Duration {
 	p.used = max(0, p.used-now.Sub(p.at).Seconds()*perSecond) + float64(objects)
 	p.at = now
 	return time.Duration(max(0, p.used-burst) / perSecond * float64(time.Second))

@@ -33,7 +33,7 @@ type link struct {
 	to     *fsm.Cluster
 	ended  chan struct{}
 	weight Weight // guarded by Mesh.mu
-	pace   pace
+	pace   rateLimiter
 
 	mu     sync.Mutex
 	status Status
@@ -95,7 +95,7 @@ func (l *link) set(change func(*Status)) {
 
 // watch records in the log when the cluster has been silent for too long.
 func (l *link) watch(ctx context.Context) {
-	t := time.NewTicker(min(lookEvery, l.Staleness/4+time.Millisecond))
+	t := time.NewTicker(min(pollEvery, l.Staleness/4+time.Millisecond))
 	defer t.Stop()
 	for {
 		select {
@@ -104,7 +104,7 @@ func (l *link) watch(ctx context.Context) {
 		case <-t.C:
 		}
 		if x, ok := l.Log.View().RemoteCluster(l.to.Name); ok && !x.Silent && l.isStale() {
-			l.check(ctx, true)
+			l.recordSilence(ctx, true)
 		}
 	}
 }
@@ -116,8 +116,8 @@ func (l *link) isStale() bool {
 	return time.Since(l.status.Heard) > l.Staleness
 }
 
-// check appends an event which says that the cluster is silent, or answers again.
-func (l *link) check(ctx context.Context, silent bool) {
+// recordSilence appends an event which says that the cluster is silent, or answers again.
+func (l *link) recordSilence(ctx context.Context, silent bool) {
 	if err := l.append(ctx, &eventpb.Event{Payload: &eventpb.Event_ClusterChecked{ClusterChecked: &eventpb.ClusterChecked{Name: l.to.Name, Silent: silent}}}); err != nil {
 		return // the next check tries again
 	}
@@ -145,7 +145,7 @@ func (l *link) follow(ctx context.Context) error {
 	}
 	defer c.Close()
 	defer context.AfterFunc(ctx, func() { c.Close() })()
-	deaf := time.AfterFunc(deafAfter, func() { cancel(fmt.Errorf("no data for %s", deafAfter)) })
+	deaf := time.AfterFunc(idleTimeout, func() { cancel(fmt.Errorf("no data for %s", idleTimeout)) })
 	defer deaf.Stop()
 
 	once := &http.Transport{DialTLSContext: func(context.Context, string, string) (net.Conn, error) { return c, nil }, DisableKeepAlives: true}
@@ -164,11 +164,11 @@ func (l *link) follow(ctx context.Context) error {
 	}
 	defer stream.Close()
 	for stream.Receive() {
-		deaf.Stop() // handling a large message may take longer than deafAfter
-		if err := f.hear(ctx, stream.Msg()); err != nil {
+		deaf.Stop() // handling a large message may take longer than idleTimeout
+		if err := f.handle(ctx, stream.Msg()); err != nil {
 			return err
 		}
-		deaf.Reset(deafAfter)
+		deaf.Reset(idleTimeout)
 	}
 	return cmp.Or(context.Cause(ctx), stream.Err(), errors.New("the other cluster closed the connection"))
 }
@@ -275,7 +275,7 @@ func (f *follower) lag(m *varvev1.FollowClusterResponse) time.Duration {
 	return took - f.ahead
 }
 
-func (f *follower) hear(ctx context.Context, m *varvev1.FollowClusterResponse) error {
+func (f *follower) handle(ctx context.Context, m *varvev1.FollowClusterResponse) error {
 	f.lag(m)
 	if m.Begins {
 		f.mirror, f.complete, f.past = newMirror(), false, nil
@@ -291,7 +291,7 @@ func (f *follower) hear(ctx context.Context, m *varvev1.FollowClusterResponse) e
 		return fmt.Errorf("the other cluster went back from revision %d to %d while it was followed", f.revision, m.Changed.Revision)
 	}
 	f.revision = m.Changed.Revision
-	touched, err := f.mirror.take(m.Changed, f.to.OwnName, f.to.Name)
+	touched, err := f.mirror.apply(m.Changed, f.to.OwnName, f.to.Name)
 	if err != nil {
 		return err
 	}
@@ -300,9 +300,9 @@ func (f *follower) hear(ctx context.Context, m *varvev1.FollowClusterResponse) e
 	}
 	f.complete = f.complete || m.Complete
 	f.set(func(s *Status) { s.Heard = time.Now() })
-	said := 1 + f.received/saidBytes
+	said := 1 + f.received/bytesPerCost
 	if m.Complete {
-		said += saidAll + f.mirror.count()/saidEach
+		said += fullSyncCost + f.mirror.count()/fullSyncObjectsPerCost
 	}
 	if err := f.slowDown(ctx, m, said); err != nil {
 		return err
@@ -315,7 +315,7 @@ func (f *follower) hear(ctx context.Context, m *varvev1.FollowClusterResponse) e
 	if !ok {
 		return errors.New("the cluster was disconnected")
 	}
-	whole := m.Complete || time.Since(f.offered) > offerAgain
+	whole := m.Complete || time.Since(f.offered) > retryRefusedEvery
 	if whole {
 		touched, f.offered = f.mirror.everything(view, f.to.Name), time.Now()
 	}
@@ -326,17 +326,17 @@ func (f *follower) hear(ctx context.Context, m *varvev1.FollowClusterResponse) e
 			return fmt.Errorf("its changes cannot be recorded: %w", err)
 		}
 		objects := len(c.Endpoints) + len(c.Nodes) + len(c.Backends)
-		if err := wait(ctx, rest+time.Duration(objects)*restEach); err != nil {
+		if err := wait(ctx, appendPause+time.Duration(objects)*appendPausePerObject); err != nil {
 			return err
 		}
 		now := f.Log.View().RemoteIdentities()
-		if err := f.slowDown(ctx, m, max(objects, c.SizeVT()/objectBytes)+newLabels*max(0, now-identities)); err != nil {
+		if err := f.slowDown(ctx, m, max(objects, c.SizeVT()/objectBytes)+identityCost*max(0, now-identities)); err != nil {
 			return err
 		}
 		identities = now
 	}
 	if x.Silent && !f.isStale() { // it may have become silent again while its changes were appended
-		f.check(ctx, false)
+		f.recordSilence(ctx, false)
 	}
 	if refused := []string(nil); whole || !isEmpty(m.Changed) {
 		if refused = f.mirror.refused(f.Log.View(), x, touched); whole || len(refused) > 0 {

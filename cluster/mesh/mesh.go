@@ -21,36 +21,36 @@ import (
 const (
 	// DefaultStaleness is how long the backends of a silent cluster are still preferred.
 	DefaultStaleness = time.Minute
-	// SignOfLife is how often a cluster sends a message if nothing has changed.
-	SignOfLife = 2 * time.Second
-	// deafAfter is how long a connection may be silent before it is closed. The network may have lost it.
-	deafAfter = 4 * SignOfLife
+	// HeartbeatInterval is how often a cluster sends a message if nothing has changed.
+	HeartbeatInterval = 2 * time.Second
+	// idleTimeout is how long a connection may be silent before it is closed. The network may have lost it.
+	idleTimeout = 4 * HeartbeatInterval
 	// missingAfter is how long a cluster may be silent before its backends get health checks from here.
-	missingAfter = 2*SignOfLife + time.Second
-	// lookEvery is how often the leader checks which clusters are connected, and which are silent.
-	lookEvery = 500 * time.Millisecond
+	missingAfter = 2*HeartbeatInterval + time.Second
+	// pollEvery is how often the leader checks which clusters are connected, and which are silent.
+	pollEvery = 500 * time.Millisecond
 	// retryAfter is the first pause before an unreachable cluster is called again. It grows up to maxRetry.
 	retryAfter, maxRetry = 200 * time.Millisecond, 5 * time.Second
 	// dialNext is how long a node may take to answer before the next one is called, too.
 	dialNext = time.Second
 	// maxOtherNodes is how many nodes are called that the cluster did not name when it was connected.
 	maxOtherNodes = 3
-	// offerAgain is how often refused objects are appended again, because the conflict may be gone.
-	offerAgain = 5 * time.Minute
+	// retryRefusedEvery is how often refused objects are appended again, because the conflict may be gone.
+	retryRefusedEvery = 5 * time.Minute
 	// maxMessage is the largest message of another cluster, in bytes.
 	maxMessage = 8 << 20
-	// The leader pauses before each append: for rest, and restEach for each object.
-	rest, restEach = 5 * time.Millisecond, 50 * time.Microsecond
+	// The leader pauses before each append: for rest, and appendPausePerObject for each object.
+	appendPause, appendPausePerObject = 5 * time.Millisecond, 50 * time.Microsecond
 	// A cluster may change burst objects at once, and after that perSecond objects a second. Objects larger
 	// than objectBytes count as several.
 	burst, perSecond, objectBytes = 200_000, 1000, 256
 	// Repeated objects cause no append, but they have to be compared. So each message counts as one object,
-	// and as one more for each saidBytes. A message that repeats everything counts as saidAll objects, and as
-	// one more for each saidEach objects in it.
-	saidBytes, saidAll, saidEach = 4096, 1000, 10
-	// newLabels is the cost of a new identity, in objects. All nodes keep an identity for a while after its last
+	// and as one more for each bytesPerCost. A message that repeats everything counts as fullSyncCost objects, and as
+	// one more for each fullSyncObjectsPerCost objects in it.
+	bytesPerCost, fullSyncCost, fullSyncObjectsPerCost = 4096, 1000, 10
+	// identityCost is the cost of a new identity, in objects. All nodes keep an identity for a while after its last
 	// workload.
-	newLabels = 20
+	identityCost = 20
 	// maxErrorText limits the length of stored errors, because another cluster may have written them.
 	maxErrorText = 500
 )
@@ -67,7 +67,7 @@ type Mesh struct {
 	Node      string
 	Staleness time.Duration
 	Files     string // a folder with a description of each cluster to connect; empty: none
-	Room      Weight // what all other clusters together may use
+	Quota     Weight // what all other clusters together may use
 	Logger    *slog.Logger
 
 	mu    sync.Mutex
@@ -126,8 +126,8 @@ func (m *Mesh) Missing() (names []string) {
 func (m *Mesh) Run(ctx context.Context) {
 	var running sync.WaitGroup
 	defer running.Wait()
-	defer m.keep(nil)
-	t := time.NewTicker(lookEvery)
+	defer m.syncLinks(nil)
+	t := time.NewTicker(pollEvery)
 	defer t.Stop()
 	var looked log.Revision // revision at which exported services were last checked
 	var read time.Time
@@ -154,7 +154,7 @@ func (m *Mesh) Run(ctx context.Context) {
 				looked = view.Revision()
 			}
 		}
-		for _, l := range m.keep(wanted) {
+		for _, l := range m.syncLinks(wanted) {
 			running.Go(func() { l.run(ctx) })
 		}
 		select {
@@ -182,8 +182,8 @@ func (m *Mesh) derive(ctx context.Context, view fsm.View) bool {
 	return true
 }
 
-// keep ends links to clusters that were disconnected or have changed, and returns links for new ones.
-func (m *Mesh) keep(wanted map[string]*fsm.Cluster) (added []*link) {
+// syncLinks ends links to clusters that were disconnected or have changed, and returns links for new ones.
+func (m *Mesh) syncLinks(wanted map[string]*fsm.Cluster) (added []*link) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.links == nil {

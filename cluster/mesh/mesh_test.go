@@ -69,9 +69,9 @@ func (t *teller) Follow(ctx context.Context, _ *connect.Request[varvev1.FollowCl
 	var was fsm.View
 	for begins := true; ; begins = false {
 		is := t.View()
-		pieces, ok := Since(was, is, nil)
+		pieces, ok := ExportChanges(was, is, nil)
 		if begins || !ok {
-			pieces, begins = Whole(is, nil), true
+			pieces, begins = ExportAll(is, nil), true
 		}
 		if len(pieces) == 0 {
 			chain := is.Chain()
@@ -165,7 +165,7 @@ func TestFollow(t *testing.T) {
 		}}})
 	})
 	m := &Mesh{
-		Log: east, Leads: func() bool { return true }, Cluster: "default", Node: "e1", Staleness: 300 * time.Millisecond, Room: Weight{Addresses: 10, Backends: 10, Bytes: 1 << 20}, Logger: slog.New(slog.NewTextHandler(io.Discard, nil)),
+		Log: east, Leads: func() bool { return true }, Cluster: "default", Node: "e1", Staleness: 300 * time.Millisecond, Quota: Weight{Addresses: 10, Backends: 10, Bytes: 1 << 20}, Logger: slog.New(slog.NewTextHandler(io.Discard, nil)),
 		Dial: func(ctx context.Context, address string, authority []byte) (*tls.Conn, error) {
 			c, err := (&tls.Dialer{Config: own.ClientOf(authority)}).DialContext(ctx, "tcp", address)
 			if err != nil {
@@ -212,7 +212,7 @@ func TestFollow(t *testing.T) {
 // A cluster that sends too much takes no room from clusters that have only an equal part.
 func TestRoom(t *testing.T) {
 	small, large, late := &link{ended: make(chan struct{})}, &link{ended: make(chan struct{})}, &link{ended: make(chan struct{})}
-	m := &Mesh{Log: &lockedFold{fold: fold{fsm.New("default"), t}}, Room: Weight{Addresses: 90, Backends: 9, Bytes: 900}, links: map[string]*link{"small": small, "large": large, "late": late}}
+	m := &Mesh{Log: &lockedFold{fold: fold{fsm.New("default"), t}}, Quota: Weight{Addresses: 90, Backends: 9, Bytes: 900}, links: map[string]*link{"small": small, "large": large, "late": late}}
 	for i, c := range []struct {
 		link *link
 		Weight
@@ -235,7 +235,7 @@ func TestRoom(t *testing.T) {
 			t.Errorf("step %d: %v", i, err)
 		}
 	}
-	m.keep(nil) // the node has lost leadership, while a link is still handling a message
+	m.syncLinks(nil) // the node has lost leadership, while a link is still handling a message
 	if err := m.admit(late, Weight{30, 3, 300, 5000}); err != nil {
 		t.Errorf("after the end of all links: %v", err)
 	}
@@ -247,13 +247,13 @@ func TestRepetitionsAreSlowedDown(t *testing.T) {
 		east := &lockedFold{fold: fold{fsm.New("default"), t}}
 		east.do(func(f fold) { f.connectWest() })
 		x, _ := east.View().RemoteCluster("west")
-		m := &Mesh{Log: east, Room: Weight{Addresses: 10, Backends: 10, Bytes: 1 << 20}, Logger: slog.New(slog.DiscardHandler)}
-		m.links = map[string]*link{"west": {Mesh: m, to: x, pace: pace{burst, time.Now()}}}
+		m := &Mesh{Log: east, Quota: Weight{Addresses: 10, Backends: 10, Bytes: 1 << 20}, Logger: slog.New(slog.DiscardHandler)}
+		m.links = map[string]*link{"west": {Mesh: m, to: x, pace: rateLimiter{burst, time.Now()}}}
 		f := follower{link: m.links["west"]}
 		hear := func(messages int, all bool) time.Duration {
 			began := time.Now()
 			for range messages {
-				if err := f.hear(t.Context(), &varvev1.FollowClusterResponse{Begins: all, Complete: all, Changed: &eventpb.ClusterChanged{Revision: 1, Chain: make([]byte, 32)}}); err != nil {
+				if err := f.handle(t.Context(), &varvev1.FollowClusterResponse{Begins: all, Complete: all, Changed: &eventpb.ClusterChanged{Revision: 1, Chain: make([]byte, 32)}}); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -270,7 +270,7 @@ func TestRepetitionsAreSlowedDown(t *testing.T) {
 
 // A cluster may change many objects at once, but then it has to wait.
 func TestPace(t *testing.T) {
-	var p pace
+	var p rateLimiter
 	now := time.Unix(1, 0)
 	for _, c := range []struct {
 		after   time.Duration

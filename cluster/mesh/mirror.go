@@ -70,8 +70,8 @@ const (
 // objectOverhead is the approximate memory for one object in addition to its message, in bytes.
 const objectOverhead = 500
 
-// keep replaces an object, or removes it if the new one is nil, and updates the total size.
-func keep[K comparable, V interface {
+// setObject replaces an object, or removes it if the new one is nil, and updates the total size.
+func setObject[K comparable, V interface {
 	comparable
 	SizeVT() int
 }](m *mirror, in map[K]V, at K, object V) {
@@ -104,9 +104,9 @@ func newTouched() touched {
 	return touched{map[string]bool{}, map[fsm.EndpointRef]bool{}, map[fsm.BackendsRef]map[string]bool{}, map[fsm.ServiceRef]bool{}}
 }
 
-// take stores the objects of a message. own is the other cluster's own name, which is in its workloads'
+// apply stores the objects of a message. own is the other cluster's own name, which is in its workloads'
 // labels, and name its name here.
-func (m *mirror) take(c *eventpb.ClusterChanged, own, name string) (touched, error) {
+func (m *mirror) apply(c *eventpb.ClusterChanged, own, name string) (touched, error) {
 	t := newTouched()
 	for _, ref := range c.BackendsRemoved {
 		at := fsm.BackendsRef{Namespace: ref.GetNamespace(), Name: ref.GetName()}
@@ -119,11 +119,11 @@ func (m *mirror) take(c *eventpb.ClusterChanged, own, name string) (touched, err
 		t.endpoints[at] = true
 	}
 	for _, n := range c.NodesRemoved {
-		keep(m, m.nodes, n, nil)
+		setObject(m, m.nodes, n, nil)
 		t.nodes[n] = true
 	}
 	for _, n := range c.Nodes {
-		keep(m, m.nodes, n.GetName(), n)
+		setObject(m, m.nodes, n.GetName(), n)
 		t.nodes[n.GetName()] = true
 	}
 	labels := make([][]string, len(c.Identities))
@@ -142,14 +142,14 @@ func (m *mirror) take(c *eventpb.ClusterChanged, own, name string) (touched, err
 		t.endpoints[at] = true
 	}
 	for _, b := range c.Backends {
-		m.takeBackends(b, t)
+		m.applyBackends(b, t)
 	}
 	for _, ref := range c.ExportsRemoved {
-		keep(m, m.exports, serviceOf(ref), nil)
+		setObject(m, m.exports, serviceOf(ref), nil)
 		t.exports[serviceOf(ref)] = true
 	}
 	for _, e := range c.Exports {
-		keep(m, m.exports, serviceOf(e.GetService().GetRef()), e)
+		setObject(m, m.exports, serviceOf(e.GetService().GetRef()), e)
 		t.exports[serviceOf(e.GetService().GetRef())] = true
 	}
 	m.weight.Exports = len(m.exports)
@@ -166,7 +166,7 @@ func (m *mirror) putEndpoint(at fsm.EndpointRef, e *endpoint) {
 	if e != nil {
 		m.weight.Addresses += len(e.Addresses)
 	}
-	keep(m, m.endpoints, at, e)
+	setObject(m, m.endpoints, at, e)
 }
 
 func (m *mirror) dropList(at fsm.BackendsRef) {
@@ -176,16 +176,16 @@ func (m *mirror) dropList(at fsm.BackendsRef) {
 	}
 	m.weight.Backends -= l.rows()
 	for a := range l.backends {
-		keep(m, l.backends, a, nil)
+		setObject(m, l.backends, a, nil)
 	}
-	keep(m, m.lists, at, nil)
+	setObject(m, m.lists, at, nil)
 }
 
 func serviceOf(ref *eventpb.ServiceRef) fsm.ServiceRef {
 	return fsm.ServiceRef{Namespace: ref.GetNamespace(), Name: ref.GetName()}
 }
 
-func (m *mirror) takeBackends(b *eventpb.BackendsChanged, t touched) {
+func (m *mirror) applyBackends(b *eventpb.BackendsChanged, t touched) {
 	at := fsm.BackendsRef{Namespace: b.GetRef().GetNamespace(), Name: b.GetRef().GetName()}
 	if b.Replace {
 		m.dropList(at)
@@ -197,7 +197,7 @@ func (m *mirror) takeBackends(b *eventpb.BackendsChanged, t touched) {
 	} else {
 		l.backends, t.backends[at] = map[string]*eventpb.Backend{}, nil
 	}
-	keep(m, m.lists, at, l)
+	setObject(m, m.lists, at, l)
 	some, all := t.backends[at], false
 	if some == nil {
 		if _, all = t.backends[at]; !all {
@@ -206,13 +206,13 @@ func (m *mirror) takeBackends(b *eventpb.BackendsChanged, t touched) {
 		}
 	}
 	for _, a := range b.Removed {
-		keep(m, l.backends, string(a), nil)
+		setObject(m, l.backends, string(a), nil)
 		if !all {
 			some[string(a)] = true
 		}
 	}
 	for _, x := range b.Changed {
-		keep(m, l.backends, string(x.GetAddress()), x)
+		setObject(m, l.backends, string(x.GetAddress()), x)
 		if !all {
 			some[string(x.GetAddress())] = true
 		}

@@ -74,14 +74,14 @@ func (f fold) connectWest() {
 func (x *told) hear() (pieces []*eventpb.ClusterChanged) {
 	is, ok := x.from.View(), false
 	if x.mirror != nil {
-		pieces, ok = Since(x.was, is, nil)
+		pieces, ok = ExportChanges(x.was, is, nil)
 	}
 	if !ok {
-		pieces, x.mirror = Whole(is, nil), newMirror()
+		pieces, x.mirror = ExportAll(is, nil), newMirror()
 	}
 	x.was = is
 	for _, p := range pieces {
-		t, err := x.mirror.take(p, "default", "west")
+		t, err := x.mirror.apply(p, "default", "west")
 		if err != nil {
 			x.to.t.Fatal(err)
 		}
@@ -203,7 +203,7 @@ func TestNonsenseIsNamed(t *testing.T) {
 		Identities: []*eventpb.LabelSet{{Labels: []string{"k8s:app=a"}}},
 		Endpoints:  []*eventpb.RemoteEndpoint{{Ref: &eventpb.EndpointRef{Namespace: "shop", Name: "thief"}, Node: "w1", Addresses: [][]byte{{8, 8, 8, 8}}}},
 	}
-	touched, err := x.mirror.take(bad, "default", "west")
+	touched, err := x.mirror.apply(bad, "default", "west")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -225,11 +225,11 @@ func TestHiddenNamespace(t *testing.T) {
 	was := f.View()
 	check := func(after string, outcome log.Outcome) {
 		t.Helper()
-		changes, ok := Since(was, f.View(), to)
+		changes, ok := ExportChanges(was, f.View(), to)
 		if was = f.View(); !ok || outcome != log.OutcomeApplied {
 			t.Fatalf("%s: %v, %t", after, outcome, ok)
 		}
-		if text := fmt.Sprint(changes, Whole(was, to)); strings.Contains(text, "shop") {
+		if text := fmt.Sprint(changes, ExportAll(was, to)); strings.Contains(text, "shop") {
 			t.Errorf("after %s: %s", after, text)
 		}
 	}

@@ -22,8 +22,8 @@ func newListener(addr net.Addr) *listener {
 	return l
 }
 
-// hand passes a connection to Accept. It closes the connection if the listener is closed first.
-func (l *listener) hand(c *tls.Conn, done <-chan struct{}) {
+// deliver passes a connection to Accept. It closes the connection if the listener is closed first.
+func (l *listener) deliver(c *tls.Conn, done <-chan struct{}) {
 	select {
 	case l.conns <- c:
 	case <-done:

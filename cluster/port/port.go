@@ -47,7 +47,7 @@ type Port struct {
 	credentials *trust.Credentials
 	logger      *slog.Logger
 	protocols   map[string]*listener
-	strangers   strangers
+	anonymous   anonymousConns
 	handshakes  handshakes
 	peers       peers
 	foreign     atomic.Pointer[func([]*x509.Certificate) error]
@@ -106,7 +106,7 @@ func (p *Port) Close() error {
 	for _, l := range p.protocols {
 		l.Close()
 	}
-	p.strangers.close()
+	p.anonymous.close()
 	p.peers.close()
 	p.accepting.Wait()
 	return err
@@ -140,15 +140,15 @@ func (p *Port) accept() {
 			continue
 		}
 		c := newConn(raw)
-		p.strangers.add(c)
-		p.accepting.Go(func() { p.greet(c) })
+		p.anonymous.add(c)
+		p.accepting.Go(func() { p.handshake(c) })
 	}
 }
 
-// greet makes the handshake, and passes the connection to its protocol. Machines that want to join stay in
-// the list of strangers, because they have no certificate.
-func (p *Port) greet(c *conn) {
-	defer p.strangers.remove(c)
+// handshake makes the handshake, and passes the connection to its protocol. Machines that want to join stay in
+// the list of anonymous connections, because they have no certificate.
+func (p *Port) handshake(c *conn) {
+	defer p.anonymous.remove(c)
 	secure := tls.Server(c, p.config())
 	if err := secure.Handshake(); err != nil {
 		p.logger.Debug("a connection was refused", "from", c.RemoteAddr(), "error", err)
@@ -157,7 +157,7 @@ func (p *Port) greet(c *conn) {
 	}
 	state := secure.ConnectionState()
 	if state.NegotiatedProtocol == Join {
-		p.protocols[Join].hand(secure, c.done)
+		p.protocols[Join].deliver(secure, c.done)
 		<-c.done
 		return
 	}
@@ -166,8 +166,8 @@ func (p *Port) greet(c *conn) {
 		c.Close()
 		return
 	}
-	p.strangers.remove(c)
-	p.protocols[cmp.Or(state.NegotiatedProtocol, API)].hand(secure, c.done)
+	p.anonymous.remove(c)
+	p.protocols[cmp.Or(state.NegotiatedProtocol, API)].deliver(secure, c.done)
 }
 
 // config returns the TLS configuration for a client. All protocols except Join need a certificate.

@@ -32,7 +32,7 @@ func SplitRaftAddress(a raft.ServerAddress) (id, hostPort string, err error) {
 // Raft returns the stream layer for raft.NewNetworkTransport. self is the RaftAddress of this node. allow
 // returns an error if this node may not exchange Raft messages with a server.
 func (p *Port) Raft(self raft.ServerAddress, allow func(id string) error) raft.StreamLayer {
-	return &streamLayer{Listener: Only(p.Listener(Raft), allow), port: p, self: self, allow: allow}
+	return &streamLayer{Listener: FilterListener(p.Listener(Raft), allow), port: p, self: self, allow: allow}
 }
 
 type streamLayer struct {
@@ -67,15 +67,17 @@ func (s *streamLayer) Dial(address raft.ServerAddress, timeout time.Duration) (n
 	return c, nil
 }
 
-// Only wraps a Port's Listener, and closes connections of peers for which allow returns an error.
-func Only(l net.Listener, allow func(id string) error) net.Listener { return &only{l, allow} }
+// FilterListener wraps a Port's Listener, and closes connections of peers for which allow returns an error.
+func FilterListener(l net.Listener, allow func(id string) error) net.Listener {
+	return &filteredListener{l, allow}
+}
 
-type only struct {
+type filteredListener struct {
 	net.Listener
 	allow func(id string) error
 }
 
-func (l *only) Accept() (net.Conn, error) {
+func (l *filteredListener) Accept() (net.Conn, error) {
 	for {
 		c, err := l.Listener.Accept()
 		if err != nil {
@@ -88,7 +90,7 @@ func (l *only) Accept() (net.Conn, error) {
 	}
 }
 
-func (l *only) check(c net.Conn) error {
+func (l *filteredListener) check(c net.Conn) error {
 	secure, ok := c.(*tls.Conn)
 	if !ok {
 		return errors.New("not a connection of a Port")

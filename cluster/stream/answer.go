@@ -17,15 +17,15 @@ import (
 )
 
 const (
-	// answering is how many requests are answered at once.
-	answering = 2
+	// requestWorkers is how many requests are answered at once.
+	requestWorkers = 2
 	// answerBytes is the size at which an answer ends; its last block may exceed it.
 	answerBytes = 512 << 10
 	// blockBytes is how many bytes of records are compressed together.
 	blockBytes = 64 << 10
-	// transfers is how many followers can get records or states at the same time. Each has one answer in
+	// maxTransfers is how many followers can get records or states at the same time. Each has one answer in
 	// memory, so this limits the memory. A transfer ends if its follower sends no request for transferTime.
-	transfers    = 32
+	maxTransfers = 32
 	transferTime = 5 * time.Second
 )
 
@@ -53,9 +53,9 @@ func (p *Publisher) answerAll(ctx context.Context, questions <-chan *nats.Msg) {
 
 func (p *Publisher) answer(ctx context.Context, name, what string, question []byte) (*nats.Msg, error) {
 	if what == askHead {
-		return &nats.Msg{Data: p.head.of(p.log.View())}, nil
+		return &nats.Msg{Data: p.head.encode(p.log.View())}, nil
 	}
-	if !p.gate.enter(name, time.Now()) {
+	if !p.limiter.enter(name, time.Now()) {
 		return nil, errBusy
 	}
 	var a *nats.Msg
@@ -76,13 +76,13 @@ func (p *Publisher) answer(ctx context.Context, name, what string, question []by
 		err = errors.New("unknown request: " + what)
 	}
 	if whole || err != nil {
-		p.gate.leave(name)
+		p.limiter.leave(name)
 	}
 	return a, err
 }
 
-// errEnough stops reading when an answer is full.
-var errEnough = errors.New("enough")
+// errBatchFull stops reading when an answer is full.
+var errBatchFull = errors.New("enough")
 
 // read answers with blocks of records.
 func (p *Publisher) read(ctx context.Context, q readRequest) (a *nats.Msg, whole bool, err error) {
@@ -102,7 +102,7 @@ func (p *Publisher) read(ctx context.Context, q readRequest) (a *nats.Msg, whole
 	if from > max(p.log.First(), 1) {
 		from-- // also read the record before, for its chain value
 	} else if from > 1 {
-		before = p.log.History().Before()
+		before = p.log.History().ChainBeforeFirst()
 	}
 	err = p.log.Read(ctx, from, q.Last, func(r log.Record) error {
 		if r.Revision < first {
@@ -110,7 +110,7 @@ func (p *Publisher) read(ctx context.Context, q readRequest) (a *nats.Msg, whole
 			return nil
 		}
 		if len(a.Data) >= answerBytes {
-			return errEnough
+			return errBatchFull
 		}
 		r.Event = bytes.Clone(r.Event)
 		batch, size = append(batch, r), size+len(r.Event)
@@ -120,14 +120,14 @@ func (p *Publisher) read(ctx context.Context, q readRequest) (a *nats.Msg, whole
 		return nil
 	})
 	flush()
-	if errors.Is(err, errEnough) {
+	if errors.Is(err, errBatchFull) {
 		return a, false, nil
 	}
 	return a, true, err
 }
 
 // piece answers with a part of a state.
-func (s *states) piece(q stateRequest) (a *nats.Msg, whole bool, err error) {
+func (s *stateCache) piece(q stateRequest) (a *nats.Msg, whole bool, err error) {
 	state, err := s.get(q)
 	if err != nil {
 		return nil, false, err
@@ -140,22 +140,22 @@ func (s *states) piece(q stateRequest) (a *nats.Msg, whole bool, err error) {
 	return a, end == len(state.data), nil
 }
 
-// gate limits how many followers are served at a time.
-type gate struct {
+// transferLimiter limits how many followers are served at a time.
+type transferLimiter struct {
 	mu     sync.Mutex
 	inside map[string]time.Time // time of each follower's last request
 }
 
-func (g *gate) enter(name string, now time.Time) bool {
+func (g *transferLimiter) enter(name string, now time.Time) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if _, in := g.inside[name]; !in && len(g.inside) >= transfers {
+	if _, in := g.inside[name]; !in && len(g.inside) >= maxTransfers {
 		for other, at := range g.inside {
 			if now.Sub(at) > transferTime {
 				delete(g.inside, other)
 			}
 		}
-		if len(g.inside) >= transfers {
+		if len(g.inside) >= maxTransfers {
 			return false
 		}
 	}
@@ -166,7 +166,7 @@ func (g *gate) enter(name string, now time.Time) bool {
 	return true
 }
 
-func (g *gate) leave(name string) {
+func (g *transferLimiter) leave(name string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	delete(g.inside, name)

@@ -307,7 +307,7 @@ func BenchmarkNewcomerUnderLoad(b *testing.B) {
 	}
 	follows()
 	b.ReportMetric(b.Elapsed().Seconds(), "s-until-state")
-	if err := w.Complete(b.Context(), w.source); err != nil {
+	if err := w.Backfill(b.Context(), w.source); err != nil {
 		b.Fatal(err)
 	}
 	b.ReportMetric(b.Elapsed().Seconds(), "s-until-history")

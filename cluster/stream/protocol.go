@@ -41,7 +41,7 @@ type newestHead struct {
 	encoded  []byte
 }
 
-func (n *newestHead) of(view fsm.View) []byte {
+func (n *newestHead) encode(view fsm.View) []byte {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.encoded != nil && n.revision == view.Revision() {

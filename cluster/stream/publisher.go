@@ -54,8 +54,8 @@ type Publisher struct {
 	groups      groups
 	connections atomic.Int64 // of followers, also before they are in a group
 	head        newestHead
-	states      states
-	gate        gate
+	states      stateCache
+	limiter     transferLimiter
 
 	// Memory that send reuses, because each garbage collection delays appends.
 	batch  []log.Record
@@ -68,7 +68,7 @@ type Publisher struct {
 
 // Publish starts to publish the new records of a log.
 func Publish(l Log, logger *slog.Logger) (*Publisher, error) {
-	p := &Publisher{log: l, logger: logger, key: newName(), questions: make(chan *nats.Msg, 4096), states: states{log: l}}
+	p := &Publisher{log: l, logger: logger, key: newName(), questions: make(chan *nats.Msg, 4096), states: stateCache{log: l}}
 	if err := p.start(); err != nil {
 		return nil, fmt.Errorf("publish the log: %w", errors.Join(err, p.Close()))
 	}
@@ -90,7 +90,7 @@ func (p *Publisher) start() (err error) {
 	if err := p.addGroup(); err != nil {
 		return err
 	}
-	for range answering {
+	for range requestWorkers {
 		p.working.Go(func() { p.answerAll(ctx, p.questions) })
 	}
 	p.working.Go(func() {

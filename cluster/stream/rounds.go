@@ -14,10 +14,10 @@ const (
 	batchBytes = 256 << 10
 	// headEvery is how often a voter sends its head to all followers.
 	headEvery = time.Second
-	// roundEach is how long a round takes for each follower, and roundMost is the longest round. Sending a
+	// roundPerFollower is how long a round takes for each follower, and maxRound is the longest round. Sending a
 	// message to one follower takes some 50 µs, so up to a thousand of them need a fifth of a core.
-	roundEach = 250 * time.Microsecond
-	roundMost = 250 * time.Millisecond
+	roundPerFollower = 250 * time.Microsecond
+	maxRound         = 250 * time.Millisecond
 )
 
 // dueHead is a head that followers must get directly after the record with its revision, so that they can
@@ -61,7 +61,7 @@ func (p *Publisher) publish(ctx context.Context) error {
 		default:
 		}
 		seen, _ = p.log.Head()
-		if err := p.round(ctx, min(roundMost, time.Duration(p.Followers())*roundEach), withHead); err != nil {
+		if err := p.round(ctx, min(maxRound, time.Duration(p.Followers())*roundPerFollower), withHead); err != nil {
 			return err
 		}
 	}
@@ -77,7 +77,7 @@ func (p *Publisher) round(ctx context.Context, long time.Duration, withHead bool
 	var head dueHead
 	if withHead && followersOf(groups) > 0 {
 		view := p.log.View()
-		head = dueHead{view.Revision(), p.head.of(view)}
+		head = dueHead{view.Revision(), p.head.encode(view)}
 		err = p.log.Wait(ctx, head.revision) // a View may be published before its records
 	}
 	slot := long / time.Duration(len(groups))
@@ -115,7 +115,7 @@ func (p *Publisher) turn(ctx context.Context, g *group, head dueHead) error {
 		if err := p.send(ctx, g, head.revision); err != nil {
 			return err
 		}
-		p.say(g, subjectHead, head.encoded)
+		p.broadcast(g, subjectHead, head.encoded)
 	}
 	return p.send(ctx, g, newest)
 }
@@ -128,24 +128,24 @@ func (p *Publisher) send(ctx context.Context, g *group, last log.Revision) error
 			events = append(events, r.Event...)
 			r.Event = events[len(events)-len(r.Event):]
 			if batch = append(batch, r); len(events) >= batchBytes {
-				return errEnough
+				return errBatchFull
 			}
 			return nil
 		})
 		p.batch, p.events = batch, events
-		if err != nil && !errors.Is(err, errEnough) {
+		if err != nil && !errors.Is(err, errBatchFull) {
 			return err
 		}
 		if len(batch) == 0 {
 			return &log.CorruptError{Revision: g.sent + 1, What: "the record is committed but missing from the history"}
 		}
-		p.say(g, subjectRecords, p.blocks.Encode(g.chain, batch))
+		p.broadcast(g, subjectRecords, p.blocks.Encode(g.chain, batch))
 		g.sent, g.chain = batch[len(batch)-1].Revision, batch[len(batch)-1].Chain
 	}
 	return nil
 }
 
-func (p *Publisher) say(g *group, subject string, data []byte) {
+func (p *Publisher) broadcast(g *group, subject string, data []byte) {
 	if err := g.client.Publish(subject, data); err != nil {
 		p.logger.Warn("a message to the workers was lost; they will read the missing records", "subject", subject, "error", err)
 	}

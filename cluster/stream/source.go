@@ -21,16 +21,16 @@ import (
 )
 
 const (
-	// silence is how long a voter may be silent before the worker changes to another one.
-	silence = 4 * headEvery
+	// idleTimeout is how long a voter may be silent before the worker changes to another one.
+	idleTimeout = 4 * headEvery
 	// maxLag is how long a voter may lack a revision of the leader before the worker changes to another one.
 	maxLag = 2 * headEvery
 	// answerTime is how long an answer may take.
 	answerTime = 15 * time.Second
-	// reconnectMost is the longest pause before the worker connects to the next voter. The pause is random,
+	// maxReconnectPause is the longest pause before the worker connects to the next voter. The pause is random,
 	// so that the followers of a stopped voter do not all connect at the same time.
-	reconnectMost = 2 * time.Second
-	busyMost      = 500 * time.Millisecond
+	maxReconnectPause = 2 * time.Second
+	maxBusyPause      = 500 * time.Millisecond
 )
 
 // Config has the settings of a Source.
@@ -153,7 +153,7 @@ func (s *Source) ask(ctx context.Context, what string, question any) (*nats.Msg,
 		if err = refused(answer); !errors.Is(err, errBusy) {
 			return answer, err
 		}
-		if !pause(ctx, busyMost) {
+		if !pause(ctx, maxBusyPause) {
 			return nil, ctx.Err()
 		}
 	}
@@ -222,7 +222,7 @@ func (s *Source) Follow(ctx context.Context, fn func([]log.Record) error) error 
 			told = true
 			s.Logger.Warn("the connection to a voter ended; trying other voters", "error", err)
 		}
-		if !pause(ctx, reconnectMost) {
+		if !pause(ctx, maxReconnectPause) {
 			return ctx.Err()
 		}
 	}
@@ -257,12 +257,12 @@ func (s *Source) follow(ctx context.Context, fn func([]log.Record) error) error 
 // next waits for a message. If messages were dropped because this node was too slow, the later ones show the
 // gap.
 func next(ctx context.Context, sub *nats.Subscription) (*nats.Msg, error) {
-	ctx, cancel := context.WithTimeout(ctx, silence)
+	ctx, cancel := context.WithTimeout(ctx, idleTimeout)
 	defer cancel()
 	for {
 		m, err := sub.NextMsgWithContext(ctx)
 		if errors.Is(err, context.DeadlineExceeded) {
-			err = fmt.Errorf("the voter has been silent for %v", silence)
+			err = fmt.Errorf("the voter has been silent for %v", idleTimeout)
 		}
 		if !errors.Is(err, nats.ErrSlowConsumer) {
 			return m, err

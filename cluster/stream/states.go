@@ -21,14 +21,14 @@ const (
 	stateKept  = 15 * time.Second
 )
 
-// states encodes a state once for all followers that ask for it within seconds.
-type states struct {
+// stateCache encodes a state once for all followers that ask for it within seconds.
+type stateCache struct {
 	log  Log
 	mu   sync.Mutex
-	kept []*encoded
+	kept []*encodedState
 }
 
-type encoded struct {
+type encodedState struct {
 	revision   log.Revision
 	oldest     bool
 	data       []byte
@@ -36,11 +36,11 @@ type encoded struct {
 }
 
 // get returns the encoded state for a request.
-func (s *states) get(q stateRequest) (*encoded, error) {
+func (s *stateCache) get(q stateRequest) (*encodedState, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := time.Now()
-	var found *encoded
+	var found *encodedState
 	kept := s.kept[:0]
 	for _, e := range s.kept {
 		if now.Sub(e.used) > stateKept {
@@ -73,9 +73,9 @@ func (s *states) get(q stateRequest) (*encoded, error) {
 	return found, nil
 }
 
-func (s *states) encode(oldest bool) (*encoded, error) {
+func (s *stateCache) encode(oldest bool) (*encodedState, error) {
 	view := s.log.View()
-	e := &encoded{revision: view.Revision(), oldest: oldest}
+	e := &encodedState{revision: view.Revision(), oldest: oldest}
 	write := view.WriteSnapshot
 	if oldest {
 		e.revision, write = s.oldest(view.Cluster())
@@ -94,7 +94,7 @@ func (s *states) encode(oldest bool) (*encoded, error) {
 
 // oldest returns the oldest state after which the log has all records: the empty state, or the first
 // checkpoint.
-func (s *states) oldest(cluster string) (log.Revision, func(io.Writer) error) {
+func (s *stateCache) oldest(cluster string) (log.Revision, func(io.Writer) error) {
 	h := s.log.History()
 	first := h.First()
 	if first == 1 {

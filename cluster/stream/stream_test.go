@@ -139,7 +139,7 @@ func (slowLog) View() fsm.View {
 // A follower that has given up asks again. If the voter began anew each time, it would never get a state.
 func TestSlowStateIsEncodedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := states{log: slowLog{}}
+		s := stateCache{log: slowLog{}}
 		first, err := s.get(stateRequest{})
 		if err != nil {
 			t.Fatal(err)
@@ -151,8 +151,8 @@ func TestSlowStateIsEncodedOnce(t *testing.T) {
 }
 
 func TestGate(t *testing.T) {
-	g, now := new(gate), time.Now()
-	for i := range transfers {
+	g, now := new(transferLimiter), time.Now()
+	for i := range maxTransfers {
 		if !g.enter(fmt.Sprint(i), now) {
 			t.Error("refused while there is room")
 		}
@@ -167,7 +167,7 @@ func TestGate(t *testing.T) {
 
 // Any worker can send this request.
 func TestNegativeOffset(t *testing.T) {
-	s := states{log: openVoter(t)}
+	s := stateCache{log: openVoter(t)}
 	if _, _, err := s.piece(stateRequest{Offset: -1}); err == nil {
 		t.Error("it was answered")
 	}

@@ -78,7 +78,7 @@ func TestAllWorkersHaveTheLog(t *testing.T) {
 	fill(t, voter, 100)
 	for _, w := range workers {
 		w.same(t, voter)
-		if err := w.Complete(t.Context(), w.source); err != nil {
+		if err := w.Backfill(t.Context(), w.source); err != nil {
 			t.Error(err)
 		}
 		if first := w.First(); first != 1 {

@@ -33,7 +33,7 @@ func (c *Credentials) Server() *tls.Config {
 // The certificate of a node with the given id may have expired, since the caller knows that it belongs to the cluster.
 // Only a leader renews certificates, so a cluster that was off for a month could otherwise never elect one.
 func (c *Credentials) Client(id string) *tls.Config {
-	config := dialling(func(peer []*x509.Certificate) error {
+	config := clientConfig(func(peer []*x509.Certificate) error {
 		if err := checkPeer(peer, c.current().authority, x509.ExtKeyUsageServerAuth); err != nil {
 			return err
 		}
@@ -54,7 +54,7 @@ func (c *Credentials) Client(id string) *tls.Config {
 // ClientOf returns the configuration for connections to a node of another cluster, given the certificate
 // (DER) of its authority.
 func (c *Credentials) ClientOf(authority []byte) *tls.Config {
-	config := dialling(func(peer []*x509.Certificate) error { return CheckNodeOf(peer, authority) })
+	config := clientConfig(func(peer []*x509.Certificate) error { return CheckNodeOf(peer, authority) })
 	config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &c.current().certificate, nil }
 	return config
 }
@@ -72,7 +72,7 @@ func CheckNodeOf(peer []*x509.Certificate, authority []byte) error {
 // Client returns the configuration for a machine without credentials. The server must be a node of the
 // token's cluster.
 func (t Token) Client() *tls.Config {
-	return dialling(func(peer []*x509.Certificate) error {
+	return clientConfig(func(peer []*x509.Certificate) error {
 		authority := peer[len(peer)-1]
 		if err := t.CheckAuthority(authority.Raw); err != nil {
 			return err
@@ -81,8 +81,8 @@ func (t Token) Client() *tls.Config {
 	})
 }
 
-// dialling returns a client configuration in which only check decides whether to accept the server.
-func dialling(check func(peer []*x509.Certificate) error) *tls.Config {
+// clientConfig returns a client configuration in which only check decides whether to accept the server.
+func clientConfig(check func(peer []*x509.Certificate) error) *tls.Config {
 	return &tls.Config{
 		MinVersion:         tls.VersionTLS13,
 		InsecureSkipVerify: true, // VerifyConnection checks the certificate instead, without the host name

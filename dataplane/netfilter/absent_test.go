@@ -13,7 +13,7 @@ func TestAbsent(t *testing.T) {
 	s := newSpace(t)
 	// The kernel's answer without its modules. The first is for nfnetlink, the second for nf_tables.
 	for _, answer := range []error{unix.EPROTONOSUPPORT, unix.EINVAL} {
-		s.ask = func() (uint32, error) { return 0, fmt.Errorf("nftables: %w", answer) }
+		s.getGeneration = func() (uint32, error) { return 0, fmt.Errorf("nftables: %w", answer) }
 		testAbsent(t, s)
 	}
 }
@@ -33,9 +33,9 @@ func testAbsent(t *testing.T, s *space) {
 	}
 	_, reported := s.Report()
 	found, finding := s.Find(config)
-	ipv4, ipv6, listing := s.Others(config)
-	idle, others, looking := s.Idle()
-	overuse, sharing := s.Share()
+	ipv4, ipv6, listing := s.ForeignForwardChains(config)
+	idle, others, looking := s.EmptyChains()
+	overuse, sharing := s.EnforceShares()
 	if err := errors.Join(reported, finding, listing, looking, sharing, s.Remove(config)); err != nil {
 		t.Error(err)
 	}

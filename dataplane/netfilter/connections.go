@@ -26,8 +26,8 @@ func trackingRequest(message, flags int, family uint8) *nl.NetlinkRequest {
 	return req
 }
 
-// tracked returns how many connections the kernel tracks, and the maximum.
-func tracked() (count, most int, err error) {
+// conntrackUsage returns how many connections the kernel tracks, and the maximum.
+func conntrackUsage() (count, most int, err error) {
 	// The answer is marked as one of several, so it ends only with the acknowledgement.
 	answers, err := trackingRequest(ctGetStats, unix.NLM_F_ACK, unix.AF_UNSPEC).Execute(unix.NETLINK_NETFILTER, 0)
 	if err != nil {
@@ -92,7 +92,7 @@ func (c *connection) parse(attributes []byte, containers []netip.Prefix) error {
 		c.holder = Holder{opened.dst, true}
 	}
 	if !c.holder.Incoming && !within(answered.dst) { // the connection is masqueraded
-		c.takes = place{answered.protocol, answered.dst, answered.src, answered.srcPort}
+		c.pool = portPool{answered.protocol, answered.dst, answered.src, answered.srcPort}
 	}
 	return err
 }

@@ -119,7 +119,7 @@ func allowByNFT(conn *nftables.Conn, c Config) (admitted, added []string, err er
 		for _, side := range sides {
 			rule := &nftables.Rule{
 				Table: ch.Table, Chain: ch, UserData: userdata.AppendString(nil, userdata.TypeComment, comment),
-				Exprs: slices.Concat(named(side.key, expr.CmpOpEq, c.Interfaces), []expr.Any{&expr.Counter{}}, verdict(expr.VerdictAccept)),
+				Exprs: slices.Concat(matchIfname(side.key, expr.CmpOpEq, c.Interfaces), []expr.Any{&expr.Counter{}}, verdict(expr.VerdictAccept)),
 			}
 			if end < len(rules) {
 				rule.Position = rules[end].Handle
@@ -277,10 +277,10 @@ func removeLegacy() error {
 	return nil
 }
 
-// Others returns the chains and tables of other firewalls that filter forwarded packets,
+// ForeignForwardChains returns the chains and tables of other firewalls that filter forwarded packets,
 // one list for each address family. Their owners need forwarding on this node.
-func (r *Rules) Others(c Config) (ipv4, ipv6 []string, err error) {
-	err = r.inside(func(conn *nftables.Conn) error {
+func (r *Rules) ForeignForwardChains(c Config) (ipv4, ipv6 []string, err error) {
+	err = r.inNetns(func(conn *nftables.Conn) error {
 		chains, err := listChains(conn)
 		if err != nil {
 			return err

@@ -10,11 +10,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Idle returns the chains and tables that have no rule. Packets through the host's stack still pass them, and an empty
+// EmptyChains returns the chains and tables that have no rule. Packets through the host's stack still pass them, and an empty
 // NAT chain makes the kernel track every connection. others is the number of chains and tables that have rules. Idle
 // does not read the rules of iptables-legacy, because there may be thousands.
-func (r *Rules) Idle() (idle []string, others int, err error) {
-	err = r.inside(func(conn *nftables.Conn) error {
+func (r *Rules) EmptyChains() (idle []string, others int, err error) {
+	err = r.inNetns(func(conn *nftables.Conn) error {
 		chains, err := listChains(conn)
 		if err != nil {
 			return err

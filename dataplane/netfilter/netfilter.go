@@ -48,16 +48,16 @@ type Config struct {
 	// ClusterPort is the TCP port at which agents accept connections from other nodes; 0: none.
 	ClusterPort uint16
 
-	opening openingLimit // zero: it depends on how many connections the kernel can track
+	opening connRateLimit // zero: it depends on how many connections the kernel can track
 }
 
-// legacyEvery is how often we check iptables-legacy, which does not report changes.
-const legacyEvery = 10 * time.Second
+// legacyInterval is how often we check iptables-legacy, which does not report changes.
+const legacyInterval = 10 * time.Second
 
 // Rules manages the firewall rules of one network namespace. It is safe for concurrent use.
 type Rules struct {
-	netns int                    // file descriptor of the namespace
-	ask   func() (uint32, error) // generation; tests replace it
+	netns         int                    // file descriptor of the namespace
+	getGeneration func() (uint32, error) // generation; tests replace it
 
 	mu          sync.Mutex
 	generation  uint32 // of the ruleset when everything was in place; 0: check everything
@@ -66,11 +66,11 @@ type Rules struct {
 	nft, legacy []string // other chains that contain our rules, for nftables and iptables-legacy
 	err         error
 	config      Config // from the last Ensure
-	lastLook    lastLook
+	lastScan    conntrackScan
 }
 
 // New returns the Rules for the network namespace of an open file. The file must stay open.
-func New(netns *os.File) *Rules { return &Rules{netns: int(netns.Fd()), ask: generation} }
+func New(netns *os.File) *Rules { return &Rules{netns: int(netns.Fd()), getGeneration: generation} }
 
 // Ensure adds missing rules, and returns descriptions of what was missing. If nobody has
 // changed any rule since the last call, it needs only two requests to the kernel. On a kernel
@@ -82,7 +82,7 @@ func (r *Rules) Ensure(c Config) (changed []string, err error) {
 		r.generation, r.written = 0, ""
 	}
 	r.config = c
-	err = r.inside(func(conn *nftables.Conn) (err error) {
+	err = r.inNetns(func(conn *nftables.Conn) (err error) {
 		changed, err = r.ensure(conn, c)
 		return err
 	})
@@ -122,7 +122,7 @@ func (r *Rules) ensure(conn *nftables.Conn, c Config) (changed []string, err err
 		if err != nil {
 			return changed, errors.Join(failed, err)
 		}
-		r.legacyDue = now.Add(legacyEvery)
+		r.legacyDue = now.Add(legacyInterval)
 	}
 	return changed, failed
 }
@@ -175,7 +175,7 @@ var errFull = errors.New("the kernel's connection tracking table is full, so new
 func (r *Rules) Report() (admitted []string, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if err = r.err; err == nil && r.lastLook.full {
+	if err = r.err; err == nil && r.lastScan.full {
 		err = errFull
 	}
 	return slices.Concat(r.nft, r.legacy), err
@@ -183,7 +183,7 @@ func (r *Rules) Report() (admitted []string, err error) {
 
 // Find returns everything that Ensure has added in the namespace. It changes nothing.
 func (r *Rules) Find(c Config) (found []string, err error) {
-	err = r.inside(func(conn *nftables.Conn) error {
+	err = r.inNetns(func(conn *nftables.Conn) error {
 		if conn == nil {
 			found, err = findLegacy()
 			return err
@@ -220,7 +220,7 @@ func (r *Rules) Remove(c Config) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.generation, r.written, r.nft, r.legacy = 0, "", nil, nil
-	return r.inside(func(conn *nftables.Conn) error {
+	return r.inNetns(func(conn *nftables.Conn) error {
 		if conn == nil {
 			return removeLegacy()
 		}
@@ -256,9 +256,9 @@ func (r *Rules) Remove(c Config) error {
 	})
 }
 
-// inside runs fn on a thread in the namespace, so that commands started by fn run there
+// inNetns runs fn on a thread in the namespace, so that commands started by fn run there
 // too. conn is nil if the kernel has no nftables.
-func (r *Rules) inside(fn func(*nftables.Conn) error) error {
+func (r *Rules) inNetns(fn func(*nftables.Conn) error) error {
 	done := make(chan error, 1)
 	go func() {
 		runtime.LockOSThread() // so the thread ends with this function
@@ -267,7 +267,7 @@ func (r *Rules) inside(fn func(*nftables.Conn) error) error {
 			return
 		}
 		// This request makes the kernel load the nftables module, if there is one.
-		if _, err := r.ask(); errors.Is(err, unix.EPROTONOSUPPORT) || errors.Is(err, unix.EINVAL) {
+		if _, err := r.getGeneration(); errors.Is(err, unix.EPROTONOSUPPORT) || errors.Is(err, unix.EINVAL) {
 			done <- fn(nil)
 			return
 		}

@@ -171,7 +171,7 @@ func TestIdle(t *testing.T) {
 	s := newSpace(t)
 	is := func(others int, want ...string) {
 		t.Helper()
-		if idle, n, err := s.Idle(); err != nil || !slices.Equal(idle, want) || n != others {
+		if idle, n, err := s.EmptyChains(); err != nil || !slices.Equal(idle, want) || n != others {
 			t.Errorf("idle %q, others %d, %v; want %q and %d", idle, n, err, want, others)
 		}
 	}

@@ -48,8 +48,8 @@ func writeTable(conn *nftables.Conn, c Config) error {
 	// network stack: connection tracking does not know the connection, and would translate
 	// or drop the answers.
 	in(marked(abi.MarkServed), []expr.Any{&expr.Notrack{}}, verdict(expr.VerdictAccept))
-	in(named(expr.MetaKeyIIFNAME, expr.CmpOpEq, "lo\x00"), verdict(expr.VerdictAccept))
-	in(named(expr.MetaKeyIIFNAME, expr.CmpOpEq, c.Interfaces), verdict(expr.VerdictAccept))
+	in(matchIfname(expr.MetaKeyIIFNAME, expr.CmpOpEq, "lo\x00"), verdict(expr.VerdictAccept))
+	in(matchIfname(expr.MetaKeyIIFNAME, expr.CmpOpEq, c.Interfaces), verdict(expr.VerdictAccept))
 	for _, r := range c.Ranges {
 		in(address(source, expr.CmpOpEq, r), verdict(expr.VerdictDrop))
 		in(address(destination, expr.CmpOpEq, r), []expr.Any{
@@ -63,18 +63,18 @@ func writeTable(conn *nftables.Conn, c Config) error {
 	// that server happened to use the same port, it would count as the reply, and its
 	// source address would not be translated.
 	out(markedIn(abi.MarkMask|abi.MarkAnswers, abi.MarkFromProxy|abi.MarkAnswers), []expr.Any{&expr.Notrack{}}, verdict(expr.VerdictAccept))
-	out(marked(abi.MarkFromProxy), named(expr.MetaKeyOIFNAME, expr.CmpOpEq, c.Interfaces), []expr.Any{&expr.Notrack{}})
+	out(marked(abi.MarkFromProxy), matchIfname(expr.MetaKeyOIFNAME, expr.CmpOpEq, c.Interfaces), []expr.Any{&expr.Notrack{}})
 
 	limit := c.opening
-	if limit == (openingLimit{}) {
-		_, most, err := tracked()
+	if limit == (connRateLimit{}) {
+		_, most, err := conntrackUsage()
 		if err != nil {
 			return err
 		}
 		if c.ByPrograms > 0 {
 			most = min(most, c.ByPrograms)
 		}
-		limit = openingLimit{abi.OpenedAtOnce, uint64(max(1, most/abi.OpenedPart))}
+		limit = connRateLimit{abi.OpenedAtOnce, uint64(max(1, most/abi.OpenedPart))}
 	}
 	nat := chain("leaving", nftables.ChainTypeNAT, nftables.ChainHookPostrouting, nftables.ChainPriorityNATSource)
 	for _, m := range c.Masquerade {
@@ -82,27 +82,27 @@ func writeTable(conn *nftables.Conn, c Config) error {
 		for _, r := range m.From {
 			parts = append(parts, address(destination, expr.CmpOpNeq, r))
 		}
-		parts = append(parts, named(expr.MetaKeyOIFNAME, expr.CmpOpNeq, "lo\x00"), named(expr.MetaKeyOIFNAME, expr.CmpOpNeq, c.Interfaces))
+		parts = append(parts, matchIfname(expr.MetaKeyOIFNAME, expr.CmpOpNeq, "lo\x00"), matchIfname(expr.MetaKeyOIFNAME, expr.CmpOpNeq, c.Interfaces))
 		if c.Tunnel != "" {
-			parts = append(parts, named(expr.MetaKeyOIFNAME, expr.CmpOpNeq, c.Tunnel+"\x00"))
+			parts = append(parts, matchIfname(expr.MetaKeyOIFNAME, expr.CmpOpNeq, c.Tunnel+"\x00"))
 		}
 		for _, e := range m.Except {
 			parts = append(parts, address(destination, expr.CmpOpNeq, e))
 		}
 		if c.ByPrograms > 0 {
-			parts = append(parts, opens())
+			parts = append(parts, matchNew())
 		}
-		refused, err := refusals(conn, table, m.From[0], limit)
+		refused, err := rateLimitExprs(conn, table, m.From[0], limit)
 		if err != nil {
 			return err
 		}
 		for _, r := range m.From {
 			from := append([][]expr.Any{address(source, expr.CmpOpEq, r)}, parts...)
 			if c.ClusterPort != 0 {
-				nat(append(slices.Clone(from), toPort(unix.IPPROTO_TCP, c.ClusterPort), refused.caller, verdict(expr.VerdictDrop))...)
-				nat(append(slices.Clone(from), toPort(unix.IPPROTO_TCP, c.ClusterPort), refused.callers, verdict(expr.VerdictDrop))...)
+				nat(append(slices.Clone(from), toPort(unix.IPPROTO_TCP, c.ClusterPort), refused.clusterPortEach, verdict(expr.VerdictDrop))...)
+				nat(append(slices.Clone(from), toPort(unix.IPPROTO_TCP, c.ClusterPort), refused.clusterPortAll, verdict(expr.VerdictDrop))...)
 			}
-			nat(append(slices.Clone(from), refused.opener, verdict(expr.VerdictDrop))...)
+			nat(append(slices.Clone(from), refused.perContainer, verdict(expr.VerdictDrop))...)
 			if c.ByPrograms == 0 {
 				nat(append(from, []expr.Any{&expr.Masq{}})...)
 			}
@@ -111,12 +111,12 @@ func writeTable(conn *nftables.Conn, c Config) error {
 	return conn.Flush()
 }
 
-// crowdingFor is how long a container is listed after one of its connections was refused.
-const crowdingFor = 30 * time.Second
+// rateLimitedTTL is how long a container is listed after one of its connections was refused.
+const rateLimitedTTL = 30 * time.Second
 
-// openingLimit limits how fast connections may be opened.
-type openingLimit struct {
-	atOnce    uint32
+// connRateLimit limits how fast connections may be opened.
+type connRateLimit struct {
+	burst     uint32
 	perSecond uint64
 }
 
@@ -124,8 +124,8 @@ type openingLimit struct {
 // (package port). Containers whose packets get their node's address share this limit with the node's own agent. All of
 // them together may use half of it, and each a tenth.
 var (
-	callingAll  = openingLimit{1000, 50}
-	callingEach = openingLimit{200, 10}
+	clusterPortLimitAll  = connRateLimit{1000, 50}
+	clusterPortLimitEach = connRateLimit{200, 10}
 )
 
 // setNames returns the names of the two sets for a family: containers that open
@@ -142,16 +142,16 @@ func digit(p netip.Prefix) string {
 	return "4"
 }
 
-// refused matches packets that open connections too fast.
-type refused struct {
-	opener  []expr.Any // from one container, to any address
-	caller  []expr.Any // from one container, to agents on other nodes
-	callers []expr.Any // from all containers, to the agent on one node
+// rateMatches matches packets that open connections too fast.
+type rateMatches struct {
+	perContainer    []expr.Any // from one container, to any address
+	clusterPortEach []expr.Any // from one container, to agents on other nodes
+	clusterPortAll  []expr.Any // from all containers, to the agent on one node
 }
 
-// refusals returns expressions that match packets which open connections too fast. It also adds two kinds of sets:
+// rateLimitExprs returns expressions that match packets which open connections too fast. It also adds two kinds of sets:
 // in one the kernel counts connections, in the other it lists the containers whose connections it refused.
-func refusals(conn *nftables.Conn, table *nftables.Table, containers netip.Prefix, limit openingLimit) (out refused, err error) {
+func rateLimitExprs(conn *nftables.Conn, table *nftables.Table, containers netip.Prefix, limit connRateLimit) (out rateMatches, err error) {
 	key, at, size := nftables.TypeIPAddr, uint32(12), uint32(4)
 	if containers.Addr().Is6() {
 		key, at, size = nftables.TypeIP6Addr, 8, 16
@@ -166,19 +166,19 @@ func refusals(conn *nftables.Conn, table *nftables.Table, containers netip.Prefi
 			&expr.Dynset{SrcRegKey: 1, SetName: set.Name, SetID: set.ID, Operation: unix.NFT_DYNSET_OP_UPDATE, Exprs: []expr.Any{each}},
 		}
 	}
-	over := func(l openingLimit) expr.Any {
-		return &expr.Limit{Type: expr.LimitTypePkts, Rate: l.perSecond, Over: true, Unit: expr.LimitTimeSecond, Burst: l.atOnce}
+	over := func(l connRateLimit) expr.Any {
+		return &expr.Limit{Type: expr.LimitTypePkts, Rate: l.perSecond, Over: true, Unit: expr.LimitTimeSecond, Burst: l.burst}
 	}
 	opening, crowding := setNames(containers)
-	crowds := remember(crowding, source, crowdingFor, &expr.Counter{})
-	out.opener = slices.Concat(remember(opening, source, time.Minute, over(limit)), crowds)
-	out.caller = slices.Concat(remember("calling"+digit(containers), source, time.Minute, over(callingEach)), crowds)
-	out.callers = remember("called"+digit(containers), destination, time.Minute, over(callingAll))
+	crowds := remember(crowding, source, rateLimitedTTL, &expr.Counter{})
+	out.perContainer = slices.Concat(remember(opening, source, time.Minute, over(limit)), crowds)
+	out.clusterPortEach = slices.Concat(remember("calling"+digit(containers), source, time.Minute, over(clusterPortLimitEach)), crowds)
+	out.clusterPortAll = remember("called"+digit(containers), destination, time.Minute, over(clusterPortLimitAll))
 	return out, err
 }
 
-// crowding returns the containers whose connections were refused recently.
-func crowding(conn *nftables.Conn, c Config) (all []Overuse, err error) {
+// rateLimited returns the containers whose connections were refused recently.
+func rateLimited(conn *nftables.Conn, c Config) (all []Overuse, err error) {
 	for _, m := range c.Masquerade {
 		_, name := setNames(m.From[0])
 		found, err := conn.GetSetElements(&nftables.Set{Table: &nftables.Table{Name: c.Table, Family: nftables.TableFamilyINet}, Name: name})
@@ -239,9 +239,9 @@ func writeExpressions(b *strings.Builder, all []expr.Any) {
 
 func verdict(kind expr.VerdictKind) []expr.Any { return []expr.Any{&expr.Verdict{Kind: kind}} }
 
-// named compares the name of an interface. If name ends with a zero byte, the whole name
+// matchIfname compares the name of an interface. If name ends with a zero byte, the whole name
 // must be equal, otherwise its beginning.
-func named(key expr.MetaKey, op expr.CmpOp, name string) []expr.Any {
+func matchIfname(key expr.MetaKey, op expr.CmpOp, name string) []expr.Any {
 	return []expr.Any{&expr.Meta{Key: key, Register: 1}, &expr.Cmp{Op: op, Register: 1, Data: []byte(name)}}
 }
 
@@ -256,11 +256,11 @@ func markedIn(mask, mark uint32) []expr.Any {
 	}
 }
 
-// opens matches the first packet of a connection. A chain of this type sees no other
+// matchNew matches the first packet of a connection. A chain of this type sees no other
 // packets. But without masquerading, no other rule enables connection tracking, and so the
 // chain would see no packet at all. Also, if masquerading is enabled later, it changes only
 // connections that are not tracked yet.
-func opens() []expr.Any {
+func matchNew() []expr.Any {
 	return []expr.Any{
 		&expr.Ct{Register: 1, Key: expr.CtKeySTATE},
 		&expr.Bitwise{SourceRegister: 1, DestRegister: 1, Len: 4, Mask: binaryutil.NativeEndian.PutUint32(expr.CtStateBitNEW), Xor: make([]byte, 4)},

@@ -26,11 +26,11 @@ const (
 	full = 0.95
 	// leastShare is the fraction that every container may use, no matter how much the host itself uses.
 	leastShare = 1.0 / 64
-	// lookEvery is how often connections are read if there are many and their number does
+	// scanInterval is how often connections are read if there are many and their number does
 	// not grow.
-	lookEvery = 30 * time.Second
-	// lookGrown is the growth after which they are read at once.
-	lookGrown = usablePorts / 16
+	scanInterval = 30 * time.Second
+	// scanGrowth is the growth after which they are read at once.
+	scanGrowth = usablePorts / 16
 )
 
 // Holder says to whose share a connection belongs: that of the container that opened it, or
@@ -44,73 +44,73 @@ type Holder struct {
 // Overuse reports a holder that tried to use more than its share of connections.
 type Overuse struct {
 	Holder
-	// Had is how many connections it had, Limit how many it could keep, and Forgotten how
+	// Had is how many connections it had, Limit how many it could keep, and Removed how
 	// many were removed. If all are 0, it only opened connections too fast.
-	Had, Limit, Forgotten int
+	Had, Limit, Removed int
 	// Refused is how many new connections were dropped since it began to open them too
 	// fast.
 	Refused uint64
 }
 
-// lastLook is the result of the last reading of the kernel's connections.
-type lastLook struct {
+// conntrackScan is the result of the last reading of the kernel's connections.
+type conntrackScan struct {
 	at    time.Time
 	count int
 	full  bool // the kernel's table is full, so new connections to other hosts fail
 }
 
-// Share makes sure that no container blocks the connections of others. If there is little
+// EnforceShares makes sure that no container blocks the connections of others. If there is little
 // room, the holders with the most connections lose those that would expire first. It
 // returns these holders, and the ones that open connections too fast. While there is enough
 // room, it needs only four requests to the kernel.
-func (r *Rules) Share() (all []Overuse, err error) {
+func (r *Rules) EnforceShares() (all []Overuse, err error) {
 	r.mu.Lock()
-	last, c := r.lastLook, r.config
+	last, c := r.lastScan, r.config
 	r.mu.Unlock()
-	err = r.inside(func(conn *nftables.Conn) error {
+	err = r.inNetns(func(conn *nftables.Conn) error {
 		if conn == nil {
 			return nil // the programs have shares of their own
 		}
-		if all, err = crowding(conn, c); err != nil {
+		if all, err = rateLimited(conn, c); err != nil {
 			return err
 		}
-		count, most, err := tracked()
+		count, most, err := conntrackUsage()
 		last.full = float64(count) >= full*float64(most) && most > 0
-		if err != nil || !worthLooking(count, most, last) {
+		if err != nil || !needsScan(count, most, last) {
 			return err
 		}
 		trimmed, err := trim(c.Ranges, most, usablePorts)
 		all = append(all, trimmed...)
 		for _, t := range trimmed {
-			count -= t.Forgotten
+			count -= t.Removed
 		}
 		last.at, last.count = time.Now(), count
 		return err
 	})
 	r.mu.Lock()
-	r.lastLook = last
+	r.lastScan = last
 	r.mu.Unlock()
 	return all, err
 }
 
-func worthLooking(count, most int, last lastLook) bool {
+func needsScan(count, most int, last conntrackScan) bool {
 	if float64(count) < nearlyFull*float64(min(most, usablePorts)) {
 		return false
 	}
-	return float64(count) >= nearlyFull*float64(most) || count >= last.count+lookGrown || time.Since(last.at) >= lookEvery
+	return float64(count) >= nearlyFull*float64(most) || count >= last.count+scanGrowth || time.Since(last.at) >= scanInterval
 }
 
 // connection is a connection that the kernel tracks.
 type connection struct {
 	holder         Holder // zero: the host itself
-	takes          place
+	pool           portPool
 	timeoutSeconds uint32 // time until it expires without another packet
 	family         uint8
 	id             []byte // the attributes that identify it
 }
 
-// place is a pool of source ports for masqueraded connections: one for each node address and destination.
-type place struct {
+// portPool is a pool of source ports for masqueraded connections: one for each node address and destination.
+type portPool struct {
 	protocol   uint8
 	from, host netip.Addr // from: an address of the node
 	port       uint16
@@ -120,15 +120,15 @@ type place struct {
 // capacity of the table, and ports is the number of ports for one destination.
 func trim(containers []netip.Prefix, table, ports int) ([]Overuse, error) {
 	var all []connection
-	taken := map[place]int{}
+	taken := map[portPool]int{}
 	if err := eachConnection(containers, func(c *connection) {
 		all = append(all, *c)
-		taken[c.takes]++
+		taken[c.pool]++
 	}); err != nil {
 		return nil, err
 	}
-	delete(taken, place{})
-	f, err := newForgetter()
+	delete(taken, portPool{})
+	f, err := newConntrackDeleter()
 	if err != nil {
 		return nil, err
 	}
@@ -136,30 +136,30 @@ func trim(containers []netip.Prefix, table, ports int) ([]Overuse, error) {
 	var out []Overuse
 	for p, n := range taken {
 		if float64(n) >= nearlyFull*float64(ports) {
-			out = append(out, f.share(all, ports, func(c *connection) bool { return c.takes == p })...)
+			out = append(out, f.trimToShares(all, ports, func(c *connection) bool { return c.pool == p })...)
 		}
 	}
 	if float64(len(all)) >= nearlyFull*float64(table) {
-		out = append(out, f.share(all, table, func(c *connection) bool { return c.id != nil })...)
+		out = append(out, f.trimToShares(all, table, func(c *connection) bool { return c.id != nil })...)
 	}
 	slices.SortFunc(out, func(a, b Overuse) int { return cmp.Or(cmp.Compare(b.Had, a.Had), a.Addr.Compare(b.Addr)) })
 	return out, nil
 }
 
-// forgetter removes connections from the kernel's table.
-type forgetter struct{ socket *nl.NetlinkSocket }
+// conntrackDeleter removes connections from the kernel's table.
+type conntrackDeleter struct{ socket *nl.NetlinkSocket }
 
-func newForgetter() (forgetter, error) {
+func newConntrackDeleter() (conntrackDeleter, error) {
 	s, err := nl.GetNetlinkSocketAt(-1, -1, unix.NETLINK_NETFILTER)
 	if err != nil {
-		return forgetter{}, fmt.Errorf("connection tracking: %w", err)
+		return conntrackDeleter{}, fmt.Errorf("connection tracking: %w", err)
 	}
-	return forgetter{s}, nil
+	return conntrackDeleter{s}, nil
 }
 
-// share removes connections until those that some selects fit into the fraction roomLeft of room. It limits all holders
+// trimToShares removes connections until those that some selects fit into the fraction roomLeft of room. It limits all holders
 // to the same number, and sets the id of removed connections to nil.
-func (f forgetter) share(all []connection, room int, some func(*connection) bool) (out []Overuse) {
+func (f conntrackDeleter) trimToShares(all []connection, room int, some func(*connection) bool) (out []Overuse) {
 	byHolder, own := map[Holder][]*connection{}, 0
 	for i := range all {
 		switch c := &all[i]; {
@@ -170,7 +170,7 @@ func (f forgetter) share(all []connection, room int, some func(*connection) bool
 			byHolder[c.holder] = append(byHolder[c.holder], c)
 		}
 	}
-	limit := max(1, int(leastShare*float64(room)), level(byHolder, int(roomLeft*float64(room))-own))
+	limit := max(1, int(leastShare*float64(room)), fairLimit(byHolder, int(roomLeft*float64(room))-own))
 	sockets := map[int]*nl.SocketHandle{unix.NETLINK_NETFILTER: {Socket: f.socket}}
 	for holder, held := range byHolder {
 		if len(held) <= limit {
@@ -183,7 +183,7 @@ func (f forgetter) share(all []connection, room int, some func(*connection) bool
 			req.Sockets = sockets
 			req.AddRawData(c.id)
 			if _, err := req.Execute(unix.NETLINK_NETFILTER, 0); err == nil { // otherwise it has ended meanwhile
-				o.Forgotten++
+				o.Removed++
 			}
 			c.id = nil
 		}
@@ -192,9 +192,9 @@ func (f forgetter) share(all []connection, room int, some func(*connection) bool
 	return out
 }
 
-// level returns the highest limit for each holder with which all connections fit into the
+// fairLimit returns the highest limit for each holder with which all connections fit into the
 // room.
-func level(byHolder map[Holder][]*connection, room int) int {
+func fairLimit(byHolder map[Holder][]*connection, room int) int {
 	sizes := make([]int, 0, len(byHolder))
 	for _, held := range byHolder {
 		sizes = append(sizes, len(held))

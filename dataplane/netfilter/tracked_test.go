@@ -15,7 +15,7 @@ import (
 func (s *space) held() map[Holder]int {
 	s.t.Helper()
 	had := map[Holder]int{}
-	if err := s.inside(func(*nftables.Conn) error {
+	if err := s.inNetns(func(*nftables.Conn) error {
 		return eachConnection(config.Ranges, func(c *connection) { had[c.holder]++ })
 	}); err != nil {
 		s.t.Fatal(err)
@@ -78,7 +78,7 @@ var (
 
 func (s *space) trim(table, ports int) (all []Overuse) {
 	s.t.Helper()
-	if err := s.inside(func(*nftables.Conn) (err error) {
+	if err := s.inNetns(func(*nftables.Conn) (err error) {
 		all, err = trim(config.Ranges, table, ports)
 		return err
 	}); err != nil {
@@ -102,7 +102,7 @@ func TestTrimTable(t *testing.T) {
 	if all := s.trim(1000, 1000); len(all) > 0 {
 		t.Errorf("%+v lost connections while there was room", all)
 	}
-	if d := cmp.Diff([]Overuse{{Holder: Holder{Addr: greedy}, Had: 500, Limit: 200, Forgotten: 300}}, s.trim(530, 1000), sameAddr); d != "" {
+	if d := cmp.Diff([]Overuse{{Holder: Holder{Addr: greedy}, Had: 500, Limit: 200, Removed: 300}}, s.trim(530, 1000), sameAddr); d != "" {
 		t.Error(d)
 	}
 	want[Holder{Addr: greedy}] = 200
@@ -118,7 +118,7 @@ func TestTrimPorts(t *testing.T) {
 	s.opens(greedy, far, 1, 90)
 	s.opens(quiet, far, 1, 10)
 	s.opens(greedy, far, 50, 1) // one more to the same port, and 49 to others
-	if d := cmp.Diff([]Overuse{{Holder: Holder{Addr: greedy}, Had: 91, Limit: 40, Forgotten: 51}}, s.trim(1000, 100), sameAddr); d != "" {
+	if d := cmp.Diff([]Overuse{{Holder: Holder{Addr: greedy}, Had: 91, Limit: 40, Removed: 51}}, s.trim(1000, 100), sameAddr); d != "" {
 		t.Error(d)
 	}
 	if d := cmp.Diff(map[Holder]int{{Addr: greedy}: 89, {Addr: quiet}: 10}, s.held(), sameAddr); d != "" {
@@ -131,7 +131,7 @@ func TestTrimPorts(t *testing.T) {
 func TestOpeningTooFast(t *testing.T) {
 	s := newContainerSpace(t)
 	limited := config
-	limited.opening = openingLimit{atOnce: 200, perSecond: 1}
+	limited.opening = connRateLimit{burst: 200, perSecond: 1}
 	s.run("nft delete table inet varve")
 	if _, err := s.Ensure(limited); err != nil {
 		t.Fatal(err)
@@ -145,7 +145,7 @@ func TestOpeningTooFast(t *testing.T) {
 	if n := s.held()[Holder{Addr: quiet}]; n != 100 || s.refused != before {
 		t.Errorf("%d connections of the other, want 100", n)
 	}
-	all, err := s.Share()
+	all, err := s.EnforceShares()
 	if d := cmp.Diff([]Overuse{{Holder: Holder{Addr: greedy}, Refused: uint64(s.refused)}}, all, sameAddr); d != "" || err != nil {
 		t.Errorf("%v, named: %s", err, d)
 	}
@@ -184,20 +184,20 @@ func TestCallingNodes(t *testing.T) {
 		held := s.held()
 		return held[Holder{Addr: from}] + held[Holder{}] // the host's own connections have no holder
 	}
-	if n := calls(greedy, 1000); n < int(callingEach.atOnce) || n == 1000 {
-		t.Errorf("one container opened %d connections, want little more than %d", n, callingEach.atOnce)
+	if n := calls(greedy, 1000); n < int(clusterPortLimitEach.burst) || n == 1000 {
+		t.Errorf("one container opened %d connections, want little more than %d", n, clusterPortLimitEach.burst)
 	}
-	if all, err := s.Share(); err != nil || len(all) != 1 || all[0].Addr != greedy {
+	if all, err := s.EnforceShares(); err != nil || len(all) != 1 || all[0].Addr != greedy {
 		t.Errorf("reported %+v (%v), want %s", all, err, greedy)
 	}
 	tried, admitted := 0, 0
 	for next := quiet; next != netip.MustParseAddr("10.244.0.20"); next = next.Next() {
 		s.run("ip addr replace " + next.String() + "/32 dev lo")
-		tried += int(callingEach.atOnce)
-		admitted += calls(next, int(callingEach.atOnce))
+		tried += int(clusterPortLimitEach.burst)
+		admitted += calls(next, int(clusterPortLimitEach.burst))
 	}
 	if admitted == tried {
-		t.Errorf("all containers together opened %d connections, want little more than %d", admitted, callingAll.atOnce)
+		t.Errorf("all containers together opened %d connections, want little more than %d", admitted, clusterPortLimitAll.burst)
 	}
 	if n := calls(host, 500); n != 500 {
 		t.Errorf("the node itself opened %d connections, want 500", n)

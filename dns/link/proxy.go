@@ -38,11 +38,11 @@ type Proxy interface {
 	HandOver(ctx context.Context) error
 	// Learn is called by the old proxy, after it has handed over. It returns when the addresses are open, so
 	// that the answer can be sent.
-	Learn(ctx context.Context, l Lesson) error
+	Learn(ctx context.Context, l Answer) error
 }
 
-// Lesson has the addresses that an endpoint got in an answer.
-type Lesson struct {
+// Answer has the addresses that an endpoint got in an answer.
+type Answer struct {
 	Endpoint   uint32 // id
 	Name       []byte
 	Chain      [][]byte // names that led from Name to the addresses

@@ -133,7 +133,7 @@ func (c *Client) HandOver(ctx context.Context) error {
 }
 
 // Learn implements link.Proxy.
-func (c *Client) Learn(ctx context.Context, l link.Lesson) error {
+func (c *Client) Learn(ctx context.Context, l link.Answer) error {
 	m := &varvev1.DNSProxyLearnRequest{Endpoint: l.Endpoint, Name: l.Name, Chain: l.Chain, TtlSeconds: l.TTLSeconds}
 	for _, a := range l.Addresses {
 		m.Addresses = append(m.Addresses, a.AsSlice())

@@ -93,7 +93,7 @@ func (h *handler) HandOver(ctx context.Context, _ *connect.Request[varvev1.DNSPr
 }
 
 func (h *handler) Learn(ctx context.Context, r *connect.Request[varvev1.DNSProxyLearnRequest]) (*connect.Response[varvev1.DNSProxyLearnResponse], error) {
-	l := link.Lesson{Endpoint: r.Msg.Endpoint, Name: r.Msg.Name, Chain: r.Msg.Chain, TTLSeconds: r.Msg.TtlSeconds}
+	l := link.Answer{Endpoint: r.Msg.Endpoint, Name: r.Msg.Name, Chain: r.Msg.Chain, TTLSeconds: r.Msg.TtlSeconds}
 	for _, b := range r.Msg.Addresses {
 		a, ok := netip.AddrFromSlice(b)
 		if !ok {

@@ -10,7 +10,7 @@ var inAlphabet = func() (t [256]bool) {
 	return t
 }()
 
-func spelled(s []byte) bool {
+func allInAlphabet(s []byte) bool {
 	for _, b := range s {
 		if !inAlphabet[b] {
 			return false
@@ -30,17 +30,17 @@ type glob struct {
 func (g *glob) match(rest []byte) bool {
 	for _, literal := range g.middle {
 		// Taking the first occurrence is always enough.
-		i := indexSpelled(rest, literal)
+		i := indexInAlphabet(rest, literal)
 		if i < 0 {
 			return false
 		}
 		rest = rest[i+len(literal):]
 	}
-	return spelled(rest)
+	return allInAlphabet(rest)
 }
 
-// indexSpelled is like strings.Index, but all characters before the result must be in the alphabet.
-func indexSpelled(s []byte, literal string) int {
+// indexInAlphabet is like strings.Index, but all characters before the result must be in the alphabet.
+func indexInAlphabet(s []byte, literal string) int {
 	for i := 0; i+len(literal) <= len(s); i++ {
 		if string(s[i:i+len(literal)]) == literal {
 			return i

@@ -73,8 +73,8 @@ func (s *Set) hash(from uint32, label []byte) uint64 {
 	return maphash.Bytes(s.seed, label) ^ uint64(from)*0x9E3779B97F4A7C15
 }
 
-// behind returns the next node after a label without wildcards, or after a glob's key; 0: none.
-func (s *Set) behind(from uint32, label []byte) uint32 {
+// findChild returns the next node after a label without wildcards, or after a glob's key; 0: none.
+func (s *Set) findChild(from uint32, label []byte) uint32 {
 	h := s.hash(from, label)
 	for i := h & s.mask; ; i = (i + 1) & s.mask {
 		e := s.table[i]
@@ -98,14 +98,14 @@ func (s *Set) hasLabel(at uint32, label []byte) bool {
 // Match returns the lowest id of the patterns that match a name. The name must be in lower case and end with
 // a dot.
 func (s *Set) Match(name []byte) (id uint32, ok bool) {
-	w := walk{set: s, name: name, unspelled: -1, least: true}
+	w := walk{set: s, name: name, invalidAt: -1, least: true}
 	w.all()
 	return w.id, w.found
 }
 
 // Append appends the ids of all patterns that match a name, sorted and without duplicates.
 func (s *Set) Append(ids []uint32, name []byte) []uint32 {
-	w := walk{set: s, name: name, unspelled: -1, ids: ids}
+	w := walk{set: s, name: name, invalidAt: -1, ids: ids}
 	w.all()
 	added := w.ids[len(ids):]
 	slices.Sort(added)
@@ -116,9 +116,9 @@ func (s *Set) Append(ids []uint32, name []byte) []uint32 {
 type walk struct {
 	set  *Set
 	name []byte
-	// unspelled is the position of the first label that is empty or has characters outside of the alphabet;
+	// invalidAt is the position of the first label that is empty or has characters outside of the alphabet;
 	// -1: not computed yet.
-	unspelled int
+	invalidAt int
 
 	least bool // keep only the lowest id
 	id    uint32
@@ -130,7 +130,7 @@ func (w *walk) all() {
 	if len(w.name) == 0 || w.name[len(w.name)-1] != '.' {
 		return
 	}
-	if len(w.set.every) > 0 && (len(w.name) == 1 || w.spelledTo(len(w.name))) {
+	if len(w.set.every) > 0 && (len(w.name) == 1 || w.validUpTo(len(w.name))) {
 		w.take(w.set.every)
 	}
 	if len(w.name) == 1 {
@@ -168,17 +168,17 @@ func (w *walk) from(at uint32, end int) {
 		w.list(n.here)
 		return
 	}
-	if n.deep != 0 && w.spelledTo(end+1) {
+	if n.deep != 0 && w.validUpTo(end+1) {
 		w.list(n.deep)
 	}
 	dot := bytes.LastIndexByte(w.name[:end], '.')
 	label := w.name[dot+1 : end]
 	if n.literal {
-		if to := w.set.behind(at, label); to != 0 {
+		if to := w.set.findChild(at, label); to != 0 {
 			w.from(to, dot)
 		}
 	}
-	if n.star|n.starHere != 0 && spelled(label) {
+	if n.star|n.starHere != 0 && allInAlphabet(label) {
 		if dot < 0 {
 			w.list(n.starHere)
 		} else if n.star != 0 {
@@ -199,11 +199,11 @@ func (w *walk) shape(at uint32, s shape, label []byte, dot int) {
 	}
 	var buf [64]byte
 	first, rest, last := label[:s.first], label[s.first:len(label)-int(s.last)], label[len(label)-int(s.last):]
-	to := w.set.behind(at|viaGlob, appendGlobKey(buf[:0], first, last))
+	to := w.set.findChild(at|viaGlob, appendGlobKey(buf[:0], first, last))
 	if to == 0 {
 		return
 	}
-	if spelled(rest) {
+	if allInAlphabet(rest) {
 		w.from(to, dot)
 	}
 	if w.set.middles == nil {
@@ -217,17 +217,17 @@ func (w *walk) shape(at uint32, s shape, label []byte, dot int) {
 	}
 }
 
-// spelledTo returns whether all labels up to end are in the alphabet, and none is empty.
-func (w *walk) spelledTo(end int) bool {
-	if w.unspelled < 0 {
-		w.unspelled = firstUnspelled(w.name)
+// validUpTo returns whether all labels up to end are in the alphabet, and none is empty.
+func (w *walk) validUpTo(end int) bool {
+	if w.invalidAt < 0 {
+		w.invalidAt = firstInvalidLabel(w.name)
 	}
-	return end <= w.unspelled
+	return end <= w.invalidAt
 }
 
-// firstUnspelled returns the start of the first label that is empty or has characters outside of the
+// firstInvalidLabel returns the start of the first label that is empty or has characters outside of the
 // alphabet, or the name's length.
-func firstUnspelled(name []byte) int {
+func firstInvalidLabel(name []byte) int {
 	start := 0
 	for i, b := range name {
 		switch {

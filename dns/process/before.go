@@ -11,17 +11,17 @@ import (
 	"github.com/varve-net/varve/dns/linkrpc"
 )
 
-// running answers calls on the proxy's unix socket.
-type running struct {
+// proxyServer answers calls on the proxy's unix socket.
+type proxyServer struct {
 	*dns.Proxy
 	next    link.Proxy // the next proxy, which answers on the socket after this one
 	release func()     // frees the socket, and the port of the metrics
 }
 
-var _ link.Proxy = (*running)(nil)
+var _ link.Proxy = (*proxyServer)(nil)
 
 // HandOver implements link.Proxy.
-func (r *running) HandOver(ctx context.Context) error {
+func (r *proxyServer) HandOver(ctx context.Context) error {
 	if err := r.HandOverTo(ctx, r.next); err != nil {
 		return err
 	}
@@ -29,25 +29,25 @@ func (r *running) HandOver(ctx context.Context) error {
 	return nil
 }
 
-// beforePatience is the timeout for calls to the running proxy, including the handover.
-const beforePatience = 3 * time.Second
+// oldProxyTimeout is the timeout for calls to the running proxy, including the handover.
+const oldProxyTimeout = 3 * time.Second
 
-// before is the proxy that is already running on this node.
-type before struct {
+// oldProxy is the proxy that is already running on this node.
+type oldProxy struct {
 	proxy  *linkrpc.Client
 	pid    int
 	logger *slog.Logger
 }
 
-// findBefore returns the proxy that answers on the socket, or nil if there is none. If another program
+// findOldProxy returns the proxy that answers on the socket, or nil if there is none. If another program
 // answers, the error names it.
-func findBefore(ctx context.Context, cfg *Config) (*before, error) {
+func findOldProxy(ctx context.Context, cfg *Config) (*oldProxy, error) {
 	pid, listens := listenerOf(cfg.Socket)
 	if !listens {
 		return nil, nil
 	}
-	b := &before{proxy: linkrpc.NewClient(cfg.Socket), pid: pid, logger: cfg.Logger}
-	wait, cancel := context.WithTimeout(ctx, beforePatience)
+	b := &oldProxy{proxy: linkrpc.NewClient(cfg.Socket), pid: pid, logger: cfg.Logger}
+	wait, cancel := context.WithTimeout(ctx, oldProxyTimeout)
 	defer cancel()
 	s, err := b.proxy.Status(wait)
 	switch {
@@ -59,11 +59,11 @@ func findBefore(ctx context.Context, cfg *Config) (*before, error) {
 	return b, nil
 }
 
-// end makes the running proxy hand over. If it cannot, because it hangs or is too old, end kills it. Its open
+// takeOver makes the running proxy hand over. If it cannot, because it hangs or is too old, end kills it. Its open
 // questions are then lost.
-func (b *before) end(ctx context.Context) error {
+func (b *oldProxy) takeOver(ctx context.Context) error {
 	defer b.proxy.Close()
-	wait, cancel := context.WithTimeout(ctx, beforePatience)
+	wait, cancel := context.WithTimeout(ctx, oldProxyTimeout)
 	defer cancel()
 	err := b.proxy.HandOver(wait)
 	if err == nil {
@@ -74,5 +74,5 @@ func (b *before) end(ctx context.Context) error {
 	if b.pid == 0 {
 		return nil // it runs in another container, so this process cannot end it
 	}
-	return Found{PID: b.pid}.End()
+	return Instance{PID: b.pid}.Stop()
 }

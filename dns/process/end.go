@@ -13,29 +13,29 @@ import (
 	"github.com/varve-net/varve/internal/socket"
 )
 
-// endPatience is how long End waits for the proxy to exit after each signal.
-const endPatience = 3 * time.Second
+// endTimeout is how long Stop waits for the proxy to exit after each signal.
+const endTimeout = 3 * time.Second
 
-// Found describes the proxy process that Find has found: its cluster, its node and its process id.
-type Found struct {
+// Instance describes the proxy process that Find has found: its cluster, its node and its process id.
+type Instance struct {
 	Cluster, Node string
 	// PID is its process id; 0 if it runs in a namespace whose processes the caller cannot see.
 	PID int
 }
 
 // Find returns the proxy that answers at a unix socket; false if there is none.
-func Find(ctx context.Context, path string) (Found, bool) {
-	ctx, cancel := context.WithTimeout(ctx, beforePatience)
+func Find(ctx context.Context, path string) (Instance, bool) {
+	ctx, cancel := context.WithTimeout(ctx, oldProxyTimeout)
 	defer cancel()
 	c := linkrpc.NewClient(path)
 	defer c.Close()
 	s, err := c.Status(ctx)
 	if err != nil {
-		return Found{}, false
+		return Instance{}, false
 	}
 	// The id in the status is from the proxy's own namespace. Here it could belong to any other process.
 	pid, _ := listenerOf(path)
-	return Found{Cluster: s.Cluster, Node: s.Node, PID: pid}, true
+	return Instance{Cluster: s.Cluster, Node: s.Node, PID: pid}, true
 }
 
 // listenerOf reports whether a process listens on a unix socket, and returns its id. The id is 0 if the
@@ -52,8 +52,8 @@ func listenerOf(path string) (pid int, listens bool) {
 	return pid, true
 }
 
-// End stops the proxy with SIGTERM, or with SIGKILL if it has not exited after endPatience.
-func (f Found) End() error {
+// Stop stops the proxy with SIGTERM, or with SIGKILL if it has not exited after endTimeout.
+func (f Instance) Stop() error {
 	if f.PID == 0 {
 		return errors.New("the DNS proxy runs in another container; stop it there")
 	}
@@ -69,7 +69,7 @@ func (f Found) End() error {
 		if err := unix.PidfdSendSignal(fd, signal, nil, 0); err != nil && !errors.Is(err, unix.ESRCH) {
 			return fmt.Errorf("process %d: %w", f.PID, err)
 		}
-		if endsWithin(fd, endPatience) {
+		if endsWithin(fd, endTimeout) {
 			return nil
 		}
 	}

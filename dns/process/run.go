@@ -58,18 +58,18 @@ func Run(ctx context.Context, cfg Config) (err error) {
 	}()
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
-	started, err := TakeTurn(ctx, cfg.StateDir)
+	started, err := LockStartup(ctx, cfg.StateDir)
 	if err != nil {
 		return err
 	}
 	defer started()
-	before, err := findBefore(ctx, &cfg)
+	before, err := findOldProxy(ctx, &cfg)
 	if err != nil {
 		return err
 	}
 	bind := server.Bind
 	if before != nil {
-		cfg.TakeOver, bind = before.end, server.Replace
+		cfg.TakeOver, bind = before.takeOver, server.Replace
 	}
 	proxy, err := dns.Open(ctx, cfg.Config, registry)
 	if err != nil {
@@ -107,7 +107,7 @@ func Run(ctx context.Context, cfg Config) (err error) {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	over := make(chan struct{})
-	served := &running{Proxy: proxy, next: linkrpc.NewClient(cfg.Socket), release: func() {
+	served := &proxyServer{Proxy: proxy, next: linkrpc.NewClient(cfg.Socket), release: func() {
 		close(over)
 		requests.Share()
 		// The next proxy has its own socket at this path.
@@ -136,7 +136,7 @@ func Run(ctx context.Context, cfg Config) (err error) {
 		cfg.Logger.Info("another process is taking over; this one ends when it has answered its open questions")
 		drained, cancel := context.WithTimeout(ctx, drainLimit)
 		defer cancel()
-		proxy.Drained(drained)
+		proxy.Drain(drained)
 		defer stop()
 		return web.HandOver(ctx)
 	})
@@ -173,7 +173,7 @@ func watchDir(ctx context.Context, dir string) error {
 }
 
 // handler returns the handler for all calls on the socket.
-func handler(proxy *running, requests *dns.Log) http.Handler {
+func handler(proxy *proxyServer, requests *dns.Log) http.Handler {
 	mux := http.NewServeMux()
 	mux.Handle(linkrpc.NewHandler(proxy))
 	mux.Handle(varvev1connect.NewFQDNServiceHandler(service{proxy.Proxy}, connect.WithCodec(api.Codec())))

@@ -15,14 +15,14 @@ import (
 )
 
 const (
-	turnPatience = 10 * time.Second
-	turnRetry    = 10 * time.Millisecond
+	lockTimeout = 10 * time.Second
+	lockRetry   = 10 * time.Millisecond
 )
 
-// TakeTurn waits until no other proxy is starting. If two started at once, neither would find the other one
-// to take over from, and one would fail. It waits for turnPatience at most. done ends the turn; it also ends
+// LockStartup waits until no other proxy is starting. If two started at once, neither would find the other one
+// to take over from, and one would fail. It waits for lockTimeout at most. done ends the turn; it also ends
 // with the process. The agent takes a turn too, while it replaces maps.
-func TakeTurn(ctx context.Context, stateDir string) (done func(), err error) {
+func LockStartup(ctx context.Context, stateDir string) (done func(), err error) {
 	if err := os.MkdirAll(stateDir, 0o700); err != nil {
 		return nil, fmt.Errorf("state directory: %w", err)
 	}
@@ -30,7 +30,7 @@ func TakeTurn(ctx context.Context, stateDir string) (done func(), err error) {
 	if err != nil {
 		return nil, fmt.Errorf("state directory: %w", err)
 	}
-	wait, cancel := context.WithTimeout(ctx, turnPatience)
+	wait, cancel := context.WithTimeout(ctx, lockTimeout)
 	defer cancel()
 	for wait.Err() == nil {
 		err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB)
@@ -40,7 +40,7 @@ func TakeTurn(ctx context.Context, stateDir string) (done func(), err error) {
 		if !errors.Is(err, unix.EWOULDBLOCK) && !errors.Is(err, unix.EINTR) {
 			return nil, errors.Join(fmt.Errorf("%s: %w", f.Name(), err), f.Close())
 		}
-		timing.Sleep(wait, turnRetry)
+		timing.Sleep(wait, lockRetry)
 	}
 	return sync.OnceFunc(func() { f.Close() }), ctx.Err()
 }

@@ -51,8 +51,8 @@ func (w *onWay) once(buf []byte) {
 	w.b.w.question(&w.datagram)
 	q := w.b.w.waiting.first
 	msg := append(buf[:0], w.reply...)
-	wire.SetID(msg, q.at.ids[len(q.at.ids)-1])
-	w.b.w.answerTo(q.at, msg)
+	wire.SetID(msg, q.socket.ids[len(q.socket.ids)-1])
+	w.b.w.answerTo(q.socket, msg)
 }
 
 // TestNoAllocation checks that a question needs no new memory. Otherwise garbage collections would delay

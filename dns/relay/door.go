@@ -15,9 +15,9 @@ import (
 	"github.com/varve-net/varve/dns/sock"
 )
 
-// door is the set of sockets that receive the questions of one endpoint, or of all endpoints without sockets of their
+// socketSet is the set of sockets that receive the questions of one endpoint, or of all endpoints without sockets of their
 // own (endpoint 0). If an endpoint floods its sockets, only its own questions are lost.
-type door struct {
+type socketSet struct {
 	endpoint uint32
 	udp      []int
 	tcp      []*net.TCPListener
@@ -30,19 +30,19 @@ const noEndpoint = 0x0ffffffe
 // portTries is how many free UDP ports are tried until one is free for TCP too.
 const portTries = 16
 
-// openAnywhere opens a door on a port, and returns the port. If port is 0, it chooses a free one.
-func openAnywhere(ctx context.Context, endpoint uint32, port uint16, mark uint32) (d *door, at uint16, err error) {
+// openWithPortRetry opens a door on a port, and returns the port. If port is 0, it chooses a free one.
+func openWithPortRetry(ctx context.Context, endpoint uint32, port uint16, mark uint32) (d *socketSet, at uint16, err error) {
 	for range portTries {
-		if d, at, err = openDoor(ctx, endpoint, port, mark); err == nil || port != 0 || !errors.Is(err, unix.EADDRINUSE) {
+		if d, at, err = openSocketSet(ctx, endpoint, port, mark); err == nil || port != 0 || !errors.Is(err, unix.EADDRINUSE) {
 			break
 		}
 	}
 	return d, at, err
 }
 
-// openDoor opens the sockets of an endpoint, for the address families that the kernel supports.
-func openDoor(ctx context.Context, endpoint uint32, port uint16, mark uint32) (_ *door, at uint16, err error) {
-	d := &door{endpoint: endpoint}
+// openSocketSet opens the sockets of an endpoint, for the address families that the kernel supports.
+func openSocketSet(ctx context.Context, endpoint uint32, port uint16, mark uint32) (_ *socketSet, at uint16, err error) {
+	d := &socketSet{endpoint: endpoint}
 	defer func() {
 		if err != nil {
 			d.close()
@@ -74,7 +74,7 @@ func openDoor(ctx context.Context, endpoint uint32, port uint16, mark uint32) (_
 	return d, at, nil
 }
 
-func (d *door) close() {
+func (d *socketSet) close() {
 	for _, fd := range d.udp {
 		unix.Close(fd)
 	}
@@ -86,44 +86,44 @@ func (d *door) close() {
 // Serve opens separate sockets for the given endpoints, and closes those of all others. If there are not
 // enough sockets, some endpoints use the common ones. It must not be called by two goroutines at once.
 func (r *Relay) Serve(ctx context.Context, endpoints []uint32) error {
-	r.share(len(endpoints))
+	r.setFileLimits(len(endpoints))
 	wanted := make(map[uint32]bool, len(endpoints)+1)
 	wanted[0] = true
 	for _, id := range endpoints {
 		wanted[id] = true
 	}
 	// Questions do not wait while sockets are opened.
-	r.doorsMu.RLock()
+	r.socketSetsMu.RLock()
 	missing := maps.Clone(wanted)
-	maps.DeleteFunc(missing, func(id uint32, _ bool) bool { return r.doors[id] != nil || id == noEndpoint })
-	r.doorsMu.RUnlock()
-	var opened []*door
+	maps.DeleteFunc(missing, func(id uint32, _ bool) bool { return r.socketSets[id] != nil || id == noEndpoint })
+	r.socketSetsMu.RUnlock()
+	var opened []*socketSet
 	var errs []error
 	for id := range missing {
-		d, _, err := openDoor(ctx, id, r.ownPort, r.cfg.Mark)
+		d, _, err := openSocketSet(ctx, id, r.ownPort, r.cfg.Mark)
 		if err != nil {
 			errs = append(errs, fmt.Errorf("endpoint %d: %w", id, err))
 			continue
 		}
 		opened = append(opened, d)
 	}
-	r.doorsMu.Lock()
-	defer r.doorsMu.Unlock()
+	r.socketSetsMu.Lock()
+	defer r.socketSetsMu.Unlock()
 	for _, d := range opened {
-		r.doors[d.endpoint] = d
-		errs = append(errs, r.attend(d))
+		r.socketSets[d.endpoint] = d
+		errs = append(errs, r.startReading(d))
 	}
-	for id, d := range r.doors {
+	for id, d := range r.socketSets {
 		if !wanted[id] {
 			d.close()
-			delete(r.doors, id)
+			delete(r.socketSets, id)
 		}
 	}
 	return errors.Join(errs...)
 }
 
-// attend makes the running relay read a door's questions. The caller holds doorsMu.
-func (r *Relay) attend(d *door) error {
+// startReading makes the running relay read a door's questions. The caller holds socketSetsMu.
+func (r *Relay) startReading(d *socketSet) error {
 	if r.ctx == nil {
 		return nil
 	}
@@ -146,9 +146,9 @@ func (r *Relay) attend(d *door) error {
 // receive reads the datagrams that wait on a socket reported by epoll, and returns their number. The door may
 // have been closed meanwhile, and another socket may have its descriptor.
 func (r *Relay) receive(b *sock.Batch, endpoint uint32, fd int) int {
-	r.doorsMu.RLock()
-	defer r.doorsMu.RUnlock()
-	d := r.doors[endpoint]
+	r.socketSetsMu.RLock()
+	defer r.socketSetsMu.RUnlock()
+	d := r.socketSets[endpoint]
 	if d == nil || !slices.Contains(d.udp, fd) {
 		return 0
 	}
@@ -162,9 +162,9 @@ func (r *Relay) receive(b *sock.Batch, endpoint uint32, fd int) int {
 // Overflowed calls fn for each endpoint whose questions the kernel has dropped since the last call, because
 // its sockets were full.
 func (r *Relay) Overflowed(fn func(endpoint uint32)) {
-	r.doorsMu.RLock()
-	defer r.doorsMu.RUnlock()
-	for id, d := range r.doors {
+	r.socketSetsMu.RLock()
+	defer r.socketSetsMu.RUnlock()
+	for id, d := range r.socketSets {
 		drops := uint32(0)
 		count := func(fd uintptr) {
 			n, err := sock.Drops(int(fd))
@@ -189,19 +189,19 @@ func (r *Relay) Overflowed(fn func(endpoint uint32)) {
 
 // Limits for a client. They are lower if the process may not open enough files.
 const (
-	maxSockets  = 256 // to servers, of one worker
-	maxSessions = 128 // connections over TCP, of which each has one to a server as well
-	doorFiles   = 4
-	otherFiles  = 256
+	maxSockets        = 256 // to servers, of one worker
+	maxSessions       = 128 // connections over TCP, of which each has one to a server as well
+	filesPerSocketSet = 4
+	otherFiles        = 256
 )
 
-// share divides the allowed number of open files among the endpoints.
-func (r *Relay) share(endpoints int) {
+// setFileLimits divides the allowed number of open files among the endpoints.
+func (r *Relay) setFileLimits(endpoints int) {
 	files := int64(math.MaxInt32)
 	if limit := (unix.Rlimit{}); unix.Getrlimit(unix.RLIMIT_NOFILE, &limit) == nil {
 		files = int64(min(limit.Cur, math.MaxInt32))
 	}
-	each := (files-otherFiles)/int64(endpoints+1) - doorFiles
+	each := (files-otherFiles)/int64(endpoints+1) - filesPerSocketSet
 	r.maxSockets.Store(int32(min(maxSockets, max(1, each/2/int64(r.cfg.Workers)))))
 	r.maxSessions.Store(int32(min(maxSessions, max(2, each/4))))
 }

@@ -120,7 +120,7 @@ func FuzzSession(f *testing.F) {
 	}
 	f.Cleanup(func() { l.Close() })
 	k := newKernel()
-	b := newBench(f, allow(f, "*.domain.com"), func(c *Config) { c.Learner, c.MaxDelay = k, testPatience })
+	b := newBench(f, allow(f, "*.domain.com"), func(c *Config) { c.Learner, c.MaxDelay = k, testTimeout })
 	f.Fuzz(func(t *testing.T, stream, answer []byte) {
 		if len(stream) > 4096 || len(answer) > 1<<16 {
 			return // fits into the connection's buffers, since nobody reads yet
@@ -177,7 +177,7 @@ func runSession(t *testing.T, b *bench, k *kernel, l net.Listener, server netip.
 		defer b.r.sessions.leave(client.Addr())
 		b.r.serveSession(ctx, in.(*net.TCPConn), client, server)
 	})
-	_ = c.SetDeadline(time.Now().Add(testPatience))
+	_ = c.SetDeadline(time.Now().Add(testTimeout))
 	if _, err := c.Write(stream); err != nil && !ended {
 		t.Fatal(err)
 	}

@@ -85,7 +85,7 @@ func FuzzRelay(f *testing.F) {
 			t.Fatalf("%d questions were noted, answered %t", got, answered)
 		}
 		if answered {
-			_ = b.client.SetReadDeadline(time.Now().Add(testPatience))
+			_ = b.client.SetReadDeadline(time.Now().Add(testTimeout))
 			n, got, err := b.client.ReadFromUDPAddrPort(buf)
 			if err != nil {
 				t.Fatalf("an answer was noted and did not come: %v", err)
@@ -110,7 +110,7 @@ func FuzzRelay(f *testing.F) {
 
 // exchangeUDP lets the server read a question and send a datagram. It tells whether that is a correct answer.
 func exchangeUDP(t *testing.T, b *bench, k *kernel, l *net.UDPConn, query, answer, buf []byte) bool {
-	_ = l.SetReadDeadline(time.Now().Add(testPatience))
+	_ = l.SetReadDeadline(time.Now().Add(testTimeout))
 	n, from, err := l.ReadFromUDPAddrPort(buf)
 	if err != nil {
 		t.Fatalf("%x did not reach the server: %v", query, err)

@@ -9,8 +9,8 @@ import (
 	"github.com/varve-net/varve/dns/wire"
 )
 
-// held is an answer that waits until its addresses are open.
-type held struct {
+// heldAnswer is an answer that waits until its addresses are open.
+type heldAnswer struct {
 	r        *Relay
 	deadline time.Time
 	done     atomic.Bool // set by the goroutine that answers
@@ -22,10 +22,10 @@ type held struct {
 	query wire.Query
 }
 
-var _ Waiter = (*held)(nil)
+var _ Waiter = (*heldAnswer)(nil)
 
 // hold copies an answer. It is later sent over UDP, unless session is set.
-func hold(r *Relay, e *Exchange, msg, text []byte, query *wire.Query) *held {
+func hold(r *Relay, e *Exchange, msg, text []byte, query *wire.Query) *heldAnswer {
 	size := len(msg) + len(text) + len(e.Name)
 	for _, n := range e.Chain {
 		size += len(n)
@@ -36,7 +36,7 @@ func hold(r *Relay, e *Exchange, msg, text []byte, query *wire.Query) *held {
 		buf = append(buf, b...)
 		return buf[at:len(buf):len(buf)]
 	}
-	h := &held{r: r, deadline: time.Now().Add(r.maxDelay()), e: *e, reply: keep(msg), text: keep(text), query: *query}
+	h := &heldAnswer{r: r, deadline: time.Now().Add(r.maxDelay()), e: *e, reply: keep(msg), text: keep(text), query: *query}
 	h.query.Name = nil
 	h.e.Name = keep(e.Name)
 	h.e.Addresses = slices.Clone(e.Addresses)
@@ -47,22 +47,22 @@ func hold(r *Relay, e *Exchange, msg, text []byte, query *wire.Query) *held {
 	return h
 }
 
-func (h *held) answered() bool { return h.done.Load() }
+func (h *heldAnswer) answered() bool { return h.done.Load() }
 
 // Learned implements Waiter.
-func (h *held) Learned(err error) {
+func (h *heldAnswer) Learned(err error) {
 	switch {
 	case err == nil:
-		h.give(NoProblem)
+		h.respond(NoProblem)
 	case errors.Is(err, ErrShare):
-		h.give(OverShare)
+		h.respond(OverShare)
 	default:
-		h.give(NotKept)
+		h.respond(NotKept)
 	}
 }
 
-// give sends the answer, unless another goroutine has already answered.
-func (h *held) give(p Problem) {
+// respond sends the answer, unless another goroutine has already answered.
+func (h *heldAnswer) respond(p Problem) {
 	if !h.done.CompareAndSwap(false, true) {
 		return
 	}

@@ -23,8 +23,8 @@ const testMark = 0xb00
 
 var pod = netip.MustParseAddr("127.0.1.1")
 
-// testPatience is how long a test waits for something that must happen.
-const testPatience = 2 * time.Minute
+// testTimeout is how long a test waits for something that must happen.
+const testTimeout = 2 * time.Minute
 
 // server is a DNS server on a loopback address.
 type server struct {
@@ -244,7 +244,7 @@ func (b *bench) ask(msg []byte, to netip.AddrPort) {
 func (b *bench) answer() (*dns.Msg, netip.AddrPort) {
 	b.t.Helper()
 	buf := make([]byte, 65535)
-	for end := time.Now().Add(testPatience); time.Now().Before(end); {
+	for end := time.Now().Add(testTimeout); time.Now().Before(end); {
 		if _, err := b.w.step(5); err != nil {
 			b.t.Fatal(err)
 		}

@@ -19,7 +19,7 @@ type question struct {
 	selector string
 	asked    time.Time
 
-	at         *upstream
+	socket     *upstream
 	deadline   time.Time
 	prev, next *question // in a queue
 }
@@ -67,7 +67,7 @@ func (l *queue) remove(q *question) {
 // maxFree is how many question structs are kept for later use.
 const maxFree = 1024
 
-func (w *worker) take() *question {
+func (w *worker) newQuestion() *question {
 	if n := len(w.free); n > 0 {
 		q := w.free[n-1]
 		w.free = w.free[:n-1]
@@ -76,9 +76,9 @@ func (w *worker) take() *question {
 	return new(question)
 }
 
-func (w *worker) give(q *question) {
+func (w *worker) freeQuestion(q *question) {
 	if len(w.free) < maxFree {
-		q.ruling, q.selector, q.at = nil, "", nil
+		q.ruling, q.selector, q.socket = nil, "", nil
 		w.free = append(w.free, q)
 	}
 }

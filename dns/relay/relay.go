@@ -23,23 +23,23 @@ type Relay struct {
 	cfg Config
 	// late sends the answers that a Learner releases.
 	lateMu sync.Mutex
-	late   *sock.Answers
+	late   *sock.AnswerSender
 
-	sessions sessions
-	waiting  atomic.Int64 // forwarded questions without an answer
-	patient  atomic.Bool  // answers may wait for longer than MaxDelay
+	sessions      sessions
+	waiting       atomic.Int64 // forwarded questions without an answer
+	delayExtended atomic.Bool  // answers may wait for longer than MaxDelay
 	// maxSockets is a client's share of sockets on each worker, maxSessions its share of TCP connections.
 	maxSockets, maxSessions atomic.Int32
 
-	port, ownPort uint16 // port of the common door, and of the endpoints' doors
-	reserved      *door  // reserves ownPort while no endpoint has a door
+	port, ownPort uint16     // port of the common door, and of the endpoints' doors
+	reserved      *socketSet // reserves ownPort while no endpoint has a door
 
-	// doorsMu is held for reading while a door's socket is read, so that its descriptor stays valid.
-	doorsMu sync.RWMutex
-	doors   map[uint32]*door // by endpoint
-	workers []*worker
-	ctx     context.Context // of Run; nil before and after it
-	accepts sync.WaitGroup
+	// socketSetsMu is held for reading while a door's socket is read, so that its descriptor stays valid.
+	socketSetsMu sync.RWMutex
+	socketSets   map[uint32]*socketSet // by endpoint
+	workers      []*worker
+	ctx          context.Context // of Run; nil before and after it
+	accepts      sync.WaitGroup
 }
 
 // New opens the sockets. Questions wait there until Run.
@@ -56,27 +56,27 @@ func New(ctx context.Context, cfg Config) (_ *Relay, err error) {
 	if cfg.Exceeded == nil {
 		cfg.Exceeded = func(netip.Addr, Share) {}
 	}
-	r := &Relay{cfg: cfg, doors: map[uint32]*door{}}
-	r.share(0)
+	r := &Relay{cfg: cfg, socketSets: map[uint32]*socketSet{}}
+	r.setFileLimits(0)
 	defer func() {
 		if err != nil {
 			r.close()
 		}
 	}()
-	if r.late, err = sock.NewAnswers(cfg.Mark); err != nil {
+	if r.late, err = sock.NewAnswerSender(cfg.Mark); err != nil {
 		return nil, err
 	}
-	common, port, err := openAnywhere(ctx, 0, cfg.Port, cfg.Mark)
+	common, port, err := openWithPortRetry(ctx, 0, cfg.Port, cfg.Mark)
 	if errors.Is(err, unix.EADDRINUSE) && cfg.Port != 0 {
 		// Use another port instead of failing: the number does not matter, but DNS needs the proxy.
 		cfg.Logger.Warn("another process uses the port in tofqdns-proxy-port; using a free one", "port", cfg.Port)
-		common, port, err = openAnywhere(ctx, 0, 0, cfg.Mark)
+		common, port, err = openWithPortRetry(ctx, 0, 0, cfg.Mark)
 	}
 	if err != nil {
 		return nil, err
 	}
-	r.doors[0], r.port = common, port
-	r.reserved, r.ownPort, err = openAnywhere(ctx, noEndpoint, 0, cfg.Mark)
+	r.socketSets[0], r.port = common, port
+	r.reserved, r.ownPort, err = openWithPortRetry(ctx, noEndpoint, 0, cfg.Mark)
 	return r, err
 }
 
@@ -102,26 +102,26 @@ func (r *Relay) Run(ctx context.Context) error {
 		}
 		workers = append(workers, w)
 	}
-	r.doorsMu.Lock()
+	r.socketSetsMu.Lock()
 	r.ctx, r.workers = ctx, workers
 	var errs []error
-	for _, d := range r.doors {
-		errs = append(errs, r.attend(d))
+	for _, d := range r.socketSets {
+		errs = append(errs, r.startReading(d))
 	}
-	r.doorsMu.Unlock()
+	r.socketSetsMu.Unlock()
 	g.Go(func() error { return errors.Join(errs...) })
 	for _, w := range workers {
 		g.Go(w.run)
 	}
 	<-ctx.Done()
-	r.doorsMu.Lock()
+	r.socketSetsMu.Lock()
 	r.ctx, r.workers = nil, nil
-	for _, d := range r.doors {
+	for _, d := range r.socketSets {
 		for _, l := range d.tcp {
 			l.Close()
 		}
 	}
-	r.doorsMu.Unlock()
+	r.socketSetsMu.Unlock()
 	for _, w := range workers {
 		w.wake()
 	}
@@ -133,12 +133,12 @@ func (r *Relay) Run(ctx context.Context) error {
 
 // close closes the sockets.
 func (r *Relay) close() {
-	r.doorsMu.Lock()
-	for _, d := range r.doors {
+	r.socketSetsMu.Lock()
+	for _, d := range r.socketSets {
 		d.close()
 	}
-	clear(r.doors)
-	r.doorsMu.Unlock()
+	clear(r.socketSets)
+	r.socketSetsMu.Unlock()
 	if r.reserved != nil {
 		r.reserved.close()
 	}
@@ -161,28 +161,28 @@ func (r *Relay) Flush() {
 
 // maxDelay returns how long opening an answer's addresses may take.
 func (r *Relay) maxDelay() time.Duration {
-	if r.patient.Load() {
+	if r.delayExtended.Load() {
 		return r.cfg.Timeout
 	}
 	return r.cfg.MaxDelay
 }
 
-// Patient raises the time that answers may wait from MaxDelay to Timeout. Call it at a handover, because the next
+// ExtendMaxDelay raises the time that answers may wait from MaxDelay to Timeout. Call it at a handover, because the next
 // proxy has to start first.
-func (r *Relay) Patient() { r.patient.Store(true) }
+func (r *Relay) ExtendMaxDelay() { r.delayExtended.Store(true) }
 
 // drainQuiet is how long there must be no question before the relay counts as drained. By then, packets that
 // were sent before the next relay took over have arrived.
 const drainQuiet = 200 * time.Millisecond
 
-// Drained returns when every question is answered and no client is connected, or when ctx ends. It
+// Drain returns when every question is answered and no client is connected, or when ctx ends. It
 // disconnects silent clients.
-func (r *Relay) Drained(ctx context.Context) {
+func (r *Relay) Drain(ctx context.Context) {
 	const poll = 20 * time.Millisecond
 	for quiet := time.Duration(0); quiet < drainQuiet; quiet += poll {
 		// A client that waits for an answer is silent, too. So disconnect clients only when all questions are
 		// answered.
-		if r.waiting.Load() > 0 || r.sessions.hurry() > 0 {
+		if r.waiting.Load() > 0 || r.sessions.closeIdle() > 0 {
 			quiet = 0
 		}
 		if !timing.Sleep(ctx, poll) {

@@ -44,8 +44,8 @@ type sessions struct {
 // connects again for its next question.
 const drainIdle = time.Second
 
-// hurry disconnects silent clients, and returns how many are left.
-func (s *sessions) hurry() int {
+// closeIdle disconnects silent clients, and returns how many are left.
+func (s *sessions) closeIdle() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for c, since := range s.open {
@@ -370,7 +370,7 @@ func (s *session) release(q *tcpQuestion, msg []byte, answer *wire.Answer) {
 	if q.e.opens() && !s.r.cfg.Learner.Known(&q.e) {
 		h := hold(s.r, &q.e, msg, q.text, &q.query)
 		h.session = s
-		time.AfterFunc(s.r.maxDelay(), func() { h.give(NotApplied) })
+		time.AfterFunc(s.r.maxDelay(), func() { h.respond(NotApplied) })
 		s.r.cfg.Learner.Learn(&h.e, h)
 		return
 	}

@@ -40,7 +40,7 @@ func (b *bench) session(server netip.AddrPort) *dns.Conn {
 		<-done
 		b.r.sessions.wait()
 	})
-	_ = c.SetDeadline(time.Now().Add(testPatience))
+	_ = c.SetDeadline(time.Now().Add(testTimeout))
 	return &dns.Conn{Conn: c}
 }
 

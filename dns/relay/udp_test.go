@@ -278,7 +278,7 @@ func TestTooMany(t *testing.T) {
 	s := serve(t, "127.0.0.53:53", func(*dns.Msg, bool) []byte { return nil })
 	b := newBench(t, allow(t, "*"), nil)
 	msg := pack(t, ask("x.io.", dns.TypeA))
-	for range maxWaitingAt + 10 {
+	for range maxWaitingPerServer + 10 {
 		b.ask(msg, s.addr)
 	}
 	got := b.exchanges()
@@ -292,7 +292,7 @@ func wait(t testing.TB, ok func() bool) {
 	t.Helper()
 	tick := time.NewTicker(time.Millisecond)
 	defer tick.Stop()
-	for end := time.Now().Add(testPatience); !ok(); <-tick.C {
+	for end := time.Now().Add(testTimeout); !ok(); <-tick.C {
 		if time.Now().After(end) {
 			t.Fatal("waited in vain")
 		}

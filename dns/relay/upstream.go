@@ -21,8 +21,8 @@ const (
 
 // Limits for unanswered questions on one worker.
 const (
-	maxWaitingAt = 1024 // of one client for one server
-	maxWaiting   = 4096 // of one client
+	maxWaitingPerServer = 1024 // of one client for one server
+	maxWaiting          = 4096 // of one client
 )
 
 // client has the sockets and questions of one container's address on a worker.
@@ -63,13 +63,13 @@ func (u *upstream) add(id uint16, q *question) {
 	u.pool.client.waiting++
 	u.ids = append(u.ids, id)
 	u.questions = append(u.questions, q)
-	q.at = u
+	q.socket = u
 }
 
 // remove removes q from its socket and the queue.
 func (w *worker) remove(q *question) {
 	w.waiting.remove(q)
-	u := q.at
+	u := q.socket
 	i := slices.Index(u.questions, q)
 	last := len(u.questions) - 1
 	u.ids[i], u.questions[i] = u.ids[last], u.questions[last]
@@ -83,7 +83,7 @@ func (w *worker) remove(q *question) {
 // pick returns a socket for the next question, or nil and the reason.
 func (w *worker) pick(key poolKey) (*upstream, Problem) {
 	c, p := w.clients[key.from], w.pools[key]
-	if c != nil && c.waiting >= maxWaiting || p != nil && p.waiting >= maxWaitingAt {
+	if c != nil && c.waiting >= maxWaiting || p != nil && p.waiting >= maxWaitingPerServer {
 		return nil, TooMany
 	}
 	most := int(w.r.maxSockets.Load())

@@ -21,7 +21,7 @@ type worker struct {
 	epoll   int
 	stop    int // an eventfd
 	batch   *sock.Batch
-	answers *sock.Answers
+	answers *sock.AnswerSender
 	query   wire.Query
 	answer  wire.Answer
 	inbox   *sock.Inbox
@@ -36,7 +36,7 @@ type worker struct {
 	sockets []*upstream // by file descriptor
 	swept   time.Time
 	waiting queue
-	held    []*held // oldest first
+	held    []*heldAnswer // oldest first
 	free    []*question
 }
 
@@ -58,7 +58,7 @@ func newWorker(r *Relay) (_ *worker, err error) {
 	if w.stop, err = eventFD(); err != nil {
 		return nil, err
 	}
-	if w.answers, err = sock.NewAnswers(r.cfg.Mark); err != nil {
+	if w.answers, err = sock.NewAnswerSender(r.cfg.Mark); err != nil {
 		return nil, err
 	}
 	if err := w.watch(w.stop, unix.EPOLLIN, 0); err != nil {
@@ -100,7 +100,7 @@ func (w *worker) wake() {
 
 func (w *worker) run() error {
 	for {
-		if ended, err := w.step(w.patience()); ended || err != nil {
+		if ended, err := w.step(w.pollTimeout()); ended || err != nil {
 			return err
 		}
 	}
@@ -132,8 +132,8 @@ func (w *worker) step(patience int) (ended bool, err error) {
 // sweepEvery is how often unused sockets are closed.
 const sweepEvery = 2 * time.Second
 
-// patience returns the timeout for the next step in milliseconds; -1: none.
-func (w *worker) patience() int {
+// pollTimeout returns the timeout for the next step in milliseconds; -1: none.
+func (w *worker) pollTimeout() int {
 	next := time.Duration(-1)
 	sooner := func(t time.Time) {
 		if d := max(t.Sub(w.now), 0); next < 0 || d < next {
@@ -165,7 +165,7 @@ func (w *worker) expire() {
 		if h.deadline.After(w.now) && !h.answered() {
 			break
 		}
-		h.give(NotApplied)
+		h.respond(NotApplied)
 		w.held[0] = nil
 		w.held = w.held[1:]
 	}
@@ -212,7 +212,7 @@ func (w *worker) question(d *sock.Datagram) {
 // forward sends the question to the server.
 func (w *worker) forward(d *sock.Datagram, e *Exchange) {
 	w.r.waiting.Add(1)
-	q := w.take()
+	q := w.newQuestion()
 	q.query, w.query = w.query, q.query
 	q.text = append(q.text[:0], d.Data[:q.query.Length()]...)
 	q.client, q.server, q.ruling, q.row, q.selector, q.asked = d.From, d.To, e.Ruling, e.Row, e.Selector, w.now
@@ -293,7 +293,7 @@ func (w *worker) answerTo(u *upstream, msg []byte) {
 	}
 	w.remove(q)
 	w.release(q, msg)
-	w.give(q)
+	w.freeQuestion(q)
 }
 
 // release sends a server's answer to the client, when its addresses are open.
@@ -330,7 +330,7 @@ func (w *worker) refuse(q *question, p Problem) {
 	w.out = q.servfail(w.out[:0], p)
 	w.answers.Add(q.server, q.client, w.out)
 	w.r.observe(e)
-	w.give(q)
+	w.freeQuestion(q)
 }
 
 // failAll fails all questions on a socket, and closes it.

@@ -14,10 +14,10 @@ import (
 
 const udpHeader = 8
 
-// Answers sends datagrams with the addresses and ports of DNS servers as their source. It does not bind
+// AnswerSender sends datagrams with the addresses and ports of DNS servers as their source. It does not bind
 // sockets to these addresses: if the server runs on this host, such a socket would receive the server's
 // packets. It sends many datagrams with one system call (sendmmsg). It is not safe for concurrent use.
-type Answers struct {
+type AnswerSender struct {
 	families [2]*answers // IPv4, IPv6
 }
 
@@ -37,9 +37,9 @@ type answers struct {
 // datagrams to these sockets.
 var nowhere = [2]netip.Addr{netip.MustParseAddr("127.255.255.254"), netip.MustParseAddr("100::dead")}
 
-// NewAnswers opens the sockets, for the address families that the kernel supports.
-func NewAnswers(mark uint32) (*Answers, error) {
-	a := new(Answers)
+// NewAnswerSender opens the sockets, for the address families that the kernel supports.
+func NewAnswerSender(mark uint32) (*AnswerSender, error) {
+	a := new(AnswerSender)
 	for i, v6 := range []bool{false, true} {
 		f, err := newAnswers(v6, mark)
 		if errors.Is(err, unix.EAFNOSUPPORT) {
@@ -85,7 +85,7 @@ func newAnswers(v6 bool, mark uint32) (_ *answers, err error) {
 }
 
 // Close closes the sockets. Waiting datagrams are lost.
-func (a *Answers) Close() error {
+func (a *AnswerSender) Close() error {
 	var errs []error
 	for _, f := range a.families {
 		if f != nil {
@@ -97,7 +97,7 @@ func (a *Answers) Close() error {
 
 // Add adds a copy of a datagram, and sends all waiting ones if the batch is full. Datagrams that cannot be
 // sent are lost.
-func (a *Answers) Add(from, to netip.AddrPort, payload []byte) {
+func (a *AnswerSender) Add(from, to netip.AddrPort, payload []byte) {
 	f := a.families[0]
 	if to.Addr().Is6() {
 		f = a.families[1]
@@ -112,7 +112,7 @@ func (a *Answers) Add(from, to netip.AddrPort, payload []byte) {
 }
 
 // Flush sends the waiting datagrams.
-func (a *Answers) Flush() {
+func (a *AnswerSender) Flush() {
 	for _, f := range a.families {
 		if f != nil && f.n > 0 {
 			f.flush()

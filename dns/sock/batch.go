@@ -15,8 +15,8 @@ type message struct {
 	_   [4]byte
 }
 
-// into sets the buffer for the message's data.
-func (m *message) into(data []byte, by *unix.Iovec) {
+// setBuffer sets the buffer for the message's data.
+func (m *message) setBuffer(data []byte, by *unix.Iovec) {
 	by.Base = &data[0]
 	by.SetLen(len(data))
 	m.hdr.Iov = by
@@ -64,7 +64,7 @@ type Batch struct {
 func NewBatch() *Batch {
 	b := new(Batch)
 	for i := range b.msgs {
-		b.msgs[i].into(b.data[i][:], &b.iovs[i])
+		b.msgs[i].setBuffer(b.data[i][:], &b.iovs[i])
 		h := &b.msgs[i].hdr
 		h.Name = (*byte)(unsafe.Pointer(&b.names[i]))
 		h.Control = &b.control[i][0]

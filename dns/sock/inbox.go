@@ -21,7 +21,7 @@ type Inbox struct {
 func NewInbox() *Inbox {
 	b := new(Inbox)
 	for i := range b.msgs {
-		b.msgs[i].into(b.data[i][:], &b.iovs[i])
+		b.msgs[i].setBuffer(b.data[i][:], &b.iovs[i])
 	}
 	return b
 }

@@ -39,9 +39,9 @@ func transparent(fd int, v6 bool, mark uint32) error {
 	return nil
 }
 
-// handedOver is a socket filter (classic BPF). It accepts only packets with the mark that our BPF programs
+// redirectedOnly is a socket filter (classic BPF). It accepts only packets with the mark that our BPF programs
 // set, and silently drops all others.
-var handedOver = []unix.SockFilter{
+var redirectedOnly = []unix.SockFilter{
 	{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS, K: 0xfffff000 + 20}, // SKF_AD_OFF + SKF_AD_MARK: skb->mark
 	{Code: unix.BPF_ALU | unix.BPF_AND | unix.BPF_K, K: abi.MarkMask},
 	{Code: unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K, K: abi.MarkToProxy, Jf: 1},
@@ -55,7 +55,7 @@ func listener(fd int, v6 bool, mark uint32) error {
 	if err := transparent(fd, v6, mark|abi.MarkAnswers); err != nil {
 		return err
 	}
-	filter := unix.SockFprog{Len: uint16(len(handedOver)), Filter: &handedOver[0]}
+	filter := unix.SockFprog{Len: uint16(len(redirectedOnly)), Filter: &redirectedOnly[0]}
 	if err := unix.SetsockoptSockFprog(fd, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, &filter); err != nil {
 		return fmt.Errorf("filter: %w", err)
 	}

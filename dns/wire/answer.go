@@ -37,14 +37,14 @@ type Answer struct {
 	// Chain has the names of the followed CNAMEs, in order.
 	Chain [][]byte
 
-	seed   maphash.Seed
-	owned  []owned
-	names  []byte
-	seeded bool
+	seed    maphash.Seed
+	records []answerRecord
+	names   []byte
+	seeded  bool
 }
 
-// owned is a record in the answer section that may lead to an address.
-type owned struct {
+// answerRecord is a record in the answer section that may lead to an address.
+type answerRecord struct {
 	hash       uint64 // hash of the record's name
 	start, end int    // position of the record's name in Answer.names
 	record
@@ -57,7 +57,7 @@ func (a *Answer) Parse(msg, question []byte) error {
 	if !a.seeded {
 		a.seed, a.seeded = maphash.MakeSeed(), true
 	}
-	a.Addresses, a.Chain, a.owned, a.names = a.Addresses[:0], a.Chain[:0], a.owned[:0], a.names[:0]
+	a.Addresses, a.Chain, a.records, a.names = a.Addresses[:0], a.Chain[:0], a.records[:0], a.names[:0]
 	if len(msg) < headerSize || len(question) < 5 {
 		return ErrNotReply
 	}
@@ -106,22 +106,22 @@ func (a *Answer) answers(msg []byte, off, n int, qtype uint16) (next int, ok boo
 		if !ok {
 			return 0, false
 		}
-		if r.class == ClassIN && leads(r.typ, qtype) {
-			o := owned{record: r, next: next, start: len(a.names)}
+		if r.class == ClassIN && leadsToAddress(r.typ, qtype) {
+			o := answerRecord{record: r, next: next, start: len(a.names)}
 			if a.names, _, ok = appendName(a.names, msg, off); !ok {
 				return 0, false
 			}
 			o.end = len(a.names)
 			o.hash = maphash.Bytes(a.seed, a.names[o.start:o.end])
-			a.owned = append(a.owned, o)
+			a.records = append(a.records, o)
 		}
 		off = next
 	}
 	return off, true
 }
 
-// leads returns whether a record of type typ may lead to an address for a question of type qtype.
-func leads(typ, qtype uint16) bool {
+// leadsToAddress returns whether a record of type typ may lead to an address for a question of type qtype.
+func leadsToAddress(typ, qtype uint16) bool {
 	switch typ {
 	case TypeCNAME:
 		return qtype == TypeA || qtype == TypeAAAA || qtype == TypeANY
@@ -133,7 +133,7 @@ func leads(typ, qtype uint16) bool {
 
 // follow collects the addresses of the name in the question, and of its CNAMEs.
 func (a *Answer) follow(msg []byte, qtype uint16) error {
-	if len(a.owned) == 0 {
+	if len(a.records) == 0 {
 		return nil
 	}
 	start := len(a.names)
@@ -146,9 +146,9 @@ func (a *Answer) follow(msg []byte, qtype uint16) error {
 	ttl := ^uint32(0)
 	for range maxChain {
 		hash := maphash.Bytes(a.seed, name)
-		var alias *owned
-		for i := range a.owned {
-			o := &a.owned[i]
+		var alias *answerRecord
+		for i := range a.records {
+			o := &a.records[i]
 			if o.hash != hash || !bytes.Equal(a.names[o.start:o.end], name) {
 				continue
 			}
@@ -175,7 +175,7 @@ func (a *Answer) follow(msg []byte, qtype uint16) error {
 		}
 		a.names = names
 		name = names[at:]
-		if a.passed(name, asked) {
+		if a.inChain(name, asked) {
 			return nil // a loop
 		}
 		a.Chain = append(a.Chain, name) // stays valid when a.names grows
@@ -183,8 +183,8 @@ func (a *Answer) follow(msg []byte, qtype uint16) error {
 	return nil // longer than any resolver follows
 }
 
-// passed returns whether a name is already in the chain.
-func (a *Answer) passed(name, asked []byte) bool {
+// inChain returns whether a name is already in the chain.
+func (a *Answer) inChain(name, asked []byte) bool {
 	return bytes.Equal(name, asked) || slices.ContainsFunc(a.Chain, func(n []byte) bool { return bytes.Equal(n, name) })
 }
 

@@ -52,10 +52,10 @@ type endpoint struct {
 	Attachment                        attachment
 }
 
-// refusal is an error that the agent returned.
-type refusal struct{ Code, Message string }
+// agentError is an error that the agent returned.
+type agentError struct{ Code, Message string }
 
-func (r refusal) Error() string { return r.Message }
+func (r agentError) Error() string { return r.Message }
 
 // add connects a container. If the agent restarts meanwhile, add tries again. That is safe, since an existing
 // endpoint does not change.
@@ -63,7 +63,7 @@ func (a agent) add(ctx context.Context, req *addRequest) (*addResponse, error) {
 	for {
 		resp := &addResponse{}
 		err := a.call(ctx, "EndpointService/Add", req, resp)
-		if no := (refusal{}); !errors.As(err, &no) || no.Message != socket.Stopping {
+		if no := (agentError{}); !errors.As(err, &no) || no.Message != socket.Stopping {
 			return resp, err
 		}
 		if !timing.Sleep(ctx, 50*time.Millisecond) {
@@ -97,7 +97,7 @@ func (a agent) call(ctx context.Context, method string, req, resp any) error {
 	case !whole:
 		return fmt.Errorf("socket %s: the answer ended after %d bytes", a.socket, len(answer))
 	case !bytes.HasPrefix(head, []byte("HTTP/1.0 200 ")):
-		var no refusal
+		var no agentError
 		if err := json.Unmarshal(body, &no); err != nil {
 			return fmt.Errorf("socket %s: %s", a.socket, bytes.TrimSpace(body))
 		}

@@ -34,14 +34,14 @@ const (
 	network = "varve"
 	// confFile is the configuration's file name. It sorts before others, since a runtime uses the first file.
 	confFile = "05-varve.conflist"
-	// asideSuffix is added to the name of another network's configuration, so that runtimes ignore it.
-	asideSuffix = ".varve_bak"
+	// backupSuffix is added to the name of another network's configuration, so that runtimes ignore it.
+	backupSuffix = ".varve_bak"
 	// watchInterval is how often Run checks the files, and looks for new configurations of other networks.
 	watchInterval = 5 * time.Second
 )
 
-// Place installs the plugin and its configuration for a node's container runtime.
-type Place struct {
+// Installer installs the plugin and its configuration for a node's container runtime.
+type Installer struct {
 	ConfDir, BinDir string
 	Socket          string // path of the agent's socket on the host
 	Version         string // version of the CNI specification for the configuration
@@ -70,10 +70,10 @@ const (
 // Run installs plugin and configuration when the node is ready for containers, and repairs them until ctx
 // ends. It does not remove them at the end. Otherwise the runtime would report the node as broken whenever
 // the agent restarts.
-func (p *Place) Run(ctx context.Context) {
+func (p *Installer) Run(ctx context.Context) {
 	said := ""
 	for range timing.Every(ctx, watchInterval) {
-		err := p.put()
+		err := p.install()
 		if err != nil && err.Error() != said {
 			p.Logger.Error("container runtimes may not find the CNI plugin", "error", err)
 		}
@@ -83,9 +83,9 @@ func (p *Place) Run(ctx context.Context) {
 	}
 }
 
-// put brings both folders up to date. It writes only files that differ.
-func (p *Place) put() error {
-	if err := p.putPlugin(); err != nil {
+// install brings both folders up to date. It writes only files that differ.
+func (p *Installer) install() error {
+	if err := p.installPlugin(); err != nil {
 		return fmt.Errorf("plugin: %w", err)
 	}
 	chained := p.Chaining != "" && p.Chaining != ChainNone
@@ -112,18 +112,18 @@ func (p *Place) put() error {
 	}
 	others, err := confs(p.ConfDir)
 	for _, other := range others {
-		if rename := os.Rename(other, other+asideSuffix); rename != nil {
+		if rename := os.Rename(other, other+backupSuffix); rename != nil {
 			err = errors.Join(err, rename)
 			continue
 		}
-		p.Logger.Info("renamed another network's configuration", "file", other, "to", other+asideSuffix)
+		p.Logger.Info("renamed another network's configuration", "file", other, "to", other+backupSuffix)
 	}
 	return err
 }
 
-// putPlugin copies the plugin from this program's folder. If there is none, it copies this program, which
+// installPlugin copies the plugin from this program's folder. If there is none, it copies this program, which
 // works as the plugin under that name, but starts more slowly.
-func (p *Place) putPlugin() error {
+func (p *Installer) installPlugin() error {
 	path := filepath.Join(p.BinDir, Plugin)
 	from, err := p.openPlugin()
 	if err != nil {
@@ -147,7 +147,7 @@ func (p *Place) putPlugin() error {
 	return os.Chtimes(path, time.Time{}, self.ModTime())
 }
 
-func (p *Place) openPlugin() (*os.File, error) {
+func (p *Installer) openPlugin() (*os.File, error) {
 	const self = "/proc/self/exe"
 	if program, err := os.Readlink(self); err == nil && filepath.Dir(program) != filepath.Clean(p.BinDir) {
 		if beside, err := os.Open(filepath.Join(filepath.Dir(program), Plugin)); err == nil {
@@ -160,18 +160,18 @@ func (p *Place) openPlugin() (*os.File, error) {
 // portmap is the standard CNI plugin for published ports.
 const portmap = "portmap"
 
-// packaged are the folders where distributions install the standard plugins. Some runtimes do not look there.
-var packaged = []string{"/usr/lib/cni", "/usr/libexec/cni"}
+// distroPluginDirs are the folders where distributions install the standard plugins. Some runtimes do not look there.
+var distroPluginDirs = []string{"/usr/lib/cni", "/usr/libexec/cni"}
 
 // findPortmap tells whether runtimes find a portmap plugin that supports the configuration's version. If the
 // plugin is in a folder where runtimes may not look, findPortmap makes a link to it in BinDir.
-func (p *Place) findPortmap() bool {
+func (p *Installer) findPortmap() bool {
 	path := filepath.Join(p.BinDir, portmap)
 	if _, err := os.Stat(path); err == nil {
-		return p.understood(path)
+		return p.supportsVersion(path)
 	}
-	for _, dir := range packaged {
-		if p.understood(filepath.Join(dir, portmap)) {
+	for _, dir := range distroPluginDirs {
+		if p.supportsVersion(filepath.Join(dir, portmap)) {
 			_ = os.Remove(path) // remove a broken link
 			return os.Symlink(filepath.Join(dir, portmap), path) == nil
 		}
@@ -179,8 +179,8 @@ func (p *Place) findPortmap() bool {
 	return false
 }
 
-// understood asks a plugin whether it supports the configuration's version.
-func (p *Place) understood(plugin string) bool {
+// supportsVersion asks a plugin whether it supports the configuration's version.
+func (p *Installer) supportsVersion(plugin string) bool {
 	is, err := os.Stat(plugin)
 	if err != nil {
 		return false
@@ -209,7 +209,7 @@ func (p *Place) understood(plugin string) bool {
 }
 
 // conf returns the configuration. After varve's plugin it has portmap, if the node has that plugin.
-func (p *Place) conf() ([]byte, error) {
+func (p *Installer) conf() ([]byte, error) {
 	type plugin struct {
 		Type         string          `json:"type"`
 		Socket       string          `json:"socket,omitempty"`
@@ -228,7 +228,7 @@ func (p *Place) conf() ([]byte, error) {
 }
 
 // chain returns the configuration of another network, with varve's plugin added at the end.
-func (p *Place) chain() ([]byte, error) {
+func (p *Installer) chain() ([]byte, error) {
 	others, err := confs(p.ConfDir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
@@ -238,7 +238,7 @@ func (p *Place) chain() ([]byte, error) {
 		if err != nil {
 			return nil, err
 		}
-		conf, err := p.behind(text)
+		conf, err := p.appendPlugin(text)
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", path, err)
 		}
@@ -253,9 +253,9 @@ func (p *Place) chain() ([]byte, error) {
 	return nil, fmt.Errorf("cni-chaining-mode %s: %s has no configuration of %s yet; the agent will look again", p.Chaining, p.ConfDir, what)
 }
 
-// behind adds varve's plugin at the end of a configuration. It returns nil if the configuration does not fit
+// appendPlugin adds varve's plugin at the end of a configuration. It returns nil if the configuration does not fit
 // the kind of chaining.
-func (p *Place) behind(text []byte) ([]byte, error) {
+func (p *Installer) appendPlugin(text []byte) ([]byte, error) {
 	var conf map[string]json.RawMessage
 	if err := json.Unmarshal(text, &conf); err != nil {
 		return nil, err
@@ -303,37 +303,37 @@ func confs(dir string) (found []string, err error) {
 	return found, err
 }
 
-// Left is a file to clean up: one that Place has installed or renamed, or a runtime's file that names the
+// Leftover is a file to clean up: one that an Installer has installed or renamed, or a runtime's file that names the
 // plugin.
-type Left struct {
+type Leftover struct {
 	Path string
 	What string // what Remove does
 	// Remove deletes the file, or gives it back its old name.
 	Remove func() error
 }
 
-// Leftovers finds the files to clean up, in a Place's folders and in the runtimes' cacheDir.
-func Leftovers(confDir, binDir, cacheDir, socket string) (found []Left, err error) {
-	if found, err = remembered(cacheDir, socket); err != nil {
+// Leftovers finds the files to clean up, in an Installer's folders and in the runtimes' cacheDir.
+func Leftovers(confDir, binDir, cacheDir, socket string) (found []Leftover, err error) {
+	if found, err = cachedConfigs(cacheDir, socket); err != nil {
 		return nil, err
 	}
 	for _, path := range []string{filepath.Join(confDir, confFile), filepath.Join(binDir, Plugin)} {
 		if _, err := os.Stat(path); err == nil {
-			found = append(found, Left{path, "remove: runtimes then do not use varve any more", func() error { return os.Remove(path) }})
+			found = append(found, Leftover{path, "remove: runtimes then do not use varve any more", func() error { return os.Remove(path) }})
 		}
 	}
 	link := filepath.Join(binDir, portmap)
-	if to, err := os.Readlink(link); err == nil && slices.Contains(packaged, filepath.Dir(to)) {
-		found = append(found, Left{link, "remove: a link to " + to, func() error { return os.Remove(link) }})
+	if to, err := os.Readlink(link); err == nil && slices.Contains(distroPluginDirs, filepath.Dir(to)) {
+		found = append(found, Leftover{link, "remove: a link to " + to, func() error { return os.Remove(link) }})
 	}
 	entries, err := os.ReadDir(confDir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return found, nil
 	}
 	for _, e := range entries {
-		if old, ok := strings.CutSuffix(e.Name(), asideSuffix); ok {
+		if old, ok := strings.CutSuffix(e.Name(), backupSuffix); ok {
 			path := filepath.Join(confDir, e.Name())
-			found = append(found, Left{path, "rename to " + old, func() error { return os.Rename(path, filepath.Join(confDir, old)) }})
+			found = append(found, Leftover{path, "rename to " + old, func() error { return os.Rename(path, filepath.Join(confDir, old)) }})
 		}
 	}
 	return found, err

@@ -11,12 +11,12 @@ import (
 // A newer agent replaces the old plugin with its own. Cleanup must find all installed files.
 func TestUpgrade(t *testing.T) {
 	dir := t.TempDir()
-	p := &Place{ConfDir: filepath.Join(dir, "net.d"), BinDir: filepath.Join(dir, "bin"), Version: DefaultVersion, Exclusive: true, Logger: slog.New(slog.DiscardHandler)}
-	old := packaged
-	packaged = []string{filepath.Join(dir, "packaged")}
-	defer func() { packaged = old }()
+	p := &Installer{ConfDir: filepath.Join(dir, "net.d"), BinDir: filepath.Join(dir, "bin"), Version: DefaultVersion, Exclusive: true, Logger: slog.New(slog.DiscardHandler)}
+	old := distroPluginDirs
+	distroPluginDirs = []string{filepath.Join(dir, "packaged")}
+	defer func() { distroPluginDirs = old }()
 	plugin := filepath.Join(p.BinDir, Plugin)
-	for path, content := range map[string]string{plugin: "an older plugin", filepath.Join(packaged[0], portmap): "#!/bin/sh\necho '{\"supportedVersions\": [\"1.0.0\"]}'\n", filepath.Join(p.ConfDir, "10-other.conf"): "{}"} {
+	for path, content := range map[string]string{plugin: "an older plugin", filepath.Join(distroPluginDirs[0], portmap): "#!/bin/sh\necho '{\"supportedVersions\": [\"1.0.0\"]}'\n", filepath.Join(p.ConfDir, "10-other.conf"): "{}"} {
 		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 			t.Fatal(err)
 		}
@@ -25,7 +25,7 @@ func TestUpgrade(t *testing.T) {
 		}
 	}
 	for range 2 {
-		if err := p.put(); err != nil {
+		if err := p.install(); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -48,8 +48,8 @@ func TestUpgrade(t *testing.T) {
 	if err := os.WriteFile(alone, []byte("#!/missing\n"), 0o755); err != nil {
 		t.Fatal(err)
 	}
-	if !p.understood(alone) || newer.understood(alone) {
-		t.Errorf("a plugin that cannot run here counts as one of %s: %t, of %s: %t", p.Version, p.understood(alone), newer.Version, newer.understood(alone))
+	if !p.supportsVersion(alone) || newer.supportsVersion(alone) {
+		t.Errorf("a plugin that cannot run here counts as one of %s: %t, of %s: %t", p.Version, p.supportsVersion(alone), newer.Version, newer.supportsVersion(alone))
 	}
 	left, err := Leftovers(p.ConfDir, p.BinDir, t.TempDir(), p.Socket)
 	if err != nil {

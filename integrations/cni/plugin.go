@@ -150,7 +150,7 @@ func add(ctx context.Context, c *call) error {
 	req.IngressBandwidth, req.EgressBandwidth = c.RuntimeConfig.Bandwidth.IngressRate, c.RuntimeConfig.Bandwidth.EgressRate
 	resp, err := c.agent.add(ctx, req)
 	if err != nil {
-		return explain(err, types.ErrTryAgainLater)
+		return cniError(err, types.ErrTryAgainLater)
 	}
 	result, err := resultOf(resp, c.cmd.Netns)
 	if err != nil {
@@ -167,7 +167,7 @@ func adopt(ctx context.Context, c *call, req *addRequest) error {
 	}
 	req.Adopt, req.Routed = true, c.Routed != nil && *c.Routed
 	if _, err := c.agent.add(ctx, req); err != nil {
-		return explain(err, types.ErrTryAgainLater)
+		return cniError(err, types.ErrTryAgainLater)
 	}
 	return types.PrintResult(c.PrevResult, c.CNIVersion)
 }
@@ -206,10 +206,10 @@ func del(ctx context.Context, c *call) error {
 		Attachment *attachment `json:"attachment"`
 	}{c.attachment()}
 	err := c.agent.call(ctx, "EndpointService/Delete", req, nil)
-	if no := (refusal{}); c.Routed != nil && err != nil && !errors.As(err, &no) {
+	if no := (agentError{}); c.Routed != nil && err != nil && !errors.As(err, &no) {
 		return nil // the earlier plugins disconnect the container, and the agent notices that when it starts
 	}
-	return explain(err, types.ErrTryAgainLater)
+	return cniError(err, types.ErrTryAgainLater)
 }
 
 // check compares the result that the runtime got with the endpoint. It does not check the interface, which
@@ -225,14 +225,14 @@ func check(ctx context.Context, c *call) error {
 	namespace, name := c.endpoint()
 	var resp struct{ Endpoint endpoint }
 	err = c.agent.call(ctx, "EndpointService/Get", map[string]string{"namespace": namespace, "name": name}, &resp)
-	if no := (refusal{}); errors.As(err, &no) && no.Code == "not_found" {
+	if no := (agentError{}); errors.As(err, &no) && no.Code == "not_found" {
 		if c.Routed != nil {
 			return nil // no endpoint: the container is on another bridge than flannel-master-device, or was released
 		}
 		return types.NewError(types.ErrUnknownContainer, no.Message, "")
 	}
 	if err != nil {
-		return explain(err, types.ErrTryAgainLater)
+		return cniError(err, types.ErrTryAgainLater)
 	}
 	e := resp.Endpoint
 	if e.Attachment.Network != c.Name || e.Attachment.ContainerID != c.cmd.ContainerID {
@@ -257,19 +257,19 @@ func collect(ctx context.Context, c *call) error {
 	for _, a := range c.ValidAttachments {
 		req.Keep = append(req.Keep, attachment{Network: c.Name, ContainerID: a.ContainerID, Interface: a.IfName})
 	}
-	return explain(c.agent.call(ctx, "EndpointService/Collect", req, nil), types.ErrTryAgainLater)
+	return cniError(c.agent.call(ctx, "EndpointService/Collect", req, nil), types.ErrTryAgainLater)
 }
 
 func status(ctx context.Context, c *call) error {
-	return explain(c.agent.call(ctx, "AgentService/Status", struct{}{}, nil), types.ErrPluginNotAvailable)
+	return cniError(c.agent.call(ctx, "AgentService/Status", struct{}{}, nil), types.ErrPluginNotAvailable)
 }
 
-// explain returns the CNI error for an error of a call. unavailable is the code if the agent does not answer.
-func explain(err error, unavailable uint) error {
+// cniError returns the CNI error for an error of a call. unavailable is the code if the agent does not answer.
+func cniError(err error, unavailable uint) error {
 	if err == nil {
 		return nil
 	}
-	var no refusal
+	var no agentError
 	if !errors.As(err, &no) {
 		return types.NewError(unavailable, "varve's agent does not answer on this node, so containers cannot be connected or disconnected at the moment", err.Error())
 	}

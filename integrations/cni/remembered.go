@@ -15,24 +15,24 @@ import (
 // container.
 const DefaultCacheDir = "/var/lib/cni"
 
-// remembered finds the containers for which a runtime would call varve's plugin to disconnect them. CRI-O
+// cachedConfigs finds the containers for which a runtime would call varve's plugin to disconnect them. CRI-O
 // uses the stored configuration for that, and could not remove these containers without the plugin.
-func remembered(cacheDir, socket string) (found []Left, err error) {
+func cachedConfigs(cacheDir, socket string) (found []Leftover, err error) {
 	files, err := filepath.Glob(filepath.Join(cacheDir, "results", "*"))
 	for _, path := range files {
 		text, err := os.ReadFile(path)
 		if err != nil {
 			continue // the container was removed meanwhile
 		}
-		without, alone, err := forget(text, socket)
+		without, alone, err := removePlugin(text, socket)
 		switch {
 		case err != nil:
 			return nil, fmt.Errorf("%s: %w", path, err)
 		case without == nil:
 		case alone:
-			found = append(found, Left{path, "remove: the runtime then calls no plugin to disconnect the container", func() error { return os.Remove(path) }})
+			found = append(found, Leftover{path, "remove: the runtime then calls no plugin to disconnect the container", func() error { return os.Remove(path) }})
 		default:
-			found = append(found, Left{path, "remove varve from the runtime's stored configuration of the container", func() error {
+			found = append(found, Leftover{path, "remove varve from the runtime's stored configuration of the container", func() error {
 				return durable.Replace(path, 0o600, func(w io.Writer) error { _, err := w.Write(without); return err })
 			}})
 		}
@@ -40,9 +40,9 @@ func remembered(cacheDir, socket string) (found []Left, err error) {
 	return found, err
 }
 
-// forget removes the plugin of the agent at this socket from a container's stored configuration. It returns nil if
+// removePlugin removes the plugin of the agent at this socket from a container's stored configuration. It returns nil if
 // the plugin is not there. alone says that there is no other plugin.
-func forget(text []byte, socket string) (without []byte, alone bool, err error) {
+func removePlugin(text []byte, socket string) (without []byte, alone bool, err error) {
 	var cached, conf map[string]json.RawMessage
 	var config []byte
 	var plugins []json.RawMessage

@@ -32,7 +32,7 @@ func TestRemembered(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	left, err := remembered(dir, "/run/a.sock")
+	left, err := cachedConfigs(dir, "/run/a.sock")
 	if err != nil || len(left) != 2 {
 		t.Fatalf("%d files, %v", len(left), err)
 	}

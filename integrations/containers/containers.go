@@ -31,7 +31,7 @@ type Container struct {
 var runtimes = []struct {
 	command string
 	list    func(ctx context.Context, command string) ([]Container, error)
-}{{"docker", inspected}, {"podman", inspected}, {"crictl", pods}, {"ctr", tasks}}
+}{{"docker", listDocker}, {"podman", listDocker}, {"crictl", listCRIPods}, {"ctr", listContainerd}}
 
 // containerd is the path of containerd's socket. If Docker runs its own containerd, ctr is installed, but
 // would wait ten seconds for this socket.
@@ -50,15 +50,15 @@ func List(ctx context.Context) (all []Container, err error) {
 			errs = append(errs, fmt.Errorf("%s: %w", r.command, err))
 		}
 		for _, c := range found {
-			c.Runtime, c.Name, c.Labels = r.command, name(c.Name), known(c.Labels)
+			c.Runtime, c.Name, c.Labels = r.command, endpointName(c.Name), validLabels(c.Labels)
 			all = append(all, c)
 		}
 	}
 	return all, errors.Join(errs...)
 }
 
-// name changes a container's name so that it is valid for an endpoint.
-func name(s string) string {
+// endpointName changes a container's name so that it is valid for an endpoint.
+func endpointName(s string) string {
 	s = strings.Map(func(r rune) rune {
 		if r >= 'a' && r <= 'z' || r >= '0' && r <= '9' || r == '.' {
 			return r
@@ -68,8 +68,8 @@ func name(s string) string {
 	return strings.Trim(s, "-.")
 }
 
-// known removes labels that are invalid in selectors, such as "maintainer: A. Name <a@b>".
-func known(labels map[string]string) map[string]string {
+// validLabels removes labels that are invalid in selectors, such as "maintainer: A. Name <a@b>".
+func validLabels(labels map[string]string) map[string]string {
 	out := map[string]string{}
 	for k, v := range labels {
 		if one := map[string]string{k: v}; policy.CheckLabels(one) == nil {
@@ -79,9 +79,9 @@ func known(labels map[string]string) map[string]string {
 	return out
 }
 
-// ask runs a runtime's command, and parses its JSON output into into. If into is nil, it returns the lines of
+// runCommand runs a runtime's command, and parses its JSON output into into. If into is nil, it returns the lines of
 // the output.
-func ask(ctx context.Context, into any, command string, args ...string) ([]string, error) {
+func runCommand(ctx context.Context, into any, command string, args ...string) ([]string, error) {
 	out, err := exec.CommandContext(ctx, command, args...).Output()
 	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
 		err = fmt.Errorf("%s: %s", strings.Join(args, " "), bytes.TrimSpace(exit.Stderr))
@@ -94,9 +94,9 @@ func ask(ctx context.Context, into any, command string, args ...string) ([]strin
 
 func netnsOf(pid int) string { return fmt.Sprintf("/proc/%d/ns/net", pid) }
 
-// inspected lists the containers of Docker or podman. Both have the same output.
-func inspected(ctx context.Context, command string) (out []Container, err error) {
-	ids, err := ask(ctx, nil, command, "ps", "--quiet", "--no-trunc")
+// listDocker lists the containers of Docker or podman. Both have the same output.
+func listDocker(ctx context.Context, command string) (out []Container, err error) {
+	ids, err := runCommand(ctx, nil, command, "ps", "--quiet", "--no-trunc")
 	if err != nil || len(ids) == 0 {
 		return nil, err
 	}
@@ -105,7 +105,7 @@ func inspected(ctx context.Context, command string) (out []Container, err error)
 		State  struct{ Pid int }
 		Config struct{ Labels map[string]string }
 	}
-	if _, err := ask(ctx, &all, command, append([]string{"inspect", "--type", "container"}, ids...)...); err != nil {
+	if _, err := runCommand(ctx, &all, command, append([]string{"inspect", "--type", "container"}, ids...)...); err != nil {
 		return nil, err
 	}
 	for _, c := range all {
@@ -116,8 +116,8 @@ func inspected(ctx context.Context, command string) (out []Container, err error)
 	return out, nil
 }
 
-// pods lists the pods of a runtime for Kubernetes.
-func pods(ctx context.Context, command string) (out []Container, err error) {
+// listCRIPods lists the pods of a runtime for Kubernetes.
+func listCRIPods(ctx context.Context, command string) (out []Container, err error) {
 	var list struct {
 		Items []struct {
 			ID       string
@@ -125,7 +125,7 @@ func pods(ctx context.Context, command string) (out []Container, err error) {
 			Labels   map[string]string
 		}
 	}
-	if _, err := ask(ctx, &list, command, "pods", "--state", "ready", "--output", "json"); err != nil {
+	if _, err := runCommand(ctx, &list, command, "pods", "--state", "ready", "--output", "json"); err != nil {
 		return nil, err
 	}
 	for _, p := range list.Items {
@@ -137,7 +137,7 @@ func pods(ctx context.Context, command string) (out []Container, err error) {
 				}
 			}
 		}
-		if _, err := ask(ctx, &about, command, "inspectp", "--output", "json", p.ID); err != nil {
+		if _, err := runCommand(ctx, &about, command, "inspectp", "--output", "json", p.ID); err != nil {
 			return out, err
 		}
 		// Remove the labels that the kubelet and CRI-O add. They differ for each pod, so each pod would get
@@ -159,12 +159,12 @@ func pods(ctx context.Context, command string) (out []Container, err error) {
 	return out, nil
 }
 
-// tasks lists the containers of containerd that neither Docker nor Kubernetes has started.
-func tasks(ctx context.Context, command string) (out []Container, err error) {
+// listContainerd lists the containers of containerd that neither Docker nor Kubernetes has started.
+func listContainerd(ctx context.Context, command string) (out []Container, err error) {
 	if _, err := os.Stat(cmp.Or(os.Getenv("CONTAINERD_ADDRESS"), containerd)); errors.Is(err, fs.ErrNotExist) {
 		return nil, nil // containerd does not run
 	}
-	spaces, err := ask(ctx, nil, command, "namespaces", "list", "--quiet")
+	spaces, err := runCommand(ctx, nil, command, "namespaces", "list", "--quiet")
 	if err != nil {
 		return nil, err
 	}
@@ -172,13 +172,13 @@ func tasks(ctx context.Context, command string) (out []Container, err error) {
 		if space == "moby" || space == "k8s.io" {
 			continue
 		}
-		words, err := ask(ctx, nil, command, "--namespace", space, "tasks", "list")
+		words, err := runCommand(ctx, nil, command, "--namespace", space, "tasks", "list")
 		if err != nil {
 			return out, err
 		}
 		for i := 3; i+2 < len(words); i += 3 { // the first three words are the header: TASK PID STATUS
 			var about struct{ Labels map[string]string }
-			if _, err := ask(ctx, &about, command, "--namespace", space, "containers", "info", words[i]); err != nil {
+			if _, err := runCommand(ctx, &about, command, "--namespace", space, "containers", "info", words[i]); err != nil {
 				return out, err
 			}
 			if words[i+2] == "RUNNING" {

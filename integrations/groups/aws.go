@@ -176,7 +176,7 @@ func (c client) pages(ctx context.Context, action string, filters []filter, each
 		}
 	}
 	for {
-		p, err := c.ask(ctx, form)
+		p, err := c.sendWithRetry(ctx, form)
 		if err != nil {
 			return fmt.Errorf("%s in %s: %w", action, c.region, err)
 		}
@@ -188,9 +188,9 @@ func (c client) pages(ctx context.Context, action string, filters []filter, each
 	}
 }
 
-// ask sends one request. It retries in the same cases as the SDK: if EC2 limits the rate, is overloaded, or
+// sendWithRetry sends one request. It retries in the same cases as the SDK: if EC2 limits the rate, is overloaded, or
 // cannot be reached.
-func (c client) ask(ctx context.Context, form url.Values) (*page, error) {
+func (c client) sendWithRetry(ctx context.Context, form url.Values) (*page, error) {
 	again := retry.NewStandard(func(o *retry.StandardOptions) { o.MaxAttempts = 6 })
 	for attempt := 1; ; attempt++ {
 		p, err := c.send(ctx, form)
@@ -232,7 +232,7 @@ func (c client) send(ctx context.Context, form url.Values) (*page, error) {
 		return nil, &answerError{status: http.StatusServiceUnavailable, APIError: &smithy.GenericAPIError{Code: "IncompleteAnswer", Message: err.Error()}}
 	}
 	if resp.StatusCode != http.StatusOK {
-		return nil, refusal(resp.StatusCode, text)
+		return nil, parseError(resp.StatusCode, text)
 	}
 	p := new(page)
 	if err := xml.Unmarshal(text, p); err != nil {
@@ -262,8 +262,8 @@ func (e *answerError) Error() string       { return e.ErrorCode() + ": " + e.Err
 func (e *answerError) HTTPStatusCode() int { return e.status }
 func (e *answerError) Unwrap() error       { return e.APIError }
 
-// refusal parses an error of EC2, or of a proxy in front of it.
-func refusal(status int, text []byte) error {
+// parseError parses an error of EC2, or of a proxy in front of it.
+func parseError(status int, text []byte) error {
 	var said struct {
 		Code    string `xml:"Errors>Error>Code"`
 		Message string `xml:"Errors>Error>Message"`

@@ -35,17 +35,17 @@ type Follower struct {
 		log.Appender
 		View() fsm.View
 	}
-	Leads         func() bool
+	IsLeader      func() bool
 	Cluster, Node string
 	AWS, File     Provider // if nil, the log records that such groups have no provider
 	Logger        *slog.Logger
 }
 
 const (
-	// lookEvery is how often the leader checks which groups policies name.
-	lookEvery = 500 * time.Millisecond
-	// askPatience is the timeout for one refresh, with all pages and retries.
-	askPatience = time.Minute
+	// pollInterval is how often the leader checks which groups policies name.
+	pollInterval = 500 * time.Millisecond
+	// askTimeout is the timeout for one refresh, with all pages and retries.
+	askTimeout = time.Minute
 	// maxMembers is how many addresses one event can change. A larger change needs several events.
 	maxMembers = 4096
 )
@@ -53,16 +53,16 @@ const (
 // Run updates the groups until ctx ends.
 func (f *Follower) Run(ctx context.Context) {
 	due := map[string]time.Time{} // when to refresh each group, by its id
-	for range timing.Every(ctx, lookEvery) {
-		if f.Leads() {
-			f.look(ctx, due)
+	for range timing.Every(ctx, pollInterval) {
+		if f.IsLeader() {
+			f.refreshDue(ctx, due)
 		} else {
 			clear(due)
 		}
 	}
 }
 
-func (f *Follower) look(ctx context.Context, due map[string]time.Time) {
+func (f *Follower) refreshDue(ctx context.Context, due map[string]time.Time) {
 	view := f.Log.View()
 	wanted := view.WantedGroups()
 	for id, g := range wanted {
@@ -92,7 +92,7 @@ func (f *Follower) refresh(ctx context.Context, g *policy.Group) time.Duration {
 	err := fmt.Errorf("the agents have no provider of the kind %s", what)
 	if ask != nil {
 		again = ask.Interval()
-		asking, cancel := context.WithTimeout(ctx, askPatience)
+		asking, cancel := context.WithTimeout(ctx, askTimeout)
 		now, err = ask.Machines(asking, g)
 		cancel()
 	}
@@ -105,7 +105,7 @@ func (f *Follower) refresh(ctx context.Context, g *policy.Group) time.Duration {
 	for _, c := range changes(f.Log.View(), g, now, err) {
 		if err := f.append(ctx, &eventpb.Event{Payload: &eventpb.Event_GroupChanged{GroupChanged: c}}); err != nil && ctx.Err() == nil {
 			f.Logger.Warn("cannot record the machines of a group; trying again", "group", g, "error", err)
-			return lookEvery
+			return pollInterval
 		}
 	}
 	return again
@@ -138,7 +138,7 @@ func changes(view fsm.View, g *policy.Group, now map[netip.Addr]string, failed e
 			return nil
 		}
 		e := event()
-		e.Failure = phrase(failed.Error(), 512)
+		e.Failure = sanitize(failed.Error(), 512)
 		return []*eventpb.GroupChanged{e}
 	}
 	type change struct {
@@ -153,7 +153,7 @@ func changes(view fsm.View, g *policy.Group, now map[netip.Addr]string, failed e
 		}
 	}
 	for a, machine := range now {
-		machine = phrase(machine, 128)
+		machine = sanitize(machine, 128)
 		if m, had := old.Member(a); !had || m.Machine != machine {
 			all = append(all, change{a, machine, false})
 		}
@@ -176,8 +176,8 @@ func changes(view fsm.View, g *policy.Group, now map[netip.Addr]string, failed e
 	return out
 }
 
-// phrase makes a text valid for the log: printable, and at most this many bytes long.
-func phrase(s string, most int) string {
+// sanitize makes a text valid for the log: printable, and at most this many bytes long.
+func sanitize(s string, most int) string {
 	s = strings.Map(func(r rune) rune {
 		if unicode.IsPrint(r) {
 			return r

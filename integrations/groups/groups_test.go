@@ -73,7 +73,7 @@ func TestFollowerKeepsTheLastAnswer(t *testing.T) {
 	look := func(what, machine, addr string, failing bool, changes int) {
 		t.Helper()
 		before := b.changes
-		f.look(t.Context(), map[string]time.Time{})
+		f.refreshDue(t.Context(), map[string]time.Time{})
 		got, ok := b.View().Group(g.ID())
 		if !ok {
 			t.Fatalf("%s: the group is not in the log", what)
@@ -97,7 +97,7 @@ func TestFollowerKeepsTheLastAnswer(t *testing.T) {
 	if err := f.append(t.Context(), &eventpb.Event{Payload: &eventpb.Event_PolicyDeleted{PolicyDeleted: &eventpb.PolicyDeleted{Ref: set.Ref}}}); err != nil {
 		t.Fatal(err)
 	}
-	f.look(t.Context(), map[string]time.Time{})
+	f.refreshDue(t.Context(), map[string]time.Time{})
 	if _, ok := b.View().Group(g.ID()); ok {
 		t.Error("a group that no policy names stays")
 	}

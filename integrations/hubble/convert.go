@@ -92,12 +92,12 @@ type converter struct {
 	view          fsm.View
 	names         *traffic.Names
 	labels        map[uint32][]string
-	made          time.Time
-	fresh         func() fsm.View
+	refreshedAt   time.Time
+	currentView   func() fsm.View
 }
 
 func newConverter(s *Service) *converter {
-	t := &converter{cluster: s.Cluster, node: s.Node, fresh: s.View}
+	t := &converter{cluster: s.Cluster, node: s.Node, currentView: s.View}
 	t.refresh()
 	return t
 }
@@ -105,13 +105,13 @@ func newConverter(s *Service) *converter {
 // refresh updates the names and identities of endpoints. A stream that runs for days calls it from time to
 // time.
 func (t *converter) refresh() {
-	if time.Since(t.made) < 5*time.Second {
+	if time.Since(t.refreshedAt) < 5*time.Second {
 		return
 	}
-	if view := t.fresh(); t.names == nil || view.Revision() != t.view.Revision() {
+	if view := t.currentView(); t.names == nil || view.Revision() != t.view.Revision() {
 		t.view, t.names, t.labels = view, traffic.NewNames(t.node, view), map[uint32][]string{}
 	}
-	t.made = time.Now()
+	t.refreshedAt = time.Now()
 }
 
 func (t *converter) labelsOf(identity uint32) []string {

@@ -70,8 +70,8 @@ func newFilters(allow, deny []*flow.FlowFilter) (out filters, err error) {
 	return out, nil
 }
 
-// end has the conditions for one end of a flow.
-type end struct {
+// endFilter has the conditions for one end of a flow.
+type endFilter struct {
 	field                    string
 	ips, pods, fqdns, labels []string
 	workloads                []*flow.Workload
@@ -91,7 +91,7 @@ func newMatcher(f *flow.FlowFilter) (m matcher, err error) {
 			return nil, fmt.Errorf("%s: %w", field, errNotRecorded)
 		}
 	}
-	for _, e := range []end{
+	for _, e := range []endFilter{
 		{
 			"source", f.SourceIp, f.SourcePod, f.SourceFqdn, f.SourceLabel, f.SourceWorkload, f.SourceClusterName, f.SourceIdentity,
 			func(f *flows.Flow) (string, netip.Addr, uint32) { return f.SrcName, f.Src, f.SrcIdentity }, false,
@@ -169,7 +169,7 @@ func newMatcher(f *flow.FlowFilter) (m matcher, err error) {
 	return m, nil
 }
 
-func (e *end) terms() (m matcher, err error) {
+func (e *endFilter) terms() (m matcher, err error) {
 	var prefixes []netip.Prefix
 	for _, text := range e.ips {
 		prefix, err := netip.ParsePrefix(text)

@@ -41,10 +41,10 @@ func (s *Service) GetFlows(ctx context.Context, req *connect.Request[observer.Ge
 		}
 		return s.follow(ctx, r, keep, stream.Send)
 	}
-	own := &source{run: func(ctx context.Context, out send) error { return s.own(ctx, r, keep, out) }}
+	own := &source{run: func(ctx context.Context, out send) error { return s.sendLocal(ctx, r, keep, out) }}
 	sources := []*source{own}
-	for _, o := range s.Others(ctx) {
-		sources = append(sources, &source{run: s.from(o, r)})
+	for _, o := range s.RemoteNodes(ctx) {
+		sources = append(sources, &source{run: s.remoteSource(o, r)})
 	}
 	out := stream.Send
 	var last []*observer.GetFlowsResponse
@@ -57,7 +57,7 @@ func (s *Service) GetFlows(ctx context.Context, req *connect.Request[observer.Ge
 			return nil
 		}
 	}
-	if err := byTime(ctx, sources, out); err != nil {
+	if err := mergeByTime(ctx, sources, out); err != nil {
 		return err
 	}
 	if n := int(min(r.Number, uint64(len(last)))); r.First {
@@ -76,14 +76,14 @@ func (s *Service) GetFlows(ctx context.Context, req *connect.Request[observer.Ge
 // retryAfter is how long to wait before connecting again to a node whose stream has ended.
 const retryAfter = time.Second
 
-// from returns a function that sends the flows of another node. If that node fails, the client gets a
+// remoteSource returns a function that sends the flows of another node. If that node fails, the client gets a
 // message, and the flows of others continue. With follow, it connects again later.
-func (s *Service) from(o Other, r *observer.GetFlowsRequest) func(context.Context, send) error {
+func (s *Service) remoteSource(o RemoteNode, r *observer.GetFlowsRequest) func(context.Context, send) error {
 	return func(ctx context.Context, out send) error {
 		lost := false
 		for {
 			last := time.Now()
-			err := relayed(ctx, o, r, func(m *observer.GetFlowsResponse) error {
+			err := relayFlows(ctx, o, r, func(m *observer.GetFlowsResponse) error {
 				if lost {
 					lost = false
 					if err := out(s.nodeStatus(o, relay.NodeState_NODE_CONNECTED, "")); err != nil {
@@ -115,8 +115,8 @@ func (s *Service) from(o Other, r *observer.GetFlowsRequest) func(context.Contex
 
 var errEnded = errors.New("the agent has stopped")
 
-// relayed passes on the answers of another node until they end.
-func relayed(ctx context.Context, o Other, r *observer.GetFlowsRequest, out send) error {
+// relayFlows passes on the answers of another node until they end.
+func relayFlows(ctx context.Context, o RemoteNode, r *observer.GetFlowsRequest, out send) error {
 	stream, err := o.Client.GetFlows(ctx, connect.NewRequest(r))
 	if err != nil {
 		return err
@@ -130,15 +130,15 @@ func relayed(ctx context.Context, o Other, r *observer.GetFlowsRequest, out send
 	return stream.Err()
 }
 
-func (s *Service) nodeStatus(o Other, state relay.NodeState, message string) *observer.GetFlowsResponse {
+func (s *Service) nodeStatus(o RemoteNode, state relay.NodeState, message string) *observer.GetFlowsResponse {
 	name := s.Cluster + "/" + o.Name
 	return &observer.GetFlowsResponse{NodeName: name, Time: timestamppb.Now(), ResponseTypes: &observer.GetFlowsResponse_NodeStatus{
 		NodeStatus: &relay.NodeStatusEvent{StateChange: state, NodeNames: []string{name}, Message: message},
 	}}
 }
 
-// own sends the flows that this node has recorded.
-func (s *Service) own(ctx context.Context, r *observer.GetFlowsRequest, keep filters, out send) error {
+// sendLocal sends the flows that this node has recorded.
+func (s *Service) sendLocal(ctx context.Context, r *observer.GetFlowsRequest, keep filters, out send) error {
 	now := s.Flows.Now().UnixNano()
 	from, to := int64(math.MinInt64), now
 	if r.Since != nil {
@@ -175,7 +175,7 @@ func (s *Service) own(ctx context.Context, r *observer.GetFlowsRequest, keep fil
 		}
 		return nil
 	}
-	gap := func(g flows.Gap) error { return s.lost(g, out) }
+	gap := func(g flows.Gap) error { return s.sendLost(g, out) }
 	switch {
 	case r.Number > 0 && !r.First:
 		last, err := s.last(ctx, int(r.Number), from, to, func(f *flows.Flow) bool { return keep.match(t, f) })
@@ -230,9 +230,9 @@ func (s *Service) last(ctx context.Context, n int, from, to int64, match func(*f
 	return nil, nil
 }
 
-// lost reports missing events to the client. It does not report times without an agent, since Hubble has no
+// sendLost reports missing events to the client. It does not report times without an agent, since Hubble has no
 // message for that.
-func (s *Service) lost(g flows.Gap, out send) error {
+func (s *Service) sendLost(g flows.Gap, out send) error {
 	if g.Lost+g.Overflowed == 0 {
 		return nil
 	}
@@ -274,13 +274,13 @@ func (s *Service) follow(ctx context.Context, r *observer.GetFlowsRequest, keep 
 			}
 		})
 	}
-	start(ctx, func(ctx context.Context, out send) error { return s.own(ctx, r, keep, out) })
+	start(ctx, func(ctx context.Context, out send) error { return s.sendLocal(ctx, r, keep, out) })
 	later := &observer.GetFlowsRequest{Follow: true, Since: timestamppb.Now(), Until: r.Until, Whitelist: r.Whitelist, Blacklist: r.Blacklist}
 	followed := map[string]context.CancelFunc{}
 	for t := time.NewTicker(retryAfter); ; r = later {
-		others := s.Others(ctx)
+		others := s.RemoteNodes(ctx)
 		for name, leave := range followed {
-			if !slices.ContainsFunc(others, func(o Other) bool { return o.Name == name }) {
+			if !slices.ContainsFunc(others, func(o RemoteNode) bool { return o.Name == name }) {
 				leave()
 				delete(followed, name)
 			}
@@ -289,7 +289,7 @@ func (s *Service) follow(ctx context.Context, r *observer.GetFlowsRequest, keep 
 			if followed[o.Name] == nil {
 				one, leave := context.WithCancel(ctx)
 				followed[o.Name] = leave
-				start(one, s.from(o, r))
+				start(one, s.remoteSource(o, r))
 			}
 		}
 		select {
@@ -300,8 +300,8 @@ func (s *Service) follow(ctx context.Context, r *observer.GetFlowsRequest, keep 
 	}
 }
 
-// byTime merges the flows of all sources, the oldest first.
-func byTime(ctx context.Context, sources []*source, out send) error {
+// mergeByTime merges the flows of all sources, the oldest first.
+func mergeByTime(ctx context.Context, sources []*source, out send) error {
 	ctx, stop := context.WithCancel(ctx)
 	var running sync.WaitGroup
 	defer running.Wait()

@@ -36,12 +36,12 @@ type Config struct {
 	Flows                  *flows.Store
 	View                   func() fsm.View
 	Log                    log.Reader
-	// Others returns the other nodes to ask for a call. It returns none if the call came from another node.
-	Others func(context.Context) []Other
+	// RemoteNodes returns the other nodes to ask for a call. It returns none if the call came from another node.
+	RemoteNodes func(context.Context) []RemoteNode
 }
 
-// Other is another node of the cluster, with a client for its Hubble API.
-type Other struct {
+// RemoteNode is another node of the cluster, with a client for its Hubble API.
+type RemoteNode struct {
 	Name   string
 	Client observerconnect.ObserverClient
 }
@@ -63,13 +63,13 @@ func (s *Service) Handle(mux *http.ServeMux, opts ...connect.HandlerOption) {
 	mux.Handle(peerconnect.NewPeerHandler(s, opts...))
 }
 
-// others asks all other nodes at the same time.
-func (s *Service) others(ctx context.Context, ask func(context.Context, Other) error) (answered, silent []string) {
+// askRemoteNodes asks all other nodes at the same time.
+func (s *Service) askRemoteNodes(ctx context.Context, ask func(context.Context, RemoteNode) error) (answered, silent []string) {
 	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
 	defer cancel()
 	var mu sync.Mutex
 	var asked sync.WaitGroup
-	for _, o := range s.Others(ctx) {
+	for _, o := range s.RemoteNodes(ctx) {
 		asked.Go(func() {
 			err := ask(ctx, o)
 			mu.Lock()
@@ -94,7 +94,7 @@ func (s *Service) ServerStatus(ctx context.Context, _ *connect.Request[observer.
 	}
 	rate := float64(own.SeenFlows) / max(1, time.Since(s.Started).Seconds())
 	var mu sync.Mutex
-	answered, silent := s.others(ctx, func(ctx context.Context, o Other) error {
+	answered, silent := s.askRemoteNodes(ctx, func(ctx context.Context, o RemoteNode) error {
 		more, err := o.Client.ServerStatus(ctx, connect.NewRequest(&observer.ServerStatusRequest{}))
 		if err != nil {
 			return err
@@ -131,7 +131,7 @@ func (s *Service) node() *observer.Node {
 func (s *Service) GetNodes(ctx context.Context, _ *connect.Request[observer.GetNodesRequest]) (*connect.Response[observer.GetNodesResponse], error) {
 	out := &observer.GetNodesResponse{Nodes: []*observer.Node{s.node()}}
 	var mu sync.Mutex
-	_, silent := s.others(ctx, func(ctx context.Context, o Other) error {
+	_, silent := s.askRemoteNodes(ctx, func(ctx context.Context, o RemoteNode) error {
 		more, err := o.Client.GetNodes(ctx, connect.NewRequest(&observer.GetNodesRequest{}))
 		if err != nil {
 			return err

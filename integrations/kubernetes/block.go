@@ -90,7 +90,7 @@ func (f *Follower) findBlocks(pods *source) {
 	}
 	f.blocks = now
 	if len(changed) > 0 {
-		pods.each(func(name string, w *want) {
+		pods.each(func(name string, w *desired) {
 			if slices.ContainsFunc(w.addresses, func(a netip.Addr) bool {
 				return slices.ContainsFunc(changed, func(b block) bool { return b.has(a) })
 			}) {
@@ -100,8 +100,8 @@ func (f *Follower) findBlocks(pods *source) {
 	}
 }
 
-// inBlocks returns the event for a pod, with labels for the blocks that have its address.
-func (f *Follower) inBlocks(w *want) *eventpb.Event {
+// withBlockLabels returns the event for a pod, with labels for the blocks that have its address.
+func (f *Follower) withBlockLabels(w *desired) *eventpb.Event {
 	e := payload(w)
 	var in []string
 	for key, b := range f.blocks {

@@ -33,10 +33,10 @@ var (
 
 // Labels of the objects that varve creates for services of other clusters.
 const (
-	labelOurs          = "app.kubernetes.io/managed-by"
+	labelManagedBy     = "app.kubernetes.io/managed-by"
 	labelSliceOwner    = "endpointslice.kubernetes.io/managed-by"
 	labelSourceCluster = "multicluster.kubernetes.io/source-cluster"
-	ours               = "varve-clustermesh"
+	managedByValue     = "varve-clustermesh"
 )
 
 // exports is the kind ServiceExport: services that other clusters may use.
@@ -47,17 +47,17 @@ func (f *Follower) exports() kind {
 	}
 	return kind{
 		name: exportsResource.Resource, lister: f.Client.lister(exportsResource), optional: true,
-		read: func(object any) *want {
+		read: func(object any) *desired {
 			o, ok := object.(*unstructured.Unstructured)
 			if !ok {
 				return nil
 			}
-			return &want{manager: managerOf(o), event: &eventpb.Event{Payload: &eventpb.Event_ServiceExported{ServiceExported: &eventpb.ServiceExported{
+			return &desired{manager: managerOf(o), event: &eventpb.Event{Payload: &eventpb.Event_ServiceExported{ServiceExported: &eventpb.ServiceExported{
 				Ref: &eventpb.ServiceRef{Namespace: o.GetNamespace(), Name: o.GetName()}, SinceUnixNs: o.GetCreationTimestamp().UnixNano(),
 			}}}}
 		},
-		known: names(fsm.View.Exports, func(x *fsm.Export) (string, bool) { return x.Ref.String(), x.Cluster == "" }),
-		change: func(view fsm.View, name string, w *want) *eventpb.Event {
+		namesInLog: names(fsm.View.Exports, func(x *fsm.Export) (string, bool) { return x.Ref.String(), x.Cluster == "" }),
+		change: func(view fsm.View, name string, w *desired) *eventpb.Event {
 			old, ok := view.Export(refOf(name))
 			switch {
 			case w == nil && ok:
@@ -75,8 +75,8 @@ const (
 	writeEvery = 500 * time.Millisecond
 	// writeRetry is how long to wait after an error.
 	writeRetry = 5 * time.Second
-	// writeAgain is how often all objects are written again, in case somebody has changed them.
-	writeAgain = 5 * time.Minute
+	// resyncInterval is how often all objects are written again, in case somebody has changed them.
+	resyncInterval = 5 * time.Minute
 )
 
 // writer creates objects in Kubernetes for the services of connected clusters: ServiceImports, their
@@ -102,7 +102,7 @@ func (f *Follower) write(ctx context.Context, services, slices *source) {
 	var seen uint64 // changes of services
 	for ; ctx.Err() == nil; timing.Sleep(ctx, writeEvery) {
 		view := f.Log.View()
-		if w == nil || time.Since(began) > writeAgain {
+		if w == nil || time.Since(began) > resyncInterval {
 			next, err := f.newWriter(ctx, services, w)
 			if err != nil {
 				f.Logger.Debug("cannot list the objects for services of other clusters", "error", err)
@@ -116,7 +116,7 @@ func (f *Follower) write(ctx context.Context, services, slices *source) {
 			continue
 		}
 		recheckHeadlessSlices(slices, view)
-		if err := w.bring(ctx, view); err != nil && ctx.Err() == nil {
+		if err := w.reconcile(ctx, view); err != nil && ctx.Err() == nil {
 			f.Logger.Warn("cannot update the objects for services of other clusters; trying again", "error", err)
 			timing.Sleep(ctx, writeRetry) // the loop checks ctx
 			continue
@@ -129,7 +129,7 @@ func (f *Follower) write(ctx context.Context, services, slices *source) {
 // service became global or stopped to be global.
 func recheckHeadlessSlices(slices *source, view fsm.View) {
 	var changed []string
-	slices.each(func(name string, w *want) {
+	slices.each(func(name string, w *desired) {
 		if !w.headless {
 			return
 		}
@@ -140,7 +140,7 @@ func recheckHeadlessSlices(slices *source, view fsm.View) {
 		}
 	})
 	if len(changed) > 0 {
-		slices.again(changed)
+		slices.markDirty(changed)
 	}
 }
 
@@ -156,9 +156,9 @@ func (f *Follower) newWriter(ctx context.Context, services *source, before *writ
 	for resource, label := range map[schema.GroupVersionResource]string{
 		// EndpointSlices that Kubernetes makes for our services have the services' labels. They are excluded
 		// by labelSliceOwner.
-		servicesResource: labelOurs, importsResource: labelOurs, slicesResource: labelSliceOwner,
+		servicesResource: labelManagedBy, importsResource: labelManagedBy, slicesResource: labelSliceOwner,
 	} {
-		list, err := f.Client.objects.Resource(resource).List(ctx, metav1.ListOptions{LabelSelector: label + "=" + ours})
+		list, err := f.Client.objects.Resource(resource).List(ctx, metav1.ListOptions{LabelSelector: label + "=" + managedByValue})
 		if err != nil {
 			return nil, err
 		}
@@ -169,8 +169,8 @@ func (f *Follower) newWriter(ctx context.Context, services *source, before *writ
 	return w, nil
 }
 
-// bring writes the objects that differ from the last write.
-func (w *writer) bring(ctx context.Context, view fsm.View) error {
+// reconcile writes the objects that differ from the last write.
+func (w *writer) reconcile(ctx context.Context, view fsm.View) error {
 	wanted := map[object]map[string]any{}
 	for i := range clusterset.Imports(view) {
 		w.imported(view, i, wanted)
@@ -223,7 +223,7 @@ func (w *writer) put(ctx context.Context, o object, content map[string]any) erro
 	if o.subresource != "" {
 		if status, ok := content["status"].(map[string]any); ok {
 			if all, ok := status["conditions"].([]any); ok {
-				content = map[string]any{"status": map[string]any{"conditions": timed(all)}}
+				content = map[string]any{"status": map[string]any{"conditions": withTransitionTime(all)}}
 			}
 		}
 		patch, err := json.Marshal(content)
@@ -245,8 +245,8 @@ func (w *writer) put(ctx context.Context, o object, content map[string]any) erro
 	return err
 }
 
-// timed returns the conditions with the current time as the time of their change.
-func timed(conditions []any) (out []any) {
+// withTransitionTime returns the conditions with the current time as the time of their change.
+func withTransitionTime(conditions []any) (out []any) {
 	for _, c := range conditions {
 		next := map[string]any{"lastTransitionTime": metav1.Now().UTC().Format(time.RFC3339)}
 		if c, ok := c.(map[string]any); ok {
@@ -260,7 +260,7 @@ func timed(conditions []any) (out []any) {
 }
 
 func metadata(o object, labels map[string]any) map[string]any {
-	labels[labelOurs] = ours
+	labels[labelManagedBy] = managedByValue
 	return map[string]any{"name": o.name, "namespace": o.namespace, "labels": labels}
 }
 
@@ -418,7 +418,7 @@ func (w *writer) slices(view fsm.View, x *fsm.Service, wanted map[object]map[str
 				endpoints = endpoints[len(some):]
 				sum := sha256.Sum256(fmt.Appendf(nil, "%s %s %d", l.Ref.Name, family, n))
 				at := object{slicesResource, x.Ref.Namespace, fmt.Sprintf("%s-%x", x.Ref.Name, sum[:6]), ""}
-				labels := map[string]any{"kubernetes.io/service-name": x.Ref.Name, labelSliceOwner: ours, labelSourceCluster: l.Cluster()}
+				labels := map[string]any{"kubernetes.io/service-name": x.Ref.Name, labelSliceOwner: managedByValue, labelSourceCluster: l.Cluster()}
 				if clusterset.IsDerived(x) {
 					labels[clusterset.LabelService] = x.Set.Labels[clusterset.LabelService]
 				}

@@ -35,7 +35,7 @@ type Follower struct {
 	Client        *Client
 	Log           Log
 	Cluster, Node string
-	// Authority and Addresses are published for new nodes, which need them to join; see Client.Invite.
+	// Authority and Addresses are published for new nodes, which need them to join; see Client.PublishJoinInfo.
 	Authority string
 	Addresses func() []string
 	// BlocksMatchPods makes an ipBlock of a NetworkPolicy also select pods whose addresses are in it.
@@ -46,8 +46,8 @@ type Follower struct {
 	Silent func(context.Context) []string
 	Logger *slog.Logger
 
-	blocks map[string]block // the ipBlocks of NetworkPolicies in the log, by label
-	placed bool             // whether blocks is up to date with the log's policies
+	blocks        map[string]block // the ipBlocks of NetworkPolicies in the log, by label
+	blocksCurrent bool             // whether blocks is up to date with the log's policies
 }
 
 // Run follows Kubernetes while no other node does, until ctx ends.
@@ -60,13 +60,13 @@ const (
 	batch = 256
 	// retryAfter is how long to wait if the log does not accept events.
 	retryAfter = time.Second
-	// listPatience is how long pods wait at most for the list of policies. They wait so that no pod
+	// listTimeout is how long pods wait at most for the list of policies. They wait so that no pod
 	// starts without its policies.
-	listPatience = 30 * time.Second
+	listTimeout = 30 * time.Second
 )
 
-// errOver is returned when another node has begun to follow Kubernetes.
-var errOver = errors.New("another node follows Kubernetes now")
+// errSuperseded is returned when another node has begun to follow Kubernetes.
+var errSuperseded = errors.New("another node follows Kubernetes now")
 
 // follow copies the state of Kubernetes and then all changes to the log, until ctx ends.
 func (f *Follower) follow(ctx context.Context) {
@@ -78,7 +78,7 @@ func (f *Follower) follow(ctx context.Context) {
 	if err != nil {
 		f.Logger.Error("cannot install the definitions of Cilium's policies; such policies work only if somebody else installs the definitions", "error", err)
 	}
-	running.Go(func() { f.Client.Invite(ctx, f.Authority, f.Addresses, f.Logger) })
+	running.Go(func() { f.Client.PublishJoinInfo(ctx, f.Authority, f.Addresses, f.Logger) })
 	awake := make(chan struct{}, 1)
 	wake := func() {
 		select {
@@ -94,7 +94,7 @@ func (f *Follower) follow(ctx context.Context) {
 	for _, k := range f.kinds(policies, reports) {
 		s := newSource(ctx, k, f.Log.View, wake)
 		sources = append(sources, s)
-		reflector := cache.NewReflectorWithOptions(newest(k.lister), k.of, s, cache.ReflectorOptions{Name: k.name})
+		reflector := cache.NewReflectorWithOptions(withoutCache(k.lister), k.objectType, s, cache.ReflectorOptions{Name: k.name})
 		running.Go(func() { reflector.RunWithContext(ctx) })
 		switch k.name {
 		case servicesResource.Resource:
@@ -109,13 +109,13 @@ func (f *Follower) follow(ctx context.Context) {
 			running.Go(func() { f.removeGone(ctx, s, epoch) })
 		}
 	}
-	f.placed = false
+	f.blocksCurrent = false
 	began := time.Now()
 	retry := time.NewTicker(retryAfter)
 	defer retry.Stop()
 	for {
-		err := f.catchUp(ctx, sources, epoch, time.Since(began) > listPatience)
-		if errors.Is(err, errOver) {
+		err := f.catchUp(ctx, sources, epoch, time.Since(began) > listTimeout)
+		if errors.Is(err, errSuperseded) {
 			f.Logger.Warn("this node stops following Kubernetes", "error", err)
 			return
 		}
@@ -144,9 +144,9 @@ func (f *Follower) catchUp(ctx context.Context, sources []*source, epoch uint64,
 			}
 			return nil
 		}
-		if s.name == podsName && !f.placed {
+		if s.name == podsName && !f.blocksCurrent {
 			f.findBlocks(s)
-			f.placed = true
+			f.blocksCurrent = true
 		}
 		for {
 			changes := s.take(batch)
@@ -193,7 +193,7 @@ func (f *Follower) append(ctx context.Context, changes []change, epoch uint64) e
 		return errors.Join(f.append(ctx, changes[:half], epoch), f.append(ctx, changes[half:], epoch))
 	case err != nil:
 		for _, c := range changes {
-			c.giveBack()
+			c.requeue()
 		}
 		return err
 	}
@@ -202,18 +202,18 @@ func (f *Follower) append(ctx context.Context, changes []change, epoch uint64) e
 	case bad < 0:
 		for _, c := range changes {
 			if c.GetPolicySet() != nil || c.GetPolicyDeleted() != nil {
-				f.placed = false
+				f.blocksCurrent = false
 			}
 			if c.want != nil && c.want.object != nil {
-				c.want.object.settled()
+				c.want.object.markValid()
 			}
 			if c.want != nil && c.GetBackendsDeleted() != nil {
-				c.giveBack() // this slice now belongs to another service, so it is compared again
+				c.requeue() // this slice now belongs to another service, so it is compared again
 			}
 		}
 		return nil
 	case f.Log.View().Epoch() > epoch:
-		return errOver
+		return errSuperseded
 	}
 	f.refused(changes[bad], results[bad].Reason)
 	return f.append(ctx, slices.Delete(slices.Clone(changes), bad, bad+1), epoch)
@@ -222,7 +222,7 @@ func (f *Follower) append(ctx context.Context, changes []change, epoch uint64) e
 func (f *Follower) refused(c change, reason string) {
 	f.Logger.Warn("the log refuses an object of Kubernetes", "kind", c.source.name, "name", c.name, "reason", reason)
 	if c.want != nil && c.want.object != nil {
-		c.want.object.invalid(reason)
+		c.want.object.markInvalid(reason)
 	}
 }
 
@@ -237,22 +237,22 @@ func (f *Follower) kinds(policies []policyKind, reports *reporter) []kind {
 
 func (f *Follower) namespaces() kind {
 	return kind{
-		name: "namespaces", of: &corev1.Namespace{},
+		name: "namespaces", objectType: &corev1.Namespace{},
 		lister: cache.NewListWatchFromClient(f.Client.core, "namespaces", "", fields.Everything()),
-		read: func(object any) *want {
+		read: func(object any) *desired {
 			n, ok := object.(*corev1.Namespace)
 			if !ok {
 				return nil
 			}
-			return &want{manager: managerOf(n), event: &eventpb.Event{Payload: &eventpb.Event_NamespaceSet{NamespaceSet: &eventpb.NamespaceSet{Name: n.Name, Labels: n.Labels}}}}
+			return &desired{manager: managerOf(n), event: &eventpb.Event{Payload: &eventpb.Event_NamespaceSet{NamespaceSet: &eventpb.NamespaceSet{Name: n.Name, Labels: n.Labels}}}}
 		},
-		known: names(fsm.View.Namespaces, func(n *fsm.Namespace) (string, bool) { return n.Name, true }),
-		change: func(view fsm.View, name string, w *want) *eventpb.Event {
+		namesInLog: names(fsm.View.Namespaces, func(n *fsm.Namespace) (string, bool) { return n.Name, true }),
+		change: func(view fsm.View, name string, w *desired) *eventpb.Event {
 			old, ok := view.Namespace(name)
 			switch {
 			case w == nil && ok:
 				for range view.EndpointsIn(name) {
-					return later // nodes must first delete its endpoints
+					return deferred // nodes must first delete its endpoints
 				}
 				return &eventpb.Event{Payload: &eventpb.Event_NamespaceDeleted{NamespaceDeleted: &eventpb.NamespaceDeleted{Name: name}}}
 			case w == nil || ok && sameLabels(w.event.GetNamespaceSet().Labels, old.Labels):
@@ -280,8 +280,8 @@ const podsName = "pods"
 
 func (f *Follower) pods() kind {
 	return kind{
-		name: podsName, of: &corev1.Pod{}, lister: cache.NewListWatchFromClient(f.Client.core, "pods", "", fields.Everything()),
-		read: func(object any) *want {
+		name: podsName, objectType: &corev1.Pod{}, lister: cache.NewListWatchFromClient(f.Client.core, "pods", "", fields.Everything()),
+		read: func(object any) *desired {
 			p, ok := object.(*corev1.Pod)
 			if !ok {
 				return nil
@@ -290,10 +290,10 @@ func (f *Follower) pods() kind {
 			if set == nil {
 				return nil
 			}
-			return &want{event: &eventpb.Event{Payload: &eventpb.Event_WorkloadSet{WorkloadSet: set}}, addresses: addressesOf(p)}
+			return &desired{event: &eventpb.Event{Payload: &eventpb.Event_WorkloadSet{WorkloadSet: set}}, addresses: addressesOf(p)}
 		},
-		known: names(fsm.View.Workloads, func(w *fsm.Workload) (string, bool) { return w.Ref.String(), true }),
-		change: func(view fsm.View, name string, w *want) *eventpb.Event {
+		namesInLog: names(fsm.View.Workloads, func(w *fsm.Workload) (string, bool) { return w.Ref.String(), true }),
+		change: func(view fsm.View, name string, w *desired) *eventpb.Event {
 			namespace, pod, _ := strings.Cut(name, "/")
 			old, ok := view.Workload(fsm.EndpointRef{Namespace: namespace, Name: pod})
 			switch {
@@ -304,7 +304,7 @@ func (f *Follower) pods() kind {
 			case w == nil:
 				return nil
 			}
-			if e := f.inBlocks(w); !ok || !old.Is(e.GetWorkloadSet()) {
+			if e := f.withBlockLabels(w); !ok || !old.Matches(e.GetWorkloadSet()) {
 				return e
 			}
 			return nil
@@ -335,15 +335,15 @@ func (f *Follower) policies(p policyKind, reports *reporter) kind {
 	}
 	return kind{
 		name: p.resource.Resource, lister: f.Client.lister(p.resource),
-		read: func(object any) *want {
+		read: func(object any) *desired {
 			o, ok := object.(*unstructured.Unstructured)
 			if !ok {
 				return nil
 			}
-			w := &want{manager: managerOf(o), object: reports.object(p.resource, o)}
+			w := &desired{manager: managerOf(o), object: reports.object(p.resource, o)}
 			set, warnings, err := policyOf(o, f.Cluster)
 			if err != nil {
-				w.object.invalid(err.Error())
+				w.object.markInvalid(err.Error())
 				return w
 			}
 			if f.BlocksMatchPods && p.kind == policy.KindNetworkPolicy {
@@ -353,11 +353,11 @@ func (f *Follower) policies(p policyKind, reports *reporter) kind {
 			w.event = &eventpb.Event{Payload: &eventpb.Event_PolicySet{PolicySet: set}}
 			return w
 		},
-		known: names(fsm.View.Policies, func(x *fsm.Policy) (string, bool) {
+		namesInLog: names(fsm.View.Policies, func(x *fsm.Policy) (string, bool) {
 			ref := x.Policy.Ref
 			return strings.TrimPrefix(ref.Namespace+"/"+ref.Name, "/"), ref.Kind == p.kind && x.Set.Uid != ""
 		}),
-		change: func(view fsm.View, name string, w *want) *eventpb.Event {
+		change: func(view fsm.View, name string, w *desired) *eventpb.Event {
 			ref := refOf(name)
 			old, ok := view.Policy(ref)
 			switch {
@@ -372,7 +372,7 @@ func (f *Follower) policies(p policyKind, reports *reporter) kind {
 }
 
 // payload returns a new event with the wanted payload. w.event itself may still be in use.
-func payload(w *want) *eventpb.Event { return &eventpb.Event{Payload: w.event.Payload} }
+func payload(w *desired) *eventpb.Event { return &eventpb.Event{Payload: w.event.Payload} }
 
 // names returns the names of the rows in a View that pick accepts.
 func names[T any](rows func(fsm.View) iter.Seq[*T], pick func(*T) (string, bool)) func(fsm.View) iter.Seq[string] {

@@ -171,7 +171,7 @@ func TestListsThatLackMuchAreDoubted(t *testing.T) {
 	}
 	// The source from above still waits for a second list, for a minute.
 	source := newSource(t.Context(), s.sources["networkpolicies"].kind, s.log.View, nil)
-	s.sources["networkpolicies"], source.doubtFor, source.listed = source, 0, true
+	s.sources["networkpolicies"], source.relistDelay, source.listed = source, 0, true
 	asked := make(chan struct{}, 1)
 	source.wake = func() {
 		select {
@@ -186,7 +186,7 @@ func TestListsThatLackMuchAreDoubted(t *testing.T) {
 		}
 		return list, nil
 	}}
-	go source.askAgain([]string{"shop/p3", "shop/p7"})
+	go source.confirmMissing([]string{"shop/p3", "shop/p7"})
 	<-asked
 	s.append(1)
 	if n := count(); n != 8 {

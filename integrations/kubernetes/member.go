@@ -138,8 +138,8 @@ func (c *Client) Invitation(ctx context.Context, node string, votes bool, logger
 	}
 }
 
-// Invite writes to the Secret how others can join, and updates it when that changes, until ctx ends.
-func (c *Client) Invite(ctx context.Context, authority string, addresses func() []string, logger *slog.Logger) {
+// PublishJoinInfo writes to the Secret how others can join, and updates it when that changes, until ctx ends.
+func (c *Client) PublishJoinInfo(ctx context.Context, authority string, addresses func() []string, logger *slog.Logger) {
 	var told string
 	for ; ctx.Err() == nil; timing.Sleep(ctx, pause) {
 		now := slices.Clone(addresses())

@@ -23,8 +23,8 @@ const nodesName = "nodes"
 // not in the log.
 func (f *Follower) nodes() kind {
 	return kind{
-		name: nodesName, of: &corev1.Node{}, optional: true, lister: cache.NewListWatchFromClient(f.Client.core, nodesName, "", fields.Everything()),
-		read: func(object any) *want {
+		name: nodesName, objectType: &corev1.Node{}, optional: true, lister: cache.NewListWatchFromClient(f.Client.core, nodesName, "", fields.Everything()),
+		read: func(object any) *desired {
 			n, ok := object.(*corev1.Node)
 			if !ok {
 				return nil
@@ -34,16 +34,16 @@ func (f *Follower) nodes() kind {
 				labels = map[string]string{corev1.TaintNodeUnschedulable: ""}
 				maps.Copy(labels, n.Labels)
 			}
-			return &want{manager: managerOf(n), event: &eventpb.Event{Payload: &eventpb.Event_NodeLabelled{NodeLabelled: &eventpb.NodeLabelled{Name: n.Name, Labels: labels}}}}
+			return &desired{manager: managerOf(n), event: &eventpb.Event{Payload: &eventpb.Event_NodeLabelled{NodeLabelled: &eventpb.NodeLabelled{Name: n.Name, Labels: labels}}}}
 		},
-		known: func(fsm.View) iter.Seq[string] { return func(func(string) bool) {} }, // removeGone removes nodes
-		change: func(view fsm.View, name string, w *want) *eventpb.Event {
+		namesInLog: func(fsm.View) iter.Seq[string] { return func(func(string) bool) {} }, // removeGone removes nodes
+		change: func(view fsm.View, name string, w *desired) *eventpb.Event {
 			if w == nil {
 				return nil
 			}
 			n, ok := view.Node(name)
 			if !ok || n.Left {
-				return later // the node has not joined yet
+				return deferred // the node has not joined yet
 			}
 			if maps.Equal(n.OrchestratorLabels, w.event.GetNodeLabelled().Labels) {
 				return nil
@@ -93,7 +93,7 @@ func goneNodes(nodes *source, view fsm.View) (gone []string) {
 		return nil
 	}
 	there := map[string]bool{}
-	nodes.each(func(name string, _ *want) { there[name] = true })
+	nodes.each(func(name string, _ *desired) { there[name] = true })
 	for n := range view.Nodes() {
 		if !n.Left && len(n.OrchestratorLabels) > 0 && !there[n.Name] {
 			gone = append(gone, n.Name)

@@ -40,7 +40,7 @@ func newReporter(c *Client, logger *slog.Logger) *reporter {
 	return &reporter{client: c, logger: logger, awake: make(chan struct{}, 1), waiting: map[string]func(context.Context) error{}}
 }
 
-func (r *reporter) later(about string, write func(context.Context) error) {
+func (r *reporter) enqueue(about string, write func(context.Context) error) {
 	r.mu.Lock()
 	r.waiting[about] = write
 	r.mu.Unlock()
@@ -69,8 +69,8 @@ func (r *reporter) run(ctx context.Context) {
 	}
 }
 
-// reported is an object whose status is written to Kubernetes.
-type reported struct {
+// reportTarget is an object whose status is written to Kubernetes.
+type reportTarget struct {
 	*reporter
 	resource schema.GroupVersionResource
 	ref      corev1.ObjectReference
@@ -79,8 +79,8 @@ type reported struct {
 	refused         bool
 }
 
-func (r *reporter) object(resource schema.GroupVersionResource, o *unstructured.Unstructured) *reported {
-	x := &reported{reporter: r, resource: resource, ref: corev1.ObjectReference{
+func (r *reporter) object(resource schema.GroupVersionResource, o *unstructured.Unstructured) *reportTarget {
+	x := &reportTarget{reporter: r, resource: resource, ref: corev1.ObjectReference{
 		APIVersion: o.GetAPIVersion(), Kind: o.GetKind(), Namespace: o.GetNamespace(), Name: o.GetName(), UID: o.GetUID(), ResourceVersion: o.GetResourceVersion(),
 	}}
 	conditions, _, _ := unstructured.NestedSlice(o.Object, "status", "conditions") // a missing field is fine
@@ -93,33 +93,33 @@ func (r *reporter) object(resource schema.GroupVersionResource, o *unstructured.
 	return x
 }
 
-// settled reports that the object is in the log.
-func (o *reported) settled() {
+// markValid reports that the object is in the log.
+func (o *reportTarget) markValid() {
 	if !o.refused {
 		o.condition(metav1.ConditionTrue, messageValid)
 	}
 }
 
-// invalid reports why an object is not in force.
-func (o *reported) invalid(why string) {
+// markInvalid reports why an object is not in force.
+func (o *reportTarget) markInvalid(why string) {
 	o.refused = true
 	o.condition(metav1.ConditionFalse, why)
 	o.event("Invalid", why+" (the previous version stays in force)")
 }
 
-func (o *reported) warn(warnings []policy.Warning) {
+func (o *reportTarget) warn(warnings []policy.Warning) {
 	for _, w := range warnings {
 		o.event("Warning", w.String())
 	}
 }
 
 // condition sets the condition Valid, for kinds that have it. NetworkPolicy does not.
-func (o *reported) condition(status metav1.ConditionStatus, message string) {
+func (o *reportTarget) condition(status metav1.ConditionStatus, message string) {
 	if o.resource.Group != "cilium.io" || o.status == string(status) && o.message == message {
 		return
 	}
 	o.status, o.message = string(status), message
-	o.later("status "+string(o.ref.UID), func(ctx context.Context) error {
+	o.enqueue("status "+string(o.ref.UID), func(ctx context.Context) error {
 		body, err := json.Marshal(map[string]any{"status": map[string]any{"conditions": []any{map[string]any{
 			"type": conditionValid, "status": status, "message": message, "lastTransitionTime": metav1.Now(),
 		}}}})
@@ -133,7 +133,7 @@ func (o *reported) condition(status metav1.ConditionStatus, message string) {
 
 // event creates an Event for the object. The Event's name is computed from its text, so that the same one is
 // created only once.
-func (o *reported) event(reason, message string) {
+func (o *reportTarget) event(reason, message string) {
 	const most = 1024 // the API server allows this many bytes
 	if len(message) > most {
 		message = message[:most-3] + "..."
@@ -149,7 +149,7 @@ func (o *reported) event(reason, message string) {
 		Type: corev1.EventTypeWarning, Reason: reason, Message: message, Source: corev1.EventSource{Component: userAgent}, ReportingController: "varve.net/varve",
 		FirstTimestamp: now, LastTimestamp: now, Count: 1,
 	}
-	o.later("event "+e.Name, func(ctx context.Context) error {
+	o.enqueue("event "+e.Name, func(ctx context.Context) error {
 		err := o.client.core.Post().Namespace(namespace).Resource("events").Body(e).Do(ctx).Error()
 		if errors.IsAlreadyExists(err) {
 			return nil

@@ -18,10 +18,10 @@ var (
 	slicesResource   = schema.GroupVersionResource{Group: "discovery.k8s.io", Version: "v1", Resource: "endpointslices"}
 )
 
-// ownSlice is the EndpointSlice with the addresses of the API servers. An API server removes its address when
+// apiServerSlice is the EndpointSlice with the addresses of the API servers. An API server removes its address when
 // it stops. varve ignores it if the last address is removed, since it needs this service to find the API
 // server again.
-const ownSlice = "default/kubernetes"
+const apiServerSlice = "default/kubernetes"
 
 // objectOf converts an object to the type that package service uses.
 func objectOf[T any](o *unstructured.Unstructured) (*T, error) {
@@ -46,12 +46,12 @@ func (f *Follower) services(reports *reporter) kind {
 	}
 	return kind{
 		name: servicesResource.Resource, lister: f.Client.lister(servicesResource),
-		read: func(object any) *want {
+		read: func(object any) *desired {
 			o, ok := object.(*unstructured.Unstructured)
 			if !ok {
 				return nil
 			}
-			w := &want{manager: managerOf(o), object: reports.object(servicesResource, o)}
+			w := &desired{manager: managerOf(o), object: reports.object(servicesResource, o)}
 			s, err := objectOf[service.Service](o)
 			if err == nil {
 				w.families = s.Spec.IPFamilies
@@ -61,12 +61,12 @@ func (f *Follower) services(reports *reporter) kind {
 			}
 			if err != nil {
 				w.event = nil
-				w.object.invalid(err.Error())
+				w.object.markInvalid(err.Error())
 			}
 			return w
 		},
-		known: names(fsm.View.Services, func(x *fsm.Service) (string, bool) { return x.Ref.String(), fromKubernetes(x) }),
-		change: func(view fsm.View, name string, w *want) *eventpb.Event {
+		namesInLog: names(fsm.View.Services, func(x *fsm.Service) (string, bool) { return x.Ref.String(), fromKubernetes(x) }),
+		change: func(view fsm.View, name string, w *desired) *eventpb.Event {
 			ref := refOf(name)
 			old, ok := view.Service(ref)
 			switch {
@@ -86,7 +86,7 @@ func (f *Follower) slices(reports *reporter) kind {
 	}
 	return kind{
 		name: slicesResource.Resource, lister: f.Client.lister(slicesResource),
-		read: func(object any) *want {
+		read: func(object any) *desired {
 			o, ok := object.(*unstructured.Unstructured)
 			if !ok {
 				return nil
@@ -97,22 +97,22 @@ func (f *Follower) slices(reports *reporter) kind {
 				list, err = service.SliceFromKubernetes(s)
 			}
 			if err != nil {
-				w := &want{object: reports.object(slicesResource, o)}
-				w.object.invalid(err.Error())
+				w := &desired{object: reports.object(slicesResource, o)}
+				w.object.markInvalid(err.Error())
 				return w
 			}
-			if list == nil || o.GetLabels()[labelSliceOwner] == ours {
+			if list == nil || o.GetLabels()[labelSliceOwner] == managedByValue {
 				return nil
 			}
-			return &want{manager: managerOf(o), headless: s.Headless(), event: &eventpb.Event{Payload: &eventpb.Event_BackendsChanged{BackendsChanged: list}}}
+			return &desired{manager: managerOf(o), headless: s.Headless(), event: &eventpb.Event{Payload: &eventpb.Event_BackendsChanged{BackendsChanged: list}}}
 		},
-		known: func(view fsm.View) iter.Seq[string] {
+		namesInLog: func(view fsm.View) iter.Seq[string] {
 			return names(fsm.View.BackendLists, func(l *fsm.BackendList) (string, bool) {
 				x, ok := view.Service(fsm.ServiceRef{Namespace: l.Ref.Namespace, Name: l.Service})
 				return l.Ref.String(), l.Cluster() == "" && (!ok || fromKubernetes(x))
 			})(view)
 		},
-		change: func(view fsm.View, name string, w *want) *eventpb.Event {
+		change: func(view fsm.View, name string, w *desired) *eventpb.Event {
 			namespace, slice, _ := strings.Cut(name, "/")
 			old, ok := view.BackendList(fsm.BackendsRef{Namespace: namespace, Name: slice})
 			if w != nil && w.headless {
@@ -124,7 +124,7 @@ func (f *Follower) slices(reports *reporter) kind {
 			}
 			ref := &eventpb.BackendsRef{Namespace: namespace, Name: slice}
 			switch {
-			case name == ownSlice && ok && (w == nil || w.event != nil && len(w.event.GetBackendsChanged().Changed) == 0):
+			case name == apiServerSlice && ok && (w == nil || w.event != nil && len(w.event.GetBackendsChanged().Changed) == 0):
 				return nil
 			case w == nil && ok:
 				return deleted(ref)

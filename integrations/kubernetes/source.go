@@ -19,25 +19,25 @@ import (
 
 // kind describes how one kind of Kubernetes' objects is copied to the log.
 type kind struct {
-	name   string
-	lister *cache.ListWatch
-	of     runtime.Object // Go type of the objects; nil: any
+	name       string
+	lister     *cache.ListWatch
+	objectType runtime.Object // Go type of the objects; nil: any
 	// optional means that other kinds do not wait for this one's list.
 	optional bool
 	// read converts an object to what the log should have; nil if the log should not have it.
-	read func(object any) *want
-	// known returns the names of this kind's objects in the log that came from Kubernetes.
-	known func(fsm.View) iter.Seq[string]
+	read func(object any) *desired
+	// namesInLog returns the names of this kind's objects in the log that came from Kubernetes.
+	namesInLog func(fsm.View) iter.Seq[string]
 	// change returns the event that updates the log for one name; w is nil if the log should not have the
 	// object. It returns nil if the log is up to date, and later if the change must wait for something else.
-	change func(view fsm.View, name string, w *want) *eventpb.Event
+	change func(view fsm.View, name string, w *desired) *eventpb.Event
 }
 
-// want is what the log should have for an object.
-type want struct {
+// desired is what the log should have for an object.
+type desired struct {
 	manager  string         // the field manager that changed the object last
 	event    *eventpb.Event // only the payload is set
-	object   *reported      // for reports to the user; or nil
+	object   *reportTarget  // for reports to the user; or nil
 	headless bool           // for an EndpointSlice: its service has no address
 	families []string       // for a Service: "IPv4", "IPv6" or both
 	// addresses are the addresses of a pod.
@@ -50,20 +50,20 @@ type source struct {
 	kind
 	view func() fsm.View
 	wake func()
-	// doubtFor is how long to wait for a second list if many objects are missing in the first.
-	doubtFor time.Duration
-	ctx      context.Context //nolint:containedctx // the reflector's context, which it does not pass to its store
+	// relistDelay is how long to wait for a second list if many objects are missing in the first.
+	relistDelay time.Duration
+	ctx         context.Context //nolint:containedctx // the reflector's context, which it does not pass to its store
 
 	mu     sync.Mutex
-	wants  map[string]*want
+	wants  map[string]*desired
 	dirty  map[string]bool
 	listed bool
 	seen   uint64 // number of objects and lists received
 }
 
-// newest makes the reflector get full lists from the API server's database. By default it asks the server's
+// withoutCache makes the reflector get full lists from the API server's database. By default it asks the server's
 // cache, which may be incomplete while the server starts.
-func newest(l *cache.ListWatch) *cache.ListWatch {
+func withoutCache(l *cache.ListWatch) *cache.ListWatch {
 	list := l.ListWithContextFunc
 	l.ListWithContextFunc = func(ctx context.Context, options metav1.ListOptions) (runtime.Object, error) {
 		if options.ResourceVersion == "0" {
@@ -75,7 +75,7 @@ func newest(l *cache.ListWatch) *cache.ListWatch {
 }
 
 func newSource(ctx context.Context, k kind, view func() fsm.View, wake func()) *source {
-	return &source{kind: k, view: view, wake: wake, doubtFor: doubtFor, ctx: ctx, wants: map[string]*want{}, dirty: map[string]bool{}}
+	return &source{kind: k, view: view, wake: wake, relistDelay: relistDelay, ctx: ctx, wants: map[string]*desired{}, dirty: map[string]bool{}}
 }
 
 var _ cache.ReflectorStore = (*source)(nil)
@@ -101,7 +101,7 @@ func (s *source) set(object any, there bool) error {
 	if err != nil {
 		return err
 	}
-	var w *want
+	var w *desired
 	if there {
 		w = s.read(object)
 	}
@@ -114,7 +114,7 @@ func (s *source) set(object any, there bool) error {
 }
 
 // put sets or deletes an object. The caller must hold the lock.
-func (s *source) put(name string, w *want) {
+func (s *source) put(name string, w *desired) {
 	if w == nil {
 		delete(s.wants, name)
 	} else {
@@ -124,9 +124,9 @@ func (s *source) put(name string, w *want) {
 }
 
 // Replace sets all objects to those in a full list. Objects that are in the log but not in the list are
-// removed, unless too many are missing (see doubtOneIn).
+// removed, unless too many are missing (see relistOneIn).
 func (s *source) Replace(objects []any, _ string) error {
-	wants := make(map[string]*want, len(objects))
+	wants := make(map[string]*desired, len(objects))
 	for _, object := range objects {
 		name, err := nameOf(object)
 		if err != nil {
@@ -139,7 +139,7 @@ func (s *source) Replace(objects []any, _ string) error {
 	view := s.view()
 	var gone []string
 	known := 0
-	for name := range s.known(view) {
+	for name := range s.namesInLog(view) {
 		known++
 		if wants[name] == nil {
 			gone = append(gone, name)
@@ -151,8 +151,8 @@ func (s *source) Replace(objects []any, _ string) error {
 	for name := range wants {
 		s.dirty[name] = true
 	}
-	if len(gone)*doubtOneIn > known {
-		go s.askAgain(gone)
+	if len(gone)*relistOneIn > known {
+		go s.confirmMissing(gone)
 	} else {
 		for _, name := range gone {
 			s.dirty[name] = true
@@ -162,16 +162,16 @@ func (s *source) Replace(objects []any, _ string) error {
 	return nil
 }
 
-// If a list would remove more than one in doubtOneIn objects, the API server may have lost its data, may
+// If a list would remove more than one in relistOneIn objects, the API server may have lost its data, may
 // still be starting, or may belong to another cluster. So these objects are removed only if another list
-// after doubtFor says the same.
+// after relistDelay says the same.
 const (
-	doubtOneIn = 10
-	doubtFor   = time.Minute
+	relistOneIn = 10
+	relistDelay = time.Minute
 )
 
 // each calls fn for all objects that the log should have.
-func (s *source) each(fn func(name string, w *want)) {
+func (s *source) each(fn func(name string, w *desired)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for name, w := range s.wants {
@@ -180,7 +180,7 @@ func (s *source) each(fn func(name string, w *want)) {
 }
 
 // wanted returns what the log should have of an object; nil if there is none.
-func (s *source) wanted(name string) *want {
+func (s *source) wanted(name string) *desired {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.wants[name]
@@ -193,9 +193,9 @@ func (s *source) changes() uint64 {
 	return s.seen
 }
 
-// askAgain gets a second list, and removes the objects that are also missing there.
-func (s *source) askAgain(gone []string) {
-	for timing.Sleep(s.ctx, s.doubtFor) {
+// confirmMissing gets a second list, and removes the objects that are also missing there.
+func (s *source) confirmMissing(gone []string) {
+	for timing.Sleep(s.ctx, s.relistDelay) {
 		list, err := s.lister.ListWithContext(s.ctx, metav1.ListOptions{})
 		if err != nil {
 			continue
@@ -221,8 +221,8 @@ func (s *source) askAgain(gone []string) {
 	}
 }
 
-// again marks objects to be compared with the log again.
-func (s *source) again(names []string) {
+// markDirty marks objects to be compared with the log again.
+func (s *source) markDirty(names []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, name := range names {
@@ -243,14 +243,14 @@ type change struct {
 	*eventpb.Event
 	source *source
 	name   string
-	want   *want
+	want   *desired
 }
 
-// later means that a change must wait. It is never appended.
-var later = &eventpb.Event{}
+// deferred means that a change must wait. It is never appended.
+var deferred = &eventpb.Event{}
 
 // take returns up to most changes that the log needs, and marks their objects as up to date. If a change
-// cannot be appended, the caller must call giveBack.
+// cannot be appended, the caller must call requeue.
 func (s *source) take(most int) (changes []change) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -263,12 +263,12 @@ func (s *source) take(most int) (changes []change) {
 		delete(s.dirty, name)
 		w := s.wants[name]
 		switch e := s.change(view, name, w); {
-		case e == later:
+		case e == deferred:
 			waiting = append(waiting, name)
 		case e != nil:
 			changes = append(changes, change{e, s, name, w})
 		case w != nil && w.object != nil:
-			w.object.settled()
+			w.object.markValid()
 		}
 	}
 	for _, name := range waiting {
@@ -277,8 +277,8 @@ func (s *source) take(most int) (changes []change) {
 	return changes
 }
 
-// giveBack makes take return a change again.
-func (c change) giveBack() {
+// requeue makes take return a change again.
+func (c change) requeue() {
 	c.source.mu.Lock()
 	defer c.source.mu.Unlock()
 	c.source.dirty[c.name] = true

@@ -25,9 +25,9 @@ const (
 	// unmanagedFor is how long a pod must be unmanaged before it is restarted. It is also the time between
 	// two restarts, so that other pods can answer meanwhile.
 	unmanagedFor = 30 * time.Second
-	// nodeRest is how long to wait on a node after a restart, since its runtime may still use the other
+	// restartCooldown is how long to wait on a node after a restart, since its runtime may still use the other
 	// network.
-	nodeRest = 5 * time.Minute
+	restartCooldown = 5 * time.Minute
 )
 
 // restartUnmanaged restarts the pods of the cluster's DNS that another network has connected, so that varve
@@ -52,7 +52,7 @@ func (f *Follower) restartUnmanaged(ctx context.Context, pods *source) {
 			continue
 		}
 		p := found[i]
-		rests[p.node] = now.Add(nodeRest)
+		rests[p.node] = now.Add(restartCooldown)
 		f.Logger.Info("restarting a pod of the cluster's DNS that another network has connected", "pod", p.name, "node", p.node)
 		namespace, name, _ := strings.Cut(p.name, "/")
 		uid := types.UID(p.uid)
@@ -70,7 +70,7 @@ type unmanagedPod struct{ name, uid, node string }
 // unmanaged returns the pods of the cluster's DNS that run on nodes with varve, but have their addresses from
 // another network.
 func unmanaged(pods *source, view fsm.View) (found []unmanagedPod) {
-	pods.each(func(name string, w *want) {
+	pods.each(func(name string, w *desired) {
 		set := w.event.GetWorkloadSet()
 		if set.Labels[dnsLabel] != dnsApp || len(w.addresses) == 0 {
 			return

@@ -67,21 +67,21 @@ func comparePorts(a, b *eventpb.NamedPort) int {
 func identityLabels(all map[string]string) map[string]string {
 	out := make(map[string]string, len(all))
 	for k, v := range all {
-		if !isPassing(k) {
+		if !isPerPodLabel(k) {
 			out[k] = v
 		}
 	}
 	return out
 }
 
-// isPassing tells whether identityLabels removes a label.
-func isPassing(key string) bool {
+// isPerPodLabel tells whether identityLabels removes a label.
+func isPerPodLabel(key string) bool {
 	host, _, _ := strings.Cut(key, "/")
-	return slices.Contains(passingLabels, key) || strings.HasPrefix(key, "io.kubernetes") || strings.HasPrefix(key, "annotation.") ||
+	return slices.Contains(perPodLabels, key) || strings.HasPrefix(key, "io.kubernetes") || strings.HasPrefix(key, "annotation.") ||
 		host == blockHost || host == "kubernetes.io" || host == "k8s.io" || strings.HasSuffix(host, "beta.kubernetes.io")
 }
 
-var passingLabels = []string{
+var perPodLabels = []string{
 	"pod-template-generation", "pod-template-hash", "controller-revision-hash", "controller-uid", "etcd_node",
 	"statefulset.kubernetes.io/pod-name", "apps.kubernetes.io/pod-index",
 	"batch.kubernetes.io/job-completion-index", "batch.kubernetes.io/controller-uid",

@@ -29,7 +29,7 @@ const patience = 2 * time.Minute
 func Open(t testing.TB) (*raftlog.Log, *cluster.Facts) {
 	t.Helper()
 	dir := t.TempDir()
-	id, err := cluster.LoadOrCreate(dir, Cluster, Node)
+	id, err := cluster.LoadOrCreateIdentity(dir, Cluster, Node)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -44,11 +44,11 @@ type Head struct {
 
 	Length  int64 // length of the body; NoLength: not given
 	Chunked bool
-	Old     bool // HTTP/1.0
+	HTTP10  bool // HTTP/1.0
 	// Upgrade has the protocols in the field Upgrade, in lower case, each followed by a comma.
 	Upgrade string
-	// Expects says that the client waits for an answer before it sends the body.
-	Expects bool
+	// ExpectsContinue says that the client waits for an answer before it sends the body.
+	ExpectsContinue bool
 }
 
 // NoLength is the Length of a head without one.
@@ -89,7 +89,7 @@ func ParseRequest(b []byte, h *Head) error {
 			return malformed("a control character in the path")
 		}
 	}
-	if h.Old, err = parseVersion(version); err != nil {
+	if h.HTTP10, err = parseVersion(version); err != nil {
 		return err
 	}
 	h.Method, h.Target = methodName(method), string(target)
@@ -108,11 +108,11 @@ func (h *Head) checkRequest() error {
 		}
 	}
 	switch {
-	case hosts > 1, hosts == 0 && !h.Old:
+	case hosts > 1, hosts == 0 && !h.HTTP10:
 		return malformed("%d Host fields", hosts)
 	case !IsHost(h.Host):
 		return malformed("Host %.80q", h.Host)
-	case h.Chunked && h.Old:
+	case h.Chunked && h.HTTP10:
 		return malformed("chunks in HTTP/1.0")
 	case h.Method == "CONNECT":
 		h.Host = h.Target // a proxy connects to the target, whatever the field Host says
@@ -138,7 +138,7 @@ func ParseResponse(b []byte, h *Head) error {
 	if len(line) < len("HTTP/1.1 200") || line[8] != ' ' || len(line) > 12 && line[12] != ' ' {
 		return malformed("no response: %.40q", line)
 	}
-	if h.Old, err = parseVersion(line[:8]); err != nil {
+	if h.HTTP10, err = parseVersion(line[:8]); err != nil {
 		return err
 	}
 	for _, c := range line[9:12] {
@@ -304,7 +304,7 @@ func (h *Head) note(f *Field) error {
 			h.Upgrade += strings.ToLower(string(f.Value)) + ","
 		}
 	case len("expect"):
-		h.Expects = h.Expects || f.Is("expect")
+		h.ExpectsContinue = h.ExpectsContinue || f.Is("expect")
 	}
 	return nil
 }

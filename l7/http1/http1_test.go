@@ -18,7 +18,7 @@ func TestRequest(t *testing.T) {
 	if err := ParseRequest([]byte(in), &h); err != nil {
 		t.Fatal(err)
 	}
-	if h.Method != "POST" || h.Target != "/a?b=c" || h.Host != "x" || h.Length != 12 || h.Chunked || !h.Expects {
+	if h.Method != "POST" || h.Target != "/a?b=c" || h.Host != "x" || h.Length != 12 || h.Chunked || !h.ExpectsContinue {
 		t.Errorf("%+v", h)
 	}
 	if got := h.Values("x-team"); len(got) != 2 || got[0] != "blue" || got[1] != "red" {

@@ -71,7 +71,7 @@ func (h *History) checkAnchors() error {
 		return err
 	}
 	for i, seg := range h.segments {
-		if seg.bad != nil {
+		if seg.unreadable != nil {
 			continue
 		}
 		before, known := anchors[seg.first]
@@ -79,8 +79,8 @@ func (h *History) checkAnchors() error {
 		case !known && !h.readOnly:
 			h.anchorOrLog(seg.first, seg.before)
 		case known && before != seg.before && i < len(h.segments)-1:
-			seg.bad = seg.corrupt(0, seg.first, fmt.Sprintf("header continues chain %s, but the segment that was begun here continues %s: it belongs to another log", seg.before, before))
-			h.addLost(seg.first, seg.next-1, seg.bad)
+			seg.unreadable = seg.corrupt(0, seg.first, fmt.Sprintf("header continues chain %s, but the segment that was begun here continues %s: it belongs to another log", seg.before, before))
+			h.addLost(seg.first, seg.next-1, seg.unreadable)
 		}
 	}
 	return nil

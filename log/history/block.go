@@ -183,7 +183,7 @@ func (h *blockHeader) unpack(payload, buf []byte) (raw []byte, problem string) {
 // parse reads the records of a block. Their events point into raw.
 func (h *blockHeader) parse(raw []byte, into []log.Record) (records []log.Record, problem string) {
 	records = into[:0]
-	d := decodeBytes{rest: raw}
+	d := byteDecoder{rest: raw}
 	chain := h.before
 	timeNS := h.timeNS
 	for i := range h.count {
@@ -215,13 +215,13 @@ func (h *blockHeader) parse(raw []byte, into []log.Record) (records []log.Record
 	return records, ""
 }
 
-// decodeBytes reads values from bytes. bad is set when there are too few bytes.
-type decodeBytes struct {
+// byteDecoder reads values from bytes. bad is set when there are too few bytes.
+type byteDecoder struct {
 	rest []byte
 	bad  bool
 }
 
-func (d *decodeBytes) byte() byte {
+func (d *byteDecoder) byte() byte {
 	b := d.take(1)
 	if d.bad {
 		return 0
@@ -229,7 +229,7 @@ func (d *decodeBytes) byte() byte {
 	return b[0]
 }
 
-func (d *decodeBytes) take(n uint64) []byte {
+func (d *byteDecoder) take(n uint64) []byte {
 	if d.bad || n > uint64(len(d.rest)) {
 		d.bad = true
 		return nil
@@ -239,17 +239,17 @@ func (d *decodeBytes) take(n uint64) []byte {
 	return b
 }
 
-func (d *decodeBytes) uvarint() uint64 {
+func (d *byteDecoder) uvarint() uint64 {
 	v, n := binary.Uvarint(d.rest)
 	return advance(d, v, n, math.MaxUint64)
 }
 
-func (d *decodeBytes) varint() int64 {
+func (d *byteDecoder) varint() int64 {
 	v, n := binary.Varint(d.rest)
 	return advance(d, v, n, 0)
 }
 
-func advance[T any](d *decodeBytes, v T, n int, bad T) T {
+func advance[T any](d *byteDecoder, v T, n int, bad T) T {
 	if d.bad || n <= 0 {
 		d.bad = true
 		return bad

@@ -53,8 +53,8 @@ func findBlock(f io.ReaderAt, from, size int64) (int64, error) {
 	}
 }
 
-// blocks reads the records of a packed segment, block by block.
-type blocks struct {
+// blockReader reads the records of a packed segment, block by block.
+type blockReader struct {
 	f      io.ReaderAt
 	size   int64
 	offset int64 // offset of the next block
@@ -64,43 +64,43 @@ type blocks struct {
 	records  []log.Record
 	at       int64 // offset of the current block
 
-	stored  bool         // do not check that each block continues the previous one
-	follows log.Revision // chain is the value before this revision; 0: unknown
-	chain   log.Hash
+	skipChainCheck bool         // do not check that each block continues the previous one
+	chainRevision  log.Revision // chain is the value before this revision; 0: unknown
+	chain          log.Hash
 }
 
 // next returns the next record; see reader.
-func (b *blocks) next() (log.Record, found) {
+func (b *blockReader) next() (log.Record, readStatus) {
 	for len(b.queue) == 0 {
-		if got := b.read(); got != (found{}) {
+		if got := b.read(); got != (readStatus{}) {
 			return log.Record{}, got
 		}
 	}
 	r := b.queue[0]
 	b.queue = b.queue[1:]
-	return r, found{offset: b.at}
+	return r, readStatus{offset: b.at}
 }
 
 // read reads the records of the next block into queue.
-func (b *blocks) read() found {
+func (b *blockReader) read() readStatus {
 	b.at = b.offset
 	h, payload, got := b.load()
-	if got != (found{}) {
+	if got != (readStatus{}) {
 		got.offset = b.at
 		return got
 	}
 	b.offset += blockHeaderSize + int64(h.payload)
 	if h.kind == blockEnd {
-		return found{offset: b.at, err: io.EOF}
+		return readStatus{offset: b.at, err: io.EOF}
 	}
 	if h.kind != blockRecords {
-		return found{}
+		return readStatus{}
 	}
 	problem := ""
-	if h.first == b.follows && !b.stored && h.before != b.chain {
+	if h.first == b.chainRevision && !b.skipChainCheck && h.before != b.chain {
 		problem = fmt.Sprintf("the block continues chain %s, but the one before it ends with %s", h.before, b.chain)
 	}
-	b.follows, b.chain = h.after(), h.chain
+	b.chainRevision, b.chain = h.after(), h.chain
 	if problem == "" {
 		b.raw, problem = h.unpack(payload, b.raw)
 	}
@@ -108,40 +108,40 @@ func (b *blocks) read() found {
 		b.records, problem = h.parse(b.raw, b.records)
 	}
 	if problem != "" {
-		return found{offset: b.at, problem: problem, skips: h.after()}
+		return readStatus{offset: b.at, problem: problem, resumeAt: h.after()}
 	}
 	b.queue = b.records
-	return found{}
+	return readStatus{}
 }
 
 // load reads one block, but does not decompress its payload.
-func (b *blocks) load() (h blockHeader, payload []byte, got found) {
+func (b *blockReader) load() (h blockHeader, payload []byte, got readStatus) {
 	head := make([]byte, blockHeaderSize)
 	n, err := b.f.ReadAt(head, b.offset)
 	if err != nil && !errors.Is(err, io.EOF) {
-		return h, nil, found{err: err}
+		return h, nil, readStatus{err: err}
 	}
 	if n == 0 {
-		return h, nil, found{problem: "the file ends without an end mark"}
+		return h, nil, readStatus{problem: "the file ends without an end mark"}
 	}
 	h, problem := parseBlockHeader(head[:n])
 	if problem != "" {
-		return h, nil, found{problem: problem}
+		return h, nil, readStatus{problem: problem}
 	}
 	if cap(b.buf) < int(h.payload) {
 		// The buffer grows with the data that exists, not with the claimed length.
 		if left := b.size - b.offset - blockHeaderSize; left < int64(h.payload) {
-			return h, nil, found{problem: fmt.Sprintf("a block of %d bytes, but only %d are left", h.payload, left)}
+			return h, nil, readStatus{problem: fmt.Sprintf("a block of %d bytes, but only %d are left", h.payload, left)}
 		}
 		b.buf = make([]byte, h.payload)
 	}
 	payload = b.buf[:h.payload]
 	if _, err := b.f.ReadAt(payload, b.offset+blockHeaderSize); errors.Is(err, io.EOF) {
-		return h, nil, found{problem: "the file ends within a block"}
+		return h, nil, readStatus{problem: "the file ends within a block"}
 	} else if err != nil {
-		return h, nil, found{err: err}
+		return h, nil, readStatus{err: err}
 	}
-	return h, payload, found{}
+	return h, payload, readStatus{}
 }
 
 // BlockEncoder encodes records for other nodes. It reuses its memory. The zero value is ready.

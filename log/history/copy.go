@@ -67,10 +67,10 @@ func Clone(from, to string) error {
 	return nil
 }
 
-// Take appends the records of another history that follow the last one here. They must
+// AppendFrom appends the records of another history that follow the last one here. They must
 // continue its chain. An empty history begins with the first one. Take also packs the
 // segments that it has sealed.
-func (h *History) Take(from *History) error {
+func (h *History) AppendFrom(from *History) error {
 	last, chain := h.Last()
 	h.mu.RLock()
 	empty := len(h.segments) == 0
@@ -78,10 +78,10 @@ func (h *History) Take(from *History) error {
 	first := from.First()
 	switch {
 	case empty:
-		if err := h.Begin(first-1, from.Before()); err != nil {
+		if err := h.Begin(first-1, from.ChainBeforeFirst()); err != nil {
 			return err
 		}
-	case first != last+1 || from.Before() != chain:
+	case first != last+1 || from.ChainBeforeFirst() != chain:
 		return &log.CorruptError{Revision: last + 1, What: "the records to append belong to another log"}
 	}
 	c, err := from.Cursor(first)

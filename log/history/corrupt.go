@@ -23,8 +23,8 @@ func (s *segment) corrupt(offset int64, revision log.Revision, problem string) e
 	}
 }
 
-// discontinued returns the error for a segment that does not continue the chain of the one
+// chainBreakError returns the error for a segment that does not continue the chain of the one
 // before.
-func (s *segment) discontinued(chain log.Hash) error {
+func (s *segment) chainBreakError(chain log.Hash) error {
 	return s.corrupt(0, s.first, fmt.Sprintf("header continues chain %s, but the segment before ends with %s", s.before, chain))
 }

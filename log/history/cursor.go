@@ -14,45 +14,45 @@ import (
 type reader interface {
 	// next returns the next record. Its Event is valid until the next call. There is a
 	// record only if found.ok() is true.
-	next() (log.Record, found)
+	next() (log.Record, readStatus)
 }
 
-// found describes what a reader found instead of a record, or the offset of the record.
-type found struct {
+// readStatus describes what a reader found instead of a record, or the offset of the record.
+type readStatus struct {
 	offset  int64
 	problem string // why there is no record, as text
-	// skips is set if the end of the damage is known, so that the reader can continue. It is the first revision after
+	// resumeAt is set if the end of the damage is known, so that the reader can continue. It is the first revision after
 	// the damage. In a plain segment it is 1, which means that any revision can follow.
-	skips log.Revision
-	err   error // io.EOF after the last record, or an error of the file
+	resumeAt log.Revision
+	err      error // io.EOF after the last record, or an error of the file
 }
 
-func (f *found) ok() bool { return f.problem == "" && f.err == nil }
+func (f *readStatus) ok() bool { return f.problem == "" && f.err == nil }
 
-// plain reads a plain segment. It accepts a record only if its chain value continues that
+// plainReader reads a plain segment. It accepts a record only if its chain value continues that
 // of the record before.
-type plain struct {
+type plainReader struct {
 	frames
-	stored  bool         // do not check the chain
-	follows log.Revision // chain is the value before this revision; 0: unknown
-	chain   log.Hash
+	skipChainCheck bool         // do not check the chain
+	chainRevision  log.Revision // chain is the value before this revision; 0: unknown
+	chain          log.Hash
 }
 
-func (p *plain) next() (log.Record, found) {
-	at := found{offset: p.offset}
+func (p *plainReader) next() (log.Record, readStatus) {
+	at := readStatus{offset: p.offset}
 	frame, problem, err := p.frames.next()
 	if at.problem, at.err = problem, err; !at.ok() {
 		return log.Record{}, at
 	}
 	r, problem := parseRecord(frame)
 	if problem == "" {
-		if r.Revision == p.follows && !p.stored {
+		if r.Revision == p.chainRevision && !p.skipChainCheck {
 			problem = chainProblem(p.chain, &r)
 		}
-		p.follows, p.chain = r.Revision+1, r.Chain
+		p.chainRevision, p.chain = r.Revision+1, r.Chain
 	}
 	if problem != "" {
-		at.problem, at.skips = problem, 1
+		at.problem, at.resumeAt = problem, 1
 	}
 	return r, at
 }
@@ -76,8 +76,8 @@ type Cursor struct {
 	reader   reader
 	at       int64 // offset of the last record that was read, or of its block
 	buf      []byte
-	// stored: the chain is not checked here, because the caller does it.
-	stored bool
+	// skipChainCheck: the chain is not checked here, because the caller does it.
+	skipChainCheck bool
 }
 
 // Cursor returns a cursor at a revision, which need not exist yet. The error is
@@ -90,11 +90,11 @@ func (h *History) Cursor(first log.Revision) (*Cursor, error) {
 	return &Cursor{h: h, revision: first}, nil
 }
 
-// storedCursor returns a cursor for a caller that checks the chain itself.
-func (h *History) storedCursor(first log.Revision) (*Cursor, error) {
+// uncheckedCursor returns a cursor for a caller that checks the chain itself.
+func (h *History) uncheckedCursor(first log.Revision) (*Cursor, error) {
 	c, err := h.Cursor(first)
 	if err == nil {
-		c.stored = true
+		c.skipChainCheck = true
 	}
 	return c, err
 }
@@ -111,7 +111,7 @@ func (c *Cursor) Next() (log.Record, error) {
 			return log.Record{}, err
 		}
 	}
-	var damage found // the damage that was skipped
+	var damage readStatus // the damage that was skipped
 	for {
 		r, got := c.reader.next()
 		c.at = got.offset
@@ -122,7 +122,7 @@ func (c *Cursor) Next() (log.Record, error) {
 			got.problem = fmt.Sprintf("segment ends before revision %d", c.revision)
 		case got.err != nil:
 			return log.Record{}, fmt.Errorf("segment %s: %w", c.seg.name(), got.err)
-		case got.problem != "" && got.skips > 0 && got.skips <= c.revision:
+		case got.problem != "" && got.resumeAt > 0 && got.resumeAt <= c.revision:
 			damage = got
 			continue
 		case got.problem == "" && r.Revision > c.revision:
@@ -158,11 +158,11 @@ func (c *Cursor) advance() error {
 		switch {
 		case seg == nil:
 			return io.EOF
-		case seg.bad != nil:
-			return seg.bad
+		case seg.unreadable != nil:
+			return seg.unreadable
 		case seg == c.seg:
 			c.until = next
-			if p, ok := c.reader.(*plain); ok {
+			if p, ok := c.reader.(*plainReader); ok {
 				p.end = end
 			}
 			return nil
@@ -223,11 +223,11 @@ func (c *Cursor) start(f *os.File, seg *segment, next log.Revision, end int64) e
 		end = info.Size()
 	}
 	if seg.version == versionPacked {
-		c.reader = &blocks{f: f, size: end, offset: at.offset, stored: c.stored}
+		c.reader = &blockReader{f: f, size: end, offset: at.offset, skipChainCheck: c.skipChainCheck}
 	} else {
-		p := &plain{frames: frames{f: f, offset: at.offset, end: end, buf: c.buf}, stored: c.stored, chain: at.before}
+		p := &plainReader{frames: frames{f: f, offset: at.offset, end: end, buf: c.buf}, skipChainCheck: c.skipChainCheck, chain: at.before}
 		if !at.before.IsZero() || at.revision == 1 {
-			p.follows = at.revision
+			p.chainRevision = at.revision
 		}
 		c.reader = p
 	}
@@ -240,7 +240,7 @@ func (c *Cursor) Close() error {
 	if c.file == nil {
 		return nil
 	}
-	if p, ok := c.reader.(*plain); ok {
+	if p, ok := c.reader.(*plainReader); ok {
 		c.buf = p.buf
 	}
 	err := c.file.Close()

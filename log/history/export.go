@@ -116,7 +116,7 @@ func (e *Exporter) Close() error {
 // OpenFile opens an exported file. It can be read and verified like a history. Damage
 // affects only the damaged records.
 func OpenFile(path string, logger *slog.Logger) (*History, error) {
-	h := &History{dir: path, logger: logger, readOnly: true, broken: errReadOnly}
+	h := &History{dir: path, logger: logger, readOnly: true, writeErr: errReadOnly}
 	if err := h.openExported(); err != nil {
 		return nil, fmt.Errorf("exported log %s: %w", path, err)
 	}
@@ -147,7 +147,7 @@ func (h *History) openExported() error {
 	case seg.version != versionPacked:
 		return fmt.Errorf("format version %d, this varve reads exports of version %d: %w", seg.version, versionPacked, log.ErrUpgradeNeeded)
 	}
-	blocks := blocks{f: f, size: info.Size(), offset: headerSize}
+	blocks := blockReader{f: f, size: info.Size(), offset: headerSize}
 	head, payload, got := blocks.load()
 	if got.ok() && head.kind != blockMeta {
 		got.problem = "it does not begin with a description, so it is a segment of a history; give the name of its directory"
@@ -196,14 +196,14 @@ func (h *History) openExportedState(at log.Revision) (io.ReadCloser, error) {
 	if err != nil {
 		return nil, errors.Join(err, f.Close())
 	}
-	return &exportedState{f: f, at: at, path: h.dir, blocks: blocks{f: f, size: info.Size(), offset: h.stateOffset}}, nil
+	return &exportedState{f: f, at: at, path: h.dir, blocks: blockReader{f: f, size: info.Size(), offset: h.stateOffset}}, nil
 }
 
 type exportedState struct {
 	f      *os.File
 	at     log.Revision
 	path   string
-	blocks blocks
+	blocks blockReader
 	raw    []byte
 	rest   []byte
 }

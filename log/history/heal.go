@@ -67,7 +67,7 @@ func ranges(records []log.Record) (out []Lost) {
 // healSegment replaces a segment by a plain one that also has the given records.
 func (h *History) healSegment(seg *segment, given []log.Record) error {
 	head := header{versionPlain, seg.first, seg.before}
-	if seg.bad != nil {
+	if seg.unreadable != nil {
 		var err error
 		if head.before, err = h.chainBefore(seg); err != nil {
 			return err
@@ -101,7 +101,7 @@ func (h *History) chainBefore(seg *segment) (log.Hash, error) {
 	}
 	before, ok := anchors[seg.first]
 	if !ok && seg.first > 1 {
-		return log.Hash{}, seg.bad
+		return log.Hash{}, seg.unreadable
 	}
 	return before, nil
 }
@@ -155,9 +155,9 @@ func (h *History) writeHealed(w io.Writer, seg *segment, chain log.Hash, given [
 // first name is replaced.
 func keepDamagedFile(path string) error {
 	for n := 1; ; n++ {
-		aside := path + asideSuffix
+		aside := path + damagedSuffix
 		if n > 1 {
-			aside = fmt.Sprintf("%s.%d%s", path, n, asideSuffix)
+			aside = fmt.Sprintf("%s.%d%s", path, n, damagedSuffix)
 		}
 		if err := os.Link(path, aside); !errors.Is(err, fs.ErrExist) {
 			return err

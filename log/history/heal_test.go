@@ -81,7 +81,7 @@ func TestHeal(t *testing.T) {
 			if err := errors.Join(h.Verify(t.Context(), 1), h.Check(t.Context())); err != nil || len(h.Lost()) != 0 {
 				t.Errorf("opened again: lost %v, %v", h.Lost(), err)
 			}
-			if aside, _ := filepath.Glob(filepath.Join(dir, "*"+asideSuffix)); len(aside) != tc.aside {
+			if aside, _ := filepath.Glob(filepath.Join(dir, "*"+damagedSuffix)); len(aside) != tc.aside {
 				t.Errorf("kept aside: %v", aside)
 			}
 		})

@@ -43,12 +43,12 @@ type History struct {
 	lost        []Lost         // sorted
 
 	// syncing must be held to make the last segment durable or to replace it.
-	syncing sync.Mutex
-	file    *os.File     // the last segment, if it is plain
-	floor   log.Revision // first revision of the history; 0: unknown
-	synced  log.Revision
-	broken  error // after this error, nothing can be written or reported as durable
-	closed  bool
+	syncing  sync.Mutex
+	file     *os.File     // the last segment, if it is plain
+	floor    log.Revision // first revision of the history; 0: unknown
+	synced   log.Revision
+	writeErr error // after this error, nothing can be written or reported as durable
+	closed   bool
 
 	buf []byte // belongs to the appending goroutine
 
@@ -78,7 +78,7 @@ func OpenSized(dir string, sealed int64, logger *slog.Logger) (*History, error) 
 // OpenReadOnly opens the current content of a history that another process may be writing.
 // It repairs nothing. Only damaged records cannot be read, and Verify reports them.
 func OpenReadOnly(dir string, logger *slog.Logger) (*History, error) {
-	h := &History{dir: dir, logger: logger, segmentSize: segmentSize, readOnly: true, broken: errReadOnly}
+	h := &History{dir: dir, logger: logger, segmentSize: segmentSize, readOnly: true, writeErr: errReadOnly}
 	if err := h.open(); err != nil {
 		return nil, fmt.Errorf("history %s: %w", dir, err)
 	}
@@ -123,13 +123,13 @@ func (h *History) Synced() log.Revision {
 func (h *History) Begin(last log.Revision, chain log.Hash) error {
 	h.syncing.Lock()
 	defer h.syncing.Unlock()
-	if h.broken != nil {
-		return h.broken
+	if h.writeErr != nil {
+		return h.writeErr
 	}
 	if len(h.segments) > 0 {
 		return fmt.Errorf("history %s: has records already", h.dir)
 	}
-	if _, err := h.begin(last+1, chain); err != nil {
+	if _, err := h.createSegment(last+1, chain); err != nil {
 		return fmt.Errorf("history %s: %w", h.dir, err)
 	}
 	h.synced = last
@@ -139,8 +139,8 @@ func (h *History) Begin(last log.Revision, chain log.Hash) error {
 	return nil
 }
 
-// Before returns the chain value before the first record.
-func (h *History) Before() log.Hash {
+// ChainBeforeFirst returns the chain value before the first record.
+func (h *History) ChainBeforeFirst() log.Hash {
 	h.mu.RLock()
 	defer h.mu.RUnlock()
 	if len(h.segments) == 0 {
@@ -190,7 +190,7 @@ func (h *History) Append(records []log.Record) error {
 		}
 		h.buf = appendRecord(h.buf, r)
 	}
-	seg, err := h.room(int64(len(h.buf)), records[0].Revision, chain)
+	seg, err := h.segmentForWrite(int64(len(h.buf)), records[0].Revision, chain)
 	if err != nil {
 		return fmt.Errorf("history %s: %w", h.dir, err)
 	}
@@ -209,13 +209,13 @@ func (h *History) Append(records []log.Record) error {
 	return nil
 }
 
-// room returns the segment for the next n bytes. It begins a new one if the last one is
+// segmentForWrite returns the segment for the next n bytes. It begins a new one if the last one is
 // full.
-func (h *History) room(n int64, first log.Revision, before log.Hash) (*segment, error) {
+func (h *History) segmentForWrite(n int64, first log.Revision, before log.Hash) (*segment, error) {
 	h.syncing.Lock()
 	defer h.syncing.Unlock()
-	if h.broken != nil {
-		return nil, h.broken
+	if h.writeErr != nil {
+		return nil, h.writeErr
 	}
 	if c := len(h.segments); c > 0 {
 		seg := h.segments[c-1]
@@ -226,11 +226,11 @@ func (h *History) room(n int64, first log.Revision, before log.Hash) (*segment, 
 			return nil, err
 		}
 	}
-	return h.begin(first, before)
+	return h.createSegment(first, before)
 }
 
-// begin creates the segment that begins with a revision, and makes it the last one.
-func (h *History) begin(first log.Revision, before log.Hash) (*segment, error) {
+// createSegment creates the segment that begins with a revision, and makes it the last one.
+func (h *History) createSegment(first log.Revision, before log.Hash) (*segment, error) {
 	if h.floor == 0 {
 		if err := errors.Join(h.markBounded(), h.setFloor(first)); err != nil {
 			return nil, err
@@ -255,7 +255,7 @@ func (h *History) begin(first log.Revision, before log.Hash) (*segment, error) {
 	}
 	if h.file != nil {
 		if err := h.file.Close(); err != nil {
-			h.broken = err
+			h.writeErr = err
 			return nil, errors.Join(err, f.Close())
 		}
 	}
@@ -280,8 +280,8 @@ func (h *History) Sync() error {
 // syncLocked does the work of Sync. The caller must hold h.syncing. An error is final: the
 // kernel may have dropped the pages, and would report success the next time.
 func (h *History) syncLocked() error {
-	if h.broken != nil {
-		return h.broken
+	if h.writeErr != nil {
+		return h.writeErr
 	}
 	last, _ := h.Last()
 	if last == h.synced {
@@ -291,8 +291,8 @@ func (h *History) syncLocked() error {
 		h.synced = last
 		return nil
 	}
-	if h.broken = durable.SyncData(h.file); h.broken != nil {
-		return h.broken
+	if h.writeErr = durable.SyncData(h.file); h.writeErr != nil {
+		return h.writeErr
 	}
 	h.synced = last
 	return nil
@@ -309,7 +309,7 @@ func (h *History) Close() error {
 	if !h.readOnly {
 		err = h.syncLocked()
 	}
-	h.closed, h.broken = true, log.ErrClosed
+	h.closed, h.writeErr = true, log.ErrClosed
 	if h.file != nil {
 		err = errors.Join(err, h.file.Close())
 	}
@@ -346,7 +346,7 @@ func (h *History) read(ctx context.Context, first, last log.Revision, whole bool
 			return err
 		}
 		if seg != nil && r.Revision == c.seg.first && c.seg.before != chain {
-			return c.seg.discontinued(chain)
+			return c.seg.chainBreakError(chain)
 		}
 		seg, chain = c.seg, r.Chain
 		if leftOut && whole {

@@ -74,7 +74,7 @@ func (h *History) segmentFrom(first log.Revision) (*segment, bool) {
 	defer h.mu.RUnlock()
 	for _, s := range h.segments {
 		if s.first == first {
-			return s, s.bad == nil
+			return s, s.unreadable == nil
 		}
 	}
 	return nil, false
@@ -100,7 +100,7 @@ func (h *History) addInserted(seg *segment) error {
 	}
 	if at > 0 {
 		b := segments[at-1]
-		segments[at-1] = &segment{path: b.path, header: b.header, next: seg.first, bad: b.bad}
+		segments[at-1] = &segment{path: b.path, header: b.header, next: seg.first, unreadable: b.unreadable}
 	}
 	h.segments = segments
 	h.mu.Unlock()

@@ -53,7 +53,7 @@ func (h *History) addLostEnd(damage error) {
 // still be read, and new ones go to the next segment.
 func (h *History) openDamaged(f *os.File, seg *segment, size int64, chain log.Hash, problem string) error {
 	at := seg.end
-	err := walkWhole(f, at, size, seg.next, func(r *log.Record, offset int64, after bool) {
+	err := walkValidRecords(f, at, size, seg.next, func(r *log.Record, offset int64, after bool) {
 		if after {
 			h.addLost(seg.next, r.Revision-1, seg.corrupt(at, seg.next, fmt.Sprintf(
 				"%s, but there is a valid record of revision %d at offset %d, so this is not an incomplete write", problem, r.Revision, offset)))
@@ -69,9 +69,9 @@ func (h *History) openDamaged(f *os.File, seg *segment, size int64, chain log.Ha
 // openWithoutHeader is openDamaged for a segment with an invalid header, which cannot be read at all. If it contains
 // records, they are lost, and the segment keeps its name. Otherwise it is renamed.
 func (h *History) openWithoutHeader(f *os.File, seg *segment, first log.Revision, size int64, cause error) error {
-	seg.first, seg.next, seg.bad = first, first, cause
+	seg.first, seg.next, seg.unreadable = first, first, cause
 	var chain log.Hash
-	err := walkWhole(f, headerSize, size, first, func(r *log.Record, _ int64, _ bool) { seg.next, chain = r.Revision+1, r.Chain })
+	err := walkValidRecords(f, headerSize, size, first, func(r *log.Record, _ int64, _ bool) { seg.next, chain = r.Revision+1, r.Chain })
 	if err != nil {
 		return err
 	}
@@ -80,7 +80,7 @@ func (h *History) openWithoutHeader(f *os.File, seg *segment, first log.Revision
 		return h.sealUnchanged(f, seg, chain)
 	}
 	if h.readOnly {
-		err = h.openBefore(first)
+		err = h.openPrevious(first)
 	} else {
 		err = errors.Join(f.Close(), h.renameDamaged(seg, cause))
 	}
@@ -88,18 +88,18 @@ func (h *History) openWithoutHeader(f *os.File, seg *segment, first log.Revision
 	return err
 }
 
-// asideSuffix is added to the name of a segment without valid records.
-const asideSuffix = ".damaged"
+// damagedSuffix is added to the name of a segment without valid records.
+const damagedSuffix = ".damaged"
 
 // renameDamaged renames a segment without valid records, so that a new one can begin with its
 // revision.
 func (h *History) renameDamaged(seg *segment, cause error) error {
-	aside := seg.path + asideSuffix
+	aside := seg.path + damagedSuffix
 	h.logger.Error("renamed a history segment without valid records", "segment", seg.path, "as", aside, "error", cause)
 	if err := errors.Join(os.Rename(seg.path, aside), durable.SyncDir(h.dir)); err != nil {
 		return err
 	}
-	return h.openBefore(seg.first)
+	return h.openPrevious(seg.first)
 }
 
 // sealUnchanged seals a segment without changing it.
@@ -137,7 +137,7 @@ func (h *History) Skip(to log.Revision, chain log.Hash) error {
 	if err := h.syncLocked(); err != nil {
 		return err
 	}
-	if _, err := h.begin(to+1, chain); err != nil {
+	if _, err := h.createSegment(to+1, chain); err != nil {
 		return fmt.Errorf("history %s: %w", h.dir, err)
 	}
 	h.synced = to
@@ -200,11 +200,11 @@ type checker struct {
 	chain    log.Hash // chain value at the previous revision, if known
 	known    bool
 	lost     []Lost
-	bounds   []bound
+	bounds   []segmentBoundary
 }
 
-// bound is the place between two segments.
-type bound struct {
+// segmentBoundary is the place between two segments.
+type segmentBoundary struct {
 	before, after *segment
 	chain         log.Hash // chain value at the end of before
 }
@@ -221,7 +221,7 @@ func (c *checker) skipLost(next log.Revision, err error) {
 
 // readSpan reads until a record is lost, or up to last.
 func (c *checker) readSpan(ctx context.Context, last log.Revision) error {
-	cursor, err := c.h.storedCursor(c.revision)
+	cursor, err := c.h.uncheckedCursor(c.revision)
 	if errors.Is(err, log.ErrCompacted) { // deleted meanwhile
 		c.revision, c.known = c.h.First(), false
 		return nil
@@ -248,7 +248,7 @@ func (c *checker) readSpan(ctx context.Context, last log.Revision) error {
 		seg := cursor.seg
 		if r.Revision == seg.first {
 			if c.known {
-				c.bounds = append(c.bounds, bound{c.seg, seg, c.chain})
+				c.bounds = append(c.bounds, segmentBoundary{c.seg, seg, c.chain})
 			}
 			c.chain, c.known = seg.before, true
 		}
@@ -287,7 +287,7 @@ func (c *checker) exclude(seg *segment, err error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if i := slices.Index(h.segments, seg); i >= 0 && i < len(h.segments)-1 { // it may have been packed or deleted meanwhile
-		h.segments[i] = &segment{path: seg.path, header: seg.header, next: seg.next, bad: err, exported: seg.exported}
+		h.segments[i] = &segment{path: seg.path, header: seg.header, next: seg.next, unreadable: err, exported: seg.exported}
 	}
 }
 
@@ -297,7 +297,7 @@ func (h *History) nextPossible(revision log.Revision) log.Revision {
 	switch {
 	case seg == nil:
 		return revision + 1
-	case seg.bad != nil:
+	case seg.unreadable != nil:
 		return next
 	}
 	seg.mu.Lock()

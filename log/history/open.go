@@ -79,7 +79,7 @@ func (h *History) sealLarge() error {
 	if h.file == nil || last.end <= h.segmentSize || last.next == last.first {
 		return nil
 	}
-	_, err := h.begin(last.next, h.chain)
+	_, err := h.createSegment(last.next, h.chain)
 	return err
 }
 
@@ -93,7 +93,7 @@ func (h *History) openSealed(seg *segment, first log.Revision) error {
 	defer f.Close()
 	seg.header, err = readHeader(f, seg.path, first)
 	if errors.Is(err, log.ErrCorrupt) {
-		seg.first, seg.bad = first, err
+		seg.first, seg.unreadable = first, err
 		h.addLost(first, seg.next-1, err)
 	} else if err != nil {
 		return err
@@ -169,7 +169,7 @@ func (h *History) openLast(seg *segment, first log.Revision) (err error) {
 			return h.openDamaged(f, seg, info.Size(), chain, fmt.Sprintf("has revision %d, want %d", rec.Revision, seg.next))
 		}
 		if problem != "" {
-			torn, err := h.repair(f, seg, info.Size(), problem)
+			torn, err := h.truncateTornWrite(f, seg, info.Size(), problem)
 			if err == nil && !torn {
 				return h.openDamaged(f, seg, info.Size(), chain, problem)
 			}
@@ -219,10 +219,10 @@ func (h *History) openLastPacked(f *os.File, seg *segment, size int64) error {
 	return nil
 }
 
-// repair cuts off the bytes from seg.end, where there is no record, if they come from an
+// truncateTornWrite cuts off the bytes from seg.end, where there is no record, if they come from an
 // incomplete last write. That is so if there is no valid record in them. Otherwise the
 // bytes stay.
-func (h *History) repair(f *os.File, seg *segment, size int64, problem string) (torn bool, err error) {
+func (h *History) truncateTornWrite(f *os.File, seg *segment, size int64, problem string) (torn bool, err error) {
 	rest := make([]byte, size-seg.end)
 	if _, err := f.ReadAt(rest, seg.end); err != nil {
 		return false, err
@@ -254,7 +254,7 @@ func (h *History) openTornHeader(f *os.File, seg *segment, first log.Revision, s
 		return h.openWithoutHeader(f, seg, first, size, cause)
 	}
 	if h.readOnly {
-		return h.openBefore(first)
+		return h.openPrevious(first)
 	}
 	if err := os.Remove(seg.path); err != nil {
 		return err
@@ -264,11 +264,11 @@ func (h *History) openTornHeader(f *os.File, seg *segment, first log.Revision, s
 	}
 	h.logger.Warn("removed a history segment that was being created", "segment", seg.path, "revision", first, "problem", cause)
 	f.Close()
-	return h.openBefore(first)
+	return h.openPrevious(first)
 }
 
-// openBefore opens the segment before an invalid one as the last segment.
-func (h *History) openBefore(first log.Revision) error {
+// openPrevious opens the segment before an invalid one as the last segment.
+func (h *History) openPrevious(first log.Revision) error {
 	n := len(h.segments)
 	if n == 0 {
 		return nil

@@ -28,7 +28,7 @@ func (h *History) Segments() ([]Segment, error) {
 	segments := slices.Clone(h.segments)
 	out := make([]Segment, len(segments))
 	for i, s := range segments {
-		out[i] = Segment{First: s.first, Last: s.next - 1, Sealed: i < len(segments)-1, Packed: s.version == versionPacked, Damaged: s.bad != nil}
+		out[i] = Segment{First: s.first, Last: s.next - 1, Sealed: i < len(segments)-1, Packed: s.version == versionPacked, Damaged: s.unreadable != nil}
 	}
 	h.mu.RUnlock()
 	for i, s := range segments {
@@ -61,8 +61,8 @@ func (h *History) Pack(first log.Revision) error {
 	switch {
 	case !sealed:
 		return fmt.Errorf("history %s: no sealed segment begins with revision %d", h.dir, first)
-	case old.bad != nil:
-		return old.bad
+	case old.unreadable != nil:
+		return old.unreadable
 	case old.version == versionPacked && old.hasStreams():
 		return nil
 	}
@@ -81,7 +81,7 @@ func (h *History) Pack(first log.Revision) error {
 }
 
 func (h *History) packInto(w io.Writer, old *segment) error {
-	c, err := h.storedCursor(old.first)
+	c, err := h.uncheckedCursor(old.first)
 	if err != nil {
 		return err
 	}

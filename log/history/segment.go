@@ -36,13 +36,13 @@ type segment struct {
 	// segment that nobody has read yet.
 	next log.Revision
 	end  int64
-	// bad says why the segment cannot be read at all: its header is damaged.
-	bad error
+	// unreadable says why the segment cannot be read at all: its header is damaged.
+	unreadable error
 	// exported: it is an exported file.
 	exported bool
 
-	mu               sync.Mutex
-	looked, streamed bool // see hasStreams
+	mu                             sync.Mutex
+	streamsChecked, hasStreamIndex bool // see hasStreams
 
 	indexed bool   // marks cover the whole segment, or everything that was appended
 	marks   []mark // sorted; in a plain segment at least markEvery bytes apart
@@ -113,7 +113,7 @@ func (s *segment) buildIndex(f *os.File) error {
 
 func (s *segment) walkFrames(f *os.File, size int64) error {
 	before := s.before
-	return walkWhole(f, headerSize, size, s.first, func(r *log.Record, offset int64, after bool) {
+	return walkValidRecords(f, headerSize, size, s.first, func(r *log.Record, offset int64, after bool) {
 		if after {
 			s.marks = append(s.marks, mark{r.Revision, offset, log.Hash{}})
 		} else {
@@ -123,9 +123,9 @@ func (s *segment) walkFrames(f *os.File, size int64) error {
 	})
 }
 
-// walkWhole calls fn for each valid record of a plain segment, from an offset on. It skips records with a revision
+// walkValidRecords calls fn for each valid record of a plain segment, from an offset on. It skips records with a revision
 // below next or out of order. after says that revisions are missing before the record.
-func walkWhole(f io.ReaderAt, offset, size int64, next log.Revision, fn func(r *log.Record, offset int64, after bool)) error {
+func walkValidRecords(f io.ReaderAt, offset, size int64, next log.Revision, fn func(r *log.Record, offset int64, after bool)) error {
 	r := frames{f: f, offset: offset, end: size}
 	for {
 		offset = r.offset

@@ -52,7 +52,7 @@ func (h *History) Signature() (signature []byte, sum log.Hash, err error) {
 	if err != nil || at == 0 {
 		return nil, sum, err
 	}
-	blocks := blocks{f: f, size: info.Size(), offset: at}
+	blocks := blockReader{f: f, size: info.Size(), offset: at}
 	head, payload, got := blocks.load()
 	if got.ok() {
 		signature, got.problem = head.unpack(payload, nil)

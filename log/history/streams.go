@@ -128,7 +128,7 @@ func (s *segment) spans(within span, keys []uint64) []span {
 		return []span{within}
 	}
 	var out []span
-	d := decodeBytes{rest: index}
+	d := byteDecoder{rest: index}
 	for at := s.first; len(d.rest) > 0; {
 		next := at + log.Revision(d.uvarint())
 		d.uvarint()
@@ -155,7 +155,7 @@ func (s *segment) spans(within span, keys []uint64) []span {
 
 // streams reads the index of a segment. It returns nil if there is no valid index.
 func (s *segment) streams() []byte {
-	if s.version != versionPacked || s.bad != nil {
+	if s.version != versionPacked || s.unreadable != nil {
 		return nil
 	}
 	f, err := os.Open(s.path)
@@ -167,7 +167,7 @@ func (s *segment) streams() []byte {
 	if offset == 0 {
 		return nil
 	}
-	b := blocks{f: f, size: size, offset: offset}
+	b := blockReader{f: f, size: size, offset: offset}
 	head, payload, got := b.load()
 	if !got.ok() || head.kind != blockStreams || head.first != s.first {
 		return nil
@@ -202,12 +202,12 @@ func endOf(f *os.File) (size, streams int64) {
 func (s *segment) hasStreams() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !s.looked {
+	if !s.streamsChecked {
 		if f, err := os.Open(s.path); err == nil {
 			_, at := endOf(f)
-			s.looked, s.streamed = true, at > 0
+			s.streamsChecked, s.hasStreamIndex = true, at > 0
 			f.Close()
 		}
 	}
-	return s.streamed
+	return s.hasStreamIndex
 }

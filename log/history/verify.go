@@ -31,7 +31,7 @@ func (h *History) Verify(ctx context.Context, from log.Revision) error {
 		}
 		chain, timeNS = before.Chain, before.TimeNS
 	}
-	c, err := h.storedCursor(from)
+	c, err := h.uncheckedCursor(from)
 	if err != nil {
 		return err
 	}
@@ -129,7 +129,7 @@ func (r *verifyRecord) check(chain *log.Hash, timeNS *int64) error {
 		leaf = log.Leaf(r.Event)
 	}
 	if r.Revision == r.seg.first && r.seg.before != *chain {
-		return r.seg.discontinued(*chain)
+		return r.seg.chainBreakError(*chain)
 	}
 	problem := ""
 	switch next := log.Next(*chain, leaf); {

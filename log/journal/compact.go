@@ -31,7 +31,7 @@ func (j *Journal) Compact(live func(seq uint64) bool) error {
 	// Close the last file first, because nobody may write to it while it is copied.
 	if err := j.seal(); err != nil {
 		defer j.mu.Unlock()
-		return fmt.Errorf("journal %s: %w", j.config.Dir, classify(err))
+		return fmt.Errorf("journal %s: %w", j.config.Dir, wrapNoSpace(err))
 	}
 	closed := j.segments[: len(j.segments)-1 : len(j.segments)-1]
 	newest := j.segments[len(j.segments)-1]
@@ -39,9 +39,9 @@ func (j *Journal) Compact(live func(seq uint64) bool) error {
 	gone := uint64(0)
 	for _, p := range j.index {
 		switch {
-		case p.in == newest:
+		case p.segment == newest:
 		case p.seq > j.shipped || live(p.seq):
-			p.in.hold()
+			p.segment.hold()
 			stay = append(stay, p)
 		default:
 			gone = p.seq
@@ -50,12 +50,12 @@ func (j *Journal) Compact(live func(seq uint64) bool) error {
 	j.mu.Unlock()
 	if len(closed) == 0 || gone == 0 && len(closed) == 1 {
 		for _, p := range stay {
-			_ = p.in.release() // only read from
+			_ = p.segment.release() // only read from
 		}
 		return nil
 	}
 	if err := j.replace(closed, stay, gone); err != nil {
-		return fmt.Errorf("journal %s: compact: %w", j.config.Dir, classify(err))
+		return fmt.Errorf("journal %s: compact: %w", j.config.Dir, wrapNoSpace(err))
 	}
 	return nil
 }
@@ -110,7 +110,7 @@ func (j *Journal) replace(closed []*segment, stay []position, gone uint64) error
 	}
 	index := make([]position, 0, len(j.index))
 	for _, p := range j.index {
-		if !is[p.in] {
+		if !is[p.segment] {
 			index = append(index, p)
 		} else if at, ok := moved[p.seq]; ok {
 			index = append(index, at)
@@ -150,7 +150,7 @@ func (j *Journal) Reset(last uint64) error {
 		j.segments = nil
 		if err := j.roll(j.next); err != nil {
 			j.segments = old
-			return fmt.Errorf("journal %s: reset: %w", j.config.Dir, classify(err))
+			return fmt.Errorf("journal %s: reset: %w", j.config.Dir, wrapNoSpace(err))
 		}
 	}
 	var errs []error

@@ -67,11 +67,11 @@ type Journal struct {
 	grown    chan struct{} // closed and replaced whenever last changes
 	err      error         // why no records can be appended any more
 
-	queue   []byte     // records for the next write
-	places  []position // their positions; offsets count from the start of queue
-	next    uint64     // number of the next record
-	writing bool
-	turn    *batch // the batch for records that are appended now
+	queue           []byte     // records for the next write
+	queuedPositions []position // their positions; offsets count from the start of queue
+	next            uint64     // number of the next record
+	writing         bool
+	openBatch       *batch // the batch for records that are appended now
 
 	compacting sync.Mutex
 }
@@ -84,10 +84,10 @@ type batch struct {
 
 // position says where a record is.
 type position struct {
-	seq    uint64
-	in     *segment
-	offset int64
-	length int // size of its bytes, without the record's header
+	seq     uint64
+	segment *segment
+	offset  int64
+	length  int // size of its bytes, without the record's header
 }
 
 // end returns the offset after the record.
@@ -196,14 +196,14 @@ func (j *Journal) Append(records ...[]byte) (first uint64, err error) {
 	}
 	first = j.next
 	for _, r := range records {
-		j.places = append(j.places, position{seq: j.next, offset: int64(len(j.queue)), length: len(r)})
-		j.queue = appendRecord(j.queue, j.next, len(j.places)-1, r)
+		j.queuedPositions = append(j.queuedPositions, position{seq: j.next, offset: int64(len(j.queue)), length: len(r)})
+		j.queue = appendRecord(j.queue, j.next, len(j.queuedPositions)-1, r)
 		j.next++
 	}
-	if j.turn == nil {
-		j.turn = &batch{done: make(chan struct{})}
+	if j.openBatch == nil {
+		j.openBatch = &batch{done: make(chan struct{})}
 	}
-	mine := j.turn
+	mine := j.openBatch
 	lead := !j.writing
 	if lead {
 		j.writing = true
@@ -223,13 +223,13 @@ func (j *Journal) Append(records ...[]byte) (first uint64, err error) {
 func (j *Journal) write() {
 	for {
 		j.mu.Lock()
-		b, queue, places := j.turn, j.queue, j.places
+		b, queue, places := j.openBatch, j.queue, j.queuedPositions
 		if b == nil {
 			j.writing = false
 			j.mu.Unlock()
 			return
 		}
-		j.turn, j.queue, j.places = nil, nil, nil
+		j.openBatch, j.queue, j.queuedPositions = nil, nil, nil
 		at, err := j.target()
 		j.mu.Unlock()
 
@@ -240,7 +240,7 @@ func (j *Journal) write() {
 		j.mu.Lock()
 		if err == nil {
 			for _, p := range places {
-				p.in, p.offset = at, at.size+p.offset
+				p.segment, p.offset = at, at.size+p.offset
 				j.index = append(j.index, p)
 			}
 			at.size += int64(len(queue))
@@ -263,7 +263,7 @@ func (j *Journal) target() (*segment, error) {
 		return at, nil
 	}
 	if err := j.roll(j.last + 1); err != nil {
-		return nil, classify(err)
+		return nil, wrapNoSpace(err)
 	}
 	return j.segments[len(j.segments)-1], nil
 }
@@ -271,11 +271,11 @@ func (j *Journal) target() (*segment, error) {
 // undo makes the numbers of a failed batch free again. Later records that are waiting
 // already have higher numbers, so they fail too.
 func (j *Journal) undo(places []position, err error) {
-	if later := j.turn; later != nil {
+	if later := j.openBatch; later != nil {
 		later.err = err
 		close(later.done)
 	}
-	j.turn, j.queue, j.places = nil, nil, nil
+	j.openBatch, j.queue, j.queuedPositions = nil, nil, nil
 	j.next = places[0].seq
 	if !errors.Is(err, ErrFull) && j.err == nil {
 		// The content of the disk is unknown now. The next Open finds out.
@@ -283,8 +283,8 @@ func (j *Journal) undo(places []position, err error) {
 	}
 }
 
-// classify recognizes errors that mean a lack of space.
-func classify(err error) error {
+// wrapNoSpace recognizes errors that mean a lack of space.
+func wrapNoSpace(err error) error {
 	if errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT) {
 		return fmt.Errorf("%w: %w", ErrFull, err)
 	}
@@ -332,8 +332,8 @@ func (j *Journal) Wait(ctx context.Context, after uint64) error {
 	}
 }
 
-// readMost limits how many bytes of records Read returns, unless the first one is larger.
-const readMost = 1 << 20
+// maxReadBytes limits how many bytes of records Read returns, unless the first one is larger.
+const maxReadBytes = 1 << 20
 
 // Read returns the records with numbers greater than after, in order. It returns at most
 // limit records and about one MiB. The error is ErrCompacted if one of the next records was
@@ -344,7 +344,7 @@ func (j *Journal) Read(after uint64, limit int) ([]Record, error) {
 		defer j.mu.Unlock()
 		return nil, fmt.Errorf("journal %s: %w: up to %d, but those after %d were requested", j.config.Dir, ErrCompacted, j.dropped, after)
 	}
-	places := j.after(after, limit, readMost)
+	places := j.positionsAfter(after, limit, maxReadBytes)
 	j.mu.Unlock()
 	return readAll(places)
 }
@@ -354,7 +354,7 @@ func (j *Journal) Replay(fn func(Record) error) error {
 	const some = 1024
 	for after := uint64(0); ; {
 		j.mu.Lock()
-		places := j.after(after, some, math.MaxInt64)
+		places := j.positionsAfter(after, some, math.MaxInt64)
 		j.mu.Unlock()
 		records, err := readAll(places)
 		if err != nil {
@@ -372,10 +372,10 @@ func (j *Journal) Replay(fn func(Record) error) error {
 	}
 }
 
-// after returns a copy of the index for numbers greater than seq, and keeps the files of
+// positionsAfter returns a copy of the index for numbers greater than seq, and keeps the files of
 // these records open. It returns at most limit records, and limits their total size unless
 // the first one is larger.
-func (j *Journal) after(seq uint64, limit int, bytes int64) []position {
+func (j *Journal) positionsAfter(seq uint64, limit int, bytes int64) []position {
 	i, found := slices.BinarySearchFunc(j.index, seq, func(p position, seq uint64) int {
 		switch {
 		case p.seq < seq:
@@ -393,7 +393,7 @@ func (j *Journal) after(seq uint64, limit int, bytes int64) []position {
 		if bytes -= int64(p.length); bytes < 0 && n > 0 {
 			break
 		}
-		p.in.hold()
+		p.segment.hold()
 		n++
 	}
 	return slices.Clone(j.index[i : i+n])
@@ -407,7 +407,7 @@ const readBytes = 128 << 10
 func adjacent(places []position) int {
 	first := places[0]
 	n, end := 1, first.end()
-	for n < len(places) && places[n].in == first.in && places[n].offset == end && places[n].end()-first.offset <= readBytes {
+	for n < len(places) && places[n].segment == first.segment && places[n].offset == end && places[n].end()-first.offset <= readBytes {
 		end = places[n].end()
 		n++
 	}
@@ -420,11 +420,11 @@ func readAll(places []position) ([]Record, error) {
 	for len(places) > 0 {
 		run := adjacent(places)
 		var err error
-		if records, err = places[0].in.read(records, places[:run]); err != nil {
+		if records, err = places[0].segment.read(records, places[:run]); err != nil {
 			errs = append(errs, fmt.Errorf("journal: %w", err))
 		}
 		for _, p := range places[:run] {
-			_ = p.in.release() // only read from
+			_ = p.segment.release() // only read from
 		}
 		places = places[run:]
 	}
@@ -442,7 +442,7 @@ func (j *Journal) Close() error {
 		close(j.grown)
 		j.grown = make(chan struct{})
 	}
-	waiting := j.turn
+	waiting := j.openBatch
 	j.mu.Unlock()
 	if waiting != nil {
 		<-waiting.done

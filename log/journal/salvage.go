@@ -39,7 +39,7 @@ func Salvage(c Config) (kept int, err error) {
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return 0, fmt.Errorf("journal: %w", err)
 		}
-		records, last = readable(records, b, last)
+		records, last = salvageRecords(records, b, last)
 	}
 	if err := j.Reset(last); err != nil {
 		return 0, err
@@ -56,13 +56,13 @@ func Salvage(c Config) (kept int, err error) {
 	return kept, nil
 }
 
-// furthest is the largest step from one record's number to the next. A record with a larger step counts as damaged, and
+// maxSeqGap is the largest step from one record's number to the next. A record with a larger step counts as damaged, and
 // its checksum is not computed.
-const furthest = 1 << 32
+const maxSeqGap = 1 << 32
 
-// readable adds the valid records in b with numbers above last, wherever they begin.
-func readable(records [][]byte, b []byte, last uint64) (all [][]byte, newest uint64) {
-	follows := func(whole []byte) bool { r, ok := recordOf(whole); return ok && r.seq > last && r.seq-last < furthest }
+// salvageRecords adds the valid records in b with numbers above last, wherever they begin.
+func salvageRecords(records [][]byte, b []byte, last uint64) (all [][]byte, newest uint64) {
+	follows := func(whole []byte) bool { r, ok := recordOf(whole); return ok && r.seq > last && r.seq-last < maxSeqGap }
 	for {
 		whole, at := format.Find(b, follows)
 		if at < 0 {

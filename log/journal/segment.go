@@ -248,7 +248,7 @@ func (s *segment) trim() error {
 func (s *segment) append(records []byte) error {
 	s.reserve(int64(len(records)))
 	if _, err := s.file.WriteAt(records, s.size); err != nil {
-		err = classify(err)
+		err = wrapNoSpace(err)
 		if errors.Is(err, ErrFull) {
 			s.zeros = 0
 			if cut := s.file.Truncate(s.size); cut != nil {

@@ -6,7 +6,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// ahead sends a leader's new entries to its followers while the leader's own disk is still writing them. Raft allows
+// earlySender sends a leader's new entries to its followers while the leader's own disk is still writing them. Raft allows
 // this (Ongaro's thesis, 10.2.1): an entry is committed when a majority of servers has stored it, in any order.
 // hashicorp/raft sends entries only after its own store has returned. ahead then gives Raft the responses to the early
 // requests, which have arrived or will soon:
@@ -17,26 +17,26 @@ import (
 //
 // ahead sends only to followers that have all earlier entries. Raft itself updates the
 // others.
-type ahead struct {
+type earlySender struct {
 	send      func(raft.ServerID, raft.ServerAddress, *raft.AppendEntriesRequest, *raft.AppendEntriesResponse) error
 	mu        sync.Mutex
-	followers map[raft.ServerID]*upToDate
+	followers map[raft.ServerID]*followerProgress
 }
 
-// upToDate describes what a follower has, according to its last answer, and what is being
+// followerProgress describes what a follower has, according to its last answer, and what is being
 // sent to it.
-type upToDate struct {
+type followerProgress struct {
 	address raft.ServerAddress
 	request raft.AppendEntriesRequest // the last answered request, without its entries
 	last    entryID
-	sent    *sending // or nil
+	sent    *earlyRequest // or nil
 }
 
 // entryID identifies an entry. No two entries have the same one.
 type entryID struct{ term, index uint64 }
 
-// sending is an AppendEntries request that ahead sent before Raft asked for it.
-type sending struct {
+// earlyRequest is an AppendEntries request that ahead sent before Raft asked for it.
+type earlyRequest struct {
 	term     uint64 // term of the leader
 	last     entryID
 	done     chan struct{} // closed when there is an answer
@@ -44,13 +44,13 @@ type sending struct {
 	err      error
 }
 
-func newAhead(t raft.Transport) *ahead {
-	return &ahead{send: t.AppendEntries, followers: map[raft.ServerID]*upToDate{}}
+func newEarlySender(t raft.Transport) *earlySender {
+	return &earlySender{send: t.AppendEntries, followers: map[raft.ServerID]*followerProgress{}}
 }
 
 // start sends entries, which Raft as the leader is about to store, to each follower that
 // has all earlier ones. It reports whether there is such a follower.
-func (a *ahead) start(entries []*raft.Log, committed uint64) bool {
+func (a *earlySender) start(entries []*raft.Log, committed uint64) bool {
 	first, last := entries[0], entries[len(entries)-1]
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -62,7 +62,7 @@ func (a *ahead) start(entries []*raft.Log, committed uint64) bool {
 		request := f.request
 		request.Entries, request.LeaderCommitIndex = entries, committed
 		request.PrevLogEntry, request.PrevLogTerm = f.last.index, f.last.term
-		s := &sending{term: first.Term, last: entryID{last.Term, last.Index}, done: make(chan struct{})}
+		s := &earlyRequest{term: first.Term, last: entryID{last.Term, last.Index}, done: make(chan struct{})}
 		to := f.address
 		f.sent, some = s, true
 		go func() {
@@ -73,9 +73,9 @@ func (a *ahead) start(entries []*raft.Log, committed uint64) bool {
 	return some
 }
 
-// answer handles an AppendEntries request of Raft. If ahead has sent the entries already, answer waits for that
+// appendEntries handles an AppendEntries request of Raft. If ahead has sent the entries already, answer waits for that
 // response. Otherwise it sends the request.
-func (a *ahead) answer(id raft.ServerID, to raft.ServerAddress, request *raft.AppendEntriesRequest, response *raft.AppendEntriesResponse) error {
+func (a *earlySender) appendEntries(id raft.ServerID, to raft.ServerAddress, request *raft.AppendEntriesRequest, response *raft.AppendEntriesResponse) error {
 	s := a.take(id, request)
 	if s == nil {
 		err := a.send(id, to, request, response)
@@ -90,7 +90,7 @@ func (a *ahead) answer(id raft.ServerID, to raft.ServerAddress, request *raft.Ap
 
 // take returns the earlier request that ended with the same entry, or nil. A follower that
 // has this entry has all earlier ones too.
-func (a *ahead) take(id raft.ServerID, request *raft.AppendEntriesRequest) *sending {
+func (a *earlySender) take(id raft.ServerID, request *raft.AppendEntriesRequest) *earlyRequest {
 	if len(request.Entries) == 0 {
 		return nil
 	}
@@ -108,7 +108,7 @@ func (a *ahead) take(id raft.ServerID, request *raft.AppendEntriesRequest) *send
 
 // remember records the last entry that a follower has, or forgets the follower if has is false. It ignores successful
 // heartbeats, which name no entry.
-func (a *ahead) remember(id raft.ServerID, to raft.ServerAddress, request *raft.AppendEntriesRequest, has bool) {
+func (a *earlySender) remember(id raft.ServerID, to raft.ServerAddress, request *raft.AppendEntriesRequest, has bool) {
 	last := entryID{request.PrevLogTerm, request.PrevLogEntry}
 	if n := len(request.Entries); n > 0 {
 		last = entryID{request.Entries[n-1].Term, request.Entries[n-1].Index}
@@ -129,7 +129,7 @@ func (a *ahead) remember(id raft.ServerID, to raft.ServerAddress, request *raft.
 	kept := *request
 	kept.Entries = nil
 	if f == nil {
-		f = new(upToDate)
+		f = new(followerProgress)
 		a.followers[id] = f
 	}
 	f.address, f.request, f.last = to, kept, last
@@ -137,6 +137,6 @@ func (a *ahead) remember(id raft.ServerID, to raft.ServerAddress, request *raft.
 
 // sendAhead implements store.sendAhead.
 func (l *Log) sendAhead(entries []*raft.Log) bool {
-	r := l.server() // nil while Raft is starting
+	r := l.currentRaft() // nil while Raft is starting
 	return r != nil && r.State() == raft.Leader && l.transport.ahead.start(entries, r.CommitIndex())
 }

@@ -10,7 +10,7 @@ import (
 // lacks some.
 func TestAhead(t *testing.T) {
 	sent := make(chan uint64, 10)
-	a := &ahead{followers: map[raft.ServerID]*upToDate{}, send: func(_ raft.ServerID, _ raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+	a := &earlySender{followers: map[raft.ServerID]*followerProgress{}, send: func(_ raft.ServerID, _ raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 		last := req.PrevLogEntry
 		if n := len(req.Entries); n > 0 {
 			last = req.Entries[n-1].Index
@@ -28,7 +28,7 @@ func TestAhead(t *testing.T) {
 	ask := func(term, before uint64, all []*raft.Log) {
 		t.Helper()
 		resp := new(raft.AppendEntriesResponse)
-		if err := a.answer("f", "address", &raft.AppendEntriesRequest{Term: term, PrevLogEntry: before, PrevLogTerm: term, Entries: all}, resp); err != nil || !resp.Success {
+		if err := a.appendEntries("f", "address", &raft.AppendEntriesRequest{Term: term, PrevLogEntry: before, PrevLogTerm: term, Entries: all}, resp); err != nil || !resp.Success {
 			t.Fatalf("answer %+v, %v", resp, err)
 		}
 	}

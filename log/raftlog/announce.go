@@ -16,10 +16,10 @@ const (
 	announceTries = 10
 )
 
-// announce tells a follower that the entries which it has just stored are committed, so that it applies them now. Raft
+// announceCommit tells a follower that the entries which it has just stored are committed, so that it applies them now. Raft
 // itself sends the commit index only with the next entry, or after CommitTimeout. If entries follow each other quickly,
 // announce waits for the next one instead, which saves one message for each entry.
-func (l *Log) announce(id raft.ServerID, to raft.ServerAddress, req *raft.AppendEntriesRequest) {
+func (l *Log) announceCommit(id raft.ServerID, to raft.ServerAddress, req *raft.AppendEntriesRequest) {
 	last := req.Entries[len(req.Entries)-1]
 	notice := raft.AppendEntriesRequest{
 		RPCHeader: req.RPCHeader, Term: req.Term, Leader: req.Leader,
@@ -31,7 +31,7 @@ func (l *Log) announce(id raft.ServerID, to raft.ServerAddress, req *raft.Append
 	}
 	var try func(left int)
 	try = func(left int) {
-		r := l.server()
+		r := l.currentRaft()
 		if r.LastIndex() > last.Index {
 			return
 		}

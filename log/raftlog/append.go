@@ -136,7 +136,7 @@ func (l *Log) request(ctx context.Context, events []*eventpb.Event, forwarded bo
 		if !forwarded || e.TimeUnixNs > now {
 			e.TimeUnixNs = now
 		}
-		if c.Admit != nil && l.leads() {
+		if c.Admit != nil && l.canCommit() {
 			if err := c.Admit(e); err != nil {
 				return nil, fmt.Errorf("event %d of the group: %w", i, err)
 			}

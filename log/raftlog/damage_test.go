@@ -214,7 +214,7 @@ func TestDamageIsRefused(t *testing.T) {
 			edit(t, snapshotFile(t, dir), func(b []byte) []byte { b[len(b)/2] ^= 1; return b })
 		}, "snapshot"},
 		"a snapshot contains other members": {20, func(t *testing.T, dir string) {
-			edit(t, filepath.Join(filepath.Dir(snapshotFile(t, dir)), membersFile), func(b []byte) []byte {
+			edit(t, filepath.Join(filepath.Dir(snapshotFile(t, dir)), metaFile), func(b []byte) []byte {
 				return bytes.Replace(b, []byte("Servers"), []byte("Servars"), 1)
 			})
 		}, "meta.json does not match"},

@@ -25,8 +25,8 @@ const (
 	walDir     = "wal"
 	// snapshotsDir is the name that Raft uses.
 	snapshotsDir = "snapshots"
-	// underWay marks a file or folder that is being created.
-	underWay = ".new"
+	// tmpSuffix marks a file or folder that is being created.
+	tmpSuffix = ".new"
 	// lockTimeout limits the wait for bbolt's own lock. We already hold the lock of the
 	// directory, so no other varve has it.
 	lockTimeout = time.Second
@@ -96,7 +96,7 @@ func (l *Log) bootstrap(path string, snapshots raft.SnapshotStore) (err error) {
 	c := &l.config
 	dir := filepath.Join(c.Dir, walDir)
 	// Remove the files of a start that was interrupted before raft.db had its name.
-	if err := errors.Join(os.RemoveAll(path+underWay), os.RemoveAll(dir+underWay), l.removeUnused(dir)); err != nil {
+	if err := errors.Join(os.RemoveAll(path+tmpSuffix), os.RemoveAll(dir+tmpSuffix), l.removeUnused(dir)); err != nil {
 		return err
 	}
 	var made files
@@ -105,10 +105,10 @@ func (l *Log) bootstrap(path string, snapshots raft.SnapshotStore) (err error) {
 			err = errors.Join(err, made.close())
 		}
 	}()
-	if made.stable, err = openBolt(path + underWay); err != nil {
+	if made.stable, err = openBolt(path + tmpSuffix); err != nil {
 		return err
 	}
-	if made.entries, err = wal.Open(dir+underWay, c.Logger); err != nil {
+	if made.entries, err = wal.Open(dir+tmpSuffix, c.Logger); err != nil {
 		return err
 	}
 	if !c.Join {
@@ -123,13 +123,13 @@ func (l *Log) bootstrap(path string, snapshots raft.SnapshotStore) (err error) {
 	if made = (files{}); err != nil {
 		return err
 	}
-	if err := os.Rename(dir+underWay, dir); err != nil {
+	if err := os.Rename(dir+tmpSuffix, dir); err != nil {
 		return err
 	}
 	if err := durable.SyncDir(c.Dir); err != nil {
 		return err
 	}
-	if err := os.Rename(path+underWay, path); err != nil {
+	if err := os.Rename(path+tmpSuffix, path); err != nil {
 		return err
 	}
 	// Make the directory's own name in its parent durable, and every name in it.
@@ -174,10 +174,10 @@ func (l *Log) moveEntries() error {
 		return &log.CorruptError{What: fmt.Sprintf("%s is missing, but %s exists beside it; restore the directory from a copy", dir, stableFile)}
 	case errors.Is(err, fs.ErrNotExist):
 		l.config.Logger.Info("moving the Raft log from raft.db to a new folder; older versions cannot open it after that", "to", dir, "entries", last-first+1)
-		if err := l.copyEntries(bolt, dir+underWay, first, last); err != nil {
+		if err := l.copyEntries(bolt, dir+tmpSuffix, first, last); err != nil {
 			return err
 		}
-		if err := os.Rename(dir+underWay, dir); err != nil {
+		if err := os.Rename(dir+tmpSuffix, dir); err != nil {
 			return err
 		}
 		if err := durable.SyncDir(l.config.Dir); err != nil {

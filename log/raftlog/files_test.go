@@ -28,7 +28,7 @@ func TestEntriesAreMovedOutOfRaftDB(t *testing.T) {
 	for name, interrupt := range map[string]func(t *testing.T, dir string) error{
 		"at once": func(_ *testing.T, dir string) error { return os.RemoveAll(filepath.Join(dir, walDir)) },
 		"again, after a crash while they were copied": func(_ *testing.T, dir string) error {
-			return os.Rename(filepath.Join(dir, walDir), filepath.Join(dir, walDir+underWay))
+			return os.Rename(filepath.Join(dir, walDir), filepath.Join(dir, walDir+tmpSuffix))
 		},
 		"again, after a crash before they were deleted": func(*testing.T, string) error { return nil },
 	} {
@@ -57,7 +57,7 @@ func TestEntriesAreMovedOutOfRaftDB(t *testing.T) {
 func TestInterruptedBootstrap(t *testing.T) {
 	for name, leave := range map[string]func(dir string) error{
 		"no file has its final name": func(dir string) error {
-			return os.Rename(filepath.Join(dir, walDir), filepath.Join(dir, walDir+underWay))
+			return os.Rename(filepath.Join(dir, walDir), filepath.Join(dir, walDir+tmpSuffix))
 		},
 		"only raft.db does not have its final name": func(dir string) error { return nil },
 	} {
@@ -80,7 +80,7 @@ func TestInterruptedBootstrap(t *testing.T) {
 			if err := leave(dir); err != nil {
 				t.Fatal(err)
 			}
-			if err := os.Rename(filepath.Join(dir, stableFile), filepath.Join(dir, stableFile+underWay)); err != nil {
+			if err := os.Rename(filepath.Join(dir, stableFile), filepath.Join(dir, stableFile+tmpSuffix)); err != nil {
 				t.Fatal(err)
 			}
 			fill(t, open(t, testConfig(dir)), "a", 3)

@@ -14,29 +14,29 @@ import (
 
 // entry is one Raft entry on its way from the queue to the answers.
 type entry struct {
-	batch   []*request
-	data    []byte
-	began   time.Time
-	future  raft.Future   // the answer of Raft; nil if the entry was not proposed
-	durable chan struct{} // closed when the entry is durable, or never will be
-	settled chan struct{} // closed when its requests have their answers
+	batch    []*request
+	data     []byte
+	began    time.Time
+	future   raft.Future   // the answer of Raft; nil if the entry was not proposed
+	durable  chan struct{} // closed when the entry is durable, or never will be
+	answered chan struct{} // closed when its requests have their answers
 }
 
-// flight contains the entries that were proposed but are not durable yet, in order. The machine removes an entry before
+// inflight contains the entries that were proposed but are not durable yet, in order. The machine removes an entry before
 // it applies it. The watcher removes an entry for which Raft returns an error. The one that removes an entry answers
 // its requests.
-type flight struct {
+type inflight struct {
 	mu      sync.Mutex
 	entries []*entry
 }
 
-func (f *flight) add(e *entry) {
+func (f *inflight) add(e *entry) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.entries = append(f.entries, e)
 }
 
-func (f *flight) empty() bool {
+func (f *inflight) empty() bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return len(f.entries) == 0
@@ -45,16 +45,16 @@ func (f *flight) empty() bool {
 // takeByData removes the entry with these bytes, which Raft passes to the machine. They must be
 // the same memory that was proposed. It returns nil for entries that were read from the
 // disk.
-func (f *flight) takeByData(data []byte) *entry {
+func (f *inflight) takeByData(data []byte) *entry {
 	return f.take(func(e *entry) bool { return len(data) > 0 && &e.data[0] == &data[0] })
 }
 
 // remove removes an entry. It returns false if that has already happened.
-func (f *flight) remove(lost *entry) bool {
+func (f *inflight) remove(lost *entry) bool {
 	return f.take(func(e *entry) bool { return e == lost }) != nil
 }
 
-func (f *flight) take(which func(*entry) bool) *entry {
+func (f *inflight) take(which func(*entry) bool) *entry {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	i := slices.IndexFunc(f.entries, which)
@@ -67,17 +67,17 @@ func (f *flight) take(which func(*entry) bool) *entry {
 	return e
 }
 
-// settle calls the observer for an entry, and then answers its requests. So the metrics already count a request when
-// its client gets the answer. Only the goroutine that removed the entry from flight may call settle.
-func (l *Log) settle(e *entry, results []log.Result, err error) {
+// answerEntry calls the observer for an entry, and then answers its requests. So the metrics already count a request when
+// its client gets the answer. Only the goroutine that removed the entry from flight may call answerEntry.
+func (l *Log) answerEntry(e *entry, results []log.Result, err error) {
 	if l.config.Observe != nil && len(e.batch) > 0 {
 		events := 0
 		for _, r := range e.batch {
 			events += len(r.events)
 		}
-		l.observing.Lock()
+		l.observeMu.Lock()
 		l.config.Observe(Commit{Took: time.Since(e.began), Events: events, Results: results, Err: err})
-		l.observing.Unlock()
+		l.observeMu.Unlock()
 	}
 	for _, r := range e.batch {
 		if err != nil {
@@ -88,7 +88,7 @@ func (l *Log) settle(e *entry, results []log.Result, err error) {
 		r.answer <- answer{results: results[:n:n]}
 		results = results[n:]
 	}
-	close(e.settled)
+	close(e.answered)
 }
 
 // propose turns requests into Raft entries until the queue is closed. Only one entry at a
@@ -96,7 +96,7 @@ func (l *Log) settle(e *entry, results []log.Result, err error) {
 // next one collects requests.
 func (l *Log) propose() {
 	proposed := make(chan *entry, 1)
-	go l.watch(proposed)
+	go l.watchProposals(proposed)
 	defer close(proposed)
 	for {
 		batch, ok := l.queue.take()
@@ -113,15 +113,15 @@ func (l *Log) propose() {
 				continue
 			}
 		}
-		e := &entry{batch: batch, began: time.Now(), durable: make(chan struct{}), settled: make(chan struct{})}
+		e := &entry{batch: batch, began: time.Now(), durable: make(chan struct{}), answered: make(chan struct{})}
 		if errors.Is(unfit, log.ErrNoSpace) {
-			l.settle(e, nil, unfit)
+			l.answerEntry(e, nil, unfit)
 			proposed <- e
 			continue
 		}
 		e.data = encode(batch)
 		l.flight.add(e)
-		e.future = l.server().Apply(e.data, 0)
+		e.future = l.currentRaft().Apply(e.data, 0)
 		proposed <- e
 		<-e.durable
 	}
@@ -141,10 +141,10 @@ func encode(batch []*request) []byte {
 	return log.EncodeBatch(events, groups...)
 }
 
-// watch waits for the end of each entry, in order. It answers an entry if Raft returns an error for it, or if the log
+// watchProposals waits for the end of each entry, in order. It answers an entry if Raft returns an error for it, or if the log
 // stops first.
-func (l *Log) watch(proposed <-chan *entry) {
-	defer close(l.watcher)
+func (l *Log) watchProposals(proposed <-chan *entry) {
+	defer close(l.watcherDone)
 	for e := range proposed {
 		if e.future != nil {
 			// The end of a client's context does not end the proposal, because the entry
@@ -154,10 +154,10 @@ func (l *Log) watch(proposed <-chan *entry) {
 				e.batch = l.forwardOwn(e.batch)
 			}
 			if err != nil && l.flight.remove(e) {
-				l.settle(e, nil, err)
+				l.answerEntry(e, nil, err)
 			}
 		}
-		<-e.settled
+		<-e.answered
 		l.watchClock()
 	}
 }

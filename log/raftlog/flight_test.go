@@ -15,7 +15,7 @@ import (
 
 // An entry is removed only once, and is recognized by its memory.
 func TestFlight(t *testing.T) {
-	var f flight
+	var f inflight
 	entryOf := func(data string) *entry {
 		e := &entry{data: []byte(data), durable: make(chan struct{})}
 		f.add(e)

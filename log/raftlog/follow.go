@@ -35,7 +35,7 @@ func Follow(ctx context.Context, config Config, source Source) (*Log, error) {
 		return nil, fmt.Errorf("log: %w", err)
 	}
 	l := newLog(config)
-	w := &worker{log: l, source: source, due: make(chan fsm.View, 1), hole: make(chan struct{}, 1)}
+	w := &worker{log: l, source: source, checkpointDue: make(chan fsm.View, 1), gapFound: make(chan struct{}, 1)}
 	if err := w.open(ctx); err != nil {
 		l.stop(err)
 		return nil, fmt.Errorf("log %s: %w", config.Dir, errors.Join(wrapDiskError(err), l.release()))
@@ -52,8 +52,8 @@ type worker struct {
 	state  *fsm.State
 
 	events, bytes uint64        // applied since the last checkpoint
-	due           chan fsm.View // views for which a checkpoint is due
-	hole          chan struct{} // capacity 1: the history lacks records again
+	checkpointDue chan fsm.View // views for which a checkpoint is due
+	gapFound      chan struct{} // capacity 1: the history lacks records again
 }
 
 // followRetry is how long a worker waits after an error of its source.
@@ -71,7 +71,7 @@ func (w *worker) open(ctx context.Context) (err error) {
 	}
 	empty := fsm.New(l.config.Cluster).View()
 	l.view.Store(&empty)
-	if err := w.showLastState(ctx); err != nil {
+	if err := w.publishLastState(ctx); err != nil {
 		if ctx.Err() != nil {
 			return err
 		}
@@ -96,14 +96,14 @@ func (w *worker) open(ctx context.Context) (err error) {
 	return nil
 }
 
-// showLastState publishes the state that this worker had when it stopped. An empty directory has none.
-func (w *worker) showLastState(ctx context.Context) error {
+// publishLastState publishes the state that this worker had when it stopped. An empty directory has none.
+func (w *worker) publishLastState(ctx context.Context) error {
 	l := w.log
 	state := l.nearestState(l.View())
 	l.restored = state.View().Revision()
 	last, _ := l.history.Last()
 	if l.restored > last { // a crash came before the history could continue there
-		return w.begin(state)
+		return w.installState(state)
 	}
 	if last == 0 {
 		return nil
@@ -112,7 +112,7 @@ func (w *worker) showLastState(ctx context.Context) error {
 		return err
 	}
 	w.state = state
-	l.show(state.View(), nil)
+	l.publish(state.View(), nil)
 	return nil
 }
 
@@ -138,19 +138,19 @@ func (w *worker) fetchState(ctx context.Context) error {
 	case view.Revision() < last:
 		return fmt.Errorf("the voter has revision %d, but this node already had %d", view.Revision(), last)
 	case view.Revision() == last && last > 0 && view.Chain() != chain:
-		return w.anotherLog(last)
+		return w.divergedError(last)
 	}
 	w.log.config.Logger.Info("took the state from a voter", "revision", view.Revision())
-	return w.begin(state)
+	return w.installState(state)
 }
 
-func (w *worker) begin(state *fsm.State) error {
+func (w *worker) installState(state *fsm.State) error {
 	view := state.View()
-	if err := w.log.begin(view); err != nil {
+	if err := w.log.resumeHistoryAt(view); err != nil {
 		return err
 	}
 	w.state = state
-	w.log.show(view, nil)
+	w.log.publish(view, nil)
 	return nil
 }
 
@@ -158,22 +158,22 @@ func (w *worker) begin(state *fsm.State) error {
 func (w *worker) start() {
 	l := w.log
 	ctx, cancel := context.WithCancel(context.Background())
-	l.attending.Go(func() {
+	l.background.Go(func() {
 		<-l.stopped
 		cancel()
 	})
-	l.attending.Go(func() { w.follow(ctx) })
-	l.attending.Go(func() { w.complete(ctx) })
-	l.attending.Go(func() { w.keepStates(ctx) })
+	l.background.Go(func() { w.follow(ctx) })
+	l.background.Go(func() { w.backfillLoop(ctx) })
+	l.background.Go(func() { w.writeCheckpoints(ctx) })
 	if l.config.Forward != nil {
-		l.attending.Go(l.forwardAll)
+		l.background.Go(l.forwardAll)
 	}
 	go l.forwardOrReject()
 }
 
 // forwardOrReject passes all appends to Forward. Without Forward, it rejects them.
 func (l *Log) forwardOrReject() {
-	defer close(l.watcher)
+	defer close(l.watcherDone)
 	for {
 		batch, ok := l.queue.take()
 		if !ok {

@@ -19,7 +19,7 @@ const (
 
 func (w *worker) follow(ctx context.Context) {
 	for {
-		err := w.source.Follow(ctx, func(records []log.Record) error { return w.take(ctx, records) })
+		err := w.source.Follow(ctx, func(records []log.Record) error { return w.applyFetched(ctx, records) })
 		if ctx.Err() != nil || w.log.Err() != nil {
 			return
 		}
@@ -30,16 +30,16 @@ func (w *worker) follow(ctx context.Context) {
 	}
 }
 
-// take applies records from the source. Before that, it fetches missing ones. Records that
+// applyFetched applies records from the source. Before that, it fetches missing ones. Records that
 // are already here must be the same.
-func (w *worker) take(ctx context.Context, records []log.Record) error {
+func (w *worker) applyFetched(ctx context.Context, records []log.Record) error {
 	head, _ := w.log.Head()
 	first, last := records[0].Revision, &records[len(records)-1]
 	switch {
 	case last.Revision <= head:
 		kept, err := w.log.history.Record(ctx, last.Revision)
 		if err == nil && kept.Chain != last.Chain {
-			w.log.fail(w.anotherLog(last.Revision))
+			w.log.fail(w.divergedError(last.Revision))
 		}
 		return w.log.Err()
 	case first <= head:
@@ -48,12 +48,12 @@ func (w *worker) take(ctx context.Context, records []log.Record) error {
 		if err := w.fetch(ctx, head+1, first-1); err != nil {
 			return err
 		}
-		return w.take(ctx, records)
+		return w.applyFetched(ctx, records)
 	}
 	return w.apply(records)
 }
 
-func (w *worker) anotherLog(at log.Revision) error {
+func (w *worker) divergedError(at log.Revision) error {
 	return &log.CorruptError{Revision: at, What: fmt.Sprintf(
 		"the voters have a different event there: their log was restored from a copy, or belongs to another cluster; move %s away, so that the node takes the voters' log", w.log.config.Dir)}
 }
@@ -88,21 +88,21 @@ func (w *worker) fetch(ctx context.Context, first, last log.Revision) error {
 func (w *worker) apply(records []log.Record) error {
 	err := w.applyRecords(records)
 	if err == nil {
-		err = w.keep(records)
+		err = w.appendHistory(records)
 	}
 	if err != nil {
 		w.log.fail(err)
 		return err
 	}
 	view := w.state.View()
-	w.log.show(view, records)
-	w.count(view, records)
+	w.log.publish(view, records)
+	w.maybeCheckpoint(view, records)
 	return nil
 }
 
-// count requests a checkpoint of a view if a start would otherwise have to replay many
+// maybeCheckpoint requests a checkpoint of a view if a start would otherwise have to replay many
 // records.
-func (w *worker) count(view fsm.View, records []log.Record) {
+func (w *worker) maybeCheckpoint(view fsm.View, records []log.Record) {
 	w.events += uint64(len(records))
 	for i := range records {
 		w.bytes += uint64(len(records[i].Event))
@@ -111,7 +111,7 @@ func (w *worker) count(view fsm.View, records []log.Record) {
 		return
 	}
 	select {
-	case w.due <- view:
+	case w.checkpointDue <- view:
 		w.events, w.bytes = 0, 0
 	default: // the last one is still being written
 	}
@@ -135,9 +135,9 @@ func (w *worker) applyRecords(records []log.Record) error {
 	return nil
 }
 
-// keep appends records to the history. If the disk is full, it leaves them out, because the
+// appendHistory appends records to the history. If the disk is full, it leaves them out, because the
 // state must still be updated. Complete fetches them when there is space.
-func (w *worker) keep(records []log.Record) error {
+func (w *worker) appendHistory(records []log.Record) error {
 	l := w.log
 	last, _ := l.history.Last()
 	before, chain := l.Head()
@@ -146,7 +146,7 @@ func (w *worker) keep(records []log.Record) error {
 		if err = l.history.Skip(before, chain); err == nil {
 			w.events = l.config.SnapshotThreshold // write a checkpoint, because no replay can cross the gap
 			select {
-			case w.hole <- struct{}{}:
+			case w.gapFound <- struct{}{}:
 			default:
 			}
 		}
@@ -163,11 +163,11 @@ func (w *worker) keep(records []log.Record) error {
 	return nil
 }
 
-// keepStates writes the checkpoints with which the next start begins.
-func (w *worker) keepStates(ctx context.Context) {
+// writeCheckpoints writes the checkpoints with which the next start begins.
+func (w *worker) writeCheckpoints(ctx context.Context) {
 	for {
 		select {
-		case view := <-w.due:
+		case view := <-w.checkpointDue:
 			if err := w.log.checkpoint(view); err != nil {
 				w.log.config.Logger.Warn("cannot write a checkpoint, so a restart takes longer; trying again with the next one", "error", err)
 			}

@@ -104,7 +104,7 @@ func sameLog(t testing.TB, worker, voter *Log) {
 // checkHistory waits until a worker's history is complete, and reads it completely.
 func checkHistory(t testing.TB, worker, voter *Log, first log.Revision) {
 	t.Helper()
-	if err := worker.Complete(t.Context(), direct{voter}); err != nil {
+	if err := worker.Backfill(t.Context(), direct{voter}); err != nil {
 		t.Fatal(err)
 	}
 	if got := worker.First(); got != first {

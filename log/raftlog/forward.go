@@ -15,7 +15,7 @@ const forwardTimeout = 10 * time.Second
 // route returns the requests that must be committed here. While another server is the leader, it passes this node's own
 // requests to Forward. It also forwards later requests until all forwarded ones have their answer, to keep the order.
 func (l *Log) route(batch []*request) []*request {
-	leads := l.leads()
+	leads := l.canCommit()
 	if l.config.Forward == nil || leads && l.forwarding.idle() {
 		return batch
 	}
@@ -47,7 +47,7 @@ func (l *Log) forwardOwn(batch []*request) []*request {
 func (l *Log) forwardAll() {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
-	l.attending.Go(func() {
+	l.background.Go(func() {
 		<-l.stopped
 		cancel()
 	})
@@ -57,7 +57,7 @@ func (l *Log) forwardAll() {
 			return
 		}
 		for len(batch) > 0 {
-			n, each := sameCall(batch)
+			n, each := forwardBatchSize(batch)
 			l.forward(ctx, each, batch[:n])
 			batch = batch[n:]
 		}
@@ -65,9 +65,9 @@ func (l *Log) forwardAll() {
 	}
 }
 
-// follow waits until this node has applied what the leader committed, so that the client
+// awaitApplied waits until this node has applied what the leader committed, so that the client
 // can read it here. It does not wait for ever, and not at all if the disk is full.
-func (l *Log) follow(head log.Revision) {
+func (l *Log) awaitApplied(head log.Revision) {
 	if l.refusalReason() != nil {
 		return
 	}
@@ -76,9 +76,9 @@ func (l *Log) follow(head log.Revision) {
 	l.feed.wait(ctx, head, l.stopped)
 }
 
-// sameCall returns how many requests one call of Forward can contain: a group is sent alone,
+// forwardBatchSize returns how many requests one call of Forward can contain: a group is sent alone,
 // and independent events are sent together.
-func sameCall(batch []*request) (n int, each bool) {
+func forwardBatchSize(batch []*request) (n int, each bool) {
 	for n < len(batch) && (batch[n].each || len(batch[n].events) == 1) {
 		n++
 	}
@@ -117,7 +117,7 @@ func (l *Log) forward(all context.Context, each bool, batch []*request) {
 		for _, r := range results {
 			head = max(head, r.Head)
 		}
-		l.follow(head)
+		l.awaitApplied(head)
 		for _, r := range batch {
 			n := len(r.events)
 			r.answer <- answer{results: results[:n:n]}

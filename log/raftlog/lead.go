@@ -11,8 +11,8 @@ import (
 	"github.com/varve-net/varve/fsm"
 )
 
-// alone reports whether this server is the only voter. Then it is always the leader.
-func (l *Log) alone() (bool, error) {
+// isOnlyVoter reports whether this server is the only voter. Then it is always the leader.
+func (l *Log) isOnlyVoter() (bool, error) {
 	members, id := l.Members(), string(l.config.Raft.LocalID)
 	votes := slices.ContainsFunc(members, func(m Member) bool { return m.ID == id && m.Voter })
 	if l.config.Transport == nil && (!votes || len(members) > 1) {
@@ -27,13 +27,13 @@ func (l *Log) hasSuccessor() bool {
 	return slices.ContainsFunc(l.Members(), func(m Member) bool { return m.Voter && m.ID != string(l.config.Raft.LocalID) })
 }
 
-// lead makes this server, the only voter, the leader, and applies every entry.
-func (l *Log) lead(ctx context.Context) error {
+// leadAlone makes this server, the only voter, the leader, and applies every entry.
+func (l *Log) leadAlone(ctx context.Context) error {
 	if err := l.electSelf(ctx); err != nil {
 		return err
 	}
 	// When the barrier is applied, all earlier entries are applied too.
-	if err := l.await(ctx, l.server().Barrier(0)); err != nil {
+	if err := l.await(ctx, l.currentRaft().Barrier(0)); err != nil {
 		return err
 	}
 	if err := l.Err(); err != nil {
@@ -50,7 +50,7 @@ func (l *Log) lead(ctx context.Context) error {
 }
 
 func (l *Log) electSelf(ctx context.Context) error {
-	r := l.server()
+	r := l.currentRaft()
 	// A Raft follower checks for a leader at once when its heartbeat timeout gets shorter. So the election starts
 	// without waiting for the timeout.
 	shorter := r.ReloadableConfig()
@@ -80,12 +80,12 @@ func (l *Log) correctAddress(ctx context.Context) error {
 	if l.config.Transport == nil || slices.Contains(l.Members(), here) {
 		return nil
 	}
-	return l.change(ctx, "move", here.ID, func(r *raft.Raft) raft.IndexFuture { return r.AddVoter(id, address, 0, 0) })
+	return l.changeMembers(ctx, "move", here.ID, func(r *raft.Raft) raft.IndexFuture { return r.AddVoter(id, address, 0, 0) })
 }
 
-// leads reports whether this server can commit appends.
-func (l *Log) leads() bool {
-	r := l.server()
+// canCommit reports whether this server can commit appends.
+func (l *Log) canCommit() bool {
+	r := l.currentRaft()
 	return r != nil && r.State() == raft.Leader && !l.store.hangs()
 }
 
@@ -100,20 +100,20 @@ func (l *Log) unfitReason() error {
 // refusalReason returns the reason why this server accepts no entries from a leader, or nil. A
 // follower with a full disk waits until there is space, and the others continue without it.
 func (l *Log) refusalReason() error {
-	if r := l.server(); r == nil || r.State() == raft.Leader || !l.hasSuccessor() {
+	if r := l.currentRaft(); r == nil || r.State() == raft.Leader || !l.hasSuccessor() {
 		return nil
 	}
 	return l.config.checkSpace(l.config.ReserveBytes / 2)
 }
 
-// yieldRest is how long a server keeps the leadership if it is elected again after giving it up. Otherwise the
+// yieldCooldown is how long a server keeps the leadership if it is elected again after giving it up. Otherwise the
 // leadership would move in circles when no server is fit to lead.
-const yieldRest = time.Minute
+const yieldCooldown = time.Minute
 
 // yieldLeadership gives up the leadership for a reason. It returns false if no other server
 // takes it.
 func (l *Log) yieldLeadership(reason error) bool {
-	if time.Since(l.yielded) < yieldRest {
+	if time.Since(l.yielded) < yieldCooldown {
 		return false
 	}
 	l.yielded = time.Now()
@@ -130,7 +130,7 @@ func (l *Log) yieldLeadership(reason error) bool {
 func (l *Log) HandOver() { l.handOver() }
 
 func (l *Log) handOver() bool {
-	if !l.leads() || !l.hasSuccessor() {
+	if !l.canCommit() || !l.hasSuccessor() {
 		return false
 	}
 	err := l.TransferLeadership(context.Background()) // it returns after an election timeout at the latest
@@ -140,9 +140,9 @@ func (l *Log) handOver() bool {
 	return err == nil
 }
 
-// attend tells waiting callers when another server is the leader, and restarts Raft when
+// superviseRaft tells waiting callers when another server is the leader, and restarts Raft when
 // askRestart requests it, until the log stops.
-func (l *Log) attend() {
+func (l *Log) superviseRaft() {
 	for {
 		select {
 		case <-l.elections:
@@ -161,7 +161,7 @@ func (l *Log) attend() {
 // askRestart stops Raft and lets attend start it again. It is called by one of Raft's own
 // goroutines, which then handles no more messages.
 func (l *Log) askRestart() {
-	l.halt()
+	l.shutdownRaft()
 	l.restarts <- struct{}{} // nobody else sends until Raft runs again
 }
 
@@ -177,7 +177,7 @@ func (l *Log) restartRaft() error {
 	if err := l.machine.endReplay(); err != nil {
 		return err
 	}
-	return l.run()
+	return l.startRaft()
 }
 
 // Vote lets this server take part in elections; see Config.Abstain.

@@ -21,11 +21,11 @@ type machine struct {
 	log   *Log
 	state *fsm.State
 
-	records  []log.Record    // of the entries that are being applied
-	answered []answered      // the same entries with their results
-	replay   *history.Cursor // during a replay: the position in the existing history; else nil
+	records []log.Record    // of the entries that are being applied
+	applied []appliedEntry  // the same entries with their results
+	replay  *history.Cursor // during a replay: the position in the existing history; else nil
 
-	unsaved unsaved
+	unsaved snapshotTrigger
 
 	missed      []log.Record // replayed records that history cannot read; they are copies
 	missedBytes int
@@ -35,8 +35,8 @@ type machine struct {
 // the rest.
 const maxMissed = 256 << 20
 
-// answered has the results of one entry's events. entry is nil if this node did not propose the entry.
-type answered struct {
+// appliedEntry has the results of one entry's events. entry is nil if this node did not propose the entry.
+type appliedEntry struct {
 	entry   *entry
 	results []log.Result
 }
@@ -50,20 +50,20 @@ func (m *machine) Apply(entry *raft.Log) any { return m.ApplyBatch([]*raft.Log{e
 // durable, so the next one can be proposed. After an error, nothing more is applied, and
 // the node stops.
 func (m *machine) ApplyBatch(entries []*raft.Log) []any {
-	m.answered = m.answered[:0]
+	m.applied = m.applied[:0]
 	for _, entry := range entries {
-		m.answered = append(m.answered, answered{m.log.flight.takeByData(entry.Data), nil})
+		m.applied = append(m.applied, appliedEntry{m.log.flight.takeByData(entry.Data), nil})
 	}
 	err := m.applyAll(entries)
 	if err != nil {
 		m.log.fail(err)
 	}
-	for i := range m.answered {
-		if l := &m.answered[i]; l.entry != nil {
-			m.log.settle(l.entry, l.results, err)
+	for i := range m.applied {
+		if l := &m.applied[i]; l.entry != nil {
+			m.log.answerEntry(l.entry, l.results, err)
 		}
 	}
-	clear(m.answered)
+	clear(m.applied)
 	return make([]any, len(entries))
 }
 
@@ -81,17 +81,17 @@ func (m *machine) applyAll(entries []*raft.Log) error {
 		if err != nil {
 			return m.entryError(entry.Index, err)
 		}
-		m.answered[i].results = results
+		m.applied[i].results = results
 		m.unsaved.add(&m.log.config, len(results), len(entry.Data))
 	}
 	if len(m.records) == 0 {
 		return nil
 	}
-	if err := m.keep(m.records); err != nil {
+	if err := m.appendHistory(m.records); err != nil {
 		return err
 	}
 	if head, _ := m.log.feed.last(); m.records[len(m.records)-1].Revision > head {
-		m.log.show(m.state.View(), m.records)
+		m.log.publish(m.state.View(), m.records)
 	}
 	return nil
 }
@@ -137,11 +137,11 @@ func (m *machine) apply(data []byte) ([]log.Result, error) {
 	return results, nil
 }
 
-// keep appends records to history. During a replay, existing records must be the same.
+// appendHistory appends records to history. During a replay, existing records must be the same.
 //
 //	snapshot       history's last        Raft's last
 //	    |---- compared ----|---- appended ----|
-func (m *machine) keep(records []log.Record) error {
+func (m *machine) appendHistory(records []log.Record) error {
 	last, _ := m.log.history.Last()
 	known := 0
 	for known < len(records) && records[known].Revision <= last {
@@ -261,7 +261,7 @@ func (m *machine) restore(r io.Reader) error {
 	// Raft calls this when it starts, or with a snapshot from another server.
 	sent := m.log.store.running.Load()
 	if last, _ := m.log.history.Last(); last == 0 && sent {
-		err = m.log.begin(view)
+		err = m.log.resumeHistoryAt(view)
 	} else if err = m.log.matchHistory(view); err == nil {
 		err = m.log.checkpointAfterGap(view)
 	}
@@ -273,7 +273,7 @@ func (m *machine) restore(r io.Reader) error {
 	} else {
 		m.log.restored = view.Revision()
 	}
-	m.log.show(view, nil)
+	m.log.publish(view, nil)
 	return m.endReplay()
 }
 
@@ -287,7 +287,7 @@ func (l *Log) matchHistory(view fsm.View) error {
 		return nil
 	}
 	if view.Revision()+1 == l.history.First() {
-		if before := l.history.Before(); before != view.Chain() {
+		if before := l.history.ChainBeforeFirst(); before != view.Chain() {
 			return l.compareRecord(&log.Record{Revision: view.Revision(), TimeNS: view.TimeNS(), Chain: before}, view.Revision(), view.Chain(), view.TimeNS(), "snapshot")
 		}
 		return nil
@@ -348,7 +348,7 @@ func (s *snapshot) Persist(sink raft.SnapshotSink) error {
 		err = fmt.Errorf("history is durable up to revision %d, but the snapshot has %d", synced, s.view.Revision())
 	}
 	if err == nil {
-		err = s.view.WriteSnapshot(&sparing{w: sink, c: &s.log.config})
+		err = s.view.WriteSnapshot(&reserveWriter{w: sink, c: &s.log.config})
 	}
 	if err != nil {
 		return errors.Join(err, sink.Cancel())

@@ -23,10 +23,10 @@ type Member struct {
 // Members returns the members in the newest configuration that this server knows. A worker
 // knows no members and no leader.
 func (l *Log) Members() []Member {
-	if l.server() == nil {
+	if l.currentRaft() == nil {
 		return nil
 	}
-	servers := l.server().GetConfiguration().Configuration().Servers
+	servers := l.currentRaft().GetConfiguration().Configuration().Servers
 	members := make([]Member, 0, len(servers))
 	for _, s := range servers {
 		members = append(members, Member{ID: string(s.ID), Address: string(s.Address), Voter: s.Suffrage == raft.Voter})
@@ -36,10 +36,10 @@ func (l *Log) Members() []Member {
 
 // Leader returns the leader that this server knows. Both values are empty if there is none.
 func (l *Log) Leader() (id, address string) {
-	if l.server() == nil {
+	if l.currentRaft() == nil {
 		return "", ""
 	}
-	a, i := l.server().LeaderWithID()
+	a, i := l.currentRaft().LeaderWithID()
 	return string(i), string(a)
 }
 
@@ -51,18 +51,18 @@ func (l *Log) LeaderChanged() <-chan struct{} { return l.leadership.next() }
 // it changes the address. Only the leader can change members. On other servers, the error
 // wraps log.ErrNotLeader.
 func (l *Log) AddLearner(ctx context.Context, id, address string) error {
-	return l.change(ctx, "add", id, func(r *raft.Raft) raft.IndexFuture {
+	return l.changeMembers(ctx, "add", id, func(r *raft.Raft) raft.IndexFuture {
 		return r.AddNonvoter(raft.ServerID(id), raft.ServerAddress(address), 0, 0)
 	})
 }
 
-// Reached returns when a member last accepted a message from this server as its leader;
+// LastContact returns when a member last accepted a message from this server as its leader;
 // zero: never.
-func (l *Log) Reached(id string) time.Time {
+func (l *Log) LastContact(id string) time.Time {
 	if l.transport == nil {
 		return time.Time{}
 	}
-	answered, _ := l.transport.answered.Load(raft.ServerID(id))
+	answered, _ := l.transport.lastContact.Load(raft.ServerID(id))
 	at, _ := answered.(time.Time)
 	return at
 }
@@ -72,7 +72,7 @@ func (l *Log) Reached(id string) time.Time {
 func (l *Log) Promote(ctx context.Context, id string) error {
 	for _, m := range l.Members() {
 		if m.ID == id {
-			return l.change(ctx, "promote", id, func(r *raft.Raft) raft.IndexFuture {
+			return l.changeMembers(ctx, "promote", id, func(r *raft.Raft) raft.IndexFuture {
 				return r.AddVoter(raft.ServerID(id), raft.ServerAddress(m.Address), 0, 0)
 			})
 		}
@@ -82,12 +82,12 @@ func (l *Log) Promote(ctx context.Context, id string) error {
 
 // Remove ends the replication to a server. If a leader removes itself, it stops leading.
 func (l *Log) Remove(ctx context.Context, id string) error {
-	return l.change(ctx, "remove", id, func(r *raft.Raft) raft.IndexFuture { return r.RemoveServer(raft.ServerID(id), 0, 0) })
+	return l.changeMembers(ctx, "remove", id, func(r *raft.Raft) raft.IndexFuture { return r.RemoveServer(raft.ServerID(id), 0, 0) })
 }
 
-func (l *Log) change(ctx context.Context, verb, id string, ask func(*raft.Raft) raft.IndexFuture) error {
+func (l *Log) changeMembers(ctx context.Context, verb, id string, ask func(*raft.Raft) raft.IndexFuture) error {
 	err := log.ErrNotLeader
-	if r := l.server(); r != nil {
+	if r := l.currentRaft(); r != nil {
 		err = l.await(ctx, ask(r))
 	}
 	if err != nil {
@@ -99,10 +99,10 @@ func (l *Log) change(ctx context.Context, verb, id string, ask func(*raft.Raft) 
 // TransferLeadership transfers the leadership to the voter with the longest log. It returns
 // when this server is no longer the leader.
 func (l *Log) TransferLeadership(ctx context.Context) error {
-	if l.server() == nil {
+	if l.currentRaft() == nil {
 		return fmt.Errorf("transfer the leadership: %w", log.ErrNotLeader)
 	}
-	if err := l.await(ctx, l.server().LeadershipTransfer()); err != nil {
+	if err := l.await(ctx, l.currentRaft().LeadershipTransfer()); err != nil {
 		return fmt.Errorf("transfer the leadership: %w", err)
 	}
 	return nil
@@ -113,10 +113,10 @@ func (l *Log) TransferLeadership(ctx context.Context) error {
 // before the call. On other servers, the error wraps log.ErrNotLeader: ask the leader, and
 // then call Wait here with its Head.
 func (l *Log) Linearize(ctx context.Context) error {
-	if l.server() == nil {
+	if l.currentRaft() == nil {
 		return fmt.Errorf("linearize: %w", log.ErrNotLeader)
 	}
-	err := l.await(ctx, l.server().Barrier(0))
+	err := l.await(ctx, l.currentRaft().Barrier(0))
 	if errors.Is(err, log.ErrUncertain) { // a read changes nothing, so it can be repeated
 		err = log.ErrNotLeader
 	}

@@ -11,15 +11,15 @@ const (
 	newestBytes   = 4 << 20
 )
 
-// newestLogs caches the entries that were stored last. Raft reads each of them several
+// logCache caches the entries that were stored last. Raft reads each of them several
 // times: to send it, to find the entry before the next one, and to apply it.
-type newestLogs struct {
+type logCache struct {
 	mu    sync.RWMutex
 	logs  []*raft.Log // consecutive entries
 	bytes int
 }
 
-func (n *newestLogs) get(index uint64, entry *raft.Log) bool {
+func (n *logCache) get(index uint64, entry *raft.Log) bool {
 	n.mu.RLock()
 	defer n.mu.RUnlock()
 	if len(n.logs) == 0 || index < n.logs[0].Index || index-n.logs[0].Index >= uint64(len(n.logs)) {
@@ -30,7 +30,7 @@ func (n *newestLogs) get(index uint64, entry *raft.Log) bool {
 }
 
 // add adds entries that follow the last one.
-func (n *newestLogs) add(entries []*raft.Log) {
+func (n *logCache) add(entries []*raft.Log) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for _, e := range entries {
@@ -45,7 +45,7 @@ func (n *newestLogs) add(entries []*raft.Log) {
 	n.logs = n.logs[drop:]
 }
 
-func (n *newestLogs) clear() {
+func (n *logCache) clear() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.logs, n.bytes = nil, 0

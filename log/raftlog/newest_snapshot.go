@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	membersFile = "meta.json" // the name that Raft uses
-	sealFile    = membersFile + ".sha256"
+	metaFile     = "meta.json" // the name that Raft uses
+	checksumFile = metaFile + ".sha256"
 )
 
 // newestSnapshot gives Raft access only to the newest snapshot. If Raft silently used an
@@ -38,7 +38,7 @@ func (s newestSnapshot) List() ([]*raft.SnapshotMeta, error) {
 	if err != nil || len(all) == 0 {
 		return nil, err
 	}
-	return all[:1], checkSeal(filepath.Join(s.dir, all[0].ID))
+	return all[:1], verifyMetaChecksum(filepath.Join(s.dir, all[0].ID))
 }
 
 // newest returns the zero value if there is none.
@@ -64,51 +64,51 @@ func (s newestSnapshot) Create(version raft.SnapshotVersion, index, term uint64,
 	if err != nil {
 		return nil, err
 	}
-	return sealingSink{sink, filepath.Join(s.dir, sink.ID())}, nil
+	return checksumSink{sink, filepath.Join(s.dir, sink.ID())}, nil
 }
 
-// sealingSink adds a checksum when a snapshot is complete. Raft has one for the state, but
+// checksumSink adds a checksum when a snapshot is complete. Raft has one for the state, but
 // none for the file with the members.
-type sealingSink struct {
+type checksumSink struct {
 	raft.SnapshotSink
 	dir string
 }
 
-func (s sealingSink) Close() error {
+func (s checksumSink) Close() error {
 	if err := s.SnapshotSink.Close(); err != nil {
 		return err
 	}
-	sum, err := sumOfMembers(s.dir)
+	sum, err := metaChecksum(s.dir)
 	if err != nil {
 		return err
 	}
-	return durable.Replace(filepath.Join(s.dir, sealFile), 0o600, func(w io.Writer) error {
+	return durable.Replace(filepath.Join(s.dir, checksumFile), 0o600, func(w io.Writer) error {
 		_, err := io.WriteString(w, sum)
 		return err
 	})
 }
 
-// checkSeal accepts a snapshot without a checksum: an older version wrote it, or a crash
+// verifyMetaChecksum accepts a snapshot without a checksum: an older version wrote it, or a crash
 // came first.
-func checkSeal(dir string) error {
-	want, err := os.ReadFile(filepath.Join(dir, sealFile))
+func verifyMetaChecksum(dir string) error {
+	want, err := os.ReadFile(filepath.Join(dir, checksumFile))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 	if err != nil {
 		return err
 	}
-	got, err := sumOfMembers(dir)
+	got, err := metaChecksum(dir)
 	if err == nil && got != string(want) {
-		err = &log.CorruptError{What: fmt.Sprintf("%s does not match %s; restore the directory from a copy", filepath.Join(dir, membersFile), sealFile)}
+		err = &log.CorruptError{What: fmt.Sprintf("%s does not match %s; restore the directory from a copy", filepath.Join(dir, metaFile), checksumFile)}
 	}
 	return err
 }
 
-// sumOfMembers returns the checksum in the format of `sha256sum`.
-func sumOfMembers(dir string) (string, error) {
-	b, err := os.ReadFile(filepath.Join(dir, membersFile))
-	return fmt.Sprintf("%x  %s\n", sha256.Sum256(b), membersFile), err
+// metaChecksum returns the checksum in the format of `sha256sum`.
+func metaChecksum(dir string) (string, error) {
+	b, err := os.ReadFile(filepath.Join(dir, metaFile))
+	return fmt.Sprintf("%x  %s\n", sha256.Sum256(b), metaFile), err
 }
 
 // Open checks the snapshot's checksum, because Raft only logs the error.

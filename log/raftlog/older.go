@@ -20,15 +20,15 @@ const (
 	// olderFile exists while records from before the first snapshot of the history must
 	// still be fetched.
 	olderFile = "older"
-	// olderRetry is how long complete waits after an error.
+	// olderRetry is how long backfillLoop waits after an error.
 	olderRetry = 10 * time.Second
 )
 
-// begin continues the history after a state that does not follow its last record. The
+// resumeHistoryAt continues the history after a state that does not follow its last record. The
 // history never has a gap: its earlier records are dropped, and fetched again with
-// everything else that is missing (Complete). After a crash between any two steps,
+// everything else that is missing (Backfill). After a crash between any two steps,
 // nearestState finds the checkpoint.
-func (l *Log) begin(view fsm.View) error {
+func (l *Log) resumeHistoryAt(view fsm.View) error {
 	if view.Revision() == 0 {
 		return nil
 	}
@@ -61,13 +61,13 @@ func (l *Log) markOlderComplete() error {
 	return err
 }
 
-// complete fetches what the history lacks, now and each time that records are lost again.
-func (w *worker) complete(ctx context.Context) {
+// backfillLoop fetches what the history lacks, now and each time that records are lost again.
+func (w *worker) backfillLoop(ctx context.Context) {
 	for {
-		err := w.log.Complete(ctx, w.source)
+		err := w.log.Backfill(ctx, w.source)
 		if err == nil {
 			select {
-			case <-w.hole:
+			case <-w.gapFound:
 			case <-ctx.Done():
 				return
 			}
@@ -83,18 +83,18 @@ func (w *worker) complete(ctx context.Context) {
 	}
 }
 
-// Complete fetches the records that the history lacks, newest first: those before its first
+// Backfill fetches the records that the history lacks, newest first: those before its first
 // snapshot, and those lost between its segments. It ends when the history goes back as far
-// as the source's, or when retention removes records here. A follower calls Complete by
+// as the source's, or when retention removes records here. A follower calls Backfill by
 // itself. For a voter that was installed from another voter's snapshot, somebody must call
 // it with a source.
-func (l *Log) Complete(ctx context.Context, source Source) error {
-	l.completing.Lock()
-	defer l.completing.Unlock()
+func (l *Log) Backfill(ctx context.Context, source Source) error {
+	l.backfillMu.Lock()
+	defer l.backfillMu.Unlock()
 	if _, _, lost := l.history.Gap(1); !lost && !l.olderMissing() {
 		return nil
 	}
-	base, err := l.oldest(ctx, source)
+	base, err := l.fetchOldestState(ctx, source)
 	if err != nil {
 		return fmt.Errorf("fetch older records: %w", err)
 	}
@@ -106,7 +106,7 @@ func (l *Log) Complete(ctx context.Context, source Source) error {
 		if reached-first > most {
 			first = reached - most
 		}
-		if err := l.fill(ctx, source, base, first, reached-1); err != nil && l.First() <= reached {
+		if err := l.fetchRange(ctx, source, base, first, reached-1); err != nil && l.First() <= reached {
 			return err
 		}
 		reached = first
@@ -115,16 +115,16 @@ func (l *Log) Complete(ctx context.Context, source Source) error {
 		if last-first >= most {
 			first = last - most + 1
 		}
-		if err := l.fill(ctx, source, base, first, last); err != nil {
+		if err := l.fetchRange(ctx, source, base, first, last); err != nil {
 			return err
 		}
 	}
 	return l.markOlderComplete()
 }
 
-// oldest fetches the oldest state that the source has. If this node will also fetch the records
+// fetchOldestState fetches the oldest state that the source has. If this node will also fetch the records
 // after it, it keeps the state as a checkpoint.
-func (l *Log) oldest(ctx context.Context, source Source) (fsm.View, error) {
+func (l *Log) fetchOldestState(ctx context.Context, source Source) (fsm.View, error) {
 	r, err := source.Oldest(ctx)
 	if err != nil {
 		return fsm.View{}, err
@@ -141,8 +141,8 @@ func (l *Log) oldest(ctx context.Context, source Source) (fsm.View, error) {
 	return view, err
 }
 
-// fill fetches records from the source and inserts them into the gap of the history.
-func (l *Log) fill(ctx context.Context, source Source, base fsm.View, first, last log.Revision) error {
+// fetchRange fetches records from the source and inserts them into the gap of the history.
+func (l *Log) fetchRange(ctx context.Context, source Source, base fsm.View, first, last log.Revision) error {
 	err := l.CheckSpace()
 	before := base.Chain()
 	if err == nil && first > base.Revision()+1 {

@@ -12,11 +12,11 @@ type queue struct {
 	maxEvents, maxBytes int
 	linger              time.Duration
 
-	mu      sync.Mutex
-	waiting []*request
-	busy    bool          // the requests that nextBatch returned last have no answer yet; see idle
-	refuse  error         // what put returns after close
-	wake    chan struct{} // capacity 1: a request waits, or refuse is set
+	mu       sync.Mutex
+	waiting  []*request
+	busy     bool          // the requests that nextBatch returned last have no answer yet; see idle
+	closeErr error         // what put returns after close
+	wake     chan struct{} // capacity 1: a request waits, or refuse is set
 
 	previous int // number of requests in the previous entry; only the proposer uses it
 }
@@ -32,8 +32,8 @@ func newQueue(c *Config) *queue {
 func (q *queue) put(r *request) error {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if q.refuse != nil {
-		return q.refuse
+	if q.closeErr != nil {
+		return q.closeErr
 	}
 	q.waiting = append(q.waiting, r)
 	q.notify()
@@ -51,10 +51,10 @@ func (q *queue) notify() {
 func (q *queue) close(err error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if q.refuse != nil {
+	if q.closeErr != nil {
 		return
 	}
-	q.refuse = err
+	q.closeErr = err
 	for _, r := range q.waiting {
 		r.answer <- answer{err: err}
 	}
@@ -66,7 +66,7 @@ func (q *queue) close(err error) {
 func (q *queue) state() (waiting int, closed bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return len(q.waiting), q.refuse != nil
+	return len(q.waiting), q.closeErr != nil
 }
 
 // idle tells whether no request waits, and all earlier ones have their answers.

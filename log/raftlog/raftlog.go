@@ -46,29 +46,29 @@ type Log struct {
 	// applied after it.
 	restored, opened log.Revision
 
-	lock       *os.File
-	files      files
-	store      *store
-	snapshots  newestSnapshot
-	transport  *transport
-	machine    *machine
-	flight     flight
-	forwarding *queue        // appends for Config.Forward
-	yielded    time.Time     // when this server last gave up the leadership; only the proposer uses it
-	showing    sync.Mutex    // held while view and feed change together
-	observing  sync.Mutex    // makes the calls of config.Observe one at a time
-	completing sync.Mutex    // held by Complete
-	leadership signal        // wakes when the leader changes, or there is none any more
-	watcher    chan struct{} // closed when first the proposer and then the watcher have ended
-	clockLate  bool          // the last result of the watcher
+	lock        *os.File
+	files       files
+	store       *store
+	snapshots   newestSnapshot
+	transport   *transport
+	machine     *machine
+	flight      inflight
+	forwarding  *queue        // appends for Config.Forward
+	yielded     time.Time     // when this server last gave up the leadership; only the proposer uses it
+	publishMu   sync.Mutex    // held while view and feed change together
+	observeMu   sync.Mutex    // makes the calls of config.Observe one at a time
+	backfillMu  sync.Mutex    // held by Backfill
+	leadership  signal        // wakes when the leader changes, or there is none any more
+	watcherDone chan struct{} // closed when first the proposer and then the watcher have ended
+	clockLate   bool          // the last result of the watcher
 
 	closing  sync.Once
 	released chan struct{} // closed when Close has closed everything
 	closeErr error
 
-	attending sync.WaitGroup        // for attend and forwardAll
-	elections chan raft.Observation // capacity 1: the leader has changed, or there is none any more
-	restarts  chan struct{}         // capacity 1: Raft was told to end, and must be started again
+	background sync.WaitGroup        // for attend and forwardAll
+	elections  chan raft.Observation // capacity 1: the leader has changed, or there is none any more
+	restarts   chan struct{}         // capacity 1: Raft was told to end, and must be started again
 
 	mu       sync.Mutex
 	raft     *raft.Raft    // restartRaft replaces it
@@ -110,7 +110,7 @@ func newLog(config Config) *Log {
 	return &Log{
 		config: config, queue: newQueue(&config), forwarding: newQueue(&config),
 		elections: make(chan raft.Observation, 1), restarts: make(chan struct{}, 1),
-		watcher: make(chan struct{}), released: make(chan struct{}), stopped: make(chan struct{}),
+		watcherDone: make(chan struct{}), released: make(chan struct{}), stopped: make(chan struct{}),
 	}
 }
 
@@ -132,23 +132,23 @@ func (l *Log) open(ctx context.Context) (err error) {
 	if err := l.recoverPanics(l.start); err != nil {
 		return err
 	}
-	l.attending.Go(l.attend)
-	alone, err := l.alone()
+	l.background.Go(l.superviseRaft)
+	alone, err := l.isOnlyVoter()
 	if err != nil {
 		return err
 	}
 	if alone {
 		l.Vote()
-		err = l.lead(ctx)
+		err = l.leadAlone(ctx)
 	} else {
-		err = l.showLastState(ctx)
+		err = l.publishLastState(ctx)
 	}
 	if err != nil {
 		return err
 	}
 	l.opened = l.View().Revision()
 	if l.config.Forward != nil {
-		l.attending.Go(l.forwardAll)
+		l.background.Go(l.forwardAll)
 	}
 	go l.propose()
 	go l.makeSnapshots()
@@ -190,13 +190,13 @@ func (l *Log) start() error {
 	if l.snapshots, err = openSnapshots(c, l.fail); err != nil {
 		return err
 	}
-	l.store = &store{snapshots: l.snapshots, stop: l.failDisk, restartRaft: l.askRestart, refuses: l.refusalReason, patience: 2 * c.Raft.ElectionTimeout}
+	l.store = &store{snapshots: l.snapshots, stop: l.failDisk, restartRaft: l.askRestart, refusalReason: l.refusalReason, writeTimeout: 2 * c.Raft.ElectionTimeout}
 	if l.transport, err = newTransport(c); err != nil {
 		return err
 	}
 	l.store.abstains.Store(c.Abstain)
 	l.transport.abstains = l.store.abstains.Load
-	l.transport.hangs, l.transport.stored, l.store.sendAhead = l.store.hangs, l.announce, l.sendAhead
+	l.transport.hangs, l.transport.onStored, l.store.sendAhead = l.store.hangs, l.announceCommit, l.sendAhead
 	newest, err := l.snapshots.newest()
 	if err != nil {
 		return err
@@ -209,7 +209,7 @@ func (l *Log) start() error {
 	if err := l.checkContinuity(newest.Index); err != nil {
 		return err
 	}
-	l.machine = &machine{log: l, state: fsm.New(c.Cluster), unsaved: unsaved{due: make(chan struct{}, 1)}}
+	l.machine = &machine{log: l, state: fsm.New(c.Cluster), unsaved: snapshotTrigger{due: make(chan struct{}, 1)}}
 	if l.seed != nil {
 		l.machine.state = l.seed
 	}
@@ -217,11 +217,11 @@ func (l *Log) start() error {
 	l.view.Store(&view)
 	l.feed.reset(view.Revision(), view.Chain())
 	l.store.Store, l.store.StableStore = l.files.entries, l.files.stable
-	return l.run()
+	return l.startRaft()
 }
 
-// run starts Raft with the data on disk.
-func (l *Log) run() error {
+// startRaft starts Raft with the data on disk.
+func (l *Log) startRaft() error {
 	l.store.running.Store(false)
 	r, err := raft.NewRaft(l.config.Raft, l.machine, l.store, l.store, l.snapshots, l.transport)
 	if err != nil {
@@ -241,8 +241,8 @@ func (l *Log) run() error {
 	return nil
 }
 
-// server returns the running Raft, or nil.
-func (l *Log) server() *raft.Raft {
+// currentRaft returns the running Raft, or nil.
+func (l *Log) currentRaft() *raft.Raft {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.raft
@@ -334,11 +334,11 @@ func (l *Log) stop(cause error) (first bool) {
 // term.
 func (l *Log) failDisk(err error) {
 	l.fail(err)
-	l.halt()
+	l.shutdownRaft()
 }
 
-// halt tells Raft to end, and does not wait for that.
-func (l *Log) halt() {
+// shutdownRaft tells Raft to end, and does not wait for that.
+func (l *Log) shutdownRaft() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.raft != nil && l.shutdown == nil {
@@ -355,7 +355,7 @@ func (l *Log) Close(ctx context.Context) error {
 			defer close(l.released)
 			l.handOver()
 			l.queue.close(log.ErrClosed)
-			<-l.watcher
+			<-l.watcherDone
 			l.stop(log.ErrClosed)
 			l.closeErr = l.release()
 		}()
@@ -371,8 +371,8 @@ func (l *Log) Close(ctx context.Context) error {
 // release waits until Raft has ended, and closes everything that was opened.
 func (l *Log) release() error {
 	var errs []error
-	l.attending.Wait()
-	l.halt()
+	l.background.Wait()
+	l.shutdownRaft()
 	if l.shutdown != nil {
 		errs = append(errs, l.shutdown.Error())
 	}

@@ -79,13 +79,13 @@ func (l *Log) Verify(ctx context.Context, from log.Revision) error {
 // Snapshot writes a snapshot now and lets Raft compact its log. The log also does it by
 // itself.
 func (l *Log) Snapshot(ctx context.Context) error {
-	if l.server() == nil { // a follower has its snapshots in the history
+	if l.currentRaft() == nil { // a follower has its snapshots in the history
 		return l.checkpoint(l.View())
 	}
 	if err := l.limitTrailing(); err != nil {
 		return fmt.Errorf("snapshot: %w", err)
 	}
-	err := l.await(ctx, l.server().Snapshot())
+	err := l.await(ctx, l.currentRaft().Snapshot())
 	if errors.Is(err, raft.ErrNothingNewToSnapshot) {
 		return nil
 	}
@@ -95,13 +95,13 @@ func (l *Log) Snapshot(ctx context.Context) error {
 	return nil
 }
 
-// chunk is how many records Subscribe copies from memory at once.
-const chunk = 256
+// subscribeBatch is how many records Subscribe copies from memory at once.
+const subscribeBatch = 256
 
 // Subscribe implements log.Reader. It returns log.ErrCompacted if the next revision is no
 // longer kept, and the error of Err if the log stops.
 func (l *Log) Subscribe(ctx context.Context, after log.Revision, fn func(log.Record) error) error {
-	buf := make([]log.Record, chunk)
+	buf := make([]log.Record, subscribeBatch)
 	next := after + 1
 	var cursor *history.Cursor
 	defer func() {

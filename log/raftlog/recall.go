@@ -10,14 +10,14 @@ import (
 	"github.com/varve-net/varve/log"
 )
 
-// showLastState publishes the state that this server had when it stopped. Raft starts with the newest snapshot, and
+// publishLastState publishes the state that this server had when it stopped. Raft starts with the newest snapshot, and
 // applies later entries only after a leader has said which of them are committed. All records in history were
 // committed, so their state can be shown at once. Raft applies them again later, and machine.compare checks that it
 // gets the same.
 //
 //	the snapshot     end of history          committed
 //	      |---- recalled ----|---- shown as Raft applies it ----
-func (l *Log) showLastState(ctx context.Context) error {
+func (l *Log) publishLastState(ctx context.Context) error {
 	from := l.View()
 	last, _ := l.history.Last()
 	if last <= from.Revision() {
@@ -33,7 +33,7 @@ func (l *Log) showLastState(ctx context.Context) error {
 		l.config.Logger.Warn("the state that was in force cannot be read from the history; an older one is in force until there is a leader",
 			"in_force", last, "revision", view.Revision(), "error", err)
 	}
-	l.show(view, nil)
+	l.publish(view, nil)
 	return nil
 }
 
@@ -56,11 +56,11 @@ func (l *Log) nearestState(from fsm.View) *fsm.State {
 	return fsm.Resume(from)
 }
 
-// show publishes a view and the records that led to it, unless readers already have a later
+// publish publishes a view and the records that led to it, unless readers already have a later
 // one: the state that they see never goes back.
-func (l *Log) show(view fsm.View, records []log.Record) {
-	l.showing.Lock()
-	defer l.showing.Unlock()
+func (l *Log) publish(view fsm.View, records []log.Record) {
+	l.publishMu.Lock()
+	defer l.publishMu.Unlock()
 	head, _ := l.feed.last()
 	if view.Revision() <= head {
 		return

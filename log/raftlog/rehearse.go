@@ -14,12 +14,12 @@ import (
 	"github.com/varve-net/varve/log/history"
 )
 
-// Rehearse checks whether Open would open the log in a directory, and changes nothing
+// DryRun checks whether Open would open the log in a directory, and changes nothing
 // there. It copies the files that a start writes to, links the others, and opens the log in
 // the copy. The copy needs some tens of megabytes in the folder for temporary files.
 // Rehearse returns the state with which the log would start, or the error of Open, for
 // example ErrInUse.
-func Rehearse(ctx context.Context, config Config) (state fsm.View, err error) {
+func DryRun(ctx context.Context, config Config) (state fsm.View, err error) {
 	if err := checkUnused(config.Dir); err != nil {
 		return state, fmt.Errorf("log %s: %w", config.Dir, err)
 	}
@@ -28,7 +28,7 @@ func Rehearse(ctx context.Context, config Config) (state fsm.View, err error) {
 		return state, err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	if err := stage(config.Dir, dir); err != nil {
+	if err := copyForDryRun(config.Dir, dir); err != nil {
 		return state, err
 	}
 	original := config.Dir
@@ -44,9 +44,9 @@ func Rehearse(ctx context.Context, config Config) (state fsm.View, err error) {
 	return state, nil
 }
 
-// stage copies a log to another folder. Files of the history that a start does not change
+// copyForDryRun copies a log to another folder. Files of the history that a start does not change
 // are linked instead.
-func stage(from, to string) error {
+func copyForDryRun(from, to string) error {
 	from, err := filepath.Abs(from)
 	if err != nil {
 		return err

@@ -6,9 +6,9 @@ import (
 )
 
 const (
-	// snapshotRest is the pause after a snapshot while many events arrive, in multiples of
+	// snapshotPauseFactor is the pause after a snapshot while many events arrive, in multiples of
 	// the time that the snapshot took.
-	snapshotRest = 4
+	snapshotPauseFactor = 4
 	// snapshotRetry is the pause after an error, for example a full disk.
 	snapshotRetry = 10 * time.Second
 	// trailingBytes limits the size of the entries that Raft keeps from before a snapshot.
@@ -18,15 +18,15 @@ const (
 	sharedTrailingBytes = 64 << 20
 )
 
-// unsaved counts what a start would replay: the events and bytes applied after the last
+// snapshotTrigger counts what a start would replay: the events and bytes applied after the last
 // snapshot. Raft itself counts only entries, but one entry can contain thousands of events.
-type unsaved struct {
+type snapshotTrigger struct {
 	events, bytes uint64
 	due           chan struct{} // capacity 1: it is time for a snapshot
 }
 
 // add counts one applied entry.
-func (u *unsaved) add(c *Config, events, bytes int) {
+func (u *snapshotTrigger) add(c *Config, events, bytes int) {
 	u.events, u.bytes = u.events+uint64(events), u.bytes+uint64(bytes)
 	if u.events >= c.SnapshotThreshold || u.bytes >= c.SnapshotBytes {
 		select {
@@ -37,7 +37,7 @@ func (u *unsaved) add(c *Config, events, bytes int) {
 }
 
 // reset is called when a snapshot takes the state.
-func (u *unsaved) reset() {
+func (u *snapshotTrigger) reset() {
 	u.events, u.bytes = 0, 0
 	select {
 	case <-u.due:
@@ -55,7 +55,7 @@ func (l *Log) makeSnapshots() {
 		}
 		began := time.Now()
 		err := l.Snapshot(context.Background())
-		rest := snapshotRest * time.Since(began)
+		rest := snapshotPauseFactor * time.Since(began)
 		for err != nil && l.Err() == nil {
 			l.config.Logger.Warn("cannot write a snapshot, so a restart takes longer; will try again", "error", err)
 			if !l.sleep(snapshotRetry) {
@@ -82,11 +82,11 @@ func (l *Log) sleep(d time.Duration) bool {
 // limitTrailing tells Raft how many entries to keep from before the next snapshot: at most
 // TrailingLogs, and not more than allowed by trailingBytes.
 func (l *Log) limitTrailing() error {
-	r, most := l.server(), int64(trailingBytes)
+	r, most := l.currentRaft(), int64(trailingBytes)
 	if len(l.Members()) > 1 {
 		most = sharedTrailingBytes
 	}
 	rc := r.ReloadableConfig()
-	rc.TrailingLogs = min(l.config.TrailingLogs, l.files.entries.Newest(most))
+	rc.TrailingLogs = min(l.config.TrailingLogs, l.files.entries.CountNewest(most))
 	return r.ReloadConfig(rc)
 }

@@ -85,24 +85,24 @@ func (l *Log) appendHistory(records []log.Record) error {
 
 // Sparing returns a writer to w that fails with log.ErrNoSpace before it uses up the space
 // that Raft needs.
-func (l *Log) Sparing(w io.Writer) io.Writer { return &sparing{w: w, c: &l.config} }
+func (l *Log) Sparing(w io.Writer) io.Writer { return &reserveWriter{w: w, c: &l.config} }
 
-// sparing writes to w and regularly checks the free space, so that a large snapshot cannot
+// reserveWriter writes to w and regularly checks the free space, so that a large snapshot cannot
 // use up the space that Raft needs.
-type sparing struct {
+type reserveWriter struct {
 	w         io.Writer
 	c         *Config
 	unchecked int // bytes that may be written before the next check
 }
 
-const spareStep = 1 << 20
+const spaceCheckBytes = 1 << 20
 
-func (s *sparing) Write(p []byte) (int, error) {
+func (s *reserveWriter) Write(p []byte) (int, error) {
 	if s.unchecked < len(p) {
 		if err := s.c.checkSpace(s.c.ReserveBytes / 2); err != nil {
 			return 0, err
 		}
-		s.unchecked = max(spareStep, len(p))
+		s.unchecked = max(spaceCheckBytes, len(p))
 	}
 	s.unchecked -= len(p)
 	return s.w.Write(p)

@@ -51,8 +51,8 @@ func TestSnapshotSparesTheReserve(t *testing.T) {
 	looks := 0
 	c := &Config{ReserveBytes: 10, FreeBytes: func() (uint64, error) { looks++; return uint64(20 - 5*looks), nil }}
 	var written strings.Builder
-	s := &sparing{w: &written, c: c}
-	block := make([]byte, spareStep/4)
+	s := &reserveWriter{w: &written, c: c}
+	block := make([]byte, spaceCheckBytes/4)
 	var err error
 	n := 0
 	for ; err == nil; n++ {

@@ -22,13 +22,13 @@ type store struct {
 	snapshots        newestSnapshot
 	stop             func(error)
 	restartRaft      func()                    // starts Raft again with the data on disk
-	refuses          func() error              // says why this server takes no entries, or returns nil
-	patience         time.Duration             // how long a write may take
+	refusalReason    func() error              // says why this server takes no entries, or returns nil
+	writeTimeout     time.Duration             // how long a write may take
 	writing          atomic.Pointer[time.Time] // start of the current write, or nil
 	installed        atomic.Bool               // a snapshot of another server was installed, and no entry was stored after it
-	cut              atomic.Bool               // entries were removed at the end, and none was stored after that
+	truncated        atomic.Bool               // entries were removed at the end, and none was stored after that
 	abstains         atomic.Bool               // see Config.Abstain
-	recent           newestLogs
+	recent           logCache
 	last             time.Time    // when entries were stored last; only Raft's own goroutine uses it
 	gap              atomic.Int64 // nanoseconds between the last two times that entries were stored
 	// sendAhead sends entries that a leader is about to store. It returns true if another
@@ -56,7 +56,7 @@ func (s *store) hangs() bool { return s.hangsFor() > 0 }
 // hangsFor returns how long the disk has needed for the current write, or 0 if that is not too long.
 func (s *store) hangsFor() time.Duration {
 	since := s.writing.Load()
-	if since == nil || time.Since(*since) <= s.patience {
+	if since == nil || time.Since(*since) <= s.writeTimeout {
 		return 0
 	}
 	return time.Since(*since)
@@ -88,8 +88,8 @@ func (s *store) StoreLog(entry *raft.Log) error { return s.StoreLogs([]*raft.Log
 // StoreLogs makes entries durable. If it cannot, it stops the node. Otherwise Raft would
 // step down, elect itself again and fail to save its term.
 func (s *store) StoreLogs(entries []*raft.Log) error {
-	if err := s.refuses(); err != nil {
-		if s.cut.Swap(false) { // Raft would continue from the index of the last removed entry
+	if err := s.refusalReason(); err != nil {
+		if s.truncated.Swap(false) { // Raft would continue from the index of the last removed entry
 			s.restartRaft()
 		}
 		return err
@@ -105,7 +105,7 @@ func (s *store) StoreLogs(entries []*raft.Log) error {
 	err := s.Store.StoreLogs(entries)
 	s.writing.Store(nil)
 	s.installed.Store(false)
-	s.cut.Store(false)
+	s.truncated.Store(false)
 	if err != nil {
 		err = fmt.Errorf("store Raft entry %d: %w", entries[0].Index, wrapDiskError(err))
 		if elsewhere {
@@ -138,7 +138,7 @@ func (s *store) DeleteRange(low, high uint64) error {
 		return s.Store.DeleteRange(low, high)
 	}
 	if !s.installed.Load() { // a leader has other entries with these indexes
-		s.cut.Store(true)
+		s.truncated.Store(true)
 		return s.Store.DeleteRange(low, high)
 	}
 	s.installed.Store(false)

@@ -18,12 +18,12 @@ import (
 type transport struct {
 	raft.Transport
 	raft.WithPreVote
-	ahead    *ahead
+	ahead    *earlySender
 	hangs    func() bool
 	abstains func() bool
-	stored   func(raft.ServerID, raft.ServerAddress, *raft.AppendEntriesRequest) // called when a follower has stored entries
+	onStored func(raft.ServerID, raft.ServerAddress, *raft.AppendEntriesRequest) // called when a follower has stored entries
 
-	answered sync.Map // by raft.ServerID: the time.Time at which that server last accepted a message
+	lastContact sync.Map // by raft.ServerID: the time.Time at which that server last accepted a message
 }
 
 var errDiskHangs = errors.New("this server's disk does not answer, so another server must lead")
@@ -39,7 +39,7 @@ func newTransport(c *Config) (*transport, error) {
 	if !ok {
 		return nil, errors.New("Transport has no method RequestPreVote; without it, a server that returns would end the leader's term")
 	}
-	return &transport{Transport: t, WithPreVote: preVote, ahead: newAhead(t)}, nil
+	return &transport{Transport: t, WithPreVote: preVote, ahead: newEarlySender(t)}, nil
 }
 
 // AppendEntries implements raft.Transport.
@@ -47,14 +47,14 @@ func (t *transport) AppendEntries(id raft.ServerID, to raft.ServerAddress, req *
 	if t.hangs() {
 		return errDiskHangs
 	}
-	err := t.ahead.answer(id, to, req, resp)
+	err := t.ahead.appendEntries(id, to, req, resp)
 	if err != nil || !resp.Success {
 		return err
 	}
 	if len(req.Entries) > 0 {
-		t.stored(id, to, req)
+		t.onStored(id, to, req)
 	}
-	t.answered.Store(id, time.Now())
+	t.lastContact.Store(id, time.Now())
 	return nil
 }
 

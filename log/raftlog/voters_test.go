@@ -167,7 +167,7 @@ func (vs *voters) findLeader(ctx context.Context) (*Log, error) {
 		changed := []<-chan struct{}{vs.moved.next()}
 		for _, l := range vs.reachable() {
 			changed = append(changed, l.LeaderChanged())
-			if l.leads() && l.Linearize(ctx) == nil {
+			if l.canCommit() && l.Linearize(ctx) == nil {
 				return l, nil
 			}
 		}

@@ -59,12 +59,12 @@ const (
 	defaultEvents = 65536
 	defaultRows   = 4 * defaultEvents
 	defaultBytes  = 32 << 20
-	// pace is how long the head must not change before the node counts as idle. A busy node
+	// idleInterval is how long the head must not change before the node counts as idle. A busy node
 	// is checked at the same interval.
-	pace = time.Second
-	// rest says how long a keeper pauses on a busy node, as a multiple of its last working
+	idleInterval = time.Second
+	// pauseFactor says how long a keeper pauses on a busy node, as a multiple of its last working
 	// time.
-	rest = 19
+	pauseFactor = 19
 	// checkEvery is the time between two checks of the whole history.
 	checkEvery = 24 * time.Hour
 	// retry is how long a keeper waits after an error.
@@ -106,7 +106,7 @@ func (k *Keeper) Run(ctx context.Context) {
 		head := k.Log.View().Revision()
 		began := time.Now()
 		did, err := k.round(ctx, head == seen)
-		wait := pace
+		wait := idleInterval
 		switch {
 		case ctx.Err() != nil:
 			return
@@ -118,9 +118,9 @@ func (k *Keeper) Run(ctx context.Context) {
 			k.Logger.Info("maintenance of the history works again")
 		}
 		if did && err == nil {
-			wait = pace
+			wait = idleInterval
 			if head != seen {
-				wait = max(pace, rest*time.Since(began))
+				wait = max(idleInterval, pauseFactor*time.Since(began))
 			}
 		}
 		idle := !did && head == seen && err == nil
@@ -140,8 +140,8 @@ func (k *Keeper) Run(ctx context.Context) {
 	}
 }
 
-// Due does all pending work now. Unlike Run, it does not pause on a busy node.
-func (k *Keeper) Due(ctx context.Context) error {
+// RunPending does all pending work now. Unlike Run, it does not pause on a busy node.
+func (k *Keeper) RunPending(ctx context.Context) error {
 	for {
 		if did, err := k.round(ctx, false); !did || err != nil {
 			return err

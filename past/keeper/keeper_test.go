@@ -131,7 +131,7 @@ func (b *bench) open(t *testing.T) {
 }
 
 func (b *bench) past() *past.Past {
-	return past.New(past.Config{Log: past.Kept{History: b.h}, Cluster: "bench", Checkpoints: b.h})
+	return past.New(past.Config{Log: past.HistoryLog{History: b.h}, Cluster: "bench", Checkpoints: b.h})
 }
 
 func (b *bench) keeper(change func(*Config)) *Keeper {
@@ -323,7 +323,7 @@ func TestOutlook(t *testing.T) {
 		{"young", func(c *Config) { c.MaxAge = 365 * 24 * time.Hour }, false},
 		{"nearly old enough", func(c *Config) { c.MaxAge = 24 * time.Hour }, true},
 	} {
-		o, err := b.keeper(func(c *Config) { c.Now = now; tt.change(c) }).Outlook(t.Context())
+		o, err := b.keeper(func(c *Config) { c.Now = now; tt.change(c) }).Forecast(t.Context())
 		if err != nil || o.Soon() != tt.soon || strings.Contains(o.String(), "will be deleted") != tt.soon || o.Bytes == 0 {
 			t.Errorf("%s: %+v, %q, %v", tt.name, o, o, err)
 		}

@@ -9,8 +9,8 @@ import (
 	"github.com/varve-net/varve/log"
 )
 
-// Outlook says how large a history is, and what will be deleted next.
-type Outlook struct {
+// Forecast says how large a history is, and what will be deleted next.
+type Forecast struct {
 	Bytes    int64 // of records and checkpoints
 	MaxBytes int64 // 0: no limit
 	// Next is the newest revision of those that will be deleted next, and NextNS is its
@@ -21,21 +21,21 @@ type Outlook struct {
 	In time.Duration
 }
 
-// soon is how long before a deletion a keeper warns about it.
-const soon = 30 * 24 * time.Hour
+// warnAhead is how long before a deletion a keeper warns about it.
+const warnAhead = 30 * 24 * time.Hour
 
-// Outlook returns the outlook for the current history.
-func (k *Keeper) Outlook(ctx context.Context) (Outlook, error) {
+// Forecast returns the outlook for the current history.
+func (k *Keeper) Forecast(ctx context.Context) (Forecast, error) {
 	h := k.Log.History()
 	segments, err := h.Segments()
 	if err != nil {
-		return Outlook{}, err
+		return Forecast{}, err
 	}
 	checkpoints, err := k.checkpointBytes()
 	if err != nil {
-		return Outlook{}, err
+		return Forecast{}, err
 	}
-	o := Outlook{MaxBytes: k.MaxBytes}
+	o := Forecast{MaxBytes: k.MaxBytes}
 	for _, s := range segments {
 		o.Bytes += s.Bytes
 	}
@@ -75,10 +75,10 @@ func ignoreLost(err error) error {
 }
 
 // Soon reports whether a part of the history will be deleted soon.
-func (o Outlook) Soon() bool { return o.Next > 0 && o.In < soon }
+func (o Forecast) Soon() bool { return o.Next > 0 && o.In < warnAhead }
 
 // String describes the outlook for an operator.
-func (o Outlook) String() string {
+func (o Forecast) String() string {
 	text := fmt.Sprintf("%d MiB", o.Bytes>>20)
 	if o.MaxBytes > 0 {
 		text += fmt.Sprintf(" of %d", o.MaxBytes>>20)
@@ -96,7 +96,7 @@ func (o Outlook) String() string {
 // warnOfDeletion warns once a day if records will be deleted soon.
 func (k *Keeper) warnOfDeletion(ctx context.Context) (bool, error) {
 	if now := k.Now(); now.Sub(k.warned) >= checkEvery {
-		o, err := k.Outlook(ctx)
+		o, err := k.Forecast(ctx)
 		if err != nil {
 			return false, err
 		}

@@ -36,13 +36,13 @@ func Warnings(view fsm.View, given []*policy.Policy) []Warning {
 		}
 	}
 	for _, p := range given {
-		a.policy(p)
+		a.checkPolicy(p)
 	}
 	return a.out
 }
 
 // labelsOf returns the labels of every endpoint and of the reserved identities. The adviser tests selectors against them.
-func labelsOf(view fsm.View) (l known) {
+func labelsOf(view fsm.View) (l knownLabels) {
 	seen := map[uint32]bool{}
 	for e := range view.AllEndpoints() {
 		if id, ok := view.Identity(e.Identity); ok && !seen[id.ID] {
@@ -56,10 +56,10 @@ func labelsOf(view fsm.View) (l known) {
 	return l
 }
 
-type known struct{ endpoints, reserved []policy.Labels }
+type knownLabels struct{ endpoints, reserved []policy.Labels }
 
 type adviser struct {
-	labels known
+	labels knownLabels
 	groups []*policy.Policy // groups of ranges
 	denies []deny
 	out    []Warning
@@ -88,7 +88,7 @@ func (a *adviser) add(p *policy.Policy) {
 	}
 }
 
-func (a *adviser) policy(p *policy.Policy) {
+func (a *adviser) checkPolicy(p *policy.Policy) {
 	for i := range p.Specs {
 		spec := &p.Specs[i]
 		at := "spec"
@@ -102,7 +102,7 @@ func (a *adviser) policy(p *policy.Policy) {
 		for j := range spec.Rules {
 			r := &spec.Rules[j]
 			path := fmt.Sprintf("%s.%s[%d]", at, r.Section, r.Index)
-			a.peers(p.Ref, path, r)
+			a.checkPeers(p.Ref, path, r)
 			if r.Section.Denies() {
 				continue
 			}
@@ -117,10 +117,10 @@ func (a *adviser) policy(p *policy.Policy) {
 	}
 }
 
-// peers warns of selectors that match nobody, and of groups of ranges that do not exist.
-func (a *adviser) peers(ref policy.Ref, path string, r *policy.Rule) {
+// checkPeers warns of selectors that match nobody, and of groups of ranges that do not exist.
+func (a *adviser) checkPeers(ref policy.Ref, path string, r *policy.Rule) {
 	for i := range r.Peers {
-		if g := r.Peers[i].CIDRGroups; g != nil && !slices.ContainsFunc(a.groups, func(p *policy.Policy) bool { return g.Select(p.Ref.Name, p.CIDRGroup) }) {
+		if g := r.Peers[i].CIDRGroups; g != nil && !slices.ContainsFunc(a.groups, func(p *policy.Policy) bool { return g.Selects(p.Ref.Name, p.CIDRGroup) }) {
 			a.warn(ref, path, fmt.Sprintf("selects no address: there is no CiliumCIDRGroup %s", g), "apply the group too")
 		}
 		s := r.Peers[i].Selector
@@ -151,10 +151,10 @@ func covers(d, allow *policy.Rule) bool {
 }
 
 func coversPeers(d, allow *policy.Rule) bool {
-	if everyone(d) {
+	if matchesAnyPeer(d) {
 		return true
 	}
-	if everyone(allow) || len(allow.Peers) == 0 {
+	if matchesAnyPeer(allow) || len(allow.Peers) == 0 {
 		return false
 	}
 	for i := range allow.Peers {
@@ -166,7 +166,7 @@ func coversPeers(d, allow *policy.Rule) bool {
 	return true
 }
 
-func everyone(r *policy.Rule) bool {
+func matchesAnyPeer(r *policy.Rule) bool {
 	return r.AnyPeer || slices.ContainsFunc(r.Peers, func(p policy.Peer) bool { return p.Entity == policy.EntityAll })
 }
 

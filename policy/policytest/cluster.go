@@ -45,9 +45,9 @@ func parsePolicies(c *testCase) ([]*eventpb.PolicySet, error) {
 	return sets, errors.Join(errs...)
 }
 
-// project appends the objects of a case to an empty log, and builds the tables of the node
+// buildTables appends the objects of a case to an empty log, and builds the tables of the node
 // that has all pods.
-func project(c *testCase, sets []*eventpb.PolicySet) (*projections.Tables, []party, error) {
+func buildTables(c *testCase, sets []*eventpb.PolicySet) (*projections.Tables, []party, error) {
 	state, err := replay(c, sets)
 	if err != nil {
 		return nil, nil, err
@@ -57,7 +57,7 @@ func project(c *testCase, sets []*eventpb.PolicySet) (*projections.Tables, []par
 	if err != nil {
 		return nil, nil, err
 	}
-	parties, err := gather(c, view, tables)
+	parties, err := resolveParties(c, view, tables)
 	return tables, parties, err
 }
 
@@ -75,7 +75,7 @@ func replay(c *testCase, sets []*eventpb.PolicySet) (*fsm.State, error) {
 	return state, nil
 }
 
-func gather(c *testCase, view fsm.View, tables *projections.Tables) ([]party, error) {
+func resolveParties(c *testCase, view fsm.View, tables *projections.Tables) ([]party, error) {
 	var parties []party
 	for i, name := range c.endpoints() {
 		switch pods, externals := len(c.Pods), len(c.Externals); {
@@ -180,8 +180,8 @@ func apply(state *fsm.State, e *eventpb.Event) error {
 	return nil
 }
 
-// question asks what the subject's policy decides about the other party.
-func question(d abi.Direction, subject, other party, proto uint8, port uint16) Question {
+// newQuestion asks what the subject's policy decides about the other party.
+func newQuestion(d abi.Direction, subject, other party, proto uint8, port uint16) Question {
 	return Question{
 		Endpoint: subject.endpoint, Direction: d, Subject: subject.addr,
 		Peer: other.peer, PeerAddr: other.addr, Protocol: proto, Port: port,

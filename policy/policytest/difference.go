@@ -25,8 +25,8 @@ const (
 //	  default/client to default/server: ingress denied: no rule allows it
 //
 // If all engines agree, there is only one column for them, named got.
-func compare(probes []probe, parties []party, truth [][]string, opinions []opinion, r *Result) string {
-	d := difference{parties: parties, opinions: opinions}
+func compare(probes []probe, parties []party, truth [][]string, opinions []engineResult, r *Result) string {
+	d := diffReport{parties: parties, results: opinions}
 	for i, p := range probes {
 		columns := []column{{"want", truth[i]}}
 		for _, o := range opinions {
@@ -60,15 +60,15 @@ func differs(columns []column, from, to int) bool {
 	return slices.ContainsFunc(columns, func(c column) bool { return c.matrix[from][to] != columns[0].matrix[from][to] })
 }
 
-type difference struct {
-	b        strings.Builder
-	parties  []party
-	opinions []opinion
-	probes   int
-	reasons  int
+type diffReport struct {
+	b       strings.Builder
+	parties []party
+	results []engineResult
+	probes  int
+	reasons int
 }
 
-func (d *difference) probe(p probe, columns []column) {
+func (d *diffReport) probe(p probe, columns []column) {
 	if d.probes++; d.probes <= maxProbes {
 		d.matrices(p, columns)
 	}
@@ -82,7 +82,7 @@ func (d *difference) probe(p probe, columns []column) {
 }
 
 // matrices writes the matrices side by side.
-func (d *difference) matrices(p probe, columns []column) {
+func (d *diffReport) matrices(p probe, columns []column) {
 	if agree(columns[1:]) {
 		columns = []column{columns[0], {"got", columns[1].matrix}}
 	}
@@ -132,11 +132,11 @@ func agree(columns []column) bool {
 }
 
 // connection explains the verdict for each direction that is wrong.
-func (d *difference) connection(p probe, columns []column, from, to int) {
+func (d *diffReport) connection(p probe, columns []column, from, to int) {
 	want := columns[0].matrix[from][to]
 	for _, s := range sides(d.parties[from], d.parties[to]) {
 		var wrong, by []string
-		for i, o := range d.opinions {
+		for i, o := range d.results {
 			if got := columns[i+1].matrix[from][to]; (got^want)&s.bit != 0 {
 				wrong = append(wrong, d.verdict(i, p, s, got))
 				by = append(by, o.engine)
@@ -148,7 +148,7 @@ func (d *difference) connection(p probe, columns []column, from, to int) {
 		if d.reasons++; d.reasons > maxReasons {
 			continue
 		}
-		if len(wrong) == len(d.opinions) {
+		if len(wrong) == len(d.results) {
 			wrong = slices.Compact(wrong)
 		} else {
 			wrong[0] += " (engine " + strings.Join(by, ", ") + " only)"
@@ -157,12 +157,12 @@ func (d *difference) connection(p probe, columns []column, from, to int) {
 	}
 }
 
-func (d *difference) verdict(opinion int, p probe, s side, got byte) string {
+func (d *diffReport) verdict(opinion int, p probe, s side, got byte) string {
 	verdict := "denied"
 	if got&s.bit != 0 {
 		verdict = "allowed"
 	}
-	o := &d.opinions[opinion]
+	o := &d.results[opinion]
 	if s.subject.endpoint == 0 {
 		return verdict + ": it is no pod, so nothing can deny it"
 	}
@@ -170,10 +170,10 @@ func (d *difference) verdict(opinion int, p probe, s side, got byte) string {
 	if err != nil {
 		return verdict + ": " + err.Error()
 	}
-	return verdict + ": " + o.judge.Explain(question(s.direction, s.subject, s.other, proto, p.Port))
+	return verdict + ": " + o.judge.Explain(newQuestion(s.direction, s.subject, s.other, proto, p.Port))
 }
 
-func (d *difference) String() string {
+func (d *diffReport) String() string {
 	if more := d.reasons - maxReasons; more > 0 {
 		fmt.Fprintf(&d.b, "  and %d verdicts more\n", more)
 	}

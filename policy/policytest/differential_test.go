@@ -60,7 +60,7 @@ func TestDifferential(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		parties, err := gather(c, view, tables)
+		parties, err := resolveParties(c, view, tables)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -83,7 +83,7 @@ func TestDifferential(t *testing.T) {
 				for d := range abi.Direction(2) {
 					for _, protocol := range genpolicy.Protocols {
 						for _, port := range ports {
-							q := question(d, subject, other, uint8(protocol), port)
+							q := newQuestion(d, subject, other, uint8(protocol), port)
 							if icmp := protocol == 1 || protocol == 58; icmp && port > 255 {
 								continue
 							}

@@ -15,8 +15,8 @@ const (
 	egressAllowed  = 2
 )
 
-// opinion has the verdicts of one engine for a case: one matrix for each probe, in the format of the expected verdicts.
-type opinion struct {
+// engineResult has the verdicts of one engine for a case: one matrix for each probe, in the format of the expected verdicts.
+type engineResult struct {
 	engine string
 	judge  Judge
 	got    [][]string
@@ -28,11 +28,11 @@ func judgeCase(ctx context.Context, engines []Engine, c *testCase, sets []*event
 	if err != nil {
 		return err
 	}
-	tables, parties, err := project(c, sets)
+	tables, parties, err := buildTables(c, sets)
 	if err != nil {
 		return err
 	}
-	opinions := make([]opinion, len(engines))
+	opinions := make([]engineResult, len(engines))
 	for i, e := range engines {
 		o := &opinions[i]
 		o.engine = e.Name()
@@ -40,7 +40,7 @@ func judgeCase(ctx context.Context, engines []Engine, c *testCase, sets []*event
 			return err
 		}
 		defer func() { err = errors.Join(err, o.judge.Close()) }()
-		if err := o.form(ctx, c.Probes, parties, truth, r); err != nil {
+		if err := o.evaluate(ctx, c.Probes, parties, truth, r); err != nil {
 			return err
 		}
 	}
@@ -48,8 +48,8 @@ func judgeCase(ctx context.Context, engines []Engine, c *testCase, sets []*event
 	return nil
 }
 
-// form asks the engine about every connection that has an expected verdict.
-func (o *opinion) form(ctx context.Context, probes []probe, parties []party, truth [][]string, r *Result) error {
+// evaluate asks the engine about every connection that has an expected verdict.
+func (o *engineResult) evaluate(ctx context.Context, probes []probe, parties []party, truth [][]string, r *Result) error {
 	for i, p := range probes {
 		if err := ctx.Err(); err != nil {
 			return err
@@ -70,7 +70,7 @@ func (o *opinion) form(ctx context.Context, probes []probe, parties []party, tru
 }
 
 // row returns a row of the engine's matrix.
-func (o *opinion) row(parties []party, from int, proto uint8, port uint16, want string, r *Result) (string, error) {
+func (o *engineResult) row(parties []party, from int, proto uint8, port uint16, want string, r *Result) (string, error) {
 	got := []byte(want)
 	for to := range parties {
 		if want[to] == '.' {
@@ -82,7 +82,7 @@ func (o *opinion) row(parties []party, from int, proto uint8, port uint16, want 
 				bits |= s.bit
 				continue
 			}
-			allow, err := o.judge.Allows(question(s.direction, s.subject, s.other, proto, port))
+			allow, err := o.judge.Allows(newQuestion(s.direction, s.subject, s.other, proto, port))
 			if errors.Is(err, ErrNotAsked) {
 				r.NotAsked++
 				bits |= want[to] & s.bit

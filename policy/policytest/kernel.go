@@ -98,9 +98,9 @@ type kernel struct {
 	syncer *dataplane.Syncer
 	events *ringbuf.Reader
 	record ringbuf.Record
-	// forgotten is the number of deleted flows. They still count for their endpoint until
+	// deletedFlows is the number of deleted flows. They still count for their endpoint until
 	// the next recount.
-	forgotten int
+	deletedFlows int
 }
 
 func newKernel() (*kernel, error) {
@@ -136,7 +136,7 @@ func (k *kernel) close() error {
 // so that a run decides only one direction. Parties that are only known by their identity
 // get an address.
 func (k *kernel) load(ctx context.Context, t *projections.Tables) (*kernelJudge, error) {
-	j := &kernelJudge{kernel: k, tables: t, addrs: make(map[identityIn]netip.Addr)}
+	j := &kernelJudge{kernel: k, tables: t, addrs: make(map[identityKey]netip.Addr)}
 	rows := make([]*projections.Row[projections.Prefix, abi.IPCacheValue], 0, t.IPCache.Len()+2*int(abi.IdentityWorldIPv6))
 	for row := range t.IPCache.All() {
 		rows = append(rows, row)
@@ -150,7 +150,7 @@ func (k *kernel) load(ctx context.Context, t *projections.Tables) (*kernelJudge,
 					break
 				}
 			}
-			j.addrs[identityIn{id, next.Is6()}] = next
+			j.addrs[identityKey{id, next.Is6()}] = next
 			rows = append(rows, &projections.Row[projections.Prefix, abi.IPCacheValue]{
 				Key: projections.PrefixFrom(netip.PrefixFrom(next, next.BitLen())), Value: abi.IPCacheValue{Peer: uint64(id)},
 			})
@@ -171,7 +171,7 @@ var (
 	firstIPv6 = netip.MustParseAddr("100::")     // RFC 6666
 )
 
-type identityIn struct {
+type identityKey struct {
 	identity uint32
 	ipv6     bool
 }
@@ -180,7 +180,7 @@ type identityIn struct {
 type kernelJudge struct {
 	*kernel
 	tables  *projections.Tables
-	addrs   map[identityIn]netip.Addr
+	addrs   map[identityKey]netip.Addr
 	subject uint32 // the endpoint whose row is written
 	release func(*kernel)
 }
@@ -214,7 +214,7 @@ func (j *kernelJudge) Allows(q Question) (bool, error) {
 	}
 	peer := q.PeerAddr
 	if !peer.IsValid() {
-		peer = j.addrs[identityIn{uint32(q.Peer), q.Subject.Is6()}]
+		peer = j.addrs[identityKey{uint32(q.Peer), q.Subject.Is6()}]
 	}
 	var frame []byte
 	prog := j.objs.FromContainer
@@ -229,7 +229,7 @@ func (j *kernelJudge) Allows(q Question) (bool, error) {
 	}
 	// Packets that pass may leave events, too (audit mode). Remove them, so that the next
 	// events belong to this packet.
-	if _, _, err := j.newest(); err != nil {
+	if _, _, err := j.drainEvents(); err != nil {
 		return false, err
 	}
 	verdict, err := prog.Run(&ebpf.RunOptions{Data: frame})
@@ -238,13 +238,13 @@ func (j *kernelJudge) Allows(q Question) (bool, error) {
 	}
 	switch verdict {
 	case tcOK:
-		return true, j.forget(q.Subject)
+		return true, j.clearConntrack(q.Subject)
 	case tcShot:
-		allowed, err := j.whyDropped()
+		allowed, err := j.classifyDrop()
 		if err != nil || !allowed {
 			return false, err
 		}
-		return true, j.forget(q.Subject)
+		return true, j.clearConntrack(q.Subject)
 	}
 	return false, fmt.Errorf("the program returned %d, which means neither pass nor drop", verdict)
 }
@@ -260,19 +260,19 @@ func isNeighbourDiscovery(q Question) bool {
 // room for far more flows.
 const recountEvery = 32
 
-// forget removes from conntrack the flow that a packet has opened.
-func (j *kernelJudge) forget(a netip.Addr) error {
-	if j.forgotten++; j.forgotten%recountEvery == 0 {
+// clearConntrack removes from conntrack the flow that a packet has opened.
+func (j *kernelJudge) clearConntrack(a netip.Addr) error {
+	if j.deletedFlows++; j.deletedFlows%recountEvery == 0 {
 		defer j.objs.Recount(0).End()
 		defer j.objs.Recount(1).End()
 	}
 	if a.Is4() {
-		return empty[abi.CT4Key](j.objs.CT4)
+		return clearMap[abi.CT4Key](j.objs.CT4)
 	}
-	return empty[abi.CT6Key](j.objs.CT6)
+	return clearMap[abi.CT6Key](j.objs.CT6)
 }
 
-func empty[K any](m *ebpf.Map) error {
+func clearMap[K any](m *ebpf.Map) error {
 	for {
 		var k K
 		err := m.NextKey(nil, &k)
@@ -288,8 +288,8 @@ func empty[K any](m *ebpf.Map) error {
 	}
 }
 
-// newest reads all events from the ring buffer, and returns the last one and their number.
-func (j *kernelJudge) newest() (event abi.Event, seen int, err error) {
+// drainEvents reads all events from the ring buffer, and returns the last one and their number.
+func (j *kernelJudge) drainEvents() (event abi.Event, seen int, err error) {
 	for ; j.events.AvailableBytes() > 0; seen++ {
 		if err := j.events.ReadInto(&j.record); err != nil {
 			return event, seen, fmt.Errorf("ring buffer: %w", err)
@@ -302,11 +302,11 @@ func (j *kernelJudge) newest() (event abi.Event, seen int, err error) {
 	return event, seen, nil
 }
 
-// whyDropped finds out whether policy would have allowed a dropped packet. That is so if
+// classifyDrop finds out whether policy would have allowed a dropped packet. That is so if
 // the packet was for the DNS proxy, which does not run here. The error is ErrNotAsked if
 // something else than policy dropped the packet.
-func (j *kernelJudge) whyDropped() (allowed bool, err error) {
-	event, seen, err := j.newest()
+func (j *kernelJudge) classifyDrop() (allowed bool, err error) {
+	event, seen, err := j.drainEvents()
 	if err != nil {
 		return false, err
 	}

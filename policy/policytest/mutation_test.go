@@ -171,7 +171,7 @@ func recordedVerdicts(t *testing.T, c *testCase, view fsm.View, tables *projecti
 	if err != nil {
 		t.Fatal(err)
 	}
-	parties, err := gather(c, view, tables)
+	parties, err := resolveParties(c, view, tables)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -158,12 +158,12 @@ func (r *Report) sum() {
 // read.
 func runCase(ctx context.Context, engines []Engine, c *testCase, unread error) Result {
 	began := time.Now()
-	r := judged(ctx, engines, c, unread)
+	r := evaluateCase(ctx, engines, c, unread)
 	r.Nanoseconds = int64(time.Since(began))
 	return r
 }
 
-func judged(ctx context.Context, engines []Engine, c *testCase, unread error) Result {
+func evaluateCase(ctx context.Context, engines []Engine, c *testCase, unread error) Result {
 	r := Result{File: c.file, Line: c.line, Case: c.name(), Desc: c.Desc}
 	if unread != nil {
 		return r.fail(unread)

@@ -115,10 +115,10 @@ func Policies(flows []Flow, known []Workload) []Policy {
 	s := suggester{known: known, subjects: map[string]*subject{}}
 	for _, f := range flows {
 		if f.From.Workload != nil {
-			s.of(*f.From.Workload).add(&f.To, f, false)
+			s.subjectFor(*f.From.Workload).add(&f.To, f, false)
 		}
 		if f.To.Workload != nil {
-			s.of(*f.To.Workload).add(&f.From, f, true)
+			s.subjectFor(*f.To.Workload).add(&f.From, f, true)
 		}
 	}
 	var out []Policy
@@ -170,7 +170,7 @@ type port struct {
 	number   uint32
 }
 
-func (s *suggester) of(w Workload) *subject {
+func (s *suggester) subjectFor(w Workload) *subject {
 	x := s.subjects[w.key()]
 	if x == nil {
 		x = &subject{w, map[bool]map[string]*peer{true: {}, false: {}}}
@@ -255,7 +255,7 @@ func (s *suggester) rules(peers map[string]*peer, in bool) []Rule {
 				}
 			}
 			if len(r.ICMPs)+len(r.ToPorts) > 0 {
-				s.join(bySet, r, p, in)
+				s.addPeer(bySet, r, p, in)
 			}
 		}
 	}
@@ -269,8 +269,8 @@ func (s *suggester) rules(peers map[string]*peer, in bool) []Rule {
 	return out
 }
 
-// join adds a peer to the rule for peers of its kind with the same ports.
-func (s *suggester) join(bySet map[string]*Rule, r Rule, p *peer, in bool) {
+// addPeer adds a peer to the rule for peers of its kind with the same ports.
+func (s *suggester) addPeer(bySet map[string]*Rule, r Rule, p *peer, in bool) {
 	kind := "range"
 	switch {
 	case p.Workload != nil:

@@ -63,7 +63,7 @@ func Serve(ctx context.Context, c Config) (*Server, error) {
 	serving, stop := context.WithCancel(context.WithoutCancel(ctx))
 	s := &Server{Archive: archive, flows: recorded, pairs: newPairs(), stop: stop, served: make(chan error, 1)}
 	info := server.Info{Version: version.String(), Cluster: archive.Cluster, Node: node, PID: os.Getpid(), StartedUnixNS: time.Now().UnixNano()}
-	if id, err := cluster.Load(c.Path); err == nil {
+	if id, err := cluster.LoadIdentity(c.Path); err == nil {
 		info.ServerID = id.ServerID
 	}
 	server := server.New(server.Config{
@@ -106,7 +106,7 @@ func nodeOf(c Config, a *past.Archive, newest func() fsm.View) string {
 	if meta := a.History.Exported(); meta.GetNode() != "" {
 		return meta.GetNode()
 	}
-	if id, err := cluster.Load(c.Path); err == nil && id.Cluster == a.Cluster {
+	if id, err := cluster.LoadIdentity(c.Path); err == nil && id.Cluster == a.Cluster {
 		return id.Node
 	}
 	var names []string

@@ -70,15 +70,15 @@ func build(h dnsmessage.Header, q dnsmessage.Question, answers []dnsmessage.Reso
 	return m.Pack()
 }
 
-// found is an address for a name, a port with the name of its host, or a text.
-type found struct {
+// recordData is an address for a name, a port with the name of its host, or a text.
+type recordData struct {
 	addr   netip.Addr
 	target string // relative to the zone
 	port   uint16
 	text   string
 }
 
-func (f found) record(q dnsmessage.Question) (dnsmessage.Resource, bool) {
+func (f recordData) record(q dnsmessage.Question) (dnsmessage.Resource, bool) {
 	r := dnsmessage.Resource{Header: dnsmessage.ResourceHeader{Name: q.Name, Class: dnsmessage.ClassINET, TTL: TTL}}
 	switch {
 	case f.text != "" && (q.Type == dnsmessage.TypeTXT || q.Type == dnsmessage.TypeALL):
@@ -103,9 +103,9 @@ func (f found) record(q dnsmessage.Question) (dnsmessage.Resource, bool) {
 //	HOST.CLUSTER.SERVICE.NAMESPACE.svc     a backend of a headless service
 //	_PORT._PROTOCOL.SERVICE.NAMESPACE.svc  its ports, for SRV
 //	dns-version                            the schema, for TXT
-func lookup(v fsm.View, name string) (out []found, exists bool) {
+func lookup(v fsm.View, name string) (out []recordData, exists bool) {
 	if name == "dns-version" {
-		return []found{{text: schema}}, true
+		return []recordData{{text: schema}}, true
 	}
 	labels := strings.Split(name, ".")
 	n := len(labels)
@@ -124,19 +124,19 @@ func lookup(v fsm.View, name string) (out []found, exists bool) {
 	switch more := labels[:n-3]; {
 	case len(more) == 0 && !x.Set.Headless:
 		for _, a := range x.ClusterIPs {
-			out = append(out, found{addr: a})
+			out = append(out, recordData{addr: a})
 		}
 		return out, true
 	case len(more) == 0:
 		for _, h := range hosts(v, x) {
-			out = append(out, found{addr: h.addr})
+			out = append(out, recordData{addr: h.addr})
 		}
 	case len(more) == 2 && strings.HasPrefix(more[0], "_"):
 		return ports(v, x, base, strings.TrimPrefix(more[0], "_"), strings.TrimPrefix(more[1], "_"))
 	case len(more) == 2 && x.Set.Headless:
 		for _, h := range hosts(v, x) {
 			if h.name == more[0]+"."+more[1] {
-				out = append(out, found{addr: h.addr})
+				out = append(out, recordData{addr: h.addr})
 			}
 		}
 	}
@@ -175,18 +175,18 @@ func hosts(v fsm.View, x *fsm.Service) []host {
 	return heard
 }
 
-func ports(v fsm.View, x *fsm.Service, base, name, protocol string) (out []found, exists bool) {
+func ports(v fsm.View, x *fsm.Service, base, name, protocol string) (out []recordData, exists bool) {
 	for _, p := range x.Set.Ports {
 		if p.Name != name || map[uint32]string{6: "tcp", 17: "udp", 132: "sctp"}[p.Protocol] != protocol {
 			continue
 		}
 		if !x.Set.Headless {
-			return []found{{target: base, port: uint16(p.Port)}}, true
+			return []recordData{{target: base, port: uint16(p.Port)}}, true
 		}
 		for _, h := range hosts(v, x) {
 			for _, own := range h.ports { // clients connect to the backend itself
 				if own.Name == p.Name && uint32(own.Protocol) == p.Protocol {
-					out = append(out, found{target: h.name + "." + base, port: own.Port})
+					out = append(out, recordData{target: h.name + "." + base, port: own.Port})
 				}
 			}
 		}

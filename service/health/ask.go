@@ -10,9 +10,9 @@ import (
 	"slices"
 )
 
-// Ask finds out whether a backend answers its check. It must accept a connection or, for
+// Probe finds out whether a backend answers its check. It must accept a connection or, for
 // HTTP, answer a request with a status from 200 to 399.
-func Ask(ctx context.Context, t Target) error {
+func Probe(ctx context.Context, t Target) error {
 	conn, err := new(net.Dialer).DialContext(ctx, "tcp", t.Addr.String())
 	if err != nil {
 		return err

@@ -27,8 +27,8 @@ type Log interface {
 const (
 	// appendRetry is the pause before the Checker retries an event that the log refused.
 	appendRetry = time.Second
-	// lookEvery is how often the Checker looks for missing nodes.
-	lookEvery = time.Second
+	// missingInterval is how often the Checker looks for missing nodes.
+	missingInterval = time.Second
 )
 
 // Checker checks the backends for which this node is responsible.
@@ -38,7 +38,7 @@ type Checker struct {
 	// Append appends a fact of this node to the log.
 	Append func(context.Context, *eventpb.Event) error
 	Logger *slog.Logger
-	// Probe checks a backend; nil means Ask.
+	// Probe checks a backend; nil means the function Probe.
 	Probe func(context.Context, Target) error
 	// Missing returns the nodes and other clusters that do not answer, both sorted. This node then checks their
 	// backends, too. If Missing is nil, it checks only its own.
@@ -47,8 +47,8 @@ type Checker struct {
 	probes  sync.WaitGroup
 	running map[Target]context.CancelFunc
 	results chan result
-	// answers says for each checked target whether it answers.
-	answers map[Target]bool
+	// healthy says for each checked target whether it answers.
+	healthy map[Target]bool
 }
 
 // Target is a backend to check.
@@ -73,21 +73,21 @@ type result struct {
 
 // Run checks backends until ctx ends.
 func (c *Checker) Run(ctx context.Context) {
-	c.running, c.answers, c.results = map[Target]context.CancelFunc{}, map[Target]bool{}, make(chan result)
+	c.running, c.healthy, c.results = map[Target]context.CancelFunc{}, map[Target]bool{}, make(chan result)
 	defer c.probes.Wait()
 	var seen fsm.View
 	var missing missing
 	var look <-chan time.Time
 	if c.Missing != nil {
-		t := time.NewTicker(lookEvery)
+		t := time.NewTicker(missingInterval)
 		defer t.Stop()
 		look = t.C
 	}
 	var again <-chan time.Time // nil if the log has all results
 	for {
 		changed, view := c.Log.Changed(), c.Log.View()
-		if concerns(seen, view) {
-			c.follow(ctx, view, missing)
+		if mayChangeTargets(seen, view) {
+			c.updateTargets(ctx, view, missing)
 		}
 		seen = view
 		again = nil
@@ -106,7 +106,7 @@ func (c *Checker) Run(ctx context.Context) {
 			}
 		case r := <-c.results:
 			if _, runs := c.running[r.target]; runs {
-				c.answers[r.target] = r.answers
+				c.healthy[r.target] = r.answers
 			}
 		}
 	}
@@ -115,14 +115,14 @@ func (c *Checker) Run(ctx context.Context) {
 // missing is the last result of Checker.Missing.
 type missing struct{ nodes, clusters []string }
 
-// concerns reports whether a later View may have other targets.
-func concerns(seen, view fsm.View) bool {
+// mayChangeTargets reports whether a later View may have other targets.
+func mayChangeTargets(seen, view fsm.View) bool {
 	return view.MayDiffer(seen, fsm.ChangeService, fsm.ChangeBackend, fsm.ChangeNode)
 }
 
-// follow starts and stops checks. Afterwards, the Checker checks the backends for which this node is responsible, and
+// updateTargets starts and stops checks. Afterwards, the Checker checks the backends for which this node is responsible, and
 // those of missing nodes.
-func (c *Checker) follow(ctx context.Context, view fsm.View, missing missing) {
+func (c *Checker) updateTargets(ctx context.Context, view fsm.View, missing missing) {
 	targets := map[Target]bool{} // with the state that the log has for each
 	for x := range view.Services() {
 		if x.Set.HealthCheck == nil || x.Set.PublishNotReady {
@@ -144,13 +144,13 @@ func (c *Checker) follow(ctx context.Context, view fsm.View, missing missing) {
 		if _, stays := targets[t]; !stays {
 			end()
 			delete(c.running, t)
-			delete(c.answers, t)
+			delete(c.healthy, t)
 		}
 	}
 	for t, answers := range targets {
 		if _, runs := c.running[t]; !runs {
 			probing, end := context.WithCancel(ctx)
-			c.running[t], c.answers[t] = end, answers
+			c.running[t], c.healthy[t] = end, answers
 			c.probes.Go(func() { c.watch(probing, t, answers) })
 		}
 	}
@@ -184,7 +184,7 @@ func checkOf(h *eventpb.HealthCheck) check {
 func (c *Checker) watch(ctx context.Context, t Target, answers bool) {
 	probe := c.Probe
 	if probe == nil {
-		probe = Ask
+		probe = Probe
 	}
 	others := 0 // results in a row that differ from answers
 	// Wait a random time first, so that checks which start together do not run together.
@@ -229,7 +229,7 @@ func (c *Checker) watch(ctx context.Context, t Target, answers bool) {
 // the log refused one.
 func (c *Checker) report(ctx context.Context, view fsm.View) bool {
 	news := map[fsm.ServiceRef]*eventpb.BackendsChecked{}
-	for t, answers := range c.answers {
+	for t, answers := range c.healthy {
 		for l, b := range view.BackendsAt(t.Addr.Addr()) {
 			if l.ServiceRef() != t.Service || answers == (b.FailedBy == "") {
 				continue

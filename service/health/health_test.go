@@ -131,7 +131,7 @@ func TestCheckerReportsChanges(t *testing.T) {
 			set("10.0.0.1:8080", step.dead)
 			time.Sleep(step.after)
 			synctest.Wait()
-			if n := Local(l.View(), web, "n1"); n != step.usable || events != step.events {
+			if n := LocalBackends(l.View(), web, "n1"); n != step.usable || events != step.events {
 				t.Errorf("dead %t for %s: %d usable after %d events, want %d after %d", step.dead, step.after, n, events, step.usable, step.events)
 			}
 		}
@@ -176,7 +176,7 @@ func TestCheckerReplacesMissingNode(t *testing.T) {
 		}
 		missing.Store(true)
 		time.Sleep(2 * time.Second)
-		if n := Local(l.View(), web, "n1"); n != 1 {
+		if n := LocalBackends(l.View(), web, "n1"); n != 1 {
 			t.Errorf("%d backends of a missing node are usable after 2 s, want 1", n)
 		}
 		missing.Store(false)
@@ -203,13 +203,13 @@ func TestAsk(t *testing.T) {
 	}))
 	at := netip.MustParseAddrPort(s.Listener.Addr().String())
 	for path, want := range map[string]string{"": "", "/ok": "", "/moved": "", "/broken": "503"} {
-		err := Ask(t.Context(), Target{Addr: at, check: check{path: path, host: "shop.example"}})
+		err := Probe(t.Context(), Target{Addr: at, check: check{path: path, host: "shop.example"}})
 		if (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: %v, want %q", path, err, want)
 		}
 	}
 	s.Close()
-	if err := Ask(t.Context(), Target{Addr: at}); err == nil {
+	if err := Probe(t.Context(), Target{Addr: at}); err == nil {
 		t.Error("nobody listens, but the backend counts as healthy")
 	}
 }

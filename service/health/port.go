@@ -49,7 +49,7 @@ func (p *Ports) Run(ctx context.Context) {
 	for {
 		changed, view := p.Log.Changed(), p.Log.View()
 		var again <-chan time.Time
-		if !concerns(seen, view) || p.follow(ctx, view) {
+		if !mayChangeTargets(seen, view) || p.updateListeners(ctx, view) {
 			seen = view
 		} else {
 			again = time.After(listenRetry)
@@ -63,8 +63,8 @@ func (p *Ports) Run(ctx context.Context) {
 	}
 }
 
-// follow opens and closes ports. It returns false if a port could not be opened.
-func (p *Ports) follow(ctx context.Context, view fsm.View) bool {
+// updateListeners opens and closes ports. It returns false if a port could not be opened.
+func (p *Ports) updateListeners(ctx context.Context, view fsm.View) bool {
 	want := map[uint16]fsm.ServiceRef{}
 	for x := range view.Services() {
 		if n := uint16(x.Set.HealthCheckNodePort); n != 0 && x.Set.ExternalLocal && x.Set.Type == eventpb.ServiceType_LOAD_BALANCER && x.Balanced() {
@@ -113,7 +113,7 @@ type answer struct {
 
 func (p *Ports) handler(ref fsm.ServiceRef) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		a := answer{LocalEndpoints: Local(p.Log.View(), ref, p.Node), ServiceProxyHealthy: p.Healthy()}
+		a := answer{LocalEndpoints: LocalBackends(p.Log.View(), ref, p.Node), ServiceProxyHealthy: p.Healthy()}
 		a.Service.Namespace, a.Service.Name = ref.Namespace, ref.Name
 		w.Header().Set("Content-Type", "application/json")
 		w.Header().Set("X-Content-Type-Options", "nosniff")
@@ -125,10 +125,10 @@ func (p *Ports) handler(ref fsm.ServiceRef) http.Handler {
 	})
 }
 
-// Local returns how many usable backends a service has on a node. Terminating backends do
+// LocalBackends returns how many usable backends a service has on a node. Terminating backends do
 // not count, although they may still get connections: the load balancer should choose
 // another node.
-func Local(view fsm.View, ref fsm.ServiceRef, node string) int {
+func LocalBackends(view fsm.View, ref fsm.ServiceRef, node string) int {
 	addrs := map[netip.Addr]bool{}
 	for _, b := range view.BackendsOf(ref) {
 		if b.Node == node && b.Usable() {

@@ -177,7 +177,7 @@ func procStatus(pid int, key string) (int, error) {
 func writeCluster(ctx context.Context, dir string) (err error) {
 	m := genhistory.Standard(0)
 	m.Events = m.Nodes + m.Namespaces + m.Endpoints + m.Policies
-	id, err := cluster.LoadOrCreate(dir, m.Cluster, localNode)
+	id, err := cluster.LoadOrCreateIdentity(dir, m.Cluster, localNode)
 	if err != nil {
 		return err
 	}

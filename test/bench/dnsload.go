@@ -25,8 +25,8 @@ type DNSLoad struct {
 	P99Micros  float64 `json:"p99_us"`
 }
 
-// dnsPatience is how long the client waits for an answer before it asks another question.
-const dnsPatience = 2 * time.Second
+// dnsTimeout is how long the client waits for an answer before it asks another question.
+const dnsTimeout = 2 * time.Second
 
 // maxOutstanding is 256, because one byte of a question's id is the number of its lane. The other byte counts the
 // lane's questions.
@@ -126,7 +126,7 @@ func (a *asker) run(length time.Duration) (DNSLoad, error) {
 				return DNSLoad{}, err
 			}
 		}
-		if now.Sub(checked) > dnsPatience/4 {
+		if now.Sub(checked) > dnsTimeout/4 {
 			checked = now
 			if err := a.giveUp(now); err != nil {
 				return DNSLoad{}, err
@@ -195,7 +195,7 @@ func (a *asker) answered(msg []byte) (lane int, err error) {
 // giveUp asks the next question on lanes that have waited too long.
 func (a *asker) giveUp(now time.Time) error {
 	for i := range a.lanes {
-		if l := &a.lanes[i]; !l.asked.IsZero() && now.Sub(l.asked) > dnsPatience {
+		if l := &a.lanes[i]; !l.asked.IsZero() && now.Sub(l.asked) > dnsTimeout {
 			a.lost++
 			if err := a.ask(i, now); err != nil {
 				return err

@@ -104,7 +104,7 @@ func measureHistory(ctx context.Context, h *history.History, dir string, events 
 	r := &History{}
 	m := genhistory.Whole(events)
 	newPast := func() *past.Past {
-		return past.New(past.Config{Log: past.Kept{History: h}, Cluster: m.Cluster, Checkpoints: h})
+		return past.New(past.Config{Log: past.HistoryLog{History: h}, Cluster: m.Cluster, Checkpoints: h})
 	}
 	digests := map[log.Revision]log.Hash{}
 	random := rand.New(rand.NewPCG(seed, 1))

@@ -55,7 +55,7 @@ func makeHistory(ctx context.Context, h *history.History, m genhistory.Mix, dige
 	r := &madeHistory{state: fsm.New(m.Cluster)}
 	log0 := keptLog{&kept{History: h}}
 	k := keeper.New(keeper.Config{
-		Log: log0, Past: past.New(past.Config{Log: past.Kept{History: h}, Cluster: m.Cluster, Checkpoints: h}), Logger: slog.New(slog.DiscardHandler),
+		Log: log0, Past: past.New(past.Config{Log: past.HistoryLog{History: h}, Cluster: m.Cluster, Checkpoints: h}), Logger: slog.New(slog.DiscardHandler),
 	})
 	var batch []log.Record
 	for event, err := range m.All() {
@@ -83,7 +83,7 @@ func makeHistory(ctx context.Context, h *history.History, m genhistory.Mix, dige
 		batch = batch[:0]
 		log0.view = r.state.View()
 		began = time.Now()
-		if err := k.Due(ctx); err != nil {
+		if err := k.RunPending(ctx); err != nil {
 			return nil, err
 		}
 		r.keep += time.Since(began)

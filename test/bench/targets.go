@@ -137,7 +137,7 @@ func openEtcd(_ context.Context, addr string, conns int) (writer, func() error, 
 
 func openVarveInProcess(ctx context.Context, dir string, _ int) (writer, func() error, error) {
 	const name, node = "bench", "bench-1"
-	id, err := cluster.LoadOrCreate(dir, name, node)
+	id, err := cluster.LoadOrCreateIdentity(dir, name, node)
 	if err != nil {
 		return nil, nil, err
 	}

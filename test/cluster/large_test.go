@@ -118,7 +118,7 @@ func BenchmarkLargeCluster(b *testing.B) {
 
 // writeLarge makes the state directory of the first node of a large cluster.
 func writeLarge(ctx context.Context, dir string) (err error) {
-	id, err := cluster.LoadOrCreate(dir, "default", "n1")
+	id, err := cluster.LoadOrCreateIdentity(dir, "default", "n1")
 	if err != nil {
 		return err
 	}

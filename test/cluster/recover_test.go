@@ -139,7 +139,7 @@ func TestNodesCompare(t *testing.T) {
 	var follower sync.WaitGroup
 	follower.Go(func() { _, _ = n1.Varve(following, "log", "follow", archive) })
 	w.eventually("a copy of the log", func(context.Context) error {
-		_, err := cluster.Load(archive)
+		_, err := cluster.LoadIdentity(archive)
 		return err
 	})
 	stop()

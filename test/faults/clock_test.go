@@ -20,7 +20,7 @@ import (
 // without changing that of the whole machine.
 func (n *node) ahead(by time.Duration) {
 	n.t.Helper()
-	id, err := cluster.LoadOrCreate(n.state, "default", "node")
+	id, err := cluster.LoadOrCreateIdentity(n.state, "default", "node")
 	if err != nil {
 		n.t.Fatal(err)
 	}

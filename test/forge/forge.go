@@ -61,7 +61,7 @@ func edited(event []byte, edit func(*eventpb.Event)) (*eventpb.Event, error) {
 // Log changes events in a state directory. It writes Raft's files, the history, the hash chain and the state
 // again, so that all of them agree.
 func Log(ctx context.Context, stateDir string, edit func(*eventpb.Event)) error {
-	id, err := cluster.Load(stateDir)
+	id, err := cluster.LoadIdentity(stateDir)
 	if err != nil {
 		return err
 	}

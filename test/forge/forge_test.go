@@ -35,7 +35,7 @@ type victim struct {
 
 func openLog(t *testing.T, dir string) (*raftlog.Log, error) {
 	t.Helper()
-	id, err := cluster.LoadOrCreate(dir, "c", "n")
+	id, err := cluster.LoadOrCreateIdentity(dir, "c", "n")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -160,7 +160,7 @@ func TestWhoNoticesAForger(t *testing.T) {
 				t.Fatal(err)
 			}
 			err = a.CheckHead(t.Context(), now, v.kept)
-			if _, told := errors.AsType[*past.OtherPastError](err); told != c.witness || err != nil && !told {
+			if _, told := errors.AsType[*past.DivergedError](err); told != c.witness || err != nil && !told {
 				t.Errorf("the witness says %v, want it to tell: %t", err, c.witness)
 			}
 			_, damaged := a.Verify(t.Context(), a.History, head)
@@ -216,7 +216,7 @@ func TestOlderCopy(t *testing.T) {
 	if r, err := l.Append(t.Context(), b); err != nil || r[0].Outcome != log.OutcomeApplied {
 		t.Fatalf("%v, %v", r, err)
 	}
-	other, ok := errors.AsType[*past.OtherPastError](remembers(l.View()))
+	other, ok := errors.AsType[*past.DivergedError](remembers(l.View()))
 	if !ok || other.Rewind == nil {
 		t.Errorf("after it was confirmed: %v", other)
 	}

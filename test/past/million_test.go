@@ -188,7 +188,7 @@ func (w *walk) checkStates(t *testing.T, archive *past.Archive) {
 	var cold, near []time.Duration
 	views := map[log.Revision]fsm.View{}
 	for _, at := range all {
-		fresh := past.New(past.Config{Log: past.Kept{History: archive.History}, Cluster: archive.Cluster, Checkpoints: archive.History})
+		fresh := past.New(past.Config{Log: past.HistoryLog{History: archive.History}, Cluster: archive.Cluster, Checkpoints: archive.History})
 		began := time.Now()
 		v, err := fresh.View(t.Context(), at)
 		cold = append(cold, time.Since(began))

@@ -137,7 +137,7 @@ func goOn(ctx context.Context, l *raftlog.Log, m genhistory.Mix, maxBytes int64,
 			}
 		case 1, 2, 3, 4:
 			fmt.Fprintln(out, "doing keep")
-			if err := k.Due(ctx); err != nil {
+			if err := k.RunPending(ctx); err != nil {
 				return false, err
 			}
 		case 5:
@@ -146,7 +146,7 @@ func goOn(ctx context.Context, l *raftlog.Log, m genhistory.Mix, maxBytes int64,
 			}
 		}
 	}
-	return true, k.Due(ctx)
+	return true, k.RunPending(ctx)
 }
 
 // groups returns the events from the n-th on, in groups that are appended together.

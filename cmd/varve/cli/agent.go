@@ -39,7 +39,7 @@ keys are named as the flags are, and the default.`,
 			if err := errors.Join(f.fill(&cfg, a.stderr), df.check(&proxy)); err != nil {
 				return &exitError{code: exitUsage, err: err}
 			}
-			cfg.DNSProxyArgs = df.passOn(cmd.Flags())
+			cfg.DNSProxyArgs = df.proxyArgs(cmd.Flags())
 			err := runAgent(cmd.Context(), cfg)
 			if errors.Is(err, agent.ErrConfig) {
 				return &exitError{code: exitUsage, err: err}
@@ -48,7 +48,7 @@ keys are named as the flags are, and the default.`,
 		},
 	}
 	cmd.Flags().SortFlags = false
-	f.placeFlags(cmd, &cfg, a.agentConfig)
+	f.pathFlags(cmd, &cfg, a.agentConfig)
 	f.clusterFlags(cmd, &cfg)
 	f.addressFlags(cmd, &cfg)
 	f.routingFlags(cmd, &cfg)

@@ -34,23 +34,23 @@ type agentFlags struct {
 	ipsec      bool
 	encryption agent.Encryption
 
-	masq      bool
-	logLevel  string
-	mapMax    []string
-	ctTCP     int
-	ctAny     int
-	logFormat string
-	balance   bool
-	services  dataplane.ServiceSpec
-	cni       bool
-	kube      bool
-	ipam      string
-	cidrMatch string // value of --policy-cidr-match-mode
-	place     cni.Place
-	page      agent.UI
+	masq                 bool
+	logLevel             string
+	mapMax               []string
+	ctTCP                int
+	ctAny                int
+	logFormat            string
+	kubeProxyReplacement bool
+	services             dataplane.ServiceSpec
+	cni                  bool
+	kube                 bool
+	ipam                 string
+	cidrMatch            string // value of --policy-cidr-match-mode
+	cniInstall           cni.Installer
+	uiConfig             agent.UI
 
-	algorithm    string // value of --bpf-lb-algorithm
-	maglevPlaces int
+	algorithm       string // value of --bpf-lb-algorithm
+	maglevTableSize int
 }
 
 // Values of --datapath-mode.
@@ -69,8 +69,8 @@ const (
 	routingNative = "native"
 )
 
-// placeFlags adds the flags for where the agent keeps its state, and who may call it.
-func (f *agentFlags) placeFlags(cmd *cobra.Command, cfg *agent.Config, file string) {
+// pathFlags adds the flags for where the agent keeps its state, and who may call it.
+func (f *agentFlags) pathFlags(cmd *cobra.Command, cfg *agent.Config, file string) {
 	flags := cmd.Flags()
 	flags.StringVar(&f.config, configFlag, file, "YAML file with settings; the default file may be missing")
 	flags.StringVar(&cfg.StateDir, "state-dir", agent.DefaultStateDir, "directory of the log, its history and snapshots")
@@ -134,8 +134,8 @@ func (f *agentFlags) addressFlags(cmd *cobra.Command, cfg *agent.Config) {
 // routingFlags adds the flags for how packets get to containers and to other nodes.
 func (f *agentFlags) routingFlags(cmd *cobra.Command, cfg *agent.Config) {
 	flags := cmd.Flags()
-	choose(cmd, &f.routing, "routing-mode", routingTunnel, "how containers' packets reach other nodes: tunnel, or native (unchanged, if the other node is native too)", routingTunnel, routingNative)
-	choose(cmd, &f.mode, "datapath-mode", modeVeth, "how containers are connected: veth (pairs), or ipvlan (on the node's interface: faster to the outside, but without rules for names and requests)", modeVeth, modeIPVLAN)
+	addChoiceFlag(cmd, &f.routing, "routing-mode", routingTunnel, "how containers' packets reach other nodes: tunnel, or native (unchanged, if the other node is native too)", routingTunnel, routingNative)
+	addChoiceFlag(cmd, &f.mode, "datapath-mode", modeVeth, "how containers are connected: veth (pairs), or ipvlan (on the node's interface: faster to the outside, but without rules for names and requests)", modeVeth, modeIPVLAN)
 	flags.StringVar(&cfg.IPVLANMaster, "ipvlan-master-device", "", "with --datapath-mode ipvlan: the node's interface, such as eth0")
 	flags.BoolVar(&cfg.DirectRoutes, "auto-direct-node-routes", true, "in native mode: add routes to nodes in the same network segment, and use the tunnel to others; false: the network has routes to all nodes")
 	flags.IntVar(&cfg.TunnelPort, "tunnel-port", agent.DefaultTunnelPort, "UDP port of the tunnel between nodes, the same on all of them (with --cni-chaining-mode 8473, since flannel uses the default)")
@@ -151,11 +151,11 @@ func (f *agentFlags) serviceFlags(cmd *cobra.Command, cfg *agent.Config) {
 	flags := cmd.Flags()
 	flags.BoolVar(&cfg.IPv4BigTCP, "enable-ipv4-big-tcp", false, "let IPv4 TCP packets between endpoints grow to 192 KiB (Linux 6.3)")
 	flags.BoolVar(&cfg.IPv6BigTCP, "enable-ipv6-big-tcp", false, "let IPv6 TCP packets between endpoints grow to 192 KiB")
-	flags.BoolVar(&f.balance, "kube-proxy-replacement", true, "handle Services instead of kube-proxy; false: kube-proxy or another program does")
+	flags.BoolVar(&f.kubeProxyReplacement, "kube-proxy-replacement", true, "handle Services instead of kube-proxy; false: kube-proxy or another program does")
 	flags.BoolVar(&f.services.Sockets, "bpf-lb-sock", true, "choose a service's backend when a process connects; false: translate packets, which works only for containers")
 	flags.BoolVar(&f.services.HostSockets, "bpf-lb-sock-hostns-only", false, "choose the backend at connect only for the node's own processes, and translate containers' packets; for Kata and gVisor")
-	choose(cmd, &f.algorithm, "bpf-lb-algorithm", "random", "how clients on other machines get a backend: random, or maglev (every node chooses the same backend for a connection)", "random", "maglev")
-	flags.IntVar(&f.maglevPlaces, "bpf-lb-maglev-table-size", 16381, "size of a service's maglev table: a prime number, at least 100 times the number of its backends")
+	addChoiceFlag(cmd, &f.algorithm, "bpf-lb-algorithm", "random", "how clients on other machines get a backend: random, or maglev (every node chooses the same backend for a connection)", "random", "maglev")
+	flags.IntVar(&f.maglevTableSize, "bpf-lb-maglev-table-size", 16381, "size of a service's maglev table: a prime number, at least 100 times the number of its backends")
 	flags.BoolVar(&cfg.SockOps, "sockops-enable", false, "send TCP data between endpoints of this node from socket to socket, past the network stack")
 	flags.StringVar(&cfg.CgroupRoot, "cgroup-root", "", "cgroup2 whose processes get a service's backend when they connect, or a folder where one can be mounted (default the mounted one)")
 	flags.StringSliceVar(&f.services.Devices, "devices", nil, "interface where clients on other machines reach services, repeatable (default those with a default route or an address of the node)")
@@ -189,32 +189,32 @@ func (f *agentFlags) containerFlags(cmd *cobra.Command, cfg *agent.Config) {
 	flags := cmd.Flags()
 	flags.BoolVar(&f.kube, "kubernetes", false, "the agent runs as a pod on this node of Kubernetes: follow its pods, namespaces and policies, and join the other nodes' cluster")
 	flags.StringVar(&f.cidrMatch, "policy-cidr-match-mode", "", "with --kubernetes: what an ipBlock of a NetworkPolicy matches besides hosts outside the cluster: pods (default nothing)")
-	choose(cmd, &f.ipam, "ipam", ipamPool, "where this node's range of addresses comes from: cluster-pool, or kubernetes (spec.podCIDRs of its Node)", ipamPool, ipamKubernetes)
+	addChoiceFlag(cmd, &f.ipam, "ipam", ipamPool, "where this node's range of addresses comes from: cluster-pool, or kubernetes (spec.podCIDRs of its Node)", ipamPool, ipamKubernetes)
 	flags.BoolVar(&f.cni, "cni", false, "install the CNI plugin and its configuration, so that this machine's container runtimes use varve")
-	flags.StringVar(&f.place.ConfDir, "cni-conf-dir", cni.DefaultConfDir, "directory where runtimes look for CNI configurations")
-	flags.StringVar(&f.place.BinDir, "cni-bin-dir", cni.DefaultBinDir, "directory where runtimes look for CNI plugins")
-	flags.BoolVar(&f.place.Exclusive, "cni-exclusive", true, "with --cni: rename the configurations of other networks to *.varve_bak")
+	flags.StringVar(&f.cniInstall.ConfDir, "cni-conf-dir", cni.DefaultConfDir, "directory where runtimes look for CNI configurations")
+	flags.StringVar(&f.cniInstall.BinDir, "cni-bin-dir", cni.DefaultBinDir, "directory where runtimes look for CNI plugins")
+	flags.BoolVar(&f.cniInstall.Exclusive, "cni-exclusive", true, "with --cni: rename the configurations of other networks to *.varve_bak")
 	flags.StringVar(&cfg.AdoptBehind, "flannel-master-device", "", "apply policy only to containers on this bridge of flannel, such as cni0 (default: all)")
 	flags.BoolVar(&cfg.ManageExisting, "manage-existing-containers", false, "apply policy to containers that Docker, podman, containerd and CRI-O connect: running ones, and those that start later")
 	flags.BoolVar(&cfg.ManageExisting, "flannel-manage-existing-containers", false, "the same as --adopt-containers, by Cilium's name")
 	_ = flags.MarkHidden("flannel-manage-existing-containers")
 	flags.StringVar(&cfg.GroupsFile, "groups-file", "", "YAML file with groups of machines for toGroups and fromGroups: GROUP: {MACHINE: [ADDRESS, ...]}")
 	flags.DurationVar(&cfg.GroupsInterval, "groups-interval", 5*time.Minute, "how often to ask AWS which machines its groups have")
-	choose(cmd, (*string)(&f.place.Chaining), "cni-chaining-mode", string(cni.ChainNone), "another plugin connects containers, and varve applies policy: none, flannel, or generic-veth for any plugin that makes veth pairs", string(cni.ChainNone), string(cni.ChainVeth), string(cni.ChainFlannel))
-	flags.StringVar(&f.place.Version, "cni-version", cni.DefaultVersion, "version of CNI in the configuration; 1.1.0 lets runtimes ask for the plugin's status, and containerd 1.6 refuses it")
+	addChoiceFlag(cmd, (*string)(&f.cniInstall.Chaining), "cni-chaining-mode", string(cni.ChainNone), "another plugin connects containers, and varve applies policy: none, flannel, or generic-veth for any plugin that makes veth pairs", string(cni.ChainNone), string(cni.ChainVeth), string(cni.ChainFlannel))
+	flags.StringVar(&f.cniInstall.Version, "cni-version", cni.DefaultVersion, "version of CNI in the configuration; 1.1.0 lets runtimes ask for the plugin's status, and containerd 1.6 refuses it")
 }
 
 // reportFlags adds the flags for the web page, metrics, logging and the DNS proxy.
 func (f *agentFlags) reportFlags(cmd *cobra.Command, cfg *agent.Config, df *dnsProxyFlags, proxy *dns.Config) {
 	flags := cmd.Flags()
-	flags.StringVar(&f.page.Address, "ui-serve-addr", "", "address and port where this node serves the web page of \"varve ui\", such as 192.0.2.1:12000 (empty: nowhere)")
-	flags.StringVar(&f.page.CertFile, "ui-tls-cert-file", "", "PEM file with the certificate of that page, read again when it changes (default the node's own, for which browsers show a warning)")
-	flags.StringVar(&f.page.KeyFile, "ui-tls-key-file", "", "PEM file with the certificate's key")
+	flags.StringVar(&f.uiConfig.Address, "ui-serve-addr", "", "address and port where this node serves the web page of \"varve ui\", such as 192.0.2.1:12000 (empty: nowhere)")
+	flags.StringVar(&f.uiConfig.CertFile, "ui-tls-cert-file", "", "PEM file with the certificate of that page, read again when it changes (default the node's own, for which browsers show a warning)")
+	flags.StringVar(&f.uiConfig.KeyFile, "ui-tls-key-file", "", "PEM file with the certificate's key")
 	flags.StringVar(&cfg.PrometheusServeAddr, "prometheus-serve-addr", "", "TCP address of /metrics and /healthz, without authentication, such as 127.0.0.1:9962 (empty: none)")
 	flags.String(dnsMetricsFlag, "", "the same for the DNS proxy that the agent runs, such as 127.0.0.1:9963 (empty: none)")
 	df.fqdnFlags(cmd, proxy)
-	choose(cmd, &f.logLevel, "log-level", "info", "least severe level to log: debug, info, warn, error", logLevels...)
-	choose(cmd, &f.logFormat, "log-format", "text", "format of the agent's own log: text, json", logFormats...)
+	addChoiceFlag(cmd, &f.logLevel, "log-level", "info", "least severe level to log: debug, info, warn, error", logLevels...)
+	addChoiceFlag(cmd, &f.logFormat, "log-format", "text", "format of the agent's own log: text, json", logFormats...)
 	_ = cmd.MarkFlagFilename("ui-tls-cert-file", "pem", "crt")
 	_ = cmd.MarkFlagFilename("ui-tls-key-file", "pem", "key")
 }
@@ -235,8 +235,8 @@ func (f *agentFlags) fill(cfg *agent.Config, stderr io.Writer) (err error) {
 			return err
 		}
 	}
-	if f.page != (agent.UI{}) {
-		cfg.UI = &f.page
+	if f.uiConfig != (agent.UI{}) {
+		cfg.UI = &f.uiConfig
 	}
 	if cfg.Logger, err = newLogger(stderr, f.logLevel, f.logFormat); err != nil || !f.kube {
 		return err
@@ -279,13 +279,13 @@ func (f *agentFlags) fillRouting(cfg *agent.Config) error {
 }
 
 func (f *agentFlags) fillServices(cfg *agent.Config) error {
-	if n := f.maglevPlaces; f.algorithm == "maglev" {
+	if n := f.maglevTableSize; f.algorithm == "maglev" {
 		if n < 251 || n > 131071 || !big.NewInt(int64(n)).ProbablyPrime(0) {
 			return fmt.Errorf("bpf-lb-maglev-table-size: %d: want a prime number from 251 to 131071, such as 16381 or 65521", n)
 		}
 		cfg.MaglevPlaces = n
 	}
-	if f.balance {
+	if f.kubeProxyReplacement {
 		f.services.CgroupRoot = cfg.CgroupRoot
 		cfg.Services = &f.services
 	} else if f.services.Masquerade {
@@ -327,8 +327,8 @@ func (f *agentFlags) fillSizes(cfg *agent.Config) error {
 }
 
 func (f *agentFlags) fillContainers(cfg *agent.Config) error {
-	if f.place.Chaining != cni.ChainNone {
-		f.cni, f.place.Routed = true, f.kube || f.place.Chaining == cni.ChainFlannel
+	if f.cniInstall.Chaining != cni.ChainNone {
+		f.cni, f.cniInstall.Routed = true, f.kube || f.cniInstall.Chaining == cni.ChainFlannel
 		if cfg.TunnelPort == agent.DefaultTunnelPort {
 			cfg.TunnelPort = chainedTunnelPort
 		}
@@ -337,7 +337,7 @@ func (f *agentFlags) fillContainers(cfg *agent.Config) error {
 		}
 	}
 	if f.cni {
-		cfg.CNI = &f.place
+		cfg.CNI = &f.cniInstall
 	}
 	if f.ipam != ipamPool && !f.kube {
 		return fmt.Errorf("ipam: %q; give %s, or with --kubernetes %s", f.ipam, ipamPool, ipamKubernetes)

@@ -49,11 +49,11 @@ func (a *app) addQuestionFlags(cmd *cobra.Command, from, to, port *string, about
 func (a *app) outcome(o string) string {
 	switch o {
 	case "allowed":
-		return a.ink.good.Sprint(o)
+		return a.colors.good.Sprint(o)
 	case "denied":
-		return a.ink.bad.Sprint(o)
+		return a.colors.bad.Sprint(o)
 	}
-	return a.ink.warn.Sprint(o)
+	return a.colors.warn.Sprint(o)
 }
 
 // showEvents prints a table of events, with how each one affects the answer.
@@ -62,7 +62,7 @@ func (a *app) showEvents(events []*varvev1.AuditEvent) {
 	for _, e := range events {
 		g.add(append(a.eventCells(e), strings.Join(e.Roles, "\n"))...)
 	}
-	a.show(g, "no events")
+	a.printGrid(g, "no events")
 }
 
 // showNotes prints a table of users' notes.
@@ -71,18 +71,18 @@ func (a *app) showNotes(notes []*varvev1.AuditEvent) {
 	for _, e := range notes {
 		g.add(a.eventCells(e)...)
 	}
-	a.show(g, "")
+	a.printGrid(g, "")
 }
 
 func (a *app) eventCells(e *varvev1.AuditEvent) []string {
 	if !e.Kept {
-		return []string{number(e.Revision), "-", "-", a.ink.warn.Sprint("no longer kept")}
+		return []string{number(e.Revision), "-", "-", a.colors.warn.Sprint("no longer kept")}
 	}
 	text := e.Text
 	if e.Rejected != "" {
-		text = a.ink.warn.Sprint("rejected: ") + e.Rejected
+		text = a.colors.warn.Sprint("rejected: ") + e.Rejected
 	}
-	return []string{number(e.Revision), a.stamp(e.TimeUnixNs), actorName(e), text}
+	return []string{number(e.Revision), a.formatTime(e.TimeUnixNs), actorName(e), text}
 }
 
 // actorName names who caused an event. For a node's own facts that is the node.
@@ -90,11 +90,11 @@ func actorName(e *varvev1.AuditEvent) string {
 	if e.Node != "" && strings.HasPrefix(e.Actor, "node:") {
 		return "node " + e.Node
 	}
-	return dash(e.Actor)
+	return orDash(e.Actor)
 }
 
 func (a *app) partyText(p *varvev1.AuditParty) string {
-	text := a.ink.strong.Sprint(p.Name)
+	text := a.colors.strong.Sprint(p.Name)
 	if p.Endpoint != "" && p.Endpoint != p.Name {
 		text += " (" + p.Endpoint + ")"
 	}

@@ -58,13 +58,13 @@ func (a *app) showAt(r *varvev1.AuditAtResponse, summary bool) {
 		g.add("Node", r.Node)
 		g.add("Tables digest", hex.EncodeToString(r.TablesDigest))
 		for _, t := range r.Tables {
-			g.add("  "+t.Name, fmt.Sprintf("%s, %s", plural(int(t.Rows), "row"), short(t.Digest)))
+			g.add("  "+t.Name, fmt.Sprintf("%s, %s", plural(int(t.Rows), "row"), shortHash(t.Digest)))
 		}
 	}
 	for _, c := range r.Counts {
 		g.add("  "+c.What, number(c.Count))
 	}
-	a.show(g, "")
+	a.printGrid(g, "")
 	if summary {
 		return
 	}
@@ -87,27 +87,27 @@ func (a *app) showAt(r *varvev1.AuditAtResponse, summary bool) {
 	a.heading("Namespaces")
 	g = newGrid("NAME", "REVISION", "LABELS")
 	for _, n := range r.Namespaces {
-		g.add(n.Name, number(n.Revision), dash(labelList(n.Labels)))
+		g.add(n.Name, number(n.Revision), orDash(labelList(n.Labels)))
 	}
-	a.show(g, "no namespaces")
+	a.printGrid(g, "no namespaces")
 	a.heading("Endpoints")
 	g = newGrid("NAMESPACE", "NAME", "NODE", "IDENTITY", "IPV4", "IPV6", "REVISION", "LABELS").optional("IPV6", "IDENTITY", "NODE", "LABELS")
 	for _, e := range r.Endpoints {
-		g.add(e.Namespace, e.Name, e.Node, number(e.Identity), dash(e.Ipv4), dash(e.Ipv6), number(e.Revision), dash(labelList(e.Labels)))
+		g.add(e.Namespace, e.Name, e.Node, number(e.Identity), orDash(e.Ipv4), orDash(e.Ipv6), number(e.Revision), orDash(labelList(e.Labels)))
 	}
-	a.show(g, "no endpoints")
+	a.printGrid(g, "no endpoints")
 	a.heading("Policies")
 	g = newGrid("KIND", "NAMESPACE", "NAME", "REVISION", "RULES", "ENDPOINTS").optional("REVISION", "RULES")
 	for _, p := range r.Policies {
-		g.add(policy.KindName(p.Ref.GetKind()), dash(p.Ref.GetNamespace()), p.Ref.GetName(), number(p.Revision), number(ruleCount(p.Specs)), number(len(p.Endpoints)))
+		g.add(policy.KindName(p.Ref.GetKind()), orDash(p.Ref.GetNamespace()), p.Ref.GetName(), number(p.Revision), number(ruleCount(p.Specs)), number(len(p.Endpoints)))
 	}
-	a.show(g, "no policies")
+	a.printGrid(g, "no policies")
 	a.heading("Identities")
 	g = newGrid("ID", "ENDPOINTS", "SINCE", "LABELS")
 	for _, id := range r.Identities {
 		g.add(number(id.Id), number(id.Endpoints), number(id.Revision), securityLabels(id.Labels))
 	}
-	a.show(g, "no identities")
+	a.printGrid(g, "no identities")
 	a.heading("Names")
 	g = newGrid("ENDPOINT", "NAME", "REVISION", "ADDRESSES", "VIA").optional("VIA", "REVISION")
 	for _, n := range r.Names {
@@ -115,13 +115,13 @@ func (a *app) showAt(r *varvev1.AuditAtResponse, summary bool) {
 		for i, addr := range n.Addresses {
 			addresses[i] = addr.Address + a.until(addr.ExpiresUnixNs)
 		}
-		g.add(n.Endpoint, n.Name, number(n.Revision), strings.Join(addresses, ", "), dash(strings.Join(n.Chain, " ")))
+		g.add(n.Endpoint, n.Name, number(n.Revision), strings.Join(addresses, ", "), orDash(strings.Join(n.Chain, " ")))
 	}
-	a.show(g, "no names")
+	a.printGrid(g, "no names")
 	if len(r.Notes) > 0 {
 		a.heading("Notes, the newest of each stream")
 		a.showNotes(r.Notes)
 	}
 }
 
-func (a *app) heading(text string) { fmt.Fprintf(a.stdout, "\n%s\n", a.ink.strong.Sprint(text)) }
+func (a *app) heading(text string) { fmt.Fprintf(a.stdout, "\n%s\n", a.colors.strong.Sprint(text)) }

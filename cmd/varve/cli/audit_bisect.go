@@ -25,8 +25,8 @@ exit code is 1 if nothing changed.`,
   varve audit bisect --from web --to db --port 5432
   varve audit bisect --from web --to db --port 5432 --since -24h --all`,
 		Args: noArgs,
-		RunE: a.calls(func(c *api.Client, cmd *cobra.Command, _ []string) error {
-			req.Request = requestAsked(&about)
+		RunE: a.withClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
+			req.Request = requestFromFlags(&about)
 			resp, err := c.Audit.Bisect(cmd.Context(), connect.NewRequest(&req))
 			if err != nil {
 				return err
@@ -58,9 +58,9 @@ func (a *app) showBisect(r *varvev1.BisectResponse) {
 	for _, f := range r.Flips {
 		cells := a.eventCells(f.Event)
 		if len(f.Expired) > 0 {
-			cells = []string{"-", a.stamp(f.TimeUnixNs), "-", "the address learned at revision " + cells[0] + " expires"}
+			cells = []string{"-", a.formatTime(f.TimeUnixNs), "-", "the address learned at revision " + cells[0] + " expires"}
 		}
 		g.add(append(cells, a.outcome(f.Before), a.outcome(f.After))...)
 	}
-	a.show(g, "")
+	a.printGrid(g, "")
 }

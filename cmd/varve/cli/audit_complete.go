@@ -22,7 +22,7 @@ func (a *app) completeRow(cmd *cobra.Command, args []string, prefix string) ([]s
 }
 
 // rowKeys returns the keys of a map's rows that are a single word, each with a description.
-func rowKeys(table string) names {
+func rowKeys(table string) completionSource {
 	return func(ctx context.Context, c *api.Client, _ *cobra.Command) ([]string, error) {
 		i := slices.IndexFunc(bpfMaps, func(m *bpfMap) bool { return m.name == table && m.keys != nil })
 		if i < 0 {

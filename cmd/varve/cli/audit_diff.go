@@ -38,7 +38,7 @@ Moments are
 			return nil
 		},
 		ValidArgsFunction: cobra.NoFileCompletions,
-		RunE: a.calls(func(c *api.Client, cmd *cobra.Command, args []string) error {
+		RunE: a.withClient(func(c *api.Client, cmd *cobra.Command, args []string) error {
 			for i, to := range []*string{&req.From, &req.To} {
 				var err error
 				if *to, err = a.moment(args[i]); err != nil {
@@ -107,23 +107,23 @@ func (p *diffPrinter) part(r *varvev1.AuditDiffResponse) error {
 	case *varvev1.AuditDiffResponse_Span:
 		fmt.Fprintf(p.stdout, "From %s to %s\n", p.revisionAt(part.Span.From.GetRevision(), part.Span.From.GetTimeUnixNs()), p.revisionAt(part.Span.To.GetRevision(), part.Span.To.GetTimeUnixNs()))
 	case *varvev1.AuditDiffResponse_Event:
-		p.under("Events", "REVISION", "TIME", "ACTOR", "EVENT").add(p.eventCells(part.Event)...)
+		p.tableFor("Events", "REVISION", "TIME", "ACTOR", "EVENT").add(p.eventCells(part.Event)...)
 	case *varvev1.AuditDiffResponse_State:
 		s := part.State
 		sign, text := p.sign(s.Was, s.Is)
-		p.under("State", "", "KIND", "NAME", "ROW", "REVISION").add(sign, s.Kind, s.Name, derived.Replace(text), number(s.Revision))
+		p.tableFor("State", "", "KIND", "NAME", "ROW", "REVISION").add(sign, s.Kind, s.Name, labelShortener.Replace(text), number(s.Revision))
 	case *varvev1.AuditDiffResponse_Row:
 		row := part.Row
 		sign, text := p.sign(row.Was, row.Is)
-		p.under("Map "+row.Map, "", "KEY", "ROW", "BEHIND IT").add(sign, derived.Replace(row.Key), derived.Replace(text), behind(row))
+		p.tableFor("Map "+row.Map, "", "KEY", "ROW", "BEHIND IT").add(sign, labelShortener.Replace(row.Key), labelShortener.Replace(text), rowCause(row))
 	}
 	return nil
 }
 
-// behind returns the rules and revisions that a row comes from.
-func behind(row *varvev1.AuditRowChange) string {
+// rowCause returns the rules and revisions that a row comes from.
+func rowCause(row *varvev1.AuditRowChange) string {
 	if len(row.Rules) > 0 || len(row.Revisions) == 0 {
-		return dash(ruleList(row.Rules, row.Revisions))
+		return orDash(ruleList(row.Rules, row.Revisions))
 	}
 	var out []string
 	for _, r := range row.Revisions {
@@ -136,26 +136,26 @@ func behind(row *varvev1.AuditRowChange) string {
 func (p *diffPrinter) sign(was, is string) (sign, text string) {
 	switch {
 	case was == "":
-		return p.ink.good.Sprint("+"), is
+		return p.colors.good.Sprint("+"), is
 	case is == "":
-		return p.ink.bad.Sprint("-"), was
+		return p.colors.bad.Sprint("-"), was
 	}
-	return p.ink.warn.Sprint("~"), was + "\n-> " + is
+	return p.colors.warn.Sprint("~"), was + "\n-> " + is
 }
 
-// under returns the table with this heading. It prints the previous table if the heading is new.
-func (p *diffPrinter) under(heading string, header ...string) *grid {
+// tableFor returns the table with this heading. It prints the previous table if the heading is new.
+func (p *diffPrinter) tableFor(heading string, header ...string) *grid {
 	if p.heading != heading {
-		p.table()
+		p.flushTable()
 		p.heading, p.grid = heading, newGrid(header...)
 	}
 	return p.grid
 }
 
-func (p *diffPrinter) table() {
+func (p *diffPrinter) flushTable() {
 	if p.grid != nil {
-		fmt.Fprintf(p.stdout, "\n%s\n", p.ink.strong.Sprint(p.heading))
-		p.show(p.grid, "")
+		fmt.Fprintf(p.stdout, "\n%s\n", p.colors.strong.Sprint(p.heading))
+		p.printGrid(p.grid, "")
 		p.grid = nil
 	}
 }
@@ -165,7 +165,7 @@ func (p *diffPrinter) flush() {
 	if p.output != formatTable {
 		return
 	}
-	p.table()
+	p.flushTable()
 	if len(p.counts) == 0 {
 		fmt.Fprintln(p.stdout, "\nNothing changed.")
 		return
@@ -174,7 +174,7 @@ func (p *diffPrinter) flush() {
 	for _, c := range p.counts {
 		note := ""
 		if total := c.Added + c.Changed + c.Removed; p.limit > 0 && total > p.limit {
-			note = p.ink.warn.Sprintf("%d not shown", total-p.limit)
+			note = p.colors.warn.Sprintf("%d not shown", total-p.limit)
 		}
 		changed, removed := number(c.Changed), number(c.Removed)
 		if c.Part == "events" {
@@ -183,7 +183,7 @@ func (p *diffPrinter) flush() {
 		g.add(c.Part, c.Kind, number(c.Added), changed, removed, note)
 	}
 	fmt.Fprintln(p.stdout)
-	p.show(g, "")
+	p.printGrid(g, "")
 }
 
 func (a *app) auditProvenance() *cobra.Command {
@@ -210,7 +210,7 @@ revision. Maps and keys are as "varve bpf MAP list" prints them:
 			return nil
 		},
 		ValidArgsFunction: a.completeRow,
-		RunE: a.calls(func(c *api.Client, cmd *cobra.Command, args []string) error {
+		RunE: a.withClient(func(c *api.Client, cmd *cobra.Command, args []string) error {
 			req.Map, req.Key = args[0], args[1:]
 			if !slices.Contains(loggedMaps, req.Map) {
 				return usagef("map %q: give one of %s", req.Map, strings.Join(loggedMaps, ", "))
@@ -228,14 +228,14 @@ revision. Maps and keys are as "varve bpf MAP list" prints them:
 
 func (a *app) showProvenance(r *varvev1.ProvenanceResponse) {
 	g := newGrid()
-	g.add("Row", fmt.Sprintf("%s of map %s, node %s, at %s", derived.Replace(r.Key), r.Map, r.Node, a.revisionAt(r.At.GetRevision(), r.At.GetTimeUnixNs())))
-	g.add("Value", derived.Replace(r.Value))
-	g.add("Rules", dash(strings.Join(r.Rules, ", ")))
-	a.show(g, "")
+	g.add("Row", fmt.Sprintf("%s of map %s, node %s, at %s", labelShortener.Replace(r.Key), r.Map, r.Node, a.revisionAt(r.At.GetRevision(), r.At.GetTimeUnixNs())))
+	g.add("Value", labelShortener.Replace(r.Value))
+	g.add("Rules", orDash(strings.Join(r.Rules, ", ")))
+	a.printGrid(g, "")
 	fmt.Fprintln(a.stdout)
 	g = newGrid("REVISION", "TIME", "ACTOR", "EVENT")
 	for _, e := range r.Events {
 		g.add(a.eventCells(e)...)
 	}
-	a.show(g, "this row comes from no event: every table has it")
+	a.printGrid(g, "this row comes from no event: every table has it")
 }

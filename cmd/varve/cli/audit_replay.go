@@ -41,7 +41,7 @@ With --log no agent is needed. Give a state directory; or an exported log, and w
 			}
 			return nil
 		},
-		RunE: a.calls(func(c *api.Client, cmd *cobra.Command, args []string) error {
+		RunE: a.withClient(func(c *api.Client, cmd *cobra.Command, args []string) error {
 			if len(args) > 0 {
 				manifests, err := a.readManifests(args)
 				if err != nil {
@@ -52,7 +52,7 @@ With --log no agent is needed. Give a state directory; or an exported log, and w
 				}
 				req.Manifest, req.Source = string(manifests[0].text), manifests[0].source
 			}
-			req.Since, req.Until = past.Zoned(req.Since, a.zone), past.Zoned(req.Until, a.zone)
+			req.Since, req.Until = past.WithZone(req.Since, a.zone), past.WithZone(req.Until, a.zone)
 			refs, err := a.findPolicies(cmd.Context(), cmd, deletes, "")
 			if err != nil {
 				return err
@@ -85,16 +85,16 @@ With --log no agent is needed. Give a state directory; or an exported log, and w
 
 func (a *app) showReplay(r *varvev1.AuditReplayResponse) {
 	if len(r.Groups) == 0 {
-		fmt.Fprintln(a.stdout, a.ink.good.Sprint("No recorded flow would have been allowed or denied differently."))
+		fmt.Fprintln(a.stdout, a.colors.good.Sprint("No recorded flow would have been allowed or denied differently."))
 	} else {
-		fmt.Fprintf(a.stdout, "%s, seen %s, would have been allowed or denied differently:\n\n", a.ink.bad.Sprint(plural(int(r.DifferingFlows), "flow")), times(r.DifferingEvents))
+		fmt.Fprintf(a.stdout, "%s, seen %s, would have been allowed or denied differently:\n\n", a.colors.bad.Sprint(plural(int(r.DifferingFlows), "flow")), timesText(r.DifferingEvents))
 		g := newGrid("FROM", "TO", "PORT", "WAS", "WOULD BE", "FLOWS", "SEEN", "LAST", "BECAUSE", "FOR EXAMPLE").optional("FOR EXAMPLE", "LAST", "SEEN", "FLOWS")
 		for _, x := range r.Groups {
-			g.add(x.From, x.To, x.Port, a.outcome(x.Was), a.outcome(x.Is), number(x.Flows), number(x.Events), a.stamp(x.LastUnixNs), dash(x.Because), x.Samples[0])
+			g.add(x.From, x.To, x.Port, a.outcome(x.Was), a.outcome(x.Is), number(x.Flows), number(x.Events), a.formatTime(x.LastUnixNs), orDash(x.Because), x.Samples[0])
 		}
-		a.show(g, "")
+		a.printGrid(g, "")
 	}
-	fmt.Fprintf(a.stdout, "\nTested: %s of node %s, seen %s, from %s to %s\n", plural(int(r.Flows), "distinct flow"), r.Node, times(r.Events), a.stamp(r.FromUnixNs), a.stamp(r.ToUnixNs))
+	fmt.Fprintf(a.stdout, "\nTested: %s of node %s, seen %s, from %s to %s\n", plural(int(r.Flows), "distinct flow"), r.Node, timesText(r.Events), a.formatTime(r.FromUnixNs), a.formatTime(r.ToUnixNs))
 	for _, note := range []struct {
 		n    uint64
 		text string
@@ -141,8 +141,8 @@ func (a *app) showGaps(gaps []*varvev1.FlowGap) {
 	}
 }
 
-// times returns a text for how often something was seen.
-func times(n uint64) string {
+// timesText returns a text for how often something was seen.
+func timesText(n uint64) string {
 	if n == 1 {
 		return "once"
 	}

@@ -26,7 +26,7 @@ With --witness it also compares what a node signed of itself (` + "`varve log he
 up to then, the state, and the tables that it had in force.`),
 		Example: "  varve audit verify\n  varve audit verify --since -2h",
 		Args:    noArgs,
-		RunE: a.calls(func(c *api.Client, cmd *cobra.Command, _ []string) error {
+		RunE: a.withClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
 			var err error
 			if req.Witnesses, err = witnesses.lines(); err != nil {
 				return err
@@ -60,19 +60,19 @@ func (a *app) showAuditVerify(r *varvev1.AuditVerifyResponse) {
 	if r.Skipped > 0 {
 		g.add("No longer kept", number(r.Skipped))
 	}
-	verdict := a.ink.good.Sprint("the log explains everything that was in force")
+	verdict := a.colors.good.Sprint("the log explains everything that was in force")
 	if len(r.Mismatches) > 0 {
-		verdict = a.ink.bad.Sprintf("%s differ", plural(len(r.Mismatches), "set"))
+		verdict = a.colors.bad.Sprintf("%s differ", plural(len(r.Mismatches), "set"))
 	}
 	g.add("Verdict", verdict)
-	a.show(g, "")
-	a.showTestimonies(r.Testimonies)
+	a.printGrid(g, "")
+	a.showWitnessResults(r.Testimonies)
 	if len(r.Mismatches) == 0 {
 		return
 	}
 	g = newGrid("REVISION", "IN FORCE SINCE", "RECORDED", "FROM THE LOG")
 	for _, m := range r.Mismatches {
-		g.add(number(m.Revision), a.stamp(m.TimeUnixNs), short(m.RecordedDigest), short(m.ReplayedDigest))
+		g.add(number(m.Revision), a.formatTime(m.TimeUnixNs), shortHash(m.RecordedDigest), shortHash(m.ReplayedDigest))
 	}
-	a.show(g, "")
+	a.printGrid(g, "")
 }

@@ -42,14 +42,14 @@ cluster has followed.`,
   varve audit why --from web --to db --port 5432 --at 2026-03-01T03:00:00Z -o json
   varve audit why --from web --to west/shop/db --port 5432 --other west=west.varve`,
 		Args: noArgs,
-		RunE: a.calls(func(c *api.Client, cmd *cobra.Command, _ []string) error {
-			req.Request = requestAsked(&about)
+		RunE: a.withClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
+			req.Request = requestFromFlags(&about)
 			resp, err := c.Audit.Why(cmd.Context(), connect.NewRequest(&req))
 			if err != nil {
 				return err
 			}
 			for _, other := range others {
-				if err := a.askOther(cmd.Context(), resp.Msg, &req, other); err != nil {
+				if err := a.queryOtherCluster(cmd.Context(), resp.Msg, &req, other); err != nil {
 					return fmt.Errorf("--other %s: %w", other, err)
 				}
 			}
@@ -72,9 +72,9 @@ cluster has followed.`,
 	return a.withAt(a.withOutput(cmd), &req.At)
 }
 
-// askOther asks the log of another cluster about the same connection. It names client and server by their
+// queryOtherCluster asks the log of another cluster about the same connection. It names client and server by their
 // addresses, since the clusters may use different names for each other.
-func (a *app) askOther(ctx context.Context, own *varvev1.WhyResponse, req *varvev1.WhyRequest, where string) error {
+func (a *app) queryOtherCluster(ctx context.Context, own *varvev1.WhyResponse, req *varvev1.WhyRequest, where string) error {
 	name, where, _ := strings.Cut(where, "=")
 	i := slices.IndexFunc(own.Clusters, func(c *varvev1.KnownCluster) bool { return c.Name == name })
 	if i < 0 || where == "" {
@@ -116,9 +116,9 @@ func (a *app) askOther(ctx context.Context, own *varvev1.WhyResponse, req *varve
 func (a *app) showOther(o *varvev1.ClusterWhy) {
 	a.heading(fmt.Sprintf("The log of cluster %s says, at revision %d, chain value %x", o.Cluster.Name, o.Why.Revision, o.Chain[:min(len(o.Chain), 6)]))
 	if o.Proven {
-		fmt.Fprintf(a.stdout, "%s: this cluster was told the same chain value for revision %d, %x\n", a.ink.good.Sprint("proven"), o.Cluster.Revision, o.Cluster.Chain[:min(len(o.Cluster.Chain), 6)])
+		fmt.Fprintf(a.stdout, "%s: this cluster was told the same chain value for revision %d, %x\n", a.colors.good.Sprint("proven"), o.Cluster.Revision, o.Cluster.Chain[:min(len(o.Cluster.Chain), 6)])
 	} else {
-		fmt.Fprintf(a.stdout, "%s: this cluster was told another chain value for revision %d, so this is another log, or somebody changed it\n", a.ink.bad.Sprint("not proven"), o.Cluster.Revision)
+		fmt.Fprintf(a.stdout, "%s: this cluster was told another chain value for revision %d, so this is another log, or somebody changed it\n", a.colors.bad.Sprint("not proven"), o.Cluster.Revision)
 	}
 	a.showWhy(o.Why)
 }
@@ -142,9 +142,9 @@ func (a *app) showWhy(w *varvev1.WhyResponse) {
 		if !s.Allowed {
 			verdict = "deny"
 		}
-		g.add(s.Direction, s.Subject, a.verdict(verdict), because(s), dash(s.Row))
+		g.add(s.Direction, s.Subject, a.verdict(verdict), sideReason(s), orDash(s.Row))
 	}
-	a.show(g, "")
+	a.printGrid(g, "")
 	for _, s := range w.Sides {
 		a.showLearned(s.Subject, s.ByName, s.Facts)
 	}
@@ -158,14 +158,14 @@ func (a *app) showWhy(w *varvev1.WhyResponse) {
 	cells := a.eventCells(w.Flip.Event)
 	if len(w.Flip.Expired) > 0 {
 		fmt.Fprintf(a.stdout, "Last changed from %s to %s at %s, by no event: the address learned at revision %s expired\n",
-			a.outcome(w.Flip.Before), a.outcome(w.Flip.After), a.clock(w.Flip.TimeUnixNs), cells[0])
+			a.outcome(w.Flip.Before), a.outcome(w.Flip.After), a.formatUTC(w.Flip.TimeUnixNs), cells[0])
 		return
 	}
 	fmt.Fprintf(a.stdout, "Last changed from %s to %s by revision %s, %s, by %s: %s\n",
 		a.outcome(w.Flip.Before), a.outcome(w.Flip.After), cells[0], cells[1], cells[2], cells[3])
 }
 
-func because(s *varvev1.AuditSide) string {
+func sideReason(s *varvev1.AuditSide) string {
 	switch {
 	case s.Reason == "no rule allows the request":
 		return s.Reason + "; " + strings.Join(s.Rules, ", ") + " opens the port for " + s.Requests

@@ -21,7 +21,7 @@ type stateDir struct {
 }
 
 func (s *stateDir) config() raftlog.Config {
-	id, err := cluster.LoadOrCreate(s.path, "c1", "n1")
+	id, err := cluster.LoadOrCreateIdentity(s.path, "c1", "n1")
 	if err != nil {
 		s.t.Fatal(err)
 	}

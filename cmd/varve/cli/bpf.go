@@ -33,10 +33,10 @@ func (a *app) bpfMap(m *bpfMap) *cobra.Command {
 		Aliases: []string{"ls"},
 		Short:   "List the rows of the map",
 		Args:    noArgs,
-		RunE: a.calls(func(c *api.Client, cmd *cobra.Command, _ []string) error {
+		RunE: a.withClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
 			req.Endpoint = qualified(req.Endpoint)
-			return ask(a, cmd, c.Datapath.Dump, req, func(r *varvev1.DumpResponse) {
-				a.sayProjected(r.At)
+			return callAndPrint(a, cmd, c.Datapath.Dump, req, func(r *varvev1.DumpResponse) {
+				a.printComputedAt(r.At)
 				m.show(a, r)
 			})
 		}),
@@ -52,10 +52,10 @@ func (a *app) bpfMap(m *bpfMap) *cobra.Command {
 	return cmd
 }
 
-// sayProjected prints that rows of the past were computed from the log, and not read from the kernel.
-func (a *app) sayProjected(at *varvev1.Moment) {
+// printComputedAt prints that rows of the past were computed from the log, and not read from the kernel.
+func (a *app) printComputedAt(at *varvev1.Moment) {
 	if at != nil {
-		fmt.Fprintln(a.stderr, a.ink.dim.Sprint("computed from the log at "+a.revisionAt(at.Revision, at.TimeUnixNs)))
+		fmt.Fprintln(a.stderr, a.colors.dim.Sprint("computed from the log at "+a.revisionAt(at.Revision, at.TimeUnixNs)))
 	}
 }
 
@@ -74,8 +74,8 @@ func (a *app) bpfMetrics() *cobra.Command {
 		Aliases: []string{"ls"},
 		Short:   "List the counters",
 		Args:    noArgs,
-		RunE: a.calls(func(c *api.Client, cmd *cobra.Command, _ []string) error {
-			return ask(a, cmd, c.Datapath.Counters, &varvev1.CountersRequest{}, func(r *varvev1.CountersResponse) {
+		RunE: a.withClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
+			return callAndPrint(a, cmd, c.Datapath.Counters, &varvev1.CountersRequest{}, func(r *varvev1.CountersResponse) {
 				g := newGrid("REASON", "DIRECTION", "PACKETS", "BYTES")
 				for _, n := range r.Counters {
 					reason := n.Reason
@@ -84,7 +84,7 @@ func (a *app) bpfMetrics() *cobra.Command {
 					}
 					g.add(reason, n.Direction, number(n.Packets), number(n.Bytes))
 				}
-				a.show(g, "nothing was counted")
+				a.printGrid(g, "nothing was counted")
 				if lost := r.EventsLost; lost > 0 {
 					fmt.Fprintf(a.stderr, "varve: %s lost: the ring buffer was full\n", plural(int(lost), "event"))
 				}

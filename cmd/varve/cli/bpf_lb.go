@@ -21,7 +21,7 @@ func (a *app) bpfLB() *cobra.Command {
 		Aliases: []string{"ls"},
 		Short:   "List the addresses of services with their backends",
 		Args:    noArgs,
-		RunE: a.calls(func(c *api.Client, cmd *cobra.Command, _ []string) error {
+		RunE: a.withClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
 			all := &varvev1.DumpResponse{}
 			for _, m := range []*projections.PlainMap{projections.FrontendMap, projections.BackendMap} {
 				resp, err := c.Datapath.Dump(cmd.Context(), connect.NewRequest(&varvev1.DumpRequest{Name: m.Name(), At: at}))
@@ -31,8 +31,8 @@ func (a *app) bpfLB() *cobra.Command {
 				all.At, all.Tables = resp.Msg.At, append(all.Tables, resp.Msg.Tables...)
 			}
 			return a.print(all, func() {
-				a.sayProjected(all.At)
-				a.showBalanced(all.Tables)
+				a.printComputedAt(all.At)
+				a.showFrontends(all.Tables)
 			})
 		}),
 	}
@@ -41,8 +41,8 @@ func (a *app) bpfLB() *cobra.Command {
 	return cmd
 }
 
-// showBalanced prints each address of a service, with the backends that its connections may get.
-func (a *app) showBalanced(tables []*varvev1.MapTable) {
+// showFrontends prints each address of a service, with the backends that its connections may get.
+func (a *app) showFrontends(tables []*varvev1.MapTable) {
 	where := func(cells map[string]string) string {
 		return net.JoinHostPort(cells["address"], cells["port"]) + "/" + cells["protocol"]
 	}
@@ -58,9 +58,9 @@ func (a *app) showBalanced(tables []*varvev1.MapTable) {
 	for _, t := range tables {
 		if t.Map == projections.FrontendMap.Name() {
 			for _, r := range t.Rows {
-				g.add(where(r.Cells), r.Cells["from"], dash(strings.Join(backends[r.Cells["backends"]], "\n")))
+				g.add(where(r.Cells), r.Cells["from"], orDash(strings.Join(backends[r.Cells["backends"]], "\n")))
 			}
 		}
 	}
-	a.show(g, "no services in the kernel")
+	a.printGrid(g, "no services in the kernel")
 }

@@ -26,13 +26,13 @@ var bpfMaps = append([]*bpfMap{
 	{
 		name: projections.EndpointMap.Command(), short: projections.EndpointMap.Title(), kind: varvev1.Map_MAP_ENDPOINT, logged: true, show: (*app).showEndpointMap,
 		keys: func(r *varvev1.DumpResponse) []string {
-			return wordsOf(r.Endpoints, func(e *varvev1.EndpointRow) string { return e.Endpoint })
+			return mapStrings(r.Endpoints, func(e *varvev1.EndpointRow) string { return e.Endpoint })
 		},
 	},
 	{
 		name: projections.IPCacheMap.Command(), short: projections.IPCacheMap.Title(), kind: varvev1.Map_MAP_IPCACHE, logged: true, show: (*app).showIPCache,
 		keys: func(r *varvev1.DumpResponse) []string {
-			return wordsOf(r.Ipcache, func(e *varvev1.IPCacheRow) string { return e.Prefix + "\t" + e.Peer })
+			return mapStrings(r.Ipcache, func(e *varvev1.IPCacheRow) string { return e.Prefix + "\t" + e.Peer })
 		},
 	},
 	{
@@ -43,7 +43,7 @@ var bpfMaps = append([]*bpfMap{
 		name: projections.PolicyMap.Command(), short: projections.PolicyMap.Title(), kind: varvev1.Map_MAP_POLICY, byEndpoint: true, logged: true,
 		show: (*app).showPolicyMap,
 		keys: func(r *varvev1.DumpResponse) []string {
-			return wordsOf(r.Policies, func(p *varvev1.PolicyRow) string {
+			return mapStrings(r.Policies, func(p *varvev1.PolicyRow) string {
 				return p.Row + "\t" + strings.Join([]string{p.Direction, p.Class, p.Protocol, p.Ports, p.Verdict}, " ")
 			})
 		},
@@ -62,7 +62,7 @@ func plainMaps() (out []*bpfMap) {
 			name: p.Name(), short: p.Title(), logged: true, show: (*app).showTables,
 			keys: func(r *varvev1.DumpResponse) (keys []string) {
 				for _, t := range r.Tables {
-					keys = append(keys, wordsOf(t.Rows, func(r *varvev1.MapRow) string { return r.Key })...)
+					keys = append(keys, mapStrings(t.Rows, func(r *varvev1.MapRow) string { return r.Key })...)
 				}
 				return slices.DeleteFunc(keys, func(k string) bool { return strings.Contains(k, " ") })
 			},
@@ -89,11 +89,11 @@ func (a *app) showTable(t *varvev1.MapTable) {
 	for _, r := range t.Rows {
 		cells := make([]string, len(t.Columns))
 		for i, c := range t.Columns {
-			cells[i] = dash(r.Cells[c])
+			cells[i] = orDash(r.Cells[c])
 		}
-		g.add(append(cells, dash(strings.Join(wordsOf(r.Revisions, number[uint64]), " ")))...)
+		g.add(append(cells, orDash(strings.Join(mapStrings(r.Revisions, number[uint64]), " ")))...)
 	}
-	a.show(g, "the map is empty")
+	a.printGrid(g, "the map is empty")
 }
 
 // loggedMaps are the names of the maps that `audit diff` and `audit provenance` know.
@@ -115,7 +115,7 @@ func (m *bpfMap) request() *varvev1.DumpRequest {
 	return req
 }
 
-func wordsOf[T any](rows []T, word func(T) string) []string {
+func mapStrings[T any](rows []T, word func(T) string) []string {
 	out := make([]string, len(rows))
 	for i, r := range rows {
 		out[i] = word(r)
@@ -126,10 +126,10 @@ func wordsOf[T any](rows []T, word func(T) string) []string {
 func (a *app) showEndpointMap(resp *varvev1.DumpResponse) {
 	g := newGrid("IFINDEX", "ENDPOINT", "ID", "IDENTITY", "IPV4", "IPV6", "MAC", "INGRESS", "EGRESS").optional("MAC", "IPV6", "IFINDEX", "IDENTITY", "ID", "IPV4")
 	for _, e := range resp.Endpoints {
-		g.add(number(e.Ifindex), dash(e.Endpoint), number(e.Id), number(e.Identity), dash(e.Ipv4), dash(e.Ipv6), dash(e.Mac),
+		g.add(number(e.Ifindex), orDash(e.Endpoint), number(e.Id), number(e.Identity), orDash(e.Ipv4), orDash(e.Ipv6), orDash(e.Mac),
 			tableUse(e.IngressTable, e.IngressEnforced), tableUse(e.EgressTable, e.EgressEnforced))
 	}
-	a.show(g, "no endpoints in the kernel")
+	a.printGrid(g, "no endpoints in the kernel")
 }
 
 // tableUse returns the number of the policy table for a direction, and what happens to packets for which that
@@ -154,28 +154,28 @@ func (a *app) showIPCache(resp *varvev1.DumpResponse) {
 		if e.Ifindex != 0 {
 			ifindex = number(e.Ifindex)
 		}
-		g.add(e.Prefix, number(e.Identity), dash(e.Peer), ifindex, securityLabels(e.Labels))
+		g.add(e.Prefix, number(e.Identity), orDash(e.Peer), ifindex, securityLabels(e.Labels))
 	}
-	a.show(g, "no addresses in the kernel")
+	a.printGrid(g, "no addresses in the kernel")
 }
 
 func (a *app) showPolicyMap(resp *varvev1.DumpResponse) {
 	g := newGrid("TABLE", "DIRECTION", "CLASS", "PROTOCOL", "PORTS", "VERDICT", "ENDPOINTS", "RULES").optional("TABLE", "ENDPOINTS", "RULES")
 	for _, p := range resp.Policies {
-		g.add(p.Table, p.Direction, dash(derived.Replace(p.Class)), p.Protocol, p.Ports, a.verdict(p.Verdict),
-			dash(strings.Join(p.Endpoints, " ")), dash(ruleList(p.Rules, p.Revisions)))
+		g.add(p.Table, p.Direction, orDash(labelShortener.Replace(p.Class)), p.Protocol, p.Ports, a.verdict(p.Verdict),
+			orDash(strings.Join(p.Endpoints, " ")), orDash(ruleList(p.Rules, p.Revisions)))
 	}
-	a.show(g, "no policy rows in the kernel")
+	a.printGrid(g, "no policy rows in the kernel")
 }
 
 func (a *app) verdict(v string) string {
 	switch v {
 	case "allow":
-		return a.ink.good.Sprint(v)
+		return a.colors.good.Sprint(v)
 	case "deny":
-		return a.ink.bad.Sprint(v)
+		return a.colors.bad.Sprint(v)
 	default:
-		return dash(v)
+		return orDash(v)
 	}
 }
 
@@ -197,20 +197,20 @@ func (a *app) showConntrack(resp *varvev1.DumpResponse) {
 	for _, f := range resp.Flows {
 		state := f.State
 		if state == "denied" {
-			state = a.ink.bad.Sprint(state)
+			state = a.colors.bad.Sprint(state)
 		}
 		g.add(f.Protocol, f.Source, f.Destination, state,
 			(time.Duration(f.ExpiresSeconds) * time.Second).String(), number(f.SourceIdentity))
 	}
-	a.show(g, "no flows")
+	a.printGrid(g, "no flows")
 }
 
 func (a *app) showClasses(resp *varvev1.DumpResponse) {
 	g := newGrid("SCOPE", "PEER", "CLASS")
 	for _, c := range resp.Classes {
-		g.add(c.Scope, c.Peer, derived.Replace(c.Class))
+		g.add(c.Scope, c.Peer, labelShortener.Replace(c.Class))
 	}
-	a.show(g, "no classes in the kernel")
+	a.printGrid(g, "no classes in the kernel")
 }
 
 func (a *app) showFQDNMap(resp *varvev1.DumpResponse) {
@@ -226,13 +226,13 @@ func (a *app) showFQDNMap(resp *varvev1.DumpResponse) {
 			if name == "" {
 				name = "class " + c.Class
 			}
-			names, told = append(names, name), append(told, dash(strings.Join(c.Told, " ")))
+			names, told = append(names, name), append(told, orDash(strings.Join(c.Told, " ")))
 			expires = append(expires, a.expiry(c.ExpiresUnixNs, resp.At))
 		}
-		g.add(endpoint, r.Address, dash(strings.Join(names, "\n")), dash(strings.Join(expires, "\n")), dash(strings.Join(told, "\n")),
-			dash(ruleList(r.Rules, r.Revisions)))
+		g.add(endpoint, r.Address, orDash(strings.Join(names, "\n")), orDash(strings.Join(expires, "\n")), orDash(strings.Join(told, "\n")),
+			orDash(ruleList(r.Rules, r.Revisions)))
 	}
-	a.show(g, "no addresses of DNS names in the kernel")
+	a.printGrid(g, "no addresses of DNS names in the kernel")
 }
 
 // expiry returns a text for when a row expires: the time left or, for a row of the past, the time of the expiry.
@@ -241,10 +241,10 @@ func (a *app) expiry(ns int64, at *varvev1.Moment) string {
 		return stillOpen
 	}
 	if at != nil {
-		return a.clock(ns)
+		return a.formatUTC(ns)
 	}
 	if left := time.Unix(0, ns).Sub(a.now()); left > 0 {
 		return "in " + duration(left)
 	}
-	return a.ink.dim.Sprint("expired")
+	return a.colors.dim.Sprint("expired")
 }

@@ -28,7 +28,7 @@ names, labels and addresses of your workloads. Run it on the node, as root.
 With --log FILE, all reading commands answer from the archive.`,
 		Example: "  varve bugtool\n  varve --log varve-bugtool.tar.gz audit why --from shop/web --to shop/db --port 5432\n  varve --log varve-bugtool.tar.gz ui",
 		Args:    noArgs,
-		RunE: a.calls(func(c *api.Client, cmd *cobra.Command, _ []string) error {
+		RunE: a.withClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
 			opts.Now, opts.Maps = a.now(), map[string]*varvev1.DumpRequest{}
 			for _, m := range bpfMaps {
 				opts.Maps[m.name] = m.request()

@@ -48,7 +48,7 @@ Roles: a reader changes nothing. An admin may do everything except restore snaps
 restorer may do that as well.`,
 		Example: "  varve certificate create anna\n  varve certificate create grafana --role reader --expires 365d -o /etc/grafana/varve.pem",
 		Args:    oneArg("NAME"),
-		RunE: a.calls(func(c *api.Client, cmd *cobra.Command, args []string) error {
+		RunE: a.withClient(func(c *api.Client, cmd *cobra.Command, args []string) error {
 			key, err := trust.NewKey()
 			if err != nil {
 				return err
@@ -73,12 +73,12 @@ restorer may do that as well.`,
 			if err := trust.Save(out, bundle); err != nil {
 				return err
 			}
-			fmt.Fprintf(a.stdout, "with %s, %s can log in as %s until %s\n", out, args[0], role, a.stamp(resp.Msg.Certificate.ExpiresUnixNs))
+			fmt.Fprintf(a.stdout, "with %s, %s can log in as %s until %s\n", out, args[0], role, a.formatTime(resp.Msg.Certificate.ExpiresUnixNs))
 			return nil
 		}),
 	}
 	flags := cmd.Flags()
-	choose(cmd, &role, "role", "admin", "what it allows: admin, reader, restorer", "admin", "reader", "restorer")
+	addChoiceFlag(cmd, &role, "role", "admin", "what it allows: admin, reader, restorer", "admin", "reader", "restorer")
 	flags.Var(&lifetime, "expires", "how long it is valid, such as 12h or 365d")
 	flags.StringVarP(&out, "out", "o", "", "file to write, or - for standard output (default NAME.pem)")
 	return cmd
@@ -115,13 +115,13 @@ func (a *app) certificateList() *cobra.Command {
 		Aliases: []string{"ls"},
 		Short:   "List the valid certificates of people and programs",
 		Args:    noArgs,
-		RunE: a.calls(func(c *api.Client, cmd *cobra.Command, _ []string) error {
-			return ask(a, cmd, c.Certificates.List, &varvev1.ListCertificatesRequest{}, func(r *varvev1.ListCertificatesResponse) {
+		RunE: a.withClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
+			return callAndPrint(a, cmd, c.Certificates.List, &varvev1.ListCertificatesRequest{}, func(r *varvev1.ListCertificatesResponse) {
 				g := newGrid("ID", "NAME", "ROLE", "REVISION", "EXPIRES").optional("REVISION")
 				for _, x := range r.Certificates {
-					g.add(x.Id, x.Name, roleName(x.Role), number(x.Revision), a.stamp(x.ExpiresUnixNs))
+					g.add(x.Id, x.Name, roleName(x.Role), number(x.Revision), a.formatTime(x.ExpiresUnixNs))
 				}
-				a.show(g, "no certificates")
+				a.printGrid(g, "no certificates")
 			})
 		}),
 	})
@@ -133,13 +133,13 @@ func (a *app) certificateRevoke() *cobra.Command {
 		Short:             "Make a certificate invalid at once",
 		Args:              oneArg("ID or NAME"),
 		ValidArgsFunction: a.completeFirst(certificateNames),
-		RunE: a.calls(func(c *api.Client, cmd *cobra.Command, args []string) error {
+		RunE: a.withClient(func(c *api.Client, cmd *cobra.Command, args []string) error {
 			id, err := certificateID(cmd.Context(), c, args[0])
 			if err != nil {
 				return err
 			}
-			return ask(a, cmd, c.Certificates.Revoke, &varvev1.RevokeCertificateRequest{Id: id}, func(r *varvev1.RevokeCertificateResponse) {
-				fmt.Fprintf(a.stdout, "certificate %s %s at revision %d\n", id, a.ink.good.Sprint("revoked"), r.Revision)
+			return callAndPrint(a, cmd, c.Certificates.Revoke, &varvev1.RevokeCertificateRequest{Id: id}, func(r *varvev1.RevokeCertificateResponse) {
+				fmt.Fprintf(a.stdout, "certificate %s %s at revision %d\n", id, a.colors.good.Sprint("revoked"), r.Revision)
 			})
 		}),
 	})
@@ -163,7 +163,7 @@ func certificateID(ctx context.Context, c *api.Client, name string) (string, err
 	}
 	switch len(ids) {
 	case 0:
-		return "", nof("certificate %q: does not exist; `varve certificate list` shows the valid ones", name)
+		return "", answerNof("certificate %q: does not exist; `varve certificate list` shows the valid ones", name)
 	case 1:
 		return ids[0], nil
 	default:

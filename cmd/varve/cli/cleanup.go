@@ -91,7 +91,7 @@ func (a *app) cleanup(ctx context.Context, setting func(string) string, yes, dry
 	}
 	left, release, err := dataplane.Leftovers(ctx, dataplane.Config{PinDir: setting("bpf-root"), HostRecord: agent.HostRecord(dir)}, endpoint.HostPrefix)
 	if errors.Is(err, dataplane.ErrPinsBusy) {
-		return nof("%w", err)
+		return answerNof("%w", err)
 	}
 	if err != nil {
 		return err
@@ -101,7 +101,7 @@ func (a *app) cleanup(ctx context.Context, setting func(string) string, yes, dry
 	if dnsSocket == "" {
 		dnsSocket = filepath.Join(filepath.Dir(socket), filepath.Base(agent.DefaultDNS))
 	}
-	left = append(append(leftProxy(ctx, dnsSocket), left...), leftFiles(socket, dnsSocket, dir, state)...)
+	left = append(append(leftoverProxy(ctx, dnsSocket), left...), leftoverFiles(socket, dnsSocket, dir, state)...)
 	// The order matters. First remove the interfaces of varve's containers, so that none has an interface
 	// without policy. Containers that another network connected keep running: remove the BPF programs that
 	// send their packets to the proxy, then end the proxy, then remove the rest.
@@ -127,10 +127,10 @@ func (a *app) cleanup(ctx context.Context, setting func(string) string, yes, dry
 		for _, l := range items {
 			g.add(l.Kind, l.Name, l.Action)
 		}
-		a.show(g, "")
+		a.printGrid(g, "")
 	}
-	if !dryRun && !yes && !a.agrees() {
-		return nof("nothing was removed")
+	if !dryRun && !yes && !a.confirm() {
+		return answerNof("nothing was removed")
 	}
 	var errs []error
 	for i, l := range left {
@@ -154,8 +154,8 @@ func (a *app) cleanup(ctx context.Context, setting func(string) string, yes, dry
 	return errors.Join(errs...)
 }
 
-// agrees asks the user for a confirmation.
-func (a *app) agrees() bool {
+// confirm asks the user for a confirmation.
+func (a *app) confirm() bool {
 	fmt.Fprint(a.stdout, "\nDo all this? [y/N] ")
 	line, _ := bufio.NewReader(a.stdin).ReadString('\n')
 	answer := strings.ToLower(strings.TrimSpace(line))
@@ -174,19 +174,19 @@ func refuseIfAgentRuns(ctx context.Context, socket string) error {
 	if err != nil {
 		return nil // if an agent runs but does not answer, dataplane.Leftovers finds that its pins are in use
 	}
-	return nof("an agent runs (pid %d) and would put everything back; stop it first: `systemctl stop varve-agent`, or `kill %d`", s.Msg.Pid, s.Msg.Pid)
+	return answerNof("an agent runs (pid %d) and would put everything back; stop it first: `systemctl stop varve-agent`, or `kill %d`", s.Msg.Pid, s.Msg.Pid)
 }
 
-// leftProxy finds a DNS proxy that still runs after its agent has ended.
-func leftProxy(ctx context.Context, socket string) []dataplane.Leftover {
+// leftoverProxy finds a DNS proxy that still runs after its agent has ended.
+func leftoverProxy(ctx context.Context, socket string) []dataplane.Leftover {
 	proxy, ok := process.Find(ctx, socket)
 	if !ok {
 		return nil
 	}
-	return []dataplane.Leftover{{Kind: "process", Name: fmt.Sprintf("DNS proxy, pid %d", proxy.PID), What: "end", Remove: proxy.End}}
+	return []dataplane.Leftover{{Kind: "process", Name: fmt.Sprintf("DNS proxy, pid %d", proxy.PID), What: "end", Remove: proxy.Stop}}
 }
 
-func leftFiles(socket, dnsSocket, stateDir string, state bool) (found []dataplane.Leftover) {
+func leftoverFiles(socket, dnsSocket, stateDir string, state bool) (found []dataplane.Leftover) {
 	remove := func(path string) func() error {
 		return func() error {
 			if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {

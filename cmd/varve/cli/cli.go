@@ -47,16 +47,16 @@ type app struct {
 	noColor bool
 	// linearizable: the agent asks the leader before it answers.
 	linearizable bool
-	ink          palette
+	colors       palette
 
-	// unknown is the error if `varve help` was called for a command that does not exist.
-	unknown error
+	// unknownCmdErr is the error if `varve help` was called for a command that does not exist.
+	unknownCmdErr error
 	// running becomes true when a command's own code starts. Errors before that are mistakes in the command
 	// line.
-	running bool
-	client  *api.Client
-	offline *offline.Server // answers client's calls if archive is set
-	opened  *bugtool.Opened // the unpacked archive of `varve bugtool`, or nil
+	running        bool
+	client         *api.Client
+	offline        *offline.Server  // answers client's calls if archive is set
+	bugtoolArchive *bugtool.Archive // the unpacked archive of `varve bugtool`, or nil
 }
 
 func newApp(stdin io.Reader, stdout, stderr io.Writer) *app {
@@ -71,7 +71,7 @@ func (a *app) run(ctx context.Context, args []string) int {
 	root.SetArgs(momentArgs(args))
 	cmd, err := root.ExecuteContextC(ctx)
 	if err == nil {
-		err = a.unknown
+		err = a.unknownCmdErr
 	}
 	if err = errors.Join(err, a.close()); err == nil {
 		return exitYes
@@ -94,8 +94,8 @@ func (a *app) close() (err error) {
 	if a.offline != nil {
 		err = a.offline.Close()
 	}
-	if a.opened != nil {
-		err = errors.Join(err, a.opened.Close())
+	if a.bugtoolArchive != nil {
+		err = errors.Join(err, a.bugtoolArchive.Close())
 	}
 	return err
 }
@@ -119,7 +119,7 @@ reached, or something broke.`, `
 	root.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error { return cmp.Or(unknownCommand(cmd), flagError(err)) })
 	help := root.HelpFunc()
 	root.SetHelpFunc(func(cmd *cobra.Command, args []string) {
-		if a.unknown = unknownCommand(cmd); a.unknown == nil {
+		if a.unknownCmdErr = unknownCommand(cmd); a.unknownCmdErr == nil {
 			help(cmd, args)
 		}
 	})
@@ -128,7 +128,7 @@ reached, or something broke.`, `
 	root.SetVersionTemplate("varve {{.Version}}\n")
 	// Groups of commands are runnable only to report an unknown command, so help must not show them as
 	// runnable.
-	addFit()
+	registerHelpFuncs()
 	root.SetUsageTemplate(strings.NewReplacer(
 		"{{if .Runnable}}", "{{if and .Runnable (not .HasAvailableSubCommands)}}",
 		"{{.LocalFlags.FlagUsages | trimTrailingWhitespaces}}", "{{fit .LocalFlags}}",
@@ -149,7 +149,7 @@ reached, or something broke.`, `
 	_ = root.MarkPersistentFlagDirname("log-flows")
 	flags.BoolVar(&a.linearizable, "linearizable", false, "ask the cluster's leader first, so that the answer has every change that was acknowledged before (default: the node answers at once from its own copy of the log)")
 	flags.BoolVar(&a.noColor, "no-color", false, "print without colours, as if NO_COLOR were set")
-	root.PersistentPreRun = func(*cobra.Command, []string) { a.ink = newPalette(a.coloured(a.stdout)) }
+	root.PersistentPreRun = func(*cobra.Command, []string) { a.colors = newPalette(a.coloured(a.stdout)) }
 
 	root.AddGroup(
 		&cobra.Group{ID: groupRun, Title: "Run:"},
@@ -171,7 +171,7 @@ reached, or something broke.`, `
 	add(groupChange, a.endpointCommand(), a.namespaceCommand(), a.policyCommand(), a.serviceCommand())
 	add(groupLook, a.identityCommand(), a.bpfCommand(), a.monitorCommand(), a.observeCommand(), a.fqdnCommand(), a.httpCommand(), a.logCommand(), a.snapshotCommand(), a.auditCommand(), a.uiCommand(), a.bugtoolCommand(), a.monitoringCommand())
 	add(groupOther, a.contextCommand(), a.versionCommand())
-	a.finish(root)
+	a.prepareCommand(root)
 	return root
 }
 
@@ -184,9 +184,9 @@ const (
 	groupOther   = "other"
 )
 
-// finish prepares a command and its subcommands. It makes each set a.running when it starts, and removes the empty
+// prepareCommand prepares a command and its subcommands. It makes each set a.running when it starts, and removes the empty
 // lines around the help texts.
-func (a *app) finish(cmd *cobra.Command) {
+func (a *app) prepareCommand(cmd *cobra.Command) {
 	cmd.Long, cmd.Example = strings.TrimSpace(cmd.Long), strings.Trim(cmd.Example, "\n")
 	if run := cmd.RunE; run != nil {
 		cmd.RunE = func(c *cobra.Command, args []string) error {
@@ -195,7 +195,7 @@ func (a *app) finish(cmd *cobra.Command) {
 		}
 	}
 	for _, c := range cmd.Commands() {
-		a.finish(c)
+		a.prepareCommand(c)
 	}
 }
 
@@ -254,8 +254,8 @@ func helpCommand() *cobra.Command {
 	}
 }
 
-// calls makes the RunE of a command that needs the agent's API.
-func (a *app) calls(run func(*api.Client, *cobra.Command, []string) error) func(*cobra.Command, []string) error {
+// withClient makes the RunE of a command that needs the agent's API.
+func (a *app) withClient(run func(*api.Client, *cobra.Command, []string) error) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
 		c, err := a.dial()
 		if err != nil {

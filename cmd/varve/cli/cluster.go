@@ -27,7 +27,7 @@ Show who votes, who leads, how many voters may still fail, and what is wrong. Th
 exit code is 1 if something is wrong.`,
 		Example: "  varve cluster status\n  varve cluster status -o json",
 		Args:    noArgs,
-		RunE: a.calls(func(c *api.Client, cmd *cobra.Command, _ []string) error {
+		RunE: a.withClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
 			resp, err := c.Cluster.Status(cmd.Context(), connect.NewRequest(&varvev1.ClusterStatusRequest{}))
 			if err != nil {
 				return err
@@ -48,7 +48,7 @@ exit code is 1 if something is wrong.`,
 }
 
 func (a *app) showCluster(s *varvev1.ClusterStatusResponse) {
-	leader := a.ink.bad.Sprint("nobody")
+	leader := a.colors.bad.Sprint("nobody")
 	if s.Leader != "" {
 		leader = s.Leader
 	}
@@ -57,7 +57,7 @@ func (a *app) showCluster(s *varvev1.ClusterStatusResponse) {
 		fmt.Fprintf(a.stdout, "%s, of which %d may still fail\n", plural(int(s.Voters), "voter"), s.MayFail)
 	}
 	for _, p := range s.Problems {
-		fmt.Fprintln(a.stdout, a.ink.bad.Sprint("problem: ")+p)
+		fmt.Fprintln(a.stdout, a.colors.bad.Sprint("problem: ")+p)
 	}
 	fmt.Fprintln(a.stdout)
 }
@@ -69,7 +69,7 @@ func (a *app) showClusterNodes(nodes []*varvev1.ClusterNode) {
 		if n.HeardUnixNs > 0 {
 			heard = duration(time.Since(time.Unix(0, n.HeardUnixNs)).Round(100*time.Millisecond)) + " ago"
 		}
-		g.add(n.Name, n.Role, a.healthOf(n), number(n.Lag), heard, dash(n.Address), dash(n.Version), dash(strings.Join(n.EndpointCidrs, " ")))
+		g.add(n.Name, n.Role, a.healthOf(n), number(n.Lag), heard, orDash(n.Address), orDash(n.Version), orDash(strings.Join(n.EndpointCidrs, " ")))
 	}
-	a.show(g, "no nodes")
+	a.printGrid(g, "no nodes")
 }

@@ -24,7 +24,7 @@ later get ranges of the new pool. The new pool must contain all ranges that node
 from the old one.`,
 		Example: "  varve cluster pools\n  varve cluster pools --ipv4-cidr 10.244.0.0/14",
 		Args:    noArgs,
-		RunE: a.calls(func(c *api.Client, cmd *cobra.Command, _ []string) error {
+		RunE: a.withClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
 			resp, err := c.Cluster.Status(cmd.Context(), connect.NewRequest(&varvev1.ClusterStatusRequest{}))
 			if err != nil {
 				return err
@@ -35,7 +35,7 @@ from the old one.`,
 					for _, p := range resp.Msg.Pools {
 						g.add(p.Cidr, "/"+number(p.MaskSize))
 					}
-					a.show(g, "no pools")
+					a.printGrid(g, "no pools")
 				})
 			}
 			if len(resp.Msg.Pools) != 2 {

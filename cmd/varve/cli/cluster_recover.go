@@ -75,29 +75,29 @@ Stop the agent first. The command says what it will do, and asks.`,
 func (a *app) recoverCluster(ctx context.Context, dir string, yes, dryRun bool) error {
 	s, err := member.OpenSurvivor(dir)
 	if err != nil {
-		return nof("--state-dir: %w", err)
+		return answerNof("--state-dir: %w", err)
 	}
-	r := &recovery{Node: s.Node, Cluster: s.Cluster, NewAuthority: s.NewAuthority()}
+	r := &recovery{Node: s.Node, Cluster: s.Cluster, NewAuthority: s.NeedsNewAuthority()}
 	for _, v := range s.Voters {
 		r.Voters = append(r.Voters, v.Name)
 	}
 	slices.Sort(r.Voters)
 	if s.Voted && len(r.Voters) == 0 {
-		return nof("node %s is the only one that votes: there is no quorum to recover; start its agent", s.Node)
+		return answerNof("node %s is the only one that votes: there is no quorum to recover; start its agent", s.Node)
 	}
-	if err := r.look(ctx, dir); err != nil {
+	if err := r.loadRevisions(ctx, dir); err != nil {
 		return err
 	}
 	if a.output == formatTable {
 		a.explainRecovery(r)
 	}
-	if !dryRun && !yes && !a.agrees() {
-		return nof("nothing was changed")
+	if !dryRun && !yes && !a.confirm() {
+		return answerNof("nothing was changed")
 	}
 	if !dryRun {
 		r.Revision, r.Removed, err = s.Recover(ctx, slog.New(slog.DiscardHandler))
 		if errors.Is(err, raftlog.ErrInUse) {
-			return nof("the agent runs with %s: stop it first, `systemctl stop varve-agent`", dir)
+			return answerNof("the agent runs with %s: stop it first, `systemctl stop varve-agent`", dir)
 		}
 		if err != nil {
 			return err
@@ -112,13 +112,13 @@ func (a *app) recoverCluster(ctx context.Context, dir string, yes, dryRun bool) 
 		return a.printJSON(doc)
 	}
 	if r.Done {
-		fmt.Fprintf(a.stdout, "%s: node %s is the only one that votes, at revision %d; start its agent\n", a.ink.good.Sprint("recovered"), r.Node, r.Revision)
+		fmt.Fprintf(a.stdout, "%s: node %s is the only one that votes, at revision %d; start its agent\n", a.colors.good.Sprint("recovered"), r.Node, r.Revision)
 	}
 	return nil
 }
 
-// look finds the newest revision in the node's log, and the newest one that other nodes have signed.
-func (r *recovery) look(ctx context.Context, dir string) error {
+// loadRevisions finds the newest revision in the node's log, and the newest one that other nodes have signed.
+func (r *recovery) loadRevisions(ctx context.Context, dir string) error {
 	quiet := slog.New(slog.DiscardHandler)
 	archive, err := past.OpenArchive(ctx, dir, quiet)
 	if err != nil {
@@ -129,7 +129,7 @@ func (r *recovery) look(ctx context.Context, dir string) error {
 	if last, err := archive.Record(ctx, r.Revision); err == nil {
 		r.TimeNS = last.TimeNS
 	}
-	heads, err := cluster.OpenFile(filepath.Join(dir, member.HeadsFile))
+	heads, err := cluster.OpenWitnessFile(filepath.Join(dir, member.HeadsFile))
 	if err != nil {
 		return err
 	}
@@ -142,7 +142,7 @@ func (r *recovery) look(ctx context.Context, dir string) error {
 }
 
 func (a *app) explainRecovery(r *recovery) {
-	fmt.Fprintf(a.stdout, "node %s of cluster %s has the log up to revision %d, of %s\n", r.Node, r.Cluster, r.Revision, a.stamp(r.TimeNS))
+	fmt.Fprintf(a.stdout, "node %s of cluster %s has the log up to revision %d, of %s\n", r.Node, r.Cluster, r.Revision, a.formatTime(r.TimeNS))
 	fmt.Fprintf(a.stdout, "- it will vote alone; %s will be removed\n", strings.Join(r.Voters, " and "))
 	lost := "all events that the others committed after that, if there are any"
 	if r.KnownRevision > 0 {

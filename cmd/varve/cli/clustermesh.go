@@ -37,7 +37,7 @@ Print the command with which another cluster connects to this one. Run the print
 command on a voter of the other cluster. It works once, until it expires.`,
 		Example: "  varve clustermesh invite\n  varve clustermesh invite --as east --address mesh.example.com:4747",
 		Args:    noArgs,
-		RunE: a.calls(func(c *api.Client, cmd *cobra.Command, _ []string) error {
+		RunE: a.withClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
 			req.LifetimeNs = int64(lifetime)
 			resp, err := c.Mesh.Invite(cmd.Context(), connect.NewRequest(&req))
 			if err != nil {
@@ -73,7 +73,7 @@ Connect this cluster to one that has invited it. You can also connect without a 
 other one (-f).`,
 		Example: "  varve clustermesh connect 192.0.2.1 --token TOKEN --as west\n  varve clustermesh connect -f west.json",
 		Args:    cobra.MaximumNArgs(1),
-		RunE: a.calls(func(c *api.Client, cmd *cobra.Command, args []string) error {
+		RunE: a.withClient(func(c *api.Client, cmd *cobra.Command, args []string) error {
 			if (file == "") == (len(args) == 0 || req.Token == "") {
 				return usagef("give either ADDRESS and --token, or -f")
 			}
@@ -88,7 +88,7 @@ other one (-f).`,
 			} else {
 				req.Address = args[0]
 			}
-			return ask(a, cmd, c.Mesh.Connect, &req, func(r *varvev1.ConnectClusterResponse) {
+			return callAndPrint(a, cmd, c.Mesh.Connect, &req, func(r *varvev1.ConnectClusterResponse) {
 				how := "there, this cluster is called " + r.Called
 				if r.Called == "" {
 					how = "now connect this cluster there, too"
@@ -115,7 +115,7 @@ authority, its addresses and its address ranges. None of it is secret. But prote
 file on its way: whoever changes it can pretend to be this cluster.`,
 		Example: "  varve clustermesh describe >east.json",
 		Args:    noArgs,
-		RunE: a.calls(func(c *api.Client, cmd *cobra.Command, _ []string) error {
+		RunE: a.withClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
 			resp, err := c.Mesh.Describe(cmd.Context(), connect.NewRequest(&varvev1.DescribeClusterRequest{}))
 			if err != nil {
 				return err
@@ -135,8 +135,8 @@ Disconnect another cluster, and forget its nodes, endpoints and services. Run th
 command there as well: this cluster no longer answers it.`,
 		Example: "  varve clustermesh disconnect west",
 		Args:    cobra.ExactArgs(1),
-		RunE: a.calls(func(c *api.Client, cmd *cobra.Command, args []string) error {
-			return ask(a, cmd, c.Mesh.Disconnect, &varvev1.DisconnectClusterRequest{Name: args[0]}, func(r *varvev1.DisconnectClusterResponse) {
+		RunE: a.withClient(func(c *api.Client, cmd *cobra.Command, args []string) error {
+			return callAndPrint(a, cmd, c.Mesh.Disconnect, &varvev1.DisconnectClusterRequest{Name: args[0]}, func(r *varvev1.DisconnectClusterResponse) {
 				fmt.Fprintf(a.stdout, "cluster %s disconnected at revision %d\n", args[0], r.Revision)
 			})
 		}),
@@ -153,11 +153,11 @@ Choose the namespaces whose endpoints and services another cluster may know. By 
 knows all.`,
 		Example: "  varve clustermesh export west shop payment\n  varve clustermesh export west --all",
 		Args:    cobra.MinimumNArgs(1),
-		RunE: a.calls(func(c *api.Client, cmd *cobra.Command, args []string) error {
+		RunE: a.withClient(func(c *api.Client, cmd *cobra.Command, args []string) error {
 			if all == (len(args) > 1) {
 				return &exitError{code: exitUsage, err: fmt.Errorf("name namespaces, or give --all")}
 			}
-			return ask(a, cmd, c.Mesh.Export, &varvev1.ExportToClusterRequest{Name: args[0], Namespaces: args[1:]}, func(r *varvev1.ExportToClusterResponse) {
+			return callAndPrint(a, cmd, c.Mesh.Export, &varvev1.ExportToClusterRequest{Name: args[0], Namespaces: args[1:]}, func(r *varvev1.ExportToClusterResponse) {
 				what := "all namespaces"
 				if !all {
 					what = strings.Join(args[1:], ", ")
@@ -180,7 +180,7 @@ wrong. LAG is how long their last change waited before it was recorded here, wit
 time on the network. The exit code is 1 if something is wrong.`,
 		Example: "  varve clustermesh status\n  varve clustermesh status -o json",
 		Args:    noArgs,
-		RunE: a.calls(func(c *api.Client, cmd *cobra.Command, _ []string) error {
+		RunE: a.withClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
 			resp, err := c.Mesh.Status(cmd.Context(), connect.NewRequest(&varvev1.ClusterMeshStatusRequest{}))
 			if err != nil {
 				return err
@@ -210,17 +210,17 @@ func (a *app) showMesh(s *varvev1.ClusterMeshStatusResponse) {
 		}
 		state := x.State
 		if state != mesh.StateWell {
-			state = a.ink.bad.Sprint(state)
+			state = a.colors.bad.Sprint(state)
 		}
-		g.add(x.Name, state, heard, lag, number(x.Revision), number(x.Nodes), number(x.Endpoints), number(x.Services), dash(strings.Join(x.Ranges, " ")))
+		g.add(x.Name, state, heard, lag, number(x.Revision), number(x.Nodes), number(x.Endpoints), number(x.Services), orDash(strings.Join(x.Ranges, " ")))
 	}
-	a.show(g, "no other cluster is connected; `varve clustermesh invite` prints how to connect one")
+	a.printGrid(g, "no other cluster is connected; `varve clustermesh invite` prints how to connect one")
 	for _, x := range s.Clusters {
 		for _, p := range x.Problems {
-			fmt.Fprintf(a.stdout, "%s%s: %s\n", a.ink.bad.Sprint("problem: "), x.Name, p)
+			fmt.Fprintf(a.stdout, "%s%s: %s\n", a.colors.bad.Sprint("problem: "), x.Name, p)
 		}
 	}
 	if s.Partial {
-		fmt.Fprintln(a.stdout, a.ink.bad.Sprint("problem: ")+"this cluster has no leader at the moment, and only the leader follows other clusters; nothing changes until there is one")
+		fmt.Fprintln(a.stdout, a.colors.bad.Sprint("problem: ")+"this cluster has no leader at the moment, and only the leader follows other clusters; nothing changes until there is one")
 	}
 }

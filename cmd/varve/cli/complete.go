@@ -16,12 +16,12 @@ import (
 // completeTimeout is how long a shell waits for names from the agent.
 const completeTimeout = 2 * time.Second
 
-// names asks the agent for the values with which an argument can be completed. Each is "name" or
+// completionSource asks the agent for the values with which an argument can be completed. Each is "name" or
 // "name\tdescription".
-type names func(ctx context.Context, c *api.Client, cmd *cobra.Command) ([]string, error)
+type completionSource func(ctx context.Context, c *api.Client, cmd *cobra.Command) ([]string, error)
 
 // complete returns completions for a shell. It returns none if the agent does not answer.
-func (a *app) complete(cmd *cobra.Command, prefix string, from names) ([]string, cobra.ShellCompDirective) {
+func (a *app) complete(cmd *cobra.Command, prefix string, from completionSource) ([]string, cobra.ShellCompDirective) {
 	ctx := cmd.Context()
 	if ctx == nil {
 		ctx = context.Background()
@@ -42,7 +42,7 @@ func (a *app) complete(cmd *cobra.Command, prefix string, from names) ([]string,
 }
 
 // completeFirst completes the first argument.
-func (a *app) completeFirst(from names) cobra.CompletionFunc {
+func (a *app) completeFirst(from completionSource) cobra.CompletionFunc {
 	return func(cmd *cobra.Command, args []string, prefix string) ([]string, cobra.ShellCompDirective) {
 		if len(args) > 0 {
 			return nil, cobra.ShellCompDirectiveNoFileComp
@@ -52,7 +52,7 @@ func (a *app) completeFirst(from names) cobra.CompletionFunc {
 }
 
 // completeEach completes every argument. It leaves out values that the command line already has.
-func (a *app) completeEach(from names) cobra.CompletionFunc {
+func (a *app) completeEach(from completionSource) cobra.CompletionFunc {
 	return func(cmd *cobra.Command, args []string, prefix string) ([]string, cobra.ShellCompDirective) {
 		found, directive := a.complete(cmd, prefix, from)
 		return slices.DeleteFunc(found, func(s string) bool {

@@ -96,7 +96,7 @@ func setFlags(flags *pflag.FlagSet, k *koanf.Koanf, place func(key string) strin
 		}
 		if f == nil || !isSetting(f) {
 			name := strings.ReplaceAll(key, keyDelimiter, ".")
-			return fmt.Errorf("%s: unknown setting%s", place(name), nearest(flags, name))
+			return fmt.Errorf("%s: unknown setting%s", place(name), suggestSetting(flags, name))
 		}
 		if f.Changed {
 			continue
@@ -134,8 +134,8 @@ func setFlag(f *pflag.Flag, value any) error {
 	return nil
 }
 
-// nearest suggests a setting with a similar name, or lists all.
-func nearest(flags *pflag.FlagSet, key string) string {
+// suggestSetting suggests a setting with a similar name, or lists all.
+func suggestSetting(flags *pflag.FlagSet, key string) string {
 	want := strings.ReplaceAll(strings.ToLower(key), "_", "-")
 	var names []string
 	flags.VisitAll(func(f *pflag.Flag) {

@@ -122,9 +122,9 @@ func (a *app) printContexts(doc any, infos []contextInfo) error {
 		if i.Current {
 			mark = "*"
 		}
-		g.add(mark, i.Name, dash(i.Server), dash(i.ID), dash(i.Expires))
+		g.add(mark, i.Name, orDash(i.Server), orDash(i.ID), orDash(i.Expires))
 	}
-	a.show(g, "no contexts")
+	a.printGrid(g, "no contexts")
 	return nil
 }
 
@@ -182,7 +182,7 @@ afterwards.`,
 			if err := all.save(); err != nil {
 				return err
 			}
-			fmt.Fprintf(a.stdout, "context %s %s; `varve context use %s` makes all commands use it\n", args[0], a.ink.good.Sprint("added"), args[0])
+			fmt.Fprintf(a.stdout, "context %s %s; `varve context use %s` makes all commands use it\n", args[0], a.colors.good.Sprint("added"), args[0])
 			return nil
 		},
 	}
@@ -238,7 +238,7 @@ func (a *app) contextDelete() *cobra.Command {
 			if err := all.save(); err != nil {
 				return err
 			}
-			fmt.Fprintf(a.stdout, "context %s %s\n", args[0], a.ink.good.Sprint("deleted"))
+			fmt.Fprintf(a.stdout, "context %s %s\n", args[0], a.colors.good.Sprint("deleted"))
 			return nil
 		},
 	}

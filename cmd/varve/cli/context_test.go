@@ -124,8 +124,8 @@ func TestWrongServerIsNamed(t *testing.T) {
 	}
 	t.Setenv(credentialEnv, credential)
 	address := f.listen(t, abroad)
-	says(t, exitBroken, address+": its certificate was not issued by this cluster's authority", "", "policy", "list", "--server", address)
-	says(t, exitBroken, "127.0.0.1:1: connection refused; does an agent run there", "", "policy", "list", "--server", "127.0.0.1:1")
+	says(t, exitFailure, address+": its certificate was not issued by this cluster's authority", "", "policy", "list", "--server", address)
+	says(t, exitFailure, "127.0.0.1:1: connection refused; does an agent run there", "", "policy", "list", "--server", "127.0.0.1:1")
 	says(t, exitUsage, `--server: address "a b": is not HOST or HOST:PORT`, "", "policy", "list", "--server", "a b")
 }
 
@@ -162,7 +162,7 @@ func TestCertificates(t *testing.T) {
 		t.Fatal(err)
 	}
 	f.on(v1c.CertificateServiceCreateProcedure, &varvev1.CreateCertificateResponse{Certificate: known[0], Der: der, Authority: authority.Certificate()})
-	says(t, exitBroken, "does not belong to the certificate", "", "certificate", "create", "anna", "--expires", "2d", "--role", "reader", "--socket", f.socket)
+	says(t, exitFailure, "does not belong to the certificate", "", "certificate", "create", "anna", "--expires", "2d", "--role", "reader", "--socket", f.socket)
 	asked := last[*varvev1.CreateCertificateRequest](t, f)
 	if asked.LifetimeNs != int64(48*time.Hour) || asked.Role != eventpb.Role_ROLE_READER {
 		t.Errorf("asked for %v", asked)

@@ -26,7 +26,7 @@ func (d *deletions) add(kind, name string, revision uint64) {
 	if revision != 0 {
 		when = fmt.Sprintf(" at revision %d", revision)
 	}
-	fmt.Fprintf(d.app.stdout, "%s %s %s%s\n", kind, name, d.app.ink.good.Sprint("deleted"), when)
+	fmt.Fprintf(d.app.stdout, "%s %s %s%s\n", kind, name, d.app.colors.good.Sprint("deleted"), when)
 }
 
 func (d *deletions) end() error {

@@ -87,8 +87,8 @@ file, default. It ignores settings in the file that only the agent has.`,
 	f.fqdnFlags(cmd, &cfg.Config)
 	flags.Int64Var(&cfg.LogBytes, "dns-log-max-bytes", dns.DefaultLogBytes, "largest size of the log of questions, in bytes")
 	flags.StringVar(&cfg.PrometheusServeAddr, dnsMetricsFlag, "", "TCP address of the proxy's /metrics and /healthz, without authentication (empty: none)")
-	choose(cmd, &f.logLevel, "log-level", "info", "least severe level to log: debug, info, warn, error", logLevels...)
-	choose(cmd, &f.logFormat, "log-format", "text", "format of the proxy's own log: text, json", logFormats...)
+	addChoiceFlag(cmd, &f.logLevel, "log-level", "info", "least severe level to log: debug, info, warn, error", logLevels...)
+	addChoiceFlag(cmd, &f.logFormat, "log-format", "text", "format of the proxy's own log: text, json", logFormats...)
 	_ = cmd.MarkFlagFilename("config", "yaml", "yml")
 	_ = cmd.MarkFlagDirname("state-dir")
 	_ = cmd.MarkFlagDirname("bpf-root")
@@ -108,7 +108,7 @@ func (f *dnsProxyFlags) fqdnFlags(cmd *cobra.Command, cfg *dns.Config) {
 	flags.IntVar(&f.minTTL, "tofqdns-min-ttl", 0, "shortest time that an address stays open, in seconds, even if its TTL is shorter")
 	flags.IntVar(&cfg.MaxAddresses, "tofqdns-endpoint-max-ip-per-hostname", dns.DefaultMaxAddresses, "how many addresses to keep for one name of one endpoint, not counting those in use")
 	flags.IntVar(&cfg.MaxEndpointAddresses, "tofqdns-endpoint-max-ip-total", dns.DefaultEndpointMax, "how many addresses to keep for all names of one endpoint, not counting those in use")
-	choose(cmd, &f.reject, "tofqdns-dns-reject-response-code", "refused", "answer to a question that no rule allows: refused, nameError", "refused", "nameError")
+	addChoiceFlag(cmd, &f.reject, "tofqdns-dns-reject-response-code", "refused", "answer to a question that no rule allows: refused, nameError", "refused", "nameError")
 	flags.DurationVar(&cfg.MaxDelay, "tofqdns-proxy-response-max-delay", dns.DefaultMaxDelay, "how long an answer may wait until its addresses are open; after that the client gets SERVFAIL")
 	flags.DurationVar(&cfg.IdleGrace, "tofqdns-idle-connection-grace-period", 0, "how long an address stays open after its TTL and the end of its last connection")
 	flags.BoolVar(&cfg.Compress, "tofqdns-enable-dns-compression", true, "compress answers that are too long for the client, before cutting them")
@@ -118,9 +118,9 @@ func (f *dnsProxyFlags) fqdnFlags(cmd *cobra.Command, cfg *dns.Config) {
 	}
 }
 
-// passOn returns the arguments for the DNS proxy that the agent starts: those of the agent's settings that
+// proxyArgs returns the arguments for the DNS proxy that the agent starts: those of the agent's settings that
 // are for the proxy.
-func (f *dnsProxyFlags) passOn(flags *pflag.FlagSet) (args []string) {
+func (f *dnsProxyFlags) proxyArgs(flags *pflag.FlagSet) (args []string) {
 	flags.VisitAll(func(x *pflag.Flag) {
 		if x.Changed && (strings.HasPrefix(x.Name, "tofqdns-") || x.Name == "log-level" || x.Name == "log-format" || x.Name == dnsMetricsFlag) {
 			args = append(args, "--"+x.Name+"="+x.Value.String())

@@ -29,7 +29,7 @@ in clear text, or not sent because a key is missing.`,
 		Example:           "  varve encrypt status\n  varve encrypt status n2 --at -1d",
 		Args:              cobra.MaximumNArgs(1),
 		ValidArgsFunction: a.completeFirst(nodeNames),
-		RunE: a.calls(func(c *api.Client, cmd *cobra.Command, args []string) error {
+		RunE: a.withClient(func(c *api.Client, cmd *cobra.Command, args []string) error {
 			if len(args) > 0 {
 				req.Node = args[0]
 			}
@@ -38,16 +38,16 @@ in clear text, or not sent because a key is missing.`,
 				return err
 			}
 			err = a.print(resp.Msg, func() {
-				a.sayWhen(resp.Msg.At)
+				a.printMoment(resp.Msg.At)
 				g := newGrid("NODE", "SENDS WITH", "RECEIVES WITH", "SINCE", "PROBLEM").optional("PROBLEM")
 				for _, p := range resp.Msg.Peers {
 					since := "-"
 					if p.SinceUnixNs != 0 {
 						since = ageOf(a.now().Sub(time.Unix(0, p.SinceUnixNs))) + " ago"
 					}
-					g.add(p.Node, keyText(p.Sends), keyText(p.Receives), since, dash(p.Problem))
+					g.add(p.Node, keyText(p.Sends), keyText(p.Receives), since, orDash(p.Problem))
 				}
-				a.show(g, "no other nodes")
+				a.printGrid(g, "no other nodes")
 			})
 			for _, p := range resp.Msg.Peers {
 				if err == nil && p.Problem != "" {
@@ -82,7 +82,7 @@ between nodes are then lost for about a second. A node that is away, or still ha
 old key file, is cut off until it has the new keys.`,
 		Example: "  varve encrypt rotate\n  varve encrypt rotate --now",
 		Args:    noArgs,
-		RunE: a.calls(func(_ *api.Client, cmd *cobra.Command, _ []string) error {
+		RunE: a.withClient(func(_ *api.Client, cmd *cobra.Command, _ []string) error {
 			return a.appendEvents(cmd, &varvev1.AppendRequest{Events: []*eventpb.Event{{Payload: &eventpb.Event_KeysRotated{KeysRotated: &eventpb.KeysRotated{Now: now}}}}})
 		}),
 	}

@@ -35,7 +35,7 @@ func (a *app) endpointList() *cobra.Command {
 		Short:   "List the endpoints",
 		Example: "  varve endpoint list\n  varve endpoint list -n shop -l app=web -o yaml\n  varve endpoint list --at 2026-03-01T03:00:00Z",
 		Args:    noArgs,
-		RunE: a.calls(func(c *api.Client, cmd *cobra.Command, _ []string) error {
+		RunE: a.withClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
 			wanted, err := selector.Parse(labels)
 			if err != nil {
 				return usagef("--selector: %v", err)
@@ -47,13 +47,13 @@ func (a *app) endpointList() *cobra.Command {
 			}
 			resp.Msg.Endpoints = slices.DeleteFunc(resp.Msg.Endpoints, func(e *varvev1.Endpoint) bool { return !wanted.Matches(e.Labels) })
 			return a.print(resp.Msg, func() {
-				a.sayWhen(resp.Msg.At)
+				a.printMoment(resp.Msg.At)
 				g := newGrid("NAMESPACE", "NAME", "ID", "IDENTITY", "IPV4", "IPV6", "INGRESS", "EGRESS", "STATE", "LABELS").optional("ID", "IPV6", "IDENTITY", "LABELS", "NAMESPACE")
 				for _, e := range resp.Msg.Endpoints {
-					g.add(e.Namespace, e.Name, number(e.Id), number(e.Identity), dash(e.Ipv4), dash(e.Ipv6),
-						enforced(e, e.IngressEnforced), enforced(e, e.EgressEnforced), a.endpointState(e.State), dash(labelList(e.Labels)))
+					g.add(e.Namespace, e.Name, number(e.Id), number(e.Identity), orDash(e.Ipv4), orDash(e.Ipv6),
+						enforced(e, e.IngressEnforced), enforced(e, e.EgressEnforced), a.endpointState(e.State), orDash(labelList(e.Labels)))
 				}
-				a.show(g, "no endpoints")
+				a.printGrid(g, "no endpoints")
 			})
 		}),
 	}
@@ -69,8 +69,8 @@ func (a *app) endpointGet() *cobra.Command {
 		Example:           "  varve endpoint get web\n  varve endpoint get shop/cart -o json",
 		Args:              oneArg("NAME"),
 		ValidArgsFunction: a.completeFirst(endpointNames),
-		RunE: a.calls(func(c *api.Client, cmd *cobra.Command, args []string) error {
-			ref, err := parseNamed(cmd, "endpoint", args[0])
+		RunE: a.withClient(func(c *api.Client, cmd *cobra.Command, args []string) error {
+			ref, err := parseNamespacedName(cmd, "endpoint", args[0])
 			if err != nil {
 				return err
 			}
@@ -85,7 +85,7 @@ func (a *app) endpointGet() *cobra.Command {
 }
 
 func (a *app) showEndpoint(resp *varvev1.GetEndpointResponse) {
-	a.sayWhen(resp.At)
+	a.printMoment(resp.At)
 	e := resp.Endpoint
 	var ports []string
 	for _, p := range e.GetNamedPorts() {
@@ -115,7 +115,7 @@ func (a *app) showEndpoint(resp *varvev1.GetEndpointResponse) {
 	}
 	g.add("Created", fmt.Sprintf("at revision %d, incarnation %d", e.GetCreatedRevision(), e.GetIncarnation()))
 	g.add("Changed", fmt.Sprintf("at revision %d", e.GetRevision()))
-	a.show(g, "")
+	a.printGrid(g, "")
 }
 
 // perSecond returns a text for a bandwidth limit; "" if there is none.
@@ -142,10 +142,10 @@ func enforced(e *varvev1.Endpoint, on bool) string {
 func (a *app) endpointState(state string) string {
 	switch state {
 	case "ready":
-		return a.ink.good.Sprint(state)
+		return a.colors.good.Sprint(state)
 	case "remote", "":
-		return dash(state)
+		return orDash(state)
 	default:
-		return a.ink.bad.Sprint(state)
+		return a.colors.bad.Sprint(state)
 	}
 }

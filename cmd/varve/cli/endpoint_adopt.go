@@ -25,8 +25,8 @@ endpoint release" undoes it.`,
 		Args: oneArg("NAME"),
 		// The user chooses a new name, so there is nothing to complete.
 		ValidArgsFunction: cobra.NoFileCompletions,
-		RunE: a.calls(func(c *api.Client, cmd *cobra.Command, args []string) error {
-			ref, err := parseNamed(cmd, "endpoint", args[0])
+		RunE: a.withClient(func(c *api.Client, cmd *cobra.Command, args []string) error {
+			ref, err := parseNamespacedName(cmd, "endpoint", args[0])
 			if err != nil {
 				return err
 			}
@@ -57,8 +57,8 @@ other network made it, and no packet is lost.`,
 		Example:           "  varve endpoint release db",
 		Args:              oneArg("NAME"),
 		ValidArgsFunction: a.completeFirst(endpointNames),
-		RunE: a.calls(func(c *api.Client, cmd *cobra.Command, args []string) error {
-			ref, err := parseNamed(cmd, "endpoint", args[0])
+		RunE: a.withClient(func(c *api.Client, cmd *cobra.Command, args []string) error {
+			ref, err := parseNamespacedName(cmd, "endpoint", args[0])
 			if err != nil {
 				return err
 			}
@@ -73,7 +73,7 @@ other network made it, and no packet is lost.`,
 			if _, err := c.Endpoints.Delete(cmd.Context(), connect.NewRequest(&varvev1.DeleteEndpointRequest{Namespace: ref.namespace, Name: ref.name})); err != nil {
 				return err
 			}
-			return a.print(e, func() { a.sayEndpoint("released", e) })
+			return a.print(e, func() { a.printEndpointResult("released", e) })
 		}),
 	}
 	return a.withNamespace(a.withOutput(cmd), defaultNamespace)

@@ -35,8 +35,8 @@ only what differs.`,
 		Args: oneArg("NAME"),
 		// The user chooses a new name, so there is nothing to complete.
 		ValidArgsFunction: cobra.NoFileCompletions,
-		RunE: a.calls(func(c *api.Client, cmd *cobra.Command, args []string) error {
-			ref, err := parseNamed(cmd, "endpoint", args[0])
+		RunE: a.withClient(func(c *api.Client, cmd *cobra.Command, args []string) error {
+			ref, err := parseNamespacedName(cmd, "endpoint", args[0])
 			if err != nil {
 				return err
 			}
@@ -87,7 +87,7 @@ func (a *app) addEndpoint(ctx context.Context, c *api.Client, req *varvev1.AddEn
 		case resp.Changed:
 			done = "changed"
 		}
-		a.sayEndpoint(done, resp.Endpoint)
+		a.printEndpointResult(done, resp.Endpoint)
 	})
 }
 
@@ -102,9 +102,9 @@ func netnsPath(s string) (string, error) {
 	return filepath.Abs(s)
 }
 
-// sayEndpoint prints in one line what was done to an endpoint.
-func (a *app) sayEndpoint(done string, e *varvev1.Endpoint) {
-	fmt.Fprintf(a.stdout, "endpoint %s/%s %s", e.GetNamespace(), e.GetName(), a.ink.good.Sprint(done))
+// printEndpointResult prints in one line what was done to an endpoint.
+func (a *app) printEndpointResult(done string, e *varvev1.Endpoint) {
+	fmt.Fprintf(a.stdout, "endpoint %s/%s %s", e.GetNamespace(), e.GetName(), a.colors.good.Sprint(done))
 	for _, part := range []string{e.GetIpv4(), e.GetIpv6()} {
 		if part != "" {
 			fmt.Fprintf(a.stdout, ", %s", part)
@@ -125,8 +125,8 @@ identity that follows from them is in force.`,
   varve endpoint label web -n shop app=web old-`,
 		Args:              atLeast(2, "NAME and at least one label"),
 		ValidArgsFunction: a.completeFirst(endpointNames),
-		RunE: a.calls(func(c *api.Client, cmd *cobra.Command, args []string) error {
-			ref, err := parseNamed(cmd, "endpoint", args[0])
+		RunE: a.withClient(func(c *api.Client, cmd *cobra.Command, args []string) error {
+			ref, err := parseNamespacedName(cmd, "endpoint", args[0])
 			if err != nil {
 				return err
 			}
@@ -134,10 +134,10 @@ identity that follows from them is in force.`,
 			if err != nil {
 				return err
 			}
-			return ask(a, cmd, c.Endpoints.SetLabels, &varvev1.SetEndpointLabelsRequest{
+			return callAndPrint(a, cmd, c.Endpoints.SetLabels, &varvev1.SetEndpointLabelsRequest{
 				Namespace: ref.namespace, Name: ref.name, Set: set, Remove: remove,
 			}, func(resp *varvev1.SetEndpointLabelsResponse) {
-				a.sayEndpoint("labelled "+dash(labelList(resp.Endpoint.GetLabels())), resp.Endpoint)
+				a.printEndpointResult("labelled "+orDash(labelList(resp.Endpoint.GetLabels())), resp.Endpoint)
 			})
 		}),
 	}
@@ -173,8 +173,8 @@ force. Options:
   varve endpoint config web SockOps=Enabled`,
 		Args:              atLeast(1, "NAME"),
 		ValidArgsFunction: a.completeFirst(endpointNames),
-		RunE: a.calls(func(c *api.Client, cmd *cobra.Command, args []string) error {
-			ref, err := parseNamed(cmd, "endpoint", args[0])
+		RunE: a.withClient(func(c *api.Client, cmd *cobra.Command, args []string) error {
+			ref, err := parseNamespacedName(cmd, "endpoint", args[0])
 			if err != nil {
 				return err
 			}
@@ -184,7 +184,7 @@ force. Options:
 					return err
 				}
 			}
-			return ask(a, cmd, c.Endpoints.Configure, req, func(r *varvev1.ConfigureEndpointResponse) {
+			return callAndPrint(a, cmd, c.Endpoints.Configure, req, func(r *varvev1.ConfigureEndpointResponse) {
 				state := "Disabled"
 				if r.Endpoint.GetPolicyAuditMode() {
 					state = "Enabled"
@@ -192,7 +192,7 @@ force. Options:
 				g := newGrid()
 				g.add(optionAuditMode, state)
 				g.add(optionSockOps, sockOpsChoices[r.Endpoint.GetSockOps()])
-				a.show(g, "")
+				a.printGrid(g, "")
 			})
 		}),
 	}
@@ -234,23 +234,23 @@ func (a *app) endpointDelete() *cobra.Command {
 		Example:           "  varve endpoint delete web\n  varve endpoint delete shop/cart shop/db",
 		Args:              atLeast(1, "at least one NAME"),
 		ValidArgsFunction: a.completeEach(endpointNames),
-		RunE: a.calls(func(c *api.Client, cmd *cobra.Command, args []string) error {
-			var refs []named
+		RunE: a.withClient(func(c *api.Client, cmd *cobra.Command, args []string) error {
+			var refs []namespacedName
 			for _, arg := range args {
-				ref, err := parseNamed(cmd, "endpoint", arg)
+				ref, err := parseNamespacedName(cmd, "endpoint", arg)
 				if err != nil {
 					return err
 				}
 				refs = append(refs, ref)
 			}
 			out := deletions{app: a, Deleted: []deletion{}}
-			return errors.Join(eachOf(refs, func(ref named) error {
+			return errors.Join(eachOf(refs, func(ref namespacedName) error {
 				resp, err := c.Endpoints.Delete(cmd.Context(), connect.NewRequest(&varvev1.DeleteEndpointRequest{Namespace: ref.namespace, Name: ref.name}))
 				if err != nil {
 					return fmt.Errorf("endpoint %s: %w", ref, err)
 				}
 				if !resp.Msg.Deleted {
-					return ignoreAbsent(ignore, nof("endpoint %s %w; `varve endpoint list` shows what does", ref, errAbsent))
+					return ignoreNotFound(ignore, answerNof("endpoint %s %w; `varve endpoint list` shows what does", ref, errNotFound))
 				}
 				out.add("endpoint", ref.String(), 0)
 				return nil

@@ -18,10 +18,10 @@ import (
 
 // Exit codes.
 const (
-	exitYes    = 0
-	exitNo     = 1
-	exitUsage  = 2
-	exitBroken = 3
+	exitYes     = 0
+	exitNo      = 1
+	exitUsage   = 2
+	exitFailure = 3
 )
 
 // exitError ends the command with this exit code. err is printed, unless it is nil.
@@ -42,7 +42,7 @@ func (e *exitError) Unwrap() error { return e.err }
 // errNo is the answer no, if the output already explains it.
 var errNo = &exitError{code: exitNo}
 
-func nof(format string, args ...any) error {
+func answerNof(format string, args ...any) error {
 	return &exitError{code: exitNo, err: fmt.Errorf(format, args...)}
 }
 
@@ -63,13 +63,13 @@ func explain(ctx context.Context, err error) (string, int) {
 	case errors.As(err, &exit):
 		return exit.Error(), exit.code
 	case ctx.Err() != nil:
-		return "interrupted", exitBroken
+		return "interrupted", exitFailure
 	case errors.As(err, &dial):
-		return explainDial(dial), exitBroken
+		return explainDial(dial), exitFailure
 	case errors.As(err, &ce):
 		return explainCall(err, ce)
 	default:
-		return err.Error(), exitBroken
+		return err.Error(), exitFailure
 	}
 }
 
@@ -121,13 +121,13 @@ func explainCall(err error, ce *connect.Error) (string, int) {
 		return message, exitUsage
 	case connect.CodePermissionDenied, connect.CodeUnauthenticated:
 		// The agent's message already says who may use the socket, or who may append what.
-		return message, exitBroken
+		return message, exitFailure
 	case connect.CodeUnimplemented:
-		return message + "; is the agent of another version? compare `varve version` with `varve status`", exitBroken
+		return message + "; is the agent of another version? compare `varve version` with `varve status`", exitFailure
 	case connect.CodeUnavailable:
-		return message + "; `varve status` and the agent's log tell more", exitBroken
+		return message + "; `varve status` and the agent's log tell more", exitFailure
 	default:
-		return message, exitBroken
+		return message, exitFailure
 	}
 }
 

@@ -104,8 +104,8 @@ func TestUnreachable(t *testing.T) {
 		t.Run(command, func(t *testing.T) {
 			args := append(strings.Fields(command), "--socket", filepath.Join(t.TempDir(), "none"))
 			got := varve(t, nil, `{"namespace_set": {"name": "x"}}`, args...)
-			if got.code != exitBroken {
-				t.Errorf("exit code %d, want %d", got.code, exitBroken)
+			if got.code != exitFailure {
+				t.Errorf("exit code %d, want %d", got.code, exitFailure)
 			}
 			if !strings.Contains(got.stderr, "no such file or directory; is the agent running? start it with `varve agent` or give --socket") {
 				t.Errorf("standard error is %q, want the remedy", got.stderr)
@@ -116,7 +116,7 @@ func TestUnreachable(t *testing.T) {
 
 func TestExplainPermission(t *testing.T) {
 	message, code := explain(t.Context(), connect.NewError(connect.CodeUnavailable, &api.DialError{Address: "/s", Err: fs.ErrPermission}))
-	if code != exitBroken || !strings.Contains(message, "root") || !strings.Contains(message, "group varve") {
+	if code != exitFailure || !strings.Contains(message, "root") || !strings.Contains(message, "group varve") {
 		t.Errorf("explain: %q, %d; want root or group varve", message, code)
 	}
 }
@@ -136,11 +136,11 @@ func TestRefusals(t *testing.T) {
 		{connect.CodeAlreadyExists, exitNo, "varve: words\n"},
 		{connect.CodeInvalidArgument, exitUsage, "varve: words\n"},
 		{connect.CodeOutOfRange, exitUsage, "varve: words\n"},
-		{connect.CodePermissionDenied, exitBroken, "varve: words\n"},
-		{connect.CodeUnimplemented, exitBroken, "varve: words; is the agent of another version? compare `varve version` with `varve status`\n"},
-		{connect.CodeUnavailable, exitBroken, "varve: words; `varve status` and the agent's log tell more\n"},
-		{connect.CodeResourceExhausted, exitBroken, "varve: words\n"},
-		{connect.CodeInternal, exitBroken, "varve: words\n"},
+		{connect.CodePermissionDenied, exitFailure, "varve: words\n"},
+		{connect.CodeUnimplemented, exitFailure, "varve: words; is the agent of another version? compare `varve version` with `varve status`\n"},
+		{connect.CodeUnavailable, exitFailure, "varve: words; `varve status` and the agent's log tell more\n"},
+		{connect.CodeResourceExhausted, exitFailure, "varve: words\n"},
+		{connect.CodeInternal, exitFailure, "varve: words\n"},
 	} {
 		t.Run(tt.code.String(), func(t *testing.T) {
 			f.fail(v1c.EndpointServiceGetProcedure, tt.code, "words")
@@ -159,7 +159,7 @@ func TestDeleteGoesOn(t *testing.T) {
 	f.fail(v1c.EndpointServiceDeleteProcedure, connect.CodeInternal, "busy")
 	got := varve(t, f, "", "endpoint", "delete", "a", "b")
 	want := "varve: endpoint default/a: busy\nvarve: endpoint default/b: busy\n"
-	if got.code != exitBroken || got.stderr != want {
+	if got.code != exitFailure || got.stderr != want {
 		t.Errorf("got %+v, want %q", got, want)
 	}
 }
@@ -187,8 +187,8 @@ func TestSeveralFilesAreAllValidatedFirst(t *testing.T) {
 }
 
 func TestExplainKeepsEveryCause(t *testing.T) {
-	message, code := explain(t.Context(), errors.Join(nof("first"), connect.NewError(connect.CodeInternal, errors.New("second"))))
-	if message != "first\nsecond" || code != exitBroken {
+	message, code := explain(t.Context(), errors.Join(answerNof("first"), connect.NewError(connect.CodeInternal, errors.New("second"))))
+	if message != "first\nsecond" || code != exitFailure {
 		t.Errorf("explain = %q, %d", message, code)
 	}
 }

@@ -37,12 +37,12 @@ from the node's DNS proxy, with --at or --log from the log.`,
   varve fqdn cache list web --at -2h
   varve fqdn cache list default/web --match-pattern '*.example.com'`,
 		Args: cobra.MaximumNArgs(1),
-		RunE: a.calls(func(c *api.Client, cmd *cobra.Command, args []string) error {
+		RunE: a.withClient(func(c *api.Client, cmd *cobra.Command, args []string) error {
 			if len(args) > 0 {
 				req.Endpoint = qualified(args[0])
 			}
-			return ask(a, cmd, c.FQDN.ListNames, &req, func(r *varvev1.ListNamesResponse) {
-				a.sayWhen(r.At)
+			return callAndPrint(a, cmd, c.FQDN.ListNames, &req, func(r *varvev1.ListNamesResponse) {
+				a.printMoment(r.At)
 				a.showNames(r)
 			})
 		}),
@@ -65,24 +65,24 @@ func (a *app) showNames(r *varvev1.ListNamesResponse) {
 	for _, n := range r.Names {
 		for _, addr := range n.Addresses {
 			left := time.Unix(0, addr.ExpiresUnixNs).Sub(now)
-			expires, open := "in "+duration(left), a.ink.dim.Sprint("no rule")
+			expires, open := "in "+duration(left), a.colors.dim.Sprint("no rule")
 			switch {
 			case addr.ExpiresUnixNs == 0:
 				expires, left = stillOpen, 1
 			case r.At != nil:
-				expires = a.clock(addr.ExpiresUnixNs)
+				expires = a.formatUTC(addr.ExpiresUnixNs)
 			case left <= 0:
-				expires = a.ink.dim.Sprint("expired")
+				expires = a.colors.dim.Sprint("expired")
 			}
 			if n.Selected && left > 0 {
-				open = a.ink.good.Sprint("yes")
+				open = a.colors.good.Sprint("yes")
 			} else if n.Selected {
-				open = a.ink.dim.Sprint("to live connections")
+				open = a.colors.dim.Sprint("to live connections")
 			}
-			g.add(n.Endpoint, n.Name, addr.Address, expires, open, dash(strings.Join(n.Chain, " ")))
+			g.add(n.Endpoint, n.Name, addr.Address, expires, open, orDash(strings.Join(n.Chain, " ")))
 		}
 	}
-	a.show(g, "no names")
+	a.printGrid(g, "no names")
 }
 
 func (a *app) fqdnLog() *cobra.Command {
@@ -100,7 +100,7 @@ questions, up to a limit (--dns-log-max-bytes).`,
   varve fqdn log --endpoint web --verdict denied --since 10m
   varve fqdn log -o json | jq .name`,
 		Args: noArgs,
-		RunE: a.calls(func(c *api.Client, cmd *cobra.Command, _ []string) error {
+		RunE: a.withClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
 			if req.Endpoint != "" {
 				req.Endpoint = qualified(req.Endpoint)
 			}
@@ -128,10 +128,10 @@ questions, up to a limit (--dns-log-max-bytes).`,
 
 // questionLine formats one question for people.
 func (a *app) questionLine(q *varvev1.Question) string {
-	at := a.ink.dim.Sprint(time.Unix(0, q.TimeUnixNs).In(a.zone).Format("15:04:05.000000"))
-	verdict := a.ink.good.Sprintf("%-9s", q.Verdict)
+	at := a.colors.dim.Sprint(time.Unix(0, q.TimeUnixNs).In(a.zone).Format("15:04:05.000000"))
+	verdict := a.colors.good.Sprintf("%-9s", q.Verdict)
 	if q.Verdict != "allowed" {
-		verdict = a.ink.bad.Sprintf("%-9s", q.Verdict)
+		verdict = a.colors.bad.Sprintf("%-9s", q.Verdict)
 	}
 	kind, ok := dns.TypeToString[uint16(q.Type)]
 	if !ok {
@@ -147,13 +147,13 @@ func (a *app) questionLine(q *varvev1.Question) string {
 	if q.Problem != "" {
 		answer += ": " + q.Problem
 	}
-	line := fmt.Sprintf("%s %s %s -> %s/%s %s %s: %s %s", at, verdict, a.ink.strong.Sprint(q.Endpoint), q.Server, q.Protocol,
-		dash(q.Name), kind, answer, a.ink.dim.Sprintf("in %s", duration(time.Duration(q.TotalNs))))
+	line := fmt.Sprintf("%s %s %s -> %s/%s %s %s: %s %s", at, verdict, a.colors.strong.Sprint(q.Endpoint), q.Server, q.Protocol,
+		orDash(q.Name), kind, answer, a.colors.dim.Sprintf("in %s", duration(time.Duration(q.TotalNs))))
 	if len(q.Chain) > 0 {
-		line += a.ink.dim.Sprint(" via ") + strings.Join(q.Chain, " ")
+		line += a.colors.dim.Sprint(" via ") + strings.Join(q.Chain, " ")
 	}
 	if q.Rule != "" {
-		line += a.ink.dim.Sprint(" by ") + q.Rule
+		line += a.colors.dim.Sprint(" by ") + q.Rule
 	}
 	return line
 }

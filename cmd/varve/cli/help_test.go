@@ -13,7 +13,7 @@ import (
 // Help must fit into 80 columns, except for examples, which people copy.
 func TestHelpFitsATerminal(t *testing.T) {
 	everyCommand(newApp(os.Stdin, io.Discard, io.Discard).root(), func(cmd *cobra.Command) {
-		lines := strings.Split(fill(cmd.Long, 80), "\n")
+		lines := strings.Split(wrapText(cmd.Long, 80), "\n")
 		if cmd.HasParent() {
 			lines = append(lines, "  "+strings.Repeat(" ", max(len(cmd.Name()), cmd.NamePadding()))+" "+cmd.Short)
 		}
@@ -28,7 +28,7 @@ func TestHelpFitsATerminal(t *testing.T) {
 func TestFill(t *testing.T) {
 	const text = "One sentence that is\nlong. Another.\n\nNames:\n  a   stays   as it is, however long\nEnd.\n"
 	const want = "One sentence\nthat is long.\nAnother.\n\nNames:\n  a   stays   as it is, however long\nEnd."
-	if got := fill(text, 13); got != want {
+	if got := wrapText(text, 13); got != want {
 		t.Errorf("%q, want %q", got, want)
 	}
 }

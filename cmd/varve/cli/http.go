@@ -36,7 +36,7 @@ because they may hold secrets. The node keeps the newest requests, up to a limit
   varve http log --endpoint web --verdict denied --since 10m
   varve http log --method POST --path '/orders/.*' -o json | jq .status`,
 		Args: noArgs,
-		RunE: a.calls(func(c *api.Client, cmd *cobra.Command, _ []string) error {
+		RunE: a.withClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
 			if req.Endpoint != "" {
 				req.Endpoint = qualified(req.Endpoint)
 			}
@@ -67,20 +67,20 @@ because they may hold secrets. The node keeps the newest requests, up to a limit
 
 // requestLine formats one request for people.
 func (a *app) requestLine(r *varvev1.HTTPRequest) string {
-	at := a.ink.dim.Sprint(time.Unix(0, r.TimeUnixNs).In(a.zone).Format("15:04:05.000000"))
-	verdict := a.ink.good.Sprintf("%-9s", r.Verdict)
+	at := a.colors.dim.Sprint(time.Unix(0, r.TimeUnixNs).In(a.zone).Format("15:04:05.000000"))
+	verdict := a.colors.good.Sprintf("%-9s", r.Verdict)
 	if r.Verdict != "allowed" {
-		verdict = a.ink.bad.Sprintf("%-9s", r.Verdict)
+		verdict = a.colors.bad.Sprintf("%-9s", r.Verdict)
 	}
 	party := func(name, address string) string {
 		if name == "" {
 			return address
 		}
-		return a.ink.strong.Sprint(name)
+		return a.colors.strong.Sprint(name)
 	}
 	line := fmt.Sprintf("%s %s %s -> %s %s", at, verdict, party(r.From, r.Client), party(r.To, r.Server), a.requestText(r))
 	if r.Rule != "" {
-		line += a.ink.dim.Sprint(" by ") + r.Rule
+		line += a.colors.dim.Sprint(" by ") + r.Rule
 	}
 	if r.Problem != "" {
 		line += ": " + r.Problem
@@ -103,7 +103,7 @@ func (a *app) requestText(r *varvev1.HTTPRequest) string {
 	if r.Status != 0 {
 		line += fmt.Sprintf(" %d", r.Status)
 	}
-	return line + a.ink.dim.Sprintf(" in %s", duration(time.Duration(r.LatencyNs)))
+	return line + a.colors.dim.Sprintf(" in %s", duration(time.Duration(r.LatencyNs)))
 }
 
 var httpMethods = []string{"GET", "POST", "PUT", "DELETE", "HEAD", "PATCH", "OPTIONS"}

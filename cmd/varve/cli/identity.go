@@ -23,21 +23,21 @@ func (a *app) identityList() *cobra.Command {
 		Long:    "List the identities. Endpoints with equal labels have the same identity, on every node.",
 		Example: "  varve identity list\n  varve identity list --reserved",
 		Args:    noArgs,
-		RunE: a.calls(func(c *api.Client, cmd *cobra.Command, _ []string) error {
-			return ask(a, cmd, c.Identities.List, &req, func(r *varvev1.ListIdentitiesResponse) {
-				a.sayWhen(r.At)
+		RunE: a.withClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
+			return callAndPrint(a, cmd, c.Identities.List, &req, func(r *varvev1.ListIdentitiesResponse) {
+				a.printMoment(r.At)
 				g := newGrid("ID", "ENDPOINTS", "SINCE", "STATE", "LABELS").optional("SINCE")
 				for _, id := range r.Identities {
-					since, state := number(id.Revision), a.ink.good.Sprint("in use")
+					since, state := number(id.Revision), a.colors.good.Sprint("in use")
 					switch {
 					case id.Revision == 0:
 						since, state = "-", "reserved"
 					case id.Released:
-						state = a.ink.dim.Sprint("released")
+						state = a.colors.dim.Sprint("released")
 					}
 					g.add(number(id.Id), number(id.Endpoints), since, state, securityLabels(id.Labels))
 				}
-				a.show(g, "no identities")
+				a.printGrid(g, "no identities")
 			})
 		}),
 	}

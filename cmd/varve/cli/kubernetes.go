@@ -13,7 +13,7 @@ type kubernetesAgent struct {
 	*kubernetes.Client
 	logger *slog.Logger
 	// See kubernetes.Follower.
-	blocksMatchPods, connects bool
+	blocksMatchPods, isCNI bool
 }
 
 var _ agent.Orchestrator = kubernetesAgent{}
@@ -36,10 +36,10 @@ func (k kubernetesAgent) Ready(ctx context.Context, node string) error {
 }
 
 // Follow copies pods, namespaces, services and policies of Kubernetes into the log, until ctx ends.
-func (k kubernetesAgent) Follow(ctx context.Context, f agent.Following) {
+func (k kubernetesAgent) Follow(ctx context.Context, f agent.FollowConfig) {
 	follower := kubernetes.Follower{
 		Client: k.Client, Log: f.Log, Cluster: f.Cluster, Node: f.Node, Authority: f.Authority, Addresses: f.Addresses, Silent: f.Silent, Logger: k.logger,
-		BlocksMatchPods: k.blocksMatchPods, Connects: k.connects,
+		BlocksMatchPods: k.blocksMatchPods, Connects: k.isCNI,
 	}
 	follower.Run(ctx)
 }

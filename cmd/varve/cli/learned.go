@@ -14,11 +14,11 @@ func (a *app) learnedText(f *varvev1.LearnedAddress) string {
 	standing := f.Standing
 	switch standing {
 	case "admits", "allowed":
-		standing = a.ink.good.Sprint(standing)
+		standing = a.colors.good.Sprint(standing)
 	case "denied":
-		standing = a.ink.bad.Sprint(standing)
+		standing = a.colors.bad.Sprint(standing)
 	default:
-		standing = a.ink.dim.Sprint(standing)
+		standing = a.colors.dim.Sprint(standing)
 	}
 	text := fmt.Sprintf("%s, for %s%s: %s", f.Address, strings.TrimSuffix(f.Name, "."), strings.Replace(a.until(f.ExpiresUnixNs), " ", ", ", 1), standing)
 	if len(f.Chain) > 0 {
@@ -30,14 +30,14 @@ func (a *app) learnedText(f *varvev1.LearnedAddress) string {
 	return fmt.Sprintf("%s (revision %d)", text, f.Revision)
 }
 
-func (a *app) clock(ns int64) string { return time.Unix(0, ns).UTC().Format(time.RFC3339) }
+func (a *app) formatUTC(ns int64) string { return time.Unix(0, ns).UTC().Format(time.RFC3339) }
 
 // until returns a text for how long an address stays open, or "" if the log does not have the end yet.
 func (a *app) until(ns int64) string {
 	if ns == 0 {
 		return ""
 	}
-	return " until " + a.clock(ns)
+	return " until " + a.formatUTC(ns)
 }
 
 // showLearned prints the DNS answers because of which a client may connect to an address that no other rule
@@ -69,7 +69,7 @@ func (a *app) learnedLine(e *varvev1.DatapathEvent) string {
 		names = append(names, name)
 	}
 	if len(names) == 0 {
-		return a.ink.dim.Sprint(" in no DNS answer")
+		return a.colors.dim.Sprint(" in no DNS answer")
 	}
-	return a.ink.dim.Sprint(" known as ") + strings.Join(names, ", ")
+	return a.colors.dim.Sprint(" known as ") + strings.Join(names, ", ")
 }

@@ -63,7 +63,7 @@ func (a *app) logRead() *cobra.Command {
 		Short:   "Read records by revision",
 		Example: "  varve log read --from 17 --to 17 -o yaml\n  varve log read --stream policy/ -o json | jq .event.actor.name",
 		Args:    noArgs,
-		RunE: a.calls(func(c *api.Client, cmd *cobra.Command, _ []string) error {
+		RunE: a.withClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
 			if req.Last != 0 && req.First > req.Last {
 				return usagef("--from %d: is after --to %d", req.First, req.Last)
 			}
@@ -109,7 +109,7 @@ func (a *app) logTail() *cobra.Command {
   varve log tail
   varve log tail -f -n 0 --stream policy/`,
 		Args: noArgs,
-		RunE: a.calls(func(c *api.Client, cmd *cobra.Command, _ []string) error {
+		RunE: a.withClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
 			if err := checkFilter(filter); err != nil {
 				return err
 			}
@@ -178,7 +178,7 @@ func (p *recordPrinter) print(r *varvev1.Record) error {
 	}
 	const all, fits = "%-9v %-29s %-18s %-36s %s", "%-8v %-24s %-18s %s"
 	columns := []any{"REVISION", "TIME", "KIND", "STREAM", "BY"}
-	cells := []any{r.Revision, p.stamp(r.TimeUnixNs), r.Kind, r.Event.GetStream(), dash(r.Event.GetActor().GetName())}
+	cells := []any{r.Revision, p.formatTime(r.TimeUnixNs), r.Kind, r.Event.GetStream(), orDash(r.Event.GetActor().GetName())}
 	format, reason := all, "  "
 	if width := p.width(); width > 0 && width < 120 {
 		format, reason, columns, cells = fits, "\n         ", columns[:4], cells[:4]
@@ -191,7 +191,7 @@ func (p *recordPrinter) print(r *varvev1.Record) error {
 	}
 	line := fmt.Sprintf(format, cells...)
 	if r.Outcome == varvev1.Outcome_OUTCOME_REJECTED {
-		line += reason + p.ink.bad.Sprint("rejected: ") + r.Reason
+		line += reason + p.colors.bad.Sprint("rejected: ") + r.Reason
 	}
 	_, err := fmt.Fprintln(p.stdout, line)
 	return err
@@ -219,7 +219,7 @@ With --peers it compares this node's events and state with those of every other 
 instead, and says who differs, since which revision, and in which table.`),
 		Example: "  varve log verify\n  varve log verify --log copy.varve --witness heads\n  varve log verify --log /var/lib/varve\n  varve log verify --log yesterday.varve",
 		Args:    noArgs,
-		RunE: a.calls(func(c *api.Client, cmd *cobra.Command, _ []string) error {
+		RunE: a.withClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
 			lines, err := witnesses.lines()
 			if err != nil {
 				return err
@@ -236,7 +236,7 @@ instead, and says who differs, since which revision, and in which table.`),
 			}
 			v := resp.Msg
 			if a.archive != "" && v.Problem == "" {
-				problem, err := a.rehearse(cmd.Context(), a.archive, v)
+				problem, err := a.testStart(cmd.Context(), a.archive, v)
 				if err != nil {
 					return err
 				}

@@ -153,19 +153,19 @@ func (a *app) showResults(resp *varvev1.AppendResponse) {
 		}
 		switch r.Outcome {
 		case varvev1.Outcome_OUTCOME_APPLIED:
-			fmt.Fprintf(a.stdout, "%s %s at revision %d\n", what, a.ink.good.Sprint("applied"), r.Revision)
+			fmt.Fprintf(a.stdout, "%s %s at revision %d\n", what, a.colors.good.Sprint("applied"), r.Revision)
 		case varvev1.Outcome_OUTCOME_REPEAT:
-			fmt.Fprintf(a.stdout, "%s %s: revision %d has the same request id\n", what, a.ink.warn.Sprint("not repeated"), r.Revision)
+			fmt.Fprintf(a.stdout, "%s %s: revision %d has the same request id\n", what, a.colors.warn.Sprint("not repeated"), r.Revision)
 		case varvev1.Outcome_OUTCOME_CONFLICT:
-			fmt.Fprintf(a.stdout, "%s %s: %s\n", what, a.ink.bad.Sprint("in conflict"), r.Reason)
+			fmt.Fprintf(a.stdout, "%s %s: %s\n", what, a.colors.bad.Sprint("in conflict"), r.Reason)
 		case varvev1.Outcome_OUTCOME_REJECTED:
 			if r.Revision == 0 {
-				fmt.Fprintf(a.stdout, "%s %s: %s\n", what, a.ink.bad.Sprint("rejected"), r.Reason)
+				fmt.Fprintf(a.stdout, "%s %s: %s\n", what, a.colors.bad.Sprint("rejected"), r.Reason)
 				continue
 			}
-			fmt.Fprintf(a.stdout, "%s %s, recorded at revision %d: %s\n", what, a.ink.bad.Sprint("rejected"), r.Revision, r.Reason)
+			fmt.Fprintf(a.stdout, "%s %s, recorded at revision %d: %s\n", what, a.colors.bad.Sprint("rejected"), r.Revision, r.Reason)
 		case varvev1.Outcome_OUTCOME_ABORTED:
-			fmt.Fprintf(a.stdout, "%s %s, like all of its group\n", what, a.ink.warn.Sprint("not recorded"))
+			fmt.Fprintf(a.stdout, "%s %s, like all of its group\n", what, a.colors.warn.Sprint("not recorded"))
 		default:
 			fmt.Fprintf(a.stdout, "%s: outcome %s\n", what, r.Outcome)
 		}
@@ -175,11 +175,11 @@ func (a *app) showResults(resp *varvev1.AppendResponse) {
 func (a *app) showVerify(v *varvev1.VerifyResponse) {
 	g := newGrid()
 	g.add("Records", fmt.Sprintf("%d to %d", v.First, v.Last))
-	g.add("Chain", dash(hex.EncodeToString(v.Chain)))
-	g.add("State digest", dash(hex.EncodeToString(v.StateDigest)))
+	g.add("Chain", orDash(hex.EncodeToString(v.Chain)))
+	g.add("State digest", orDash(hex.EncodeToString(v.StateDigest)))
 	switch {
 	case replayed(v):
-		g.add("Replay digest", hex.EncodeToString(v.ReplayDigest)+" "+a.same(v.StateDigest, v.ReplayDigest))
+		g.add("Replay digest", hex.EncodeToString(v.ReplayDigest)+" "+a.matchText(v.StateDigest, v.ReplayDigest))
 	case v.Last > 0 && v.First > 1:
 		g.add("Replay digest", "- the records before "+number(v.First)+" are gone")
 	}
@@ -189,16 +189,16 @@ func (a *app) showVerify(v *varvev1.VerifyResponse) {
 	g.add("Took", duration(time.Duration(v.ReplayNanoseconds)))
 	switch {
 	case verified(v):
-		g.add("Verdict", a.ink.good.Sprint("intact"))
+		g.add("Verdict", a.colors.good.Sprint("intact"))
 	case v.Problem != "" && v.BadRevision == 0:
-		g.add("Verdict", a.ink.bad.Sprint("BROKEN")+": "+v.Problem)
+		g.add("Verdict", a.colors.bad.Sprint("BROKEN")+": "+v.Problem)
 	case v.Problem != "":
-		g.add("Verdict", a.ink.bad.Sprintf("BROKEN at revision %d", v.BadRevision)+": "+v.Problem)
+		g.add("Verdict", a.colors.bad.Sprintf("BROKEN at revision %d", v.BadRevision)+": "+v.Problem)
 	default:
-		g.add("Verdict", a.ink.bad.Sprint("BROKEN: the replay leads to another state"))
+		g.add("Verdict", a.colors.bad.Sprint("BROKEN: the replay leads to another state"))
 	}
-	a.show(g, "")
-	a.showTestimonies(v.Testimonies)
+	a.printGrid(g, "")
+	a.showWitnessResults(v.Testimonies)
 }
 
 // signedFile returns who signed an exported file, and whether one of the given heads has the same key.

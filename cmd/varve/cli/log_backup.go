@@ -43,7 +43,7 @@ answers from DIR with --log. DIR always holds a complete backup, even if this co
 interrupted.`,
 		Example: "  varve log backup /backup/varve\n  varve log verify --log /backup/varve",
 		Args:    oneArg("DIR"),
-		RunE: a.calls(func(c *api.Client, cmd *cobra.Command, args []string) error {
+		RunE: a.withClient(func(c *api.Client, cmd *cobra.Command, args []string) error {
 			b := backup{app: a, agent: c, dir: filepath.Clean(args[0]), from: from}
 			return b.run(cmd.Context())
 		}),
@@ -92,9 +92,9 @@ func (b *backup) run(ctx context.Context) (err error) {
 	}
 	identity := cluster.Identity{Cluster: status.Msg.Cluster, Node: status.Msg.Node, ServerID: status.Msg.ServerId}
 	if identity.ServerID != "" {
-		err = cluster.Write(b.work, identity)
+		err = cluster.WriteIdentity(b.work, identity)
 	} else { // the source is an exported file, which has no server id
-		identity, err = cluster.LoadOrCreate(b.work, identity.Cluster, identity.Node)
+		identity, err = cluster.LoadOrCreateIdentity(b.work, identity.Cluster, identity.Node)
 	}
 	if err != nil {
 		return err
@@ -112,7 +112,7 @@ func (b *backup) run(ctx context.Context) (err error) {
 		return err
 	}
 	fmt.Fprintf(b.stdout, "%s %s: revision %d of cluster %s, node %s; %s new\n",
-		b.dir, b.ink.good.Sprint("is a backup"), head, identity.Cluster, identity.Node, plural(int(head-have), "event"))
+		b.dir, b.colors.good.Sprint("is a backup"), head, identity.Cluster, identity.Node, plural(int(head-have), "event"))
 	return nil
 }
 
@@ -127,7 +127,7 @@ func (b *backup) last(ctx context.Context) (log.Revision, error) {
 		return 0, err
 	}
 	if _, err := os.Stat(filepath.Join(b.dir, backupMark)); err != nil {
-		return 0, nof("%s: is not empty, and not a backup; choose another directory", b.dir)
+		return 0, answerNof("%s: is not empty, and not a backup; choose another directory", b.dir)
 	}
 	if b.from != 0 {
 		return 0, usagef("--from: works only for a new backup; %s already has one", b.dir)
@@ -147,9 +147,9 @@ func (b *backup) last(ctx context.Context) (log.Revision, error) {
 	case err != nil:
 		return 0, fmt.Errorf("%s ends at revision %d, and the agent no longer has the records after it; choose an empty directory: %w", b.dir, have, err)
 	case found == nil:
-		return 0, nof("%s: has revision %d, which the agent's log does not have yet, so somebody restored the log from an older copy; choose another directory", b.dir, have)
+		return 0, answerNof("%s: has revision %d, which the agent's log does not have yet, so somebody restored the log from an older copy; choose another directory", b.dir, have)
 	case log.Hash(found.Chain) != chain:
-		return 0, nof("%s: is a backup of another log: its chain value at revision %d differs; choose another directory", b.dir, have)
+		return 0, answerNof("%s: is a backup of another log: its chain value at revision %d differs; choose another directory", b.dir, have)
 	}
 	return have, nil
 }
@@ -217,20 +217,20 @@ func (b *backup) fill(dir, records string) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(to.Take(from), to.Close(), os.Remove(records))
+	return errors.Join(to.AppendFrom(from), to.Close(), os.Remove(records))
 }
 
-// rehearse checks whether an agent could start with a copy of a state directory. It returns the problem, or
+// testStart checks whether an agent could start with a copy of a state directory. It returns the problem, or
 // "" if there is none or if the path is no state directory. v is the result of replaying the records.
-func (a *app) rehearse(ctx context.Context, path string, v *varvev1.VerifyResponse) (problem string, err error) {
+func (a *app) testStart(ctx context.Context, path string, v *varvev1.VerifyResponse) (problem string, err error) {
 	if info, err := os.Stat(filepath.Join(path, "log")); err != nil || !info.IsDir() {
 		return "", nil // an exported file, only a history, or a copy that `varve log follow` has made
 	}
-	identity, err := cluster.Load(path)
+	identity, err := cluster.LoadIdentity(path)
 	if err != nil {
 		return err.Error(), nil
 	}
-	state, err := raftlog.Rehearse(ctx, raftlog.Config{
+	state, err := raftlog.DryRun(ctx, raftlog.Config{
 		Dir: filepath.Join(path, "log"), Cluster: identity.Cluster, Raft: cluster.RaftConfig(identity), Logger: slog.New(slog.DiscardHandler),
 	})
 	switch {

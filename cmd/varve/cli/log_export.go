@@ -52,7 +52,7 @@ verified, but the state cannot be computed from such a file.`,
 		},
 	}
 	cmd.Flags().StringVarP(&file, "file", "f", "", "file to write (default standard output)")
-	choose(cmd, &format, "format", exportProto, "format: proto, json", exportProto, exportJSON)
+	addChoiceFlag(cmd, &format, "format", exportProto, "format: proto, json", exportProto, exportJSON)
 	a.withSpan(cmd, req)
 	withFilter(cmd, req.Filter)
 	return cmd

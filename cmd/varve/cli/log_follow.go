@@ -32,10 +32,10 @@ const (
 	followSync = time.Second
 	// followHeads is how often a signed head is saved with the records.
 	followHeads = time.Minute
-	// followStates is the number of events between two saved states. Questions about the past start from a
+	// followCheckpointEvents is the number of events between two saved states. Questions about the past start from a
 	// saved state.
-	followStates = 50_000
-	followRetry  = 2 * time.Second
+	followCheckpointEvents = 50_000
+	followRetry            = 2 * time.Second
 )
 
 func (a *app) logFollow() *cobra.Command {
@@ -53,20 +53,20 @@ Every reading command answers from DIR with --log. Signed heads of the nodes are
 DIR/heads.`,
 		Example: "  varve log follow --server 192.0.2.1 /srv/audit\n  varve audit why --log /srv/audit --log-node n1 --from web --to db --port 5432",
 		Args:    oneArg("DIR"),
-		RunE: a.calls(func(c *api.Client, cmd *cobra.Command, args []string) error {
+		RunE: a.withClient(func(c *api.Client, cmd *cobra.Command, args []string) error {
 			return a.followLog(cmd.Context(), c, filepath.Clean(args[0]))
 		}),
 	}
 }
 
-// copied is the local copy of a log, to which `varve log follow` adds records.
-type copied struct {
-	dir     string
-	history *history.History
-	state   *fsm.State // after the last record
-	since   int        // number of events since the last saved state
-	heads   *cluster.File
-	signed  *witness.Head // waits until the copy has its revision; or nil
+// logCopy is the local copy of a log, to which `varve log follow` adds records.
+type logCopy struct {
+	dir             string
+	history         *history.History
+	state           *fsm.State // after the last record
+	sinceCheckpoint int        // number of events since the last saved state
+	heads           *cluster.WitnessFile
+	signed          *witness.Head // waits until the copy has its revision; or nil
 }
 
 func (a *app) followLog(ctx context.Context, c *api.Client, dir string) (err error) {
@@ -88,7 +88,7 @@ func (a *app) followLog(ctx context.Context, c *api.Client, dir string) (err err
 		case ctx.Err() != nil:
 			return nil
 		case errors.Is(err, log.ErrCorrupt), errors.Is(err, log.ErrUpgradeNeeded), connect.CodeOf(err) == connect.CodeFailedPrecondition:
-			return nof("%s ends at revision %d: %w", dir, last, err)
+			return answerNof("%s ends at revision %d: %w", dir, last, err)
 		case connect.CodeOf(err) == connect.CodePermissionDenied, connect.CodeOf(err) == connect.CodeUnauthenticated, connect.CodeOf(err) == connect.CodeOutOfRange:
 			return err
 		}
@@ -104,7 +104,7 @@ func (a *app) followLog(ctx context.Context, c *api.Client, dir string) (err err
 }
 
 // openCopy opens the copy. If there is none, it makes one that begins with the node's oldest record.
-func (a *app) openCopy(ctx context.Context, c *api.Client, dir string) (*copied, error) {
+func (a *app) openCopy(ctx context.Context, c *api.Client, dir string) (*logCopy, error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
 		return nil, err
@@ -114,8 +114,8 @@ func (a *app) openCopy(ctx context.Context, c *api.Client, dir string) (*copied,
 			return nil, err
 		}
 	}
-	if _, err := cluster.Load(dir); err != nil {
-		return nil, nof("%s: is not empty, and not a copy of a log; choose another directory", dir)
+	if _, err := cluster.LoadIdentity(dir); err != nil {
+		return nil, answerNof("%s: is not empty, and not a copy of a log; choose another directory", dir)
 	}
 	archive, err := past.OpenArchive(ctx, dir, slog.New(slog.DiscardHandler))
 	if err != nil {
@@ -126,8 +126,8 @@ func (a *app) openCopy(ctx context.Context, c *api.Client, dir string) (*copied,
 	if err = errors.Join(err, archive.History.Close()); err != nil {
 		return nil, err
 	}
-	l := &copied{dir: dir, state: fsm.Resume(view)}
-	if l.heads, err = cluster.OpenFile(filepath.Join(dir, cluster.HeadsFile)); err != nil {
+	l := &logCopy{dir: dir, state: fsm.Resume(view)}
+	if l.heads, err = cluster.OpenWitnessFile(filepath.Join(dir, cluster.HeadsFile)); err != nil {
 		return nil, err
 	}
 	l.history, err = history.Open(historyOfCopy(dir), slog.New(slog.DiscardHandler))
@@ -148,9 +148,9 @@ func (a *app) beginCopy(ctx context.Context, c *api.Client, dir string) (err err
 	first := uint64(1)
 	err = readLog(ctx, c, &varvev1.ReadRequest{Last: 0, Tail: 0}, func(r *varvev1.Record) error {
 		first = r.Revision
-		return errFound
+		return errStopReading
 	})
-	if err != nil && !errors.Is(err, errFound) {
+	if err != nil && !errors.Is(err, errStopReading) {
 		return err
 	}
 	path := filepath.Join(dir, incompleteMark)
@@ -175,7 +175,7 @@ func (a *app) beginCopy(ctx context.Context, c *api.Client, dir string) (err err
 	if err != nil {
 		return err
 	}
-	if err = to.Take(from.History); err == nil && first > 1 {
+	if err = to.AppendFrom(from.History); err == nil && first > 1 {
 		var before fsm.View
 		if before, err = from.ViewOnce(ctx, log.Revision(first)-1); err == nil {
 			err = to.WriteCheckpoint(before.Revision(), before.WriteSnapshot)
@@ -184,17 +184,17 @@ func (a *app) beginCopy(ctx context.Context, c *api.Client, dir string) (err err
 	if err = errors.Join(err, to.Close()); err != nil {
 		return err
 	}
-	if err := cluster.Write(dir, cluster.Identity{Cluster: status.Msg.Cluster, Node: status.Msg.Node, ServerID: cluster.NewServerID()}); err != nil {
+	if err := cluster.WriteIdentity(dir, cluster.Identity{Cluster: status.Msg.Cluster, Node: status.Msg.Node, ServerID: cluster.NewServerID()}); err != nil {
 		return err
 	}
 	return errors.Join(os.Remove(path), durable.SyncDir(dir))
 }
 
-// errFound stops reading when the searched record is found.
-var errFound = errors.New("found")
+// errStopReading stops reading when the searched record is found.
+var errStopReading = errors.New("found")
 
 // follow adds new records to the copy, until ctx ends or something fails.
-func (l *copied) follow(ctx context.Context, c *api.Client) error {
+func (l *logCopy) follow(ctx context.Context, c *api.Client) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	view := l.state.View()
@@ -225,7 +225,7 @@ func (l *copied) follow(ctx context.Context, c *api.Client) error {
 				if ctx.Err() != nil {
 					return ctx.Err()
 				}
-				return errors.Join(errEnded, <-ended)
+				return errors.Join(errStreamEnded, <-ended)
 			}
 			if err := l.add(r); err != nil {
 				return err
@@ -235,18 +235,18 @@ func (l *copied) follow(ctx context.Context, c *api.Client) error {
 				return err
 			}
 		case <-heads.C:
-			if err := l.keepHead(ctx, c); err != nil {
+			if err := l.saveHead(ctx, c); err != nil {
 				return err
 			}
 		}
 	}
 }
 
-var errEnded = errors.New("the node has ended the stream")
+var errStreamEnded = errors.New("the node has ended the stream")
 
 // add adds a record to the copy. It first checks the record's chain value and outcome, by applying the event
 // to the copy's own state.
-func (l *copied) add(r *varvev1.Record) error {
+func (l *logCopy) add(r *varvev1.Record) error {
 	event, err := log.Marshal(r.Event)
 	if err != nil {
 		return err
@@ -265,15 +265,15 @@ func (l *copied) add(r *varvev1.Record) error {
 	if err := l.checkHead(); err != nil {
 		return err
 	}
-	if l.since++; l.since >= followStates {
-		return l.keepState()
+	if l.sinceCheckpoint++; l.sinceCheckpoint >= followCheckpointEvents {
+		return l.saveCheckpoint()
 	}
 	return nil
 }
 
-// keepState saves the state, and compresses the files of records that are complete.
-func (l *copied) keepState() error {
-	l.since = 0
+// saveCheckpoint saves the state, and compresses the files of records that are complete.
+func (l *logCopy) saveCheckpoint() error {
+	l.sinceCheckpoint = 0
 	view := l.state.View()
 	if err := errors.Join(l.history.Sync(), l.history.WriteCheckpoint(view.Revision(), view.WriteSnapshot)); err != nil {
 		return err
@@ -287,8 +287,8 @@ func (l *copied) keepState() error {
 	return err
 }
 
-// keepHead asks the node for a signed head, unless the last one is still waiting.
-func (l *copied) keepHead(ctx context.Context, c *api.Client) error {
+// saveHead asks the node for a signed head, unless the last one is still waiting.
+func (l *logCopy) saveHead(ctx context.Context, c *api.Client) error {
 	if l.signed != nil {
 		return nil
 	}
@@ -309,7 +309,7 @@ func (l *copied) keepHead(ctx context.Context, c *api.Client) error {
 
 // checkHead saves the waiting head when the copy has reached its revision. The head must agree with the copy, which
 // nobody on the node can change.
-func (l *copied) checkHead() error {
+func (l *logCopy) checkHead() error {
 	h := l.signed
 	last, chain := l.history.Last()
 	if h == nil || h.Revision != last {
@@ -321,10 +321,10 @@ func (l *copied) checkHead() error {
 	return l.heads.Keep(h)
 }
 
-func (l *copied) close() error {
+func (l *logCopy) close() error {
 	var err error
-	if last, _ := l.history.Last(); l.since > 0 && last == l.state.View().Revision() {
-		err = l.keepState()
+	if last, _ := l.history.Last(); l.sinceCheckpoint > 0 && last == l.state.View().Revision() {
+		err = l.saveCheckpoint()
 	}
 	return errors.Join(err, l.history.Close(), durable.SyncDir(l.dir))
 }

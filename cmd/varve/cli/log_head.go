@@ -27,8 +27,8 @@ log up to that revision is still the same:
   varve log verify --witness FILE|LINE`,
 		Example: "  varve log head\n  varve log head | ssh audit 'cat >> heads'\n  varve log head -o json",
 		Args:    noArgs,
-		RunE: a.calls(func(c *api.Client, cmd *cobra.Command, _ []string) error {
-			return ask(a, cmd, c.Log.Head, &varvev1.HeadRequest{}, func(h *varvev1.SignedHead) { fmt.Fprintln(a.stdout, h.Line) })
+		RunE: a.withClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
+			return callAndPrint(a, cmd, c.Log.Head, &varvev1.HeadRequest{}, func(h *varvev1.SignedHead) { fmt.Fprintln(a.stdout, h.Line) })
 		}),
 	}
 	return a.withOutput(cmd)
@@ -100,25 +100,25 @@ func witnessesAgree(all []*varvev1.Testimony) bool {
 	return same
 }
 
-func (a *app) showTestimonies(all []*varvev1.Testimony) {
+func (a *app) showWitnessResults(all []*varvev1.Testimony) {
 	if len(all) == 0 {
 		return
 	}
 	g := newGrid("WITNESS", "SIGNED", "REVISION", "THE PAST UP TO IT")
 	for _, t := range all {
-		says := a.ink.good.Sprint("is the same")
+		says := a.colors.good.Sprint("is the same")
 		switch t.Verdict {
 		case varvev1.Testimony_DIFFERS:
-			says = a.ink.bad.Sprint("IS ANOTHER") + ": " + t.Message
+			says = a.colors.bad.Sprint("IS ANOTHER") + ": " + t.Message
 		case varvev1.Testimony_NOT_KEPT:
-			says = a.ink.warn.Sprint("cannot be compared") + ": " + t.Message
+			says = a.colors.warn.Sprint("cannot be compared") + ": " + t.Message
 		}
 		if !t.KeyKnown {
 			says += fmt.Sprintf(" (this head was signed with the key %x, which the log does not have)", t.Head.GetKey()[:min(8, len(t.Head.GetKey()))])
 		}
-		g.add(t.Head.GetNode(), a.stamp(t.Head.GetSignedUnixNs()), number(t.Head.GetRevision()), says)
+		g.add(t.Head.GetNode(), a.formatTime(t.Head.GetSignedUnixNs()), number(t.Head.GetRevision()), says)
 	}
-	a.show(g, "")
+	a.printGrid(g, "")
 }
 
 func (a *app) logConfirmBackup() *cobra.Command {
@@ -133,7 +133,7 @@ message names it. Later events are lost. The log records that, with your name. R
 confirm, and members of the agent's --restore-group.`,
 		Example: "  varve log confirm-backup 4711",
 		Args:    oneArg("REVISION"),
-		RunE: a.calls(func(c *api.Client, cmd *cobra.Command, args []string) error {
+		RunE: a.withClient(func(c *api.Client, cmd *cobra.Command, args []string) error {
 			revision, err := strconv.ParseUint(args[0], 10, 64)
 			if err != nil {
 				return usagef("REVISION: %q is no number; the agent's own log names the revision", args[0])
@@ -143,7 +143,7 @@ confirm, and members of the agent's --restore-group.`,
 				return err
 			}
 			return a.print(resp.Msg, func() {
-				fmt.Fprintf(a.stdout, "%s: the log continues after revision %d; before, it had reached at least revision %d\n", a.ink.good.Sprint("confirmed"), revision, resp.Msg.Known)
+				fmt.Fprintf(a.stdout, "%s: the log continues after revision %d; before, it had reached at least revision %d\n", a.colors.good.Sprint("confirmed"), revision, resp.Msg.Known)
 			})
 		}),
 	})

@@ -53,7 +53,7 @@ func TestVouchedBy(t *testing.T) {
 		"no head was kept":  {signedHead(t, 1, 9), nil, "which is unknown here"},
 		"nobody has signed": {nil, []*witness.Head{kept}, "no node signed it"},
 	} {
-		who, err := vouchedBy(&past.Source{Signed: c.signed}, c.heads)
+		who, err := verifySigner(&past.Source{Signed: c.signed}, c.heads)
 		if (err == nil) != (c.want == "") || err != nil && (!strings.Contains(err.Error(), c.want) || who != "nobody") {
 			t.Errorf("%s: %s, %v; want %q", name, who, err, c.want)
 		}

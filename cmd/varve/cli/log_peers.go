@@ -33,7 +33,7 @@ func (a *app) comparePeers(ctx context.Context, c *api.Client) error {
 		for _, n := range r.Nodes {
 			g.add(n.Name, number(n.Revision), a.comparison(n))
 		}
-		a.show(g, "there is no other node")
+		a.printGrid(g, "there is no other node")
 		if differ > 1 && differ == len(r.Nodes) {
 			fmt.Fprintf(a.stdout, "\nall others differ, so %s is probably the wrong one; run the command on another node, too\n", r.Node)
 		}
@@ -48,9 +48,9 @@ func (a *app) comparePeers(ctx context.Context, c *api.Client) error {
 
 func (a *app) comparison(n *varvev1.ComparedNode) string {
 	if n.Problem == "" {
-		return a.ink.good.Sprint("the same events and state")
+		return a.colors.good.Sprint("the same events and state")
 	}
-	out := a.ink.bad.Sprint(n.Problem)
+	out := a.colors.bad.Sprint(n.Problem)
 	if n.DiffersSince > 0 {
 		out += fmt.Sprintf(", since revision %d", n.DiffersSince)
 	}

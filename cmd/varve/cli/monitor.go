@@ -41,7 +41,7 @@ With -o json, each event is one line of JSON.`,
   varve monitor --type drop --endpoint default/web
   varve monitor -o json | jq .reason`,
 		Args: noArgs,
-		RunE: a.calls(func(c *api.Client, cmd *cobra.Command, _ []string) error {
+		RunE: a.withClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
 			for _, t := range req.Types {
 				if !slices.Contains(monitorTypes, t) {
 					return usagef("--type: %q is not one of %s", t, strings.Join(monitorTypes, ", "))
@@ -104,64 +104,64 @@ func streamEnd(ctx context.Context, err error) error {
 
 // eventLine formats one event for people.
 func (a *app) eventLine(e *varvev1.DatapathEvent) string {
-	at := a.ink.dim.Sprint(time.Unix(0, e.TimeUnixNs).In(a.zone).Format("15:04:05.000000"))
+	at := a.colors.dim.Sprint(time.Unix(0, e.TimeUnixNs).In(a.zone).Format("15:04:05.000000"))
 	if e.Type == "lost" {
-		return fmt.Sprintf("%s %s %s: too many events; filter them", at, a.ink.warn.Sprintf("%-8s", "lost"), plural(int(e.Lost), "event"))
+		return fmt.Sprintf("%s %s %s: too many events; filter them", at, a.colors.warn.Sprintf("%-8s", "lost"), plural(int(e.Lost), "event"))
 	}
 	if d := e.Drift; d != nil {
 		state := "repaired"
 		if d.Error != "" {
-			state = a.ink.bad.Sprint("NOT REPAIRED: " + d.Error)
+			state = a.colors.bad.Sprint("NOT REPAIRED: " + d.Error)
 		}
-		return fmt.Sprintf("%s %s %s %s: %s; %s", at, a.ink.warn.Sprintf("%-8s", "drift"), d.Kind, strings.TrimPrefix(d.Object, d.Kind+" "), d.What, state)
+		return fmt.Sprintf("%s %s %s %s: %s; %s", at, a.colors.warn.Sprintf("%-8s", "drift"), d.Kind, strings.TrimPrefix(d.Object, d.Kind+" "), d.What, state)
 	}
 	if e.Type == "overuse" {
-		return fmt.Sprintf("%s %s %s %s", at, a.ink.warn.Sprintf("%-8s", e.Type), a.ink.strong.Sprint(e.Endpoint), e.Reason)
+		return fmt.Sprintf("%s %s %s %s", at, a.colors.warn.Sprintf("%-8s", e.Type), a.colors.strong.Sprint(e.Endpoint), e.Reason)
 	}
 	if r := e.Request; r != nil {
-		verdict := a.ink.good.Sprintf("%-8s", "allow")
+		verdict := a.colors.good.Sprintf("%-8s", "allow")
 		switch r.Verdict {
 		case "audited":
-			verdict = a.ink.warn.Sprintf("%-8s", r.Verdict)
+			verdict = a.colors.warn.Sprintf("%-8s", r.Verdict)
 		case "denied", "malformed":
-			verdict = a.ink.bad.Sprintf("%-8s", "drop")
+			verdict = a.colors.bad.Sprintf("%-8s", "drop")
 		}
-		line := fmt.Sprintf("%s %s %-30s %s -> %s %s", at, verdict, "request, "+e.Direction, a.party(e.SourceName, e.Source, e.SourcePort, e.Protocol),
-			a.party(e.DestinationName, e.Destination, e.DestinationPort, e.Protocol), a.requestText(r))
+		line := fmt.Sprintf("%s %s %-30s %s -> %s %s", at, verdict, "request, "+e.Direction, a.endpointText(e.SourceName, e.Source, e.SourcePort, e.Protocol),
+			a.endpointText(e.DestinationName, e.Destination, e.DestinationPort, e.Protocol), a.requestText(r))
 		if rules := ruleList(e.Rules, e.Revisions); rules != "" {
-			line += a.ink.dim.Sprint(" by ") + rules
+			line += a.colors.dim.Sprint(" by ") + rules
 		}
 		if r.Problem != "" {
 			line += ": " + r.Problem
 		}
 		return line
 	}
-	verdict, reason := a.ink.good.Sprintf("%-8s", "allow"), "new flow"
+	verdict, reason := a.colors.good.Sprintf("%-8s", "allow"), "new flow"
 	switch e.Type {
 	case "new-flow":
 	case "audited":
-		verdict, reason = a.ink.warn.Sprintf("%-8s", e.Type), e.Reason
+		verdict, reason = a.colors.warn.Sprintf("%-8s", e.Type), e.Reason
 	default:
-		verdict, reason = a.ink.bad.Sprintf("%-8s", e.Type), e.Reason
+		verdict, reason = a.colors.bad.Sprintf("%-8s", e.Type), e.Reason
 	}
 	line := fmt.Sprintf("%s %s %-30s %s -> %s %s", at, verdict, reason+", "+e.Direction,
-		a.party(e.SourceName, e.Source, e.SourcePort, e.Protocol),
-		a.party(e.DestinationName, e.Destination, e.DestinationPort, e.Protocol), protocol(e))
+		a.endpointText(e.SourceName, e.Source, e.SourcePort, e.Protocol),
+		a.endpointText(e.DestinationName, e.Destination, e.DestinationPort, e.Protocol), protocol(e))
 	if len(e.Services) > 0 {
-		line += a.ink.dim.Sprint(" of service ") + strings.Join(e.Services, ", ")
+		line += a.colors.dim.Sprint(" of service ") + strings.Join(e.Services, ", ")
 	}
 	if rules := ruleList(e.Rules, e.Revisions); rules != "" {
-		line += a.ink.dim.Sprint(" by ") + rules
+		line += a.colors.dim.Sprint(" by ") + rules
 	}
 	line += a.learnedLine(e)
 	for _, tag := range e.Log {
-		line += a.ink.dim.Sprint(" log ") + strconv.Quote(tag)
+		line += a.colors.dim.Sprint(" log ") + strconv.Quote(tag)
 	}
 	return line
 }
 
-// party formats one end of a flow: "default/web 10.0.0.5:43210".
-func (a *app) party(name, address string, port uint32, protocol string) string {
+// endpointText formats one end of a flow: "default/web 10.0.0.5:43210".
+func (a *app) endpointText(name, address string, port uint32, protocol string) string {
 	where := address
 	if hasPorts(protocol) {
 		if ip, err := netip.ParseAddr(address); err == nil {
@@ -171,7 +171,7 @@ func (a *app) party(name, address string, port uint32, protocol string) string {
 	if name == "" {
 		return where
 	}
-	return a.ink.strong.Sprint(name) + " " + where
+	return a.colors.strong.Sprint(name) + " " + where
 }
 
 func hasPorts(protocol string) bool {

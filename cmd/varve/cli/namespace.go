@@ -31,7 +31,7 @@ identities of its endpoints change with them.`,
 		Example:           "  varve namespace apply shop --labels team=sales,env=prod",
 		Args:              oneArg("NAME"),
 		ValidArgsFunction: a.completeFirst(namespaceNames),
-		RunE: a.calls(func(c *api.Client, cmd *cobra.Command, args []string) error {
+		RunE: a.withClient(func(c *api.Client, cmd *cobra.Command, args []string) error {
 			var err error
 			req.Name = args[0]
 			if req.Labels, err = parseLabels("--labels", labels); err != nil {
@@ -40,9 +40,9 @@ identities of its endpoints change with them.`,
 			if cmd.Flags().Changed("expected-revision") {
 				req.ExpectedRevision = &expected
 			}
-			return ask(a, cmd, c.Namespaces.Apply, &req, func(r *varvev1.ApplyNamespaceResponse) {
+			return callAndPrint(a, cmd, c.Namespaces.Apply, &req, func(r *varvev1.ApplyNamespaceResponse) {
 				ns := r.Namespace
-				fmt.Fprintf(a.stdout, "namespace %s %s at revision %d\n", ns.GetName(), a.ink.good.Sprint("applied"), ns.GetRevision())
+				fmt.Fprintf(a.stdout, "namespace %s %s at revision %d\n", ns.GetName(), a.colors.good.Sprint("applied"), ns.GetRevision())
 			})
 		}),
 	}
@@ -59,18 +59,18 @@ func (a *app) namespaceList() *cobra.Command {
 		Aliases: []string{"ls"},
 		Short:   "List the namespaces",
 		Args:    noArgs,
-		RunE: a.calls(func(c *api.Client, cmd *cobra.Command, _ []string) error {
-			return ask(a, cmd, c.Namespaces.List, &req, func(r *varvev1.ListNamespacesResponse) {
-				a.sayWhen(r.At)
+		RunE: a.withClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
+			return callAndPrint(a, cmd, c.Namespaces.List, &req, func(r *varvev1.ListNamespacesResponse) {
+				a.printMoment(r.At)
 				g := newGrid("NAME", "ENDPOINTS", "REVISION", "LABELS")
 				for _, ns := range r.Namespaces {
 					revision := "-"
 					if ns.Revision > 0 {
 						revision = number(ns.Revision)
 					}
-					g.add(ns.Name, number(ns.Endpoints), revision, dash(labelList(ns.Labels)))
+					g.add(ns.Name, number(ns.Endpoints), revision, orDash(labelList(ns.Labels)))
 				}
-				a.show(g, "no namespaces")
+				a.printGrid(g, "no namespaces")
 			})
 		}),
 	}), &req.At)

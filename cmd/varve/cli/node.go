@@ -26,9 +26,9 @@ func (a *app) nodeList() *cobra.Command {
 		Short:   "List the nodes",
 		Example: "  varve node list\n  varve node list --at -1d",
 		Args:    noArgs,
-		RunE: a.calls(func(c *api.Client, cmd *cobra.Command, _ []string) error {
-			return ask(a, cmd, c.Nodes.List, &req, func(r *varvev1.ListNodesResponse) {
-				a.sayWhen(r.At)
+		RunE: a.withClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
+			return callAndPrint(a, cmd, c.Nodes.List, &req, func(r *varvev1.ListNodesResponse) {
+				a.printMoment(r.At)
 				a.showNodes(r.Nodes)
 			})
 		}),
@@ -47,9 +47,9 @@ machine can join again with a new token.`,
 		Example:           "  varve node remove rack2-7",
 		Args:              oneArg("NAME"),
 		ValidArgsFunction: a.completeFirst(nodeNames),
-		RunE: a.calls(func(c *api.Client, cmd *cobra.Command, args []string) error {
-			return ask(a, cmd, c.Cluster.RemoveNode, &varvev1.RemoveNodeRequest{Name: args[0]}, func(r *varvev1.RemoveNodeResponse) {
-				fmt.Fprintf(a.stdout, "node %s %s at revision %d\n", args[0], a.ink.good.Sprint("removed"), r.Revision)
+		RunE: a.withClient(func(c *api.Client, cmd *cobra.Command, args []string) error {
+			return callAndPrint(a, cmd, c.Cluster.RemoveNode, &varvev1.RemoveNodeRequest{Name: args[0]}, func(r *varvev1.RemoveNodeResponse) {
+				fmt.Fprintf(a.stdout, "node %s %s at revision %d\n", args[0], a.colors.good.Sprint("removed"), r.Revision)
 			})
 		}),
 	})
@@ -68,12 +68,12 @@ removed.`,
 		Example:           "  varve node add-range rack2-7\n  varve node add-range rack2-7 10.9.0.0/24",
 		Args:              cobra.MatchAll(atLeast(1, "the NAME of a node"), cobra.MaximumNArgs(2)),
 		ValidArgsFunction: a.completeFirst(nodeNames),
-		RunE: a.calls(func(c *api.Client, cmd *cobra.Command, args []string) error {
+		RunE: a.withClient(func(c *api.Client, cmd *cobra.Command, args []string) error {
 			req.Name = args[0]
 			if len(args) == 2 {
 				req.EndpointCidr = args[1]
 			}
-			return ask(a, cmd, c.Cluster.AddNodeRange, &req, func(r *varvev1.AddNodeRangeResponse) {
+			return callAndPrint(a, cmd, c.Cluster.AddNodeRange, &req, func(r *varvev1.AddNodeRangeResponse) {
 				fmt.Fprintf(a.stdout, "node %s has %s for its endpoints since revision %d\n", args[0], strings.Join(r.EndpointCidrs, " "), r.Revision)
 			})
 		}),
@@ -88,7 +88,7 @@ func (a *app) showNodes(nodes []*varvev1.Node) {
 		role, health, revision, lag, age, address, version := "joined", "-", "-", "-", "-", strings.Join(n.Addresses, " "), "-"
 		switch {
 		case n.Left:
-			role = a.ink.dim.Sprint("left")
+			role = a.colors.dim.Sprint("left")
 		case n.Now != nil:
 			role, health, lag, address, version = n.Now.Role, a.healthOf(n.Now), number(n.Now.Lag), n.Now.Address, n.Now.Version
 			if n.Now.Revision > 0 {
@@ -98,9 +98,9 @@ func (a *app) showNodes(nodes []*varvev1.Node) {
 				age = ageOf(a.now().Sub(time.Unix(0, n.Now.JoinedUnixNs)))
 			}
 		}
-		g.add(n.Name, role, health, revision, lag, age, number(n.Endpoints), dash(address), dash(version), dash(strings.Join(n.EndpointCidrs, " ")))
+		g.add(n.Name, role, health, revision, lag, age, number(n.Endpoints), orDash(address), orDash(version), orDash(strings.Join(n.EndpointCidrs, " ")))
 	}
-	a.show(g, "no nodes")
+	a.printGrid(g, "no nodes")
 }
 
 // ageOf formats a duration in days, hours, minutes or seconds, without the rest.
@@ -121,11 +121,11 @@ func ageOf(d time.Duration) string {
 func (a *app) healthOf(n *varvev1.ClusterNode) string {
 	switch {
 	case n.Silent:
-		return a.ink.bad.Sprint("silent")
+		return a.colors.bad.Sprint("silent")
 	case len(n.Problems) > 0:
-		return a.ink.bad.Sprint("unwell")
+		return a.colors.bad.Sprint("unwell")
 	case n.HeardUnixNs == 0: // the node has just joined, or there is a new leader
 		return "-"
 	}
-	return a.ink.good.Sprint("well")
+	return a.colors.good.Sprint("well")
 }

@@ -40,14 +40,14 @@ folder "flows". A time such as "5m" then counts back from the end of the record.
   varve observe --to-pod default/api --http-method POST --http-status 5+
   varve observe --follow --to-ip 192.0.2.0/24 -o jsonpb`,
 		Args: noArgs,
-		RunE: a.calls(func(c *api.Client, cmd *cobra.Command, _ []string) error {
+		RunE: a.withClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
 			for _, pods := range [][]string{f.FromPods, f.ToPods, f.Pods} {
 				for i, pod := range pods {
 					pods[i] = qualified(pod)
 				}
 			}
-			req.Since, req.Until = past.Zoned(req.Since, a.zone), past.Zoned(req.Until, a.zone)
-			f.Ports, f.Identities = numbers(ports), numbers(identities)
+			req.Since, req.Until = past.WithZone(req.Since, a.zone), past.WithZone(req.Until, a.zone)
+			f.Ports, f.Identities = toUint32s(ports), toUint32s(identities)
 			if req.Since == "" && !cmd.Flags().Changed("last") {
 				req.Last = observeLast
 			}
@@ -95,7 +95,7 @@ folder "flows". A time such as "5m" then counts back from the end of the record.
 	return a.withOutput(cmd, formatJSONPB)
 }
 
-func numbers(in []uint) []uint32 {
+func toUint32s(in []uint) []uint32 {
 	var out []uint32
 	for _, n := range in {
 		out = append(out, uint32(min(n, 1<<32-1)))
@@ -118,46 +118,46 @@ func (a *app) printFlow(r *varvev1.ObserveResponse) error {
 
 // flowLine formats a flow for people.
 func (a *app) flowLine(f *varvev1.Flow) string {
-	verdict := a.ink.good
+	verdict := a.colors.good
 	what := f.Direction
 	switch f.Verdict {
 	case "DROPPED":
-		verdict, what = a.ink.bad, f.DropReason+", "+f.Direction
+		verdict, what = a.colors.bad, f.DropReason+", "+f.Direction
 	case "AUDIT":
-		verdict = a.ink.warn
+		verdict = a.colors.warn
 	}
 	to, protocol := f.Destination.Address, f.Protocol
 	switch {
 	case hasPorts(f.Protocol):
-		to = a.party("", f.Destination.Address, f.Port, f.Protocol)
+		to = a.endpointText("", f.Destination.Address, f.Port, f.Protocol)
 	case strings.HasPrefix(f.Protocol, "ICMP"):
 		protocol += fmt.Sprintf(" type %d", f.Port)
 	}
-	line := fmt.Sprintf("%s %s %-8s %s -> %s ", a.stamp(f.FirstUnixNs), verdict.Sprintf("%-9s", f.Verdict), a.times(f),
-		a.named(f.Source, f.Source.Address), a.named(f.Destination, to))
+	line := fmt.Sprintf("%s %s %-8s %s -> %s ", a.formatTime(f.FirstUnixNs), verdict.Sprintf("%-9s", f.Verdict), a.flowCount(f),
+		a.flowPartyText(f.Source, f.Source.Address), a.flowPartyText(f.Destination, to))
 	if f.Request != nil {
 		line += a.requestText(f.Request)
 	} else {
 		line += protocol + " " + what
 	}
 	if len(f.Services) > 0 {
-		line += a.ink.dim.Sprint(" of service ") + strings.Join(f.Services, ", ")
+		line += a.colors.dim.Sprint(" of service ") + strings.Join(f.Services, ", ")
 	}
 	if len(f.Rules) > 0 {
-		line += a.ink.dim.Sprint(" by ") + strings.Join(f.Rules, ", ")
+		line += a.colors.dim.Sprint(" by ") + strings.Join(f.Rules, ", ")
 	}
 	return line
 }
 
-func (a *app) named(p *varvev1.FlowParty, where string) string {
+func (a *app) flowPartyText(p *varvev1.FlowParty, where string) string {
 	if p.Pod == "" {
-		return dash(where)
+		return orDash(where)
 	}
-	return a.ink.strong.Sprint(p.Pod) + " " + where
+	return a.colors.strong.Sprint(p.Pod) + " " + where
 }
 
-// times returns how often a flow was seen, and over which time.
-func (a *app) times(f *varvev1.Flow) string {
+// flowCount returns how often a flow was seen, and over which time.
+func (a *app) flowCount(f *varvev1.Flow) string {
 	if d := time.Duration(f.LastUnixNs - f.FirstUnixNs); d >= time.Second {
 		return fmt.Sprintf("x%d/%s", f.Count, d.Round(time.Second))
 	}
@@ -165,12 +165,12 @@ func (a *app) times(f *varvev1.Flow) string {
 }
 
 func (a *app) gapLine(g *varvev1.FlowGap) string {
-	when := fmt.Sprintf("%s to %s", a.stamp(g.FromUnixNs), a.stamp(g.ToUnixNs))
+	when := fmt.Sprintf("%s to %s", a.formatTime(g.FromUnixNs), a.formatTime(g.ToUnixNs))
 	switch {
 	case g.Damaged != "":
-		return a.ink.warn.Sprintf("no record, %s: %s", when, g.Damaged)
+		return a.colors.warn.Sprintf("no record, %s: %s", when, g.Damaged)
 	case g.Lost > 0 || g.Overflowed > 0:
-		return a.ink.warn.Sprintf("incomplete, %s: %s missing", when, plural(int(g.Lost+g.Overflowed), "event"))
+		return a.colors.warn.Sprintf("incomplete, %s: %s missing", when, plural(int(g.Lost+g.Overflowed), "event"))
 	}
-	return a.ink.warn.Sprintf("no record, %s: no agent was running", when)
+	return a.colors.warn.Sprintf("no record, %s: no agent was running", when)
 }

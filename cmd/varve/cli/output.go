@@ -71,8 +71,8 @@ func (a *app) print(m proto.Message, human func()) error {
 	return a.printJSON(doc)
 }
 
-// ask calls a method of the API, and prints the response with a.print.
-func ask[Q, R any, M interface {
+// callAndPrint calls a method of the API, and prints the response with a.print.
+func callAndPrint[Q, R any, M interface {
 	*R
 	proto.Message
 }](a *app, cmd *cobra.Command, method func(context.Context, *connect.Request[Q]) (*connect.Response[R], error), request *Q, human func(M)) error {
@@ -118,15 +118,15 @@ func (a *app) printItem(m proto.Message) error {
 
 // grid is a table for people, without borders and with an upper-case header.
 type grid struct {
-	header, spare []string
-	rows          [][]string
+	header, optionalColumns []string
+	rows                    [][]string
 }
 
 func newGrid(header ...string) *grid { return &grid{header: header} }
 
 // optional names the columns that are left out, in this order, if the terminal is too narrow.
 func (g *grid) optional(columns ...string) *grid {
-	g.spare = columns
+	g.optionalColumns = columns
 	return g
 }
 
@@ -139,9 +139,9 @@ func (g *grid) addIf(cells ...string) {
 	}
 }
 
-// show prints the table. For an empty table it prints the text nothing, but on standard error, so that programs
+// printGrid prints the table. For an empty table it prints the text nothing, but on standard error, so that programs
 // do not take the text for a row.
-func (a *app) show(g *grid, nothing string) {
+func (a *app) printGrid(g *grid, nothing string) {
 	if len(g.rows) == 0 {
 		fmt.Fprintln(a.stderr, nothing)
 		return
@@ -151,8 +151,8 @@ func (a *app) show(g *grid, nothing string) {
 
 // gap is the space between two columns. narrow is the smallest width to which a column is wrapped.
 const (
-	gap    = "   "
-	narrow = 20
+	gap            = "   "
+	minColumnWidth = 20
 )
 
 // text returns the table in lines of at most width characters; 0 means no limit. If the table is too wide, it
@@ -187,7 +187,7 @@ func (g *grid) fit(width int) (configs []table.ColumnConfig) {
 	for _, w := range widths {
 		over += w + len(gap)
 	}
-	for _, name := range g.spare {
+	for _, name := range g.optionalColumns {
 		if over <= 0 {
 			return configs
 		}
@@ -196,9 +196,9 @@ func (g *grid) fit(width int) (configs []table.ColumnConfig) {
 		over -= widths[i] + len(gap)
 		widths[i] = 0
 	}
-	for over > 0 && slices.Max(widths) > narrow {
+	for over > 0 && slices.Max(widths) > minColumnWidth {
 		i := slices.Index(widths, slices.Max(widths))
-		room := max(widths[i]-over, narrow)
+		room := max(widths[i]-over, minColumnWidth)
 		configs = append(configs, table.ColumnConfig{Number: i + 1, WidthMax: room, WidthMaxEnforcer: text.WrapSoft})
 		over -= widths[i] - room
 		widths[i] = room
@@ -216,7 +216,7 @@ func row(cells []string) table.Row {
 
 // Functions that format the content of a cell.
 
-func dash(s string) string {
+func orDash(s string) string {
 	if s == "" {
 		return "-"
 	}
@@ -225,12 +225,12 @@ func dash(s string) string {
 
 func number[T ~uint32 | ~uint64 | ~int](n T) string { return fmt.Sprint(n) }
 
-// short returns the first 6 bytes of a hash, which are enough to compare by eye.
-func short(h []byte) string {
-	return dash(hex.EncodeToString(h[:min(len(h), 6)]))
+// shortHash returns the first 6 bytes of a hash, which are enough to compare by eye.
+func shortHash(h []byte) string {
+	return orDash(hex.EncodeToString(h[:min(len(h), 6)]))
 }
 
-func (a *app) stamp(ns int64) string {
+func (a *app) formatTime(ns int64) string {
 	return time.Unix(0, ns).In(a.zone).Format("2006-01-02T15:04:05.000Z07:00")
 }
 

@@ -78,27 +78,27 @@ func parsePort(s string) (*varvev1.NamedPort, error) {
 	return &varvev1.NamedPort{Name: name, Protocol: proto, Port: uint32(n)}, nil
 }
 
-// named is the name of an object, with its namespace.
-type named struct{ namespace, name string }
+// namespacedName is the name of an object, with its namespace.
+type namespacedName struct{ namespace, name string }
 
-func (n named) String() string { return n.namespace + "/" + n.name }
+func (n namespacedName) String() string { return n.namespace + "/" + n.name }
 
-// parseNamed parses NAME or NAMESPACE/NAME. If the argument has no namespace, it uses that of the flag -n.
-func parseNamed(cmd *cobra.Command, what, arg string) (named, error) {
+// parseNamespacedName parses NAME or NAMESPACE/NAME. If the argument has no namespace, it uses that of the flag -n.
+func parseNamespacedName(cmd *cobra.Command, what, arg string) (namespacedName, error) {
 	flag := cmd.Flags().Lookup("namespace")
 	ns, name, ok := strings.Cut(arg, "/")
 	if !ok {
 		ns, name = flag.Value.String(), arg
 	} else if flag.Changed && flag.Value.String() != ns {
-		return named{}, usagef("%s %q: is in another namespace than --namespace %s", what, arg, flag.Value)
+		return namespacedName{}, usagef("%s %q: is in another namespace than --namespace %s", what, arg, flag.Value)
 	}
 	if ns == "" {
 		ns = defaultNamespace
 	}
 	if name == "" || strings.Contains(name, "/") {
-		return named{}, usagef("%s %q: write NAME or NAMESPACE/NAME", what, arg)
+		return namespacedName{}, usagef("%s %q: write NAME or NAMESPACE/NAME", what, arg)
 	}
-	return named{ns, name}, nil
+	return namespacedName{ns, name}, nil
 }
 
 // withNamespace adds the flag -n, whose default is fallback.
@@ -128,16 +128,16 @@ func addWriteFlags(flags *pflag.FlagSet, requestID *string, expected *uint64) {
 	flags.Uint64Var(expected, "expected-revision", 0, "fail if the object has another revision; 0: fail if it exists")
 }
 
-// errAbsent marks errors about objects that a command should delete or show, but that do not exist.
-var errAbsent = errors.New("does not exist")
+// errNotFound marks errors about objects that a command should delete or show, but that do not exist.
+var errNotFound = errors.New("does not exist")
 
 func addIgnoreNotFound(flags *pflag.FlagSet, ignore *bool) {
 	flags.BoolVar(ignore, "ignore-not-found", false, "succeed if it does not exist")
 }
 
-// ignoreAbsent returns err, or nil if err is an errAbsent and ignore is set.
-func ignoreAbsent(ignore bool, err error) error {
-	if ignore && (errors.Is(err, errAbsent) || connect.CodeOf(err) == connect.CodeNotFound) {
+// ignoreNotFound returns err, or nil if err is an errNotFound and ignore is set.
+func ignoreNotFound(ignore bool, err error) error {
+	if ignore && (errors.Is(err, errNotFound) || connect.CodeOf(err) == connect.CodeNotFound) {
 		return nil
 	}
 	return err

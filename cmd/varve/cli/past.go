@@ -27,11 +27,11 @@ func (a *app) dialArchive() (*api.Client, error) {
 	path, recorded := a.archive, a.flows
 	var err error
 	if info, serr := os.Stat(path); serr == nil && info.Mode().IsRegular() {
-		if a.opened, err = bugtool.Open(path); err != nil {
+		if a.bugtoolArchive, err = bugtool.Open(path); err != nil {
 			return nil, fmt.Errorf("--log: %w", err)
 		}
-		if a.opened != nil {
-			path, recorded = a.opened.Log, cmp.Or(recorded, a.opened.Flows)
+		if a.bugtoolArchive != nil {
+			path, recorded = a.bugtoolArchive.Log, cmp.Or(recorded, a.bugtoolArchive.Flows)
 		}
 	}
 	// A replay keeps most of its memory until the end. With fewer garbage collections it takes a fifth less
@@ -45,7 +45,7 @@ func (a *app) dialArchive() (*api.Client, error) {
 	}
 	a.offline = server
 	if err := server.Archive.History.Damage(); err != nil {
-		fmt.Fprintf(a.stderr, "varve: %s: %v\n", a.ink.warn.Sprint("warning"), err)
+		fmt.Fprintf(a.stderr, "varve: %s: %v\n", a.colors.warn.Sprint("warning"), err)
 	}
 	if a.client, err = server.Client(); err != nil {
 		return nil, err
@@ -74,7 +74,7 @@ type momentValue struct {
 // moment returns a moment in the form for requests. A time without a time zone is in the zone that the output
 // uses.
 func (a *app) moment(text string) (string, error) {
-	return past.Zoned(text, a.zone), past.Check(text)
+	return past.WithZone(text, a.zone), past.Check(text)
 }
 
 func (v momentValue) String() string { return *v.to }
@@ -91,9 +91,9 @@ func (a *app) withAt(cmd *cobra.Command, at *string) *cobra.Command {
 	return cmd
 }
 
-// sayWhen prints, on standard error, the moment of the past that a table shows.
-func (a *app) sayWhen(at *varvev1.Moment) {
+// printMoment prints, on standard error, the moment of the past that a table shows.
+func (a *app) printMoment(at *varvev1.Moment) {
 	if at != nil {
-		fmt.Fprintln(a.stderr, a.ink.dim.Sprint("at "+a.revisionAt(at.Revision, at.TimeUnixNs)))
+		fmt.Fprintln(a.stderr, a.colors.dim.Sprint("at "+a.revisionAt(at.Revision, at.TimeUnixNs)))
 	}
 }

@@ -40,16 +40,16 @@ func (a *app) policyList() *cobra.Command {
 		Short:   "List the policies",
 		Example: "  varve policy list\n  varve policy list -n shop -o json",
 		Args:    noArgs,
-		RunE: a.calls(func(c *api.Client, cmd *cobra.Command, _ []string) error {
+		RunE: a.withClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
 			ns, _ := cmd.Flags().GetString("namespace")
-			return ask(a, cmd, c.Policies.List, &varvev1.ListPoliciesRequest{Namespace: ns, At: at}, func(r *varvev1.ListPoliciesResponse) {
-				a.sayWhen(r.At)
+			return callAndPrint(a, cmd, c.Policies.List, &varvev1.ListPoliciesRequest{Namespace: ns, At: at}, func(r *varvev1.ListPoliciesResponse) {
+				a.printMoment(r.At)
 				g := newGrid("KIND", "NAMESPACE", "NAME", "REVISION", "RULES", "ENDPOINTS").optional("REVISION", "RULES")
 				for _, p := range r.Policies {
-					g.add(policy.KindName(p.Ref.GetKind()), dash(p.Ref.GetNamespace()), p.Ref.GetName(),
+					g.add(policy.KindName(p.Ref.GetKind()), orDash(p.Ref.GetNamespace()), p.Ref.GetName(),
 						number(p.Revision), number(ruleCount(p.Specs)), number(len(p.Endpoints)))
 				}
-				a.show(g, "no policies")
+				a.printGrid(g, "no policies")
 			})
 		}),
 	}
@@ -75,7 +75,7 @@ Show one policy. With -o yaml or -o json it prints the manifest as it was applie
 		Example:           "  varve policy get default/web\n  varve policy get cnp/default/web -o yaml",
 		Args:              oneArg("POLICY"),
 		ValidArgsFunction: a.completeFirst(policyNames),
-		RunE: a.calls(func(c *api.Client, cmd *cobra.Command, args []string) error {
+		RunE: a.withClient(func(c *api.Client, cmd *cobra.Command, args []string) error {
 			refs, err := a.findPolicies(cmd.Context(), cmd, args, at)
 			if err != nil {
 				return err
@@ -87,7 +87,7 @@ Show one policy. With -o yaml or -o json it prints the manifest as it was applie
 			p := resp.Msg.Policy
 			switch {
 			case a.output == formatTable:
-				a.sayWhen(resp.Msg.At)
+				a.printMoment(resp.Msg.At)
 				return a.showPolicy(p)
 			case p.GetManifest() == "":
 				// The policy was appended as an event, so there is no manifest to print.
@@ -109,9 +109,9 @@ func (a *app) showPolicy(p *varvev1.Policy) error {
 	g.add("Changed", fmt.Sprintf("at revision %d", p.GetRevision()))
 	if p.GetRef().GetKind() != policy.KindCiliumCIDRGroup {
 		g.add("Rules", number(ruleCount(p.GetSpecs())))
-		g.add("Endpoints", dash(strings.Join(p.GetEndpoints(), ", ")))
+		g.add("Endpoints", orDash(strings.Join(p.GetEndpoints(), ", ")))
 	}
-	a.show(g, "")
+	a.printGrid(g, "")
 	if p.GetManifest() == "" {
 		return nil
 	}
@@ -135,9 +135,9 @@ func (a *app) policyDelete() *cobra.Command {
 		Long:              strings.TrimSpace("Delete policies by name, or those that a manifest names.\n" + policyRefHelp),
 		Example:           "  varve policy delete cnp/default/web\n  varve policy delete -f web.yaml",
 		ValidArgsFunction: a.completeEach(policyNames),
-		RunE: a.calls(func(c *api.Client, cmd *cobra.Command, args []string) error {
+		RunE: a.withClient(func(c *api.Client, cmd *cobra.Command, args []string) error {
 			refs, absent := a.policiesToDelete(cmd, args, files)
-			if absent != nil && !errors.Is(absent, errAbsent) {
+			if absent != nil && !errors.Is(absent, errNotFound) {
 				return absent
 			}
 			one := cmd.Flags().Changed("expected-revision") || requestID != ""
@@ -145,14 +145,14 @@ func (a *app) policyDelete() *cobra.Command {
 				return usagef("--expected-revision and --request-id: need a single policy, not %d", len(refs))
 			}
 			out := deletions{app: a, Deleted: []deletion{}}
-			return errors.Join(ignoreAbsent(ignore, absent), eachOf(refs, func(ref policy.Ref) error {
+			return errors.Join(ignoreNotFound(ignore, absent), eachOf(refs, func(ref policy.Ref) error {
 				req := &varvev1.DeletePolicyRequest{Ref: ref.PB(), RequestId: requestID}
 				if cmd.Flags().Changed("expected-revision") {
 					req.ExpectedRevision = &expected
 				}
 				resp, err := c.Policies.Delete(cmd.Context(), connect.NewRequest(req))
 				if err != nil {
-					return ignoreAbsent(ignore, fmt.Errorf("policy %w", err))
+					return ignoreNotFound(ignore, fmt.Errorf("policy %w", err))
 				}
 				out.add("policy", ref.String(), resp.Msg.Revision)
 				return nil

@@ -32,7 +32,7 @@ With --dry-run the agent checks everything and says what it would do.`,
   varve policy apply --wait policies/
   varve policy apply --dry-run policies/
   sed s/80/8080/ web.yaml | varve policy apply -`,
-		RunE: a.calls(func(c *api.Client, cmd *cobra.Command, args []string) error {
+		RunE: a.withClient(func(c *api.Client, cmd *cobra.Command, args []string) error {
 			manifests, err := a.readManifests(append(files, args...))
 			if err != nil {
 				return err
@@ -64,7 +64,7 @@ With --dry-run the agent checks everything and says what it would do.`,
 					applied.StaysOpen = resp.Msg.StaysOpen
 				}
 				if a.output == formatTable {
-					a.sayApplied(resp.Msg, dryRun)
+					a.printApplied(resp.Msg, dryRun)
 				}
 			}
 			return a.print(&applied, func() {})
@@ -96,15 +96,15 @@ func validateAll(ctx context.Context, c *api.Client, manifests []manifest) error
 		if err != nil {
 			return applyError(m, err)
 		}
-		return eachOf(resp.Msg.Errors, func(pe *varvev1.PolicyError) error { return nof("%s", policyErrorLine(pe)) })
+		return eachOf(resp.Msg.Errors, func(pe *varvev1.PolicyError) error { return answerNof("%s", policyErrorLine(pe)) })
 	})
 }
 
-func (a *app) sayApplied(resp *varvev1.ApplyPolicyResponse, dryRun bool) {
+func (a *app) printApplied(resp *varvev1.ApplyPolicyResponse, dryRun bool) {
 	for _, p := range resp.Policies {
 		action := strings.ToLower(p.Action.String())
 		if p.Action != varvev1.AppliedPolicy_UNCHANGED {
-			action = a.ink.good.Sprint(action)
+			action = a.colors.good.Sprint(action)
 		}
 		when := fmt.Sprintf("at revision %d", p.Revision)
 		if dryRun {

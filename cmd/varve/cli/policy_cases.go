@@ -77,7 +77,7 @@ The exit code is 1 if a case fails.`,
 			}
 			defer func() {
 				for _, e := range opts.Engines {
-					err = joined(err, e.Close())
+					err = joinErrors(err, e.Close())
 				}
 			}()
 			bar := a.newBar("cases")
@@ -105,7 +105,7 @@ The exit code is 1 if a case fails.`,
 		},
 	}
 	flags := cmd.Flags()
-	choose(cmd, &engine, "engine", engineNames[0], "what computes the verdicts: "+strings.Join(engineNames, ", "), engineNames...)
+	addChoiceFlag(cmd, &engine, "engine", engineNames[0], "what computes the verdicts: "+strings.Join(engineNames, ", "), engineNames...)
 	flags.IntVar(&opts.Parallel, "parallel", 0, "how many cases to run at a time (0: as many as there are CPUs)")
 	flags.StringVar(&junit, "junit", "", "also write a report as JUnit XML to this file")
 	flags.BoolVarP(&verbose, "verbose", "v", false, "show all refused and all failed cases")
@@ -113,8 +113,8 @@ The exit code is 1 if a case fails.`,
 	return a.withOutput(cmd, formatJUnit)
 }
 
-// joined is like errors.Join, but returns a single error unchanged.
-func joined(err, more error) error {
+// joinErrors is like errors.Join, but returns a single error unchanged.
+func joinErrors(err, more error) error {
 	if more == nil {
 		return err
 	}
@@ -152,10 +152,10 @@ func (a *app) showReport(r *policytest.Report, verbose bool) {
 		switch {
 		case one.Outcome == policytest.Fail:
 			if shown++; shown <= shownFailures || verbose {
-				a.showCase(a.ink.bad.Sprint("FAIL"), one)
+				a.showCase(a.colors.bad.Sprint("FAIL"), one)
 			}
 		case one.Outcome == policytest.Refused && verbose:
-			a.showCase(a.ink.warn.Sprint("REFUSED"), one)
+			a.showCase(a.colors.warn.Sprint("REFUSED"), one)
 		}
 	}
 	if shown > shownFailures && !verbose {
@@ -170,7 +170,7 @@ func (a *app) showReport(r *policytest.Report, verbose bool) {
 	if len(files) > 1 {
 		g.add(a.countRow("total", *r)...)
 	}
-	a.show(g, "no cases")
+	a.printGrid(g, "no cases")
 
 	fmt.Fprintf(a.stdout, "\n%s by %s in %s", plural(r.Verdicts, "verdict"), r.Engine, duration(time.Duration(r.Nanoseconds)))
 	if r.NotAsked > 0 {
@@ -180,13 +180,13 @@ func (a *app) showReport(r *policytest.Report, verbose bool) {
 
 	if refused := a.refusedFields(r); len(refused.rows) > 0 {
 		fmt.Fprintln(a.stdout)
-		a.show(refused, "")
+		a.printGrid(refused, "")
 	}
 }
 
 // showCase prints one case and its problems.
 func (a *app) showCase(outcome string, c policytest.Result) {
-	fmt.Fprintf(a.stdout, "%s %s:%d: %s", outcome, c.File, c.Line, a.ink.strong.Sprint(c.Case))
+	fmt.Fprintf(a.stdout, "%s %s:%d: %s", outcome, c.File, c.Line, a.colors.strong.Sprint(c.Case))
 	if c.Desc != "" {
 		fmt.Fprintf(a.stdout, " (%s)", c.Desc)
 	}
@@ -232,9 +232,9 @@ func byFile(r *policytest.Report) []*fileReport {
 func (a *app) countRow(name string, r policytest.Report) []string {
 	failed, passed := number(r.Failed), number(r.Passed)
 	if r.Failed > 0 {
-		failed = a.ink.bad.Sprint(failed)
+		failed = a.colors.bad.Sprint(failed)
 	} else {
-		passed = a.ink.good.Sprint(passed)
+		passed = a.colors.good.Sprint(passed)
 	}
 	return []string{name, number(r.Cases), passed, failed, number(r.Refused), number(r.Connections), number(r.Verdicts), number(r.Wrong)}
 }

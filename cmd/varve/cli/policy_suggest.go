@@ -34,12 +34,12 @@ replay" on other days. With --log and a state directory no agent is needed.`,
   varve audit replay seen.yaml --since 7d
   varve policy apply -f seen.yaml`,
 		Args: noArgs,
-		RunE: a.calls(func(c *api.Client, cmd *cobra.Command, _ []string) error {
+		RunE: a.withClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
 			namespace, _ := cmd.Flags().GetString("namespace")
 			if namespace != "" {
 				req.Filter.Pods = []string{namespace + "/"}
 			}
-			req.Since, req.Until = past.Zoned(req.Since, a.zone), past.Zoned(req.Until, a.zone)
+			req.Since, req.Until = past.WithZone(req.Since, a.zone), past.WithZone(req.Until, a.zone)
 			ids, err := c.Identities.List(cmd.Context(), connect.NewRequest(&varvev1.ListIdentitiesRequest{}))
 			if err != nil {
 				return err

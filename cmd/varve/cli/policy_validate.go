@@ -35,7 +35,7 @@ them. --offline asks no agent.`,
 			}
 			var resp *varvev1.ValidatePolicyResponse
 			if !without && !cmd.Flags().Changed("cluster-name") {
-				if resp, err = a.validateThere(cmd.Context(), manifests); err != nil {
+				if resp, err = a.validateOnAgent(cmd.Context(), manifests); err != nil {
 					return err
 				}
 			}
@@ -46,7 +46,7 @@ them. --offline asks no agent.`,
 				return err
 			}
 			if !without && resp.Revision == 0 && len(resp.Valid) > 0 {
-				fmt.Fprintln(a.stderr, a.ink.dim.Sprint("not compared with the existing policies, since no agent was asked"))
+				fmt.Fprintln(a.stderr, a.colors.dim.Sprint("not compared with the existing policies, since no agent was asked"))
 			}
 			if len(resp.Errors) > 0 {
 				return errNo
@@ -61,8 +61,8 @@ them. --offline asks no agent.`,
 	return a.withOutput(cmd)
 }
 
-// validateThere lets the agent check the manifests. It returns nil if no agent answers.
-func (a *app) validateThere(ctx context.Context, manifests []manifest) (*varvev1.ValidatePolicyResponse, error) {
+// validateOnAgent lets the agent check the manifests. It returns nil if no agent answers.
+func (a *app) validateOnAgent(ctx context.Context, manifests []manifest) (*varvev1.ValidatePolicyResponse, error) {
 	c, err := a.dial()
 	if err != nil {
 		return nil, err
@@ -115,7 +115,7 @@ func validateOffline(manifests []manifest, cluster string) *varvev1.ValidatePoli
 
 func (a *app) showValidated(resp *varvev1.ValidatePolicyResponse) {
 	for _, ref := range resp.Valid {
-		fmt.Fprintf(a.stdout, "policy %s is %s\n", refArg(ref), a.ink.good.Sprint("valid"))
+		fmt.Fprintf(a.stdout, "policy %s is %s\n", refArg(ref), a.colors.good.Sprint("valid"))
 	}
 	for _, w := range resp.Warnings {
 		a.warn(w)

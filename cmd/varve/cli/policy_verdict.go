@@ -43,11 +43,11 @@ so the answer has a verdict for each backend.`,
   varve policy verdict --from shop/web --to shop/db --port 5432 --at -2h
   varve policy verdict --log incident.varve --from shop/web --to shop/db --port 5432 --at 4711`,
 		Args: noArgs,
-		RunE: a.calls(func(c *api.Client, cmd *cobra.Command, _ []string) error {
+		RunE: a.withClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
 			if !strings.Contains(req.Port, "/") {
 				req.Port += "/tcp"
 			}
-			req.Request = requestAsked(&about)
+			req.Request = requestFromFlags(&about)
 			resp, err := c.Policies.Verdict(cmd.Context(), connect.NewRequest(&req))
 			if err != nil {
 				return err
@@ -88,8 +88,8 @@ func addRequestFlags(cmd *cobra.Command, about *varvev1.RequestQuestion) {
 	}
 }
 
-// requestAsked returns the request that the flags describe; nil if the question is only about a connection.
-func requestAsked(about *varvev1.RequestQuestion) *varvev1.RequestQuestion {
+// requestFromFlags returns the request that the flags describe; nil if the question is only about a connection.
+func requestFromFlags(about *varvev1.RequestQuestion) *varvev1.RequestQuestion {
 	if about.Method+about.Path+about.Host+about.ServerName == "" && len(about.Headers) == 0 {
 		return nil
 	}
@@ -122,7 +122,7 @@ func (a *app) showVerdict(v *varvev1.VerdictResponse) {
 		because, revisions := reasons(d.verdict)
 		g.add(d.name, d.subject.Name, verdict, strings.Join(because, "\n"), strings.Join(revisions, "\n"))
 	}
-	a.show(g, "")
+	a.printGrid(g, "")
 	a.showVerdictService(v.Service)
 	if v.Audited {
 		fmt.Fprintf(a.stdout, "\nAudit mode lets it pass and reports it. Without audit mode it would be denied, as above.\n")
@@ -160,9 +160,9 @@ func (a *app) showVerdictService(s *varvev1.VerdictService) {
 		if b.Allowed {
 			verdict = a.verdict("allow")
 		}
-		g.add(b.Address, dash(b.Name), verdict)
+		g.add(b.Address, orDash(b.Name), verdict)
 	}
-	a.show(g, "")
+	a.printGrid(g, "")
 }
 
 // reasons returns what decided, each reason with its revision.
@@ -202,7 +202,7 @@ func reasons(d *varvev1.DirectionVerdict) (because, revisions []string) {
 }
 
 func (a *app) verdictParty(p *varvev1.VerdictParty) string {
-	text := a.ink.strong.Sprint(p.Name)
+	text := a.colors.strong.Sprint(p.Name)
 	if p.Endpoint != "" && p.Endpoint != p.Name {
 		text += " (" + p.Endpoint + ")"
 	}

@@ -66,7 +66,7 @@ func splitPolicyArg(cmd *cobra.Command, arg string) (ref policy.Ref, bare bool, 
 
 // findPolicies returns the policies that the arguments name. If an argument has no kind, it asks the agent
 // for the list of policies, at a moment of the past or now (""). If some do not exist, it returns the others
-// with an errAbsent.
+// with an errNotFound.
 func (a *app) findPolicies(ctx context.Context, cmd *cobra.Command, args []string, at string) ([]policy.Ref, error) {
 	var out []policy.Ref
 	var all []*varvev1.Policy
@@ -107,7 +107,7 @@ func (a *app) findPolicies(ctx context.Context, cmd *cobra.Command, args []strin
 			if at != "" {
 				then = " at " + at
 			}
-			absent = append(absent, nof("policy %s %w%s; `varve policy list` shows what does", arg, errAbsent, then))
+			absent = append(absent, answerNof("policy %s %w%s; `varve policy list` shows what does", arg, errNotFound, then))
 		case 1:
 			out = append(out, found[0])
 		default:

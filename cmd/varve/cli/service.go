@@ -46,7 +46,7 @@ command returns when the service is in force in this node's kernel.`,
 		Example: `
   varve service apply -f web.yaml
   kubectl get service,endpointslice -o yaml | varve service apply -`,
-		RunE: a.calls(func(c *api.Client, cmd *cobra.Command, args []string) error {
+		RunE: a.withClient(func(c *api.Client, cmd *cobra.Command, args []string) error {
 			manifests, err := a.readManifests(append(files, args...))
 			if err != nil {
 				return err
@@ -65,7 +65,7 @@ command returns when the service is in force in this node's kernel.`,
 				all.Applied = append(all.Applied, resp.Msg.Applied...)
 				all.Warnings = append(all.Warnings, resp.Msg.Warnings...)
 				if a.output == formatTable {
-					a.sayServicesApplied(resp.Msg, dryRun)
+					a.printServicesApplied(resp.Msg, dryRun)
 				}
 			}
 			return a.print(&all, func() {})
@@ -79,11 +79,11 @@ command returns when the service is in force in this node's kernel.`,
 	return a.withOutput(cmd)
 }
 
-func (a *app) sayServicesApplied(resp *varvev1.ApplyServicesResponse, dryRun bool) {
+func (a *app) printServicesApplied(resp *varvev1.ApplyServicesResponse, dryRun bool) {
 	for _, s := range resp.Applied {
 		action := strings.ToLower(s.Action.String())
 		if s.Action != varvev1.AppliedService_UNCHANGED {
-			action = a.ink.good.Sprint(action)
+			action = a.colors.good.Sprint(action)
 		}
 		when := fmt.Sprintf("at revision %d", s.Revision)
 		if dryRun {
@@ -107,17 +107,17 @@ func (a *app) serviceList() *cobra.Command {
 		Short:   "List the services",
 		Example: "  varve service list\n  varve service list -n shop --at 09:00",
 		Args:    noArgs,
-		RunE: a.calls(func(c *api.Client, cmd *cobra.Command, _ []string) error {
+		RunE: a.withClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
 			ns, _ := cmd.Flags().GetString("namespace")
-			return ask(a, cmd, c.Services.List, &varvev1.ListServicesRequest{Namespace: ns, At: at}, func(r *varvev1.ListServicesResponse) {
-				a.sayWhen(r.At)
+			return callAndPrint(a, cmd, c.Services.List, &varvev1.ListServicesRequest{Namespace: ns, At: at}, func(r *varvev1.ListServicesResponse) {
+				a.printMoment(r.At)
 				g := newGrid("NAMESPACE", "NAME", "TYPE", "ADDRESSES", "PORTS", "BACKENDS", "REVISION").optional("REVISION", "TYPE")
 				for _, s := range r.Services {
 					object := service.ToKubernetes(s.Set)
-					g.add(object.Metadata.Namespace, object.Metadata.Name, object.Spec.Type, dash(strings.Join(serviceAddresses(object), " ")),
-						dash(strings.Join(servicePorts(object), " ")), number(s.Usable), number(s.Revision))
+					g.add(object.Metadata.Namespace, object.Metadata.Name, object.Spec.Type, orDash(strings.Join(serviceAddresses(object), " ")),
+						orDash(strings.Join(servicePorts(object), " ")), number(s.Usable), number(s.Revision))
 				}
-				a.show(g, "no services")
+				a.printGrid(g, "no services")
 			})
 		}),
 	}
@@ -161,7 +161,7 @@ Show a service and its backends. Name the service, or give one of its addresses.
 		Example:           "  varve service get web\n  varve service get 10.96.3.7 --at -1d\n  varve service get web --manifest >web.yaml",
 		Args:              oneArg("NAME"),
 		ValidArgsFunction: a.completeFirst(serviceNames),
-		RunE: a.calls(func(c *api.Client, cmd *cobra.Command, args []string) error {
+		RunE: a.withClient(func(c *api.Client, cmd *cobra.Command, args []string) error {
 			req := &varvev1.GetServiceRequest{At: at}
 			if address, err := netip.ParseAddr(args[0]); err == nil {
 				req.Address = address.String()
@@ -190,7 +190,7 @@ Show a service and its backends. Name the service, or give one of its addresses.
 }
 
 func serviceArg(cmd *cobra.Command, arg string) (*eventpb.ServiceRef, error) {
-	ref, err := parseNamed(cmd, "service", arg)
+	ref, err := parseNamespacedName(cmd, "service", arg)
 	if err != nil {
 		return nil, err
 	}
@@ -198,7 +198,7 @@ func serviceArg(cmd *cobra.Command, arg string) (*eventpb.ServiceRef, error) {
 }
 
 func (a *app) showService(resp *varvev1.GetServiceResponse) {
-	a.sayWhen(resp.At)
+	a.printMoment(resp.At)
 	s, object := resp.Service, service.ToKubernetes(resp.Service.Set)
 	g := newGrid()
 	g.add("Name", object.Metadata.Namespace+"/"+object.Metadata.Name)
@@ -216,20 +216,20 @@ func (a *app) showService(resp *varvev1.GetServiceResponse) {
 	}
 	g.add("Created", fmt.Sprintf("at revision %d", s.CreatedRevision))
 	g.add("Changed", fmt.Sprintf("at revision %d", s.Revision))
-	a.show(g, "")
+	a.printGrid(g, "")
 	fmt.Fprintln(a.stdout)
 	backends := newGrid("BACKEND", "PORTS", "STATE", "NAME", "NODE", "LIST", "REVISION").optional("LIST", "REVISION", "NODE")
 	for _, b := range s.Backends {
 		state := b.State
 		switch {
 		case state == "usable":
-			state = a.ink.good.Sprint(state)
+			state = a.colors.good.Sprint(state)
 		case b.FailedBy != "":
-			state = a.ink.bad.Sprint(state)
+			state = a.colors.bad.Sprint(state)
 		}
-		backends.add(b.Address, dash(strings.Join(b.Ports, " ")), state, dash(b.Name), dash(b.Node), b.List, number(b.Revision))
+		backends.add(b.Address, orDash(strings.Join(b.Ports, " ")), state, orDash(b.Name), orDash(b.Node), b.List, number(b.Revision))
 	}
-	a.show(backends, "no backends")
+	a.printGrid(backends, "no backends")
 }
 
 func localOnly(policy string) string {
@@ -250,7 +250,7 @@ func (a *app) serviceDelete() *cobra.Command {
 		Example:           "  varve service delete web",
 		Args:              cobra.MinimumNArgs(1),
 		ValidArgsFunction: a.completeEach(serviceNames),
-		RunE: a.calls(func(c *api.Client, cmd *cobra.Command, args []string) error {
+		RunE: a.withClient(func(c *api.Client, cmd *cobra.Command, args []string) error {
 			if len(args) > 1 && (cmd.Flags().Changed("expected-revision") || requestID != "") {
 				return usagef("--expected-revision and --request-id: need a single service, not %d", len(args))
 			}
@@ -266,7 +266,7 @@ func (a *app) serviceDelete() *cobra.Command {
 				}
 				resp, err := c.Services.Delete(cmd.Context(), connect.NewRequest(req))
 				if err != nil {
-					return ignoreAbsent(ignore, err)
+					return ignoreNotFound(ignore, err)
 				}
 				out.add("service", ref.Namespace+"/"+ref.Name, resp.Msg.Revision)
 				return nil
@@ -290,11 +290,11 @@ namespace. In Kubernetes, create a ServiceExport instead.`,
 		Example:           "  varve service export web\n  varve service export web --withdraw",
 		Args:              oneArg("NAME"),
 		ValidArgsFunction: a.completeFirst(serviceNames),
-		RunE: a.calls(func(c *api.Client, cmd *cobra.Command, args []string) (err error) {
+		RunE: a.withClient(func(c *api.Client, cmd *cobra.Command, args []string) (err error) {
 			if req.Ref, err = serviceArg(cmd, args[0]); err != nil {
 				return err
 			}
-			return ask(a, cmd, c.Services.Export, &req, func(r *varvev1.ExportServiceResponse) {
+			return callAndPrint(a, cmd, c.Services.Export, &req, func(r *varvev1.ExportServiceResponse) {
 				what := "exported as " + r.DnsName
 				if req.Withdraw {
 					what = "not exported any more"
@@ -316,7 +316,7 @@ List the services that this cluster and connected clusters export. It also shows
 the clusters define a service differently; the exit code is then 1.`,
 		Example: "  varve service exports",
 		Args:    noArgs,
-		RunE: a.calls(func(c *api.Client, cmd *cobra.Command, _ []string) error {
+		RunE: a.withClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
 			resp, err := c.Services.ListExported(cmd.Context(), connect.NewRequest(&varvev1.ListExportedServicesRequest{}))
 			if err != nil {
 				return err
@@ -325,15 +325,15 @@ the clusters define a service differently; the exit code is then 1.`,
 			err = a.print(resp.Msg, func() {
 				g := newGrid("NAME", "ADDRESSES", "BACKENDS", "EXPORTED BY")
 				for _, s := range resp.Msg.Services {
-					g.add(s.DnsName, dash(strings.Join(s.Addresses, " ")), number(s.Usable), dash(strings.Join(s.Clusters, " ")))
+					g.add(s.DnsName, orDash(strings.Join(s.Addresses, " ")), number(s.Usable), orDash(strings.Join(s.Clusters, " ")))
 				}
-				a.show(g, "no service is exported; `varve service export NAME` exports one")
+				a.printGrid(g, "no service is exported; `varve service export NAME` exports one")
 			})
 			for _, s := range resp.Msg.Services {
 				for _, problem := range s.Problems {
 					wrong = true
 					if a.output == formatTable {
-						fmt.Fprintf(a.stdout, "%s%s/%s: %s\n", a.ink.bad.Sprint("problem: "), s.Namespace, s.Name, problem)
+						fmt.Fprintf(a.stdout, "%s%s/%s: %s\n", a.colors.bad.Sprint("problem: "), s.Namespace, s.Name, problem)
 					}
 				}
 			}

@@ -40,7 +40,7 @@ func (a *app) snapshotSave() *cobra.Command {
 		Short:   "Save the state of now, or of a past moment",
 		Example: "  varve snapshot save -f today.varve\n  varve snapshot save -f before.varve --at 2026-03-01T03:00:00Z",
 		Args:    noArgs,
-		RunE: a.calls(func(c *api.Client, cmd *cobra.Command, _ []string) error {
+		RunE: a.withClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
 			if file == "" && isTerminal(a.stdout) {
 				return usagef("-f: a snapshot cannot be shown in a terminal; name a file")
 			}
@@ -89,11 +89,11 @@ is damaged, cut off or of a later format.`,
 			return a.print(resp, func() {
 				g := newGrid()
 				g.add("File", fmt.Sprintf("%s, %d bytes, intact", args[0], s.Bytes))
-				g.add("Saved", a.stamp(s.Header.CreatedUnixNs)+" by varve "+dash(s.Header.Version)+" on node "+dash(s.Header.Node))
+				g.add("Saved", a.formatTime(s.Header.CreatedUnixNs)+" by varve "+orDash(s.Header.Version)+" on node "+orDash(s.Header.Node))
 				if h := s.Signed; h != nil {
-					g.add("Signed", fmt.Sprintf("%s as node %s, with key %s", a.stamp(h.SignedNS), h.Node, h.KeyID()))
+					g.add("Signed", fmt.Sprintf("%s as node %s, with key %s", a.formatTime(h.SignedNS), h.Node, h.KeyID()))
 				} else {
-					g.add("Signed", a.ink.warn.Sprint("by nobody"))
+					g.add("Signed", a.colors.warn.Sprint("by nobody"))
 				}
 				g.add("State", a.revisionAt(resp.At.Revision, resp.At.TimeUnixNs))
 				g.add("Cluster", resp.Cluster)
@@ -102,7 +102,7 @@ is damaged, cut off or of a later format.`,
 				for _, c := range resp.Counts {
 					g.add("  "+c.What, number(c.Count))
 				}
-				a.show(g, "")
+				a.printGrid(g, "")
 			})
 		},
 	}
@@ -122,7 +122,7 @@ func fileError(path string, err error) error {
 	if errors.Is(err, os.ErrNotExist) || errors.Is(err, os.ErrPermission) {
 		return err
 	}
-	return nof("%s: %v", path, err)
+	return answerNof("%s: %v", path, err)
 }
 
 func (a *app) snapshotRestore() *cobra.Command {
@@ -191,9 +191,9 @@ func (a *app) restoreNew(cmd *cobra.Command, file, dir, node string, heads []*wi
 	if err != nil {
 		return fileError(file, err)
 	}
-	vouched, err := vouchedBy(s, heads)
+	vouched, err := verifySigner(s, heads)
 	if err != nil && !unverified {
-		return nof("%s: no trusted node has signed it: %v; if you know where the file comes from, restore it with --unverified", file, err)
+		return answerNof("%s: no trusted node has signed it: %v; if you know where the file comes from, restore it with --unverified", file, err)
 	}
 	if node == "" {
 		node = s.Header.Node
@@ -202,9 +202,9 @@ func (a *app) restoreNew(cmd *cobra.Command, file, dir, node string, heads []*wi
 		return usagef("--node-name: the file does not say which node saved it; name the node")
 	}
 	if entries, err := os.ReadDir(dir); err == nil && len(entries) > 0 {
-		return nof("%s: is not empty; choose another directory, or move this one away", dir)
+		return answerNof("%s: is not empty; choose another directory, or move this one away", dir)
 	}
-	identity, err := cluster.LoadOrCreate(dir, s.Header.Cluster, node)
+	identity, err := cluster.LoadOrCreateIdentity(dir, s.Header.Cluster, node)
 	if err != nil {
 		return err
 	}
@@ -215,14 +215,14 @@ func (a *app) restoreNew(cmd *cobra.Command, file, dir, node string, heads []*wi
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(a.stdout, "%s %s for cluster %s, node %s: its log continues after revision %d\n", dir, a.ink.good.Sprint("made"), identity.Cluster, node, v.Revision())
+	fmt.Fprintf(a.stdout, "%s %s for cluster %s, node %s: its log continues after revision %d\n", dir, a.colors.good.Sprint("made"), identity.Cluster, node, v.Revision())
 	fmt.Fprintf(a.stderr, "vouched for by %s\n", vouched)
 	return nil
 }
 
-// vouchedBy checks who signed a file: one of the given heads must be signed with the same key. It returns the
+// verifySigner checks who signed a file: one of the given heads must be signed with the same key. It returns the
 // signer, or "nobody" and an error.
-func vouchedBy(s *past.Source, heads []*witness.Head) (string, error) {
+func verifySigner(s *past.Source, heads []*witness.Head) (string, error) {
 	h := s.Signed
 	if h == nil {
 		return "nobody", errors.New("no node signed it")
@@ -284,7 +284,7 @@ func (a *app) restoreRunning(cmd *cobra.Command, file string, options *varvev1.R
 			}
 			g.add(s.Action, s.Stream, revision)
 		}
-		a.show(g, "policies and namespaces are the same as in the snapshot")
+		a.printGrid(g, "policies and namespaces are the same as in the snapshot")
 		what, by := "restored", fmt.Sprintf(", by the event of revision %d", resp.Msg.Revision)
 		if options.DryRun {
 			what = "would be restored"

@@ -36,7 +36,7 @@ until all checks pass. --verbose shows which nodes reach which others, and one e
 each: the latency of the last answer, and how many of the last ten probes were lost.`,
 		Example: "  varve status\n  varve status --verify\n  varve status --verbose\n  varve status --wait=30s",
 		Args:    noArgs,
-		RunE: a.calls(func(c *api.Client, cmd *cobra.Command, _ []string) error {
+		RunE: a.withClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
 			ctx := cmd.Context()
 			if wait > 0 { // also for an agent that does not answer at all
 				var cancel context.CancelFunc
@@ -88,15 +88,15 @@ func (a *app) showStatus(s *varvev1.StatusResponse, verify bool) {
 	a.showStatusHead(s)
 	g := newGrid("CHECK", "STATE", "TOOK", "MESSAGE").optional("TOOK")
 	for _, c := range s.Checks {
-		state := a.ink.good.Sprint("ok")
+		state := a.colors.good.Sprint("ok")
 		if !c.Ok {
-			state = a.ink.bad.Sprint("FAILED")
+			state = a.colors.bad.Sprint("FAILED")
 		}
-		g.add(c.Name, state, duration(time.Duration(c.Nanoseconds)), dash(c.Message))
+		g.add(c.Name, state, duration(time.Duration(c.Nanoseconds)), orDash(c.Message))
 	}
 	if len(g.rows) > 0 {
 		fmt.Fprintln(a.stdout)
-		a.show(g, "")
+		a.printGrid(g, "")
 	}
 	a.showReach(s.Reach)
 	a.showStatusTables(s, verify)
@@ -106,14 +106,14 @@ func (a *app) showStatus(s *varvev1.StatusResponse, verify bool) {
 
 func (a *app) showStatusHead(s *varvev1.StatusResponse) {
 	up := a.now().Sub(time.Unix(0, s.StartedUnixNs)).Truncate(time.Second)
-	enforced := a.ink.good.Sprint("enforces revision " + number(s.AppliedRevision))
+	enforced := a.colors.good.Sprint("enforces revision " + number(s.AppliedRevision))
 	if s.AppliedRevision < s.Revision {
-		enforced = a.ink.warn.Sprintf("enforces revision %d, %d behind the log", s.AppliedRevision, s.Revision-s.AppliedRevision)
+		enforced = a.colors.warn.Sprintf("enforces revision %d, %d behind the log", s.AppliedRevision, s.Revision-s.AppliedRevision)
 	}
 	g := newGrid()
 	g.add("Agent", fmt.Sprintf("%s, pid %d, up %s", s.Version, s.Pid, up))
 	g.add("Node", fmt.Sprintf("%s of cluster %s", s.Node, s.Cluster))
-	g.add("Log", fmt.Sprintf("revision %d, chain %s", s.Revision, short(s.Chain)))
+	g.add("Log", fmt.Sprintf("revision %d, chain %s", s.Revision, shortHash(s.Chain)))
 	g.add("Kernel", enforced)
 	g.add("Holds", strings.Join([]string{plural(int(s.Endpoints), "endpoint"), plural(int(s.Identities), "identity"), plural(int(s.Policies), "policy")}, ", "))
 	g.add("Start", fmt.Sprintf("replayed %s in %s, enforcing after %s, %s written",
@@ -125,7 +125,7 @@ func (a *app) showStatusHead(s *varvev1.StatusResponse) {
 	if s.Flows != nil {
 		g.add("Flows", a.flowStore(s.Flows))
 	}
-	a.show(g, "")
+	a.printGrid(g, "")
 }
 
 // drift describes in one line what others changed in the kernel.
@@ -134,7 +134,7 @@ func (a *app) drift(d *varvev1.DriftStatus) string {
 		return "nothing changed by others since the start"
 	}
 	ago := a.now().Sub(time.Unix(0, d.Last.TimeUnixNs)).Truncate(time.Second)
-	return a.ink.warn.Sprintf("%d found, %d repaired", d.Found, d.Repaired) +
+	return a.colors.warn.Sprintf("%d found, %d repaired", d.Found, d.Repaired) +
 		fmt.Sprintf("; last %s ago: %s %s: %s", ago, d.Last.Kind, strings.TrimPrefix(d.Last.Object, d.Last.Kind+" "), d.Last.What)
 }
 
@@ -149,10 +149,10 @@ func (a *app) flowStore(f *varvev1.FlowStoreStatus) string {
 		text = fmt.Sprintf("recorded for %s, %s", duration(time.Duration(f.ToUnixNs-f.FromUnixNs)), size)
 	}
 	if n := f.Lost + f.Overflowed; n > 0 {
-		text += a.ink.warn.Sprintf(", %s missing", plural(int(n), "event"))
+		text += a.colors.warn.Sprintf(", %s missing", plural(int(n), "event"))
 	}
 	if f.Error != "" {
-		text += "; " + a.ink.bad.Sprint("not recording: "+f.Error)
+		text += "; " + a.colors.bad.Sprint("not recording: "+f.Error)
 	}
 	return text
 }
@@ -184,40 +184,40 @@ func (a *app) showStatusTables(s *varvev1.StatusResponse, verify bool) {
 		if t.Capacity > 0 {
 			capacity, used = number(t.Capacity), fmt.Sprintf("%d%%", t.Rows*100/t.Capacity)
 		}
-		cells := []string{t.Name, number(t.Rows), capacity, used, short(t.Digest)}
+		cells := []string{t.Name, number(t.Rows), capacity, used, shortHash(t.Digest)}
 		if verify {
-			cells = append(cells, a.sameAs(t.Digest, t.KernelDigest))
+			cells = append(cells, a.digestMatchText(t.Digest, t.KernelDigest))
 		}
 		g.add(cells...)
 	}
 	fmt.Fprintln(a.stdout)
-	a.show(g, "")
+	a.printGrid(g, "")
 }
 
-// sameAs returns a word for whether a digest is the expected one.
-func (a *app) sameAs(want, have []byte) string {
+// digestMatchText returns a word for whether a digest is the expected one.
+func (a *app) digestMatchText(want, have []byte) string {
 	if bytes.Equal(want, have) {
-		return a.same(want, have)
+		return a.matchText(want, have)
 	}
-	return short(have) + " " + a.same(want, have)
+	return shortHash(have) + " " + a.matchText(want, have)
 }
 
-func (a *app) same(want, have []byte) string {
+func (a *app) matchText(want, have []byte) string {
 	if bytes.Equal(want, have) {
-		return a.ink.good.Sprint("same")
+		return a.colors.good.Sprint("same")
 	}
-	return a.ink.bad.Sprint("DIFFERS")
+	return a.colors.bad.Sprint("DIFFERS")
 }
 
 func (a *app) showStatusDigests(s *varvev1.StatusResponse, verify bool) {
 	g := newGrid()
-	g.add("State digest", dash(hex.EncodeToString(s.StateDigest)))
-	g.add("Tables digest", dash(hex.EncodeToString(s.TablesDigest)))
+	g.add("State digest", orDash(hex.EncodeToString(s.StateDigest)))
+	g.add("Tables digest", orDash(hex.EncodeToString(s.TablesDigest)))
 	if verify {
-		g.add("Kernel digest", dash(hex.EncodeToString(s.KernelDigest))+" "+a.same(s.TablesDigest, s.KernelDigest))
+		g.add("Kernel digest", orDash(hex.EncodeToString(s.KernelDigest))+" "+a.matchText(s.TablesDigest, s.KernelDigest))
 	}
 	fmt.Fprintln(a.stdout)
-	a.show(g, "")
+	a.printGrid(g, "")
 }
 
 // showReach prints a line for each pair of nodes.
@@ -236,7 +236,7 @@ func (a *app) showReach(r *varvev1.ReachResponse) {
 		}
 	}
 	fmt.Fprintln(a.stdout)
-	a.show(g, "there is no other node")
+	a.printGrid(g, "there is no other node")
 	for _, name := range r.Silent {
 		fmt.Fprintf(a.stdout, "node %s does not report which nodes it reaches\n", name)
 	}
@@ -248,7 +248,7 @@ func (a *app) latency(p *varvev1.Path) string {
 	case p == nil || p.Sent < 2 && !p.Reached:
 		return "-"
 	case !p.Reached:
-		return a.ink.bad.Sprint("no answer")
+		return a.colors.bad.Sprint("no answer")
 	}
 	return duration(time.Duration(p.LatencyNs))
 }
@@ -266,8 +266,8 @@ func (a *app) showDifferences(ds []*varvev1.Difference) {
 	}
 	g := newGrid("TABLE", "ROW", "KEY", "WANT", "HAVE")
 	for _, d := range ds {
-		g.add(d.Table, a.ink.bad.Sprint(d.Kind), d.Key, dash(d.Want), dash(d.Have))
+		g.add(d.Table, a.colors.bad.Sprint(d.Kind), d.Key, orDash(d.Want), orDash(d.Have))
 	}
-	fmt.Fprintf(a.stdout, "\n%s\n", a.ink.bad.Sprint(plural(len(ds), "difference")+" between the kernel and the log"))
-	a.show(g, "")
+	fmt.Fprintf(a.stdout, "\n%s\n", a.colors.bad.Sprint(plural(len(ds), "difference")+" between the kernel and the log"))
+	a.printGrid(g, "")
 }

@@ -48,8 +48,8 @@ func TestStreamEndedByAgent(t *testing.T) {
 	f := startFakeAgent(t)
 	f.on(v1c.DatapathServiceMonitorProcedure, datapathEvents()...)
 	got := varve(t, f, "", "monitor")
-	if got.code != exitBroken || !strings.Contains(got.stderr, "the agent ended the stream") {
-		t.Errorf("got %+v, want exit code %d and the reason", got, exitBroken)
+	if got.code != exitFailure || !strings.Contains(got.stderr, "the agent ended the stream") {
+		t.Errorf("got %+v, want exit code %d and the reason", got, exitFailure)
 	}
 }
 

@@ -66,20 +66,20 @@ func widthOf(f *os.File) int {
 	return width
 }
 
-// addFit adds two functions for cobra's help templates, which break lines at the terminal's width: fit prints
+// registerHelpFuncs adds two functions for cobra's help templates, which break lines at the terminal's width: fit prints
 // flags, fill prints paragraphs. They are added only once, since cobra keeps them for the whole process.
-var addFit = sync.OnceFunc(func() {
+var registerHelpFuncs = sync.OnceFunc(func() {
 	cobra.AddTemplateFunc("fit", func(f *pflag.FlagSet) string {
 		return strings.TrimRight(f.FlagUsagesWrapped(widthOf(os.Stdout)), "\n")
 	})
 	cobra.AddTemplateFunc("fill", func(text string) string {
-		return fill(text, min(cmp.Or(widthOf(os.Stdout), 80), 100))
+		return wrapText(text, min(cmp.Or(widthOf(os.Stdout), 80), 100))
 	})
 })
 
-// fill breaks paragraphs into lines of at most width characters. It does not change lines that begin with a
+// wrapText breaks paragraphs into lines of at most width characters. It does not change lines that begin with a
 // space.
-func fill(text string, width int) string {
+func wrapText(text string, width int) string {
 	var out strings.Builder
 	column := 0
 	for line := range strings.Lines(strings.TrimSpace(text)) {

@@ -30,9 +30,9 @@ Print the command with which other machines join the cluster. Whoever has the to
 join until it expires or is revoked, so treat it like a password.`,
 		Example: "  varve token create\n  varve token create --expires 7d --worker",
 		Args:    noArgs,
-		RunE: a.calls(func(c *api.Client, cmd *cobra.Command, _ []string) error {
+		RunE: a.withClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
 			req.LifetimeNs = int64(lifetime)
-			return ask(a, cmd, c.Cluster.CreateToken, &req, func(r *varvev1.CreateTokenResponse) {
+			return callAndPrint(a, cmd, c.Cluster.CreateToken, &req, func(r *varvev1.CreateTokenResponse) {
 				address := r.Address
 				if host, port, err := net.SplitHostPort(address); err == nil && port == trust.Port {
 					address = host
@@ -52,8 +52,8 @@ func (a *app) tokenList() *cobra.Command {
 		Aliases: []string{"ls"},
 		Short:   "List the tokens that let machines in",
 		Args:    noArgs,
-		RunE: a.calls(func(c *api.Client, cmd *cobra.Command, _ []string) error {
-			return ask(a, cmd, c.Cluster.ListTokens, &varvev1.ListTokensRequest{}, func(r *varvev1.ListTokensResponse) {
+		RunE: a.withClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
+			return callAndPrint(a, cmd, c.Cluster.ListTokens, &varvev1.ListTokensRequest{}, func(r *varvev1.ListTokensResponse) {
 				g := newGrid("ID", "EXPIRES", "FOR")
 				for _, t := range r.Tokens {
 					who := "voters and workers"
@@ -65,7 +65,7 @@ func (a *app) tokenList() *cobra.Command {
 					}
 					g.add(t.Id, "in "+duration(time.Until(time.Unix(0, t.ExpiresUnixNs))), who)
 				}
-				a.show(g, "no tokens")
+				a.printGrid(g, "no tokens")
 			})
 		}),
 	})
@@ -77,9 +77,9 @@ func (a *app) tokenRevoke() *cobra.Command {
 		Short:             "Make a token invalid; machines that joined with it stay",
 		Args:              oneArg("ID"),
 		ValidArgsFunction: a.completeFirst(tokenIDs),
-		RunE: a.calls(func(c *api.Client, cmd *cobra.Command, args []string) error {
-			return ask(a, cmd, c.Cluster.RevokeToken, &varvev1.RevokeTokenRequest{Id: args[0]}, func(r *varvev1.RevokeTokenResponse) {
-				fmt.Fprintf(a.stdout, "token %s %s at revision %d\n", args[0], a.ink.good.Sprint("revoked"), r.Revision)
+		RunE: a.withClient(func(c *api.Client, cmd *cobra.Command, args []string) error {
+			return callAndPrint(a, cmd, c.Cluster.RevokeToken, &varvev1.RevokeTokenRequest{Id: args[0]}, func(r *varvev1.RevokeTokenResponse) {
+				fmt.Fprintf(a.stdout, "token %s %s at revision %d\n", args[0], a.colors.good.Sprint("revoked"), r.Revision)
 			})
 		}),
 	})

@@ -22,7 +22,7 @@ func noArgs(_ *cobra.Command, args []string) error {
 func oneArg(what string) cobra.PositionalArgs {
 	return func(_ *cobra.Command, args []string) error {
 		if len(args) != 1 {
-			return fmt.Errorf("%s: give one %s", got(args), what)
+			return fmt.Errorf("%s: give one %s", argCountText(args), what)
 		}
 		return nil
 	}
@@ -31,21 +31,21 @@ func oneArg(what string) cobra.PositionalArgs {
 func atLeast(n int, what string) cobra.PositionalArgs {
 	return func(_ *cobra.Command, args []string) error {
 		if len(args) < n {
-			return fmt.Errorf("%s: give %s", got(args), what)
+			return fmt.Errorf("%s: give %s", argCountText(args), what)
 		}
 		return nil
 	}
 }
 
-func got(args []string) string {
+func argCountText(args []string) string {
 	if len(args) == 0 {
 		return "no argument"
 	}
 	return plural(len(args), "argument")
 }
 
-// wanted describes the valid values for each type of flag.
-var wanted = map[string]string{
+// flagTypeHints describes the valid values for each type of flag.
+var flagTypeHints = map[string]string{
 	"bool":   "true or false",
 	"int":    "a whole number",
 	"uint32": "a whole number from 0",
@@ -63,7 +63,7 @@ func flagError(err error) error {
 
 // valueError returns the error for a wrong value of the flag f. cause is the error of f.
 func valueError(f *pflag.Flag, value string, cause error) error {
-	if want := wanted[f.Value.Type()]; want != "" {
+	if want := flagTypeHints[f.Value.Type()]; want != "" {
 		return fmt.Errorf("%q is not %s", value, want)
 	}
 	if strings.HasPrefix(cause.Error(), strconv.Quote(value)) {

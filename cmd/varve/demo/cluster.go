@@ -36,7 +36,7 @@ func (s *run) showCluster(ctx context.Context) (err error) {
 			return err
 		}
 	}
-	s.spaces = c.Spaces()
+	s.namespaces = c.Spaces()
 	return nil
 }
 
@@ -59,7 +59,7 @@ func (t *clusterDemo) stepStart(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	t.claim(s.Voters == 1 && s.Leader == m.Name, "`varve agent` without settings starts a cluster with one node")
+	t.check(s.Voters == 1 && s.Leader == m.Name, "`varve agent` without settings starts a cluster with one node")
 	return nil
 }
 
@@ -99,7 +99,7 @@ func (t *clusterDemo) stepJoin(ctx context.Context) error {
 	}
 	t.out.printf("   %s\n   %s\n\n", t.out.paint(faint, "$ varve token create"), strings.TrimSpace(line))
 	words := strings.Fields(line)
-	if !t.claim(len(words) == 6 && words[0] == "varve", "`varve token create` prints the command for the other machines") {
+	if !t.check(len(words) == 6 && words[0] == "varve", "`varve token create` prints the command for the other machines") {
 		return nil
 	}
 	for i := 2; i <= machineCount; i++ {
@@ -108,16 +108,16 @@ func (t *clusterDemo) stepJoin(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		t.claim(true, "%s joined, and policy is in force there, after %s", m.Name, ms(time.Since(began)))
+		t.check(true, "%s joined, and policy is in force there, after %s", m.Name, ms(time.Since(began)))
 	}
 	began := time.Now()
 	s, err := t.await(ctx, func(s *varvev1.ClusterStatusResponse) bool { return s.Voters == 3 && len(s.Problems) == 0 })
 	if err != nil {
 		return err
 	}
-	t.claim(true, "%s later three nodes vote, so one of them may fail", ms(time.Since(began)))
+	t.check(true, "%s later three nodes vote, so one of them may fail", ms(time.Since(began)))
 	t.showNodes(s)
-	return t.same(ctx)
+	return t.checkConverged(ctx)
 }
 
 // await waits until well returns true for the cluster's status.
@@ -163,8 +163,8 @@ func (t *clusterDemo) showNodes(s *varvev1.ClusterStatusResponse) {
 	t.out.printf("\n")
 }
 
-// same checks that all machines have the same log and the same state.
-func (t *clusterDemo) same(ctx context.Context) error {
+// checkConverged checks that all machines have the same log and the same state.
+func (t *clusterDemo) checkConverged(ctx context.Context) error {
 	var first *varvev1.StatusResponse
 	ctx, cancel := context.WithTimeout(ctx, startLimit)
 	defer cancel()
@@ -182,11 +182,11 @@ func (t *clusterDemo) same(ctx context.Context) error {
 			equal = equal && s.Revision == first.Revision && string(s.Chain) == string(first.Chain) && string(s.StateDigest) == string(first.StateDigest)
 		}
 		if equal {
-			t.claim(true, "all %d have the same log (revision %d, chain %s) and the same state (%s)", len(t.running()), first.Revision, short(first.Chain), short(first.StateDigest))
+			t.check(true, "all %d have the same log (revision %d, chain %s) and the same state (%s)", len(t.running()), first.Revision, short(first.Chain), short(first.StateDigest))
 			return nil
 		}
 		if ctx.Err() != nil {
-			t.claim(false, "all machines have the same log and state")
+			t.check(false, "all machines have the same log and state")
 			return nil
 		}
 	}
@@ -204,8 +204,8 @@ func (t *clusterDemo) stepEverywhere(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	t.claim(len(r.Msg.Namespaces) >= machineCount, "%s immediately knows what was applied on the other machines", last.Name)
-	return t.same(ctx)
+	t.check(len(r.Msg.Namespaces) >= machineCount, "%s immediately knows what was applied on the other machines", last.Name)
+	return t.checkConverged(ctx)
 }
 
 // writer appends one event after another, and counts the acknowledged ones.
@@ -217,8 +217,8 @@ type writer struct {
 	err          error // why the writer ended; valid after ended is closed
 }
 
-// reach waits until want appends are acknowledged.
-func (w *writer) reach(ctx context.Context, want int64) error {
+// waitAcked waits until want appends are acknowledged.
+func (w *writer) waitAcked(ctx context.Context, want int64) error {
 	tick := time.NewTicker(10 * time.Millisecond)
 	defer tick.Stop()
 	for w.acknowledged.Load() < want {
@@ -278,18 +278,18 @@ func (t *clusterDemo) stepLeaderDies(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := w.reach(ctx, 100); err != nil {
+	if err := w.waitAcked(ctx, 100); err != nil {
 		return err
 	}
 	leader.Agent.Kill()
-	if err := w.reach(ctx, w.acknowledged.Load()+100); err != nil {
+	if err := w.waitAcked(ctx, w.acknowledged.Load()+100); err != nil {
 		return err
 	}
 	now, err := t.await(ctx, func(s *varvev1.ClusterStatusResponse) bool { return s.Leader != "" && s.Leader != leader.Name })
 	if err != nil {
 		return err
 	}
-	t.claim(true, "%s was killed with SIGKILL; %s leads now, and the longest append took %s", leader.Name, now.Leader, ms(time.Duration(w.longest.Load())))
+	t.check(true, "%s was killed with SIGKILL; %s leads now, and the longest append took %s", leader.Name, now.Leader, ms(time.Duration(w.longest.Load())))
 	w.stop()
 	if <-w.ended; w.err != nil {
 		return w.err
@@ -300,8 +300,8 @@ func (t *clusterDemo) stepLeaderDies(ctx context.Context) error {
 	if _, err := t.ready(ctx, leader); err != nil {
 		return err
 	}
-	t.claim(true, "%s was started again; it needs no token for that", leader.Name)
-	if err := t.same(ctx); err != nil {
+	t.check(true, "%s was started again; it needs no token for that", leader.Name)
+	if err := t.checkConverged(ctx); err != nil {
 		return err
 	}
 	return t.checkAppended(ctx, leader, w.acknowledged.Load())
@@ -331,7 +331,7 @@ func (t *clusterDemo) checkAppended(ctx context.Context, m *testcluster.Machine,
 		n++
 		inOrder = inOrder && stream.Msg().Event.GetNote().GetJson() == fmt.Sprint(n)
 	}
-	t.claim(inOrder && n >= acknowledged, "the log has all %d acknowledged events, each once and in order", acknowledged)
+	t.check(inOrder && n >= acknowledged, "the log has all %d acknowledged events, each once and in order", acknowledged)
 	return stream.Err()
 }
 
@@ -355,7 +355,7 @@ func (t *clusterDemo) stepRemove(ctx context.Context) error {
 		return err
 	}
 	_, err = gone.Varve(ctx, "namespace", "apply", "too-late")
-	t.claim(err != nil, "%s is removed: from now on it refuses commands", gone.Name)
+	t.check(err != nil, "%s is removed: from now on it refuses commands", gone.Name)
 	gone.Agent.Stop()
-	return t.same(ctx)
+	return t.checkConverged(ctx)
 }

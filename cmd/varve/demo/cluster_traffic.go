@@ -50,7 +50,7 @@ func (t *clusterDemo) stepTraffic(ctx context.Context) error {
 		return err
 	}
 	for i, name := range containers[:2] {
-		t.claim(t.reached(ctx, spaces[i], true, db), "%s on %s can connect to db on %s at %s and %s", name, t.machines[i].Name, t.machines[2].Name, db[0], db[1])
+		t.check(t.waitReachability(ctx, spaces[i], true, db), "%s on %s can connect to db on %s at %s and %s", name, t.machines[i].Name, t.machines[2].Name, db[0], db[1])
 	}
 	file := filepath.Join(t.dir, "db.yaml")
 	if err := os.WriteFile(file, []byte(onlyWeb), 0o600); err != nil {
@@ -59,16 +59,16 @@ func (t *clusterDemo) stepTraffic(ctx context.Context) error {
 	if _, err := t.machines[3].Varve(ctx, "policy", "apply", "-f", file); err != nil {
 		return err
 	}
-	t.claim(t.reached(ctx, spaces[1], false, db), "after a policy for db is applied on %s, batch cannot connect any more", t.machines[3].Name)
-	t.claim(t.reached(ctx, spaces[0], true, db), "web still can")
+	t.check(t.waitReachability(ctx, spaces[1], false, db), "after a policy for db is applied on %s, batch cannot connect any more", t.machines[3].Name)
+	t.check(t.waitReachability(ctx, spaces[0], true, db), "web still can")
 	return nil
 }
 
 const dbPort = 5432
 
-// reached waits until all addresses answer (want is true), or none (false). It returns false if that does not
+// waitReachability waits until all addresses answer (want is true), or none (false). It returns false if that does not
 // happen in time.
-func (t *clusterDemo) reached(ctx context.Context, from *testns.NS, want bool, addrs []netip.Addr) bool {
+func (t *clusterDemo) waitReachability(ctx context.Context, from *testns.NS, want bool, addrs []netip.Addr) bool {
 	ctx, cancel := context.WithTimeout(ctx, startLimit)
 	defer cancel()
 	for ctx.Err() == nil {

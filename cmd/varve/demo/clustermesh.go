@@ -37,7 +37,7 @@ func (s *run) showMesh(ctx context.Context) (err error) {
 			return err
 		}
 	}
-	s.spaces = c.Spaces()
+	s.namespaces = c.Spaces()
 	return nil
 }
 
@@ -46,7 +46,7 @@ type meshDemo struct {
 	*clusterDemo
 	west, east *testcluster.Machine
 	db, client *testns.NS
-	atDB       []netip.Addr
+	dbAddrs    []netip.Addr
 	service    netip.Addr
 }
 
@@ -62,18 +62,18 @@ func (m *meshDemo) stepStart(ctx context.Context) (err error) {
 	if m.east, err = found("east", 9); err != nil {
 		return err
 	}
-	if m.db, m.atDB, err = m.run(ctx, m.west, "db", "db"); err != nil {
+	if m.db, m.dbAddrs, err = m.startContainer(ctx, m.west, "db", "db"); err != nil {
 		return err
 	}
-	if m.client, _, err = m.run(ctx, m.east, "web", "web"); err != nil {
+	if m.client, _, err = m.startContainer(ctx, m.east, "web", "web"); err != nil {
 		return err
 	}
-	m.claim(m.reached(ctx, m.client, false, m.atDB), "web in east cannot connect to db in west at %s and %s", m.atDB[0], m.atDB[1])
+	m.check(m.waitReachability(ctx, m.client, false, m.dbAddrs), "web in east cannot connect to db in west at %s and %s", m.dbAddrs[0], m.dbAddrs[1])
 	return nil
 }
 
-// run starts a container with a server, and connects it.
-func (m *meshDemo) run(ctx context.Context, on *testcluster.Machine, name, app string) (*testns.NS, []netip.Addr, error) {
+// startContainer starts a container with a server, and connects it.
+func (m *meshDemo) startContainer(ctx context.Context, on *testcluster.Machine, name, app string) (*testns.NS, []netip.Addr, error) {
 	ns, err := m.makeNamespace(on.Name + name)
 	if err != nil {
 		return nil, nil, err
@@ -104,7 +104,7 @@ func (m *meshDemo) stepConnect(ctx context.Context) error {
 		return err
 	}
 	m.out.printf("   %s\n   %s\n\n", m.out.paint(faint, "east $ varve clustermesh connect ..."), strings.TrimSpace(out))
-	m.claim(m.reached(ctx, m.client, true, m.atDB), "%s after the start of that command, web in east can connect to db in west", ms(time.Since(began)))
+	m.check(m.waitReachability(ctx, m.client, true, m.dbAddrs), "%s after the start of that command, web in east can connect to db in west", ms(time.Since(began)))
 	return nil
 }
 
@@ -126,11 +126,11 @@ func (m *meshDemo) stepPolicy(ctx context.Context) error {
 	if err := m.apply(ctx, m.west, "policy", fmt.Sprintf(meshPolicy, "west")); err != nil {
 		return err
 	}
-	m.claim(m.reached(ctx, m.client, false, m.atDB), "db accepts connections only from web in west: web in east cannot connect")
+	m.check(m.waitReachability(ctx, m.client, false, m.dbAddrs), "db accepts connections only from web in west: web in east cannot connect")
 	if err := m.apply(ctx, m.west, "policy", fmt.Sprintf(meshPolicy, "east")); err != nil {
 		return err
 	}
-	m.claim(m.reached(ctx, m.client, true, m.atDB), "db accepts connections from web in east: it can connect")
+	m.check(m.waitReachability(ctx, m.client, true, m.dbAddrs), "db accepts connections from web in east: it can connect")
 	return nil
 }
 
@@ -155,13 +155,13 @@ func (m *meshDemo) stepService(ctx context.Context) error {
 		return fmt.Errorf("the service has no address: %w", err)
 	}
 	m.service = got.Service.Addresses[0]
-	m.claim(m.reached(ctx, m.client, true, []netip.Addr{m.service}), "in east the global service db has the address %s but no backend: the backend in west answers", m.service)
+	m.check(m.waitReachability(ctx, m.client, true, []netip.Addr{m.service}), "in east the global service db has the address %s but no backend: the backend in west answers", m.service)
 	return nil
 }
 
 func (m *meshDemo) stepPowerCut(ctx context.Context) error {
 	m.out.section("West loses its power")
-	if _, _, err := m.run(ctx, m.east, "db", "db"); err != nil {
+	if _, _, err := m.startContainer(ctx, m.east, "db", "db"); err != nil {
 		return err
 	}
 	m.west.Agent.Kill()
@@ -173,14 +173,14 @@ func (m *meshDemo) stepPowerCut(ctx context.Context) error {
 	lost := time.Duration(0)
 	for inRow := 0; inRow < 50; {
 		if ctx.Err() != nil || time.Since(began) > startLimit {
-			m.claim(false, "all connections to the service db go to east")
+			m.check(false, "all connections to the service db go to east")
 			return nil
 		}
 		if inRow++; m.client.ExchangeTCP(to, 200*time.Millisecond) != nil {
 			lost, inRow = time.Since(began), 0
 		}
 	}
-	m.claim(true, "connections failed for %s (--clustermesh-staleness is %s); from then on all go to east", ms(lost), meshStaleness)
+	m.check(true, "connections failed for %s (--clustermesh-staleness is %s); from then on all go to east", ms(lost), meshStaleness)
 	if err := m.west.Plug(true); err != nil {
 		return err
 	}
@@ -190,6 +190,6 @@ func (m *meshDemo) stepPowerCut(ctx context.Context) error {
 	if _, err := m.ready(ctx, m.west); err != nil {
 		return err
 	}
-	m.claim(m.reached(ctx, m.client, true, m.atDB), "west has power again, and web can connect to its db again")
+	m.check(m.waitReachability(ctx, m.client, true, m.dbAddrs), "west has power again, and web can connect to its db again")
 	return nil
 }

@@ -35,7 +35,7 @@ var errStopped = errors.New("stopped early")
 
 // Exit codes of Run.
 const (
-	exitHeld   = 0 // all checks passed
+	exitPassed = 0 // all checks passed
 	exitFailed = 1 // a check failed
 	exitSetup  = 3 // the demo could not run
 )
@@ -84,12 +84,12 @@ func (s *run) showNode(ctx context.Context) (err error) {
 	}()
 	s.out.printf("%s  %s\n", s.out.paint(bold, "varve demo"), s.out.paint(faint, "real packets and policies, and the agent gets killed"))
 	for _, step := range []func(context.Context) error{
-		s.stepConnect, s.stepOpen, s.stepPolicies, s.stepEnforced, s.stepLiveChange, s.stepKill, s.stepRestart, s.stepAfterwards, s.stepNames,
+		s.stepConnect, s.stepOpen, s.stepPolicies, s.stepEnforced, s.stepLiveChange, s.stepKill, s.stepRestart, s.stepAfterRestart, s.stepNames,
 	} {
 		if err := step(ctx); err != nil {
 			return err
 		}
-		if err := s.background(); err != nil {
+		if err := s.panicErr(); err != nil {
 			return err
 		}
 	}
@@ -107,13 +107,13 @@ func (s *run) close(err error) int {
 	failures := s.failed()
 	switch {
 	case err == nil && len(failures) == 0:
-		s.out.printf("%s %s\n", s.out.mark(true), s.out.paint(bold, fmt.Sprintf("all %d checks passed, in %.1f s", s.claims(), time.Since(s.out.began).Seconds())))
-		return exitHeld
+		s.out.printf("%s %s\n", s.out.mark(true), s.out.paint(bold, fmt.Sprintf("all %d checks passed, in %.1f s", s.checkCount(), time.Since(s.out.began).Seconds())))
+		return exitPassed
 	case err != nil:
 		s.out.printf("%s %s\n", s.out.mark(false), s.out.paint(red, err.Error()))
 	}
 	if len(failures) > 0 {
-		s.out.printf("%s %s\n", s.out.mark(false), s.out.paint(bold, fmt.Sprintf("%d of %d checks failed:", len(failures), s.claims())))
+		s.out.printf("%s %s\n", s.out.mark(false), s.out.paint(bold, fmt.Sprintf("%d of %d checks failed:", len(failures), s.checkCount())))
 	}
 	for _, f := range failures {
 		s.out.printf("   %s\n", s.out.paint(red, f))

@@ -80,7 +80,7 @@ func TestPanicEndsTheStoryAndIsCleanedUp(t *testing.T) {
 		t.Fatal(err)
 	}
 	<-s.spawn(func() { panic("boom") })
-	if code := s.close(s.background()); code != exitSetup {
+	if code := s.close(s.panicErr()); code != exitSetup {
 		t.Errorf("exit code %d, want %d", code, exitSetup)
 	}
 	if !strings.Contains(out.String(), "panic: boom") {
@@ -178,7 +178,7 @@ func TestWhyNamesRules(t *testing.T) {
 		{&varvev1.DatapathEvent{Type: "drop", Reason: "policy default deny", Endpoint: "shop/db", Direction: "ingress"}, "policy default deny at shop/db ingress"},
 	}
 	for _, tt := range tests {
-		if got := why(tt.event); got != tt.want {
+		if got := describeEvent(tt.event); got != tt.want {
 			t.Errorf("why: %q, want %q", got, tt.want)
 		}
 	}

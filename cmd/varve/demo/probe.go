@@ -57,12 +57,12 @@ func (s *run) tupleOf(q question, f family) tuple {
 	return t
 }
 
-// ask tries all connections at once, over IPv4 and IPv6.
-func (s *run) ask(ctx context.Context, questions []question, expect func(question) bool, watch bool) [][2]answer {
+// probeAll tries all connections at once, over IPv4 and IPv6.
+func (s *run) probeAll(ctx context.Context, questions []question, expect func(question) bool, watch bool) [][2]answer {
 	answers := make([][2]answer, len(questions))
 	after := 0
 	if watch {
-		after = s.watch.now()
+		after = s.watch.position()
 	}
 	var wg sync.WaitGroup
 	for i, q := range questions {
@@ -75,7 +75,7 @@ func (s *run) ask(ctx context.Context, questions []question, expect func(questio
 				if expect(q) {
 					limit = allowLimit
 				}
-				a.err = s.try(q, f, limit)
+				a.err = s.probeOnce(q, f, limit)
 				a.reached = a.err == nil
 				if !watch {
 					return
@@ -92,8 +92,8 @@ func (s *run) ask(ctx context.Context, questions []question, expect func(questio
 	return answers
 }
 
-// try sends one request, and waits for its answer.
-func (s *run) try(q question, f family, limit time.Duration) error {
+// probeOnce sends one request, and waits for its answer.
+func (s *run) probeOnce(q question, f family, limit time.Duration) error {
 	from, to := s.actors[q.from].ns, s.actors[q.to].addr[f]
 	switch q.protocol {
 	case "TCP":
@@ -115,19 +115,19 @@ func timedOut(err error) bool {
 func (a answer) check(q question, allowed, reasoned bool) error {
 	switch {
 	case allowed && !a.reached:
-		return fmt.Errorf("should be allowed: %w; %s", a.err, why(a.event))
+		return fmt.Errorf("should be allowed: %w; %s", a.err, describeEvent(a.event))
 	case !allowed && a.reached:
-		return fmt.Errorf("should be dropped, but was answered; %s", why(a.event))
+		return fmt.Errorf("should be dropped, but was answered; %s", describeEvent(a.event))
 	case !allowed && !timedOut(a.err):
 		return fmt.Errorf("should be dropped without an answer: %w", a.err)
-	case reasoned && !strings.Contains(why(a.event), q.because):
-		return fmt.Errorf("the reason should be %q, the datapath says: %s", q.because, why(a.event))
+	case reasoned && !strings.Contains(describeEvent(a.event), q.because):
+		return fmt.Errorf("the reason should be %q, the datapath says: %s", q.because, describeEvent(a.event))
 	}
 	return nil
 }
 
-// matrix prints the answers, and records one check for each question.
-func (s *run) matrix(questions []question, answers [][2]answer, expect func(question) bool, reasoned bool) {
+// reportProbes prints the answers, and records one check for each question.
+func (s *run) reportProbes(questions []question, answers [][2]answer, expect func(question) bool, reasoned bool) {
 	header := []string{"from", "to", "v4", "v6"}
 	if reasoned {
 		header = append(header, "why")
@@ -146,7 +146,7 @@ func (s *run) matrix(questions []question, answers [][2]answer, expect func(ques
 			}
 		}
 		if reasoned {
-			row = append(row, why(cmp.Or(answers[i][v4].event, answers[i][v6].event)))
+			row = append(row, describeEvent(cmp.Or(answers[i][v4].event, answers[i][v6].event)))
 		}
 		rows = append(rows, row)
 	}

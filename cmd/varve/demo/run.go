@@ -26,27 +26,27 @@ type run struct {
 	id   string // unique; the names of everything that the demo makes begin with it
 	dir  string // temporary directory
 
-	actors map[string]*actor
-	spaces []*testns.NS
-	node   *testns.NS
-	agent  *agent
-	client *api.Client
-	watch  *watcher
+	actors     map[string]*actor
+	namespaces []*testns.NS
+	node       *testns.NS
+	agent      *agent
+	client     *api.Client
+	watch      *watcher
 
-	mu       sync.Mutex
-	undo     []undoing // what to undo at the end, in the order in which it was made
-	claimed  int
-	failures []string
-	crashed  error // panic of a goroutine
-	savedLog string
+	mu        sync.Mutex
+	undo      []cleanupStep // what to undo at the end, in the order in which it was made
+	numChecks int
+	failures  []string
+	crashed   error // panic of a goroutine
+	savedLog  string
 
-	flows  []*flow     // flows that run while the agent is killed
-	before *agentState // the agent's status before the kill
-	killed killTimes
+	flows           []*flow     // flows that run while the agent is killed
+	stateBeforeKill *agentState // the agent's status before the kill
+	killed          killTimes
 }
 
-// undoing undoes one thing that the demo made.
-type undoing struct {
+// cleanupStep undoes one thing that the demo made.
+type cleanupStep struct {
 	what string
 	do   func() error
 }
@@ -82,7 +82,7 @@ func newRun(o Options) (*run, error) {
 func (s *run) atEnd(what string, do func() error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.undo = append(s.undo, undoing{what, do})
+	s.undo = append(s.undo, cleanupStep{what, do})
 }
 
 // undoAll undoes everything, the newest first. It continues after errors.
@@ -100,8 +100,8 @@ func (s *run) undoAll() error {
 	return errors.Join(errs...)
 }
 
-// claim records whether a check passed, and prints it.
-func (s *run) claim(ok bool, format string, args ...any) bool {
+// check records whether a check passed, and prints it.
+func (s *run) check(ok bool, format string, args ...any) bool {
 	text := fmt.Sprintf(format, args...)
 	s.record(ok, text)
 	s.out.printf(" %s %s\n", s.out.mark(ok), text)
@@ -112,16 +112,16 @@ func (s *run) claim(ok bool, format string, args ...any) bool {
 func (s *run) record(ok bool, text string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.claimed++
+	s.numChecks++
 	if !ok {
 		s.failures = append(s.failures, text)
 	}
 }
 
-func (s *run) claims() int {
+func (s *run) checkCount() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.claimed
+	return s.numChecks
 }
 
 func (s *run) failed() []string {
@@ -148,7 +148,7 @@ func (s *run) spawn(fn func()) <-chan struct{} {
 	return done
 }
 
-func (s *run) background() error {
+func (s *run) panicErr() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.crashed
@@ -200,7 +200,7 @@ func (s *run) leftovers() []string {
 			left = append(left, found...)
 		}
 	}
-	for _, ns := range s.spaces {
+	for _, ns := range s.namespaces {
 		if _, err := os.Lstat(ns.Path()); err == nil && !slices.Contains(left, ns.Path()) {
 			left = append(left, ns.Path())
 		}

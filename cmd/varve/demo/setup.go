@@ -90,7 +90,7 @@ func (s *run) makeNamespace(name string) (*testns.NS, error) {
 	if err != nil {
 		return nil, err
 	}
-	s.spaces = append(s.spaces, ns)
+	s.namespaces = append(s.namespaces, ns)
 	s.atEnd("network namespace "+name, ns.Close)
 	return ns, ns.Do(func() error { return inNamespace(linkUp("lo")) })
 }

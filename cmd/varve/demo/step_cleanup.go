@@ -17,7 +17,7 @@ import (
 func (s *run) describeKept() {
 	s.out.section("Left running, because of --keep")
 	s.out.printf("   agent's log   %s\n   CLI           %s --socket %s status --verify\n", s.logFile(), s.self, s.socket())
-	for _, ns := range s.spaces {
+	for _, ns := range s.namespaces {
 		s.out.printf("   %-13s nsenter --net=%s\n", strings.TrimPrefix(ns.Name(), s.id+"-"), ns.Path())
 	}
 	if s.agent != nil {
@@ -36,7 +36,7 @@ func (s *run) stepCleanUp(err error) {
 	if s.agent != nil {
 		err := s.agent.stop()
 		if whole {
-			s.claim(err == nil, "the agent stopped after SIGTERM%s", becauseOf(err))
+			s.check(err == nil, "the agent stopped after SIGTERM%s", errSuffix(err))
 		}
 	}
 	if !whole && !errors.Is(err, errStopped) || len(s.failed()) > 0 {
@@ -46,7 +46,7 @@ func (s *run) stepCleanUp(err error) {
 	}
 	err = s.undoAll()
 	left := s.leftovers()
-	s.claim(err == nil && len(left) == 0, "no namespace, mount, pin, process or file of this demo is left%s%s", becauseOf(err), joined(left))
+	s.check(err == nil && len(left) == 0, "no namespace, mount, pin, process or file of this demo is left%s%s", errSuffix(err), listSuffix(left))
 }
 
 // deleteEndpoints deletes all endpoints, and checks that their interfaces and programs are gone.
@@ -59,7 +59,7 @@ func (s *run) deleteEndpoints() {
 			continue
 		}
 		if _, err := s.client.Endpoints.Delete(ctx, connect.NewRequest(&varvev1.DeleteEndpointRequest{Namespace: namespace, Name: name})); err != nil {
-			s.claim(false, "endpoint delete %s: %v", a.ref, err)
+			s.check(false, "endpoint delete %s: %v", a.ref, err)
 		}
 	}
 	var interfaces []string
@@ -75,11 +75,11 @@ func (s *run) deleteEndpoints() {
 	pins, globErr := filepath.Glob(filepath.Join(s.dir, "bpf", "*", "links", "*"))
 	slices.Sort(interfaces)
 	extra := slices.DeleteFunc(interfaces, func(n string) bool { return n == "lo" || n == "uplink" })
-	s.claim(err == nil && globErr == nil && len(extra) == 0 && len(pins) == 0,
-		"endpoints deleted: no interface and no pinned program is left%s%s%s", becauseOf(err), joined(extra), joined(pins))
+	s.check(err == nil && globErr == nil && len(extra) == 0 && len(pins) == 0,
+		"endpoints deleted: no interface and no pinned program is left%s%s%s", errSuffix(err), listSuffix(extra), listSuffix(pins))
 }
 
-func joined(names []string) string {
+func listSuffix(names []string) string {
 	if len(names) == 0 {
 		return ""
 	}

@@ -47,7 +47,7 @@ func (s *run) stepNames(ctx context.Context) error {
 		return err
 	}
 	err := s.reaches(supplier[v4])
-	s.claim(err == nil, "after the answer, the first packet to %s arrives%s", supplier[v4], becauseOf(err))
+	s.check(err == nil, "after the answer, the first packet to %s arrives%s", supplier[v4], errSuffix(err))
 	if err := s.lookUp(ctx, "www.example.org.", dns.RcodeRefused); err != nil {
 		return err
 	}
@@ -56,12 +56,12 @@ func (s *run) stepNames(ctx context.Context) error {
 	if err := s.agent.kill(); err != nil {
 		return err
 	}
-	s.claim(true, "agent killed; the DNS proxy still runs, since it is another process")
+	s.check(true, "agent killed; the DNS proxy still runs, since it is another process")
 	if err := s.lookUp(ctx, "new.carriers.example.", dns.RcodeSuccess); err != nil {
 		return err
 	}
 	err = s.reaches(stranger[v4])
-	s.claim(err == nil, "without an agent: a connection to the new address %s works%s", stranger[v4], becauseOf(err))
+	s.check(err == nil, "without an agent: a connection to the new address %s works%s", stranger[v4], errSuffix(err))
 	return s.namesAfterRestart(ctx)
 }
 
@@ -74,15 +74,15 @@ func (s *run) namesAfterRestart(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	s.claim(opened == 2, "agent restarted: %d names were answered, and the log has their %d addresses, each once", 2, opened)
+	s.check(opened == 2, "agent restarted: %d names were answered, and the log has their %d addresses, each once", 2, opened)
 	verified, err := s.status(ctx, true)
 	if err != nil {
 		return err
 	}
-	s.claim(verified.BootstrapRowsWritten == 0 && len(verified.Differences) == 0, "rows that it had to write into the kernel's maps: %d%s", verified.BootstrapRowsWritten, differences(verified))
+	s.check(verified.BootstrapRowsWritten == 0 && len(verified.Differences) == 0, "rows that it had to write into the kernel's maps: %d%s", verified.BootstrapRowsWritten, differences(verified))
 	for _, a := range []netip.Addr{supplier[v4], stranger[v4]} {
 		err := s.reaches(a)
-		s.claim(err == nil, "connections to %s still work%s", a, becauseOf(err))
+		s.check(err == nil, "connections to %s still work%s", a, errSuffix(err))
 	}
 	return nil
 }
@@ -160,7 +160,7 @@ func (s *run) lookUp(ctx context.Context, name string, want int) error {
 	}
 	m, err := conn.ReadMsg()
 	if err != nil {
-		s.claim(false, "look-up of %s: %v", name, err)
+		s.check(false, "look-up of %s: %v", name, err)
 		return nil
 	}
 	answer := dns.RcodeToString[m.Rcode]
@@ -169,7 +169,7 @@ func (s *run) lookUp(ctx context.Context, name string, want int) error {
 			answer = a.A.String()
 		}
 	}
-	s.claim(m.Rcode == want, "look-up of %s: %s, in %s", name, answer, ms(time.Since(began)))
+	s.check(m.Rcode == want, "look-up of %s: %s, in %s", name, answer, ms(time.Since(began)))
 	return nil
 }
 
@@ -185,7 +185,7 @@ func (s *run) dropped(a netip.Addr, format string, args ...any) {
 	if err == nil || !timedOut(err) {
 		text += fmt.Sprintf("; but: %v", err)
 	}
-	s.claim(err != nil && timedOut(err), "%s is dropped: %s", a, text)
+	s.check(err != nil && timedOut(err), "%s is dropped: %s", a, text)
 }
 
 // openedByNames waits until the log has as many opened addresses as wanted, and returns their number.

@@ -51,12 +51,12 @@ func (s *run) stepConnect(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	s.claim(true, "agent started in %s: pid %d, with its own state, socket and bpffs", ms(time.Since(began)), status.Pid)
+	s.check(true, "agent started in %s: pid %d, with its own state, socket and bpffs", ms(time.Since(began)), status.Pid)
 	began = time.Now()
 	if err := s.addWorkloads(ctx); err != nil {
 		return err
 	}
-	s.claim(true, "%d endpoints connected after %s", len(workloads), ms(time.Since(began)))
+	s.check(true, "%d endpoints connected after %s", len(workloads), ms(time.Since(began)))
 	s.out.printf("\n")
 	var rows [][]string
 	for _, w := range workloads {
@@ -77,8 +77,8 @@ func (s *run) stepConnect(ctx context.Context) error {
 
 func (s *run) stepOpen(ctx context.Context) error {
 	s.out.section("Without a policy all connections work")
-	answers := s.ask(ctx, questions, always, false)
-	s.matrix(questions, answers, always, false)
+	answers := s.probeAll(ctx, questions, always, false)
+	s.reportProbes(questions, answers, always, false)
 	return nil
 }
 
@@ -105,7 +105,7 @@ func (s *run) apply(ctx context.Context, name string) error {
 	}
 	took := time.Since(began)
 	for _, p := range resp.Msg.Policies {
-		s.claim(p.Action == varvev1.AppliedPolicy_CREATED || p.Action == varvev1.AppliedPolicy_CONFIGURED,
+		s.check(p.Action == varvev1.AppliedPolicy_CREATED || p.Action == varvev1.AppliedPolicy_CONFIGURED,
 			"%-26s %s as revision %d, in %s", name+".yaml", strings.ToLower(p.Action.String()), p.Revision, ms(took))
 	}
 	for line := range strings.Lines(string(manifest)) {
@@ -120,8 +120,8 @@ func (s *run) apply(ctx context.Context, name string) error {
 
 func (s *run) stepEnforced(ctx context.Context) error {
 	s.out.section("The same connections under these policies")
-	answers := s.ask(ctx, questions, asPolicySays, true)
-	s.matrix(questions, answers, asPolicySays, true)
+	answers := s.probeAll(ctx, questions, asPolicySays, true)
+	s.reportProbes(questions, answers, asPolicySays, true)
 	s.out.note("All reasons come from the datapath (varve monitor), not from this demo.")
 	return nil
 }
@@ -150,7 +150,7 @@ func (s *run) stepLiveChange(ctx context.Context) error {
 	if err := pause(ctx, 500*time.Millisecond); err != nil {
 		return err
 	}
-	after := s.watch.now()
+	after := s.watch.position()
 	if err := s.apply(ctx, "backend-without-batch"); err != nil {
 		return err
 	}
@@ -168,18 +168,18 @@ func (s *run) stepLiveChange(ctx context.Context) error {
 		now := fl.mark()
 		through := now - marks[i] - fl.lost(marks[i], now)
 		// One message may have been counted before the change, but sent after it.
-		s.claim(through == 0,
+		s.check(through == 0,
 			"%s: cut; %d answered before the change, of %d sent after it %d were answered", fl, marks[i]-fl.lost(0, marks[i]), now-marks[i], through)
 		e := s.watch.find(ctx, after, "drop", s.tupleOf(fl.question, fl.family), eventLimit)
 		if e == nil { // the answer may have been on its way when the policy changed
 			e = s.watch.find(ctx, after, "drop", s.reverseOf(fl), eventLimit)
 		}
-		s.claim(strings.Contains(why(e), "policy revoked"), "   the datapath says: %s", why(e))
+		s.check(strings.Contains(describeEvent(e), "policy revoked"), "   the datapath says: %s", describeEvent(e))
 	}
 	for _, fl := range kept {
 		fl.drain(drainLimit)
-		s.claim(fl.failure() == nil && fl.lost(0, fl.mark()) == 0,
-			"%s: not affected; %d sent, %d lost, longest wait %s%s", fl, fl.mark(), fl.lost(0, fl.mark()), ms(fl.gap), becauseOf(fl.failure()))
+		s.check(fl.failure() == nil && fl.lost(0, fl.mark()) == 0,
+			"%s: not affected; %d sent, %d lost, longest wait %s%s", fl, fl.mark(), fl.lost(0, fl.mark()), ms(fl.gap), errSuffix(fl.failure()))
 	}
 	for _, fl := range append(revoked, kept...) {
 		if err := fl.close(); err != nil {
@@ -194,7 +194,7 @@ func (s *run) reverseOf(fl *flow) tuple {
 	return tuple{protocol: t.protocol, from: t.to, to: t.from, fromPort: t.toPort}
 }
 
-func becauseOf(err error) string {
+func errSuffix(err error) string {
 	if err == nil {
 		return ""
 	}

@@ -38,8 +38,8 @@ const (
 	tailFor  = 500 * time.Millisecond // after the restart
 )
 
-// throughKill are the connections that stay open while the agent is killed and restarted.
-var throughKill = []question{
+// flowsDuringKill are the connections that stay open while the agent is killed and restarted.
+var flowsDuringKill = []question{
 	{from: "frontend", to: "backend", protocol: "TCP", port: 8080},
 	{from: "backend", to: "db", protocol: "TCP", port: 5432},
 	{from: "visitor", to: "frontend", protocol: "TCP", port: 80},
@@ -49,8 +49,8 @@ var throughKill = []question{
 	{from: "backend", to: "frontend", protocol: "ICMP"},
 }
 
-// whileDead are new connections that are opened while no agent runs.
-var whileDead = []question{
+// probesWithoutAgent are new connections that are opened while no agent runs.
+var probesWithoutAgent = []question{
 	{"frontend", "backend", "TCP", 8080, true, ""},
 	{"visitor", "frontend", "TCP", 80, true, ""},
 	{"backend", "supplier", "TCP", 443, true, ""},
@@ -83,7 +83,7 @@ func (s *run) fillLog(ctx context.Context) error {
 		return err
 	}
 	took := time.Since(began)
-	s.claim(true, "%d more events from %d clients, each written to disk before the answer: %s (%.0f per second)",
+	s.check(true, "%d more events from %d clients, each written to disk before the answer: %s (%.0f per second)",
 		history, historyClients, ms(took), history/took.Seconds())
 	return nil
 }
@@ -93,7 +93,7 @@ func (s *run) stepKill(ctx context.Context) error {
 	if err := s.fillLog(ctx); err != nil {
 		return err
 	}
-	for _, q := range throughKill {
+	for _, q := range flowsDuringKill {
 		for _, f := range families {
 			if q.protocol == "ICMP" {
 				var id [2]byte
@@ -114,8 +114,8 @@ func (s *run) stepKill(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	s.before = &agentState{status}
-	s.claim(len(status.Differences) == 0 && bytes.Equal(status.KernelDigest, status.TablesDigest),
+	s.stateBeforeKill = &agentState{status}
+	s.check(len(status.Differences) == 0 && bytes.Equal(status.KernelDigest, status.TablesDigest),
 		"before: the kernel's maps are equal to the tables computed from the log, digest %s%s", short(status.KernelDigest), differences(status))
 	s.out.note("%d flows running, each sends a message every %s", len(s.flows), flowPeriod)
 
@@ -125,18 +125,18 @@ func (s *run) stepKill(ctx context.Context) error {
 	}
 	s.killed.dead = marks(s.flows)
 	_, err = s.status(ctx, false)
-	s.claim(err != nil, "agent killed (pid %d); its socket does not answer", status.Pid)
+	s.check(err != nil, "agent killed (pid %d); its socket does not answer", status.Pid)
 	deadline := time.Now().Add(deadFor)
 
-	answers := s.ask(ctx, whileDead, asPolicySays, false)
+	answers := s.probeAll(ctx, probesWithoutAgent, asPolicySays, false)
 	var open, shut, wrong int
-	for i, q := range whileDead {
+	for i, q := range probesWithoutAgent {
 		for _, f := range families {
 			err := answers[i][f].check(q, q.allowed, false)
 			switch {
 			case err != nil:
 				wrong++
-				s.claim(false, "without an agent: %s -> %s, %s: %v", q.from, q.service(), f, err)
+				s.check(false, "without an agent: %s -> %s, %s: %v", q.from, q.service(), f, err)
 			case q.allowed:
 				open++
 			default:
@@ -144,7 +144,7 @@ func (s *run) stepKill(ctx context.Context) error {
 			}
 		}
 	}
-	s.claim(wrong == 0, "without an agent: %d new connections were allowed, %d were dropped", open, shut)
+	s.check(wrong == 0, "without an agent: %d new connections were allowed, %d were dropped", open, shut)
 	if err := pause(ctx, time.Until(deadline)); err != nil {
 		return err
 	}
@@ -179,11 +179,11 @@ func (s *run) stepRestart(ctx context.Context) error {
 	for _, fl := range s.flows {
 		fl.drain(drainLimit)
 	}
-	s.claim(status.Pid != s.before.Pid, "agent restarted in %s (pid %d): %d events replayed in %s, policy in force after %s",
+	s.check(status.Pid != s.stateBeforeKill.Pid, "agent restarted in %s (pid %d): %d events replayed in %s, policy in force after %s",
 		ms(s.killed.start), status.Pid, status.ReplayedEvents, ms(time.Duration(status.ReplayNanoseconds)), ms(time.Duration(status.BootstrapNanoseconds)))
-	s.claim(verified.BootstrapRowsWritten == 0, "rows that it had to write into the kernel's maps: %d", verified.BootstrapRowsWritten)
+	s.check(verified.BootstrapRowsWritten == 0, "rows that it had to write into the kernel's maps: %d", verified.BootstrapRowsWritten)
 	s.out.printf("\n")
-	s.compare(s.before.StatusResponse, verified)
+	s.compare(s.stateBeforeKill.StatusResponse, verified)
 	s.out.printf("\n")
 	s.countPackets()
 	for _, fl := range s.flows {
@@ -226,7 +226,7 @@ func (s *run) compare(before, after *varvev1.StatusResponse) {
 	for _, t := range after.Tables {
 		equal = equal && bytes.Equal(t.Digest, t.KernelDigest)
 	}
-	s.claim(equal && len(after.Differences) == 0, "all rows of the kernel's maps are equal to the tables%s", differences(after))
+	s.check(equal && len(after.Differences) == 0, "all rows of the kernel's maps are equal to the tables%s", differences(after))
 }
 
 func differences(st *varvev1.StatusResponse) string {
@@ -252,12 +252,12 @@ func (s *run) countPackets() {
 		sent, dead, lost = sent+all, dead+r-d, lost+fl.lost(0, all)
 		if err := fl.failure(); err != nil {
 			broken++
-			s.claim(false, "%s: broken: %v", fl, err)
+			s.check(false, "%s: broken: %v", fl, err)
 		}
 	}
 	s.out.table([]string{"from", "to", "", "sent", "lost before", "while dead", "after", "longest wait", ""}, rows)
 	s.out.printf("\n")
-	s.claim(lost == 0 && broken == 0, "%d messages in %d flows, %d of them without an agent (%.1f s): %d lost, %d connections broken",
+	s.check(lost == 0 && broken == 0, "%d messages in %d flows, %d of them without an agent (%.1f s): %d lost, %d connections broken",
 		sent, len(s.flows), dead, (s.killed.downFor + s.killed.start).Seconds(), lost, broken)
 	again := 0
 	for _, fl := range s.flows {
@@ -266,14 +266,14 @@ func (s *run) countPackets() {
 	s.out.note("TCP segments that were sent again: %d", again)
 }
 
-// stepAfterwards shows that the restarted agent can change policies.
-func (s *run) stepAfterwards(ctx context.Context) error {
+// stepAfterRestart shows that the restarted agent can change policies.
+func (s *run) stepAfterRestart(ctx context.Context) error {
 	s.out.section("The restarted agent continues")
 	if err := s.apply(ctx, "backend"); err != nil {
 		return err
 	}
 	again := []question{{"batch", "backend", "TCP", 8080, true, "cnp/shop/backend ingress[0]"}}
-	answers := s.ask(ctx, again, asPolicySays, true)
-	s.matrix(again, answers, asPolicySays, true)
+	answers := s.probeAll(ctx, again, asPolicySays, true)
+	s.reportProbes(again, answers, asPolicySays, true)
 	return nil
 }

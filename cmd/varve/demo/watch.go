@@ -88,8 +88,8 @@ func (w *watcher) end(err error) {
 	w.changed = make(chan struct{})
 }
 
-// now returns the current position in the events, for find.
-func (w *watcher) now() int {
+// position returns the current position in the events, for find.
+func (w *watcher) position() int {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return len(w.events)
@@ -145,8 +145,8 @@ func (w *watcher) find(ctx context.Context, after int, kind string, t tuple, lim
 	}
 }
 
-// why describes what the datapath decided.
-func why(e *varvev1.DatapathEvent) string {
+// describeEvent describes what the datapath decided.
+func describeEvent(e *varvev1.DatapathEvent) string {
 	if e == nil {
 		return "the datapath reported nothing"
 	}

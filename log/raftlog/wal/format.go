@@ -64,8 +64,8 @@ func salted(salt uint64) frame.Format {
 	return f
 }
 
-// content is what a frame contains. body shares memory with the parsed bytes.
-type content struct {
+// frameContent is what a frame contains. body shares memory with the parsed bytes.
+type frameContent struct {
 	kind  uint32
 	first uint64
 	count int
@@ -74,8 +74,8 @@ type content struct {
 
 // contentOf reads a whole frame, without checking its CRC. It returns false if no frame can
 // have this content.
-func contentOf(whole []byte) (content, bool) {
-	c := content{
+func contentOf(whole []byte) (frameContent, bool) {
+	c := frameContent{
 		kind:  binary.LittleEndian.Uint32(whole[20:]),
 		first: binary.LittleEndian.Uint64(whole[8:]),
 		count: int(binary.LittleEndian.Uint32(whole[16:])),
@@ -88,13 +88,13 @@ func contentOf(whole []byte) (content, bool) {
 }
 
 // parseFrame reads the frame at the start of b. problem is "" if the frame is valid.
-func parseFrame(b []byte, format frame.Format) (c content, size int, problem string) {
+func parseFrame(b []byte, format frame.Format) (c frameContent, size int, problem string) {
 	if whole := format.Cut(b); whole != nil {
 		if c, ok := contentOf(whole); ok {
 			return c, len(whole), format.Check(whole)
 		}
 	}
-	return content{}, 0, "the bytes are not a frame"
+	return frameContent{}, 0, "the bytes are not a frame"
 }
 
 // beginFrame appends the header of a frame. The caller may append entries, and then ends the
@@ -124,7 +124,7 @@ func appendEntry(b []byte, e *raft.Log) []byte {
 
 // entry copies the entry with an index out of a frame. It returns false if the frame does
 // not contain it.
-func (f *content) entry(index uint64, e *raft.Log) bool {
+func (f *frameContent) entry(index uint64, e *raft.Log) bool {
 	b := f.body
 	for i := f.first; ; i++ {
 		if len(b) < entrySize {

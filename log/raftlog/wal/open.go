@@ -51,7 +51,7 @@ func open(dir string, logger *slog.Logger, sizes sizes) (_ *Store, err error) {
 			return nil, err
 		}
 		s.segments = append(s.segments, first)
-		if err := first.adopt(); err != nil {
+		if err := first.activate(); err != nil {
 			return nil, err
 		}
 	}
@@ -118,7 +118,7 @@ func (s *Store) openSegment(path string, number uint64, last bool) error {
 
 // replay updates the index with a frame of the newest segment. It returns a description of
 // the problem, or "" if there is none.
-func (s *Store) replay(seg *segment, f content) string {
+func (s *Store) replay(seg *segment, f frameContent) string {
 	switch f.kind {
 	case kindEntries:
 		if next := s.lastIndex() + 1; len(s.index) > 0 && f.first != next {

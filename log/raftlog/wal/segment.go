@@ -14,7 +14,7 @@ import (
 )
 
 // sizes are the file sizes of the first segment and of the largest ones.
-type sizes struct{ first, most int64 }
+type sizes struct{ first, largest int64 }
 
 // With defaultSizes an idle node uses little disk space and starts fast, and a busy node
 // makes at most about one segment per second.
@@ -31,8 +31,8 @@ type segment struct {
 	end    int64
 }
 
-// room tells whether a frame of n bytes still fits into the segment.
-func (s *segment) room(n int) bool { return s.end+int64(n) <= s.size }
+// fits tells whether a frame of n bytes still fits into the segment.
+func (s *segment) fits(n int) bool { return s.end+int64(n) <= s.size }
 
 // write appends a frame and makes it durable.
 func (s *segment) write(whole []byte) error {
@@ -74,8 +74,8 @@ func makeSegment(dir string, number uint64, size int64) (s *segment, err error) 
 	return s, nil
 }
 
-// adopt gives a prepared segment its final name.
-func (s *segment) adopt() error {
+// activate gives a prepared segment its final name.
+func (s *segment) activate() error {
 	if err := os.Rename(s.path+newSuffix, s.path); err != nil {
 		return err
 	}

@@ -37,24 +37,24 @@ type Store struct {
 	segments []*segment // new frames go to the last one
 	next     *spare
 	first    uint64 // index of index[0]
-	index    []place
+	index    []framePos
 	buffer   []byte
-	recent   atomic.Pointer[recent]
-	broken   error // the error of an earlier write, after which the end of the file is unknown
+	recent   atomic.Pointer[cachedFrame]
+	writeErr error // the error of an earlier write, after which the end of the file is unknown
 }
 
-// place is the position of the frame that contains an entry.
-type place struct {
+// framePos is the position of the frame that contains an entry.
+type framePos struct {
 	segment *segment
 	offset  int64
 	first   uint64 // index of the first entry in the frame
 }
 
-// recent caches the frame that was read last, if it contains several entries. Raft often reads consecutive entries. The
+// cachedFrame caches the frame that was read last, if it contains several entries. Raft often reads consecutive entries. The
 // frame is not larger than maxFrame.
-type recent struct {
-	place place
-	frame content
+type cachedFrame struct {
+	place framePos
+	frame frameContent
 }
 
 var (
@@ -86,8 +86,8 @@ func (s *Store) LastIndex() (uint64, error) {
 	return s.lastIndex(), s.closed()
 }
 
-// Newest returns how many of the newest entries fit into a number of bytes.
-func (s *Store) Newest(bytes int64) (n uint64) {
+// CountNewest returns how many of the newest entries fit into a number of bytes.
+func (s *Store) CountNewest(bytes int64) (n uint64) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	if len(s.index) == 0 {
@@ -108,8 +108,8 @@ func (s *Store) Newest(bytes int64) (n uint64) {
 }
 
 func (s *Store) closed() error {
-	if errors.Is(s.broken, errClosed) {
-		return s.broken
+	if errors.Is(s.writeErr, errClosed) {
+		return s.writeErr
 	}
 	return nil
 }
@@ -151,7 +151,7 @@ func (s *Store) GetLog(index uint64, entry *raft.Log) error {
 		return corruptf(at.segment.path, "offset %d, entry %d: %s", at.offset, index, problem)
 	}
 	if f.count > 1 {
-		s.recent.Store(&recent{at, f})
+		s.recent.Store(&cachedFrame{at, f})
 	}
 	return nil
 }
@@ -204,26 +204,26 @@ func (s *Store) write(b []byte) (*segment, int64, error) {
 	if s.buffer = b[:0]; cap(b) > maxBuffer {
 		s.buffer = nil
 	}
-	if s.broken != nil {
-		return nil, 0, s.broken
+	if s.writeErr != nil {
+		return nil, 0, s.writeErr
 	}
-	seg, err := s.room(unsalted.Pad(len(b)))
+	seg, err := s.segmentFor(unsalted.Pad(len(b)))
 	if err != nil {
 		return nil, 0, err
 	}
 	offset := seg.end
 	if err := seg.write(seg.format.End(b, 0)); err != nil {
-		s.broken = fmt.Errorf("the Raft log stores nothing more until it is opened again: %w", err)
+		s.writeErr = fmt.Errorf("the Raft log stores nothing more until it is opened again: %w", err)
 		return nil, 0, err
 	}
 	return seg, offset, nil
 }
 
-// room returns the last segment, or a new one if a frame of the given size does not fit
+// segmentFor returns the last segment, or a new one if a frame of the given size does not fit
 // there.
-func (s *Store) room(size int) (*segment, error) {
+func (s *Store) segmentFor(size int) (*segment, error) {
 	seg := s.segments[len(s.segments)-1]
-	if seg.room(size) {
+	if seg.fits(size) {
 		return seg, nil
 	}
 	return s.roll(size)
@@ -240,9 +240,9 @@ func (s *Store) roll(size int) (*segment, error) {
 		s.prepare()
 		return nil, err
 	}
-	if err := next.adopt(); err != nil {
+	if err := next.activate(); err != nil {
 		err = errors.Join(err, next.file.Close())
-		s.broken = fmt.Errorf("the Raft log stores nothing more until it is opened again: %w", err)
+		s.writeErr = fmt.Errorf("the Raft log stores nothing more until it is opened again: %w", err)
 		return nil, err
 	}
 	s.segments = append(s.segments, next)
@@ -256,7 +256,7 @@ func (s *Store) prepare() {
 }
 
 func (s *Store) nextSize() int64 {
-	return min(2*s.segments[len(s.segments)-1].size, s.sizes.most)
+	return min(2*s.segments[len(s.segments)-1].size, s.sizes.largest)
 }
 
 // addToIndex adds the entries of a frame to the index.
@@ -265,7 +265,7 @@ func (s *Store) addToIndex(seg *segment, offset int64, first uint64, count int) 
 		s.first = first
 	}
 	for range count {
-		s.index = append(s.index, place{seg, offset, first})
+		s.index = append(s.index, framePos{seg, offset, first})
 	}
 }
 
@@ -303,7 +303,7 @@ func (s *Store) DeleteRange(low, high uint64) error {
 // deleteFront removes the entries before an index, and the segments that contain no others.
 func (s *Store) deleteFront(from uint64) error {
 	// Copy the index, so that the memory of the old one can be freed.
-	s.index = append([]place(nil), s.index[from-s.first:]...)
+	s.index = append([]framePos(nil), s.index[from-s.first:]...)
 	s.first = from
 	n := 0
 	for s.segments[n] != s.index[0].segment {
@@ -314,8 +314,8 @@ func (s *Store) deleteFront(from uint64) error {
 
 // deleteAll starts a new segment and removes all others.
 func (s *Store) deleteAll() error {
-	if s.broken != nil {
-		return s.broken
+	if s.writeErr != nil {
+		return s.writeErr
 	}
 	if _, err := s.roll(0); err != nil {
 		return err
@@ -348,10 +348,10 @@ func (s *Store) Close() error {
 	}
 	var err error
 	// If the closing frame does not fit, leave it out: a new segment is not worth it.
-	if s.broken == nil && s.segments[len(s.segments)-1].room(frameSize) {
+	if s.writeErr == nil && s.segments[len(s.segments)-1].fits(frameSize) {
 		_, _, err = s.write(beginFrame(s.buffer[:0], kindClosing, s.lastIndex()+1, 0))
 	}
-	s.broken = errClosed
+	s.writeErr = errClosed
 	return errors.Join(err, s.closeFiles())
 }
 

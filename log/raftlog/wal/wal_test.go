@@ -45,7 +45,7 @@ func crash(t testing.TB, s *Store) {
 	t.Helper()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.broken = errClosed
+	s.writeErr = errClosed
 	if err := s.closeFiles(); err != nil {
 		t.Fatal(err)
 	}

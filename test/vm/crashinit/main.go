@@ -56,7 +56,7 @@ func run(ctx context.Context) (err error) {
 	if err := unix.Mount(disk, dir, "ext4", 0, ""); err != nil {
 		return fmt.Errorf("mount %s: %w", disk, err)
 	}
-	id, err := cluster.LoadOrCreate(dir+"/state", name, name)
+	id, err := cluster.LoadOrCreateIdentity(dir+"/state", name, name)
 	if err != nil {
 		return err
 	}

@@ -9,23 +9,23 @@ import (
 )
 
 const (
-	// maxStrangers is how many connections without a client certificate may be open at once.
-	maxStrangers = 512
-	// strangerTime is how long such a connection may be open, for its handshake and for joining.
-	strangerTime = 20 * time.Second
+	// maxAnonymous is how many connections without a client certificate may be open at once.
+	maxAnonymous = 512
+	// anonymousTimeout is how long such a connection may be open, for its handshake and for joining.
+	anonymousTimeout = 20 * time.Second
 )
 
-// strangers has the connections without a client certificate, the oldest first. If there are too many, the
+// anonymousConns has the connections without a client certificate, the oldest first. If there are too many, the
 // oldest one of the network with the most connections is closed. So a flood of unfinished handshakes closes
 // only its own connections.
-type strangers struct {
+type anonymousConns struct {
 	mu       sync.Mutex
-	conns    []*stranger
+	conns    []*anonymousConn
 	networks map[netip.Prefix]*network
 	closed   bool
 }
 
-type stranger struct {
+type anonymousConn struct {
 	*conn
 	from  *network
 	timer *time.Timer
@@ -37,7 +37,7 @@ type network struct {
 	conns  int
 }
 
-func (s *strangers) add(c *conn) {
+func (s *anonymousConns) add(c *conn) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.closed {
@@ -46,8 +46,8 @@ func (s *strangers) add(c *conn) {
 	}
 	from := s.network(prefixOf(c.RemoteAddr(), 64))
 	from.conns++
-	s.conns = append(s.conns, &stranger{c, from, time.AfterFunc(strangerTime, func() { c.Close() })})
-	if len(s.conns) > maxStrangers {
+	s.conns = append(s.conns, &anonymousConn{c, from, time.AfterFunc(anonymousTimeout, func() { c.Close() })})
+	if len(s.conns) > maxAnonymous {
 		last := s.conns[0]
 		for _, x := range s.conns {
 			if x.from.conns > last.from.conns {
@@ -59,7 +59,7 @@ func (s *strangers) add(c *conn) {
 	}
 }
 
-func (s *strangers) network(prefix netip.Prefix) *network {
+func (s *anonymousConns) network(prefix netip.Prefix) *network {
 	if s.networks == nil {
 		s.networks = map[netip.Prefix]*network{}
 	}
@@ -70,14 +70,14 @@ func (s *strangers) network(prefix netip.Prefix) *network {
 }
 
 // remove removes a connection that was closed, or whose client has now shown a certificate.
-func (s *strangers) remove(c *conn) {
+func (s *anonymousConns) remove(c *conn) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.forget(c)
 }
 
-func (s *strangers) forget(c *conn) {
-	i := slices.IndexFunc(s.conns, func(x *stranger) bool { return x.conn == c })
+func (s *anonymousConns) forget(c *conn) {
+	i := slices.IndexFunc(s.conns, func(x *anonymousConn) bool { return x.conn == c })
 	if i < 0 {
 		return
 	}
@@ -89,7 +89,7 @@ func (s *strangers) forget(c *conn) {
 	s.conns = slices.Delete(s.conns, i, i+1)
 }
 
-func (s *strangers) close() {
+func (s *anonymousConns) close() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.closed = true

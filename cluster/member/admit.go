@@ -26,8 +26,8 @@ const (
 	DefaultTokenLife = time.Hour
 )
 
-// Gate admits machines that want to join the cluster.
-type Gate struct {
+// Admitter admits machines that want to join the cluster.
+type Admitter struct {
 	Log       Log
 	Authority *trust.Authority // nil: this node does not vote
 	Cluster   string
@@ -46,8 +46,8 @@ type Log interface {
 	View() fsm.View
 }
 
-// Application is the request of a machine to join.
-type Application struct {
+// JoinRequest is the request of a machine to join.
+type JoinRequest struct {
 	Token       string
 	Node        string // the name that the machine wants
 	PublicKey   []byte // the machine's id is a hash of it
@@ -61,31 +61,31 @@ type Application struct {
 	NodeToken   string    // token of an orchestrator; Token then only identifies the authority
 }
 
-// errNoEntry is the only answer for machines without a valid token.
-var errNoEntry = errors.New("the token is not known, was revoked or has expired; create another one with `varve token create`")
+// errInvalidToken is the only answer for machines without a valid token.
+var errInvalidToken = errors.New("the token is not known, was revoked or has expired; create another one with `varve token create`")
 
 // ErrAskAgain says that the machine should ask again, because it is not decided yet whether it may join.
 var ErrAskAgain = errors.New("ask again")
 
 // Token returns the log's record of the token with which a machine wants to join.
-func (g *Gate) Token(line string) (*fsm.Credential, error) {
+func (g *Admitter) Token(line string) (*fsm.Credential, error) {
 	token, err := trust.ParseToken(line)
 	if err != nil {
-		return nil, errNoEntry
+		return nil, errInvalidToken
 	}
 	c, ok := g.Log.View().Credential(token.ID)
 	if !ok || c.Kind != eventpb.CredentialKind_TOKEN || c.Role != eventpb.Role_ROLE_NODE ||
 		!token.Matches(c.SecretHash[:]) || c.ExpiresNS != 0 && time.Now().UnixNano() > c.ExpiresNS {
-		return nil, errNoEntry
+		return nil, errInvalidToken
 	}
 	return c, nil
 }
 
 // NodeToken is Token for a machine with an orchestrator's token. The orchestrator says which node the machine is. Its
 // answer is current, so it overrides older records of this name in the log.
-func (g *Gate) NodeToken(ctx context.Context, line, node string) (*fsm.Credential, error) {
+func (g *Admitter) NodeToken(ctx context.Context, line, node string) (*fsm.Credential, error) {
 	if g.Review == nil {
-		return nil, errNoEntry
+		return nil, errInvalidToken
 	}
 	is, votes, err := g.Review(ctx, line)
 	if err != nil {
@@ -99,7 +99,7 @@ func (g *Gate) NodeToken(ctx context.Context, line, node string) (*fsm.Credentia
 
 // Admit makes a machine a node, and returns its certificate (DER). Only the leader admits machines, because
 // other nodes may not know all tokens and names yet.
-func (g *Gate) Admit(ctx context.Context, a Application, token *fsm.Credential) ([]byte, error) {
+func (g *Admitter) Admit(ctx context.Context, a JoinRequest, token *fsm.Credential) ([]byte, error) {
 	if err := trust.CheckClock(a.Time, time.Now()); err != nil {
 		return nil, err
 	}
@@ -112,20 +112,20 @@ func (g *Gate) Admit(ctx context.Context, a Application, token *fsm.Credential) 
 			return nil, err
 		}
 	}
-	return g.Certify(id, a.PublicKey, a.PeerAddress)
+	return g.IssueCertificate(id, a.PublicKey, a.PeerAddress)
 }
 
 // join appends the event that makes a machine a node.
-func (g *Gate) join(ctx context.Context, id string, a Application, token *fsm.Credential) error {
+func (g *Admitter) join(ctx context.Context, id string, a JoinRequest, token *fsm.Credential) error {
 	host, _, err := net.SplitHostPort(a.PeerAddress)
 	if err != nil {
 		return fmt.Errorf("address of the node: %w", err)
 	}
-	if err := g.free(ctx, a.Node, token); err != nil {
+	if err := g.claimName(ctx, a.Node, token); err != nil {
 		return err
 	}
 	if a.Worker || token.Worker {
-		if err := g.ofPools(a.Ranges); err != nil {
+		if err := g.checkInPools(a.Ranges); err != nil {
 			return err
 		}
 	}
@@ -152,9 +152,9 @@ func (g *Gate) join(ctx context.Context, id string, a Application, token *fsm.Cr
 	return err
 }
 
-// ofPools returns an error if a range is not in the cluster's pools. A node that never votes may not choose
+// checkInPools returns an error if a range is not in the cluster's pools. A node that never votes may not choose
 // other ranges, because all nodes would send it the packets for these addresses.
-func (g *Gate) ofPools(ranges []string) error {
+func (g *Admitter) checkInPools(ranges []string) error {
 	settings := g.Log.View().Settings()
 	for _, text := range ranges {
 		r, err := netip.ParsePrefix(text)
@@ -171,10 +171,10 @@ func (g *Gate) ofPools(ranges []string) error {
 	return nil
 }
 
-// free returns nil if a machine may use a name. If another machine had the name, it must have been silent for
+// claimName returns nil if a machine may use a name. If another machine had the name, it must have been silent for
 // a while, or must have been removed. The token must be newer than the last record of the name. So a removed
 // node cannot come back with its old token.
-func (g *Gate) free(ctx context.Context, name string, token *fsm.Credential) error {
+func (g *Admitter) claimName(ctx context.Context, name string, token *fsm.Credential) error {
 	view := g.Log.View()
 	n, ok := view.Node(name)
 	switch {
@@ -205,8 +205,8 @@ func (g *Gate) free(ctx context.Context, name string, token *fsm.Credential) err
 	return g.append(ctx, &eventpb.Actor{Role: eventpb.Role_ROLE_ADMIN, Name: "token:" + token.ID}, left)
 }
 
-// Certify issues a node's certificate.
-func (g *Gate) Certify(id string, publicKey []byte, address string) ([]byte, error) {
+// IssueCertificate issues a node's certificate.
+func (g *Admitter) IssueCertificate(id string, publicKey []byte, address string) ([]byte, error) {
 	host, _, err := net.SplitHostPort(address)
 	if err != nil {
 		return nil, fmt.Errorf("address of server %s: %w", id, err)
@@ -243,7 +243,7 @@ func NewCluster(stateDir, id, host string) error {
 }
 
 // CreateToken makes a token for joining that is valid for lifetime.
-func (g *Gate) CreateToken(ctx context.Context, actor *eventpb.Actor, lifetime time.Duration, worker bool) (trust.Token, time.Time, error) {
+func (g *Admitter) CreateToken(ctx context.Context, actor *eventpb.Actor, lifetime time.Duration, worker bool) (trust.Token, time.Time, error) {
 	if lifetime == 0 {
 		lifetime = DefaultTokenLife
 	}
@@ -254,7 +254,7 @@ func (g *Gate) CreateToken(ctx context.Context, actor *eventpb.Actor, lifetime t
 	return token, expires, err
 }
 
-func (g *Gate) append(ctx context.Context, actor *eventpb.Actor, e *eventpb.Event) error {
+func (g *Admitter) append(ctx context.Context, actor *eventpb.Actor, e *eventpb.Event) error {
 	e.Actor, e.Origin = actor, &eventpb.Origin{Cluster: g.Cluster, Node: g.Node}
 	_, err := log.AppendOne(ctx, g.Log, e)
 	return err

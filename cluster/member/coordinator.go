@@ -30,10 +30,10 @@ const (
 	goneAfter = 10 * time.Minute
 	// passedOverAfter is how long a node may be silent before a free vote goes to another one.
 	passedOverAfter = 30 * time.Second
-	// councilEvery is how often the leader checks whether the right nodes vote.
-	councilEvery = time.Second
-	// mayLag is how many events a learner may lack when it becomes a voter. It gets them in a moment.
-	mayLag = 1000
+	// reconcileEvery is how often the leader checks whether the right nodes vote.
+	reconcileEvery = time.Second
+	// maxLearnerLag is how many events a learner may lack when it becomes a voter. It gets them in a moment.
+	maxLearnerLag = 1000
 )
 
 // Report is a node's own description of its state.
@@ -49,43 +49,43 @@ type Report struct {
 	Vocabulary string
 }
 
-// heard is a report with the time when it arrived.
-type heard struct {
+// receivedReport is a report with the time when it arrived.
+type receivedReport struct {
 	Report
-	at    time.Time
-	apart bool // the node has events that the leader lacks
+	at       time.Time
+	diverged bool // the node has events that the leader lacks
 }
 
-// Council tracks the other nodes while this voter is the leader, and chooses the voters. Nodes report only to
+// Coordinator tracks the other nodes while this voter is the leader, and chooses the voters. Nodes report only to
 // the leader, so a new leader starts with no reports.
-type Council struct {
-	Log     *raftlog.Log
-	Self    string // server id of this node
-	Voters  int    // how many nodes should vote if there are enough: 3 or 5
-	Clock   *Clock
-	Readers *Readers
-	Logger  *slog.Logger
+type Coordinator struct {
+	Log          *raftlog.Log
+	Self         string // server id of this node
+	Voters       int    // how many nodes should vote if there are enough: 3 or 5
+	Clock        *Clock
+	Vocabularies *Vocabularies
+	Logger       *slog.Logger
 
-	mu      sync.Mutex
-	reports map[string]heard     // by server id
-	chosen  map[string]bool      // the nodes that should vote, by server id
-	since   time.Time            // since when this node is the leader; zero: it is not
-	awaited map[string]time.Time // since when the leader has been waiting for a node's first report, by server id
+	mu          sync.Mutex
+	reports     map[string]receivedReport // by server id
+	chosen      map[string]bool           // the nodes that should vote, by server id
+	leaderSince time.Time                 // since when this node is the leader; zero: it is not
+	awaited     map[string]time.Time      // since when the leader has been waiting for a node's first report, by server id
 }
 
 // Leads returns whether this node is the leader, and otherwise the id of the leader.
-func (c *Council) Leads() (leader string, ok bool) {
+func (c *Coordinator) Leads() (leader string, ok bool) {
 	leader, _ = c.Log.Leader()
 	return leader, leader == c.Self
 }
 
-// Hear handles a node's report. vote says whether the node must replicate the log with Raft. A voter must
+// HandleReport handles a node's report. vote says whether the node must replicate the log with Raft. A voter must
 // continue until it is no longer a member of Raft. If it stopped earlier, the others could lack a quorum. If
 // another node is the leader, the error names it.
 //
 // hasOtherEvents says whether the node has events that the leader lacks, as after `varve cluster recover`. Such
 // a node gets no vote: it would stop, and the others could lack a quorum. Hear asks only if that matters.
-func (c *Council) Hear(id string, r Report, hasOtherEvents func() bool) (vote bool, err error) {
+func (c *Coordinator) HandleReport(id string, r Report, hasOtherEvents func() bool) (vote bool, err error) {
 	if leader, ok := c.Leads(); !ok {
 		return false, NotLeader(leader)
 	}
@@ -95,29 +95,29 @@ func (c *Council) Hear(id string, r Report, hasOtherEvents func() bool) (vote bo
 
 // record stores the report of a node, which may be a member of Raft, and returns whether the node must
 // replicate the log with Raft.
-func (c *Council) record(id string, r Report, member bool, hasOtherEvents func() bool) (vote bool) {
+func (c *Coordinator) record(id string, r Report, member bool, hasOtherEvents func() bool) (vote bool) {
 	c.mu.Lock()
-	wanted, undecided, apart := member || c.chosen[id], c.chosen == nil, c.reports[id].apart
+	wanted, undecided, apart := member || c.chosen[id], c.chosen == nil, c.reports[id].diverged
 	c.mu.Unlock()
 	apart = (wanted || apart) && hasOtherEvents()
 
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.reports == nil {
-		c.reports = map[string]heard{}
+		c.reports = map[string]receivedReport{}
 	}
 	vote = wanted && !apart
 	if r.Voter {
 		vote = wanted || undecided
 	}
 	r.Voter = r.Voter && vote // after this answer it becomes a worker, and must not be promoted meanwhile
-	c.reports[id] = heard{r, time.Now(), apart}
-	c.Readers.hear(id, r.Vocabulary)
+	c.reports[id] = receivedReport{r, time.Now(), apart}
+	c.Vocabularies.setReported(id, r.Vocabulary)
 	return vote
 }
 
 // members returns the members of Raft by id.
-func (c *Council) members() map[string]raftlog.Member {
+func (c *Coordinator) members() map[string]raftlog.Member {
 	all := map[string]raftlog.Member{}
 	for _, m := range c.Log.Members() {
 		all[m.ID] = m
@@ -126,7 +126,7 @@ func (c *Council) members() map[string]raftlog.Member {
 }
 
 // Peers returns the voters, for other nodes that ask for them.
-func (c *Council) Peers() (all []Peer) {
+func (c *Coordinator) Peers() (all []Peer) {
 	view := c.Log.View()
 	for _, m := range c.Log.Members() {
 		if n, ok := view.NodeByServer(m.ID); ok && m.Voter {
@@ -137,13 +137,13 @@ func (c *Council) Peers() (all []Peer) {
 }
 
 // Run makes sure that the right nodes vote while this node is the leader, until ctx ends.
-func (c *Council) Run(ctx context.Context) {
-	t := time.NewTicker(councilEvery)
+func (c *Coordinator) Run(ctx context.Context) {
+	t := time.NewTicker(reconcileEvery)
 	defer t.Stop()
 	for {
 		if _, leads := c.Leads(); !leads {
-			c.begin(time.Time{})
-		} else if err := c.sit(ctx); err != nil && ctx.Err() == nil && !errors.Is(err, log.ErrNotLeader) {
+			c.setLeaderSince(time.Time{})
+		} else if err := c.reconcileVoters(ctx); err != nil && ctx.Err() == nil && !errors.Is(err, log.ErrNotLeader) {
 			c.Logger.Warn("the voters could not be changed; it is tried again", "error", err)
 		}
 		select {
@@ -155,27 +155,27 @@ func (c *Council) Run(ctx context.Context) {
 	}
 }
 
-// begin resets what is left from an earlier time as the leader.
-func (c *Council) begin(now time.Time) {
+// setLeaderSince resets what is left from an earlier time as the leader.
+func (c *Coordinator) setLeaderSince(now time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.since.IsZero() != now.IsZero() {
-		c.since, c.reports, c.chosen, c.awaited = now, nil, nil, map[string]time.Time{}
-		c.Readers.forget()
+	if c.leaderSince.IsZero() != now.IsZero() {
+		c.leaderSince, c.reports, c.chosen, c.awaited = now, nil, nil, map[string]time.Time{}
+		c.Vocabularies.forget()
 	}
 }
 
-// sit makes the next change towards the right set of voters. Only one member changes at a time.
-func (c *Council) sit(ctx context.Context) error {
-	c.begin(time.Now())
-	c.Readers.findOlder()
+// reconcileVoters makes the next change towards the right set of voters. Only one member changes at a time.
+func (c *Coordinator) reconcileVoters(ctx context.Context) error {
+	c.setLeaderSince(time.Now())
+	c.Vocabularies.findOlder()
 	members := c.members()
 	c.compareClocks(members)
 	view := c.Log.View()
 	chosen := c.choose(view, members)
 	for id := range members {
 		if _, ok := view.NodeByServer(id); !ok && view.Revision() > 0 {
-			return c.dismiss(ctx, id)
+			return c.removeVoter(ctx, id)
 		}
 	}
 	var waiting, ready []string
@@ -188,13 +188,13 @@ func (c *Council) sit(ctx context.Context) error {
 		case member && m.Address != address && n.PeerAddress != "":
 			return c.Log.AddLearner(ctx, id, address) // existing voters keep their vote
 		case member && m.Voter:
-		case !reported || !r.Voter || r.apart:
+		case !reported || !r.Voter || r.diverged:
 			waiting = append(waiting, id) // it is not ready to be a learner
 		case !member:
 			return c.Log.AddLearner(ctx, id, address)
-		case r.Revision+mayLag < view.Revision() || r.First > c.Log.First():
+		case r.Revision+maxLearnerLag < view.Revision() || r.First > c.Log.First():
 			waiting = append(waiting, id)
-		case time.Since(c.Log.Reached(id)) > reportEvery || !r.stores():
+		case time.Since(c.Log.LastContact(id)) > reportEvery || !r.stores():
 			waiting = append(waiting, id) // it would raise the quorum, but could not store entries
 		default:
 			ready = append(ready, id)
@@ -213,15 +213,15 @@ func (c *Council) sit(ctx context.Context) error {
 	}
 	for id := range members {
 		if !chosen[id] {
-			return c.dismiss(ctx, id)
+			return c.removeVoter(ctx, id)
 		}
 	}
 	return nil
 }
 
-// dismiss removes a voter. If that is the leader itself, it hands over leadership, and the next leader
+// removeVoter removes a voter. If that is the leader itself, it hands over leadership, and the next leader
 // removes it.
-func (c *Council) dismiss(ctx context.Context, id string) error {
+func (c *Coordinator) removeVoter(ctx context.Context, id string) error {
 	if id == c.Self {
 		return c.Log.TransferLeadership(ctx)
 	}
@@ -229,7 +229,7 @@ func (c *Council) dismiss(ctx context.Context, id string) error {
 }
 
 // choose returns the nodes that should vote.
-func (c *Council) choose(view fsm.View, members map[string]raftlog.Member) map[string]bool {
+func (c *Coordinator) choose(view fsm.View, members map[string]raftlog.Member) map[string]bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	var all []candidate
@@ -240,13 +240,13 @@ func (c *Council) choose(view fsm.View, members map[string]raftlog.Member) map[s
 		if n.Left || n.Worker || n.ServerID == "" {
 			continue
 		}
-		last, votes := c.since, members[n.ServerID].Voter
+		last, votes := c.leaderSince, members[n.ServerID].Voter
 		r, reported := c.reports[n.ServerID]
 		if reported {
 			last = r.at
 		}
 		// If the leader has lost records too, the node may lack only those.
-		if !votes && (r.apart || r.fails(CheckHistory) && len(c.Log.History().Lost()) == 0) {
+		if !votes && (r.diverged || r.fails(CheckHistory) && len(c.Log.History().Lost()) == 0) {
 			continue
 		}
 		patience := passedOverAfter
@@ -258,7 +258,7 @@ func (c *Council) choose(view fsm.View, members map[string]raftlog.Member) map[s
 			gone: drained(n) || n.ServerID != c.Self && time.Since(last) > patience,
 		})
 	}
-	c.chosen = electorate(c.Voters, all)
+	c.chosen = chooseVoters(c.Voters, all)
 	return c.chosen
 }
 
@@ -270,7 +270,7 @@ func drained(n *fsm.Node) bool {
 
 // AwaitSilence waits until a node has been silent for nameFreeAfter. It returns false as soon as the node reports. The
 // error is ErrAskAgain after silentAfter, or if this node is not the leader.
-func (c *Council) AwaitSilence(ctx context.Context, id string) (bool, error) {
+func (c *Coordinator) AwaitSilence(ctx context.Context, id string) (bool, error) {
 	if id == c.Self {
 		return false, nil
 	}
@@ -282,7 +282,7 @@ func (c *Council) AwaitSilence(ctx context.Context, id string) (bool, error) {
 	for {
 		r, reported := c.report(id)
 		c.mu.Lock()
-		since := c.since
+		since := c.leaderSince
 		c.mu.Unlock()
 		switch {
 		case since.IsZero():
@@ -300,7 +300,7 @@ func (c *Council) AwaitSilence(ctx context.Context, id string) (bool, error) {
 	}
 }
 
-func (c *Council) report(id string) (heard, bool) {
+func (c *Coordinator) report(id string) (receivedReport, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	r, ok := c.reports[id]
@@ -323,7 +323,7 @@ func (s *State) Silent() bool {
 }
 
 // Missing returns the names of nodes that have not reported for standInAfter, if this node is the leader.
-func (c *Council) Missing() (names []string) {
+func (c *Coordinator) Missing() (names []string) {
 	if _, leads := c.Leads(); !leads {
 		return nil
 	}
@@ -345,7 +345,7 @@ const (
 )
 
 // States returns the states of all nodes, sorted by name. If another node is the leader, the error names it.
-func (c *Council) States(own Report) ([]State, error) {
+func (c *Coordinator) States(own Report) ([]State, error) {
 	leader, leads := c.Leads()
 	if !leads {
 		return nil, NotLeader(leader)
@@ -389,7 +389,7 @@ func (r *Report) fails(check string) bool {
 }
 
 // awaitedSince returns since when this leader has been waiting for a node's first report.
-func (c *Council) awaitedSince(id string) time.Time {
+func (c *Coordinator) awaitedSince(id string) time.Time {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if at, known := c.awaited[id]; known {

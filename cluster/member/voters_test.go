@@ -39,7 +39,7 @@ func TestElectorate(t *testing.T) {
 		"five if there are five":                {5, []candidate{{id: "a"}, {id: "b"}, {id: "c"}, {id: "d"}, {id: "e"}}, "a b c d e"},
 		"three if there are four":               {5, []candidate{{id: "a"}, {id: "b"}, {id: "c"}, {id: "d"}}, "a b c"},
 	} {
-		got := strings.Join(slices.Sorted(maps.Keys(electorate(c.wanted, c.all))), " ")
+		got := strings.Join(slices.Sorted(maps.Keys(chooseVoters(c.wanted, c.all))), " ")
 		if got != c.want {
 			t.Errorf("%s: %s vote, want %s", name, got, c.want)
 		}

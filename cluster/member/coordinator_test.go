@@ -18,10 +18,10 @@ import (
 // Another machine can get the name of a node after 30 seconds of silence, but never the name of the leader.
 func TestNamesOfSilentNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := &Council{Self: "leader", reports: map[string]heard{}, since: time.Now()}
+		c := &Coordinator{Self: "leader", reports: map[string]receivedReport{}, leaderSince: time.Now()}
 		time.Sleep(time.Hour) //nolint:forbidigo // the bubble's clock
-		c.reports["dead"] = heard{at: time.Now()}
-		c.reports["alive"] = heard{at: time.Now()}
+		c.reports["dead"] = receivedReport{at: time.Now()}
+		c.reports["alive"] = receivedReport{at: time.Now()}
 		reports := time.NewTicker(reportEvery)
 		done := make(chan struct{})
 		defer close(done)
@@ -33,7 +33,7 @@ func TestNamesOfSilentNodes(t *testing.T) {
 				case <-reports.C:
 				}
 				c.mu.Lock()
-				c.reports["alive"] = heard{at: time.Now()}
+				c.reports["alive"] = receivedReport{at: time.Now()}
 				c.mu.Unlock()
 			}
 		}()
@@ -60,7 +60,7 @@ func TestASilentNodeIsPassedOver(t *testing.T) {
 	for _, name := range []string{"leader", "voter", "dead", "young"} {
 		log.Node(name, testevent.Node(name, func(n *eventpb.NodeJoined) { n.ServerId = name }))
 	}
-	c := &Council{Self: "leader", Voters: 3, since: time.Now().Add(-time.Hour), awaited: map[string]time.Time{}, reports: map[string]heard{
+	c := &Coordinator{Self: "leader", Voters: 3, leaderSince: time.Now().Add(-time.Hour), awaited: map[string]time.Time{}, reports: map[string]receivedReport{
 		"voter": {at: time.Now().Add(-time.Minute)}, "dead": {at: time.Now().Add(-time.Minute)}, "young": {at: time.Now()},
 	}}
 	chosen := c.choose(state.View(), map[string]raftlog.Member{"leader": {Voter: true}, "voter": {Voter: true}})
@@ -86,7 +86,7 @@ func TestWhoIsToldToVote(t *testing.T) {
 		"a voter, before the leader has chosen":             {voter: true, want: true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			c := &Council{chosen: tc.chosen, Readers: &Readers{reported: map[string]string{}}}
+			c := &Coordinator{chosen: tc.chosen, Vocabularies: &Vocabularies{reported: map[string]string{}}}
 			if got := c.record("n", Report{Voter: tc.voter}, tc.member, func() bool { return tc.apart }); got != tc.want {
 				t.Errorf("told to vote: %t, want %t", got, tc.want)
 			}

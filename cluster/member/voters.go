@@ -17,10 +17,10 @@ type candidate struct {
 	heard  bool         // it has reported to this leader lately, or is the leader
 }
 
-// electorate chooses the voters: one node until three may vote, then three, or five if wanted is 5 and there
+// chooseVoters chooses the voters: one node until three may vote, then three, or five if wanted is 5 and there
 // are enough. New voters come from the zones with the fewest voters, and the oldest nodes come first. A voter
 // stays a voter unless it is gone, or another node is in a zone with at least two fewer voters.
-func electorate(wanted int, all []candidate) map[string]bool {
+func chooseVoters(wanted int, all []candidate) map[string]bool {
 	size := 1
 	if len(all) >= 3 {
 		size = 3

@@ -55,22 +55,22 @@ func setVotes(stateDir string, votes bool) error {
 	return nil
 }
 
-// Duty does the tasks of each node in a cluster: it reports to the leader, learns the voters' addresses,
+// Reporter does the tasks of each node in a cluster: it reports to the leader, learns the voters' addresses,
 // renews its certificate, and changes its role if the leader tells it to.
-type Duty struct {
-	Peers    *Peers
-	Gate     *Gate
-	Council  *Council // nil: this node does not vote
-	Clock    *Clock
-	Heads    *Heads
-	StateDir string
-	// Expect gets the leader's newest revision; nil: this node votes.
-	Expect func(log.Revision)
-	Logger *slog.Logger
+type Reporter struct {
+	Peers       *Peers
+	Admitter    *Admitter
+	Coordinator *Coordinator // nil: this node does not vote
+	Clock       *Clock
+	Heads       *Heads
+	StateDir    string
+	// OnLeaderRevision gets the leader's newest revision; nil: this node votes.
+	OnLeaderRevision func(log.Revision)
+	Logger           *slog.Logger
 
-	failing atomic.Pointer[failing]
-	hearing atomic.Bool // see hear
-	tell    bool        // the leader has asked which events this node can read
+	failing        atomic.Pointer[failing]
+	receivingHeads atomic.Bool // see hear
+	sendVocabulary bool        // the leader has asked which events this node can read
 }
 
 // failing says since when no leader has accepted a report, and why.
@@ -81,7 +81,7 @@ type failing struct {
 
 // Err returns why no leader accepts this node's reports, so that nothing can be appended here. It returns nil
 // if one does, and during a short election.
-func (d *Duty) Err() error {
+func (d *Reporter) Err() error {
 	f := d.failing.Load()
 	if f == nil {
 		return nil
@@ -90,7 +90,7 @@ func (d *Duty) Err() error {
 }
 
 // Run sends the results of current to the leader, until ctx ends. The error is ErrNewRole or ErrRemoved.
-func (d *Duty) Run(ctx context.Context, current func() Report) error {
+func (d *Reporter) Run(ctx context.Context, current func() Report) error {
 	for range timing.Every(ctx, reportEvery) {
 		began := time.Now()
 		err := d.report(ctx, current)
@@ -109,14 +109,14 @@ func (d *Duty) Run(ctx context.Context, current func() Report) error {
 	return nil
 }
 
-func (d *Duty) report(ctx context.Context, current func() Report) error {
-	if d.Council != nil {
-		leader, leads := d.Council.Leads()
-		if err := d.Peers.Know(d.Council.Peers(), leader); err != nil {
+func (d *Reporter) report(ctx context.Context, current func() Report) error {
+	if d.Coordinator != nil {
+		leader, leads := d.Coordinator.Leads()
+		if err := d.Peers.Update(d.Coordinator.Peers(), leader); err != nil {
 			return err
 		}
 		if leads {
-			return d.lead()
+			return d.renewAsLeader()
 		}
 	}
 	running := ctx
@@ -128,10 +128,10 @@ func (d *Duty) report(ctx context.Context, current func() Report) error {
 		TimeUnixNs: time.Now().UnixNano(), Voter: r.Voter, Chain: r.Chain[:], StateDigest: r.Digest[:],
 		Head: d.Heads.next(), VocabularyId: log.CurrentVocabulary().ID(),
 	}
-	if d.tell {
+	if d.sendVocabulary {
 		m.Vocabulary = log.CurrentVocabulary().String()
 	}
-	key, err := d.renewal()
+	key, err := d.renewalKey()
 	if err != nil {
 		return err
 	}
@@ -149,52 +149,52 @@ func (d *Duty) report(ctx context.Context, current func() Report) error {
 	}); err != nil {
 		return err
 	}
-	if err := d.Peers.Know(PeersOf(answer.Peers), answer.Leader); err != nil {
+	if err := d.Peers.Update(PeersOf(answer.Peers), answer.Leader); err != nil {
 		return err
 	}
-	d.hear(running, answer.Heads)
-	if d.Expect != nil {
-		d.Expect(log.Revision(answer.Revision))
+	d.receiveHeads(running, answer.Heads)
+	if d.OnLeaderRevision != nil {
+		d.OnLeaderRevision(log.Revision(answer.Revision))
 	}
-	d.tell = answer.WantVocabulary
+	d.sendVocabulary = answer.WantVocabulary
 	d.Clock.compareWith(time.Unix(0, answer.TimeUnixNs), asked)
-	if err := d.renewed(key, answer.Certificate); err != nil {
+	if err := d.saveCertificate(key, answer.Certificate); err != nil {
 		return err
 	}
-	return d.obey(answer, r.Voter)
+	return d.applyRole(answer, r.Voter)
 }
 
-// hear handles heads of other nodes. It does not wait for the disk, so that a node whose disk hangs can still report
+// receiveHeads handles heads of other nodes. It does not wait for the disk, so that a node whose disk hangs can still report
 // that.
-func (d *Duty) hear(ctx context.Context, heads []string) {
-	if d.hearing.Swap(true) {
+func (d *Reporter) receiveHeads(ctx context.Context, heads []string) {
+	if d.receivingHeads.Swap(true) {
 		return // the disk has not stored the last ones yet
 	}
 	go func() {
-		defer d.hearing.Store(false)
-		d.Heads.Hear(ctx, heads)
+		defer d.receivingHeads.Store(false)
+		d.Heads.Receive(ctx, heads)
 	}()
 }
 
-// lead does at the leader what other nodes do with the answer to their report.
-func (d *Duty) lead() error {
-	key, err := d.renewal()
+// renewAsLeader does at the leader what other nodes do with the answer to their report.
+func (d *Reporter) renewAsLeader() error {
+	key, err := d.renewalKey()
 	if err != nil || key == nil {
 		return err
 	}
-	n, ok := d.Gate.Log.View().NodeByServer(d.Council.Self)
+	n, ok := d.Admitter.Log.View().NodeByServer(d.Coordinator.Self)
 	if !ok {
 		return nil
 	}
-	certificate, err := d.Gate.Certify(d.Council.Self, key.Public(), n.PeerAddress)
+	certificate, err := d.Admitter.IssueCertificate(d.Coordinator.Self, key.Public(), n.PeerAddress)
 	if err != nil {
 		return err
 	}
-	return d.renewed(key, certificate)
+	return d.saveCertificate(key, certificate)
 }
 
-// obey changes the node's role if the leader's answer says so.
-func (d *Duty) obey(answer *varvev1.ReportResponse, votes bool) error {
+// applyRole changes the node's role if the leader's answer says so.
+func (d *Reporter) applyRole(answer *varvev1.ReportResponse, votes bool) error {
 	if answer.Vote == votes {
 		return nil
 	}
@@ -214,8 +214,8 @@ func (d *Duty) obey(answer *varvev1.ReportResponse, votes bool) error {
 	return ErrNewRole
 }
 
-// renewal returns a new key if half of the certificate's time is over, else nil.
-func (d *Duty) renewal() (*trust.Key, error) {
+// renewalKey returns a new key if half of the certificate's time is over, else nil.
+func (d *Reporter) renewalKey() (*trust.Key, error) {
 	c, err := trust.Open(filepath.Join(d.StateDir, CredentialsFile))
 	if err != nil {
 		return nil, err
@@ -226,7 +226,7 @@ func (d *Duty) renewal() (*trust.Key, error) {
 	return trust.NewKey()
 }
 
-func (d *Duty) renewed(key *trust.Key, certificate []byte) error {
+func (d *Reporter) saveCertificate(key *trust.Key, certificate []byte) error {
 	if key == nil || len(certificate) == 0 {
 		return nil
 	}

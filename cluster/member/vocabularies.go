@@ -22,28 +22,28 @@ import (
 	"github.com/varve-net/varve/log/raftlog"
 )
 
-// Readers knows which events each node can read. While a cluster is upgraded, older nodes cannot read new
+// Vocabularies knows which events each node can read. While a cluster is upgraded, older nodes cannot read new
 // kinds of events, and would stop at the first one. So the leader refuses these events (ADR 24).
-type Readers struct {
+type Vocabularies struct {
 	self, version string // server id and version of this node
 	state         *raftlog.Latest
 	earlier       map[string]log.Vocabulary // of other versions that have run on this node, by version
 
 	mu       sync.Mutex
-	reported map[string]string         // ids of vocabularies, by server id
-	spoken   map[string]log.Vocabulary // by their ids
-	older    atomic.Pointer[[]reader]  // nodes that cannot read all events; nil: not known yet
+	reported map[string]string           // ids of vocabularies, by server id
+	byID     map[string]log.Vocabulary   // by their ids
+	older    atomic.Pointer[[]olderNode] // nodes that cannot read all events; nil: not known yet
 }
 
 // vocabulariesFile has the vocabularies of the versions that have run in a state directory, by version.
 const vocabulariesFile = "vocabularies.json"
 
-// OpenReaders stores what this version can read, and loads the same for earlier ones. So after an upgrade,
+// OpenVocabularies stores what this version can read, and loads the same for earlier ones. So after an upgrade,
 // this node knows what the others can read before they report. The result is usable also after an error.
-func OpenReaders(stateDir, self, version string, state *raftlog.Latest) (*Readers, error) {
-	rs := &Readers{
+func OpenVocabularies(stateDir, self, version string, state *raftlog.Latest) (*Vocabularies, error) {
+	rs := &Vocabularies{
 		self: self, version: version, state: state,
-		earlier: map[string]log.Vocabulary{}, reported: map[string]string{}, spoken: map[string]log.Vocabulary{},
+		earlier: map[string]log.Vocabulary{}, reported: map[string]string{}, byID: map[string]log.Vocabulary{},
 	}
 	path := filepath.Join(stateDir, vocabulariesFile)
 	var stored map[string]string
@@ -62,23 +62,23 @@ func OpenReaders(stateDir, self, version string, state *raftlog.Latest) (*Reader
 	return rs, durable.Replace(path, 0o640, func(w io.Writer) error { return json.NewEncoder(w).Encode(texts) })
 }
 
-// hear stores which vocabulary a node has named in its report.
-func (rs *Readers) hear(server, vocabulary string) {
+// setReported stores which vocabulary a node has named in its report.
+func (rs *Vocabularies) setReported(server, vocabulary string) {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
 	rs.reported[server] = vocabulary
 }
 
 // forget drops all reports. Nodes report only to the leader, so they may be out of date in the next term.
-func (rs *Readers) forget() {
+func (rs *Vocabularies) forget() {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
 	clear(rs.reported)
 	rs.older.Store(nil)
 }
 
-// reader is a node that cannot read all events that this one can.
-type reader struct {
+// olderNode is a node that cannot read all events that this one can.
+type olderNode struct {
 	node    string
 	version string
 	reads   log.Vocabulary
@@ -86,7 +86,7 @@ type reader struct {
 
 // Admit returns an error if some node of the cluster cannot read an event. If a node describes itself, Admit
 // only removes the new fields. The node sends them again when all nodes are upgraded.
-func (rs *Readers) Admit(e *eventpb.Event) error {
+func (rs *Vocabularies) Admit(e *eventpb.Event) error {
 	older := rs.older.Load()
 	if older == nil { // not checked yet since this node became the leader
 		older = rs.findOlder()
@@ -95,7 +95,7 @@ func (rs *Readers) Admit(e *eventpb.Event) error {
 		if joined := e.GetNodeJoined(); joined != nil {
 			r.reads.Trim(joined)
 		}
-		if lacking := r.reads.Lacks(e); lacking != "" {
+		if lacking := r.reads.FirstUnknown(e); lacking != "" {
 			return fmt.Errorf("%w: node %s, of version %s, cannot read %s; upgrade that node first, or remove it if it is gone",
 				log.ErrInvalid, r.node, cmp.Or(r.version, "unknown"), lacking)
 		}
@@ -105,8 +105,8 @@ func (rs *Readers) Admit(e *eventpb.Event) error {
 
 // findOlder returns the nodes that cannot read all events that this one can. A node that has not reported yet
 // is judged by its version.
-func (rs *Readers) findOlder() *[]reader {
-	older, own := []reader{}, log.CurrentVocabulary().ID()
+func (rs *Vocabularies) findOlder() *[]olderNode {
+	older, own := []olderNode{}, log.CurrentVocabulary().ID()
 	view, open := rs.state.View()
 	if !open {
 		return &older
@@ -122,14 +122,14 @@ func (rs *Readers) findOlder() *[]reader {
 		if reported && id == own || !reported && n.Version == rs.version {
 			continue
 		}
-		reads := rs.spoken[id]
+		reads := rs.byID[id]
 		if earlier := rs.earlier[n.Version]; reads == nil && (!reported || id == earlier.ID()) {
 			reads = earlier
 		}
 		if reads == nil {
 			reads = least()
 		}
-		older = append(older, reader{n.Name, n.Version, reads})
+		older = append(older, olderNode{n.Name, n.Version, reads})
 	}
 	rs.older.Store(&older)
 	return &older
@@ -159,26 +159,26 @@ const maxVocabularies = 64
 
 // Learn stores a Vocabulary that a node has sent as text. It returns true if the vocabulary with this id is still
 // unknown, so that the leader has to ask for its text.
-func (rs *Readers) Learn(id, text string) (want bool) {
+func (rs *Vocabularies) Learn(id, text string) (want bool) {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
 	if id == "" || id == log.CurrentVocabulary().ID() {
 		return false
 	}
-	if _, known := rs.spoken[id]; known || len(rs.spoken) >= maxVocabularies {
+	if _, known := rs.byID[id]; known || len(rs.byID) >= maxVocabularies {
 		return false
 	}
 	v, err := log.ParseVocabulary(text)
 	if text == "" || err != nil || v.ID() != id {
 		return true
 	}
-	rs.spoken[id] = v
+	rs.byID[id] = v
 	return false
 }
 
-// forEarlier removes new fields from events in which a node describes itself, for a leader with an older
+// trimForOldLeader removes new fields from events in which a node describes itself, for a leader with an older
 // version that does not know vocabularies. changed is false if there was nothing to remove.
-func forEarlier(events [][]byte) (out [][]byte, changed bool, err error) {
+func trimForOldLeader(events [][]byte) (out [][]byte, changed bool, err error) {
 	out = slices.Clone(events)
 	for i, b := range events {
 		e, err := log.Unmarshal(b)

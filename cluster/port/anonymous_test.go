@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-const MaxStrangers = maxStrangers
+const MaxStrangers = maxAnonymous
 
 // from returns a fake connection from an address.
 type from struct {
@@ -18,7 +18,7 @@ type from struct {
 
 func (f from) RemoteAddr() net.Addr { return net.TCPAddrFromAddrPort(netip.MustParseAddrPort(f.addr)) }
 
-func open(s *strangers, addr string) *conn {
+func open(s *anonymousConns, addr string) *conn {
 	ours, _ := net.Pipe()
 	c := newConn(from{ours, addr})
 	s.add(c)
@@ -35,11 +35,11 @@ func isOpen(c *conn) bool {
 }
 
 func TestWhoFloodsGivesWay(t *testing.T) {
-	var s strangers
+	var s anonymousConns
 	defer s.close()
 	first := open(&s, "192.0.2.1:1")
 	var flood []*conn
-	for range maxStrangers {
+	for range maxAnonymous {
 		flood = append(flood, open(&s, "[2001:db8::1]:1"))
 	}
 	last := open(&s, "[2001:db8:0:1::1]:1")
@@ -51,17 +51,17 @@ func TestWhoFloodsGivesWay(t *testing.T) {
 	}
 	s.remove(first)
 	s.remove(first)
-	if len(s.conns) != maxStrangers-1 || len(s.networks) != 2 {
+	if len(s.conns) != maxAnonymous-1 || len(s.networks) != 2 {
 		t.Errorf("%d connections of %d networks are left", len(s.conns), len(s.networks))
 	}
 }
 
 func TestStrangerHasLittleTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var s strangers
+		var s anonymousConns
 		slow, known := open(&s, "192.0.2.1:1"), open(&s, "192.0.2.1:2")
 		s.remove(known)
-		time.Sleep(strangerTime + time.Second) //nolint:forbidigo // the bubble's clock
+		time.Sleep(anonymousTimeout + time.Second) //nolint:forbidigo // the bubble's clock
 		if isOpen(slow) || !isOpen(known) {
 			t.Error("a stranger has for ever, or somebody known has not")
 		}

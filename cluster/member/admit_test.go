@@ -16,7 +16,7 @@ import (
 
 var admin = &eventpb.Actor{Role: eventpb.Role_ROLE_ADMIN, Name: "test"}
 
-func openGate(t *testing.T) *Gate {
+func openGate(t *testing.T) *Admitter {
 	t.Helper()
 	l, err := raftlog.Open(t.Context(), raftlog.Config{
 		Dir: t.TempDir(), Cluster: "test", ReserveBytes: 1, Raft: cluster.RaftConfig(cluster.Identity{Cluster: "test", Node: "n0", ServerID: "s0"}),
@@ -33,7 +33,7 @@ func openGate(t *testing.T) *Gate {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &Gate{Log: l, Authority: a, Cluster: "test", Node: "n0", AwaitSilence: silent(false), Logger: slog.New(slog.DiscardHandler)}
+	return &Admitter{Log: l, Authority: a, Cluster: "test", Node: "n0", AwaitSilence: silent(false), Logger: slog.New(slog.DiscardHandler)}
 }
 
 func silent(is bool) func(context.Context, string) (bool, error) {
@@ -41,7 +41,7 @@ func silent(is bool) func(context.Context, string) (bool, error) {
 }
 
 // token makes a token, and looks it up as if a machine had sent it.
-func token(t *testing.T, g *Gate, worker bool) *fsm.Credential {
+func token(t *testing.T, g *Admitter, worker bool) *fsm.Credential {
 	t.Helper()
 	made, _, err := g.CreateToken(t.Context(), admin, time.Minute, worker)
 	if err != nil {
@@ -54,13 +54,13 @@ func token(t *testing.T, g *Gate, worker bool) *fsm.Credential {
 	return c
 }
 
-func application(t *testing.T, node string, change ...func(*Application)) Application {
+func application(t *testing.T, node string, change ...func(*JoinRequest)) JoinRequest {
 	t.Helper()
 	key, err := trust.NewKey()
 	if err != nil {
 		t.Fatal(err)
 	}
-	a := Application{Node: node, PublicKey: key.Public(), PeerAddress: "192.0.2.1:4747", Time: time.Now()}
+	a := JoinRequest{Node: node, PublicKey: key.Public(), PeerAddress: "192.0.2.1:4747", Time: time.Now()}
 	for _, f := range change {
 		f(&a)
 	}
@@ -71,7 +71,7 @@ func TestAdmit(t *testing.T) {
 	g := openGate(t)
 	first := token(t, g, false)
 	n1 := application(t, "n1")
-	admit := func(a Application, by *fsm.Credential, why string) {
+	admit := func(a JoinRequest, by *fsm.Credential, why string) {
 		t.Helper()
 		_, err := g.Admit(t.Context(), a, by)
 		if why == "" && err != nil || why != "" && (err == nil || !strings.Contains(err.Error(), why)) {
@@ -86,9 +86,9 @@ func TestAdmit(t *testing.T) {
 	}
 
 	admit(application(t, "n1"), first, "another machine, at 192.0.2.1:4747, is node")
-	admit(application(t, "n2", func(a *Application) { a.Time = a.Time.Add(-time.Hour) }), first, "the clock of this machine is 1h0m0s off (behind)")
-	admit(application(t, "n2", func(a *Application) { a.Cluster = "prod" }), first, `this cluster is "test", not "prod"`)
-	admit(application(t, "n2", func(a *Application) { a.PeerAddress, a.Ranges = "192.0.2.2:4747", []string{"10.244.0.128/25"} }), first, "overlaps 10.244.0.0/24 of node n1")
+	admit(application(t, "n2", func(a *JoinRequest) { a.Time = a.Time.Add(-time.Hour) }), first, "the clock of this machine is 1h0m0s off (behind)")
+	admit(application(t, "n2", func(a *JoinRequest) { a.Cluster = "prod" }), first, `this cluster is "test", not "prod"`)
+	admit(application(t, "n2", func(a *JoinRequest) { a.PeerAddress, a.Ranges = "192.0.2.2:4747", []string{"10.244.0.128/25"} }), first, "overlaps 10.244.0.0/24 of node n1")
 
 	// A removed node cannot come back with its old token.
 	if err := g.append(t.Context(), admin, &eventpb.Event{Payload: &eventpb.Event_NodeLeft{NodeLeft: &eventpb.NodeLeft{Name: "n1"}}}); err != nil {
