@@ -170,20 +170,11 @@ func (p *Port) handshake(c *conn) {
 	p.protocols[cmp.Or(state.NegotiatedProtocol, API)].deliver(secure, c.done)
 }
 
-// config returns the TLS configuration for a client. All protocols except Join need a certificate.
+// config returns the TLS configuration for a client. All protocols except Join need a certificate. That of a node
+// may have expired (ADR 59); the API checks those of other clients for each call.
 func (p *Port) config() *tls.Config {
 	known := p.credentials.Server()
 	known.NextProtos = withCertificate
-	check := known.VerifyConnection
-	known.VerifyConnection = func(s tls.ConnectionState) error {
-		if err := check(s); err != nil {
-			return err
-		}
-		if s.NegotiatedProtocol == Raft || s.NegotiatedProtocol == Log {
-			return trust.CheckTime(s.PeerCertificates[0], time.Now())
-		}
-		return nil // the API returns a readable error for each call instead
-	}
 	known.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 		if check := p.foreign.Load(); check != nil && slices.Equal(hello.SupportedProtos, []string{Mesh}) {
 			other := p.credentials.Server()
