@@ -260,7 +260,7 @@ func (p *Proxy) accept(ctx context.Context, l *net.TCPListener) {
 			continue
 		}
 		from, to := unmapped(raw.RemoteAddr()), unmapped(raw.LocalAddr())
-		if to.Port() == p.port { // the client connected directly to the proxy's port
+		if to.Port() == p.port && mayBeLocal(to.Addr()) { // the client connected directly to the proxy's port
 			_ = raw.Close()
 			continue
 		}
@@ -276,6 +276,16 @@ func (p *Proxy) accept(ctx context.Context, l *net.TCPListener) {
 			c.serve(ctx)
 		}()
 	}
+}
+
+// mayBeLocal returns false if an address does not belong to this machine. A server elsewhere may use the same port as
+// the proxy, by chance.
+func mayBeLocal(a netip.Addr) bool {
+	c, err := net.ListenUDP("udp", net.UDPAddrFromAddrPort(netip.AddrPortFrom(a, 0)))
+	if err == nil {
+		c.Close()
+	}
+	return !errors.Is(err, unix.EADDRNOTAVAIL)
 }
 
 // shareOf limits one client to 1/shareOf of all connections.
