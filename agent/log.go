@@ -16,6 +16,7 @@ import (
 	"github.com/varve-net/varve/cluster/port"
 	"github.com/varve-net/varve/cluster/stream"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/log/raftlog"
@@ -149,9 +150,13 @@ func (n *node) rangeOf(ctx context.Context, pool fsm.Pool) (netip.Prefix, error)
 		if err == nil {
 			err = n.log.Wait(ctx, r.Revision)
 		}
-		if err != nil {
+		if err == nil {
+			continue
+		}
+		if r.Outcome == log.OutcomeRejected || !timing.Sleep(ctx, retryInterval) {
 			return netip.Prefix{}, fmt.Errorf("this node has no range of the pool %s, and does not get one: %w", pool.CIDR, err)
 		}
+		n.Logger.Warn("this node needs a range of addresses, and waits for a leader", "pool", pool.CIDR, "error", err)
 	}
 }
 

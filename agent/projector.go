@@ -192,8 +192,14 @@ func (p *projector) pause(ctx context.Context, long time.Duration) {
 	}
 }
 
+// arrivalTimeout is how long Wait waits for this node to get an event that the leader has committed. A node with a
+// full disk does not get it.
+const arrivalTimeout = 5 * time.Second
+
 // Wait implements server.Projector.
 func (p *projector) Wait(ctx context.Context, revision log.Revision) error {
+	arrival := time.NewTimer(arrivalTimeout)
+	defer arrival.Stop()
 	for {
 		p.mu.Lock()
 		if revision > p.wanted {
@@ -213,6 +219,10 @@ func (p *projector) Wait(ctx context.Context, revision log.Revision) error {
 		}
 		select {
 		case <-changed:
+		case <-arrival.C:
+			if has := p.views.View().Revision(); has < revision {
+				return fmt.Errorf("this node stays at revision %d; `varve status` says why", has)
+			}
 		case <-ctx.Done():
 			return ctx.Err()
 		}

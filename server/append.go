@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"time"
 
 	"connectrpc.com/connect"
 
@@ -126,22 +125,9 @@ func appendError(err error) error {
 	return connect.NewError(code, err)
 }
 
-// arrivalTimeout is how long a call waits until this node has an event that the leader has committed.
-const arrivalTimeout = 5 * time.Second
-
 // inForce waits until the kernel enforces a revision.
 func (s *Server) inForce(ctx context.Context, revision log.Revision) error {
-	soon, cancel := context.WithTimeout(ctx, arrivalTimeout)
-	defer cancel()
-	err := s.Projector.Wait(soon, revision)
-	if err != nil && soon.Err() != nil && ctx.Err() == nil {
-		if head, _ := s.Log.Head(); head < revision {
-			err = fmt.Errorf("this node stays at revision %d; `varve status` says why", head)
-		} else {
-			err = s.Projector.Wait(ctx, revision) // large tables take long
-		}
-	}
-	if err != nil {
+	if err := s.Projector.Wait(ctx, revision); err != nil {
 		return connect.NewError(connect.CodeUnavailable, fmt.Errorf("recorded at revision %d, but not in force in the kernel: %w", revision, err))
 	}
 	return nil

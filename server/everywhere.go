@@ -76,7 +76,9 @@ func (s peersService) InForce(ctx context.Context, req *connect.Request[varvev1.
 	if _, ok := s.Log.View().NodeByServer(ActorFrom(ctx).ID); !ok {
 		return nil, errNoNode
 	}
-	if err := s.Projector.Wait(ctx, log.Revision(req.Msg.Revision)); err != nil {
+	revision := log.Revision(req.Msg.Revision)
+	// The caller decides how long this node may take to get the event.
+	if err := cmp.Or(s.Members.Await(ctx, revision), s.Projector.Wait(ctx, revision)); err != nil {
 		if errors.Is(err, context.DeadlineExceeded) {
 			return nil, connect.NewError(connect.CodeDeadlineExceeded, err)
 		}

@@ -108,7 +108,12 @@ func (s agentService) status(view fsm.View, tables *projections.Tables) *varvev1
 		resp.Drift = driftStatus(s.Drift())
 	}
 	if s.Flows != nil {
-		resp.Flows = s.flowStatus()
+		flows := make(chan *varvev1.FlowStoreStatus, 1)
+		go func() { flows <- s.flowStatus() }()
+		select {
+		case resp.Flows = <-flows:
+		case <-time.After(checkTimeout): // its disk hangs, which the checks report
+		}
 	}
 	return resp
 }

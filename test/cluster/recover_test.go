@@ -295,15 +295,24 @@ func TestStartWithAPendingKey(t *testing.T) {
 	w.eventually("the worker enforces", func(ctx context.Context) error { _, err := worker.Varve(ctx, "policy", "list"); return err })
 }
 
-// Each node must get its own range if IPv6 is turned on later.
+// Each node must get its own range if IPv6 is turned on later, also at all voters at once.
 func TestIPv6Later(t *testing.T) {
 	w := found(t, "--enable-ipv6=false")
-	worker := w.join("w1", "--voter=false", "--enable-ipv6=false")
-	for _, m := range []*testcluster.Machine{w.nodes[0], worker} {
+	w.join("n2", "--enable-ipv6=false")
+	w.join("n3", "--enable-ipv6=false")
+	w.voters(3)
+	for _, m := range w.nodes {
 		m.Agent.Stop()
-		w.start(m)
 	}
-	for _, n := range w.voters(1).Nodes {
+	for _, m := range w.nodes {
+		if err := m.Start(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, m := range w.nodes {
+		w.ready(m)
+	}
+	for _, n := range w.voters(3).Nodes {
 		if len(n.EndpointCidrs) != 2 {
 			t.Errorf("%s has the ranges %q", n.Name, n.EndpointCidrs)
 		}
