@@ -146,7 +146,8 @@ func (n *node) rangeOf(ctx context.Context, pool fsm.Pool) (netip.Prefix, error)
 		if i := slices.IndexFunc(self.EndpointCIDRs, func(r netip.Prefix) bool { return r.Addr().Is6() == ipv6 }); i >= 0 {
 			return self.EndpointCIDRs[i], nil
 		}
-		r, err := n.append(ctx, &eventpb.Event{Payload: &eventpb.Event_NodeRangeAdded{NodeRangeAdded: &eventpb.NodeRangeAdded{Name: n.Node, Ipv6: ipv6}}})
+		// A node that has become the leader commits by itself only when none of its appends is still being forwarded.
+		r, err := n.appendAndWait(ctx, &eventpb.Event{Payload: &eventpb.Event_NodeRangeAdded{NodeRangeAdded: &eventpb.NodeRangeAdded{Name: n.Node, Ipv6: ipv6}}})
 		if err == nil {
 			err = n.log.Wait(ctx, r.Revision)
 		}

@@ -183,10 +183,15 @@ const appendTimeout = 5 * time.Second
 
 // append adds an event of this node to the log.
 func (n *node) append(ctx context.Context, e *eventpb.Event) (log.Result, error) {
-	e.Actor = &eventpb.Actor{Role: eventpb.Role_ROLE_NODE, Name: "agent:" + n.Node}
-	e.Origin = &eventpb.Origin{Cluster: n.Cluster, Node: n.Node, ServerId: n.identity.ServerID}
 	ctx, cancel := context.WithTimeout(ctx, appendTimeout)
 	defer cancel()
+	return n.appendAndWait(ctx, e)
+}
+
+// appendAndWait is like append, but waits until the log answers or gives up.
+func (n *node) appendAndWait(ctx context.Context, e *eventpb.Event) (log.Result, error) {
+	e.Actor = &eventpb.Actor{Role: eventpb.Role_ROLE_NODE, Name: "agent:" + n.Node}
+	e.Origin = &eventpb.Origin{Cluster: n.Cluster, Node: n.Node, ServerId: n.identity.ServerID}
 	return log.AppendOne(ctx, n.log, e)
 }
 
