@@ -405,7 +405,7 @@ func (n *node) observe(context.Context) error {
 		overlay: n.overlay.repair, encryption: n.encryption.drifted, publish: n.events.publish, repaired: n.met.MapDriftRepaired, validated: n.met.DatapathValidated, names: n.names.repairer(), logger: n.Logger,
 	}
 	n.onRunNoError(n.drift.run)
-	n.heads = &headSigner{keys: n.keys, hold: n.projector.Hold, witnesses: n.witnesses, logger: n.Logger}
+	n.heads = &headSigner{keys: n.keys, hold: n.projector.Hold, sync: n.log.History().Sync, witnesses: n.witnesses, logger: n.Logger}
 	n.onRunNoError(func(ctx context.Context) { n.heads.run(ctx, n.announce) })
 	return nil
 }

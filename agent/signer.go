@@ -139,6 +139,7 @@ func (s *keys) Sign(h witness.Head) (*witness.Head, error) {
 type headSigner struct {
 	*keys
 	hold      func(context.Context, func(fsm.View, *projections.Tables) error) error
+	sync      func() error               // makes the history durable
 	witnesses map[string]cluster.Witness // by name, for messages
 	newest    atomic.Pointer[witness.Head]
 	logger    *slog.Logger
@@ -185,6 +186,8 @@ func (s *headSigner) keep(ctx context.Context, after log.Revision) log.Revision 
 	}
 	if err == nil {
 		s.newest.Store(h)
+		// After a power loss, a head beyond the history would look like an old copy, and the node would not vote.
+		err = s.sync()
 	}
 	for _, w := range s.witnesses {
 		if err == nil {
