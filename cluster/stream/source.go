@@ -25,6 +25,8 @@ const (
 	idleTimeout = 4 * headEvery
 	// maxLag is how long a voter may lack a revision of the leader before the worker changes to another one.
 	maxLag = 2 * headEvery
+	// leaderSilence is how long the leader's last revision counts. Without a leader, no voter may ever get it.
+	leaderSilence = 10 * time.Second
 	// answerTime is how long an answer may take.
 	answerTime = 15 * time.Second
 	// maxReconnectPause is the longest pause before the worker connects to the next voter. The pause is random,
@@ -55,6 +57,7 @@ type Source struct {
 	health   Health
 	expected log.Revision // the leader has this revision
 	since    time.Time    // when the leader said so
+	told     time.Time    // of the last call of Expect
 }
 
 var _ raftlog.Source = (*Source)(nil)
@@ -96,6 +99,7 @@ func (s *Source) Expect(revision log.Revision) {
 	if s.health.Head.Revision >= s.expected || revision < s.expected {
 		s.expected, s.since = revision, time.Now()
 	}
+	s.told = time.Now()
 }
 
 // connected returns the connection, and opens a new one if it has ended.
@@ -303,11 +307,11 @@ func (f *following) head(ctx context.Context, b []byte) error {
 			return err
 		}
 	}
+	if err := s.checkLag(ctx, h.Revision); err != nil {
+		return err
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if h.Revision < s.expected && time.Since(s.since) > maxLag {
-		return fmt.Errorf("the voter stays at revision %d, but the leader has %d", h.Revision, s.expected)
-	}
 	health := Health{Heard: time.Now(), Head: h}
 	if view, ok := s.Own.View(); ok {
 		health.Diverged = h.compare(view)
@@ -317,6 +321,25 @@ func (f *following) head(ctx context.Context, b []byte) error {
 	}
 	s.health = health
 	return nil
+}
+
+// checkLag returns an error if the voter has lacked a revision of the leader for too long. has is from its last head.
+func (s *Source) checkLag(ctx context.Context, has log.Revision) error {
+	s.mu.Lock()
+	expected, due := s.expected, time.Since(s.since) > maxLag && time.Since(s.told) < leaderSilence
+	s.mu.Unlock()
+	if has >= expected || !due {
+		return nil
+	}
+	answer, err := s.ask(ctx, askHead, nil) // that head may have waited here, while this node was catching up
+	if err != nil {
+		return err
+	}
+	var now Head
+	if err := json.Unmarshal(answer.Data, &now); err != nil || now.Revision >= expected {
+		return err
+	}
+	return fmt.Errorf("the voter stays at revision %d, but the leader has %d", now.Revision, expected)
 }
 
 // compare returns an error if a state at the same revision differs.
