@@ -293,7 +293,7 @@ func (n *node) openFacts(ctx context.Context) (err error) {
 		return err
 	}
 	n.onClose(n.facts.Close)
-	if err := n.backup.record(ctx, n.Config, n.facts); err != nil {
+	if err := n.recordBackup(ctx); err != nil {
 		return err
 	}
 	n.keys = newKeys(n.Config)

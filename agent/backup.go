@@ -189,27 +189,35 @@ func (n *node) awaitOperator(ctx context.Context, found []knownHead, reasons []s
 	return &confirmedBackup{by, found}, nil
 }
 
-// record appends an event which says that the log continues from a backup, for consumers and audits.
-func (r *confirmedBackup) record(ctx context.Context, cfg *Config, f *cluster.Facts) error {
-	if r == nil {
+// recordBackup appends an event which says that the log continues from a backup, for consumers and audits. Other
+// voters may be backups too. Then there is no leader until the operator has confirmed them, and one event may do for
+// all.
+func (n *node) recordBackup(ctx context.Context) error {
+	if n.backup == nil {
 		return nil
 	}
-	view := f.View()
-	chain := view.Chain()
-	b := &eventpb.BackupRestored{Node: cfg.Node, Revision: uint64(view.Revision()), Chain: chain[:]}
-	for _, m := range r.conflicts {
-		b.Known = max(b.Known, uint64(m.revision))
-		b.Witnesses = append(b.Witnesses, fmt.Sprintf("%s: revision %d, chain %s", m.who, m.revision, m.chain))
-	}
-	for {
-		_, err := f.Append(ctx, r.by.Name, &eventpb.Event{Payload: &eventpb.Event_BackupRestored{BackupRestored: b}})
+	for conflicts := n.backup.conflicts; len(conflicts) > 0; {
+		view := n.log.View()
+		chain := view.Chain()
+		b := &eventpb.BackupRestored{Node: n.Node, Revision: uint64(view.Revision()), Chain: chain[:]}
+		var known [][]knownHead
+		for _, m := range conflicts {
+			b.Known = max(b.Known, uint64(m.revision))
+			b.Witnesses = append(b.Witnesses, fmt.Sprintf("%s: revision %d, chain %s", m.who, m.revision, m.chain))
+			known = append(known, []knownHead{m})
+		}
+		_, err := n.facts.Append(ctx, n.backup.by.Name, &eventpb.Event{Payload: &eventpb.Event_BackupRestored{BackupRestored: b}})
 		if err == nil {
 			return nil
 		}
-		// Other voters may be backups, too. They do not vote until the operator has confirmed them.
-		if !errors.Is(err, cluster.ErrNoAnswer) || !timing.Sleep(ctx, retryInterval) {
+		overtaken := n.log.View().Revision() > view.Revision()+1 // a rejection takes one revision itself
+		if !errors.Is(err, cluster.ErrNoAnswer) && !overtaken || n.log.Err() != nil || !timing.Sleep(ctx, retryInterval) {
 			return fmt.Errorf("the restored backup is not recorded: %w", err)
 		}
-		cfg.Logger.Warn("the restored backup is recorded when most voters run; confirm the backups of the others", "error", err)
+		n.Logger.Warn("the restored backup is recorded when most voters run; confirm the backups of the others", "error", err)
+		if conflicts, _, err = findConflicts(ctx, n.past, n.log, known); err != nil {
+			return err
+		}
 	}
+	return nil
 }

@@ -3,6 +3,8 @@ package agent
 import (
 	"cmp"
 	"context"
+	"errors"
+	"fmt"
 	"log/slog"
 	"reflect"
 	"slices"
@@ -21,6 +23,9 @@ import (
 // down, it reads them when it starts. Until then, names that only the new policy allows stay closed; nothing
 // is allowed wrongly.
 const loadTimeout = 2 * time.Second
+
+// errRulesUnsaved says that the kernel has the new tables, but the proxy does not have their rules.
+var errRulesUnsaved = errors.New("the rules for DNS names and requests could not be saved")
 
 // dnsRules keeps the proxy's rules consistent with the maps. Before the kernel gets rows that refer to new
 // rules, the file has both the old and the new rules. After that, it has only the new ones.
@@ -102,7 +107,8 @@ func (d *dnsRules) change(ctx context.Context, next *link.Rules, sync func() err
 	}
 	both := mergeRules(d.inFile, next)
 	// The kernel gets the tables even if the disk is full. The proxy allows nothing for rows that it does not know.
-	if err := cmp.Or(d.write(ctx, both), sync()); err != nil {
+	unsaved := d.write(ctx, both)
+	if err := cmp.Or(sync(), unsaved); err != nil {
 		return err
 	}
 	if sameRules(both, next) {
@@ -113,7 +119,7 @@ func (d *dnsRules) change(ctx context.Context, next *link.Rules, sync func() err
 
 func (d *dnsRules) write(ctx context.Context, r *link.Rules) error {
 	if err := link.WriteRules(d.path, r); err != nil {
-		return err
+		return fmt.Errorf("%w: %w", errRulesUnsaved, err)
 	}
 	d.inFile = r
 	wait, cancel := context.WithTimeout(ctx, loadTimeout)

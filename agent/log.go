@@ -3,6 +3,7 @@ package agent
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"net/netip"
 	"path/filepath"
@@ -154,7 +155,8 @@ func (n *node) rangeOf(ctx context.Context, pool fsm.Pool) (netip.Prefix, error)
 		if err == nil {
 			continue
 		}
-		if r.Outcome == log.OutcomeRejected || !timing.Sleep(ctx, retryInterval) {
+		refused := r.Outcome == log.OutcomeRejected || errors.Is(err, log.ErrInvalid) || errors.Is(err, log.ErrForbidden)
+		if refused || n.log.Err() != nil || !timing.Sleep(ctx, retryInterval) {
 			return netip.Prefix{}, fmt.Errorf("this node has no range of the pool %s, and does not get one: %w", pool.CIDR, err)
 		}
 		n.Logger.Warn("this node needs a range of addresses, and waits for a leader", "pool", pool.CIDR, "error", err)

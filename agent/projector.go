@@ -290,10 +290,12 @@ func (n *node) writer(bindings *endpoint.Bindings) syncFunc {
 // agent's next start. If this fails, policy is still enforced.
 func (n *node) roundDone(r metrics.Round, view fsm.View) {
 	n.met.ObserveRound(r)
-	if r.Err != nil {
+	switch {
+	case errors.Is(r.Err, errRulesUnsaved):
+		view = n.facts.State() // the kernel is ahead of the last complete round, and the next start must know that
+	case r.Err != nil:
 		return
-	}
-	if r.Tables != nil && !view.IsDraft() {
+	case r.Tables != nil && !view.IsDraft():
 		err := n.digests.Add(inforce.Record{Revision: r.Revision, JournalSeq: r.JournalSeq, TimeNS: r.Ended.UnixNano(), Digest: r.Tables.Digest()})
 		if err != nil {
 			n.Logger.Warn("the digest of the tables in force could not be recorded for audits", "revision", r.Revision, "error", err)
