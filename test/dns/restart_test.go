@@ -5,11 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"strings"
 	"sync"
 	"testing"
 	"time"
 
 	"github.com/miekg/dns"
+
+	"github.com/varve-net/varve/internal/testbin"
 )
 
 // steady sends questions without a pause, over UDP and TCP: for known names, for new ones, and for one whose
@@ -113,10 +116,16 @@ func TestNoQuestionLost(t *testing.T) {
 	same("SIGKILL")
 	w.agent.Stop()
 	for together := range 3 { // start one proxy, another one, and then two at the same time
+		var started []*testbin.Process
 		for range max(1, together) {
-			w.run(append([]string{"dns-proxy"}, w.places()...)...)
+			started = append(started, w.run(append([]string{"dns-proxy"}, w.places()...)...))
 		}
 		w.eventually("the next proxy answers", func(ctx context.Context) error {
+			for _, p := range started {
+				if !strings.Contains(p.Log(), "DNS proxy listens") {
+					return fmt.Errorf("process %d has not taken over yet", p.PID())
+				}
+			}
 			st, err := w.proxy.Status(ctx)
 			if err == nil && (st.PID == pid || st.Rules == 0) {
 				err = fmt.Errorf("process %d answers, with rules of revision %d", st.PID, st.Rules)
