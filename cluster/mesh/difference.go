@@ -75,14 +75,18 @@ func (m *mirror) difference(v fsm.View, cluster string, t touched) []*eventpb.Cl
 		}
 	}
 	now = d.add()
+	size := 0 // of the exports in now, in bytes
 	for _, ref := range sorted(t.exports, compareServices) {
 		e := m.exports[ref]
 		switch has, known := v.ExportOf(cluster, ref); {
 		case e == nil && known:
 			now.ExportsRemoved = append(now.ExportsRemoved, &eventpb.ServiceRef{Namespace: ref.Namespace, Name: ref.Name})
 		case e != nil && !(known && isExport(has, e)):
-			if now.SizeVT()+e.SizeVT() > log.MaxEventBytes/2 {
-				now = d.add()
+			if len(now.Exports) == 0 {
+				size = 0
+			}
+			if size += e.SizeVT(); size > log.MaxEventBytes/2 {
+				now, size = d.add(), e.SizeVT()
 			}
 			now.Exports = append(now.Exports, e)
 		}
