@@ -3,7 +3,6 @@ package netfilter
 import (
 	"errors"
 	"fmt"
-	"os"
 	"slices"
 	"strings"
 
@@ -76,29 +75,6 @@ func isOurs(r *nftables.Rule) bool {
 	return ok && text == comment
 }
 
-// dropsAll reports whether a rule drops every packet that reaches it.
-func dropsAll(r *nftables.Rule) bool {
-	drops := false
-	for _, e := range r.Exprs {
-		switch e := e.(type) {
-		case *expr.Counter, *expr.Log:
-		case *expr.Match:
-			if e.Name != "comment" {
-				return false
-			}
-		case *expr.Verdict:
-			drops = e.Kind == expr.VerdictDrop
-		case *expr.Reject:
-			drops = true
-		case *expr.Target:
-			drops = e.Name == "REJECT" || e.Name == "DROP"
-		default:
-			return false
-		}
-	}
-	return drops
-}
-
 // allowByNFT adds our rules to each chain that drops packets by default. They come after
 // the specific rules of the chain's owner. They have the same form as those of
 // iptables-nft, which otherwise could not list its own table.
@@ -107,19 +83,20 @@ func allowByNFT(conn *nftables.Conn, c Config) (admitted, added []string, err er
 	if err != nil {
 		return nil, nil, err
 	}
+	var ends []end
+	for _, ch := range chains {
+		more, err := endsOf(conn, ch)
+		if err != nil {
+			return nil, nil, err
+		}
+		ends = append(ends, more...)
+	}
 	var refused error
 	sides := sidesOf(c)
-	for _, ch := range chains {
-		rules, err := conn.GetRules(ch.Table, ch)
-		if err != nil {
-			return admitted, added, fmt.Errorf("nftables: %s: %w", chainName(ch), err)
-		}
-		end := slices.IndexFunc(rules, dropsAll)
-		if end < 0 && (ch.Policy == nil || *ch.Policy != nftables.ChainPolicyDrop) {
+	for _, e := range ends {
+		ch, rules, end := e.chain, e.rules, e.index
+		if slices.Contains(admitted, chainName(ch)) {
 			continue
-		}
-		if end < 0 {
-			end = len(rules)
 		}
 		admitted = append(admitted, chainName(ch))
 		if ours := len(slices.DeleteFunc(slices.Clone(rules[:end]), func(r *nftables.Rule) bool { return !isOurs(r) })); ours == len(sides) {
@@ -127,7 +104,6 @@ func allowByNFT(conn *nftables.Conn, c Config) (admitted, added []string, err er
 		}
 		for _, r := range rules {
 			if isOurs(r) {
-				r.Chain, r.Table = ch, ch.Table
 				if err := conn.DelRule(r); err != nil {
 					return admitted, added, fmt.Errorf("nftables: %s: %w", chainName(ch), err)
 				}
@@ -164,117 +140,6 @@ func rangesOf(c Config) string {
 	return strings.Join(all, " --add-source=")
 }
 
-// legacyFamily is iptables-legacy for one address family.
-type legacyFamily struct {
-	command, names string // names is the file in which the kernel lists the tables
-	family, level  int    // of a socket that reads them
-	filter         xtables.Family
-}
-
-var legacyFamilies = []legacyFamily{
-	{"ip6tables-legacy", "ip6_tables_names", unix.AF_INET6, unix.SOL_IPV6, xtables.IPv6},
-	{"iptables-legacy", "ip_tables_names", unix.AF_INET, unix.SOL_IP, xtables.IPv4},
-}
-
-// tables returns the names of all tables; none if the kernel has not loaded the modules.
-func (f legacyFamily) tables() []string {
-	names, err := os.ReadFile("/proc/thread-self/net/" + f.names)
-	if err != nil {
-		return nil
-	}
-	return strings.Fields(string(names))
-}
-
-func (f legacyFamily) chain() string { return f.command + " chain FORWARD" }
-
-// legacyTables returns the families in which iptables-legacy filters packets. It does not ask for the table to
-// find out, because that would load unused kernel modules.
-func legacyTables() []legacyFamily {
-	return slices.DeleteFunc(slices.Clone(legacyFamilies), func(f legacyFamily) bool { return !slices.Contains(f.tables(), "filter") })
-}
-
-// forward returns the rules of the chain FORWARD, with its policy as the last one.
-func (f legacyFamily) forward() ([]xtables.Rule, error) {
-	rules, err := f.filter.Forward()
-	if err != nil && !errors.Is(err, unix.EAFNOSUPPORT) { // a kernel without IPv6 can still have its tables
-		return nil, fmt.Errorf("%s: %w", f.chain(), err)
-	}
-	return rules, nil
-}
-
-// put removes our rules from the chain FORWARD, and adds these before the first rule that drops all packets.
-func (f legacyFamily) put(ours ...xtables.Rule) error {
-	err := f.filter.EditForward(func(rules []xtables.Rule) []xtables.Rule {
-		rules = slices.DeleteFunc(rules, isOurLegacy)
-		if end := slices.IndexFunc(rules, xtables.Rule.DropsAll); end >= 0 {
-			return slices.Insert(rules, end, ours...)
-		}
-		return rules
-	})
-	if err != nil {
-		return fmt.Errorf("%s: %w", f.chain(), err)
-	}
-	return nil
-}
-
-func isOurLegacy(r xtables.Rule) bool { return r.Comment() == comment }
-
-// ensureLegacy does the same as allowByNFT for iptables-legacy.
-func (r *Rules) ensureLegacy(c Config) (added []string, err error) {
-	r.legacy = nil
-	if c.LeaveOthers {
-		return nil, removeLegacy()
-	}
-	sides := sidesOf(c)
-	for _, f := range legacyTables() {
-		rules, err := f.forward()
-		if err != nil {
-			return added, err
-		}
-		end := slices.IndexFunc(rules, xtables.Rule.DropsAll)
-		if end < 0 {
-			continue
-		}
-		r.legacy = append(r.legacy, f.chain())
-		if ours := len(slices.DeleteFunc(rules[:end], func(r xtables.Rule) bool { return !isOurLegacy(r) })); ours == len(sides) {
-			continue
-		}
-		var ours []xtables.Rule
-		for _, s := range slices.Backward(sides) {
-			ours = append(ours, f.filter.Accept(s.name, s.out, comment))
-		}
-		if err := f.put(ours...); err != nil {
-			return added, err
-		}
-		added = append(added, f.chain())
-	}
-	return added, nil
-}
-
-// withOurLegacy calls fn for each family that has our rules.
-func withOurLegacy(fn func(legacyFamily) error) error {
-	for _, f := range legacyTables() {
-		rules, err := f.forward()
-		if err == nil && slices.ContainsFunc(rules, isOurLegacy) {
-			err = fn(f)
-		}
-		if err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-func findLegacy() (found []string, err error) {
-	err = withOurLegacy(func(f legacyFamily) error {
-		found = append(found, f.chain())
-		return nil
-	})
-	return found, err
-}
-
-func removeLegacy() error { return withOurLegacy(func(f legacyFamily) error { return f.put() }) }
-
 // ForeignForwardChains returns the chains and tables of other firewalls that filter forwarded packets,
 // one list for each address family. Their owners need forwarding on this node.
 func (r *Rules) ForeignForwardChains(c Config) (ipv4, ipv6 []string, err error) {
@@ -298,7 +163,7 @@ func (r *Rules) ForeignForwardChains(c Config) (ipv4, ipv6 []string, err error) 
 			if f.family == unix.AF_INET6 {
 				names = &ipv6
 			}
-			*names = append(*names, f.chain())
+			*names = append(*names, legacyChain{f, xtables.Forward}.String())
 		}
 		return nil
 	})

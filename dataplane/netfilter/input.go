@@ -3,7 +3,6 @@ package netfilter
 import (
 	"encoding/binary"
 	"errors"
-	"fmt"
 	"slices"
 
 	"github.com/google/nftables"
@@ -25,13 +24,19 @@ func allowToProxies(conn *nftables.Conn, c Config) (admitted, added []string, er
 		return nil, nil, err
 	}
 	for _, ch := range chains {
-		rules, failed := conn.GetRules(ch.Table, ch)
+		rules, failed := rulesOf(conn, ch)
+		stops := failed == nil && checksSources(rules)
+		if failed == nil && *ch.Hooknum == *nftables.ChainHookInput {
+			var ends []end
+			ends, failed = endsOf(conn, ch)
+			stops = len(ends) > 0
+		}
 		if failed != nil {
-			err = errors.Join(err, fmt.Errorf("nftables: %s: %w", chainName(ch), failed))
+			err = errors.Join(err, failed)
 			continue
 		}
 		if !slices.ContainsFunc(rules, isOurs) {
-			if !stopsProxies(ch, rules) {
+			if !stops {
 				continue
 			}
 			conn.InsertRule(&nftables.Rule{
@@ -48,12 +53,9 @@ func allowToProxies(conn *nftables.Conn, c Config) (admitted, added []string, er
 	return admitted, added, err
 }
 
-// stopsProxies reports whether a chain is an input chain that drops by default, or checks source addresses before
-// routing as firewalld does for IPv6. Packets of a container on a bridge fail that check, since they enter at its port.
-func stopsProxies(ch *nftables.Chain, rules []*nftables.Rule) bool {
-	if *ch.Hooknum == *nftables.ChainHookInput {
-		return slices.ContainsFunc(rules, dropsAll) || ch.Policy != nil && *ch.Policy == nftables.ChainPolicyDrop
-	}
+// checksSources reports whether a chain checks source addresses, as firewalld does for IPv6 before routing. Packets of
+// a container on a bridge fail that check, since they enter at its port.
+func checksSources(rules []*nftables.Rule) bool {
 	return slices.ContainsFunc(rules, func(r *nftables.Rule) bool {
 		return slices.ContainsFunc(r.Exprs, func(e expr.Any) bool {
 			fib, ok := e.(*expr.Fib)

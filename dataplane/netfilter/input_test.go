@@ -58,6 +58,16 @@ func TestInputChainsLetPacketsToTheProxiesPass(t *testing.T) {
 			"iptables-nft -N early; iptables-nft -A INPUT -j early; iptables-nft -A early -p udp -j DROP; iptables-nft -P INPUT DROP",
 			"iptables-nft -S", "chain ip filter INPUT",
 		},
+		{
+			"a chain of its own rejects",
+			"nft 'table inet admin { chain last { reject; }; chain input { type filter hook input priority filter; jump last; }; }'",
+			"nft list table inet admin", "chain inet admin input",
+		},
+		{
+			"iptables-legacy",
+			"iptables-legacy -N early; iptables-legacy -A INPUT -j early; iptables-legacy -A early -p udp -j DROP; iptables-legacy -P INPUT DROP",
+			"iptables-legacy -S", "iptables-legacy chain INPUT",
+		},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			s := newSpace(t)

@@ -202,19 +202,14 @@ func (r *Rules) Find(c Config) (found []string, err error) {
 		if have != "" {
 			found = append(found, "table inet "+c.Table)
 		}
-		chains, err := foreignChains(conn, c.Table, nftables.ChainHookForward, nftables.ChainHookInput, nftables.ChainHookPrerouting)
+		ours, err := oursInOthers(conn, c)
 		if err != nil {
 			return err
 		}
-		for _, ch := range chains {
-			rules, err := conn.GetRules(ch.Table, ch)
-			if err != nil {
-				return fmt.Errorf("nftables: %s: %w", chainName(ch), err)
-			}
-			if slices.ContainsFunc(rules, isOurs) {
-				found = append(found, chainName(ch))
-			}
+		for _, rule := range ours {
+			found = append(found, chainName(rule.Chain))
 		}
+		found = slices.Compact(found)
 		legacy, err := findLegacy()
 		found = append(found, legacy...)
 		return err
@@ -247,22 +242,13 @@ func (r *Rules) Remove(c Config) error {
 
 // removeFromOthers removes our rules from the chains of other firewalls, and sends all changes that conn has queued.
 func removeFromOthers(conn *nftables.Conn, c Config) error {
-	chains, err := foreignChains(conn, c.Table, nftables.ChainHookForward, nftables.ChainHookInput, nftables.ChainHookPrerouting)
+	ours, err := oursInOthers(conn, c)
 	if err != nil {
 		return err
 	}
-	for _, ch := range chains {
-		rules, err := conn.GetRules(ch.Table, ch)
-		if err != nil {
-			return fmt.Errorf("nftables: %s: %w", chainName(ch), err)
-		}
-		for _, rule := range rules {
-			if isOurs(rule) {
-				rule.Chain, rule.Table = ch, ch.Table
-				if err := conn.DelRule(rule); err != nil {
-					return fmt.Errorf("nftables: %s: %w", chainName(ch), err)
-				}
-			}
+	for _, rule := range ours {
+		if err := conn.DelRule(rule); err != nil {
+			return fmt.Errorf("nftables: %s: %w", chainName(rule.Chain), err)
 		}
 	}
 	if err := conn.Flush(); err != nil {

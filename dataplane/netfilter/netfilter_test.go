@@ -136,6 +136,20 @@ func TestOthersFirewalls(t *testing.T) {
 			[]string{"chain inet firewalld filter_FORWARD"},
 		},
 		{
+			"firewalld rejects in the chain of its default zone; other zones stay as they are",
+			`nft 'table inet firewalld { chain allow { }; chain public { jump allow; reject; }; chain block { jump allow; reject; }
+				chain zones { ip daddr 192.0.2.1 goto block; goto public; }
+				chain filter_FORWARD { type filter hook forward priority filter + 10; jump zones; reject; }; }'`,
+			"nft list table inet firewalld | grep -c 'vv.*accept'", "4\n",
+			[]string{"chain inet firewalld public", "chain inet firewalld filter_FORWARD"},
+		},
+		{
+			"a chain that logs and drops serves specific rules, too",
+			"iptables-nft -N deny; iptables-nft -A deny -m limit --limit 5/min; iptables-nft -A deny -j DROP; iptables-nft -A FORWARD -d 192.0.2.1 -j deny; iptables-nft -A FORWARD -j deny",
+			"iptables-nft -S | grep -e -A | cut -d' ' -f2,3 | xargs", "FORWARD -d FORWARD -i FORWARD -o FORWARD -j deny -m deny -j\n",
+			[]string{"chain ip filter FORWARD"},
+		},
+		{
 			"a rate limit does not drop everything",
 			"nft 'table inet admin { chain forward { type filter hook forward priority filter; policy accept; limit rate over 100/second drop; }; }'",
 			"nft list table inet admin | grep -c accept", "1\n", nil, // its policy
@@ -154,7 +168,7 @@ func TestOthersFirewalls(t *testing.T) {
 				t.Errorf("reports %q (%v), want %q", admitted, err, tt.chain)
 			}
 			found, err := s.Find(config)
-			if want := append([]string{"table inet varve"}, tt.chain...); err != nil || !slices.Equal(found, want) {
+			if want := append([]string{"table inet varve"}, tt.chain...); err != nil || !slices.Equal(slices.Sorted(slices.Values(found)), slices.Sorted(slices.Values(want))) {
 				t.Errorf("finds %q (%v), want %q", found, err, want)
 			}
 			if err := s.Remove(config); err != nil {

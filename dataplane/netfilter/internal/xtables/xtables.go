@@ -1,4 +1,4 @@
-// Package xtables reads and changes the chain FORWARD of iptables-legacy without its command, which the image of
+// Package xtables reads and changes the chains INPUT and FORWARD of iptables-legacy without its command, which the image of
 // varve does not have. It uses the kernel's socket options (linux/netfilter_ipv4/ip_tables.h), with the layout of
 // 64-bit machines. All calls work in the network namespace of the calling thread.
 package xtables
@@ -36,8 +36,18 @@ const (
 	setReplace, addCounters = 64, 65
 )
 
+// Hook names a built-in chain of the table filter.
+type Hook int
+
+// The chains, with the kernel's numbers.
 const (
-	hookForward = 2
+	Input   Hook = 1
+	Forward Hook = 2
+)
+
+func (h Hook) String() string { return [...]string{Input: "INPUT", Forward: "FORWARD"}[h] }
+
+const (
 	// A match or target begins with its size (2 bytes), its name and a revision.
 	headerBytes  = 32
 	commentBytes = headerBytes + 256
@@ -67,16 +77,33 @@ type Rule struct {
 
 // Accept returns a rule that accepts packets from interfaces whose name has a prefix, or with out those to them.
 func (f Family) Accept(prefix string, out bool, comment string) Rule {
-	data := make([]byte, f.matches+commentBytes+verdictBytes)
-	name := data[f.names:]
+	r := f.accept(nil, comment)
+	name := r.data[f.names:]
 	if out {
 		name = name[unix.IFNAMSIZ:]
 	}
 	copy(name, prefix)
 	copy(name[2*unix.IFNAMSIZ:], bytes.Repeat([]byte{0xff}, len(prefix))) // its mask
-	native.PutUint16(data[f.selectors+4:], uint16(f.matches+commentBytes))
+	return r
+}
+
+// AcceptMark returns a rule that accepts packets with a mark.
+func (f Family) AcceptMark(mark, mask uint32, comment string) Rule {
+	match := make([]byte, headerBytes+16) // with struct xt_mark_mtinfo1, padded
+	native.PutUint16(match, uint16(len(match)))
+	copy(match[2:], "mark")
+	match[headerBytes-1] = 1 // the revision
+	native.PutUint32(match[headerBytes:], mark)
+	native.PutUint32(match[headerBytes+4:], mask)
+	return f.accept(match, comment)
+}
+
+// accept returns a rule with these matches and a comment.
+func (f Family) accept(matches []byte, comment string) Rule {
+	data := slices.Concat(make([]byte, f.matches), matches, make([]byte, commentBytes+verdictBytes))
+	native.PutUint16(data[f.selectors+4:], uint16(len(data)-verdictBytes))
 	native.PutUint16(data[f.selectors+6:], uint16(len(data)))
-	match, target := data[f.matches:], data[f.matches+commentBytes:]
+	match, target := data[f.matches+len(matches):], data[len(data)-verdictBytes:]
 	native.PutUint16(match, commentBytes)
 	copy(match[2:], "comment")
 	copy(match[headerBytes:commentBytes-1], comment)
@@ -136,28 +163,29 @@ type table struct {
 	socket     int
 	info       info
 	rules      []Rule
-	start, end int // rules[start:end] is the chain FORWARD with its policy
+	hook       Hook
+	start, end int // rules[start:end] is the hook's chain with its policy
 }
 
-// Forward returns the rules of the chain FORWARD. The last one is its policy. The table filter must exist, or else
+// Chain returns the rules of a chain. The last one is its policy. The table filter must exist, or else
 // the kernel makes it.
-func (f Family) Forward() (rules []Rule, err error) {
-	err = f.withTable(func(t *table) error {
+func (f Family) Chain(hook Hook) (rules []Rule, err error) {
+	err = f.withTable(hook, func(t *table) error {
 		rules = t.rules[t.start:t.end]
 		return nil
 	})
 	return rules, err
 }
 
-// EditForward replaces the rules of the chain FORWARD at once, and keeps all counters. edit gets them as from
-// [Family.Forward], and must keep the last one. It may be called several times.
-func (f Family) EditForward(edit func([]Rule) []Rule) error {
+// Edit replaces the rules of a chain at once, and keeps all counters. edit gets them as from
+// [Family.Chain], and must keep the last one. It may be called several times.
+func (f Family) Edit(hook Hook, edit func([]Rule) []Rule) error {
 	unlock, err := lock()
 	if err != nil {
 		return err
 	}
 	defer unlock()
-	return f.withTable(func(t *table) error {
+	return f.withTable(hook, func(t *table) error {
 		return t.replace(slices.Concat(t.rules[:t.start], edit(slices.Clone(t.rules[t.start:t.end])), t.rules[t.end:]))
 	})
 }
@@ -187,7 +215,7 @@ func lock() (unlock func(), err error) {
 }
 
 // withTable reads the table and calls use. It repeats that if another program changes the table meanwhile.
-func (f Family) withTable(use func(*table) error) error {
+func (f Family) withTable(hook Hook, use func(*table) error) error {
 	const tries = 8
 	socket, err := unix.Socket(f.domain, unix.SOCK_RAW|unix.SOCK_CLOEXEC, unix.IPPROTO_RAW)
 	if err != nil {
@@ -195,7 +223,7 @@ func (f Family) withTable(use func(*table) error) error {
 	}
 	defer unix.Close(socket)
 	for range tries {
-		t := &table{family: f, socket: socket}
+		t := &table{family: f, socket: socket, hook: hook}
 		if err = t.read(); err == nil {
 			err = use(t)
 		}
@@ -241,11 +269,11 @@ func (t *table) read() error {
 	}
 	for offset := uint32(0); offset < t.info.Size; { // the kernel has checked all sizes
 		size := uint32(native.Uint16(data[int(offset)+t.family.selectors+6:]))
-		if offset == t.info.First[hookForward] {
+		if offset == t.info.First[t.hook] {
 			t.start = len(t.rules)
 		}
 		t.rules = append(t.rules, Rule{t.family, data[offset : offset+size], len(t.rules), offset})
-		if offset == t.info.Policy[hookForward] {
+		if offset == t.info.Policy[t.hook] {
 			t.end = len(t.rules)
 		}
 		offset += size
@@ -272,7 +300,7 @@ func (t *table) replace(rules []Rule) error {
 		if next.Hooks&(1<<hook) == 0 {
 			continue
 		}
-		if hook != hookForward { // the rules before this chain are the same
+		if Hook(hook) != t.hook { // the rules before this chain are the same
 			next.First[hook] = moved[next.First[hook]]
 		}
 		next.Policy[hook] = moved[next.Policy[hook]]
