@@ -305,7 +305,7 @@ func (n *node) openKernel(ctx context.Context) (err error) {
 // openOverlay makes the part for the tunnel to other nodes. The first round of the projector sets the tunnel up.
 func (n *node) openOverlay(context.Context) error {
 	n.overlay = &overlay{cfg: n.Config, kernel: n.kernel, endpoints: endpoint.NewMTU(n.MTU), logger: n.Logger, native: make(chan struct{})}
-	n.overlay.routed = routedmap.New(n.Node, n.kernel.Routed())
+	n.overlay.routed = routedmap.New(n.kernel.Routed())
 	return nil
 }
 
@@ -424,6 +424,7 @@ func (n *node) observe(context.Context) error {
 		n.onRunNoError(n.masq.run)
 	}
 	n.reach = &prober{cfg: n.Config, view: n.log.View, mtu: n.overlay.endpoints.Get, observe: n.met.ObserveReach, logger: n.Logger}
+	n.reach.blocked.Kernel = n.kernel.Blocked()
 	n.onRunNoError(n.reach.run)
 	if n.dns != nil && n.IPVLANMaster == "" {
 		n.proxies = &probe.Proxies{Kernel: n.kernel, Tables: n.projector.Current, Ranges: []netip.Prefix{n.IPv4Range, n.IPv6Range}, Process: n.dns.Err, Logger: n.Logger}

@@ -42,12 +42,15 @@ const (
 // prober probes other nodes, and one endpoint on each of them. It uses addresses in the endpoints' ranges, so
 // the probes take the same path as packets of containers. In other clusters it probes a few nodes.
 type prober struct {
-	cfg     *Config
-	view    func() fsm.View
-	mtu     func() int // of containers
-	ping    func(ctx context.Context, to netip.Addr, size int) (time.Duration, error)
-	observe func(kind string, latency time.Duration)
-	logger  *slog.Logger
+	cfg  *Config
+	view func() fsm.View
+	mtu  func() int // of containers
+	ping func(ctx context.Context, to netip.Addr, size int) (time.Duration, error)
+	// pingTunnel is ping through the tunnel; nil: that is the way of ping, or containers cannot use it.
+	pingTunnel func(ctx context.Context, to netip.Addr) (time.Duration, error)
+	blocked    probe.BlockedNodes
+	observe    func(kind string, latency time.Duration)
+	logger     *slog.Logger
 
 	stale atomic.Bool // a probed endpoint no longer exists
 
@@ -60,7 +63,7 @@ type probedNode struct {
 	cluster        string // empty: this one
 	due            time.Time
 	host, endpoint probeStats
-	machine        netip.Addr // where it receives the tunnel's packets
+	machines       []netip.Addr // where it receives the tunnel's packets
 	way            probe.Peer
 }
 
@@ -96,6 +99,15 @@ func (r *prober) run(ctx context.Context) {
 		return
 	}
 	r.ping = socket.PingSize
+	if r.cfg.Native && r.cfg.IPVLANMaster == "" {
+		tunnel, err := probe.OpenTunnel(endpoint.Gateway(r.cfg.IPv4Range), endpoint.Gateway(r.cfg.IPv6Range))
+		if err != nil {
+			r.logger.Warn("the tunnel cannot be probed", "error", err)
+		} else {
+			defer tunnel.Close()
+			r.pingTunnel = tunnel.Ping
+		}
+	}
 	var probing sync.WaitGroup
 	defer func() { probing.Wait(); socket.Close() }()
 	t := time.NewTicker(time.Second)
@@ -107,6 +119,9 @@ func (r *prober) run(ctx context.Context) {
 			r.stale.Store(false)
 			r.follow(view)
 		}
+		if err := r.blocked.Update(ctx, r.tunnels()); err != nil && ctx.Err() == nil {
+			r.logger.Warn("containers may not reach nodes to which the tunnel is blocked", "error", err)
+		}
 		for name, at := range r.takeDue(time.Now()) {
 			probing.Go(func() { r.probe(ctx, name, at) })
 		}
@@ -116,6 +131,21 @@ func (r *prober) run(ctx context.Context) {
 		case <-t.C:
 		}
 	}
+}
+
+// tunnels returns what is known of the tunnel to the addresses of this cluster's nodes, unless it is open.
+func (r *prober) tunnels() map[netip.Addr]probe.Tunnel {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	out := map[netip.Addr]probe.Tunnel{}
+	for _, x := range r.nodes {
+		if t := x.way.Tunnel(); x.cluster == "" && t != probe.TunnelOpen {
+			for _, a := range x.machines {
+				out[a] = t
+			}
+		}
+	}
+	return out
 }
 
 // followPause returns the least time between two calls of follow, which searches all endpoints of the cluster.
@@ -150,7 +180,7 @@ func (r *prober) follow(view fsm.View) {
 		if to := r.gatewayOf(n); to != x.host.to {
 			x.host, x.way = probeStats{to: to}, probe.Peer{}
 		}
-		x.machine = n.TunnelAddresses[0]
+		x.machines = n.TunnelAddresses
 		if x.host.to.IsValid() {
 			r.nodes[n.Name] = x
 		}
@@ -260,10 +290,15 @@ func (r *prober) probe(ctx context.Context, name string, at probedNode) {
 	if !at.host.works() && at.endpoint.works() { // the node itself ignores pings
 		largeTo = at.endpoint.to
 	}
-	if !at.way.Suspect() {
-		at.machine = netip.Addr{} // it is needed only to find the cause
+	var machineTo netip.Addr
+	if at.way.Suspect() { // it is needed only to find the cause
+		machineTo = at.machines[0]
 	}
-	host, container, large, machine := ping(at.host.to, 0), ping(at.endpoint.to, 0), ping(largeTo, r.mtu()), ping(at.machine, 0)
+	var tunnelErr error
+	if r.pingTunnel != nil && at.cluster == "" {
+		pinging.Go(func() { _, tunnelErr = r.pingTunnel(wait, at.host.to) })
+	}
+	host, container, large, machine := ping(at.host.to, 0), ping(at.endpoint.to, 0), ping(largeTo, r.mtu()), ping(machineTo, 0)
 	pinging.Wait()
 	if container.err != nil && at.endpoint.to.IsValid() && !r.isThere(at.endpoint) {
 		r.stale.Store(true)
@@ -275,7 +310,8 @@ func (r *prober) probe(ctx context.Context, name string, at probedNode) {
 	if ctx.Err() != nil || x == nil || x.host.to != at.host.to {
 		return
 	}
-	lost := large.err != nil
+	tunnelLost := tunnelErr != nil && host.err == nil
+	lost := large.err != nil || tunnelLost
 	note := func(kind string, stats *probeStats, got *result) {
 		if stats.note(got.latency, got.err); got.err == nil {
 			r.observe(kind, got.latency)
@@ -286,7 +322,7 @@ func (r *prober) probe(ctx context.Context, name string, at probedNode) {
 	if at.endpoint.to.IsValid() && x.endpoint.to == at.endpoint.to {
 		note(reachEndpoint, &x.endpoint, container)
 	}
-	x.way.Note(probe.Round{Small: host.err == nil || container.err == nil, Large: large.err == nil, Machine: machine.err == nil}, time.Now())
+	x.way.Note(probe.Round{Small: host.err == nil || container.err == nil, Large: large.err == nil, Machine: machine.err == nil, TunnelLost: tunnelLost}, time.Now())
 	if lost {
 		x.due = time.Now().Add(probeSoon)
 	}

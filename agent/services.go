@@ -11,6 +11,7 @@ import (
 
 	"github.com/varve-net/varve/agent/internal/hostnet"
 	"github.com/varve-net/varve/agent/internal/nodeports"
+	"github.com/varve-net/varve/agent/internal/probe"
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/endpoint"
@@ -30,6 +31,7 @@ type services struct {
 	serve  func(dataplane.ServiceSpec) error
 	view   func() fsm.View
 	logger *slog.Logger
+	probe  probe.Services
 
 	changed    chan struct{}         // interfaces or addresses may have changed
 	gone       chan []abi.BackendKey // has at most one element, with all removed backends that were not handled yet
@@ -54,6 +56,8 @@ func (n *node) newServices() (*services, error) {
 	if s.spec == nil {
 		return s, n.kernel.StopServices()
 	}
+	s.probe.Tables, s.probe.Translated, s.probe.Logger = func() *projections.Tables { return n.projector.Current() }, n.kernel.ServesOwnSockets, n.Logger
+	n.onRunNoError(s.probe.Run)
 	var err error
 	s.served, err = n.kernel.Serves()
 	return s, err
@@ -139,6 +143,12 @@ func (s *services) check() (string, error) {
 	}
 	if s.err != nil {
 		return "", fmt.Errorf("some clients cannot reach services: %w", s.err)
+	}
+	switch passed, err := s.probe.Check(); {
+	case err != nil:
+		return "", err
+	case passed:
+		return "all clients reach them, and so do probes", nil
 	}
 	return "all clients reach them", nil
 }

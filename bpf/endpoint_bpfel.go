@@ -511,6 +511,7 @@ const (
 	endpointMapAdmitted       = "admitted"
 	endpointMapAffinity       = "affinity"
 	endpointMapBackends       = "backends"
+	endpointMapBlocked        = "blocked"
 	endpointMapClasses        = "classes"
 	endpointMapClock          = "clock"
 	endpointMapConfig         = "config"
@@ -612,6 +613,7 @@ type endpointMapSpecs struct {
 	Admitted      *ebpf.MapSpec `ebpf:"admitted"`
 	Affinity      *ebpf.MapSpec `ebpf:"affinity"`
 	Backends      *ebpf.MapSpec `ebpf:"backends"`
+	Blocked       *ebpf.MapSpec `ebpf:"blocked"`
 	Classes       *ebpf.MapSpec `ebpf:"classes"`
 	Clock         *ebpf.MapSpec `ebpf:"clock"`
 	Config        *ebpf.MapSpec `ebpf:"config"`
@@ -683,6 +685,7 @@ type endpointMaps struct {
 	Admitted      *ebpf.Map `ebpf:"admitted"`
 	Affinity      *ebpf.Map `ebpf:"affinity"`
 	Backends      *ebpf.Map `ebpf:"backends"`
+	Blocked       *ebpf.Map `ebpf:"blocked"`
 	Classes       *ebpf.Map `ebpf:"classes"`
 	Clock         *ebpf.Map `ebpf:"clock"`
 	Config        *ebpf.Map `ebpf:"config"`
@@ -729,6 +732,7 @@ func (m *endpointMaps) Close() error {
 		m.Admitted,
 		m.Affinity,
 		m.Backends,
+		m.Blocked,
 		m.Classes,
 		m.Clock,
 		m.Config,

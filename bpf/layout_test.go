@@ -182,6 +182,7 @@ func TestMapTypes(t *testing.T) {
 		"shares":        {4, reflect.TypeFor[abi.Shares]().Size()},
 		"tunnels":       {reflect.TypeFor[abi.IPCacheLPMKey]().Size(), reflect.TypeFor[abi.Tunnel]().Size()},
 		"routed":        {reflect.TypeFor[abi.IPCacheLPMKey]().Size(), reflect.TypeFor[abi.Addr]().Size()},
+		"blocked":       {reflect.TypeFor[abi.Addr]().Size(), 1},
 		"overlay":       {4, reflect.TypeFor[abi.Overlay]().Size()},
 		"framing":       {4, reflect.TypeFor[abi.Framing]().Size()},
 		"tunnel_source": {4, reflect.TypeFor[abi.Addr]().Size()},

@@ -346,6 +346,7 @@ type probeTunnel struct {
 //
 // Used for safe lookups in a Collection or CollectionSpec.
 const (
+	probeMapBlocked      = "blocked"
 	probeMapClasses      = "classes"
 	probeMapClock        = "clock"
 	probeMapConfig       = "config"
@@ -429,6 +430,7 @@ type probeProgramSpecs struct {
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type probeMapSpecs struct {
+	Blocked      *ebpf.MapSpec `ebpf:"blocked"`
 	Classes      *ebpf.MapSpec `ebpf:"classes"`
 	Clock        *ebpf.MapSpec `ebpf:"clock"`
 	Config       *ebpf.MapSpec `ebpf:"config"`
@@ -488,6 +490,7 @@ func (o *probeObjects) Close() error {
 //
 // It can be passed to loadProbeObjects or ebpf.CollectionSpec.LoadAndAssign.
 type probeMaps struct {
+	Blocked      *ebpf.Map `ebpf:"blocked"`
 	Classes      *ebpf.Map `ebpf:"classes"`
 	Clock        *ebpf.Map `ebpf:"clock"`
 	Config       *ebpf.Map `ebpf:"config"`
@@ -522,6 +525,7 @@ type probeMaps struct {
 
 func (m *probeMaps) Close() error {
 	return _ProbeClose(
+		m.Blocked,
 		m.Classes,
 		m.Clock,
 		m.Config,

@@ -205,6 +205,18 @@ static __always_inline bool is_loopback(const union addr *a)
 	return !a->d[0] && a->d[1] == 1ULL << 56;
 }
 
+/* Puts the probe's own socket in the place of a backend, so that no container gets the probe. */
+static __always_inline void answer_itself(const struct bpf_sock *sk, struct slot_value *backend)
+{
+	union addr *a = (union addr *)backend->addr;
+
+	if (is_mapped(a))
+		a->w[3] = bpf_htonl(0x7f000001);
+	else
+		*a = (union addr){ .d[1] = 1ULL << 56 };
+	backend->port = bpf_htons(sk->src_port);
+}
+
 /*
  * Replaces a service in p with a backend. *changed says whether p was a service. It returns
  * the return value for the program.
@@ -215,12 +227,13 @@ static __noinline int translate(struct bpf_sock_addr *ctx, struct peer *p, bool 
 	const struct service_config *cfg = service_config_get();
 	struct frontend_key key = { .port = p->port, .protocol = p->protocol };
 	const struct frontend_value *f;
-	struct slot_value backend = {};
+	struct slot_value backend __attribute__((aligned(8))) = {};
 	struct socket_value *v;
+	struct bpf_sock *sk = ctx->sk;
 	union addr client;
 	__u64 netns;
 
-	if (!cfg || !(cfg->flags & SERVICES_SOCKETS) || !ctx->sk)
+	if (!cfg || !(cfg->flags & SERVICES_SOCKETS) || !sk)
 		return PROCEED;
 	netns = bpf_get_netns_cookie(ctx);
 	if ((cfg->flags & SERVICES_HOST_SOCKETS) && netns != cfg->netns)
@@ -231,7 +244,7 @@ static __noinline int translate(struct bpf_sock_addr *ctx, struct peer *p, bool 
 	f = frontend_find(&key, cfg,
 			  netns == cfg->netns && is_node_port(cfg, p->port) &&
 				  (is_loopback(&p->addr) || is_other_node(&p->addr)));
-	v = bpf_sk_storage_get(&sockets, ctx->sk, 0, 0);
+	v = bpf_sk_storage_get(&sockets, sk, 0, 0);
 	if (!f) {
 		if (connects)
 			note_peer(ctx, p, false);
@@ -242,11 +255,16 @@ static __noinline int translate(struct bpf_sock_addr *ctx, struct peer *p, bool 
 	if (!connects && v && recall(v, f, p))
 		return PROCEED;
 	client = client_of_netns(netns);
-	if (!choose(f, p->protocol, &client, &backend))
+	if (netns == cfg->netns && sk->mark == MARK_PROBE) {
+		if (!draw(f->set, &backend))
+			return refuse(f);
+		answer_itself(sk, &backend);
+	} else if (!choose(f, p->protocol, &client, &backend)) {
 		return refuse(f);
+	}
 	if (connects)
 		note_peer(ctx, p, true);
-	remember(ctx->sk, p, &backend);
+	remember(sk, p, &backend);
 	__builtin_memcpy(p->addr.b, backend.addr, 16);
 	p->port = backend.port;
 	return PROCEED;

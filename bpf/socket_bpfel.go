@@ -482,6 +482,7 @@ type socketTunnel struct {
 const (
 	socketMapAffinity             = "affinity"
 	socketMapBackends             = "backends"
+	socketMapBlocked              = "blocked"
 	socketMapClasses              = "classes"
 	socketMapClock                = "clock"
 	socketMapConfig               = "config"
@@ -594,6 +595,7 @@ type socketProgramSpecs struct {
 type socketMapSpecs struct {
 	Affinity      *ebpf.MapSpec `ebpf:"affinity"`
 	Backends      *ebpf.MapSpec `ebpf:"backends"`
+	Blocked       *ebpf.MapSpec `ebpf:"blocked"`
 	Classes       *ebpf.MapSpec `ebpf:"classes"`
 	Clock         *ebpf.MapSpec `ebpf:"clock"`
 	Config        *ebpf.MapSpec `ebpf:"config"`
@@ -666,6 +668,7 @@ func (o *socketObjects) Close() error {
 type socketMaps struct {
 	Affinity      *ebpf.Map `ebpf:"affinity"`
 	Backends      *ebpf.Map `ebpf:"backends"`
+	Blocked       *ebpf.Map `ebpf:"blocked"`
 	Classes       *ebpf.Map `ebpf:"classes"`
 	Clock         *ebpf.Map `ebpf:"clock"`
 	Config        *ebpf.Map `ebpf:"config"`
@@ -712,6 +715,7 @@ func (m *socketMaps) Close() error {
 	return _SocketClose(
 		m.Affinity,
 		m.Backends,
+		m.Blocked,
 		m.Classes,
 		m.Clock,
 		m.Config,

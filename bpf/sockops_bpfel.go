@@ -426,6 +426,7 @@ type sockopsTunnel struct {
 // Used for safe lookups in a Collection or CollectionSpec.
 const (
 	sockopsMapAccelerated    = "accelerated"
+	sockopsMapBlocked        = "blocked"
 	sockopsMapClasses        = "classes"
 	sockopsMapClock          = "clock"
 	sockopsMapConfig         = "config"
@@ -518,6 +519,7 @@ type sockopsProgramSpecs struct {
 // It can be passed ebpf.CollectionSpec.Assign.
 type sockopsMapSpecs struct {
 	Accelerated  *ebpf.MapSpec `ebpf:"accelerated"`
+	Blocked      *ebpf.MapSpec `ebpf:"blocked"`
 	Classes      *ebpf.MapSpec `ebpf:"classes"`
 	Clock        *ebpf.MapSpec `ebpf:"clock"`
 	Config       *ebpf.MapSpec `ebpf:"config"`
@@ -584,6 +586,7 @@ func (o *sockopsObjects) Close() error {
 // It can be passed to loadSockopsObjects or ebpf.CollectionSpec.LoadAndAssign.
 type sockopsMaps struct {
 	Accelerated  *ebpf.Map `ebpf:"accelerated"`
+	Blocked      *ebpf.Map `ebpf:"blocked"`
 	Classes      *ebpf.Map `ebpf:"classes"`
 	Clock        *ebpf.Map `ebpf:"clock"`
 	Config       *ebpf.Map `ebpf:"config"`
@@ -625,6 +628,7 @@ type sockopsMaps struct {
 func (m *sockopsMaps) Close() error {
 	return _SockopsClose(
 		m.Accelerated,
+		m.Blocked,
 		m.Classes,
 		m.Clock,
 		m.Config,

@@ -517,6 +517,7 @@ const (
 	uplinkMapAdmitted       = "admitted"
 	uplinkMapAffinity       = "affinity"
 	uplinkMapBackends       = "backends"
+	uplinkMapBlocked        = "blocked"
 	uplinkMapClasses        = "classes"
 	uplinkMapClock          = "clock"
 	uplinkMapConfig         = "config"
@@ -625,6 +626,7 @@ type uplinkMapSpecs struct {
 	Admitted      *ebpf.MapSpec `ebpf:"admitted"`
 	Affinity      *ebpf.MapSpec `ebpf:"affinity"`
 	Backends      *ebpf.MapSpec `ebpf:"backends"`
+	Blocked       *ebpf.MapSpec `ebpf:"blocked"`
 	Classes       *ebpf.MapSpec `ebpf:"classes"`
 	Clock         *ebpf.MapSpec `ebpf:"clock"`
 	Config        *ebpf.MapSpec `ebpf:"config"`
@@ -703,6 +705,7 @@ type uplinkMaps struct {
 	Admitted      *ebpf.Map `ebpf:"admitted"`
 	Affinity      *ebpf.Map `ebpf:"affinity"`
 	Backends      *ebpf.Map `ebpf:"backends"`
+	Blocked       *ebpf.Map `ebpf:"blocked"`
 	Classes       *ebpf.Map `ebpf:"classes"`
 	Clock         *ebpf.Map `ebpf:"clock"`
 	Config        *ebpf.Map `ebpf:"config"`
@@ -753,6 +756,7 @@ func (m *uplinkMaps) Close() error {
 		m.Admitted,
 		m.Affinity,
 		m.Backends,
+		m.Blocked,
 		m.Classes,
 		m.Clock,
 		m.Config,

@@ -169,7 +169,7 @@ func (d *Dataplane) nodeDrift(ctx context.Context, s NodeSpec) ([]Drift, error) 
 	}
 	var settings []sysctl
 	if s.Gateway4.IsValid() {
-		settings = append(settings, sysctl{"ipv4/ip_forward", "1"})
+		settings = append(append(settings, sysctl{"ipv4/ip_forward", "1"}), uplinkForwarding(d.node)...)
 	}
 	if s.Gateway6.IsValid() {
 		settings = append(settings, sysctl{"ipv6/conf/all/forwarding", "1"})

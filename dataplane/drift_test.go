@@ -84,6 +84,11 @@ func TestDriftIsFoundAndRepairedUnderTraffic(t *testing.T) {
 					os.WriteFile("/proc/sys/net/ipv4/conf/"+b.spec.HostName+"/proxy_arp", []byte("1"), 0))
 			}))
 		}, []string{"net.ipv4.ip_forward: is 0, want 1", "proxy_arp: is 1, want 0"}},
+		{"forwarding switched off at the uplink", func(*testing.T) {
+			w.ip("link", "add", "up0", "up", "type", "veth", "peer", "name", "up1")
+			w.ip("route", "add", "203.0.113.0/24", "dev", "up0")
+			w.check(w.node.Do(func() error { return os.WriteFile("/proc/sys/net/ipv4/conf/up0/forwarding", []byte("0"), 0) }))
+		}, []string{"net.ipv4.conf.up0.forwarding: is 0, want 1"}},
 		{"MAC changed", func(*testing.T) {
 			w.ip("link", "set", b.spec.HostName, "address", "02:00:00:00:00:98")
 		}, []string{"has MAC 02:00:00:00:00:98"}},

@@ -13,6 +13,8 @@ import (
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
+
+	"github.com/varve-net/varve/internal/netdump"
 )
 
 // namespace is an open network namespace with its own netlink handle. Never use the global
@@ -127,18 +129,9 @@ func (n *namespace) link(name string) (netlink.Link, error) {
 	return l, nil
 }
 
-// dump repeats a netlink dump until the kernel does not report an interruption. An
-// interrupted dump may be incomplete.
+// dump is [netdump.Whole].
 func dump[T any](ctx context.Context, fn func() ([]T, error)) ([]T, error) {
-	for {
-		items, err := fn()
-		if !errors.Is(err, netlink.ErrDumpInterrupted) {
-			return items, err
-		}
-		if err := ctx.Err(); err != nil {
-			return nil, err
-		}
-	}
+	return netdump.Whole(ctx, fn)
 }
 
 // routes returns the routes that match filter in the fields of mask. The kernel filters

@@ -161,7 +161,7 @@ func nodeSysctls(node *namespace, s NodeSpec) (settings []sysctl, err error) {
 		settings = append(settings, proxySysctls...)
 	}
 	if s.Gateway4.IsValid() {
-		settings = append(settings, sysctl{"ipv4/ip_forward", "1"})
+		settings = append(append(settings, sysctl{"ipv4/ip_forward", "1"}), uplinkForwarding(node)...)
 	}
 	if s.Gateway6.IsValid() {
 		learning, err := node.sysctlsWith("ipv6/conf/*/accept_ra", "1")

@@ -196,9 +196,14 @@ func (d *Dataplane) EnsureOverlay(ctx context.Context, o Overlay) (changed []Dri
 	return append(changed, marked...), mtu, errors.Join(err, between.missing)
 }
 
-// Routed returns the map that has an address of the node for each routed container of other nodes.
+// Routed returns the map that has an address of the node for each routed container.
 func (d *Dataplane) Routed() Map[abi.IPCacheLPMKey, abi.Addr] {
 	return NewKernelMap[abi.IPCacheLPMKey, abi.Addr]("routed", d.objs.Maps()["routed"])
+}
+
+// Blocked returns the map with the addresses of nodes that the tunnel does not reach.
+func (d *Dataplane) Blocked() Map[abi.Addr, uint8] {
+	return NewKernelMap[abi.Addr, uint8]("blocked", d.objs.Maps()["blocked"])
 }
 
 // removeOverlay removes the tunnel. Before that, it makes sure that no packets are sent

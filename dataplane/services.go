@@ -51,6 +51,7 @@ type serviceState struct {
 	sockets *bpf.Sockets
 	uplinks *bpf.Uplinks
 	cgroup  string
+	inside  bool // this process is in cgroup
 	devices map[int]uplinkPrograms
 	// serviceLinks are the interfaces to clients on other machines.
 	serviceLinks []int
@@ -141,6 +142,13 @@ func (d *Dataplane) Serves() (bool, error) {
 	return c.Flags != 0, err
 }
 
+// ServesOwnSockets reports whether [Dataplane.ServeServices] has attached programs that translate this process's sockets.
+func (d *Dataplane) ServesOwnSockets() bool {
+	d.pins.Lock()
+	defer d.pins.Unlock()
+	return d.services.cgroup != "" && d.services.inside
+}
+
 // StopServices detaches the programs of ServeServices. It can be repeated.
 func (d *Dataplane) StopServices() error {
 	d.pins.Lock()
@@ -185,7 +193,7 @@ func (d *Dataplane) attachSockets(s ServiceSpec) (err error) {
 	if err := x.sockets.Attach(root); err != nil {
 		return fmt.Errorf("the programs at the socket cannot be attached; `bpftool cgroup show %s` lists those of others: %w", root, err)
 	}
-	x.cgroup = root
+	x.cgroup, x.inside = root, cgroups.HasSelf(root)
 	return nil
 }
 

@@ -356,6 +356,7 @@ const (
 	MarkByTunnel  = 0x600
 	MarkServed    = 0x900
 	MarkFromProxy = 0xb00
+	MarkProbe     = 0xc00 // a socket of the node that connects to a service reaches its own port at the loopback
 	// MarkAnswers is set in addition to MarkFromProxy on sockets with which the proxy talks
 	// to containers, not to servers.
 	MarkAnswers = 0x10

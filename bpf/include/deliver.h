@@ -41,8 +41,10 @@ static __always_inline int deliver(struct __sk_buff *skb, const struct packet *p
 		return TO_NODE;
 	if (side_is_served(to))
 		return TO_CLIENT;
-	if (to->by_host)
+	if (to->by_host) {
 		set_mark(skb, MARK_ADOPTED);
+		skb->tc_classid = p->ifindex & 0xffff; /* for adopted_behind() */
+	}
 	if (!to->ifindex || to->by_host)
 		return TC_ACT_OK; /* the host's network stack routes it */
 	eth = packet_start(skb);

@@ -105,7 +105,8 @@ struct __sk_buff {
 	__u32 ingress_ifindex;
 	__u32 ifindex;
 	__u32 tc_index; /* 16 bits that stay with the packet in the network stack */
-	__u32 unused_48[7];
+	__u32 unused_48[6];
+	__u32 tc_classid; /* with TC_ACT_OK, the kernel copies it to tc_index */
 	__u32 data;
 	__u32 data_end;
 	__u32 unused_84[21];

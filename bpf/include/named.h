@@ -14,6 +14,34 @@
 
 #define VNI_NAMED ID_UNMANAGED /* older nodes take it for a packet of the node */
 
+#define INDEX_ROUNDS 32 /* of 65,536 interface numbers each */
+
+/*
+ * Returns the adopted container that has sent skb through a bridge. The packet has only the low
+ * 16 bits of its interface's number (deliver.h).
+ */
+static __noinline const struct endpoint_value *adopted_behind(const struct __sk_buff *skb)
+{
+	const struct endpoint_value *e;
+
+	for (__u32 high = 0; high < INDEX_ROUNDS; high++) {
+		e = endpoint_find(high << 16 | skb->tc_index);
+		if (e && (e->flags & ENDPOINT_ADOPTED))
+			return e;
+	}
+	return 0;
+}
+
+/* Reports whether other nodes know the addresses of an adopted container. */
+static __noinline bool is_routed(const struct endpoint_value *e)
+{
+	union addr own = machine_at(e->ipv4);
+
+	if (!e->ipv4)
+		__builtin_memcpy(own.b, e->ipv6, 16);
+	return routed_node(&own);
+}
+
 /* Returns the container for which the host's network stack sends skb, or NULL. */
 static __noinline const struct endpoint_value *container_behind(struct __sk_buff *skb,
 								const struct packet *p)
@@ -37,27 +65,51 @@ static __noinline const struct endpoint_value *container_behind(struct __sk_buff
 		ipcache_peer(&own, p->ethertype, &ifindex);
 	}
 	e = ifindex > LOOPBACK ? endpoint_find(ifindex) : 0;
-	return e && !(e->flags & ENDPOINT_ADOPTED) ? e : 0;
+	if (!e && (from_adopted(skb) || (skb->mark & MARK_MASK) == MARK_NAMED))
+		return adopted_behind(skb);
+	return e;
+}
+
+/*
+ * Reports whether the packet of a container that does not otherwise use the tunnel can take it.
+ * The way to a node, and so to an API server, must not end at a firewall that drops the tunnel.
+ * Between IPv6 addresses, the kernel does not send a frame in fragments.
+ */
+static __noinline bool tunnel_carries(struct __sk_buff *skb, const struct packet *p,
+				      const struct overlay *o, const struct tunnel *t)
+{
+	__u32 mtu = 0;
+
+	if (slaves || bpf_map_lookup_elem(&blocked, &p->dst))
+		return false;
+	return (o->enable_ipv4 && t->ipv4) || p->protocol != PROTO_UDP ||
+	       !bpf_check_mtu(skb, o->ifindex, &mtu, 0, 0);
 }
 
 /*
  * Sends p, which leaves the node, through the tunnel if a container opens a flow to another node
- * with it. It does so only where that container depends on the tunnel anyway, and fits into it.
- * And only for the node's addresses for the tunnel: others can move before the log knows it.
+ * with it. It does so only for the node's addresses for the tunnel: others can move before the log
+ * knows it.
  */
 static __noinline int send_named(struct __sk_buff *skb, const struct packet *p)
 {
 	const struct overlay *o = overlay_get();
+	const struct endpoint_value *from;
 	const struct tunnel *t;
+	bool adopted;
 
-	if (!o || (o->native & NATIVE_SENDS) || (p->flags & PKT_RELATED) ||
-	    !container_behind(skb, p))
+	if (!o || (p->flags & PKT_RELATED))
 		return TC_ACT_UNSPEC;
 	t = tunnel_find(&p->dst);
 	if (!t || t->flags != TUNNEL_NODE ||
 	    !(is_mapped(&p->dst) ? t->ipv4 == p->dst.w[3] :
 				   addr_equal(&p->dst, (const union addr *)t->ipv6)) ||
 	    !is_other_node(&p->dst))
+		return TC_ACT_UNSPEC;
+	from = container_behind(skb, p);
+	adopted = from && (from->flags & ENDPOINT_ADOPTED);
+	if (!from || (adopted && !is_routed(from)) ||
+	    ((adopted || (o->native & NATIVE_SENDS)) && !tunnel_carries(skb, p, o, t)))
 		return TC_ACT_UNSPEC;
 	t = tunnel_find(&p->src); /* the other node accepts no other source */
 	if (!t || t->flags != (TUNNEL_HERE | TUNNEL_NODE))
@@ -99,8 +151,8 @@ static __noinline void note_container(struct __sk_buff *skb, const struct packet
 	__u32 ifindex;
 	__u64 peer;
 
-	t = origin_read(skb, told) ? tunnel_find(told) : 0;
-	if (node && t && !t->flags && t->node == node->node) {
+	t = origin_read(skb, told) ? tunnel_find(routed_node(told) ?: told) : 0;
+	if (node && t && t->node == node->node) {
 		peer = ipcache_peer(told, p->ethertype, &ifindex);
 		if (!(peer & PEER_CIDR) && (__u32)peer >= ID_FIRST_DYNAMIC &&
 		    (__u32)peer < ID_FIRST_REMOTE)

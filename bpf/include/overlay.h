@@ -19,8 +19,8 @@ struct {
 } tunnels SEC(".maps");
 
 /*
- * The adopted containers of other nodes that another network routes. They are in no range of
- * `tunnels`. The value is an address of their node.
+ * The adopted containers that another network routes. They are in no range of `tunnels`. The
+ * value is an address of their node.
  */
 struct {
 	__uint(type, BPF_MAP_TYPE_LPM_TRIE);
@@ -29,6 +29,15 @@ struct {
 	__type(key, struct ipcache_lpm_key);
 	__type(value, union addr);
 } routed SEC(".maps");
+
+/* Addresses of nodes that answer, but not through the tunnel. The agent's probes find them. */
+struct {
+	__uint(type, BPF_MAP_TYPE_HASH);
+	__uint(max_entries, 1 << 16);
+	__uint(map_flags, BPF_F_NO_PREALLOC);
+	__type(key, union addr);
+	__type(value, __u8);
+} blocked SEC(".maps");
 
 struct {
 	__uint(type, BPF_MAP_TYPE_ARRAY);

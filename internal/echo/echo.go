@@ -46,15 +46,23 @@ type question struct {
 
 // Open opens a socket. It needs CAP_NET_RAW. If the kernel does not support IPv4 or IPv6, Ping fails for its
 // addresses.
-func Open() (*Socket, error) {
+func Open() (*Socket, error) { return OpenWith(net.ListenConfig{}, netip.Addr{}, netip.Addr{}) }
+
+// OpenWith is like [Open], with options, and with the source address of each family; zero: the kernel chooses.
+func OpenWith(config net.ListenConfig, source4, source6 netip.Addr) (*Socket, error) {
 	s := &Socket{id: uint16(rand.Uint32()), conns: map[bool]*net.IPConn{}, waiting: map[question]chan time.Time{}}
 	var errs []error
 	for ipv4, network := range map[bool]string{true: "ip4:icmp", false: "ip6:ipv6-icmp"} {
-		c, err := net.ListenIP(network, nil)
+		address := ""
+		if source := map[bool]netip.Addr{true: source4, false: source6}[ipv4]; source.IsValid() {
+			address = source.String()
+		}
+		conn, err := config.ListenPacket(context.Background(), network, address)
 		if err != nil {
 			errs = append(errs, err)
 			continue
 		}
+		c := conn.(*net.IPConn)
 		tune(c, ipv4)
 		s.conns[ipv4] = c
 		s.done.Go(func() { s.read(c, ipv4) })

@@ -30,7 +30,6 @@ func outsidePackets(protocol uint8, port uint16, routes []route) (packets []fire
 
 func (c Config) checkFirewall(ctx context.Context) (found []Finding, err error) {
 	chains, err := firewall.Legacy(ctx)
-	legacy := len(chains)
 	// A question would make the kernel load the module.
 	if k := c.kernelFiles(); k.isLoaded(nfTables) {
 		more, failed := firewall.Nftables()
@@ -56,10 +55,7 @@ func (c Config) checkFirewall(ctx context.Context) (found []Finding, err error) 
 		look(Finding{Severity: faultIf(c.Peers), Breaks: "packets from containers of other nodes are lost", unnoticed: !c.Native},
 			fmt.Sprintf("UDP port %d", c.TunnelPort), outsidePackets(unix.IPPROTO_UDP, c.TunnelPort, routes)...)
 	}
-	if c.OpensFirewall && !c.Running { // the agent is going to add its rule to the others
-		chains = chains[:legacy]
-	}
-	if c.DNSProxy {
+	if willOpen := c.OpensFirewall && !c.Running; c.DNSProxy && !willOpen {
 		look(Finding{Severity: Warning, Breaks: "containers with rules for DNS names or HTTP requests get no answers"},
 			"packets from containers to varve's proxy", firewall.Packet{Interface: containerDevice, Index: -1, Protocol: unix.IPPROTO_UDP, Port: 53})
 	}

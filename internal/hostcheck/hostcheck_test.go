@@ -263,6 +263,7 @@ func TestFirewalls(t *testing.T) {
 		{nft("accept", "jump c; ip saddr 192.0.2.9 drop; meta l4proto tcp socket transparent 1 drop", "chain c { limit rate 1/second return; drop; }"), nil},
 		{"t=iptables-nft; " + rules, []string{tcp, proxy}},
 		{"t=iptables-legacy; " + rules, []string{tcp, proxy}},
+		{"t=iptables-legacy; " + rules + `; $t -I INPUT -m mark --mark 0x200/0xf00 -m comment --comment "varve: its rule" -j ACCEPT`, []string{tcp}},
 	} {
 		m := newMachine(t, fmt.Sprint("firewall", i))
 		m.sh(tt.script)

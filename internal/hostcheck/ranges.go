@@ -1,28 +1,25 @@
 package hostcheck
 
 import (
-	"errors"
+	"context"
 	"fmt"
 	"net/netip"
 	"slices"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+
+	"github.com/varve-net/varve/internal/netdump"
 )
 
 // list reads a list from the kernel, again if it changes meanwhile.
-func list[T any](read func(*netlink.Handle) ([]T, error)) (all []T, err error) {
+func list[T any](read func(*netlink.Handle) ([]T, error)) ([]T, error) {
 	h, err := netlink.NewHandle(unix.NETLINK_ROUTE)
 	if err != nil {
 		return nil, fmt.Errorf("netlink: %w", err)
 	}
 	defer h.Close()
-	for range 10 {
-		if all, err = read(h); !errors.Is(err, netlink.ErrDumpInterrupted) {
-			break
-		}
-	}
-	return all, err
+	return netdump.Whole(context.Background(), func() ([]T, error) { return read(h) })
 }
 
 // route is a route of the main table, by a device that is not varve's.

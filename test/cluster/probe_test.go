@@ -118,6 +118,27 @@ func TestStatusFindsDeadWayToNode(t *testing.T) {
 	}
 }
 
+// Native nodes need the tunnel for forwarded clients, and to name their containers. If it is blocked they say so, and
+// their containers still reach other nodes.
+func TestStatusFindsBlockedTunnelOfNativeNodes(t *testing.T) {
+	t.Parallel()
+	w := found(t, native)
+	n1, n2 := w.nodes[0], w.join("n2", native)
+	a := w.run(n1, "a")
+	w.checkSays(n1, "nodes", true, "1 of 1 other nodes answer")
+	w.nft(w.Switch(), fmt.Sprintf("table netdev fault { chain c { type filter hook egress device %s priority 0; udp dport 8472 drop; }; }", n2.Port()))
+	w.checkSays(n1, "nodes", false, "the tunnel to node n2 is blocked")
+	w.eventually("the container reaches the other node", func(ctx context.Context) error {
+		c, err := a.NS.DialTCP(ctx, netip.AddrPortFrom(n2.Addr, 4747))
+		if err != nil {
+			return err
+		}
+		return c.Close()
+	})
+	w.nft(w.Switch(), "delete table netdev fault")
+	w.checkSays(n1, "nodes", true, "1 of 1 other nodes answer")
+}
+
 const bothProxiesPass = "probes pass the DNS proxy and the HTTP proxy"
 
 // withProxies starts a node with a container that has rules for both proxies.

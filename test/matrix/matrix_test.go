@@ -46,6 +46,8 @@ var always = []combination{
 	{masquerade, containerHere, outsideAddress, allowRule, egress, ipv4, tcp, long, ethernet},
 	{masquerade, containerThere, outsideAddress, allowRule, egress, ipv6, udp, long, ethernet},
 	{tunnel, containerThere, hostPort, httpRule, ingress, ipv4, tcp, short, ethernet},
+	{native, containerThere, hostPort, allowRule, ingress, ipv4, udp, long, ethernet},
+	{adopted, containerThere, hostPort, allowRule, ingress, ipv6, tcp, short, ethernet},
 	{adopted, outside, nodePortThere, httpRule, ingress, ipv4, tcp, short, ethernet},
 	{adopted, outside, nodePortThere, cidrRule, ingress, ipv4, udp, long, ethernet},
 }

@@ -1,12 +1,14 @@
 package hostnet
 
 import (
-	"errors"
+	"context"
 	"fmt"
 	"net/netip"
 	"slices"
 
 	"github.com/vishvananda/netlink"
+
+	"github.com/varve-net/varve/internal/netdump"
 )
 
 // ipvsDevice has the addresses of all services if kube-proxy uses IPVS. They do not belong to the host.
@@ -39,10 +41,7 @@ func Addresses() ([]netip.Addr, error) {
 }
 
 func listAddresses() ([]netlink.Addr, error) {
-	all, err := netlink.AddrList(nil, netlink.FAMILY_ALL)
-	for errors.Is(err, netlink.ErrDumpInterrupted) {
-		all, err = netlink.AddrList(nil, netlink.FAMILY_ALL)
-	}
+	all, err := netdump.Whole(context.Background(), func() ([]netlink.Addr, error) { return netlink.AddrList(nil, netlink.FAMILY_ALL) })
 	if err != nil {
 		return nil, fmt.Errorf("the host's addresses: %w", err)
 	}

@@ -30,3 +30,12 @@ func FreeBind(_, _ string, c syscall.RawConn) error {
 	err := c.Control(func(fd uintptr) { failed = unix.SetsockoptInt(int(fd), unix.SOL_IP, unix.IP_FREEBIND, 1) }) // also for IPv6
 	return errors.Join(err, failed)
 }
+
+// Mark returns a function that gives a socket's packets a mark. It is for [net.ListenConfig.Control].
+func Mark(mark int) func(network, address string, c syscall.RawConn) error {
+	return func(_, _ string, c syscall.RawConn) error {
+		var failed error
+		err := c.Control(func(fd uintptr) { failed = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_MARK, mark) })
+		return errors.Join(err, failed)
+	}
+}

@@ -17,6 +17,7 @@ const (
 	Silent         // nothing answers
 	Blocked        // the machine answers, but not on the way of containers
 	TooLarge       // small packets pass, and full-size ones do not
+	NoTunnel       // containers are reached without the tunnel, but the tunnel is blocked
 )
 
 const (
@@ -32,10 +33,13 @@ const (
 type Round struct {
 	Small, Large bool // on the way of containers
 	Machine      bool // to the node's own address
+	TunnelLost   bool // a native node also pings through the tunnel, and that got no answer
 }
 
 func (r Round) fault() Fault {
 	switch {
+	case r.Large && r.TunnelLost:
+		return NoTunnel
 	case r.Large:
 		return None
 	case r.Small:
@@ -73,6 +77,27 @@ func (p *Peer) Note(r Round, now time.Time) {
 // Suspect reports whether the last round was lost.
 func (p *Peer) Suspect() bool { return p.lost > 0 }
 
+// Tunnel says whether the tunnel reaches a node.
+type Tunnel int
+
+// What the probes have shown of the tunnel.
+const (
+	TunnelUnknown Tunnel = iota
+	TunnelOpen
+	TunnelBlocked // although the machine answers
+)
+
+// Tunnel returns what the last rounds say of the tunnel. It is sooner than [Peer.Fault], since connections wait for it.
+func (p *Peer) Tunnel() Tunnel {
+	switch {
+	case p.lost > 0 && (p.agreed == Blocked || p.agreed == NoTunnel):
+		return TunnelBlocked
+	case p.answered && p.lost == 0 || p.agreed == TooLarge:
+		return TunnelOpen
+	}
+	return TunnelUnknown
+}
+
 // Fault returns what is wrong, or None as long as the lost rounds may be chance.
 func (p *Peer) Fault() Fault {
 	limit := lostFor
@@ -106,6 +131,10 @@ func (n Network) Explain(nodes map[Fault][]string) error {
 		}
 		all = append(all, fmt.Sprintf("containers of %s cannot be reached, although the machine answers: probably %s, or no agent has run there since its boot",
 			list(names), cause))
+	}
+	if names := nodes[NoTunnel]; len(names) > 0 {
+		all = append(all, fmt.Sprintf("the tunnel to %s is blocked, so clients that this node forwards there get no answer, and its containers count as "+
+			"remote-node at host ports there: open UDP port %d between the nodes", list(names), n.TunnelPort))
 	}
 	if names := nodes[TooLarge]; len(names) > 0 {
 		all = append(all, fmt.Sprintf("packets of %d bytes to %s get lost, and small ones pass: probably a link on the way has a smaller MTU; raise it, or lower --mtu",

@@ -6,7 +6,8 @@ import (
 )
 
 func TestPeerFailsOnlyAfterManyLostRounds(t *testing.T) {
-	rounds := map[rune]Round{'+': {Small: true, Large: true}, 's': {Small: true, Machine: true}, 'm': {Machine: true}, '-': {}}
+	rounds := map[rune]Round{'+': {Small: true, Large: true}, 's': {Small: true, Machine: true}, 'm': {Machine: true}, '-': {},
+		't': {Small: true, Large: true, TunnelLost: true}}
 	for _, c := range []struct {
 		name, rounds string
 		pause        time.Duration
@@ -20,6 +21,7 @@ func TestPeerFailsOnlyAfterManyLostRounds(t *testing.T) {
 		{"a new node starts", "mmmmm", 4 * time.Second, None},
 		{"a new node is blocked", "mmmmmm", 4 * time.Second, Blocked},
 		{"tunnel", "+-mmm", 4 * time.Second, Blocked},
+		{"tunnel of a native node", "+tttt", 4 * time.Second, NoTunnel},
 		{"MTU", "ssss", 4 * time.Second, TooLarge},
 		{"a node comes back within a round", "+----s", 4 * time.Second, Silent},
 		{"mended", "+mmmm+", 4 * time.Second, None},

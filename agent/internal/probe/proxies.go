@@ -37,10 +37,7 @@ type Proxies struct {
 	client    *dataplane.Probe        // nil while no proxy is in use
 	connected dataplane.InterfaceSpec // of client; zero: it must be connected or repaired
 
-	mu   sync.Mutex
-	used []string // names of the proxies
-	lost int      // rounds in a row
-	err  error    // of the last round
+	rounds
 }
 
 // proxy is something to probe.
@@ -73,17 +70,16 @@ func (t target) server() netip.Addr {
 
 // Check returns the result for `varve status`, at once.
 func (p *Proxies) Check(context.Context) (string, error) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
+	used, lost, err := p.result()
 	switch {
-	case p.lost >= lostRounds:
-		return "", p.err
-	case p.lost > 0:
+	case err != nil:
+		return "", err
+	case lost > 0:
 		return "the last probe was lost; it is repeated", nil
-	case len(p.used) == 0:
+	case len(used) == 0:
 		return "no rule needs a proxy", nil
 	}
-	return "probes pass the " + strings.Join(p.used, " and the "), nil
+	return "probes pass the " + strings.Join(used, " and the "), nil
 }
 
 // Run probes until ctx ends.
@@ -95,23 +91,13 @@ func (p *Proxies) Run(ctx context.Context) {
 		if ctx.Err() != nil {
 			return
 		}
-		p.note(targets, err)
-	}
-}
-
-func (p *Proxies) note(targets []target, err error) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.used = nil
-	for _, t := range targets {
-		p.used = append(p.used, t.name)
-	}
-	p.used, p.err = slices.Compact(p.used), err
-	if p.lost++; err == nil {
-		p.lost = 0
-	}
-	if p.lost == lostRounds {
-		p.Logger.Error("probes of the proxies fail", "error", err)
+		var used []string
+		for _, t := range targets {
+			used = append(used, t.name)
+		}
+		if p.note(slices.Compact(used), err) {
+			p.Logger.Error("probes of the proxies fail", "error", err)
+		}
 	}
 }
 

@@ -1,5 +1,6 @@
 // Package routedmap tells the BPF programs on which node each adopted container is that another network routes. A node
-// sends clients of services to these containers through the tunnel, which can say who the client is (ADR 61).
+// sends clients of services to these containers through the tunnel, which can say who the client is, and names its
+// own ones to other nodes (ADR 61).
 //
 // The map is no table of package projections: released versions have signed the digests of states with such containers.
 package routedmap
@@ -19,16 +20,13 @@ type rows = map[abi.IPCacheLPMKey]abi.Addr
 
 // Table keeps the map `routed` up to date. It is not safe for concurrent use.
 type Table struct {
-	node   string
 	kernel dataplane.Map[abi.IPCacheLPMKey, abi.Addr]
 	seen   fsm.View
 	err    error
 }
 
-// New returns the Table of a node.
-func New(node string, kernel dataplane.Map[abi.IPCacheLPMKey, abi.Addr]) *Table {
-	return &Table{node: node, kernel: kernel}
-}
+// New returns a Table that writes to a map.
+func New(kernel dataplane.Map[abi.IPCacheLPMKey, abi.Addr]) *Table { return &Table{kernel: kernel} }
 
 // Err returns the result of the last call of [Table.Follow].
 func (t *Table) Err() error { return t.err }
@@ -82,7 +80,7 @@ func tunnelEnd(view fsm.View, node string) netip.Addr {
 // add adds the rows of an endpoint. Older nodes would masquerade the replies to a client that comes through the tunnel.
 // A cluster enables corrections only when it has no such nodes, so there are no rows until then.
 func (t *Table) add(to rows, view fsm.View, e *fsm.Endpoint) {
-	if !e.Routed || e.Node == t.node || !view.Corrected(fsm.CorrectionSelectedBackends) {
+	if !e.Routed || !view.Corrected(fsm.CorrectionSelectedBackends) {
 		return
 	}
 	end := tunnelEnd(view, e.Node)

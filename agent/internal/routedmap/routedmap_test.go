@@ -16,7 +16,7 @@ func TestRowsFollowTheLog(t *testing.T) {
 	state := fsm.New("test")
 	w := testevent.Writer{T: t, Cluster: "test", State: state}
 	kernel := dataplane.NewMemoryMap[abi.IPCacheLPMKey, abi.Addr]("routed", 10)
-	table := New("here", kernel)
+	table := New(kernel)
 	join := func(name string, last byte) {
 		w.Node(name, testevent.Node(name, func(n *eventpb.NodeJoined) {
 			n.Addresses, n.TunnelAddresses = [][]byte{{192, 0, 2, last}}, [][]byte{{192, 0, 2, last}}
@@ -50,13 +50,13 @@ func TestRowsFollowTheLog(t *testing.T) {
 	w.Admin(&eventpb.Event{Payload: &eventpb.Event_CorrectionsEnabled{
 		CorrectionsEnabled: &eventpb.CorrectionsEnabled{Corrections: state.View().MissingCorrections()},
 	}})
-	expect("after the upgrade", map[byte]byte{12: 2})
+	expect("after the upgrade", map[byte]byte{10: 1, 12: 2})
 	adopt("there", "db", 13, true)
-	expect("with a new container", map[byte]byte{12: 2, 13: 2})
+	expect("with a new container", map[byte]byte{10: 1, 12: 2, 13: 2})
 	join("there", 3)
-	expect("with a new address of the node", map[byte]byte{12: 3, 13: 3})
+	expect("with a new address of the node", map[byte]byte{10: 1, 12: 3, 13: 3})
 	w.Node("there", &eventpb.Event{Payload: &eventpb.Event_EndpointDeleted{
 		EndpointDeleted: &eventpb.EndpointDeleted{Ref: &eventpb.EndpointRef{Namespace: "default", Name: "web"}, Incarnation: 1},
 	}})
-	expect("without a container", map[byte]byte{13: 3})
+	expect("without a container", map[byte]byte{10: 1, 13: 3})
 }

@@ -4,8 +4,11 @@ package cgroups
 import (
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
+	"strconv"
 	"strings"
 
 	"golang.org/x/sys/unix"
@@ -49,10 +52,28 @@ func Root(folder string) (string, error) {
 
 // groupAt returns the number of the group that a path leads to, if it leads to one.
 func groupAt(path string) (id uint64, ok bool) {
-	var fs unix.Statfs_t
+	var system unix.Statfs_t
 	var file unix.Stat_t
-	if unix.Statfs(path, &fs) != nil || unix.Stat(path, &file) != nil {
+	if unix.Statfs(path, &system) != nil || unix.Stat(path, &file) != nil {
 		return 0, false
 	}
-	return file.Ino, fs.Type == unix.CGROUP2_SUPER_MAGIC
+	return file.Ino, system.Type == unix.CGROUP2_SUPER_MAGIC
+}
+
+// HasSelf reports whether this process is in a group, or in one below it.
+func HasSelf(group string) (found bool) {
+	if _, err := os.Stat(filepath.Join(group, "cgroup.type")); err != nil {
+		return true // only the root of the hierarchy lacks that file
+	}
+	pid := strconv.Itoa(os.Getpid())
+	_ = filepath.WalkDir(group, func(path string, entry fs.DirEntry, err error) error { // groups come and go meanwhile
+		if err == nil && entry.IsDir() {
+			pids, _ := os.ReadFile(filepath.Join(path, "cgroup.procs"))
+			if found = slices.Contains(strings.Fields(string(pids)), pid); found {
+				return fs.SkipAll
+			}
+		}
+		return nil
+	})
+	return found
 }

@@ -11,6 +11,8 @@ import (
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
+
+	"github.com/varve-net/varve/internal/netdump"
 )
 
 // Step is the place of a rule among varve's rules.
@@ -106,15 +108,11 @@ type Table struct {
 
 // list returns all rules; none if the kernel lacks the family.
 func (t Table) list(ctx context.Context) ([]netlink.Rule, error) {
-	for {
-		have, err := t.Handle.RuleList(t.Family)
-		switch {
-		case err == nil || errors.Is(err, unix.EAFNOSUPPORT):
-			return have, nil
-		case !errors.Is(err, netlink.ErrDumpInterrupted) || ctx.Err() != nil:
-			return nil, fmt.Errorf("routing rules: %w", err)
-		}
+	have, err := netdump.Whole(ctx, func() ([]netlink.Rule, error) { return t.Handle.RuleList(t.Family) })
+	if err != nil && !errors.Is(err, unix.EAFNOSUPPORT) {
+		return nil, fmt.Errorf("routing rules: %w", err)
 	}
+	return have, nil
 }
 
 // Ensure adds the rules that are missing or in the wrong place, and reports whether there were any. It adds a

@@ -26,6 +26,7 @@ address1=192.0.2.1/24
 [ipv6]
 method=link-local
 END
+printf '[main]\nno-auto-default=*\n' >/etc/NetworkManager/conf.d/cards.conf # else it waits for DHCP at the spare card
 cat >/etc/firewalld/zones/public.xml <<END
 <zone>
   <port protocol="tcp" port="4747"/>

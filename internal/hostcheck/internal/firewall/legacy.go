@@ -60,6 +60,9 @@ var targets = map[string]action{"ACCEPT": accept, "NFQUEUE": accept, "QUEUE": ac
 
 // legacyStep reads a rule as iptables-save prints it.
 func legacyStep(words []string, p Packet) step {
+	if slices.ContainsFunc(words, func(w string) bool { return strings.HasPrefix(w, `"varve:`) }) {
+		return step{applies: is(p.Index < 0), action: accept} // the agent's rule for packets to its proxies
+	}
 	s := step{applies: yes}
 	for i := 0; i+1 < len(words); i++ {
 		holds, value := maybe, words[i+1]
