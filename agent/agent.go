@@ -88,6 +88,7 @@ func run(ctx context.Context, n *node) (err error) {
 		n.openVocabularies,
 		n.openLog,
 		n.checkPast,
+		n.recordEpoch,
 		n.readOwnRecord,
 		n.bindSocket, // before anything in the kernel changes, because this fails if another agent is running
 		n.openKernel,

@@ -39,7 +39,7 @@ func (n *node) findIdentity(ctx context.Context) error {
 		n.met.NotReady("the node is joining a cluster")
 		id, err = n.join(ctx, id)
 	case !known:
-		id, err = cluster.LoadOrCreateIdentity(n.StateDir, cmp.Or(n.Cluster, DefaultCluster), n.Node)
+		id, err = n.found(ctx, 0)
 	}
 	if err != nil {
 		return err

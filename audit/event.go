@@ -155,6 +155,8 @@ func describe(e *eventpb.Event, kind log.Kind) string {
 	case *eventpb.Event_BackupRestored:
 		b := p.BackupRestored
 		return fmt.Sprintf("confirms that the log continues from a copy that ends at revision %d; before, it had reached revision %d or more", b.Revision, b.Known)
+	case *eventpb.Event_ClusterRecovered:
+		return recoveredText(p.ClusterRecovered)
 	case *eventpb.Event_ClusterConnected:
 		return fmt.Sprintf("connects cluster %s, with %s", name, strings.Join(p.ClusterConnected.Ranges, " "))
 	case *eventpb.Event_ClusterDisconnected:
@@ -360,4 +362,15 @@ func encryptedText(e *eventpb.NodeEncrypted) string {
 		}
 	}
 	return fmt.Sprintf("node %s can decrypt packets with key %s, from every node that had announced its key by revision %d", e.Name, strings.Join(ids, " or "), e.Ready)
+}
+
+func recoveredText(r *eventpb.ClusterRecovered) string {
+	lost := fmt.Sprintf("events after revision %d may be lost", r.Revision)
+	switch {
+	case r.Known > r.Revision:
+		lost = fmt.Sprintf("at least revisions %d to %d are lost", r.Revision+1, r.Known)
+	case r.Revision == 0:
+		lost = "the earlier history is lost"
+	}
+	return fmt.Sprintf("node %s begins epoch %d, because %s; %s", r.Node, r.Epoch, r.Reason, lost)
 }

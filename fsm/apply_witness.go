@@ -66,10 +66,15 @@ func (s *State) backupRestored(c *change, b *eventpb.BackupRestored) error {
 	if b.Known == 0 {
 		return errors.New("known: must be the newest revision that anybody has seen")
 	}
-	put(s, s.rewinds, &s.write.rewind, c.rev, Rewind{Revision: c.rev, Node: b.Node, Known: log.Revision(b.Known), TimeNS: c.now})
+	s.putRewind(c, b.Node, log.Revision(b.Known))
+	return nil
+}
+
+// putRewind records that the revisions from that of c up to known were used before.
+func (s *State) putRewind(c *change, node string, known log.Revision) {
+	put(s, s.rewinds, &s.write.rewind, c.rev, Rewind{Revision: c.rev, Node: node, Known: known, TimeNS: c.now})
 	if tree(s.rewinds).Len() > maxRewinds {
 		oldest, _, _ := tree(s.rewinds).Min()
 		remove(s, s.rewinds, &s.write.rewind, oldest)
 	}
-	return nil
 }

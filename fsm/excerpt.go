@@ -29,7 +29,7 @@ func (v View) Excerpt(endpoints []EndpointRef, keep func(policy.Ref) bool) *Stat
 	copyRows(s, s.groups, from.groups, nil)
 	copyRows(s, s.exports, from.exports, nil)
 	s.shareServices(from)
-	s.settings, s.followerEpoch, s.correctedAt = from.settings, from.followerEpoch, from.correctedAt
+	s.settings, s.followerEpoch, s.correctedAt, s.recovery = from.settings, from.followerEpoch, from.correctedAt, from.recovery
 	copyRows(s, s.policies, from.policies, func(p *Policy) bool { return keep(p.Policy.Ref) })
 	for n := range all(s.nodes) {
 		if !n.Left {

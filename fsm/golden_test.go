@@ -16,21 +16,12 @@ const goldenDir = "testdata/golden/"
 
 // goldenLogs are in testdata. Each has the events of the previous one and some more. To add
 // one, add its name here, write its events in laterEvents, and run the tests with -update.
-var goldenLogs = []string{"v1", "v2", "v3", "v4", "v5", "v6", "v7", "v8", "v9", "v10", "v11"}
+var goldenLogs = []string{"v1", "v2", "v3", "v4", "v5", "v6", "v7", "v8", "v9", "v10", "v11", "v12"}
 
 var updateGolden = flag.Bool("update", false, "write the last golden log again; only for one that no release has")
 
-// laterEvents returns the events that v11 has and v10 has not: the same faults of services
-// before and after their corrections.
-func laterEvents(View) []*eventpb.Event {
-	return slices.Concat(
-		[]*eventpb.Event{join("one", nil), join("two", nil)},
-		serviceFaults("one", "two", "old"),
-		[]*eventpb.Event{enableCorrections(CorrectionSelectedBackends), enableCorrections(CorrectionUncheckedBackends, CorrectionServiceAddresses)},
-		serviceFaults("one", "two", "new"),
-		[]*eventpb.Event{withoutInterface(update("one", "default", "new-a", 1, labels("app", "new")))},
-	)
-}
+// laterEvents returns the events that v12 has and v11 has not: a new epoch.
+func laterEvents(v View) []*eventpb.Event { return []*eventpb.Event{recovered("one", v, 1, 3)} }
 
 // Old logs and snapshots must always give the same state. If this test needs other files,
 // the change breaks every existing log.

@@ -29,6 +29,7 @@ func (v View) TableHashes() []log.Hash {
 		settings.Write(canonSettings(nil, t.settings))
 	}
 	settings.Write(t.correctedAt.canon())
+	settings.Write(t.recovery.canon())
 	identities := hashRows(t.identities)
 	identities.Write(appendUint(nil, uint64(t.nextIdentity)))
 	workloads := hashRows(t.workloads)

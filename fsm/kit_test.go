@@ -438,7 +438,7 @@ func digestFromScratch(v View) log.Hash {
 	for w := range v.Workloads() {
 		put(s, s.workloads, &s.write.workload, w.Ref.key(), *w)
 	}
-	s.settings, s.followerEpoch, s.correctedAt = v.tables().settings, v.Epoch(), v.tables().correctedAt
+	s.settings, s.followerEpoch, s.correctedAt, s.recovery = v.tables().settings, v.Epoch(), v.tables().correctedAt, v.Recovery()
 	for x := range v.RemoteClusters() {
 		s.putCluster(*x)
 	}

@@ -38,7 +38,7 @@ func drawEvent(t *rapid.T, v View) *eventpb.Event {
 		ref = &eventpb.PolicyRef{Kind: policy.KindCiliumClusterwideNetworkPolicy, Name: name}
 	}
 	var e *eventpb.Event
-	switch rapid.IntRange(0, 58).Draw(t, "kind") {
+	switch rapid.IntRange(0, 59).Draw(t, "kind") {
 	case 0, 1:
 		e = setPolicy(ref, pick("app", "a", "b"))
 		e.GetPolicySet().Specs[0].Audit = audited()
@@ -166,6 +166,8 @@ func drawEvent(t *rapid.T, v View) *eventpb.Event {
 		e = setRangesPolicy(name, pick("by name", "", "g1", "g2"))
 	case 57, 58:
 		e = enableCorrections(rapid.SampledFrom(Corrections()).Draw(t, "correction"))
+	case 59:
+		e = recovered(node, v, small("epoch", 3), log.Revision(small("gone", 3)))
 	case 28:
 		e = rewound(node, v, v.Revision()+log.Revision(small("gone", 3)))
 	default:

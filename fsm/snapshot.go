@@ -55,6 +55,7 @@ func (v View) WriteSnapshot(w io.Writer) error {
 		Cluster:      t.cluster,
 		Epoch:        t.followerEpoch,
 		Corrections:  t.correctedAt.pb(),
+		Recovery:     t.recovery.pb(),
 	})
 	for n := range all(t.namespaces) {
 		sw.record(&eventpb.SnapshotRecord{Record: &eventpb.SnapshotRecord_Namespace{Namespace: namespacePB(n)}})

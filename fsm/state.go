@@ -308,6 +308,8 @@ func (s *State) apply(c *change) error {
 		return s.backupRestored(c, p.BackupRestored)
 	case *eventpb.Event_ClusterConfigured:
 		return s.clusterConfigured(c, p.ClusterConfigured)
+	case *eventpb.Event_ClusterRecovered:
+		return s.clusterRecovered(c, p.ClusterRecovered)
 	case *eventpb.Event_CorrectionsEnabled:
 		return s.correctionsEnabled(c, p.CorrectionsEnabled)
 	case *eventpb.Event_NodeRangeAdded:

@@ -22,6 +22,7 @@ type tables struct {
 	nextIdentity  uint32
 	followerEpoch uint64 // the highest Event.Epoch
 	correctedAt   correctedAt
+	recovery      Recovery
 
 	namespaces table[string, Namespace]
 	nodes      table[string, Node]
@@ -151,6 +152,9 @@ func (t *tables) sum() log.Hash {
 	}
 	if b := t.correctedAt.canon(); b != nil {
 		d.Add(log.RowHash("corrections", nil, b))
+	}
+	if b := t.recovery.canon(); b != nil {
+		d.Add(log.RowHash("recovery", nil, b))
 	}
 	return d.Sum()
 }
@@ -352,6 +356,9 @@ func (t *tables) streamRevision(stream string) log.Revision {
 	case "cluster":
 		if rest == "settings" {
 			return t.currentSettings().Revision
+		}
+		if rest == "recovery" {
+			return t.recovery.Revision
 		}
 		if rest == "corrections" {
 			return slices.Max(t.correctedAt[:])

@@ -56,6 +56,7 @@ const (
 	KindSnapshotRestored  Kind = 105
 	KindSnapshotAbandoned Kind = 106
 	KindBackupRestored    Kind = 107
+	KindClusterRecovered  Kind = 108
 
 	KindSessionOpened     Kind = 112
 	KindNote              Kind = 113
@@ -278,6 +279,10 @@ var kinds = [...]kindInfo{
 		func(e *eventpb.Event) string { return e.GetBackupRestored().GetNode() },
 	},
 	{
+		KindClusterRecovered, "cluster-recovered", eventpb.Role_ROLE_ADMIN,
+		func(*eventpb.Event) (streamName, error) { return newStreamName("cluster", "recovery") }, nil,
+	},
+	{
 		KindSessionOpened, "session-opened", anyRole,
 		func(e *eventpb.Event) (streamName, error) { return sessionStream(e.GetSessionOpened()) }, nil,
 	},
@@ -449,6 +454,8 @@ func KindOf(e *eventpb.Event) (Kind, error) {
 		k, empty = KindBackupRestored, p.BackupRestored == nil
 	case *eventpb.Event_ClusterConfigured:
 		k, empty = KindClusterConfigured, p.ClusterConfigured == nil
+	case *eventpb.Event_ClusterRecovered:
+		k, empty = KindClusterRecovered, p.ClusterRecovered == nil
 	case *eventpb.Event_CorrectionsEnabled:
 		k, empty = KindCorrectionsEnabled, p.CorrectionsEnabled == nil
 	case *eventpb.Event_NodeRangeAdded:

@@ -127,6 +127,7 @@ func TestStreamOf(t *testing.T) {
 		{&eventpb.Event{Payload: &eventpb.Event_SessionOpened{SessionOpened: &eventpb.SessionOpened{}}}, ""},
 		{&eventpb.Event{Payload: &eventpb.Event_ClusterConfigured{ClusterConfigured: &eventpb.ClusterConfigured{}}}, "cluster/settings"},
 		{&eventpb.Event{Payload: &eventpb.Event_CorrectionsEnabled{CorrectionsEnabled: &eventpb.CorrectionsEnabled{}}}, "cluster/corrections"},
+		{&eventpb.Event{Payload: &eventpb.Event_ClusterRecovered{ClusterRecovered: &eventpb.ClusterRecovered{}}}, "cluster/recovery"},
 		{&eventpb.Event{Payload: &eventpb.Event_NodeEncrypted{NodeEncrypted: &eventpb.NodeEncrypted{Name: "n"}}}, "encryption/n"},
 		{&eventpb.Event{Payload: &eventpb.Event_KeysRotated{KeysRotated: &eventpb.KeysRotated{}}}, "cluster/keys"},
 		{&eventpb.Event{Payload: &eventpb.Event_CredentialIssued{CredentialIssued: &eventpb.CredentialIssued{Id: "a1"}}}, "credential/a1"},
@@ -178,6 +179,7 @@ func TestAuthorize(t *testing.T) {
 
 		"cluster-configured":   {Payload: &eventpb.Event_ClusterConfigured{ClusterConfigured: &eventpb.ClusterConfigured{}}},
 		"corrections-enabled":  {Payload: &eventpb.Event_CorrectionsEnabled{CorrectionsEnabled: &eventpb.CorrectionsEnabled{}}},
+		"cluster-recovered":    {Payload: &eventpb.Event_ClusterRecovered{ClusterRecovered: &eventpb.ClusterRecovered{}}},
 		"credential-issued":    {Payload: &eventpb.Event_CredentialIssued{CredentialIssued: &eventpb.CredentialIssued{Id: "a"}}},
 		"service-set":          {Payload: &eventpb.Event_ServiceSet{ServiceSet: &eventpb.ServiceSet{}}},
 		"service-deleted":      {Payload: &eventpb.Event_ServiceDeleted{ServiceDeleted: &eventpb.ServiceDeleted{}}},

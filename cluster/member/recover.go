@@ -12,8 +12,8 @@ import (
 
 	"github.com/varve-net/varve/cluster"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/epoch"
 	"github.com/varve-net/varve/log"
-	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/log/raftlog"
 )
 
@@ -80,26 +80,34 @@ func (s *Survivor) Recover(ctx context.Context, logger *slog.Logger) (head log.R
 	return head, removed, s.saveAsOnlyVoter(self)
 }
 
+// removeOthers begins a new epoch. If older nodes stay, which could not read that event, it only removes the voters.
 func (s *Survivor) removeOthers(ctx context.Context, l *raftlog.Log) (removed []string, err error) {
-	all := s.NeedsNewAuthority()
-	gone := func(n *fsm.Node) bool {
-		return all || slices.ContainsFunc(s.Voters, func(p Peer) bool { return p.ID == n.ServerID })
+	r := epoch.Recovery{Reason: "an operator has run `varve cluster recover`", Alone: s.NeedsNewAuthority()}
+	for _, v := range s.Voters {
+		r.Lost = append(r.Lost, v.ID)
 	}
-	for n := range l.View().Nodes() {
-		if n.Left || n.ServerID == s.ServerID || !gone(n) {
-			continue
-		}
-		_, err := log.AppendOne(ctx, l, &eventpb.Event{
-			Actor:   &eventpb.Actor{Role: eventpb.Role_ROLE_ADMIN, Name: "cluster-recover:" + s.Node},
-			Origin:  &eventpb.Origin{Cluster: s.Cluster, Node: s.Node},
-			Payload: &eventpb.Event_NodeLeft{NodeLeft: &eventpb.NodeLeft{Name: n.Name}},
-		})
-		if err != nil {
-			return removed, fmt.Errorf("remove node %s: %w", n.Name, err)
-		}
-		removed = append(removed, n.Name)
+	if r.Known, err = KnownRevision(s.StateDir, s.Cluster); err != nil {
+		return nil, err
 	}
-	return removed, nil
+	var next uint64
+	if view := l.View(); r.Alone || view.Corrected(fsm.CorrectionSelectedBackends) {
+		next = view.Recovery().Epoch + 1
+	}
+	return r.Record(ctx, l, next, s.Node, s.ServerID)
+}
+
+// KnownRevision returns the newest revision of a cluster that another node has signed, as far as a state directory knows.
+func KnownRevision(stateDir, name string) (known log.Revision, err error) {
+	heads, err := cluster.OpenWitnessFile(filepath.Join(stateDir, HeadsFile))
+	if err != nil {
+		return 0, err
+	}
+	for _, h := range heads.Heads() {
+		if h.Cluster == name {
+			known = max(known, h.Revision)
+		}
+	}
+	return known, nil
 }
 
 // saveAsOnlyVoter writes the files that make this node the only voter at its next start. The change from worker to

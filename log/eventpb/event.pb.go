@@ -542,6 +542,7 @@ type Event struct {
 	//	*Event_SnapshotRestored
 	//	*Event_SnapshotAbandoned
 	//	*Event_BackupRestored
+	//	*Event_ClusterRecovered
 	//	*Event_SessionOpened
 	//	*Event_Note
 	//	*Event_CredentialIssued
@@ -1000,6 +1001,15 @@ func (x *Event) GetBackupRestored() *BackupRestored {
 	return nil
 }
 
+func (x *Event) GetClusterRecovered() *ClusterRecovered {
+	if x != nil {
+		if x, ok := x.Payload.(*Event_ClusterRecovered); ok {
+			return x.ClusterRecovered
+		}
+	}
+	return nil
+}
+
 func (x *Event) GetSessionOpened() *SessionOpened {
 	if x != nil {
 		if x, ok := x.Payload.(*Event_SessionOpened); ok {
@@ -1192,6 +1202,10 @@ type Event_BackupRestored struct {
 	BackupRestored *BackupRestored `protobuf:"bytes,107,opt,name=backup_restored,json=backupRestored,proto3,oneof"`
 }
 
+type Event_ClusterRecovered struct {
+	ClusterRecovered *ClusterRecovered `protobuf:"bytes,108,opt,name=cluster_recovered,json=clusterRecovered,proto3,oneof"`
+}
+
 type Event_SessionOpened struct {
 	SessionOpened *SessionOpened `protobuf:"bytes,112,opt,name=session_opened,json=sessionOpened,proto3,oneof"`
 }
@@ -1283,6 +1297,8 @@ func (*Event_SnapshotRestored) isEvent_Payload() {}
 func (*Event_SnapshotAbandoned) isEvent_Payload() {}
 
 func (*Event_BackupRestored) isEvent_Payload() {}
+
+func (*Event_ClusterRecovered) isEvent_Payload() {}
 
 func (*Event_SessionOpened) isEvent_Payload() {}
 
@@ -7316,6 +7332,93 @@ func (x *BackupRestored) GetWitnesses() []string {
 	return nil
 }
 
+// ClusterRecovered begins a new epoch of the cluster: the voters were lost, and one node
+// goes on from the newest log that was left. Events that the voters had committed after
+// revision are lost. This epoch is not that of Event.epoch.
+type ClusterRecovered struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Epoch         uint64                 `protobuf:"varint,1,opt,name=epoch,proto3" json:"epoch,omitempty"`       // higher than the one before; a cluster begins with 0
+	Node          string                 `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`          // the node that goes on; it may vote from now on
+	Revision      uint64                 `protobuf:"varint,3,opt,name=revision,proto3" json:"revision,omitempty"` // the last revision of the log that was left; 0: none was
+	Known         uint64                 `protobuf:"varint,4,opt,name=known,proto3" json:"known,omitempty"`       // the newest revision that existed, as far as anybody knows
+	Lost          []string               `protobuf:"bytes,5,rep,name=lost,proto3" json:"lost,omitempty"`          // the names of the lost voters
+	Reason        string                 `protobuf:"bytes,6,opt,name=reason,proto3" json:"reason,omitempty"`      // for people
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ClusterRecovered) Reset() {
+	*x = ClusterRecovered{}
+	mi := &file_log_eventpb_event_proto_msgTypes[83]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ClusterRecovered) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ClusterRecovered) ProtoMessage() {}
+
+func (x *ClusterRecovered) ProtoReflect() protoreflect.Message {
+	mi := &file_log_eventpb_event_proto_msgTypes[83]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ClusterRecovered.ProtoReflect.Descriptor instead.
+func (*ClusterRecovered) Descriptor() ([]byte, []int) {
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{83}
+}
+
+func (x *ClusterRecovered) GetEpoch() uint64 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
+func (x *ClusterRecovered) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
+func (x *ClusterRecovered) GetRevision() uint64 {
+	if x != nil {
+		return x.Revision
+	}
+	return 0
+}
+
+func (x *ClusterRecovered) GetKnown() uint64 {
+	if x != nil {
+		return x.Known
+	}
+	return 0
+}
+
+func (x *ClusterRecovered) GetLost() []string {
+	if x != nil {
+		return x.Lost
+	}
+	return nil
+}
+
+func (x *ClusterRecovered) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
 // Head is a statement about the log at one revision, which a node signs (package
 // log/witness).
 type Head struct {
@@ -7342,7 +7445,7 @@ type Head struct {
 
 func (x *Head) Reset() {
 	*x = Head{}
-	mi := &file_log_eventpb_event_proto_msgTypes[83]
+	mi := &file_log_eventpb_event_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7354,7 +7457,7 @@ func (x *Head) String() string {
 func (*Head) ProtoMessage() {}
 
 func (x *Head) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[83]
+	mi := &file_log_eventpb_event_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7367,7 +7470,7 @@ func (x *Head) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Head.ProtoReflect.Descriptor instead.
 func (*Head) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{83}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *Head) GetCluster() string {
@@ -7451,7 +7554,7 @@ type SignedHead struct {
 
 func (x *SignedHead) Reset() {
 	*x = SignedHead{}
-	mi := &file_log_eventpb_event_proto_msgTypes[84]
+	mi := &file_log_eventpb_event_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7463,7 +7566,7 @@ func (x *SignedHead) String() string {
 func (*SignedHead) ProtoMessage() {}
 
 func (x *SignedHead) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[84]
+	mi := &file_log_eventpb_event_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7476,7 +7579,7 @@ func (x *SignedHead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignedHead.ProtoReflect.Descriptor instead.
 func (*SignedHead) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{84}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *SignedHead) GetHead() []byte {
@@ -7506,7 +7609,7 @@ type SessionOpened struct {
 
 func (x *SessionOpened) Reset() {
 	*x = SessionOpened{}
-	mi := &file_log_eventpb_event_proto_msgTypes[85]
+	mi := &file_log_eventpb_event_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7518,7 +7621,7 @@ func (x *SessionOpened) String() string {
 func (*SessionOpened) ProtoMessage() {}
 
 func (x *SessionOpened) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[85]
+	mi := &file_log_eventpb_event_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7531,7 +7634,7 @@ func (x *SessionOpened) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionOpened.ProtoReflect.Descriptor instead.
 func (*SessionOpened) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{85}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *SessionOpened) GetClient() string {
@@ -7563,7 +7666,7 @@ type CredentialIssued struct {
 
 func (x *CredentialIssued) Reset() {
 	*x = CredentialIssued{}
-	mi := &file_log_eventpb_event_proto_msgTypes[86]
+	mi := &file_log_eventpb_event_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7575,7 +7678,7 @@ func (x *CredentialIssued) String() string {
 func (*CredentialIssued) ProtoMessage() {}
 
 func (x *CredentialIssued) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[86]
+	mi := &file_log_eventpb_event_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7588,7 +7691,7 @@ func (x *CredentialIssued) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CredentialIssued.ProtoReflect.Descriptor instead.
 func (*CredentialIssued) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{86}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *CredentialIssued) GetId() string {
@@ -7657,7 +7760,7 @@ type CredentialRevoked struct {
 
 func (x *CredentialRevoked) Reset() {
 	*x = CredentialRevoked{}
-	mi := &file_log_eventpb_event_proto_msgTypes[87]
+	mi := &file_log_eventpb_event_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7669,7 +7772,7 @@ func (x *CredentialRevoked) String() string {
 func (*CredentialRevoked) ProtoMessage() {}
 
 func (x *CredentialRevoked) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[87]
+	mi := &file_log_eventpb_event_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7682,7 +7785,7 @@ func (x *CredentialRevoked) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CredentialRevoked.ProtoReflect.Descriptor instead.
 func (*CredentialRevoked) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{87}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *CredentialRevoked) GetId() string {
@@ -7706,7 +7809,7 @@ type Note struct {
 
 func (x *Note) Reset() {
 	*x = Note{}
-	mi := &file_log_eventpb_event_proto_msgTypes[88]
+	mi := &file_log_eventpb_event_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7718,7 +7821,7 @@ func (x *Note) String() string {
 func (*Note) ProtoMessage() {}
 
 func (x *Note) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[88]
+	mi := &file_log_eventpb_event_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7731,7 +7834,7 @@ func (x *Note) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Note.ProtoReflect.Descriptor instead.
 func (*Note) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{88}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *Note) GetStream() string {
@@ -7761,13 +7864,14 @@ type SnapshotHeader struct {
 	Cluster       string                 `protobuf:"bytes,7,opt,name=cluster,proto3" json:"cluster,omitempty"`
 	Epoch         uint64                 `protobuf:"varint,8,opt,name=epoch,proto3" json:"epoch,omitempty"`            // the highest epoch of all events
 	Corrections   []*SnapshotCorrection  `protobuf:"bytes,9,rep,name=corrections,proto3" json:"corrections,omitempty"` // those that are enabled, by number
+	Recovery      *SnapshotRecovery      `protobuf:"bytes,10,opt,name=recovery,proto3" json:"recovery,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SnapshotHeader) Reset() {
 	*x = SnapshotHeader{}
-	mi := &file_log_eventpb_event_proto_msgTypes[89]
+	mi := &file_log_eventpb_event_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7779,7 +7883,7 @@ func (x *SnapshotHeader) String() string {
 func (*SnapshotHeader) ProtoMessage() {}
 
 func (x *SnapshotHeader) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[89]
+	mi := &file_log_eventpb_event_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7792,7 +7896,7 @@ func (x *SnapshotHeader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotHeader.ProtoReflect.Descriptor instead.
 func (*SnapshotHeader) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{89}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *SnapshotHeader) GetFormat() uint32 {
@@ -7858,6 +7962,66 @@ func (x *SnapshotHeader) GetCorrections() []*SnapshotCorrection {
 	return nil
 }
 
+func (x *SnapshotHeader) GetRecovery() *SnapshotRecovery {
+	if x != nil {
+		return x.Recovery
+	}
+	return nil
+}
+
+// SnapshotRecovery is the last applied ClusterRecovered.
+type SnapshotRecovery struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Epoch         uint64                 `protobuf:"varint,1,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	Revision      uint64                 `protobuf:"varint,2,opt,name=revision,proto3" json:"revision,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SnapshotRecovery) Reset() {
+	*x = SnapshotRecovery{}
+	mi := &file_log_eventpb_event_proto_msgTypes[91]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SnapshotRecovery) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SnapshotRecovery) ProtoMessage() {}
+
+func (x *SnapshotRecovery) ProtoReflect() protoreflect.Message {
+	mi := &file_log_eventpb_event_proto_msgTypes[91]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SnapshotRecovery.ProtoReflect.Descriptor instead.
+func (*SnapshotRecovery) Descriptor() ([]byte, []int) {
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{91}
+}
+
+func (x *SnapshotRecovery) GetEpoch() uint64 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
+func (x *SnapshotRecovery) GetRevision() uint64 {
+	if x != nil {
+		return x.Revision
+	}
+	return 0
+}
+
 type SnapshotCorrection struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Number        uint32                 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"` // of the field in Corrections
@@ -7868,7 +8032,7 @@ type SnapshotCorrection struct {
 
 func (x *SnapshotCorrection) Reset() {
 	*x = SnapshotCorrection{}
-	mi := &file_log_eventpb_event_proto_msgTypes[90]
+	mi := &file_log_eventpb_event_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7880,7 +8044,7 @@ func (x *SnapshotCorrection) String() string {
 func (*SnapshotCorrection) ProtoMessage() {}
 
 func (x *SnapshotCorrection) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[90]
+	mi := &file_log_eventpb_event_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7893,7 +8057,7 @@ func (x *SnapshotCorrection) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotCorrection.ProtoReflect.Descriptor instead.
 func (*SnapshotCorrection) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{90}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *SnapshotCorrection) GetNumber() uint32 {
@@ -7942,7 +8106,7 @@ type SnapshotRecord struct {
 
 func (x *SnapshotRecord) Reset() {
 	*x = SnapshotRecord{}
-	mi := &file_log_eventpb_event_proto_msgTypes[91]
+	mi := &file_log_eventpb_event_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7954,7 +8118,7 @@ func (x *SnapshotRecord) String() string {
 func (*SnapshotRecord) ProtoMessage() {}
 
 func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[91]
+	mi := &file_log_eventpb_event_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7967,7 +8131,7 @@ func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotRecord.ProtoReflect.Descriptor instead.
 func (*SnapshotRecord) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{91}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *SnapshotRecord) GetRecord() isSnapshotRecord_Record {
@@ -8306,7 +8470,7 @@ type SnapshotNamespace struct {
 
 func (x *SnapshotNamespace) Reset() {
 	*x = SnapshotNamespace{}
-	mi := &file_log_eventpb_event_proto_msgTypes[92]
+	mi := &file_log_eventpb_event_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8318,7 +8482,7 @@ func (x *SnapshotNamespace) String() string {
 func (*SnapshotNamespace) ProtoMessage() {}
 
 func (x *SnapshotNamespace) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[92]
+	mi := &file_log_eventpb_event_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8331,7 +8495,7 @@ func (x *SnapshotNamespace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotNamespace.ProtoReflect.Descriptor instead.
 func (*SnapshotNamespace) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{92}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *SnapshotNamespace) GetSet() *NamespaceSet {
@@ -8366,7 +8530,7 @@ type SnapshotNode struct {
 
 func (x *SnapshotNode) Reset() {
 	*x = SnapshotNode{}
-	mi := &file_log_eventpb_event_proto_msgTypes[93]
+	mi := &file_log_eventpb_event_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8378,7 +8542,7 @@ func (x *SnapshotNode) String() string {
 func (*SnapshotNode) ProtoMessage() {}
 
 func (x *SnapshotNode) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[93]
+	mi := &file_log_eventpb_event_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8391,7 +8555,7 @@ func (x *SnapshotNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotNode.ProtoReflect.Descriptor instead.
 func (*SnapshotNode) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{93}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *SnapshotNode) GetJoined() *NodeJoined {
@@ -8474,7 +8638,7 @@ type SnapshotNodeKey struct {
 
 func (x *SnapshotNodeKey) Reset() {
 	*x = SnapshotNodeKey{}
-	mi := &file_log_eventpb_event_proto_msgTypes[94]
+	mi := &file_log_eventpb_event_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8486,7 +8650,7 @@ func (x *SnapshotNodeKey) String() string {
 func (*SnapshotNodeKey) ProtoMessage() {}
 
 func (x *SnapshotNodeKey) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[94]
+	mi := &file_log_eventpb_event_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8499,7 +8663,7 @@ func (x *SnapshotNodeKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotNodeKey.ProtoReflect.Descriptor instead.
 func (*SnapshotNodeKey) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{94}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *SnapshotNodeKey) GetKey() []byte {
@@ -8529,7 +8693,7 @@ type SnapshotIdentity struct {
 
 func (x *SnapshotIdentity) Reset() {
 	*x = SnapshotIdentity{}
-	mi := &file_log_eventpb_event_proto_msgTypes[95]
+	mi := &file_log_eventpb_event_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8541,7 +8705,7 @@ func (x *SnapshotIdentity) String() string {
 func (*SnapshotIdentity) ProtoMessage() {}
 
 func (x *SnapshotIdentity) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[95]
+	mi := &file_log_eventpb_event_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8554,7 +8718,7 @@ func (x *SnapshotIdentity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotIdentity.ProtoReflect.Descriptor instead.
 func (*SnapshotIdentity) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{95}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *SnapshotIdentity) GetId() uint32 {
@@ -8607,7 +8771,7 @@ type SnapshotEndpoint struct {
 
 func (x *SnapshotEndpoint) Reset() {
 	*x = SnapshotEndpoint{}
-	mi := &file_log_eventpb_event_proto_msgTypes[96]
+	mi := &file_log_eventpb_event_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8619,7 +8783,7 @@ func (x *SnapshotEndpoint) String() string {
 func (*SnapshotEndpoint) ProtoMessage() {}
 
 func (x *SnapshotEndpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[96]
+	mi := &file_log_eventpb_event_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8632,7 +8796,7 @@ func (x *SnapshotEndpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotEndpoint.ProtoReflect.Descriptor instead.
 func (*SnapshotEndpoint) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{96}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *SnapshotEndpoint) GetCreated() *EndpointCreated {
@@ -8698,7 +8862,7 @@ type SnapshotName struct {
 
 func (x *SnapshotName) Reset() {
 	*x = SnapshotName{}
-	mi := &file_log_eventpb_event_proto_msgTypes[97]
+	mi := &file_log_eventpb_event_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8710,7 +8874,7 @@ func (x *SnapshotName) String() string {
 func (*SnapshotName) ProtoMessage() {}
 
 func (x *SnapshotName) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[97]
+	mi := &file_log_eventpb_event_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8723,7 +8887,7 @@ func (x *SnapshotName) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotName.ProtoReflect.Descriptor instead.
 func (*SnapshotName) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{97}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *SnapshotName) GetRef() *EndpointRef {
@@ -8772,7 +8936,7 @@ type SnapshotNameAddress struct {
 
 func (x *SnapshotNameAddress) Reset() {
 	*x = SnapshotNameAddress{}
-	mi := &file_log_eventpb_event_proto_msgTypes[98]
+	mi := &file_log_eventpb_event_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8784,7 +8948,7 @@ func (x *SnapshotNameAddress) String() string {
 func (*SnapshotNameAddress) ProtoMessage() {}
 
 func (x *SnapshotNameAddress) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[98]
+	mi := &file_log_eventpb_event_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8797,7 +8961,7 @@ func (x *SnapshotNameAddress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotNameAddress.ProtoReflect.Descriptor instead.
 func (*SnapshotNameAddress) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{98}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *SnapshotNameAddress) GetAddress() []byte {
@@ -8832,7 +8996,7 @@ type SnapshotPolicy struct {
 
 func (x *SnapshotPolicy) Reset() {
 	*x = SnapshotPolicy{}
-	mi := &file_log_eventpb_event_proto_msgTypes[99]
+	mi := &file_log_eventpb_event_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8844,7 +9008,7 @@ func (x *SnapshotPolicy) String() string {
 func (*SnapshotPolicy) ProtoMessage() {}
 
 func (x *SnapshotPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[99]
+	mi := &file_log_eventpb_event_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8857,7 +9021,7 @@ func (x *SnapshotPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotPolicy.ProtoReflect.Descriptor instead.
 func (*SnapshotPolicy) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{99}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *SnapshotPolicy) GetSet() *PolicySet {
@@ -8894,7 +9058,7 @@ type SnapshotRequest struct {
 
 func (x *SnapshotRequest) Reset() {
 	*x = SnapshotRequest{}
-	mi := &file_log_eventpb_event_proto_msgTypes[100]
+	mi := &file_log_eventpb_event_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8906,7 +9070,7 @@ func (x *SnapshotRequest) String() string {
 func (*SnapshotRequest) ProtoMessage() {}
 
 func (x *SnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[100]
+	mi := &file_log_eventpb_event_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8919,7 +9083,7 @@ func (x *SnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotRequest.ProtoReflect.Descriptor instead.
 func (*SnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{100}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *SnapshotRequest) GetId() string {
@@ -8970,7 +9134,7 @@ type SnapshotSession struct {
 
 func (x *SnapshotSession) Reset() {
 	*x = SnapshotSession{}
-	mi := &file_log_eventpb_event_proto_msgTypes[101]
+	mi := &file_log_eventpb_event_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8982,7 +9146,7 @@ func (x *SnapshotSession) String() string {
 func (*SnapshotSession) ProtoMessage() {}
 
 func (x *SnapshotSession) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[101]
+	mi := &file_log_eventpb_event_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8995,7 +9159,7 @@ func (x *SnapshotSession) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotSession.ProtoReflect.Descriptor instead.
 func (*SnapshotSession) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{101}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *SnapshotSession) GetId() uint64 {
@@ -9037,7 +9201,7 @@ type SnapshotAnswer struct {
 
 func (x *SnapshotAnswer) Reset() {
 	*x = SnapshotAnswer{}
-	mi := &file_log_eventpb_event_proto_msgTypes[102]
+	mi := &file_log_eventpb_event_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9049,7 +9213,7 @@ func (x *SnapshotAnswer) String() string {
 func (*SnapshotAnswer) ProtoMessage() {}
 
 func (x *SnapshotAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[102]
+	mi := &file_log_eventpb_event_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9062,7 +9226,7 @@ func (x *SnapshotAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotAnswer.ProtoReflect.Descriptor instead.
 func (*SnapshotAnswer) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{102}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *SnapshotAnswer) GetSeq() uint64 {
@@ -9098,7 +9262,7 @@ type SnapshotNote struct {
 
 func (x *SnapshotNote) Reset() {
 	*x = SnapshotNote{}
-	mi := &file_log_eventpb_event_proto_msgTypes[103]
+	mi := &file_log_eventpb_event_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9110,7 +9274,7 @@ func (x *SnapshotNote) String() string {
 func (*SnapshotNote) ProtoMessage() {}
 
 func (x *SnapshotNote) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[103]
+	mi := &file_log_eventpb_event_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9123,7 +9287,7 @@ func (x *SnapshotNote) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotNote.ProtoReflect.Descriptor instead.
 func (*SnapshotNote) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{103}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *SnapshotNote) GetStream() string {
@@ -9160,7 +9324,7 @@ type SnapshotPart struct {
 
 func (x *SnapshotPart) Reset() {
 	*x = SnapshotPart{}
-	mi := &file_log_eventpb_event_proto_msgTypes[104]
+	mi := &file_log_eventpb_event_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9172,7 +9336,7 @@ func (x *SnapshotPart) String() string {
 func (*SnapshotPart) ProtoMessage() {}
 
 func (x *SnapshotPart) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[104]
+	mi := &file_log_eventpb_event_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9185,7 +9349,7 @@ func (x *SnapshotPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotPart.ProtoReflect.Descriptor instead.
 func (*SnapshotPart) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{104}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *SnapshotPart) GetStaged() *SnapshotStaged {
@@ -9229,7 +9393,7 @@ type SnapshotRewind struct {
 
 func (x *SnapshotRewind) Reset() {
 	*x = SnapshotRewind{}
-	mi := &file_log_eventpb_event_proto_msgTypes[105]
+	mi := &file_log_eventpb_event_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9241,7 +9405,7 @@ func (x *SnapshotRewind) String() string {
 func (*SnapshotRewind) ProtoMessage() {}
 
 func (x *SnapshotRewind) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[105]
+	mi := &file_log_eventpb_event_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9254,7 +9418,7 @@ func (x *SnapshotRewind) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotRewind.ProtoReflect.Descriptor instead.
 func (*SnapshotRewind) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{105}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *SnapshotRewind) GetRevision() uint64 {
@@ -9295,7 +9459,7 @@ type SnapshotCredential struct {
 
 func (x *SnapshotCredential) Reset() {
 	*x = SnapshotCredential{}
-	mi := &file_log_eventpb_event_proto_msgTypes[106]
+	mi := &file_log_eventpb_event_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9307,7 +9471,7 @@ func (x *SnapshotCredential) String() string {
 func (*SnapshotCredential) ProtoMessage() {}
 
 func (x *SnapshotCredential) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[106]
+	mi := &file_log_eventpb_event_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9320,7 +9484,7 @@ func (x *SnapshotCredential) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotCredential.ProtoReflect.Descriptor instead.
 func (*SnapshotCredential) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{106}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *SnapshotCredential) GetIssued() *CredentialIssued {
@@ -9347,7 +9511,7 @@ type SnapshotWorkload struct {
 
 func (x *SnapshotWorkload) Reset() {
 	*x = SnapshotWorkload{}
-	mi := &file_log_eventpb_event_proto_msgTypes[107]
+	mi := &file_log_eventpb_event_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9359,7 +9523,7 @@ func (x *SnapshotWorkload) String() string {
 func (*SnapshotWorkload) ProtoMessage() {}
 
 func (x *SnapshotWorkload) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[107]
+	mi := &file_log_eventpb_event_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9372,7 +9536,7 @@ func (x *SnapshotWorkload) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotWorkload.ProtoReflect.Descriptor instead.
 func (*SnapshotWorkload) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{107}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *SnapshotWorkload) GetSet() *WorkloadSet {
@@ -9399,7 +9563,7 @@ type SnapshotSettings struct {
 
 func (x *SnapshotSettings) Reset() {
 	*x = SnapshotSettings{}
-	mi := &file_log_eventpb_event_proto_msgTypes[108]
+	mi := &file_log_eventpb_event_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9411,7 +9575,7 @@ func (x *SnapshotSettings) String() string {
 func (*SnapshotSettings) ProtoMessage() {}
 
 func (x *SnapshotSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[108]
+	mi := &file_log_eventpb_event_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9424,7 +9588,7 @@ func (x *SnapshotSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotSettings.ProtoReflect.Descriptor instead.
 func (*SnapshotSettings) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{108}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *SnapshotSettings) GetConfigured() *ClusterConfigured {
@@ -9452,7 +9616,7 @@ type SnapshotService struct {
 
 func (x *SnapshotService) Reset() {
 	*x = SnapshotService{}
-	mi := &file_log_eventpb_event_proto_msgTypes[109]
+	mi := &file_log_eventpb_event_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9464,7 +9628,7 @@ func (x *SnapshotService) String() string {
 func (*SnapshotService) ProtoMessage() {}
 
 func (x *SnapshotService) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[109]
+	mi := &file_log_eventpb_event_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9477,7 +9641,7 @@ func (x *SnapshotService) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotService.ProtoReflect.Descriptor instead.
 func (*SnapshotService) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{109}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *SnapshotService) GetSet() *ServiceSet {
@@ -9514,7 +9678,7 @@ type SnapshotBackends struct {
 
 func (x *SnapshotBackends) Reset() {
 	*x = SnapshotBackends{}
-	mi := &file_log_eventpb_event_proto_msgTypes[110]
+	mi := &file_log_eventpb_event_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9526,7 +9690,7 @@ func (x *SnapshotBackends) String() string {
 func (*SnapshotBackends) ProtoMessage() {}
 
 func (x *SnapshotBackends) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[110]
+	mi := &file_log_eventpb_event_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9539,7 +9703,7 @@ func (x *SnapshotBackends) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotBackends.ProtoReflect.Descriptor instead.
 func (*SnapshotBackends) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{110}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *SnapshotBackends) GetRef() *BackendsRef {
@@ -9586,7 +9750,7 @@ type SnapshotBackend struct {
 
 func (x *SnapshotBackend) Reset() {
 	*x = SnapshotBackend{}
-	mi := &file_log_eventpb_event_proto_msgTypes[111]
+	mi := &file_log_eventpb_event_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9598,7 +9762,7 @@ func (x *SnapshotBackend) String() string {
 func (*SnapshotBackend) ProtoMessage() {}
 
 func (x *SnapshotBackend) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[111]
+	mi := &file_log_eventpb_event_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9611,7 +9775,7 @@ func (x *SnapshotBackend) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotBackend.ProtoReflect.Descriptor instead.
 func (*SnapshotBackend) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{111}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *SnapshotBackend) GetRef() *BackendsRef {
@@ -9678,7 +9842,7 @@ type SnapshotRemoteEndpoint struct {
 
 func (x *SnapshotRemoteEndpoint) Reset() {
 	*x = SnapshotRemoteEndpoint{}
-	mi := &file_log_eventpb_event_proto_msgTypes[112]
+	mi := &file_log_eventpb_event_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9690,7 +9854,7 @@ func (x *SnapshotRemoteEndpoint) String() string {
 func (*SnapshotRemoteEndpoint) ProtoMessage() {}
 
 func (x *SnapshotRemoteEndpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[112]
+	mi := &file_log_eventpb_event_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9703,7 +9867,7 @@ func (x *SnapshotRemoteEndpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotRemoteEndpoint.ProtoReflect.Descriptor instead.
 func (*SnapshotRemoteEndpoint) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{112}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *SnapshotRemoteEndpoint) GetEndpoint() *RemoteEndpoint {
@@ -9755,7 +9919,7 @@ type SnapshotCluster struct {
 
 func (x *SnapshotCluster) Reset() {
 	*x = SnapshotCluster{}
-	mi := &file_log_eventpb_event_proto_msgTypes[113]
+	mi := &file_log_eventpb_event_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9767,7 +9931,7 @@ func (x *SnapshotCluster) String() string {
 func (*SnapshotCluster) ProtoMessage() {}
 
 func (x *SnapshotCluster) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[113]
+	mi := &file_log_eventpb_event_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9780,7 +9944,7 @@ func (x *SnapshotCluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotCluster.ProtoReflect.Descriptor instead.
 func (*SnapshotCluster) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{113}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *SnapshotCluster) GetConnected() *ClusterConnected {
@@ -9836,7 +10000,7 @@ type SnapshotExport struct {
 
 func (x *SnapshotExport) Reset() {
 	*x = SnapshotExport{}
-	mi := &file_log_eventpb_event_proto_msgTypes[114]
+	mi := &file_log_eventpb_event_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9848,7 +10012,7 @@ func (x *SnapshotExport) String() string {
 func (*SnapshotExport) ProtoMessage() {}
 
 func (x *SnapshotExport) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[114]
+	mi := &file_log_eventpb_event_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9861,7 +10025,7 @@ func (x *SnapshotExport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotExport.ProtoReflect.Descriptor instead.
 func (*SnapshotExport) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{114}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *SnapshotExport) GetExport() *ServiceExport {
@@ -9904,7 +10068,7 @@ type ArchiveHeader struct {
 
 func (x *ArchiveHeader) Reset() {
 	*x = ArchiveHeader{}
-	mi := &file_log_eventpb_event_proto_msgTypes[115]
+	mi := &file_log_eventpb_event_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9916,7 +10080,7 @@ func (x *ArchiveHeader) String() string {
 func (*ArchiveHeader) ProtoMessage() {}
 
 func (x *ArchiveHeader) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[115]
+	mi := &file_log_eventpb_event_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9929,7 +10093,7 @@ func (x *ArchiveHeader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ArchiveHeader.ProtoReflect.Descriptor instead.
 func (*ArchiveHeader) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{115}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *ArchiveHeader) GetCluster() string {
@@ -9998,7 +10162,7 @@ type SnapshotGroup struct {
 
 func (x *SnapshotGroup) Reset() {
 	*x = SnapshotGroup{}
-	mi := &file_log_eventpb_event_proto_msgTypes[116]
+	mi := &file_log_eventpb_event_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10010,7 +10174,7 @@ func (x *SnapshotGroup) String() string {
 func (*SnapshotGroup) ProtoMessage() {}
 
 func (x *SnapshotGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[116]
+	mi := &file_log_eventpb_event_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10023,7 +10187,7 @@ func (x *SnapshotGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotGroup.ProtoReflect.Descriptor instead.
 func (*SnapshotGroup) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{116}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *SnapshotGroup) GetGroup() *GroupChanged {
@@ -10044,7 +10208,7 @@ var File_log_eventpb_event_proto protoreflect.FileDescriptor
 
 const file_log_eventpb_event_proto_rawDesc = "" +
 	"\n" +
-	"\x17log/eventpb/event.proto\x12\x0evarve.event.v1\"\x97\x1b\n" +
+	"\x17log/eventpb/event.proto\x12\x0evarve.event.v1\"\xe8\x1b\n" +
 	"\x05Event\x12 \n" +
 	"\ftime_unix_ns\x18\x01 \x01(\x03R\n" +
 	"timeUnixNs\x12+\n" +
@@ -10102,7 +10266,8 @@ const file_log_eventpb_event_proto_rawDesc = "" +
 	"\x0fsnapshot_staged\x18h \x01(\v2\x1e.varve.event.v1.SnapshotStagedH\x00R\x0esnapshotStaged\x12O\n" +
 	"\x11snapshot_restored\x18i \x01(\v2 .varve.event.v1.SnapshotRestoredH\x00R\x10snapshotRestored\x12R\n" +
 	"\x12snapshot_abandoned\x18j \x01(\v2!.varve.event.v1.SnapshotAbandonedH\x00R\x11snapshotAbandoned\x12I\n" +
-	"\x0fbackup_restored\x18k \x01(\v2\x1e.varve.event.v1.BackupRestoredH\x00R\x0ebackupRestored\x12F\n" +
+	"\x0fbackup_restored\x18k \x01(\v2\x1e.varve.event.v1.BackupRestoredH\x00R\x0ebackupRestored\x12O\n" +
+	"\x11cluster_recovered\x18l \x01(\v2 .varve.event.v1.ClusterRecoveredH\x00R\x10clusterRecovered\x12F\n" +
 	"\x0esession_opened\x18p \x01(\v2\x1d.varve.event.v1.SessionOpenedH\x00R\rsessionOpened\x12*\n" +
 	"\x04note\x18q \x01(\v2\x14.varve.event.v1.NoteH\x00R\x04note\x12O\n" +
 	"\x11credential_issued\x18r \x01(\v2 .varve.event.v1.CredentialIssuedH\x00R\x10credentialIssued\x12R\n" +
@@ -10623,7 +10788,14 @@ const file_log_eventpb_event_proto_rawDesc = "" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12\x14\n" +
 	"\x05chain\x18\x03 \x01(\fR\x05chain\x12\x14\n" +
 	"\x05known\x18\x04 \x01(\x04R\x05known\x12\x1c\n" +
-	"\twitnesses\x18\x05 \x03(\tR\twitnesses\"\xfb\x01\n" +
+	"\twitnesses\x18\x05 \x03(\tR\twitnesses\"\x9a\x01\n" +
+	"\x10ClusterRecovered\x12\x14\n" +
+	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x12\n" +
+	"\x04node\x18\x02 \x01(\tR\x04node\x12\x1a\n" +
+	"\brevision\x18\x03 \x01(\x04R\brevision\x12\x14\n" +
+	"\x05known\x18\x04 \x01(\x04R\x05known\x12\x12\n" +
+	"\x04lost\x18\x05 \x03(\tR\x04lost\x12\x16\n" +
+	"\x06reason\x18\x06 \x01(\tR\x06reason\"\xfb\x01\n" +
 	"\x04Head\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12\x10\n" +
@@ -10656,7 +10828,7 @@ const file_log_eventpb_event_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\tR\x02id\"2\n" +
 	"\x04Note\x12\x16\n" +
 	"\x06stream\x18\x01 \x01(\tR\x06stream\x12\x12\n" +
-	"\x04json\x18\x02 \x01(\tR\x04json\"\xaf\x02\n" +
+	"\x04json\x18\x02 \x01(\tR\x04json\"\xed\x02\n" +
 	"\x0eSnapshotHeader\x12\x16\n" +
 	"\x06format\x18\x01 \x01(\rR\x06format\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12\x14\n" +
@@ -10667,7 +10839,12 @@ const file_log_eventpb_event_proto_rawDesc = "" +
 	"\rnext_identity\x18\x06 \x01(\rR\fnextIdentity\x12\x18\n" +
 	"\acluster\x18\a \x01(\tR\acluster\x12\x14\n" +
 	"\x05epoch\x18\b \x01(\x04R\x05epoch\x12D\n" +
-	"\vcorrections\x18\t \x03(\v2\".varve.event.v1.SnapshotCorrectionR\vcorrections\"H\n" +
+	"\vcorrections\x18\t \x03(\v2\".varve.event.v1.SnapshotCorrectionR\vcorrections\x12<\n" +
+	"\brecovery\x18\n" +
+	" \x01(\v2 .varve.event.v1.SnapshotRecoveryR\brecovery\"D\n" +
+	"\x10SnapshotRecovery\x12\x14\n" +
+	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x1a\n" +
+	"\brevision\x18\x02 \x01(\x04R\brevision\"H\n" +
 	"\x12SnapshotCorrection\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\rR\x06number\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\"\x9c\n" +
@@ -10888,7 +11065,7 @@ func file_log_eventpb_event_proto_rawDescGZIP() []byte {
 }
 
 var file_log_eventpb_event_proto_enumTypes = make([]protoimpl.EnumInfo, 8)
-var file_log_eventpb_event_proto_msgTypes = make([]protoimpl.MessageInfo, 127)
+var file_log_eventpb_event_proto_msgTypes = make([]protoimpl.MessageInfo, 129)
 var file_log_eventpb_event_proto_goTypes = []any{
 	(Role)(0),                      // 0: varve.event.v1.Role
 	(PolicyKind)(0),                // 1: varve.event.v1.PolicyKind
@@ -10981,50 +11158,52 @@ var file_log_eventpb_event_proto_goTypes = []any{
 	(*SnapshotSource)(nil),         // 88: varve.event.v1.SnapshotSource
 	(*SnapshotAbandoned)(nil),      // 89: varve.event.v1.SnapshotAbandoned
 	(*BackupRestored)(nil),         // 90: varve.event.v1.BackupRestored
-	(*Head)(nil),                   // 91: varve.event.v1.Head
-	(*SignedHead)(nil),             // 92: varve.event.v1.SignedHead
-	(*SessionOpened)(nil),          // 93: varve.event.v1.SessionOpened
-	(*CredentialIssued)(nil),       // 94: varve.event.v1.CredentialIssued
-	(*CredentialRevoked)(nil),      // 95: varve.event.v1.CredentialRevoked
-	(*Note)(nil),                   // 96: varve.event.v1.Note
-	(*SnapshotHeader)(nil),         // 97: varve.event.v1.SnapshotHeader
-	(*SnapshotCorrection)(nil),     // 98: varve.event.v1.SnapshotCorrection
-	(*SnapshotRecord)(nil),         // 99: varve.event.v1.SnapshotRecord
-	(*SnapshotNamespace)(nil),      // 100: varve.event.v1.SnapshotNamespace
-	(*SnapshotNode)(nil),           // 101: varve.event.v1.SnapshotNode
-	(*SnapshotNodeKey)(nil),        // 102: varve.event.v1.SnapshotNodeKey
-	(*SnapshotIdentity)(nil),       // 103: varve.event.v1.SnapshotIdentity
-	(*SnapshotEndpoint)(nil),       // 104: varve.event.v1.SnapshotEndpoint
-	(*SnapshotName)(nil),           // 105: varve.event.v1.SnapshotName
-	(*SnapshotNameAddress)(nil),    // 106: varve.event.v1.SnapshotNameAddress
-	(*SnapshotPolicy)(nil),         // 107: varve.event.v1.SnapshotPolicy
-	(*SnapshotRequest)(nil),        // 108: varve.event.v1.SnapshotRequest
-	(*SnapshotSession)(nil),        // 109: varve.event.v1.SnapshotSession
-	(*SnapshotAnswer)(nil),         // 110: varve.event.v1.SnapshotAnswer
-	(*SnapshotNote)(nil),           // 111: varve.event.v1.SnapshotNote
-	(*SnapshotPart)(nil),           // 112: varve.event.v1.SnapshotPart
-	(*SnapshotRewind)(nil),         // 113: varve.event.v1.SnapshotRewind
-	(*SnapshotCredential)(nil),     // 114: varve.event.v1.SnapshotCredential
-	(*SnapshotWorkload)(nil),       // 115: varve.event.v1.SnapshotWorkload
-	(*SnapshotSettings)(nil),       // 116: varve.event.v1.SnapshotSettings
-	(*SnapshotService)(nil),        // 117: varve.event.v1.SnapshotService
-	(*SnapshotBackends)(nil),       // 118: varve.event.v1.SnapshotBackends
-	(*SnapshotBackend)(nil),        // 119: varve.event.v1.SnapshotBackend
-	(*SnapshotRemoteEndpoint)(nil), // 120: varve.event.v1.SnapshotRemoteEndpoint
-	(*SnapshotCluster)(nil),        // 121: varve.event.v1.SnapshotCluster
-	(*SnapshotExport)(nil),         // 122: varve.event.v1.SnapshotExport
-	(*ArchiveHeader)(nil),          // 123: varve.event.v1.ArchiveHeader
-	(*SnapshotGroup)(nil),          // 124: varve.event.v1.SnapshotGroup
-	nil,                            // 125: varve.event.v1.NamespaceSet.LabelsEntry
-	nil,                            // 126: varve.event.v1.EndpointCreated.LabelsEntry
-	nil,                            // 127: varve.event.v1.EndpointUpdated.LabelsEntry
-	nil,                            // 128: varve.event.v1.WorkloadSet.LabelsEntry
-	nil,                            // 129: varve.event.v1.NodeJoined.LabelsEntry
-	nil,                            // 130: varve.event.v1.NodeLabelled.LabelsEntry
-	nil,                            // 131: varve.event.v1.ServiceSet.LabelsEntry
-	nil,                            // 132: varve.event.v1.ServiceSet.AnnotationsEntry
-	nil,                            // 133: varve.event.v1.ServiceSet.SelectorEntry
-	nil,                            // 134: varve.event.v1.SnapshotNode.OrchestratorLabelsEntry
+	(*ClusterRecovered)(nil),       // 91: varve.event.v1.ClusterRecovered
+	(*Head)(nil),                   // 92: varve.event.v1.Head
+	(*SignedHead)(nil),             // 93: varve.event.v1.SignedHead
+	(*SessionOpened)(nil),          // 94: varve.event.v1.SessionOpened
+	(*CredentialIssued)(nil),       // 95: varve.event.v1.CredentialIssued
+	(*CredentialRevoked)(nil),      // 96: varve.event.v1.CredentialRevoked
+	(*Note)(nil),                   // 97: varve.event.v1.Note
+	(*SnapshotHeader)(nil),         // 98: varve.event.v1.SnapshotHeader
+	(*SnapshotRecovery)(nil),       // 99: varve.event.v1.SnapshotRecovery
+	(*SnapshotCorrection)(nil),     // 100: varve.event.v1.SnapshotCorrection
+	(*SnapshotRecord)(nil),         // 101: varve.event.v1.SnapshotRecord
+	(*SnapshotNamespace)(nil),      // 102: varve.event.v1.SnapshotNamespace
+	(*SnapshotNode)(nil),           // 103: varve.event.v1.SnapshotNode
+	(*SnapshotNodeKey)(nil),        // 104: varve.event.v1.SnapshotNodeKey
+	(*SnapshotIdentity)(nil),       // 105: varve.event.v1.SnapshotIdentity
+	(*SnapshotEndpoint)(nil),       // 106: varve.event.v1.SnapshotEndpoint
+	(*SnapshotName)(nil),           // 107: varve.event.v1.SnapshotName
+	(*SnapshotNameAddress)(nil),    // 108: varve.event.v1.SnapshotNameAddress
+	(*SnapshotPolicy)(nil),         // 109: varve.event.v1.SnapshotPolicy
+	(*SnapshotRequest)(nil),        // 110: varve.event.v1.SnapshotRequest
+	(*SnapshotSession)(nil),        // 111: varve.event.v1.SnapshotSession
+	(*SnapshotAnswer)(nil),         // 112: varve.event.v1.SnapshotAnswer
+	(*SnapshotNote)(nil),           // 113: varve.event.v1.SnapshotNote
+	(*SnapshotPart)(nil),           // 114: varve.event.v1.SnapshotPart
+	(*SnapshotRewind)(nil),         // 115: varve.event.v1.SnapshotRewind
+	(*SnapshotCredential)(nil),     // 116: varve.event.v1.SnapshotCredential
+	(*SnapshotWorkload)(nil),       // 117: varve.event.v1.SnapshotWorkload
+	(*SnapshotSettings)(nil),       // 118: varve.event.v1.SnapshotSettings
+	(*SnapshotService)(nil),        // 119: varve.event.v1.SnapshotService
+	(*SnapshotBackends)(nil),       // 120: varve.event.v1.SnapshotBackends
+	(*SnapshotBackend)(nil),        // 121: varve.event.v1.SnapshotBackend
+	(*SnapshotRemoteEndpoint)(nil), // 122: varve.event.v1.SnapshotRemoteEndpoint
+	(*SnapshotCluster)(nil),        // 123: varve.event.v1.SnapshotCluster
+	(*SnapshotExport)(nil),         // 124: varve.event.v1.SnapshotExport
+	(*ArchiveHeader)(nil),          // 125: varve.event.v1.ArchiveHeader
+	(*SnapshotGroup)(nil),          // 126: varve.event.v1.SnapshotGroup
+	nil,                            // 127: varve.event.v1.NamespaceSet.LabelsEntry
+	nil,                            // 128: varve.event.v1.EndpointCreated.LabelsEntry
+	nil,                            // 129: varve.event.v1.EndpointUpdated.LabelsEntry
+	nil,                            // 130: varve.event.v1.WorkloadSet.LabelsEntry
+	nil,                            // 131: varve.event.v1.NodeJoined.LabelsEntry
+	nil,                            // 132: varve.event.v1.NodeLabelled.LabelsEntry
+	nil,                            // 133: varve.event.v1.ServiceSet.LabelsEntry
+	nil,                            // 134: varve.event.v1.ServiceSet.AnnotationsEntry
+	nil,                            // 135: varve.event.v1.ServiceSet.SelectorEntry
+	nil,                            // 136: varve.event.v1.SnapshotNode.OrchestratorLabelsEntry
 }
 var file_log_eventpb_event_proto_depIdxs = []int32{
 	9,   // 0: varve.event.v1.Event.actor:type_name -> varve.event.v1.Actor
@@ -11067,159 +11246,161 @@ var file_log_eventpb_event_proto_depIdxs = []int32{
 	87,  // 37: varve.event.v1.Event.snapshot_restored:type_name -> varve.event.v1.SnapshotRestored
 	89,  // 38: varve.event.v1.Event.snapshot_abandoned:type_name -> varve.event.v1.SnapshotAbandoned
 	90,  // 39: varve.event.v1.Event.backup_restored:type_name -> varve.event.v1.BackupRestored
-	93,  // 40: varve.event.v1.Event.session_opened:type_name -> varve.event.v1.SessionOpened
-	96,  // 41: varve.event.v1.Event.note:type_name -> varve.event.v1.Note
-	94,  // 42: varve.event.v1.Event.credential_issued:type_name -> varve.event.v1.CredentialIssued
-	95,  // 43: varve.event.v1.Event.credential_revoked:type_name -> varve.event.v1.CredentialRevoked
-	0,   // 44: varve.event.v1.Actor.role:type_name -> varve.event.v1.Role
-	1,   // 45: varve.event.v1.PolicyRef.kind:type_name -> varve.event.v1.PolicyKind
-	11,  // 46: varve.event.v1.PolicySet.ref:type_name -> varve.event.v1.PolicyRef
-	15,  // 47: varve.event.v1.PolicySet.specs:type_name -> varve.event.v1.PolicySpec
-	13,  // 48: varve.event.v1.PolicySet.cidr_group:type_name -> varve.event.v1.CidrGroup
-	23,  // 49: varve.event.v1.CidrGroup.labels:type_name -> varve.event.v1.GroupLabel
-	11,  // 50: varve.event.v1.PolicyDeleted.ref:type_name -> varve.event.v1.PolicyRef
-	30,  // 51: varve.event.v1.PolicySpec.subject:type_name -> varve.event.v1.Selector
-	16,  // 52: varve.event.v1.PolicySpec.ingress:type_name -> varve.event.v1.Rule
-	16,  // 53: varve.event.v1.PolicySpec.egress:type_name -> varve.event.v1.Rule
-	16,  // 54: varve.event.v1.PolicySpec.ingress_deny:type_name -> varve.event.v1.Rule
-	16,  // 55: varve.event.v1.PolicySpec.egress_deny:type_name -> varve.event.v1.Rule
-	17,  // 56: varve.event.v1.Rule.peers:type_name -> varve.event.v1.Peer
-	25,  // 57: varve.event.v1.Rule.ports:type_name -> varve.event.v1.Port
-	30,  // 58: varve.event.v1.Peer.endpoints:type_name -> varve.event.v1.Selector
-	24,  // 59: varve.event.v1.Peer.cidr:type_name -> varve.event.v1.Cidr
-	20,  // 60: varve.event.v1.Peer.fqdn:type_name -> varve.event.v1.FqdnSelector
-	21,  // 61: varve.event.v1.Peer.aws_group:type_name -> varve.event.v1.AwsGroup
-	19,  // 62: varve.event.v1.Peer.service:type_name -> varve.event.v1.ServicePeer
-	22,  // 63: varve.event.v1.Peer.file_group:type_name -> varve.event.v1.FileGroup
-	18,  // 64: varve.event.v1.Peer.cidr_group:type_name -> varve.event.v1.CidrGroupPeer
-	30,  // 65: varve.event.v1.CidrGroupPeer.labels:type_name -> varve.event.v1.Selector
-	30,  // 66: varve.event.v1.ServicePeer.labels:type_name -> varve.event.v1.Selector
-	23,  // 67: varve.event.v1.AwsGroup.labels:type_name -> varve.event.v1.GroupLabel
-	26,  // 68: varve.event.v1.Port.dns:type_name -> varve.event.v1.DnsRules
-	27,  // 69: varve.event.v1.Port.http:type_name -> varve.event.v1.HttpRules
-	20,  // 70: varve.event.v1.DnsRules.names:type_name -> varve.event.v1.FqdnSelector
-	28,  // 71: varve.event.v1.HttpRules.rules:type_name -> varve.event.v1.HttpRule
-	29,  // 72: varve.event.v1.HttpRule.headers:type_name -> varve.event.v1.HttpHeader
-	6,   // 73: varve.event.v1.HttpHeader.mismatch:type_name -> varve.event.v1.HttpHeader.Mismatch
-	31,  // 74: varve.event.v1.Selector.requirements:type_name -> varve.event.v1.Requirement
-	7,   // 75: varve.event.v1.Requirement.operator:type_name -> varve.event.v1.Requirement.Operator
-	125, // 76: varve.event.v1.NamespaceSet.labels:type_name -> varve.event.v1.NamespaceSet.LabelsEntry
-	34,  // 77: varve.event.v1.EndpointCreated.ref:type_name -> varve.event.v1.EndpointRef
-	126, // 78: varve.event.v1.EndpointCreated.labels:type_name -> varve.event.v1.EndpointCreated.LabelsEntry
-	40,  // 79: varve.event.v1.EndpointCreated.named_ports:type_name -> varve.event.v1.NamedPort
-	2,   // 80: varve.event.v1.EndpointCreated.sock_ops:type_name -> varve.event.v1.SockOps
-	34,  // 81: varve.event.v1.EndpointUpdated.ref:type_name -> varve.event.v1.EndpointRef
-	127, // 82: varve.event.v1.EndpointUpdated.labels:type_name -> varve.event.v1.EndpointUpdated.LabelsEntry
-	40,  // 83: varve.event.v1.EndpointUpdated.named_ports:type_name -> varve.event.v1.NamedPort
-	2,   // 84: varve.event.v1.EndpointUpdated.sock_ops:type_name -> varve.event.v1.SockOps
-	34,  // 85: varve.event.v1.EndpointDeleted.ref:type_name -> varve.event.v1.EndpointRef
-	34,  // 86: varve.event.v1.WorkloadSet.ref:type_name -> varve.event.v1.EndpointRef
-	128, // 87: varve.event.v1.WorkloadSet.labels:type_name -> varve.event.v1.WorkloadSet.LabelsEntry
-	40,  // 88: varve.event.v1.WorkloadSet.named_ports:type_name -> varve.event.v1.NamedPort
-	34,  // 89: varve.event.v1.WorkloadDeleted.ref:type_name -> varve.event.v1.EndpointRef
-	129, // 90: varve.event.v1.NodeJoined.labels:type_name -> varve.event.v1.NodeJoined.LabelsEntry
-	83,  // 91: varve.event.v1.NodeJoined.corrections:type_name -> varve.event.v1.Corrections
-	130, // 92: varve.event.v1.NodeLabelled.labels:type_name -> varve.event.v1.NodeLabelled.LabelsEntry
-	45,  // 93: varve.event.v1.ServiceSet.ref:type_name -> varve.event.v1.ServiceRef
-	3,   // 94: varve.event.v1.ServiceSet.type:type_name -> varve.event.v1.ServiceType
-	131, // 95: varve.event.v1.ServiceSet.labels:type_name -> varve.event.v1.ServiceSet.LabelsEntry
-	132, // 96: varve.event.v1.ServiceSet.annotations:type_name -> varve.event.v1.ServiceSet.AnnotationsEntry
-	47,  // 97: varve.event.v1.ServiceSet.ports:type_name -> varve.event.v1.ServicePort
-	4,   // 98: varve.event.v1.ServiceSet.traffic_distribution:type_name -> varve.event.v1.TrafficDistribution
-	133, // 99: varve.event.v1.ServiceSet.selector:type_name -> varve.event.v1.ServiceSet.SelectorEntry
-	48,  // 100: varve.event.v1.ServiceSet.health_check:type_name -> varve.event.v1.HealthCheck
-	45,  // 101: varve.event.v1.ServiceDeleted.ref:type_name -> varve.event.v1.ServiceRef
-	49,  // 102: varve.event.v1.BackendsChanged.ref:type_name -> varve.event.v1.BackendsRef
-	52,  // 103: varve.event.v1.BackendsChanged.ports:type_name -> varve.event.v1.BackendPorts
-	54,  // 104: varve.event.v1.BackendsChanged.changed:type_name -> varve.event.v1.Backend
-	53,  // 105: varve.event.v1.BackendPorts.ports:type_name -> varve.event.v1.BackendPort
-	49,  // 106: varve.event.v1.BackendsDeleted.ref:type_name -> varve.event.v1.BackendsRef
-	45,  // 107: varve.event.v1.BackendsChecked.service:type_name -> varve.event.v1.ServiceRef
-	58,  // 108: varve.event.v1.DnsChanged.endpoints:type_name -> varve.event.v1.DnsNames
-	34,  // 109: varve.event.v1.DnsNames.ref:type_name -> varve.event.v1.EndpointRef
-	59,  // 110: varve.event.v1.DnsNames.names:type_name -> varve.event.v1.DnsName
-	34,  // 111: varve.event.v1.DnsObserved.ref:type_name -> varve.event.v1.EndpointRef
-	61,  // 112: varve.event.v1.DnsObserved.addresses:type_name -> varve.event.v1.DnsAddress
-	34,  // 113: varve.event.v1.DnsCollected.ref:type_name -> varve.event.v1.EndpointRef
-	70,  // 114: varve.event.v1.ClusterChanged.nodes:type_name -> varve.event.v1.RemoteNode
-	71,  // 115: varve.event.v1.ClusterChanged.identities:type_name -> varve.event.v1.LabelSet
-	72,  // 116: varve.event.v1.ClusterChanged.endpoints:type_name -> varve.event.v1.RemoteEndpoint
-	34,  // 117: varve.event.v1.ClusterChanged.endpoints_removed:type_name -> varve.event.v1.EndpointRef
-	51,  // 118: varve.event.v1.ClusterChanged.backends:type_name -> varve.event.v1.BackendsChanged
-	49,  // 119: varve.event.v1.ClusterChanged.backends_removed:type_name -> varve.event.v1.BackendsRef
-	68,  // 120: varve.event.v1.ClusterChanged.exports:type_name -> varve.event.v1.ServiceExport
-	45,  // 121: varve.event.v1.ClusterChanged.exports_removed:type_name -> varve.event.v1.ServiceRef
-	45,  // 122: varve.event.v1.ServiceExported.ref:type_name -> varve.event.v1.ServiceRef
-	45,  // 123: varve.event.v1.ServiceUnexported.ref:type_name -> varve.event.v1.ServiceRef
-	46,  // 124: varve.event.v1.ServiceExport.service:type_name -> varve.event.v1.ServiceSet
-	80,  // 125: varve.event.v1.RemoteNode.encryption:type_name -> varve.event.v1.Encryption
-	34,  // 126: varve.event.v1.RemoteEndpoint.ref:type_name -> varve.event.v1.EndpointRef
-	40,  // 127: varve.event.v1.RemoteEndpoint.named_ports:type_name -> varve.event.v1.NamedPort
-	17,  // 128: varve.event.v1.GroupChanged.group:type_name -> varve.event.v1.Peer
-	74,  // 129: varve.event.v1.GroupChanged.members:type_name -> varve.event.v1.GroupMember
-	77,  // 130: varve.event.v1.NodeEncrypted.keys:type_name -> varve.event.v1.EncryptionKey
-	78,  // 131: varve.event.v1.NodeEncrypted.clusters:type_name -> varve.event.v1.ClusterReady
-	77,  // 132: varve.event.v1.Encryption.keys:type_name -> varve.event.v1.EncryptionKey
-	78,  // 133: varve.event.v1.Encryption.clusters:type_name -> varve.event.v1.ClusterReady
-	84,  // 134: varve.event.v1.ClusterConfigured.ipv4_pool:type_name -> varve.event.v1.Pool
-	84,  // 135: varve.event.v1.ClusterConfigured.ipv6_pool:type_name -> varve.event.v1.Pool
-	83,  // 136: varve.event.v1.CorrectionsEnabled.corrections:type_name -> varve.event.v1.Corrections
-	32,  // 137: varve.event.v1.SnapshotStaged.namespaces:type_name -> varve.event.v1.NamespaceSet
-	12,  // 138: varve.event.v1.SnapshotStaged.policies:type_name -> varve.event.v1.PolicySet
-	88,  // 139: varve.event.v1.SnapshotRestored.source:type_name -> varve.event.v1.SnapshotSource
-	5,   // 140: varve.event.v1.CredentialIssued.kind:type_name -> varve.event.v1.CredentialKind
-	0,   // 141: varve.event.v1.CredentialIssued.role:type_name -> varve.event.v1.Role
-	98,  // 142: varve.event.v1.SnapshotHeader.corrections:type_name -> varve.event.v1.SnapshotCorrection
-	100, // 143: varve.event.v1.SnapshotRecord.namespace:type_name -> varve.event.v1.SnapshotNamespace
-	101, // 144: varve.event.v1.SnapshotRecord.node:type_name -> varve.event.v1.SnapshotNode
-	103, // 145: varve.event.v1.SnapshotRecord.identity:type_name -> varve.event.v1.SnapshotIdentity
-	104, // 146: varve.event.v1.SnapshotRecord.endpoint:type_name -> varve.event.v1.SnapshotEndpoint
-	107, // 147: varve.event.v1.SnapshotRecord.policy:type_name -> varve.event.v1.SnapshotPolicy
-	108, // 148: varve.event.v1.SnapshotRecord.request:type_name -> varve.event.v1.SnapshotRequest
-	105, // 149: varve.event.v1.SnapshotRecord.name:type_name -> varve.event.v1.SnapshotName
-	112, // 150: varve.event.v1.SnapshotRecord.part:type_name -> varve.event.v1.SnapshotPart
-	109, // 151: varve.event.v1.SnapshotRecord.session:type_name -> varve.event.v1.SnapshotSession
-	111, // 152: varve.event.v1.SnapshotRecord.note:type_name -> varve.event.v1.SnapshotNote
-	113, // 153: varve.event.v1.SnapshotRecord.rewind:type_name -> varve.event.v1.SnapshotRewind
-	114, // 154: varve.event.v1.SnapshotRecord.credential:type_name -> varve.event.v1.SnapshotCredential
-	116, // 155: varve.event.v1.SnapshotRecord.settings:type_name -> varve.event.v1.SnapshotSettings
-	117, // 156: varve.event.v1.SnapshotRecord.service:type_name -> varve.event.v1.SnapshotService
-	118, // 157: varve.event.v1.SnapshotRecord.backends:type_name -> varve.event.v1.SnapshotBackends
-	119, // 158: varve.event.v1.SnapshotRecord.backend:type_name -> varve.event.v1.SnapshotBackend
-	115, // 159: varve.event.v1.SnapshotRecord.workload:type_name -> varve.event.v1.SnapshotWorkload
-	120, // 160: varve.event.v1.SnapshotRecord.remote_endpoint:type_name -> varve.event.v1.SnapshotRemoteEndpoint
-	121, // 161: varve.event.v1.SnapshotRecord.cluster:type_name -> varve.event.v1.SnapshotCluster
-	122, // 162: varve.event.v1.SnapshotRecord.export:type_name -> varve.event.v1.SnapshotExport
-	124, // 163: varve.event.v1.SnapshotRecord.group:type_name -> varve.event.v1.SnapshotGroup
-	32,  // 164: varve.event.v1.SnapshotNamespace.set:type_name -> varve.event.v1.NamespaceSet
-	41,  // 165: varve.event.v1.SnapshotNode.joined:type_name -> varve.event.v1.NodeJoined
-	102, // 166: varve.event.v1.SnapshotNode.keys:type_name -> varve.event.v1.SnapshotNodeKey
-	134, // 167: varve.event.v1.SnapshotNode.orchestrator_labels:type_name -> varve.event.v1.SnapshotNode.OrchestratorLabelsEntry
-	80,  // 168: varve.event.v1.SnapshotNode.encryption:type_name -> varve.event.v1.Encryption
-	35,  // 169: varve.event.v1.SnapshotEndpoint.created:type_name -> varve.event.v1.EndpointCreated
-	34,  // 170: varve.event.v1.SnapshotName.ref:type_name -> varve.event.v1.EndpointRef
-	106, // 171: varve.event.v1.SnapshotName.addresses:type_name -> varve.event.v1.SnapshotNameAddress
-	12,  // 172: varve.event.v1.SnapshotPolicy.set:type_name -> varve.event.v1.PolicySet
-	110, // 173: varve.event.v1.SnapshotSession.answers:type_name -> varve.event.v1.SnapshotAnswer
-	86,  // 174: varve.event.v1.SnapshotPart.staged:type_name -> varve.event.v1.SnapshotStaged
-	94,  // 175: varve.event.v1.SnapshotCredential.issued:type_name -> varve.event.v1.CredentialIssued
-	38,  // 176: varve.event.v1.SnapshotWorkload.set:type_name -> varve.event.v1.WorkloadSet
-	81,  // 177: varve.event.v1.SnapshotSettings.configured:type_name -> varve.event.v1.ClusterConfigured
-	46,  // 178: varve.event.v1.SnapshotService.set:type_name -> varve.event.v1.ServiceSet
-	49,  // 179: varve.event.v1.SnapshotBackends.ref:type_name -> varve.event.v1.BackendsRef
-	52,  // 180: varve.event.v1.SnapshotBackends.ports:type_name -> varve.event.v1.BackendPorts
-	49,  // 181: varve.event.v1.SnapshotBackend.ref:type_name -> varve.event.v1.BackendsRef
-	54,  // 182: varve.event.v1.SnapshotBackend.backend:type_name -> varve.event.v1.Backend
-	52,  // 183: varve.event.v1.SnapshotBackend.ports:type_name -> varve.event.v1.BackendPorts
-	72,  // 184: varve.event.v1.SnapshotRemoteEndpoint.endpoint:type_name -> varve.event.v1.RemoteEndpoint
-	63,  // 185: varve.event.v1.SnapshotCluster.connected:type_name -> varve.event.v1.ClusterConnected
-	68,  // 186: varve.event.v1.SnapshotExport.export:type_name -> varve.event.v1.ServiceExport
-	73,  // 187: varve.event.v1.SnapshotGroup.group:type_name -> varve.event.v1.GroupChanged
-	188, // [188:188] is the sub-list for method output_type
-	188, // [188:188] is the sub-list for method input_type
-	188, // [188:188] is the sub-list for extension type_name
-	188, // [188:188] is the sub-list for extension extendee
-	0,   // [0:188] is the sub-list for field type_name
+	91,  // 40: varve.event.v1.Event.cluster_recovered:type_name -> varve.event.v1.ClusterRecovered
+	94,  // 41: varve.event.v1.Event.session_opened:type_name -> varve.event.v1.SessionOpened
+	97,  // 42: varve.event.v1.Event.note:type_name -> varve.event.v1.Note
+	95,  // 43: varve.event.v1.Event.credential_issued:type_name -> varve.event.v1.CredentialIssued
+	96,  // 44: varve.event.v1.Event.credential_revoked:type_name -> varve.event.v1.CredentialRevoked
+	0,   // 45: varve.event.v1.Actor.role:type_name -> varve.event.v1.Role
+	1,   // 46: varve.event.v1.PolicyRef.kind:type_name -> varve.event.v1.PolicyKind
+	11,  // 47: varve.event.v1.PolicySet.ref:type_name -> varve.event.v1.PolicyRef
+	15,  // 48: varve.event.v1.PolicySet.specs:type_name -> varve.event.v1.PolicySpec
+	13,  // 49: varve.event.v1.PolicySet.cidr_group:type_name -> varve.event.v1.CidrGroup
+	23,  // 50: varve.event.v1.CidrGroup.labels:type_name -> varve.event.v1.GroupLabel
+	11,  // 51: varve.event.v1.PolicyDeleted.ref:type_name -> varve.event.v1.PolicyRef
+	30,  // 52: varve.event.v1.PolicySpec.subject:type_name -> varve.event.v1.Selector
+	16,  // 53: varve.event.v1.PolicySpec.ingress:type_name -> varve.event.v1.Rule
+	16,  // 54: varve.event.v1.PolicySpec.egress:type_name -> varve.event.v1.Rule
+	16,  // 55: varve.event.v1.PolicySpec.ingress_deny:type_name -> varve.event.v1.Rule
+	16,  // 56: varve.event.v1.PolicySpec.egress_deny:type_name -> varve.event.v1.Rule
+	17,  // 57: varve.event.v1.Rule.peers:type_name -> varve.event.v1.Peer
+	25,  // 58: varve.event.v1.Rule.ports:type_name -> varve.event.v1.Port
+	30,  // 59: varve.event.v1.Peer.endpoints:type_name -> varve.event.v1.Selector
+	24,  // 60: varve.event.v1.Peer.cidr:type_name -> varve.event.v1.Cidr
+	20,  // 61: varve.event.v1.Peer.fqdn:type_name -> varve.event.v1.FqdnSelector
+	21,  // 62: varve.event.v1.Peer.aws_group:type_name -> varve.event.v1.AwsGroup
+	19,  // 63: varve.event.v1.Peer.service:type_name -> varve.event.v1.ServicePeer
+	22,  // 64: varve.event.v1.Peer.file_group:type_name -> varve.event.v1.FileGroup
+	18,  // 65: varve.event.v1.Peer.cidr_group:type_name -> varve.event.v1.CidrGroupPeer
+	30,  // 66: varve.event.v1.CidrGroupPeer.labels:type_name -> varve.event.v1.Selector
+	30,  // 67: varve.event.v1.ServicePeer.labels:type_name -> varve.event.v1.Selector
+	23,  // 68: varve.event.v1.AwsGroup.labels:type_name -> varve.event.v1.GroupLabel
+	26,  // 69: varve.event.v1.Port.dns:type_name -> varve.event.v1.DnsRules
+	27,  // 70: varve.event.v1.Port.http:type_name -> varve.event.v1.HttpRules
+	20,  // 71: varve.event.v1.DnsRules.names:type_name -> varve.event.v1.FqdnSelector
+	28,  // 72: varve.event.v1.HttpRules.rules:type_name -> varve.event.v1.HttpRule
+	29,  // 73: varve.event.v1.HttpRule.headers:type_name -> varve.event.v1.HttpHeader
+	6,   // 74: varve.event.v1.HttpHeader.mismatch:type_name -> varve.event.v1.HttpHeader.Mismatch
+	31,  // 75: varve.event.v1.Selector.requirements:type_name -> varve.event.v1.Requirement
+	7,   // 76: varve.event.v1.Requirement.operator:type_name -> varve.event.v1.Requirement.Operator
+	127, // 77: varve.event.v1.NamespaceSet.labels:type_name -> varve.event.v1.NamespaceSet.LabelsEntry
+	34,  // 78: varve.event.v1.EndpointCreated.ref:type_name -> varve.event.v1.EndpointRef
+	128, // 79: varve.event.v1.EndpointCreated.labels:type_name -> varve.event.v1.EndpointCreated.LabelsEntry
+	40,  // 80: varve.event.v1.EndpointCreated.named_ports:type_name -> varve.event.v1.NamedPort
+	2,   // 81: varve.event.v1.EndpointCreated.sock_ops:type_name -> varve.event.v1.SockOps
+	34,  // 82: varve.event.v1.EndpointUpdated.ref:type_name -> varve.event.v1.EndpointRef
+	129, // 83: varve.event.v1.EndpointUpdated.labels:type_name -> varve.event.v1.EndpointUpdated.LabelsEntry
+	40,  // 84: varve.event.v1.EndpointUpdated.named_ports:type_name -> varve.event.v1.NamedPort
+	2,   // 85: varve.event.v1.EndpointUpdated.sock_ops:type_name -> varve.event.v1.SockOps
+	34,  // 86: varve.event.v1.EndpointDeleted.ref:type_name -> varve.event.v1.EndpointRef
+	34,  // 87: varve.event.v1.WorkloadSet.ref:type_name -> varve.event.v1.EndpointRef
+	130, // 88: varve.event.v1.WorkloadSet.labels:type_name -> varve.event.v1.WorkloadSet.LabelsEntry
+	40,  // 89: varve.event.v1.WorkloadSet.named_ports:type_name -> varve.event.v1.NamedPort
+	34,  // 90: varve.event.v1.WorkloadDeleted.ref:type_name -> varve.event.v1.EndpointRef
+	131, // 91: varve.event.v1.NodeJoined.labels:type_name -> varve.event.v1.NodeJoined.LabelsEntry
+	83,  // 92: varve.event.v1.NodeJoined.corrections:type_name -> varve.event.v1.Corrections
+	132, // 93: varve.event.v1.NodeLabelled.labels:type_name -> varve.event.v1.NodeLabelled.LabelsEntry
+	45,  // 94: varve.event.v1.ServiceSet.ref:type_name -> varve.event.v1.ServiceRef
+	3,   // 95: varve.event.v1.ServiceSet.type:type_name -> varve.event.v1.ServiceType
+	133, // 96: varve.event.v1.ServiceSet.labels:type_name -> varve.event.v1.ServiceSet.LabelsEntry
+	134, // 97: varve.event.v1.ServiceSet.annotations:type_name -> varve.event.v1.ServiceSet.AnnotationsEntry
+	47,  // 98: varve.event.v1.ServiceSet.ports:type_name -> varve.event.v1.ServicePort
+	4,   // 99: varve.event.v1.ServiceSet.traffic_distribution:type_name -> varve.event.v1.TrafficDistribution
+	135, // 100: varve.event.v1.ServiceSet.selector:type_name -> varve.event.v1.ServiceSet.SelectorEntry
+	48,  // 101: varve.event.v1.ServiceSet.health_check:type_name -> varve.event.v1.HealthCheck
+	45,  // 102: varve.event.v1.ServiceDeleted.ref:type_name -> varve.event.v1.ServiceRef
+	49,  // 103: varve.event.v1.BackendsChanged.ref:type_name -> varve.event.v1.BackendsRef
+	52,  // 104: varve.event.v1.BackendsChanged.ports:type_name -> varve.event.v1.BackendPorts
+	54,  // 105: varve.event.v1.BackendsChanged.changed:type_name -> varve.event.v1.Backend
+	53,  // 106: varve.event.v1.BackendPorts.ports:type_name -> varve.event.v1.BackendPort
+	49,  // 107: varve.event.v1.BackendsDeleted.ref:type_name -> varve.event.v1.BackendsRef
+	45,  // 108: varve.event.v1.BackendsChecked.service:type_name -> varve.event.v1.ServiceRef
+	58,  // 109: varve.event.v1.DnsChanged.endpoints:type_name -> varve.event.v1.DnsNames
+	34,  // 110: varve.event.v1.DnsNames.ref:type_name -> varve.event.v1.EndpointRef
+	59,  // 111: varve.event.v1.DnsNames.names:type_name -> varve.event.v1.DnsName
+	34,  // 112: varve.event.v1.DnsObserved.ref:type_name -> varve.event.v1.EndpointRef
+	61,  // 113: varve.event.v1.DnsObserved.addresses:type_name -> varve.event.v1.DnsAddress
+	34,  // 114: varve.event.v1.DnsCollected.ref:type_name -> varve.event.v1.EndpointRef
+	70,  // 115: varve.event.v1.ClusterChanged.nodes:type_name -> varve.event.v1.RemoteNode
+	71,  // 116: varve.event.v1.ClusterChanged.identities:type_name -> varve.event.v1.LabelSet
+	72,  // 117: varve.event.v1.ClusterChanged.endpoints:type_name -> varve.event.v1.RemoteEndpoint
+	34,  // 118: varve.event.v1.ClusterChanged.endpoints_removed:type_name -> varve.event.v1.EndpointRef
+	51,  // 119: varve.event.v1.ClusterChanged.backends:type_name -> varve.event.v1.BackendsChanged
+	49,  // 120: varve.event.v1.ClusterChanged.backends_removed:type_name -> varve.event.v1.BackendsRef
+	68,  // 121: varve.event.v1.ClusterChanged.exports:type_name -> varve.event.v1.ServiceExport
+	45,  // 122: varve.event.v1.ClusterChanged.exports_removed:type_name -> varve.event.v1.ServiceRef
+	45,  // 123: varve.event.v1.ServiceExported.ref:type_name -> varve.event.v1.ServiceRef
+	45,  // 124: varve.event.v1.ServiceUnexported.ref:type_name -> varve.event.v1.ServiceRef
+	46,  // 125: varve.event.v1.ServiceExport.service:type_name -> varve.event.v1.ServiceSet
+	80,  // 126: varve.event.v1.RemoteNode.encryption:type_name -> varve.event.v1.Encryption
+	34,  // 127: varve.event.v1.RemoteEndpoint.ref:type_name -> varve.event.v1.EndpointRef
+	40,  // 128: varve.event.v1.RemoteEndpoint.named_ports:type_name -> varve.event.v1.NamedPort
+	17,  // 129: varve.event.v1.GroupChanged.group:type_name -> varve.event.v1.Peer
+	74,  // 130: varve.event.v1.GroupChanged.members:type_name -> varve.event.v1.GroupMember
+	77,  // 131: varve.event.v1.NodeEncrypted.keys:type_name -> varve.event.v1.EncryptionKey
+	78,  // 132: varve.event.v1.NodeEncrypted.clusters:type_name -> varve.event.v1.ClusterReady
+	77,  // 133: varve.event.v1.Encryption.keys:type_name -> varve.event.v1.EncryptionKey
+	78,  // 134: varve.event.v1.Encryption.clusters:type_name -> varve.event.v1.ClusterReady
+	84,  // 135: varve.event.v1.ClusterConfigured.ipv4_pool:type_name -> varve.event.v1.Pool
+	84,  // 136: varve.event.v1.ClusterConfigured.ipv6_pool:type_name -> varve.event.v1.Pool
+	83,  // 137: varve.event.v1.CorrectionsEnabled.corrections:type_name -> varve.event.v1.Corrections
+	32,  // 138: varve.event.v1.SnapshotStaged.namespaces:type_name -> varve.event.v1.NamespaceSet
+	12,  // 139: varve.event.v1.SnapshotStaged.policies:type_name -> varve.event.v1.PolicySet
+	88,  // 140: varve.event.v1.SnapshotRestored.source:type_name -> varve.event.v1.SnapshotSource
+	5,   // 141: varve.event.v1.CredentialIssued.kind:type_name -> varve.event.v1.CredentialKind
+	0,   // 142: varve.event.v1.CredentialIssued.role:type_name -> varve.event.v1.Role
+	100, // 143: varve.event.v1.SnapshotHeader.corrections:type_name -> varve.event.v1.SnapshotCorrection
+	99,  // 144: varve.event.v1.SnapshotHeader.recovery:type_name -> varve.event.v1.SnapshotRecovery
+	102, // 145: varve.event.v1.SnapshotRecord.namespace:type_name -> varve.event.v1.SnapshotNamespace
+	103, // 146: varve.event.v1.SnapshotRecord.node:type_name -> varve.event.v1.SnapshotNode
+	105, // 147: varve.event.v1.SnapshotRecord.identity:type_name -> varve.event.v1.SnapshotIdentity
+	106, // 148: varve.event.v1.SnapshotRecord.endpoint:type_name -> varve.event.v1.SnapshotEndpoint
+	109, // 149: varve.event.v1.SnapshotRecord.policy:type_name -> varve.event.v1.SnapshotPolicy
+	110, // 150: varve.event.v1.SnapshotRecord.request:type_name -> varve.event.v1.SnapshotRequest
+	107, // 151: varve.event.v1.SnapshotRecord.name:type_name -> varve.event.v1.SnapshotName
+	114, // 152: varve.event.v1.SnapshotRecord.part:type_name -> varve.event.v1.SnapshotPart
+	111, // 153: varve.event.v1.SnapshotRecord.session:type_name -> varve.event.v1.SnapshotSession
+	113, // 154: varve.event.v1.SnapshotRecord.note:type_name -> varve.event.v1.SnapshotNote
+	115, // 155: varve.event.v1.SnapshotRecord.rewind:type_name -> varve.event.v1.SnapshotRewind
+	116, // 156: varve.event.v1.SnapshotRecord.credential:type_name -> varve.event.v1.SnapshotCredential
+	118, // 157: varve.event.v1.SnapshotRecord.settings:type_name -> varve.event.v1.SnapshotSettings
+	119, // 158: varve.event.v1.SnapshotRecord.service:type_name -> varve.event.v1.SnapshotService
+	120, // 159: varve.event.v1.SnapshotRecord.backends:type_name -> varve.event.v1.SnapshotBackends
+	121, // 160: varve.event.v1.SnapshotRecord.backend:type_name -> varve.event.v1.SnapshotBackend
+	117, // 161: varve.event.v1.SnapshotRecord.workload:type_name -> varve.event.v1.SnapshotWorkload
+	122, // 162: varve.event.v1.SnapshotRecord.remote_endpoint:type_name -> varve.event.v1.SnapshotRemoteEndpoint
+	123, // 163: varve.event.v1.SnapshotRecord.cluster:type_name -> varve.event.v1.SnapshotCluster
+	124, // 164: varve.event.v1.SnapshotRecord.export:type_name -> varve.event.v1.SnapshotExport
+	126, // 165: varve.event.v1.SnapshotRecord.group:type_name -> varve.event.v1.SnapshotGroup
+	32,  // 166: varve.event.v1.SnapshotNamespace.set:type_name -> varve.event.v1.NamespaceSet
+	41,  // 167: varve.event.v1.SnapshotNode.joined:type_name -> varve.event.v1.NodeJoined
+	104, // 168: varve.event.v1.SnapshotNode.keys:type_name -> varve.event.v1.SnapshotNodeKey
+	136, // 169: varve.event.v1.SnapshotNode.orchestrator_labels:type_name -> varve.event.v1.SnapshotNode.OrchestratorLabelsEntry
+	80,  // 170: varve.event.v1.SnapshotNode.encryption:type_name -> varve.event.v1.Encryption
+	35,  // 171: varve.event.v1.SnapshotEndpoint.created:type_name -> varve.event.v1.EndpointCreated
+	34,  // 172: varve.event.v1.SnapshotName.ref:type_name -> varve.event.v1.EndpointRef
+	108, // 173: varve.event.v1.SnapshotName.addresses:type_name -> varve.event.v1.SnapshotNameAddress
+	12,  // 174: varve.event.v1.SnapshotPolicy.set:type_name -> varve.event.v1.PolicySet
+	112, // 175: varve.event.v1.SnapshotSession.answers:type_name -> varve.event.v1.SnapshotAnswer
+	86,  // 176: varve.event.v1.SnapshotPart.staged:type_name -> varve.event.v1.SnapshotStaged
+	95,  // 177: varve.event.v1.SnapshotCredential.issued:type_name -> varve.event.v1.CredentialIssued
+	38,  // 178: varve.event.v1.SnapshotWorkload.set:type_name -> varve.event.v1.WorkloadSet
+	81,  // 179: varve.event.v1.SnapshotSettings.configured:type_name -> varve.event.v1.ClusterConfigured
+	46,  // 180: varve.event.v1.SnapshotService.set:type_name -> varve.event.v1.ServiceSet
+	49,  // 181: varve.event.v1.SnapshotBackends.ref:type_name -> varve.event.v1.BackendsRef
+	52,  // 182: varve.event.v1.SnapshotBackends.ports:type_name -> varve.event.v1.BackendPorts
+	49,  // 183: varve.event.v1.SnapshotBackend.ref:type_name -> varve.event.v1.BackendsRef
+	54,  // 184: varve.event.v1.SnapshotBackend.backend:type_name -> varve.event.v1.Backend
+	52,  // 185: varve.event.v1.SnapshotBackend.ports:type_name -> varve.event.v1.BackendPorts
+	72,  // 186: varve.event.v1.SnapshotRemoteEndpoint.endpoint:type_name -> varve.event.v1.RemoteEndpoint
+	63,  // 187: varve.event.v1.SnapshotCluster.connected:type_name -> varve.event.v1.ClusterConnected
+	68,  // 188: varve.event.v1.SnapshotExport.export:type_name -> varve.event.v1.ServiceExport
+	73,  // 189: varve.event.v1.SnapshotGroup.group:type_name -> varve.event.v1.GroupChanged
+	190, // [190:190] is the sub-list for method output_type
+	190, // [190:190] is the sub-list for method input_type
+	190, // [190:190] is the sub-list for extension type_name
+	190, // [190:190] is the sub-list for extension extendee
+	0,   // [0:190] is the sub-list for field type_name
 }
 
 func init() { file_log_eventpb_event_proto_init() }
@@ -11266,6 +11447,7 @@ func file_log_eventpb_event_proto_init() {
 		(*Event_SnapshotRestored)(nil),
 		(*Event_SnapshotAbandoned)(nil),
 		(*Event_BackupRestored)(nil),
+		(*Event_ClusterRecovered)(nil),
 		(*Event_SessionOpened)(nil),
 		(*Event_Note)(nil),
 		(*Event_CredentialIssued)(nil),
@@ -11281,7 +11463,7 @@ func file_log_eventpb_event_proto_init() {
 		(*Peer_FileGroup)(nil),
 		(*Peer_CidrGroup)(nil),
 	}
-	file_log_eventpb_event_proto_msgTypes[91].OneofWrappers = []any{
+	file_log_eventpb_event_proto_msgTypes[93].OneofWrappers = []any{
 		(*SnapshotRecord_Namespace)(nil),
 		(*SnapshotRecord_Node)(nil),
 		(*SnapshotRecord_Identity)(nil),
@@ -11310,7 +11492,7 @@ func file_log_eventpb_event_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_log_eventpb_event_proto_rawDesc), len(file_log_eventpb_event_proto_rawDesc)),
 			NumEnums:      8,
-			NumMessages:   127,
+			NumMessages:   129,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -6,13 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"path/filepath"
 	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
 
-	"github.com/varve-net/varve/cluster"
 	"github.com/varve-net/varve/cluster/member"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/raftlog"
@@ -129,16 +127,11 @@ func (r *recovery) loadRevisions(ctx context.Context, dir string) error {
 	if last, err := archive.Record(ctx, r.Revision); err == nil {
 		r.TimeNS = last.TimeNS
 	}
-	heads, err := cluster.OpenWitnessFile(filepath.Join(dir, member.HeadsFile))
-	if err != nil {
-		return err
+	known, err := member.KnownRevision(dir, r.Cluster)
+	if known > r.Revision {
+		r.KnownRevision = known
 	}
-	for _, h := range heads.Heads() {
-		if h.Cluster == r.Cluster && h.Revision > r.Revision {
-			r.KnownRevision = max(r.KnownRevision, h.Revision)
-		}
-	}
-	return nil
+	return err
 }
 
 func (a *app) explainRecovery(r *recovery) {

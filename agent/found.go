@@ -1,0 +1,36 @@
+package agent
+
+import (
+	"cmp"
+	"context"
+
+	"github.com/varve-net/varve/cluster"
+	"github.com/varve-net/varve/internal/epoch"
+)
+
+// found gives a machine without a log the identity of a cluster's first node. lowest is the lowest epoch that the
+// cluster may have.
+func (n *node) found(_ context.Context, lowest uint64) (cluster.Identity, error) {
+	if lowest > 0 {
+		begin := epoch.File{Epoch: lowest, Begin: &epoch.Recovery{Reason: "no machine with the log was left", Alone: true}}
+		if err := begin.Save(n.StateDir); err != nil {
+			return cluster.Identity{}, err
+		}
+	}
+	return cluster.LoadOrCreateIdentity(n.StateDir, cmp.Or(n.Cluster, DefaultCluster), n.Node)
+}
+
+// recordEpoch appends the event with which this node begins an epoch, if the state directory says that it is due.
+func (n *node) recordEpoch(ctx context.Context) error {
+	f, err := epoch.Load(n.StateDir)
+	if err != nil || f.Begin == nil {
+		return err
+	}
+	removed, err := f.Begin.Record(ctx, n.log, f.Epoch, n.Node, n.identity.ServerID)
+	if err != nil {
+		return err
+	}
+	n.Logger.Warn("this node begins a new epoch of the cluster", "epoch", f.Epoch, "because", f.Begin.Reason, "removed", removed)
+	f.Begin = nil
+	return f.Save(n.StateDir)
+}

@@ -1,0 +1,46 @@
+package epoch
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/varve-net/varve/internal/durable"
+)
+
+const fileName = "epoch.json"
+
+// File is what a state directory remembers about epochs. A node of a cluster that was never recovered has none.
+type File struct {
+	// Epoch is the newest one that the node has entered. Its log may not have reached it yet.
+	Epoch uint64 `json:"epoch"`
+	// Begin is set until the node's log records that the node begins Epoch.
+	Begin *Recovery `json:"begin,omitempty"`
+	// SetAside is set from when the node has put away a log with events that Epoch lacks, until the new log records that.
+	SetAside bool `json:"set_aside,omitempty"`
+}
+
+// Load reads the file of a state directory, or returns the zero value if there is none.
+func Load(stateDir string) (f File, err error) {
+	path := filepath.Join(stateDir, fileName)
+	b, err := os.ReadFile(path)
+	if err == nil {
+		err = json.Unmarshal(b, &f)
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return f, fmt.Errorf("%s: %w; restore the file from a copy", path, err)
+	}
+	return f, nil
+}
+
+// Save returns when the file is durable.
+func (f File) Save(stateDir string) error {
+	if err := os.MkdirAll(stateDir, 0o750); err != nil {
+		return err
+	}
+	return durable.Replace(filepath.Join(stateDir, fileName), 0o640, func(w io.Writer) error { return json.NewEncoder(w).Encode(f) })
+}
