@@ -5,12 +5,16 @@ import (
 	"context"
 
 	"github.com/varve-net/varve/cluster"
+	"github.com/varve-net/varve/cluster/member"
 	"github.com/varve-net/varve/internal/epoch"
 )
 
 // found gives a machine without a log the identity of a cluster's first node. lowest is the lowest epoch that the
 // cluster may have.
 func (n *node) found(_ context.Context, lowest uint64) (cluster.Identity, error) {
+	if err := member.DropUnfinishedJoin(n.StateDir); err != nil {
+		return cluster.Identity{}, err
+	}
 	if lowest > 0 {
 		begin := epoch.File{Epoch: lowest, Begin: &epoch.Recovery{Reason: "no machine with the log was left", Alone: true}}
 		if err := begin.Save(n.StateDir); err != nil {

@@ -80,6 +80,7 @@ func (n *node) join(ctx context.Context, own cluster.Identity) (none cluster.Ide
 	a := member.JoinRequest{
 		Token: n.Token, Node: n.Node, PeerAddress: listen, Version: n.Version, Zone: n.Zone, Worker: n.Worker, Cluster: n.Cluster,
 	}
+	a.StateDir = n.StateDir
 	for _, r := range []netip.Prefix{n.IPv4Range, n.IPv6Range} {
 		if r.IsValid() {
 			a.Ranges = append(a.Ranges, r.String())
@@ -158,7 +159,7 @@ func (n *node) mayLeave(ctx context.Context, own cluster.Identity) error {
 const asidePrefix = "before-joining-"
 
 // moveAside moves everything in a directory into a folder inside it. It moves the identity first. So after a
-// crash there is never an identity without its log.
+// crash there is never an identity without its log. It moves the log last, which shows that the work is not done.
 func moveAside(dir, to string) error {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
@@ -169,11 +170,11 @@ func moveAside(dir, to string) error {
 	}
 	names := []string{cluster.IdentityFile}
 	for _, e := range entries {
-		if e.Name() != cluster.IdentityFile && !strings.HasPrefix(e.Name(), asidePrefix) {
+		if e.Name() != cluster.IdentityFile && e.Name() != "log" && e.Name() != member.JoinSeedFile && !strings.HasPrefix(e.Name(), asidePrefix) {
 			names = append(names, e.Name())
 		}
 	}
-	for _, name := range names {
+	for _, name := range append(names, "log") {
 		if err := os.Rename(filepath.Join(dir, name), filepath.Join(to, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}

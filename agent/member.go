@@ -122,7 +122,7 @@ func (n *node) openMembership(context.Context) error {
 
 // newAdmitter returns the part that lets machines join. coordinator is nil if this node does not vote.
 func (n *node) newAdmitter(coordinator *member.Coordinator) (_ *member.Admitter, err error) {
-	gate := &member.Admitter{Log: n.log, Cluster: n.Cluster, Node: n.Node, Logger: n.Logger}
+	gate := &member.Admitter{Log: n.log, Cluster: n.Cluster, Node: n.Node, Record: n.past.Record, Logger: n.Logger}
 	key := filepath.Join(n.StateDir, member.AuthorityFile)
 	if coordinator == nil {
 		if err := os.Remove(key); err != nil && !errors.Is(err, fs.ErrNotExist) { // only voters have the key of the authority

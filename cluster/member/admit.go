@@ -37,6 +37,8 @@ type Admitter struct {
 	// Review returns the node to which an orchestrator's token belongs, and whether it may vote; nil: there is no
 	// orchestrator.
 	Review func(ctx context.Context, token string) (node string, votes bool, err error)
+	// Record reads a record of the log; optional.
+	Record func(context.Context, log.Revision) (log.Record, error)
 	Logger *slog.Logger
 }
 
@@ -59,6 +61,8 @@ type JoinRequest struct {
 	Time        time.Time // by its clock
 	Cluster     string    // the cluster's name that the machine expects, or empty
 	NodeToken   string    // token of an orchestrator; Token then only identifies the authority
+	// StateDir is where [Join] keeps [JoinSeedFile], so that the machine can ask again; empty: nowhere.
+	StateDir string
 }
 
 // errInvalidToken is the only answer for machines without a valid token.
@@ -121,7 +125,7 @@ func (g *Admitter) join(ctx context.Context, id string, a JoinRequest, token *fs
 	if err != nil {
 		return fmt.Errorf("address of the node: %w", err)
 	}
-	if err := g.claimName(ctx, a.Node, token); err != nil {
+	if err := g.claimName(ctx, a.Node, id, token); err != nil {
 		return err
 	}
 	if a.Worker || token.Worker {
@@ -174,13 +178,13 @@ func (g *Admitter) checkInPools(ranges []string) error {
 // claimName returns nil if a machine may use a name. If another machine had the name, it must have been silent for
 // a while, or must have been removed. The token must be newer than the last record of the name. So a removed
 // node cannot come back with its old token.
-func (g *Admitter) claimName(ctx context.Context, name string, token *fsm.Credential) error {
+func (g *Admitter) claimName(ctx context.Context, name, id string, token *fsm.Credential) error {
 	view := g.Log.View()
 	n, ok := view.Node(name)
 	switch {
 	case !ok:
 		return nil
-	case n.Left && token.Revision < n.Revision:
+	case n.Left && token.Revision < n.Revision && !g.wasReplacedBy(ctx, n, id):
 		return fmt.Errorf("node-name: node %q was removed after this token was made; if the machine is to come back, create another one with `varve token create`", name)
 	case n.Left:
 		return nil
@@ -195,7 +199,7 @@ func (g *Admitter) claimName(ctx context.Context, name string, token *fsm.Creden
 	if !gone {
 		return fmt.Errorf("node-name: another machine, at %s, is node %q; choose another name, or first remove that node with `varve node remove %s`", n.PeerAddress, name, name)
 	}
-	left := &eventpb.Event{Payload: &eventpb.Event_NodeLeft{NodeLeft: &eventpb.NodeLeft{Name: name}}}
+	left := &eventpb.Event{RequestId: replacedBy(id), Payload: &eventpb.Event_NodeLeft{NodeLeft: &eventpb.NodeLeft{Name: name}}}
 	stream, err := log.StreamOf(left)
 	if err != nil {
 		return err

@@ -42,7 +42,7 @@ func Join(ctx context.Context, address string, a JoinRequest) (*Joined, error) {
 	if _, _, err := net.SplitHostPort(address); err != nil {
 		address = net.JoinHostPort(strings.Trim(address, "[]"), trust.Port)
 	}
-	key, err := trust.NewKey()
+	key, err := joinKey(a, token)
 	if err != nil {
 		return nil, err
 	}
@@ -161,7 +161,10 @@ func (j *Joined) Save(stateDir string) error {
 	if err != nil {
 		return err
 	}
-	return cluster.WriteIdentity(stateDir, j.Identity)
+	if err := cluster.WriteIdentity(stateDir, j.Identity); err != nil {
+		return err
+	}
+	return removeFiles(stateDir, JoinSeedFile)
 }
 
 // unreachable adds advice for the user to a connection error.
