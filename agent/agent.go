@@ -28,6 +28,7 @@ import (
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/endpoint"
 	"github.com/varve-net/varve/integrations/groups"
+	"github.com/varve-net/varve/internal/archive"
 	"github.com/varve-net/varve/internal/offload"
 	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/log/raftlog"
@@ -98,6 +99,7 @@ func run(ctx context.Context, n *node) (err error) {
 		n.enableCorrections,
 		n.enforce,
 		n.observe,
+		n.openArchive,
 		n.openMembership,
 		n.openServer,
 		n.checkBackends,
@@ -180,6 +182,7 @@ type node struct {
 	shares   *overuses
 	drift    *drift
 	heads    *headSigner
+	archive  *archive.Writer // nil: there is none, or this node does not vote
 	server   *server.Server
 	members  *server.Membership
 	reporter *member.Reporter

@@ -19,6 +19,7 @@ import (
 	"github.com/varve-net/varve/cluster/trust"
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/integrations/cni"
+	"github.com/varve-net/varve/internal/archive"
 	"github.com/varve-net/varve/internal/socket"
 )
 
@@ -36,6 +37,11 @@ type Config struct {
 	// WitnessFile is a file outside of StateDir that also keeps heads of the log. At its start, the agent
 	// compares the log with it. Empty: none.
 	WitnessFile string
+	// Archive is where the leader keeps a copy of the log: s3://BUCKET/PREFIX or a folder; empty: nowhere. A
+	// cluster that starts from nothing continues the log there.
+	Archive string
+	// ArchiveInterval is how often new events are copied to Archive; 0: every 10 s.
+	ArchiveInterval time.Duration
 	// BPFRoot is a directory on a bpffs, or one where the agent mounts its own. All pins are below it, so two
 	// agents on one machine need different directories.
 	BPFRoot string
@@ -261,6 +267,9 @@ func (c *Config) normalize() error {
 	if c.DriftInterval == 0 {
 		c.DriftInterval = DefaultDriftInterval
 	}
+	if c.ArchiveInterval == 0 {
+		c.ArchiveInterval = archive.DefaultInterval
+	}
 	if c.DNSProxy == "" {
 		c.DNSProxy = DNSProxyOff
 	}
@@ -343,6 +352,11 @@ func (c *Config) check() error {
 	refuse(c.FlowStoreMaxBytes != 0 && c.FlowStoreMaxAge < time.Minute, "flow-store-max-age: %s; give at least 1m, or set flow-store-max-bytes to 0 to record no flows", c.FlowStoreMaxAge)
 	refuse(c.HistoryMaxAge < 0, "history-max-age: %s; give how long events are kept, or 0 for ever", c.HistoryMaxAge)
 	refuse(c.HistoryMaxBytes < DefaultHistoryMaxBytes, "history-max-bytes: %d; give a number of bytes, 0 for no limit, or %d for the default", c.HistoryMaxBytes, DefaultHistoryMaxBytes)
+	if c.Archive != "" {
+		err := archive.Check(c.Archive)
+		refuse(err != nil, "archive: %w", err)
+	}
+	refuse(c.ArchiveInterval < 100*time.Millisecond || c.ArchiveInterval > archive.DefaultInterval, "archive-interval: %s; give 100ms to %s", c.ArchiveInterval, archive.DefaultInterval)
 	if c.PrometheusServeAddr != "" {
 		if _, _, err := net.SplitHostPort(c.PrometheusServeAddr); err != nil {
 			errs = append(errs, fmt.Errorf("prometheus-serve-addr: %q; give an address and a port such as 127.0.0.1:9962", c.PrometheusServeAddr))

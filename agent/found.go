@@ -10,10 +10,19 @@ import (
 )
 
 // found gives a machine without a log the identity of a cluster's first node. lowest is the lowest epoch that the
-// cluster may have.
-func (n *node) found(_ context.Context, lowest uint64) (cluster.Identity, error) {
+// cluster may have. If the archive has a log, the cluster continues it.
+func (n *node) found(ctx context.Context, lowest uint64) (cluster.Identity, error) {
 	if err := member.DropUnfinishedJoin(n.StateDir); err != nil {
 		return cluster.Identity{}, err
+	}
+	if n.Archive != "" {
+		newest, err := n.awaitArchive(ctx)
+		if err != nil {
+			return cluster.Identity{}, err
+		}
+		if newest.State != nil {
+			return n.continueArchive(ctx, newest, lowest)
+		}
 	}
 	if lowest > 0 {
 		begin := epoch.File{Epoch: lowest, Begin: &epoch.Recovery{Reason: "no machine with the log was left", Alone: true}}

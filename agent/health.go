@@ -51,6 +51,9 @@ func (n *node) checks() []server.Check {
 	if n.encryption != nil {
 		all = append(all, server.Check{Name: "encryption", Run: n.encryption.check})
 	}
+	if n.Archive != "" {
+		all = append(all, n.archiveCheck())
+	}
 	if n.masq != nil {
 		all = append(all, server.Check{Name: "ip-masq-agent", Run: n.masq.check})
 	}

@@ -50,6 +50,10 @@ func (n *node) sources() metrics.Sources {
 			return 0
 		},
 	}
+	if n.archive != nil {
+		s.ArchiveBehind = n.archive.Behind
+		s.AboutOthers = append(s.AboutOthers, checkArchive)
+	}
 	if n.events.recorded != nil {
 		s.Flows = n.events.recorded.Stats
 	}

@@ -62,6 +62,8 @@ type Sources struct {
 	Reach func() map[string][3]int
 	// HistoryMaxBytes is how large the history may become; 0: no limit.
 	HistoryMaxBytes int64
+	// ArchiveBehind returns the age of the oldest event that the archive lacks; nil if the node watches no archive.
+	ArchiveBehind func() time.Duration
 }
 
 // Ready marks the agent as started. From now on, scrapes read their gauges from s, and /healthz
@@ -131,6 +133,7 @@ var (
 	descHistoryLost   = desc("log_history_lost_revisions", "Revisions that cannot be read from the node's history.")
 	descClockBehind   = desc("log_clock_behind_seconds", "Seconds by which the node's clock is behind the time of the log's last event.")
 	descOveruse       = desc("endpoint_share_used", "How much of its share of a common resource an endpoint uses; 1 is all. Only for endpoints that have used up their share.", "endpoint", "of")
+	descArchiveBehind = desc("archive_behind_seconds", "Age of the oldest event that this voter has not seen in the archive; 0 if there is none.")
 	descHistoryFirst  = desc("log_history_first_revision", "Oldest revision in the history.")
 )
 
@@ -142,7 +145,7 @@ func (scrapeCollector) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
 		descPolicy, descPolicyMax, descIdentity, descNodes, descReach, descClusters, descGlobal, descEndpointState, descPressure, descDropCount, descDropBytes,
 		descForwardCount, descForwardBytes, descEventsLost, descRevision, descChain, descLag, descHistoryBytes, descHistoryMax, descHealth, descHistoryFirst, descHistoryLost, descClockBehind,
-		descFlowBytes, descFlowEvents, descFlowMissing, descFlowOldest, descOveruse,
+		descFlowBytes, descFlowEvents, descFlowMissing, descFlowOldest, descOveruse, descArchiveBehind,
 	} {
 		ch <- d
 	}
@@ -183,6 +186,9 @@ func (s scrapeCollector) Collect(ch chan<- prometheus.Metric) {
 			holds = 0
 		}
 		gauge(descHealth, holds, check)
+	}
+	if src.ArchiveBehind != nil {
+		gauge(descArchiveBehind, src.ArchiveBehind().Seconds())
 	}
 	gauge(descHistoryLost, float64(src.Log.HistoryLost()))
 	gauge(descClockBehind, src.Log.ClockBehind().Seconds())

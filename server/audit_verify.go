@@ -19,6 +19,9 @@ const maxMismatches = 100
 
 // Verify implements AuditService.
 func (s auditService) Verify(ctx context.Context, req *connect.Request[varvev1.AuditVerifyRequest]) (*connect.Response[varvev1.AuditVerifyResponse], error) {
+	if s.InForce == nil && len(req.Msg.Witnesses) > 0 {
+		return s.verifyHeads(ctx, req.Msg)
+	}
 	if s.InForce == nil {
 		return nil, failedPrecondition("an archive has no record of the tables that were in force; ask an agent, without --log")
 	}
@@ -35,6 +38,29 @@ func (s auditService) Verify(ctx context.Context, req *connect.Request[varvev1.A
 	}
 	if err := s.compare(ctx, records, resp); err != nil {
 		return nil, pastError(ctx, err)
+	}
+	return connect.NewResponse(resp), nil
+}
+
+// verifyHeads is Verify for an archive, where only signed heads say which tables were in force.
+func (s auditService) verifyHeads(ctx context.Context, req *varvev1.AuditVerifyRequest) (*connect.Response[varvev1.AuditVerifyResponse], error) {
+	if req.Since != "" || req.Until != "" {
+		return nil, invalid("since, until: an archive is compared with all heads; leave these out")
+	}
+	testimonies, err := s.checkWitnesses(ctx, req.Witnesses)
+	if err != nil {
+		return nil, err
+	}
+	resp := &varvev1.AuditVerifyResponse{Node: s.Node, Testimonies: testimonies}
+	for _, t := range testimonies {
+		if t.Verdict == varvev1.Testimony_NOT_KEPT {
+			resp.Skipped++
+		} else if at := t.Head.Revision; len(t.Head.InForce) > 0 {
+			if resp.Compared++; resp.Compared == 1 {
+				resp.First = at
+			}
+			resp.First, resp.Last = min(resp.First, at), max(resp.Last, at)
+		}
 	}
 	return connect.NewResponse(resp), nil
 }

@@ -92,6 +92,9 @@ func (rs *Vocabularies) Admit(e *eventpb.Event) error {
 		older = rs.findOlder()
 	}
 	for _, r := range *older {
+		if slices.Contains(e.GetClusterRecovered().GetLost(), r.node) {
+			continue // it will never read this event
+		}
 		if joined := e.GetNodeJoined(); joined != nil {
 			r.reads.Trim(joined)
 		}

@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"syscall"
 
+	_ "golang.org/x/crypto/x509roots/fallback" // the container image has no certificate authorities, which AWS needs
+
 	"github.com/varve-net/varve/cmd/varve/cli"
 	"github.com/varve-net/varve/integrations/cni"
 	"github.com/varve-net/varve/internal/version"

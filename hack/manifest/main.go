@@ -52,6 +52,7 @@ func render(root string) ([]byte, error) {
 			b, err := yaml.Marshal(v)
 			return strings.TrimSuffix(string(b), "\n"), err
 		},
+		"hasPrefix": func(prefix, s string) bool { return strings.HasPrefix(s, prefix) },
 		"nindent": func(n int, s string) string {
 			pad := "\n" + strings.Repeat(" ", n)
 			return pad + strings.ReplaceAll(s, "\n", pad)

@@ -99,6 +99,13 @@ groups:
         annotations:
           summary: "{{ $value }} revisions cannot be read at {{ $labels.instance }}"
           description: "Nothing in force depends on them, but questions about that time cannot be answered."
+      - alert: VarveArchiveBehind
+        expr: varve_archive_behind_seconds > 60
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "The archive lacks events of {{ $labels.instance }} that are {{ $value | humanizeDuration }} old"
+          description: "If all machines are lost now, these events are lost with them."
       - alert: VarveHistoryNearlyFull
         expr: varve_log_history_bytes > 0.8 * (varve_log_history_max_bytes > 0)
         for: 15m

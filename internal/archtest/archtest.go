@@ -94,6 +94,8 @@ var Forbidden = slices.Concat(
 	only("endpoint", "this package needs the machine and the state, but not the API, so that any program that starts containers can use it", "dataplane", "ipsec", "projections", "fsm", "policy", "log", "log/eventpb", "bpf", "bpf/abi", "internal"),
 	only("internal", "helpers and test kits may use the domain packages, but not the agent",
 		"log", "log/eventpb", "log/raftlog", "log/history", "log/journal", "policy", "fsm", "projections", "bpf/abi", "cluster", "cluster/trust", "api"),
+	only("internal/archive", "the archive is written by agents, and read without one",
+		"past", "log", "log/eventpb", "log/history", "fsm", "policy", "projections", "bpf/abi", "internal"),
 	only("server", "handlers translate between the API and the domain packages; changes to the machine go through interfaces that the agent implements", served...),
 	only("dns/linkrpc", "agent and proxy are separate processes that call each other with the API's protocol",
 		"dns/link", "api", "cluster/trust", "verdict", "projections", "fsm", "policy", "log", "log/eventpb", "bpf/abi", "internal"),
@@ -132,7 +134,7 @@ var served = []string{
 var folders = []string{
 	"log/eventpb", "log/raftlog", "log/history", "log/journal", "log", "policy/advise", "policy/policytest", "policy/suggest", "policy", "service/clusterset", "service/health", "service", "fsm", "ipsec", "projections",
 	"verdict", "audit", "traffic", "past", "flows/explain", "flows", "bpf/abi", "bpf", "dataplane/dns", "dataplane", "dns/process", "dns/linkrpc", "dns/link", "dns", "l7", "endpoint", "metrics", "server", "agent",
-	"cluster/trust", "cluster/member", "cluster/mesh", "cluster", "api", "ui", "bugtool", "integrations/cni", "integrations/containers", "integrations/groups", "integrations/hubble", "integrations/kubernetes", "integrations/monitoring", "cmd", "internal", "test",
+	"cluster/trust", "cluster/member", "cluster/mesh", "cluster", "api", "ui", "bugtool", "integrations/cni", "integrations/containers", "integrations/groups", "integrations/hubble", "integrations/kubernetes", "integrations/monitoring", "cmd", "internal/archive", "internal", "test",
 }
 
 // only forbids all imports in from, except of from itself and the allowed folders. An allowed folder does not

@@ -51,6 +51,9 @@ type Config struct {
 	// that is kept can be replayed. MaxBytes counts records and checkpoints together.
 	MaxAge   time.Duration
 	MaxBytes int64
+	// Archived returns the newest revision in the archive; nil: there is none. Later records stay beyond MaxAge,
+	// and up to twice MaxBytes.
+	Archived func() log.Revision
 	Logger   *slog.Logger
 	Now      func() time.Time // default: the system's clock
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/history"
@@ -23,7 +24,10 @@ func (k *Keeper) retain(ctx context.Context) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	first, err := k.keepFrom(ctx, segments)
+	first, err := k.keepFrom(ctx, segments, k.MaxBytes, k.MaxAge)
+	if err == nil {
+		first, err = k.spareUnarchived(ctx, segments, first)
+	}
 	if err != nil || first <= h.First() {
 		return false, err
 	}
@@ -34,7 +38,7 @@ func (k *Keeper) retain(ctx context.Context) (bool, error) {
 }
 
 // keepFrom returns the first revision of the oldest segment to keep.
-func (k *Keeper) keepFrom(ctx context.Context, segments []history.Segment) (log.Revision, error) {
+func (k *Keeper) keepFrom(ctx context.Context, segments []history.Segment, maxBytes int64, maxAge time.Duration) (log.Revision, error) {
 	checkpoints, err := k.checkpointBytes()
 	if err != nil {
 		return 0, err
@@ -47,13 +51,13 @@ func (k *Keeper) keepFrom(ctx context.Context, segments []history.Segment) (log.
 			bytes += checkpoints[n].bytes
 			checkpoints = checkpoints[:n]
 		}
-		if k.MaxBytes > 0 && bytes > k.MaxBytes {
+		if maxBytes > 0 && bytes > maxBytes {
 			keep = i + 1
 			break
 		}
 	}
-	if k.MaxAge > 0 {
-		oldest := k.Now().Add(-k.MaxAge).UnixNano()
+	if maxAge > 0 {
+		oldest := k.Now().Add(-maxAge).UnixNano()
 		for keep < len(segments)-1 {
 			last, err := k.Past.Record(ctx, segments[keep].Last)
 			if errors.Is(err, log.ErrCorrupt) {

@@ -21,6 +21,7 @@ import (
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/integrations/cni"
 	"github.com/varve-net/varve/integrations/kubernetes"
+	"github.com/varve-net/varve/internal/archive"
 )
 
 // agentFlags are the settings of `varve agent` that have another form in agent.Config.
@@ -187,6 +188,8 @@ func (f *agentFlags) recordFlags(cmd *cobra.Command, cfg *agent.Config) {
 	flags.Int64Var(&cfg.FlowStoreMaxBytes, "flow-store-max-bytes", flows.DefaultMaxBytes, "largest size of the flow record that varve observe reads, in bytes (0: record no flows)")
 	flags.DurationVar(&cfg.FlowStoreMaxAge, "flow-store-max-age", flows.DefaultMaxAge, "how long recorded flows are kept")
 	flags.Uint64Var(&cfg.CheckpointEvents, "checkpoint-events", agent.DefaultCheckpointEvents, "events between two checkpoints of the history, from which the past is replayed")
+	flags.StringVar(&cfg.Archive, "archive", "", "keep a copy of the log at s3://BUCKET/PREFIX or in a folder that all nodes share; a cluster that starts from nothing continues it")
+	flags.DurationVar(&cfg.ArchiveInterval, "archive-interval", archive.DefaultInterval, "how often the leader copies new events to the archive")
 	flags.DurationVar(&cfg.HistoryMaxAge, "history-max-age", 0, "delete events that are older (0: keep them)")
 	flags.Int64Var(&cfg.HistoryMaxBytes, "history-max-bytes", agent.DefaultHistoryMaxBytes, "delete the oldest events when the history is larger, in bytes (0: no limit; -1: 10 GiB or a tenth of the disk, whichever is less; a history that an older version began has no limit)")
 	flags.DurationVar(&cfg.DriftInterval, "drift-interval", agent.DefaultDriftInterval, "how often to check the kernel for changes by other programs, and repair them")

@@ -23,7 +23,8 @@ least the newest 32,768 digests. This command computes the tables again from the
 compares. The exit code is 1 if a digest differs.
 
 With --witness it also compares what a node signed of itself (` + "`varve log head`" + `): the past
-up to then, the state, and the tables that it had in force.`),
+up to then, the state, and the tables that it had in force. With --log it compares only
+such heads; by default those in the cluster's archive.`),
 		Example: "  varve audit verify\n  varve audit verify --since -2h",
 		Args:    noArgs,
 		RunE: a.withClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
@@ -55,7 +56,9 @@ up to then, the state, and the tables that it had in force.`),
 
 func (a *app) showAuditVerify(r *varvev1.AuditVerifyResponse) {
 	g := newGrid()
-	g.add("Node", r.Node)
+	if a.archive == "" { // the heads in an archive are those of all its leaders
+		g.add("Node", r.Node)
+	}
 	g.add("Compared", fmt.Sprintf("%s, of revisions %d to %d", plural(int(r.Compared), "set")+" of tables", r.First, r.Last))
 	if r.Skipped > 0 {
 		g.add("No longer kept", number(r.Skipped))
@@ -63,6 +66,9 @@ func (a *app) showAuditVerify(r *varvev1.AuditVerifyResponse) {
 	verdict := a.colors.good.Sprint("the log explains everything that was in force")
 	if len(r.Mismatches) > 0 {
 		verdict = a.colors.bad.Sprintf("%s differ", plural(len(r.Mismatches), "set"))
+	}
+	if a.archive != "" && !witnessesAgree(r.Testimonies) {
+		verdict = a.colors.bad.Sprint("the log does not explain what the nodes have signed")
 	}
 	g.add("Verdict", verdict)
 	a.printGrid(g, "")

@@ -15,6 +15,7 @@ import (
 
 	"github.com/varve-net/varve/api"
 	"github.com/varve-net/varve/bugtool"
+	"github.com/varve-net/varve/internal/archive"
 	"github.com/varve-net/varve/internal/version"
 	"github.com/varve-net/varve/server/offline"
 )
@@ -57,6 +58,8 @@ type app struct {
 	client         *api.Client
 	offline        *offline.Server  // answers client's calls if archive is set
 	bugtoolArchive *bugtool.Archive // the unpacked archive of `varve bugtool`, or nil
+	downloaded     *archive.Copy    // the log of a cluster's archive, or nil
+	ctx            context.Context  // of run; it ends a download
 }
 
 func newApp(stdin io.Reader, stdout, stderr io.Writer) *app {
@@ -67,6 +70,7 @@ func newApp(stdin io.Reader, stdout, stderr io.Writer) *app {
 }
 
 func (a *app) run(ctx context.Context, args []string) int {
+	a.ctx = ctx
 	root := a.root()
 	root.SetArgs(momentArgs(args))
 	cmd, err := root.ExecuteContextC(ctx)
@@ -93,6 +97,9 @@ func (a *app) close() (err error) {
 	}
 	if a.offline != nil {
 		err = a.offline.Close()
+	}
+	if a.downloaded != nil {
+		err = errors.Join(err, a.downloaded.Close())
 	}
 	if a.bugtoolArchive != nil {
 		err = errors.Join(err, a.bugtoolArchive.Close())
@@ -142,7 +149,7 @@ reached, or something broke.`, `
 	_ = root.RegisterFlagCompletionFunc("context", func(_ *cobra.Command, _ []string, prefix string) ([]string, cobra.ShellCompDirective) {
 		return contextNames(prefix), cobra.ShellCompDirectiveNoFileComp
 	})
-	flags.StringVar(&a.archive, "log", "", "answer from an exported log, a state directory or an archive of varve bugtool instead of asking an agent")
+	flags.StringVar(&a.archive, "log", "", "answer from an exported log, a state directory, a cluster's archive (s3://BUCKET/PREFIX or a folder) or an archive of varve bugtool instead of asking an agent")
 	flags.StringVar(&a.node, "log-node", "", "with --log: answer as the agent of this node (default: the node that wrote the archive)")
 	flags.StringVar(&a.flows, "log-flows", "", "with --log: read flows from this copy of a node's folder \"flows\" (default: the one in the state directory)")
 	_ = root.MarkPersistentFlagFilename("log")

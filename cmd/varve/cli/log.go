@@ -235,6 +235,7 @@ instead, and says who differs, since which revision, and in which table.`),
 				return err
 			}
 			v := resp.Msg
+			a.addArchiveFindings(v)
 			if a.archive != "" && v.Problem == "" {
 				problem, err := a.testStart(cmd.Context(), a.archive, v)
 				if err != nil {

@@ -77,8 +77,11 @@ func (w *witnessFlag) read(path string) ([]byte, error) {
 	return os.ReadFile(path)
 }
 
-// lines returns the heads in the form for requests.
+// lines returns the heads in the form for requests. Without the flag they are those in a cluster's archive.
 func (w *witnessFlag) lines() ([]string, error) {
+	if len(w.given) == 0 && w.app.downloaded != nil {
+		return w.app.downloaded.Heads, nil
+	}
 	heads, err := w.heads()
 	var out []string
 	for _, h := range heads {

@@ -15,6 +15,7 @@ import (
 	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/bugtool"
+	"github.com/varve-net/varve/internal/archive"
 	"github.com/varve-net/varve/past"
 	"github.com/varve-net/varve/server/offline"
 )
@@ -24,9 +25,14 @@ func (a *app) dialArchive() (*api.Client, error) {
 	if a.socket != "" || a.server != "" || a.context != "" {
 		return nil, usagef("--log: cannot be combined with --socket, --server or --context")
 	}
-	path, recorded := a.archive, a.flows
+	path, node, recorded := a.archive, a.node, a.flows
 	var err error
-	if info, serr := os.Stat(path); serr == nil && info.Mode().IsRegular() {
+	if archive.Is(path) {
+		if err := a.download(); err != nil {
+			return nil, err
+		}
+		path, node = a.downloaded.Dir, cmp.Or(node, a.downloaded.Node)
+	} else if info, serr := os.Stat(path); serr == nil && info.Mode().IsRegular() {
 		if a.bugtoolArchive, err = bugtool.Open(path); err != nil {
 			return nil, fmt.Errorf("--log: %w", err)
 		}
@@ -38,7 +44,7 @@ func (a *app) dialArchive() (*api.Client, error) {
 	// time.
 	debug.SetGCPercent(200)
 	server, err := offline.Serve(context.Background(), offline.Config{
-		Path: path, Node: a.node, Flows: recorded, Logger: slog.New(slog.DiscardHandler),
+		Path: path, Node: node, Flows: recorded, Logger: slog.New(slog.DiscardHandler),
 	})
 	if err != nil {
 		return nil, fmt.Errorf("--log: %w", err)

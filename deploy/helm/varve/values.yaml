@@ -40,6 +40,11 @@ encryption: # for packets from pods to other nodes; see docs/encryption.md
     secretName: varve-ipsec-keys # Cilium's cilium-ipsec-keys has the same format
     keyFile: keys
 
+archive: # a copy of the log that outlives all nodes; see docs/archive.md
+  url: "" # s3://BUCKET/PREFIX, or the path of a folder that all nodes have mounted
+  secretName: "" # a Secret whose keys become the agent's environment: AWS_REGION, AWS_ACCESS_KEY_ID, AWS_ENDPOINT_URL, ...
+  claimName: "" # for a folder: a ReadWriteMany claim to mount at url, instead of the nodes' folder
+
 clustermesh: # connections to other clusters; see docs/clustermesh.md
   secretName: "" # a Secret with a key NAME.json for each other cluster; its value is the output of `varve clustermesh describe` there
   dns: "" # HOST:PORT of a DNS server on each node for exported services, such as ":5300"

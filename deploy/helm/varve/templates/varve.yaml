@@ -117,7 +117,11 @@ spec:
       serviceAccountName: varve
       priorityClassName: system-node-critical
       hostNetwork: true
+      {{- if hasPrefix "s3:" .Values.archive.url }}
+      dnsPolicy: Default # the first node reads the archive before the cluster's DNS can run
+      {{- else }}
       dnsPolicy: ClusterFirstWithHostNet
+      {{- end }}
       terminationGracePeriodSeconds: 15
       tolerations:
         {{- toYaml .Values.tolerations | nindent 8 }}
@@ -181,6 +185,9 @@ spec:
         {{- if .Values.clustermesh.dns }}
         - --clusterset-dns={{ .Values.clustermesh.dns }}
         {{- end }}
+        {{- if .Values.archive.url }}
+        - --archive={{ .Values.archive.url }}
+        {{- end }}
         - --policy-audit-mode={{ .Values.policyAuditMode }}
         - --prometheus-serve-addr={{ if not .Values.prometheus.enabled }}127.0.0.1{{ end }}:{{ .Values.prometheus.port }}
         {{- range $name, $entries := .Values.bpf.mapMax }}
@@ -199,6 +206,11 @@ spec:
           value: "{{ .Values.k8sServiceHost }}"
         - name: KUBERNETES_SERVICE_PORT
           value: "{{ .Values.k8sServicePort }}"
+        {{- end }}
+        {{- if .Values.archive.secretName }}
+        envFrom:
+        - secretRef:
+            name: {{ .Values.archive.secretName }}
         {{- end }}
         readinessProbe:
           httpGet:
@@ -235,6 +247,10 @@ spec:
         - name: ipsec
           mountPath: /etc/ipsec
           readOnly: true
+        {{- end }}
+        {{- if hasPrefix "/" .Values.archive.url }}
+        - name: archive
+          mountPath: {{ .Values.archive.url }}
         {{- end }}
         {{- if .Values.clustermesh.secretName }}
         - name: clustermesh
@@ -302,6 +318,17 @@ spec:
         secret:
           secretName: {{ .Values.clustermesh.secretName }}
           optional: true # the Secret may be created later
+      {{- end }}
+      {{- if hasPrefix "/" .Values.archive.url }}
+      - name: archive
+        {{- if .Values.archive.claimName }}
+        persistentVolumeClaim:
+          claimName: {{ .Values.archive.claimName }}
+        {{- else }}
+        hostPath:
+          path: {{ .Values.archive.url }}
+          type: Directory
+        {{- end }}
       {{- end }}
       - name: token
         projected:

@@ -1,0 +1,125 @@
+package archive
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+)
+
+var (
+	// ErrRefused is in the error of a [Writer] whose log is not the newest one of the archive.
+	ErrRefused = errors.New("takes nothing from this node")
+	// ErrInUse is returned by [Archive.AwaitSilence] if a cluster writes to the archive.
+	ErrInUse = errors.New("belongs to a cluster that is running")
+)
+
+// root is the folder that has all objects. Its number is the version of the format.
+const root = "varve-archive-1"
+
+// store keeps objects. Keys are relative to root. Errors have a remedy, but neither place nor key.
+type store interface {
+	// list returns the sizes of the objects by key. It may leave out those that sort before after.
+	list(ctx context.Context, after string) (map[string]int64, error)
+	// get returns an error that wraps fs.ErrNotExist if only the object is missing.
+	get(ctx context.Context, key string) ([]byte, error)
+	put(ctx context.Context, key string, data []byte) error
+	// remove also succeeds if there is no such object.
+	remove(ctx context.Context, key string) error
+}
+
+// Archive is a place for the copy of one cluster's log. It is safe for concurrent use.
+type Archive struct {
+	location string
+	branch   string // the name of the branch to read; empty: the newest
+	store    store
+}
+
+// Is reports whether a location names an archive, and not another kind of file or folder.
+func Is(location string) bool {
+	if strings.Contains(location, "://") || filepath.Base(filepath.Dir(filepath.Clean(location))) == root {
+		return true
+	}
+	info, err := os.Stat(filepath.Join(location, root))
+	return err == nil && info.IsDir()
+}
+
+// Open returns the archive at s3://BUCKET/PREFIX, or in a folder. Readers may also name a branch in it. Open only
+// checks the form of the location.
+func Open(location string) (*Archive, error) {
+	a := &Archive{location: location}
+	if len(location) > 1 {
+		a.location = strings.TrimSuffix(location, "/")
+	}
+	if base, name, ok := strings.Cut(a.location, "/"+root+"/"); ok {
+		a.location, a.branch = base, name
+	}
+	scheme, path, isURL := strings.Cut(a.location, "://")
+	bucket, prefix, _ := strings.Cut(path, "/")
+	switch {
+	case !isURL:
+		a.store = folder(a.location)
+	case scheme != "s3" || bucket == "" || strings.ContainsAny(bucket, "@:") || strings.Contains(path, "?"):
+		return nil, errors.New("give s3://BUCKET/PREFIX or a folder; endpoint and credentials come from the environment, such as AWS_ENDPOINT_URL")
+	default:
+		a.store = &s3Store{bucket: bucket, prefix: strings.TrimLeft(prefix+"/"+root+"/", "/")}
+	}
+	return a, nil
+}
+
+// Check returns an error if an agent cannot use a location.
+func Check(location string) error {
+	a, err := Open(location)
+	switch {
+	case err != nil:
+		return err
+	case a.branch != "":
+		return fmt.Errorf("%s is a part of an archive; give %s", location, a)
+	case !strings.Contains(location, "://") && !filepath.IsAbs(location):
+		return fmt.Errorf("%q; give s3://BUCKET/PREFIX, or the absolute path of a folder", location)
+	}
+	return nil
+}
+
+// String returns the location.
+func (a *Archive) String() string { return a.location }
+
+// url returns the full name of an object or a branch.
+func (a *Archive) url(key string) string { return a.location + "/" + root + "/" + key }
+
+// requestTimeout is the time limit of a request without a large body.
+const requestTimeout = 20 * time.Second
+
+// within limits a request that carries size bytes. It allows for a link of 100 kB/s.
+func within(ctx context.Context, size int64) (context.Context, context.CancelFunc) {
+	return context.WithTimeout(ctx, requestTimeout+time.Duration(size/100_000)*time.Second)
+}
+
+func (a *Archive) get(ctx context.Context, key string, size int64) ([]byte, error) {
+	ctx, cancel := within(ctx, size)
+	defer cancel()
+	data, err := a.store.get(ctx, key)
+	return data, a.explain("read", key, err)
+}
+
+func (a *Archive) put(ctx context.Context, key string, data []byte) error {
+	ctx, cancel := within(ctx, int64(len(data)))
+	defer cancel()
+	return a.explain("write", key, a.store.put(ctx, key, data))
+}
+
+func (a *Archive) remove(ctx context.Context, key string) error {
+	ctx, cancel := within(ctx, 0)
+	defer cancel()
+	return a.explain("delete", key, a.store.remove(ctx, key))
+}
+
+func (a *Archive) explain(action, key string, err error) error {
+	if err == nil {
+		return nil
+	}
+	return fmt.Errorf("%s %s: %w", action, a.url(key), err)
+}

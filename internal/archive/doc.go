@@ -1,0 +1,23 @@
+// Package archive keeps a copy of a cluster's log in an S3 bucket or a folder, and reads it. docs/archive.md is for
+// users; docs/adr/0072-the-archive-has-branches.md gives the reasons.
+//
+//	varve-archive-1/
+//	    alive                                      the leader rewrites it, to show that the cluster lives
+//	    EPOCH-REWIND-FIRST-ID-PARENT/              a branch
+//	        FIRST-LAST-CHAIN-RAW-SIZE-CRC.records
+//	        REV-REV-CHAIN-RAW-SIZE-CRC.checkpoint
+//
+// A branch has the records of one epoch of the log, from the revision FIRST on. Earlier ones are those of the branch
+// whose ID is PARENT. A restored backup also begins a branch; REWIND is the time of the newest such event.
+//
+//	epoch 0   1 ... 40 41 42 43          41 to 43 are abandoned, but stay
+//	epoch 1            41 42 43 44 ...   the newest branch: readers follow it, and only its log may write
+//
+// The name of an object says what is in it: revisions, the first 8 bytes of the chain value after them, the size
+// before and after compression, and the CRC32C. So a listing shows which objects are incomplete, and a writer
+// never replaces an object by a different one. Objects may overlap. One is deleted only if another has all its records.
+//
+//	records    = zstd(header as JSON | "\n" | record*)
+//	record     = time varint | outcome varint | reason length varint | reason | event length varint | event
+//	checkpoint = zstd(snapshot of package fsm)
+package archive

@@ -1,0 +1,99 @@
+package archive
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/varve-net/varve/internal/durable"
+)
+
+// folder is a store in a directory. The directory must exist: a share that is not mounted must not look like an
+// empty archive.
+type folder string
+
+func (f folder) path(key string) string { return filepath.Join(string(f), root, key) }
+
+// in calls do, but does not wait for it after ctx has ended. A network file system can hang for ever.
+func in[T any](ctx context.Context, f folder, do func() (T, error)) (none T, _ error) {
+	var result T
+	done := make(chan error, 1)
+	go func() {
+		if _, err := os.Stat(string(f)); err != nil {
+			done <- fmt.Errorf("%s; create or mount the folder", err.Error()) // callers must not take it for a missing object
+			return
+		}
+		var err error
+		if result, err = do(); err != nil {
+			err = fmt.Errorf("%w; check the folder's permissions and free space", err)
+		}
+		done <- err
+	}()
+	select {
+	case err := <-done:
+		return result, err
+	case <-ctx.Done():
+		return none, fmt.Errorf("%w; check the folder's file system", ctx.Err())
+	}
+}
+
+func (f folder) list(ctx context.Context, after string) (map[string]int64, error) {
+	ctx, cancel := within(ctx, 0)
+	defer cancel()
+	return in(ctx, f, func() (map[string]int64, error) {
+		sizes := map[string]int64{}
+		return sizes, fs.WalkDir(os.DirFS(f.path("")), ".", func(key string, e fs.DirEntry, err error) error {
+			switch {
+			case err != nil:
+			case e.IsDir() && key != "." && key < after:
+				return fs.SkipDir
+			case !e.IsDir() && !strings.HasPrefix(e.Name(), "."): // a file that is being written begins with a dot
+				var info fs.FileInfo
+				if info, err = e.Info(); err == nil {
+					sizes[key] = info.Size()
+				}
+			}
+			return ignoreMissing(err)
+		})
+	})
+}
+
+func (f folder) get(ctx context.Context, key string) ([]byte, error) {
+	return in(ctx, f, func() ([]byte, error) { return os.ReadFile(f.path(key)) })
+}
+
+func (f folder) put(ctx context.Context, key string, data []byte) error {
+	_, err := in(ctx, f, func() (any, error) {
+		for _, dir := range []string{f.path(""), filepath.Dir(f.path(key))} {
+			err := os.Mkdir(dir, 0o750)
+			if err == nil {
+				err = durable.SyncDir(filepath.Dir(dir))
+			}
+			if err != nil && !errors.Is(err, fs.ErrExist) {
+				return nil, err
+			}
+		}
+		return nil, durable.ReplaceShared(f.path(key), func(w io.Writer) error {
+			_, err := w.Write(data)
+			return err
+		})
+	})
+	return err
+}
+
+func (f folder) remove(ctx context.Context, key string) error {
+	_, err := in(ctx, f, func() (any, error) { return nil, ignoreMissing(os.Remove(f.path(key))) })
+	return err
+}
+
+func ignoreMissing(err error) error {
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	return err
+}

@@ -1,0 +1,119 @@
+package archive
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"slices"
+
+	"github.com/varve-net/varve/log"
+	"github.com/varve-net/varve/log/witness"
+)
+
+// fullObject is the size before compression at which an object takes no more records.
+const fullObject = 16 << 20
+
+var errFull = errors.New("the object is full")
+
+// copyRecords writes one object for each range up to last that a branch lacks and the node has, the newest first.
+func (w *Writer) copyRecords(ctx context.Context, b *branch, last log.Revision, head *witness.Head) (more bool, err error) {
+	for _, gap := range slices.Backward(b.missing(last)) {
+		s, err := w.readable(ctx, gap)
+		if err != nil && gap.last == last {
+			return false, err
+		}
+		if err != nil || s.first > s.last {
+			continue // the status names the gap
+		}
+		// Records that continue no others begin with a state, so that they can be replayed.
+		if s.first > 1 && (s.first == b.first || s.first > gap.first) {
+			if err := w.writeCheckpoint(ctx, b, s.first-1); err != nil {
+				return false, err
+			}
+		}
+		o, err := w.writeRecords(ctx, b, s, head)
+		if err != nil {
+			return false, err
+		}
+		b.add(o)
+		more, head = more || o.last < s.last, nil
+	}
+	return more, nil
+}
+
+// readable shortens a span, so that it begins where the node has the record and the state before it.
+func (w *Writer) readable(ctx context.Context, s span) (span, error) {
+	for s.first = max(s.first, w.Past.Oldest()+1); s.first <= s.last; {
+		_, err := w.Past.Record(ctx, s.first)
+		checkpoints := w.Past.Checkpoints.Checkpoints()
+		next, _ := slices.BinarySearch(checkpoints, s.first)
+		if !errors.Is(err, log.ErrCorrupt) || next == len(checkpoints) {
+			return s, err
+		}
+		s.first = checkpoints[next] + 1
+	}
+	return s, nil
+}
+
+// writeRecords writes an object with the records of a span. It ends early when it is full, or at a damaged record.
+func (w *Writer) writeRecords(ctx context.Context, b *branch, s span, head *witness.Head) (o object, err error) {
+	h := header{Cluster: w.Past.Cluster, Node: w.Node}
+	if h.Before, err = w.chainAt(ctx, s.first-1); err != nil {
+		return o, err
+	}
+	o = object{branch: b.name(), first: s.first, kind: kindRecords}
+	var records []byte
+	err = w.Past.Read(ctx, s.first, s.last, func(r log.Record) error {
+		if len(records) >= fullObject {
+			return errFull
+		}
+		records, o.last, o.chain = appendRecord(records, r), r.Revision, short(r.Chain)
+		return nil
+	})
+	if err != nil && !errors.Is(err, errFull) && (o.last == 0 || !errors.Is(err, log.ErrCorrupt)) {
+		return o, err
+	}
+	if head != nil && head.Revision <= o.last {
+		h.Head = head.String()
+	}
+	line, err := json.Marshal(h)
+	if err != nil {
+		return o, err
+	}
+	return w.Archive.upload(ctx, o, slices.Concat(line, []byte("\n"), records))
+}
+
+// copyCheckpoint copies the node's oldest checkpoint that is newer than those of a branch.
+func (w *Writer) copyCheckpoint(ctx context.Context, b *branch) (more bool, err error) {
+	after := max(b.first-1, w.Past.Oldest())
+	for _, o := range b.checkpoints {
+		after = max(after, o.last)
+	}
+	last := b.last()
+	due := slices.DeleteFunc(w.Past.Checkpoints.Checkpoints(), func(at log.Revision) bool { return at <= after || at > last })
+	if len(due) == 0 {
+		return false, nil
+	}
+	return len(due) > 1, w.writeCheckpoint(ctx, b, due[0])
+}
+
+// writeCheckpoint writes the state at a revision, unless the branch has it.
+func (w *Writer) writeCheckpoint(ctx context.Context, b *branch, at log.Revision) error {
+	if slices.ContainsFunc(b.checkpoints, func(o object) bool { return o.last == at }) {
+		return nil
+	}
+	view, err := w.Past.ViewOnce(ctx, at) // this checks the node's file, and does without a damaged one
+	if err != nil {
+		return err
+	}
+	var raw bytes.Buffer
+	if err := view.WriteSnapshot(&raw); err != nil {
+		return err
+	}
+	o, err := w.Archive.upload(ctx, object{branch: b.name(), first: at, last: at, chain: short(view.Chain()), kind: kindCheckpoint}, raw.Bytes())
+	if err == nil {
+		b.add(o)
+	}
+	return err
+}
