@@ -453,7 +453,7 @@ func (n *node) openServer(ctx context.Context) (err error) {
 		Listener: n.listener, Group: n.Group, ReaderGroup: n.ReaderGroup, RestoreGroup: n.RestoreGroup, Cluster: n.Cluster, Node: n.Node,
 		Info: info, Log: logWithFacts{n.log, n.facts}, Projector: n.projector, Endpoints: n.endpoints, Kernel: watchedKernel{n.kernel, n.met}, Monitor: n.events,
 		Past: n.past, Signer: n.heads, InForce: n.digests.All, Flows: n.events.recorded, Drift: n.drift.Report, Overuses: n.shares.List,
-		Firewalls: n.kernel.FirewallStatus, DNSSocket: n.DNSSocket, Logger: n.Logger, Checks: n.checks(), Members: n.members, Authority: n.members.Admitter.Authority, Voters: n.peers.Addresses, Worker: n.Worker, OtherNodes: n.otherNodes,
+		Firewalls: n.kernel.FirewallStatus, DNSSocket: n.DNSSocket, Logger: n.Logger, Checks: n.checks(), StatusOnly: n.findingLines(), Members: n.members, Authority: n.members.Admitter.Authority, Voters: n.peers.Addresses, Worker: n.Worker, OtherNodes: n.otherNodes,
 		Reach: n.reach.report, TunnelPort: n.TunnelPort, StaysOpen: n.staysOpen(), NoProxies: n.noProxies(),
 	}
 	if n.names != nil {

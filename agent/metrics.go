@@ -54,6 +54,9 @@ func (n *node) sources() metrics.Sources {
 		s.ArchiveBehind = n.archive.Behind
 		s.AboutOthers = append(s.AboutOthers, checkArchive)
 	}
+	if f, ok := n.Orchestrator.(FindingReporter); ok {
+		s.Findings = f.FindingCounts
+	}
 	if n.events.recorded != nil {
 		s.Flows = n.events.recorded.Stats
 	}

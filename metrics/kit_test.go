@@ -99,7 +99,8 @@ func (k *kit) attach() {
 		Overuses: func() []dataplane.Overuse {
 			return []dataplane.Overuse{{Endpoint: "default/web", Resource: "names", Uses: 6, Limit: 4}}
 		},
-		Reach: func() map[string][3]int { return map[string][3]int{"node": {2, 1, 0}, "endpoint": {2, 0, 0}} },
+		Reach:    func() map[string][3]int { return map[string][3]int{"node": {2, 1, 0}, "endpoint": {2, 0, 0}} },
+		Findings: func() map[string]int { return map[string]int{"invalid_policy": 1} },
 		Flows: func() flows.Stats {
 			return flows.Stats{Bytes: 4096, FromNS: 1.5e9, Observed: 17, Lost: 2, Overflowed: 3}
 		},

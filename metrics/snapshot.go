@@ -60,6 +60,8 @@ type Sources struct {
 	// Reach returns, for "node" and "endpoint", how many of them answered the last probe, did not answer, and
 	// were not probed yet. It is nil if there are no probes.
 	Reach func() map[string][3]int
+	// Findings returns how many objects of Kubernetes do not do what they say, by problem; nil without Kubernetes.
+	Findings func() map[string]int
 	// HistoryMaxBytes is how large the history may become; 0: no limit.
 	HistoryMaxBytes int64
 	// ArchiveBehind returns the age of the oldest event that the archive lacks; nil if the node watches no archive.
@@ -134,6 +136,7 @@ var (
 	descClockBehind   = desc("log_clock_behind_seconds", "Seconds by which the node's clock is behind the time of the log's last event.")
 	descOveruse       = desc("endpoint_share_used", "How much of its share of a common resource an endpoint uses; 1 is all. Only for endpoints that have used up their share.", "endpoint", "of")
 	descArchiveBehind = desc("archive_behind_seconds", "Age of the oldest event that this voter has not seen in the archive; 0 if there is none.")
+	descFindings      = desc("kubernetes_findings", "Objects of Kubernetes that do not do what they say. Only the node that follows Kubernetes counts them.", "problem")
 	descHistoryFirst  = desc("log_history_first_revision", "Oldest revision in the history.")
 )
 
@@ -145,7 +148,7 @@ func (scrapeCollector) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
 		descPolicy, descPolicyMax, descIdentity, descNodes, descReach, descClusters, descGlobal, descEndpointState, descPressure, descDropCount, descDropBytes,
 		descForwardCount, descForwardBytes, descEventsLost, descRevision, descChain, descLag, descHistoryBytes, descHistoryMax, descHealth, descHistoryFirst, descHistoryLost, descClockBehind,
-		descFlowBytes, descFlowEvents, descFlowMissing, descFlowOldest, descOveruse, descArchiveBehind,
+		descFlowBytes, descFlowEvents, descFlowMissing, descFlowOldest, descOveruse, descArchiveBehind, descFindings,
 	} {
 		ch <- d
 	}
@@ -234,6 +237,11 @@ func (s scrapeCollector) Collect(ch chan<- prometheus.Metric) {
 				used = float64(o.Uses) / float64(o.Limit)
 			}
 			gauge(descOveruse, used, o.Endpoint, o.Resource)
+		}
+	}
+	if src.Findings != nil {
+		for problem, n := range src.Findings() {
+			gauge(descFindings, float64(n), problem)
 		}
 	}
 	if src.Flows != nil {

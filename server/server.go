@@ -100,6 +100,8 @@ type Config struct {
 	Overuses func() []dataplane.Overuse
 	// Checks are further checks of the node's health. The server also has its own.
 	Checks []Check
+	// StatusOnly are further lines of `varve status`. They run only when it asks, and are no part of the node's health.
+	StatusOnly []Check
 	// Names gives access to the node's DNS proxy; nil if there is none.
 	Names Names
 	// DNSSocket is the path of the DNS proxy's socket; "" if there is none.

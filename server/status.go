@@ -35,7 +35,7 @@ func (s agentService) Status(ctx context.Context, req *connect.Request[varvev1.S
 			return nil, err
 		}
 	}
-	resp.Checks = append(runChecks(ctx, s.checks(view, tables)), resp.Checks...) // outside of Hold, so that a slow check delays no policy
+	resp.Checks = append(runChecks(ctx, append(s.checks(view, tables), s.StatusOnly...)), resp.Checks...) // outside of Hold, so that a slow check delays no policy
 	if req.Msg.Reach {
 		resp.Reach = s.reach(ctx)
 	}

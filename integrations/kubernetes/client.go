@@ -42,6 +42,7 @@ type Client struct {
 	objects                            dynamic.Interface // client for groups whose types are not imported
 	// namespace is the namespace in which varve runs.
 	namespace string
+	findings  *knownFindings
 }
 
 // InCluster makes the Client for a program that runs in a pod. From then on, Kubernetes' libraries also use
@@ -69,7 +70,7 @@ func NewClient(config *rest.Config, namespace string) (*Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &Client{namespace: namespace}
+	c := &Client{namespace: namespace, findings: &knownFindings{}}
 	for _, group := range []struct {
 		to      *rest.Interface
 		version schema.GroupVersion

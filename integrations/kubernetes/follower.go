@@ -48,6 +48,9 @@ type Follower struct {
 
 	blocks        map[string]block // the ipBlocks of NetworkPolicies in the log, by label
 	blocksCurrent bool             // whether blocks is up to date with the log's policies
+
+	selected   selectedLabels // the labels of single pods that the log's policies need
+	selectedAt time.Time      // when selected was computed
 }
 
 // Run follows Kubernetes while no other node does, until ctx ends.
@@ -109,6 +112,7 @@ func (f *Follower) follow(ctx context.Context) {
 			running.Go(func() { f.removeGone(ctx, s, epoch) })
 		}
 	}
+	running.Go(func() { f.survey(ctx, sources, reports) })
 	f.blocksCurrent = false
 	began := time.Now()
 	retry := time.NewTicker(retryAfter)
@@ -144,6 +148,9 @@ func (f *Follower) catchUp(ctx context.Context, sources []*source, epoch uint64,
 			}
 			return nil
 		}
+		if s.name == podsName {
+			f.findSelected(s)
+		}
 		if s.name == podsName && !f.blocksCurrent {
 			f.findBlocks(s)
 			f.blocksCurrent = true
@@ -152,6 +159,11 @@ func (f *Follower) catchUp(ctx context.Context, sources []*source, epoch uint64,
 			changes := s.take(batch)
 			if len(changes) == 0 {
 				break
+			}
+			if err := f.labelPods(ctx, changes, sources, epoch); errors.Is(err, errPodsUnknown) {
+				return nil // the list wakes the follower
+			} else if err != nil {
+				return err
 			}
 			if err := f.append(ctx, changes, epoch); err != nil {
 				return err
@@ -205,7 +217,7 @@ func (f *Follower) append(ctx context.Context, changes []change, epoch uint64) e
 				f.blocksCurrent = false
 			}
 			if c.want != nil && c.want.object != nil {
-				c.want.object.markValid()
+				c.want.object.report()
 			}
 			if c.want != nil && c.GetBackendsDeleted() != nil {
 				c.requeue() // this slice now belongs to another service, so it is compared again
@@ -223,6 +235,7 @@ func (f *Follower) refused(c change, reason string) {
 	f.Logger.Warn("the log refuses an object of Kubernetes", "kind", c.source.name, "name", c.name, "reason", reason)
 	if c.want != nil && c.want.object != nil {
 		c.want.object.markInvalid(reason)
+		c.want.object.report()
 	}
 }
 
@@ -304,7 +317,7 @@ func (f *Follower) pods() kind {
 			case w == nil:
 				return nil
 			}
-			if e := f.withBlockLabels(w); !ok || !old.Matches(e.GetWorkloadSet()) {
+			if e := f.withSelectedLabels(f.withBlockLabels(w)); !ok || !old.Matches(e.GetWorkloadSet()) {
 				return e
 			}
 			return nil
@@ -341,11 +354,17 @@ func (f *Follower) policies(p policyKind, reports *reporter) kind {
 				return nil
 			}
 			w := &desired{manager: managerOf(o), object: reports.object(p.resource, o)}
-			set, warnings, err := policyOf(o, f.Cluster)
+			ref := policy.Ref{Kind: p.kind, Namespace: o.GetNamespace(), Name: o.GetName()}
+			w.object.isPolicy = true
+			w.object.inLog = func() bool { _, ok := f.Log.View().Policy(ref); return ok }
+			parsed, err := policyOf(o, f.Cluster)
 			if err != nil {
 				w.object.markInvalid(err.Error())
 				return w
 			}
+			set, warnings := parsed.Policy.Set, parsed.Warnings
+			w.object.changes = parsed.Changes
+			w.object.doubts, warnings = doubtsAbout(set, warnings, f.Cluster)
 			if f.BlocksMatchPods && p.kind == policy.KindNetworkPolicy {
 				selectPods(set, f.Cluster)
 			}

@@ -3,21 +3,20 @@ package kubernetes
 import (
 	"encoding/json"
 	"errors"
-	"fmt"
 	"strings"
 
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
-	"github.com/varve-net/varve/log/eventpb"
+	"github.com/varve-net/varve/integrations/kubernetes/internal/reduce"
 	"github.com/varve-net/varve/policy"
 )
 
 // lastApplied is an annotation in which kubectl stores a second copy of the object.
 const lastApplied = "kubectl.kubernetes.io/last-applied-configuration"
 
-// policyOf returns the event for a policy object, without the fields that the API server adds. The warnings
-// and the error come from policy.Parse.
-func policyOf(o *unstructured.Unstructured, cluster string) (*eventpb.PolicySet, []policy.Warning, error) {
+// policyOf returns a policy object as varve enforces it, without the fields that the API server adds. The
+// error says why the policy is invalid.
+func policyOf(o *unstructured.Unstructured, cluster string) (reduce.Result, error) {
 	metadata := map[string]any{"name": o.GetName()}
 	if ns := o.GetNamespace(); ns != "" {
 		metadata["namespace"] = ns
@@ -38,16 +37,12 @@ func policyOf(o *unstructured.Unstructured, cluster string) (*eventpb.PolicySet,
 	}
 	text, err := json.Marshal(manifest)
 	if err != nil {
-		return nil, nil, err
+		return reduce.Result{}, err
 	}
-	policies, warnings, err := policy.Parse("", text, policy.Options{Cluster: cluster})
+	parsed, err := reduce.Parse(text, policy.Options{Cluster: cluster})
 	if err != nil { // line numbers are useless here, since the object is no file
-		return nil, warnings, errors.New(strings.ReplaceAll(err.Error(), "line 1: ", ""))
+		return parsed, errors.New(strings.ReplaceAll(err.Error(), "line 1: ", ""))
 	}
-	if len(policies) != 1 {
-		return nil, warnings, fmt.Errorf("the object has %d policies", len(policies))
-	}
-	set := policies[0].Set
-	set.Uid = string(o.GetUID())
-	return set, warnings, nil
+	parsed.Policy.Set.Uid = string(o.GetUID())
+	return parsed, nil
 }

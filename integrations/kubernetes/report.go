@@ -6,7 +6,9 @@ import (
 	"encoding/json"
 	"fmt"
 	"log/slog"
+	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -23,6 +25,12 @@ import (
 const (
 	conditionValid = "Valid"
 	messageValid   = "Policy validation succeeded"
+)
+
+// The reasons of the condition, and of the Event, if an object is not in force as it is written.
+const (
+	reasonInvalid = "Invalid"
+	reasonReduced = "PartlyEnforced"
 )
 
 // reporter writes the results of changes into the status and the events of Kubernetes' objects, where users
@@ -76,7 +84,15 @@ type reportTarget struct {
 	ref      corev1.ObjectReference
 	// status and message are the object's current condition.
 	status, message string
-	refused         bool
+
+	isPolicy       bool
+	inLog          func() bool // whether the log has some version of the object; nil: not known
+	invalid        string      // why the object does not enter the log, or ""
+	changes        []string    // how a policy was reduced
+	doubts         []doubt     // about the selectors of a policy
+	withoutAddress time.Time   // since when a load balancer has no address, or zero
+	// finding is what report has found; nil if the object is in force as it is written.
+	finding atomic.Pointer[finding]
 }
 
 func (r *reporter) object(resource schema.GroupVersionResource, o *unstructured.Unstructured) *reportTarget {
@@ -93,18 +109,34 @@ func (r *reporter) object(resource schema.GroupVersionResource, o *unstructured.
 	return x
 }
 
-// markValid reports that the object is in the log.
-func (o *reportTarget) markValid() {
-	if !o.refused {
-		o.condition(metav1.ConditionTrue, messageValid)
-	}
-}
+// markInvalid notes why an object does not enter the log.
+func (o *reportTarget) markInvalid(why string) { o.invalid = why }
 
-// markInvalid reports why an object is not in force.
-func (o *reportTarget) markInvalid(why string) {
-	o.refused = true
-	o.condition(metav1.ConditionFalse, why)
-	o.event("Invalid", why+" (the previous version stays in force)")
+// report says what is in force. The log must have all that it will get of this version of the object. The
+// survey creates the Event.
+func (o *reportTarget) report() {
+	switch {
+	case o.invalid != "":
+		f := finding{problemRefused, o.ref, o.invalid}
+		if o.isPolicy {
+			f.problem = problemInvalid
+		}
+		switch { // this comes first, since the end of a long message is cut off
+		case o.inLog == nil:
+		case o.inLog():
+			f.message = "the previous version stays in force: " + f.message
+		default:
+			f.message = "not in force: " + f.message
+		}
+		o.finding.Store(&f)
+		o.condition(metav1.ConditionFalse, reasonInvalid, f.message)
+	case len(o.changes) > 0:
+		message := "in force only in part; it isolates as it says, and its other rules hold: " + strings.Join(o.changes, "\n")
+		o.finding.Store(&finding{problemReduced, o.ref, message})
+		o.condition(metav1.ConditionFalse, reasonReduced, message)
+	default:
+		o.condition(metav1.ConditionTrue, "", messageValid)
+	}
 }
 
 func (o *reportTarget) warn(warnings []policy.Warning) {
@@ -114,14 +146,14 @@ func (o *reportTarget) warn(warnings []policy.Warning) {
 }
 
 // condition sets the condition Valid, for kinds that have it. NetworkPolicy does not.
-func (o *reportTarget) condition(status metav1.ConditionStatus, message string) {
+func (o *reportTarget) condition(status metav1.ConditionStatus, reason, message string) {
 	if o.resource.Group != "cilium.io" || o.status == string(status) && o.message == message {
 		return
 	}
 	o.status, o.message = string(status), message
 	o.enqueue("status "+string(o.ref.UID), func(ctx context.Context) error {
 		body, err := json.Marshal(map[string]any{"status": map[string]any{"conditions": []any{map[string]any{
-			"type": conditionValid, "status": status, "message": message, "lastTransitionTime": metav1.Now(),
+			"type": conditionValid, "status": status, "reason": reason, "message": message, "lastTransitionTime": metav1.Now(),
 		}}}})
 		if err != nil {
 			return err
@@ -136,7 +168,7 @@ func (o *reportTarget) condition(status metav1.ConditionStatus, message string) 
 func (o *reportTarget) event(reason, message string) {
 	const most = 1024 // the API server allows this many bytes
 	if len(message) > most {
-		message = message[:most-3] + "..."
+		message = strings.ToValidUTF8(message[:most-3], "") + "..."
 	}
 	sum := sha256.Sum256([]byte(string(o.ref.UID) + reason + message))
 	namespace := o.ref.Namespace

@@ -52,6 +52,9 @@ func (f *Follower) services(reports *reporter) kind {
 				return nil
 			}
 			w := &desired{manager: managerOf(o), object: reports.object(servicesResource, o)}
+			ref := fsm.ServiceRef{Namespace: o.GetNamespace(), Name: o.GetName()}
+			w.object.inLog = func() bool { _, ok := f.Log.View().Service(ref); return ok }
+			w.object.withoutAddress = withoutAddressSince(o)
 			s, err := objectOf[service.Service](o)
 			if err == nil {
 				w.families = s.Spec.IPFamilies
@@ -98,6 +101,8 @@ func (f *Follower) slices(reports *reporter) kind {
 			}
 			if err != nil {
 				w := &desired{object: reports.object(slicesResource, o)}
+				ref := fsm.BackendsRef{Namespace: o.GetNamespace(), Name: o.GetName()}
+				w.object.inLog = func() bool { _, ok := f.Log.View().BackendList(ref); return ok }
 				w.object.markInvalid(err.Error())
 				return w
 			}

@@ -268,7 +268,7 @@ func (s *source) take(most int) (changes []change) {
 		case e != nil:
 			changes = append(changes, change{e, s, name, w})
 		case w != nil && w.object != nil:
-			w.object.markValid()
+			w.object.report()
 		}
 	}
 	for _, name := range waiting {

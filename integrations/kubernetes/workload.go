@@ -19,15 +19,15 @@ const (
 	hashAnnotation   = "kubernetes.io/config.hash"
 )
 
-// workloadOf returns what the log should have for a pod. It is nil if the pod uses the node's network, or has
-// ended.
+// workloadOf returns a pod with all labels that a policy could select it by; see withSelectedLabels. It is nil if
+// the pod uses the node's network, or has ended.
 func workloadOf(p *corev1.Pod) *eventpb.WorkloadSet {
 	if p.Spec.HostNetwork || p.Spec.NodeName == "" || p.Status.Phase == corev1.PodSucceeded || p.Status.Phase == corev1.PodFailed {
 		return nil
 	}
 	w := &eventpb.WorkloadSet{
 		Ref: &eventpb.EndpointRef{Namespace: p.Namespace, Name: p.Name}, Uid: string(p.UID),
-		Labels: identityLabels(p.Labels), ServiceAccount: cmp.Or(p.Spec.ServiceAccountName, "default"),
+		Labels: ownLabels(p.Labels), ServiceAccount: cmp.Or(p.Spec.ServiceAccountName, "default"),
 		Node: p.Spec.NodeName,
 	}
 	if p.Annotations[mirrorAnnotation] != "" {
@@ -62,19 +62,19 @@ func comparePorts(a, b *eventpb.NamedPort) int {
 	return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Protocol, b.Protocol))
 }
 
-// identityLabels removes labels that differ between pods of the same workload. With them, each pod would have
-// its own identity. Cilium removes the same labels.
-func identityLabels(all map[string]string) map[string]string {
+// ownLabels removes the labels that only varve may give to a pod.
+func ownLabels(all map[string]string) map[string]string {
 	out := make(map[string]string, len(all))
 	for k, v := range all {
-		if !isPerPodLabel(k) {
+		if !isPerPodLabel(k) || isSelectable(k) {
 			out[k] = v
 		}
 	}
 	return out
 }
 
-// isPerPodLabel tells whether identityLabels removes a label.
+// isPerPodLabel tells whether a label may differ between pods of the same workload. With such labels, each pod
+// would have its own identity. Cilium leaves out the same ones.
 func isPerPodLabel(key string) bool {
 	host, _, _ := strings.Cut(key, "/")
 	return slices.Contains(perPodLabels, key) || strings.HasPrefix(key, "io.kubernetes") || strings.HasPrefix(key, "annotation.") ||

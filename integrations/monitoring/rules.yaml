@@ -30,6 +30,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} enforces old policies"
           description: "The newest revision is not in force after more than a minute. The old tables stay in force."
+      - alert: VarvePolicyNotAsWritten
+        expr: max by (problem) (varve_kubernetes_findings{problem=~"reduced_policy|invalid_policy"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} policies in Kubernetes are not in force as they are written: {{ $labels.problem }}"
+          description: "`varve status` names them, and their events say why."
       - alert: VarveNodeBehind
         expr: scalar(max(varve_log_revision)) - varve_log_revision > 100
         for: 5m

@@ -18,7 +18,10 @@ type kubernetesAgent struct {
 	apiServerGiven bool
 }
 
-var _ agent.Orchestrator = kubernetesAgent{}
+var (
+	_ agent.Orchestrator    = kubernetesAgent{}
+	_ agent.FindingReporter = kubernetesAgent{}
+)
 
 // Machine returns what Kubernetes knows about a node.
 func (k kubernetesAgent) Machine(ctx context.Context, node string, ranged bool) (agent.Machine, error) {

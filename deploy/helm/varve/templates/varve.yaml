@@ -51,6 +51,49 @@ rules:
 - apiGroups: [authentication.k8s.io]
   resources: [tokenreviews]
   verbs: [create]
+# Kinds that varve does not serve. It lists them to warn of each object.
+- apiGroups: [policy.networking.k8s.io]
+  resources: [adminnetworkpolicies, baselineadminnetworkpolicies, clusternetworkpolicies]
+  verbs: [list]
+- apiGroups: [crd.projectcalico.org]
+  resources: [networkpolicies, globalnetworkpolicies, hostendpoints, ippools, bgppeers, bgpconfigurations]
+  verbs: [list]
+- apiGroups: [projectcalico.org]
+  resources: [networkpolicies, globalnetworkpolicies]
+  verbs: [list]
+- apiGroups: [crd.antrea.io]
+  resources: [networkpolicies, clusternetworkpolicies, egresses, externalippools, bgppolicies]
+  verbs: [list]
+- apiGroups: [k8s.ovn.org]
+  resources: [egressfirewalls, egressips]
+  verbs: [list]
+- apiGroups: [kubeovn.io]
+  resources: [securitygroups]
+  verbs: [list]
+- apiGroups: [networking.gke.io]
+  resources: [fqdnnetworkpolicies]
+  verbs: [list]
+- apiGroups: [networking.k8s.aws]
+  resources: [applicationnetworkpolicies, clusternetworkpolicies]
+  verbs: [list]
+- apiGroups: [vpcresources.k8s.aws]
+  resources: [securitygrouppolicies]
+  verbs: [list]
+- apiGroups: [cilium.io]
+  resources:
+  - ciliumegressgatewaypolicies
+  - ciliumlocalredirectpolicies
+  - ciliumenvoyconfigs
+  - ciliumclusterwideenvoyconfigs
+  - ciliumpodippools
+  - ciliumloadbalancerippools
+  - ciliuml2announcementpolicies
+  - ciliumbgppeeringpolicies
+  - ciliumbgpclusterconfigs
+  - ciliumbgppeerconfigs
+  - ciliumbgpadvertisements
+  - ciliumbgpnodeconfigoverrides
+  verbs: [list]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
@@ -71,6 +114,10 @@ metadata:
   name: varve
   namespace: {{ .Release.Namespace }}
 rules:
+- apiGroups: [""]
+  resources: [configmaps]
+  resourceNames: [varve-findings]
+  verbs: [get, patch]
 - apiGroups: [""]
   resources: [secrets]
   resourceNames: [varve-cluster]
@@ -94,6 +141,13 @@ roleRef:
 subjects:
 - kind: ServiceAccount
   name: varve
+  namespace: {{ .Release.Namespace }}
+---
+# varve lists here the objects that do not do what they say.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: varve-findings
   namespace: {{ .Release.Namespace }}
 ---
 apiVersion: apps/v1

@@ -1,0 +1,129 @@
+package kubernetes
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/rest"
+)
+
+// foreignKinds are the kinds of objects that ask the network for something that varve does not do. The chart
+// lets varve list exactly these.
+var foreignKinds = []struct {
+	group  string
+	kinds  []string
+	remedy string
+}{
+	{"policy.networking.k8s.io", []string{"AdminNetworkPolicy", "BaselineAdminNetworkPolicy", "ClusterNetworkPolicy"}, remedyPolicy},
+	{"crd.projectcalico.org", []string{"NetworkPolicy", "GlobalNetworkPolicy", "HostEndpoint"}, remedyPolicy},
+	{"crd.projectcalico.org", []string{"IPPool"}, remedyPodPool},
+	{"crd.projectcalico.org", []string{"BGPPeer", "BGPConfiguration"}, remedyAnnounce},
+	{"projectcalico.org", []string{"NetworkPolicy", "GlobalNetworkPolicy"}, remedyPolicy},
+	{"crd.antrea.io", []string{"NetworkPolicy", "ClusterNetworkPolicy"}, remedyPolicy},
+	{"crd.antrea.io", []string{"Egress"}, remedyEgress},
+	{"crd.antrea.io", []string{"ExternalIPPool", "BGPPolicy"}, remedyAnnounce},
+	{"k8s.ovn.org", []string{"EgressFirewall"}, remedyPolicy},
+	{"k8s.ovn.org", []string{"EgressIP"}, remedyEgress},
+	{"kubeovn.io", []string{"SecurityGroup"}, remedyPolicy},
+	{"networking.gke.io", []string{"FQDNNetworkPolicy"}, remedyPolicy},
+	{"networking.k8s.aws", []string{"ApplicationNetworkPolicy", "ClusterNetworkPolicy"}, remedyPolicy},
+	{"vpcresources.k8s.aws", []string{"SecurityGroupPolicy"}, remedyPolicy},
+	{"cilium.io", []string{"CiliumEgressGatewayPolicy"}, remedyEgress},
+	{"cilium.io", []string{"CiliumLocalRedirectPolicy"}, "nothing is redirected; use a Service with internalTrafficPolicy: Local"},
+	{"cilium.io", []string{"CiliumEnvoyConfig", "CiliumClusterwideEnvoyConfig"}, "no traffic passes Envoy; run a proxy or a gateway as a workload"},
+	{"cilium.io", []string{"CiliumPodIPPool"}, remedyPodPool},
+	{"cilium.io", []string{
+		"CiliumLoadBalancerIPPool", "CiliumL2AnnouncementPolicy", "CiliumBGPPeeringPolicy", "CiliumBGPClusterConfig",
+		"CiliumBGPPeerConfig", "CiliumBGPAdvertisement", "CiliumBGPNodeConfigOverride",
+	}, remedyAnnounce},
+}
+
+const (
+	remedyPolicy   = "none of its rules holds; write them as a NetworkPolicy, CiliumNetworkPolicy or CiliumClusterwideNetworkPolicy"
+	remedyEgress   = "packets leave from the pod's own node; allow the addresses of all nodes at the destination, or use a NAT gateway"
+	remedyPodPool  = "pods get their addresses as ipam.mode says; set the ranges there"
+	remedyAnnounce = "no address is given out or announced; use a program such as MetalLB for that"
+)
+
+// resourceOf returns the name of a kind's resource.
+func resourceOf(kind string) string {
+	name := strings.ToLower(kind)
+	if stem, ok := strings.CutSuffix(name, "y"); ok {
+		return stem + "ies"
+	}
+	if strings.HasSuffix(name, "s") {
+		return name + "es"
+	}
+	return name + "s"
+}
+
+// foreignObjects returns a finding for each object of foreignKinds, and for each such kind that it cannot
+// list. It asks anew which groups exist, since definitions come and go.
+func (c *Client) foreignObjects(ctx context.Context) []finding {
+	ctx, cancel := context.WithTimeout(ctx, requestsWithin)
+	defer cancel()
+	var groups metav1.APIGroupList
+	if err := decode(ctx, c.core.Get().AbsPath("/apis").SetHeader("Accept", "application/json"), &groups); err != nil {
+		return []finding{unchecked("API groups", err)}
+	}
+	versions := map[string][]metav1.GroupVersionForDiscovery{}
+	for _, g := range groups.Groups {
+		versions[g.Name] = g.Versions
+	}
+	var found []finding
+	seen := map[string]bool{} // Calico shows its objects in two groups
+	for _, row := range foreignKinds {
+		for _, kind := range row.kinds {
+			objects, err := c.references(ctx, versions[row.group], kind)
+			if err != nil {
+				found = append(found, unchecked(kind+"."+row.group, err))
+			}
+			for _, ref := range objects {
+				f := finding{problem: problemIgnored, about: ref, message: fmt.Sprintf("varve ignores %s of %s: %s", kind, row.group, row.remedy)}
+				if key := strings.TrimPrefix(row.group, "crd.") + " " + f.object(); !seen[key] {
+					seen[key] = true
+					found = append(found, f)
+				}
+			}
+		}
+	}
+	return found
+}
+
+func unchecked(what string, err error) finding {
+	return finding{problemUnchecked, corev1.ObjectReference{Kind: what}, "cannot look for objects that varve would ignore: " + err.Error()}
+}
+
+// references lists the objects of a kind in the first version that has the kind. It reads only their metadata.
+func (c *Client) references(ctx context.Context, versions []metav1.GroupVersionForDiscovery, kind string) ([]corev1.ObjectReference, error) {
+	for _, v := range versions {
+		var objects metav1.PartialObjectMetadataList
+		err := decode(ctx, c.core.Get().AbsPath("/apis", v.GroupVersion, resourceOf(kind)).Param("resourceVersion", "0").
+			SetHeader("Accept", "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1,application/json"), &objects)
+		if apierrors.IsNotFound(err) {
+			continue
+		}
+		var refs []corev1.ObjectReference
+		for i := range objects.Items {
+			o := &objects.Items[i]
+			refs = append(refs, corev1.ObjectReference{APIVersion: v.GroupVersion, Kind: kind, Namespace: o.Namespace, Name: o.Name, UID: o.UID})
+		}
+		return refs, err
+	}
+	return nil, nil
+}
+
+// decode reads the answer to a request as JSON, for types that the client's scheme lacks.
+func decode(ctx context.Context, request *rest.Request, into any) error {
+	result := request.Do(ctx)
+	if err := result.Error(); err != nil {
+		return err
+	}
+	text, _ := result.Raw() // its error is the one above
+	return json.Unmarshal(text, into)
+}

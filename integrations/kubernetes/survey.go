@@ -1,0 +1,118 @@
+package kubernetes
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+
+	"github.com/varve-net/varve/internal/timing"
+)
+
+const (
+	// surveyEvery is how often the follower collects its findings. That needs no request.
+	surveyEvery = 3 * time.Second
+	// foreignEvery is how often it lists the kinds that it does not watch, and checks the ConfigMap.
+	foreignEvery = 30 * time.Second
+	// requestsWithin is how long the API server may take for these lists, and for the ConfigMap.
+	requestsWithin = 30 * time.Second
+	// addressWithin is how long a load balancer may take to get its address.
+	addressWithin = 2 * time.Minute
+)
+
+// survey finds the objects that do not do what they say. It gives each an Event, and publishes the list.
+type survey struct {
+	*Follower
+	sources []*source
+	reports *reporter
+
+	foreign   []finding
+	listed    time.Time         // when foreign was listed
+	reported  map[finding]bool  // the findings of the last round
+	published map[string]string // the last data that were sent to the ConfigMap
+}
+
+// survey reports findings until ctx ends.
+func (f *Follower) survey(ctx context.Context, sources []*source, reports *reporter) {
+	defer f.Client.findings.count(nil)
+	s := survey{Follower: f, sources: sources, reports: reports}
+	for timing.Sleep(ctx, surveyEvery) {
+		s.round(ctx, time.Now())
+	}
+}
+
+func (s *survey) round(ctx context.Context, now time.Time) {
+	if now.Sub(s.listed) >= foreignEvery {
+		s.listed, s.published = now, nil
+		s.foreign = s.Client.foreignObjects(ctx)
+	}
+	found := slices.Concat(s.foreign, s.watched(now))
+	s.Client.findings.count(found)
+	reported := make(map[finding]bool, len(found))
+	for _, f := range found {
+		f.about.ResourceVersion = ""
+		reported[f] = true
+		for _, p := range problems {
+			if p.problem == f.problem && p.reason != "" && !s.reported[f] {
+				(&reportTarget{reporter: s.reports, ref: f.about}).event(p.reason, f.message)
+			}
+		}
+	}
+	s.reported = reported
+	if data := describe(found); !maps.Equal(data, s.published) {
+		s.published = data
+		if err := s.Client.publish(ctx, data); err != nil && ctx.Err() == nil {
+			s.Logger.Warn("cannot publish which objects varve does not serve; install the chart or manifest of this version", "configmap", findingsMap, "error", err)
+		}
+	}
+}
+
+// watched returns the findings about the objects that the follower watches.
+func (s *survey) watched(now time.Time) (found []finding) {
+	var policies []*desired
+	for _, source := range s.sources {
+		if !source.optional && !source.ready() {
+			found = append(found, finding{problemUnchecked, corev1.ObjectReference{Kind: source.name}, "their list has not arrived yet; if that lasts, the log of the agent on " + s.Node + " says why"})
+		}
+		source.each(func(_ string, w *desired) {
+			if w.object == nil {
+				return
+			}
+			if f := w.object.finding.Load(); f != nil {
+				found = append(found, *f)
+			}
+			if since := w.object.withoutAddress; !since.IsZero() && now.Sub(since) >= addressWithin {
+				found = append(found, finding{problemNoAddress, w.object.ref, "this LoadBalancer has no address, and varve gives out none; " +
+					"install the load balancer controller of your cloud or a program such as MetalLB, or use its node port"})
+			}
+			if len(w.object.doubts) > 0 {
+				policies = append(policies, w)
+			}
+		})
+	}
+	return append(found, impossibleSelectors(policies, sourceNamed(s.sources, podsName))...)
+}
+
+// withoutAddressSince returns when a Service of type LoadBalancer that has no address was last changed. For all
+// other Services it returns the zero time.
+func withoutAddressSince(o *unstructured.Unstructured) time.Time {
+	kind, _, _ := unstructured.NestedString(o.Object, "spec", "type") // missing fields are fine
+	addresses, _, _ := unstructured.NestedSlice(o.Object, "status", "loadBalancer", "ingress")
+	if kind != "LoadBalancer" || len(addresses) > 0 || o.GetDeletionTimestamp() != nil {
+		return time.Time{}
+	}
+	since := o.GetCreationTimestamp().Time
+	for _, m := range o.GetManagedFields() {
+		if m.Subresource == "" && m.Time != nil && m.Time.After(since) {
+			since = m.Time.Time
+		}
+	}
+	return since
+}
+
+func sourceNamed(sources []*source, name string) *source {
+	return sources[slices.IndexFunc(sources, func(s *source) bool { return s.name == name })]
+}
