@@ -107,6 +107,7 @@ test-vm: deps-vm ## Run the kernel tests on Debian's 6.1 and 6.12 in emulated ma
 .PHONY: test-kube
 test-kube: deps-kube build ## Start a Kubernetes cluster on this machine, and test varve in it (needs root)
 	test/kube/run
+	test/kube/cattle
 
 .PHONY: test-distro
 test-distro: deps-distro build ## Install varve on two emulated machines with Debian 12, and reboot them under traffic (needs root)

@@ -16,6 +16,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/varve-net/varve/agent/internal/heal"
 	"github.com/varve-net/varve/agent/internal/hostnet"
 	"github.com/varve-net/varve/agent/internal/probe"
 	"github.com/varve-net/varve/agent/internal/routedmap"
@@ -29,6 +30,7 @@ import (
 	"github.com/varve-net/varve/endpoint"
 	"github.com/varve-net/varve/integrations/groups"
 	"github.com/varve-net/varve/internal/archive"
+	"github.com/varve-net/varve/internal/epoch"
 	"github.com/varve-net/varve/internal/offload"
 	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/log/raftlog"
@@ -56,16 +58,20 @@ func Run(ctx context.Context, cfg Config) error {
 	defer context.AfterFunc(ctx, socket.close)() // new clients must not wait for an agent that is stopping
 	// The parts start again when the node gets another role or larger maps.
 	sizes := mapSizes(&cfg)
+	var change *heal.Change
 	for removed := false; ; {
-		err := run(ctx, &node{
-			Config: new(cfg), removed: removed, mapSizes: sizes, began: time.Now(), ready: ready, socket: socket,
+		parts, restart := context.WithCancelCause(ctx)
+		err := run(parts, &node{
+			Config: new(cfg), removed: removed, change: change, restart: restart, mapSizes: sizes, began: time.Now(), ready: ready, socket: socket,
 			portOptional: portOptional, listenConfig: cfg.listenOptions(),
 		})
-		removed = errors.Is(err, member.ErrRemoved) && (cfg.Token != "" || cfg.Orchestrator != nil) && !removed
+		change, _ = errors.AsType[*heal.Change](context.Cause(parts))
+		restart(nil)
+		removed = change == nil && errors.Is(err, member.ErrRemoved) && (cfg.Token != "" || cfg.Orchestrator != nil) && !removed
 		if larger, ok := errors.AsType[growth](err); ok {
 			cfg.Logger.Info("maps are nearly full, and are replaced by larger ones", "entries", map[string]uint32(larger))
 			maps.Copy(sizes, larger)
-		} else if !removed && !errors.Is(err, member.ErrNewRole) {
+		} else if change == nil && !removed && !errors.Is(err, member.ErrNewRole) {
 			return err
 		}
 	}
@@ -85,6 +91,7 @@ func run(ctx context.Context, n *node) (err error) {
 		n.findIdentity,
 		n.keepOldDefaults,
 		n.openPort,
+		n.watchEpoch,
 		n.loadKernel,
 		n.openVocabularies,
 		n.openLog,
@@ -95,6 +102,7 @@ func run(ctx context.Context, n *node) (err error) {
 		n.openKernel,
 		n.openOverlay,
 		n.openFacts,
+		n.restoreEndpoints,
 		n.openDNS,
 		n.enableCorrections,
 		n.enforce,
@@ -119,7 +127,9 @@ func run(ctx context.Context, n *node) (err error) {
 // node has the parts of an agent, in the order in which they are made.
 type node struct {
 	*Config
-	removed  bool // the cluster has removed this node
+	removed  bool         // the cluster has removed this node
+	change   *heal.Change // the epoch that the node enters; nil: it stays in its own
+	restart  func(error)  // ends the parts, with a *heal.Change
 	mapSizes map[string]uint32
 	socket   *apiSocket
 	began    time.Time
@@ -134,6 +144,10 @@ type node struct {
 	identity       cluster.Identity
 	votes          bool // this node replicates the log with Raft; if false, it follows the voters
 	credentials    *trust.Credentials
+	epochFile      epoch.File
+	healer         *heal.Healer   // nil without a registry
+	outdated       chan struct{}  // closed when a newer epoch has begun
+	isMember       atomic.Bool    // the start is complete
 	port           *port.Port     // nil: no other node can reach this one
 	latest         raftlog.Latest // the log's state, for the parts that the log needs
 	peers          *member.Peers
@@ -221,6 +235,7 @@ func (n *node) run(ctx context.Context) error {
 	for _, task := range n.tasks {
 		g.Go(func() error { return task(working) })
 	}
+	n.isMember.Store(true)
 	n.ready()
 	return g.Wait()
 }

@@ -141,6 +141,9 @@ func (n *node) checkBackup(ctx context.Context) (*confirmedBackup, error) {
 		if err != nil || len(found) == 0 {
 			return nil, err
 		}
+		if n.epochFile.SetAside {
+			return &confirmedBackup{server.Actor{Name: "cluster-recover:" + n.Node}, found}, nil
+		}
 		if newestOf(found) <= head || member.Alone(n.StateDir, n.identity.ServerID) {
 			return n.awaitOperator(ctx, found, reasons)
 		}

@@ -45,6 +45,9 @@ func (n *node) checks() []server.Check {
 		server.Check{Name: "host", Run: func(context.Context) (string, error) { return n.services.checkHost() }},
 		server.Check{Name: "groups", Run: func(context.Context) (string, error) { return groupsOfMachines(n.log.View()) }},
 		server.Check{Name: "clustermesh", Run: func(context.Context) (string, error) { return otherClusters(n.log.View()) }})
+	if n.healer != nil {
+		all = append(all, server.Check{Name: "epoch", Run: n.checkEpoch})
+	}
 	if n.IPVLANMaster != "" {
 		all = append(all, server.Check{Name: "datapath", Run: func(context.Context) (string, error) { return n.checkDatapath() }})
 	}

@@ -35,11 +35,16 @@ func (n *node) findIdentity(ctx context.Context) error {
 		}
 	}
 	switch {
+	case n.change != nil, n.registry() != nil && (!known || n.removed):
+		id, err = n.enterEpoch(ctx, id)
 	case n.invitation != nil, n.Token != "" && (!known || n.removed || member.MayJoin(n.StateDir, id.ServerID)):
 		n.met.NotReady("the node is joining a cluster")
 		id, err = n.join(ctx, id)
 	case !known:
 		id, err = n.found(ctx, 0)
+	}
+	if err == nil {
+		err = member.BeginEpoch(ctx, n.StateDir, n.Logger)
 	}
 	if err != nil {
 		return err
@@ -55,24 +60,35 @@ func (n *node) findIdentity(ctx context.Context) error {
 // join makes this machine a node of another cluster. own is its identity until now, if it has one. The
 // machine gives it up only when the new cluster has accepted it.
 func (n *node) join(ctx context.Context, own cluster.Identity) (none cluster.Identity, err error) {
-	listen := n.ClusterAddress
-	if listen == ClusterAddressOff {
+	if n.ClusterAddress == ClusterAddressOff {
 		return none, fmt.Errorf("%w: cluster-address: is off, but a node needs one to join a cluster", ErrConfig)
 	}
-	var left []dataplane.Leftover
-	if own.Node != "" {
-		// This fails if the machine's own agent still runs. So it comes before the cluster records a new node.
-		var release func() error
-		if left, release, err = dataplane.Leftovers(ctx, dataplane.Config{PinDir: n.BPFRoot, HostRecord: HostRecord(n.StateDir)}, endpoint.HostPrefix); err != nil {
-			return none, err
-		}
-		defer func() { err = errors.Join(err, release()) }()
-		if !n.Reset {
+	var joined *member.Joined
+	if err := n.giveUp(ctx, own, func() (err error) {
+		if own.Node != "" && !n.Reset {
 			if err := n.mayLeave(ctx, own); err != nil {
-				return none, err
+				return err
 			}
 		}
+		slow := time.AfterFunc(joinTakes, func() {
+			n.Logger.Info("no answer yet; if this machine lost its disk, the cluster waits until the old one has been silent, by default for 30 seconds", "node", n.Node)
+		})
+		defer slow.Stop()
+		joined, err = n.joinAny(ctx, n.joinRequest())
+		return err
+	}); err != nil {
+		return none, err
 	}
+	if err := joined.Save(n.StateDir); err != nil {
+		return none, err
+	}
+	n.Logger.Info("joined the cluster", "cluster", joined.Cluster, "node", joined.Node)
+	return joined.Identity, nil
+}
+
+// joinRequest describes this machine for a cluster that it wants to join.
+func (n *node) joinRequest() member.JoinRequest {
+	listen := n.ClusterAddress
 	if host := n.advertised(); host != "" && len(n.NodeAddresses)+len(n.machineAddresses) > 0 {
 		_, number, _ := net.SplitHostPort(listen)
 		listen = net.JoinHostPort(host, number)
@@ -86,25 +102,28 @@ func (n *node) join(ctx context.Context, own cluster.Identity) (none cluster.Ide
 			a.Ranges = append(a.Ranges, r.String())
 		}
 	}
-	slow := time.AfterFunc(joinTakes, func() {
-		n.Logger.Info("no answer yet; if this machine lost its disk, the cluster waits until the old one has been silent, by default for 30 seconds", "node", n.Node)
-	})
-	joined, err := n.joinAny(ctx, a)
-	slow.Stop()
-	if err != nil {
-		return none, err
+	return a
+}
+
+// giveUp calls first, and then gives up the machine's old identity and log, if it has any.
+func (n *node) giveUp(ctx context.Context, own cluster.Identity, first func() error) (err error) {
+	var left []dataplane.Leftover
+	if own.Node != "" {
+		// This fails if the machine's own agent still runs. So it comes before the cluster records a new node.
+		var release func() error
+		if left, release, err = dataplane.Leftovers(ctx, dataplane.Config{PinDir: n.BPFRoot, HostRecord: HostRecord(n.StateDir)}, endpoint.HostPrefix); err != nil {
+			return err
+		}
+		defer func() { err = errors.Join(err, release()) }()
+	}
+	if err := first(); err != nil {
+		return err
 	}
 	// There is a log without an identity if a crash has interrupted leave.
 	if _, err := os.Stat(filepath.Join(n.StateDir, "log")); own.Node != "" || err == nil {
-		if err := n.leave(ctx, own, left); err != nil {
-			return none, err
-		}
+		return n.leave(ctx, own, left)
 	}
-	if err := joined.Save(n.StateDir); err != nil {
-		return none, err
-	}
-	n.Logger.Info("joined the cluster", "cluster", joined.Cluster, "node", joined.Node)
-	return joined.Identity, nil
+	return nil
 }
 
 // joinTakes is how long joining normally takes at most.
@@ -129,9 +148,9 @@ func (n *node) leave(ctx context.Context, own cluster.Identity, left []dataplane
 			}
 		}()
 	}
-	aside := filepath.Join(n.StateDir, asidePrefix+time.Now().UTC().Format("20060102T150405"))
+	aside := asideFolder(n.StateDir)
 	n.Logger.Warn("the machine's old log was moved to another folder", "cluster", own.Cluster, "to", aside)
-	return moveAside(n.StateDir, aside)
+	return errors.Join(moveAside(n.StateDir, aside), process.Dismiss(filepath.Join(aside, process.StateDir)))
 }
 
 // mayLeave returns an error if the old log has endpoints on this machine, because the new log would not have

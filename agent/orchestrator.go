@@ -14,6 +14,7 @@ import (
 	"github.com/varve-net/varve/cluster/member"
 	"github.com/varve-net/varve/endpoint"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/epoch"
 	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
@@ -65,7 +66,7 @@ type FollowConfig struct {
 		View() fsm.View
 	}
 	Cluster, Node string
-	Authority     string          // as in Invitation
+	Authority     string          // as in Invitation; empty: the agent publishes it by itself
 	Addresses     func() []string // as in Invitation
 	// Silent returns the nodes from which the leader has not heard for a long time. Without a leader it
 	// returns none.
@@ -91,7 +92,8 @@ func (n *node) askOrchestrator(ctx context.Context, isNew bool) error {
 		return err
 	}
 	n.KubeAPIServer = n.KubeAPIServer || m.APIServer
-	n.Worker = n.Worker || !m.Votes
+	// A voter keeps its vote: it may be the only one, after the control plane was lost.
+	n.Worker = n.Worker || !m.Votes && (isNew || n.change != nil && n.change.Joined != nil || n.change == nil && !member.Votes(n.StateDir))
 	n.machineAddresses = m.Addresses
 	if n.Zone == "" {
 		n.Zone = m.Zone
@@ -105,7 +107,7 @@ func (n *node) askOrchestrator(ctx context.Context, isNew bool) error {
 			*of = r.Masked()
 		}
 	}
-	if !isNew {
+	if !isNew || n.registry() != nil {
 		return nil
 	}
 	n.invitation, err = n.Orchestrator.Invitation(ctx, n.Node, !n.Worker)
@@ -164,15 +166,23 @@ func (n orchestrated) Workload(ctx context.Context, ref fsm.EndpointRef, uid str
 	last := errors.New("the orchestrator does not know this workload")
 	for {
 		changed := n.log.Changed()
-		if w, ok := n.log.View().Workload(ref); ok && (uid == "" || w.UID == uid) {
+		view := n.log.View()
+		listed := n.healer == nil || epoch.PoliciesListed(view)
+		if w, ok := view.Workload(ref); ok && listed && (uid == "" || w.UID == uid) {
 			return w.Event(), nil
 		}
 		select {
 		case <-changed:
 			continue
 		case <-ctx.Done():
+			if !listed {
+				return nil, fmt.Errorf("the cluster's log does not have the orchestrator's policies yet (%w)", ctx.Err())
+			}
 			return nil, fmt.Errorf("its labels are not known yet, and so its policies: %w (%w)", last, ctx.Err())
 		case <-ask.C:
+		}
+		if !listed {
+			continue
 		}
 		w, err := n.Orchestrator.Workload(ctx, ref, uid)
 		if w != nil && err == nil {
@@ -192,10 +202,30 @@ func (n *node) followOrchestrator(context.Context) error {
 		for n.Orchestrator.Ready(ctx, n.Node) != nil && timing.Sleep(ctx, readyRetry) {
 		}
 	})
+	if o, ok := n.Orchestrator.(interface {
+		ReportStuck(ctx context.Context, f FollowConfig, stuck func() error)
+	}); ok {
+		n.onRunNoError(func(ctx context.Context) {
+			o.ReportStuck(ctx, FollowConfig{Log: n.log, Cluster: n.Cluster, Node: n.Node}, n.reporter.Err)
+		})
+	}
 	if authority := n.members.Admitter.Authority; n.votes && authority != nil {
 		n.onRunNoError(func(ctx context.Context) {
+			ctx, stop := context.WithCancel(ctx)
+			defer stop()
+			token := authority.NewToken().Line()
+			if n.healer != nil {
+				token = "" // the leader publishes it
+				go func() {
+					select {
+					case <-n.outdated:
+						stop()
+					case <-ctx.Done():
+					}
+				}()
+			}
 			n.Orchestrator.Follow(ctx, FollowConfig{
-				Log: n.log, Cluster: n.Cluster, Node: n.Node, Authority: authority.NewToken().Line(), Silent: n.silent,
+				Log: n.log, Cluster: n.Cluster, Node: n.Node, Authority: token, Silent: n.silent,
 				Addresses: func() []string {
 					all := append(slices.Clone(n.peers.Addresses()), n.peerAddress())
 					slices.Sort(all)

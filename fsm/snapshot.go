@@ -241,6 +241,9 @@ func identityPB(i *Identity) *eventpb.SnapshotIdentity {
 	}
 }
 
+// Event returns the event that would create the endpoint as it is now.
+func (e *Endpoint) Event() *eventpb.EndpointCreated { return endpointPB(e).Created }
+
 func endpointPB(e *Endpoint) *eventpb.SnapshotEndpoint {
 	c := &eventpb.EndpointCreated{
 		Ref:                &eventpb.EndpointRef{Namespace: e.Ref.Namespace, Name: e.Ref.Name},

@@ -21,7 +21,7 @@ const (
 	closeGrace     = time.Second
 )
 
-// Server answers /metrics, /healthz and /livez over TCP, without authentication.
+// Server answers /metrics, /healthz, /readyz and /livez over TCP, without authentication.
 type Server struct {
 	http  *http.Server
 	addr  net.Addr
@@ -30,20 +30,20 @@ type Server struct {
 
 // Serve starts a server on an address such as 127.0.0.1:9962. The caller must call Close.
 func (m *Metrics) Serve(addr string) (*Server, error) {
-	return Serve(addr, m.registry, m.Health, m.logger)
+	return m.ServeWith(net.ListenConfig{}, addr)
 }
 
 // ServeWith is [Metrics.Serve] with the caller's options for the socket.
 func (m *Metrics) ServeWith(config net.ListenConfig, addr string) (*Server, error) {
-	return listenAndServe(config, addr, m.registry, m.Health, m.logger)
+	return listenAndServe(config, addr, handler(m.registry, m.Health, m.readiness, m.logger), m.logger)
 }
 
 // Serve starts a server for any registry of metrics, and any health check.
 func Serve(addr string, registry *prometheus.Registry, health func() error, logger *slog.Logger) (*Server, error) {
-	return listenAndServe(net.ListenConfig{}, addr, registry, health, logger)
+	return listenAndServe(net.ListenConfig{}, addr, handler(registry, health, health, logger), logger)
 }
 
-func listenAndServe(config net.ListenConfig, addr string, registry *prometheus.Registry, health func() error, logger *slog.Logger) (*Server, error) {
+func listenAndServe(config net.ListenConfig, addr string, pages http.Handler, logger *slog.Logger) (*Server, error) {
 	l, err := config.Listen(context.Background(), "tcp", addr)
 	if err != nil {
 		return nil, fmt.Errorf("prometheus-serve-addr %s: %w; choose an address of this host and a free port", addr, err)
@@ -51,7 +51,7 @@ func listenAndServe(config net.ListenConfig, addr string, registry *prometheus.R
 	errorLog := slog.NewLogLogger(logger.Handler(), slog.LevelWarn)
 	s := &Server{
 		http: &http.Server{
-			Handler:     handler(registry, health, logger),
+			Handler:     pages,
 			ReadTimeout: requestTimeout, WriteTimeout: requestTimeout, IdleTimeout: 2 * time.Minute,
 			ErrorLog: slog.NewLogLogger(logger.Handler(), slog.LevelDebug),
 		},
@@ -67,7 +67,7 @@ func listenAndServe(config net.ListenConfig, addr string, registry *prometheus.R
 	return s, nil
 }
 
-func handler(registry *prometheus.Registry, health func() error, logger *slog.Logger) http.Handler {
+func handler(registry *prometheus.Registry, health, ready func() error, logger *slog.Logger) http.Handler {
 	mux := http.NewServeMux()
 	// If one metric cannot be read, the others are still sent.
 	mux.Handle("GET /metrics", promhttp.HandlerFor(registry, promhttp.HandlerOpts{
@@ -78,15 +78,17 @@ func handler(registry *prometheus.Registry, health func() error, logger *slog.Lo
 	// For liveness probes. It does not look at the health, since a restart does not repair, for example, a
 	// full disk.
 	mux.HandleFunc("GET /livez", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "ok") })
-	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) {
-		w.Header().Set("Content-Type", "text/plain; charset=utf-8")
-		if err := health(); err != nil {
-			w.WriteHeader(http.StatusServiceUnavailable)
-			fmt.Fprintln(w, err)
-			return
-		}
-		fmt.Fprintln(w, "ok")
-	})
+	for path, check := range map[string]func() error{"/healthz": health, "/readyz": ready} {
+		mux.HandleFunc("GET "+path, func(w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set("Content-Type", "text/plain; charset=utf-8")
+			if err := check(); err != nil {
+				w.WriteHeader(http.StatusServiceUnavailable)
+				fmt.Fprintln(w, err)
+				return
+			}
+			fmt.Fprintln(w, "ok")
+		})
+	}
 	return mux
 }
 

@@ -57,6 +57,8 @@ type Sources struct {
 	Health func() map[string]error
 	// AboutOthers names the checks of Health that another node can make fail. /healthz ignores them.
 	AboutOthers []string
+	// Local names the checks that nothing outside this node can make fail. /readyz looks only at them.
+	Local []string
 	// Reach returns, for "node" and "endpoint", how many of them answered the last probe, did not answer, and
 	// were not probed yet. It is nil if there are no probes.
 	Reach func() map[string][3]int
@@ -86,6 +88,14 @@ func (m *Metrics) NotReady(reason string) {
 
 // Health returns the checks that fail, one in each line, or nil.
 func (m *Metrics) Health() error {
+	return m.failing(func(s *Sources, check string) bool { return !slices.Contains(s.AboutOthers, check) })
+}
+
+func (m *Metrics) readiness() error {
+	return m.failing(func(s *Sources, check string) bool { return slices.Contains(s.Local, check) })
+}
+
+func (m *Metrics) failing(counts func(s *Sources, check string) bool) error {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	if m.sources == nil {
@@ -94,7 +104,7 @@ func (m *Metrics) Health() error {
 	checks := m.sources.Health()
 	var errs []error
 	for _, name := range slices.Sorted(maps.Keys(checks)) {
-		if err := checks[name]; err != nil && !slices.Contains(m.sources.AboutOthers, name) {
+		if err := checks[name]; err != nil && counts(m.sources, name) {
 			errs = append(errs, fmt.Errorf("%s: %w", name, err))
 		}
 	}

@@ -40,6 +40,9 @@ func (s joinService) Join(ctx context.Context, req *connect.Request[varvev1.Join
 		out.Peers = peersProto(slices.DeleteFunc(m.Peers.Voters(), func(p member.Peer) bool { return p.ID != leader }))
 		return connect.NewResponse(out), nil
 	}
+	if n, ok := s.Log.View().NodeByServer(r.ServerId); ok && r.NodeToken != "" && n.Name == r.Node && r.ServerId != m.Self {
+		return s.keep(ctx, r, out)
+	}
 	out.Certificate, err = m.Admitter.Admit(ctx, member.JoinRequest{
 		Node: r.Node, PublicKey: r.PublicKey, PeerAddress: r.PeerAddress, Ranges: r.EndpointCidrs,
 		Version: r.Version, Zone: r.Zone, Worker: r.Worker, Time: time.Unix(0, r.TimeUnixNs), Cluster: r.Cluster,
@@ -51,6 +54,17 @@ func (s joinService) Join(ctx context.Context, req *connect.Request[varvev1.Join
 		return nil, connect.NewError(connect.CodeFailedPrecondition, err)
 	}
 	out.Peers = peersProto(m.Coordinator.Peers())
+	return connect.NewResponse(out), nil
+}
+
+// keep gives a node of an older epoch a certificate for the id that it has. The orchestrator has confirmed its name.
+func (s joinService) keep(ctx context.Context, r *varvev1.JoinRequest, out *varvev1.JoinResponse) (_ *connect.Response[varvev1.JoinResponse], err error) {
+	if out.Certificate, err = s.Members.Admitter.IssueCertificate(r.ServerId, r.PublicKey, r.PeerAddress); err != nil {
+		return nil, connect.NewError(connect.CodeFailedPrecondition, err)
+	}
+	end := member.Report{Revision: log.Revision(r.Revision)}
+	copy(end.Chain[:], r.Chain)
+	out.Kept, out.Diverged, out.Peers = true, peersService(s).hasOtherEvents(ctx, &end), peersProto(s.Members.Coordinator.Peers())
 	return connect.NewResponse(out), nil
 }
 

@@ -63,6 +63,10 @@ type JoinRequest struct {
 	NodeToken   string    // token of an orchestrator; Token then only identifies the authority
 	// StateDir is where [Join] keeps [JoinSeedFile], so that the machine can ask again; empty: nowhere.
 	StateDir string
+	// ServerID is set, with NodeToken, by a node that comes from an older epoch. Revision and Chain are the end of its log.
+	ServerID string
+	Revision log.Revision
+	Chain    log.Hash
 }
 
 // errInvalidToken is the only answer for machines without a valid token.

@@ -239,7 +239,7 @@ func (c *Coordinator) choose(view fsm.View, members map[string]raftlog.Member) m
 		}
 		all = append(all, candidate{
 			id: n.ServerID, zone: n.Zone, joined: n.Revision, votes: votes, heard: reported && time.Since(last) < passedOverAfter || n.ServerID == c.Self,
-			gone: drained(n) || n.ServerID != c.Self && time.Since(last) > patience,
+			leaves: drained(n), gone: drained(n) || n.ServerID != c.Self && time.Since(last) > patience,
 		})
 	}
 	c.chosen = chooseVoters(c.Voters, all)

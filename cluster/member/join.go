@@ -29,8 +29,11 @@ const joinTimeout = time.Minute
 // Joined has the cluster's answer for a new node, before it is written to the state directory.
 type Joined struct {
 	cluster.Identity
-	credentials []byte
-	voters      []Peer
+	// Kept says that the node keeps its place; see [JoinRequest.ServerID]. Diverged says that its log has events
+	// then that the cluster lacks.
+	Kept, Diverged bool
+	credentials    []byte
+	voters         []Peer
 }
 
 // Join asks a node of a cluster, "HOST" or "HOST:PORT", to let this machine in.
@@ -65,7 +68,10 @@ func Join(ctx context.Context, address string, a JoinRequest) (*Joined, error) {
 		return nil, err
 	}
 	id := cluster.Identity{Cluster: answer.Cluster, Node: a.Node, ServerID: trust.IDOfKey(a.PublicKey)}
-	return &Joined{id, bundle, PeersOf(answer.Peers)}, nil
+	if answer.Kept {
+		id.ServerID = a.ServerID
+	}
+	return &Joined{Identity: id, Kept: answer.Kept, Diverged: answer.Diverged, credentials: bundle, voters: PeersOf(answer.Peers)}, nil
 }
 
 // requestAdmission asks nodes until the leader has admitted the machine, or until it is refused.
@@ -139,6 +145,7 @@ func sendJoin(ctx context.Context, address string, token trust.Token, a JoinRequ
 	r, err := varvev1connect.NewJoinServiceClient(port.Client(c), "https://join").Join(ctx, connect.NewRequest(&varvev1.JoinRequest{
 		Token: a.Token, Node: a.Node, PublicKey: a.PublicKey, PeerAddress: a.PeerAddress, EndpointCidrs: a.Ranges,
 		Version: a.Version, Zone: a.Zone, Worker: a.Worker, TimeUnixNs: time.Now().UnixNano(), Cluster: a.Cluster, AskVoters: voters, NodeToken: a.NodeToken,
+		ServerId: a.ServerID, Revision: uint64(a.Revision), Chain: a.Chain[:],
 	}))
 	if err != nil {
 		return nil, err
@@ -153,11 +160,13 @@ func (j *Joined) Save(stateDir string) error {
 		return err
 	}
 	err := errors.Join(
-		trust.Save(filepath.Join(stateDir, CredentialsFile), j.credentials),
-		writeVoters(filepath.Join(stateDir, VotersFile), j.voters),
 		setVotes(stateDir, false),
+		writeVoters(filepath.Join(stateDir, VotersFile), j.voters),
 		os.WriteFile(filepath.Join(stateDir, joinedFile), nil, 0o640),
 	)
+	if err == nil { // a voter of an older epoch must never have these
+		err = trust.Save(filepath.Join(stateDir, CredentialsFile), j.credentials)
+	}
 	if err != nil {
 		return err
 	}

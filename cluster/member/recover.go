@@ -58,9 +58,7 @@ func (s *Survivor) NeedsNewAuthority() bool {
 // authority, all other nodes. It returns the newest revision and the removed nodes. After an error or a
 // crash, it can be called again.
 func (s *Survivor) Recover(ctx context.Context, logger *slog.Logger) (head log.Revision, removed []string, err error) {
-	l, err := raftlog.Recover(ctx, raftlog.Config{
-		Dir: filepath.Join(s.StateDir, "log"), Cluster: s.Cluster, Raft: cluster.RaftConfig(s.Identity), Logger: logger,
-	}, s.Voted)
+	l, err := raftlog.Recover(ctx, s.logConfig(logger), s.Voted)
 	if err != nil {
 		return 0, nil, err
 	}
@@ -77,7 +75,11 @@ func (s *Survivor) Recover(ctx context.Context, logger *slog.Logger) (head log.R
 	if err = errors.Join(err, l.Close(ctx)); err != nil {
 		return 0, nil, err
 	}
-	return head, removed, s.saveAsOnlyVoter(self)
+	return head, removed, s.saveAsOnlyVoter(self.PeerAddress)
+}
+
+func (s *Survivor) logConfig(logger *slog.Logger) raftlog.Config {
+	return raftlog.Config{Dir: filepath.Join(s.StateDir, "log"), Cluster: s.Cluster, Raft: cluster.RaftConfig(s.Identity), Logger: logger}
 }
 
 // removeOthers begins a new epoch. If older nodes stay, which could not read that event, it only removes the voters.
@@ -112,7 +114,7 @@ func KnownRevision(stateDir, name string) (known log.Revision, err error) {
 
 // saveAsOnlyVoter writes the files that make this node the only voter at its next start. The change from worker to
 // voter comes last.
-func (s *Survivor) saveAsOnlyVoter(self *fsm.Node) error {
+func (s *Survivor) saveAsOnlyVoter(address string) error {
 	path := func(name string) string { return filepath.Join(s.StateDir, name) }
 	if s.NeedsNewAuthority() { // the agent will make a new authority and its own certificate
 		if err := os.Remove(path(CredentialsFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -120,7 +122,7 @@ func (s *Survivor) saveAsOnlyVoter(self *fsm.Node) error {
 		}
 	}
 	err := errors.Join(
-		writeVoters(path(VotersFile), []Peer{{ID: s.ServerID, Name: s.Node, Address: self.PeerAddress}}),
+		writeVoters(path(VotersFile), []Peer{{ID: s.ServerID, Name: s.Node, Address: address}}),
 		os.WriteFile(path(joinedFile), nil, 0o640), // so that the agent ignores --join in a unit file, which names the lost cluster
 	)
 	if err != nil {

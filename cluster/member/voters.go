@@ -13,6 +13,7 @@ type candidate struct {
 	zone   string
 	joined log.Revision // when it joined
 	votes  bool         // it is already a voter
+	leaves bool         // it was drained
 	gone   bool         // it has been silent for a long time, or was drained
 	heard  bool         // it has reported to this leader lately, or is the leader
 }
@@ -27,6 +28,10 @@ func chooseVoters(wanted int, all []candidate) map[string]bool {
 	}
 	if wanted >= 5 && len(all) >= 5 {
 		size = 5
+	}
+	// If most voters are about to leave, fewer nodes must have the votes before that.
+	if stay := len(slices.DeleteFunc(slices.Clone(all), func(c candidate) bool { return c.leaves })); stay > 0 && stay <= size/2 {
+		size = 1
 	}
 	all = slices.Clone(all)
 	var voters []candidate

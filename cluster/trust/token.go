@@ -95,6 +95,18 @@ func (t Token) Matches(hash []byte) bool {
 	return subtle.ConstantTimeCompare(t.SecretHash(), hash) == 1
 }
 
+// Pin returns a text that identifies the token's authority.
+func (t Token) Pin() string { return letters.EncodeToString(t.pin[:]) }
+
+// Pin returns the same as [Token.Pin] for the certificate (DER) of an authority.
+func Pin(authority []byte) (string, error) {
+	c, err := x509.ParseCertificate(authority)
+	if err != nil {
+		return "", err
+	}
+	return Token{pin: pinOf(c)}.Pin(), nil
+}
+
 // CheckAuthority returns an error unless a certificate (DER) belongs to the token's authority. A machine that
 // joins uses it to check the authority that it gets.
 func (t Token) CheckAuthority(certificate []byte) error {

@@ -25,25 +25,31 @@ spec:
       terminationGracePeriodSeconds: 5
       tolerations:
       - operator: Exists
+      securityContext:
+        appArmorProfile: {type: Unconfined}
+        seLinuxOptions: {type: spc_t, level: s0}
       initContainers: # when the pods run, the nodes are clean
       - name: cleanup
         image: localhost/varve:dev
-        args: [cleanup, --yes, --delete-state]
-        securityContext: {privileged: true}
+        args: [cleanup, --yes, --delete-state, --dns-socket=/run/varve/proxy/dns.sock]
+        securityContext: &capabilities
+          capabilities: {drop: [ALL], add: [NET_ADMIN, NET_RAW, SYS_ADMIN, DAC_OVERRIDE]}
         volumeMounts:
         - {name: lib, mountPath: /var/lib}
         - {name: run, mountPath: /run}
         - {name: bpf, mountPath: /sys/fs/bpf}
+        - {name: sysctls, mountPath: /host/proc/sys/net}
         - {name: cni-conf, mountPath: /etc/cni/net.d}
         - {name: cni-bin, mountPath: /opt/cni/bin}
       containers:
       - name: wait
         image: localhost/varve:dev
         args: [cleanup, --dry-run, --stay]
-        securityContext: {privileged: true}
+        securityContext: *capabilities
       volumes:
       - {name: lib, hostPath: {path: /var/lib}}
       - {name: run, hostPath: {path: /run}}
       - {name: bpf, hostPath: {path: /sys/fs/bpf}}
+      - {name: sysctls, hostPath: {path: /proc/sys/net}}
       - {name: cni-conf, hostPath: {path: /etc/cni/net.d}}
       - {name: cni-bin, hostPath: {path: /opt/cni/bin}}

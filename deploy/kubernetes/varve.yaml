@@ -15,9 +15,6 @@ rules:
 - apiGroups: [""]
   resources: [pods, namespaces, nodes, services]
   verbs: [get, list, watch]
-- apiGroups: [""]
-  resources: [pods] # to restart pods of the cluster's DNS that another network has connected
-  verbs: [delete]
 - apiGroups: [discovery.k8s.io]
   resources: [endpointslices]
   verbs: [get, list, watch]
@@ -27,12 +24,6 @@ rules:
 - apiGroups: [multicluster.x-k8s.io]
   resources: [serviceexports/status, serviceimports/status]
   verbs: [patch]
-- apiGroups: [multicluster.x-k8s.io]
-  resources: [serviceimports] # for services that other clusters export
-  verbs: [create, patch, delete]
-- apiGroups: ["", discovery.k8s.io]
-  resources: [services, endpointslices] # for services with backends in several clusters
-  verbs: [create, patch, delete]
 - apiGroups: [networking.k8s.io]
   resources: [networkpolicies]
   verbs: [get, list, watch]
@@ -46,7 +37,7 @@ rules:
   resources: [customresourcedefinitions]
   verbs: [get, create]
 - apiGroups: [""]
-  resources: [nodes, nodes/status] # to remove the taint and set the condition when the network works
+  resources: [nodes, nodes/status] # only its own; see the ValidatingAdmissionPolicy
   verbs: [patch]
 - apiGroups: [""]
   resources: [events]
@@ -130,7 +121,11 @@ rules:
   verbs: [create]
 - apiGroups: [coordination.k8s.io]
   resources: [leases]
-  verbs: [get, create, update]
+  resourceNames: [varve-follower, varve-warner]
+  verbs: [get, update]
+- apiGroups: [coordination.k8s.io]
+  resources: [leases]
+  verbs: [create]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
@@ -145,6 +140,95 @@ subjects:
 - kind: ServiceAccount
   name: varve
   namespace: kube-system
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: varve-dns-restart
+  namespace: kube-system
+rules:
+- apiGroups: [""]
+  resources: [pods] # only those of the cluster's DNS; see the ValidatingAdmissionPolicy
+  verbs: [delete]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: varve-dns-restart
+  namespace: kube-system
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: Role
+  name: varve-dns-restart
+subjects:
+- kind: ServiceAccount
+  name: varve
+  namespace: kube-system
+---
+# All nodes have the same account. Roles cannot restrict what is created, or name the node of a token.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: varve
+spec:
+  failurePolicy: Fail
+  matchConstraints:
+    resourceRules:
+    - apiGroups: ["", coordination.k8s.io, apiextensions.k8s.io]
+      apiVersions: ["*"]
+      operations: [CREATE, UPDATE, DELETE]
+      resources: [nodes, nodes/status, secrets, pods, leases, customresourcedefinitions]
+  matchConditions:
+  - name: varve
+    expression: request.userInfo.username == 'system:serviceaccount:kube-system:varve'
+  variables:
+  - name: kind
+    expression: request.resource.resource
+  - name: new
+    expression: dyn(object)
+  - name: old
+    expression: dyn(oldObject)
+  validations:
+  - message: a node may change only its own Node
+    expression: >-
+      variables.kind != 'nodes' || request.name in request.userInfo.?extra[?'authentication.kubernetes.io/node-name'].orValue([])
+  - message: varve may change only its own annotation, and no other metadata of a Node
+    expression: >-
+      variables.kind != 'nodes' ||
+      ['labels', 'ownerReferences', 'finalizers'].all(k, variables.new.metadata[?k] == variables.old.metadata[?k]) &&
+      [variables.new, variables.old].all(n, n.metadata.?annotations.orValue({}).all(k,
+        k == 'varve.net/member' || variables.new.metadata.?annotations[?k] == variables.old.metadata.?annotations[?k]))
+  - message: varve may only remove the taint node.cilium.io/agent-not-ready
+    expression: >-
+      variables.kind != 'nodes' ||
+      [variables.new, variables.old].all(n, n.spec.all(k, k == 'taints' || variables.new.spec[?k] == variables.old.spec[?k])) &&
+      (variables.new.spec.?taints == variables.old.spec.?taints ||
+       variables.new.spec.?taints.orValue([]) == variables.old.spec.?taints.orValue([]).filter(t, t.key != 'node.cilium.io/agent-not-ready'))
+  - message: varve may set only its own conditions of a Node
+    expression: >-
+      variables.kind != 'nodes' ||
+      [variables.new, variables.old].all(n, n.status.all(k, k == 'conditions' || variables.new.status[?k] == variables.old.status[?k]) &&
+        n.status.?conditions.orValue([]).all(c, c.type in ['NetworkUnavailable', 'VarveLogUnavailable'] ||
+          c in variables.new.status.conditions && c in variables.old.status.?conditions.orValue([])))
+  - message: varve may write only the Secret varve-cluster, with the type Opaque
+    expression: variables.kind != 'secrets' || variables.new.metadata.name == 'varve-cluster' && variables.new.type == 'Opaque'
+  - message: varve may write only its own Leases
+    expression: variables.kind != 'leases' || variables.new.metadata.name in ['varve-follower', 'varve-warner']
+  - message: varve may restart only pods of the cluster's DNS
+    expression: variables.kind != 'pods' || variables.old.metadata.?labels[?'k8s-app'].orValue('') == 'kube-dns'
+  - message: varve may install only the definitions of policies and of exported services
+    expression: >-
+      variables.kind != 'customresourcedefinitions' || variables.new.metadata.name in [
+        'ciliumnetworkpolicies.cilium.io', 'ciliumclusterwidenetworkpolicies.cilium.io', 'ciliumcidrgroups.cilium.io',
+        'serviceexports.multicluster.x-k8s.io', 'serviceimports.multicluster.x-k8s.io']
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: varve
+spec:
+  policyName: varve
+  validationActions: [Deny]
 ---
 # varve lists here the objects that do not do what they say.
 apiVersion: v1
@@ -174,6 +258,7 @@ spec:
         k8s-app: varve
     spec:
       serviceAccountName: varve
+      automountServiceAccountToken: false # only the agent gets one
       priorityClassName: system-node-critical
       hostNetwork: true
       dnsPolicy: ClusterFirstWithHostNet
@@ -182,6 +267,20 @@ spec:
         - operator: Exists
       nodeSelector:
         kubernetes.io/os: linux
+      securityContext:
+        appArmorProfile: {type: Unconfined} # the usual profiles forbid to write below /sys/fs/bpf
+        seLinuxOptions: {type: spc_t, level: s0}
+      initContainers:
+      - name: mount-bpffs
+        image: "localhost/varve:dev"
+        imagePullPolicy: IfNotPresent
+        args: [kubernetes, mount-bpffs]
+        securityContext:
+          privileged: true # or else the mount does not reach the host
+        volumeMounts:
+        - name: bpf
+          mountPath: /sys/fs/bpf
+          mountPropagation: Bidirectional
       containers:
       - name: agent
         image: "localhost/varve:dev"
@@ -190,6 +289,7 @@ spec:
         - agent
         - --kubernetes
         - --dns-proxy=external
+        - --dns-socket=/run/varve/proxy/dns.sock
         - --cluster-name=default
         - --ipam=kubernetes
         - --enable-ipv4=true
@@ -208,26 +308,42 @@ spec:
           valueFrom:
             fieldRef:
               fieldPath: spec.nodeName
+        startupProbe:
+          httpGet: {host: 127.0.0.1, port: 9962, path: /livez}
+          periodSeconds: 2
+          failureThreshold: 150
+        livenessProbe:
+          httpGet: {host: 127.0.0.1, port: 9962, path: /livez}
+          periodSeconds: 30
+          timeoutSeconds: 5
+          failureThreshold: 10
         readinessProbe:
-          httpGet:
-            host: 127.0.0.1
-            port: 9962
-            path: /healthz
+          httpGet: {host: 127.0.0.1, port: 9962, path: /readyz}
           periodSeconds: 5
+          timeoutSeconds: 5
         resources:
           requests:
             cpu: 100m
             memory: 256Mi
         securityContext:
-          privileged: true
-        volumeMounts: &mounts
+          capabilities:
+            drop: [ALL]
+            add: [NET_ADMIN, NET_RAW, SYS_ADMIN, NET_BIND_SERVICE, CHOWN, DAC_OVERRIDE, FOWNER]
+        volumeMounts:
         - name: state
           mountPath: /var/lib/varve
         - name: run
           mountPath: /run/varve
         - name: bpf
           mountPath: /sys/fs/bpf
-          mountPropagation: Bidirectional
+          mountPropagation: HostToContainer
+        - name: sysctls # /proc/sys is read-only in a container
+          mountPath: /host/proc/sys/net
+        - name: rcu # to connect pods faster
+          mountPath: /sys/kernel/rcu_expedited
+        - name: account
+          mountPath: /var/run/secrets/kubernetes.io/serviceaccount
+          readOnly: true
         - name: cgroup # cgroup of all processes, for services
           mountPath: /host/cgroup
         - name: netns
@@ -247,20 +363,65 @@ spec:
         imagePullPolicy: IfNotPresent
         args:
         - dns-proxy
+        - --dns-socket=/run/varve/proxy/dns.sock
+        - --dns-prometheus-serve-addr=127.0.0.1:9967
         - --cluster-name=default
         env:
         - name: VARVE_NODE_NAME
           valueFrom:
             fieldRef:
               fieldPath: spec.nodeName
+        startupProbe: # it waits for the agent's maps, and so perhaps for other nodes
+          httpGet: {host: 127.0.0.1, port: 9967, path: /livez}
+          periodSeconds: 2
+          failureThreshold: 1800
+        livenessProbe:
+          httpGet: {host: 127.0.0.1, port: 9967, path: /livez}
+          periodSeconds: 10
+          timeoutSeconds: 5
+          failureThreshold: 6
         resources:
           requests:
             cpu: 100m
             memory: 64Mi
         securityContext:
-          privileged: true
-        volumeMounts: *mounts
+          readOnlyRootFilesystem: true
+          capabilities:
+            drop: [ALL]
+            add: [NET_ADMIN, NET_RAW, NET_BIND_SERVICE, BPF, PERFMON]
+        volumeMounts: # neither the node's keys nor the agent's socket
+        - name: proxy-state
+          mountPath: /var/lib/varve/dns
+        - name: proxy-run
+          mountPath: /run/varve/proxy
+        - name: bpf
+          mountPath: /sys/fs/bpf
+          mountPropagation: HostToContainer
       volumes:
+      - name: proxy-state
+        hostPath:
+          path: /var/lib/varve/dns
+          type: DirectoryOrCreate
+      - name: proxy-run
+        hostPath:
+          path: /run/varve/proxy
+          type: DirectoryOrCreate
+      - name: sysctls
+        hostPath:
+          path: /proc/sys/net
+          type: Directory
+      - name: rcu
+        hostPath:
+          path: /sys/kernel/rcu_expedited
+          type: File
+      - name: account
+        projected:
+          sources:
+          - serviceAccountToken: {path: token, expirationSeconds: 3600}
+          - configMap: {name: kube-root-ca.crt}
+          - downwardAPI:
+              items:
+              - {path: namespace, fieldRef: {fieldPath: metadata.namespace}}
       - name: state
         hostPath:
           path: /var/lib/varve

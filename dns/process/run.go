@@ -127,6 +127,7 @@ func Run(ctx context.Context, cfg Config) (err error) {
 		return err
 	})
 	g.Go(func() error { return watchDir(ctx, cfg.StateDir) })
+	g.Go(func() error { return watchDir(ctx, filepath.Join(cfg.StateDir, lockFile)) }) // a mount of the directory would move with it
 	g.Go(func() error {
 		select {
 		case <-ctx.Done():

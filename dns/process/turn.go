@@ -26,7 +26,7 @@ func LockStartup(ctx context.Context, stateDir string) (done func(), err error) 
 	if err := os.MkdirAll(stateDir, 0o700); err != nil {
 		return nil, fmt.Errorf("state directory: %w", err)
 	}
-	f, err := os.OpenFile(filepath.Join(stateDir, "starting.lock"), os.O_CREATE|os.O_RDWR, 0o600)
+	f, err := os.OpenFile(filepath.Join(stateDir, lockFile), os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
 		return nil, fmt.Errorf("state directory: %w", err)
 	}
@@ -43,4 +43,14 @@ func LockStartup(ctx context.Context, stateDir string) (done func(), err error) 
 		timing.Sleep(wait, lockRetry)
 	}
 	return sync.OnceFunc(func() { f.Close() }), ctx.Err()
+}
+
+const lockFile = "starting.lock"
+
+// Dismiss ends the proxy that uses a directory, within seconds. That works also if it runs in another container.
+func Dismiss(stateDir string) error {
+	if err := os.Remove(filepath.Join(stateDir, lockFile)); !errors.Is(err, os.ErrNotExist) {
+		return err
+	}
+	return nil
 }

@@ -36,6 +36,7 @@ type Follower struct {
 	Log           Log
 	Cluster, Node string
 	// Authority and Addresses are published for new nodes, which need them to join; see Client.PublishJoinInfo.
+	// Without an Authority nothing is published.
 	Authority string
 	Addresses func() []string
 	// BlocksMatchPods makes an ipBlock of a NetworkPolicy also select pods whose addresses are in it.
@@ -55,7 +56,12 @@ type Follower struct {
 
 // Run follows Kubernetes while no other node does, until ctx ends.
 func (f *Follower) Run(ctx context.Context) {
-	f.Client.whileLeading(ctx, f.Node, f.Logger, func(ctx context.Context) { f.follow(ctx) })
+	e := elector{Client: f.Client, name: followerLease, gone: f.hasLeft}
+	e.whileLeading(ctx, f.Node, f.Logger, func(ctx context.Context) {
+		f.Logger.Info("this node follows Kubernetes for the cluster")
+		f.follow(ctx)
+		f.Logger.Info("this node no longer follows Kubernetes")
+	})
 }
 
 const (
@@ -63,8 +69,7 @@ const (
 	batch = 256
 	// retryAfter is how long to wait if the log does not accept events.
 	retryAfter = time.Second
-	// listTimeout is how long pods wait at most for the list of policies. They wait so that no pod
-	// starts without its policies.
+	// listTimeout is how long the objects of one kind wait at most for the lists of the kinds before it.
 	listTimeout = 30 * time.Second
 )
 
@@ -81,7 +86,9 @@ func (f *Follower) follow(ctx context.Context) {
 	if err != nil {
 		f.Logger.Error("cannot install the definitions of Cilium's policies; such policies work only if somebody else installs the definitions", "error", err)
 	}
-	running.Go(func() { f.Client.PublishJoinInfo(ctx, f.Authority, f.Addresses, f.Logger) })
+	if f.Authority != "" {
+		running.Go(func() { f.Client.PublishJoinInfo(ctx, f.Authority, f.Addresses, f.Logger) })
+	}
 	awake := make(chan struct{}, 1)
 	wake := func() {
 		select {
@@ -94,9 +101,11 @@ func (f *Follower) follow(ctx context.Context) {
 	epoch := f.Log.View().Epoch() + 1
 	var sources []*source
 	var services *source
+	listing := listing{Follower: f, epoch: epoch}
 	for _, k := range f.kinds(policies, reports) {
 		s := newSource(ctx, k, f.Log.View, wake)
 		sources = append(sources, s)
+		listing.add(s, policies)
 		reflector := cache.NewReflectorWithOptions(withoutCache(k.lister), k.objectType, s, cache.ReflectorOptions{Name: k.name})
 		running.Go(func() { reflector.RunWithContext(ctx) })
 		switch k.name {
@@ -118,7 +127,7 @@ func (f *Follower) follow(ctx context.Context) {
 	retry := time.NewTicker(retryAfter)
 	defer retry.Stop()
 	for {
-		err := f.catchUp(ctx, sources, epoch, time.Since(began) > listTimeout)
+		err := listing.around(ctx, func() error { return f.catchUp(ctx, sources, epoch, time.Since(began) > listTimeout) })
 		if errors.Is(err, errSuperseded) {
 			f.Logger.Warn("this node stops following Kubernetes", "error", err)
 			return

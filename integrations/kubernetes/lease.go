@@ -12,8 +12,22 @@ import (
 	"github.com/varve-net/varve/internal/timing"
 )
 
-// leaseName is the name of the Lease with which nodes agree on the one that follows Kubernetes.
-const leaseName = "varve-follower"
+// The names of Leases. With them nodes agree on the one that follows Kubernetes, and on the one that warns while the
+// log takes no changes.
+const (
+	followerLease = "varve-follower"
+	warnerLease   = "varve-warner"
+)
+
+// elector takes part in the election for one Lease.
+type elector struct {
+	*Client
+	name string
+	// gone reports whether the holder is known to be gone, so that nobody has to wait for its lease to end.
+	gone func(holder string) bool
+	// pause is added to the time between two looks at the lease.
+	pause time.Duration
+}
 
 // Times of the lease, the same as in Kubernetes' own components. The nodes' clocks may differ, since a node
 // measures from the moment when it saw the lease change.
@@ -28,7 +42,7 @@ const (
 // whileLeading runs lead while this node holds the lease, until ctx ends. lead must end soon after its
 // context. If it ends by itself, the node gives up the lease. For a moment, two nodes may run lead. Then the
 // epochs of their events decide which ones count.
-func (c *Client) whileLeading(ctx context.Context, node string, logger *slog.Logger, lead func(context.Context)) {
+func (c *elector) whileLeading(ctx context.Context, node string, logger *slog.Logger, lead func(context.Context)) {
 	var seen coordinationv1.LeaseSpec
 	var changed time.Time
 	for {
@@ -40,14 +54,12 @@ func (c *Client) whileLeading(ctx context.Context, node string, logger *slog.Log
 			seen, changed = lease.Spec, time.Now()
 			fallthrough
 		default:
-			free := lease.Spec.HolderIdentity == nil || *lease.Spec.HolderIdentity == "" || *lease.Spec.HolderIdentity == node
+			free := lease.Spec.HolderIdentity == nil || *lease.Spec.HolderIdentity == "" || *lease.Spec.HolderIdentity == node || c.gone(*lease.Spec.HolderIdentity)
 			if (free || time.Since(changed) > leaseFor) && c.renew(ctx, lease, node) == nil {
-				logger.Info("this node follows Kubernetes for the cluster")
 				c.lead(ctx, lease, node, lead)
-				logger.Info("this node no longer follows Kubernetes")
 			}
 		}
-		if !timing.Sleep(ctx, renewEvery) {
+		if !timing.Sleep(ctx, renewEvery+c.pause) {
 			return
 		}
 	}
@@ -58,7 +70,7 @@ func sameTerm(a, b *coordinationv1.LeaseSpec) bool {
 }
 
 // lead runs the function lead, and renews the lease meanwhile.
-func (c *Client) lead(ctx context.Context, lease *coordinationv1.Lease, node string, lead func(context.Context)) {
+func (c *elector) lead(ctx context.Context, lease *coordinationv1.Lease, node string, lead func(context.Context)) {
 	leading, stop := context.WithCancel(ctx)
 	done := make(chan struct{})
 	go func() { defer close(done); lead(leading) }()
@@ -90,21 +102,21 @@ func (c *Client) lead(ctx context.Context, lease *coordinationv1.Lease, node str
 	}
 }
 
-func (c *Client) lease(ctx context.Context) (*coordinationv1.Lease, error) {
+func (c *elector) lease(ctx context.Context) (*coordinationv1.Lease, error) {
 	ctx, cancel := context.WithTimeout(ctx, renewEvery)
 	defer cancel()
 	lease := &coordinationv1.Lease{}
-	err := c.coordination.Get().Namespace(c.namespace).Resource("leases").Name(leaseName).Do(ctx).Into(lease)
+	err := c.coordination.Get().Namespace(c.namespace).Resource("leases").Name(c.name).Do(ctx).Into(lease)
 	if !errors.IsNotFound(err) {
 		return lease, err
 	}
-	lease = &coordinationv1.Lease{ObjectMeta: metav1.ObjectMeta{Name: leaseName, Namespace: c.namespace}}
+	lease = &coordinationv1.Lease{ObjectMeta: metav1.ObjectMeta{Name: c.name, Namespace: c.namespace}}
 	return lease, c.coordination.Post().Namespace(c.namespace).Resource("leases").Body(lease).Do(ctx).Into(lease)
 }
 
 // renew takes or renews the lease for a node; with "" it gives up the lease. It fails if somebody changed the
 // lease since it was read.
-func (c *Client) renew(ctx context.Context, lease *coordinationv1.Lease, node string) error {
+func (c *elector) renew(ctx context.Context, lease *coordinationv1.Lease, node string) error {
 	next := lease.DeepCopy()
 	now, seconds := metav1.NowMicro(), int32(leaseFor/time.Second)
 	if holder := next.Spec.HolderIdentity; holder == nil || *holder != node {
@@ -112,7 +124,7 @@ func (c *Client) renew(ctx context.Context, lease *coordinationv1.Lease, node st
 	}
 	next.Spec.HolderIdentity, next.Spec.RenewTime, next.Spec.LeaseDurationSeconds = &node, &now, &seconds
 	held := &coordinationv1.Lease{}
-	err := c.coordination.Put().Namespace(c.namespace).Resource("leases").Name(leaseName).Body(next).Do(ctx).Into(held)
+	err := c.coordination.Put().Namespace(c.namespace).Resource("leases").Name(c.name).Body(next).Do(ctx).Into(held)
 	if err == nil {
 		*lease = *held
 	}

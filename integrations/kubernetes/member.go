@@ -79,12 +79,7 @@ func (c *Client) Node(ctx context.Context, name string, ranged bool, logger *slo
 		}
 	}
 	_, control := n.Labels[controlPlaneLabel]
-	out := Node{Zone: n.Labels[corev1.LabelTopologyZone], Votes: control, APIServer: control}
-	for _, a := range n.Status.Addresses {
-		if addr, err := netip.ParseAddr(a.Address); err == nil && a.Type == corev1.NodeInternalIP {
-			out.Addresses = append(out.Addresses, addr.Unmap())
-		}
-	}
+	out := Node{Zone: n.Labels[corev1.LabelTopologyZone], Votes: control, APIServer: control, Addresses: internalAddresses(&n)}
 	for _, text := range n.Spec.PodCIDRs {
 		r, err := netip.ParsePrefix(text)
 		if err != nil {
@@ -100,6 +95,15 @@ func (c *Client) Node(ctx context.Context, name string, ranged bool, logger *slo
 		out.Votes = len(others.Items) == 0
 	}
 	return out, nil
+}
+
+func internalAddresses(n *corev1.Node) (all []netip.Addr) {
+	for _, a := range n.Status.Addresses {
+		if addr, err := netip.ParseAddr(a.Address); err == nil && a.Type == corev1.NodeInternalIP {
+			all = append(all, addr.Unmap())
+		}
+	}
+	return all
 }
 
 // Invitation is how a machine joins the cluster.
@@ -231,20 +235,18 @@ func (c *Client) Running(ctx context.Context, node string) (map[netip.Addr]*even
 // first pods. The administrator adds it to new nodes, as with Cilium.
 const notReadyTaint = "node.cilium.io/agent-not-ready"
 
+// reasonUp is the reason of the condition that says that the network works.
+const reasonUp = "VarveIsUp"
+
 // NetworkReady tells Kubernetes that a node's network works, so that pods can start there. In some clouds a
 // node counts as without a network until somebody does this.
 func (c *Client) NetworkReady(ctx context.Context, node string) error {
 	if err := c.removeTaint(ctx, node); err != nil {
 		return err
 	}
-	now := metav1.Now()
-	body, err := json.Marshal(map[string]any{"status": map[string]any{"conditions": []corev1.NodeCondition{{
-		Type: corev1.NodeNetworkUnavailable, Status: corev1.ConditionFalse, Reason: "VarveIsUp", Message: "varve is running on this node", LastTransitionTime: now, LastHeartbeatTime: now,
-	}}}})
-	if err != nil {
-		return err
-	}
-	return c.core.Patch(types.StrategicMergePatchType).Resource("nodes").Name(node).SubResource("status").Body(body).Do(ctx).Error()
+	return c.setCondition(ctx, node, corev1.NodeCondition{
+		Type: corev1.NodeNetworkUnavailable, Status: corev1.ConditionFalse, Reason: reasonUp, Message: "varve is running on this node",
+	})
 }
 
 func (c *Client) removeTaint(ctx context.Context, node string) error {

@@ -18,8 +18,8 @@ import (
 
 const nodesName = "nodes"
 
-// nodes is the kind Node. It copies the labels of Node objects to the nodes in the log. If a node was drained, it
-// gets the name of Kubernetes' taint as a label, and the cluster replaces it as a voter. Nodes without varve are
+// nodes is the kind Node. It copies the labels of Node objects to the nodes in the log. If a node was drained or is about to
+// be removed, it gets the name of Kubernetes' taint as a label, and the cluster replaces it as a voter. Nodes without varve are
 // not in the log.
 func (f *Follower) nodes() kind {
 	return kind{
@@ -30,7 +30,7 @@ func (f *Follower) nodes() kind {
 				return nil
 			}
 			labels := n.Labels
-			if n.Spec.Unschedulable {
+			if n.Spec.Unschedulable || n.DeletionTimestamp != nil || slices.ContainsFunc(n.Spec.Taints, announcesRemoval) {
 				labels = map[string]string{corev1.TaintNodeUnschedulable: ""}
 				maps.Copy(labels, n.Labels)
 			}
@@ -51,6 +51,12 @@ func (f *Follower) nodes() kind {
 			return payload(w)
 		},
 	}
+}
+
+// announcesRemoval reports whether an autoscaler is about to remove a node that has a taint. Karpenter has used the
+// second key before its version 1.
+func announcesRemoval(t corev1.Taint) bool {
+	return slices.Contains([]string{scaleDownTaint, "karpenter.sh/disrupted", "karpenter.sh/disruption"}, t.Key)
 }
 
 // goneFor is how long a node must be without a Node object before it is removed.

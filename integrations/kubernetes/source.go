@@ -58,6 +58,7 @@ type source struct {
 	wants  map[string]*desired
 	dirty  map[string]bool
 	listed bool
+	doubts int    // lists whose missing objects still wait for a second list
 	seen   uint64 // number of objects and lists received
 }
 
@@ -152,6 +153,7 @@ func (s *source) Replace(objects []any, _ string) error {
 		s.dirty[name] = true
 	}
 	if len(gone)*relistOneIn > known {
+		s.doubts++
 		go s.confirmMissing(gone)
 	} else {
 		for _, name := range gone {
@@ -210,6 +212,7 @@ func (s *source) confirmMissing(gone []string) {
 			continue
 		}
 		s.mu.Lock()
+		s.doubts--
 		for _, name := range gone {
 			if !there[name] && s.wants[name] == nil {
 				s.dirty[name] = true

@@ -20,8 +20,12 @@ type File struct {
 	Epoch uint64 `json:"epoch"`
 	// Begin is set until the node's log records that the node begins Epoch.
 	Begin *Recovery `json:"begin,omitempty"`
+	// Survives is set with Begin until the node has become the only voter of the log that it has.
+	Survives bool `json:"survives,omitempty"`
 	// SetAside is set from when the node has put away a log with events that Epoch lacks, until the new log records that.
 	SetAside bool `json:"set_aside,omitempty"`
+	// Endpoints are the node's own in that log, each an encoded eventpb.EndpointCreated.
+	Endpoints [][]byte `json:"endpoints,omitempty"`
 }
 
 // Load reads the file of a state directory, or returns the zero value if there is none.

@@ -7341,7 +7341,7 @@ type ClusterRecovered struct {
 	Node          string                 `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`          // the node that goes on; it may vote from now on
 	Revision      uint64                 `protobuf:"varint,3,opt,name=revision,proto3" json:"revision,omitempty"` // the last revision of the log that was left; 0: none was
 	Known         uint64                 `protobuf:"varint,4,opt,name=known,proto3" json:"known,omitempty"`       // the newest revision that existed, as far as anybody knows
-	Lost          []string               `protobuf:"bytes,5,rep,name=lost,proto3" json:"lost,omitempty"`          // the names of the lost voters
+	Lost          []string               `protobuf:"bytes,5,rep,name=lost,proto3" json:"lost,omitempty"`          // the names of the nodes that leave with the next events
 	Reason        string                 `protobuf:"bytes,6,opt,name=reason,proto3" json:"reason,omitempty"`      // for people
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -1111,7 +1111,12 @@ type JoinRequest struct {
 	AskVoters bool `protobuf:"varint,11,opt,name=ask_voters,json=askVoters,proto3" json:"ask_voters,omitempty"`
 	// A token of an orchestrator such as Kubernetes, which confirms the machine's node. It replaces the secret
 	// in token, which then only identifies the authority.
-	NodeToken     string `protobuf:"bytes,12,opt,name=node_token,json=nodeToken,proto3" json:"node_token,omitempty"`
+	NodeToken string `protobuf:"bytes,12,opt,name=node_token,json=nodeToken,proto3" json:"node_token,omitempty"`
+	// Set by a node that comes from an older epoch of the cluster, with node_token. If the log has the node with
+	// this id, it keeps its place, and only gets a certificate of the new authority.
+	ServerId      string `protobuf:"bytes,13,opt,name=server_id,json=serverId,proto3" json:"server_id,omitempty"`
+	Revision      uint64 `protobuf:"varint,14,opt,name=revision,proto3" json:"revision,omitempty"` // the last one of that node's log
+	Chain         []byte `protobuf:"bytes,15,opt,name=chain,proto3" json:"chain,omitempty"`        // at revision
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1230,12 +1235,35 @@ func (x *JoinRequest) GetNodeToken() string {
 	return ""
 }
 
+func (x *JoinRequest) GetServerId() string {
+	if x != nil {
+		return x.ServerId
+	}
+	return ""
+}
+
+func (x *JoinRequest) GetRevision() uint64 {
+	if x != nil {
+		return x.Revision
+	}
+	return 0
+}
+
+func (x *JoinRequest) GetChain() []byte {
+	if x != nil {
+		return x.Chain
+	}
+	return nil
+}
+
 type JoinResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Cluster       string                 `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"`
 	Certificate   []byte                 `protobuf:"bytes,2,opt,name=certificate,proto3" json:"certificate,omitempty"` // DER; empty: join at one of the peers instead
 	Authority     []byte                 `protobuf:"bytes,3,opt,name=authority,proto3" json:"authority,omitempty"`     // the authority's certificate, DER
 	Peers         []*Peer                `protobuf:"bytes,4,rep,name=peers,proto3" json:"peers,omitempty"`
+	Kept          bool                   `protobuf:"varint,5,opt,name=kept,proto3" json:"kept,omitempty"`         // the certificate is for the request's server_id
+	Diverged      bool                   `protobuf:"varint,6,opt,name=diverged,proto3" json:"diverged,omitempty"` // with kept: the node has events that this log lacks
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1296,6 +1324,20 @@ func (x *JoinResponse) GetPeers() []*Peer {
 		return x.Peers
 	}
 	return nil
+}
+
+func (x *JoinResponse) GetKept() bool {
+	if x != nil {
+		return x.Kept
+	}
+	return false
+}
+
+func (x *JoinResponse) GetDiverged() bool {
+	if x != nil {
+		return x.Diverged
+	}
+	return false
 }
 
 // Peer is a node with its address for others.
@@ -2025,7 +2067,7 @@ const file_api_varve_v1_cluster_proto_rawDesc = "" +
 	"\x05chain\x18\x03 \x01(\fR\x05chain\x12#\n" +
 	"\rdiffers_since\x18\x04 \x01(\x04R\fdiffersSince\x12\x16\n" +
 	"\x06tables\x18\x05 \x03(\tR\x06tables\x12\x18\n" +
-	"\aproblem\x18\x06 \x01(\tR\aproblem\"\xe0\x02\n" +
+	"\aproblem\x18\x06 \x01(\tR\aproblem\"\xaf\x03\n" +
 	"\vJoinRequest\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\tR\x05token\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12\x1d\n" +
@@ -2043,12 +2085,17 @@ const file_api_varve_v1_cluster_proto_rawDesc = "" +
 	"\n" +
 	"ask_voters\x18\v \x01(\bR\taskVoters\x12\x1d\n" +
 	"\n" +
-	"node_token\x18\f \x01(\tR\tnodeToken\"\x8e\x01\n" +
+	"node_token\x18\f \x01(\tR\tnodeToken\x12\x1b\n" +
+	"\tserver_id\x18\r \x01(\tR\bserverId\x12\x1a\n" +
+	"\brevision\x18\x0e \x01(\x04R\brevision\x12\x14\n" +
+	"\x05chain\x18\x0f \x01(\fR\x05chain\"\xbe\x01\n" +
 	"\fJoinResponse\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12 \n" +
 	"\vcertificate\x18\x02 \x01(\fR\vcertificate\x12\x1c\n" +
 	"\tauthority\x18\x03 \x01(\fR\tauthority\x12$\n" +
-	"\x05peers\x18\x04 \x03(\v2\x0e.varve.v1.PeerR\x05peers\"D\n" +
+	"\x05peers\x18\x04 \x03(\v2\x0e.varve.v1.PeerR\x05peers\x12\x12\n" +
+	"\x04kept\x18\x05 \x01(\bR\x04kept\x12\x1a\n" +
+	"\bdiverged\x18\x06 \x01(\bR\bdiverged\"D\n" +
 	"\x04Peer\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x18\n" +

@@ -43,9 +43,17 @@ func (k kubernetesAgent) Ready(ctx context.Context, node string) error {
 
 // Follow copies pods, namespaces, services and policies of Kubernetes into the log, until ctx ends.
 func (k kubernetesAgent) Follow(ctx context.Context, f agent.FollowConfig) {
-	follower := kubernetes.Follower{
+	k.follower(f).Run(ctx)
+}
+
+// ReportStuck shows in Kubernetes while the log takes no changes, until ctx ends.
+func (k kubernetesAgent) ReportStuck(ctx context.Context, f agent.FollowConfig, stuck func() error) {
+	k.follower(f).ReportStuck(ctx, stuck)
+}
+
+func (k kubernetesAgent) follower(f agent.FollowConfig) *kubernetes.Follower {
+	return &kubernetes.Follower{
 		Client: k.Client, Log: f.Log, Cluster: f.Cluster, Node: f.Node, Authority: f.Authority, Addresses: f.Addresses, Silent: f.Silent, Logger: k.logger,
 		BlocksMatchPods: k.blocksMatchPods, Connects: k.isCNI,
 	}
-	follower.Run(ctx)
 }

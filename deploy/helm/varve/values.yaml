@@ -48,6 +48,8 @@ archive: # a copy of the log that outlives all nodes; see docs/archive.md
 clustermesh: # connections to other clusters; see docs/clustermesh.md
   secretName: "" # a Secret with a key NAME.json for each other cluster; its value is the output of `varve clustermesh describe` there
   dns: "" # HOST:PORT of a DNS server on each node for exported services, such as ":5300"
+  mcsapi:
+    enabled: false # lets varve write Services and EndpointSlices for services of other clusters; secretName does so too
 
 kubeProxyReplacement: true # false: kube-proxy handles Services
 socketLB:
@@ -71,10 +73,19 @@ prometheus:
 bpf:
   mapMax: {} # sizes of BPF maps by name, such as classes: 1048576
 
+operator:
+  unmanagedPodWatcher:
+    restart: true # lets varve restart pods of the cluster's DNS that another network has connected
+
+uninstall: # what `helm uninstall` does on each node
+  cleanup: true # remove interfaces, programs, rules and the CNI plugin, so that another network can take over
+  deleteHistory: false # also delete /var/lib/varve, with the log
+
 extraArgs: [] # for `varve agent`
 resources: # for the agent. Without a request for CPU, pods start very slowly on a busy node
   requests: {cpu: 100m, memory: 256Mi}
 dnsProxy:
+  healthPort: 9967 # at 127.0.0.1, for its probes
   resources:
     requests: {cpu: 100m, memory: 64Mi}
 tolerations:

@@ -1,0 +1,50 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/varve-net/varve/agent"
+	"github.com/varve-net/varve/bpf"
+	"github.com/varve-net/varve/integrations/kubernetes"
+)
+
+// uninstallTimeout is shorter than Helm's time for a hook, so that the reason is in the Job's log.
+const uninstallTimeout = 4 * time.Minute
+
+// kubernetesCommand has the steps that containers of the Helm chart run. The image has no shell.
+func (a *app) kubernetesCommand() *cobra.Command {
+	var forget bool
+	finish := &cobra.Command{
+		Use: "finish-uninstall", Short: "Wait until varve is removed from the nodes, and remove its objects", Args: noArgs, Hidden: true,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			client, err := kubernetes.InCluster(slog.New(slog.NewTextHandler(a.stderr, nil)))
+			if err != nil {
+				return err
+			}
+			ctx, cancel := context.WithTimeout(cmd.Context(), uninstallTimeout)
+			defer cancel()
+			skipped, err := client.FinishUninstall(ctx, forget)
+			if len(skipped) > 0 {
+				err = errors.Join(err, fmt.Errorf("the nodes %s do not answer, and still have varve; run `varve cleanup` there, or delete them", strings.Join(skipped, ", ")))
+			}
+			return err
+		},
+	}
+	finish.Flags().BoolVar(&forget, "forget", false, "the history is deleted, so delete what leads to it, too")
+	cmd := &cobra.Command{Use: "kubernetes", Short: "Steps of the Helm chart", Hidden: true}
+	cmd.AddCommand(finish, &cobra.Command{
+		Use: "mount-bpffs", Short: "Mount the BPF file system if it is missing", Args: noArgs, Hidden: true,
+		RunE: func(*cobra.Command, []string) error {
+			_, err := bpf.MountBPFFS(agent.DefaultBPFRoot)
+			return err
+		},
+	})
+	return cmd
+}

@@ -1,0 +1,17 @@
+package epoch
+
+import "github.com/varve-net/varve/fsm"
+
+// Streams of the notes with which the follower of an orchestrator frames its first list of policies in a log, or in an
+// epoch. A release writes neither.
+const (
+	NoteListing = "kubernetes/listing"
+	NoteListed  = "kubernetes/listed"
+)
+
+// PoliciesListed reports whether the log has had all policies of the orchestrator since its epoch began. Until then, a
+// workload could start without a policy that is older than it.
+func PoliciesListed(view fsm.View) bool {
+	begun := max(view.StreamRevision("note/"+NoteListing), view.Recovery().Revision)
+	return view.Epoch() > 0 && view.StreamRevision("note/"+NoteListed) >= begun
+}

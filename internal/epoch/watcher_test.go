@@ -1,0 +1,312 @@
+package epoch
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"maps"
+	"slices"
+	"strconv"
+	"testing"
+	"time"
+
+	"pgregory.net/rapid"
+
+	"github.com/varve-net/varve/log"
+)
+
+// world is a cluster under an orchestrator. Between any two calls of a node to the registry, anything can happen.
+type world struct {
+	*rapid.T
+	record   Record
+	machines map[string]*Machine // those that the orchestrator knows
+	nodes    map[string]*simNode // those that exist, also if the orchestrator has deleted them
+	voters   map[string][]Voter  // by authority
+	begun    map[uint64]string   // the authority of each epoch
+	control  bool                // the control plane has nodes: a and b
+	deleted  bool                // any machine was deleted or has lost its disk
+	calm     bool
+	depth    int
+	serial   int
+	now      time.Time
+}
+
+type simNode struct {
+	Self
+	watcher   *Watcher
+	off, busy bool
+}
+
+var names = []string{"a", "b", "c", "d", "e"}
+
+// registry is the world as one node sees it.
+type registry struct {
+	*world
+	name string
+}
+
+var errDown = errors.New("no answer")
+
+// call lets other things happen, and may fail.
+func (r registry) call() error {
+	if r.calm {
+		return nil
+	}
+	if r.depth < 2 && rapid.IntRange(0, 9).Draw(r.T, "meanwhile") == 9 {
+		r.depth++
+		r.anything()
+		r.depth--
+	}
+	if rapid.IntRange(0, 40).Draw(r.T, "fails") == 40 {
+		return errDown
+	}
+	return nil
+}
+
+func (r registry) Read(context.Context) (Record, error) { err := r.call(); return r.record, err }
+func (registry) Proof() (string, error)                 { return "", nil }
+
+func (r registry) Swap(_ context.Context, next Record) error {
+	if err := r.call(); err != nil {
+		return err
+	}
+	if next.Version != r.record.Version {
+		return ErrConflict
+	}
+	r.serial++
+	r.record, r.record.Version = next, strconv.Itoa(r.serial)
+	return r.call() // the answer may get lost
+}
+
+func (r registry) Machine(_ context.Context, name string) (*Machine, error) {
+	err := r.call()
+	return r.machines[name], err
+}
+
+func (r registry) Machines(_ context.Context, controlPlane bool) iter.Seq2[*Machine, error] {
+	return func(yield func(*Machine, error) bool) {
+		if err := r.call(); err != nil {
+			yield(nil, err)
+			return
+		}
+		for _, name := range slices.Sorted(maps.Keys(r.machines)) {
+			if (!controlPlane || r.control && name < "c") && !yield(r.machines[name], nil) {
+				return
+			}
+		}
+	}
+}
+
+func (r registry) SetMark(_ context.Context, m Mark) error {
+	if err := r.call(); err != nil {
+		return err
+	}
+	if r.machines[r.name] == nil {
+		return ErrUnknown
+	}
+	r.machines[r.name] = &Machine{Name: r.name, Mark: &m}
+	return nil
+}
+
+func (w *world) newWatcher(name string) *Watcher {
+	return &Watcher{Registry: registry{w, name}, Node: name, Pin: func(token string) string { return token }}
+}
+
+// leader returns the leader of an authority, or "" without a quorum.
+func (w *world) leader(authority string) string {
+	var running []string
+	for _, v := range w.voters[authority] {
+		if n := w.nodes[v.Name]; n != nil && !n.off && n.ID == v.ID && n.Authority == authority {
+			running = append(running, v.Name)
+		}
+	}
+	if len(running) <= len(w.voters[authority])/2 {
+		return ""
+	}
+	return running[0]
+}
+
+func (w *world) step(name string) {
+	n := w.nodes[name]
+	if n == nil || n.off || n.busy {
+		return
+	}
+	n.busy = true
+	defer func() { n.busy = false }()
+	leader := w.leader(n.Authority)
+	if n.HasLeader, n.Token = leader != "", ""; n.HasLeader {
+		n.Voters = w.voters[n.Authority]
+		n.Revision = max(n.Revision, w.nodes[leader].Revision)
+	}
+	if leader == name {
+		n.Token = n.Authority
+	}
+	n.Votes = slices.ContainsFunc(n.Voters, func(v Voter) bool { return v.ID == n.ID })
+	d, _ := n.watcher.Step(w.Context(), n.Self, w.now)
+	if w.nodes[name] != n || n.off {
+		return // it has died meanwhile
+	}
+	before := n.Epoch
+	switch {
+	case d.Action == Begin:
+		w.begin(name, n, d.Record.Epoch)
+	case d.Action == Join && w.leader(d.Record.Token) != "":
+		if n.ID == "" {
+			w.serial++
+			n.ID = fmt.Sprint("server", w.serial)
+		}
+		n.Authority, n.Epoch, n.Voters = d.Record.Token, d.Record.Epoch, w.voters[d.Record.Token]
+		n.Revision, n.watcher = w.nodes[w.leader(n.Authority)].Revision, w.newWatcher(name)
+	}
+	if n.Epoch < before || n.ID != "" && w.begun[n.Epoch] != n.Authority {
+		w.Fatalf("%s went from epoch %d to %d with %s; the epochs have %v", name, before, n.Epoch, n.Authority, w.begun)
+	}
+}
+
+func (w *world) begin(name string, n *simNode, epoch uint64) {
+	if other, twice := w.begun[epoch]; twice {
+		w.Fatalf("%s begins epoch %d, which has the log of %s", name, epoch, other)
+	}
+	if len(w.begun) > 0 && !w.deleted {
+		w.Fatalf("%s begins epoch %d, although no machine is gone", name, epoch)
+	}
+	w.serial++
+	if n.ID == "" {
+		n.ID = fmt.Sprint("server", w.serial)
+	}
+	n.Authority, n.Epoch, n.Voters = fmt.Sprint("authority", w.serial), epoch, []Voter{{Name: name, ID: n.ID}}
+	w.begun[epoch], w.voters[n.Authority], n.watcher = n.Authority, n.Voters, w.newWatcher(name)
+}
+
+func (w *world) add(name string) {
+	w.deleted = w.deleted || w.nodes[name] != nil
+	w.nodes[name] = &simNode{Self: Self{MayVote: !w.control || name < "c"}, watcher: w.newWatcher(name)}
+	if w.machines[name] == nil {
+		w.machines[name] = &Machine{Name: name}
+	}
+}
+
+// anything does one thing that can happen in a cluster.
+func (w *world) anything() {
+	name := rapid.SampledFrom(names).Draw(w.T, "node")
+	n := w.nodes[name]
+	switch what := rapid.IntRange(0, 29).Draw(w.T, "what"); {
+	case n == nil || what == 0:
+		w.add(name)
+	case what == 1: // the machine goes on
+		delete(w.machines, name)
+		w.deleted = true
+	case what == 2:
+		delete(w.machines, name)
+		delete(w.nodes, name)
+		w.deleted = true
+	case what == 3 && w.machines[name] == nil:
+		w.machines[name] = &Machine{Name: name}
+	case what <= 5:
+		n.off, n.watcher = !n.off, w.newWatcher(name)
+	case what <= 7 && w.leader(n.Authority) != "":
+		w.nodes[w.leader(n.Authority)].Revision += log.Revision(what)
+	case what <= 9 && w.leader(n.Authority) != "":
+		w.elect(n.Authority)
+	case what <= 14:
+		w.now = w.now.Add(3 * time.Second)
+	default:
+		w.step(name)
+	}
+}
+
+// elect gives the votes to some of the running nodes.
+func (w *world) elect(authority string) {
+	var voters []Voter
+	for _, name := range rapid.Permutation(names).Draw(w.T, "voters") {
+		if n := w.nodes[name]; n != nil && !n.off && n.MayVote && n.Authority == authority && len(voters) < 3 {
+			voters = append(voters, Voter{Name: name, ID: n.ID})
+		}
+	}
+	if len(voters) == 0 {
+		return
+	}
+	for _, v := range slices.Concat(w.voters[authority], voters) {
+		if n := w.nodes[v.Name]; n != nil && !n.off && n.ID == v.ID && n.Authority == authority {
+			n.Voters = voters
+		}
+	}
+	w.voters[authority] = voters
+}
+
+// settle ends all faults, and expects one cluster of all nodes.
+func (w *world) settle() {
+	w.calm = true
+	for name, n := range w.nodes {
+		if n.off = false; w.machines[name] == nil {
+			delete(w.nodes, name)
+		}
+	}
+	if w.nodes["a"] == nil {
+		w.add("a")
+	}
+	for range 60 {
+		for _, name := range names {
+			w.step(name)
+		}
+		w.now = w.now.Add(time.Second)
+	}
+	for name, n := range w.nodes {
+		if n.Authority != w.record.Token || !n.HasLeader {
+			for name, n := range w.nodes {
+				w.Logf("%s: %+v, marked %+v", name, n.Self, w.machines[name].Mark)
+			}
+			w.Fatalf("%s is not in the epoch of %+v", name, w.record)
+		}
+	}
+}
+
+func TestEachEpochHasOneLogAndNoNodeGoesBack(t *testing.T) {
+	t.Parallel()
+	epochs := 0
+	rapid.Check(t, func(t *rapid.T) {
+		for range 10 {
+			w := &world{
+				T: t, machines: map[string]*Machine{}, nodes: map[string]*simNode{}, voters: map[string][]Voter{}, begun: map[uint64]string{},
+				control: rapid.Bool().Draw(t, "control plane"), now: time.Unix(1e9, 0),
+			}
+			for range rapid.IntRange(20, 300).Draw(t, "steps") {
+				w.anything()
+			}
+			w.settle()
+			epochs += len(w.begun) - 1
+		}
+	})
+	if epochs < 100 {
+		t.Errorf("only %d recoveries were tried", epochs)
+	}
+}
+
+func TestTheLongestLogGoesOn(t *testing.T) {
+	t.Parallel()
+	rapid.Check(t, func(t *rapid.T) {
+		w := &world{T: t, machines: map[string]*Machine{}, nodes: map[string]*simNode{}, voters: map[string][]Voter{}, begun: map[uint64]string{}, now: time.Unix(1e9, 0)}
+		for _, name := range names {
+			w.add(name)
+		}
+		w.settle()
+		for i, name := range rapid.Permutation(names[1:]).Draw(t, "logs") {
+			w.nodes[name].Revision = log.Revision(i + 1)
+		}
+		w.nodes["a"].off = true
+		for range 100 {
+			w.step(rapid.SampledFrom(names).Draw(t, "node"))
+			w.now = w.now.Add(time.Minute)
+		}
+		if w.record.Epoch != 0 {
+			t.Fatalf("a silent voter has ended its epoch: %+v", w.record)
+		}
+		delete(w.machines, "a")
+		w.add("a") // a new machine does not throw the history away
+		w.settle()
+		if got := w.nodes[w.record.Founder].Revision; got != 4 || w.record.Epoch != 1 {
+			t.Fatalf("epoch %d goes on from revision %d, want epoch 1 and revision 4", w.record.Epoch, got)
+		}
+	})
+}
