@@ -9,6 +9,7 @@ MODULE := github.com/varve-net/varve
 VERSION ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo unknown)
 GOLANGCI_LINT_VERSION := 2.12.2
 GRPCURL_VERSION := 1.9.3
+RCLONE_VERSION := 1.73.3
 # golangci-lint checks the files that were added after this commit.
 LINT_SINCE := 1d09b2af
 CLANG := clang-19
@@ -67,6 +68,7 @@ demo-clustermesh: deps-demo build ## Show how two clusters share a service, and 
 # The programs of Kubernetes are installed with micromamba, which not every machine has.
 MICROMAMBA := $(shell command -v micromamba)
 GRPCURL := $(BIN)/grpcurl-$(GRPCURL_VERSION)/bin
+RCLONE := $(BIN)/rclone-$(RCLONE_VERSION)/bin
 
 # Tests that call go themselves get the first set of flags. testreport also fails for skipped tests.
 GO_TEST = RAPID_SEED=$(SEED) $(FAST) $(GO) test -json -vet=off -count=1 -timeout $(TEST_TIMEOUT) -p $(TEST_PACKAGES) -parallel $(TEST_PARALLEL) \
@@ -75,7 +77,7 @@ GO_TEST = RAPID_SEED=$(SEED) $(FAST) $(GO) test -json -vet=off -count=1 -timeout
 .PHONY: test
 test: deps-test vet test-programs ## Vet the code and run all tests, including those that need the kernel (needs root); PKG=./dataplane/... runs a part
 	@$(if $(MICROMAMBA),,echo 'The tests against a Kubernetes API server do not run, since micromamba is missing.')
-	@PATH=$(GRPCURL):$$PATH VARVE_TEST_BINARY=$(BIN)/test/varve CGO_ENABLED=1 $(GO_TEST) -race $(if $(MICROMAMBA),-tags apiserver) $(PKG) | $(GO) run ./hack/testreport
+	@PATH=$(GRPCURL):$(RCLONE):$$PATH VARVE_TEST_BINARY=$(BIN)/test/varve CGO_ENABLED=1 $(GO_TEST) -race $(if $(MICROMAMBA),-tags apiserver) $(PKG) | $(GO) run ./hack/testreport
 
 # Programs that tests need are built before the tests, so that this time does not count against their limits.
 .PHONY: test-programs
@@ -84,11 +86,15 @@ test-programs: deps-go
 	@packages=$$($(GO) list $(PKG)); \
 	if grep -q /integrations/kubernetes <<<"$$packages"; then $(if $(MICROMAMBA),test/kube/programs,true); fi; \
 	if grep -qE '/test/(cluster|releases)' <<<"$$packages"; then $(FAST) $(GO) run ./hack/releases; fi; \
+	if grep -qE '/test/cluster|/internal/archive' <<<"$$packages"; then $(MAKE) -s $(RCLONE)/rclone; fi; \
 	if grep -q /test/docs <<<"$$packages"; then $(MAKE) -s $(GRPCURL)/grpcurl; fi; \
 	if grep -q /test/http <<<"$$packages"; then $(FAST) $(GO) -C test/http/h2spec tool -n h2spec >/dev/null; fi
 
 $(GRPCURL)/grpcurl:
 	hack/program.sh $(@D) grpcurl $(GRPCURL_VERSION) github.com/fullstorydev/grpcurl/cmd/grpcurl
+
+$(RCLONE)/rclone:
+	hack/program.sh $(@D) rclone $(RCLONE_VERSION) github.com/rclone/rclone
 
 .PHONY: test-unit
 test-unit: deps-go ## Run the tests that need neither root nor the kernel, without the race detector; PKG chooses some

@@ -51,7 +51,7 @@ func Is(location string) bool {
 // checks the form of the location.
 func Open(location string) (*Archive, error) {
 	a := &Archive{location: location}
-	if len(location) > 1 {
+	if location != "/" && !strings.HasSuffix(location, "://") {
 		a.location = strings.TrimSuffix(location, "/")
 	}
 	if base, name, ok := strings.Cut(a.location, "/"+root+"/"); ok {

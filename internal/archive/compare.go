@@ -67,7 +67,7 @@ func (w *Writer) common(ctx context.Context, c *catalogue, view fsm.View) (commo
 	oldest, head := w.Past.Oldest(), view.Revision()
 	pieces := c.pieces()
 	if last := pieces[len(pieces)-1]; last.last < oldest {
-		if own, err := w.signedByOwnNode(ctx, last.object, view); !own {
+		if own, err := w.signedByOwnNode(ctx, c.tip.needed(), view); !own {
 			return 0, err
 		}
 		return last.last, nil
@@ -126,19 +126,32 @@ func (w *Writer) chainAt(ctx context.Context, revision log.Revision) (log.Hash, 
 	return chain, err
 }
 
-// signedByOwnNode reports whether a node of the cluster has signed an object. That identifies an archive whose
-// records the node no longer has.
-func (w *Writer) signedByOwnNode(ctx context.Context, o object, view fsm.View) (bool, error) {
-	got, err := w.Archive.fetchRecords(ctx, o)
-	if err != nil || got.Head == "" {
+// signedByOwnNode reports whether a node of the cluster has signed the newest head in some objects. That identifies
+// an archive whose records the node no longer has.
+func (w *Writer) signedByOwnNode(ctx context.Context, objects []object, view fsm.View) (bool, error) {
+	head, err := newestHead(ctx, w.Archive, objects)
+	if head == nil {
 		return false, err
-	}
-	head, err := witness.Parse(got.Head)
-	if err != nil {
-		return false, w.Archive.damaged(o, err)
 	}
 	n, ok := view.Node(head.Node)
 	return ok && slices.ContainsFunc(n.Keys, func(k fsm.NodeKey) bool { return k.Key == head.Key }), nil
+}
+
+// newestHead returns the newest signed head in those of some objects that are intact, or nil.
+func newestHead(ctx context.Context, a *Archive, objects []object) (*witness.Head, error) {
+	for _, o := range slices.Backward(objects) {
+		got, err := a.fetchRecords(ctx, o)
+		if errors.Is(err, log.ErrCorrupt) {
+			continue
+		}
+		if err != nil {
+			return nil, err
+		}
+		if head, err := witness.Parse(got.Head); err == nil {
+			return head, nil
+		}
+	}
+	return nil, nil
 }
 
 // beganAnew reports whether the cluster of the archive has lost its log, and has begun this one in a later epoch.

@@ -2,11 +2,7 @@ package archive
 
 import (
 	"context"
-	"errors"
 	"slices"
-
-	"github.com/varve-net/varve/log"
-	"github.com/varve-net/varve/log/witness"
 )
 
 // mergeCount is how many small objects must be there before they are merged.
@@ -34,20 +30,11 @@ func (w *Writer) merge(ctx context.Context, b *branch) error {
 	if parts == nil {
 		return nil
 	}
-	var head *witness.Head
-	for _, o := range slices.Backward(parts) {
-		got, err := w.Archive.fetchRecords(ctx, o)
-		if errors.Is(err, log.ErrCorrupt) {
-			continue
-		}
-		if err != nil {
-			return ignoreMissing(err) // another writer has merged them
-		}
-		if head, err = witness.Parse(got.Head); err == nil {
-			break
-		}
+	head, err := newestHead(ctx, w.Archive, parts)
+	if err != nil {
+		return ignoreMissing(err) // another writer has merged them
 	}
-	_, err := w.writeRecords(ctx, b, span{parts[0].first, parts[len(parts)-1].last}, head)
+	_, err = w.writeRecords(ctx, b, span{parts[0].first, parts[len(parts)-1].last}, head)
 	return err
 }
 

@@ -8,6 +8,8 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/sync/singleflight"
+
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/log"
@@ -22,6 +24,8 @@ const (
 	MaxBehind = time.Minute
 	// watchRounds is the number of intervals that a record must be old before a node that does not lead looks for it.
 	watchRounds = 3
+	// signTimeout is how long records wait for a signed head, which waits while tables are written.
+	signTimeout = 10 * time.Second
 	// lastRoundTimeout is how long the last copy may take when the agent stops.
 	lastRoundTimeout = 3 * time.Second
 )
@@ -40,6 +44,7 @@ type Writer struct {
 	Interval time.Duration
 	Logger   *slog.Logger
 
+	signing singleflight.Group
 	begun   *branch   // the branch that this writer has chosen to begin; or nil
 	aliveAt time.Time // of the last sign of life
 
@@ -146,15 +151,24 @@ func (w *Writer) round(ctx context.Context, write bool) (more bool, err error) {
 	return more || moreCheckpoints, errors.Join(err, w.merge(ctx, &listed), w.removeUnneeded(ctx, c, &listed))
 }
 
-// sign returns a signed head, or nil. The records are worth more than the signature, so they do not wait for it.
+// sign returns a signed head, or nil. The records are worth more than the signature, so they do not wait long.
 func (w *Writer) sign(ctx context.Context) *witness.Head {
-	limited, cancel := context.WithTimeout(ctx, time.Second)
-	defer cancel()
-	head, err := w.Head(limited)
-	if err != nil && ctx.Err() == nil {
-		w.Logger.Warn("the newest events are archived without a signed head; the next head covers them", "error", err)
+	limit := signTimeout
+	if end, ok := ctx.Deadline(); ok {
+		limit = min(limit, time.Until(end)/3)
 	}
-	return head
+	err := context.DeadlineExceeded
+	select {
+	case r := <-w.signing.DoChan("", func() (any, error) { return w.Head(ctx) }):
+		if err = r.Err; err == nil {
+			return r.Val.(*witness.Head)
+		}
+	case <-time.After(limit):
+	case <-ctx.Done():
+		return nil
+	}
+	w.Logger.Warn("the newest events are archived without a signed head; the next head covers them", "error", err)
+	return nil
 }
 
 // list lists the branches that matter to the log, and returns its state after that.
