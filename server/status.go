@@ -85,7 +85,7 @@ func (s agentService) status(view fsm.View, tables *projections.Tables) *varvev1
 	digest := view.Digest()
 	resp := &varvev1.StatusResponse{
 		Version: info.Version, Cluster: info.Cluster, Node: info.Node, ServerId: info.ServerID, Pid: uint64(info.PID), StartedUnixNs: info.StartedUnixNS,
-		Revision: uint64(head), Chain: chain[:], StateDigest: digest[:],
+		Revision: uint64(head), Chain: chain[:], StateDigest: digest[:], Epoch: view.Recovery().Epoch,
 		ReplayedEvents: info.ReplayedEvents, ReplayNanoseconds: uint64(info.ReplayNS),
 		BootstrapNanoseconds: uint64(info.BootstrapNS), BootstrapRowsWritten: info.BootstrapWritten,
 	}

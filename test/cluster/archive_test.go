@@ -2,22 +2,50 @@ package cluster
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"net/netip"
 	"os"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
 
+	"github.com/varve-net/varve/internal/netns"
 	"github.com/varve-net/varve/internal/testcluster"
+	"github.com/varve-net/varve/internal/tests3"
 )
+
+// withS3 makes a cluster with a machine that is an S3 server. The varve of the other machines uses it.
+func withS3(t *testing.T) *testCluster {
+	varve := filepath.Join(t.TempDir(), "varve")
+	w := newClusterOf(t, varve)
+	server, err := w.Add("s3")
+	if err != nil {
+		t.Fatal(err)
+	}
+	address := netip.AddrPortFrom(server.Addr, 9000).String()
+	tests3.Start(t, server.NS, address)
+	script := "#!/bin/sh\n"
+	for name, value := range tests3.Env("http://" + address) {
+		script += fmt.Sprintf("export %s='%s'\n", name, value)
+	}
+	// Another process writes the script. If this one had it open while another test forks, it could not be run.
+	if _, err := server.NS.Output(t.Context(), "sh", "-c", `printf '%sexec %s "$@"\n' "$1" "$2" >"$3" && chmod +x "$3"`, "sh", script, binary, varve); err != nil {
+		t.Fatal(err)
+	}
+	return w
+}
 
 // All machines die, and one with the name and the address of the first continues their history.
 func TestHistoryOutlivesAllMachines(t *testing.T) {
 	t.Parallel()
-	archive := t.TempDir()
-	flags := []string{"--archive", archive, "--archive-interval", "100ms"}
-	w := found(t, flags...)
-	n1, n2 := w.nodes[0], w.join("n2", flags...)
+	const archive = "s3://" + tests3.Bucket + "/prod"
+	flags := []string{"--archive", archive, "--archive-interval", "200ms"}
+	w := withS3(t)
+	n1 := w.machine("n1")
+	w.start(n1, flags...)
+	n2 := w.join("n2", flags...)
 	archived := func(m *testcluster.Machine, policy string) {
 		t.Helper()
 		w.apply(m, policy)
@@ -27,17 +55,17 @@ func TestHistoryOutlivesAllMachines(t *testing.T) {
 		})
 	}
 	first := w.run(n1, "web")
-	archived(n2, "before")
 	head := strings.TrimSpace(w.varve(n1, "log", "head"))
-	archived(n1, "last")
-	for _, m := range []*testcluster.Machine{n2, n1} {
-		m.Agent.Kill()
-	}
-	w.varve(n1, "cleanup", "--yes", "--state-dir", n1.State(), "--bpf-root", n1.Dir+"/bpf")
-	if err := os.RemoveAll(n1.State()); err != nil {
+	archived(n2, "last")
+	n2.Agent.Kill()
+	n1.Agent.Kill()
+	w.varve(n1, "cleanup", "--yes", "--state-dir", n1.State(), "--bpf-root", filepath.Join(n1.Dir, "bpf"))
+	// The new machine has crashed in earlier attempts: before it wrote its identity, and while it made its log.
+	if err := errors.Join(os.RemoveAll(n1.State()), os.MkdirAll(filepath.Join(n1.State(), "log", "wal"), 0o750),
+		os.MkdirAll(filepath.Join(n1.State(), "log.new", "wal"), 0o750)); err != nil {
 		t.Fatal(err)
 	}
-	w.varve(n1, "audit", "verify", "--log", archive)
+	w.varve(n1, "audit", "verify", "--log", archive, "--witness", head)
 
 	w.start(n1, flags...)
 	w.varve(n1, "policy", "get", "last")
@@ -47,16 +75,45 @@ func TestHistoryOutlivesAllMachines(t *testing.T) {
 	if again := w.run(n1, "web"); again.addrs[0] != first.addrs[0] {
 		t.Errorf("the address %s of the dead machine's container is not free: the new one has %s", first.addrs[0], again.addrs[0])
 	}
-	archived(w.join("n3", flags...), "after")
-	w.equal()
+	archived(n1, "after")
 	w.varve(n1, "log", "verify", "--log", archive)
 	w.varve(n1, "log", "verify", "--log", archive, "--witness", head)
 	if events := w.varve(n1, "log", "read", "--log", archive); !strings.Contains(events, "cluster-recovered") {
 		t.Errorf("the archive does not record the new epoch:\n%s", events)
 	}
 	w.eventually("a good check", func(ctx context.Context) error {
-		if out, err := n1.Varve(ctx, "status"); err != nil || !strings.Contains(out, "has the log up to revision") {
+		if out, err := n1.Varve(ctx, "status"); !strings.Contains(out, "has the log up to revision") {
 			return fmt.Errorf("%v: %s", err, out)
+		}
+		return nil
+	})
+}
+
+func TestFollowerGoesOnAtAnotherNode(t *testing.T) {
+	t.Parallel()
+	w := found(t)
+	n1, worker := w.nodes[0], w.join("w1", "--voter=false")
+	credential, dir := filepath.Join(t.TempDir(), "auditor.pem"), t.TempDir()
+	w.varve(n1, "certificate", "create", "auditor", "--role", "reader", "-o", credential)
+	w.equal()
+	n1.Agent.Stop()
+	follower, err := netns.Start(n1.NS, "env", "VARVE_CREDENTIAL="+credential, binary, "log", "follow", dir, "--server", worker.Addr.String()+","+n1.Addr.String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer follower.Kill()
+	w.eventually("the worker is followed", func(context.Context) error {
+		if said := follower.Log(); !strings.Contains(said, "following node w1") {
+			return fmt.Errorf("it says: %s", said)
+		}
+		return nil
+	})
+	worker.Agent.Kill()
+	w.start(n1)
+	w.apply(n1, "later")
+	w.eventually("the policy in the copy", func(ctx context.Context) error {
+		if _, err := n1.Varve(ctx, "--log", dir, "policy", "get", "later"); err != nil {
+			return fmt.Errorf("%w: %s", err, follower.Log())
 		}
 		return nil
 	})

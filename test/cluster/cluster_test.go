@@ -46,6 +46,12 @@ func found(t testing.TB, args ...string) *testCluster {
 // newTestCluster makes a cluster without machines.
 func newTestCluster(t testing.TB) *testCluster {
 	t.Helper()
+	return newClusterOf(t, binary)
+}
+
+// newClusterOf is newTestCluster with another program as varve.
+func newClusterOf(t testing.TB, binary string) *testCluster {
+	t.Helper()
 	c, err := testcluster.New(binary, t.TempDir(), "t")
 	if err != nil {
 		t.Fatal(err)

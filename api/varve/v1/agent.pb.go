@@ -610,7 +610,8 @@ type StatusResponse struct {
 	Flows                *FlowStoreStatus `protobuf:"bytes,24,opt,name=flows,proto3" json:"flows,omitempty"`
 	// The id of the agent's state directory. A backup of the directory has the same id.
 	ServerId      string         `protobuf:"bytes,25,opt,name=server_id,json=serverId,proto3" json:"server_id,omitempty"`
-	Reach         *ReachResponse `protobuf:"bytes,26,opt,name=reach,proto3" json:"reach,omitempty"` // if requested
+	Reach         *ReachResponse `protobuf:"bytes,26,opt,name=reach,proto3" json:"reach,omitempty"`  // if requested
+	Epoch         uint64         `protobuf:"varint,27,opt,name=epoch,proto3" json:"epoch,omitempty"` // of the node's log; it rises when the cluster is recovered
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -818,6 +819,13 @@ func (x *StatusResponse) GetReach() *ReachResponse {
 		return x.Reach
 	}
 	return nil
+}
+
+func (x *StatusResponse) GetEpoch() uint64 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
 }
 
 // FlowStoreStatus is the status of the node's flow record.
@@ -2733,7 +2741,7 @@ const file_api_varve_v1_agent_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
 	"\x02ok\x18\x02 \x01(\bR\x02ok\x12\x18\n" +
 	"\amessage\x18\x03 \x01(\tR\amessage\x12 \n" +
-	"\vnanoseconds\x18\x04 \x01(\x04R\vnanoseconds\"\xb3\a\n" +
+	"\vnanoseconds\x18\x04 \x01(\x04R\vnanoseconds\"\xc9\a\n" +
 	"\x0eStatusResponse\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x12\x18\n" +
 	"\acluster\x18\x02 \x01(\tR\acluster\x12\x12\n" +
@@ -2762,7 +2770,8 @@ const file_api_varve_v1_agent_proto_rawDesc = "" +
 	"\x05drift\x18\x16 \x01(\v2\x15.varve.v1.DriftStatusR\x05drift\x12/\n" +
 	"\x05flows\x18\x18 \x01(\v2\x19.varve.v1.FlowStoreStatusR\x05flows\x12\x1b\n" +
 	"\tserver_id\x18\x19 \x01(\tR\bserverId\x12-\n" +
-	"\x05reach\x18\x1a \x01(\v2\x17.varve.v1.ReachResponseR\x05reach\"\xea\x01\n" +
+	"\x05reach\x18\x1a \x01(\v2\x17.varve.v1.ReachResponseR\x05reach\x12\x14\n" +
+	"\x05epoch\x18\x1b \x01(\x04R\x05epoch\"\xea\x01\n" +
 	"\x0fFlowStoreStatus\x12 \n" +
 	"\ffrom_unix_ns\x18\x01 \x01(\x03R\n" +
 	"fromUnixNs\x12\x1c\n" +

@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"connectrpc.com/connect"
@@ -48,13 +49,22 @@ ended. If the node's past differs from the copy, the command says so, and ends w
 exit code 1. After ` + "`varve cluster recover`" + `, keep DIR, and start a new copy.
 
 Every user who may read the log can do this, also from another machine with --server.
+--server may name several nodes, with commas: when one fails or falls behind, the command
+goes on at another. It takes nothing from a node of an older epoch than it has seen.
 Every reading command answers from DIR with --log. Signed heads of the nodes are kept in
 DIR/heads.`,
-		Example: "  varve log follow --server 192.0.2.1 /srv/audit\n  varve audit why --log /srv/audit --log-node n1 --from web --to db --port 5432",
+		Example: "  varve log follow --server 192.0.2.1,192.0.2.2 /srv/audit\n  varve audit why --log /srv/audit --log-node n1 --from web --to db --port 5432",
 		Args:    oneArg("DIR"),
-		RunE: a.withClient(func(c *api.Client, cmd *cobra.Command, args []string) error {
-			return a.followLog(cmd.Context(), c, filepath.Clean(args[0]))
-		}),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			servers, err := a.dialServers()
+			for _, c := range servers {
+				defer c.Close()
+			}
+			if err != nil {
+				return err
+			}
+			return a.followLog(cmd.Context(), servers, filepath.Clean(args[0]))
+		},
 	}
 }
 
@@ -68,26 +78,34 @@ type logCopy struct {
 	signed          *witness.Head // waits until the copy has its revision; or nil
 }
 
-func (a *app) followLog(ctx context.Context, c *api.Client, dir string) (err error) {
+func (a *app) followLog(ctx context.Context, servers []*api.Client, dir string) (err error) {
 	lock, err := durable.Lock(dir)
 	if err != nil {
 		return err
 	}
 	defer lock.Close()
-	l, err := a.openCopy(ctx, c, dir)
+	l, err := a.openCopy(ctx, servers, dir)
 	if err != nil {
 		return streamEnd(ctx, err)
 	}
 	defer func() { err = errors.Join(err, l.close()) }()
 	fmt.Fprintf(a.stderr, "%s has the log up to revision %d, waiting for new records\n", dir, l.state.View().Revision())
 	for {
-		err := l.follow(ctx, c)
+		s, err := l.choose(ctx, servers)
+		if err == nil {
+			if len(servers) > 1 {
+				fmt.Fprintf(a.stderr, "following node %s\n", s.status.Node)
+			}
+			err = l.followWhileNewest(ctx, s, servers)
+		}
 		last, _ := l.history.Last()
 		switch {
 		case ctx.Err() != nil:
 			return nil
 		case errors.Is(err, log.ErrCorrupt), errors.Is(err, log.ErrUpgradeNeeded), connect.CodeOf(err) == connect.CodeFailedPrecondition:
 			return answerNof("%s ends at revision %d: %w", dir, last, err)
+		case connect.CodeOf(err) == connect.CodeOutOfRange && len(servers) > 1: // another may still have the records
+			servers = slices.DeleteFunc(slices.Clone(servers), func(c *api.Client) bool { return c == s.client })
 		case connect.CodeOf(err) == connect.CodePermissionDenied, connect.CodeOf(err) == connect.CodeUnauthenticated, connect.CodeOf(err) == connect.CodeOutOfRange:
 			return err
 		}
@@ -103,13 +121,17 @@ func (a *app) followLog(ctx context.Context, c *api.Client, dir string) (err err
 }
 
 // openCopy opens the copy. If there is none, it makes one that begins with the node's oldest record.
-func (a *app) openCopy(ctx context.Context, c *api.Client, dir string) (*logCopy, error) {
+func (a *app) openCopy(ctx context.Context, servers []*api.Client, dir string) (*logCopy, error) {
 	begin, err := mayBeginCopy(dir)
 	if err != nil {
 		return nil, err
 	}
 	if begin {
-		if err := a.beginCopy(ctx, c, dir); err != nil {
+		s, silent := newestServer(ctx, servers)
+		if s.client == nil {
+			return nil, silent
+		}
+		if err := a.beginCopy(ctx, s.client, dir); err != nil {
 			return nil, err
 		}
 	}
