@@ -331,7 +331,9 @@ func TestLongHistoryTakesSeveralRounds(t *testing.T) {
 func TestRun(t *testing.T) {
 	t.Parallel()
 	a := open(t, t.TempDir())
-	newNode(t).mustWrite(open(t, t.TempDir())) // the shared encoder must be made outside of the bubble
+	// The shared encoder and decoder have channels, which must be made outside of the bubble.
+	other := open(t, t.TempDir())
+	newNode(t).mustWrite(other).isIn(other)
 	synctest.Test(t, func(t *testing.T) {
 		var puts, watched atomic.Int64
 		var broken atomic.Bool
