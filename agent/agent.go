@@ -143,6 +143,7 @@ type node struct {
 	undescribed    bool        // the orchestrator has not described this machine, so the log's description counts
 	identity       cluster.Identity
 	votes          bool // this node replicates the log with Raft; if false, it follows the voters
+	aws            groups.AWS
 	credentials    *trust.Credentials
 	epochFile      epoch.File
 	healer         *heal.Healer   // nil without a registry
@@ -497,8 +498,9 @@ func (n *node) followGroups(context.Context) error {
 	if n.members.Coordinator == nil {
 		return nil
 	}
+	n.aws.Every = n.GroupsInterval
 	f := groups.Follower{
-		Log: n.log, Cluster: n.Cluster, Node: n.Node, AWS: &groups.AWS{Every: n.GroupsInterval}, Logger: n.Logger,
+		Log: n.log, Cluster: n.Cluster, Node: n.Node, AWS: &n.aws, Logger: n.Logger,
 		IsLeader: func() bool { _, leads := n.members.Coordinator.Leads(); return leads },
 	}
 	if n.GroupsFile != "" {

@@ -13,8 +13,10 @@ import (
 	"net/netip"
 	"net/url"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
@@ -28,13 +30,14 @@ import (
 	"github.com/varve-net/varve/policy"
 )
 
-// AWS gets groups of instances from EC2. It finds credentials, region and endpoint like all programs with the
+// AWS gets groups of instances and network interfaces from EC2. It finds credentials, region and endpoint like all programs with the
 // AWS SDK: in the environment, in files, or from the machine's role.
 type AWS struct {
 	// Every is how often to ask again.
 	Every time.Duration
 
-	sdk *aws.Config // nil until the configuration is loaded
+	sdk     *aws.Config           // nil until the configuration is loaded
+	limited atomic.Pointer[error] // see Limited
 }
 
 var _ Provider = (*AWS)(nil)
@@ -44,12 +47,13 @@ func (a *AWS) Interval() time.Duration { return a.Every }
 
 const (
 	apiVersion = "2016-11-15"
-	pageSize   = 1000 // for DescribeInstances; EC2 allows no more
+	pageSize   = 1000 // EC2 allows no more
 	// maxAnswer is the largest size of one page, in bytes. An instance takes about 10 KiB.
 	maxAnswer = 64 << 20
 )
 
-// Machines implements Provider: the addresses of every interface of the instances, private and public.
+// Machines implements Provider: the addresses of every interface of the instances, private and public. A security
+// group also has the interfaces of other things, such as databases, unless [AWS.Limited] says otherwise.
 func (a *AWS) Machines(ctx context.Context, g *policy.Group) (map[netip.Addr]string, error) {
 	if a.sdk == nil {
 		// The SDK leaves the HTTP client to its own service clients, unless AWS_CA_BUNDLE is set.
@@ -68,7 +72,6 @@ func (a *AWS) Machines(ctx context.Context, g *policy.Group) (map[netip.Addr]str
 	for _, l := range g.Labels {
 		filters = append(filters, filter{"tag:" + l.Key, []string{l.Value}})
 	}
-	filters = append(filters, filter{"instance.group-id", g.SecurityGroupIDs}, filter{"instance.group-name", g.SecurityGroupNames})
 	for _, part := range []struct {
 		names       []string
 		action, ids string
@@ -88,11 +91,15 @@ func (a *AWS) Machines(ctx context.Context, g *policy.Group) (map[netip.Addr]str
 		filters = append(filters, filter{part.ids, ids})
 	}
 	out := map[netip.Addr]string{}
-	err := c.pages(ctx, "DescribeInstances", filters, func(p *page) {
+	inGroups := []filter{{"instance.group-id", g.SecurityGroupIDs}, {"instance.group-name", g.SecurityGroupNames}}
+	err := c.pages(ctx, "DescribeInstances", slices.Concat(filters, inGroups), func(p *page) {
 		for _, i := range p.Instances {
 			i.addresses(out)
 		}
 	})
+	if err == nil {
+		err = a.addInterfaces(ctx, c, g, filters, out)
+	}
 	return out, err
 }
 
@@ -103,12 +110,16 @@ type filter struct {
 	values []string
 }
 
-// page has the needed fields of an answer to DescribeInstances, DescribeVpcs or DescribeSubnets.
+// literal escapes the wildcards in a value of a filter.
+var literal = strings.NewReplacer(`\`, `\\`, "*", `\*`, "?", `\?`)
+
+// page has the needed fields of an answer to any of the calls.
 type page struct {
-	Instances []instance `xml:"reservationSet>item>instancesSet>item"`
-	VPCs      []network  `xml:"vpcSet>item"`
-	Subnets   []network  `xml:"subnetSet>item"`
-	Next      string     `xml:"nextToken"`
+	Instances  []instance         `xml:"reservationSet>item>instancesSet>item"`
+	Interfaces []networkInterface `xml:"networkInterfaceSet>item"`
+	VPCs       []network          `xml:"vpcSet>item"`
+	Subnets    []network          `xml:"subnetSet>item"`
+	Next       string             `xml:"nextToken"`
 }
 
 // network is a VPC or a subnet. A subnet also names its VPC.
@@ -126,13 +137,7 @@ type instance struct {
 		Key   string `xml:"key"`
 		Value string `xml:"value"`
 	} `xml:"tagSet>item"`
-	Interfaces []struct {
-		IPv4 []struct {
-			Private string `xml:"privateIpAddress"`
-			Public  string `xml:"association>publicIp"`
-		} `xml:"privateIpAddressesSet>item"`
-		IPv6 []string `xml:"ipv6AddressesSet>item>ipv6Address"`
-	} `xml:"networkInterfaceSet>item"`
+	Interfaces []networkInterface `xml:"networkInterfaceSet>item"`
 }
 
 func (i *instance) addresses(out map[netip.Addr]string) {
@@ -144,10 +149,7 @@ func (i *instance) addresses(out map[netip.Addr]string) {
 	}
 	all := []string{i.Private, i.Public, i.IPv6}
 	for _, n := range i.Interfaces {
-		for _, a := range n.IPv4 {
-			all = append(all, a.Private, a.Public)
-		}
-		all = append(all, n.IPv6...)
+		all = append(all, n.addresses()...)
 	}
 	for _, text := range all {
 		if a, err := netip.ParseAddr(text); err == nil { // most instances do not have all kinds of addresses
@@ -157,7 +159,7 @@ func (i *instance) addresses(out map[netip.Addr]string) {
 }
 
 // client calls EC2 in one region, with EC2's query protocol. The SDK's client for EC2 is large, since it has
-// 700 calls, and varve needs only three: see ADR 34.
+// 700 calls, and varve needs only four: see ADR 34.
 type client struct {
 	*aws.Config
 	region string
@@ -174,7 +176,7 @@ func (c client) pages(ctx context.Context, action string, filters []filter, each
 		n++
 		form.Set(fmt.Sprintf("Filter.%d.Name", n), f.name)
 		for i, v := range f.values {
-			form.Set(fmt.Sprintf("Filter.%d.Value.%d", n, i+1), v)
+			form.Set(fmt.Sprintf("Filter.%d.Value.%d", n, i+1), literal.Replace(v))
 		}
 	}
 	for {

@@ -23,6 +23,9 @@ func TestAWS(t *testing.T) {
 		testec2.Machine{ID: "i-5", Name: "web", Subnet: "subnet-2", Private: "10.0.0.5", Groups: []string{"sg-1"}},
 		testec2.Machine{ID: "i-6", Name: "desk", Subnet: "subnet-3", Private: "10.0.0.6"},
 		testec2.Machine{ID: "i-7", Name: "far", Private: "10.0.0.7", Region: "us-east-1"},
+		testec2.Machine{ID: "i-8", Name: `w*b?\`, Private: "10.0.0.8", Groups: []string{"sg-4"}},
+		testec2.Machine{ID: "eni-1", Name: "ELB", Subnet: "subnet-3", Private: "10.0.1.1", Public: "198.51.100.2", Groups: []string{"sg-4"}},
+		testec2.Machine{ID: "eni-2", Name: "RDS", Subnet: "subnet-2", Private: "10.0.1.2", Groups: []string{"sg-4"}},
 	)
 	server := httptest.NewServer(e)
 	t.Cleanup(server.Close)
@@ -44,6 +47,13 @@ func TestAWS(t *testing.T) {
 		{"network and subnet by name", policy.Group{VPCNames: []string{"shop"}, SubnetNames: []string{"back", "other"}}, nil, "10.0.0.2 10.0.0.5", ""},
 		{"security group by name", policy.Group{SecurityGroupNames: []string{"name of sg-3"}}, nil, "10.0.0.4", ""},
 		{"another region", policy.Group{Region: "us-east-1", Labels: []policy.GroupLabel{{Key: "Name", Value: "far"}}}, nil, "10.0.0.7", ""},
+		{"pages of interfaces", policy.Group{SecurityGroupIDs: []string{"sg-4"}}, nil, "10.0.0.8 10.0.1.1 10.0.1.2 198.51.100.2", ""},
+		{"interfaces of a subnet", policy.Group{SecurityGroupNames: []string{"name of sg-4"}, SubnetNames: []string{"back"}}, nil, "10.0.1.2", ""},
+		{"no right to list interfaces", policy.Group{SecurityGroupIDs: []string{"sg-4"}}, []string{"", "UnauthorizedOperation"}, "10.0.0.8", ""},
+		{"interfaces fail", policy.Group{SecurityGroupIDs: []string{"sg-4"}}, []string{"", "", "AuthFailure"}, "", "DescribeNetworkInterfaces"},
+		{"no wildcards", policy.Group{SecurityGroupNames: []string{"*", "name of sg-?"}}, nil, "", ""},
+		{"no wildcard in a subnet", policy.Group{SubnetNames: []string{"fr*"}}, nil, "", ""},
+		{"special characters", policy.Group{Labels: []policy.GroupLabel{{Key: "Name", Value: `w*b?\`}}}, nil, "10.0.0.8", ""},
 		{"a subnet that is not there", policy.Group{SubnetNames: []string{"cellar"}}, nil, "", ""},
 		{"throttled on the second page", policy.Group{SecurityGroupIDs: []string{"sg-1"}}, []string{"", "RequestLimitExceeded", "RequestLimitExceeded"}, "10.0.0.1 10.0.0.2 10.0.0.3 10.0.0.5 198.51.100.1", ""},
 		{"refused on the second page", policy.Group{SecurityGroupIDs: []string{"sg-1"}}, []string{"", "UnauthorizedOperation"}, "", "UnauthorizedOperation: Not now."},

@@ -102,6 +102,10 @@ func (f *Follower) refresh(ctx context.Context, g *policy.Group) time.Duration {
 	if err != nil {
 		f.Logger.Warn("cannot refresh the machines of a group; the last answer stays in force", "group", g, "error", err)
 	}
+	if aws, ok := ask.(*AWS); ok && len(g.SecurityGroupIDs)+len(g.SecurityGroupNames) > 0 && now != nil && aws.Limited() != nil {
+		f.Logger.Warn("the machines of a group may be incomplete", "group", g, "error", aws.Limited())
+		keepInterfaces(f.Log.View(), g, now)
+	}
 	for _, c := range changes(f.Log.View(), g, now, err) {
 		if err := f.append(ctx, &eventpb.Event{Payload: &eventpb.Event_GroupChanged{GroupChanged: c}}); err != nil && ctx.Err() == nil {
 			f.Logger.Warn("cannot record the machines of a group; trying again", "group", g, "error", err)

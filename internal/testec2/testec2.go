@@ -5,13 +5,14 @@ import (
 	"cmp"
 	"fmt"
 	"net/http"
+	"path"
 	"slices"
 	"strconv"
 	"strings"
 	"sync"
 )
 
-// Machine is an instance of EC2. If Region is empty, it is the region in Env.
+// Machine is an instance of EC2, or only a network interface if its ID begins with "eni-". If Region is empty, it is the region in Env.
 type Machine struct {
 	ID, Name, Subnet, Private, Public, Region string
 	Groups                                    []string // ids of security groups, whose names are "name of ID"
@@ -23,6 +24,7 @@ type Server struct {
 	machines []Machine
 	refuse   []string
 	down     string
+	denied   string
 }
 
 // region is the region in Env.
@@ -67,6 +69,22 @@ func (s *Server) Fail(code string) {
 	s.down = code
 }
 
+// Deny takes away the right to one action, until it is called with "".
+func (s *Server) Deny(action string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.denied = action
+}
+
+// matches reports whether one of the values of a filter matches a text. As in EC2, * and ? are wildcards, and a
+// backslash escapes.
+func matches(values []string, text string) bool {
+	return slices.ContainsFunc(values, func(v string) bool {
+		ok, err := path.Match(strings.ReplaceAll(v, "[", `\[`), text)
+		return ok && err == nil
+	})
+}
+
 // ServeHTTP implements http.Handler.
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	s.mu.Lock()
@@ -85,6 +103,9 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if len(s.refuse) > 0 {
 		code, s.refuse = cmp.Or(code, s.refuse[0]), s.refuse[1:]
 	}
+	if r.FormValue("Action") == s.denied {
+		code = "UnauthorizedOperation"
+	}
 	if code != "" {
 		refuse(code)
 		return
@@ -100,7 +121,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case "DescribeSubnets":
 		fmt.Fprint(w, `<DescribeSubnetsResponse xmlns="http://ec2.amazonaws.com/doc/2016-11-15/"><subnetSet>`)
 		for id, s := range subnets {
-			if slices.Contains(filters["tag:Name"], s.name) {
+			if matches(filters["tag:Name"], s.name) {
 				fmt.Fprintf(w, "<item><subnetId>%s</subnetId><vpcId>%s</vpcId></item>", id, s.vpc)
 			}
 		}
@@ -108,34 +129,59 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case "DescribeVpcs":
 		fmt.Fprint(w, `<DescribeVpcsResponse xmlns="http://ec2.amazonaws.com/doc/2016-11-15/"><vpcSet>`)
 		for id, name := range vpcs {
-			if slices.Contains(filters["tag:Name"], name) {
+			if matches(filters["tag:Name"], name) {
 				fmt.Fprintf(w, "<item><vpcId>%s</vpcId></item>", id)
 			}
 		}
 		fmt.Fprint(w, "</vpcSet></DescribeVpcsResponse>")
 	case "DescribeInstances":
 		s.describe(w, scope[2], filters, r.FormValue("NextToken"))
+	case "DescribeNetworkInterfaces":
+		s.describeInterfaces(w, scope[2], filters, r.FormValue("NextToken"))
 	default:
 		refuse("InvalidAction")
 	}
 }
 
-// describe answers with two machines, each in its own reservation.
-func (s *Server) describe(w http.ResponseWriter, of string, filters map[string][]string, token string) {
-	var found []Machine
+// find returns the machines of a region that match all filters. The names of the filters for security groups begin
+// with prefix.
+func (s *Server) find(of, prefix string, filters map[string][]string) (found []Machine) {
 	for _, m := range s.machines {
-		has := map[string][]string{"instance.group-id": m.Groups, "tag:Name": {m.Name}, "subnet-id": {m.Subnet}, "vpc-id": {subnets[m.Subnet].vpc}}
+		has := map[string][]string{prefix + "group-id": m.Groups, "tag:Name": {m.Name}, "subnet-id": {m.Subnet}, "vpc-id": {subnets[m.Subnet].vpc}}
 		for _, id := range m.Groups {
-			has["instance.group-name"] = append(has["instance.group-name"], "name of "+id)
+			has[prefix+"group-name"] = append(has[prefix+"group-name"], "name of "+id)
 		}
 		fits := cmp.Or(m.Region, region) == of
 		for name, values := range filters {
-			fits = fits && slices.ContainsFunc(values, func(v string) bool { return slices.Contains(has[name], v) })
+			fits = fits && slices.ContainsFunc(has[name], func(text string) bool { return matches(values, text) })
 		}
 		if fits {
 			found = append(found, m)
 		}
 	}
+	return found
+}
+
+// describeInterfaces answers with the interfaces of two machines.
+func (s *Server) describeInterfaces(w http.ResponseWriter, of string, filters map[string][]string, token string) {
+	found := s.find(of, "", filters)
+	at, _ := strconv.Atoi(cmp.Or(token, "0"))
+	fmt.Fprint(w, `<DescribeNetworkInterfacesResponse xmlns="http://ec2.amazonaws.com/doc/2016-11-15/"><networkInterfaceSet>`)
+	for _, m := range found[min(at, len(found)):min(at+2, len(found))] {
+		fmt.Fprintf(w, `<item><networkInterfaceId>eni-%s</networkInterfaceId><description>%s</description>
+			<privateIpAddressesSet><item><privateIpAddress>%s</privateIpAddress><association><publicIp>%s</publicIp></association></item></privateIpAddressesSet>
+			</item>`, strings.TrimPrefix(m.ID, "eni-"), m.Name, m.Private, m.Public)
+	}
+	fmt.Fprint(w, "</networkInterfaceSet>")
+	if at+2 < len(found) {
+		fmt.Fprintf(w, "<nextToken>%d</nextToken>", at+2)
+	}
+	fmt.Fprint(w, "</DescribeNetworkInterfacesResponse>")
+}
+
+// describe answers with two machines, each in its own reservation.
+func (s *Server) describe(w http.ResponseWriter, of string, filters map[string][]string, token string) {
+	found := slices.DeleteFunc(s.find(of, "instance.", filters), func(m Machine) bool { return strings.HasPrefix(m.ID, "eni-") })
 	at, _ := strconv.Atoi(cmp.Or(token, "0"))
 	fmt.Fprint(w, `<DescribeInstancesResponse xmlns="http://ec2.amazonaws.com/doc/2016-11-15/"><reservationSet>`)
 	for _, m := range found[min(at, len(found)):min(at+2, len(found))] {

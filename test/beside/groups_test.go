@@ -53,6 +53,16 @@ func TestGroups(t *testing.T) {
 	h.reaches("a machine that has left", client.NS, h.world.Addr, false)
 	h.says("192.0.2.202", "audit", "why", "--from", "client", "--to", "192.0.2.202", "--port", "80")
 
+	database := testec2.Machine{ID: "eni-1", Name: "RDS", Private: db, Groups: []string{"sg-1"}}
+	ec2.Set(database)
+	h.policy("client", `{"endpointSelector": {"matchLabels": {"app": "client"}}, "egress": [{"toGroups": [{"aws": {"securityGroupsIds": ["sg-1"]}}]}]}`)
+	h.reaches("a database in a security group", client.NS, h.world.Addr, true)
+	ec2.Deny("DescribeNetworkInterfaces")
+	ec2.Set(database, testec2.Machine{ID: "i-5", Name: "new", Private: "192.0.2.205", Groups: []string{"sg-1"}})
+	h.says("allow ec2:DescribeNetworkInterfaces", "status")
+	h.says("i-5 (new), which is in group", "audit", "why", "--from", "client", "--to", "192.0.2.205", "--port", "80")
+	h.says("eni-1 (RDS), which is in group", "audit", "why", "--from", "client", "--to", db, "--port", "80")
+
 	if err := os.WriteFile(file, []byte("databases: {old: ["+db+"]}"), 0o600); err != nil {
 		t.Fatal(err)
 	}
