@@ -161,6 +161,11 @@ func (c *causeTracer) party(side string, p verdict.Party) {
 				}
 			}
 		}
+		for l, b := range c.view.APIServers() {
+			if b.Addr == p.Addr {
+				c.add(b.Created, "%s: %s is a backend of service %s, and so belongs to the entity kube-apiserver", side, p.Addr, l.ServiceRef())
+			}
+		}
 		for g := range c.view.Groups() {
 			if m, ok := g.Member(p.Addr); ok {
 				c.add(g.Revision, "%s: %s belongs to machine %s, which is in group %s", side, p.Addr, m.Machine, g.Group)

@@ -124,6 +124,7 @@ func (s *State) updateAfterBackends(ref ServiceRef, before Hinted) {
 		s.noteBackendsOf(ref)
 	}
 	s.resolveAgain(isService)
+	s.resolveAPIServer(ref)
 	if x, ok := lookup(s.services, ref.key()); ok && x.Local() {
 		s.noteService(ref) // a service's rows say whether other nodes have backends
 	}

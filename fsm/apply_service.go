@@ -44,6 +44,7 @@ func (s *State) serviceSet(c *change, set *eventpb.ServiceSet) error {
 	s.selectAll(c, &x)
 	s.forgetUnchecked(c, x.Ref)
 	s.resolveAgain(isService)
+	s.resolveAPIServer(x.Ref)
 	return nil
 }
 
@@ -78,6 +79,7 @@ func (s *State) serviceDeleted(c *change, p *eventpb.ServiceDeleted) error {
 	s.removeList(selectedList(ref))
 	s.forgetUnchecked(c, ref)
 	s.resolveAgain(isService)
+	s.resolveAPIServer(ref)
 	return nil
 }
 

@@ -23,6 +23,7 @@ const (
 	CorrectionSelectedBackends Correction = iota + 1
 	CorrectionUncheckedBackends
 	CorrectionServiceAddresses
+	CorrectionAPIServerBackends
 
 	correctionsEnd
 )
@@ -32,6 +33,7 @@ var correctionRules = [correctionsEnd]string{
 	CorrectionSelectedBackends:  "a service with a selector has exactly the endpoints that match",
 	CorrectionUncheckedBackends: "a backend counts as failed only while a health check asks it",
 	CorrectionServiceAddresses:  "services have no addresses in the ranges of other clusters",
+	CorrectionAPIServerBackends: "the entity kube-apiserver covers the backends of the service default/kubernetes",
 }
 
 // repair corrects what the old rule has left in the state.
@@ -46,6 +48,8 @@ func (s *State) repair(c *change, x Correction) {
 		for _, l := range slices.Collect(all(s.lists)) {
 			s.forgetUnchecked(c, l.ServiceRef())
 		}
+	case CorrectionAPIServerBackends:
+		s.resolveAPIServer(apiService)
 	default: // the rule is applied when the state is read
 	}
 }

@@ -11,7 +11,7 @@ import (
 // resolve replaces those peers of a policy that are only names: services by their backends,
 // and groups by their addresses or ranges.
 func (s *State) resolve(p *policy.Policy) *policy.Policy {
-	return p.Resolve(func(peer *policy.Peer) (peers []policy.Peer, ok bool) {
+	return s.withAPIServer(p.Resolve(func(peer *policy.Peer) (peers []policy.Peer, ok bool) {
 		switch {
 		case peer.Group != nil:
 			return s.machinesOf(peer.Group)
@@ -22,7 +22,7 @@ func (s *State) resolve(p *policy.Policy) *policy.Policy {
 			peers = append(peers, s.peersOf(x)...)
 		}
 		return peers, true
-	})
+	}))
 }
 
 // namedBy yields the services that a policy refers to, sorted by name.
@@ -86,14 +86,17 @@ func requirement(key, value string) *eventpb.Requirement {
 func (s *State) resolveAgain(match func(*policy.Peer) bool) {
 	for _, key := range tree(s.policiesWithRefs).Keys() {
 		row, ok := lookup(s.policies, key)
-		if !ok || !row.RefersTo(match) {
-			continue
+		if ok && row.RefersTo(match) {
+			s.resolveRow(row)
 		}
-		if resolved := s.resolve(row.Policy); !resolved.SamePeers(row.Policy) {
-			next := *row
-			next.Policy = resolved
-			s.putPolicy(next)
-		}
+	}
+}
+
+func (s *State) resolveRow(row *Policy) {
+	if resolved := s.resolve(row.Policy); !resolved.SamePeers(row.Policy) {
+		next := *row
+		next.Policy = resolved
+		s.putPolicy(next)
 	}
 }
 

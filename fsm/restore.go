@@ -452,6 +452,7 @@ func (l *loader) finish() (*State, error) {
 		}
 	}
 	l.s.resolveAgain(anyPeer)
+	l.s.resolveAPIServer(apiService)
 	if got := l.s.sum(); got != l.digest {
 		return nil, corruptf("digest: it is %s in the header, but the rows have %s", l.digest, got)
 	}

@@ -57,7 +57,7 @@ func inputOf(v fsm.View) input {
 		view:      v,
 		cluster:   v.Cluster(),
 		revision:  v.Revision(),
-		nodes:     slices.Collect(v.AllNodes()),
+		nodes:     nodesOf(v),
 		endpoints: slices.Collect(v.AllEndpoints()),
 		policies:  slices.Collect(v.Policies()),
 		identity:  v.Identity,

@@ -12,7 +12,7 @@ const HostID = 0
 
 // HostOf returns the node itself as an endpoint of policies; false if no policy selects it.
 func HostOf(v fsm.View, n *fsm.Node) (*fsm.Endpoint, *fsm.Identity, bool) {
-	e := env{hostServesAPI: n.KubeAPIServer}
+	e := env{hostServesAPI: withAPIServer(n, v.APIServerAddresses()).KubeAPIServer}
 	host, id := e.hostOf(n)
 	for p := range v.Policies() {
 		if selectsAny(p.Policy, id.Labels) {

@@ -70,15 +70,15 @@ func (p *Projection) Update(v fsm.View) (*Tables, Delta, error) {
 func (p *Projection) Forget() { p.live, p.current, p.view = nil, nil, fsm.View{} }
 
 func (p *Projection) rebuild(v fsm.View) (err error) {
-	self, ok := v.Node(p.node)
-	if !ok || self.Left {
+	self := presentNode(v, p.node)
+	if self == nil {
 		return fmt.Errorf("node %s: %w", p.node, ErrUnknownNode)
 	}
 	x := newLive(v.Cluster(), self)
 	p.live = x
 	x.env.meshed = v.IsMeshed()
 	x.addHost(self)
-	for n := range v.AllNodes() {
+	for _, n := range nodesOf(v) {
 		if !n.Left {
 			x.addNode(n)
 		}
@@ -119,7 +119,7 @@ func (p *Projection) follow(v fsm.View) (bool, error) {
 
 // followPolicy is follow for all tables except the plain ones.
 func (p *Projection) followPolicy(v fsm.View, changes []fsm.Change) bool {
-	if v.IsMeshed() != p.view.IsMeshed() {
+	if v.IsMeshed() != p.view.IsMeshed() || !slices.Equal(v.APIServerAddresses(), p.view.APIServerAddresses()) {
 		return false // entities now cover other peers
 	}
 	x, f := liveOf(p), newChanged(changes)
@@ -169,7 +169,7 @@ func (p *Projection) followPolicy(v fsm.View, changes []fsm.Change) bool {
 // presentNode returns a node that is in the cluster; nil if there is none.
 func presentNode(v fsm.View, name string) *fsm.Node {
 	if n, ok := v.Node(name); ok && !n.Left {
-		return n
+		return withAPIServer(n, v.APIServerAddresses())
 	}
 	return nil
 }

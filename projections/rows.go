@@ -235,6 +235,7 @@ func (t *table) cause(rules []int) Cause {
 			c.Events = append(c.Events, rev)
 		}
 	}
+	c.Rules = slices.Compact(c.Rules) // a rule for the API server is followed by one for its service
 	c.Events = ascending(c.Events)
 	return c
 }

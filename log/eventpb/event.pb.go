@@ -6806,8 +6806,10 @@ type Corrections struct {
 	UncheckedBackends bool `protobuf:"varint,2,opt,name=unchecked_backends,json=uncheckedBackends,proto3" json:"unchecked_backends,omitempty"`
 	// Services have no addresses in the ranges of other clusters.
 	ServiceAddresses bool `protobuf:"varint,3,opt,name=service_addresses,json=serviceAddresses,proto3" json:"service_addresses,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// The entity kube-apiserver covers the backends of the service default/kubernetes.
+	ApiServerBackends bool `protobuf:"varint,4,opt,name=api_server_backends,json=apiServerBackends,proto3" json:"api_server_backends,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *Corrections) Reset() {
@@ -6857,6 +6859,13 @@ func (x *Corrections) GetUncheckedBackends() bool {
 func (x *Corrections) GetServiceAddresses() bool {
 	if x != nil {
 		return x.ServiceAddresses
+	}
+	return false
+}
+
+func (x *Corrections) GetApiServerBackends() bool {
+	if x != nil {
+		return x.ApiServerBackends
 	}
 	return false
 }
@@ -10749,11 +10758,12 @@ const file_log_eventpb_event_proto_rawDesc = "" +
 	"\x11service_ipv4_cidr\x18\x10 \x01(\tR\x0fserviceIpv4Cidr\x12*\n" +
 	"\x11service_ipv6_cidr\x18\x11 \x01(\tR\x0fserviceIpv6Cidr\"S\n" +
 	"\x12CorrectionsEnabled\x12=\n" +
-	"\vcorrections\x18\x01 \x01(\v2\x1b.varve.event.v1.CorrectionsR\vcorrections\"\x96\x01\n" +
+	"\vcorrections\x18\x01 \x01(\v2\x1b.varve.event.v1.CorrectionsR\vcorrections\"\xc6\x01\n" +
 	"\vCorrections\x12+\n" +
 	"\x11selected_backends\x18\x01 \x01(\bR\x10selectedBackends\x12-\n" +
 	"\x12unchecked_backends\x18\x02 \x01(\bR\x11uncheckedBackends\x12+\n" +
-	"\x11service_addresses\x18\x03 \x01(\bR\x10serviceAddresses\"7\n" +
+	"\x11service_addresses\x18\x03 \x01(\bR\x10serviceAddresses\x12.\n" +
+	"\x13api_server_backends\x18\x04 \x01(\bR\x11apiServerBackends\"7\n" +
 	"\x04Pool\x12\x12\n" +
 	"\x04cidr\x18\x01 \x01(\tR\x04cidr\x12\x1b\n" +
 	"\tmask_size\x18\x02 \x01(\rR\bmaskSize\"]\n" +

@@ -6327,6 +6327,16 @@ func (m *Corrections) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.ApiServerBackends {
+		i--
+		if m.ApiServerBackends {
+			dAtA[i] = 1
+		} else {
+			dAtA[i] = 0
+		}
+		i--
+		dAtA[i] = 0x20
+	}
 	if m.ServiceAddresses {
 		i--
 		if m.ServiceAddresses {
@@ -12142,6 +12152,9 @@ func (m *Corrections) SizeVT() (n int) {
 		n += 2
 	}
 	if m.ServiceAddresses {
+		n += 2
+	}
+	if m.ApiServerBackends {
 		n += 2
 	}
 	n += len(m.unknownFields)
@@ -29571,6 +29584,26 @@ func (m *Corrections) UnmarshalVT(dAtA []byte) error {
 				}
 			}
 			m.ServiceAddresses = bool(v != 0)
+		case 4:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field ApiServerBackends", wireType)
+			}
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.ApiServerBackends = bool(v != 0)
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])
@@ -53928,6 +53961,26 @@ func (m *Corrections) UnmarshalVTUnsafe(dAtA []byte) error {
 				}
 			}
 			m.ServiceAddresses = bool(v != 0)
+		case 4:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field ApiServerBackends", wireType)
+			}
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.ApiServerBackends = bool(v != 0)
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])

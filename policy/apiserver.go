@@ -1,0 +1,84 @@
+package policy
+
+import (
+	"net/netip"
+	"slices"
+)
+
+// APIServer describes the Service default/kubernetes, whose backends belong to the entity kube-apiserver.
+type APIServer struct {
+	Backends   []netip.Addr
+	ClusterIPs []netip.Addr
+	Ports      []APIServerPort
+}
+
+// APIServerPort is a port of the service, with the port of backends to which it leads.
+type APIServerPort struct {
+	Protocol         uint8 // IP protocol number
+	Service, Backend uint16
+}
+
+// NamesAPIServer reports whether a rule of the policy has the entity kube-apiserver.
+func (p *Policy) NamesAPIServer() bool {
+	return slices.ContainsFunc(p.Specs, func(s Spec) bool { return slices.ContainsFunc(s.Rules, namesAPIServer) })
+}
+
+func namesAPIServer(r Rule) bool {
+	return slices.ContainsFunc(r.Peers, func(p Peer) bool { return p.Entity == EntityKubeAPIServer })
+}
+
+// WithAPIServer returns the policy with the backends' addresses in each rule for the entity kube-apiserver. They are
+// ranges, so they still match every other rule that matched them. [Policy.Resolve] undoes it.
+//
+// Where kube-proxy serves the service, it translates a packet after egress policy has seen it. So each egress rule
+// is followed by one with the same index, for the service's own addresses and ports.
+func (p *Policy) WithAPIServer(a APIServer) *Policy {
+	if len(a.Backends) == 0 || !p.NamesAPIServer() {
+		return p
+	}
+	out := *p
+	if out.unresolved == nil {
+		out.unresolved = p
+	}
+	out.Specs = slices.Clone(p.Specs)
+	for i := range out.Specs {
+		var rules []Rule
+		for _, r := range out.Specs[i].Rules {
+			if !namesAPIServer(r) {
+				rules = append(rules, r)
+				continue
+			}
+			r.Peers = slices.Concat(r.Peers, peersAt(a.Backends))
+			rules = append(rules, r)
+			if ports := a.servicePorts(&r); r.Section.Direction() == Egress && len(ports) > 0 {
+				rules = append(rules, Rule{Section: r.Section, Index: r.Index, Peers: peersAt(a.ClusterIPs), Ports: ports})
+			}
+		}
+		out.Specs[i].Rules = rules
+	}
+	return &out
+}
+
+// servicePorts returns the ports of the service that lead to ports of a rule.
+func (a APIServer) servicePorts(r *Rule) (ports []Port) {
+	for _, p := range a.Ports {
+		if r.AllPorts {
+			ports = append(ports, Port{Protocol: p.Protocol, First: p.Service, Last: p.Service})
+		}
+		for _, port := range r.Ports {
+			if port.Name == "" && port.Protocol == p.Protocol && port.First <= p.Backend && p.Backend <= port.Last {
+				port.First, port.Last = p.Service, p.Service
+				ports = append(ports, port)
+			}
+		}
+	}
+	return slices.Compact(ports)
+}
+
+func peersAt(addrs []netip.Addr) []Peer {
+	peers := make([]Peer, len(addrs))
+	for i, a := range addrs {
+		peers[i].CIDR = netip.PrefixFrom(a, a.BitLen())
+	}
+	return peers
+}
