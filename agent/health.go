@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -19,12 +20,10 @@ import (
 func (n *node) checks() []server.Check {
 	all := []server.Check{
 		{Name: member.CheckAppends, Run: func(context.Context) (string, error) {
-			if err := n.log.CheckDisk(); err != nil && len(n.peers.Voters()) > 1 {
-				return "", fmt.Errorf("this node cannot store events; the others go on if most voters can: %w", err)
-			} else if err != nil {
-				return "", fmt.Errorf("appends are refused: %w", err)
+			if err := n.checkDisk(); err != nil {
+				return "", err
 			}
-			if err := n.reporter.Err(); err != nil {
+			if err := cmp.Or(n.reporter.Err(), n.reporter.Refusal()); err != nil {
 				return "", fmt.Errorf("nothing can be appended; the last policies stay in force: %w", err)
 			}
 			return "accepted", nil
@@ -43,7 +42,13 @@ func (n *node) checks() []server.Check {
 	}
 	all = append(all, server.Check{Name: "tunnel", Run: n.overlay.check}, server.Check{Name: checkNodes, Run: n.reach.check},
 		server.Check{Name: "host", Run: func(context.Context) (string, error) { return n.services.checkHost() }},
-		server.Check{Name: "groups", Run: func(context.Context) (string, error) { return groupsOfMachines(n.log.View()) }},
+		server.Check{Name: "groups", Run: func(context.Context) (string, error) {
+			text, err := groupsOfMachines(n.log.View())
+			if limited := n.aws.Limited(); limited != nil {
+				text += ", but " + limited.Error()
+			}
+			return text, err
+		}},
 		server.Check{Name: "clustermesh", Run: func(context.Context) (string, error) { return otherClusters(n.log.View()) }})
 	if n.healer != nil {
 		all = append(all, server.Check{Name: "epoch", Run: n.checkEpoch})
@@ -82,6 +87,18 @@ func (n *node) checks() []server.Check {
 		all = append(all, server.Check{Name: "voters", Run: func(context.Context) (string, error) { return followerHealth(n.source.Health()) }})
 	}
 	return all
+}
+
+// checkDisk returns an error while this node cannot store events.
+func (n *node) checkDisk() error {
+	err := n.log.CheckDisk()
+	switch {
+	case err == nil:
+		return nil
+	case len(n.peers.Voters()) > 1:
+		return fmt.Errorf("%s%w", member.CannotStore, err)
+	}
+	return fmt.Errorf("appends are refused: %w", err)
 }
 
 // checkNetfilter lists the firewall chains that have no rules but slow down packets.

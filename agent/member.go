@@ -26,6 +26,9 @@ import (
 
 // startMembership starts the tasks that this node has as a member of its cluster.
 func (n *node) startMembership(context.Context) error {
+	if n.votes {
+		n.onRunNoError(func(ctx context.Context) { n.log.AnswerWhileStalled(ctx, n.members.Coordinator.CheckQuorum) })
+	}
 	if n.port == nil {
 		return nil
 	}
@@ -49,6 +52,7 @@ func (n *node) startMembership(context.Context) error {
 		return errors.Join(n.port.Listener(port.Raft).Close(), n.port.Listener(port.Log).Close()) // so that others connect to a voter instead
 	}
 	n.onRunNoError(n.members.Coordinator.Run)
+	n.onRunNoError(func(ctx context.Context) { n.members.Coordinator.StepDownIfUnreachable(ctx, n.peers) })
 	n.onRunNoError(func(ctx context.Context) {
 		reconnect.CallMissing(ctx, n.port, n.log.View, n.members.Coordinator.Missing)
 	})
@@ -107,6 +111,7 @@ func (n *node) openMembership(context.Context) error {
 		n.reporter.OnLeaderRevision = n.source.Expect
 	} else {
 		n.reporter.OnLeaderRevision = func(revision log.Revision) {
+			n.log.LeaderAnswered()
 			if source := n.standIn.Load(); source != nil {
 				source.Expect(revision)
 			}
@@ -198,10 +203,8 @@ func (n *node) report(health map[string]error) member.Report {
 	r := member.Report{
 		Revision: view.Revision(), Chain: view.Chain(), Digest: view.Digest(), First: n.log.First(), Time: time.Now(), Voter: n.votes,
 	}
-	if err := n.log.CheckHang(); err != nil { // the checks in health may be older
-		health[member.CheckAppends] = err
-	}
-	if health[checkNodes] != nil { // the leader knows by itself which nodes are dead
+	health[member.CheckAppends] = n.checkDisk() // the check in health may be older, and also fails for faults of other nodes
+	if health[checkNodes] != nil {              // the leader knows by itself which nodes are dead
 		health[checkNodes] = n.reach.faults(false)
 	}
 	for check, err := range health {

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -67,16 +68,25 @@ func (s clusterService) Status(ctx context.Context, req *connect.Request[varvev1
 		}
 	}
 	var why error
-	if leader := m.Peers.Leader(); leader != "" && leader != m.Self {
+	leader, _ := m.leader()
+	if leader = cmp.Or(leader, m.Peers.Leader(), m.Peers.NamedLeader()); leader != "" && leader != m.Self {
 		wait, cancel := context.WithTimeout(ctx, leaderTimeout)
 		defer cancel()
 		r, err := m.Peers.Cluster(leader).Status(wait, connect.NewRequest(req.Msg))
 		if err == nil && !r.Msg.Partial {
 			return connect.NewResponse(r.Msg), nil
 		}
-		why = err
+		if n, ok := s.Log.View().NodeByServer(leader); ok && err != nil {
+			why = fmt.Errorf("node %s at %s: %s", n.Name, n.PeerAddress, message(err))
+		}
 	}
-	return connect.NewResponse(s.withoutLeader(ctx, why)), nil
+	out := s.withoutLeader(ctx, why)
+	if n, ok := s.Log.View().NodeByServer(leader); ok && why != nil {
+		for _, x := range out.Nodes {
+			x.Silent = x.Name == n.Name // nothing is known of the others
+		}
+	}
+	return connect.NewResponse(out), nil
 }
 
 func (s clusterService) clusterStatus(ctx context.Context, states []member.State) *varvev1.ClusterStatusResponse {
@@ -84,6 +94,9 @@ func (s clusterService) clusterStatus(ctx context.Context, states []member.State
 	view := s.Log.View()
 	out := &varvev1.ClusterStatusResponse{
 		Cluster: s.Cluster, Voters: uint32(voters), MayFail: uint32(mayFail), Revision: uint64(view.Revision()), Problems: member.Problems(states), Pools: pools(view), ServicePools: servicePools(view),
+	}
+	if err := s.Members.Coordinator.CheckQuorum(); err != nil {
+		out.Problems = append([]string{"nothing can be appended: " + err.Error()}, out.Problems...)
 	}
 	for i := range states {
 		x := &states[i]
@@ -148,7 +161,7 @@ func (s clusterService) withoutLeader(ctx context.Context, why error) *varvev1.C
 	view := s.Log.View()
 	problem := "there is no leader: everything in force stays in force, but nothing can be appended; check that most of the voters run and can reach each other"
 	if why != nil {
-		problem = fmt.Sprintf("the leader does not answer (%v): everything in force stays in force", why)
+		problem = fmt.Sprintf("the leader does not answer (%v): everything in force stays in force, but nothing can be appended here; check that it runs, and that its port is open", why)
 	}
 	out := &varvev1.ClusterStatusResponse{Cluster: s.Cluster, Revision: uint64(view.Revision()), Partial: true, Problems: []string{problem}, Pools: pools(view), ServicePools: servicePools(view)}
 	voters := map[string]bool{}

@@ -14,6 +14,7 @@ import (
 	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
 	"github.com/varve-net/varve/cluster/member"
 	"github.com/varve-net/varve/log"
+	"github.com/varve-net/varve/log/raftlog"
 )
 
 // joinService answers machines that have only a token.
@@ -48,6 +49,8 @@ func (s joinService) Join(ctx context.Context, req *connect.Request[varvev1.Join
 		Version: r.Version, Zone: r.Zone, Worker: r.Worker, Time: time.Unix(0, r.TimeUnixNs), Cluster: r.Cluster,
 	}, token)
 	switch {
+	case errors.Is(err, raftlog.ErrStalled):
+		return nil, connect.NewError(connect.CodeUnavailable, err)
 	case errors.Is(err, log.ErrNotLeader), errors.Is(err, log.ErrUncertain), errors.Is(err, member.ErrAskAgain): // the machine tries another node
 		return connect.NewResponse(out), nil
 	case err != nil:

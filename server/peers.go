@@ -19,6 +19,7 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
+	"github.com/varve-net/varve/log/raftlog"
 )
 
 // peersService answers calls from other nodes of this cluster.
@@ -53,6 +54,9 @@ func (s peersService) Commit(ctx context.Context, req *connect.Request[varvev1.C
 	if errors.Is(err, log.ErrNotLeader) {
 		leader, _ := s.Members.leader()
 		return nil, member.NotLeader(leader)
+	}
+	if errors.Is(err, raftlog.ErrStalled) {
+		return nil, member.Stalled(err)
 	}
 	if err != nil {
 		return nil, appendError(err)
@@ -163,6 +167,9 @@ func (s peersService) Report(ctx context.Context, req *connect.Request[varvev1.R
 	}
 	out := &varvev1.ReportResponse{TimeUnixNs: time.Now().Add(-m.Coordinator.Clock.Ahead()).UnixNano(), Leader: m.Self, Vote: vote, Peers: peersProto(m.Coordinator.Peers())}
 	out.Revision = uint64(s.Log.View().Revision())
+	if err := m.Coordinator.CheckQuorum(); err != nil {
+		out.Refusal = err.Error()
+	}
 	out.WantVocabulary = m.Coordinator.Vocabularies.Learn(req.Msg.VocabularyId, req.Msg.Vocabulary)
 	if vote && !r.Voter {
 		if out.Authority, err = m.Admitter.Authority.Encode(); err != nil {
@@ -178,7 +185,11 @@ func (s peersService) Report(ctx context.Context, req *connect.Request[varvev1.R
 			return nil, connect.NewError(connect.CodeInvalidArgument, err)
 		}
 	}
-	return connect.NewResponse(out), nil
+	response := connect.NewResponse(out)
+	if m.Coordinator.WantsNewConnection(id) {
+		response.Header().Set("Connection", "close") // in HTTP/2, net/http sends GOAWAY for it
+	}
+	return response, nil
 }
 
 // hasOtherEvents reports whether a node's log is longer than this one, or differs from it.

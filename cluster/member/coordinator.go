@@ -55,6 +55,8 @@ type Coordinator struct {
 	chosen      map[string]bool           // the nodes that should vote, by server id
 	leaderSince time.Time                 // since when this node is the leader; zero: it is not
 	awaited     map[string]time.Time      // since when the leader has been waiting for a node's first report, by server id
+	cutOff      map[string]time.Time      // when a node last said that it cannot connect to this leader, by server id
+	reconnected map[string]time.Time      // when a voter was last told to connect again, by server id
 }
 
 // Leads returns whether this node is the leader, and otherwise the id of the leader.
@@ -300,11 +302,12 @@ type State struct {
 
 	awaited time.Time // since when this leader has been waiting for the first report
 	timers  Timers
+	cutOff  bool // it runs, but cannot connect to the leader
 }
 
 // Silent returns whether a node has not reported for silentAfter.
 func (s *State) Silent() bool {
-	return s.Role != RoleLeader && time.Since(s.Heard) > s.timers.silentAfter() && time.Since(s.awaited) > s.timers.silentAfter()
+	return s.Role != RoleLeader && !s.cutOff && time.Since(s.Heard) > s.timers.silentAfter() && time.Since(s.awaited) > s.timers.silentAfter()
 }
 
 // Missing returns the names of nodes that have not reported for standInAfter, if this node is the leader.
@@ -355,6 +358,7 @@ func (c *Coordinator) States(own Report) ([]State, error) {
 		}
 		out = append(out, s)
 	}
+	c.blameConnections(out)
 	return out, nil
 }
 

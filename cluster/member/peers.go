@@ -57,7 +57,9 @@ type Peers struct {
 
 	mu            sync.Mutex
 	voters        []Peer
-	leader        string        // id of the leader, if it is known
+	leader        string // id of the leader, if it is known
+	named         string // see NamedLeader
+	namedAt       time.Time
 	leaderAddress string        // see MovedLeader
 	leaderChanged chan struct{} // closed when the leader changes; nil: nobody waits for it
 }
@@ -353,7 +355,7 @@ const (
 // effect. The last call may have had an effect, too, unless the error wraps log.ErrNotLeader. The error is
 // ErrRemoved if another node has seen that this node was removed.
 func (p *Peers) askLeader(ctx context.Context, fn func(id string) error) (lost bool, err error) {
-	last := errors.New("no voter is known")
+	answers := map[string]error{}
 	for pause := askPause; ; pause = min(2*pause, maxAskPause) {
 		named := p.nextLeader()
 		for _, id := range p.candidates() {
@@ -367,8 +369,11 @@ func (p *Peers) askLeader(ctx context.Context, fn func(id string) error) (lost b
 					return lost, ErrRemoved
 				}
 				p.learnLeader(id, "") // the other node does not know yet that this node has joined
-				last = err
+				answers[id] = err
 				continue
+			}
+			if stalled, ok := detail[*varvev1.Stalled](err); ok {
+				return lost, fmt.Errorf("%w%s", raftlog.ErrStalled, stalled.Reason)
 			}
 			leader, elsewhere := detail[*varvev1.Peer](err)
 			p.learnLeader(id, leader.GetId())
@@ -376,14 +381,16 @@ func (p *Peers) askLeader(ctx context.Context, fn func(id string) error) (lost b
 			if !elsewhere && connect.IsWireError(err) && connect.CodeOf(err) != connect.CodeUnavailable {
 				return lost, err // this is the leader's answer
 			}
-			lost, last = lost || !elsewhere, err
+			if lost = lost || !elsewhere; ctx.Err() == nil || answers[id] == nil {
+				answers[id] = err
+			}
 		}
 		select {
 		case <-ctx.Done():
 			if lost {
-				return lost, fmt.Errorf("%w: %w", log.ErrUncertain, last)
+				return lost, fmt.Errorf("%w: %w", log.ErrUncertain, p.noLeader(answers))
 			}
-			return lost, fmt.Errorf("%w: %w", log.ErrNotLeader, last)
+			return lost, fmt.Errorf("%w: %w", log.ErrNotLeader, p.noLeader(answers))
 		case <-named:
 		case <-time.After(pause):
 		}
@@ -408,6 +415,9 @@ func (p *Peers) candidates() (ids []string) {
 func (p *Peers) learnLeader(from, leader string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	if leader != "" && leader != from {
+		p.named, p.namedAt = leader, time.Now()
+	}
 	if leader != "" || p.leader == from {
 		p.leader = leader
 	}

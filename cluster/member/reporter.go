@@ -70,8 +70,9 @@ type Reporter struct {
 	Logger           *slog.Logger
 
 	failing        atomic.Pointer[failing]
-	receivingHeads atomic.Bool // see hear
-	sendVocabulary bool        // the leader has asked which events this node can read
+	refusal        atomic.Pointer[string] // see Refusal
+	receivingHeads atomic.Bool            // see hear
+	sendVocabulary bool                   // the leader has asked which events this node can read
 }
 
 // failing says since when no leader has accepted a report, and why.
@@ -157,6 +158,7 @@ func (d *Reporter) report(ctx context.Context, current func() Report) error {
 	if d.OnLeaderRevision != nil {
 		d.OnLeaderRevision(log.Revision(answer.Revision))
 	}
+	d.refusal.Store(&answer.Refusal)
 	d.sendVocabulary = answer.WantVocabulary
 	d.Clock.compareWith(time.Unix(0, answer.TimeUnixNs), asked)
 	if err := d.saveCertificate(key, answer.Certificate); err != nil {

@@ -151,7 +151,9 @@ func (l *Log) watchProposals(proposed <-chan *entry) {
 			// contains other requests.
 			err := l.await(context.Background(), e.future)
 			if errors.Is(err, log.ErrNotLeader) && l.config.Forward != nil { // the entry never reached Raft
+				l.flight.mu.Lock() // see answerStalled
 				e.batch = l.forwardOwn(e.batch)
+				l.flight.mu.Unlock()
 			}
 			if err != nil && l.flight.remove(e) {
 				l.answerEntry(e, nil, err)

@@ -36,7 +36,10 @@ func (l *Log) forwardOwn(batch []*request) []*request {
 	for _, r := range batch {
 		if r.forwarded {
 			rest = append(rest, r)
-		} else if err := l.forwarding.put(r); err != nil {
+			continue
+		}
+		r.queued = time.Now()
+		if err := l.forwarding.put(r); err != nil {
 			r.answer <- answer{err: err}
 		}
 	}
@@ -56,7 +59,7 @@ func (l *Log) forwardAll() {
 		if !ok {
 			return
 		}
-		for len(batch) > 0 {
+		for batch = l.outage.answer(batch); len(batch) > 0; batch = l.outage.answer(batch) {
 			n, each := forwardBatchSize(batch)
 			l.forward(ctx, each, batch[:n])
 			batch = batch[n:]
@@ -97,7 +100,10 @@ func (l *Log) forward(all context.Context, each bool, batch []*request) {
 	results, err := l.config.Forward(ctx, each, events)
 	switch {
 	case err != nil && ctx.Err() != nil:
-		err = fmt.Errorf("%w: %w", log.ErrUncertain, err)
+		if !errors.Is(err, log.ErrUncertain) {
+			err = fmt.Errorf("%w: %w", log.ErrUncertain, err)
+		}
+		l.outage = outage{err, time.Now()}
 	case err == nil && len(results) != len(events):
 		err = fmt.Errorf("%w: it answered %d of %d events", log.ErrUncertain, len(results), len(events))
 	case err != nil && len(batch) > 1 && !errors.Is(err, log.ErrUncertain) && !errors.Is(err, log.ErrNotLeader):

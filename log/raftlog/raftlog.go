@@ -55,6 +55,7 @@ type Log struct {
 	machine     *machine
 	flight      inflight
 	forwarding  *queue        // appends for Config.Forward
+	outage      outage        // only forwardAll uses it
 	yielded     time.Time     // when this server last gave up the leadership; only the proposer uses it
 	publishMu   sync.Mutex    // held while view and feed change together
 	observeMu   sync.Mutex    // makes the calls of config.Observe one at a time
@@ -78,6 +79,7 @@ type Log struct {
 	shutdown raft.Future   // of raft.Shutdown, or nil
 
 	appending atomic.Pointer[time.Time] // since when records are being appended to the history; or nil
+	bypassed  atomic.Pointer[bypass]    // see LeaderAnswered
 	disk      offload.Queue             // a worker's writes to the history
 }
 

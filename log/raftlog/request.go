@@ -3,6 +3,7 @@ package raftlog
 import (
 	"context"
 	"sync"
+	"time"
 
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
@@ -18,6 +19,7 @@ type request struct {
 	// forwarded is set if the request came from another node. Then it is committed here or
 	// not at all.
 	forwarded bool
+	queued    time.Time // since when it waits for Config.Forward
 
 	buffer []byte // the encoded events one after the other
 }

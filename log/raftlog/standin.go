@@ -2,6 +2,8 @@ package raftlog
 
 import (
 	"context"
+	"errors"
+	"slices"
 	"time"
 
 	"github.com/varve-net/varve/fsm"
@@ -13,7 +15,8 @@ import (
 // stuckEvery is how often a voter checks whether Raft can store entries.
 const stuckEvery = 500 * time.Millisecond
 
-// FollowWhileStuck keeps the state of a voter up to date while its disk hangs or is full, until ctx ends. Raft tells
+// FollowWhileStuck keeps the state of a voter up to date while its disk hangs or is full, or the leader cannot
+// connect to it, until ctx ends. Raft tells
 // a server only about entries that it has stored, so the voter follows another one meanwhile, as a worker does. It
 // stores and acknowledges nothing of this. Raft gives it the same records later, and these go to the history.
 //
@@ -36,7 +39,33 @@ func (l *Log) stuck() error {
 	if err := l.CheckHang(); err != nil {
 		return err
 	}
+	if b := l.bypassed.Load(); b != nil && b.last.Sub(b.first) > bypassedAfter {
+		if leader, _ := l.Leader(); leader == "" {
+			return errors.New("there is a leader, but it cannot connect to this voter")
+		}
+	}
 	return l.refusalReason()
+}
+
+// bypass is a time in which a leader answered this voter's calls, but sent it nothing with Raft.
+type bypass struct{ first, last time.Time }
+
+// bypassedAfter is how long that may be so before the voter follows another one.
+const bypassedAfter = 3 * time.Second
+
+// LeaderAnswered tells a voter that a leader has answered one of its calls. If Raft still knows no leader, the leader
+// cannot connect to this voter, and FollowWhileStuck gets the records. Only one goroutine may call it.
+func (l *Log) LeaderAnswered() {
+	self := string(l.config.Raft.LocalID)
+	if leader, _ := l.Leader(); leader != "" || !slices.ContainsFunc(l.Members(), func(m Member) bool { return m.ID == self && m.Voter }) {
+		l.bypassed.Store(nil)
+		return
+	}
+	b := bypass{time.Now(), time.Now()}
+	if before := l.bypassed.Load(); before != nil {
+		b.first = before.first
+	}
+	l.bypassed.Store(&b)
 }
 
 // hasOtherMembers asks the state, because Raft may not answer.

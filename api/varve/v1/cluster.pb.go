@@ -1693,6 +1693,7 @@ type ReportResponse struct {
 	Heads          []string               `protobuf:"bytes,7,rep,name=heads,proto3" json:"heads,omitempty"`                                          // signed heads from other nodes
 	WantVocabulary bool                   `protobuf:"varint,8,opt,name=want_vocabulary,json=wantVocabulary,proto3" json:"want_vocabulary,omitempty"` // the leader does not know this vocabulary_id, and wants the whole list
 	Revision       uint64                 `protobuf:"varint,9,opt,name=revision,proto3" json:"revision,omitempty"`                                   // the leader's newest revision; a worker leaves a voter that stays behind it
+	Refusal        string                 `protobuf:"bytes,10,opt,name=refusal,proto3" json:"refusal,omitempty"`                                     // why the leader can append nothing; empty: it can
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -1790,6 +1791,58 @@ func (x *ReportResponse) GetRevision() uint64 {
 	return 0
 }
 
+func (x *ReportResponse) GetRefusal() string {
+	if x != nil {
+		return x.Refusal
+	}
+	return ""
+}
+
+// Stalled is a detail of the error of a leader that cannot commit.
+type Stalled struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Reason        string                 `protobuf:"bytes,1,opt,name=reason,proto3" json:"reason,omitempty"` // the end of the sentence that begins with "nothing can be appended"
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Stalled) Reset() {
+	*x = Stalled{}
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[26]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Stalled) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Stalled) ProtoMessage() {}
+
+func (x *Stalled) ProtoReflect() protoreflect.Message {
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[26]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Stalled.ProtoReflect.Descriptor instead.
+func (*Stalled) Descriptor() ([]byte, []int) {
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{26}
+}
+
+func (x *Stalled) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
 type InForceRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Revision      uint64                 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
@@ -1799,7 +1852,7 @@ type InForceRequest struct {
 
 func (x *InForceRequest) Reset() {
 	*x = InForceRequest{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[26]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1811,7 +1864,7 @@ func (x *InForceRequest) String() string {
 func (*InForceRequest) ProtoMessage() {}
 
 func (x *InForceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[26]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1824,7 +1877,7 @@ func (x *InForceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InForceRequest.ProtoReflect.Descriptor instead.
 func (*InForceRequest) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{26}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *InForceRequest) GetRevision() uint64 {
@@ -1842,7 +1895,7 @@ type InForceResponse struct {
 
 func (x *InForceResponse) Reset() {
 	*x = InForceResponse{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[27]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1854,7 +1907,7 @@ func (x *InForceResponse) String() string {
 func (*InForceResponse) ProtoMessage() {}
 
 func (x *InForceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[27]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1867,7 +1920,7 @@ func (x *InForceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InForceResponse.ProtoReflect.Descriptor instead.
 func (*InForceResponse) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{27}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{28}
 }
 
 type StateAtRequest struct {
@@ -1880,7 +1933,7 @@ type StateAtRequest struct {
 
 func (x *StateAtRequest) Reset() {
 	*x = StateAtRequest{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[28]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1892,7 +1945,7 @@ func (x *StateAtRequest) String() string {
 func (*StateAtRequest) ProtoMessage() {}
 
 func (x *StateAtRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[28]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1905,7 +1958,7 @@ func (x *StateAtRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StateAtRequest.ProtoReflect.Descriptor instead.
 func (*StateAtRequest) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{28}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *StateAtRequest) GetRevision() uint64 {
@@ -1934,7 +1987,7 @@ type StateAtResponse struct {
 
 func (x *StateAtResponse) Reset() {
 	*x = StateAtResponse{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[29]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1946,7 +1999,7 @@ func (x *StateAtResponse) String() string {
 func (*StateAtResponse) ProtoMessage() {}
 
 func (x *StateAtResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[29]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1959,7 +2012,7 @@ func (x *StateAtResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StateAtResponse.ProtoReflect.Descriptor instead.
 func (*StateAtResponse) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{29}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *StateAtResponse) GetRevision() uint64 {
@@ -2124,7 +2177,7 @@ const file_api_varve_v1_cluster_proto_rawDesc = "" +
 	" \x01(\tR\fvocabularyId\x12\x1e\n" +
 	"\n" +
 	"vocabulary\x18\v \x01(\tR\n" +
-	"vocabulary\"\x9f\x02\n" +
+	"vocabulary\"\xb9\x02\n" +
 	"\x0eReportResponse\x12 \n" +
 	"\ftime_unix_ns\x18\x01 \x01(\x03R\n" +
 	"timeUnixNs\x12$\n" +
@@ -2135,7 +2188,11 @@ const file_api_varve_v1_cluster_proto_rawDesc = "" +
 	"\vcertificate\x18\x06 \x01(\fR\vcertificate\x12\x14\n" +
 	"\x05heads\x18\a \x03(\tR\x05heads\x12'\n" +
 	"\x0fwant_vocabulary\x18\b \x01(\bR\x0ewantVocabulary\x12\x1a\n" +
-	"\brevision\x18\t \x01(\x04R\brevision\",\n" +
+	"\brevision\x18\t \x01(\x04R\brevision\x12\x18\n" +
+	"\arefusal\x18\n" +
+	" \x01(\tR\arefusal\"!\n" +
+	"\aStalled\x12\x16\n" +
+	"\x06reason\x18\x01 \x01(\tR\x06reason\",\n" +
 	"\x0eInForceRequest\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\"\x11\n" +
 	"\x0fInForceResponse\"D\n" +
@@ -2180,7 +2237,7 @@ func file_api_varve_v1_cluster_proto_rawDescGZIP() []byte {
 	return file_api_varve_v1_cluster_proto_rawDescData
 }
 
-var file_api_varve_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 31)
+var file_api_varve_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 32)
 var file_api_varve_v1_cluster_proto_goTypes = []any{
 	(*ClusterStatusRequest)(nil),  // 0: varve.v1.ClusterStatusRequest
 	(*ClusterStatusResponse)(nil), // 1: varve.v1.ClusterStatusResponse
@@ -2208,12 +2265,13 @@ var file_api_varve_v1_cluster_proto_goTypes = []any{
 	(*CommitResponse)(nil),        // 23: varve.v1.CommitResponse
 	(*ReportRequest)(nil),         // 24: varve.v1.ReportRequest
 	(*ReportResponse)(nil),        // 25: varve.v1.ReportResponse
-	(*InForceRequest)(nil),        // 26: varve.v1.InForceRequest
-	(*InForceResponse)(nil),       // 27: varve.v1.InForceResponse
-	(*StateAtRequest)(nil),        // 28: varve.v1.StateAtRequest
-	(*StateAtResponse)(nil),       // 29: varve.v1.StateAtResponse
-	nil,                           // 30: varve.v1.StateAtResponse.TablesEntry
-	(*AppendResult)(nil),          // 31: varve.v1.AppendResult
+	(*Stalled)(nil),               // 26: varve.v1.Stalled
+	(*InForceRequest)(nil),        // 27: varve.v1.InForceRequest
+	(*InForceResponse)(nil),       // 28: varve.v1.InForceResponse
+	(*StateAtRequest)(nil),        // 29: varve.v1.StateAtRequest
+	(*StateAtResponse)(nil),       // 30: varve.v1.StateAtResponse
+	nil,                           // 31: varve.v1.StateAtResponse.TablesEntry
+	(*AppendResult)(nil),          // 32: varve.v1.AppendResult
 }
 var file_api_varve_v1_cluster_proto_depIdxs = []int32{
 	3,  // 0: varve.v1.ClusterStatusResponse.nodes:type_name -> varve.v1.ClusterNode
@@ -2221,9 +2279,9 @@ var file_api_varve_v1_cluster_proto_depIdxs = []int32{
 	8,  // 2: varve.v1.ListTokensResponse.tokens:type_name -> varve.v1.JoinToken
 	17, // 3: varve.v1.CompareResponse.nodes:type_name -> varve.v1.ComparedNode
 	20, // 4: varve.v1.JoinResponse.peers:type_name -> varve.v1.Peer
-	31, // 5: varve.v1.CommitResponse.results:type_name -> varve.v1.AppendResult
+	32, // 5: varve.v1.CommitResponse.results:type_name -> varve.v1.AppendResult
 	20, // 6: varve.v1.ReportResponse.peers:type_name -> varve.v1.Peer
-	30, // 7: varve.v1.StateAtResponse.tables:type_name -> varve.v1.StateAtResponse.TablesEntry
+	31, // 7: varve.v1.StateAtResponse.tables:type_name -> varve.v1.StateAtResponse.TablesEntry
 	0,  // 8: varve.v1.ClusterService.Status:input_type -> varve.v1.ClusterStatusRequest
 	4,  // 9: varve.v1.ClusterService.CreateToken:input_type -> varve.v1.CreateTokenRequest
 	6,  // 10: varve.v1.ClusterService.ListTokens:input_type -> varve.v1.ListTokensRequest
@@ -2234,8 +2292,8 @@ var file_api_varve_v1_cluster_proto_depIdxs = []int32{
 	18, // 15: varve.v1.JoinService.Join:input_type -> varve.v1.JoinRequest
 	22, // 16: varve.v1.PeerService.Commit:input_type -> varve.v1.CommitRequest
 	24, // 17: varve.v1.PeerService.Report:input_type -> varve.v1.ReportRequest
-	26, // 18: varve.v1.PeerService.InForce:input_type -> varve.v1.InForceRequest
-	28, // 19: varve.v1.PeerService.StateAt:input_type -> varve.v1.StateAtRequest
+	27, // 18: varve.v1.PeerService.InForce:input_type -> varve.v1.InForceRequest
+	29, // 19: varve.v1.PeerService.StateAt:input_type -> varve.v1.StateAtRequest
 	1,  // 20: varve.v1.ClusterService.Status:output_type -> varve.v1.ClusterStatusResponse
 	5,  // 21: varve.v1.ClusterService.CreateToken:output_type -> varve.v1.CreateTokenResponse
 	7,  // 22: varve.v1.ClusterService.ListTokens:output_type -> varve.v1.ListTokensResponse
@@ -2246,8 +2304,8 @@ var file_api_varve_v1_cluster_proto_depIdxs = []int32{
 	19, // 27: varve.v1.JoinService.Join:output_type -> varve.v1.JoinResponse
 	23, // 28: varve.v1.PeerService.Commit:output_type -> varve.v1.CommitResponse
 	25, // 29: varve.v1.PeerService.Report:output_type -> varve.v1.ReportResponse
-	27, // 30: varve.v1.PeerService.InForce:output_type -> varve.v1.InForceResponse
-	29, // 31: varve.v1.PeerService.StateAt:output_type -> varve.v1.StateAtResponse
+	28, // 30: varve.v1.PeerService.InForce:output_type -> varve.v1.InForceResponse
+	30, // 31: varve.v1.PeerService.StateAt:output_type -> varve.v1.StateAtResponse
 	20, // [20:32] is the sub-list for method output_type
 	8,  // [8:20] is the sub-list for method input_type
 	8,  // [8:8] is the sub-list for extension type_name
@@ -2267,7 +2325,7 @@ func file_api_varve_v1_cluster_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_api_varve_v1_cluster_proto_rawDesc), len(file_api_varve_v1_cluster_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   31,
+			NumMessages:   32,
 			NumExtensions: 0,
 			NumServices:   3,
 		},
