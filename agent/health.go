@@ -23,7 +23,7 @@ func (n *node) checks() []server.Check {
 			if err := n.checkDisk(); err != nil {
 				return "", err
 			}
-			if err := cmp.Or(n.reporter.Err(), n.reporter.Refusal()); err != nil {
+			if err := n.appendsErr(); err != nil {
 				return "", fmt.Errorf("nothing can be appended; the last policies stay in force: %w", err)
 			}
 			return "accepted", nil
@@ -88,6 +88,9 @@ func (n *node) checks() []server.Check {
 	}
 	return all
 }
+
+// appendsErr returns why the cluster takes no events of this node, or nil.
+func (n *node) appendsErr() error { return cmp.Or(n.reporter.Err(), n.reporter.Refusal()) }
 
 // checkDisk returns an error while this node cannot store events.
 func (n *node) checkDisk() error {

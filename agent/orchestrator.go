@@ -206,7 +206,7 @@ func (n *node) followOrchestrator(context.Context) error {
 		ReportStuck(ctx context.Context, f FollowConfig, stuck func() error)
 	}); ok {
 		n.onRunNoError(func(ctx context.Context) {
-			o.ReportStuck(ctx, FollowConfig{Log: n.log, Cluster: n.Cluster, Node: n.Node}, n.reporter.Err)
+			o.ReportStuck(ctx, FollowConfig{Log: n.log, Cluster: n.Cluster, Node: n.Node}, n.appendsErr)
 		})
 	}
 	if authority := n.members.Admitter.Authority; n.votes && authority != nil {
