@@ -57,7 +57,7 @@ func render(root string) ([]byte, error) {
 			pad := "\n" + strings.Repeat(" ", n)
 			return pad + strings.ReplaceAll(s, "\n", pad)
 		},
-	}).Parse(string(source))
+	}).Parse(`{{define "varve.defaults"}}{{end}}` + string(source)) // no value is missing here
 	if err != nil {
 		return nil, err
 	}

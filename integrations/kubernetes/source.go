@@ -152,7 +152,7 @@ func (s *source) Replace(objects []any, _ string) error {
 	for name := range wants {
 		s.dirty[name] = true
 	}
-	if len(gone)*relistOneIn > known {
+	if len(gone)*relistOneIn > known && (len(gone) > fewMissing || len(gone) == known) {
 		s.doubts++
 		go s.confirmMissing(gone)
 	} else {
@@ -166,8 +166,9 @@ func (s *source) Replace(objects []any, _ string) error {
 
 // If a list would remove more than one in relistOneIn objects, the API server may have lost its data, may
 // still be starting, or may belong to another cluster. So these objects are removed only if another list
-// after relistDelay says the same.
+// after relistDelay says the same. A few of several are ordinary deletions, also in a small cluster.
 const (
+	fewMissing  = 2
 	relistOneIn = 10
 	relistDelay = time.Minute
 )

@@ -1,3 +1,4 @@
+{{- template "varve.defaults" . -}}
 {{- define "varve.hook" }}
   annotations:
     helm.sh/hook: post-delete

@@ -1,3 +1,4 @@
+{{- template "varve.defaults" . -}}
 apiVersion: v1
 kind: ServiceAccount
 metadata:
