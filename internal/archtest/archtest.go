@@ -94,6 +94,7 @@ var Forbidden = slices.Concat(
 	only("endpoint", "this package needs the machine and the state, but not the API, so that any program that starts containers can use it", "dataplane", "ipsec", "projections", "fsm", "policy", "log", "log/eventpb", "bpf", "bpf/abi", "internal"),
 	only("internal", "helpers and test kits may use the domain packages, but not the agent",
 		"log", "log/eventpb", "log/raftlog", "log/history", "log/journal", "policy", "fsm", "projections", "bpf/abi", "cluster", "cluster/trust", "api"),
+	only(reader, "all packages read files in the same way, so the reader can depend on none of them"),
 	only("internal/archive", "the archive is written by agents, and read without one",
 		"past", "log", "log/eventpb", "log/history", "fsm", "policy", "projections", "bpf/abi", "internal"),
 	only("server", "handlers translate between the API and the domain packages; changes to the machine go through interfaces that the agent implements", served...),
@@ -134,15 +135,18 @@ var served = []string{
 var folders = []string{
 	"log/eventpb", "log/raftlog", "log/history", "log/journal", "log", "policy/advise", "policy/policytest", "policy/suggest", "policy", "service/clusterset", "service/health", "service", "fsm", "ipsec", "projections",
 	"verdict", "audit", "traffic", "past", "flows/explain", "flows", "bpf/abi", "bpf", "dataplane/dns", "dataplane", "dns/process", "dns/linkrpc", "dns/link", "dns", "l7", "endpoint", "metrics", "server", "agent",
-	"cluster/trust", "cluster/member", "cluster/mesh", "cluster", "api", "ui", "bugtool", "integrations/cni", "integrations/containers", "integrations/groups", "integrations/hubble", "integrations/kubernetes", "integrations/monitoring", "cmd", "internal/archive", "internal", "test",
+	"cluster/trust", "cluster/member", "cluster/mesh", "cluster", "api", "ui", "bugtool", "integrations/cni", "integrations/containers", "integrations/groups", "integrations/hubble", "integrations/kubernetes", "integrations/monitoring", "cmd", "internal/archive", reader, "internal", "test",
 }
 
-// only forbids all imports in from, except of from itself and the allowed folders. An allowed folder does not
+// reader is the folder that reads users' files. Every folder may import it.
+const reader = "internal/input"
+
+// only forbids all imports in from, except of from itself, the reader and the allowed folders. An allowed folder does not
 // include subfolders that are also in folders.
 func only(from, reason string, allowed ...string) []Arrow {
 	var arrows []Arrow
 	for _, to := range folders {
-		if to != from && !slices.Contains(allowed, to) {
+		if to != from && to != reader && !slices.Contains(allowed, to) {
 			arrows = append(arrows, Arrow{From: from, To: to, Reason: reason})
 		}
 	}

@@ -1,0 +1,114 @@
+package input
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// Class says what an object means to varve.
+type Class uint8
+
+// The classes. Commands refuse Unknown and Foreign objects, because passing over them could leave open what their
+// author wanted closed.
+const (
+	// Unknown is an object of Cilium that varve lacks, a misspelt kind, or no object at all.
+	Unknown Class = iota
+	// Policy is for policy.Parse, which may still refuse its version.
+	Policy
+	// Service is for service.Parse, which may still refuse it.
+	Service
+	// Foreign is a policy or setting of another network, such as Calico.
+	Foreign
+	// Other has nothing to do with the network, such as a Deployment.
+	Other
+)
+
+func (c Class) passedOverBy(wanted Class) bool { return c != wanted && c != Unknown && c != Foreign }
+
+var (
+	policyKinds  = []string{"NetworkPolicy", "CiliumNetworkPolicy", "CiliumClusterwideNetworkPolicy", "CiliumCIDRGroup"}
+	serviceKinds = []string{"Service", "EndpointSlice", "Endpoints"}
+
+	// otherKinds are the harmless kinds in groups that also have kinds of varve. The rest may be misspelt.
+	otherKinds = map[string][]string{
+		"": {
+			"Binding", "ComponentStatus", "ConfigMap", "Event", "LimitRange", "Namespace", "Node", "PersistentVolume", "PersistentVolumeClaim",
+			"Pod", "PodTemplate", "ReplicationController", "ResourceQuota", "Secret", "ServiceAccount",
+		},
+		"networking.k8s.io":       {"Ingress", "IngressClass", "IPAddress", "ServiceCIDR"},
+		"discovery.k8s.io":        nil,
+		"kustomize.config.k8s.io": nil,
+		// What Cilium's agents write themselves, and Tetragon's kinds.
+		"cilium.io": {"CiliumEndpoint", "CiliumEndpointSlice", "CiliumIdentity", "CiliumNode", "PodInfo", "TracingPolicy", "TracingPolicyNamespaced"},
+	}
+
+	// foreignGroups has the owners of API groups, and of the groups below them.
+	foreignGroups = map[string]string{
+		"projectcalico.org":        "Calico",
+		"antrea.io":                "Antrea",
+		"k8s.ovn.org":              "OVN-Kubernetes",
+		"kubeovn.io":               "Kube-OVN",
+		"network.openshift.io":     "OpenShift SDN",
+		"networking.k8s.aws":       "Amazon's VPC CNI",
+		"vpcresources.k8s.aws":     "Amazon's VPC CNI",
+		"security.istio.io":        "Istio",
+		"policy.linkerd.io":        "Linkerd",
+		"policy.networking.k8s.io": "Kubernetes' Network Policy API",
+	}
+)
+
+func groupOf(apiVersion string) string {
+	if group, _, ok := strings.Cut(apiVersion, "/"); ok {
+		return group
+	}
+	return ""
+}
+
+func ownerOf(group string) string {
+	for more := true; more; _, group, more = strings.Cut(group, ".") {
+		if owner := foreignGroups[group]; owner != "" {
+			return owner
+		}
+	}
+	return ""
+}
+
+func classify(apiVersion, kind string) Class {
+	group := groupOf(apiVersion)
+	harmless, shared := otherKinds[group]
+	lower := strings.ToLower(kind)
+	switch {
+	case apiVersion == "" || kind == "":
+		return Unknown
+	case ownerOf(group) != "":
+		return Foreign
+	case slices.Contains(policyKinds, kind):
+		return Policy
+	case slices.Contains(serviceKinds, kind) && (kind != "Service" || shared || !strings.Contains(group, ".")): // Knative has a Service too
+		return Service
+	case slices.Contains(harmless, kind):
+		return Other
+	case shared, strings.HasPrefix(lower, "cilium"), strings.Contains(lower, "networkpolic"):
+		return Unknown
+	}
+	return Other
+}
+
+// Refusal says why a command does not take an object. remedy is for objects for which Refusal knows no better one.
+func (o Object) Refusal(remedy string) *Error {
+	e := &Error{Line: o.Line, Path: strings.TrimPrefix(o.Path+".kind", "."), Remedy: remedy}
+	e.Problem = fmt.Sprintf("%.64q of %.64q is not supported", o.Kind, o.APIVersion)
+	switch group := groupOf(o.APIVersion); {
+	case isTwoObjects(o.Node):
+		e.Problem, e.Remedy = "two objects are in one document", "put a line --- between them"
+	case o.Kind == "" || o.APIVersion == "":
+		e.Path, e.Problem, e.Remedy = o.Path, "must be an object with apiVersion and kind", ""
+	case o.Class == Foreign:
+		e.Problem += ": it belongs to " + ownerOf(group) + ", and varve would not enforce it"
+		e.Remedy = "write it as a CiliumNetworkPolicy or NetworkPolicy, or take it out"
+	case group == "kustomize.config.k8s.io":
+		e.Remedy = "name its folder, or give the output of `kubectl kustomize`"
+	}
+	return e
+}

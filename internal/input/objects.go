@@ -1,0 +1,139 @@
+package input
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+)
+
+// Object is what should be an object of Kubernetes. Its strings are empty if the object lacks them.
+type Object struct {
+	APIVersion, Kind string
+	Namespace, Name  string
+	Class            Class
+	Line             int
+	Path             string     // "items[3]" within a list; else empty
+	Node             *yaml.Node // the whole object; no mapping only if Class is Unknown
+}
+
+// collect adds the objects of a tree to the document. Lists are replaced by their items.
+func (d *Document) collect(n *yaml.Node, path string) {
+	metadata := Field(n, "metadata")
+	o := Object{
+		APIVersion: scalar(Field(n, "apiVersion")), Kind: scalar(Field(n, "kind")),
+		Namespace: scalar(Field(metadata, "namespace")), Name: scalar(Field(metadata, "name")),
+		Line: n.Line, Path: path, Node: n,
+	}
+	items := Field(n, "items")
+	switch {
+	case n.Kind == yaml.SequenceNode && path == "" && len(n.Content) > 0 && Field(n.Content[0], "kind") != nil: // as from jq .items
+		for i, item := range n.Content {
+			d.collect(item, fmt.Sprintf("[%d]", i))
+		}
+		return
+	case isTwoObjects(n):
+	case o.Kind == "List" && items == nil, strings.HasSuffix(o.Kind, "List") && items != nil && (isNull(items) || items.Kind == yaml.SequenceNode):
+		d.collectList(o, items)
+		return
+	default:
+		o.Class = classify(o.APIVersion, o.Kind)
+	}
+	d.Objects = append(d.Objects, o)
+}
+
+// isTwoObjects reports whether the line --- between two objects is missing. The first must not hide the second.
+func isTwoObjects(n *yaml.Node) bool {
+	var kinds, lists int
+	for key := range Fields(n) {
+		switch key.Value {
+		case "kind":
+			kinds++
+		case "items":
+			lists++
+		}
+	}
+	return kinds > 1 || lists > 1
+}
+
+func (d *Document) collectList(list Object, items *yaml.Node) {
+	for key := range Fields(list.Node) {
+		if !slices.Contains([]string{"apiVersion", "kind", "metadata", "items"}, key.Value) && len(d.Warnings) < MaxProblems {
+			d.Warnings = append(d.Warnings, &Error{
+				Line: key.Line, Path: list.Path, Problem: fmt.Sprintf("the field %.64q of a list is not read", key.Value), Remedy: "objects belong under items",
+			})
+		}
+	}
+	if items == nil {
+		return
+	}
+	for i, item := range items.Content {
+		// In the lists of the API server, only the list says what its items are.
+		if kind := strings.TrimSuffix(list.Kind, "List"); kind != "" && item.Kind == yaml.MappingNode {
+			for _, field := range [][2]string{{"kind", kind}, {"apiVersion", list.APIVersion}} {
+				if Field(item, field[0]) == nil {
+					item.Content = append(item.Content, stringNode(field[0], item.Line), stringNode(field[1], item.Line))
+				}
+			}
+		}
+		d.collect(item, strings.TrimPrefix(fmt.Sprintf("%s.items[%d]", list.Path, i), "."))
+	}
+}
+
+// PassedOver counts the objects that a command does not take, by their kinds. The zero value is ready to use.
+type PassedOver struct {
+	kinds   map[string]int
+	total   int
+	sibling Class // of objects that another command takes; Unknown if there are none
+}
+
+// Add counts an object and returns true, if a command that takes the class wanted may pass over it.
+func (p *PassedOver) Add(o Object, wanted Class) bool {
+	if !o.Class.passedOverBy(wanted) {
+		return false
+	}
+	if p.kinds == nil {
+		p.kinds = map[string]int{}
+	}
+	p.kinds[o.Kind]++
+	p.total++
+	if o.Class != Other {
+		p.sibling = o.Class
+	}
+	return true
+}
+
+// Warning says what was passed over. It returns nil if there was nothing.
+func (p *PassedOver) Warning() *Error {
+	if p.total == 0 {
+		return nil
+	}
+	var counts []string
+	for _, kind := range slices.Sorted(maps.Keys(p.kinds)) {
+		counts = append(counts, fmt.Sprintf("%d %.64s", p.kinds[kind], kind))
+	}
+	noun := "objects of other kinds"
+	if p.total == 1 {
+		noun = "object of another kind"
+	}
+	remedies := map[Class]string{Policy: "`varve policy apply` takes the policies", Service: "`varve service apply` takes the services"}
+	return &Error{
+		Path:    PassedOverPath,
+		Problem: fmt.Sprintf("passed over %d %s (%s)", p.total, noun, some(counts, 20)),
+		Remedy:  cmp.Or(remedies[p.sibling], "varve does not apply such objects"),
+	}
+}
+
+// PassedOverPath is the path in the warning of [PassedOver].
+const PassedOverPath = "kind"
+
+// some joins the first names, and counts the others.
+func some(names []string, most int) string {
+	if len(names) <= most {
+		return strings.Join(names, ", ")
+	}
+	return fmt.Sprintf("%s and %d more", strings.Join(names[:most], ", "), len(names)-most)
+}
