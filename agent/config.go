@@ -87,6 +87,8 @@ type Config struct {
 	KubeAPIServer bool
 	// PolicyAuditMode lets packets of the node's endpoints pass that policy would drop, and reports them.
 	PolicyAuditMode bool
+	// EnablePolicy is the enforcement mode: "default", "always" or "never" (see fsm.Enforcement). Empty: "default".
+	EnablePolicy string
 
 	// EnableIPv4 and EnableIPv6 say which kinds of addresses endpoints get, and IPv4Range and IPv6Range from
 	// which ranges. The first address of a range is the gateway. The zero Prefix: the cluster gives this node
@@ -327,6 +329,7 @@ func (c *Config) check() error {
 		refuse(f.value == "", "%s: empty", f.flag)
 	}
 	refuse(!slices.Contains([]string{DNSProxyChild, DNSProxyExternal, DNSProxyOff}, c.DNSProxy), "dns-proxy: %q; give %s, %s or %s", c.DNSProxy, DNSProxyChild, DNSProxyExternal, DNSProxyOff)
+	refuse(!slices.Contains([]string{"", "default", "always", "never"}, c.EnablePolicy), "enable-policy: %q; give default, always or never", c.EnablePolicy)
 	refuse(!c.EnableIPv4 && !c.EnableIPv6, "enable-ipv4, enable-ipv6: both are off; endpoints need one")
 	refuse(c.IPv4Range.IsValid() && (!c.IPv4Range.Addr().Is4() || c.IPv4Range.Bits() > 30), "ipv4-range: %s; give an IPv4 prefix, at most /30", c.IPv4Range)
 	refuse(c.IPv6Range.IsValid() && (c.IPv6Range.Addr().Is4() || c.IPv6Range.Bits() > 126), "ipv6-range: %s; give an IPv6 prefix, at most /126", c.IPv6Range)

@@ -33,6 +33,7 @@ func (n *node) checks() []server.Check {
 		}},
 		{Name: "facts", Run: func(context.Context) (string, error) { return waitingFacts(n.facts) }},
 		n.watchMachine(),
+		{Name: checkEnforcement, Run: n.checkEnforcement},
 		{Name: "ipam", Run: n.checkAddressesLeft},
 		{Name: "growth", Run: n.grower.check},
 		{Name: "retention", Run: func(ctx context.Context) (string, error) {

@@ -40,6 +40,7 @@ func (n *node) startMembership(context.Context) error {
 		return err
 	})
 	n.onRunNoError(n.announceAgain)
+	n.onRunNoError(n.announceEnforcement)
 	for _, address := range []func() string{func() string { return n.Join }, n.peers.MovedLeader} {
 		n.onRunNoError(func(ctx context.Context) { reconnect.Locate(ctx, n.port, address, n.reporter.Err, n.Logger) })
 	}

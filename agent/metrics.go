@@ -42,7 +42,7 @@ func newMetrics(cfg *Config) (met *metrics.Metrics, stop func() error, err error
 func (n *node) sources() metrics.Sources {
 	s := metrics.Sources{
 		Node: n.Node, Log: n.log, Datapath: n.kernel, Unready: n.endpoints.Unready, Overuses: n.shares.List,
-		Health: n.server.Health, AboutOthers: []string{checkNodes}, HistoryMaxBytes: n.historyLimit, Reach: n.reach.counts,
+		Health: n.server.Health, AboutOthers: []string{checkNodes, checkEnforcement}, HistoryMaxBytes: n.historyLimit, Reach: n.reach.counts,
 		Local: []string{"health", "projection", "border", "host", "dns", "proxies"},
 		InForce: func() log.Revision {
 			if t := n.projector.Current(); t != nil {

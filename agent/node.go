@@ -100,7 +100,7 @@ func (n *node) describe(view fsm.View) (*eventpb.NodeJoined, error) {
 	}
 	addrs := own.all
 	joined := &eventpb.NodeJoined{
-		Name: n.Node, KubeApiserver: n.KubeAPIServer, PolicyAuditMode: n.PolicyAuditMode,
+		Name: n.Node, KubeApiserver: n.KubeAPIServer, PolicyAuditMode: n.PolicyAuditMode, EnablePolicy: string(n.enforcement()),
 		ServerId: n.identity.ServerID, PeerAddress: own.peer, Version: n.Version, Zone: n.Zone, Worker: n.Worker, Labels: n.NodeLabels,
 		Native: n.Native && (n.overlay.takesNative() || announcedNative(view, n.Node)),
 	}
@@ -174,7 +174,7 @@ func alreadyAnnounced(view fsm.View, j *eventpb.NodeJoined) bool {
 	sameRange := func(r netip.Prefix, text string) bool { return r.String() == text }
 	return n.KubeAPIServer == j.KubeApiserver && n.AuditMode == j.PolicyAuditMode && n.ServerID == j.ServerId && n.PeerAddress == j.PeerAddress &&
 		n.Version == j.Version && n.Zone == j.Zone && n.Worker == j.Worker && n.Native == j.Native && maps.Equal(n.Labels, j.Labels) &&
-		slices.EqualFunc(n.LocalAddresses, j.LocalAddresses, sameAddress) &&
+		string(n.Enforcement) == j.EnablePolicy && slices.EqualFunc(n.LocalAddresses, j.LocalAddresses, sameAddress) &&
 		slices.EqualFunc(n.Addresses, j.Addresses, sameAddress) && slices.EqualFunc(n.TunnelAddresses, j.TunnelAddresses, sameAddress) && slices.EqualFunc(n.EndpointCIDRs[:len(n.EndpointCIDRs)-n.AddedRanges], j.EndpointCidrs, sameRange)
 }
 

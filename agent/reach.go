@@ -206,7 +206,7 @@ func (r *prober) follow(view fsm.View) {
 			is = isGuarded(view, e.Identity)
 			guarded[e.Identity] = is
 		}
-		if !is {
+		if mode := view.Enforcement(e.Node); mode == fsm.EnforceNever || !is && mode != fsm.EnforceAlways {
 			found[e.Node] = now
 		}
 	}

@@ -112,6 +112,9 @@ func nodeRow(n *fsm.Node) (string, stateRow) {
 	if n.KubeAPIServer {
 		parts = append(parts, "kube-apiserver")
 	}
+	if n.Enforcement != fsm.EnforceDefault {
+		parts = append(parts, n.Enforcement.Setting())
+	}
 	return n.Name, stateRow{n.Name, strings.Join(parts, ", "), n.Revision}
 }
 

@@ -127,7 +127,11 @@ func describe(e *eventpb.Event, kind log.Kind) string {
 	case *eventpb.Event_WorkloadDeleted:
 		return "deletes workload " + name
 	case *eventpb.Event_NodeJoined:
-		return fmt.Sprintf("node %s joins with %s%s", name, addresses(p.NodeJoined.Addresses), rangesText(p.NodeJoined))
+		text := fmt.Sprintf("node %s joins with %s%s", name, addresses(p.NodeJoined.Addresses), rangesText(p.NodeJoined))
+		if mode := fsm.Enforcement(p.NodeJoined.EnablePolicy); mode != fsm.EnforceDefault {
+			text += ", " + mode.Setting()
+		}
+		return text
 	case *eventpb.Event_NodeUpdated:
 		return fmt.Sprintf("node %s now has %s", name, addresses(p.NodeUpdated.Addresses))
 	case *eventpb.Event_ServiceSet:

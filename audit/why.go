@@ -239,6 +239,9 @@ func (c *causeTracer) side(name string, d abi.Direction, s verdict.Side, subject
 	if subject.Endpoint == nil {
 		return
 	}
+	if n, ok := c.view.Node(subject.Endpoint.Node); ok && n.Enforcement != fsm.EnforceDefault && len(s.Rules) == 0 && s.Reason != verdict.Itself {
+		c.add(n.Revision, "%s: node %s has %s", name, n.Name, n.Enforcement.Setting())
+	}
 	t := c.tables[subject.Endpoint.Ref]
 	if t == nil {
 		return

@@ -55,7 +55,7 @@ func (s *State) nodeUpdated(c *change, u *eventpb.NodeUpdated) error {
 		}
 	}
 	n.Keys, n.PeerAddress, n.Version, n.Zone, n.Worker = old.Keys, old.PeerAddress, old.Version, old.Zone, old.Worker
-	n.Labels, n.Native, n.LocalAddresses = old.Labels, old.Native, old.LocalAddresses
+	n.Labels, n.Native, n.LocalAddresses, n.Enforcement = old.Labels, old.Native, old.LocalAddresses, old.Enforcement
 	return s.setNode(c, n, false)
 }
 

@@ -121,6 +121,9 @@ func canonNode(b []byte, n *Node) []byte {
 			b = appendAddr(b, a)
 		}
 	}
+	if n.Enforcement != EnforceDefault {
+		b = appendString(append(b, 19), string(n.Enforcement))
+	}
 	if n.Encryption != nil {
 		b = n.Encryption.canon(append(b, 50))
 	}

@@ -268,6 +268,10 @@ func nodeRow(j *eventpb.NodeJoined) (Node, error) {
 	n := Node{
 		Name: j.GetName(), KubeAPIServer: j.GetKubeApiserver(), AuditMode: j.GetPolicyAuditMode(),
 		ServerID: j.GetServerId(), PeerAddress: j.GetPeerAddress(), Version: j.GetVersion(), Zone: j.GetZone(), Worker: j.GetWorker(), Labels: j.GetLabels(), Native: j.GetNative(),
+		Enforcement: Enforcement(j.GetEnablePolicy()),
+	}
+	if err := n.Enforcement.check(); err != nil {
+		return Node{}, err
 	}
 	if err := checkLabels(n.Labels); err != nil {
 		return Node{}, err

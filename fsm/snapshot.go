@@ -182,7 +182,7 @@ func namespacePB(n *Namespace) *eventpb.SnapshotNamespace {
 
 func nodePB(n *Node) *eventpb.SnapshotNode {
 	j := &eventpb.NodeJoined{
-		Name: n.Name, KubeApiserver: n.KubeAPIServer, PolicyAuditMode: n.AuditMode,
+		Name: n.Name, KubeApiserver: n.KubeAPIServer, PolicyAuditMode: n.AuditMode, EnablePolicy: string(n.Enforcement),
 		ServerId: n.ServerID, PeerAddress: n.PeerAddress, Version: n.Version, Zone: n.Zone, Worker: n.Worker, Labels: n.Labels, Native: n.Native,
 	}
 	for _, a := range n.Addresses {

@@ -114,6 +114,7 @@ type Node struct {
 	AddedRanges   int // how many of EndpointCIDRs, at its end, it got from NodeRangeAdded events
 	KubeAPIServer bool
 	AuditMode     bool // audit mode for all endpoints of the node
+	Enforcement   Enforcement
 	Left          bool
 	// JournalSeq is the highest sequence number of the node's own facts that was applied.
 	JournalSeq uint64

@@ -46,7 +46,7 @@ func (e env) endpointRow(ep *fsm.Endpoint, egress, ingress *subject) *Row[Endpoi
 	}
 	return &Row[EndpointKey, abi.EndpointValue]{
 		Key: EndpointKey{ID: ep.ID}, Value: v,
-		Cause: Cause{Events: ascending(slices.Concat(endpointEvents(ep), egress.revisions, ingress.revisions))},
+		Cause: Cause{Events: ascending(slices.Concat(endpointEvents(ep), egress.revisions, ingress.revisions, e.enforcement.events()))},
 	}
 }
 

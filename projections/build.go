@@ -87,7 +87,7 @@ func build(f input, node string) (*Tables, error) {
 		return nil, fmt.Errorf("node %s: %w", node, ErrUnknownNode)
 	}
 	b := &builder{
-		env:      env{policies: f.policies, hostServesAPI: f.nodes[i].KubeAPIServer, auditMode: f.nodes[i].AuditMode, meshed: f.view.IsMeshed(), localhostByPolicy: f.localhostByPolicy, localAddresses: f.nodes[i].LocalAddresses},
+		env:      env{policies: f.policies, hostServesAPI: f.nodes[i].KubeAPIServer, auditMode: f.nodes[i].AuditMode, meshed: f.view.IsMeshed(), localhostByPolicy: f.localhostByPolicy, localAddresses: f.nodes[i].LocalAddresses, enforcement: enforcementOf(f.nodes[i])},
 		ids:      newIDs(f.cluster),
 		node:     node,
 		wanted:   f.subject,
@@ -196,7 +196,7 @@ func (b *builder) subject(d policy.Direction, id *fsm.Identity, ports []fsm.Name
 	if s, ok := b.subjects[key]; ok {
 		return s
 	}
-	rs := b.env.selectRules(d, id.Labels, ports)
+	rs := b.env.forSubject(id).selectRules(d, id.Labels, ports)
 	sc := b.env.newScope(rs, b.ids)
 	if known, ok := b.scopes[sc.id]; ok {
 		sc = known

@@ -126,6 +126,7 @@ func (h *history) drawEvent(t *rapid.T) {
 		addr := []byte{10, 0, 0, byte(rapid.IntRange(1, 9).Draw(t, "node address"))}
 		api := n != "one" && rapid.Bool().Draw(t, "api") || rapid.IntRange(0, 5).Draw(t, "own api") == 0
 		joined := &eventpb.NodeJoined{Name: n, Addresses: [][]byte{addr}, KubeApiserver: api}
+		joined.EnablePolicy = rapid.SampledFrom([]string{"", "", "", "always", "always", "never"}).Draw(t, "enable policy")
 		if rapid.Bool().Draw(t, "local addresses") {
 			joined.LocalAddresses = [][]byte{{169, 254, 20, 10}, {10, 0, 0, byte(rapid.IntRange(1, 9).Draw(t, "local address"))}}
 		}

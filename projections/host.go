@@ -10,8 +10,11 @@ import (
 // nodes select the node. Endpoint ids begin at 1.
 const HostID = 0
 
-// HostOf returns the node itself as an endpoint of policies; false if no policy selects it.
+// HostOf returns the node itself as an endpoint of policies; false if no policy selects it, or if it enforces none.
 func HostOf(v fsm.View, n *fsm.Node) (*fsm.Endpoint, *fsm.Identity, bool) {
+	if n.Enforcement == fsm.EnforceNever {
+		return nil, nil, false
+	}
 	e := env{hostServesAPI: withAPIServer(n, v.APIServerAddresses()).KubeAPIServer}
 	host, id := e.hostOf(n)
 	for p := range v.Policies() {
@@ -36,7 +39,7 @@ func (e env) hostOf(n *fsm.Node) (*fsm.Endpoint, *fsm.Identity) {
 // addHost gives the node itself policy tables, if a policy selects it.
 func (b *builder) addHost(n *fsm.Node) {
 	e, id := b.env.hostOf(n)
-	if b.wanted != nil && !b.wanted(e, id) || !b.env.selectsAny(id.Labels) {
+	if b.wanted != nil && !b.wanted(e, id) || n.Enforcement == fsm.EnforceNever || !b.env.selectsAny(id.Labels) {
 		return
 	}
 	b.host = &endpoint{Endpoint: e, identity: id}

@@ -93,7 +93,7 @@ func (x *live) reconcileSubject(s *liveSubject, policies func(func(*fsm.Policy) 
 			id.selected = selectionsOf(id.selected, p, id.labels)
 		}
 	}
-	rs := x.env.rulesOf(s.key.direction, id.selected, s.ports)
+	rs := x.env.forSubject(id.Identity).rulesOf(s.key.direction, id.selected, s.ports)
 	sc := x.env.newScope(rs, x.ids)
 	t := x.env.newTable(rs, sc, x.ids)
 	for l := range s.users {

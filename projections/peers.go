@@ -45,6 +45,7 @@ type env struct {
 	// localhostByPolicy is Options.LocalhostByPolicy.
 	localhostByPolicy bool
 	localAddresses    []netip.Addr // of this node
+	enforcement       enforcement
 }
 
 // entityBases returns the base classes that an entity covers. The entity must not be "all".

@@ -127,7 +127,7 @@ func (p *Projection) followPolicy(v fsm.View, changes []fsm.Change) bool {
 	for name := range f.nodes {
 		was, is := presentNode(p.view, name), presentNode(v, name)
 		if name == p.node && (was == nil || is == nil || was.KubeAPIServer != is.KubeAPIServer || was.AuditMode != is.AuditMode ||
-			!slices.Equal(was.LocalAddresses, is.LocalAddresses) || !maps.Equal(was.AllLabels(), is.AllLabels())) {
+			enforcementOf(was) != enforcementOf(is) || !slices.Equal(was.LocalAddresses, is.LocalAddresses) || !maps.Equal(was.AllLabels(), is.AllLabels())) {
 			return false
 		}
 		if was != nil && is != nil && was.Revision == is.Revision && is.Revision != 0 {

@@ -42,7 +42,7 @@ type rule struct {
 type ruleSet struct {
 	direction policy.Direction
 	rules     []*rule
-	enforced  bool // some policy denies by default
+	enforced  bool // some policy denies by default, or the node does
 	audited   bool // the same, for a policy in audit mode
 	items     map[string]item
 	revisions []log.Revision // of the policies that select the subject, ascending
@@ -76,7 +76,10 @@ func (e env) selectRules(d policy.Direction, labels policy.Labels, ports []fsm.N
 
 // rulesOf is selectRules if the specs that select the subject are already known.
 func (e env) rulesOf(d policy.Direction, selected []selection, ports []fsm.NamedPort) *ruleSet {
-	s := &ruleSet{direction: d, items: make(map[string]item)}
+	s := &ruleSet{direction: d, items: make(map[string]item), enforced: e.enforcement.mode == fsm.EnforceAlways}
+	if e.enforcement.mode == fsm.EnforceNever {
+		return s
+	}
 	for _, x := range selected {
 		p, spec := x.policy, &x.policy.Policy.Specs[x.spec]
 		s.revisions = append(s.revisions, p.Revision)

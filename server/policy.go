@@ -97,6 +97,7 @@ func subRequestID(id string, i int) string {
 // adviceOn returns warnings about new policies that follow from the state and from this node.
 func (s policyService) adviceOn(view fsm.View, source string, policies []*policy.Policy) []*varvev1.PolicyWarning {
 	out := findings.Advice(source, advise.Warnings(view, policies))
+	out = append(out, unenforcedWarning(view, source)...)
 	if s.NoProxies == "" {
 		return out
 	}

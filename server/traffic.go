@@ -286,6 +286,7 @@ func (s trafficService) explain(ctx context.Context, f *flows.Flow) *varvev1.Exp
 	}
 	out.Why = whyProto(view, why)
 	out.Policies = sourceProtos(traffic.Deciding(view, why.Answer))
+	out.Enforcement = enforcementNote(why.Answer)
 	if why.FlipEvent != nil {
 		out.Before = s.previousPolicy(ctx, why)
 	}

@@ -73,6 +73,11 @@ const (
 	// DefaultDeny: the policies in Side.Isolated isolate the subject, and no rule allows
 	// the connection.
 	DefaultDeny Reason = "default deny"
+	// AlwaysEnforced: no policy isolates the subject, but its node does, and no rule allows
+	// the connection.
+	AlwaysEnforced Reason = "default deny: its node has enable-policy=always"
+	// NeverEnforced: the subject's node enforces no policy.
+	NeverEnforced Reason = "not enforced: its node has enable-policy=never"
 )
 
 // Answer has the verdicts of both directions.
@@ -225,11 +230,16 @@ func side(view fsm.View, tables TablesOf, d policy.Direction, subject, other Par
 			}
 			s.Rules = append(s.Rules, ruleAt(view, ref))
 		}
+	case view.Enforcement(e.Node) == fsm.EnforceNever:
+		s.Reason = NeverEnforced
 	case s.Allowed && !s.Audited:
 		s.Reason = NotIsolated
 	default:
 		s.Reason = DefaultDeny
 		s.Isolated = isolations(view, d, e, s.Audited)
+		if len(s.Isolated) == 0 && view.Enforcement(e.Node) == fsm.EnforceAlways {
+			s.Reason = AlwaysEnforced
+		}
 	}
 	if subject.Endpoint == nil && (!s.Allowed || s.Audited) && isAlwaysOpen(view, e.Node, other, q) {
 		return Side{Allowed: true, Reason: AlwaysOpen}, nil

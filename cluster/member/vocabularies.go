@@ -91,6 +91,11 @@ func (rs *Vocabularies) Admit(e *eventpb.Event) error {
 	if older == nil { // not checked yet since this node became the leader
 		older = rs.findOlder()
 	}
+	if joined := e.GetNodeJoined(); len(*older) > 0 && rs.replacesEnforcement(joined) {
+		// A node that cannot read the field has stopped at the earlier event. Without the field, this one would end the mode.
+		defer func(mode string) { joined.EnablePolicy = mode }(joined.EnablePolicy)
+		joined.EnablePolicy = ""
+	}
 	for _, r := range *older {
 		if slices.Contains(e.GetClusterRecovered().GetLost(), r.node) {
 			continue // it will never read this event
@@ -104,6 +109,15 @@ func (rs *Vocabularies) Admit(e *eventpb.Event) error {
 		}
 	}
 	return nil
+}
+
+// replacesEnforcement reports whether a node's description has an enforcement mode, and the log has one for it already.
+func (rs *Vocabularies) replacesEnforcement(joined *eventpb.NodeJoined) bool {
+	if joined.GetEnablePolicy() == "" {
+		return false
+	}
+	view, open := rs.state.View()
+	return open && view.Enforcement(joined.Name) != fsm.EnforceDefault
 }
 
 // findOlder returns the nodes that cannot read all events that this one can. A node that has not reported yet

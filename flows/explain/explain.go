@@ -28,7 +28,7 @@ type Event struct {
 	Subject *fsm.Endpoint
 	Source  Party
 	Dest    Party
-	Cause   *Cause // nil: no row of a policy decided
+	Cause   *Cause // nil: neither a row of a policy nor the node's enforcement mode decided
 	// Request is set if a proxy judged a request. Then the event is not about a packet.
 	Request *Request
 
@@ -82,6 +82,7 @@ type Explainer struct {
 	byAddr map[netip.Addr]*fsm.Endpoint // endpoints of this node, and others that were looked up
 	byID   map[uint32]*fsm.Endpoint     // endpoints of this node
 
+	always  *Cause // of a default deny; nil unless the node isolates all its endpoints
 	causes  map[verdictRow]*Cause
 	indexed *projections.Tables // the tables whose rows are all in causes
 
@@ -110,12 +111,16 @@ func (x *Explainer) Explain(e dataplane.Event) *Event {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	x.follow(view)
-	return &Event{
+	out := &Event{
 		Event: e, TimeNS: x.wallClock(e.SinceBoot), Subject: x.byID[e.Endpoint],
 		Source: x.party(e.SrcPeer, e.Src, tables), Dest: x.party(e.DstPeer, e.Dst, tables),
 		Cause: x.cause(verdictRow{e.Row, e.Type == abi.EventDrop || e.Type == abi.EventAudited}, tables),
 		View:  view, Tables: tables,
 	}
+	if e.Row == 0 && e.Reason.ByPolicy() && out.Subject != nil {
+		out.Cause = x.always
+	}
+	return out
 }
 
 func (x *Explainer) party(peer uint64, addr netip.Addr, tables *projections.Tables) Party {
@@ -141,6 +146,10 @@ func (x *Explainer) at(a netip.Addr) *fsm.Endpoint {
 func (x *Explainer) follow(view fsm.View) {
 	if view.Revision() == x.view.Revision() {
 		return
+	}
+	x.always = nil
+	if n, ok := view.Node(x.node); ok && n.Enforcement == fsm.EnforceAlways {
+		x.always = &Cause{Rules: []string{n.Enforcement.Setting()}, Events: []log.Revision{n.Revision}}
 	}
 	changes, ok := view.ChangesSince(x.view)
 	if !ok {

@@ -3713,7 +3713,10 @@ type NodeJoined struct {
 	LocalAddresses [][]byte `protobuf:"bytes,17,rep,name=local_addresses,json=localAddresses,proto3" json:"local_addresses,omitempty"`
 	// The corrections with which a new cluster starts. They count only if the log has no node
 	// yet.
-	Corrections   *Corrections `protobuf:"bytes,18,opt,name=corrections,proto3" json:"corrections,omitempty"`
+	Corrections *Corrections `protobuf:"bytes,18,opt,name=corrections,proto3" json:"corrections,omitempty"`
+	// "always": the node's endpoints are isolated even if no policy selects them. "never": the
+	// node enforces no policy. Empty: the policies say which endpoints are isolated.
+	EnablePolicy  string `protobuf:"bytes,19,opt,name=enable_policy,json=enablePolicy,proto3" json:"enable_policy,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3872,6 +3875,13 @@ func (x *NodeJoined) GetCorrections() *Corrections {
 		return x.Corrections
 	}
 	return nil
+}
+
+func (x *NodeJoined) GetEnablePolicy() string {
+	if x != nil {
+		return x.EnablePolicy
+	}
+	return ""
 }
 
 type NodeUpdated struct {
@@ -10488,7 +10498,7 @@ const file_log_eventpb_event_proto_rawDesc = "" +
 	"\tNamedPort\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
 	"\bprotocol\x18\x02 \x01(\rR\bprotocol\x12\x12\n" +
-	"\x04port\x18\x03 \x01(\rR\x04port\"\xba\x05\n" +
+	"\x04port\x18\x03 \x01(\rR\x04port\"\xdf\x05\n" +
 	"\n" +
 	"NodeJoined\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1c\n" +
@@ -10510,7 +10520,8 @@ const file_log_eventpb_event_proto_rawDesc = "" +
 	"\x06labels\x18\x0f \x03(\v2&.varve.event.v1.NodeJoined.LabelsEntryR\x06labels\x12\x16\n" +
 	"\x06native\x18\x10 \x01(\bR\x06native\x12'\n" +
 	"\x0flocal_addresses\x18\x11 \x03(\fR\x0elocalAddresses\x12=\n" +
-	"\vcorrections\x18\x12 \x01(\v2\x1b.varve.event.v1.CorrectionsR\vcorrections\x1a9\n" +
+	"\vcorrections\x18\x12 \x01(\v2\x1b.varve.event.v1.CorrectionsR\vcorrections\x12#\n" +
+	"\renable_policy\x18\x13 \x01(\tR\fenablePolicy\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xb9\x01\n" +

@@ -110,6 +110,7 @@ export interface Explanation {
   seen: number;
   node: string;
   problem: string;
+  enforcement: string;
   outcome: string;
   revision: number;
   sides: Side[];
@@ -274,6 +275,7 @@ export async function explain(way: { from: string; to: string; port: string }, a
     seen: ms(r.seenUnixNs),
     node: r.node ?? "",
     problem: r.problem ?? "",
+    enforcement: r.enforcement ?? "",
     outcome: why.outcome ?? "",
     revision: num(why.revision),
     sides: list(why.sides).map((s) => ({ direction: s.direction ?? "", subject: s.subject ?? "", allowed: s.allowed ?? false, reason: s.reason ?? "" })),

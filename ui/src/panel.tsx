@@ -215,7 +215,8 @@ function Because({ e, way }: { e: Explanation; way: Way }) {
     <>
       {e.problem && <p class="note">{e.problem}</p>}
       {e.policies.map((p) => <Policy key={p.name} p={p} before={broken && p === changed ? e.before : undefined} />)}
-      {!e.problem && e.policies.length === 0 && (
+      {e.enforcement && <p class="note">{e.enforcement}</p>}
+      {!e.problem && !e.enforcement && e.policies.length === 0 && (
         <>
           <h2>The rule</h2>
           <p>{e.outcome === "allowed" ? `No policy selects ${e.to}, so all connections to it are allowed.` : "No policy with a manifest decides this."}</p>

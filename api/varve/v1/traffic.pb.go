@@ -858,7 +858,9 @@ type ExplainTrafficResponse struct {
 	Before *PolicySource `protobuf:"bytes,7,opt,name=before,proto3" json:"before,omitempty"`
 	Node   string        `protobuf:"bytes,8,opt,name=node,proto3" json:"node,omitempty"` // the node that recorded the flow
 	// HTTP requests, if policy checks them: first the denied ones, then the most frequent.
-	Requests      []*Flow `protobuf:"bytes,9,rep,name=requests,proto3" json:"requests,omitempty"`
+	Requests []*Flow `protobuf:"bytes,9,rep,name=requests,proto3" json:"requests,omitempty"`
+	// For people: where a node's enforcement mode decides in the place of a policy. Empty if it does not.
+	Enforcement   string `protobuf:"bytes,10,opt,name=enforcement,proto3" json:"enforcement,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -954,6 +956,13 @@ func (x *ExplainTrafficResponse) GetRequests() []*Flow {
 		return x.Requests
 	}
 	return nil
+}
+
+func (x *ExplainTrafficResponse) GetEnforcement() string {
+	if x != nil {
+		return x.Enforcement
+	}
+	return ""
 }
 
 // PolicySource is a policy as YAML.
@@ -1181,7 +1190,7 @@ const file_api_varve_v1_traffic_proto_rawDesc = "" +
 	"\x04port\x18\x03 \x01(\tR\x04port\x12\x0e\n" +
 	"\x02at\x18\x04 \x01(\tR\x02at\x12\x18\n" +
 	"\aseconds\x18\x05 \x01(\rR\aseconds\x12\x1b\n" +
-	"\tthis_node\x18\x06 \x01(\bR\bthisNode\"\xc5\x02\n" +
+	"\tthis_node\x18\x06 \x01(\bR\bthisNode\"\xe7\x02\n" +
 	"\x16ExplainTrafficResponse\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\tR\x04from\x12\x0e\n" +
 	"\x02to\x18\x02 \x01(\tR\x02to\x12 \n" +
@@ -1192,7 +1201,9 @@ const file_api_varve_v1_traffic_proto_rawDesc = "" +
 	"\bpolicies\x18\x06 \x03(\v2\x16.varve.v1.PolicySourceR\bpolicies\x12.\n" +
 	"\x06before\x18\a \x01(\v2\x16.varve.v1.PolicySourceR\x06before\x12\x12\n" +
 	"\x04node\x18\b \x01(\tR\x04node\x12*\n" +
-	"\brequests\x18\t \x03(\v2\x0e.varve.v1.FlowR\brequests\"\xab\x01\n" +
+	"\brequests\x18\t \x03(\v2\x0e.varve.v1.FlowR\brequests\x12 \n" +
+	"\venforcement\x18\n" +
+	" \x01(\tR\venforcement\"\xab\x01\n" +
 	"\fPolicySource\x12+\n" +
 	"\x03ref\x18\x01 \x01(\v2\x19.varve.event.v1.PolicyRefR\x03ref\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1a\n" +
