@@ -121,8 +121,8 @@ func (s *stage) run(line string) string {
 	s.t.Helper()
 	line, code := strings.CutSuffix(line, "; echo $?")
 	words := strings.Fields(line)
-	if len(words) == 3 && words[0] == "go" {
-		line = s.compile(words[2])
+	if len(words) >= 3 && words[0] == "go" {
+		line = s.compile(words[2]) + " " + strings.Join(words[3:], " ")
 	}
 	ctx, cancel := context.WithTimeout(s.t.Context(), limit)
 	defer cancel()
@@ -150,7 +150,8 @@ func (s *stage) run(line string) string {
 }
 
 // compile builds a program in the document in an empty folder, following the document's instructions, and
-// returns the command that starts it. It uses the checksums of this module, so that nothing is downloaded.
+// returns the command that starts it. In a workspace, the packages that were compiled for the binary are used
+// again, and nothing is downloaded.
 func (s *stage) compile(name string) string {
 	s.t.Helper()
 	program := filepath.Join(filepath.Dir(s.binary), strings.TrimSuffix(name, ".go"))
@@ -159,23 +160,21 @@ func (s *stage) compile(name string) string {
 		s.t.Fatal(err)
 	}
 	module := s.t.TempDir()
-	for _, file := range []struct{ from, to string }{{filepath.Join(s.dir, name), name}, {filepath.Join(repository, "go.sum"), "go.sum"}} {
-		b, err := os.ReadFile(file.from)
-		if err == nil {
-			err = os.WriteFile(filepath.Join(module, file.to), b, 0o600)
-		}
-		if err != nil {
-			s.t.Fatal(err)
-		}
+	source, err := os.ReadFile(filepath.Join(s.dir, name))
+	if err == nil {
+		err = os.WriteFile(filepath.Join(module, name), source, 0o600)
+	}
+	if err != nil {
+		s.t.Fatal(err)
 	}
 	for _, args := range [][]string{
 		{"mod", "init", "example"},
-		{"mod", "edit", "-require", "github.com/varve-net/varve@v0.0.0", "-replace", "github.com/varve-net/varve=" + repository},
-		{"build", "-trimpath", "-mod=mod", "-o", program, "."},
+		{"work", "init", ".", repository},
+		{"build", "-trimpath", "-buildvcs=false", "-ldflags=-s -w", "-o", program, name},
 	} {
 		cmd := exec.Command("go", args...)
 		cmd.Dir = module
-		cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
+		cmd.Env = append(os.Environ(), "CGO_ENABLED=0", "GOPROXY=off")
 		if out, err := cmd.CombinedOutput(); err != nil {
 			s.t.Fatalf("go %s: %v\n%s", strings.Join(args, " "), err, out)
 		}

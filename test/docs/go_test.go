@@ -1,0 +1,48 @@
+package docs
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/varve-net/varve/internal/netns"
+)
+
+func TestGoPrograms(t *testing.T) {
+	t.Parallel()
+	s := newStage(t)
+	hold(t, "go.md", s.play(read(t, "go.md"), map[string]func(*stage){"agent": func(s *stage) {
+		if _, err := s.node.Output(t.Context(), "ip", "address", "add", "192.0.2.1/32", "dev", "lo"); err != nil {
+			t.Fatal(err)
+		}
+		s.start()
+		s.add("web", "10.244.0.5", map[string]string{"app": "web"})
+		s.add("db", database.Addr().String(), map[string]string{"app": "db"})
+	}}))
+
+	// The follower goes on after the agent was killed, and prints no record twice.
+	follower, err := netns.Start(s.node, s.compile("follow.go"), "192.0.2.1", filepath.Join(s.dir, "follower.pem"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer follower.Kill()
+	printed := func(text string) {
+		s.eventually("the follower prints "+text, func() error {
+			if strings.Count(follower.Log(), text) != 1 {
+				return fmt.Errorf("it prints %s", follower.Log())
+			}
+			return nil
+		})
+	}
+	printed("snapshot-restored")
+	if err := s.agent.Process.Signal(os.Kill); err != nil {
+		t.Fatal(err)
+	}
+	_ = s.agent.Wait() // it reports the signal
+	s.start()
+	s.succeeds("varve endpoint delete shop/web")
+	printed("endpoint-deleted")
+	printed("snapshot-restored")
+}
