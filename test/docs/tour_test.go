@@ -1,6 +1,7 @@
 package docs
 
 import (
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -14,10 +15,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The first block of the section has the commands, and the second one their output.
-var tourRE = regexp.MustCompile("(?s)## A quick tour\n.*?```sh\n(.*?)```.*?```\n(.*?)```")
+// The blocks of the section have the commands, their output, a question, and the commands that clean up.
+var tourRE = regexp.MustCompile("(?s)## A quick tour\n.*?```sh\n(.*?)```.*?```\n(.*?)```.*?```sh\n(.*?)```.*?```sh\n(.*?)```")
 
-// TestTheQuickTour runs the commands in the README in one shell, like a reader who pastes all of them.
+// TestTheQuickTour runs the commands in the README in one shell, like a reader who pastes all of them. The
+// machine has an installed agent, which must notice nothing.
 func TestTheQuickTour(t *testing.T) {
 	t.Parallel()
 	s := newStage(t)
@@ -28,28 +30,21 @@ func TestTheQuickTour(t *testing.T) {
 	}
 	at := tourRE.FindSubmatchIndex(text)
 	if at == nil {
-		t.Fatal("README.md has no quick tour of two blocks")
+		t.Fatal("README.md has no quick tour of four blocks")
 	}
-	// The binary is already built. The agent and the network namespaces get their own paths and names, so
-	// that they do not affect this machine.
-	if err := os.Symlink(s.binary, filepath.Join(s.dir, "varve")); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.MkdirAll(filepath.Join(s.dir, "bin"), 0o755); err != nil { // missing if the binary was given
-		t.Fatal(err)
-	}
-	if err := os.WriteFile(filepath.Join(s.dir, "bin", "make"), []byte("#!/bin/sh\n[ \"$*\" = build ]\n"), 0o755); err != nil {
-		t.Fatal(err)
-	}
+	s.start()
+	const installed = "varve policy list; varve endpoint list; ip -brief link"
+	before, temporary := s.run(installed), t.TempDir()
 	if err := os.MkdirAll("/run/netns", 0o755); err != nil {
 		t.Fatal(err)
 	}
 	cmd := exec.Command("unshare", "--mount", "sh", "-c", "mount -t tmpfs tour /run/netns && exec bash -s")
 	cmd.Dir = s.dir
-	cmd.Stdin = strings.NewReader(string(text[at[2]:at[3]]))
-	cmd.Env = append(os.Environ(), "NO_COLOR=1", "TZ=UTC", "PATH="+filepath.Join(s.dir, "bin")+":"+os.Getenv("PATH"),
-		"VARVE_SOCKET="+s.socket(), "VARVE_STATE_DIR="+filepath.Join(s.dir, "state"), "VARVE_BPF_ROOT="+filepath.Join(s.dir, "bpf"),
-		"VARVE_CONFIG="+os.DevNull, "VARVE_DNS_PROXY=off", "VARVE_NODE_NAME=node-1")
+	// The last line prints what the tour has left behind.
+	cmd.Stdin = strings.NewReader(fmt.Sprintf("%s{\n%s} >why\n{\n%s} 2>removal\nip netns list; ls -A $TMPDIR; jobs -r; declare -F varve || true\n",
+		text[at[2]:at[3]], text[at[6]:at[7]], text[at[8]:at[9]]))
+	cmd.Env = append(os.Environ(), "NO_COLOR=1", "TZ=UTC", "PATH="+filepath.Dir(s.binary)+":"+os.Getenv("PATH"), "TMPDIR="+temporary,
+		"VARVE_SOCKET="+s.socket(), "VARVE_STATE_DIR="+filepath.Join(s.dir, "state"), "VARVE_BPF_ROOT="+filepath.Join(s.dir, "bpf"))
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	// The output goes to a file, since background processes of the tour keep it open.
 	out, err := os.Create(filepath.Join(s.dir, "output"))
@@ -65,6 +60,12 @@ func TestTheQuickTour(t *testing.T) {
 	if err := cmd.Wait(); err != nil {
 		t.Errorf("the tour ends with %v", err)
 	}
+	if after := s.run(installed); after != before {
+		t.Errorf("the installed agent and its machine had\n%s\nand now have\n%s", before, after)
+	}
+	if why := s.run("cat why"); !strings.Contains(why, "cnp/default/web") || !strings.Contains(why, "app=stranger") {
+		t.Errorf("the answer names neither policy nor label:\n%s", why)
+	}
 	got, err := os.ReadFile(out.Name())
 	if err != nil {
 		t.Fatal(err)
@@ -74,8 +75,7 @@ func TestTheQuickTour(t *testing.T) {
 			t.Fatal(err)
 		}
 	} else if diff := cmp.Diff(once(normal(string(text[at[4]:at[5]]))), once(normal(string(got)))); diff != "" {
-		log, _ := os.ReadFile(filepath.Join(s.dir, "agent.log"))
-		t.Errorf("run with -update and look at what changed (-README +now):\n%s\nagent:\n%s", diff, log)
+		t.Errorf("run with -update and look at what changed (-README +now):\n%s\n%s", diff, s.run("cat removal"))
 	}
 }
 
