@@ -1,0 +1,208 @@
+package docs
+
+import (
+	"fmt"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/miekg/dns"
+
+	"github.com/varve-net/varve/internal/netns"
+	"github.com/varve-net/varve/internal/testdns"
+	"github.com/varve-net/varve/internal/testns"
+)
+
+var blockRE = regexp.MustCompile("(?ms)^```(\\w*)\n(.*?)^```$")
+
+// firstCommands returns the commands of a page's first example, without prompts and comments. It writes the files
+// that stand before it. With "PAGE#HEADING" it begins at that heading.
+func (s *stage) firstCommands(page string) (commands []string) {
+	s.t.Helper()
+	name, heading, _ := strings.Cut(page, "#")
+	_, text, _ := strings.Cut(read(s.t, name), "# "+heading)
+	for _, block := range blockRE.FindAllStringSubmatch(text, -1) {
+		lines := strings.Split(strings.TrimSpace(block[2]), "\n")
+		if block[1] == "yaml" {
+			s.write(lines)
+			continue
+		}
+		for _, line := range lines {
+			line, _, _ = strings.Cut(strings.TrimPrefix(line, "$ "), " #")
+			commands = append(commands, strings.TrimSpace(line))
+		}
+		return commands
+	}
+	s.t.Fatalf("%s has no example", page)
+	return nil
+}
+
+// succeeds runs a command, which must neither fail nor warn. It returns the output.
+func (s *stage) succeeds(command string) string {
+	s.t.Helper()
+	if strings.HasPrefix(command, "varve agent") {
+		s.t.Fatalf("%q would use the directories of this machine", command)
+	}
+	out := s.run(command + "; echo $?")
+	if !strings.HasSuffix(out, "0\n") || strings.Contains(out, "varve: warning") {
+		s.t.Fatalf("%s:\n%s", command, out)
+	}
+	return strings.TrimSpace(strings.TrimSuffix(out, "0\n"))
+}
+
+// runsOn starts a command that does not end by itself, and waits until it prints a text.
+func (s *stage) runsOn(command, text string) {
+	s.t.Helper()
+	p, err := netns.Start(s.node, s.binary, append(strings.Fields(command)[1:], "--socket", s.socket())...)
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	defer p.Kill()
+	s.eventually(command+" prints "+text, func() error {
+		if !strings.Contains(p.Log(), text) {
+			return fmt.Errorf("it prints %q", p.Log())
+		}
+		return nil
+	})
+}
+
+// container connects a container with the label app=NAME.
+func (s *stage) container(name string) *testns.NS {
+	s.t.Helper()
+	ns := s.space(name)
+	s.succeeds(fmt.Sprintf("varve endpoint add %s --netns %s --labels app=%[1]s", name, ns.Path()))
+	return ns
+}
+
+// agentFlags returns the flags of a command that starts an agent.
+func agentFlags(t *testing.T, command string) []string {
+	t.Helper()
+	flags, ok := strings.CutPrefix(command, "varve agent ")
+	if !ok {
+		t.Fatalf("%q starts no agent", command)
+	}
+	return strings.Fields(flags)
+}
+
+// TestFirstExamples pastes the first example of each page about one machine. To be cheap, one agent has the flags
+// of all pages. Paths of the machine are replaced by temporary ones.
+func TestFirstExamples(t *testing.T) {
+	t.Parallel()
+	cgroup, err := testns.NewCgroup()
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = cgroup.Close() })
+	cniBin, cniConf, archive := t.TempDir(), t.TempDir(), t.TempDir()
+	c := newClusterStage(t)
+	m := c.machine("n1")
+	s := &stage{t: t, dir: m.Dir, binary: c.binary, node: m.NS, env: []string{"VARVE_CNI_BIN_DIR=" + cniBin, "VARVE_CNI_CONF_DIR=" + cniConf}}
+	acceleration := s.firstCommands("acceleration.md")
+	c.run(m, slices.Concat(
+		agentFlags(t, acceleration[0]),
+		agentFlags(t, s.firstCommands("metrics.md")[0]),
+		agentFlags(t, s.firstCommands("cni.md")[0]),
+		agentFlags(t, strings.Replace(s.firstCommands("archive.md")[1], "/mnt/share/prod", archive, 1)),
+		[]string{"--cni-bin-dir", cniBin, "--cni-conf-dir", cniConf, "--cgroup-root", cgroup.Path(), "--node-labels", "role=edge"},
+	)...)
+	for _, name := range []string{"web", "db", "api"} {
+		s.container(name)
+	}
+	s.namesOpenAddresses()
+	for _, page := range []string{"policy.md", "http.md", "services.md", "recovery.md", "network.md#Policies for nodes"} {
+		for _, command := range s.firstCommands(page) {
+			s.succeeds(command)
+		}
+	}
+	for _, command := range acceleration[1:] {
+		s.succeeds(command)
+	}
+	for _, command := range s.firstCommands("doctor.md") {
+		s.run(command) // the exit code may be 1, for faults of this machine
+	}
+	s.succeeds("curl -sf --noproxy '*' 127.0.0.1:9962/metrics | grep varve_health")
+	s.runsOn(s.firstCommands("see.md")[0], "http://127.0.0.1:")
+	s.adopts()
+	s.eventually("the CNI configuration and the archive are written", func() error {
+		if written, _ := os.ReadDir(archive); len(written) == 0 {
+			return fmt.Errorf("%s is empty", archive)
+		}
+		_, err := os.Stat(filepath.Join(cniConf, "05-varve.conflist"))
+		return err
+	})
+}
+
+// namesOpenAddresses plays dns.md on a machine without Kubernetes, whose DNS server is outside of the cluster.
+func (s *stage) namesOpenAddresses() {
+	shipping, outside := s.container("shipping"), s.behindVeth("outside", "198.51.100")
+	server := netip.MustParseAddrPort("198.51.100.2:443")
+	stop, err := testdns.Serve(outside, server.Addr(), testdns.HasAddress(server.Addr()))
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	defer stop()
+	echo, err := outside.EchoTCP(server)
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	defer func() { _ = echo.Close() }()
+	for _, command := range s.firstCommands("dns.md") {
+		s.succeeds(command)
+	}
+	for name, want := range map[string]int{"api.carriers.example.": dns.RcodeSuccess, "other.example.": dns.RcodeRefused} {
+		s.eventually("an answer for "+name, func() error {
+			answer, err := testdns.Ask(shipping, "udp", server.Addr(), name)
+			if err == nil && answer.Rcode != want {
+				err = fmt.Errorf("it is %s", answer)
+			}
+			return err
+		})
+	}
+	s.eventually("the name opens its address", func() error { return shipping.ExchangeTCP(server, limit/6) })
+}
+
+// behindVeth makes a namespace with the address NETWORK.2, whose gateway is the node.
+func (s *stage) behindVeth(name, network string) *testns.NS {
+	s.t.Helper()
+	ns := s.space(name)
+	s.succeeds(fmt.Sprintf(`ip link add %[1]s type veth peer eth0 netns %[2]s && ip address add %[3]s.1/24 dev %[1]s && ip link set %[1]s up &&
+		nsenter --net=%[2]s sh -c 'ip address add %[3]s.2/24 dev eth0 && ip link set eth0 up && ip route add default via %[3]s.1'`, name, ns.Path(), network))
+	return ns
+}
+
+// adopts plays chaining.md, with a namespace in the place of Docker's container.
+func (s *stage) adopts() {
+	s.succeeds("varve endpoint delete db")
+	db := s.behindVeth("docker", "172.17.0")
+	for _, command := range s.firstCommands("chaining.md") {
+		if strings.HasPrefix(command, "varve monitor") {
+			continue // it runs until the reader ends it
+		}
+		s.succeeds(strings.Replace(command, "/proc/$(docker inspect -f '{{.State.Pid}}' db)/ns/net", db.Path(), 1))
+	}
+}
+
+// TestFirstExampleOfClusters connects two clusters as clustermesh.md says.
+func TestFirstExampleOfClusters(t *testing.T) {
+	t.Parallel()
+	c := newClusterStage(t)
+	var stages []*stage
+	for i, command := range (&stage{t: t}).firstCommands("clustermesh.md") {
+		m := c.start(fmt.Sprint("n", i+1), append(agentFlags(t, command), "--bpf-lb-sock=false")...)
+		stages = append(stages, &stage{t: t, dir: m.Dir, binary: c.binary, node: m.NS})
+	}
+	west, east := stages[0], stages[1]
+	if out := east.succeeds(west.succeeds("varve clustermesh invite")); !strings.Contains(out, "there, this cluster is called east") {
+		t.Errorf("connect prints %q", out)
+	}
+	east.eventually("west is well", func() error {
+		if out := east.run("varve clustermesh status"); !strings.Contains(normal(out), "west well") {
+			return fmt.Errorf("the status is %s", out)
+		}
+		return nil
+	})
+}
