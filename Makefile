@@ -10,6 +10,8 @@ VERSION ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo unkn
 GOLANGCI_LINT_VERSION := 2.12.2
 GRPCURL_VERSION := 1.9.3
 RCLONE_VERSION := 1.73.3
+GORELEASER_VERSION := 2.11.2
+SYFT_VERSION := 1.44.0
 # golangci-lint checks the files that were added after this commit.
 LINT_SINCE := 1d09b2af
 CLANG := clang-19
@@ -52,6 +54,26 @@ IMAGE ?= localhost/varve:dev
 .PHONY: image
 image: build ## Pack the binary as the container image varve.tar (OCI); IMAGE=name:tag names it
 	hack/image.sh varve $(IMAGE) varve.tar
+
+PREFIX ?= /usr/local
+
+.PHONY: install
+install: build ## Install the programs, units, man pages and completions below PREFIX (default /usr/local) and DESTDIR
+	install -D -m 755 -t $(DESTDIR)$(PREFIX)/bin varve varve-cni
+	hack/files.sh ./varve $(PREFIX) $(DESTDIR)$(PREFIX)
+
+GORELEASER := $(BIN)/goreleaser-$(GORELEASER_VERSION)/bin
+SYFT := $(BIN)/syft-$(SYFT_VERSION)/bin
+
+.PHONY: dist
+dist: deps-go $(GORELEASER)/goreleaser $(SYFT)/syft ## Write packages, archives, the image, the chart, SBOMs and checksums to dist/
+	PATH=$(GORELEASER):$(SYFT):$(HELM):$$PATH $(FAST) hack/dist.sh
+
+$(GORELEASER)/goreleaser:
+	hack/program.sh $(@D) goreleaser $(GORELEASER_VERSION) github.com/goreleaser/goreleaser/v2
+
+$(SYFT)/syft:
+	hack/program.sh $(@D) syft $(SYFT_VERSION) github.com/anchore/syft/cmd/syft
 
 .PHONY: demo
 demo: deps-demo build ## Show what varve does, with real packets (needs root)
@@ -118,6 +140,12 @@ test-kube: deps-kube build ## Start a Kubernetes cluster on this machine, and te
 .PHONY: test-distro
 test-distro: deps-distro build ## Install varve on two emulated machines with Debian 12, and reboot them under traffic (needs root)
 	$(GO) test -tags distro -v -count=1 -timeout 2h ./test/distro
+
+.PHONY: test-dist
+test-dist: deps-distro dist ## Install, upgrade and remove the .deb under systemd, and run the demo on arm64 (needs root)
+	@GO=$(GO) hack/deps.sh dist
+	test/dist/package
+	test/dist/arm64
 
 .PHONY: test-crash
 test-crash: deps-vm ## Kill an emulated machine 20 times while it appends to the log; no acknowledged event may be lost

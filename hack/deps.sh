@@ -71,6 +71,14 @@ for group in "$@"; do
 		want debootstrap debootstrap
 		want unshare util-linux
 		;;
+	dist)
+		want systemd-nspawn systemd-container
+		want qemu-system-aarch64 qemu-system-arm
+		want rpm rpm
+		want depmod kmod
+		want cpio cpio
+		want /usr/share/keyrings/debian-archive-keyring.gpg debian-archive-keyring
+		;;
 	dns)
 		want dnsmasq dnsmasq-base
 		want unbound unbound
