@@ -82,7 +82,7 @@ func TestEnforcementModes(t *testing.T) {
 	// The agent of n1 has just started, so it chooses now what it probes.
 	w.restartIn(n1, "default")
 	w.prints(n1, "status", "1 of 1 other nodes answer")
-	if out := w.varve(n1, "status", "--wait"); strings.Contains(out, "default/b") {
+	if out := w.varve(n1, "status", "--wait", "--verbose", "-o", "json"); strings.Contains(out, "default/b") {
 		t.Errorf("n1 probes an isolated endpoint:\n%s", out)
 	}
 	w.serveHTTP(b)
