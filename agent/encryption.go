@@ -18,6 +18,7 @@ import (
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/durable"
+	"github.com/varve-net/varve/internal/input"
 	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/ipsec"
 	"github.com/varve-net/varve/log/eventpb"
@@ -96,7 +97,7 @@ func (n *node) newEncryption(ctx context.Context) (*encryption, error) {
 }
 
 func readKeys(file string) ([]ipsec.Key, error) {
-	text, err := os.ReadFile(file)
+	text, err := input.ReadFile(file)
 	if err != nil {
 		return nil, fmt.Errorf("ipsec-key-file: %w", err)
 	}

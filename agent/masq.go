@@ -1,21 +1,17 @@
 package agent
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"log/slog"
 	"net/netip"
-	"os"
 	"slices"
 	"sync"
 	"time"
 
-	"go.yaml.in/yaml/v3"
-
+	"github.com/varve-net/varve/internal/input"
 	"github.com/varve-net/varve/internal/timing"
 )
 
@@ -40,13 +36,11 @@ var masqDefaults = []string{
 	"198.18.0.0/15", "198.51.100.0/24", "203.0.113.0/24", "240.0.0.0/4",
 }
 
-// readMasq parses the file's text. Empty text gives the defaults.
-func readMasq(text []byte) ([]netip.Prefix, error) {
+// readMasq parses the file's text. Empty text gives the defaults. unread is set if the file has a second document.
+func readMasq(text []byte) (out []netip.Prefix, unread *input.Error, err error) {
 	var f masqFile
-	d := yaml.NewDecoder(bytes.NewReader(text))
-	d.KnownFields(true)
-	if err := d.Decode(&f); err != nil && !errors.Is(err, io.EOF) {
-		return nil, err
+	if unread, err = input.DecodeSettings(text, &f); err != nil {
+		return nil, nil, err
 	}
 	cidrs := f.NonMasqueradeCIDRs
 	if len(cidrs) == 0 {
@@ -58,17 +52,16 @@ func readMasq(text []byte) ([]netip.Prefix, error) {
 	if !f.MasqLinkLocalIPv6 {
 		cidrs = append(slices.Clone(cidrs), "fe80::/10")
 	}
-	var out []netip.Prefix
 	for _, s := range cidrs {
 		p, err := netip.ParsePrefix(s)
 		if err != nil {
-			return nil, fmt.Errorf("nonMasqueradeCIDRs: %q is not a range; give one such as 10.0.0.0/8", s)
+			return nil, nil, fmt.Errorf("nonMasqueradeCIDRs: %q is not a range; give one such as 10.0.0.0/8", s)
 		}
 		if p = p.Masked(); !slices.Contains(out, p) {
 			out = append(out, p)
 		}
 	}
-	return out, nil
+	return out, unread, nil
 }
 
 // masq follows the file of ip-masq-agent. If the file becomes invalid, the old ranges stay in use.
@@ -79,6 +72,7 @@ type masq struct {
 
 	mu     sync.Mutex
 	ranges int
+	warned bool // about a second document
 	err    error
 }
 
@@ -92,13 +86,14 @@ func (m *masq) run(ctx context.Context) {
 }
 
 func (m *masq) reload() {
-	text, err := os.ReadFile(m.path)
+	text, err := input.ReadFile(m.path)
 	if errors.Is(err, fs.ErrNotExist) {
 		err = nil
 	}
 	var ranges []netip.Prefix
+	var unread *input.Error
 	if err == nil {
-		ranges, err = readMasq(text)
+		ranges, unread, err = readMasq(text)
 	}
 	if err == nil {
 		err = m.apply(ranges)
@@ -111,6 +106,10 @@ func (m *masq) reload() {
 	if err != nil && (m.err == nil || m.err.Error() != err.Error()) {
 		m.logger.Error("the file with exceptions from masquerade cannot be used", "error", err)
 	}
+	if unread != nil && !m.warned {
+		m.logger.Warn("a part of the file with exceptions from masquerade has no effect", "reason", unread.In(m.path))
+	}
+	m.warned = unread != nil
 	if m.err = err; err == nil {
 		m.ranges = len(ranges)
 	}

@@ -1,17 +1,13 @@
 package policy
 
 import (
-	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
-	"io"
 	"slices"
-	"strconv"
 	"strings"
 
-	"go.yaml.in/yaml/v3"
-
+	"github.com/varve-net/varve/internal/input"
 	"github.com/varve-net/varve/log/eventpb"
 )
 
@@ -24,8 +20,9 @@ type Options struct {
 
 // Parse reads policies from YAML or JSON. The input may have several documents. Each is a
 // CiliumNetworkPolicy, CiliumClusterwideNetworkPolicy or CiliumCIDRGroup (cilium.io/v2), a
-// NetworkPolicy (networking.k8s.io/v1), or a v1 List of them. source is the name of the
-// input in errors, such as a file's name.
+// NetworkPolicy (networking.k8s.io/v1), or a list of them. Objects that have nothing to do with
+// policy, such as Deployments, are passed over and counted in a warning. source is the name of
+// the input in errors, such as a file's name.
 //
 // Either it returns every policy, in order; each Policy.Set has all defaults written out. Or
 // it returns no policy and all problems: FieldErrors joined into one error, each an
@@ -41,64 +38,74 @@ func Parse(source string, data []byte, opt Options) ([]*Policy, []Warning, error
 }
 
 func (w *walker) documents(data []byte) []*Policy {
-	if len(data) > maxInput {
-		w.invalid(0, "", fmt.Sprintf("%d bytes, at most %d are allowed", len(data), maxInput), "split the input")
-		return nil
-	}
 	var policies []*Policy
 	lines := make(map[Ref]int)
-	found := false
-	t := treeBuilder{w: w, valuesLeft: maxTreeValues}
-	dec := yaml.NewDecoder(bytes.NewReader(data))
-	for {
-		w.document++
-		var doc yaml.Node
-		err := dec.Decode(&doc)
-		if errors.Is(err, io.EOF) {
-			break
+	emit := func(p *Policy, v *value, path string) {
+		if line, ok := lines[p.Ref]; ok {
+			w.invalid(v.line, path, fmt.Sprintf("%s is given twice, first on line %d", p.Ref, line), "remove one")
 		}
-		if err != nil {
-			line, problem := syntaxError(err)
-			w.invalid(line, "", problem, "")
-			return nil
-		}
-		v, err := t.value(&doc, nil, 0)
-		if err != nil {
-			return nil
-		}
-		if v.kind == kindNull {
-			continue
-		}
-		found = true
-		w.resource(v, "", func(p *Policy, v *value, path string) {
-			if line, ok := lines[p.Ref]; ok {
-				w.invalid(v.line, path, fmt.Sprintf("%s is given twice, first on line %d", p.Ref, line), "remove one")
-			}
-			lines[p.Ref] = v.line
-			policies = append(policies, p)
-		})
+		lines[p.Ref] = v.line
+		policies = append(policies, p)
 	}
-	if !found && len(w.errs) == 0 {
-		w.invalid(0, "", "the input has no policy", "give at least one CiliumNetworkPolicy, CiliumClusterwideNetworkPolicy or NetworkPolicy")
+	var passed input.PassedOver
+	firstPassed := walker{source: w.source} // has the error for an input with only such objects
+	for doc, err := range input.Documents(data) {
+		w.document = doc.Number
+		if err != nil {
+			e := input.AsError(err)
+			w.invalid(e.Line, e.Path, e.Problem, e.Remedy)
+			return nil
+		}
+		for _, e := range doc.Warnings {
+			w.warn(e.Line, e.Path, e.Problem, e.Remedy)
+		}
+		for _, o := range doc.Objects {
+			switch {
+			case len(w.errs) > maxErrors:
+				return nil
+			case !passed.Add(o, input.Policy):
+				w.inputObject(o, emit)
+			case firstPassed.errs == nil:
+				firstPassed.document = doc.Number
+				firstPassed.refuse(o)
+			}
+		}
+	}
+	w.document = 0
+	if e := passed.Warning(); e != nil {
+		w.warn(0, e.Path, e.Problem, e.Remedy)
+	}
+	if len(policies) == 0 && len(w.errs) == 0 {
+		if w.errs = firstPassed.errs; w.errs == nil {
+			w.invalid(0, "", "the input has no policy", "give at least one CiliumNetworkPolicy, CiliumClusterwideNetworkPolicy or NetworkPolicy")
+		}
 	}
 	return policies
 }
 
-// syntaxError splits a message such as "yaml: line 7: did not find ..." into line and
-// problem.
-func syntaxError(err error) (line int, problem string) {
-	msg := strings.TrimPrefix(err.Error(), "yaml: ")
-	if rest, ok := strings.CutPrefix(msg, "line "); ok {
-		if number, after, ok := strings.Cut(rest, ": "); ok {
-			if n, err := strconv.Atoi(number); err == nil {
-				return n, "not YAML: " + after
-			}
-		}
+// inputObject reads an object that cannot be passed over.
+func (w *walker) inputObject(o input.Object, emit func(*Policy, *value, string)) {
+	if o.Class != input.Policy && o.Kind != "" && o.APIVersion != "" {
+		w.refuse(o)
+		return
 	}
-	return 0, "not YAML: " + msg
+	var at *pathNode
+	if o.Path != "" {
+		at = &pathNode{key: o.Path}
+	}
+	t := treeBuilder{w: w, valuesLeft: maxTreeValues}
+	if v, err := t.value(o.Node, at); err == nil {
+		w.resource(v, o.Path, emit)
+	}
 }
 
-// resource reads one object, and calls emit for each policy in it.
+// refuse reports an object of another kind.
+func (w *walker) refuse(o input.Object) {
+	e := o.Refusal("use CiliumNetworkPolicy, CiliumClusterwideNetworkPolicy, NetworkPolicy, CiliumCIDRGroup or List")
+	w.unsupported(e.Line, e.Path, e.Problem, e.Remedy)
+}
+
+// resource reads one object, and calls emit if it is a valid policy.
 func (w *walker) resource(v *value, path string, emit func(*Policy, *value, string)) {
 	if v.kind != kindMap {
 		w.invalid(v.line, path, "must be a mapping, is "+v.kind.String(), "start with apiVersion, kind, metadata and spec")
@@ -106,10 +113,6 @@ func (w *walker) resource(v *value, path string, emit func(*Policy, *value, stri
 	}
 	o := object{path, v}
 	apiVersion, kind := w.requiredString(o, "apiVersion"), w.requiredString(o, "kind")
-	if apiVersion == "v1" && kind == "List" {
-		w.resourceList(v, path, emit)
-		return
-	}
 	for _, k := range kinds {
 		if k.name != kind {
 			continue
@@ -126,13 +129,7 @@ func (w *walker) resource(v *value, path string, emit func(*Policy, *value, stri
 		}
 		return
 	}
-	if kind == "" || apiVersion == "" {
-		w.object(v, path, policySchema) // probably one of the two is misspelt; this reports unknown fields
-		return
-	}
-	_, p := o.get("kind")
-	w.unsupported(v.line, p, fmt.Sprintf("kind %q of %q is not supported", kind, apiVersion),
-		"use CiliumNetworkPolicy, CiliumClusterwideNetworkPolicy, NetworkPolicy, CiliumCIDRGroup or List")
+	w.object(v, path, policySchema) // probably apiVersion or kind is misspelt; this reports unknown fields
 }
 
 func (w *walker) requiredString(o object, name string) string {
@@ -146,22 +143,6 @@ func (w *walker) requiredString(o object, name string) string {
 		w.invalid(v.line, path, "empty", "")
 	}
 	return s
-}
-
-func (w *walker) resourceList(v *value, path string, emit func(*Policy, *value, string)) {
-	o, _ := w.object(v, path, schema{fields: []string{"apiVersion", "kind", "metadata", "items"}})
-	items, p := o.get("items")
-	if items == nil {
-		w.invalid(v.line, p, "missing", "")
-		return
-	}
-	for i, item := range w.list(items, p, maxTreeValues) {
-		if k, _ := (object{"", item}).get("kind"); item.kind == kindMap && k != nil && k.text == "List" {
-			w.invalid(item.line, indexPath(p, i), "a List within a List", "put its items into the outer one")
-			continue
-		}
-		w.resource(item, indexPath(p, i), emit)
-	}
 }
 
 var (

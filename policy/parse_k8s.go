@@ -174,13 +174,14 @@ func (w *walker) npPort(v *value, path string) *eventpb.Port {
 	}
 	port, p := o.get("port")
 	end, ep := o.get("endPort")
+	named := port != nil && port.kind == kindString && !port.isQuotedNumber()
 	switch {
-	case end != nil && (port == nil || port.kind == kindString):
+	case end != nil && (port == nil || named):
 		w.invalid(end.line, ep, "endPort needs a port number", "give port as a number")
 		return nil
 	case port == nil:
 		return &eventpb.Port{Protocol: uint32(proto), First: 0, Last: 65535}
-	case port.kind == kindString:
+	case named:
 		name, ok := w.str(port, p)
 		if !ok {
 			return nil

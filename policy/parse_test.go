@@ -9,6 +9,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/varve-net/varve/internal/input"
 )
 
 const allowAll = "endpointSelector: {}\ningress: [{fromEntities: [all]}]"
@@ -72,7 +74,7 @@ ingress:
   toPorts:
   - ports: [{port: "99999"}]
 - fromCIDR: ["10.0.0.1"]
-`) + "---\nkind: Pod\napiVersion: v1\n"
+`) + "---\nkind: CiliumNetworkPolcy\napiVersion: cilium.io/v2\n"
 	_, _, err := Parse("f.yaml", []byte(in), Options{})
 	var got []string
 	for _, e := range FieldErrors(err) {
@@ -167,7 +169,7 @@ func TestParseBounds(t *testing.T) {
 		"alias bomb":      bomb,
 		"alias in itself": "a: &a [*a, *a]\n",
 		"deep":            strings.Repeat("[", 200) + strings.Repeat("]", 200),
-		"long":            strings.Repeat(" ", maxInput+1),
+		"long":            strings.Repeat(" ", input.MaxBytes+1),
 		"long key":        strings.Repeat("k", maxKey+1) + ": 1",
 		"long manifest":   strings.Replace(cnp(allowAll), "name: p", "name: p, annotations: {a: \""+strings.Repeat("x", maxManifest)+"\"}", 1),
 	} {

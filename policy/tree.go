@@ -12,10 +12,8 @@ import (
 
 // Limits for the input of Parse.
 const (
-	maxInput      = 16 << 20
-	maxTreeValues = 1 << 20 // number of values in one input, after expanding aliases
-	maxDepth      = 64
-	maxKey        = 512 // bytes; YAML allows at most 1024 for some keys
+	maxTreeValues = maxManifest / 2 // of one policy; as JSON, each value takes at least two bytes
+	maxKey        = 512             // bytes; YAML allows at most 1024 for some keys
 )
 
 type valueKind uint8
@@ -50,7 +48,7 @@ type field struct {
 	val  *value
 }
 
-// errTooLarge ends the reading, because the rest could be endless.
+// errTooLarge ends the reading of a policy.
 var errTooLarge = errors.New("too large")
 
 // treeBuilder converts YAML nodes, and checks these limits.
@@ -59,32 +57,17 @@ type treeBuilder struct {
 	valuesLeft int
 }
 
-func (t *treeBuilder) value(n *yaml.Node, at *pathNode, depth int) (*value, error) {
+func (t *treeBuilder) value(n *yaml.Node, at *pathNode) (*value, error) {
 	t.valuesLeft--
 	if t.valuesLeft < 0 {
-		t.w.invalid(n.Line, at.path(), fmt.Sprintf("over %d values with aliases expanded", maxTreeValues), "split the input")
-		return nil, errTooLarge
-	}
-	if depth > maxDepth {
-		t.w.invalid(n.Line, at.path(), fmt.Sprintf("nested over %d levels, or an alias within its own anchor", maxDepth), "")
+		t.w.invalid(n.Line, at.path(), fmt.Sprintf("over %d bytes as JSON", maxManifest), "split the policy")
 		return nil, errTooLarge
 	}
 	switch n.Kind {
-	case yaml.AliasNode:
-		if n.Alias == nil {
-			t.w.invalid(n.Line, at.path(), "an alias without an anchor", "")
-			return &value{line: n.Line}, nil
-		}
-		return t.value(n.Alias, at, depth+1)
-	case yaml.DocumentNode:
-		if len(n.Content) == 0 {
-			return &value{line: n.Line}, nil
-		}
-		return t.value(n.Content[0], at, depth)
 	case yaml.SequenceNode:
 		v := &value{kind: kindList, line: n.Line}
 		for i, c := range n.Content {
-			item, err := t.value(c, &pathNode{parent: at, index: i}, depth+1)
+			item, err := t.value(c, &pathNode{parent: at, index: i})
 			if err != nil {
 				return nil, err
 			}
@@ -92,27 +75,21 @@ func (t *treeBuilder) value(n *yaml.Node, at *pathNode, depth int) (*value, erro
 		}
 		return v, nil
 	case yaml.MappingNode:
-		return t.mapping(n, at, depth)
+		return t.mapping(n, at)
 	case yaml.ScalarNode:
 		return t.scalar(n, at), nil
 	}
 	return &value{line: n.Line}, nil
 }
 
-func (t *treeBuilder) mapping(n *yaml.Node, at *pathNode, depth int) (*value, error) {
+func (t *treeBuilder) mapping(n *yaml.Node, at *pathNode) (*value, error) {
 	v := &value{kind: kindMap, line: n.Line}
 	seen := make(map[string]int, len(n.Content)/2)
 	for i := 0; i+1 < len(n.Content); i += 2 {
 		k := n.Content[i]
-		if k.Kind == yaml.AliasNode && k.Alias != nil {
-			k = k.Alias
-		}
 		switch {
 		case k.Kind != yaml.ScalarNode:
 			t.w.invalid(k.Line, at.path(), "the key must be a string", "")
-			continue
-		case k.ShortTag() == "!!merge":
-			t.w.unsupported(k.Line, at.path(), "the YAML merge key << is not supported", "write its fields out")
 			continue
 		case len(k.Value) > maxKey:
 			t.w.invalid(k.Line, at.path(), fmt.Sprintf("a key of over %d bytes", maxKey), "")
@@ -124,7 +101,7 @@ func (t *treeBuilder) mapping(n *yaml.Node, at *pathNode, depth int) (*value, er
 			continue
 		}
 		seen[k.Value] = k.Line
-		val, err := t.value(n.Content[i+1], sub, depth+1)
+		val, err := t.value(n.Content[i+1], sub)
 		if err != nil {
 			return nil, err
 		}

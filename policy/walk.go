@@ -6,10 +6,12 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/varve-net/varve/internal/input"
 )
 
 // maxErrors is how many problems Parse reports at most.
-const maxErrors = 100
+const maxErrors = input.MaxProblems
 
 // walker reads values and collects their problems.
 type walker struct {
@@ -186,12 +188,17 @@ func (w *walker) boolean(v *value, path string) (_, ok bool) {
 
 func (w *walker) integer(v *value, path string, low, high int64) (int64, bool) {
 	i, err := strconv.ParseInt(v.text, 10, 64)
-	if v.kind != kindInt || err != nil || i < low || i > high {
+	if v.kind != kindInt && v.kind != kindFloat && !v.isQuotedNumber() || err != nil || i < low || i > high {
 		w.invalid(v.line, path, fmt.Sprintf("must be a number from %d to %d", low, high), "")
 		return 0, false
 	}
+	if v.kind == kindString {
+		w.warn(v.line, path, "a string; Kubernetes wants a number", "write "+v.text+" without quotes")
+	}
 	return i, true
 }
+
+func (v *value) isQuotedNumber() bool { return v.kind == kindString && input.IsDecimal(v.text) }
 
 // stringMap checks that v maps strings to strings.
 func (w *walker) stringMap(v *value, path string) {

@@ -61,7 +61,7 @@ func (s logService) readGroups(ctx context.Context, stream *connect.BidiStream[v
 			return nil
 		}
 		if connect.CodeOf(err) == connect.CodeResourceExhausted {
-			return errTooLarge
+			return errTooLarge(maxRequestBytes)
 		}
 		if err != nil {
 			return err

@@ -8,18 +8,29 @@ import (
 	"connectrpc.com/connect"
 
 	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
+	"github.com/varve-net/varve/internal/input"
 )
+
+// maxManifestRequestBytes is the largest size of a message with a manifest. It leaves room for the escapes of JSON.
+const maxManifestRequestBytes = input.MaxBytes + input.MaxBytes/2
 
 // errTooLarge is the error for a message above the size limit. It does not have the usual code
 // resource_exhausted, because here that means a full disk.
-var errTooLarge = connect.NewError(connect.CodeOutOfRange, fmt.Errorf("the message is too large: it has more than %d bytes; send less at once", maxRequestBytes))
+func errTooLarge(limit int) error {
+	return connect.NewError(connect.CodeOutOfRange, fmt.Errorf("the message is too large: it has more than %d bytes; send less at once", limit))
+}
 
 // limitMessages returns errTooLarge for requests above the size limit. For unary calls it limits the body,
 // for streams each message.
 func limitMessages(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path != varvev1connect.LogServiceAppendStreamProcedure && r.URL.Path != varvev1connect.SnapshotServiceRestoreProcedure {
-			r.Body = &limitedBody{r.Body, maxRequestBytes + 1}
+		switch r.URL.Path {
+		case varvev1connect.LogServiceAppendStreamProcedure, varvev1connect.SnapshotServiceRestoreProcedure:
+		case varvev1connect.PolicyServiceApplyProcedure, varvev1connect.PolicyServiceValidateProcedure,
+			varvev1connect.ServiceServiceApplyProcedure, varvev1connect.AuditServiceReplayProcedure:
+			r.Body = &limitedBody{ReadCloser: r.Body, limit: maxManifestRequestBytes}
+		default:
+			r.Body = &limitedBody{ReadCloser: r.Body, limit: maxRequestBytes}
 		}
 		h.ServeHTTP(w, r)
 	})
@@ -27,14 +38,14 @@ func limitMessages(h http.Handler) http.Handler {
 
 type limitedBody struct {
 	io.ReadCloser
-	left int
+	limit, read int
 }
 
 func (b *limitedBody) Read(p []byte) (int, error) {
-	if b.left == 0 {
-		return 0, errTooLarge
+	if b.read > b.limit {
+		return 0, errTooLarge(b.limit)
 	}
-	n, err := b.ReadCloser.Read(p[:min(len(p), b.left)])
-	b.left -= n
+	n, err := b.ReadCloser.Read(p[:min(len(p), b.limit+1-b.read)])
+	b.read += n
 	return n, err
 }

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/internal/input"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/log/history"
@@ -76,9 +77,12 @@ func (s logService) fillPolicy(set *eventpb.PolicySet) error {
 	if set == nil || set.Manifest == "" {
 		return nil
 	}
-	policies, _, err := policy.Parse("manifest", []byte(set.Manifest), policy.Options{Cluster: s.Cluster})
+	policies, warnings, err := policy.Parse("manifest", []byte(set.Manifest), policy.Options{Cluster: s.Cluster})
 	if err != nil {
 		return policyError(err)
+	}
+	if slices.ContainsFunc(warnings, func(w policy.Warning) bool { return w.Path == input.PassedOverPath }) {
+		return invalid("policy_set.manifest: has objects that are no policies; give only the policy")
 	}
 	if len(policies) != 1 {
 		return invalid("policy_set.manifest: %d documents; append one event for each", len(policies))

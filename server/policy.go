@@ -29,6 +29,9 @@ func (s policyService) Apply(ctx context.Context, req *connect.Request[varvev1.A
 	if req.Msg.ExpectedRevision != nil && len(policies) != 1 {
 		return nil, invalid("expected_revision: the manifest contains %d policies; this field works only with one", len(policies))
 	}
+	if large := findings.TooLarge(req.Msg.Source, policies); len(large) > 0 {
+		return nil, connect.NewError(connect.CodeOutOfRange, fmt.Errorf("%s: %s; %s", large[0].Path, large[0].Problem, large[0].Remedy))
+	}
 	view := s.Log.View()
 	resp := &varvev1.ApplyPolicyResponse{Warnings: append(findings.Warnings(warnings), s.adviceOn(view, req.Msg.Source, policies)...)}
 	var events []*eventpb.Event
@@ -66,7 +69,7 @@ func (s policyService) Apply(ctx context.Context, req *connect.Request[varvev1.A
 	}
 	revision := view.Revision()
 	if len(events) > 0 {
-		results, err := s.appendAs(ctx, ActorFrom(ctx), events...)
+		results, err := s.appendManifest(ctx, events)
 		if err != nil {
 			return nil, err
 		}
@@ -124,15 +127,33 @@ func (s policyService) Validate(_ context.Context, req *connect.Request[varvev1.
 	if err != nil && len(resp.Errors) == 0 {
 		return nil, policyError(err)
 	}
-	for _, p := range policies {
-		resp.Valid = append(resp.Valid, p.Set.Ref)
-	}
+	view := s.Log.View()
 	if err == nil {
-		view := s.Log.View()
+		resp.Errors = s.refusals(view, req.Msg.Source, policies)
+	}
+	if len(resp.Errors) == 0 {
+		for _, p := range policies {
+			resp.Valid = append(resp.Valid, p.Set.Ref)
+		}
 		resp.Revision = uint64(view.Revision())
 		resp.Warnings = append(resp.Warnings, s.adviceOn(view, req.Msg.Source, policies)...)
 	}
 	return connect.NewResponse(resp), nil
+}
+
+// refusals returns why Apply would refuse policies that are well formed.
+func (s policyService) refusals(view fsm.View, source string, policies []*policy.Policy) []*varvev1.PolicyError {
+	if large := findings.TooLarge(source, policies); len(large) > 0 {
+		return large
+	}
+	changed := slices.DeleteFunc(slices.Clone(policies), func(p *policy.Policy) bool {
+		old, ok := view.Policy(p.Ref)
+		return ok && proto.Equal(old.Set, p.Set)
+	})
+	if err := s.preflight(view, changed); err != nil {
+		return []*varvev1.PolicyError{{Source: source, Problem: asConnect(err).Message()}}
+	}
+	return nil
 }
 
 func (s policyService) List(ctx context.Context, req *connect.Request[varvev1.ListPoliciesRequest]) (*connect.Response[varvev1.ListPoliciesResponse], error) {

@@ -39,7 +39,7 @@ import (
 	"github.com/varve-net/varve/traffic"
 )
 
-// maxRequestBytes is the largest size of a client's message. A manifest with a few thousand policies fits.
+// maxRequestBytes is the largest size of a client's message, unless it has a manifest.
 const maxRequestBytes = 16 << 20
 
 // shutdownGrace is how long unary calls may still run when the server stops.

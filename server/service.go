@@ -24,7 +24,7 @@ func (s serviceService) Apply(ctx context.Context, req *connect.Request[varvev1.
 		return nil, connect.NewError(connect.CodeInvalidArgument, err)
 	}
 	view := s.Log.View()
-	p := servicePlan{view: view, resp: new(varvev1.ApplyServicesResponse)}
+	p := servicePlan{view: view, resp: &varvev1.ApplyServicesResponse{Warnings: manifests.Warnings}}
 	for _, set := range manifests.Services {
 		p.service(set)
 	}
@@ -43,7 +43,7 @@ func (s serviceService) Apply(ctx context.Context, req *connect.Request[varvev1.
 	if req.Msg.DryRun || len(events) == 0 {
 		return connect.NewResponse(p.resp), nil
 	}
-	results, err := s.appendAs(ctx, ActorFrom(ctx), events...)
+	results, err := s.appendManifest(ctx, events)
 	if err != nil {
 		return nil, err
 	}

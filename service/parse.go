@@ -1,17 +1,15 @@
 package service
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
-	"io"
-	"reflect"
 	"slices"
 	"strconv"
 	"strings"
 
 	"go.yaml.in/yaml/v3"
 
+	"github.com/varve-net/varve/internal/input"
 	"github.com/varve-net/varve/log/eventpb"
 )
 
@@ -31,72 +29,58 @@ const (
 	AnnotationHealthy   = annotationPrefix + "health-check-healthy-threshold"
 )
 
-// maxInput is the longest input of Parse, in bytes.
-const maxInput = 16 << 20
-
 // Manifests has the objects of an input.
 type Manifests struct {
 	Services []*eventpb.ServiceSet
 	// Lists are complete lists of backends.
 	Lists []*eventpb.BackendsChanged
+	// Warnings say which parts of the input were passed over.
+	Warnings []string
 }
 
 // Parse reads Services and EndpointSlices from YAML or JSON. The input may have several
-// documents, and Lists of objects. These services do not come from Kubernetes. So the
+// documents, and lists of objects. Objects of other kinds, such as Deployments, are passed over and counted.
+//
+// These services do not come from Kubernetes. So the
 // endpoints that match a service's selector are its backends, and the service gets missing
 // addresses and ports from the pools.
 //
 // source is the name of the input in errors. Parse returns everything or nothing. The errors are joined; each names
 // the line and the field.
 func Parse(source string, data []byte) (Manifests, error) {
-	if len(data) > maxInput {
-		return Manifests{}, fmt.Errorf("%s: %d bytes, at most %d are allowed; split the input", source, len(data), maxInput)
-	}
 	p := parser{source: source}
-	left := maxGrowth * len(data)
-	for dec := yaml.NewDecoder(bytes.NewReader(data)); ; {
-		var doc yaml.Node
-		err := dec.Decode(&doc)
-		if errors.Is(err, io.EOF) {
-			break
-		}
+	var passed input.PassedOver
+	var firstPassed *input.Error // the error for an input with only such objects
+	for doc, err := range input.Documents(data) {
 		if err != nil {
-			return Manifests{}, fmt.Errorf("%s: not YAML: %s", source, strings.TrimPrefix(err.Error(), "yaml: "))
+			return Manifests{}, input.AsError(err).In(source)
 		}
-		if len(doc.Content) > 0 && doc.Content[0].ShortTag() != "!!null" {
-			if !fits(doc.Content[0], &left) {
-				return Manifests{}, fmt.Errorf("%s:%d: aliases make the document too large; write the values without aliases", source, doc.Line)
+		p.warn(doc.Warnings...)
+		for _, o := range doc.Objects {
+			switch {
+			case len(p.errs) >= input.MaxProblems:
+				return Manifests{}, errors.Join(append(p.errs, fmt.Errorf("%s: too many problems; only the first are listed", source))...)
+			case !passed.Add(o, input.Service):
+				p.object(o)
+			case firstPassed == nil:
+				firstPassed = o.Refusal(supportedKinds)
 			}
-			p.object(doc.Content[0])
 		}
 	}
-	if len(p.errs) == 0 && len(p.out.Services)+len(p.out.Lists) == 0 {
-		p.errs = append(p.errs, fmt.Errorf("%s: the input has no service; give at least one Service or EndpointSlice", source))
-	}
-	if len(p.errs) > 0 {
+	switch {
+	case len(p.errs) > 0:
 		return Manifests{}, errors.Join(p.errs...)
+	case len(p.out.Services)+len(p.out.Lists) == 0 && firstPassed != nil:
+		return Manifests{}, firstPassed.In(source)
+	case len(p.out.Services)+len(p.out.Lists) == 0:
+		return Manifests{}, fmt.Errorf("%s: the input has no service; give at least one Service or EndpointSlice", source)
+	case firstPassed != nil:
+		p.warn(passed.Warning())
 	}
 	return p.out, nil
 }
 
-// maxGrowth is how many YAML nodes the input may have for each of its bytes, with its aliases expanded. An alias can
-// even refer to a node that contains it.
-const maxGrowth = 4
-
-// fits subtracts the nodes of a tree from left, with aliases expanded, and reports whether left was enough.
-func fits(n *yaml.Node, left *int) bool {
-	for todo := []*yaml.Node{n}; len(todo) > 0; {
-		n, todo = todo[len(todo)-1], todo[:len(todo)-1]
-		if n.Alias != nil {
-			n = n.Alias
-		}
-		if *left -= len(n.Content); *left < 0 {
-			return false
-		}
-		todo = append(todo, n.Content...)
-	}
-	return true
-}
+const supportedKinds = "use Service of v1 or EndpointSlice of discovery.k8s.io/v1"
 
 type parser struct {
 	source string
@@ -108,25 +92,27 @@ func (p *parser) fail(line int, err error) {
 	p.errs = append(p.errs, fmt.Errorf("%s:%d: %w", p.source, line, err))
 }
 
-func (p *parser) object(n *yaml.Node) {
-	var head struct {
-		APIVersion string      `yaml:"apiVersion"`
-		Kind       string      `yaml:"kind"`
-		Items      []yaml.Node `yaml:"items"`
+func (p *parser) warn(warnings ...*input.Error) {
+	for _, w := range warnings {
+		p.out.Warnings = append(p.out.Warnings, w.In(p.source).Error())
 	}
-	if err := n.Decode(&head); err != nil {
-		p.fail(n.Line, errors.New("must be an object with apiVersion and kind"))
-		return
+}
+
+func (p *parser) object(o input.Object) {
+	n, kind := o.Node, o.APIVersion+" "+o.Kind
+	if o.Class != input.Service {
+		kind = ""
 	}
-	switch kind := head.APIVersion + " " + head.Kind; kind {
-	case "v1 List", "v1 ServiceList", "discovery.k8s.io/v1 EndpointSliceList":
-		for i := range head.Items {
-			p.object(&head.Items[i])
-		}
+	switch kind {
 	case "v1 Service":
 		s := new(Service)
 		if !p.decode(n, s) {
 			return
+		}
+		for i, port := range s.Spec.Ports {
+			if text, ok := port.TargetPort.(string); ok && input.IsDecimal(text) { // the name of a port has a letter
+				s.Spec.Ports[i].TargetPort, _ = strconv.Atoi(text)
+			}
 		}
 		set, err := standalone(s)
 		if err != nil {
@@ -149,70 +135,17 @@ func (p *parser) object(n *yaml.Node) {
 		}
 		p.out.Lists = append(p.out.Lists, list)
 	default:
-		p.fail(n.Line, fmt.Errorf("kind: %q of %q is not supported; use Service of v1 or EndpointSlice of discovery.k8s.io/v1", head.Kind, head.APIVersion))
+		p.errs = append(p.errs, o.Refusal(supportedKinds).In(p.source))
 	}
 }
 
 // decode fills an object, and refuses unknown fields.
 func (p *parser) decode(n *yaml.Node, to any) bool {
-	before := len(p.errs)
-	p.checkFields(n, reflect.TypeOf(to), "")
-	if len(p.errs) > before {
-		return false
+	problems := input.Decode(n, to)
+	for _, e := range problems {
+		p.errs = append(p.errs, e.In(p.source))
 	}
-	if err := n.Decode(to); err != nil {
-		for _, line := range strings.Split(strings.TrimPrefix(err.Error(), "yaml: unmarshal errors:\n"), "\n") {
-			p.errs = append(p.errs, fmt.Errorf("%s: %s", p.source, strings.TrimSpace(line)))
-		}
-		return false
-	}
-	return true
-}
-
-// checkFields checks that each field of a mapping exists in the type.
-func (p *parser) checkFields(n *yaml.Node, t reflect.Type, path string) {
-	if n.Kind == yaml.AliasNode {
-		n = n.Alias
-	}
-	for t.Kind() == reflect.Pointer {
-		t = t.Elem()
-	}
-	switch {
-	case t.Kind() == reflect.Slice && n.Kind == yaml.SequenceNode:
-		for i, item := range n.Content {
-			p.checkFields(item, t.Elem(), fmt.Sprintf("%s[%d]", path, i))
-		}
-	case t.Kind() == reflect.Struct && n.Kind == yaml.MappingNode:
-		fields := map[string]reflect.Type{}
-		for i := range t.NumField() {
-			name, _, _ := strings.Cut(t.Field(i).Tag.Get("yaml"), ",")
-			fields[name] = t.Field(i).Type
-		}
-		for i := 0; i+1 < len(n.Content); i += 2 {
-			key := n.Content[i].Value
-			at := strings.TrimPrefix(path+"."+key, ".")
-			if field, ok := fields[key]; ok {
-				p.checkFields(n.Content[i+1], field, at)
-			} else {
-				p.fail(n.Content[i].Line, fieldError(at, "unknown field%s", suggestField(key, fields)))
-			}
-		}
-	}
-}
-
-// suggestField suggests a field that differs only in upper and lower case, or at its end.
-func suggestField(key string, fields map[string]reflect.Type) string {
-	var found []string
-	for name := range fields {
-		a, b := strings.ToLower(name), strings.ToLower(key)
-		if strings.TrimSuffix(a, "s") == strings.TrimSuffix(b, "s") || len(b) > 4 && strings.HasPrefix(a, b) {
-			found = append(found, name)
-		}
-	}
-	if len(found) == 0 {
-		return ""
-	}
-	return "; did you mean " + slices.Min(found) + "?"
+	return len(problems) == 0
 }
 
 // failAt reports an error at the line of its field.

@@ -70,7 +70,7 @@ func TestParseRefuses(t *testing.T) {
 		return "apiVersion: v1\nkind: Service\nmetadata: {name: web}\nspec:\n  ports: [{port: 80}]\n" + spec
 	}
 	for name, c := range map[string]struct{ text, want string }{
-		"not YAML":           {"a: [", "web.yaml: not YAML"},
+		"not YAML":           {"a: [", "web.yaml:1: not YAML"},
 		"nothing":            {"---\n", "the input has no service"},
 		"another kind":       {"apiVersion: v1\nkind: Pod", `web.yaml:1: kind: "Pod" of "v1" is not supported`},
 		"unknown field":      {service("  clusterIp: 10.96.0.1"), "web.yaml:6: spec.clusterIp: unknown field; did you mean clusterIP?"},

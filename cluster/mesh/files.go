@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/internal/input"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 )
@@ -51,7 +52,7 @@ func (m *Mesh) connectFiles(ctx context.Context) error {
 }
 
 func (m *Mesh) connectFile(ctx context.Context, file string) error {
-	text, err := os.ReadFile(filepath.Join(m.Files, file))
+	text, err := input.ReadFile(filepath.Join(m.Files, file))
 	if err != nil {
 		return err
 	}

@@ -4,11 +4,9 @@ import (
 	"context"
 	"fmt"
 	"net/netip"
-	"os"
 	"time"
 
-	"go.yaml.in/yaml/v3"
-
+	"github.com/varve-net/varve/internal/input"
 	"github.com/varve-net/varve/policy"
 )
 
@@ -27,15 +25,19 @@ func (File) Interval() time.Duration { return 5 * time.Second }
 
 // Machines implements Provider.
 func (f File) Machines(_ context.Context, g *policy.Group) (map[netip.Addr]string, error) {
-	text, err := os.ReadFile(f.Path)
+	text, err := input.ReadFile(f.Path)
 	if err != nil {
 		return nil, err
 	}
 	var groups map[string]map[string][]string
-	if err := yaml.Unmarshal(text, &groups); err != nil {
+	unread, err := input.DecodeSettings(text, &groups)
+	if err != nil {
 		return nil, fmt.Errorf("%s: %w", f.Path, err)
 	}
 	machines, ok := groups[g.File]
+	if !ok && unread != nil {
+		return nil, fmt.Errorf("%s: has no group %s: %w", f.Path, g.File, unread)
+	}
 	if !ok {
 		return nil, fmt.Errorf("%s: has no group %s", f.Path, g.File)
 	}

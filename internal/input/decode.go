@@ -30,7 +30,7 @@ func Decode(n *yaml.Node, to any) []*Error {
 			d.problems = append(d.problems, &Error{Problem: message})
 		}
 	} else if err != nil {
-		d.problems = append(d.problems, syntaxError(err))
+		d.problems = append(d.problems, syntaxError(err, nil))
 	}
 	return d.problems
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"iter"
+	"regexp"
 	"strconv"
 	"strings"
 
@@ -101,7 +102,7 @@ func parser(data []byte) (func() (*yaml.Node, error), error) {
 		if err := decoder.Decode(&doc); errors.Is(err, io.EOF) {
 			return nil, err
 		} else if err != nil {
-			return nil, syntaxError(err)
+			return nil, syntaxError(err, text)
 		}
 		if rewritten {
 			restoreSlashes(&doc)
@@ -157,10 +158,32 @@ func restoreSlashes(n *yaml.Node) {
 	}
 }
 
-// syntaxError converts a message such as "yaml: line 7: did not find ...".
-func syntaxError(err error) *Error {
+// slips are what copying and templates leave in a line, with the remedies.
+var slips = []struct {
+	line   *regexp.Regexp
+	remedy string
+}{
+	{regexp.MustCompile(`^ *\t`), "indent with spaces, not with tabs"},
+	{regexp.MustCompile(`\x{a0}`), "replace the no-break spaces (U+00A0) by spaces"},
+	{regexp.MustCompile("^```"), "remove the lines of Markdown"},
+	{regexp.MustCompile(`\{\{`), "if this is a template, give its output"},
+}
+
+// syntaxError converts a message such as "yaml: line 7: did not find ...", and looks for the cause in the text.
+func syntaxError(err error, text []byte) *Error {
 	e := lineError(strings.TrimPrefix(err.Error(), "yaml: "))
 	e.Problem = "not YAML: " + e.Problem
+	number := 0
+	for line := range bytes.Lines(text) {
+		if number++; number > e.Line+1 { // the library's number may be that of a neighbour
+			break
+		}
+		for _, slip := range slips {
+			if number >= e.Line-1 && slip.line.Match(line[:min(len(line), 200)]) {
+				e.Remedy = slip.remedy
+			}
+		}
+	}
 	return e
 }
 

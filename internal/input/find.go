@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"iter"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -62,7 +63,7 @@ type Options struct {
 // is in [File.Err].
 func Find(paths []string, opt Options) (files []File, notes []string, err error) {
 	var entries []entry
-	patches := map[string][]string{}
+	patches, listed := map[string][]string{}, map[string]bool{}
 	for _, path := range paths {
 		w := walker{visited: map[visit]bool{}, listed: map[string]bool{}, patches: patches}
 		if err := w.argument(path, opt.Recursive); err != nil {
@@ -74,7 +75,10 @@ func Find(paths []string, opt Options) (files []File, notes []string, err error)
 			return nil, nil, fmt.Errorf("%s: has no files %s", path, strings.Join(suffixes, ", "))
 		}
 		entries, notes = append(entries, found...), append(notes, w.notes...)
+		maps.Copy(listed, w.listed)
 	}
+	// The shell's *.yaml names a kustomization, and also the files that it lists.
+	entries = slices.DeleteFunc(entries, func(e entry) bool { return listed[e.origin] && !isDir(e.origin) })
 	var total int64
 	for _, e := range entries {
 		if info, err := os.Stat(e.path); err == nil && info.Size() <= MaxBytes { // a larger file is not read

@@ -100,7 +100,7 @@ func (o Object) Refusal(remedy string) *Error {
 	e := &Error{Line: o.Line, Path: strings.TrimPrefix(o.Path+".kind", "."), Remedy: remedy}
 	e.Problem = fmt.Sprintf("%.64q of %.64q is not supported", o.Kind, o.APIVersion)
 	switch group := groupOf(o.APIVersion); {
-	case isTwoObjects(o.Node):
+	case o.IsTwo():
 		e.Problem, e.Remedy = "two objects are in one document", "put a line --- between them"
 	case o.Kind == "" || o.APIVersion == "":
 		e.Path, e.Problem, e.Remedy = o.Path, "must be an object with apiVersion and kind", ""

@@ -35,7 +35,7 @@ func (d *Document) collect(n *yaml.Node, path string) {
 			d.collect(item, fmt.Sprintf("[%d]", i))
 		}
 		return
-	case isTwoObjects(n):
+	case o.IsTwo():
 	case o.Kind == "List" && items == nil, strings.HasSuffix(o.Kind, "List") && items != nil && (isNull(items) || items.Kind == yaml.SequenceNode):
 		d.collectList(o, items)
 		return
@@ -45,10 +45,11 @@ func (d *Document) collect(n *yaml.Node, path string) {
 	d.Objects = append(d.Objects, o)
 }
 
-// isTwoObjects reports whether the line --- between two objects is missing. The first must not hide the second.
-func isTwoObjects(n *yaml.Node) bool {
+// IsTwo reports whether the line --- between two objects is missing. The class is then [Unknown], so that the first
+// cannot hide the second.
+func (o Object) IsTwo() bool {
 	var kinds, lists int
-	for key := range Fields(n) {
+	for key := range Fields(o.Node) {
 		switch key.Value {
 		case "kind":
 			kinds++
@@ -102,6 +103,29 @@ func (p *PassedOver) Add(o Object, wanted Class) bool {
 	p.total++
 	if o.Class != Other {
 		p.sibling = o.Class
+	}
+	return true
+}
+
+// AddFile counts the objects of a file and returns true, if [PassedOver.Add] takes them all. Else it counts nothing.
+func (p *PassedOver) AddFile(f File, wanted Class) bool {
+	if f.Err != nil {
+		return false
+	}
+	var all []Object
+	for d, err := range Documents(f.Text) {
+		if err != nil || len(d.Objects) == 0 && len(d.Warnings) > 0 { // a list with a misspelt "items"
+			return false
+		}
+		for _, o := range d.Objects {
+			if !o.Class.passedOverBy(wanted) {
+				return false
+			}
+			all = append(all, Object{Kind: o.Kind, Class: o.Class})
+		}
+	}
+	for _, o := range all {
+		p.Add(o, wanted)
 	}
 	return true
 }

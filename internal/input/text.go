@@ -57,7 +57,19 @@ func ReadBytes(r io.Reader, limit int) ([]byte, error) {
 // Stream converts UTF-16 to UTF-8 while it is read, and removes a byte order mark. It is for files of any length
 // that are read line by line.
 func Stream(r io.Reader) io.Reader {
-	return transform.NewReader(r, unicode.BOMOverride(transform.Nop))
+	return fullReader{transform.NewReader(r, unicode.BOMOverride(transform.Nop))}
+}
+
+// fullReader fills the whole buffer. A [bufio.Scanner] searches a long line again after each read.
+type fullReader struct{ from io.Reader }
+
+func (f fullReader) Read(p []byte) (n int, err error) {
+	for n < len(p) && err == nil {
+		var more int
+		more, err = f.from.Read(p[n:])
+		n += more
+	}
+	return n, err
 }
 
 // Text converts UTF-16 and UTF-32 to UTF-8, and removes byte order marks. Lines keep their numbers.

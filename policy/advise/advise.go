@@ -24,7 +24,7 @@ type Warning struct {
 // warnings in the same order. It only warns if it is sure about the present state; for
 // example, a selector that matches nothing now may match an endpoint that comes later.
 func Warnings(view fsm.View, given []*policy.Policy) []Warning {
-	a := adviser{labels: labelsOf(view)}
+	a := adviser{labels: labelsOf(view), denies: map[string][]deny{}}
 	replaced := map[policy.Ref]bool{}
 	for _, p := range given {
 		replaced[p.Ref] = true
@@ -60,17 +60,16 @@ type knownLabels struct{ endpoints, reserved []policy.Labels }
 
 type adviser struct {
 	labels knownLabels
-	groups []*policy.Policy // groups of ranges
-	denies []deny
+	groups []*policy.Policy  // groups of ranges
+	denies map[string][]deny // by the text of the subject's selector; equal texts select the same
 	out    []Warning
 }
 
-// deny is a deny rule, and the subject for which it applies.
+// deny is a deny rule.
 type deny struct {
-	ref     policy.Ref
-	subject string // text of the selector; equal texts select the same
-	rule    *policy.Rule
-	nodes   bool // the selector is for nodes, not for endpoints
+	ref   policy.Ref
+	rule  *policy.Rule
+	nodes bool // the selector is for nodes, not for endpoints
 }
 
 func (a *adviser) add(p *policy.Policy) {
@@ -82,7 +81,8 @@ func (a *adviser) add(p *policy.Policy) {
 		for j := range spec.Rules {
 			// A deny rule in audit mode drops nothing.
 			if r := &spec.Rules[j]; r.Section.Denies() && !spec.Audit {
-				a.denies = append(a.denies, deny{p.Ref, spec.Subject.String(), r, spec.Nodes})
+				subject := spec.Subject.String()
+				a.denies[subject] = append(a.denies[subject], deny{p.Ref, r, spec.Nodes})
 			}
 		}
 	}
@@ -106,8 +106,8 @@ func (a *adviser) checkPolicy(p *policy.Policy) {
 			if r.Section.Denies() {
 				continue
 			}
-			for _, d := range a.denies {
-				if d.nodes == spec.Nodes && d.subject == spec.Subject.String() && d.rule.Section.Direction() == r.Section.Direction() && covers(d.rule, r) {
+			for _, d := range a.denies[spec.Subject.String()] {
+				if d.nodes == spec.Nodes && d.rule.Section.Direction() == r.Section.Direction() && covers(d.rule, r) {
 					a.warn(p.Ref, path, fmt.Sprintf("allows nothing: %s %s[%d] denies everything that it allows, and a deny always wins", d.ref, d.rule.Section, d.rule.Index),
 						"remove one of the two")
 					break

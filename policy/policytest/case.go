@@ -13,12 +13,12 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"net/netip"
 	"os"
 	"strings"
 
 	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/internal/input"
 	"github.com/varve-net/varve/policy"
 )
 
@@ -157,8 +157,12 @@ func readFile(name string, yield func(testCase, error)) error {
 		}
 		in = bufio.NewReader(z)
 	}
-	for line := 1; ; line++ {
-		b, err := in.ReadBytes('\n')
+	cases := bufio.NewScanner(input.Stream(in))
+	cases.Buffer(nil, input.MaxBytes)
+	cases.Split(splitCases)
+	line := 1
+	for ; cases.Scan(); line += bytes.Count(cases.Bytes(), []byte("\n")) {
+		b := cases.Bytes()
 		if len(bytes.TrimSpace(b)) > 0 {
 			c := testCase{}
 			e := json.Unmarshal(b, &c)
@@ -171,11 +175,27 @@ func readFile(name string, yield func(testCase, error)) error {
 			c.file, c.line = name, line
 			yield(c, e)
 		}
-		if errors.Is(err, io.EOF) {
-			return nil
-		}
-		if err != nil {
-			return fmt.Errorf("file %s, line %d: %w", name, line, err)
+	}
+	if err := cases.Err(); errors.Is(err, bufio.ErrTooLong) {
+		return fmt.Errorf("file %s, line %d: a case of over %d MiB; split the case", name, line, input.MaxBytes>>20)
+	} else if err != nil {
+		return fmt.Errorf("file %s, line %d: %w", name, line, err)
+	}
+	return nil
+}
+
+// splitCases is a [bufio.SplitFunc]. A case is one line; or, as jq prints it, the lines from one with only { to the next
+// that begins with }.
+func splitCases(data []byte, atEOF bool) (advance int, token []byte, err error) {
+	indented := bytes.HasPrefix(data, []byte("{\n")) || bytes.HasPrefix(data, []byte("{\r\n"))
+	for line := range bytes.Lines(data) {
+		advance += len(line)
+		if line[len(line)-1] == '\n' && (!indented || line[0] == '}') {
+			return advance, data[:advance], nil
 		}
 	}
+	if atEOF && len(data) > 0 {
+		return len(data), data, nil
+	}
+	return 0, nil, nil
 }

@@ -6,11 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 
+	"github.com/varve-net/varve/internal/input"
 	"github.com/varve-net/varve/policy"
 )
 
@@ -93,7 +93,7 @@ func (c *testCase) names() ([]string, error) {
 		return nil, fmt.Errorf("%w: names: neither a list nor a number", ErrCase)
 	}
 	path := filepath.Join(filepath.Dir(c.file), namesFile)
-	beside, err := os.ReadFile(path)
+	beside, err := input.ReadFile(path)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}

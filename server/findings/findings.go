@@ -4,8 +4,12 @@ package findings
 
 import (
 	"errors"
+	"fmt"
+
+	"google.golang.org/protobuf/proto"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/policy/advise"
 )
@@ -26,6 +30,21 @@ func Advice(source string, ws []advise.Warning) []*varvev1.PolicyWarning {
 	var out []*varvev1.PolicyWarning
 	for _, w := range ws {
 		out = append(out, &varvev1.PolicyWarning{Source: source, Path: w.Ref.String() + " " + w.Path, Problem: w.Problem, Remedy: w.Remedy})
+	}
+	return out
+}
+
+// TooLarge returns an error for each policy that does not fit into an event. An event has a policy twice: as its
+// manifest, and as rules.
+func TooLarge(source string, policies []*policy.Policy) []*varvev1.PolicyError {
+	var out []*varvev1.PolicyError
+	for _, p := range policies {
+		if size := proto.Size(p.Set); size > log.MaxEventBytes {
+			out = append(out, &varvev1.PolicyError{
+				Source: source, Path: p.Ref.String(), Remedy: "split the policy",
+				Problem: fmt.Sprintf("too large: %d bytes as an event, at most %d are allowed", size, log.MaxEventBytes),
+			})
+		}
 	}
 	return out
 }

@@ -34,6 +34,7 @@ keys are named as the flags are, and the default.`,
   VARVE_LOG_LEVEL=debug varve agent --ipv4-range 10.1.2.0/24 --enable-ipv6=false`,
 		Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			cmd.Flags().SetOutput(a.stderr) // for warnings about the file
 			if err := loadConfig(cmd.Flags()); err != nil {
 				return &exitError{code: exitUsage, err: err}
 			}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/internal/input"
 	"github.com/varve-net/varve/past"
 )
 
@@ -43,14 +44,21 @@ With --log no agent is needed. Give a state directory; or an exported log, and w
 		},
 		RunE: a.withClient(func(c *api.Client, cmd *cobra.Command, args []string) error {
 			if len(args) > 0 {
-				manifests, err := a.readManifests(args)
+				manifests, err := a.readManifests(args, input.Policy, exitNo)
 				if err != nil {
 					return err
 				}
 				if len(manifests) != 1 {
 					return usagef("%s: give one file, not a directory of %d", args[0], len(manifests))
 				}
-				req.Manifest, req.Source = string(manifests[0].text), manifests[0].source
+				req.Manifest, req.Source = string(manifests[0].Text), manifests[0].Name
+				var passed input.PassedOver // the answer has no warnings
+				for o, err := range manifests[0].Objects() {
+					if err == nil { // else the agent reports it
+						passed.Add(o, input.Policy)
+					}
+				}
+				a.warnPassedOver(&passed)
 			}
 			req.Since, req.Until = past.WithZone(req.Since, a.zone), past.WithZone(req.Until, a.zone)
 			refs, err := a.findPolicies(cmd.Context(), cmd, deletes, "")
@@ -73,6 +81,7 @@ With --log no agent is needed. Give a state directory; or an exported log, and w
 			return nil
 		}),
 	}
+	a.withRecursive(cmd)
 	flags := cmd.Flags()
 	flags.StringSliceVar(&deletes, "delete", nil, "test what happens without this policy")
 	flags.StringVar(&req.Since, "since", "", "test flows seen since this time, or for how long, such as 24h (default all recorded flows)")

@@ -46,6 +46,8 @@ type app struct {
 	output  string
 	wide    bool // -o wide: tables have all columns
 	noColor bool
+	// recursive: subfolders are read too.
+	recursive bool
 	// linearizable: the agent asks the leader before it answers.
 	linearizable bool
 	colors       palette

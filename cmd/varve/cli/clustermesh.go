@@ -3,7 +3,6 @@ package cli
 import (
 	"fmt"
 	"net"
-	"os"
 	"strings"
 	"time"
 
@@ -14,6 +13,7 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/cluster/mesh"
 	"github.com/varve-net/varve/cluster/trust"
+	"github.com/varve-net/varve/internal/input"
 )
 
 func (a *app) clustermeshCommand() *cobra.Command {
@@ -78,7 +78,7 @@ other one (-f).`,
 				return usagef("give either ADDRESS and --token, or -f")
 			}
 			if file != "" {
-				text, err := os.ReadFile(file)
+				text, err := input.ReadFile(file)
 				if err != nil {
 					return err
 				}

@@ -3,16 +3,16 @@ package cli
 import (
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
-	"os"
 	"slices"
 	"strings"
 
-	"github.com/knadh/koanf/parsers/yaml"
 	"github.com/knadh/koanf/providers/env/v2"
-	"github.com/knadh/koanf/providers/rawbytes"
 	"github.com/knadh/koanf/v2"
 	"github.com/spf13/pflag"
+
+	"github.com/varve-net/varve/internal/input"
 )
 
 // configFlag is the flag for the file with settings. VARVE_CONFIG can name the file, too.
@@ -58,7 +58,7 @@ func loadConfig(flags *pflag.FlagSet, others ...string) error {
 	}
 
 	path := flags.Lookup(configFlag).Value.String()
-	file, err := readConfig(path, flags.Changed(configFlag))
+	file, err := readConfig(path, flags.Changed(configFlag), flags.Output())
 	if err != nil {
 		return err
 	}
@@ -66,16 +66,24 @@ func loadConfig(flags *pflag.FlagSet, others ...string) error {
 }
 
 // readConfig reads the file. If must is false, the file may be missing.
-func readConfig(path string, must bool) (*koanf.Koanf, error) {
+func readConfig(path string, must bool, warnings io.Writer) (*koanf.Koanf, error) {
 	k := koanf.New(keyDelimiter)
-	doc, err := os.ReadFile(path)
+	doc, err := input.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) && !must {
 		return k, nil
 	}
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", configFlag, err)
 	}
-	if err := k.Load(rawbytes.Provider(doc), yaml.Parser()); err != nil {
+	var settings settingsProvider
+	unread, err := input.DecodeSettings(doc, (*map[string]any)(&settings))
+	if unread != nil {
+		fmt.Fprintf(warnings, "varve: warning: %v\n", unread.In(path))
+	}
+	if err == nil {
+		err = k.Load(settings, nil)
+	}
+	if err != nil {
 		text := strings.Join(strings.Fields(err.Error()), " ")
 		return nil, fmt.Errorf("%s: %s; write one `setting: value` a line", path, text)
 	}
@@ -84,6 +92,12 @@ func readConfig(path string, must bool) (*koanf.Koanf, error) {
 	}
 	return k, nil
 }
+
+// settingsProvider gives koanf settings that are parsed already.
+type settingsProvider map[string]any
+
+func (s settingsProvider) Read() (map[string]any, error) { return s, nil }
+func (settingsProvider) ReadBytes() ([]byte, error)      { return nil, errors.ErrUnsupported }
 
 // setFlags sets the flags in k that are not set yet. place returns the place of a key for error messages.
 func setFlags(flags *pflag.FlagSet, k *koanf.Koanf, place func(key string) string, others []string) error {
@@ -108,6 +122,9 @@ func setFlags(flags *pflag.FlagSet, k *koanf.Koanf, place func(key string) strin
 	return nil
 }
 
+// yamlBooleans are the words of YAML 1.1, which Ansible and Helm write.
+var yamlBooleans = map[string]string{"yes": "true", "on": "true", "no": "false", "off": "false"}
+
 func setFlag(f *pflag.Flag, value any) error {
 	var text string
 	switch v := value.(type) {
@@ -126,6 +143,9 @@ func setFlag(f *pflag.Flag, value any) error {
 		return errors.New("is a mapping; give one value")
 	default:
 		text = fmt.Sprint(v)
+	}
+	if word, ok := yamlBooleans[strings.ToLower(text)]; ok && f.Value.Type() == "bool" {
+		text = word
 	}
 	if err := f.Value.Set(text); err != nil {
 		return valueError(f, text, err)

@@ -3,9 +3,7 @@ package cli
 import (
 	"encoding/json"
 	"fmt"
-	"io"
 	"maps"
-	"os"
 	"slices"
 	"strings"
 	"time"
@@ -13,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/varve-net/varve/api"
+	"github.com/varve-net/varve/internal/input"
 )
 
 func (a *app) contextCommand() *cobra.Command {
@@ -202,9 +201,9 @@ func (a *app) newRemote(name, file string) (*remote, error) {
 	if err != nil {
 		return nil, usagef("--server: %w", err)
 	}
-	read := func() ([]byte, error) { return os.ReadFile(file) }
+	read := func() ([]byte, error) { return input.ReadFile(file) }
 	if file == "-" {
-		read = func() ([]byte, error) { return io.ReadAll(a.stdin) }
+		read = func() ([]byte, error) { return input.Read("stdin", a.stdin) }
 	}
 	b, err := read()
 	if err != nil {

@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"io"
@@ -17,6 +16,7 @@ import (
 	"github.com/varve-net/varve/api"
 	"github.com/varve-net/varve/cluster/trust"
 	"github.com/varve-net/varve/internal/durable"
+	"github.com/varve-net/varve/internal/input"
 )
 
 // Environment variables that are used if the command line does not name a server.
@@ -34,6 +34,8 @@ const localContext = "local"
 type contexts struct {
 	Current string             `yaml:"current,omitempty"`
 	All     map[string]*remote `yaml:"contexts"`
+
+	unread *input.Error // set if the file has a second document
 }
 
 // remote is one context.
@@ -57,16 +59,14 @@ func loadContexts() (*contexts, error) {
 	if err != nil {
 		return all, nil // the user has no home directory, for example in a systemd unit
 	}
-	doc, err := os.ReadFile(path)
+	doc, err := input.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return all, nil
 	}
 	if err != nil {
 		return nil, err
 	}
-	decoder := yaml.NewDecoder(bytes.NewReader(doc))
-	decoder.KnownFields(true)
-	if err := decoder.Decode(all); err != nil && !errors.Is(err, io.EOF) {
+	if all.unread, err = input.DecodeSettings(doc, all); err != nil {
 		return nil, fmt.Errorf("%s: %w", path, err)
 	}
 	return all, nil
@@ -76,6 +76,9 @@ func (c *contexts) save() error {
 	path, err := contextsPath()
 	if err != nil {
 		return err
+	}
+	if c.unread != nil {
+		return c.unread.In(path) // saving would delete the rest
 	}
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return err
@@ -93,6 +96,9 @@ func (c *contexts) save() error {
 func (c *contexts) get(name string) (*remote, error) {
 	if r := c.All[name]; r != nil {
 		return r, nil
+	}
+	if c.unread != nil {
+		return nil, usagef("context %q: is not in the file of contexts: %w", name, c.unread)
 	}
 	names := strings.Join(append([]string{localContext}, slices.Sorted(maps.Keys(c.All))...), ", ")
 	return nil, usagef("context %q: does not exist; there are %s; `varve context add` makes one", name, names)
@@ -130,7 +136,7 @@ func (a *app) target() (address string, credentials *trust.Credentials, err erro
 // then.
 func savedContext(name, server string) (*remote, error) {
 	if file := os.Getenv(credentialEnv); server != "" && file != "" {
-		b, err := os.ReadFile(file)
+		b, err := input.ReadFile(file)
 		if err != nil {
 			return nil, usagef("%s: %w", credentialEnv, err)
 		}

@@ -57,6 +57,7 @@ file, default. It ignores settings in the file that only the agent has.`,
   varve dns-proxy --tofqdns-min-ttl 60 --tofqdns-dns-reject-response-code nameError`,
 		Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			cmd.Flags().SetOutput(a.stderr) // for warnings about the file
 			if err := loadConfig(cmd.Flags(), settingsOf(a.agentCommand())...); err != nil {
 				return &exitError{code: exitUsage, err: err}
 			}

@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/internal/input"
 	"github.com/varve-net/varve/internal/pbjson"
 	"github.com/varve-net/varve/log/eventpb"
 )
@@ -37,7 +38,7 @@ The exit code is 1 if an event was rejected or in conflict.`,
 			if len(args) == 0 {
 				args = []string{stdinName}
 			}
-			files, err := a.readManifests(args)
+			files, err := a.findFiles(args)
 			if err != nil {
 				return err
 			}
@@ -50,13 +51,13 @@ The exit code is 1 if an event was rejected or in conflict.`,
 				req.Events = append(req.Events, events...)
 			}
 			if len(req.Events) == 0 {
-				return usagef("%s: holds no event", files[0].source)
+				return usagef("%s: holds no event", files[0].Name)
 			}
 			return a.appendEvents(cmd, req)
 		},
 	}
 	cmd.AddCommand(a.logAppendNote())
-	return a.withOutput(cmd)
+	return a.withRecursive(a.withOutput(cmd))
 }
 
 // appendEvents appends a group of events and prints the result for each.
@@ -117,9 +118,12 @@ the name that you give; the value is any JSON of up to 64 KiB.`,
 }
 
 // parseEvents parses JSON events, given one after another or in arrays.
-func parseEvents(m manifest) ([]*eventpb.Event, error) {
+func parseEvents(m input.File) ([]*eventpb.Event, error) {
+	if m.Err != nil {
+		return nil, usagef("%w", m.Err)
+	}
 	var out []*eventpb.Event
-	dec := json.NewDecoder(bytes.NewReader(m.text))
+	dec := json.NewDecoder(bytes.NewReader(m.Text))
 	for {
 		var doc json.RawMessage
 		err := dec.Decode(&doc)
@@ -127,18 +131,18 @@ func parseEvents(m manifest) ([]*eventpb.Event, error) {
 			return out, nil
 		}
 		if err != nil {
-			return nil, usagef("%s: event %d: %w", m.source, len(out)+1, err)
+			return nil, usagef("%s: event %d: %w", m.Name, len(out)+1, err)
 		}
 		docs := []json.RawMessage{doc}
 		if bytes.HasPrefix(doc, []byte("[")) {
 			if err := json.Unmarshal(doc, &docs); err != nil {
-				return nil, usagef("%s: %w", m.source, err)
+				return nil, usagef("%s: %w", m.Name, err)
 			}
 		}
 		for _, d := range docs {
 			e := &eventpb.Event{}
 			if err := pbjson.Unmarshal(d, e); err != nil {
-				return nil, usagef("%s: event %d: %w", m.source, len(out)+1, err)
+				return nil, usagef("%s: event %d: %w", m.Name, len(out)+1, err)
 			}
 			out = append(out, e)
 		}

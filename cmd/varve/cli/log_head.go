@@ -2,7 +2,6 @@ package cli
 
 import (
 	"fmt"
-	"io"
 	"os"
 	"strconv"
 
@@ -11,6 +10,7 @@ import (
 
 	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/internal/input"
 	"github.com/varve-net/varve/log/witness"
 )
 
@@ -71,10 +71,18 @@ func (w *witnessFlag) heads() ([]*witness.Head, error) {
 }
 
 func (w *witnessFlag) read(path string) ([]byte, error) {
-	if path == stdinName {
-		return io.ReadAll(w.app.stdin)
+	from := w.app.stdin
+	if path != stdinName {
+		f, err := os.Open(path)
+		if err != nil {
+			return nil, err
+		}
+		defer f.Close()
+		from = f
 	}
-	return os.ReadFile(path)
+	data, err := input.ReadBytes(from, input.MaxTotalBytes)
+	text, _ := input.Text(data) // the text around the heads may be in any encoding
+	return text, err
 }
 
 // lines returns the heads in the form for requests. Without the flag they are those in a cluster's archive.

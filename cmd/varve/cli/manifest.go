@@ -1,135 +1,128 @@
 package cli
 
 import (
-	"bytes"
-	"errors"
+	"cmp"
 	"fmt"
-	"io"
-	"os"
-	"path/filepath"
 	"slices"
-	"strings"
 
-	"go.yaml.in/yaml/v3"
+	"github.com/spf13/cobra"
 
+	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/internal/input"
 	"github.com/varve-net/varve/policy"
 )
 
 // stdinName is the argument that means standard input.
-const stdinName = "-"
+const stdinName = input.StdinPath
 
-// manifest is the content of a file, with its name for error messages.
-type manifest struct {
-	source string
-	text   []byte
+// withRecursive adds the flag for subfolders to a command that calls findFiles.
+func (a *app) withRecursive(cmd *cobra.Command) *cobra.Command {
+	cmd.Flags().BoolVarP(&a.recursive, "recursive", "R", false, "also read the subdirectories of a directory that has files of its own")
+	return cmd
 }
 
-var manifestSuffixes = []string{".yaml", ".yml", ".json"}
-
-// readManifests reads files, standard input ("-"), and all manifests in directories (but not in their
-// subdirectories).
-func (a *app) readManifests(paths []string) ([]manifest, error) {
+// findFiles reads files, directories and standard input, and tells the user what it leaves out. The caller must look
+// at the Err of each file.
+func (a *app) findFiles(paths []string) ([]input.File, error) {
 	if len(paths) == 0 {
 		return nil, usagef("no file is given; name files or directories, or - for standard input")
 	}
-	var out []manifest
-	for _, path := range paths {
-		if path == stdinName {
-			text, err := io.ReadAll(a.stdin)
-			if err != nil {
-				return nil, fmt.Errorf("standard input: %w", err)
-			}
-			out = append(out, manifest{"stdin", text})
-			continue
-		}
-		files, err := manifestFiles(path)
-		if err != nil {
-			return nil, &exitError{code: exitUsage, err: err}
-		}
-		for _, file := range files {
-			text, err := os.ReadFile(file)
-			if err != nil {
-				return nil, &exitError{code: exitUsage, err: err}
-			}
-			out = append(out, manifest{file, text})
-		}
-	}
-	return out, nil
-}
-
-func manifestFiles(path string) ([]string, error) {
-	info, err := os.Stat(path)
+	files, notes, err := input.Find(paths, input.Options{Stdin: a.stdin, Recursive: a.recursive})
 	if err != nil {
-		return nil, err
+		return nil, &exitError{code: exitUsage, err: err}
 	}
-	if !info.IsDir() {
-		return []string{path}, nil
-	}
-	entries, err := os.ReadDir(path)
-	if err != nil {
-		return nil, err
-	}
-	var files []string
-	for _, e := range entries {
-		if !e.IsDir() && slices.Contains(manifestSuffixes, filepath.Ext(e.Name())) {
-			files = append(files, filepath.Join(path, e.Name()))
-		}
-	}
-	if len(files) == 0 {
-		return nil, fmt.Errorf("%s: has no files %s", path, strings.Join(manifestSuffixes, ", "))
+	for _, note := range notes {
+		a.warnText(note)
 	}
 	return files, nil
 }
 
-// object has the fields of a document that name the object.
-type object struct {
-	Kind     string
-	Metadata struct{ Name, Namespace string }
-	Items    []object
-}
+func (a *app) warnText(text string) { fmt.Fprintf(a.stderr, "varve: warning: %s\n", text) }
 
-// refs returns the names of the policies in a manifest. It does not parse the rest, so that policies can be
-// deleted that this version would not accept.
-func (m manifest) refs() ([]policy.Ref, error) {
-	var out []policy.Ref
-	dec := yaml.NewDecoder(bytes.NewReader(m.text))
-	for doc := 0; ; doc++ {
-		var o object
-		err := dec.Decode(&o)
-		if errors.Is(err, io.EOF) {
-			return out, nil
-		}
-		if err != nil {
-			return nil, usagef("%s: document %d: %w", m.source, doc+1, err)
-		}
-		objects := []object{o}
-		if strings.HasSuffix(o.Kind, "List") {
-			objects = o.Items
-		}
-		for _, o := range objects {
-			if o.Kind == "" && o.Metadata.Name == "" {
-				continue // an empty document
-			}
-			ref, err := o.ref()
-			if err != nil {
-				return nil, usagef("%s: document %d: %w", m.source, doc+1, err)
-			}
-			out = append(out, ref)
-		}
+func (a *app) warnPassedOver(passed *input.PassedOver) {
+	if w := passed.Warning(); w != nil {
+		a.warnText(w.Problem + "; " + w.Remedy)
 	}
 }
 
-func (o object) ref() (policy.Ref, error) {
-	kind, err := policy.ParseKind(o.Kind)
+// findManifests is like findFiles, but leaves out the files that have only objects to pass over, and counts those.
+// If that leaves no file, it returns the first one, so that its parser says what is missing.
+func (a *app) findManifests(paths []string, wanted input.Class) ([]input.File, error) {
+	files, err := a.findFiles(paths)
+	if len(files) < 2 {
+		return files, err
+	}
+	var passed input.PassedOver
+	kept := slices.DeleteFunc(slices.Clone(files), func(f input.File) bool { return passed.AddFile(f, wanted) })
+	a.warnPassedOver(&passed)
+	if len(kept) == 0 {
+		return files[:1], nil
+	}
+	return kept, nil
+}
+
+// readManifests is like findManifests, but fails with the exit code if a file cannot be used.
+func (a *app) readManifests(paths []string, wanted input.Class, code int) ([]input.File, error) {
+	files, err := a.findManifests(paths, wanted)
 	if err != nil {
-		return policy.Ref{}, err
+		return nil, err
 	}
-	r := policy.Ref{Kind: kind, Name: o.Metadata.Name}
-	if policy.KindNamespaced(kind) {
-		r.Namespace = o.Metadata.Namespace
-		if r.Namespace == "" {
-			r.Namespace = defaultNamespace
+	return files, eachOf(files, func(f input.File) error {
+		if f.Err != nil {
+			return &exitError{code: code, err: f.Err}
+		}
+		return nil
+	})
+}
+
+// sources remembers which file has which object, to notice one that replaces another from an earlier file.
+type sources map[string]string
+
+// add returns a warning if an earlier file has the object too, and else nil.
+func (s sources) add(object, file string) *varvev1.PolicyWarning {
+	earlier, twice := s[object]
+	s[object] = file
+	if !twice || earlier == file {
+		return nil
+	}
+	return &varvev1.PolicyWarning{Source: file, Path: object, Problem: "replaces the one in " + earlier, Remedy: "remove one of the two"}
+}
+
+// policyRefs returns the names of the policies in files. It does not parse the rest, so that policies can be
+// deleted that this version would not accept.
+func (a *app) policyRefs(files []input.File) ([]policy.Ref, error) {
+	var refs []policy.Ref
+	var passed input.PassedOver
+	for _, f := range files {
+		for o, err := range f.Objects() {
+			if err != nil {
+				return nil, usagef("%w", err)
+			}
+			if o.Kind == "" && o.Name == "" || passed.Add(o, input.Policy) {
+				continue
+			}
+			ref, err := policyRefOf(o)
+			if err != nil {
+				return nil, usagef("%w", input.AsError(err).In(f.Name))
+			}
+			refs = append(refs, ref)
 		}
 	}
-	return r, r.Check()
+	a.warnPassedOver(&passed)
+	return refs, nil
+}
+
+func policyRefOf(o input.Object) (policy.Ref, error) {
+	kind, err := policy.ParseKind(o.Kind)
+	if err != nil || o.Class == input.Foreign || o.IsTwo() {
+		return policy.Ref{}, o.Refusal("use CiliumNetworkPolicy, CiliumClusterwideNetworkPolicy, NetworkPolicy or CiliumCIDRGroup")
+	}
+	r := policy.Ref{Kind: kind, Name: o.Name}
+	if policy.KindNamespaced(kind) {
+		r.Namespace = cmp.Or(o.Namespace, defaultNamespace)
+	}
+	if err := r.Check(); err != nil {
+		return r, &input.Error{Line: o.Line, Problem: err.Error()}
+	}
+	return r, nil
 }

@@ -164,7 +164,7 @@ func (a *app) policyDelete() *cobra.Command {
 	addWriteFlags(flags, &requestID, &expected)
 	addIgnoreNotFound(flags, &ignore)
 	_ = cmd.MarkFlagFilename("filename", "yaml", "yml", "json")
-	return a.withNamespace(a.withOutput(cmd), defaultNamespace)
+	return a.withNamespace(a.withRecursive(a.withOutput(cmd)), defaultNamespace)
 }
 
 func (a *app) policiesToDelete(cmd *cobra.Command, args, files []string) ([]policy.Ref, error) {
@@ -177,17 +177,13 @@ func (a *app) policiesToDelete(cmd *cobra.Command, args, files []string) ([]poli
 	if len(args) > 0 {
 		return nil, usagef("give either names or -f, not both")
 	}
-	manifests, err := a.readManifests(files)
+	manifests, err := a.findFiles(files)
 	if err != nil {
 		return nil, err
 	}
-	var refs []policy.Ref
-	for _, m := range manifests {
-		r, err := m.refs()
-		if err != nil {
-			return nil, err
-		}
-		refs = append(refs, r...)
+	refs, err := a.policyRefs(manifests)
+	if err != nil {
+		return nil, err
 	}
 	if len(refs) == 0 {
 		return nil, usagef("%s: names no policy", strings.Join(files, ", "))

@@ -10,6 +10,7 @@ import (
 
 	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/internal/input"
 )
 
 func (a *app) policyApply() *cobra.Command {
@@ -22,8 +23,9 @@ func (a *app) policyApply() *cobra.Command {
 		Short: "Apply policies",
 		Long: `
 Apply the policies in manifests: files, directories, or - for standard input. The
-policies of one file are applied together or not at all, and nothing is applied unless
-all files are valid. The command returns once the kernel of this node enforces the
+policies of one file are applied together or not at all, unless they are more than
+4,096 or 4 MiB. Nothing is applied unless all files are valid. Objects of other kinds
+are passed over. The command returns once the kernel of this node enforces the
 policies, and names the nodes that have not confirmed them three seconds later. With
 --wait it gives each node that can be reached 30 seconds, and counts the nodes.
 With --dry-run the agent checks everything and says what it would do.`,
@@ -34,7 +36,7 @@ With --dry-run the agent checks everything and says what it would do.`,
   varve policy apply --dry-run policies/
   sed s/80/8080/ web.yaml | varve policy apply -`,
 		RunE: a.withClient(func(c *api.Client, cmd *cobra.Command, args []string) error {
-			manifests, err := a.readManifests(append(files, args...))
+			manifests, err := a.readManifests(append(files, args...), input.Policy, exitNo)
 			if err != nil {
 				return err
 			}
@@ -48,8 +50,9 @@ With --dry-run the agent checks everything and says what it would do.`,
 				}
 			}
 			var applied varvev1.ApplyPolicyResponse
+			seen := sources{}
 			for i, m := range manifests {
-				req := &varvev1.ApplyPolicyRequest{Manifest: string(m.text), Source: m.source, RequestId: requestID, DryRun: dryRun}
+				req := &varvev1.ApplyPolicyRequest{Manifest: string(m.Text), Source: m.Name, RequestId: requestID, DryRun: dryRun}
 				req.NameBehind = i == len(manifests)-1 // when the last one is in force, the others are, too
 				req.Wait = wait && req.NameBehind
 				if cmd.Flags().Changed("expected-revision") {
@@ -58,6 +61,11 @@ With --dry-run the agent checks everything and says what it would do.`,
 				resp, err := c.Policies.Apply(cmd.Context(), connect.NewRequest(req))
 				if err != nil {
 					return applyError(m, err)
+				}
+				for _, p := range resp.Msg.Policies {
+					if w := seen.add(refArg(p.Ref), m.Name); w != nil {
+						resp.Msg.Warnings = append(resp.Msg.Warnings, w)
+					}
 				}
 				applied.Policies = append(applied.Policies, resp.Msg.Policies...)
 				applied.Warnings = append(applied.Warnings, resp.Msg.Warnings...)
@@ -80,21 +88,21 @@ With --dry-run the agent checks everything and says what it would do.`,
 	cmd.MarkFlagsMutuallyExclusive("dry-run", "expected-revision")
 	cmd.MarkFlagsMutuallyExclusive("dry-run", "wait")
 	_ = cmd.MarkFlagFilename("filename", "yaml", "yml", "json")
-	return a.withOutput(cmd)
+	return a.withRecursive(a.withOutput(cmd))
 }
 
 // applyError adds the manifest's name to an error, unless its details already have it.
-func applyError(m manifest, err error) error {
+func applyError(m input.File, err error) error {
 	if len(api.PolicyErrors(err)) > 0 || connect.CodeOf(err) == connect.CodeUnavailable {
 		return err
 	}
-	return fmt.Errorf("%s: %w", m.source, err)
+	return fmt.Errorf("%s: %w", m.Name, err)
 }
 
 // validateAll lets the agent check all manifests before the first one is applied.
-func validateAll(ctx context.Context, c *api.Client, manifests []manifest) error {
-	return eachOf(manifests, func(m manifest) error {
-		resp, err := c.Policies.Validate(ctx, connect.NewRequest(&varvev1.ValidatePolicyRequest{Manifest: string(m.text), Source: m.source}))
+func validateAll(ctx context.Context, c *api.Client, manifests []input.File) error {
+	return eachOf(manifests, func(m input.File) error {
+		resp, err := c.Policies.Validate(ctx, connect.NewRequest(&varvev1.ValidatePolicyRequest{Manifest: string(m.Text), Source: m.Name}))
 		if err != nil {
 			return applyError(m, err)
 		}

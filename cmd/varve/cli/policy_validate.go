@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/internal/input"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/server/findings"
 )
@@ -29,7 +30,7 @@ selectors that match nothing now, and of rules without effect because a deny rul
 them. --offline asks no agent.`,
 		Example: "  varve policy validate web.yaml\n  varve policy validate policies/ -o json\n  varve policy validate --offline policies/",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			manifests, err := a.readManifests(append(files, args...))
+			manifests, err := a.findManifests(append(files, args...), input.Policy)
 			if err != nil {
 				return err
 			}
@@ -40,7 +41,9 @@ them. --offline asks no agent.`,
 				}
 			}
 			if resp == nil {
-				resp = validateOffline(manifests, cluster)
+				if resp, err = validateOffline(manifests, cluster); err != nil {
+					return err
+				}
 			}
 			if err := a.print(resp, func() { a.showValidated(resp) }); err != nil {
 				return err
@@ -58,59 +61,74 @@ them. --offline asks no agent.`,
 	cmd.Flags().StringVar(&cluster, "cluster-name", "default", "name of the local cluster, for selectors that name one")
 	cmd.Flags().BoolVar(&without, "offline", false, "do not ask the agent")
 	_ = cmd.MarkFlagFilename("filename", "yaml", "yml", "json")
-	return a.withOutput(cmd)
+	return a.withRecursive(a.withOutput(cmd))
 }
 
 // validateOnAgent lets the agent check the manifests. It returns nil if no agent answers.
-func (a *app) validateOnAgent(ctx context.Context, manifests []manifest) (*varvev1.ValidatePolicyResponse, error) {
+func (a *app) validateOnAgent(ctx context.Context, manifests []input.File) (*varvev1.ValidatePolicyResponse, error) {
 	c, err := a.dial()
 	if err != nil {
 		return nil, err
 	}
-	all := &varvev1.ValidatePolicyResponse{}
-	for _, m := range manifests {
-		resp, err := c.Policies.Validate(ctx, connect.NewRequest(&varvev1.ValidatePolicyRequest{Manifest: string(m.text), Source: m.source}))
-		switch {
-		case connect.CodeOf(err) == connect.CodeUnavailable:
-			return nil, nil
-		case err != nil:
+	all, err := validateEach(manifests, func(m input.File) (*varvev1.ValidatePolicyResponse, error) {
+		resp, err := c.Policies.Validate(ctx, connect.NewRequest(&varvev1.ValidatePolicyRequest{Manifest: string(m.Text), Source: m.Name}))
+		if err != nil {
 			return nil, applyError(m, err)
 		}
-		all.Valid = append(all.Valid, resp.Msg.Valid...)
-		all.Errors = append(all.Errors, resp.Msg.Errors...)
-		all.Warnings = append(all.Warnings, resp.Msg.Warnings...)
-		if len(resp.Msg.Valid)+len(resp.Msg.Errors) == 0 {
-			all.Errors = append(all.Errors, &varvev1.PolicyError{Source: m.source, Problem: noPolicy})
-		}
-		all.Revision = max(all.Revision, resp.Msg.Revision)
+		return resp.Msg, nil
+	})
+	if connect.CodeOf(err) == connect.CodeUnavailable {
+		return nil, nil
 	}
-	return all, nil
+	return all, err
 }
 
 // noPolicy is the problem of an empty manifest.
 const noPolicy = "has no policy"
 
-func validateOffline(manifests []manifest, cluster string) *varvev1.ValidatePolicyResponse {
-	resp := &varvev1.ValidatePolicyResponse{}
+// validateEach sums up what check says about each manifest that could be read.
+func validateEach(manifests []input.File, check func(m input.File) (*varvev1.ValidatePolicyResponse, error)) (*varvev1.ValidatePolicyResponse, error) {
+	all, seen := &varvev1.ValidatePolicyResponse{}, sources{}
 	for _, m := range manifests {
-		policies, warnings, err := policy.Parse(m.source, m.text, policy.Options{Cluster: cluster})
-		resp.Warnings = append(resp.Warnings, findings.Warnings(warnings)...)
-		found := findings.Errors(err)
-		slices.SortStableFunc(found, func(x, y *varvev1.PolicyError) int { return cmp.Compare(x.Line, y.Line) })
-		resp.Errors = append(resp.Errors, found...)
-		switch {
-		case err != nil && len(found) == 0:
-			resp.Errors = append(resp.Errors, &varvev1.PolicyError{Source: m.source, Problem: err.Error()})
-		case err == nil && len(policies) == 0:
-			resp.Errors = append(resp.Errors, &varvev1.PolicyError{Source: m.source, Problem: noPolicy})
+		if e := m.Err; e != nil {
+			all.Errors = append(all.Errors, &varvev1.PolicyError{Source: e.Source, Line: uint32(e.Line), Path: e.Path, Problem: e.Problem, Remedy: e.Remedy})
+			continue
 		}
-		if err == nil {
-			for _, p := range policies {
-				resp.Valid = append(resp.Valid, p.Set.Ref)
+		resp, err := check(m)
+		if err != nil {
+			return nil, err
+		}
+		all.Valid = append(all.Valid, resp.Valid...)
+		all.Errors = append(all.Errors, resp.Errors...)
+		all.Warnings = append(all.Warnings, resp.Warnings...)
+		if len(resp.Valid)+len(resp.Errors) == 0 {
+			all.Errors = append(all.Errors, &varvev1.PolicyError{Source: m.Name, Problem: noPolicy})
+		}
+		for _, ref := range resp.Valid {
+			if w := seen.add(refArg(ref), m.Name); w != nil {
+				all.Warnings = append(all.Warnings, w)
 			}
 		}
+		all.Revision = max(all.Revision, resp.Revision)
 	}
-	return resp
+	return all, nil
+}
+
+func validateOffline(manifests []input.File, cluster string) (*varvev1.ValidatePolicyResponse, error) {
+	return validateEach(manifests, func(m input.File) (*varvev1.ValidatePolicyResponse, error) {
+		policies, warnings, err := policy.Parse(m.Name, m.Text, policy.Options{Cluster: cluster})
+		resp := &varvev1.ValidatePolicyResponse{
+			Errors: append(findings.Errors(err), findings.TooLarge(m.Name, policies)...), Warnings: findings.Warnings(warnings),
+		}
+		if len(resp.Errors) > 0 {
+			slices.SortStableFunc(resp.Errors, func(x, y *varvev1.PolicyError) int { return cmp.Compare(x.Line, y.Line) })
+			return resp, nil
+		}
+		for _, p := range policies {
+			resp.Valid = append(resp.Valid, p.Set.Ref)
+		}
+		return resp, err
+	})
 }
 
 func (a *app) showValidated(resp *varvev1.ValidatePolicyResponse) {

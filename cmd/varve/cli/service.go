@@ -13,6 +13,7 @@ import (
 
 	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/internal/input"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/service"
 )
@@ -47,7 +48,7 @@ command returns when the service is in force in this node's kernel.`,
   varve service apply -f web.yaml
   kubectl get service,endpointslice -o yaml | varve service apply -`,
 		RunE: a.withClient(func(c *api.Client, cmd *cobra.Command, args []string) error {
-			manifests, err := a.readManifests(append(files, args...))
+			manifests, err := a.readManifests(append(files, args...), input.Service, exitUsage)
 			if err != nil {
 				return err
 			}
@@ -55,12 +56,18 @@ command returns when the service is in force in this node's kernel.`,
 				return usagef("--request-id: needs a single file, not %d", len(manifests))
 			}
 			var all varvev1.ApplyServicesResponse
+			seen := sources{}
 			for _, m := range manifests {
 				resp, err := c.Services.Apply(cmd.Context(), connect.NewRequest(&varvev1.ApplyServicesRequest{
-					Manifest: string(m.text), Source: m.source, RequestId: requestID, DryRun: dryRun,
+					Manifest: string(m.Text), Source: m.Name, RequestId: requestID, DryRun: dryRun,
 				}))
 				if err != nil {
 					return err
+				}
+				for _, s := range resp.Msg.Applied {
+					if w := seen.add(s.Kind+" "+s.Namespace+"/"+s.Name, m.Name); w != nil {
+						resp.Msg.Warnings = append(resp.Msg.Warnings, findingLine(w.Source, 0, w.Path, w.Problem, w.Remedy))
+					}
 				}
 				all.Applied = append(all.Applied, resp.Msg.Applied...)
 				all.Warnings = append(all.Warnings, resp.Msg.Warnings...)
@@ -76,7 +83,7 @@ command returns when the service is in force in this node's kernel.`,
 	flags.BoolVar(&dryRun, "dry-run", false, "only show what would change")
 	flags.StringVar(&requestID, "request-id", "", "a retry with the same id changes nothing again")
 	_ = cmd.MarkFlagFilename("filename", "yaml", "yml", "json")
-	return a.withOutput(cmd)
+	return a.withRecursive(a.withOutput(cmd))
 }
 
 func (a *app) printServicesApplied(resp *varvev1.ApplyServicesResponse, dryRun bool) {
