@@ -12,6 +12,7 @@ GRPCURL_VERSION := 1.9.3
 RCLONE_VERSION := 1.73.3
 GORELEASER_VERSION := 2.11.2
 SYFT_VERSION := 1.44.0
+HELM_VERSION := 3.19.0
 # golangci-lint checks the files that were added after this commit.
 LINT_SINCE := 1d09b2af
 CLANG := clang-19
@@ -64,9 +65,10 @@ install: build ## Install the programs, units, man pages and completions below P
 
 GORELEASER := $(BIN)/goreleaser-$(GORELEASER_VERSION)/bin
 SYFT := $(BIN)/syft-$(SYFT_VERSION)/bin
+HELM := $(BIN)/helm-$(HELM_VERSION)/bin
 
 .PHONY: dist
-dist: deps-go $(GORELEASER)/goreleaser $(SYFT)/syft ## Write packages, archives, the image, the chart, SBOMs and checksums to dist/
+dist: deps-go $(GORELEASER)/goreleaser $(SYFT)/syft $(HELM)/helm ## Write packages, archives, the image, the chart, SBOMs and checksums to dist/
 	PATH=$(GORELEASER):$(SYFT):$(HELM):$$PATH $(FAST) hack/dist.sh
 
 $(GORELEASER)/goreleaser:
@@ -99,7 +101,7 @@ GO_TEST = RAPID_SEED=$(SEED) $(FAST) $(GO) test -json -vet=off -count=1 -timeout
 .PHONY: test
 test: deps-test vet test-programs ## Vet the code and run all tests, including those that need the kernel (needs root); PKG=./dataplane/... runs a part
 	@$(if $(MICROMAMBA),,echo 'The tests against a Kubernetes API server do not run, since micromamba is missing.')
-	@PATH=$(GRPCURL):$(RCLONE):$$PATH VARVE_TEST_BINARY=$(BIN)/test/varve CGO_ENABLED=1 $(GO_TEST) -race $(if $(MICROMAMBA),-tags apiserver) $(PKG) | $(GO) run ./hack/testreport
+	@PATH=$(GRPCURL):$(RCLONE):$(HELM):$$PATH VARVE_TEST_BINARY=$(BIN)/test/varve CGO_ENABLED=1 $(GO_TEST) -race $(if $(MICROMAMBA),-tags apiserver) $(PKG) | $(GO) run ./hack/testreport
 
 # Programs that tests need are built before the tests, so that this time does not count against their limits.
 .PHONY: test-programs
@@ -109,6 +111,7 @@ test-programs: deps-go
 	if grep -q /integrations/kubernetes <<<"$$packages"; then $(if $(MICROMAMBA),test/kube/programs,true); fi; \
 	if grep -qE '/test/(cluster|releases)' <<<"$$packages"; then $(FAST) $(GO) run ./hack/releases; fi; \
 	if grep -qE '/test/cluster|/internal/archive' <<<"$$packages"; then $(MAKE) -s $(RCLONE)/rclone; fi; \
+	if grep -qE '/cmd/varve/cli|/hack/manifest' <<<"$$packages"; then $(MAKE) -s $(HELM)/helm; fi; \
 	if grep -q /test/docs <<<"$$packages"; then $(MAKE) -s $(GRPCURL)/grpcurl; fi; \
 	if grep -q /test/http <<<"$$packages"; then $(FAST) $(GO) -C test/http/h2spec tool -n h2spec >/dev/null; fi
 
@@ -117,6 +120,9 @@ $(GRPCURL)/grpcurl:
 
 $(RCLONE)/rclone:
 	hack/program.sh $(@D) rclone $(RCLONE_VERSION) github.com/rclone/rclone
+
+$(HELM)/helm:
+	hack/program.sh $(@D) kubernetes-helm $(HELM_VERSION) helm.sh/helm/v3/cmd/helm
 
 .PHONY: test-unit
 test-unit: deps-go ## Run the tests that need neither root nor the kernel, without the race detector; PKG chooses some
@@ -179,8 +185,8 @@ check-ui: ui ## Check that the committed web page was built from the current sou
 	if [[ -n $$changed ]]; then printf 'ui/dist differs from its sources; run "make ui" and commit:\n%s\n' "$$changed" >&2; exit 1; fi
 
 .PHONY: manifest
-manifest: deps-go ## Write deploy/kubernetes/varve.yaml from the Helm chart
-	$(GO) run ./hack/manifest
+manifest: deps-go $(HELM)/helm ## Write the schema of the Helm chart, and deploy/kubernetes/varve.yaml from the chart
+	PATH=$(HELM):$$PATH $(GO) run ./hack/manifest
 
 .PHONY: generate
 generate: proto bpf ## Regenerate protobuf code and BPF objects

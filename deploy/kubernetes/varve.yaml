@@ -128,6 +128,16 @@ rules:
   verbs: [create]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: varve-dns-restart
+  namespace: kube-system
+rules:
+- apiGroups: [""]
+  resources: [pods] # only those of the cluster's DNS; see the ValidatingAdmissionPolicy
+  verbs: [delete]
+---
+apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
   name: varve
@@ -140,16 +150,6 @@ subjects:
 - kind: ServiceAccount
   name: varve
   namespace: kube-system
----
-apiVersion: rbac.authorization.k8s.io/v1
-kind: Role
-metadata:
-  name: varve-dns-restart
-  namespace: kube-system
-rules:
-- apiGroups: [""]
-  resources: [pods] # only those of the cluster's DNS; see the ValidatingAdmissionPolicy
-  verbs: [delete]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
@@ -268,8 +268,11 @@ spec:
       nodeSelector:
         kubernetes.io/os: linux
       securityContext:
-        appArmorProfile: {type: Unconfined} # the usual profiles forbid to write below /sys/fs/bpf
-        seLinuxOptions: {type: spc_t, level: s0}
+        appArmorProfile:
+          type: Unconfined
+        seLinuxOptions:
+          level: s0
+          type: spc_t
       initContainers:
       - name: mount-bpffs
         image: "localhost/varve:dev"
@@ -321,6 +324,7 @@ spec:
           httpGet: {host: 127.0.0.1, port: 9962, path: /readyz}
           periodSeconds: 5
           timeoutSeconds: 5
+          failureThreshold: 3
         resources:
           requests:
             cpu: 100m

@@ -1,23 +1,22 @@
+//go:build !unit
+
 package main
 
 import (
 	"bytes"
 	"os"
-	"path/filepath"
 	"testing"
 )
 
 func TestManifestIsThatOfTheChart(t *testing.T) {
-	const root = "../.."
-	want, err := render(root)
+	err := generate("../..", func(path string, want []byte) error {
+		have, err := os.ReadFile(path)
+		if !bytes.Equal(have, want) {
+			t.Errorf("%s is not what the chart gives; run `make manifest`", path)
+		}
+		return err
+	})
 	if err != nil {
 		t.Fatal(err)
-	}
-	have, err := os.ReadFile(filepath.Join(root, output))
-	if err != nil {
-		t.Fatal(err)
-	}
-	if !bytes.Equal(have, want) {
-		t.Errorf("%s is not what the chart gives; run `make manifest`", output)
 	}
 }

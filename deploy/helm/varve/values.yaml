@@ -1,9 +1,14 @@
-# Settings that Cilium also has use Cilium's names.
+# Settings that Cilium also has use Cilium's names; `varve migrate check` translates a values file of Cilium.
+# Helm refuses values that are not in this file, and those that lack another one (files/needs.yaml).
 
 image:
   repository: localhost/varve # build it with `make image`, push it to your registry, and put that name here
   tag: dev
+  digest: "" # sha256:...
+  useDigest: true # false: use the tag, even if there is a digest
+  override: "" # the whole name, in place of repository, tag and digest
   pullPolicy: IfNotPresent
+imagePullSecrets: [] # such as [{name: registry}]
 
 # An address of the API server that works without Services. It is needed if no kube-proxy runs.
 k8sServiceHost: ""
@@ -11,28 +16,48 @@ k8sServicePort: 443
 
 cluster:
   name: default
+  voters: 3 # how many nodes vote if there are enough: 3 or 5
+
+# Addresses and routes; see docs/network.md
 
 ipam:
   mode: kubernetes # pods get addresses from spec.podCIDRs of their Node; or cluster-pool
-  operator: # pools for the mode cluster-pool
+  operator: # one pool of each family, for a new cluster with the mode cluster-pool; `varve cluster pools` changes them later
     clusterPoolIPv4PodCIDRList: [10.244.0.0/16]
     clusterPoolIPv4MaskSize: 24
     clusterPoolIPv6PodCIDRList: ["fd00:10:244::/48"]
     clusterPoolIPv6MaskSize: 64
-
 ipv4:
   enabled: true
 ipv6:
   enabled: true # on the nodes that have IPv6
+routingMode: tunnel # native: packets go to other nodes unchanged
+autoDirectNodeRoutes: false # with native: add routes to nodes in the same segment, and use the tunnel to others
+tunnelProtocol: vxlan # the only one
+tunnelPort: 8472 # UDP port of the tunnel between nodes; with cni.chainingMode, 8473 is used in place of 8472
+MTU: 0 # 0: the largest that fits between the nodes
 enableIPv4Masquerade: true
 enableIPv6Masquerade: true
-ipv4NativeRoutingCIDR: ""
+ipv4NativeRoutingCIDR: "" # packets to this range are not masqueraded
 ipv6NativeRoutingCIDR: ""
-MTU: 0 # 0: the largest that fits between the nodes
-tunnelPort: 8472 # UDP port of the tunnel between nodes
+ipMasqAgent:
+  enabled: false # do not masquerade packets to the ranges of config
+  config: {} # such as nonMasqueradeCIDRs: [10.0.0.0/8]; {}: those of the ConfigMap ip-masq-agent, or all private ranges
+openHostFirewall: true # if a node's firewall drops forwarded packets, add rules that accept those of pods
+enableIPv4BIGTCP: false # needs Linux 6.3
+enableIPv6BIGTCP: false
+sockops:
+  enabled: false # TCP between pods of one node goes from socket to socket; see docs/acceleration.md
+ipvlan:
+  masterDevice: "" # with bpf.datapathMode ipvlan: the nodes' interface, such as eth0
+bandwidthManager:
+  enabled: true # the pods' annotations for bandwidth always apply
+sctp:
+  enabled: true # always
 
 encryption: # for packets from pods to other nodes; see docs/encryption.md
   enabled: false
+  type: ipsec # the only one
   nodeEncryption: false # also encrypt the nodes' own packets
   strictMode:
     enabled: false # drop packets that cannot be encrypted
@@ -40,38 +65,160 @@ encryption: # for packets from pods to other nodes; see docs/encryption.md
     secretName: varve-ipsec-keys # Cilium's cilium-ipsec-keys has the same format
     keyFile: keys
 
-archive: # a copy of the log that outlives all nodes; see docs/archive.md
-  url: "" # s3://BUCKET/PREFIX, or the path of a folder that all nodes have mounted
-  secretName: "" # a Secret whose keys become the agent's environment: AWS_REGION, AWS_ACCESS_KEY_ID, AWS_ENDPOINT_URL, ...
-  claimName: "" # for a folder: a ReadWriteMany claim to mount at url, instead of the nodes' folder
+cni:
+  install: true
+  exclusive: true # rename the configurations of other networks
+  chainingMode: none # generic-veth or flannel: another plugin connects pods; see docs/chaining.md
+  confPath: /etc/cni/net.d
+  binPath: /opt/cni/bin
+  version: 1.0.0 # 1.1.0 lets runtimes ask for the plugin's status; containerd 1.6 refuses it
+manageExistingContainers: false # apply policy to pods that another network has connected
+flannel:
+  masterDevice: "" # of the pods of another network, apply policy only to those on this bridge, such as cni0
+
+# Services; see docs/services.md
+
+kubeProxyReplacement: true # false: kube-proxy handles Services
+kubeProxyReplacementHealthzBindAddr: "" # where load balancers ask for /healthz; "": port 10256; "off": nowhere
+socketLB:
+  enabled: true # false: translate packets, which works only for pods
+  hostNamespaceOnly: false # true for Kata, gVisor and service meshes that need the service's address
+loadBalancer:
+  algorithm: random # maglev: every node chooses the same backend for a connection from outside
+maglev:
+  tableSize: 16381 # a prime number, at least 100 times the number of a service's backends
+devices: [] # interfaces where clients outside reach node ports; []: those with a default route or an address
 
 clustermesh: # connections to other clusters; see docs/clustermesh.md
   secretName: "" # a Secret with a key NAME.json for each other cluster; its value is the output of `varve clustermesh describe` there
   dns: "" # HOST:PORT of a DNS server on each node for exported services, such as ":5300"
+  staleness: 1m # the backends of a cluster that is silent for so long get connections only if there are no others
   mcsapi:
     enabled: false # lets varve write Services and EndpointSlices for services of other clusters; secretName does so too
 
-kubeProxyReplacement: true # false: kube-proxy handles Services
-socketLB:
-  hostNamespaceOnly: false # true for Kata, gVisor and service meshes that need the service's address
-devices: [] # interfaces where clients outside reach node ports; []: those with a default route or an address
+# Policy; see docs/policy.md
 
-cni:
-  install: true
-  exclusive: true # rename the configurations of other networks
-  confPath: /etc/cni/net.d
-  binPath: /opt/cni/bin
-  version: 1.0.0 # 1.1.0 lets runtimes ask for the plugin's status; containerd 1.6 refuses it
-
-policyCIDRMatchMode: "" # "pods": an ipBlock of a NetworkPolicy also matches pods, which Kubernetes' own tests expect
+policyEnforcementMode: default # always: also isolate pods that no policy selects; never: enforce nothing
 policyAuditMode: false # let packets pass that policy would drop, and only report them
+policyCIDRMatchMode: "" # "pods": an ipBlock of a NetworkPolicy also matches pods, which Kubernetes' own tests expect
+hostFirewall:
+  enabled: true # policies with a nodeSelector always apply
+groups: # for toGroups and fromGroups
+  machines: {} # GROUP: {MACHINE: [ADDRESS, ...]}
+  interval: 5m # how often AWS is asked for its groups
+l7Proxy: true # false: run no proxies; what rules for DNS names and requests would allow is then dropped
+dnsProxy: # see docs/dns.md
+  dnsRejectResponseCode: refused # the answer to a question that no rule allows; or nameError
+  enableDnsCompression: true
+  endpointMaxIpPerHostname: 1000 # addresses that are kept for one name of one pod
+  endpointMaxIpTotal: 16384 # and for all its names
+  idleConnectionGracePeriod: 0s # how long an address stays open after its TTL and its last connection
+  minTtl: 0 # in seconds
+  proxyPort: 0 # 0: a free one
+  proxyResponseMaxDelay: 100ms # how long an answer may wait until its addresses are open
+  logMaxBytes: 67108864 # of the log of questions
+  healthPort: 9967 # for its probes and metrics; at 127.0.0.1, unless prometheus has a Service
+  resources:
+    requests: {cpu: 100m, memory: 64Mi}
 
+# History, flows, metrics and logs
+
+history: # of the log, on each node
+  maxAge: 0s # 0s: no limit
+  maxBytes: -1 # 0: no limit; -1: 10 GiB or a tenth of the disk, whichever is less
+archive: # a copy of the log that outlives all nodes; see docs/archive.md
+  url: "" # s3://BUCKET/PREFIX, or the path of a folder that all nodes have mounted
+  secretName: "" # a Secret whose keys become the agent's environment: AWS_REGION, AWS_ACCESS_KEY_ID, AWS_ENDPOINT_URL, ...
+  claimName: "" # for a folder: a ReadWriteMany claim to mount at url, instead of the nodes' folder
+  interval: 10s # how often new events are copied; at most 10s
+hubble: # each agent answers Hubble's clients for the whole cluster, so there is no relay; see docs/see.md
+  enabled: true # false: record no flows
+  record: # of flows, on each node
+    maxAge: 168h
+    maxBytes: 268435456
+  ui:
+    enabled: false # each node serves varve's page at its address, to those who have a link of `varve ui link`
+    port: 12000
+    tls:
+      secretName: "" # a Secret of the type kubernetes.io/tls; "": the node's own certificate
 prometheus:
   enabled: false # true: other machines can read /metrics, without authentication
   port: 9962
+  metricsService: false # make the Service varve-metrics, for agents and proxies
+  serviceMonitor:
+    enabled: false # make that Service, and a ServiceMonitor for the Prometheus Operator
+    namespace: "" # "": that of varve
+    labels: {}
+    annotations: {}
+    interval: 10s
+    scrapeTimeout: ""
+    relabelings: []
+    metricRelabelings: []
+debug:
+  enabled: false # the same as logOptions.level debug
+logOptions:
+  level: info
+  format: text # or json
+
+# The kernel
 
 bpf:
+  root: /sys/fs/bpf # where the nodes have the BPF file system
+  autoMount:
+    enabled: true # false: it is mounted already, so no container is privileged
+  datapathMode: veth # or ipvlan
+  masquerade: false # with BPF programs instead of nftables
+  ctTcpMax: 0 # entries of conntrack; all protocols share the sum of these two. 0: the built-in size
+  ctAnyMax: 0
+  policyMapMax: 0 # for all pods of a node together; 0: the map grows by itself
+  fragmentsMapMax: 0
   mapMax: {} # sizes of BPF maps by name, such as classes: 1048576
+cgroup:
+  hostRoot: /sys/fs/cgroup # where the nodes have cgroup2
+
+# The pods
+
+namespaceOverride: "" # "": the namespace of the release
+commonLabels: {} # for all objects
+annotations: {} # for the DaemonSet
+podLabels: {}
+podAnnotations: {}
+serviceAccounts:
+  cilium: # the agent's account, under Cilium's key
+    annotations: {}
+resources: # for the agent. Without a request for CPU, pods start very slowly on a busy node
+  requests: {cpu: 100m, memory: 256Mi}
+initResources: {}
+priorityClassName: system-node-critical
+tolerations:
+- operator: Exists
+nodeSelector:
+  kubernetes.io/os: linux
+affinity: {}
+updateStrategy:
+  type: RollingUpdate
+  rollingUpdate: {maxUnavailable: 1}
+minReadySeconds: 0
+terminationGracePeriodSeconds: 15
+dnsPolicy: "" # "": ClusterFirstWithHostNet, or Default with an archive in S3
+podSecurityContext: {} # added to the profiles of AppArmor and SELinux that varve needs
+startupProbe:
+  periodSeconds: 2
+  failureThreshold: 150
+livenessProbe:
+  periodSeconds: 30
+  failureThreshold: 10
+readinessProbe:
+  periodSeconds: 5
+  failureThreshold: 3
+extraConfig: {} # flags of the agent for timers and snapshots, such as leader-timeout: 1s
+extraArgs: [] # for `varve agent`; the chart does not check them
+extraEnv: [] # for the agent and the DNS proxy
+extraVolumes: []
+extraVolumeMounts: [] # for the agent
+extraHostPathMounts: [] # for the agent: {name, hostPath, mountPath}, and perhaps hostPathType, readOnly, mountPropagation
+extraInitContainers: []
+extraContainers: []
 
 operator:
   unmanagedPodWatcher:
@@ -80,18 +227,3 @@ operator:
 uninstall: # what `helm uninstall` does on each node
   cleanup: true # remove interfaces, programs, rules and the CNI plugin, so that another network can take over
   deleteHistory: false # also delete /var/lib/varve, with the log
-
-extraArgs: [] # for `varve agent`
-resources: # for the agent. Without a request for CPU, pods start very slowly on a busy node
-  requests: {cpu: 100m, memory: 256Mi}
-dnsProxy:
-  healthPort: 9967 # at 127.0.0.1, for its probes
-  resources:
-    requests: {cpu: 100m, memory: 64Mi}
-tolerations:
-- operator: Exists
-nodeSelector:
-  kubernetes.io/os: linux
-updateStrategy:
-  type: RollingUpdate
-  rollingUpdate: {maxUnavailable: 1}

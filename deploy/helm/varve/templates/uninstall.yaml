@@ -1,9 +1,8 @@
-{{- template "varve.defaults" . -}}
+{{- template "varve.values" . }}
+{{- $namespace := .Values.namespaceOverride | default .Release.Namespace }}
 {{- define "varve.hook" }}
-  annotations:
-    helm.sh/hook: post-delete
-    helm.sh/hook-weight: "{{ . }}"
-    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+{{- $annotations := dict "helm.sh/hook" "post-delete" "helm.sh/hook-weight" (toString (last .)) "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" }}
+{{- include "varve.metadata" (list (first .) (dict "annotations" $annotations)) }}
 {{- end }}
 {{- $deletes := and .Values.uninstall.cleanup .Values.uninstall.deleteHistory }}
 {{- if not $deletes }}
@@ -12,9 +11,8 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: varve-history-stays-in-var-lib-varve-on-the-nodes
-  namespace: {{ .Release.Namespace }}
-  annotations:
-    helm.sh/resource-policy: keep
+  namespace: {{ $namespace }}
+  {{- include "varve.metadata" (list $ (dict "annotations" (dict "helm.sh/resource-policy" "keep"))) }}
 data:
   README: |
     A new installation of varve continues the history. To delete it instead, apply deploy/kubernetes/cleanup.yaml,
@@ -26,14 +24,14 @@ apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: varve-uninstall
-  namespace: {{ .Release.Namespace }}
-  {{- template "varve.hook" 0 }}
+  namespace: {{ $namespace }}
+  {{- template "varve.hook" (list $ 0) }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
   name: varve-uninstall
-  {{- template "varve.hook" 0 }}
+  {{- template "varve.hook" (list $ 0) }}
 rules:
 - {apiGroups: [""], resources: [nodes], verbs: [list, patch]}
 - {apiGroups: [""], resources: [nodes/status], verbs: [patch]}
@@ -45,17 +43,17 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
 metadata:
   name: varve-uninstall
-  {{- template "varve.hook" 0 }}
+  {{- template "varve.hook" (list $ 0) }}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: varve-uninstall}
 subjects:
-- {kind: ServiceAccount, name: varve-uninstall, namespace: {{ .Release.Namespace }}}
+- {kind: ServiceAccount, name: varve-uninstall, namespace: {{ $namespace }}}
 ---
 apiVersion: apps/v1
 kind: DaemonSet
 metadata:
   name: varve-cleanup
-  namespace: {{ .Release.Namespace }}
-  {{- template "varve.hook" 1 }}
+  namespace: {{ $namespace }}
+  {{- template "varve.hook" (list $ 1) }}
 spec:
   selector:
     matchLabels: {k8s-app: varve-cleanup}
@@ -65,19 +63,13 @@ spec:
     spec:
       hostNetwork: true
       automountServiceAccountToken: false
-      priorityClassName: system-node-critical
+      priorityClassName: {{ .Values.priorityClassName }}
       terminationGracePeriodSeconds: 5
-      tolerations:
-        {{- toYaml .Values.tolerations | nindent 8 }}
-      nodeSelector:
-        {{- toYaml .Values.nodeSelector | nindent 8 }}
-      securityContext:
-        appArmorProfile: {type: Unconfined}
-        seLinuxOptions: {type: spc_t, level: s0}
+      {{- include "varve.pod" . | nindent 6 }}
+      {{- include "varve.podSecurityContext" . | nindent 6 }}
       initContainers: # it fails, and runs again, until the agent has ended
       - name: cleanup
-        image: "{{ .Values.image.repository }}:{{ .Values.image.tag }}"
-        imagePullPolicy: {{ .Values.image.pullPolicy }}
+        {{- include "varve.image" . | nindent 8 }}
         args: [cleanup, --yes, --dns-socket=/run/varve/proxy/dns.sock, "--delete-state={{ $deletes }}"]
         securityContext: &capabilities
           capabilities: {drop: [ALL], add: [NET_ADMIN, NET_RAW, SYS_ADMIN, DAC_OVERRIDE]}
@@ -90,14 +82,13 @@ spec:
         - {name: cni-bin, mountPath: /opt/cni/bin}
       containers:
       - name: wait
-        image: "{{ .Values.image.repository }}:{{ .Values.image.tag }}"
-        imagePullPolicy: {{ .Values.image.pullPolicy }}
+        {{- include "varve.image" . | nindent 8 }}
         args: [cleanup, --dry-run, --stay]
         securityContext: *capabilities
       volumes:
       - {name: lib, hostPath: {path: /var/lib}}
       - {name: run, hostPath: {path: /run}}
-      - {name: bpf, hostPath: {path: /sys/fs/bpf}}
+      - {name: bpf, hostPath: {path: "{{ .Values.bpf.root }}"}}
       - {name: sysctls, hostPath: {path: /proc/sys/net}}
       - {name: cni-conf, hostPath: {path: "{{ .Values.cni.confPath }}"}}
       - {name: cni-bin, hostPath: {path: "{{ .Values.cni.binPath }}"}}
@@ -106,8 +97,8 @@ apiVersion: batch/v1
 kind: Job
 metadata:
   name: varve-uninstall
-  namespace: {{ .Release.Namespace }}
-  {{- template "varve.hook" 2 }}
+  namespace: {{ $namespace }}
+  {{- template "varve.hook" (list $ 2) }}
 spec:
   backoffLimit: 0
   template:
@@ -115,14 +106,10 @@ spec:
       serviceAccountName: varve-uninstall
       hostNetwork: true
       restartPolicy: Never
-      tolerations:
-        {{- toYaml .Values.tolerations | nindent 8 }}
-      nodeSelector:
-        {{- toYaml .Values.nodeSelector | nindent 8 }}
+      {{- include "varve.pod" . | nindent 6 }}
       containers:
       - name: finish
-        image: "{{ .Values.image.repository }}:{{ .Values.image.tag }}"
-        imagePullPolicy: {{ .Values.image.pullPolicy }}
+        {{- include "varve.image" . | nindent 8 }}
         args: [kubernetes, finish-uninstall, "--forget={{ $deletes }}"]
         securityContext:
           capabilities: {drop: [ALL]}

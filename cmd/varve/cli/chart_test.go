@@ -1,0 +1,262 @@
+//go:build !unit
+
+package cli
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+	"github.com/spf13/cobra"
+	"sigs.k8s.io/yaml"
+
+	"github.com/varve-net/varve/agent"
+	"github.com/varve-net/varve/dns"
+)
+
+const chartDir = "../../../deploy/helm/varve"
+
+// byPath has values by paths such as "ipam.mode".
+type byPath = map[string]any
+
+// helmTemplate renders a chart with a values file.
+func helmTemplate(t *testing.T, chart string, values []byte) (string, error) {
+	t.Helper()
+	cmd := exec.CommandContext(t.Context(), "helm", "template", "varve", chart, "--kube-version=1.34.0", "--namespace=kube-system", "--values=-")
+	cmd.Stdin = bytes.NewReader(values)
+	out, err := cmd.Output()
+	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
+		return "", errors.New(string(exit.Stderr))
+	} else if err != nil {
+		t.Fatalf("%v; `make test` installs Helm", err)
+	}
+	return string(out), nil
+}
+
+func mustRender(t *testing.T, chart string, values []byte) string {
+	t.Helper()
+	out, err := helmTemplate(t, chart, values)
+	if err != nil {
+		t.Fatalf("%v\nvalues: %s", err, values)
+	}
+	return out
+}
+
+func valuesFile(sets ...byPath) []byte {
+	root := map[string]any{}
+	for _, set := range sets {
+		for path, value := range set {
+			in, keys := root, strings.Split(path, ".")
+			for _, key := range keys[:len(keys)-1] {
+				if in[key] == nil {
+					in[key] = map[string]any{}
+				}
+				in = in[key].(map[string]any)
+			}
+			in[keys[len(keys)-1]] = value
+		}
+	}
+	text, _ := json.Marshal(root)
+	return text
+}
+
+func readYAML[T any](t *testing.T, path string) (out T) {
+	t.Helper()
+	text, err := os.ReadFile(path)
+	if err = errors.Join(err, yaml.UnmarshalStrict(text, &out)); err != nil {
+		t.Fatal(err)
+	}
+	return out
+}
+
+type chartContainer struct {
+	Name         string
+	Args         []string
+	VolumeMounts []struct{ Name, MountPath string }
+}
+
+// checkPod gives the arguments in Helm's output to the agent's and the proxy's own checks. It returns their flags.
+func checkPod(t *testing.T, output string) (flags []string) {
+	t.Helper()
+	for document := range strings.SplitSeq(output, "\n---\n") {
+		var o struct {
+			Kind string
+			Spec struct {
+				Template struct {
+					Spec struct {
+						Containers []chartContainer
+						Volumes    []struct{ Name string }
+					}
+				}
+			}
+		}
+		if err := errors.Join(yaml.UnmarshalStrict([]byte(document), new(any)), yaml.Unmarshal([]byte(document), &o)); err != nil {
+			t.Fatalf("%v in\n%s", err, document)
+		}
+		pod := o.Spec.Template.Spec
+		for _, c := range pod.Containers {
+			for _, m := range c.VolumeMounts {
+				if !slices.Contains(pod.Volumes, struct{ Name string }{m.Name}) {
+					t.Errorf("%s mounts %s, which is no volume", c.Name, m.Name)
+				}
+			}
+			switch c.Name {
+			case "agent":
+				checkAgentArgs(t, c)
+			case "dns-proxy":
+				if err := newApp(nil, io.Discard, io.Discard).dnsProxyCommand().ParseFlags(c.Args[1:]); err != nil {
+					t.Errorf("%v: %v", c.Args, err)
+				}
+			default:
+				continue
+			}
+			for _, arg := range c.Args {
+				name, _, _ := strings.Cut(arg, "=")
+				flags = append(flags, strings.TrimPrefix(name, "--"))
+			}
+		}
+	}
+	if !slices.Contains(flags, "agent") {
+		t.Errorf("no agent in\n%s", output)
+	}
+	return flags
+}
+
+func checkAgentArgs(t *testing.T, c chartContainer) {
+	t.Helper()
+	var f agentFlags
+	var cfg agent.Config
+	cmd := &cobra.Command{}
+	f.addAll(cmd, &cfg, new(dnsProxyFlags), new(dns.Config), "")
+	if err := cmd.ParseFlags(c.Args[1:]); err != nil {
+		t.Fatalf("%v: %v", c.Args, err)
+	}
+	// The last step of fill looks for the account of a pod.
+	if err := f.fill(&cfg, io.Discard); err != nil && !strings.HasPrefix(err.Error(), "kubernetes: ") {
+		t.Fatalf("%v: %v", c.Args, err)
+	}
+	files := []string{cfg.MasqFile, cfg.GroupsFile, cfg.ClusterMeshConfig, cfg.CgroupRoot, f.uiConfig.CertFile, f.uiConfig.KeyFile}
+	if cfg.Encryption != nil {
+		files = append(files, cfg.Encryption.KeyFile)
+		cfg.Encryption.KeyFile = writeConfig(t, "1 rfc4106(gcm(aes)) 0123456789abcdef0123456789abcdef01234567 128\n")
+	}
+	for _, file := range files {
+		mounted := file == ""
+		for _, m := range c.VolumeMounts {
+			mounted = mounted || strings.HasPrefix(file+"/", m.MountPath+"/")
+		}
+		if !mounted {
+			t.Errorf("%s is in no volume", file)
+		}
+	}
+	// The agent names all wrong settings at once. One wrong setting keeps it from starting.
+	cfg.Socket = ""
+	if err := agent.Run(t.Context(), cfg); fmt.Sprint(err) != "configuration: socket: empty" {
+		t.Errorf("%v: %v", c.Args, err)
+	}
+}
+
+// flagsWithoutValue are the flags that the chart has no value for.
+var flagsWithoutValue = map[string][]string{
+	"the pod's mounts fix the path":   {"config", "state-dir", "socket", "bpf-root", "cni-conf-dir", "cni-bin-dir", "ip-masq-agent-config-path"},
+	"the image has no groups":         {"group", "reader-group", "restore-group"},
+	"Kubernetes says it for the node": {"node-name", "join", "token", "reset", "voter", "zone", "node-ip", "node-labels", "kube-apiserver", "ipv4-range", "ipv6-range"},
+	"nodes expect the usual port":     {"cluster-address"},
+	"another flag does the same":      {"bpf-ct-max", "flannel-manage-existing-containers"},
+	"the agent refuses it":            {"tofqdns-max-deferred-connection-deletes", "tofqdns-pre-cache"},
+}
+
+func TestChartDoesWhatItsValuesSay(t *testing.T) {
+	t.Parallel()
+	untested := readYAML[byPath](t, chartDir+"/files/defaults.json")
+	var flags []string
+	for _, c := range readYAML[[]struct {
+		With byPath
+		Set  map[string][2]any
+	}](t, "testdata/chart/effects.yaml") {
+		set := byPath{}
+		for path, pair := range c.Set {
+			set[path] = pair[0]
+			delete(untested, path)
+		}
+		before, after := mustRender(t, chartDir, valuesFile(c.With)), mustRender(t, chartDir, valuesFile(c.With, set))
+		for path, pair := range c.Set {
+			text, less := strings.CutPrefix(pair[1].(string), "!")
+			if was, is := strings.Count(before, text), strings.Count(after, text); is == was || less != (is < was) {
+				t.Errorf("%s=%v: the output has %q %d times, and had it %d times", path, pair[0], text, is, was)
+			}
+		}
+		flags = slices.Concat(flags, checkPod(t, before), checkPod(t, after))
+	}
+	for _, c := range readYAML[[]struct{ With, Set byPath }](t, "testdata/chart/refused.yaml") {
+		_, err := helmTemplate(t, chartDir, valuesFile(c.With, c.Set))
+		for path, value := range c.Set {
+			delete(untested, path)
+			parent, key := filepath.Split("/" + strings.ReplaceAll(path, ".", "/"))
+			names := []string{"'" + parent + key, "'" + key + "'", "\n" + path}
+			if !slices.ContainsFunc(names, func(name string) bool { return strings.Contains(fmt.Sprint(err), name) }) {
+				t.Errorf("%s=%v is not refused: %v", path, value, err)
+			}
+		}
+	}
+	if len(untested) > 0 {
+		t.Errorf("testdata/chart has no case for %v", slices.Sorted(maps.Keys(untested)))
+	}
+	a := newApp(nil, io.Discard, io.Discard)
+	flags = append(flags, slices.Concat(slices.Collect(maps.Values(flagsWithoutValue))...)...)
+	for _, name := range slices.Concat(settingsOf(a.agentCommand()), settingsOf(a.dnsProxyCommand())) {
+		if !slices.Contains(flags, name) {
+			t.Errorf("no value gives --%s; add one to the chart, or a reason to flagsWithoutValue", name)
+		}
+	}
+}
+
+func copyChart(t *testing.T, to string) {
+	t.Helper()
+	if err := os.CopyFS(to, os.DirFS(chartDir)); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// With --reuse-values, Helm replaces the chart's defaults by those of the installed chart.
+func TestChartWorksWithTheDefaultsOfTheRelease(t *testing.T) {
+	t.Parallel()
+	released, err := exec.CommandContext(t.Context(), "git", "show", "1d09b2af:deploy/helm/varve/values.yaml").Output()
+	if err != nil {
+		t.Fatal(err)
+	}
+	chart := filepath.Join(t.TempDir(), "varve")
+	copyChart(t, chart)
+	if err := os.WriteFile(filepath.Join(chart, "values.yaml"), released, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for _, set := range []byPath{{}, {"hubble.ui.enabled": true, "devices": nil, "routingMode": nil, "resources": nil, "tunnelPort": "4789"}} {
+		if diff := cmp.Diff(mustRender(t, chartDir, valuesFile(set)), mustRender(t, chart, valuesFile(set))); diff != "" {
+			t.Errorf("%v (-today's defaults +those of the release):\n%s", set, diff)
+		}
+	}
+}
+
+func TestChartWorksAsASubchart(t *testing.T) {
+	t.Parallel()
+	parent := t.TempDir()
+	copyChart(t, filepath.Join(parent, "charts", "varve"))
+	const about = "{apiVersion: v2, name: platform, version: 1.0.0, dependencies: [{name: varve, version: '*', condition: varve.enabled}]}"
+	if err := os.WriteFile(filepath.Join(parent, "Chart.yaml"), []byte(about), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	out := mustRender(t, parent, valuesFile(byPath{"global.site": "east", "varve.enabled": true, "varve.routingMode": "native"}))
+	if flags := checkPod(t, out); !slices.Contains(flags, "routing-mode") {
+		t.Errorf("the flags are %v", flags)
+	}
+}

@@ -1,0 +1,43 @@
+# Helm must refuse each set of values, and name each value in it that is not under `with`.
+- set: # by the schema
+    encryption.type: wireguard
+    tunnelProtocol: geneve
+    hostFirewall.enabled: false
+    bandwidthManager.enabled: false
+    sctp.enabled: false
+    routingMode: direct
+    policyEnforcementMode: sometimes
+    policyCIDRMatchMode: [nodes]
+    ipam.mode: eni
+    ipam.operator.clusterPoolIPv4PodCIDRList: [10.0.0.0/16, 10.1.0.0/16]
+    kubeProxyReplacement: strict
+    k8sServiceHost: auto
+    devices: [eth+]
+    MTU: 100
+    maglev.tableSize: 1000
+    bpf.datapathMode: netkit
+    archive.url: archive
+    extraConfig: {enable-wireguard: "true"}
+    enabled: false
+- set: {encryption.enabeld: true, l2announcements: {enabled: true}, egressGateway: {enabled: true}, gatewayAPI: {enabled: true}, hubble.relay: {enabled: true}}
+- with: {kubeProxyReplacement: false, hubble.enabled: false, debug.enabled: true, uninstall.cleanup: false, l7Proxy: false, ipv6.enabled: false}
+  set: # since they need other values
+    ipv4.enabled: false
+    autoDirectNodeRoutes: true
+    encryption.nodeEncryption: true
+    encryption.strictMode.enabled: true
+    bpf.masquerade: true
+    maglev.tableSize: 251
+    cni.chainingMode: flannel
+    ipvlan.masterDevice: eth0
+    ipMasqAgent.config: {masqLinkLocal: true}
+    archive.claimName: shared
+    hubble.record.maxAge: 1h
+    hubble.ui.port: 1
+    prometheus.serviceMonitor.enabled: true
+    logOptions.level: warn
+    uninstall.deleteHistory: true
+    dnsProxy.minTtl: 1
+    global: {encryption: {enabled: true}}
+- with: {encryption.enabled: true}
+  set: {routingMode: native, bpf.datapathMode: ipvlan}

@@ -1,0 +1,49 @@
+{{- /* Labels and annotations of an object, with commonLabels. The argument is (list $ OWN), and OWN is optional. */}}
+{{- define "varve.metadata" }}
+  {{- $own := concat (rest .) (list dict) | first }}
+  {{- with merge dict ($own.labels | default dict) ((first .).Values.commonLabels | default dict) }}
+  labels:
+    {{- include "varve.texts" . }}
+  {{- end }}
+  {{- with $own.annotations }}
+  annotations:
+    {{- include "varve.texts" . }}
+  {{- end }}
+{{- end }}
+
+{{- /* Kubernetes takes only strings there, but --set makes numbers and booleans. */}}
+{{- define "varve.texts" }}
+  {{- $texts := dict }}
+  {{- range $key, $value := . }}{{ if not (kindIs "invalid" $value) }}{{ $_ := set $texts $key (include "varve.text" $value) }}{{ end }}{{ end }}
+  {{- toYaml $texts | nindent 4 }}
+{{- end }}
+
+{{- define "varve.image" }}
+{{- $image := printf "%s:%s" .Values.image.repository .Values.image.tag }}
+{{- if and .Values.image.digest .Values.image.useDigest }}{{ $image = printf "%s@%s" $image .Values.image.digest }}{{ end -}}
+image: {{ .Values.image.override | default $image | quote }}
+imagePullPolicy: {{ .Values.image.pullPolicy }}
+{{- end }}
+
+{{- /* What all pods share. Those of `helm uninstall` must run on the same nodes as the agents. */}}
+{{- define "varve.pod" -}}
+tolerations:
+  {{- toYaml .Values.tolerations | nindent 2 }}
+nodeSelector:
+  {{- toYaml .Values.nodeSelector | nindent 2 }}
+{{- with .Values.affinity }}
+affinity:
+  {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- with .Values.imagePullSecrets }}
+imagePullSecrets:
+  {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- end }}
+
+{{- /* The usual profiles forbid to write below /sys/fs/bpf. */}}
+{{- define "varve.podSecurityContext" }}
+{{- $context := dict "appArmorProfile" (dict "type" "Unconfined") "seLinuxOptions" (dict "type" "spc_t" "level" "s0") -}}
+securityContext:
+  {{- mergeOverwrite $context (.Values.podSecurityContext | default dict) | toYaml | nindent 2 }}
+{{- end }}

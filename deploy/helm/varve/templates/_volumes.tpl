@@ -1,0 +1,181 @@
+{{- /* The volumes of the pod, and where the agent has them. */}}
+
+{{- define "varve.volumes" }}
+- name: proxy-state
+  hostPath:
+    path: /var/lib/varve/dns
+    type: DirectoryOrCreate
+- name: proxy-run
+  hostPath:
+    path: /run/varve/proxy
+    type: DirectoryOrCreate
+- name: sysctls
+  hostPath:
+    path: /proc/sys/net
+    type: Directory
+- name: rcu
+  hostPath:
+    path: /sys/kernel/rcu_expedited
+    type: File
+- name: account
+  projected:
+    sources:
+    - serviceAccountToken: {path: token, expirationSeconds: 3600}
+    - configMap: {name: kube-root-ca.crt}
+    - downwardAPI:
+        items:
+        - {path: namespace, fieldRef: {fieldPath: metadata.namespace}}
+- name: state
+  hostPath:
+    path: /var/lib/varve
+    type: DirectoryOrCreate
+- name: run
+  hostPath:
+    path: /run/varve
+    type: DirectoryOrCreate
+- name: bpf
+  hostPath:
+    path: {{ .Values.bpf.root }}
+    type: Directory
+- name: cgroup
+  hostPath:
+    path: {{ .Values.cgroup.hostRoot }}
+    type: Directory
+- name: netns
+  hostPath:
+    path: /run/netns
+    type: DirectoryOrCreate
+- name: xtables-lock
+  hostPath:
+    path: /run/xtables.lock
+    type: FileOrCreate
+- name: cni-conf
+  hostPath:
+    path: {{ .Values.cni.confPath }}
+    type: DirectoryOrCreate
+- name: cni-bin
+  hostPath:
+    path: {{ .Values.cni.binPath }}
+    type: DirectoryOrCreate
+{{- if .Values.encryption.enabled }}
+- name: ipsec
+  secret:
+    secretName: {{ .Values.encryption.ipsec.secretName }}
+    defaultMode: 0400
+{{- end }}
+{{- if .Values.clustermesh.secretName }}
+- name: clustermesh
+  secret:
+    secretName: {{ .Values.clustermesh.secretName }}
+    optional: true # the Secret may be created later
+{{- end }}
+{{- if hasPrefix "/" .Values.archive.url }}
+- name: archive
+  {{- if .Values.archive.claimName }}
+  persistentVolumeClaim:
+    claimName: {{ .Values.archive.claimName }}
+  {{- else }}
+  hostPath:
+    path: {{ .Values.archive.url }}
+    type: Directory
+  {{- end }}
+{{- end }}
+- name: token
+  projected:
+    sources:
+    - serviceAccountToken:
+        path: token
+        audience: varve.net
+        expirationSeconds: 3600
+{{- if .Values.ipMasqAgent.enabled }}
+- name: ip-masq-agent
+  configMap:
+    name: {{ if .Values.ipMasqAgent.config }}varve-{{ end }}ip-masq-agent
+    optional: true
+    items:
+    - {key: config, path: ip-masq-agent}
+{{- end }}
+{{- if .Values.groups.machines }}
+- name: groups
+  configMap:
+    name: varve-groups
+{{- end }}
+{{- with .Values.hubble.ui.tls.secretName }}
+- name: ui-tls
+  secret:
+    secretName: {{ . }}
+    defaultMode: 0400
+{{- end }}
+{{- range .Values.extraHostPathMounts }}
+- name: {{ .name }}
+  hostPath:
+    path: {{ quote .hostPath }}
+    {{- with .hostPathType }}
+    type: {{ . }}
+    {{- end }}
+{{- end }}
+{{- with .Values.extraVolumes }}{{ toYaml . | nindent 0 }}{{ end }}
+{{- end }}
+
+{{- define "varve.agentMounts" }}
+- name: state
+  mountPath: /var/lib/varve
+- name: run
+  mountPath: /run/varve
+- name: bpf
+  mountPath: /sys/fs/bpf
+  mountPropagation: HostToContainer
+- name: sysctls # /proc/sys is read-only in a container
+  mountPath: /host/proc/sys/net
+- name: rcu # to connect pods faster
+  mountPath: /sys/kernel/rcu_expedited
+- name: account
+  mountPath: /var/run/secrets/kubernetes.io/serviceaccount
+  readOnly: true
+- name: cgroup # cgroup of all processes, for services
+  mountPath: /host/cgroup
+- name: netns
+  mountPath: /var/run/netns # the path that container runtimes use
+  mountPropagation: HostToContainer
+- name: xtables-lock
+  mountPath: /run/xtables.lock
+- name: cni-conf
+  mountPath: /etc/cni/net.d
+- name: cni-bin
+  mountPath: /opt/cni/bin
+- name: token
+  mountPath: /var/run/secrets/varve.net
+{{- if .Values.encryption.enabled }}
+- name: ipsec
+  mountPath: /etc/ipsec
+  readOnly: true
+{{- end }}
+{{- if hasPrefix "/" .Values.archive.url }}
+- name: archive
+  mountPath: {{ .Values.archive.url }}
+{{- end }}
+{{- if .Values.clustermesh.secretName }}
+- name: clustermesh
+  mountPath: /etc/clustermesh
+  readOnly: true
+{{- end }}
+{{- if .Values.ipMasqAgent.enabled }}
+- name: ip-masq-agent
+  mountPath: /etc/config
+  readOnly: true
+{{- end }}
+{{- if .Values.groups.machines }}
+- name: groups
+  mountPath: /etc/groups
+  readOnly: true
+{{- end }}
+{{- if .Values.hubble.ui.tls.secretName }}
+- name: ui-tls
+  mountPath: /etc/ui-tls
+  readOnly: true
+{{- end }}
+{{- range .Values.extraHostPathMounts }}
+{{- list (omit . "hostPath" "hostPathType") | toYaml | nindent 0 }}
+{{- end }}
+{{- with .Values.extraVolumeMounts }}{{ toYaml . | nindent 0 }}{{ end }}
+{{- end }}

@@ -1,0 +1,68 @@
+{{- template "varve.values" . }}
+{{- $namespace := .Values.namespaceOverride | default .Release.Namespace -}}
+# All nodes have the same account. Roles cannot restrict what is created, or name the node of a token.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: varve
+  {{- include "varve.metadata" (list $) }}
+spec:
+  failurePolicy: Fail
+  matchConstraints:
+    resourceRules:
+    - apiGroups: ["", coordination.k8s.io, apiextensions.k8s.io]
+      apiVersions: ["*"]
+      operations: [CREATE, UPDATE, DELETE]
+      resources: [nodes, nodes/status, secrets, pods, leases, customresourcedefinitions]
+  matchConditions:
+  - name: varve
+    expression: request.userInfo.username == 'system:serviceaccount:{{ $namespace }}:varve'
+  variables:
+  - name: kind
+    expression: request.resource.resource
+  - name: new
+    expression: dyn(object)
+  - name: old
+    expression: dyn(oldObject)
+  validations:
+  - message: a node may change only its own Node
+    expression: >-
+      variables.kind != 'nodes' || request.name in request.userInfo.?extra[?'authentication.kubernetes.io/node-name'].orValue([])
+  - message: varve may change only its own annotation, and no other metadata of a Node
+    expression: >-
+      variables.kind != 'nodes' ||
+      ['labels', 'ownerReferences', 'finalizers'].all(k, variables.new.metadata[?k] == variables.old.metadata[?k]) &&
+      [variables.new, variables.old].all(n, n.metadata.?annotations.orValue({}).all(k,
+        k == 'varve.net/member' || variables.new.metadata.?annotations[?k] == variables.old.metadata.?annotations[?k]))
+  - message: varve may only remove the taint node.cilium.io/agent-not-ready
+    expression: >-
+      variables.kind != 'nodes' ||
+      [variables.new, variables.old].all(n, n.spec.all(k, k == 'taints' || variables.new.spec[?k] == variables.old.spec[?k])) &&
+      (variables.new.spec.?taints == variables.old.spec.?taints ||
+       variables.new.spec.?taints.orValue([]) == variables.old.spec.?taints.orValue([]).filter(t, t.key != 'node.cilium.io/agent-not-ready'))
+  - message: varve may set only its own conditions of a Node
+    expression: >-
+      variables.kind != 'nodes' ||
+      [variables.new, variables.old].all(n, n.status.all(k, k == 'conditions' || variables.new.status[?k] == variables.old.status[?k]) &&
+        n.status.?conditions.orValue([]).all(c, c.type in ['NetworkUnavailable', 'VarveLogUnavailable'] ||
+          c in variables.new.status.conditions && c in variables.old.status.?conditions.orValue([])))
+  - message: varve may write only the Secret varve-cluster, with the type Opaque
+    expression: variables.kind != 'secrets' || variables.new.metadata.name == 'varve-cluster' && variables.new.type == 'Opaque'
+  - message: varve may write only its own Leases
+    expression: variables.kind != 'leases' || variables.new.metadata.name in ['varve-follower', 'varve-warner']
+  - message: varve may restart only pods of the cluster's DNS
+    expression: variables.kind != 'pods' || variables.old.metadata.?labels[?'k8s-app'].orValue('') == 'kube-dns'
+  - message: varve may install only the definitions of policies and of exported services
+    expression: >-
+      variables.kind != 'customresourcedefinitions' || variables.new.metadata.name in [
+        'ciliumnetworkpolicies.cilium.io', 'ciliumclusterwidenetworkpolicies.cilium.io', 'ciliumcidrgroups.cilium.io',
+        'serviceexports.multicluster.x-k8s.io', 'serviceimports.multicluster.x-k8s.io']
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: varve
+  {{- include "varve.metadata" (list $) }}
+spec:
+  policyName: varve
+  validationActions: [Deny]

@@ -1,0 +1,150 @@
+{{- template "varve.values" . }}
+{{- $namespace := .Values.namespaceOverride | default .Release.Namespace -}}
+{{- range .warnings }}
+# Warning: {{ . }}
+{{ end -}}
+apiVersion: apps/v1
+kind: DaemonSet
+metadata:
+  name: varve
+  namespace: {{ $namespace }}
+  {{- include "varve.metadata" (list $ (dict "labels" (dict "k8s-app" "varve") "annotations" .Values.annotations)) }}
+spec:
+  {{- with .Values.minReadySeconds }}
+  minReadySeconds: {{ . }}
+  {{- end }}
+  selector:
+    matchLabels:
+      k8s-app: varve
+  updateStrategy:
+    {{- toYaml .Values.updateStrategy | nindent 4 }}
+  template:
+    metadata:
+      {{- $labels := merge (dict "k8s-app" "varve") (.Values.podLabels | default dict) }}
+      {{- $annotations := deepCopy (.Values.podAnnotations | default dict) }}
+      {{- if and .Values.prometheus.enabled (not .Values.prometheus.serviceMonitor.enabled) }}
+      {{- $_ := merge $annotations (dict "prometheus.io/scrape" "true" "prometheus.io/port" (toString .Values.prometheus.port)) }}
+      {{- end }}
+      {{- include "varve.metadata" (list $ (dict "labels" $labels "annotations" $annotations)) | replace "\n" "\n    " }}
+    spec:
+      serviceAccountName: varve
+      automountServiceAccountToken: false # only the agent gets one
+      priorityClassName: {{ .Values.priorityClassName }}
+      hostNetwork: true
+      {{- if .Values.dnsPolicy }}
+      dnsPolicy: {{ .Values.dnsPolicy }}
+      {{- else if hasPrefix "s3:" .Values.archive.url }}
+      dnsPolicy: Default # the first node reads the archive before the cluster's DNS can run
+      {{- else }}
+      dnsPolicy: ClusterFirstWithHostNet
+      {{- end }}
+      terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
+      {{- include "varve.pod" . | nindent 6 }}
+      {{- include "varve.podSecurityContext" . | nindent 6 }}
+      initContainers:
+      {{- if .Values.bpf.autoMount.enabled }}
+      - name: mount-bpffs
+        {{- include "varve.image" . | nindent 8 }}
+        args: [kubernetes, mount-bpffs]
+        {{- with .Values.initResources }}
+        resources:
+          {{- toYaml . | nindent 10 }}
+        {{- end }}
+        securityContext:
+          privileged: true # or else the mount does not reach the host
+        volumeMounts:
+        - name: bpf
+          mountPath: /sys/fs/bpf
+          mountPropagation: Bidirectional
+      {{- end }}
+      {{- with .Values.extraInitContainers }}{{ toYaml . | nindent 6 }}{{ end }}
+      containers:
+      - name: agent
+        {{- include "varve.image" . | nindent 8 }}
+        args:
+        {{- include "varve.agentArgs" . | nindent 8 }}
+        env:
+        - name: VARVE_NODE_NAME
+          valueFrom:
+            fieldRef:
+              fieldPath: spec.nodeName
+        {{- if .Values.k8sServiceHost }}
+        - name: KUBERNETES_SERVICE_HOST
+          value: "{{ .Values.k8sServiceHost }}"
+        - name: KUBERNETES_SERVICE_PORT
+          value: "{{ .Values.k8sServicePort }}"
+        {{- end }}
+        {{- if .Values.hubble.ui.enabled }}
+        - name: HOST_IP
+          valueFrom:
+            fieldRef:
+              fieldPath: status.hostIP
+        {{- end }}
+        {{- with .Values.extraEnv }}{{ toYaml . | nindent 8 }}{{ end }}
+        {{- if .Values.archive.secretName }}
+        envFrom:
+        - secretRef:
+            name: {{ .Values.archive.secretName }}
+        {{- end }}
+        startupProbe:
+          httpGet: {host: 127.0.0.1, port: {{ .Values.prometheus.port }}, path: /livez}
+          periodSeconds: {{ .Values.startupProbe.periodSeconds }}
+          failureThreshold: {{ .Values.startupProbe.failureThreshold }}
+        livenessProbe:
+          httpGet: {host: 127.0.0.1, port: {{ .Values.prometheus.port }}, path: /livez}
+          periodSeconds: {{ .Values.livenessProbe.periodSeconds }}
+          timeoutSeconds: 5
+          failureThreshold: {{ .Values.livenessProbe.failureThreshold }}
+        readinessProbe:
+          httpGet: {host: 127.0.0.1, port: {{ .Values.prometheus.port }}, path: /readyz}
+          periodSeconds: {{ .Values.readinessProbe.periodSeconds }}
+          timeoutSeconds: 5
+          failureThreshold: {{ .Values.readinessProbe.failureThreshold }}
+        resources:
+          {{- toYaml .Values.resources | nindent 10 }}
+        securityContext:
+          capabilities:
+            drop: [ALL]
+            add: [NET_ADMIN, NET_RAW, SYS_ADMIN, NET_BIND_SERVICE, CHOWN, DAC_OVERRIDE, FOWNER]
+        volumeMounts:
+        {{- include "varve.agentMounts" . | trim | nindent 8 }}
+      {{- if .Values.l7Proxy }}
+      # A separate container, so that DNS works while the agent restarts.
+      - name: dns-proxy
+        {{- include "varve.image" . | nindent 8 }}
+        args:
+        {{- include "varve.proxyArgs" . | nindent 8 }}
+        env:
+        - name: VARVE_NODE_NAME
+          valueFrom:
+            fieldRef:
+              fieldPath: spec.nodeName
+        {{- with .Values.extraEnv }}{{ toYaml . | nindent 8 }}{{ end }}
+        startupProbe: # it waits for the agent's maps, and so perhaps for other nodes
+          httpGet: {host: 127.0.0.1, port: {{ .Values.dnsProxy.healthPort }}, path: /livez}
+          periodSeconds: 2
+          failureThreshold: 1800
+        livenessProbe:
+          httpGet: {host: 127.0.0.1, port: {{ .Values.dnsProxy.healthPort }}, path: /livez}
+          periodSeconds: 10
+          timeoutSeconds: 5
+          failureThreshold: 6
+        resources:
+          {{- toYaml .Values.dnsProxy.resources | nindent 10 }}
+        securityContext:
+          readOnlyRootFilesystem: true
+          capabilities:
+            drop: [ALL]
+            add: [NET_ADMIN, NET_RAW, NET_BIND_SERVICE, BPF, PERFMON]
+        volumeMounts: # neither the node's keys nor the agent's socket
+        - name: proxy-state
+          mountPath: /var/lib/varve/dns
+        - name: proxy-run
+          mountPath: /run/varve/proxy
+        - name: bpf
+          mountPath: /sys/fs/bpf
+          mountPropagation: HostToContainer
+      {{- end }}
+      {{- with .Values.extraContainers }}{{ toYaml . | nindent 6 }}{{ end }}
+      volumes:
+      {{- include "varve.volumes" . | trim | nindent 6 }}

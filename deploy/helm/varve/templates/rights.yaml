@@ -1,0 +1,182 @@
+{{- template "varve.values" . }}
+{{- $namespace := .Values.namespaceOverride | default .Release.Namespace -}}
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: varve
+  namespace: {{ $namespace }}
+  {{- include "varve.metadata" (list $ (dict "annotations" .Values.serviceAccounts.cilium.annotations)) }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: varve
+  {{- include "varve.metadata" (list $) }}
+rules:
+- apiGroups: [""]
+  resources: [pods, namespaces, nodes, services]
+  verbs: [get, list, watch]
+- apiGroups: [discovery.k8s.io]
+  resources: [endpointslices]
+  verbs: [get, list, watch]
+- apiGroups: [multicluster.x-k8s.io]
+  resources: [serviceexports, serviceimports]
+  verbs: [get, list, watch]
+- apiGroups: [multicluster.x-k8s.io]
+  resources: [serviceexports/status, serviceimports/status]
+  verbs: [patch]
+{{- if or .Values.clustermesh.secretName .Values.clustermesh.mcsapi.enabled }}
+- apiGroups: [multicluster.x-k8s.io]
+  resources: [serviceimports] # for services that other clusters export
+  verbs: [create, patch, delete]
+- apiGroups: ["", discovery.k8s.io]
+  resources: [services, endpointslices] # for services with backends in several clusters
+  verbs: [create, patch, delete]
+{{- end }}
+- apiGroups: [networking.k8s.io]
+  resources: [networkpolicies]
+  verbs: [get, list, watch]
+- apiGroups: [cilium.io]
+  resources: [ciliumnetworkpolicies, ciliumclusterwidenetworkpolicies, ciliumcidrgroups]
+  verbs: [get, list, watch]
+- apiGroups: [cilium.io]
+  resources: [ciliumnetworkpolicies/status, ciliumclusterwidenetworkpolicies/status, ciliumcidrgroups/status]
+  verbs: [patch]
+- apiGroups: [apiextensions.k8s.io]
+  resources: [customresourcedefinitions]
+  verbs: [get, create]
+- apiGroups: [""]
+  resources: [nodes, nodes/status] # only its own; see the ValidatingAdmissionPolicy
+  verbs: [patch]
+- apiGroups: [""]
+  resources: [events]
+  verbs: [create]
+- apiGroups: [authentication.k8s.io]
+  resources: [tokenreviews]
+  verbs: [create]
+# Kinds that varve does not serve. It lists them to warn of each object.
+- apiGroups: [policy.networking.k8s.io]
+  resources: [adminnetworkpolicies, baselineadminnetworkpolicies, clusternetworkpolicies]
+  verbs: [list]
+- apiGroups: [crd.projectcalico.org]
+  resources: [networkpolicies, globalnetworkpolicies, hostendpoints, ippools, bgppeers, bgpconfigurations]
+  verbs: [list]
+- apiGroups: [projectcalico.org]
+  resources: [networkpolicies, globalnetworkpolicies]
+  verbs: [list]
+- apiGroups: [crd.antrea.io]
+  resources: [networkpolicies, clusternetworkpolicies, egresses, externalippools, bgppolicies]
+  verbs: [list]
+- apiGroups: [k8s.ovn.org]
+  resources: [egressfirewalls, egressips]
+  verbs: [list]
+- apiGroups: [kubeovn.io]
+  resources: [securitygroups]
+  verbs: [list]
+- apiGroups: [networking.gke.io]
+  resources: [fqdnnetworkpolicies]
+  verbs: [list]
+- apiGroups: [networking.k8s.aws]
+  resources: [applicationnetworkpolicies, clusternetworkpolicies]
+  verbs: [list]
+- apiGroups: [vpcresources.k8s.aws]
+  resources: [securitygrouppolicies]
+  verbs: [list]
+- apiGroups: [cilium.io]
+  resources:
+  - ciliumegressgatewaypolicies
+  - ciliumlocalredirectpolicies
+  - ciliumenvoyconfigs
+  - ciliumclusterwideenvoyconfigs
+  - ciliumpodippools
+  - ciliumloadbalancerippools
+  - ciliuml2announcementpolicies
+  - ciliumbgppeeringpolicies
+  - ciliumbgpclusterconfigs
+  - ciliumbgppeerconfigs
+  - ciliumbgpadvertisements
+  - ciliumbgpnodeconfigoverrides
+  verbs: [list]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: varve
+  {{- include "varve.metadata" (list $) }}
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: ClusterRole
+  name: varve
+subjects:
+- kind: ServiceAccount
+  name: varve
+  namespace: {{ $namespace }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: varve
+  namespace: {{ $namespace }}
+  {{- include "varve.metadata" (list $) }}
+rules:
+- apiGroups: [""]
+  resources: [configmaps]
+  resourceNames: [varve-findings]
+  verbs: [get, patch]
+- apiGroups: [""]
+  resources: [secrets]
+  resourceNames: [varve-cluster]
+  verbs: [get, patch]
+- apiGroups: [""]
+  resources: [secrets]
+  verbs: [create]
+- apiGroups: [coordination.k8s.io]
+  resources: [leases]
+  resourceNames: [varve-follower, varve-warner]
+  verbs: [get, update]
+- apiGroups: [coordination.k8s.io]
+  resources: [leases]
+  verbs: [create]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: varve
+  namespace: {{ $namespace }}
+  {{- include "varve.metadata" (list $) }}
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: Role
+  name: varve
+subjects:
+- kind: ServiceAccount
+  name: varve
+  namespace: {{ $namespace }}
+{{- if .Values.operator.unmanagedPodWatcher.restart }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: varve-dns-restart
+  namespace: kube-system
+  {{- include "varve.metadata" (list $) }}
+rules:
+- apiGroups: [""]
+  resources: [pods] # only those of the cluster's DNS; see the ValidatingAdmissionPolicy
+  verbs: [delete]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: varve-dns-restart
+  namespace: kube-system
+  {{- include "varve.metadata" (list $) }}
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: Role
+  name: varve-dns-restart
+subjects:
+- kind: ServiceAccount
+  name: varve
+  namespace: {{ $namespace }}
+{{- end }}
