@@ -119,6 +119,7 @@ var Forbidden = slices.Concat(
 	only("integrations/hubble", "answers to Hubble's clients need only the flow record and the state", "traffic", "flows", "verdict", "projections", "fsm", "policy", "log", "log/eventpb", "bpf/abi", "internal"),
 	only("bugtool", "the archive must also work with an agent of another version, so it uses only the API and the machine", "api", "log/eventpb", "cluster/trust", "internal"),
 	only("integrations/monitoring", "rules and dashboards are files"),
+	only("deploy", "the chart is files"),
 	only("ui", "the web page uses only the API"),
 	only("api", "other programs import this client, so it must not include the agent", "log/eventpb", "cluster/trust", "internal"),
 	only("integrations/kubernetes", "objects of Kubernetes come into force only through the log", "log", "log/eventpb", "fsm", "policy", "service", "service/clusterset", "internal"),
@@ -135,7 +136,7 @@ var served = []string{
 var folders = []string{
 	"log/eventpb", "log/raftlog", "log/history", "log/journal", "log", "policy/advise", "policy/policytest", "policy/suggest", "policy", "service/clusterset", "service/health", "service", "fsm", "ipsec", "projections",
 	"verdict", "audit", "traffic", "past", "flows/explain", "flows", "bpf/abi", "bpf", "dataplane/dns", "dataplane", "dns/process", "dns/linkrpc", "dns/link", "dns", "l7", "endpoint", "metrics", "server", "agent",
-	"cluster/trust", "cluster/member", "cluster/mesh", "cluster", "api", "ui", "bugtool", "integrations/cni", "integrations/containers", "integrations/groups", "integrations/hubble", "integrations/kubernetes", "integrations/monitoring", "cmd", "internal/archive", reader, "internal", "test",
+	"cluster/trust", "cluster/member", "cluster/mesh", "cluster", "api", "ui", "bugtool", "integrations/cni", "integrations/containers", "integrations/groups", "integrations/hubble", "integrations/kubernetes", "integrations/monitoring", "deploy", "cmd", "internal/archive", reader, "internal", "test",
 }
 
 // reader is the folder that reads users' files. Every folder may import it.

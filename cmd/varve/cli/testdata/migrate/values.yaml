@@ -1,0 +1,48 @@
+kubeProxyReplacement: strict #= carries
+k8sServiceHost: localhost #= carries
+k8sServicePort: "7445" #= carries
+routingMode: native #= lacks
+autoDirectNodeRoutes: true #= tuning
+ipv4NativeRoutingCIDR: ${POD_CIDR} #= unknown
+policyEnforcementMode: always #= carries
+policyCIDRMatchMode: [nodes] #= lacks
+devices: eth+ #= lacks
+tunnelPort: 0 #= carries
+bpf:
+  masquerade: yes #= carries
+  policyMapMax: 16384 #= tuning
+  masqerade: true #= unknown
+encryption:
+  enabled: true #= carries
+  type: wireguard #= lacks
+maglev:
+  tableSize: 4093 #= tuning
+loadBalancer:
+  mode: dsr #= lacks
+l2announcements:
+  enabled: true #= lacks
+  leaseDuration: 3s #= lacks
+gatewayAPI:
+  enabled: false #= tuning
+  enableAlpn: true #= tuning
+hubble.enabled: false #= unknown
+hubble:
+  relay:
+    enabled: true #= carries
+    replicas: 2 #= tuning
+image:
+  tag: v1.18.0 #= tuning
+securityContext: #= tuning
+  privileged: true
+podAnnotations: #= carries
+  example.org/team: net
+affinity:
+  nodeAffinity: {preferredDuringSchedulingIgnoredDuringExecution: []} #= carries
+  podAntiAffinity: {} #= tuning
+extraConfig:
+  tofqdns-min-ttl: "60" #= carries
+  allow-localhost: policy #= lacks
+extraArgs:
+- --enable-something-new #= unknown
+- --bpf-lb-map-max #= tuning
+- "65536"

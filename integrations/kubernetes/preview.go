@@ -1,0 +1,46 @@
+package kubernetes
+
+import (
+	"slices"
+
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+
+	"github.com/varve-net/varve/internal/migrate"
+	"github.com/varve-net/varve/log/eventpb"
+)
+
+// Preview says what a [Follower] would do with an object in JSON. It returns nil if the object is no policy, and of no
+// kind that the follower warns of.
+func Preview(manifest []byte, cluster string) *migrate.Outlook {
+	o := &unstructured.Unstructured{}
+	if o.UnmarshalJSON(manifest) != nil {
+		return nil
+	}
+	kind := o.GroupVersionKind()
+	for _, row := range foreignKinds {
+		if row.group == kind.Group && slices.Contains(row.kinds, kind.Kind) {
+			return &migrate.Outlook{Lacks: []string{row.remedy}}
+		}
+	}
+	if !slices.ContainsFunc(policyKinds, func(p policyKind) bool { return p.resource.Resource == resourceOf(kind.Kind) }) {
+		return nil
+	}
+	parsed, err := policyOf(o, cluster)
+	if err != nil {
+		return &migrate.Outlook{Invalid: err}
+	}
+	set := parsed.Policy.Set
+	outlook := &migrate.Outlook{Lacks: parsed.Changes, SelectsNodes: slices.ContainsFunc(set.GetSpecs(), (*eventpb.PolicySpec).GetSelectsNodes)}
+	doubts, warnings := doubtsAbout(set, parsed.Warnings, cluster)
+	for _, d := range doubts {
+		if d.unless == "" {
+			outlook.Lacks = append(outlook.Lacks, d.message)
+		} else {
+			outlook.Warnings = append(outlook.Warnings, d.message)
+		}
+	}
+	for _, w := range warnings {
+		outlook.Warnings = append(outlook.Warnings, w.String())
+	}
+	return outlook
+}
