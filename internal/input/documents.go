@@ -44,13 +44,13 @@ func Documents(data []byte) iter.Seq2[Document, error] {
 			if err == nil {
 				root, _, err = x.expand(root, 0)
 			}
-			if err != nil {
-				yield(d, err)
-				return
-			}
-			if !isNull(root) {
+			if err == nil && !isNull(root) {
 				d.Root, d.Warnings, x.warnings = root, x.warnings, nil
-				d.collect(root, "")
+				err = d.collectRoot()
+			}
+			if err != nil {
+				yield(Document{Number: number}, err)
+				return
 			}
 			if !yield(d, nil) {
 				return

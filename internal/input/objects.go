@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"reflect"
 	"slices"
 	"strings"
 
@@ -20,24 +21,67 @@ type Object struct {
 	Node             *yaml.Node // the whole object; no mapping only if Class is Unknown
 }
 
-// collect adds the objects of a tree to the document. Lists are replaced by their items.
-func (d *Document) collect(n *yaml.Node, path string) {
-	metadata := Field(n, "metadata")
-	o := Object{
-		APIVersion: scalar(Field(n, "apiVersion")), Kind: scalar(Field(n, "kind")),
-		Namespace: scalar(Field(metadata, "namespace")), Name: scalar(Field(metadata, "name")),
-		Line: n.Line, Path: path, Node: n,
+// header has the fields that name an object, and those of its items if it is a list.
+type header struct {
+	APIVersion string `yaml:"apiVersion"`
+	Kind       string `yaml:"kind"`
+	Metadata   struct {
+		Name      string `yaml:"name"`
+		Namespace string `yaml:"namespace"`
+	} `yaml:"metadata"`
+	Items []header `yaml:"items"` // one for each item, whatever it is
+}
+
+// collectRoot fills the document's objects.
+func (d *Document) collectRoot() error {
+	roots, path := []*yaml.Node{d.Root}, ""
+	array := d.Root.Kind == yaml.SequenceNode && len(d.Root.Content) > 0 && Field(d.Root.Content[0], "kind") != nil // as from jq .items
+	if array {
+		roots = d.Root.Content
 	}
+	for i, n := range roots {
+		var h header
+		if err := pruned(n, reflect.TypeOf(h)).Decode(&h); err != nil {
+			return syntaxError(err, nil)
+		}
+		if array {
+			path = fmt.Sprintf("[%d]", i)
+		}
+		d.collect(n, h, path)
+	}
+	return nil
+}
+
+// pruned returns the part of a tree that fits a type of structs, slices and strings. Mistakes in the rest are for the
+// object's parser to report, and do not matter in an object that is passed over.
+func pruned(n *yaml.Node, t reflect.Type) *yaml.Node {
+	switch t.Kind() {
+	case reflect.Struct:
+		out := &yaml.Node{Kind: yaml.MappingNode}
+		for f := range t.Fields() {
+			if key := f.Tag.Get("yaml"); Field(n, key) != nil {
+				out.Content = append(out.Content, stringNode(key, 0), pruned(Field(n, key), f.Type))
+			}
+		}
+		return out
+	case reflect.Slice:
+		out := &yaml.Node{Kind: yaml.SequenceNode}
+		for i := 0; n.Kind == yaml.SequenceNode && i < len(n.Content); i++ {
+			out.Content = append(out.Content, pruned(n.Content[i], t.Elem()))
+		}
+		return out
+	}
+	return stringNode(scalar(n), 0)
+}
+
+// collect adds an object to the document, or the items of a list.
+func (d *Document) collect(n *yaml.Node, h header, path string) {
+	o := Object{APIVersion: h.APIVersion, Kind: h.Kind, Namespace: h.Metadata.Namespace, Name: h.Metadata.Name, Line: n.Line, Path: path, Node: n}
 	items := Field(n, "items")
 	switch {
-	case n.Kind == yaml.SequenceNode && path == "" && len(n.Content) > 0 && Field(n.Content[0], "kind") != nil: // as from jq .items
-		for i, item := range n.Content {
-			d.collect(item, fmt.Sprintf("[%d]", i))
-		}
-		return
 	case o.IsTwo():
 	case o.Kind == "List" && items == nil, strings.HasSuffix(o.Kind, "List") && items != nil && (isNull(items) || items.Kind == yaml.SequenceNode):
-		d.collectList(o, items)
+		d.collectList(o, items, h.Items)
 		return
 	default:
 		o.Class = classify(o.APIVersion, o.Kind)
@@ -60,7 +104,7 @@ func (o Object) IsTwo() bool {
 	return kinds > 1 || lists > 1
 }
 
-func (d *Document) collectList(list Object, items *yaml.Node) {
+func (d *Document) collectList(list Object, items *yaml.Node, headers []header) {
 	for key := range Fields(list.Node) {
 		if !slices.Contains([]string{"apiVersion", "kind", "metadata", "items"}, key.Value) && len(d.Warnings) < MaxProblems {
 			d.Warnings = append(d.Warnings, &Error{
@@ -68,19 +112,21 @@ func (d *Document) collectList(list Object, items *yaml.Node) {
 			})
 		}
 	}
-	if items == nil {
+	if isNull(items) {
 		return
 	}
 	for i, item := range items.Content {
+		h := headers[i]
 		// In the lists of the API server, only the list says what its items are.
 		if kind := strings.TrimSuffix(list.Kind, "List"); kind != "" && item.Kind == yaml.MappingNode {
+			h.Kind, h.APIVersion = cmp.Or(h.Kind, kind), cmp.Or(h.APIVersion, list.APIVersion)
 			for _, field := range [][2]string{{"kind", kind}, {"apiVersion", list.APIVersion}} {
 				if Field(item, field[0]) == nil {
 					item.Content = append(item.Content, stringNode(field[0], item.Line), stringNode(field[1], item.Line))
 				}
 			}
 		}
-		d.collect(item, strings.TrimPrefix(fmt.Sprintf("%s.items[%d]", list.Path, i), "."))
+		d.collect(item, h, strings.TrimPrefix(fmt.Sprintf("%s.items[%d]", list.Path, i), "."))
 	}
 }
 

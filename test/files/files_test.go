@@ -126,7 +126,8 @@ func TestAgent(t *testing.T) {
 		chart := "---\n# Source: empty\n---\n" + deployment + "---\n" + service + "---\n" + policy
 		expect(t, varve(chart, "policy", "apply", "-"), 0, "unchanged", "passed over 2 objects of other kinds (1 Deployment, 1 Service)", "varve service apply")
 		expect(t, varve(chart, "service", "apply", "-"), 0, "unchanged", "(1 Deployment, 1 NetworkPolicy)", "varve policy apply")
-		expect(t, varve(chart, "policy", "delete", "-f", "-"), 0, "deleted", "(1 Deployment, 1 Service)")
+		list := "---\n{kind: List, items: [{kind: NetworkPolicy, metadata: {name: web, namespace: default}}]}"
+		expect(t, varve(strings.TrimSuffix(chart, policy)+list, "policy", "delete", "-f", "-"), 0, "np/default/web deleted", "(1 Deployment, 1 Service)")
 	})
 
 	t.Run("folders", func(t *testing.T) {

@@ -29,6 +29,8 @@ func codecOf(call flow.Value) (c codec, document flow.Value, ok bool) {
 		c.tag = "json"
 	case strings.HasPrefix(path, "go.yaml.in/yaml/"):
 		c.tag = "yaml"
+	case strings.HasSuffix(path, "/internal/input") && strings.HasPrefix(f.Name(), "Decode"):
+		return codec{tag: "yaml"}, call.Args()[1], true
 	case strings.HasSuffix(path, "/protojson"), strings.HasSuffix(path, "/internal/pbjson"):
 		c.tag, c.protobuf = "json", true
 	default:
