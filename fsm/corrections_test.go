@@ -20,11 +20,6 @@ func enableCorrections(named ...Correction) *eventpb.Event {
 	return admin(&eventpb.Event{Payload: &eventpb.Event_CorrectionsEnabled{CorrectionsEnabled: &eventpb.CorrectionsEnabled{Corrections: m}}}, nil)
 }
 
-func withoutInterface(e *eventpb.Event) *eventpb.Event {
-	e.GetEndpointUpdated().NoInterface = true
-	return e
-}
-
 // serviceFaults returns events that leave the services NAME and NAME-listed with wrong backends
 // under the old rules.
 func serviceFaults(node, other, name string) []*eventpb.Event {
