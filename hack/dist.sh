@@ -36,6 +36,7 @@ hack/image.sh $work/amd64/varve,$work/arm64/varve "$image:$DIST_VERSION" "dist/v
 # The chart names that image. Helm gives the files the current time, so its archive is packed again.
 cp -r deploy/helm/varve $work/chart
 sed -i -E "s,^(  repository:) localhost/varve.*,\1 $image,; s,^(  tag:) dev\$,\1 $DIST_VERSION," $work/chart/values.yaml
+sed -i -E "s,^( \"image.repository\": \")localhost/varve,\1$image,; s,^( \"image.tag\": \")dev,\1$DIST_VERSION," $work/chart/files/defaults.json
 helm package $work/chart --version "$DIST_VERSION" --app-version "$DIST_VERSION" -d $work >/dev/null
 mkdir $work/packed
 tar -xmzf "$work/varve-$DIST_VERSION.tgz" -C $work/packed
