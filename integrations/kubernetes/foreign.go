@@ -53,7 +53,7 @@ const (
 // resourceOf returns the name of a kind's resource.
 func resourceOf(kind string) string {
 	name := strings.ToLower(kind)
-	if stem, ok := strings.CutSuffix(name, "y"); ok {
+	if stem, ok := strings.CutSuffix(name, "y"); ok && !strings.HasSuffix(stem, "a") { // policies, but gateways
 		return stem + "ies"
 	}
 	if strings.HasSuffix(name, "s") {
@@ -67,13 +67,9 @@ func resourceOf(kind string) string {
 func (c *Client) foreignObjects(ctx context.Context) []finding {
 	ctx, cancel := context.WithTimeout(ctx, requestsWithin)
 	defer cancel()
-	var groups metav1.APIGroupList
-	if err := decode(ctx, c.core.Get().AbsPath("/apis").SetHeader("Accept", "application/json"), &groups); err != nil {
+	versions, err := c.groupVersions(ctx)
+	if err != nil {
 		return []finding{unchecked("API groups", err)}
-	}
-	versions := map[string][]metav1.GroupVersionForDiscovery{}
-	for _, g := range groups.Groups {
-		versions[g.Name] = g.Versions
 	}
 	var found []finding
 	seen := map[string]bool{} // Calico shows its objects in two groups
@@ -93,6 +89,19 @@ func (c *Client) foreignObjects(ctx context.Context) []finding {
 		}
 	}
 	return found
+}
+
+// groupVersions returns the versions of each API group, except the core group.
+func (c *Client) groupVersions(ctx context.Context) (map[string][]metav1.GroupVersionForDiscovery, error) {
+	var groups metav1.APIGroupList
+	if err := decode(ctx, c.core.Get().AbsPath("/apis").SetHeader("Accept", "application/json"), &groups); err != nil {
+		return nil, err
+	}
+	versions := map[string][]metav1.GroupVersionForDiscovery{}
+	for _, g := range groups.Groups {
+		versions[g.Name] = g.Versions
+	}
+	return versions, nil
 }
 
 func unchecked(what string, err error) finding {

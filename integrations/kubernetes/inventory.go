@@ -48,14 +48,12 @@ func Inventory(ctx context.Context, kubeconfig, kubeContext string, to *migrate.
 	if err != nil {
 		return fmt.Errorf("kubeconfig: %w", err)
 	}
-	var groups metav1.APIGroupList
-	if err := decode(ctx, c.core.Get().AbsPath("/apis").SetHeader("Accept", "application/json"), &groups); err != nil {
+	versions, err := c.groupVersions(ctx)
+	if err != nil {
 		return fmt.Errorf("cluster %s: %w", config.Host, err)
 	}
-	v := inventory{client: c, to: to, versions: map[string][]metav1.GroupVersionForDiscovery{"": {{Version: "v1"}}}}
-	for _, g := range groups.Groups {
-		v.versions[g.Name] = g.Versions
-	}
+	versions[""] = []metav1.GroupVersionForDiscovery{{Version: "v1"}}
+	v := inventory{client: c, to: to, versions: versions}
 	v.settings(ctx)
 	for _, group := range slices.Sorted(maps.Keys(inventoryKinds)) {
 		v.kinds(ctx, group, inventoryKinds[group])
@@ -99,9 +97,6 @@ func (v inventory) kinds(ctx context.Context, group string, kinds []string) {
 func (v inventory) list(ctx context.Context, group, kind, namespace string, options metav1.ListOptions) (objects []unstructured.Unstructured, ok bool) {
 	options.Limit = 500
 	resource := resourceOf(kind)
-	if kind == "Gateway" {
-		resource = "gateways"
-	}
 	for versions := v.versions[group]; len(versions) > 0; {
 		page, err := v.client.objects.Resource(schema.GroupVersionResource{Group: group, Version: versions[0].Version, Resource: resource}).Namespace(namespace).List(ctx, options)
 		if apierrors.IsNotFound(err) {
