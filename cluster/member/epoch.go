@@ -3,10 +3,7 @@ package member
 import (
 	"context"
 	"errors"
-	"io/fs"
 	"log/slog"
-	"os"
-	"path/filepath"
 
 	"github.com/varve-net/varve/internal/epoch"
 	"github.com/varve-net/varve/log/raftlog"
@@ -40,7 +37,7 @@ func BeginEpoch(ctx context.Context, stateDir string, logger *slog.Logger) error
 	if known {
 		address = self.PeerAddress
 	}
-	if err := os.Remove(filepath.Join(stateDir, AuthorityFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := removeFiles(stateDir, AuthorityFile); err != nil {
 		return err
 	}
 	if err := s.saveAsOnlyVoter(address); err != nil {

@@ -92,7 +92,7 @@ func (rs *Vocabularies) Admit(e *eventpb.Event) error {
 		older = rs.findOlder()
 	}
 	if joined := e.GetNodeJoined(); len(*older) > 0 && rs.replacesEnforcement(joined) {
-		// A node that cannot read the field has stopped at the earlier event. Without the field, this one would end the mode.
+		// Keep the mode in the event, or the event would switch it off. Older nodes have already stopped at the event that set it.
 		defer func(mode string) { joined.EnablePolicy = mode }(joined.EnablePolicy)
 		joined.EnablePolicy = ""
 	}
