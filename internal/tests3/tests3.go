@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/internal/netns"
-	"github.com/varve-net/varve/internal/testbin"
+	"github.com/varve-net/varve/internal/testwait"
 )
 
 // Bucket is the only bucket of a server.
@@ -58,7 +58,7 @@ func Start(t testing.TB, ns *netns.NS, address string) (objects string) {
 			t.Logf("the S3 server (%v):\n%s", err, &said)
 		}
 	})
-	testbin.Eventually(t, 2*time.Minute, "the S3 server", func(ctx context.Context) error {
+	testwait.Within(t, 2*time.Minute, "the S3 server", func(ctx context.Context) error {
 		return do(func() error {
 			c, err := new(net.Dialer).DialContext(ctx, "tcp", address)
 			if err != nil {

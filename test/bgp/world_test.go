@@ -18,6 +18,7 @@ import (
 	"github.com/varve-net/varve/internal/testbin"
 	"github.com/varve-net/varve/internal/testcluster"
 	"github.com/varve-net/varve/internal/testns"
+	"github.com/varve-net/varve/internal/testwait"
 )
 
 // limit is how long to wait for something that must happen, on a busy machine. Hold times are much longer.
@@ -82,7 +83,7 @@ func (w *world) check(err error) {
 
 func (w *world) eventually(what string, try func(context.Context) error) {
 	w.Helper()
-	testbin.Eventually(w.T, limit, what, func(ctx context.Context) error {
+	testwait.Within(w.T, limit, what, func(ctx context.Context) error {
 		err := try(ctx)
 		if err != nil {
 			time.Sleep(100 * time.Millisecond) // many attempts start a process

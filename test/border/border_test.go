@@ -23,6 +23,7 @@ import (
 	"github.com/varve-net/varve/internal/testbin"
 	"github.com/varve-net/varve/internal/testdns"
 	"github.com/varve-net/varve/internal/testns"
+	"github.com/varve-net/varve/internal/testwait"
 )
 
 // limit is how long to wait for something that must happen, on a busy machine.
@@ -132,7 +133,7 @@ func (s *stage) must(args ...string) string {
 
 func (s *stage) eventually(what string, try func() error) {
 	s.t.Helper()
-	testbin.Eventually(s.t, limit, what, func(context.Context) error { return try() })
+	testwait.Within(s.t, limit, what, func(context.Context) error { return try() })
 }
 
 // add connects a container with this address, and this value of the label "app".

@@ -17,6 +17,7 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/internal/testbin"
 	"github.com/varve-net/varve/internal/testcluster"
+	"github.com/varve-net/varve/internal/testwait"
 )
 
 // patience is how long to wait for something that must happen, on a busy machine.
@@ -132,7 +133,7 @@ func (w *testCluster) varve(m *testcluster.Machine, args ...string) string {
 
 func (w *testCluster) eventually(what string, check func(context.Context) error) {
 	w.Helper()
-	testbin.Eventually(w, patience, what, check)
+	testwait.Within(w, patience, what, check)
 }
 
 func (w *testCluster) status(ctx context.Context, m *testcluster.Machine) (*varvev1.ClusterStatusResponse, error) {

@@ -23,6 +23,7 @@ import (
 	"github.com/varve-net/varve/dns/linkrpc"
 	"github.com/varve-net/varve/internal/testbin"
 	"github.com/varve-net/varve/internal/testns"
+	"github.com/varve-net/varve/internal/testwait"
 )
 
 const (
@@ -237,7 +238,7 @@ func (s *stage) endProxy() {
 // eventually waits until a condition is true.
 func (s *stage) eventually(what string, try func(context.Context) error) {
 	s.t.Helper()
-	testbin.Eventually(s.t, limit, what, func(ctx context.Context) error {
+	testwait.Within(s.t, limit, what, func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 		defer cancel()
 		return try(ctx)

@@ -18,6 +18,7 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/internal/testbin"
 	"github.com/varve-net/varve/internal/testns"
+	"github.com/varve-net/varve/internal/testwait"
 )
 
 // limit is how long to wait for something that must happen, on a busy machine.
@@ -93,7 +94,7 @@ func (s *stage) start() {
 
 func (s *stage) eventually(what string, try func() error) {
 	s.t.Helper()
-	testbin.Eventually(s.t, limit, what, func(context.Context) error { return try() })
+	testwait.Within(s.t, limit, what, func(context.Context) error { return try() })
 }
 
 // add connects a pod with its own network namespace.

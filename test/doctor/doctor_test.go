@@ -20,6 +20,7 @@ import (
 	"github.com/varve-net/varve/internal/hostcheck"
 	"github.com/varve-net/varve/internal/testbin"
 	"github.com/varve-net/varve/internal/testcluster"
+	"github.com/varve-net/varve/internal/testwait"
 )
 
 const patience = 2 * time.Minute
@@ -111,7 +112,7 @@ func TestRunningAgent(t *testing.T) {
 	}
 	status := func(what string, ok bool, says string) {
 		t.Helper()
-		testbin.Eventually(t, patience, what, func(ctx context.Context) error {
+		testwait.Within(t, patience, what, func(ctx context.Context) error {
 			if out, err := m.Varve(ctx, "status"); (err == nil) != ok || !strings.Contains(out, says) {
 				return fmt.Errorf("%v\n%s", err, out)
 			}
@@ -133,7 +134,7 @@ func TestRunningAgent(t *testing.T) {
 	m.sh("ip route add 10.244.0.128/25 dev eth0; rm " + conf + "/00-multus.conf")
 	status("status to pass with a warning", true, "10.244.0.128/25")
 
-	testbin.Eventually(t, patience, "an answer for load balancers", func(ctx context.Context) error {
+	testwait.Within(t, patience, "an answer for load balancers", func(ctx context.Context) error {
 		c, err := m.NS.DialTCP(ctx, netip.AddrPortFrom(m.Addr, 10256))
 		if err != nil {
 			return err

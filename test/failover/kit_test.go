@@ -20,6 +20,7 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/internal/testbin"
 	"github.com/varve-net/varve/internal/testcluster"
+	"github.com/varve-net/varve/internal/testwait"
 	"github.com/varve-net/varve/internal/timing"
 )
 
@@ -119,7 +120,7 @@ func (s *site) ready(m machine) {
 
 func (s *site) eventually(what string, check func(context.Context) error) {
 	s.Helper()
-	testbin.Eventually(s, patience, what, check)
+	testwait.Within(s, patience, what, check)
 }
 
 // up returns a node that works.

@@ -26,6 +26,7 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/internal/testbin"
 	"github.com/varve-net/varve/internal/testns"
+	"github.com/varve-net/varve/internal/testwait"
 )
 
 const (
@@ -118,7 +119,7 @@ func (s *stage) ip(ns *testns.NS, commands ...string) {
 
 func (s *stage) eventually(what string, try func() error) {
 	s.t.Helper()
-	testbin.Eventually(s.t, patience, what, func(context.Context) error { return try() })
+	testwait.Within(s.t, patience, what, func(context.Context) error { return try() })
 }
 
 // checks returns the checks in the status, by name.

@@ -18,6 +18,7 @@ import (
 	"github.com/varve-net/varve/internal/testbin"
 	"github.com/varve-net/varve/internal/testcluster"
 	"github.com/varve-net/varve/internal/testns"
+	"github.com/varve-net/varve/internal/testwait"
 )
 
 // sitePatience is how long to wait for something that must happen, on a busy machine.
@@ -110,7 +111,7 @@ func (s *site) apply(m *testcluster.Machine, what, manifest string) {
 
 func (s *site) await(what string, check func(context.Context) error) {
 	s.Helper()
-	testbin.Eventually(s, sitePatience, what, check)
+	testwait.Within(s, sitePatience, what, check)
 }
 
 // follows waits until a voter has appended an event, and m has it in its own log.

@@ -19,6 +19,7 @@ import (
 	"github.com/varve-net/varve/internal/lan"
 	"github.com/varve-net/varve/internal/testbin"
 	"github.com/varve-net/varve/internal/testns"
+	"github.com/varve-net/varve/internal/testwait"
 )
 
 // limit is how long to wait for something that must happen, on a busy machine.
@@ -89,7 +90,7 @@ func newStage(t *testing.T) *stage {
 
 	s.write(t, "www/index.html", "hello")
 	s.start(t, portAny, "nginx", "-e", "stderr", "-p", s.dir, "-c", s.configure(t, "nginx.conf"))
-	testbin.Eventually(t, limit, "the proxy answers", func(ctx context.Context) error {
+	testwait.Within(t, limit, "the proxy answers", func(ctx context.Context) error {
 		_, err := s.client.Output(ctx, "curl", "-q", "-fsS", "--noproxy", "*", "--max-time", "5", s.url(portAny, "/"))
 		return err
 	})
@@ -152,7 +153,7 @@ func (s *stage) start(t *testing.T, port uint16, name string, args ...string) {
 			t.Logf("%s:\n%s", name, p.Log())
 		}
 	})
-	testbin.Eventually(t, limit, name+" listens", func(ctx context.Context) error {
+	testwait.Within(t, limit, name+" listens", func(ctx context.Context) error {
 		select {
 		case <-p.Ended:
 			t.Fatalf("%s has ended", name)

@@ -21,6 +21,7 @@ import (
 	"github.com/varve-net/varve/internal/testbin"
 	"github.com/varve-net/varve/internal/testcluster"
 	"github.com/varve-net/varve/internal/testns"
+	"github.com/varve-net/varve/internal/testwait"
 )
 
 // patience is how long to wait for something that must happen, on a busy machine.
@@ -98,7 +99,7 @@ func (s *site) sh(m machine, commands string) string {
 func (s *site) eventually(what string, check func(context.Context) error) {
 	s.Helper()
 	began := time.Now()
-	testbin.Eventually(s, patience, what, check)
+	testwait.Within(s, patience, what, check)
 	s.Logf("%5d ms: %s", time.Since(began).Milliseconds(), what)
 }
 
@@ -113,7 +114,7 @@ func (s *site) ready(m machine) {
 // varve runs a command, again and again if an election interrupts it.
 func (s *site) varve(m machine, args ...string) (out string) {
 	s.Helper()
-	testbin.Eventually(s, patience, strings.Join(args, " "), func(ctx context.Context) (err error) {
+	testwait.Within(s, patience, strings.Join(args, " "), func(ctx context.Context) (err error) {
 		out, err = m.Varve(ctx, args...)
 		return err
 	})

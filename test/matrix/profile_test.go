@@ -16,7 +16,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/testbin"
+	"github.com/varve-net/varve/internal/testwait"
 )
 
 var profileName = flag.String("profile", "", "run all chosen combinations on this host of testdata/profiles.yaml, instead of a sample on each")
@@ -146,7 +146,7 @@ func (w *world) changeHosts() {
 	checked := map[*node]int64{}
 	for range 3 { // the second check for drift that ends from now on has seen all changes
 		for _, n := range w.nodes() {
-			testbin.Eventually(w, startLimit, "a check for drift on "+n.Name, func(ctx context.Context) error {
+			testwait.Within(w, startLimit, "a check for drift on "+n.Name, func(ctx context.Context) error {
 				s, err := n.Client.Agent.Status(ctx, connect.NewRequest(&varvev1.StatusRequest{}))
 				if err != nil {
 					return err
@@ -160,7 +160,7 @@ func (w *world) changeHosts() {
 		}
 	}
 	for _, n := range w.nodes() {
-		testbin.Eventually(w, startLimit, "the status of "+n.Name, func(ctx context.Context) error {
+		testwait.Within(w, startLimit, "the status of "+n.Name, func(ctx context.Context) error {
 			_, err := n.Varve(ctx, "status")
 			return err
 		})

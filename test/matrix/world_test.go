@@ -16,9 +16,9 @@ import (
 	"connectrpc.com/connect"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/testbin"
 	"github.com/varve-net/varve/internal/testcluster"
 	"github.com/varve-net/varve/internal/testns"
+	"github.com/varve-net/varve/internal/testwait"
 )
 
 // startLimit is how long a step may take while a world is made, on a busy or an emulated machine.
@@ -209,13 +209,13 @@ func (w *world) awaitConnections() {
 		w.must(err)
 		for n, c := range w.clients {
 			if n != w.far || w.mode != adopted {
-				testbin.Eventually(w, startLimit, c.name+" to the server", func(context.Context) error { return c.ns.ExchangeTCP(echo.Addr(), time.Second) })
+				testwait.Within(w, startLimit, c.name+" to the server", func(context.Context) error { return c.ns.ExchangeTCP(echo.Addr(), time.Second) })
 			}
 		}
 		w.must(echo.Close())
 	}
 	for _, n := range w.nodes() {
-		testbin.Eventually(w, startLimit, "the proxy of "+n.Name, func(ctx context.Context) error {
+		testwait.Within(w, startLimit, "the proxy of "+n.Name, func(ctx context.Context) error {
 			if w.mode == ipvlan {
 				return nil
 			}

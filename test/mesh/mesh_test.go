@@ -20,6 +20,7 @@ import (
 	"github.com/varve-net/varve/internal/testbin"
 	"github.com/varve-net/varve/internal/testcluster"
 	"github.com/varve-net/varve/internal/testns"
+	"github.com/varve-net/varve/internal/testwait"
 )
 
 const (
@@ -113,7 +114,7 @@ func (w *world) varve(m *testcluster.Machine, args ...string) string {
 
 func (w *world) eventually(what string, check func(context.Context) error) {
 	w.Helper()
-	testbin.Eventually(w, patience, what, check)
+	testwait.Within(w, patience, what, check)
 }
 
 // connect connects two clusters with the exact command that `varve clustermesh invite` prints.

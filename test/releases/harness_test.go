@@ -16,6 +16,7 @@ import (
 	"github.com/varve-net/varve/internal/testcluster"
 	"github.com/varve-net/varve/internal/testdns"
 	"github.com/varve-net/varve/internal/testns"
+	"github.com/varve-net/varve/internal/testwait"
 )
 
 const (
@@ -62,7 +63,7 @@ func (w *world) must(err error) {
 
 func (w *world) eventually(what string, check func(context.Context) error) {
 	w.Helper()
-	testbin.Eventually(w, patience, what, check)
+	testwait.Within(w, patience, what, check)
 }
 
 // machine adds a machine. The first has the address 192.0.2.1, the second 192.0.2.2, and so on.

@@ -21,6 +21,7 @@ import (
 
 	"github.com/varve-net/varve/internal/testbin"
 	"github.com/varve-net/varve/internal/testns"
+	"github.com/varve-net/varve/internal/testwait"
 )
 
 // limit is how long to wait for something that must happen, on a busy machine.
@@ -114,7 +115,7 @@ func (n *node) must(args ...string) string {
 
 func (n *node) eventually(what string, try func() error) {
 	n.t.Helper()
-	testbin.Eventually(n.t, limit, what, func(context.Context) error { return try() })
+	testwait.Within(n.t, limit, what, func(context.Context) error { return try() })
 }
 
 // apply applies a manifest.

@@ -10,7 +10,7 @@ import (
 	"connectrpc.com/connect"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/testbin"
+	"github.com/varve-net/varve/internal/testwait"
 )
 
 // With a wide ip_local_port_range, sockets of the host get node ports, and ports that translated clients use too.
@@ -37,7 +37,7 @@ func TestWidePortRange(t *testing.T) {
 			return err
 		}))
 		defer conn.Close()
-		testbin.Eventually(t, patience, "an answer to "+conn.LocalAddr().String(), func(context.Context) error {
+		testwait.Within(t, patience, "an answer to "+conn.LocalAddr().String(), func(context.Context) error {
 			must(t, conn.SetDeadline(time.Now().Add(time.Second)))
 			_, err := conn.Write([]byte("hello"))
 			if err == nil {

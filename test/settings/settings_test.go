@@ -12,6 +12,7 @@ import (
 
 	"github.com/varve-net/varve/internal/testbin"
 	"github.com/varve-net/varve/internal/testcluster"
+	"github.com/varve-net/varve/internal/testwait"
 )
 
 // patience is how long a step may take on a busy machine.
@@ -80,7 +81,7 @@ func (h host) join(other host) {
 // await waits until a script succeeds.
 func (h host) await(script string) {
 	h.t.Helper()
-	testbin.Eventually(h.t, patience, script, func(ctx context.Context) error {
+	testwait.Within(h.t, patience, script, func(ctx context.Context) error {
 		_, err := h.NS.Output(ctx, "sh", "-ec", script)
 		return err
 	})
@@ -89,7 +90,7 @@ func (h host) await(script string) {
 // awaitFailure waits until `varve status` fails and says this.
 func (h host) awaitFailure(want string) {
 	h.t.Helper()
-	testbin.Eventually(h.t, patience, "a status with "+want, func(ctx context.Context) error {
+	testwait.Within(h.t, patience, "a status with "+want, func(ctx context.Context) error {
 		if out, err := h.Varve(ctx, "status"); err == nil || !strings.Contains(out+err.Error(), want) {
 			return fmt.Errorf("the status is:\n%s", out)
 		}

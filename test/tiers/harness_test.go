@@ -17,6 +17,7 @@ import (
 	"github.com/varve-net/varve/internal/testbin"
 	"github.com/varve-net/varve/internal/testcluster"
 	"github.com/varve-net/varve/internal/testns"
+	"github.com/varve-net/varve/internal/testwait"
 )
 
 const (
@@ -84,7 +85,7 @@ func (w *world) ready(m *testcluster.Machine) *varvev1.StatusResponse {
 // settle waits until both nodes enforce the newest revision, and returns it.
 func (w *world) settle() (revision uint64) {
 	w.Helper()
-	testbin.Eventually(w, patience, "both nodes enforce the same revision", func(context.Context) error {
+	testwait.Within(w, patience, "both nodes enforce the same revision", func(context.Context) error {
 		a, b := w.ready(w.n1), w.ready(w.n2)
 		if revision = a.GetRevision(); revision != b.GetRevision() {
 			return fmt.Errorf("revisions %d and %d", revision, b.GetRevision())
@@ -104,7 +105,7 @@ func (w *world) varve(m *testcluster.Machine, command string) string {
 // says waits until a command prints all the words, whatever its exit code.
 func (w *world) says(m *testcluster.Machine, command string, words ...string) {
 	w.Helper()
-	testbin.Eventually(w, patience, "varve "+command, func(ctx context.Context) error {
+	testwait.Within(w, patience, "varve "+command, func(ctx context.Context) error {
 		out, err := m.Varve(ctx, strings.Fields(command)...)
 		for _, word := range words {
 			if !strings.Contains(fmt.Sprint(out, err), word) {
@@ -177,7 +178,7 @@ func question(from, to party, port uint16) string {
 // passes checks that a connection works, and that policy verdict allows it with these words.
 func (w *world) passes(from, to party, port uint16, words ...string) {
 	w.Helper()
-	testbin.Eventually(w, patience, "a connection"+question(from, to, port), func(context.Context) error {
+	testwait.Within(w, patience, "a connection"+question(from, to, port), func(context.Context) error {
 		return from.ns.ExchangeTCP(netip.AddrPortFrom(to.addr, port), 5*time.Second)
 	})
 	w.says(w.n1, "policy verdict"+question(from, to, port), append(words, "allowed  ")...)
@@ -187,7 +188,7 @@ func (w *world) passes(from, to party, port uint16, words ...string) {
 func (w *world) drops(from, to party, port uint16, words ...string) {
 	w.Helper()
 	at := netip.AddrPortFrom(to.addr, port)
-	testbin.Eventually(w, patience, "a recorded drop"+question(from, to, port), func(ctx context.Context) error {
+	testwait.Within(w, patience, "a recorded drop"+question(from, to, port), func(ctx context.Context) error {
 		if from.ns.ExchangeTCP(at, silence) == nil { // on a busy machine, the time may be over before a packet is sent
 			w.Errorf("the connection%s works", question(from, to, port))
 			return nil

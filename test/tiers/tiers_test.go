@@ -9,8 +9,8 @@ import (
 	"testing"
 
 	"github.com/varve-net/varve/internal/netns"
-	"github.com/varve-net/varve/internal/testbin"
 	"github.com/varve-net/varve/internal/testdns"
+	"github.com/varve-net/varve/internal/testwait"
 )
 
 // tiered returns a ClusterNetworkPolicy for the containers of one app.
@@ -131,7 +131,7 @@ func names(w *world, web party) {
 	w.must(err)
 	w.Cleanup(stop)
 	ask := func(name string) {
-		testbin.Eventually(w, patience, "an answer for "+name, func(context.Context) error {
+		testwait.Within(w, patience, "an answer for "+name, func(context.Context) error {
 			answer, err := testdns.Ask(web.ns, "udp", outside.addr, name)
 			if err == nil && len(answer.Answer) == 0 {
 				return fmt.Errorf("no address in %v", answer)
