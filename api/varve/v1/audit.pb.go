@@ -879,9 +879,14 @@ type AuditReplayResponse struct {
 	DifferingEvents uint64              `protobuf:"varint,11,opt,name=differing_events,json=differingEvents,proto3" json:"differing_events,omitempty"`
 	Node            string              `protobuf:"bytes,12,opt,name=node,proto3" json:"node,omitempty"` // the node that was asked
 	// Not set by an agent of an earlier release, which tests only its own flows.
-	Coverage      *Coverage `protobuf:"bytes,13,opt,name=coverage,proto3" json:"coverage,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Coverage *Coverage `protobuf:"bytes,13,opt,name=coverage,proto3" json:"coverage,omitempty"`
+	// Flows for which the record lacks something that the other policies would look at. They may have been allowed or
+	// denied differently. They are not in groups, and do not count as differing.
+	Undecided       []*AuditReplayGroup `protobuf:"bytes,14,rep,name=undecided,proto3" json:"undecided,omitempty"`
+	UndecidedFlows  uint64              `protobuf:"varint,15,opt,name=undecided_flows,json=undecidedFlows,proto3" json:"undecided_flows,omitempty"`
+	UndecidedEvents uint64              `protobuf:"varint,16,opt,name=undecided_events,json=undecidedEvents,proto3" json:"undecided_events,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *AuditReplayResponse) Reset() {
@@ -1005,14 +1010,35 @@ func (x *AuditReplayResponse) GetCoverage() *Coverage {
 	return nil
 }
 
-// AuditReplayGroup has flows from one workload to another whose verdict would have been different.
+func (x *AuditReplayResponse) GetUndecided() []*AuditReplayGroup {
+	if x != nil {
+		return x.Undecided
+	}
+	return nil
+}
+
+func (x *AuditReplayResponse) GetUndecidedFlows() uint64 {
+	if x != nil {
+		return x.UndecidedFlows
+	}
+	return 0
+}
+
+func (x *AuditReplayResponse) GetUndecidedEvents() uint64 {
+	if x != nil {
+		return x.UndecidedEvents
+	}
+	return 0
+}
+
+// AuditReplayGroup has flows from one workload to another whose verdict would have been different, or is undecided.
 type AuditReplayGroup struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	From        string                 `protobuf:"bytes,1,opt,name=from,proto3" json:"from,omitempty"` // "shop/app=web", "world", "node one"
 	To          string                 `protobuf:"bytes,2,opt,name=to,proto3" json:"to,omitempty"`
 	Port        string                 `protobuf:"bytes,3,opt,name=port,proto3" json:"port,omitempty"` // "80/tcp"
 	Was         string                 `protobuf:"bytes,4,opt,name=was,proto3" json:"was,omitempty"`   // allowed, denied
-	Is          string                 `protobuf:"bytes,5,opt,name=is,proto3" json:"is,omitempty"`     // allowed, denied, absent
+	Is          string                 `protobuf:"bytes,5,opt,name=is,proto3" json:"is,omitempty"`     // allowed, denied, absent, undecided
 	Because     string                 `protobuf:"bytes,6,opt,name=because,proto3" json:"because,omitempty"`
 	Flows       uint64                 `protobuf:"varint,7,opt,name=flows,proto3" json:"flows,omitempty"`
 	Events      uint64                 `protobuf:"varint,8,opt,name=events,proto3" json:"events,omitempty"`
@@ -1020,8 +1046,10 @@ type AuditReplayGroup struct {
 	LastUnixNs  int64                  `protobuf:"varint,10,opt,name=last_unix_ns,json=lastUnixNs,proto3" json:"last_unix_ns,omitempty"`
 	Samples     []string               `protobuf:"bytes,11,rep,name=samples,proto3" json:"samples,omitempty"`
 	// Source and destination of one of the flows, with the names in TrafficService.Map.
-	MapFrom       string `protobuf:"bytes,12,opt,name=map_from,json=mapFrom,proto3" json:"map_from,omitempty"`
-	MapTo         string `protobuf:"bytes,13,opt,name=map_to,json=mapTo,proto3" json:"map_to,omitempty"`
+	MapFrom string `protobuf:"bytes,12,opt,name=map_from,json=mapFrom,proto3" json:"map_from,omitempty"`
+	MapTo   string `protobuf:"bytes,13,opt,name=map_to,json=mapTo,proto3" json:"map_to,omitempty"`
+	// What the record lacks, if the flows are undecided: "HTTP requests", "query string", "header x-team".
+	Missing       []string `protobuf:"bytes,14,rep,name=missing,proto3" json:"missing,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1145,6 +1173,13 @@ func (x *AuditReplayGroup) GetMapTo() string {
 		return x.MapTo
 	}
 	return ""
+}
+
+func (x *AuditReplayGroup) GetMissing() []string {
+	if x != nil {
+		return x.Missing
+	}
+	return nil
 }
 
 type AuditVerifyRequest struct {
@@ -2922,7 +2957,7 @@ const file_api_varve_v1_audit_proto_rawDesc = "" +
 	"\tthis_node\x18\a \x01(\bR\bthisNode\"<\n" +
 	"\x0eReplayManifest\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\tR\x06source\x12\x12\n" +
-	"\x04text\x18\x02 \x01(\tR\x04text\"\xcb\x03\n" +
+	"\x04text\x18\x02 \x01(\tR\x04text\"\xd9\x04\n" +
 	"\x13AuditReplayResponse\x12 \n" +
 	"\ffrom_unix_ns\x18\x01 \x01(\x03R\n" +
 	"fromUnixNs\x12\x1c\n" +
@@ -2939,7 +2974,10 @@ const file_api_varve_v1_audit_proto_rawDesc = "" +
 	" \x01(\x04R\x0edifferingFlows\x12)\n" +
 	"\x10differing_events\x18\v \x01(\x04R\x0fdifferingEvents\x12\x12\n" +
 	"\x04node\x18\f \x01(\tR\x04node\x12.\n" +
-	"\bcoverage\x18\r \x01(\v2\x12.varve.v1.CoverageR\bcoverage\"\xc6\x02\n" +
+	"\bcoverage\x18\r \x01(\v2\x12.varve.v1.CoverageR\bcoverage\x128\n" +
+	"\tundecided\x18\x0e \x03(\v2\x1a.varve.v1.AuditReplayGroupR\tundecided\x12'\n" +
+	"\x0fundecided_flows\x18\x0f \x01(\x04R\x0eundecidedFlows\x12)\n" +
+	"\x10undecided_events\x18\x10 \x01(\x04R\x0fundecidedEvents\"\xe0\x02\n" +
 	"\x10AuditReplayGroup\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\tR\x04from\x12\x0e\n" +
 	"\x02to\x18\x02 \x01(\tR\x02to\x12\x12\n" +
@@ -2955,7 +2993,8 @@ const file_api_varve_v1_audit_proto_rawDesc = "" +
 	"lastUnixNs\x12\x18\n" +
 	"\asamples\x18\v \x03(\tR\asamples\x12\x19\n" +
 	"\bmap_from\x18\f \x01(\tR\amapFrom\x12\x15\n" +
-	"\x06map_to\x18\r \x01(\tR\x05mapTo\"^\n" +
+	"\x06map_to\x18\r \x01(\tR\x05mapTo\x12\x18\n" +
+	"\amissing\x18\x0e \x03(\tR\amissing\"^\n" +
 	"\x12AuditVerifyRequest\x12\x14\n" +
 	"\x05since\x18\x01 \x01(\tR\x05since\x12\x14\n" +
 	"\x05until\x18\x02 \x01(\tR\x05until\x12\x1c\n" +
@@ -3206,59 +3245,60 @@ var file_api_varve_v1_audit_proto_depIdxs = []int32{
 	11, // 11: varve.v1.AuditReplayResponse.groups:type_name -> varve.v1.AuditReplayGroup
 	34, // 12: varve.v1.AuditReplayResponse.gaps:type_name -> varve.v1.FlowGap
 	35, // 13: varve.v1.AuditReplayResponse.coverage:type_name -> varve.v1.Coverage
-	14, // 14: varve.v1.AuditVerifyResponse.mismatches:type_name -> varve.v1.AuditMismatch
-	36, // 15: varve.v1.AuditVerifyResponse.testimonies:type_name -> varve.v1.Testimony
-	32, // 16: varve.v1.AuditAtResponse.at:type_name -> varve.v1.Moment
-	18, // 17: varve.v1.AuditAtResponse.counts:type_name -> varve.v1.AuditCount
-	37, // 18: varve.v1.AuditAtResponse.namespaces:type_name -> varve.v1.Namespace
-	38, // 19: varve.v1.AuditAtResponse.nodes:type_name -> varve.v1.Node
-	39, // 20: varve.v1.AuditAtResponse.identities:type_name -> varve.v1.Identity
-	40, // 21: varve.v1.AuditAtResponse.endpoints:type_name -> varve.v1.Endpoint
-	41, // 22: varve.v1.AuditAtResponse.policies:type_name -> varve.v1.Policy
-	42, // 23: varve.v1.AuditAtResponse.tables:type_name -> varve.v1.TableStatus
-	43, // 24: varve.v1.AuditAtResponse.rows:type_name -> varve.v1.DumpResponse
-	17, // 25: varve.v1.AuditAtResponse.names:type_name -> varve.v1.LearnedName
-	25, // 26: varve.v1.AuditAtResponse.notes:type_name -> varve.v1.AuditEvent
-	44, // 27: varve.v1.LearnedName.addresses:type_name -> varve.v1.KnownAddress
-	45, // 28: varve.v1.WhyRequest.request:type_name -> varve.v1.RequestQuestion
-	23, // 29: varve.v1.WhyResponse.from:type_name -> varve.v1.AuditParty
-	23, // 30: varve.v1.WhyResponse.to:type_name -> varve.v1.AuditParty
-	24, // 31: varve.v1.WhyResponse.sides:type_name -> varve.v1.AuditSide
-	25, // 32: varve.v1.WhyResponse.events:type_name -> varve.v1.AuditEvent
-	26, // 33: varve.v1.WhyResponse.flip:type_name -> varve.v1.AuditFlip
-	25, // 34: varve.v1.WhyResponse.notes:type_name -> varve.v1.AuditEvent
-	21, // 35: varve.v1.WhyResponse.clusters:type_name -> varve.v1.KnownCluster
-	22, // 36: varve.v1.WhyResponse.others:type_name -> varve.v1.ClusterWhy
-	21, // 37: varve.v1.ClusterWhy.cluster:type_name -> varve.v1.KnownCluster
-	20, // 38: varve.v1.ClusterWhy.why:type_name -> varve.v1.WhyResponse
-	46, // 39: varve.v1.AuditSide.facts:type_name -> varve.v1.LearnedAddress
-	25, // 40: varve.v1.AuditFlip.event:type_name -> varve.v1.AuditEvent
-	46, // 41: varve.v1.AuditFlip.expired:type_name -> varve.v1.LearnedAddress
-	45, // 42: varve.v1.BisectRequest.request:type_name -> varve.v1.RequestQuestion
-	26, // 43: varve.v1.BisectResponse.flips:type_name -> varve.v1.AuditFlip
-	31, // 44: varve.v1.CorrectionsResponse.corrections:type_name -> varve.v1.Correction
-	32, // 45: varve.v1.CorrectionsResponse.at:type_name -> varve.v1.Moment
-	15, // 46: varve.v1.AuditService.At:input_type -> varve.v1.AuditAtRequest
-	29, // 47: varve.v1.AuditService.Corrections:input_type -> varve.v1.CorrectionsRequest
-	12, // 48: varve.v1.AuditService.Verify:input_type -> varve.v1.AuditVerifyRequest
-	19, // 49: varve.v1.AuditService.Why:input_type -> varve.v1.WhyRequest
-	27, // 50: varve.v1.AuditService.Bisect:input_type -> varve.v1.BisectRequest
-	0,  // 51: varve.v1.AuditService.Diff:input_type -> varve.v1.AuditDiffRequest
-	6,  // 52: varve.v1.AuditService.Provenance:input_type -> varve.v1.ProvenanceRequest
-	8,  // 53: varve.v1.AuditService.Replay:input_type -> varve.v1.AuditReplayRequest
-	16, // 54: varve.v1.AuditService.At:output_type -> varve.v1.AuditAtResponse
-	30, // 55: varve.v1.AuditService.Corrections:output_type -> varve.v1.CorrectionsResponse
-	13, // 56: varve.v1.AuditService.Verify:output_type -> varve.v1.AuditVerifyResponse
-	20, // 57: varve.v1.AuditService.Why:output_type -> varve.v1.WhyResponse
-	28, // 58: varve.v1.AuditService.Bisect:output_type -> varve.v1.BisectResponse
-	1,  // 59: varve.v1.AuditService.Diff:output_type -> varve.v1.AuditDiffResponse
-	7,  // 60: varve.v1.AuditService.Provenance:output_type -> varve.v1.ProvenanceResponse
-	10, // 61: varve.v1.AuditService.Replay:output_type -> varve.v1.AuditReplayResponse
-	54, // [54:62] is the sub-list for method output_type
-	46, // [46:54] is the sub-list for method input_type
-	46, // [46:46] is the sub-list for extension type_name
-	46, // [46:46] is the sub-list for extension extendee
-	0,  // [0:46] is the sub-list for field type_name
+	11, // 14: varve.v1.AuditReplayResponse.undecided:type_name -> varve.v1.AuditReplayGroup
+	14, // 15: varve.v1.AuditVerifyResponse.mismatches:type_name -> varve.v1.AuditMismatch
+	36, // 16: varve.v1.AuditVerifyResponse.testimonies:type_name -> varve.v1.Testimony
+	32, // 17: varve.v1.AuditAtResponse.at:type_name -> varve.v1.Moment
+	18, // 18: varve.v1.AuditAtResponse.counts:type_name -> varve.v1.AuditCount
+	37, // 19: varve.v1.AuditAtResponse.namespaces:type_name -> varve.v1.Namespace
+	38, // 20: varve.v1.AuditAtResponse.nodes:type_name -> varve.v1.Node
+	39, // 21: varve.v1.AuditAtResponse.identities:type_name -> varve.v1.Identity
+	40, // 22: varve.v1.AuditAtResponse.endpoints:type_name -> varve.v1.Endpoint
+	41, // 23: varve.v1.AuditAtResponse.policies:type_name -> varve.v1.Policy
+	42, // 24: varve.v1.AuditAtResponse.tables:type_name -> varve.v1.TableStatus
+	43, // 25: varve.v1.AuditAtResponse.rows:type_name -> varve.v1.DumpResponse
+	17, // 26: varve.v1.AuditAtResponse.names:type_name -> varve.v1.LearnedName
+	25, // 27: varve.v1.AuditAtResponse.notes:type_name -> varve.v1.AuditEvent
+	44, // 28: varve.v1.LearnedName.addresses:type_name -> varve.v1.KnownAddress
+	45, // 29: varve.v1.WhyRequest.request:type_name -> varve.v1.RequestQuestion
+	23, // 30: varve.v1.WhyResponse.from:type_name -> varve.v1.AuditParty
+	23, // 31: varve.v1.WhyResponse.to:type_name -> varve.v1.AuditParty
+	24, // 32: varve.v1.WhyResponse.sides:type_name -> varve.v1.AuditSide
+	25, // 33: varve.v1.WhyResponse.events:type_name -> varve.v1.AuditEvent
+	26, // 34: varve.v1.WhyResponse.flip:type_name -> varve.v1.AuditFlip
+	25, // 35: varve.v1.WhyResponse.notes:type_name -> varve.v1.AuditEvent
+	21, // 36: varve.v1.WhyResponse.clusters:type_name -> varve.v1.KnownCluster
+	22, // 37: varve.v1.WhyResponse.others:type_name -> varve.v1.ClusterWhy
+	21, // 38: varve.v1.ClusterWhy.cluster:type_name -> varve.v1.KnownCluster
+	20, // 39: varve.v1.ClusterWhy.why:type_name -> varve.v1.WhyResponse
+	46, // 40: varve.v1.AuditSide.facts:type_name -> varve.v1.LearnedAddress
+	25, // 41: varve.v1.AuditFlip.event:type_name -> varve.v1.AuditEvent
+	46, // 42: varve.v1.AuditFlip.expired:type_name -> varve.v1.LearnedAddress
+	45, // 43: varve.v1.BisectRequest.request:type_name -> varve.v1.RequestQuestion
+	26, // 44: varve.v1.BisectResponse.flips:type_name -> varve.v1.AuditFlip
+	31, // 45: varve.v1.CorrectionsResponse.corrections:type_name -> varve.v1.Correction
+	32, // 46: varve.v1.CorrectionsResponse.at:type_name -> varve.v1.Moment
+	15, // 47: varve.v1.AuditService.At:input_type -> varve.v1.AuditAtRequest
+	29, // 48: varve.v1.AuditService.Corrections:input_type -> varve.v1.CorrectionsRequest
+	12, // 49: varve.v1.AuditService.Verify:input_type -> varve.v1.AuditVerifyRequest
+	19, // 50: varve.v1.AuditService.Why:input_type -> varve.v1.WhyRequest
+	27, // 51: varve.v1.AuditService.Bisect:input_type -> varve.v1.BisectRequest
+	0,  // 52: varve.v1.AuditService.Diff:input_type -> varve.v1.AuditDiffRequest
+	6,  // 53: varve.v1.AuditService.Provenance:input_type -> varve.v1.ProvenanceRequest
+	8,  // 54: varve.v1.AuditService.Replay:input_type -> varve.v1.AuditReplayRequest
+	16, // 55: varve.v1.AuditService.At:output_type -> varve.v1.AuditAtResponse
+	30, // 56: varve.v1.AuditService.Corrections:output_type -> varve.v1.CorrectionsResponse
+	13, // 57: varve.v1.AuditService.Verify:output_type -> varve.v1.AuditVerifyResponse
+	20, // 58: varve.v1.AuditService.Why:output_type -> varve.v1.WhyResponse
+	28, // 59: varve.v1.AuditService.Bisect:output_type -> varve.v1.BisectResponse
+	1,  // 60: varve.v1.AuditService.Diff:output_type -> varve.v1.AuditDiffResponse
+	7,  // 61: varve.v1.AuditService.Provenance:output_type -> varve.v1.ProvenanceResponse
+	10, // 62: varve.v1.AuditService.Replay:output_type -> varve.v1.AuditReplayResponse
+	55, // [55:63] is the sub-list for method output_type
+	47, // [47:55] is the sub-list for method input_type
+	47, // [47:47] is the sub-list for extension type_name
+	47, // [47:47] is the sub-list for extension extendee
+	0,  // [0:47] is the sub-list for field type_name
 }
 
 func init() { file_api_varve_v1_audit_proto_init() }

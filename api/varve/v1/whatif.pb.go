@@ -265,14 +265,16 @@ func (x *ReplayNodeUpdate) GetResult() *ReplayNodeResult {
 }
 
 type ReplayNodeResult struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Coverage      *NodeCoverage          `protobuf:"bytes,1,opt,name=coverage,proto3" json:"coverage,omitempty"`
-	Shares        []*ReplayShare         `protobuf:"bytes,2,rep,name=shares,proto3" json:"shares,omitempty"`
-	Skipped       uint64                 `protobuf:"varint,3,opt,name=skipped,proto3" json:"skipped,omitempty"` // as in AuditReplayResponse
-	Unexplained   uint64                 `protobuf:"varint,4,opt,name=unexplained,proto3" json:"unexplained,omitempty"`
-	TooOld        uint64                 `protobuf:"varint,5,opt,name=too_old,json=tooOld,proto3" json:"too_old,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	Coverage    *NodeCoverage          `protobuf:"bytes,1,opt,name=coverage,proto3" json:"coverage,omitempty"`
+	Shares      []*ReplayShare         `protobuf:"bytes,2,rep,name=shares,proto3" json:"shares,omitempty"`
+	Skipped     uint64                 `protobuf:"varint,3,opt,name=skipped,proto3" json:"skipped,omitempty"` // as in AuditReplayResponse
+	Unexplained uint64                 `protobuf:"varint,4,opt,name=unexplained,proto3" json:"unexplained,omitempty"`
+	TooOld      uint64                 `protobuf:"varint,5,opt,name=too_old,json=tooOld,proto3" json:"too_old,omitempty"`
+	// False for an agent of an earlier release, which counts undecided flows as unchanged.
+	FindsUndecided bool `protobuf:"varint,6,opt,name=finds_undecided,json=findsUndecided,proto3" json:"finds_undecided,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *ReplayNodeResult) Reset() {
@@ -340,6 +342,13 @@ func (x *ReplayNodeResult) GetTooOld() uint64 {
 	return 0
 }
 
+func (x *ReplayNodeResult) GetFindsUndecided() bool {
+	if x != nil {
+		return x.FindsUndecided
+	}
+	return false
+}
+
 // ReplayShare is what one end has recorded of the connections from one node to another, or to the same.
 type ReplayShare struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -348,7 +357,7 @@ type ReplayShare struct {
 	AtServer      bool                   `protobuf:"varint,3,opt,name=at_server,json=atServer,proto3" json:"at_server,omitempty"` // recorded at the servers' ingress, not at the clients' egress
 	Flows         uint64                 `protobuf:"varint,4,opt,name=flows,proto3" json:"flows,omitempty"`
 	Events        uint64                 `protobuf:"varint,5,opt,name=events,proto3" json:"events,omitempty"`
-	Groups        []*AuditReplayGroup    `protobuf:"bytes,6,rep,name=groups,proto3" json:"groups,omitempty"`
+	Groups        []*AuditReplayGroup    `protobuf:"bytes,6,rep,name=groups,proto3" json:"groups,omitempty"` // also the undecided ones
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -494,9 +503,11 @@ func (x *SuggestRequest) GetThisNode() bool {
 }
 
 type SuggestResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Manifest      string                 `protobuf:"bytes,1,opt,name=manifest,proto3" json:"manifest,omitempty"` // YAML, one document for each policy
-	Coverage      *Coverage              `protobuf:"bytes,2,opt,name=coverage,proto3" json:"coverage,omitempty"`
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Manifest string                 `protobuf:"bytes,1,opt,name=manifest,proto3" json:"manifest,omitempty"` // YAML, one document for each policy
+	Coverage *Coverage              `protobuf:"bytes,2,opt,name=coverage,proto3" json:"coverage,omitempty"`
+	// Where the policies select more than a workload, or depend on something that may change.
+	Warnings      []string `protobuf:"bytes,3,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -541,6 +552,13 @@ func (x *SuggestResponse) GetManifest() string {
 func (x *SuggestResponse) GetCoverage() *Coverage {
 	if x != nil {
 		return x.Coverage
+	}
+	return nil
+}
+
+func (x *SuggestResponse) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
 	}
 	return nil
 }
@@ -657,13 +675,14 @@ func (x *SuggestNodeResponse) GetConnections() []*SeenConnection {
 	return nil
 }
 
-// SeenParty is one end of connections, as a policy names it: a workload, an entity or an address.
+// SeenParty is one end of connections, as a policy names it: a workload, an entity, an address or a DNS name.
 type SeenParty struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Namespace     string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	Labels        map[string]string      `protobuf:"bytes,2,rep,name=labels,proto3" json:"labels,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	Entity        string                 `protobuf:"bytes,3,opt,name=entity,proto3" json:"entity,omitempty"`
 	Cidr          string                 `protobuf:"bytes,4,opt,name=cidr,proto3" json:"cidr,omitempty"`
+	DnsNames      []string               `protobuf:"bytes,5,rep,name=dns_names,json=dnsNames,proto3" json:"dns_names,omitempty"` // with cidr: the names by which the client had learned the address
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -726,6 +745,13 @@ func (x *SeenParty) GetCidr() string {
 	return ""
 }
 
+func (x *SeenParty) GetDnsNames() []string {
+	if x != nil {
+		return x.DnsNames
+	}
+	return nil
+}
+
 // SeenConnection says what a node's policies did with the connections between two parties at one port.
 type SeenConnection struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -736,6 +762,8 @@ type SeenConnection struct {
 	LeftClient    bool                   `protobuf:"varint,5,opt,name=left_client,json=leftClient,proto3" json:"left_client,omitempty"`          // some passed the client's egress
 	ReachedServer bool                   `protobuf:"varint,6,opt,name=reached_server,json=reachedServer,proto3" json:"reached_server,omitempty"` // some passed the server's ingress
 	Refused       bool                   `protobuf:"varint,7,opt,name=refused,proto3" json:"refused,omitempty"`                                  // the server's ingress dropped some
+	DnsQueries    []string               `protobuf:"bytes,8,rep,name=dns_queries,json=dnsQueries,proto3" json:"dns_queries,omitempty"`           // the names in the DNS queries that the proxy let pass
+	UnseenQueries bool                   `protobuf:"varint,9,opt,name=unseen_queries,json=unseenQueries,proto3" json:"unseen_queries,omitempty"` // some connections to a DNS server did not pass the proxy
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -819,6 +847,20 @@ func (x *SeenConnection) GetRefused() bool {
 	return false
 }
 
+func (x *SeenConnection) GetDnsQueries() []string {
+	if x != nil {
+		return x.DnsQueries
+	}
+	return nil
+}
+
+func (x *SeenConnection) GetUnseenQueries() bool {
+	if x != nil {
+		return x.UnseenQueries
+	}
+	return false
+}
+
 var File_api_varve_v1_whatif_proto protoreflect.FileDescriptor
 
 const file_api_varve_v1_whatif_proto_rawDesc = "" +
@@ -843,13 +885,14 @@ const file_api_varve_v1_whatif_proto_rawDesc = "" +
 	"\x10ReplayNodeUpdate\x12\x16\n" +
 	"\x06judged\x18\x01 \x01(\x04R\x06judged\x12\x14\n" +
 	"\x05found\x18\x02 \x01(\x04R\x05found\x122\n" +
-	"\x06result\x18\x03 \x01(\v2\x1a.varve.v1.ReplayNodeResultR\x06result\"\xca\x01\n" +
+	"\x06result\x18\x03 \x01(\v2\x1a.varve.v1.ReplayNodeResultR\x06result\"\xf3\x01\n" +
 	"\x10ReplayNodeResult\x122\n" +
 	"\bcoverage\x18\x01 \x01(\v2\x16.varve.v1.NodeCoverageR\bcoverage\x12-\n" +
 	"\x06shares\x18\x02 \x03(\v2\x15.varve.v1.ReplayShareR\x06shares\x12\x18\n" +
 	"\askipped\x18\x03 \x01(\x04R\askipped\x12 \n" +
 	"\vunexplained\x18\x04 \x01(\x04R\vunexplained\x12\x17\n" +
-	"\atoo_old\x18\x05 \x01(\x04R\x06tooOld\"\xce\x01\n" +
+	"\atoo_old\x18\x05 \x01(\x04R\x06tooOld\x12'\n" +
+	"\x0ffinds_undecided\x18\x06 \x01(\bR\x0efindsUndecided\"\xce\x01\n" +
 	"\vReplayShare\x12\x1f\n" +
 	"\vclient_node\x18\x01 \x01(\tR\n" +
 	"clientNode\x12\x1f\n" +
@@ -863,25 +906,27 @@ const file_api_varve_v1_whatif_proto_rawDesc = "" +
 	"\x05since\x18\x01 \x01(\tR\x05since\x12\x14\n" +
 	"\x05until\x18\x02 \x01(\tR\x05until\x12\x1c\n" +
 	"\tnamespace\x18\x03 \x01(\tR\tnamespace\x12\x1b\n" +
-	"\tthis_node\x18\x04 \x01(\bR\bthisNode\"]\n" +
+	"\tthis_node\x18\x04 \x01(\bR\bthisNode\"y\n" +
 	"\x0fSuggestResponse\x12\x1a\n" +
 	"\bmanifest\x18\x01 \x01(\tR\bmanifest\x12.\n" +
-	"\bcoverage\x18\x02 \x01(\v2\x12.varve.v1.CoverageR\bcoverage\"`\n" +
+	"\bcoverage\x18\x02 \x01(\v2\x12.varve.v1.CoverageR\bcoverage\x12\x1a\n" +
+	"\bwarnings\x18\x03 \x03(\tR\bwarnings\"`\n" +
 	"\x12SuggestNodeRequest\x12,\n" +
 	"\x06period\x18\x01 \x01(\v2\x14.varve.v1.FlowPeriodR\x06period\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\"\xb4\x01\n" +
 	"\x13SuggestNodeResponse\x122\n" +
 	"\bcoverage\x18\x01 \x01(\v2\x16.varve.v1.NodeCoverageR\bcoverage\x12-\n" +
 	"\aparties\x18\x02 \x03(\v2\x13.varve.v1.SeenPartyR\aparties\x12:\n" +
-	"\vconnections\x18\x03 \x03(\v2\x18.varve.v1.SeenConnectionR\vconnections\"\xc9\x01\n" +
+	"\vconnections\x18\x03 \x03(\v2\x18.varve.v1.SeenConnectionR\vconnections\"\xe6\x01\n" +
 	"\tSeenParty\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x127\n" +
 	"\x06labels\x18\x02 \x03(\v2\x1f.varve.v1.SeenParty.LabelsEntryR\x06labels\x12\x16\n" +
 	"\x06entity\x18\x03 \x01(\tR\x06entity\x12\x12\n" +
-	"\x04cidr\x18\x04 \x01(\tR\x04cidr\x1a9\n" +
+	"\x04cidr\x18\x04 \x01(\tR\x04cidr\x12\x1b\n" +
+	"\tdns_names\x18\x05 \x03(\tR\bdnsNames\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xc6\x01\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x8e\x02\n" +
 	"\x0eSeenConnection\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\rR\x04from\x12\x0e\n" +
 	"\x02to\x18\x02 \x01(\rR\x02to\x12\x1a\n" +
@@ -890,7 +935,10 @@ const file_api_varve_v1_whatif_proto_rawDesc = "" +
 	"\vleft_client\x18\x05 \x01(\bR\n" +
 	"leftClient\x12%\n" +
 	"\x0ereached_server\x18\x06 \x01(\bR\rreachedServer\x12\x18\n" +
-	"\arefused\x18\a \x01(\bR\arefused2\xba\x02\n" +
+	"\arefused\x18\a \x01(\bR\arefused\x12\x1f\n" +
+	"\vdns_queries\x18\b \x03(\tR\n" +
+	"dnsQueries\x12%\n" +
+	"\x0eunseen_queries\x18\t \x01(\bR\runseenQueries2\xba\x02\n" +
 	"\rWhatIfService\x12E\n" +
 	"\x06Replay\x12\x1c.varve.v1.AuditReplayRequest\x1a\x16.varve.v1.ReplayUpdate\"\x03\x90\x02\x010\x01\x12L\n" +
 	"\n" +
