@@ -1,5 +1,6 @@
-// Package genhistory generates histories for benchmarks. The same seed gives the same events on every
-// machine, and in every version in which this package is unchanged.
+// Package genhistory generates histories: large ones for benchmarks ([Mix]), and small ones with every kind of
+// event for tests ([EveryKind]). The same seed gives the same events on every machine, and in every version in
+// which this package is unchanged.
 package genhistory
 
 import (
