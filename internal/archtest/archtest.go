@@ -99,7 +99,7 @@ var Forbidden = slices.Concat(
 	only("metrics", "other packages report to the metrics; the metrics call nobody", "dataplane", "ipsec", "flows", "projections", "fsm", "policy", "log", "log/eventpb", "log/raftlog", "log/history", "bpf", "bpf/abi", "internal"),
 	only("endpoint", "this package needs the machine and the state, but not the API, so that any program that starts containers can use it", "dataplane", "ipsec", "projections", "fsm", "policy", "log", "log/eventpb", "bpf", "bpf/abi", "internal"),
 	only("internal", "helpers and test kits may use the domain packages, but not the agent",
-		"log", "log/eventpb", "log/raftlog", "log/history", "log/journal", "policy", "fsm", "projections", "bpf/abi", "cluster", "cluster/trust", "api"),
+		"log", "log/eventpb", "log/raftlog", "log/history", "log/journal", "policy", "service", "fsm", "projections", "bpf/abi", "cluster", "cluster/trust", "api"),
 	only(reader, "all packages read files in the same way, so the reader can depend on none of them"),
 	only("internal/archive", "the archive is written by agents, and read without one",
 		"past", "flows", "log", "log/eventpb", "log/history", "fsm", "policy", "projections", "bpf/abi", "internal"),
