@@ -60,14 +60,17 @@ static __always_inline const struct endpoint_value *proxy_user(const struct pack
  * only use through the proxy. If it were allowed, the receiver could bypass the proxy by
  * replying to it.
  */
-static __noinline bool bypasses_proxy(const struct packet *p, const struct endpoint_value *to)
+__noinline bool bypasses_proxy(const struct packet *p, const struct endpoint_value *to)
 {
-	struct trace t = { .endpoint = to->id, .flags = TRACE_BACKWARD };
-	bool egress = p->direction == DIR_EGRESS;
+	struct trace t = { .flags = TRACE_BACKWARD };
 	__u32 ifindex;
 	__u64 peer;
 
-	if ((p->protocol != PROTO_UDP && !(egress && p->protocol == PROTO_TCP)) ||
+	if (!p || !to)
+		return true;
+	t.endpoint = to->id;
+	if ((p->protocol != PROTO_UDP &&
+	     !(p->direction == DIR_EGRESS && p->protocol == PROTO_TCP)) ||
 	    (p->flags & PKT_RELATED))
 		return false;
 	peer = ipcache_peer(&p->src, p->ethertype, &ifindex);
@@ -91,13 +94,14 @@ static __noinline bool has_no_flow(const struct packet *p, const struct ct_value
  * Delivers p if a proxy waits for it, and drops it if it would bypass the proxy of its
  * receiver. Otherwise it returns RESULT_CONTINUE.
  */
-static __noinline enum result check_proxy(struct __sk_buff *skb, const struct packet *p,
-					  const struct endpoint_value *own,
-					  const struct ct_value *ct)
+__noinline enum result check_proxy(struct __sk_buff *skb, const struct packet *p,
+				   const struct endpoint_value *own, const struct ct_value *ct)
 {
 	const struct endpoint_value *to;
 	enum result result;
 
+	if (!p || !own)
+		return TC_ACT_SHOT;
 	if (from_proxy(skb) || (p->flags & PKT_OPENS))
 		return RESULT_CONTINUE;
 	to = proxy_user(p, own);
@@ -227,11 +231,13 @@ static __noinline enum result release(struct __sk_buff *skb, const struct packet
 #define NEIGHBOUR_BYTES 128
 
 /* Handles a packet without a flow. parsed is not PARSED_FLOW. */
-static __noinline enum result not_a_flow(struct __sk_buff *skb, struct packet *p,
-					 enum parsed parsed)
+__noinline enum result not_a_flow(struct __sk_buff *skb, struct packet *p, enum parsed parsed)
 {
-	bool egress = p->direction == DIR_EGRESS;
+	bool egress;
 
+	if (!p)
+		return TC_ACT_SHOT;
+	egress = p->direction == DIR_EGRESS;
 	if (egress && (parsed == PARSED_ARP || parsed == PARSED_ND) && skb->len > NEIGHBOUR_BYTES)
 		return drop_early(skb, p, 0, REASON_MALFORMED);
 	switch (parsed) {

@@ -48,6 +48,7 @@ func stackFits(t *testing.T, spec *ebpf.CollectionSpec) {
 	}
 	defer c.Close()
 	for name, p := range spec.Programs {
+		t.Logf("%s: the verifier has %s", name, processedLine.FindString(c.Programs[name].VerifierLog))
 		functions := functionsOf(p.Instructions)
 		depths := stackDepths(t, c.Programs[name].VerifierLog)
 		if len(depths) < len(functions) {
@@ -83,6 +84,8 @@ func stackFits(t *testing.T, spec *ebpf.CollectionSpec) {
 		}
 	}
 }
+
+var processedLine = regexp.MustCompile(`processed \d+ insns`)
 
 type function struct {
 	name  string

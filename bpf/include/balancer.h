@@ -145,13 +145,17 @@ static __noinline enum result leave_to_stack(struct __sk_buff *skb, const struct
  * if a flow began in the stack, it continues there, because the stack tracks connections.
  * The stack also checks whether the source may come from this interface.
  */
-static __noinline enum result serve(struct __sk_buff *skb, const struct packet *p, __u32 ifindex)
+__noinline enum result serve(struct __sk_buff *skb, const struct packet *p, __u32 ifindex)
 {
 	const struct endpoint_value *to = endpoint_find(ifindex);
 	const struct config *cfg = config_get();
-	__u32 src = ct_src_side(p), mtu = 0;
-	struct ct_value *ct = flow_of(p, src);
+	__u32 src, mtu = 0;
+	struct ct_value *ct;
 
+	if (!p)
+		return TC_ACT_SHOT;
+	src = ct_src_side(p);
+	ct = flow_of(p, src);
 	if (slaves || p->link || !cfg || !to || framing_get().encrypted)
 		return TC_ACT_UNSPEC;
 	if (to->flags & ENDPOINT_ADOPTED)

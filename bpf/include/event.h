@@ -44,17 +44,19 @@ static __always_inline void count(__u32 index, __u64 bytes)
 	}
 }
 
-static __noinline void emit(struct __sk_buff *skb, const struct packet *p, const struct trace *t,
-			    enum event_type type, enum reason reason)
+__noinline int emit(struct __sk_buff *skb, const struct packet *p, const struct trace *t,
+		    enum event_type type, enum reason reason)
 {
 	const union addr *client = 0;
 	struct event *e = 0;
 
+	if (!p || !t)
+		return 0;
 	if (share_event(p))
 		e = bpf_ringbuf_reserve(&events, sizeof(*e), 0);
 	if (!e) {
 		count(COUNTER_LOST_EVENTS, skb->len);
-		return;
+		return 0;
 	}
 	e->time_ns = bpf_ktime_get_boot_ns();
 	e->row = t->row;
@@ -87,6 +89,7 @@ static __noinline void emit(struct __sk_buff *skb, const struct packet *p, const
 	e->ethertype = p->ethertype;
 	e->pad = 0;
 	bpf_ringbuf_submit(e, 0);
+	return 0;
 }
 
 /* Reports why p would have been dropped without audit mode. */

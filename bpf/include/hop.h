@@ -31,12 +31,13 @@ struct {
 } hops SEC(".maps");
 
 /* Searches the host's routing tables for the next hop to an address. */
-static __noinline int hop_find(struct __sk_buff *skb, struct hop *hop, const union addr *to,
-			       __u32 jiffy)
+__noinline int hop_find(struct __sk_buff *skb, struct hop *hop, const union addr *to, __u32 jiffy)
 {
 	struct bpf_fib_lookup way;
 	__u32 mtu;
 
+	if (!hop || !to)
+		return 0;
 	hop->to = *to;
 	hop->jiffy = jiffy;
 	way = (struct bpf_fib_lookup){ .family = AF_INET, .ifindex = skb->ifindex, .tot_len = 1 };

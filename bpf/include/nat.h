@@ -88,19 +88,19 @@ static __always_inline bool nat_goes_on(const struct packet *p, const struct nat
  * direction. Otherwise, if only the client sent packets for a long time, the reply would
  * not be translated back.
  */
-static __noinline void nat_touch(const struct packet *p, struct nat_value *v, enum nat_hook hook)
+__noinline int nat_touch(const struct packet *p, struct nat_value *v, enum nat_hook hook)
 {
 	const struct config *cfg = config_get();
 	__u32 now = now_seconds(), expires;
 	struct nat_value *back;
 
-	if (!cfg)
-		return;
+	if (!p || !v || !cfg)
+		return 0;
 	if (p->tcp & ~v->tcp)
 		v->tcp |= p->tcp;
 	expires = now + nat_lifetime(cfg, p->protocol, v->tcp);
 	if (v->expires == expires)
-		return;
+		return 0;
 	v->expires = expires;
 
 	struct nat_key key = { .protocol = p->protocol, .hook = hook ^ 1 };
@@ -118,6 +118,7 @@ static __noinline void nat_touch(const struct packet *p, struct nat_value *v, en
 	back = bpf_map_lookup_elem(&nat, &key);
 	if (back)
 		back->expires = now + nat_lifetime(cfg, p->protocol, back->tcp);
+	return 0;
 }
 
 /* Updates the row for a packet of the flow, and translates the packet. */
@@ -168,11 +169,13 @@ static __noinline bool nat_over(const struct nat_key *answers, const struct nat_
  * Adds a row. It returns false if a live flow uses the key. If several CPUs want the place
  * of an expired flow, only one of them gets it. own has the same meaning as for nat_over().
  */
-static __noinline bool nat_claim(const struct nat_key *key, const struct nat_value *v, bool own)
+__noinline bool nat_claim(const struct nat_key *key, const struct nat_value *v, bool own)
 {
 	__u32 now = now_seconds(), expires;
 	struct nat_value *has;
 
+	if (!key || !v)
+		return false;
 	if (!bpf_map_update_elem(&nat, key, v, BPF_NOEXIST))
 		return true;
 	has = bpf_map_lookup_elem(&nat, key);

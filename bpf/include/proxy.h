@@ -313,10 +313,12 @@ static __noinline enum result to_l7(struct __sk_buff *skb, const struct packet *
  * delivers p to the proxy. Otherwise it returns RESULT_CONTINUE. No policy applies, because the
  * proxy has sent the request.
  */
-static __noinline enum result answer(struct __sk_buff *skb, const struct packet *p)
+__noinline enum result answer(struct __sk_buff *skb, const struct packet *p)
 {
 	struct bpf_sock *sk;
 
+	if (!p)
+		return TC_ACT_SHOT;
 	if (slaves || (p->flags & PKT_NO_FLOW))
 		return RESULT_CONTINUE;
 	if (p->protocol != PROTO_TCP && p->protocol != PROTO_UDP)

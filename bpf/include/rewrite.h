@@ -22,11 +22,12 @@ struct place {
 	bool ipv4;
 };
 
-static __noinline long put_address(struct __sk_buff *skb, const struct place *at, const __u8 *addr)
+__noinline int put_address(struct __sk_buff *skb, const struct place *at, const union addr *to)
 {
-	const union addr *to = (const union addr *)addr;
 	__s64 changed;
 
+	if (!at || !to)
+		return -1;
 	if (at->ipv4) {
 		__u32 address = at->ip + (at->source ? 12 : 16);
 
@@ -144,7 +145,7 @@ __noinline int rewrite_cited(struct __sk_buff *skb, struct packet *p, const stru
 	 * over the message.
 	 */
 	at.checksum = at.ipv4 ? 0 : checksum;
-	if (put_address(skb, &at, to->addr))
+	if (put_address(skb, &at, (const union addr *)to->addr))
 		return -1;
 	l4 = transport(skb, p, p->cited, &whole);
 	if (!l4)
@@ -181,7 +182,7 @@ static __noinline long rewrite_reporter(struct __sk_buff *skb, const struct pack
 		at.checksum = p->cited - sizeof(struct icmp) + checksum_offset(PROTO_ICMPV6);
 		at.flags = BPF_F_PSEUDO_HDR;
 	}
-	return put_address(skb, &at, p->src.b);
+	return put_address(skb, &at, (const union addr *)p->src.b);
 }
 
 /*
@@ -216,7 +217,8 @@ __noinline int rewrite(struct __sk_buff *skb, struct packet *p, const struct nat
 		at.checksum = sum;
 		at.flags = BPF_F_PSEUDO_HDR | (protocol == PROTO_UDP ? BPF_F_MARK_MANGLED_0 : 0);
 	}
-	if ((!related || has_address(skb, &at)) && put_address(skb, &at, to->addr))
+	if ((!related || has_address(skb, &at)) &&
+	    put_address(skb, &at, (const union addr *)to->addr))
 		return -1;
 	if (l4 && !related &&
 	    put_port(skb, l4 + port_offset(protocol, to->source), *port, to->port, sum, at.flags))

@@ -73,13 +73,15 @@ static __always_inline const struct backend_value *backend_find(__u64 set, const
 #define DRAW_TRIES 8 /* because a set can change while it is read */
 
 /* Chooses one of the backends of a set at random. It returns false if there is none. */
-static __noinline bool draw(__u64 set, struct slot_value *backend)
+__noinline bool draw(__u64 set, struct slot_value *backend)
 {
 	struct slot_key key = { .set = set };
 	const struct slot_value *slot;
 	const struct set_value *s;
 	bool drawn = false;
 
+	if (!backend)
+		return false;
 	for (int i = 0; i < DRAW_TRIES && !drawn; i++) {
 		s = bpf_map_lookup_elem(&sets, &set);
 		if (!s || !s->count)

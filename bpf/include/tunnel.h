@@ -266,22 +266,25 @@ static __noinline long translate_client(struct __sk_buff *skb, struct packet *p,
  * Remembers the address of the client that another node has forwarded with p. machine is the
  * sender of the frame; NULL: it was checked. The look-up also keeps the row from being evicted.
  */
-static __noinline void note_client(struct __sk_buff *skb, const struct packet *p,
-				   const union addr *machine)
+__noinline int note_client(struct __sk_buff *skb, const struct packet *p, const union addr *machine)
 {
-	const union addr *known = origin_find(p, false);
+	const union addr *known;
 	struct ct_value *ct;
 	union addr client = {};
 
+	if (!p)
+		return 0;
+	known = origin_find(p, false);
 	if (!(known && origin_differs(skb, known)) && !origin_read(skb, &client))
-		return;
+		return 0;
 	if ((known && addr_equal(known, &client)) || (machine && check_machine(p, machine)))
-		return;
+		return 0;
 	ct = known ? flow_of(p, ct_src_side(p)) : 0;
 	if (ct)
 		ct->expires =
 			now_seconds(); /* the port and its verdict belonged to another client */
 	origin_put(p, &client, ID_WORLD, WAY_ROUTED);
+	return 0;
 }
 
 /*
@@ -309,14 +312,16 @@ static __noinline bool needs_host(struct __sk_buff *skb, struct packet *p)
  * Delivers p, whose sender was checked, to the hook before the container that has its
  * destination address, or to the host's network stack. rare says that p contains only addresses.
  */
-static __noinline enum result enter_slowly(struct __sk_buff *skb, struct packet *p, bool by_host,
-					   bool rare)
+__noinline enum result enter_slowly(struct __sk_buff *skb, struct packet *p, bool by_host,
+				    bool rare)
 {
 	const struct config *cfg = config_get();
 	const struct endpoint_value *to;
 	const struct tunnel *t;
 	__u32 ifindex;
 
+	if (!p)
+		return TC_ACT_SHOT;
 	if (is_host(ipcache_peer(&p->dst, p->ethertype, &ifindex))) {
 		if (translate_client(skb, p, NAT_IN) < 0)
 			return TC_ACT_SHOT;
