@@ -40,19 +40,10 @@ func TestFailover(t *testing.T) {
 		{"link for announcing fails", linkFails},
 		{"worker hands over, and is removed", handOverAndRemove},
 	} {
-		// A starved machine may cause an election or a false suspicion. So a step has several tries.
 		if !t.Run(step.name, func(t *testing.T) {
 			defer func(parent *testing.T) { s.T = parent }(s.T)
 			s.T = t
-			for try := 1; ; try++ {
-				err := step.run(s)
-				if err == nil {
-					return
-				}
-				if t.Log(err); try == 5 {
-					t.FailNow()
-				}
-			}
+			s.must(s.unlessStalled(func() error { return step.run(s) }))
 		}) {
 			return
 		}
@@ -73,7 +64,7 @@ func (s *site) steady(before owners, fault func()) error {
 			return fmt.Errorf("%s has moved: %v", a, now)
 		}
 	}
-	return errors.Join(l.failed...)
+	return l.lost()
 }
 
 func idle(s *site) error {
@@ -203,7 +194,7 @@ func shutsDown(s *site, m machine) error {
 	m.Agent.Stop()
 	s.Logf("the agent has ended after %s", time.Since(began).Round(time.Millisecond))
 	said := m.Agent.Log()
-	time.Sleep(time.Second / 2) // for the connections that were open at the move
+	l.awaitOpen(s) // those from before the move go on through this node
 	s.must(m.Plug(false))
 	time.Sleep(time.Second)
 	l.stop()
@@ -218,7 +209,7 @@ func shutsDown(s *site, m machine) error {
 			return fmt.Errorf("%s: %v; the agent said:\n%s", a, after[a], said)
 		}
 	}
-	return errors.Join(l.failed...)
+	return l.lost()
 }
 
 // noQuorum freezes two voters. The worker's addresses then stay with it, although it is cut off.
@@ -247,7 +238,7 @@ func noQuorum(s *site) error {
 	if len(kept) != len(before.of(worker)) {
 		return fmt.Errorf("without a quorum, the worker has kept only %v", kept)
 	}
-	return err
+	return lost(err)
 }
 
 func poolIsEdited(s *site) error {
@@ -283,20 +274,19 @@ func linkFails(s *site) error {
 
 func handOverAndRemove(s *site) error {
 	worker := s.nodes[3]
-	s.eventually("a hand-over", func(ctx context.Context) error {
-		_, err := worker.Varve(ctx, "node", "hand-over")
-		return err
-	})
+	s.varveAt(worker, "node", "hand-over")
 	s.await("no address at the worker", func(o owners) bool { return len(o.of(worker)) == 0 })
 	gone := s.follower()
 	s.down[gone] = true
-	s.eventually("the removal", func(ctx context.Context) error {
-		out, err := s.up().Varve(ctx, "node", "remove", gone.Name)
-		if strings.Contains(out, "is not in the cluster") { // an earlier try has worked
+	tried := false
+	s.must(s.unlessStalled(func() error {
+		out, err := s.up().Varve(s.Context(), "node", "remove", gone.Name)
+		if tried && strings.Contains(out, "is not in the cluster") { // the try before the stall has worked
 			return nil
 		}
+		tried = true
 		return err
-	})
+	}))
 	after := s.await("no address at the removed node", func(o owners) bool { return len(o.of(gone)) == 0 })
 	s.must(gone.Plug(false))
 	s.answer(after)

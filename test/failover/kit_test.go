@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -128,7 +129,12 @@ func (s *site) up() machine {
 	return s.nodes[slices.IndexFunc(s.nodes, func(m machine) bool { return !s.down[m] })]
 }
 
-// varve runs a command, again and again if an election interrupts it.
+// unlessStalled returns the error of a step, unless a stall of the machine explains it and the next try works.
+func (s *site) unlessStalled(step func() error) error {
+	return repeatIfStalled(s, func() func() time.Duration { return watchStalls(s, s.TempDir()) }, step)
+}
+
+// varve runs a command, which must work.
 func (s *site) varve(args ...string) string {
 	s.Helper()
 	return s.varveAt(s.up(), args...)
@@ -136,10 +142,10 @@ func (s *site) varve(args ...string) string {
 
 func (s *site) varveAt(m machine, args ...string) (out string) {
 	s.Helper()
-	s.eventually(strings.Join(args, " "), func(ctx context.Context) (err error) {
-		out, err = m.Varve(ctx, args...)
+	s.must(s.unlessStalled(func() (err error) {
+		out, err = m.Varve(s.Context(), args...)
 		return err
-	})
+	}))
 	return out
 }
 
@@ -266,6 +272,7 @@ type load struct {
 
 	mu          sync.Mutex
 	made        int
+	openSince   map[netip.Addr]time.Time // when the newest connection to each address began
 	failed      []error
 	longestWait time.Duration // between two good connections to one address
 }
@@ -274,12 +281,15 @@ type load struct {
 func (s *site) load(to owners, limit time.Duration) *load {
 	ctx, cancel := context.WithCancel(s.Context())
 	var running sync.WaitGroup
-	l := &load{stop: func() { cancel(); running.Wait() }}
+	l := &load{stop: func() { cancel(); running.Wait() }, openSince: map[netip.Addr]time.Time{}}
 	s.Cleanup(l.stop)
 	for a := range to {
 		running.Go(func() {
 			good := time.Now()
 			for range timing.Every(ctx, 50*time.Millisecond) {
+				l.mu.Lock()
+				l.openSince[a] = time.Now()
+				l.mu.Unlock()
 				err := s.client.NS.ExchangeTCP(netip.AddrPortFrom(a, 80), limit)
 				l.mu.Lock()
 				l.made, l.longestWait = l.made+1, max(l.longestWait, time.Since(good))
@@ -293,4 +303,25 @@ func (s *site) load(to owners, limit time.Duration) *load {
 		})
 	}
 	return l
+}
+
+// awaitOpen waits until the connections that are open now have ended.
+func (l *load) awaitOpen(t testing.TB) {
+	now := time.Now()
+	testwait.True(t, "the end of the open connections", func() bool {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		return !slices.ContainsFunc(slices.Collect(maps.Values(l.openSince)), now.After)
+	})
+}
+
+// lost returns the errors of the failed connections. The client must have stopped.
+func (l *load) lost() error { return lost(errors.Join(l.failed...)) }
+
+// lost marks the error of a connection, if there is one, as errLost.
+func lost(err error) error {
+	if err == nil {
+		return nil
+	}
+	return fmt.Errorf("%w: %w", errLost, err)
 }
