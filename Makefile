@@ -27,18 +27,18 @@ PKG ?= ./...
 # How many packages are tested at the same time, and how many tests of a package. Most tests wait most of their time.
 TEST_PACKAGES ?= $(shell echo $$(($$(nproc) + 1)))
 TEST_PARALLEL ?= 3
+# The slowest package starts first, so that it does not run alone at the end.
+TEST_FIRST := $(if $(filter ./...,$(PKG)),./test/cluster)
 
 PROTOS := log/eventpb/event.proto flows/flowpb/flow.proto $(wildcard api/varve/v1/*.proto) $(wildcard integrations/hubble/*/*.proto)
 # Files that `make generate` writes.
 GENERATED := '*.pb.go' '*.connect.go' '*_bpfel.go' '*_bpfel.o' '*_bpfeb.go' '*_bpfeb.o'
 
-# Go compiles everything once for each set of flags, so there are only two. The first is for the binary, the tools,
-# test-unit and the emulated machines. The second adds the race detector, for test, vet and lint.
+# Go compiles everything once for each set of flags. So all targets share one set; only test-race needs another.
 # No binary keeps its DWARF, so none is made. GOGC trades memory for a faster compiler.
 BUILD_FLAGS := -trimpath -gcflags=all=-dwarf=false
 export CGO_ENABLED := 0
 export GOFLAGS := $(filter-out $(BUILD_FLAGS),$(shell $(GO) env GOFLAGS 2>/dev/null)) $(BUILD_FLAGS)
-RACE := CGO_ENABLED=1 GOFLAGS='$(GOFLAGS) -race'
 FAST := GOGC=400
 export GO
 
@@ -94,14 +94,21 @@ MICROMAMBA := $(shell command -v micromamba)
 GRPCURL := $(BIN)/grpcurl-$(GRPCURL_VERSION)/bin
 RCLONE := $(BIN)/rclone-$(RCLONE_VERSION)/bin
 
-# Tests that call go themselves get the first set of flags. testreport also fails for skipped tests.
+# Tests that call go themselves never get the race detector. testreport also fails for skipped tests.
 GO_TEST = RAPID_SEED=$(SEED) $(FAST) $(GO) test -json -vet=off -count=1 -timeout $(TEST_TIMEOUT) -p $(TEST_PACKAGES) -parallel $(TEST_PARALLEL) \
   -exec 'env -u GOGC CGO_ENABLED=0'
+TEST_ENV = PATH=$(GRPCURL):$(RCLONE):$(HELM):$$PATH VARVE_TEST_BINARY=$(BIN)/test/varve
+TEST_TAGS := $(if $(MICROMAMBA),-tags apiserver)
 
 .PHONY: test
 test: deps-test vet test-programs ## Vet the code and run the tests that need only this machine's kernel (needs root); PKG=./dataplane/... runs a part
 	@$(if $(MICROMAMBA),,echo 'The tests against a Kubernetes API server do not run, since micromamba is missing.')
-	@PATH=$(GRPCURL):$(RCLONE):$(HELM):$$PATH VARVE_TEST_BINARY=$(BIN)/test/varve CGO_ENABLED=1 $(GO_TEST) -race $(if $(MICROMAMBA),-tags apiserver) $(PKG) | $(GO) run ./hack/testreport
+	@$(TEST_ENV) $(GO_TEST) $(TEST_TAGS) $(TEST_FIRST) $(PKG) | $(GO) run ./hack/testreport
+
+.PHONY: test-race
+test-race: deps-test deps-race test-programs ## Run the tests of the packages with concurrent code under the race detector (needs root); PKG chooses some
+	@packages=$$(hack/race-packages.sh $(TEST_TAGS) $(PKG)); \
+	$(TEST_ENV) CGO_ENABLED=1 $(GO_TEST) -race $(TEST_TAGS) $$packages | $(GO) run ./hack/testreport
 
 # Programs that tests need are built before the tests, so that this time does not count against their limits.
 .PHONY: test-programs
@@ -126,13 +133,13 @@ $(HELM)/helm:
 	hack/program.sh $(@D) kubernetes-helm $(HELM_VERSION) helm.sh/helm/v3/cmd/helm
 
 .PHONY: test-unit
-test-unit: deps-go ## Run the tests that need neither root nor the kernel, without the race detector; PKG chooses some
+test-unit: deps-go ## Run the tests that need neither root nor the kernel; PKG chooses some
 	@packages=$$(hack/unit-packages.sh $(PKG)); \
 	$(GO_TEST) -tags unit $$packages | $(GO) run ./hack/testreport
 
 .PHONY: vet
-vet: deps-race ## Vet the code and its tests, with each build tag
-	$(RACE) $(FAST) hack/vet.sh $(PKG)
+vet: deps-go ## Vet the code and its tests, with each build tag
+	$(FAST) hack/vet.sh $(PKG)
 
 .PHONY: test-vm
 test-vm: deps-vm ## Run the kernel tests on Debian's 6.1 and 6.12 in emulated machines; VM=-quick runs fewer, VM="-run=regexp -kernels=bookworm" chooses some
@@ -230,10 +237,10 @@ add-release: deps-go ## Record what the git revision REV offers, so that check-a
 GOLANGCI_LINT := $(BIN)/golangci-lint-$(GOLANGCI_LINT_VERSION)/bin/golangci-lint
 
 .PHONY: lint
-lint: deps-race $(GOLANGCI_LINT) ## Check the pure packages, and run the linters in .golangci.yml on new files
+lint: deps-go $(GOLANGCI_LINT) ## Check the pure packages, and run the linters in .golangci.yml on new files
 	$(GO) test ./internal/lint/purity -vet=off -count=1 -run TestPurePackages
 	@# Cached findings have the paths of their checkout. In another one they would match no new file, and be dropped.
-	GOLANGCI_LINT_CACHE=$(BIN)/lint-cache $(RACE) hack/lint.sh $(LINT_SINCE) $(GOLANGCI_LINT) --build-tags guest,apiserver,distro
+	GOLANGCI_LINT_CACHE=$(BIN)/lint-cache hack/lint.sh $(LINT_SINCE) $(GOLANGCI_LINT) --build-tags guest,apiserver,distro
 
 $(GOLANGCI_LINT):
 	hack/program.sh $(@D) golangci-lint $(GOLANGCI_LINT_VERSION) github.com/golangci/golangci-lint/v2/cmd/golangci-lint
@@ -248,7 +255,7 @@ clean: ## Remove the built files
 	rm -rf varve varve-cni varve-bgp $(BIN)
 
 .PHONY: deps
-deps: deps-test deps-vm deps-generate deps-format ## Install missing packages for all targets (Debian, needs root)
+deps: deps-test deps-race deps-vm deps-generate deps-format ## Install missing packages for all targets (Debian, needs root)
 
 .PHONY: deps-go deps-race deps-demo deps-test deps-vm deps-distro deps-kube deps-bench deps-generate deps-format deps-ui
 deps-go:
@@ -258,7 +265,7 @@ deps-race:
 deps-demo:
 	@GO=$(GO) hack/deps.sh go root
 deps-test:
-	@GO=$(GO) hack/deps.sh go root race net disk dns http bgp browser
+	@GO=$(GO) hack/deps.sh go root net disk dns http bgp browser
 deps-vm:
 	@GO=$(GO) hack/deps.sh go net bgp vm
 deps-distro:

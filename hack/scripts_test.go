@@ -103,3 +103,24 @@ func TestVetCompilesEveryTag(t *testing.T) {
 		t.Errorf("a test that does not compile: %v\n%s", err, out)
 	}
 }
+
+func TestRaceChoosesConcurrentCode(t *testing.T) {
+	r := newRepository(t)
+	const starts = "package a\n\nfunc f() {\n\tgo f()\n}\n"
+	for dir, source := range map[string]string{
+		"starts":      starts,
+		"locks":       "package a\n\nimport \"sync\"\n\nvar mu sync.Mutex\n",
+		"pure":        "package a\n\n// Requests\n// go on.\n",
+		"test/binary": starts,
+	} {
+		r.write(dir+"/a.go", source)
+		r.write(dir+"/a_test.go", "package a\n")
+	}
+	r.write("untested/a.go", starts)
+	if got, want := r.must("$HACK/race-packages.sh ./..."), "example/locks\nexample/starts\n"; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+	if out, err := r.run("$HACK/race-packages.sh ./pure"); err == nil {
+		t.Errorf("no package, and no error: %s", out)
+	}
+}
