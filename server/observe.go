@@ -51,7 +51,9 @@ func (s *Server) observeOwn(ctx context.Context, req *varvev1.ObserveRequest, ke
 		return err
 	}
 	out := flowSender{node: s.Node, view: s.Log.View, keep: keep, last: req.Last, send: send}
-	out.onMap = s.newMapFilter(ctx, req.Filter.GetMap(), s.Node, from, to)
+	if out.onMap, err = s.newMapFilter(ctx, req.Filter.GetMap(), s.Node, from, to); err != nil {
+		return pastError(ctx, err)
+	}
 	if req.Follow {
 		return streamError(s.Flows.Follow(ctx, from, out.flow, out.gap, out.flush))
 	}

@@ -126,7 +126,10 @@ func (a *allFlows) readArchived(ctx context.Context, node string, untilNS int64,
 
 // readRecord sends the flows of a record. For the newest ones it first reads only its end, which is usually enough.
 func (a *allFlows) readRecord(ctx context.Context, r *nodeRecord, send sendObserved) error {
-	onMap := a.server.newMapFilter(ctx, a.filter.GetMap(), r.node, r.fromNS, r.toNS)
+	onMap, err := a.server.newMapFilter(ctx, a.filter.GetMap(), r.node, r.fromNS, r.toNS)
+	if err != nil {
+		return err
+	}
 	for _, span := range []time.Duration{time.Minute, time.Hour, 24 * time.Hour, math.MaxInt64} {
 		from := r.fromNS
 		if a.Last > 0 && int64(span) < r.toNS-from {

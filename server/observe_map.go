@@ -18,11 +18,10 @@ type mapFilter struct {
 	names *traffic.Names
 }
 
-// newMapFilter returns the filter for a period of a node's record, or nil if want is nil. Like the map, it knows
-// the DNS names of the period's end and beginning, as far as the log still has them.
-func (s *Server) newMapFilter(ctx context.Context, want *varvev1.MapFilter, node string, fromNS, toNS int64) *mapFilter {
+// newMapFilter returns the filter for a period of a node's record, or nil if want is nil. It has the names of the map.
+func (s *Server) newMapFilter(ctx context.Context, want *varvev1.MapFilter, node string, fromNS, toNS int64) (*mapFilter, error) {
 	if want == nil {
-		return nil
+		return nil, nil
 	}
 	var views []fsm.View
 	for _, ns := range []int64{toNS, fromNS} {
@@ -32,7 +31,8 @@ func (s *Server) newMapFilter(ctx context.Context, want *varvev1.MapFilter, node
 			}
 		}
 	}
-	return &mapFilter{want: want, node: node, names: traffic.NewNames(node, views...)}
+	names, err := s.trafficNames(ctx, node, fromNS, views...)
+	return &mapFilter{want: want, node: node, names: names}, err
 }
 
 // match returns the names of a flow's ends, and whether the filter keeps it. A nil filter keeps all, and gives no names.
@@ -40,7 +40,7 @@ func (m *mapFilter) match(f *flows.Flow) (from, to string, ok bool) {
 	if m == nil {
 		return "", "", true
 	}
-	source, destination := m.names.Ends(&f.Key)
+	source, destination := m.names.At(f.LastNS).Ends(&f.Key)
 	from, to = source.Name, destination.Name
 	ok = isParty(from, m.want.From) && isParty(to, m.want.To) && (isParty(from, m.want.Party) || isParty(to, m.want.Party)) &&
 		hasPart(m.want.Node, func() string { return m.node }) &&

@@ -37,6 +37,7 @@ import (
 	"github.com/varve-net/varve/internal/archive"
 	"github.com/varve-net/varve/past"
 	"github.com/varve-net/varve/past/inforce"
+	"github.com/varve-net/varve/server/internal/lookups"
 	"github.com/varve-net/varve/traffic"
 )
 
@@ -141,6 +142,7 @@ type Config struct {
 type Server struct {
 	Config
 	auditor    *audit.Auditor
+	lookups    *lookups.Index
 	local      *endpoint.Local
 	http       *http.Server
 	handler    http.Handler // handles requests after the authentication
@@ -156,6 +158,7 @@ type Server struct {
 // New makes a server that is ready to Serve.
 func New(cfg Config) *Server {
 	s := &Server{Config: cfg, auditor: &audit.Auditor{Past: cfg.Past}, local: endpoint.NewLocal(cfg.Node)}
+	s.lookups = &lookups.Index{Past: cfg.Past, Node: cfg.Node}
 	streams, endStreams := context.WithCancel(context.Background())
 	s.endStreams = endStreams
 	mux := http.NewServeMux()

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -18,7 +17,6 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/past"
-	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/traffic"
 )
 
@@ -28,8 +26,6 @@ const (
 	defaultSeconds = 300
 	// maxChanges is how many changes of policies a timeline has: the newest ones.
 	maxChanges = 300
-	// maxRequests is how many different requests are returned for a line.
-	maxRequests = 50
 )
 
 // trafficService answers with the flows of this node, and asks the other nodes for theirs.
@@ -55,13 +51,15 @@ func (s trafficService) Timeline(ctx context.Context, req *connect.Request[varve
 	for _, slot := range s.Flows.Slots(from, to, int(parts)) {
 		out.Parts = append(out.Parts, &varvev1.TrafficPart{Allowed: slot.Allowed, Refused: slot.Refused, Broken: slot.Broken})
 	}
-	view := s.Log.View()
-	names := traffic.NewNames(s.Node, view)
+	names, err := s.trafficNames(ctx, s.Node, from, s.Log.View())
+	if err != nil {
+		return nil, pastError(ctx, err)
+	}
 	s.Flows.Outages(from, to, func(l flows.Link, outage flows.Outage) {
 		if !outage.Broken() {
 			return
 		}
-		a, b := names.LinkEnds(l)
+		a, b := names.At(outage.ToNS).LinkEnds(l)
 		out.Breaks = append(out.Breaks, &varvev1.TrafficBreak{
 			From: a.Name, To: b.Name, Port: traffic.PortText(l.Protocol, l.Port), FromUnixNs: outage.FromNS, ToUnixNs: outage.ToNS, Drops: outage.Drops,
 			Refusal: refusalProto(&outage.Request),
@@ -80,43 +78,7 @@ func (s trafficService) Timeline(ctx context.Context, req *connect.Request[varve
 	slices.SortFunc(out.Breaks, func(a, b *varvev1.TrafficBreak) int {
 		return cmp.Or(cmp.Compare(a.FromUnixNs, b.FromUnixNs), strings.Compare(a.From, b.From), strings.Compare(a.To, b.To))
 	})
-	if !req.Msg.ThisNode {
-		if err := s.addCauses(ctx, out); err != nil {
-			return nil, err
-		}
-	}
 	return connect.NewResponse(out), nil
-}
-
-const (
-	// causeTime is the longest time between a change and the first drop that it causes.
-	causeTime = 2 * time.Minute
-	// maxCauses limits the number of failures before the timeline for which addCauses searches a cause.
-	maxCauses = 8
-)
-
-// addCauses adds changes from before the timeline if the connections that broke then still fail.
-func (s trafficService) addCauses(ctx context.Context, out *varvev1.TimelineResponse) error {
-	var older []*varvev1.AuditEvent
-	var until int64 // changes up to this time were already searched
-	moments := 0
-	for _, b := range out.Breaks {
-		if b.FromUnixNs >= out.FromUnixNs || b.FromUnixNs <= until {
-			continue
-		}
-		if moments++; moments > maxCauses {
-			break
-		}
-		from := max(until, b.FromUnixNs-int64(causeTime))
-		until = min(out.FromUnixNs, b.FromUnixNs+int64(2*time.Second)) // the nodes' clocks differ a little
-		found, err := s.policyChanges(ctx, from, until)
-		if err != nil {
-			return err
-		}
-		older = append(older, found...)
-	}
-	out.Changes = append(older, out.Changes...)
-	return nil
 }
 
 // policyChanges returns the events that changed policies in a time range.
@@ -213,139 +175,24 @@ func (s trafficService) span(ctx context.Context, at string, seconds uint32) (*s
 	out := &span{view: c.view, toNS: toNS}
 	out.fromNS = out.toNS - int64(cmp.Or(seconds, defaultSeconds))*int64(time.Second)
 	views := []fsm.View{out.view}
-	// An address may have been open because of a DNS name that the pod does not know any more. So names from the
-	// beginning of the time range are also needed.
+	// A node or a service may have had an address only at the beginning of the time range.
 	if first, err := s.revisionAt(ctx, out.fromNS); err == nil {
 		if earlier, err := s.Past.View(ctx, first); err == nil {
 			views = append(views, earlier)
 		}
 	}
-	out.names = traffic.NewNames(s.Node, views...)
+	if out.names, err = s.trafficNames(ctx, s.Node, out.fromNS, views...); err != nil {
+		return nil, pastError(ctx, err)
+	}
 	return out, nil
 }
 
-// Explain implements TrafficService.
-func (s trafficService) Explain(ctx context.Context, req *connect.Request[varvev1.ExplainTrafficRequest]) (*connect.Response[varvev1.ExplainTrafficResponse], error) {
-	if s.Flows == nil {
-		return nil, s.noFlows()
+// trafficNames returns the names for the flows of a node from a time on.
+func (s *Server) trafficNames(ctx context.Context, node string, fromNS int64, views ...fsm.View) (*traffic.Names, error) {
+	names := traffic.NewNames(node, views...)
+	if node != s.Node {
+		return names, nil // a record in the archive
 	}
-	port, err := audit.ParsePort(req.Msg.Port)
-	if err != nil {
-		return nil, invalid("port: %v", err)
-	}
-	span, err := s.span(ctx, req.Msg.At, req.Msg.Seconds)
-	if err != nil {
-		return nil, err
-	}
-	way := traffic.Edge{From: traffic.Party{Name: req.Msg.From}, To: traffic.Party{Name: req.Msg.To}, Protocol: port.Protocol, Port: port.Number}
-	flow, err := traffic.Sample(ctx, s.Flows, span.names, way, span.fromNS, span.toNS)
-	if err != nil {
-		return nil, streamError(err)
-	}
-	var found *varvev1.ExplainTrafficResponse
-	if flow != nil {
-		found = s.explain(ctx, flow)
-		requests, err := traffic.Requests(ctx, s.Flows, span.names, way, span.fromNS, span.toNS, maxRequests)
-		if err != nil {
-			return nil, streamError(err)
-		}
-		for _, r := range requests {
-			if r.Request.IsDNS() {
-				found.Questions = append(found.Questions, FlowProto(s.Node, r))
-			} else {
-				found.Requests = append(found.Requests, FlowProto(s.Node, r))
-			}
-		}
-	}
-	// The server's node may refuse what the client's node has allowed.
-	if !req.Msg.ThisNode && explanationRank(found) < explainsBroken {
-		request := &varvev1.ExplainTrafficRequest{From: req.Msg.From, To: req.Msg.To, Port: req.Msg.Port, At: stamp(span.toNS), Seconds: req.Msg.Seconds, ThisNode: true}
-		askTraffic(ctx, s.Server, func(ctx context.Context, c varvev1connect.TrafficServiceClient) (*connect.Response[varvev1.ExplainTrafficResponse], error) {
-			return c.Explain(ctx, connect.NewRequest(request))
-		}, func(more *varvev1.ExplainTrafficResponse) {
-			if explanationRank(more) > explanationRank(found) {
-				found = more
-			}
-		})
-	}
-	if found == nil {
-		return nil, notFound("no flow from %s to %s, port %s, was recorded in that time", req.Msg.From, req.Msg.To, req.Msg.Port)
-	}
-	return connect.NewResponse(found), nil
-}
-
-// explain returns the reason for a flow's verdict, at the revision in force at that time.
-func (s trafficService) explain(ctx context.Context, f *flows.Flow) *varvev1.ExplainTrafficResponse {
-	out := &varvev1.ExplainTrafficResponse{
-		From: cmp.Or(f.SrcName, f.Src.String()), To: cmp.Or(f.DstName, f.Dst.String()), SeenUnixNs: f.LastNS, Node: s.Node,
-		Refusal: refusalProto(&f.Request),
-	}
-	if out.Refusal != nil && !f.Reason.ByPolicy() {
-		out.Problem = fmt.Sprintf("This is not caused by a policy. The proxy could not read what the client sent: %s.", cmp.Or(f.Request.Problem, f.Reason.String()))
-		return out
-	}
-	if f.Verdict == flows.Dropped && !f.Reason.ByPolicy() {
-		out.Problem = fmt.Sprintf("This is not caused by a policy. The packets were dropped for this reason: %s.", f.Reason)
-		return out
-	}
-	question := audit.Question{From: out.From, To: out.To, Port: audit.Port{Protocol: f.Protocol, Number: f.Port}, TimeNS: f.LastNS}
-	question.Request, question.ServerName, question.DNSName = audit.Asked(&f.Request)
-	why, err := s.auditor.Why(ctx, question, f.LastRevision)
-	// The agent learns of a request a moment later. Meanwhile a policy may have been corrected.
-	if err == nil && out.Refusal != nil && why.Outcome == audit.Allowed && why.Flip != nil && why.Flip.Before == audit.Denied && why.Flip.TimeNS > f.FirstNS {
-		why, err = s.auditor.Why(ctx, question, why.Flip.Revision-1)
-	}
-	if err != nil {
-		out.Problem = err.Error()
-		return out
-	}
-	if out.Refusal != nil && why.Outcome == audit.Allowed {
-		out.Problem = "The rules allow what the record has of this. It was refused for something else: " +
-			cmp.Or(f.Request.Problem, "the record lacks queries, headers, and TLS connections without a server name") + "."
-		return out
-	}
-	view, err := s.Past.View(ctx, why.Revision)
-	if err != nil {
-		out.Problem = err.Error()
-		return out
-	}
-	out.Why = whyProto(view, why)
-	out.Policies = sourceProtos(traffic.Deciding(view, why.Answer))
-	out.Enforcement = enforcementNote(why.Answer)
-	if why.FlipEvent != nil {
-		out.Before = s.previousPolicy(ctx, why)
-	}
-	return out
-}
-
-// previousPolicy returns the old version of the policy whose change has caused the current outcome.
-func (s trafficService) previousPolicy(ctx context.Context, why *audit.Why) *varvev1.PolicySource {
-	ref, err := policy.ParseStream(why.FlipEvent.Stream)
-	if err != nil || why.Flip.Revision == 0 {
-		return nil
-	}
-	view, err := s.Past.View(ctx, why.Flip.Revision-1)
-	if err != nil {
-		return nil
-	}
-	source := traffic.SourceOf(view, ref)
-	if source == nil {
-		return nil
-	}
-	return sourceProto(source)
-}
-
-func sourceProtos(all []*traffic.Source) (out []*varvev1.PolicySource) {
-	for _, s := range all {
-		out = append(out, sourceProto(s))
-	}
-	return out
-}
-
-func sourceProto(s *traffic.Source) *varvev1.PolicySource {
-	out := &varvev1.PolicySource{Ref: s.Ref.PB(), Name: s.Ref.String(), Revision: uint64(s.Revision), Yaml: s.YAML}
-	for _, m := range s.Marks {
-		out.Marks = append(out.Marks, &varvev1.PolicyMark{First: uint32(m.First), Last: uint32(m.Last), Allows: m.Allows, Text: m.Text})
-	}
-	return out
+	names.LookedUp = s.lookups.Name
+	return names, s.lookups.Update(ctx, s.Log.View(), max(fromNS, s.Flows.Stats().FromNS))
 }

@@ -44,23 +44,3 @@ func limitRequestBreaks(all []*varvev1.TrafficBreak) []*varvev1.TrafficBreak {
 		return seen[connection] > maxRequestBreaks
 	})
 }
-
-// Ranks of explanations. Two nodes may have seen different parts of a line, and the highest rank explains it.
-const (
-	explainsNothing = iota
-	explainsAllowed
-	explainsRefused
-	explainsBroken
-)
-
-func explanationRank(e *varvev1.ExplainTrafficResponse) int {
-	switch {
-	case e == nil:
-		return explainsNothing
-	case e.Why.GetOutcome() == "allowed":
-		return explainsAllowed
-	case e.Why.GetFlip().GetBefore() == "allowed":
-		return explainsBroken
-	}
-	return explainsRefused
-}

@@ -47,6 +47,7 @@ type EdgeStats struct {
 func Map(ctx context.Context, record *flows.Store, names *Names, view fsm.View, fromNS, toNS int64) (map[Edge]*EdgeStats, error) {
 	lines := map[Edge]*EdgeStats{}
 	ways := map[flows.Key]*EdgeStats{} // avoids resolving the same names for each block
+	refused := map[flows.Link][]*EdgeStats{}
 	err := record.Read(ctx, fromNS, toNS, func(f *flows.Flow) error {
 		if f.Request.Protocol != "" && f.Verdict != flows.Dropped {
 			return nil // its connection is counted already
@@ -54,10 +55,10 @@ func Map(ctx context.Context, record *flows.Store, names *Names, view fsm.View, 
 		key := f.Key
 		key.Row, key.Request = 0, flows.Request{}
 		line, known := ways[key]
-		if !known {
+		if !known || f.DstName == "" { // an address may get another name
 			if f.Verdict == flows.Dropped || !onOtherNode(view, f.SrcName, names.node) {
 				way := Edge{Protocol: f.Protocol, Port: f.Port}
-				way.From, way.To = names.Ends(&f.Key)
+				way.From, way.To = names.At(f.LastNS).Ends(&f.Key)
 				if line = lines[way]; line == nil {
 					line = new(EdgeStats)
 					lines[way] = line
@@ -68,23 +69,24 @@ func Map(ctx context.Context, record *flows.Store, names *Names, view fsm.View, 
 		if line != nil {
 			line.add(f)
 		}
+		if f.Verdict == flows.Dropped {
+			if link := f.Link(); !slices.Contains(refused[link], line) {
+				refused[link] = append(refused[link], line)
+			}
+		}
 		return nil
 	}, nil)
 	if err != nil {
 		return nil, err
 	}
 	record.Outages(fromNS, toNS, func(l flows.Link, s flows.Outage) {
-		way := Edge{Protocol: l.Protocol, Port: l.Port}
-		way.From, way.To = names.LinkEnds(l)
 		// If several links become one way, use the times of the one that worked.
-		line := lines[way]
-		if line == nil || line.Refused == 0 {
-			return
-		}
-		if s.Broken() && line.WorkedNS == 0 || s.Broken() == (line.WorkedNS != 0) && s.FromNS < line.SinceNS {
-			line.SinceNS, line.WorkedNS = s.FromNS, s.WorkedNS
-			if s.Request != line.Request {
-				line.Reason, line.Side, line.Request = s.Reason, s.Side, s.Request
+		for _, line := range refused[l] {
+			if s.Broken() && line.WorkedNS == 0 || s.Broken() == (line.WorkedNS != 0) && s.FromNS < line.SinceNS {
+				line.SinceNS, line.WorkedNS = s.FromNS, s.WorkedNS
+				if s.Request != line.Request {
+					line.Reason, line.Side, line.Request = s.Reason, s.Side, s.Request
+				}
 			}
 		}
 	})
@@ -126,7 +128,7 @@ func Sample(ctx context.Context, record *flows.Store, names *Names, way Edge, fr
 		if f.Request.Protocol != "" && f.Verdict != flows.Dropped || f.Protocol != way.Protocol || f.Port != way.Port {
 			return nil
 		}
-		if from, to := names.Ends(&f.Key); from.Name != way.From.Name || to.Name != way.To.Name {
+		if !names.joins(f, way) {
 			return nil
 		}
 		rank := allowed
@@ -160,7 +162,7 @@ func Requests(ctx context.Context, record *flows.Store, names *Names, way Edge, 
 		if f.Request.Protocol == "" || f.Protocol != way.Protocol || f.Port != way.Port {
 			return nil
 		}
-		if from, to := names.Ends(&f.Key); from.Name != way.From.Name || to.Name != way.To.Name {
+		if !names.joins(f, way) {
 			return nil
 		}
 		sum := kinds[kind{f.Request, f.Verdict}]
@@ -174,7 +176,9 @@ func Requests(ctx context.Context, record *flows.Store, names *Names, way Edge, 
 		}
 		sum.Count += f.Count
 		sum.LatencyNS += f.LatencyNS
-		sum.LastNS = max(sum.LastNS, f.LastNS)
+		if f.LastNS > sum.LastNS { // the sum has the pods and the revision of its newest flow
+			sum.Key, sum.LastNS, sum.LastRevision = f.Key, f.LastNS, f.LastRevision
+		}
 		return nil
 	}, nil)
 	all := slices.SortedFunc(maps.Values(kinds), func(a, b *flows.Flow) int {
@@ -187,4 +191,11 @@ func Requests(ctx context.Context, record *flows.Store, names *Names, way Edge, 
 		return cmp.Or(cmp.Compare(denied(a), denied(b)), cmp.Compare(b.Count, a.Count), cmp.Compare(a.Request.String(), b.Request.String()))
 	})
 	return all[:min(len(all), limit)], err
+}
+
+// joins reports whether a flow is between the ends of a way. The timeline does not know the address of a caller that
+// is no workload, so the name that it gives such a caller matches too.
+func (n *Names) joins(f *flows.Flow, way Edge) bool {
+	from, to := n.At(f.LastNS).Ends(&f.Key)
+	return to.Name == way.To.Name && (from.Name == way.From.Name || f.SrcName == "" && way.From.Name != "world" && n.outside(f.SrcIdentity).Name == way.From.Name)
 }

@@ -21,6 +21,7 @@ const (
 	Name     Kind = 2 // a DNS name that a workload asked for
 	Outside  Kind = 3 // any other party outside: "world"
 	Node     Kind = 4 // "node one"
+	service  Kind = 5 // "service shop/web"
 )
 
 // Party is the source or the destination of an Edge.
@@ -31,7 +32,13 @@ type Party struct {
 
 // Names resolves addresses with one or more Views.
 type Names struct {
+	// LookedUp, if set, returns the DNS name by which a pod of a workload knew an address at a time, or "". With it a
+	// destination keeps a name that the Views do not have any more. pod is "" if it is not known. See [Names.At].
+	LookedUp func(workload, pod string, addr netip.Addr, ns int64) string
+
+	atNS  int64  // the time for LookedUp; 0: none
 	node  string // the node of the flow record
+	views []fsm.View
 	nodes map[netip.Addr]string
 	// asked contains the DNS name that a workload resolved to an address.
 	asked map[question]string
@@ -44,7 +51,7 @@ type question struct {
 
 // NewNames returns the names of all views. If views disagree, the first one counts.
 func NewNames(node string, views ...fsm.View) *Names {
-	n := &Names{node: node, nodes: map[netip.Addr]string{}, asked: map[question]string{}}
+	n := &Names{node: node, views: views, nodes: map[netip.Addr]string{}, asked: map[question]string{}}
 	for _, view := range views {
 		for node := range view.Nodes() {
 			for _, a := range node.Addresses {
@@ -66,35 +73,57 @@ func NewNames(node string, views ...fsm.View) *Names {
 	return n
 }
 
+// At returns the names for a flow that was seen at a time.
+func (n *Names) At(ns int64) *Names {
+	at := *n
+	at.atNS = ns
+	return &at
+}
+
 // Ends returns the parties of a flow.
 func (n *Names) Ends(k *flows.Key) (from, to Party) {
-	return n.party(k.SrcName, k.Src, k.SrcIdentity, ""), n.party(k.DstName, k.Dst, k.DstIdentity, flows.Workload(k.SrcName))
+	l := k.Link()
+	from, to = Party{l.From, Workload}, n.destination(l, k.SrcName)
+	if l.From != "" {
+		return from, to
+	}
+	if node := n.nodes[k.Src]; node != "" {
+		return Party{"node " + node, Node}, to
+	}
+	return n.outside(l.Caller), to
 }
 
 // LinkEnds returns the parties of a link. The addresses of callers from outside are not
 // known, so they are all "world".
 func (n *Names) LinkEnds(l flows.Link) (from, to Party) {
-	from, to = Party{l.From, Workload}, Party{l.To, Workload}
 	if l.From == "" {
-		from = n.outside(l.Caller)
+		return n.outside(l.Caller), n.destination(l, "")
 	}
-	if l.To == "" {
-		to = n.party("", l.Peer, l.Called, l.From)
-	}
-	return from, to
+	return Party{l.From, Workload}, n.destination(l, "")
 }
 
-func (n *Names) party(pod string, addr netip.Addr, identity uint32, asker string) Party {
-	if pod != "" {
-		return Party{flows.Workload(pod), Workload}
+// destination names what the client of a link has dialled. pod is the client, if it is known.
+func (n *Names) destination(l flows.Link, pod string) Party {
+	if l.To != "" {
+		return Party{l.To, Workload}
 	}
-	if node := n.nodes[addr]; node != "" {
+	if node := n.nodes[l.Peer]; node != "" {
 		return Party{"node " + node, Node}
 	}
-	if name := n.asked[question{asker, addr}]; asker != "" && name != "" {
+	name := n.asked[question{l.From, l.Peer}]
+	if n.LookedUp != nil && n.atNS != 0 {
+		name = cmp.Or(n.LookedUp(l.From, pod, l.Peer, n.atNS), name)
+	}
+	if name != "" {
 		return Party{name, Name}
 	}
-	return n.outside(identity)
+	// A flow has the address of a service only if it got no backend.
+	for _, view := range n.views {
+		if x, _, ok := view.ServiceAt(l.Peer, l.Port, l.Protocol); ok {
+			return Party{"service " + x.Ref.String(), service}
+		}
+	}
+	return n.outside(l.Called)
 }
 
 // outside names a party with a reserved identity.

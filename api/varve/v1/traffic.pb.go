@@ -81,9 +81,10 @@ type TrafficParty_Kind int32
 const (
 	TrafficParty_KIND_UNSPECIFIED TrafficParty_Kind = 0
 	TrafficParty_WORKLOAD         TrafficParty_Kind = 1 // "shop/web"
-	TrafficParty_NAME             TrafficParty_Kind = 2 // a DNS name that a workload has looked up, "api.example.com"
+	TrafficParty_NAME             TrafficParty_Kind = 2 // the DNS name that the client had looked up when it connected, "api.example.com"
 	TrafficParty_OUTSIDE          TrafficParty_Kind = 3 // all other addresses outside: "world"
 	TrafficParty_NODE             TrafficParty_Kind = 4 // "node one"
+	TrafficParty_SERVICE          TrafficParty_Kind = 5 // "service shop/web": the address of a service, for flows that got no backend
 )
 
 // Enum value maps for TrafficParty_Kind.
@@ -94,6 +95,7 @@ var (
 		2: "NAME",
 		3: "OUTSIDE",
 		4: "NODE",
+		5: "SERVICE",
 	}
 	TrafficParty_Kind_value = map[string]int32{
 		"KIND_UNSPECIFIED": 0,
@@ -101,6 +103,7 @@ var (
 		"NAME":             2,
 		"OUTSIDE":          3,
 		"NODE":             4,
+		"SERVICE":          5,
 	}
 )
 
@@ -896,13 +899,15 @@ func (x *TrafficLine) GetRefusal() *TrafficRefusal {
 }
 
 type ExplainTrafficRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	From          string                 `protobuf:"bytes,1,opt,name=from,proto3" json:"from,omitempty"` // as the map names them
-	To            string                 `protobuf:"bytes,2,opt,name=to,proto3" json:"to,omitempty"`
-	Port          string                 `protobuf:"bytes,3,opt,name=port,proto3" json:"port,omitempty"`
-	At            string                 `protobuf:"bytes,4,opt,name=at,proto3" json:"at,omitempty"`
-	Seconds       uint32                 `protobuf:"varint,5,opt,name=seconds,proto3" json:"seconds,omitempty"` // the same as in the request for the map
-	ThisNode      bool                   `protobuf:"varint,6,opt,name=this_node,json=thisNode,proto3" json:"this_node,omitempty"`
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	From     string                 `protobuf:"bytes,1,opt,name=from,proto3" json:"from,omitempty"` // as the map names them
+	To       string                 `protobuf:"bytes,2,opt,name=to,proto3" json:"to,omitempty"`
+	Port     string                 `protobuf:"bytes,3,opt,name=port,proto3" json:"port,omitempty"`
+	At       string                 `protobuf:"bytes,4,opt,name=at,proto3" json:"at,omitempty"`
+	Seconds  uint32                 `protobuf:"varint,5,opt,name=seconds,proto3" json:"seconds,omitempty"` // the same as in the request for the map
+	ThisNode bool                   `protobuf:"varint,6,opt,name=this_node,json=thisNode,proto3" json:"this_node,omitempty"`
+	// A TrafficRefusal.text. If the line has refused this request or name, the answer is about it.
+	RefusalText   string `protobuf:"bytes,7,opt,name=refusal_text,json=refusalText,proto3" json:"refusal_text,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -979,10 +984,17 @@ func (x *ExplainTrafficRequest) GetThisNode() bool {
 	return false
 }
 
+func (x *ExplainTrafficRequest) GetRefusalText() string {
+	if x != nil {
+		return x.RefusalText
+	}
+	return ""
+}
+
 type ExplainTrafficResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The flow that the answer explains: the newest dropped one of the line, or the newest one if none was
-	// dropped.
+	// dropped. If the line broke before the pods of that flow existed, it is the first dropped one.
 	From       string `protobuf:"bytes,1,opt,name=from,proto3" json:"from,omitempty"` // "shop/web-0", or an address
 	To         string `protobuf:"bytes,2,opt,name=to,proto3" json:"to,omitempty"`
 	SeenUnixNs int64  `protobuf:"varint,3,opt,name=seen_unix_ns,json=seenUnixNs,proto3" json:"seen_unix_ns,omitempty"`
@@ -1325,17 +1337,18 @@ const file_api_varve_v1_traffic_proto_rawDesc = "" +
 	"to_unix_ns\x18\x03 \x01(\x03R\btoUnixNs\x120\n" +
 	"\aparties\x18\x04 \x03(\v2\x16.varve.v1.TrafficPartyR\aparties\x12+\n" +
 	"\x05lines\x18\x05 \x03(\v2\x15.varve.v1.TrafficLineR\x05lines\x12,\n" +
-	"\x06silent\x18\x06 \x03(\v2\x14.varve.v1.SilentNodeR\x06silent\"\xb4\x01\n" +
+	"\x06silent\x18\x06 \x03(\v2\x14.varve.v1.SilentNodeR\x06silent\"\xc1\x01\n" +
 	"\fTrafficParty\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12/\n" +
 	"\x04kind\x18\x02 \x01(\x0e2\x1b.varve.v1.TrafficParty.KindR\x04kind\x12\x12\n" +
-	"\x04pods\x18\x03 \x01(\rR\x04pods\"K\n" +
+	"\x04pods\x18\x03 \x01(\rR\x04pods\"X\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\f\n" +
 	"\bWORKLOAD\x10\x01\x12\b\n" +
 	"\x04NAME\x10\x02\x12\v\n" +
 	"\aOUTSIDE\x10\x03\x12\b\n" +
-	"\x04NODE\x10\x04\"\xe2\x02\n" +
+	"\x04NODE\x10\x04\x12\v\n" +
+	"\aSERVICE\x10\x05\"\xe2\x02\n" +
 	"\vTrafficLine\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\rR\x04from\x12\x0e\n" +
 	"\x02to\x18\x02 \x01(\rR\x02to\x12\x12\n" +
@@ -1349,14 +1362,15 @@ const file_api_varve_v1_traffic_proto_rawDesc = "" +
 	"\x15refused_since_unix_ns\x18\t \x01(\x03R\x12refusedSinceUnixNs\x12/\n" +
 	"\x14worked_until_unix_ns\x18\n" +
 	" \x01(\x03R\x11workedUntilUnixNs\x122\n" +
-	"\arefusal\x18\v \x01(\v2\x18.varve.v1.TrafficRefusalR\arefusal\"\x96\x01\n" +
+	"\arefusal\x18\v \x01(\v2\x18.varve.v1.TrafficRefusalR\arefusal\"\xb9\x01\n" +
 	"\x15ExplainTrafficRequest\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\tR\x04from\x12\x0e\n" +
 	"\x02to\x18\x02 \x01(\tR\x02to\x12\x12\n" +
 	"\x04port\x18\x03 \x01(\tR\x04port\x12\x0e\n" +
 	"\x02at\x18\x04 \x01(\tR\x02at\x12\x18\n" +
 	"\aseconds\x18\x05 \x01(\rR\aseconds\x12\x1b\n" +
-	"\tthis_node\x18\x06 \x01(\bR\bthisNode\"\xc9\x03\n" +
+	"\tthis_node\x18\x06 \x01(\bR\bthisNode\x12!\n" +
+	"\frefusal_text\x18\a \x01(\tR\vrefusalText\"\xc9\x03\n" +
 	"\x16ExplainTrafficResponse\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\tR\x04from\x12\x0e\n" +
 	"\x02to\x18\x02 \x01(\tR\x02to\x12 \n" +
