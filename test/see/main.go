@@ -18,7 +18,6 @@ import (
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/log/history"
 	"github.com/varve-net/varve/policy"
@@ -40,6 +39,7 @@ type shape struct {
 	size              int // workloads in each namespace; at most len(names)
 	namespaces, lines int
 	span, every       time.Duration
+	busy              bool // add the changes and flows of outage.go
 }
 
 func main() {
@@ -48,6 +48,7 @@ func main() {
 	flag.IntVar(&s.lines, "lines", 10_000, "number of different connections between workloads")
 	flag.DurationVar(&s.span, "span", 7*24*time.Hour, "length of the record")
 	flag.DurationVar(&s.every, "every", 2*time.Minute, "time between two blocks of the record; each connection is in every tenth block")
+	flag.BoolVar(&s.busy, "busy", false, "add many changes, a large outage, and traffic with the outside")
 	flag.Parse()
 	if flag.NArg() != 1 {
 		flag.Usage()
@@ -62,10 +63,16 @@ func main() {
 func (s shape) write(dir string) error {
 	now := time.Now()
 	broken := now.Add(-40 * time.Minute)
-	if err := s.writeLog(filepath.Join(dir, "log", "history"), now.Add(-s.span), broken); err != nil {
+	h, err := history.Open(filepath.Join(dir, "log", "history"), slog.New(slog.DiscardHandler))
+	if err != nil {
 		return err
 	}
-	return s.writeFlows(filepath.Join(dir, "flows"), now, broken)
+	w := &logWriter{history: h, state: fsm.New(cluster)}
+	s.writeLog(w, now.Add(-s.span), broken)
+	if err := errors.Join(w.err, h.Close()); err != nil {
+		return err
+	}
+	return s.writeFlows(filepath.Join(dir, "flows"), w, now, broken)
 }
 
 func (s shape) pod(i int) (namespace, name string, addr netip.Addr) {
@@ -74,66 +81,25 @@ func (s shape) pod(i int) (namespace, name string, addr netip.Addr) {
 
 // writeLog writes events for all workloads, and two changes of a policy that blocks connections to
 // team-03/db.
-func (s shape) writeLog(dir string, from, broken time.Time) (err error) {
-	h, err := history.Open(dir, slog.New(slog.DiscardHandler))
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, h.Close()) }()
-	state := fsm.New(cluster)
-	seq := uint64(0)
-	add := func(at time.Time, e *eventpb.Event, role eventpb.Role, actor string) error {
-		e.TimeUnixNs, e.Actor, e.Origin = at.UnixNano(), &eventpb.Actor{Role: role, Name: actor}, &eventpb.Origin{Cluster: cluster, Node: node}
-		if role == eventpb.Role_ROLE_NODE {
-			seq++
-			e.JournalSeq = seq
-		}
-		if e.Stream, err = log.StreamOf(e); err != nil {
-			return err
-		}
-		b, err := log.Marshal(e)
-		if err != nil {
-			return err
-		}
-		r, result, err := state.Apply(b)
-		if err != nil || result.Outcome != log.OutcomeApplied {
-			return fmt.Errorf("%s: %v %w", e.Stream, result, err)
-		}
-		return h.Append([]log.Record{r})
-	}
+func (s shape) writeLog(w *logWriter, from, broken time.Time) {
 	join := &eventpb.NodeJoined{Name: node, EndpointCidrs: []string{"10.1.0.0/16"}}
-	if err := add(from, &eventpb.Event{Payload: &eventpb.Event_NodeJoined{NodeJoined: join}}, eventpb.Role_ROLE_NODE, "agent:"+node); err != nil {
-		return err
-	}
+	w.fact(from, &eventpb.Event{Payload: &eventpb.Event_NodeJoined{NodeJoined: join}})
 	for i := range s.namespaces * s.size {
 		namespace, name, addr := s.pod(i)
-		created := &eventpb.EndpointCreated{
-			Ref: &eventpb.EndpointRef{Namespace: namespace, Name: name}, Incarnation: 1, Node: node, Labels: map[string]string{"app": name[:len(name)-2]},
-			Addresses: [][]byte{addr.AsSlice()}, Mac: []byte{2, 0, 0, 0, byte(i >> 8), byte(i)},
-		}
-		if err := add(from.Add(time.Duration(i)*time.Millisecond), &eventpb.Event{Payload: &eventpb.Event_EndpointCreated{EndpointCreated: created}}, eventpb.Role_ROLE_NODE, "agent:"+node); err != nil {
-			return err
-		}
+		w.endpoint(from, namespace, name, addr)
 	}
-	for _, change := range []struct {
-		at    time.Time
-		label string
-	}{{from.Add(time.Minute), ""}, {broken, `, tier: "core"`}} {
-		policies, _, err := policy.Parse("db.yaml", fmt.Appendf(nil, `{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: db, namespace: team-03},
-  spec: {endpointSelector: {matchLabels: {app: db}}, ingress: [{fromEndpoints: [{matchLabels: {app: web%s}}]}]}}`, change.label), policy.Options{Cluster: cluster})
-		if err != nil {
-			return err
-		}
-		if err := add(change.at, &eventpb.Event{Payload: &eventpb.Event_PolicySet{PolicySet: policies[0].Set}}, eventpb.Role_ROLE_ADMIN, "tls:name=anna,id=k3v7w2ma"); err != nil {
-			return err
-		}
+	const db = `{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: db, namespace: team-03},
+  spec: {endpointSelector: {matchLabels: {app: db}}, ingress: [{fromEndpoints: [{matchLabels: {app: web%s}}]}]}}`
+	w.policy(from.Add(time.Minute), "anna", fmt.Sprintf(db, ""))
+	w.policy(broken, "anna", fmt.Sprintf(db, `, tier: "core"`))
+	if s.busy {
+		s.writeBusyLog(w, broken)
 	}
-	return nil
 }
 
 type line struct{ from, to int }
 
-func (s shape) writeFlows(dir string, now, broken time.Time) error {
+func (s shape) writeFlows(dir string, w *logWriter, now, broken time.Time) error {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return err
 	}
@@ -145,7 +111,7 @@ func (s shape) writeFlows(dir string, now, broken time.Time) error {
 		if random.IntN(10) < 7 { // most connections are within a namespace
 			l.to = l.from/s.size*s.size + random.IntN(s.size)
 		}
-		if l.from != l.to {
+		if l.from != l.to && l.to != lines[0].to { // the policy of team-03/db allows no other client
 			lines = append(lines, l)
 		}
 	}
@@ -175,6 +141,12 @@ func (s shape) writeFlows(dir string, now, broken time.Time) error {
 		request := s.flow(line{0, 1}, at, false, 1)
 		request.Request = flows.Request{Protocol: "http/1.1", Method: "GET", Path: markup, Host: "db", Status: 404}
 		seen = append(seen, request)
+		if s.busy {
+			seen = s.busyFlows(seen, at, at.Sub(broken))
+		}
+		for i := range seen {
+			seen[i].FirstRevision, seen[i].LastRevision = w.revisionAt(seen[i].FirstNS), w.revisionAt(seen[i].LastNS)
+		}
 		if err := out.Write(at.UnixNano(), at.Add(s.every).UnixNano(), seen); err != nil {
 			return err
 		}
@@ -186,17 +158,15 @@ func (s shape) writeFlows(dir string, now, broken time.Time) error {
 func (s shape) flow(l line, at time.Time, dropped bool, count uint64) flows.Flow {
 	fromNS, from, src := s.pod(l.from)
 	toNS, to, dst := s.pod(l.to)
-	revision := log.Revision(s.namespaces*s.size + 2)
 	f := flows.Flow{
 		Key: flows.Key{
 			Src: src, Dst: dst, SrcName: fromNS + "/" + from, DstName: toNS + "/" + to, SrcIdentity: uint32(256 + l.from), DstIdentity: uint32(256 + l.to),
 			Protocol: policy.ProtoTCP, Port: ports[l.to%s.size%len(ports)], Verdict: flows.Forwarded, Direction: abi.Ingress,
 		},
-		FirstNS: at.UnixNano(), LastNS: at.UnixNano() + int64(time.Second), Count: count, FirstRevision: revision, LastRevision: revision,
+		FirstNS: at.UnixNano(), LastNS: at.UnixNano() + int64(time.Second), Count: count,
 	}
 	if dropped {
 		f.Verdict, f.Reason = flows.Dropped, abi.PolicyDefaultDeny
-		f.FirstRevision, f.LastRevision = revision+1, revision+1
 	}
 	return f
 }

@@ -2,10 +2,17 @@
 // milliseconds. Names in answers may come from the network, so the page must show them only as text, never as
 // HTML.
 
-export type Kind = "workload" | "name" | "outside" | "node";
+export type Kind = "workload" | "name" | "outside" | "node" | "service";
+
+// The API calls everybody outside "world". The page has two boxes, so that no path seems to lead out of the cluster and back in.
+export const outsideClients = "world (clients)";
+export const outsideServers = "world (servers)";
+export const asClient = (name = ""): string => (name === "world" ? outsideClients : name);
+export const asServer = (name = ""): string => (name === "world" ? outsideServers : name);
+const apiName = (name: string) => (name === outsideClients || name === outsideServers ? "world" : name);
 
 export interface Party {
-  name: string; // "shop/web", "api.example.com", "world", "node one"
+  name: string; // "shop/web", "api.example.com", "world (clients)", "node one"
   kind: Kind;
   pods: number;
 }
@@ -92,6 +99,7 @@ export interface Silent {
 }
 
 export interface Traffic {
+  past: boolean; // it is not about the present
   revision: number;
   from: number;
   to: number;
@@ -109,6 +117,7 @@ export interface LogEvent {
   text: string;
   roles: string[];
   kept: boolean;
+  reported: boolean; // by a node, Kubernetes or the leader, not applied by a user; known only on the timeline
 }
 
 export interface Part {
@@ -124,6 +133,7 @@ export interface Break {
   since: number;
   until: number;
   drops: number;
+  refusal?: Refusal;
 }
 
 export interface Timeline {
@@ -132,6 +142,7 @@ export interface Timeline {
   recorded: number;
   parts: Part[];
   changes: LogEvent[];
+  omitted: number; // older changes that are not listed
   breaks: Break[];
 }
 
@@ -177,7 +188,7 @@ export interface Explanation {
   revision: number;
   sides: Side[];
   events: LogEvent[];
-  flip?: { revision: number; time: number; before: string; after: string; event?: LogEvent };
+  flip?: { revision: number; time: number; before: string; after: string; event?: LogEvent; expired?: string }; // expired: a DNS name
   policies: Source[];
   before?: Source;
   requests: Request[];
@@ -190,7 +201,20 @@ export interface Verdicts {
   events: number;
   unexplained: number;
   coverage: Coverage;
-  groups: { from: string; to: string; port: string; was: string; is: string; because: string; events: number; flows: number }[];
+  groups: Group[];
+  undecided: Group[]; // the record lacks something that the new rules would look at
+}
+
+/** Group has the flows of one connection whose verdict would or might change. */
+export interface Group {
+  from: string;
+  to: string;
+  port: string;
+  was: string;
+  is: string;
+  because: string;
+  missing: string[]; // what the record lacks: "HTTP requests"
+  events: number;
 }
 
 /** Change is the effect of `apply` on one policy. */
@@ -267,6 +291,7 @@ function logEvent(e: Json): LogEvent {
     text: e.text ?? "",
     roles: list(e.roles),
     kept: e.kept ?? false,
+    reported: e.owner === "reported",
   };
 }
 
@@ -317,13 +342,13 @@ function coverage(c: Json): Coverage {
 }
 
 function flow(f: Json): Flow {
-  const end = (p: Json): FlowEnd => ({ party: p?.mapName ?? "", pod: p?.pod ?? "", address: p?.address ?? "" });
+  const end = (p: Json, named: typeof asClient): FlowEnd => ({ party: named(p?.mapName), pod: p?.pod ?? "", address: p?.address ?? "" });
   const r = f.request || f.dns ? request(f) : null;
   return {
     time: ms(f.lastUnixNs),
     node: f.node ?? "",
-    from: end(f.source),
-    to: end(f.destination),
+    from: end(f.source, asClient),
+    to: end(f.destination, asServer),
     port: `${num(f.port)}/${f.protocol}`.toLowerCase(),
     verdict: String(f.verdict).toLowerCase(),
     direction: f.direction ?? "",
@@ -339,10 +364,13 @@ async function observe(period: Period, more: object, signal?: AbortSignal): Prom
 }
 
 /** getFlows gets the last flows of all nodes. */
-export async function getFlows(period: Period, { dport, verdict, ...map }: FlowFilter, last: number, signal?: AbortSignal): Promise<Flows> {
+export async function getFlows(period: Period, { dport, verdict, ...names }: FlowFilter, last: number, signal?: AbortSignal): Promise<Flows> {
   const port = /^\s*(?:(\d{1,5})(?:\/(\w+))?)?\s*$/.exec(dport);
   if (!port) throw new CallError("invalid_argument", `"${dport}" is no port. Give a number, or one with its protocol, such as 53/udp.`);
   const one = (value?: string) => (value ? [value] : []);
+  const map = { ...names, from: apiName(names.from), to: apiName(names.to), source: apiName(names.source), destination: apiName(names.destination) };
+  if (map.party === outsideClients) Object.assign(map, { party: "", from: "world" });
+  if (map.party === outsideServers) Object.assign(map, { party: "", to: "world" });
   return observe(period, { last, filter: { map, ports: one(port[1]), protocols: one(port[2]), verdicts: one(verdict) } }, signal);
 }
 
@@ -363,25 +391,28 @@ export async function getMap(at: string, seconds: number, signal?: AbortSignal):
     kind: String(p.kind ?? "").toLowerCase() as Kind,
     pods: num(p.pods),
   }));
+  const ways = list(r.lines).map((l): Way => ({
+    pair: num(l.from) * parties.length + num(l.to),
+    from: asClient(parties[num(l.from)]?.name),
+    to: asServer(parties[num(l.to)]?.name),
+    port: l.port ?? "",
+    allowed: num(l.allowed),
+    refused: num(l.refused),
+    audited: num(l.audited),
+    reason: l.reason ?? "",
+    refusedBy: l.refusedBy ?? "ingress",
+    since: ms(l.refusedSinceUnixNs),
+    worked: ms(l.workedUntilUnixNs),
+    refusal: refusal(l.refusal),
+  }));
+  const outside = [outsideClients, outsideServers].filter((name) => ways.some((w) => w.from === name || w.to === name));
   return {
+    past: at !== "",
     revision: num(r.at?.revision),
     from: ms(r.fromUnixNs),
     to: ms(r.toUnixNs),
-    parties,
-    ways: list(r.lines).map((l) => ({
-      pair: num(l.from) * parties.length + num(l.to),
-      from: parties[num(l.from)]?.name ?? "",
-      to: parties[num(l.to)]?.name ?? "",
-      port: l.port ?? "",
-      allowed: num(l.allowed),
-      refused: num(l.refused),
-      audited: num(l.audited),
-      reason: l.reason ?? "",
-      refusedBy: l.refusedBy ?? "ingress",
-      since: ms(l.refusedSinceUnixNs),
-      worked: ms(l.workedUntilUnixNs),
-      refusal: refusal(l.refusal),
-    })),
+    parties: parties.flatMap((p) => (p.name === "world" ? outside.map((name) => ({ ...p, name })) : p)),
+    ways,
     silent: list(r.silent).map((s) => ({ node: s.node ?? "", reason: s.reason ?? "" })),
   };
 }
@@ -394,19 +425,21 @@ export async function getTimeline(since: string, until: string, parts: number, s
     recorded: ms(r.recordedFromUnixNs),
     parts: list(r.parts).map((p) => ({ allowed: num(p.allowed), refused: num(p.refused), broken: num(p.broken) })),
     changes: list(r.changes).map(logEvent),
+    omitted: num(r.changesOmitted),
     breaks: list(r.breaks).map((b) => ({
-      from: b.from ?? "",
-      to: b.to ?? "",
+      from: asClient(b.from),
+      to: asServer(b.to),
       port: b.port ?? "",
       since: ms(b.fromUnixNs),
       until: ms(b.toUnixNs),
       drops: num(b.drops),
+      refusal: refusal(b.refusal),
     })),
   };
 }
 
-export async function explain(way: { from: string; to: string; port: string }, at: string, seconds: number, signal?: AbortSignal): Promise<Explanation> {
-  const r = await call("TrafficService/Explain", { from: way.from, to: way.to, port: way.port, at, seconds }, signal);
+export async function explain(way: Pick<Way, "from" | "to" | "port" | "refusal">, at: string, seconds: number, signal?: AbortSignal): Promise<Explanation> {
+  const r = await call("TrafficService/Explain", { from: apiName(way.from), to: apiName(way.to), port: way.port, refusalText: way.refusal?.text, at, seconds }, signal);
   const why = r.why ?? {};
   return {
     from: r.from ?? "",
@@ -425,12 +458,26 @@ export async function explain(way: { from: string; to: string; port: string }, a
       before: why.flip.before ?? "",
       after: why.flip.after ?? "",
       event: why.flip.event && logEvent(why.flip.event),
+      expired: why.flip.expired?.[0]?.name?.replace(/\.$/, ""),
     },
     policies: list(r.policies).map(source),
     before: r.before && source(r.before),
     requests: list(r.requests).map(request),
     questions: list(r.questions).map(request),
     refusal: refusal(r.refusal),
+  };
+}
+
+function group(g: Json): Group {
+  return {
+    from: asClient(g.mapFrom),
+    to: asServer(g.mapTo),
+    port: g.port ?? "",
+    was: g.was ?? "",
+    is: g.is ?? "",
+    because: g.because ?? "",
+    missing: list(g.missing),
+    events: num(g.events),
   };
 }
 
@@ -442,16 +489,8 @@ export async function replay(manifest: string, since: string, until: string, sig
     events: num(r.events),
     unexplained: num(r.unexplained) + num(r.tooOld),
     coverage: coverage(r.coverage),
-    groups: list(r.groups).map((g) => ({
-      from: g.mapFrom ?? "",
-      to: g.mapTo ?? "",
-      port: g.port ?? "",
-      was: g.was ?? "",
-      is: g.is ?? "",
-      because: g.because ?? "",
-      events: num(g.events),
-      flows: num(g.flows),
-    })),
+    groups: list(r.groups).map(group),
+    undecided: list(r.undecided).map(group),
   };
 }
 

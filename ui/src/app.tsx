@@ -2,14 +2,16 @@ import { effect } from "@preact/signals";
 import { render } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
 import { fitMap, zoomBy } from "./camera";
-import { loading, now, picture, problem, server, start, timeline } from "./data";
+import { changes, startAsking } from "./causes";
+import { loading, now, picture, problem, server, start } from "./data";
+import { nameOf, objectOf, verbOf } from "./events";
 import { Legend, Picture } from "./map";
 import type { Line, Spot } from "./model";
 import { Panel } from "./panel";
 import { nothing, show, view } from "./state";
 import { Table } from "./table";
 import { move, Slider, step } from "./timeline";
-import { clock, policyOf } from "./text";
+import { clock } from "./text";
 
 const system = matchMedia("(prefers-color-scheme: light)");
 const theme = () => view.value.theme || (system.matches ? "light" : "dark");
@@ -26,7 +28,7 @@ interface Hit {
   go: () => void;
 }
 
-/** find searches for workloads, names, policies and times of day. */
+/** find searches for workloads, names, changes and times of day. */
 function find(words: string): Hit[] {
   const q = words.trim().toLowerCase();
   if (!q) return [];
@@ -44,8 +46,9 @@ function find(words: string): Hit[] {
   for (const s of spots.sort((a, b) => rank(a) - rank(b)).slice(0, 7)) {
     hits.push({ text: s.name, note: s.kind, go: () => show({ ...nothing, party: s.name }, true) });
   }
-  for (const c of timeline.value?.changes.filter((c) => c.stream.includes(q)).slice(-3).reverse() ?? []) {
-    hits.push({ text: `policy ${policyOf(c.stream)}`, note: `changed ${clock(c.time)}`, go: () => move(c.time + 1) });
+  const lastChanges = new Map(changes.value.filter((c) => nameOf(c).toLowerCase().includes(q)).map((c) => [objectOf(c), c]));
+  for (const [text, c] of [...lastChanges].sort(([, a], [, b]) => b.revision - a.revision).slice(0, 4)) {
+    hits.push({ text, note: `${verbOf(c)} ${clock(c.time)}`, go: () => move(c.time + 1) });
   }
   return hits;
 }
@@ -96,7 +99,7 @@ function Search() {
       {open && words.trim() && (
         <ul>
           {hits.map((h) => (
-            <li key={h.text}><button onMouseDown={() => take(h)}>{h.text}<small>{h.note}</small></button></li>
+            <li key={h.text + h.note}><button onMouseDown={() => take(h)}>{h.text}<small>{h.note}</small></button></li>
           ))}
           {hits.length === 0 && <li class="none">Nothing with this name in the time shown</li>}
         </ul>
@@ -193,4 +196,5 @@ function App() {
 }
 
 start();
+startAsking();
 render(<App />, document.body);

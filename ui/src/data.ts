@@ -1,7 +1,7 @@
 // The server's answers, which are updated when the view changes.
 import { computed, effect, signal } from "@preact/signals";
 import { about, CallError, getCoverage, getMap, getPlan, getTimeline } from "./api";
-import type { About, Coverage, LogEvent, Party, Period, Plan, Timeline, Traffic } from "./api";
+import type { About, Coverage, Party, Period, Plan, Timeline, Traffic, Way } from "./api";
 import { sketch } from "./geometry";
 import { choose, type Graph } from "./graph";
 import { scene, type Line, type Scene } from "./model";
@@ -37,7 +37,12 @@ export const now = (): number => newest || Date.now();
 let newest = 0;
 
 const seen = new Map<string, Party>();
-export const picture = computed<Scene | null>(() => traffic.value && scene(traffic.value, seen));
+/** proven has the refused connections of which only the log knows that they were allowed before. */
+export const proven = signal(new Set<Way>());
+export const picture = computed<Scene | null>(() => {
+  const t = traffic.value;
+  return t && scene(proven.value.size ? { ...t, ways: t.ways.map((w) => (proven.value.has(w) ? { ...w, worked: w.since } : w)) } : t, seen);
+});
 
 /** latest runs a task for the newest wish, one at a time. While the slider moves, there are more wishes than answers, so older ones are skipped. */
 function latest<T>(task: (wish: T) => Promise<void>): (wish: T) => void {
@@ -76,7 +81,7 @@ const loadMap = latest(async ({ at, span }: { at: number; span: number }) => {
     if (kept.size > 200) kept.delete(kept.keys().next().value!);
   }
   traffic.value = t;
-  if (!cases.value.length) loadCoverage(period());
+  if (!picture.value?.lines.some((l) => l.standing === "broken")) loadCoverage(period());
 });
 
 const loadCoverage = latest(async (p: Period) => {
@@ -133,29 +138,10 @@ export function start(): void {
   document.addEventListener("visibilitychange", again);
 }
 
-/** culprit returns the last change of a policy before a connection broke. */
-export function culprit(since: number): LogEvent | undefined {
-  // The nodes' clocks differ a little, and the first drop comes only at the next use of the connection.
-  return timeline.value?.changes.filter((c) => c.time <= since + 2000 && c.time > since - 120_000).at(-1);
-}
-
-/** cases are the broken lines. Lines of one workload that broke because of the same change are together. */
-export const cases = computed<Line[][]>(() => {
-  const found = new Map<string, Line[]>();
-  for (const l of picture.value?.lines ?? []) {
-    if (l.standing !== "broken") continue;
-    const key = `${l.ways[0]!.refusal?.kind} ${l.refusedBy} ${l.refusedBy === "egress" ? l.from : l.to} ${culprit(l.since)?.revision ?? l.id}`;
-    found.set(key, [...(found.get(key) ?? []), l]);
-  }
-  const newest = (c: Line[]) => Math.max(...c.map((l) => l.since));
-  for (const c of found.values()) c.sort((a, b) => a.since - b.since || (a.id < b.id ? -1 : 1));
-  return [...found.values()].sort((a, b) => newest(b) - newest(a) || b.length - a.length);
-});
-
 export const selected = computed<Line | undefined>(() => {
   const { from, to } = view.value;
   return from ? picture.value?.byId.get(`${from} ${to}`) : undefined;
 });
 
 /** supposed has the new verdicts that the policy in "What if" would cause, by the id of the line. */
-export const supposed = signal<Map<string, "allowed" | "denied"> | null>(null);
+export const supposed = signal<Map<string, "allowed" | "denied" | "undecided"> | null>(null);

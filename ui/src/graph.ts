@@ -1,5 +1,6 @@
 // Chooses the boxes and links of the map. The choice rests on all that was seen during this visit, not on one
 // moment, so that the map stays as it is while the slider moves.
+import { outsideClients } from "./api";
 import type { Line, Scene, Spot } from "./model";
 
 /** Box is one spot, or all spots of a namespace that have no box of their own. */
@@ -92,6 +93,7 @@ export function choose(scene: Scene, wish: Wish): Graph {
   const named = [...new Set([...near.flatMap(ends), ...workloads.map((s) => s.name)])];
   const shown = new Set([
     ...urgent.flatMap(ends),
+    ...named.filter((name) => name === outsideClients), // the folded box for the outside is one of servers
     ...named.filter((name) => !nsOf(name)).slice(0, most.outside),
     ...(folding ? named.filter((name) => open && nsOf(name) === open).slice(0, most.opened) : workloads.map((s) => s.name)),
   ]);
@@ -105,6 +107,8 @@ export function choose(scene: Scene, wish: Wish): Graph {
   const rank = (l: Link) => (first.has(l.id) ? 3 : before?.has(l.id) ? 2 : busiest.has(l) ? 1 : 0);
   const room = !folding ? most.lines : urgent.length + (open ? most.linesOfOpened : Math.min(most.namespaces, 12 + namespaces.length));
   const links = merged.sort((a, b) => rank(b) - rank(a)).slice(0, room);
+  const linked = new Set(links.flatMap(ends));
+  for (const name of shown) if (reduced && !nsOf(name) && !linked.has(name)) shown.delete(name);
   shownBefore.set(focus, new Set(links.map((l) => l.id)));
   return { focus, reduced, ...assemble(scene.spots, shown, links, open ? [open] : namespaces.slice(0, most.namespaces)) };
 }

@@ -14,7 +14,7 @@ interface Stroke {
   link: Link;
   lines: Line[]; // the worst one first
   route: Route;
-  look: Standing | "pass";
+  look: Standing | "pass" | "undecided";
   count: number;
   related: boolean;
 }
@@ -62,7 +62,7 @@ export function Picture() {
               <g>{strokes.map((k) => <LineView key={k.link.id} {...k} />)}</g>
               {drawing.frames.map((f) => <text key={f.ns} class="ns" x={f.x + 12} y={f.y + 14}>{fit(f.ns, f.w - 20, 12)}</text>)}
               {a.graph.boxes.map((b) => <BoxView key={b.id} box={b} at={drawing.boxes.get(b.id)!} scene={s} framed={drawing.frames.length > 0} roles={roles.get(b.id) ?? ""} />)}
-              <g>{strokes.map((k) => (k.look === "broken" || k.look === "pass") && <Badge key={k.link.id} {...k} />)}</g>
+              <g>{strokes.map((k) => order[k.look] > order.ok && <Badge key={k.link.id} {...k} />)}</g>
             </Lens>
           </svg>
         )}
@@ -108,7 +108,8 @@ function Reduced({ graph, strokes }: { graph: Graph; strokes: Stroke[] }) {
   );
 }
 
-const order = { refused: 0, ok: 1, pass: 2, broken: 3 };
+const order = { refused: 0, ok: 1, pass: 2, undecided: 3, broken: 4 };
+const looks = { allowed: "pass", denied: "broken", undecided: "undecided" } as const;
 
 /** strokesOf returns the links that have traffic at this moment, the most important one last. */
 function strokesOf(s: Scene, graph: Graph, drawing: Drawing): Stroke[] {
@@ -116,7 +117,7 @@ function strokesOf(s: Scene, graph: Graph, drawing: Drawing): Stroke[] {
   const line = selected.value;
   const upstream = line?.standing === "broken" ? callers(s, line) : new Set<string>();
   const changed = v.whatIf ? supposed.value : null;
-  const lookOf = (l: Line): Stroke["look"] => (changed?.has(l.id) ? (changed.get(l.id) === "allowed" ? "pass" : "broken") : l.standing);
+  const lookOf = (l: Line): Stroke["look"] => (changed?.has(l.id) ? looks[changed.get(l.id)!] : l.standing);
   const own = (l: Line) => l === line || l.from === v.party || l.to === v.party || upstream.has(l.id) || Boolean(changed?.has(l.id));
   return graph.links
     .flatMap((link): Stroke[] => {
@@ -148,7 +149,7 @@ function go({ link, lines }: Pick<Stroke, "link" | "lines">): void {
   else show({ ...nothing, from: lines[0]!.from, to: lines[0]!.to }, true);
 }
 
-const words = { ok: "flows", refused: "refused", broken: "refused, and worked before", pass: "would pass" };
+const words = { ok: "flows", refused: "refused", broken: "refused, and worked before", pass: "would pass", undecided: "undecided" };
 const thickness = (n: number) => Math.min(3, 0.8 + Math.log10(1 + n) * 0.5);
 
 function LineView(k: Stroke) {
@@ -176,7 +177,7 @@ function LineView(k: Stroke) {
 
 /** Badge stands between two columns, where it covers no box. */
 function Badge(k: Stroke) {
-  const text = k.look === "pass" ? "✓" : `✕ ${count(k.count)}`;
+  const text = k.look === "pass" ? "✓" : k.look === "undecided" ? "?" : `✕ ${count(k.count)}`;
   const w = text.length * 5.6 + 10;
   const at = k.route.middles[k.route.middles.length >> 1]!;
   return (

@@ -1,13 +1,16 @@
 import { useEffect, useState } from "preact/hooks";
-import { explain, type Explanation, type LogEvent, type Request, type Source, type Way } from "./api";
+import { explain, type Explanation, type Request, type Source, type Way } from "./api";
 import { Close, Command, Copy } from "./buttons";
+import { cases, causeIn, causeOf, explained, refuser, undecided, type Cause } from "./causes";
+import { Changes } from "./changes";
 import { Code, difference, type CodeLine } from "./code";
 import { Covered, SilentNodes } from "./coverage";
-import { cases, coverage, culprit, moment, now, picture, seconds, selected, timeline, traffic } from "./data";
+import { coverage, moment, now, picture, seconds, selected, timeline, traffic } from "./data";
+import { because, deed } from "./events";
 import { standingOf, type Line, type Spot } from "./model";
 import { nothing, show, view, write } from "./state";
 import { move } from "./timeline";
-import { clock, count, full, long, policyOf, refusals, when, who } from "./text";
+import { clock, count, full, long, refusals, when, who } from "./text";
 import { suppose, WhatIf } from "./whatif";
 
 export function Panel() {
@@ -15,7 +18,7 @@ export function Panel() {
   const line = selected.value;
   const spot = v.party ? picture.value?.byName.get(v.party) : undefined;
   return (
-    <aside id="panel" class={v.whatIf || v.from || v.party ? "deep" : ""}>
+    <aside id="panel" class={v.whatIf ? "whatif" : ""}>
       {v.whatIf ? <WhatIf /> : v.from ? line ? <LinePanel line={line} /> : <Missing /> : spot ? <SpotPanel spot={spot} /> : <Overview />}
     </aside>
   );
@@ -65,10 +68,12 @@ function Overview() {
   const t = timeline.value;
   if (!s) return <p class="faint">Reading the flow record …</p>;
   const broken = cases.value;
+  const isAsked = (c: Line[]) => causeOf(c[0]!.ways[0]!).is !== "unasked";
+  const [asked, unasked] = [broken.filter(isAsked), broken.filter((c) => !isAsked(c)).flat()];
   const refused = s.lines.filter((l) => l.standing === "refused").sort((a, b) => b.count - a.count);
   const at = view.value.at || now();
   const last = t?.breaks.filter((b) => b.since <= at).at(-1);
-  const covered = broken.length ? null : coverage.value;
+  const covered = broken.length || undecided.value ? null : coverage.value;
   const silent = [...new Map([...(covered?.silent ?? []), ...traffic.value!.silent].map((n) => [n.node, n])).values()];
   return (
     <>
@@ -78,7 +83,7 @@ function Overview() {
         <>
           <p>
             {silent.length > 0 && "On the nodes that answer: "}
-            {refused.length ? "The refused connections never worked before, so the policies probably want that." : "Nothing is refused."}
+            {refused.length ? "Some connections are refused, but none of them has worked since the flow record began." : "Nothing is refused."}
           </p>
           <Covered by={covered} />
           {last && (
@@ -90,14 +95,21 @@ function Overview() {
           )}
         </>
       )}
-      {broken.slice(0, 4).map((c) => <Broken key={c[0]!.id} lines={c} />)}
-      {broken.length > 4 && (
+      {asked.slice(0, 4).map((c) => <Broken key={c[0]!.id} lines={c} />)}
+      {asked.length > 4 && (
         <>
-          <h2>Also broken <small>{broken.length - 4}</small></h2>
-          <ul class="rows">{broken.slice(4, 30).map(([l]) => <Row key={l!.id} line={l!} note={[l!.ways[0]!.refusal?.text, `since ${when(l!.since)}`].filter(Boolean).join(", ")} />)}</ul>
+          <h2>Also broken <small>{asked.length - 4}</small></h2>
+          <ul class="rows">{asked.slice(4).map(([l, ...others]) => <Row key={l!.id} line={l!} note={brief(l!, others.length)} />)}</ul>
         </>
       )}
-      <Changes changes={t?.changes ?? []} hot={new Set(t?.breaks.map((b) => culprit(b.since)?.revision ?? 0))} />
+      {unasked.length > 0 && (
+        <>
+          <h2 id="unasked">Also broken, cause not known <small>{full(unasked.length)}</small></h2>
+          <p>There are too many lines to ask the log about each. Click one for its cause, or go through all with <kbd>d</kbd>.</p>
+          <ul class="rows">{unasked.slice(0, 5).map((l) => <Row key={l.id} line={l} />)}</ul>
+        </>
+      )}
+      <Changes />
       {refused.length > 0 && (
         <>
           <h2>Always refused <small>in {long(seconds() * 1000)}</small></h2>
@@ -127,43 +139,27 @@ const ShowFlows = () => (view.value.table ? null : <button class="btn" onClick={
 function Broken({ lines }: { lines: Line[] }) {
   const line = lines[0]!;
   const since = Math.min(...lines.map((l) => l.since));
-  const by = culprit(since);
+  const way = explained(line.ways[0]!);
   const out = line.refusedBy === "egress";
-  const { refusal } = line.ways[0]!;
+  const { refusal } = way;
   const more = lines.length > 2 ? `${lines.length - 1} others` : lines[1] && (out ? lines[1].to : lines[1].from);
   return (
     <button class="card" onClick={() => show({ ...nothing, from: line.from, to: line.to }, true)}>
       <Chip standing="broken" />
-      <strong>{headline(line.ways[0]!)}</strong>
+      <strong>{headline(way)}</strong>
       <small>
-        Since {when(since)}
-        {by && `, when ${who(by.actor)} changed policy ${policyOf(by.stream)}`}.{" "}
-        {more && (refusal ? `The same for ${more}. ` : out ? `Nor can it reach ${more}. ` : `Nor can ${more}. `)}
+        Since {when(since)}{because(causeOf(way), since)}{" "}
+        {more && (lines.some((l) => refuser(l.ways[0]!) !== refuser(way)) ? `The same for ${lines.length - 1} more. ` : refusal ? `The same for ${more}. ` : out ? `Nor can it reach ${more}. ` : `Nor can ${more}. `)}
         {refusals(lines.reduce((sum, l) => sum + l.count, 0), refusal)} in the last {long(seconds() * 1000)}.
       </small>
     </button>
   );
 }
 
-function Changes({ changes, hot }: { changes: LogEvent[]; hot: Set<number> }) {
-  const at = view.value.at || Infinity;
-  return (
-    <>
-      <h2>Changed policies</h2>
-      {changes.length === 0 && <p>None in the time shown.</p>}
-      <ul class="rows">
-        {changes.slice(-8).reverse().map((c) => (
-          <li key={c.revision} class={c.time > at ? "later" : ""}>
-            <button onClick={() => move(c.time + 1)}>
-              <span class="n">{policyOf(c.stream)}</span>
-              <span class="r">{when(c.time)}</span>
-              <small>{who(c.actor)}, revision {full(c.revision)}{hot.has(c.revision) && <b class="bad"> · drops began</b>}</small>
-            </button>
-          </li>
-        ))}
-      </ul>
-    </>
-  );
+/** brief is the short form of a card. */
+function brief(line: Line, others: number): string {
+  const { refusal } = explained(line.ways[0]!);
+  return `${refusal ? `${refusal.text}: ` : ""}since ${when(line.since)}${because(causeOf(line.ways[0]!), line.since)}${others ? ` The same for ${others} more.` : ""}`;
 }
 
 // ---- One line ------------------------------------------------------------------
@@ -172,24 +168,25 @@ function LinePanel({ line }: { line: Line }) {
   const v = view.value;
   const way = line.ways.find((w) => w.port === v.port) ?? line.ways[0]!;
   const standing = standingOf(way);
-  const [answer, setAnswer] = useState<Explanation | null>(null);
-  const [error, setError] = useState("");
+  const key = `${way.from} ${way.to} ${way.port} ${standing} ${v.at}`;
+  const [answer, setAnswer] = useState<{ key: string; e?: Explanation; error?: string } | null>(null);
+  const onCard = causeOf(way);
   useEffect(() => {
     const ending = new AbortController();
-    setError("");
-    explain(way, moment(), seconds(), ending.signal).then(setAnswer, (e: Error) => ending.signal.aborted || setError(e.message));
+    explain(way, moment(), seconds(), ending.signal).then((e) => setAnswer({ key, e }), (e: Error) => ending.signal.aborted || setAnswer({ key, error: e.message }));
     return () => ending.abort();
-  }, [way.from, way.to, way.port, way.refusal?.text, standing, v.at]);
-  const e = answer && line.from === way.from ? answer : null;
-  const by = standing === "broken" ? (e?.flip?.event ?? culprit(way.since)) : undefined;
+  }, [key, way.refusal?.text, onCard.is === "event" && onCard.event.revision]);
+  const { e, error } = answer?.key === key ? answer : { e: undefined, error: undefined };
+  const cause: Cause = e?.problem || error ? { is: "unknown", reason: "" } : e ? causeIn(e) : { is: "asking" }; // a note below has the reason
+  const refusal = e ? e.refusal : way.refusal;
   return (
     <>
       <div class="top"><Chip standing={standing} /><Close /></div>
       <h1><Name of={line.from} /> → <Name of={line.to} /></h1>
-      {way.refusal && <p class="refusal"><b>{headline(way)}.</b></p>}
+      {refusal && <p class="refusal"><b>{headline({ ...way, refusal })}.</b></p>}
       <p>
-        {standing === "broken" && <>Worked until <b>{when(way.since)}</b>{by?.stream.startsWith("policy/") ? <>, when <b>{who(by.actor)}</b> changed policy {policyOf(by.stream)}</> : by && <>. Then <b>{who(by.actor)}</b> {by.text}</>}. {refusals(way.refused, way.refusal)} in {long(seconds() * 1000)}.</>}
-        {standing === "refused" && <>{refusals(way.refused, way.refusal)} in {long(seconds() * 1000)}. It has never worked since the beginning of the flow record.</>}
+        {standing === "broken" && <>Refused since <b>{when(way.since)}</b>{because(cause, way.since)} {refusals(way.refused, way.refusal)} in {long(seconds() * 1000)}.</>}
+        {standing === "refused" && <>{refusals(way.refused, way.refusal)} in {long(seconds() * 1000)}. It has never worked since the beginning of the flow record.{cause.is === "event" && ` It has been denied since ${deed(cause.event)} at ${when(cause.event.time)}.`}</>}
         {standing === "ok" && <>{count(way.allowed)} connections in {long(seconds() * 1000)}{way.audited > 0 && `, ${count(way.audited)} of them only because of audit mode`}.</>}
       </p>
       {line.ways.length > 1 ? (
@@ -241,7 +238,7 @@ function Because({ e, way }: { e: Explanation; way: Way }) {
       {!e.problem && !e.enforcement && e.policies.length === 0 && (
         <>
           <h2>The rule</h2>
-          <p>{e.outcome === "allowed" ? `No policy selects ${e.to}, so all connections to it are allowed.` : "No policy with a manifest decides this."}</p>
+          {e.sides.map((s) => <p key={s.direction}>{s.direction === "egress" ? "Egress" : "Ingress"} of {s.subject}: {s.allowed ? "allowed" : "denied"} ({s.reason}).</p>)}
         </>
       )}
       <div class="acts">
@@ -259,7 +256,7 @@ function Because({ e, way }: { e: Explanation; way: Way }) {
           <h2>Events that led to this</h2>
           <ol class="chain">
             {e.events.map((ev) => (
-              <li key={ev.revision} class={ev.revision === e.flip?.revision ? "cause" : ""}>
+              <li key={ev.revision} class={ev.revision === e.flip?.event?.revision ? "cause" : ""}>
                 {ev.kept ? ev.text : "an event that the log has deleted"}
                 <small>{ev.time ? `${when(ev.time)} · ${who(ev.actor)} · ` : ""}revision {full(ev.revision)}</small>
               </li>
@@ -269,7 +266,7 @@ function Because({ e, way }: { e: Explanation; way: Way }) {
       )}
       {together.length > 0 && (
         <>
-          <h2>Broken at the same time <small>{together.length}</small></h2>
+          <h2>Broken by the same change <small>{together.length}</small></h2>
           <ul class="rows">{together.slice(0, 20).map((l) => <Row key={l.id} line={l} />)}</ul>
         </>
       )}
@@ -299,7 +296,7 @@ function Policy({ p, before }: { p: Source; before?: Source }) {
 
 function SpotPanel({ spot }: { spot: Spot }) {
   const lines = picture.value!.lines;
-  const kinds = { workload: spot.pods === 1 ? "1 pod" : `${spot.pods} pods`, name: "DNS name", outside: "outside the cluster", node: "a node" };
+  const kinds = { workload: spot.pods === 1 ? "1 pod" : `${spot.pods} pods`, name: "DNS name", outside: "outside the cluster", node: "a node", service: "the address of a service" };
   const part = (title: string, list: Line[], other: (l: Line) => string) =>
     list.length > 0 && (
       <>

@@ -1,5 +1,6 @@
 // The state of the page is in its address, so that users can bookmark a view or send it to others.
 import { computed, signal } from "@preact/signals";
+import { asClient, asServer } from "./api";
 
 /** The filters of the table, as the user has typed them. The keys are also those in the address. */
 export const noFilters = { node: "", source: "", destination: "", dport: "", verdict: "", text: "" };
@@ -40,10 +41,10 @@ function read(hash: string): View {
     at: time("at"),
     end: time("end"),
     range: ranges.some(([r]) => r === range) ? range : none.range,
-    from: p.get("from") ?? "",
-    to: p.get("to") ?? "",
+    from: asClient(p.get("from") ?? ""),
+    to: asServer(p.get("to") ?? ""),
     port: p.get("port") ?? "",
-    party: p.get("party") ?? "",
+    party: asServer(p.get("party") ?? ""),
     ns: p.get("ns") ?? "",
     whatIf: p.has("whatif"),
     all: p.has("all"),

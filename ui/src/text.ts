@@ -50,9 +50,6 @@ export function who(actor: string): string {
   return field("login") ?? field("name") ?? field("node") ?? (uid === "0" ? "root" : uid ? `user ${uid}` : actor || "somebody");
 }
 
-/** policyOf returns the policy's name in an event's stream: "shop/db" for "policy/cnp/shop/db". */
-export const policyOf = (stream: string): string => stream.replace(/^policy\/[a-z]+\//, "");
-
 let ink: CanvasRenderingContext2D | null = null;
 const widths = new Map<string, number>();
 

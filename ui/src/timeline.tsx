@@ -1,8 +1,17 @@
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
-import type { LogEvent, Timeline } from "./api";
-import { culprit, now, timeline, traffic } from "./data";
+import type { Timeline } from "./api";
+import { blamed, changes } from "./causes";
+import { now, timeline, traffic } from "./data";
+import { isPolicy } from "./events";
+import { Marks, marksOf, type Mark } from "./marks";
 import { ranges, show, view } from "./state";
-import { clock, day, full, long, policyOf, who } from "./text";
+import { clock, day, full, long } from "./text";
+
+/** stops returns the times at which users changed something, and at which connections broke. */
+const stops = (): number[] => [
+  ...changes.value.filter((c) => !c.reported || blamed.value.has(c.revision)).map((c) => c.time),
+  ...(timeline.value?.breaks.map((b) => b.since) ?? []),
+];
 
 /** span returns the beginning and end of the slider, in ms. */
 export function span(): [number, number] {
@@ -20,10 +29,8 @@ export function move(to: number): void {
 
 /** step selects the next change or failure before or after the current moment. */
 export function step(direction: 1 | -1): void {
-  const t = timeline.value;
-  if (!t) return;
   const here = view.value.at || span()[1];
-  const marks = [...t.changes.map((c) => c.time), ...t.breaks.map((b) => b.since)].sort((a, b) => a - b);
+  const marks = stops().sort((a, b) => a - b);
   const next = direction > 0 ? marks.find((m) => m > here + 1) : marks.filter((m) => m < here - 1).at(-1);
   if (next) move(next);
   else if (direction > 0) show({ at: view.value.end });
@@ -51,13 +58,13 @@ export function Slider() {
   const left = w < 480 ? 6 : 48;
   const plot = Math.max(1, w - left - 12);
   const x = (time: number) => left + ((time - from) / (end - from)) * plot;
+  const marks = marksOf(changes.value.filter((c) => c.time > from && c.time <= end), x);
 
   const drag = (e: PointerEvent) => {
     if (e.type === "pointerdown") frame.current!.setPointerCapture(e.pointerId);
     else if (!frame.current!.hasPointerCapture(e.pointerId)) return;
     const px = e.clientX - frame.current!.getBoundingClientRect().left;
-    const marks = [...(t?.changes.map((c) => c.time) ?? []), ...(t?.breaks.map((b) => b.since) ?? [])];
-    const mark = marks.find((m) => Math.abs(x(m) - px) < 5);
+    const mark = [...marks.map((m) => m.lead.time), ...(t?.breaks.map((b) => b.since) ?? [])].find((m) => Math.abs(x(m) - px) < 4);
     move(mark ?? from + ((px - left) / plot) * (end - from));
   };
 
@@ -87,7 +94,7 @@ export function Slider() {
         onPointerDown={drag}
         onPointerMove={drag}
       >
-        {t && w > 0 && <Bars t={t} w={w} h={h} left={left} x={x} at={at || end} from={from} end={end} />}
+        {t && w > 0 && <Bars t={t} marks={marks} w={w} h={h} left={left} x={x} at={at || end} from={from} end={end} />}
       </div>
       <div class="ranges" role="group" aria-label="Length of time">
         {ranges.map(([r, name]) => (
@@ -104,6 +111,7 @@ const steps = [60, 300, 600, 1800, 3600, 7200, 14_400, 21_600, 43_200, 86_400];
 
 interface BarsProps {
   t: Timeline;
+  marks: Mark[];
   w: number;
   h: number;
   left: number;
@@ -113,7 +121,7 @@ interface BarsProps {
   end: number;
 }
 
-function Bars({ t, w, h, left, x, at, from, end }: BarsProps) {
+function Bars({ t, marks, w, h, left, x, at, from, end }: BarsProps) {
   const small = w < 480;
   const top = 28;
   const base = h - 44;
@@ -123,12 +131,13 @@ function Bars({ t, w, h, left, x, at, from, end }: BarsProps) {
   const wide = (t.to - t.from) / Math.max(1, t.parts.length);
   const bar = Math.max(1, (x(t.from + wide) - x(t.from)) * 0.62);
   // The bars between two changes of policies have the same colour. It alternates at each change.
+  const policies = t.changes.filter(isPolicy);
   const paths = { flows: ["", "", "", ""], refused: "", broken: "" };
   t.parts.forEach((p, i) => {
     const time = t.from + (i + 0.5) * wide;
     if (time < from) return;
     const px = x(time).toFixed(1);
-    const tone = (t.changes.filter((c) => c.time < time).length % 2) + (time > at ? 2 : 0);
+    const tone = (policies.filter((c) => c.time < time).length % 2) + (time > at ? 2 : 0);
     if (p.allowed) paths.flows[tone] += `M${px} ${base}v${(-Math.max(1, Math.sqrt(p.allowed / most) * (base - top))).toFixed(1)}`;
     const down = (n: number) => Math.max(2, Math.sqrt(n / drops) * deep);
     if (p.broken) paths.broken += `M${px} ${base + 3}v${down(p.broken + p.refused).toFixed(1)}`;
@@ -138,7 +147,6 @@ function Bars({ t, w, h, left, x, at, from, end }: BarsProps) {
   const ticks: number[] = [];
   const zone = new Date(end).getTimezoneOffset() * 60_000;
   for (let tick = Math.ceil((from - zone) / step / 1000) * step * 1000 + zone; tick < end; tick += step * 1000) ticks.push(tick);
-  const hot = new Set(t.breaks.map((b) => culprit(b.since)?.revision ?? 0));
   const px = x(at);
   return (
     <svg width={w} height={h} aria-hidden="true">
@@ -168,39 +176,11 @@ function Bars({ t, w, h, left, x, at, from, end }: BarsProps) {
           {step >= 86_400 ? day(tick) : clock(tick, false)}
         </text>
       ))}
-      <Marks changes={t.changes.filter((c) => c.time > from)} hot={hot} x={x} w={w} top={top} foot={base + deep + 4} names={!small} />
+      <Marks marks={marks} w={w} top={top} foot={base + deep + 4} names={!small} />
       <g class="handle">
         <path d={`M${px} ${top - 6}V${base + deep + 5}`} />
         <rect x={px - 5} y={base - 7} width={10} height={18} rx={5} />
       </g>
     </svg>
-  );
-}
-
-function Marks({ changes, hot, x, w, top, foot, names }: { changes: LogEvent[]; hot: Set<number>; x: (t: number) => number; w: number; top: number; foot: number; names: boolean }) {
-  return (
-    <>
-      {changes.map((c, i) => {
-        const px = x(c.time);
-        const name = policyOf(c.stream);
-        const wide = name.length * 6.6 + 16;
-        const room = (i + 1 < changes.length ? x(changes[i + 1]!.time) - 7 : w) - px;
-        const before = px - (i ? x(changes[i - 1]!.time) + 7 : 0);
-        const loud = hot.has(c.revision);
-        const right = room > wide;
-        return (
-          <g key={c.revision} class={`mark ${loud ? "hot" : ""}`}>
-            <title>{`${clock(c.time)} ${who(c.actor)} ${c.text}`}</title>
-            <path class="stem" d={`M${px} ${top - 8}V${foot}`} />
-            <path class="head" d={`M${px} ${top - 18}l5 5-5 5-5-5z`} />
-            {names && (right || (loud && before > wide)) && (
-              <text x={px + (right ? 9 : -9)} y={top - 9} text-anchor={right ? "start" : "end"}>
-                {name}
-              </text>
-            )}
-          </g>
-        );
-      })}
-    </>
   );
 }

@@ -1,0 +1,80 @@
+package main
+
+import (
+	"fmt"
+	"net/netip"
+	"strings"
+	"time"
+
+	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/flows"
+	"github.com/varve-net/varve/log/eventpb"
+	"github.com/varve-net/varve/policy"
+)
+
+// The times of a busy cluster, after the change that blocks team-03/db.
+const (
+	firstLookup  = time.Minute
+	deployment   = 6 * time.Minute
+	secondLookup = 20 * time.Minute
+	lockdown     = 30 * time.Minute
+)
+
+// Addresses of a busy cluster.
+var (
+	sharedServer   = netip.MustParseAddr("192.0.2.10") // has two names
+	namelessServer = netip.MustParseAddr("192.0.2.11")
+	outsideClient  = netip.MustParseAddr("198.51.100.7")
+	newPod         = netip.MustParseAddr("10.1.255.1")
+)
+
+// writeBusyLog adds many changes. Only one of them breaks something: carol's policy isolates the namespace team-01.
+func (s shape) writeBusyLog(w *logWriter, broken time.Time) {
+	harmless := func(at time.Time, name string) {
+		w.policy(at, "bob", `{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: `+name+`, namespace: elsewhere}, spec: {podSelector: {}}}`)
+	}
+	lookUp := func(after time.Duration, name string) {
+		at, addresses := broken.Add(after), [][]byte{sharedServer.AsSlice()}
+		for _, n := range []*eventpb.DnsName{{Name: name, Opened: addresses}, {Name: name, Closed: addresses}} {
+			of := &eventpb.DnsNames{Ref: &eventpb.EndpointRef{Namespace: "team-00", Name: "web-0"}, Incarnation: 1, Names: []*eventpb.DnsName{n}}
+			w.fact(at, &eventpb.Event{Payload: &eventpb.Event_DnsChanged{DnsChanged: &eventpb.DnsChanged{Node: node, Endpoints: []*eventpb.DnsNames{of}}}})
+			at = at.Add(2 * time.Second)
+		}
+	}
+	harmless(broken.Add(time.Millisecond), "innocent")
+	lookUp(firstLookup, "old.example.com.")
+	w.endpoint(broken.Add(deployment), "team-03", "web-1", newPod)
+	for i := range 60 {
+		set := &eventpb.NamespaceSet{Name: fmt.Sprintf("preview-%d", i), Labels: map[string]string{"stage": "preview"}}
+		w.change(broken.Add(deployment+time.Duration(1+i)*10*time.Second), "ci", &eventpb.Event{Payload: &eventpb.Event_NamespaceSet{NamespaceSet: set}})
+	}
+	lookUp(secondLookup, "new.example.com.")
+	w.policy(broken.Add(lockdown), "carol", `{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: lockdown, namespace: team-01}, spec: {podSelector: {}}}`)
+	harmless(broken.Add(lockdown+time.Millisecond), "bystander")
+}
+
+// busyFlows changes and completes the flows of a block, so that they fit writeBusyLog. after is the time since team-03/db is blocked.
+func (s shape) busyFlows(seen []flows.Flow, at time.Time, after time.Duration) []flows.Flow {
+	for i := range seen {
+		f := &seen[i]
+		if after > deployment && f.SrcName == "team-03/web-0" {
+			f.SrcName, f.Src = "team-03/web-1", newPod
+		}
+		if after > lockdown && strings.HasPrefix(f.DstName, "team-01/") {
+			f.Verdict, f.Reason = flows.Dropped, abi.PolicyDefaultDeny
+		}
+	}
+	outward := func(from int, to netip.Addr) flows.Flow {
+		f := s.flow(line{from, 0}, at, false, 5)
+		f.Dst, f.DstName, f.DstIdentity, f.Direction = to, "", abi.IdentityWorld, abi.Egress
+		f.Protocol, f.Port = policy.ProtoTCP, 443
+		return f
+	}
+	inward := s.flow(line{0, 0}, at, false, 50)
+	inward.Src, inward.SrcName, inward.SrcIdentity = outsideClient, "", abi.IdentityWorld
+	seen = append(seen, inward, outward(2, namelessServer))
+	if after > firstLookup {
+		seen = append(seen, outward(0, sharedServer))
+	}
+	return seen
+}

@@ -1,0 +1,96 @@
+// The lists of changes in the panel.
+import { useState } from "preact/hooks";
+import type { LogEvent } from "./api";
+import { blamed, changes } from "./causes";
+import { timeline } from "./data";
+import { isPolicy, nameOf, objectOf, topicOf, verbOf } from "./events";
+import { view } from "./state";
+import { full, when, who } from "./text";
+import { move } from "./timeline";
+
+export function Changes() {
+  const policies = changes.value.filter(isPolicy);
+  const omitted = timeline.value?.omitted ?? 0;
+  return (
+    <>
+      <h2>Changed policies <small>{policies.length || ""}</small></h2>
+      {policies.length ? <List events={policies} /> : <p>{timeline.value ? "None in the time shown." : "Not known yet."}</p>}
+      <Section title="Other changes" events={changes.value.filter((c) => !isPolicy(c) && !c.reported)} />
+      <Section title="Reported by nodes and Kubernetes" events={changes.value.filter((c) => !isPolicy(c) && c.reported)} />
+      {omitted > 0 && <p class="covered">{full(omitted)} older {omitted === 1 ? "change" : "changes"} of this time {omitted === 1 ? "is" : "are"} not shown. Choose a shorter time to see more.</p>}
+    </>
+  );
+}
+
+/** Section lists changes of several kinds of objects. The user can choose one kind. */
+function Section({ title, events }: { title: string; events: LogEvent[] }) {
+  const [topic, setTopic] = useState("");
+  const topics = new Map([...new Set(events.map(topicOf))].map((name) => [name, events.filter((c) => topicOf(c) === name)]));
+  if (!events.length) return null;
+  return (
+    <>
+      <h2>{title} <small>{full(events.length)}</small></h2>
+      {topics.size > 1 && (
+        <div class="ports topics" role="group" aria-label="Kind of change">
+          {[...topics].map(([name, all]) => <button key={name} aria-pressed={name === topic} onClick={() => setTopic(name === topic ? "" : name)}>{name} {full(all.length)}</button>)}
+        </div>
+      )}
+      <List key={topic} events={topics.get(topic) ?? events} />
+    </>
+  );
+}
+
+/** runs puts events together that follow each other closely, with the same kind and author. The newest come first. */
+function runs(events: LogEvent[]): LogEvent[][] {
+  const all: LogEvent[][] = [];
+  const alone = (e: LogEvent) => blamed.value.has(e.revision);
+  for (const e of events.toReversed()) {
+    const last = all.at(-1)?.at(-1);
+    if (last && last.kind === e.kind && who(last.actor) === who(e.actor) && last.time - e.time < 60_000 && !alone(last) && !alone(e)) all.at(-1)!.push(e);
+    else all.push([e]);
+  }
+  return all.flatMap((run) => (run.length > 3 ? [run] : run.map((e) => [e])));
+}
+
+/** List shows the newest changes, and all that broke a connection. */
+function List({ events }: { events: LogEvent[] }) {
+  const [room, setRoom] = useState(6);
+  const all = runs(events);
+  const shown = all.filter((run, i) => i < room || blamed.value.has(run[0]!.revision));
+  return (
+    <ul class="rows changes">
+      {shown.map((run) => (run.length > 1 ? <Run key={run.at(-1)!.revision} events={run} /> : <Change key={run[0]!.revision} event={run[0]!} />))}
+      {shown.length < all.length && <li><button class="good" onClick={() => setRoom(room + 20)}>Show earlier changes</button></li>}
+    </ul>
+  );
+}
+
+function Run({ events }: { events: LogEvent[] }) {
+  const [open, setOpen] = useState(false);
+  const last = events[0]!;
+  const names = [...new Set(events.map(nameOf))];
+  return (
+    <>
+      <li>
+        <button aria-expanded={open} onClick={() => setOpen(!open)}>
+          <span class="n">{open ? "▾" : "▸"} {full(events.length)} × {topicOf(last)} {verbOf(last)}</span>
+          <span class="r">{when(last.time)}</span>
+          <small>{who(last.actor)}: {names.slice(0, 2).join(", ")}{names.length > 2 && ` and ${full(names.length - 2)} more`}</small>
+        </button>
+      </li>
+      {open && events.map((e) => <Change key={e.revision} event={e} inner />)}
+    </>
+  );
+}
+
+function Change({ event: e, inner = false }: { event: LogEvent; inner?: boolean }) {
+  return (
+    <li class={`${e.time > (view.value.at || Infinity) ? "later" : ""} ${inner ? "inner" : ""}`}>
+      <button title={e.text} onClick={() => move(e.time + 1)}>
+        <span class="n">{isPolicy(e) ? nameOf(e) : objectOf(e)}</span>
+        <span class="r">{when(e.time)}</span>
+        <small>{verbOf(e)} by {who(e.actor)}, revision {full(e.revision)}{blamed.value.has(e.revision) && <b class="bad"> · drops began</b>}</small>
+      </button>
+    </li>
+  );
+}
