@@ -2,9 +2,9 @@ package audit
 
 import (
 	"bytes"
-	"context"
 	"net/netip"
 	"slices"
+	"strings"
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/log"
@@ -13,57 +13,83 @@ import (
 	"github.com/varve-net/varve/verdict"
 )
 
-// recordFilter selects the records that can change the answer to a question in some span of
-// revisions: those about its parties, their namespaces, the policies there, cluster-wide
-// policies, restores and nodes. Other records cannot change it: a policy of a namespace
-// selects only endpoints of that namespace (policy.Compile), and of a peer only the labels,
-// the named ports and the address matter.
+// recordFilter skips the records that cannot change the answer to a question in some span of revisions. It lists what
+// may be skipped, so a kind of event that it does not know makes a search slow, never wrong. A policy of a namespace
+// selects only endpoints of that namespace (policy.Compile), and of a peer only labels, named ports and address matter.
 //
 //	all records           1,000,000
-//	  of these streams        a few thousand   <- folded into an excerpt
-//	    that select a party     a few hundred  <- judged
+//	  not skipped             a few thousand   <- folded into an excerpt
+//	    that touch a party      a few hundred  <- judged
 type recordFilter struct {
 	endpoints  []fsm.EndpointRef
-	streams    map[string]bool // streams of the endpoints and their namespaces
+	streams    map[string]bool // streams of the endpoints
 	dns        map[string]bool // streams of the addresses that the endpoints learn
-	namespaces map[string]bool
+	namespaces map[string]bool // of the endpoints and services
 	// dnsTerms, if not nil, restricts the DNS answers: one must contain one of these texts.
 	dnsTerms [][]byte
+	// services are those that the client may dial. Any endpoint in their namespaces may become a backend.
+	services          map[fsm.ServiceRef]bool
+	serviceNamespaces map[string]bool
+	// addrs are the addresses that may be a party, but for those of selected backends. names are the DNS names that may be.
+	addrs map[netip.Addr]bool
+	names []string
+	// noRules says that policies and backends do not matter.
+	noRules bool
 }
 
 func newRecordFilter(endpoints []fsm.EndpointRef) *recordFilter {
-	f := &recordFilter{endpoints: endpoints, streams: map[string]bool{}, dns: map[string]bool{}, namespaces: map[string]bool{}}
+	f := &recordFilter{
+		streams:           map[string]bool{},
+		dns:               map[string]bool{},
+		namespaces:        map[string]bool{},
+		services:          map[fsm.ServiceRef]bool{},
+		serviceNamespaces: map[string]bool{},
+		addrs:             map[netip.Addr]bool{},
+	}
 	for _, ref := range endpoints {
-		f.streams["endpoint/"+ref.String()] = true
-		f.dns[dnsStreams+ref.String()] = true
-		f.streams["namespace/"+ref.Namespace] = true
-		f.namespaces[ref.Namespace] = true
+		f.addEndpoint(ref)
 	}
 	return f
 }
 
-// maySelect reports whether a policy can select one of the endpoints.
-func (f *recordFilter) maySelect(ref policy.Ref) bool {
-	return !policy.KindNamespaced(ref.Kind) || f.namespaces[ref.Namespace]
+func (f *recordFilter) addEndpoint(ref fsm.EndpointRef) {
+	if !f.hasEndpoint(ref) {
+		f.endpoints = append(f.endpoints, ref)
+		f.streams[endpointStreams+ref.String()], f.dns[dnsStreams+ref.String()], f.namespaces[ref.Namespace] = true, true, true
+	}
 }
 
-var (
-	nodeStreams     = []byte("node/")
-	policyStreams   = []byte("policy/")
-	restoreStreams  = []byte("restore/")
-	serviceStreams  = []byte("service/") // policies may refer to services by name, for their backends
-	backendsStreams = []byte("backends/")
-	clusterStreams  = []byte("clustermesh/")     // one event of another cluster may be about many endpoints
-	settingsStream  = []byte("cluster/settings") // the ranges of nodes and other clusters are checked against its pools
-	groupStreams    = []byte("group/")           // policies may refer to groups by name, for their machines
+func (f *recordFilter) hasEndpoint(ref fsm.EndpointRef) bool {
+	return f.streams[endpointStreams+ref.String()]
+}
+
+func (f *recordFilter) addService(ref fsm.ServiceRef) {
+	f.services[ref], f.serviceNamespaces[ref.Namespace], f.namespaces[ref.Namespace] = true, true, true
+}
+
+// withoutRules makes the filter skip all policies and backends, too.
+func (f *recordFilter) withoutRules() *recordFilter {
+	f.noRules = true
+	return f
+}
+
+// maySelect reports whether a policy can select one of the endpoints, or a node.
+func (f *recordFilter) maySelect(ref policy.Ref) bool {
+	return !f.noRules && (!policy.KindNamespaced(ref.Kind) || f.namespaces[ref.Namespace])
+}
+
+const (
+	endpointStreams = "endpoint/"
+	dnsStreams      = "dns/"
 )
 
-var correctionsStream = []byte("cluster/corrections") // later records are applied by these rules
-
-const dnsStreams = "dns/"
-
-// maxSearched is the highest number of endpoints whose names are searched in an event.
+// maxSearched is the highest number of names or addresses that are searched in an event. With more, decoding is cheaper.
 const maxSearched = 16
+
+var (
+	slash          = []byte("/")
+	restoreStreams = []byte("restore/")
+)
 
 // matches reports whether the filter keeps a record.
 func (f *recordFilter) matches(r *log.Record) bool {
@@ -71,19 +97,26 @@ func (f *recordFilter) matches(r *log.Record) bool {
 		return false
 	}
 	stream := log.PeekStream(r.Event)
-	switch {
-	case bytes.HasPrefix(stream, nodeStreams), bytes.HasPrefix(stream, restoreStreams),
-		bytes.HasPrefix(stream, serviceStreams), bytes.HasPrefix(stream, backendsStreams), bytes.HasPrefix(stream, clusterStreams), bytes.HasPrefix(stream, groupStreams),
-		bytes.Equal(stream, settingsStream), bytes.Equal(stream, correctionsStream):
-		return true
-	case bytes.HasPrefix(stream, policyStreams):
-		// policy/KIND/NAMESPACE/NAME, or policy/KIND/NAME for the whole cluster
-		parts := bytes.SplitN(stream, []byte("/"), 4)
-		return len(parts) < 4 || f.namespaces[string(parts[2])]
-	case f.mayAddAddress(r.Event):
-		return f.dnsTerms == nil || slices.ContainsFunc(f.dnsTerms, func(b []byte) bool { return bytes.Contains(r.Event, b) })
+	kind, subject, _ := bytes.Cut(stream, slash)
+	switch string(kind) {
+	case "endpoint":
+		namespace, _, _ := bytes.Cut(subject, slash)
+		return f.streams[string(stream)] || f.serviceNamespaces[string(namespace)]
+	case "namespace":
+		return f.namespaces[string(subject)]
+	case "policy": // KIND/NAMESPACE/NAME, or KIND/NAME for the whole cluster
+		_, subject, _ = bytes.Cut(subject, slash)
+		namespace, _, namespaced := bytes.Cut(subject, slash)
+		return !f.noRules && (!namespaced || f.namespaces[string(namespace)])
+	case "dns":
+		return f.mayAddAddress(r.Event) &&
+			(f.dnsTerms == nil || slices.ContainsFunc(f.dnsTerms, func(b []byte) bool { return bytes.Contains(r.Event, b) }))
+	case "backends", "checks":
+		return !f.noRules
+	case "note", "session", "credential":
+		return false
 	}
-	return f.streams[string(stream)]
+	return true
 }
 
 // mayAddAddress reports whether an event may say that one of the endpoints learned an address.
@@ -99,18 +132,75 @@ func (f *recordFilter) mayAddAddress(event []byte) bool {
 
 // excerpt returns the part of a View that the question needs.
 func (f *recordFilter) excerpt(view fsm.View) *fsm.State {
-	return view.Excerpt(f.endpoints, f.maySelect)
+	refs := slices.Clone(f.endpoints)
+	if len(f.services) > 0 {
+		for e := range view.AllEndpoints() {
+			// Backends in other clusters are in the namespace of the same name.
+			if f.serviceNamespaces[strings.TrimPrefix(e.Ref.Namespace, e.Cluster()+"/")] {
+				refs = append(refs, e.Ref)
+			}
+		}
+		for w := range view.Workloads() {
+			if f.serviceNamespaces[w.Ref.Namespace] {
+				refs = append(refs, w.Ref)
+			}
+		}
+	}
+	return view.Excerpt(refs, f.maySelect)
 }
 
-// selects reports whether the policy selects one of the endpoints. Only then can a change
-// of the policy change a verdict.
-func (f *recordFilter) selects(view fsm.View, ref policy.Ref) bool {
-	p, ok := view.Policy(ref)
-	if !ok {
+// harmless reports whether a record, which has changed one View into another, has left the answer as it was. Like
+// matches, it lists what may be skipped.
+func (f *recordFilter) harmless(r *log.Record, was, is fsm.View) bool {
+	kind, _, _ := bytes.Cut(log.PeekStream(r.Event), slash)
+	switch string(kind) {
+	case "endpoint", "namespace", "policy", "service", "backends", "checks": // the journal has all that these change
+		changes, known := is.ChangesSince(was)
+		return known && !slices.ContainsFunc(changes, func(c fsm.Change) bool { return !f.foreign(c, was) || !f.foreign(c, is) })
+	}
+	return false
+}
+
+// foreign reports whether a row has nothing to do with the question in a View.
+func (f *recordFilter) foreign(c fsm.Change, view fsm.View) bool {
+	switch c.Kind {
+	case fsm.ChangeIdentity, fsm.ChangeNamespace: // they matter only if an endpoint changes too
+		return true
+	case fsm.ChangeEndpoint, fsm.ChangeName:
+		e, ok := view.Endpoint(c.Endpoint())
+		return !ok || !f.hasEndpoint(e.Ref) && !f.isBackend(view, e.IPv4) && !f.isBackend(view, e.IPv6)
+	case fsm.ChangePolicy:
+		return !f.selects(view, c.Policy())
+	case fsm.ChangeService:
+		return !f.services[c.Service()] && c.Service() != apiService
+	case fsm.ChangeBackend:
+		ref, _ := c.Backend()
+		l, ok := view.BackendList(ref)
+		return !ok || !f.services[l.ServiceRef()] && l.ServiceRef() != apiService
+	case fsm.ChangeAnnouncer:
+		return len(f.services) == 0
+	default:
 		return false
 	}
-	if p.Policy.CIDRGroup != nil {
-		return true // a policy that refers to the group may select them
+}
+
+// apiService is the service whose backends belong to the entity kube-apiserver.
+var apiService = fsm.ServiceRef{Namespace: "default", Name: "kubernetes"}
+
+func (f *recordFilter) isBackend(view fsm.View, addr netip.Addr) bool {
+	for l := range view.BackendsAt(addr) {
+		if f.services[l.ServiceRef()] {
+			return true
+		}
+	}
+	return false
+}
+
+// selects reports whether a policy may select a party. Only then can a change of the policy change a verdict.
+func (f *recordFilter) selects(view fsm.View, ref policy.Ref) bool {
+	p, ok := view.Policy(ref)
+	if !ok || !policy.KindNamespaced(ref.Kind) || f.serviceNamespaces[ref.Namespace] {
+		return ok // it may select a node or a backend
 	}
 	for _, at := range f.endpoints {
 		e, ok := view.Endpoint(at)
@@ -123,74 +213,6 @@ func (f *recordFilter) selects(view fsm.View, ref policy.Ref) bool {
 		}
 	}
 	return false
-}
-
-// filterFor returns the filter for a question in a span of revisions. For that it finds all endpoints that were a
-// party in the span. view is the state at the beginning of the span. A party that is a DNS name stands for every
-// endpoint with an address that was learned for the name.
-func (a *Auditor) filterFor(ctx context.Context, q Question, view fsm.View, last log.Revision) (*recordFilter, error) {
-	var endpoints []fsm.EndpointRef
-	var addrs []netip.Addr
-	about := [][]byte{}
-	for _, words := range []string{q.From, q.To} {
-		if ref, ok := podOf(words); ok {
-			endpoints = append(endpoints, ref)
-		} else if addr, ok := addrOf(words); ok {
-			addrs = append(addrs, addr)
-		}
-	}
-	if addr, ok := addrOf(q.To); ok {
-		about = append(about, addr.AsSlice())
-	} else if to, err := verdict.ParseParty(fsm.View{}, q.To); err == nil && to.Name != "" {
-		about = append(about, []byte(to.Name))
-		learned, err := a.addressesLearned(ctx, to.Name, view, last)
-		if err != nil {
-			return nil, err
-		}
-		addrs = append(addrs, learned...)
-	}
-	if len(addrs) > 0 {
-		for e := range view.AllEndpoints() {
-			if slices.Contains(addrs, e.IPv4) || slices.Contains(addrs, e.IPv6) {
-				endpoints = append(endpoints, e.Ref)
-			}
-		}
-		users, err := a.createdWith(ctx, view.Revision(), last, addrs)
-		if err != nil {
-			return nil, err
-		}
-		endpoints = append(endpoints, users...)
-	}
-	f := newRecordFilter(endpoints)
-	f.dnsTerms = about
-	return f, nil
-}
-
-// addressesLearned returns the addresses that anyone had learned for a name by the end of a span.
-func (a *Auditor) addressesLearned(ctx context.Context, name string, view fsm.View, last log.Revision) (out []netip.Addr, err error) {
-	for n := range view.Names() {
-		if n.Name == name {
-			for _, x := range n.Addresses {
-				out = append(out, x.Addr)
-			}
-		}
-	}
-	if view.Revision() < last {
-		err = a.Past.Read(ctx, view.Revision()+1, last, func(r log.Record) error {
-			if !bytes.HasPrefix(log.PeekStream(r.Event), []byte(dnsStreams)) || !bytes.Contains(r.Event, []byte(name)) {
-				return nil
-			}
-			e, err := log.Unmarshal(r.Event)
-			for _, o := range openings(e, r.Revision) {
-				if o.learned.Name == name {
-					out = append(out, o.learned.Addr)
-				}
-			}
-			return err
-		})
-	}
-	slices.SortFunc(out, netip.Addr.Compare)
-	return slices.Compact(out), err
 }
 
 // opening is an address that an endpoint learned, as an event reports it.
@@ -218,34 +240,4 @@ func openings(e *eventpb.Event, revision log.Revision) (out []opening) {
 		}
 	}
 	return out
-}
-
-// createdWith returns the endpoints that were created with one of the addresses, after one
-// revision and up to another.
-func (a *Auditor) createdWith(ctx context.Context, after, last log.Revision, addrs []netip.Addr) ([]fsm.EndpointRef, error) {
-	if after >= last {
-		return nil, nil
-	}
-	var out []fsm.EndpointRef
-	err := a.Past.Read(ctx, after+1, last, func(r log.Record) error {
-		if r.Outcome != log.OutcomeApplied || !slices.ContainsFunc(addrs, func(a netip.Addr) bool { return bytes.Contains(r.Event, a.AsSlice()) }) {
-			return nil
-		}
-		e, err := log.Unmarshal(r.Event)
-		if err != nil {
-			return err
-		}
-		if created := e.GetEndpointCreated(); created != nil && hasAddress(created, addrs) {
-			out = append(out, fsm.EndpointRef{Namespace: created.Ref.GetNamespace(), Name: created.Ref.GetName()})
-		}
-		return nil
-	})
-	return out, err
-}
-
-func hasAddress(created *eventpb.EndpointCreated, addrs []netip.Addr) bool {
-	return slices.ContainsFunc(created.Addresses, func(b []byte) bool {
-		a, ok := netip.AddrFromSlice(b)
-		return ok && slices.Contains(addrs, a.Unmap())
-	})
 }

@@ -4,17 +4,14 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
-	"slices"
 
-	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/verdict"
 )
 
-// Flip is a change of the outcome of a question. A record caused it, or an address that
-// From had learned for a name expired.
+// Flip is a change of the result of a question. A record caused it, or an address that From had learned for a name
+// expired. Mostly the outcome changes. It stays if only a part of the connections or requests is affected; see [gradeOf].
 type Flip struct {
 	// Revision is that of the record. If something expired, it is the revision in force
 	// then.
@@ -23,15 +20,51 @@ type Flip struct {
 	Before, After Outcome
 	// Expired are the learned addresses whose expiry changed the outcome. Nil: a record changed it.
 	Expired []verdict.LearnedAddress
+	// ReasonBefore and Reason are the results before and after; "" for Absent. Text explains Reason.
+	ReasonBefore, Reason verdict.Result
+	Text                 string
+	// Lost is set if an address has closed, and From could not look up its name again. It is that name. Blamed is the
+	// record that took the name away; 0 if the log has none.
+	Lost   string
+	Blamed log.Revision
 }
 
 // Cause returns the revision of the record that caused the flip. For an expiry, it is the
-// record that opened the address which expired.
+// record that opened the address which expired, unless another is blamed.
 func (f *Flip) Cause() log.Revision {
-	if len(f.Expired) > 0 {
+	switch {
+	case f.Blamed != 0:
+		return f.Blamed
+	case len(f.Expired) > 0:
 		return f.Expired[0].Revision
 	}
 	return f.Revision
+}
+
+// standing is the result of a question at one moment.
+type standing struct {
+	outcome Outcome
+	reason  verdict.Result
+	text    string
+}
+
+// gradeOf returns the results that count as a step between allowed and denied; "" for the others. A change from or to
+// such a result is a flip. A change between two reasons for which nothing passes is none: the first one has broken it.
+func gradeOf(r verdict.Result) verdict.Result {
+	switch r {
+	case verdict.ResultSomeRequests, verdict.ResultSomeBackends, verdict.ResultNotLookedUp, verdict.ResultNotAnnounced:
+		return r
+	default:
+		return ""
+	}
+}
+
+// searcher searches the flips of a question.
+type searcher struct {
+	*Auditor
+	q Question
+	// queryOnly says that only the DNS query for q.To counts. It is Allowed if its answer opens addresses.
+	queryOnly bool
 }
 
 // A search goes through spans of revisions. The first one is small, because most questions
@@ -56,8 +89,16 @@ func (a *Auditor) LastFlip(ctx context.Context, q Question, at log.Revision) (*F
 	if err := q.check(); err != nil {
 		return nil, err
 	}
+	flip, err := searcher{Auditor: a, q: q}.last(ctx, at)
+	if err != nil || flip == nil {
+		return nil, err
+	}
+	return flip, a.blame(ctx, q, flip)
+}
+
+func (a searcher) last(ctx context.Context, at log.Revision) (*Flip, error) {
 	first := a.Past.Oldest()
-	end, err := a.end(ctx, q, at)
+	end, err := a.end(ctx, a.q, at)
 	if err != nil {
 		return nil, err
 	}
@@ -67,7 +108,7 @@ func (a *Auditor) LastFlip(ctx context.Context, q Question, at log.Revision) (*F
 			from = a.Past.Near(from)
 		}
 		var last *Flip
-		if err := a.search(ctx, q, from, at, end, func(f Flip) error { last = &f; return nil }); err != nil {
+		if err := a.search(ctx, from, at, end, func(f Flip) error { last = &f; return nil }); err != nil {
 			return nil, err
 		}
 		// The next span is earlier, and its search ends at its last record. Expiries after that record
@@ -104,9 +145,9 @@ func (a *Auditor) NextFlip(ctx context.Context, q Question, after, until log.Rev
 			last = end
 		}
 		var next *Flip
-		err := a.search(ctx, q, after, to, last, func(f Flip) error { next = &f; return errFound })
+		err := searcher{Auditor: a, q: q}.search(ctx, after, to, last, func(f Flip) error { next = &f; return errFound })
 		if next != nil {
-			return next, nil
+			return next, a.blame(ctx, q, next)
 		}
 		if err != nil || to == until {
 			return nil, err
@@ -124,136 +165,59 @@ func (a *Auditor) Flips(ctx context.Context, q Question, after, until log.Revisi
 	if err != nil {
 		return err
 	}
-	return a.search(ctx, q, after, until, end, fn)
-}
-
-// search calls fn for each flip in a span, until fn fails. Flips come from records, and from
-// learned addresses that expire before the last record or before endNS, whichever is later.
-func (a *Auditor) search(ctx context.Context, q Question, after, until log.Revision, endNS int64, fn func(Flip) error) error {
-	if after >= until && endNS == 0 {
-		return nil
-	}
-	view, err := a.Past.View(ctx, after)
-	if err != nil {
+	var flips []*Flip
+	if err := (searcher{Auditor: a, q: q}).search(ctx, after, until, end, func(f Flip) error { flips = append(flips, &f); return nil }); err != nil {
 		return err
 	}
-	keep, err := a.filterFor(ctx, q, view, until)
-	if err != nil {
+	if err := a.blame(ctx, q, flips...); err != nil {
 		return err
 	}
-	t := &flipSearch{Auditor: a, q: q, keep: keep, state: keep.excerpt(view), at: after, fn: fn}
-	if t.before, err = a.outcome(t.state.View(), q, max(view.TimeNS(), q.SinceNS)); err != nil {
-		return fmt.Errorf("revision %d: %w", after, err)
-	}
-	t.findExpiries(max(view.TimeNS(), q.SinceNS))
-	if after < until {
-		if err := a.Past.Read(ctx, after+1, until, t.record); err != nil {
+	for _, f := range flips {
+		if err := fn(*f); err != nil {
 			return err
 		}
 	}
-	return t.expireUntil(endNS)
-}
-
-// flipSearch is the state of a search through one span.
-type flipSearch struct {
-	*Auditor
-	q      Question
-	keep   *recordFilter
-	state  *fsm.State
-	at     log.Revision
-	before Outcome
-	// expiries are the future times at which the outcome may change without a record.
-	expiries []int64
-	fn       func(Flip) error
-}
-
-// record applies the next record.
-func (t *flipSearch) record(r log.Record) error {
-	if err := t.expireUntil(r.TimeNS); err != nil {
-		return err
-	}
-	t.at = r.Revision
-	if !t.keep.matches(&r) {
-		return nil
-	}
-	judge, err := fold(t.state, t.keep, &r)
-	if err != nil || !judge {
-		return err
-	}
-	if err := t.judge(Flip{Revision: r.Revision, TimeNS: r.TimeNS}); err != nil {
-		return err
-	}
-	t.findExpiries(r.TimeNS)
 	return nil
 }
 
-// expireUntil handles everything that expires up to a time.
-func (t *flipSearch) expireUntil(untilNS int64) error {
-	for len(t.expiries) > 0 && t.expiries[0] <= untilNS {
-		now := t.expiries[0]
-		t.expiries = t.expiries[1:]
-		f := Flip{Revision: t.at, TimeNS: now}
-		for _, a := range t.learned() {
-			if a.ExpiresNS == now {
-				f.Expired = append(f.Expired, a)
+// blame finds, for each flip that has lost a name, the record after which the client could no longer look it up. The
+// flips must be in order.
+func (a *Auditor) blame(ctx context.Context, q Question, flips ...*Flip) error {
+	byName := map[string][]*Flip{}
+	for _, f := range flips {
+		if f.Lost != "" {
+			byName[f.Lost] = append(byName[f.Lost], f)
+		}
+	}
+	for name, flips := range byName {
+		s := searcher{Auditor: a, q: queryFor(q, name), queryOnly: true}
+		first, err := s.last(ctx, flips[0].Revision)
+		if err != nil {
+			return err
+		}
+		var changes []Flip
+		if first != nil {
+			changes = append(changes, *first)
+		}
+		err = s.search(ctx, flips[0].Revision, flips[len(flips)-1].Revision, 0, func(f Flip) error { changes = append(changes, f); return nil })
+		if err != nil {
+			return err
+		}
+		for _, f := range flips {
+			for _, c := range changes {
+				if c.Revision > f.Revision {
+					break
+				}
+				if f.Blamed = 0; c.Before == Allowed {
+					f.Blamed = c.Revision
+				}
 			}
 		}
-		if err := t.judge(f); err != nil {
-			return err
-		}
 	}
 	return nil
 }
 
-// judge calls fn if the outcome has changed.
-func (t *flipSearch) judge(f Flip) error {
-	now, err := t.outcome(t.state.View(), t.q, f.TimeNS)
-	if err != nil {
-		return fmt.Errorf("revision %d: %w", f.Revision, err)
-	}
-	if now == t.before {
-		return nil
-	}
-	f.Before, f.After = t.before, now
-	t.before = now
-	return t.fn(f)
-}
-
-// findExpiries finds out what expires after a time if no other record comes.
-func (t *flipSearch) findExpiries(nowNS int64) {
-	t.expiries = t.expiries[:0]
-	for _, a := range t.learned() {
-		if a.ExpiresNS > nowNS && a.ExpiresNS != fsm.UntilClosed {
-			t.expiries = append(t.expiries, a.ExpiresNS)
-		}
-	}
-	slices.Sort(t.expiries)
-	t.expiries = slices.Compact(t.expiries)
-}
-
-// learned returns the addresses that From has learned for To.
-func (t *flipSearch) learned() []verdict.LearnedAddress {
-	view := t.state.View()
-	q, err := t.q.resolve(view)
-	switch {
-	case err != nil || q.From.Endpoint == nil || q.To.Endpoint != nil:
-		return nil
-	case q.To.Name != "":
-		return verdict.LearnedAs(view, q.From.Endpoint, q.To.Name)
-	}
-	return verdict.LearnedAt(view, q.From.Endpoint, q.To.Addr)
-}
-
-// fold applies a record to an excerpt of the state, and reports whether verdicts may have
-// changed.
-func fold(state *fsm.State, keep *recordFilter, r *log.Record) (judge bool, err error) {
-	ref, err := policy.ParseStream(string(log.PeekStream(r.Event)))
-	if isPolicy := err == nil; !isPolicy {
-		return true, state.Fold(r)
-	}
-	before := keep.selects(state.View(), ref)
-	if err := state.Fold(r); err != nil {
-		return false, err
-	}
-	return before || keep.selects(state.View(), ref), nil
+// queryFor returns a question whose answer says whether the client of q may look up a name. Any port serves for that.
+func queryFor(q Question, name string) Question {
+	return Question{From: q.From, To: name, Port: Port{Protocol: policy.ProtoTCP, Number: 1}}
 }

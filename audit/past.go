@@ -8,6 +8,7 @@ package audit
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/log"
@@ -42,8 +43,8 @@ type Past interface {
 	Read(ctx context.Context, first, last log.Revision, fn func(log.Record) error) error
 }
 
-// Auditor answers questions about a Past. It has no state of its own and is safe for
-// concurrent use.
+// Auditor answers questions about a Past. It is safe for concurrent use. Keep it for further
+// questions: it remembers which addresses services had.
 type Auditor struct {
 	Past Past
 	// Options change how policies are read for verdicts.
@@ -52,4 +53,6 @@ type Auditor struct {
 	Options projections.Options
 
 	span log.Revision // for tests, instead of firstSpan
+
+	frontends atomic.Pointer[frontendIndex]
 }

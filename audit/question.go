@@ -10,6 +10,7 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/policy"
+	"github.com/varve-net/varve/projections"
 	"github.com/varve-net/varve/verdict"
 )
 
@@ -30,6 +31,8 @@ type Question struct {
 	// SinceNS is the time at which the search for flips begins, if it is later than the
 	// time of the first revision.
 	SinceNS int64
+	// TunnelPort is as in [verdict.Question].
+	TunnelPort uint16
 }
 
 // Port is a port of the destination.
@@ -88,11 +91,14 @@ func (q Question) check() error {
 			return fmt.Errorf("%w: %s: empty", ErrQuestion, side.name)
 		}
 		party, err := verdict.ParseParty(fsm.View{}, side.words)
-		if _, isPod := podOf(side.words); err != nil && !isPod {
+		if _, isPod := podOf(side.words); err != nil && !isPod && !isNode(side.words) {
 			return fmt.Errorf("%w: %s: %w", ErrQuestion, side.name, err)
 		}
 		if party.Name != "" && side.name == "from" {
 			return fmt.Errorf("%w: from: %q is a DNS name, which cannot open a connection; give an endpoint or an address", ErrQuestion, q.From)
+		}
+		if party.IsService() && side.name == "from" {
+			return fmt.Errorf("%w: from: %q is a service, which cannot open a connection; give one of its backends", ErrQuestion, q.From)
 		}
 	}
 	return nil
@@ -111,8 +117,20 @@ func (q Question) resolve(view fsm.View) (verdict.Question, error) {
 	}
 	out.Protocol, out.Port = q.Port.Protocol, q.Port.Number
 	out.Request, out.ServerName, out.DNSName = q.Request, q.ServerName, q.DNSName
+	out.TunnelPort = q.TunnelPort
 	if q.Port.Name == "" {
 		return out, nil
+	}
+	if x, ok := view.Service(out.To.Service); ok {
+		for _, p := range x.Set.Ports {
+			if p.Name == q.Port.Name && (q.Port.Protocol == 0 || uint32(q.Port.Protocol) == p.Protocol) {
+				out.Protocol, out.Port = uint8(p.Protocol), uint16(p.Port)
+				return out, nil
+			}
+		}
+	}
+	if out.To.IsService() {
+		return out, absent{fmt.Errorf("port %s: service %s had no port of that name at revision %d", q.Port, out.To.Service, view.Revision())}
 	}
 	if out.To.Endpoint == nil {
 		return out, absent{fmt.Errorf("port %s: only endpoints have named ports, and %s was not an endpoint at revision %d", q.Port, q.To, view.Revision())}
@@ -133,15 +151,16 @@ func (absent) Is(target error) bool { return target == ErrAbsent }
 
 func (a absent) Unwrap() error { return a.error }
 
-// ask answers the question for a View, which may be an excerpt, and a time.
-func (a *Auditor) ask(view fsm.View, q Question, timeNS int64) (*verdict.Answer, error) {
+// reach answers the question for a View, which may be an excerpt, and a time. by is [verdict.Reach] for that View. The
+// error is ErrAbsent if a party or its port did not exist.
+func (a *Auditor) reach(ctx context.Context, view fsm.View, q Question, timeNS int64, by func(verdict.Question) (*verdict.Answer, error)) (*verdict.Answer, error) {
 	at, err := q.resolve(view)
 	if err != nil {
 		return nil, err
 	}
-	at.TimeNS = timeNS
-	answer, err := verdict.Ask(view, a.projected(view), at)
-	if errors.Is(err, verdict.ErrFamily) {
+	at.TimeNS, at.Lookups = timeNS, a.Lookups(ctx)
+	answer, err := by(at)
+	if errors.Is(err, verdict.ErrFamily) || errors.Is(err, verdict.ErrParty) {
 		return nil, absent{err}
 	}
 	return answer, err
@@ -153,23 +172,12 @@ type Outcome uint8
 // Outcomes.
 const (
 	Absent Outcome = iota // a party or its port does not exist
-	Denied                // in one direction or both
+	Denied                // by policy, or for another reason; see [verdict.Result]
 	Allowed
 )
 
 // String is "absent", "denied" or "allowed".
 func (o Outcome) String() string { return [...]string{"absent", "denied", "allowed"}[o] }
-
-func (a *Auditor) outcome(view fsm.View, q Question, timeNS int64) (Outcome, error) {
-	answer, err := a.ask(view, q, timeNS)
-	switch {
-	case errors.Is(err, ErrAbsent):
-		return Absent, nil
-	case err != nil:
-		return Absent, err
-	}
-	return outcomeOf(answer), nil
-}
 
 func outcomeOf(answer *verdict.Answer) Outcome {
 	if answer.Allowed() {
@@ -180,7 +188,7 @@ func outcomeOf(answer *verdict.Answer) Outcome {
 
 // podOf returns the endpoint that the text of a party names, if it names one.
 func podOf(party string) (fsm.EndpointRef, bool) {
-	if _, isAddr := addrOf(party); isAddr || strings.HasPrefix(party, policy.SourceReserved+":") {
+	if _, isAddr := addrOf(party); isAddr || strings.Contains(party, ":") {
 		return fsm.EndpointRef{}, false
 	}
 	ref := fsm.ParseEndpointRef(party)
@@ -193,6 +201,12 @@ func podOf(party string) (fsm.EndpointRef, bool) {
 	return ref, ref.Name != "" && ref.Namespace != ""
 }
 
+// isNode reports whether the text of a party is node:NAME.
+func isNode(party string) bool {
+	name, ok := strings.CutPrefix(party, "node:")
+	return ok && name != ""
+}
+
 // addrOf parses the text of a party as an address; false if it is not an address.
 func addrOf(party string) (netip.Addr, bool) {
 	addr, err := netip.ParseAddr(party)
@@ -201,18 +215,41 @@ func addrOf(party string) (netip.Addr, bool) {
 
 // Outcome returns what happened to the connection at a revision.
 func (a *Auditor) Outcome(ctx context.Context, q Question, at log.Revision) (Outcome, error) {
-	if err := q.check(); err != nil {
+	answer, err := a.Answer(ctx, q, at)
+	if errors.Is(err, ErrAbsent) {
+		return Absent, nil
+	}
+	if err != nil {
 		return Absent, err
+	}
+	return outcomeOf(answer), nil
+}
+
+// Answer is [verdict.Reach] at a revision. The error is ErrAbsent if a party or its port did not exist then.
+func (a *Auditor) Answer(ctx context.Context, q Question, at log.Revision) (*verdict.Answer, error) {
+	_, answer, err := a.trace(ctx, q, at)
+	return answer, err
+}
+
+// trace is [Auditor.Answer], and also returns what is needed to find the events behind the answer.
+func (a *Auditor) trace(ctx context.Context, q Question, at log.Revision) (*causeTracer, *verdict.Answer, error) {
+	if err := q.check(); err != nil {
+		return nil, nil, err
 	}
 	view, err := a.Past.View(ctx, at)
 	if err != nil {
-		return Absent, err
+		return nil, nil, err
 	}
 	keep, err := a.filterFor(ctx, q, view, at)
 	if err != nil {
-		return Absent, err
+		return nil, nil, err
 	}
-	return a.outcome(keep.excerpt(view).View(), q, q.time(view))
+	part := keep.excerpt(view).View()
+	chain := &causeTracer{causes: causes{}, view: part, tables: map[fsm.EndpointRef]*projections.Tables{}}
+	answer, err := a.reach(ctx, part, q, q.time(view), func(q verdict.Question) (*verdict.Answer, error) {
+		return verdict.Reach(part, chain.remember(a.projected(part)), q)
+	})
+	return chain, answer, err
 }
 
 // time returns the time of the question for a View.

@@ -1,6 +1,7 @@
 package audit
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -26,11 +27,13 @@ type Why struct {
 	// identities and the rows that decide. They are sorted by revision.
 	Events []Event
 	// Flip is the last change of the outcome up to the time of the question. FlipEvent is
-	// its record; if something expired, it is the record of what expired. Nil: the outcome
+	// the record of its [Flip.Cause]. Nil: the outcome
 	// has been the same since HeldFrom.
 	Flip      *Flip
 	FlipEvent *Event
 	HeldFrom  log.Revision
+	// Trigger is the proxy's record that closed an address, if Flip blames an earlier record for that.
+	Trigger *Event
 	// Notes are the notes that users wrote in the hour before the last change or, if there
 	// was no change, before the time of the question.
 	Notes []Event
@@ -50,7 +53,7 @@ func (e *AbsentError) Error() string {
 	if e.LastSeen == 0 {
 		return fmt.Sprintf("%v; nor at any earlier revision that is kept", e.Err)
 	}
-	return fmt.Sprintf("%v; ask with --at %d (then revision %d: %s)", e.Err, e.LastSeen, e.Gone.Revision, e.Gone.Text)
+	return fmt.Sprintf("%v; ask with --at %d (then revision %d: %s; by %s)", e.Err, e.LastSeen, e.Gone.Revision, e.Gone.Text, e.Gone.Actor)
 }
 
 func (e *AbsentError) Unwrap() error { return e.Err }
@@ -69,23 +72,9 @@ func (a *Auditor) Why(ctx context.Context, q Question, at log.Revision) (*Why, e
 	if err != nil {
 		return nil, err
 	}
-	keep, err := a.filterFor(ctx, q, view, at)
-	if err != nil {
-		return nil, err
-	}
-	part := keep.excerpt(view).View()
-	resolved, err := q.resolve(part)
-	resolved.TimeNS = q.time(view)
+	chain, answer, err := a.trace(ctx, q, at)
 	if errors.Is(err, ErrAbsent) {
 		return nil, a.absent(ctx, err, at, flip)
-	}
-	if err != nil {
-		return nil, err
-	}
-	chain := causeTracer{causes: causes{}, view: part, tables: map[fsm.EndpointRef]*projections.Tables{}}
-	answer, err := verdict.Ask(part, chain.remember(a.projected(part)), resolved)
-	if errors.Is(err, verdict.ErrFamily) {
-		return nil, a.absent(ctx, absent{err}, at, flip)
 	}
 	if err != nil {
 		return nil, err
@@ -96,16 +85,25 @@ func (a *Auditor) Why(ctx context.Context, q Question, at log.Revision) (*Why, e
 		return nil, err
 	}
 	if flip != nil {
-		e, err := a.event(ctx, flip.Cause(), fmt.Sprintf("changes it from %s to %s", flip.Before, flip.After))
-		if err != nil {
+		if out.FlipEvent, out.Trigger, err = a.FlipEvents(ctx, flip); err != nil {
 			return nil, err
 		}
-		out.FlipEvent, out.HeldFrom = &e, flip.Revision
-		out.Notes, err = a.notesBefore(ctx, view, flip.Revision)
+		out.FlipEvent.Roles, out.HeldFrom = []string{fmt.Sprintf("changes it from %s to %s", flip.Before, flip.After)}, flip.Revision
+		out.Notes, err = a.notesBefore(ctx, view, cmp.Or(flip.Blamed, flip.Revision))
 		return out, err
 	}
 	out.Notes, err = a.Notes(ctx, view, view.TimeNS()-int64(noteSpan))
 	return out, err
+}
+
+// FlipEvents returns the record of a flip's cause. trigger is as [Why.Trigger].
+func (a *Auditor) FlipEvents(ctx context.Context, f *Flip) (cause, trigger *Event, err error) {
+	e, err := a.event(ctx, f.Cause())
+	if err != nil || f.Blamed == 0 || len(f.Expired) > 0 {
+		return &e, nil, err
+	}
+	closing, err := a.event(ctx, f.Revision)
+	return &e, &closing, err
 }
 
 // absent finds out when the missing party or port last existed.
@@ -145,6 +143,12 @@ func (c *causeTracer) remember(of verdict.TablesOf) verdict.TablesOf {
 func (c *causeTracer) follow(answer *verdict.Answer) {
 	c.party("from", answer.From)
 	c.party("to", answer.To)
+	for _, e := range answer.Evidence {
+		c.add(e.Revision, "%s", e.Text)
+	}
+	if answer.Egress.Reason == verdict.NotEvaluated {
+		return
+	}
 	c.learned(answer)
 	c.side("egress", abi.Egress, answer.Egress, answer.From, answer.To)
 	c.side("ingress", abi.Ingress, answer.Ingress, answer.To, answer.From)
@@ -207,7 +211,7 @@ func (c *causeTracer) learned(answer *verdict.Answer) {
 	}
 	for _, f := range answer.Name.Known {
 		if f.Addr != answer.Name.Judged {
-			c.add(f.Revision, "to: %s learned %s for %s%s", answer.From, f.Addr, answer.To, untilText(f.ExpiresNS))
+			c.add(f.Revision, "to: %s learned %s for %s%s", answer.From, f.Addr, strings.TrimSuffix(f.Name, "."), untilText(f.ExpiresNS))
 		}
 	}
 }

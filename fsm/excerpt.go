@@ -8,46 +8,41 @@ import (
 	"github.com/varve-net/varve/policy"
 )
 
-// Excerpt returns a State with only some rows of a View: those of the given endpoints that
-// exist, with their DNS names and identities; the policies for which keep returns true; and
-// all namespaces, nodes, credentials and services. The State shares these rows with the
-// View.
+// Excerpt returns a State that lacks the rows of a View which are many, and which matter only to one workload: the
+// endpoints that are not given, with their workloads, DNS names and identities, and the policies for which keep returns
+// false. It has all other tables, so a new table needs no line here. The State shares its rows with the View.
 //
-// All other rows are missing. So call only Fold on the result, never Apply: Apply would not
-// notice repeated requests or conflicts, and would choose wrong numbers for identities. If
-// Fold replays a restore, the excerpt gets all policies of the restored snapshot.
+// Call only Fold on the result, never Apply: Apply would not notice repeated requests or conflicts, and would choose
+// wrong numbers for identities. Its digest means nothing. If Fold replays a restore, the excerpt gets all policies of
+// the restored snapshot.
 //
-// The cost grows with the number of policies, namespaces and nodes. Several goroutines may
-// call it for one View at once.
+// The cost grows with the number of policies and nodes. Several goroutines may call it for one View at once.
 func (v View) Excerpt(endpoints []EndpointRef, keep func(policy.Ref) bool) *State {
 	from, s := v.tables(), New(v.Cluster())
-	s.revision, s.chain, s.timeNS, s.nextIdentity = from.revision, from.chain, from.timeNS, from.nextIdentity
-	copyRows(s, s.namespaces, from.namespaces, nil)
-	copyRows(s, s.nodes, from.nodes, nil)
-	copyRows(s, s.credentials, from.credentials, nil)
-	copyRows(s, s.clusters, from.clusters, nil)
-	copyRows(s, s.groups, from.groups, nil)
-	copyRows(s, s.exports, from.exports, nil)
-	s.shareServices(from)
-	s.settings, s.followerEpoch, s.correctedAt, s.recovery = from.settings, from.followerEpoch, from.correctedAt, from.recovery
-	copyRows(s, s.policies, from.policies, func(p *Policy) bool { return keep(p.Policy.Ref) })
+	empty := s.tables
+	freezeMu.Lock()
+	s.tables = *from.freeze()
+	freezeMu.Unlock()
+	s.journal, s.recorded, s.requests = empty.journal, nil, empty.requests
+	s.endpoints, s.owners, s.private, s.workloads = empty.endpoints, empty.owners, empty.private, empty.workloads
+	s.identities, s.byLabels, s.released, s.remoteIdentities = empty.identities, empty.byLabels, empty.released, 0
+	s.names, s.dnsAddrCount, s.policies = empty.names, empty.dnsAddrCount, empty.policies
+	tree(from.policies).Scan(func(key string, c *cell[string, Policy]) bool {
+		if keep == nil || keep(c.row.Policy.Ref) {
+			tree(s.policies).Set(key, c)
+		}
+		return true
+	})
 	for n := range all(s.nodes) {
 		if !n.Left {
-			s.indexServer(n)
 			s.setOwner(n.Addresses, owner(n.Name))
 		}
 	}
-	tree(from.parts).Scan(func(i uint32, c *cell[uint32, part]) bool {
-		tree(s.parts).Set(i, c)
-		s.rows.Add(c.hash)
-		return true
-	})
 	s.rebuildStaged()
 	refs := map[uint32]int{}
 	for _, ref := range endpoints {
 		if w, ok := tree(from.workloads).Get(ref.key()); ok {
 			tree(s.workloads).Set(ref.key(), w)
-			s.rows.Add(w.hash)
 		}
 		c, ok := tree(from.endpoints).Get(ref.key())
 		if !ok {
@@ -56,7 +51,6 @@ func (v View) Excerpt(endpoints []EndpointRef, keep func(policy.Ref) bool) *Stat
 		if _, twice := tree(s.endpoints).Set(ref.key(), c); twice {
 			continue
 		}
-		s.rows.Add(c.hash)
 		s.setOwner(c.row.claimed(), owner(c.key))
 		s.indexPrivate(c.key, &c.row, true)
 		namesOf(from.names, ref.key(), func(key string, n *Name) bool {
@@ -74,31 +68,9 @@ func (v View) Excerpt(endpoints []EndpointRef, keep func(policy.Ref) bool) *Stat
 		row := c.row
 		row.Refs = refs[e.Identity]
 		tree(s.tables.identities).Set(row.ID, &cell[uint32, Identity]{key: row.ID, row: row, hash: c.hash, hashed: true})
-		s.rows.Add(c.hash)
 		tree(s.byLabels).Set(string(labelKey(nil, row.Labels)), row.ID)
 	}
 	return s
-}
-
-// shareServices copies all services and their backends, and which policies refer to them. That is cheap. The digest of
-// an excerpt does not cover them.
-func (s *State) shareServices(from *tables) {
-	freezeMu.Lock()
-	defer freezeMu.Unlock()
-	s.services, s.lists, s.backends = clone(from.services), clone(from.lists), clone(from.backends)
-	s.listsOf, s.listsByAddr, s.claims, s.hints = clone(from.listsOf), clone(from.listsByAddr), clone(from.claims), clone(from.hints)
-	s.edge, s.announcers, s.waiting = clone(from.edge), clone(from.announcers), clone(from.waiting)
-	s.selectorServices, s.policiesWithRefs = clone(from.selectorServices), clone(from.policiesWithRefs)
-}
-
-func copyRows[T any](s *State, to, from table[string, T], keep func(*T) bool) {
-	tree(from).Scan(func(key string, c *cell[string, T]) bool {
-		if keep == nil || keep(&c.row) {
-			tree(to).Set(key, c)
-			s.rows.Add(c.hash)
-		}
-		return true
-	})
 }
 
 // Fold applies a later record of the same log to an Excerpt. It trusts the record: an

@@ -27,28 +27,7 @@ var BackendMap = AddMap(Plain[abi.BackendKey, abi.BackendValue]{
 		if !ok || !known || !x.Balanced() || self == nil || !v.Serves(l) {
 			return nil
 		}
-		if ref.Selected() && !b.Ready {
-			return nil // its interface is gone, so old connections must not stay with it
-		}
-		var rows []Row[abi.BackendKey, abi.BackendValue]
-		for _, p := range l.PortsOf(b) {
-			if !ownsBackendRow(v, l, b, p) {
-				continue
-			}
-			flags := backendFlags(v, self, b)
-			add := func(here bool) {
-				rows = append(rows, Row[abi.BackendKey, abi.BackendValue]{
-					Key:   abi.BackendKey{Set: setID(x.Ref, p.Name, p.Protocol, addr, here), Addr: abi.AddrFrom(addr), PortBE: portBE(p.Port), Protocol: p.Protocol},
-					Value: abi.BackendValue{Tier: backendTier(v, self, x, l, b, here), Flags: flags},
-					Cause: Cause{Events: []log.Revision{b.Revision}},
-				})
-			}
-			add(false)
-			if x.Local() && flags&abi.BackendHere != 0 {
-				add(true)
-			}
-		}
-		return rows
+		return backendRows(v, self, x, l, b)
 	},
 	Key: []Column[abi.BackendKey]{
 		{"backends", func(_ fsm.View, k abi.BackendKey) string { return setText(k.Set) }},
@@ -82,6 +61,32 @@ var BackendMap = AddMap(Plain[abi.BackendKey, abi.BackendValue]{
 		}},
 	},
 })
+
+// backendRows returns the rows that a node has for one backend of a service.
+func backendRows(v fsm.View, self *fsm.Node, x *fsm.Service, l *fsm.BackendList, b *fsm.Backend) []Row[abi.BackendKey, abi.BackendValue] {
+	if l.Ref.Selected() && !b.Ready {
+		return nil // its interface is gone, so old connections must not stay with it
+	}
+	var rows []Row[abi.BackendKey, abi.BackendValue]
+	for _, p := range l.PortsOf(b) {
+		if !ownsBackendRow(v, l, b, p) {
+			continue
+		}
+		flags := backendFlags(v, self, b)
+		add := func(here bool) {
+			rows = append(rows, Row[abi.BackendKey, abi.BackendValue]{
+				Key:   abi.BackendKey{Set: setID(x.Ref, p.Name, p.Protocol, b.Addr, here), Addr: abi.AddrFrom(b.Addr), PortBE: portBE(p.Port), Protocol: p.Protocol},
+				Value: abi.BackendValue{Tier: backendTier(v, self, x, l, b, here), Flags: flags},
+				Cause: Cause{Events: []log.Revision{b.Revision}},
+			})
+		}
+		add(false)
+		if x.Local() && flags&abi.BackendHere != 0 {
+			add(true)
+		}
+	}
+	return rows
+}
 
 // ownsBackendRow reports whether the row for a backend's port comes from this list. If several
 // lists of a service have the same address, the most useful entry makes the row; among

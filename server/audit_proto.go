@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"fmt"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
@@ -13,13 +14,24 @@ import (
 // whyProto converts an answer to the API's message.
 func whyProto(view fsm.View, w *audit.Why) *varvev1.WhyResponse {
 	port := audit.Port{Protocol: w.Answer.Protocol, Number: w.Answer.Port}
+	if w.Answer.Service != nil {
+		port.Number = w.Answer.Service.Port
+	}
 	out := &varvev1.WhyResponse{
 		Revision: uint64(w.Revision), TimeUnixNs: w.TimeNS, AskedUnixNs: w.AskedNS, Outcome: w.Outcome.String(),
 		From: auditParty(view, w.From, w.Answer.From), To: auditParty(view, w.To, w.Answer.To),
 		Port: port.String(), HeldFrom: uint64(w.HeldFrom),
 		Sides:  []*varvev1.AuditSide{sideProto("egress", w.Answer.From, w.Answer.Egress), sideProto("ingress", w.Answer.To, w.Answer.Ingress)},
 		Events: eventsProto(w.Events), Notes: eventsProto(w.Notes),
-		Flip: flipProto(w.Flip, w.FlipEvent),
+		Flip:        flipProto(w.Flip, w.FlipEvent, w.Trigger),
+		Reason:      string(w.Answer.Result),
+		Explanation: w.Answer.Text,
+		Caveat:      w.Answer.Caveat,
+		Service:     serviceVerdict(w.Answer),
+		Name:        nameVerdict(w.Answer, w.AskedNS),
+	}
+	if w.Answer.Service != nil {
+		out.To.Name = w.To
 	}
 	if w.Port.Name != "" {
 		out.Port = fmt.Sprintf("%s (%s)", w.Port.Name, port)
@@ -96,11 +108,15 @@ func auditEvent(e *audit.Event) *varvev1.AuditEvent {
 	return out
 }
 
-func flipProto(f *audit.Flip, e *audit.Event) *varvev1.AuditFlip {
+// reasonWord returns the API's word for a result, which is empty if a party is absent.
+func reasonWord(r verdict.Result) string { return cmp.Or(string(r), audit.Absent.String()) }
+
+func flipProto(f *audit.Flip, e, trigger *audit.Event) *varvev1.AuditFlip {
 	if f == nil {
 		return nil
 	}
 	out := &varvev1.AuditFlip{Revision: uint64(f.Revision), TimeUnixNs: f.TimeNS, Before: f.Before.String(), After: f.After.String(), Event: auditEvent(e)}
+	out.ReasonBefore, out.Reason, out.Explanation, out.Trigger = reasonWord(f.ReasonBefore), reasonWord(f.Reason), f.Text, auditEvent(trigger)
 	for _, x := range f.Expired {
 		out.Expired = append(out.Expired, learnedProto(x, string(verdict.Expired)))
 	}

@@ -3,6 +3,8 @@ package server
 import (
 	"cmp"
 	"context"
+	"errors"
+	"fmt"
 	"strings"
 
 	"connectrpc.com/connect"
@@ -23,8 +25,11 @@ func (s auditService) Why(ctx context.Context, req *connect.Request[varvev1.WhyR
 	if err != nil {
 		return nil, err
 	}
-	q.TimeNS = c.askedNS
+	q.TimeNS, q.TunnelPort = c.askedNS, uint16(s.TunnelPort)
 	why, err := s.auditor.Why(ctx, q, c.view.Revision())
+	if absent, ok := errors.AsType[*audit.AbsentError](err); ok && absent.LastSeen == 0 {
+		err = fmt.Errorf("%w%s", err, suggestParty(c.view, q.From, q.To))
+	}
 	if err != nil {
 		return nil, pastError(ctx, err)
 	}
@@ -42,7 +47,7 @@ func (s auditService) Bisect(ctx context.Context, req *connect.Request[varvev1.B
 		return nil, err
 	}
 	at := moment.Revision
-	q.TimeNS = moment.AskedNS
+	q.TimeNS, q.TunnelPort = moment.AskedNS, uint16(s.TunnelPort)
 	since := s.Past.Oldest()
 	if req.Msg.Since != "" {
 		moment, err := s.moment(ctx, "since", req.Msg.Since)
@@ -58,19 +63,36 @@ func (s auditService) Bisect(ctx context.Context, req *connect.Request[varvev1.B
 	if err != nil {
 		return nil, pastError(ctx, err)
 	}
-	outcome, err := s.auditor.Outcome(ctx, q, at)
-	if err != nil {
+	resp := &varvev1.BisectResponse{Since: uint64(since), At: uint64(at)}
+	if err := s.addResult(ctx, resp, q, at); err != nil {
 		return nil, pastError(ctx, err)
 	}
-	resp := &varvev1.BisectResponse{Since: uint64(since), At: uint64(at), Outcome: outcome.String()}
 	for _, f := range flips {
-		event, err := s.auditor.Event(ctx, f.Cause())
+		cause, trigger, err := s.auditor.FlipEvents(ctx, &f)
 		if err != nil {
 			return nil, pastError(ctx, err)
 		}
-		resp.Flips = append(resp.Flips, flipProto(&f, &event))
+		resp.Flips = append(resp.Flips, flipProto(&f, cause, trigger))
 	}
 	return connect.NewResponse(resp), nil
+}
+
+// addResult adds the result at the end of a search to the response.
+func (s auditService) addResult(ctx context.Context, resp *varvev1.BisectResponse, q audit.Question, at log.Revision) error {
+	answer, err := s.auditor.Answer(ctx, q, at)
+	if errors.Is(err, audit.ErrAbsent) {
+		view, viewErr := s.Past.View(ctx, at)
+		resp.Outcome, resp.Reason, resp.Explanation = audit.Absent.String(), reasonWord(""), err.Error()+suggestParty(view, q.From, q.To)
+		return viewErr
+	}
+	if err != nil {
+		return err
+	}
+	resp.Outcome, resp.Reason, resp.Explanation = audit.Denied.String(), reasonWord(answer.Result), answer.Text
+	if answer.Allowed() {
+		resp.Outcome = audit.Allowed.String()
+	}
+	return nil
 }
 
 // flips returns the changes of the outcome that a request asks for: all, the first or the last.

@@ -3,6 +3,7 @@ package server
 import (
 	"context"
 	"net/netip"
+	"strings"
 	"time"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
@@ -39,9 +40,12 @@ const (
 	standingDenied  = "denied"
 )
 
-// nameVerdict describes the part of an answer that is about DNS names.
+// nameVerdict describes the part of an answer that is about DNS names; nil if there is none.
 func nameVerdict(a *verdict.Answer, nowNS int64) *varvev1.NameVerdict {
-	out := &varvev1.NameVerdict{Name: a.To.String(), Rules: decidingRules(a.Name.Selected)}
+	if a.Name == nil {
+		return nil
+	}
+	out := &varvev1.NameVerdict{Name: strings.TrimSuffix(a.Name.Asked, "."), Rules: decidingRules(a.Name.Selected)}
 	for i, f := range a.Name.Known {
 		standing := standingDenied
 		switch {

@@ -4,13 +4,12 @@ import (
 	"context"
 	"errors"
 	"net/netip"
-	"strconv"
-	"strings"
 	"time"
 
 	"connectrpc.com/connect"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/audit"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/projections"
@@ -24,58 +23,94 @@ func (s policyService) Verdict(ctx context.Context, req *connect.Request[varvev1
 	if err != nil {
 		return nil, err
 	}
-	if through, err := serviceOf(c.view, req.Msg); through != nil || err != nil {
-		return s.serviceVerdict(ctx, c, tables, req.Msg, through, err)
-	}
-	resp, err := s.verdict(ctx, c, tables, req.Msg)
+	q, err := s.verdictQuestion(ctx, c, req.Msg)
 	if err != nil {
 		return nil, err
 	}
-	return connect.NewResponse(resp), nil
+	a, err := verdict.Reach(c.view, tables, q)
+	if err == nil && c.isCurrent() && a.Service != nil && a.Egress.ByName { // a backend outside the cluster
+		q.ExtraLearned = append(q.ExtraLearned, s.askProxy(ctx, q.From.Endpoint, a.To.Addr, "")...)
+		a, err = verdict.Reach(c.view, tables, q)
+	}
+	switch {
+	case errors.Is(err, verdict.ErrParty) && q.To.IsService() && q.From.Name == "" && !q.From.IsService():
+		return nil, notFound("%v%s", err, suggestParty(c.view, req.Msg.To))
+	case errors.Is(err, verdict.ErrFamily), errors.Is(err, verdict.ErrParty):
+		return nil, invalid("%v", err)
+	case err != nil:
+		return nil, pastError(ctx, err)
+	}
+	to := req.Msg.To
+	if a.Service != nil && a.Service.Judged.IsValid() {
+		to = a.To.Addr.String()
+	}
+	return connect.NewResponse(&varvev1.VerdictResponse{
+		Allowed:     a.Allowed(),
+		Audited:     a.Audited(),
+		Revision:    uint64(a.Revision),
+		From:        verdictParty(c.view, req.Msg.From, a.From),
+		To:          verdictParty(c.view, to, a.To),
+		Port:        audit.Port{Protocol: a.Protocol, Number: a.Port}.String(),
+		Egress:      directionVerdict(a.Egress),
+		Ingress:     directionVerdict(a.Ingress),
+		Name:        nameVerdict(a, q.TimeNS),
+		At:          c.at,
+		Service:     serviceVerdict(a),
+		Reason:      string(a.Result),
+		Explanation: a.Text,
+		Caveat:      a.Caveat,
+	}), nil
 }
 
-// verdict answers a question that is not about a service.
-func (s policyService) verdict(ctx context.Context, c *viewAt, tables verdict.TablesOf, req *varvev1.VerdictRequest) (_ *varvev1.VerdictResponse, err error) {
-	view := c.view
-	q := verdict.Question{}
+// verdictQuestion converts a request.
+func (s policyService) verdictQuestion(ctx context.Context, c *viewAt, req *varvev1.VerdictRequest) (q verdict.Question, err error) {
 	for _, side := range []struct {
 		field, words string
 		party        *verdict.Party
 	}{{"from", req.From, &q.From}, {"to", req.To, &q.To}} {
 		if side.words == "" {
-			return nil, invalid("%s: empty; name an endpoint or an address", side.field)
+			return q, invalid("%s: empty; name an endpoint or an address", side.field)
 		}
-		if *side.party, err = verdict.ParseParty(view, side.words); err != nil {
-			return nil, notFound("%s: %v", side.field, err)
+		if *side.party, err = verdict.ParseParty(c.view, side.words); err != nil {
+			return q, notFound("%s: %v%s", side.field, err, suggestParty(c.view, side.words))
 		}
 	}
 	if q.Protocol, q.Port, err = verdict.ParsePort(req.Port); err != nil {
-		return nil, invalid("%v", err)
+		return q, invalid("%v", err)
 	}
 	if q.Request, q.ServerName, err = requestAsked(req.Request, q.Protocol); err != nil {
-		return nil, err
+		return q, err
 	}
 	q.TimeNS, q.TunnelPort, q.DNSName = c.askedNS, uint16(s.TunnelPort), req.Request.GetDnsName()
+	q.Lookups = s.auditor.Lookups(ctx)
 	if c.isCurrent() && q.To.Endpoint == nil && (q.To.Addr.IsValid() || q.To.Name != "") {
 		q.ExtraLearned = s.askProxy(ctx, q.From.Endpoint, q.To.Addr, q.To.Name)
 	}
-	a, err := verdict.Ask(view, tables, q)
-	switch {
-	case errors.Is(err, verdict.ErrFamily), errors.Is(err, verdict.ErrParty):
-		return nil, invalid("%v", err)
-	case err != nil:
-		return nil, connect.NewError(connect.CodeInternal, err)
+	return q, nil
+}
+
+// serviceVerdict converts the part of an answer that is about a service; nil if there is none.
+func serviceVerdict(a *verdict.Answer) *varvev1.VerdictService {
+	if a.Service == nil {
+		return nil
 	}
-	resp := &varvev1.VerdictResponse{
-		Allowed: a.Allowed(), Audited: a.Audited(), Revision: uint64(a.Revision),
-		From: verdictParty(view, req.From, q.From), To: verdictParty(view, req.To, q.To),
-		Port:   strconv.Itoa(int(q.Port)) + "/" + strings.ToLower(policy.ProtocolName(q.Protocol)),
-		Egress: directionVerdict(a.Egress), Ingress: directionVerdict(a.Ingress), At: c.at,
+	out := &varvev1.VerdictService{Name: a.Service.Ref.String(), Port: audit.Port{Protocol: a.Protocol, Number: a.Service.Port}.String()}
+	if a.Service.Judged.IsValid() {
+		out.Judged = a.Service.Judged.String()
 	}
-	if a.Name != nil {
-		resp.Name = nameVerdict(a, q.TimeNS)
+	for _, b := range a.Service.Backends {
+		backend := &varvev1.VerdictBackend{
+			Address:     netip.AddrPortFrom(b.To.Addr, b.Port).String(),
+			Allowed:     b.Allowed(),
+			Reason:      string(b.Result),
+			Explanation: b.Text,
+		}
+		if b.To.Endpoint != nil {
+			backend.Name = b.To.Endpoint.Ref.String()
+		}
+		out.Backends = append(out.Backends, backend)
 	}
-	return resp, nil
+	return out
 }
 
 // viewAndTables returns the state and the tables for the requested moment.

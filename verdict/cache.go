@@ -125,6 +125,41 @@ func (c *Cache) Side(d policy.Direction, q *Question) (*Side, error) {
 	return &s, err
 }
 
+// Reach is [Reach] at the View of the Cache.
+func (c *Cache) Reach(q Question) (*Answer, error) { return resolver{c.view, c.ask}.reach(q) }
+
+// ask is [Ask] for a destination that is neither a DNS name nor a service.
+func (c *Cache) ask(q Question) (*Answer, error) {
+	from, to, _, err := addresses(q)
+	if err != nil {
+		return nil, err
+	}
+	if !from.IsValid() || !to.IsValid() {
+		return Ask(c.view, c.build, q)
+	}
+	q.From, q.To = q.From.ofNodeAt(from), q.To.ofNodeAt(to)
+	a := &Answer{Question: q, Revision: c.view.Revision()}
+	q.From.Addr, q.To.Addr = from, to
+	egress, err := c.Side(policy.Egress, &q)
+	if err != nil {
+		return nil, err
+	}
+	ingress, err := c.Side(policy.Ingress, &q)
+	if err != nil {
+		return nil, err
+	}
+	a.Egress, a.Ingress = *egress, *ingress
+	return a, nil
+}
+
+// build computes the tables of one subject, and does not keep them.
+func (c *Cache) build(e *fsm.Endpoint) (*projections.Tables, error) {
+	if e.ID == projections.HostID {
+		return projections.BuildHost(c.view, e.Node)
+	}
+	return c.pairs.Options.BuildEndpoint(c.view, e.Ref)
+}
+
 func (c *Cache) hostOf(p, other Party) *fsm.Endpoint {
 	nodes := c.nodeAddresses()
 	if _, ok := nodes[p.Addr]; !ok {

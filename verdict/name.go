@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"iter"
 	"net/netip"
 	"slices"
 	"strings"
@@ -27,6 +28,10 @@ type Name struct {
 	// address is known; then the answer is about an address in the world that no rule
 	// names.
 	Judged netip.Addr
+	// Asked is the name, as in [Party.Name].
+	Asked string
+	// Query says what happens to the subject's DNS query for the name. Only [Reach] sets it.
+	Query Query
 }
 
 // maxName is the longest DNS name, in characters (RFC 1035, 2.3.4).
@@ -39,14 +44,30 @@ func dnsName(s string) (Party, error) {
 	}) || strings.Contains(name, "..") || name[0] == '.' {
 		return Party{}, fmt.Errorf("%q: %w; give NAMESPACE/NAME of an endpoint, an address, reserved:IDENTITY or a DNS name", s, ErrParty)
 	}
-	return Party{Name: name + "."}, nil
+	return Party{Name: name + ".", Service: serviceOfName(name)}, nil
+}
+
+// clusterDomain is the default domain of Kubernetes' DNS. The log does not know whether a cluster has another one.
+const clusterDomain = ".cluster.local"
+
+// serviceOfName returns the service for which a DNS name without the last dot stands; the zero value if there is none.
+func serviceOfName(name string) fsm.ServiceRef {
+	if labels := strings.Split(strings.TrimSuffix(name, clusterDomain), "."); len(labels) == 3 && labels[2] == "svc" {
+		return fsm.ServiceRef{Namespace: labels[1], Name: labels[0]}
+	}
+	return fsm.ServiceRef{}
+}
+
+// NameOfService returns the DNS name of a service, as in [Party.Name].
+func NameOfService(ref fsm.ServiceRef) string {
+	return ref.Name + "." + ref.Namespace + ".svc" + clusterDomain + "."
 }
 
 // askName answers for an address that the subject has learned for the name: the first one
 // that it may reach, else the first that has not expired. If there is none, it answers for
 // an address in the world that no rule names.
-func askName(view fsm.View, tables TablesOf, q Question) (*Answer, error) {
-	name := &Name{Selected: rulesSelectingName(view, q)}
+func askName(view fsm.View, q Question, ask func(Question) (*Answer, error)) (*Answer, error) {
+	name := &Name{Asked: q.To.Name, Selected: rulesSelectingName(view, q)}
 	var answer *Answer
 	if e := q.From.Endpoint; e != nil {
 		otherName := func(f LearnedAddress) bool { return f.Name != q.To.Name }
@@ -56,7 +77,7 @@ func askName(view fsm.View, tables TablesOf, q Question) (*Answer, error) {
 	for i, f := range name.Known {
 		asked := q
 		asked.To = partyAt(view, f.Addr)
-		a, err := Ask(view, tables, asked)
+		a, err := ask(asked)
 		if errors.Is(err, ErrFamily) {
 			continue
 		}
@@ -71,39 +92,52 @@ func askName(view fsm.View, tables TablesOf, q Question) (*Answer, error) {
 	if answer == nil {
 		asked, err := q, error(nil)
 		asked.To = Party{Identity: abi.IdentityWorld}
-		if answer, err = Ask(view, tables, asked); err != nil {
+		if answer, err = ask(asked); err != nil {
 			return nil, err
 		}
 	}
-	answer.Question, answer.Name = q, name
+	if answer.Name = name; answer.Service == nil {
+		answer.Question = q
+	}
 	return answer, nil
 }
 
 // rulesSelectingName returns the egress rules of the subject that select the name and the port, in
 // the order of policies.
-func rulesSelectingName(view fsm.View, q Question) []Rule {
-	if q.From.Endpoint == nil {
-		return nil
+func rulesSelectingName(view fsm.View, q Question) (out []Rule) {
+	for ref, r := range egressRules(view, q.From.Endpoint) {
+		if selects(r, q) {
+			out = append(out, ref)
+		}
 	}
-	id, ok := view.Identity(q.From.Endpoint.Identity)
-	if !ok {
-		return nil
-	}
-	var out []Rule
-	for p := range view.Policies() {
-		for i := range p.Policy.Specs {
-			spec := &p.Policy.Specs[i]
-			if !spec.Selects(id.Labels) {
-				continue
-			}
-			for j := range spec.Rules {
-				if r := &spec.Rules[j]; selects(r, q) {
-					out = append(out, Rule{projections.RefOf(p.Policy, i, r), p.Revision})
+	return out
+}
+
+// egressRules yields the egress rules of the specs that select an endpoint, which may be nil, in the order of policies.
+func egressRules(view fsm.View, e *fsm.Endpoint) iter.Seq2[Rule, *policy.Rule] {
+	return func(yield func(Rule, *policy.Rule) bool) {
+		if e == nil {
+			return
+		}
+		id, ok := view.Identity(e.Identity)
+		if !ok {
+			return
+		}
+		for p := range view.Policies() {
+			for i := range p.Policy.Specs {
+				spec := &p.Policy.Specs[i]
+				if !spec.Selects(id.Labels) {
+					continue
+				}
+				for j := range spec.Rules {
+					r := &spec.Rules[j]
+					if r.Section.Direction() == policy.Egress && !yield(Rule{projections.RefOf(p.Policy, i, r), p.Revision}, r) {
+						return
+					}
 				}
 			}
 		}
 	}
-	return out
 }
 
 func selects(r *policy.Rule, q Question) bool {
@@ -111,6 +145,5 @@ func selects(r *policy.Rule, q Question) bool {
 	port := func(p policy.Port) bool {
 		return p.Name == "" && p.Protocol == q.Protocol && p.First <= q.Port && q.Port <= p.Last
 	}
-	return r.Section.Direction() == policy.Egress && slices.ContainsFunc(r.Peers, name) &&
-		(r.AllPorts || slices.ContainsFunc(r.Ports, port))
+	return slices.ContainsFunc(r.Peers, name) && (r.AllPorts || slices.ContainsFunc(r.Ports, port))
 }

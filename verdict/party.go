@@ -3,6 +3,7 @@ package verdict
 import (
 	"fmt"
 	"net/netip"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -11,8 +12,8 @@ import (
 	"github.com/varve-net/varve/policy"
 )
 
-// Party is one end of a connection. At most one of Endpoint, Identity and Name is set. Addr
-// may be set alone or together with Endpoint.
+// Party is one end of a connection. At most one of Endpoint, Node, Identity and Name is set. Addr
+// may be set alone, or together with Endpoint or Node.
 type Party struct {
 	Endpoint *fsm.Endpoint
 	// Addr is the party's address: of the endpoint if there is one, else of a node or of
@@ -22,7 +23,20 @@ type Party struct {
 	Identity uint32
 	// Name is a DNS name in lower case, ending with a dot.
 	Name string
+	// Node is a node that was given by its name.
+	Node *fsm.Node
+	// Service is a service, which need not exist. It is set alone, or with a Name that has the form of a service's name.
+	Service fsm.ServiceRef
 }
+
+// IsService reports whether the party is a service that was given by its name or DNS name.
+func (p Party) IsService() bool { return p.Service != fsm.ServiceRef{} }
+
+// The prefixes of a service's and a node's name.
+const (
+	servicePrefix = "service:"
+	nodePrefix    = "node:"
+)
 
 // defaultNamespace is the namespace of an endpoint that is given without one.
 const defaultNamespace = "default"
@@ -30,15 +44,26 @@ const defaultNamespace = "default"
 // reservedPrefix is the prefix of a party that is only known by its reserved identity.
 const reservedPrefix = policy.SourceReserved + ":"
 
-// ParseParty finds a party. s is NAMESPACE/NAME or NAME of an endpoint, an address,
-// reserved:IDENTITY, or a DNS name, which must have a dot. The error is ErrParty if nobody
-// has this name.
+// ParseParty finds a party. s is NAMESPACE/NAME or NAME of an endpoint, node:NAME, service:[NAMESPACE/]NAME,
+// an address, reserved:IDENTITY, or a DNS name, which must have a dot. A NAME that no endpoint has may also be a
+// node's. The error is ErrParty if nobody has this name. Only [Reach] checks whether a service exists.
 func ParseParty(view fsm.View, s string) (Party, error) {
 	if addr, err := netip.ParseAddr(s); err == nil {
 		return partyAt(view, addr.Unmap().WithZone("")), nil
 	}
 	if key, ok := strings.CutPrefix(s, reservedPrefix); ok {
 		return reserved(key)
+	}
+	if name, ok := strings.CutPrefix(s, servicePrefix); ok {
+		return serviceParty(name)
+	}
+	name, onlyNode := strings.CutPrefix(s, nodePrefix)
+	node, isNode := view.Node(name)
+	if isNode = isNode && !node.Left; onlyNode && !isNode {
+		return Party{}, fmt.Errorf("node %s: %w at revision %d", name, ErrParty, view.Revision())
+	}
+	if onlyNode {
+		return Party{Node: node}, nil
 	}
 	ref := fsm.ParseEndpointRef(s)
 	if !strings.Contains(s, "/") {
@@ -48,14 +73,50 @@ func ParseParty(view fsm.View, s string) (Party, error) {
 		ref.Namespace = defaultNamespace
 	}
 	e, ok := view.Endpoint(ref)
+	if !ok && isNode {
+		return Party{Node: node}, nil
+	}
 	if !ok {
 		return Party{}, fmt.Errorf("endpoint %s: %w at revision %d", ref, ErrParty, view.Revision())
 	}
 	return Party{Endpoint: e}, nil
 }
 
+func serviceParty(s string) (Party, error) {
+	namespace, name, qualified := strings.Cut(s, "/")
+	if !qualified {
+		namespace, name = defaultNamespace, s
+	}
+	if namespace == "" || name == "" {
+		return Party{}, fmt.Errorf("%q: %w; give %sNAME or %[3]sNAMESPACE/NAME", servicePrefix+s, ErrParty, servicePrefix)
+	}
+	return Party{Service: fsm.ServiceRef{Namespace: namespace, Name: name}}, nil
+}
+
+// checkClient returns an error if the party cannot open connections.
+func (p Party) checkClient() error {
+	switch {
+	case p.Name != "":
+		return fmt.Errorf("from %s: %w; a connection cannot come from a DNS name; give an address", p, ErrParty)
+	case p.IsService():
+		return fmt.Errorf("from %s: %w; a connection cannot come from a service; give one of its backends", p, ErrParty)
+	}
+	return nil
+}
+
+// ofNodeAt gives a node that was named the address that it uses in a connection. Other parties stay as they are.
+func (p Party) ofNodeAt(addr netip.Addr) Party {
+	if p.Node != nil {
+		p.Addr = addr
+	}
+	return p
+}
+
 // partyAt returns the party that has an address.
 func partyAt(view fsm.View, addr netip.Addr) Party {
+	if e, ok := view.EndpointAt(addr); ok {
+		return Party{Endpoint: e, Addr: addr}
+	}
 	for e := range view.AllEndpoints() {
 		if e.IPv4 == addr || e.IPv6 == addr {
 			return Party{Endpoint: e, Addr: addr}
@@ -82,10 +143,14 @@ func (p Party) String() string {
 	switch {
 	case p.Endpoint != nil:
 		return p.Endpoint.Ref.String()
+	case p.Node != nil:
+		return nodePrefix + p.Node.Name
 	case p.Addr.IsValid():
 		return p.Addr.String()
 	case p.Name != "":
 		return strings.TrimSuffix(p.Name, ".")
+	case p.IsService():
+		return servicePrefix + p.Service.String()
 	}
 	if labels := policy.ReservedLabels(p.Identity); labels != nil {
 		return reservedPrefix + labels[0].Key
@@ -99,6 +164,10 @@ func (p Party) address(v6 bool) (addr netip.Addr, ok bool) {
 	switch {
 	case p.Addr.IsValid():
 		addr = p.Addr
+	case p.Node != nil:
+		if i := slices.IndexFunc(p.Node.Addresses, func(a netip.Addr) bool { return a.Is6() == v6 }); i >= 0 {
+			addr = p.Node.Addresses[i]
+		}
 	case p.Identity == abi.IdentityWorldIPv4:
 		return addr, !v6
 	case p.Identity == abi.IdentityWorldIPv6:

@@ -1,6 +1,9 @@
-// Package verdict answers whether one party may open a connection to another. It combines
-// the egress policies at one end with the ingress policies at the other, and names the
-// rules and events that decide. It is pure. The View may have any revision, and the caller
+// Package verdict answers whether a client can reach what it dials, and why. [Reach] follows the connection:
+//
+//	DNS name -> addresses -> service -> backends -> policy -> rules for requests
+//
+// [Ask] is the last two steps alone. It combines the egress policies at one end with the ingress policies at the
+// other, and names the rules and events that decide. The package is pure. The View may have any revision, and the caller
 // provides the tables.
 package verdict
 
@@ -47,6 +50,8 @@ type Question struct {
 	DNSName string
 	// TunnelPort is the UDP port of the tunnel between nodes; 0: the default.
 	TunnelPort uint16
+	// Lookups tell [Reach] what it cannot read in the View; nil: nothing.
+	Lookups Lookups
 	// More are further addresses like those in ExtraLearned.
 	//
 	// Deprecated: Use ExtraLearned.
@@ -83,6 +88,8 @@ const (
 	AlwaysEnforced Reason = "default deny: its node has enable-policy=always"
 	// NeverEnforced: the subject's node enforces no policy.
 	NeverEnforced Reason = "not enforced: its node has enable-policy=never"
+	// NotEvaluated: the connection ends before it meets any policy. [Answer.Result] says why.
+	NotEvaluated Reason = "not evaluated"
 )
 
 // Answer has the verdicts of both directions.
@@ -93,10 +100,23 @@ type Answer struct {
 	Ingress  Side         // of To
 	// Name is set if the question is about a DNS name.
 	Name *Name
+
+	// The other fields are set only by [Reach].
+
+	// Result says in a stable word what happens to the connection, and Text says it in a sentence.
+	Result Result
+	Text   string
+	// Caveat says what the answer assumes because the log cannot know it. It is often empty.
+	Caveat string
+	// Service is set if the client dials a service. If it has backends, the Question and both sides are those of
+	// Service.Judged.
+	Service *Service
+	// Evidence has the rows behind the steps before policy.
+	Evidence []Evidence
 }
 
 // Allowed reports whether the connection is allowed.
-func (a *Answer) Allowed() bool { return a.Egress.Allowed && a.Ingress.Allowed }
+func (a *Answer) Allowed() bool { return a.Egress.Allowed && a.Ingress.Allowed && !a.Result.refuses() }
 
 // Audited reports whether the connection is allowed only because of audit mode.
 func (a *Answer) Audited() bool { return a.Allowed() && (a.Egress.Audited || a.Ingress.Audited) }
@@ -168,19 +188,23 @@ func Projected(view fsm.View) TablesOf {
 	}
 }
 
-// Ask answers a question at a View. The tables must belong to the same View. The error is ErrFamily,
-// ErrParty, or an error from tables.
+// Ask returns what policies decide about a packet, whose destination is already a backend and not a service. The
+// tables must belong to the same View. The error is ErrFamily, ErrParty, or an error from tables.
 func Ask(view fsm.View, tables TablesOf, q Question) (*Answer, error) {
-	if q.From.Name != "" {
-		return nil, fmt.Errorf("from %s: %w; a connection cannot come from a DNS name; give an address", q.From, ErrParty)
+	if err := q.From.checkClient(); err != nil {
+		return nil, err
 	}
 	if q.To.Name != "" {
-		return askName(view, tables, q)
+		return askName(view, q, func(q Question) (*Answer, error) { return Ask(view, tables, q) })
+	}
+	if q.To.IsService() {
+		return nil, fmt.Errorf("to %s: %w; policies apply to its backends, so call Reach", q.To, ErrParty)
 	}
 	from, to, ipv6, err := addresses(q)
 	if err != nil {
 		return nil, err
 	}
+	q.From, q.To = q.From.ofNodeAt(from), q.To.ofNodeAt(to)
 	a := &Answer{Question: q, Revision: view.Revision()}
 	if q.From.Endpoint != nil && q.From.Endpoint == q.To.Endpoint {
 		a.Egress = Side{Allowed: true, Reason: Itself}

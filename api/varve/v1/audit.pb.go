@@ -1775,8 +1775,8 @@ func (x *AuditCount) GetCount() uint64 {
 
 type WhyRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	From          string                 `protobuf:"bytes,1,opt,name=from,proto3" json:"from,omitempty"` // NAMESPACE/NAME, NAME, an address or reserved:IDENTITY
-	To            string                 `protobuf:"bytes,2,opt,name=to,proto3" json:"to,omitempty"`     // the same, or a DNS name
+	From          string                 `protobuf:"bytes,1,opt,name=from,proto3" json:"from,omitempty"` // NAMESPACE/NAME, NAME, node:NAME, an address or reserved:IDENTITY
+	To            string                 `protobuf:"bytes,2,opt,name=to,proto3" json:"to,omitempty"`     // the same, a DNS name, or service:[NAMESPACE/]NAME
 	Port          string                 `protobuf:"bytes,3,opt,name=port,proto3" json:"port,omitempty"` // "80", "53/udp", "http", "8/icmp"
 	At            string                 `protobuf:"bytes,4,opt,name=at,proto3" json:"at,omitempty"`
 	Request       *RequestQuestion       `protobuf:"bytes,5,opt,name=request,proto3" json:"request,omitempty"` // if set, the question is about this request
@@ -1872,7 +1872,14 @@ type WhyResponse struct {
 	// knows.
 	Clusters []*KnownCluster `protobuf:"bytes,13,rep,name=clusters,proto3" json:"clusters,omitempty"`
 	// The answers from these clusters' own logs, if the user gave them to the client.
-	Others        []*ClusterWhy `protobuf:"bytes,14,rep,name=others,proto3" json:"others,omitempty"`
+	Others      []*ClusterWhy `protobuf:"bytes,14,rep,name=others,proto3" json:"others,omitempty"`
+	Reason      string        `protobuf:"bytes,15,opt,name=reason,proto3" json:"reason,omitempty"`           // as in VerdictResponse
+	Explanation string        `protobuf:"bytes,16,opt,name=explanation,proto3" json:"explanation,omitempty"` // as in VerdictResponse
+	Caveat      string        `protobuf:"bytes,17,opt,name=caveat,proto3" json:"caveat,omitempty"`           // as in VerdictResponse
+	// Set if the client dials a service. to.name and port are what it dials. The other fields of to, and the sides,
+	// are for the backend service.judged.
+	Service       *VerdictService `protobuf:"bytes,18,opt,name=service,proto3" json:"service,omitempty"`
+	Name          *NameVerdict    `protobuf:"bytes,19,opt,name=name,proto3" json:"name,omitempty"` // set if the client dials a DNS name
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2001,6 +2008,41 @@ func (x *WhyResponse) GetClusters() []*KnownCluster {
 func (x *WhyResponse) GetOthers() []*ClusterWhy {
 	if x != nil {
 		return x.Others
+	}
+	return nil
+}
+
+func (x *WhyResponse) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *WhyResponse) GetExplanation() string {
+	if x != nil {
+		return x.Explanation
+	}
+	return ""
+}
+
+func (x *WhyResponse) GetCaveat() string {
+	if x != nil {
+		return x.Caveat
+	}
+	return ""
+}
+
+func (x *WhyResponse) GetService() *VerdictService {
+	if x != nil {
+		return x.Service
+	}
+	return nil
+}
+
+func (x *WhyResponse) GetName() *NameVerdict {
+	if x != nil {
+		return x.Name
 	}
 	return nil
 }
@@ -2488,7 +2530,15 @@ type AuditFlip struct {
 	Event      *AuditEvent `protobuf:"bytes,4,opt,name=event,proto3" json:"event,omitempty"`
 	TimeUnixNs int64       `protobuf:"varint,5,opt,name=time_unix_ns,json=timeUnixNs,proto3" json:"time_unix_ns,omitempty"`
 	// Set if no event changed the outcome, but these addresses of DNS names expired.
-	Expired       []*LearnedAddress `protobuf:"bytes,6,rep,name=expired,proto3" json:"expired,omitempty"`
+	Expired []*LearnedAddress `protobuf:"bytes,6,rep,name=expired,proto3" json:"expired,omitempty"`
+	// The reasons before and after, as in VerdictResponse, or "absent". They may differ while the outcome stays: if the
+	// last allowed backend is denied too, or if a port gets HTTP rules.
+	ReasonBefore string `protobuf:"bytes,7,opt,name=reason_before,json=reasonBefore,proto3" json:"reason_before,omitempty"`
+	Reason       string `protobuf:"bytes,8,opt,name=reason,proto3" json:"reason,omitempty"`
+	Explanation  string `protobuf:"bytes,9,opt,name=explanation,proto3" json:"explanation,omitempty"` // of reason
+	// Set if an address of a DNS name has closed, and could not open again because of an earlier change of policy. Then
+	// event is that change, and this is the proxy's event.
+	Trigger       *AuditEvent `protobuf:"bytes,10,opt,name=trigger,proto3" json:"trigger,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2561,6 +2611,34 @@ func (x *AuditFlip) GetTimeUnixNs() int64 {
 func (x *AuditFlip) GetExpired() []*LearnedAddress {
 	if x != nil {
 		return x.Expired
+	}
+	return nil
+}
+
+func (x *AuditFlip) GetReasonBefore() string {
+	if x != nil {
+		return x.ReasonBefore
+	}
+	return ""
+}
+
+func (x *AuditFlip) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *AuditFlip) GetExplanation() string {
+	if x != nil {
+		return x.Explanation
+	}
+	return ""
+}
+
+func (x *AuditFlip) GetTrigger() *AuditEvent {
+	if x != nil {
+		return x.Trigger
 	}
 	return nil
 }
@@ -2660,10 +2738,12 @@ func (x *BisectRequest) GetRequest() *RequestQuestion {
 
 type BisectResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Flips         []*AuditFlip           `protobuf:"bytes,1,rep,name=flips,proto3" json:"flips,omitempty"`     // by revision; empty if the outcome did not change
-	Since         uint64                 `protobuf:"varint,2,opt,name=since,proto3" json:"since,omitempty"`    // revisions after this one were searched,
-	At            uint64                 `protobuf:"varint,3,opt,name=at,proto3" json:"at,omitempty"`          // up to this one
-	Outcome       string                 `protobuf:"bytes,4,opt,name=outcome,proto3" json:"outcome,omitempty"` // outcome at the end: allowed, denied, absent
+	Flips         []*AuditFlip           `protobuf:"bytes,1,rep,name=flips,proto3" json:"flips,omitempty"`             // by revision; empty if the outcome did not change
+	Since         uint64                 `protobuf:"varint,2,opt,name=since,proto3" json:"since,omitempty"`            // revisions after this one were searched,
+	At            uint64                 `protobuf:"varint,3,opt,name=at,proto3" json:"at,omitempty"`                  // up to this one
+	Outcome       string                 `protobuf:"bytes,4,opt,name=outcome,proto3" json:"outcome,omitempty"`         // outcome at the end: allowed, denied, absent
+	Reason        string                 `protobuf:"bytes,5,opt,name=reason,proto3" json:"reason,omitempty"`           // at the end, as in AuditFlip
+	Explanation   string                 `protobuf:"bytes,6,opt,name=explanation,proto3" json:"explanation,omitempty"` // of reason; for "absent" it says what is missing, and suggests names
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2722,6 +2802,20 @@ func (x *BisectResponse) GetAt() uint64 {
 func (x *BisectResponse) GetOutcome() string {
 	if x != nil {
 		return x.Outcome
+	}
+	return ""
+}
+
+func (x *BisectResponse) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *BisectResponse) GetExplanation() string {
+	if x != nil {
+		return x.Explanation
 	}
 	return ""
 }
@@ -3059,7 +3153,7 @@ const file_api_varve_v1_audit_proto_rawDesc = "" +
 	"\x02to\x18\x02 \x01(\tR\x02to\x12\x12\n" +
 	"\x04port\x18\x03 \x01(\tR\x04port\x12\x0e\n" +
 	"\x02at\x18\x04 \x01(\tR\x02at\x123\n" +
-	"\arequest\x18\x05 \x01(\v2\x19.varve.v1.RequestQuestionR\arequest\"\x9a\x04\n" +
+	"\arequest\x18\x05 \x01(\v2\x19.varve.v1.RequestQuestionR\arequest\"\xcb\x05\n" +
 	"\vWhyResponse\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12 \n" +
 	"\ftime_unix_ns\x18\x02 \x01(\x03R\n" +
@@ -3076,7 +3170,12 @@ const file_api_varve_v1_audit_proto_rawDesc = "" +
 	"\rasked_unix_ns\x18\v \x01(\x03R\vaskedUnixNs\x12*\n" +
 	"\x05notes\x18\f \x03(\v2\x14.varve.v1.AuditEventR\x05notes\x122\n" +
 	"\bclusters\x18\r \x03(\v2\x16.varve.v1.KnownClusterR\bclusters\x12,\n" +
-	"\x06others\x18\x0e \x03(\v2\x14.varve.v1.ClusterWhyR\x06others\"T\n" +
+	"\x06others\x18\x0e \x03(\v2\x14.varve.v1.ClusterWhyR\x06others\x12\x16\n" +
+	"\x06reason\x18\x0f \x01(\tR\x06reason\x12 \n" +
+	"\vexplanation\x18\x10 \x01(\tR\vexplanation\x12\x16\n" +
+	"\x06caveat\x18\x11 \x01(\tR\x06caveat\x122\n" +
+	"\aservice\x18\x12 \x01(\v2\x18.varve.v1.VerdictServiceR\aservice\x12)\n" +
+	"\x04name\x18\x13 \x01(\v2\x15.varve.v1.NameVerdictR\x04name\"T\n" +
 	"\fKnownCluster\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12\x14\n" +
@@ -3124,7 +3223,7 @@ const file_api_varve_v1_audit_proto_rawDesc = "" +
 	"\brejected\x18\b \x01(\tR\brejected\x12\x12\n" +
 	"\x04text\x18\t \x01(\tR\x04text\x12\x14\n" +
 	"\x05roles\x18\n" +
-	" \x03(\tR\x05roles\"\xd7\x01\n" +
+	" \x03(\tR\x05roles\"\xe6\x02\n" +
 	"\tAuditFlip\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x16\n" +
 	"\x06before\x18\x02 \x01(\tR\x06before\x12\x14\n" +
@@ -3132,7 +3231,12 @@ const file_api_varve_v1_audit_proto_rawDesc = "" +
 	"\x05event\x18\x04 \x01(\v2\x14.varve.v1.AuditEventR\x05event\x12 \n" +
 	"\ftime_unix_ns\x18\x05 \x01(\x03R\n" +
 	"timeUnixNs\x122\n" +
-	"\aexpired\x18\x06 \x03(\v2\x18.varve.v1.LearnedAddressR\aexpired\"\xb4\x01\n" +
+	"\aexpired\x18\x06 \x03(\v2\x18.varve.v1.LearnedAddressR\aexpired\x12#\n" +
+	"\rreason_before\x18\a \x01(\tR\freasonBefore\x12\x16\n" +
+	"\x06reason\x18\b \x01(\tR\x06reason\x12 \n" +
+	"\vexplanation\x18\t \x01(\tR\vexplanation\x12.\n" +
+	"\atrigger\x18\n" +
+	" \x01(\v2\x14.varve.v1.AuditEventR\atrigger\"\xb4\x01\n" +
 	"\rBisectRequest\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\tR\x04from\x12\x0e\n" +
 	"\x02to\x18\x02 \x01(\tR\x02to\x12\x12\n" +
@@ -3140,12 +3244,14 @@ const file_api_varve_v1_audit_proto_rawDesc = "" +
 	"\x05since\x18\x04 \x01(\tR\x05since\x12\x0e\n" +
 	"\x02at\x18\x05 \x01(\tR\x02at\x12\x10\n" +
 	"\x03all\x18\x06 \x01(\bR\x03all\x123\n" +
-	"\arequest\x18\a \x01(\v2\x19.varve.v1.RequestQuestionR\arequest\"{\n" +
+	"\arequest\x18\a \x01(\v2\x19.varve.v1.RequestQuestionR\arequest\"\xb5\x01\n" +
 	"\x0eBisectResponse\x12)\n" +
 	"\x05flips\x18\x01 \x03(\v2\x13.varve.v1.AuditFlipR\x05flips\x12\x14\n" +
 	"\x05since\x18\x02 \x01(\x04R\x05since\x12\x0e\n" +
 	"\x02at\x18\x03 \x01(\x04R\x02at\x12\x18\n" +
-	"\aoutcome\x18\x04 \x01(\tR\aoutcome\"$\n" +
+	"\aoutcome\x18\x04 \x01(\tR\aoutcome\x12\x16\n" +
+	"\x06reason\x18\x05 \x01(\tR\x06reason\x12 \n" +
+	"\vexplanation\x18\x06 \x01(\tR\vexplanation\"$\n" +
 	"\x12CorrectionsRequest\x12\x0e\n" +
 	"\x02at\x18\x01 \x01(\tR\x02at\"\x8b\x01\n" +
 	"\x13CorrectionsResponse\x126\n" +
@@ -3228,7 +3334,9 @@ var file_api_varve_v1_audit_proto_goTypes = []any{
 	(*DumpResponse)(nil),        // 43: varve.v1.DumpResponse
 	(*KnownAddress)(nil),        // 44: varve.v1.KnownAddress
 	(*RequestQuestion)(nil),     // 45: varve.v1.RequestQuestion
-	(*LearnedAddress)(nil),      // 46: varve.v1.LearnedAddress
+	(*VerdictService)(nil),      // 46: varve.v1.VerdictService
+	(*NameVerdict)(nil),         // 47: varve.v1.NameVerdict
+	(*LearnedAddress)(nil),      // 48: varve.v1.LearnedAddress
 }
 var file_api_varve_v1_audit_proto_depIdxs = []int32{
 	2,  // 0: varve.v1.AuditDiffResponse.span:type_name -> varve.v1.AuditSpan
@@ -3269,36 +3377,39 @@ var file_api_varve_v1_audit_proto_depIdxs = []int32{
 	25, // 35: varve.v1.WhyResponse.notes:type_name -> varve.v1.AuditEvent
 	21, // 36: varve.v1.WhyResponse.clusters:type_name -> varve.v1.KnownCluster
 	22, // 37: varve.v1.WhyResponse.others:type_name -> varve.v1.ClusterWhy
-	21, // 38: varve.v1.ClusterWhy.cluster:type_name -> varve.v1.KnownCluster
-	20, // 39: varve.v1.ClusterWhy.why:type_name -> varve.v1.WhyResponse
-	46, // 40: varve.v1.AuditSide.facts:type_name -> varve.v1.LearnedAddress
-	25, // 41: varve.v1.AuditFlip.event:type_name -> varve.v1.AuditEvent
-	46, // 42: varve.v1.AuditFlip.expired:type_name -> varve.v1.LearnedAddress
-	45, // 43: varve.v1.BisectRequest.request:type_name -> varve.v1.RequestQuestion
-	26, // 44: varve.v1.BisectResponse.flips:type_name -> varve.v1.AuditFlip
-	31, // 45: varve.v1.CorrectionsResponse.corrections:type_name -> varve.v1.Correction
-	32, // 46: varve.v1.CorrectionsResponse.at:type_name -> varve.v1.Moment
-	15, // 47: varve.v1.AuditService.At:input_type -> varve.v1.AuditAtRequest
-	29, // 48: varve.v1.AuditService.Corrections:input_type -> varve.v1.CorrectionsRequest
-	12, // 49: varve.v1.AuditService.Verify:input_type -> varve.v1.AuditVerifyRequest
-	19, // 50: varve.v1.AuditService.Why:input_type -> varve.v1.WhyRequest
-	27, // 51: varve.v1.AuditService.Bisect:input_type -> varve.v1.BisectRequest
-	0,  // 52: varve.v1.AuditService.Diff:input_type -> varve.v1.AuditDiffRequest
-	6,  // 53: varve.v1.AuditService.Provenance:input_type -> varve.v1.ProvenanceRequest
-	8,  // 54: varve.v1.AuditService.Replay:input_type -> varve.v1.AuditReplayRequest
-	16, // 55: varve.v1.AuditService.At:output_type -> varve.v1.AuditAtResponse
-	30, // 56: varve.v1.AuditService.Corrections:output_type -> varve.v1.CorrectionsResponse
-	13, // 57: varve.v1.AuditService.Verify:output_type -> varve.v1.AuditVerifyResponse
-	20, // 58: varve.v1.AuditService.Why:output_type -> varve.v1.WhyResponse
-	28, // 59: varve.v1.AuditService.Bisect:output_type -> varve.v1.BisectResponse
-	1,  // 60: varve.v1.AuditService.Diff:output_type -> varve.v1.AuditDiffResponse
-	7,  // 61: varve.v1.AuditService.Provenance:output_type -> varve.v1.ProvenanceResponse
-	10, // 62: varve.v1.AuditService.Replay:output_type -> varve.v1.AuditReplayResponse
-	55, // [55:63] is the sub-list for method output_type
-	47, // [47:55] is the sub-list for method input_type
-	47, // [47:47] is the sub-list for extension type_name
-	47, // [47:47] is the sub-list for extension extendee
-	0,  // [0:47] is the sub-list for field type_name
+	46, // 38: varve.v1.WhyResponse.service:type_name -> varve.v1.VerdictService
+	47, // 39: varve.v1.WhyResponse.name:type_name -> varve.v1.NameVerdict
+	21, // 40: varve.v1.ClusterWhy.cluster:type_name -> varve.v1.KnownCluster
+	20, // 41: varve.v1.ClusterWhy.why:type_name -> varve.v1.WhyResponse
+	48, // 42: varve.v1.AuditSide.facts:type_name -> varve.v1.LearnedAddress
+	25, // 43: varve.v1.AuditFlip.event:type_name -> varve.v1.AuditEvent
+	48, // 44: varve.v1.AuditFlip.expired:type_name -> varve.v1.LearnedAddress
+	25, // 45: varve.v1.AuditFlip.trigger:type_name -> varve.v1.AuditEvent
+	45, // 46: varve.v1.BisectRequest.request:type_name -> varve.v1.RequestQuestion
+	26, // 47: varve.v1.BisectResponse.flips:type_name -> varve.v1.AuditFlip
+	31, // 48: varve.v1.CorrectionsResponse.corrections:type_name -> varve.v1.Correction
+	32, // 49: varve.v1.CorrectionsResponse.at:type_name -> varve.v1.Moment
+	15, // 50: varve.v1.AuditService.At:input_type -> varve.v1.AuditAtRequest
+	29, // 51: varve.v1.AuditService.Corrections:input_type -> varve.v1.CorrectionsRequest
+	12, // 52: varve.v1.AuditService.Verify:input_type -> varve.v1.AuditVerifyRequest
+	19, // 53: varve.v1.AuditService.Why:input_type -> varve.v1.WhyRequest
+	27, // 54: varve.v1.AuditService.Bisect:input_type -> varve.v1.BisectRequest
+	0,  // 55: varve.v1.AuditService.Diff:input_type -> varve.v1.AuditDiffRequest
+	6,  // 56: varve.v1.AuditService.Provenance:input_type -> varve.v1.ProvenanceRequest
+	8,  // 57: varve.v1.AuditService.Replay:input_type -> varve.v1.AuditReplayRequest
+	16, // 58: varve.v1.AuditService.At:output_type -> varve.v1.AuditAtResponse
+	30, // 59: varve.v1.AuditService.Corrections:output_type -> varve.v1.CorrectionsResponse
+	13, // 60: varve.v1.AuditService.Verify:output_type -> varve.v1.AuditVerifyResponse
+	20, // 61: varve.v1.AuditService.Why:output_type -> varve.v1.WhyResponse
+	28, // 62: varve.v1.AuditService.Bisect:output_type -> varve.v1.BisectResponse
+	1,  // 63: varve.v1.AuditService.Diff:output_type -> varve.v1.AuditDiffResponse
+	7,  // 64: varve.v1.AuditService.Provenance:output_type -> varve.v1.ProvenanceResponse
+	10, // 65: varve.v1.AuditService.Replay:output_type -> varve.v1.AuditReplayResponse
+	58, // [58:66] is the sub-list for method output_type
+	50, // [50:58] is the sub-list for method input_type
+	50, // [50:50] is the sub-list for extension type_name
+	50, // [50:50] is the sub-list for extension extendee
+	0,  // [0:50] is the sub-list for field type_name
 }
 
 func init() { file_api_varve_v1_audit_proto_init() }

@@ -1092,7 +1092,7 @@ func (x *DeletePolicyResponse) GetRevision() uint64 {
 
 type VerdictRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	From  string                 `protobuf:"bytes,1,opt,name=from,proto3" json:"from,omitempty"` // NAMESPACE/NAME or NAME of an endpoint, an address, or reserved:IDENTITY
+	From  string                 `protobuf:"bytes,1,opt,name=from,proto3" json:"from,omitempty"` // NAMESPACE/NAME or NAME of an endpoint, node:NAME, an address, or reserved:IDENTITY
 	To    string                 `protobuf:"bytes,2,opt,name=to,proto3" json:"to,omitempty"`     // the same, a DNS name, or service:[NAMESPACE/]NAME or a service's address
 	Port  string                 `protobuf:"bytes,3,opt,name=port,proto3" json:"port,omitempty"` // NUMBER/PROTOCOL, "80/tcp", or a type, "8/icmp"
 	At    string                 `protobuf:"bytes,4,opt,name=at,proto3" json:"at,omitempty"`     // a moment of the past; empty: now
@@ -1272,7 +1272,12 @@ type VerdictResponse struct {
 	// Set for a question about a service. Policy decides about backends, not about the service itself. allowed
 	// tells whether from may connect to all backends. to, port and the directions are for the first denied
 	// backend, or for the first one if all are allowed.
-	Service       *VerdictService `protobuf:"bytes,11,opt,name=service,proto3" json:"service,omitempty"`
+	Service *VerdictService `protobuf:"bytes,11,opt,name=service,proto3" json:"service,omitempty"`
+	// A stable word for the result; docs/audit.md lists them. If the answer ends before policy, as with "no-backend",
+	// both directions have the reason "not evaluated".
+	Reason        string `protobuf:"bytes,12,opt,name=reason,proto3" json:"reason,omitempty"`
+	Explanation   string `protobuf:"bytes,13,opt,name=explanation,proto3" json:"explanation,omitempty"` // the same for people, in one sentence
+	Caveat        string `protobuf:"bytes,14,opt,name=caveat,proto3" json:"caveat,omitempty"`           // what the answer assumes because the log cannot know it; often empty
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1384,11 +1389,33 @@ func (x *VerdictResponse) GetService() *VerdictService {
 	return nil
 }
 
+func (x *VerdictResponse) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *VerdictResponse) GetExplanation() string {
+	if x != nil {
+		return x.Explanation
+	}
+	return ""
+}
+
+func (x *VerdictResponse) GetCaveat() string {
+	if x != nil {
+		return x.Caveat
+	}
+	return ""
+}
+
 type VerdictService struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`         // "namespace/name"
 	Port          string                 `protobuf:"bytes,2,opt,name=port,proto3" json:"port,omitempty"`         // the service's port: "80/tcp"
 	Backends      []*VerdictBackend      `protobuf:"bytes,3,rep,name=backends,proto3" json:"backends,omitempty"` // backends that get new connections
+	Judged        string                 `protobuf:"bytes,4,opt,name=judged,proto3" json:"judged,omitempty"`     // address and port of the backend that the directions are for; empty if there is none
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1444,11 +1471,20 @@ func (x *VerdictService) GetBackends() []*VerdictBackend {
 	return nil
 }
 
+func (x *VerdictService) GetJudged() string {
+	if x != nil {
+		return x.Judged
+	}
+	return ""
+}
+
 type VerdictBackend struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Address       string                 `protobuf:"bytes,1,opt,name=address,proto3" json:"address,omitempty"` // "10.244.0.7:8080"
 	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`       // the endpoint's "namespace/name"; empty if it is not an endpoint
 	Allowed       bool                   `protobuf:"varint,3,opt,name=allowed,proto3" json:"allowed,omitempty"`
+	Reason        string                 `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`           // as in VerdictResponse
+	Explanation   string                 `protobuf:"bytes,5,opt,name=explanation,proto3" json:"explanation,omitempty"` // as in VerdictResponse
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1502,6 +1538,20 @@ func (x *VerdictBackend) GetAllowed() bool {
 		return x.Allowed
 	}
 	return false
+}
+
+func (x *VerdictBackend) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *VerdictBackend) GetExplanation() string {
+	if x != nil {
+		return x.Explanation
+	}
+	return ""
 }
 
 type VerdictParty struct {
@@ -2191,7 +2241,7 @@ const file_api_varve_v1_policy_proto_rawDesc = "" +
 	"\aheaders\x18\x04 \x03(\tR\aheaders\x12\x1f\n" +
 	"\vserver_name\x18\x05 \x01(\tR\n" +
 	"serverName\x12\x19\n" +
-	"\bdns_name\x18\x06 \x01(\tR\adnsName\"\xb4\x03\n" +
+	"\bdns_name\x18\x06 \x01(\tR\adnsName\"\x86\x04\n" +
 	"\x0fVerdictResponse\x12\x18\n" +
 	"\aallowed\x18\x01 \x01(\bR\aallowed\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12*\n" +
@@ -2204,15 +2254,21 @@ const file_api_varve_v1_policy_proto_rawDesc = "" +
 	"\x02at\x18\t \x01(\v2\x10.varve.v1.MomentR\x02at\x12\x18\n" +
 	"\aaudited\x18\n" +
 	" \x01(\bR\aaudited\x122\n" +
-	"\aservice\x18\v \x01(\v2\x18.varve.v1.VerdictServiceR\aservice\"n\n" +
+	"\aservice\x18\v \x01(\v2\x18.varve.v1.VerdictServiceR\aservice\x12\x16\n" +
+	"\x06reason\x18\f \x01(\tR\x06reason\x12 \n" +
+	"\vexplanation\x18\r \x01(\tR\vexplanation\x12\x16\n" +
+	"\x06caveat\x18\x0e \x01(\tR\x06caveat\"\x86\x01\n" +
 	"\x0eVerdictService\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04port\x18\x02 \x01(\tR\x04port\x124\n" +
-	"\bbackends\x18\x03 \x03(\v2\x18.varve.v1.VerdictBackendR\bbackends\"X\n" +
+	"\bbackends\x18\x03 \x03(\v2\x18.varve.v1.VerdictBackendR\bbackends\x12\x16\n" +
+	"\x06judged\x18\x04 \x01(\tR\x06judged\"\x92\x01\n" +
 	"\x0eVerdictBackend\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x18\n" +
-	"\aallowed\x18\x03 \x01(\bR\aallowed\"\xa0\x01\n" +
+	"\aallowed\x18\x03 \x01(\bR\aallowed\x12\x16\n" +
+	"\x06reason\x18\x04 \x01(\tR\x06reason\x12 \n" +
+	"\vexplanation\x18\x05 \x01(\tR\vexplanation\"\xa0\x01\n" +
 	"\fVerdictParty\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
 	"\bendpoint\x18\x02 \x01(\tR\bendpoint\x12\x12\n" +

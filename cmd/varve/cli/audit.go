@@ -33,8 +33,8 @@ const momentHelp = "4711, 2026-03-01T03:00:00Z, -2h, now"
 // addQuestionFlags adds the flags of a question about one connection.
 func (a *app) addQuestionFlags(cmd *cobra.Command, from, to, port *string, about *varvev1.RequestQuestion) {
 	flags := cmd.Flags()
-	flags.StringVar(from, "from", "", "client: [NAMESPACE/]NAME, an address or reserved:IDENTITY")
-	flags.StringVar(to, "to", "", "server: the same, or a DNS name")
+	flags.StringVar(from, "from", "", "client: [NAMESPACE/]NAME, node:NAME, an address or reserved:IDENTITY")
+	flags.StringVar(to, "to", "", "server: the same, a DNS name, or service:[NAMESPACE/]NAME")
 	flags.StringVar(port, "port", "", "server's port: 80 (TCP), 53/udp, a named port such as http, or a type such as 8/icmp")
 	for _, name := range []string{"from", "to", "port"} {
 		_ = cmd.MarkFlagRequired(name)

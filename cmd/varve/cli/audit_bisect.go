@@ -52,15 +52,19 @@ exit code is 1 if nothing changed.`,
 func (a *app) showBisect(r *varvev1.BisectResponse) {
 	if len(r.Flips) == 0 {
 		fmt.Fprintf(a.stdout, "%s at revision %d, and never changed since revision %d\n", a.outcome(r.Outcome), r.At, r.Since)
+		if r.Outcome == "absent" && r.Explanation != "" {
+			fmt.Fprintln(a.stdout, r.Explanation)
+		}
 		return
 	}
 	g := newGrid("REVISION", "TIME", "ACTOR", "EVENT", "BEFORE", "AFTER").optional("ACTOR")
 	for _, f := range r.Flips {
 		cells := a.eventCells(f.Event)
-		if len(f.Expired) > 0 {
+		if isExpiry(f) {
 			cells = []string{"-", a.formatTime(f.TimeUnixNs), "-", "the address learned at revision " + cells[0] + " expires"}
 		}
-		g.add(append(cells, a.outcome(f.Before), a.outcome(f.After))...)
+		before, after := a.flipWords(f)
+		g.add(append(cells, before, after)...)
 	}
 	a.printGrid(g, "")
 }

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"net/netip"
 	"os"
 	"slices"
 	"strconv"
@@ -35,11 +36,16 @@ or --server-name, the question is about a request on the connection; with --dns-
 about a question to a DNS server. The exit code is 1 if the connection was denied, or one
 end did not exist.
 
+--to is whatever the client dials: an endpoint, a node, a DNS name, or a service by its
+name, by one of its addresses or at a node port. The reason need not be a policy: it may
+be a refused DNS query, a deleted service, or one without a ready backend.
+
 For a connection to another cluster, this cluster's log has only its own policies. With
 --other, varve also asks the other cluster's log, and proves that it is the log which this
 cluster has followed.`,
 		Example: `
   varve audit why --from web --to db --port 5432
+  varve audit why --from web --to service:shop/db --port 5432
   varve audit why --from web --to api --port 80 --method DELETE --path /orders/1
   varve audit why --from web --to 192.0.2.53 --port 53/udp --dns-name api.example.com
   varve audit why --from web --to db --port 5432 --at 2026-03-01T03:00:00Z -o json
@@ -100,6 +106,10 @@ func (a *app) queryOtherCluster(ctx context.Context, own *varvev1.WhyResponse, r
 		return err
 	}
 	ask := &varvev1.WhyRequest{From: own.From.Address, To: own.To.Address, Port: req.Port, Request: req.Request}
+	if backend, err := netip.ParseAddrPort(own.Service.GetJudged()); err == nil {
+		_, protocol, _ := strings.Cut(own.Service.Port, "/")
+		ask.Port = fmt.Sprintf("%d/%s", backend.Port(), protocol)
+	}
 	if req.At != "" {
 		ask.At = time.Unix(0, cmp.Or(own.AskedUnixNs, own.TimeUnixNs)).UTC().Format(time.RFC3339Nano)
 	}
@@ -139,19 +149,8 @@ func (a *app) showWhy(w *varvev1.WhyResponse) {
 		}
 	}()
 	fmt.Fprintf(a.stdout, "%s  %s -> %s, port %s, at %s\n\n", a.outcome(w.Outcome), a.partyText(w.From), a.partyText(w.To), w.Port, a.revisionAt(w.Revision, w.TimeUnixNs))
-	g := newGrid("DIRECTION", "OF", "VERDICT", "BECAUSE", "ROW").optional("ROW")
-	for _, s := range w.Sides {
-		verdict := "allow"
-		if !s.Allowed {
-			verdict = "deny"
-		}
-		g.add(s.Direction, s.Subject, a.verdict(verdict), strings.Join(append(slices.Clone(s.PassedBy), sideReason(s)), "\n"), orDash(s.Row))
-	}
-	a.printGrid(g, "")
-	for _, s := range w.Sides {
-		a.showLearned(s.Subject, s.ByName, s.Facts)
-	}
-	fmt.Fprintln(a.stdout)
+	a.showExplanation(w.Reason, w.Explanation, w.Caveat)
+	a.showSides(w)
 	a.showEvents(w.Events)
 	fmt.Fprintln(a.stdout)
 	if w.Flip == nil {
@@ -159,13 +158,53 @@ func (a *app) showWhy(w *varvev1.WhyResponse) {
 		return
 	}
 	cells := a.eventCells(w.Flip.Event)
-	if len(w.Flip.Expired) > 0 {
+	before, after := a.flipWords(w.Flip)
+	switch {
+	case isExpiry(w.Flip):
 		fmt.Fprintf(a.stdout, "Last changed from %s to %s at %s, by no event: the address learned at revision %s expired\n",
-			a.outcome(w.Flip.Before), a.outcome(w.Flip.After), a.formatUTC(w.Flip.TimeUnixNs), cells[0])
+			before, after, a.formatUTC(w.Flip.TimeUnixNs), cells[0])
 		return
+	case w.Flip.Event.GetRevision() != w.Flip.Revision || len(w.Flip.Expired) > 0:
+		fmt.Fprintf(a.stdout, "The address closed at %s, and the client could no longer look up its name.\n", a.formatUTC(w.Flip.TimeUnixNs))
 	}
-	fmt.Fprintf(a.stdout, "Last changed from %s to %s by revision %s, %s, by %s: %s\n",
-		a.outcome(w.Flip.Before), a.outcome(w.Flip.After), cells[0], cells[1], cells[2], cells[3])
+	fmt.Fprintf(a.stdout, "Last changed from %s to %s by revision %s, %s, by %s: %s\n", before, after, cells[0], cells[1], cells[2], cells[3])
+}
+
+// showSides prints what policy says, if the connection gets that far.
+func (a *app) showSides(w *varvev1.WhyResponse) {
+	g := newGrid("DIRECTION", "OF", "VERDICT", "BECAUSE", "ROW").optional("ROW")
+	for _, s := range w.Sides {
+		if s.Reason == string(verdict.NotEvaluated) {
+			return
+		}
+		verdict := "allow"
+		if !s.Allowed {
+			verdict = "deny"
+		}
+		g.add(s.Direction, s.Subject, a.verdict(verdict), strings.Join(append(slices.Clone(s.PassedBy), sideReason(s)), "\n"), orDash(s.Row))
+	}
+	a.printGrid(g, "")
+	a.showVerdictService(w.Service)
+	for _, s := range w.Sides {
+		a.showLearned(s.Subject, s.ByName, s.Facts)
+	}
+	fmt.Fprintln(a.stdout)
+}
+
+// isExpiry reports whether nothing but the end of a TTL has caused a flip. Its event is then the DNS response.
+func isExpiry(f *varvev1.AuditFlip) bool {
+	return len(f.Expired) > 0 && f.Expired[0].Revision == f.Event.GetRevision()
+}
+
+// flipWords returns the results before and after a flip. If the outcome has stayed, they have the reasons too.
+func (a *app) flipWords(f *varvev1.AuditFlip) (before, after string) {
+	word := func(outcome, reason string) string {
+		if f.Before != f.After || reason == outcome {
+			return a.outcome(outcome)
+		}
+		return a.outcome(outcome) + " (" + reason + ")"
+	}
+	return word(f.Before, f.ReasonBefore), word(f.After, f.Reason)
 }
 
 func sideReason(s *varvev1.AuditSide) string {

@@ -33,9 +33,10 @@ With --method, --path, --host or --header, the question is about an HTTP request
 --server-name about a TLS connection. Use them where a policy has rules.http or
 serverNames.
 
---to can also be a service: service:[NAMESPACE/]NAME or one of its addresses. Then
---port is the port of the service. Policy judges the backend that a connection reaches,
-so the answer has a verdict for each backend.`,
+--to is whatever the client dials: also node:NAME, or a service as service:[NAMESPACE/]NAME,
+by its DNS name, by one of its addresses or at a node port. Policy judges the backend that
+a connection reaches, so the answer has a verdict for each backend. The connection is also
+denied if it reaches no backend, or if the DNS query for a name is refused.`,
 		Example: `
   varve policy verdict --from shop/web --to shop/db --port 5432/tcp
   varve policy verdict --from web --to 203.0.113.7 --port 443/tcp -o json
@@ -64,7 +65,7 @@ so the answer has a verdict for each backend.`,
 		}),
 	}
 	flags := cmd.Flags()
-	flags.StringVar(&req.From, "from", "", "client: [NAMESPACE/]NAME, an address or reserved:IDENTITY")
+	flags.StringVar(&req.From, "from", "", "client: [NAMESPACE/]NAME, node:NAME, an address or reserved:IDENTITY")
 	flags.StringVar(&req.To, "to", "", "server: the same, a DNS name, or service:[NAMESPACE/]NAME")
 	flags.StringVar(&req.Port, "port", "", "server's port: 80/tcp, 53/udp, 3868/sctp, or a type: 8/icmp, 128/icmpv6")
 	addRequestFlags(cmd, &about)
@@ -109,6 +110,10 @@ func (a *app) showVerdict(v *varvev1.VerdictResponse) {
 	}
 	fmt.Fprintf(a.stdout, "%s  %s -> %s, port %s, at %s\n\n", a.outcome(outcome), a.verdictParty(v.From), a.verdictParty(v.To), v.Port,
 		a.revisionAt(v.Revision, v.At.GetTimeUnixNs()))
+	a.showExplanation(v.Reason, v.Explanation, v.Caveat)
+	if v.Egress.Reason == string(verdict.NotEvaluated) {
+		return
+	}
 	g := newGrid("DIRECTION", "OF", "VERDICT", "BECAUSE", "REVISION").optional("REVISION")
 	for _, d := range []struct {
 		name    string
@@ -130,7 +135,7 @@ func (a *app) showVerdict(v *varvev1.VerdictResponse) {
 	if v.Audited {
 		fmt.Fprintf(a.stdout, "\nAudit mode lets it pass and reports it. Without audit mode it would be denied, as above.\n")
 	}
-	if v.Name == nil {
+	if v.Name == nil || v.Service != nil {
 		a.showLearned(v.From.Name, v.Egress.ByName, v.Egress.Facts)
 		return
 	}
@@ -152,8 +157,22 @@ func (a *app) showVerdict(v *varvev1.VerdictResponse) {
 	}
 }
 
+// showExplanation prints the reason for a result, unless the table of directions says it all.
+func (a *app) showExplanation(reason, explanation, caveat string) {
+	var lines []string
+	if !slices.Contains([]verdict.Result{"", verdict.ResultAllowed, verdict.ResultAudited, verdict.ResultPolicy, verdict.ResultRequestRefused}, verdict.Result(reason)) {
+		lines = append(lines, explanation)
+	}
+	if caveat != "" {
+		lines = append(lines, caveat)
+	}
+	if len(lines) > 0 {
+		fmt.Fprintf(a.stdout, "%s\n\n", strings.Join(lines, "\n"))
+	}
+}
+
 func (a *app) showVerdictService(s *varvev1.VerdictService) {
-	if s == nil {
+	if len(s.GetBackends()) == 0 {
 		return
 	}
 	fmt.Fprintf(a.stdout, "\nThis is the answer for one backend of service %s, port %s. All backends that get new connections:\n", s.Name, s.Port)

@@ -70,6 +70,17 @@ func (s *setup) serviceClaims(v fsm.View, x *fsm.Service) (out []claim) {
 	return out
 }
 
+// Advertisers returns the nodes that give some peer a route to an address of a service, sorted by name.
+func Advertisers(v fsm.View, x *fsm.Service, a netip.Addr) (out []*fsm.Node) {
+	for n := range v.Nodes() {
+		s := newSetup(v, n.Name)
+		if slices.ContainsFunc(s.serviceClaims(v, x), func(c claim) bool { return c.key.Prefix.Contains(a) }) {
+			out = append(out, n)
+		}
+	}
+	return out
+}
+
 // wants reports whether an advertisement is for this kind of address, and whether its traffic policy is Local.
 func wants(what *eventpb.BgpAdvertisement, x *fsm.Service, a netip.Addr) (wanted, local bool) {
 	if slices.Contains(x.ClusterIPs, a) {

@@ -1,0 +1,121 @@
+package verdict
+
+import (
+	"errors"
+	"slices"
+	"strings"
+
+	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/policy"
+)
+
+// Query says what happens to a client's DNS query for a name. The log does not know which server a client asks. If it
+// has DNS rules, they are taken to be for that server.
+type Query string
+
+// What happens to a query.
+const (
+	// QueryUnchecked: the query does not go to the proxy, so its answer opens no address.
+	QueryUnchecked Query = "unchecked"
+	// QueryAllowed: the proxy passes it on, and opens the addresses in the answer.
+	QueryAllowed Query = "allowed"
+	// QueryRefused: the proxy refuses it, or policy drops it.
+	QueryRefused Query = "refused"
+)
+
+// lookUp adds the client's DNS query to the answer for a name. A refused query ends the connection before it begins.
+func (r resolver) lookUp(q Question, a *Answer) (err error) {
+	name := strings.TrimSuffix(a.Name.Asked, ".")
+	var rules []Rule
+	if a.Name.Query, rules, err = r.query(q, a.Name.Asked); err != nil {
+		return err
+	}
+	allows := func(rule Rule) bool { return !rule.Section.Denies() && !rule.Section.Passes() }
+	waits := a.Result == ResultPolicy && a.Egress.ByName && !a.Name.Judged.IsValid() && slices.ContainsFunc(a.Name.Selected, allows)
+	switch {
+	case a.Name.Query == QueryRefused:
+		if a.Allowed() {
+			a.assume("A connection to an address that %s already knows is allowed.", q.From)
+		}
+		for _, rule := range rules {
+			a.cite(rule.Revision, "egress: rule %s decides about DNS queries", rule)
+		}
+		a.conclude(ResultDNSRefused, "%s may not look up %s: the DNS query is refused under %s.", q.From, name, ruleNames(rules))
+	case waits && a.Name.Query == QueryUnchecked:
+		a.conclude(ResultNoDNSRule, "%s allows %s, but %s has no DNS rule, so varve never sees its addresses.", ruleNames(a.Name.Selected), name, q.From)
+	case waits:
+		a.conclude(ResultNotLookedUp, "%s allows %s, but %s knows no valid address of it. Its next DNS query opens the addresses.", ruleNames(a.Name.Selected), name, q.From)
+	}
+	return nil
+}
+
+// query decides about the client's DNS query for a name, and returns the rules that refuse it.
+func (r resolver) query(q Question, name string) (Query, []Rule, error) {
+	e := q.From.Endpoint
+	if e == nil || e.Cluster() != "" || r.view.Enforcement(e.Node) == fsm.EnforceNever {
+		return QueryUnchecked, nil, nil
+	}
+	type dnsPort struct {
+		policy.Port
+		ref   Rule
+		peers []policy.Peer
+	}
+	var checked []dnsPort
+	var plain []policy.Port
+	result := QueryUnchecked
+	for ref, rule := range egressRules(r.view, e) {
+		if ref.Tier != policy.TierNetworkPolicy && slices.ContainsFunc(rule.Peers, func(p policy.Peer) bool { return p.FQDN != policy.FQDNSelector{} }) {
+			result = QueryAllowed // such a rule sends all allowed queries to the proxy
+		}
+		for _, p := range rule.Ports {
+			if p.DNS != nil {
+				checked = append(checked, dnsPort{p, ref, rule.Peers})
+			} else if rule.Section == policy.SectionEgress && ref.Tier == policy.TierNetworkPolicy {
+				plain = append(plain, p)
+			}
+		}
+	}
+	var refusing []Rule
+	for _, p := range checked {
+		result, refusing = QueryRefused, append(refusing, p.ref)
+		servers := serversOf(p.peers)
+		if len(servers) == 0 || p.Name != "" {
+			// As in the tables, a rule for exactly this port without DNS rules allows every name.
+			if slices.ContainsFunc(p.DNS.Names, func(s policy.FQDNSelector) bool { return s.IsEverything() || s.Matches(name) }) ||
+				slices.Contains(plain, policy.Port{Protocol: p.Protocol, First: p.First, Last: p.Last, Name: p.Name}) {
+				return QueryAllowed, nil, nil
+			}
+			continue
+		}
+		for _, server := range servers {
+			a, err := r.ask(Question{From: q.From, To: server, Protocol: p.Protocol, Port: p.First, DNSName: name, TimeNS: q.TimeNS})
+			switch {
+			case errors.Is(err, ErrFamily):
+			case err != nil:
+				return "", nil, err
+			case a.Egress.Allowed:
+				return QueryAllowed, nil, nil
+			default:
+				refusing = append(refusing, a.Egress.Rules...)
+			}
+		}
+	}
+	slices.SortFunc(refusing, func(a, b Rule) int { return strings.Compare(a.String(), b.String()) })
+	return result, slices.CompactFunc(refusing, func(a, b Rule) bool { return a.String() == b.String() }), nil
+}
+
+// serversOf returns the DNS servers that the peers of a rule name; none if some peer may stand for many servers.
+func serversOf(peers []policy.Peer) (servers []Party) {
+	for _, p := range peers {
+		switch {
+		case p.CIDR.IsSingleIP():
+			servers = append(servers, Party{Addr: p.CIDR.Addr()})
+		case p.Entity == policy.EntityHost:
+			servers = append(servers, Party{Identity: abi.IdentityHost})
+		default:
+			return nil
+		}
+	}
+	return servers
+}

@@ -1,0 +1,131 @@
+package verdict
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/varve-net/varve/log"
+	"github.com/varve-net/varve/policy"
+)
+
+// Result says what happens to a connection. The words are part of the API, and never change.
+type Result string
+
+// Results with which the connection is allowed.
+const (
+	// ResultAllowed: nothing that the log knows stops it.
+	ResultAllowed Result = "allowed"
+	// ResultAudited: policy denies it, but audit mode lets it pass.
+	ResultAudited Result = "audited"
+	// ResultSomeRequests: the port has HTTP or TLS rules, so only the requests that they allow pass.
+	ResultSomeRequests Result = "some-requests"
+)
+
+// Results with which the connection is denied.
+const (
+	// ResultPolicy: a rule or a default deny drops it.
+	ResultPolicy Result = "policy"
+	// ResultRequestRefused: the HTTP or TLS rules of the port do not allow the request.
+	ResultRequestRefused Result = "request-refused"
+	// ResultDNSRefused: the client's DNS rules do not allow a query for the name.
+	ResultDNSRefused Result = "dns-refused"
+	// ResultNoDNSRule: a rule allows the name, but the proxy sees no query, so no address ever opens.
+	ResultNoDNSRule Result = "no-dns-rule"
+	// ResultNotLookedUp: a rule allows the name, but the client has no valid address for it. A query would open one.
+	ResultNotLookedUp Result = "not-looked-up"
+	// ResultSomeBackends: policy allows some backends of the service, and denies others.
+	ResultSomeBackends Result = "some-backends"
+	// ResultNoService: the service was deleted, or has lost the address.
+	ResultNoService Result = "no-service"
+	// ResultNoPort: the service does not have the port.
+	ResultNoPort Result = "no-port"
+	// ResultNoBackend: no backend of the service gets new connections.
+	ResultNoBackend Result = "no-backend"
+	// ResultNoLocalBackend: a traffic policy is Local, and only other nodes have backends.
+	ResultNoLocalBackend Result = "no-local-backend"
+	// ResultSourceRange: the client is outside the source ranges of the load balancer.
+	ResultSourceRange Result = "source-range"
+	// ResultNotAnnounced: the client is outside the cluster, and no node announces the address.
+	ResultNotAnnounced Result = "not-announced"
+)
+
+func (r Result) refuses() bool {
+	return r != "" && r != ResultAllowed && r != ResultAudited && r != ResultSomeRequests
+}
+
+// Evidence is a row of the state on which an answer depends.
+type Evidence struct {
+	Revision log.Revision // of the event that last changed the row
+	Text     string       // what the row has to do with the answer
+}
+
+// conclude sets the result and its text.
+func (a *Answer) conclude(r Result, format string, args ...any) *Answer {
+	a.Result, a.Text = r, fmt.Sprintf(format, args...)
+	return a
+}
+
+// cite adds evidence.
+func (a *Answer) cite(revision log.Revision, format string, args ...any) {
+	a.Evidence = append(a.Evidence, Evidence{revision, fmt.Sprintf(format, args...)})
+}
+
+// assume adds a sentence to the caveat.
+func (a *Answer) assume(format string, args ...any) {
+	a.Caveat = strings.TrimSpace(a.Caveat + " " + fmt.Sprintf(format, args...))
+}
+
+// concludePolicy sets the result that follows from the two sides.
+func (a *Answer) concludePolicy() *Answer {
+	a.conclude(ResultAllowed, "Policy allows it.")
+	for _, d := range []struct {
+		name    policy.Direction
+		subject Party
+		*Side
+	}{{policy.Egress, a.From, &a.Egress}, {policy.Ingress, a.To, &a.Ingress}} {
+		whose := fmt.Sprintf("The %s policy of %s", d.name, d.subject)
+		switch {
+		case !d.Allowed && d.Reason == ByRequest:
+			return a.conclude(ResultRequestRefused, "%s refuses the request: %s opens the port only for %s.", whose, ruleNames(d.Rules), d.Requests)
+		case !d.Allowed && d.Reason == ByDNSName:
+			return a.conclude(ResultDNSRefused, "%s refuses the DNS query: %s allows only %s.", whose, ruleNames(d.Rules), d.Names)
+		case !d.Allowed:
+			return a.conclude(ResultPolicy, "%s denies it: %s.", whose, d.denial())
+		case d.Audited && a.Result != ResultSomeRequests:
+			a.conclude(ResultAudited, "%s would deny it (%s), but audit mode lets it pass.", whose, d.denial())
+		case d.Requests != nil && d.RequestAnswer == nil && !d.Audited:
+			a.conclude(ResultSomeRequests, "%s has HTTP or TLS rules on this port: %s opens it only for %s.", whose, ruleNames(d.Rules), d.Requests)
+		case d.Reason == Elsewhere:
+			a.assume("The policies of cluster %s are not in this log.", d.subject.Endpoint.Cluster())
+		}
+	}
+	return a
+}
+
+// denial says in a few words what denies one direction.
+func (s *Side) denial() string {
+	if s.Reason == ByRule {
+		return "rule " + ruleNames(s.Rules)
+	}
+	var names []string
+	for _, i := range s.Isolated {
+		names = append(names, i.Policy.String())
+	}
+	if len(names) == 0 {
+		return string(s.Reason)
+	}
+	return "it is isolated by " + strings.Join(names, ", ") + ", and no rule allows the connection"
+}
+
+func ruleNames(rules []Rule) string {
+	var names []string
+	for _, r := range rules {
+		names = append(names, r.String())
+	}
+	return strings.Join(names, ", ")
+}
+
+// portText returns a port as people write it: "80/TCP".
+func portText(port uint16, protocol uint8) string {
+	return fmt.Sprintf("%d/%s", port, policy.ProtocolName(protocol))
+}

@@ -1,0 +1,247 @@
+package verdict
+
+import (
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/log/eventpb"
+	"github.com/varve-net/varve/projections"
+)
+
+// Service is the part of an answer that is about the service which the client dials.
+type Service struct {
+	Ref  fsm.ServiceRef
+	Port uint16 // that the client dials
+	// Backends are those that may get the connection, sorted by address. Each is the answer for one of them.
+	Backends []*Answer
+	// Judged is the address and port of the backend that explains the result: the first denied one, else the first with
+	// a limit, else the first. It is not valid if there are no backends.
+	Judged netip.AddrPort
+}
+
+// maxListed limits how many backends a text lists.
+const maxListed = 5
+
+// serviceByName answers for all frontends at which the client can dial a port of a service: its cluster IPs or, from
+// outside, its other addresses and node ports.
+func (r resolver) serviceByName(q Question) (*Answer, error) {
+	x, ok := r.view.Service(q.To.Service)
+	if !ok {
+		return r.noService(q)
+	}
+	i := slices.IndexFunc(x.Set.Ports, func(p *eventpb.ServicePort) bool {
+		return p.Port == uint32(q.Port) && p.Protocol == uint32(q.Protocol)
+	})
+	switch {
+	case x.Set.Headless && q.To.Name != "":
+		return r.unbalanced(q, x, nil)
+	case i < 0:
+		return r.noPort(q, x), nil
+	case !x.Balanced():
+		return r.unbalanced(q, x, x.Set.Ports[i])
+	}
+	c := r.clientOf(q.From)
+	var cluster, exposed []fsm.Frontend
+	otherFamily := false
+	for _, f := range r.view.Frontends(x) {
+		_, sameFamily := q.From.address(f.Addr.Is6())
+		switch {
+		case f.For != x.Set.Ports[i]:
+		case !sameFamily:
+			otherFamily = true
+		case f.Kind == fsm.FrontendCluster:
+			cluster = append(cluster, f)
+		case len(exposed) == 0 || exposed[0].Kind == f.Kind: // a load balancer comes before the node port behind it
+			exposed = append(exposed, f)
+		}
+	}
+	switch {
+	case c.scope == abi.ScopeOutside && len(exposed) > 0 && q.To.Name == "", len(cluster) == 0 && len(exposed) > 0:
+		return r.service(q, x, c, exposed)
+	case len(cluster) > 0:
+		return r.service(q, x, c, cluster)
+	case otherFamily:
+		return nil, fmt.Errorf("%s to %s: %w", q.From, q.To, ErrFamily)
+	}
+	a := r.unanswered(q, x.Ref)
+	a.cite(x.Revision, "service %s gets its addresses", x.Ref)
+	return a.conclude(ResultNoService, "Service %s has no address at which nodes serve this port.", x.Ref), nil
+}
+
+// unbalanced answers for a service whose backends the client or another proxy chooses. If port is nil, the client
+// dials them at the port of the question.
+func (r resolver) unbalanced(q Question, x *fsm.Service, port *eventpb.ServicePort) (*Answer, error) {
+	var chosen []projections.ChosenBackend
+	for l, b := range r.view.BackendsOf(x.Ref) {
+		ports := l.PortsOf(b)
+		if port == nil {
+			ports = []fsm.BackendPort{{Protocol: q.Protocol, Port: q.Port}}
+		}
+		for _, p := range ports {
+			if b.Usable() && p.Name == port.GetName() && p.Protocol == q.Protocol {
+				chosen = append(chosen, projections.ChosenBackend{Backend: b, At: netip.AddrPortFrom(b.Addr, p.Port)})
+			}
+		}
+	}
+	if len(chosen) == 0 {
+		return r.noBackend(q, x), nil
+	}
+	return r.backends(q, x, r.clientOf(q.From), chosen)
+}
+
+// service answers for frontends of a service, in the order of open_service() in bpf/include/balancer.h. If the client
+// may arrive at several frontends or nodes, it gets the backends of all those that have some: load balancers and
+// clients avoid the others.
+func (r resolver) service(q Question, x *fsm.Service, c client, frontends []fsm.Frontend) (*Answer, error) {
+	if _, ok := r.view.AdvertisesClusterIPs(x); !ok && c.scope == abi.ScopeOutside && frontends[0].Kind == fsm.FrontendCluster {
+		a := r.unanswered(q, x.Ref)
+		a.cite(x.Revision, "service %s gets its addresses", x.Ref)
+		return a.conclude(ResultNotAnnounced, "Nodes serve the cluster IP of service %s only to clients in the cluster, because no BGP advertisement covers it.", x.Ref), nil
+	}
+	var chosen []projections.ChosenBackend
+	var last projections.Choice
+	var best entry
+	var bestAddr netip.Addr
+	for i, f := range frontends {
+		e := r.entryOf(q, x, c, f)
+		if i == 0 || best.unannounced != "" && e.unannounced == "" {
+			best, bestAddr = e, f.Addr
+		}
+		for _, n := range e.nodes {
+			last = projections.Choose(r.view, n, x, f, c.scope)
+			chosen = append(chosen, last.Backends...)
+		}
+	}
+	var a *Answer
+	switch {
+	case last.Ranges && !inRanges(q.From, x.SourceRanges):
+		a = r.unanswered(q, x.Ref).conclude(ResultSourceRange, "Service %s takes clients only from %s (loadBalancerSourceRanges).", x.Ref, list(x.SourceRanges))
+		a.cite(x.Revision, "service %s gets its source ranges", x.Ref)
+	case len(chosen) == 0 && last.Elsewhere && len(best.nodes) == 1:
+		a = r.noBackend(q, x).conclude(ResultNoLocalBackend, "Service %s has the traffic policy Local, and no backend on node %s.", x.Ref, best.nodes[0].Name)
+	case len(chosen) == 0:
+		a = r.noBackend(q, x)
+	default:
+		var err error
+		if a, err = r.backends(q, x, c, chosen); err != nil {
+			return nil, err
+		}
+	}
+	a.Evidence = append(a.Evidence, best.evidence...)
+	switch {
+	case a.Allowed() && best.unannounced != "":
+		a.conclude(ResultNotAnnounced, "No node announces %s of service %s: %s.", bestAddr, x.Ref, best.unannounced)
+		a.assume("If a route outside the log leads to a node, the connection is allowed.")
+	case a.Allowed() && best.assumed:
+		a.assume("varve does not announce %s; a load balancer or a route must lead it to a node.", bestAddr)
+	}
+	return a, nil
+}
+
+// inRanges reports whether a client is in one of the ranges. A client without an address is only in a whole family.
+func inRanges(p Party, ranges []netip.Prefix) bool {
+	return slices.ContainsFunc(ranges, func(r netip.Prefix) bool {
+		addr, sameFamily := p.address(r.Addr().Is6())
+		return sameFamily && (r.Bits() == 0 || r.Contains(addr))
+	})
+}
+
+// backends answers for each backend that may get the connection.
+func (r resolver) backends(q Question, x *fsm.Service, c client, chosen []projections.ChosenBackend) (*Answer, error) {
+	slices.SortStableFunc(chosen, func(a, b projections.ChosenBackend) int { return a.At.Compare(b.At) })
+	chosen = slices.CompactFunc(chosen, func(a, b projections.ChosenBackend) bool { return a.At == b.At })
+	about := &Service{Ref: x.Ref, Port: q.Port}
+	var shown *Answer
+	var judged projections.ChosenBackend
+	var denied []netip.AddrPort
+	for _, b := range chosen {
+		one := q
+		one.To, one.Port = r.backendParty(b.Backend, c), b.At.Port()
+		a, err := r.policy(one)
+		if errors.Is(err, ErrFamily) {
+			continue
+		}
+		if err != nil {
+			return nil, err
+		}
+		about.Backends = append(about.Backends, a)
+		if !a.Allowed() {
+			denied = append(denied, b.At)
+		}
+		if shown == nil || shown.Allowed() && !a.Allowed() || shown.Result == ResultAllowed && a.Result != ResultAllowed ||
+			shown.Result == ResultAudited && a.Result == ResultSomeRequests {
+			shown, judged = a, b
+		}
+	}
+	if shown == nil {
+		return nil, fmt.Errorf("%s to the backends of service %s: %w", q.From, x.Ref, ErrFamily)
+	}
+	a := *shown
+	a.Service, about.Judged = about, judged.At
+	a.cite(x.Revision, "service %s leads to its backends", x.Ref)
+	a.cite(judged.Revision, "%s is a backend of service %s", judged.Addr, x.Ref)
+	if n := len(denied); n > 0 && n < len(about.Backends) {
+		a.conclude(ResultSomeBackends, "%d of the %d backends of service %s are denied (%s), so some connections fail. %s", n, len(about.Backends), x.Ref, list(denied), shown.Text)
+	}
+	return &a, nil
+}
+
+// backendParty returns who has the address of a backend. Containers on several nodes may have the same private
+// address; then the client gets the one on its own node.
+func (r resolver) backendParty(b *fsm.Backend, c client) Party {
+	if c.node != nil && len(b.AlsoOn) > 0 {
+		for e := range r.view.EndpointsIn(b.List.Namespace) {
+			if e.Node == c.node.Name && (e.IPv4 == b.Addr || e.IPv6 == b.Addr) {
+				return Party{Endpoint: e, Addr: b.Addr}
+			}
+		}
+	}
+	if e, ok := r.view.Endpoint(fsm.EndpointRef{Namespace: b.List.Namespace, Name: b.Name}); ok && (e.IPv4 == b.Addr || e.IPv6 == b.Addr) {
+		return Party{Endpoint: e, Addr: b.Addr}
+	}
+	return partyAt(r.view, b.Addr)
+}
+
+// noBackend answers for a service that has no backend for the client, and says what is wrong with those that it has.
+func (r resolver) noBackend(q Question, x *fsm.Service) *Answer {
+	a := r.unanswered(q, x.Ref)
+	a.cite(x.Revision, "service %s leads to its backends", x.Ref)
+	for l := range r.view.BackendListsOf(x.Ref) {
+		a.cite(l.Revision, "the backends of service %s change", x.Ref)
+	}
+	var states []string
+	for _, b := range r.view.BackendsOf(x.Ref) {
+		state := "does not serve this port, address family or node"
+		switch {
+		case b.FailedBy != "":
+			state = "fails its health check"
+		case !b.Ready:
+			state = "is not ready"
+		}
+		states = append(states, b.Addr.String()+" "+state)
+	}
+	switch {
+	case len(states) > 0:
+		return a.conclude(ResultNoBackend, "Service %s has no ready backend: %s.", x.Ref, list(states))
+	case x.Set.SelectEndpoints && len(x.Set.Selector) > 0:
+		return a.conclude(ResultNoBackend, "Service %s has no backend: its selector matches no endpoint.", x.Ref)
+	}
+	return a.conclude(ResultNoBackend, "Service %s has no backend.", x.Ref)
+}
+
+// list joins the first few items, and counts the others.
+func list[T any](items []T) string {
+	var texts []string
+	for _, item := range items[:min(len(items), maxListed)] {
+		texts = append(texts, fmt.Sprint(item))
+	}
+	if more := len(items) - maxListed; more > 0 {
+		texts = append(texts, fmt.Sprintf("and %d more", more))
+	}
+	return strings.Join(texts, ", ")
+}
