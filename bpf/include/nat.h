@@ -169,13 +169,11 @@ static __noinline bool nat_over(const struct nat_key *answers, const struct nat_
  * Adds a row. It returns false if a live flow uses the key. If several CPUs want the place
  * of an expired flow, only one of them gets it. own has the same meaning as for nat_over().
  */
-__noinline bool nat_claim(const struct nat_key *key, const struct nat_value *v, bool own)
+static __noinline bool nat_claim(const struct nat_key *key, const struct nat_value *v, bool own)
 {
 	__u32 now = now_seconds(), expires;
 	struct nat_value *has;
 
-	if (!key || !v)
-		return false;
 	if (!bpf_map_update_elem(&nat, key, v, BPF_NOEXIST))
 		return true;
 	has = bpf_map_lookup_elem(&nat, key);
@@ -241,33 +239,43 @@ static __always_inline const __u8 *nat_node(const struct service_config *cfg,
 }
 
 /*
- * Finds a port of the node's address that no other flow to p's destination uses. If
- * possible, it is the source port of p. It adds the row for the replies. It returns 0 if no
- * free port was found. share limits the search to the ports of nat_share(). Global, so
- * verified only once.
+ * Adds the row for the replies to a port of the node's address, unless another flow to p's
+ * destination uses that port. Global, so verified once and not for every try.
+ */
+__noinline bool nat_take_port(const struct packet *p, const union addr *node, __be16 port,
+			      __u32 expires)
+{
+	struct nat_key key = { .hook = NAT_IN, .dst_port = port };
+	struct nat_value back = { .expires = expires };
+
+	if (!p || !node)
+		return false;
+	key.protocol = p->protocol;
+	key.src_port = is_icmp(p) ? port : p->dst_port;
+	back.port = p->src_port;
+	__builtin_memcpy(key.src, p->dst.b, 16);
+	__builtin_memcpy(key.dst, node->b, 16);
+	__builtin_memcpy(back.addr, p->src.b, 16);
+	return nat_claim(&key, &back, false);
+}
+
+/*
+ * Takes a free port with nat_take_port(). If possible, it is the source port of p. It
+ * returns 0 if no free port was found. share limits the search to the ports of nat_share().
+ * Global, so verified only once.
  */
 __noinline int nat_port(const struct packet *p, const union addr *node, __u32 expires, bool share)
 {
 	const struct service_config *cfg = service_config_get();
-	struct nat_key key = { .hook = NAT_IN };
-	struct nat_value back = { .expires = expires };
 	__be16 port;
 
-	if (!p || !node || !cfg || cfg->nat_port_max < cfg->nat_port_min)
+	if (!p || !cfg || cfg->nat_port_max < cfg->nat_port_min)
 		return 0;
-	port = back.port = p->src_port;
-	key.protocol = p->protocol;
-	__builtin_memcpy(key.src, p->dst.b, 16);
-	__builtin_memcpy(key.dst, node->b, 16);
-	__builtin_memcpy(back.addr, p->src.b, 16);
-	if (!nat_is_port(cfg, port))
-		port = nat_any_port(cfg);
+	port = nat_is_port(cfg, p->src_port) ? p->src_port : nat_any_port(cfg);
 	for (int i = 0; i < NAT_TRIES; i++) {
 		if (share)
 			port = nat_share(cfg, &p->src, port);
-		key.dst_port = port;
-		key.src_port = is_icmp(p) ? port : p->dst_port;
-		if (nat_claim(&key, &back, false))
+		if (nat_take_port(p, node, port, expires))
 			return port;
 		port = nat_any_port(cfg);
 	}
@@ -285,9 +293,12 @@ static __noinline bool nat_source(const struct packet *p, const union addr *node
 	return !bpf_map_update_elem(&nat, &key, &v, BPF_ANY);
 }
 
-/* Replaces the source of p's flow with an address of the node when it leaves the node. */
-static __noinline bool nat_masquerade(const struct packet *p, const union addr *node, __u32 expires,
-				      bool share)
+/*
+ * Replaces the source of p's flow with an address of the node when it leaves the node. Inline,
+ * because a chain of calls may have only eight frames.
+ */
+static __always_inline bool nat_masquerade(const struct packet *p, const union addr *node,
+					   __u32 expires, bool share)
 {
 	__be16 port = nat_port(p, node, expires, share);
 
