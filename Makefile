@@ -8,6 +8,7 @@ BIN := $(CURDIR)/.bin
 MODULE := github.com/varve-net/varve
 VERSION ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo unknown)
 GOLANGCI_LINT_VERSION := 2.12.2
+ACTIONLINT_VERSION := 1.7.12
 GRPCURL_VERSION := 1.9.3
 RCLONE_VERSION := 1.73.3
 GORELEASER_VERSION := 2.11.2
@@ -235,12 +236,17 @@ add-release: deps-go ## Record what the git revision REV offers, so that check-a
 	$(GO) run ./hack/apicheck add $(or $(REV),$(error name the release: make add-release REV=v1.0.0))
 
 GOLANGCI_LINT := $(BIN)/golangci-lint-$(GOLANGCI_LINT_VERSION)/bin/golangci-lint
+ACTIONLINT := $(BIN)/actionlint-$(ACTIONLINT_VERSION)/bin/actionlint
 
 .PHONY: lint
-lint: deps-go $(GOLANGCI_LINT) ## Check the pure packages, and run the linters in .golangci.yml on new files
+lint: deps-go $(GOLANGCI_LINT) $(ACTIONLINT) ## Check the workflow and the pure packages, and run the linters in .golangci.yml on new files
+	$(ACTIONLINT) .github/workflows/*.yml
 	$(GO) test ./internal/lint/purity -vet=off -count=1 -run TestPurePackages
 	@# Cached findings have the paths of their checkout. In another one they would match no new file, and be dropped.
 	GOLANGCI_LINT_CACHE=$(BIN)/lint-cache hack/lint.sh $(LINT_SINCE) $(GOLANGCI_LINT) --build-tags guest,apiserver,distro
+
+$(ACTIONLINT):
+	hack/program.sh $(@D) actionlint $(ACTIONLINT_VERSION) github.com/rhysd/actionlint/cmd/actionlint
 
 $(GOLANGCI_LINT):
 	hack/program.sh $(@D) golangci-lint $(GOLANGCI_LINT_VERSION) github.com/golangci/golangci-lint/v2/cmd/golangci-lint

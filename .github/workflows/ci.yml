@@ -1,0 +1,35 @@
+name: CI
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+
+permissions:
+  contents: read
+
+concurrency:
+  group: ${{ github.workflow }}-${{ github.ref }}
+  cancel-in-progress: ${{ github.event_name == 'pull_request' }}
+
+jobs:
+  ci:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    # The Makefile installs Debian's packages. The tests make namespaces and load eBPF programs, so they run as root
+    # in a privileged container, on the runner's kernel.
+    container:
+      image: debian:bookworm
+      options: --privileged --init --user root
+    steps:
+      # Without git, the checkout has no history.
+      - name: Install git and make
+        run: apt-get update && apt-get install -y --no-install-recommends ca-certificates git make
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0 # tests build the releases from their commits
+          persist-credentials: false
+      - uses: actions/setup-go@v5
+        with:
+          go-version-file: go.mod
+      - run: .ci/run
