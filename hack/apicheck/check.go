@@ -9,7 +9,7 @@ import (
 	"path/filepath"
 	"slices"
 
-	"github.com/varve-net/varve/hack/apicheck/internal/exceptions"
+	"github.com/varve-net/varve/hack/apicheck/internal/manual"
 )
 
 const (
@@ -38,15 +38,19 @@ func check(ctx context.Context, root string, out io.Writer) error {
 	if err != nil {
 		return err
 	}
-	excepted := exceptions.Parse(string(document))
+	excepted := manual.Names(string(document), "Exceptions")
 	used := map[string]bool{}
 	count := 0
+	var declarations []string // of the releases
 	for _, release := range releases {
 		for _, k := range kinds {
 			path := filepath.Join(root, releasesDir, release.Name(), k.file)
 			baseline, err := os.ReadFile(path)
 			if err != nil {
 				return fmt.Errorf("%w; write it with `make add-release REV=%s`", err, release.Name())
+			}
+			if k.file == goFile {
+				declarations = append(declarations, string(baseline))
 			}
 			findings, err := k.compare(string(baseline), today[k.file])
 			if err != nil {
@@ -68,9 +72,10 @@ func check(ctx context.Context, root string, out io.Writer) error {
 			fmt.Fprintf(out, "release %s: the exception `%s` matches nothing that is gone or changed\n\tremove it from %s\n", exceptedRelease, name, exceptionsFile)
 		}
 	}
+	grown := checkGrowth(out, declarations, today[goFile], manual.Names(string(document), packagesHeading))
 	if count > 0 {
-		return fmt.Errorf("%w (findings: %d)", errBroken, count)
+		return errors.Join(fmt.Errorf("%w (findings: %d)", errBroken, count), grown)
 	}
 	fmt.Fprintf(out, "all that the releases offered is still there (releases: %d, exceptions: %d)\n", len(releases), len(used))
-	return nil
+	return grown
 }

@@ -128,7 +128,7 @@ func TestCheck(t *testing.T) {
 
 	t.Run("additions and invisible changes pass", func(t *testing.T) {
 		t.Parallel()
-		if out, err := checkEdited(t, baseline, []string{"v1"}, compatible); err != nil {
+		if out, err := checkEdited(t, baseline, []string{"v1"}, compatible); err != nil || !strings.Contains(out, "\tstore.Close\n") {
 			t.Errorf("%v\n%s", err, out)
 		}
 	})
@@ -175,6 +175,32 @@ func TestCheck(t *testing.T) {
 		}
 		if diff := cmp.Diff(want, findings(out)); diff != "" || !errors.Is(err, errBroken) {
 			t.Errorf("error %v, findings (-want +got):\n%s", err, diff)
+		}
+	})
+
+	t.Run("a new public package fails, and new names are printed", func(t *testing.T) {
+		t.Parallel()
+		out, err := checkEdited(t, baseline, []string{"v1"}, []edit{
+			{file: "extra/extra.go", new: "package extra\nfunc Do() {}"},
+			{file: "keys/keys.go", new: "package keys\ntype ID int"},
+			{file: "store/internal/disk/disk.go", new: "package disk\nfunc Sync() {}"},
+			{file: "cmd/tool/main.go", new: "package main\nfunc Do() {}\nfunc main() {}"},
+			{file: "query/query.go", new: "func Count() {}"},
+			{file: storeGo, old: "Size int\n", new: "Size int\nMode int\nprivate int\n"},
+			{file: storeGo, new: "func Close() {}\nfunc helper() {}\nfunc (*Config) Check() {}\ntype Walker interface{ Walk() }"},
+			{file: "internal/engine/engine.go", new: "func (Engine) Stop() {}\nfunc Unreachable() {}"},
+		})
+		want := "`extra` is a new public package\n\t" + newPackageRemedy + "\n" + newNamesHeading + ` (7):
+	extra.Do
+	internal/engine.Engine.Stop
+	store.Close
+	store.Config.Check
+	store.Config.Mode
+	store.Walker
+	store.Walker.Walk
+`
+		if got, _, _ := strings.Cut(out, "all that"); got != want || !errors.Is(err, errGrown) || errors.Is(err, errBroken) {
+			t.Errorf("error %v, output (-want +got):\n%s", err, cmp.Diff(want, got))
 		}
 	})
 

@@ -27,9 +27,12 @@ type kind struct {
 	remedy string
 }
 
+// goFile has the declarations of a baseline.
+const goFile = "go.txt"
+
 var kinds = []kind{
 	{
-		file:     "go.txt",
+		file:     goFile,
 		describe: func(_ context.Context, v *version) (string, error) { return goapi.Declare(v.module), nil },
 		compare:  goapi.Compare,
 		remedy:   "keep it as it was, or as an alias or forwarder in the package's deprecated.go; give the new thing a new name",

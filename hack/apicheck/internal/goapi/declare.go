@@ -25,6 +25,9 @@ import (
 	"github.com/varve-net/varve/hack/apicheck/internal/source"
 )
 
+// embeddedIn begins the name of the struct that has the promoted fields of a type.
+const embeddedIn = "embeddedIn"
+
 // declarer collects the declarations of a module.
 type declarer struct {
 	module *source.Module
@@ -214,7 +217,7 @@ func (d *declarer) defined(t *types.Named) string {
 			break
 		}
 		// Literals cannot set promoted fields, so these must stay apart. The pointer keeps the struct comparable.
-		embedded := "_.embeddedIn" + t.Obj().Name()
+		embedded := "_." + embeddedIn + t.Obj().Name()
 		text += block("struct", append(direct, "*"+embedded+brackets(args))) + "\ntype " + embedded + params + " " + block("struct", promoted)
 	default:
 		text += d.expr(u)

@@ -1,5 +1,5 @@
-// Package exceptions reads the names that docs/upgrade.md excepts from the promise to programs.
-package exceptions
+// Package manual reads lists of names from the tables of docs/upgrade.md.
+package manual
 
 import (
 	"regexp"
@@ -8,13 +8,13 @@ import (
 
 var quoted = regexp.MustCompile("`([^`]+)`")
 
-// Parse returns the names in backticks in the first cells of all tables in the section "## Exceptions" of a
+// Names returns the names in backticks in the first cells of all tables in a section "## HEADING" of a
 // Markdown document, with its subsections.
-func Parse(document string) (names []string) {
+func Names(document, heading string) (names []string) {
 	inside := false
 	for line := range strings.Lines(document) {
 		if strings.HasPrefix(line, "## ") {
-			inside = strings.TrimSpace(line) == "## Exceptions"
+			inside = strings.TrimSpace(line) == "## "+heading
 		}
 		if row, ok := strings.CutPrefix(line, "|"); ok && inside {
 			cell, _, _ := strings.Cut(row, "|")
