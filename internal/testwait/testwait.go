@@ -46,6 +46,11 @@ func Within(t testing.TB, limit time.Duration, what string, try func(context.Con
 // Poll calls try until it returns nil or ctx ends, and at least once. It is for code that must not end the test,
 // such as another goroutine. It returns the last error that the end of ctx has not caused, if there is one.
 func Poll(ctx context.Context, try func(context.Context) error) error {
+	return PollEvery(ctx, interval, try)
+}
+
+// PollEvery is [Poll] with another time between the tries, for tries that would slow down what they wait for.
+func PollEvery(ctx context.Context, interval time.Duration, try func(context.Context) error) error {
 	var last error
 	for range timing.Every(ctx, interval) {
 		err := try(ctx)

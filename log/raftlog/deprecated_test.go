@@ -4,6 +4,8 @@ import (
 	"path/filepath"
 	"testing"
 	"time"
+
+	"github.com/varve-net/varve/internal/testwait"
 )
 
 func TestDeprecatedSnapshotInterval(t *testing.T) {
@@ -20,11 +22,7 @@ func TestDeprecatedSnapshotInterval(t *testing.T) {
 		}
 	}
 	rare, frequent := start(time.Hour), start(5*time.Millisecond)
-	for deadline := time.Now().Add(2 * time.Minute); frequent() == 0; time.Sleep(time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatal("no snapshot after the interval")
-		}
-	}
+	testwait.True(t, "a snapshot after the interval", func() bool { return frequent() > 0 })
 	if n := rare(); n != 0 {
 		t.Errorf("%d snapshots before the interval has passed", n)
 	}

@@ -20,7 +20,7 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/internal/netns"
 	"github.com/varve-net/varve/internal/testcluster"
-	"github.com/varve-net/varve/internal/timing"
+	"github.com/varve-net/varve/internal/testwait"
 )
 
 // The metric and the rows of the section failover.
@@ -95,15 +95,13 @@ func (p *plan) inSegment(ctx context.Context, measure func(*segment) error) (err
 }
 
 // until calls check until it returns nil.
-func until(ctx context.Context, what string, check func() error) (err error) {
+func until(ctx context.Context, what string, check func() error) error {
 	ctx, cancel := context.WithTimeout(ctx, startLimit)
 	defer cancel()
-	for range timing.Every(ctx, 50*time.Millisecond) {
-		if err = check(); err == nil {
-			return nil
-		}
+	if err := testwait.PollEvery(ctx, 50*time.Millisecond, func(context.Context) error { return check() }); err != nil {
+		return fmt.Errorf("%s: %w", what, err)
 	}
-	return fmt.Errorf("%s: %w", what, err)
+	return nil
 }
 
 // cut pulls the cable of the machine that has some addresses, at a random moment within period. It returns the time

@@ -19,6 +19,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/varve-net/varve/internal/testkube"
+	"github.com/varve-net/varve/internal/testwait"
 )
 
 // kubeAPI is a real API server of Kubernetes with its etcd, in a namespace of their own, and a client of it.
@@ -111,12 +112,7 @@ func lastLines(file string) error {
 func retry(ctx context.Context, try func() error) error {
 	ctx, cancel := context.WithTimeout(ctx, kubeLimit)
 	defer cancel()
-	for {
-		err := try()
-		if err == nil || sleep(ctx, 100*time.Millisecond) != nil {
-			return err
-		}
-	}
+	return testwait.PollEvery(ctx, 100*time.Millisecond, func(context.Context) error { return try() })
 }
 
 // request returns the body of a successful answer. The caller must close it.

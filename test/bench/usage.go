@@ -26,6 +26,7 @@ func cgroupTime(cgroup string) (time.Duration, error) {
 // awaitIdle returns when the processes of a cgroup use less than a twentieth of a processor.
 func awaitIdle(ctx context.Context, cgroup string) error {
 	const pause = 200 * time.Millisecond
+	//testwait:other it measures the processor time of each pause
 	for before := -pause; ; {
 		used, err := cgroupTime(cgroup)
 		if err != nil || used-before < pause/20 {
@@ -40,6 +41,7 @@ func awaitIdle(ctx context.Context, cgroup string) error {
 
 // highestMemory looks at a cgroup until ctx ends, and returns the highest resident memory of its processes, in kB.
 func highestMemory(ctx context.Context, cgroup string) (highest int, err error) {
+	//testwait:other it takes samples until ctx ends
 	for sleep(ctx, 20*time.Millisecond) == nil {
 		pids, err := os.ReadFile(filepath.Join(cgroup, "cgroup.procs"))
 		if err != nil {

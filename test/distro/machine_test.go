@@ -6,6 +6,7 @@ import (
 	"bufio"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"net"
@@ -17,7 +18,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/varve-net/varve/internal/timing"
+	"github.com/varve-net/varve/internal/testwait"
 )
 
 // patience is how long one step may take in an emulator on a busy host.
@@ -135,23 +136,25 @@ func (m *machine) try(script string) (string, error) {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
-	for range timing.Every(ctx, time.Second) {
-		var status struct {
-			Exited           bool
-			Exitcode, Signal int
-			Output           []byte `json:"out-data"`
-		}
-		if err := g.call("guest-exec-status", map[string]int{"pid": started.PID}, &status); err != nil {
-			return "", err
-		}
-		if status.Exitcode != 0 || status.Signal != 0 {
-			return string(status.Output), fmt.Errorf("exit code %d, signal %d", status.Exitcode, status.Signal)
-		}
-		if status.Exited {
-			return strings.TrimSpace(string(status.Output)), nil
-		}
+	var status struct {
+		Exited           bool
+		Exitcode, Signal int
+		Output           []byte `json:"out-data"`
 	}
-	return "", ctx.Err()
+	var lost error
+	running := testwait.PollEvery(ctx, time.Second, func(context.Context) error {
+		if lost = g.call("guest-exec-status", map[string]int{"pid": started.PID}, &status); lost == nil && !status.Exited {
+			return errors.New("the script has not ended")
+		}
+		return nil
+	})
+	if err := errors.Join(running, lost); err != nil {
+		return "", err
+	}
+	if status.Exitcode != 0 || status.Signal != 0 {
+		return string(status.Output), fmt.Errorf("exit code %d, signal %d", status.Exitcode, status.Signal)
+	}
+	return strings.TrimSpace(string(status.Output)), nil
 }
 
 // run is try for a script that must succeed.
@@ -169,14 +172,14 @@ func (m *machine) await(script string) (out string) {
 	m.t.Helper()
 	ctx, cancel := context.WithTimeout(m.t.Context(), patience)
 	defer cancel()
-	var err error
-	for range timing.Every(ctx, 5*time.Second) {
-		if out, err = m.try("set -e; " + script); err == nil {
-			return out
-		}
+	err := testwait.PollEvery(ctx, 5*time.Second, func(context.Context) (err error) {
+		out, err = m.try("set -e; " + script)
+		return err
+	})
+	if err != nil {
+		m.t.Fatalf("%s: waited in vain for: %s: %v\n%s", m.name, script, err, out)
 	}
-	m.t.Fatalf("%s: waited in vain for: %s: %v\n%s", m.name, script, err, out)
-	return ""
+	return out
 }
 
 // reboot returns when the machine runs again.

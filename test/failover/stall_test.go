@@ -36,6 +36,7 @@ func watchStalls(t testing.TB, dir string) (stop func() time.Duration) {
 	var longest time.Duration
 	running.Go(func() {
 		defer file.Close()
+		//testwait:other it measures how long each pause takes
 		for more := true; more; {
 			began := time.Now()
 			more = timing.Sleep(ctx, pause)

@@ -1,6 +1,7 @@
 package matrix
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -12,6 +13,7 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/internal/testbin"
+	"github.com/varve-net/varve/internal/testwait"
 )
 
 // The only addresses of the two pools. Those for ARP and NDP are on the switch.
@@ -55,7 +57,7 @@ func (x *trial) announce(apply func()) {
 	if x.has(byBGP) {
 		way, manifest = byBGP, bgpManifest
 		// So the next trial cannot take this one's route for its own.
-		x.Cleanup(func() { x.must(await(x.w.Context(), func() error { return x.routeIs(false) })) })
+		x.Cleanup(func() { x.must(testwait.Poll(x.w.Context(), func(context.Context) error { return x.routeIs(false) })) })
 	}
 	ctx := x.limit(startLimit)
 	if !x.w.announces[way] {
@@ -68,7 +70,7 @@ func (x *trial) announce(apply func()) {
 		x.w.announces[way] = true
 	}
 	apply()
-	x.must(await(ctx, func() error {
+	x.must(testwait.Poll(ctx, func(context.Context) error {
 		if x.has(byBGP) {
 			return x.routeIs(true)
 		}

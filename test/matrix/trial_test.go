@@ -14,6 +14,7 @@ import (
 	"connectrpc.com/connect"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/internal/testwait"
 )
 
 // portsPerTrial is how many ports a trial may use. Late packets and flows of other trials have other ports.
@@ -205,7 +206,7 @@ func (x *trial) awaitFlow(ctx context.Context, c connection) error {
 	case refused:
 		reason = notAllowed
 	}
-	return await(ctx, func() error {
+	return testwait.Poll(ctx, func(context.Context) error {
 		if !slices.ContainsFunc(x.flowsOf(c), func(f *varvev1.Flow) bool { return f.Verdict == verdict && f.DropReason == string(reason) }) {
 			return fmt.Errorf("observe has no flow %s %q", verdict, reason)
 		}

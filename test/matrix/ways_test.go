@@ -1,6 +1,7 @@
 package matrix
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -9,6 +10,7 @@ import (
 	"connectrpc.com/connect"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/internal/testwait"
 	"github.com/varve-net/varve/log/eventpb"
 )
 
@@ -142,7 +144,7 @@ func (x *trial) applyService(n *node, ports []uint16) {
 		_, err := n.Client.Services.Delete(x.w.Context(), connect.NewRequest(&varvev1.DeleteServiceRequest{Ref: ref}))
 		x.must(errors.Join(err, x.w.settle(x.w.Context(), n)))
 	})
-	x.must(await(ctx, func() error {
+	x.must(testwait.Poll(ctx, func(context.Context) error {
 		got, err := n.Client.Services.Get(ctx, connect.NewRequest(&varvev1.GetServiceRequest{Ref: ref}))
 		if err == nil && got.Msg.Service.Usable == 0 {
 			err = fmt.Errorf("the service has no backend at %s", n.Name)

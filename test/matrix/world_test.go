@@ -235,7 +235,7 @@ func (w *world) settle(ctx context.Context, changed *node) error {
 		if n.cluster != changed.cluster {
 			continue
 		}
-		err = errors.Join(err, await(ctx, func() error {
+		err = errors.Join(err, testwait.Poll(ctx, func(context.Context) error {
 			s, err := n.Client.Agent.Status(ctx, connect.NewRequest(&varvev1.StatusRequest{}))
 			if err == nil && s.Msg.AppliedRevision < newest.Msg.Revision {
 				err = fmt.Errorf("%s has revision %d in force, want %d", n.Name, s.Msg.AppliedRevision, newest.Msg.Revision)
@@ -244,19 +244,4 @@ func (w *world) settle(ctx context.Context, changed *node) error {
 		}))
 	}
 	return err
-}
-
-// await calls check until it returns nil or ctx ends. It returns the last error.
-func await(ctx context.Context, check func() error) error {
-	for {
-		err := check()
-		if err == nil {
-			return nil
-		}
-		select {
-		case <-ctx.Done():
-			return err
-		case <-time.After(20 * time.Millisecond):
-		}
-	}
 }

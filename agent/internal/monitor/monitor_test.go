@@ -4,9 +4,9 @@ import (
 	"context"
 	"errors"
 	"testing"
-	"time"
 
 	"github.com/varve-net/varve/flows/explain"
+	"github.com/varve-net/varve/internal/testwait"
 )
 
 func TestMonitorTellsWhatAListenerMissed(t *testing.T) {
@@ -29,14 +29,11 @@ func TestMonitorTellsWhatAListenerMissed(t *testing.T) {
 			return nil
 		})
 	}()
-	listening := func() bool {
+	testwait.True(t, "a listener", func() bool {
 		m.mu.Lock()
 		defer m.mu.Unlock()
 		return len(m.listeners) > 0
-	}
-	for !listening() {
-		<-time.After(time.Millisecond)
-	}
+	})
 	publish := func(count int) {
 		for range count {
 			m.publish(new(explain.Event))

@@ -91,6 +91,7 @@ func (s *sim) newNode(name string) *Owners {
 		},
 	})
 	o.probe = func(ctx context.Context, address string, rounds int) bool {
+		//testwait:other this is the product's probe, in simulated time
 		for range rounds {
 			if s.connects(name, strings.TrimSuffix(address, ":4747")) {
 				return true
