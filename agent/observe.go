@@ -47,7 +47,15 @@ func (n node) observe(e *enforcer) (_ *observers, err error) {
 		o.names = e.dns.Names(e.loop.Current)
 		proxy, proxyDir, repairNames = e.dns.Proxy(), dnsclient.Dir(n.StateDir), o.names.Repair
 	}
-	o.events = monitor.New(monitor.Config{Node: n.Node, Kernel: e.kernel.Events, ProxyDir: proxyDir, InForce: e.loop.InForce, Recorded: o.flows, Logger: n.Logger})
+	o.events = monitor.New(monitor.Config{
+		Node:     n.Node,
+		Kernel:   e.kernel.Events,
+		ProxyDir: proxyDir,
+		InForce:  e.loop.InForce,
+		Newest:   n.log.View,
+		Recorded: o.flows,
+		Logger:   n.Logger,
+	})
 	o.shares = shares.New(shares.Config{Kernel: e.kernel, Endpoints: e.endpoints, Proxy: proxy, Publish: o.events.Publish, Logger: n.Logger})
 	o.reach = reach.New(reach.Config{
 		Node: n.Node, EnableIPv4: n.EnableIPv4, EnableIPv6: n.EnableIPv6, IPv4Range: n.IPv4Range, IPv6Range: n.IPv6Range,

@@ -176,7 +176,7 @@ type endpointEvent struct {
 	Protocol  uint8
 	Reason    uint8
 	Ethertype uint16
-	Pad       uint16
+	Dscp      uint16
 }
 
 type endpointFqdnFlows struct {

@@ -146,7 +146,7 @@ type probeEvent struct {
 	Protocol  uint8
 	Reason    uint8
 	Ethertype uint16
-	Pad       uint16
+	Dscp      uint16
 }
 
 type probeFqdnFlows struct {

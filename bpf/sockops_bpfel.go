@@ -168,7 +168,7 @@ type sockopsEvent struct {
 	Protocol  uint8
 	Reason    uint8
 	Ethertype uint16
-	Pad       uint16
+	Dscp      uint16
 }
 
 type sockopsFqdnFlows struct {

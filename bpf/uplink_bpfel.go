@@ -176,7 +176,7 @@ type uplinkEvent struct {
 	Protocol  uint8
 	Reason    uint8
 	Ethertype uint16
-	Pad       uint16
+	Dscp      uint16
 }
 
 type uplinkFqdnFlows struct {

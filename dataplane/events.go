@@ -24,6 +24,7 @@ type Event struct {
 	Ifindex   int
 	EtherType uint16
 	Protocol  uint8
+	DSCP      uint8 // of the IP header (RFC 2474)
 	Src, Dst  netip.Addr
 	// SrcPort and DstPort; for ICMP the type and the code.
 	SrcPort, DstPort uint16
@@ -113,7 +114,7 @@ func decodeEvent(raw []byte) (Event, error) {
 	be := binary.BigEndian
 	out := Event{
 		Type: e.Type, Reason: e.Reason, Direction: e.Direction, SinceBoot: time.Duration(e.TimeNS),
-		Endpoint: e.Endpoint, Ifindex: int(e.Ifindex), EtherType: be.Uint16(e.EtherTypeBE[:]), Protocol: e.Protocol,
+		Endpoint: e.Endpoint, Ifindex: int(e.Ifindex), EtherType: be.Uint16(e.EtherTypeBE[:]), Protocol: e.Protocol, DSCP: uint8(e.DSCP),
 		SrcPort: be.Uint16(e.SrcPortBE[:]), DstPort: be.Uint16(e.DstPortBE[:]), Length: int(e.Length),
 		SrcPeer: e.SrcPeer, DstPeer: e.DstPeer, Row: e.Row, Table: e.Table,
 	}

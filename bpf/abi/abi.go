@@ -523,5 +523,5 @@ type Event struct {
 	Protocol    uint8
 	Reason      Reason
 	EtherTypeBE [2]byte
-	_           uint16
+	DSCP        uint16 // of the IP header
 }

@@ -509,5 +509,5 @@ struct event {
 	__u8 protocol;
 	__u8 reason; /* enum reason */
 	__be16 ethertype;
-	__u16 pad;
+	__u16 dscp; /* of the IP header */
 };

@@ -87,7 +87,14 @@ __noinline int emit(struct __sk_buff *skb, const struct packet *p, const struct 
 	e->direction = t->direction;
 	e->reason = reason;
 	e->ethertype = p->ethertype;
-	e->pad = 0;
+	/* The first 16 bits of the IP header have the DSCP. They are zero after an error. */
+	bpf_skb_load_bytes(skb, ip_offset(p), &e->dscp, sizeof(e->dscp));
+	if (p->ethertype == bpf_htons(ETHERTYPE_IPV4))
+		e->dscp = bpf_ntohs(e->dscp) >> 2 & 0x3f;
+	else if (p->ethertype == bpf_htons(ETHERTYPE_IPV6))
+		e->dscp = bpf_ntohs(e->dscp) >> 6 & 0x3f;
+	else
+		e->dscp = 0;
 	bpf_ringbuf_submit(e, 0);
 	return 0;
 }

@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/varve-net/varve/internal/ownprobe/mark"
 )
 
 // Types of messages, for IPv4 and IPv6.
@@ -50,7 +52,16 @@ func Open() (*Socket, error) { return OpenWith(net.ListenConfig{}, netip.Addr{},
 
 // OpenWith is like [Open], with options, and with the source address of each family; zero: the kernel chooses.
 func OpenWith(config net.ListenConfig, source4, source6 netip.Addr) (*Socket, error) {
-	s := &Socket{id: uint16(rand.Uint32()), conns: map[bool]*net.IPConn{}, waiting: map[question]chan time.Time{}}
+	return open(config, uint16(rand.Uint32()), source4, source6)
+}
+
+// OpenProbe is like [Open], for pings that the nodes do not record as traffic. A machine may have one such socket.
+func OpenProbe() (*Socket, error) {
+	return open(net.ListenConfig{Control: mark.Socket}, mark.EchoID, netip.Addr{}, netip.Addr{})
+}
+
+func open(config net.ListenConfig, id uint16, source4, source6 netip.Addr) (*Socket, error) {
+	s := &Socket{id: id, conns: map[bool]*net.IPConn{}, waiting: map[question]chan time.Time{}}
 	var errs []error
 	for ipv4, network := range map[bool]string{true: "ip4:icmp", false: "ip6:ipv6-icmp"} {
 		address := ""

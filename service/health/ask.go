@@ -8,12 +8,14 @@ import (
 	"net"
 	"net/http"
 	"slices"
+
+	"github.com/varve-net/varve/internal/ownprobe/mark"
 )
 
 // Probe finds out whether a backend answers its check. It must accept a connection or, for
-// HTTP, answer a request with a status from 200 to 399.
+// HTTP, answer a request with a status from 200 to 399. Nodes do not record the connection as traffic.
 func Probe(ctx context.Context, t Target) error {
-	conn, err := new(net.Dialer).DialContext(ctx, "tcp", t.Addr.String())
+	conn, err := (&net.Dialer{Control: mark.Socket}).DialContext(ctx, "tcp", t.Addr.String())
 	if err != nil {
 		return err
 	}

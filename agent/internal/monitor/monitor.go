@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/flows/explain"
@@ -27,6 +28,8 @@ type Config struct {
 	// ProxyDir is the folder of the node's proxy; empty: it has none.
 	ProxyDir string
 	InForce  func() (fsm.View, *projections.Tables)
+	// Newest returns the newest state of the log, which may not be in force yet.
+	Newest func() fsm.View
 	// Recorded is nil if no flows are recorded.
 	Recorded *flows.Store
 	Logger   *slog.Logger
@@ -37,12 +40,18 @@ type Events struct {
 	monitor
 	cfg       Config
 	explainer *explain.Explainer
+	probes    probes
 	counter   atomic.Pointer[func(*explain.Event, flows.Flow)]
 }
 
 // New returns Events without listeners.
 func New(c Config) *Events {
-	return &Events{monitor: monitor{listeners: map[*listener]struct{}{}}, cfg: c, explainer: explain.New(c.Node, c.InForce)}
+	return &Events{
+		monitor:   monitor{listeners: map[*listener]struct{}{}},
+		cfg:       c,
+		explainer: explain.New(c.Node, c.InForce),
+		probes:    probes{newest: c.Newest},
+	}
 }
 
 // Run reads the events of the kernel and of the proxy.
@@ -65,8 +74,14 @@ func (x *Events) Run(ctx context.Context) error {
 func (x *Events) Publish(e dataplane.Event) { x.dispatch(x.explainer.Explain(e), e.Ifindex) }
 
 // dispatch records an event and passes it to all listeners. holder identifies the share of the flow record that the event
-// uses (flows.Store.Observe).
+// uses (flows.Store.Observe). varve's own probes are no flows. Listeners get only their drops, which explain a failed check.
 func (x *Events) dispatch(e *explain.Event, holder int) {
+	if x.probes.has(e) {
+		if e.Type == abi.EventDrop {
+			x.publish(e)
+		}
+		return
+	}
 	if x.counts() {
 		if f, ok := e.Flow(); ok {
 			x.count(e, &f, holder)

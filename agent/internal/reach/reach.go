@@ -114,7 +114,7 @@ func (w *probeStats) works() bool { return w.latency > 0 && !w.silent() }
 
 // Run probes until ctx ends.
 func (r *Prober) Run(ctx context.Context) error {
-	socket, err := echo.Open()
+	socket, err := echo.OpenProbe()
 	if err != nil {
 		r.cfg.Logger.Warn("other nodes cannot be probed", "error", err)
 		return nil

@@ -12,6 +12,7 @@ import (
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/ownprobe"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/projections"
 )
@@ -96,6 +97,10 @@ func (j *Judge) Open(f dataplane.Flow, nowNS int64) error {
 		key.Port = 8
 	case policy.ProtoICMPv6:
 		key.Port = 128
+	}
+	first := ownprobe.Flow{SrcIdentity: f.SrcIdentity, Src: key.Src, Dst: key.Dst, Protocol: key.Protocol, Port: key.Port}
+	if ownprobe.IsEntry(j.history.View, first, f.Src.Port(), f.SeenReply && f.SrcTCP&abi.TCPFin == 0) {
+		return nil
 	}
 	if e := j.endpointAt(key.Src); e != nil {
 		key.SrcName = e.Ref.String()
