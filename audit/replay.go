@@ -1,8 +1,6 @@
 package audit
 
 import (
-	"bytes"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -66,6 +64,9 @@ type ReplayGroup struct {
 	Samples  []string // some of the flows, "shop/web 10.0.0.5 -> shop/db 10.0.0.6"
 	// First holds the parties and the port of one of the flows.
 	First flows.Key
+	// Missing is set if the flows are undecided. It says what the record lacks, such as "query string". Is is then
+	// the outcome that the flows may have. Without a Protocol, the group stands for flows that are not known.
+	Missing []string
 }
 
 // maxSamples limits how many flows of a group are listed.
@@ -74,14 +75,15 @@ const maxSamples = 5
 // ReplayFlows judges the recorded flows of a node as if a PolicyOverride had held all the
 // time. It judges each flow at the revision that was in force when the flow was first seen,
 // and only in the directions that the node enforces for its endpoints. [Auditor.ReplayNode] judges both.
+// The groups include the undecided ones.
 func (a *Auditor) ReplayFlows(ctx context.Context, record Recording, node string, fromNS, toNS int64, what PolicyOverride) (*Replay, error) {
-	r := &replayRun{Auditor: a, node: node, override: what, nodeOnly: true}
+	r := &replayRun{Auditor: a, node: node, override: what, nodeOnly: true, alone: true}
 	if err := r.replay(ctx, record, fromNS, toNS); err != nil {
 		return nil, err
 	}
 	out := &Replay{FromNS: fromNS, ToNS: toNS, Skipped: r.out.Skipped, Unexplained: r.out.Unexplained, TooOld: r.out.TooOld, Gaps: r.out.Gaps}
 	for _, s := range r.out.Shares { // there is at most one
-		out.Flows, out.Events, out.Groups = s.Flows, s.Events, s.Groups
+		out.Flows, out.Events, out.Groups = s.Flows, s.Events, append(s.Groups, s.Undecided...)
 	}
 	return out, nil
 }
@@ -93,6 +95,7 @@ type groupKey struct {
 	port     uint16
 	was, is  Outcome
 	reason   string
+	missing  string
 }
 
 // replayRun is the state of one replay.
@@ -101,10 +104,17 @@ type replayRun struct {
 	node     string
 	override PolicyOverride
 	nodeOnly bool // for ReplayFlows
+	alone    bool // the records of other nodes are not read
 	progress func(judged, found int)
+	// connection is set if flows are not judged, but passed to it.
+	connection func(*Connection)
 
-	changed []policy.Ref
-	learned map[learnedKey][]verdict.LearnedAddress
+	changed        []policy.Ref
+	real, supposed *replayState
+	dns            dnsRecord
+	rules          requestRules
+	// lasting are unchanged flows that were seen again at later revisions.
+	lasting []*flowCount
 	out     NodeReplay
 	distinctFlows
 	shares map[ShareKey]*Share
@@ -115,24 +125,8 @@ type replayRun struct {
 // into two states: the real one, and the one under the PolicyOverride. It judges each flow in
 // both.
 func (r *replayRun) run(ctx context.Context) error {
-	first, head, found := r.Past.Oldest(), r.Past.Newest(), len(r.flows)
-	r.flows = slices.DeleteFunc(r.flows, func(f flowCount) bool {
-		switch {
-		case f.revision < first:
-			r.out.TooOld += f.events
-		case f.revision > head: // the record is that of a node with a longer log
-			r.out.Unexplained += f.events
-		default:
-			return false
-		}
-		r.count(ShareKey{}, &f)
-		return true
-	})
-	if len(r.flows) == 0 {
-		return nil
-	}
-	start := r.flows[0].revision
-	last := r.flows[len(r.flows)-1].revision
+	found := len(r.flows)
+	start, last := r.dropUnknownRevisions()
 	view, err := r.Past.View(ctx, start)
 	if err != nil {
 		return err
@@ -141,9 +135,13 @@ func (r *replayRun) run(ctx context.Context) error {
 	if err := r.readLearned(ctx, keep, start); err != nil {
 		return err
 	}
-	real := &replayState{verdicts: verdict.NewCache(r.Options), state: keep.excerpt(view)}
-	supposed := &replayState{verdicts: verdict.NewCache(r.Options), state: view.Excerpt(keep.endpoints, func(ref policy.Ref) bool { return keep.maySelect(ref) && !slices.Contains(r.changed, ref) })}
-	r.applyOverride(supposed)
+	r.real = &replayState{verdicts: verdict.NewCache(r.Options), state: keep.excerpt(view)}
+	if r.connection == nil {
+		unchanged := func(ref policy.Ref) bool { return keep.maySelect(ref) && !slices.Contains(r.changed, ref) }
+		r.supposed = &replayState{verdicts: verdict.NewCache(r.Options), state: view.Excerpt(keep.endpoints, unchanged)}
+		r.applyOverride(r.supposed)
+		r.checkNodeTraffic()
+	}
 	judge := func(until log.Revision) error {
 		for len(r.flows) > 0 && r.flows[0].revision <= until {
 			if len(r.flows)%progressStep == 0 {
@@ -151,7 +149,7 @@ func (r *replayRun) run(ctx context.Context) error {
 					return err
 				}
 			}
-			if err := r.judge(real, supposed, &r.flows[0]); err != nil {
+			if err := r.judge(&r.flows[0]); err != nil {
 				return fmt.Errorf("revision %d: %w", r.flows[0].revision, err)
 			}
 			r.flows = r.flows[1:]
@@ -160,23 +158,10 @@ func (r *replayRun) run(ctx context.Context) error {
 	}
 	if start < last {
 		err = r.Past.Read(ctx, start+1, last, func(rec log.Record) error {
-			if err := judge(rec.Revision - 1); err != nil {
+			if err := judge(rec.Revision - 1); err != nil || !keep.matches(&rec) {
 				return err
 			}
-			if !keep.matches(&rec) {
-				return nil
-			}
-			if err := real.fold(&rec); err != nil {
-				return err
-			}
-			if ref, err := policy.ParseStream(string(log.PeekStream(rec.Event))); err == nil && slices.Contains(r.changed, ref) {
-				return nil
-			}
-			if err := supposed.fold(&rec); err != nil || !bytes.HasPrefix(log.PeekStream(rec.Event), restoreStreams) {
-				return err
-			}
-			r.applyOverride(supposed) // the record may have restored policies that the PolicyOverride changes
-			return nil
+			return r.fold(&rec)
 		})
 		if err != nil {
 			return err
@@ -186,6 +171,60 @@ func (r *replayRun) run(ctx context.Context) error {
 		return err
 	}
 	return r.report(ctx, found, found)
+}
+
+// dropUnknownRevisions takes out the flows for whose revisions the log has no state. It returns the span of the others,
+// or the newest revision.
+func (r *replayRun) dropUnknownRevisions() (start, last log.Revision) {
+	first, head := r.Past.Oldest(), r.Past.Newest()
+	r.flows = slices.DeleteFunc(r.flows, func(f flowCount) bool {
+		switch {
+		case f.revision < first:
+			r.out.TooOld += f.events
+		case f.revision > head: // the record is that of a node with a longer log
+			r.out.Unexplained += f.events
+		default:
+			last = max(last, min(f.lastRevision, head))
+			return false
+		}
+		if r.connection != nil {
+			r.connection(r.newConnection(&f))
+		} else {
+			r.withoutState(&f)
+		}
+		return true
+	})
+	if len(r.flows) == 0 {
+		return head, head
+	}
+	return r.flows[0].revision, last
+}
+
+// fold applies a record to both states.
+func (r *replayRun) fold(rec *log.Record) error {
+	if err := r.real.fold(rec); err != nil || r.supposed == nil {
+		return err
+	}
+	stream := string(log.PeekStream(rec.Event))
+	ref, err := policy.ParseStream(stream)
+	isPolicy, isRestore := err == nil, strings.HasPrefix(stream, "restore/")
+	if isPolicy && slices.Contains(r.changed, ref) {
+		r.checkNodeTraffic()
+		return nil
+	}
+	if err := r.supposed.fold(rec); err != nil {
+		return err
+	}
+	if isRestore { // it may have restored policies that the PolicyOverride changes
+		r.applyOverride(r.supposed)
+	}
+	if isPolicy || isRestore || strings.HasPrefix(stream, "node/") {
+		r.checkNodeTraffic()
+	}
+	if isPolicy || isRestore {
+		return r.judgeLasting(rec.Revision)
+	}
+	return nil
 }
 
 // applyOverride applies the PolicyOverride to a state.
@@ -209,56 +248,6 @@ func (r *replayRun) endpoints() []fsm.EndpointRef {
 		}
 	}
 	return out
-}
-
-// learnedKey is an endpoint and an address that it learned from DNS.
-type learnedKey struct {
-	endpoint string
-	addr     netip.Addr
-}
-
-// readLearned collects the addresses that endpoints learned after a revision, for the
-// destinations of the flows. The kernel knows an address before the log does, and much
-// earlier if no agent ran. So the flow that the address allowed may be older than the
-// record.
-func (r *replayRun) readLearned(ctx context.Context, keep *recordFilter, start log.Revision) error {
-	r.learned = map[learnedKey][]verdict.LearnedAddress{}
-	for _, f := range r.flows {
-		if src, dst := r.ends(&f); f.allowed && src.name != "" && dst.name == "" {
-			r.learned[learnedKey{src.name, dst.addr}] = nil
-		}
-	}
-	if head := r.Past.Newest(); len(r.learned) > 0 && start < head {
-		return r.Past.Read(ctx, start+1, head, func(rec log.Record) error {
-			if !keep.mayAddAddress(rec.Event) || rec.Outcome != log.OutcomeApplied {
-				return nil
-			}
-			e, err := log.Unmarshal(rec.Event)
-			if err != nil {
-				return err
-			}
-			for _, o := range openings(e, rec.Revision) {
-				key := learnedKey{o.endpoint, o.learned.Addr}
-				if known, ok := r.learned[key]; ok {
-					r.learned[key] = append(known, o.learned)
-				}
-			}
-			return nil
-		})
-	}
-	return nil
-}
-
-// learnedAfter returns the learned addresses that the log recorded only after a flow, but that may
-// have allowed it. A dropped flow needs none.
-func (r *replayRun) learnedAfter(f *flowCount) []verdict.LearnedAddress {
-	src, dst := r.ends(f)
-	if !f.allowed || dst.name != "" {
-		return nil
-	}
-	all := r.learned[learnedKey{src.name, dst.addr}]
-	i, _ := slices.BinarySearchFunc(all, f.revision+1, func(x verdict.LearnedAddress, at log.Revision) int { return cmp.Compare(x.Revision, at) })
-	return all[i:]
 }
 
 // replayState is a state to which records are applied.

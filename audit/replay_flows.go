@@ -20,8 +20,9 @@ type distinctFlows struct {
 
 // flowEnd is an address, with the endpoint that had it.
 type flowEnd struct {
-	addr netip.Addr
-	name string
+	addr     netip.Addr
+	name     string
+	identity uint32
 }
 
 // distinct holds the fields of a flow that its verdict depends on.
@@ -33,12 +34,14 @@ type distinct struct {
 	protocol uint8
 	allowed  bool
 	atServer bool // recorded at the ingress
+	revoked  bool // packets of a connection that a policy has cut; they may be replies
 }
 
 type flowCount struct {
 	distinct
 	events          uint64
 	firstNS, lastNS int64
+	lastRevision    log.Revision
 }
 
 // numbered gives each value a number.
@@ -67,6 +70,9 @@ func (d *distinctFlows) ends(f *flowCount) (src, dst flowEnd) {
 func (d *distinctFlows) compact() error {
 	rest := func(f *flowCount) uint64 {
 		n := uint64(f.request)<<32 | uint64(f.port)<<16 | uint64(f.protocol)<<8
+		if f.revoked {
+			n |= 4
+		}
 		if f.allowed {
 			n |= 2
 		}
@@ -89,6 +95,7 @@ func (d *distinctFlows) compact() error {
 		}
 		same := &out[len(out)-1]
 		same.events, same.firstNS, same.lastNS = same.events+f.events, min(same.firstNS, f.firstNS), max(same.lastNS, f.lastNS)
+		same.lastRevision = max(same.lastRevision, f.lastRevision)
 	}
 	if d.flows = out; len(out) > maxDistinct {
 		return ErrTooMany
@@ -98,6 +105,12 @@ func (d *distinctFlows) compact() error {
 
 // gather reads the flow record.
 func (r *replayRun) gather(ctx context.Context, record Recording, fromNS, toNS int64) error {
+	if fromNS > int64(dnsLookBack) {
+		note := func(f *flows.Flow) error { r.noteDNS(f); return nil }
+		if err := record.Read(ctx, fromNS-int64(dnsLookBack), fromNS-1, note, func(flows.Gap) error { return nil }); err != nil {
+			return err
+		}
+	}
 	compactAt := 1 << 20
 	err := record.Read(ctx, fromNS, toNS, func(f *flows.Flow) error {
 		if f.Verdict == flows.Dropped && !f.Reason.ByPolicy() || !f.Src.IsValid() || !f.Dst.IsValid() {
@@ -105,18 +118,26 @@ func (r *replayRun) gather(ctx context.Context, record Recording, fromNS, toNS i
 			r.share(ShareKey{}).Events += f.Count
 			return nil
 		}
+		if r.noteDNS(f); r.connection != nil && f.Request.Protocol != "" {
+			return nil
+		}
+		request := flows.Request{Protocol: f.Request.Protocol, Method: f.Request.Method, Path: f.Request.Path, Host: f.Request.Host}
+		if request.Method != "" {
+			request.Rule, request.Query = f.Request.Rule, f.Request.Query
+		}
 		r.flows = append(r.flows, flowCount{
 			distinct: distinct{
 				revision: f.FirstRevision,
-				src:      r.parties.of(flowEnd{f.Src, f.SrcName}),
-				dst:      r.parties.of(flowEnd{f.Dst, f.DstName}),
-				request:  r.requests.of(flows.Request{Protocol: f.Request.Protocol, Method: f.Request.Method, Path: f.Request.Path, Host: f.Request.Host}),
+				src:      r.parties.of(flowEnd{f.Src, f.SrcName, f.SrcIdentity}),
+				dst:      r.parties.of(flowEnd{f.Dst, f.DstName, f.DstIdentity}),
+				request:  r.requests.of(request),
 				port:     f.Port,
 				protocol: f.Protocol,
 				allowed:  f.Verdict != flows.Dropped,
 				atServer: f.Direction == abi.Ingress && !r.nodeOnly,
+				revoked:  f.Reason == abi.PolicyRevoked,
 			},
-			events: f.Count, firstNS: f.FirstNS, lastNS: f.LastNS,
+			events: f.Count, firstNS: f.FirstNS, lastNS: f.LastNS, lastRevision: max(f.FirstRevision, f.LastRevision),
 		})
 		if len(r.flows) >= compactAt {
 			if err := r.compact(); err != nil {

@@ -9,7 +9,9 @@ import (
 	"strings"
 
 	"github.com/varve-net/varve/flows"
+	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/policy"
+	"github.com/varve-net/varve/projections"
 	"github.com/varve-net/varve/verdict"
 )
 
@@ -33,6 +35,8 @@ type Share struct {
 	ShareKey
 	Flows, Events uint64        // as in [Replay]
 	Groups        []ReplayGroup // the most events first
+	// Undecided are the flows for which the record lacks something that the other policies would look at.
+	Undecided []ReplayGroup
 }
 
 // NodeQuestion asks for a replay of one node's flow record.
@@ -40,6 +44,9 @@ type NodeQuestion struct {
 	Record       Recording
 	FromNS, ToNS int64
 	Override     PolicyOverride
+	// Node is the node whose record it is. Alone says that nobody replays the records of the other nodes.
+	Node  string
+	Alone bool
 	// Progress, if set, is told now and then how many distinct flows were judged, of those that were found so far.
 	Progress func(judged, found int)
 }
@@ -51,7 +58,7 @@ const progressStep = 1 << 13
 // if both the client's egress and the server's ingress allow it, on whichever nodes they are. Each flow is judged at
 // the revision that was in force on the recording node when the flow was first seen.
 func (a *Auditor) ReplayNode(ctx context.Context, q NodeQuestion) (*NodeReplay, error) {
-	r := &replayRun{Auditor: a, override: q.Override, progress: q.Progress}
+	r := &replayRun{Auditor: a, node: q.Node, alone: q.Alone, override: q.Override, progress: q.Progress}
 	if err := r.replay(ctx, q.Record, q.FromNS, q.ToNS); err != nil {
 		return nil, err
 	}
@@ -66,20 +73,28 @@ func (r *replayRun) replay(ctx context.Context, record Recording, fromNS, toNS i
 		r.changed = append(r.changed, p.Ref)
 	}
 	r.changed = append(r.changed, r.override.Delete...)
+	r.dns = newDNSRecord(r.override)
 	if err := r.gather(ctx, record, fromNS, toNS); err != nil {
 		return err
 	}
 	if err := r.run(ctx); err != nil {
 		return err
 	}
+	r.checkGaps()
 	for key, g := range r.groups {
-		s := r.share(key.share)
-		s.Groups = append(s.Groups, *g)
+		if s := r.share(key.share); g.Missing == nil {
+			s.Groups = append(s.Groups, *g)
+		} else {
+			s.Undecided = append(s.Undecided, *g)
+		}
+	}
+	mostEventsFirst := func(x, y ReplayGroup) int {
+		return cmp.Or(cmp.Compare(y.Events, x.Events), cmp.Compare(x.From, y.From), cmp.Compare(x.To, y.To), cmp.Compare(x.Port, y.Port),
+			cmp.Compare(x.Reason, y.Reason), slices.Compare(x.Missing, y.Missing))
 	}
 	for s := range maps.Values(r.shares) {
-		slices.SortFunc(s.Groups, func(x, y ReplayGroup) int {
-			return cmp.Or(cmp.Compare(y.Events, x.Events), cmp.Compare(x.From, y.From), cmp.Compare(x.To, y.To), cmp.Compare(x.Port, y.Port), cmp.Compare(x.Reason, y.Reason))
-		})
+		slices.SortFunc(s.Groups, mostEventsFirst)
+		slices.SortFunc(s.Undecided, mostEventsFirst)
 		r.out.Shares = append(r.out.Shares, *s)
 	}
 	slices.SortFunc(r.out.Shares, func(x, y Share) int {
@@ -192,50 +207,157 @@ func (r *replayRun) explained(f *flowCount, q *verdict.Question, was *sides) boo
 }
 
 // judge compares the real verdict on a flow with the one under the PolicyOverride.
-func (r *replayRun) judge(real, supposed *replayState, f *flowCount) error {
-	src, dst := r.ends(f)
-	request := &r.requests.all[f.request]
-	q := verdict.Question{Protocol: f.protocol, Port: f.port, TimeNS: f.firstNS, ExtraLearned: r.learnedAfter(f)}
-	q.Request, q.ServerName, q.DNSName = Asked(request)
-	was, ok, err := real.ask(&q, src, dst)
+func (r *replayRun) judge(f *flowCount) error {
+	if r.connection != nil {
+		return r.describe(f, true)
+	}
+	var q verdict.Question
+	was, ok, err := r.askReal(f, &q)
 	if err != nil {
 		return err
 	}
-	key := groupKey{protocol: f.protocol, port: f.port, is: Absent}
-	if ok && !r.nodeOnly {
-		key.share = ShareKey{real.nodeOf(q.From), real.nodeOf(q.To), f.atServer}
-	}
-	r.count(key.share, f)
-	if !ok || !r.explained(f, &q, &was) {
+	if !ok {
 		r.out.Unexplained += f.events
+		r.withoutState(f)
 		return nil
 	}
-	from, to := q.From, q.To
-	is, ok, err := supposed.ask(&q, src, dst)
+	found, err := r.compare(f, &q, was)
 	if err != nil {
 		return err
 	}
-	for d := range is {
-		if was[d] == nil {
-			is[d] = nil
-		}
+	r.count(r.shareOf(f, &q), f)
+	// A reply in a connection that a policy has cut looks like a connection the other way, which nobody has opened.
+	if found.unexplained && !f.revoked {
+		r.out.Unexplained += f.events
 	}
-	if key.was = was.outcome(); ok {
-		key.is = is.outcome()
-	}
-	if key.is != key.was {
-		key.from, key.to, key.reason = real.workload(from), real.workload(to), is.reason()
-		r.addToGroup(key, f)
+	switch {
+	case found.differs():
+		r.addFinding(f, &q, &found)
+	case f.lastRevision > f.revision && !found.unexplained:
+		r.lasting = append(r.lasting, f)
 	}
 	return nil
 }
 
-func (r *replayRun) addToGroup(key groupKey, f *flowCount) {
+// judgeLasting judges the flows again that were also seen after a policy changed at a revision. The record has only
+// their first and last time, so it is not known how many of their connections came after the change.
+func (r *replayRun) judgeLasting(at log.Revision) error {
+	kept := r.lasting[:0]
+	for _, f := range r.lasting {
+		if f.lastRevision < at {
+			continue
+		}
+		var q verdict.Question
+		var found finding
+		was, ok, err := r.askReal(f, &q)
+		if ok {
+			found, err = r.compare(f, &q, was)
+		}
+		if err != nil {
+			return err
+		}
+		if !found.differs() || found.unexplained {
+			kept = append(kept, f)
+			continue
+		}
+		found.undecided(append(found.missing, missingTimes)...)
+		r.addFinding(f, &q, &found)
+	}
+	r.lasting = kept
+	return nil
+}
+
+func (r *replayRun) shareOf(f *flowCount, q *verdict.Question) ShareKey {
+	if r.nodeOnly {
+		return ShareKey{}
+	}
+	return ShareKey{r.real.nodeOf(q.From), r.real.nodeOf(q.To), f.atServer}
+}
+
+func (r *replayRun) addFinding(f *flowCount, q *verdict.Question, found *finding) {
+	key := groupKey{share: r.shareOf(f, q), from: r.real.workload(q.From), to: r.real.workload(q.To), reason: found.by.reason()}
+	r.addToGroup(key, f, found)
+}
+
+// withoutState counts a flow as undecided whose parties the log does not have.
+func (r *replayRun) withoutState(f *flowCount) {
+	if r.count(ShareKey{}, f); r.nodeOnly {
+		return
+	}
 	src, dst := r.ends(f)
+	found := finding{was: f.outcome()}
+	found.undecided(missingState)
+	r.addToGroup(groupKey{from: cmp.Or(flows.Workload(src.name), "world"), to: cmp.Or(flows.Workload(dst.name), "world")}, f, &found)
+}
+
+// addUnknownFlows adds an undecided group for flows of the node that are not in its record.
+func (r *replayRun) addUnknownFlows(missing, reason string) *ReplayGroup {
+	key := groupKey{missing: missing, reason: reason}
+	if r.groups[key] == nil {
+		r.groups[key] = &ReplayGroup{
+			From:    "any",
+			To:      strings.TrimSpace("node " + r.node),
+			Was:     Allowed,
+			Is:      Denied,
+			Reason:  reason,
+			Samples: []string{"any connection"},
+			Missing: []string{missing},
+		}
+	}
+	return r.groups[key]
+}
+
+// checkGaps adds an undecided group for events that the record has counted, but not kept.
+func (r *replayRun) checkGaps() {
+	for _, gap := range r.out.Gaps {
+		if lost := gap.Lost + gap.Overflowed; !r.nodeOnly && (lost > 0 || gap.Damaged != "") {
+			g := r.addUnknownFlows(missingEvents, "")
+			g.To, g.Events, g.FirstNS, g.LastNS = "any", g.Events+lost, cmp.Or(g.FirstNS, gap.FromNS), gap.ToNS
+		}
+	}
+}
+
+// checkNodeTraffic adds an undecided group if only the other policies judge the node's own connections. A node records
+// those only while a policy selects it.
+func (r *replayRun) checkNodeTraffic() {
+	forNodes := func(p *policy.Policy) bool {
+		return slices.ContainsFunc(p.Specs, func(s policy.Spec) bool { return s.Nodes })
+	}
+	if r.nodeOnly || !slices.ContainsFunc(r.override.Set, forNodes) {
+		return
+	}
+	r.real.refresh()
+	r.supposed.refresh()
+	n, ok := r.real.view.Node(r.node)
+	if !ok || n.Left || n.AuditMode {
+		return
+	}
+	_, _, recorded := projections.HostOf(r.real.view, n)
+	_, id, judged := projections.HostOf(r.supposed.view, n)
+	if recorded || !judged {
+		return
+	}
+	mayDeny := func(s policy.Spec) bool {
+		return s.Selects(id.Labels) && !s.Audit &&
+			(s.DefaultDeny != [2]bool{} || slices.ContainsFunc(s.Rules, func(x policy.Rule) bool { return x.Section.Denies() }))
+	}
+	for _, p := range r.override.Set {
+		if slices.ContainsFunc(p.Specs, mayDeny) {
+			r.addUnknownFlows(missingNodeTraffic, p.Ref.String())
+		}
+	}
+}
+
+func (r *replayRun) addToGroup(key groupKey, f *flowCount, found *finding) {
+	src, dst := r.ends(f)
+	key.protocol, key.port, key.was, key.is, key.missing = f.protocol, f.port, found.was, found.is, strings.Join(found.missing, ",")
 	g, ok := r.groups[key]
 	if !ok {
 		g = &ReplayGroup{From: key.from, To: key.to, Protocol: f.protocol, Port: f.port, Was: key.was, Is: key.is, Reason: key.reason, FirstNS: f.firstNS}
 		g.First = flows.Key{Src: src.addr, Dst: dst.addr, SrcName: src.name, DstName: dst.name, Protocol: f.protocol, Port: f.port}
+		for _, missing := range found.missing {
+			g.Missing = appendOnce(g.Missing, missing)
+		}
 		r.groups[key] = g
 	}
 	g.Flows++

@@ -66,7 +66,7 @@ func (b *block) encode() ([]byte, error) {
 			out.Request = &flowpb.Request{
 				Protocol: strings.add(r.Protocol), Method: strings.add(r.Method), Path: strings.add(r.Path), Host: strings.add(r.Host), Status: uint32(r.Status),
 				Rule: strings.add(r.Rule), Problem: strings.add(r.Problem), LatencyNs: uint64(max(0, f.LatencyNS)),
-				QueryType: uint32(r.QueryType), Rcode: uint32(r.RCode),
+				QueryType: uint32(r.QueryType), Rcode: uint32(r.RCode), QueryString: uint32(r.Query),
 			}
 		}
 		pb.Flows = append(pb.Flows, out)
@@ -112,6 +112,7 @@ func decodeBlock(raw []byte) (*block, error) {
 				Request: Request{
 					Protocol: texts[r.GetProtocol()], Method: texts[r.GetMethod()], Path: texts[r.GetPath()], Host: texts[r.GetHost()], Status: uint16(r.GetStatus()),
 					Rule: texts[r.GetRule()], Problem: texts[r.GetProblem()], QueryType: uint16(r.GetQueryType()), RCode: uint16(r.GetRcode()),
+					Query: Query(r.GetQueryString()),
 				},
 			},
 			LatencyNS: int64(r.GetLatencyNs()),

@@ -22,7 +22,18 @@ type Request struct {
 	Problem  string
 	// QueryType is the type of a DNS question, and RCode the code of its answer.
 	QueryType, RCode uint16
+	// Query says whether an HTTP request had a query string. Its text is not recorded.
+	Query Query
 }
+
+// Query says whether an HTTP request had a query string. The zero Query: it is not known, as in older records.
+type Query uint8
+
+// The numbers are stored in files, so they must never change.
+const (
+	WithoutQuery Query = 1
+	WithQuery    Query = 2
+)
 
 // IsDNS reports whether the request is a DNS question.
 func (r *Request) IsDNS() bool { return r.Protocol == ProtocolDNS }

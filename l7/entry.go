@@ -48,6 +48,8 @@ type Entry struct {
 	// LatencyNS is the time until the response began. For HTTP/2 it is the time until the response ended, for
 	// TLS until the server was connected.
 	LatencyNS int64
+	// HasQuery or NoQuery says whether the request had a query. An older proxy sets neither.
+	HasQuery, NoQuery bool
 }
 
 // complete fills in the names of client and server.
@@ -79,6 +81,7 @@ func (c *conn) entry(start time.Time, protocol string, asked *policy.HTTPRequest
 		path = strings.Clone(path[:min(len(path), maxTextLen)]) // a copy, so that the long query does not stay in memory
 	}
 	e := &Entry{Time: start, Protocol: protocol, Method: truncate(asked.Method), Path: truncate(path), Host: truncate(asked.Host)}
+	e.HasQuery, e.NoQuery = asks, !asks
 	c.identify(e, by)
 	e.judged(answer)
 	return e
@@ -129,6 +132,9 @@ func (e *Entry) AppendJSON(b []byte) []byte {
 		b = append(b, f.name...)
 		b = append(b, '"', ':')
 		b = appendText(b, f.value)
+	}
+	if e.HasQuery || e.NoQuery {
+		b = strconv.AppendBool(append(b, `,"query":`...), e.HasQuery)
 	}
 	if e.Direction == abi.Ingress {
 		b = append(b, `,"ingress":true`...)

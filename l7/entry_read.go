@@ -109,6 +109,9 @@ func (e *Entry) set(name, value []byte) (err error) {
 		e.Rule, err = readText(value)
 	case "problem":
 		e.Problem, err = readText(value)
+	case "query":
+		e.HasQuery = string(value) == "true"
+		e.NoQuery = !e.HasQuery
 	case "ingress":
 		e.Direction = abi.Ingress
 	case "peer":

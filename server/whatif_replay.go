@@ -47,7 +47,7 @@ func (s whatIfService) ReplayNode(ctx context.Context, req *connect.Request[varv
 		return err
 	}
 	var sent time.Time
-	result, err := s.replayRecord(ctx, record, what, func(judged, found int) {
+	result, err := s.replayRecord(ctx, record, what, false, func(judged, found int) {
 		if time.Since(sent) >= progressPause {
 			sent = time.Now()
 			_ = stream.Send(&varvev1.ReplayNodeUpdate{Judged: uint64(judged), Found: uint64(found)}) // if the client is gone, ctx ends
@@ -83,7 +83,7 @@ func (s whatIfService) replayCluster(ctx context.Context, req *varvev1.AuditRepl
 		period:   period,
 		thisNode: req.ThisNode,
 		local: func(ctx context.Context, record *nodeRecord) (*varvev1.ReplayNodeResult, error) {
-			return s.replayRecord(ctx, record, what, progress.ofNode())
+			return s.replayRecord(ctx, record, what, req.ThisNode, progress.ofNode())
 		},
 		remote: func(ctx context.Context, o OtherNode) (*varvev1.ReplayNodeResult, error) {
 			return replayAt(ctx, o, &varvev1.ReplayNodeRequest{Change: req, Period: period}, progress.ofNode())
@@ -96,6 +96,7 @@ func (s whatIfService) replayCluster(ctx context.Context, req *varvev1.AuditRepl
 	}
 	var inOrder []*varvev1.ReplayNodeResult
 	for _, node := range slices.Sorted(maps.Keys(parts)) {
+		shares.DoubtOldNode(parts[node], node, what, s.Log.View())
 		inOrder = append(inOrder, parts[node])
 	}
 	out := shares.Sum(inOrder)
@@ -107,16 +108,28 @@ func (s whatIfService) replayCluster(ctx context.Context, req *varvev1.AuditRepl
 	return out, nil
 }
 
-// replayRecord replays the flows of one node.
-func (s whatIfService) replayRecord(ctx context.Context, record *nodeRecord, what audit.PolicyOverride, progress func(judged, found int)) (*varvev1.ReplayNodeResult, error) {
-	r, err := s.auditor.ReplayNode(ctx, audit.NodeQuestion{Record: record, FromNS: record.fromNS, ToNS: record.toNS, Override: what, Progress: progress})
-	switch {
-	case errors.Is(err, audit.ErrTooMany):
-		return nil, connect.NewError(connect.CodeOutOfRange, fmt.Errorf("since: %w", err))
-	case err != nil:
-		return nil, pastError(ctx, err)
+// replayRecord replays the flows of one node. alone says that no other node is asked.
+func (s whatIfService) replayRecord(ctx context.Context, record *nodeRecord, what audit.PolicyOverride, alone bool, progress func(judged, found int)) (*varvev1.ReplayNodeResult, error) {
+	r, err := s.auditor.ReplayNode(ctx, audit.NodeQuestion{
+		Record:   record,
+		FromNS:   record.fromNS,
+		ToNS:     record.toNS,
+		Override: what,
+		Node:     record.node,
+		Alone:    alone,
+		Progress: progress,
+	})
+	if err != nil {
+		return nil, replayError(ctx, err)
 	}
 	return shares.Proto(r, traffic.NewNames(record.node, s.Log.View()), record.coverage), nil
+}
+
+func replayError(ctx context.Context, err error) error {
+	if errors.Is(err, audit.ErrTooMany) {
+		return connect.NewError(connect.CodeOutOfRange, fmt.Errorf("since: %w", err))
+	}
+	return pastError(ctx, err)
 }
 
 // replayAt asks another node for its part.

@@ -7,7 +7,6 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
-	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/server/internal/seen"
 )
 
@@ -36,11 +35,12 @@ func (s whatIfService) Suggest(ctx context.Context, req *connect.Request[varvev1
 	if err != nil {
 		return nil, err
 	}
-	manifest, err := all.Manifest(s.Log.View(), req.Msg.Namespace)
+	out, err := all.Suggest(s.Log.View(), req.Msg.Namespace)
 	if err != nil {
 		return nil, connect.NewError(connect.CodeInternal, err)
 	}
-	return connect.NewResponse(&varvev1.SuggestResponse{Manifest: manifest, Coverage: covered}), nil
+	out.Coverage = covered
+	return connect.NewResponse(out), nil
 }
 
 // SuggestNode implements WhatIfService.
@@ -58,14 +58,18 @@ func (s whatIfService) SuggestNode(ctx context.Context, req *connect.Request[var
 
 // connectionsIn returns each kind of connection in a record once.
 func (s whatIfService) connectionsIn(ctx context.Context, record *nodeRecord, namespace string) (*varvev1.SuggestNodeResponse, error) {
-	node := seen.NewNode(s.Log.View(), record.node, namespace)
-	err := record.Read(ctx, record.fromNS, record.toNS, func(f *flows.Flow) error {
-		node.Add(f)
-		return nil
-	}, nil)
+	out, err := seen.Connections(ctx, seen.Question{
+		Auditor:   s.auditor,
+		View:      s.Log.View(),
+		Node:      record.node,
+		Record:    record,
+		FromNS:    record.fromNS,
+		ToNS:      record.toNS,
+		Namespace: namespace,
+	})
 	if err != nil {
-		return nil, streamError(err)
+		return nil, replayError(ctx, err)
 	}
-	node.Answer.Coverage = record.coverage
-	return node.Answer, nil
+	out.Coverage = record.coverage
+	return out, nil
 }

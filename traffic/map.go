@@ -165,13 +165,15 @@ func Requests(ctx context.Context, record *flows.Store, names *Names, way Edge, 
 		if !names.joins(f, way) {
 			return nil
 		}
-		sum := kinds[kind{f.Request, f.Verdict}]
+		key := kind{f.Request, f.Verdict}
+		key.Query = 0 // it is not shown
+		sum := kinds[key]
 		if sum == nil {
 			if count[f.Verdict]++; count[f.Verdict] > maxKinds {
 				return nil
 			}
 			copied := *f
-			kinds[kind{f.Request, f.Verdict}] = &copied
+			kinds[key] = &copied
 			return nil
 		}
 		sum.Count += f.Count

@@ -42,6 +42,8 @@ type Question struct {
 	// ExtraLearned are addresses that From has learned, but that are not in the View. The log gets
 	// them a moment after the kernel.
 	ExtraLearned []LearnedAddress
+	// NotLearned are DNS names whose addresses do not count, as if From had never got a response for them.
+	NotLearned []string
 	// Request, if set, is a request over the connection. ServerName is the server's name
 	// that a TLS client sends.
 	Request    *policy.HTTPRequest
@@ -155,6 +157,9 @@ type Side struct {
 	// Names are the names that may be asked for. It is set if the question has a DNSName, and
 	// questions are checked.
 	Names projections.NameSet
+	// DNSRules are the names that may be asked for, whatever the question is. It is nil unless the DNS proxy gets
+	// the connection.
+	DNSRules *projections.NameSet
 	// Facts has the same addresses as Learned.
 	//
 	// Deprecated: Use Learned.
@@ -295,6 +300,9 @@ func (by decider) decide(e *fsm.Endpoint, asked projections.Question, other Part
 	if e.ID == projections.HostID && (!s.Allowed || s.Audited) && isAlwaysOpen(view, e.Node, other, q) {
 		return Side{Allowed: true, Reason: AlwaysOpen}, nil
 	}
+	if names := got.Names; s.Allowed && got.DNS != nil {
+		s.DNSRules = &names
+	}
 	if err := s.judgeDNSName(view, &got, q.DNSName); err != nil {
 		return Side{}, fmt.Errorf("%s of %s: %w", d, e.Ref, err)
 	}
@@ -356,6 +364,7 @@ func compileRequests(texts []projections.RequestRules) (out *requestRules, err e
 func (s *Side) byName(view fsm.View, t *projections.Tables, asked projections.Question, table uint64, addr netip.Addr, q Question) (projections.Answer, error) {
 	otherAddress := func(f LearnedAddress) bool { return f.Addr != addr }
 	learned := MergeLearned(LearnedAt(view, q.From.Endpoint, addr), slices.DeleteFunc(slices.Concat(q.ExtraLearned, q.More), otherAddress))
+	learned = slices.DeleteFunc(learned, func(f LearnedAddress) bool { return slices.Contains(q.NotLearned, f.Name) })
 	now := cmp.Or(q.TimeNS, view.TimeNS())
 	for _, f := range learned {
 		one := asked

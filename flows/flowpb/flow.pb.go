@@ -320,7 +320,7 @@ func (x *Flow) GetRequest() *Request {
 }
 
 // Request is an HTTP request, the start of a TLS connection, or a DNS question. All fields except status,
-// latency_ns, query_type and rcode are indexes of strings.
+// latency_ns, query_type, rcode and query_string are indexes of strings.
 type Request struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Protocol      uint32                 `protobuf:"varint,1,opt,name=protocol,proto3" json:"protocol,omitempty"` // "http/1.1", "http/2", "tls", "dns"
@@ -330,9 +330,10 @@ type Request struct {
 	Status        uint32                 `protobuf:"varint,5,opt,name=status,proto3" json:"status,omitempty"` // of the response; 0: there was no response
 	Rule          uint32                 `protobuf:"varint,6,opt,name=rule,proto3" json:"rule,omitempty"`     // the rule that allowed the request
 	Problem       uint32                 `protobuf:"varint,7,opt,name=problem,proto3" json:"problem,omitempty"`
-	LatencyNs     uint64                 `protobuf:"varint,8,opt,name=latency_ns,json=latencyNs,proto3" json:"latency_ns,omitempty"` // sum over all counted requests
-	QueryType     uint32                 `protobuf:"varint,9,opt,name=query_type,json=queryType,proto3" json:"query_type,omitempty"` // of a DNS question
-	Rcode         uint32                 `protobuf:"varint,10,opt,name=rcode,proto3" json:"rcode,omitempty"`                         // of its answer
+	LatencyNs     uint64                 `protobuf:"varint,8,opt,name=latency_ns,json=latencyNs,proto3" json:"latency_ns,omitempty"`        // sum over all counted requests
+	QueryType     uint32                 `protobuf:"varint,9,opt,name=query_type,json=queryType,proto3" json:"query_type,omitempty"`        // of a DNS question
+	Rcode         uint32                 `protobuf:"varint,10,opt,name=rcode,proto3" json:"rcode,omitempty"`                                // of its answer
+	QueryString   uint32                 `protobuf:"varint,11,opt,name=query_string,json=queryString,proto3" json:"query_string,omitempty"` // flows.Query: 1 if the HTTP request had no query string, 2 if it had one
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -437,6 +438,13 @@ func (x *Request) GetRcode() uint32 {
 	return 0
 }
 
+func (x *Request) GetQueryString() uint32 {
+	if x != nil {
+		return x.QueryString
+	}
+	return 0
+}
+
 var File_flows_flowpb_flow_proto protoreflect.FileDescriptor
 
 const file_flows_flowpb_flow_proto_rawDesc = "" +
@@ -476,7 +484,7 @@ const file_flows_flowpb_flow_proto_rawDesc = "" +
 	"\x05count\x18\x10 \x01(\x04R\x05count\x12%\n" +
 	"\x0efirst_revision\x18\x11 \x01(\x04R\rfirstRevision\x12%\n" +
 	"\x0emore_revisions\x18\x12 \x01(\x04R\rmoreRevisions\x120\n" +
-	"\arequest\x18\x13 \x01(\v2\x16.varve.flow.v1.RequestR\arequest\"\xff\x01\n" +
+	"\arequest\x18\x13 \x01(\v2\x16.varve.flow.v1.RequestR\arequest\"\xa2\x02\n" +
 	"\aRequest\x12\x1a\n" +
 	"\bprotocol\x18\x01 \x01(\rR\bprotocol\x12\x16\n" +
 	"\x06method\x18\x02 \x01(\rR\x06method\x12\x12\n" +
@@ -490,7 +498,8 @@ const file_flows_flowpb_flow_proto_rawDesc = "" +
 	"\n" +
 	"query_type\x18\t \x01(\rR\tqueryType\x12\x14\n" +
 	"\x05rcode\x18\n" +
-	" \x01(\rR\x05rcodeB0Z.github.com/varve-net/varve/flows/flowpb;flowpbb\x06proto3"
+	" \x01(\rR\x05rcode\x12!\n" +
+	"\fquery_string\x18\v \x01(\rR\vqueryStringB0Z.github.com/varve-net/varve/flows/flowpb;flowpbb\x06proto3"
 
 var (
 	file_flows_flowpb_flow_proto_rawDescOnce sync.Once

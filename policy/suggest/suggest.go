@@ -23,11 +23,37 @@ func (w Workload) key() string {
 	return text
 }
 
-// Party is one end of a flow. Exactly one field is set.
+// Party is one end of a flow. Exactly one of Workload, Entity, CIDR and DNSName is set.
 type Party struct {
 	Workload *Workload
 	Entity   string // a value for toEntities
 	CIDR     string
+	// DNSName is the name by which the client has learned the server's address. It needs another flow, to a DNS server.
+	DNSName string
+	// Only is what the workload's own policy has let pass in the flow; nil: everything.
+	Only *Content
+}
+
+// Content limits what a port carries.
+type Content struct {
+	DNS         []Name     `yaml:"dns,omitempty"`
+	HTTP        []HTTPRule `yaml:"http,omitempty"`
+	ServerNames []string   `yaml:"-"`
+}
+
+// Name selects DNS names. One field is set.
+type Name struct {
+	Name    string `yaml:"matchName,omitempty"`
+	Pattern string `yaml:"matchPattern,omitempty"`
+}
+
+// HTTPRule allows some requests.
+type HTTPRule struct {
+	Method string `yaml:"method,omitempty"`
+	Path   string `yaml:"path,omitempty"`
+	Host   string `yaml:"host,omitempty"`
+	// Headers have the keys "name", "value" and "mismatch".
+	Headers []map[string]string `yaml:"headerMatches,omitempty"`
 }
 
 // Flow is a flow that was allowed.
@@ -66,7 +92,7 @@ type Selector struct {
 	None   []Requirement     `yaml:"matchExpressions,omitempty"`
 }
 
-// Requirement requires that a label does not exist.
+// Requirement requires that a label exists, or that it does not.
 type Requirement struct {
 	Key      string `yaml:"key"`
 	Operator string `yaml:"operator"`
@@ -80,13 +106,16 @@ type Rule struct {
 	ToEndpoints   []Selector `yaml:"toEndpoints,omitempty"`
 	ToEntities    []string   `yaml:"toEntities,omitempty"`
 	ToCIDR        []string   `yaml:"toCIDR,omitempty"`
+	ToFQDNs       []Name     `yaml:"toFQDNs,omitempty"`
 	ToPorts       []Ports    `yaml:"toPorts,omitempty"`
 	ICMPs         []ICMP     `yaml:"icmps,omitempty"`
 }
 
 // Ports is a list of ports.
 type Ports struct {
-	Ports []Port `yaml:"ports"`
+	Ports       []Port   `yaml:"ports"`
+	Rules       Content  `yaml:"rules,omitempty"`
+	ServerNames []string `yaml:"serverNames,omitempty"`
 }
 
 // Port is an item of Ports.
@@ -106,36 +135,50 @@ type Field struct {
 	Family string `yaml:"family"`
 }
 
-const namespaceLabel = "io.kubernetes.pod.namespace"
-
-// Policies returns a policy for each workload that is an end of a flow, sorted by name.
-// known has all workloads: a selector must not match other workloads, even if they only
-// have additional labels.
+// Policies returns a policy for each workload of this cluster that is an end of a flow. It selects by the labels that
+// stay, so all versions of a workload share one. known has all workloads: a selector must not match other workloads,
+// even if they only have additional labels.
 func Policies(flows []Flow, known []Workload) []Policy {
-	s := suggester{known: known, subjects: map[string]*subject{}}
+	policies, _ := WithWarnings(flows, known)
+	return policies
+}
+
+// WithWarnings is like [Policies]. It also says which policies may select more than one workload.
+func WithWarnings(flows []Flow, known []Workload) ([]Policy, map[Metadata]string) {
+	known = slices.Clone(known)
 	for _, f := range flows {
-		if f.From.Workload != nil {
-			s.subjectFor(*f.From.Workload).add(&f.To, f, false)
+		for _, w := range []*Workload{f.From.Workload, f.To.Workload} {
+			if w != nil {
+				known = append(known, *w)
+			}
 		}
-		if f.To.Workload != nil {
-			s.subjectFor(*f.To.Workload).add(&f.From, f, true)
-		}
+	}
+	s := suggester{groups: newGroups(known), subjects: map[string]*subject{}}
+	for _, f := range flows {
+		s.add(f.From, f.To, f, false)
+		s.add(f.To, f.From, f, true)
 	}
 	var out []Policy
-	taken := map[string]bool{}
+	taken, warnings := map[Metadata]bool{}, map[Metadata]string{}
 	for _, key := range slices.Sorted(maps.Keys(s.subjects)) {
 		w := s.subjects[key]
-		name := cmp.Or(w.Labels["app.kubernetes.io/name"], w.Labels["app"], w.Labels["k8s-app"], "all")
-		name = "seen-" + strings.Trim(strings.Map(nameRune, strings.ToLower(name)), "-.")
-		for n, base := 2, name; taken[w.Namespace+"/"+name]; n++ {
-			name = fmt.Sprint(base, "-", n)
+		if w.Labels[clusterLabel] != "" {
+			continue // its own cluster has its policies
 		}
-		taken[w.Namespace+"/"+name] = true
-		out = append(out, Policy{"cilium.io/v2", "CiliumNetworkPolicy", Metadata{name, w.Namespace}, Spec{
-			"allows what was seen, and nothing else", s.selector(w.Workload, ""), s.rules(w.peers[true], true), s.rules(w.peers[false], false),
+		name := cmp.Or(w.Labels["app.kubernetes.io/name"], w.Labels["app"], w.Labels["k8s-app"], w.Labels["serving.knative.dev/service"], "all")
+		name = "seen-" + strings.Trim(strings.Map(nameRune, strings.ToLower(name)), "-.")
+		at := Metadata{name, w.Namespace}
+		for n := 2; taken[at]; n++ {
+			at.Name = fmt.Sprint(name, "-", n)
+		}
+		if taken[at] = true; s.warning(w.group) != "" {
+			warnings[at] = s.warning(w.group)
+		}
+		out = append(out, Policy{"cilium.io/v2", "CiliumNetworkPolicy", at, Spec{
+			"allows what was seen, and nothing else", s.selector(w.group, false), s.rules(w.peers[true], true), s.rules(w.peers[false], false),
 		}})
 	}
-	return out
+	return out, warnings
 }
 
 // maxPorts is how many ports one entry of toPorts may have.
@@ -149,20 +192,21 @@ func nameRune(r rune) rune {
 }
 
 type suggester struct {
-	known    []Workload
+	groups
 	subjects map[string]*subject
 }
 
 // subject is a workload with the ports that it uses with each peer, separately for each
 // direction.
 type subject struct {
-	Workload
+	*group
 	peers map[bool]map[string]*peer
 }
 
 type peer struct {
 	Party
-	ports map[port]bool
+	group *group // if the party is a workload
+	ports map[port]*Content
 }
 
 type port struct {
@@ -170,56 +214,63 @@ type port struct {
 	number   uint32
 }
 
-func (s *suggester) subjectFor(w Workload) *subject {
-	x := s.subjects[w.key()]
+// add notes a flow for one of its ends.
+func (s *suggester) add(own, other Party, f Flow, in bool) {
+	if own.Workload == nil {
+		return
+	}
+	g := s.byVersion[own.Workload.key()]
+	x := s.subjects[g.key()]
 	if x == nil {
-		x = &subject{w, map[bool]map[string]*peer{true: {}, false: {}}}
-		s.subjects[w.key()] = x
+		x = &subject{g, map[bool]map[string]*peer{true: {}, false: {}}}
+		s.subjects[g.key()] = x
 	}
-	return x
-}
-
-func (x *subject) add(other *Party, f Flow, in bool) {
-	key := other.Entity + "\x01" + other.CIDR
+	key, p := other.Entity+"\x01"+other.CIDR+"\x01"+other.DNSName, &peer{Party: other, ports: map[port]*Content{}}
 	if other.Workload != nil {
-		key = other.Workload.key()
+		p.group = s.byVersion[other.Workload.key()]
+		key = p.group.key()
 	}
-	p := x.peers[in][key]
-	if p == nil {
-		p = &peer{*other, map[port]bool{}}
-		x.peers[in][key] = p
+	p = cmp.Or(x.peers[in][key], p)
+	x.peers[in][key] = p
+	at := port{f.Protocol, f.Port}
+	if have, ok := p.ports[at]; ok {
+		own.Only = union(have, own.Only)
 	}
-	p.ports[port{f.Protocol, f.Port}] = true
+	p.ports[at] = own.Only
 }
 
-// selector returns a selector that matches the workload and no other known one. from is the
-// policy's namespace, if the workload may be in another one.
-func (s *suggester) selector(w Workload, from string) Selector {
-	out := Selector{Labels: maps.Clone(w.Labels)}
-	more := map[string]bool{}
-	for _, other := range s.known {
-		if other.Namespace != w.Namespace || len(other.Labels) <= len(w.Labels) {
-			continue
-		}
-		wider := true
-		for k, v := range w.Labels {
-			wider = wider && other.Labels[k] == v
-		}
-		for _, k := range slices.Sorted(maps.Keys(other.Labels)) {
-			if _, has := w.Labels[k]; wider && !has {
-				more[k] = true
-				break
-			}
-		}
+// union returns what either lets pass. A DNS rule stays, because toFQDNs learns only through one.
+func union(a, b *Content) *Content {
+	if a != nil && b != nil {
+		return &Content{sortedOnce(a.DNS, b.DNS), sortedOnce(a.HTTP, b.HTTP), sortedOnce(a.ServerNames, b.ServerNames)}
 	}
-	for _, k := range slices.Sorted(maps.Keys(more)) {
-		out.None = append(out.None, Requirement{k, "DoesNotExist"})
+	if only := cmp.Or(a, b); only != nil && len(only.DNS) > 0 {
+		return &Content{DNS: []Name{{Pattern: "*"}}}
 	}
-	if from != "" {
-		if out.Labels == nil {
-			out.Labels = map[string]string{}
-		}
-		out.Labels[namespaceLabel] = w.Namespace
+	return nil
+}
+
+func sortedOnce[T any](a, b []T) (out []T) {
+	all := map[string]T{}
+	for _, x := range slices.Concat(a, b) {
+		all[fmt.Sprintf("%#v", x)] = x
+	}
+	for _, key := range slices.Sorted(maps.Keys(all)) {
+		out = append(out, all[key])
+	}
+	return out
+}
+
+// entries returns the items of toPorts for a port. Each kind of rules needs an item of its own.
+func (c *Content) entries(p Port) (out []Ports) {
+	if len(c.DNS) > 0 {
+		return []Ports{{Ports: []Port{p}, Rules: Content{DNS: sortedOnce(c.DNS, nil)}}}
+	}
+	if len(c.HTTP) > 0 {
+		out = append(out, Ports{Ports: []Port{p}, Rules: Content{HTTP: sortedOnce(c.HTTP, nil)}})
+	}
+	if len(c.ServerNames) > 0 {
+		out = append(out, Ports{Ports: []Port{p}, ServerNames: sortedOnce(c.ServerNames, nil)})
 	}
 	return out
 }
@@ -233,7 +284,7 @@ func (s *suggester) rules(peers map[string]*peer, in bool) []Rule {
 			return cmp.Or(cmp.Compare(a.protocol, b.protocol), cmp.Compare(a.number, b.number))
 		})
 		for _, icmp := range []bool{false, true} { // a rule has either ports or ICMP types
-			r := Rule{}
+			r, limited := Rule{}, []Ports(nil)
 			for _, x := range all {
 				switch {
 				case strings.HasPrefix(x.protocol, "ICMP") != icmp:
@@ -246,6 +297,8 @@ func (s *suggester) rules(peers map[string]*peer, in bool) []Rule {
 						r.ICMPs = []ICMP{{}}
 					}
 					r.ICMPs[0].Fields = append(r.ICMPs[0].Fields, Field{x.number, family})
+				case p.ports[x] != nil:
+					limited = append(limited, p.ports[x].entries(Port{fmt.Sprint(x.number), x.protocol})...)
 				default:
 					if n := len(r.ToPorts); n == 0 || len(r.ToPorts[n-1].Ports) == maxPorts {
 						r.ToPorts = append(r.ToPorts, Ports{})
@@ -254,7 +307,7 @@ func (s *suggester) rules(peers map[string]*peer, in bool) []Rule {
 					last.Ports = append(last.Ports, Port{fmt.Sprint(x.number), x.protocol})
 				}
 			}
-			if len(r.ICMPs)+len(r.ToPorts) > 0 {
+			if r.ToPorts = append(r.ToPorts, limited...); len(r.ICMPs)+len(r.ToPorts) > 0 {
 				s.addPeer(bySet, r, p, in)
 			}
 		}
@@ -277,6 +330,8 @@ func (s *suggester) addPeer(bySet map[string]*Rule, r Rule, p *peer, in bool) {
 		kind = "endpoints"
 	case p.Entity != "":
 		kind = "entities"
+	case p.DNSName != "":
+		kind = "names"
 	}
 	key := fmt.Sprint(kind, r)
 	if bySet[key] == nil {
@@ -289,7 +344,9 @@ func (s *suggester) addPeer(bySet map[string]*Rule, r Rule, p *peer, in bool) {
 	}
 	switch {
 	case p.Workload != nil:
-		*selectors = append(*selectors, s.selector(*p.Workload, "any"))
+		*selectors = append(*selectors, s.selector(p.group, true))
+	case p.DNSName != "":
+		to.ToFQDNs = append(to.ToFQDNs, Name{Name: p.DNSName})
 	case p.Entity != "":
 		*entities = append(*entities, p.Entity)
 	default:

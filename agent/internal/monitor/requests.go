@@ -76,6 +76,11 @@ func (r *requests) request(e *l7.Entry) {
 	explained.Request = &explain.Request{Verdict: e.Verdict, LatencyNS: e.LatencyNS, Request: flows.Request{
 		Protocol: e.Protocol, Method: e.Method, Path: e.Path, Host: e.Host, Status: uint16(e.Status), Rule: e.Rule, Problem: e.Problem,
 	}}
+	if e.HasQuery {
+		explained.Request.Query = flows.WithQuery
+	} else if e.NoQuery {
+		explained.Request.Query = flows.WithoutQuery
+	}
 	r.dispatch(&explained, holderOf(&explained))
 }
 

@@ -682,7 +682,7 @@ type SeenParty struct {
 	Labels        map[string]string      `protobuf:"bytes,2,rep,name=labels,proto3" json:"labels,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	Entity        string                 `protobuf:"bytes,3,opt,name=entity,proto3" json:"entity,omitempty"`
 	Cidr          string                 `protobuf:"bytes,4,opt,name=cidr,proto3" json:"cidr,omitempty"`
-	DnsNames      []string               `protobuf:"bytes,5,rep,name=dns_names,json=dnsNames,proto3" json:"dns_names,omitempty"` // with cidr: the names by which the client had learned the address
+	DnsName       string                 `protobuf:"bytes,5,opt,name=dns_name,json=dnsName,proto3" json:"dns_name,omitempty"` // with cidr: a name by which the client had learned the address
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -745,11 +745,11 @@ func (x *SeenParty) GetCidr() string {
 	return ""
 }
 
-func (x *SeenParty) GetDnsNames() []string {
+func (x *SeenParty) GetDnsName() string {
 	if x != nil {
-		return x.DnsNames
+		return x.DnsName
 	}
-	return nil
+	return ""
 }
 
 // SeenConnection says what a node's policies did with the connections between two parties at one port.
@@ -762,10 +762,12 @@ type SeenConnection struct {
 	LeftClient    bool                   `protobuf:"varint,5,opt,name=left_client,json=leftClient,proto3" json:"left_client,omitempty"`          // some passed the client's egress
 	ReachedServer bool                   `protobuf:"varint,6,opt,name=reached_server,json=reachedServer,proto3" json:"reached_server,omitempty"` // some passed the server's ingress
 	Refused       bool                   `protobuf:"varint,7,opt,name=refused,proto3" json:"refused,omitempty"`                                  // the server's ingress dropped some
-	DnsQueries    []string               `protobuf:"bytes,8,rep,name=dns_queries,json=dnsQueries,proto3" json:"dns_queries,omitempty"`           // the names in the DNS queries that the proxy let pass
-	UnseenQueries bool                   `protobuf:"varint,9,opt,name=unseen_queries,json=unseenQueries,proto3" json:"unseen_queries,omitempty"` // some connections to a DNS server did not pass the proxy
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// What the proxies let pass. Empty: everything.
+	DnsRules        []string `protobuf:"bytes,8,rep,name=dns_rules,json=dnsRules,proto3" json:"dns_rules,omitempty"`                   // names and patterns
+	EgressRequests  string   `protobuf:"bytes,9,opt,name=egress_requests,json=egressRequests,proto3" json:"egress_requests,omitempty"` // rules for HTTP and TLS, in JSON
+	IngressRequests string   `protobuf:"bytes,10,opt,name=ingress_requests,json=ingressRequests,proto3" json:"ingress_requests,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *SeenConnection) Reset() {
@@ -847,18 +849,25 @@ func (x *SeenConnection) GetRefused() bool {
 	return false
 }
 
-func (x *SeenConnection) GetDnsQueries() []string {
+func (x *SeenConnection) GetDnsRules() []string {
 	if x != nil {
-		return x.DnsQueries
+		return x.DnsRules
 	}
 	return nil
 }
 
-func (x *SeenConnection) GetUnseenQueries() bool {
+func (x *SeenConnection) GetEgressRequests() string {
 	if x != nil {
-		return x.UnseenQueries
+		return x.EgressRequests
 	}
-	return false
+	return ""
+}
+
+func (x *SeenConnection) GetIngressRequests() string {
+	if x != nil {
+		return x.IngressRequests
+	}
+	return ""
 }
 
 var File_api_varve_v1_whatif_proto protoreflect.FileDescriptor
@@ -917,16 +926,16 @@ const file_api_varve_v1_whatif_proto_rawDesc = "" +
 	"\x13SuggestNodeResponse\x122\n" +
 	"\bcoverage\x18\x01 \x01(\v2\x16.varve.v1.NodeCoverageR\bcoverage\x12-\n" +
 	"\aparties\x18\x02 \x03(\v2\x13.varve.v1.SeenPartyR\aparties\x12:\n" +
-	"\vconnections\x18\x03 \x03(\v2\x18.varve.v1.SeenConnectionR\vconnections\"\xe6\x01\n" +
+	"\vconnections\x18\x03 \x03(\v2\x18.varve.v1.SeenConnectionR\vconnections\"\xe4\x01\n" +
 	"\tSeenParty\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x127\n" +
 	"\x06labels\x18\x02 \x03(\v2\x1f.varve.v1.SeenParty.LabelsEntryR\x06labels\x12\x16\n" +
 	"\x06entity\x18\x03 \x01(\tR\x06entity\x12\x12\n" +
-	"\x04cidr\x18\x04 \x01(\tR\x04cidr\x12\x1b\n" +
-	"\tdns_names\x18\x05 \x03(\tR\bdnsNames\x1a9\n" +
+	"\x04cidr\x18\x04 \x01(\tR\x04cidr\x12\x19\n" +
+	"\bdns_name\x18\x05 \x01(\tR\adnsName\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x8e\x02\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xb7\x02\n" +
 	"\x0eSeenConnection\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\rR\x04from\x12\x0e\n" +
 	"\x02to\x18\x02 \x01(\rR\x02to\x12\x1a\n" +
@@ -935,10 +944,11 @@ const file_api_varve_v1_whatif_proto_rawDesc = "" +
 	"\vleft_client\x18\x05 \x01(\bR\n" +
 	"leftClient\x12%\n" +
 	"\x0ereached_server\x18\x06 \x01(\bR\rreachedServer\x12\x18\n" +
-	"\arefused\x18\a \x01(\bR\arefused\x12\x1f\n" +
-	"\vdns_queries\x18\b \x03(\tR\n" +
-	"dnsQueries\x12%\n" +
-	"\x0eunseen_queries\x18\t \x01(\bR\runseenQueries2\xba\x02\n" +
+	"\arefused\x18\a \x01(\bR\arefused\x12\x1b\n" +
+	"\tdns_rules\x18\b \x03(\tR\bdnsRules\x12'\n" +
+	"\x0fegress_requests\x18\t \x01(\tR\x0eegressRequests\x12)\n" +
+	"\x10ingress_requests\x18\n" +
+	" \x01(\tR\x0fingressRequests2\xba\x02\n" +
 	"\rWhatIfService\x12E\n" +
 	"\x06Replay\x12\x1c.varve.v1.AuditReplayRequest\x1a\x16.varve.v1.ReplayUpdate\"\x03\x90\x02\x010\x01\x12L\n" +
 	"\n" +

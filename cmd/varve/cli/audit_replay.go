@@ -26,8 +26,11 @@ func (a *app) auditReplay() *cobra.Command {
 Find recorded flows of all nodes that other policies would have judged otherwise: with
 the policies of a manifest, or without those of --delete. Each flow is judged at the
 revision at which it was seen. The answer says which nodes and period it covers, and
-shows gaps in the records. Nothing is changed. The exit code is 1 if any verdict
-differs, and 4 if a node does not answer.
+shows gaps in the records. Nothing is changed.
+
+A flow is undecided if the record lacks something that the policies would look at, such
+as the requests on a port that had no HTTP rule. The exit code is 1 if any verdict
+differs, 4 if none does but some flow is undecided, and 4 if a node does not answer.
 
 With --log no agent is needed. Give a state directory; or an exported log, and with
 --log-flows a copy of a state directory's folder "flows".
@@ -80,6 +83,8 @@ With --log no agent is needed. Give a state directory; or an exported log, and w
 			}
 			if result.DifferingFlows > 0 {
 				err = errNo
+			} else if len(result.Undecided) > 0 {
+				err = &exitError{code: exitIncomplete}
 			}
 			return errIfIncomplete(result.Coverage, err)
 		}),
@@ -120,6 +125,8 @@ func (a *app) showReplay(r *varvev1.AuditReplayResponse) {
 	switch {
 	case len(r.Groups) == 0 && r.Coverage.GetIncomplete():
 		fmt.Fprintln(a.stdout, a.colors.bad.Sprint("The answer is incomplete.")+" The nodes that answered have found no difference; the others may have one.")
+	case len(r.Groups) == 0 && len(r.Undecided) > 0:
+		fmt.Fprintln(a.stdout, a.colors.bad.Sprint("The answer is undecided.")+" No flow is known to change, but some may.")
 	case len(r.Groups) == 0:
 		fmt.Fprintln(a.stdout, a.colors.good.Sprint("No recorded flow would have been allowed or denied differently."))
 	default:
@@ -130,6 +137,7 @@ func (a *app) showReplay(r *varvev1.AuditReplayResponse) {
 		}
 		a.printGrid(g, "")
 	}
+	a.showUndecided(r)
 	fmt.Fprintf(a.stdout, "\nTested: %s, seen %s\n", plural(int(r.Flows), "distinct flow"), timesText(r.Events))
 	for _, note := range []struct {
 		n    uint64
@@ -144,6 +152,27 @@ func (a *app) showReplay(r *varvev1.AuditReplayResponse) {
 		}
 	}
 	fmt.Fprintln(a.stdout, strings.Join(a.coverageLines(r.Coverage), "\n"))
+}
+
+// showUndecided lists the flows for which the record lacks something.
+func (a *app) showUndecided(r *varvev1.AuditReplayResponse) {
+	if len(r.Undecided) == 0 {
+		return
+	}
+	fmt.Fprintf(a.stdout, "\n%s, because the record lacks something that the policies would look at:\n\n", a.colors.bad.Sprint("Undecided"))
+	g := newGrid("FROM", "TO", "PORT", "WAS", "NOT RECORDED", "FLOWS", "SEEN", "RULES", "FOR EXAMPLE").optional("FOR EXAMPLE", "SEEN", "FLOWS")
+	for _, x := range r.Undecided {
+		flows, events, was := number(x.Flows), number(x.Events), a.outcome(x.Was)
+		if x.Flows == 0 { // they are not in the record at all
+			flows, was = "-", "-"
+		}
+		if x.Events == 0 {
+			events = "-"
+		}
+		g.add(x.From, x.To, x.Port, was, strings.Join(x.Missing, ", "), flows, events, orDash(x.Because), x.Samples[0])
+	}
+	a.printGrid(g, "")
+	fmt.Fprintln(a.stdout, "\nTo record more, apply the new rules in audit mode for a while, and replay only that time.")
 }
 
 // timesText returns a text for how often something was seen.

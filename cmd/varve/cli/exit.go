@@ -22,7 +22,8 @@ const (
 	exitNo      = 1
 	exitUsage   = 2
 	exitFailure = 3
-	// exitIncomplete is for an answer about the cluster that lacks some node, whatever the others say.
+	// exitIncomplete is for an answer about the cluster that lacks some node, whatever the others say, and for an
+	// undecided replay.
 	exitIncomplete = 4
 )
 

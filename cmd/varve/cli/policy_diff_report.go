@@ -21,7 +21,7 @@ type diffReport struct {
 }
 
 func (r *diffReport) differs() bool {
-	return len(r.Changes)+len(r.change.Undecided)+len(r.replay.GetGroups()) > 0
+	return len(r.Changes)+len(r.change.Undecided)+len(r.replay.GetGroups())+len(r.replay.GetUndecided()) > 0
 }
 
 // changeOf says what happens to a party itself; "" if nothing does.
@@ -127,7 +127,11 @@ func (a *app) diffSections(r *diffReport, maxRows, maxNames int) (sections []dif
 			cut.rows = append(cut.rows, row)
 		}
 	}
-	for _, s := range []diffSection{undecided, cut, passed} {
+	open := diffSection{title: "Real connections that are undecided", header: []string{"FROM", "TO", "PORT", "NOT RECORDED", "RULES"}}
+	for _, g := range r.replay.GetUndecided() {
+		open.rows = append(open.rows, []string{g.From, g.To, g.Port, strings.Join(g.Missing, ", "), orDash(g.Because)})
+	}
+	for _, s := range []diffSection{undecided, cut, passed, open} {
 		if n := len(s.rows) - maxRows; n > 0 {
 			s.rows, s.more = s.rows[:maxRows], fmt.Sprintf("and %d more; -o wide lists all", n)
 		}
@@ -160,6 +164,9 @@ func (a *app) diffFooter(r *diffReport, maxNames int) (lines []string) {
 	lines = append(lines, compared+".")
 	if p := r.replay; p != nil {
 		tested := fmt.Sprintf("Tested %s; %d would have been judged differently.", plural(int(p.Flows), "recorded flow"), p.DifferingFlows)
+		if p.UndecidedFlows > 0 {
+			tested += fmt.Sprintf(" Undecided: %d.", p.UndecidedFlows)
+		}
 		if n := p.Unexplained + p.TooOld; n > 0 {
 			tested += fmt.Sprintf(" %s could not be compared.", plural(int(n), "event"))
 		}

@@ -21,12 +21,15 @@ func (a *app) policySuggest() *cobra.Command {
 		Short: "Write policies that allow only the recorded connections",
 		Long: `
 Write policies that allow the connections which the nodes have recorded, and nothing
-else. There is one policy for each set of labels. Flows that only audit mode let pass are
-allowed, too. Read the policies before you apply them, and test them with "varve audit
-replay" on other days. With --log and a state directory no agent is needed.
+else. There is one policy for each workload. It selects by the labels that stay, without
+versions, hashes and the names of pods and jobs. It names a server by its DNS name if the
+DNS proxy saw that. Flows that only audit mode let pass are allowed, too. Read the
+policies before you apply them, and test them with "varve audit replay" on other days.
+With --log and a state directory no agent is needed.
 
-Standard error says which nodes and period are covered. The exit code is 4 if a node does
-not answer: then the policies may lack connections.`,
+Standard error says which nodes and period are covered, and which selectors may match more
+than one workload. The exit code is 4 if a node does not answer: then the policies may
+lack connections.`,
 		Example: `
   varve policy suggest --since 24h -n shop > seen.yaml
   varve audit replay seen.yaml --since 7d
@@ -41,6 +44,9 @@ not answer: then the policies may lack connections.`,
 			}
 			if err := a.printPolicies(r.Msg.Manifest); err != nil {
 				return err
+			}
+			for _, warning := range r.Msg.Warnings {
+				a.warnText(warning)
 			}
 			fmt.Fprintln(a.stderr, strings.Join(a.coverageLines(r.Msg.Coverage), "\n"))
 			return errIfIncomplete(r.Msg.Coverage, nil)

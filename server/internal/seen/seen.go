@@ -4,13 +4,18 @@ package seen
 
 import (
 	"bytes"
+	"cmp"
+	"context"
 	"fmt"
+	"maps"
 	"net/netip"
+	"slices"
 	"strings"
 
 	"go.yaml.in/yaml/v3"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/audit"
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/fsm"
@@ -18,95 +23,160 @@ import (
 	"github.com/varve-net/varve/policy/suggest"
 )
 
-// Node collects the connections of one node.
-type Node struct {
-	// Answer has the result so far, without a coverage.
-	Answer *varvev1.SuggestNodeResponse
-
-	view        fsm.View
-	namespace   string
+// node collects the connections of one node.
+type node struct {
+	answer      *varvev1.SuggestNodeResponse
+	view        fsm.View              // the newest
 	adopted     map[netip.Addr]uint32 // identities; flows from before the adoption have only an address
 	parties     map[end]uint32
 	connections map[connection]*varvev1.SeenConnection
 }
 
-// end is a party with an identity, or else with an address.
+// end is a party. Only one field is set, but a name comes with its address.
 type end struct {
-	identity uint32
-	addr     netip.Addr
+	labels, entity, name string
+	addr                 netip.Addr
 }
 
 type connection struct {
 	from, to uint32
 	protocol uint8
 	port     uint16
+	dns      string
+	requests [2]string
 }
 
-// NewNode returns a Node for the connections with an end in a namespace; "": for all.
-func NewNode(view fsm.View, node, namespace string) *Node {
-	n := &Node{
-		Answer: new(varvev1.SuggestNodeResponse), view: view, namespace: namespace,
-		adopted: map[netip.Addr]uint32{}, parties: map[end]uint32{}, connections: map[connection]*varvev1.SeenConnection{},
+// Question asks for the connections in a period of a node's record.
+type Question struct {
+	Auditor      *audit.Auditor
+	View         fsm.View // the newest
+	Node         string
+	Record       audit.Recording
+	FromNS, ToNS int64
+	// Namespace asks only for connections with an end in it; "": for all.
+	Namespace string
+}
+
+// Connections returns each kind of connection once. The answer has no coverage.
+func Connections(ctx context.Context, q Question) (*varvev1.SuggestNodeResponse, error) {
+	n := &node{
+		answer:      new(varvev1.SuggestNodeResponse),
+		view:        q.View,
+		adopted:     map[netip.Addr]uint32{},
+		parties:     map[end]uint32{},
+		connections: map[connection]*varvev1.SeenConnection{},
 	}
-	for e := range view.Endpoints() {
-		if e.Adopted && (e.Node == node || !e.Private()) {
+	for e := range q.View.Endpoints() {
+		if e.Adopted && (e.Node == q.Node || !e.Private()) {
 			n.adopted[e.IPv4], n.adopted[e.IPv6] = e.Identity, e.Identity
 		}
 	}
 	delete(n.adopted, netip.Addr{})
-	return n
+	return n.answer, q.Auditor.Connections(ctx, usefulFlows{q.Record, q.Namespace}, q.FromNS, q.ToNS, n.add)
 }
 
-// Add adds a flow of the node's record.
-func (n *Node) Add(f *flows.Flow) {
-	atServer, dropped := f.Direction == abi.Ingress, f.Verdict == flows.Dropped
-	switch prefix := n.namespace + "/"; {
-	case dropped && (!atServer || !f.Reason.ByPolicy()):
-		return
-	case n.namespace != "" && !strings.HasPrefix(f.SrcName, prefix) && !strings.HasPrefix(f.DstName, prefix):
-		return
-	case atServer && f.DstIdentity == abi.IdentityHost, !atServer && f.SrcIdentity == abi.IdentityHost:
-		return // a node's own policy has judged it. To a workload at the other end, this node is not "host"
-	}
-	key := connection{n.party(f.SrcIdentity, f.Src), n.party(f.DstIdentity, f.Dst), f.Protocol, f.Port}
-	c := n.connections[key]
-	if c == nil {
-		c = &varvev1.SeenConnection{From: key.from, To: key.to, Protocol: strings.ToUpper(policy.ProtocolName(f.Protocol)), Port: uint32(f.Port)}
-		n.connections[key], n.Answer.Connections = c, append(n.Answer.Connections, c)
-	}
-	c.LeftClient, c.ReachedServer, c.Refused = c.LeftClient || !atServer, c.ReachedServer || atServer && !dropped, c.Refused || dropped
+// usefulFlows is a record without the flows that cannot add to a suggestion.
+type usefulFlows struct {
+	record    audit.Recording
+	namespace string
 }
 
-// party returns the index of one end of a flow.
-func (n *Node) party(identity uint32, addr netip.Addr) uint32 {
-	id, ok := n.view.Identity(identity)
-	if !ok {
-		id, ok = n.view.Identity(n.adopted[addr])
+// Read implements [audit.Recording].
+func (u usefulFlows) Read(ctx context.Context, fromNS, toNS int64, flow func(*flows.Flow) error, gap func(flows.Gap) error) error {
+	had, prefix := map[flows.Key]bool{}, u.namespace+"/"
+	return u.record.Read(ctx, fromNS, toNS, func(f *flows.Flow) error {
+		switch atServer := f.Direction == abi.Ingress; {
+		case f.Verdict == flows.Dropped && (!atServer || !f.Reason.ByPolicy()):
+			return nil
+		case u.namespace != "" && !strings.HasPrefix(f.SrcName, prefix) && !strings.HasPrefix(f.DstName, prefix):
+			return nil
+		case atServer && f.DstIdentity == abi.IdentityHost, !atServer && f.SrcIdentity == abi.IdentityHost:
+			return nil // a node's own policy has judged it. To a workload at the other end, this node is not "host"
+		case f.Request.Protocol != "" && f.Verdict == flows.Dropped:
+			return nil
+		case f.Request.IsDNS():
+			if err := flow(f); err != nil {
+				return err
+			}
+		}
+		// A request stands for its connection, which may be older than the period.
+		c := *f
+		c.Request = flows.Request{}
+		if f.DstName == "" { // the names of an address change with time
+			return flow(&c)
+		}
+		kind := c.Key
+		if kind.Dst, kind.DstName = (netip.Addr{}), flows.Workload(f.DstName); f.SrcName != "" {
+			kind.Src, kind.SrcName = netip.Addr{}, flows.Workload(f.SrcName)
+		}
+		if had[kind] {
+			return nil
+		}
+		had[kind] = true
+		return flow(&c)
+	}, gap)
+}
+
+func (n *node) add(c *audit.Connection) {
+	if c.DNSRules != nil && len(c.DNSRules) == 0 {
+		return // the proxy has refused each query
 	}
-	key, entity := end{identity: identity}, entityOf(identity)
-	if ok {
-		key.identity = id.ID
-	} else if entity == "" {
-		key = end{addr: addr}
+	key := connection{from: n.party(c.SrcLabels, c.SrcIdentity, c.Src, ""), protocol: c.Protocol, port: c.Port, dns: strings.Join(c.DNSRules, " ")}
+	for d, rules := range c.Requests {
+		if rules != nil {
+			key.requests[d] = rules.Text()
+		}
+	}
+	names := slices.DeleteFunc(c.DstNames, func(name string) bool { return !policy.CheckFQDNSchema(name, "") })
+	if len(names) == 0 {
+		names = []string{""}
+	}
+	for _, name := range names {
+		key.to = n.party(c.DstLabels, c.DstIdentity, c.Dst, strings.TrimSuffix(name, "."))
+		x := n.connections[key]
+		if x == nil {
+			x = &varvev1.SeenConnection{
+				From:            key.from,
+				To:              key.to,
+				Protocol:        strings.ToUpper(policy.ProtocolName(c.Protocol)),
+				Port:            uint32(c.Port),
+				DnsRules:        c.DNSRules,
+				EgressRequests:  key.requests[policy.Egress],
+				IngressRequests: key.requests[policy.Ingress],
+			}
+			n.connections[key], n.answer.Connections = x, append(n.answer.Connections, x)
+		}
+		x.LeftClient, x.ReachedServer, x.Refused = x.LeftClient || !c.AtServer, x.ReachedServer || c.AtServer && c.Allowed, x.Refused || !c.Allowed
+	}
+}
+
+// party returns the index of one end of a connection. Without labels, the identity is looked up in the newest state.
+func (n *node) party(labels policy.Labels, identity uint32, addr netip.Addr, name string) uint32 {
+	for _, number := range []uint32{identity, n.adopted[addr]} {
+		if id, ok := n.view.Identity(number); ok && labels == nil {
+			labels = id.Labels
+		}
+	}
+	key := end{entity: entityOf(identity)}
+	switch {
+	case labels != nil:
+		key = end{labels: labels.String()}
+	case key.entity == "":
+		key = end{addr: addr, name: name}
 	}
 	i, known := n.parties[key]
 	if known {
 		return i
 	}
-	p := new(varvev1.SeenParty)
-	switch {
-	case ok:
-		w := workloadOf(id.Labels)
+	p := &varvev1.SeenParty{Entity: key.entity, DnsName: key.name}
+	if labels != nil {
+		w := workloadOf(labels, n.view.Cluster())
 		p.Namespace, p.Labels = w.Namespace, w.Labels
-	case entity != "":
-		p.Entity = entity
-	case addr.IsValid():
+	} else if key.addr.IsValid() {
 		p.Cidr = netip.PrefixFrom(addr, addr.BitLen()).String()
-	default:
-		p.Entity = string(policy.EntityAll)
 	}
-	i = uint32(len(n.Answer.Parties))
-	n.parties[key], n.Answer.Parties = i, append(n.Answer.Parties, p)
+	i = uint32(len(n.answer.Parties))
+	n.parties[key], n.answer.Parties = i, append(n.answer.Parties, p)
 	return i
 }
 
@@ -120,15 +190,16 @@ func entityOf(identity uint32) string {
 	return ""
 }
 
-// workloadOf returns a workload's own labels, without the derived ones of its identity.
-func workloadOf(labels policy.Labels) suggest.Workload {
+// workloadOf returns a workload's own labels, without the derived ones of its identity. A workload of another
+// cluster keeps the name of its cluster.
+func workloadOf(labels policy.Labels, cluster string) suggest.Workload {
 	w := suggest.Workload{Labels: map[string]string{}}
 	for _, l := range labels {
 		switch {
 		case l.Source != policy.SourceK8s:
 		case l.Key == policy.KeyNamespace:
 			w.Namespace = l.Value
-		case !strings.HasPrefix(l.Key, "io.cilium.k8s."):
+		case !strings.HasPrefix(l.Key, "io.cilium.k8s."), l.Key == policy.KeyCluster && l.Value != cmp.Or(cluster, policy.DefaultName):
 			w.Labels[l.Key] = l.Value
 		}
 	}
@@ -146,7 +217,8 @@ type namedConnection struct {
 }
 
 type joined struct {
-	suggest.Flow
+	// flows has one flow for each set of rules for its content.
+	flows                  map[string]suggest.Flow
 	left, reached, refused bool
 }
 
@@ -157,10 +229,15 @@ func (c *Cluster) Add(answer *varvev1.SuggestNodeResponse) {
 	}
 	parties, names := make([]suggest.Party, len(answer.Parties)), make([]string, len(answer.Parties))
 	for i, p := range answer.Parties {
-		parties[i], names[i] = suggest.Party{Entity: p.Entity, CIDR: p.Cidr}, fmt.Sprintf("%q %q %q %q", p.Namespace, p.Labels, p.Entity, p.Cidr)
-		if p.Entity == "" && p.Cidr == "" {
+		switch {
+		case p.DnsName != "":
+			parties[i].DNSName = p.DnsName
+		case p.Entity == "" && p.Cidr == "":
 			parties[i].Workload = &suggest.Workload{Namespace: p.Namespace, Labels: p.Labels}
+		default:
+			parties[i] = suggest.Party{Entity: p.Entity, CIDR: p.Cidr}
 		}
+		names[i] = fmt.Sprintf("%q %q %q %q %q", p.Namespace, p.Labels, p.Entity, parties[i].CIDR, p.DnsName)
 	}
 	for _, x := range answer.Connections {
 		if int(max(x.From, x.To)) >= len(parties) {
@@ -169,36 +246,83 @@ func (c *Cluster) Add(answer *varvev1.SuggestNodeResponse) {
 		key := namedConnection{names[x.From], names[x.To], x.Protocol, x.Port}
 		j := c.connections[key]
 		if j == nil {
-			j = &joined{Flow: suggest.Flow{From: parties[x.From], To: parties[x.To], Protocol: x.Protocol, Port: x.Port}}
+			j = &joined{flows: map[string]suggest.Flow{}}
 			c.connections[key] = j
 		}
 		j.left, j.reached, j.refused = j.left || x.LeftClient, j.reached || x.ReachedServer, j.refused || x.Refused
+		if x.LeftClient || x.ReachedServer {
+			f := suggest.Flow{From: parties[x.From], To: parties[x.To], Protocol: x.Protocol, Port: x.Port}
+			f.From.Only, f.To.Only = contentOf(x.DnsRules, x.EgressRequests), contentOf(nil, x.IngressRequests)
+			j.flows[fmt.Sprint(x.DnsRules, x.EgressRequests, "\x00", x.IngressRequests)] = f
+		}
 	}
 }
 
-// Manifest returns policies in YAML that allow the connections that have worked: those that a server's ingress let in,
+// contentOf converts the rules of a [varvev1.SeenConnection]; nil if there are none.
+func contentOf(dns []string, requests string) *suggest.Content {
+	out := new(suggest.Content)
+	for _, text := range dns {
+		if text != "." {
+			text = strings.TrimSuffix(text, ".")
+		}
+		if strings.Contains(text, "*") {
+			out.DNS = append(out.DNS, suggest.Name{Pattern: text})
+		} else {
+			out.DNS = append(out.DNS, suggest.Name{Name: text})
+		}
+	}
+	if len(dns) > 0 {
+		return out
+	}
+	rules, err := policy.ParseL7Rules(requests)
+	if err != nil { // the text is empty
+		return nil
+	}
+	for _, name := range rules.ServerNames {
+		out.ServerNames = append(out.ServerNames, strings.TrimSuffix(name, "."))
+	}
+	for _, r := range rules.HTTP {
+		rule := suggest.HTTPRule{Method: r.Method, Path: r.Path, Host: r.Host}
+		for _, h := range r.Headers {
+			fields := map[string]string{"name": h.Name, "value": h.Value, "mismatch": h.Mismatch}
+			maps.DeleteFunc(fields, func(_, value string) bool { return value == "" })
+			rule.Headers = append(rule.Headers, fields)
+		}
+		out.HTTP = append(out.HTTP, rule)
+	}
+	return out
+}
+
+// Suggest returns policies in YAML that allow the connections that have worked: those that a server's ingress let in,
 // and those that left a client and that no server refused. With a namespace, it returns only the policies there.
-func (c *Cluster) Manifest(view fsm.View, namespace string) (string, error) {
+func (c *Cluster) Suggest(view fsm.View, namespace string) (*varvev1.SuggestResponse, error) {
 	var worked []suggest.Flow
 	for _, j := range c.connections {
 		if j.reached || j.left && !j.refused {
-			worked = append(worked, j.Flow)
+			worked = slices.AppendSeq(worked, maps.Values(j.flows))
 		}
 	}
 	var known []suggest.Workload
 	for id := range view.Identities() {
-		known = append(known, workloadOf(id.Labels))
+		known = append(known, workloadOf(id.Labels, view.Cluster()))
 	}
 	var text bytes.Buffer
 	enc := yaml.NewEncoder(&text)
 	enc.SetIndent(2)
-	for _, p := range suggest.Policies(worked, known) {
+	out := new(varvev1.SuggestResponse)
+	policies, warnings := suggest.WithWarnings(worked, known)
+	for _, p := range policies {
+		if warning := warnings[p.Metadata]; warning != "" {
+			// Other policies name the same pods as peers, so this matters in every namespace.
+			out.Warnings = append(out.Warnings, fmt.Sprintf("the selector of %s/%s: %s", p.Metadata.Namespace, p.Metadata.Name, warning))
+		}
 		if namespace != "" && p.Metadata.Namespace != namespace {
 			continue
 		}
 		if err := enc.Encode(p); err != nil {
-			return "", fmt.Errorf("policy %s: %w", p.Metadata.Name, err)
+			return nil, fmt.Errorf("policy %s: %w", p.Metadata.Name, err)
 		}
 	}
-	return text.String(), nil
+	out.Manifest = text.String()
+	return out, nil
 }

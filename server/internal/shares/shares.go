@@ -8,9 +8,12 @@ package shares
 import (
 	"cmp"
 	"slices"
+	"strings"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/audit"
+	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/traffic"
 )
 
@@ -19,28 +22,77 @@ const maxSamples = 5
 
 // Proto converts a node's part to the API's message.
 func Proto(r *audit.NodeReplay, names *traffic.Names, covered *varvev1.NodeCoverage) *varvev1.ReplayNodeResult {
-	out := &varvev1.ReplayNodeResult{Coverage: covered, Skipped: r.Skipped, Unexplained: r.Unexplained, TooOld: r.TooOld}
+	out := &varvev1.ReplayNodeResult{Coverage: covered, Skipped: r.Skipped, Unexplained: r.Unexplained, TooOld: r.TooOld, FindsUndecided: true}
 	for _, s := range r.Shares {
 		share := &varvev1.ReplayShare{ClientNode: s.ClientNode, ServerNode: s.ServerNode, AtServer: s.AtServer, Flows: s.Flows, Events: s.Events}
-		for _, g := range s.Groups {
-			from, to := names.Ends(&g.First)
-			share.Groups = append(share.Groups, &varvev1.AuditReplayGroup{
-				From: g.From, To: g.To, Port: audit.Port{Protocol: g.Protocol, Number: g.Port}.String(),
-				Was: g.Was.String(), Is: g.Is.String(), Because: g.Reason,
-				Flows: g.Flows, Events: g.Events, FirstUnixNs: g.FirstNS, LastUnixNs: g.LastNS, Samples: g.Samples,
-				MapFrom: from.Name, MapTo: to.Name,
-			})
+		for _, g := range slices.Concat(s.Groups, s.Undecided) {
+			share.Groups = append(share.Groups, groupProto(&g, names))
 		}
 		out.Shares = append(out.Shares, share)
 	}
 	return out
 }
 
+// undecided is the outcome of the flows for which the record lacks something.
+const undecided = "undecided"
+
+// anything stands for the parties and ports of flows that are not known.
+const anything = "any"
+
+func groupProto(g *audit.ReplayGroup, names *traffic.Names) *varvev1.AuditReplayGroup {
+	out := &varvev1.AuditReplayGroup{
+		From: g.From, To: g.To, Port: anything,
+		Was: g.Was.String(), Is: g.Is.String(), Because: g.Reason,
+		Flows: g.Flows, Events: g.Events, FirstUnixNs: g.FirstNS, LastUnixNs: g.LastNS, Samples: g.Samples,
+		Missing: g.Missing,
+	}
+	if len(g.Missing) > 0 {
+		out.Is = undecided
+	}
+	if g.Flows > 0 {
+		from, to := names.Ends(&g.First)
+		out.Port, out.MapFrom, out.MapTo = audit.Port{Protocol: g.Protocol, Number: g.Port}.String(), from.Name, to.Name
+	}
+	return out
+}
+
+// DoubtOldNode adds an undecided group to the part of an agent that does not find undecided flows, if there can be any.
+func DoubtOldNode(part *varvev1.ReplayNodeResult, node string, what audit.PolicyOverride, view fsm.View) {
+	if part.FindsUndecided {
+		return
+	}
+	policies := slices.Clone(what.Set)
+	for p := range view.Policies() {
+		policies = append(policies, p.Policy)
+	}
+	if slices.ContainsFunc(policies, looksBeyondPackets) {
+		part.Shares = append(part.Shares, &varvev1.ReplayShare{Groups: []*varvev1.AuditReplayGroup{{
+			From:    anything,
+			To:      anything,
+			Port:    anything,
+			Was:     audit.Allowed.String(),
+			Is:      undecided,
+			Because: "the agent of node " + node + " is too old to find undecided flows; upgrade it",
+			Samples: []string{"any connection"},
+			Missing: []string{"undecided flows of node " + node},
+		}}})
+	}
+}
+
+// looksBeyondPackets reports whether a policy needs more than the addresses and ports of containers' connections.
+func looksBeyondPackets(p *policy.Policy) bool {
+	inRule := func(r policy.Rule) bool {
+		return slices.ContainsFunc(r.Ports, func(x policy.Port) bool { return x.DNS != nil || x.L7 != nil }) ||
+			slices.ContainsFunc(r.Peers, func(x policy.Peer) bool { return x.FQDN.String() != "" })
+	}
+	return slices.ContainsFunc(p.Specs, func(s policy.Spec) bool { return s.Nodes || slices.ContainsFunc(s.Rules, inRule) })
+}
+
 // route is a pair of nodes.
 type route struct{ client, server string }
 
 // change is a kind of connection whose verdict changes.
-type change struct{ from, to, port, was, is string }
+type change struct{ from, to, port, was, is, missing string }
 
 // seen is what one end has recorded.
 type seen struct {
@@ -106,14 +158,21 @@ func Sum(parts []*varvev1.ReplayNodeResult) *varvev1.AuditReplayResponse {
 	for _, e := range totals.all {
 		out.Flows, out.Events = out.Flows+max(e[0].flows, e[1].flows), out.Events+max(e[0].events, e[1].events)
 	}
-	out.Groups = sumGroups(changes.all)
-	for _, g := range out.Groups {
+	for _, g := range sumGroups(changes.all) {
+		if g.Is == undecided {
+			out.Undecided = append(out.Undecided, g)
+			out.UndecidedFlows, out.UndecidedEvents = out.UndecidedFlows+g.Flows, out.UndecidedEvents+g.Events
+			continue
+		}
+		out.Groups = append(out.Groups, g)
 		out.DifferingFlows, out.DifferingEvents = out.DifferingFlows+g.Flows, out.DifferingEvents+g.Events
 	}
 	return out
 }
 
-func changeOf(g *varvev1.AuditReplayGroup) change { return change{g.From, g.To, g.Port, g.Was, g.Is} }
+func changeOf(g *varvev1.AuditReplayGroup) change {
+	return change{g.From, g.To, g.Port, g.Was, g.Is, strings.Join(g.Missing, ",")}
+}
 
 // sumGroups adds up the groups of all routes, and sorts them: those with the most events first.
 func sumGroups(all []*ends) []*varvev1.AuditReplayGroup {
@@ -128,7 +187,7 @@ func sumGroups(all []*ends) []*varvev1.AuditReplayGroup {
 			sum := sums.get(changeWithReason{changeOf(g), g.Because})
 			if sum.Flows == 0 {
 				sum.From, sum.To, sum.Port, sum.Was, sum.Is, sum.Because = g.From, g.To, g.Port, g.Was, g.Is, g.Because
-				sum.MapFrom, sum.MapTo, sum.FirstUnixNs = g.MapFrom, g.MapTo, g.FirstUnixNs
+				sum.MapFrom, sum.MapTo, sum.FirstUnixNs, sum.Missing = g.MapFrom, g.MapTo, g.FirstUnixNs, g.Missing
 			}
 			sum.Flows, sum.Events = sum.Flows+g.Flows, sum.Events+g.Events
 			for _, sample := range g.Samples {

@@ -1,0 +1,98 @@
+package audit
+
+import (
+	"context"
+	"net/netip"
+
+	"github.com/varve-net/varve/policy"
+	"github.com/varve-net/varve/verdict"
+)
+
+// Connection is a recorded connection, with what the log knows of it at its revision.
+type Connection struct {
+	Src, Dst                 netip.Addr
+	SrcIdentity, DstIdentity uint32 // as recorded
+	// SrcLabels and DstLabels are those that the endpoints had; nil: no endpoint, or the log has no state for that time.
+	SrcLabels, DstLabels policy.Labels
+	Protocol             uint8
+	Port                 uint16
+	// Allowed is the verdict of the server's ingress if AtServer is set, else of the client's egress.
+	Allowed, AtServer bool
+	// DstNames are the DNS names by which the client had learned Dst, if that is no endpoint.
+	DstNames []string
+	// DNSRules are the names for which the proxy let queries pass; nil if the connection did not lead to the DNS proxy.
+	DNSRules []string
+	// Requests are the requests that a proxy let pass, by [policy.Direction]; nil: everything.
+	Requests [2]*policy.L7Rules
+}
+
+// Connections calls fn for the connections in a period of a record, at least once for each kind. For each of the
+// DstNames, it also calls fn for the connections to the DNS servers that gave the address, even if they are older.
+func (a *Auditor) Connections(ctx context.Context, record Recording, fromNS, toNS int64, fn func(*Connection)) error {
+	r := &replayRun{Auditor: a, connection: fn}
+	return r.replay(ctx, record, fromNS, toNS)
+}
+
+func (r *replayRun) newConnection(f *flowCount) *Connection {
+	src, dst := r.ends(f)
+	return &Connection{
+		Src:         src.addr,
+		Dst:         dst.addr,
+		SrcIdentity: src.identity,
+		DstIdentity: dst.identity,
+		Protocol:    f.protocol,
+		Port:        f.port,
+		Allowed:     f.allowed,
+		AtServer:    f.atServer,
+	}
+}
+
+// describe passes a flow to r.connection. It looks for the names of the destination only if withNames is set.
+func (r *replayRun) describe(f *flowCount, withNames bool) error {
+	c := r.newConnection(f)
+	defer r.connection(c)
+	var q verdict.Question
+	was, ok, err := r.askReal(f, &q)
+	if !ok {
+		return err
+	}
+	src, dst := r.ends(f)
+	c.SrcLabels, c.DstLabels = r.real.labelsOf(q.From.Endpoint), r.real.labelsOf(q.To.Endpoint)
+	if names := was[policy.Egress].DNSRules; names != nil {
+		c.DNSRules = append([]string{}, names.Selectors()...)
+	}
+	if c.Requests = was.requests(); c.Requests != [2]*policy.L7Rules{} {
+		anything := q
+		anything.Request = unreadable
+		refusing, _, err := r.real.ask(&anything, src, dst)
+		if err != nil {
+			return err
+		}
+		for d, side := range refusing {
+			if side.Allowed { // in audit mode
+				c.Requests[d] = nil
+			}
+		}
+	}
+	if !withNames || !f.allowed || q.From.Endpoint == nil || dst.name != "" {
+		return nil
+	}
+	for _, l := range verdict.MergeLearned(verdict.LearnedAt(r.real.view, q.From.Endpoint, dst.addr), q.ExtraLearned) {
+		if l.ExpiresNS <= f.firstNS {
+			continue
+		}
+		servers, err := r.taughtBy(r.real, f, l.Name, r.dns.client(src.name).serversFor(l.Name))
+		if err != nil {
+			return err
+		}
+		for _, server := range servers {
+			c.DstNames = appendOnce(c.DstNames, l.Name)
+			query := *f
+			query.dst, query.protocol, query.port, query.atServer = server.end, server.protocol, server.port, false
+			if err := r.describe(&query, false); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}

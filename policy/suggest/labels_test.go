@@ -1,0 +1,71 @@
+package suggest
+
+import (
+	"maps"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+)
+
+func workload(labels string) Workload {
+	w := Workload{"shop", map[string]string{}}
+	for pair := range strings.FieldsSeq(labels) {
+		key, value, _ := strings.Cut(pair, "=")
+		w.Labels[key] = value
+	}
+	return w
+}
+
+func TestSelectorsHaveOnlyLabelsThatStay(t *testing.T) {
+	t.Parallel()
+	const stay = "app.kubernetes.io/name=web app.kubernetes.io/instance=prod release=prod track=canary chart-museum=on index=logs review=yes " +
+		"helm.toolkit.fluxcd.io/name=web service.istio.io/canonical-name=web serving.knative.dev/service=web run=web "
+	const change = "version=v1 app.kubernetes.io/version=1 helm.sh/chart=web-1 chart=web-1 pod-template-hash=a controller-revision-hash=a " +
+		"pod-template-generation=1 statefulset.kubernetes.io/pod-name=web-0 apps.kubernetes.io/pod-index=0 job-name=web-1 " +
+		"batch.kubernetes.io/job-name=web-1 controller-uid=a batch.kubernetes.io/controller-uid=a rollouts-pod-template-hash=a " +
+		"service.istio.io/canonical-revision=v1 istio.io/rev=default serving.knative.dev/revision=web-00001 app=web-00001 " +
+		"serving.knative.dev/revisionUID=a serving.knative.dev/configurationGeneration=1 topology.kubernetes.io/zone=a " +
+		"tags.datadoghq.com/version=1 git-sha=a build-id=7 appVersion=1 checksum/config=a image=v1.2.3 skaffold.dev/run-id=a"
+	w := workload(stay + change)
+	got, warnings := WithWarnings([]Flow{{Party{Workload: &w}, Party{Workload: &w}, "TCP", 80}}, nil)
+	want := workload(stay).Labels
+	if diff := cmp.Diff(Selector{Labels: want}, got[0].Spec.Subject); diff != "" || len(warnings) > 0 {
+		t.Errorf("warnings %v, (-want +got):\n%s", warnings, diff)
+	}
+	if want[namespaceLabel] = "shop"; !maps.Equal(got[0].Spec.Ingress[0].FromEndpoints[0].Labels, want) {
+		t.Errorf("the peer has the selector %v", got[0].Spec.Ingress[0].FromEndpoints)
+	}
+}
+
+func TestSelectorsMatchOneWorkloadOrWarn(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		seen          string
+		same, others  []string // known workloads that the selector must match, and must not
+		next, warning string
+	}{
+		{seen: "app=web version=v1", others: []string{"app=web track=canary version=v1", "app=db"}, next: "app=web version=v2 helm.sh/chart=b"},
+		{seen: "app=web version=v1", same: []string{"app=web version=v2"}, next: "app=web", warning: "differ in version"},
+		{seen: "app=shop", others: []string{"app=shop job-name=migrate-1"}, next: "app=shop version=v2"},
+		{seen: "app=shop job-name=migrate-1", others: []string{"app=shop"}, next: "app=shop job-name=migrate-2"},
+		{seen: "app=shop job-name=migrate-1", same: []string{"app=shop job-name=backup-1"}, next: "app=shop job-name=migrate-2", warning: "differ in job-name"},
+		{seen: "job-name=a-1", others: []string{"app=web", "", "app=db job-name=b"}, next: "job-name=a-2", warning: "no label that stays"},
+		{seen: "", others: []string{"app=web", "version=1"}, next: "", warning: "no label that stays"},
+	} {
+		seen, known := workload(c.seen), []Workload{}
+		for _, labels := range append(c.same, c.others...) {
+			known = append(known, workload(labels))
+		}
+		got, warnings := WithWarnings([]Flow{{Party{Workload: &seen}, Party{Entity: "world"}, "TCP", 80}}, known)
+		selector, warning := got[0].Spec.Subject, warnings[got[0].Metadata]
+		for i, w := range append(known, seen, workload(c.next)) {
+			if want := i < len(c.same) || i >= len(known); selector.matches(w) != want {
+				t.Errorf("%q: %+v matches %v: %t", c.seen, selector, w.Labels, !want)
+			}
+		}
+		if !strings.Contains(warning, c.warning) || c.warning == "" && warning != "" {
+			t.Errorf("%q: the warning is %q, want %q", c.seen, warning, c.warning)
+		}
+	}
+}
