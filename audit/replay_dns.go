@@ -2,6 +2,7 @@ package audit
 
 import (
 	"context"
+	"iter"
 	"net/netip"
 	"slices"
 	"strings"
@@ -230,7 +231,11 @@ func (r *replayRun) lostNames(f *flowCount, from *fsm.Endpoint, learned []verdic
 		if len(was) == 0 { // without a server, only the rules can be compared
 			before, after := r.dnsRulesOf(r.real, from, l.Name), r.dnsRulesOf(r.supposed, from, l.Name)
 			all = subset(before.allow, after.allow) && (len(before.allow) == 0 || subset(after.deny, before.deny))
-			none = len(after.allow) == 0
+			passes, err := r.supposed.proxiesQuery(from, l.Name)
+			if err != nil {
+				return nil, nil, err
+			}
+			none = !passes
 		}
 		switch {
 		case all:
@@ -258,7 +263,7 @@ type dnsRules struct {
 // dnsRulesOf returns the rules for the queries for a name; "": for any name.
 func (r *replayRun) dnsRulesOf(w *replayState, e *fsm.Endpoint, name string) (out dnsRules) {
 	var asked, opened []policy.FQDNSelector
-	for _, rule := range w.egressRules(e) {
+	for spec, rule := range w.egressRules(e) {
 		peers := []string{"any"}
 		if !rule.AnyPeer {
 			peers = nil
@@ -266,6 +271,9 @@ func (r *replayRun) dnsRulesOf(w *replayState, e *fsm.Endpoint, name string) (ou
 		for _, p := range rule.Peers {
 			if peers = append(peers, p.Key()); p.FQDN.String() != "" {
 				opened = append(opened, p.FQDN)
+				if spec.Tier != policy.TierNetworkPolicy { // such a rule sends all allowed queries to the proxy
+					asked, out.allow = append(asked, policy.EveryFQDN), append(out.allow, "any")
+				}
 			}
 		}
 		coversDNS := func(p policy.Port) bool {
@@ -300,23 +308,34 @@ func matchesAny(all []policy.FQDNSelector, name string) bool {
 	return slices.ContainsFunc(all, func(s policy.FQDNSelector) bool { return s.Matches(name) })
 }
 
-// egressRules returns the egress rules of the specs that select an endpoint.
-func (w *replayState) egressRules(e *fsm.Endpoint) (rules []*policy.Rule) {
-	labels := w.labelsOf(e)
-	for p := range w.view.Policies() {
-		for i := range p.Policy.Specs {
-			spec := &p.Policy.Specs[i]
-			if !spec.Selects(labels) {
-				continue
-			}
-			for j := range spec.Rules {
-				if spec.Rules[j].Section.Direction() == policy.Egress {
-					rules = append(rules, &spec.Rules[j])
+// egressRules yields the egress rules of the specs that select an endpoint.
+func (w *replayState) egressRules(e *fsm.Endpoint) iter.Seq2[*policy.Spec, *policy.Rule] {
+	return func(yield func(*policy.Spec, *policy.Rule) bool) {
+		labels := w.labelsOf(e)
+		for p := range w.view.Policies() {
+			for i := range p.Policy.Specs {
+				spec := &p.Policy.Specs[i]
+				if !spec.Selects(labels) {
+					continue
+				}
+				for j := range spec.Rules {
+					if rule := &spec.Rules[j]; rule.Section.Direction() == policy.Egress && !yield(spec, rule) {
+						return
+					}
 				}
 			}
 		}
 	}
-	return rules
+}
+
+// proxiesQuery reports whether the queries of an endpoint for a name pass the proxy, at any server.
+func (w *replayState) proxiesQuery(e *fsm.Endpoint, name string) (bool, error) {
+	e, ok := w.view.Endpoint(e.Ref)
+	if !ok {
+		return false, nil
+	}
+	a, err := w.verdicts.Reach(verdict.Question{From: verdict.Party{Endpoint: e}, To: verdict.Party{Name: name}, Protocol: policy.ProtoUDP, Port: dnsPort})
+	return err == nil && a.Name.Query == verdict.QueryAllowed, err
 }
 
 // labelsOf returns the labels of an endpoint's identity; nil for no endpoint.

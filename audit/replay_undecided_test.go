@@ -169,6 +169,9 @@ func egressRules(names, to string) string {
 
 const toWorld, toAPI, toOther = "toEntities: [world]", "toFQDNs: [{matchName: api.good.test}]", "toFQDNs: [{matchName: www.good.test}]"
 
+const tieredAPI = `{apiVersion: policy.networking.k8s.io/v1alpha2, kind: ClusterNetworkPolicy, metadata: {name: api},
+  spec: {tier: Admin, priority: 1, subject: {namespaces: {}}, egress: [{action: Accept, to: [{domainNames: [api.good.test]}]}]}}`
+
 // lookUp returns the flows of a query that the proxy has let pass.
 func (m *memory) lookUp(name string) []flows.Flow {
 	connection := m.flow(m.Newest(), clientAddr, resolver, 53, true)
@@ -198,6 +201,7 @@ func TestReplayLearnsAddressesAsTheOtherPoliciesWould(t *testing.T) {
 		"toFQDNs opens a drop":            {real: egressRules("*", toOther), other: egressRules("*", toAPI), late: true, denied: true, want: "443 allowed"},
 		"dropped after the TTL":           {real: egressRules("*", toAPI), other: egressRules("*", toAPI), denied: true},
 		"no proxy saw the response":       {real: egressRules("", toWorld), other: egressRules("*", toAPI), unseen: true, want: "443 ? DNS responses"},
+		"a tier has its own DNS rule":     {real: egressRules("", toWorld), other: egressRules("", toOther) + "---\n" + tieredAPI, unseen: true, want: "443 ? DNS responses"},
 		"no proxy would see it":           {real: egressRules("", toWorld), other: egressRules("", toAPI), unseen: true, want: "443 denied"},
 		"the proxy would refuse the name": {real: egressRules("", toWorld), other: egressRules("*.other.test", toAPI), unseen: true, want: "443 denied; 53 ? DNS queries"},
 	} {
