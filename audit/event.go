@@ -12,6 +12,7 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/edge"
+	"github.com/varve-net/varve/internal/phrase"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
@@ -106,25 +107,25 @@ func describe(e *eventpb.Event, kind log.Kind) string {
 	_, name, _ := strings.Cut(e.Stream, "/")
 	switch p := e.Payload.(type) {
 	case *eventpb.Event_PolicySet:
-		return fmt.Sprintf("sets policy %s: %s", name, rules(p.PolicySet))
+		return fmt.Sprintf("sets policy %s: %s", name, phrase.Rules(p.PolicySet))
 	case *eventpb.Event_PolicyDeleted:
 		return "deletes policy " + name
 	case *eventpb.Event_NamespaceSet:
-		return fmt.Sprintf("sets namespace %s, labels %s", name, labelsText(p.NamespaceSet.Labels))
+		return fmt.Sprintf("sets namespace %s, labels %s", name, phrase.Labels(p.NamespaceSet.Labels))
 	case *eventpb.Event_NamespaceDeleted:
 		return "deletes namespace " + name
 	case *eventpb.Event_EndpointCreated:
 		c := p.EndpointCreated
-		return fmt.Sprintf("creates endpoint %s with %s on node %s, labels %s", name, addresses(c.Addresses), c.Node, labelsText(c.Labels))
+		return fmt.Sprintf("creates endpoint %s with %s on node %s, labels %s", name, addresses(c.Addresses), c.Node, phrase.Labels(c.Labels))
 	case *eventpb.Event_EndpointUpdated:
 		if p.EndpointUpdated.NoInterface {
-			return fmt.Sprintf("changes endpoint %s, which has no interface, labels %s", name, labelsText(p.EndpointUpdated.Labels))
+			return fmt.Sprintf("changes endpoint %s, which has no interface, labels %s", name, phrase.Labels(p.EndpointUpdated.Labels))
 		}
-		return fmt.Sprintf("changes endpoint %s, labels %s", name, labelsText(p.EndpointUpdated.Labels))
+		return fmt.Sprintf("changes endpoint %s, labels %s", name, phrase.Labels(p.EndpointUpdated.Labels))
 	case *eventpb.Event_EndpointDeleted:
 		return "deletes endpoint " + name
 	case *eventpb.Event_WorkloadSet:
-		return fmt.Sprintf("sets workload %s, labels %s", name, labelsText(p.WorkloadSet.Labels))
+		return fmt.Sprintf("sets workload %s, labels %s", name, phrase.Labels(p.WorkloadSet.Labels))
 	case *eventpb.Event_WorkloadDeleted:
 		return "deletes workload " + name
 	case *eventpb.Event_NodeJoined:
@@ -156,7 +157,7 @@ func describe(e *eventpb.Event, kind log.Kind) string {
 	case *eventpb.Event_NodeLeft:
 		return fmt.Sprintf("node %s leaves; its endpoints are removed", name)
 	case *eventpb.Event_NodeLabelled:
-		return fmt.Sprintf("node %s gets new labels for policies", name)
+		return fmt.Sprintf("node %s gets new labels for policies: %s", name, phrase.Labels(p.NodeLabelled.Labels))
 	case *eventpb.Event_BackupRestored:
 		b := p.BackupRestored
 		return fmt.Sprintf("confirms that the log continues from a copy that ends at revision %d; before, it had reached revision %d or more", b.Revision, b.Known)
@@ -312,31 +313,6 @@ func answerText(o *eventpb.DnsObserved) string {
 
 func timeText(ns int64) string { return time.Unix(0, ns).UTC().Format(time.RFC3339) }
 
-func rules(set *eventpb.PolicySet) string {
-	if g := set.CidrGroup; g != nil {
-		return fmt.Sprintf("%d externalCIDRs", len(g.Cidrs))
-	}
-	var parts []string
-	count := func(name string, n int) {
-		if n > 0 {
-			parts = append(parts, fmt.Sprintf("%d %s", n, name))
-		}
-	}
-	var in, out, inDeny, outDeny int
-	for _, s := range set.Specs {
-		in, out = in+len(s.Ingress), out+len(s.Egress)
-		inDeny, outDeny = inDeny+len(s.IngressDeny), outDeny+len(s.EgressDeny)
-	}
-	count("ingress", in)
-	count("egress", out)
-	count("ingressDeny", inDeny)
-	count("egressDeny", outDeny)
-	if len(parts) == 0 {
-		return "no rules"
-	}
-	return strings.Join(parts, ", ")
-}
-
 func addresses(raw [][]byte) string {
 	var out []string
 	for _, b := range raw {
@@ -348,17 +324,6 @@ func addresses(raw [][]byte) string {
 		return "no address"
 	}
 	return strings.Join(out, " ")
-}
-
-func labelsText(labels map[string]string) string {
-	if len(labels) == 0 {
-		return "none"
-	}
-	var out []string
-	for _, k := range slices.Sorted(maps.Keys(labels)) {
-		out = append(out, k+"="+labels[k])
-	}
-	return strings.Join(out, ",")
 }
 
 // encryptedText says what a node can decrypt.

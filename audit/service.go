@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/varve-net/varve/internal/phrase"
 	"github.com/varve-net/varve/log/eventpb"
 )
 
@@ -38,7 +39,7 @@ func serviceText(name string, set *eventpb.ServiceSet) string {
 		text += ", port " + strings.Join(ports, ", ")
 	}
 	if len(set.Selector) > 0 {
-		text += ", for endpoints with " + labelsText(set.Selector)
+		text += ", for endpoints with " + phrase.Labels(set.Selector)
 	}
 	return text
 }

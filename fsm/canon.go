@@ -270,3 +270,25 @@ func canonRequest(b []byte, r *request) []byte {
 	b = append(b, byte(r.outcome))
 	return append(b, r.fingerprint[:]...)
 }
+
+func (t *tables) canonSettings() []byte {
+	if t.settings == nil {
+		return nil
+	}
+	return canonSettings(nil, t.settings)
+}
+
+func (t *tables) canonEpoch() []byte {
+	if t.followerEpoch == 0 {
+		return nil
+	}
+	return appendUint(nil, t.followerEpoch)
+}
+
+// canonRestore stands for all staged parts. It is in no digest.
+func canonRestore(t *tables) []byte {
+	if tree(t.parts).Len() == 0 {
+		return nil
+	}
+	return hashRows(t.parts).Sum(nil)
+}

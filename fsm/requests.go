@@ -1,6 +1,13 @@
 package fsm
 
-import "github.com/varve-net/varve/log"
+import (
+	"fmt"
+	"hash"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/varve-net/varve/log"
+)
 
 // requestWindow is how many request ids are remembered. At 1,000 events a second that
 // leaves more than a minute for retries.
@@ -52,4 +59,41 @@ func (s *State) hashPendingRequests() {
 		s.rows.Add(h)
 	}
 	s.requestsHashed = w.end
+}
+
+func hashRequests(t *tables, h hash.Hash) {
+	for position := t.requests.first; position < t.requests.end; position++ {
+		h.Write(t.requests.hash(position)[:])
+	}
+}
+
+// diffRequests merges two windows by the revisions of their requests.
+func diffRequests(was, is *tables, yield func(was, is *Row) bool) {
+	a, b := &was.requests, &is.requests
+	for i, j, goOn := a.first, b.first, true; goOn && (i < a.end || j < b.end); {
+		switch {
+		case i < a.end && j < b.end && a.at(i).revision == b.at(j).revision:
+			if *a.hash(i) != *b.hash(j) {
+				goOn = yield(requestRow(a.at(i)), requestRow(b.at(j)))
+			}
+			i, j = i+1, j+1
+		case j == b.end || i < a.end && a.at(i).revision < b.at(j).revision:
+			goOn, i = yield(requestRow(a.at(i)), nil), i+1
+		default:
+			goOn, j = yield(nil, requestRow(b.at(j))), j+1
+		}
+	}
+}
+
+func requestRow(r *request) *Row {
+	return &Row{
+		Name:     fmt.Sprint(r.revision),
+		Revision: r.revision,
+		text:     func(formatTime) string { return fmt.Sprintf("id %q", r.id.String()) },
+		message: func() proto.Message {
+			pb := requestPB(r)
+			pb.Fingerprint = nil // it covers the hash of a token that the event issued
+			return pb
+		},
+	}
 }

@@ -86,59 +86,22 @@ type writers struct {
 	export     tableWriter[string, Export]
 }
 
-func newWriters() writers {
-	return writers{
-		namespace: tableWriter[string, Namespace]{name: "namespace", canon: canonNamespace},
-		node:      tableWriter[string, Node]{name: "node", canon: canonNode, cells: map[string]*cell[string, Node]{}},
-		identity:  tableWriter[uint32, Identity]{name: "identity", canon: canonIdentity, cells: map[uint32]*cell[uint32, Identity]{}},
-		endpoint:  tableWriter[string, Endpoint]{name: "endpoint", canon: canonEndpoint, cells: map[string]*cell[string, Endpoint]{}},
-		policy:    tableWriter[string, Policy]{name: "policy", canon: canonPolicy},
-		name:      tableWriter[string, Name]{name: "name", canon: canonName},
-		part:      tableWriter[uint32, part]{name: "part", canon: canonPart},
-		session:   tableWriter[log.Revision, session]{name: "session", canon: canonSession, cells: map[log.Revision]*cell[log.Revision, session]{}},
-		answers:   tableWriter[string, answers]{name: "answers", canon: canonAnswers, cells: map[string]*cell[string, answers]{}},
-		note:      tableWriter[string, Note]{name: "note", canon: canonNote},
-		rewind:    tableWriter[log.Revision, Rewind]{name: "rewind", canon: canonRewind},
-
-		service:  tableWriter[string, Service]{name: "service", canon: canonService},
-		list:     tableWriter[string, BackendList]{name: "backends", canon: canonBackendList},
-		backends: tableWriter[string, Backend]{name: "backend", canon: canonBackend},
-
-		edge:      tableWriter[string, EdgeObject]{name: "edge", canon: canonEdge},
-		announcer: tableWriter[string, Announcer]{name: "announcer", canon: canonAnnouncer},
-
-		credential: tableWriter[string, Credential]{name: "credential", canon: canonCredential},
-		workload:   tableWriter[string, Workload]{name: "workload", canon: canonWorkload, cells: map[string]*cell[string, Workload]{}},
-		cluster:    tableWriter[string, Cluster]{name: "cluster", canon: canonCluster},
-		group:      tableWriter[string, Group]{name: "group", canon: canonGroup},
-		export:     tableWriter[string, Export]{name: "export", canon: canonExport},
+func newWriters() (w writers) {
+	for _, table := range tableList {
+		if table.newWriter != nil {
+			table.newWriter(&w)
+		}
 	}
+	return w
 }
 
 // hashPending hashes all rows that are not hashed yet.
 func (s *State) hashPending() {
-	hashPending(s, &s.write.namespace)
-	hashPending(s, &s.write.node)
-	hashPending(s, &s.write.identity)
-	hashPending(s, &s.write.endpoint)
-	hashPending(s, &s.write.policy)
-	hashPending(s, &s.write.name)
-	hashPending(s, &s.write.part)
-	hashPending(s, &s.write.session)
-	hashPending(s, &s.write.answers)
-	hashPending(s, &s.write.note)
-	hashPending(s, &s.write.rewind)
-	hashPending(s, &s.write.service)
-	hashPending(s, &s.write.list)
-	hashPending(s, &s.write.backends)
-	hashPending(s, &s.write.edge)
-	hashPending(s, &s.write.announcer)
-	hashPending(s, &s.write.credential)
-	hashPending(s, &s.write.workload)
-	hashPending(s, &s.write.cluster)
-	hashPending(s, &s.write.group)
-	hashPending(s, &s.write.export)
-	s.hashPendingRequests()
+	for _, table := range tableList {
+		if table.hashPending != nil {
+			table.hashPending(s)
+		}
+	}
 }
 
 // sum returns the state digest.

@@ -227,19 +227,20 @@ func canonAnswers(b []byte, a *answers) []byte {
 func (t *tables) sessionPB(x *session) *eventpb.SnapshotSession {
 	pb := &eventpb.SnapshotSession{Id: uint64(x.id), Owner: x.owner, UsedUnixNs: x.usedNS}
 	for block := max(x.last, keptBlocks) - keptBlocks; block <= x.last; block++ {
-		a, ok := lookup(t.answers, string(answersKey(nil, x.id, block)))
-		if !ok {
-			continue
-		}
-		for i, r := range a.revisions {
-			if r != 0 {
-				pb.Answers = append(pb.Answers, &eventpb.SnapshotAnswer{
-					Seq: block*blockAnswers + uint64(i), Revision: uint64(r), Rejected: a.rejected>>i&1 == 1,
-				})
-			}
+		if a, ok := lookup(t.answers, string(answersKey(nil, x.id, block))); ok {
+			pb.Answers = a.appendTo(pb.Answers)
 		}
 	}
 	return pb
+}
+
+func (a *answers) appendTo(list []*eventpb.SnapshotAnswer) []*eventpb.SnapshotAnswer {
+	for i, r := range a.revisions {
+		if r != 0 {
+			list = append(list, &eventpb.SnapshotAnswer{Seq: a.block*blockAnswers + uint64(i), Revision: uint64(r), Rejected: a.rejected>>i&1 == 1})
+		}
+	}
+	return list
 }
 
 func (l *loader) session(pb *eventpb.SnapshotSession) error {

@@ -16,11 +16,7 @@ import (
 //
 //	magic    8 bytes  snapshotMagic
 //	header   frame    eventpb.SnapshotHeader
-//	records  frames   eventpb.SnapshotRecord: namespaces, nodes, identities,
-//	                  endpoints, policies, requests, names, parts, sessions, notes,
-//	                  rewinds, credentials, settings, services, lists of backends,
-//	                  backends, workloads, other clusters, groups, exports, objects of the
-//	                  edge, announcers, each in the order of keys
+//	records  frames   eventpb.SnapshotRecord, in the order of tableList, then of keys
 //	end      1 byte   0, which is no valid length of a frame
 //	count    8 bytes  number of records, little endian
 //	sum      32 bytes SHA-256 of everything before it
@@ -58,77 +54,10 @@ func (v View) WriteSnapshot(w io.Writer) error {
 		Corrections:  t.correctedAt.pb(),
 		Recovery:     t.recovery.pb(),
 	})
-	for n := range all(t.namespaces) {
-		sw.record(&eventpb.SnapshotRecord{Record: &eventpb.SnapshotRecord_Namespace{Namespace: namespacePB(n)}})
-	}
-	for n := range all(t.nodes) {
-		sw.record(&eventpb.SnapshotRecord{Record: &eventpb.SnapshotRecord_Node{Node: nodePB(n)}})
-	}
-	for i := range all(t.identities) {
-		sw.record(&eventpb.SnapshotRecord{Record: &eventpb.SnapshotRecord_Identity{Identity: identityPB(i)}})
-	}
-	for e := range all(t.endpoints) {
-		if e.Cluster() != "" {
-			sw.record(&eventpb.SnapshotRecord{Record: &eventpb.SnapshotRecord_RemoteEndpoint{RemoteEndpoint: remoteEndpointPB(e)}})
-			continue
+	for _, table := range tableList {
+		if table.records != nil {
+			table.records(t, sw.record)
 		}
-		sw.record(&eventpb.SnapshotRecord{Record: &eventpb.SnapshotRecord_Endpoint{Endpoint: endpointPB(e)}})
-	}
-	for p := range all(t.policies) {
-		sw.record(&eventpb.SnapshotRecord{Record: &eventpb.SnapshotRecord_Policy{Policy: policyPB(p)}})
-	}
-	for r := range t.requests.all() {
-		sw.record(&eventpb.SnapshotRecord{Record: &eventpb.SnapshotRecord_Request{Request: requestPB(r)}})
-	}
-	for n := range all(t.names) {
-		sw.record(&eventpb.SnapshotRecord{Record: &eventpb.SnapshotRecord_Name{Name: namePB(n)}})
-	}
-	for p := range all(t.parts) {
-		sw.record(&eventpb.SnapshotRecord{Record: &eventpb.SnapshotRecord_Part{Part: partPB(p)}})
-	}
-	for x := range all(t.sessions) {
-		sw.record(&eventpb.SnapshotRecord{Record: &eventpb.SnapshotRecord_Session{Session: t.sessionPB(x)}})
-	}
-	for n := range all(t.notes) {
-		sw.record(&eventpb.SnapshotRecord{Record: &eventpb.SnapshotRecord_Note{Note: notePB(n)}})
-	}
-	for r := range all(t.rewinds) {
-		sw.record(&eventpb.SnapshotRecord{Record: &eventpb.SnapshotRecord_Rewind{Rewind: &eventpb.SnapshotRewind{
-			Revision: uint64(r.Revision), Node: r.Node, Known: uint64(r.Known), TimeUnixNs: r.TimeNS,
-		}}})
-	}
-	for x := range all(t.credentials) {
-		sw.record(&eventpb.SnapshotRecord{Record: &eventpb.SnapshotRecord_Credential{Credential: credentialPB(x)}})
-	}
-	if t.settings != nil {
-		sw.record(&eventpb.SnapshotRecord{Record: &eventpb.SnapshotRecord_Settings{Settings: settingsPB(t.settings)}})
-	}
-	for x := range all(t.services) {
-		sw.record(&eventpb.SnapshotRecord{Record: &eventpb.SnapshotRecord_Service{Service: servicePB(x)}})
-	}
-	for l := range all(t.lists) {
-		sw.record(&eventpb.SnapshotRecord{Record: &eventpb.SnapshotRecord_Backends{Backends: backendListPB(l)}})
-	}
-	for b := range all(t.backends) {
-		sw.record(&eventpb.SnapshotRecord{Record: &eventpb.SnapshotRecord_Backend{Backend: backendPB(b)}})
-	}
-	for w := range all(t.workloads) {
-		sw.record(&eventpb.SnapshotRecord{Record: &eventpb.SnapshotRecord_Workload{Workload: workloadPB(w)}})
-	}
-	for x := range all(t.clusters) {
-		sw.record(&eventpb.SnapshotRecord{Record: &eventpb.SnapshotRecord_Cluster{Cluster: clusterPB(x)}})
-	}
-	for g := range all(t.groups) {
-		sw.record(&eventpb.SnapshotRecord{Record: &eventpb.SnapshotRecord_Group{Group: groupPB(g)}})
-	}
-	for x := range all(t.exports) {
-		sw.record(&eventpb.SnapshotRecord{Record: &eventpb.SnapshotRecord_Export{Export: exportPB(x)}})
-	}
-	for o := range all(t.edge) {
-		sw.record(&eventpb.SnapshotRecord{Record: &eventpb.SnapshotRecord_Edge{Edge: edgePB(o)}})
-	}
-	for a := range all(t.announcers) {
-		sw.record(&eventpb.SnapshotRecord{Record: &eventpb.SnapshotRecord_Announcer{Announcer: a.PB()}})
 	}
 	sw.write([]byte{0})
 	sw.write(binary.LittleEndian.AppendUint64(nil, sw.count))
@@ -251,6 +180,13 @@ func identityPB(i *Identity) *eventpb.SnapshotIdentity {
 // Event returns the event that would create the endpoint as it is now.
 func (e *Endpoint) Event() *eventpb.EndpointCreated { return endpointPB(e).Created }
 
+func endpointRecord(_ *tables, e *Endpoint) *eventpb.SnapshotRecord {
+	if e.Cluster() != "" {
+		return &eventpb.SnapshotRecord{Record: &eventpb.SnapshotRecord_RemoteEndpoint{RemoteEndpoint: remoteEndpointPB(e)}}
+	}
+	return &eventpb.SnapshotRecord{Record: &eventpb.SnapshotRecord_Endpoint{Endpoint: endpointPB(e)}}
+}
+
 func endpointPB(e *Endpoint) *eventpb.SnapshotEndpoint {
 	c := &eventpb.EndpointCreated{
 		Ref:                &eventpb.EndpointRef{Namespace: e.Ref.Namespace, Name: e.Ref.Name},
@@ -296,6 +232,22 @@ func policyPB(p *Policy) *eventpb.SnapshotPolicy {
 
 func partPB(p *part) *eventpb.SnapshotPart {
 	return &eventpb.SnapshotPart{Staged: p.set, Revision: uint64(p.revision), TimeUnixNs: p.timeNS, Node: p.node}
+}
+
+func rewindPB(r *Rewind) *eventpb.SnapshotRewind {
+	return &eventpb.SnapshotRewind{Revision: uint64(r.Revision), Node: r.Node, Known: uint64(r.Known), TimeUnixNs: r.TimeNS}
+}
+
+func settingsRecords(t *tables, write func(*eventpb.SnapshotRecord)) {
+	if t.settings != nil {
+		write(&eventpb.SnapshotRecord{Record: &eventpb.SnapshotRecord_Settings{Settings: settingsPB(t.settings)}})
+	}
+}
+
+func requestRecords(t *tables, write func(*eventpb.SnapshotRecord)) {
+	for r := range t.requests.all() {
+		write(&eventpb.SnapshotRecord{Record: &eventpb.SnapshotRecord_Request{Request: requestPB(r)}})
+	}
 }
 
 func requestPB(r *request) *eventpb.SnapshotRequest {

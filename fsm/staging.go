@@ -49,11 +49,15 @@ type Staging struct {
 
 // Staging returns the restore that is under way; false if there is none.
 func (v View) Staging() (Staging, bool) {
-	var s Staging
-	for p := range all(v.tables().parts) {
+	s := v.tables().underWay()
+	return s, s.Restore != ""
+}
+
+func (t *tables) underWay() (s Staging) {
+	for p := range all(t.parts) {
 		s.add(p)
 	}
-	return s, s.Restore != ""
+	return s
 }
 
 func (s *Staging) add(p *part) {

@@ -12,12 +12,13 @@ import (
 
 // tables has everything that follows from the log. A State changes its own tables, and a
 // View has a frozen copy. The two share all tree nodes that have not changed since.
+// tableList and indexList describe the fields.
 type tables struct {
 	cluster  string
 	revision log.Revision
 	chain    log.Hash
 	timeNS   int64
-	rows     log.Digest // of every row below; sum adds nextIdentity
+	rows     log.Digest // of every row below; sum adds the tables with one row
 	// nextIdentity is the number at which the search for a free one starts.
 	nextIdentity  uint32
 	followerEpoch uint64 // the highest Event.Epoch
@@ -80,92 +81,42 @@ type tables struct {
 const endpointDegree = 16
 
 func newTables(cluster string) tables {
-	return tables{
-		cluster:          cluster,
-		nextIdentity:     minIdentity,
-		namespaces:       newTable[string, Namespace](defaultDegree),
-		nodes:            newTable[string, Node](defaultDegree),
-		identities:       newTable[uint32, Identity](defaultDegree),
-		endpoints:        newTable[string, Endpoint](endpointDegree),
-		policies:         newTable[string, Policy](defaultDegree),
-		names:            newTable[string, Name](defaultDegree),
-		parts:            newTable[uint32, part](defaultDegree),
-		sessions:         newTable[log.Revision, session](defaultDegree),
-		answers:          newTable[string, answers](defaultDegree),
-		notes:            newTable[string, Note](defaultDegree),
-		rewinds:          newTable[log.Revision, Rewind](defaultDegree),
-		services:         newTable[string, Service](defaultDegree),
-		lists:            newTable[string, BackendList](defaultDegree),
-		backends:         newTable[string, Backend](endpointDegree),
-		listsOf:          newSorted[string, string](defaultDegree),
-		listsByAddr:      newSorted[string, string](defaultDegree),
-		hints:            newSorted[string, hintCounts](defaultDegree),
-		claims:           newSorted[string, string](defaultDegree),
-		edge:             newTable[string, EdgeObject](defaultDegree),
-		announcers:       newTable[string, Announcer](defaultDegree),
-		waiting:          newSorted[string, struct{}](defaultDegree),
-		credentials:      newTable[string, Credential](defaultDegree),
-		workloads:        newTable[string, Workload](endpointDegree),
-		clusters:         newTable[string, Cluster](defaultDegree),
-		groups:           newTable[string, Group](defaultDegree),
-		exports:          newTable[string, Export](defaultDegree),
-		servers:          newSorted[string, string](defaultDegree),
-		owners:           newSorted[string, owner](endpointDegree),
-		private:          newSorted[string, string](defaultDegree),
-		byLabels:         newSorted[string, uint32](defaultDegree),
-		released:         newSorted[string, uint32](defaultDegree),
-		selectorServices: newSorted[string, struct{}](defaultDegree),
-		policiesWithRefs: newSorted[string, struct{}](defaultDegree),
-		dnsAddrCount:     newSorted[string, int](defaultDegree),
-		journal:          newJournal(),
+	t := tables{cluster: cluster, nextIdentity: minIdentity, journal: newJournal()}
+	for _, table := range tableList {
+		if table.create != nil {
+			table.create(&t)
+		}
 	}
+	for _, index := range indexList {
+		index.create(&t)
+	}
+	return t
 }
 
 // freeze returns a copy that later changes of t do not affect, in O(1).
 func (t *tables) freeze() *tables {
 	c := *t
-	c.namespaces = clone(t.namespaces)
-	c.nodes = clone(t.nodes)
-	c.identities = clone(t.identities)
-	c.endpoints = clone(t.endpoints)
-	c.policies = clone(t.policies)
-	c.names = clone(t.names)
-	c.parts = clone(t.parts)
-	c.sessions = clone(t.sessions)
-	c.answers = clone(t.answers)
-	c.notes = clone(t.notes)
-	c.rewinds = clone(t.rewinds)
-	c.services = clone(t.services)
-	c.lists = clone(t.lists)
-	c.backends = clone(t.backends)
-	c.listsOf, c.listsByAddr, c.claims, c.hints = clone(t.listsOf), clone(t.listsByAddr), clone(t.claims), clone(t.hints)
-	c.edge, c.announcers, c.waiting = clone(t.edge), clone(t.announcers), clone(t.waiting)
-	c.credentials = clone(t.credentials)
-	c.workloads = clone(t.workloads)
-	c.clusters = clone(t.clusters)
-	c.groups = clone(t.groups)
-	c.exports = clone(t.exports)
-	c.private = clone(t.private)
-	c.servers, c.owners, c.byLabels, c.released = clone(t.servers), clone(t.owners), clone(t.byLabels), clone(t.released)
-	c.selectorServices, c.policiesWithRefs, c.dnsAddrCount = clone(t.selectorServices), clone(t.policiesWithRefs), clone(t.dnsAddrCount)
+	for _, table := range tableList {
+		if table.freeze != nil {
+			table.freeze(&c)
+		}
+	}
+	for _, index := range indexList {
+		index.freeze(&c)
+	}
 	return &c
 }
 
 // sum returns the state digest.
 func (t *tables) sum() log.Hash {
 	d := t.rows
-	d.Add(log.RowHash("next-identity", nil, appendUint(nil, uint64(t.nextIdentity))))
-	if t.settings != nil {
-		d.Add(log.RowHash("settings", nil, canonSettings(nil, t.settings)))
-	}
-	if t.followerEpoch != 0 {
-		d.Add(log.RowHash("epoch", nil, appendUint(nil, t.followerEpoch)))
-	}
-	if b := t.correctedAt.canon(); b != nil {
-		d.Add(log.RowHash("corrections", nil, b))
-	}
-	if b := t.recovery.canon(); b != nil {
-		d.Add(log.RowHash("recovery", nil, b))
+	for _, table := range tableList {
+		if table.sum == nil {
+			continue
+		}
+		if h, exists := table.sum(t); exists {
+			d.Add(h)
+		}
 	}
 	return d.Sum()
 }

@@ -39,7 +39,7 @@ func (d *Decoder) Unmarshal(b []byte) (*eventpb.Event, error) {
 	if err := checkEvent(b); err != nil {
 		return nil, err
 	}
-	kind := peekKind(b)
+	kind := PeekKind(b)
 	switch kind {
 	case KindEndpointCreated, KindEndpointUpdated, KindEndpointDeleted:
 	default:

@@ -26,9 +26,9 @@ func PeekStream(event []byte) []byte {
 	return nil
 }
 
-// peekKind finds the kind of an encoded event without decoding the rest; 0 if there is none, or if the bytes are not an
+// PeekKind finds the kind of an encoded event without decoding the rest; 0 if there is none, or if the bytes are not an
 // event.
-func peekKind(event []byte) Kind {
+func PeekKind(event []byte) Kind {
 	for len(event) > 0 {
 		num, typ, n := protowire.ConsumeTag(event)
 		if n < 0 {

@@ -8,10 +8,14 @@ import (
 	"connectrpc.com/connect"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/internal/stateapi"
 )
 
 // auditService answers questions about the past. Package audit finds the answers.
 type auditService struct{ *Server }
+
+// kindsWithField are the kinds of rows that have a field of their own in an AuditAtResponse.
+var kindsWithField = []string{"namespace", "node", "identity", "endpoint", "policy", "name"}
 
 // At implements AuditService.
 func (s auditService) At(ctx context.Context, req *connect.Request[varvev1.AuditAtRequest]) (*connect.Response[varvev1.AuditAtResponse], error) {
@@ -24,6 +28,12 @@ func (s auditService) At(ctx context.Context, req *connect.Request[varvev1.Audit
 	if req.Msg.Node != "" {
 		return s.tablesAt(ctx, c, req.Msg, resp)
 	}
+	resp.State = stateapi.Summary(c.view)
+	resp.Counts = stateapi.Counts(resp.State, kindsWithField...)
+	if req.Msg.Summary {
+		return connect.NewResponse(resp), nil
+	}
+	stateapi.AddRows(resp.State, c.view, kindsWithField...)
 	for ns := range c.view.Namespaces() {
 		resp.Namespaces = append(resp.Namespaces, &varvev1.Namespace{Name: ns.Name, Labels: ns.Labels, Revision: uint64(ns.Revision)})
 	}
@@ -36,19 +46,6 @@ func (s auditService) At(ctx context.Context, req *connect.Request[varvev1.Audit
 		resp.Policies = append(resp.Policies, policyProto(c.view, p, ""))
 	}
 	resp.Names = learnedNames(c.view)
-	for _, n := range []struct {
-		what  string
-		count int
-	}{
-		{"namespaces", len(resp.Namespaces)}, {"nodes", len(resp.Nodes)}, {"identities", len(resp.Identities)},
-		{"endpoints", len(resp.Endpoints)}, {"policies", len(resp.Policies)}, {"names", len(resp.Names)},
-	} {
-		resp.Counts = append(resp.Counts, &varvev1.AuditCount{What: n.what, Count: uint64(n.count)})
-	}
-	if req.Msg.Summary {
-		resp.Namespaces, resp.Nodes, resp.Identities, resp.Endpoints, resp.Policies, resp.Names = nil, nil, nil, nil, nil, nil
-		return connect.NewResponse(resp), nil
-	}
 	notes, err := s.auditor.Notes(ctx, c.view, 0)
 	if err != nil {
 		return nil, pastError(ctx, err)

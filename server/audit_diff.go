@@ -12,6 +12,8 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/audit"
+	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/stateapi"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/projections"
 )
@@ -24,9 +26,6 @@ const (
 )
 
 var diffParts = []string{partEvents, partState, partTables}
-
-// stateKinds are the kinds of rows of the state.
-var stateKinds = []string{"namespace", "node", "identity", "endpoint", "policy"}
 
 // Diff implements AuditService.
 func (s auditService) Diff(ctx context.Context, req *connect.Request[varvev1.AuditDiffRequest], stream *connect.ServerStream[varvev1.AuditDiffResponse]) error {
@@ -63,8 +62,8 @@ func checkDiff(req *varvev1.AuditDiffRequest) error {
 		}
 	}
 	for i, k := range req.Kinds {
-		if _, err := log.ParseKind(k); err != nil && !slices.Contains(stateKinds, k) {
-			return invalid("kinds[%d]: %q is neither a kind of event, such as policy-set, nor one of %v", i, k, stateKinds)
+		if _, err := log.ParseKind(k); err != nil && !slices.Contains(stateapi.Kinds(), k) {
+			return invalid("kinds[%d]: %q is neither a kind of event, such as policy-set, nor one of %v", i, k, stateapi.Kinds())
 		}
 	}
 	for i, m := range req.Maps {
@@ -98,7 +97,7 @@ func (d *differ) run(ctx context.Context) error {
 		}
 	}
 	if d.has(partState) {
-		if err := audit.DiffState(d.from.view, d.to.view, d.state); err != nil {
+		if err := d.state(); err != nil {
 			return err
 		}
 	}
@@ -147,13 +146,22 @@ func (d *differ) event(e audit.Event) error {
 	return d.stream.Send(&varvev1.AuditDiffResponse{Part: &varvev1.AuditDiffResponse_Event{Event: auditEvent(&e)}})
 }
 
-func (d *differ) state(c audit.StateChange) error {
-	if len(d.req.Kinds) > 0 && !slices.Contains(d.req.Kinds, c.Kind) || !d.count(partState, c.Kind, c.Was != "", c.Is != "") {
-		return nil
+// state sends the rows of the state that differ. Notes and bookkeeping are sent only if the request names their kinds.
+func (d *differ) state() error {
+	tables := fsm.ObjectTables()
+	if len(d.req.Kinds) > 0 {
+		tables = slices.DeleteFunc(fsm.Tables(), func(t *fsm.Table) bool { return !slices.Contains(d.req.Kinds, t.Kind) })
 	}
-	return d.stream.Send(&varvev1.AuditDiffResponse{Part: &varvev1.AuditDiffResponse_State{State: &varvev1.AuditStateChange{
-		Kind: c.Kind, Name: c.Name, Was: c.Was, Is: c.Is, Revision: uint64(c.Revision),
-	}}})
+	for row := range fsm.Diff(d.from.view, d.to.view, tables) {
+		if !d.count(partState, row.Table.Kind, row.Was != nil, row.Is != nil) {
+			continue
+		}
+		change := stateapi.Change(row, d.from.view, d.to.view)
+		if err := d.stream.Send(&varvev1.AuditDiffResponse{Part: &varvev1.AuditDiffResponse_State{State: change}}); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // tables sends the changes in the node's tables. If the node was not in the cluster at one of the two

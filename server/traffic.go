@@ -12,7 +12,6 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
-	"github.com/varve-net/varve/audit"
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/log"
@@ -24,8 +23,10 @@ const (
 	defaultParts   = 120
 	maxParts       = 1000
 	defaultSeconds = 300
-	// maxChanges is how many changes of policies a timeline has: the newest ones.
-	maxChanges = 300
+	// A timeline has the newest changes of each table of the state: maxApplied if people apply its rows, else
+	// maxReported. So pods that come and go do not hide a change of policy.
+	maxApplied  = 300
+	maxReported = 50
 )
 
 // trafficService answers with the flows of this node, and asks the other nodes for theirs.
@@ -67,7 +68,7 @@ func (s trafficService) Timeline(ctx context.Context, req *connect.Request[varve
 	})
 	out.Breaks = limitRequestBreaks(out.Breaks)
 	if !req.Msg.ThisNode {
-		if out.Changes, err = s.policyChanges(ctx, from, to); err != nil {
+		if out.Changes, out.ChangesOmitted, err = s.changesIn(ctx, from, to); err != nil {
 			return nil, err
 		}
 		request := &varvev1.TimelineRequest{Since: stamp(from), Until: stamp(to), Parts: parts, ThisNode: true}
@@ -81,32 +82,42 @@ func (s trafficService) Timeline(ctx context.Context, req *connect.Request[varve
 	return connect.NewResponse(out), nil
 }
 
-// policyChanges returns the events that changed policies in a time range.
-func (s trafficService) policyChanges(ctx context.Context, fromNS, toNS int64) ([]*varvev1.AuditEvent, error) {
+// changesIn returns the newest changes in a time range, and the number of the others.
+func (s trafficService) changesIn(ctx context.Context, fromNS, toNS int64) (events []*varvev1.AuditEvent, omitted uint64, err error) {
 	last, err := s.revisionAt(ctx, toNS)
 	if err != nil {
-		return nil, pastError(ctx, err)
+		return nil, 0, pastError(ctx, err)
 	}
 	first, err := s.revisionAt(ctx, fromNS)
 	if errors.Is(err, log.ErrCompacted) {
 		first, err = s.Past.Log.First(), nil
 	}
 	if err != nil {
-		return nil, pastError(ctx, err)
+		return nil, 0, pastError(ctx, err)
 	}
-	found, err := s.changes.Between(ctx, first+1, last)
-	if err != nil {
-		return nil, pastError(ctx, err)
-	}
-	var events []audit.Event
-	for _, revision := range found[max(0, len(found)-maxChanges):] {
-		e, err := s.auditor.Event(ctx, revision)
-		if err != nil {
-			return nil, pastError(ctx, err)
+	counts := map[*fsm.Table]int{}
+	err = s.changes.Each(ctx, first+1, last, func(revision log.Revision, t *fsm.Table) {
+		switch counts[t]++; {
+		case t.Owner == fsm.OwnerBookkeeping:
+		case counts[t] <= maxReported, counts[t] <= maxApplied && t.Owner == fsm.OwnerApplied:
+			events = append(events, &varvev1.AuditEvent{Revision: uint64(revision), Owner: string(t.Owner)})
+		default:
+			omitted++
 		}
-		events = append(events, e)
+	})
+	if err != nil {
+		return nil, 0, pastError(ctx, err)
 	}
-	return eventsProto(events), nil
+	slices.Reverse(events)
+	for i, found := range events {
+		e, err := s.auditor.Event(ctx, log.Revision(found.Revision))
+		if err != nil {
+			return nil, 0, pastError(ctx, err)
+		}
+		events[i] = auditEvent(&e)
+		events[i].Owner = found.Owner
+	}
+	return events, omitted, nil
 }
 
 func (s trafficService) revisionAt(ctx context.Context, ns int64) (log.Revision, error) {

@@ -53,6 +53,7 @@ var Pure = []Purity{
 	{"bpf/abi", noWorld},
 	{labelIndex, noWorld},
 	{edgeObjects, noWorld},
+	{phrases, noWorld},
 	{"internal/bgp/plan", noWorld},
 }
 
@@ -73,6 +74,7 @@ var Forbidden = slices.Concat(
 	only("log/journal", "a journal only stores bytes that are not in the log yet", "internal"),
 	only("policy", "this package only converts users' YAML to policies", "log/eventpb"),
 	only("service", "this package only converts users' YAML to services", "log/eventpb", "log", "policy"),
+	only(phrases, "the state imports it", "log/eventpb"),
 	only(edgeObjects, "these objects are checked without a state", "log/eventpb", "log", "policy"),
 	only("service/health", "health checks of backends need only the state, not BPF", "fsm", "policy", "log", "log/eventpb", "internal"),
 	only("service/clusterset", "the rules for exported services must give the same result in every cluster", "fsm", "policy", "log", "log/eventpb"),
@@ -142,7 +144,7 @@ var served = []string{
 var folders = []string{
 	"log/eventpb", "log/raftlog", "log/history", "log/journal", "log", "policy/advise", "policy/policytest", "policy/suggest", "policy", "service/clusterset", "service/health", "service", "fsm", "ipsec", "projections",
 	"verdict", "audit", "traffic", "past", "flows/explain", "flows", "bpf/abi", "bpf", "dataplane/dns", "dataplane", "dns/process", "dns/linkrpc", "dns/link", "dns", "l7", "endpoint", "metrics", "server", "agent",
-	"cluster/trust", "cluster/member", "cluster/mesh", "cluster", "api", "ui", "bugtool", "integrations/cni", "integrations/containers", "integrations/groups", "integrations/hubble", "integrations/kubernetes", "integrations/monitoring", "deploy", "cmd", "internal/archive", reader, labelIndex, edgeObjects, "internal", "test",
+	"cluster/trust", "cluster/member", "cluster/mesh", "cluster", "api", "ui", "bugtool", "integrations/cni", "integrations/containers", "integrations/groups", "integrations/hubble", "integrations/kubernetes", "integrations/monitoring", "deploy", "cmd", "internal/archive", reader, labelIndex, edgeObjects, phrases, "internal", "test",
 }
 
 // reader is the folder that reads users' files. Every folder may import it.
@@ -154,12 +156,15 @@ const labelIndex = "internal/labelindex"
 // edgeObjects checks pools and the objects of L2 and BGP for the state. Every folder may import it.
 const edgeObjects = "internal/edge"
 
-// only forbids all imports in from, except of from itself, reader, labelIndex, edgeObjects and the allowed folders. An allowed folder does not
+// phrases has parts of the texts of rows and events. Every folder may import it.
+const phrases = "internal/phrase"
+
+// only forbids all imports in from, except of from itself, reader, labelIndex, edgeObjects, phrases and the allowed folders. An allowed folder does not
 // include subfolders that are also in folders.
 func only(from, reason string, allowed ...string) []Arrow {
 	var arrows []Arrow
 	for _, to := range folders {
-		if to != from && to != reader && to != labelIndex && to != edgeObjects && !slices.Contains(allowed, to) {
+		if to != from && to != reader && to != labelIndex && to != edgeObjects && to != phrases && !slices.Contains(allowed, to) {
 			arrows = append(arrows, Arrow{From: from, To: to, Reason: reason})
 		}
 	}

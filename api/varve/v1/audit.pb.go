@@ -32,7 +32,7 @@ type AuditDiffRequest struct {
 	Node  string                 `protobuf:"bytes,3,opt,name=node,proto3" json:"node,omitempty"` // the node with the tables; empty: the one that answers
 	// Only these parts: "events", "state", "tables"; empty: all.
 	Parts []string `protobuf:"bytes,4,rep,name=parts,proto3" json:"parts,omitempty"`
-	Kinds []string `protobuf:"bytes,5,rep,name=kinds,proto3" json:"kinds,omitempty"` // kinds of events, e.g. "policy-set", and of rows of the state, e.g. "policy"; empty: all
+	Kinds []string `protobuf:"bytes,5,rep,name=kinds,proto3" json:"kinds,omitempty"` // kinds of events, e.g. "policy-set", and of rows of the state, e.g. "policy"; empty: all but notes and bookkeeping
 	Maps  []string `protobuf:"bytes,6,rep,name=maps,proto3" json:"maps,omitempty"`   // endpoint, ipcache, class, policy, fqdn; empty: all
 	// Return at most this many of each kind of event and row, and of each map; 0: all. The counts at the end
 	// include those that are left out.
@@ -311,12 +311,18 @@ func (x *AuditSpan) GetNode() string {
 }
 
 type AuditStateChange struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Kind          string                 `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"` // namespace, node, identity, endpoint, policy
-	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
-	Was           string                 `protobuf:"bytes,3,opt,name=was,proto3" json:"was,omitempty"` // empty: it did not exist
-	Is            string                 `protobuf:"bytes,4,opt,name=is,proto3" json:"is,omitempty"`   // empty: it does not exist any more
-	Revision      uint64                 `protobuf:"varint,5,opt,name=revision,proto3" json:"revision,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Kind  string                 `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"` // as in AuditStateTable
+	Name  string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	// The row in one line. The two are equal if the line lacks what has changed.
+	Was      string `protobuf:"bytes,3,opt,name=was,proto3" json:"was,omitempty"`            // empty: it did not exist
+	Is       string `protobuf:"bytes,4,opt,name=is,proto3" json:"is,omitempty"`              // empty: it does not exist any more
+	Revision uint64 `protobuf:"varint,5,opt,name=revision,proto3" json:"revision,omitempty"` // of the row's last change; 0 if the row does not remember it
+	// A unified diff of the row's YAML. Policies, services, pools and objects of L2 and BGP are manifests there. Empty
+	// for an added or removed row, unless its owner is "applied".
+	Diff          string `protobuf:"bytes,6,opt,name=diff,proto3" json:"diff,omitempty"`
+	Stream        string `protobuf:"bytes,7,opt,name=stream,proto3" json:"stream,omitempty"` // of the events about the row; may be empty
+	Owner         string `protobuf:"bytes,8,opt,name=owner,proto3" json:"owner,omitempty"`   // as in AuditStateTable
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -384,6 +390,27 @@ func (x *AuditStateChange) GetRevision() uint64 {
 		return x.Revision
 	}
 	return 0
+}
+
+func (x *AuditStateChange) GetDiff() string {
+	if x != nil {
+		return x.Diff
+	}
+	return ""
+}
+
+func (x *AuditStateChange) GetStream() string {
+	if x != nil {
+		return x.Stream
+	}
+	return ""
+}
+
+func (x *AuditStateChange) GetOwner() string {
+	if x != nil {
+		return x.Owner
+	}
+	return ""
 }
 
 // AuditRowChange is a changed row of a node's tables. Its key is in the form for `varve audit provenance`.
@@ -1497,7 +1524,9 @@ type AuditAtResponse struct {
 	// DNS names that endpoints of all nodes knew, with their addresses.
 	Names []*LearnedName `protobuf:"bytes,15,rep,name=names,proto3" json:"names,omitempty"`
 	// The newest note of each stream, for at most 20 streams.
-	Notes         []*AuditEvent `protobuf:"bytes,16,rep,name=notes,proto3" json:"notes,omitempty"`
+	Notes []*AuditEvent `protobuf:"bytes,16,rep,name=notes,proto3" json:"notes,omitempty"`
+	// All tables of the state, except for the log's bookkeeping. The field counts has only the oldest ones.
+	State         []*AuditStateTable `protobuf:"bytes,17,rep,name=state,proto3" json:"state,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1644,6 +1673,176 @@ func (x *AuditAtResponse) GetNotes() []*AuditEvent {
 	return nil
 }
 
+func (x *AuditAtResponse) GetState() []*AuditStateTable {
+	if x != nil {
+		return x.State
+	}
+	return nil
+}
+
+type AuditStateTable struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"` // "services"
+	Kind  string                 `protobuf:"bytes,2,opt,name=kind,proto3" json:"kind,omitempty"` // of one row: "service"
+	// Where the rows come from: "applied" by people; "reported" by a node, an orchestrator or the leader; "derived" from
+	// other rows; "credential"; "note"; "bookkeeping".
+	Owner       string `protobuf:"bytes,3,opt,name=owner,proto3" json:"owner,omitempty"`
+	Count       uint64 `protobuf:"varint,4,opt,name=count,proto3" json:"count,omitempty"`                                // rows of this cluster
+	RemoteCount uint64 `protobuf:"varint,5,opt,name=remote_count,json=remoteCount,proto3" json:"remote_count,omitempty"` // rows that other clusters have reported
+	// The rows that no other field of AuditAtResponse has. Empty in a summary.
+	Rows          []*AuditStateRow `protobuf:"bytes,6,rep,name=rows,proto3" json:"rows,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AuditStateTable) Reset() {
+	*x = AuditStateTable{}
+	mi := &file_api_varve_v1_audit_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AuditStateTable) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AuditStateTable) ProtoMessage() {}
+
+func (x *AuditStateTable) ProtoReflect() protoreflect.Message {
+	mi := &file_api_varve_v1_audit_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AuditStateTable.ProtoReflect.Descriptor instead.
+func (*AuditStateTable) Descriptor() ([]byte, []int) {
+	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *AuditStateTable) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *AuditStateTable) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *AuditStateTable) GetOwner() string {
+	if x != nil {
+		return x.Owner
+	}
+	return ""
+}
+
+func (x *AuditStateTable) GetCount() uint64 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+func (x *AuditStateTable) GetRemoteCount() uint64 {
+	if x != nil {
+		return x.RemoteCount
+	}
+	return 0
+}
+
+func (x *AuditStateTable) GetRows() []*AuditStateRow {
+	if x != nil {
+		return x.Rows
+	}
+	return nil
+}
+
+type AuditStateRow struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Text          string                 `protobuf:"bytes,2,opt,name=text,proto3" json:"text,omitempty"` // the row in one line
+	Revision      uint64                 `protobuf:"varint,3,opt,name=revision,proto3" json:"revision,omitempty"`
+	Stream        string                 `protobuf:"bytes,4,opt,name=stream,proto3" json:"stream,omitempty"` // of the events about the row; may be empty
+	Yaml          string                 `protobuf:"bytes,5,opt,name=yaml,proto3" json:"yaml,omitempty"`     // only if the table's owner is "applied"
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AuditStateRow) Reset() {
+	*x = AuditStateRow{}
+	mi := &file_api_varve_v1_audit_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AuditStateRow) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AuditStateRow) ProtoMessage() {}
+
+func (x *AuditStateRow) ProtoReflect() protoreflect.Message {
+	mi := &file_api_varve_v1_audit_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AuditStateRow.ProtoReflect.Descriptor instead.
+func (*AuditStateRow) Descriptor() ([]byte, []int) {
+	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *AuditStateRow) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *AuditStateRow) GetText() string {
+	if x != nil {
+		return x.Text
+	}
+	return ""
+}
+
+func (x *AuditStateRow) GetRevision() uint64 {
+	if x != nil {
+		return x.Revision
+	}
+	return 0
+}
+
+func (x *AuditStateRow) GetStream() string {
+	if x != nil {
+		return x.Stream
+	}
+	return ""
+}
+
+func (x *AuditStateRow) GetYaml() string {
+	if x != nil {
+		return x.Yaml
+	}
+	return ""
+}
+
 // LearnedName is a DNS name that an endpoint had looked up.
 type LearnedName struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1658,7 +1857,7 @@ type LearnedName struct {
 
 func (x *LearnedName) Reset() {
 	*x = LearnedName{}
-	mi := &file_api_varve_v1_audit_proto_msgTypes[17]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1670,7 +1869,7 @@ func (x *LearnedName) String() string {
 func (*LearnedName) ProtoMessage() {}
 
 func (x *LearnedName) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_audit_proto_msgTypes[17]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1683,7 +1882,7 @@ func (x *LearnedName) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LearnedName.ProtoReflect.Descriptor instead.
 func (*LearnedName) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{17}
+	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *LearnedName) GetEndpoint() string {
@@ -1731,7 +1930,7 @@ type AuditCount struct {
 
 func (x *AuditCount) Reset() {
 	*x = AuditCount{}
-	mi := &file_api_varve_v1_audit_proto_msgTypes[18]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1743,7 +1942,7 @@ func (x *AuditCount) String() string {
 func (*AuditCount) ProtoMessage() {}
 
 func (x *AuditCount) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_audit_proto_msgTypes[18]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1756,7 +1955,7 @@ func (x *AuditCount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditCount.ProtoReflect.Descriptor instead.
 func (*AuditCount) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{18}
+	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *AuditCount) GetWhat() string {
@@ -1786,7 +1985,7 @@ type WhyRequest struct {
 
 func (x *WhyRequest) Reset() {
 	*x = WhyRequest{}
-	mi := &file_api_varve_v1_audit_proto_msgTypes[19]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1798,7 +1997,7 @@ func (x *WhyRequest) String() string {
 func (*WhyRequest) ProtoMessage() {}
 
 func (x *WhyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_audit_proto_msgTypes[19]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1811,7 +2010,7 @@ func (x *WhyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WhyRequest.ProtoReflect.Descriptor instead.
 func (*WhyRequest) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{19}
+	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *WhyRequest) GetFrom() string {
@@ -1886,7 +2085,7 @@ type WhyResponse struct {
 
 func (x *WhyResponse) Reset() {
 	*x = WhyResponse{}
-	mi := &file_api_varve_v1_audit_proto_msgTypes[20]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1898,7 +2097,7 @@ func (x *WhyResponse) String() string {
 func (*WhyResponse) ProtoMessage() {}
 
 func (x *WhyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_audit_proto_msgTypes[20]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1911,7 +2110,7 @@ func (x *WhyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WhyResponse.ProtoReflect.Descriptor instead.
 func (*WhyResponse) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{20}
+	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *WhyResponse) GetRevision() uint64 {
@@ -2059,7 +2258,7 @@ type KnownCluster struct {
 
 func (x *KnownCluster) Reset() {
 	*x = KnownCluster{}
-	mi := &file_api_varve_v1_audit_proto_msgTypes[21]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2071,7 +2270,7 @@ func (x *KnownCluster) String() string {
 func (*KnownCluster) ProtoMessage() {}
 
 func (x *KnownCluster) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_audit_proto_msgTypes[21]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2084,7 +2283,7 @@ func (x *KnownCluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KnownCluster.ProtoReflect.Descriptor instead.
 func (*KnownCluster) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{21}
+	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *KnownCluster) GetName() string {
@@ -2122,7 +2321,7 @@ type ClusterWhy struct {
 
 func (x *ClusterWhy) Reset() {
 	*x = ClusterWhy{}
-	mi := &file_api_varve_v1_audit_proto_msgTypes[22]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2134,7 +2333,7 @@ func (x *ClusterWhy) String() string {
 func (*ClusterWhy) ProtoMessage() {}
 
 func (x *ClusterWhy) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_audit_proto_msgTypes[22]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2147,7 +2346,7 @@ func (x *ClusterWhy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterWhy.ProtoReflect.Descriptor instead.
 func (*ClusterWhy) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{22}
+	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ClusterWhy) GetCluster() *KnownCluster {
@@ -2193,7 +2392,7 @@ type AuditParty struct {
 
 func (x *AuditParty) Reset() {
 	*x = AuditParty{}
-	mi := &file_api_varve_v1_audit_proto_msgTypes[23]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2205,7 +2404,7 @@ func (x *AuditParty) String() string {
 func (*AuditParty) ProtoMessage() {}
 
 func (x *AuditParty) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_audit_proto_msgTypes[23]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2218,7 +2417,7 @@ func (x *AuditParty) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditParty.ProtoReflect.Descriptor instead.
 func (*AuditParty) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{23}
+	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *AuditParty) GetName() string {
@@ -2285,7 +2484,7 @@ type AuditSide struct {
 
 func (x *AuditSide) Reset() {
 	*x = AuditSide{}
-	mi := &file_api_varve_v1_audit_proto_msgTypes[24]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2297,7 +2496,7 @@ func (x *AuditSide) String() string {
 func (*AuditSide) ProtoMessage() {}
 
 func (x *AuditSide) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_audit_proto_msgTypes[24]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2310,7 +2509,7 @@ func (x *AuditSide) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditSide.ProtoReflect.Descriptor instead.
 func (*AuditSide) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{24}
+	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *AuditSide) GetDirection() string {
@@ -2417,13 +2616,14 @@ type AuditEvent struct {
 	Rejected      string                 `protobuf:"bytes,8,opt,name=rejected,proto3" json:"rejected,omitempty"` // why it was rejected; empty if it was applied
 	Text          string                 `protobuf:"bytes,9,opt,name=text,proto3" json:"text,omitempty"`
 	Roles         []string               `protobuf:"bytes,10,rep,name=roles,proto3" json:"roles,omitempty"` // how it affects the answer
+	Owner         string                 `protobuf:"bytes,11,opt,name=owner,proto3" json:"owner,omitempty"` // only in a timeline: AuditStateTable.owner of what the event is about
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *AuditEvent) Reset() {
 	*x = AuditEvent{}
-	mi := &file_api_varve_v1_audit_proto_msgTypes[25]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2435,7 +2635,7 @@ func (x *AuditEvent) String() string {
 func (*AuditEvent) ProtoMessage() {}
 
 func (x *AuditEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_audit_proto_msgTypes[25]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2448,7 +2648,7 @@ func (x *AuditEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditEvent.ProtoReflect.Descriptor instead.
 func (*AuditEvent) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{25}
+	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *AuditEvent) GetRevision() uint64 {
@@ -2521,6 +2721,13 @@ func (x *AuditEvent) GetRoles() []string {
 	return nil
 }
 
+func (x *AuditEvent) GetOwner() string {
+	if x != nil {
+		return x.Owner
+	}
+	return ""
+}
+
 type AuditFlip struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Revision uint64                 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"` // revision of the event, or the one in force when addresses expired
@@ -2545,7 +2752,7 @@ type AuditFlip struct {
 
 func (x *AuditFlip) Reset() {
 	*x = AuditFlip{}
-	mi := &file_api_varve_v1_audit_proto_msgTypes[26]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2557,7 +2764,7 @@ func (x *AuditFlip) String() string {
 func (*AuditFlip) ProtoMessage() {}
 
 func (x *AuditFlip) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_audit_proto_msgTypes[26]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2570,7 +2777,7 @@ func (x *AuditFlip) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditFlip.ProtoReflect.Descriptor instead.
 func (*AuditFlip) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{26}
+	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *AuditFlip) GetRevision() uint64 {
@@ -2659,7 +2866,7 @@ type BisectRequest struct {
 
 func (x *BisectRequest) Reset() {
 	*x = BisectRequest{}
-	mi := &file_api_varve_v1_audit_proto_msgTypes[27]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2671,7 +2878,7 @@ func (x *BisectRequest) String() string {
 func (*BisectRequest) ProtoMessage() {}
 
 func (x *BisectRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_audit_proto_msgTypes[27]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2684,7 +2891,7 @@ func (x *BisectRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BisectRequest.ProtoReflect.Descriptor instead.
 func (*BisectRequest) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{27}
+	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *BisectRequest) GetFrom() string {
@@ -2750,7 +2957,7 @@ type BisectResponse struct {
 
 func (x *BisectResponse) Reset() {
 	*x = BisectResponse{}
-	mi := &file_api_varve_v1_audit_proto_msgTypes[28]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2762,7 +2969,7 @@ func (x *BisectResponse) String() string {
 func (*BisectResponse) ProtoMessage() {}
 
 func (x *BisectResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_audit_proto_msgTypes[28]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2775,7 +2982,7 @@ func (x *BisectResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BisectResponse.ProtoReflect.Descriptor instead.
 func (*BisectResponse) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{28}
+	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *BisectResponse) GetFlips() []*AuditFlip {
@@ -2829,7 +3036,7 @@ type CorrectionsRequest struct {
 
 func (x *CorrectionsRequest) Reset() {
 	*x = CorrectionsRequest{}
-	mi := &file_api_varve_v1_audit_proto_msgTypes[29]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2841,7 +3048,7 @@ func (x *CorrectionsRequest) String() string {
 func (*CorrectionsRequest) ProtoMessage() {}
 
 func (x *CorrectionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_audit_proto_msgTypes[29]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2854,7 +3061,7 @@ func (x *CorrectionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CorrectionsRequest.ProtoReflect.Descriptor instead.
 func (*CorrectionsRequest) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{29}
+	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *CorrectionsRequest) GetAt() string {
@@ -2875,7 +3082,7 @@ type CorrectionsResponse struct {
 
 func (x *CorrectionsResponse) Reset() {
 	*x = CorrectionsResponse{}
-	mi := &file_api_varve_v1_audit_proto_msgTypes[30]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2887,7 +3094,7 @@ func (x *CorrectionsResponse) String() string {
 func (*CorrectionsResponse) ProtoMessage() {}
 
 func (x *CorrectionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_audit_proto_msgTypes[30]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2900,7 +3107,7 @@ func (x *CorrectionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CorrectionsResponse.ProtoReflect.Descriptor instead.
 func (*CorrectionsResponse) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{30}
+	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *CorrectionsResponse) GetCorrections() []*Correction {
@@ -2936,7 +3143,7 @@ type Correction struct {
 
 func (x *Correction) Reset() {
 	*x = Correction{}
-	mi := &file_api_varve_v1_audit_proto_msgTypes[31]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2948,7 +3155,7 @@ func (x *Correction) String() string {
 func (*Correction) ProtoMessage() {}
 
 func (x *Correction) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_audit_proto_msgTypes[31]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2961,7 +3168,7 @@ func (x *Correction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Correction.ProtoReflect.Descriptor instead.
 func (*Correction) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{31}
+	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Correction) GetName() string {
@@ -3008,13 +3215,16 @@ const file_api_varve_v1_audit_proto_rawDesc = "" +
 	"\tAuditSpan\x12$\n" +
 	"\x04from\x18\x01 \x01(\v2\x10.varve.v1.MomentR\x04from\x12 \n" +
 	"\x02to\x18\x02 \x01(\v2\x10.varve.v1.MomentR\x02to\x12\x12\n" +
-	"\x04node\x18\x03 \x01(\tR\x04node\"x\n" +
+	"\x04node\x18\x03 \x01(\tR\x04node\"\xba\x01\n" +
 	"\x10AuditStateChange\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x10\n" +
 	"\x03was\x18\x03 \x01(\tR\x03was\x12\x0e\n" +
 	"\x02is\x18\x04 \x01(\tR\x02is\x12\x1a\n" +
-	"\brevision\x18\x05 \x01(\x04R\brevision\"\x8a\x01\n" +
+	"\brevision\x18\x05 \x01(\x04R\brevision\x12\x12\n" +
+	"\x04diff\x18\x06 \x01(\tR\x04diff\x12\x16\n" +
+	"\x06stream\x18\a \x01(\tR\x06stream\x12\x14\n" +
+	"\x05owner\x18\b \x01(\tR\x05owner\"\x8a\x01\n" +
 	"\x0eAuditRowChange\x12\x10\n" +
 	"\x03map\x18\x01 \x01(\tR\x03map\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\tR\x03key\x12\x10\n" +
@@ -3114,7 +3324,7 @@ const file_api_varve_v1_audit_proto_rawDesc = "" +
 	"\x0eAuditAtRequest\x12\x0e\n" +
 	"\x02at\x18\x01 \x01(\tR\x02at\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12\x18\n" +
-	"\asummary\x18\x03 \x01(\bR\asummary\"\x90\x05\n" +
+	"\asummary\x18\x03 \x01(\bR\asummary\"\xc1\x05\n" +
 	"\x0fAuditAtResponse\x12 \n" +
 	"\x02at\x18\x01 \x01(\v2\x10.varve.v1.MomentR\x02at\x12\x18\n" +
 	"\acluster\x18\x02 \x01(\tR\acluster\x12\x14\n" +
@@ -3136,7 +3346,21 @@ const file_api_varve_v1_audit_proto_rawDesc = "" +
 	"\x06tables\x18\r \x03(\v2\x15.varve.v1.TableStatusR\x06tables\x12*\n" +
 	"\x04rows\x18\x0e \x01(\v2\x16.varve.v1.DumpResponseR\x04rows\x12+\n" +
 	"\x05names\x18\x0f \x03(\v2\x15.varve.v1.LearnedNameR\x05names\x12*\n" +
-	"\x05notes\x18\x10 \x03(\v2\x14.varve.v1.AuditEventR\x05notes\"\xa5\x01\n" +
+	"\x05notes\x18\x10 \x03(\v2\x14.varve.v1.AuditEventR\x05notes\x12/\n" +
+	"\x05state\x18\x11 \x03(\v2\x19.varve.v1.AuditStateTableR\x05state\"\xb5\x01\n" +
+	"\x0fAuditStateTable\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
+	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x14\n" +
+	"\x05owner\x18\x03 \x01(\tR\x05owner\x12\x14\n" +
+	"\x05count\x18\x04 \x01(\x04R\x05count\x12!\n" +
+	"\fremote_count\x18\x05 \x01(\x04R\vremoteCount\x12+\n" +
+	"\x04rows\x18\x06 \x03(\v2\x17.varve.v1.AuditStateRowR\x04rows\"\x7f\n" +
+	"\rAuditStateRow\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
+	"\x04text\x18\x02 \x01(\tR\x04text\x12\x1a\n" +
+	"\brevision\x18\x03 \x01(\x04R\brevision\x12\x16\n" +
+	"\x06stream\x18\x04 \x01(\tR\x06stream\x12\x12\n" +
+	"\x04yaml\x18\x05 \x01(\tR\x04yaml\"\xa5\x01\n" +
 	"\vLearnedName\x12\x1a\n" +
 	"\bendpoint\x18\x01 \x01(\tR\bendpoint\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x124\n" +
@@ -3209,7 +3433,7 @@ const file_api_varve_v1_audit_proto_rawDesc = "" +
 	" \x01(\bR\x06byName\x12.\n" +
 	"\x05facts\x18\v \x03(\v2\x18.varve.v1.LearnedAddressR\x05facts\x12\x1a\n" +
 	"\brequests\x18\f \x01(\tR\brequests\x12\x1b\n" +
-	"\tpassed_by\x18\r \x03(\tR\bpassedBy\"\xfa\x01\n" +
+	"\tpassed_by\x18\r \x03(\tR\bpassedBy\"\x90\x02\n" +
 	"\n" +
 	"AuditEvent\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x12\n" +
@@ -3223,7 +3447,8 @@ const file_api_varve_v1_audit_proto_rawDesc = "" +
 	"\brejected\x18\b \x01(\tR\brejected\x12\x12\n" +
 	"\x04text\x18\t \x01(\tR\x04text\x12\x14\n" +
 	"\x05roles\x18\n" +
-	" \x03(\tR\x05roles\"\xe6\x02\n" +
+	" \x03(\tR\x05roles\x12\x14\n" +
+	"\x05owner\x18\v \x01(\tR\x05owner\"\xe6\x02\n" +
 	"\tAuditFlip\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x16\n" +
 	"\x06before\x18\x02 \x01(\tR\x06before\x12\x14\n" +
@@ -3286,7 +3511,7 @@ func file_api_varve_v1_audit_proto_rawDescGZIP() []byte {
 	return file_api_varve_v1_audit_proto_rawDescData
 }
 
-var file_api_varve_v1_audit_proto_msgTypes = make([]protoimpl.MessageInfo, 32)
+var file_api_varve_v1_audit_proto_msgTypes = make([]protoimpl.MessageInfo, 34)
 var file_api_varve_v1_audit_proto_goTypes = []any{
 	(*AuditDiffRequest)(nil),    // 0: varve.v1.AuditDiffRequest
 	(*AuditDiffResponse)(nil),   // 1: varve.v1.AuditDiffResponse
@@ -3305,111 +3530,115 @@ var file_api_varve_v1_audit_proto_goTypes = []any{
 	(*AuditMismatch)(nil),       // 14: varve.v1.AuditMismatch
 	(*AuditAtRequest)(nil),      // 15: varve.v1.AuditAtRequest
 	(*AuditAtResponse)(nil),     // 16: varve.v1.AuditAtResponse
-	(*LearnedName)(nil),         // 17: varve.v1.LearnedName
-	(*AuditCount)(nil),          // 18: varve.v1.AuditCount
-	(*WhyRequest)(nil),          // 19: varve.v1.WhyRequest
-	(*WhyResponse)(nil),         // 20: varve.v1.WhyResponse
-	(*KnownCluster)(nil),        // 21: varve.v1.KnownCluster
-	(*ClusterWhy)(nil),          // 22: varve.v1.ClusterWhy
-	(*AuditParty)(nil),          // 23: varve.v1.AuditParty
-	(*AuditSide)(nil),           // 24: varve.v1.AuditSide
-	(*AuditEvent)(nil),          // 25: varve.v1.AuditEvent
-	(*AuditFlip)(nil),           // 26: varve.v1.AuditFlip
-	(*BisectRequest)(nil),       // 27: varve.v1.BisectRequest
-	(*BisectResponse)(nil),      // 28: varve.v1.BisectResponse
-	(*CorrectionsRequest)(nil),  // 29: varve.v1.CorrectionsRequest
-	(*CorrectionsResponse)(nil), // 30: varve.v1.CorrectionsResponse
-	(*Correction)(nil),          // 31: varve.v1.Correction
-	(*Moment)(nil),              // 32: varve.v1.Moment
-	(*eventpb.PolicyRef)(nil),   // 33: varve.event.v1.PolicyRef
-	(*FlowGap)(nil),             // 34: varve.v1.FlowGap
-	(*Coverage)(nil),            // 35: varve.v1.Coverage
-	(*Testimony)(nil),           // 36: varve.v1.Testimony
-	(*Namespace)(nil),           // 37: varve.v1.Namespace
-	(*Node)(nil),                // 38: varve.v1.Node
-	(*Identity)(nil),            // 39: varve.v1.Identity
-	(*Endpoint)(nil),            // 40: varve.v1.Endpoint
-	(*Policy)(nil),              // 41: varve.v1.Policy
-	(*TableStatus)(nil),         // 42: varve.v1.TableStatus
-	(*DumpResponse)(nil),        // 43: varve.v1.DumpResponse
-	(*KnownAddress)(nil),        // 44: varve.v1.KnownAddress
-	(*RequestQuestion)(nil),     // 45: varve.v1.RequestQuestion
-	(*VerdictService)(nil),      // 46: varve.v1.VerdictService
-	(*NameVerdict)(nil),         // 47: varve.v1.NameVerdict
-	(*LearnedAddress)(nil),      // 48: varve.v1.LearnedAddress
+	(*AuditStateTable)(nil),     // 17: varve.v1.AuditStateTable
+	(*AuditStateRow)(nil),       // 18: varve.v1.AuditStateRow
+	(*LearnedName)(nil),         // 19: varve.v1.LearnedName
+	(*AuditCount)(nil),          // 20: varve.v1.AuditCount
+	(*WhyRequest)(nil),          // 21: varve.v1.WhyRequest
+	(*WhyResponse)(nil),         // 22: varve.v1.WhyResponse
+	(*KnownCluster)(nil),        // 23: varve.v1.KnownCluster
+	(*ClusterWhy)(nil),          // 24: varve.v1.ClusterWhy
+	(*AuditParty)(nil),          // 25: varve.v1.AuditParty
+	(*AuditSide)(nil),           // 26: varve.v1.AuditSide
+	(*AuditEvent)(nil),          // 27: varve.v1.AuditEvent
+	(*AuditFlip)(nil),           // 28: varve.v1.AuditFlip
+	(*BisectRequest)(nil),       // 29: varve.v1.BisectRequest
+	(*BisectResponse)(nil),      // 30: varve.v1.BisectResponse
+	(*CorrectionsRequest)(nil),  // 31: varve.v1.CorrectionsRequest
+	(*CorrectionsResponse)(nil), // 32: varve.v1.CorrectionsResponse
+	(*Correction)(nil),          // 33: varve.v1.Correction
+	(*Moment)(nil),              // 34: varve.v1.Moment
+	(*eventpb.PolicyRef)(nil),   // 35: varve.event.v1.PolicyRef
+	(*FlowGap)(nil),             // 36: varve.v1.FlowGap
+	(*Coverage)(nil),            // 37: varve.v1.Coverage
+	(*Testimony)(nil),           // 38: varve.v1.Testimony
+	(*Namespace)(nil),           // 39: varve.v1.Namespace
+	(*Node)(nil),                // 40: varve.v1.Node
+	(*Identity)(nil),            // 41: varve.v1.Identity
+	(*Endpoint)(nil),            // 42: varve.v1.Endpoint
+	(*Policy)(nil),              // 43: varve.v1.Policy
+	(*TableStatus)(nil),         // 44: varve.v1.TableStatus
+	(*DumpResponse)(nil),        // 45: varve.v1.DumpResponse
+	(*KnownAddress)(nil),        // 46: varve.v1.KnownAddress
+	(*RequestQuestion)(nil),     // 47: varve.v1.RequestQuestion
+	(*VerdictService)(nil),      // 48: varve.v1.VerdictService
+	(*NameVerdict)(nil),         // 49: varve.v1.NameVerdict
+	(*LearnedAddress)(nil),      // 50: varve.v1.LearnedAddress
 }
 var file_api_varve_v1_audit_proto_depIdxs = []int32{
 	2,  // 0: varve.v1.AuditDiffResponse.span:type_name -> varve.v1.AuditSpan
-	25, // 1: varve.v1.AuditDiffResponse.event:type_name -> varve.v1.AuditEvent
+	27, // 1: varve.v1.AuditDiffResponse.event:type_name -> varve.v1.AuditEvent
 	3,  // 2: varve.v1.AuditDiffResponse.state:type_name -> varve.v1.AuditStateChange
 	4,  // 3: varve.v1.AuditDiffResponse.row:type_name -> varve.v1.AuditRowChange
 	5,  // 4: varve.v1.AuditDiffResponse.count:type_name -> varve.v1.AuditDiffCount
-	32, // 5: varve.v1.AuditSpan.from:type_name -> varve.v1.Moment
-	32, // 6: varve.v1.AuditSpan.to:type_name -> varve.v1.Moment
-	32, // 7: varve.v1.ProvenanceResponse.at:type_name -> varve.v1.Moment
-	25, // 8: varve.v1.ProvenanceResponse.events:type_name -> varve.v1.AuditEvent
-	33, // 9: varve.v1.AuditReplayRequest.delete:type_name -> varve.event.v1.PolicyRef
+	34, // 5: varve.v1.AuditSpan.from:type_name -> varve.v1.Moment
+	34, // 6: varve.v1.AuditSpan.to:type_name -> varve.v1.Moment
+	34, // 7: varve.v1.ProvenanceResponse.at:type_name -> varve.v1.Moment
+	27, // 8: varve.v1.ProvenanceResponse.events:type_name -> varve.v1.AuditEvent
+	35, // 9: varve.v1.AuditReplayRequest.delete:type_name -> varve.event.v1.PolicyRef
 	9,  // 10: varve.v1.AuditReplayRequest.manifests:type_name -> varve.v1.ReplayManifest
 	11, // 11: varve.v1.AuditReplayResponse.groups:type_name -> varve.v1.AuditReplayGroup
-	34, // 12: varve.v1.AuditReplayResponse.gaps:type_name -> varve.v1.FlowGap
-	35, // 13: varve.v1.AuditReplayResponse.coverage:type_name -> varve.v1.Coverage
+	36, // 12: varve.v1.AuditReplayResponse.gaps:type_name -> varve.v1.FlowGap
+	37, // 13: varve.v1.AuditReplayResponse.coverage:type_name -> varve.v1.Coverage
 	11, // 14: varve.v1.AuditReplayResponse.undecided:type_name -> varve.v1.AuditReplayGroup
 	14, // 15: varve.v1.AuditVerifyResponse.mismatches:type_name -> varve.v1.AuditMismatch
-	36, // 16: varve.v1.AuditVerifyResponse.testimonies:type_name -> varve.v1.Testimony
-	32, // 17: varve.v1.AuditAtResponse.at:type_name -> varve.v1.Moment
-	18, // 18: varve.v1.AuditAtResponse.counts:type_name -> varve.v1.AuditCount
-	37, // 19: varve.v1.AuditAtResponse.namespaces:type_name -> varve.v1.Namespace
-	38, // 20: varve.v1.AuditAtResponse.nodes:type_name -> varve.v1.Node
-	39, // 21: varve.v1.AuditAtResponse.identities:type_name -> varve.v1.Identity
-	40, // 22: varve.v1.AuditAtResponse.endpoints:type_name -> varve.v1.Endpoint
-	41, // 23: varve.v1.AuditAtResponse.policies:type_name -> varve.v1.Policy
-	42, // 24: varve.v1.AuditAtResponse.tables:type_name -> varve.v1.TableStatus
-	43, // 25: varve.v1.AuditAtResponse.rows:type_name -> varve.v1.DumpResponse
-	17, // 26: varve.v1.AuditAtResponse.names:type_name -> varve.v1.LearnedName
-	25, // 27: varve.v1.AuditAtResponse.notes:type_name -> varve.v1.AuditEvent
-	44, // 28: varve.v1.LearnedName.addresses:type_name -> varve.v1.KnownAddress
-	45, // 29: varve.v1.WhyRequest.request:type_name -> varve.v1.RequestQuestion
-	23, // 30: varve.v1.WhyResponse.from:type_name -> varve.v1.AuditParty
-	23, // 31: varve.v1.WhyResponse.to:type_name -> varve.v1.AuditParty
-	24, // 32: varve.v1.WhyResponse.sides:type_name -> varve.v1.AuditSide
-	25, // 33: varve.v1.WhyResponse.events:type_name -> varve.v1.AuditEvent
-	26, // 34: varve.v1.WhyResponse.flip:type_name -> varve.v1.AuditFlip
-	25, // 35: varve.v1.WhyResponse.notes:type_name -> varve.v1.AuditEvent
-	21, // 36: varve.v1.WhyResponse.clusters:type_name -> varve.v1.KnownCluster
-	22, // 37: varve.v1.WhyResponse.others:type_name -> varve.v1.ClusterWhy
-	46, // 38: varve.v1.WhyResponse.service:type_name -> varve.v1.VerdictService
-	47, // 39: varve.v1.WhyResponse.name:type_name -> varve.v1.NameVerdict
-	21, // 40: varve.v1.ClusterWhy.cluster:type_name -> varve.v1.KnownCluster
-	20, // 41: varve.v1.ClusterWhy.why:type_name -> varve.v1.WhyResponse
-	48, // 42: varve.v1.AuditSide.facts:type_name -> varve.v1.LearnedAddress
-	25, // 43: varve.v1.AuditFlip.event:type_name -> varve.v1.AuditEvent
-	48, // 44: varve.v1.AuditFlip.expired:type_name -> varve.v1.LearnedAddress
-	25, // 45: varve.v1.AuditFlip.trigger:type_name -> varve.v1.AuditEvent
-	45, // 46: varve.v1.BisectRequest.request:type_name -> varve.v1.RequestQuestion
-	26, // 47: varve.v1.BisectResponse.flips:type_name -> varve.v1.AuditFlip
-	31, // 48: varve.v1.CorrectionsResponse.corrections:type_name -> varve.v1.Correction
-	32, // 49: varve.v1.CorrectionsResponse.at:type_name -> varve.v1.Moment
-	15, // 50: varve.v1.AuditService.At:input_type -> varve.v1.AuditAtRequest
-	29, // 51: varve.v1.AuditService.Corrections:input_type -> varve.v1.CorrectionsRequest
-	12, // 52: varve.v1.AuditService.Verify:input_type -> varve.v1.AuditVerifyRequest
-	19, // 53: varve.v1.AuditService.Why:input_type -> varve.v1.WhyRequest
-	27, // 54: varve.v1.AuditService.Bisect:input_type -> varve.v1.BisectRequest
-	0,  // 55: varve.v1.AuditService.Diff:input_type -> varve.v1.AuditDiffRequest
-	6,  // 56: varve.v1.AuditService.Provenance:input_type -> varve.v1.ProvenanceRequest
-	8,  // 57: varve.v1.AuditService.Replay:input_type -> varve.v1.AuditReplayRequest
-	16, // 58: varve.v1.AuditService.At:output_type -> varve.v1.AuditAtResponse
-	30, // 59: varve.v1.AuditService.Corrections:output_type -> varve.v1.CorrectionsResponse
-	13, // 60: varve.v1.AuditService.Verify:output_type -> varve.v1.AuditVerifyResponse
-	20, // 61: varve.v1.AuditService.Why:output_type -> varve.v1.WhyResponse
-	28, // 62: varve.v1.AuditService.Bisect:output_type -> varve.v1.BisectResponse
-	1,  // 63: varve.v1.AuditService.Diff:output_type -> varve.v1.AuditDiffResponse
-	7,  // 64: varve.v1.AuditService.Provenance:output_type -> varve.v1.ProvenanceResponse
-	10, // 65: varve.v1.AuditService.Replay:output_type -> varve.v1.AuditReplayResponse
-	58, // [58:66] is the sub-list for method output_type
-	50, // [50:58] is the sub-list for method input_type
-	50, // [50:50] is the sub-list for extension type_name
-	50, // [50:50] is the sub-list for extension extendee
-	0,  // [0:50] is the sub-list for field type_name
+	38, // 16: varve.v1.AuditVerifyResponse.testimonies:type_name -> varve.v1.Testimony
+	34, // 17: varve.v1.AuditAtResponse.at:type_name -> varve.v1.Moment
+	20, // 18: varve.v1.AuditAtResponse.counts:type_name -> varve.v1.AuditCount
+	39, // 19: varve.v1.AuditAtResponse.namespaces:type_name -> varve.v1.Namespace
+	40, // 20: varve.v1.AuditAtResponse.nodes:type_name -> varve.v1.Node
+	41, // 21: varve.v1.AuditAtResponse.identities:type_name -> varve.v1.Identity
+	42, // 22: varve.v1.AuditAtResponse.endpoints:type_name -> varve.v1.Endpoint
+	43, // 23: varve.v1.AuditAtResponse.policies:type_name -> varve.v1.Policy
+	44, // 24: varve.v1.AuditAtResponse.tables:type_name -> varve.v1.TableStatus
+	45, // 25: varve.v1.AuditAtResponse.rows:type_name -> varve.v1.DumpResponse
+	19, // 26: varve.v1.AuditAtResponse.names:type_name -> varve.v1.LearnedName
+	27, // 27: varve.v1.AuditAtResponse.notes:type_name -> varve.v1.AuditEvent
+	17, // 28: varve.v1.AuditAtResponse.state:type_name -> varve.v1.AuditStateTable
+	18, // 29: varve.v1.AuditStateTable.rows:type_name -> varve.v1.AuditStateRow
+	46, // 30: varve.v1.LearnedName.addresses:type_name -> varve.v1.KnownAddress
+	47, // 31: varve.v1.WhyRequest.request:type_name -> varve.v1.RequestQuestion
+	25, // 32: varve.v1.WhyResponse.from:type_name -> varve.v1.AuditParty
+	25, // 33: varve.v1.WhyResponse.to:type_name -> varve.v1.AuditParty
+	26, // 34: varve.v1.WhyResponse.sides:type_name -> varve.v1.AuditSide
+	27, // 35: varve.v1.WhyResponse.events:type_name -> varve.v1.AuditEvent
+	28, // 36: varve.v1.WhyResponse.flip:type_name -> varve.v1.AuditFlip
+	27, // 37: varve.v1.WhyResponse.notes:type_name -> varve.v1.AuditEvent
+	23, // 38: varve.v1.WhyResponse.clusters:type_name -> varve.v1.KnownCluster
+	24, // 39: varve.v1.WhyResponse.others:type_name -> varve.v1.ClusterWhy
+	48, // 40: varve.v1.WhyResponse.service:type_name -> varve.v1.VerdictService
+	49, // 41: varve.v1.WhyResponse.name:type_name -> varve.v1.NameVerdict
+	23, // 42: varve.v1.ClusterWhy.cluster:type_name -> varve.v1.KnownCluster
+	22, // 43: varve.v1.ClusterWhy.why:type_name -> varve.v1.WhyResponse
+	50, // 44: varve.v1.AuditSide.facts:type_name -> varve.v1.LearnedAddress
+	27, // 45: varve.v1.AuditFlip.event:type_name -> varve.v1.AuditEvent
+	50, // 46: varve.v1.AuditFlip.expired:type_name -> varve.v1.LearnedAddress
+	27, // 47: varve.v1.AuditFlip.trigger:type_name -> varve.v1.AuditEvent
+	47, // 48: varve.v1.BisectRequest.request:type_name -> varve.v1.RequestQuestion
+	28, // 49: varve.v1.BisectResponse.flips:type_name -> varve.v1.AuditFlip
+	33, // 50: varve.v1.CorrectionsResponse.corrections:type_name -> varve.v1.Correction
+	34, // 51: varve.v1.CorrectionsResponse.at:type_name -> varve.v1.Moment
+	15, // 52: varve.v1.AuditService.At:input_type -> varve.v1.AuditAtRequest
+	31, // 53: varve.v1.AuditService.Corrections:input_type -> varve.v1.CorrectionsRequest
+	12, // 54: varve.v1.AuditService.Verify:input_type -> varve.v1.AuditVerifyRequest
+	21, // 55: varve.v1.AuditService.Why:input_type -> varve.v1.WhyRequest
+	29, // 56: varve.v1.AuditService.Bisect:input_type -> varve.v1.BisectRequest
+	0,  // 57: varve.v1.AuditService.Diff:input_type -> varve.v1.AuditDiffRequest
+	6,  // 58: varve.v1.AuditService.Provenance:input_type -> varve.v1.ProvenanceRequest
+	8,  // 59: varve.v1.AuditService.Replay:input_type -> varve.v1.AuditReplayRequest
+	16, // 60: varve.v1.AuditService.At:output_type -> varve.v1.AuditAtResponse
+	32, // 61: varve.v1.AuditService.Corrections:output_type -> varve.v1.CorrectionsResponse
+	13, // 62: varve.v1.AuditService.Verify:output_type -> varve.v1.AuditVerifyResponse
+	22, // 63: varve.v1.AuditService.Why:output_type -> varve.v1.WhyResponse
+	30, // 64: varve.v1.AuditService.Bisect:output_type -> varve.v1.BisectResponse
+	1,  // 65: varve.v1.AuditService.Diff:output_type -> varve.v1.AuditDiffResponse
+	7,  // 66: varve.v1.AuditService.Provenance:output_type -> varve.v1.ProvenanceResponse
+	10, // 67: varve.v1.AuditService.Replay:output_type -> varve.v1.AuditReplayResponse
+	60, // [60:68] is the sub-list for method output_type
+	52, // [52:60] is the sub-list for method input_type
+	52, // [52:52] is the sub-list for extension type_name
+	52, // [52:52] is the sub-list for extension extendee
+	0,  // [0:52] is the sub-list for field type_name
 }
 
 func init() { file_api_varve_v1_audit_proto_init() }
@@ -3437,7 +3666,7 @@ func file_api_varve_v1_audit_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_api_varve_v1_audit_proto_rawDesc), len(file_api_varve_v1_audit_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   32,
+			NumMessages:   34,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -208,11 +208,14 @@ type TimelineResponse struct {
 	ToUnixNs           int64                  `protobuf:"varint,2,opt,name=to_unix_ns,json=toUnixNs,proto3" json:"to_unix_ns,omitempty"`
 	RecordedFromUnixNs int64                  `protobuf:"varint,3,opt,name=recorded_from_unix_ns,json=recordedFromUnixNs,proto3" json:"recorded_from_unix_ns,omitempty"` // time of the oldest recorded flow; 0: there is none
 	Parts              []*TrafficPart         `protobuf:"bytes,4,rep,name=parts,proto3" json:"parts,omitempty"`
-	Changes            []*AuditEvent          `protobuf:"bytes,5,rep,name=changes,proto3" json:"changes,omitempty"` // changes of policies, by revision; at most the newest 1000
-	Breaks             []*TrafficBreak        `protobuf:"bytes,6,rep,name=breaks,proto3" json:"breaks,omitempty"`   // sorted by their beginning
-	Silent             []*SilentNode          `protobuf:"bytes,7,rep,name=silent,proto3" json:"silent,omitempty"`
-	unknownFields      protoimpl.UnknownFields
-	sizeCache          protoimpl.SizeCache
+	// Applied events, by revision. Of each table of the state it has the newest 300 if people apply its rows, and else
+	// the newest 50. It has none about the log's bookkeeping.
+	Changes        []*AuditEvent   `protobuf:"bytes,5,rep,name=changes,proto3" json:"changes,omitempty"`
+	Breaks         []*TrafficBreak `protobuf:"bytes,6,rep,name=breaks,proto3" json:"breaks,omitempty"` // sorted by their beginning
+	Silent         []*SilentNode   `protobuf:"bytes,7,rep,name=silent,proto3" json:"silent,omitempty"`
+	ChangesOmitted uint64          `protobuf:"varint,15,opt,name=changes_omitted,json=changesOmitted,proto3" json:"changes_omitted,omitempty"` // how many older changes in the time range are not in changes
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *TimelineResponse) Reset() {
@@ -292,6 +295,13 @@ func (x *TimelineResponse) GetSilent() []*SilentNode {
 		return x.Silent
 	}
 	return nil
+}
+
+func (x *TimelineResponse) GetChangesOmitted() uint64 {
+	if x != nil {
+		return x.ChangesOmitted
+	}
+	return 0
 }
 
 type TrafficPart struct {
@@ -1287,7 +1297,7 @@ const file_api_varve_v1_traffic_proto_rawDesc = "" +
 	"\x05since\x18\x01 \x01(\tR\x05since\x12\x14\n" +
 	"\x05until\x18\x02 \x01(\tR\x05until\x12\x14\n" +
 	"\x05parts\x18\x03 \x01(\rR\x05parts\x12\x1b\n" +
-	"\tthis_node\x18\x04 \x01(\bR\bthisNode\"\xc0\x02\n" +
+	"\tthis_node\x18\x04 \x01(\bR\bthisNode\"\xe9\x02\n" +
 	"\x10TimelineResponse\x12 \n" +
 	"\ffrom_unix_ns\x18\x01 \x01(\x03R\n" +
 	"fromUnixNs\x12\x1c\n" +
@@ -1297,7 +1307,8 @@ const file_api_varve_v1_traffic_proto_rawDesc = "" +
 	"\x05parts\x18\x04 \x03(\v2\x15.varve.v1.TrafficPartR\x05parts\x12.\n" +
 	"\achanges\x18\x05 \x03(\v2\x14.varve.v1.AuditEventR\achanges\x12.\n" +
 	"\x06breaks\x18\x06 \x03(\v2\x16.varve.v1.TrafficBreakR\x06breaks\x12,\n" +
-	"\x06silent\x18\a \x03(\v2\x14.varve.v1.SilentNodeR\x06silent\"Y\n" +
+	"\x06silent\x18\a \x03(\v2\x14.varve.v1.SilentNodeR\x06silent\x12'\n" +
+	"\x0fchanges_omitted\x18\x0f \x01(\x04R\x0echangesOmitted\"Y\n" +
 	"\vTrafficPart\x12\x18\n" +
 	"\aallowed\x18\x01 \x01(\x04R\aallowed\x12\x18\n" +
 	"\arefused\x18\x02 \x01(\x04R\arefused\x12\x16\n" +

@@ -61,9 +61,7 @@ func (a *app) showAt(r *varvev1.AuditAtResponse, summary bool) {
 			g.add("  "+t.Name, fmt.Sprintf("%s, %s", plural(int(t.Rows), "row"), shortHash(t.Digest)))
 		}
 	}
-	for _, c := range r.Counts {
-		g.add("  "+c.What, number(c.Count))
-	}
+	addCounts(g, r)
 	a.printGrid(g, "")
 	if summary {
 		return
@@ -118,10 +116,45 @@ func (a *app) showAt(r *varvev1.AuditAtResponse, summary bool) {
 		g.add(n.Endpoint, n.Name, number(n.Revision), strings.Join(addresses, ", "), orDash(strings.Join(n.Chain, " ")))
 	}
 	a.printGrid(g, "no names")
+	for _, t := range r.State {
+		a.showStateRows(t)
+	}
 	if len(r.Notes) > 0 {
 		a.heading("Notes, the newest of each stream")
 		a.showNotes(r.Notes)
 	}
+}
+
+// addCounts adds a line with the number of rows for each table of the state.
+func addCounts(g *grid, r *varvev1.AuditAtResponse) {
+	if len(r.State) == 0 { // from an agent of an older release
+		for _, c := range r.Counts {
+			g.add("  "+c.What, number(c.Count))
+		}
+	}
+	for _, t := range r.State {
+		if t.RemoteCount > 0 {
+			g.add("  "+t.Name, fmt.Sprintf("%d, and %d of other clusters", t.Count, t.RemoteCount))
+		} else {
+			g.add("  "+t.Name, number(t.Count))
+		}
+	}
+}
+
+func (a *app) showStateRows(t *varvev1.AuditStateTable) {
+	if len(t.Rows) == 0 {
+		return
+	}
+	title := strings.ToUpper(t.Name[:1]) + t.Name[1:]
+	if uint64(len(t.Rows)) == t.RemoteCount {
+		title += " of other clusters"
+	}
+	a.heading(title)
+	g := newGrid("NAME", "REVISION", "ROW")
+	for _, r := range t.Rows {
+		g.add(printableText(r.Name), revisionOrDash(r.Revision), printableText(r.Text))
+	}
+	a.printGrid(g, "")
 }
 
 func (a *app) heading(text string) { fmt.Fprintf(a.stdout, "\n%s\n", a.colors.strong.Sprint(text)) }

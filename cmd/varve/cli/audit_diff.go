@@ -10,6 +10,7 @@ import (
 
 	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/internal/stateapi"
 )
 
 // diffLimit is how many rows of each kind a table shows if --limit is not given.
@@ -22,10 +23,11 @@ func (a *app) auditDiff() *cobra.Command {
 		Short: "Show what happened between two moments",
 		Long: strings.TrimSpace(`
 Show what happened between two moments: the events, the rows of the state that they
-changed, and the changed rows of a node's BPF maps with their rules and revisions. A table
-shows only some rows of each kind and counts the rest. -o json prints one line for each
-change, and all of them unless you give --limit. The exit code is 1 if anything changed.
-Moments are
+changed, and the changed rows of a node's BPF maps with their rules and revisions. Each
+changed object also has a diff of its YAML. A table shows only some rows of each kind and
+counts the rest. -o json prints one line for each change, and all of them unless you give
+--limit. The exit code is 1 if anything changed. The log's own bookkeeping, such as request
+ids, is shown only if --kind names it. Moments are
 ` + momentHelp),
 		Example: `
   varve audit diff 4711 4712
@@ -79,7 +81,7 @@ Moments are
 		_ = cmd.RegisterFlagCompletionFunc(flag, cobra.FixedCompletions(values, cobra.ShellCompDirectiveNoFileComp))
 	}
 	fixed("part", []string{"events", "state", "tables"})
-	fixed("kind", append(kindNames(), "namespace", "node", "identity", "endpoint", "policy", "name"))
+	fixed("kind", append(kindNames(), stateapi.Kinds()...))
 	fixed("map", loggedMaps)
 	return a.withOutput(cmd)
 }
@@ -92,6 +94,7 @@ type diffPrinter struct {
 	differs bool
 	heading string
 	grid    *grid
+	diffs   []string // of the rows in grid
 	counts  []*varvev1.AuditDiffCount
 }
 
@@ -110,8 +113,11 @@ func (p *diffPrinter) part(r *varvev1.AuditDiffResponse) error {
 		p.tableFor("Events", "REVISION", "TIME", "ACTOR", "EVENT").add(p.eventCells(part.Event)...)
 	case *varvev1.AuditDiffResponse_State:
 		s := part.State
-		sign, text := p.sign(s.Was, s.Is)
-		p.tableFor("State", "", "KIND", "NAME", "ROW", "REVISION").add(sign, s.Kind, s.Name, labelShortener.Replace(text), number(s.Revision))
+		sign, text := p.sign(printableText(s.Was), printableText(s.Is))
+		p.tableFor("State", "", "KIND", "NAME", "ROW", "REVISION").add(sign, s.Kind, printableText(s.Name), labelShortener.Replace(text), revisionOrDash(s.Revision))
+		if s.Diff != "" {
+			p.diffs = append(p.diffs, s.Diff)
+		}
 	case *varvev1.AuditDiffResponse_Row:
 		row := part.Row
 		sign, text := p.sign(row.Was, row.Is)
@@ -139,6 +145,8 @@ func (p *diffPrinter) sign(was, is string) (sign, text string) {
 		return p.colors.good.Sprint("+"), is
 	case is == "":
 		return p.colors.bad.Sprint("-"), was
+	case was == is:
+		return p.colors.warn.Sprint("~"), is
 	}
 	return p.colors.warn.Sprint("~"), was + "\n-> " + is
 }
@@ -158,6 +166,33 @@ func (p *diffPrinter) flushTable() {
 		p.printGrid(p.grid, "")
 		p.grid = nil
 	}
+	for _, diff := range p.diffs {
+		fmt.Fprintln(p.stdout)
+		p.printDiff(diff)
+	}
+	p.diffs = nil
+}
+
+// printDiff prints a unified diff in colours.
+func (p *diffPrinter) printDiff(diff string) {
+	for i, line := range strings.Split(strings.TrimSuffix(diff, "\n"), "\n") {
+		switch line = printableText(line); {
+		case i < 2:
+			line = p.colors.strong.Sprint(line)
+		case strings.HasPrefix(line, "+"):
+			line = p.colors.good.Sprint(line)
+		case strings.HasPrefix(line, "-"):
+			line = p.colors.bad.Sprint(line)
+		}
+		fmt.Fprintln(p.stdout, line)
+	}
+}
+
+func revisionOrDash(revision uint64) string {
+	if revision == 0 {
+		return "-"
+	}
+	return number(revision)
 }
 
 // flush prints the last table, and the numbers of changes.

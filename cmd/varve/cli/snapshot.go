@@ -16,6 +16,7 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/cluster"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/stateapi"
 	"github.com/varve-net/varve/log/raftlog"
 	"github.com/varve-net/varve/log/witness"
 	"github.com/varve-net/varve/past"
@@ -79,14 +80,8 @@ is damaged, cut off or of a later format.`,
 				At:      &varvev1.Moment{Revision: uint64(v.Revision()), TimeUnixNs: v.TimeNS()},
 				Cluster: v.Cluster(), Chain: chain[:], StateDigest: digest[:], Node: s.Header.Node,
 			}
-			count := func(what string, n int) {
-				resp.Counts = append(resp.Counts, &varvev1.AuditCount{What: what, Count: uint64(n)})
-			}
-			count("namespaces", countAll(v.Namespaces()))
-			count("nodes", countAll(v.Nodes()))
-			count("identities", countAll(v.Identities()))
-			count("endpoints", countAll(v.Endpoints()))
-			count("policies", countAll(v.Policies()))
+			resp.State = stateapi.Summary(v)
+			resp.Counts = stateapi.Counts(resp.State, "namespace", "node", "identity", "endpoint", "policy") // as in older releases
 			return a.print(resp, func() {
 				g := newGrid()
 				g.add("File", fmt.Sprintf("%s, %d bytes, intact", args[0], s.Bytes))
@@ -100,21 +95,12 @@ is damaged, cut off or of a later format.`,
 				g.add("Cluster", resp.Cluster)
 				g.add("Chain", hex.EncodeToString(resp.Chain))
 				g.add("State digest", hex.EncodeToString(resp.StateDigest))
-				for _, c := range resp.Counts {
-					g.add("  "+c.What, number(c.Count))
-				}
+				addCounts(g, resp)
 				a.printGrid(g, "")
 			})
 		},
 	}
 	return a.withOutput(cmd)
-}
-
-func countAll[T any](seq func(func(T) bool)) (n int) {
-	for range seq {
-		n++
-	}
-	return n
 }
 
 // fileError turns an error about a file's content into the answer no (exit code 1). A missing or unreadable file

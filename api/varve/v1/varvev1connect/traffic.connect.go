@@ -46,7 +46,7 @@ const (
 // TrafficServiceClient is a client for the varve.v1.TrafficService service.
 type TrafficServiceClient interface {
 	// Timeline returns the amount of traffic over time, the connections that worked before and were then
-	// refused, and the changes of policies.
+	// refused, and the changes of the state.
 	Timeline(context.Context, *connect.Request[v1.TimelineRequest]) (*connect.Response[v1.TimelineResponse], error)
 	// Map returns the workloads at a moment, and the connections between them in the time before.
 	Map(context.Context, *connect.Request[v1.TrafficMapRequest]) (*connect.Response[v1.TrafficMapResponse], error)
@@ -115,7 +115,7 @@ func (c *trafficServiceClient) Explain(ctx context.Context, req *connect.Request
 // TrafficServiceHandler is an implementation of the varve.v1.TrafficService service.
 type TrafficServiceHandler interface {
 	// Timeline returns the amount of traffic over time, the connections that worked before and were then
-	// refused, and the changes of policies.
+	// refused, and the changes of the state.
 	Timeline(context.Context, *connect.Request[v1.TimelineRequest]) (*connect.Response[v1.TimelineResponse], error)
 	// Map returns the workloads at a moment, and the connections between them in the time before.
 	Map(context.Context, *connect.Request[v1.TrafficMapRequest]) (*connect.Response[v1.TrafficMapResponse], error)
