@@ -151,6 +151,7 @@ func (s trafficService) Map(ctx context.Context, req *connect.Request[varvev1.Tr
 		for e := range span.view.Endpoints() {
 			sheet.party(traffic.Party{Name: flows.Workload(e.Ref.String()), Kind: traffic.Workload}).Pods++
 		}
+		out.EmptyServices = emptyServices(span.view)
 		request := &varvev1.TrafficMapRequest{At: stamp(span.toNS), Seconds: req.Msg.Seconds, ThisNode: true}
 		out.Silent = askTraffic(ctx, s.Server, func(ctx context.Context, c varvev1connect.TrafficServiceClient) (*connect.Response[varvev1.TrafficMapResponse], error) {
 			return c.Map(ctx, connect.NewRequest(request))

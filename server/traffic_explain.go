@@ -222,7 +222,7 @@ func explanationRank(e *varvev1.ExplainTrafficResponse, refusalText string) int 
 		return explainsAllowed
 	case refusalText != "" && e.Refusal.GetText() != refusalText:
 		return explainsOther
-	case e.Why.GetFlip().GetBefore() == "allowed":
+	case e.Why.GetFlip() != nil && e.Why.Flip.Before != "absent":
 		return explainsBroken
 	}
 	return explainsRefused

@@ -26,7 +26,7 @@ var built embed.FS
 var (
 	readMethods = []string{
 		"AgentService/Status", "TrafficService/Timeline", "TrafficService/Map", "TrafficService/Explain", "AuditService/Replay",
-		"FlowService/Observe",
+		"AuditService/Why", "FlowService/Observe",
 	}
 	writeMethods = []string{"PolicyService/Apply"}
 )

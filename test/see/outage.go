@@ -17,7 +17,9 @@ const (
 	firstLookup  = time.Minute
 	deployment   = 6 * time.Minute
 	secondLookup = 20 * time.Minute
+	typo         = 23 * time.Minute
 	lockdown     = 30 * time.Minute
+	sourceRange  = 36 * time.Minute
 )
 
 // Addresses of a busy cluster.
@@ -25,10 +27,12 @@ var (
 	sharedServer   = netip.MustParseAddr("192.0.2.10") // has two names
 	namelessServer = netip.MustParseAddr("192.0.2.11")
 	outsideClient  = netip.MustParseAddr("198.51.100.7")
+	shopVIP        = netip.MustParseAddr("203.0.113.1")
 	newPod         = netip.MustParseAddr("10.1.255.1")
 )
 
-// writeBusyLog adds many changes. Only one of them breaks something: carol's policy isolates the namespace team-01.
+// writeBusyLog adds many changes. Three of them break something: dave's selector matches no pod, carol's policy
+// isolates the namespace team-01, and erin's source range keeps a client out.
 func (s shape) writeBusyLog(w *logWriter, broken time.Time) {
 	harmless := func(at time.Time, name string) {
 		w.policy(at, "bob", `{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: `+name+`, namespace: elsewhere}, spec: {podSelector: {}}}`)
@@ -41,7 +45,21 @@ func (s shape) writeBusyLog(w *logWriter, broken time.Time) {
 			at = at.Add(2 * time.Second)
 		}
 	}
+	service := func(after time.Duration, user, name, app string, last byte, ranges ...string) {
+		w.change(broken.Add(after), user, &eventpb.Event{Payload: &eventpb.Event_ServiceSet{ServiceSet: &eventpb.ServiceSet{
+			Ref:             &eventpb.ServiceRef{Namespace: "team-00", Name: name},
+			Type:            eventpb.ServiceType_LOAD_BALANCER,
+			ClusterIps:      [][]byte{{10, 96, 0, last}},
+			LoadBalancerIps: [][]byte{{203, 0, 113, last}},
+			SourceRanges:    ranges,
+			Ports:           []*eventpb.ServicePort{{Protocol: uint32(policy.ProtoTCP), Port: 80}},
+			Selector:        map[string]string{"app": app},
+			SelectEndpoints: true,
+		}}})
+	}
 	harmless(broken.Add(time.Millisecond), "innocent")
+	service(time.Second, "ci", "shop", "web", 1)
+	service(time.Second, "ci", "cart", "cart", 2)
 	lookUp(firstLookup, "old.example.com.")
 	w.endpoint(broken.Add(deployment), "team-03", "web-1", newPod)
 	for i := range 60 {
@@ -49,8 +67,10 @@ func (s shape) writeBusyLog(w *logWriter, broken time.Time) {
 		w.change(broken.Add(deployment+time.Duration(1+i)*10*time.Second), "ci", &eventpb.Event{Payload: &eventpb.Event_NamespaceSet{NamespaceSet: set}})
 	}
 	lookUp(secondLookup, "new.example.com.")
+	service(typo, "dave", "cart", "crat", 2)
 	w.policy(broken.Add(lockdown), "carol", `{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: lockdown, namespace: team-01}, spec: {podSelector: {}}}`)
 	harmless(broken.Add(lockdown+time.Millisecond), "bystander")
+	service(sourceRange, "erin", "shop", "web", 1, "192.0.2.0/24")
 }
 
 // busyFlows changes and completes the flows of a block, so that they fit writeBusyLog. after is the time since team-03/db is blocked.
@@ -72,6 +92,12 @@ func (s shape) busyFlows(seen []flows.Flow, at time.Time, after time.Duration) [
 	}
 	inward := s.flow(line{0, 0}, at, false, 50)
 	inward.Src, inward.SrcName, inward.SrcIdentity = outsideClient, "", abi.IdentityWorld
+	if after > sourceRange {
+		kept := inward
+		kept.Dst, kept.DstName, kept.DstIdentity, kept.Port = shopVIP, "", abi.IdentityWorld, 80
+		kept.Verdict, kept.Reason = flows.Dropped, abi.OutsideRange
+		seen = append(seen, kept)
+	}
 	seen = append(seen, inward, outward(2, namelessServer))
 	if after > firstLookup {
 		seen = append(seen, outward(0, sharedServer))

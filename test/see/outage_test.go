@@ -12,7 +12,7 @@ const holdAnswers = `(() => {
 	window.asked = new Set();
 	const open = new Promise((go) => (window.answer = go));
 	window.fetch = async (url, request) => {
-		if (url.endsWith("/Explain")) {
+		if (/Explain|Why/.test(url)) {
 			asked.add(request.body);
 			await open;
 			if (window.fails) return new Response('{"code": "unavailable", "message": "The log is busy."}', {status: 503});
@@ -35,10 +35,13 @@ func TestBusyCluster(t *testing.T) {
 	b.run(`answer()`)
 	b.sees("when carol changed policy team-01/lockdown")
 	b.sees("when anna changed policy team-03/db") // although the client has a new pod
+	b.sees("when dave changed service team-00/cart. Service team-00/cart has no backend")
+	b.sees("world (clients) can’t reach service team-00/shop")
+	b.sees("when erin changed service team-00/shop")
 	b.waits(`!document.body.innerText.includes("asking the log")`, "to have all answers")
-	b.holds(`asked.size <= 48 && Number(document.querySelector("#unasked small").textContent) > 100`, "asks few questions about many broken lines")
+	b.holds(`asked.size <= 32 + 16 + 1 && Number(document.querySelector("#unasked small").textContent) > 100`, "asks few questions about many broken lines")
 	b.holds(`!document.body.innerText.includes("bob changed")`, "does not blame the author of harmless policies")
-	b.holds(`[...document.querySelectorAll(".mark.hot text")].map((e) => e.textContent.split(" ")[0]).join() === "team-03/db,team-01/lockdown"`, "marks the two causes")
+	b.holds(`[...document.querySelectorAll(".mark.hot title")].map((e) => e.textContent.split(" ")[1]).join() === "anna,dave,carol,erin"`, "marks the causes")
 	b.holds(marksApart, "draws no mark or label over another one")
 	b.photographs("outage")
 
@@ -70,7 +73,7 @@ func (b *browser) keepsNames() {
 	b.run(`location.hash = "from=team-00/api&to=world&flows"`) // as in links of earlier releases
 	b.hasRows("team-00/api-0", "world (servers)", "192.0.2.11")
 	b.sees("varve audit why --from team-00/api-0 --to 192.0.2.11")
-	b.run(`location.hash = "party=world (clients)&flows"`)
+	b.run(`location.hash = "party=world (clients)&flows&verdict=forwarded"`)
 	b.hasRows("world (clients)", "team-00/web-0")
 }
 
@@ -91,6 +94,7 @@ func (b *browser) showsWhatIf() {
 		return e.contains(document.elementFromPoint(r.left + 20, r.bottom - 2));
 	})(document.querySelector(s)))`, "shows the result without scrolling")
 	b.photographs("whatif")
+
 }
 
 // holds checks an expression once.

@@ -106,6 +106,14 @@ export interface Traffic {
   parties: Party[];
   ways: Way[];
   silent: Silent[];
+  emptyServices: EmptyService[];
+}
+
+/** EmptyService is a service without a ready backend. */
+export interface EmptyService {
+  name: string;
+  port: string;
+  revision: number; // of its last change
 }
 
 export interface LogEvent {
@@ -177,18 +185,26 @@ export interface Request {
   problem: string;
 }
 
-export interface Explanation {
+/** Answer is that of `varve audit why`. */
+export interface Answer {
+  outcome: string;
+  reason: string; // "policy", "no-backend"
+  explanation: string;
+  caveat: string; // what the log cannot know
+  revision: number;
+  sides: Side[];
+  events: LogEvent[];
+  flip?: { time: number; before: string; reason: string; event?: LogEvent; expired?: string }; // expired: a DNS name
+}
+
+/** Explanation is the Answer about a recorded flow. */
+export interface Explanation extends Answer {
   from: string;
   to: string;
   seen: number;
   node: string;
   problem: string;
   enforcement: string;
-  outcome: string;
-  revision: number;
-  sides: Side[];
-  events: LogEvent[];
-  flip?: { revision: number; time: number; before: string; after: string; event?: LogEvent; expired?: string }; // expired: a DNS name
   policies: Source[];
   before?: Source;
   requests: Request[];
@@ -413,6 +429,7 @@ export async function getMap(at: string, seconds: number, signal?: AbortSignal):
     to: ms(r.toUnixNs),
     parties: parties.flatMap((p) => (p.name === "world" ? outside.map((name) => ({ ...p, name })) : p)),
     ways,
+    emptyServices: list(r.emptyServices).map((s) => ({ name: s.name ?? "", port: s.port ?? "", revision: num(s.revision) })),
     silent: list(r.silent).map((s) => ({ node: s.node ?? "", reason: s.reason ?? "" })),
   };
 }
@@ -438,9 +455,33 @@ export async function getTimeline(since: string, until: string, parts: number, s
   };
 }
 
+function answer(why: Json): Answer {
+  return {
+    outcome: why.outcome ?? "",
+    reason: why.reason ?? "",
+    explanation: why.explanation ?? "",
+    caveat: why.caveat ?? "",
+    revision: num(why.revision),
+    sides: list(why.sides).map((s) => ({ direction: s.direction ?? "", subject: s.subject ?? "", allowed: s.allowed ?? false, reason: s.reason ?? "" })),
+    events: list(why.events).map(logEvent),
+    flip: why.flip && {
+      time: ms(why.flip.timeUnixNs),
+      before: why.flip.before ?? "",
+      reason: why.flip.reason ?? "",
+      event: why.flip.event && logEvent(why.flip.event),
+      // With a trigger, the event is the change of policy that kept the name from being looked up again.
+      expired: why.flip.trigger ? undefined : why.flip.expired?.[0]?.name?.replace(/\.$/, ""),
+    },
+  };
+}
+
+/** whyNoBackend asks as the host of the backends, which policies let in. So only the service itself changes the answer. */
+export async function whyNoBackend(s: EmptyService, revision: number): Promise<Answer> {
+  return answer(await call("AuditService/Why", { from: "reserved:host", to: `service:${s.name}`, port: s.port, at: String(revision) }));
+}
+
 export async function explain(way: Pick<Way, "from" | "to" | "port" | "refusal">, at: string, seconds: number, signal?: AbortSignal): Promise<Explanation> {
   const r = await call("TrafficService/Explain", { from: apiName(way.from), to: apiName(way.to), port: way.port, refusalText: way.refusal?.text, at, seconds }, signal);
-  const why = r.why ?? {};
   return {
     from: r.from ?? "",
     to: r.to ?? "",
@@ -448,18 +489,7 @@ export async function explain(way: Pick<Way, "from" | "to" | "port" | "refusal">
     node: r.node ?? "",
     problem: r.problem ?? "",
     enforcement: r.enforcement ?? "",
-    outcome: why.outcome ?? "",
-    revision: num(why.revision),
-    sides: list(why.sides).map((s) => ({ direction: s.direction ?? "", subject: s.subject ?? "", allowed: s.allowed ?? false, reason: s.reason ?? "" })),
-    events: list(why.events).map(logEvent),
-    flip: why.flip && {
-      revision: num(why.flip.revision),
-      time: ms(why.flip.timeUnixNs),
-      before: why.flip.before ?? "",
-      after: why.flip.after ?? "",
-      event: why.flip.event && logEvent(why.flip.event),
-      expired: why.flip.expired?.[0]?.name?.replace(/\.$/, ""),
-    },
+    ...answer(r.why ?? {}),
     policies: list(r.policies).map(source),
     before: r.before && source(r.before),
     requests: list(r.requests).map(request),

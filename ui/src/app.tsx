@@ -8,6 +8,7 @@ import { nameOf, objectOf, verbOf } from "./events";
 import { Legend, Picture } from "./map";
 import type { Line, Spot } from "./model";
 import { Panel } from "./panel";
+import { startAskingAboutServices } from "./services";
 import { nothing, show, view } from "./state";
 import { Table } from "./table";
 import { move, Slider, step } from "./timeline";
@@ -197,4 +198,5 @@ function App() {
 
 start();
 startAsking();
+startAskingAboutServices();
 render(<App />, document.body);

@@ -1,8 +1,9 @@
 // What broke each connection. The log answers that, as for `varve audit why`. Nothing here looks at what else happened at that time.
 import { computed, effect, signal } from "@preact/signals";
-import { explain, type Break, type Explanation, type LogEvent, type Way } from "./api";
+import { explain, outsideServers, type Break, type Explanation, type LogEvent, type Way } from "./api";
 import { moment, picture, proven, timeline, traffic } from "./data";
 import type { Line } from "./model";
+import { losses } from "./services";
 
 /** Cause is what the log says about a refused connection. */
 export type Cause =
@@ -50,7 +51,8 @@ function inTurns<T>(items: T[], groupOf: (item: T) => string, enough: number): T
 export const refuser = (w: Way) => `${w.refusedBy} ${w.refusedBy === "egress" ? w.from : w.to}`;
 
 /** The record has a connection to a service under the name of its backend. So only the log knows whether one that got no backend worked before. */
-const mayBeBroken = (w: Way) => w.refused > 0 && (w.worked > 0 || (!w.refusal && !w.reason.startsWith("policy")));
+const mayBeBroken = (w: Way) => w.refused > 0 && (w.worked > 0 || w.to.startsWith("service ") || w.to === outsideServers || (!w.refusal && !w.reason.startsWith("policy")));
+const ofService = new Set(["no-service", "no-port", "no-backend", "no-local-backend", "source-range", "not-announced"]);
 
 /** newestFirst gives the same order at each update, so that the same lines are asked about. */
 const newestFirst = (a: Way | Break, b: Way | Break) => b.since - a.since || (keyOf(a) < keyOf(b) ? -1 : 1);
@@ -109,7 +111,7 @@ export function startAsking(): void {
     askNext();
   });
   effect(() => {
-    const broke = traffic.value?.ways.filter((w) => !w.worked && mayBeBroken(w) && causeOf(w).is === "event") ?? [];
+    const broke = traffic.value?.ways.filter((w) => !w.worked && mayBeBroken(w) && causeOf(w).is === "event" && ofService.has(explanationOf(w)!.reason)) ?? [];
     if (broke.length || proven.peek().size) proven.value = new Set(broke);
   });
   setInterval(repeat, 5000);
@@ -122,7 +124,7 @@ export function causeIn({ problem, outcome, flip }: Explanation): Cause {
   if (!flip?.event) return { is: "unknown", reason: "The log has denied it since its oldest record." };
   if (flip.expired) return { is: "expiry", name: flip.expired, time: flip.time };
   if (!flip.event.kept) return { is: "unknown", reason: "The log has deleted the event." };
-  return { is: flip.before === "allowed" ? "event" : "new", event: flip.event };
+  return { is: flip.before === "absent" ? "new" : "event", event: flip.event };
 }
 
 function causeAt(key: string): Cause {
@@ -131,6 +133,8 @@ function causeAt(key: string): Cause {
   return a.explanation ? causeIn(a.explanation) : { is: "unknown", reason: a.error ?? "" };
 }
 
+const explanationOf = (w: Way) => answers.value.get(lineKey(w))?.explanation;
+
 export const causeOf = (w: Way): Cause => causeAt(lineKey(w));
 
 /** undecided is true while the page waits for the log to say whether a refused connection was allowed before. */
@@ -138,14 +142,15 @@ export const undecided = computed(() => [...questions.value.values()].some((q) =
 
 /** explained returns a connection with the request or name that its cause is about. */
 export function explained(w: Way): Way {
-  const e = answers.value.get(lineKey(w))?.explanation;
+  const e = explanationOf(w);
   return e ? { ...w, refusal: e.refusal } : w;
 }
 
-/** blamed has the events that broke a connection of the map or the timeline, by revision. */
+/** blamed has the events that broke a connection of the map or the timeline, or a service, by revision. */
 export const blamed = computed<Map<number, LogEvent>>(() => {
   const keys = [...questions.value.keys(), ...(timeline.value?.breaks.map((b) => keyOf(b)) ?? [])];
-  return new Map(keys.map(causeAt).flatMap((c) => (c.is === "event" ? [[c.event.revision, c.event] as const] : [])));
+  const events = [...losses.value, ...keys.map(causeAt).flatMap((c) => (c.is === "event" ? c.event : []))];
+  return new Map(events.map((e) => [e.revision, e]));
 });
 
 /** changes are those of the timeline, and the blamed events that it leaves out. */

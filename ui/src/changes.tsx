@@ -4,6 +4,7 @@ import type { LogEvent } from "./api";
 import { blamed, changes } from "./causes";
 import { timeline } from "./data";
 import { isPolicy, nameOf, objectOf, topicOf, verbOf } from "./events";
+import { losses } from "./services";
 import { view } from "./state";
 import { full, when, who } from "./text";
 import { move } from "./timeline";
@@ -89,7 +90,7 @@ function Change({ event: e, inner = false }: { event: LogEvent; inner?: boolean 
       <button title={e.text} onClick={() => move(e.time + 1)}>
         <span class="n">{isPolicy(e) ? nameOf(e) : objectOf(e)}</span>
         <span class="r">{when(e.time)}</span>
-        <small>{verbOf(e)} by {who(e.actor)}, revision {full(e.revision)}{blamed.value.has(e.revision) && <b class="bad"> · drops began</b>}</small>
+        <small>{verbOf(e)} by {who(e.actor)}, revision {full(e.revision)}{blamed.value.has(e.revision) && <b class="bad"> · {losses.value.some((l) => l.revision === e.revision) ? "took the last backend" : "drops began"}</b>}</small>
       </button>
     </li>
   );

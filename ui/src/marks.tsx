@@ -30,19 +30,27 @@ export function marksOf(changes: LogEvent[], x: (time: number) => number): Mark[
   return marks.sort((a, b) => a.x - b.x);
 }
 
+interface Label {
+  text: string;
+  from: number;
+  to: number;
+}
+
 /** labels places the texts of the marks. A text may cover what nodes report. That of a change that broke a connection may cover any harmless mark. */
-function labels(marks: Mark[], w: number): Map<Mark, { text: string; from: number; to: number }> {
-  const placed = new Map<Mark, { text: string; from: number; to: number }>();
+function labels(marks: Mark[], w: number): Map<Mark, Label> {
+  const placed = new Map<Mark, Label>();
   for (const m of marks.filter((m) => weight(m.lead) > 0).toSorted((a, b) => weight(b.lead) - weight(a.lead) || b.x - a.x)) {
     const hot = lookOf(m.lead) === "hot";
-    const text = (isPolicy(m.lead) ? nameOf(m.lead) : objectOf(m.lead)) + (m.events.length > 1 ? ` +${full(m.events.length - 1)}` : "");
-    const wide = width(text, hot ? 12 : 11);
-    const free = (from: number) =>
-      from > 0 && from + wide < w &&
-      ![...placed.values()].some((l) => from < l.to + 8 && l.from < from + wide + 8) &&
-      !marks.some((o) => o !== m && weight(o.lead) >= (hot ? weight(m.lead) : 1) && o.x > from - 8 && o.x < from + wide + 8);
-    const from = [m.x + 9, m.x - 9 - wide].slice(0, hot ? 2 : 1).find(free);
-    if (from !== undefined) placed.set(m, { text, from, to: from + wide });
+    const name = (isPolicy(m.lead) ? nameOf(m.lead) : objectOf(m.lead)) + (m.events.length > 1 ? ` +${full(m.events.length - 1)}` : "");
+    const places = (hot ? [name, name.slice(name.lastIndexOf("/") + 1)] : [name]).flatMap((text) => {
+      const wide = width(text, hot ? 12.6 : 11); // bold letters are wider
+      return (hot ? [m.x + 9, m.x - 9 - wide] : [m.x + 9]).map((from): Label => ({ text, from, to: from + wide }));
+    });
+    const free = places.find(({ from, to }) =>
+      from > 0 && to < w &&
+      ![...placed.values()].some((l) => from < l.to + 8 && l.from < to + 8) &&
+      !marks.some((o) => o !== m && weight(o.lead) >= (hot ? weight(m.lead) : 1) && o.x > from - 8 && o.x < to + 8));
+    if (free) placed.set(m, free);
   }
   return placed;
 }

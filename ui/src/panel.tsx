@@ -8,6 +8,7 @@ import { Covered, SilentNodes } from "./coverage";
 import { coverage, moment, now, picture, seconds, selected, timeline, traffic } from "./data";
 import { because, deed } from "./events";
 import { standingOf, type Line, type Spot } from "./model";
+import { ServiceCards, ServiceRows } from "./services";
 import { nothing, show, view, write } from "./state";
 import { move } from "./timeline";
 import { clock, count, full, long, refusals, when, who } from "./text";
@@ -71,13 +72,14 @@ function Overview() {
   const isAsked = (c: Line[]) => causeOf(c[0]!.ways[0]!).is !== "unasked";
   const [asked, unasked] = [broken.filter(isAsked), broken.filter((c) => !isAsked(c)).flat()];
   const refused = s.lines.filter((l) => l.standing === "refused").sort((a, b) => b.count - a.count);
+  const calm = traffic.value!.emptyServices.length ? "No recorded connection is broken" : "Nothing is broken";
   const at = view.value.at || now();
   const last = t?.breaks.filter((b) => b.since <= at).at(-1);
   const covered = broken.length || undecided.value ? null : coverage.value;
   const silent = [...new Map([...(covered?.silent ?? []), ...traffic.value!.silent].map((n) => [n.node, n])).values()];
   return (
     <>
-      {broken.length === 0 && <h1>{silent.length ? "Incomplete: something may be broken" : covered ? "Nothing is broken" : "Asking all nodes …"}</h1>}
+      {broken.length === 0 && <h1>{silent.length ? "Incomplete: something may be broken" : covered ? calm : "Asking all nodes …"}</h1>}
       <SilentNodes nodes={silent} />
       {covered && (
         <>
@@ -96,6 +98,7 @@ function Overview() {
         </>
       )}
       {asked.slice(0, 4).map((c) => <Broken key={c[0]!.id} lines={c} />)}
+      <ServiceCards />
       {asked.length > 4 && (
         <>
           <h2>Also broken <small>{asked.length - 4}</small></h2>
@@ -109,6 +112,7 @@ function Overview() {
           <ul class="rows">{unasked.slice(0, 5).map((l) => <Row key={l.id} line={l} />)}</ul>
         </>
       )}
+      <ServiceRows />
       <Changes />
       {refused.length > 0 && (
         <>
@@ -233,9 +237,11 @@ function Because({ e, way }: { e: Explanation; way: Way }) {
   return (
     <>
       {e.problem && <p class="note">{e.problem}</p>}
+      {e.explanation && <p class="answer">{way.refused === 0 && e.outcome === "denied" && "This node let the packets pass, but the log says: "}{e.explanation}</p>}
+      {e.caveat && <p class="note">{e.caveat}</p>}
       {e.policies.map((p) => <Policy key={p.name} p={p} before={broken && p === changed ? e.before : undefined} />)}
       {e.enforcement && <p class="note">{e.enforcement}</p>}
-      {!e.problem && !e.enforcement && e.policies.length === 0 && (
+      {!e.problem && !e.enforcement && !e.explanation && e.policies.length === 0 && (
         <>
           <h2>The rule</h2>
           {e.sides.map((s) => <p key={s.direction}>{s.direction === "egress" ? "Egress" : "Ingress"} of {s.subject}: {s.allowed ? "allowed" : "denied"} ({s.reason}).</p>)}

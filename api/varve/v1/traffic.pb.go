@@ -131,7 +131,7 @@ func (x TrafficParty_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use TrafficParty_Kind.Descriptor instead.
 func (TrafficParty_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_api_varve_v1_traffic_proto_rawDescGZIP(), []int{8, 0}
+	return file_api_varve_v1_traffic_proto_rawDescGZIP(), []int{9, 0}
 }
 
 type TimelineRequest struct {
@@ -645,6 +645,7 @@ type TrafficMapResponse struct {
 	Parties       []*TrafficParty        `protobuf:"bytes,4,rep,name=parties,proto3" json:"parties,omitempty"`
 	Lines         []*TrafficLine         `protobuf:"bytes,5,rep,name=lines,proto3" json:"lines,omitempty"`
 	Silent        []*SilentNode          `protobuf:"bytes,6,rep,name=silent,proto3" json:"silent,omitempty"`
+	EmptyServices []*EmptyService        `protobuf:"bytes,7,rep,name=empty_services,json=emptyServices,proto3" json:"empty_services,omitempty"` // the one that changed last first; not set with this_node
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -721,6 +722,75 @@ func (x *TrafficMapResponse) GetSilent() []*SilentNode {
 	return nil
 }
 
+func (x *TrafficMapResponse) GetEmptyServices() []*EmptyService {
+	if x != nil {
+		return x.EmptyServices
+	}
+	return nil
+}
+
+// EmptyService is a service without a backend for new connections. The clients' own network stacks refuse such
+// connections, so they are in no line. AuditService.Why explains it.
+type EmptyService struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`          // "shop/web"
+	Port          string                 `protobuf:"bytes,2,opt,name=port,proto3" json:"port,omitempty"`          // its first port, "80/tcp"
+	Revision      uint64                 `protobuf:"varint,3,opt,name=revision,proto3" json:"revision,omitempty"` // of the last change of the service or its backends
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EmptyService) Reset() {
+	*x = EmptyService{}
+	mi := &file_api_varve_v1_traffic_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EmptyService) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EmptyService) ProtoMessage() {}
+
+func (x *EmptyService) ProtoReflect() protoreflect.Message {
+	mi := &file_api_varve_v1_traffic_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EmptyService.ProtoReflect.Descriptor instead.
+func (*EmptyService) Descriptor() ([]byte, []int) {
+	return file_api_varve_v1_traffic_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *EmptyService) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *EmptyService) GetPort() string {
+	if x != nil {
+		return x.Port
+	}
+	return ""
+}
+
+func (x *EmptyService) GetRevision() uint64 {
+	if x != nil {
+		return x.Revision
+	}
+	return 0
+}
+
 type TrafficParty struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -732,7 +802,7 @@ type TrafficParty struct {
 
 func (x *TrafficParty) Reset() {
 	*x = TrafficParty{}
-	mi := &file_api_varve_v1_traffic_proto_msgTypes[8]
+	mi := &file_api_varve_v1_traffic_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -744,7 +814,7 @@ func (x *TrafficParty) String() string {
 func (*TrafficParty) ProtoMessage() {}
 
 func (x *TrafficParty) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_traffic_proto_msgTypes[8]
+	mi := &file_api_varve_v1_traffic_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -757,7 +827,7 @@ func (x *TrafficParty) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrafficParty.ProtoReflect.Descriptor instead.
 func (*TrafficParty) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_traffic_proto_rawDescGZIP(), []int{8}
+	return file_api_varve_v1_traffic_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *TrafficParty) GetName() string {
@@ -803,7 +873,7 @@ type TrafficLine struct {
 
 func (x *TrafficLine) Reset() {
 	*x = TrafficLine{}
-	mi := &file_api_varve_v1_traffic_proto_msgTypes[9]
+	mi := &file_api_varve_v1_traffic_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -815,7 +885,7 @@ func (x *TrafficLine) String() string {
 func (*TrafficLine) ProtoMessage() {}
 
 func (x *TrafficLine) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_traffic_proto_msgTypes[9]
+	mi := &file_api_varve_v1_traffic_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -828,7 +898,7 @@ func (x *TrafficLine) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrafficLine.ProtoReflect.Descriptor instead.
 func (*TrafficLine) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_traffic_proto_rawDescGZIP(), []int{9}
+	return file_api_varve_v1_traffic_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *TrafficLine) GetFrom() uint32 {
@@ -924,7 +994,7 @@ type ExplainTrafficRequest struct {
 
 func (x *ExplainTrafficRequest) Reset() {
 	*x = ExplainTrafficRequest{}
-	mi := &file_api_varve_v1_traffic_proto_msgTypes[10]
+	mi := &file_api_varve_v1_traffic_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -936,7 +1006,7 @@ func (x *ExplainTrafficRequest) String() string {
 func (*ExplainTrafficRequest) ProtoMessage() {}
 
 func (x *ExplainTrafficRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_traffic_proto_msgTypes[10]
+	mi := &file_api_varve_v1_traffic_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -949,7 +1019,7 @@ func (x *ExplainTrafficRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainTrafficRequest.ProtoReflect.Descriptor instead.
 func (*ExplainTrafficRequest) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_traffic_proto_rawDescGZIP(), []int{10}
+	return file_api_varve_v1_traffic_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ExplainTrafficRequest) GetFrom() string {
@@ -1030,7 +1100,7 @@ type ExplainTrafficResponse struct {
 
 func (x *ExplainTrafficResponse) Reset() {
 	*x = ExplainTrafficResponse{}
-	mi := &file_api_varve_v1_traffic_proto_msgTypes[11]
+	mi := &file_api_varve_v1_traffic_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1042,7 +1112,7 @@ func (x *ExplainTrafficResponse) String() string {
 func (*ExplainTrafficResponse) ProtoMessage() {}
 
 func (x *ExplainTrafficResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_traffic_proto_msgTypes[11]
+	mi := &file_api_varve_v1_traffic_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1055,7 +1125,7 @@ func (x *ExplainTrafficResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainTrafficResponse.ProtoReflect.Descriptor instead.
 func (*ExplainTrafficResponse) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_traffic_proto_rawDescGZIP(), []int{11}
+	return file_api_varve_v1_traffic_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ExplainTrafficResponse) GetFrom() string {
@@ -1156,7 +1226,7 @@ type PolicySource struct {
 
 func (x *PolicySource) Reset() {
 	*x = PolicySource{}
-	mi := &file_api_varve_v1_traffic_proto_msgTypes[12]
+	mi := &file_api_varve_v1_traffic_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1168,7 +1238,7 @@ func (x *PolicySource) String() string {
 func (*PolicySource) ProtoMessage() {}
 
 func (x *PolicySource) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_traffic_proto_msgTypes[12]
+	mi := &file_api_varve_v1_traffic_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1181,7 +1251,7 @@ func (x *PolicySource) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PolicySource.ProtoReflect.Descriptor instead.
 func (*PolicySource) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_traffic_proto_rawDescGZIP(), []int{12}
+	return file_api_varve_v1_traffic_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *PolicySource) GetRef() *eventpb.PolicyRef {
@@ -1232,7 +1302,7 @@ type PolicyMark struct {
 
 func (x *PolicyMark) Reset() {
 	*x = PolicyMark{}
-	mi := &file_api_varve_v1_traffic_proto_msgTypes[13]
+	mi := &file_api_varve_v1_traffic_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1244,7 +1314,7 @@ func (x *PolicyMark) String() string {
 func (*PolicyMark) ProtoMessage() {}
 
 func (x *PolicyMark) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_traffic_proto_msgTypes[13]
+	mi := &file_api_varve_v1_traffic_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1257,7 +1327,7 @@ func (x *PolicyMark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PolicyMark.ProtoReflect.Descriptor instead.
 func (*PolicyMark) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_traffic_proto_rawDescGZIP(), []int{13}
+	return file_api_varve_v1_traffic_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *PolicyMark) GetFirst() uint32 {
@@ -1339,7 +1409,7 @@ const file_api_varve_v1_traffic_proto_rawDesc = "" +
 	"\x11TrafficMapRequest\x12\x0e\n" +
 	"\x02at\x18\x01 \x01(\tR\x02at\x12\x18\n" +
 	"\aseconds\x18\x02 \x01(\rR\aseconds\x12\x1b\n" +
-	"\tthis_node\x18\x03 \x01(\bR\bthisNode\"\x83\x02\n" +
+	"\tthis_node\x18\x03 \x01(\bR\bthisNode\"\xc2\x02\n" +
 	"\x12TrafficMapResponse\x12 \n" +
 	"\x02at\x18\x01 \x01(\v2\x10.varve.v1.MomentR\x02at\x12 \n" +
 	"\ffrom_unix_ns\x18\x02 \x01(\x03R\n" +
@@ -1348,7 +1418,12 @@ const file_api_varve_v1_traffic_proto_rawDesc = "" +
 	"to_unix_ns\x18\x03 \x01(\x03R\btoUnixNs\x120\n" +
 	"\aparties\x18\x04 \x03(\v2\x16.varve.v1.TrafficPartyR\aparties\x12+\n" +
 	"\x05lines\x18\x05 \x03(\v2\x15.varve.v1.TrafficLineR\x05lines\x12,\n" +
-	"\x06silent\x18\x06 \x03(\v2\x14.varve.v1.SilentNodeR\x06silent\"\xc1\x01\n" +
+	"\x06silent\x18\x06 \x03(\v2\x14.varve.v1.SilentNodeR\x06silent\x12=\n" +
+	"\x0eempty_services\x18\a \x03(\v2\x16.varve.v1.EmptyServiceR\remptyServices\"R\n" +
+	"\fEmptyService\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
+	"\x04port\x18\x02 \x01(\tR\x04port\x12\x1a\n" +
+	"\brevision\x18\x03 \x01(\x04R\brevision\"\xc1\x01\n" +
 	"\fTrafficParty\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12/\n" +
 	"\x04kind\x18\x02 \x01(\x0e2\x1b.varve.v1.TrafficParty.KindR\x04kind\x12\x12\n" +
@@ -1427,7 +1502,7 @@ func file_api_varve_v1_traffic_proto_rawDescGZIP() []byte {
 }
 
 var file_api_varve_v1_traffic_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_api_varve_v1_traffic_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
+var file_api_varve_v1_traffic_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
 var file_api_varve_v1_traffic_proto_goTypes = []any{
 	(TrafficRefusal_Kind)(0),       // 0: varve.v1.TrafficRefusal.Kind
 	(TrafficParty_Kind)(0),         // 1: varve.v1.TrafficParty.Kind
@@ -1439,52 +1514,54 @@ var file_api_varve_v1_traffic_proto_goTypes = []any{
 	(*SilentNode)(nil),             // 7: varve.v1.SilentNode
 	(*TrafficMapRequest)(nil),      // 8: varve.v1.TrafficMapRequest
 	(*TrafficMapResponse)(nil),     // 9: varve.v1.TrafficMapResponse
-	(*TrafficParty)(nil),           // 10: varve.v1.TrafficParty
-	(*TrafficLine)(nil),            // 11: varve.v1.TrafficLine
-	(*ExplainTrafficRequest)(nil),  // 12: varve.v1.ExplainTrafficRequest
-	(*ExplainTrafficResponse)(nil), // 13: varve.v1.ExplainTrafficResponse
-	(*PolicySource)(nil),           // 14: varve.v1.PolicySource
-	(*PolicyMark)(nil),             // 15: varve.v1.PolicyMark
-	(*AuditEvent)(nil),             // 16: varve.v1.AuditEvent
-	(*RequestQuestion)(nil),        // 17: varve.v1.RequestQuestion
-	(*Moment)(nil),                 // 18: varve.v1.Moment
-	(*WhyResponse)(nil),            // 19: varve.v1.WhyResponse
-	(*Flow)(nil),                   // 20: varve.v1.Flow
-	(*eventpb.PolicyRef)(nil),      // 21: varve.event.v1.PolicyRef
+	(*EmptyService)(nil),           // 10: varve.v1.EmptyService
+	(*TrafficParty)(nil),           // 11: varve.v1.TrafficParty
+	(*TrafficLine)(nil),            // 12: varve.v1.TrafficLine
+	(*ExplainTrafficRequest)(nil),  // 13: varve.v1.ExplainTrafficRequest
+	(*ExplainTrafficResponse)(nil), // 14: varve.v1.ExplainTrafficResponse
+	(*PolicySource)(nil),           // 15: varve.v1.PolicySource
+	(*PolicyMark)(nil),             // 16: varve.v1.PolicyMark
+	(*AuditEvent)(nil),             // 17: varve.v1.AuditEvent
+	(*RequestQuestion)(nil),        // 18: varve.v1.RequestQuestion
+	(*Moment)(nil),                 // 19: varve.v1.Moment
+	(*WhyResponse)(nil),            // 20: varve.v1.WhyResponse
+	(*Flow)(nil),                   // 21: varve.v1.Flow
+	(*eventpb.PolicyRef)(nil),      // 22: varve.event.v1.PolicyRef
 }
 var file_api_varve_v1_traffic_proto_depIdxs = []int32{
 	4,  // 0: varve.v1.TimelineResponse.parts:type_name -> varve.v1.TrafficPart
-	16, // 1: varve.v1.TimelineResponse.changes:type_name -> varve.v1.AuditEvent
+	17, // 1: varve.v1.TimelineResponse.changes:type_name -> varve.v1.AuditEvent
 	5,  // 2: varve.v1.TimelineResponse.breaks:type_name -> varve.v1.TrafficBreak
 	7,  // 3: varve.v1.TimelineResponse.silent:type_name -> varve.v1.SilentNode
 	6,  // 4: varve.v1.TrafficBreak.refusal:type_name -> varve.v1.TrafficRefusal
 	0,  // 5: varve.v1.TrafficRefusal.kind:type_name -> varve.v1.TrafficRefusal.Kind
-	17, // 6: varve.v1.TrafficRefusal.question:type_name -> varve.v1.RequestQuestion
-	18, // 7: varve.v1.TrafficMapResponse.at:type_name -> varve.v1.Moment
-	10, // 8: varve.v1.TrafficMapResponse.parties:type_name -> varve.v1.TrafficParty
-	11, // 9: varve.v1.TrafficMapResponse.lines:type_name -> varve.v1.TrafficLine
+	18, // 6: varve.v1.TrafficRefusal.question:type_name -> varve.v1.RequestQuestion
+	19, // 7: varve.v1.TrafficMapResponse.at:type_name -> varve.v1.Moment
+	11, // 8: varve.v1.TrafficMapResponse.parties:type_name -> varve.v1.TrafficParty
+	12, // 9: varve.v1.TrafficMapResponse.lines:type_name -> varve.v1.TrafficLine
 	7,  // 10: varve.v1.TrafficMapResponse.silent:type_name -> varve.v1.SilentNode
-	1,  // 11: varve.v1.TrafficParty.kind:type_name -> varve.v1.TrafficParty.Kind
-	6,  // 12: varve.v1.TrafficLine.refusal:type_name -> varve.v1.TrafficRefusal
-	19, // 13: varve.v1.ExplainTrafficResponse.why:type_name -> varve.v1.WhyResponse
-	14, // 14: varve.v1.ExplainTrafficResponse.policies:type_name -> varve.v1.PolicySource
-	14, // 15: varve.v1.ExplainTrafficResponse.before:type_name -> varve.v1.PolicySource
-	20, // 16: varve.v1.ExplainTrafficResponse.requests:type_name -> varve.v1.Flow
-	6,  // 17: varve.v1.ExplainTrafficResponse.refusal:type_name -> varve.v1.TrafficRefusal
-	20, // 18: varve.v1.ExplainTrafficResponse.questions:type_name -> varve.v1.Flow
-	21, // 19: varve.v1.PolicySource.ref:type_name -> varve.event.v1.PolicyRef
-	15, // 20: varve.v1.PolicySource.marks:type_name -> varve.v1.PolicyMark
-	2,  // 21: varve.v1.TrafficService.Timeline:input_type -> varve.v1.TimelineRequest
-	8,  // 22: varve.v1.TrafficService.Map:input_type -> varve.v1.TrafficMapRequest
-	12, // 23: varve.v1.TrafficService.Explain:input_type -> varve.v1.ExplainTrafficRequest
-	3,  // 24: varve.v1.TrafficService.Timeline:output_type -> varve.v1.TimelineResponse
-	9,  // 25: varve.v1.TrafficService.Map:output_type -> varve.v1.TrafficMapResponse
-	13, // 26: varve.v1.TrafficService.Explain:output_type -> varve.v1.ExplainTrafficResponse
-	24, // [24:27] is the sub-list for method output_type
-	21, // [21:24] is the sub-list for method input_type
-	21, // [21:21] is the sub-list for extension type_name
-	21, // [21:21] is the sub-list for extension extendee
-	0,  // [0:21] is the sub-list for field type_name
+	10, // 11: varve.v1.TrafficMapResponse.empty_services:type_name -> varve.v1.EmptyService
+	1,  // 12: varve.v1.TrafficParty.kind:type_name -> varve.v1.TrafficParty.Kind
+	6,  // 13: varve.v1.TrafficLine.refusal:type_name -> varve.v1.TrafficRefusal
+	20, // 14: varve.v1.ExplainTrafficResponse.why:type_name -> varve.v1.WhyResponse
+	15, // 15: varve.v1.ExplainTrafficResponse.policies:type_name -> varve.v1.PolicySource
+	15, // 16: varve.v1.ExplainTrafficResponse.before:type_name -> varve.v1.PolicySource
+	21, // 17: varve.v1.ExplainTrafficResponse.requests:type_name -> varve.v1.Flow
+	6,  // 18: varve.v1.ExplainTrafficResponse.refusal:type_name -> varve.v1.TrafficRefusal
+	21, // 19: varve.v1.ExplainTrafficResponse.questions:type_name -> varve.v1.Flow
+	22, // 20: varve.v1.PolicySource.ref:type_name -> varve.event.v1.PolicyRef
+	16, // 21: varve.v1.PolicySource.marks:type_name -> varve.v1.PolicyMark
+	2,  // 22: varve.v1.TrafficService.Timeline:input_type -> varve.v1.TimelineRequest
+	8,  // 23: varve.v1.TrafficService.Map:input_type -> varve.v1.TrafficMapRequest
+	13, // 24: varve.v1.TrafficService.Explain:input_type -> varve.v1.ExplainTrafficRequest
+	3,  // 25: varve.v1.TrafficService.Timeline:output_type -> varve.v1.TimelineResponse
+	9,  // 26: varve.v1.TrafficService.Map:output_type -> varve.v1.TrafficMapResponse
+	14, // 27: varve.v1.TrafficService.Explain:output_type -> varve.v1.ExplainTrafficResponse
+	25, // [25:28] is the sub-list for method output_type
+	22, // [22:25] is the sub-list for method input_type
+	22, // [22:22] is the sub-list for extension type_name
+	22, // [22:22] is the sub-list for extension extendee
+	0,  // [0:22] is the sub-list for field type_name
 }
 
 func init() { file_api_varve_v1_traffic_proto_init() }
@@ -1502,7 +1579,7 @@ func file_api_varve_v1_traffic_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_api_varve_v1_traffic_proto_rawDesc), len(file_api_varve_v1_traffic_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   14,
+			NumMessages:   15,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
