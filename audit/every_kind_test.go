@@ -115,12 +115,12 @@ func (w *wholeStates) flips(q Question, seen map[verdict.Result]int) (out []Flip
 	judge := func(at log.Revision, timeNS int64) {
 		f := Flip{Revision: at, TimeNS: timeNS, Before: last.After, ReasonBefore: last.Reason}
 		if a := w.answer(q, at, timeNS); a != nil {
-			f.After, f.Reason = outcomeOf(a), a.Result
+			f.After, f.Reason = outcomeOf(a), standingOf(a).reason
+			seen[a.Result]++
 		}
 		if last = f; f.Before != f.After || gradeOf(f.ReasonBefore) != gradeOf(f.Reason) {
 			out = append(out, f)
 		}
-		seen[f.Reason]++
 	}
 	judge(0, 0)
 	out = nil // the first result is no change
@@ -221,7 +221,7 @@ func TestEveryKindOfEventAndDestination(t *testing.T) {
 	}
 	t.Log(seen)
 	for _, result := range []verdict.Result{
-		"", verdict.ResultAllowed, verdict.ResultPolicy, verdict.ResultSomeBackends, verdict.ResultNoService, verdict.ResultNoPort,
+		verdict.ResultAllowed, verdict.ResultPolicy, verdict.ResultSomeBackends, verdict.ResultNoService, verdict.ResultNoPort,
 		verdict.ResultNoBackend, verdict.ResultNotAnnounced,
 	} {
 		if seen[result] == 0 {

@@ -20,11 +20,12 @@ type Flip struct {
 	Before, After Outcome
 	// Expired are the learned addresses whose expiry changed the outcome. Nil: a record changed it.
 	Expired []verdict.LearnedAddress
-	// ReasonBefore and Reason are the results before and after; "" for Absent. Text explains Reason.
+	// ReasonBefore and Reason are the results before and after, and Text explains Reason. They are empty where the outcome
+	// says it all: for Absent, and where policy simply allows or denies.
 	ReasonBefore, Reason verdict.Result
 	Text                 string
-	// Lost is set if an address has closed, and From could not look up its name again. It is that name. Blamed is the
-	// record that took the name away; 0 if the log has none.
+	// Lost and Blamed are set if an address has closed, and From could not look up its name again. They are that name,
+	// and the record that took it away.
 	Lost   string
 	Blamed log.Revision
 }
@@ -46,6 +47,13 @@ type standing struct {
 	outcome Outcome
 	reason  verdict.Result
 	text    string
+}
+
+func standingOf(a *verdict.Answer) standing {
+	if a.Result == verdict.ResultAllowed || a.Result == verdict.ResultPolicy {
+		return standing{outcome: outcomeOf(a)}
+	}
+	return standing{outcomeOf(a), a.Result, a.Text}
 }
 
 // gradeOf returns the results that count as a step between allowed and denied; "" for the others. A change from or to
@@ -211,6 +219,9 @@ func (a *Auditor) blame(ctx context.Context, q Question, flips ...*Flip) error {
 				if f.Blamed = 0; c.Before == Allowed {
 					f.Blamed = c.Revision
 				}
+			}
+			if f.Blamed == 0 {
+				f.Lost = "" // the log has no time at which the client could look it up
 			}
 		}
 	}

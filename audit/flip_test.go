@@ -28,7 +28,7 @@ func simpleOutcome(t *testing.T, m *memory, q Question, at log.Revision, timeNS 
 		t.Fatal(err)
 	}
 	resolved.TimeNS = timeNS
-	answer, err := verdict.Ask(view, verdict.Projected(view), resolved)
+	answer, err := verdict.Reach(view, verdict.Projected(view), resolved)
 	switch {
 	case errors.Is(err, verdict.ErrFamily):
 		return Absent
@@ -72,7 +72,7 @@ func walk(t *testing.T, m *memory, q Question) (flips []Flip, seen [3]int) {
 // names what expired.
 func equalFlips(t *testing.T, what string, m *memory, want, got []Flip) {
 	t.Helper()
-	if diff := cmp.Diff(want, got, cmpopts.IgnoreFields(Flip{}, "Expired", "ReasonBefore", "Reason", "Text", "Lost")); diff != "" {
+	if diff := cmp.Diff(want, got, cmpopts.IgnoreFields(Flip{}, "Expired", "ReasonBefore", "Reason", "Text")); diff != "" {
 		t.Fatalf("%s (-walk +search):\n%s", what, diff)
 	}
 	for _, f := range got {

@@ -140,7 +140,7 @@ func (t *flipSearch) standing(ctx context.Context, q Question, queryOnly bool, t
 	case err != nil:
 		return standing{}, err
 	case !queryOnly:
-		return standing{outcomeOf(answer), answer.Result, answer.Text}, nil
+		return standingOf(answer), nil
 	case answer.Name.Query == verdict.QueryAllowed:
 		return standing{outcome: Allowed}, nil
 	}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"net/netip"
+	"slices"
 
 	"github.com/varve-net/varve/bpf/abi"
 )
@@ -115,6 +116,14 @@ func (t *Tables) Verdict(q Question) (Answer, error) {
 		}
 	}
 	return a, nil
+}
+
+// Deciding returns those rules of a policy row that have decided about a packet. denied says that the packet was dropped,
+// or would be without audit mode. One row may stand for rules that allow, and for rules that deny.
+func (c Cause) Deciding(denied bool) []RuleRef {
+	denies := func(r RuleRef) bool { return r.Section.Denies() }
+	both := slices.ContainsFunc(c.Rules, denies)
+	return slices.DeleteFunc(slices.Clone(c.Rules), func(r RuleRef) bool { return r.Section.Passes() || both && denies(r) != denied })
 }
 
 // explainTiers sets what the cause of a row says about tiers.

@@ -108,15 +108,20 @@ func auditEvent(e *audit.Event) *varvev1.AuditEvent {
 	return out
 }
 
-// reasonWord returns the API's word for a result, which is empty if a party is absent.
-func reasonWord(r verdict.Result) string { return cmp.Or(string(r), audit.Absent.String()) }
+// reasonWord returns the API's word for one side of a flip.
+func reasonWord(o audit.Outcome, r verdict.Result) string {
+	if o == audit.Denied {
+		r = cmp.Or(r, verdict.ResultPolicy)
+	}
+	return cmp.Or(string(r), o.String())
+}
 
 func flipProto(f *audit.Flip, e, trigger *audit.Event) *varvev1.AuditFlip {
 	if f == nil {
 		return nil
 	}
 	out := &varvev1.AuditFlip{Revision: uint64(f.Revision), TimeUnixNs: f.TimeNS, Before: f.Before.String(), After: f.After.String(), Event: auditEvent(e)}
-	out.ReasonBefore, out.Reason, out.Explanation, out.Trigger = reasonWord(f.ReasonBefore), reasonWord(f.Reason), f.Text, auditEvent(trigger)
+	out.ReasonBefore, out.Reason, out.Explanation, out.Trigger = reasonWord(f.Before, f.ReasonBefore), reasonWord(f.After, f.Reason), f.Text, auditEvent(trigger)
 	for _, x := range f.Expired {
 		out.Expired = append(out.Expired, learnedProto(x, string(verdict.Expired)))
 	}

@@ -82,13 +82,13 @@ func (s auditService) addResult(ctx context.Context, resp *varvev1.BisectRespons
 	answer, err := s.auditor.Answer(ctx, q, at)
 	if errors.Is(err, audit.ErrAbsent) {
 		view, viewErr := s.Past.View(ctx, at)
-		resp.Outcome, resp.Reason, resp.Explanation = audit.Absent.String(), reasonWord(""), err.Error()+suggestParty(view, q.From, q.To)
+		resp.Outcome, resp.Reason, resp.Explanation = audit.Absent.String(), audit.Absent.String(), err.Error()+suggestParty(view, q.From, q.To)
 		return viewErr
 	}
 	if err != nil {
 		return err
 	}
-	resp.Outcome, resp.Reason, resp.Explanation = audit.Denied.String(), reasonWord(answer.Result), answer.Text
+	resp.Outcome, resp.Reason, resp.Explanation = audit.Denied.String(), string(answer.Result), answer.Text
 	if answer.Allowed() {
 		resp.Outcome = audit.Allowed.String()
 	}

@@ -234,7 +234,7 @@ func (s trafficService) previousPolicy(ctx context.Context, why *audit.Why) *var
 	if err != nil || why.Flip.Revision == 0 {
 		return nil
 	}
-	view, err := s.Past.View(ctx, why.Flip.Revision-1)
+	view, err := s.Past.View(ctx, why.Flip.Cause()-1)
 	if err != nil {
 		return nil
 	}

@@ -168,3 +168,34 @@ func TestVerdictOfThePast(t *testing.T) {
 		codeIs(t, err, code)
 	}
 }
+
+func TestUnknownPartiesGetSuggestions(t *testing.T) {
+	k := newKit(t)
+	k.endpoint(t, "orders", "web", "10.1.0.2", 2)
+	if _, err := k.Services.Apply(t.Context(), connect.NewRequest(&varvev1.ApplyServicesRequest{
+		Manifest: "{apiVersion: v1, kind: Service, metadata: {name: payments}, spec: {ports: [{port: 80}]}}",
+	})); err != nil {
+		t.Fatal(err)
+	}
+	for to, want := range map[string]string{
+		"odrers":                 "default/orders",
+		"shop/orders":            "default/orders",
+		"payments":               "service:default/payments",
+		"service:paymnets":       "service:default/payments",
+		"node:" + testNode + "x": "node:" + testNode,
+	} {
+		_, verdictErr := k.verdict(t, "orders", to, "80/tcp")
+		_, whyErr := k.Audit.Why(t.Context(), connect.NewRequest(&varvev1.WhyRequest{From: "orders", To: to, Port: "80"}))
+		bisect, err := k.Audit.Bisect(t.Context(), connect.NewRequest(&varvev1.BisectRequest{From: "orders", To: to, Port: "80"}))
+		if err != nil {
+			t.Fatal(err)
+		}
+		codeIs(t, verdictErr, connect.CodeNotFound)
+		codeIs(t, whyErr, connect.CodeNotFound)
+		for _, text := range []string{fmt.Sprint(verdictErr), fmt.Sprint(whyErr), bisect.Msg.Explanation} {
+			if !strings.HasSuffix(text, "; did you mean "+want+"?") {
+				t.Errorf("%s: %s", to, text)
+			}
+		}
+	}
+}

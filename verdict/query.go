@@ -20,9 +20,13 @@ const (
 	QueryUnchecked Query = "unchecked"
 	// QueryAllowed: the proxy passes it on, and opens the addresses in the answer.
 	QueryAllowed Query = "allowed"
-	// QueryRefused: the proxy refuses it, or policy drops it.
+	// QueryRefused: the client's DNS rules do not allow it.
 	QueryRefused Query = "refused"
+	// QueryDropped: the client's policy closes the port of DNS, for all servers.
+	QueryDropped Query = "dropped"
 )
+
+const dnsPort = 53
 
 // lookUp adds the client's DNS query to the answer for a name. A refused query ends the connection before it begins.
 func (r resolver) lookUp(q Question, a *Answer) (err error) {
@@ -31,9 +35,27 @@ func (r resolver) lookUp(q Question, a *Answer) (err error) {
 	if a.Name.Query, rules, err = r.query(q, a.Name.Asked); err != nil {
 		return err
 	}
+	closed, err := r.portClosed(q, a)
+	if err != nil {
+		return err
+	}
 	allows := func(rule Rule) bool { return !rule.Section.Denies() && !rule.Section.Passes() }
 	waits := a.Result == ResultPolicy && a.Egress.ByName && !a.Name.Judged.IsValid() && slices.ContainsFunc(a.Name.Selected, allows)
 	switch {
+	case closed != nil:
+		if a.Name.Query = QueryDropped; !a.Allowed() && !waits {
+			break // the connection itself is denied, too
+		}
+		if a.Allowed() {
+			a.assume("A connection to an address that %s already knows is allowed.", q.From)
+		}
+		for _, rule := range closed.Rules {
+			a.cite(rule.Revision, "egress: rule %s denies DNS queries", rule)
+		}
+		for _, i := range closed.Isolated {
+			a.cite(i.Revision, "egress: policy %s isolates %s, and no rule allows DNS queries", i.Policy, q.From)
+		}
+		a.conclude(ResultDNSRefused, "%s cannot look up %s, because its egress policy closes port %d: %s.", q.From, name, dnsPort, closed.denial())
 	case a.Name.Query == QueryRefused:
 		if a.Allowed() {
 			a.assume("A connection to an address that %s already knows is allowed.", q.From)
@@ -50,18 +72,52 @@ func (r resolver) lookUp(q Question, a *Answer) (err error) {
 	return nil
 }
 
+// portClosed returns the client's egress verdict for DNS queries, if it is a denial whichever the server is.
+func (r resolver) portClosed(q Question, a *Answer) (*Side, error) {
+	if q.From.Endpoint == nil {
+		return nil, nil
+	}
+	world, err := r.ask(Question{From: q.From, To: Party{Identity: abi.IdentityWorld}, Protocol: policy.ProtoUDP, Port: dnsPort})
+	if err != nil || world.Egress.Allowed {
+		return nil, err
+	}
+	ofDNS := func(p policy.Port) bool {
+		return p.DNS != nil || p.Name != "" && p.Protocol == policy.ProtoUDP || hasPorts(p.Protocol) && p.First <= dnsPort && dnsPort <= p.Last
+	}
+	everybody := func(p policy.Peer) bool { return p.Entity == policy.EntityAll }
+	server := func(p policy.Peer) bool { return p.FQDN == policy.FQDNSelector{} }
+	opens, tierOpens, deniesAll := false, false, false
+	for ref, rule := range egressRules(r.view, q.From.Endpoint) {
+		switch {
+		case !rule.AllPorts && !slices.ContainsFunc(rule.Ports, ofDNS), rule.Section.Passes():
+		case rule.Section.Denies():
+			decides := slices.ContainsFunc(world.Egress.Rules, func(d Rule) bool { return d.String() == ref.String() })
+			deniesAll = deniesAll || decides && (rule.AnyPeer || slices.ContainsFunc(rule.Peers, everybody))
+		case rule.AnyPeer || slices.ContainsFunc(rule.Peers, server):
+			opens, tierOpens = true, tierOpens || ref.Tier != policy.TierNetworkPolicy
+		}
+	}
+	if deniesAll && !tierOpens || !opens && world.Egress.Reason != ByRule {
+		return &world.Egress, nil
+	}
+	if a.Allowed() && a.Name.Query == QueryUnchecked {
+		a.assume("%s must also reach its DNS server, which the log does not know.", q.From)
+	}
+	return nil, nil
+}
+
 // query decides about the client's DNS query for a name, and returns the rules that refuse it.
 func (r resolver) query(q Question, name string) (Query, []Rule, error) {
 	e := q.From.Endpoint
 	if e == nil || e.Cluster() != "" || r.view.Enforcement(e.Node) == fsm.EnforceNever {
 		return QueryUnchecked, nil, nil
 	}
-	type dnsPort struct {
+	type checkedPort struct {
 		policy.Port
 		ref   Rule
 		peers []policy.Peer
 	}
-	var checked []dnsPort
+	var checked []checkedPort
 	var plain []policy.Port
 	result := QueryUnchecked
 	for ref, rule := range egressRules(r.view, e) {
@@ -70,7 +126,7 @@ func (r resolver) query(q Question, name string) (Query, []Rule, error) {
 		}
 		for _, p := range rule.Ports {
 			if p.DNS != nil {
-				checked = append(checked, dnsPort{p, ref, rule.Peers})
+				checked = append(checked, checkedPort{p, ref, rule.Peers})
 			} else if rule.Section == policy.SectionEgress && ref.Tier == policy.TierNetworkPolicy {
 				plain = append(plain, p)
 			}

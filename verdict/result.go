@@ -27,7 +27,7 @@ const (
 	ResultPolicy Result = "policy"
 	// ResultRequestRefused: the HTTP or TLS rules of the port do not allow the request.
 	ResultRequestRefused Result = "request-refused"
-	// ResultDNSRefused: the client's DNS rules do not allow a query for the name.
+	// ResultDNSRefused: the client's policy does not allow a DNS query for the name.
 	ResultDNSRefused Result = "dns-refused"
 	// ResultNoDNSRule: a rule allows the name, but the proxy sees no query, so no address ever opens.
 	ResultNoDNSRule Result = "no-dns-rule"

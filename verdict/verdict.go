@@ -280,10 +280,7 @@ func (by decider) decide(e *fsm.Endpoint, asked projections.Question, other Part
 	switch {
 	case !got.Default:
 		s.Reason = ByRule
-		for _, ref := range got.Row.Cause.Rules {
-			if ref.Section.Passes() || s.Audited && !ref.Section.Denies() {
-				continue // the row also has the rules that allow
-			}
+		for _, ref := range got.Row.Cause.Deciding(!s.Allowed || s.Audited) {
 			s.Rules = append(s.Rules, ruleAt(view, ref))
 		}
 	case view.Enforcement(e.Node) == fsm.EnforceNever:

@@ -230,13 +230,8 @@ func (x *Explainer) cause(row verdictRow, tables *projections.Tables) *Cause {
 
 // newCause selects the rules of a row that agree with the verdict on the packet.
 func newCause(c projections.Cause, denied bool) *Cause {
-	denies := func(r projections.RuleRef) bool { return r.Section.Denies() }
-	rules := slices.DeleteFunc(slices.Clone(c.Rules), func(r projections.RuleRef) bool { return r.Section.Passes() })
-	if slices.ContainsFunc(rules, denies) {
-		rules = slices.DeleteFunc(rules, func(r projections.RuleRef) bool { return denies(r) != denied })
-	}
 	out := &Cause{Events: c.Events}
-	for _, r := range rules {
+	for _, r := range c.Deciding(denied) {
 		out.Rules = append(out.Rules, r.String())
 		if r.Log != "" && !slices.Contains(out.Tags, r.Log) {
 			out.Tags = append(out.Tags, r.Log)

@@ -42,6 +42,9 @@ var reasons = map[abi.Reason]flow.DropReason{
 	abi.UnknownEtherType: flow.DropReason_UNSUPPORTED_L3_PROTOCOL, abi.DisabledFamily: flow.DropReason_UNSUPPORTED_L3_PROTOCOL,
 	abi.UnknownProtocol: flow.DropReason_UNKNOWN_L4_PROTOCOL, abi.CTFull: flow.DropReason_CT_MAP_INSERTION_FAILED,
 	abi.Fragment: flow.DropReason_FIRST_LOGICAL_DATAGRAM_FRAGMENT_NOT_FOUND,
+
+	abi.NoBackend:    flow.DropReason_SERVICE_BACKEND_NOT_FOUND,
+	abi.OutsideRange: flow.DropReason_DENIED_BY_LB_SRC_RANGE_CHECK,
 }
 
 func reasonOf(f *flows.Flow) flow.DropReason {

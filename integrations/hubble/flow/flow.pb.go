@@ -302,6 +302,8 @@ const (
 	DropReason_UNKNOWN_L4_PROTOCOL                       DropReason = 142
 	DropReason_FIRST_LOGICAL_DATAGRAM_FRAGMENT_NOT_FOUND DropReason = 175
 	DropReason_POLICY_DENY                               DropReason = 181
+	DropReason_SERVICE_BACKEND_NOT_FOUND                 DropReason = 158
+	DropReason_DENIED_BY_LB_SRC_RANGE_CHECK              DropReason = 177
 )
 
 // Enum value maps for DropReason.
@@ -316,6 +318,8 @@ var (
 		142: "UNKNOWN_L4_PROTOCOL",
 		175: "FIRST_LOGICAL_DATAGRAM_FRAGMENT_NOT_FOUND",
 		181: "POLICY_DENY",
+		158: "SERVICE_BACKEND_NOT_FOUND",
+		177: "DENIED_BY_LB_SRC_RANGE_CHECK",
 	}
 	DropReason_value = map[string]int32{
 		"DROP_REASON_UNKNOWN":                       0,
@@ -327,6 +331,8 @@ var (
 		"UNKNOWN_L4_PROTOCOL":                       142,
 		"FIRST_LOGICAL_DATAGRAM_FRAGMENT_NOT_FOUND": 175,
 		"POLICY_DENY":                               181,
+		"SERVICE_BACKEND_NOT_FOUND":                 158,
+		"DENIED_BY_LB_SRC_RANGE_CHECK":              177,
 	}
 )
 
@@ -2766,7 +2772,7 @@ const file_integrations_hubble_flow_flow_proto_rawDesc = "" +
 	"\n" +
 	"\x06TRACED\x10\x06\x12\x0e\n" +
 	"\n" +
-	"TRANSLATED\x10\a*\x86\x02\n" +
+	"TRANSLATED\x10\a*\xc9\x02\n" +
 	"\n" +
 	"DropReason\x12\x17\n" +
 	"\x13DROP_REASON_UNKNOWN\x10\x00\x12\x16\n" +
@@ -2777,7 +2783,9 @@ const file_integrations_hubble_flow_flow_proto_rawDesc = "" +
 	"\x17UNSUPPORTED_L3_PROTOCOL\x10\x8b\x01\x12\x18\n" +
 	"\x13UNKNOWN_L4_PROTOCOL\x10\x8e\x01\x12.\n" +
 	")FIRST_LOGICAL_DATAGRAM_FRAGMENT_NOT_FOUND\x10\xaf\x01\x12\x10\n" +
-	"\vPOLICY_DENY\x10\xb5\x01*J\n" +
+	"\vPOLICY_DENY\x10\xb5\x01\x12\x1e\n" +
+	"\x19SERVICE_BACKEND_NOT_FOUND\x10\x9e\x01\x12!\n" +
+	"\x1cDENIED_BY_LB_SRC_RANGE_CHECK\x10\xb1\x01*J\n" +
 	"\x10TrafficDirection\x12\x1d\n" +
 	"\x19TRAFFIC_DIRECTION_UNKNOWN\x10\x00\x12\v\n" +
 	"\aINGRESS\x10\x01\x12\n" +

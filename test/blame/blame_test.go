@@ -1,0 +1,83 @@
+// Package blame breaks connections in a cluster of real agents, once for each reason that varve knows. Each change is
+// hidden among harmless ones by other authors. A replay must warn of a change of policy beforehand. Afterwards the CLI,
+// the web UI's API and an exported log must each name the event and its author.
+package blame
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/internal/testbin"
+	"github.com/varve-net/varve/internal/testseed"
+	"github.com/varve-net/varve/internal/testwait"
+)
+
+var binary string
+
+func TestMain(m *testing.M) { os.Exit(testbin.Main(m, &binary)) }
+
+func TestEachBreakIsBlamedOnItsAuthor(t *testing.T) {
+	t.Parallel()
+	r := rand.New(rand.NewPCG(testseed.Get(t), 0))
+	w := newWorld(t)
+	all := w.breaks(r)
+	r.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
+	for _, b := range all {
+		t.Run(b.name, func(t *testing.T) { w.with(t).try(b, r) })
+	}
+}
+
+func (w *world) try(b breakage, r *rand.Rand) {
+	authors := r.Perm(len(users))
+	culprit, others := users[authors[0]], []string{users[authors[1]], users[authors[2]]}
+	noise := func() {
+		for range 1 + r.IntN(2) {
+			w.as(others[r.IntN(len(others))], harmless(r))
+		}
+	}
+	since := time.Now()
+	testwait.Until(w, "the connection before the change", b.dial.try)
+	if b.change.group == policies {
+		w.awaitWarning(b, since)
+	}
+	noise()
+	revision := w.as(culprit, b.change)
+	defer w.as(culprit, b.repair)
+	noise()
+	testwait.Until(w, "the break", func(ctx context.Context) error {
+		if b.dial.try(ctx) == nil {
+			return errors.New("the connection still works")
+		}
+		return nil
+	})
+	for _, q := range b.dial.questions {
+		w.checkBlame(q, b.reason, revision, culprit)
+	}
+	if q := b.closes; q != nil {
+		testwait.Until(w, "the end of the learned address", func(context.Context) error {
+			if why := w.whyByCLI(q); why.Flip.GetTrigger() == nil {
+				return fmt.Errorf("it is %s, by %v", why.Outcome, why.Flip)
+			}
+			return nil
+		})
+		w.checkBlame(q, "policy", revision, culprit)
+	}
+}
+
+func (w *world) checkBlame(q *varvev1.WhyRequest, reason string, revision uint64, culprit string) {
+	for source, why := range map[string]*varvev1.WhyResponse{"the CLI": w.whyByCLI(q), "the web UI": w.whyByUI(q), "the export": w.whyByExport(q)} {
+		if event := why.Flip.GetEvent(); event.GetRevision() != revision || !strings.Contains(event.GetActor(), culprit) {
+			w.Errorf("%v: %s blames %v; want revision %d by %s", q, source, event, revision, culprit)
+		}
+		if why.Reason != reason {
+			w.Errorf("%v: %s has the reason %s (%s); want %s", q, source, why.Reason, why.Explanation, reason)
+		}
+	}
+}
