@@ -106,6 +106,7 @@ type replayRun struct {
 	nodeOnly bool // for ReplayFlows
 	alone    bool // the records of other nodes are not read
 	progress func(judged, found int)
+	askProxy func(fsm.EndpointRef, netip.Addr) []verdict.LearnedAddress
 	// connection is set if flows are not judged, but passed to it.
 	connection func(*Connection)
 
@@ -124,7 +125,7 @@ type replayRun struct {
 // run reads the log once, over all revisions at which flows were seen. It folds the records
 // into two states: the real one, and the one under the PolicyOverride. It judges each flow in
 // both.
-func (r *replayRun) run(ctx context.Context) error {
+func (r *replayRun) run(ctx context.Context, toNS int64) error {
 	found := len(r.flows)
 	start, last := r.dropUnknownRevisions()
 	view, err := r.Past.View(ctx, start)
@@ -135,6 +136,7 @@ func (r *replayRun) run(ctx context.Context) error {
 	if err := r.readLearned(ctx, keep, start); err != nil {
 		return err
 	}
+	r.addUnlogged(toNS)
 	r.real = &replayState{verdicts: verdict.NewCache(r.Options), state: keep.excerpt(view)}
 	if r.connection == nil {
 		unchanged := func(ref policy.Ref) bool { return keep.maySelect(ref) && !slices.Contains(r.changed, ref) }
@@ -256,6 +258,14 @@ type replayState struct {
 	view     fsm.View
 	fresh    bool // view is the current one of state
 	verdicts *verdict.Cache
+	// last has the last source and destination. Flows are sorted by them.
+	last [2]foundParty
+}
+
+type foundParty struct {
+	end   flowEnd
+	party verdict.Party
+	ok    bool
 }
 
 func (w *replayState) fold(r *log.Record) error {
@@ -265,7 +275,7 @@ func (w *replayState) fold(r *log.Record) error {
 
 func (w *replayState) refresh() {
 	if !w.fresh {
-		w.view, w.fresh = w.state.View(), true
+		w.view, w.fresh, w.last = w.state.View(), true, [2]foundParty{}
 		w.verdicts.Follow(w.view)
 	}
 }

@@ -28,9 +28,10 @@ type Connection struct {
 
 // Connections calls fn for the connections in a period of a record, at least once for each kind. For each of the
 // DstNames, it also calls fn for the connections to the DNS servers that gave the address, even if they are older.
-func (a *Auditor) Connections(ctx context.Context, record Recording, fromNS, toNS int64, fn func(*Connection)) error {
-	r := &replayRun{Auditor: a, connection: fn}
-	return r.replay(ctx, record, fromNS, toNS)
+// It ignores q.Override.
+func (a *Auditor) Connections(ctx context.Context, q NodeQuestion, fn func(*Connection)) error {
+	r := &replayRun{Auditor: a, askProxy: q.Learned, progress: q.Progress, connection: fn}
+	return r.replay(ctx, q.Record, q.FromNS, q.ToNS)
 }
 
 func (r *replayRun) newConnection(f *flowCount) *Connection {

@@ -20,7 +20,11 @@ const (
 	dnsLookBack = time.Hour
 	// logDelay is how much later than the kernel the log may get an address, while an agent runs.
 	logDelay = time.Minute
-	dnsPort  = 53
+	// usualLogDelay is the longest delay for an endpoint that keeps to its share of the log.
+	usualLogDelay = 11 * time.Second
+	// maxProxyCalls limits for how many addresses the proxy is asked.
+	maxProxyCalls = 1000
+	dnsPort       = 53
 	// The types of the queries whose responses open addresses.
 	typeA, typeAAAA = 1, 28
 )
@@ -160,6 +164,24 @@ func (r *replayRun) readLearned(ctx context.Context, keep *recordFilter, start l
 		}
 		return nil
 	})
+}
+
+// addUnlogged adds what only the proxy knows of the destinations of the last flows before a time.
+func (r *replayRun) addUnlogged(toNS int64) {
+	asked := map[learnedKey]bool{}
+	for i := len(r.flows) - 1; i >= 0 && r.askProxy != nil && len(asked) < maxProxyCalls; i-- {
+		f := &r.flows[i]
+		src, dst := r.ends(f)
+		key := learnedKey{src.name, dst.addr}
+		if src.name == "" || dst.name != "" || toNS-f.firstNS > int64(usualLogDelay) || asked[key] {
+			continue
+		}
+		asked[key] = true
+		for _, l := range r.askProxy(fsm.ParseEndpointRef(src.name), dst.addr) {
+			l.Revision = r.Past.Newest() + 1
+			r.dns.late[key] = append(r.dns.late[key], lateAddress{l, toNS})
+		}
+	}
 }
 
 // learnedAfter returns the learned addresses that the log recorded only after a flow. The client knew those in soon

@@ -5,10 +5,12 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"net/netip"
 	"slices"
 	"strings"
 
 	"github.com/varve-net/varve/flows"
+	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/projections"
@@ -47,6 +49,8 @@ type NodeQuestion struct {
 	// Node is the node whose record it is. Alone says that nobody replays the records of the other nodes.
 	Node  string
 	Alone bool
+	// Learned, if set, asks the node's DNS proxy for the names of an address. The log may not have the newest ones yet.
+	Learned func(fsm.EndpointRef, netip.Addr) []verdict.LearnedAddress
 	// Progress, if set, is told now and then how many distinct flows were judged, of those that were found so far.
 	Progress func(judged, found int)
 }
@@ -58,7 +62,7 @@ const progressStep = 1 << 13
 // if both the client's egress and the server's ingress allow it, on whichever nodes they are. Each flow is judged at
 // the revision that was in force on the recording node when the flow was first seen.
 func (a *Auditor) ReplayNode(ctx context.Context, q NodeQuestion) (*NodeReplay, error) {
-	r := &replayRun{Auditor: a, node: q.Node, alone: q.Alone, override: q.Override, progress: q.Progress}
+	r := &replayRun{Auditor: a, node: q.Node, alone: q.Alone, askProxy: q.Learned, override: q.Override, progress: q.Progress}
 	if err := r.replay(ctx, q.Record, q.FromNS, q.ToNS); err != nil {
 		return nil, err
 	}
@@ -77,7 +81,7 @@ func (r *replayRun) replay(ctx context.Context, record Recording, fromNS, toNS i
 	if err := r.gather(ctx, record, fromNS, toNS); err != nil {
 		return err
 	}
-	if err := r.run(ctx); err != nil {
+	if err := r.run(ctx, toNS); err != nil {
 		return err
 	}
 	r.checkGaps()
@@ -159,10 +163,13 @@ func (s sides) reason() string {
 // ask returns the verdicts of a state on a flow, and sets the parties of q. It is false if they did not exist.
 func (w *replayState) ask(q *verdict.Question, src, dst flowEnd) (s sides, ok bool, err error) {
 	w.refresh()
-	var okFrom, okTo bool
-	q.From, okFrom = w.party(src.addr, src.name)
-	q.To, okTo = w.party(dst.addr, dst.name)
-	if !okFrom || !okTo {
+	for i, end := range [2]flowEnd{src, dst} {
+		if last := &w.last[i]; last.end != end {
+			last.end = end
+			last.party, last.ok = w.party(end.addr, end.name)
+		}
+	}
+	if q.From, q.To = w.last[0].party, w.last[1].party; !w.last[0].ok || !w.last[1].ok {
 		return s, false, nil
 	}
 	for d := range s {

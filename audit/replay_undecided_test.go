@@ -3,6 +3,7 @@ package audit
 import (
 	"cmp"
 	"fmt"
+	"net/netip"
 	"slices"
 	"strings"
 	"testing"
@@ -10,6 +11,7 @@ import (
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/verdict"
 )
 
 // The addresses in these tests.
@@ -42,7 +44,7 @@ func serverHTTP(rules string) string { return serverPort("rules: {http: [" + rul
 // findings replays a record, and returns its groups as "PORT OUTCOME" or "PORT ? MISSING".
 func findings(t *testing.T, m *memory, q NodeQuestion, manifest string) string {
 	t.Helper()
-	q.Node, q.ToNS, q.Override = cmp.Or(q.Node, "one"), 1<<62, PolicyOverride{Set: parse(t, manifest)}
+	q.Node, q.ToNS, q.Override = "one", m.now, PolicyOverride{Set: parse(t, manifest)}
 	got, err := (&Auditor{Past: m}).ReplayNode(t.Context(), q)
 	if err != nil {
 		t.Fatal(err)
@@ -224,6 +226,24 @@ func TestReplayLearnsAddressesAsTheOtherPoliciesWould(t *testing.T) {
 		}
 		if got := findings(t, m, recordOf(record...), c.other); got != c.want {
 			t.Errorf("%s: got %q, want %q", name, got, c.want)
+		}
+	}
+}
+
+// A connection may be in the record before its address is in the log.
+func TestReplayAsksTheProxyForNewAddresses(t *testing.T) {
+	t.Parallel()
+	m := twoPods(t)
+	q := recordOf(m.flow(m.apply(egressRules("*", toAPI)), clientAddr, apiAddr, 443, true))
+	if got, want := findings(t, m, q, egressRules("*", toAPI)), "unexplained"; !strings.Contains(got, want) {
+		t.Errorf("without the proxy: got %q, want %q", got, want)
+	}
+	q.Learned = func(_ fsm.EndpointRef, addr netip.Addr) []verdict.LearnedAddress {
+		return []verdict.LearnedAddress{{Name: "api.good.test.", Addr: addr, ExpiresNS: m.now + 1}}
+	}
+	for other, want := range map[string]string{egressRules("*", toAPI): "", egressRules("", toAPI): "443 denied"} {
+		if got := findings(t, m, q, other); got != want {
+			t.Errorf("got %q, want %q", got, want)
 		}
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"net/netip"
 	"slices"
 	"sync"
 	"time"
@@ -15,8 +16,10 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
 	"github.com/varve-net/varve/audit"
+	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/server/internal/shares"
 	"github.com/varve-net/varve/traffic"
+	"github.com/varve-net/varve/verdict"
 )
 
 // progressPause is the shortest time between two messages about progress.
@@ -110,19 +113,27 @@ func (s whatIfService) replayCluster(ctx context.Context, req *varvev1.AuditRepl
 
 // replayRecord replays the flows of one node. alone says that no other node is asked.
 func (s whatIfService) replayRecord(ctx context.Context, record *nodeRecord, what audit.PolicyOverride, alone bool, progress func(judged, found int)) (*varvev1.ReplayNodeResult, error) {
-	r, err := s.auditor.ReplayNode(ctx, audit.NodeQuestion{
-		Record:   record,
-		FromNS:   record.fromNS,
-		ToNS:     record.toNS,
-		Override: what,
-		Node:     record.node,
-		Alone:    alone,
-		Progress: progress,
-	})
+	q := s.nodeQuestion(ctx, record)
+	q.Override, q.Alone, q.Progress = what, alone, progress
+	r, err := s.auditor.ReplayNode(ctx, q)
 	if err != nil {
 		return nil, replayError(ctx, err)
 	}
 	return shares.Proto(r, traffic.NewNames(record.node, s.Log.View()), record.coverage), nil
+}
+
+// nodeQuestion returns the question about a record. It stops asking the DNS proxy if that is slow.
+func (s whatIfService) nodeQuestion(ctx context.Context, record *nodeRecord) audit.NodeQuestion {
+	var waited time.Duration
+	learned := func(ref fsm.EndpointRef, addr netip.Addr) []verdict.LearnedAddress {
+		if waited >= proxyTimeout || time.Since(time.Unix(0, record.toNS)) > time.Minute { // it knows only the present
+			return nil
+		}
+		defer func(began time.Time) { waited += time.Since(began) }(time.Now())
+		e, _ := s.Log.View().Endpoint(ref)
+		return s.askProxy(ctx, e, addr, "")
+	}
+	return audit.NodeQuestion{Record: record, FromNS: record.fromNS, ToNS: record.toNS, Node: record.node, Learned: learned}
 }
 
 func replayError(ctx context.Context, err error) error {

@@ -58,15 +58,7 @@ func (s whatIfService) SuggestNode(ctx context.Context, req *connect.Request[var
 
 // connectionsIn returns each kind of connection in a record once.
 func (s whatIfService) connectionsIn(ctx context.Context, record *nodeRecord, namespace string) (*varvev1.SuggestNodeResponse, error) {
-	out, err := seen.Connections(ctx, seen.Question{
-		Auditor:   s.auditor,
-		View:      s.Log.View(),
-		Node:      record.node,
-		Record:    record,
-		FromNS:    record.fromNS,
-		ToNS:      record.toNS,
-		Namespace: namespace,
-	})
+	out, err := seen.Connections(ctx, s.auditor, s.nodeQuestion(ctx, record), s.Log.View(), namespace)
 	if err != nil {
 		return nil, replayError(ctx, err)
 	}

@@ -1,6 +1,7 @@
 package suggest
 
 import (
+	"fmt"
 	"maps"
 	"strings"
 	"testing"
@@ -67,5 +68,17 @@ func TestSelectorsMatchOneWorkloadOrWarn(t *testing.T) {
 		if !strings.Contains(warning, c.warning) || c.warning == "" && warning != "" {
 			t.Errorf("%q: the warning is %q, want %q", c.seen, warning, c.warning)
 		}
+	}
+}
+
+func TestARuleHasNoMorePeersThanAllowed(t *testing.T) {
+	t.Parallel()
+	web := workload("app=web")
+	var flows []Flow
+	for i := range maxPeers + 1 {
+		flows = append(flows, Flow{Party{CIDR: fmt.Sprintf("198.18.%d.%d/32", i/256, i%256)}, Party{Workload: &web}, "TCP", 80})
+	}
+	if rules := Policies(flows, nil)[0].Spec.Ingress; len(rules) != 2 || len(rules[0].FromCIDR) != maxPeers || len(rules[1].FromCIDR) != 1 {
+		t.Errorf("got %d rules, the first with %d peers", len(rules), len(rules[0].FromCIDR))
 	}
 }

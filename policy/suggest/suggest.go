@@ -171,8 +171,9 @@ func WithWarnings(flows []Flow, known []Workload) ([]Policy, map[Metadata]string
 		for n := 2; taken[at]; n++ {
 			at.Name = fmt.Sprint(name, "-", n)
 		}
-		if taken[at] = true; s.warning(w.group) != "" {
-			warnings[at] = s.warning(w.group)
+		taken[at] = true
+		if warning := s.warning(w.group); warning != "" {
+			warnings[at] = warning
 		}
 		out = append(out, Policy{"cilium.io/v2", "CiliumNetworkPolicy", at, Spec{
 			"allows what was seen, and nothing else", s.selector(w.group, false), s.rules(w.peers[true], true), s.rules(w.peers[false], false),
@@ -183,6 +184,13 @@ func WithWarnings(flows []Flow, known []Workload) ([]Policy, map[Metadata]string
 
 // maxPorts is how many ports one entry of toPorts may have.
 const maxPorts = 40
+
+// maxPeers is how many peers one rule may have.
+const maxPeers = 4096
+
+func (r *Rule) peers() int {
+	return len(r.FromEndpoints) + len(r.FromCIDR) + len(r.ToEndpoints) + len(r.ToCIDR) + len(r.ToFQDNs)
+}
 
 func nameRune(r rune) rune {
 	if r >= 'a' && r <= 'z' || r >= '0' && r <= '9' || r == '.' {
@@ -334,6 +342,9 @@ func (s *suggester) addPeer(bySet map[string]*Rule, r Rule, p *peer, in bool) {
 		kind = "names"
 	}
 	key := fmt.Sprint(kind, r)
+	for bySet[key] != nil && bySet[key].peers() == maxPeers {
+		key += "+"
+	}
 	if bySet[key] == nil {
 		bySet[key] = &r
 	}

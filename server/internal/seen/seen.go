@@ -46,33 +46,24 @@ type connection struct {
 	requests [2]string
 }
 
-// Question asks for the connections in a period of a node's record.
-type Question struct {
-	Auditor      *audit.Auditor
-	View         fsm.View // the newest
-	Node         string
-	Record       audit.Recording
-	FromNS, ToNS int64
-	// Namespace asks only for connections with an end in it; "": for all.
-	Namespace string
-}
-
-// Connections returns each kind of connection once. The answer has no coverage.
-func Connections(ctx context.Context, q Question) (*varvev1.SuggestNodeResponse, error) {
+// Connections returns each kind of connection in a node's record once, without a coverage. view is the newest. With a
+// namespace, it returns only the connections with an end in it.
+func Connections(ctx context.Context, a *audit.Auditor, q audit.NodeQuestion, view fsm.View, namespace string) (*varvev1.SuggestNodeResponse, error) {
 	n := &node{
 		answer:      new(varvev1.SuggestNodeResponse),
-		view:        q.View,
+		view:        view,
 		adopted:     map[netip.Addr]uint32{},
 		parties:     map[end]uint32{},
 		connections: map[connection]*varvev1.SeenConnection{},
 	}
-	for e := range q.View.Endpoints() {
+	for e := range view.Endpoints() {
 		if e.Adopted && (e.Node == q.Node || !e.Private()) {
 			n.adopted[e.IPv4], n.adopted[e.IPv6] = e.Identity, e.Identity
 		}
 	}
 	delete(n.adopted, netip.Addr{})
-	return n.answer, q.Auditor.Connections(ctx, usefulFlows{q.Record, q.Namespace}, q.FromNS, q.ToNS, n.add)
+	q.Record = usefulFlows{q.Record, namespace}
+	return n.answer, a.Connections(ctx, q, n.add)
 }
 
 // usefulFlows is a record without the flows that cannot add to a suggestion.
