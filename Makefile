@@ -166,6 +166,10 @@ test-dist: deps-distro dist ## Install, upgrade and remove the .deb under system
 test-crash: deps-vm ## Kill an emulated machine 20 times while it appends to the log; no acknowledged event may be lost
 	$(GO) run ./test/vm -crash $(or $(ROUNDS),20)
 
+.PHONY: fuzz
+fuzz: deps-go ## Run each fuzzer for FUZZTIME (default 20s); FUZZ=regexp PKG=./policy/... chooses some
+	@$(FAST) hack/fuzz.sh $(or $(FUZZTIME),20s) '$(or $(value FUZZ),.)' $(PKG)
+
 .PHONY: bench
 bench: deps-bench build ## Measure varve and comparable programs (needs root); BENCH=moment, quick or long sets how long, ONLY=append,datapath chooses some
 	@mkdir -p $(BIN)
