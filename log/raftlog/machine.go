@@ -150,10 +150,10 @@ func (m *machine) appendHistory(records []log.Record) error {
 		}
 		known++
 	}
-	if known == len(records) {
+	if known == len(records) && (known == 0 || records[known-1].Revision < last) {
 		return nil
 	}
-	if err := m.endReplay(); err != nil {
+	if err := m.endReplay(); err != nil || known == len(records) {
 		return err
 	}
 	m.log.heal()

@@ -21,6 +21,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"reflect"
 	"runtime/debug"
 	"sync"
 	"sync/atomic"
@@ -256,7 +257,11 @@ func (l *Log) currentRaft() *raft.Raft {
 // also returns when the log stops.
 func (l *Log) await(ctx context.Context, f raft.Future) error {
 	answered := make(chan error, 1)
-	go func() { answered <- f.Error() }()
+	if endsAt(f, l.stopped) && ctx.Done() == nil {
+		answered <- f.Error()
+	} else {
+		go func() { answered <- f.Error() }()
+	}
 	select {
 	case err := <-answered:
 		if cause := l.Err(); cause != nil {
@@ -268,6 +273,20 @@ func (l *Log) await(ctx context.Context, f raft.Future) error {
 	case <-ctx.Done():
 		return ctx.Err()
 	}
+}
+
+// endsAt makes f.Error return when stopped is closed, and reports whether it can. Raft's futures have an exported field for
+// that, but their types are private, and Raft sets it only in a few. Without it, a goroutine would wait for ever.
+func endsAt(f raft.Future, stopped chan struct{}) bool {
+	future := reflect.ValueOf(f)
+	if future.Kind() != reflect.Pointer { // the future is only an error
+		return false
+	}
+	field := future.Elem().FieldByName("ShutdownCh")
+	if field.CanSet() {
+		field.Set(reflect.ValueOf(stopped))
+	}
+	return field.CanSet()
 }
 
 // wrapRaftError adds the errors of package log, which callers know, to those of Raft.

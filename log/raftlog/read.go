@@ -131,12 +131,12 @@ func (l *Log) Subscribe(ctx context.Context, after log.Revision, fn func(log.Rec
 	}()
 	for {
 		n, head, wait := l.feed.from(next, buf)
+		if cursor != nil && (n > 0 || wait != nil) { // the subscriber has caught up with the feed
+			cursor.Close()
+			cursor = nil
+		}
 		switch {
 		case n > 0:
-			if cursor != nil {
-				cursor.Close()
-				cursor = nil
-			}
 			for _, r := range buf[:n] {
 				if err := ctx.Err(); err != nil {
 					return err
