@@ -43,6 +43,8 @@ type Proxy struct {
 
 	loading sync.Mutex
 	damaged bool // the journal was damaged
+
+	relayRan atomic.Bool // the relay closes its sockets at the end of its Run
 }
 
 // Open opens the pinned maps, the journal and the sockets, and updates the map `fqdn` from the journal and
@@ -56,7 +58,7 @@ func Open(ctx context.Context, cfg Config, metrics prometheus.Registerer) (_ *Pr
 	p.keeperCtx, p.stopKeeper = context.WithCancel(context.WithoutCancel(ctx))
 	defer func() {
 		if err != nil {
-			err = errors.Join(err, p.closeRelay(), p.Close())
+			err = errors.Join(err, p.Close())
 		}
 	}()
 	if err := os.MkdirAll(cfg.StateDir, 0o700); err != nil {
@@ -124,7 +126,7 @@ func openJournal(c journal.Config, logger *slog.Logger) (j *journal.Journal, dam
 
 // closeRelay closes the sockets if the proxy does not reach Run.
 func (p *Proxy) closeRelay() error {
-	if p.relay == nil {
+	if p.relay == nil || p.relayRan.Swap(true) {
 		return nil
 	}
 	ctx, cancel := context.WithCancel(context.Background())
@@ -233,6 +235,7 @@ func (p *Proxy) Health() error {
 
 // Run answers questions until ctx ends.
 func (p *Proxy) Run(ctx context.Context) error {
+	p.relayRan.Store(true)
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return p.relay.Run(ctx) })
 	g.Go(func() error {
@@ -248,10 +251,10 @@ func (p *Proxy) Run(ctx context.Context) error {
 	return g.Wait()
 }
 
-// Close closes everything that Open has opened. Call it after Run. The maps do not change, so open addresses
-// stay open.
+// Close closes everything that Open has opened. Call it after Run has returned, or in place of Run. The maps do not
+// change, so open addresses stay open.
 func (p *Proxy) Close() error {
-	var errs []error
+	errs := []error{p.closeRelay()}
 	p.stopKeeper()
 	if p.log != nil {
 		errs = append(errs, p.log.Close())
