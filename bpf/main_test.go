@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"os"
 	"testing"
+
+	"github.com/varve-net/varve/internal/testleak"
 )
 
 // pins is a bpffs for the whole test run. Each test has its own directory on it.
@@ -29,5 +31,5 @@ func run(m *testing.M) (code int) {
 		}
 	}()
 	pins = dir
-	return m.Run()
+	return testleak.Tests{M: m}.Run()
 }

@@ -8,7 +8,6 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -17,6 +16,7 @@ import (
 
 	"github.com/varve-net/varve/bpf"
 	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/internal/testleak"
 	"github.com/varve-net/varve/internal/testns"
 	"github.com/varve-net/varve/projections"
 )
@@ -337,30 +337,7 @@ func (w *world) drops() uint64 {
 	return n
 }
 
-func TestMain(m *testing.M) {
-	before := openFiles()
-	code := m.Run()
-	if after := openFiles(); code == 0 && after > before {
-		fmt.Fprintf(os.Stderr, "%d file descriptors were open before the tests, %d after\n", before, after)
-		code = 1
-	}
-	os.Exit(code)
-}
-
-// openFiles counts open sockets, namespaces, maps and files, but not those that the Go
-// runtime keeps for polling and splicing.
-func openFiles() int {
-	entries, _ := os.ReadDir("/proc/self/fd")
-	n := 0
-	for _, e := range entries {
-		to, err := os.Readlink("/proc/self/fd/" + e.Name())
-		kept := slices.Contains([]string{"anon_inode:[eventpoll]", "anon_inode:[eventfd]", "anon_inode:[pidfd]"}, to)
-		if err == nil && !kept && !strings.HasPrefix(to, "pipe:") {
-			n++
-		}
-	}
-	return n
-}
+func TestMain(m *testing.M) { os.Exit(testleak.Tests{M: m}.Run()) }
 
 // open does what an agent does when it starts.
 func open(c Config) (*Dataplane, error) {

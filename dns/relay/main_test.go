@@ -4,7 +4,8 @@ import (
 	"os"
 	"testing"
 
+	"github.com/varve-net/varve/internal/testleak"
 	"github.com/varve-net/varve/internal/testns"
 )
 
-func TestMain(m *testing.M) { os.Exit(testns.Main(m, "relay")) }
+func TestMain(m *testing.M) { os.Exit(testns.Main(testleak.Tests{M: m}, "relay")) }

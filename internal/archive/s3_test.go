@@ -14,12 +14,13 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/varve-net/varve/internal/testleak"
 	"github.com/varve-net/varve/internal/testns"
 	"github.com/varve-net/varve/internal/tests3"
 )
 
 // The tests run in a namespace that has only a loopback interface.
-func TestMain(m *testing.M) { os.Exit(testns.Main(m, "archive")) }
+func TestMain(m *testing.M) { os.Exit(testns.Main(testleak.Tests{M: m}, "archive")) }
 
 // A proxy in front of a real server adds faults.
 func TestS3(t *testing.T) {

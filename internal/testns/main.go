@@ -6,15 +6,14 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"testing"
 )
 
 const insideEnv = "VARVE_TEST_NETNS"
 
 // Main is a TestMain for packages that create sockets on any thread, so that Do cannot be used. It runs the
 // whole test binary again inside a new network namespace, with the loopback interface up, and returns the
-// exit code.
-func Main(m *testing.M, name string) int {
+// exit code. m is a *testing.M, or a testleak.Tests.
+func Main(m interface{ Run() int }, name string) int {
 	if os.Getenv(insideEnv) != "" {
 		return m.Run()
 	}

@@ -1,62 +1,32 @@
 package raftlog
 
 import (
-	"fmt"
+	"errors"
 	"os"
-	"runtime"
-	"strings"
 	"testing"
-	"time"
+
+	"github.com/varve-net/varve/internal/testleak"
+	"github.com/varve-net/varve/log"
 )
 
-// TestMain is also the writer of TestKill, if its environment says so. It fails if the
-// tests leave goroutines or files behind.
+// TestMain is also the writer of TestKill, if its environment says so.
 func TestMain(m *testing.M) {
 	if dir := os.Getenv(writerEnv); dir != "" {
 		os.Exit(writer(dir, os.Getenv(writerRoundEnv)))
 	}
-	files := openFiles()
-	code := m.Run()
-	if code == 0 {
-		code = leaks(files)
-	}
-	os.Exit(code)
+	os.Exit(testleak.Tests{M: m}.Run())
 }
 
-func leaks(before int) int {
-	stack := make([]byte, 1<<20)
-	for deadline := time.Now().Add(time.Minute); ; runtime.Gosched() {
-		stack = stack[:runtime.Stack(stack[:cap(stack)], true)]
-		ours := 0
-		for goroutine := range strings.SplitSeq(string(stack), "\n\n") {
-			// When Raft stops, it leaves some futures without an answer, so the goroutines
-			// that wait for them stay.
-			unanswered := strings.Contains(goroutine, "raftlog.(*Log).await.func1()")
-			if !unanswered && (strings.Contains(goroutine, "hashicorp/raft") || strings.Contains(goroutine, "log/raftlog.(*") || strings.Contains(goroutine, "bbolt.")) {
-				ours++
-			}
-		}
-		if ours == 0 && openFiles() <= before {
-			return 0
-		}
-		if time.Now().After(deadline) {
-			fmt.Printf("leaked: %d files before the tests, %d after; goroutines:\n%s\n", before, openFiles(), stack)
-			return 1
+// A Raft that has stopped accepts some requests, and never answers them. TestMain finds a goroutine that still waits.
+func TestNobodyWaitsForAStoppedRaft(t *testing.T) {
+	l := open(t, testConfig(t.TempDir()))
+	r := l.currentRaft()
+	if err := l.Close(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	for range 64 { // Raft chooses at random whether it accepts one
+		if err := l.await(t.Context(), r.LeadershipTransfer()); !errors.Is(err, log.ErrClosed) {
+			t.Fatalf("got %v, want ErrClosed", err)
 		}
 	}
-}
-
-// openFiles counts the regular files that this process has open.
-func openFiles() int {
-	entries, err := os.ReadDir("/proc/self/fd")
-	if err != nil {
-		panic(err)
-	}
-	n := 0
-	for _, e := range entries {
-		if target, err := os.Readlink("/proc/self/fd/" + e.Name()); err == nil && strings.HasPrefix(target, os.TempDir()+"/") {
-			n++
-		}
-	}
-	return n
 }

@@ -37,11 +37,12 @@ func (w *testCluster) ends(m *testcluster.Machine, why string) {
 }
 
 // When a node becomes a voter, its agent restarts parts of itself. Calls in that time must wait, and then be
-// answered.
+// answered. The parts of the worker must leave nothing behind.
 func TestCallsWaitWhileANodeGetsItsVote(t *testing.T) {
 	t.Parallel()
 	w := found(t)
 	n2 := w.join("n2")
+	restarted := w.watchForLeaks(n2)
 	w.join("n3")
 	w.eventually("a vote", func(ctx context.Context) error {
 		w.varve(n2, "endpoint", "list")
@@ -51,6 +52,7 @@ func TestCallsWaitWhileANodeGetsItsVote(t *testing.T) {
 		return nil
 	})
 	w.varve(n2, "endpoint", "list")
+	restarted()
 }
 
 // A removed node must lose all connections to the others at once, and the cluster must continue, also if the
@@ -174,13 +176,15 @@ func TestVotersSpreadOverZones(t *testing.T) {
 		}
 		return err
 	})
+	restarted := map[string]func(){"n1 worker": w.watchForLeaks(w.node("n1")), "n2 worker": w.watchForLeaks(w.node("n2"))}
 	inbound("delete table inet closed")
+	var workers []string
 	w.eventually("a voter in each zone", func(ctx context.Context) error {
 		s, err := w.status(ctx, w.nodes[0])
 		if err != nil {
 			return err
 		}
-		var workers []string
+		workers = nil
 		for _, n := range s.Nodes {
 			if n.Role != "voter" && n.Role != "leader" {
 				workers = append(workers, n.Name+" "+n.Role)
@@ -191,6 +195,7 @@ func TestVotersSpreadOverZones(t *testing.T) {
 		}
 		return nil
 	})
+	restarted[workers[0]]()
 	for _, name := range []string{"n3", "n1", "n2"} { // the first event shows that the old voter follows as a worker
 		w.apply(w.node(name), "from-"+name)
 		w.equal()

@@ -12,10 +12,11 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/varve-net/varve/internal/testleak"
 	"github.com/varve-net/varve/internal/testns"
 )
 
-func TestMain(m *testing.M) { os.Exit(testns.Main(m, "proxyhealth")) }
+func TestMain(m *testing.M) { os.Exit(testns.Main(testleak.Tests{M: m}, "proxyhealth")) }
 
 func TestServer(t *testing.T) {
 	var sick atomic.Bool

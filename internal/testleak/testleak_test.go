@@ -1,0 +1,112 @@
+package testleak
+
+import (
+	"errors"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"net/http/pprof"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/varve-net/varve/internal/testwait"
+)
+
+// These tests count what their own process holds, so they are not parallel.
+
+func waitFor(end <-chan struct{}) { <-end }
+
+const waitForName = "github.com/varve-net/varve/internal/testleak.waitFor"
+
+// leaks are ways to hold something. The result releases it.
+var leaks = map[string]func(*testing.T) (release func() error){
+	"testleak.waitFor": func(*testing.T) func() error {
+		end := make(chan struct{})
+		go waitFor(end)
+		return func() error { close(end); return nil }
+	},
+	"socket:": func(t *testing.T) func() error {
+		l, err := net.Listen("unix", filepath.Join(t.TempDir(), "leak"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		return l.Close
+	},
+	"testleak_test.go has": func(t *testing.T) func() error {
+		f, err := os.Open("testleak_test.go")
+		if err != nil {
+			t.Fatal(err)
+		}
+		return f.Close
+	},
+}
+
+func TestTestsFailIfTheyLeak(t *testing.T) {
+	for want, hold := range leaks {
+		var release func() error
+		code, err := run(func() int { release = hold(t); return 0 }, time.Millisecond, nil)
+		if code == 0 || err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("exit code %d and %v, want a failure that names %q", code, err, want)
+		}
+		if err := release(); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+func TestTestsPassIfTheyCleanUpLate(t *testing.T) {
+	for name, hold := range leaks {
+		code, err := run(func() int {
+			release := hold(t)
+			time.AfterFunc(50*time.Millisecond, func() { _ = release() })
+			return 0
+		}, testwait.Patience, nil)
+		if code != 0 || err != nil {
+			t.Errorf("%s: exit code %d, %v", name, code, err)
+		}
+	}
+}
+
+func TestLastingGoroutinesAndFailedTests(t *testing.T) {
+	end := make(chan struct{})
+	defer close(end)
+	if code, err := run(func() int { go waitFor(end); return 0 }, testwait.Patience, []string{waitForName}); code != 0 || err != nil {
+		t.Errorf("a lasting goroutine: exit code %d, %v", code, err)
+	}
+	if code, err := run(func() int { go waitFor(end); return 3 }, testwait.Patience, nil); code != 3 || err != nil {
+		t.Errorf("failed tests: exit code %d, %v", code, err)
+	}
+}
+
+func TestProcessNamesWhatOldPartsLeave(t *testing.T) {
+	socket := filepath.Join(t.TempDir(), "pprof")
+	l, err := net.Listen("unix", socket)
+	if err != nil {
+		t.Fatal(err)
+	}
+	server := &httptest.Server{Listener: l, Config: &http.Server{Handler: http.HandlerFunc(pprof.Index), ReadHeaderTimeout: testwait.Patience}}
+	server.Start()
+	defer server.Close()
+	p := Process{Pid: os.Getpid(), Socket: socket, Lasting: []string{"testing.(*M).Run", "testing.tRunner", "testing.runTests", "net/http.(*Server).Serve"}}
+
+	for want, start := range leaks {
+		stopOld := start(t)
+		old, err := p.Snapshot(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		stopNew := start(t)
+		testwait.True(t, "an error that names "+want, func() bool {
+			err := old.Left(t.Context())
+			return err != nil && strings.Contains(err.Error(), want)
+		})
+		err = stopOld()
+		testwait.Until(t, "only the new part runs", old.Left)
+		if err := errors.Join(err, stopNew()); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
