@@ -3,36 +3,82 @@ package yamltext
 
 import (
 	"bytes"
+	"encoding/json"
+	"fmt"
+	"regexp"
 	"strconv"
 	"strings"
+	"unicode"
+	"unicode/utf8"
 
 	"go.yaml.in/yaml/v3"
 )
 
-// FromJSON converts JSON to YAML. It keeps the order of keys and the digits of numbers.
-func FromJSON(doc []byte) ([]byte, error) {
-	var node yaml.Node
-	if err := yaml.Unmarshal(doc, &node); err != nil {
+// FromJSON converts JSON to YAML. It keeps the order of keys and the digits of numbers. doc may also be YAML, since a
+// program can append a policy with any text as its manifest.
+func FromJSON(doc []byte) (_ []byte, err error) {
+	node := new(yaml.Node)
+	if json.Valid(doc) { // YAML's parser does not accept all characters of JSON
+		tokens := json.NewDecoder(bytes.NewReader(doc))
+		tokens.UseNumber()
+		node, err = readNode(tokens)
+	} else {
+		err = yaml.Unmarshal(doc, node)
+	}
+	if err != nil {
 		return nil, err
 	}
-	blockStyle(&node)
 	var out bytes.Buffer
 	enc := yaml.NewEncoder(&out)
 	enc.SetIndent(2)
-	if err := enc.Encode(&node); err != nil {
+	if err := enc.Encode(node); err != nil {
 		return nil, err
 	}
 	return out.Bytes(), enc.Close()
 }
 
-func blockStyle(n *yaml.Node) {
-	n.Style = 0
-	if n.Kind == yaml.ScalarNode && strings.Contains(n.Value, "\n") {
-		n.Style = yaml.LiteralStyle
+// readNode reads one value.
+func readNode(tokens *json.Decoder) (*yaml.Node, error) {
+	token, err := tokens.Token()
+	if err != nil {
+		return nil, err
 	}
-	for _, c := range n.Content {
-		blockStyle(c)
+	switch t := token.(type) {
+	case nil:
+		return &yaml.Node{Kind: yaml.ScalarNode, Value: "null"}, nil
+	case string:
+		return &yaml.Node{Kind: yaml.ScalarNode, Tag: "!!str", Value: t, Style: styleOf(t)}, nil
+	case json.Delim:
+		n := &yaml.Node{Kind: yaml.SequenceNode}
+		if t == '{' {
+			n.Kind = yaml.MappingNode
+		}
+		for tokens.More() {
+			child, err := readNode(tokens)
+			if err != nil {
+				return nil, err
+			}
+			n.Content = append(n.Content, child)
+		}
+		_, err := tokens.Token() // the closing bracket
+		return n, err
 	}
+	return &yaml.Node{Kind: yaml.ScalarNode, Value: fmt.Sprint(token)}, nil
+}
+
+// notText matches what the encoder leaves without quotes, although kubectl and other parsers of YAML 1.1 take it for a
+// boolean, a merge key or a number of base 60.
+var notText = regexp.MustCompile(`^(?i:y|n|yes|no|on|off|<<|[-+]?[1-9][\d_]*(:[0-5]?\d)+(\.[\d_]*)?)$`)
+
+func styleOf(text string) yaml.Style {
+	first, _ := utf8.DecodeRuneInString(text)
+	switch lines := strings.Contains(text, "\n"); {
+	case lines && !unicode.IsSpace(first): // the encoder indents other blocks wrongly
+		return yaml.LiteralStyle
+	case lines || notText.MatchString(text):
+		return yaml.DoubleQuotedStyle
+	}
+	return 0
 }
 
 // Lines returns the first and the last line (counted from 1) of the value at a path such as "spec",
@@ -58,7 +104,7 @@ func Lines(text []byte, path ...string) (first, last int) {
 // value itself.
 func child(n *yaml.Node, step string) (key, value *yaml.Node) {
 	if n.Kind == yaml.SequenceNode {
-		if i, err := strconv.Atoi(step); err == nil && i < len(n.Content) {
+		if i, err := strconv.Atoi(step); err == nil && 0 <= i && i < len(n.Content) {
 			return n.Content[i], n.Content[i]
 		}
 		return nil, nil
