@@ -79,7 +79,7 @@ func Check(text string) error {
 func Time(text string, now time.Time) (time.Time, error) {
 	text = strings.TrimSpace(text)
 	if d, err := parseDuration(text); err == nil {
-		return now.Add(-d), nil
+		return clampTime(now.Add(-d)), nil
 	}
 	return parseTime(text, now)
 }
@@ -107,14 +107,26 @@ func parseTime(text string, now time.Time) (time.Time, error) {
 		if err != nil {
 			return time.Time{}, noMoment(text)
 		}
-		return now.Add(-d), nil
+		return clampTime(now.Add(-d)), nil
 	}
 	for _, layout := range layouts {
 		if t, err := time.ParseInLocation(layout, text, time.UTC); err == nil {
-			return t, nil
+			return clampTime(t), nil
 		}
 	}
 	return time.Time{}, noMoment(text)
+}
+
+// clampTime moves a time into the years 1900 to 2190. Records have none outside of them, and within them nanoseconds
+// since 1970 and their differences fit into an int64.
+func clampTime(t time.Time) time.Time {
+	if earliest := time.Date(1900, 1, 1, 0, 0, 0, 0, time.UTC); t.Before(earliest) {
+		return earliest
+	}
+	if latest := time.Date(2190, 1, 1, 0, 0, 0, 0, time.UTC); t.After(latest) {
+		return latest
+	}
+	return t
 }
 
 func noMoment(text string) error {
@@ -135,7 +147,7 @@ func parseDuration(text string) (time.Duration, error) {
 		text = rest
 	}
 	d, err := time.ParseDuration(text)
-	if err == nil && (d < 0 || strings.HasPrefix(text, "+")) {
+	if err == nil && (d < 0 || days+d < 0 || strings.HasPrefix(text, "+")) {
 		err = strconv.ErrRange
 	}
 	return days + d, err
