@@ -78,9 +78,12 @@ func (v Vocabulary) ID() string {
 // maxFieldNumber limits the field numbers that ParseVocabulary accepts.
 const maxFieldNumber = 1 << 12
 
+// maxFields limits the fields of all messages together. A range takes a few bytes of text, but can take 16 KiB of memory.
+const maxFields = 1 << 16
+
 // ParseVocabulary reads what String wrote.
 func ParseVocabulary(text string) (Vocabulary, error) {
-	v := Vocabulary{}
+	v, fields := Vocabulary{}, 0
 	for line := range strings.Lines(text) {
 		words := strings.Fields(line)
 		if len(words) == 0 {
@@ -94,8 +97,11 @@ func ParseVocabulary(text string) (Vocabulary, error) {
 			if err == nil && to != "" {
 				last, err = strconv.Atoi(to)
 			}
-			if err != nil || first < 1 || last > maxFieldNumber {
+			if err != nil || first < 1 || last < first || last > maxFieldNumber {
 				return nil, fmt.Errorf("vocabulary: message %s: %q is no field number", words[0], w)
+			}
+			if fields += last - first + 1; fields > maxFields {
+				return nil, fmt.Errorf("vocabulary: more than %d fields", maxFields)
 			}
 			for n := first; n <= last; n++ {
 				numbers = append(numbers, protoreflect.FieldNumber(n))
