@@ -54,6 +54,9 @@ type RequestFilter struct {
 	statuses []string
 }
 
+// statusTerm matches a status, or its first digits with a plus.
+var statusTerm = regexp.MustCompile(`^[1-9](\d\d|\d?\+)$`)
+
 // NewRequestFilter takes the terms in the syntax of Hubble's clients: methods in upper or
 // lower case, regular expressions for a part of the path, and statuses like "404" or "5+".
 func NewRequestFilter(methods, paths, statuses []string) (*RequestFilter, error) {
@@ -66,8 +69,7 @@ func NewRequestFilter(methods, paths, statuses []string) (*RequestFilter, error)
 		f.paths = append(f.paths, path)
 	}
 	for _, s := range statuses {
-		begin, more := strings.CutSuffix(s, "+")
-		if n, err := strconv.Atoi(begin); err != nil || n <= 0 || n > 999 || more == (len(begin) == 3) {
+		if !statusTerm.MatchString(s) {
 			return nil, fmt.Errorf("status %q: write one like 404, or 5+ for all that begin with 5", s)
 		}
 	}
