@@ -57,7 +57,7 @@ func (f File) Machines(_ context.Context, g *policy.Group) (map[netip.Addr]strin
 // put records which machine has an address. If two machines have it, the name that sorts first wins, so that
 // the result is always the same.
 func put(out map[netip.Addr]string, a netip.Addr, machine string) {
-	a = a.Unmap()
+	a = a.Unmap().WithZone("") // the log stores no zone
 	if !a.IsGlobalUnicast() {
 		return
 	}
