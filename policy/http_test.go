@@ -85,8 +85,9 @@ func TestPathProblem(t *testing.T) {
 func FuzzPathProblem(f *testing.F) {
 	f.Add("/a/b?c")
 	f.Add("/a/%2e./b")
+	f.Add("/?\x00") // PathProblem does not look at the query, but no such request gets that far
 	f.Fuzz(func(t *testing.T, p string) {
-		if !strings.HasPrefix(p, "/") || PathProblem(p) != "" {
+		if !strings.HasPrefix(p, "/") || (&HTTPRequest{Method: "GET", Path: p}).Problem() != "" || PathProblem(p) != "" {
 			return
 		}
 		u, err := url.ParseRequestURI(p)

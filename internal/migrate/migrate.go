@@ -74,6 +74,10 @@ func Check(in Installation, chartFiles fs.FS) (*Report, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cilium.yaml: %w", err)
 	}
+	return in.check(chart, known), nil
+}
+
+func (in Installation) check(chart *chart, known *knowledge) *Report {
 	s := &settings{chart: chart, known: known}
 	for _, f := range in.Values {
 		s.readFile(f)
@@ -96,7 +100,7 @@ func Check(in Installation, chartFiles fs.FS) (*Report, error) {
 			r.Lines[i].Line = 0
 		}
 	}
-	return r, nil
+	return r
 }
 
 // Cluster is the source of lines about a live cluster.

@@ -1,0 +1,28 @@
+package policy
+
+import (
+	"errors"
+	"testing"
+)
+
+// A reference has one form, also as a stream. A label is printed in a form that names it again.
+func FuzzRefsAndLabels(f *testing.F) {
+	for _, text := range []string{"cnp/default/web", "ccnp/web", "np//a", "banp/default", "k8s:app=web", "reserved:host", "any:a=b=c", ":="} {
+		f.Add(text)
+	}
+	f.Fuzz(func(t *testing.T, text string) {
+		ref, refErr := ParseRef(text)
+		if again, err := ParseStream(ref.Stream()); refErr == nil && (ref.String() != text || err != nil || again != ref) {
+			t.Errorf("%q is %v, and its stream is that of %v, %v", text, ref, again, err)
+		}
+		label, labelErr := ParseLabel(text)
+		if again, err := ParseLabel(label.String()); labelErr == nil && (err != nil || again != label) {
+			t.Errorf("%q is %v, and then %v, %v", text, label, again, err)
+		}
+		for _, err := range []error{refErr, labelErr} {
+			if err != nil && !errors.Is(err, ErrInvalid) {
+				t.Errorf("%q: %v", text, err)
+			}
+		}
+	})
+}
