@@ -1,7 +1,8 @@
 // Package matrix tests features in combination, with real agents and real packets. For each combination of
 // mode, client, way, rule and traffic it checks that:
 //
-//   - the packets do what the rule means, and `varve policy verdict` says the same;
+//   - the packets do what the rule means, and `varve policy verdict` says the same, as does `varve audit why` about
+//     the address that was dialled;
 //   - `varve observe` names the right peer, and a reason for each drop;
 //   - in modes with a tunnel, no address of a container is on the wire outside of it;
 //   - with sockmap and BPF masquerade, these carry the traffic, and not their fallbacks.

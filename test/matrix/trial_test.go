@@ -116,7 +116,7 @@ func (x *trial) run() {
 	for _, a := range attempts {
 		c := x.connectionOf(a)
 		checkPath := x.watchPath(c)
-		if err := errors.Join(x.checkPackets(c), checkPath(), x.checkVerdict(c), x.checkPeers(c)); err != nil {
+		if err := errors.Join(x.checkPackets(c), checkPath(), x.checkVerdict(c), x.checkWhy(c), x.checkPeers(c)); err != nil {
 			failures = errors.Join(failures, fmt.Errorf("%s %s, want %q: %w", c.target, a.name, a.want, err))
 		}
 	}
@@ -233,12 +233,7 @@ func (x *trial) checkVerdict(c connection) error {
 	if x.has(socketIP, packetIP) && c.to.container != nil {
 		q.To, q.Port = c.target.Addr().String(), fmt.Sprintf("%d/%s", c.target.Port(), x.protocol())
 	}
-	switch {
-	case x.has(httpRule):
-		q.Request = &varvev1.RequestQuestion{Method: "POST", Path: "/" + c.name}
-	case x.has(tlsRule):
-		q.Request = &varvev1.RequestQuestion{ServerName: c.name}
-	}
+	q.Request = x.requestOf(c)
 	got, err := x.judge.Client.Policies.Verdict(x.Context(), connect.NewRequest(q))
 	if err != nil {
 		return fmt.Errorf("policy verdict %v: %w", q, err)
@@ -248,6 +243,42 @@ func (x *trial) checkVerdict(c connection) error {
 		return fmt.Errorf("policy verdict %v says allowed %t, audited %t; egress: %s; ingress: %s", q, v.Allowed, v.Audited, v.Egress.GetReason(), v.Ingress.GetReason())
 	}
 	return nil
+}
+
+// requestOf returns what the client sends over a connection, if a rule looks at it.
+func (x *trial) requestOf(c connection) *varvev1.RequestQuestion {
+	switch {
+	case x.has(httpRule):
+		return &varvev1.RequestQuestion{Method: "POST", Path: "/" + c.name}
+	case x.has(tlsRule):
+		return &varvev1.RequestQuestion{ServerName: c.name}
+	}
+	return nil
+}
+
+// checkWhy asks the judge what `varve audit why` asks, about the address that the client has dialled.
+func (x *trial) checkWhy(c connection) error {
+	q := &varvev1.WhyRequest{From: x.from.addr.String(), To: c.target.Addr().String(), Port: fmt.Sprintf("%d/%s", c.target.Port(), x.protocol()), Request: x.requestOf(c)}
+	if c.question {
+		q.Request = &varvev1.RequestQuestion{DnsName: c.name}
+	}
+	want := "denied"
+	if c.want == passes || c.want == audited {
+		want = "allowed"
+	}
+	// The log gets a learned address a moment after the kernel.
+	return testwait.Poll(x.limit(*patience), func(context.Context) error {
+		got, err := x.judge.Client.Audit.Why(x.Context(), connect.NewRequest(q))
+		if err != nil {
+			return fmt.Errorf("audit why %v: %w", q, err)
+		}
+		// The log does not know what is behind a host port, and the answer must say so.
+		why := got.Msg
+		if why.Outcome != want && !(x.has(hostPort) && strings.Contains(why.Caveat, "host port")) {
+			return fmt.Errorf("audit why %v says %s: %s %s", q, why.Outcome, why.Explanation, why.Caveat)
+		}
+		return nil
+	})
 }
 
 // describeFlows returns the different flows of all nodes during the trial.
