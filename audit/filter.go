@@ -86,10 +86,7 @@ const (
 // maxSearched is the highest number of names or addresses that are searched in an event. With more, decoding is cheaper.
 const maxSearched = 16
 
-var (
-	slash          = []byte("/")
-	restoreStreams = []byte("restore/")
-)
+var slash = []byte("/")
 
 // matches reports whether the filter keeps a record.
 func (f *recordFilter) matches(r *log.Record) bool {

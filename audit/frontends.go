@@ -79,7 +79,7 @@ func (x *frontendIndex) readTo(ctx context.Context, past Past, last log.Revision
 	keep := newRecordFilter(nil).withoutRules()
 	return past.Read(ctx, x.read+1, last, func(r log.Record) error {
 		if keep.matches(&r) {
-			if err := x.state.Fold(&r); err != nil {
+			if err := x.state.Fold(new(r)); err != nil { // a copy, so that skipped records need no memory
 				return err
 			}
 			x.follow()

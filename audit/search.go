@@ -70,7 +70,7 @@ func (t *flipSearch) record(ctx context.Context, r *log.Record) error {
 	if !t.keep.matches(r) {
 		return nil
 	}
-	if err := t.state.Fold(r); err != nil {
+	if err := t.state.Fold(new(*r)); err != nil { // a copy, so that skipped records need no memory
 		return err
 	}
 	was := t.view
