@@ -12,7 +12,7 @@ import (
 )
 
 // Releases returns the commits that were released, the oldest first.
-func Releases() []string { return []string{"0b9c3835", "1d09b2af"} }
+func Releases() []string { return []string{"0b9c3835", "1d09b2af", "13108a6c"} }
 
 // LastRelease returns the commit of the newest release.
 func LastRelease() string {

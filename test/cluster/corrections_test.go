@@ -41,7 +41,7 @@ func (w *testCluster) corrected(m *testcluster.Machine, want ...fsm.Correction) 
 // A node that knows only some corrections holds back only the others.
 func TestCorrectionsWaitForEveryNode(t *testing.T) {
 	t.Parallel()
-	none := testbin.Release(t, testbin.LastRelease())
+	none := testbin.Release(t, "1d09b2af") // it knows no correction
 	some := testbin.BuildOlder(t, "v0.9.0", "varve.event.v1.Corrections.service_addresses")
 	w := newTestCluster(t)
 	n1, n2 := w.machine("n1"), w.machine("n2")

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -20,16 +21,25 @@ metadata: {name: web}
 spec: {clusterIP: 10.96.77.1, selector: {app: web}, ports: [{port: 80}]}
 `
 
-var olderBinary = flag.String("older", "", "a varve of an older version, for TestUpgrade (default: the last release)")
+var olderBinary = flag.String("older", "", "a varve of an older version, for TestUpgrade (default: each release with clusters)")
 
-// A cluster of the last release is upgraded node by node, and one node goes back for a while. Meanwhile containers
+// A cluster of a release is upgraded node by node, and one node goes back for a while. Meanwhile containers
 // on different nodes must lose no packet, denied packets must stay denied, and appends must go on at all nodes.
 func TestUpgrade(t *testing.T) {
 	t.Parallel()
-	older := *olderBinary
-	if older == "" {
-		older = testbin.Release(t, testbin.LastRelease())
+	if *olderBinary != "" {
+		upgrade(t, *olderBinary)
+		return
 	}
+	for _, release := range testbin.Releases()[1:] { // the first has no clusters
+		t.Run(release, func(t *testing.T) {
+			t.Parallel()
+			upgrade(t, testbin.Release(t, release))
+		})
+	}
+}
+
+func upgrade(t *testing.T, older string) {
 	w := olderCluster(t, older)
 	var ring []*container
 	for _, m := range w.nodes { // an upgraded node reports it in a field that older ones cannot read
@@ -41,6 +51,10 @@ func TestUpgrade(t *testing.T) {
 	strangers := []*container{w.run(w.nodes[0], "stranger0"), w.run(w.nodes[1], "stranger1")}
 	w.policy(w.nodes[0], "ring", `{"endpointSelector": {"matchLabels": {"team": "ring"}}, "ingress": [{"fromEndpoints": [{"matchLabels": {"team": "ring"}}]}]}`)
 	w.equal()
+	known, err := corrections(t.Context(), w.nodes[0])
+	if err != nil && !strings.Contains(err.Error(), "unknown command") { // 1d09b2af knows none
+		t.Fatal(err)
+	}
 
 	load := w.startLoad()
 	for i, from := range ring {
@@ -67,7 +81,7 @@ func TestUpgrade(t *testing.T) {
 	w.speaks("from an older node to an upgraded one", old.NS, upgraded.addrs...)
 
 	step(w.nodes[3], "")
-	w.corrected(w.nodes[1])
+	w.corrected(w.nodes[1], known...)
 	step(w.nodes[0], "")
 	w.corrected(w.nodes[3], fsm.Corrections()...)
 	load.finish()
@@ -76,7 +90,7 @@ func TestUpgrade(t *testing.T) {
 		t.Error(err)
 	}
 	for _, n := range w.voters(3).Nodes {
-		if n.Version == testbin.LastRelease() {
+		if slices.Contains(testbin.Releases(), n.Version) {
 			t.Errorf("%s still has the version %s", n.Name, n.Version)
 		}
 	}

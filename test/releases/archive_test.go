@@ -21,13 +21,16 @@ const answersFile = "answers.json"
 type recording struct {
 	// Machines have their state directories at NAME/state. Their order gives them their addresses.
 	Machines []storedMachine
-	Answers  []answer
+	// Archive says that the agents have kept an archive of the cluster in [archiveDir].
+	Archive bool `json:",omitempty"`
+	Answers []answer
 }
 
 // Files that the first machine has saved.
 const (
 	snapshotFile = "snapshot.varve"
 	exportFile   = "export.varve"
+	archiveDir   = "./archive"
 )
 
 type storedMachine struct {
@@ -78,21 +81,29 @@ func (w *world) open(archive string) *recording {
 const keepFlows = "--flow-store-max-age=2000000h"
 
 // boot starts the agents on the unpacked state directories, as after a reboot of all machines.
-func (w *world) boot(binary string, stored []storedMachine) (machines []*testcluster.Machine) {
+func (w *world) boot(binary string, r *recording) (machines []*testcluster.Machine) {
 	w.Helper()
-	for _, s := range stored {
+	for _, s := range r.Machines {
 		m := w.machine(s.Name)
 		m.Binary = binary
-		w.must(m.Start(append([]string{keepFlows}, s.Flags...)...))
+		w.must(m.Start(slices.Concat([]string{keepFlows}, s.Flags, w.archiveFlags(r))...))
 		machines = append(machines, m)
 	}
 	for _, m := range machines {
 		w.ready(m)
 	}
-	if !slices.Contains(stored[0].Flags, "--dns-proxy=off") {
+	if !slices.Contains(r.Machines[0].Flags, "--dns-proxy=off") {
 		w.proxyAnswers(machines[0])
 	}
 	return machines
+}
+
+// archiveFlags returns the flags with which an agent keeps the archive of a recording, if that has one.
+func (w *world) archiveFlags(r *recording) []string {
+	if !r.Archive {
+		return nil
+	}
+	return []string{"--archive=" + filepath.Join(w.dir, archiveDir), "--archive-interval=200ms", "--archive-flows-max-age=2000000h"}
 }
 
 // ask runs a question with -o json in the world's directory, in a time zone.

@@ -132,7 +132,7 @@ func TestDefaultsOfALaterRelease(t *testing.T) {
 	t.Parallel()
 	b := newBorder(t, testbin.Release(t, firstRelease))
 	later := behaviour{MasqueradesIPv4: true, MasqueradesIPv6: true, PassesFirewall: true, ListensForNodes: true, MTU: 1500}
-	b.start(b.node, testbin.Release(t, "1d09b2af"), "--dns-proxy=off")
+	b.start(b.node, testbin.Release(t, secondRelease), "--dns-proxy=off")
 	b.want("with the release", later)
 	b.start(b.node, today, "--dns-proxy=off")
 	b.want("after the upgrade", later)

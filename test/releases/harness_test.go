@@ -26,6 +26,8 @@ const (
 	silence = 300 * time.Millisecond
 	// firstRelease has no cluster, no services and no firewall rules.
 	firstRelease = "0b9c3835"
+	// secondRelease has no tiers, no address pools and no archive.
+	secondRelease = "1d09b2af"
 )
 
 // today is the binary of this source.

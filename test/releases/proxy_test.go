@@ -117,10 +117,19 @@ func TestExternalProxyOfTheFirstRelease(t *testing.T) {
 	r.reaches(r.client, port80(site))
 }
 
-// The proxy of the last release knows all calls, so it may go on.
-func TestExternalProxyOfTheLastRelease(t *testing.T) {
+// The proxies of the later releases know all calls, so they may go on.
+func TestExternalProxyOfALaterRelease(t *testing.T) {
 	t.Parallel()
-	r, _ := newResolver(t, testbin.Release(t, testbin.LastRelease()), "external")
+	for _, release := range testbin.Releases()[1:] {
+		t.Run(release, func(t *testing.T) {
+			t.Parallel()
+			externalProxyGoesOn(t, testbin.Release(t, release))
+		})
+	}
+}
+
+func externalProxyGoesOn(t *testing.T, older string) {
+	r, _ := newResolver(t, older, "external")
 	r.start(r.node, today, "--dns-proxy=external")
 	r.resolve("after.good.test")
 	r.logged("after.good.test")

@@ -26,7 +26,11 @@ func scenarios(release string) map[string]scenario {
 	if release == firstRelease {
 		return map[string]scenario{"node": playNode}
 	}
-	return map[string]scenario{"node": playNode, "cluster": playCluster}
+	all := map[string]scenario{"node": playNode, "cluster": playCluster}
+	if release != secondRelease {
+		all["archived"] = playArchived
+	}
+	return all
 }
 
 // record writes the archives of a release. It does not replace an archive that exists.
@@ -46,7 +50,8 @@ func record(t *testing.T, release string) {
 	for name, play := range scenarios(release) {
 		archive := archivePath(release, name)
 		if _, err := os.Stat(archive); !errors.Is(err, fs.ErrNotExist) {
-			t.Fatalf("%s exists, and the data of a release must never change", archive)
+			t.Logf("%s stays, since the data of a release must never change", archive)
+			continue
 		}
 		t.Run("record "+name, func(t *testing.T) {
 			w := newWorld(t)
@@ -56,9 +61,12 @@ func record(t *testing.T, release string) {
 			for _, m := range r.Machines {
 				files = append(files, filepath.Join(m.Name, "state"))
 			}
+			if r.Archive {
+				files = append(files, archiveDir)
+			}
 			data := filepath.Join(w.dir, "data.tar.gz")
 			w.pack(data, files)
-			r.Answers = answersOf(t, binary, data, r.Machines, questions)
+			r.Answers = answersOf(t, binary, data, r, questions)
 			if t.Failed() {
 				return
 			}
@@ -81,7 +89,7 @@ func (w *world) pack(archive string, files []string) {
 }
 
 // answersOf opens a copy of the data with the release, in the same way as the tests open it with today's binary.
-func answersOf(t *testing.T, binary, data string, machines []storedMachine, questions []question) (answers []answer) {
+func answersOf(t *testing.T, binary, data string, r *recording, questions []question) (answers []answer) {
 	w := newWorld(t)
 	w.unpack(data)
 	ask := func(ofAgents bool) {
@@ -97,7 +105,7 @@ func answersOf(t *testing.T, binary, data string, machines []storedMachine, ques
 		}
 	}
 	ask(false)
-	w.boot(binary, machines)
+	w.boot(binary, r)
 	ask(true)
 	return answers
 }

@@ -54,9 +54,10 @@ func checkFiles(w *world, r *recording) {
 
 // checkAgents starts agents on the state directories. They must answer as before, and work.
 func checkAgents(w *world, r *recording) {
-	machines := w.boot(today, r.Machines)
+	machines := w.boot(today, r)
 	n1 := machines[0]
-	if len(machines) > 1 {
+	connected := slices.ContainsFunc(r.Machines, func(m storedMachine) bool { return m.Name == "e1" })
+	if connected {
 		w.voters(n1, 3)
 	}
 	w.compare(r, func(a *answer) bool { return a.Agent != "" })
@@ -71,10 +72,13 @@ func checkAgents(w *world, r *recording) {
 	// Each scenario deletes this policy after it has saved the snapshot.
 	w.varve(n1, "snapshot restore "+filepath.Join(w.dir, snapshotFile))
 	w.varve(n1, "policy get cnp/shop/guard")
-	if len(machines) > 1 {
+	if connected {
 		w.checkTraffic(machines[3], machines[4])
 	}
 	w.varve(n1, "log verify")
+	if r.Archive {
+		w.archived(n1, "policy get cnp/shop/guard")
+	}
 }
 
 // deleteEndpoints deletes the stored endpoints of a node, whose containers no longer exist.
