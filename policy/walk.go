@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/varve-net/varve/internal/input"
+	"github.com/varve-net/varve/internal/nearest"
 )
 
 // maxErrors is how many problems Parse reports at most.
@@ -112,7 +113,7 @@ func (s schema) suggest(key string) (remedy string, code Code) {
 	}
 	best, bestDistance := "", 3
 	for _, name := range s.fields {
-		d := editDistance(strings.ToLower(key), strings.ToLower(name))
+		d := nearest.Distance(strings.ToLower(key), strings.ToLower(name))
 		if d < bestDistance {
 			best, bestDistance = name, d
 		}
@@ -121,30 +122,6 @@ func (s schema) suggest(key string) (remedy string, code Code) {
 		return "did you mean " + best + "?", CodeMisspelt
 	}
 	return "known here: " + strings.Join(s.fields, ", "), CodeOther
-}
-
-// editDistance is the Levenshtein distance.
-func editDistance(a, b string) int {
-	if len(a) > 64 || len(b) > 64 {
-		return 64
-	}
-	row := make([]int, len(b)+1)
-	for j := range row {
-		row[j] = j
-	}
-	for i := range len(a) {
-		diagonal := row[0]
-		row[0] = i + 1
-		for j := range len(b) {
-			cost := diagonal
-			if a[i] != b[j] {
-				cost++
-			}
-			diagonal = row[j+1]
-			row[j+1] = min(cost, row[j]+1, row[j+1]+1)
-		}
-	}
-	return row[len(b)]
 }
 
 // list returns the items of v with their positions. It refuses and skips items that are

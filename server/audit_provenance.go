@@ -10,13 +10,14 @@ import (
 	"connectrpc.com/connect"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/internal/nearest"
 )
 
 // Provenance implements AuditService.
 func (s auditService) Provenance(ctx context.Context, req *connect.Request[varvev1.ProvenanceRequest]) (*connect.Response[varvev1.ProvenanceResponse], error) {
 	which := slices.Index(mapNames, req.Msg.Map)
 	if which < 0 {
-		return nil, invalid("map: %q is not one of %s", req.Msg.Map, strings.Join(mapNames, ", "))
+		return nil, invalid("map: %q is not one of %s%s", req.Msg.Map, strings.Join(mapNames, ", "), nearest.Hint(req.Msg.Map, slices.Values(mapNames)))
 	}
 	key := strings.Join(strings.Fields(strings.Join(req.Msg.Key, " ")), " ")
 	if key == "" {
@@ -29,7 +30,7 @@ func (s auditService) Provenance(ctx context.Context, req *connect.Request[varve
 	node := cmp.Or(req.Msg.Node, s.Node)
 	t, err := s.Past.Tables(ctx, c.view.Revision(), node)
 	if err != nil {
-		return nil, pastError(ctx, fmt.Errorf("node: %w", err))
+		return nil, pastError(ctx, fmt.Errorf("node: %w%s", err, nearNodes(c.view, node)))
 	}
 	row, ok, err := nodeMaps[which].row(newLegend(c.view, t, node), key)
 	if err != nil {

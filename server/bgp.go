@@ -51,7 +51,7 @@ func (s bgpService) ListRoutes(ctx context.Context, req *connect.Request[varvev1
 	}
 	node := cmp.Or(req.Msg.Node, s.Node)
 	if _, ok := c.view.Node(node); !ok {
-		return nil, notFound("node %s does not exist%s; `varve node list` shows what does", node, c.atSuffix())
+		return nil, notFound("node %s does not exist%s; `varve node list` shows what does%s", node, c.atSuffix(), nearNodes(c.view, node))
 	}
 	p := plan.Of(c.view, node)
 	resp := &varvev1.ListBGPRoutesResponse{Node: node, Revision: uint64(c.view.Revision()), At: c.at, Problems: p.Problems()}

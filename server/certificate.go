@@ -53,9 +53,13 @@ func (s certificateService) Create(ctx context.Context, req *connect.Request[var
 	}), nil
 }
 
-func (s certificateService) List(context.Context, *connect.Request[varvev1.ListCertificatesRequest]) (*connect.Response[varvev1.ListCertificatesResponse], error) {
-	out := new(varvev1.ListCertificatesResponse)
-	for c := range s.validCredentials(userCertificates) {
+func (s certificateService) List(ctx context.Context, req *connect.Request[varvev1.ListCertificatesRequest]) (*connect.Response[varvev1.ListCertificatesResponse], error) {
+	then, err := s.viewAt(ctx, req.Msg.At)
+	if err != nil {
+		return nil, err
+	}
+	out := &varvev1.ListCertificatesResponse{At: then.at}
+	for c := range userCertificates.valid(then.view, then.askedNS) {
 		out.Certificates = append(out.Certificates, &varvev1.Certificate{
 			Id: c.ID, Name: c.Name, Role: c.Role, ExpiresUnixNs: c.ExpiresNS, Revision: uint64(c.Revision),
 		})

@@ -62,6 +62,9 @@ const leaderTimeout = 2 * time.Second
 // Status asks the leader, because only the leader gets reports from all nodes. Without a leader, the answer
 // has only what this node's log says.
 func (s clusterService) Status(ctx context.Context, req *connect.Request[varvev1.ClusterStatusRequest]) (*connect.Response[varvev1.ClusterStatusResponse], error) {
+	if req.Msg.At != "" || s.Archive {
+		return s.statusAt(ctx, req.Msg.At)
+	}
 	m := s.Members
 	if m.Coordinator != nil {
 		if states, err := m.Coordinator.States(m.Report(s.Health())); err == nil {
@@ -85,6 +88,32 @@ func (s clusterService) Status(ctx context.Context, req *connect.Request[varvev1
 	if n, ok := s.Log.View().NodeByServer(leader); ok && why != nil {
 		for _, x := range out.Nodes {
 			x.Silent = x.Name == n.Name // nothing is known of the others
+		}
+	}
+	return connect.NewResponse(out), nil
+}
+
+// statusAt answers from the log, which does not say who has voted or led, and who was healthy.
+func (s clusterService) statusAt(ctx context.Context, at string) (*connect.Response[varvev1.ClusterStatusResponse], error) {
+	c, err := s.viewAt(ctx, at)
+	if err != nil {
+		return nil, err
+	}
+	out := &varvev1.ClusterStatusResponse{
+		Cluster:      s.Cluster,
+		Revision:     uint64(c.view.Revision()),
+		At:           c.at,
+		Partial:      true,
+		Pools:        pools(c.view),
+		ServicePools: servicePools(c.view),
+	}
+	for n := range c.view.Nodes() {
+		x := member.State{Node: n}
+		if n.Worker {
+			x.Role = member.RoleWorker
+		}
+		if !n.Left {
+			out.Nodes = append(out.Nodes, s.clusterNode(ctx, &x))
 		}
 	}
 	return connect.NewResponse(out), nil
@@ -203,9 +232,13 @@ func (s clusterService) CreateToken(ctx context.Context, req *connect.Request[va
 	return connect.NewResponse(&varvev1.CreateTokenResponse{Token: token.Line(), Id: token.ID, Address: s.ownAddress(), ExpiresUnixNs: expires.UnixNano()}), nil
 }
 
-func (s clusterService) ListTokens(context.Context, *connect.Request[varvev1.ListTokensRequest]) (*connect.Response[varvev1.ListTokensResponse], error) {
-	out := new(varvev1.ListTokensResponse)
-	for c := range s.validCredentials(tokenCredentials) {
+func (s clusterService) ListTokens(ctx context.Context, req *connect.Request[varvev1.ListTokensRequest]) (*connect.Response[varvev1.ListTokensResponse], error) {
+	then, err := s.viewAt(ctx, req.Msg.At)
+	if err != nil {
+		return nil, err
+	}
+	out := &varvev1.ListTokensResponse{At: then.at}
+	for c := range tokenCredentials.valid(then.view, then.askedNS) {
 		out.Tokens = append(out.Tokens, &varvev1.JoinToken{Id: c.ID, ExpiresUnixNs: c.ExpiresNS, Worker: c.Worker, Cluster: c.Role == eventpb.Role_ROLE_FOLLOWER})
 	}
 	return connect.NewResponse(out), nil
@@ -223,7 +256,7 @@ func (s clusterService) RemoveNode(ctx context.Context, req *connect.Request[var
 	n, ok := s.Log.View().Node(req.Msg.Name)
 	switch {
 	case !ok || n.Left:
-		return nil, notFound("node %q is not in the cluster; `varve node list` shows all nodes", req.Msg.Name)
+		return nil, notFound("node %q is not in the cluster; `varve node list` shows all nodes%s", req.Msg.Name, nearNodes(s.Log.View(), req.Msg.Name))
 	case n.ServerID == s.Members.Self:
 		return nil, failedPrecondition("node %q cannot remove itself; run the command on another node", req.Msg.Name)
 	}
@@ -242,7 +275,7 @@ func (s clusterService) AddNodeRange(ctx context.Context, req *connect.Request[v
 		Name: req.Msg.Name, EndpointCidr: req.Msg.EndpointCidr, Ipv6: req.Msg.Ipv6,
 	}}})
 	if err != nil {
-		return nil, err
+		return nil, withHint(err, nearNodes(s.Log.View(), req.Msg.Name))
 	}
 	if err := s.Members.Await(ctx, r.Revision); err != nil {
 		return nil, err

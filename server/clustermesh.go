@@ -246,7 +246,7 @@ func (s *Server) describeCluster() *varvev1.ClusterDescription {
 
 func (s meshService) Disconnect(ctx context.Context, req *connect.Request[varvev1.DisconnectClusterRequest]) (*connect.Response[varvev1.DisconnectClusterResponse], error) {
 	if _, ok := s.Log.View().RemoteCluster(req.Msg.Name); !ok {
-		return nil, notConnected(req.Msg.Name)
+		return nil, s.notConnected(req.Msg.Name)
 	}
 	r, err := s.append(ctx, &eventpb.Event{Payload: &eventpb.Event_ClusterDisconnected{ClusterDisconnected: &eventpb.ClusterDisconnected{Name: req.Msg.Name}}})
 	if err != nil {
@@ -255,14 +255,14 @@ func (s meshService) Disconnect(ctx context.Context, req *connect.Request[varvev
 	return connect.NewResponse(&varvev1.DisconnectClusterResponse{Revision: uint64(r.Revision)}), nil
 }
 
-func notConnected(name string) error {
-	return notFound("cluster %q is not connected; `varve clustermesh status` shows the connected ones", name)
+func (s meshService) notConnected(name string) error {
+	return notFound("cluster %q is not connected; `varve clustermesh status` shows the connected ones%s", name, nearClusters(s.Log.View(), name))
 }
 
 func (s meshService) Export(ctx context.Context, req *connect.Request[varvev1.ExportToClusterRequest]) (*connect.Response[varvev1.ExportToClusterResponse], error) {
 	revision, err := s.changeCluster(ctx, ActorFrom(ctx), req.Msg.Name, func(old *fsm.Cluster) ([]*eventpb.Event, error) {
 		if old == nil {
-			return nil, notConnected(req.Msg.Name)
+			return nil, s.notConnected(req.Msg.Name)
 		}
 		next := old.PB()
 		next.Namespaces = slices.Compact(slices.Sorted(slices.Values(req.Msg.Namespaces)))
@@ -274,22 +274,32 @@ func (s meshService) Export(ctx context.Context, req *connect.Request[varvev1.Ex
 	return connect.NewResponse(&varvev1.ExportToClusterResponse{Revision: uint64(revision)}), nil
 }
 
+// stateConnected is the state of another cluster in the past. The log records only when it was silent for long.
+const stateConnected = "connected"
+
 func (s meshService) Status(ctx context.Context, req *connect.Request[varvev1.ClusterMeshStatusRequest]) (*connect.Response[varvev1.ClusterMeshStatusResponse], error) {
-	m := s.Members
-	leader, leads := m.leader()
-	if !leads && leader != "" && leader != m.Self {
-		wait, cancel := context.WithTimeout(ctx, leaderTimeout)
-		defer cancel()
-		if r, err := m.Peers.Mesh(leader).Status(wait, connect.NewRequest(req.Msg)); err == nil && !r.Msg.Partial {
-			return connect.NewResponse(r.Msg), nil
+	then, err := s.viewAt(ctx, req.Msg.At)
+	if err != nil {
+		return nil, err
+	}
+	view, m := then.view, s.Members
+	out := &varvev1.ClusterMeshStatusResponse{Cluster: s.Cluster, Partial: true, At: then.at}
+	if then.isCurrent() {
+		leader, leads := m.leader()
+		if out.Partial = !leads; !leads && leader != "" && leader != m.Self {
+			wait, cancel := context.WithTimeout(ctx, leaderTimeout)
+			defer cancel()
+			if r, err := m.Peers.Mesh(leader).Status(wait, connect.NewRequest(req.Msg)); err == nil && !r.Msg.Partial {
+				return connect.NewResponse(r.Msg), nil
+			}
 		}
 	}
-	view := s.Log.View()
-	out := &varvev1.ClusterMeshStatusResponse{Cluster: s.Cluster, Partial: !leads}
 	byName := map[string]*varvev1.OtherCluster{}
 	for x := range view.RemoteClusters() {
 		c := &varvev1.OtherCluster{Name: x.Name, OwnName: x.OwnName, State: mesh.StateConnecting, Revision: uint64(x.RemoteRevision), Addresses: x.Addresses, Namespaces: x.Namespaces, Ranges: x.PB().Ranges}
-		if m.Mesh != nil {
+		if !then.isCurrent() {
+			c.State = stateConnected
+		} else if m.Mesh != nil {
 			if now, ok := m.Mesh.Status(x.Name); ok {
 				c.State, c.HeardUnixNs, c.Revision, c.Problems = now.State, now.Heard.UnixNano(), max(c.Revision, uint64(now.Revision)), sanitizeProblems(now.Problems)
 				c.LagNs = int64(now.Lag)

@@ -27,11 +27,11 @@ func (s serviceService) Export(ctx context.Context, req *connect.Request[varvev1
 		resp.Revision = uint64(old.Revision)
 		return connect.NewResponse(resp), nil
 	} else if _, _, problem := clusterset.Describe(view, &fsm.Export{Ref: ref}); problem != "" {
-		return nil, failedPrecondition("service %s cannot be exported: %s", ref, problem)
+		return nil, failedPrecondition("service %s cannot be exported: %s%s", ref, problem, nearServices(view, ref))
 	}
 	r, err := s.append(ctx, e)
 	if err != nil {
-		return nil, err
+		return nil, withHint(err, nearServices(view, ref))
 	}
 	resp.Revision = uint64(r.Revision)
 	return connect.NewResponse(resp), nil
@@ -41,12 +41,12 @@ func dnsName(ref fsm.ServiceRef) string {
 	return ref.Name + "." + ref.Namespace + ".svc." + clusterset.Zone
 }
 
-func (s serviceService) ListExported(ctx context.Context, _ *connect.Request[varvev1.ListExportedServicesRequest]) (*connect.Response[varvev1.ListExportedServicesResponse], error) {
-	c, err := s.viewAt(ctx, "")
+func (s serviceService) ListExported(ctx context.Context, req *connect.Request[varvev1.ListExportedServicesRequest]) (*connect.Response[varvev1.ListExportedServicesResponse], error) {
+	c, err := s.viewAt(ctx, req.Msg.At)
 	if err != nil {
 		return nil, err
 	}
-	out := new(varvev1.ListExportedServicesResponse)
+	out := &varvev1.ListExportedServicesResponse{At: c.at}
 	listed := map[fsm.ServiceRef]*varvev1.ExportedService{}
 	add := func(ref fsm.ServiceRef) *varvev1.ExportedService {
 		if listed[ref] == nil {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/nearest"
 	"github.com/varve-net/varve/log/eventpb"
 )
 
@@ -22,11 +23,11 @@ var (
 	}}
 )
 
-// validCredentials yields the credentials of a kind that have not expired.
-func (s *Server) validCredentials(kind credentialKind) iter.Seq[*fsm.Credential] {
+// valid yields the credentials of the kind that have not expired at a time.
+func (kind credentialKind) valid(view fsm.View, timeNS int64) iter.Seq[*fsm.Credential] {
 	return func(yield func(*fsm.Credential) bool) {
-		for c := range s.Log.View().Credentials() {
-			if kind.is(c) && time.Now().UnixNano() < c.ExpiresNS && !yield(c) {
+		for c := range view.Credentials() {
+			if kind.is(c) && timeNS < c.ExpiresNS && !yield(c) {
 				return
 			}
 		}
@@ -36,7 +37,8 @@ func (s *Server) validCredentials(kind credentialKind) iter.Seq[*fsm.Credential]
 // revokeCredential revokes a credential of a kind, and returns the revision of that event.
 func (s *Server) revokeCredential(ctx context.Context, kind credentialKind, id string) (uint64, error) {
 	if c, ok := s.Log.View().Credential(id); !ok || !kind.is(c) {
-		return 0, notFound("%s %q does not exist; `varve %s list` shows the valid ones", kind.name, id, kind.name)
+		ids := nearest.Names(kind.valid(s.Log.View(), time.Now().UnixNano()), func(c *fsm.Credential) string { return c.ID })
+		return 0, notFound("%s %q does not exist; `varve %s list` shows the valid ones%s", kind.name, id, kind.name, nearest.Hint(id, ids))
 	}
 	r, err := s.append(ctx, &eventpb.Event{Payload: &eventpb.Event_CredentialRevoked{CredentialRevoked: &eventpb.CredentialRevoked{Id: id}}})
 	return uint64(r.Revision), err

@@ -53,7 +53,7 @@ func (s datapathService) Dump(ctx context.Context, req *connect.Request[varvev1.
 			return nil, internal(err)
 		}
 	case have == nil:
-		return nil, notFound("node %q was not in the cluster at revision %d", s.Node, c.view.Revision())
+		return nil, notFound("node %q was not in the cluster at revision %d%s", s.Node, c.view.Revision(), nearNodes(c.view, s.Node))
 	}
 	for _, m := range nodeMaps {
 		if kind := m.messages(); kind == req.Msg.Map && (kind != varvev1.Map_MAP_UNSPECIFIED || m.Command() == req.Msg.Name) {
@@ -126,7 +126,7 @@ func flowState(f dataplane.Flow) string {
 func (s datapathService) Counters(context.Context, *connect.Request[varvev1.CountersRequest]) (*connect.Response[varvev1.CountersResponse], error) {
 	counters, lost, err := s.Kernel.Counters()
 	if err != nil {
-		return nil, connect.NewError(connect.CodeInternal, err)
+		return nil, internal(err)
 	}
 	resp := &varvev1.CountersResponse{EventsLost: lost}
 	for _, c := range counters {

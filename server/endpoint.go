@@ -156,7 +156,7 @@ func (s endpointService) Get(ctx context.Context, req *connect.Request[varvev1.G
 	}
 	ep, ok := c.view.Endpoint(ref)
 	if !ok {
-		return nil, notFound("endpoint %s does not exist%s; `varve endpoint list` shows what does", ref, c.atSuffix())
+		return nil, notFound("endpoint %s does not exist%s; `varve endpoint list` shows what does%s", ref, c.atSuffix(), nearEndpoints(c.view, ref))
 	}
 	tables, err := c.tables(ctx)
 	if err != nil {
@@ -416,7 +416,7 @@ func (s nodeService) Encryption(ctx context.Context, req *connect.Request[varvev
 	name := cmp.Or(req.Msg.Node, s.Node)
 	pairs, ok := ipsec.Pairs(c.view, name)
 	if !ok {
-		return nil, notFound("node %.80q does not exist; see `varve node list`", name)
+		return nil, notFound("node %.80q does not exist; see `varve node list`%s", name, nearNodes(c.view, name))
 	}
 	out := &varvev1.EncryptionResponse{Node: name, Revision: uint64(c.view.Revision()), At: c.at}
 	for _, p := range pairs {

@@ -25,6 +25,19 @@ func message(err error) string {
 	return err.Error()
 }
 
+// withHint adds a text to the end of an error, which keeps its code and details.
+func withHint(err error, hint string) error {
+	ce := asConnect(err)
+	if ce == nil || hint == "" {
+		return err
+	}
+	out := connect.NewError(ce.Code(), fmt.Errorf("%w%s", ce.Unwrap(), hint))
+	for _, detail := range ce.Details() {
+		out.AddDetail(detail)
+	}
+	return out
+}
+
 func notFound(format string, args ...any) error {
 	return connect.NewError(connect.CodeNotFound, fmt.Errorf(format, args...))
 }

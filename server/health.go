@@ -29,8 +29,9 @@ func (s *Server) checks(view fsm.View, tables *projections.Tables) []Check {
 		{member.CheckHistory, a.checkHistory},
 		{"clock", a.checkClock},
 		{"projection", a.checkProjection(view, tables)},
-		{"endpoints", a.checkEndpoints(view)},
-		{"maps", a.checkMaps(tables)},
+	}
+	if !s.Archive { // it has no kernel
+		checks = append(checks, Check{"endpoints", a.checkEndpoints(view)}, Check{"maps", a.checkMaps(tables)})
 	}
 	if s.Overuses != nil {
 		checks = append(checks, Check{"shares", a.checkShares})

@@ -182,7 +182,7 @@ func (s policyService) Get(ctx context.Context, req *connect.Request[varvev1.Get
 	}
 	p, ok := c.view.Policy(ref)
 	if !ok {
-		return nil, notFound("%s does not exist%s; `varve policy list` shows all policies", ref, c.atSuffix())
+		return nil, notFound("%s does not exist%s; `varve policy list` shows all policies%s", ref, c.atSuffix(), nearPolicies(c.view, ref))
 	}
 	return connect.NewResponse(&varvev1.GetPolicyResponse{Policy: policyProto(c.view, p, s.Node), Revision: uint64(c.view.Revision()), At: c.at}), nil
 }
@@ -193,7 +193,7 @@ func (s policyService) Delete(ctx context.Context, req *connect.Request[varvev1.
 		return nil, invalid("ref: %v", err)
 	}
 	if _, ok := s.Log.View().Policy(ref); !ok && req.Msg.RequestId == "" {
-		return nil, notFound("%s does not exist; `varve policy list` shows what does", ref)
+		return nil, notFound("%s does not exist; `varve policy list` shows what does%s", ref, nearPolicies(s.Log.View(), ref))
 	}
 	r, err := s.append(ctx, &eventpb.Event{
 		RequestId: req.Msg.RequestId, ExpectedRevision: req.Msg.ExpectedRevision,

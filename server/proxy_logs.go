@@ -39,9 +39,6 @@ func requestsPart(asked *varvev1.ReadRequestsRequest, part fanin.Part) *varvev1.
 // ReadAllRequests implements FlowService.
 func (s flowService) ReadAllRequests(ctx context.Context, req *connect.Request[varvev1.ReadRequestsRequest], stream *connect.ServerStream[varvev1.ReadAllRequestsResponse]) error {
 	s.nameNode(stream.ResponseHeader())
-	if s.Archive {
-		return errNoProxy
-	}
 	c := newProxyLogStream(req.Msg.SinceUnixNs, req.Msg.Last, req.Msg.Follow, func(r *varvev1.HTTPRequest) error {
 		return stream.Send(&varvev1.ReadAllRequestsResponse{Response: &varvev1.ReadAllRequestsResponse_Request{Request: r}})
 	})
@@ -62,9 +59,6 @@ func (s flowService) ReadAllRequests(ctx context.Context, req *connect.Request[v
 // ReadAllQuestions implements FlowService.
 func (s flowService) ReadAllQuestions(ctx context.Context, req *connect.Request[varvev1.ReadQuestionsRequest], stream *connect.ServerStream[varvev1.ReadAllQuestionsResponse]) error {
 	s.nameNode(stream.ResponseHeader())
-	if s.Archive {
-		return errNoProxy
-	}
 	c := newProxyLogStream(req.Msg.SinceUnixNs, req.Msg.Last, req.Msg.Follow, func(q *varvev1.Question) error {
 		return stream.Send(&varvev1.ReadAllQuestionsResponse{Response: &varvev1.ReadAllQuestionsResponse_Question{Question: q}})
 	})

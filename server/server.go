@@ -190,10 +190,12 @@ func New(cfg Config) *Server {
 	mux.Handle(varvev1connect.NewBGPServiceHandler(bgpService{s}, opts))
 	mux.Handle(varvev1connect.NewTrafficServiceHandler(trafficService{s, &traffic.Changes{Log: cfg.Past.Log}}, opts))
 
-	if cfg.Members != nil {
+	if cfg.Members != nil || cfg.Archive {
 		mux.Handle(varvev1connect.NewClusterServiceHandler(clusterService{s}, opts))
-		mux.Handle(varvev1connect.NewPeerServiceHandler(peersService{s}, opts))
 		mux.Handle(varvev1connect.NewClusterMeshServiceHandler(meshService{s}, opts))
+	}
+	if cfg.Members != nil {
+		mux.Handle(varvev1connect.NewPeerServiceHandler(peersService{s}, opts))
 	}
 
 	s.handleFQDN(mux, opts)
@@ -208,7 +210,11 @@ func New(cfg Config) *Server {
 	mux.Handle(grpcreflect.NewHandlerV1Alpha(reflector))
 	mux.Handle(grpchealth.NewHandler(grpchealth.NewStaticChecker(append(slices.Clone(services), hubble.HealthName)...)))
 
-	s.handler = limitMessages(jsonLines(mux))
+	var routes http.Handler = mux
+	if cfg.Archive {
+		routes = refuseInArchive(mux)
+	}
+	s.handler = limitMessages(jsonLines(routes))
 	s.auth = authenticator{
 		uid: uint32(os.Geteuid()), group: cfg.Group, readers: cfg.ReaderGroup, restorers: cfg.RestoreGroup,
 		lookupCertificate: func(c *x509.Certificate) (Actor, error) { return certificateActor(cfg.Log.View(), c) }, worker: cfg.Worker, voters: cfg.Voters,

@@ -168,7 +168,7 @@ func findService(c *viewAt, req *varvev1.GetServiceRequest) (*fsm.Service, error
 		if x, ok := c.view.Service(ref); ok {
 			return x, nil
 		}
-		return nil, notFound("service %s does not exist%s; `varve service list` shows what does", ref, c.atSuffix())
+		return nil, notFound("service %s does not exist%s; `varve service list` shows what does%s", ref, c.atSuffix(), nearServices(c.view, ref))
 	}
 	a, err := netip.ParseAddr(req.Address)
 	if err != nil {
@@ -186,7 +186,7 @@ func (s serviceService) Delete(ctx context.Context, req *connect.Request[varvev1
 	ref := fsm.ServiceRef{Namespace: req.Msg.Ref.GetNamespace(), Name: req.Msg.Ref.GetName()}
 	view := s.Log.View()
 	if _, ok := view.Service(ref); !ok && req.Msg.RequestId == "" {
-		return nil, notFound("service %s does not exist; `varve service list` shows what does", ref)
+		return nil, notFound("service %s does not exist; `varve service list` shows what does%s", ref, nearServices(view, ref))
 	}
 	payloads := []*eventpb.Event{{ExpectedRevision: req.Msg.ExpectedRevision, Payload: &eventpb.Event_ServiceDeleted{ServiceDeleted: &eventpb.ServiceDeleted{Ref: req.Msg.Ref}}}}
 	for l := range view.BackendListsOf(ref) {

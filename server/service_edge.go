@@ -138,7 +138,7 @@ func (s serviceService) ListEdge(ctx context.Context, req *connect.Request[varve
 func (s serviceService) DeleteEdge(ctx context.Context, req *connect.Request[varvev1.DeleteEdgeRequest]) (*connect.Response[varvev1.DeleteServiceResponse], error) {
 	ref := req.Msg.GetRef()
 	if _, ok := s.Log.View().EdgeObject(ref.GetKind(), ref.GetName()); !ok && req.Msg.RequestId == "" {
-		return nil, notFound("%s does not exist; `varve service edge list` shows what does", edge.Name(ref))
+		return nil, notFound("%s does not exist; `varve service edge list` shows what does%s", edge.Name(ref), nearEdgeObjects(s.Log.View(), ref))
 	}
 	results, err := s.appendAs(ctx, ActorFrom(ctx), &eventpb.Event{
 		RequestId: req.Msg.RequestId, ExpectedRevision: req.Msg.ExpectedRevision,

@@ -1,10 +1,11 @@
 package server
 
 import (
+	"slices"
 	"strings"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/similar"
+	"github.com/varve-net/varve/internal/nearest"
 	"github.com/varve-net/varve/verdict"
 )
 
@@ -33,7 +34,7 @@ func suggestParty(view fsm.View, parties ...string) string {
 		} else if !strings.ContainsAny(words, "/:") {
 			words = "default/" + words
 		}
-		return similar.Hint(words, known)
+		return nearest.Hint(words, slices.Values(known))
 	}
 	return ""
 }

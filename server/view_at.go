@@ -78,7 +78,7 @@ func (c *viewAt) endpointFilter(name string) (*fsm.Endpoint, error) {
 	ref := fsm.EndpointRef{Namespace: namespace, Name: short}
 	e, ok := c.view.Endpoint(ref)
 	if !ok {
-		return nil, notFound("endpoint %s does not exist%s; `varve endpoint list` shows what does", ref, c.atSuffix())
+		return nil, notFound("endpoint %s does not exist%s; `varve endpoint list` shows what does%s", ref, c.atSuffix(), nearEndpoints(c.view, ref))
 	}
 	return e, nil
 }

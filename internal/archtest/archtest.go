@@ -54,6 +54,7 @@ var Pure = []Purity{
 	{labelIndex, noWorld},
 	{edgeObjects, noWorld},
 	{phrases, noWorld},
+	{nearestNames, noWorld},
 	{"internal/bgp/plan", noWorld},
 }
 
@@ -94,6 +95,7 @@ var Forbidden = slices.Concat(
 	only("dns", "the DNS proxy works without an agent: it knows the rules, but not the state from which they come", "dns/link", "dataplane", "ipsec", "projections", "fsm", "policy", "log", "log/eventpb", "log/journal", "bpf", "bpf/abi", "internal"),
 	only("l7", "the HTTP proxy works without an agent, like the DNS proxy", "dns/link", "policy", "log/eventpb", "bpf", "bpf/abi", "internal"),
 	only("past", "the past is computed only from the log, with or without an agent", "log", "log/eventpb", "log/history", "fsm", "policy", "projections", "bpf/abi", "internal"),
+	only(nearestNames, "pure packages import it"),
 	only(labelIndex, "pure packages import it", "policy", "log/eventpb"),
 	only("policy/advise", "advice compares a policy with a state", "fsm", "policy", "log", "log/eventpb"),
 	only("policy/suggest", "suggestions depend only on the flows that the caller passes"),
@@ -144,7 +146,7 @@ var served = []string{
 var folders = []string{
 	"log/eventpb", "log/raftlog", "log/history", "log/journal", "log", "policy/advise", "policy/policytest", "policy/suggest", "policy", "service/clusterset", "service/health", "service", "fsm", "ipsec", "projections",
 	"verdict", "audit", "traffic", "past", "flows/explain", "flows", "bpf/abi", "bpf", "dataplane/dns", "dataplane", "dns/process", "dns/linkrpc", "dns/link", "dns", "l7", "endpoint", "metrics", "server", "agent",
-	"cluster/trust", "cluster/member", "cluster/mesh", "cluster", "api", "ui", "bugtool", "integrations/cni", "integrations/containers", "integrations/groups", "integrations/hubble", "integrations/kubernetes", "integrations/monitoring", "deploy", "cmd", "internal/archive", reader, labelIndex, edgeObjects, phrases, "internal", "test",
+	"cluster/trust", "cluster/member", "cluster/mesh", "cluster", "api", "ui", "bugtool", "integrations/cni", "integrations/containers", "integrations/groups", "integrations/hubble", "integrations/kubernetes", "integrations/monitoring", "deploy", "cmd", "internal/archive", reader, labelIndex, edgeObjects, phrases, nearestNames, "internal", "test",
 }
 
 // reader is the folder that reads users' files. Every folder may import it.
@@ -159,12 +161,15 @@ const edgeObjects = "internal/edge"
 // phrases has parts of the texts of rows and events. Every folder may import it.
 const phrases = "internal/phrase"
 
-// only forbids all imports in from, except of from itself, reader, labelIndex, edgeObjects, phrases and the allowed folders. An allowed folder does not
+// nearestNames suggests names for errors. Every folder may import it.
+const nearestNames = "internal/nearest"
+
+// only forbids all imports in from, except of from itself, reader, labelIndex, edgeObjects, phrases, nearestNames and the allowed folders. An allowed folder does not
 // include subfolders that are also in folders.
 func only(from, reason string, allowed ...string) []Arrow {
 	var arrows []Arrow
 	for _, to := range folders {
-		if to != from && to != reader && to != labelIndex && to != edgeObjects && to != phrases && !slices.Contains(allowed, to) {
+		if to != from && to != reader && to != labelIndex && to != edgeObjects && to != phrases && to != nearestNames && !slices.Contains(allowed, to) {
 			arrows = append(arrows, Arrow{From: from, To: to, Reason: reason})
 		}
 	}

@@ -14,12 +14,6 @@ import (
 // Releases returns the commits that were released, the oldest first.
 func Releases() []string { return []string{"0b9c3835", "1d09b2af", "13108a6c"} }
 
-// LastRelease returns the commit of the newest release.
-func LastRelease() string {
-	all := Releases()
-	return all[len(all)-1]
-}
-
 // Release is like [BuildRelease], and ends the test after an error.
 func Release(t testing.TB, commit string) string {
 	t.Helper()

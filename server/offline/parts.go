@@ -23,6 +23,13 @@ import (
 var errArchive = connect.NewError(connect.CodeFailedPrecondition,
 	errors.New("this is an archive, which can only be read; ask an agent, without --log"))
 
+var (
+	errNoKernel = connect.NewError(connect.CodeFailedPrecondition,
+		errors.New("an archive has no kernel; `varve observe` shows its recorded flows, and an agent answers without --log"))
+	errNoEvents = connect.NewError(connect.CodeFailedPrecondition,
+		errors.New("an archive gets no new events; `varve log read` shows those that it has, and an agent answers without --log"))
+)
+
 // archivedLog implements server.Log for an archive.
 type archivedLog struct {
 	*past.Archive
@@ -44,7 +51,7 @@ func (l archivedLog) Read(ctx context.Context, first, last log.Revision, fn func
 }
 
 func (l archivedLog) Subscribe(context.Context, log.Revision, func(log.Record) error) error {
-	return errArchive
+	return errNoEvents
 }
 
 func (l archivedLog) View() fsm.View { return l.view() }
@@ -118,20 +125,20 @@ func (endpoints) State(fsm.EndpointRef) string { return "" }
 
 type kernel struct{}
 
-func (kernel) KernelTables(context.Context) (*projections.Tables, error) { return nil, errArchive }
+func (kernel) KernelTables(context.Context) (*projections.Tables, error) { return nil, errNoKernel }
 
 func (kernel) Verify(context.Context, *projections.Tables) ([]dataplane.Difference, error) {
-	return nil, errArchive
+	return nil, errNoKernel
 }
-func (kernel) Flows(context.Context, func(dataplane.Flow) error) error { return errArchive }
-func (kernel) Counters() ([]dataplane.Counter, uint64, error)          { return nil, 0, errArchive }
+func (kernel) Flows(context.Context, func(dataplane.Flow) error) error { return errNoKernel }
+func (kernel) Counters() ([]dataplane.Counter, uint64, error)          { return nil, 0, errNoKernel }
 func (kernel) Capacities() map[string]int                              { return nil }
 func (kernel) MapUses() []dataplane.MapUse                             { return nil }
 func (kernel) Ifindex(uint32) int                                      { return 0 }
-func (kernel) Names(context.Context) ([]dataplane.NameRow, error)      { return nil, errArchive }
+func (kernel) Names(context.Context) ([]dataplane.NameRow, error)      { return nil, errNoKernel }
 
 type monitor struct{}
 
 func (monitor) Subscribe(context.Context, func(*explain.Event, uint64) error) error {
-	return errArchive
+	return errNoKernel
 }

@@ -231,6 +231,7 @@ func (x *Certificate) GetRevision() uint64 {
 
 type ListCertificatesRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
+	At            string                 `protobuf:"bytes,1,opt,name=at,proto3" json:"at,omitempty"` // a moment of the past; empty: now
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -265,9 +266,17 @@ func (*ListCertificatesRequest) Descriptor() ([]byte, []int) {
 	return file_api_varve_v1_certificate_proto_rawDescGZIP(), []int{3}
 }
 
+func (x *ListCertificatesRequest) GetAt() string {
+	if x != nil {
+		return x.At
+	}
+	return ""
+}
+
 type ListCertificatesResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Certificates  []*Certificate         `protobuf:"bytes,1,rep,name=certificates,proto3" json:"certificates,omitempty"` // by name
+	At            *Moment                `protobuf:"bytes,2,opt,name=at,proto3" json:"at,omitempty"`                     // set if the answer is about a moment of the past, or from an archive
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -305,6 +314,13 @@ func (*ListCertificatesResponse) Descriptor() ([]byte, []int) {
 func (x *ListCertificatesResponse) GetCertificates() []*Certificate {
 	if x != nil {
 		return x.Certificates
+	}
+	return nil
+}
+
+func (x *ListCertificatesResponse) GetAt() *Moment {
+	if x != nil {
+		return x.At
 	}
 	return nil
 }
@@ -447,7 +463,7 @@ var File_api_varve_v1_certificate_proto protoreflect.FileDescriptor
 
 const file_api_varve_v1_certificate_proto_rawDesc = "" +
 	"\n" +
-	"\x1eapi/varve/v1/certificate.proto\x12\bvarve.v1\x1a\x17log/eventpb/event.proto\"\x98\x01\n" +
+	"\x1eapi/varve/v1/certificate.proto\x12\bvarve.v1\x1a\x19api/varve/v1/moment.proto\x1a\x17log/eventpb/event.proto\"\x98\x01\n" +
 	"\x18CreateCertificateRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12(\n" +
 	"\x04role\x18\x02 \x01(\x0e2\x14.varve.event.v1.RoleR\x04role\x12\x1f\n" +
@@ -464,10 +480,12 @@ const file_api_varve_v1_certificate_proto_rawDesc = "" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12(\n" +
 	"\x04role\x18\x03 \x01(\x0e2\x14.varve.event.v1.RoleR\x04role\x12&\n" +
 	"\x0fexpires_unix_ns\x18\x04 \x01(\x03R\rexpiresUnixNs\x12\x1a\n" +
-	"\brevision\x18\x05 \x01(\x04R\brevision\"\x19\n" +
-	"\x17ListCertificatesRequest\"U\n" +
+	"\brevision\x18\x05 \x01(\x04R\brevision\")\n" +
+	"\x17ListCertificatesRequest\x12\x0e\n" +
+	"\x02at\x18\x01 \x01(\tR\x02at\"w\n" +
 	"\x18ListCertificatesResponse\x129\n" +
-	"\fcertificates\x18\x01 \x03(\v2\x15.varve.v1.CertificateR\fcertificates\"*\n" +
+	"\fcertificates\x18\x01 \x03(\v2\x15.varve.v1.CertificateR\fcertificates\x12 \n" +
+	"\x02at\x18\x02 \x01(\v2\x10.varve.v1.MomentR\x02at\"*\n" +
 	"\x18RevokeCertificateRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\"7\n" +
 	"\x19RevokeCertificateResponse\x12\x1a\n" +
@@ -502,23 +520,25 @@ var file_api_varve_v1_certificate_proto_goTypes = []any{
 	(*RevokeCertificateResponse)(nil), // 6: varve.v1.RevokeCertificateResponse
 	(*AskVoters)(nil),                 // 7: varve.v1.AskVoters
 	(eventpb.Role)(0),                 // 8: varve.event.v1.Role
+	(*Moment)(nil),                    // 9: varve.v1.Moment
 }
 var file_api_varve_v1_certificate_proto_depIdxs = []int32{
 	8, // 0: varve.v1.CreateCertificateRequest.role:type_name -> varve.event.v1.Role
 	2, // 1: varve.v1.CreateCertificateResponse.certificate:type_name -> varve.v1.Certificate
 	8, // 2: varve.v1.Certificate.role:type_name -> varve.event.v1.Role
 	2, // 3: varve.v1.ListCertificatesResponse.certificates:type_name -> varve.v1.Certificate
-	0, // 4: varve.v1.CertificateService.Create:input_type -> varve.v1.CreateCertificateRequest
-	3, // 5: varve.v1.CertificateService.List:input_type -> varve.v1.ListCertificatesRequest
-	5, // 6: varve.v1.CertificateService.Revoke:input_type -> varve.v1.RevokeCertificateRequest
-	1, // 7: varve.v1.CertificateService.Create:output_type -> varve.v1.CreateCertificateResponse
-	4, // 8: varve.v1.CertificateService.List:output_type -> varve.v1.ListCertificatesResponse
-	6, // 9: varve.v1.CertificateService.Revoke:output_type -> varve.v1.RevokeCertificateResponse
-	7, // [7:10] is the sub-list for method output_type
-	4, // [4:7] is the sub-list for method input_type
-	4, // [4:4] is the sub-list for extension type_name
-	4, // [4:4] is the sub-list for extension extendee
-	0, // [0:4] is the sub-list for field type_name
+	9, // 4: varve.v1.ListCertificatesResponse.at:type_name -> varve.v1.Moment
+	0, // 5: varve.v1.CertificateService.Create:input_type -> varve.v1.CreateCertificateRequest
+	3, // 6: varve.v1.CertificateService.List:input_type -> varve.v1.ListCertificatesRequest
+	5, // 7: varve.v1.CertificateService.Revoke:input_type -> varve.v1.RevokeCertificateRequest
+	1, // 8: varve.v1.CertificateService.Create:output_type -> varve.v1.CreateCertificateResponse
+	4, // 9: varve.v1.CertificateService.List:output_type -> varve.v1.ListCertificatesResponse
+	6, // 10: varve.v1.CertificateService.Revoke:output_type -> varve.v1.RevokeCertificateResponse
+	8, // [8:11] is the sub-list for method output_type
+	5, // [5:8] is the sub-list for method input_type
+	5, // [5:5] is the sub-list for extension type_name
+	5, // [5:5] is the sub-list for extension extendee
+	0, // [0:5] is the sub-list for field type_name
 }
 
 func init() { file_api_varve_v1_certificate_proto_init() }
@@ -526,6 +546,7 @@ func file_api_varve_v1_certificate_proto_init() {
 	if File_api_varve_v1_certificate_proto != nil {
 		return
 	}
+	file_api_varve_v1_moment_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

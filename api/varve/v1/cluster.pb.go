@@ -113,6 +113,7 @@ func (x *HandOverResponse) GetMoved() uint32 {
 
 type ClusterStatusRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
+	At            string                 `protobuf:"bytes,1,opt,name=at,proto3" json:"at,omitempty"` // a moment of the past; empty: now
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -147,6 +148,13 @@ func (*ClusterStatusRequest) Descriptor() ([]byte, []int) {
 	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{2}
 }
 
+func (x *ClusterStatusRequest) GetAt() string {
+	if x != nil {
+		return x.At
+	}
+	return ""
+}
+
 type ClusterStatusResponse struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Cluster  string                 `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"`
@@ -156,10 +164,11 @@ type ClusterStatusResponse struct {
 	Revision uint64                 `protobuf:"varint,5,opt,name=revision,proto3" json:"revision,omitempty"`
 	Nodes    []*ClusterNode         `protobuf:"bytes,6,rep,name=nodes,proto3" json:"nodes,omitempty"`
 	Problems []string               `protobuf:"bytes,7,rep,name=problems,proto3" json:"problems,omitempty"` // for people
-	// The node cannot reach a leader, so the answer has only what this node knows.
+	// The answer has only what this node knows, since it cannot reach a leader. With at, it has only what the log says.
 	Partial       bool           `protobuf:"varint,8,opt,name=partial,proto3" json:"partial,omitempty"`
 	Pools         []*AddressPool `protobuf:"bytes,9,rep,name=pools,proto3" json:"pools,omitempty"`                                    // pools from which nodes get address ranges for their endpoints
 	ServicePools  []string       `protobuf:"bytes,10,rep,name=service_pools,json=servicePools,proto3" json:"service_pools,omitempty"` // ranges for the addresses of services: IPv4, then IPv6
+	At            *Moment        `protobuf:"bytes,11,opt,name=at,proto3" json:"at,omitempty"`                                         // set if the answer is about a moment of the past, or from an archive
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -264,6 +273,13 @@ func (x *ClusterStatusResponse) GetServicePools() []string {
 	return nil
 }
 
+func (x *ClusterStatusResponse) GetAt() *Moment {
+	if x != nil {
+		return x.At
+	}
+	return nil
+}
+
 type AddressPool struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Cidr          string                 `protobuf:"bytes,1,opt,name=cidr,proto3" json:"cidr,omitempty"`
@@ -321,7 +337,7 @@ type ClusterNode struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Name     string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	Address  string                 `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"` // address for other nodes
-	Role     string                 `protobuf:"bytes,3,opt,name=role,proto3" json:"role,omitempty"`       // leader, voter, learner or worker
+	Role     string                 `protobuf:"bytes,3,opt,name=role,proto3" json:"role,omitempty"`       // leader, voter, learner or worker. The log knows only worker, for nodes that never vote; else it is empty
 	Version  string                 `protobuf:"bytes,4,opt,name=version,proto3" json:"version,omitempty"`
 	Revision uint64                 `protobuf:"varint,5,opt,name=revision,proto3" json:"revision,omitempty"`
 	Lag      uint64                 `protobuf:"varint,6,opt,name=lag,proto3" json:"lag,omitempty"` // number of events that it does not have yet
@@ -574,6 +590,7 @@ func (x *CreateTokenResponse) GetId() string {
 
 type ListTokensRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
+	At            string                 `protobuf:"bytes,1,opt,name=at,proto3" json:"at,omitempty"` // a moment of the past; empty: now
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -608,9 +625,17 @@ func (*ListTokensRequest) Descriptor() ([]byte, []int) {
 	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{8}
 }
 
+func (x *ListTokensRequest) GetAt() string {
+	if x != nil {
+		return x.At
+	}
+	return ""
+}
+
 type ListTokensResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Tokens        []*JoinToken           `protobuf:"bytes,1,rep,name=tokens,proto3" json:"tokens,omitempty"`
+	At            *Moment                `protobuf:"bytes,2,opt,name=at,proto3" json:"at,omitempty"` // set if the answer is about a moment of the past, or from an archive
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -648,6 +673,13 @@ func (*ListTokensResponse) Descriptor() ([]byte, []int) {
 func (x *ListTokensResponse) GetTokens() []*JoinToken {
 	if x != nil {
 		return x.Tokens
+	}
+	return nil
+}
+
+func (x *ListTokensResponse) GetAt() *Moment {
+	if x != nil {
+		return x.At
 	}
 	return nil
 }
@@ -2343,12 +2375,13 @@ var File_api_varve_v1_cluster_proto protoreflect.FileDescriptor
 
 const file_api_varve_v1_cluster_proto_rawDesc = "" +
 	"\n" +
-	"\x1aapi/varve/v1/cluster.proto\x12\bvarve.v1\x1a\x1fapi/varve/v1/flow_archive.proto\x1a\x16api/varve/v1/log.proto\"\x11\n" +
+	"\x1aapi/varve/v1/cluster.proto\x12\bvarve.v1\x1a\x1fapi/varve/v1/flow_archive.proto\x1a\x16api/varve/v1/log.proto\x1a\x19api/varve/v1/moment.proto\"\x11\n" +
 	"\x0fHandOverRequest\"<\n" +
 	"\x10HandOverResponse\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x14\n" +
-	"\x05moved\x18\x02 \x01(\rR\x05moved\"\x16\n" +
-	"\x14ClusterStatusRequest\"\xcd\x02\n" +
+	"\x05moved\x18\x02 \x01(\rR\x05moved\"&\n" +
+	"\x14ClusterStatusRequest\x12\x0e\n" +
+	"\x02at\x18\x01 \x01(\tR\x02at\"\xef\x02\n" +
 	"\x15ClusterStatusResponse\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x16\n" +
 	"\x06leader\x18\x02 \x01(\tR\x06leader\x12\x16\n" +
@@ -2360,7 +2393,8 @@ const file_api_varve_v1_cluster_proto_rawDesc = "" +
 	"\apartial\x18\b \x01(\bR\apartial\x12+\n" +
 	"\x05pools\x18\t \x03(\v2\x15.varve.v1.AddressPoolR\x05pools\x12#\n" +
 	"\rservice_pools\x18\n" +
-	" \x03(\tR\fservicePools\">\n" +
+	" \x03(\tR\fservicePools\x12 \n" +
+	"\x02at\x18\v \x01(\v2\x10.varve.v1.MomentR\x02at\">\n" +
 	"\vAddressPool\x12\x12\n" +
 	"\x04cidr\x18\x01 \x01(\tR\x04cidr\x12\x1b\n" +
 	"\tmask_size\x18\x02 \x01(\rR\bmaskSize\"\xd0\x02\n" +
@@ -2386,10 +2420,12 @@ const file_api_varve_v1_cluster_proto_rawDesc = "" +
 	"\x05token\x18\x01 \x01(\tR\x05token\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12&\n" +
 	"\x0fexpires_unix_ns\x18\x03 \x01(\x03R\rexpiresUnixNs\x12\x0e\n" +
-	"\x02id\x18\x04 \x01(\tR\x02id\"\x13\n" +
-	"\x11ListTokensRequest\"A\n" +
+	"\x02id\x18\x04 \x01(\tR\x02id\"#\n" +
+	"\x11ListTokensRequest\x12\x0e\n" +
+	"\x02at\x18\x01 \x01(\tR\x02at\"c\n" +
 	"\x12ListTokensResponse\x12+\n" +
-	"\x06tokens\x18\x01 \x03(\v2\x13.varve.v1.JoinTokenR\x06tokens\"u\n" +
+	"\x06tokens\x18\x01 \x03(\v2\x13.varve.v1.JoinTokenR\x06tokens\x12 \n" +
+	"\x02at\x18\x02 \x01(\v2\x10.varve.v1.MomentR\x02at\"u\n" +
 	"\tJoinToken\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12&\n" +
 	"\x0fexpires_unix_ns\x18\x02 \x01(\x03R\rexpiresUnixNs\x12\x16\n" +
@@ -2600,65 +2636,68 @@ var file_api_varve_v1_cluster_proto_goTypes = []any{
 	(*StateAtResponse)(nil),           // 36: varve.v1.StateAtResponse
 	nil,                               // 37: varve.v1.AnnouncingResponse.UnableEntry
 	nil,                               // 38: varve.v1.StateAtResponse.TablesEntry
-	(*AppendResult)(nil),              // 39: varve.v1.AppendResult
-	(*ArchiveFlowsRequest)(nil),       // 40: varve.v1.ArchiveFlowsRequest
-	(*ListArchivedFlowsRequest)(nil),  // 41: varve.v1.ListArchivedFlowsRequest
-	(*GetArchivedFlowsRequest)(nil),   // 42: varve.v1.GetArchivedFlowsRequest
-	(*ArchiveFlowsResponse)(nil),      // 43: varve.v1.ArchiveFlowsResponse
-	(*ListArchivedFlowsResponse)(nil), // 44: varve.v1.ListArchivedFlowsResponse
-	(*GetArchivedFlowsResponse)(nil),  // 45: varve.v1.GetArchivedFlowsResponse
+	(*Moment)(nil),                    // 39: varve.v1.Moment
+	(*AppendResult)(nil),              // 40: varve.v1.AppendResult
+	(*ArchiveFlowsRequest)(nil),       // 41: varve.v1.ArchiveFlowsRequest
+	(*ListArchivedFlowsRequest)(nil),  // 42: varve.v1.ListArchivedFlowsRequest
+	(*GetArchivedFlowsRequest)(nil),   // 43: varve.v1.GetArchivedFlowsRequest
+	(*ArchiveFlowsResponse)(nil),      // 44: varve.v1.ArchiveFlowsResponse
+	(*ListArchivedFlowsResponse)(nil), // 45: varve.v1.ListArchivedFlowsResponse
+	(*GetArchivedFlowsResponse)(nil),  // 46: varve.v1.GetArchivedFlowsResponse
 }
 var file_api_varve_v1_cluster_proto_depIdxs = []int32{
 	5,  // 0: varve.v1.ClusterStatusResponse.nodes:type_name -> varve.v1.ClusterNode
 	4,  // 1: varve.v1.ClusterStatusResponse.pools:type_name -> varve.v1.AddressPool
-	10, // 2: varve.v1.ListTokensResponse.tokens:type_name -> varve.v1.JoinToken
-	19, // 3: varve.v1.CompareResponse.nodes:type_name -> varve.v1.ComparedNode
-	22, // 4: varve.v1.JoinResponse.peers:type_name -> varve.v1.Peer
-	37, // 5: varve.v1.AnnouncingResponse.unable:type_name -> varve.v1.AnnouncingResponse.UnableEntry
-	39, // 6: varve.v1.CommitResponse.results:type_name -> varve.v1.AppendResult
-	22, // 7: varve.v1.ReportResponse.peers:type_name -> varve.v1.Peer
-	38, // 8: varve.v1.StateAtResponse.tables:type_name -> varve.v1.StateAtResponse.TablesEntry
-	2,  // 9: varve.v1.ClusterService.Status:input_type -> varve.v1.ClusterStatusRequest
-	6,  // 10: varve.v1.ClusterService.CreateToken:input_type -> varve.v1.CreateTokenRequest
-	8,  // 11: varve.v1.ClusterService.ListTokens:input_type -> varve.v1.ListTokensRequest
-	11, // 12: varve.v1.ClusterService.RevokeToken:input_type -> varve.v1.RevokeTokenRequest
-	13, // 13: varve.v1.ClusterService.RemoveNode:input_type -> varve.v1.RemoveNodeRequest
-	15, // 14: varve.v1.ClusterService.AddNodeRange:input_type -> varve.v1.AddNodeRangeRequest
-	0,  // 15: varve.v1.ClusterService.HandOver:input_type -> varve.v1.HandOverRequest
-	17, // 16: varve.v1.ClusterService.Compare:input_type -> varve.v1.CompareRequest
-	20, // 17: varve.v1.JoinService.Join:input_type -> varve.v1.JoinRequest
-	28, // 18: varve.v1.PeerService.Commit:input_type -> varve.v1.CommitRequest
-	30, // 19: varve.v1.PeerService.Report:input_type -> varve.v1.ReportRequest
-	33, // 20: varve.v1.PeerService.InForce:input_type -> varve.v1.InForceRequest
-	35, // 21: varve.v1.PeerService.StateAt:input_type -> varve.v1.StateAtRequest
-	40, // 22: varve.v1.PeerService.ArchiveFlows:input_type -> varve.v1.ArchiveFlowsRequest
-	41, // 23: varve.v1.PeerService.ListArchivedFlows:input_type -> varve.v1.ListArchivedFlowsRequest
-	42, // 24: varve.v1.PeerService.GetArchivedFlows:input_type -> varve.v1.GetArchivedFlowsRequest
-	24, // 25: varve.v1.PeerService.Announcing:input_type -> varve.v1.AnnouncingRequest
-	26, // 26: varve.v1.PeerService.ProbeMachine:input_type -> varve.v1.ProbeMachineRequest
-	3,  // 27: varve.v1.ClusterService.Status:output_type -> varve.v1.ClusterStatusResponse
-	7,  // 28: varve.v1.ClusterService.CreateToken:output_type -> varve.v1.CreateTokenResponse
-	9,  // 29: varve.v1.ClusterService.ListTokens:output_type -> varve.v1.ListTokensResponse
-	12, // 30: varve.v1.ClusterService.RevokeToken:output_type -> varve.v1.RevokeTokenResponse
-	14, // 31: varve.v1.ClusterService.RemoveNode:output_type -> varve.v1.RemoveNodeResponse
-	16, // 32: varve.v1.ClusterService.AddNodeRange:output_type -> varve.v1.AddNodeRangeResponse
-	1,  // 33: varve.v1.ClusterService.HandOver:output_type -> varve.v1.HandOverResponse
-	18, // 34: varve.v1.ClusterService.Compare:output_type -> varve.v1.CompareResponse
-	21, // 35: varve.v1.JoinService.Join:output_type -> varve.v1.JoinResponse
-	29, // 36: varve.v1.PeerService.Commit:output_type -> varve.v1.CommitResponse
-	31, // 37: varve.v1.PeerService.Report:output_type -> varve.v1.ReportResponse
-	34, // 38: varve.v1.PeerService.InForce:output_type -> varve.v1.InForceResponse
-	36, // 39: varve.v1.PeerService.StateAt:output_type -> varve.v1.StateAtResponse
-	43, // 40: varve.v1.PeerService.ArchiveFlows:output_type -> varve.v1.ArchiveFlowsResponse
-	44, // 41: varve.v1.PeerService.ListArchivedFlows:output_type -> varve.v1.ListArchivedFlowsResponse
-	45, // 42: varve.v1.PeerService.GetArchivedFlows:output_type -> varve.v1.GetArchivedFlowsResponse
-	25, // 43: varve.v1.PeerService.Announcing:output_type -> varve.v1.AnnouncingResponse
-	27, // 44: varve.v1.PeerService.ProbeMachine:output_type -> varve.v1.ProbeMachineResponse
-	27, // [27:45] is the sub-list for method output_type
-	9,  // [9:27] is the sub-list for method input_type
-	9,  // [9:9] is the sub-list for extension type_name
-	9,  // [9:9] is the sub-list for extension extendee
-	0,  // [0:9] is the sub-list for field type_name
+	39, // 2: varve.v1.ClusterStatusResponse.at:type_name -> varve.v1.Moment
+	10, // 3: varve.v1.ListTokensResponse.tokens:type_name -> varve.v1.JoinToken
+	39, // 4: varve.v1.ListTokensResponse.at:type_name -> varve.v1.Moment
+	19, // 5: varve.v1.CompareResponse.nodes:type_name -> varve.v1.ComparedNode
+	22, // 6: varve.v1.JoinResponse.peers:type_name -> varve.v1.Peer
+	37, // 7: varve.v1.AnnouncingResponse.unable:type_name -> varve.v1.AnnouncingResponse.UnableEntry
+	40, // 8: varve.v1.CommitResponse.results:type_name -> varve.v1.AppendResult
+	22, // 9: varve.v1.ReportResponse.peers:type_name -> varve.v1.Peer
+	38, // 10: varve.v1.StateAtResponse.tables:type_name -> varve.v1.StateAtResponse.TablesEntry
+	2,  // 11: varve.v1.ClusterService.Status:input_type -> varve.v1.ClusterStatusRequest
+	6,  // 12: varve.v1.ClusterService.CreateToken:input_type -> varve.v1.CreateTokenRequest
+	8,  // 13: varve.v1.ClusterService.ListTokens:input_type -> varve.v1.ListTokensRequest
+	11, // 14: varve.v1.ClusterService.RevokeToken:input_type -> varve.v1.RevokeTokenRequest
+	13, // 15: varve.v1.ClusterService.RemoveNode:input_type -> varve.v1.RemoveNodeRequest
+	15, // 16: varve.v1.ClusterService.AddNodeRange:input_type -> varve.v1.AddNodeRangeRequest
+	0,  // 17: varve.v1.ClusterService.HandOver:input_type -> varve.v1.HandOverRequest
+	17, // 18: varve.v1.ClusterService.Compare:input_type -> varve.v1.CompareRequest
+	20, // 19: varve.v1.JoinService.Join:input_type -> varve.v1.JoinRequest
+	28, // 20: varve.v1.PeerService.Commit:input_type -> varve.v1.CommitRequest
+	30, // 21: varve.v1.PeerService.Report:input_type -> varve.v1.ReportRequest
+	33, // 22: varve.v1.PeerService.InForce:input_type -> varve.v1.InForceRequest
+	35, // 23: varve.v1.PeerService.StateAt:input_type -> varve.v1.StateAtRequest
+	41, // 24: varve.v1.PeerService.ArchiveFlows:input_type -> varve.v1.ArchiveFlowsRequest
+	42, // 25: varve.v1.PeerService.ListArchivedFlows:input_type -> varve.v1.ListArchivedFlowsRequest
+	43, // 26: varve.v1.PeerService.GetArchivedFlows:input_type -> varve.v1.GetArchivedFlowsRequest
+	24, // 27: varve.v1.PeerService.Announcing:input_type -> varve.v1.AnnouncingRequest
+	26, // 28: varve.v1.PeerService.ProbeMachine:input_type -> varve.v1.ProbeMachineRequest
+	3,  // 29: varve.v1.ClusterService.Status:output_type -> varve.v1.ClusterStatusResponse
+	7,  // 30: varve.v1.ClusterService.CreateToken:output_type -> varve.v1.CreateTokenResponse
+	9,  // 31: varve.v1.ClusterService.ListTokens:output_type -> varve.v1.ListTokensResponse
+	12, // 32: varve.v1.ClusterService.RevokeToken:output_type -> varve.v1.RevokeTokenResponse
+	14, // 33: varve.v1.ClusterService.RemoveNode:output_type -> varve.v1.RemoveNodeResponse
+	16, // 34: varve.v1.ClusterService.AddNodeRange:output_type -> varve.v1.AddNodeRangeResponse
+	1,  // 35: varve.v1.ClusterService.HandOver:output_type -> varve.v1.HandOverResponse
+	18, // 36: varve.v1.ClusterService.Compare:output_type -> varve.v1.CompareResponse
+	21, // 37: varve.v1.JoinService.Join:output_type -> varve.v1.JoinResponse
+	29, // 38: varve.v1.PeerService.Commit:output_type -> varve.v1.CommitResponse
+	31, // 39: varve.v1.PeerService.Report:output_type -> varve.v1.ReportResponse
+	34, // 40: varve.v1.PeerService.InForce:output_type -> varve.v1.InForceResponse
+	36, // 41: varve.v1.PeerService.StateAt:output_type -> varve.v1.StateAtResponse
+	44, // 42: varve.v1.PeerService.ArchiveFlows:output_type -> varve.v1.ArchiveFlowsResponse
+	45, // 43: varve.v1.PeerService.ListArchivedFlows:output_type -> varve.v1.ListArchivedFlowsResponse
+	46, // 44: varve.v1.PeerService.GetArchivedFlows:output_type -> varve.v1.GetArchivedFlowsResponse
+	25, // 45: varve.v1.PeerService.Announcing:output_type -> varve.v1.AnnouncingResponse
+	27, // 46: varve.v1.PeerService.ProbeMachine:output_type -> varve.v1.ProbeMachineResponse
+	29, // [29:47] is the sub-list for method output_type
+	11, // [11:29] is the sub-list for method input_type
+	11, // [11:11] is the sub-list for extension type_name
+	11, // [11:11] is the sub-list for extension extendee
+	0,  // [0:11] is the sub-list for field type_name
 }
 
 func init() { file_api_varve_v1_cluster_proto_init() }
@@ -2668,6 +2707,7 @@ func file_api_varve_v1_cluster_proto_init() {
 	}
 	file_api_varve_v1_flow_archive_proto_init()
 	file_api_varve_v1_log_proto_init()
+	file_api_varve_v1_moment_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

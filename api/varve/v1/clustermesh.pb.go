@@ -505,6 +505,7 @@ func (x *ExportToClusterResponse) GetRevision() uint64 {
 
 type ClusterMeshStatusRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
+	At            string                 `protobuf:"bytes,1,opt,name=at,proto3" json:"at,omitempty"` // a moment of the past; empty: now
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -539,13 +540,21 @@ func (*ClusterMeshStatusRequest) Descriptor() ([]byte, []int) {
 	return file_api_varve_v1_clustermesh_proto_rawDescGZIP(), []int{9}
 }
 
+func (x *ClusterMeshStatusRequest) GetAt() string {
+	if x != nil {
+		return x.At
+	}
+	return ""
+}
+
 type ClusterMeshStatusResponse struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Cluster  string                 `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"` // name of this cluster
 	Clusters []*OtherCluster        `protobuf:"bytes,2,rep,name=clusters,proto3" json:"clusters,omitempty"`
 	// The node cannot reach a leader, so the answer has only what is in the log. Only the leader is connected
 	// to other clusters.
-	Partial       bool `protobuf:"varint,3,opt,name=partial,proto3" json:"partial,omitempty"`
+	Partial       bool    `protobuf:"varint,3,opt,name=partial,proto3" json:"partial,omitempty"`
+	At            *Moment `protobuf:"bytes,4,opt,name=at,proto3" json:"at,omitempty"` // set if the answer is about a moment of the past, or from an archive
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -601,11 +610,18 @@ func (x *ClusterMeshStatusResponse) GetPartial() bool {
 	return false
 }
 
+func (x *ClusterMeshStatusResponse) GetAt() *Moment {
+	if x != nil {
+		return x.At
+	}
+	return nil
+}
+
 type OtherCluster struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	OwnName       string                 `protobuf:"bytes,2,opt,name=own_name,json=ownName,proto3" json:"own_name,omitempty"` // the cluster's own name
-	State         string                 `protobuf:"bytes,3,opt,name=state,proto3" json:"state,omitempty"`                    // "well", "connecting", "unreachable" or "silent"
+	State         string                 `protobuf:"bytes,3,opt,name=state,proto3" json:"state,omitempty"`                    // "well", "connecting", "unreachable" or "silent"; with at, "connected" or "silent"
 	HeardUnixNs   int64                  `protobuf:"varint,4,opt,name=heard_unix_ns,json=heardUnixNs,proto3" json:"heard_unix_ns,omitempty"`
 	Revision      uint64                 `protobuf:"varint,5,opt,name=revision,proto3" json:"revision,omitempty"` // newest revision of its log that this cluster knows
 	Nodes         uint32                 `protobuf:"varint,6,opt,name=nodes,proto3" json:"nodes,omitempty"`
@@ -1067,7 +1083,7 @@ var File_api_varve_v1_clustermesh_proto protoreflect.FileDescriptor
 
 const file_api_varve_v1_clustermesh_proto_rawDesc = "" +
 	"\n" +
-	"\x1eapi/varve/v1/clustermesh.proto\x12\bvarve.v1\x1a\x17log/eventpb/event.proto\"K\n" +
+	"\x1eapi/varve/v1/clustermesh.proto\x12\bvarve.v1\x1a\x19api/varve/v1/moment.proto\x1a\x17log/eventpb/event.proto\"K\n" +
 	"\x14InviteClusterRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1f\n" +
 	"\vlifetime_ns\x18\x02 \x01(\x03R\n" +
@@ -1098,12 +1114,14 @@ const file_api_varve_v1_clustermesh_proto_rawDesc = "" +
 	"namespaces\x18\x02 \x03(\tR\n" +
 	"namespaces\"5\n" +
 	"\x17ExportToClusterResponse\x12\x1a\n" +
-	"\brevision\x18\x01 \x01(\x04R\brevision\"\x1a\n" +
-	"\x18ClusterMeshStatusRequest\"\x83\x01\n" +
+	"\brevision\x18\x01 \x01(\x04R\brevision\"*\n" +
+	"\x18ClusterMeshStatusRequest\x12\x0e\n" +
+	"\x02at\x18\x01 \x01(\tR\x02at\"\xa5\x01\n" +
 	"\x19ClusterMeshStatusResponse\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x122\n" +
 	"\bclusters\x18\x02 \x03(\v2\x16.varve.v1.OtherClusterR\bclusters\x12\x18\n" +
-	"\apartial\x18\x03 \x01(\bR\apartial\"\xec\x02\n" +
+	"\apartial\x18\x03 \x01(\bR\apartial\x12 \n" +
+	"\x02at\x18\x04 \x01(\v2\x10.varve.v1.MomentR\x02at\"\xec\x02\n" +
 	"\fOtherCluster\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x19\n" +
 	"\bown_name\x18\x02 \x01(\tR\aownName\x12\x14\n" +
@@ -1190,35 +1208,37 @@ var file_api_varve_v1_clustermesh_proto_goTypes = []any{
 	(*ClusterDescription)(nil),        // 14: varve.v1.ClusterDescription
 	(*FollowClusterRequest)(nil),      // 15: varve.v1.FollowClusterRequest
 	(*FollowClusterResponse)(nil),     // 16: varve.v1.FollowClusterResponse
-	(*eventpb.ClusterChanged)(nil),    // 17: varve.event.v1.ClusterChanged
+	(*Moment)(nil),                    // 17: varve.v1.Moment
+	(*eventpb.ClusterChanged)(nil),    // 18: varve.event.v1.ClusterChanged
 }
 var file_api_varve_v1_clustermesh_proto_depIdxs = []int32{
 	14, // 0: varve.v1.ConnectClusterRequest.facts:type_name -> varve.v1.ClusterDescription
 	11, // 1: varve.v1.ClusterMeshStatusResponse.clusters:type_name -> varve.v1.OtherCluster
-	14, // 2: varve.v1.MeetRequest.facts:type_name -> varve.v1.ClusterDescription
-	14, // 3: varve.v1.MeetResponse.facts:type_name -> varve.v1.ClusterDescription
-	17, // 4: varve.v1.FollowClusterResponse.changed:type_name -> varve.event.v1.ClusterChanged
-	0,  // 5: varve.v1.ClusterMeshService.Invite:input_type -> varve.v1.InviteClusterRequest
-	2,  // 6: varve.v1.ClusterMeshService.Connect:input_type -> varve.v1.ConnectClusterRequest
-	3,  // 7: varve.v1.ClusterMeshService.Describe:input_type -> varve.v1.DescribeClusterRequest
-	5,  // 8: varve.v1.ClusterMeshService.Disconnect:input_type -> varve.v1.DisconnectClusterRequest
-	7,  // 9: varve.v1.ClusterMeshService.Export:input_type -> varve.v1.ExportToClusterRequest
-	9,  // 10: varve.v1.ClusterMeshService.Status:input_type -> varve.v1.ClusterMeshStatusRequest
-	12, // 11: varve.v1.MeetService.Meet:input_type -> varve.v1.MeetRequest
-	15, // 12: varve.v1.ExportService.Follow:input_type -> varve.v1.FollowClusterRequest
-	1,  // 13: varve.v1.ClusterMeshService.Invite:output_type -> varve.v1.InviteClusterResponse
-	4,  // 14: varve.v1.ClusterMeshService.Connect:output_type -> varve.v1.ConnectClusterResponse
-	14, // 15: varve.v1.ClusterMeshService.Describe:output_type -> varve.v1.ClusterDescription
-	6,  // 16: varve.v1.ClusterMeshService.Disconnect:output_type -> varve.v1.DisconnectClusterResponse
-	8,  // 17: varve.v1.ClusterMeshService.Export:output_type -> varve.v1.ExportToClusterResponse
-	10, // 18: varve.v1.ClusterMeshService.Status:output_type -> varve.v1.ClusterMeshStatusResponse
-	13, // 19: varve.v1.MeetService.Meet:output_type -> varve.v1.MeetResponse
-	16, // 20: varve.v1.ExportService.Follow:output_type -> varve.v1.FollowClusterResponse
-	13, // [13:21] is the sub-list for method output_type
-	5,  // [5:13] is the sub-list for method input_type
-	5,  // [5:5] is the sub-list for extension type_name
-	5,  // [5:5] is the sub-list for extension extendee
-	0,  // [0:5] is the sub-list for field type_name
+	17, // 2: varve.v1.ClusterMeshStatusResponse.at:type_name -> varve.v1.Moment
+	14, // 3: varve.v1.MeetRequest.facts:type_name -> varve.v1.ClusterDescription
+	14, // 4: varve.v1.MeetResponse.facts:type_name -> varve.v1.ClusterDescription
+	18, // 5: varve.v1.FollowClusterResponse.changed:type_name -> varve.event.v1.ClusterChanged
+	0,  // 6: varve.v1.ClusterMeshService.Invite:input_type -> varve.v1.InviteClusterRequest
+	2,  // 7: varve.v1.ClusterMeshService.Connect:input_type -> varve.v1.ConnectClusterRequest
+	3,  // 8: varve.v1.ClusterMeshService.Describe:input_type -> varve.v1.DescribeClusterRequest
+	5,  // 9: varve.v1.ClusterMeshService.Disconnect:input_type -> varve.v1.DisconnectClusterRequest
+	7,  // 10: varve.v1.ClusterMeshService.Export:input_type -> varve.v1.ExportToClusterRequest
+	9,  // 11: varve.v1.ClusterMeshService.Status:input_type -> varve.v1.ClusterMeshStatusRequest
+	12, // 12: varve.v1.MeetService.Meet:input_type -> varve.v1.MeetRequest
+	15, // 13: varve.v1.ExportService.Follow:input_type -> varve.v1.FollowClusterRequest
+	1,  // 14: varve.v1.ClusterMeshService.Invite:output_type -> varve.v1.InviteClusterResponse
+	4,  // 15: varve.v1.ClusterMeshService.Connect:output_type -> varve.v1.ConnectClusterResponse
+	14, // 16: varve.v1.ClusterMeshService.Describe:output_type -> varve.v1.ClusterDescription
+	6,  // 17: varve.v1.ClusterMeshService.Disconnect:output_type -> varve.v1.DisconnectClusterResponse
+	8,  // 18: varve.v1.ClusterMeshService.Export:output_type -> varve.v1.ExportToClusterResponse
+	10, // 19: varve.v1.ClusterMeshService.Status:output_type -> varve.v1.ClusterMeshStatusResponse
+	13, // 20: varve.v1.MeetService.Meet:output_type -> varve.v1.MeetResponse
+	16, // 21: varve.v1.ExportService.Follow:output_type -> varve.v1.FollowClusterResponse
+	14, // [14:22] is the sub-list for method output_type
+	6,  // [6:14] is the sub-list for method input_type
+	6,  // [6:6] is the sub-list for extension type_name
+	6,  // [6:6] is the sub-list for extension extendee
+	0,  // [0:6] is the sub-list for field type_name
 }
 
 func init() { file_api_varve_v1_clustermesh_proto_init() }
@@ -1226,6 +1246,7 @@ func file_api_varve_v1_clustermesh_proto_init() {
 	if File_api_varve_v1_clustermesh_proto != nil {
 		return
 	}
+	file_api_varve_v1_moment_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

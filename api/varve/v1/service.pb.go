@@ -1363,6 +1363,7 @@ func (x *ExportServiceResponse) GetRevision() uint64 {
 
 type ListExportedServicesRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
+	At            string                 `protobuf:"bytes,1,opt,name=at,proto3" json:"at,omitempty"` // a moment of the past; empty: now
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1397,9 +1398,17 @@ func (*ListExportedServicesRequest) Descriptor() ([]byte, []int) {
 	return file_api_varve_v1_service_proto_rawDescGZIP(), []int{19}
 }
 
+func (x *ListExportedServicesRequest) GetAt() string {
+	if x != nil {
+		return x.At
+	}
+	return ""
+}
+
 type ListExportedServicesResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Services      []*ExportedService     `protobuf:"bytes,1,rep,name=services,proto3" json:"services,omitempty"`
+	At            *Moment                `protobuf:"bytes,2,opt,name=at,proto3" json:"at,omitempty"` // set if the answer is about a moment of the past, or from an archive
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1437,6 +1446,13 @@ func (*ListExportedServicesResponse) Descriptor() ([]byte, []int) {
 func (x *ListExportedServicesResponse) GetServices() []*ExportedService {
 	if x != nil {
 		return x.Services
+	}
+	return nil
+}
+
+func (x *ListExportedServicesResponse) GetAt() *Moment {
+	if x != nil {
+		return x.At
 	}
 	return nil
 }
@@ -1649,10 +1665,12 @@ const file_api_varve_v1_service_proto_rawDesc = "" +
 	"\bwithdraw\x18\x02 \x01(\bR\bwithdraw\"N\n" +
 	"\x15ExportServiceResponse\x12\x19\n" +
 	"\bdns_name\x18\x01 \x01(\tR\adnsName\x12\x1a\n" +
-	"\brevision\x18\x02 \x01(\x04R\brevision\"\x1d\n" +
-	"\x1bListExportedServicesRequest\"U\n" +
+	"\brevision\x18\x02 \x01(\x04R\brevision\"-\n" +
+	"\x1bListExportedServicesRequest\x12\x0e\n" +
+	"\x02at\x18\x01 \x01(\tR\x02at\"w\n" +
 	"\x1cListExportedServicesResponse\x125\n" +
-	"\bservices\x18\x01 \x03(\v2\x19.varve.v1.ExportedServiceR\bservices\"\xcc\x01\n" +
+	"\bservices\x18\x01 \x03(\v2\x19.varve.v1.ExportedServiceR\bservices\x12 \n" +
+	"\x02at\x18\x02 \x01(\v2\x10.varve.v1.MomentR\x02at\"\xcc\x01\n" +
 	"\x0fExportedService\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x19\n" +
@@ -1735,27 +1753,28 @@ var file_api_varve_v1_service_proto_depIdxs = []int32{
 	27, // 15: varve.v1.DeleteServiceRequest.ref:type_name -> varve.event.v1.ServiceRef
 	27, // 16: varve.v1.ExportServiceRequest.ref:type_name -> varve.event.v1.ServiceRef
 	22, // 17: varve.v1.ListExportedServicesResponse.services:type_name -> varve.v1.ExportedService
-	1,  // 18: varve.v1.ServiceService.Apply:input_type -> varve.v1.ApplyServicesRequest
-	12, // 19: varve.v1.ServiceService.List:input_type -> varve.v1.ListServicesRequest
-	14, // 20: varve.v1.ServiceService.Get:input_type -> varve.v1.GetServiceRequest
-	16, // 21: varve.v1.ServiceService.Delete:input_type -> varve.v1.DeleteServiceRequest
-	7,  // 22: varve.v1.ServiceService.ListEdge:input_type -> varve.v1.ListEdgeRequest
-	10, // 23: varve.v1.ServiceService.DeleteEdge:input_type -> varve.v1.DeleteEdgeRequest
-	18, // 24: varve.v1.ServiceService.Export:input_type -> varve.v1.ExportServiceRequest
-	20, // 25: varve.v1.ServiceService.ListExported:input_type -> varve.v1.ListExportedServicesRequest
-	2,  // 26: varve.v1.ServiceService.Apply:output_type -> varve.v1.ApplyServicesResponse
-	13, // 27: varve.v1.ServiceService.List:output_type -> varve.v1.ListServicesResponse
-	15, // 28: varve.v1.ServiceService.Get:output_type -> varve.v1.GetServiceResponse
-	17, // 29: varve.v1.ServiceService.Delete:output_type -> varve.v1.DeleteServiceResponse
-	8,  // 30: varve.v1.ServiceService.ListEdge:output_type -> varve.v1.ListEdgeResponse
-	17, // 31: varve.v1.ServiceService.DeleteEdge:output_type -> varve.v1.DeleteServiceResponse
-	19, // 32: varve.v1.ServiceService.Export:output_type -> varve.v1.ExportServiceResponse
-	21, // 33: varve.v1.ServiceService.ListExported:output_type -> varve.v1.ListExportedServicesResponse
-	26, // [26:34] is the sub-list for method output_type
-	18, // [18:26] is the sub-list for method input_type
-	18, // [18:18] is the sub-list for extension type_name
-	18, // [18:18] is the sub-list for extension extendee
-	0,  // [0:18] is the sub-list for field type_name
+	24, // 18: varve.v1.ListExportedServicesResponse.at:type_name -> varve.v1.Moment
+	1,  // 19: varve.v1.ServiceService.Apply:input_type -> varve.v1.ApplyServicesRequest
+	12, // 20: varve.v1.ServiceService.List:input_type -> varve.v1.ListServicesRequest
+	14, // 21: varve.v1.ServiceService.Get:input_type -> varve.v1.GetServiceRequest
+	16, // 22: varve.v1.ServiceService.Delete:input_type -> varve.v1.DeleteServiceRequest
+	7,  // 23: varve.v1.ServiceService.ListEdge:input_type -> varve.v1.ListEdgeRequest
+	10, // 24: varve.v1.ServiceService.DeleteEdge:input_type -> varve.v1.DeleteEdgeRequest
+	18, // 25: varve.v1.ServiceService.Export:input_type -> varve.v1.ExportServiceRequest
+	20, // 26: varve.v1.ServiceService.ListExported:input_type -> varve.v1.ListExportedServicesRequest
+	2,  // 27: varve.v1.ServiceService.Apply:output_type -> varve.v1.ApplyServicesResponse
+	13, // 28: varve.v1.ServiceService.List:output_type -> varve.v1.ListServicesResponse
+	15, // 29: varve.v1.ServiceService.Get:output_type -> varve.v1.GetServiceResponse
+	17, // 30: varve.v1.ServiceService.Delete:output_type -> varve.v1.DeleteServiceResponse
+	8,  // 31: varve.v1.ServiceService.ListEdge:output_type -> varve.v1.ListEdgeResponse
+	17, // 32: varve.v1.ServiceService.DeleteEdge:output_type -> varve.v1.DeleteServiceResponse
+	19, // 33: varve.v1.ServiceService.Export:output_type -> varve.v1.ExportServiceResponse
+	21, // 34: varve.v1.ServiceService.ListExported:output_type -> varve.v1.ListExportedServicesResponse
+	27, // [27:35] is the sub-list for method output_type
+	19, // [19:27] is the sub-list for method input_type
+	19, // [19:19] is the sub-list for extension type_name
+	19, // [19:19] is the sub-list for extension extendee
+	0,  // [0:19] is the sub-list for field type_name
 }
 
 func init() { file_api_varve_v1_service_proto_init() }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/internal/nearest"
 	"github.com/varve-net/varve/internal/stateapi"
 )
 
@@ -248,7 +249,7 @@ revision. Maps and keys are as "varve bpf MAP list" prints them:
 		RunE: a.withClient(func(c *api.Client, cmd *cobra.Command, args []string) error {
 			req.Map, req.Key = args[0], args[1:]
 			if !slices.Contains(loggedMaps, req.Map) {
-				return usagef("map %q: give one of %s", req.Map, strings.Join(loggedMaps, ", "))
+				return usagef("map %q: give one of %s%s", req.Map, strings.Join(loggedMaps, ", "), nearest.Hint(req.Map, slices.Values(loggedMaps)))
 			}
 			resp, err := c.Audit.Provenance(cmd.Context(), connect.NewRequest(&req))
 			if err != nil {

@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -13,6 +14,7 @@ import (
 	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/cluster/trust"
+	"github.com/varve-net/varve/internal/nearest"
 	"github.com/varve-net/varve/log/eventpb"
 )
 
@@ -110,13 +112,15 @@ func (v *daysValue) Set(s string) error {
 }
 
 func (a *app) certificateList() *cobra.Command {
-	return a.withOutput(&cobra.Command{
+	var req varvev1.ListCertificatesRequest
+	cmd := &cobra.Command{
 		Use:     "list",
 		Aliases: []string{"ls"},
 		Short:   "List the valid certificates of people and programs",
 		Args:    noArgs,
 		RunE: a.withClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
-			return callAndPrint(a, cmd, c.Certificates.List, &varvev1.ListCertificatesRequest{}, func(r *varvev1.ListCertificatesResponse) {
+			return callAndPrint(a, cmd, aboutMoment(c.Certificates.List), &req, func(r *varvev1.ListCertificatesResponse) {
+				a.printMoment(r.At)
 				g := newGrid("ID", "NAME", "ROLE", "REVISION", "EXPIRES").optional("REVISION")
 				for _, x := range r.Certificates {
 					g.add(x.Id, x.Name, roleName(x.Role), number(x.Revision), a.formatTime(x.ExpiresUnixNs))
@@ -124,7 +128,8 @@ func (a *app) certificateList() *cobra.Command {
 				a.printGrid(g, "no certificates")
 			})
 		}),
-	})
+	}
+	return a.withAt(a.withOutput(cmd), &req.At)
 }
 
 func (a *app) certificateRevoke() *cobra.Command {
@@ -157,8 +162,9 @@ func certificateID(ctx context.Context, c *api.Client, name string) (string, err
 	if err != nil {
 		return "", err
 	}
-	var ids []string
+	var ids, known []string
 	for _, x := range resp.Msg.Certificates {
+		known = append(known, x.Id, x.Name)
 		if x.Id == name {
 			return x.Id, nil
 		}
@@ -168,7 +174,7 @@ func certificateID(ctx context.Context, c *api.Client, name string) (string, err
 	}
 	switch len(ids) {
 	case 0:
-		return "", answerNof("certificate %q: does not exist; `varve certificate list` shows the valid ones", name)
+		return "", answerNof("certificate %q: does not exist; `varve certificate list` shows the valid ones%s", name, nearest.Hint(name, slices.Values(known)))
 	case 1:
 		return ids[0], nil
 	default:

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
@@ -16,6 +17,7 @@ import (
 	"github.com/varve-net/varve/api"
 	"github.com/varve-net/varve/bugtool"
 	"github.com/varve-net/varve/internal/archive"
+	"github.com/varve-net/varve/internal/nearest"
 	"github.com/varve-net/varve/internal/version"
 	"github.com/varve-net/varve/server/offline"
 )
@@ -59,6 +61,7 @@ type app struct {
 	running        bool
 	command        string // such as "audit replay"
 	nodeWidth      int    // of the column for the node
+	printedRows    bool   // a table was not empty
 	client         *api.Client
 	offline        *offline.Server  // answers client's calls if archive is set
 	bugtoolArchive *bugtool.Archive // the unpacked archive of `varve bugtool`, or nil
@@ -127,7 +130,9 @@ reached, or something broke, 4 an answer about the cluster lacks some node.`, `
 	root.SetIn(a.stdin)
 	root.SetOut(a.stdout)
 	root.SetErr(a.stderr)
-	root.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error { return cmp.Or(unknownCommand(cmd), flagError(err)) })
+	root.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
+		return cmp.Or(unknownCommand(cmd), explainNoAt(cmd, err), flagError(err))
+	})
 	help := root.HelpFunc()
 	root.SetHelpFunc(func(cmd *cobra.Command, args []string) {
 		if a.unknownCmdErr = unknownCommand(cmd); a.unknownCmdErr == nil {
@@ -201,7 +206,10 @@ func (a *app) prepareCommand(cmd *cobra.Command) {
 	cmd.Long, cmd.Example = strings.TrimSpace(cmd.Long), strings.Trim(cmd.Example, "\n")
 	if run := cmd.RunE; run != nil {
 		cmd.RunE = func(c *cobra.Command, args []string) error {
-			a.running, a.command = true, strings.TrimPrefix(c.CommandPath(), c.Root().Name()+" ")
+			a.running, a.command = true, commandName(c)
+			if why := inabilityOf(c).noLog; why != "" && a.archive != "" {
+				return usagef("--log: %s", why)
+			}
 			return run(c, args)
 		}
 	}
@@ -235,6 +243,8 @@ func unknownCommand(cmd *cobra.Command) error {
 	name, hint := cmd.Flags().Arg(0), ""
 	if near := cmd.SuggestionsFor(name); len(near) > 0 {
 		hint = fmt.Sprintf("; did you mean %q?", strings.Join(near, " or "))
+	} else {
+		hint = nearest.Hint(name, nearest.Names(slices.Values(cmd.Commands()), (*cobra.Command).Name))
 	}
 	return fmt.Errorf("unknown command %q for %q%s", name, cmd.CommandPath(), hint)
 }

@@ -14,6 +14,7 @@ import (
 
 func (a *app) clusterPools() *cobra.Command {
 	want := &eventpb.ClusterConfigured{Ipv4Pool: new(eventpb.Pool), Ipv6Pool: new(eventpb.Pool)}
+	var req varvev1.ClusterStatusRequest
 	cmd := &cobra.Command{
 		Use:   "pools",
 		Short: "Show or change the pools from which nodes get address ranges",
@@ -25,12 +26,16 @@ from the old one.`,
 		Example: "  varve cluster pools\n  varve cluster pools --ipv4-cidr 10.244.0.0/14",
 		Args:    noArgs,
 		RunE: a.withClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
-			resp, err := c.Cluster.Status(cmd.Context(), connect.NewRequest(&varvev1.ClusterStatusRequest{}))
+			if req.At != "" && changesPools(cmd) {
+				return usagef("--at: the past cannot change; leave it out to change the pools")
+			}
+			resp, err := aboutMoment(c.Cluster.Status)(cmd.Context(), connect.NewRequest(&req))
 			if err != nil {
 				return err
 			}
 			if !changesPools(cmd) {
-				return a.print(&varvev1.ClusterStatusResponse{Pools: resp.Msg.Pools}, func() {
+				return a.print(&varvev1.ClusterStatusResponse{Pools: resp.Msg.Pools, At: resp.Msg.At}, func() {
+					a.printMoment(resp.Msg.At)
 					g := newGrid("POOL", "RANGE OF A NODE")
 					for _, p := range resp.Msg.Pools {
 						g.add(p.Cidr, "/"+number(p.MaskSize))
@@ -59,7 +64,7 @@ from the old one.`,
 	for _, f := range poolFlags {
 		_ = cmd.RegisterFlagCompletionFunc(f, cobra.NoFileCompletions)
 	}
-	return a.withOutput(cmd)
+	return a.withAt(a.withOutput(cmd), &req.At)
 }
 
 var poolFlags = []string{"ipv4-cidr", "ipv4-mask-size", "ipv6-cidr", "ipv6-mask-size"}

@@ -171,17 +171,20 @@ knows all.`,
 }
 
 func (a *app) clustermeshStatus() *cobra.Command {
-	return a.withOutput(&cobra.Command{
+	var req varvev1.ClusterMeshStatusRequest
+	cmd := &cobra.Command{
 		Use:   "status",
 		Short: "Show connected clusters, and problems",
 		Long: `
 Show the connected clusters: whether they answer, what is known of them, and what is
 wrong. LAG is how long their last change waited before it was recorded here, without the
-time on the network. The exit code is 1 if something is wrong.`,
+time on the network. The exit code is 1 if something is wrong.
+
+With --at or --log, STATE is what the log has: connected, or silent for a long time.`,
 		Example: "  varve clustermesh status\n  varve clustermesh status -o json",
 		Args:    noArgs,
 		RunE: a.withClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
-			resp, err := c.Mesh.Status(cmd.Context(), connect.NewRequest(&varvev1.ClusterMeshStatusRequest{}))
+			resp, err := aboutMoment(c.Mesh.Status)(cmd.Context(), connect.NewRequest(&req))
 			if err != nil {
 				return err
 			}
@@ -189,16 +192,23 @@ time on the network. The exit code is 1 if something is wrong.`,
 				return err
 			}
 			for _, x := range resp.Msg.Clusters {
-				if x.State != mesh.StateWell || len(x.Problems) > 0 {
+				if isUnwell(resp.Msg, x) || len(x.Problems) > 0 {
 					return errNo
 				}
 			}
 			return nil
 		}),
-	})
+	}
+	return a.withAt(a.withOutput(cmd), &req.At)
+}
+
+// isUnwell reports whether the state of another cluster is a problem. Of the past, the log knows only silence.
+func isUnwell(s *varvev1.ClusterMeshStatusResponse, x *varvev1.OtherCluster) bool {
+	return x.State == mesh.StateSilent || s.At == nil && x.State != mesh.StateWell
 }
 
 func (a *app) showMesh(s *varvev1.ClusterMeshStatusResponse) {
+	a.printMoment(s.At)
 	g := newGrid("CLUSTER", "STATE", "HEARD", "LAG", "REVISION", "NODES", "ENDPOINTS", "GLOBAL SERVICES", "RANGES")
 	for _, x := range s.Clusters {
 		heard, lag := "-", "-"
@@ -209,7 +219,7 @@ func (a *app) showMesh(s *varvev1.ClusterMeshStatusResponse) {
 			heard = duration(time.Since(time.Unix(0, x.HeardUnixNs)).Round(100*time.Millisecond)) + " ago"
 		}
 		state := x.State
-		if state != mesh.StateWell {
+		if isUnwell(s, x) {
 			state = a.colors.bad.Sprint(state)
 		}
 		g.add(x.Name, state, heard, lag, number(x.Revision), number(x.Nodes), number(x.Endpoints), number(x.Services), orDash(strings.Join(x.Ranges, " ")))
@@ -220,7 +230,7 @@ func (a *app) showMesh(s *varvev1.ClusterMeshStatusResponse) {
 			fmt.Fprintf(a.stdout, "%s%s: %s\n", a.colors.bad.Sprint("problem: "), x.Name, p)
 		}
 	}
-	if s.Partial {
+	if s.Partial && s.At == nil {
 		fmt.Fprintln(a.stdout, a.colors.bad.Sprint("problem: ")+"this cluster has no leader at the moment, and only the leader follows other clusters; nothing changes until there is one")
 	}
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/varve-net/varve/cluster/trust"
 	"github.com/varve-net/varve/internal/durable"
 	"github.com/varve-net/varve/internal/input"
+	"github.com/varve-net/varve/internal/nearest"
 )
 
 // Environment variables that are used if the command line does not name a server.
@@ -100,8 +101,8 @@ func (c *contexts) get(name string) (*remote, error) {
 	if c.unread != nil {
 		return nil, usagef("context %q: is not in the file of contexts: %w", name, c.unread)
 	}
-	names := strings.Join(append([]string{localContext}, slices.Sorted(maps.Keys(c.All))...), ", ")
-	return nil, usagef("context %q: does not exist; there are %s; `varve context add` makes one", name, names)
+	names := append([]string{localContext}, slices.Sorted(maps.Keys(c.All))...)
+	return nil, usagef("context %q: does not exist; there are %s; `varve context add` makes one%s", name, strings.Join(names, ", "), nearest.Hint(name, slices.Values(names)))
 }
 
 // target returns the agent to which the command connects. credentials are nil for an agent on this machine.

@@ -249,10 +249,11 @@ func (a *app) endpointDelete() *cobra.Command {
 				if err != nil {
 					return fmt.Errorf("endpoint %s: %w", ref, err)
 				}
-				if !resp.Msg.Deleted {
-					return ignoreNotFound(ignore, answerNof("endpoint %s %w; `varve endpoint list` shows what does", ref, errNotFound))
+				if resp.Msg.Deleted {
+					out.add("endpoint", ref.String(), 0)
+				} else if !ignore {
+					return answerNof("endpoint %s %w; `varve endpoint list` shows what does%s", ref, errNotFound, nearEndpoints(cmd.Context(), c, ref))
 				}
-				out.add("endpoint", ref.String(), 0)
 				return nil
 			}), out.end())
 		}),

@@ -146,6 +146,7 @@ func (a *app) printGrid(g *grid, nothing string) {
 		fmt.Fprintln(a.stderr, nothing)
 		return
 	}
+	a.printedRows = true
 	fmt.Fprintln(a.stdout, g.text(a.width()))
 }
 

@@ -106,6 +106,11 @@ func (a *app) withNamespace(cmd *cobra.Command, fallback string) *cobra.Command 
 	usage := "namespace"
 	if fallback == "" {
 		usage = "only this namespace"
+		run := cmd.RunE
+		cmd.RunE = func(cmd *cobra.Command, args []string) error {
+			defer a.suggestNamespace(cmd)
+			return run(cmd, args)
+		}
 	}
 	cmd.Flags().StringP("namespace", "n", fallback, usage)
 	_ = cmd.RegisterFlagCompletionFunc("namespace", a.completeNamespaces)

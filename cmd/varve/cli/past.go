@@ -3,6 +3,7 @@ package cli
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"os"
@@ -10,6 +11,7 @@ import (
 	"slices"
 	"strings"
 
+	"connectrpc.com/connect"
 	"github.com/spf13/cobra"
 
 	"github.com/varve-net/varve/api"
@@ -55,6 +57,7 @@ func (a *app) dialArchive() (*api.Client, error) {
 	if err := server.Archive.History.Damage(); err != nil {
 		fmt.Fprintf(a.stderr, "varve: %s: %v\n", a.colors.warn.Sprint("warning"), err)
 	}
+	a.suggestLogNode(server.Archive.Past)
 	if a.client, err = server.Client(); err != nil {
 		return nil, err
 	}
@@ -97,6 +100,24 @@ func (a *app) withAt(cmd *cobra.Command, at *string) *cobra.Command {
 	cmd.Flags().Var(momentValue{a, at}, "at", "show the past, at a revision or time: "+momentHelp)
 	_ = cmd.RegisterFlagCompletionFunc("at", cobra.NoFileCompletions)
 	return cmd
+}
+
+// aboutMoment wraps a call whose request has got its field at after 13108a6c. An older agent ignores that field, and
+// its answer about the present must not pass for one about the past.
+func aboutMoment[Q, R any, PQ interface {
+	*Q
+	GetAt() string
+}, PR interface {
+	*R
+	GetAt() *varvev1.Moment
+}](call func(context.Context, *connect.Request[Q]) (*connect.Response[R], error)) func(context.Context, *connect.Request[Q]) (*connect.Response[R], error) {
+	return func(ctx context.Context, req *connect.Request[Q]) (*connect.Response[R], error) {
+		resp, err := call(ctx, req)
+		if err == nil && PQ(req.Msg).GetAt() != "" && PR(resp.Msg).GetAt() == nil {
+			return nil, errors.New("--at: the agent is too old to answer this about the past; upgrade it, or ask the file of `varve log export` with --log")
+		}
+		return resp, err
+	}
 }
 
 // printMoment prints, on standard error, the moment of the past that a table shows.

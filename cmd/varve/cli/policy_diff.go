@@ -27,7 +27,7 @@ const formatMarkdown = "markdown"
 type diffOptions struct {
 	manifests.Options
 	useCluster, knownOnly, noFlows bool
-	since, enforcement             string
+	since, enforcement, at         string
 }
 
 func (a *app) policyDiff() *cobra.Command {
@@ -43,7 +43,8 @@ REVISION:PATH. It needs no agent and no root.
 The workloads are those in the manifests. Where a selector matches none, a stand-in such
 as shop/{app=web} takes their place. With --cluster, --socket, --server, --context or
 --log, both sides are laid over that cluster, and its recorded flows show which real
-connections would have been cut.
+connections would have been cut. With --at, they are laid over the cluster of that moment,
+and no flows are tested.
 
 Exit codes: 0 nothing changes, 1 something does, 2 the input is invalid, 3 the cluster
 cannot be asked, 4 the flows of some node are missing.`,
@@ -62,7 +63,7 @@ cannot be asked, 4 the flows of some node are missing.`,
 			return nil
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
-			o.Stdin, o.useCluster = a.stdin, o.useCluster || a.archive+a.socket+a.server+a.context != ""
+			o.Stdin, o.useCluster = a.stdin, o.useCluster || o.at+a.archive+a.socket+a.server+a.context != ""
 			report, err := a.diff(cmd.Context(), [2]string(args), o)
 			if err == nil {
 				err = a.printDiff(report)
@@ -92,13 +93,13 @@ cannot be asked, 4 the flows of some node are missing.`,
 	for _, name := range []string{"since", "cluster-name", "enable-policy"} {
 		_ = cmd.RegisterFlagCompletionFunc(name, cobra.NoFileCompletions)
 	}
-	return a.withOutput(cmd, formatMarkdown)
+	return a.withAt(a.withOutput(cmd, formatMarkdown), &o.at)
 }
 
 func (a *app) diff(ctx context.Context, names [2]string, o diffOptions) (_ *diffReport, err error) {
 	cluster := fsm.New(o.Cluster).View()
 	if o.useCluster {
-		if cluster, err = a.clusterView(ctx); err != nil {
+		if cluster, err = a.clusterView(ctx, o.at); err != nil {
 			return nil, err
 		}
 		o.Cluster = cluster.Cluster()
@@ -129,7 +130,11 @@ func (a *app) diff(ctx context.Context, names [2]string, o diffOptions) (_ *diff
 	if r.Result, err = policydiff.Compare(change.Input); err != nil {
 		return nil, err
 	}
-	if o.useCluster && !o.noFlows {
+	switch {
+	case !o.useCluster || o.noFlows:
+	case o.at != "":
+		r.change.Warnings = append(r.change.Warnings, "recorded flows are not tested with --at; `varve audit replay` takes --since and --until")
+	default:
 		err = a.replayChange(ctx, r, cluster, o.since)
 	}
 	return r, err
@@ -145,14 +150,18 @@ func usualEnforcement(cluster fsm.View) fsm.Enforcement {
 	return fsm.EnforceDefault
 }
 
-// clusterView returns the present state of the agent's cluster, or the last one of --log.
-func (a *app) clusterView(ctx context.Context) (fsm.View, error) {
+// clusterView returns the state of the agent's cluster or of --log at a moment; "" is the newest.
+func (a *app) clusterView(ctx context.Context, at string) (fsm.View, error) {
 	c, err := a.dial()
 	if err != nil {
 		return fsm.View{}, err
 	}
 	if a.offline != nil {
-		return a.offline.Archive.Past.View(ctx, a.offline.Archive.Past.Newest())
+		moment, err := a.offline.Archive.Past.Resolve(ctx, cmp.Or(at, "now"))
+		if err != nil {
+			return fsm.View{}, usagef("--at: %w", err)
+		}
+		return a.offline.Archive.Past.View(ctx, moment.Revision)
 	}
 	dir, err := os.MkdirTemp("", "varve-diff-")
 	if err != nil {
@@ -163,7 +172,7 @@ func (a *app) clusterView(ctx context.Context) (fsm.View, error) {
 	if err != nil {
 		return fsm.View{}, err
 	}
-	stream, err := c.Snapshots.Save(ctx, connect.NewRequest(&varvev1.SaveSnapshotRequest{}))
+	stream, err := c.Snapshots.Save(ctx, connect.NewRequest(&varvev1.SaveSnapshotRequest{At: at}))
 	if err == nil {
 		err = writeStream(f, stream)
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/internal/nearest"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
 )
@@ -117,7 +118,8 @@ func (a *app) findPolicies(ctx context.Context, cmd *cobra.Command, args []strin
 			if at != "" {
 				then = " at " + at
 			}
-			absent = append(absent, answerNof("policy %s %w%s; `varve policy list` shows what does", arg, errNotFound, then))
+			hint := nearest.Hint(want.Namespace+"/"+want.Name, nearest.Names(slices.Values(all), func(p *varvev1.Policy) string { return refArg(p.Ref) }))
+			absent = append(absent, answerNof("policy %s %w%s; `varve policy list` shows what does%s", arg, errNotFound, then, hint))
 		case 1:
 			out = append(out, found[0])
 		default:

@@ -324,7 +324,8 @@ namespace. In Kubernetes, create a ServiceExport instead.`,
 }
 
 func (a *app) serviceExports() *cobra.Command {
-	return a.withOutput(&cobra.Command{
+	var req varvev1.ListExportedServicesRequest
+	cmd := &cobra.Command{
 		Use:   "exports",
 		Short: "List the services that this cluster and connected ones export",
 		Long: `
@@ -333,12 +334,13 @@ the clusters define a service differently; the exit code is then 1.`,
 		Example: "  varve service exports",
 		Args:    noArgs,
 		RunE: a.withClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
-			resp, err := c.Services.ListExported(cmd.Context(), connect.NewRequest(&varvev1.ListExportedServicesRequest{}))
+			resp, err := aboutMoment(c.Services.ListExported)(cmd.Context(), connect.NewRequest(&req))
 			if err != nil {
 				return err
 			}
 			wrong := false
 			err = a.print(resp.Msg, func() {
+				a.printMoment(resp.Msg.At)
 				g := newGrid("NAME", "ADDRESSES", "BACKENDS", "EXPORTED BY")
 				for _, s := range resp.Msg.Services {
 					g.add(s.DnsName, orDash(strings.Join(s.Addresses, " ")), number(s.Usable), orDash(strings.Join(s.Clusters, " ")))
@@ -358,7 +360,8 @@ the clusters define a service differently; the exit code is then 1.`,
 			}
 			return err
 		}),
-	})
+	}
+	return a.withAt(a.withOutput(cmd), &req.At)
 }
 
 // serviceNames returns the names of services: with -n those of that namespace, otherwise all, as

@@ -85,7 +85,7 @@ addresses of a deleted pool.`,
 				kindName, name, _ := strings.Cut(arg, "/")
 				kind, ok := edge.FindKind(kindName)
 				if !ok || name == "" {
-					return usagef("%q: want KIND/NAME, such as pool/lan; `varve service edge list` shows the names", arg)
+					return usagef("%q: want KIND/NAME, such as pool/lan; `varve service edge list` shows the names%s", arg, nearEdgeObjects(cmd.Context(), c, arg))
 				}
 				req := &varvev1.DeleteEdgeRequest{Ref: &eventpb.EdgeRef{Kind: kind.Kind, Name: name}, RequestId: requestID}
 				if cmd.Flags().Changed("expected-revision") {

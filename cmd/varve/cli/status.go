@@ -111,14 +111,23 @@ func (a *app) showStatusHead(s *varvev1.StatusResponse) {
 		enforced = a.colors.warn.Sprintf("enforces revision %d, %d behind the log", s.AppliedRevision, s.Revision-s.AppliedRevision)
 	}
 	g := newGrid()
-	g.add("Agent", fmt.Sprintf("%s, pid %d, up %s", s.Version, s.Pid, up))
+	running := a.archive == ""
+	if running {
+		g.add("Agent", fmt.Sprintf("%s, pid %d, up %s", s.Version, s.Pid, up))
+	} else {
+		g.add("Archive", a.archive+"; only a running agent knows its kernel and its health")
+	}
 	g.add("Node", fmt.Sprintf("%s of cluster %s", s.Node, s.Cluster))
 	g.add("Log", fmt.Sprintf("revision %d, chain %s", s.Revision, shortHash(s.Chain)))
-	g.add("Kernel", enforced)
+	if running {
+		g.add("Kernel", enforced)
+	}
 	g.add("Holds", strings.Join([]string{plural(int(s.Endpoints), "endpoint"), plural(int(s.Identities), "identity"), plural(int(s.Policies), "policy")}, ", "))
-	g.add("Start", fmt.Sprintf("replayed %s in %s, enforcing after %s, %s written",
-		plural(int(s.ReplayedEvents), "event"), duration(time.Duration(s.ReplayNanoseconds)),
-		duration(time.Duration(s.BootstrapNanoseconds)), plural(int(s.BootstrapRowsWritten), "row")))
+	if running {
+		g.add("Start", fmt.Sprintf("replayed %s in %s, enforcing after %s, %s written",
+			plural(int(s.ReplayedEvents), "event"), duration(time.Duration(s.ReplayNanoseconds)),
+			duration(time.Duration(s.BootstrapNanoseconds)), plural(int(s.BootstrapRowsWritten), "row")))
+	}
 	if s.Drift != nil {
 		g.add("Drift", a.drift(s.Drift))
 	}

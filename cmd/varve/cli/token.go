@@ -47,13 +47,15 @@ join until it expires or is revoked, so treat it like a password.`,
 }
 
 func (a *app) tokenList() *cobra.Command {
-	return a.withOutput(&cobra.Command{
+	var req varvev1.ListTokensRequest
+	cmd := &cobra.Command{
 		Use:     "list",
 		Aliases: []string{"ls"},
 		Short:   "List the tokens that let machines in",
 		Args:    noArgs,
 		RunE: a.withClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
-			return callAndPrint(a, cmd, c.Cluster.ListTokens, &varvev1.ListTokensRequest{}, func(r *varvev1.ListTokensResponse) {
+			return callAndPrint(a, cmd, aboutMoment(c.Cluster.ListTokens), &req, func(r *varvev1.ListTokensResponse) {
+				a.printMoment(r.At)
 				g := newGrid("ID", "EXPIRES", "FOR")
 				for _, t := range r.Tokens {
 					who := "voters and workers"
@@ -63,12 +65,17 @@ func (a *app) tokenList() *cobra.Command {
 					if t.Cluster {
 						who = "another cluster"
 					}
-					g.add(t.Id, "in "+duration(time.Until(time.Unix(0, t.ExpiresUnixNs))), who)
+					expires := a.formatTime(t.ExpiresUnixNs)
+					if r.At == nil {
+						expires = "in " + duration(time.Until(time.Unix(0, t.ExpiresUnixNs)))
+					}
+					g.add(t.Id, expires, who)
 				}
 				a.printGrid(g, "no tokens")
 			})
 		}),
-	})
+	}
+	return a.withAt(a.withOutput(cmd), &req.At)
 }
 
 func (a *app) tokenRevoke() *cobra.Command {

@@ -1,0 +1,124 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+)
+
+// inability says why some commands do not take --at, and what to do instead. Every other command takes it, and a test
+// holds that. The server of an archive says itself which calls it cannot answer for --log.
+type inability struct {
+	// noAt is the reason with the remedy.
+	noAt string
+	// noLog is the same for --log, if the commands call no API and must not ignore the flag.
+	noLog string
+	// commands are separated by commas. A group stands for all its commands.
+	commands string
+}
+
+const (
+	actsHere      = "this command works on this machine, as it is now; leave the flag out"
+	onlyInKernels = "the log does not have what packets write into the kernel; `varve observe --since TIME --until TIME` shows recorded connections"
+)
+
+var inabilities = []inability{
+	{
+		noAt: "this command changes the cluster, and the past cannot change; leave the flag out",
+		commands: "certificate create, certificate revoke, token create, token revoke, encrypt rotate, namespace apply, " +
+			"clustermesh connect, clustermesh disconnect, clustermesh export, clustermesh invite, node add-range, node hand-over, node remove, " +
+			"endpoint add, endpoint adopt, endpoint config, endpoint delete, endpoint label, endpoint release, policy apply, policy delete, " +
+			"service apply, service delete, service export, service edge delete, log append, log append note, log confirm-backup",
+	},
+	{
+		noAt:     actsHere,
+		noLog:    actsHere,
+		commands: "agent, dns-proxy, cni, cleanup, doctor, demo, demo cluster, demo clustermesh, cluster recover, kubernetes",
+	},
+	{
+		noAt:     "this command does not read the state; leave the flag out",
+		commands: "completion, context, help, man, migrate, monitoring, policy test, version",
+	},
+	{
+		noAt:     "this command covers a period; give --since and --until",
+		commands: "audit replay, audit verify, log export, log read, observe, policy suggest",
+	},
+	{
+		noAt:     "this command shows entries up to now; give --since, or use `varve observe --since TIME --until TIME`",
+		commands: "fqdn log, http log",
+	},
+	{
+		noAt:     "this command covers a period that ends now; give --since for its beginning",
+		commands: "policy unused",
+	},
+	{
+		noAt:     "this command reads the log up to its end; `varve log read` and `varve log export` take --until",
+		commands: "log backup, log follow, log tail, log verify",
+	},
+	{
+		noAt:     "this command takes revisions and times as its arguments; write them there",
+		commands: "audit at, audit diff",
+	},
+	{
+		noAt:     "a snapshot has one revision; `varve snapshot save --at` chooses it",
+		commands: "snapshot inspect, snapshot restore",
+	},
+	{
+		noAt:     "a node signs only its newest revision; `varve audit at` shows the digests of an earlier one",
+		commands: "log head",
+	},
+	{
+		noAt:     "this command checks whether a policy can be applied now; `varve policy diff --at` compares manifests with an earlier state",
+		commands: "policy validate",
+	},
+	{
+		noAt:     "the log does not have the health of a node; `varve audit at` shows an earlier state and its tables",
+		commands: "status, bugtool",
+	},
+	{
+		noAt:     "another cluster needs today's certificate and addresses; `varve node list --at` shows earlier addresses",
+		commands: "clustermesh describe",
+	},
+	{
+		noAt:     "the log does not have BGP sessions; `varve bgp routes --at` shows the routes of that moment",
+		commands: "bgp peers",
+	},
+	{
+		noAt:     onlyInKernels,
+		commands: "bpf ct, bpf metrics, monitor",
+	},
+	{
+		noAt:     "the web UI has a timeline; choose the moment there",
+		commands: "ui, ui link",
+	},
+}
+
+// commandName returns the path of a command without the program, such as "audit replay".
+func commandName(cmd *cobra.Command) string {
+	return strings.TrimPrefix(cmd.CommandPath(), cmd.Root().Name()+" ")
+}
+
+// inabilityOf returns the entry for a command or for its nearest group, or the zero value.
+func inabilityOf(cmd *cobra.Command) inability {
+	for ; cmd.HasParent(); cmd = cmd.Parent() {
+		name := ", " + commandName(cmd) + ", "
+		for _, x := range inabilities {
+			if strings.Contains(", "+x.commands+", ", name) {
+				return x
+			}
+		}
+	}
+	return inability{}
+}
+
+// explainNoAt returns why a command does not take --at, if err is about that. Otherwise it returns nil.
+func explainNoAt(cmd *cobra.Command, err error) error {
+	unknown, ok := errors.AsType[*pflag.NotExistError](err)
+	if why := inabilityOf(cmd).noAt; ok && unknown.GetSpecifiedName() == "at" && why != "" {
+		return fmt.Errorf("--at: %s", why)
+	}
+	return nil
+}

@@ -1,0 +1,55 @@
+package server
+
+import (
+	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/edge"
+	"github.com/varve-net/varve/internal/nearest"
+	"github.com/varve-net/varve/log/eventpb"
+	"github.com/varve-net/varve/policy"
+)
+
+// These functions return the end of an error about a name that a state does not have: the nearest names, or "".
+
+func nearEndpoints(view fsm.View, ref fsm.EndpointRef) string {
+	return nearest.Hint(ref.String(), nearest.Names(view.Endpoints(), func(e *fsm.Endpoint) string { return e.Ref.String() }))
+}
+
+func nearPolicies(view fsm.View, ref policy.Ref) string {
+	return nearest.Hint(ref.String(), nearest.Names(view.Policies(), func(p *fsm.Policy) string { return p.Policy.Ref.String() }))
+}
+
+func nearServices(view fsm.View, ref fsm.ServiceRef) string {
+	if _, ok := view.Service(ref); ok {
+		return ""
+	}
+	return nearest.Hint(ref.String(), nearest.Names(view.Services(), func(x *fsm.Service) string { return x.Ref.String() }))
+}
+
+func nearClusters(view fsm.View, name string) string {
+	return nearest.Hint(name, nearest.Names(view.RemoteClusters(), func(x *fsm.Cluster) string { return x.Name }))
+}
+
+func nearNodes(view fsm.View, name string) string {
+	if _, ok := view.Node(name); ok { // it has left, so the name is right
+		return ""
+	}
+	return nearest.Hint(name, func(yield func(string) bool) {
+		for n := range view.Nodes() {
+			if !n.Left && !yield(n.Name) {
+				return
+			}
+		}
+	})
+}
+
+func nearEdgeObjects(view fsm.View, ref *eventpb.EdgeRef) string {
+	return nearest.Hint(edge.Name(ref), func(yield func(string) bool) {
+		for _, kind := range edge.Kinds() {
+			for o := range view.EdgeObjects(kind.Kind) {
+				if !yield(o.String()) {
+					return
+				}
+			}
+		}
+	})
+}
