@@ -202,9 +202,14 @@ func (s trafficService) span(ctx context.Context, at string, seconds uint32) (*s
 // trafficNames returns the names for the flows of a node from a time on.
 func (s *Server) trafficNames(ctx context.Context, node string, fromNS int64, views ...fsm.View) (*traffic.Names, error) {
 	names := traffic.NewNames(node, views...)
-	if node != s.Node {
+	if node != s.Node || s.Flows == nil {
 		return names, nil // a record in the archive
 	}
 	names.LookedUp = s.lookups.Name
-	return names, s.lookups.Update(ctx, s.Log.View(), max(fromNS, s.Flows.Stats().FromNS))
+	err := s.lookups.Update(ctx, s.Log.View(), max(fromNS, s.Flows.Stats().FromNS))
+	if errors.Is(err, log.ErrCorrupt) || errors.Is(err, log.ErrCompacted) {
+		s.Logger.Warn("a part of the log cannot be read; some recorded flows lack the DNS names of their destinations", "error", err)
+		return names, nil
+	}
+	return names, err
 }

@@ -18,7 +18,6 @@ import (
 	"github.com/varve-net/varve/audit"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/server/internal/shares"
-	"github.com/varve-net/varve/traffic"
 	"github.com/varve-net/varve/verdict"
 )
 
@@ -119,7 +118,11 @@ func (s whatIfService) replayRecord(ctx context.Context, record *nodeRecord, wha
 	if err != nil {
 		return nil, replayError(ctx, err)
 	}
-	return shares.Proto(r, traffic.NewNames(record.node, s.Log.View()), record.coverage), nil
+	names, err := s.trafficNames(ctx, record.node, record.fromNS, s.Log.View())
+	if err != nil {
+		return nil, pastError(ctx, err)
+	}
+	return shares.Proto(r, names, record.coverage), nil
 }
 
 // nodeQuestion returns the question about a record. It stops asking the DNS proxy if that is slow.

@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 )
@@ -24,7 +25,7 @@ const holdAnswers = `(() => {
 // In a cluster with many changes and a large outage, the page must blame only what the log blames.
 func TestBusyCluster(t *testing.T) {
 	t.Parallel()
-	link := serve(t, shape{namespaces: 4, size: 20, lines: 1400, span: 50 * time.Minute, every: 20 * time.Second, busy: true})
+	link := serve(t, shape{namespaces: 4, size: 20, lines: 1000, span: 50 * time.Minute, every: 20 * time.Second, busy: true})
 	b := openBrowser(t, 1440, 900)
 	b.call("Page.addScriptToEvaluateOnNewDocument", map[string]any{"source": holdAnswers}, nil)
 	b.call("Page.navigate", map[string]any{"url": link}, nil)
@@ -42,8 +43,12 @@ func TestBusyCluster(t *testing.T) {
 	b.holds(`asked.size <= 32 + 16 + 1 && Number(document.querySelector("#unasked small").textContent) > 100`, "asks few questions about many broken lines")
 	b.holds(`!document.body.innerText.includes("bob changed")`, "does not blame the author of harmless policies")
 	b.holds(`[...document.querySelectorAll(".mark.hot title")].map((e) => e.textContent.split(" ")[1]).join() === "anna,dave,carol,erin"`, "marks the causes")
+	b.holds(`!!document.querySelector(".mark.applied") && !!document.querySelector(".mark.reported")`, "marks changes of other kinds")
+	b.sees("60 × namespace changed")
 	b.holds(marksApart, "draws no mark or label over another one")
 	b.photographs("outage")
+	b.run(`document.querySelector("#panel").scrollTop = 1e6`)
+	b.photographs("changes")
 
 	b.keepsNames()
 	b.showsWhatIf()
@@ -87,14 +92,29 @@ func (b *browser) showsWhatIf() {
 	}
 	b.run(`location.hash = "whatif"`)
 	b.waits(`!!document.querySelector("textarea")`, "to have an editor")
-	b.run(fmt.Sprintf(`((e) => { e.value = %q; e.dispatchEvent(new Event("input")) })(document.querySelector("textarea"))`, policy))
+	b.edits(policy)
 	b.sees("Would be refused")
+	b.sees("was allowed; not recorded: HTTP requests")
 	b.holds(`[".sums", ".result .rows li"].every((s) => ((e) => {
 		const r = e.getBoundingClientRect();
 		return e.contains(document.elementFromPoint(r.left + 20, r.bottom - 2));
 	})(document.querySelector(s)))`, "shows the result without scrolling")
 	b.photographs("whatif")
 
+	// With only undecided flows, the page must not say that nothing changes.
+	b.edits(strings.Replace(policy, "[world]", "[all]", 1))
+	b.waits(`!document.body.innerText.includes("Would be refused") && !!document.querySelector(".line.undecided")`, "to have only undecided flows")
+	b.holds(`/\d+ undecided/.test(document.body.innerText) && !/No verdict would change|keep their verdicts|still be allowed/.test(document.body.innerText)`, "says undecided")
+
+	b.edits(`{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: inside, namespace: team-00},
+  spec: {podSelector: {matchLabels: {app: web}}, policyTypes: [Egress]}}`)
+	b.sees("team-00/web → new.example.com")
+}
+
+// edits replaces the policy in "What if".
+func (b *browser) edits(policy string) {
+	b.t.Helper()
+	b.run(fmt.Sprintf(`((e) => { e.value = %q; e.dispatchEvent(new Event("input")) })(document.querySelector("textarea"))`, policy))
 }
 
 // holds checks an expression once.

@@ -500,8 +500,8 @@ export async function explain(way: Pick<Way, "from" | "to" | "port" | "refusal">
 
 function group(g: Json): Group {
   return {
-    from: asClient(g.mapFrom),
-    to: asServer(g.mapTo),
+    from: asClient(g.mapFrom || g.from),
+    to: asServer(g.mapTo || g.to),
     port: g.port ?? "",
     was: g.was ?? "",
     is: g.is ?? "",

@@ -3,7 +3,7 @@ import { useState } from "preact/hooks";
 import type { LogEvent } from "./api";
 import { blamed, changes } from "./causes";
 import { timeline } from "./data";
-import { isPolicy, nameOf, objectOf, topicOf, verbOf } from "./events";
+import { isPolicy, nameOf, topicOf, verbOf } from "./events";
 import { losses } from "./services";
 import { view } from "./state";
 import { full, when, who } from "./text";
@@ -18,7 +18,7 @@ export function Changes() {
       {policies.length ? <List events={policies} /> : <p>{timeline.value ? "None in the time shown." : "Not known yet."}</p>}
       <Section title="Other changes" events={changes.value.filter((c) => !isPolicy(c) && !c.reported)} />
       <Section title="Reported by nodes and Kubernetes" events={changes.value.filter((c) => !isPolicy(c) && c.reported)} />
-      {omitted > 0 && <p class="covered">{full(omitted)} older {omitted === 1 ? "change" : "changes"} of this time {omitted === 1 ? "is" : "are"} not shown. Choose a shorter time to see more.</p>}
+      {omitted > 0 && <p class="covered">{full(omitted)} older {omitted === 1 ? "change" : "changes"} of this time {omitted === 1 ? "is" : "are"} not shown. To see them, move the slider there and choose a shorter time.</p>}
     </>
   );
 }
@@ -88,9 +88,9 @@ function Change({ event: e, inner = false }: { event: LogEvent; inner?: boolean 
   return (
     <li class={`${e.time > (view.value.at || Infinity) ? "later" : ""} ${inner ? "inner" : ""}`}>
       <button title={e.text} onClick={() => move(e.time + 1)}>
-        <span class="n">{isPolicy(e) ? nameOf(e) : objectOf(e)}</span>
+        <span class="n">{isPolicy(e) ? nameOf(e) : e.text}</span>
         <span class="r">{when(e.time)}</span>
-        <small>{verbOf(e)} by {who(e.actor)}, revision {full(e.revision)}{blamed.value.has(e.revision) && <b class="bad"> · {losses.value.some((l) => l.revision === e.revision) ? "took the last backend" : "drops began"}</b>}</small>
+        <small>{isPolicy(e) && `${verbOf(e)} `}by {who(e.actor)}, revision {full(e.revision)}{blamed.value.has(e.revision) && <b class="bad"> · {losses.value.some((l) => l.revision === e.revision) ? "took the last backend" : "drops began"}</b>}</small>
       </button>
     </li>
   );

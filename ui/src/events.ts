@@ -15,8 +15,8 @@ export const objectOf = (e: LogEvent): string => `${topicOf(e)} ${nameOf(e)}`;
 
 export const verbOf = (e: LogEvent): string => /-(created|deleted)$/.exec(e.kind)?.[1] ?? "changed";
 
-/** deed says who did what: "anna changed policy shop/db". */
-export const deed = (e: LogEvent): string => `${who(e.actor)} ${verbOf(e)} ${objectOf(e)}`;
+/** deed says who did what to break a connection: "anna changed policy shop/db". */
+export const deed = (e: LogEvent): string => `${who(e.actor)} ${topicOf(e) === "dns" ? "closed the address of a DNS name" : `${verbOf(e)} ${objectOf(e)}`}`;
 
 /** because ends a sentence that says since when a connection is refused, and says why, or that this is not known. */
 export function because(c: Cause, since: number): string {

@@ -113,13 +113,13 @@ function Overview() {
         </>
       )}
       <ServiceRows />
-      <Changes />
       {refused.length > 0 && (
         <>
           <h2>Always refused <small>in {long(seconds() * 1000)}</small></h2>
           <ul class="rows">{refused.slice(0, 12).map((l) => <Row key={l.id} line={l} note={l.ways[0]!.refusal ? `${refusals(l.count, l.ways[0]!.refusal)}: ${l.ways[0]!.refusal.text}` : l.ways[0]!.reason} />)}</ul>
         </>
       )}
+      <Changes />
     </>
   );
 }

@@ -6,6 +6,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"math"
 	"net/netip"
@@ -78,6 +79,9 @@ func (x *Index) Update(ctx context.Context, head fsm.View, fromNS int64) error {
 	}
 	if first = max(first, x.Past.Log.First()); first <= head.Revision() {
 		if err := x.Past.Log.Read(ctx, first, head.Revision(), x.record); err != nil {
+			if errors.Is(err, log.ErrCorrupt) {
+				x.last = head.Revision() // the next call continues after the damage
+			}
 			return fmt.Errorf("DNS names of node %s: %w", x.Node, err)
 		}
 	}

@@ -50,7 +50,7 @@ func groupProto(g *audit.ReplayGroup, names *traffic.Names) *varvev1.AuditReplay
 		out.Is = undecided
 	}
 	if g.Flows > 0 {
-		from, to := names.Ends(&g.First)
+		from, to := names.At(g.LastNS).Ends(&g.First)
 		out.Port, out.MapFrom, out.MapTo = audit.Port{Protocol: g.Protocol, Number: g.Port}.String(), from.Name, to.Name
 	}
 	return out
