@@ -80,6 +80,9 @@ func (s shape) busyFlows(seen []flows.Flow, at time.Time, after time.Duration) [
 		if after > deployment && f.SrcName == "team-03/web-0" {
 			f.SrcName, f.Src = "team-03/web-1", newPod
 		}
+		if f.Verdict == flows.Dropped { // as for an open connection, whose packets are dropped when they leave the client
+			f.Reason, f.Direction = abi.PolicyRevoked, abi.Egress
+		}
 		if after > lockdown && strings.HasPrefix(f.DstName, "team-01/") {
 			f.Verdict, f.Reason = flows.Dropped, abi.PolicyDefaultDeny
 		}

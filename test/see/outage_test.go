@@ -50,6 +50,9 @@ func TestBusyCluster(t *testing.T) {
 	b.run(`document.querySelector("#panel").scrollTop = 1e6`)
 	b.photographs("changes")
 
+	b.run(`location.hash = "party=team-03/db"`)
+	b.waits(`!!document.querySelector('.spot.hurt[aria-label="team-03/db"]')`, "to show the side whose policy refuses")
+
 	b.keepsNames()
 	b.showsWhatIf()
 

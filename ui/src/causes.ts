@@ -1,7 +1,7 @@
 // What broke each connection. The log answers that, as for `varve audit why`. Nothing here looks at what else happened at that time.
 import { computed, effect, signal } from "@preact/signals";
 import { explain, outsideServers, type Break, type Explanation, type LogEvent, type Way } from "./api";
-import { moment, picture, proven, timeline, traffic } from "./data";
+import { corrections, moment, picture, timeline, traffic } from "./data";
 import type { Line } from "./model";
 import { losses } from "./services";
 
@@ -111,8 +111,15 @@ export function startAsking(): void {
     askNext();
   });
   effect(() => {
-    const broke = traffic.value?.ways.filter((w) => !w.worked && mayBeBroken(w) && causeOf(w).is === "event" && ofService.has(explanationOf(w)!.reason)) ?? [];
-    if (broke.length || proven.peek().size) proven.value = new Set(broke);
+    const found = new Map<Way, Partial<Way>>();
+    for (const w of traffic.value?.ways.filter(mayBeBroken) ?? []) {
+      const e = explanationOf(w);
+      if (!w.worked && causeOf(w).is === "event" && ofService.has(e!.reason)) found.set(w, { worked: w.since });
+      // A packet of an open connection is dropped where it is seen first, whichever side's policy has changed.
+      const sides = e?.reason === "policy" ? e.sides.filter((s) => !s.allowed).map((s) => s.direction as Way["refusedBy"]) : [];
+      if (sides[0] && !sides.includes(w.refusedBy)) found.set(w, { refusedBy: sides[0] });
+    }
+    if (found.size || corrections.peek().size) corrections.value = found;
   });
   setInterval(repeat, 5000);
 }

@@ -37,11 +37,11 @@ export const now = (): number => newest || Date.now();
 let newest = 0;
 
 const seen = new Map<string, Party>();
-/** proven has the refused connections of which only the log knows that they were allowed before. */
-export const proven = signal(new Set<Way>());
+/** corrections has what the log knows better than the flow record. */
+export const corrections = signal(new Map<Way, Partial<Way>>());
 export const picture = computed<Scene | null>(() => {
-  const t = traffic.value;
-  return t && scene(proven.value.size ? { ...t, ways: t.ways.map((w) => (proven.value.has(w) ? { ...w, worked: w.since } : w)) } : t, seen);
+  const [t, better] = [traffic.value, corrections.value];
+  return t && scene({ ...t, ways: t.ways.map((w) => (better.has(w) ? { ...w, ...better.get(w) } : w)) }, seen);
 });
 
 /** latest runs a task for the newest wish, one at a time. While the slider moves, there are more wishes than answers, so older ones are skipped. */
