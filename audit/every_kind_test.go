@@ -143,6 +143,24 @@ func (w *wholeStates) flips(q Question, seen map[verdict.Result]int) (out []Flip
 	return out
 }
 
+// withHTTPRules finds a connection that has HTTP rules at some time. Random questions seldom meet one.
+func (w *wholeStates) withHTTPRules() (Question, bool) {
+	for at := 0; at < len(w.views); at += 4 {
+		if !slices.ContainsFunc(slices.Collect(w.views[at].Policies()), func(p *fsm.Policy) bool { return strings.Contains(p.Set.GetManifest(), `"http":`) }) {
+			continue
+		}
+		for _, from := range genhistory.Pods {
+			for _, to := range genhistory.Pods {
+				q := Question{From: from, To: to, Port: Port{Protocol: policy.ProtoTCP, Number: 80}}
+				if a := w.answer(q, log.Revision(at), 0); a != nil && a.Result == verdict.ResultSomeRequests {
+					return q, true
+				}
+			}
+		}
+	}
+	return Question{}, false
+}
+
 // destinations returns all that a client can dial at some time in a history, by kind. Each is "TO PORT".
 func destinations(h *genhistory.History) map[string][]string {
 	all := map[string][]string{}
@@ -211,22 +229,42 @@ func TestEveryKindOfEventAndDestination(t *testing.T) {
 				if q.Port, err = ParsePort(port); err != nil {
 					t.Fatal(err)
 				}
-				if r.IntN(4) == 0 {
-					q.Request = &policy.HTTPRequest{Method: "DELETE", Path: "/", Header: func(string) []string { return nil }}
-				}
 				what := fmt.Sprintf("seed %d, %s to %s %s, port %s", seed, from, kind, to, port)
 				compareWithWholeStates(t.Context(), t, what, a, whole, q, whole.flips(q, seen), r)
 			}
 		}
 	}
-	t.Log(seen)
 	for _, result := range []verdict.Result{
 		verdict.ResultAllowed, verdict.ResultPolicy, verdict.ResultSomeBackends, verdict.ResultNoService, verdict.ResultNoPort,
-		verdict.ResultNoBackend, verdict.ResultNotAnnounced,
+		verdict.ResultNoBackend, verdict.ResultNotAnnounced, verdict.ResultDNSRefused,
 	} {
 		if seen[result] == 0 {
 			t.Errorf("no question ever had the result %q, so the test proves little", result)
 		}
+	}
+}
+
+// The same for a port with HTTP rules, and for a request, in the first history that has such a port.
+func TestEveryKindOfEventAndRequests(t *testing.T) {
+	t.Parallel()
+	seen := map[verdict.Result]int{}
+	for seed := uint64(0); seed < 30 && seen[verdict.ResultRequestRefused] == 0; seed++ {
+		h, err := genhistory.EveryKind(seed, 300)
+		if err != nil {
+			t.Fatal(err)
+		}
+		whole := newWholeStates(t, h.Views)
+		q, ok := whole.withHTTPRules()
+		if !ok {
+			continue
+		}
+		a := &Auditor{Past: &memory{t: t, views: h.Views, records: h.Records}, span: 8}
+		for _, q.Request = range []*policy.HTTPRequest{nil, {Method: "PATCH", Path: "/other", Header: func(string) []string { return nil }}} {
+			compareWithWholeStates(t.Context(), t, fmt.Sprintf("seed %d, %+v", seed, q), a, whole, q, whole.flips(q, seen), rand.New(rand.NewPCG(seed, 2)))
+		}
+	}
+	if seen[verdict.ResultSomeRequests] == 0 || seen[verdict.ResultRequestRefused] == 0 {
+		t.Errorf("no question ever met HTTP rules, so the test proves nothing: %v", seen)
 	}
 }
 
