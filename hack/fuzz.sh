@@ -17,6 +17,8 @@ binary=$(mktemp)
 trap 'rm -f "$binary"' EXIT
 
 packages=$($go list -f '{{.ImportPath}} {{.Dir}} {{join .TestGoFiles " "}} {{join .XTestGoFiles " "}}' "$@")
+# The fuzzer of Go sometimes reports the end of its own time as an error. That of a fuzz function would have a file and a line.
+time_is_up=$'s)\n    context deadline exceeded\nFAIL'
 passed=0 failed=()
 while read -r -u 3 package dir files; do
   [[ -n $files ]] || continue
@@ -33,7 +35,7 @@ while read -r -u 3 package dir files; do
   for fuzzer in $fuzzers; do
     # By default, a fuzzer may spend a minute to shorten one input.
     if output=$(cd "$dir" && "$binary" -test.run '^$' -test.fuzz "^$fuzzer\$" -test.fuzztime "$time" -test.fuzzminimizetime 100x \
-      -test.fuzzcachedir "$cache/$package" -test.parallel "${FUZZ_WORKERS:-$(nproc)}" 2>&1); then
+      -test.fuzzcachedir "$cache/$package" -test.parallel "${FUZZ_WORKERS:-$(nproc)}" 2>&1) || [[ $output == *"$time_is_up" ]]; then
       passed=$((passed + 1))
       echo "ok   $name $fuzzer: $(grep '^fuzz: ' <<<"$output" | tail -n 1 | cut -d ' ' -f 2-)"
     else
