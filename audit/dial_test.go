@@ -130,6 +130,9 @@ func TestWhatAClientDials(t *testing.T) {
 			"web a.example.com 443":   "dns-refused",
 			"web other.org 443":       "policy",
 		}},
+		{"port 53 only over TCP", "", webEgress("egress: [" + strings.Replace(toDNS, "'53'", "'53', protocol: TCP", 1) + ", " + toName + "]"), map[string]string{
+			"web a.example.com 443": "dns-refused",
+		}},
 		{"port 53 is denied", "", webEgress("egress: [{toEntities: [all]}], egressDeny: [{toEntities: [all], toPorts: [{ports: [{port: '53'}]}]}]"), map[string]string{
 			"web a.example.com 443": "dns-refused",
 		}},

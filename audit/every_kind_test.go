@@ -184,10 +184,17 @@ func destinations(h *genhistory.History) map[string][]string {
 		for e := range view.AllEndpoints() {
 			if e.IPv4.IsValid() {
 				add("pod's address", e.IPv4, genhistory.Ports...)
+				add("short name of an address", strings.ReplaceAll(e.IPv4.String(), ".", "-")+".any.pod", genhistory.Ports...)
 			}
 		}
 		for x := range view.Services() {
 			add("service", "service:"+x.Ref.String(), genhistory.Ports...)
+			add("service's short name", x.Ref.Name+"."+x.Ref.Namespace, genhistory.Ports...)
+			for _, b := range view.BackendsOf(x.Ref) {
+				if b.Addr.Is4() {
+					add("backend's name", strings.ReplaceAll(b.Addr.String(), ".", "-")+"."+verdict.NameOfService(x.Ref), genhistory.Ports...)
+				}
+			}
 			for _, f := range view.Frontends(x) {
 				add("service's DNS name", verdict.NameOfService(x.Ref), int(f.For.Port))
 				if f.Kind != fsm.FrontendNode {
@@ -274,7 +281,7 @@ func compareWithWholeStates(ctx context.Context, t *testing.T, what string, a *A
 	t.Helper()
 	equal := func(how string, want, got []Flip, err error) {
 		t.Helper()
-		if diff := cmp.Diff(want, got, cmpopts.IgnoreFields(Flip{}, "Expired", "Text", "Lost", "Blamed"), cmpopts.EquateEmpty()); diff != "" || err != nil {
+		if diff := cmp.Diff(want, got, cmpopts.IgnoreFields(Flip{}, "Expired", "Text", "Lost", "Blamed", "Probe"), cmpopts.EquateEmpty()); diff != "" || err != nil {
 			t.Fatalf("%s, %s: %v (-whole states +search):\n%s", what, how, err, diff)
 		}
 	}

@@ -28,6 +28,8 @@ type Flip struct {
 	// and the record that took it away.
 	Lost   string
 	Blamed log.Revision
+	// Probe is set, with Blamed, if the record reports a failed health check, and an earlier record has stopped its probes.
+	Probe *verdict.Probe
 }
 
 // Cause returns the revision of the record that caused the flip. For an expiry, it is the
@@ -47,20 +49,25 @@ type standing struct {
 	outcome Outcome
 	reason  verdict.Result
 	text    string
+	blocked []verdict.Probe
 }
 
 func standingOf(a *verdict.Answer) standing {
 	if a.Result == verdict.ResultAllowed || a.Result == verdict.ResultPolicy {
 		return standing{outcome: outcomeOf(a)}
 	}
-	return standing{outcomeOf(a), a.Result, a.Text}
+	s := standing{outcome: outcomeOf(a), reason: a.Result, text: a.Text}
+	if a.Service != nil {
+		s.blocked = a.Service.Blocked
+	}
+	return s
 }
 
 // gradeOf returns the results that count as a step between allowed and denied; "" for the others. A change from or to
 // such a result is a flip. A change between two reasons for which nothing passes is none: the first one has broken it.
 func gradeOf(r verdict.Result) verdict.Result {
 	switch r {
-	case verdict.ResultSomeRequests, verdict.ResultSomeBackends, verdict.ResultNotLookedUp, verdict.ResultNotAnnounced:
+	case verdict.ResultSomeRequests, verdict.ResultSomeBackends, verdict.ResultNotLookedUp, verdict.ResultNotAnnounced, verdict.ResultNoEndpoint:
 		return r
 	default:
 		return ""
@@ -73,6 +80,8 @@ type searcher struct {
 	q Question
 	// queryOnly says that only the DNS query for q.To counts. It is Allowed if its answer opens addresses.
 	queryOnly bool
+	// probe, if set, is all that counts. It is Allowed also while the backend has no health check.
+	probe *verdict.Probe
 }
 
 // A search goes through spans of revisions. The first one is small, because most questions
@@ -188,9 +197,28 @@ func (a *Auditor) Flips(ctx context.Context, q Question, after, until log.Revisi
 	return nil
 }
 
-// blame finds, for each flip that has lost a name, the record after which the client could no longer look it up. The
-// flips must be in order.
+// blame finds the earlier records that have caused flips. The flips must be in order.
 func (a *Auditor) blame(ctx context.Context, q Question, flips ...*Flip) error {
+	for _, f := range flips {
+		if f.Probe == nil {
+			continue
+		}
+		about := Question{From: "node:" + f.Probe.Node, To: "service:" + f.Probe.Service.String(), Port: q.Port}
+		stopped, err := searcher{Auditor: a, q: about, probe: f.Probe}.last(ctx, f.Revision)
+		if err != nil {
+			return err
+		}
+		if stopped != nil && stopped.Before == Allowed {
+			f.Blamed = stopped.Revision
+		} else {
+			f.Probe = nil // the log has no time at which the probes passed
+		}
+	}
+	return a.blameNames(ctx, q, flips)
+}
+
+// blameNames finds, for each flip that has lost a name, the record after which the client could no longer look it up.
+func (a *Auditor) blameNames(ctx context.Context, q Question, flips []*Flip) error {
 	byName := map[string][]*Flip{}
 	for _, f := range flips {
 		if f.Lost != "" {

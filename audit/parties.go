@@ -3,6 +3,7 @@ package audit
 import (
 	"bytes"
 	"context"
+	"maps"
 	"net/netip"
 	"slices"
 
@@ -31,6 +32,9 @@ func (a *Auditor) filterFor(ctx context.Context, q Question, view fsm.View, last
 	if to.IsService() {
 		p.addService(to.Service)
 		p.names = append(p.names, verdict.NameOfService(to.Service))
+	}
+	if err := p.findNamed(ctx, to); err != nil {
+		return nil, err
 	}
 	if err := p.findLearned(ctx); err != nil {
 		return nil, err
@@ -91,6 +95,24 @@ func (p partyFinder) addrsAsBytes() (out [][]byte) {
 		out = append(out, a.AsSlice())
 	}
 	return out
+}
+
+// findNamed adds what the cluster's DNS may answer for a name, and that server itself.
+func (p partyFinder) findNamed(ctx context.Context, to verdict.Party) error {
+	if to.Name == "" {
+		return nil
+	}
+	if addr := to.AddrInName(); addr.IsValid() {
+		p.addrs[addr] = true
+	}
+	return p.withFrontends(ctx, p.last, func(x *frontendIndex) {
+		for _, ref := range slices.AppendSeq(slices.Collect(maps.Keys(x.held)), maps.Keys(x.deleted)) {
+			if to.MayNeed(ref) {
+				p.addService(ref)
+				p.names = append(p.names, verdict.NameOfService(ref))
+			}
+		}
+	})
 }
 
 // findLearned adds the addresses that anyone has learned for the names.

@@ -108,6 +108,9 @@ func (t *flipSearch) judge(ctx context.Context, f Flip, byProxy bool) error {
 		return nil
 	}
 	f.Before, f.After, f.ReasonBefore, f.Reason, f.Text = before.outcome, now.outcome, before.reason, now.reason, now.text
+	if i := slices.IndexFunc(now.blocked, func(p verdict.Probe) bool { return p.Revision == f.Revision }); i >= 0 && !byProxy {
+		f.Probe = &now.blocked[i]
+	}
 	if byProxy && f.After == Denied {
 		if f.Lost, err = t.lost(ctx, wasOpen, f.TimeNS); err != nil {
 			return fmt.Errorf("revision %d: %w", f.Revision, err)
@@ -133,7 +136,15 @@ func (t *flipSearch) lost(ctx context.Context, wasOpen []verdict.LearnedAddress,
 
 // standing answers a question at the present revision.
 func (t *flipSearch) standing(ctx context.Context, q Question, queryOnly bool, timeNS int64) (standing, error) {
-	answer, err := t.reach(ctx, t.view, q, timeNS, t.verdicts.Reach)
+	if t.probe != nil {
+		return t.probeStanding()
+	}
+	answer, err := t.reach(ctx, t.view, q, timeNS, func(q verdict.Question) (*verdict.Answer, error) {
+		if queryOnly { // the name of a past query, whoever has it now
+			q.To = verdict.Party{Name: q.To.Name}
+		}
+		return t.verdicts.Reach(q)
+	})
 	switch {
 	case errors.Is(err, ErrAbsent):
 		return standing{outcome: Absent}, nil
@@ -145,6 +156,22 @@ func (t *flipSearch) standing(ctx context.Context, q Question, queryOnly bool, t
 		return standing{outcome: Allowed}, nil
 	}
 	return standing{outcome: Denied}, nil
+}
+
+// probeStanding says whether policy lets the probe pass at the present revision.
+func (t *flipSearch) probeStanding() (standing, error) {
+	q, checked, err := t.probe.Question(t.view)
+	outcome := Allowed
+	if checked {
+		var answer *verdict.Answer
+		if answer, err = t.verdicts.Reach(q); err == nil {
+			outcome = outcomeOf(answer)
+		}
+	}
+	if errors.Is(err, verdict.ErrParty) || errors.Is(err, verdict.ErrFamily) {
+		return standing{outcome: Absent}, nil
+	}
+	return standing{outcome: outcome}, err
 }
 
 // learned returns the addresses that From has learned for To, and that are open at a time, by their expiry.

@@ -32,7 +32,7 @@ type Why struct {
 	Flip      *Flip
 	FlipEvent *Event
 	HeldFrom  log.Revision
-	// Trigger is the proxy's record that closed an address, if Flip blames an earlier record for that.
+	// Trigger is the record that closed an address or reported a failed health check, if Flip blames an earlier record for that.
 	Trigger *Event
 	// Notes are the notes that users wrote in the hour before the last change or, if there
 	// was no change, before the time of the question.

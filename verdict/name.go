@@ -44,23 +44,11 @@ func dnsName(s string) (Party, error) {
 	}) || strings.Contains(name, "..") || name[0] == '.' {
 		return Party{}, fmt.Errorf("%q: %w; give NAMESPACE/NAME of an endpoint, an address, reserved:IDENTITY or a DNS name", s, ErrParty)
 	}
-	return Party{Name: name + ".", Service: serviceOfName(name)}, nil
-}
-
-// clusterDomain is the default domain of Kubernetes' DNS. The log does not know whether a cluster has another one.
-const clusterDomain = ".cluster.local"
-
-// serviceOfName returns the service for which a DNS name without the last dot stands; the zero value if there is none.
-func serviceOfName(name string) fsm.ServiceRef {
-	if labels := strings.Split(strings.TrimSuffix(name, clusterDomain), "."); len(labels) == 3 && labels[2] == "svc" {
-		return fsm.ServiceRef{Namespace: labels[1], Name: labels[0]}
+	p := Party{Name: name + ".", Service: serviceOfName(name), spelling: relative}
+	if strings.HasSuffix(s, ".") {
+		p.spelling = absolute
 	}
-	return fsm.ServiceRef{}
-}
-
-// NameOfService returns the DNS name of a service, as in [Party.Name].
-func NameOfService(ref fsm.ServiceRef) string {
-	return ref.Name + "." + ref.Namespace + ".svc" + clusterDomain + "."
+	return p, nil
 }
 
 // askName answers for an address that the subject has learned for the name: the first one

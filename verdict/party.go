@@ -27,6 +27,8 @@ type Party struct {
 	Node *fsm.Node
 	// Service is a service, which need not exist. It is set alone, or with a Name that has the form of a service's name.
 	Service fsm.ServiceRef
+
+	spelling spelling // of Name
 }
 
 // IsService reports whether the party is a service that was given by its name or DNS name.

@@ -46,16 +46,8 @@ func (r resolver) lookUp(q Question, a *Answer) (err error) {
 		if a.Name.Query = QueryDropped; !a.Allowed() && !waits {
 			break // the connection itself is denied, too
 		}
-		if a.Allowed() {
-			a.assume("A connection to an address that %s already knows is allowed.", q.From)
-		}
-		for _, rule := range closed.Rules {
-			a.cite(rule.Revision, "egress: rule %s denies DNS queries", rule)
-		}
-		for _, i := range closed.Isolated {
-			a.cite(i.Revision, "egress: policy %s isolates %s, and no rule allows DNS queries", i.Policy, q.From)
-		}
-		a.conclude(ResultDNSRefused, "%s cannot look up %s, because its egress policy closes port %d: %s.", q.From, name, dnsPort, closed.denial())
+		a.refuseQuery(policy.Egress, closed, q.From)
+		a.conclude(ResultDNSRefused, "%s cannot look up %s, because its egress policy closes port %d/UDP: %s.", q.From, name, dnsPort, closed.denial())
 	case a.Name.Query == QueryRefused:
 		if a.Allowed() {
 			a.assume("A connection to an address that %s already knows is allowed.", q.From)
@@ -72,6 +64,30 @@ func (r resolver) lookUp(q Question, a *Answer) (err error) {
 	return nil
 }
 
+// refuseQuery adds the evidence that the policy of a subject drops the client's DNS queries.
+func (a *Answer) refuseQuery(d policy.Direction, s *Side, subject Party) {
+	if a.Allowed() {
+		a.assume("A connection to an address that %s already knows is allowed.", a.From)
+	}
+	for _, rule := range s.Rules {
+		a.cite(rule.Revision, "%s: rule %s denies DNS queries", d, rule)
+	}
+	for _, i := range s.Isolated {
+		a.cite(i.Revision, "%s: policy %s isolates %s, and no rule allows DNS queries", d, i.Policy, subject)
+	}
+}
+
+// carriesDNS reports whether a port of a rule may be that of DNS queries over a protocol.
+func carriesDNS(p policy.Port, protocol uint8) bool {
+	return p.Protocol == protocol && (p.DNS != nil || p.Name != "" && protocol == policy.ProtoUDP || p.First <= dnsPort && dnsPort <= p.Last)
+}
+
+// counts reports whether a port of a rule matters for a question's DNS query. A client that dials a name asks over UDP.
+// A recorded query may have used TCP.
+func counts(q Question, p policy.Port) bool {
+	return carriesDNS(p, policy.ProtoUDP) || q.To.spelling == verbatim && carriesDNS(p, policy.ProtoTCP)
+}
+
 // portClosed returns the client's egress verdict for DNS queries, if it is a denial whichever the server is.
 func (r resolver) portClosed(q Question, a *Answer) (*Side, error) {
 	if q.From.Endpoint == nil {
@@ -81,13 +97,13 @@ func (r resolver) portClosed(q Question, a *Answer) (*Side, error) {
 	if err != nil || world.Egress.Allowed {
 		return nil, err
 	}
-	ofDNS := func(p policy.Port) bool {
-		return p.DNS != nil || p.Name != "" && p.Protocol == policy.ProtoUDP || hasPorts(p.Protocol) && p.First <= dnsPort && dnsPort <= p.Last
-	}
+	ofDNS := func(p policy.Port) bool { return counts(q, p) }
+	overTCP := func(p policy.Port) bool { return carriesDNS(p, policy.ProtoTCP) }
 	everybody := func(p policy.Peer) bool { return p.Entity == policy.EntityAll }
 	server := func(p policy.Peer) bool { return p.FQDN == policy.FQDNSelector{} }
-	opens, tierOpens, deniesAll := false, false, false
+	opens, opensTCP, tierOpens, deniesAll := false, false, false, false
 	for ref, rule := range egressRules(r.view, q.From.Endpoint) {
+		opensTCP = opensTCP || !rule.Section.Denies() && !rule.Section.Passes() && slices.ContainsFunc(rule.Ports, overTCP)
 		switch {
 		case !rule.AllPorts && !slices.ContainsFunc(rule.Ports, ofDNS), rule.Section.Passes():
 		case rule.Section.Denies():
@@ -98,6 +114,9 @@ func (r resolver) portClosed(q Question, a *Answer) (*Side, error) {
 		}
 	}
 	if deniesAll && !tierOpens || !opens && world.Egress.Reason != ByRule {
+		if opensTCP {
+			a.assume("A rule opens the port of DNS for TCP. Clients ask over UDP, unless they are set up otherwise.")
+		}
 		return &world.Egress, nil
 	}
 	if a.Allowed() && a.Name.Query == QueryUnchecked {
@@ -125,6 +144,9 @@ func (r resolver) query(q Question, name string) (Query, []Rule, error) {
 			result = QueryAllowed // such a rule sends all allowed queries to the proxy
 		}
 		for _, p := range rule.Ports {
+			if p.DNS != nil && !counts(q, p) {
+				continue
+			}
 			if p.DNS != nil {
 				checked = append(checked, checkedPort{p, ref, rule.Peers})
 			} else if rule.Section == policy.SectionEgress && ref.Tier == policy.TierNetworkPolicy {

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"strings"
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/log"
@@ -57,6 +58,42 @@ func (r resolver) reach(q Question) (*Answer, error) {
 	if err := q.From.checkClient(); err != nil {
 		return nil, err
 	}
+	hostless := q.Request != nil && q.Request.Host == ""
+	if hostless {
+		request := *q.Request
+		request.Host, q.Request = hostHeader(q), &request
+	}
+	dialled := q.To
+	q.To = r.complete(q)
+	a, err := r.destination(q)
+	if err != nil {
+		return nil, err
+	}
+	if q.To.Name != dialled.Name {
+		a.assume("%s is taken for %s, as with the search domains of Kubernetes.", dialled, q.To)
+	}
+	if hostless {
+		a.assumeHost(q.Request.Host)
+	}
+	if dialled.spelling != verbatim {
+		err = r.clusterDNS(q, a)
+	}
+	return a, err
+}
+
+// hostHeader returns the host that a client sends to what it dials; "" if the question has no name or address.
+func hostHeader(q Question) string {
+	switch {
+	case q.To.Name != "":
+		return strings.TrimSuffix(fmt.Sprintf("%s:%d", q.To, q.Port), ":80")
+	case q.To.Addr.IsValid():
+		return strings.TrimSuffix(netip.AddrPortFrom(q.To.Addr, q.Port).String(), ":80")
+	}
+	return ""
+}
+
+// destination chooses the first step for what the client dials.
+func (r resolver) destination(q Question) (*Answer, error) {
 	x, exists := r.view.Service(q.To.Service)
 	switch {
 	case exists && x.Set.Type == eventpb.ServiceType_EXTERNAL_NAME:
@@ -87,14 +124,20 @@ func (r resolver) name(q Question) (a *Answer, err error) {
 		return nil, err
 	}
 	if !ofService {
-		a, err = askName(r.view, q, r.address)
+		a, err = r.otherName(q)
 	} else if a, err = r.serviceByName(q); err == nil {
 		a.Name = &Name{Asked: NameOfService(q.To.Service)}
 	}
 	if err != nil {
 		return nil, err
 	}
-	return a, r.lookUp(q, a)
+	if err := r.lookUp(q, a); err != nil {
+		return nil, err
+	}
+	if a.Service == nil && !a.Name.Judged.IsValid() && (a.Allowed() || a.Result == ResultPolicy) {
+		a.assume("The log has no valid address for %s. This is the answer for an address outside the cluster that no rule names.", q.To)
+	}
+	return a, nil
 }
 
 // knowsService reports whether the destination is a service that exists, or that has existed.
@@ -108,6 +151,9 @@ func (r resolver) knowsService(q Question) (bool, error) {
 
 // address answers for a destination that is neither a DNS name nor a service's name. A service may have its address.
 func (r resolver) address(q Question) (*Answer, error) {
+	if q.To.Addr.IsLoopback() {
+		return r.loopback(q)
+	}
 	_, to, _, err := addresses(q)
 	if err != nil {
 		return nil, err
@@ -134,7 +180,10 @@ func (r resolver) address(q Question) (*Answer, error) {
 	if err != nil {
 		return nil, err
 	}
-	if r.released(a, node); !a.Allowed() {
+	if r.released(a, node); node == nil && a.Result != ResultNoService {
+		r.vacant(a)
+	}
+	if !a.Allowed() {
 		return a, nil
 	}
 	if settings := r.view.Settings(); node != nil && hasPorts(q.Protocol) {
@@ -145,13 +194,73 @@ func (r resolver) address(q Question) (*Answer, error) {
 	return a, nil
 }
 
+// loopback answers for an address that never leaves the client. Only a node itself has node ports there.
+func (r resolver) loopback(q Question) (*Answer, error) {
+	if c := r.clientOf(q.From); q.From.Endpoint == nil && c.node != nil {
+		if x, f, ok := r.frontendAt(q.To.Addr, q, c.node); ok {
+			return r.service(q, x, c, []fsm.Frontend{f})
+		}
+	}
+	a := &Answer{Question: q, Revision: r.view.Revision(), Egress: sideItself, Ingress: sideItself}
+	a.assume("%s is the client's own loopback. Only a server in the client answers there, and no service does.", q.To)
+	return a.conclude(ResultAllowed, "It does not leave %s, so no policy applies.", q.From), nil
+}
+
+// vacant ends the answer if the destination, which is no endpoint and no node, is in a node's range for containers.
+func (r resolver) vacant(a *Answer) {
+	addr := a.To.Addr
+	for n := range r.view.Nodes() {
+		if !n.Left && slices.ContainsFunc(n.EndpointCIDRs, func(p netip.Prefix) bool { return p.Contains(addr) && addr != p.Addr().Next() }) {
+			if a.Allowed() {
+				a.assume("If something outside the log has that address, policy allows the connection to it.")
+			}
+			a.conclude(ResultNoEndpoint, "No endpoint has %s, which is in the range of node %s.", addr, n.Name)
+			return
+		}
+	}
+}
+
 // policy is the last step.
 func (r resolver) policy(q Question) (*Answer, error) {
 	a, err := r.ask(q)
 	if err != nil {
 		return nil, err
 	}
-	return a.concludePolicy(), nil
+	own, source := r.masquerade(a)
+	if own == nil {
+		return a.concludePolicy(), nil
+	}
+	q.From, q.To = source, a.To
+	arrives, err := r.ask(q)
+	if err != nil {
+		return nil, err
+	}
+	a.Ingress = arrives.Ingress
+	a.cite(own.Revision, "ingress: at other nodes, %s has the address of its node %s", a.From, own.Name)
+	if a.concludePolicy(); a.Egress.Allowed && (!a.Ingress.Allowed || a.Ingress.Audited) {
+		a.Text += fmt.Sprintf(" There, %s counts as remote-node: it has the address of its node %s.", a.From, own.Name)
+	}
+	return a, nil
+}
+
+// masquerade returns the node of a container, and what the container is for the policy of the other node that it
+// dials. The node is nil if there is no such policy, or if the container keeps its address, as it does to a gateway.
+func (r resolver) masquerade(a *Answer) (own *fsm.Node, source Party) {
+	to := a.To.Addr
+	if a.From.Endpoint == nil || a.To.Endpoint != nil || a.Ingress.Reason == NoPolicy {
+		return nil, source
+	}
+	own, known := r.view.Node(a.From.Endpoint.Node)
+	other := nodeAt(r.view, to, nil)
+	if !known || other == nil || slices.ContainsFunc(other.EndpointCIDRs, func(p netip.Prefix) bool { return p.Contains(to) }) {
+		return nil, source
+	}
+	for _, addr := range slices.Concat(own.TunnelAddresses, own.Addresses) {
+		if addr.Is6() == to.Is6() {
+			return own, Party{Addr: addr}
+		}
+	}
+	return nil, source
 }
 
 // released ends the answer if the destination was a frontend of a service. node has the address now; it may be nil.

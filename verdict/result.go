@@ -2,6 +2,7 @@ package verdict
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/varve-net/varve/log"
@@ -37,6 +38,8 @@ const (
 	ResultSomeBackends Result = "some-backends"
 	// ResultNoService: the service was deleted, or has lost the address.
 	ResultNoService Result = "no-service"
+	// ResultNoEndpoint: the address is in a node's range for containers, and no endpoint has it.
+	ResultNoEndpoint Result = "no-endpoint"
 	// ResultNoPort: the service does not have the port.
 	ResultNoPort Result = "no-port"
 	// ResultNoBackend: no backend of the service gets new connections.
@@ -73,6 +76,20 @@ func (a *Answer) cite(revision log.Revision, format string, args ...any) {
 // assume adds a sentence to the caveat.
 func (a *Answer) assume(format string, args ...any) {
 	a.Caveat = strings.TrimSpace(a.Caveat + " " + fmt.Sprintf(format, args...))
+}
+
+// assumeHost says which host a request without one has got, if a rule looks at it.
+func (a *Answer) assumeHost(host string) {
+	looks := func(s Side) bool {
+		return s.Requests != nil && slices.ContainsFunc(s.Requests.HTTP, func(r policy.HTTPRule) bool { return r.Host != "" })
+	}
+	switch {
+	case !looks(a.Egress) && !looks(a.Ingress):
+	case host != "":
+		a.assume("The request is taken to have the host %s, which the client dials; --host gives another.", host)
+	case !a.Allowed():
+		a.assume("A rule looks at the host, and this request has none. Give --host, or ask about the name that the client dials.")
+	}
 }
 
 // concludePolicy sets the result that follows from the two sides.

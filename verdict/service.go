@@ -1,6 +1,7 @@
 package verdict
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -22,6 +23,8 @@ type Service struct {
 	// Judged is the address and port of the backend that explains the result: the first denied one, else the first with
 	// a limit, else the first. It is not valid if there are no backends.
 	Judged netip.AddrPort
+	// Blocked are the health checks that have failed, and whose probes policy denies. It is set if there are no backends.
+	Blocked []Probe
 }
 
 // maxListed limits how many backends a text lists.
@@ -89,7 +92,7 @@ func (r resolver) unbalanced(q Question, x *fsm.Service, port *eventpb.ServicePo
 		}
 	}
 	if len(chosen) == 0 {
-		return r.noBackend(q, x), nil
+		return r.noBackend(q, x)
 	}
 	return r.backends(q, x, r.clientOf(q.From), chosen)
 }
@@ -118,19 +121,20 @@ func (r resolver) service(q Question, x *fsm.Service, c client, frontends []fsm.
 		}
 	}
 	var a *Answer
+	var err error
 	switch {
 	case last.Ranges && !inRanges(q.From, x.SourceRanges):
 		a = r.unanswered(q, x.Ref).conclude(ResultSourceRange, "Service %s takes clients only from %s (loadBalancerSourceRanges).", x.Ref, list(x.SourceRanges))
 		a.cite(x.Revision, "service %s gets its source ranges", x.Ref)
-	case len(chosen) == 0 && last.Elsewhere && len(best.nodes) == 1:
-		a = r.noBackend(q, x).conclude(ResultNoLocalBackend, "Service %s has the traffic policy Local, and no backend on node %s.", x.Ref, best.nodes[0].Name)
 	case len(chosen) == 0:
-		a = r.noBackend(q, x)
-	default:
-		var err error
-		if a, err = r.backends(q, x, c, chosen); err != nil {
-			return nil, err
+		if a, err = r.noBackend(q, x); err == nil && last.Elsewhere && len(best.nodes) == 1 {
+			a.conclude(ResultNoLocalBackend, "Service %s has the traffic policy Local, and no backend on node %s.", x.Ref, best.nodes[0].Name)
 		}
+	default:
+		a, err = r.backends(q, x, c, chosen)
+	}
+	if err != nil {
+		return nil, err
 	}
 	a.Evidence = append(a.Evidence, best.evidence...)
 	switch {
@@ -208,18 +212,24 @@ func (r resolver) backendParty(b *fsm.Backend, c client) Party {
 }
 
 // noBackend answers for a service that has no backend for the client, and says what is wrong with those that it has.
-func (r resolver) noBackend(q Question, x *fsm.Service) *Answer {
+func (r resolver) noBackend(q Question, x *fsm.Service) (*Answer, error) {
 	a := r.unanswered(q, x.Ref)
 	a.cite(x.Revision, "service %s leads to its backends", x.Ref)
 	for l := range r.view.BackendListsOf(x.Ref) {
 		a.cite(l.Revision, "the backends of service %s change", x.Ref)
 	}
 	var states []string
+	var blocked string
 	for _, b := range r.view.BackendsOf(x.Ref) {
 		state := "does not serve this port, address family or node"
 		switch {
 		case b.FailedBy != "":
 			state = "fails its health check"
+			why, err := r.probe(a, Probe{x.Ref, b.Addr, b.FailedBy, b.Revision})
+			if err != nil {
+				return nil, err
+			}
+			blocked = cmp.Or(blocked, why)
 		case !b.Ready:
 			state = "is not ready"
 		}
@@ -227,11 +237,11 @@ func (r resolver) noBackend(q Question, x *fsm.Service) *Answer {
 	}
 	switch {
 	case len(states) > 0:
-		return a.conclude(ResultNoBackend, "Service %s has no ready backend: %s.", x.Ref, list(states))
+		return a.conclude(ResultNoBackend, "Service %s has no ready backend: %s.%s", x.Ref, list(states), blocked), nil
 	case x.Set.SelectEndpoints && len(x.Set.Selector) > 0:
-		return a.conclude(ResultNoBackend, "Service %s has no backend: its selector matches no endpoint.", x.Ref)
+		return a.conclude(ResultNoBackend, "Service %s has no backend: its selector matches no endpoint.", x.Ref), nil
 	}
-	return a.conclude(ResultNoBackend, "Service %s has no backend.", x.Ref)
+	return a.conclude(ResultNoBackend, "Service %s has no backend.", x.Ref), nil
 }
 
 // list joins the first few items, and counts the others.

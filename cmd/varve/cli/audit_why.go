@@ -164,6 +164,8 @@ func (a *app) showWhy(w *varvev1.WhyResponse) {
 		fmt.Fprintf(a.stdout, "Last changed from %s to %s at %s, by no event: the address learned at revision %s expired\n",
 			before, after, a.formatUTC(w.Flip.TimeUnixNs), cells[0])
 		return
+	case w.Flip.Trigger != nil && (w.Flip.Reason == string(verdict.ResultNoBackend) || w.Flip.Reason == string(verdict.ResultNoLocalBackend)):
+		fmt.Fprintf(a.stdout, "The health check failed at %s (revision %d), because policy stopped its probes.\n", a.formatUTC(w.Flip.TimeUnixNs), w.Flip.Revision)
 	case w.Flip.Event.GetRevision() != w.Flip.Revision || len(w.Flip.Expired) > 0:
 		fmt.Fprintf(a.stdout, "The address closed at %s, and the client could no longer look up its name.\n", a.formatUTC(w.Flip.TimeUnixNs))
 	}
