@@ -50,13 +50,14 @@ type standing struct {
 	reason  verdict.Result
 	text    string
 	blocked []verdict.Probe
+	answer  *verdict.Answer // nil if a party is absent
 }
 
 func standingOf(a *verdict.Answer) standing {
 	if a.Result == verdict.ResultAllowed || a.Result == verdict.ResultPolicy {
-		return standing{outcome: outcomeOf(a)}
+		return standing{outcome: outcomeOf(a), answer: a}
 	}
-	s := standing{outcome: outcomeOf(a), reason: a.Result, text: a.Text}
+	s := standing{outcome: outcomeOf(a), reason: a.Result, text: a.Text, answer: a}
 	if a.Service != nil {
 		s.blocked = a.Service.Blocked
 	}
@@ -82,6 +83,8 @@ type searcher struct {
 	queryOnly bool
 	// probe, if set, is all that counts. It is Allowed also while the backend has no health check.
 	probe *verdict.Probe
+	// after, if not nil, gets the answer after the last flip that the search has found.
+	after **verdict.Answer
 }
 
 // A search goes through spans of revisions. The first one is small, because most questions
@@ -103,14 +106,19 @@ var errFound = errors.New("found")
 // goes back in spans of growing length. In each span it looks at the stream name of every
 // record, and folds and judges only the records that the filter keeps.
 func (a *Auditor) LastFlip(ctx context.Context, q Question, at log.Revision) (*Flip, error) {
+	flip, _, err := a.lastFlip(ctx, q, at)
+	return flip, err
+}
+
+// lastFlip is [Auditor.LastFlip], and also returns the answer just after the flip; nil if a party was absent.
+func (a *Auditor) lastFlip(ctx context.Context, q Question, at log.Revision) (flip *Flip, after *verdict.Answer, err error) {
 	if err := q.check(); err != nil {
-		return nil, err
+		return nil, nil, err
 	}
-	flip, err := searcher{Auditor: a, q: q}.last(ctx, at)
-	if err != nil || flip == nil {
-		return nil, err
+	if flip, err = (searcher{Auditor: a, q: q, after: &after}).last(ctx, at); err != nil || flip == nil {
+		return nil, nil, err
 	}
-	return flip, a.blame(ctx, q, flip)
+	return flip, after, a.blame(ctx, q, flip)
 }
 
 func (a searcher) last(ctx context.Context, at log.Revision) (*Flip, error) {

@@ -2,6 +2,7 @@ package audit
 
 import (
 	"errors"
+	"fmt"
 	"strings"
 	"testing"
 
@@ -182,4 +183,28 @@ func TestAFailedHealthCheckIsBlamedOnWhatStopsItsProbes(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestARepairedMistakeIsNotTheWholeAnswer(t *testing.T) {
+	const right = "clusterIP: 10.96.0.50, " + dbBackends
+	m := shop(t)
+	m.serve(dbService(right))
+	typo := m.serve(dbService(strings.Replace(right, "app: db", "app: dbb", 1)))
+	closed := m.apply(dbIngress("ingress: [{}]"))
+	if why := expectBlame(t, m, "web 10.96.0.50 80", verdict.ResultNoBackend, typo); why.Answer.Caveat != "" {
+		t.Errorf("the mistake is still there: %s", why.Answer.Caveat)
+	}
+	m.serve(dbService(right))
+	why := expectBlame(t, m, "web 10.96.0.50 80", verdict.ResultPolicy, typo)
+	for _, want := range []string{fmt.Sprintf("Undoing revision %d alone", typo), fmt.Sprintf("since revision %d, by unix:", closed)} {
+		if !strings.Contains(why.Answer.Caveat, want) {
+			t.Errorf("the caveat lacks %q: %s", want, why.Answer.Caveat)
+		}
+	}
+}
+
+func TestANodeNeedsSocketsForServices(t *testing.T) {
+	m := shop(t)
+	m.serve(dbService("clusterIP: 10.96.0.50, " + dbBackends))
+	expectAnswer(t, m, dialled(t, "node:one 10.96.0.50 80"), verdict.ResultAllowed, "--bpf-lb-sock=false")
 }

@@ -116,6 +116,9 @@ func (t *flipSearch) judge(ctx context.Context, f Flip, byProxy bool) error {
 			return fmt.Errorf("revision %d: %w", f.Revision, err)
 		}
 	}
+	if t.after != nil {
+		*t.after = now.answer
+	}
 	return t.fn(f)
 }
 

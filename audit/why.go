@@ -11,6 +11,7 @@ import (
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/log"
+	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/projections"
 	"github.com/varve-net/varve/verdict"
 )
@@ -68,7 +69,7 @@ func (a *Auditor) Why(ctx context.Context, q Question, at log.Revision) (*Why, e
 	if err != nil {
 		return nil, err
 	}
-	flip, err := a.LastFlip(ctx, q, at)
+	flip, first, err := a.lastFlip(ctx, q, at)
 	if err != nil {
 		return nil, err
 	}
@@ -89,11 +90,61 @@ func (a *Auditor) Why(ctx context.Context, q Question, at log.Revision) (*Why, e
 			return nil, err
 		}
 		out.FlipEvent.Roles, out.HeldFrom = []string{fmt.Sprintf("changes it from %s to %s", flip.Before, flip.After)}, flip.Revision
+		if err := a.laterReason(ctx, out, first); err != nil {
+			return nil, err
+		}
 		out.Notes, err = a.notesBefore(ctx, view, cmp.Or(flip.Blamed, flip.Revision))
 		return out, err
 	}
 	out.Notes, err = a.Notes(ctx, view, view.TimeNS()-int64(noteSpan))
 	return out, err
+}
+
+// laterReason adds a caveat if a connection is denied for another reason than just after its flip, when the answer was first.
+func (a *Auditor) laterReason(ctx context.Context, w *Why, first *verdict.Answer) error {
+	now := w.Answer
+	if first == nil || now.Allowed() || w.Flip.Blamed != 0 || sameReason(first, now) {
+		return nil
+	}
+	now.Caveat = strings.TrimSpace(fmt.Sprintf("%s At first the reason was another: %s Undoing revision %d alone may not help.", now.Caveat, first.Text, w.Flip.Cause()))
+	if now.Service == nil || now.To.Endpoint == nil || now.Egress.Allowed && now.Ingress.Allowed {
+		return nil
+	}
+	direct := w.Question
+	direct.To, direct.Port, direct.Request = now.To.Addr.String(), Port{Protocol: now.Protocol, Number: now.Port}, now.Request
+	flip, err := a.LastFlip(ctx, direct, w.Revision)
+	if err != nil || flip == nil || flip.Before != Allowed || flip.Revision <= w.Flip.Revision {
+		return err
+	}
+	e, err := a.event(ctx, flip.Cause())
+	if err == nil {
+		now.Caveat += fmt.Sprintf(" Backend %s is denied since revision %d, by %s: %s.", now.To, e.Revision, e.Actor, e.Text)
+	}
+	return err
+}
+
+// sameReason reports whether something that denied a connection in one answer still does so in a later one.
+func sameReason(was, is *verdict.Answer) bool {
+	if before, after := denying(was), denying(is); len(before) > 0 && len(after) > 0 {
+		return slices.ContainsFunc(before, func(p policy.Ref) bool { return slices.Contains(after, p) })
+	}
+	return was.Result == is.Result && (is.Result != verdict.ResultNoBackend || was.Text == is.Text)
+}
+
+// denying returns the policies that deny a connection.
+func denying(a *verdict.Answer) (out []policy.Ref) {
+	for _, s := range []*verdict.Side{&a.Egress, &a.Ingress} {
+		if s.Allowed {
+			continue
+		}
+		for _, r := range s.Rules {
+			out = append(out, r.Policy)
+		}
+		for _, i := range s.Isolated {
+			out = append(out, i.Policy)
+		}
+	}
+	return out
 }
 
 // FlipEvents returns the record of a flip's cause. trigger is as [Why.Trigger].

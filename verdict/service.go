@@ -143,6 +143,8 @@ func (r resolver) service(q Question, x *fsm.Service, c client, frontends []fsm.
 		a.assume("If a route outside the log leads to a node, the connection is allowed.")
 	case a.Allowed() && best.assumed:
 		a.assume("varve does not announce %s; a load balancer or a route must lead it to a node.", bestAddr)
+	case a.Allowed() && q.From.Endpoint == nil && c.node != nil:
+		a.assume("With --bpf-lb-sock=false, a node's own processes reach no service; the log does not have that setting.")
 	}
 	return a, nil
 }
