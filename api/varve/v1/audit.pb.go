@@ -2743,8 +2743,8 @@ type AuditFlip struct {
 	ReasonBefore string `protobuf:"bytes,7,opt,name=reason_before,json=reasonBefore,proto3" json:"reason_before,omitempty"`
 	Reason       string `protobuf:"bytes,8,opt,name=reason,proto3" json:"reason,omitempty"`
 	Explanation  string `protobuf:"bytes,9,opt,name=explanation,proto3" json:"explanation,omitempty"` // of reason; empty for "allowed", "policy" and "absent"
-	// Set if an address of a DNS name has closed, and could not open again because of an earlier change of policy. Then
-	// event is that change, and this is the proxy's event.
+	// Set if an address of a DNS name has closed for good, or a health check has failed, because of an earlier change. Then
+	// event is that change, and this is the event of the proxy or of the check.
 	Trigger       *AuditEvent `protobuf:"bytes,10,opt,name=trigger,proto3" json:"trigger,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
