@@ -76,13 +76,13 @@ type groups struct {
 	byNamespace map[string][]*group
 }
 
-func newGroups(all []Workload) groups {
+// newGroups groups workloads. The first running ones exist now.
+func newGroups(all []Workload, running int) groups {
 	out := groups{map[string]*group{}, map[string][]*group{}}
-	stable, servers := map[string]Workload{}, map[string]bool{}
+	stable, servers := stableLabels(all, running), map[string]bool{}
 	for _, w := range all {
-		s := Workload{w.Namespace, maps.Clone(w.Labels)}
-		maps.DeleteFunc(s.Labels, func(key, _ string) bool { return w.changes(key) })
-		stable[w.key()], servers[s.key()] = s, servers[s.key()] || w.jobLabel() == ""
+		key := stable[w.key()].key()
+		servers[key] = servers[key] || w.jobLabel() == ""
 	}
 	byKey := map[string]*group{}
 	for _, w := range all {
@@ -162,7 +162,8 @@ func (s Selector) matches(w Workload) bool {
 	})
 }
 
-// warning says what the selector of a group matches besides one version of one workload; "" if that is nothing.
+// warning says what the selector of a group matches besides one version of one workload, and which of its labels
+// may change; "" if there is nothing to say.
 func (all groups) warning(g *group) string {
 	if len(g.Labels) == 0 {
 		return "its pods have no label that stays, so it also selects other such pods in the namespace; give them a label such as app"
@@ -183,9 +184,15 @@ func (all groups) warning(g *group) string {
 			}
 		}
 	}
-	if len(differing) == 0 {
-		return ""
+	var warnings []string
+	if len(differing) > 0 {
+		warnings = append(warnings, "it treats pods alike that differ in "+strings.Join(slices.Sorted(maps.Keys(differing)), ", ")+
+			"; if these are different workloads, give each a label of its own")
 	}
-	return "it treats pods alike that differ in " + strings.Join(slices.Sorted(maps.Keys(differing)), ", ") +
-		"; if these are different workloads, give each a label of its own"
+	for _, key := range slices.Sorted(maps.Keys(g.Labels)) {
+		if mayChange(key, g.Labels[key]) {
+			warnings = append(warnings, "it needs the label "+key+", whose value may change; give the pods a label of their own that stays")
+		}
+	}
+	return strings.Join(warnings, "; ")
 }

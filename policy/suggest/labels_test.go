@@ -27,9 +27,11 @@ func TestSelectorsHaveOnlyLabelsThatStay(t *testing.T) {
 		"batch.kubernetes.io/job-name=web-1 controller-uid=a batch.kubernetes.io/controller-uid=a rollouts-pod-template-hash=a " +
 		"service.istio.io/canonical-revision=v1 istio.io/rev=default serving.knative.dev/revision=web-00001 app=web-00001 " +
 		"serving.knative.dev/revisionUID=a serving.knative.dev/configurationGeneration=1 topology.kubernetes.io/zone=a " +
-		"tags.datadoghq.com/version=1 git-sha=a build-id=7 appVersion=1 checksum/config=a image=v1.2.3 skaffold.dev/run-id=a"
+		"tags.datadoghq.com/version=1 git-sha=a build-id=7 appVersion=1 checksum/config=a image=v1.2.3 skaffold.dev/run-id=a " +
+		"moniker.spinnaker.io/sequence=12 try_number=1 day=2026-12-27 source=3f83adae deploy=web-v012 cnpg.io/instanceRole=primary"
 	w := workload(stay + change)
-	got, warnings := WithWarnings([]Flow{{Party{Workload: &w}, Party{Workload: &w}, "TCP", 80}}, nil)
+	other := workload(strings.Replace(stay, "run=web", "run=other", 1)) // so the identifying labels are not enough
+	got, warnings := WithWarnings([]Flow{{Party{Workload: &w}, Party{Workload: &w}, "TCP", 80}}, []Workload{w, other})
 	want := workload(stay).Labels
 	if diff := cmp.Diff(Selector{Labels: want}, got[0].Spec.Subject); diff != "" || len(warnings) > 0 {
 		t.Errorf("warnings %v, (-want +got):\n%s", warnings, diff)
@@ -52,6 +54,15 @@ func TestSelectorsMatchOneWorkloadOrWarn(t *testing.T) {
 		{seen: "app=shop job-name=migrate-1", others: []string{"app=shop"}, next: "app=shop job-name=migrate-2"},
 		{seen: "app=shop job-name=migrate-1", same: []string{"app=shop job-name=backup-1"}, next: "app=shop job-name=migrate-2", warning: "differ in job-name"},
 		{seen: "job-name=a-1", others: []string{"app=web", "", "app=db job-name=b"}, next: "job-name=a-2", warning: "no label that stays"},
+		{seen: "app=web slot=blue", others: []string{"app=db slot=blue"}, next: "app=web slot=green"},
+		{seen: "app=shop task=pay", others: []string{"app=shop task=admin", "app=shop task=mail"}, next: "app=shop task=pay"},
+		{seen: "app=web slot=blue", same: []string{"app=web slot=green"}, next: "app=web slot=red", warning: "differ in slot"},
+		{seen: "dag_id=etl try_number=1", others: []string{"dag_id=mail try_number=1"}, next: "dag_id=etl try_number=2"},
+		{seen: "app=db shard=1", same: []string{"app=db shard=2"}, next: "app=db shard=3", warning: "differ in shard"},
+		{seen: "app=db role=primary", same: []string{"app=db role=replica"}, next: "app=db role=replica", warning: "differ in role"},
+		{seen: "app=ci role=master", others: []string{"app=ci role=worker"}, next: "app=ci role=master", warning: "role, whose value may change"},
+		{seen: "app=1", others: []string{"app=2"}, next: "app=1"},
+		{seen: "shard=1", others: []string{"shard=2"}, next: "shard=1", warning: "shard, whose value may change"},
 		{seen: "", others: []string{"app=web", "version=1"}, next: "", warning: "no label that stays"},
 	} {
 		seen, known := workload(c.seen), []Workload{}

@@ -145,6 +145,7 @@ func Policies(flows []Flow, known []Workload) []Policy {
 
 // WithWarnings is like [Policies]. It also says which policies may select more than one workload.
 func WithWarnings(flows []Flow, known []Workload) ([]Policy, map[Metadata]string) {
+	running := len(known)
 	known = slices.Clone(known)
 	for _, f := range flows {
 		for _, w := range []*Workload{f.From.Workload, f.To.Workload} {
@@ -153,7 +154,7 @@ func WithWarnings(flows []Flow, known []Workload) ([]Policy, map[Metadata]string
 			}
 		}
 	}
-	s := suggester{groups: newGroups(known), subjects: map[string]*subject{}}
+	s := suggester{groups: newGroups(known, running), subjects: map[string]*subject{}}
 	for _, f := range flows {
 		s.add(f.From, f.To, f, false)
 		s.add(f.To, f.From, f, true)

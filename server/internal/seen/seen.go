@@ -295,7 +295,9 @@ func (c *Cluster) Suggest(view fsm.View, namespace string) (*varvev1.SuggestResp
 	}
 	var known []suggest.Workload
 	for id := range view.Identities() {
-		known = append(known, workloadOf(id.Labels, view.Cluster()))
+		if id.Refs > 0 {
+			known = append(known, workloadOf(id.Labels, view.Cluster()))
+		}
 	}
 	var text bytes.Buffer
 	enc := yaml.NewEncoder(&text)
