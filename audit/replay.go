@@ -116,6 +116,7 @@ type replayRun struct {
 	rules          requestRules
 	// lasting are unchanged flows that were seen again at later revisions.
 	lasting []*flowCount
+	now     present
 	out     NodeReplay
 	distinctFlows
 	shares map[ShareKey]*Share
@@ -137,12 +138,15 @@ func (r *replayRun) run(ctx context.Context, toNS int64) error {
 		return err
 	}
 	r.addUnlogged(toNS)
-	r.real = &replayState{verdicts: verdict.NewCache(r.Options), state: keep.excerpt(view)}
-	if r.connection == nil {
-		unchanged := func(ref policy.Ref) bool { return keep.maySelect(ref) && !slices.Contains(r.changed, ref) }
-		r.supposed = &replayState{verdicts: verdict.NewCache(r.Options), state: view.Excerpt(keep.endpoints, unchanged)}
-		r.applyOverride(r.supposed)
-		r.checkNodeTraffic()
+	r.startAt(view, keep)
+	r.checkNodeTraffic()
+	all := r.flows
+	r.now = present{endpoints: make([]recordedEndpoint, len(r.parties.all)), names: map[[2]uint32][]string{}, changedFor: map[string]log.Revision{}}
+	alsoNow := r.connection == nil && !r.nodeOnly
+	if alsoNow {
+		if r.now.view, err = r.Past.View(ctx, r.Past.Newest()); err != nil {
+			return err
+		}
 	}
 	judge := func(until log.Revision) error {
 		for len(r.flows) > 0 && r.flows[0].revision <= until {
@@ -163,6 +167,7 @@ func (r *replayRun) run(ctx context.Context, toNS int64) error {
 			if err := judge(rec.Revision - 1); err != nil || !keep.matches(&rec) {
 				return err
 			}
+			r.now.noteChange(&rec)
 			return r.fold(&rec)
 		})
 		if err != nil {
@@ -172,7 +177,22 @@ func (r *replayRun) run(ctx context.Context, toNS int64) error {
 	if err := judge(last); err != nil {
 		return err
 	}
+	if alsoNow {
+		if err := r.judgePresent(ctx, all, keep, last); err != nil {
+			return err
+		}
+	}
 	return r.report(ctx, found, found)
+}
+
+// startAt makes the states from a View.
+func (r *replayRun) startAt(view fsm.View, keep *recordFilter) {
+	r.real = &replayState{verdicts: verdict.NewCache(r.Options), state: keep.excerpt(view)}
+	if r.connection == nil {
+		unchanged := func(ref policy.Ref) bool { return keep.maySelect(ref) && !slices.Contains(r.changed, ref) }
+		r.supposed = &replayState{verdicts: verdict.NewCache(r.Options), state: view.Excerpt(keep.endpoints, unchanged)}
+		r.applyOverride(r.supposed)
+	}
 }
 
 // dropUnknownRevisions takes out the flows for whose revisions the log has no state. It returns the span of the others,
@@ -257,6 +277,7 @@ type replayState struct {
 	state    *fsm.State
 	view     fsm.View
 	fresh    bool // view is the current one of state
+	present  bool // it is the newest, whatever the revision of a flow is
 	verdicts *verdict.Cache
 	// last has the last source and destination. Flows are sorted by them.
 	last [2]foundParty
@@ -305,7 +326,10 @@ func (w *replayState) party(addr netip.Addr, name string) (verdict.Party, bool) 
 		return verdict.Party{Addr: addr}, true
 	}
 	e, ok := w.view.Endpoint(fsm.ParseEndpointRef(name))
-	if !ok || e.IPv4 != addr && e.IPv6 != addr {
+	if ok && w.present { // the endpoint may have been started again
+		addr = addressLike(e, addr)
+	}
+	if !ok || !addr.IsValid() || e.IPv4 != addr && e.IPv6 != addr {
 		return verdict.Party{}, false
 	}
 	return verdict.Party{Endpoint: e, Addr: addr}, true

@@ -42,6 +42,9 @@ type flowCount struct {
 	events          uint64
 	firstNS, lastNS int64
 	lastRevision    log.Revision
+	// These are set when the flow is judged at its revision.
+	proxied  proxies
+	reported bool // it is in a group
 }
 
 // numbered gives each value a number.

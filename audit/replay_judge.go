@@ -23,6 +23,7 @@ const (
 	missingTimes          = "time of each connection"
 	missingState          = "state at that time"
 	missingNodeTraffic    = "connections of the node"
+	missingAudit          = "verdict without audit mode"
 	missingEvents         = "events that were lost"
 )
 
@@ -157,6 +158,7 @@ func (r *replayRun) compareSides(f *flowCount, q *verdict.Question, was, is side
 	}
 	out := finding{was: was.outcome(), is: is.outcome(), by: is, unexplained: !explained}
 	if explained {
+		r.doubtAudited(&out, q, was)
 		return out
 	}
 	// The kernel had another revision than the record says. That matters only if the change is about this flow.
@@ -169,6 +171,32 @@ func (r *replayRun) compareSides(f *flowCount, q *verdict.Question, was, is side
 	return out
 }
 
+// doubtAudited makes a flow undecided if the changed policies would deny it once an endpoint or a node leaves audit mode.
+func (r *replayRun) doubtAudited(x *finding, q *verdict.Question, was sides) {
+	for d, side := range x.by {
+		if x.was == Allowed && x.is == Allowed && r.isAudited(q, d, side) && (!was[d].Audited || (sides{side}).mention(r.changed)) {
+			enforced := *side
+			enforced.Allowed, x.by[d] = false, &enforced
+			x.undecided(missingAudit)
+		}
+	}
+}
+
+// isAudited reports whether the verdict of a direction is audited, and its subject is still in audit mode.
+func (r *replayRun) isAudited(q *verdict.Question, direction int, side *verdict.Side) bool {
+	if side == nil || !side.Audited || r.nodeOnly {
+		return false
+	}
+	subject := [2]verdict.Party{q.From, q.To}[direction]
+	if subject.Endpoint != nil {
+		if e, ok := r.now.view.Endpoint(subject.Endpoint.Ref); ok {
+			subject.Endpoint = e
+		}
+	}
+	n, ok := r.now.view.Node(r.real.nodeOf(subject))
+	return ok && n.AuditMode || subject.Endpoint != nil && subject.Endpoint.AuditMode
+}
+
 // compareConnection judges a connection. If a proxy saw its content, that is in other flows.
 func (r *replayRun) compareConnection(f *flowCount, supposed *verdict.Question, was, is sides) (finding, error) {
 	out := r.compareSides(f, supposed, was, is)
@@ -178,7 +206,11 @@ func (r *replayRun) compareConnection(f *flowCount, supposed *verdict.Question, 
 	src, dst := r.ends(f)
 	nodes := [2]string{r.real.nodeOf(supposed.From), r.real.nodeOf(supposed.To)}
 	isRead := func(d policy.Direction) bool { return !r.alone || nodes[d] == r.node } // the record of that side's node
-	if egress := out.by[policy.Egress]; egress != nil && egress.DNSRules != nil && (was[policy.Egress].DNSRules == nil || !isRead(policy.Egress)) {
+	proxied := was.proxies()
+	if r.real.present {
+		proxied = f.proxied
+	}
+	if egress := out.by[policy.Egress]; egress != nil && egress.DNSRules != nil && (!proxied.dns || !isRead(policy.Egress)) {
 		r.dns.client(src.name).unseen = true
 		before := was[policy.Egress].DNSRules
 		if !slices.Contains(egress.DNSRules.Selectors(), string(projections.EveryName)) && (before == nil || *before != *egress.DNSRules) {
@@ -187,8 +219,8 @@ func (r *replayRun) compareConnection(f *flowCount, supposed *verdict.Question, 
 		return out, nil
 	}
 	before, after := was.requests(), out.by.requests()
-	for d, rules := range before {
-		if rules != nil && isRead(policy.Direction(d)) {
+	for d, seen := range proxied.requests {
+		if seen && isRead(policy.Direction(d)) {
 			return out, nil
 		}
 	}
@@ -203,7 +235,7 @@ func (r *replayRun) compareConnection(f *flowCount, supposed *verdict.Question, 
 	}
 	var missing []string
 	for d, rules := range after {
-		if rules == nil || refusing[d].Allowed || sameRules(rules, before[d]) {
+		if rules == nil || refusing[d].Allowed && !r.isAudited(supposed, d, refusing[d]) || sameRules(rules, before[d]) {
 			continue
 		}
 		if len(rules.ServerNames) > 0 {

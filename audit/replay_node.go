@@ -60,7 +60,9 @@ const progressStep = 1 << 13
 
 // ReplayNode judges the flows of a node's record as if a [PolicyOverride] had held all the time. A connection is allowed
 // if both the client's egress and the server's ingress allow it, on whichever nodes they are. Each flow is judged at
-// the revision that was in force on the recording node when the flow was first seen.
+// the revision that was in force on the recording node when the flow was first seen. Flows that this leaves
+// unchanged, and the node's health checks, are also reported if the override would deny them in the newest state. The
+// Reason of their groups begins with "if applied now".
 func (a *Auditor) ReplayNode(ctx context.Context, q NodeQuestion) (*NodeReplay, error) {
 	r := &replayRun{Auditor: a, node: q.Node, alone: q.Alone, askProxy: q.Learned, override: q.Override, progress: q.Progress}
 	if err := r.replay(ctx, q.Record, q.FromNS, q.ToNS); err != nil {
@@ -193,6 +195,8 @@ func (w *replayState) nodeOf(p verdict.Party) string {
 // explained reports whether the real verdicts agree with the record. It removes the directions that must not count.
 func (r *replayRun) explained(f *flowCount, q *verdict.Question, was *sides) bool {
 	switch {
+	case r.real.present:
+		return was.outcome() == Allowed
 	case r.nodeOnly:
 		for d, p := range []verdict.Party{q.From, q.To} {
 			if p.Endpoint == nil || p.Endpoint.Node != r.node {
@@ -228,6 +232,7 @@ func (r *replayRun) judge(f *flowCount) error {
 		r.withoutState(f)
 		return nil
 	}
+	r.remember(f, &q, was)
 	found, err := r.compare(f, &q, was)
 	if err != nil {
 		return err
@@ -239,7 +244,7 @@ func (r *replayRun) judge(f *flowCount) error {
 	}
 	switch {
 	case found.differs():
-		r.addFinding(f, &q, &found)
+		r.addFinding(f, &q, &found, "")
 	case f.lastRevision > f.revision && !found.unexplained:
 		r.lasting = append(r.lasting, f)
 	}
@@ -268,7 +273,7 @@ func (r *replayRun) judgeLasting(at log.Revision) error {
 			continue
 		}
 		found.undecided(append(found.missing, missingTimes)...)
-		r.addFinding(f, &q, &found)
+		r.addFinding(f, &q, &found, "")
 	}
 	r.lasting = kept
 	return nil
@@ -281,8 +286,8 @@ func (r *replayRun) shareOf(f *flowCount, q *verdict.Question) ShareKey {
 	return ShareKey{r.real.nodeOf(q.From), r.real.nodeOf(q.To), f.atServer}
 }
 
-func (r *replayRun) addFinding(f *flowCount, q *verdict.Question, found *finding) {
-	key := groupKey{share: r.shareOf(f, q), from: r.real.workload(q.From), to: r.real.workload(q.To), reason: found.by.reason()}
+func (r *replayRun) addFinding(f *flowCount, q *verdict.Question, found *finding, prefix string) {
+	key := groupKey{share: r.shareOf(f, q), from: r.real.workload(q.From), to: r.real.workload(q.To), reason: prefix + found.by.reason()}
 	r.addToGroup(key, f, found)
 }
 
@@ -367,6 +372,7 @@ func (r *replayRun) addToGroup(key groupKey, f *flowCount, found *finding) {
 		}
 		r.groups[key] = g
 	}
+	f.reported = true
 	g.Flows++
 	g.Events += f.events
 	g.FirstNS, g.LastNS = min(g.FirstNS, f.firstNS), max(g.LastNS, f.lastNS)

@@ -3,6 +3,7 @@ package audit
 import (
 	"fmt"
 	"math/rand/v2"
+	"strings"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
@@ -153,6 +154,9 @@ func TestReplayNodeEqualsAPlainReplay(t *testing.T) {
 		got := map[string]uint64{}
 		for _, s := range part.Shares {
 			for _, g := range s.Groups {
+				if strings.HasPrefix(g.Reason, ifAppliedNow) {
+					continue
+				}
 				got[fmt.Sprint(s.AtServer, g.Port, g.Is == Allowed)] += g.Events
 			}
 		}

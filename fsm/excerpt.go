@@ -107,3 +107,18 @@ func (s *State) SimulatePolicy(p *policy.Policy) { s.putPolicy(Policy{Policy: s.
 
 // SimulatePolicyRemoval removes a policy that the log has, to simulate its absence. Call it only on an Excerpt.
 func (s *State) SimulatePolicyRemoval(ref policy.Ref) { s.removePolicy(ref) }
+
+// SimulateEndpoint adds an endpoint of an earlier View again, with the labels that its namespace has now. One of another
+// cluster keeps labels, which are those of its identity then. The endpoint does not own its addresses, since another
+// one may have them now. Call it only on an Excerpt, and do not call Fold afterwards. It fails if no identity is free.
+func (s *State) SimulateEndpoint(e Endpoint, labels policy.Labels) (err error) {
+	need := &identityNeed{labels: labels, key: string(labelKey(nil, labels)), remote: true}
+	if e.Cluster() == "" {
+		need = s.makeNeed(&e, s.namespaceLabels(e.Ref.Namespace))
+	}
+	if e.Identity, err = s.exchangeIdentity(&change{rev: s.revision, now: s.timeNS}, 0, need); err != nil {
+		return fmt.Errorf("endpoint %s: %w", e.Ref, err)
+	}
+	s.putEndpoint(e.Ref.key(), e)
+	return nil
+}

@@ -25,7 +25,8 @@ func (a *app) auditReplay() *cobra.Command {
 		Long: strings.TrimSpace(`
 Find recorded flows of all nodes that other policies would have judged otherwise: with
 the policies of a manifest, or without those of --delete. Each flow is judged at the
-revision at which it was seen. The answer says which nodes and period it covers, and
+revision at which it was seen. Flows and health checks that the change would cut if it
+were applied now are reported too. The answer says which nodes and period it covers, and
 shows gaps in the records. Nothing is changed.
 
 A flow is undecided if the record lacks something that the policies would look at, such

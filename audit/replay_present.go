@@ -1,0 +1,228 @@
+package audit
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/log"
+	"github.com/varve-net/varve/policy"
+	"github.com/varve-net/varve/verdict"
+)
+
+// ifAppliedNow begins the reason of a group that only the newest state has.
+const ifAppliedNow = "if applied now: "
+
+// present has what is needed to judge the flows a second time, in the newest state. Other policies and labels may have
+// changed since a flow, so that it depends on the changed policies only now.
+type present struct {
+	view fsm.View // the newest
+	// endpoints has the last endpoint that each party was, by its number.
+	endpoints []recordedEndpoint
+	// names are the DNS names by which a client knew an address, by the numbers of both.
+	names map[[2]uint32][]string
+	// changed is the last revision that may matter to all flows. changedFor has those that matter to one endpoint.
+	changed    log.Revision
+	changedFor map[string]log.Revision
+}
+
+type recordedEndpoint struct {
+	*fsm.Endpoint
+	labels   policy.Labels
+	revision log.Revision // of the flow
+}
+
+// proxies says which proxies saw the content of a connection.
+type proxies struct {
+	dns      bool
+	requests [2]bool // by [policy.Direction]
+}
+
+func (s sides) proxies() proxies {
+	rules := s.requests()
+	return proxies{s[policy.Egress] != nil && s[policy.Egress].DNSRules != nil, [2]bool{rules[0] != nil, rules[1] != nil}}
+}
+
+// noteChange notes a record that the filter keeps. It lists what may be skipped.
+func (p *present) noteChange(rec *log.Record) {
+	switch kind, subject, _ := bytes.Cut(log.PeekStream(rec.Event), slash); string(kind) {
+	case "dns", "checks":
+	case "endpoint":
+		p.changedFor[string(subject)] = rec.Revision
+	default:
+		p.changed = rec.Revision
+	}
+}
+
+// remember keeps what the newest state may not know of a flow. q and was are from [replayRun.askReal].
+func (r *replayRun) remember(f *flowCount, q *verdict.Question, was sides) {
+	f.proxied = was.proxies()
+	for i, e := range [2]*fsm.Endpoint{q.From.Endpoint, q.To.Endpoint} {
+		if known := &r.now.endpoints[[2]uint32{f.src, f.dst}[i]]; e != nil && known.Endpoint != e {
+			*known = recordedEndpoint{e, r.real.labelsOf(e), f.revision}
+		}
+	}
+	if q.From.Endpoint == nil || q.To.Endpoint != nil {
+		return
+	}
+	for _, l := range slices.Concat(verdict.LearnedAt(r.real.view, q.From.Endpoint, q.To.Addr), q.ExtraLearned) {
+		key := [2]uint32{f.src, f.dst}
+		r.now.names[key] = appendOnce(r.now.names[key], l.Name)
+	}
+}
+
+// judgePresent finds the flows and health checks that the newest state allows, but not with the PolicyOverride. all are
+// the flows that were judged at their own revisions. The log was read up to the revision last.
+func (r *replayRun) judgePresent(ctx context.Context, all []flowCount, keep *recordFilter, last log.Revision) error {
+	view, head := r.now.view, r.now.view.Revision()
+	if last < head && len(all) > 0 {
+		err := r.Past.Read(ctx, last+1, head, func(rec log.Record) error {
+			if keep.matches(&rec) {
+				r.now.noteChange(&rec)
+			}
+			return nil
+		})
+		if err != nil {
+			return err
+		}
+	}
+	var again []*flowCount
+	for i := range all {
+		f := &all[i]
+		src, dst := r.ends(f)
+		if !f.reported && r.mayCut(f) && f.revision < max(r.now.changed, r.now.changedFor[src.name], r.now.changedFor[dst.name]) {
+			again = append(again, f)
+		}
+	}
+	checks := healthChecks(view, r.node)
+	if len(again)+len(checks) == 0 {
+		return nil
+	}
+	for _, c := range checks {
+		if c.backend.name != "" {
+			keep.addEndpoint(fsm.ParseEndpointRef(c.backend.name))
+		}
+	}
+	if err := r.moveTo(view, keep); err != nil {
+		return err
+	}
+	for i, f := range again {
+		if i%progressStep == 0 && ctx.Err() != nil {
+			return ctx.Err()
+		}
+		if err := r.judgeNow(f); err != nil {
+			return fmt.Errorf("revision %d: %w", head, err)
+		}
+	}
+	return r.judgeChecks(checks)
+}
+
+// mayCut reports whether a flow stands for a connection that a changed policy may judge.
+func (r *replayRun) mayCut(f *flowCount) bool {
+	// A revoked packet may be a reply. A refused request may have had any query and any header.
+	if f.revoked || !f.allowed && r.requests.all[f.request].Method != "" {
+		return false
+	}
+	from, to := r.now.endpoints[f.src].Endpoint, r.now.endpoints[f.dst].Endpoint
+	if from != nil && to == nil {
+		return true // a policy of the DNS server may take the address away
+	}
+	return slices.ContainsFunc(r.changed, func(ref policy.Ref) bool {
+		return !policy.KindNamespaced(ref.Kind) || from != nil && from.Ref.Namespace == ref.Namespace || to != nil && to.Ref.Namespace == ref.Namespace
+	})
+}
+
+// moveTo makes both states those of the newest View. They also get the endpoints that are gone, as they were recorded.
+func (r *replayRun) moveTo(view fsm.View, keep *recordFilter) error {
+	r.startAt(view, keep)
+	r.real.present, r.supposed.present = true, true
+	var anyNode string
+	for n := range view.Nodes() {
+		if !n.Left && (anyNode == "" || n.Name == r.node) {
+			anyNode = n.Name
+		}
+	}
+	recorded := slices.Clone(r.now.endpoints)
+	slices.SortStableFunc(recorded, func(x, y recordedEndpoint) int { return cmp.Compare(y.revision, x.revision) })
+	added := map[fsm.EndpointRef]bool{}
+	for _, x := range recorded {
+		if x.Endpoint == nil || added[x.Ref] || anyNode == "" {
+			continue
+		}
+		if _, ok := view.Endpoint(x.Ref); ok {
+			continue
+		}
+		e := *x.Endpoint
+		n, ok := view.Node(e.Node)
+		if e.Cluster() == "" && (!ok || n.Left) {
+			e.Node = anyNode
+			n, ok = view.Node(anyNode)
+		}
+		if added[e.Ref] = true; ok {
+			e.ID = n.NextEndpointID + uint32(len(added))
+		}
+		if err := cmp.Or(r.real.state.SimulateEndpoint(e, x.labels), r.supposed.state.SimulateEndpoint(e, x.labels)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// judgeNow reports a flow if the PolicyOverride would cut it in the newest state.
+func (r *replayRun) judgeNow(f *flowCount) error {
+	names := r.now.names[[2]uint32{f.src, f.dst}]
+	q, found, err := r.compareNow(f, names)
+	if err != nil {
+		return err
+	}
+	if egress := found.by[policy.Egress]; found.was == Denied && egress != nil && egress.ByName && f.allowed && len(names) == 0 && q.From.Endpoint != nil {
+		// The client has got a rule with toFQDNs since. It may know the address by any of these names.
+		for _, name := range r.dnsRulesOf(r.real, q.From.Endpoint, "").opened {
+			if q, found, err = r.compareNow(f, []string{name}); err != nil {
+				return err
+			}
+			if found.differs() {
+				found.undecided(append(found.missing, missingDNSResponses)...)
+				break
+			}
+		}
+	}
+	if found.differs() {
+		r.addFinding(f, q, &found, ifAppliedNow)
+	}
+	return nil
+}
+
+// compareNow judges a flow whose client has just asked for some DNS names. If the real policies deny it, the result has
+// their verdicts and does not differ.
+func (r *replayRun) compareNow(f *flowCount, names []string) (*verdict.Question, finding, error) {
+	src, dst := r.ends(f)
+	q := &verdict.Question{Protocol: f.protocol, Port: f.port, TimeNS: f.firstNS}
+	for _, name := range names {
+		q.ExtraLearned = append(q.ExtraLearned, verdict.LearnedAddress{Name: name, Addr: dst.addr, ExpiresNS: fsm.UntilClosed})
+	}
+	was, ok, err := r.real.ask(q, src, dst)
+	denied := finding{was: Denied, is: Denied, by: was}
+	if !ok || was.outcome() == Denied {
+		return q, denied, err
+	}
+	working := *f
+	working.allowed = true
+	found, err := r.compare(&working, q, was)
+	if found.unexplained {
+		return q, finding{was: Denied, is: Denied}, err
+	}
+	return q, found, err
+}
+
+// addressLike returns the address of an endpoint in the family of another one. It is not valid if there is none.
+func addressLike(e *fsm.Endpoint, other netip.Addr) netip.Addr {
+	if other.Is6() {
+		return e.IPv6
+	}
+	return e.IPv4
+}
