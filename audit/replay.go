@@ -104,6 +104,7 @@ type replayRun struct {
 	node     string
 	override PolicyOverride
 	nodeOnly bool // for ReplayFlows
+	open     []flows.Key
 	alone    bool // the records of other nodes are not read
 	progress func(judged, found int)
 	askProxy func(fsm.EndpointRef, netip.Addr) []verdict.LearnedAddress
@@ -178,7 +179,7 @@ func (r *replayRun) run(ctx context.Context, toNS int64) error {
 		return err
 	}
 	if alsoNow {
-		if err := r.judgePresent(ctx, all, keep, last); err != nil {
+		if err := r.judgePresent(ctx, all, keep, last, toNS); err != nil {
 			return err
 		}
 	}

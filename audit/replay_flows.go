@@ -45,6 +45,8 @@ type flowCount struct {
 	// These are set when the flow is judged at its revision.
 	proxied  proxies
 	reported bool // it is in a group
+	// onlyOpen says that it is an open connection, and not from the record.
+	onlyOpen bool
 }
 
 // numbered gives each value a number.

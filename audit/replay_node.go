@@ -51,6 +51,9 @@ type NodeQuestion struct {
 	Alone bool
 	// Learned, if set, asks the node's DNS proxy for the names of an address. The log may not have the newest ones yet.
 	Learned func(fsm.EndpointRef, netip.Addr) []verdict.LearnedAddress
+	// Open are the connections that are open on the node now, with addresses, names, port and Direction. Those that the
+	// period does not have are judged in the newest state. They count only if the Override would cut them.
+	Open []flows.Key
 	// Progress, if set, is told now and then how many distinct flows were judged, of those that were found so far.
 	Progress func(judged, found int)
 }
@@ -64,7 +67,7 @@ const progressStep = 1 << 13
 // unchanged, and the node's health checks, are also reported if the override would deny them in the newest state. The
 // Reason of their groups begins with "if applied now".
 func (a *Auditor) ReplayNode(ctx context.Context, q NodeQuestion) (*NodeReplay, error) {
-	r := &replayRun{Auditor: a, node: q.Node, alone: q.Alone, askProxy: q.Learned, override: q.Override, progress: q.Progress}
+	r := &replayRun{Auditor: a, node: q.Node, alone: q.Alone, askProxy: q.Learned, override: q.Override, progress: q.Progress, open: q.Open}
 	if err := r.replay(ctx, q.Record, q.FromNS, q.ToNS); err != nil {
 		return nil, err
 	}

@@ -8,6 +8,8 @@ import (
 	"net/netip"
 	"slices"
 
+	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/policy"
@@ -77,7 +79,7 @@ func (r *replayRun) remember(f *flowCount, q *verdict.Question, was sides) {
 
 // judgePresent finds the flows and health checks that the newest state allows, but not with the PolicyOverride. all are
 // the flows that were judged at their own revisions. The log was read up to the revision last.
-func (r *replayRun) judgePresent(ctx context.Context, all []flowCount, keep *recordFilter, last log.Revision) error {
+func (r *replayRun) judgePresent(ctx context.Context, all []flowCount, keep *recordFilter, last log.Revision, toNS int64) error {
 	view, head := r.now.view, r.now.view.Revision()
 	if last < head && len(all) > 0 {
 		err := r.Past.Read(ctx, last+1, head, func(rec log.Record) error {
@@ -98,14 +100,16 @@ func (r *replayRun) judgePresent(ctx context.Context, all []flowCount, keep *rec
 			again = append(again, f)
 		}
 	}
+	again = append(again, r.unrecorded(all, toNS)...)
 	checks := healthChecks(view, r.node)
 	if len(again)+len(checks) == 0 {
 		return nil
 	}
 	for _, c := range checks {
-		if c.backend.name != "" {
-			keep.addEndpoint(fsm.ParseEndpointRef(c.backend.name))
-		}
+		r.parties.of(c.backend)
+	}
+	for _, ref := range r.endpoints() {
+		keep.addEndpoint(ref)
 	}
 	if err := r.moveTo(view, keep); err != nil {
 		return err
@@ -119,6 +123,35 @@ func (r *replayRun) judgePresent(ctx context.Context, all []flowCount, keep *rec
 		}
 	}
 	return r.judgeChecks(checks)
+}
+
+// unrecorded returns the open connections that are not among the recorded flows, as flows that were seen once.
+func (r *replayRun) unrecorded(recorded []flowCount, nowNS int64) (out []*flowCount) {
+	type connection struct {
+		src, dst netip.Addr
+		protocol uint8
+		port     uint16
+	}
+	missing := map[connection]bool{}
+	for _, k := range r.open {
+		missing[connection{k.Src, k.Dst, k.Protocol, k.Port}] = true
+	}
+	for i := 0; i < len(recorded) && len(missing) > 0; i++ {
+		f := &recorded[i]
+		if src, dst := r.ends(f); f.allowed {
+			delete(missing, connection{src.addr, dst.addr, f.protocol, f.port})
+		}
+	}
+	for _, k := range r.open {
+		if c := (connection{k.Src, k.Dst, k.Protocol, k.Port}); missing[c] {
+			delete(missing, c)
+			f := &flowCount{events: 1, firstNS: nowNS, lastNS: nowNS, onlyOpen: true}
+			f.src, f.dst = r.parties.of(flowEnd{addr: k.Src, name: k.SrcName}), r.parties.of(flowEnd{addr: k.Dst, name: k.DstName})
+			f.request, f.protocol, f.port, f.allowed, f.atServer = r.requests.of(flows.Request{}), k.Protocol, k.Port, true, k.Direction == abi.Ingress
+			out = append(out, f)
+		}
+	}
+	return out
 }
 
 // mayCut reports whether a flow stands for a connection that a changed policy may judge.
@@ -191,7 +224,10 @@ func (r *replayRun) judgeNow(f *flowCount) error {
 			}
 		}
 	}
-	if found.differs() {
+	switch {
+	case found.differs() && f.onlyOpen:
+		r.addFinding(f, q, &found, ifAppliedNow+"an open connection: ")
+	case found.differs():
 		r.addFinding(f, q, &found, ifAppliedNow)
 	}
 	return nil
@@ -211,7 +247,9 @@ func (r *replayRun) compareNow(f *flowCount, names []string) (*verdict.Question,
 		return q, denied, err
 	}
 	working := *f
-	working.allowed = true
+	if working.allowed = true; f.onlyOpen {
+		working.proxied = was.proxies()
+	}
 	found, err := r.compare(&working, q, was)
 	if found.unexplained {
 		return q, finding{was: Denied, is: Denied}, err

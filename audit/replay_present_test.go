@@ -174,3 +174,21 @@ func TestReplayOfEndpointsInAuditMode(t *testing.T) {
 		}
 	}
 }
+
+func TestReplayJudgesOpenConnectionsOnce(t *testing.T) {
+	t.Parallel()
+	m := twoPods(t)
+	f := m.flow(m.Newest(), clientAddr, serverAddr, 80, true)
+	for _, record := range [][]flows.Flow{nil, {f}} {
+		q := recordOf(record...)
+		q.Open = []flows.Key{f.Key, f.Key}
+		if got := findings(t, m, q, podPolicy("other", "client", "ingress: [{}]")); got != "" {
+			t.Errorf("a harmless change gives %q", got)
+		}
+		q.ToNS, q.Override.Set = m.now, parse(t, podPolicy("server", "server", "ingress: [{}]"))
+		got, err := (&Auditor{Past: m}).ReplayNode(t.Context(), q)
+		if err != nil || len(got.Shares) != 1 || len(got.Shares[0].Groups) != 1 || got.Shares[0].Groups[0].Flows != 1 {
+			t.Errorf("with %d recorded flows: got %+v, %v; want one flow", len(record), got, err)
+		}
+	}
+}

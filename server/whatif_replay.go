@@ -17,6 +17,7 @@ import (
 	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
 	"github.com/varve-net/varve/audit"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/server/internal/seen"
 	"github.com/varve-net/varve/server/internal/shares"
 	"github.com/varve-net/varve/verdict"
 )
@@ -114,6 +115,12 @@ func (s whatIfService) replayCluster(ctx context.Context, req *varvev1.AuditRepl
 func (s whatIfService) replayRecord(ctx context.Context, record *nodeRecord, what audit.PolicyOverride, alone bool, progress func(judged, found int)) (*varvev1.ReplayNodeResult, error) {
 	q := s.nodeQuestion(ctx, record)
 	q.Override, q.Alone, q.Progress = what, alone, progress
+	if record.node == s.Node && !s.Archive && time.Since(time.Unix(0, record.toNS)) < time.Minute {
+		var err error
+		if q.Open, err = seen.Open(ctx, s.Log.View(), s.Node, s.Kernel.Flows); err != nil {
+			return nil, streamError(fmt.Errorf("open connections: %w", err))
+		}
+	}
 	r, err := s.auditor.ReplayNode(ctx, q)
 	if err != nil {
 		return nil, replayError(ctx, err)

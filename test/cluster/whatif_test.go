@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"net/netip"
 	"os"
 	"os/exec"
@@ -11,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"google.golang.org/protobuf/encoding/protojson"
 
@@ -152,6 +154,29 @@ func TestAnswersCoverTheCluster(t *testing.T) {
 	if c := w.replays(n2, closed, 4, "cron db denied 1", "web db denied 3"); !strings.Contains(c.Nodes[1].Problem, "records no flows") {
 		t.Errorf("at a node without a record the coverage is %v", c)
 	}
+}
+
+// A connection that is older than the period counts while it is open, and only once.
+func TestReplayJudgesOpenConnections(t *testing.T) {
+	t.Parallel()
+	w := found(t)
+	n1, n2 := w.nodes[0], w.join("n2", "--voter=false")
+	web, db := w.run(n1, "web"), w.run(n2, "db")
+	w.equal()
+	var c net.Conn
+	if err := web.NS.Do(func() (err error) {
+		c, err = new(net.Dialer).DialContext(t.Context(), "tcp", netip.AddrPortFrom(db.addrs[0], 80).String())
+		return err
+	}); err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	closed := w.whatIf("db", closeDB)
+	w.replays(n1, closed, 1, "web db denied 1")
+	later := closed + " --since " + time.Now().UTC().Format(time.RFC3339Nano)
+	w.replays(n1, later, 1, "web db denied 1")
+	_ = c.Close()
+	w.replays(n1, later, 0)
 }
 
 // The archive has the connections of a dead node, also after it has left the cluster.

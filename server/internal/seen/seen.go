@@ -1,5 +1,5 @@
 // Package seen reduces the flows of each node to the kinds of connections that policies can tell apart, and joins
-// those of all nodes for package suggest.
+// those of all nodes for package suggest. It also lists the open connections for a replay.
 package seen
 
 import (
