@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/log"
 )
 
 // Link is the connection from one workload to another on one port.
@@ -74,6 +75,14 @@ const (
 type linkHistory struct {
 	workedNS, lastNS int64 // the last allowed flow, and the last flow of any kind
 	outages          []Outage
+	last             *lastDrop // nil: there is no outage
+}
+
+// lastDrop is the newest dropped flow of a link.
+type lastDrop struct {
+	src, dst netip.Addr
+	revision log.Revision
+	allowed  log.Revision // at which the same two addresses have worked since, after a change; 0: they have not
 }
 
 // trend answers questions about the whole record: how much was seen when, and since when a
@@ -128,17 +137,25 @@ func (t *trend) note(b *block) {
 		h.lastNS = max(h.lastNS, f.LastNS)
 		if f.Verdict != Dropped {
 			at.Allowed += f.Count
-			h.workedNS = max(h.workedNS, f.LastNS)
+			h.allow(f)
 			continue
 		}
 		at.refuse(h.drop(f), f.Count)
 	}
 }
 
+// allow adds an allowed flow.
+func (h *linkHistory) allow(f *Flow) {
+	h.workedNS = max(h.workedNS, f.LastNS)
+	if d := h.last; d != nil && d.src == f.Src && d.dst == f.Dst && f.FirstRevision > d.revision {
+		d.allowed = f.LastRevision
+	}
+}
+
 // drop adds a dropped flow to the current outage, or begins a new one.
 func (h *linkHistory) drop(f *Flow) *Outage {
 	n := len(h.outages)
-	if n == 0 || h.over(&h.outages[n-1], f.FirstNS) {
+	if n == 0 || h.over(&h.outages[n-1], f) {
 		if n == maxOutages {
 			h.outages = slices.Delete(h.outages, 0, 1)
 		}
@@ -148,12 +165,20 @@ func (h *linkHistory) drop(f *Flow) *Outage {
 	s := &h.outages[n-1]
 	s.ToNS, s.Drops, s.Reason, s.Side = max(s.ToNS, f.LastNS), s.Drops+f.Count, f.Reason, f.Direction
 	s.Request = f.Request
+	if h.last == nil {
+		h.last = new(lastDrop)
+	}
+	*h.last = lastDrop{src: f.Src, dst: f.Dst, revision: f.LastRevision}
 	return s
 }
 
-// over reports whether a drop at atNS belongs to a new outage.
-func (h *linkHistory) over(last *Outage, atNS int64) bool {
-	return h.workedNS > last.ToNS+recoveryTime || h.workedNS > last.ToNS && atNS > last.ToNS+10*recoveryTime
+// over reports whether a dropped flow belongs to a new outage.
+func (h *linkHistory) over(last *Outage, f *Flow) bool {
+	// An allowed flow at the revision of a drop proves nothing: one side may allow what the other refuses.
+	if h.last.allowed != 0 && f.FirstRevision > h.last.allowed {
+		return true
+	}
+	return h.workedNS > last.ToNS+recoveryTime || h.workedNS > last.ToNS && f.FirstNS > last.ToNS+10*recoveryTime
 }
 
 // forget removes the tenth of the links that have been idle longest.

@@ -76,7 +76,7 @@ func (x *requestHistories) note(f *Flow) *Outage {
 		return h.drop(f)
 	}
 	h.repeated = h.workedNS != 0 || f.Count > 1
-	h.workedNS = max(h.workedNS, f.LastNS)
+	h.allow(f)
 	return nil
 }
 

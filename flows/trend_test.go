@@ -1,10 +1,13 @@
 package flows
 
 import (
+	"net/netip"
+	"slices"
 	"testing"
 	"time"
 
 	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/log"
 )
 
 func TestWorkload(t *testing.T) {
@@ -50,6 +53,36 @@ func TestOutages(t *testing.T) {
 		slots := s.Slots(at(0), at(30*time.Minute), 3)
 		if want := []Slot{{Allowed: 1, Refused: 1, Broken: 2}, {Allowed: 1}, {Broken: 1}}; slots[0] != want[0] || slots[1] != want[1] || slots[2] != want[2] {
 			t.Errorf("%s: %+v, want %+v", name, slots, want)
+		}
+	}
+}
+
+// If the same two pods work between two changes, they have two outages, however short the time is.
+func TestOutageEndsWhenItsPodsWork(t *testing.T) {
+	type step struct {
+		verdict  Verdict
+		pod      byte
+		revision log.Revision
+	}
+	for name, c := range map[string]struct {
+		steps []step
+		want  []bool // for each outage, whether it is broken
+	}{
+		"twice":                        {[]step{{Forwarded, 1, 1}, {Dropped, 1, 2}, {Forwarded, 1, 3}, {Dropped, 1, 4}}, []bool{true, true}},
+		"refused at first":             {[]step{{Dropped, 1, 2}, {Forwarded, 1, 3}, {Dropped, 1, 4}}, []bool{false, true}},
+		"another pod works":            {[]step{{Dropped, 1, 2}, {Forwarded, 2, 3}, {Dropped, 1, 4}}, []bool{false}},
+		"only the client's side works": {[]step{{Dropped, 1, 2}, {Forwarded, 1, 3}, {Dropped, 1, 3}, {Dropped, 1, 4}}, []bool{false}},
+	} {
+		s := &Store{trend: newTrend()}
+		for i, step := range c.steps {
+			at := int64(i+1) * int64(time.Second)
+			key := Key{Src: netip.AddrFrom4([4]byte{10, 0, 0, step.pod}), SrcName: "shop/web", DstName: "shop/db", Verdict: step.verdict}
+			s.trend.note(&block{flows: []Flow{{Key: key, FirstNS: at, LastNS: at, FirstRevision: step.revision, LastRevision: step.revision, Count: 1}}})
+		}
+		var got []bool
+		s.Outages(0, int64(time.Hour), func(_ Link, o Outage) { got = append(got, o.Broken()) })
+		if !slices.Equal(got, c.want) {
+			t.Errorf("%s: got %v, want %v", name, got, c.want)
 		}
 	}
 }

@@ -84,18 +84,12 @@ func (s trafficService) explainLine(ctx context.Context, way traffic.Edge, refus
 	}); i >= 0 {
 		flow = requests[i]
 	}
-	out := s.explain(ctx, flow)
-	// A pod that has replaced another one was refused from its start. The change that broke the line hit its predecessor.
-	if flip := out.Why.GetFlip(); flip.GetBefore() == audit.Absent.String() && flow.Verdict == flows.Dropped {
-		first, err := s.firstDrop(ctx, flow)
-		if err != nil {
-			return nil, err
-		}
-		if first != nil && first.FirstNS < flip.TimeUnixNs {
-			if earlier := s.explain(ctx, first); explanationRank(earlier, "") == explainsBroken {
-				out = earlier
-			}
-		}
+	out, err := s.explainAt(ctx, flow, span)
+	if err == nil && out.Ended != nil {
+		out, err = s.stillRefused(ctx, way, flow, span, out)
+	}
+	if err != nil {
+		return nil, err
 	}
 	for _, r := range requests {
 		if r.Request.IsDNS() {
@@ -107,67 +101,66 @@ func (s trafficService) explainLine(ctx context.Context, way traffic.Edge, refus
 	return out, nil
 }
 
-// firstDrop returns the first dropped flow of the outage to which f belongs, or nil if its link has never worked.
-func (s trafficService) firstDrop(ctx context.Context, f *flows.Flow) (first *flows.Flow, err error) {
-	link, refused := f.Link(), refusalProto(&f.Request).GetText()
-	var fromNS int64
-	s.Flows.Outages(f.LastNS, f.LastNS, func(l flows.Link, o flows.Outage) {
-		if l == link && o.Broken() && refusalProto(&o.Request).GetText() == refused {
-			fromNS = o.FromNS
-		}
-	})
-	if fromNS == 0 {
-		return nil, nil
-	}
-	err = s.Flows.Read(ctx, fromNS, fromNS, func(g *flows.Flow) error {
-		if first == nil && g.Verdict == flows.Dropped && g.Link() == link && refusalProto(&g.Request).GetText() == refused {
-			first = new(*g)
-		}
-		return nil
-	}, nil)
-	return first, err
-}
-
 // logKnows reports whether the reason for a drop follows from the log.
 func logKnows(r abi.Reason) bool {
 	return r.ByPolicy() || r == abi.NoBackend || r == abi.OutsideRange || r == abi.NoService
 }
 
-// explain returns the reason for a flow's verdict, at the revision in force at that time.
-func (s trafficService) explain(ctx context.Context, f *flows.Flow) *varvev1.ExplainTrafficResponse {
-	out := &varvev1.ExplainTrafficResponse{
-		From:       cmp.Or(f.SrcName, f.Src.String()),
-		To:         cmp.Or(f.DstName, f.Dst.String()),
-		SeenUnixNs: f.LastNS,
-		Node:       s.Node,
-		Refusal:    refusalProto(&f.Request),
-	}
-	dropped := f.Verdict == flows.Dropped
-	if out.Refusal != nil && !f.Reason.ByPolicy() {
-		out.Problem = fmt.Sprintf("This is not caused by a policy. The proxy could not read what the client sent: %s.", cmp.Or(f.Request.Problem, f.Reason.String()))
-		return out
+// judge returns the log's answer for a flow, at the revision in force at that time. If it has none, problem says why.
+func (s trafficService) judge(ctx context.Context, f *flows.Flow) (why *audit.Why, problem string) {
+	dropped, request := f.Verdict == flows.Dropped, f.Request.Kind() != ""
+	if request && !f.Reason.ByPolicy() {
+		return nil, fmt.Sprintf("This is not caused by a policy. The proxy could not read what the client sent: %s.", cmp.Or(f.Request.Problem, f.Reason.String()))
 	}
 	if dropped && !logKnows(f.Reason) {
-		out.Problem = fmt.Sprintf("This is not caused by a policy. The packets were dropped for this reason: %s.", f.Reason)
-		return out
+		return nil, fmt.Sprintf("This is not caused by a policy. The packets were dropped for this reason: %s.", f.Reason)
 	}
-	why, err := s.why(ctx, f, audit.Question{From: out.From, To: out.To, Port: audit.Port{Protocol: f.Protocol, Number: f.Port}, TimeNS: f.LastNS})
+	why, err := s.why(ctx, f, questionOf(f))
 	switch {
 	case err != nil:
-		out.Problem = err.Error()
-		return out
-	case out.Refusal != nil && why.Outcome == audit.Allowed:
-		out.Problem = "The rules allow what the record has of this. It was refused for something else: " +
+		return nil, err.Error()
+	case request && why.Outcome == audit.Allowed:
+		return nil, "The rules allow what the record has of this. It was refused for something else: " +
 			cmp.Or(f.Request.Problem, "the record lacks queries, headers, and TLS connections without a server name") + "."
-		return out
 	case dropped && why.Outcome == audit.Allowed:
-		out.Problem = fmt.Sprintf("The log does not explain this drop (%s): it allows the connection at revision %d.", f.Reason, why.Revision)
-		return out
+		return nil, fmt.Sprintf("The log does not explain this drop (%s): it allows the connection at revision %d.", f.Reason, why.Revision)
+	}
+	return why, ""
+}
+
+// questionOf returns the question that the log answers about a flow.
+func questionOf(f *flows.Flow) audit.Question {
+	q := audit.Question{
+		From:   cmp.Or(f.SrcName, f.Src.String()),
+		To:     cmp.Or(f.DstName, f.Dst.String()),
+		Port:   audit.Port{Protocol: f.Protocol, Number: f.Port},
+		TimeNS: f.LastNS,
+	}
+	q.Request, q.ServerName, q.DNSName = audit.Asked(&f.Request)
+	return q
+}
+
+// explainAt explains a flow. For a dropped one it also says what has become of its outage at the end of a span.
+func (s trafficService) explainAt(ctx context.Context, f *flows.Flow, span *span) (*varvev1.ExplainTrafficResponse, error) {
+	q := questionOf(f)
+	out := &varvev1.ExplainTrafficResponse{From: q.From, To: q.To, SeenUnixNs: f.LastNS, Node: s.Node, Refusal: refusalProto(&f.Request)}
+	why, problem := s.judge(ctx, f)
+	if why == nil {
+		out.Problem = problem
+		return out, nil
+	}
+	var err error
+	if f.Verdict == flows.Dropped {
+		if why, err = s.addOutages(ctx, out, f, why, span); err != nil {
+			out.Problem, out.Ended, out.Earlier = err.Error(), nil, nil
+			return out, ctx.Err()
+		}
+		out.From, out.To = why.Question.From, why.Question.To
 	}
 	view, err := s.Past.View(ctx, why.Revision)
 	if err != nil {
 		out.Problem = err.Error()
-		return out
+		return out, ctx.Err()
 	}
 	out.Why = whyProto(view, why)
 	out.Policies = sourceProtos(traffic.Deciding(view, why.Answer))
@@ -175,12 +168,11 @@ func (s trafficService) explain(ctx context.Context, f *flows.Flow) *varvev1.Exp
 	if why.FlipEvent != nil {
 		out.Before = s.previousPolicy(ctx, why)
 	}
-	return out
+	return out, nil
 }
 
 // why asks the log about a flow, at the revision that decided it.
 func (s trafficService) why(ctx context.Context, f *flows.Flow, q audit.Question) (*audit.Why, error) {
-	q.Request, q.ServerName, q.DNSName = audit.Asked(&f.Request)
 	why, err := s.auditor.Why(ctx, q, f.LastRevision)
 	if err != nil {
 		return nil, err
@@ -210,19 +202,28 @@ const (
 	explainsNothing = iota
 	explainsAllowed
 	explainsOther // another refusal than the one that the caller has asked about
+	explainsEnded
+	explainsOtherBroken
 	explainsRefused
 	explainsBroken
 )
 
 func explanationRank(e *varvev1.ExplainTrafficResponse, refusalText string) int {
+	flip := e.GetWhy().GetFlip()
+	broken := flip != nil && flip.Before != "absent" && e.Ended == nil
+	other := refusalText != "" && e.GetRefusal().GetText() != refusalText
 	switch {
 	case e == nil:
 		return explainsNothing
 	case e.Why.GetOutcome() == "allowed":
 		return explainsAllowed
-	case refusalText != "" && e.Refusal.GetText() != refusalText:
+	case other && broken:
+		return explainsOtherBroken
+	case other:
 		return explainsOther
-	case e.Why.GetFlip() != nil && e.Why.Flip.Before != "absent":
+	case e.Ended != nil:
+		return explainsEnded
+	case broken:
 		return explainsBroken
 	}
 	return explainsRefused

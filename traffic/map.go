@@ -79,9 +79,19 @@ func Map(ctx context.Context, record *flows.Store, names *Names, view fsm.View, 
 	if err != nil {
 		return nil, err
 	}
+	type subject struct {
+		link    flows.Link
+		request string
+	}
+	newest := map[subject]flows.Outage{}
 	record.Outages(fromNS, toNS, func(l flows.Link, s flows.Outage) {
+		if key := (subject{l, s.Request.String()}); s.FromNS >= newest[key].FromNS {
+			newest[key] = s
+		}
+	})
+	for key, s := range newest {
 		// If several links become one way, use the times of the one that worked.
-		for _, line := range refused[l] {
+		for _, line := range refused[key.link] {
 			if s.Broken() && line.WorkedNS == 0 || s.Broken() == (line.WorkedNS != 0) && s.FromNS < line.SinceNS {
 				line.SinceNS, line.WorkedNS = s.FromNS, s.WorkedNS
 				if s.Request != line.Request {
@@ -89,7 +99,7 @@ func Map(ctx context.Context, record *flows.Store, names *Names, view fsm.View, 
 				}
 			}
 		}
-	})
+	}
 	return lines, nil
 }
 

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/varve-net/varve/api"
 	"github.com/varve-net/varve/internal/testns"
 	"github.com/varve-net/varve/server/offline"
 	"github.com/varve-net/varve/ui"
@@ -23,22 +24,34 @@ func serve(t *testing.T, s shape) string {
 	if err := s.write(dir); err != nil {
 		t.Fatal(err)
 	}
+	return pageOf(t, clientOf(t, dir))
+}
+
+// clientOf returns a client that answers from a state directory.
+func clientOf(t *testing.T, dir string) *api.Client {
+	t.Helper()
 	archive, err := offline.Serve(t.Context(), offline.Config{Path: dir, Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = archive.Close() })
-	client, err := archive.Client()
+	c, err := archive.Client()
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(client.Close)
+	t.Cleanup(c.Close)
+	return c
+}
+
+// pageOf serves the page, and returns a link to it.
+func pageOf(t *testing.T, c *api.Client) string {
+	t.Helper()
 	web := httptest.NewUnstartedServer(nil)
 	page := ui.New(web.Listener.Addr().String(), false)
 	web.Config.Handler = page.Handler()
 	web.Start()
 	t.Cleanup(web.Close)
-	return web.URL + page.Link(ui.Rights{API: client.Proxy()})
+	return web.URL + page.Link(ui.Rights{API: c.Proxy()})
 }
 
 // The page must show which connections fail, whose change caused it, which rule is missing, and what

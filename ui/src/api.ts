@@ -29,6 +29,7 @@ export interface Way {
   refusedBy: "egress" | "ingress";
   since: number; // time of the first drop
   worked: number; // last time that it worked before the drops; 0: never
+  over?: boolean; // the log says that its last outage has ended
   refusal?: Refusal; // set if a proxy has refused something on the open connection
 }
 
@@ -194,7 +195,17 @@ export interface Answer {
   revision: number;
   sides: Side[];
   events: LogEvent[];
-  flip?: { time: number; before: string; reason: string; event?: LogEvent; expired?: string }; // expired: a DNS name
+  flip?: Flip;
+}
+
+/** Flip is a change of an Answer. */
+export interface Flip {
+  time: number;
+  before: string;
+  after: string;
+  reason: string;
+  event?: LogEvent;
+  expired?: string; // a DNS name
 }
 
 /** Explanation is the Answer about a recorded flow. */
@@ -209,6 +220,8 @@ export interface Explanation extends Answer {
   before?: Source;
   requests: Request[];
   questions: Request[]; // to DNS
+  ended?: Flip; // ended the outage that flip began
+  earlier: Flip[]; // began the outages before it
   refusal?: Refusal;
 }
 
@@ -455,6 +468,18 @@ export async function getTimeline(since: string, until: string, parts: number, s
   };
 }
 
+function flip(f: Json): Flip {
+  return {
+    time: ms(f.timeUnixNs),
+    before: f.before ?? "",
+    after: f.after ?? "",
+    reason: f.reason ?? "",
+    event: f.event && logEvent(f.event),
+    // With a trigger, the event is the change of policy that kept the name from being looked up again.
+    expired: f.trigger ? undefined : f.expired?.[0]?.name?.replace(/\.$/, ""),
+  };
+}
+
 function answer(why: Json): Answer {
   return {
     outcome: why.outcome ?? "",
@@ -464,14 +489,7 @@ function answer(why: Json): Answer {
     revision: num(why.revision),
     sides: list(why.sides).map((s) => ({ direction: s.direction ?? "", subject: s.subject ?? "", allowed: s.allowed ?? false, reason: s.reason ?? "" })),
     events: list(why.events).map(logEvent),
-    flip: why.flip && {
-      time: ms(why.flip.timeUnixNs),
-      before: why.flip.before ?? "",
-      reason: why.flip.reason ?? "",
-      event: why.flip.event && logEvent(why.flip.event),
-      // With a trigger, the event is the change of policy that kept the name from being looked up again.
-      expired: why.flip.trigger ? undefined : why.flip.expired?.[0]?.name?.replace(/\.$/, ""),
-    },
+    flip: why.flip && flip(why.flip),
   };
 }
 
@@ -494,6 +512,8 @@ export async function explain(way: Pick<Way, "from" | "to" | "port" | "refusal">
     before: r.before && source(r.before),
     requests: list(r.requests).map(request),
     questions: list(r.questions).map(request),
+    ended: r.ended && flip(r.ended),
+    earlier: list(r.earlier).map(flip),
     refusal: refusal(r.refusal),
   };
 }

@@ -1,13 +1,13 @@
 // What broke each connection. The log answers that, as for `varve audit why`. Nothing here looks at what else happened at that time.
 import { computed, effect, signal } from "@preact/signals";
-import { explain, outsideServers, type Break, type Explanation, type LogEvent, type Way } from "./api";
+import { explain, outsideServers, type Break, type Explanation, type Flip, type LogEvent, type Way } from "./api";
 import { corrections, moment, picture, timeline, traffic } from "./data";
 import type { Line } from "./model";
 import { losses } from "./services";
 
 /** Cause is what the log says about a refused connection. */
 export type Cause =
-  | { is: "event"; event: LogEvent } // this event changed it from allowed to denied
+  | { is: "event"; event: LogEvent; time: number } // this event changed it from allowed to denied
   | { is: "expiry"; name: string; time: number } // the address of a DNS name expired
   | { is: "new"; event: LogEvent } // it has been denied since this event created one of its ends
   | { is: "unknown"; reason: string }
@@ -28,13 +28,16 @@ interface Question {
 interface Answer {
   explanation?: Explanation;
   error?: string;
+  revision: number; // of the map when it was asked
 }
 
 const answers = signal(new Map<string, Answer>()); // by key, the oldest first
 
-/** keyOf is the same for a line of the present and its break on the timeline. An earlier moment may have had another cause. */
-const keyOf = (w: Way | Break, at = 0) => `${w.from} ${w.to} ${w.port} ${w.since} ${at}`;
+/** keyOf has the moment, since an answer holds only for it. A break is asked about at its last drop. */
+const keyOf = (w: Way | Break, at: number | "break" = 0) => `${w.from} ${w.to} ${w.port} ${w.since} ${at}`;
 const lineKey = (w: Way) => keyOf(w, traffic.value?.past ? traffic.value.revision : 0);
+
+const breakKey = (b: Break) => keyOf(b, "break");
 
 /** inTurns takes one item of each group, then the next of each, until it has enough. */
 function inTurns<T>(items: T[], groupOf: (item: T) => string, enough: number): T[] {
@@ -51,7 +54,7 @@ function inTurns<T>(items: T[], groupOf: (item: T) => string, enough: number): T
 export const refuser = (w: Way) => `${w.refusedBy} ${w.refusedBy === "egress" ? w.from : w.to}`;
 
 /** The record has a connection to a service under the name of its backend. So only the log knows whether one that got no backend worked before. */
-const mayBeBroken = (w: Way) => w.refused > 0 && (w.worked > 0 || w.to.startsWith("service ") || w.to === outsideServers || (!w.refusal && !w.reason.startsWith("policy")));
+const mayBeBroken = (w: Way) => w.refused > 0 && (w.worked > 0 || w.allowed > 0 || w.to.startsWith("service ") || w.to === outsideServers || (!w.refusal && !w.reason.startsWith("policy")));
 const ofService = new Set(["no-service", "no-port", "no-backend", "no-local-backend", "source-range", "not-announced"]);
 
 /** newestFirst gives the same order at each update, so that the same lines are asked about. */
@@ -61,8 +64,9 @@ const questions = computed<Map<string, Question>>(() => {
   const t = traffic.value;
   if (!t) return new Map();
   const ways = t.ways.filter(mayBeBroken).sort((a, b) => Number(b.worked > 0) - Number(a.worked > 0) || newestFirst(a, b));
-  const outdated = (a: Answer) => !t.past && (a.explanation?.revision ?? 0) < t.revision;
-  const ofLines = inTurns(ways, (w) => `${refuser(w)} ${w.worked > 0}`, most.lines).map((way): Question => ({
+  const outdated = (a: Answer) => !t.past && a.revision < t.revision;
+  const others = t.ways.filter((w) => w.refused > 0 && !mayBeBroken(w)).sort(newestFirst); // the log may allow them by now
+  const ofLines = [...inTurns(ways, (w) => `${refuser(w)} ${w.worked > 0}`, most.lines), ...others].slice(0, most.lines).map((way): Question => ({
     key: lineKey(way),
     way,
     at: moment(t.past ? Math.ceil(t.to) : 0),
@@ -72,7 +76,7 @@ const questions = computed<Map<string, Question>>(() => {
   const all = new Map(ofLines.map((q) => [q.key, q]));
   const breaks = (timeline.value?.breaks ?? []).filter((b) => !all.has(keyOf(b))).sort(newestFirst);
   for (const b of inTurns(breaks, (b) => String(Math.floor(b.since / 10_000)), most.breaks)) {
-    all.set(keyOf(b), { key: keyOf(b), way: b, at: moment(Math.ceil(b.until)), seconds: 1, outdated: (a) => b.until >= t.from && outdated(a) });
+    all.set(breakKey(b), { key: breakKey(b), way: b, at: moment(Math.ceil(b.until)), seconds: 1, outdated: (a) => b.until >= t.from && outdated(a) });
   }
   return all;
 });
@@ -91,7 +95,8 @@ function askNext(): void {
 }
 
 async function ask(q: Question): Promise<void> {
-  const answer = await explain(q.way, q.at, q.seconds).then((explanation): Answer => ({ explanation }), (e: Error): Answer => ({ error: e.message }));
+  const revision = traffic.peek()?.revision ?? 0;
+  const answer = await explain(q.way, q.at, q.seconds).then((explanation): Answer => ({ explanation, revision }), (e: Error): Answer => ({ error: e.message, revision }));
   running.delete(q.key);
   answers.value = new Map([...[...answers.peek()].filter(([key]) => key !== q.key).slice(1 - most.kept), [q.key, answer]]);
   askNext();
@@ -112,12 +117,14 @@ export function startAsking(): void {
   });
   effect(() => {
     const found = new Map<Way, Partial<Way>>();
-    for (const w of traffic.value?.ways.filter(mayBeBroken) ?? []) {
+    for (const w of traffic.value?.ways.filter((w) => w.refused > 0) ?? []) {
       const e = explanationOf(w);
-      if (!w.worked && causeOf(w).is === "event" && ofService.has(e!.reason)) found.set(w, { worked: w.since });
+      const correct = (better: Partial<Way>) => found.set(w, { ...found.get(w), ...better });
+      if (e?.ended) correct({ over: true });
+      if (!w.worked && causeOf(w).is === "event" && (w.allowed > 0 || ofService.has(e!.reason))) correct({ worked: w.since });
       // A packet of an open connection is dropped where it is seen first, whichever side's policy has changed.
       const sides = e?.reason === "policy" ? e.sides.filter((s) => !s.allowed).map((s) => s.direction as Way["refusedBy"]) : [];
-      if (sides[0] && !sides.includes(w.refusedBy)) found.set(w, { refusedBy: sides[0] });
+      if (sides[0] && !sides.includes(w.refusedBy)) correct({ refusedBy: sides[0] });
     }
     if (found.size || corrections.peek().size) corrections.value = found;
   });
@@ -128,10 +135,14 @@ export function startAsking(): void {
 export function causeIn({ problem, outcome, flip }: Explanation): Cause {
   if (problem) return { is: "unknown", reason: problem };
   if (outcome === "allowed") return { is: "unknown", reason: "The log allows the last connection that was recorded." };
+  return causeOfFlip(flip);
+}
+
+function causeOfFlip(flip?: Flip): Cause {
   if (!flip?.event) return { is: "unknown", reason: "The log has denied it since its oldest record." };
   if (flip.expired) return { is: "expiry", name: flip.expired, time: flip.time };
   if (!flip.event.kept) return { is: "unknown", reason: "The log has deleted the event." };
-  return { is: flip.before === "absent" ? "new" : "event", event: flip.event };
+  return flip.before === "absent" ? { is: "new", event: flip.event } : { is: "event", event: flip.event, time: flip.time };
 }
 
 function causeAt(key: string): Cause {
@@ -140,12 +151,12 @@ function causeAt(key: string): Cause {
   return a.explanation ? causeIn(a.explanation) : { is: "unknown", reason: a.error ?? "" };
 }
 
-const explanationOf = (w: Way) => answers.value.get(lineKey(w))?.explanation;
+export const explanationOf = (w: Way) => answers.value.get(lineKey(w))?.explanation;
 
 export const causeOf = (w: Way): Cause => causeAt(lineKey(w));
 
 /** undecided is true while the page waits for the log to say whether a refused connection was allowed before. */
-export const undecided = computed(() => [...questions.value.values()].some((q) => "worked" in q.way && !answers.value.has(q.key)));
+export const undecided = computed(() => [...questions.value.values()].some((q) => "worked" in q.way && mayBeBroken(q.way) && !answers.value.has(q.key)));
 
 /** explained returns a connection with the request or name that its cause is about. */
 export function explained(w: Way): Way {
@@ -155,8 +166,9 @@ export function explained(w: Way): Way {
 
 /** blamed has the events that broke a connection of the map or the timeline, or a service, by revision. */
 export const blamed = computed<Map<number, LogEvent>>(() => {
-  const keys = [...questions.value.keys(), ...(timeline.value?.breaks.map((b) => keyOf(b)) ?? [])];
-  const events = [...losses.value, ...keys.map(causeAt).flatMap((c) => (c.is === "event" ? c.event : []))];
+  const keys = [...questions.value.keys(), ...(timeline.value?.breaks.flatMap((b) => [keyOf(b), breakKey(b)]) ?? [])];
+  const earlier = keys.flatMap((key) => answers.value.get(key)?.explanation?.earlier ?? []).map(causeOfFlip);
+  const events = [...losses.value, ...[...keys.map(causeAt), ...earlier].flatMap((c) => (c.is === "event" ? c.event : []))];
   return new Map(events.map((e) => [e.revision, e]));
 });
 

@@ -1,5 +1,5 @@
 // Short texts for the events of the log.
-import type { LogEvent } from "./api";
+import type { Flip, LogEvent } from "./api";
 import type { Cause } from "./causes";
 import { when, who } from "./text";
 
@@ -18,20 +18,30 @@ export const verbOf = (e: LogEvent): string => /-(created|deleted)$/.exec(e.kind
 /** deed says who did what to break a connection: "anna changed policy shop/db". */
 export const deed = (e: LogEvent): string => `${who(e.actor)} ${topicOf(e) === "dns" ? "closed the address of a DNS name" : `${verbOf(e)} ${objectOf(e)}`}`;
 
-/** because ends a sentence that says since when a connection is refused, and says why, or that this is not known. */
-export function because(c: Cause, since: number): string {
+/**
+ * beginning says when an outage began, and why. A time that stands with a cause is from the same answer of the log.
+ * firstDrop is from the flow record, and stands alone.
+ */
+export function beginning(word: string, c: Cause, firstDrop: number): string {
+  const seen = `Drops began at ${when(firstDrop)}.`;
   switch (c.is) {
     case "event":
-      return Math.abs(since - c.event.time) < 120_000 ? `, when ${deed(c.event)}.` : `, after ${deed(c.event)} at ${when(c.event.time)}.`;
+      return `${word} ${when(c.time)}, ${c.time === c.event.time ? `when ${deed(c.event)}` : `after ${deed(c.event)} at ${when(c.event.time)}`}.`;
     case "expiry":
-      return `, after the address of ${c.name} expired at ${when(c.time)}.`;
+      return `${word} ${when(c.time)}, when the address of ${c.name} expired.`;
     case "new":
-      return `. It has been denied from the start, when ${deed(c.event)} at ${when(c.event.time)}.`;
+      return `Denied from the start, when ${deed(c.event)} at ${when(c.event.time)}.`;
     case "unknown":
-      return `. The cause is not known. ${c.reason}`;
+      return `${seen} The cause is not known. ${c.reason}`;
     case "asking":
-      return ". The cause is not known yet: asking the log …";
+      return `${seen} The cause is not known yet: asking the log …`;
     case "unasked":
-      return ". The cause is not known.";
+      return `${seen} The cause is not known.`;
   }
+}
+
+/** ending says when an outage ended, and why. */
+export function ending({ time, after, event }: Flip): string {
+  const cause = event?.kept ? `, when ${who(event.actor)} ${verbOf(event)} ${objectOf(event)}` : "";
+  return after === "absent" ? `One of its ends has been gone since ${when(time)}${cause}.` : `Repaired at ${when(time)}${cause}.`;
 }

@@ -1,7 +1,7 @@
 // The data of the map: spots for workloads and others, and one line between two spots for all ports.
 import type { Party, Traffic, Way } from "./api";
 
-export type Standing = "ok" | "refused" | "broken";
+export type Standing = "ok" | "over" | "refused" | "broken";
 
 export interface Spot extends Party {
   ns: string; // namespace; "" for everything outside
@@ -28,9 +28,9 @@ export interface Scene {
   byId: Map<string, Line>;
 }
 
-export const standingOf = (w: Way): Standing => (w.refused === 0 ? "ok" : w.worked > 0 ? "broken" : "refused");
+export const standingOf = (w: Way): Standing => (w.refused === 0 ? "ok" : w.over ? "over" : w.worked > 0 ? "broken" : "refused");
 
-const rank: Record<Standing, number> = { ok: 0, refused: 1, broken: 2 };
+const rank: Record<Standing, number> = { ok: 0, over: 1, refused: 2, broken: 3 };
 
 function spot(p: Party, gone: boolean): Spot {
   const slash = p.kind === "workload" ? p.name.indexOf("/") : -1;

@@ -1,12 +1,12 @@
 import { useEffect, useState } from "preact/hooks";
 import { explain, type Explanation, type Request, type Source, type Way } from "./api";
 import { Close, Command, Copy } from "./buttons";
-import { cases, causeIn, causeOf, explained, refuser, undecided, type Cause } from "./causes";
+import { cases, causeIn, causeOf, explained, explanationOf, refuser, undecided, type Cause } from "./causes";
 import { Changes } from "./changes";
 import { Code, difference, type CodeLine } from "./code";
 import { Covered, SilentNodes } from "./coverage";
 import { coverage, moment, now, picture, seconds, selected, timeline, traffic } from "./data";
-import { because, deed } from "./events";
+import { beginning, deed, ending } from "./events";
 import { standingOf, type Line, type Spot } from "./model";
 import { ServiceCards, ServiceRows } from "./services";
 import { nothing, show, view, write } from "./state";
@@ -25,7 +25,12 @@ export function Panel() {
   );
 }
 
-const chips = { ok: "✓ Allowed", refused: "✕ Refused", broken: "✕ Broken" };
+const chips = { ok: "✓ Allowed", refused: "✕ Refused", broken: "✕ Broken", drops: "✕ Had drops", repaired: "✓ Repaired", gone: "Gone" };
+const chipOfEnd = (e?: Explanation) => (e?.ended?.after === "absent" ? "gone" : "repaired");
+
+/** isDenied reports whether the log denies a connection at this moment. Without that, the page knows only of earlier drops. */
+const isDenied = (e?: Explanation) => e?.outcome === "denied" && !e.ended;
+
 const Chip = ({ standing }: { standing: keyof typeof chips }) => <span class={`chip ${standing}`}>{chips[standing]}</span>;
 
 function Name({ of }: { of: string }) {
@@ -38,12 +43,12 @@ function Name({ of }: { of: string }) {
   );
 }
 
-function Row({ line, note }: { line: Line; note?: string }) {
+function Row({ line, way, note }: { line: Line; way?: Way; note?: string }) {
   return (
     <li>
-      <button onClick={() => show({ ...nothing, from: line.from, to: line.to }, true)}>
+      <button onClick={() => show({ ...nothing, from: line.from, to: line.to, port: way?.port ?? "" }, true)}>
         <span class="n">{line.from} → {line.to}</span>
-        <span class="r">{count(line.count)}</span>
+        <span class="r">{count(way?.refused ?? line.count)}</span>
         {note && <small>{note}</small>}
       </button>
     </li>
@@ -72,6 +77,7 @@ function Overview() {
   const isAsked = (c: Line[]) => causeOf(c[0]!.ways[0]!).is !== "unasked";
   const [asked, unasked] = [broken.filter(isAsked), broken.filter((c) => !isAsked(c)).flat()];
   const refused = s.lines.filter((l) => l.standing === "refused").sort((a, b) => b.count - a.count);
+  const over = s.lines.flatMap((l) => l.ways.filter((w) => w.over).map((way) => ({ l, way }))).sort((a, b) => b.way.since - a.way.since);
   const calm = traffic.value!.emptyServices.length ? "No recorded connection is broken" : "Nothing is broken";
   const at = view.value.at || now();
   const last = t?.breaks.filter((b) => b.since <= at).at(-1);
@@ -85,13 +91,13 @@ function Overview() {
         <>
           <p>
             {silent.length > 0 && "On the nodes that answer: "}
-            {refused.length ? "Some connections are refused, but none of them has worked since the flow record began." : "Nothing is refused."}
+            {refused.length ? "Some connections were refused, but none of them is known to have worked before." : over.length ? "Some connections were refused earlier." : "Nothing is refused."}
           </p>
           <Covered by={covered} />
           {last && (
             <div class="acts">
               <button class="btn" onClick={() => move(last.since + 1000)}>
-                <b class="bad">◆</b> {last.from} → {last.to} broke at {clock(last.since)}
+                <b class="bad">◆</b> {last.from} → {last.to} had drops from {clock(last.since)}
               </button>
             </div>
           )}
@@ -107,15 +113,21 @@ function Overview() {
       )}
       {unasked.length > 0 && (
         <>
-          <h2 id="unasked">Also broken, cause not known <small>{full(unasked.length)}</small></h2>
-          <p>There are too many lines to ask the log about each. Click one for its cause, or go through all with <kbd>d</kbd>.</p>
+          <h2 id="unasked">Also had drops, cause not known <small>{full(unasked.length)}</small></h2>
+          <p>There are too many lines to ask the log about each, so some may be repaired. Click one for its cause, or go through all with <kbd>d</kbd>.</p>
           <ul class="rows">{unasked.slice(0, 5).map((l) => <Row key={l.id} line={l} />)}</ul>
+        </>
+      )}
+      {over.length > 0 && (
+        <>
+          <h2 id="over">No longer refused <small>{full(over.length)}</small></h2>
+          <ul class="rows">{over.slice(0, 12).map(({ l, way }) => <Row key={`${l.id} ${way.port}`} line={l} way={way} note={pastOutage(way, causeOf(way), explanationOf(way))} />)}</ul>
         </>
       )}
       <ServiceRows />
       {refused.length > 0 && (
         <>
-          <h2>Always refused <small>in {long(seconds() * 1000)}</small></h2>
+          <h2>Refused <small>in {long(seconds() * 1000)}</small></h2>
           <ul class="rows">{refused.slice(0, 12).map((l) => <Row key={l.id} line={l} note={l.ways[0]!.refusal ? `${refusals(l.count, l.ways[0]!.refusal)}: ${l.ways[0]!.refusal.text}` : l.ways[0]!.reason} />)}</ul>
         </>
       )}
@@ -124,17 +136,24 @@ function Overview() {
   );
 }
 
-/** headline says what no longer works. */
-function headline({ from, to, refusal }: Way): string {
+/** pastOutage says from when to when a connection was refused. */
+function pastOutage(way: Way, cause: Cause, e?: Explanation): string {
+  const word = way.worked ? "Was broken from" : "Was denied from";
+  return `${e?.refusal ? `${e.refusal.text}: ` : ""}${beginning(word, cause, way.since)} ${e?.ended ? ending(e.ended) : ""}`;
+}
+
+/** headline says what does not work, or what did not. */
+function headline({ from, to, refusal }: Way, denied: boolean): string {
+  const cannot = denied ? "can’t" : "couldn’t";
   switch (refusal?.kind) {
     case "request":
-      return `${from} can’t send ${refusal.text} to ${to}`;
+      return `${from} ${cannot} send ${refusal.text} to ${to}`;
     case "server_name":
-      return `${from} can’t reach ${refusal.text} by TLS`;
+      return `${from} ${cannot} reach ${refusal.text} by TLS`;
     case "dns_name":
-      return `${from} can’t look up ${refusal.text}`;
+      return `${from} ${cannot} look up ${refusal.text}`;
     default:
-      return `${from} can’t reach ${to}`;
+      return `${from} ${cannot} reach ${to}`;
   }
 }
 
@@ -142,17 +161,17 @@ const ShowFlows = () => (view.value.table ? null : <button class="btn" onClick={
 
 function Broken({ lines }: { lines: Line[] }) {
   const line = lines[0]!;
-  const since = Math.min(...lines.map((l) => l.since));
   const way = explained(line.ways[0]!);
   const out = line.refusedBy === "egress";
   const { refusal } = way;
+  const denied = isDenied(explanationOf(way));
   const more = lines.length > 2 ? `${lines.length - 1} others` : lines[1] && (out ? lines[1].to : lines[1].from);
   return (
     <button class="card" onClick={() => show({ ...nothing, from: line.from, to: line.to }, true)}>
-      <Chip standing="broken" />
-      <strong>{headline(way)}</strong>
+      <Chip standing={denied ? "broken" : "drops"} />
+      <strong>{headline(way, denied)}</strong>
       <small>
-        Since {when(since)}{because(causeOf(way), since)}{" "}
+        {beginning("Since", causeOf(way), way.since)}{" "}
         {more && (lines.some((l) => refuser(l.ways[0]!) !== refuser(way)) ? `The same for ${lines.length - 1} more. ` : refusal ? `The same for ${more}. ` : out ? `Nor can it reach ${more}. ` : `Nor can ${more}. `)}
         {refusals(lines.reduce((sum, l) => sum + l.count, 0), refusal)} in the last {long(seconds() * 1000)}.
       </small>
@@ -163,7 +182,7 @@ function Broken({ lines }: { lines: Line[] }) {
 /** brief is the short form of a card. */
 function brief(line: Line, others: number): string {
   const { refusal } = explained(line.ways[0]!);
-  return `${refusal ? `${refusal.text}: ` : ""}since ${when(line.since)}${because(causeOf(line.ways[0]!), line.since)}${others ? ` The same for ${others} more.` : ""}`;
+  return `${refusal ? `${refusal.text}: ` : ""}${beginning("Since", causeOf(line.ways[0]!), line.since)}${others ? ` The same for ${others} more.` : ""}`;
 }
 
 // ---- One line ------------------------------------------------------------------
@@ -171,8 +190,7 @@ function brief(line: Line, others: number): string {
 function LinePanel({ line }: { line: Line }) {
   const v = view.value;
   const way = line.ways.find((w) => w.port === v.port) ?? line.ways[0]!;
-  const standing = standingOf(way);
-  const key = `${way.from} ${way.to} ${way.port} ${standing} ${v.at}`;
+  const key = `${way.from} ${way.to} ${way.port} ${standingOf(way)} ${v.at}`;
   const [answer, setAnswer] = useState<{ key: string; e?: Explanation; error?: string } | null>(null);
   const onCard = causeOf(way);
   useEffect(() => {
@@ -183,27 +201,31 @@ function LinePanel({ line }: { line: Line }) {
   const { e, error } = answer?.key === key ? answer : { e: undefined, error: undefined };
   const cause: Cause = e?.problem || error ? { is: "unknown", reason: "" } : e ? causeIn(e) : { is: "asking" }; // a note below has the reason
   const refusal = e ? e.refusal : way.refusal;
+  const known = e ? { ...way, over: !!e.ended } : way;
+  const standing = standingOf(known);
+  const chip = standing === "over" ? chipOfEnd(e) : standing === "broken" && !isDenied(e) ? "drops" : standing;
   return (
     <>
-      <div class="top"><Chip standing={standing} /><Close /></div>
+      <div class="top"><Chip standing={chip} /><Close /></div>
       <h1><Name of={line.from} /> → <Name of={line.to} /></h1>
-      {refusal && <p class="refusal"><b>{headline({ ...way, refusal })}.</b></p>}
+      {refusal && <p class="refusal"><b>{headline({ ...way, refusal }, isDenied(e))}.</b></p>}
       <p>
-        {standing === "broken" && <>Refused since <b>{when(way.since)}</b>{because(cause, way.since)} {refusals(way.refused, way.refusal)} in {long(seconds() * 1000)}.</>}
-        {standing === "refused" && <>{refusals(way.refused, way.refusal)} in {long(seconds() * 1000)}. It has never worked since the beginning of the flow record.{cause.is === "event" && ` It has been denied since ${deed(cause.event)} at ${when(cause.event.time)}.`}</>}
+        {standing === "broken" && <>{beginning("Refused since", cause, way.since)} {refusals(way.refused, way.refusal)} in {long(seconds() * 1000)}.</>}
+        {standing === "over" && <>{pastOutage(way, cause, e)} {refusals(way.refused, way.refusal)} in {long(seconds() * 1000)}.</>}
+        {standing === "refused" && <>{refusals(way.refused, way.refusal)} in {long(seconds() * 1000)}. It is not known to have worked before.{cause.is === "event" && ` It has been denied since ${deed(cause.event)} at ${when(cause.event.time)}.`}</>}
         {standing === "ok" && <>{count(way.allowed)} connections in {long(seconds() * 1000)}{way.audited > 0 && `, ${count(way.audited)} of them only because of audit mode`}.</>}
       </p>
       {line.ways.length > 1 ? (
         <div class="ports">
           {line.ways.slice(0, 12).map((w) => (
-            <button key={w.port} aria-pressed={w === way} onClick={() => show({ port: w.port })}>{standingOf(w) !== "ok" && "✕ "}{w.port}</button>
+            <button key={w.port} aria-pressed={w === way} onClick={() => show({ port: w.port })}>{w.refused > 0 && !w.over && "✕ "}{w.port}</button>
           ))}
         </div>
       ) : (
         <p class="faint">Port {way.port}</p>
       )}
       {error && <p class="note">{error}</p>}
-      {e && <Because e={e} way={way} />}
+      {e && <Because e={e} way={known} />}
     </>
   );
 }
@@ -237,9 +259,9 @@ function Because({ e, way }: { e: Explanation; way: Way }) {
   return (
     <>
       {e.problem && <p class="note">{e.problem}</p>}
-      {e.explanation && <p class="answer">{way.refused === 0 && e.outcome === "denied" && "This node let the packets pass, but the log says: "}{e.explanation}</p>}
+      {e.explanation && <p class="answer">{e.ended && "At that time: "}{way.refused === 0 && e.outcome === "denied" && "This node let the packets pass, but the log says: "}{e.explanation}</p>}
       {e.caveat && <p class="note">{e.caveat}</p>}
-      {e.policies.map((p) => <Policy key={p.name} p={p} before={broken && p === changed ? e.before : undefined} />)}
+      {e.policies.map((p) => <Policy key={p.name} p={p} before={(broken || way.over) && p === changed ? e.before : undefined} />)}
       {e.enforcement && <p class="note">{e.enforcement}</p>}
       {!e.problem && !e.enforcement && !e.explanation && e.policies.length === 0 && (
         <>
@@ -251,7 +273,7 @@ function Because({ e, way }: { e: Explanation; way: Way }) {
         {broken && e.before && (
           <button class="btn primary" onClick={() => suppose(e.before!.yaml)}>What if the change is reverted?</button>
         )}
-        {!broken && e.policies[0] && <button class="btn" onClick={() => suppose(e.policies[0]!.yaml)}>What if the policy were different?</button>}
+        {!broken && !way.over && e.policies[0] && <button class="btn" onClick={() => suppose(e.policies[0]!.yaml)}>What if the policy were different?</button>}
         <Copy text={location.origin + location.pathname + write({ ...view.value, at: view.value.at || Math.round(e.seen) })}>Copy link</Copy>
         <ShowFlows />
       </div>
@@ -312,7 +334,7 @@ function SpotPanel({ spot }: { spot: Spot }) {
             <li key={l.id}>
               <button onClick={() => show({ ...nothing, from: l.from, to: l.to }, true)}>
                 <span class="n">{other(l)}</span>
-                <span class={`r ${l.standing}`}>{l.standing === "ok" ? count(l.count) : `✕ ${l.standing}`}</span>
+                <span class={`r ${l.standing}`}>{l.standing === "ok" ? count(l.count) : l.standing === "over" ? "no longer refused" : `✕ ${l.standing}`}</span>
               </button>
             </li>
           ))}

@@ -1074,7 +1074,7 @@ func (x *ExplainTrafficRequest) GetRefusalText() string {
 type ExplainTrafficResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The flow that the answer explains: the newest dropped one of the line, or the newest one if none was
-	// dropped. If the line broke before the pods of that flow existed, it is the first dropped one.
+	// dropped. If the line broke before the pods of that flow existed, why is about the pods before them.
 	From       string `protobuf:"bytes,1,opt,name=from,proto3" json:"from,omitempty"` // "shop/web-0", or an address
 	To         string `protobuf:"bytes,2,opt,name=to,proto3" json:"to,omitempty"`
 	SeenUnixNs int64  `protobuf:"varint,3,opt,name=seen_unix_ns,json=seenUnixNs,proto3" json:"seen_unix_ns,omitempty"`
@@ -1093,7 +1093,14 @@ type ExplainTrafficResponse struct {
 	// Set if the explained flow is a refused request or name. Then why, policies and before are about it.
 	Refusal *TrafficRefusal `protobuf:"bytes,11,opt,name=refusal,proto3" json:"refusal,omitempty"`
 	// DNS questions (Flow.dns), if policy checks them, in the same order as requests.
-	Questions     []*Flow `protobuf:"bytes,12,rep,name=questions,proto3" json:"questions,omitempty"`
+	Questions []*Flow `protobuf:"bytes,12,rep,name=questions,proto3" json:"questions,omitempty"`
+	// Set if the outage that why.flip began is over at the moment of the request: the change that repaired it, or, with
+	// after = "absent", the one that removed a pod which has no successor. If the log has denied the connection again
+	// since the flow, why is about that later outage.
+	Ended *AuditFlip `protobuf:"bytes,13,opt,name=ended,proto3" json:"ended,omitempty"`
+	// The changes that began earlier outages with recorded drops, the oldest first and at most 16. They are those since
+	// the beginning of the flow's TrafficBreak.
+	Earlier       []*AuditFlip `protobuf:"bytes,14,rep,name=earlier,proto3" json:"earlier,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1208,6 +1215,20 @@ func (x *ExplainTrafficResponse) GetRefusal() *TrafficRefusal {
 func (x *ExplainTrafficResponse) GetQuestions() []*Flow {
 	if x != nil {
 		return x.Questions
+	}
+	return nil
+}
+
+func (x *ExplainTrafficResponse) GetEnded() *AuditFlip {
+	if x != nil {
+		return x.Ended
+	}
+	return nil
+}
+
+func (x *ExplainTrafficResponse) GetEarlier() []*AuditFlip {
+	if x != nil {
+		return x.Earlier
 	}
 	return nil
 }
@@ -1456,7 +1477,7 @@ const file_api_varve_v1_traffic_proto_rawDesc = "" +
 	"\x02at\x18\x04 \x01(\tR\x02at\x12\x18\n" +
 	"\aseconds\x18\x05 \x01(\rR\aseconds\x12\x1b\n" +
 	"\tthis_node\x18\x06 \x01(\bR\bthisNode\x12!\n" +
-	"\frefusal_text\x18\a \x01(\tR\vrefusalText\"\xc9\x03\n" +
+	"\frefusal_text\x18\a \x01(\tR\vrefusalText\"\xa3\x04\n" +
 	"\x16ExplainTrafficResponse\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\tR\x04from\x12\x0e\n" +
 	"\x02to\x18\x02 \x01(\tR\x02to\x12 \n" +
@@ -1471,7 +1492,9 @@ const file_api_varve_v1_traffic_proto_rawDesc = "" +
 	"\venforcement\x18\n" +
 	" \x01(\tR\venforcement\x122\n" +
 	"\arefusal\x18\v \x01(\v2\x18.varve.v1.TrafficRefusalR\arefusal\x12,\n" +
-	"\tquestions\x18\f \x03(\v2\x0e.varve.v1.FlowR\tquestions\"\xab\x01\n" +
+	"\tquestions\x18\f \x03(\v2\x0e.varve.v1.FlowR\tquestions\x12)\n" +
+	"\x05ended\x18\r \x01(\v2\x13.varve.v1.AuditFlipR\x05ended\x12-\n" +
+	"\aearlier\x18\x0e \x03(\v2\x13.varve.v1.AuditFlipR\aearlier\"\xab\x01\n" +
 	"\fPolicySource\x12+\n" +
 	"\x03ref\x18\x01 \x01(\v2\x19.varve.event.v1.PolicyRefR\x03ref\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1a\n" +
@@ -1526,7 +1549,8 @@ var file_api_varve_v1_traffic_proto_goTypes = []any{
 	(*Moment)(nil),                 // 19: varve.v1.Moment
 	(*WhyResponse)(nil),            // 20: varve.v1.WhyResponse
 	(*Flow)(nil),                   // 21: varve.v1.Flow
-	(*eventpb.PolicyRef)(nil),      // 22: varve.event.v1.PolicyRef
+	(*AuditFlip)(nil),              // 22: varve.v1.AuditFlip
+	(*eventpb.PolicyRef)(nil),      // 23: varve.event.v1.PolicyRef
 }
 var file_api_varve_v1_traffic_proto_depIdxs = []int32{
 	4,  // 0: varve.v1.TimelineResponse.parts:type_name -> varve.v1.TrafficPart
@@ -1549,19 +1573,21 @@ var file_api_varve_v1_traffic_proto_depIdxs = []int32{
 	21, // 17: varve.v1.ExplainTrafficResponse.requests:type_name -> varve.v1.Flow
 	6,  // 18: varve.v1.ExplainTrafficResponse.refusal:type_name -> varve.v1.TrafficRefusal
 	21, // 19: varve.v1.ExplainTrafficResponse.questions:type_name -> varve.v1.Flow
-	22, // 20: varve.v1.PolicySource.ref:type_name -> varve.event.v1.PolicyRef
-	16, // 21: varve.v1.PolicySource.marks:type_name -> varve.v1.PolicyMark
-	2,  // 22: varve.v1.TrafficService.Timeline:input_type -> varve.v1.TimelineRequest
-	8,  // 23: varve.v1.TrafficService.Map:input_type -> varve.v1.TrafficMapRequest
-	13, // 24: varve.v1.TrafficService.Explain:input_type -> varve.v1.ExplainTrafficRequest
-	3,  // 25: varve.v1.TrafficService.Timeline:output_type -> varve.v1.TimelineResponse
-	9,  // 26: varve.v1.TrafficService.Map:output_type -> varve.v1.TrafficMapResponse
-	14, // 27: varve.v1.TrafficService.Explain:output_type -> varve.v1.ExplainTrafficResponse
-	25, // [25:28] is the sub-list for method output_type
-	22, // [22:25] is the sub-list for method input_type
-	22, // [22:22] is the sub-list for extension type_name
-	22, // [22:22] is the sub-list for extension extendee
-	0,  // [0:22] is the sub-list for field type_name
+	22, // 20: varve.v1.ExplainTrafficResponse.ended:type_name -> varve.v1.AuditFlip
+	22, // 21: varve.v1.ExplainTrafficResponse.earlier:type_name -> varve.v1.AuditFlip
+	23, // 22: varve.v1.PolicySource.ref:type_name -> varve.event.v1.PolicyRef
+	16, // 23: varve.v1.PolicySource.marks:type_name -> varve.v1.PolicyMark
+	2,  // 24: varve.v1.TrafficService.Timeline:input_type -> varve.v1.TimelineRequest
+	8,  // 25: varve.v1.TrafficService.Map:input_type -> varve.v1.TrafficMapRequest
+	13, // 26: varve.v1.TrafficService.Explain:input_type -> varve.v1.ExplainTrafficRequest
+	3,  // 27: varve.v1.TrafficService.Timeline:output_type -> varve.v1.TimelineResponse
+	9,  // 28: varve.v1.TrafficService.Map:output_type -> varve.v1.TrafficMapResponse
+	14, // 29: varve.v1.TrafficService.Explain:output_type -> varve.v1.ExplainTrafficResponse
+	27, // [27:30] is the sub-list for method output_type
+	24, // [24:27] is the sub-list for method input_type
+	24, // [24:24] is the sub-list for extension type_name
+	24, // [24:24] is the sub-list for extension extendee
+	0,  // [0:24] is the sub-list for field type_name
 }
 
 func init() { file_api_varve_v1_traffic_proto_init() }
