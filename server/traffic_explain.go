@@ -115,7 +115,13 @@ func (s trafficService) judge(ctx context.Context, f *flows.Flow) (why *audit.Wh
 	if dropped && !logKnows(f.Reason) {
 		return nil, fmt.Sprintf("This is not caused by a policy. The packets were dropped for this reason: %s.", f.Reason)
 	}
-	why, err := s.why(ctx, f, questionOf(f))
+	q := questionOf(f)
+	why, err := s.why(ctx, f, q)
+	// A pod's name stands for its IPv4 address if it has both.
+	if err == nil && dropped && why.Outcome == audit.Allowed && f.Dst.Is6() && f.DstName != "" {
+		q.To = f.Dst.String()
+		why, err = s.why(ctx, f, q)
+	}
 	switch {
 	case err != nil:
 		return nil, err.Error()

@@ -91,7 +91,7 @@ function Overview() {
         <>
           <p>
             {silent.length > 0 && "On the nodes that answer: "}
-            {refused.length ? "Some connections were refused, but none of them is known to have worked before." : over.length ? "Some connections were refused earlier." : "Nothing is refused."}
+            {refused.length ? "The connections under “Refused” are not known to have worked before." : over.length ? "Some connections were refused earlier." : "Nothing is refused."}
           </p>
           <Covered by={covered} />
           {last && (
