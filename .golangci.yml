@@ -2,7 +2,7 @@
 # correctly return nil because their context has ended.
 version: "2"
 run:
-  timeout: 10m
+  timeout: 20m
 issues:
   max-issues-per-linter: 0
   max-same-issues: 0

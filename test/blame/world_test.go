@@ -209,7 +209,7 @@ func (w *world) awaitWarning(b breakage, since time.Time) {
 		var replay varvev1.AuditReplayResponse
 		code := w.ask(&replay, b.change.manifest, "--socket", w.n1.Socket(), "audit", "replay", "-", "--since", since.Format(time.RFC3339Nano))
 		breaks := slices.ContainsFunc(replay.Groups, func(g *varvev1.AuditReplayGroup) bool { return g.Is == "denied" })
-		if code == 0 || !breaks && len(replay.Undecided) == 0 {
+		if code == 0 || !breaks && len(replay.UndecidedGroups) == 0 {
 			return fmt.Errorf("exit code %d: %v", code, &replay)
 		}
 		return nil

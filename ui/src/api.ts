@@ -540,7 +540,7 @@ export async function replay(manifest: string, since: string, until: string, sig
     unexplained: num(r.unexplained) + num(r.tooOld),
     coverage: coverage(r.coverage),
     groups: list(r.groups).map(group),
-    undecided: list(r.undecided).map(group),
+    undecided: list(r.undecidedGroups).map(group),
   };
 }
 

@@ -909,7 +909,7 @@ type AuditReplayResponse struct {
 	Coverage *Coverage `protobuf:"bytes,13,opt,name=coverage,proto3" json:"coverage,omitempty"`
 	// Flows for which the record lacks something that the other policies would look at. They may have been allowed or
 	// denied differently. They are not in groups, and do not count as differing.
-	Undecided       []*AuditReplayGroup `protobuf:"bytes,14,rep,name=undecided,proto3" json:"undecided,omitempty"`
+	UndecidedGroups []*AuditReplayGroup `protobuf:"bytes,14,rep,name=undecided_groups,json=undecidedGroups,proto3" json:"undecided_groups,omitempty"`
 	UndecidedFlows  uint64              `protobuf:"varint,15,opt,name=undecided_flows,json=undecidedFlows,proto3" json:"undecided_flows,omitempty"`
 	UndecidedEvents uint64              `protobuf:"varint,16,opt,name=undecided_events,json=undecidedEvents,proto3" json:"undecided_events,omitempty"`
 	unknownFields   protoimpl.UnknownFields
@@ -1037,9 +1037,9 @@ func (x *AuditReplayResponse) GetCoverage() *Coverage {
 	return nil
 }
 
-func (x *AuditReplayResponse) GetUndecided() []*AuditReplayGroup {
+func (x *AuditReplayResponse) GetUndecidedGroups() []*AuditReplayGroup {
 	if x != nil {
-		return x.Undecided
+		return x.UndecidedGroups
 	}
 	return nil
 }
@@ -3261,7 +3261,7 @@ const file_api_varve_v1_audit_proto_rawDesc = "" +
 	"\tthis_node\x18\a \x01(\bR\bthisNode\"<\n" +
 	"\x0eReplayManifest\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\tR\x06source\x12\x12\n" +
-	"\x04text\x18\x02 \x01(\tR\x04text\"\xd9\x04\n" +
+	"\x04text\x18\x02 \x01(\tR\x04text\"\xe6\x04\n" +
 	"\x13AuditReplayResponse\x12 \n" +
 	"\ffrom_unix_ns\x18\x01 \x01(\x03R\n" +
 	"fromUnixNs\x12\x1c\n" +
@@ -3278,8 +3278,8 @@ const file_api_varve_v1_audit_proto_rawDesc = "" +
 	" \x01(\x04R\x0edifferingFlows\x12)\n" +
 	"\x10differing_events\x18\v \x01(\x04R\x0fdifferingEvents\x12\x12\n" +
 	"\x04node\x18\f \x01(\tR\x04node\x12.\n" +
-	"\bcoverage\x18\r \x01(\v2\x12.varve.v1.CoverageR\bcoverage\x128\n" +
-	"\tundecided\x18\x0e \x03(\v2\x1a.varve.v1.AuditReplayGroupR\tundecided\x12'\n" +
+	"\bcoverage\x18\r \x01(\v2\x12.varve.v1.CoverageR\bcoverage\x12E\n" +
+	"\x10undecided_groups\x18\x0e \x03(\v2\x1a.varve.v1.AuditReplayGroupR\x0fundecidedGroups\x12'\n" +
 	"\x0fundecided_flows\x18\x0f \x01(\x04R\x0eundecidedFlows\x12)\n" +
 	"\x10undecided_events\x18\x10 \x01(\x04R\x0fundecidedEvents\"\xe0\x02\n" +
 	"\x10AuditReplayGroup\x12\x12\n" +
@@ -3580,7 +3580,7 @@ var file_api_varve_v1_audit_proto_depIdxs = []int32{
 	11, // 11: varve.v1.AuditReplayResponse.groups:type_name -> varve.v1.AuditReplayGroup
 	36, // 12: varve.v1.AuditReplayResponse.gaps:type_name -> varve.v1.FlowGap
 	37, // 13: varve.v1.AuditReplayResponse.coverage:type_name -> varve.v1.Coverage
-	11, // 14: varve.v1.AuditReplayResponse.undecided:type_name -> varve.v1.AuditReplayGroup
+	11, // 14: varve.v1.AuditReplayResponse.undecided_groups:type_name -> varve.v1.AuditReplayGroup
 	14, // 15: varve.v1.AuditVerifyResponse.mismatches:type_name -> varve.v1.AuditMismatch
 	38, // 16: varve.v1.AuditVerifyResponse.testimonies:type_name -> varve.v1.Testimony
 	34, // 17: varve.v1.AuditAtResponse.at:type_name -> varve.v1.Moment

@@ -84,7 +84,7 @@ With --log no agent is needed. Give a state directory; or an exported log, and w
 			}
 			if result.DifferingFlows > 0 {
 				err = errNo
-			} else if len(result.Undecided) > 0 {
+			} else if len(result.UndecidedGroups) > 0 {
 				err = &exitError{code: exitIncomplete}
 			}
 			return errIfIncomplete(result.Coverage, err)
@@ -126,7 +126,7 @@ func (a *app) showReplay(r *varvev1.AuditReplayResponse) {
 	switch {
 	case len(r.Groups) == 0 && r.Coverage.GetIncomplete():
 		fmt.Fprintln(a.stdout, a.colors.bad.Sprint("The answer is incomplete.")+" The nodes that answered have found no difference; the others may have one.")
-	case len(r.Groups) == 0 && len(r.Undecided) > 0:
+	case len(r.Groups) == 0 && len(r.UndecidedGroups) > 0:
 		fmt.Fprintln(a.stdout, a.colors.bad.Sprint("The answer is undecided.")+" No flow is known to change, but some may.")
 	case len(r.Groups) == 0:
 		fmt.Fprintln(a.stdout, a.colors.good.Sprint("No recorded flow would have been allowed or denied differently."))
@@ -157,12 +157,12 @@ func (a *app) showReplay(r *varvev1.AuditReplayResponse) {
 
 // showUndecided lists the flows for which the record lacks something.
 func (a *app) showUndecided(r *varvev1.AuditReplayResponse) {
-	if len(r.Undecided) == 0 {
+	if len(r.UndecidedGroups) == 0 {
 		return
 	}
 	fmt.Fprintf(a.stdout, "\n%s, because the record lacks something that the policies would look at:\n\n", a.colors.bad.Sprint("Undecided"))
 	g := newGrid("FROM", "TO", "PORT", "WAS", "NOT RECORDED", "FLOWS", "SEEN", "RULES", "FOR EXAMPLE").optional("FOR EXAMPLE", "SEEN", "FLOWS")
-	for _, x := range r.Undecided {
+	for _, x := range r.UndecidedGroups {
 		flows, events, was := number(x.Flows), number(x.Events), a.outcome(x.Was)
 		if x.Flows == 0 { // they are not in the record at all
 			flows, was = "-", "-"

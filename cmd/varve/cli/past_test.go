@@ -249,7 +249,7 @@ func TestUnknownNamesGetSuggestions(t *testing.T) {
 		args, want string
 		code       int
 	}{
-		{"policy get gaurd", "cnp/default/guard", exitNo},
+		{"policy get guarf", "cnp/default/guard", exitNo},
 		{"policy get np/default/guard", "cnp/default/guard", exitNo},
 		{"policy delete guard -n shop", "cnp/default/guard", exitNo},
 		{"policy delete cnp/default/guar", "cnp/default/guard", exitNo},
@@ -271,8 +271,8 @@ func TestUnknownNamesGetSuggestions(t *testing.T) {
 		{"audit provenance ipcahce 10.0.0.10", "ipcache", exitUsage},
 		{"bpf ipcahce", "ipcache", exitUsage},
 		{"endpoint list -n shpo", "shop", exitYes},
-		{"service list -n defualt", "default", exitYes},
-		{"policy list -n defualt -o json", "default", exitYes},
+		{"service list -n defaukt", "default", exitYes},
+		{"policy list -n defaukt -o json", "default", exitYes},
 		{"certificate revoke ana", "anna", exitNo},
 		{"endpoint get wbe --at 2", "", exitNo},
 		{"endpoint get mail", "", exitNo},

@@ -21,7 +21,7 @@ type diffReport struct {
 }
 
 func (r *diffReport) differs() bool {
-	return len(r.Changes)+len(r.change.Undecided)+len(r.replay.GetGroups())+len(r.replay.GetUndecided()) > 0
+	return len(r.Changes)+len(r.change.Undecided)+len(r.replay.GetGroups())+len(r.replay.GetUndecidedGroups()) > 0
 }
 
 // changeOf says what happens to a party itself; "" if nothing does.
@@ -128,7 +128,7 @@ func (a *app) diffSections(r *diffReport, maxRows, maxNames int) (sections []dif
 		}
 	}
 	open := diffSection{title: "Real connections that are undecided", header: []string{"FROM", "TO", "PORT", "NOT RECORDED", "RULES"}}
-	for _, g := range r.replay.GetUndecided() {
+	for _, g := range r.replay.GetUndecidedGroups() {
 		open.rows = append(open.rows, []string{g.From, g.To, g.Port, strings.Join(g.Missing, ", "), orDash(g.Because)})
 	}
 	for _, s := range []diffSection{undecided, cut, passed, open} {

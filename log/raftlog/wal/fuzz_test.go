@@ -43,7 +43,7 @@ func FuzzOpen(f *testing.F) {
 		}
 		// Open would also prepare the next segment, which takes a sync.
 		s := &Store{logger: slog.New(slog.DiscardHandler)}
-		defer s.closeFiles() //nolint:errcheck // the file is removed
+		defer s.closeFiles()
 		if err := s.openSegment(path, 1, true); err != nil {
 			if !errors.Is(err, log.ErrCorrupt) {
 				t.Fatal(err)

@@ -160,7 +160,7 @@ func Sum(parts []*varvev1.ReplayNodeResult) *varvev1.AuditReplayResponse {
 	}
 	for _, g := range sumGroups(changes.all) {
 		if g.Is == undecided {
-			out.Undecided = append(out.Undecided, g)
+			out.UndecidedGroups = append(out.UndecidedGroups, g)
 			out.UndecidedFlows, out.UndecidedEvents = out.UndecidedFlows+g.Flows, out.UndecidedEvents+g.Events
 			continue
 		}
