@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
@@ -34,17 +35,22 @@ type ReleasedFrontend struct {
 // Reach answers whether q.From can reach q.To, which is whatever a client dials, and why. The tables must belong to
 // the View. The error is ErrFamily, ErrParty, or an error from tables or q.Lookups.
 func Reach(view fsm.View, tables TablesOf, q Question) (*Answer, error) {
-	known := map[fsm.EndpointRef]*projections.Tables{} // each backend needs the client's tables
+	known := map[fsm.EndpointRef]*projections.Tables{} // each backend and each family needs the same tables
 	once := func(e *fsm.Endpoint) (t *projections.Tables, err error) {
 		if t = known[e.Ref]; t != nil {
 			return t, nil
 		}
-		if t, err = tables(e); err == nil && e == q.From.Endpoint {
+		if t, err = tables(e); err == nil && (e == q.From.Endpoint || e == q.To.Endpoint) {
 			known[e.Ref] = t
 		}
 		return t, err
 	}
-	return resolver{view, func(q Question) (*Answer, error) { return Ask(view, once, q) }}.reach(q)
+	r := resolver{view, func(q Question) (*Answer, error) { return Ask(view, once, q) }}
+	a, err := r.reach(q)
+	if err != nil {
+		return nil, err
+	}
+	return a, r.otherFamily(q, a)
 }
 
 // resolver has the steps of [Reach]. Each step ends the answer, or calls the next one.
@@ -77,6 +83,9 @@ func (r resolver) reach(q Question) (*Answer, error) {
 	}
 	if dialled.spelling != verbatim {
 		err = r.clusterDNS(q, a)
+	}
+	if err == nil && a.Name != nil && a.Allowed() {
+		return r.otherAddresses(q, a)
 	}
 	return a, err
 }
@@ -182,6 +191,7 @@ func (r resolver) address(q Question) (*Answer, error) {
 	}
 	if r.released(a, node); node == nil && a.Result != ResultNoService {
 		r.vacant(a)
+		r.unassigned(a, c)
 	}
 	if !a.Allowed() {
 		return a, nil
@@ -218,6 +228,23 @@ func (r resolver) vacant(a *Answer) {
 			return
 		}
 	}
+}
+
+// unassigned looks whether the destination is an address of a pool that no service has. That ends the answer for a
+// client outside the cluster. A client in the cluster may mean a machine with that address.
+func (r resolver) unassigned(a *Answer, c client) {
+	addr := a.To.Addr
+	pool, ok := r.view.PoolOf(addr)
+	if !ok || !a.Allowed() || len(r.view.ServicesWithAddress(addr)) > 0 {
+		return
+	}
+	a.cite(pool.Revision, "%s has %s", pool, addr)
+	if c.scope != abi.ScopeOutside {
+		a.assume("%s is in %s, but no service has it. This is the answer for a machine with that address.", addr, pool)
+		return
+	}
+	a.assume("If something outside the log has that address, policy allows the connection to it.")
+	a.conclude(ResultNoService, "%s is in %s, but no service has it.", addr, pool)
 }
 
 // policy is the last step.

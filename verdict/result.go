@@ -34,9 +34,10 @@ const (
 	ResultNoDNSRule Result = "no-dns-rule"
 	// ResultNotLookedUp: a rule allows the name, but the client has no valid address for it. A query would open one.
 	ResultNotLookedUp Result = "not-looked-up"
-	// ResultSomeBackends: policy allows some backends of the service, and denies others.
+	// ResultSomeBackends: policy allows some backends of the service, and denies others. Or the same for the
+	// addresses of a DNS name.
 	ResultSomeBackends Result = "some-backends"
-	// ResultNoService: the service was deleted, or has lost the address.
+	// ResultNoService: the service was deleted, or lacks the address.
 	ResultNoService Result = "no-service"
 	// ResultNoEndpoint: the address is in a node's range for containers, and no endpoint has it.
 	ResultNoEndpoint Result = "no-endpoint"
@@ -66,6 +67,14 @@ type Evidence struct {
 func (a *Answer) conclude(r Result, format string, args ...any) *Answer {
 	a.Result, a.Text = r, fmt.Sprintf(format, args...)
 	return a
+}
+
+// outcome is "allowed" or "denied".
+func (a *Answer) outcome() string {
+	if a.Allowed() {
+		return "allowed"
+	}
+	return "denied"
 }
 
 // cite adds evidence.

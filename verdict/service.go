@@ -65,9 +65,9 @@ func (r resolver) serviceByName(q Question) (*Answer, error) {
 	}
 	switch {
 	case c.scope == abi.ScopeOutside && len(exposed) > 0 && q.To.Name == "", len(cluster) == 0 && len(exposed) > 0:
-		return r.service(q, x, c, exposed)
+		return r.chosenFrontends(q, x, c, exposed)
 	case len(cluster) > 0:
-		return r.service(q, x, c, cluster)
+		return r.chosenFrontends(q, x, c, cluster)
 	case otherFamily:
 		return nil, fmt.Errorf("%s to %s: %w", q.From, q.To, ErrFamily)
 	}

@@ -1,0 +1,109 @@
+package audit
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/varve-net/varve/log"
+	"github.com/varve-net/varve/log/eventpb"
+	"github.com/varve-net/varve/verdict"
+)
+
+const (
+	lanPool  = `{apiVersion: cilium.io/v2, kind: CiliumLoadBalancerIPPool, metadata: {name: lan}, spec: {blocks: [{start: 192.0.2.80, stop: 192.0.2.82}]}}`
+	balanced = "type: LoadBalancer, clusterIP: 10.96.0.50, selector: {app: db}, ports: [{port: 80, nodePort: 30080}]"
+	byBGP    = `{apiVersion: cilium.io/v2, kind: CiliumBGPAdvertisement, metadata: {name: a},
+  spec: {advertisements: [{advertisementType: Service, service: {addresses: [LoadBalancerIP]}, selector: {}}]}}
+---
+{apiVersion: cilium.io/v2, kind: CiliumBGPPeerConfig, metadata: {name: r}, spec: {families: [{afi: ipv4, safi: unicast, advertisements: {}}]}}
+---
+{apiVersion: cilium.io/v2, kind: CiliumBGPClusterConfig, metadata: {name: c},
+  spec: {bgpInstances: [{name: i, localASN: 65001, peers: [{name: r, peerAddress: 10.0.0.254, peerASN: 65000, peerConfigRef: {name: r}}]}]}}`
+)
+
+func TestALoadBalancerWithoutAnAddress(t *testing.T) {
+	const (
+		outside = "203.0.113.7 service:db 80"
+		shares  = "annotations: {lbipam.cilium.io/sharing-key: k, lbipam.cilium.io/ips: 192.0.2.81}"
+		other   = "{apiVersion: v1, kind: Service, metadata: {name: other, " + shares + "}, spec: {type: LoadBalancer, clusterIP: 10.96.0.51, ports: [{port: 81, nodePort: 30081}]}}"
+	)
+	db := func(spec string) string { return strings.Replace(dbService(spec), "name: db", "name: db, "+shares, 1) }
+	for name, take := range map[string]func(*memory) log.Revision{
+		"a conflict": func(m *memory) log.Revision { return m.serve(db(balanced + ", externalTrafficPolicy: Local")) },
+		"no pool": func(m *memory) log.Revision {
+			return m.must(m.append(eventpb.Role_ROLE_ADMIN, "one", &eventpb.Event{Payload: &eventpb.Event_EdgeDeleted{
+				EdgeDeleted: &eventpb.EdgeDeleted{Ref: &eventpb.EdgeRef{Kind: eventpb.EdgeKind_ADDRESS_POOL, Name: "lan"}},
+			}}))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			m := shop(t)
+			m.serve(byBGP + "\n---\n" + other + "\n---\n" + db(balanced))
+			expectAnswer(t, m, dialled(t, outside), verdict.ResultNoService, "node port 30080") // it waits
+			m.serve(lanPool)
+			expectAnswer(t, m, dialled(t, outside), verdict.ResultAllowed, "load balancer address 192.0.2.81")
+			taken := take(m)
+			m.apply(dbIngress("ingress: [{fromEntities: [all]}]"))
+			expectBlame(t, m, outside, verdict.ResultNoService, taken)
+			expectAnswer(t, m, dialled(t, outside), verdict.ResultNoService, "node port 30080 is allowed")
+			expectAnswer(t, m, dialled(t, "web service:db 80"), verdict.ResultAllowed, "cluster IP 10.96.0.50")
+			m.apply(dbIngress("ingress: [{}]"))
+			expectAnswer(t, m, dialled(t, outside), verdict.ResultNoService, "node port 30080 is denied")
+			m.serve(dbService(strings.Replace(balanced, "LoadBalancer", "NodePort", 1)))
+			expectAnswer(t, m, dialled(t, outside), verdict.ResultPolicy, "node port 30080")
+		})
+	}
+}
+
+func TestANameWithSomeDeniedAddresses(t *testing.T) {
+	const (
+		question = "web a.example.com 443"
+		toName   = "egress: [{toFQDNs: [{matchName: a.example.com}]}"
+		open     = toName + ", {toCIDR: [192.0.2.53/32], toPorts: [{ports: [{port: '53'}], " + anyName + "}]}]"
+	)
+	for denied, cidr := range map[string]string{"203.0.113.1": "203.0.113.1/32", "203.0.113.2": "203.0.113.2/32", "2001:db8::1": "2001:db8::/32"} {
+		m := shop(t)
+		m.apply(webEgress(open))
+		m.must(m.observe("default", "web", "a.example.com.", m.now+100e9, "203.0.113.1", "203.0.113.2", "2001:db8::1"))
+		m.must(m.observe("default", "web", "a.example.com.", m.now+15e8, "203.0.113.3"))
+		m.apply(dbIngress("ingress: [{}]"))
+		expectAnswer(t, m, dialled(t, question), verdict.ResultAllowed, "") // an address that has expired does not count
+		deny := ", egressDeny: [{toCIDR: ['" + cidr + "']}]"
+		why := expectBlame(t, m, question, verdict.ResultSomeBackends, m.apply(webEgress(open+deny)))
+		if a := why.Answer; a.Name.Judged.String() != denied || a.Egress.Allowed || !strings.Contains(a.Text, "1 of the 3 addresses") {
+			t.Errorf("%s is denied, but the answer is for %s: %s", denied, a.Name.Judged, a.Text)
+		}
+		expectBlame(t, m, question, verdict.ResultDNSRefused, m.apply(webEgress(toName+"]"+deny)))
+	}
+}
+
+func TestAPodByNameHasTwoFamilies(t *testing.T) {
+	deny := func(network string) string {
+		return "{apiVersion: policy.networking.k8s.io/v1beta1, kind: ClusterNetworkPolicy, metadata: {name: family}, spec: {tier: Admin, priority: 1, " +
+			"subject: {namespaces: {}}, egress: [{action: Deny, to: [{networks: ['" + network + "']}]}]}}"
+	}
+	m := shop(t)
+	m.apply(deny("10.0.0.0/24"))
+	expectAnswer(t, m, dialled(t, "web db-2 80"), verdict.ResultPolicy, "Over IPv6, to fd00::7, it is allowed")
+	changed := m.apply(deny("fd00::/64"))
+	expectAnswer(t, m, dialled(t, "web db-2 80"), verdict.ResultAllowed, "Over IPv6, to fd00::7, it is denied")
+	auditor := &Auditor{Past: m}
+	why, err := auditor.Why(t.Context(), dialled(t, "web db-2 80"), m.Newest())
+	if err != nil || !slices.ContainsFunc(why.Events, func(e Event) bool { return e.Revision == changed }) {
+		t.Errorf("the events lack revision %d: %+v, %v", changed, why, err)
+	}
+	for _, q := range []string{"web 10.0.0.7 80", "10.0.0.5 db-2 80", "web db-2 8/icmp", "web db-2 128/icmpv6", "web web 80", "reserved:world db-2 80"} {
+		if a, err := auditor.Answer(t.Context(), dialled(t, q), m.Newest()); err != nil || a.Caveat != "" {
+			t.Errorf("%s has one family, or one answer for both: %+v, %v", q, a, err)
+		}
+	}
+}
+
+func TestAFreeAddressOfAPool(t *testing.T) {
+	m := shop(t)
+	m.serve(byBGP + "\n---\n" + lanPool)
+	expectAnswer(t, m, dialled(t, "203.0.113.7 192.0.2.80 80"), verdict.ResultNoService, "outside the log")
+	expectAnswer(t, m, dialled(t, "web 192.0.2.80 80"), verdict.ResultAllowed, "pool/lan, but no service has it")
+	expectBlame(t, m, "203.0.113.7 192.0.2.80 80", verdict.ResultAllowed, m.serve(dbService(balanced)))
+}
