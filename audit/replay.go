@@ -182,6 +182,8 @@ func (r *replayRun) run(ctx context.Context, toNS int64) error {
 		if err := r.judgePresent(ctx, all, keep, last, toNS); err != nil {
 			return err
 		}
+	} else if err := r.describeOpen(ctx, all, keep, toNS); err != nil {
+		return err
 	}
 	return r.report(ctx, found, found)
 }
@@ -257,6 +259,15 @@ func (r *replayRun) applyOverride(w *replayState) {
 	}
 	for _, p := range r.override.Set {
 		w.state.SimulatePolicy(p)
+	}
+	if !slices.ContainsFunc(r.changed, func(ref policy.Ref) bool { return ref.Kind == policy.KindCiliumCIDRGroup }) {
+		return
+	}
+	// A policy holds the ranges that its groups had when it was set.
+	for p := range w.state.View().Policies() {
+		if p.RefersTo(func(peer *policy.Peer) bool { return peer.CIDRGroups != nil }) {
+			w.state.SimulatePolicy(p.Policy)
+		}
 	}
 }
 

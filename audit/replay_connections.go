@@ -1,6 +1,7 @@
 package audit
 
 import (
+	"cmp"
 	"context"
 	"net/netip"
 
@@ -28,10 +29,33 @@ type Connection struct {
 
 // Connections calls fn for the connections in a period of a record, at least once for each kind. For each of the
 // DstNames, it also calls fn for the connections to the DNS servers that gave the address, even if they are older.
-// It ignores q.Override.
+// Those of q.Open that the period lacks are described by the newest state. It ignores q.Override.
 func (a *Auditor) Connections(ctx context.Context, q NodeQuestion, fn func(*Connection)) error {
-	r := &replayRun{Auditor: a, askProxy: q.Learned, progress: q.Progress, connection: fn}
+	r := &replayRun{Auditor: a, askProxy: q.Learned, progress: q.Progress, connection: fn, open: q.Open}
 	return r.replay(ctx, q.Record, q.FromNS, q.ToNS)
+}
+
+// describeOpen passes the open connections that are not among the recorded flows to r.connection.
+func (r *replayRun) describeOpen(ctx context.Context, recorded []flowCount, keep *recordFilter, nowNS int64) error {
+	open := r.unrecorded(recorded, nowNS)
+	if len(open) == 0 {
+		return nil
+	}
+	view, err := r.Past.View(ctx, r.Past.Newest())
+	if err != nil {
+		return err
+	}
+	for _, ref := range r.endpoints() {
+		keep.addEndpoint(ref)
+	}
+	r.startAt(view, keep)
+	for _, f := range open {
+		f.revision = view.Revision()
+		if err := cmp.Or(ctx.Err(), r.describe(f, true)); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func (r *replayRun) newConnection(f *flowCount) *Connection {

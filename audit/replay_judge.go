@@ -25,6 +25,7 @@ const (
 	missingNodeTraffic    = "connections of the node"
 	missingAudit          = "verdict without audit mode"
 	missingEvents         = "events that were lost"
+	missingClient         = "address of the client"
 )
 
 // finding is the result for one flow.

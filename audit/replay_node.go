@@ -52,7 +52,8 @@ type NodeQuestion struct {
 	// Learned, if set, asks the node's DNS proxy for the names of an address. The log may not have the newest ones yet.
 	Learned func(fsm.EndpointRef, netip.Addr) []verdict.LearnedAddress
 	// Open are the connections that are open on the node now, with addresses, names, port and Direction. Those that the
-	// period does not have are judged in the newest state. They count only if the Override would cut them.
+	// period does not have are judged in the newest state. They count only if the Override would cut them. An unspecified
+	// Src means that the client's address is not known.
 	Open []flows.Key
 	// Progress, if set, is told now and then how many distinct flows were judged, of those that were found so far.
 	Progress func(judged, found int)

@@ -8,6 +8,8 @@ import (
 	"net/netip"
 	"slices"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/fsm"
@@ -18,6 +20,9 @@ import (
 
 // ifAppliedNow begins the reason of a group that only the newest state has.
 const ifAppliedNow = "if applied now: "
+
+// openConnection follows it for a connection that is not in the record.
+const openConnection = "an open connection: "
 
 // present has what is needed to judge the flows a second time, in the newest state. Other policies and labels may have
 // changed since a flow, so that it depends on the changed policies only now.
@@ -146,7 +151,7 @@ func (r *replayRun) unrecorded(recorded []flowCount, nowNS int64) (out []*flowCo
 		if c := (connection{k.Src, k.Dst, k.Protocol, k.Port}); missing[c] {
 			delete(missing, c)
 			f := &flowCount{events: 1, firstNS: nowNS, lastNS: nowNS, onlyOpen: true}
-			f.src, f.dst = r.parties.of(flowEnd{addr: k.Src, name: k.SrcName}), r.parties.of(flowEnd{addr: k.Dst, name: k.DstName})
+			f.src, f.dst = r.parties.of(flowEnd{k.Src, k.SrcName, k.SrcIdentity}), r.parties.of(flowEnd{k.Dst, k.DstName, k.DstIdentity})
 			f.request, f.protocol, f.port, f.allowed, f.atServer = r.requests.of(flows.Request{}), k.Protocol, k.Port, true, k.Direction == abi.Ingress
 			out = append(out, f)
 		}
@@ -207,6 +212,10 @@ func (r *replayRun) moveTo(view fsm.View, keep *recordFilter) error {
 
 // judgeNow reports a flow if the PolicyOverride would cut it in the newest state.
 func (r *replayRun) judgeNow(f *flowCount) error {
+	if f.onlyOpen && r.parties.all[f.src].addr.IsUnspecified() {
+		r.doubtClient(f)
+		return nil
+	}
 	names := r.now.names[[2]uint32{f.src, f.dst}]
 	q, found, err := r.compareNow(f, names)
 	if err != nil {
@@ -226,11 +235,43 @@ func (r *replayRun) judgeNow(f *flowCount) error {
 	}
 	switch {
 	case found.differs() && f.onlyOpen:
-		r.addFinding(f, q, &found, ifAppliedNow+"an open connection: ")
+		r.addFinding(f, q, &found, ifAppliedNow+openConnection)
 	case found.differs():
 		r.addFinding(f, q, &found, ifAppliedNow)
 	}
 	return nil
+}
+
+// doubtClient makes an open connection without a known client undecided, if the ingress rules of its server change.
+func (r *replayRun) doubtClient(f *flowCount) {
+	r.real.refresh()
+	r.supposed.refresh()
+	_, dst := r.ends(f)
+	server, ok := r.real.party(dst.addr, dst.name)
+	same := func(x, y *policy.Policy) bool { return proto.Equal(x.Set, y.Set) && x.SamePeers(y) }
+	if !ok || slices.EqualFunc(r.real.ingressPolicies(server.Endpoint), r.supposed.ingressPolicies(server.Endpoint), same) {
+		return
+	}
+	found := finding{was: Allowed}
+	found.undecided(missingClient)
+	key := groupKey{from: "world", to: r.real.workload(server), reason: ifAppliedNow + openConnection + "the server's ingress rules change"}
+	key.share = ShareKey{ServerNode: r.real.nodeOf(server), AtServer: true}
+	r.addToGroup(key, f, &found)
+}
+
+// ingressPolicies returns the policies that judge the ingress of an endpoint; for nil, of any node.
+func (w *replayState) ingressPolicies(e *fsm.Endpoint) (out []*policy.Policy) {
+	labels := w.labelsOf(e)
+	isIngress := func(x policy.Rule) bool { return x.Section.Direction() == policy.Ingress }
+	judges := func(s policy.Spec) bool {
+		return (e == nil && s.Nodes || e != nil && s.Selects(labels)) && (s.DefaultDeny[policy.Ingress] || slices.ContainsFunc(s.Rules, isIngress))
+	}
+	for p := range w.view.Policies() {
+		if slices.ContainsFunc(p.Policy.Specs, judges) {
+			out = append(out, p.Policy)
+		}
+	}
+	return out
 }
 
 // compareNow judges a flow whose client has just asked for some DNS names. If the real policies deny it, the result has

@@ -192,3 +192,23 @@ func TestReplayJudgesOpenConnectionsOnce(t *testing.T) {
 		}
 	}
 }
+
+func TestReplayOfAnOpenConnectionWhoseClientIsUnknown(t *testing.T) {
+	t.Parallel()
+	m := twoPods(t)
+	now := podPolicy("server", "server", "ingress: [{fromEntities: [all]}]")
+	m.apply(now)
+	q := recordOf()
+	q.Open = []flows.Key{m.flow(m.Newest(), "0.0.0.0", serverAddr, 80, true).Key}
+	for manifest, want := range map[string]string{
+		now: "",
+		podPolicy("other", "client", "ingress: [{}]"):                               "",
+		podPolicy("out", "server", "egress: [{}]"):                                  "",
+		podPolicy("deny", "server", "ingressDeny: [{fromCIDR: [198.51.100.0/24]}]"): "80 ? " + missingClient,
+		podPolicy("server", "server", "ingress: [{fromCIDR: [198.51.100.0/24]}]"):   "80 ? " + missingClient,
+	} {
+		if got := findings(t, m, q, manifest); got != want {
+			t.Errorf("%s: got %q, want %q", manifest, got, want)
+		}
+	}
+}

@@ -35,12 +35,42 @@ type Flow struct {
 	ExpiresIn  time.Duration
 	Row        uint64 // the policy row that allowed it; 0: no policy applies
 	Generation uint32
+	// Hidden says that Src is not the address of the client: a node has replaced it.
+	Hidden bool
+	// Client is then the address of a client outside, if the map origins has it. Only [Dataplane.Flows] sets it.
+	Client netip.Addr
 }
 
 // Flows calls fn for each conntrack entry, also for expired ones, IPv4 first. If an entry
 // is added or removed during the call, fn may get it once, twice or not at all.
 func (d *Dataplane) Flows(ctx context.Context, fn func(Flow) error) error {
-	return EachFlow(ctx, d.objs, fn)
+	return EachFlow(ctx, d.objs, func(f Flow) (err error) {
+		if f.Hidden && f.SrcIdentity == senderClient {
+			if f.Client, err = d.clientOf(&f); err != nil {
+				return err
+			}
+		}
+		return fn(f)
+	})
+}
+
+// senderClient is the SrcIdentity of a client outside that another node has forwarded: SENDER_CLIENT in sender.h.
+const senderClient = 14
+
+// clientOf returns the address that the client of a forwarded flow had at the first node. It is not valid if that is
+// unknown.
+func (d *Dataplane) clientOf(f *Flow) (netip.Addr, error) {
+	key := abi.OriginKey{Src: abi.AddrFrom(f.Src.Addr()), Dst: abi.AddrFrom(f.Dst.Addr()), Protocol: f.Protocol}
+	binary.BigEndian.PutUint16(key.SrcPortBE[:], f.Src.Port())
+	binary.BigEndian.PutUint16(key.DstPortBE[:], f.Dst.Port())
+	var v abi.OriginValue
+	if err := d.objs.Origins.Lookup(&key, &v); err != nil && !errors.Is(err, ebpf.ErrKeyNotExist) {
+		return netip.Addr{}, fmt.Errorf("map origins: %w", err)
+	}
+	if v.Addr.IsZero() {
+		return netip.Addr{}, nil
+	}
+	return v.Addr.Addr(), nil
 }
 
 // EachFlow does the same as Flows, for a caller that has only the maps.
@@ -94,6 +124,7 @@ func flow(addrs [2]netip.Addr, portsBE [2][2]byte, protocol uint8, v abi.CTValue
 		SrcIfindex: int(v.Side[src].Ifindex), DstIfindex: int(v.Side[dst].Ifindex),
 		ExpiresIn: time.Duration(int64(v.ExpiresSeconds)-int64(now)) * time.Second,
 		Row:       v.Row, Generation: v.Generation,
+		Hidden: v.Flags&abi.CTHidden != 0,
 	}
 }
 

@@ -222,9 +222,22 @@ func (s *Server) flowPeriod(since, until string) (*varvev1.FlowPeriod, error) {
 		return nil, err
 	}
 	if from > cmp.Or(to, now.UnixNano()) {
-		return nil, invalid("since: is after until")
+		return nil, s.errEmptyPeriod(until)
 	}
 	return &varvev1.FlowPeriod{FromUnixNs: from, ToUnixNs: to}, nil
+}
+
+// errEmptyPeriod says why a period begins after its end. until is the field of the request.
+func (s *Server) errEmptyPeriod(until string) error {
+	switch {
+	case until != "":
+		return invalid("since: is after until")
+	case !s.Archive:
+		return invalid("since: is in the future; choose an earlier time")
+	case s.Flows == nil && s.OtherNodes == nil:
+		return s.noFlows()
+	}
+	return invalid("since: is after the end of the flow record, %s; choose an earlier time", s.flowNow().UTC().Format(time.RFC3339))
 }
 
 // nodeRecord is a period of one node's flow record.

@@ -96,7 +96,7 @@ func (s *Server) flowSpan(since, until string, end int64) (from, to int64, err e
 		return 0, 0, err
 	}
 	if to, err = flowTime("until", until, now, cmp.Or(end, now.UnixNano())); err == nil && from > to {
-		err = invalid("since: is after until")
+		err = s.errEmptyPeriod(until)
 	}
 	return from, to, err
 }

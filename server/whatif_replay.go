@@ -103,6 +103,7 @@ func (s whatIfService) replayCluster(ctx context.Context, req *varvev1.AuditRepl
 		inOrder = append(inOrder, parts[node])
 	}
 	out := shares.Sum(inOrder)
+	out.UndecidedGroups = append(out.UndecidedGroups, unjudgedChanges(req, s.Log.View())...)
 	out.Node, out.Coverage, out.FromUnixNs, out.ToUnixNs = s.Node, covered, covered.FromUnixNs, covered.ToUnixNs
 	for _, n := range covered.Nodes {
 		out.Gaps = append(out.Gaps, n.Gaps...)
@@ -113,14 +114,11 @@ func (s whatIfService) replayCluster(ctx context.Context, req *varvev1.AuditRepl
 
 // replayRecord replays the flows of one node. alone says that no other node is asked.
 func (s whatIfService) replayRecord(ctx context.Context, record *nodeRecord, what audit.PolicyOverride, alone bool, progress func(judged, found int)) (*varvev1.ReplayNodeResult, error) {
-	q := s.nodeQuestion(ctx, record)
-	q.Override, q.Alone, q.Progress = what, alone, progress
-	if record.node == s.Node && !s.Archive && time.Since(time.Unix(0, record.toNS)) < time.Minute {
-		var err error
-		if q.Open, err = seen.Open(ctx, s.Log.View(), s.Node, s.Kernel.Flows); err != nil {
-			return nil, streamError(fmt.Errorf("open connections: %w", err))
-		}
+	q, err := s.nodeQuestion(ctx, record)
+	if err != nil {
+		return nil, err
 	}
+	q.Override, q.Alone, q.Progress = what, alone, progress
 	r, err := s.auditor.ReplayNode(ctx, q)
 	if err != nil {
 		return nil, replayError(ctx, err)
@@ -132,8 +130,9 @@ func (s whatIfService) replayRecord(ctx context.Context, record *nodeRecord, wha
 	return shares.Proto(r, names, record.coverage), nil
 }
 
-// nodeQuestion returns the question about a record. It stops asking the DNS proxy if that is slow.
-func (s whatIfService) nodeQuestion(ctx context.Context, record *nodeRecord) audit.NodeQuestion {
+// nodeQuestion returns the question about a record, with the open connections if the record ends now. It stops
+// asking the DNS proxy if that is slow.
+func (s whatIfService) nodeQuestion(ctx context.Context, record *nodeRecord) (q audit.NodeQuestion, err error) {
 	var waited time.Duration
 	learned := func(ref fsm.EndpointRef, addr netip.Addr) []verdict.LearnedAddress {
 		if waited >= proxyTimeout || time.Since(time.Unix(0, record.toNS)) > time.Minute { // it knows only the present
@@ -143,7 +142,13 @@ func (s whatIfService) nodeQuestion(ctx context.Context, record *nodeRecord) aud
 		e, _ := s.Log.View().Endpoint(ref)
 		return s.askProxy(ctx, e, addr, "")
 	}
-	return audit.NodeQuestion{Record: record, FromNS: record.fromNS, ToNS: record.toNS, Node: record.node, Learned: learned}
+	q = audit.NodeQuestion{Record: record, FromNS: record.fromNS, ToNS: record.toNS, Node: record.node, Learned: learned}
+	if record.node == s.Node && !s.Archive && time.Since(time.Unix(0, record.toNS)) < time.Minute {
+		if q.Open, err = seen.Open(ctx, s.Log.View(), s.Node, s.Kernel.Flows); err != nil {
+			return q, streamError(fmt.Errorf("open connections: %w", err))
+		}
+	}
+	return q, nil
 }
 
 func replayError(ctx context.Context, err error) error {

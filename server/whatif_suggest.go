@@ -58,7 +58,11 @@ func (s whatIfService) SuggestNode(ctx context.Context, req *connect.Request[var
 
 // connectionsIn returns each kind of connection in a record once.
 func (s whatIfService) connectionsIn(ctx context.Context, record *nodeRecord, namespace string) (*varvev1.SuggestNodeResponse, error) {
-	out, err := seen.Connections(ctx, s.auditor, s.nodeQuestion(ctx, record), s.Log.View(), namespace)
+	q, err := s.nodeQuestion(ctx, record)
+	if err != nil {
+		return nil, err
+	}
+	out, err := seen.Connections(ctx, s.auditor, q, s.Log.View(), namespace)
 	if err != nil {
 		return nil, replayError(ctx, err)
 	}

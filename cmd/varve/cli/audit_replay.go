@@ -30,8 +30,9 @@ were applied now are reported too. The answer says which nodes and period it cov
 shows gaps in the records. Nothing is changed.
 
 A flow is undecided if the record lacks something that the policies would look at, such
-as the requests on a port that had no HTTP rule. The exit code is 1 if any verdict
-differs, 4 if none does but some flow is undecided, and 4 if a node does not answer.
+as the requests on a port that had no HTTP rule. The effect of a changed Service or
+Namespace in the manifest is undecided too. The exit code is 1 if any verdict differs,
+4 if none does but something is undecided, and 4 if a node does not answer.
 
 With --log no agent is needed. Give a state directory; or an exported log, and with
 --log-flows a copy of a state directory's folder "flows".

@@ -1,8 +1,11 @@
 package seen
 
 import (
+	"cmp"
 	"context"
 	"net/netip"
+	"slices"
+	"strings"
 
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/dataplane"
@@ -11,6 +14,9 @@ import (
 	"github.com/varve-net/varve/internal/ownprobe"
 	"github.com/varve-net/varve/policy"
 )
+
+// senders has the identities that policy sees for SENDER_CLIENT and SENDER_NODE of sender.h.
+var senders = map[uint32]uint32{14: abi.IdentityWorld, 15: abi.IdentityUnmanaged}
 
 // Open returns the connections that are open on a node, for [audit.NodeQuestion]. entries lists the node's conntrack.
 func Open(ctx context.Context, view fsm.View, node string, entries func(context.Context, func(dataplane.Flow) error) error) ([]flows.Key, error) {
@@ -30,6 +36,7 @@ func Open(ctx context.Context, view fsm.View, node string, entries func(context.
 		}
 		return e.Ref.String()
 	}
+	nodes := nodeIdentities(view, node)
 	var all []flows.Key
 	err := entries(ctx, func(f dataplane.Flow) error {
 		isPing := f.Protocol == policy.ProtoICMP || f.Protocol == policy.ProtoICMPv6
@@ -38,7 +45,16 @@ func Open(ctx context.Context, view fsm.View, node string, entries func(context.
 		}
 		key := flows.Key{Src: f.Src.Addr(), Dst: f.Dst.Addr(), Protocol: f.Protocol, Port: f.Dst.Port()}
 		key.SrcName, key.DstName = nameAt(key.Src), nameAt(key.Dst)
-		if local[key.Src] == nil && (local[key.Dst] != nil || key.SrcName != "") {
+		key.SrcIdentity, key.DstIdentity = f.SrcIdentity, nodes[key.Dst]
+		hidden := f.Hidden && f.SrcIdentity != abi.IdentityHost && f.SrcIdentity < abi.IdentityFirstDynamic
+		if hidden {
+			// Policy sees a forwarded client as the world, even if it has an address of the cluster.
+			key.Src, key.SrcName, key.SrcIdentity = f.Client, "", cmp.Or(senders[f.SrcIdentity], f.SrcIdentity)
+			if !f.Client.IsValid() || nodes[f.Client] != 0 || nameAt(f.Client) != "" {
+				key.Src = netip.PrefixFrom(key.Dst, 0).Masked().Addr()
+			}
+		}
+		if hidden || local[key.Src] == nil && (local[key.Dst] != nil || key.SrcName != "") {
 			key.Direction = abi.Ingress
 		} else {
 			key.Direction = abi.Egress
@@ -51,4 +67,58 @@ func Open(ctx context.Context, view fsm.View, node string, entries func(context.
 		return nil
 	})
 	return all, err
+}
+
+// nodeIdentities returns the identities that the addresses of all nodes have on one node.
+func nodeIdentities(view fsm.View, node string) map[netip.Addr]uint32 {
+	all := map[netip.Addr]uint32{}
+	for n := range view.Nodes() {
+		identity, addrs := abi.IdentityRemoteNode, slices.Clone(n.Addresses)
+		switch {
+		case n.Left:
+			continue
+		case n.Name == node:
+			identity, addrs = abi.IdentityHost, append(addrs, n.LocalAddresses...)
+		case n.KubeAPIServer:
+			identity = abi.IdentityKubeAPIServer
+		}
+		for _, r := range n.EndpointCIDRs {
+			addrs = append(addrs, r.Addr().Next()) // the gateway
+		}
+		for _, a := range addrs {
+			if all[a] != abi.IdentityHost {
+				all[a] = identity
+			}
+		}
+	}
+	return all
+}
+
+// usefulOpen returns the open connections that can add to a suggestion: those of a node's own endpoints, unless the
+// other end is gone. With a namespace, one end must be in it.
+func usefulOpen(open []flows.Key, view fsm.View, node, namespace string) (out []flows.Key) {
+	nodes := nodeIdentities(view, node)
+	var ranges []netip.Prefix
+	for n := range view.AllNodes() {
+		ranges = append(ranges, n.EndpointCIDRs...)
+	}
+	isGone := func(addr netip.Addr, name string) bool {
+		return name == "" && nodes[addr] == 0 && slices.ContainsFunc(ranges, func(r netip.Prefix) bool { return r.Contains(addr) })
+	}
+	isLocal := func(name string) bool {
+		e, ok := view.Endpoint(fsm.ParseEndpointRef(name))
+		return name != "" && ok && e.Node == node
+	}
+	for _, k := range open {
+		if (isLocal(k.SrcName) || isLocal(k.DstName)) && !isGone(k.Src, k.SrcName) && !isGone(k.Dst, k.DstName) && hasEndIn(&k, namespace) {
+			k.Direction = abi.Ingress // the server has answered
+			out = append(out, k)
+		}
+	}
+	return out
+}
+
+// hasEndIn reports whether the client or the server of a flow is in a namespace; "" means any.
+func hasEndIn(k *flows.Key, namespace string) bool {
+	return namespace == "" || strings.HasPrefix(k.SrcName, namespace+"/") || strings.HasPrefix(k.DstName, namespace+"/")
 }

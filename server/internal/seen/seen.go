@@ -1,5 +1,5 @@
 // Package seen reduces the flows of each node to the kinds of connections that policies can tell apart, and joins
-// those of all nodes for package suggest. It also lists the open connections for a replay.
+// those of all nodes for package suggest. It also lists the open connections.
 package seen
 
 import (
@@ -62,7 +62,7 @@ func Connections(ctx context.Context, a *audit.Auditor, q audit.NodeQuestion, vi
 		}
 	}
 	delete(n.adopted, netip.Addr{})
-	q.Record = usefulFlows{q.Record, namespace}
+	q.Record, q.Open = usefulFlows{q.Record, namespace}, usefulOpen(q.Open, view, q.Node, namespace)
 	return n.answer, a.Connections(ctx, q, n.add)
 }
 
@@ -74,12 +74,12 @@ type usefulFlows struct {
 
 // Read implements [audit.Recording].
 func (u usefulFlows) Read(ctx context.Context, fromNS, toNS int64, flow func(*flows.Flow) error, gap func(flows.Gap) error) error {
-	had, prefix := map[flows.Key]bool{}, u.namespace+"/"
+	had := map[flows.Key]bool{}
 	return u.record.Read(ctx, fromNS, toNS, func(f *flows.Flow) error {
 		switch atServer := f.Direction == abi.Ingress; {
 		case f.Verdict == flows.Dropped && (!atServer || !f.Reason.ByPolicy()):
 			return nil
-		case u.namespace != "" && !strings.HasPrefix(f.SrcName, prefix) && !strings.HasPrefix(f.DstName, prefix):
+		case !hasEndIn(&f.Key, u.namespace):
 			return nil
 		case atServer && f.DstIdentity == abi.IdentityHost, !atServer && f.SrcIdentity == abi.IdentityHost:
 			return nil // a node's own policy has judged it. To a workload at the other end, this node is not "host"
@@ -152,6 +152,8 @@ func (n *node) party(labels policy.Labels, identity uint32, addr netip.Addr, nam
 	switch {
 	case labels != nil:
 		key = end{labels: labels.String()}
+	case key.entity == "" && addr.IsUnspecified() && identity == abi.IdentityWorld: // the client of an open connection is not known
+		key.entity = "world"
 	case key.entity == "":
 		key = end{addr: addr, name: name}
 	}
