@@ -28,6 +28,8 @@ PKG ?= ./...
 # How many packages are tested at the same time, and how many tests of a package. Most tests wait most of their time.
 TEST_PACKAGES ?= $(shell echo $$(($$(nproc) + 1)))
 TEST_PARALLEL ?= 3
+# If it is set, test leaves out the packages that test-race runs.
+TEST_ONCE ?=
 # The slowest package starts first, so that it does not run alone at the end.
 TEST_FIRST := $(if $(filter ./...,$(PKG)),./test/cluster)
 
@@ -104,7 +106,9 @@ TEST_TAGS := $(if $(MICROMAMBA),-tags apiserver)
 .PHONY: test
 test: deps-test vet test-programs ## Vet the code and run the tests that need only this machine's kernel (needs root); PKG=./dataplane/... runs a part
 	@$(if $(MICROMAMBA),,echo 'The tests against a Kubernetes API server do not run, since micromamba is missing.')
-	@$(TEST_ENV) $(GO_TEST) $(TEST_TAGS) $(TEST_FIRST) $(PKG) | $(GO) run ./hack/testreport
+	@packages=$$($(GO) list $(TEST_TAGS) $(TEST_FIRST) $(PKG)); \
+	$(if $(TEST_ONCE),raced=$$(hack/race-packages.sh $(TEST_TAGS) $(PKG)); packages=$$(grep -vxF "$$raced" <<<"$$packages");) \
+	$(TEST_ENV) $(GO_TEST) $(TEST_TAGS) $$packages | $(GO) run ./hack/testreport
 
 .PHONY: test-race
 test-race: deps-test deps-race test-programs ## Run the tests of the packages with concurrent code under the race detector (needs root); PKG chooses some
