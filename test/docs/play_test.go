@@ -151,7 +151,7 @@ func (s *stage) run(line string) string {
 
 // compile builds a program in the document in an empty folder, following the document's instructions, and
 // returns the command that starts it. In a workspace, the packages that were compiled for the binary are used
-// again, and nothing is downloaded.
+// again, and no source is downloaded.
 func (s *stage) compile(name string) string {
 	s.t.Helper()
 	program := filepath.Join(filepath.Dir(s.binary), strings.TrimSuffix(name, ".go"))
@@ -166,6 +166,10 @@ func (s *stage) compile(name string) string {
 	}
 	if err != nil {
 		s.t.Fatal(err)
+	}
+	// A workspace reads the go.mod of every dependency. A build of varve has not downloaded all of them.
+	if out, err := exec.Command("go", "mod", "graph").CombinedOutput(); err != nil {
+		s.t.Fatalf("go mod graph: %v\n%s", err, out)
 	}
 	for _, args := range [][]string{
 		{"mod", "init", "example"},

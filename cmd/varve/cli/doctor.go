@@ -33,7 +33,7 @@ flags, environment and configuration file. If an agent runs, it takes that one's
 	settings := a.addAgentSettings(cmd)
 	cmd.Flags().VisitAll(func(f *pflag.Flag) { f.Hidden = f.Name != configFlag && f.Name != "socket" }) // `varve agent --help` lists them
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		for _, flag := range []string{"server", "context", "log"} {
+		for _, flag := range []string{"server", "context"} {
 			if cmd.Flags().Changed(flag) {
 				return usagef("--%s: the doctor looks only at the machine on which it runs; run it on that node", flag)
 			}

@@ -21,7 +21,7 @@ type inability struct {
 }
 
 const (
-	actsHere      = "this command works on this machine, as it is now; leave the flag out"
+	actsHere      = "this command works only at the machine on which it runs, as it is now; leave the flag out"
 	onlyInKernels = "the log does not have what packets write into the kernel; `varve observe --since TIME --until TIME` shows recorded connections"
 )
 
