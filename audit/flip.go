@@ -64,8 +64,8 @@ func standingOf(a *verdict.Answer) standing {
 	return s
 }
 
-// gradeOf returns the results that count as a step between allowed and denied; "" for the others. A change from or to
-// such a result is a flip. A change between two reasons for which nothing passes is none: the first one has broken it.
+// gradeOf returns r if a change from or to r is a flip even when the outcome stays, and "" otherwise. An example is
+// "only some requests pass". If a denied connection only gets another reason, that is usually no flip.
 func gradeOf(r verdict.Result) verdict.Result {
 	switch r {
 	case verdict.ResultSomeRequests, verdict.ResultSomeBackends, verdict.ResultNotLookedUp, verdict.ResultNotAnnounced, verdict.ResultNoEndpoint:

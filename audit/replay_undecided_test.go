@@ -161,7 +161,7 @@ func TestReplayOfTLS(t *testing.T) {
 	}
 }
 
-// egressRules returns a policy for the client. An empty names means a DNS server without a DNS rule.
+// egressRules returns a policy for the client. If names is empty, the policy has no DNS rule.
 func egressRules(names, to string) string {
 	if names != "" {
 		names = "rules: {dns: [{matchPattern: '" + names + "'}]}"

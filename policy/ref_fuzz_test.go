@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// A reference has one form, also as a stream. A label is printed in a form that names it again.
+// Printing a policy reference or a label, and parsing the text again, gives the same value.
 func FuzzRefsAndLabels(f *testing.F) {
 	for _, text := range []string{"cnp/default/web", "ccnp/web", "np//a", "banp/default", "k8s:app=web", "reserved:host", "any:a=b=c", ":="} {
 		f.Add(text)

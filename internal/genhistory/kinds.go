@@ -24,7 +24,7 @@ var (
 	Names      = []string{"api.example.com.", "cdn.example.net."}
 	// Outside are addresses of clients, of machines in groups, and of listed backends.
 	Outside = []string{"198.51.100.7", "198.51.100.8", "198.51.100.200"}
-	// NameAddresses are the addresses that Names resolve to.
+	// NameAddresses are the addresses in the generated DNS responses.
 	NameAddresses = []string{"198.18.0.1", "198.18.0.2", "198.18.0.3"}
 	// Ports are the TCP ports of pods, services and policies. The i-th service has node port 30080+i, if it has one.
 	Ports = []int{80, 443, 8080}

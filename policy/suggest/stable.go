@@ -79,8 +79,8 @@ func stableLabels(all []Workload, running int) map[string]Workload {
 	return stable
 }
 
-// withoutGuessed leaves out the labels that look as if they change, or that have changed. related are the versions of
-// its application. If no label would be left, all stay.
+// withoutGuessed removes the labels that have changed, or whose values look like versions or counters. related are the
+// versions of the same application. If that would remove every label, it keeps them all.
 func (v *version) withoutGuessed(related []*version) Workload {
 	out, named := Workload{v.Namespace, maps.Clone(v.Labels)}, len(v.identifying().Labels) > 0
 	maps.DeleteFunc(out.Labels, func(key, _ string) bool {

@@ -18,8 +18,8 @@ import (
 const (
 	// maxChecks is how many connections and servers of health checks are remembered at least.
 	maxChecks = 4096
-	// checkMemory is how long a server still counts as checked. An event is read a moment after its packet, and the
-	// Service may be gone by then.
+	// checkMemory is how long the agent remembers that a backend had a health check. The agent reads an event a moment
+	// after its packet, and the Service may be deleted by then.
 	checkMemory = time.Minute
 )
 

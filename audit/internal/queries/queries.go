@@ -154,7 +154,7 @@ func reachable(p *syntax.Prog, from []uint32, context syntax.EmptyOp) (out []*sy
 	return out
 }
 
-// key is equal for states that no further text can tell apart.
+// key identifies a state. Two states with the same key match the same remaining text.
 func (s state) key() string {
 	key := []byte{0}
 	if syntax.IsWordChar(s.last) {
