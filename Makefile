@@ -114,6 +114,9 @@ GATE_PACKAGES = $(sort $(shell awk '/^ *[a-z]/ {print "./test/" $$1}' test/gate.
 # The slowest package starts first, so that it does not run alone at the end.
 LONG_PACKAGES := $(if $(filter ./...,$(PKG)),./test/cluster ./test/...,$(PKG))
 
+# The gate opens the data of the releases, but needs none of their binaries.
+test: GATE_ONLY := $(filter ./...,$(PKG)$(if $(value RUN),-run))
+
 .PHONY: test
 test: deps-test vet test-programs ## Run the gate's tests: all outside test/, and those in test/gate.txt (needs root); PKG=./test/dns RUN=regexp runs any others
 	@$(if $(MICROMAMBA),,echo 'The tests against a Kubernetes API server do not run, since micromamba is missing.')
@@ -142,7 +145,7 @@ test-programs: deps-go
 	$(FAST) $(GO) build -buildvcs=false -ldflags -w -o $(BIN)/test/varve ./cmd/varve
 	@packages=$$($(GO) list $(PKG)); \
 	if grep -qE '/integrations/kubernetes|/test/cluster' <<<"$$packages"; then $(if $(MICROMAMBA),test/kube/programs,true); fi; \
-	if grep -qE '/test/(cluster|releases)' <<<"$$packages"; then $(FAST) $(GO) run ./hack/releases; fi; \
+	if grep -qE '/test/(cluster|releases)' <<<"$$packages"; then $(if $(GATE_ONLY),true,$(FAST) $(GO) run ./hack/releases); fi; \
 	if grep -qE '/test/cluster|/internal/archive' <<<"$$packages"; then $(MAKE) -s $(RCLONE)/rclone; fi; \
 	if grep -qE '/cmd/varve/cli|/hack/manifest' <<<"$$packages"; then $(MAKE) -s $(HELM)/helm; fi; \
 	if grep -qE '/test/(bgp|matrix)' <<<"$$packages"; then $(FAST) $(GO) build -buildvcs=false -ldflags -w -o $(BIN)/test/varve-bgp ./cmd/varve-bgp; fi; \
@@ -188,6 +191,10 @@ vet: deps-go ## Vet the code and its tests, with each build tag
 test-vm: deps-vm ## Run the kernel tests on Debian's 6.1 and 6.12 in emulated machines; VM=-quick runs fewer, VM="-run=regexp -kernels=bookworm" chooses some
 	@# This fails if testreport reports a failed test, or if ./test/vm reports a failed machine.
 	@$(GO) run ./test/vm $(VM) | $(GO) run ./hack/testreport -old-kernels
+
+.PHONY: test-guest
+test-guest: ## Run the tests that only an emulated machine can run, on Debian's 6.12: IPsec, IPVLAN, and those that set the clock
+	$(MAKE) test-vm VM='-guest -icount -kernels=trixie $(VM)'
 
 .PHONY: test-ipsec
 test-ipsec: ## Run all tests of IPsec in emulated machines; test-vm has only a short one

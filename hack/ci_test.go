@@ -54,8 +54,8 @@ func TestStepsOfCI(t *testing.T) {
 		{".ci/full test-race bench", "test-race bench", `ci: passed in \d+ s`, true},
 		{".ci/full test typo", "", "there is no step 'typo'.*", false},
 		{
-			"FAILS='test test-vm' .ci/full", gate + " test-long test-race test-crash bench test-vm test-ipsec",
-			`(?s)ci: make test-ipsec.*TestOf-test\n.*TestOf-test-vm\n.*repeat with: .ci/full test test-vm`, false,
+			"FAILS='test test-vm' .ci/full", gate + " test-long test-race test-crash bench test-vm test-guest",
+			`(?s)ci: make test-guest.*TestOf-test\n.*TestOf-test-vm\n.*repeat with: .ci/full test test-vm`, false,
 		},
 	} {
 		r := newRepository(t)

@@ -23,10 +23,15 @@ jobs:
     container:
       image: debian:bookworm
       options: --privileged --init --user root
+      volumes:
+        - /lib/modules:/lib/modules:ro
     steps:
       # Without git, the checkout has no history.
-      - name: Install git and make
-        run: apt-get update && apt-get install -y --no-install-recommends ca-certificates git make
+      - name: Install git, make and modprobe
+        run: apt-get update && apt-get install -y --no-install-recommends ca-certificates git make kmod
+      # A missing module fails here, and not in the middle of a test.
+      - name: Load kernel modules
+        run: modprobe -a veth bridge br_netfilter vxlan tun ifb sch_ingress sch_tbf cls_bpf nf_tables nf_conntrack nf_conntrack_netlink nf_nat loop
       - uses: actions/checkout@v4
         with:
           fetch-depth: 0 # tests build the releases from their commits

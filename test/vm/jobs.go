@@ -16,6 +16,7 @@ type job struct {
 	pkg      string   // directory in the module
 	run      string   // run only matching tests; "": all
 	quick    string   // the same for -quick; "": none
+	guest    string   // the same for -guest: the tests that need the build tag guest
 	left     []left   // tests that are left out
 	args     []string // arguments for the test binary, which make tests smaller
 	binary   bool     // whether the tests need the varve binary
@@ -40,6 +41,7 @@ var jobs = []job{
 	{
 		pkg:   "dataplane",
 		quick: "TestTraffic|TestRestartUnderTraffic|TestIPVLAN$|TestProbeOfRedirect",
+		guest: "TestIPVLAN",
 		left: []left{
 			{"TestEveryPrefixOfTheWrites|TestACrashAnywhere|TestDeltasKeepTheOrder|TestADelta", "uses maps in memory, not in the kernel"},
 			{"TestEveryRowIsCompared", "makes so many system calls that it would take minutes, without another result"},
@@ -58,6 +60,7 @@ var jobs = []job{
 	{
 		pkg:   "test/dns",
 		quick: "TestPattern",
+		guest: "TestClockSet",
 		left: []left{
 			{"TestServersAndClientsOfOthers", "its DNS servers and clients need a complete system, and send the same kinds of packets as the other tests"},
 			{"TestMusl", "needs a compiler"},
@@ -69,23 +72,24 @@ var jobs = []job{
 	{
 		// The other tests of IPsec take half an hour: make test-ipsec
 		pkg: "test/cluster", run: "TestIPsecBriefly|TestIPVLAN|TestWithoutNetfilter", quick: "TestIPsecBriefly",
+		guest:  "TestIPsec|TestIPVLAN|TestWithoutNetfilter",
 		binary: true,
 	},
 	{
 		// By a real clock, the timers of three agents and their proxies use up an emulated processor.
-		pkg: "test/matrix", run: "TestCombinations",
+		pkg: "test/matrix", run: "TestCombinations", guest: "TestCombinations",
 		binary: true, commands: []string{"nft", "bird"}, icount: true,
 	},
 	{
-		pkg: "test/faults", run: "TestClock", quick: "TestClockSet",
+		pkg: "test/faults", run: "TestClock", quick: "TestClockSet", guest: "TestClockSet",
 		left:   []left{{"TestFlipped|TestTruncated|TestDamaged|TestFullDisk|TestDisk|TestReadOnly|TestSecondAgent", "tests errors of the file system; the log works in the same way on every kernel"}},
 		binary: true,
 	},
 }
 
-// choose returns the jobs for these packages, in the order of jobs. With quick it leaves out those without
-// quick tests.
-func choose(packages []string, quick bool) ([]job, error) {
+// choose returns the jobs for these packages, in the order of jobs. If only is not nil, it returns the pattern for
+// the tests of a job, and jobs without one are left out.
+func choose(packages []string, only func(job) string) ([]job, error) {
 	if len(packages) == 0 {
 		for _, j := range jobs {
 			packages = append(packages, j.pkg)
@@ -98,10 +102,10 @@ func choose(packages []string, quick bool) ([]job, error) {
 	}
 	var chosen []job
 	for _, j := range jobs {
-		if quick {
-			j.run = j.quick
+		if only != nil {
+			j.run = only(j)
 		}
-		if slices.Contains(packages, j.pkg) && (!quick || j.quick != "") {
+		if slices.Contains(packages, j.pkg) && (only == nil || j.run != "") {
 			chosen = append(chosen, j)
 		}
 	}

@@ -32,9 +32,12 @@ func TestJobsNameTests(t *testing.T) {
 			}
 			for _, m := range testFunc.FindAllSubmatch(source, -1) {
 				tests = append(tests, string(m[1]))
+				if strings.HasPrefix(string(source), "//go:build guest") && (j.guest == "" || !regexp.MustCompile(j.guest).Match(m[1])) {
+					t.Errorf("%s: -guest does not run %s, and the host cannot", j.pkg, m[1])
+				}
 			}
 		}
-		patterns := []string{j.run, j.quick}
+		patterns := []string{j.run, j.quick, j.guest}
 		for _, l := range j.left {
 			patterns = append(patterns, l.tests)
 			if l.why == "" {
@@ -83,11 +86,11 @@ func TestPlan(t *testing.T) {
 }
 
 func TestChoose(t *testing.T) {
-	all, err := choose(nil, false)
+	all, err := choose(nil, nil)
 	if err != nil || len(all) != len(jobs) {
 		t.Fatalf("%d of %d jobs: %v", len(all), len(jobs), err)
 	}
-	quick, err := choose(nil, true)
+	quick, err := choose(nil, func(j job) string { return j.quick })
 	if err != nil || len(quick) == 0 {
 		t.Fatalf("%d jobs: %v", len(quick), err)
 	}
@@ -96,7 +99,7 @@ func TestChoose(t *testing.T) {
 			t.Errorf("%s: a quick run has all of its tests", j.pkg)
 		}
 	}
-	if _, err := choose([]string{"bpf", "nowhere"}, false); err == nil || !strings.Contains(err.Error(), "nowhere") {
+	if _, err := choose([]string{"bpf", "nowhere"}, nil); err == nil || !strings.Contains(err.Error(), "nowhere") {
 		t.Errorf("an unknown package: %v", err)
 	}
 }

@@ -113,10 +113,11 @@ func parse(args []string, stderr io.Writer) (config, error) {
 	suites := fs.String("kernels", "bookworm,trixie", "Debian releases with the kernels to test")
 	packages := fs.String("packages", "", "directories of the packages to test; empty: all in test/vm/jobs.go")
 	quick := fs.Bool("quick", false, "run fewer tests, which still load all BPF programs and use all paths of packets")
+	guest := fs.Bool("guest", false, "run only the tests that cannot run on the host: IPsec, IPVLAN, and those that set the clock")
 	fs.StringVar(&c.cache, "cache", "", "folder for unpacked kernels; empty: varve/vm in the user's cache directory. Remove it to get newer kernels")
 	fs.StringVar(&c.run, "run", "", "run only matching tests")
 	fs.StringVar(&c.skip, "skip", "", "skip matching tests")
-	fs.DurationVar(&c.timeout, "timeout", time.Hour, "time limit for all tests of a kernel, and by the machine's clock for each package; with -icount a limit for the host's processor time")
+	fs.DurationVar(&c.timeout, "timeout", 3*time.Hour, "time limit for all tests of a kernel, and by the machine's clock for each package; with -icount a limit for the host's processor time")
 	fs.DurationVar(&c.boot, "boot-timeout", 10*time.Minute, "time limit until the first test starts; with -icount for the host's processor time")
 	fs.IntVar(&c.memoryMB, "memory", 1536, "memory of a machine, in MiB")
 	fs.IntVar(&c.cpus, "cpus", 1, "processors of a machine; with more than 1, an emulated kernel sometimes panics when it changes its own code")
@@ -130,8 +131,17 @@ func parse(args []string, stderr io.Writer) (config, error) {
 		return c, err
 	}
 	c.suites = strings.Split(*suites, ",")
+	var only func(job) string
+	switch {
+	case *quick && *guest:
+		return c, errors.New("-quick and -guest choose different tests; give one of them")
+	case *quick:
+		only = func(j job) string { return j.quick }
+	case *guest:
+		only = func(j job) string { return j.guest }
+	}
 	var err error
-	if c.jobs, err = choose(strings.FieldsFunc(*packages, func(r rune) bool { return r == ',' }), *quick); err != nil {
+	if c.jobs, err = choose(strings.FieldsFunc(*packages, func(r rune) bool { return r == ',' }), only); err != nil {
 		return c, err
 	}
 	if c.cache == "" {
