@@ -25,8 +25,11 @@ import (
 
 // Cluster has a switch and the machines connected to it.
 type Cluster struct {
-	// Settings is the configuration file of each agent, unless its machine has a binary of its own.
+	// Settings is the configuration file of each agent, with one setting on each line. A machine with a binary of its
+	// own gets those that its binary knows.
 	Settings string
+	// Env has more variables for the environment of each agent, as NAME=VALUE.
+	Env []string
 
 	binary   string
 	dir      string
@@ -198,9 +201,9 @@ func (m *Machine) State() string { return filepath.Join(m.Dir, "state") }
 // Start starts the agent, with additional flags.
 func (m *Machine) Start(args ...string) error {
 	config := filepath.Join(m.Dir, "agent.yaml") // so that this host's settings are not used
-	settings := ""
-	if m.binary() == m.cluster.binary {
-		settings = m.cluster.Settings
+	settings, err := m.settings()
+	if err != nil {
+		return err
 	}
 	if err := os.WriteFile(config, []byte(settings), 0o600); err != nil {
 		return err
@@ -209,9 +212,23 @@ func (m *Machine) Start(args ...string) error {
 	all := append([]string{
 		"agent", "--config", config, "--state-dir", m.State(), "--socket", m.Socket(), "--bpf-root", filepath.Join(m.Dir, "bpf"), "--node-name", m.Name,
 	}, args...)
-	var err error
-	m.Agent, err = netns.Start(m.NS, m.binary(), all...)
+	m.Agent, err = netns.StartWithEnv(m.NS, m.cluster.Env, m.binary(), all...)
 	return err
+}
+
+// settings returns the lines of the cluster's Settings that the machine's binary knows.
+func (m *Machine) settings() (string, error) {
+	if m.binary() == m.cluster.binary || m.cluster.Settings == "" {
+		return m.cluster.Settings, nil
+	}
+	help, err := m.NS.Output(context.Background(), m.binary(), "agent", "--help")
+	var known strings.Builder
+	for line := range strings.Lines(m.cluster.Settings) {
+		if name, _, _ := strings.Cut(line, ":"); strings.Contains(help, "  --"+name+" ") {
+			known.WriteString(line)
+		}
+	}
+	return known.String(), err
 }
 
 func (m *Machine) binary() string { return cmp.Or(m.Binary, m.cluster.binary) }

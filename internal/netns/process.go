@@ -27,8 +27,14 @@ type Process struct {
 
 // Start starts a program inside a network namespace. It removes varve's settings from the environment.
 func Start(ns *NS, name string, args ...string) (*Process, error) {
+	return StartWithEnv(ns, nil, name, args...)
+}
+
+// StartWithEnv is [Start] with more variables in the environment, each as NAME=VALUE.
+func StartWithEnv(ns *NS, env []string, name string, args ...string) (*Process, error) {
 	p := &Process{Cmd: exec.Command(name, args...), Ended: make(chan struct{})}
 	p.Cmd.Env = slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "VARVE_") })
+	p.Cmd.Env = append(p.Cmd.Env, env...)
 	// The output goes into a file. So it is complete when the process has ended, even if a child still runs
 	// and has the output open.
 	var err error

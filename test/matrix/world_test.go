@@ -86,7 +86,7 @@ func newWorld(t *testing.T, mode value, hosts profile) *world {
 	w.machines, err = testcluster.New(binary, t.TempDir(), string(mode))
 	w.must(err)
 	w.Cleanup(func() { w.must(w.machines.Close()) })
-	w.machines.Settings = "tofqdns-proxy-response-max-delay: 5s\n" // a busy machine must not cause SERVFAIL
+	w.machines.Settings = testcluster.BusyMachine + "tofqdns-proxy-response-max-delay: 5s\n" // a busy machine must not cause SERVFAIL
 	w.here, w.there, w.far = w.addNode("here", "home", 1, cgroups[0]), w.addNode("there", "home", 2, cgroups[1]), w.addNode("far", "far", 3, cgroups[2])
 	w.connectOutside()
 	if mode == adopted {

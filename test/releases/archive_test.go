@@ -23,6 +23,8 @@ type recording struct {
 	Machines []storedMachine
 	// Archive says that the agents have kept an archive of the cluster in [archiveDir].
 	Archive bool `json:",omitempty"`
+	// Inputs are further files that the questions name.
+	Inputs  []string `json:",omitempty"`
 	Answers []answer
 }
 
@@ -87,6 +89,9 @@ func (w *world) boot(binary string, r *recording) (machines []*testcluster.Machi
 		m := w.machine(s.Name)
 		m.Binary = binary
 		w.must(m.Start(slices.Concat([]string{keepFlows}, s.Flags, w.archiveFlags(r))...))
+		if w.later != 0 {
+			w.must(m.SetClock(w.later))
+		}
 		machines = append(machines, m)
 	}
 	for _, m := range machines {

@@ -17,7 +17,7 @@ var (
 	fact = regexp.MustCompile(`[\w:-]*(\d|\w[/=.]\w)[\w/=.:-]*`)
 )
 
-// differences lists where a JSON value is not what a release has printed. Objects may have new fields, a node may have
+// differences lists where a JSON value is not what a release has printed. Objects may have new fields, a node or the state may have
 // new tables that are empty, and sentences may have other words.
 func differences(path string, want, got any) (wrong []string) {
 	switch want := want.(type) {
@@ -32,7 +32,7 @@ func differences(path string, want, got any) (wrong []string) {
 		}
 	case []any:
 		got, ok := got.([]any)
-		if strings.HasSuffix(path, ".tables") {
+		if strings.HasSuffix(path, ".tables") || strings.HasSuffix(path, ".state") {
 			got = slices.DeleteFunc(slices.Clone(got), func(table any) bool { return isNewEmptyTable(table, want) })
 		}
 		if ok && len(got) == len(want) {
@@ -58,7 +58,8 @@ func isNewEmptyTable(table any, known []any) bool {
 		object, _ := table.(map[string]any)
 		return object[name]
 	}
-	return field(table, "rows") == "0" && !slices.ContainsFunc(known, func(k any) bool { return field(k, "name") == field(table, "name") })
+	empty := field(table, "rows") == "0" || field(table, "count") == "0" && field(table, "remoteCount") == "0"
+	return empty && !slices.ContainsFunc(known, func(k any) bool { return field(k, "name") == field(table, "name") })
 }
 
 func facts(text string) []string {
@@ -82,6 +83,8 @@ func TestDifferences(t *testing.T) {
 		{"other words", `{"text": "shop/web is told 10.0.0.1"}`, `{"text": "shop/web gets 10.0.0.1"}`, false},
 		{"another endpoint in a sentence", `{"text": "deletes shop/web"}`, `{"text": "deletes shop/db"}`, true},
 		{"a new empty table", `{"tables": []}`, `{"tables": [{"name": "x", "rows": "0"}]}`, false},
+		{"a new empty table of the state", `{"state": []}`, `{"state": [{"name": "x", "count": "0", "remoteCount": "0"}]}`, false},
+		{"a new table of the state with rows", `{"state": []}`, `{"state": [{"name": "x", "count": "1", "remoteCount": "0"}]}`, true},
 		{"a new table with rows", `{"tables": []}`, `{"tables": [{"name": "x", "rows": "1"}]}`, true},
 	} {
 		var want, got any

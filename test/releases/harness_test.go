@@ -28,6 +28,8 @@ const (
 	firstRelease = "0b9c3835"
 	// secondRelease has no tiers, no address pools and no archive.
 	secondRelease = "1d09b2af"
+	// fourthRelease stores one thing more than the third: whether an HTTP request had a query string.
+	fourthRelease = "8f5b229b"
 )
 
 // today is the binary of this source.
@@ -40,6 +42,7 @@ type world struct {
 	*testing.T
 	cluster *testcluster.Cluster
 	dir     string
+	later   time.Duration // how far the clocks of the agents that boot are ahead
 }
 
 func newWorld(t *testing.T) *world {
@@ -52,6 +55,7 @@ func newWorld(t *testing.T) *world {
 	t.Cleanup(func() { w.must(os.RemoveAll(dir)) })
 	w.cluster, err = testcluster.New(today, dir, "r")
 	w.must(err)
+	w.cluster.Settings = testcluster.BusyMachine
 	t.Cleanup(func() { w.must(w.cluster.Close()) })
 	return w
 }

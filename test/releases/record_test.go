@@ -26,6 +26,9 @@ func scenarios(release string) map[string]scenario {
 	if release == firstRelease {
 		return map[string]scenario{"node": playNode}
 	}
+	if release == fourthRelease {
+		return map[string]scenario{"requests": playRequests}
+	}
 	all := map[string]scenario{"node": playNode, "cluster": playCluster}
 	if release != secondRelease {
 		all["archived"] = playArchived
@@ -57,7 +60,7 @@ func record(t *testing.T, release string) {
 			w := newWorld(t)
 			r, questions := play(w, release, binary)
 			w.must(w.cluster.Close())
-			files := []string{snapshotFile, exportFile}
+			files := append([]string{snapshotFile, exportFile}, r.Inputs...)
 			for _, m := range r.Machines {
 				files = append(files, filepath.Join(m.Name, "state"))
 			}

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/varve-net/varve/internal/testbin"
 	"github.com/varve-net/varve/internal/testcluster"
@@ -31,6 +32,22 @@ func TestStoredData(t *testing.T) {
 					check(w, w.open(archivePath(release, name)))
 				})
 			}
+		}
+	}
+}
+
+// The stored certificates and tokens expire, and the records get older than any default limit. The data must open all
+// the same. So TestStoredData does not depend on the date either.
+func TestStoredDataYearsLater(t *testing.T) {
+	t.Parallel()
+	for _, release := range testbin.Releases() {
+		for name := range scenarios(release) {
+			t.Run(release+"/"+name, func(t *testing.T) {
+				t.Parallel()
+				w := newWorld(t)
+				w.later = 3 * 365 * 24 * time.Hour
+				checkAgents(w, w.open(archivePath(release, name)))
+			})
 		}
 	}
 }
