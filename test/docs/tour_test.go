@@ -63,21 +63,35 @@ func TestTheQuickTour(t *testing.T) {
 	if after := s.run(installed); after != before {
 		t.Errorf("the installed agent and its machine had\n%s\nand now have\n%s", before, after)
 	}
-	if why := s.run("cat why"); !strings.Contains(why, "cnp/default/web") || !strings.Contains(why, "app=stranger") {
+	why := s.run("cat why")
+	if !strings.Contains(why, "cnp/default/web") || !strings.Contains(why, "app=stranger") {
 		t.Errorf("the answer names neither policy nor label:\n%s", why)
 	}
 	got, err := os.ReadFile(out.Name())
 	if err != nil {
 		t.Fatal(err)
 	}
+	answer := answerRE.FindSubmatchIndex(text)
+	if answer == nil {
+		t.Fatal("README.md does not show the answer of `audit why`")
+	}
+	why = eventsRE.ReplaceAllString(why, "...\n")
+	now := string(text[:answer[2]]) + why + string(text[answer[3]:at[4]]) + string(got) + string(text[at[5]:])
 	if *update {
-		if err := os.WriteFile(readme, []byte(string(text[:at[4]])+string(got)+string(text[at[5]:])), 0o644); err != nil {
+		if err := os.WriteFile(readme, []byte(now), 0o644); err != nil {
 			t.Fatal(err)
 		}
-	} else if diff := cmp.Diff(once(normal(string(text[at[4]:at[5]]))), once(normal(string(got)))); diff != "" {
+	} else if diff := cmp.Diff(once(normal(string(text))), once(normal(now))); diff != "" {
 		t.Errorf("run with -update and look at what changed (-README +now):\n%s\n%s", diff, s.run("cat removal"))
 	}
 }
+
+var (
+	// answerRE finds the tour's answer on the first screen of the README.
+	answerRE = regexp.MustCompile("(?s)```console\n\\$ varve audit why[^\n]*\n(.*?)```")
+	// eventsRE finds the table of events, which is too wide for it.
+	eventsRE = regexp.MustCompile(`\nREVISION(.+\n)+\n`)
+)
 
 // once leaves out lines that repeat. On a busy machine curl tries for seconds until the server listens, and each second
 // has its own flow.
