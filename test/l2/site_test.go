@@ -111,13 +111,10 @@ func (s *site) ready(m machine) {
 	s.must(err)
 }
 
-// varve runs a command, again and again if an election interrupts it.
-func (s *site) varve(m machine, args ...string) (out string) {
+func (s *site) varve(m machine, args ...string) string {
 	s.Helper()
-	testwait.Within(s, patience, strings.Join(args, " "), func(ctx context.Context) (err error) {
-		out, err = m.Varve(ctx, args...)
-		return err
-	})
+	out, err := m.Varve(s.Context(), args...)
+	s.must(err)
 	return out
 }
 
