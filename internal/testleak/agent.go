@@ -2,10 +2,18 @@ package testleak
 
 import (
 	"context"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
 	"testing"
+	"time"
 
 	"github.com/varve-net/varve/internal/testwait"
 )
+
+// NoGC must be in the environment of an agent that is checked. Its garbage collector would close what it forgets.
+const NoGC = "GOGC=off"
 
 // agentLasting are the goroutines of an agent that belong to its process, and not to its parts.
 var agentLasting = []string{
@@ -34,7 +42,8 @@ func KubernetesAgent(t testing.TB, pid int, socket string, apiPort uint16) (rest
 // the task, and takes it away.
 func AgentTask(t testing.TB, pid int, socket string, run func()) {
 	t.Helper()
-	testwait.Until(t, "the agent's task leaves nothing behind", task(t, Process{Pid: pid, Socket: socket, Lasting: agentLasting}, run))
+	needNoGC(t, pid)
+	await(t, "the agent's task leaves nothing behind", task(t, Process{Pid: pid, Socket: socket, Lasting: agentLasting}, run))
 }
 
 // taskRounds is how often a task runs. A leak comes with each round. Other parts also open things meanwhile, but only
@@ -62,10 +71,32 @@ func task(t testing.TB, p Process, run func()) (left func(context.Context) error
 
 func watch(t testing.TB, p Process) (restarted func()) {
 	t.Helper()
+	needNoGC(t, p.Pid)
 	old := snapshot(t, p)
 	return func() {
 		t.Helper()
-		testwait.Until(t, "the agent's old parts leave nothing behind", old.Left)
+		await(t, "the agent's old parts leave nothing behind", old.Left)
+	}
+}
+
+func needNoGC(t testing.TB, pid int) {
+	t.Helper()
+	environment, err := os.ReadFile(fmt.Sprintf("/proc/%d/environ", pid))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if !slices.Contains(strings.Split(string(environment), "\x00"), NoGC) {
+		t.Fatalf("process %d would close forgotten descriptors; start it with testleak.NoGC in its environment", pid)
+	}
+}
+
+// await is [testwait.Until] with fewer tries. Each costs the agent a megabyte, which it never frees.
+func await(t testing.TB, what string, try func(context.Context) error) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), testwait.Patience)
+	defer cancel()
+	if err := testwait.PollEvery(ctx, 250*time.Millisecond, try); err != nil {
+		t.Fatalf("%s: %v", what, err)
 	}
 }
 

@@ -7,7 +7,8 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"syscall"
+
+	"golang.org/x/sys/unix"
 )
 
 // descriptor is an open file descriptor of a process.
@@ -36,6 +37,9 @@ func descriptors(pid int) (map[descriptor]int, error) {
 		} else if err != nil {
 			return nil, err
 		}
+		if strings.HasPrefix(name, "pipe:") && isSplicePipe(filepath.Join(dir, "fd", e.Name())) {
+			continue
+		}
 		var position int64
 		var flags int
 		if _, err := fmt.Sscanf(string(info), "pos: %d\nflags: %o", &position, &flags); err != nil {
@@ -43,9 +47,21 @@ func descriptors(pid int) (map[descriptor]int, error) {
 		}
 		_, pid, _ := strings.Cut(string(info), "\nPid:\t")
 		pid, _, _ = strings.Cut(pid, "\n")
-		open[descriptor{name: name, inherited: flags&syscall.O_CLOEXEC == 0, pid: pid}]++
+		open[descriptor{name: name, inherited: flags&unix.O_CLOEXEC == 0, pid: pid}]++
 	}
 	return open, nil
+}
+
+// isSplicePipe returns whether a pipe is one of those that io.Copy keeps in a pool, to copy between sockets. Only the
+// garbage collector closes them. They are known by their size (internal/poll/splice_linux.go).
+func isSplicePipe(path string) bool {
+	fd, err := unix.Open(path, unix.O_RDONLY|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return false
+	}
+	defer func() { _ = unix.Close(fd) }()
+	size, err := unix.FcntlInt(uintptr(fd), unix.F_GETPIPE_SZ, 0)
+	return err == nil && size == 1<<20
 }
 
 // ownDescriptors is descriptors for this process. It first makes the Go runtime open those of its poller, which it

@@ -69,9 +69,6 @@ func (s *Snapshot) Since(earlier *Snapshot) *Snapshot {
 // files and of BPF maps, programs and links, are counted by name, and no name of the snapshot may have more than it had.
 func (s *Snapshot) Left(ctx context.Context) error {
 	p := s.process
-	if _, err := p.profile(ctx, "heap?gc=1"); err != nil {
-		return err
-	}
 	now, err := p.Snapshot(ctx)
 	if err != nil {
 		return err

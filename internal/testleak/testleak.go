@@ -1,8 +1,8 @@
 // Package testleak finds goroutines and file descriptors that were left behind: by the tests of a package ([Tests]),
 // and by parts of another process that have started again ([Process]).
 //
-// Each check waits until the leak is gone, so a busy machine makes it slower, but does not make it fail. It also runs
-// the garbage collector, which closes unreachable files. Otherwise the result would depend on the last collection.
+// Each check waits until the leak is gone, so a busy machine makes it slower, but does not make it fail. A
+// descriptor that only the garbage collector would close is a leak.
 package testleak
 
 import (
@@ -11,7 +11,6 @@ import (
 	"flag"
 	"fmt"
 	"os"
-	"runtime"
 	"testing"
 	"time"
 
@@ -40,6 +39,7 @@ func (t Tests) Run() int {
 }
 
 func run(tests func() int, patience time.Duration, lasting []string) (code int, err error) {
+	stopFinalizers()
 	ignored := []goleak.Option{goleak.IgnoreCurrent()}
 	for _, function := range lasting {
 		ignored = append(ignored, goleak.IgnoreAnyFunction(function))
@@ -55,7 +55,6 @@ func run(tests func() int, patience time.Duration, lasting []string) (code int, 
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
 	if err := testwait.Poll(ctx, func(context.Context) error {
-		runtime.GC()
 		after, err := ownDescriptors()
 		for d, n := range after {
 			if n > before[d] {

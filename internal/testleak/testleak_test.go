@@ -8,6 +8,7 @@ import (
 	"net/http/pprof"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"sync"
 	"testing"
@@ -58,6 +59,25 @@ func TestTestsFailIfTheyLeak(t *testing.T) {
 	}
 }
 
+// A finalizer would close the file, and a cleanup the pidfd.
+func TestTheCollectorHidesNoLeak(t *testing.T) {
+	for want, forget := range map[string]func() error{
+		"finalizers.go": func() error { _, err := os.Open("finalizers.go"); return err },
+		"pidfd":         func() error { _, err := os.FindProcess(os.Getpid()); return err },
+	} {
+		code, err := run(func() int {
+			if err := forget(); err != nil {
+				t.Error(err)
+			}
+			runtime.GC()
+			return 0
+		}, 200*time.Millisecond, nil)
+		if code == 0 || err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("exit code %d and %v, want a failure that names %q", code, err, want)
+		}
+	}
+}
+
 func TestTestsPassIfTheyCleanUpLate(t *testing.T) {
 	for name, hold := range leaks {
 		code, err := run(func() int {
@@ -93,7 +113,7 @@ func ownProcess(t *testing.T) Process {
 	server := &httptest.Server{Listener: l, Config: &http.Server{Handler: http.HandlerFunc(pprof.Index), ReadHeaderTimeout: testwait.Patience}}
 	server.Start()
 	t.Cleanup(server.Close)
-	return Process{Pid: os.Getpid(), Socket: socket, Lasting: []string{"testing.(*M).Run", "testing.tRunner", "testing.runTests", "net/http.(*Server).Serve"}}
+	return Process{Pid: os.Getpid(), Socket: socket, Lasting: []string{"testing.(*M).Run", "testing.tRunner", "testing.runTests", "github.com/varve-net/varve/internal/testleak.occupy.func1", "net/http.(*Server).Serve"}}
 }
 
 func TestProcessNamesWhatATaskLeaves(t *testing.T) {

@@ -54,7 +54,18 @@ func openBolt(path string) (*raftboltdb.BoltStore, error) {
 	o := *bbolt.DefaultOptions
 	o.Timeout = lockTimeout
 	o.FreelistType = bbolt.FreelistMapType
+	var orphan *os.File // bbolt panics on some damaged files, and then leaves them open
+	o.OpenFile = func(name string, flag int, mode os.FileMode) (_ *os.File, err error) {
+		orphan, err = os.OpenFile(name, flag, mode)
+		return orphan, err
+	}
+	defer func() {
+		if orphan != nil {
+			_ = orphan.Close()
+		}
+	}()
 	s, err := raftboltdb.New(raftboltdb.Options{Path: path, BoltOptions: &o})
+	orphan = nil
 	if errors.Is(err, berrors.ErrInvalid) || errors.Is(err, berrors.ErrChecksum) || errors.Is(err, berrors.ErrVersionMismatch) {
 		return nil, &log.CorruptError{What: fmt.Sprintf("%s: %v; restore the directory from a copy", path, err)}
 	}

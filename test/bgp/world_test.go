@@ -17,6 +17,7 @@ import (
 	"github.com/varve-net/varve/internal/netns"
 	"github.com/varve-net/varve/internal/testbin"
 	"github.com/varve-net/varve/internal/testcluster"
+	"github.com/varve-net/varve/internal/testleak"
 	"github.com/varve-net/varve/internal/testns"
 	"github.com/varve-net/varve/internal/testwait"
 )
@@ -48,6 +49,7 @@ func newWorld(t *testing.T, nodes int, args ...string) *world {
 	w.cluster, err = testcluster.New(binary, dir, "bgp")
 	w.check(err)
 	w.cluster.Settings = testcluster.BusyMachine
+	w.cluster.Env = []string{testleak.NoGC}
 	t.Cleanup(func() {
 		for _, m := range w.nodes {
 			if t.Failed() && m.Agent != nil {

@@ -42,7 +42,7 @@ func (w *testCluster) ends(m *testcluster.Machine, why string) {
 // answered. The parts of the worker must leave nothing behind.
 func TestCallsWaitWhileANodeGetsItsVote(t *testing.T) {
 	t.Parallel()
-	w := found(t)
+	w := foundWithoutGC(t)
 	n2 := w.join("n2")
 	restarted := w.watchForLeaks(n2)
 	w.join("n3")
@@ -61,7 +61,7 @@ func TestCallsWaitWhileANodeGetsItsVote(t *testing.T) {
 // node was a voter or the leader. It can join again with a new token.
 func TestRemove(t *testing.T) {
 	t.Parallel()
-	w := found(t)
+	w := foundWithoutGC(t)
 	invitation := w.invitation()
 	for i := range 3 {
 		w.start(w.machine(fmt.Sprintf("n%d", i+2)), invitation...)
@@ -166,7 +166,7 @@ func (w *testCluster) dial(to *testcluster.Machine, credentials, protocol string
 // If a node comes in a zone that has no voter, it must get the vote from a zone that has two.
 func TestVotersSpreadOverZones(t *testing.T) {
 	t.Parallel()
-	w := found(t, "--zone", "a")
+	w := foundWithoutGC(t, "--zone", "a")
 	w.join("n2", "--zone", "a")
 	w.join("n3", "--zone", "b")
 	w.voters(3)

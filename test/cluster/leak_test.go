@@ -9,6 +9,15 @@ import (
 	"github.com/varve-net/varve/internal/testleak"
 )
 
+// foundWithoutGC is found for a test that calls watchForLeaks.
+func foundWithoutGC(t *testing.T, args ...string) *testCluster {
+	t.Helper()
+	w := newTestCluster(t)
+	w.Env = []string{testleak.NoGC}
+	w.start(w.machine("n1"), args...)
+	return w
+}
+
 // watchForLeaks is [testleak.Agent] for the agent of a machine.
 func (w *testCluster) watchForLeaks(m *testcluster.Machine) (restarted func()) {
 	w.Helper()
@@ -19,7 +28,7 @@ func (w *testCluster) watchForLeaks(m *testcluster.Machine) (restarted func()) {
 // Each time, no goroutine, socket, file, BPF map, program or link of the old parts may stay.
 func TestPartsStartAgainWithoutLeaks(t *testing.T) {
 	t.Parallel()
-	w := found(t, "--bpf-policy-map-max", fmt.Sprint(smallRows))
+	w := foundWithoutGC(t, "--bpf-policy-map-max", fmt.Sprint(smallRows))
 	n1, n2 := w.nodes[0], w.join("n2", "--bpf-map-max", fmt.Sprint("ipcache=", smallRows))
 	archive := w.TempDir()
 	for _, m := range w.nodes { // a map grows only if no setting gives its size

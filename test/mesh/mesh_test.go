@@ -277,6 +277,7 @@ func TestClustersServeEachOther(t *testing.T) {
 func TestCollidingClusters(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, "m2")
+	w.Env = []string{testleak.NoGC}
 	const rows = 32 // of a map that can grow once the agent starts without this setting
 	west, east := w.found("west", 8), w.found("east", 8, "--bpf-map-max", fmt.Sprint("ipcache=", rows))
 	line := strings.Fields(w.varve(west, "clustermesh", "invite", "--as", "east"))
@@ -337,6 +338,7 @@ func (w *world) other(ctx context.Context, m *testcluster.Machine) (*varvev1.Oth
 func TestWhatBefallsAnotherCluster(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, "m3")
+	w.Env = []string{testleak.NoGC}
 	west, east := w.found("west", 8), w.found("east", 9)
 	w.connect(east, west)
 	if err := west.Lose(testcluster.Out); err != nil {

@@ -259,6 +259,8 @@ func newBroker(t *testing.T, size int) (*broker, []*relay) {
 
 func (b *broker) connect(urls string, options ...nats.Option) {
 	var err error
+	// nats.go does not close a connection whose handshake fails while it reconnects.
+	options = append(options, nats.SetCustomDialer(&dialer{ctx: b.t.Context()}))
 	b.conn, err = nats.Connect(urls, append(options, nats.Timeout(testwait.Patience), nats.MaxReconnects(-1), nats.ReconnectWait(20*time.Millisecond))...)
 	must(b.t, err)
 	b.t.Cleanup(b.conn.Close)
