@@ -362,12 +362,16 @@ func (s *Server) Finish() {
 
 // ServeHTTP runs a server of NewHTTP until ctx ends. Then it waits a moment for the calls to say why they end.
 func ServeHTTP(ctx context.Context, h *http.Server, l net.Listener) error {
+	return serveHTTP(ctx, h, l, shutdownGrace)
+}
+
+func serveHTTP(ctx context.Context, h *http.Server, l net.Listener, wait time.Duration) error {
 	// With this cause, handlers can distinguish a stopping server from a disconnected client.
 	serving, end := context.WithCancelCause(context.WithoutCancel(ctx))
 	defer end(errStopping)
 	stop := context.AfterFunc(ctx, func() {
 		end(errStopping)
-		grace, cancel := context.WithTimeout(context.Background(), shutdownGrace)
+		grace, cancel := context.WithTimeout(context.Background(), wait)
 		defer cancel()
 		if err := h.Shutdown(grace); err != nil {
 			// Streams never end by themselves.
@@ -382,6 +386,6 @@ func ServeHTTP(ctx context.Context, h *http.Server, l net.Listener) error {
 		return fmt.Errorf("api: %w", err)
 	}
 	<-ctx.Done() // after Finish, the running calls need their context
-	calls.wait(shutdownGrace)
+	calls.wait(wait)
 	return nil
 }

@@ -36,7 +36,7 @@ func TestServeHTTPWaitsForTheLastWords(t *testing.T) {
 	if _, err := c.Write([]byte("GET / HTTP/1.1\r\nHost: varve\r\n\r\n")); err != nil {
 		t.Fatal(err)
 	}
-	if err := ServeHTTP(ctx, h, l); err != nil || !said.Load() {
+	if err := serveHTTP(ctx, h, l, time.Hour); err != nil || !said.Load() {
 		t.Errorf("error %v; the call has ended: %v", err, said.Load())
 	}
 }
