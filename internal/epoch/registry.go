@@ -44,6 +44,8 @@ type Record struct {
 	// Revision is that of the log when Voters were written.
 	Revision log.Revision `json:"revision,omitempty"`
 	Claim    Claim        `json:"claim,omitzero"`
+	// Reserved is the newest epoch that the voters may begin by themselves; see [Reserve].
+	Reserved uint64 `json:"reserved,omitempty"`
 	// Version changes with each Swap; empty: there is no record.
 	Version string `json:"-"`
 }

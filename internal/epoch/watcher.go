@@ -66,7 +66,7 @@ type Decision struct {
 
 // Watcher keeps one node in the current epoch. It is not safe for concurrent use.
 //
-// An epoch begins only by a Swap that raises Record.Epoch, and only the node that has made that Swap uses the number. So
+// An epoch begins only by a Swap that raises Record.Epoch or Record.Reserved, and only one log uses the number. So
 // each epoch has one log. A node joins only an epoch above its own, so it never goes back.
 type Watcher struct {
 	Registry Registry
@@ -154,7 +154,8 @@ func (w *Watcher) publish(ctx context.Context, self Self, r Record, same bool) e
 		return nil
 	}
 	return w.Registry.Swap(ctx, Record{
-		Epoch: self.Epoch, Founder: cmp.Or(r.Founder, w.Node), Token: self.Token, Voters: self.Voters, Revision: self.Revision, Version: r.Version,
+		Epoch: self.Epoch, Founder: cmp.Or(r.Founder, w.Node), Token: self.Token, Voters: self.Voters, Revision: self.Revision,
+		Reserved: r.Reserved, Version: r.Version,
 	})
 }
 
@@ -206,7 +207,7 @@ func (w *Watcher) found(ctx context.Context, self Self, r Record) (Decision, err
 	}
 	next := Record{Founder: w.Node, Version: r.Version}
 	if r.Version != "" {
-		next.Epoch = r.Epoch + 1
+		next.Epoch = r.next()
 	}
 	return Decision{Action: Begin, Record: next}, w.Registry.Swap(ctx, next)
 }
@@ -222,7 +223,7 @@ func (w *Watcher) bid(ctx context.Context, self Self, r Record, now time.Time) (
 	d := Decision{Waits: "the voters are gone for good, and the nodes choose the one with the longest log"}
 	switch {
 	case r.Claim == own && waited >= claimFor:
-		next := Record{Epoch: max(r.Epoch, self.Epoch) + 1, Founder: w.Node, Version: r.Version}
+		next := Record{Epoch: max(r.next(), self.Epoch+1), Founder: w.Node, Version: r.Version}
 		return Decision{Action: Begin, Record: next}, w.Registry.Swap(ctx, next)
 	case r.Claim != own && (r.Claim.Node == "" || r.Claim.Node == w.Node || own.beats(r.Claim) || waited > claimEnds):
 		r.Claim = own

@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"net/netip"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"syscall"
@@ -132,6 +133,7 @@ func (k *kubeCluster) watchForLeaks(m *testcluster.Machine) (restarted func()) {
 func TestNewEpochAndRejoinWithoutLeaks(t *testing.T) {
 	t.Parallel()
 	k := newKubeCluster(t)
+	k.Env = []string{testleak.NoGC}
 	voter := k.addNode("n1", `{"node-role.kubernetes.io/control-plane": ""}`)
 	n2, n3 := k.addNode("n2", "{}"), k.addNode("n3", "{}")
 	k.voters(1)
@@ -179,8 +181,20 @@ func TestCopiesInKubernetes(t *testing.T) {
 	k.restore(worker, ofWorker, podFlags...)
 	k.ready(worker)
 	k.epochIs(0)
-	k.move(leader) // only Kubernetes hands out epochs
-	k.epochIs(0)
+
+	// The voter goes back to the same copy of its directory twice. The worker gives up the lost events each time.
+	leader.Agent.Stop()
+	directory := filepath.Join(k.TempDir(), "directory")
+	k.check(errors.Join(exec.CommandContext(t.Context(), "cp", "-a", leader.State(), directory).Run(), leader.Restart()))
+	k.ready(leader)
+	for _, epoch := range []string{"1", "2"} {
+		k.varve(leader, "log", "append", "note", "--stream", "lost", "--json", "{}")
+		k.equal()
+		k.restore(leader, directory, podFlags...)
+		k.ready(leader)
+		k.outputMatches(worker, "epoch "+epoch+" since", "status", "-o", "json")
+		k.equal()
+	}
 
 	worker.Agent.Kill()
 	k.nodes = k.nodes[:1]
@@ -189,5 +203,6 @@ func TestCopiesInKubernetes(t *testing.T) {
 	k.call(http.MethodDelete, "/api/v1/nodes/"+worker.Name, "")
 	k.ready(leader)
 	k.epochIs(1)
+	k.outputMatches(leader, "epoch 3 since", "status", "-o", "json")
 	k.outputMatches(leader, "saved", "log", "read", "--kind", "note")
 }

@@ -3,10 +3,13 @@ package join
 import (
 	"context"
 	"fmt"
+	"path/filepath"
 
 	"github.com/varve-net/varve/cluster/member"
+	"github.com/varve-net/varve/cluster/trust"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/epoch"
+	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/past"
 )
 
@@ -43,11 +46,35 @@ func (n Config) resumeDirectory(ctx context.Context) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	if n.Registry != nil { // the orchestrator hands out epochs, and may have given this number to another log (ADR 71)
-		n.Logger.Warn("the state directory was copied. If you have only moved it, nothing is lost. If it is an older copy, later events may be lost")
-		return nil
+	if n.Registry != nil {
+		if f, err = n.reserveEpoch(ctx, f); err != nil || f.Due == 0 {
+			return err
+		}
 	}
 	n.Logger.Warn("the state directory was copied, so the cluster begins an epoch. If you have only moved it, nothing is lost, and you need to do nothing. "+
 		"If it is an older copy, later events may be lost", "epoch", f.Due, "if_older", epoch.ValidAgain(r.view))
 	return f.Save(n.StateDir)
+}
+
+// reserveEpoch waits for [epoch.Reserve]. Only the orchestrator knows which numbers other logs have (ADR 71).
+func (n Config) reserveEpoch(ctx context.Context, f epoch.File) (epoch.File, error) {
+	credentials, err := trust.Open(filepath.Join(n.StateDir, member.CredentialsFile))
+	if err != nil {
+		return f, err
+	}
+	isOwn := func(line string) bool {
+		token, err := trust.ParseToken(line)
+		return err == nil && token.CheckAuthority(credentials.Authorities()) == nil
+	}
+	for {
+		reserved, err := epoch.Reserve(ctx, n.Registry, f, isOwn)
+		if err == nil {
+			return reserved, nil
+		}
+		n.Logger.Warn("the state directory was copied, and the node waits for the number of a new epoch", "error", err)
+		n.OnWait("the state directory was copied, and Kubernetes must hand out a new epoch: " + err.Error())
+		if !timing.Sleep(ctx, askAgain) {
+			return f, ctx.Err()
+		}
+	}
 }
