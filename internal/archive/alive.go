@@ -107,9 +107,22 @@ func (a *Archive) signsOfLife(ctx context.Context, since time.Time) (all map[str
 	return all, newest, err
 }
 
+// lastSign returns the newest sign of life, however old it is. A store may keep one for each minute, so it lists the
+// older ones only if it finds no newer one.
+func (a *Archive) lastSign(ctx context.Context) (alive, error) {
+	for _, age := range []time.Duration{longDead, 30 * longDead} {
+		since := time.Now().Add(-age)
+		if _, sign, err := a.signsOfLife(ctx, since); err != nil || sign.Time.After(since) {
+			return sign, err
+		}
+	}
+	_, sign, err := a.signsOfLife(ctx, time.Unix(0, 0))
+	return sign, err
+}
+
 // listChecked lists the archive for a reader. It also finds out whether the newest records are lost.
 func (a *Archive) listChecked(ctx context.Context) (*catalogue, error) {
-	_, sign, err := a.signsOfLife(ctx, time.Now().Add(-longDead)) // first, since a writer may add to the listing
+	sign, err := a.lastSign(ctx) // first, since a writer may add to the listing
 	if err != nil {
 		return nil, err
 	}

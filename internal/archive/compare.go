@@ -59,6 +59,21 @@ func (w *Writer) Continues(ctx context.Context, epoch uint64) bool {
 	return err == nil && b == c.tip
 }
 
+// TakesOverForAnother reports whether the node would be the first to write an epoch that another node has begun.
+func (w *Writer) TakesOverForAnother(ctx context.Context) (bool, error) {
+	view := w.View()
+	if view.Recovery().Epoch == 0 {
+		return false, nil
+	}
+	if r, err := w.Past.Record(ctx, view.Recovery().Revision); err == nil { // without the record, it may have been any node
+		if e, err := log.Unmarshal(r.Event); err == nil && e.GetClusterRecovered().GetNode() == w.Node {
+			return false, nil
+		}
+	}
+	c, err := w.Archive.list(ctx, fmt.Sprintf(epochFormat, view.Recovery().Epoch))
+	return err == nil && (c.tip == nil || c.tip.compare(rankOf(view)) < 0), err
+}
+
 // begin returns a new branch. After a failed attempt it returns the same one, with the objects that it has.
 func (w *Writer) begin(c *catalogue, b branch) *branch {
 	if last := w.begun; last != nil && last.rank == b.rank && last.first == b.first && last.parent == b.parent {

@@ -1,6 +1,7 @@
 package archive
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -51,6 +52,32 @@ func TestLostNewestObjectsAreNoticed(t *testing.T) {
 			round(t, w)
 			n.isIn(a) // with a signed head, although there is no new event
 		})
+	}
+}
+
+// In a store that replaces nothing, the object "alive" is the first sign, and the last one may be of any age.
+func TestAnOldSignOfLifeShowsALoss(t *testing.T) {
+	t.Parallel()
+	for _, days := range []int{2, 400} {
+		a := open(t, t.TempDir())
+		newNode(t).grow(2).mustWrite(a)
+		_, sign, err := a.signsOfLife(t.Context(), time.Now())
+		must(t, err)
+		at := func(days int) []byte {
+			sign.Time = time.Now().AddDate(0, 0, -days)
+			data, err := json.Marshal(sign)
+			must(t, err)
+			return data
+		}
+		must(t, a.put(t.Context(), aliveKey, at(days+1)))
+		sign.Revision++
+		last := at(days)
+		must(t, a.beside(aliveRoot).create(t.Context(), fmt.Sprintf(aliveFormat, sign.Time.UnixNano()), last))
+
+		_, err = a.Newest(t.Context())
+		if lost, ok := errors.AsType[*log.CorruptError](err); !ok || lost.Revision != sign.Revision {
+			t.Errorf("after %d days a first node gets %v, want the loss of revision %d", days, err, sign.Revision)
+		}
 	}
 }
 

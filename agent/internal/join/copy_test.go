@@ -126,14 +126,28 @@ func TestEachCopyBeginsOneEpoch(t *testing.T) {
 }
 
 func TestACopyLeavesTheArchiveToARunningCluster(t *testing.T) {
-	c, dir := releasedCopy(t, "n1"), t.TempDir()
+	c := releasedCopy(t, "n1")
 	own, err := cluster.LoadIdentity(c.StateDir)
 	must(t, err)
 	_, err = Identity(t.Context(), c, own)
 	must(t, err)
+	must(t, c.readLog(t.Context(), func(p *past.Past, view fsm.View) error {
+		for node, stateDir := range map[string]string{"n1": c.StateDir, "joined-later": t.TempDir()} {
+			t.Run(node, func(t *testing.T) {
+				waiting := &archive.Writer{Node: node, Past: p, View: func() fsm.View { return view }, Interval: archive.DefaultInterval}
+				leavesTheArchive(t, Config{StateDir: stateDir, Logger: c.Logger}, waiting)
+			})
+		}
+		return nil
+	}))
+}
+
+// leavesTheArchive checks that a voter writes to an archive only after the cluster there has ended.
+func leavesTheArchive(t *testing.T, c Config, waiting *archive.Writer) {
+	dir := t.TempDir()
 	a, err := archive.Open(dir)
 	must(t, err)
-	waiting := &archive.Writer{Archive: a, Interval: archive.DefaultInterval}
+	waiting.Archive = a
 
 	source := releasedCopy(t, "n1")
 	must(t, source.readLog(t.Context(), func(p *past.Past, view fsm.View) error {

@@ -13,7 +13,8 @@ import (
 )
 
 // ArchiveGuard keeps a copy from taking the archive of a cluster that still runs. A new epoch takes over the archive,
-// and a copy begins one without proof if it had one voter, or if an operator is mistaken.
+// and a copy begins one without proof if it had one voter, or if an operator is mistaken. Only that node knows whether it has a
+// proof, so the other voters of an epoch assume that it has none.
 type ArchiveGuard struct {
 	StateDir string
 	Writer   *archive.Writer
@@ -34,8 +35,13 @@ func (g *ArchiveGuard) Await(ctx context.Context) bool {
 
 func (g *ArchiveGuard) awaitSilence(ctx context.Context) error {
 	f, err := epoch.Load(g.StateDir)
-	if err != nil || !f.Unproved {
+	if err != nil {
 		return err
+	}
+	if !f.Unproved {
+		if takes, err := g.Writer.TakesOverForAnother(ctx); !takes {
+			return err
+		}
 	}
 	_, err = g.Writer.Archive.AwaitSilence(ctx, func(node string, limit time.Duration) {
 		waits := fmt.Errorf("this node continues from a copy, and writes to the archive when its last leader, node %s, has been silent for %s", node, limit)
@@ -44,7 +50,7 @@ func (g *ArchiveGuard) awaitSilence(ctx context.Context) error {
 	if errors.Is(err, archive.ErrInUse) {
 		err = g.awaitOwnLog(ctx, max(f.Epoch, f.Due), err)
 	}
-	if err != nil {
+	if err != nil || !f.Unproved {
 		return err
 	}
 	f.Unproved = false
