@@ -37,6 +37,9 @@ func (e *DivergedError) Error() string {
 	return e.What
 }
 
+// withHistory is the log of a node.
+type withHistory interface{ History() *history.History }
+
 // ChainAt returns the chain value at a revision. The error is log.ErrCompacted if the
 // record is no longer kept, and ErrFuture if there is none yet.
 func (p *Past) ChainAt(ctx context.Context, revision log.Revision) (log.Hash, error) {
@@ -50,6 +53,11 @@ func (p *Past) ChainAt(ctx context.Context, revision log.Revision) (log.Hash, er
 	case revision+1 == first:
 		if b, ok := p.Log.(interface{ Before() log.Hash }); ok {
 			return b.Before(), nil
+		}
+		if l, ok := p.Log.(withHistory); ok && l.History() != nil {
+			if before := l.History().ChainBeforeFirst(); p.Log.First() == first { // retention may have gone on
+				return before, nil
+			}
 		}
 	case revision < first:
 		return log.Hash{}, fmt.Errorf("revision %d (the oldest kept is %d): %w", revision, first, log.ErrCompacted)

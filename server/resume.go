@@ -78,7 +78,7 @@ func (s *Server) checkResume(ctx context.Context, after log.Revision, chain []by
 	if _, contradicts := errors.AsType[*past.DivergedError](err); contradicts {
 		return failedPrecondition("after_chain: this log differs from the one that you have read: %w%s", err, s.adviceOnEpochs(ctx, now, after))
 	}
-	return nil // equal, or the records to compare were deleted
+	return s.subscriptionError(after, err) // memory may still have the next records, but they may be of another log
 }
 
 // awaitPosition lets the node catch up with a reader that comes from another one. It fails if the node cannot tell

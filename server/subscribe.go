@@ -31,11 +31,17 @@ func (s logService) Subscribe(ctx context.Context, req *connect.Request[varvev1.
 	if err := errors.Join(out.Send(nil), out.Flush()); err != nil {
 		return err
 	}
-	switch err = sub.Run(ctx, out); {
+	return s.subscriptionError(sub.After, sub.Run(ctx, out))
+}
+
+// subscriptionError converts the error of a subscription that began after a revision.
+func (s *Server) subscriptionError(after log.Revision, err error) error {
+	switch {
 	case errors.Is(err, subscription.ErrNoLeader):
 		return connect.NewError(connect.CodeUnavailable, err)
 	case errors.Is(err, log.ErrCompacted):
-		err = fmt.Errorf("after: %d, but the oldest record in the log is %d; those between were deleted, so read them from an archive, and go on from there or with after: 0: %w", sub.After, s.Log.First(), err)
+		err = fmt.Errorf("after: %d, but the oldest record in the log is %d; those between were deleted, so read them from an archive, "+
+			"and go on from there or without after and after_chain: %w", after, s.Log.First(), err)
 	}
 	return streamError(err)
 }

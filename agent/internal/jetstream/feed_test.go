@@ -142,6 +142,21 @@ func TestRestoreRewinds(t *testing.T) {
 	b.has("varve.prod", want, fifth.lines(2, 32, 32))
 }
 
+// Consumers may have read events that neither the stream nor the restored log has. They must not skip these revisions.
+func TestRestoreRewindsAnEmptyStream(t *testing.T) {
+	t.Parallel()
+	b, url := single(t)
+	first := newLog(t, "prod", 10)
+	old := start(t, first, url, true)
+	old.catchesUp()
+	old.stop()
+	must(t, b.stream().Purge(t.Context()))
+
+	second := first.restore(7, 1)
+	start(t, second, url, true).catchesUp()
+	b.has("varve.prod", noticeLine(1, "rewind", 1), second.lines(1, 1, 8))
+}
+
 func TestAnotherClusterWithTheSameNameIsRefused(t *testing.T) {
 	t.Parallel()
 	b, url := single(t)

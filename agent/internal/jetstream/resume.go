@@ -34,7 +34,11 @@ func (f *Feed) locate(ctx context.Context, s *stream) (c cursor, err error) {
 		return c, err
 	}
 	c = cursor{next: sent.Revision + 1, after: newest.Sequence}
-	if !exact {
+	switch epoch := f.Log.View().Recovery().Epoch; {
+	case exact:
+	case epoch != sent.Epoch: // the deleted messages may have had events that the restore has dropped
+		c.notice = unsureRewind(epoch, sent.Revision)
+	default:
 		c.notice = notice{Kind: noticeRestart, Message: "the stream no longer has the last event that it got, so the next events may be repeats"}
 	}
 	if sent.Revision != 0 {
@@ -51,6 +55,9 @@ func (f *Feed) locate(ctx context.Context, s *stream) (c cursor, err error) {
 			return c, fmt.Errorf("the stream needs revision %d, and this node is still fetching the revisions before %d from other voters", c.next, first)
 		}
 		lost := fmt.Sprintf("retention deleted the revisions %d to %d before they were sent", c.next, first-1)
+		if !exact {
+			lost = fmt.Sprintf("retention deleted the revisions %d to %d, which may not have been sent", c.next, first-1)
+		}
 		if c.notice.Kind != "" {
 			lost = c.notice.Message + "; " + lost
 		}
@@ -110,7 +117,16 @@ func (f *Feed) compare(ctx context.Context, s *stream, sent position, c *cursor)
 	common, err := f.lastCommon(ctx, s, sent)
 	c.next = common + 1
 	c.notice = notice{Kind: noticeRewind, Message: fmt.Sprintf("the cluster was restored; the events of epoch %d replace the revisions after %d", recovery.Epoch, common)}
+	if common == 0 {
+		c.notice = unsureRewind(recovery.Epoch, common)
+	}
 	return err
+}
+
+// unsureRewind is the notice after a restore, if the stream no longer shows which of its events the log has dropped.
+func unsureRewind(epoch uint64, after log.Revision) notice {
+	return notice{Kind: noticeRewind, Message: fmt.Sprintf(
+		"the cluster was restored, and the stream no longer shows where the logs part; the events of epoch %d repeat or replace the revisions after %d", epoch, after)}
 }
 
 // has reports whether this log has the event at p. known is false if retention has deleted what would tell.

@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"encoding/hex"
+	"errors"
 	"fmt"
 	"strings"
 	"time"
@@ -152,7 +153,9 @@ func (a *app) tailLog(ctx context.Context, servers []*api.Client, filter *varvev
 	}
 	save := func(next api.Position) error { at = next; return nil }
 	err = streamEnd(ctx, api.Follow(ctx, servers, api.FollowOptions{From: at, Filter: filter, Save: save, OnRetry: a.retryTail(ctx)}, out.print))
-	if err != nil {
+	if errors.Is(err, api.ErrNewEpoch) || errors.Is(err, api.ErrOtherLog) || errors.Is(err, api.ErrGap) { // the error says where to go on
+		fmt.Fprintf(a.stderr, "the output ends at revision %d\n", at.Revision)
+	} else if err != nil {
 		fmt.Fprintf(a.stderr, "the output ends at revision %d; `varve log read --from %d` has the rest\n", at.Revision, at.Revision+1)
 	}
 	return err
