@@ -216,9 +216,11 @@ func TestLoadRefuses(t *testing.T) {
 	if _, err := Load(Options{PinDir: dir, MapSizes: map[string]uint32{"ct4": 0}}); err == nil {
 		t.Error("a map of 0 entries was accepted")
 	}
-	if _, err := Load(Options{PinDir: dir, MapSizes: smallSizes()}); err != nil {
-		t.Errorf("the size of the pin was refused: %v", err)
+	same, err := Load(Options{PinDir: dir, MapSizes: smallSizes()})
+	if err != nil {
+		t.Fatalf("the size of the pin was refused: %v", err)
 	}
+	same.Close()
 }
 
 // TestLoadIncompatiblePin: a pin has the right name, but another layout.
