@@ -22,6 +22,7 @@ type garbage [64]byte
 // occupy calls schedule until this many goroutines run its argument.
 func occupy(goroutines int, schedule func(block func(*garbage))) {
 	blocked := make(chan struct{})
+	//testwait:other each round blocks one more goroutine of the runtime
 	for goroutines > 0 {
 		schedule(func(*garbage) {
 			blocked <- struct{}{}
