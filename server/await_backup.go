@@ -55,7 +55,7 @@ func AwaitBackup(ctx context.Context, c Config, why error, revision, known log.R
 			return connect.NewResponse(&varvev1.ConfirmBackupResponse{Known: uint64(known)}), nil
 		}, connect.WithCodec(api.Codec()), connect.WithCodec(jsonCodec{})))
 	auth := authenticator{uid: uint32(os.Geteuid()), group: c.Group, readers: c.ReaderGroup, restorers: c.RestoreGroup}
-	err := ServeHTTP(ctx, newHTTP(mux, auth, c.Logger), c.Listener)
+	err := ServeHTTP(ctx, newHTTP(plainContentType(mux), auth, c.Logger), c.Listener)
 	select {
 	case actor := <-confirmed:
 		return actor, err

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"bytes"
 	"fmt"
 
 	"google.golang.org/protobuf/proto"
@@ -29,7 +30,8 @@ func (jsonCodec) Unmarshal(b []byte, m any) error {
 	if !ok {
 		return fmt.Errorf("%T is no message", m)
 	}
-	if len(b) == 0 {
+	// Editors and shells on Windows write a byte order mark. RFC 8259, section 8.1, lets a parser ignore it.
+	if b = bytes.TrimPrefix(b, []byte("\ufeff")); len(b) == 0 {
 		return fmt.Errorf("empty body; send at least {}")
 	}
 	return pbjson.Unmarshal(b, p)

@@ -2,9 +2,13 @@ package server
 
 import (
 	"bytes"
+	"compress/gzip"
 	"encoding/binary"
+	"fmt"
 	"io"
 	"net/http"
+
+	"connectrpc.com/connect"
 )
 
 // In a Connect stream, each message has a header: one byte with flags, and four with the length, big endian.
@@ -22,17 +26,38 @@ func jsonLines(h http.Handler) http.Handler {
 			h.ServeHTTP(w, r)
 			return
 		}
-		body, err := io.ReadAll(r.Body)
+		body, err := plainBody(r)
 		if err != nil {
-			http.Error(w, err.Error(), http.StatusBadRequest)
+			_ = connect.NewErrorWriter().Write(w, r, err) // fails only if the client has gone
 			return
 		}
 		framed := binary.BigEndian.AppendUint32([]byte{0}, uint32(len(body)))
 		r = r.Clone(r.Context())
 		r.Header.Set("Content-Type", "application/connect+json")
+		r.Header.Del("Content-Encoding")
+		r.Header.Del("Connect-Accept-Encoding") // lineWriter needs plain messages
 		r.Body, r.ContentLength = io.NopCloser(bytes.NewReader(append(framed, body...))), -1
 		h.ServeHTTP(&lineWriter{ResponseWriter: w}, r)
 	})
+}
+
+// plainBody reads the body of a request, with the encodings and limits that a unary call has.
+func plainBody(r *http.Request) (body []byte, err error) {
+	switch encoding := r.Header.Get("Content-Encoding"); encoding {
+	case "", "identity":
+		body, err = io.ReadAll(r.Body)
+	case "gzip":
+		var z *gzip.Reader
+		if z, err = gzip.NewReader(r.Body); err == nil {
+			body, err = io.ReadAll(&limitedBody{ReadCloser: z, limit: 4 * maxRequestBytes})
+		}
+	default:
+		return nil, connect.NewError(connect.CodeUnimplemented, fmt.Errorf("unknown compression %q; use gzip, or none", encoding))
+	}
+	if err != nil && asConnect(err) == nil {
+		return nil, invalid("read the request: %w", err)
+	}
+	return body, err
 }
 
 // lineWriter writes the messages of a Connect stream as lines.

@@ -221,7 +221,7 @@ func New(cfg Config) *Server {
 	if cfg.Archive {
 		routes = refuseInArchive(mux)
 	}
-	s.handler = limitMessages(jsonLines(flushOnRequest(routes)))
+	s.handler = plainContentType(limitMessages(jsonLines(flushOnRequest(routes))))
 	s.auth = authenticator{
 		uid: uint32(os.Geteuid()), group: cfg.Group, readers: cfg.ReaderGroup, restorers: cfg.RestoreGroup,
 		lookupCertificate: func(c *x509.Certificate) (Actor, error) { return certificateActor(cfg.Log.View(), c) }, worker: cfg.Worker, voters: cfg.Voters,
