@@ -24,6 +24,7 @@ const (
 	CorrectionUncheckedBackends
 	CorrectionServiceAddresses
 	CorrectionAPIServerBackends
+	CorrectionForgottenStreams
 
 	correctionsEnd
 )
@@ -34,6 +35,7 @@ var correctionRules = [correctionsEnd]string{
 	CorrectionUncheckedBackends: "a backend counts as failed only while a health check asks it",
 	CorrectionServiceAddresses:  "services have no addresses in the ranges of other clusters",
 	CorrectionAPIServerBackends: "the entity kube-apiserver covers the backends of the service default/kubernetes",
+	CorrectionForgottenStreams:  "an expected revision is rejected for a stream of notes that the state may have forgotten",
 }
 
 // repair corrects what the old rule has left in the state.
@@ -50,6 +52,8 @@ func (s *State) repair(c *change, x Correction) {
 		}
 	case CorrectionAPIServerBackends:
 		s.resolveAPIServer(apiService)
+	case CorrectionForgottenStreams:
+		s.assumeForgotten(c)
 	default: // the rule is applied when the state is read
 	}
 }

@@ -444,7 +444,7 @@ func digestFromScratch(v View) log.Hash {
 		put(s, s.workloads, &s.write.workload, w.Ref.key(), *w)
 	}
 	s.settings, s.followerEpoch, s.correctedAt, s.recovery = v.tables().settings, v.Epoch(), v.tables().correctedAt, v.Recovery()
-	s.rotation = v.Rotation()
+	s.rotation, s.forgotten = v.Rotation(), v.tables().forgotten
 	for x := range v.RemoteClusters() {
 		s.putCluster(*x)
 	}

@@ -45,6 +45,9 @@ func (s *State) noteWritten(c *change, n *eventpb.Note) {
 	for _, stream := range gone {
 		remove(s, s.notes, &s.write.note, stream)
 	}
+	if s.corrected(CorrectionForgottenStreams) {
+		s.forgotten = s.forgotten.with(gone, c.rev)
+	}
 }
 
 func (s *State) putNote(n Note) { put(s, s.notes, &s.write.note, n.Stream, n) }

@@ -49,6 +49,21 @@ func (s *State) requestOf(id *requestID) (*request, bool) {
 	return s.requests.at(position), true
 }
 
+// RequestRevision returns the revision of the event that had a request id; 0 if the state remembers none. It looks at
+// each remembered request.
+func (v View) RequestRevision(id string) log.Revision {
+	if id == "" || len(id) > maxRequestID {
+		return 0
+	}
+	w, wanted := &v.tables().requests, newRequestID(id)
+	for position := w.first; position < w.end; position++ {
+		if r := w.at(position); r.id == wanted {
+			return r.revision
+		}
+	}
+	return 0
+}
+
 // hashPendingRequests adds the requests that are not hashed yet to the digest.
 func (s *State) hashPendingRequests() {
 	w := &s.requests

@@ -113,6 +113,19 @@ func (s *State) sessionResult(e *eventpb.Event) (log.Result, bool) {
 	return r, r.Revision != 0
 }
 
+// SessionRevision returns the revision of the event that has used the same number in the same session as e. It is 0 if
+// the state remembers none, or if e may not use the session.
+func (v View) SessionRevision(e *eventpb.Event) log.Revision {
+	t, id := v.tables(), log.Revision(e.Session)
+	if x, ok := lookup(t.sessions, id); !ok || !x.mayUse(e) {
+		return 0
+	}
+	if a, ok := lookup(t.answers, string(answersKey(nil, id, e.SessionSeq/blockAnswers))); ok {
+		return a.revisions[e.SessionSeq%blockAnswers]
+	}
+	return 0
+}
+
 func (s *State) expiredResult(format string, args ...any) log.Result {
 	return log.Result{Outcome: log.OutcomeExpired, Head: s.revision, Reason: fmt.Sprintf(format, args...)}
 }

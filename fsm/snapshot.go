@@ -55,6 +55,7 @@ func (v View) WriteSnapshot(w io.Writer) error {
 		Recovery:     t.recovery.pb(),
 		SetBacks:     t.setBacksPB(),
 		Rotation:     t.rotation.pb(),
+		Forgotten:    t.forgotten.pb(),
 	})
 	for _, table := range tableList {
 		if table.records != nil {

@@ -125,7 +125,9 @@ func (s *State) ApplyDecoded(d *Decoded) (log.Record, log.Result, error) {
 		if r, ok := s.checkOrder(&c); !ok {
 			return log.Record{}, r, nil
 		}
-		rejection = s.apply(&c)
+		if rejection = s.checkForgotten(e); rejection == nil {
+			rejection = s.apply(&c)
+		}
 	}
 
 	record := log.Record{
@@ -217,7 +219,7 @@ func (s *State) checkOrder(c *change) (log.Result, bool) {
 			}, false
 		}
 	}
-	if e.ExpectedRevision != nil {
+	if e.ExpectedRevision != nil && s.checkForgotten(e) == nil {
 		if at := s.streamRevision(e.Stream); at != log.Revision(*e.ExpectedRevision) {
 			return log.Result{
 				Outcome:  log.OutcomeConflict,

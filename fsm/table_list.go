@@ -588,6 +588,22 @@ var tableList = []*Table{
 		text:    func(t *tables) string { return t.rotation.text() },
 		message: func(t *tables) proto.Message { return t.rotation.pb() },
 	}),
+	withOneRow(Table{
+		Name:     "forgotten streams of notes",
+		Kind:     "forgotten-streams",
+		Owner:    OwnerNote,
+		signedAs: "notes",
+	}, oneRow{
+		digestName: "forgotten-streams",
+		canon:      func(t *tables) []byte { return t.forgotten.canon() },
+		row: func(t *tables) Row {
+			return Row{Name: "cluster", Revision: t.forgotten.revision}
+		},
+		text: func(t *tables) string { return fmt.Sprint("last forgotten at revision ", t.forgotten.revision) },
+		message: func(t *tables) proto.Message {
+			return &eventpb.SnapshotForgotten{Revision: uint64(t.forgotten.revision)}
+		},
+	}),
 }
 
 // indexList has the indexes of the state.

@@ -47,7 +47,7 @@ func differs(was, is fsm.View, tables ...*fsm.Table) bool {
 }
 
 func TestEveryFieldOfTheStateIsDescribed(t *testing.T) {
-	views := history(t, 1).Views
+	views := append(history(t, 1).Views, fsm.ViewWithForgottenStreams(t))
 	for _, field := range fsm.StateFields() {
 		i := slices.IndexFunc(views, func(v fsm.View) bool { return differs(v, v.Without(field), fsm.Tables()...) })
 		if i < 0 {

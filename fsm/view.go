@@ -25,7 +25,8 @@ type tables struct {
 	correctedAt   correctedAt
 	recovery      Recovery
 	rotation      Rotation
-	setBacks      []SetBack // never written in place
+	setBacks      []SetBack  // never written in place
+	forgotten     *forgotten // nil until a stream of notes is forgotten
 
 	namespaces table[string, Namespace]
 	nodes      table[string, Node]

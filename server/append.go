@@ -14,6 +14,13 @@ import (
 // maxRequestIDBytes is the longest idempotency key, as in event.proto.
 const maxRequestIDBytes = 64
 
+func checkRequestID(id string) error {
+	if len(id) > maxRequestIDBytes {
+		return invalid("request_id: %d bytes; at most %d", len(id), maxRequestIDBytes)
+	}
+	return nil
+}
+
 // event adds actor, origin and stream to an event. It returns an error if the caller may not append it.
 func (s *Server) event(ctx context.Context, e *eventpb.Event) (*eventpb.Event, error) {
 	return s.eventOf(ActorFrom(ctx), e)
@@ -21,8 +28,8 @@ func (s *Server) event(ctx context.Context, e *eventpb.Event) (*eventpb.Event, e
 
 // eventOf is like event, for a given actor.
 func (s *Server) eventOf(actor Actor, e *eventpb.Event) (*eventpb.Event, error) {
-	if len(e.RequestId) > maxRequestIDBytes {
-		return nil, invalid("request_id: %d bytes; at most %d", len(e.RequestId), maxRequestIDBytes)
+	if err := checkRequestID(e.RequestId); err != nil {
+		return nil, err
 	}
 	e.Actor = actor.Proto()
 	e.Origin = &eventpb.Origin{Cluster: s.Cluster, Node: s.Node}
@@ -40,7 +47,7 @@ func (s *Server) eventOf(actor Actor, e *eventpb.Event) (*eventpb.Event, error) 
 	if (e.GetCaRotated() != nil || e.GetCaRetired() != nil) && !actor.rotates {
 		return nil, invalid("payload: only `varve cluster rotate-ca` and `varve cluster retire-ca` append this event")
 	}
-	return e, nil
+	return e, checkCondition(e)
 }
 
 // append appends one event for a caller. It returns an error unless the event was applied, now or at an earlier

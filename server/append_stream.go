@@ -12,6 +12,7 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/log"
+	"github.com/varve-net/varve/log/eventpb"
 )
 
 const (
@@ -90,7 +91,24 @@ func (s logService) propose(ctx context.Context, group *varvev1.AppendRequest) (
 	if err != nil {
 		return nil, appendError(err)
 	}
-	return p, nil
+	if group.Session == 0 {
+		return p, nil
+	}
+	return numberedGroup{p, s.Server, events}, nil
+}
+
+// numberedGroup is a pending group whose events have numbers in a session.
+type numberedGroup struct {
+	log.Pending
+	server *Server
+	events []*eventpb.Event
+}
+
+// Wait implements log.Pending.
+func (g numberedGroup) Wait(ctx context.Context) ([]log.Result, error) {
+	results, err := g.Pending.Wait(ctx)
+	g.server.checkRepeats(ctx, g.events, results)
+	return results, err
 }
 
 // answerGroups sends the answers in order. Each message has all answers that are ready.

@@ -318,7 +318,11 @@ func (s namespaceService) Apply(ctx context.Context, req *connect.Request[varvev
 	if err := s.inForce(ctx, r.Revision); err != nil {
 		return nil, err
 	}
-	for _, ns := range namespaces(s.Log.View()) {
+	view, err := s.viewAfter(ctx, r)
+	if err != nil {
+		return nil, err
+	}
+	for _, ns := range namespaces(view) {
 		if ns.Name == req.Msg.Name {
 			return connect.NewResponse(&varvev1.ApplyNamespaceResponse{Namespace: ns}), nil
 		}

@@ -31,6 +31,7 @@ func (s logService) Append(ctx context.Context, req *connect.Request[varvev1.App
 	if err != nil {
 		return nil, appendError(err)
 	}
+	s.checkRepeats(ctx, events, results)
 	resp := &varvev1.AppendResponse{}
 	resp.Results, resp.Head = resultsProto(results)
 	return connect.NewResponse(resp), nil
@@ -61,6 +62,9 @@ func (s logService) group(ctx context.Context, req *varvev1.AppendRequest) ([]*e
 		if events[i], err = s.event(ctx, e); err != nil {
 			return nil, fieldError(i, err)
 		}
+	}
+	if err := s.checkNumbers(ctx, events); err != nil {
+		return nil, err
 	}
 	return events, s.preflightDelegate(ctx, events)
 }

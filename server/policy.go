@@ -32,12 +32,16 @@ func (s policyService) Apply(ctx context.Context, req *connect.Request[varvev1.A
 	if large := findings.TooLarge(req.Msg.Source, policies); len(large) > 0 {
 		return nil, connect.NewError(connect.CodeOutOfRange, fmt.Errorf("%s: %s; %s", large[0].Path, large[0].Problem, large[0].Remedy))
 	}
-	view := s.Log.View()
+	try, err := s.attempt(ctx, req.Msg.RequestId)
+	if err != nil {
+		return nil, err
+	}
+	view := try.view
 	resp := &varvev1.ApplyPolicyResponse{Warnings: append(findings.Warnings(warnings), s.adviceOn(view, req.Msg.Source, policies)...)}
 	var events []*eventpb.Event
 	var setting []*policy.Policy
 	var changed []*varvev1.AppliedPolicy
-	for i, p := range policies {
+	for _, p := range policies {
 		a := &varvev1.AppliedPolicy{Ref: p.Set.Ref, Action: varvev1.AppliedPolicy_CREATED}
 		resp.Policies = append(resp.Policies, a)
 		if old, ok := view.Policy(p.Ref); ok {
@@ -47,17 +51,19 @@ func (s policyService) Apply(ctx context.Context, req *connect.Request[varvev1.A
 				continue
 			}
 		}
-		e, err := s.event(ctx, &eventpb.Event{
-			RequestId: subRequestID(req.Msg.RequestId, i), ExpectedRevision: req.Msg.ExpectedRevision,
-			Payload: &eventpb.Event_PolicySet{PolicySet: p.Set},
-		})
+		e, err := s.event(ctx, &eventpb.Event{ExpectedRevision: req.Msg.ExpectedRevision, Payload: &eventpb.Event_PolicySet{PolicySet: p.Set}})
 		if err != nil {
 			return nil, err
 		}
 		events, changed, setting = append(events, e), append(changed, a), append(setting, p)
 	}
-	if err := s.preflight(view, setting); err != nil {
+	if err := try.number(events); err != nil {
 		return nil, err
+	}
+	if len(events) > 0 && !try.has(len(events)-1) {
+		if err := s.preflight(try.now, setting); err != nil {
+			return nil, err
+		}
 	}
 	if slices.ContainsFunc(policies, func(p *policy.Policy) bool {
 		return slices.ContainsFunc(p.Specs, func(s policy.Spec) bool { return s.Nodes })
@@ -87,14 +93,6 @@ func (s policyService) Apply(ctx context.Context, req *connect.Request[varvev1.A
 		resp.Behind = s.nodesBehind(ctx, revision)
 	}
 	return connect.NewResponse(resp), nil
-}
-
-// subRequestID returns the request id of the i-th event in a request, so that a retry repeats each event.
-func subRequestID(id string, i int) string {
-	if id == "" || i == 0 {
-		return id
-	}
-	return fmt.Sprintf("%s/%d", id, i)
 }
 
 // adviceOn returns warnings about new policies that follow from the state and from this node.

@@ -23,20 +23,26 @@ func (s serviceService) Apply(ctx context.Context, req *connect.Request[varvev1.
 	if err != nil {
 		return nil, connect.NewError(connect.CodeInvalidArgument, err)
 	}
-	view := s.Log.View()
+	try, err := s.attempt(ctx, req.Msg.RequestId)
+	if err != nil {
+		return nil, err
+	}
+	view := try.view
 	p := servicePlan{view: view, resp: &varvev1.ApplyServicesResponse{Warnings: manifests.Warnings}}
 	p.servicesAndEdge(manifests.Services, manifests.Edge)
 	for _, list := range manifests.Lists {
 		p.list(list)
 	}
 	var events []*eventpb.Event
-	for i, payload := range p.events {
-		payload.RequestId = subRequestID(req.Msg.RequestId, i)
+	for _, payload := range p.events {
 		e, err := s.event(ctx, payload)
 		if err != nil {
 			return nil, err
 		}
 		events = append(events, e)
+	}
+	if err := try.number(events); err != nil {
+		return nil, err
 	}
 	if req.Msg.DryRun {
 		return connect.NewResponse(p.resp), checkEdge(view, manifests.Edge)
@@ -57,7 +63,10 @@ func (s serviceService) Apply(ctx context.Context, req *connect.Request[varvev1.
 	if err := s.inForce(ctx, newestOf(results)); err != nil {
 		return nil, err
 	}
-	p.describe(s.Log.View())
+	if view, err = s.viewAfter(ctx, results[len(results)-1]); err != nil {
+		return nil, err
+	}
+	p.describe(view)
 	return connect.NewResponse(p.resp), nil
 }
 
@@ -184,7 +193,11 @@ func findService(c *viewAt, req *varvev1.GetServiceRequest) (*fsm.Service, error
 
 func (s serviceService) Delete(ctx context.Context, req *connect.Request[varvev1.DeleteServiceRequest]) (*connect.Response[varvev1.DeleteServiceResponse], error) {
 	ref := fsm.ServiceRef{Namespace: req.Msg.Ref.GetNamespace(), Name: req.Msg.Ref.GetName()}
-	view := s.Log.View()
+	try, err := s.attempt(ctx, req.Msg.RequestId)
+	if err != nil {
+		return nil, err
+	}
+	view := try.view
 	if _, ok := view.Service(ref); !ok && req.Msg.RequestId == "" {
 		return nil, notFound("service %s does not exist; `varve service list` shows what does%s", ref, nearServices(view, ref))
 	}
@@ -196,8 +209,8 @@ func (s serviceService) Delete(ctx context.Context, req *connect.Request[varvev1
 			}})
 		}
 	}
-	for i, payload := range payloads {
-		payload.RequestId = subRequestID(req.Msg.RequestId, i)
+	if err := try.number(payloads); err != nil {
+		return nil, err
 	}
 	results, err := s.appendAs(ctx, ActorFrom(ctx), payloads...)
 	if err != nil {

@@ -7254,8 +7254,10 @@ type Corrections struct {
 	ServiceAddresses bool `protobuf:"varint,3,opt,name=service_addresses,json=serviceAddresses,proto3" json:"service_addresses,omitempty"`
 	// The entity kube-apiserver covers the backends of the service default/kubernetes.
 	ApiServerBackends bool `protobuf:"varint,4,opt,name=api_server_backends,json=apiServerBackends,proto3" json:"api_server_backends,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// An expected revision is rejected for a stream of notes that the state may have forgotten.
+	ForgottenStreams bool `protobuf:"varint,5,opt,name=forgotten_streams,json=forgottenStreams,proto3" json:"forgotten_streams,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *Corrections) Reset() {
@@ -7312,6 +7314,13 @@ func (x *Corrections) GetServiceAddresses() bool {
 func (x *Corrections) GetApiServerBackends() bool {
 	if x != nil {
 		return x.ApiServerBackends
+	}
+	return false
+}
+
+func (x *Corrections) GetForgottenStreams() bool {
+	if x != nil {
+		return x.ForgottenStreams
 	}
 	return false
 }
@@ -8891,6 +8900,7 @@ type SnapshotHeader struct {
 	Recovery      *SnapshotRecovery      `protobuf:"bytes,10,opt,name=recovery,proto3" json:"recovery,omitempty"`
 	SetBacks      []*SnapshotSetBack     `protobuf:"bytes,16,rep,name=set_backs,json=setBacks,proto3" json:"set_backs,omitempty"` // the oldest first
 	Rotation      *SnapshotRotation      `protobuf:"bytes,17,opt,name=rotation,proto3" json:"rotation,omitempty"`
+	Forgotten     *SnapshotForgotten     `protobuf:"bytes,18,opt,name=forgotten,proto3" json:"forgotten,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -9009,6 +9019,66 @@ func (x *SnapshotHeader) GetRotation() *SnapshotRotation {
 	return nil
 }
 
+func (x *SnapshotHeader) GetForgotten() *SnapshotForgotten {
+	if x != nil {
+		return x.Forgotten
+	}
+	return nil
+}
+
+// SnapshotForgotten has the streams of notes that the state has forgotten.
+type SnapshotForgotten struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Revision      uint64                 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"` // of the last change
+	Filter        []byte                 `protobuf:"bytes,2,opt,name=filter,proto3" json:"filter,omitempty"`      // a Bloom filter of their names; see fsm/forgotten.go
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SnapshotForgotten) Reset() {
+	*x = SnapshotForgotten{}
+	mi := &file_log_eventpb_event_proto_msgTypes[98]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SnapshotForgotten) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SnapshotForgotten) ProtoMessage() {}
+
+func (x *SnapshotForgotten) ProtoReflect() protoreflect.Message {
+	mi := &file_log_eventpb_event_proto_msgTypes[98]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SnapshotForgotten.ProtoReflect.Descriptor instead.
+func (*SnapshotForgotten) Descriptor() ([]byte, []int) {
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{98}
+}
+
+func (x *SnapshotForgotten) GetRevision() uint64 {
+	if x != nil {
+		return x.Revision
+	}
+	return 0
+}
+
+func (x *SnapshotForgotten) GetFilter() []byte {
+	if x != nil {
+		return x.Filter
+	}
+	return nil
+}
+
 // SnapshotRotation is the last applied CaRotated.
 type SnapshotRotation struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
@@ -9021,7 +9091,7 @@ type SnapshotRotation struct {
 
 func (x *SnapshotRotation) Reset() {
 	*x = SnapshotRotation{}
-	mi := &file_log_eventpb_event_proto_msgTypes[98]
+	mi := &file_log_eventpb_event_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9033,7 +9103,7 @@ func (x *SnapshotRotation) String() string {
 func (*SnapshotRotation) ProtoMessage() {}
 
 func (x *SnapshotRotation) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[98]
+	mi := &file_log_eventpb_event_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9046,7 +9116,7 @@ func (x *SnapshotRotation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotRotation.ProtoReflect.Descriptor instead.
 func (*SnapshotRotation) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{98}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *SnapshotRotation) GetRotated() *CaRotated {
@@ -9081,7 +9151,7 @@ type SnapshotRecovery struct {
 
 func (x *SnapshotRecovery) Reset() {
 	*x = SnapshotRecovery{}
-	mi := &file_log_eventpb_event_proto_msgTypes[99]
+	mi := &file_log_eventpb_event_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9093,7 +9163,7 @@ func (x *SnapshotRecovery) String() string {
 func (*SnapshotRecovery) ProtoMessage() {}
 
 func (x *SnapshotRecovery) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[99]
+	mi := &file_log_eventpb_event_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9106,7 +9176,7 @@ func (x *SnapshotRecovery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotRecovery.ProtoReflect.Descriptor instead.
 func (*SnapshotRecovery) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{99}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *SnapshotRecovery) GetEpoch() uint64 {
@@ -9137,7 +9207,7 @@ type SnapshotSetBack struct {
 
 func (x *SnapshotSetBack) Reset() {
 	*x = SnapshotSetBack{}
-	mi := &file_log_eventpb_event_proto_msgTypes[100]
+	mi := &file_log_eventpb_event_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9149,7 +9219,7 @@ func (x *SnapshotSetBack) String() string {
 func (*SnapshotSetBack) ProtoMessage() {}
 
 func (x *SnapshotSetBack) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[100]
+	mi := &file_log_eventpb_event_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9162,7 +9232,7 @@ func (x *SnapshotSetBack) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotSetBack.ProtoReflect.Descriptor instead.
 func (*SnapshotSetBack) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{100}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *SnapshotSetBack) GetRevision() uint64 {
@@ -9203,7 +9273,7 @@ type SnapshotCorrection struct {
 
 func (x *SnapshotCorrection) Reset() {
 	*x = SnapshotCorrection{}
-	mi := &file_log_eventpb_event_proto_msgTypes[101]
+	mi := &file_log_eventpb_event_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9215,7 +9285,7 @@ func (x *SnapshotCorrection) String() string {
 func (*SnapshotCorrection) ProtoMessage() {}
 
 func (x *SnapshotCorrection) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[101]
+	mi := &file_log_eventpb_event_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9228,7 +9298,7 @@ func (x *SnapshotCorrection) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotCorrection.ProtoReflect.Descriptor instead.
 func (*SnapshotCorrection) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{101}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *SnapshotCorrection) GetNumber() uint32 {
@@ -9279,7 +9349,7 @@ type SnapshotRecord struct {
 
 func (x *SnapshotRecord) Reset() {
 	*x = SnapshotRecord{}
-	mi := &file_log_eventpb_event_proto_msgTypes[102]
+	mi := &file_log_eventpb_event_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9291,7 +9361,7 @@ func (x *SnapshotRecord) String() string {
 func (*SnapshotRecord) ProtoMessage() {}
 
 func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[102]
+	mi := &file_log_eventpb_event_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9304,7 +9374,7 @@ func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotRecord.ProtoReflect.Descriptor instead.
 func (*SnapshotRecord) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{102}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *SnapshotRecord) GetRecord() isSnapshotRecord_Record {
@@ -9673,7 +9743,7 @@ type SnapshotNamespace struct {
 
 func (x *SnapshotNamespace) Reset() {
 	*x = SnapshotNamespace{}
-	mi := &file_log_eventpb_event_proto_msgTypes[103]
+	mi := &file_log_eventpb_event_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9685,7 +9755,7 @@ func (x *SnapshotNamespace) String() string {
 func (*SnapshotNamespace) ProtoMessage() {}
 
 func (x *SnapshotNamespace) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[103]
+	mi := &file_log_eventpb_event_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9698,7 +9768,7 @@ func (x *SnapshotNamespace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotNamespace.ProtoReflect.Descriptor instead.
 func (*SnapshotNamespace) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{103}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *SnapshotNamespace) GetSet() *NamespaceSet {
@@ -9733,7 +9803,7 @@ type SnapshotNode struct {
 
 func (x *SnapshotNode) Reset() {
 	*x = SnapshotNode{}
-	mi := &file_log_eventpb_event_proto_msgTypes[104]
+	mi := &file_log_eventpb_event_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9745,7 +9815,7 @@ func (x *SnapshotNode) String() string {
 func (*SnapshotNode) ProtoMessage() {}
 
 func (x *SnapshotNode) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[104]
+	mi := &file_log_eventpb_event_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9758,7 +9828,7 @@ func (x *SnapshotNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotNode.ProtoReflect.Descriptor instead.
 func (*SnapshotNode) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{104}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *SnapshotNode) GetJoined() *NodeJoined {
@@ -9841,7 +9911,7 @@ type SnapshotNodeKey struct {
 
 func (x *SnapshotNodeKey) Reset() {
 	*x = SnapshotNodeKey{}
-	mi := &file_log_eventpb_event_proto_msgTypes[105]
+	mi := &file_log_eventpb_event_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9853,7 +9923,7 @@ func (x *SnapshotNodeKey) String() string {
 func (*SnapshotNodeKey) ProtoMessage() {}
 
 func (x *SnapshotNodeKey) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[105]
+	mi := &file_log_eventpb_event_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9866,7 +9936,7 @@ func (x *SnapshotNodeKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotNodeKey.ProtoReflect.Descriptor instead.
 func (*SnapshotNodeKey) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{105}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *SnapshotNodeKey) GetKey() []byte {
@@ -9896,7 +9966,7 @@ type SnapshotIdentity struct {
 
 func (x *SnapshotIdentity) Reset() {
 	*x = SnapshotIdentity{}
-	mi := &file_log_eventpb_event_proto_msgTypes[106]
+	mi := &file_log_eventpb_event_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9908,7 +9978,7 @@ func (x *SnapshotIdentity) String() string {
 func (*SnapshotIdentity) ProtoMessage() {}
 
 func (x *SnapshotIdentity) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[106]
+	mi := &file_log_eventpb_event_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9921,7 +9991,7 @@ func (x *SnapshotIdentity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotIdentity.ProtoReflect.Descriptor instead.
 func (*SnapshotIdentity) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{106}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *SnapshotIdentity) GetId() uint32 {
@@ -9974,7 +10044,7 @@ type SnapshotEndpoint struct {
 
 func (x *SnapshotEndpoint) Reset() {
 	*x = SnapshotEndpoint{}
-	mi := &file_log_eventpb_event_proto_msgTypes[107]
+	mi := &file_log_eventpb_event_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9986,7 +10056,7 @@ func (x *SnapshotEndpoint) String() string {
 func (*SnapshotEndpoint) ProtoMessage() {}
 
 func (x *SnapshotEndpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[107]
+	mi := &file_log_eventpb_event_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9999,7 +10069,7 @@ func (x *SnapshotEndpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotEndpoint.ProtoReflect.Descriptor instead.
 func (*SnapshotEndpoint) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{107}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *SnapshotEndpoint) GetCreated() *EndpointCreated {
@@ -10065,7 +10135,7 @@ type SnapshotName struct {
 
 func (x *SnapshotName) Reset() {
 	*x = SnapshotName{}
-	mi := &file_log_eventpb_event_proto_msgTypes[108]
+	mi := &file_log_eventpb_event_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10077,7 +10147,7 @@ func (x *SnapshotName) String() string {
 func (*SnapshotName) ProtoMessage() {}
 
 func (x *SnapshotName) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[108]
+	mi := &file_log_eventpb_event_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10090,7 +10160,7 @@ func (x *SnapshotName) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotName.ProtoReflect.Descriptor instead.
 func (*SnapshotName) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{108}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *SnapshotName) GetRef() *EndpointRef {
@@ -10139,7 +10209,7 @@ type SnapshotNameAddress struct {
 
 func (x *SnapshotNameAddress) Reset() {
 	*x = SnapshotNameAddress{}
-	mi := &file_log_eventpb_event_proto_msgTypes[109]
+	mi := &file_log_eventpb_event_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10151,7 +10221,7 @@ func (x *SnapshotNameAddress) String() string {
 func (*SnapshotNameAddress) ProtoMessage() {}
 
 func (x *SnapshotNameAddress) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[109]
+	mi := &file_log_eventpb_event_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10164,7 +10234,7 @@ func (x *SnapshotNameAddress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotNameAddress.ProtoReflect.Descriptor instead.
 func (*SnapshotNameAddress) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{109}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *SnapshotNameAddress) GetAddress() []byte {
@@ -10199,7 +10269,7 @@ type SnapshotPolicy struct {
 
 func (x *SnapshotPolicy) Reset() {
 	*x = SnapshotPolicy{}
-	mi := &file_log_eventpb_event_proto_msgTypes[110]
+	mi := &file_log_eventpb_event_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10211,7 +10281,7 @@ func (x *SnapshotPolicy) String() string {
 func (*SnapshotPolicy) ProtoMessage() {}
 
 func (x *SnapshotPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[110]
+	mi := &file_log_eventpb_event_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10224,7 +10294,7 @@ func (x *SnapshotPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotPolicy.ProtoReflect.Descriptor instead.
 func (*SnapshotPolicy) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{110}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *SnapshotPolicy) GetSet() *PolicySet {
@@ -10261,7 +10331,7 @@ type SnapshotRequest struct {
 
 func (x *SnapshotRequest) Reset() {
 	*x = SnapshotRequest{}
-	mi := &file_log_eventpb_event_proto_msgTypes[111]
+	mi := &file_log_eventpb_event_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10273,7 +10343,7 @@ func (x *SnapshotRequest) String() string {
 func (*SnapshotRequest) ProtoMessage() {}
 
 func (x *SnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[111]
+	mi := &file_log_eventpb_event_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10286,7 +10356,7 @@ func (x *SnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotRequest.ProtoReflect.Descriptor instead.
 func (*SnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{111}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *SnapshotRequest) GetId() string {
@@ -10337,7 +10407,7 @@ type SnapshotSession struct {
 
 func (x *SnapshotSession) Reset() {
 	*x = SnapshotSession{}
-	mi := &file_log_eventpb_event_proto_msgTypes[112]
+	mi := &file_log_eventpb_event_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10349,7 +10419,7 @@ func (x *SnapshotSession) String() string {
 func (*SnapshotSession) ProtoMessage() {}
 
 func (x *SnapshotSession) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[112]
+	mi := &file_log_eventpb_event_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10362,7 +10432,7 @@ func (x *SnapshotSession) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotSession.ProtoReflect.Descriptor instead.
 func (*SnapshotSession) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{112}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *SnapshotSession) GetId() uint64 {
@@ -10404,7 +10474,7 @@ type SnapshotAnswer struct {
 
 func (x *SnapshotAnswer) Reset() {
 	*x = SnapshotAnswer{}
-	mi := &file_log_eventpb_event_proto_msgTypes[113]
+	mi := &file_log_eventpb_event_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10416,7 +10486,7 @@ func (x *SnapshotAnswer) String() string {
 func (*SnapshotAnswer) ProtoMessage() {}
 
 func (x *SnapshotAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[113]
+	mi := &file_log_eventpb_event_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10429,7 +10499,7 @@ func (x *SnapshotAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotAnswer.ProtoReflect.Descriptor instead.
 func (*SnapshotAnswer) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{113}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *SnapshotAnswer) GetSeq() uint64 {
@@ -10465,7 +10535,7 @@ type SnapshotNote struct {
 
 func (x *SnapshotNote) Reset() {
 	*x = SnapshotNote{}
-	mi := &file_log_eventpb_event_proto_msgTypes[114]
+	mi := &file_log_eventpb_event_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10477,7 +10547,7 @@ func (x *SnapshotNote) String() string {
 func (*SnapshotNote) ProtoMessage() {}
 
 func (x *SnapshotNote) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[114]
+	mi := &file_log_eventpb_event_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10490,7 +10560,7 @@ func (x *SnapshotNote) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotNote.ProtoReflect.Descriptor instead.
 func (*SnapshotNote) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{114}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *SnapshotNote) GetStream() string {
@@ -10527,7 +10597,7 @@ type SnapshotPart struct {
 
 func (x *SnapshotPart) Reset() {
 	*x = SnapshotPart{}
-	mi := &file_log_eventpb_event_proto_msgTypes[115]
+	mi := &file_log_eventpb_event_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10539,7 +10609,7 @@ func (x *SnapshotPart) String() string {
 func (*SnapshotPart) ProtoMessage() {}
 
 func (x *SnapshotPart) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[115]
+	mi := &file_log_eventpb_event_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10552,7 +10622,7 @@ func (x *SnapshotPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotPart.ProtoReflect.Descriptor instead.
 func (*SnapshotPart) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{115}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *SnapshotPart) GetStaged() *SnapshotStaged {
@@ -10596,7 +10666,7 @@ type SnapshotRewind struct {
 
 func (x *SnapshotRewind) Reset() {
 	*x = SnapshotRewind{}
-	mi := &file_log_eventpb_event_proto_msgTypes[116]
+	mi := &file_log_eventpb_event_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10608,7 +10678,7 @@ func (x *SnapshotRewind) String() string {
 func (*SnapshotRewind) ProtoMessage() {}
 
 func (x *SnapshotRewind) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[116]
+	mi := &file_log_eventpb_event_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10621,7 +10691,7 @@ func (x *SnapshotRewind) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotRewind.ProtoReflect.Descriptor instead.
 func (*SnapshotRewind) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{116}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *SnapshotRewind) GetRevision() uint64 {
@@ -10662,7 +10732,7 @@ type SnapshotCredential struct {
 
 func (x *SnapshotCredential) Reset() {
 	*x = SnapshotCredential{}
-	mi := &file_log_eventpb_event_proto_msgTypes[117]
+	mi := &file_log_eventpb_event_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10674,7 +10744,7 @@ func (x *SnapshotCredential) String() string {
 func (*SnapshotCredential) ProtoMessage() {}
 
 func (x *SnapshotCredential) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[117]
+	mi := &file_log_eventpb_event_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10687,7 +10757,7 @@ func (x *SnapshotCredential) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotCredential.ProtoReflect.Descriptor instead.
 func (*SnapshotCredential) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{117}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *SnapshotCredential) GetIssued() *CredentialIssued {
@@ -10714,7 +10784,7 @@ type SnapshotWorkload struct {
 
 func (x *SnapshotWorkload) Reset() {
 	*x = SnapshotWorkload{}
-	mi := &file_log_eventpb_event_proto_msgTypes[118]
+	mi := &file_log_eventpb_event_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10726,7 +10796,7 @@ func (x *SnapshotWorkload) String() string {
 func (*SnapshotWorkload) ProtoMessage() {}
 
 func (x *SnapshotWorkload) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[118]
+	mi := &file_log_eventpb_event_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10739,7 +10809,7 @@ func (x *SnapshotWorkload) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotWorkload.ProtoReflect.Descriptor instead.
 func (*SnapshotWorkload) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{118}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *SnapshotWorkload) GetSet() *WorkloadSet {
@@ -10766,7 +10836,7 @@ type SnapshotSettings struct {
 
 func (x *SnapshotSettings) Reset() {
 	*x = SnapshotSettings{}
-	mi := &file_log_eventpb_event_proto_msgTypes[119]
+	mi := &file_log_eventpb_event_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10778,7 +10848,7 @@ func (x *SnapshotSettings) String() string {
 func (*SnapshotSettings) ProtoMessage() {}
 
 func (x *SnapshotSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[119]
+	mi := &file_log_eventpb_event_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10791,7 +10861,7 @@ func (x *SnapshotSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotSettings.ProtoReflect.Descriptor instead.
 func (*SnapshotSettings) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{119}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *SnapshotSettings) GetConfigured() *ClusterConfigured {
@@ -10820,7 +10890,7 @@ type SnapshotService struct {
 
 func (x *SnapshotService) Reset() {
 	*x = SnapshotService{}
-	mi := &file_log_eventpb_event_proto_msgTypes[120]
+	mi := &file_log_eventpb_event_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10832,7 +10902,7 @@ func (x *SnapshotService) String() string {
 func (*SnapshotService) ProtoMessage() {}
 
 func (x *SnapshotService) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[120]
+	mi := &file_log_eventpb_event_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10845,7 +10915,7 @@ func (x *SnapshotService) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotService.ProtoReflect.Descriptor instead.
 func (*SnapshotService) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{120}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *SnapshotService) GetSet() *ServiceSet {
@@ -10889,7 +10959,7 @@ type SnapshotBackends struct {
 
 func (x *SnapshotBackends) Reset() {
 	*x = SnapshotBackends{}
-	mi := &file_log_eventpb_event_proto_msgTypes[121]
+	mi := &file_log_eventpb_event_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10901,7 +10971,7 @@ func (x *SnapshotBackends) String() string {
 func (*SnapshotBackends) ProtoMessage() {}
 
 func (x *SnapshotBackends) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[121]
+	mi := &file_log_eventpb_event_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10914,7 +10984,7 @@ func (x *SnapshotBackends) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotBackends.ProtoReflect.Descriptor instead.
 func (*SnapshotBackends) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{121}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *SnapshotBackends) GetRef() *BackendsRef {
@@ -10961,7 +11031,7 @@ type SnapshotBackend struct {
 
 func (x *SnapshotBackend) Reset() {
 	*x = SnapshotBackend{}
-	mi := &file_log_eventpb_event_proto_msgTypes[122]
+	mi := &file_log_eventpb_event_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10973,7 +11043,7 @@ func (x *SnapshotBackend) String() string {
 func (*SnapshotBackend) ProtoMessage() {}
 
 func (x *SnapshotBackend) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[122]
+	mi := &file_log_eventpb_event_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10986,7 +11056,7 @@ func (x *SnapshotBackend) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotBackend.ProtoReflect.Descriptor instead.
 func (*SnapshotBackend) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{122}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *SnapshotBackend) GetRef() *BackendsRef {
@@ -11053,7 +11123,7 @@ type SnapshotRemoteEndpoint struct {
 
 func (x *SnapshotRemoteEndpoint) Reset() {
 	*x = SnapshotRemoteEndpoint{}
-	mi := &file_log_eventpb_event_proto_msgTypes[123]
+	mi := &file_log_eventpb_event_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11065,7 +11135,7 @@ func (x *SnapshotRemoteEndpoint) String() string {
 func (*SnapshotRemoteEndpoint) ProtoMessage() {}
 
 func (x *SnapshotRemoteEndpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[123]
+	mi := &file_log_eventpb_event_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11078,7 +11148,7 @@ func (x *SnapshotRemoteEndpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotRemoteEndpoint.ProtoReflect.Descriptor instead.
 func (*SnapshotRemoteEndpoint) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{123}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *SnapshotRemoteEndpoint) GetEndpoint() *RemoteEndpoint {
@@ -11130,7 +11200,7 @@ type SnapshotCluster struct {
 
 func (x *SnapshotCluster) Reset() {
 	*x = SnapshotCluster{}
-	mi := &file_log_eventpb_event_proto_msgTypes[124]
+	mi := &file_log_eventpb_event_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11142,7 +11212,7 @@ func (x *SnapshotCluster) String() string {
 func (*SnapshotCluster) ProtoMessage() {}
 
 func (x *SnapshotCluster) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[124]
+	mi := &file_log_eventpb_event_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11155,7 +11225,7 @@ func (x *SnapshotCluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotCluster.ProtoReflect.Descriptor instead.
 func (*SnapshotCluster) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{124}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *SnapshotCluster) GetConnected() *ClusterConnected {
@@ -11211,7 +11281,7 @@ type SnapshotExport struct {
 
 func (x *SnapshotExport) Reset() {
 	*x = SnapshotExport{}
-	mi := &file_log_eventpb_event_proto_msgTypes[125]
+	mi := &file_log_eventpb_event_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11223,7 +11293,7 @@ func (x *SnapshotExport) String() string {
 func (*SnapshotExport) ProtoMessage() {}
 
 func (x *SnapshotExport) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[125]
+	mi := &file_log_eventpb_event_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11236,7 +11306,7 @@ func (x *SnapshotExport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotExport.ProtoReflect.Descriptor instead.
 func (*SnapshotExport) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{125}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *SnapshotExport) GetExport() *ServiceExport {
@@ -11279,7 +11349,7 @@ type ArchiveHeader struct {
 
 func (x *ArchiveHeader) Reset() {
 	*x = ArchiveHeader{}
-	mi := &file_log_eventpb_event_proto_msgTypes[126]
+	mi := &file_log_eventpb_event_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11291,7 +11361,7 @@ func (x *ArchiveHeader) String() string {
 func (*ArchiveHeader) ProtoMessage() {}
 
 func (x *ArchiveHeader) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[126]
+	mi := &file_log_eventpb_event_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11304,7 +11374,7 @@ func (x *ArchiveHeader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ArchiveHeader.ProtoReflect.Descriptor instead.
 func (*ArchiveHeader) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{126}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *ArchiveHeader) GetCluster() string {
@@ -11373,7 +11443,7 @@ type SnapshotGroup struct {
 
 func (x *SnapshotGroup) Reset() {
 	*x = SnapshotGroup{}
-	mi := &file_log_eventpb_event_proto_msgTypes[127]
+	mi := &file_log_eventpb_event_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11385,7 +11455,7 @@ func (x *SnapshotGroup) String() string {
 func (*SnapshotGroup) ProtoMessage() {}
 
 func (x *SnapshotGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[127]
+	mi := &file_log_eventpb_event_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11398,7 +11468,7 @@ func (x *SnapshotGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotGroup.ProtoReflect.Descriptor instead.
 func (*SnapshotGroup) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{127}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *SnapshotGroup) GetGroup() *GroupChanged {
@@ -11425,7 +11495,7 @@ type EdgeRef struct {
 
 func (x *EdgeRef) Reset() {
 	*x = EdgeRef{}
-	mi := &file_log_eventpb_event_proto_msgTypes[128]
+	mi := &file_log_eventpb_event_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11437,7 +11507,7 @@ func (x *EdgeRef) String() string {
 func (*EdgeRef) ProtoMessage() {}
 
 func (x *EdgeRef) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[128]
+	mi := &file_log_eventpb_event_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11450,7 +11520,7 @@ func (x *EdgeRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EdgeRef.ProtoReflect.Descriptor instead.
 func (*EdgeRef) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{128}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *EdgeRef) GetKind() EdgeKind {
@@ -11488,7 +11558,7 @@ type EdgeSet struct {
 
 func (x *EdgeSet) Reset() {
 	*x = EdgeSet{}
-	mi := &file_log_eventpb_event_proto_msgTypes[129]
+	mi := &file_log_eventpb_event_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11500,7 +11570,7 @@ func (x *EdgeSet) String() string {
 func (*EdgeSet) ProtoMessage() {}
 
 func (x *EdgeSet) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[129]
+	mi := &file_log_eventpb_event_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11513,7 +11583,7 @@ func (x *EdgeSet) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EdgeSet.ProtoReflect.Descriptor instead.
 func (*EdgeSet) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{129}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *EdgeSet) GetRef() *EdgeRef {
@@ -11588,7 +11658,7 @@ type EdgeDeleted struct {
 
 func (x *EdgeDeleted) Reset() {
 	*x = EdgeDeleted{}
-	mi := &file_log_eventpb_event_proto_msgTypes[130]
+	mi := &file_log_eventpb_event_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11600,7 +11670,7 @@ func (x *EdgeDeleted) String() string {
 func (*EdgeDeleted) ProtoMessage() {}
 
 func (x *EdgeDeleted) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[130]
+	mi := &file_log_eventpb_event_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11613,7 +11683,7 @@ func (x *EdgeDeleted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EdgeDeleted.ProtoReflect.Descriptor instead.
 func (*EdgeDeleted) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{130}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *EdgeDeleted) GetRef() *EdgeRef {
@@ -11635,7 +11705,7 @@ type AddressPool struct {
 
 func (x *AddressPool) Reset() {
 	*x = AddressPool{}
-	mi := &file_log_eventpb_event_proto_msgTypes[131]
+	mi := &file_log_eventpb_event_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11647,7 +11717,7 @@ func (x *AddressPool) String() string {
 func (*AddressPool) ProtoMessage() {}
 
 func (x *AddressPool) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[131]
+	mi := &file_log_eventpb_event_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11660,7 +11730,7 @@ func (x *AddressPool) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddressPool.ProtoReflect.Descriptor instead.
 func (*AddressPool) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{131}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *AddressPool) GetBlocks() []*AddressBlock {
@@ -11703,7 +11773,7 @@ type AddressBlock struct {
 
 func (x *AddressBlock) Reset() {
 	*x = AddressBlock{}
-	mi := &file_log_eventpb_event_proto_msgTypes[132]
+	mi := &file_log_eventpb_event_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11715,7 +11785,7 @@ func (x *AddressBlock) String() string {
 func (*AddressBlock) ProtoMessage() {}
 
 func (x *AddressBlock) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[132]
+	mi := &file_log_eventpb_event_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11728,7 +11798,7 @@ func (x *AddressBlock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddressBlock.ProtoReflect.Descriptor instead.
 func (*AddressBlock) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{132}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *AddressBlock) GetCidr() string {
@@ -11765,7 +11835,7 @@ type L2Policy struct {
 
 func (x *L2Policy) Reset() {
 	*x = L2Policy{}
-	mi := &file_log_eventpb_event_proto_msgTypes[133]
+	mi := &file_log_eventpb_event_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11777,7 +11847,7 @@ func (x *L2Policy) String() string {
 func (*L2Policy) ProtoMessage() {}
 
 func (x *L2Policy) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[133]
+	mi := &file_log_eventpb_event_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11790,7 +11860,7 @@ func (x *L2Policy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use L2Policy.ProtoReflect.Descriptor instead.
 func (*L2Policy) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{133}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *L2Policy) GetServiceSelector() *Selector {
@@ -11838,7 +11908,7 @@ type BgpCluster struct {
 
 func (x *BgpCluster) Reset() {
 	*x = BgpCluster{}
-	mi := &file_log_eventpb_event_proto_msgTypes[134]
+	mi := &file_log_eventpb_event_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11850,7 +11920,7 @@ func (x *BgpCluster) String() string {
 func (*BgpCluster) ProtoMessage() {}
 
 func (x *BgpCluster) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[134]
+	mi := &file_log_eventpb_event_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11863,7 +11933,7 @@ func (x *BgpCluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BgpCluster.ProtoReflect.Descriptor instead.
 func (*BgpCluster) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{134}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *BgpCluster) GetNodeSelector() *Selector {
@@ -11892,7 +11962,7 @@ type BgpInstance struct {
 
 func (x *BgpInstance) Reset() {
 	*x = BgpInstance{}
-	mi := &file_log_eventpb_event_proto_msgTypes[135]
+	mi := &file_log_eventpb_event_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11904,7 +11974,7 @@ func (x *BgpInstance) String() string {
 func (*BgpInstance) ProtoMessage() {}
 
 func (x *BgpInstance) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[135]
+	mi := &file_log_eventpb_event_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11917,7 +11987,7 @@ func (x *BgpInstance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BgpInstance.ProtoReflect.Descriptor instead.
 func (*BgpInstance) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{135}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *BgpInstance) GetName() string {
@@ -11962,7 +12032,7 @@ type BgpPeer struct {
 
 func (x *BgpPeer) Reset() {
 	*x = BgpPeer{}
-	mi := &file_log_eventpb_event_proto_msgTypes[136]
+	mi := &file_log_eventpb_event_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11974,7 +12044,7 @@ func (x *BgpPeer) String() string {
 func (*BgpPeer) ProtoMessage() {}
 
 func (x *BgpPeer) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[136]
+	mi := &file_log_eventpb_event_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11987,7 +12057,7 @@ func (x *BgpPeer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BgpPeer.ProtoReflect.Descriptor instead.
 func (*BgpPeer) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{136}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{137}
 }
 
 func (x *BgpPeer) GetName() string {
@@ -12044,7 +12114,7 @@ type BgpPeerConfig struct {
 
 func (x *BgpPeerConfig) Reset() {
 	*x = BgpPeerConfig{}
-	mi := &file_log_eventpb_event_proto_msgTypes[137]
+	mi := &file_log_eventpb_event_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12056,7 +12126,7 @@ func (x *BgpPeerConfig) String() string {
 func (*BgpPeerConfig) ProtoMessage() {}
 
 func (x *BgpPeerConfig) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[137]
+	mi := &file_log_eventpb_event_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12069,7 +12139,7 @@ func (x *BgpPeerConfig) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BgpPeerConfig.ProtoReflect.Descriptor instead.
 func (*BgpPeerConfig) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{137}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{138}
 }
 
 func (x *BgpPeerConfig) GetHoldSeconds() uint32 {
@@ -12152,7 +12222,7 @@ type BgpFamily struct {
 
 func (x *BgpFamily) Reset() {
 	*x = BgpFamily{}
-	mi := &file_log_eventpb_event_proto_msgTypes[138]
+	mi := &file_log_eventpb_event_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12164,7 +12234,7 @@ func (x *BgpFamily) String() string {
 func (*BgpFamily) ProtoMessage() {}
 
 func (x *BgpFamily) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[138]
+	mi := &file_log_eventpb_event_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12177,7 +12247,7 @@ func (x *BgpFamily) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BgpFamily.ProtoReflect.Descriptor instead.
 func (*BgpFamily) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{138}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{139}
 }
 
 func (x *BgpFamily) GetIpv6() bool {
@@ -12205,7 +12275,7 @@ type Bfd struct {
 
 func (x *Bfd) Reset() {
 	*x = Bfd{}
-	mi := &file_log_eventpb_event_proto_msgTypes[139]
+	mi := &file_log_eventpb_event_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12217,7 +12287,7 @@ func (x *Bfd) String() string {
 func (*Bfd) ProtoMessage() {}
 
 func (x *Bfd) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[139]
+	mi := &file_log_eventpb_event_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12230,7 +12300,7 @@ func (x *Bfd) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bfd.ProtoReflect.Descriptor instead.
 func (*Bfd) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{139}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{140}
 }
 
 func (x *Bfd) GetTransmitMs() uint32 {
@@ -12263,7 +12333,7 @@ type BgpAdvertisements struct {
 
 func (x *BgpAdvertisements) Reset() {
 	*x = BgpAdvertisements{}
-	mi := &file_log_eventpb_event_proto_msgTypes[140]
+	mi := &file_log_eventpb_event_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12275,7 +12345,7 @@ func (x *BgpAdvertisements) String() string {
 func (*BgpAdvertisements) ProtoMessage() {}
 
 func (x *BgpAdvertisements) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[140]
+	mi := &file_log_eventpb_event_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12288,7 +12358,7 @@ func (x *BgpAdvertisements) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BgpAdvertisements.ProtoReflect.Descriptor instead.
 func (*BgpAdvertisements) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{140}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{141}
 }
 
 func (x *BgpAdvertisements) GetItems() []*BgpAdvertisement {
@@ -12318,7 +12388,7 @@ type BgpAdvertisement struct {
 
 func (x *BgpAdvertisement) Reset() {
 	*x = BgpAdvertisement{}
-	mi := &file_log_eventpb_event_proto_msgTypes[141]
+	mi := &file_log_eventpb_event_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12330,7 +12400,7 @@ func (x *BgpAdvertisement) String() string {
 func (*BgpAdvertisement) ProtoMessage() {}
 
 func (x *BgpAdvertisement) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[141]
+	mi := &file_log_eventpb_event_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12343,7 +12413,7 @@ func (x *BgpAdvertisement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BgpAdvertisement.ProtoReflect.Descriptor instead.
 func (*BgpAdvertisement) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{141}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{142}
 }
 
 func (x *BgpAdvertisement) GetPodCidr() bool {
@@ -12425,7 +12495,7 @@ type BgpCommunity struct {
 
 func (x *BgpCommunity) Reset() {
 	*x = BgpCommunity{}
-	mi := &file_log_eventpb_event_proto_msgTypes[142]
+	mi := &file_log_eventpb_event_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12437,7 +12507,7 @@ func (x *BgpCommunity) String() string {
 func (*BgpCommunity) ProtoMessage() {}
 
 func (x *BgpCommunity) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[142]
+	mi := &file_log_eventpb_event_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12450,7 +12520,7 @@ func (x *BgpCommunity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BgpCommunity.ProtoReflect.Descriptor instead.
 func (*BgpCommunity) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{142}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{143}
 }
 
 func (x *BgpCommunity) GetValue() uint32 {
@@ -12471,7 +12541,7 @@ type BgpLargeCommunity struct {
 
 func (x *BgpLargeCommunity) Reset() {
 	*x = BgpLargeCommunity{}
-	mi := &file_log_eventpb_event_proto_msgTypes[143]
+	mi := &file_log_eventpb_event_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12483,7 +12553,7 @@ func (x *BgpLargeCommunity) String() string {
 func (*BgpLargeCommunity) ProtoMessage() {}
 
 func (x *BgpLargeCommunity) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[143]
+	mi := &file_log_eventpb_event_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12496,7 +12566,7 @@ func (x *BgpLargeCommunity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BgpLargeCommunity.ProtoReflect.Descriptor instead.
 func (*BgpLargeCommunity) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{143}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{144}
 }
 
 func (x *BgpLargeCommunity) GetAsn() uint32 {
@@ -12529,7 +12599,7 @@ type BgpOverride struct {
 
 func (x *BgpOverride) Reset() {
 	*x = BgpOverride{}
-	mi := &file_log_eventpb_event_proto_msgTypes[144]
+	mi := &file_log_eventpb_event_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12541,7 +12611,7 @@ func (x *BgpOverride) String() string {
 func (*BgpOverride) ProtoMessage() {}
 
 func (x *BgpOverride) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[144]
+	mi := &file_log_eventpb_event_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12554,7 +12624,7 @@ func (x *BgpOverride) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BgpOverride.ProtoReflect.Descriptor instead.
 func (*BgpOverride) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{144}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{145}
 }
 
 func (x *BgpOverride) GetInstances() []*BgpInstanceOverride {
@@ -12578,7 +12648,7 @@ type BgpInstanceOverride struct {
 
 func (x *BgpInstanceOverride) Reset() {
 	*x = BgpInstanceOverride{}
-	mi := &file_log_eventpb_event_proto_msgTypes[145]
+	mi := &file_log_eventpb_event_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12590,7 +12660,7 @@ func (x *BgpInstanceOverride) String() string {
 func (*BgpInstanceOverride) ProtoMessage() {}
 
 func (x *BgpInstanceOverride) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[145]
+	mi := &file_log_eventpb_event_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12603,7 +12673,7 @@ func (x *BgpInstanceOverride) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BgpInstanceOverride.ProtoReflect.Descriptor instead.
 func (*BgpInstanceOverride) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{145}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{146}
 }
 
 func (x *BgpInstanceOverride) GetName() string {
@@ -12652,7 +12722,7 @@ type BgpPeerOverride struct {
 
 func (x *BgpPeerOverride) Reset() {
 	*x = BgpPeerOverride{}
-	mi := &file_log_eventpb_event_proto_msgTypes[146]
+	mi := &file_log_eventpb_event_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12664,7 +12734,7 @@ func (x *BgpPeerOverride) String() string {
 func (*BgpPeerOverride) ProtoMessage() {}
 
 func (x *BgpPeerOverride) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[146]
+	mi := &file_log_eventpb_event_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12677,7 +12747,7 @@ func (x *BgpPeerOverride) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BgpPeerOverride.ProtoReflect.Descriptor instead.
 func (*BgpPeerOverride) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{146}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{147}
 }
 
 func (x *BgpPeerOverride) GetName() string {
@@ -12712,7 +12782,7 @@ type AddressesMoved struct {
 
 func (x *AddressesMoved) Reset() {
 	*x = AddressesMoved{}
-	mi := &file_log_eventpb_event_proto_msgTypes[147]
+	mi := &file_log_eventpb_event_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12724,7 +12794,7 @@ func (x *AddressesMoved) String() string {
 func (*AddressesMoved) ProtoMessage() {}
 
 func (x *AddressesMoved) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[147]
+	mi := &file_log_eventpb_event_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12737,7 +12807,7 @@ func (x *AddressesMoved) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddressesMoved.ProtoReflect.Descriptor instead.
 func (*AddressesMoved) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{147}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{148}
 }
 
 func (x *AddressesMoved) GetMoves() []*AddressMove {
@@ -12758,7 +12828,7 @@ type AddressMove struct {
 
 func (x *AddressMove) Reset() {
 	*x = AddressMove{}
-	mi := &file_log_eventpb_event_proto_msgTypes[148]
+	mi := &file_log_eventpb_event_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12770,7 +12840,7 @@ func (x *AddressMove) String() string {
 func (*AddressMove) ProtoMessage() {}
 
 func (x *AddressMove) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[148]
+	mi := &file_log_eventpb_event_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12783,7 +12853,7 @@ func (x *AddressMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddressMove.ProtoReflect.Descriptor instead.
 func (*AddressMove) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{148}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{149}
 }
 
 func (x *AddressMove) GetAddresses() [][]byte {
@@ -12821,7 +12891,7 @@ type Allocation struct {
 
 func (x *Allocation) Reset() {
 	*x = Allocation{}
-	mi := &file_log_eventpb_event_proto_msgTypes[149]
+	mi := &file_log_eventpb_event_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12833,7 +12903,7 @@ func (x *Allocation) String() string {
 func (*Allocation) ProtoMessage() {}
 
 func (x *Allocation) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[149]
+	mi := &file_log_eventpb_event_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12846,7 +12916,7 @@ func (x *Allocation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Allocation.ProtoReflect.Descriptor instead.
 func (*Allocation) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{149}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{150}
 }
 
 func (x *Allocation) GetReported() [][]byte {
@@ -12896,7 +12966,7 @@ type AllocatedAddress struct {
 
 func (x *AllocatedAddress) Reset() {
 	*x = AllocatedAddress{}
-	mi := &file_log_eventpb_event_proto_msgTypes[150]
+	mi := &file_log_eventpb_event_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12908,7 +12978,7 @@ func (x *AllocatedAddress) String() string {
 func (*AllocatedAddress) ProtoMessage() {}
 
 func (x *AllocatedAddress) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[150]
+	mi := &file_log_eventpb_event_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12921,7 +12991,7 @@ func (x *AllocatedAddress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AllocatedAddress.ProtoReflect.Descriptor instead.
 func (*AllocatedAddress) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{150}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{151}
 }
 
 func (x *AllocatedAddress) GetAddress() []byte {
@@ -12963,7 +13033,7 @@ type SnapshotEdge struct {
 
 func (x *SnapshotEdge) Reset() {
 	*x = SnapshotEdge{}
-	mi := &file_log_eventpb_event_proto_msgTypes[151]
+	mi := &file_log_eventpb_event_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12975,7 +13045,7 @@ func (x *SnapshotEdge) String() string {
 func (*SnapshotEdge) ProtoMessage() {}
 
 func (x *SnapshotEdge) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[151]
+	mi := &file_log_eventpb_event_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12988,7 +13058,7 @@ func (x *SnapshotEdge) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotEdge.ProtoReflect.Descriptor instead.
 func (*SnapshotEdge) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{151}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{152}
 }
 
 func (x *SnapshotEdge) GetSet() *EdgeSet {
@@ -13026,7 +13096,7 @@ type SnapshotAnnouncer struct {
 
 func (x *SnapshotAnnouncer) Reset() {
 	*x = SnapshotAnnouncer{}
-	mi := &file_log_eventpb_event_proto_msgTypes[152]
+	mi := &file_log_eventpb_event_proto_msgTypes[153]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13038,7 +13108,7 @@ func (x *SnapshotAnnouncer) String() string {
 func (*SnapshotAnnouncer) ProtoMessage() {}
 
 func (x *SnapshotAnnouncer) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[152]
+	mi := &file_log_eventpb_event_proto_msgTypes[153]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13051,7 +13121,7 @@ func (x *SnapshotAnnouncer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotAnnouncer.ProtoReflect.Descriptor instead.
 func (*SnapshotAnnouncer) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{152}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{153}
 }
 
 func (x *SnapshotAnnouncer) GetAddress() []byte {
@@ -13671,12 +13741,13 @@ const file_log_eventpb_event_proto_rawDesc = "" +
 	"\x11service_ipv4_cidr\x18\x10 \x01(\tR\x0fserviceIpv4Cidr\x12*\n" +
 	"\x11service_ipv6_cidr\x18\x11 \x01(\tR\x0fserviceIpv6Cidr\"S\n" +
 	"\x12CorrectionsEnabled\x12=\n" +
-	"\vcorrections\x18\x01 \x01(\v2\x1b.varve.event.v1.CorrectionsR\vcorrections\"\xc6\x01\n" +
+	"\vcorrections\x18\x01 \x01(\v2\x1b.varve.event.v1.CorrectionsR\vcorrections\"\xf3\x01\n" +
 	"\vCorrections\x12+\n" +
 	"\x11selected_backends\x18\x01 \x01(\bR\x10selectedBackends\x12-\n" +
 	"\x12unchecked_backends\x18\x02 \x01(\bR\x11uncheckedBackends\x12+\n" +
 	"\x11service_addresses\x18\x03 \x01(\bR\x10serviceAddresses\x12.\n" +
-	"\x13api_server_backends\x18\x04 \x01(\bR\x11apiServerBackends\"7\n" +
+	"\x13api_server_backends\x18\x04 \x01(\bR\x11apiServerBackends\x12+\n" +
+	"\x11forgotten_streams\x18\x05 \x01(\bR\x10forgottenStreams\"7\n" +
 	"\x04Pool\x12\x12\n" +
 	"\x04cidr\x18\x01 \x01(\tR\x04cidr\x12\x1b\n" +
 	"\tmask_size\x18\x02 \x01(\rR\bmaskSize\"]\n" +
@@ -13794,7 +13865,7 @@ const file_log_eventpb_event_proto_rawDesc = "" +
 	"\rfirst_unix_ns\x18\x02 \x01(\x03R\vfirstUnixNs\"2\n" +
 	"\x04Note\x12\x16\n" +
 	"\x06stream\x18\x01 \x01(\tR\x06stream\x12\x12\n" +
-	"\x04json\x18\x02 \x01(\tR\x04json\"\xe9\x03\n" +
+	"\x04json\x18\x02 \x01(\tR\x04json\"\xaa\x04\n" +
 	"\x0eSnapshotHeader\x12\x16\n" +
 	"\x06format\x18\x01 \x01(\rR\x06format\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12\x14\n" +
@@ -13809,7 +13880,11 @@ const file_log_eventpb_event_proto_rawDesc = "" +
 	"\brecovery\x18\n" +
 	" \x01(\v2 .varve.event.v1.SnapshotRecoveryR\brecovery\x12<\n" +
 	"\tset_backs\x18\x10 \x03(\v2\x1f.varve.event.v1.SnapshotSetBackR\bsetBacks\x12<\n" +
-	"\brotation\x18\x11 \x01(\v2 .varve.event.v1.SnapshotRotationR\brotation\"\x8e\x01\n" +
+	"\brotation\x18\x11 \x01(\v2 .varve.event.v1.SnapshotRotationR\brotation\x12?\n" +
+	"\tforgotten\x18\x12 \x01(\v2!.varve.event.v1.SnapshotForgottenR\tforgotten\"G\n" +
+	"\x11SnapshotForgotten\x12\x1a\n" +
+	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x16\n" +
+	"\x06filter\x18\x02 \x01(\fR\x06filter\"\x8e\x01\n" +
 	"\x10SnapshotRotation\x123\n" +
 	"\arotated\x18\x01 \x01(\v2\x19.varve.event.v1.CaRotatedR\arotated\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12)\n" +
@@ -14210,7 +14285,7 @@ func file_log_eventpb_event_proto_rawDescGZIP() []byte {
 }
 
 var file_log_eventpb_event_proto_enumTypes = make([]protoimpl.EnumInfo, 11)
-var file_log_eventpb_event_proto_msgTypes = make([]protoimpl.MessageInfo, 164)
+var file_log_eventpb_event_proto_msgTypes = make([]protoimpl.MessageInfo, 165)
 var file_log_eventpb_event_proto_goTypes = []any{
 	(Role)(0),                      // 0: varve.event.v1.Role
 	(PolicyKind)(0),                // 1: varve.event.v1.PolicyKind
@@ -14321,72 +14396,73 @@ var file_log_eventpb_event_proto_goTypes = []any{
 	(*TimeSetBack)(nil),            // 106: varve.event.v1.TimeSetBack
 	(*Note)(nil),                   // 107: varve.event.v1.Note
 	(*SnapshotHeader)(nil),         // 108: varve.event.v1.SnapshotHeader
-	(*SnapshotRotation)(nil),       // 109: varve.event.v1.SnapshotRotation
-	(*SnapshotRecovery)(nil),       // 110: varve.event.v1.SnapshotRecovery
-	(*SnapshotSetBack)(nil),        // 111: varve.event.v1.SnapshotSetBack
-	(*SnapshotCorrection)(nil),     // 112: varve.event.v1.SnapshotCorrection
-	(*SnapshotRecord)(nil),         // 113: varve.event.v1.SnapshotRecord
-	(*SnapshotNamespace)(nil),      // 114: varve.event.v1.SnapshotNamespace
-	(*SnapshotNode)(nil),           // 115: varve.event.v1.SnapshotNode
-	(*SnapshotNodeKey)(nil),        // 116: varve.event.v1.SnapshotNodeKey
-	(*SnapshotIdentity)(nil),       // 117: varve.event.v1.SnapshotIdentity
-	(*SnapshotEndpoint)(nil),       // 118: varve.event.v1.SnapshotEndpoint
-	(*SnapshotName)(nil),           // 119: varve.event.v1.SnapshotName
-	(*SnapshotNameAddress)(nil),    // 120: varve.event.v1.SnapshotNameAddress
-	(*SnapshotPolicy)(nil),         // 121: varve.event.v1.SnapshotPolicy
-	(*SnapshotRequest)(nil),        // 122: varve.event.v1.SnapshotRequest
-	(*SnapshotSession)(nil),        // 123: varve.event.v1.SnapshotSession
-	(*SnapshotAnswer)(nil),         // 124: varve.event.v1.SnapshotAnswer
-	(*SnapshotNote)(nil),           // 125: varve.event.v1.SnapshotNote
-	(*SnapshotPart)(nil),           // 126: varve.event.v1.SnapshotPart
-	(*SnapshotRewind)(nil),         // 127: varve.event.v1.SnapshotRewind
-	(*SnapshotCredential)(nil),     // 128: varve.event.v1.SnapshotCredential
-	(*SnapshotWorkload)(nil),       // 129: varve.event.v1.SnapshotWorkload
-	(*SnapshotSettings)(nil),       // 130: varve.event.v1.SnapshotSettings
-	(*SnapshotService)(nil),        // 131: varve.event.v1.SnapshotService
-	(*SnapshotBackends)(nil),       // 132: varve.event.v1.SnapshotBackends
-	(*SnapshotBackend)(nil),        // 133: varve.event.v1.SnapshotBackend
-	(*SnapshotRemoteEndpoint)(nil), // 134: varve.event.v1.SnapshotRemoteEndpoint
-	(*SnapshotCluster)(nil),        // 135: varve.event.v1.SnapshotCluster
-	(*SnapshotExport)(nil),         // 136: varve.event.v1.SnapshotExport
-	(*ArchiveHeader)(nil),          // 137: varve.event.v1.ArchiveHeader
-	(*SnapshotGroup)(nil),          // 138: varve.event.v1.SnapshotGroup
-	(*EdgeRef)(nil),                // 139: varve.event.v1.EdgeRef
-	(*EdgeSet)(nil),                // 140: varve.event.v1.EdgeSet
-	(*EdgeDeleted)(nil),            // 141: varve.event.v1.EdgeDeleted
-	(*AddressPool)(nil),            // 142: varve.event.v1.AddressPool
-	(*AddressBlock)(nil),           // 143: varve.event.v1.AddressBlock
-	(*L2Policy)(nil),               // 144: varve.event.v1.L2Policy
-	(*BgpCluster)(nil),             // 145: varve.event.v1.BgpCluster
-	(*BgpInstance)(nil),            // 146: varve.event.v1.BgpInstance
-	(*BgpPeer)(nil),                // 147: varve.event.v1.BgpPeer
-	(*BgpPeerConfig)(nil),          // 148: varve.event.v1.BgpPeerConfig
-	(*BgpFamily)(nil),              // 149: varve.event.v1.BgpFamily
-	(*Bfd)(nil),                    // 150: varve.event.v1.Bfd
-	(*BgpAdvertisements)(nil),      // 151: varve.event.v1.BgpAdvertisements
-	(*BgpAdvertisement)(nil),       // 152: varve.event.v1.BgpAdvertisement
-	(*BgpCommunity)(nil),           // 153: varve.event.v1.BgpCommunity
-	(*BgpLargeCommunity)(nil),      // 154: varve.event.v1.BgpLargeCommunity
-	(*BgpOverride)(nil),            // 155: varve.event.v1.BgpOverride
-	(*BgpInstanceOverride)(nil),    // 156: varve.event.v1.BgpInstanceOverride
-	(*BgpPeerOverride)(nil),        // 157: varve.event.v1.BgpPeerOverride
-	(*AddressesMoved)(nil),         // 158: varve.event.v1.AddressesMoved
-	(*AddressMove)(nil),            // 159: varve.event.v1.AddressMove
-	(*Allocation)(nil),             // 160: varve.event.v1.Allocation
-	(*AllocatedAddress)(nil),       // 161: varve.event.v1.AllocatedAddress
-	(*SnapshotEdge)(nil),           // 162: varve.event.v1.SnapshotEdge
-	(*SnapshotAnnouncer)(nil),      // 163: varve.event.v1.SnapshotAnnouncer
-	nil,                            // 164: varve.event.v1.NamespaceSet.LabelsEntry
-	nil,                            // 165: varve.event.v1.EndpointCreated.LabelsEntry
-	nil,                            // 166: varve.event.v1.EndpointUpdated.LabelsEntry
-	nil,                            // 167: varve.event.v1.WorkloadSet.LabelsEntry
-	nil,                            // 168: varve.event.v1.NodeJoined.LabelsEntry
-	nil,                            // 169: varve.event.v1.NodeLabelled.LabelsEntry
-	nil,                            // 170: varve.event.v1.ServiceSet.LabelsEntry
-	nil,                            // 171: varve.event.v1.ServiceSet.AnnotationsEntry
-	nil,                            // 172: varve.event.v1.ServiceSet.SelectorEntry
-	nil,                            // 173: varve.event.v1.SnapshotNode.OrchestratorLabelsEntry
-	nil,                            // 174: varve.event.v1.EdgeSet.LabelsEntry
+	(*SnapshotForgotten)(nil),      // 109: varve.event.v1.SnapshotForgotten
+	(*SnapshotRotation)(nil),       // 110: varve.event.v1.SnapshotRotation
+	(*SnapshotRecovery)(nil),       // 111: varve.event.v1.SnapshotRecovery
+	(*SnapshotSetBack)(nil),        // 112: varve.event.v1.SnapshotSetBack
+	(*SnapshotCorrection)(nil),     // 113: varve.event.v1.SnapshotCorrection
+	(*SnapshotRecord)(nil),         // 114: varve.event.v1.SnapshotRecord
+	(*SnapshotNamespace)(nil),      // 115: varve.event.v1.SnapshotNamespace
+	(*SnapshotNode)(nil),           // 116: varve.event.v1.SnapshotNode
+	(*SnapshotNodeKey)(nil),        // 117: varve.event.v1.SnapshotNodeKey
+	(*SnapshotIdentity)(nil),       // 118: varve.event.v1.SnapshotIdentity
+	(*SnapshotEndpoint)(nil),       // 119: varve.event.v1.SnapshotEndpoint
+	(*SnapshotName)(nil),           // 120: varve.event.v1.SnapshotName
+	(*SnapshotNameAddress)(nil),    // 121: varve.event.v1.SnapshotNameAddress
+	(*SnapshotPolicy)(nil),         // 122: varve.event.v1.SnapshotPolicy
+	(*SnapshotRequest)(nil),        // 123: varve.event.v1.SnapshotRequest
+	(*SnapshotSession)(nil),        // 124: varve.event.v1.SnapshotSession
+	(*SnapshotAnswer)(nil),         // 125: varve.event.v1.SnapshotAnswer
+	(*SnapshotNote)(nil),           // 126: varve.event.v1.SnapshotNote
+	(*SnapshotPart)(nil),           // 127: varve.event.v1.SnapshotPart
+	(*SnapshotRewind)(nil),         // 128: varve.event.v1.SnapshotRewind
+	(*SnapshotCredential)(nil),     // 129: varve.event.v1.SnapshotCredential
+	(*SnapshotWorkload)(nil),       // 130: varve.event.v1.SnapshotWorkload
+	(*SnapshotSettings)(nil),       // 131: varve.event.v1.SnapshotSettings
+	(*SnapshotService)(nil),        // 132: varve.event.v1.SnapshotService
+	(*SnapshotBackends)(nil),       // 133: varve.event.v1.SnapshotBackends
+	(*SnapshotBackend)(nil),        // 134: varve.event.v1.SnapshotBackend
+	(*SnapshotRemoteEndpoint)(nil), // 135: varve.event.v1.SnapshotRemoteEndpoint
+	(*SnapshotCluster)(nil),        // 136: varve.event.v1.SnapshotCluster
+	(*SnapshotExport)(nil),         // 137: varve.event.v1.SnapshotExport
+	(*ArchiveHeader)(nil),          // 138: varve.event.v1.ArchiveHeader
+	(*SnapshotGroup)(nil),          // 139: varve.event.v1.SnapshotGroup
+	(*EdgeRef)(nil),                // 140: varve.event.v1.EdgeRef
+	(*EdgeSet)(nil),                // 141: varve.event.v1.EdgeSet
+	(*EdgeDeleted)(nil),            // 142: varve.event.v1.EdgeDeleted
+	(*AddressPool)(nil),            // 143: varve.event.v1.AddressPool
+	(*AddressBlock)(nil),           // 144: varve.event.v1.AddressBlock
+	(*L2Policy)(nil),               // 145: varve.event.v1.L2Policy
+	(*BgpCluster)(nil),             // 146: varve.event.v1.BgpCluster
+	(*BgpInstance)(nil),            // 147: varve.event.v1.BgpInstance
+	(*BgpPeer)(nil),                // 148: varve.event.v1.BgpPeer
+	(*BgpPeerConfig)(nil),          // 149: varve.event.v1.BgpPeerConfig
+	(*BgpFamily)(nil),              // 150: varve.event.v1.BgpFamily
+	(*Bfd)(nil),                    // 151: varve.event.v1.Bfd
+	(*BgpAdvertisements)(nil),      // 152: varve.event.v1.BgpAdvertisements
+	(*BgpAdvertisement)(nil),       // 153: varve.event.v1.BgpAdvertisement
+	(*BgpCommunity)(nil),           // 154: varve.event.v1.BgpCommunity
+	(*BgpLargeCommunity)(nil),      // 155: varve.event.v1.BgpLargeCommunity
+	(*BgpOverride)(nil),            // 156: varve.event.v1.BgpOverride
+	(*BgpInstanceOverride)(nil),    // 157: varve.event.v1.BgpInstanceOverride
+	(*BgpPeerOverride)(nil),        // 158: varve.event.v1.BgpPeerOverride
+	(*AddressesMoved)(nil),         // 159: varve.event.v1.AddressesMoved
+	(*AddressMove)(nil),            // 160: varve.event.v1.AddressMove
+	(*Allocation)(nil),             // 161: varve.event.v1.Allocation
+	(*AllocatedAddress)(nil),       // 162: varve.event.v1.AllocatedAddress
+	(*SnapshotEdge)(nil),           // 163: varve.event.v1.SnapshotEdge
+	(*SnapshotAnnouncer)(nil),      // 164: varve.event.v1.SnapshotAnnouncer
+	nil,                            // 165: varve.event.v1.NamespaceSet.LabelsEntry
+	nil,                            // 166: varve.event.v1.EndpointCreated.LabelsEntry
+	nil,                            // 167: varve.event.v1.EndpointUpdated.LabelsEntry
+	nil,                            // 168: varve.event.v1.WorkloadSet.LabelsEntry
+	nil,                            // 169: varve.event.v1.NodeJoined.LabelsEntry
+	nil,                            // 170: varve.event.v1.NodeLabelled.LabelsEntry
+	nil,                            // 171: varve.event.v1.ServiceSet.LabelsEntry
+	nil,                            // 172: varve.event.v1.ServiceSet.AnnotationsEntry
+	nil,                            // 173: varve.event.v1.ServiceSet.SelectorEntry
+	nil,                            // 174: varve.event.v1.SnapshotNode.OrchestratorLabelsEntry
+	nil,                            // 175: varve.event.v1.EdgeSet.LabelsEntry
 }
 var file_log_eventpb_event_proto_depIdxs = []int32{
 	12,  // 0: varve.event.v1.Event.actor:type_name -> varve.event.v1.Actor
@@ -14422,9 +14498,9 @@ var file_log_eventpb_event_proto_depIdxs = []int32{
 	83,  // 30: varve.event.v1.Event.keys_rotated:type_name -> varve.event.v1.KeysRotated
 	77,  // 31: varve.event.v1.Event.group_changed:type_name -> varve.event.v1.GroupChanged
 	79,  // 32: varve.event.v1.Event.group_forgotten:type_name -> varve.event.v1.GroupForgotten
-	140, // 33: varve.event.v1.Event.edge_set:type_name -> varve.event.v1.EdgeSet
-	141, // 34: varve.event.v1.Event.edge_deleted:type_name -> varve.event.v1.EdgeDeleted
-	158, // 35: varve.event.v1.Event.addresses_moved:type_name -> varve.event.v1.AddressesMoved
+	141, // 33: varve.event.v1.Event.edge_set:type_name -> varve.event.v1.EdgeSet
+	142, // 34: varve.event.v1.Event.edge_deleted:type_name -> varve.event.v1.EdgeDeleted
+	159, // 35: varve.event.v1.Event.addresses_moved:type_name -> varve.event.v1.AddressesMoved
 	85,  // 36: varve.event.v1.Event.cluster_configured:type_name -> varve.event.v1.ClusterConfigured
 	89,  // 37: varve.event.v1.Event.node_range_added:type_name -> varve.event.v1.NodeRangeAdded
 	86,  // 38: varve.event.v1.Event.corrections_enabled:type_name -> varve.event.v1.CorrectionsEnabled
@@ -14477,30 +14553,30 @@ var file_log_eventpb_event_proto_depIdxs = []int32{
 	9,   // 85: varve.event.v1.HttpHeader.mismatch:type_name -> varve.event.v1.HttpHeader.Mismatch
 	35,  // 86: varve.event.v1.Selector.requirements:type_name -> varve.event.v1.Requirement
 	10,  // 87: varve.event.v1.Requirement.operator:type_name -> varve.event.v1.Requirement.Operator
-	164, // 88: varve.event.v1.NamespaceSet.labels:type_name -> varve.event.v1.NamespaceSet.LabelsEntry
+	165, // 88: varve.event.v1.NamespaceSet.labels:type_name -> varve.event.v1.NamespaceSet.LabelsEntry
 	38,  // 89: varve.event.v1.EndpointCreated.ref:type_name -> varve.event.v1.EndpointRef
-	165, // 90: varve.event.v1.EndpointCreated.labels:type_name -> varve.event.v1.EndpointCreated.LabelsEntry
+	166, // 90: varve.event.v1.EndpointCreated.labels:type_name -> varve.event.v1.EndpointCreated.LabelsEntry
 	44,  // 91: varve.event.v1.EndpointCreated.named_ports:type_name -> varve.event.v1.NamedPort
 	3,   // 92: varve.event.v1.EndpointCreated.sock_ops:type_name -> varve.event.v1.SockOps
 	38,  // 93: varve.event.v1.EndpointUpdated.ref:type_name -> varve.event.v1.EndpointRef
-	166, // 94: varve.event.v1.EndpointUpdated.labels:type_name -> varve.event.v1.EndpointUpdated.LabelsEntry
+	167, // 94: varve.event.v1.EndpointUpdated.labels:type_name -> varve.event.v1.EndpointUpdated.LabelsEntry
 	44,  // 95: varve.event.v1.EndpointUpdated.named_ports:type_name -> varve.event.v1.NamedPort
 	3,   // 96: varve.event.v1.EndpointUpdated.sock_ops:type_name -> varve.event.v1.SockOps
 	38,  // 97: varve.event.v1.EndpointDeleted.ref:type_name -> varve.event.v1.EndpointRef
 	38,  // 98: varve.event.v1.WorkloadSet.ref:type_name -> varve.event.v1.EndpointRef
-	167, // 99: varve.event.v1.WorkloadSet.labels:type_name -> varve.event.v1.WorkloadSet.LabelsEntry
+	168, // 99: varve.event.v1.WorkloadSet.labels:type_name -> varve.event.v1.WorkloadSet.LabelsEntry
 	44,  // 100: varve.event.v1.WorkloadSet.named_ports:type_name -> varve.event.v1.NamedPort
 	38,  // 101: varve.event.v1.WorkloadDeleted.ref:type_name -> varve.event.v1.EndpointRef
-	168, // 102: varve.event.v1.NodeJoined.labels:type_name -> varve.event.v1.NodeJoined.LabelsEntry
+	169, // 102: varve.event.v1.NodeJoined.labels:type_name -> varve.event.v1.NodeJoined.LabelsEntry
 	87,  // 103: varve.event.v1.NodeJoined.corrections:type_name -> varve.event.v1.Corrections
-	169, // 104: varve.event.v1.NodeLabelled.labels:type_name -> varve.event.v1.NodeLabelled.LabelsEntry
+	170, // 104: varve.event.v1.NodeLabelled.labels:type_name -> varve.event.v1.NodeLabelled.LabelsEntry
 	49,  // 105: varve.event.v1.ServiceSet.ref:type_name -> varve.event.v1.ServiceRef
 	4,   // 106: varve.event.v1.ServiceSet.type:type_name -> varve.event.v1.ServiceType
-	170, // 107: varve.event.v1.ServiceSet.labels:type_name -> varve.event.v1.ServiceSet.LabelsEntry
-	171, // 108: varve.event.v1.ServiceSet.annotations:type_name -> varve.event.v1.ServiceSet.AnnotationsEntry
+	171, // 107: varve.event.v1.ServiceSet.labels:type_name -> varve.event.v1.ServiceSet.LabelsEntry
+	172, // 108: varve.event.v1.ServiceSet.annotations:type_name -> varve.event.v1.ServiceSet.AnnotationsEntry
 	51,  // 109: varve.event.v1.ServiceSet.ports:type_name -> varve.event.v1.ServicePort
 	5,   // 110: varve.event.v1.ServiceSet.traffic_distribution:type_name -> varve.event.v1.TrafficDistribution
-	172, // 111: varve.event.v1.ServiceSet.selector:type_name -> varve.event.v1.ServiceSet.SelectorEntry
+	173, // 111: varve.event.v1.ServiceSet.selector:type_name -> varve.event.v1.ServiceSet.SelectorEntry
 	52,  // 112: varve.event.v1.ServiceSet.health_check:type_name -> varve.event.v1.HealthCheck
 	49,  // 113: varve.event.v1.ServiceDeleted.ref:type_name -> varve.event.v1.ServiceRef
 	53,  // 114: varve.event.v1.BackendsChanged.ref:type_name -> varve.event.v1.BackendsRef
@@ -14548,104 +14624,105 @@ var file_log_eventpb_event_proto_depIdxs = []int32{
 	93,  // 156: varve.event.v1.Object.service:type_name -> varve.event.v1.ServiceObject
 	55,  // 157: varve.event.v1.Object.backends:type_name -> varve.event.v1.BackendsChanged
 	70,  // 158: varve.event.v1.Object.export:type_name -> varve.event.v1.ServiceExported
-	140, // 159: varve.event.v1.Object.edge:type_name -> varve.event.v1.EdgeSet
+	141, // 159: varve.event.v1.Object.edge:type_name -> varve.event.v1.EdgeSet
 	85,  // 160: varve.event.v1.Object.settings:type_name -> varve.event.v1.ClusterConfigured
 	48,  // 161: varve.event.v1.Object.node_labels:type_name -> varve.event.v1.NodeLabelled
 	67,  // 162: varve.event.v1.Object.cluster:type_name -> varve.event.v1.ClusterConnected
 	50,  // 163: varve.event.v1.ServiceObject.set:type_name -> varve.event.v1.ServiceSet
-	160, // 164: varve.event.v1.ServiceObject.allocation:type_name -> varve.event.v1.Allocation
+	161, // 164: varve.event.v1.ServiceObject.allocation:type_name -> varve.event.v1.Allocation
 	95,  // 165: varve.event.v1.SnapshotRestored.source:type_name -> varve.event.v1.SnapshotSource
 	6,   // 166: varve.event.v1.CredentialIssued.kind:type_name -> varve.event.v1.CredentialKind
 	0,   // 167: varve.event.v1.CredentialIssued.role:type_name -> varve.event.v1.Role
 	13,  // 168: varve.event.v1.CredentialIssued.scope:type_name -> varve.event.v1.Scope
-	112, // 169: varve.event.v1.SnapshotHeader.corrections:type_name -> varve.event.v1.SnapshotCorrection
-	110, // 170: varve.event.v1.SnapshotHeader.recovery:type_name -> varve.event.v1.SnapshotRecovery
-	111, // 171: varve.event.v1.SnapshotHeader.set_backs:type_name -> varve.event.v1.SnapshotSetBack
-	109, // 172: varve.event.v1.SnapshotHeader.rotation:type_name -> varve.event.v1.SnapshotRotation
-	104, // 173: varve.event.v1.SnapshotRotation.rotated:type_name -> varve.event.v1.CaRotated
-	114, // 174: varve.event.v1.SnapshotRecord.namespace:type_name -> varve.event.v1.SnapshotNamespace
-	115, // 175: varve.event.v1.SnapshotRecord.node:type_name -> varve.event.v1.SnapshotNode
-	117, // 176: varve.event.v1.SnapshotRecord.identity:type_name -> varve.event.v1.SnapshotIdentity
-	118, // 177: varve.event.v1.SnapshotRecord.endpoint:type_name -> varve.event.v1.SnapshotEndpoint
-	121, // 178: varve.event.v1.SnapshotRecord.policy:type_name -> varve.event.v1.SnapshotPolicy
-	122, // 179: varve.event.v1.SnapshotRecord.request:type_name -> varve.event.v1.SnapshotRequest
-	119, // 180: varve.event.v1.SnapshotRecord.name:type_name -> varve.event.v1.SnapshotName
-	126, // 181: varve.event.v1.SnapshotRecord.part:type_name -> varve.event.v1.SnapshotPart
-	123, // 182: varve.event.v1.SnapshotRecord.session:type_name -> varve.event.v1.SnapshotSession
-	125, // 183: varve.event.v1.SnapshotRecord.note:type_name -> varve.event.v1.SnapshotNote
-	127, // 184: varve.event.v1.SnapshotRecord.rewind:type_name -> varve.event.v1.SnapshotRewind
-	128, // 185: varve.event.v1.SnapshotRecord.credential:type_name -> varve.event.v1.SnapshotCredential
-	130, // 186: varve.event.v1.SnapshotRecord.settings:type_name -> varve.event.v1.SnapshotSettings
-	131, // 187: varve.event.v1.SnapshotRecord.service:type_name -> varve.event.v1.SnapshotService
-	132, // 188: varve.event.v1.SnapshotRecord.backends:type_name -> varve.event.v1.SnapshotBackends
-	133, // 189: varve.event.v1.SnapshotRecord.backend:type_name -> varve.event.v1.SnapshotBackend
-	129, // 190: varve.event.v1.SnapshotRecord.workload:type_name -> varve.event.v1.SnapshotWorkload
-	134, // 191: varve.event.v1.SnapshotRecord.remote_endpoint:type_name -> varve.event.v1.SnapshotRemoteEndpoint
-	135, // 192: varve.event.v1.SnapshotRecord.cluster:type_name -> varve.event.v1.SnapshotCluster
-	136, // 193: varve.event.v1.SnapshotRecord.export:type_name -> varve.event.v1.SnapshotExport
-	138, // 194: varve.event.v1.SnapshotRecord.group:type_name -> varve.event.v1.SnapshotGroup
-	162, // 195: varve.event.v1.SnapshotRecord.edge:type_name -> varve.event.v1.SnapshotEdge
-	163, // 196: varve.event.v1.SnapshotRecord.announcer:type_name -> varve.event.v1.SnapshotAnnouncer
-	36,  // 197: varve.event.v1.SnapshotNamespace.set:type_name -> varve.event.v1.NamespaceSet
-	45,  // 198: varve.event.v1.SnapshotNode.joined:type_name -> varve.event.v1.NodeJoined
-	116, // 199: varve.event.v1.SnapshotNode.keys:type_name -> varve.event.v1.SnapshotNodeKey
-	173, // 200: varve.event.v1.SnapshotNode.orchestrator_labels:type_name -> varve.event.v1.SnapshotNode.OrchestratorLabelsEntry
-	84,  // 201: varve.event.v1.SnapshotNode.encryption:type_name -> varve.event.v1.Encryption
-	39,  // 202: varve.event.v1.SnapshotEndpoint.created:type_name -> varve.event.v1.EndpointCreated
-	38,  // 203: varve.event.v1.SnapshotName.ref:type_name -> varve.event.v1.EndpointRef
-	120, // 204: varve.event.v1.SnapshotName.addresses:type_name -> varve.event.v1.SnapshotNameAddress
-	16,  // 205: varve.event.v1.SnapshotPolicy.set:type_name -> varve.event.v1.PolicySet
-	124, // 206: varve.event.v1.SnapshotSession.answers:type_name -> varve.event.v1.SnapshotAnswer
-	90,  // 207: varve.event.v1.SnapshotPart.staged:type_name -> varve.event.v1.SnapshotStaged
-	102, // 208: varve.event.v1.SnapshotCredential.issued:type_name -> varve.event.v1.CredentialIssued
-	42,  // 209: varve.event.v1.SnapshotWorkload.set:type_name -> varve.event.v1.WorkloadSet
-	85,  // 210: varve.event.v1.SnapshotSettings.configured:type_name -> varve.event.v1.ClusterConfigured
-	50,  // 211: varve.event.v1.SnapshotService.set:type_name -> varve.event.v1.ServiceSet
-	160, // 212: varve.event.v1.SnapshotService.allocation:type_name -> varve.event.v1.Allocation
-	53,  // 213: varve.event.v1.SnapshotBackends.ref:type_name -> varve.event.v1.BackendsRef
-	56,  // 214: varve.event.v1.SnapshotBackends.ports:type_name -> varve.event.v1.BackendPorts
-	53,  // 215: varve.event.v1.SnapshotBackend.ref:type_name -> varve.event.v1.BackendsRef
-	58,  // 216: varve.event.v1.SnapshotBackend.backend:type_name -> varve.event.v1.Backend
-	56,  // 217: varve.event.v1.SnapshotBackend.ports:type_name -> varve.event.v1.BackendPorts
-	76,  // 218: varve.event.v1.SnapshotRemoteEndpoint.endpoint:type_name -> varve.event.v1.RemoteEndpoint
-	67,  // 219: varve.event.v1.SnapshotCluster.connected:type_name -> varve.event.v1.ClusterConnected
-	72,  // 220: varve.event.v1.SnapshotExport.export:type_name -> varve.event.v1.ServiceExport
-	77,  // 221: varve.event.v1.SnapshotGroup.group:type_name -> varve.event.v1.GroupChanged
-	7,   // 222: varve.event.v1.EdgeRef.kind:type_name -> varve.event.v1.EdgeKind
-	139, // 223: varve.event.v1.EdgeSet.ref:type_name -> varve.event.v1.EdgeRef
-	174, // 224: varve.event.v1.EdgeSet.labels:type_name -> varve.event.v1.EdgeSet.LabelsEntry
-	142, // 225: varve.event.v1.EdgeSet.pool:type_name -> varve.event.v1.AddressPool
-	144, // 226: varve.event.v1.EdgeSet.l2_policy:type_name -> varve.event.v1.L2Policy
-	145, // 227: varve.event.v1.EdgeSet.bgp_cluster:type_name -> varve.event.v1.BgpCluster
-	148, // 228: varve.event.v1.EdgeSet.bgp_peer_config:type_name -> varve.event.v1.BgpPeerConfig
-	151, // 229: varve.event.v1.EdgeSet.bgp_advertisements:type_name -> varve.event.v1.BgpAdvertisements
-	155, // 230: varve.event.v1.EdgeSet.bgp_override:type_name -> varve.event.v1.BgpOverride
-	139, // 231: varve.event.v1.EdgeDeleted.ref:type_name -> varve.event.v1.EdgeRef
-	143, // 232: varve.event.v1.AddressPool.blocks:type_name -> varve.event.v1.AddressBlock
-	34,  // 233: varve.event.v1.AddressPool.service_selector:type_name -> varve.event.v1.Selector
-	34,  // 234: varve.event.v1.L2Policy.service_selector:type_name -> varve.event.v1.Selector
-	34,  // 235: varve.event.v1.L2Policy.node_selector:type_name -> varve.event.v1.Selector
-	34,  // 236: varve.event.v1.BgpCluster.node_selector:type_name -> varve.event.v1.Selector
-	146, // 237: varve.event.v1.BgpCluster.instances:type_name -> varve.event.v1.BgpInstance
-	147, // 238: varve.event.v1.BgpInstance.peers:type_name -> varve.event.v1.BgpPeer
-	149, // 239: varve.event.v1.BgpPeerConfig.families:type_name -> varve.event.v1.BgpFamily
-	150, // 240: varve.event.v1.BgpPeerConfig.bfd:type_name -> varve.event.v1.Bfd
-	34,  // 241: varve.event.v1.BgpFamily.advertisements:type_name -> varve.event.v1.Selector
-	152, // 242: varve.event.v1.BgpAdvertisements.items:type_name -> varve.event.v1.BgpAdvertisement
-	34,  // 243: varve.event.v1.BgpAdvertisement.selector:type_name -> varve.event.v1.Selector
-	153, // 244: varve.event.v1.BgpAdvertisement.communities:type_name -> varve.event.v1.BgpCommunity
-	154, // 245: varve.event.v1.BgpAdvertisement.large_communities:type_name -> varve.event.v1.BgpLargeCommunity
-	156, // 246: varve.event.v1.BgpOverride.instances:type_name -> varve.event.v1.BgpInstanceOverride
-	157, // 247: varve.event.v1.BgpInstanceOverride.peers:type_name -> varve.event.v1.BgpPeerOverride
-	159, // 248: varve.event.v1.AddressesMoved.moves:type_name -> varve.event.v1.AddressMove
-	161, // 249: varve.event.v1.Allocation.pooled:type_name -> varve.event.v1.AllocatedAddress
-	161, // 250: varve.event.v1.Allocation.released:type_name -> varve.event.v1.AllocatedAddress
-	140, // 251: varve.event.v1.SnapshotEdge.set:type_name -> varve.event.v1.EdgeSet
-	252, // [252:252] is the sub-list for method output_type
-	252, // [252:252] is the sub-list for method input_type
-	252, // [252:252] is the sub-list for extension type_name
-	252, // [252:252] is the sub-list for extension extendee
-	0,   // [0:252] is the sub-list for field type_name
+	113, // 169: varve.event.v1.SnapshotHeader.corrections:type_name -> varve.event.v1.SnapshotCorrection
+	111, // 170: varve.event.v1.SnapshotHeader.recovery:type_name -> varve.event.v1.SnapshotRecovery
+	112, // 171: varve.event.v1.SnapshotHeader.set_backs:type_name -> varve.event.v1.SnapshotSetBack
+	110, // 172: varve.event.v1.SnapshotHeader.rotation:type_name -> varve.event.v1.SnapshotRotation
+	109, // 173: varve.event.v1.SnapshotHeader.forgotten:type_name -> varve.event.v1.SnapshotForgotten
+	104, // 174: varve.event.v1.SnapshotRotation.rotated:type_name -> varve.event.v1.CaRotated
+	115, // 175: varve.event.v1.SnapshotRecord.namespace:type_name -> varve.event.v1.SnapshotNamespace
+	116, // 176: varve.event.v1.SnapshotRecord.node:type_name -> varve.event.v1.SnapshotNode
+	118, // 177: varve.event.v1.SnapshotRecord.identity:type_name -> varve.event.v1.SnapshotIdentity
+	119, // 178: varve.event.v1.SnapshotRecord.endpoint:type_name -> varve.event.v1.SnapshotEndpoint
+	122, // 179: varve.event.v1.SnapshotRecord.policy:type_name -> varve.event.v1.SnapshotPolicy
+	123, // 180: varve.event.v1.SnapshotRecord.request:type_name -> varve.event.v1.SnapshotRequest
+	120, // 181: varve.event.v1.SnapshotRecord.name:type_name -> varve.event.v1.SnapshotName
+	127, // 182: varve.event.v1.SnapshotRecord.part:type_name -> varve.event.v1.SnapshotPart
+	124, // 183: varve.event.v1.SnapshotRecord.session:type_name -> varve.event.v1.SnapshotSession
+	126, // 184: varve.event.v1.SnapshotRecord.note:type_name -> varve.event.v1.SnapshotNote
+	128, // 185: varve.event.v1.SnapshotRecord.rewind:type_name -> varve.event.v1.SnapshotRewind
+	129, // 186: varve.event.v1.SnapshotRecord.credential:type_name -> varve.event.v1.SnapshotCredential
+	131, // 187: varve.event.v1.SnapshotRecord.settings:type_name -> varve.event.v1.SnapshotSettings
+	132, // 188: varve.event.v1.SnapshotRecord.service:type_name -> varve.event.v1.SnapshotService
+	133, // 189: varve.event.v1.SnapshotRecord.backends:type_name -> varve.event.v1.SnapshotBackends
+	134, // 190: varve.event.v1.SnapshotRecord.backend:type_name -> varve.event.v1.SnapshotBackend
+	130, // 191: varve.event.v1.SnapshotRecord.workload:type_name -> varve.event.v1.SnapshotWorkload
+	135, // 192: varve.event.v1.SnapshotRecord.remote_endpoint:type_name -> varve.event.v1.SnapshotRemoteEndpoint
+	136, // 193: varve.event.v1.SnapshotRecord.cluster:type_name -> varve.event.v1.SnapshotCluster
+	137, // 194: varve.event.v1.SnapshotRecord.export:type_name -> varve.event.v1.SnapshotExport
+	139, // 195: varve.event.v1.SnapshotRecord.group:type_name -> varve.event.v1.SnapshotGroup
+	163, // 196: varve.event.v1.SnapshotRecord.edge:type_name -> varve.event.v1.SnapshotEdge
+	164, // 197: varve.event.v1.SnapshotRecord.announcer:type_name -> varve.event.v1.SnapshotAnnouncer
+	36,  // 198: varve.event.v1.SnapshotNamespace.set:type_name -> varve.event.v1.NamespaceSet
+	45,  // 199: varve.event.v1.SnapshotNode.joined:type_name -> varve.event.v1.NodeJoined
+	117, // 200: varve.event.v1.SnapshotNode.keys:type_name -> varve.event.v1.SnapshotNodeKey
+	174, // 201: varve.event.v1.SnapshotNode.orchestrator_labels:type_name -> varve.event.v1.SnapshotNode.OrchestratorLabelsEntry
+	84,  // 202: varve.event.v1.SnapshotNode.encryption:type_name -> varve.event.v1.Encryption
+	39,  // 203: varve.event.v1.SnapshotEndpoint.created:type_name -> varve.event.v1.EndpointCreated
+	38,  // 204: varve.event.v1.SnapshotName.ref:type_name -> varve.event.v1.EndpointRef
+	121, // 205: varve.event.v1.SnapshotName.addresses:type_name -> varve.event.v1.SnapshotNameAddress
+	16,  // 206: varve.event.v1.SnapshotPolicy.set:type_name -> varve.event.v1.PolicySet
+	125, // 207: varve.event.v1.SnapshotSession.answers:type_name -> varve.event.v1.SnapshotAnswer
+	90,  // 208: varve.event.v1.SnapshotPart.staged:type_name -> varve.event.v1.SnapshotStaged
+	102, // 209: varve.event.v1.SnapshotCredential.issued:type_name -> varve.event.v1.CredentialIssued
+	42,  // 210: varve.event.v1.SnapshotWorkload.set:type_name -> varve.event.v1.WorkloadSet
+	85,  // 211: varve.event.v1.SnapshotSettings.configured:type_name -> varve.event.v1.ClusterConfigured
+	50,  // 212: varve.event.v1.SnapshotService.set:type_name -> varve.event.v1.ServiceSet
+	161, // 213: varve.event.v1.SnapshotService.allocation:type_name -> varve.event.v1.Allocation
+	53,  // 214: varve.event.v1.SnapshotBackends.ref:type_name -> varve.event.v1.BackendsRef
+	56,  // 215: varve.event.v1.SnapshotBackends.ports:type_name -> varve.event.v1.BackendPorts
+	53,  // 216: varve.event.v1.SnapshotBackend.ref:type_name -> varve.event.v1.BackendsRef
+	58,  // 217: varve.event.v1.SnapshotBackend.backend:type_name -> varve.event.v1.Backend
+	56,  // 218: varve.event.v1.SnapshotBackend.ports:type_name -> varve.event.v1.BackendPorts
+	76,  // 219: varve.event.v1.SnapshotRemoteEndpoint.endpoint:type_name -> varve.event.v1.RemoteEndpoint
+	67,  // 220: varve.event.v1.SnapshotCluster.connected:type_name -> varve.event.v1.ClusterConnected
+	72,  // 221: varve.event.v1.SnapshotExport.export:type_name -> varve.event.v1.ServiceExport
+	77,  // 222: varve.event.v1.SnapshotGroup.group:type_name -> varve.event.v1.GroupChanged
+	7,   // 223: varve.event.v1.EdgeRef.kind:type_name -> varve.event.v1.EdgeKind
+	140, // 224: varve.event.v1.EdgeSet.ref:type_name -> varve.event.v1.EdgeRef
+	175, // 225: varve.event.v1.EdgeSet.labels:type_name -> varve.event.v1.EdgeSet.LabelsEntry
+	143, // 226: varve.event.v1.EdgeSet.pool:type_name -> varve.event.v1.AddressPool
+	145, // 227: varve.event.v1.EdgeSet.l2_policy:type_name -> varve.event.v1.L2Policy
+	146, // 228: varve.event.v1.EdgeSet.bgp_cluster:type_name -> varve.event.v1.BgpCluster
+	149, // 229: varve.event.v1.EdgeSet.bgp_peer_config:type_name -> varve.event.v1.BgpPeerConfig
+	152, // 230: varve.event.v1.EdgeSet.bgp_advertisements:type_name -> varve.event.v1.BgpAdvertisements
+	156, // 231: varve.event.v1.EdgeSet.bgp_override:type_name -> varve.event.v1.BgpOverride
+	140, // 232: varve.event.v1.EdgeDeleted.ref:type_name -> varve.event.v1.EdgeRef
+	144, // 233: varve.event.v1.AddressPool.blocks:type_name -> varve.event.v1.AddressBlock
+	34,  // 234: varve.event.v1.AddressPool.service_selector:type_name -> varve.event.v1.Selector
+	34,  // 235: varve.event.v1.L2Policy.service_selector:type_name -> varve.event.v1.Selector
+	34,  // 236: varve.event.v1.L2Policy.node_selector:type_name -> varve.event.v1.Selector
+	34,  // 237: varve.event.v1.BgpCluster.node_selector:type_name -> varve.event.v1.Selector
+	147, // 238: varve.event.v1.BgpCluster.instances:type_name -> varve.event.v1.BgpInstance
+	148, // 239: varve.event.v1.BgpInstance.peers:type_name -> varve.event.v1.BgpPeer
+	150, // 240: varve.event.v1.BgpPeerConfig.families:type_name -> varve.event.v1.BgpFamily
+	151, // 241: varve.event.v1.BgpPeerConfig.bfd:type_name -> varve.event.v1.Bfd
+	34,  // 242: varve.event.v1.BgpFamily.advertisements:type_name -> varve.event.v1.Selector
+	153, // 243: varve.event.v1.BgpAdvertisements.items:type_name -> varve.event.v1.BgpAdvertisement
+	34,  // 244: varve.event.v1.BgpAdvertisement.selector:type_name -> varve.event.v1.Selector
+	154, // 245: varve.event.v1.BgpAdvertisement.communities:type_name -> varve.event.v1.BgpCommunity
+	155, // 246: varve.event.v1.BgpAdvertisement.large_communities:type_name -> varve.event.v1.BgpLargeCommunity
+	157, // 247: varve.event.v1.BgpOverride.instances:type_name -> varve.event.v1.BgpInstanceOverride
+	158, // 248: varve.event.v1.BgpInstanceOverride.peers:type_name -> varve.event.v1.BgpPeerOverride
+	160, // 249: varve.event.v1.AddressesMoved.moves:type_name -> varve.event.v1.AddressMove
+	162, // 250: varve.event.v1.Allocation.pooled:type_name -> varve.event.v1.AllocatedAddress
+	162, // 251: varve.event.v1.Allocation.released:type_name -> varve.event.v1.AllocatedAddress
+	141, // 252: varve.event.v1.SnapshotEdge.set:type_name -> varve.event.v1.EdgeSet
+	253, // [253:253] is the sub-list for method output_type
+	253, // [253:253] is the sub-list for method input_type
+	253, // [253:253] is the sub-list for extension type_name
+	253, // [253:253] is the sub-list for extension extendee
+	0,   // [0:253] is the sub-list for field type_name
 }
 
 func init() { file_log_eventpb_event_proto_init() }
@@ -14728,7 +14805,7 @@ func file_log_eventpb_event_proto_init() {
 		(*Object_NodeLabels)(nil),
 		(*Object_Cluster)(nil),
 	}
-	file_log_eventpb_event_proto_msgTypes[102].OneofWrappers = []any{
+	file_log_eventpb_event_proto_msgTypes[103].OneofWrappers = []any{
 		(*SnapshotRecord_Namespace)(nil),
 		(*SnapshotRecord_Node)(nil),
 		(*SnapshotRecord_Identity)(nil),
@@ -14753,14 +14830,14 @@ func file_log_eventpb_event_proto_init() {
 		(*SnapshotRecord_Edge)(nil),
 		(*SnapshotRecord_Announcer)(nil),
 	}
-	file_log_eventpb_event_proto_msgTypes[141].OneofWrappers = []any{}
+	file_log_eventpb_event_proto_msgTypes[142].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_log_eventpb_event_proto_rawDesc), len(file_log_eventpb_event_proto_rawDesc)),
 			NumEnums:      11,
-			NumMessages:   164,
+			NumMessages:   165,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -74,11 +74,19 @@ func (a *app) appendEvents(cmd *cobra.Command, req *varvev1.AppendRequest) error
 		return err
 	}
 	for _, r := range resp.Msg.Results {
-		if r.Outcome != varvev1.Outcome_OUTCOME_APPLIED && r.Outcome != varvev1.Outcome_OUTCOME_REPEAT {
+		if o := outcomeOf(r); o != varvev1.Outcome_OUTCOME_APPLIED && o != varvev1.Outcome_OUTCOME_REPEAT {
 			return errNo
 		}
 	}
 	return nil
+}
+
+// outcomeOf returns the outcome of an event. The repeat of a rejected event counts as rejected.
+func outcomeOf(r *varvev1.AppendResult) varvev1.Outcome {
+	if r.Outcome == varvev1.Outcome_OUTCOME_REPEAT && r.Reason != "" {
+		return varvev1.Outcome_OUTCOME_REJECTED
+	}
+	return r.Outcome
 }
 
 func (a *app) logAppendNote() *cobra.Command {
@@ -155,7 +163,7 @@ func (a *app) showResults(resp *varvev1.AppendResponse) {
 		if len(resp.Results) > 1 {
 			what = fmt.Sprintf("event %d", i+1)
 		}
-		switch r.Outcome {
+		switch outcomeOf(r) {
 		case varvev1.Outcome_OUTCOME_APPLIED:
 			fmt.Fprintf(a.stdout, "%s %s at revision %d\n", what, a.colors.good.Sprint("applied"), r.Revision)
 		case varvev1.Outcome_OUTCOME_REPEAT:
