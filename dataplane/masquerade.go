@@ -15,18 +15,18 @@ import (
 // masquerade packets of containers, and the firewall rules stop doing so.
 func (d *Dataplane) masquerade(on bool, at []uplink, main []netip.Addr) error {
 	ranges, sources := d.services.uplinks.Masquerade()
-	want := map[uint32]abi.UplinkSource{}
+	f := &d.firewall
+	f.Lock()
+	defer f.Unlock()
+	want, gateways := map[uint32]abi.UplinkSource{}, f.node.gateways()
 	for _, u := range at {
 		var s abi.UplinkSource
-		s.IPv4, s.IPv6 = sourceOf(slices.Concat(u.addrs, main))
+		s.IPv4, s.IPv6 = sourceOf(slices.Concat(d.internetSources(u.index, gateways), u.addrs, main))
 		want[uint32(u.index)] = s
 	}
 	if _, err := syncMap(NewKernelMap[uint32, abi.UplinkSource]("uplink_sources", sources), want); err != nil {
 		return err
 	}
-	f := &d.firewall
-	f.Lock()
-	defer f.Unlock()
 	f.bpfRanges = NewKernelMap[abi.IPCacheLPMKey, uint32]("masquerade", ranges)
 	f.bpfEnabled = on
 	if f.node.HostPrefix == "" {

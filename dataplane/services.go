@@ -239,6 +239,7 @@ func (d *Dataplane) findUplinks(s ServiceSpec) (devices []uplink, err error) {
 		return nil, fmt.Errorf("addresses: %w", err)
 	}
 	own, others, addressed := map[int][]netip.Addr{}, map[int][]netip.Addr{}, map[int]bool{}
+	slices.SortStableFunc(addrs, func(a, b netlink.Addr) int { return cmp.Compare(sourceRank(a), sourceRank(b)) })
 	for _, a := range addrs {
 		addr := addrOf(a.IP)
 		switch {
