@@ -76,6 +76,8 @@ type Dataplane struct {
 	lock      *os.File      // locks the directory of the pins
 	head      *ebpf.Map
 
+	beforeForwarding atomic.Pointer[beforeForwarding] // nil: the host forwards IPv6 by itself, or not at all
+
 	mode    nodeMode // makes the interfaces of containers
 	adopted *adoptedInterfaces
 
@@ -296,6 +298,12 @@ func (d *Dataplane) SetupNode(ctx context.Context, s NodeSpec) error {
 
 func (d *Dataplane) restoreNode(ctx context.Context, s NodeSpec) error {
 	settings, err := nodeSysctls(d.node, s)
+	if err == nil {
+		err = d.claimForwarding(s)
+	}
+	if err == nil {
+		err = d.keepAdvertisements(s)
+	}
 	if err == nil {
 		err = d.recordHostChanges(s, settings)
 	}

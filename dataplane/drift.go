@@ -120,6 +120,9 @@ func (d *Dataplane) CheckShared(ctx context.Context, s NodeSpec) ([]Drift, error
 			out = append(out, Drift{Kind: DriftFirewall, Object: "rules", What: "are not all in place", Err: err})
 		}
 	}
+	if err := d.keepAdvertisements(s); err != nil {
+		out = append(out, Drift{Kind: DriftSysctl, Object: "net.ipv6.conf.*.accept_ra", What: "is 1, want 2", Err: err})
+	}
 	node, err := d.nodeDrift(ctx, s)
 	if err != nil || len(node) == 0 {
 		return out, err

@@ -1,8 +1,55 @@
 package dataplane
 
 import (
+	"errors"
+	"io/fs"
 	"net"
+	"os"
+	"path/filepath"
+	"strings"
 )
+
+// overwrittenBy lists what the kernel overwrites when forwarding is switched on and off again: the files, and the
+// value that gets lost.
+var overwrittenBy = map[string][]sysctl{
+	"ipv4/ip_forward": {{"ipv4/conf/*/forwarding", "1"}, {"ipv4/conf/all/accept_redirects", "0"}},
+	forwarding6:       {{"ipv6/conf/*/forwarding", "1"}},
+}
+
+// overwritten returns the values that get lost if a setting is changed and restored. It must run in the node's namespace.
+func overwritten(file string) map[string]string {
+	values := map[string]string{}
+	for _, s := range overwrittenBy[file] {
+		files, _ := fs.Glob(os.DirFS("/proc/sys/net"), s.file) // only a wrong pattern fails
+		for _, f := range files {
+			if readSysctl(f) == s.value {
+				values[f] = s.value
+			}
+		}
+	}
+	return values
+}
+
+// readSysctl returns a setting of the calling thread's namespace; empty: it does not exist.
+func readSysctl(file string) string {
+	value, _ := os.ReadFile(filepath.Join("/proc/sys/net", file))
+	return strings.TrimSpace(string(value))
+}
+
+// sysctlIs reports whether a setting has a value.
+func (n *namespace) sysctlIs(file, value string) (is bool) {
+	return n.do(func() error { is = readSysctl(file) == value; return nil }) == nil && is
+}
+
+// setIfPresent is like setSysctls, but skips interfaces that are gone.
+func (n *namespace) setIfPresent(settings []sysctl) error {
+	for _, s := range settings {
+		if err := n.setSysctls([]sysctl{s}); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+	}
+	return nil
+}
 
 // uplinkForwarding returns the setting that lets answers from outside reach containers, if another program has switched
 // it off. IPv4 decides that at each interface where a packet arrives, and ip_forward only sets them all at once.

@@ -201,15 +201,27 @@ func leftSysctls(node *namespace, c Config, hostPrefix string, record hostRecord
 	if err != nil {
 		return nil, err
 	}
+	changed, err := inheritedAcceptRA(node, hostPrefix, record)
+	if err != nil {
+		return nil, err
+	}
+	// Disable forwarding before the setting for router advertisements is restored.
+	changed = append(changed, record.Sysctls...)
+	if i := slices.IndexFunc(changed, func(s oldSysctl) bool { return s.File == forwarding6 }); i >= 0 {
+		changed = slices.Concat(changed[:i], changed[i+1:], changed[i:i+1])
+	}
 	err = node.do(func() error {
-		// Disable forwarding before the setting for router advertisements is restored.
-		for _, s := range slices.Backward(record.Sysctls) {
+		for _, s := range slices.Backward(changed) {
 			now, err := os.ReadFile(filepath.Join("/proc/sys/net", s.File))
 			if err != nil || strings.TrimSpace(string(now)) != s.Set {
 				continue // it no longer exists, or somebody else has changed it
 			}
 			l := Leftover{"sysctl", "net." + strings.ReplaceAll(s.File, "/", "."), fmt.Sprintf("set from %s back to %s", s.Set, s.Was), func() error {
-				return node.setSysctls([]sysctl{{s.File, s.Was}})
+				old := []sysctl{{s.File, s.Was}}
+				for file, value := range s.Also {
+					old = append(old, sysctl{file, value})
+				}
+				return node.setIfPresent(old)
 			}}
 			others := by4
 			if strings.HasPrefix(s.File, "ipv6/") {

@@ -124,7 +124,8 @@ func ipv6Sysctls(n *namespace, name string, enabled, forwarding bool) []sysctl {
 		return nil // the kernel has no IPv6; if IPv6 is needed, adding the address will fail
 	}
 	if !enabled {
-		return []sysctl{{dir + "disable_ipv6", "1"}}
+		// Setting disable_ipv6 for all interfaces would switch IPv6 on here.
+		return []sysctl{{dir + "disable_ipv6", "1"}, {dir + "accept_ra", "0"}}
 	}
 	f := "0"
 	if forwarding {

@@ -10,7 +10,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
@@ -150,9 +149,7 @@ func unreachable(r netip.Prefix) *netlink.Route {
 }
 
 // nodeSysctls returns the settings that make the node a router and let it receive packets
-// for the DNS proxy. On an interface that forwards, Linux accepts router advertisements
-// only if accept_ra is 2. So where it is 1, it is changed to 2: otherwise the node would
-// lose its own default route.
+// for the DNS proxy.
 func nodeSysctls(node *namespace, s NodeSpec) (settings []sysctl, err error) {
 	if settings, err = looseLoopback(node, s); err != nil {
 		return nil, err
@@ -164,22 +161,7 @@ func nodeSysctls(node *namespace, s NodeSpec) (settings []sysctl, err error) {
 		settings = append(append(settings, sysctl{"ipv4/ip_forward", "1"}), uplinkForwarding(node)...)
 	}
 	if s.Gateway6.IsValid() {
-		learning, err := node.sysctlsWith("ipv6/conf/*/accept_ra", "1")
-		if err != nil {
-			return nil, err
-		}
-		forwarding, err := node.sysctlsWith("ipv6/conf/all/forwarding", "1")
-		if err != nil {
-			return nil, err
-		}
-		if len(forwarding) == 0 {
-			for _, file := range learning {
-				if name := filepath.Base(filepath.Dir(file)); name != "all" && name != "default" && name != "lo" {
-					settings = append(settings, sysctl{file, "2"})
-				}
-			}
-			settings = append(settings, sysctl{"ipv6/conf/all/forwarding", "1"})
-		}
+		settings = append(settings, sysctl{forwarding6, "1"})
 	}
 	return settings, nil
 }
@@ -190,22 +172,4 @@ func (n *namespace) hasSysctl(file string) bool {
 		_, err := os.Stat(filepath.Join("/proc/sys/net", file))
 		return err
 	}) == nil
-}
-
-// sysctlsWith returns the files that match a pattern and contain a value.
-func (n *namespace) sysctlsWith(pattern, value string) (files []string, err error) {
-	const root = "/proc/sys/net/"
-	err = n.do(func() error {
-		paths, err := filepath.Glob(root + pattern)
-		if err != nil {
-			return err
-		}
-		for _, p := range paths {
-			if now, err := os.ReadFile(p); err == nil && strings.TrimSpace(string(now)) == value {
-				files = append(files, strings.TrimPrefix(p, root))
-			}
-		}
-		return nil
-	})
-	return files, err
 }

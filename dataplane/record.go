@@ -9,6 +9,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -18,15 +19,23 @@ import (
 // hostRecord contains changes of the host that nobody could recognize later. It is written
 // before a change, and Leftovers reads it.
 type hostRecord struct {
-	Gateways []netip.Addr   `json:"gateways"`
-	Ranges   []netip.Prefix `json:"ranges"`
-	Sysctls  []oldSysctl    `json:"sysctls"`
+	Gateways []netip.Addr     `json:"gateways"`
+	Ranges   []netip.Prefix   `json:"ranges"`
+	Sysctls  []oldSysctl      `json:"sysctls"`
+	Before   beforeForwarding `json:"beforeForwarding,omitzero"`
+}
+
+// has reports whether an agent has changed a setting.
+func (r hostRecord) has(file string) bool {
+	return slices.ContainsFunc(r.Sysctls, func(o oldSysctl) bool { return o.File == file })
 }
 
 type oldSysctl struct {
 	File string `json:"file"` // path below /proc/sys/net
 	Was  string `json:"was"`
 	Set  string `json:"set"`
+	// Also has the old values of other files, which the kernel overwrites together with this one.
+	Also map[string]string `json:"also,omitempty"`
 }
 
 func readRecord(path string) (r hostRecord, err error) {
@@ -66,12 +75,9 @@ func (d *Dataplane) recordHostChanges(s NodeSpec, settings []sysctl) error {
 			if err != nil {
 				continue // writing it will return the error
 			}
-			old := oldSysctl{c.file, strings.TrimSpace(string(was)), c.value}
-			known := false
-			for _, o := range r.Sysctls {
-				known = known || o.File == c.file
-			}
-			if !known && old.Was != old.Set {
+			old := oldSysctl{File: c.file, Was: strings.TrimSpace(string(was)), Set: c.value}
+			if !r.has(c.file) && old.Was != old.Set {
+				old.Also = overwritten(c.file)
 				r.Sysctls, changed = append(r.Sysctls, old), true
 			}
 		}

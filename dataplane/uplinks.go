@@ -31,9 +31,11 @@ func (x *serviceState) attach(ifindex int, programs uplinkPrograms) error {
 
 // leadsOutside reports whether an interface is neither the loopback nor one that varve has made.
 func leadsOutside(l netlink.Link, containerPrefix string) bool {
-	at := l.Attrs()
-	return at.Flags&net.FlagLoopback == 0 && at.Name != OverlayDevice && at.Name != NodeSlave &&
-		(containerPrefix == "" || !strings.HasPrefix(at.Name, containerPrefix))
+	return l.Attrs().Flags&net.FlagLoopback == 0 && !madeByVarve(l.Attrs().Name, containerPrefix)
+}
+
+func madeByVarve(name, containerPrefix string) bool {
+	return name == OverlayDevice || name == NodeSlave || containerPrefix != "" && strings.HasPrefix(name, containerPrefix)
 }
 
 // wantedUplinks returns the programs for each interface that needs some. more are further interfaces that need
