@@ -225,9 +225,7 @@ func (s *Store) write(must bool) {
 	s.mu.Lock()
 	err := s.writeLocked(must)
 	s.mu.Unlock()
-	if err == nil {
-		err = s.expire(s.ageNow().UnixNano())
-	}
+	err = errors.Join(err, s.expire(s.ageNow().UnixNano())) // also if the disk is full
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if err != nil {
