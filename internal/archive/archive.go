@@ -79,7 +79,7 @@ func Open(location string) (*Archive, error) {
 		a.location = strings.TrimSuffix(location, "/")
 	}
 	if base, name, ok := strings.Cut(a.location, "/"+root+"/"); ok {
-		a.location, a.branch = base, name
+		a.location, a.branch = base, strings.Trim(name, "/")
 	}
 	scheme, path, isURL := strings.Cut(a.location, "://")
 	name, prefix, _ := strings.Cut(path, "/")
@@ -89,7 +89,7 @@ func Open(location string) (*Archive, error) {
 	case scheme != "s3" || name == "" || strings.ContainsAny(name, "@:"):
 		return nil, errors.New("give s3://BUCKET/PREFIX or a folder; endpoint and credentials come from the environment, such as AWS_ENDPOINT_URL")
 	default:
-		a.store = &s3Store{bucket: &bucket{name: name, addressing: addressing}, prefix: strings.TrimLeft(prefix+"/"+root+"/", "/")}
+		a.store = &s3Store{bucket: &bucket{name: name, addressing: addressing, given: strings.TrimLeft(prefix+"/", "/")}, root: root}
 	}
 	return a, nil
 }

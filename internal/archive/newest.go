@@ -2,13 +2,10 @@ package archive
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"path"
 	"slices"
-	"strings"
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/fsm/replay"
@@ -36,7 +33,7 @@ func (a *Archive) Newest(ctx context.Context) (Newest, error) {
 	}
 	n := Newest{Notes: c.notes()}
 	if c.tip == nil {
-		return n, cmp.Or(a.misspelt(ctx), c.lostEnd())
+		return n, c.lostEnd()
 	}
 	for _, b := range c.branches {
 		n.Epoch = max(n.Epoch, b.epoch)
@@ -74,24 +71,6 @@ func (a *Archive) Newest(ctx context.Context) (Newest, error) {
 			"and `varve snapshot restore FILE --state-dir DIR --node-name NODE --unverified` with a new state directory", err, a.location+a.query, min(lost.Revision-1, last))
 	}
 	return n, err
-}
-
-// misspelt returns an error if the location has needless slashes, and there is a log at the one without them. For S3
-// the two differ.
-func (a *Archive) misspelt(ctx context.Context) error {
-	name, isS3 := strings.CutPrefix(a.location, "s3://")
-	if !isS3 || path.Clean(name) == name {
-		return nil
-	}
-	other, err := Open("s3://" + path.Clean(name) + a.query)
-	if err != nil {
-		return err
-	}
-	c, err := other.list(ctx, "")
-	if err == nil && c.tip != nil {
-		err = fmt.Errorf("the archive's URL has a slash too many, and so no log; %s has one, so give that", other)
-	}
-	return err
 }
 
 func (c *catalogue) fetchState(ctx context.Context, o object) (*fsm.State, error) {

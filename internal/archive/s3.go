@@ -21,31 +21,36 @@ import (
 // s3Store is a store in a bucket.
 type s3Store struct {
 	*bucket
-	prefix string
+	root string
 }
+
+// prefix returns what each key begins with.
+func (s *s3Store) prefix(c *connection) string { return c.base + s.root + "/" }
 
 func (s *s3Store) list(ctx context.Context, after string) (map[string]entry, error) {
-	request := &s3.ListObjectsV2Input{Bucket: &s.name, Prefix: &s.prefix}
-	if after != "" {
-		request.StartAfter = new(s.prefix + after)
-	}
-	return s.listPages(ctx, request)
-}
-
-func (s *s3Store) entries(ctx context.Context, dir string) (map[string]entry, error) {
-	return s.listPages(ctx, &s3.ListObjectsV2Input{Bucket: &s.name, Prefix: new(s.prefix + dir), Delimiter: new("/")})
-}
-
-func (s *s3Store) beside(other string) store {
-	return &s3Store{bucket: s.bucket, prefix: strings.TrimSuffix(s.prefix, root+"/") + other + "/"}
-}
-
-// listPages returns the objects and folders of a listing, without its prefix.
-func (s *s3Store) listPages(ctx context.Context, request *s3.ListObjectsV2Input) (map[string]entry, error) {
 	c, err := s.connect(ctx)
 	if err != nil {
 		return nil, err
 	}
+	request := &s3.ListObjectsV2Input{Bucket: &s.name, Prefix: new(s.prefix(c))}
+	if after != "" {
+		request.StartAfter = new(s.prefix(c) + after)
+	}
+	return listPages(ctx, c, request)
+}
+
+func (s *s3Store) entries(ctx context.Context, dir string) (map[string]entry, error) {
+	c, err := s.connect(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return listPages(ctx, c, &s3.ListObjectsV2Input{Bucket: &s.name, Prefix: new(s.prefix(c) + dir), Delimiter: new("/")})
+}
+
+func (s *s3Store) beside(root string) store { return &s3Store{s.bucket, root} }
+
+// listPages returns the objects and folders of a listing, without its prefix.
+func listPages(ctx context.Context, c *connection, request *s3.ListObjectsV2Input) (map[string]entry, error) {
 	entries := map[string]entry{}
 	for pages := s3.NewListObjectsV2Paginator(c, request); pages.HasMorePages(); {
 		limited, cancel := within(ctx, 0)
@@ -71,7 +76,7 @@ func (s *s3Store) get(ctx context.Context, key string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	o, err := c.GetObject(ctx, &s3.GetObjectInput{Bucket: &s.name, Key: new(s.prefix + key)})
+	o, err := c.GetObject(ctx, &s3.GetObjectInput{Bucket: &s.name, Key: new(s.prefix(c) + key)})
 	if err != nil {
 		return nil, withRemedy(err)
 	}
@@ -88,7 +93,7 @@ func (s *s3Store) put(ctx context.Context, key string, data []byte) error {
 	sum := md5.Sum(data)
 	send := func(conditional bool) error {
 		request := &s3.PutObjectInput{
-			Bucket: &s.name, Key: new(s.prefix + key), Body: bytes.NewReader(data), ContentMD5: new(base64.StdEncoding.EncodeToString(sum[:])),
+			Bucket: &s.name, Key: new(s.prefix(c) + key), Body: bytes.NewReader(data), ContentMD5: new(base64.StdEncoding.EncodeToString(sum[:])),
 		}
 		if conditional {
 			request.IfNoneMatch = new("*")
@@ -119,7 +124,7 @@ func (s *s3Store) remove(ctx context.Context, key string) error {
 	if err != nil {
 		return err
 	}
-	_, err = c.DeleteObject(ctx, &s3.DeleteObjectInput{Bucket: &s.name, Key: new(s.prefix + key)})
+	_, err = c.DeleteObject(ctx, &s3.DeleteObjectInput{Bucket: &s.name, Key: new(s.prefix(c) + key)})
 	return ignoreMissing(writeError(err))
 }
 

@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"net/netip"
 	"net/url"
+	"regexp"
 	"sync/atomic"
 	"time"
 
@@ -30,13 +31,20 @@ const (
 // bucket is an S3 bucket. It finds endpoint, region and credentials like all programs with the AWS SDK.
 type bucket struct {
 	name, addressing string
-	http             aws.HTTPClient            // nil: that of the SDK
-	client           atomic.Pointer[s3.Client] // nil until the configuration is loaded
-	conditional      atomic.Bool               // the bucket's policy demands If-None-Match
+	given            string                     // the prefix as the URL has it: empty, or with a final slash
+	http             aws.HTTPClient             // nil: that of the SDK
+	connection       atomic.Pointer[connection] // nil until the server has answered
+	conditional      atomic.Bool                // the bucket's policy demands If-None-Match
 }
 
-func (s *s3Store) connect(ctx context.Context) (*s3.Client, error) {
-	if c := s.client.Load(); c != nil {
+// connection is a client that reaches the bucket, and the prefix of the archive's folders there.
+type connection struct {
+	*s3.Client
+	base string
+}
+
+func (s *bucket) connect(ctx context.Context) (*connection, error) {
+	if c := s.connection.Load(); c != nil {
 		return c, nil
 	}
 	sdk, err := config.LoadDefaultConfig(ctx, config.WithLogger(logging.Nop{}))
@@ -54,6 +62,7 @@ func (s *s3Store) connect(ctx context.Context) (*s3.Client, error) {
 		if o.BaseEndpoint == nil {
 			return
 		}
+		o.BaseEndpoint = new(extraSlashes.ReplaceAllString(*o.BaseEndpoint, "$1$2"))
 		o.HTTPSignerV4 = portableSigner{o.HTTPSignerV4}
 		if o.Region == "" { // servers other than those of AWS seldom have regions
 			o.Region = "us-east-1"
@@ -67,9 +76,16 @@ func (s *s3Store) connect(ctx context.Context) (*s3.Client, error) {
 			return nil, err
 		}
 	}
-	s.client.Store(c)
-	return c, nil
+	base, err := s.findBase(ctx, c)
+	if err != nil {
+		return nil, err
+	}
+	s.connection.CompareAndSwap(nil, &connection{c, base})
+	return s.connection.Load(), nil
 }
+
+// extraSlashes matches the final slashes of a URL, and the doubled ones in its path. The groups have what stays.
+var extraSlashes = regexp.MustCompile(`([^:/])/+$|([^:/]/)/+`)
 
 // hasIPAddress reports whether the host of a URL is an IP address. Then the SDK puts the bucket into the path.
 func hasIPAddress(endpoint string) bool {
@@ -85,7 +101,7 @@ const hostNameTimeout = 2 * time.Second
 
 // chooseAddressing returns the client with the SDK's choice if the bucket answers it. Else it returns one that puts
 // the bucket into the path: many servers have no DNS name for each bucket.
-func (s *s3Store) chooseAddressing(ctx context.Context, standard *s3.Client) (*s3.Client, error) {
+func (s *bucket) chooseAddressing(ctx context.Context, standard *s3.Client) (*s3.Client, error) {
 	ctx, cancel := within(ctx, 0)
 	defer cancel()
 	quick, cancel := context.WithTimeout(ctx, hostNameTimeout)
@@ -108,12 +124,21 @@ func (s *s3Store) chooseAddressing(ctx context.Context, standard *s3.Client) (*s
 	return nil, fmt.Errorf("with addressing=%s: %w; with addressing=%s: %w", addressingPath, second, addressingVirtual, first)
 }
 
-// probe returns nil if a client can list the bucket. A server that ignores the host name lists its buckets instead,
-// and the SDK takes that answer for an empty bucket.
-func (s *s3Store) probe(ctx context.Context, c *s3.Client) error {
+// probe returns nil if a client can list the bucket.
+func (s *bucket) probe(ctx context.Context, c *s3.Client) error {
+	request := &s3.ListObjectsV2Input{Prefix: new(s.plain() + root + "/"), MaxKeys: new(int32(1))}
+	_, err := s.listPage(ctx, c, request, func(o *s3.Options) { o.Retryer = aws.NopRetryer{} })
+	return err
+}
+
+// listPage returns one page of a listing. A server that does not find the bucket's name in the request lists its
+// buckets instead. The SDK takes that answer for an empty bucket; here it is an error.
+func (s *bucket) listPage(ctx context.Context, c *s3.Client, request *s3.ListObjectsV2Input, options ...func(*s3.Options)) (*s3.ListObjectsV2Output, error) {
+	ctx, cancel := within(ctx, 0)
+	defer cancel()
 	var body bytes.Buffer
-	_, err := c.ListObjectsV2(ctx, &s3.ListObjectsV2Input{Bucket: &s.name, Prefix: &s.prefix, MaxKeys: new(int32(1))}, func(o *s3.Options) {
-		o.Retryer = aws.NopRetryer{}
+	request.Bucket = &s.name
+	page, err := c.ListObjectsV2(ctx, request, append(options, func(o *s3.Options) {
 		o.HTTPClient = smithyhttp.ClientDoFunc(func(r *http.Request) (*http.Response, error) {
 			answer, err := c.Options().HTTPClient.Do(r)
 			if err == nil {
@@ -124,11 +149,11 @@ func (s *s3Store) probe(ctx context.Context, c *s3.Client) error {
 			}
 			return answer, err
 		})
-	})
-	if err == nil && !bytes.Contains(body.Bytes(), []byte("ListBucketResult")) {
-		return errors.New("the answer is not a listing of the bucket; check the endpoint (AWS_ENDPOINT_URL)")
+	})...)
+	if err == nil && !bytes.Contains(body.Bytes(), []byte("ListBucketResult")) || errorCode(err) == "NoSuchKey" {
+		return nil, errors.New("the answer is not a listing of the bucket; check the endpoint (AWS_ENDPOINT_URL), which must not name the bucket")
 	}
-	return withRemedy(err)
+	return page, withRemedy(err)
 }
 
 // portableSigner signs a request so that servers other than those of AWS accept it. Google changes Accept-Encoding

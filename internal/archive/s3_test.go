@@ -110,8 +110,7 @@ func TestS3(t *testing.T) {
 		t.Error(c.Notes)
 	}
 
-	_, err = open(t, location+"//").Newest(t.Context())
-	says(t, err, "a slash too many")
+	n.isIn(open(t, location+"//"))
 
 	// The log is on the second page of the listing.
 	a = open(t, "s3://"+tests3.Bucket+"/crowded")

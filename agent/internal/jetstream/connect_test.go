@@ -153,7 +153,7 @@ func TestSettings(t *testing.T) {
 			t.Errorf("%s: %v", urls, err)
 		}
 	}
-	for subject, valid := range map[string]bool{"audit.prod-eu_1": true, "a..b": false, "a.": false, "a.*": false, "a.>": false, "a b": false, "$JS.API": false} {
+	for subject, valid := range map[string]bool{"audit.prod-eu_1": true, "a..b": false, "a.": false, "a/": false, ".a": false, "a//b": false, "a.*": false, "a.>": false, "a b": false, "$JS.API": false} {
 		if err := CheckSubject(subject); (err == nil) != valid {
 			t.Errorf("%s: %v", subject, err)
 		}
