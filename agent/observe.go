@@ -19,6 +19,7 @@ import (
 	"github.com/varve-net/varve/dns/link"
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/internal/archive"
+	"github.com/varve-net/varve/log/eventpb"
 )
 
 // observers has the parts that watch a node, and that its API reads.
@@ -114,6 +115,11 @@ func (n node) openArchive(o *observers, recorded <-chan struct{}) error {
 			return err
 		}
 		o.archive = &archive.Writer{Archive: a, Node: n.Node, Past: n.past, View: n.log.View, Head: o.heads.Head, Interval: n.ArchiveInterval, Leads: n.leads, Logger: n.Logger}
+		o.archive.AppendEvent = func(ctx context.Context) error {
+			note := &eventpb.Note{Stream: "varve/archive", Json: `"the archive needs a record, and retention has deleted all"`}
+			_, err := n.author(n.log).AsAdmin(ctx, &eventpb.Event{Payload: &eventpb.Event_Note{Note: note}})
+			return err
+		}
 		guard := &join.ArchiveGuard{StateDir: n.StateDir, Writer: o.archive}
 		n.keeper.Archived, check = o.archive.Copied, guard.Before(o.archive.Check)
 		n.parts.Go(func(ctx context.Context) {

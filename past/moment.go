@@ -185,8 +185,14 @@ func (p *Past) until(ctx context.Context, ns, nowNS int64) (Moment, error) {
 		}
 	}
 	if last.Revision < first && first > 1 {
-		return Moment{}, fmt.Errorf("%s is before the oldest revision kept, %d: %w",
-			time.Unix(0, ns).UTC().Format(time.RFC3339), first, log.ErrCompacted)
+		// The state before the first record was in force from its own time on.
+		if last, err = p.moment(ctx, first-1); err != nil && !errors.Is(err, log.ErrCompacted) {
+			return Moment{}, err
+		}
+		if err != nil || times.latest(last) > ns || first <= head && next.TimeNS == 0 { // or the first record is lost
+			return Moment{}, fmt.Errorf("%s is before the oldest revision kept, %d: %w",
+				time.Unix(0, ns).UTC().Format(time.RFC3339), min(first, head), log.ErrCompacted)
+		}
 	}
 	return last, times.check(ns, last, next)
 }

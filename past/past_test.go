@@ -215,8 +215,11 @@ func TestCompacted(t *testing.T) {
 	if _, err := p.View(t.Context(), 299); !errors.Is(err, log.ErrCompacted) {
 		t.Errorf("before the checkpoint: %v", err)
 	}
-	if m, err := p.Resolve(t.Context(), time.Unix(0, views[301].TimeNS()-1).UTC().Format(time.RFC3339Nano)); !errors.Is(err, log.ErrCompacted) {
-		t.Errorf("a time before the oldest record: %v, %v", m, err)
+	if m, err := p.Resolve(t.Context(), time.Unix(0, views[301].TimeNS()-1).UTC().Format(time.RFC3339Nano)); err != nil || m.Revision != 300 {
+		t.Errorf("a time between the checkpoint and the oldest record: %v, %v", m, err)
+	}
+	if m, err := p.Resolve(t.Context(), time.Unix(0, views[300].TimeNS()-1).UTC().Format(time.RFC3339Nano)); !errors.Is(err, log.ErrCompacted) {
+		t.Errorf("a time before the checkpoint: %v, %v", m, err)
 	}
 }
 

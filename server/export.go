@@ -30,7 +30,7 @@ func (s logService) Export(ctx context.Context, req *connect.Request[varvev1.Rea
 	if err != nil {
 		return err
 	}
-	if first > last {
+	if first > last && (last == 0 || first != last+1 || first != s.Log.First() || last != s.Past.Newest()) { // else all records are deleted
 		return invalid("there are no records from revision %d to %d", first, last)
 	}
 	out := &chunks{send: func(b []byte) error { return stream.Send(&varvev1.ExportChunk{Data: b}) }}
@@ -48,6 +48,9 @@ func (s logService) export(ctx context.Context, w io.Writer, first, last log.Rev
 	before, err := s.Past.View(ctx, first-1)
 	if err != nil {
 		return err
+	}
+	if first > last {
+		return s.writeState(w, before)
 	}
 	end, err := s.Past.Record(ctx, last)
 	if err != nil {

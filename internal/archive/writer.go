@@ -43,6 +43,8 @@ type Writer struct {
 	Leads   func() bool
 	// Head signs a recent head of the log.
 	Head func(context.Context) (*witness.Head, error)
+	// AppendEvent, if not nil, appends any event. An archive needs a record at its end, and retention may have deleted all.
+	AppendEvent func(context.Context) error
 	// Interval is the time between two rounds.
 	Interval time.Duration
 	Logger   *slog.Logger
@@ -175,6 +177,12 @@ func (w *Writer) round(ctx context.Context, write bool) (more bool, err error) {
 	more, err = w.inspect(ctx, c)
 	if !write {
 		return more, err
+	}
+	if w.AppendEvent != nil && w.Past.Log.First() > max(view.Revision(), 1) && (len(b.records) == 0 || b.last() < view.Revision()) {
+		if err := w.AppendEvent(ctx); err != nil {
+			return false, fmt.Errorf("the archive needs a record, and retention has deleted all; any new event will do: %w", err)
+		}
+		return true, nil
 	}
 	if !signs && b.last() < view.Revision() { // the object with the newest head is lost
 		head = w.sign(ctx)

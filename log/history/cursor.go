@@ -156,6 +156,8 @@ func (c *Cursor) advance() error {
 	for {
 		seg, next, end := c.h.segmentOf(c.revision)
 		switch {
+		case seg == nil && c.revision < c.h.First():
+			return compacted(c.revision, c.h.First())
 		case seg == nil:
 			return io.EOF
 		case seg.unreadable != nil:

@@ -51,6 +51,8 @@ type History struct {
 	closed   bool
 
 	buf []byte // belongs to the appending goroutine
+	// appending is held, before syncing, while the end of the history changes. Only SplitAt competes for it.
+	appending sync.Mutex
 
 	// checkpointing is held while a checkpoint is written, because two writers may write
 	// the same one.
@@ -178,6 +180,8 @@ func (h *History) Append(records []log.Record) error {
 	if len(records) == 0 {
 		return nil
 	}
+	h.appending.Lock()
+	defer h.appending.Unlock()
 	last, chain := h.Last()
 	h.buf = h.buf[:0]
 	for i := range records {
@@ -229,8 +233,8 @@ func (h *History) segmentForWrite(n int64, first log.Revision, before log.Hash) 
 	return h.createSegment(first, before)
 }
 
-// segmentWithRoom returns the last segment if n more bytes can be written to it, and nil otherwise. Only the
-// appending goroutine may call it, because only that one replaces h.file.
+// segmentWithRoom returns the last segment if n more bytes can be written to it, and nil otherwise. The caller
+// must hold h.appending, so that nobody replaces h.file.
 func (h *History) segmentWithRoom(n int64) *segment {
 	h.mu.RLock()
 	defer h.mu.RUnlock()

@@ -118,6 +118,8 @@ func (h *History) sealUnchanged(f *os.File, seg *segment, chain log.Hash) error 
 // Skip continues the history after a revision with the given chain value, although the
 // records before it are missing. They count as lost.
 func (h *History) Skip(to log.Revision, chain log.Hash) error {
+	h.appending.Lock()
+	defer h.appending.Unlock()
 	last, _ := h.Last()
 	if to <= last {
 		return nil

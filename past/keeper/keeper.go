@@ -8,6 +8,7 @@
 package keeper
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -79,7 +80,7 @@ const (
 type Keeper struct {
 	Config
 	ageNow  func() time.Time      // the time from which MaxAge counts back; only for retain
-	damaged map[log.Revision]bool // segments that could not be packed
+	damaged map[log.Revision]bool // segments that could not be packed or split
 	cost    uint64                // rows that changed up to the newest checkpoint made here
 	checked time.Time             // the last check of the whole history
 	warned  time.Time             // the last check for records that will be deleted soon
@@ -135,7 +136,7 @@ func (k *Keeper) Run(ctx context.Context) {
 			case <-changed:
 			case <-ctx.Done():
 				return
-			case <-time.After(time.Minute): // records also expire by age
+			case <-time.After(min(time.Minute, ageStep(cmp.Or(k.MaxAge, checkEvery)))): // records also expire by age
 			}
 		}
 		select {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/log"
+	"github.com/varve-net/varve/past"
 )
 
 // Forecast says how large a history is, and what will be deleted next.
@@ -42,33 +43,33 @@ func (k *Keeper) Forecast(ctx context.Context) (Forecast, error) {
 	for _, c := range checkpoints {
 		o.Bytes += c.bytes
 	}
-	if len(segments) < 2 || k.MaxAge == 0 && k.MaxBytes == 0 {
+	if len(segments) == 0 || segments[0].Last < segments[0].First || k.MaxAge == 0 && (k.MaxBytes == 0 || len(segments) < 2) {
 		return o, nil
 	}
 	first, err := k.Past.Record(ctx, segments[0].First)
 	if err != nil {
 		return o, ignoreLost(err)
 	}
-	last, err := k.Past.Record(ctx, segments[0].Last)
+	last, err := k.Past.Record(ctx, min(segments[0].Last, k.Log.View().Revision()))
 	if err != nil {
 		return o, ignoreLost(err)
 	}
 	o.Next, o.NextNS, o.In = last.Revision, last.TimeNS, 1<<63-1
 	now := k.Now().UnixNano()
 	// A new history grows fast at first, so do not extrapolate before it is half full.
-	if age := now - first.TimeNS; k.MaxBytes > 0 && o.Bytes > k.MaxBytes/2 {
+	if age := now - first.TimeNS; k.MaxBytes > 0 && o.Bytes > k.MaxBytes/2 && len(segments) > 1 {
 		left := float64(age) * float64(k.MaxBytes-o.Bytes) / float64(o.Bytes)
 		o.In = time.Duration(min(max(left, 0), 1<<62))
 	}
-	if k.MaxAge > 0 {
-		o.In = min(o.In, max(0, time.Duration(last.TimeNS-now)+k.MaxAge))
+	if in := max(0, time.Duration(first.TimeNS-now)+k.MaxAge); k.MaxAge > 0 && in < o.In {
+		o.Next, o.NextNS, o.In = first.Revision, first.TimeNS, in
 	}
 	return o, nil
 }
 
-// ignoreLost returns nil for damaged or deleted records, which are reported elsewhere.
+// ignoreLost returns nil for damaged or deleted records, which are reported elsewhere, and for those that are not applied yet.
 func ignoreLost(err error) error {
-	if errors.Is(err, log.ErrCorrupt) || errors.Is(err, log.ErrCompacted) {
+	if errors.Is(err, log.ErrCorrupt) || errors.Is(err, log.ErrCompacted) || errors.Is(err, past.ErrFuture) {
 		return nil
 	}
 	return err

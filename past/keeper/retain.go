@@ -10,8 +10,8 @@ import (
 	"github.com/varve-net/varve/log/history"
 )
 
-// retain deletes the oldest segments that exceed the limits. The rest begins with a
-// checkpoint, so every revision that is kept can be computed:
+// retain deletes the oldest records that exceed the limits. The rest, which may be empty, begins
+// with a checkpoint, so every revision that is kept can be computed:
 //
 //	segments  | dropped | dropped |   kept   |   kept   | written to |
 //	                              ^ a checkpoint of the revision before
@@ -32,12 +32,15 @@ func (k *Keeper) retain(ctx context.Context) (bool, error) {
 		return false, err
 	}
 	if err := k.drop(ctx, first); err != nil {
+		if errors.Is(err, log.ErrCorrupt) && first <= segments[0].Last {
+			k.damaged[segments[0].First] = true
+		}
 		return true, fmt.Errorf("retention: delete revisions %d to %d: %w", h.First(), first-1, err)
 	}
 	return true, nil
 }
 
-// keepFrom returns the first revision of the oldest segment to keep.
+// keepFrom returns the first revision to keep. The size limit spares the newest segment, the age limit no record.
 func (k *Keeper) keepFrom(ctx context.Context, segments []history.Segment, maxBytes int64, maxAge time.Duration) (log.Revision, error) {
 	checkpoints, err := k.checkpointBytes()
 	if err != nil {
@@ -56,29 +59,32 @@ func (k *Keeper) keepFrom(ctx context.Context, segments []history.Segment, maxBy
 			break
 		}
 	}
-	if maxAge > 0 {
-		now := k.ageNow()
-		for i := keep; i < len(segments)-1; i++ {
-			last, err := k.Past.Record(ctx, segments[i].Last)
-			if errors.Is(err, log.ErrCorrupt) {
-				break // a damaged segment has no age
-			}
-			if err != nil {
-				return 0, err
-			}
-			if last.TimeNS > now.UnixNano() {
-				continue // a clock was ahead; the segment goes with the next one
-			}
-			if last.TimeNS >= now.Add(-maxAge).UnixNano() {
-				break
-			}
-			keep = i + 1
-		}
-	}
 	if keep = min(keep, len(segments)-1); keep < 0 {
 		return 0, nil
 	}
-	return segments[keep].First, nil
+	if maxAge == 0 {
+		return segments[keep].First, nil
+	}
+	now := k.ageNow()
+	for i := keep; i < len(segments) && segments[i].First <= segments[i].Last; i++ {
+		last, err := k.Past.Record(ctx, min(segments[i].Last, k.Log.View().Revision()))
+		if err != nil {
+			return segments[keep].First, ignoreLost(err) // a damaged segment has no age
+		}
+		if last.TimeNS > now.UnixNano() {
+			continue // a clock was ahead; the segment goes with the next one
+		}
+		if last.TimeNS >= now.Add(-maxAge).UnixNano() {
+			break
+		}
+		if keep = i + 1; keep == len(segments) || last.Revision < segments[i].Last {
+			return last.Revision + 1, nil
+		}
+	}
+	if keep > 0 || k.damaged[segments[0].First] { // whole segments go first, since damage can prevent a split
+		return segments[keep].First, nil
+	}
+	return k.firstYoung(ctx, segments[0], now, maxAge)
 }
 
 // drop deletes all records before a revision.
@@ -98,6 +104,9 @@ func (k *Keeper) drop(ctx context.Context, first log.Revision) error {
 		return err
 	}
 	from := h.First()
+	if err := h.SplitAt(ctx, first); err != nil {
+		return err
+	}
 	if err := h.DropBefore(first); err != nil {
 		return err
 	}

@@ -177,8 +177,12 @@ func TestRetentionOvertakesTheFeed(t *testing.T) {
 	n.catchesUp()
 	n.stop()
 
+	l.dropBefore(11) // no record is left, and nothing is lost
+	n = start(t, l, url, true)
+	n.catchesUp()
+	n.stop()
+
 	l.add(5)
-	l.dropBefore(11) // nothing is lost
 	n = start(t, l, url, true)
 	n.catchesUp()
 	n.stop()

@@ -131,8 +131,8 @@ func unsureRewind(epoch uint64, after log.Revision) notice {
 
 // has reports whether this log has the event at p. known is false if retention has deleted what would tell.
 func (f *Feed) has(ctx context.Context, p position) (same, known bool, err error) {
-	if p.Revision > f.Log.View().Revision() {
-		return false, true, nil
+	if view := f.Log.View(); p.Revision >= view.Revision() { // retention may have deleted even the newest record
+		return p.Revision == view.Revision() && p.Chain == view.Chain(), true, nil
 	}
 	first := f.Log.First()
 	if p.Revision+1 < first {

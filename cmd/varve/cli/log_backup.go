@@ -84,7 +84,7 @@ func (b *backup) run(ctx context.Context) (err error) {
 	}
 	b.work = filepath.Join(partial, "backup")
 	defer func() { err = errors.Join(err, b.removeWork(), os.Remove(partial), lock.Close()) }()
-	have, err := b.last(ctx)
+	have, chain, err := b.last(ctx)
 	if err != nil {
 		return err
 	}
@@ -104,6 +104,9 @@ func (b *backup) run(ctx context.Context) (err error) {
 	}
 	view := state.State.View()
 	head := view.Revision()
+	if have > head || have == head && chain != view.Chain() {
+		return b.otherLog(have)
+	}
 	copied := epoch.Copy{Revision: head}
 	if copied.Voters, err = b.voters(ctx, view); err != nil {
 		return err
@@ -152,41 +155,46 @@ func (b *backup) removeWork() error {
 	return os.RemoveAll(b.work)
 }
 
-// last returns the last revision in the directory, or 0 if the directory is empty. It fails if the directory
+// last returns the last revision in the directory and its chain value, or 0 if the directory is empty. It fails if the directory
 // is not a backup of the agent's log.
-func (b *backup) last(ctx context.Context) (log.Revision, error) {
+func (b *backup) last(ctx context.Context) (have log.Revision, chain log.Hash, err error) {
 	if empty, err := owned.Empty(b.dir, partialName); err != nil || empty {
-		return 0, err
+		return 0, chain, err
 	}
 	if _, err := os.Stat(filepath.Join(b.dir, backupMark)); err != nil {
-		return 0, answerNof("%s: is not empty, and not a backup; choose another directory", b.dir)
+		return 0, chain, answerNof("%s: is not empty, and not a backup; choose another directory", b.dir)
 	}
 	if !exists(filepath.Join(b.dir, "log")) { // the first run on a mount point was interrupted
-		return 0, nil
+		return 0, chain, nil
 	}
 	if b.from != 0 {
-		return 0, usagef("--from: works only for a new backup; %s already has one", b.dir)
+		return 0, chain, usagef("--from: works only for a new backup; %s already has one", b.dir)
 	}
 	h, err := history.OpenReadOnly(b.history(b.dir), slog.New(slog.DiscardHandler))
 	if err != nil {
-		return 0, err
+		return 0, chain, err
 	}
 	defer h.Close()
-	have, chain := h.Last()
+	have, chain = h.Last()
 	var found *varvev1.Record
 	err = readLog(ctx, b.agent, &varvev1.ReadRequest{First: uint64(have), Last: uint64(have)}, func(r *varvev1.Record) error {
 		found = r
 		return nil
 	})
 	switch {
+	case connect.CodeOf(err) == connect.CodeOutOfRange: // the agent has deleted it; the next record or the state must continue the chain
 	case err != nil:
-		return 0, fmt.Errorf("%s ends at revision %d, and the agent no longer has the records after it; choose an empty directory: %w", b.dir, have, err)
+		return 0, chain, fmt.Errorf("%s ends at revision %d, which the agent cannot read; choose an empty directory: %w", b.dir, have, err)
 	case found == nil:
-		return 0, answerNof("%s: has revision %d, which the agent's log does not have yet, so somebody restored the log from an older copy; choose another directory", b.dir, have)
+		return 0, chain, answerNof("%s: has revision %d, which the agent's log does not have yet, so somebody restored the log from an older copy; choose another directory", b.dir, have)
 	case log.Hash(found.Chain) != chain:
-		return 0, answerNof("%s: is a backup of another log: its chain value at revision %d differs; choose another directory", b.dir, have)
+		return 0, chain, b.otherLog(have)
 	}
-	return have, nil
+	return have, chain, nil
+}
+
+func (b *backup) otherLog(have log.Revision) error {
+	return answerNof("%s: is a backup of another log: its chain value at revision %d differs; choose another directory", b.dir, have)
 }
 
 func (b *backup) history(dir string) string { return filepath.Join(dir, "log", "history") }
@@ -225,8 +233,11 @@ func (b *backup) records(ctx context.Context, have, head log.Revision) (string, 
 		}
 		return writeStream(w, stream)
 	})
-	if connect.CodeOf(err) == connect.CodeDataLoss {
+	switch code := connect.CodeOf(err); {
+	case code == connect.CodeDataLoss:
 		err = fmt.Errorf("a part of the history is lost; `varve status` shows which, and a new backup can begin after it with --from: %w", err)
+	case code == connect.CodeOutOfRange && have > 0:
+		err = fmt.Errorf("%s ends at revision %d, and the agent no longer has the records after it; choose an empty directory: %w", b.dir, have, err)
 	}
 	return path, err
 }
@@ -259,7 +270,31 @@ func (b *backup) fill(dir, records string) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(to.AppendFrom(from), to.Close(), os.Remove(records))
+	switch have, chain := to.Last(); {
+	case have == 0:
+		err = appendWithState(to, from)
+	case chain != from.ChainBeforeFirst():
+		err = b.otherLog(have)
+	default:
+		err = to.AppendFrom(from)
+	}
+	return errors.Join(err, to.Close(), os.Remove(records))
+}
+
+// appendWithState fills an empty history from an exported file: its records, and the state before them.
+func appendWithState(to, from *history.History) error {
+	if err := to.AppendFrom(from); err != nil || from.First() == 1 {
+		return err
+	}
+	state, err := from.OpenCheckpoint(from.First() - 1)
+	if err != nil {
+		return err
+	}
+	defer state.Close()
+	return to.WriteCheckpoint(from.First()-1, func(w io.Writer) error {
+		_, err := io.Copy(w, state)
+		return err
+	})
 }
 
 // testStart checks whether an agent could start with a copy of a state directory. It returns the problem, or

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -212,10 +213,10 @@ func mayBeginCopy(dir string) (bool, error) {
 		return false, nil
 	}
 	last, _ := first.Last()
-	return first.First() == last, first.Close()
+	return first.First() >= last, first.Close()
 }
 
-// beginCopy starts a copy with the oldest record, and the state before it.
+// beginCopy starts a copy with the oldest record, if there is one, and the state before it.
 func (a *app) beginCopy(ctx context.Context, c *api.Client, dir string) (err error) {
 	status, err := c.Agent.Status(ctx, connect.NewRequest(&varvev1.StatusRequest{}))
 	if err != nil {
@@ -225,7 +226,7 @@ func (a *app) beginCopy(ctx context.Context, c *api.Client, dir string) (err err
 	if err != nil {
 		return err
 	}
-	first := max(oldest.GetRevision(), 1)
+	first := cmp.Or(oldest.GetRevision(), status.Msg.Revision+1)
 	path := filepath.Join(dir, incompleteMark)
 	// The old mark stays until the history is gone, so that the next run can begin again after a crash here.
 	if err := os.RemoveAll(historyOfCopy(dir)); err != nil {

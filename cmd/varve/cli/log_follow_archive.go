@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 
+	"connectrpc.com/connect"
+
 	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/internal/archive"
@@ -12,14 +14,21 @@ import (
 )
 
 // catchUp adds to the copy from an archive what a node no longer has. It adds nothing unless these records link the
-// copy's chain to the node's oldest record. The error wraps log.ErrCorrupt if the archive cannot close the gap.
+// copy's chain to the node's oldest record, or to its head if it has none. The error wraps log.ErrCorrupt if the archive cannot close the gap.
 func (l *logCopy) catchUp(ctx context.Context, c *api.Client, from *archive.Archive) (err error) {
+	status, err := c.Agent.Status(ctx, connect.NewRequest(&varvev1.StatusRequest{}))
+	if err != nil {
+		return err
+	}
 	oldest, err := oldestRecord(ctx, c)
 	if err != nil {
 		return err
 	}
 	have, chain := l.history.Last()
-	last := max(log.Revision(oldest.GetRevision()), 1) - 1
+	last, theirs := log.Revision(status.Msg.Revision), status.Msg.Chain
+	if oldest != nil {
+		last, theirs = log.Revision(oldest.Revision)-1, oldest.Chain
+	}
 	if last <= have {
 		return fmt.Errorf("the node has no record after revision %d yet", have)
 	}
@@ -38,11 +47,14 @@ func (l *logCopy) catchUp(ctx context.Context, c *api.Client, from *archive.Arch
 	}); err != nil {
 		return err
 	}
-	event, err := log.Marshal(oldest.Event)
-	if err != nil {
-		return err
+	if oldest != nil {
+		event, err := log.Marshal(oldest.Event)
+		if err != nil {
+			return err
+		}
+		chain = log.Next(chain, log.Leaf(event))
 	}
-	if chain = log.Next(chain, log.Leaf(event)); string(chain[:]) != string(oldest.Chain) {
+	if string(chain[:]) != string(theirs) {
 		return &log.CorruptError{Revision: have + 1, What: fmt.Sprintf(
 			"revisions %d to %d of %s do not link this copy to the node's log; give the archive of this cluster, or keep this copy and start a new one", have+1, last, from)}
 	}

@@ -1,0 +1,56 @@
+package cli
+
+import (
+	"errors"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/varve-net/varve/log/raftlog"
+)
+
+// dropAll deletes all records, as retention does in a quiet log.
+func (s *stateDir) dropAll() {
+	s.t.Helper()
+	ctx := s.t.Context()
+	l, err := raftlog.Open(ctx, s.config())
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	h, view := l.History(), l.View()
+	next := view.Revision() + 1
+	if err := errors.Join(h.WriteCheckpoint(view.Revision(), view.WriteSnapshot), l.Snapshot(ctx), h.SplitAt(ctx, next), h.DropBefore(next), l.Close(ctx)); err != nil {
+		s.t.Fatal(err)
+	}
+}
+
+func TestBackupOfAHistoryWithoutRecords(t *testing.T) {
+	from, other := &stateDir{t: t, path: filepath.Join(t.TempDir(), "node")}, &stateDir{t: t, path: filepath.Join(t.TempDir(), "other")}
+	to := filepath.Join(t.TempDir(), "backup")
+	says := func(want string, args ...string) {
+		t.Helper()
+		if _, said := runVarve(t, args...); !strings.Contains(said, want) {
+			t.Fatalf("%v: %s; want %q", args, said, want)
+		}
+	}
+	for _, s := range []*stateDir{from, other} {
+		s.grow(5)
+		s.dropAll()
+	}
+	for _, events := range []int{0, 0, 3} {
+		from.grow(events)
+		other.grow(events)
+		if events > 0 {
+			says("is a backup of another log", "log", "backup", "--log", other.path, to)
+		}
+		says("is a backup: revision", "log", "backup", "--log", from.path, to)
+		says("is a backup of another log", "log", "backup", "--log", other.path, to)
+		says("intact", "log", "verify", "--log", to)
+	}
+	from.dropAll()
+	says("is a backup: revision 8", "log", "backup", "--log", from.path, to)
+	says("6 to 8", "log", "verify", "--log", to)
+	from.grow(1)
+	from.dropAll()
+	says("choose an empty directory", "log", "backup", "--log", from.path, to)
+}
