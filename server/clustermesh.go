@@ -59,6 +59,9 @@ func (s meshService) Connect(ctx context.Context, req *connect.Request[varvev1.C
 	if s.Authority == nil {
 		return nil, s.auth.needVoterError("this node does not vote, and cannot let others in")
 	}
+	if err := s.confirmView(ctx); err != nil {
+		return nil, err
+	}
 	if req.Msg.Facts != nil {
 		return s.connectKnown(ctx, cmp.Or(req.Msg.Name, req.Msg.Facts.Name), req.Msg.Facts)
 	}
@@ -372,7 +375,7 @@ func (s meetService) Meet(ctx context.Context, req *connect.Request[varvev1.Meet
 	token, err := trust.ParseToken(r.Token)
 	c, ok := s.Log.View().Credential(token.ID)
 	if err != nil || !ok || c.Role != eventpb.Role_ROLE_FOLLOWER || !token.Matches(c.SecretHash[:]) || time.Now().UnixNano() > c.ExpiresNS {
-		return nil, denied("the token is not known, was used, was revoked or has expired; make another one with `varve clustermesh invite`")
+		return nil, s.refuseToken(denied("the token is not known, was used, was revoked or has expired; make another one with `varve clustermesh invite`"))
 	}
 	if err := trust.CheckClock(time.Unix(0, r.TimeUnixNs), time.Now()); err != nil {
 		return nil, connect.NewError(connect.CodeFailedPrecondition, err)

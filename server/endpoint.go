@@ -34,6 +34,9 @@ type endpointService struct{ *Server }
 func (s endpointService) Add(ctx context.Context, req *connect.Request[varvev1.AddEndpointRequest]) (*connect.Response[varvev1.AddEndpointResponse], error) {
 	before := s.Log.View()
 	spec, err := endpointSpec(req.Msg)
+	if err == nil {
+		err = s.confirmIfRemote(ctx, fsm.EndpointRef{Namespace: cmp.Or(spec.Ref.Namespace, endpoint.DefaultNamespace), Name: spec.Ref.Name})
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -174,6 +177,9 @@ func (s endpointService) SetLabels(ctx context.Context, req *connect.Request[var
 	if err != nil {
 		return nil, err
 	}
+	if err := s.confirmUnlessLocal(ctx, ref); err != nil {
+		return nil, err
+	}
 	if err := s.Endpoints.SetLabels(ctx, ActorFrom(ctx).Name, ref, req.Msg.Set, req.Msg.Remove); err != nil {
 		return nil, endpointError(err)
 	}
@@ -197,6 +203,9 @@ func (s endpointService) Configure(ctx context.Context, req *connect.Request[var
 		o.SockOps = new(eventpb.SockOps(*choice))
 	}
 	if o != (endpoint.Options{}) {
+		if err := s.confirmUnlessLocal(ctx, ref); err != nil {
+			return nil, err
+		}
 		if err := s.Endpoints.Configure(ctx, ActorFrom(ctx).Name, ref, o); err != nil {
 			return nil, endpointError(err)
 		}
@@ -238,6 +247,9 @@ func (s endpointService) Delete(ctx context.Context, req *connect.Request[varvev
 	}
 	ref, err := endpointRef(req.Msg.Namespace, req.Msg.Name)
 	if err != nil {
+		return nil, err
+	}
+	if err := s.confirmIfRemote(ctx, ref); err != nil {
 		return nil, err
 	}
 	deleted, err := s.Endpoints.Delete(ctx, ActorFrom(ctx).Name, ref)

@@ -30,6 +30,8 @@ func (s joinService) Join(ctx context.Context, req *connect.Request[varvev1.Join
 	token, err := m.Admitter.Token(r.Token)
 	if r.NodeToken != "" {
 		token, err = m.Admitter.NodeToken(ctx, r.NodeToken, r.Node)
+	} else if err != nil {
+		return nil, s.refuseToken(denied("%w", err))
 	}
 	if err != nil {
 		return nil, connect.NewError(connect.CodePermissionDenied, err)

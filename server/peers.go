@@ -37,8 +37,15 @@ func (s peersService) Commit(ctx context.Context, req *connect.Request[varvev1.C
 	if !ok {
 		return nil, errNoNode
 	}
-	if len(req.Msg.Events) == 0 && s.Members.Coordinator != nil {
-		if err := s.Members.ProveLead(ctx); err != nil {
+	if len(req.Msg.Events) == 0 {
+		err := log.ErrNotLeader
+		if s.Members.Coordinator != nil {
+			err = s.Members.node().ConfirmLead(ctx)
+		}
+		if errors.Is(err, raftlog.ErrStalled) {
+			return nil, member.Stalled(err)
+		}
+		if err != nil {
 			leader, _ := s.Members.leader()
 			return nil, member.NotLeader(leader)
 		}

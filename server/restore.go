@@ -39,6 +39,9 @@ var (
 // Restore implements SnapshotService.
 func (s snapshotService) Restore(ctx context.Context, stream *connect.ClientStream[varvev1.RestoreSnapshotRequest]) (*connect.Response[varvev1.RestoreSnapshotResponse], error) {
 	source, options, err := s.receive(ctx, stream)
+	if err == nil && !options.dryRun {
+		err = s.confirmView(ctx)
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -23,6 +23,9 @@ func (s clusterService) RotateCA(ctx context.Context, req *connect.Request[varve
 	if s.Authority == nil || s.Members.Rotator == nil {
 		return nil, s.auth.needVoterError("this node does not vote, and cannot make a CA")
 	}
+	if err := s.confirmView(ctx); err != nil {
+		return nil, err
+	}
 	if !s.rotating.TryLock() { // the Rotator keeps only one new CA
 		return nil, failedPrecondition("another call is beginning a rotation; see `varve cluster status`")
 	}

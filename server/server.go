@@ -177,7 +177,7 @@ func New(cfg Config) *Server {
 			}
 			return []connect.HandlerOption{connect.WithReadMaxBytes(maxRequestBytes)}
 		}),
-		connect.WithCodec(api.Codec()), connect.WithCodec(jsonCodec{}), connect.WithInterceptors(stopping{streams}, linearizable{cfg.Members}),
+		connect.WithCodec(api.Codec()), connect.WithCodec(jsonCodec{}), connect.WithInterceptors(stopping{streams}, linearizable{s}),
 	)
 	mux.Handle(varvev1connect.NewLogServiceHandler(logService{s}, opts))
 	mux.Handle(varvev1connect.NewPolicyServiceHandler(policyService{s}, opts))

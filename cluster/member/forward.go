@@ -2,6 +2,7 @@ package member
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -175,8 +176,14 @@ func (p *Peers) Newest(ctx context.Context) (head log.Revision, err error) {
 		if err == nil {
 			head = log.Revision(r.Msg.Head)
 		}
+		if connect.CodeOf(err) == connect.CodeInvalidArgument { // a worker of an older release misses the events
+			return NotLeader("")
+		}
 		return err
 	})
+	if none, ok := errors.AsType[noLeaderError](err); ok { // a lost answer leaves nothing uncertain here
+		err = fmt.Errorf("%w: %w", log.ErrNotLeader, none)
+	}
 	return head, err
 }
 

@@ -16,6 +16,11 @@ import (
 // maxNamedNodes is how many nodes the error of [Peers.noLeader] names.
 const maxNamedNodes = 5
 
+// noLeaderError is the error of [Peers.noLeader].
+type noLeaderError string
+
+func (e noLeaderError) Error() string { return string(e) }
+
 // noLeader says why no leader was found. answers has the last error of each node that was asked, by its id. The
 // result wraps none of them, since the API would show only that one.
 func (p *Peers) noLeader(answers map[string]error) error {
@@ -42,10 +47,10 @@ func (p *Peers) noLeader(answers map[string]error) error {
 		said = append(said, fmt.Sprintf("node %s at %s %s", n.Name, n.Address, text))
 	}
 	if len(said) == 0 {
-		return errors.New("no voter is known")
+		return noLeaderError("no voter is known")
 	}
 	slices.Sort(said)
-	return fmt.Errorf("no leader answers; check that most of the voters run, and that all nodes can connect to them (%s)", strings.Join(said, "; "))
+	return noLeaderError("no leader answers; check that most of the voters run, and that all nodes can connect to them (" + strings.Join(said, "; ") + ")")
 }
 
 // namedFor is how long the result of [Peers.NamedLeader] lasts. A node without a leader asks more often.

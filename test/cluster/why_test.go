@@ -54,7 +54,7 @@ func TestFailuresSayWhy(t *testing.T) {
 	must(others[1].Freeze(true))
 	thaw := sync.OnceValue(func() error { return others[1].Freeze(false) })
 	defer func() { must(thaw()) }()
-	for _, command := range []string{"namespace apply shop", "cluster status"} {
+	for _, command := range []string{"namespace apply shop", "policy delete absent", "cluster status"} {
 		w.failsWith(w.nodes, command, "nothing can be appended", "free some space", "the disk has not answered")
 	}
 	w.failsWith([]*testcluster.Machine{leader, worker}, "status", "too few voters store events", "free some space")
@@ -68,6 +68,10 @@ func TestFailuresSayWhy(t *testing.T) {
 	must(leader.Freeze(true))
 	w.eventually("an append at the old leader", func(ctx context.Context) error {
 		_, err := leader.Varve(ctx, "namespace", "apply", "forwarded")
+		return err
+	})
+	w.eventually("an answer of the new leader", func(ctx context.Context) error {
+		_, err := leader.Varve(ctx, "policy", "delete", "absent", "--ignore-not-found")
 		return err
 	})
 	must(leader.Freeze(false))
