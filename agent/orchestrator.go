@@ -12,10 +12,13 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/cluster/member"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/catchup"
+	"github.com/varve-net/varve/internal/catchup/raftnode"
 	"github.com/varve-net/varve/internal/epoch"
 	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
+	"github.com/varve-net/varve/log/raftlog"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/server"
 )
@@ -148,6 +151,14 @@ func (n node) review(ctx context.Context, token string) (node string, votes bool
 // orchestratorTimeout is how long a node that is already in the log waits for the orchestrator at its start.
 const orchestratorTimeout = 5 * time.Second
 
+// voterLog is the log of a voter, which can catch up with the leader.
+type voterLog struct {
+	*raftlog.Log
+	raftnode.Node
+}
+
+var _ catchup.Log = voterLog{}
+
 func (n node) followOrchestrator(e *enforcer, c *membership, api *server.Server) {
 	if n.Orchestrator == nil {
 		return
@@ -178,8 +189,11 @@ func (n node) followOrchestrator(e *enforcer, c *membership, api *server.Server)
 					}
 				}()
 			}
+			followed := voterLog{n.log, raftnode.Node{
+				Self: c.Self, Voter: n.log, ProveLead: c.ProveLead, CheckQuorum: c.Coordinator.CheckQuorum, Newest: c.Peers.Newest, Await: c.Await,
+			}}
 			n.Orchestrator.Follow(ctx, FollowConfig{
-				Log: n.log, Cluster: n.Cluster, Node: n.Node, Authority: token, Fits: e.grower.Fits,
+				Log: followed, Cluster: n.Cluster, Node: n.Node, Authority: token, Fits: e.grower.Fits,
 				Silent: func(ctx context.Context) []string { return c.silent(ctx, api) },
 				Addresses: func() []string {
 					all := append(slices.Clone(n.peers.Addresses()), e.announcer.PeerAddress())

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -20,6 +21,7 @@ import (
 	"k8s.io/client-go/tools/cache"
 
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/catchup"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
@@ -64,6 +66,8 @@ type Follower struct {
 	held map[string]heldPolicy // by heldKey
 
 	caughtUp map[string]bool // the kinds that the last catchUp has brought into the log, or may not read
+
+	uncertain atomic.Bool // an append has failed, so the View may lack events of this follower
 }
 
 // Run follows Kubernetes while no other node does, until ctx ends.
@@ -102,6 +106,12 @@ func (f *Follower) follow(ctx context.Context) {
 		running.Go(func() { f.Client.PublishJoinInfo(ctx, f.Authority, f.Addresses, f.Logger) })
 	}
 	running.Go(func() { f.installEdgeDefinitions(ctx) })
+	if err := f.confirmView(ctx); err != nil {
+		if ctx.Err() == nil {
+			f.Logger.Warn("this node may lack changes of the cluster, so it lets another one follow Kubernetes", "error", err)
+		}
+		return
+	}
 	awake := make(chan struct{}, 1)
 	wake := func() {
 		select {
@@ -162,9 +172,27 @@ func (f *Follower) follow(ctx context.Context) {
 	}
 }
 
+// confirmView waits until the View has all committed events. An object that equals its row in a stale View would count
+// as done, and would not be compared again.
+func (f *Follower) confirmView(ctx context.Context) error {
+	l, ok := f.Log.(catchup.Log)
+	if !ok {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, catchup.Timeout)
+	defer cancel()
+	return l.CatchUp(ctx)
+}
+
 // catchUp appends events until the log and Kubernetes agree. It handles the kinds in order: each one waits
 // until the lists of the earlier ones have arrived, unless that takes too long (impatient).
 func (f *Follower) catchUp(ctx context.Context, sources []*source, epoch uint64, impatient bool) error {
+	if f.uncertain.Swap(false) {
+		if err := f.confirmView(ctx); err != nil {
+			f.uncertain.Store(true)
+			return err
+		}
+	}
 	f.release(time.Now())
 	f.findOuterNodes(sources)
 	f.caughtUp = map[string]bool{}
@@ -244,6 +272,7 @@ func (f *Follower) append(ctx context.Context, changes []change, epoch uint64) e
 		for _, c := range changes {
 			c.requeue()
 		}
+		f.uncertain.Store(true)
 		return err
 	}
 	bad := slices.IndexFunc(results, func(r log.Result) bool { return r.Outcome != log.OutcomeApplied && r.Outcome != log.OutcomeAborted })
