@@ -20,7 +20,9 @@ var _ connect.Interceptor = linearizable{}
 
 func (linearizable) WrapUnary(next connect.UnaryFunc) connect.UnaryFunc {
 	return func(ctx context.Context, r connect.AnyRequest) (connect.AnyResponse, error) {
-		r.Header().Set(LinearizableHeader, "true")
+		if r.Header().Get(LinearizableHeader) == "" {
+			r.Header().Set(LinearizableHeader, "true")
+		}
 		return next(ctx, r)
 	}
 }

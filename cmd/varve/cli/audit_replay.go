@@ -69,7 +69,7 @@ With --log no agent is needed. Give a state directory; or an exported log, and w
 				a.warnPassedOver(&passed)
 			}
 			req.Since, req.Until = past.WithZone(req.Since, a.zone), past.WithZone(req.Until, a.zone)
-			refs, err := a.findPolicies(cmd.Context(), cmd, deletes, "")
+			refs, err := a.findPolicies(cmd.Context(), cmd, deletes, "", false)
 			if err != nil {
 				return err
 			}

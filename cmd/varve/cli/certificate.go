@@ -185,7 +185,7 @@ func (a *app) printRevoked(kind, id string, revision uint64) {
 // certificateID returns the id of a certificate, given the id itself or the name of its owner. An owner with
 // several certificates is an error.
 func certificateID(ctx context.Context, c *api.Client, name string) (string, error) {
-	resp, err := c.Certificates.List(ctx, connect.NewRequest(&varvev1.ListCertificatesRequest{}))
+	resp, err := c.Certificates.List(ctx, beforeChange(&varvev1.ListCertificatesRequest{}))
 	if err != nil {
 		return "", err
 	}

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 
-	"connectrpc.com/connect"
 	"github.com/spf13/cobra"
 
 	"github.com/varve-net/varve/api"
@@ -29,7 +28,7 @@ from the old one.`,
 			if req.At != "" && changesPools(cmd) {
 				return usagef("--at: the past cannot change; leave it out to change the pools")
 			}
-			resp, err := aboutMoment(c.Cluster.Status)(cmd.Context(), connect.NewRequest(&req))
+			resp, err := aboutMoment(c.Cluster.Status)(cmd.Context(), beforeChangeIf(changesPools(cmd), &req))
 			if err != nil {
 				return err
 			}

@@ -62,7 +62,11 @@ other network made it, and no packet is lost.`,
 			if err != nil {
 				return err
 			}
-			resp, err := c.Endpoints.Get(cmd.Context(), connect.NewRequest(&varvev1.GetEndpointRequest{Namespace: ref.namespace, Name: ref.name}))
+			req := &varvev1.GetEndpointRequest{Namespace: ref.namespace, Name: ref.name}
+			resp, err := c.Endpoints.Get(cmd.Context(), connect.NewRequest(req))
+			if connect.CodeOf(err) == connect.CodeNotFound || err == nil && resp.Msg.Endpoint.GetState() == "remote" { // no fact of this node
+				resp, err = c.Endpoints.Get(cmd.Context(), beforeChange(req))
+			}
 			if err != nil {
 				return err
 			}

@@ -245,7 +245,11 @@ func (a *app) endpointDelete() *cobra.Command {
 			}
 			out := deletions{app: a, Deleted: []deletion{}}
 			return errors.Join(eachOf(refs, func(ref namespacedName) error {
-				resp, err := c.Endpoints.Delete(cmd.Context(), connect.NewRequest(&varvev1.DeleteEndpointRequest{Namespace: ref.namespace, Name: ref.name}))
+				req := &varvev1.DeleteEndpointRequest{Namespace: ref.namespace, Name: ref.name}
+				resp, err := c.Endpoints.Delete(cmd.Context(), connect.NewRequest(req))
+				if err == nil && !resp.Msg.Deleted && !ignore { // another node may have it
+					resp, err = c.Endpoints.Delete(cmd.Context(), beforeChange(req))
+				}
 				if err != nil {
 					return fmt.Errorf("endpoint %s: %w", ref, err)
 				}

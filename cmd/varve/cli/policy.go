@@ -84,7 +84,7 @@ Show one policy. With -o yaml or -o json it prints the manifest as it was applie
 		Args:              oneArg("POLICY"),
 		ValidArgsFunction: a.completeFirst(policyNames),
 		RunE: a.withClient(func(c *api.Client, cmd *cobra.Command, args []string) error {
-			refs, err := a.findPolicies(cmd.Context(), cmd, args, at)
+			refs, err := a.findPolicies(cmd.Context(), cmd, args, at, false)
 			if err != nil {
 				return err
 			}
@@ -148,7 +148,7 @@ func (a *app) policyDelete() *cobra.Command {
 		Example:           "  varve policy delete cnp/default/web\n  varve policy delete -f web.yaml",
 		ValidArgsFunction: a.completeEach(policyNames),
 		RunE: a.withClient(func(c *api.Client, cmd *cobra.Command, args []string) error {
-			refs, absent := a.policiesToDelete(cmd, args, files)
+			refs, absent := a.policiesToDelete(cmd, c, args, files, requestID)
 			if absent != nil && !errors.Is(absent, errNotFound) {
 				return absent
 			}
@@ -179,12 +179,17 @@ func (a *app) policyDelete() *cobra.Command {
 	return a.withNamespace(a.withRecursive(a.withOutput(cmd)), defaultNamespace)
 }
 
-func (a *app) policiesToDelete(cmd *cobra.Command, args, files []string) ([]policy.Ref, error) {
+func (a *app) policiesToDelete(cmd *cobra.Command, c *api.Client, args, files []string, requestID string) ([]policy.Ref, error) {
 	if len(files) == 0 {
 		if len(args) == 0 {
 			return nil, usagef("no policy is given; name policies, or a manifest with -f")
 		}
-		return a.findPolicies(cmd.Context(), cmd, args, "")
+		if requestID != "" && len(args) == 1 {
+			if refs, err := deletedBefore(cmd, c, args[0], requestID); err != nil || len(refs) > 0 {
+				return refs, err
+			}
+		}
+		return a.findPolicies(cmd.Context(), cmd, args, "", true)
 	}
 	if len(args) > 0 {
 		return nil, usagef("give either names or -f, not both")

@@ -45,7 +45,7 @@ With --dry-run the agent checks everything and says what it would do.`,
 				return usagef("--expected-revision and --request-id: need a single file, not %d", len(manifests))
 			}
 			if len(manifests) > 1 {
-				if err := validateAll(cmd.Context(), c, manifests); err != nil {
+				if err := validateAll(cmd.Context(), c, manifests, dryRun); err != nil {
 					return err
 				}
 			}
@@ -100,9 +100,11 @@ func applyError(m input.File, err error) error {
 }
 
 // validateAll lets the agent check all manifests before the first one is applied.
-func validateAll(ctx context.Context, c *api.Client, manifests []input.File) error {
+func validateAll(ctx context.Context, c *api.Client, manifests []input.File, dryRun bool) error {
+	catchUp := !dryRun
 	return eachOf(manifests, func(m input.File) error {
-		resp, err := c.Policies.Validate(ctx, connect.NewRequest(&varvev1.ValidatePolicyRequest{Manifest: string(m.Text), Source: m.Name}))
+		resp, err := c.Policies.Validate(ctx, beforeChangeIf(catchUp, &varvev1.ValidatePolicyRequest{Manifest: string(m.Text), Source: m.Name}))
+		catchUp = false // once is enough
 		if err != nil {
 			return applyError(m, err)
 		}

@@ -6,11 +6,12 @@ import (
 	"slices"
 	"strings"
 
-	"connectrpc.com/connect"
 	"github.com/spf13/cobra"
 
+	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/internal/nearest"
+	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
 )
@@ -68,8 +69,8 @@ func splitPolicyArg(cmd *cobra.Command, arg string) (ref policy.Ref, bare bool, 
 
 // findPolicies returns the policies that the arguments name. If an argument has no kind, it asks the agent
 // for the list of policies, at a moment of the past or now (""). If some do not exist, it returns the others
-// with an errNotFound.
-func (a *app) findPolicies(ctx context.Context, cmd *cobra.Command, args []string, at string) ([]policy.Ref, error) {
+// with an errNotFound. change says that the caller will change the policies.
+func (a *app) findPolicies(ctx context.Context, cmd *cobra.Command, args []string, at string, change bool) ([]policy.Ref, error) {
 	var out []policy.Ref
 	var all []*varvev1.Policy
 	var absent []error
@@ -89,7 +90,7 @@ func (a *app) findPolicies(ctx context.Context, cmd *cobra.Command, args []strin
 			if err != nil {
 				return nil, err
 			}
-			resp, err := c.Policies.List(ctx, connect.NewRequest(&varvev1.ListPoliciesRequest{At: at}))
+			resp, err := c.Policies.List(ctx, beforeChangeIf(change, &varvev1.ListPoliciesRequest{At: at}))
 			if err != nil {
 				return nil, err
 			}
@@ -127,4 +128,33 @@ func (a *app) findPolicies(ctx context.Context, cmd *cobra.Command, args []strin
 		}
 	}
 	return out, errors.Join(absent...)
+}
+
+// deletedBefore returns the policy that a request has deleted under a name without a kind, or none. The list of policies
+// no longer has it, but a retry must repeat the first request.
+func deletedBefore(cmd *cobra.Command, c *api.Client, arg, requestID string) (found []policy.Ref, err error) {
+	want, bare, err := splitPolicyArg(cmd, arg)
+	if err != nil || want.Kind != 0 {
+		return nil, err
+	}
+	filter := &varvev1.Filter{Kinds: []string{log.KindPolicyDeleted.String()}}
+	for number := range eventpb.PolicyKind_name {
+		switch kind := policy.Kind(number); {
+		case policy.KindNamespaced(kind):
+			filter.StreamPrefixes = append(filter.StreamPrefixes, policy.Ref{Kind: kind, Namespace: want.Namespace, Name: want.Name}.Stream())
+		case bare && kind != 0:
+			filter.StreamPrefixes = append(filter.StreamPrefixes, policy.Ref{Kind: kind, Name: want.Name}.Stream())
+		}
+	}
+	records, err := c.Log.Read(cmd.Context(), beforeChange(&varvev1.ReadRequest{Filter: filter}))
+	if err != nil {
+		return nil, err
+	}
+	defer records.Close()
+	for records.Receive() {
+		if e := records.Msg().Event; e.GetRequestId() == requestID {
+			found = []policy.Ref{refOf(e.GetPolicyDeleted().GetRef())}
+		}
+	}
+	return found, records.Err()
 }
