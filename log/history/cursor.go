@@ -72,6 +72,7 @@ type Cursor struct {
 	revision log.Revision // revision of the next record
 	until    log.Revision // earlier records can be read from seg
 	seg      *segment
+	listed   *segment // what segmentOf has last returned
 	file     *os.File
 	reader   reader
 	at       int64 // offset of the last record that was read, or of its block
@@ -85,7 +86,7 @@ type Cursor struct {
 // chain of the one before, the cursor reports it as damaged, even if its checksum is right.
 func (h *History) Cursor(first log.Revision) (*Cursor, error) {
 	if oldest := h.First(); first < oldest {
-		return nil, compacted(first, oldest)
+		return nil, h.compacted(first, oldest)
 	}
 	return &Cursor{h: h, revision: first}, nil
 }
@@ -99,13 +100,43 @@ func (h *History) uncheckedCursor(first log.Revision) (*Cursor, error) {
 	return c, err
 }
 
-func compacted(revision, oldest log.Revision) error {
+func (h *History) compacted(revision, oldest log.Revision) error {
+	if err := h.notFetched(revision); errors.Is(err, log.ErrCompacted) {
+		return err
+	} else if err != nil {
+		return errors.Join(err, log.ErrCompacted)
+	}
 	return fmt.Errorf("revision %d (the oldest kept is %d): %w", revision, oldest, log.ErrCompacted)
 }
 
 // Next returns the next record. Its Event is valid until the next call. io.EOF means that
 // there is none yet. After an Append, Next can continue.
 func (c *Cursor) Next() (log.Record, error) {
+	for {
+		r, err := c.next()
+		if err == nil || !errors.Is(err, log.ErrCorrupt) {
+			return r, err
+		}
+		if awaited := c.h.notFetched(c.revision); awaited != nil {
+			return r, awaited
+		}
+		if !c.outdated() {
+			return r, err
+		}
+		if err := c.Close(); err != nil {
+			return r, err
+		}
+	}
+}
+
+// outdated reports whether the next record is in another segment than the last read assumed. Insert causes that.
+func (c *Cursor) outdated() bool {
+	seg, _, _ := c.h.segmentOf(c.revision)
+	return seg != nil && seg != c.listed
+}
+
+// next is Next without regard to gaps that are being filled.
+func (c *Cursor) next() (log.Record, error) {
 	if c.revision >= c.until {
 		if err := c.advance(); err != nil {
 			return log.Record{}, err
@@ -155,10 +186,11 @@ func (c *Cursor) leftOut(r *log.Record) error {
 func (c *Cursor) advance() error {
 	for {
 		seg, next, end := c.h.segmentOf(c.revision)
-		switch {
-		case seg == nil && c.revision < c.h.First():
-			return compacted(c.revision, c.h.First())
+		switch c.listed = seg; {
 		case seg == nil:
+			if oldest := c.h.First(); c.revision < oldest { // it was deleted meanwhile
+				return c.h.compacted(c.revision, oldest)
+			}
 			return io.EOF
 		case seg.unreadable != nil:
 			return seg.unreadable
@@ -174,9 +206,6 @@ func (c *Cursor) advance() error {
 		case err == nil:
 			return nil
 		case again != seg: // it was packed or deleted meanwhile
-			if oldest := c.h.First(); c.revision < oldest {
-				return compacted(c.revision, oldest)
-			}
 		case errors.Is(err, fs.ErrNotExist):
 			return seg.corrupt(0, c.revision, "the segment is missing")
 		default:

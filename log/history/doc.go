@@ -44,6 +44,7 @@
 // The file anchors also contains the chain value before each segment. So a segment of
 // another log is recognized, even if its neighbours are lost. Damaged records cannot be
 // read (Lost), but all others can. Records that Raft's log still has are restored (Heal).
+// Records that other nodes may have are not lost, but Awaited, until Insert adds them.
 // The file floor contains the revision with which the history begins, so that missing
 // segments at the beginning are noticed.
 //

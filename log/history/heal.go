@@ -169,9 +169,14 @@ func keepDamagedFile(path string) error {
 func (h *History) removeLost(healed []Lost) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+	h.lost = without(h.lost, healed)
+}
+
+// without returns the parts of lost that are not in healed.
+func without(lost, healed []Lost) []Lost {
 	for _, f := range healed {
 		var rest []Lost
-		for _, l := range h.lost {
+		for _, l := range lost {
 			if f.Last < l.First || f.First > l.Last {
 				rest = append(rest, l)
 				continue
@@ -183,6 +188,7 @@ func (h *History) removeLost(healed []Lost) {
 				rest = append(rest, Lost{f.Last + 1, l.Last, l.Err})
 			}
 		}
-		h.lost = rest
+		lost = rest
 	}
+	return lost
 }

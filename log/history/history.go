@@ -40,7 +40,9 @@ type History struct {
 	segments    []*segment     // sorted by revision; only the last one is written to
 	chain       log.Hash       // chain value of the last record
 	checkpoints []log.Revision // sorted
-	lost        []Lost         // sorted
+	lost        []Lost         // sorted; also those that are awaited
+	inserted    []Lost         // what Insert has added since the last Check began
+	expect      expectation
 
 	// syncing must be held to make the last segment durable or to replace it.
 	syncing  sync.Mutex

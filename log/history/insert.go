@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
@@ -46,10 +45,7 @@ func (h *History) Insert(first, last log.Revision, before log.Hash, read func(ad
 		if err := p.close(); err != nil {
 			return err
 		}
-		if err := keepDamagedFile(seg.path); !errors.Is(err, fs.ErrNotExist) {
-			return err
-		}
-		return nil
+		return h.keepIfDamaged(first, before)
 	})
 	if err != nil {
 		return fmt.Errorf("history %s: revisions %d to %d: %w", h.dir, first, last, err)
@@ -60,12 +56,28 @@ func (h *History) Insert(first, last log.Revision, before log.Hash, read func(ad
 // Gap returns the newest range of lost revisions that Insert accepts, but none before
 // oldest.
 func (h *History) Gap(oldest log.Revision) (first, last log.Revision, ok bool) {
-	for _, l := range slices.Backward(h.Lost()) {
-		if _, ok := h.segmentFrom(l.Last + 1); ok && l.Last >= oldest {
-			return max(l.First, oldest), l.Last, true
-		}
+	if gaps := h.Gaps(); len(gaps) > 0 && gaps[0].Last >= oldest {
+		return max(gaps[0].First, oldest), gaps[0].Last, true
 	}
 	return 0, 0, false
+}
+
+// Gaps returns the ranges that Insert accepts for the lost and awaited revisions, the newest first. A range lies within
+// one sealed segment, and goes to its end, also if only records in its middle are damaged.
+func (h *History) Gaps() (gaps []Lost) {
+	h.mu.RLock()
+	defer h.mu.RUnlock()
+	for _, l := range slices.Backward(h.lost) {
+		i := slices.IndexFunc(h.segments, func(s *segment) bool { return s.first > l.Last })
+		if i < 0 || h.segments[i].unreadable != nil {
+			continue
+		}
+		if l.Last = h.segments[i].first - 1; i > 0 {
+			l.First = max(l.First, h.segments[i-1].first)
+		}
+		gaps = append(gaps, l)
+	}
+	return gaps
 }
 
 // segmentFrom returns the segment that begins with a revision.
@@ -102,9 +114,9 @@ func (h *History) addInserted(seg *segment) error {
 		b := segments[at-1]
 		segments[at-1] = &segment{path: b.path, header: b.header, next: seg.first, unreadable: b.unreadable}
 	}
-	h.segments = segments
+	added := Lost{First: seg.first, Last: seg.next - 1}
+	h.segments, h.lost, h.inserted = segments, without(h.lost, []Lost{added}), append(h.inserted, added)
 	h.mu.Unlock()
-	h.removeLost([]Lost{{First: seg.first, Last: seg.next - 1}})
 	if at > 0 || h.floor <= seg.first {
 		return nil
 	}

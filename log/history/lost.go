@@ -21,11 +21,11 @@ type Lost struct {
 }
 
 // Lost returns the ranges that are known to be lost, sorted. Open and the last Check have
-// found them. Reading any of these records fails.
+// found them. Reading any of these records fails. Those that are Awaited are not lost.
 func (h *History) Lost() []Lost {
 	h.mu.RLock()
 	defer h.mu.RUnlock()
-	return slices.Clone(h.lost)
+	return slices.DeleteFunc(slices.Clone(h.lost), h.awaitedLocked)
 }
 
 // addLost records a lost range.
@@ -33,11 +33,21 @@ func (h *History) addLost(first, last log.Revision, err error) {
 	if first > last {
 		return
 	}
-	h.logger.Error("a part of the history is lost; the rest can still be read", "first", first, "last", last, "error", err)
+	l := Lost{first, last, err}
 	h.mu.Lock()
-	defer h.mu.Unlock()
-	h.lost = append(h.lost, Lost{first, last, err})
+	h.lost = append(h.lost, l)
 	slices.SortFunc(h.lost, byFirst)
+	awaited := h.awaitedLocked(l)
+	h.mu.Unlock()
+	if awaited {
+		h.logger.Info("the history lacks records, which this node will fetch from others", "first", first, "last", last)
+	} else {
+		h.logLost(l)
+	}
+}
+
+func (h *History) logLost(l Lost) {
+	h.logger.Error("a part of the history is lost; the rest can still be read", "first", l.First, "last", l.Last, "error", l.Err)
 }
 
 func byFirst(a, b Lost) int { return cmp.Compare(a.First, b.First) }
@@ -116,7 +126,7 @@ func (h *History) sealUnchanged(f *os.File, seg *segment, chain log.Hash) error 
 }
 
 // Skip continues the history after a revision with the given chain value, although the
-// records before it are missing. They count as lost.
+// records before it are missing. They count as lost, unless they are awaited (AwaitGaps).
 func (h *History) Skip(to log.Revision, chain log.Hash) error {
 	h.appending.Lock()
 	defer h.appending.Unlock()
@@ -139,7 +149,9 @@ func (h *History) Skip(to log.Revision, chain log.Hash) error {
 	if err := h.syncLocked(); err != nil {
 		return err
 	}
+	h.addLost(last+1, to, lost) // first, so that nobody sees a gap that is not listed
 	if _, err := h.createSegment(to+1, chain); err != nil {
+		h.removeLost([]Lost{{First: last + 1, Last: to}})
 		return fmt.Errorf("history %s: %w", h.dir, err)
 	}
 	h.synced = to
@@ -147,7 +159,6 @@ func (h *History) Skip(to log.Revision, chain log.Hash) error {
 	before.next = to + 1
 	h.chain = chain
 	h.mu.Unlock()
-	h.addLost(last+1, to, lost)
 	return nil
 }
 
@@ -172,7 +183,10 @@ const remedyMissing = "restore the files of the history from a copy of the direc
 // of another chain is not read any more. Appends and reads may run at the same time. The
 // error comes from ctx or the disk.
 func (h *History) Check(ctx context.Context) error {
-	last, _ := h.Last()
+	h.mu.Lock()
+	last := h.lastLocked()
+	h.inserted = nil
+	h.mu.Unlock()
 	c := checker{h: h, revision: h.First()}
 	for c.revision <= last {
 		if err := c.readSpan(ctx, last); err != nil {
@@ -190,7 +204,7 @@ func (h *History) Check(ctx context.Context) error {
 			c.lost = append(c.lost, l)
 		}
 	}
-	h.lost = c.lost
+	h.lost = without(c.lost, h.inserted)
 	return nil
 }
 
@@ -236,8 +250,10 @@ func (c *checker) readSpan(ctx context.Context, last log.Revision) error {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
-		r, err := cursor.Next()
+		r, err := cursor.next()
 		switch {
+		case errors.Is(err, log.ErrCorrupt) && cursor.outdated():
+			return nil
 		case errors.Is(err, log.ErrCorrupt):
 			c.skipLost(c.h.nextPossible(c.revision), err)
 			return nil

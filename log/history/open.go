@@ -62,6 +62,9 @@ func (h *History) open() error {
 		return err
 	}
 	if len(h.segments) > 0 && !h.readOnly {
+		if err := h.findGaps(); err != nil {
+			return err
+		}
 		// Records that the previous process left in the page cache become durable here.
 		h.synced = h.segments[0].first - 1
 		if err := h.syncLocked(); err != nil {

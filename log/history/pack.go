@@ -19,7 +19,7 @@ type Segment struct {
 	Sealed      bool // it is no longer written to
 	Packed      bool
 	Indexed     bool // it is packed, and has an index of its streams
-	Damaged     bool // it cannot be read at all
+	Damaged     bool // some or all of its records cannot be read
 }
 
 // Segments returns the segments, the oldest first.
@@ -29,6 +29,7 @@ func (h *History) Segments() ([]Segment, error) {
 	out := make([]Segment, len(segments))
 	for i, s := range segments {
 		out[i] = Segment{First: s.first, Last: s.next - 1, Sealed: i < len(segments)-1, Packed: s.version == versionPacked, Damaged: s.unreadable != nil}
+		out[i].Damaged = out[i].Damaged || slices.ContainsFunc(h.lost, func(l Lost) bool { return l.First < s.next && l.Last >= s.first })
 	}
 	h.mu.RUnlock()
 	for i, s := range segments {

@@ -105,7 +105,7 @@ func (h *History) ReadStreams(ctx context.Context, first, last log.Revision, str
 	}
 	for first <= last {
 		if oldest := h.First(); first < oldest {
-			return compacted(first, oldest)
+			return h.compacted(first, oldest)
 		}
 		seg, next, _ := h.segmentOf(first)
 		if seg == nil {

@@ -18,6 +18,11 @@ func (h *History) Verify(ctx context.Context, from log.Revision) error {
 	if lost := h.Lost(); len(lost) > 0 && from <= lost[0].Last && lost[0].Last < h.First() {
 		return lost[0].Err // the beginning is missing
 	}
+	for _, l := range h.Awaited() {
+		if from <= l.Last && errors.Is(l.Err, log.ErrCorrupt) {
+			return l.Err
+		}
+	}
 	from = max(from, h.First())
 	seg, _, _ := h.segmentOf(from)
 	if seg == nil {
