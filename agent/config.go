@@ -180,6 +180,8 @@ type Config struct {
 
 	// SnapshotThreshold is the number of events between snapshots.
 	SnapshotThreshold uint64
+	// TrailingLogs is how many entries from before a snapshot Raft keeps at most; 0: the default. Tests set it low.
+	TrailingLogs uint64
 
 	// HistoryMaxAge and HistoryMaxBytes limit the history; 0: no limit. DefaultHistoryMaxBytes does not apply
 	// to a history that an older version began.

@@ -24,7 +24,7 @@ func (n node) openFeed() *jetstream.Feed {
 	feed := jetstream.New(jetstream.Config{
 		URLs: n.JetStream, Credentials: n.JetStreamCredentials, Subject: n.JetStreamSubject, Cluster: n.Cluster, Node: n.Node,
 		File: filepath.Join(n.StateDir, "jetstream.json"), Log: n.log, Past: n.past, Leads: n.leads, Logger: n.Logger,
-		Fetching: func() bool { return !n.backfilled.Load() && len(n.peers.Voters()) > 1 },
+		Fetching: func() bool { return len(n.log.History().Awaited()) > 0 },
 	})
 	archived := n.keeper.Archived
 	n.keeper.Archived = func() log.Revision {

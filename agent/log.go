@@ -2,8 +2,8 @@ package agent
 
 import (
 	"context"
+	"iter"
 	"path/filepath"
-	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -29,7 +29,6 @@ type replica struct {
 	vocabularies *member.Vocabularies
 	past         *past.Past
 	keeper       *keeper.Keeper
-	backfilled   atomic.Bool   // a voter has the older records that other voters could give it
 	historyLimit int64         // bytes; 0: none
 	replayed     time.Duration // how long it took until the log was replayed
 }
@@ -49,7 +48,8 @@ func (m machine) openLog(ctx context.Context, network *network) (_ *replica, err
 		Dir: filepath.Join(m.StateDir, "log"), Cluster: m.Cluster, Raft: m.Timers.RaftConfig(m.id),
 		Logger: m.Logger, SnapshotThreshold: m.SnapshotThreshold, SegmentBytes: segmentSize(r.historyLimit), Observe: m.met.ObserveCommit,
 		Latest: &network.latest, Clock: r.clock.Now, ClockAhead: r.clock.Ahead, Admit: r.vocabularies.Admit,
-		Forward: member.NewForwarder(network.peers, m.Cluster, m.Node).Forward,
+		Forward: member.NewForwarder(network.peers, m.Cluster, m.Node).Forward, TrailingLogs: m.TrailingLogs,
+		Sources: m.otherVoters(network), KeepHistory: r.historyLimit == 0 && m.HistoryMaxAge == 0,
 	}); err != nil {
 		return nil, err
 	}
@@ -70,6 +70,19 @@ func (m machine) openLog(ctx context.Context, network *network) (_ *replica, err
 		return o.String(), err
 	}}))
 	return r, nil
+}
+
+// otherVoters is for [raftlog.Config].
+func (m machine) otherVoters(network *network) iter.Seq[raftlog.Source] {
+	return func(yield func(raftlog.Source) bool) {
+		for _, dial := range network.peers.LogDialers() {
+			source := stream.NewSource(stream.Config{Dial: dial, Logger: m.Logger})
+			more := yield(source)
+			if source.Close(); !more {
+				return
+			}
+		}
+	}
 }
 
 // replicate opens the log, with Raft or as a follower of the voters. Only a follower has a source.

@@ -23,7 +23,6 @@ import (
 	"github.com/varve-net/varve/cluster/stream"
 	"github.com/varve-net/varve/cluster/trust"
 	"github.com/varve-net/varve/internal/subscription"
-	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/raftlog"
 	"github.com/varve-net/varve/log/witness"
@@ -101,7 +100,6 @@ func (n node) serveAsVoter(c *membership) error {
 	n.parts.Go(c.Mesh.Run)
 	n.parts.Go(c.Rotator.Share)
 	n.parts.Go(func(ctx context.Context) { n.peers.FollowLeader(ctx, n.log) })
-	n.parts.Go(n.completeHistory)
 	n.parts.Go(func(ctx context.Context) {
 		n.log.FollowWhileStuck(ctx, func() (raftlog.Source, func()) {
 			source := stream.NewSource(stream.Config{Dial: n.peers.DialLog, Logger: n.Logger})
@@ -121,18 +119,6 @@ func (n node) serveAsVoter(c *membership) error {
 	}))
 	return nil
 }
-
-// completeHistory fetches older records from other voters, if this voter began with a snapshot.
-func (n node) completeHistory(ctx context.Context) {
-	source := stream.NewSource(stream.Config{Dial: n.peers.DialLog, Logger: n.Logger})
-	defer source.Close()
-	for n.log.Backfill(ctx, source) != nil && timing.Sleep(ctx, completeRetry) {
-	}
-	n.backfilled.Store(ctx.Err() == nil)
-}
-
-// completeRetry is the pause before other voters are asked again for older records.
-const completeRetry = 10 * time.Second
 
 // openMembership makes the parts with which this node is a member of its cluster.
 func (n node) openMembership(e *enforcer, o *observers) (*membership, error) {

@@ -135,6 +135,24 @@ func (p *Peers) DialLog(ctx context.Context) (net.Conn, error) {
 	return nil, errors.Join(errs...)
 }
 
+// LogDialers returns a function like DialLog for each other voter, in random order.
+func (p *Peers) LogDialers() (all []func(context.Context) (net.Conn, error)) {
+	for _, v := range p.Voters() {
+		if v.ID == p.self {
+			continue
+		}
+		all = append(all, func(ctx context.Context) (net.Conn, error) {
+			c, err := p.connect(ctx, port.Log, v.ID)
+			if err != nil {
+				return nil, fmt.Errorf("node %s: %w", v.Name, err)
+			}
+			return c, nil
+		})
+	}
+	rand.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
+	return all
+}
+
 // Others returns all other nodes that have an address, also those that never vote.
 func (p *Peers) Others() (all []Peer) {
 	view, open := p.state.View()

@@ -123,6 +123,9 @@ func (p *Publisher) read(ctx context.Context, q readRequest) (a *nats.Msg, whole
 	if errors.Is(err, errBatchFull) {
 		return a, false, nil
 	}
+	if errors.Is(err, log.ErrCorrupt) {
+		err = errLost
+	}
 	return a, true, err
 }
 

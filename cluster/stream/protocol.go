@@ -85,10 +85,11 @@ const (
 var (
 	errBusy = errors.New("the voter is busy with other followers")
 	errGone = errors.New("the voter does not have this state any more")
+	errLost = &log.CorruptError{What: "the voter's history lacks the record, or the one before it"}
 )
 
 // refusals has the errors with a code, so that followers can distinguish them.
-var refusals = map[string]error{"busy": errBusy, "gone": errGone, "compacted": log.ErrCompacted}
+var refusals = map[string]error{"busy": errBusy, "gone": errGone, "compacted": log.ErrCompacted, "missing": errLost}
 
 // refusal returns the answer for an error.
 func refusal(err error) *nats.Msg {

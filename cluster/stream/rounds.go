@@ -7,6 +7,7 @@ import (
 
 	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/log"
+	"github.com/varve-net/varve/log/history"
 )
 
 const (
@@ -133,11 +134,13 @@ func (p *Publisher) send(ctx context.Context, g *group, last log.Revision) error
 			return nil
 		})
 		p.batch, p.events = batch, events
-		if err != nil && !errors.Is(err, errBatchFull) {
+		lacks := errors.Is(err, history.ErrNotFetched) || errors.Is(err, log.ErrCorrupt) || errors.Is(err, log.ErrCompacted)
+		if err != nil && !lacks && !errors.Is(err, errBatchFull) {
 			return err
 		}
-		if len(batch) == 0 {
-			return &log.CorruptError{Revision: g.sent + 1, What: "the record is committed but missing from the history"}
+		if len(batch) == 0 { // as after a snapshot; the followers see the gap, and read these records from some voter
+			g.sent, g.chain = p.log.Head()
+			return nil
 		}
 		p.broadcast(g, subjectRecords, p.blocks.Encode(g.chain, batch))
 		g.sent, g.chain = batch[len(batch)-1].Revision, batch[len(batch)-1].Chain

@@ -3,6 +3,7 @@ package raftlog
 import (
 	"errors"
 	"fmt"
+	"iter"
 	"log/slog"
 	"math"
 	"time"
@@ -46,6 +47,12 @@ type Config struct {
 	// Forward sends appends to the leader if this node cannot commit them itself. Without
 	// it, they fail with log.ErrNotLeader.
 	Forward Forward
+	// Sources yields the other voters, from which the log fetches the records that its history lacks. Each is used
+	// only until the next is yielded. Without it, a follower asks its own source, and a voter needs calls of Backfill.
+	Sources iter.Seq[Source]
+	// KeepHistory says that the node has no retention. Otherwise a voter that has missed records which all others have
+	// deleted also deletes its earlier ones.
+	KeepHistory bool
 	// Logger gets the messages of this package and of Raft; optional.
 	Logger *slog.Logger
 

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/varve-net/varve/fsm"
@@ -30,12 +31,15 @@ import (
 // removed from the members (Log.Remove): a server that forgets its votes must not vote.
 func Follow(ctx context.Context, config Config, source Source) (*Log, error) {
 	config.Transport, config.Join = nil, false // so that the same Config can be used for both roles
+	if config.Sources == nil {
+		config.Sources = slices.Values([]Source{source})
+	}
 	config, err := config.withDefaults()
 	if err != nil {
 		return nil, fmt.Errorf("log: %w", err)
 	}
 	l := newLog(config)
-	w := &worker{log: l, source: source, checkpointDue: make(chan fsm.View, 1), gapFound: make(chan struct{}, 1)}
+	w := &worker{log: l, source: source, checkpointDue: make(chan fsm.View, 1)}
 	if err := w.open(ctx); err != nil {
 		l.stop(err)
 		return nil, fmt.Errorf("log %s: %w", config.Dir, errors.Join(wrapDiskError(err), l.release()))
@@ -58,7 +62,6 @@ type worker struct {
 	storeErr      error         // after this error nothing more is stored
 	events, bytes uint64        // applied since the last checkpoint
 	checkpointDue chan fsm.View // views for which a checkpoint is due
-	gapFound      chan struct{} // capacity 1: the history lacks records again
 }
 
 // followRetry is how long a worker waits after an error of its source.
@@ -177,18 +180,24 @@ func (w *worker) installFirstState(state *fsm.State) error {
 // start follows the source until the log is closed or fails.
 func (w *worker) start() {
 	l := w.log
-	ctx, cancel := context.WithCancel(context.Background())
-	l.background.Go(func() {
-		<-l.stopped
-		cancel()
-	})
+	ctx := l.untilStopped()
 	l.background.Go(func() { w.followAndFlush(ctx) })
-	l.background.Go(func() { w.backfillLoop(ctx) })
+	l.background.Go(l.backfillLoop)
 	l.background.Go(func() { w.writeCheckpoints(ctx) })
 	if l.config.Forward != nil {
 		l.background.Go(l.forwardAll)
 	}
 	go l.forwardOrReject()
+}
+
+// untilStopped returns a context that ends when the log stops.
+func (l *Log) untilStopped() context.Context {
+	ctx, cancel := context.WithCancel(context.Background())
+	l.background.Go(func() {
+		<-l.stopped
+		cancel()
+	})
+	return ctx
 }
 
 // forwardOrReject passes all appends to Forward. Without Forward, it rejects them.

@@ -155,10 +155,7 @@ func (w *worker) appendHistory(before log.Revision, chain log.Hash, records []lo
 	if err == nil && last < before {
 		if err = l.history.Skip(before, chain); err == nil {
 			w.events = l.config.SnapshotThreshold // write a checkpoint, because no replay can cross the gap
-			select {
-			case w.gapFound <- struct{}{}:
-			default:
-			}
+			l.backfill.due.wake()
 		}
 	}
 	if err == nil {

@@ -6,8 +6,10 @@ import (
 	"io"
 	stdlog "log"
 	"log/slog"
+	"slices"
 
 	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/raft"
 )
 
 // logger is the only adapter from hclog to slog. Raft's information messages (its changes
@@ -43,6 +45,9 @@ func level(l hclog.Level) slog.Level {
 }
 
 func (l *logger) Log(at hclog.Level, msg string, args ...any) {
+	if at == hclog.Error && slices.Contains(args, any(raft.ErrLogNotFound)) {
+		at = hclog.Info // that is how a leader finds that it must send a snapshot
+	}
 	if at == hclog.Off || !l.enabled(at) {
 		return
 	}

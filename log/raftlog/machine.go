@@ -173,6 +173,9 @@ func (m *machine) compare(replayed *log.Record) (err error) {
 		}
 	}
 	kept, err := m.replay.Next()
+	if errors.Is(err, log.ErrCompacted) {
+		return m.endReplay() // retention has just deleted it
+	}
 	if errors.Is(err, log.ErrCorrupt) {
 		m.keepMissed(replayed)
 		return m.endReplay()
@@ -199,7 +202,11 @@ func (l *Log) heal() {
 	if l.machine.missed = nil; len(missed) == 0 {
 		return
 	}
-	err := l.CheckSpace()
+	err := errors.New("records are being fetched from another voter") // perhaps into the same file
+	if l.backfill.mu.TryLock() {
+		defer l.backfill.mu.Unlock()
+		err = l.CheckSpace()
+	}
 	if err == nil {
 		var healed []history.Lost
 		healed, err = l.history.Heal(missed)
@@ -265,6 +272,10 @@ func (m *machine) restore(r io.Reader) error {
 	} else if err = m.log.matchHistory(view); err == nil {
 		err = m.log.checkpointAfterGap(view)
 	}
+	if sent {
+		m.log.backfill.installed.Store(uint64(view.Revision()))
+		defer m.log.backfill.due.wake()
+	}
 	if err != nil {
 		return err
 	}
@@ -305,12 +316,15 @@ func (l *Log) matchHistory(view fsm.View) error {
 // checkpointAfterGap writes a checkpoint of a state after lost records, because no replay
 // can cross the gap. If the disk is full, the maintenance of the history does it later.
 func (l *Log) checkpointAfterGap(view fsm.View) error {
-	lost := l.history.Lost()
-	if len(lost) == 0 || lost[len(lost)-1].Last > view.Revision() {
+	var missing log.Revision
+	for _, r := range append(l.history.Awaited(), l.history.Lost()...) {
+		missing = max(missing, r.Last)
+	}
+	if missing == 0 || missing > view.Revision() {
 		return nil
 	}
 	for _, at := range l.history.Checkpoints() {
-		if at >= lost[len(lost)-1].Last {
+		if at >= missing {
 			return nil
 		}
 	}

@@ -60,7 +60,6 @@ type Log struct {
 	yielded     time.Time     // when this server last gave up the leadership; only the proposer uses it
 	publishMu   sync.Mutex    // held while view and feed change together
 	observeMu   sync.Mutex    // makes the calls of config.Observe one at a time
-	backfillMu  sync.Mutex    // held by Backfill
 	leadership  signal        // wakes when the leader changes, or there is none any more
 	watcherDone chan struct{} // closed when first the proposer and then the watcher have ended
 	clockLate   bool          // the last result of the watcher
@@ -82,6 +81,9 @@ type Log struct {
 	appending atomic.Pointer[time.Time] // since when records are being appended to the history; or nil
 	bypassed  atomic.Pointer[bypass]    // see LeaderAnswered
 	disk      offload.Queue             // a worker's writes to the history
+
+	older    olderMark
+	backfill backfiller
 }
 
 var (
@@ -108,6 +110,9 @@ func Open(ctx context.Context, config Config) (*Log, error) {
 		return nil, fmt.Errorf("log %s: %w", config.Dir, errors.Join(wrapDiskError(err), l.release()))
 	}
 	config.Latest.log.Store(l)
+	if config.Sources != nil {
+		l.background.Go(l.backfillLoop)
+	}
 	return l, nil
 }
 
@@ -169,6 +174,10 @@ func (l *Log) openHistory() (err error) {
 		return err
 	}
 	l.history, err = history.OpenSized(filepath.Join(l.config.Dir, historyDir), l.config.SegmentBytes, l.config.Logger)
+	if err == nil && l.config.Sources != nil {
+		l.history.AwaitGaps(0)
+		l.history.AwaitOlder(l.olderMissing())
+	}
 	return err
 }
 

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -55,7 +56,7 @@ func (l *Log) Read(ctx context.Context, first, last log.Revision, fn func(log.Re
 	var buf [1]log.Record
 	for next := max(first, stored+1); next <= last; next++ {
 		if n, _, _ := l.feed.from(next, buf[:]); n == 0 {
-			return fmt.Errorf("revision %d: this node could not store it yet; `varve status` says why, and other nodes have it", next)
+			return notStoredError(next)
 		}
 		if err := fn(buf[0]); err != nil {
 			return err
@@ -63,6 +64,15 @@ func (l *Log) Read(ctx context.Context, first, last log.Revision, fn func(log.Re
 	}
 	return nil
 }
+
+// notStoredError is the error for a committed revision after the end of the history.
+type notStoredError log.Revision
+
+func (e notStoredError) Error() string {
+	return fmt.Sprintf("revision %d: this node could not store it yet; `varve status` says why, and other nodes have it", uint64(e))
+}
+
+func (notStoredError) Unwrap() error { return history.ErrNotFetched }
 
 // ReadRecent is Read for records that were committed a moment ago. It takes them from memory
 // if they are still there.
@@ -119,8 +129,31 @@ func (l *Log) Snapshot(ctx context.Context) error {
 const subscribeBatch = 256
 
 // Subscribe implements log.Reader. It returns log.ErrCompacted if the next revision is no
-// longer kept, and the error of Err if the log stops.
+// longer kept, and the error of Err if the log stops. It waits for records that the node is still fetching.
 func (l *Log) Subscribe(ctx context.Context, after log.Revision, fn func(log.Record) error) error {
+	for {
+		var failed error
+		err := l.subscribe(ctx, after, func(r log.Record) error {
+			after, failed = r.Revision, fn(r)
+			return failed
+		})
+		if failed != nil || !errors.Is(err, history.ErrNotFetched) {
+			return err
+		}
+		select {
+		case <-time.After(fetchedEvery):
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-l.stopped:
+			return l.Err()
+		}
+	}
+}
+
+// fetchedEvery is how often a subscriber looks whether its next record has been fetched.
+const fetchedEvery = 200 * time.Millisecond
+
+func (l *Log) subscribe(ctx context.Context, after log.Revision, fn func(log.Record) error) error {
 	buf := make([]log.Record, subscribeBatch)
 	next := after + 1
 	var cursor *history.Cursor
@@ -168,7 +201,7 @@ func (l *Log) Subscribe(ctx context.Context, after log.Revision, fn func(log.Rec
 				}
 				r, err := cursor.Next()
 				if errors.Is(err, io.EOF) {
-					return &log.CorruptError{Revision: next, What: "the record is committed but missing from the history"}
+					return notStoredError(next)
 				}
 				if err != nil {
 					return err

@@ -189,6 +189,8 @@ func (f *agentFlags) sizeFlags(cmd *cobra.Command, cfg *agent.Config) {
 func (f *agentFlags) recordFlags(cmd *cobra.Command, cfg *agent.Config) {
 	flags := cmd.Flags()
 	flags.Uint64Var(&cfg.SnapshotThreshold, "snapshot-threshold", agent.DefaultSnapshotThreshold, "events between two snapshots of the state; the agent's start replays the events after the last one")
+	flags.Uint64Var(&cfg.TrailingLogs, "raft-trailing-logs", 0, "for tests: how many entries from before a snapshot Raft keeps at most (0: 65536)")
+	_ = flags.MarkHidden("raft-trailing-logs")
 	flags.Int64Var(&cfg.FlowStoreMaxBytes, "flow-store-max-bytes", flows.DefaultMaxBytes, "largest size of the flow record that varve observe reads, in bytes (0: record no flows)")
 	flags.DurationVar(&cfg.FlowStoreMaxAge, "flow-store-max-age", flows.DefaultMaxAge, "how long recorded flows are kept")
 	flags.StringArrayVar(&cfg.HubbleMetrics, "hubble-metrics", nil, "metrics of flows, separated by spaces or repeated: drop, flow, dns or httpV2, with options as in drop:labelsContext=source_namespace (default none)")

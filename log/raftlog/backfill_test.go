@@ -1,0 +1,242 @@
+package raftlog
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"slices"
+	"sync/atomic"
+	"testing"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/testwait"
+	"github.com/varve-net/varve/log"
+	"github.com/varve-net/varve/log/history"
+)
+
+// peer is a voter that has the records of a puppet.
+type peer struct {
+	Source
+	leader  *puppet
+	lacks   [2]log.Revision // from and to
+	deleted log.Revision    // its retention has deleted the records up to here
+	down    atomic.Bool
+}
+
+func (p *peer) Oldest(context.Context) (io.ReadCloser, error) {
+	return written(p.leader.state(uint64(p.deleted) + 1)), nil
+}
+
+func (p *peer) Read(_ context.Context, first, last log.Revision, fn func(log.Record) error) error {
+	for _, r := range p.leader.records()[first-1 : last] {
+		switch {
+		case p.down.Load():
+			return errNobody
+		case r.Revision <= p.deleted:
+			return log.ErrCompacted
+		case r.Revision >= p.lacks[0] && r.Revision <= p.lacks[1]:
+			return &log.CorruptError{Revision: r.Revision, What: "the peer lacks it too"}
+		}
+		if err := fn(r); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// records returns the records of all entries.
+func (p *puppet) records() (all []log.Record) {
+	s := fsm.New(testCluster)
+	for _, e := range p.log[1:] {
+		events, _, err := log.DecodeBatch(e.Data)
+		if err != nil {
+			panic(err)
+		}
+		r, _, err := s.Apply(events[0])
+		if err != nil {
+			panic(err)
+		}
+		all = append(all, r)
+	}
+	return all
+}
+
+// errorCounter counts the messages of the level Error.
+type errorCounter struct{ atomic.Int32 }
+
+func (c *errorCounter) Write(b []byte) (int, error) {
+	c.Add(1)
+	return len(b), nil
+}
+
+func (c *errorCounter) logger() *slog.Logger {
+	return slog.New(slog.NewTextHandler(c, &slog.HandlerOptions{Level: slog.LevelError}))
+}
+
+// voterWith returns a puppet with 100 records, whose voter has the first of them and fetches from peers.
+func voterWith(t *testing.T, records uint64, peers ...*peer) (*puppet, *errorCounter) {
+	t.Helper()
+	p, errs := newPuppet(t), new(errorCounter)
+	p.write(1, 1, 101)
+	if records > 0 {
+		all := p.log
+		p.log = all[:records+1]
+		p.send(1, 0, records+1)
+		p.checkState(records + 1)
+		p.log = all
+	}
+	p.to.config.Logger = errs.logger()
+	p.restartWith(peers...)
+	return p, errs
+}
+
+func (p *puppet) restartWith(peers ...*peer) {
+	closeLog(p.t, p.to.log)
+	var sources []Source
+	for _, s := range peers {
+		s.leader, sources = p, append(sources, s)
+	}
+	if len(sources) > 0 {
+		p.to.config.Sources = slices.Values(sources)
+	}
+	p.start()
+}
+
+// catchUp sends a snapshot of 90 records, and the rest as entries.
+func (p *puppet) catchUp() {
+	p.t.Helper()
+	if err := p.install(1, 91); err != nil {
+		p.t.Fatal(err)
+	}
+	p.send(1, 91, 101)
+	p.checkState(101)
+}
+
+// settled waits until the voter awaits no record, and describes its history.
+func (p *puppet) settled() string {
+	p.t.Helper()
+	h := p.to.log.History()
+	testwait.True(p.t, "no awaited record", func() bool { return len(h.Awaited()) == 0 })
+	text := fmt.Sprint("from ", h.First())
+	for _, l := range h.Lost() {
+		text += fmt.Sprintf(", lost %d to %d", l.First, l.Last)
+	}
+	if err := h.Verify(p.t.Context(), 1); (err != nil) != (len(h.Lost()) > 0) {
+		p.t.Errorf("%s, but verify says %v", text, err)
+	}
+	return text
+}
+
+func TestAVoterFillsTheGapOfASnapshot(t *testing.T) {
+	t.Parallel()
+	type lacks = [2]log.Revision
+	for name, tt := range map[string]struct {
+		had    uint64
+		peers  []*peer
+		keep   bool
+		want   string
+		errors int32
+	}{
+		"one has all":              {had: 10, peers: []*peer{{}}, want: "from 1"},
+		"the first has the gap":    {had: 10, peers: []*peer{{lacks: lacks{11, 90}}, {}}, want: "from 1"},
+		"each has a part":          {had: 10, peers: []*peer{{lacks: lacks{70, 80}}, {lacks: lacks{20, 40}}}, want: "from 1"},
+		"the first has deleted it": {had: 10, peers: []*peer{{deleted: 50}, {}}, want: "from 1"},
+		"nobody has a part":        {had: 10, peers: []*peer{{lacks: lacks{11, 50}}, {lacks: lacks{11, 60}}}, want: "from 1, lost 11 to 51", errors: 1},
+		"all have deleted a part":  {had: 10, peers: []*peer{{deleted: 60}, {deleted: 50}}, want: "from 51"},
+		"and it keeps everything":  {had: 10, peers: []*peer{{deleted: 50}}, keep: true, want: "from 1, lost 11 to 50", errors: 1},
+		"a new voter":              {peers: []*peer{{}}, want: "from 1"},
+		"and the first is new too": {peers: []*peer{{deleted: 95}, {}}, want: "from 1"},
+		"a new voter, retention":   {peers: []*peer{{deleted: 50}}, want: "from 51"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			p, errs := voterWith(t, tt.had, tt.peers...)
+			if tt.keep {
+				p.to.config.KeepHistory = true
+				p.restartWith()
+			}
+			p.catchUp()
+			got := p.settled()
+			closeLog(t, p.to.log)
+			if got != tt.want || errs.Load() != tt.errors {
+				t.Errorf("%s, with %d errors in the log; want %s, with %d", got, errs.Load(), tt.want, tt.errors)
+			}
+		})
+	}
+}
+
+// Without Sources, the voter leaves the gap as older versions did.
+func TestAGapIsFilledAfterARestart(t *testing.T) {
+	t.Parallel()
+	p, _ := voterWith(t, 10)
+	p.catchUp()
+	p.restartWith(&peer{})
+	if got := p.settled(); got != "from 1" {
+		t.Error(got)
+	}
+}
+
+func TestReadersWaitForAVoterThatIsDown(t *testing.T) {
+	t.Parallel()
+	for _, had := range []uint64{0, 10} {
+		has := new(peer)
+		has.down.Store(true)
+		p, _ := voterWith(t, had, &peer{lacks: [2]log.Revision{1, 90}}, has)
+		p.catchUp()
+		l := p.to.log
+		if _, err := l.backfillFrom(t.Context(), l.config.Sources); !errors.Is(err, errNobody) {
+			t.Fatal(err)
+		}
+		if _, err := l.History().Record(t.Context(), 50); !errors.Is(err, history.ErrNotFetched) || l.HistoryLost() > 0 {
+			t.Errorf("%v, and %d revisions count as lost", err, l.HistoryLost())
+		}
+		go has.down.Store(false)
+		next := log.Revision(1)
+		err := l.Subscribe(t.Context(), 0, func(r log.Record) error {
+			if r.Revision != next || next == 100 {
+				return io.EOF
+			}
+			next++
+			return nil
+		})
+		if next != 100 {
+			t.Errorf("the subscription ended before revision %d: %v", next, err)
+		}
+	}
+}
+
+// The worker's first round of fetching is over when it takes the state.
+func TestAWorkerFetchesOlderRecordsAfterALaterState(t *testing.T) {
+	t.Parallel()
+	voter := open(t, testConfig(t.TempDir()))
+	worker := follow(t, workerConfig(t.TempDir()), direct{voter})
+	checkHistory(t, worker, voter, 1)
+	closeLog(t, worker)
+	fill(t, voter, "a", 30)
+	c := worker.config
+	c.Sources = slices.Values([]Source{direct{voter}})
+	worker = follow(t, c, onlyState{direct: direct{voter}})
+	sameLog(t, worker, voter)
+	testwait.True(t, "the older records", func() bool { return worker.First() == 1 })
+}
+
+// onlyState is a voter that has just joined.
+type onlyState struct{ direct }
+
+func (onlyState) Read(context.Context, log.Revision, log.Revision, func(log.Record) error) error {
+	return log.ErrCompacted
+}
+
+func TestALeaderThatSendsASnapshotLogsNoError(t *testing.T) {
+	errs := new(errorCounter)
+	l := newLogger(errs.logger())
+	l.Error("failed to get log", "index", 7, "error", raft.ErrLogNotFound)
+	l.Error("failed to get log", "index", 7, "error", io.ErrUnexpectedEOF)
+	if errs.Load() != 1 {
+		t.Errorf("%d errors, want only the second", errs.Load())
+	}
+}
