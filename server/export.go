@@ -26,15 +26,27 @@ func (s logService) Export(ctx context.Context, req *connect.Request[varvev1.Rea
 	if err != nil {
 		return err
 	}
-	first, last, err := s.span(ctx, req.Msg)
+	if err := s.awaitRevision(ctx, "first", req.Msg.First, log.Revision(req.Msg.First)); err != nil {
+		return err
+	}
+	first, last, err := s.span(ctx, req.Msg, keep)
 	if err != nil {
 		return err
 	}
 	if first > last && (last == 0 || first != last+1 || first != s.Log.First() || last != s.Past.Newest()) { // else all records are deleted
 		return invalid("there are no records from revision %d to %d", first, last)
 	}
+	var before fsm.View
+	if err := s.whenFetched(ctx, func() (err error) {
+		if before, err = s.Past.View(ctx, first-1); err != nil {
+			return pastError(ctx, fmt.Errorf("export: %w", err))
+		}
+		return nil
+	}); err != nil {
+		return err
+	}
 	out := &chunks{send: func(b []byte) error { return stream.Send(&varvev1.ExportChunk{Data: b}) }}
-	if err := s.export(ctx, out, first, last, keep); err != nil {
+	if err := s.export(ctx, out, before, last, keep); err != nil {
 		if asConnect(err) != nil {
 			return err
 		}
@@ -43,12 +55,9 @@ func (s logService) Export(ctx context.Context, req *connect.Request[varvev1.Rea
 	return out.flush()
 }
 
-// export writes records as a file, with the state before the first.
-func (s logService) export(ctx context.Context, w io.Writer, first, last log.Revision, keep subscription.Filter) error {
-	before, err := s.Past.View(ctx, first-1)
-	if err != nil {
-		return err
-	}
+// export writes a state and the records after it as a file.
+func (s logService) export(ctx context.Context, w io.Writer, before fsm.View, last log.Revision, keep subscription.Filter) error {
+	first := before.Revision() + 1
 	if first > last {
 		return s.writeState(w, before)
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
@@ -118,66 +119,13 @@ func fieldError(i int, err error) error {
 	return out
 }
 
-func (s logService) Read(ctx context.Context, req *connect.Request[varvev1.ReadRequest], stream *connect.ServerStream[varvev1.Record]) error {
-	keep, err := newFilter(req.Msg.Filter)
-	if err != nil {
-		return err
-	}
-	first, last, err := s.span(ctx, req.Msg)
-	if err != nil || first > last {
-		return err
-	}
-	send := func(r log.Record) error {
-		m, err := keep.Keep(r)
-		if m == nil {
-			return err
-		}
-		return stream.Send(m)
-	}
-	if s.Log.History() == nil {
-		return streamError(s.Log.Read(ctx, first, last, send))
-	}
-	if streams := keep.Streams(); streams != nil {
-		return streamError(s.Log.History().ReadStreams(ctx, first, last, streams, send))
-	}
-	return streamError(s.Log.History().ReadPresent(ctx, first, last, send))
-}
-
-// span returns the first and last revision that a request asks for. If there are none, first is greater than
-// last.
-func (s logService) span(ctx context.Context, req *varvev1.ReadRequest) (first, last log.Revision, err error) {
-	first, last = log.Revision(req.First), log.Revision(req.Last)
-	head, _ := s.Log.Head()
-	if first == 0 {
-		first = s.Log.First()
-	}
-	if last == 0 || last > head {
-		last = head
-	}
-	if req.Since != "" {
-		m, err := s.moment(ctx, "since", req.Since)
-		if err != nil {
-			return 0, 0, err
-		}
-		first = max(first, m.Revision+1)
-	}
-	if req.Until != "" {
-		m, err := s.moment(ctx, "until", req.Until)
-		if err != nil {
-			return 0, 0, err
-		}
-		last = min(last, m.Revision)
-	}
-	if req.Tail > 0 {
-		first = max(s.Log.First(), last-min(last, log.Revision(req.Tail))+1)
-	}
-	return first, last, nil
-}
-
 // streamError returns errors of the client's stream unchanged, and gives all others a code.
 func streamError(err error) error {
 	if err == nil || asConnect(err) != nil {
 		return err
+	}
+	if errors.Is(err, history.ErrNotFetched) {
+		return connect.NewError(connect.CodeUnavailable, err)
 	}
 	if errors.Is(err, log.ErrCorrupt) || errors.Is(err, log.ErrUpgradeNeeded) {
 		return connect.NewError(connect.CodeDataLoss, err)
@@ -198,6 +146,12 @@ func (s logService) Verify(ctx context.Context, req *connect.Request[varvev1.Ver
 	if s.Log.History() == nil {
 		return nil, failedPrecondition("only parts of the archive were fetched; run `varve log verify`")
 	}
+	if err := s.awaitWitnessed(ctx, req.Msg.Witnesses); err != nil {
+		return nil, err
+	}
+	if err := s.whenFetched(ctx, func() error { return s.checkFetched(1, math.MaxUint64) }); err != nil {
+		return nil, err
+	}
 	began := time.Now()
 	view := s.Log.View()
 	last, chain, digest := view.Revision(), view.Chain(), view.Digest()
@@ -216,6 +170,8 @@ func (s logService) Verify(ctx context.Context, req *connect.Request[varvev1.Ver
 	switch {
 	case ctx.Err() != nil:
 		return nil, appendError(ctx.Err())
+	case errors.Is(err, history.ErrNotFetched):
+		return nil, streamError(err)
 	case errors.As(err, &corrupt):
 		resp.BadRevision, resp.Problem = uint64(corrupt.Revision), corrupt.What
 	case errors.Is(err, history.ErrLeftOut):

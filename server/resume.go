@@ -7,12 +7,12 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"time"
 
 	"connectrpc.com/connect"
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/log"
+	"github.com/varve-net/varve/log/witness"
 	"github.com/varve-net/varve/past"
 )
 
@@ -44,14 +44,14 @@ func (s *Server) checkResume(ctx context.Context, after log.Revision, chain []by
 	now := s.Log.View()
 	if len(chain) == 0 {
 		if now.Recovery().Epoch > 0 && after > now.Revision() && s.Members != nil { // this node may only be behind
-			soon, cancel := context.WithTimeout(ctx, time.Second)
-			_ = s.Members.Await(soon, after)
-			cancel()
-			now = s.Log.View()
-			if err := s.Members.Current(); err != nil && after > now.Revision() {
+			if err := s.Members.Current(); err != nil {
 				return connect.NewError(connect.CodeUnavailable, fmt.Errorf(
 					"after: %d, but this node has only revision %d, and cannot tell whether the later ones are lost: %w; try again, or give after_chain", after, now.Revision(), err))
 			}
+			if err := s.awaitPosition(ctx, after); err != nil {
+				return err
+			}
+			now = s.Log.View()
 		}
 		for r := range now.Rewinds() {
 			if after >= r.Revision && after <= r.Known {
@@ -84,17 +84,36 @@ func (s *Server) checkResume(ctx context.Context, after log.Revision, chain []by
 // awaitPosition lets the node catch up with a reader that comes from another one. It fails if the node cannot tell
 // whether the log has that revision.
 func (s *Server) awaitPosition(ctx context.Context, after log.Revision) error {
-	if after <= s.Log.View().Revision() || s.Members == nil {
+	return s.awaitRevision(ctx, "after", uint64(after), after)
+}
+
+// awaitRevision is awaitPosition for any field of a request. The error names the field and its value.
+func (s *Server) awaitRevision(ctx context.Context, field string, value uint64, revision log.Revision) error {
+	if head, _ := s.Log.Head(); revision <= head || s.Members == nil || s.Members.Peers == nil {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
 	defer cancel()
 	err := s.Members.catchUp(ctx)
-	if head := s.Log.View().Revision(); err != nil && after > head {
+	if err == nil { // a View is published before the head
+		err = s.Members.Await(ctx, s.Log.View().Revision())
+	}
+	if head, _ := s.Log.Head(); err != nil && revision > head {
 		return connect.NewError(connect.CodeUnavailable, fmt.Errorf(
-			"after: %d, but this node has only revision %d, and gets no later ones from a leader; try again, or at another node: %s", after, head, message(err)))
+			"%s: %d, but this node has only revision %d, and gets no later ones from a leader; try again, or at another node: %s", field, value, head, message(err)))
 	}
 	return nil
+}
+
+// awaitWitnessed is awaitPosition for signed heads. It leaves invalid ones to checkWitnesses.
+func (s *Server) awaitWitnessed(ctx context.Context, lines []string) error {
+	var newest log.Revision
+	for _, line := range lines {
+		if h, err := witness.Parse(line); err == nil && h.Cluster == s.Cluster {
+			newest = max(newest, h.Revision)
+		}
+	}
+	return s.awaitRevision(ctx, "the revision of a witness", uint64(newest), newest)
 }
 
 // adviceOnEpochs says from where a reader must read again, whose records up to a revision may be of an older epoch. It

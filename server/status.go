@@ -15,6 +15,7 @@ import (
 	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/raftlog"
 	"github.com/varve-net/varve/projections"
 )
@@ -143,10 +144,16 @@ func (s agentService) checkHistory(context.Context) (string, error) {
 		return "not checked; `varve log verify` reads the whole archive", nil
 	}
 	lost := s.Log.History().Lost()
-	if len(lost) == 0 {
-		return "complete, as far as it was checked", nil
+	message, errs := "complete, as far as it was checked", []error(nil)
+	for _, l := range s.awaited() {
+		message = fmt.Sprintf("revisions %d to %d are being fetched from other voters", l.First, l.Last)
+		if errors.Is(l.Err, log.ErrCorrupt) { // a gap; a node that has just joined lacks only the beginning
+			errs = append(errs, fmt.Errorf("%s; if this lasts, check that all voters run", message))
+		}
 	}
-	errs := make([]error, 0, maxLostNamed+1)
+	if len(lost)+len(errs) == 0 {
+		return message, nil
+	}
 	for i, l := range lost {
 		if i == maxLostNamed {
 			errs = append(errs, fmt.Errorf("and %d more; `varve log verify` names the first", len(lost)-i))

@@ -13,11 +13,16 @@ import (
 	"github.com/varve-net/varve/internal/socket"
 	"github.com/varve-net/varve/internal/subscription"
 	"github.com/varve-net/varve/log"
+	"github.com/varve-net/varve/log/history"
 )
 
 func (s logService) Subscribe(ctx context.Context, req *connect.Request[varvev1.SubscribeRequest], stream *connect.ServerStream[varvev1.Record]) error {
 	epoch := func() uint64 { return s.Log.View().Recovery().Epoch }
-	sub, err := s.subscription(ctx, req.Msg)
+	var sub subscription.Subscription
+	err := s.whenFetched(ctx, func() (err error) {
+		sub, err = s.subscription(ctx, req.Msg)
+		return err
+	})
 	if req.Msg.Marks {
 		sub.Epoch = epoch
 		stream.ResponseHeader().Set(socket.EpochHeader, strconv.FormatUint(epoch(), 10))
@@ -37,7 +42,7 @@ func (s logService) Subscribe(ctx context.Context, req *connect.Request[varvev1.
 // subscriptionError converts the error of a subscription that began after a revision.
 func (s *Server) subscriptionError(after log.Revision, err error) error {
 	switch {
-	case errors.Is(err, subscription.ErrNoLeader):
+	case errors.Is(err, subscription.ErrNoLeader), errors.Is(err, history.ErrNotFetched):
 		return connect.NewError(connect.CodeUnavailable, err)
 	case errors.Is(err, log.ErrCompacted):
 		err = fmt.Errorf("after: %d, but the oldest record in the log is %d; those between were deleted, so read them from an archive, "+
@@ -48,16 +53,24 @@ func (s *Server) subscriptionError(after log.Revision, err error) error {
 
 // subscription checks a request, and finds where it begins.
 func (s logService) subscription(ctx context.Context, req *varvev1.SubscribeRequest) (sub subscription.Subscription, err error) {
-	sub = subscription.Subscription{Log: s.Log, After: log.Revision(req.After), Lost: s.leaderLost}
+	sub = subscription.Subscription{Log: s.Log, After: log.Revision(req.After), Lost: s.leaderLost, Lacks: s.lacks}
 	if sub.Filter, err = newFilter(req.Filter); err != nil {
 		return sub, err
 	}
-	switch oldest := max(s.Log.First(), 1) - 1; {
+	head, _ := s.Log.Head()
+	switch oldest := max(s.oldest(), 1); {
+	case req.Tail != nil && *req.Tail == 0:
+		sub.After = head
 	case req.Tail != nil:
-		head, _ := s.Log.Head()
-		sub.After = max(oldest, head-min(head, log.Revision(*req.Tail)))
+		if oldest, err = s.tailStart(ctx, oldest, head, *req.Tail, sub.Filter); err != nil {
+			return sub, err
+		}
+		fallthrough
 	case sub.After == 0 && (!req.Marks || len(req.AfterChain) == 0): // a mark of the empty log is a position too
-		sub.After = oldest
+		sub.After = oldest - 1
+		if err := s.checkFetched(oldest, s.Log.First()-1); err != nil { // where the history will begin is not known yet
+			return sub, err
+		}
 	default:
 		if err := s.checkResume(ctx, sub.After, req.AfterChain); err != nil {
 			return sub, err
@@ -75,6 +88,14 @@ func (s logService) subscription(ctx context.Context, req *varvev1.SubscribeRequ
 		}
 	}
 	return sub, nil
+}
+
+// lacks returns an error if the node does not have a committed record yet.
+func (s *Server) lacks(ctx context.Context, revision log.Revision) error {
+	if err := s.Log.Read(ctx, revision, revision, func(log.Record) error { return nil }); errors.Is(err, history.ErrNotFetched) {
+		return err
+	}
+	return nil
 }
 
 // leaderLost returns an error if this node belongs to a cluster, and has lost its leader.

@@ -15,6 +15,7 @@ import (
 	"github.com/varve-net/varve/endpoint"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/log"
+	"github.com/varve-net/varve/log/history"
 	"github.com/varve-net/varve/past"
 	"github.com/varve-net/varve/projections"
 )
@@ -104,6 +105,8 @@ func pastError(ctx context.Context, err error) error {
 		return nil
 	case ctx.Err() != nil:
 		code = connect.CodeCanceled
+	case errors.Is(err, history.ErrNotFetched):
+		code = connect.CodeUnavailable
 	case errors.Is(err, past.ErrMoment), errors.Is(err, audit.ErrQuestion):
 		code = connect.CodeInvalidArgument
 	case errors.Is(err, past.ErrFuture), errors.Is(err, past.ErrClock), errors.Is(err, log.ErrCompacted):

@@ -23,6 +23,9 @@ const Stopping = "the agent stops; connect again"
 // EpochHeader has the node's epoch, in the response to a subscription with marks. Nodes that know no marks do not set it.
 const EpochHeader = "Varve-Epoch"
 
+// TailHeader is in the response to Read if its tail counts the records that match. Older nodes count all revisions.
+const TailHeader = "Varve-Tail"
+
 // NoAddress begins the message of a check while the node has no address for another container.
 const NoAddress = "no address is left"
 

@@ -16,6 +16,9 @@ import (
 // markEvery is how often a subscriber gets a mark, and how often the node asks whether it has lost its leader.
 const markEvery = 2 * time.Second
 
+// stuckMarks is for how many marks a subscriber waits for a record that the node lacks.
+const stuckMarks = 3
+
 // Log is the part of [log.Reader] that a Subscription reads.
 type Log interface {
 	Head() (log.Revision, log.Hash)
@@ -40,10 +43,13 @@ type Subscription struct {
 	Epoch func() uint64
 	// Lost is [LeaderWatch.Err]; nil if the node belongs to no cluster.
 	Lost func() error
+	// Lacks returns an error if Log.Subscribe waits for a committed record that the node does not have yet. Optional.
+	Lacks func(context.Context, log.Revision) error
 }
 
 // Run sends records until ctx ends or something fails. If the node has lost its leader, the subscriber first gets
-// all records that the node has. Then Run returns the error of Lost.
+// all records that the node has. Then Run returns the error of Lost. If the next record does not come for some seconds,
+// it returns that of Lacks.
 func (s Subscription) Run(ctx context.Context, to Sender) error {
 	r := &running{Subscription: s, to: to, revision: s.After}
 	if s.Chain != nil {
@@ -59,7 +65,7 @@ func (s Subscription) Run(ctx context.Context, to Sender) error {
 		defer cancel()
 		var err error
 		for err == nil && timing.Sleep(ctx, markEvery) {
-			err = r.tick()
+			err = r.tick(ctx)
 		}
 		ticked <- err
 	}()
@@ -82,6 +88,7 @@ type running struct {
 	chainKnown bool
 	batchEnd   log.Revision // the head when the current batch of records began
 	buffered   bool         // the Sender has messages that it has not flushed
+	stuck      int          // ticks before the head since the last record
 }
 
 // record passes on one record. Records that exist already share one Flush.
@@ -98,7 +105,7 @@ func (r *running) record(stored log.Record) error {
 		}
 		r.buffered = true
 	}
-	r.revision, r.chain, r.chainKnown = stored.Revision, stored.Chain, true
+	r.revision, r.chain, r.chainKnown, r.stuck = stored.Revision, stored.Chain, true, 0
 	if r.revision > r.batchEnd {
 		r.batchEnd, _ = r.Log.Head()
 	}
@@ -108,13 +115,17 @@ func (r *running) record(stored log.Record) error {
 	return r.flush()
 }
 
-func (r *running) tick() error {
+func (r *running) tick(ctx context.Context) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if err := r.mark(); err != nil {
 		return err
 	}
-	if head, _ := r.Log.Head(); r.Lost != nil && r.revision >= head {
+	if head, _ := r.Log.Head(); r.revision < head {
+		if r.stuck++; r.stuck >= stuckMarks && r.Lacks != nil {
+			return r.Lacks(ctx, r.revision+1)
+		}
+	} else if r.Lost != nil {
 		return r.Lost()
 	}
 	return nil

@@ -152,3 +152,23 @@ func TestOnlyALastingLossOfTheLeaderCounts(t *testing.T) {
 		}
 	})
 }
+
+// gapLog has a head, but gives no record.
+type gapLog struct{ quietLog }
+
+func (gapLog) Subscribe(ctx context.Context, _ log.Revision, _ func(log.Record) error) error {
+	<-ctx.Done()
+	return ctx.Err()
+}
+
+func TestASubscriberDoesNotWaitForEverAtAGap(t *testing.T) {
+	l := newQuietLog(t, 3)
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		s := Subscription{Log: gapLog{l}, After: 1, Lacks: func(_ context.Context, next log.Revision) error { return fmt.Errorf("lacks %d", next) }}
+		if got := fmt.Sprint(s.Run(ctx, &reader{log: l})); got != "lacks 2" {
+			t.Error(got)
+		}
+	})
+}

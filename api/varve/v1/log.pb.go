@@ -624,7 +624,7 @@ type ReadRequest struct {
 	// limit.
 	Since string `protobuf:"bytes,4,opt,name=since,proto3" json:"since,omitempty"`
 	Until string `protobuf:"bytes,5,opt,name=until,proto3" json:"until,omitempty"`
-	// Only this many of the last records; 0: all.
+	// Only this many of the last records that match the filter, within the other limits; 0: all.
 	Tail          uint64 `protobuf:"varint,6,opt,name=tail,proto3" json:"tail,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -751,7 +751,7 @@ type SubscribeRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	After  uint64                 `protobuf:"varint,1,opt,name=after,proto3" json:"after,omitempty"` // 0: from the oldest record on
 	Filter *Filter                `protobuf:"bytes,2,opt,name=filter,proto3" json:"filter,omitempty"`
-	// If set, begin this many records before the newest one instead.
+	// If set, begin with this many of the last records that match the filter instead.
 	Tail *uint64 `protobuf:"varint,3,opt,name=tail,proto3,oneof" json:"tail,omitempty"`
 	// The chain value in the record at after. The call fails if the log has another one there, because it was
 	// restored from a backup. Empty: not compared.

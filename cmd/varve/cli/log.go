@@ -13,6 +13,7 @@ import (
 
 	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/internal/socket"
 	"github.com/varve-net/varve/log"
 )
 
@@ -190,10 +191,18 @@ func lastRecords(ctx context.Context, c *api.Client, filter *varvev1.Filter, n u
 	if end = (api.Position{Revision: head, Chain: status.Msg.Chain, Epoch: status.Msg.Epoch}); head == 0 || n == 0 {
 		return end, nil
 	}
-	req := &varvev1.ReadRequest{Last: head, Filter: filter}
-	if len(filter.Kinds)+len(filter.StreamPrefixes)+len(filter.Actors) == 0 {
-		req.Tail = n
+	tail, cancel := context.WithCancel(ctx)
+	defer cancel()
+	stream, err := c.Log.Read(tail, connect.NewRequest(&varvev1.ReadRequest{Last: head, Filter: filter, Tail: n}))
+	if err != nil {
+		return end, err
 	}
+	if len(filter.Kinds)+len(filter.StreamPrefixes)+len(filter.Actors) == 0 || stream.ResponseHeader().Get(socket.TailHeader) != "" {
+		return end, receive(ctx, stream, false, fn)
+	}
+	cancel()
+	_ = stream.Close() // an older agent counts all revisions, so the matches are counted here
+	req := &varvev1.ReadRequest{Last: head, Filter: filter}
 	var last []*varvev1.Record
 	err = readLog(ctx, c, req, func(r *varvev1.Record) error {
 		if uint64(len(last)) == n {

@@ -3,6 +3,7 @@ package cli
 import (
 	"bytes"
 	"encoding/json"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -112,6 +113,19 @@ func TestTail(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+// An export with a filter lacks the other records, so even a tail without a filter must count what is there.
+func TestTailOfALogWithoutAnAgent(t *testing.T) {
+	dir, file := grownLog(t).path, filepath.Join(t.TempDir(), "some.varve")
+	const stream = "namespace/ns2"
+	succeed(t, "log", "export", "--log", dir, "--stream", stream, "-f", file)
+	want := varve(t, nil, "", "log", "read", "--log", file)
+	for _, args := range [][]string{{"--log", dir, "--stream", stream}, {"--log", file}} {
+		if got := varve(t, nil, "", append([]string{"log", "tail", "-n", "1"}, args...)...); got != want || got.stdout == "" {
+			t.Errorf("%v: got %+v, want %+v", args, got, want)
+		}
 	}
 }
 

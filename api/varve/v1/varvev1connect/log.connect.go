@@ -71,7 +71,9 @@ type LogServiceClient interface {
 	// If the stream breaks, groups without an answer may or may not have been recorded. Repeat them with the
 	// same request ids.
 	AppendStream(context.Context) *connect.BidiStreamForClient[v1.AppendStreamRequest, v1.AppendStreamResponse]
-	// Read returns the records from first to last, including both.
+	// Read returns the records from first to last, including both. If the node is behind a revision that the request
+	// names, or is still fetching some of the records from other nodes, it waits a few seconds. Then the call fails with
+	// "unavailable". So do Export, Subscribe and Verify.
 	Read(context.Context, *connect.Request[v1.ReadRequest]) (*connect.ServerStreamForClient[v1.Record], error)
 	// Export returns the records from first to last as a file, with the state before the first. The file can be
 	// verified, read and audited anywhere, without an agent. If a filter leaves out records, the file has only
@@ -241,7 +243,9 @@ type LogServiceHandler interface {
 	// If the stream breaks, groups without an answer may or may not have been recorded. Repeat them with the
 	// same request ids.
 	AppendStream(context.Context, *connect.BidiStream[v1.AppendStreamRequest, v1.AppendStreamResponse]) error
-	// Read returns the records from first to last, including both.
+	// Read returns the records from first to last, including both. If the node is behind a revision that the request
+	// names, or is still fetching some of the records from other nodes, it waits a few seconds. Then the call fails with
+	// "unavailable". So do Export, Subscribe and Verify.
 	Read(context.Context, *connect.Request[v1.ReadRequest], *connect.ServerStream[v1.Record]) error
 	// Export returns the records from first to last as a file, with the state before the first. The file can be
 	// verified, read and audited anywhere, without an agent. If a filter leaves out records, the file has only
