@@ -183,7 +183,7 @@ func (f *follower) choose(ctx context.Context) (best followedNode, _ error) {
 	newest := nodes[0]
 	if newest.epoch < f.at.Epoch {
 		err := fmt.Errorf("node %s is in epoch %d, and the cluster has gone on to epoch %d; follow another node", newest.name, newest.epoch, f.at.Epoch)
-		if silent == nil {
+		if silent == nil && newest.staysInItsEpoch(ctx, f.at) {
 			return best, cannotContinue(ErrOtherLog, err)
 		}
 		return best, err
@@ -210,8 +210,11 @@ func (f *follower) read(ctx context.Context, from followedNode, cancel context.C
 		}
 	})
 	defer silence.Stop()
-	req := &varvev1.SubscribeRequest{After: f.at.Revision, AfterChain: f.at.Chain, Filter: f.Filter, Marks: from.marks}
-	stream, err := from.client.Log.Subscribe(ctx, connect.NewRequest(req))
+	req := connect.NewRequest(&varvev1.SubscribeRequest{After: f.at.Revision, AfterChain: f.at.Chain, Filter: f.Filter, Marks: from.marks})
+	if !from.marks && from.head < f.at.Revision { // it would take the position for another log, also if it is only behind
+		req.Header().Set(LinearizableHeader, "true")
+	}
+	stream, err := from.client.Log.Subscribe(ctx, req)
 	if err != nil {
 		return err
 	}

@@ -76,6 +76,31 @@ func askNodes(ctx context.Context, servers []*Client, late time.Duration) (nodes
 	return slices.DeleteFunc(nodes, func(n followedNode) bool { return n.client == nil }), errors.Join(errs...)
 }
 
+// staysInItsEpoch reports whether a node of an older epoch than a position is not only behind: it has another record at
+// the position, or it is still in that epoch when it has all records of its leader.
+func (n followedNode) staysInItsEpoch(ctx context.Context, at Position) bool {
+	ctx, cancel := context.WithTimeout(ctx, followSilence)
+	defer cancel()
+	if n.head >= at.Revision && len(at.Chain) > 0 && n.marks {
+		stream, err := n.client.Log.Subscribe(ctx, connect.NewRequest(&varvev1.SubscribeRequest{After: at.Revision, AfterChain: at.Chain, Marks: true}))
+		if err == nil {
+			stream.Receive()
+			err = stream.Err()
+			defer func() { cancel(); _ = stream.Close() }()
+		}
+		if connect.CodeOf(err) == connect.CodeFailedPrecondition {
+			return true
+		}
+	}
+	req := connect.NewRequest(&varvev1.StatusRequest{})
+	req.Header().Set(LinearizableHeader, "true")
+	status, err := n.client.Agent.Status(ctx, req)
+	if err != nil {
+		return connect.CodeOf(err) == connect.CodeFailedPrecondition // it belongs to no cluster, so it is never behind
+	}
+	return status.Msg.Epoch < at.Epoch
+}
+
 // awaitBetter returns why Follow should leave the node: another has a newer epoch, or records that this one has not
 // got after followCompare. A node that sends no marks must also keep answering.
 func (n followedNode) awaitBetter(ctx context.Context, servers []*Client) error {

@@ -48,6 +48,7 @@ type logNode struct {
 	epoch   uint64
 	deleted uint64        // so many records are gone
 	old     bool          // it knows no marks
+	cutOff  bool          // it has no leader
 	starts  time.Duration // it is down until then
 	// After it has sent the revision failsAt, it refuses all calls with failure. Without one, it is silent.
 	failsAt uint64
@@ -72,6 +73,8 @@ func (n *logNode) Subscribe(ctx context.Context, req *connect.Request[varvev1.Su
 		stream.ResponseHeader().Set(socket.EpochHeader, fmt.Sprint(n.epoch))
 	}
 	switch {
+	case n.cutOff && (req.Header().Get(api.LinearizableHeader) != "" || marks && after > head):
+		return connect.NewError(connect.CodeUnavailable, errors.New("no leader"))
 	case req.Msg.Tail != nil:
 		after = head
 	case after > head || after > 0 && !cmp.Equal(n.records[after-1].Chain, req.Msg.AfterChain):
@@ -96,7 +99,10 @@ func (n *logNode) Subscribe(ctx context.Context, req *connect.Request[varvev1.Su
 	return err
 }
 
-func (n *logNode) status(ctx context.Context, _ *connect.Request[varvev1.StatusRequest]) (*connect.Response[varvev1.StatusResponse], error) {
+func (n *logNode) status(ctx context.Context, req *connect.Request[varvev1.StatusRequest]) (*connect.Response[varvev1.StatusResponse], error) {
+	if n.cutOff && req.Header().Get(api.LinearizableHeader) != "" {
+		return nil, connect.NewError(connect.CodeUnavailable, errors.New("no leader"))
+	}
 	if n.failed.Load() {
 		return nil, n.fail(ctx)
 	}
@@ -148,6 +154,7 @@ func (n *logNode) serve(t *testing.T) *api.Client {
 func TestFollow(t *testing.T) {
 	whole, other := chained("abcde"), chained("abxyz")
 	after3 := api.Position{Revision: 3, Chain: whole[2].Chain}
+	after3InEpoch := api.Position{Revision: 3, Chain: whole[2].Chain, Epoch: 1}
 	changed := func(change func(*varvev1.Record)) []*varvev1.Record {
 		records := chained("abcde")
 		change(records[2])
@@ -183,6 +190,12 @@ func TestFollow(t *testing.T) {
 		"a new epoch lacks some":   {nodes: []*logNode{{records: whole}, {records: other, epoch: 1}, {starts: never}}, from: after3, err: api.ErrNewEpoch},
 		"a new epoch has all":      {nodes: []*logNode{{records: whole, epoch: 1}}, from: after3, got: "de", saved: 5},
 		"an older epoch":           {nodes: []*logNode{{records: whole}}, from: api.Position{Epoch: 1}, err: api.ErrOtherLog},
+		"the only node is behind":  {nodes: []*logNode{{records: whole[:2], cutOff: true}}, from: after3},
+		"it is old and behind":     {nodes: []*logNode{{records: whole[:2], cutOff: true, old: true}}, from: after3},
+		"it is old and restored":   {nodes: []*logNode{{records: whole[:2], old: true}}, from: after3, err: api.ErrOtherLog},
+		"it is behind an epoch":    {nodes: []*logNode{{records: whole[:2], cutOff: true}}, from: after3InEpoch},
+		"it may be behind one":     {nodes: []*logNode{{records: whole, cutOff: true}}, from: after3InEpoch},
+		"it has the lost events":   {nodes: []*logNode{{records: other, cutOff: true}}, from: after3InEpoch, err: api.ErrOtherLog},
 		"another cluster":          {nodes: []*logNode{{records: other}}, from: after3, err: api.ErrOtherLog},
 		"a newer kind of event":    {nodes: []*logNode{{records: newer}}, got: "a", saved: 1},
 		"a changed event":          {nodes: []*logNode{{records: changed(func(r *varvev1.Record) { r.Event = other[2].Event })}}, got: "ab", saved: 2, err: api.ErrOtherLog},
