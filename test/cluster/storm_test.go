@@ -18,6 +18,7 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/internal/testcluster"
 	"github.com/varve-net/varve/internal/testseed"
+	"github.com/varve-net/varve/internal/testwait"
 	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/log"
 )
@@ -59,18 +60,21 @@ var faults = []fault{
 	{"clock behind", func(m *testcluster.Machine) error { return m.SetClock(-clockStep) }, func(m *testcluster.Machine) error { return m.SetClock(0) }},
 }
 
+// keepsLittle has the settings with which a voter needs a snapshot after a short absence.
+const keepsLittle = "snapshot-threshold: 256\nraft-trailing-logs: 32\n"
+
 // clockStep is by how much a wrong clock is off.
 const clockStep = time.Hour
 
 // Machines fail at random, one or several at once, and come back in any order, while clients append on all
 // nodes, and change policies and labels. At the end, all nodes must have the same log and state, and it must
 // be in force. All acknowledged events must be in the log, once and in order. No node may ever have gone
-// back to an older revision.
+// back to an older revision. Some absences are longer than Raft keeps entries, but each node must have the whole history.
 func TestStorm(t *testing.T) {
 	seed := testseed.Get(t)
 	rnd := rand.New(rand.NewPCG(seed, 1))
 	w := newTestCluster(t)
-	w.Settings = ""
+	w.Settings = keepsLittle
 	for i := range *voters + *workers {
 		m, args := w.machine(fmt.Sprintf("n%d", i+1)), []string{"--voters", strconv.Itoa(*voters)}
 		if err := m.OwnDisk(t.Context()); err != nil {
@@ -100,6 +104,7 @@ func TestStorm(t *testing.T) {
 		running.Go(func() { changeTables(ctx, containers[i]) })
 	}
 
+	w.outlastRaft(rnd)
 	for end := time.Now().Add(*storm); time.Now().Before(end) && !t.Failed(); {
 		w.failAtRandom(rnd)
 		if rnd.IntN(2) == 0 { // otherwise the next fault comes before the cluster has recovered
@@ -111,6 +116,9 @@ func TestStorm(t *testing.T) {
 	running.Wait()
 	w.equal()
 	w.verified()
+	for _, m := range w.nodes {
+		w.wholeHistory(m)
+	}
 	for _, c := range counters {
 		c.check(w)
 	}
@@ -119,6 +127,36 @@ func TestStorm(t *testing.T) {
 	for _, c := range containers[1:] {
 		w.speaks("to "+c.name, containers[0].NS, c.addrs...)
 	}
+}
+
+// outlastRaft kills a voter, and starts it when the clients have appended so much that it needs a snapshot.
+func (w *testCluster) outlastRaft(rnd *rand.Rand) {
+	w.Helper()
+	away := w.nodes[rnd.IntN(*voters)]
+	away.Agent.Kill()
+	newest := func() uint64 { return w.records(w.living()[0], &varvev1.ReadRequest{Tail: 1})[0].Revision }
+	enough := newest() + 3*256
+	testwait.True(w, "more events than Raft keeps", func() bool { return newest() > enough })
+	if err := away.Restart(); err != nil {
+		w.Fatal(err)
+	}
+	testwait.True(w, "a snapshot at "+away.Name, func() bool { return strings.Contains(away.Agent.Log(), "the history lacks records") })
+}
+
+// wholeHistory waits until `varve log verify` finds all records at a node. Until then the node may only ask for a retry.
+func (w *testCluster) wholeHistory(m *testcluster.Machine) {
+	w.Helper()
+	w.eventually("the whole history at "+m.Name, func(ctx context.Context) error {
+		v, err := m.Client.Log.Verify(ctx, connect.NewRequest(&varvev1.VerifyRequest{}))
+		if connect.CodeOf(err) == connect.CodeUnavailable {
+			return err
+		}
+		if err != nil || v.Msg.First != 1 || v.Msg.Problem != "" {
+			w.Errorf("%s: %v, %v", m.Name, v, err)
+		}
+		return nil
+	})
+	w.varve(m, "log", "verify")
 }
 
 // failAtRandom lets some machines fail for a while, all in the same way or each in its own.
