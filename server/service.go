@@ -49,7 +49,7 @@ func (s serviceService) Apply(ctx context.Context, req *connect.Request[varvev1.
 	}
 	if len(events) == 0 {
 		p.describe(view)
-		return connect.NewResponse(p.resp), nil
+		return connect.NewResponse(p.resp), s.inForce(ctx, view.Revision())
 	}
 	results, err := s.appendManifest(ctx, events)
 	if err != nil {

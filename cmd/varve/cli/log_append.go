@@ -186,7 +186,11 @@ func (a *app) showResults(resp *varvev1.AppendResponse) {
 
 func (a *app) showVerify(v *varvev1.VerifyResponse) {
 	g := newGrid()
-	g.add("Records", fmt.Sprintf("%d to %d", v.First, v.Last))
+	if v.First > v.Last {
+		g.add("Records", "none after "+number(v.Last))
+	} else {
+		g.add("Records", fmt.Sprintf("%d to %d", v.First, v.Last))
+	}
 	g.add("Chain", orDash(hex.EncodeToString(v.Chain)))
 	g.add("State digest", orDash(hex.EncodeToString(v.StateDigest)))
 	switch {

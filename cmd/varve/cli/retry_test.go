@@ -10,15 +10,18 @@ import (
 	"github.com/varve-net/varve/log/eventpb"
 )
 
-func TestARepeatedAppendHasTheFirstExitCode(t *testing.T) {
+func TestTheRetryOfARejectedEventFailsAgain(t *testing.T) {
 	f := startFakeAgent(t)
-	for reason, want := range map[string]int{"": exitYes, "json: is invalid": exitNo} {
-		f.on(varvev1connect.LogServiceAppendProcedure, &varvev1.AppendResponse{
-			Results: []*varvev1.AppendResult{{Outcome: varvev1.Outcome_OUTCOME_REPEAT, Revision: 7, Reason: reason}},
-		})
-		if got := varve(t, f, "", "log", "append", "note", "--stream", "deploy", "--json", "1", "--request-id", "r1"); got.code != want {
-			t.Errorf("first reason %q: %+v", reason, got)
-		}
+	answer := func(outcome varvev1.Outcome, reason string) result {
+		f.on(varvev1connect.LogServiceAppendProcedure, &varvev1.AppendResponse{Results: []*varvev1.AppendResult{{Outcome: outcome, Revision: 7, Reason: reason}}})
+		return varve(t, f, `{"namespaceDeleted": {"name": "a"}, "requestId": "r"}`, "log", "append")
+	}
+	first, again := answer(varvev1.Outcome_OUTCOME_REJECTED, "does not exist"), answer(varvev1.Outcome_OUTCOME_REPEAT, "does not exist")
+	if first.code != exitNo || again != first {
+		t.Errorf("first %+v, then %+v", first, again)
+	}
+	if got := answer(varvev1.Outcome_OUTCOME_REPEAT, ""); got.code != exitYes {
+		t.Errorf("the repeat of an applied event: %+v", got)
 	}
 }
 
