@@ -110,3 +110,21 @@ func TestAgeSkipsADamagedSegment(t *testing.T) {
 		t.Errorf("again: %v, %v", did, err)
 	}
 }
+
+// A voter that was away may lack the end of a segment for good.
+func TestAgePassesAGap(t *testing.T) {
+	b := newBench(t)
+	segments, err := b.h.Segments()
+	if err != nil {
+		t.Fatal(err)
+	}
+	end := segments[0].Last
+	path := filepath.Join(b.dir, fmt.Sprintf("%020d.history", 1))
+	if err := errors.Join(b.h.WriteCheckpoint(end, b.views[end].WriteSnapshot), os.Truncate(path, segments[0].Bytes/2)); err != nil {
+		t.Fatal(err)
+	}
+	limit := b.timeOf(events).Add(time.Hour)
+	if _, err := b.aging(&limit).retain(t.Context()); err != nil || b.h.First() != events+1 {
+		t.Errorf("the history begins at revision %d, want %d: %v", b.h.First(), events+1, err)
+	}
+}

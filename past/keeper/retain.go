@@ -68,8 +68,11 @@ func (k *Keeper) keepFrom(ctx context.Context, segments []history.Segment, maxBy
 	now := k.ageNow()
 	for i := keep; i < len(segments) && segments[i].First <= segments[i].Last; i++ {
 		last, err := k.Past.Record(ctx, min(segments[i].Last, k.Log.View().Revision()))
+		if errors.Is(err, log.ErrCorrupt) && !errors.Is(err, history.ErrNotFetched) {
+			continue // a damaged segment has no age, and goes with the next one
+		}
 		if err != nil {
-			return segments[keep].First, ignoreLost(err) // a damaged segment has no age
+			return segments[keep].First, ignoreLost(err)
 		}
 		if last.TimeNS > now.UnixNano() {
 			continue // a clock was ahead; the segment goes with the next one
