@@ -9,6 +9,7 @@ import (
 	"slices"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -66,10 +67,14 @@ func (p *puppet) records() (all []log.Record) {
 }
 
 // errorCounter counts the messages of the level Error.
-type errorCounter struct{ atomic.Int32 }
+type errorCounter struct {
+	atomic.Int32
+	last atomic.Value // its text
+}
 
 func (c *errorCounter) Write(b []byte) (int, error) {
 	c.Add(1)
+	c.last.Store(string(b))
 	return len(b), nil
 }
 
@@ -90,6 +95,8 @@ func voterWith(t *testing.T, records uint64, peers ...*peer) (*puppet, *errorCou
 		p.log = all
 	}
 	p.to.config.Logger = errs.logger()
+	// The puppet sends no heartbeats, and an election would log errors.
+	p.to.config.Raft.HeartbeatTimeout, p.to.config.Raft.ElectionTimeout = time.Hour, time.Hour
 	p.restartWith(peers...)
 	return p, errs
 }
@@ -163,7 +170,7 @@ func TestAVoterFillsTheGapOfASnapshot(t *testing.T) {
 			got := p.settled()
 			closeLog(t, p.to.log)
 			if got != tt.want || errs.Load() != tt.errors {
-				t.Errorf("%s, with %d errors in the log; want %s, with %d", got, errs.Load(), tt.want, tt.errors)
+				t.Errorf("%s, with %d errors in the log; want %s, with %d; the last error: %v", got, errs.Load(), tt.want, tt.errors, errs.last.Load())
 			}
 		})
 	}
