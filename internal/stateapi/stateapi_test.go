@@ -3,6 +3,8 @@ package stateapi
 import (
 	"encoding/hex"
 	"os"
+	"slices"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -12,6 +14,7 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/genhistory"
 	"github.com/varve-net/varve/internal/manifest"
+	"github.com/varve-net/varve/internal/testevent"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
@@ -36,9 +39,23 @@ func eachChange(t *testing.T, check func(fsm.Difference, *varvev1.AuditStateChan
 	}
 }
 
+// forgetting returns the state after notes to more streams than a short history has.
+func forgetting(t *testing.T, streams int) fsm.View {
+	t.Helper()
+	state := fsm.New("test")
+	w := testevent.Writer{T: t, Cluster: "test", State: state}
+	w.Admin(&eventpb.Event{Payload: &eventpb.Event_CorrectionsEnabled{
+		CorrectionsEnabled: &eventpb.CorrectionsEnabled{Corrections: fsm.View{}.MissingCorrections()},
+	}})
+	for i := range streams {
+		w.Admin(&eventpb.Event{Payload: &eventpb.Event_Note{Note: &eventpb.Note{Stream: strconv.Itoa(i), Json: "1"}}})
+	}
+	return state.View()
+}
+
 func TestEveryChangeSaysWhatHasChanged(t *testing.T) {
 	seen := map[string]bool{}
-	eachChange(t, func(d fsm.Difference, c *varvev1.AuditStateChange, _ *eventpb.Event) {
+	check := func(d fsm.Difference, c *varvev1.AuditStateChange, _ *eventpb.Event) {
 		seen[c.Kind] = true
 		if c.Name == "" || (c.Was == "") != (d.Was == nil) || (c.Is == "") != (d.Is == nil) || manifest.Of(d.Row()) == "" {
 			t.Errorf("a row lacks its name, text or YAML: %v", c)
@@ -46,7 +63,12 @@ func TestEveryChangeSaysWhatHasChanged(t *testing.T) {
 		if want := d.Was != nil && d.Is != nil || d.Table.Owner == fsm.OwnerApplied; want != strings.Contains(c.Diff, "\n@@ ") {
 			t.Errorf("wants a diff: %t: %v", want, c)
 		}
-	})
+	}
+	eachChange(t, check)
+	was, is := forgetting(t, 32768), forgetting(t, 49152)
+	for d := range fsm.Diff(was, is, slices.DeleteFunc(fsm.Tables(), func(t *fsm.Table) bool { return t.Kind != "forgotten-streams" })) {
+		check(d, Change(d, was, is), nil)
+	}
 	for _, kind := range Kinds() {
 		if !seen[kind] {
 			t.Errorf("no %s has changed", kind)
