@@ -139,10 +139,19 @@ SEC("tc") enum result uplink_in(struct __sk_buff *skb)
 	return result == TC_ACT_UNSPEC ? guard_host(skb, &p, PARSED_FLOW, DIR_INGRESS) : result;
 }
 
+/* Lets p leave with the result of hint_for(). */
+static __always_inline enum result send_hinted(struct __sk_buff *skb, const struct packet *p,
+					       int ttl)
+{
+	return ttl && hint_write(skb, p, ttl) ? refuse_packet(skb, p, REASON_MALFORMED) :
+						TC_ACT_UNSPEC;
+}
+
 SEC("tc") enum result uplink_out(struct __sk_buff *skb)
 {
 	struct packet p = { .direction = DIR_INGRESS, .ifindex = skb->ifindex };
 	enum result result;
+	int ttl;
 
 	if ((skb->mark & MARK_MASK) == MARK_STRAIGHT) { /* from send_to_node() */
 		set_mark(skb, 0);
@@ -156,9 +165,12 @@ SEC("tc") enum result uplink_out(struct __sk_buff *skb)
 	if (forges_tunnel(skb, &p))
 		return refuse_packet(skb, &p, REASON_TUNNEL_FORGED);
 	result = guard_host(skb, &p, PARSED_FLOW, DIR_EGRESS);
+	ttl = hint_for(skb, &p);
 	if (result == TC_ACT_UNSPEC && serves())
 		result = leave(skb, &p);
-	return result == TC_ACT_UNSPEC && nat_may_open(&p) ? send_named(skb, &p) : result;
+	if (result == TC_ACT_UNSPEC && nat_may_open(&p))
+		result = send_named(skb, &p);
+	return result == TC_ACT_UNSPEC ? send_hinted(skb, &p, ttl) : result;
 }
 
 /*
@@ -226,6 +238,7 @@ SEC("tc") enum result link_out(struct __sk_buff *skb)
 	struct packet p = {};
 	enum parsed parsed;
 	enum result result;
+	int ttl;
 
 	if ((skb->mark & MARK_MASK) == MARK_STRAIGHT) { /* from send_to_node() */
 		set_mark(skb, 0);
@@ -237,7 +250,10 @@ SEC("tc") enum result link_out(struct __sk_buff *skb)
 	if (!(p.flags & PKT_RELATED) && forges_tunnel(skb, &p))
 		return refuse_packet(skb, &p, REASON_TUNNEL_FORGED);
 	result = guard_host(skb, &p, parsed, DIR_EGRESS);
-	return result == TC_ACT_UNSPEC && may_translate(skb, &p, parsed) ? leave(skb, &p) : result;
+	ttl = parsed == PARSED_FLOW || parsed == PARSED_RELEASE ? hint_for(skb, &p) : 0;
+	if (result == TC_ACT_UNSPEC && may_translate(skb, &p, parsed))
+		result = leave(skb, &p);
+	return result == TC_ACT_UNSPEC ? send_hinted(skb, &p, ttl) : result;
 }
 
 char LICENSE[] SEC("license") = "Dual BSD/GPL";

@@ -19,6 +19,7 @@ import (
 // underlay describes how this node is connected to the network between nodes.
 type underlay struct {
 	links          []int // interfaces to other nodes
+	addressed      []int // interfaces with an address, from which the host may forward to other nodes
 	segments       []segment
 	mtu, tunnelMTU int   // size of a packet between endpoints, without and with the tunnel
 	missing        error // not nil while the host lacks the node's address
@@ -53,6 +54,9 @@ func (d *Dataplane) findUnderlay(ctx context.Context, o *Overlay) (u underlay, e
 	var addressed []way
 	for _, a := range addrs {
 		addr := addrOf(a.IP)
+		if addr.IsGlobalUnicast() && !slices.Contains(u.addressed, a.LinkIndex) {
+			u.addressed = append(u.addressed, a.LinkIndex)
+		}
 		if !slices.Contains(o.Addresses, addr) {
 			continue
 		}
@@ -97,17 +101,18 @@ const nativeCheckInterval = 10 * time.Second
 
 // attachNative attaches the programs to interfaces that receive packets from other nodes
 // without the tunnel. Services use the same programs.
-func (d *Dataplane) attachNative(links []int) error {
+func (d *Dataplane) attachNative(u underlay) error {
 	d.pins.Lock()
 	defer d.pins.Unlock()
-	if slices.Equal(d.services.nativeLinks, links) && time.Since(d.services.nodesCheckedAt) < nativeCheckInterval {
+	x := &d.services
+	if slices.Equal(x.nativeLinks, u.links) && slices.Equal(x.addressedLinks, u.addressed) && time.Since(x.nodesCheckedAt) < nativeCheckInterval {
 		return nil
 	}
-	d.services.nativeLinks, d.services.nodesCheckedAt = links, time.Time{}
+	x.nativeLinks, x.addressedLinks, x.nodesCheckedAt = u.links, u.addressed, time.Time{}
 	if err := d.attachUplinks(false); err != nil {
 		return fmt.Errorf("network between nodes: %w", err)
 	}
-	d.services.nodesCheckedAt = time.Now()
+	x.nodesCheckedAt = time.Now()
 	return nil
 }
 

@@ -159,7 +159,7 @@ func (d *Dataplane) EnsureOverlay(ctx context.Context, o Overlay) (changed []Dri
 			return changed, mtu, fmt.Errorf("%s: MTU %d: %w", object, mtu, err)
 		}
 	}
-	if err := d.attachNative(between.links); err != nil {
+	if err := d.attachNative(between); err != nil {
 		return changed, mtu, err
 	}
 	if what, err := d.attachOverlay(device, o); err != nil {

@@ -56,7 +56,9 @@ type serviceState struct {
 	// serviceLinks are the interfaces to clients on other machines.
 	serviceLinks []int
 	// nativeLinks are the interfaces to endpoints of other nodes without the tunnel.
-	nativeLinks    []int
+	nativeLinks []int
+	// addressedLinks have an address. In a cluster, packets that leave there need a hint (bpf/include/hint.h).
+	addressedLinks []int
 	nodesCheckedAt time.Time
 	// hostPolicy says that policies for the node itself apply, at all interfaces.
 	hostPolicy bool

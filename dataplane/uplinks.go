@@ -18,7 +18,7 @@ type uplinkPrograms int
 const (
 	// ethernetPrograms deliver packets themselves where they can. They need an Ethernet header.
 	ethernetPrograms uplinkPrograms = iota + 1
-	// anyLinkPrograms are for other links, and for interfaces that need only the node's policy.
+	// anyLinkPrograms are for other links, and for interfaces that need only the node's policy or hints.
 	anyLinkPrograms
 )
 
@@ -57,7 +57,8 @@ func (d *Dataplane) wantedUplinks(more []int) (map[int]uplinkPrograms, error) {
 		switch at := l.Attrs(); {
 		case slices.Contains(full, at.Index) && at.EncapType == "ether":
 			want[at.Index] = ethernetPrograms
-		case slices.Contains(full, at.Index), x.hostPolicy && leadsOutside(l, x.containerPrefix) && !hasPorts[at.MasterIndex]:
+		case slices.Contains(full, at.Index),
+			(x.hostPolicy || slices.Contains(x.addressedLinks, at.Index)) && leadsOutside(l, x.containerPrefix) && !hasPorts[at.MasterIndex]:
 			want[at.Index] = anyLinkPrograms
 		}
 	}

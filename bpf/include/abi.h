@@ -260,6 +260,7 @@ struct ct_side {
 #define CT_UNSURE                                                                                  \
 	512U /* opened from another node's address, perhaps by a container of that node            \
 	      */
+#define CT_RELAYED 2048U  /* the same as CT_UNSURE, but perhaps by a client outside (hint.h) */
 #define CT_UNLISTED 1024U /* the other side is the host, although `ipcache` lacks its address */
 
 struct ct_value {

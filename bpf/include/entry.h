@@ -50,7 +50,7 @@ __noinline int make_entry(const struct packet *p, const struct endpoint_value *o
 		ct.flags |= CT_PROXY | CT_L7;
 	if (p->flags & PKT_SERVICE)
 		ct.flags |= CT_SERVICE;
-	ct.flags |= a->judged.flags & (CT_HOME | CT_HIDDEN | CT_UNSURE);
+	ct.flags |= a->judged.flags & (CT_HOME | CT_HIDDEN | CT_UNSURE | CT_RELAYED);
 	ct.src_identity = ct.flags & CT_HIDDEN ? a->sender : (__u32)a->t.src_peer;
 	ct.expires = now_seconds() + ct_lifetime(cfg, p->protocol, p->tcp, 0, 0);
 	/* If p leaves the container, its source is here, else its destination is. */

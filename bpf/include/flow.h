@@ -85,6 +85,8 @@ __noinline enum result open_flow(struct __sk_buff *skb, const struct packet *p,
 	note_unlisted(skb, p, &a);
 	if (a.sender == ID_WORLD && is_unsure(skb, p, own))
 		a.judged.flags |= CT_UNSURE;
+	if (a.sender == ID_WORLD || a.sender == SENDER_NODE)
+		a.judged.flags |= hint_read(skb, p); /* judge() keeps it only for another node */
 	if (p->direction == DIR_EGRESS && (own->egress.flags & POLICY_FQDN) &&
 	    fqdn_held(p, own->id))
 		a.t.flags |= TRACE_AGAIN;

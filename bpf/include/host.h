@@ -9,6 +9,7 @@
 
 #include "abi_overlay.h"
 #include "conntrack.h"
+#include "hint.h"
 #include "link.h"
 #include "policy.h"
 #include "proxy.h"
@@ -239,6 +240,17 @@ __noinline int is_gateway(const union addr *a)
 }
 
 /*
+ * Returns the hint of a packet to the node (hint.h). Routing protocols between neighbours use a
+ * TTL of 1, so that is none where containers have names. Global, so verified only once.
+ */
+__noinline int host_hint(struct __sk_buff *skb, const struct packet *p)
+{
+	if (!p || (skb->tc_index == unnamed_index(p, true) && ttl_of(skb, p) == 1))
+		return 0;
+	return hint_read(skb, p);
+}
+
+/*
  * Returns 0, the reason to drop p, or REASON_STALE if the row was replaced meanwhile. A rule
  * might deny an unreadable packet, so it passes only if the node has no rules for its direction.
  * Global, so verified only once, and not again for each try.
@@ -251,7 +263,7 @@ __noinline enum reason judge_host(struct __sk_buff *skb, const struct packet *p,
 	__u32 ifindex;
 	__u64 peer;
 	enum reason reason;
-	bool in;
+	bool in, unsure = false;
 
 	if (!p || !t)
 		return REASON_MALFORMED;
@@ -266,7 +278,10 @@ __noinline enum reason judge_host(struct __sk_buff *skb, const struct packet *p,
 	else if (in && (skb->mark & MARK_MASK) == MARK_NAMED &&
 		 (host->ingress.flags & POLICY_NAMED_PODS))
 		peer = named_identity(skb);
-	if (is_icmp(p) && is_remote_node(peer) && !is_unreadable(parsed))
+	if (in && is_remote_node(peer) && !is_unreadable(parsed) &&
+	    (host->ingress.flags & POLICY_NAMED_PODS))
+		unsure = may_deny(&host->ingress, p, p->policy_port, t, host_hint(skb, p));
+	if (is_icmp(p) && is_remote_node(peer) && !is_unreadable(parsed) && !unsure)
 		return 0; /* nodes must always be able to find their neighbours */
 	if (is_reserved(peer, ID_OTHER_CLUSTER) && is_icmp(p) && (p->flags & PKT_OPENS) &&
 	    !is_unreadable(parsed) && is_gateway(in ? &p->src : &p->dst))
@@ -290,7 +305,7 @@ __noinline enum reason judge_host(struct __sk_buff *skb, const struct packet *p,
 			reason = decide(ref, range, p, p->policy_port, t);
 	}
 	reason = audit(ref, t, reason);
-	if (!reason && may_be_excluded(ref, peer))
+	if (!reason && (unsure || may_be_excluded(ref, peer)))
 		reason = refuse_unknown(ref, t);
 	if (!reason && in && (skb->mark & MARK_MASK) == MARK_CLIENT && !origin_find(p, false))
 		reason = decide_unknown(ref, p, t);
@@ -318,6 +333,8 @@ __noinline enum result guard_host(struct __sk_buff *skb, const struct packet *p,
 	generation = generation_sum_acquire(p) + host_generation(direction);
 	if (direction == DIR_INGRESS && (skb->mark & MARK_MASK) == MARK_NAMED)
 		generation += named_identity(skb) << 16; /* another container may get the port */
+	else if (direction == DIR_INGRESS)
+		generation += host_hint(skb, p) << 16;
 	datagram = !is_unreadable(parsed) && !is_icmp(p) && !(p->flags & PKT_OPENS);
 	if (datagram) {
 		struct judged judged;

@@ -7,13 +7,16 @@
  * firewall sees no difference.
  *
  * Some packets cannot be named. So the other node takes a packet without a name for one of the node
- * itself only if a container's packet would have had a name: see note_unnamed().
+ * itself only if a container's packet would have had a name: see note_unnamed(). And such a packet
+ * has a hint (hint.h).
  */
 #pragma once
 
 #include "frame.h"
+#include "hint.h"
 #include "nat.h"
 #include "origin.h"
+#include "policy.h"
 #include "proxy.h"
 
 #define VNI_NAMED ID_UNMANAGED /* older nodes take it for a packet of the node */
@@ -158,12 +161,45 @@ static __noinline enum result send_named(struct __sk_buff *skb, const struct pac
 }
 
 /*
- * Returns what note_unnamed() writes into skb->tc_index. That field stays if the host unpacks a
- * frame of another network's tunnel, so the value depends on the packet.
+ * Returns the TTL that p needs if it leaves without a name (hint.h), or 0. Each packet of a flow
+ * gets it, because any one can make the receiver's entry. Call it before leave() changes the
+ * source. Global, so verified only once.
  */
-static __always_inline __u32 unnamed_index(const struct packet *p, bool sure)
+__noinline int hint_for(struct __sk_buff *skb, const struct packet *p)
 {
-	return ((p->src.w[3] ^ p->src_port) * 0x9E3779B1U >> 16 & ~3U) | (sure ? 1 : 2);
+	__u32 mark = skb->mark & MARK_MASK;
+	const struct ipcache_value *from, *to;
+	union addr key;
+
+	if (!p || (p->flags & PKT_RELATED) || !overlay_get() ||
+	    (!slaves && skb->ingress_ifindex <= LOOPBACK && !from_proxy(skb)))
+		return 0;
+	key = p->dst;
+	to = bpf_map_lookup_elem(&ipcache, key.b);
+	if (!to || to->ifindex ||
+	    (!is_remote_node(to->peer) && base_class(to->peer, p->ethertype) != CLASS_POD))
+		return 0;
+	key = p->src;
+	from = bpf_map_lookup_elem(&ipcache, key.b);
+	if (!from)
+		return 0;
+	if (from->ifindex)
+		return is_remote_node(to->peer) && !from_stranger(skb) ? TTL_CONTAINER : 0;
+	if (!is_host(from->peer) || (skb->ingress_ifindex <= LOOPBACK && !from_proxy(skb)))
+		return 0;
+	if (container_behind(skb, p)) {
+		if (!from_proxy(skb))
+			return TTL_CONTAINER;
+		/* The frame of another network's tunnel keeps the mark, and is the node's own. */
+		if (skb->tc_index == INDEX_HINTED)
+			return 0;
+		skb->tc_index = INDEX_HINTED;
+		return TTL_CONTAINER;
+	}
+	if (mark == MARK_NAMED || mark == MARK_BY_HOST || skb->tc_index == INDEX_ROUTED ||
+	    (!from_proxy(skb) && !from_stranger(skb) && mark != MARK_CLIENT))
+		return TTL_CONTAINER;
+	return skb->tc_index == INDEX_HINTED ? 0 : TTL_OUTSIDE;
 }
 
 /* Nodes with IPVLAN name nobody. They give their containers ports from this one on, or near it. */
@@ -182,10 +218,19 @@ __noinline int note_unnamed(struct __sk_buff *skb, const struct packet *p)
 	bool sure;
 
 	if (!p || !o || !cfg || (skb->mark & MARK_MASK) == MARK_NAMED ||
-	    (p->protocol == PROTO_UDP && p->dst_port == o->port) || !is_other_node(&p->src))
+	    (p->protocol == PROTO_UDP && p->dst_port == o->port))
 		return 0;
+	if (!is_other_node(&p->src)) {
+		if (routed_node(&p->src) && !from_adopted(skb))
+			skb->tc_index = INDEX_ROUTED;
+		return 0;
+	}
 	if (!is_host(ipcache_peer(&p->dst, p->ethertype, &ifindex))) {
 		skb->tc_index = unnamed_index(p, true); /* it is for no host port */
+		return 0;
+	}
+	if (hint_read(skb, p) == CT_UNSURE) {
+		skb->tc_index = INDEX_HINTED;
 		return 0;
 	}
 	from = tunnel_find(&p->src);
@@ -257,7 +302,8 @@ __noinline int tell_forwarded(struct __sk_buff *skb, const struct packet *p)
 	if (!p || !(nat_may_open(p) || p->protocol == PROTO_SCTP) ||
 	    !is_host(ipcache_peer(&p->src, p->ethertype, &ifindex)))
 		return 0;
-	if (mark == MARK_NAMED || mark == MARK_BY_HOST)
+	if (mark == MARK_NAMED || mark == MARK_BY_HOST ||
+	    (from_stranger(skb) && from_far_container(skb)))
 		return bpf_skb_store_bytes(skb, 6, &tag, sizeof(tag), 0);
 	from = container_behind(skb, p);
 	return from ? tell_container(skb, p, from) : 0;

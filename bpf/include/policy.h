@@ -292,6 +292,14 @@ static __always_inline enum reason refuse_unknown(const struct policy_ref *ref, 
 						  REASON_CLIENT_UNKNOWN);
 }
 
+/* Reports whether the rules keep out a range of p's family. */
+static __always_inline bool excludes_range(const struct policy_ref *ref, const struct packet *p)
+{
+	bool ipv4 = p->ethertype == bpf_htons(ETHERTYPE_IPV4);
+
+	return ref->flags & (ipv4 ? POLICY_EXCLUDES_IPV4 : POLICY_EXCLUDES_IPV6);
+}
+
 /*
  * Returns the verdict for a client outside whose address was lost, and which the rules allow as
  * part of the world. It might be in a range that they keep out.
@@ -299,11 +307,7 @@ static __always_inline enum reason refuse_unknown(const struct policy_ref *ref, 
 static __always_inline enum reason decide_unknown(const struct policy_ref *ref,
 						  const struct packet *p, struct trace *t)
 {
-	bool ipv4 = p->ethertype == bpf_htons(ETHERTYPE_IPV4);
-
-	if (!(ref->flags & (ipv4 ? POLICY_EXCLUDES_IPV4 : POLICY_EXCLUDES_IPV6)))
-		return 0;
-	return refuse_unknown(ref, t);
+	return excludes_range(ref, p) ? refuse_unknown(ref, t) : 0;
 }
 
 /*
@@ -319,16 +323,22 @@ static __always_inline bool may_be_excluded(const struct policy_ref *ref, __u64 
 #define PEER_SOME_POD (1ULL << 32 | ID_FIRST_DYNAMIC)
 
 /*
- * Reports whether the rules might deny p, or some of its requests, if a container had sent it. It
- * overwrites the results of decide() in t.
+ * Reports whether the rules might deny p, or some of its requests, if a container had sent it
+ * (CT_UNSURE in doubt), or a client outside (CT_RELAYED). It overwrites the results of decide()
+ * in t.
  */
-static __always_inline bool may_deny_pod(const struct policy_ref *ref, const struct packet *p,
-					 __be16 port, struct trace *t)
+static __always_inline bool may_deny(const struct policy_ref *ref, const struct packet *p,
+				     __be16 port, struct trace *t, __u32 doubt)
 {
 	__u8 flags = t->flags;
-	bool may = (ref->flags & POLICY_EXCLUDES_PODS) || decide(ref, PEER_SOME_POD, p, port, t) ||
-		   (t->flags & TRACE_L7);
+	bool may = false;
 
+	if (doubt & CT_UNSURE)
+		may = (ref->flags & POLICY_EXCLUDES_PODS) ||
+		      decide(ref, PEER_SOME_POD, p, port, t) || (t->flags & TRACE_L7);
+	if (!may && (doubt & CT_RELAYED))
+		may = excludes_range(ref, p) || decide(ref, world_peer(p->ethertype), p, port, t) ||
+		      (t->flags & TRACE_L7);
 	t->flags = flags;
 	return may;
 }
@@ -363,7 +373,7 @@ static __noinline enum reason find_far(const struct packet *p, bool forward, str
 	if ((a->judged.flags & CT_UNLISTED) && is_foreign(peer))
 		peer = ID_HOST;
 	if (!is_remote_node(peer))
-		a->judged.flags &= ~CT_UNSURE;
+		a->judged.flags &= ~(CT_UNSURE | CT_RELAYED);
 	/*
 	 * No network forwards such an address, but with route_localnet, which kube-proxy sets,
 	 * the host would accept it.
@@ -480,8 +490,8 @@ static __always_inline enum reason judge_rows(const struct packet *p,
 		if (t->flags & TRACE_DNS)
 			t->flags |= TRACE_AROUND;
 	}
-	if (a->judged.flags & CT_UNSURE)
-		unsure = may_deny_pod(&own->ingress, p, port, t);
+	if (a->judged.flags & (CT_UNSURE | CT_RELAYED))
+		unsure = may_deny(&own->ingress, p, port, t, a->judged.flags);
 	else
 		unsure = may_be_excluded(&own->ingress, far_peer);
 	reason = decide_ingress(own, *far, ingress_peer(far_peer), p, port, t);

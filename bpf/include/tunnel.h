@@ -441,7 +441,9 @@ static __noinline __u32 vni_of(const struct __sk_buff *skb, const struct packet 
 	__u32 ifindex;
 	__u64 peer = ipcache_peer(&p->src, p->ethertype, &ifindex);
 
-	return is_foreign(peer) || (is_host(peer) && from_stranger(skb)) ? ID_WORLD : 0;
+	if (is_host(peer))
+		return from_stranger(skb) && !from_far_container(skb) ? ID_WORLD : 0;
+	return is_foreign(peer) ? ID_WORLD : 0;
 }
 
 /*

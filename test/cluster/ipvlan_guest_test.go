@@ -66,6 +66,15 @@ func TestIPVLAN(t *testing.T) {
 		return client.NS.ExchangeTCP(netip.AddrPortFrom(n1.Addr, 30080), time.Second)
 	})
 
+	// No frame names a container here, but it does not pass for its node.
+	w.serve(n1.NS, n1.Addr)
+	w.policyForNodes("nodes", `{"nodeSelector": {}, "ingress": [{"fromEntities": ["cluster"]}]}`)
+	w.speaks("c to another node", c.NS, n1.Addr)
+	w.policyForNodes("nodes", `{"nodeSelector": {}, "ingress": [{"fromEntities": ["remote-node"]}]}`)
+	w.speaks("a node to another node", n2.NS, n1.Addr)
+	w.eventually("c, which is no node", func(context.Context) error { return refused(c.NS, n1.Addr) })
+	w.varve(n1, "policy", "delete", "ccnp/nodes")
+
 	// Connections that need an unsupported feature must be reported, and stay closed.
 	names := filepath.Join(t.TempDir(), "names.json")
 	if err := os.WriteFile(names, []byte(`{"apiVersion": "cilium.io/v2", "kind": "CiliumNetworkPolicy", "metadata": {"name": "names"}, "spec": {"endpointSelector": {"matchLabels": {"app": "a"}},
