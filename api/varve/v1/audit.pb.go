@@ -2077,8 +2077,11 @@ type WhyResponse struct {
 	Caveat      string        `protobuf:"bytes,17,opt,name=caveat,proto3" json:"caveat,omitempty"`           // as in VerdictResponse
 	// Set if the client dials a service. to.name and port are what it dials. The other fields of to, and the sides,
 	// are for the backend service.judged.
-	Service       *VerdictService `protobuf:"bytes,18,opt,name=service,proto3" json:"service,omitempty"`
-	Name          *NameVerdict    `protobuf:"bytes,19,opt,name=name,proto3" json:"name,omitempty"` // set if the client dials a DNS name
+	Service *VerdictService `protobuf:"bytes,18,opt,name=service,proto3" json:"service,omitempty"`
+	Name    *NameVerdict    `protobuf:"bytes,19,opt,name=name,proto3" json:"name,omitempty"` // set if the client dials a DNS name
+	// What the connection would need undone; set if it is denied. Then flip.event is the first of its causes, unless the
+	// connection has never worked.
+	Diagnosis     *AuditDiagnosis `protobuf:"bytes,20,opt,name=diagnosis,proto3" json:"diagnosis,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2246,6 +2249,98 @@ func (x *WhyResponse) GetName() *NameVerdict {
 	return nil
 }
 
+func (x *WhyResponse) GetDiagnosis() *AuditDiagnosis {
+	if x != nil {
+		return x.Diagnosis
+	}
+	return nil
+}
+
+// AuditDiagnosis is the result of undoing earlier changes in a copy of the state.
+type AuditDiagnosis struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// "broken": it works without the causes, and worked before them.
+	// "never-worked": it works without the causes, but its workloads are newer than they are.
+	// "not-looked-up": nothing needs undoing; the client's next DNS query opens the address.
+	// "no-undoing": no undoing helps; the reason is a fact, or is older than the kept records.
+	// "unknown": not all changes could be tried.
+	Finding string `protobuf:"bytes,1,opt,name=finding,proto3" json:"finding,omitempty"`
+	Text    string `protobuf:"bytes,2,opt,name=text,proto3" json:"text,omitempty"` // the finding in sentences, with what the trial assumes
+	// The changes without which the connection would work, by revision. Each one is needed. Their roles say how they differ.
+	Causes []*AuditEvent `protobuf:"bytes,3,rep,name=causes,proto3" json:"causes,omitempty"`
+	// Other changes of the same objects, which the commands undo too.
+	AlsoUndone []*AuditEvent `protobuf:"bytes,4,rep,name=also_undone,json=alsoUndone,proto3" json:"also_undone,omitempty"`
+	// The commands that repair the connection. They are for the moment of the question.
+	Commands      []string `protobuf:"bytes,5,rep,name=commands,proto3" json:"commands,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AuditDiagnosis) Reset() {
+	*x = AuditDiagnosis{}
+	mi := &file_api_varve_v1_audit_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AuditDiagnosis) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AuditDiagnosis) ProtoMessage() {}
+
+func (x *AuditDiagnosis) ProtoReflect() protoreflect.Message {
+	mi := &file_api_varve_v1_audit_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AuditDiagnosis.ProtoReflect.Descriptor instead.
+func (*AuditDiagnosis) Descriptor() ([]byte, []int) {
+	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{23}
+}
+
+func (x *AuditDiagnosis) GetFinding() string {
+	if x != nil {
+		return x.Finding
+	}
+	return ""
+}
+
+func (x *AuditDiagnosis) GetText() string {
+	if x != nil {
+		return x.Text
+	}
+	return ""
+}
+
+func (x *AuditDiagnosis) GetCauses() []*AuditEvent {
+	if x != nil {
+		return x.Causes
+	}
+	return nil
+}
+
+func (x *AuditDiagnosis) GetAlsoUndone() []*AuditEvent {
+	if x != nil {
+		return x.AlsoUndone
+	}
+	return nil
+}
+
+func (x *AuditDiagnosis) GetCommands() []string {
+	if x != nil {
+		return x.Commands
+	}
+	return nil
+}
+
 // KnownCluster is the newest revision of another cluster's log that this cluster knows.
 type KnownCluster struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2258,7 +2353,7 @@ type KnownCluster struct {
 
 func (x *KnownCluster) Reset() {
 	*x = KnownCluster{}
-	mi := &file_api_varve_v1_audit_proto_msgTypes[23]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2270,7 +2365,7 @@ func (x *KnownCluster) String() string {
 func (*KnownCluster) ProtoMessage() {}
 
 func (x *KnownCluster) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_audit_proto_msgTypes[23]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2283,7 +2378,7 @@ func (x *KnownCluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KnownCluster.ProtoReflect.Descriptor instead.
 func (*KnownCluster) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{23}
+	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *KnownCluster) GetName() string {
@@ -2321,7 +2416,7 @@ type ClusterWhy struct {
 
 func (x *ClusterWhy) Reset() {
 	*x = ClusterWhy{}
-	mi := &file_api_varve_v1_audit_proto_msgTypes[24]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2333,7 +2428,7 @@ func (x *ClusterWhy) String() string {
 func (*ClusterWhy) ProtoMessage() {}
 
 func (x *ClusterWhy) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_audit_proto_msgTypes[24]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2346,7 +2441,7 @@ func (x *ClusterWhy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterWhy.ProtoReflect.Descriptor instead.
 func (*ClusterWhy) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{24}
+	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ClusterWhy) GetCluster() *KnownCluster {
@@ -2392,7 +2487,7 @@ type AuditParty struct {
 
 func (x *AuditParty) Reset() {
 	*x = AuditParty{}
-	mi := &file_api_varve_v1_audit_proto_msgTypes[25]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2404,7 +2499,7 @@ func (x *AuditParty) String() string {
 func (*AuditParty) ProtoMessage() {}
 
 func (x *AuditParty) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_audit_proto_msgTypes[25]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2417,7 +2512,7 @@ func (x *AuditParty) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditParty.ProtoReflect.Descriptor instead.
 func (*AuditParty) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{25}
+	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *AuditParty) GetName() string {
@@ -2484,7 +2579,7 @@ type AuditSide struct {
 
 func (x *AuditSide) Reset() {
 	*x = AuditSide{}
-	mi := &file_api_varve_v1_audit_proto_msgTypes[26]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2496,7 +2591,7 @@ func (x *AuditSide) String() string {
 func (*AuditSide) ProtoMessage() {}
 
 func (x *AuditSide) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_audit_proto_msgTypes[26]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2509,7 +2604,7 @@ func (x *AuditSide) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditSide.ProtoReflect.Descriptor instead.
 func (*AuditSide) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{26}
+	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *AuditSide) GetDirection() string {
@@ -2605,25 +2700,28 @@ func (x *AuditSide) GetPassedBy() []string {
 
 // AuditEvent is a record of the log, in a form for people.
 type AuditEvent struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Revision      uint64                 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
-	Kept          bool                   `protobuf:"varint,2,opt,name=kept,proto3" json:"kept,omitempty"` // false: the record was deleted, and only its revision is known
-	TimeUnixNs    int64                  `protobuf:"varint,3,opt,name=time_unix_ns,json=timeUnixNs,proto3" json:"time_unix_ns,omitempty"`
-	Kind          string                 `protobuf:"bytes,4,opt,name=kind,proto3" json:"kind,omitempty"`
-	Stream        string                 `protobuf:"bytes,5,opt,name=stream,proto3" json:"stream,omitempty"`
-	Actor         string                 `protobuf:"bytes,6,opt,name=actor,proto3" json:"actor,omitempty"`
-	Node          string                 `protobuf:"bytes,7,opt,name=node,proto3" json:"node,omitempty"`
-	Rejected      string                 `protobuf:"bytes,8,opt,name=rejected,proto3" json:"rejected,omitempty"` // why it was rejected; empty if it was applied
-	Text          string                 `protobuf:"bytes,9,opt,name=text,proto3" json:"text,omitempty"`
-	Roles         []string               `protobuf:"bytes,10,rep,name=roles,proto3" json:"roles,omitempty"` // how it affects the answer
-	Owner         string                 `protobuf:"bytes,11,opt,name=owner,proto3" json:"owner,omitempty"` // only in a timeline: AuditStateTable.owner of what the event is about
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	Revision   uint64                 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
+	Kept       bool                   `protobuf:"varint,2,opt,name=kept,proto3" json:"kept,omitempty"` // false: the record was deleted, and only its revision is known
+	TimeUnixNs int64                  `protobuf:"varint,3,opt,name=time_unix_ns,json=timeUnixNs,proto3" json:"time_unix_ns,omitempty"`
+	Kind       string                 `protobuf:"bytes,4,opt,name=kind,proto3" json:"kind,omitempty"`
+	Stream     string                 `protobuf:"bytes,5,opt,name=stream,proto3" json:"stream,omitempty"`
+	Actor      string                 `protobuf:"bytes,6,opt,name=actor,proto3" json:"actor,omitempty"`
+	Node       string                 `protobuf:"bytes,7,opt,name=node,proto3" json:"node,omitempty"`
+	Rejected   string                 `protobuf:"bytes,8,opt,name=rejected,proto3" json:"rejected,omitempty"` // why it was rejected; empty if it was applied
+	Text       string                 `protobuf:"bytes,9,opt,name=text,proto3" json:"text,omitempty"`
+	Roles      []string               `protobuf:"bytes,10,rep,name=roles,proto3" json:"roles,omitempty"` // how it affects the answer
+	Owner      string                 `protobuf:"bytes,11,opt,name=owner,proto3" json:"owner,omitempty"` // only in a timeline: AuditStateTable.owner of what the event is about
+	// What proves the actor of a change in Kubernetes: "user" if the API server has authenticated it, "field-manager" if
+	// the client has chosen the name, "unknown" if nothing does. Empty for other events.
+	AuthorKind    string `protobuf:"bytes,12,opt,name=author_kind,json=authorKind,proto3" json:"author_kind,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *AuditEvent) Reset() {
 	*x = AuditEvent{}
-	mi := &file_api_varve_v1_audit_proto_msgTypes[27]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2635,7 +2733,7 @@ func (x *AuditEvent) String() string {
 func (*AuditEvent) ProtoMessage() {}
 
 func (x *AuditEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_audit_proto_msgTypes[27]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2648,7 +2746,7 @@ func (x *AuditEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditEvent.ProtoReflect.Descriptor instead.
 func (*AuditEvent) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{27}
+	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *AuditEvent) GetRevision() uint64 {
@@ -2728,6 +2826,13 @@ func (x *AuditEvent) GetOwner() string {
 	return ""
 }
 
+func (x *AuditEvent) GetAuthorKind() string {
+	if x != nil {
+		return x.AuthorKind
+	}
+	return ""
+}
+
 type AuditFlip struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Revision uint64                 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"` // revision of the event, or the one in force when addresses expired
@@ -2743,10 +2848,11 @@ type AuditFlip struct {
 	ReasonBefore string `protobuf:"bytes,7,opt,name=reason_before,json=reasonBefore,proto3" json:"reason_before,omitempty"`
 	Reason       string `protobuf:"bytes,8,opt,name=reason,proto3" json:"reason,omitempty"`
 	Explanation  string `protobuf:"bytes,9,opt,name=explanation,proto3" json:"explanation,omitempty"` // of reason; empty for "allowed", "policy" and "absent"
-	// Set if an address of a DNS name has closed for good, or a health check has failed, because of an earlier change. Then
-	// event is that change, and this is the event of the proxy or of the check.
+	// Set if the event that last changed the outcome is not its cause: an address has closed, a health check has failed, a
+	// pod was replaced, or that change has been undone. Then event is the cause.
 	Trigger *AuditEvent `protobuf:"bytes,10,opt,name=trigger,proto3" json:"trigger,omitempty"`
-	// The command that undoes event, if it is of a kind that can be undone. The command fails if its objects have changed since.
+	// The command that undoes event, if it is of a kind that can be undone. With a diagnosis, it undoes all causes. The command
+	// fails if their objects have changed since.
 	Revert        string `protobuf:"bytes,11,opt,name=revert,proto3" json:"revert,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2754,7 +2860,7 @@ type AuditFlip struct {
 
 func (x *AuditFlip) Reset() {
 	*x = AuditFlip{}
-	mi := &file_api_varve_v1_audit_proto_msgTypes[28]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2766,7 +2872,7 @@ func (x *AuditFlip) String() string {
 func (*AuditFlip) ProtoMessage() {}
 
 func (x *AuditFlip) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_audit_proto_msgTypes[28]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2779,7 +2885,7 @@ func (x *AuditFlip) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditFlip.ProtoReflect.Descriptor instead.
 func (*AuditFlip) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{28}
+	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *AuditFlip) GetRevision() uint64 {
@@ -2875,7 +2981,7 @@ type BisectRequest struct {
 
 func (x *BisectRequest) Reset() {
 	*x = BisectRequest{}
-	mi := &file_api_varve_v1_audit_proto_msgTypes[29]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2887,7 +2993,7 @@ func (x *BisectRequest) String() string {
 func (*BisectRequest) ProtoMessage() {}
 
 func (x *BisectRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_audit_proto_msgTypes[29]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2900,7 +3006,7 @@ func (x *BisectRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BisectRequest.ProtoReflect.Descriptor instead.
 func (*BisectRequest) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{29}
+	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *BisectRequest) GetFrom() string {
@@ -2966,7 +3072,7 @@ type BisectResponse struct {
 
 func (x *BisectResponse) Reset() {
 	*x = BisectResponse{}
-	mi := &file_api_varve_v1_audit_proto_msgTypes[30]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2978,7 +3084,7 @@ func (x *BisectResponse) String() string {
 func (*BisectResponse) ProtoMessage() {}
 
 func (x *BisectResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_audit_proto_msgTypes[30]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2991,7 +3097,7 @@ func (x *BisectResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BisectResponse.ProtoReflect.Descriptor instead.
 func (*BisectResponse) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{30}
+	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *BisectResponse) GetFlips() []*AuditFlip {
@@ -3045,7 +3151,7 @@ type CorrectionsRequest struct {
 
 func (x *CorrectionsRequest) Reset() {
 	*x = CorrectionsRequest{}
-	mi := &file_api_varve_v1_audit_proto_msgTypes[31]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3057,7 +3163,7 @@ func (x *CorrectionsRequest) String() string {
 func (*CorrectionsRequest) ProtoMessage() {}
 
 func (x *CorrectionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_audit_proto_msgTypes[31]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3070,7 +3176,7 @@ func (x *CorrectionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CorrectionsRequest.ProtoReflect.Descriptor instead.
 func (*CorrectionsRequest) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{31}
+	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *CorrectionsRequest) GetAt() string {
@@ -3091,7 +3197,7 @@ type CorrectionsResponse struct {
 
 func (x *CorrectionsResponse) Reset() {
 	*x = CorrectionsResponse{}
-	mi := &file_api_varve_v1_audit_proto_msgTypes[32]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3103,7 +3209,7 @@ func (x *CorrectionsResponse) String() string {
 func (*CorrectionsResponse) ProtoMessage() {}
 
 func (x *CorrectionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_audit_proto_msgTypes[32]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3116,7 +3222,7 @@ func (x *CorrectionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CorrectionsResponse.ProtoReflect.Descriptor instead.
 func (*CorrectionsResponse) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{32}
+	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *CorrectionsResponse) GetCorrections() []*Correction {
@@ -3152,7 +3258,7 @@ type Correction struct {
 
 func (x *Correction) Reset() {
 	*x = Correction{}
-	mi := &file_api_varve_v1_audit_proto_msgTypes[33]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3164,7 +3270,7 @@ func (x *Correction) String() string {
 func (*Correction) ProtoMessage() {}
 
 func (x *Correction) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_audit_proto_msgTypes[33]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3177,7 +3283,7 @@ func (x *Correction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Correction.ProtoReflect.Descriptor instead.
 func (*Correction) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{33}
+	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Correction) GetName() string {
@@ -3386,7 +3492,7 @@ const file_api_varve_v1_audit_proto_rawDesc = "" +
 	"\x02to\x18\x02 \x01(\tR\x02to\x12\x12\n" +
 	"\x04port\x18\x03 \x01(\tR\x04port\x12\x0e\n" +
 	"\x02at\x18\x04 \x01(\tR\x02at\x123\n" +
-	"\arequest\x18\x05 \x01(\v2\x19.varve.v1.RequestQuestionR\arequest\"\xcb\x05\n" +
+	"\arequest\x18\x05 \x01(\v2\x19.varve.v1.RequestQuestionR\arequest\"\x83\x06\n" +
 	"\vWhyResponse\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12 \n" +
 	"\ftime_unix_ns\x18\x02 \x01(\x03R\n" +
@@ -3408,7 +3514,15 @@ const file_api_varve_v1_audit_proto_rawDesc = "" +
 	"\vexplanation\x18\x10 \x01(\tR\vexplanation\x12\x16\n" +
 	"\x06caveat\x18\x11 \x01(\tR\x06caveat\x122\n" +
 	"\aservice\x18\x12 \x01(\v2\x18.varve.v1.VerdictServiceR\aservice\x12)\n" +
-	"\x04name\x18\x13 \x01(\v2\x15.varve.v1.NameVerdictR\x04name\"T\n" +
+	"\x04name\x18\x13 \x01(\v2\x15.varve.v1.NameVerdictR\x04name\x126\n" +
+	"\tdiagnosis\x18\x14 \x01(\v2\x18.varve.v1.AuditDiagnosisR\tdiagnosis\"\xbf\x01\n" +
+	"\x0eAuditDiagnosis\x12\x18\n" +
+	"\afinding\x18\x01 \x01(\tR\afinding\x12\x12\n" +
+	"\x04text\x18\x02 \x01(\tR\x04text\x12,\n" +
+	"\x06causes\x18\x03 \x03(\v2\x14.varve.v1.AuditEventR\x06causes\x125\n" +
+	"\valso_undone\x18\x04 \x03(\v2\x14.varve.v1.AuditEventR\n" +
+	"alsoUndone\x12\x1a\n" +
+	"\bcommands\x18\x05 \x03(\tR\bcommands\"T\n" +
 	"\fKnownCluster\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12\x14\n" +
@@ -3442,7 +3556,7 @@ const file_api_varve_v1_audit_proto_rawDesc = "" +
 	" \x01(\bR\x06byName\x12.\n" +
 	"\x05facts\x18\v \x03(\v2\x18.varve.v1.LearnedAddressR\x05facts\x12\x1a\n" +
 	"\brequests\x18\f \x01(\tR\brequests\x12\x1b\n" +
-	"\tpassed_by\x18\r \x03(\tR\bpassedBy\"\x90\x02\n" +
+	"\tpassed_by\x18\r \x03(\tR\bpassedBy\"\xb1\x02\n" +
 	"\n" +
 	"AuditEvent\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x12\n" +
@@ -3457,7 +3571,9 @@ const file_api_varve_v1_audit_proto_rawDesc = "" +
 	"\x04text\x18\t \x01(\tR\x04text\x12\x14\n" +
 	"\x05roles\x18\n" +
 	" \x03(\tR\x05roles\x12\x14\n" +
-	"\x05owner\x18\v \x01(\tR\x05owner\"\xfe\x02\n" +
+	"\x05owner\x18\v \x01(\tR\x05owner\x12\x1f\n" +
+	"\vauthor_kind\x18\f \x01(\tR\n" +
+	"authorKind\"\xfe\x02\n" +
 	"\tAuditFlip\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x16\n" +
 	"\x06before\x18\x02 \x01(\tR\x06before\x12\x14\n" +
@@ -3521,7 +3637,7 @@ func file_api_varve_v1_audit_proto_rawDescGZIP() []byte {
 	return file_api_varve_v1_audit_proto_rawDescData
 }
 
-var file_api_varve_v1_audit_proto_msgTypes = make([]protoimpl.MessageInfo, 34)
+var file_api_varve_v1_audit_proto_msgTypes = make([]protoimpl.MessageInfo, 35)
 var file_api_varve_v1_audit_proto_goTypes = []any{
 	(*AuditDiffRequest)(nil),    // 0: varve.v1.AuditDiffRequest
 	(*AuditDiffResponse)(nil),   // 1: varve.v1.AuditDiffResponse
@@ -3546,109 +3662,113 @@ var file_api_varve_v1_audit_proto_goTypes = []any{
 	(*AuditCount)(nil),          // 20: varve.v1.AuditCount
 	(*WhyRequest)(nil),          // 21: varve.v1.WhyRequest
 	(*WhyResponse)(nil),         // 22: varve.v1.WhyResponse
-	(*KnownCluster)(nil),        // 23: varve.v1.KnownCluster
-	(*ClusterWhy)(nil),          // 24: varve.v1.ClusterWhy
-	(*AuditParty)(nil),          // 25: varve.v1.AuditParty
-	(*AuditSide)(nil),           // 26: varve.v1.AuditSide
-	(*AuditEvent)(nil),          // 27: varve.v1.AuditEvent
-	(*AuditFlip)(nil),           // 28: varve.v1.AuditFlip
-	(*BisectRequest)(nil),       // 29: varve.v1.BisectRequest
-	(*BisectResponse)(nil),      // 30: varve.v1.BisectResponse
-	(*CorrectionsRequest)(nil),  // 31: varve.v1.CorrectionsRequest
-	(*CorrectionsResponse)(nil), // 32: varve.v1.CorrectionsResponse
-	(*Correction)(nil),          // 33: varve.v1.Correction
-	(*Moment)(nil),              // 34: varve.v1.Moment
-	(*eventpb.PolicyRef)(nil),   // 35: varve.event.v1.PolicyRef
-	(*FlowGap)(nil),             // 36: varve.v1.FlowGap
-	(*Coverage)(nil),            // 37: varve.v1.Coverage
-	(*Testimony)(nil),           // 38: varve.v1.Testimony
-	(*Namespace)(nil),           // 39: varve.v1.Namespace
-	(*Node)(nil),                // 40: varve.v1.Node
-	(*Identity)(nil),            // 41: varve.v1.Identity
-	(*Endpoint)(nil),            // 42: varve.v1.Endpoint
-	(*Policy)(nil),              // 43: varve.v1.Policy
-	(*TableStatus)(nil),         // 44: varve.v1.TableStatus
-	(*DumpResponse)(nil),        // 45: varve.v1.DumpResponse
-	(*KnownAddress)(nil),        // 46: varve.v1.KnownAddress
-	(*RequestQuestion)(nil),     // 47: varve.v1.RequestQuestion
-	(*VerdictService)(nil),      // 48: varve.v1.VerdictService
-	(*NameVerdict)(nil),         // 49: varve.v1.NameVerdict
-	(*LearnedAddress)(nil),      // 50: varve.v1.LearnedAddress
+	(*AuditDiagnosis)(nil),      // 23: varve.v1.AuditDiagnosis
+	(*KnownCluster)(nil),        // 24: varve.v1.KnownCluster
+	(*ClusterWhy)(nil),          // 25: varve.v1.ClusterWhy
+	(*AuditParty)(nil),          // 26: varve.v1.AuditParty
+	(*AuditSide)(nil),           // 27: varve.v1.AuditSide
+	(*AuditEvent)(nil),          // 28: varve.v1.AuditEvent
+	(*AuditFlip)(nil),           // 29: varve.v1.AuditFlip
+	(*BisectRequest)(nil),       // 30: varve.v1.BisectRequest
+	(*BisectResponse)(nil),      // 31: varve.v1.BisectResponse
+	(*CorrectionsRequest)(nil),  // 32: varve.v1.CorrectionsRequest
+	(*CorrectionsResponse)(nil), // 33: varve.v1.CorrectionsResponse
+	(*Correction)(nil),          // 34: varve.v1.Correction
+	(*Moment)(nil),              // 35: varve.v1.Moment
+	(*eventpb.PolicyRef)(nil),   // 36: varve.event.v1.PolicyRef
+	(*FlowGap)(nil),             // 37: varve.v1.FlowGap
+	(*Coverage)(nil),            // 38: varve.v1.Coverage
+	(*Testimony)(nil),           // 39: varve.v1.Testimony
+	(*Namespace)(nil),           // 40: varve.v1.Namespace
+	(*Node)(nil),                // 41: varve.v1.Node
+	(*Identity)(nil),            // 42: varve.v1.Identity
+	(*Endpoint)(nil),            // 43: varve.v1.Endpoint
+	(*Policy)(nil),              // 44: varve.v1.Policy
+	(*TableStatus)(nil),         // 45: varve.v1.TableStatus
+	(*DumpResponse)(nil),        // 46: varve.v1.DumpResponse
+	(*KnownAddress)(nil),        // 47: varve.v1.KnownAddress
+	(*RequestQuestion)(nil),     // 48: varve.v1.RequestQuestion
+	(*VerdictService)(nil),      // 49: varve.v1.VerdictService
+	(*NameVerdict)(nil),         // 50: varve.v1.NameVerdict
+	(*LearnedAddress)(nil),      // 51: varve.v1.LearnedAddress
 }
 var file_api_varve_v1_audit_proto_depIdxs = []int32{
 	2,  // 0: varve.v1.AuditDiffResponse.span:type_name -> varve.v1.AuditSpan
-	27, // 1: varve.v1.AuditDiffResponse.event:type_name -> varve.v1.AuditEvent
+	28, // 1: varve.v1.AuditDiffResponse.event:type_name -> varve.v1.AuditEvent
 	3,  // 2: varve.v1.AuditDiffResponse.state:type_name -> varve.v1.AuditStateChange
 	4,  // 3: varve.v1.AuditDiffResponse.row:type_name -> varve.v1.AuditRowChange
 	5,  // 4: varve.v1.AuditDiffResponse.count:type_name -> varve.v1.AuditDiffCount
-	34, // 5: varve.v1.AuditSpan.from:type_name -> varve.v1.Moment
-	34, // 6: varve.v1.AuditSpan.to:type_name -> varve.v1.Moment
-	34, // 7: varve.v1.ProvenanceResponse.at:type_name -> varve.v1.Moment
-	27, // 8: varve.v1.ProvenanceResponse.events:type_name -> varve.v1.AuditEvent
-	35, // 9: varve.v1.AuditReplayRequest.delete:type_name -> varve.event.v1.PolicyRef
+	35, // 5: varve.v1.AuditSpan.from:type_name -> varve.v1.Moment
+	35, // 6: varve.v1.AuditSpan.to:type_name -> varve.v1.Moment
+	35, // 7: varve.v1.ProvenanceResponse.at:type_name -> varve.v1.Moment
+	28, // 8: varve.v1.ProvenanceResponse.events:type_name -> varve.v1.AuditEvent
+	36, // 9: varve.v1.AuditReplayRequest.delete:type_name -> varve.event.v1.PolicyRef
 	9,  // 10: varve.v1.AuditReplayRequest.manifests:type_name -> varve.v1.ReplayManifest
 	11, // 11: varve.v1.AuditReplayResponse.groups:type_name -> varve.v1.AuditReplayGroup
-	36, // 12: varve.v1.AuditReplayResponse.gaps:type_name -> varve.v1.FlowGap
-	37, // 13: varve.v1.AuditReplayResponse.coverage:type_name -> varve.v1.Coverage
+	37, // 12: varve.v1.AuditReplayResponse.gaps:type_name -> varve.v1.FlowGap
+	38, // 13: varve.v1.AuditReplayResponse.coverage:type_name -> varve.v1.Coverage
 	11, // 14: varve.v1.AuditReplayResponse.undecided_groups:type_name -> varve.v1.AuditReplayGroup
 	14, // 15: varve.v1.AuditVerifyResponse.mismatches:type_name -> varve.v1.AuditMismatch
-	38, // 16: varve.v1.AuditVerifyResponse.testimonies:type_name -> varve.v1.Testimony
-	34, // 17: varve.v1.AuditAtResponse.at:type_name -> varve.v1.Moment
+	39, // 16: varve.v1.AuditVerifyResponse.testimonies:type_name -> varve.v1.Testimony
+	35, // 17: varve.v1.AuditAtResponse.at:type_name -> varve.v1.Moment
 	20, // 18: varve.v1.AuditAtResponse.counts:type_name -> varve.v1.AuditCount
-	39, // 19: varve.v1.AuditAtResponse.namespaces:type_name -> varve.v1.Namespace
-	40, // 20: varve.v1.AuditAtResponse.nodes:type_name -> varve.v1.Node
-	41, // 21: varve.v1.AuditAtResponse.identities:type_name -> varve.v1.Identity
-	42, // 22: varve.v1.AuditAtResponse.endpoints:type_name -> varve.v1.Endpoint
-	43, // 23: varve.v1.AuditAtResponse.policies:type_name -> varve.v1.Policy
-	44, // 24: varve.v1.AuditAtResponse.tables:type_name -> varve.v1.TableStatus
-	45, // 25: varve.v1.AuditAtResponse.rows:type_name -> varve.v1.DumpResponse
+	40, // 19: varve.v1.AuditAtResponse.namespaces:type_name -> varve.v1.Namespace
+	41, // 20: varve.v1.AuditAtResponse.nodes:type_name -> varve.v1.Node
+	42, // 21: varve.v1.AuditAtResponse.identities:type_name -> varve.v1.Identity
+	43, // 22: varve.v1.AuditAtResponse.endpoints:type_name -> varve.v1.Endpoint
+	44, // 23: varve.v1.AuditAtResponse.policies:type_name -> varve.v1.Policy
+	45, // 24: varve.v1.AuditAtResponse.tables:type_name -> varve.v1.TableStatus
+	46, // 25: varve.v1.AuditAtResponse.rows:type_name -> varve.v1.DumpResponse
 	19, // 26: varve.v1.AuditAtResponse.names:type_name -> varve.v1.LearnedName
-	27, // 27: varve.v1.AuditAtResponse.notes:type_name -> varve.v1.AuditEvent
+	28, // 27: varve.v1.AuditAtResponse.notes:type_name -> varve.v1.AuditEvent
 	17, // 28: varve.v1.AuditAtResponse.state:type_name -> varve.v1.AuditStateTable
 	18, // 29: varve.v1.AuditStateTable.rows:type_name -> varve.v1.AuditStateRow
-	46, // 30: varve.v1.LearnedName.addresses:type_name -> varve.v1.KnownAddress
-	47, // 31: varve.v1.WhyRequest.request:type_name -> varve.v1.RequestQuestion
-	25, // 32: varve.v1.WhyResponse.from:type_name -> varve.v1.AuditParty
-	25, // 33: varve.v1.WhyResponse.to:type_name -> varve.v1.AuditParty
-	26, // 34: varve.v1.WhyResponse.sides:type_name -> varve.v1.AuditSide
-	27, // 35: varve.v1.WhyResponse.events:type_name -> varve.v1.AuditEvent
-	28, // 36: varve.v1.WhyResponse.flip:type_name -> varve.v1.AuditFlip
-	27, // 37: varve.v1.WhyResponse.notes:type_name -> varve.v1.AuditEvent
-	23, // 38: varve.v1.WhyResponse.clusters:type_name -> varve.v1.KnownCluster
-	24, // 39: varve.v1.WhyResponse.others:type_name -> varve.v1.ClusterWhy
-	48, // 40: varve.v1.WhyResponse.service:type_name -> varve.v1.VerdictService
-	49, // 41: varve.v1.WhyResponse.name:type_name -> varve.v1.NameVerdict
-	23, // 42: varve.v1.ClusterWhy.cluster:type_name -> varve.v1.KnownCluster
-	22, // 43: varve.v1.ClusterWhy.why:type_name -> varve.v1.WhyResponse
-	50, // 44: varve.v1.AuditSide.facts:type_name -> varve.v1.LearnedAddress
-	27, // 45: varve.v1.AuditFlip.event:type_name -> varve.v1.AuditEvent
-	50, // 46: varve.v1.AuditFlip.expired:type_name -> varve.v1.LearnedAddress
-	27, // 47: varve.v1.AuditFlip.trigger:type_name -> varve.v1.AuditEvent
-	47, // 48: varve.v1.BisectRequest.request:type_name -> varve.v1.RequestQuestion
-	28, // 49: varve.v1.BisectResponse.flips:type_name -> varve.v1.AuditFlip
-	33, // 50: varve.v1.CorrectionsResponse.corrections:type_name -> varve.v1.Correction
-	34, // 51: varve.v1.CorrectionsResponse.at:type_name -> varve.v1.Moment
-	15, // 52: varve.v1.AuditService.At:input_type -> varve.v1.AuditAtRequest
-	31, // 53: varve.v1.AuditService.Corrections:input_type -> varve.v1.CorrectionsRequest
-	12, // 54: varve.v1.AuditService.Verify:input_type -> varve.v1.AuditVerifyRequest
-	21, // 55: varve.v1.AuditService.Why:input_type -> varve.v1.WhyRequest
-	29, // 56: varve.v1.AuditService.Bisect:input_type -> varve.v1.BisectRequest
-	0,  // 57: varve.v1.AuditService.Diff:input_type -> varve.v1.AuditDiffRequest
-	6,  // 58: varve.v1.AuditService.Provenance:input_type -> varve.v1.ProvenanceRequest
-	8,  // 59: varve.v1.AuditService.Replay:input_type -> varve.v1.AuditReplayRequest
-	16, // 60: varve.v1.AuditService.At:output_type -> varve.v1.AuditAtResponse
-	32, // 61: varve.v1.AuditService.Corrections:output_type -> varve.v1.CorrectionsResponse
-	13, // 62: varve.v1.AuditService.Verify:output_type -> varve.v1.AuditVerifyResponse
-	22, // 63: varve.v1.AuditService.Why:output_type -> varve.v1.WhyResponse
-	30, // 64: varve.v1.AuditService.Bisect:output_type -> varve.v1.BisectResponse
-	1,  // 65: varve.v1.AuditService.Diff:output_type -> varve.v1.AuditDiffResponse
-	7,  // 66: varve.v1.AuditService.Provenance:output_type -> varve.v1.ProvenanceResponse
-	10, // 67: varve.v1.AuditService.Replay:output_type -> varve.v1.AuditReplayResponse
-	60, // [60:68] is the sub-list for method output_type
-	52, // [52:60] is the sub-list for method input_type
-	52, // [52:52] is the sub-list for extension type_name
-	52, // [52:52] is the sub-list for extension extendee
-	0,  // [0:52] is the sub-list for field type_name
+	47, // 30: varve.v1.LearnedName.addresses:type_name -> varve.v1.KnownAddress
+	48, // 31: varve.v1.WhyRequest.request:type_name -> varve.v1.RequestQuestion
+	26, // 32: varve.v1.WhyResponse.from:type_name -> varve.v1.AuditParty
+	26, // 33: varve.v1.WhyResponse.to:type_name -> varve.v1.AuditParty
+	27, // 34: varve.v1.WhyResponse.sides:type_name -> varve.v1.AuditSide
+	28, // 35: varve.v1.WhyResponse.events:type_name -> varve.v1.AuditEvent
+	29, // 36: varve.v1.WhyResponse.flip:type_name -> varve.v1.AuditFlip
+	28, // 37: varve.v1.WhyResponse.notes:type_name -> varve.v1.AuditEvent
+	24, // 38: varve.v1.WhyResponse.clusters:type_name -> varve.v1.KnownCluster
+	25, // 39: varve.v1.WhyResponse.others:type_name -> varve.v1.ClusterWhy
+	49, // 40: varve.v1.WhyResponse.service:type_name -> varve.v1.VerdictService
+	50, // 41: varve.v1.WhyResponse.name:type_name -> varve.v1.NameVerdict
+	23, // 42: varve.v1.WhyResponse.diagnosis:type_name -> varve.v1.AuditDiagnosis
+	28, // 43: varve.v1.AuditDiagnosis.causes:type_name -> varve.v1.AuditEvent
+	28, // 44: varve.v1.AuditDiagnosis.also_undone:type_name -> varve.v1.AuditEvent
+	24, // 45: varve.v1.ClusterWhy.cluster:type_name -> varve.v1.KnownCluster
+	22, // 46: varve.v1.ClusterWhy.why:type_name -> varve.v1.WhyResponse
+	51, // 47: varve.v1.AuditSide.facts:type_name -> varve.v1.LearnedAddress
+	28, // 48: varve.v1.AuditFlip.event:type_name -> varve.v1.AuditEvent
+	51, // 49: varve.v1.AuditFlip.expired:type_name -> varve.v1.LearnedAddress
+	28, // 50: varve.v1.AuditFlip.trigger:type_name -> varve.v1.AuditEvent
+	48, // 51: varve.v1.BisectRequest.request:type_name -> varve.v1.RequestQuestion
+	29, // 52: varve.v1.BisectResponse.flips:type_name -> varve.v1.AuditFlip
+	34, // 53: varve.v1.CorrectionsResponse.corrections:type_name -> varve.v1.Correction
+	35, // 54: varve.v1.CorrectionsResponse.at:type_name -> varve.v1.Moment
+	15, // 55: varve.v1.AuditService.At:input_type -> varve.v1.AuditAtRequest
+	32, // 56: varve.v1.AuditService.Corrections:input_type -> varve.v1.CorrectionsRequest
+	12, // 57: varve.v1.AuditService.Verify:input_type -> varve.v1.AuditVerifyRequest
+	21, // 58: varve.v1.AuditService.Why:input_type -> varve.v1.WhyRequest
+	30, // 59: varve.v1.AuditService.Bisect:input_type -> varve.v1.BisectRequest
+	0,  // 60: varve.v1.AuditService.Diff:input_type -> varve.v1.AuditDiffRequest
+	6,  // 61: varve.v1.AuditService.Provenance:input_type -> varve.v1.ProvenanceRequest
+	8,  // 62: varve.v1.AuditService.Replay:input_type -> varve.v1.AuditReplayRequest
+	16, // 63: varve.v1.AuditService.At:output_type -> varve.v1.AuditAtResponse
+	33, // 64: varve.v1.AuditService.Corrections:output_type -> varve.v1.CorrectionsResponse
+	13, // 65: varve.v1.AuditService.Verify:output_type -> varve.v1.AuditVerifyResponse
+	22, // 66: varve.v1.AuditService.Why:output_type -> varve.v1.WhyResponse
+	31, // 67: varve.v1.AuditService.Bisect:output_type -> varve.v1.BisectResponse
+	1,  // 68: varve.v1.AuditService.Diff:output_type -> varve.v1.AuditDiffResponse
+	7,  // 69: varve.v1.AuditService.Provenance:output_type -> varve.v1.ProvenanceResponse
+	10, // 70: varve.v1.AuditService.Replay:output_type -> varve.v1.AuditReplayResponse
+	63, // [63:71] is the sub-list for method output_type
+	55, // [55:63] is the sub-list for method input_type
+	55, // [55:55] is the sub-list for extension type_name
+	55, // [55:55] is the sub-list for extension extendee
+	0,  // [0:55] is the sub-list for field type_name
 }
 
 func init() { file_api_varve_v1_audit_proto_init() }
@@ -3676,7 +3796,7 @@ func file_api_varve_v1_audit_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_api_varve_v1_audit_proto_rawDesc), len(file_api_varve_v1_audit_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   34,
+			NumMessages:   35,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
