@@ -83,6 +83,7 @@ type restoration struct {
 	// whole says that snapshot-restored replaces all policies and namespaces. Nodes of every release can read that.
 	whole            bool
 	otherLog, dryRun bool
+	partial          bool // as undo.Revert.Partial
 }
 
 // restoreScope restores the objects of r.want that a scope chooses.
@@ -152,7 +153,9 @@ func (r restoration) events() []*eventpb.Event {
 		return r.want.RestoreEvents(hex.EncodeToString(id), restorePart)
 	}
 	last := r.plan.Event(hex.EncodeToString(id), r.want)
-	last.Reverts = uint64(r.reverts)
+	if last.Reverts = uint64(r.reverts); r.partial {
+		last.Restore = undo.PartialPrefix + last.Restore
+	}
 	return fsm.ObjectEvents(last, restorePart)
 }
 

@@ -11,13 +11,26 @@ import (
 	"github.com/varve-net/varve/log"
 )
 
+// maxReverted limits the revisions of one revert. Each needs two earlier states.
+const maxReverted = 1000
+
 // Revert implements SnapshotService.
 func (s snapshotService) Revert(ctx context.Context, req *connect.Request[varvev1.RevertRequest]) (*connect.Response[varvev1.RestoreSnapshotResponse], error) {
-	have, revision := s.Log.View(), log.Revision(req.Msg.Revision)
-	if revision == 0 || revision > have.Revision() {
-		return nil, invalid("revision: %d: want 1 to %d; `varve log tail` shows the newest events", revision, have.Revision())
+	have, asked := s.Log.View(), req.Msg.Revisions
+	if len(asked) == 0 || req.Msg.Revision != 0 {
+		asked = append(asked, req.Msg.Revision)
 	}
-	revert, err := undo.NewRevert(ctx, s.Past, have, revision, req.Msg.Alone)
+	if len(asked) > maxReverted {
+		return nil, invalid("revisions: %d, want at most %d; `varve snapshot restore --at` undoes all changes since a moment", len(asked), maxReverted)
+	}
+	var revisions []log.Revision
+	for _, r := range asked {
+		if r == 0 || log.Revision(r) > have.Revision() {
+			return nil, invalid("revision: %d: want 1 to %d; `varve log tail` shows the newest events", r, have.Revision())
+		}
+		revisions = append(revisions, log.Revision(r))
+	}
+	revert, err := undo.NewRevert(ctx, s.Past, have, undo.Request{Revisions: revisions, Alone: req.Msg.Alone, Only: req.Msg.Only})
 	if errors.Is(err, undo.ErrRefused) {
 		return nil, connect.NewError(connect.CodeFailedPrecondition, err)
 	}
@@ -34,6 +47,7 @@ func (s snapshotService) Revert(ctx context.Context, req *connect.Request[varvev
 		want:    revert.Before,
 		plan:    undo.NewPlan(have, revert.Changes, undo.Options{Kubernetes: s.Workloads != nil}),
 		reverts: revert.Last,
+		partial: revert.Partial,
 		vouched: "the log",
 		dryRun:  req.Msg.DryRun,
 	})

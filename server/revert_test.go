@@ -81,6 +81,24 @@ func (k *kit) hasObjectsOf(t *testing.T, want fsm.View) {
 	}
 }
 
+func TestRevertSeveral(t *testing.T) {
+	k := newKit(t)
+	applied := func(name, app string) uint64 { k.applyPolicy(t, name, app); return k.newest() }
+	revert := func(only []string, revisions ...uint64) string {
+		return restoredText(k.Snapshots.Revert(t.Context(), connect.NewRequest(&varvev1.RevertRequest{Revisions: revisions, Only: only})))
+	}
+	applied("p", "web")
+	other := applied("other", "web")
+	was := k.log.View()
+	first, created, _, second := applied("p", "db"), applied("q", "db"), k.applyServices(t, lanPool), applied("p", "mail")
+	restoredIs(t, revert(nil, first, created), fmt.Sprintf("...policy/cnp/default/p has changed since: at revision %d", second))
+	restoredIs(t, revert([]string{"policy/cnp/default/typo"}, created), "...have not changed")
+	restoredIs(t, revert([]string{"policy/cnp/default/p", "policy/cnp/default/q"}, second, other, first, created, first), "set policy/cnp/default/p, deleted policy/cnp/default/q")
+	if left := undo.Changes(k.log.View(), was); len(left) != 1 || left[0].Object().GetEdge() == nil {
+		t.Errorf("these differ, want only the pool: %v", left)
+	}
+}
+
 func TestRestoreScopes(t *testing.T) {
 	k := newKit(t)
 	k.applyPolicy(t, "p", "web")

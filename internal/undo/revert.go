@@ -60,11 +60,80 @@ type Revert struct {
 	OfRestore bool
 	// Stay has the reason for each stream of the group whose event cannot be undone.
 	Stay [][2]string
+	// Partial says that some changes between Before and Last stay in force.
+	Partial bool
+
+	index map[string]int // of each stream in Changes
 }
 
-// NewRevert returns what undoes the event of a revision and, unless alone is set, the others of its group. It refuses
-// if one of their objects differs in the present state from what they made of it.
-func NewRevert(ctx context.Context, past Past, now fsm.View, revision log.Revision, alone bool) (*Revert, error) {
+// PartialPrefix begins the name of a restore that is a Partial revert.
+const PartialPrefix = "some-"
+
+// Request says what to revert.
+type Request struct {
+	Revisions []log.Revision
+	// Alone leaves the other events of their groups in force.
+	Alone bool
+	// Only has the streams of the objects to revert; empty: all.
+	Only []string
+}
+
+// NewRevert returns what undoes some events. It refuses if another event has changed one of their objects since.
+func NewRevert(ctx context.Context, past Past, now fsm.View, req Request) (all *Revert, err error) {
+	for _, revision := range slices.Backward(slices.Sorted(slices.Values(req.Revisions))) {
+		if all != nil && revision > all.Before.Revision() {
+			continue // its group is undone already
+		}
+		r, err := revertOf(ctx, past, now, revision, req.Alone)
+		if err != nil {
+			return nil, err
+		}
+		if all == nil {
+			all = &Revert{Last: r.Last, index: map[string]int{}}
+		} else if r.Last != all.Before.Revision() {
+			all.Partial = true
+		}
+		if whole := len(r.Changes); len(req.Only) > 0 {
+			r.Changes = slices.DeleteFunc(r.Changes, func(c Change) bool { return !slices.Contains(req.Only, c.Object().Stream) })
+			all.Partial = all.Partial || len(r.Changes) < whole
+		}
+		if err := all.add(ctx, past, now, r); err != nil {
+			return nil, err
+		}
+	}
+	for _, stream := range req.Only {
+		if _, ok := all.index[stream]; !ok {
+			return nil, fmt.Errorf("%w: only: these events have not changed %.300q; --dry-run without --only lists the streams", ErrRefused, stream)
+		}
+	}
+	if len(req.Revisions) > 1 {
+		all.Changes = slices.DeleteFunc(all.Changes, func(c Change) bool { return Same(c.From, c.To) })
+	}
+	return all, nil
+}
+
+// add also undoes an earlier group.
+func (r *Revert) add(ctx context.Context, past Past, now fsm.View, earlier *Revert) error {
+	for _, c := range earlier.Changes {
+		o := c.Object()
+		i, again := r.index[o.Stream]
+		switch {
+		case again && Same(c.From, r.Changes[i].To):
+			r.Changes[i].To = c.To
+		case !again && Same(c.From, now.Object(o.Kind, o.Stream)):
+			r.index[o.Stream], r.Changes = len(r.Changes), append(r.Changes, c)
+		case again:
+			return earlier.changedSince(ctx, past, r.Before.Revision(), c)
+		default:
+			return earlier.changedSince(ctx, past, now.Revision(), c)
+		}
+	}
+	r.Before, r.OfRestore, r.Stay = earlier.Before, r.OfRestore || earlier.OfRestore, append(r.Stay, earlier.Stay...)
+	return nil
+}
+
+// revertOf returns what undoes one event or group, whatever has happened since.
+func revertOf(ctx context.Context, past Past, now fsm.View, revision log.Revision, alone bool) (*Revert, error) {
 	e, err := eventAt(ctx, past, revision)
 	if err != nil {
 		return nil, err
@@ -93,13 +162,27 @@ func NewRevert(ctx context.Context, past Past, now fsm.View, revision log.Revisi
 		return nil, err
 	}
 	r.Changes = Changes(after, r.Before)
-	for _, c := range r.Changes {
-		if o := c.Object(); !Same(c.From, now.Object(o.Kind, o.Stream)) {
-			return nil, r.changedSince(ctx, past, now, c)
-		}
-	}
 	return r, nil
 }
+
+// Group tells the atomic groups of events apart. The log stamps the events of a group with one time, in nanoseconds, and
+// records them one after the other.
+type Group struct {
+	stampNS     int64
+	actor, node string
+}
+
+// GroupOf returns the group of a record. A rejected one belongs to none.
+func GroupOf(r *log.Record) Group {
+	e, err := log.Unmarshal(r.Event)
+	if err != nil || r.Outcome != log.OutcomeApplied {
+		return Group{}
+	}
+	return Group{e.TimeUnixNs, e.GetActor().GetName(), e.GetOrigin().GetNode()}
+}
+
+// Same reports whether two adjacent records belong to one group.
+func (g Group) Same(other Group) bool { return g == other && g.stampNS != 0 }
 
 // event is a decoded record.
 type event struct {
@@ -108,6 +191,7 @@ type event struct {
 	kind     log.Kind
 	timeNS   int64
 	rejected string
+	group    Group
 }
 
 func eventAt(ctx context.Context, past Past, revision log.Revision) (event, error) {
@@ -116,11 +200,10 @@ func eventAt(ctx context.Context, past Past, revision log.Revision) (event, erro
 		return event{}, err
 	}
 	e, err := log.Unmarshal(r.Event)
-	return event{e, revision, log.PeekKind(r.Event), r.TimeNS, r.Reason}, err
+	return event{e, revision, log.PeekKind(r.Event), r.TimeNS, r.Reason, GroupOf(&r)}, err
 }
 
-// endOfGroup goes from an event towards a limit, and returns the last revision that belongs to the event's group. The
-// log stamps the events of a group with one time, in nanoseconds, and records them one after the other.
+// endOfGroup goes from an event towards a limit, and returns the last revision that belongs to the event's group.
 func (r *Revert) endOfGroup(ctx context.Context, past Past, e event, limit log.Revision) (log.Revision, error) {
 	end := e.revision
 	for end != limit {
@@ -132,7 +215,7 @@ func (r *Revert) endOfGroup(ctx context.Context, past Past, e event, limit log.R
 		if err != nil {
 			return 0, err
 		}
-		if other.TimeUnixNs != e.TimeUnixNs || other.Actor.GetName() != e.Actor.GetName() || other.Origin.GetNode() != e.Origin.GetNode() || other.rejected != "" {
+		if !e.group.Same(other.group) {
 			break
 		}
 		if why := WhyNot(other.kind); why != "" {
@@ -144,9 +227,9 @@ func (r *Revert) endOfGroup(ctx context.Context, past Past, e event, limit log.R
 }
 
 // changedSince returns the error for an object that has changed since the group. It searches the event that did it.
-func (r *Revert) changedSince(ctx context.Context, past Past, now fsm.View, c Change) error {
+func (r *Revert) changedSince(ctx context.Context, past Past, until log.Revision, c Change) error {
 	o := c.Object()
-	same, differs := r.Last, now.Revision()
+	same, differs := r.Last, until
 	for same+1 < differs {
 		middle := same + (differs-same)/2
 		v, err := past.View(ctx, middle)

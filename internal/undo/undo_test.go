@@ -168,7 +168,7 @@ func TestRevertEveryEvent(t *testing.T) {
 	h, refusals := everyKind(t, 5), 0
 	for _, record := range h.Records {
 		at, kind := record.Revision, log.PeekKind(record.Event)
-		r, err := undo.NewRevert(t.Context(), h, h.Views[at], at, false)
+		r, err := undo.NewRevert(t.Context(), h, h.Views[at], undo.Request{Revisions: []log.Revision{at}})
 		if record.Reason != "" || undo.Command(kind, at) == "" {
 			if !errors.Is(err, undo.ErrRefused) {
 				t.Fatalf("revision %d, %s: %v", at, kind, err)
@@ -188,7 +188,7 @@ func TestRevertEveryEvent(t *testing.T) {
 		}
 		later := h.Views[min(int(at)+10, len(h.Records))]
 		changed := slices.ContainsFunc(r.Changes, func(c undo.Change) bool { return !undo.Same(c.From, later.Object(c.Object().Kind, c.Object().Stream)) })
-		if _, err = undo.NewRevert(t.Context(), h, later, at, false); changed != errors.Is(err, undo.ErrRefused) {
+		if _, err = undo.NewRevert(t.Context(), h, later, undo.Request{Revisions: []log.Revision{at}}); changed != errors.Is(err, undo.ErrRefused) {
 			t.Fatalf("revision %d: changed since: %t, but got %v", at, changed, err)
 		}
 		if _, busy := later.Staging(); !changed || busy || len(plan.LeftOut) > 0 {

@@ -276,6 +276,7 @@ type RevertRequest struct {
 	Alone    bool                   `protobuf:"varint,3,opt,name=alone,proto3" json:"alone,omitempty"`                 // leave the other events of its group in force
 	// Several revisions, instead of revision. One event undoes them all, as if the newest came first.
 	Revisions     []uint64 `protobuf:"varint,4,rep,packed,name=revisions,proto3" json:"revisions,omitempty"`
+	Only          []string `protobuf:"bytes,5,rep,name=only,proto3" json:"only,omitempty"` // streams of the objects to revert; empty: all
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -334,6 +335,13 @@ func (x *RevertRequest) GetAlone() bool {
 func (x *RevertRequest) GetRevisions() []uint64 {
 	if x != nil {
 		return x.Revisions
+	}
+	return nil
+}
+
+func (x *RevertRequest) GetOnly() []string {
+	if x != nil {
+		return x.Only
 	}
 	return nil
 }
@@ -599,12 +607,13 @@ const file_api_varve_v1_snapshot_proto_rawDesc = "" +
 	"\x10RestoreAtRequest\x12\x0e\n" +
 	"\x02at\x18\x01 \x01(\tR\x02at\x12,\n" +
 	"\x05scope\x18\x02 \x01(\v2\x16.varve.v1.RestoreScopeR\x05scope\x12\x17\n" +
-	"\adry_run\x18\x03 \x01(\bR\x06dryRun\"x\n" +
+	"\adry_run\x18\x03 \x01(\bR\x06dryRun\"\x8c\x01\n" +
 	"\rRevertRequest\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x17\n" +
 	"\adry_run\x18\x02 \x01(\bR\x06dryRun\x12\x14\n" +
 	"\x05alone\x18\x03 \x01(\bR\x05alone\x12\x1c\n" +
-	"\trevisions\x18\x04 \x03(\x04R\trevisions\"\x98\x03\n" +
+	"\trevisions\x18\x04 \x03(\x04R\trevisions\x12\x12\n" +
+	"\x04only\x18\x05 \x03(\tR\x04only\"\x98\x03\n" +
 	"\x17RestoreSnapshotResponse\x12+\n" +
 	"\x11snapshot_revision\x18\x01 \x01(\x04R\x10snapshotRevision\x122\n" +
 	"\astreams\x18\x02 \x03(\v2\x18.varve.v1.RestoredStreamR\astreams\x12\x1a\n" +

@@ -3,6 +3,7 @@ package cli
 import (
 	"fmt"
 	"strconv"
+	"strings"
 
 	"connectrpc.com/connect"
 	"github.com/spf13/cobra"
@@ -14,28 +15,37 @@ import (
 func (a *app) logRevert() *cobra.Command {
 	var req varvev1.RevertRequest
 	cmd := &cobra.Command{
-		Use:   "revert REVISION",
-		Short: "Undo one change by a new event",
+		Use:   "revert REVISION...",
+		Short: "Undo changes by a new event",
 		Long: `
 Undo the event of a revision, and the other events of its group, such as all of one
 apply. One new event gives their objects the values that they had before. A restore or
-a revert can be reverted too.
+a revert can be reverted too. Several revisions are undone together, all or none.
 
 varve refuses if one of the objects has changed since, and says who changed it. Facts of
 nodes and credentials cannot be reverted. Kubernetes would overwrite its own objects, so
 for these varve prints the manifests to apply there, and the commands for the rest.`,
 		Example: "  varve log revert 4711 --dry-run\n  varve log revert 4711\n  varve log revert 4711 | kubectl apply -f -",
-		Args:    oneArg("REVISION"),
-		RunE: a.withClient(func(c *api.Client, cmd *cobra.Command, args []string) (err error) {
-			if req.Revision, err = strconv.ParseUint(args[0], 10, 64); err != nil {
-				return usagef("REVISION: %q: want the number of an event; `varve snapshot restore --at` takes a time", args[0])
+		Args:    atLeast(1, "one REVISION, or several"),
+		RunE: a.withClient(func(c *api.Client, cmd *cobra.Command, args []string) error {
+			for _, arg := range args {
+				revision, err := strconv.ParseUint(arg, 10, 64)
+				if err != nil {
+					return usagef("REVISION: %q: want the number of an event; `varve snapshot restore --at` takes a time", arg)
+				}
+				req.Revisions = append(req.Revisions, revision)
+			}
+			if len(args) == 1 && len(req.Only) == 0 { // older agents know only this field, and refuse the other
+				req.Revision, req.Revisions = req.Revisions[0], nil
 			}
 			resp, err := c.Snapshots.Revert(cmd.Context(), connect.NewRequest(&req))
 			if err != nil {
 				return err
 			}
 			what := fmt.Sprint("revision ", req.Revision)
-			if first := resp.Msg.SnapshotRevision + 1; first < resp.Msg.Reverts {
+			if first := resp.Msg.SnapshotRevision + 1; len(args) > 1 {
+				what = "revisions " + strings.Join(args, ", ")
+			} else if first < resp.Msg.Reverts {
 				what = fmt.Sprintf("revisions %d to %d", first, resp.Msg.Reverts)
 			}
 			switch {
@@ -51,7 +61,8 @@ for these varve prints the manifests to apply there, and the commands for the re
 		ValidArgsFunction: cobra.NoFileCompletions,
 	}
 	cmd.Flags().BoolVar(&req.DryRun, "dry-run", false, "show what would change, and change nothing")
-	cmd.Flags().BoolVar(&req.Alone, "alone", false, "undo only this event, not the others of its group")
+	cmd.Flags().BoolVar(&req.Alone, "alone", false, "undo only these events, not the others of their groups")
+	cmd.Flags().StringSliceVar(&req.Only, "only", nil, "undo only the changes of these objects, such as policy/cnp/shop/db (default all)")
 	return a.withOutput(cmd)
 }
 
