@@ -13,6 +13,7 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/edge"
 	"github.com/varve-net/varve/internal/phrase"
+	"github.com/varve-net/varve/internal/undo"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
@@ -378,8 +379,12 @@ func restoredText(r *eventpb.ObjectsRestored) string {
 		what = fmt.Sprintf("the objects in the %d parts of restore %s", r.Parts, r.Restore)
 	}
 	switch {
+	case r.Reverts == from+1 && strings.HasPrefix(r.Restore, undo.PartialPrefix):
+		return fmt.Sprintf("reverts a part of revision %d: %s", r.Reverts, what)
 	case r.Reverts == from+1:
 		return fmt.Sprintf("reverts revision %d: %s", r.Reverts, what)
+	case r.Reverts != 0 && strings.HasPrefix(r.Restore, undo.PartialPrefix):
+		return fmt.Sprintf("reverts a part of revisions %d to %d: %s", from+1, r.Reverts, what)
 	case r.Reverts != 0:
 		return fmt.Sprintf("reverts revisions %d to %d: %s", from+1, r.Reverts, what)
 	case r.OtherLog:

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
@@ -33,6 +34,8 @@ type recordFilter struct {
 	// addrs are the addresses that may be a party, but for those of selected backends. names are the DNS names that may be.
 	addrs map[netip.Addr]bool
 	names []string
+	// workloads, if not nil, are those of the endpoints. All their endpoints matter.
+	workloads map[string]bool
 	// noRules says that policies and backends do not matter.
 	noRules bool
 }
@@ -94,20 +97,34 @@ func (f *recordFilter) matches(r *log.Record) bool {
 		return false
 	}
 	stream := log.PeekStream(r.Event)
+	if bytes.HasPrefix(stream, []byte(dnsStreams)) {
+		return f.mayAddAddress(r.Event) &&
+			(f.dnsTerms == nil || slices.ContainsFunc(f.dnsTerms, func(b []byte) bool { return bytes.Contains(r.Event, b) }))
+	}
+	return f.matchesStream(stream)
+}
+
+// hasObject reports whether the object of a stream may change the answer.
+func (f *recordFilter) hasObject(stream string) bool {
+	if name, ok := strings.CutPrefix(stream, "service/"); ok {
+		return f.services[fsm.ServiceRef(fsm.ParseEndpointRef(name))]
+	}
+	return f.matchesStream([]byte(stream))
+}
+
+func (f *recordFilter) matchesStream(stream []byte) bool {
 	kind, subject, _ := bytes.Cut(stream, slash)
 	switch string(kind) {
 	case "endpoint":
 		namespace, _, _ := bytes.Cut(subject, slash)
-		return f.streams[string(stream)] || f.serviceNamespaces[string(namespace)]
+		return f.streams[string(stream)] || f.serviceNamespaces[string(namespace)] ||
+			f.workloads != nil && f.namespaces[string(namespace)] && f.workloads[flows.Workload(string(subject))]
 	case "namespace":
 		return f.namespaces[string(subject)]
 	case "policy": // KIND/NAMESPACE/NAME, or KIND/NAME for the whole cluster
 		_, subject, _ = bytes.Cut(subject, slash)
 		namespace, _, namespaced := bytes.Cut(subject, slash)
 		return !f.noRules && (!namespaced || f.namespaces[string(namespace)])
-	case "dns":
-		return f.mayAddAddress(r.Event) &&
-			(f.dnsTerms == nil || slices.ContainsFunc(f.dnsTerms, func(b []byte) bool { return bytes.Contains(r.Event, b) }))
 	case "backends", "checks":
 		return !f.noRules
 	case "note", "session", "credential":
@@ -130,15 +147,18 @@ func (f *recordFilter) mayAddAddress(event []byte) bool {
 // excerpt returns the part of a View that the question needs.
 func (f *recordFilter) excerpt(view fsm.View) *fsm.State {
 	refs := slices.Clone(f.endpoints)
-	if len(f.services) > 0 {
+	sibling := func(ref fsm.EndpointRef) bool {
+		return f.workloads != nil && f.namespaces[ref.Namespace] && f.workloads[flows.Workload(ref.String())]
+	}
+	if len(f.services)+len(f.workloads) > 0 {
 		for e := range view.AllEndpoints() {
 			// Backends in other clusters are in the namespace of the same name.
-			if f.serviceNamespaces[strings.TrimPrefix(e.Ref.Namespace, e.Cluster()+"/")] {
+			if f.serviceNamespaces[strings.TrimPrefix(e.Ref.Namespace, e.Cluster()+"/")] || sibling(e.Ref) {
 				refs = append(refs, e.Ref)
 			}
 		}
 		for w := range view.Workloads() {
-			if f.serviceNamespaces[w.Ref.Namespace] {
+			if f.serviceNamespaces[w.Ref.Namespace] || sibling(w.Ref) {
 				refs = append(refs, w.Ref)
 			}
 		}

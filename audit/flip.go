@@ -6,7 +6,6 @@ import (
 	"errors"
 
 	"github.com/varve-net/varve/log"
-	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/verdict"
 )
 
@@ -24,8 +23,8 @@ type Flip struct {
 	// says it all: for Absent, and where policy simply allows or denies.
 	ReasonBefore, Reason verdict.Result
 	Text                 string
-	// Lost and Blamed are set if an address has closed, and From could not look up its name again. They are that name,
-	// and the record that took it away.
+	// Blamed is the first record without which the connection would work, if that is another one than this flip's.
+	// Lost is set with it if an address has closed, and a query for this name would not open it again.
 	Lost   string
 	Blamed log.Revision
 	// Probe is set, with Blamed, if the record reports a failed health check, and an earlier record has stopped its probes.
@@ -50,14 +49,13 @@ type standing struct {
 	reason  verdict.Result
 	text    string
 	blocked []verdict.Probe
-	answer  *verdict.Answer // nil if a party is absent
 }
 
 func standingOf(a *verdict.Answer) standing {
 	if a.Result == verdict.ResultAllowed || a.Result == verdict.ResultPolicy {
-		return standing{outcome: outcomeOf(a), answer: a}
+		return standing{outcome: outcomeOf(a)}
 	}
-	s := standing{outcome: outcomeOf(a), reason: a.Result, text: a.Text, answer: a}
+	s := standing{outcome: outcomeOf(a), reason: a.Result, text: a.Text}
 	if a.Service != nil {
 		s.blocked = a.Service.Blocked
 	}
@@ -80,12 +78,6 @@ func gradeOf(r verdict.Result) verdict.Result {
 type searcher struct {
 	*Auditor
 	q Question
-	// queryOnly says that only the DNS query for q.To counts. It is Allowed if its answer opens addresses.
-	queryOnly bool
-	// probe, if set, is all that counts. It is Allowed also while the backend has no health check.
-	probe *verdict.Probe
-	// without, if not empty, is a stream whose records the search leaves out.
-	without string
 }
 
 // A search goes through spans of revisions. The first one is small, because most questions
@@ -107,41 +99,39 @@ var errFound = errors.New("found")
 // goes back in spans of growing length. In each span it looks at the stream name of every
 // record, and folds and judges only the records that the filter keeps.
 func (a *Auditor) LastFlip(ctx context.Context, q Question, at log.Revision) (*Flip, error) {
-	flip, _, err := a.lastFlip(ctx, q, at)
-	return flip, err
-}
-
-// lastFlip is [Auditor.LastFlip], and also returns the answer just after the flip; nil if a party was absent.
-func (a *Auditor) lastFlip(ctx context.Context, q Question, at log.Revision) (flip *Flip, after *verdict.Answer, err error) {
 	if err := q.check(); err != nil {
-		return nil, nil, err
+		return nil, err
 	}
-	if flip, after, err = (searcher{Auditor: a, q: q}).last(ctx, at); err != nil || flip == nil {
-		return nil, nil, err
+	flip, err := searcher{a, q}.last(ctx, at)
+	if err != nil || flip == nil {
+		return nil, err
 	}
-	return flip, after, a.blame(ctx, q, flip)
+	return flip, a.blame(ctx, q, flip)
 }
 
-// last returns the newest flip up to a revision, and the answer just after it.
-func (a searcher) last(ctx context.Context, at log.Revision) (last *Flip, after *verdict.Answer, err error) {
+// last returns the newest flip up to a revision.
+func (a searcher) last(ctx context.Context, at log.Revision) (last *Flip, err error) {
 	first := a.Past.Oldest()
 	end, err := a.end(ctx, a.q, at)
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	for span := a.firstSpan(); ; span *= spanGrowth {
 		from := max(first, at-min(at, span))
 		if span > a.firstSpan() {
 			from = a.Past.Near(from)
 		}
-		if err := a.search(ctx, from, at, end, func(f Flip, answer *verdict.Answer) error { last, after = &f, answer; return nil }); err != nil {
-			return nil, nil, err
+		if from, err = a.betweenGroups(ctx, from); err != nil {
+			return nil, err
+		}
+		if err := a.search(ctx, from, at, end, func(f Flip) error { last = &f; return nil }); err != nil {
+			return nil, err
 		}
 		// The next span is earlier, and its search ends at its last record. Expiries after that record
 		// were searched in this span.
 		end = 0
 		if last != nil || from == first {
-			return last, after, nil
+			return last, nil
 		}
 		at = from
 	}
@@ -166,12 +156,16 @@ func (a *Auditor) NextFlip(ctx context.Context, q Question, after, until log.Rev
 		return nil, err
 	}
 	for span := a.firstSpan(); ; span *= spanGrowth {
-		to, last := min(until, after+span), int64(0)
+		to, err := a.endOfGroup(ctx, min(until, after+span), until)
+		if err != nil {
+			return nil, err
+		}
+		last := int64(0)
 		if to == until {
 			last = end
 		}
 		var next *Flip
-		err := searcher{Auditor: a, q: q}.search(ctx, after, to, last, func(f Flip, _ *verdict.Answer) error { next = &f; return errFound })
+		err = searcher{Auditor: a, q: q}.search(ctx, after, to, last, func(f Flip) error { next = &f; return errFound })
 		if next != nil {
 			return next, a.blame(ctx, q, next)
 		}
@@ -192,7 +186,7 @@ func (a *Auditor) Flips(ctx context.Context, q Question, after, until log.Revisi
 		return err
 	}
 	var flips []*Flip
-	if err := (searcher{Auditor: a, q: q}).search(ctx, after, until, end, func(f Flip, _ *verdict.Answer) error { flips = append(flips, &f); return nil }); err != nil {
+	if err := (searcher{Auditor: a, q: q}).search(ctx, after, until, end, func(f Flip) error { flips = append(flips, &f); return nil }); err != nil {
 		return err
 	}
 	if err := a.blame(ctx, q, flips...); err != nil {
@@ -204,68 +198,4 @@ func (a *Auditor) Flips(ctx context.Context, q Question, after, until log.Revisi
 		}
 	}
 	return nil
-}
-
-// blame finds the earlier records that have caused flips. The flips must be in order.
-func (a *Auditor) blame(ctx context.Context, q Question, flips ...*Flip) error {
-	for _, f := range flips {
-		if f.Probe == nil {
-			continue
-		}
-		about := Question{From: "node:" + f.Probe.Node, To: "service:" + f.Probe.Service.String(), Port: q.Port}
-		stopped, _, err := searcher{Auditor: a, q: about, probe: f.Probe}.last(ctx, f.Revision)
-		if err != nil {
-			return err
-		}
-		if stopped != nil && stopped.Before == Allowed {
-			f.Blamed = stopped.Revision
-		} else {
-			f.Probe = nil // the log has no time at which the probes passed
-		}
-	}
-	return a.blameNames(ctx, q, flips)
-}
-
-// blameNames finds, for each flip that has lost a name, the record after which the client could no longer look it up.
-func (a *Auditor) blameNames(ctx context.Context, q Question, flips []*Flip) error {
-	byName := map[string][]*Flip{}
-	for _, f := range flips {
-		if f.Lost != "" {
-			byName[f.Lost] = append(byName[f.Lost], f)
-		}
-	}
-	for name, flips := range byName {
-		s := searcher{Auditor: a, q: queryFor(q, name), queryOnly: true}
-		first, _, err := s.last(ctx, flips[0].Revision)
-		if err != nil {
-			return err
-		}
-		var changes []Flip
-		if first != nil {
-			changes = append(changes, *first)
-		}
-		err = s.search(ctx, flips[0].Revision, flips[len(flips)-1].Revision, 0, func(f Flip, _ *verdict.Answer) error { changes = append(changes, f); return nil })
-		if err != nil {
-			return err
-		}
-		for _, f := range flips {
-			for _, c := range changes {
-				if c.Revision > f.Revision {
-					break
-				}
-				if f.Blamed = 0; c.Before == Allowed {
-					f.Blamed = c.Revision
-				}
-			}
-			if f.Blamed == 0 {
-				f.Lost = "" // the log has no time at which the client could look it up
-			}
-		}
-	}
-	return nil
-}
-
-// queryFor returns a question whose answer says whether the client of q may look up a name. Any port serves for that.
-func queryFor(q Question, name string) Question {
-	return Question{From: q.From, To: name, Port: Port{Protocol: policy.ProtoTCP, Number: 1}}
 }

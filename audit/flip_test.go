@@ -72,7 +72,7 @@ func walk(t *testing.T, m *memory, q Question) (flips []Flip, seen [3]int) {
 // names what expired.
 func equalFlips(t *testing.T, what string, m *memory, want, got []Flip) {
 	t.Helper()
-	if diff := cmp.Diff(want, got, cmpopts.IgnoreFields(Flip{}, "Expired", "ReasonBefore", "Reason", "Text")); diff != "" {
+	if diff := cmp.Diff(want, got, cmpopts.IgnoreFields(Flip{}, "Expired", "ReasonBefore", "Reason", "Text", "Lost", "Blamed")); diff != "" {
 		t.Fatalf("%s (-walk +search):\n%s", what, diff)
 	}
 	for _, f := range got {

@@ -74,7 +74,8 @@ func TestANameWithSomeDeniedAddresses(t *testing.T) {
 		if a := why.Answer; a.Name.Judged.String() != denied || a.Egress.Allowed || !strings.Contains(a.Text, "1 of the 3 addresses") {
 			t.Errorf("%s is denied, but the answer is for %s: %s", denied, a.Name.Judged, a.Text)
 		}
-		expectBlame(t, m, question, verdict.ResultDNSRefused, m.apply(webEgress(toName+"]"+deny)))
+		m.apply(webEgress(toName + "]" + deny))
+		expectBlame(t, m, question, verdict.ResultDNSRefused, why.Flip.Revision)
 	}
 }
 
@@ -98,7 +99,7 @@ func TestAPodByNameHasTwoFamilies(t *testing.T) {
 	} {
 		changed := m.apply(deny(c.network))
 		want = append(want, changed)
-		why := expectBlame(t, m, "web db-2 80", c.result, changed)
+		why := expectBlame(t, m, "web db-2 80", c.result, want[0]) // it has not worked since
 		if a := why.Answer; why.Outcome != Denied || a.Egress.Allowed || a.To.Addr.Is6() != (c.result == verdict.ResultIPv6Denied) || !strings.Contains(why.Flip.Text, c.text) {
 			t.Errorf("%s is denied, but the answer is %s for %s, and the flip says %q", c.network, why.Outcome, a.To.Addr, why.Flip.Text)
 		}

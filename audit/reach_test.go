@@ -104,9 +104,10 @@ func TestTheAddressOfADeletedEndpoint(t *testing.T) {
 	m := shop(t)
 	m.joinWithRange()
 	m.must(m.pod("three", "default", "db-3", 140, map[string]string{"app": "db"}))
-	m.apply(dbIngress("ingress: [{}]"))
+	closed := m.apply(dbIngress("ingress: [{}]"))
 	expectBlame(t, m, "web 10.0.0.140 80", verdict.ResultNoEndpoint, m.must(m.remove("default", "db-3")))
-	expectBlame(t, m, "web 10.0.0.140 80", verdict.ResultPolicy, m.must(m.pod("three", "default", "db-4", 140, map[string]string{"app": "db"})))
+	m.must(m.pod("three", "default", "db-4", 140, map[string]string{"app": "db"}))
+	expectBlame(t, m, "web 10.0.0.140 80", verdict.ResultPolicy, closed)
 }
 
 func TestARequestHasTheHostThatIsDialled(t *testing.T) {
@@ -187,7 +188,7 @@ func TestAFailedHealthCheckIsBlamedOnWhatStopsItsProbes(t *testing.T) {
 	}
 }
 
-func TestARepairedMistakeIsNotTheWholeAnswer(t *testing.T) {
+func TestARepairedMistakeIsNoCause(t *testing.T) {
 	const right = "clusterIP: 10.96.0.50, " + dbBackends
 	m := shop(t)
 	m.serve(dbService(right))
@@ -195,9 +196,9 @@ func TestARepairedMistakeIsNotTheWholeAnswer(t *testing.T) {
 	closed := m.apply(dbIngress("ingress: [{}]"))
 	expectSecondCause(t, expectBlame(t, m, "web 10.96.0.50 80", verdict.ResultNoBackend, typo), closed)
 	m.serve(dbService(right))
-	why := expectBlame(t, m, "web 10.96.0.50 80", verdict.ResultPolicy, typo)
-	if expectSecondCause(t, why, closed); !strings.Contains(why.Answer.Caveat, "At first the reason was another") {
-		t.Errorf("the caveat lacks the first reason: %s", why.Answer.Caveat)
+	why := expectBlame(t, m, "web 10.96.0.50 80", verdict.ResultPolicy, closed)
+	if why.Trigger == nil || why.Trigger.Revision != typo || len(why.Diagnosis.Causes) != 1 {
+		t.Errorf("the trigger is %+v, want revision %d; the causes are %+v", why.Trigger, typo, why.Diagnosis.Causes)
 	}
 }
 

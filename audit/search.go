@@ -3,22 +3,19 @@ package audit
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/undo"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/verdict"
 )
 
-// errFold says that a record does not fit the state of a search.
-var errFold = errors.New("cannot apply a record")
-
 // search calls fn for each flip in a span, until fn fails. Flips come from records, and from
 // learned addresses that expire before the last record or before endNS, whichever is later.
-// fn also gets the answer just after the flip; nil if a party is absent.
-func (a searcher) search(ctx context.Context, after, until log.Revision, endNS int64, fn func(Flip, *verdict.Answer) error) error {
+// An atomic group makes at most one flip, at its last record that changes the result.
+func (a searcher) search(ctx context.Context, after, until log.Revision, endNS int64, fn func(Flip) error) error {
 	if after >= until && endNS == 0 {
 		return nil
 	}
@@ -33,7 +30,7 @@ func (a searcher) search(ctx context.Context, after, until log.Revision, endNS i
 	t := &flipSearch{searcher: a, keep: keep, state: keep.excerpt(view), verdicts: verdict.NewCache(a.Options), at: after, fn: fn}
 	t.follow()
 	now := max(view.TimeNS(), a.q.SinceNS)
-	if t.before, err = t.standing(ctx, a.q, a.queryOnly, now); err != nil {
+	if t.before, err = t.standing(ctx, now); err != nil {
 		return fmt.Errorf("revision %d: %w", after, err)
 	}
 	t.open = t.learned(now)
@@ -41,6 +38,9 @@ func (a searcher) search(ctx context.Context, after, until log.Revision, endNS i
 		if err := a.Past.Read(ctx, after+1, until, func(r log.Record) error { return t.record(ctx, &r) }); err != nil {
 			return err
 		}
+	}
+	if err := t.flush(); err != nil {
+		return err
 	}
 	return t.expireUntil(ctx, endNS)
 }
@@ -57,7 +57,10 @@ type flipSearch struct {
 	// open are the learned addresses that matter and have not expired, by their expiry. Then the outcome may change
 	// without a record.
 	open []verdict.LearnedAddress
-	fn   func(Flip, *verdict.Answer) error
+	fn   func(Flip) error
+	// pending is the flip of a group that may go on.
+	pending *Flip
+	group   undo.Group
 }
 
 func (t *flipSearch) follow() {
@@ -67,21 +70,39 @@ func (t *flipSearch) follow() {
 
 // record applies the next record.
 func (t *flipSearch) record(ctx context.Context, r *log.Record) error {
+	if t.pending != nil && !t.group.Same(undo.GroupOf(r)) {
+		if err := t.flush(); err != nil {
+			return err
+		}
+	}
 	if err := t.expireUntil(ctx, r.TimeNS); err != nil {
 		return err
 	}
 	t.at = r.Revision
-	if !t.keep.matches(r) || t.without != "" && string(log.PeekStream(r.Event)) == t.without {
+	if !t.keep.matches(r) {
 		return nil
 	}
 	if err := t.state.Fold(new(*r)); err != nil { // a copy, so that skipped records need no memory
-		return fmt.Errorf("%w: %w", errFold, err)
+		return fmt.Errorf("cannot apply a record: %w", err)
 	}
 	was := t.view
 	if t.follow(); t.keep.harmless(r, was, t.view) {
 		return nil
 	}
-	return t.judge(ctx, Flip{Revision: r.Revision, TimeNS: r.TimeNS}, t.keep.mayAddAddress(r.Event))
+	err := t.judge(ctx, Flip{Revision: r.Revision, TimeNS: r.TimeNS}, t.keep.mayAddAddress(r.Event))
+	if t.pending != nil {
+		t.group = undo.GroupOf(r)
+	}
+	return err
+}
+
+// flush calls fn, unless the group has left the result as it was.
+func (t *flipSearch) flush() error {
+	f := t.pending
+	if t.pending = nil; f == nil || f.Before == f.After && gradeOf(f.ReasonBefore) == gradeOf(f.Reason) {
+		return nil
+	}
+	return t.fn(*f)
 }
 
 // expireUntil handles everything that expires up to a time.
@@ -96,13 +117,16 @@ func (t *flipSearch) expireUntil(ctx context.Context, untilNS int64) error {
 		if err := t.judge(ctx, f, true); err != nil {
 			return err
 		}
+		if err := t.flush(); err != nil {
+			return err
+		}
 	}
 	return nil
 }
 
-// judge calls fn if the result has changed. byProxy says that nothing but learned addresses has changed.
+// judge notes a flip if the result has changed. byProxy says that nothing but learned addresses has changed.
 func (t *flipSearch) judge(ctx context.Context, f Flip, byProxy bool) error {
-	now, err := t.standing(ctx, t.q, t.queryOnly, f.TimeNS)
+	now, err := t.standing(ctx, f.TimeNS)
 	if err != nil {
 		return fmt.Errorf("revision %d: %w", f.Revision, err)
 	}
@@ -120,62 +144,37 @@ func (t *flipSearch) judge(ctx context.Context, f Flip, byProxy bool) error {
 			return fmt.Errorf("revision %d: %w", f.Revision, err)
 		}
 	}
-	return t.fn(f, now.answer)
+	if first := t.pending; first != nil {
+		f.Before, f.ReasonBefore = first.Before, first.ReasonBefore
+	}
+	t.pending = &f
+	return nil
 }
 
-// lost returns the name of an address that has just closed, if the client can look up none of these names again.
+// lost returns the name of an address that has just closed, if no query for these names would make the connection work.
 func (t *flipSearch) lost(ctx context.Context, wasOpen []verdict.LearnedAddress, nowNS int64) (name string, err error) {
+	closed := lookedUp{}
 	for _, a := range wasOpen {
-		if slices.ContainsFunc(t.open, func(b verdict.LearnedAddress) bool { return a.Name == b.Name && a.Addr == b.Addr }) {
-			continue
+		if !slices.ContainsFunc(t.open, func(b verdict.LearnedAddress) bool { return a.Name == b.Name && a.Addr == b.Addr }) {
+			name, closed[a.Name] = a.Name, append(closed[a.Name], a.Addr)
 		}
-		query, err := t.standing(ctx, queryFor(t.q, a.Name), true, nowNS)
-		if err != nil || query.outcome != Denied {
-			return "", err
-		}
-		name = a.Name
+	}
+	if name == "" {
+		return "", nil
+	}
+	if works, err := closed.works(t.q, t.askerOf(ctx, t.view, t.verdicts, nowNS)); works || err != nil {
+		return "", err
 	}
 	return name, nil
 }
 
-// standing answers a question at the present revision.
-func (t *flipSearch) standing(ctx context.Context, q Question, queryOnly bool, timeNS int64) (standing, error) {
-	if t.probe != nil {
-		return t.probeStanding()
+// standing answers the question at the present revision.
+func (t *flipSearch) standing(ctx context.Context, timeNS int64) (standing, error) {
+	answer, err := t.reach(ctx, t.view, t.q, timeNS, t.verdicts.Reach)
+	if err != nil {
+		return standing{outcome: Absent}, ignoreAbsent(err)
 	}
-	answer, err := t.reach(ctx, t.view, q, timeNS, func(q verdict.Question) (*verdict.Answer, error) {
-		if queryOnly { // the name of a past query, whoever has it now
-			q.To = verdict.Party{Name: q.To.Name}
-		}
-		return t.verdicts.Reach(q)
-	})
-	switch {
-	case errors.Is(err, ErrAbsent):
-		return standing{outcome: Absent}, nil
-	case err != nil:
-		return standing{}, err
-	case !queryOnly:
-		return standingOf(answer), nil
-	case answer.Name.Query == verdict.QueryAllowed:
-		return standing{outcome: Allowed}, nil
-	}
-	return standing{outcome: Denied}, nil
-}
-
-// probeStanding says whether policy lets the probe pass at the present revision.
-func (t *flipSearch) probeStanding() (standing, error) {
-	q, checked, err := t.probe.Question(t.view)
-	outcome := Allowed
-	if checked {
-		var answer *verdict.Answer
-		if answer, err = t.verdicts.Reach(q); err == nil {
-			outcome = outcomeOf(answer)
-		}
-	}
-	if errors.Is(err, verdict.ErrParty) || errors.Is(err, verdict.ErrFamily) {
-		return standing{outcome: Absent}, nil
-	}
-	return standing{outcome: outcome}, err
+	return standingOf(answer), nil
 }
 
 // learned returns the addresses that From has learned for To, and that are open at a time, by their expiry.

@@ -11,7 +11,6 @@ import (
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/log"
-	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/projections"
 	"github.com/varve-net/varve/verdict"
 )
@@ -33,8 +32,10 @@ type Why struct {
 	Flip      *Flip
 	FlipEvent *Event
 	HeldFrom  log.Revision
-	// Trigger is the record that closed an address or reported a failed health check, if Flip blames an earlier record for that.
+	// Trigger is the record of Flip, if Flip blames another one.
 	Trigger *Event
+	// Diagnosis is set if the connection is denied.
+	Diagnosis *Diagnosis
 	// Notes are the notes that users wrote in the hour before the last change or, if there
 	// was no change, before the time of the question.
 	Notes []Event
@@ -69,7 +70,7 @@ func (a *Auditor) Why(ctx context.Context, q Question, at log.Revision) (*Why, e
 	if err != nil {
 		return nil, err
 	}
-	flip, first, err := a.lastFlip(ctx, q, at)
+	flip, err := searcher{a, q}.last(ctx, at)
 	if err != nil {
 		return nil, err
 	}
@@ -82,13 +83,21 @@ func (a *Auditor) Why(ctx context.Context, q Question, at log.Revision) (*Why, e
 	}
 	out := &Why{Question: q, Revision: at, TimeNS: view.TimeNS(), AskedNS: q.time(view), Outcome: outcomeOf(answer), Answer: answer, Flip: flip, HeldFrom: a.Past.Oldest()}
 	chain.follow(answer)
+	if out.Outcome == Denied {
+		if out.Diagnosis, err = a.diagnose(ctx, q, view, flip); err != nil {
+			return nil, err
+		}
+		if out.addCauses(chain.causes); flip != nil {
+			flip.blame(out.Diagnosis)
+		}
+	}
 	if flip != nil {
 		if out.FlipEvent, out.Trigger, err = a.FlipEvents(ctx, flip); err != nil {
 			return nil, err
 		}
 		out.FlipEvent.Roles, out.HeldFrom = []string{fmt.Sprintf("changes it from %s to %s", flip.Before, flip.After)}, flip.Revision
-		if err := a.otherCauses(ctx, out, first, chain.causes); err != nil {
-			return nil, err
+		if flip.Blamed != 0 {
+			out.FlipEvent.Roles = []string{"breaks it"}
 		}
 	}
 	if out.Events, err = a.events(ctx, chain.causes); err != nil {
@@ -102,108 +111,19 @@ func (a *Auditor) Why(ctx context.Context, q Question, at log.Revision) (*Why, e
 	return out, err
 }
 
-// otherCauses says whether a denied connection has a later cause than its flip. first is the answer just after the flip.
-func (a *Auditor) otherCauses(ctx context.Context, w *Why, first *verdict.Answer, c causes) error {
-	now := w.Answer
-	if first == nil || now.Allowed() || w.Flip.Blamed != 0 {
-		return nil
+// addCauses says in the caveat and in the events that undoing the first cause is not enough.
+func (w *Why) addCauses(c causes) {
+	if w.Diagnosis == nil || w.Diagnosis.Finding != FindingBroken {
+		return
 	}
-	changed := !sameReason(first, now)
-	if changed {
-		addCaveat(now, "At first the reason was another: %s", first.Text)
-	}
-	second, err := a.secondCause(ctx, w)
-	switch {
-	case errors.Is(err, errFold):
-		addCaveat(now, "It is not known whether undoing revision %d is enough, since later events build on it.", w.Flip.Cause())
-	case err != nil:
-		return err
-	case second != nil:
-		addCaveat(now, "Undoing revision %d is not enough. Without it, revision %d, by %s, would have denied the connection: %s.",
-			w.Flip.Cause(), second.Revision, second.Actor, second.Text)
-		if len(c[second.Revision]) == 0 {
-			c.add(second.Revision, "would deny it without revision %d, too", w.Flip.Cause())
-		}
-	case changed:
-		addCaveat(now, "Undoing revision %d alone may not help.", w.Flip.Cause())
-		return a.deniedBackend(ctx, w)
-	}
-	return nil
-}
-
-func addCaveat(a *verdict.Answer, format string, args ...any) {
-	a.Caveat = strings.TrimSpace(a.Caveat + " " + fmt.Sprintf(format, args...))
-}
-
-// secondCause searches the log again as if the object that has broken a connection had stayed as it was. It returns the
-// event from which the connection is then denied until the time of the question; nil if it finds none.
-func (a *Auditor) secondCause(ctx context.Context, w *Why) (*Event, error) {
-	kind, _, _ := strings.Cut(w.FlipEvent.Stream, "/")
-	if w.Flip.Before != Allowed || w.Flip.Revision == w.Revision || !slices.Contains([]string{"policy", "service", "backends", "endpoint", "namespace"}, kind) {
-		return nil, nil
-	}
-	var since *Flip
-	s := searcher{Auditor: a, q: w.Question, without: w.FlipEvent.Stream}
-	err := s.search(ctx, w.Flip.Revision-1, w.Revision, w.AskedNS, func(f Flip, _ *verdict.Answer) error {
-		if f.After != Denied || f.Reason == verdict.ResultNotLookedUp {
-			since = nil
-		} else if since == nil {
-			since = &f
-		}
-		return nil
-	})
-	if err != nil || since == nil || len(since.Expired) > 0 {
-		return nil, err
-	}
-	e, err := a.event(ctx, since.Revision)
-	// A closed address or a failed health check may follow from the first cause.
-	if err != nil || strings.HasPrefix(e.Stream, dnsStreams) || strings.HasPrefix(e.Stream, "checks/") {
-		return nil, err
-	}
-	return &e, nil
-}
-
-// deniedBackend adds a caveat if policy has denied the backend of a service after the flip.
-func (a *Auditor) deniedBackend(ctx context.Context, w *Why) error {
-	now := w.Answer
-	if now.Service == nil || now.To.Endpoint == nil || now.Egress.Allowed && now.Ingress.Allowed {
-		return nil
-	}
-	direct := w.Question
-	direct.To, direct.Port, direct.Request = now.To.Addr.String(), Port{Protocol: now.Protocol, Number: now.Port}, now.Request
-	flip, err := a.LastFlip(ctx, direct, w.Revision)
-	if err != nil || flip == nil || flip.Before != Allowed || flip.Revision <= w.Flip.Revision {
-		return err
-	}
-	e, err := a.event(ctx, flip.Cause())
-	if err == nil {
-		addCaveat(now, "Backend %s is denied since revision %d, by %s: %s.", now.To, e.Revision, e.Actor, e.Text)
-	}
-	return err
-}
-
-// sameReason reports whether something that denied a connection in one answer still does so in a later one.
-func sameReason(was, is *verdict.Answer) bool {
-	if before, after := denying(was), denying(is); len(before) > 0 && len(after) > 0 {
-		return slices.ContainsFunc(before, func(p policy.Ref) bool { return slices.Contains(after, p) })
-	}
-	return was.Result == is.Result && (is.Result != verdict.ResultNoBackend || was.Text == is.Text)
-}
-
-// denying returns the policies that deny a connection.
-func denying(a *verdict.Answer) (out []policy.Ref) {
-	for _, s := range []*verdict.Side{&a.Egress, &a.Ingress} {
-		if s.Allowed {
-			continue
-		}
-		for _, r := range s.Rules {
-			out = append(out, r.Policy)
-		}
-		for _, i := range s.Isolated {
-			out = append(out, i.Policy)
+	first := w.Diagnosis.Causes[0].Revision
+	for _, e := range w.Diagnosis.Causes[1:] {
+		w.Answer.Caveat = strings.TrimSpace(fmt.Sprintf("%s Undoing revision %d is not enough. Without it, revision %d, by %s, would have denied the connection: %s.",
+			w.Answer.Caveat, first, e.Revision, e.Actor, e.Text))
+		if len(c[e.Revision]) == 0 {
+			c.add(e.Revision, "would deny it without revision %d, too", first)
 		}
 	}
-	return out
 }
 
 // FlipEvents returns the record of a flip's cause. trigger is as [Why.Trigger].

@@ -31,6 +31,9 @@ func whyProto(view fsm.View, w *audit.Why) *varvev1.WhyResponse {
 		Service:     serviceVerdict(w.Answer),
 		Name:        nameVerdict(w.Answer, w.AskedNS),
 	}
+	if w.Diagnosis != nil {
+		addDiagnosis(out, w)
+	}
 	if w.Answer.Service != nil {
 		out.To.Name = w.To
 	}
@@ -46,6 +49,34 @@ func whyProto(view fsm.View, w *audit.Why) *varvev1.WhyResponse {
 		}
 	}
 	return out
+}
+
+// addDiagnosis adds what undoing has shown. It replaces the command of the flip, which nobody has tried.
+func addDiagnosis(out *varvev1.WhyResponse, w *audit.Why) {
+	d := w.Diagnosis
+	out.Diagnosis = &varvev1.AuditDiagnosis{Finding: string(d.Finding), Text: d.Text, Causes: eventsProto(d.Causes), AlsoUndone: eventsProto(d.AlsoUndone), Commands: d.Relabel}
+	if d.Revert != "" {
+		out.Diagnosis.Commands = append([]string{d.Revert}, d.Relabel...)
+	}
+	f := out.Flip
+	if f == nil {
+		return
+	}
+	if f.Revert = ""; d.Finding == audit.FindingBroken {
+		f.Revert = d.Revert
+	}
+	// The flip of a new pod, or one between two denials, is not the one that has begun the outage.
+	if w.Flip.Blamed != 0 && w.Flip.Before != audit.Allowed {
+		f.Revision, f.TimeUnixNs, f.Before, f.ReasonBefore = f.Event.Revision, beganNS(w), audit.Allowed.String(), audit.Allowed.String()
+	}
+}
+
+// beganNS returns when the outage of an answer began. The answer must have a flip.
+func beganNS(w *audit.Why) int64 {
+	if w.Flip.Blamed != 0 && w.Flip.Before != audit.Allowed {
+		return w.FlipEvent.TimeNS
+	}
+	return w.Flip.TimeNS
 }
 
 // eventsProto converts several events to the API's messages.

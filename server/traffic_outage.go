@@ -52,34 +52,14 @@ func (s trafficService) addOutages(ctx context.Context, out *varvev1.ExplainTraf
 		}
 		out.Ended = flipProto(ended, cause, trigger)
 	}
-	began := last.why.Flip
-	if began == nil {
-		return last.why, nil
+	if why = last.why; why.Flip == nil {
+		return why, nil
 	}
-	earlier, err := s.earlierOutages(ctx, f, began.TimeNS)
-	if err != nil {
-		return nil, err
-	}
-	why = last.why
-	// A pod that has replaced another one was refused from its start. The change that broke the line hit its predecessor.
-	for i := len(earlier) - 1; i >= 0 && why.Flip.Before == audit.Absent; i-- {
-		before, err := s.lastOutage(ctx, earlier[i], began.Revision, began.TimeNS)
-		if err != nil {
-			return nil, err
-		}
-		if before.repaired != nil {
-			break
-		}
-		if before.why.Flip.Before != audit.Absent {
-			why = before.why
-		}
-	}
+	earlier, err := s.earlierOutages(ctx, f, beganNS(why))
 	for _, e := range earlier {
-		if e.Flip.TimeNS < why.Flip.TimeNS {
-			out.Earlier = append(out.Earlier, flipProto(e.Flip, e.FlipEvent, e.Trigger))
-		}
+		out.Earlier = append(out.Earlier, whyProto(span.view, e).Flip)
 	}
-	return why, nil
+	return why, err
 }
 
 // lastOutage follows the log from a denial to a later moment, and returns the last outage until then.
@@ -187,7 +167,7 @@ func (s trafficService) earlierOutages(ctx context.Context, f *flows.Flow, befor
 		if why == nil || why.Revision > until {
 			continue
 		}
-		if why.Flip != nil && why.Flip.TimeNS < beforeNS && (len(found) == 0 || found[len(found)-1].Flip.TimeNS < why.Flip.TimeNS) {
+		if why.Flip != nil && beganNS(why) < beforeNS && (len(found) == 0 || beganNS(found[len(found)-1]) < beganNS(why)) {
 			found = append(found, why)
 		}
 		q := why.Question

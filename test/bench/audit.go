@@ -37,6 +37,8 @@ const (
 	askTablesNext = "a node's tables 100 revisions later"
 	askDiff       = "diff of 1,000 revisions: events, state, tables"
 	askWhy        = "why a connection was allowed or denied"
+	askCauses     = "why a connection was denied, with the trial of its causes"
+	askFlip       = "its last change alone (bisect --at)"
 	askBisect     = "which event last changed that (bisect)"
 	askAll        = "all events that changed it (bisect --all)"
 	askProvenance = "why the address map has a row (provenance)"
@@ -56,7 +58,7 @@ func runAudit(ctx context.Context, p *plan, out sink) error {
 	if err := runSelf(ctx, &all, "audit", "-dir", dir, "-events", fmt.Sprint(p.replay), "-rounds", fmt.Sprint(p.rounds)); err != nil {
 		return err
 	}
-	for _, what := range []string{askCold, askNext, askTables, askTablesNext, askDiff, askWhy, askBisect, askAll, askProvenance, askReplay} {
+	for _, what := range []string{askCold, askNext, askTables, askTablesNext, askDiff, askWhy, askCauses, askFlip, askBisect, askAll, askProvenance, askReplay} {
 		for _, ms := range all[what] {
 			out.add("ms", column, what, ms)
 		}
@@ -131,6 +133,18 @@ func (a *auditing) round(ctx context.Context) error {
 	at := 1000 + a.random.IntN(a.m.Events-2000)
 	pair := a.random.IntN(a.m.Endpoints)
 	from, to := a.pod(pair), a.pod((pair+a.m.Namespaces)%a.m.Endpoints)
+	denied, err := a.denied(ctx, max(at, a.m.Events/2), pair) // the policies come after the endpoints
+	if err != nil {
+		return err
+	}
+	causes := func() error {
+		_, err := a.client.Audit.Why(ctx, connect.NewRequest(denied))
+		return err
+	}
+	flip := func() error {
+		_, err := a.client.Audit.Bisect(ctx, connect.NewRequest(&varvev1.BisectRequest{From: denied.From, To: denied.To, Port: denied.Port, At: denied.At}))
+		return err
+	}
 	state := func(at int, node string) func() error {
 		return func() error {
 			_, err := a.client.Audit.At(ctx, connect.NewRequest(&varvev1.AuditAtRequest{At: fmt.Sprint(at), Node: node, Summary: true}))
@@ -145,6 +159,8 @@ func (a *auditing) round(ctx context.Context) error {
 		{{askTables, state(at, genhistory.Node(0))}, {askTablesNext, state(at+100, genhistory.Node(0))}},
 		{{askDiff, func() error { return a.diff(ctx, at, at+1000) }}},
 		{{askWhy, func() error { return a.why(ctx, from, to, at) }}},
+		{{askCauses, causes}},
+		{{askFlip, flip}},
 		{{askBisect, func() error { return a.bisect(ctx, from, to, false) }}},
 		{{askAll, func() error { return a.bisect(ctx, from, to, true) }}},
 		{{askProvenance, func() error { return a.provenance(ctx, at) }}},
@@ -163,6 +179,21 @@ func (a *auditing) round(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// denied returns a question whose answer at a revision is "denied". It tries the pairs from a given one on.
+func (a *auditing) denied(ctx context.Context, at, pair int) (q *varvev1.WhyRequest, err error) {
+	err = a.fresh(ctx, func() error {
+		for i := range a.m.Endpoints {
+			q = &varvev1.WhyRequest{From: a.pod((pair + i) % a.m.Endpoints), To: a.pod((pair + i + a.m.Namespaces) % a.m.Endpoints), Port: "80", At: fmt.Sprint(at)}
+			r, err := a.client.Audit.Bisect(ctx, connect.NewRequest(&varvev1.BisectRequest{From: q.From, To: q.To, Port: q.Port, Since: q.At, At: q.At}))
+			if err != nil || r.Msg.Outcome == "denied" {
+				return err
+			}
+		}
+		return fmt.Errorf("no connection is denied at revision %d", at)
+	})
+	return q, err
 }
 
 // pod returns the name of the i-th generated endpoint.

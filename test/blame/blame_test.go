@@ -1,6 +1,6 @@
 // Package blame breaks connections in a cluster of real agents, once for each reason that varve knows. Each change is
 // hidden among harmless ones by other authors. A replay must warn of a change of policy beforehand. Afterwards the CLI,
-// the web UI's API and an exported log must each name the event and its author.
+// the web UI's API and an exported log must each name the event and its author. The printed revert must repair the connection.
 package blame
 
 import (
@@ -10,6 +10,7 @@ import (
 	"math/rand/v2"
 	"net/netip"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -88,6 +89,9 @@ func (w *world) checkBlame(q *varvev1.WhyRequest, reason string, revision uint64
 	for source, why := range map[string]*varvev1.WhyResponse{"the CLI": w.whyByCLI(q), "the web UI": w.whyByUI(q), "the export": w.whyByExport(q)} {
 		if event := why.Flip.GetEvent(); event.GetRevision() != revision || !strings.Contains(event.GetActor(), culprit) {
 			w.Errorf("%v: %s blames %v; want revision %d by %s", q, source, event, revision, culprit)
+		}
+		if causes := causesOf(why); why.Outcome == "denied" && !slices.Equal(causes, []uint64{revision}) {
+			w.Errorf("%v: %s has the diagnosis %v; want the cause %d", q, source, why.Diagnosis, revision)
 		}
 		if why.Reason != reason {
 			w.Errorf("%v: %s has the reason %s (%s); want %s", q, source, why.Reason, why.Explanation, reason)

@@ -80,7 +80,9 @@ const (
 )
 
 // harmless returns a change that breaks no connection of the test.
-func harmless(r *rand.Rand) change {
+func harmless(r *rand.Rand) change { return allHarmless(r)[r.IntN(3)] }
+
+func allHarmless(r *rand.Rand) []change {
 	port := fmt.Sprint(9000 + r.IntN(1<<15))
 	return []change{
 		apply(services, `{apiVersion: v1, kind: Service, metadata: {name: mail}, spec: {selector: {app: api}, ports: [{port: PORT}]}}`, "PORT", port),
@@ -88,7 +90,7 @@ func harmless(r *rand.Rand) change {
   spec: {endpointSelector: {matchLabels: {app: api}}, ingress: [{fromEndpoints: [{}], toPorts: [{ports: [{port: "PORT"}]}]}]}}`, "PORT", port),
 		apply(policies, `{apiVersion: cilium.io/v2, kind: CiliumClusterwideNetworkPolicy, metadata: {name: agents},
   spec: {nodeSelector: {matchLabels: {name: n2}}, ingress: [{fromEntities: [world], toPorts: [{ports: [{port: "PORT", protocol: UDP}]}]}]}}`, "PORT", port),
-	}[r.IntN(3)]
+	}
 }
 
 // breaks returns one change for each reason. Where a client has several ways to dial, r chooses one.

@@ -122,12 +122,16 @@ func (w *world) varve(args ...string) string {
 }
 
 func (w *world) addPod(on *testcluster.Machine, name, app string) (*testns.NS, netip.Addr) {
+	return w.addLabelled(on, name, map[string]string{"app": app, "copy": name})
+}
+
+func (w *world) addLabelled(on *testcluster.Machine, name string, labels map[string]string) (*testns.NS, netip.Addr) {
 	ns, err := testns.New("blame-" + name)
 	w.must(err)
 	w.Cleanup(func() { w.must(ns.Close()) })
 	added, err := on.Client.Endpoints.Add(w.Context(), connect.NewRequest(&varvev1.AddEndpointRequest{
 		Name:   name,
-		Labels: map[string]string{"app": app, "copy": name},
+		Labels: labels,
 		Netns:  ns.Path(),
 	}))
 	w.must(err)

@@ -197,6 +197,16 @@ export interface Answer {
   sides: Side[];
   events: LogEvent[];
   flip?: Flip;
+  diagnosis?: Diagnosis;
+}
+
+/** Diagnosis says what a denied connection would need undone. */
+export interface Diagnosis {
+  finding: string; // "broken", "never-worked", "no-undoing"
+  text: string;
+  causes: LogEvent[];
+  alsoUndone: LogEvent[];
+  commands: string[];
 }
 
 /** Flip is a change of an Answer. */
@@ -206,6 +216,7 @@ export interface Flip {
   after: string;
   reason: string;
   event?: LogEvent;
+  trigger?: LogEvent; // changed the outcome, but is not the cause
   expired?: string; // a DNS name
   revert: string; // the command that undoes the event; "": there is none
 }
@@ -479,9 +490,14 @@ function flip(f: Json): Flip {
     reason: f.reason ?? "",
     event: f.event && logEvent(f.event),
     revert: f.revert ?? "",
-    // With a trigger, the event is the change of policy that kept the name from being looked up again.
-    expired: f.trigger ? undefined : f.expired?.[0]?.name?.replace(/\.$/, ""),
+    trigger: f.trigger && logEvent(f.trigger),
+    // If the event is not the DNS response, it is the change that kept the address from opening again.
+    expired: f.expired?.[0]?.revision === f.event?.revision ? f.expired?.[0]?.name?.replace(/\.$/, "") : undefined,
   };
+}
+
+function diagnosis(d: Json): Diagnosis {
+  return { finding: d.finding ?? "", text: d.text ?? "", causes: list(d.causes).map(logEvent), alsoUndone: list(d.alsoUndone).map(logEvent), commands: d.commands ?? [] };
 }
 
 function answer(why: Json): Answer {
@@ -494,6 +510,7 @@ function answer(why: Json): Answer {
     sides: list(why.sides).map((s) => ({ direction: s.direction ?? "", subject: s.subject ?? "", allowed: s.allowed ?? false, reason: s.reason ?? "" })),
     events: list(why.events).map(logEvent),
     flip: why.flip && flip(why.flip),
+    diagnosis: why.diagnosis && diagnosis(why.diagnosis),
   };
 }
 

@@ -138,6 +138,9 @@ export function causeIn({ problem, outcome, flip }: Explanation): Cause {
   return causeOfFlip(flip);
 }
 
+/** causesIn returns all changes that have broken a connection together. */
+export const causesIn = (e?: Explanation): LogEvent[] => (e?.diagnosis?.finding === "broken" ? e.diagnosis.causes : []);
+
 function causeOfFlip(flip?: Flip): Cause {
   if (!flip?.event) return { is: "unknown", reason: "The log has denied it since its oldest record." };
   if (flip.expired) return { is: "expiry", name: flip.expired, time: flip.time };
@@ -168,7 +171,7 @@ export function explained(w: Way): Way {
 export const blamed = computed<Map<number, LogEvent>>(() => {
   const keys = [...questions.value.keys(), ...(timeline.value?.breaks.flatMap((b) => [keyOf(b), breakKey(b)]) ?? [])];
   const earlier = keys.flatMap((key) => answers.value.get(key)?.explanation?.earlier ?? []).map(causeOfFlip);
-  const events = [...losses.value, ...[...keys.map(causeAt), ...earlier].flatMap((c) => (c.is === "event" ? c.event : []))];
+  const events = [...losses.value, ...keys.flatMap((key) => causesIn(answers.value.get(key)?.explanation)), ...[...keys.map(causeAt), ...earlier].flatMap((c) => (c.is === "event" ? c.event : []))];
   return new Map(events.map((e) => [e.revision, e]));
 });
 

@@ -1,7 +1,7 @@
 import { useEffect, useState } from "preact/hooks";
 import { explain, type Explanation, type Request, type Source, type Way } from "./api";
 import { Close, Command, Copy } from "./buttons";
-import { cases, causeIn, causeOf, explained, explanationOf, refuser, undecided, type Cause } from "./causes";
+import { cases, causeIn, causeOf, causesIn, explained, explanationOf, refuser, undecided, type Cause } from "./causes";
 import { Changes } from "./changes";
 import { Code, difference, type CodeLine } from "./code";
 import { Covered, SilentNodes } from "./coverage";
@@ -12,6 +12,7 @@ import { ServiceCards, ServiceRows } from "./services";
 import { nothing, show, view, write } from "./state";
 import { move } from "./timeline";
 import { clock, count, full, long, refusals, when, who } from "./text";
+import { Undo } from "./undo";
 import { suppose, WhatIf } from "./whatif";
 
 export function Panel() {
@@ -277,12 +278,7 @@ function Because({ e, way }: { e: Explanation; way: Way }) {
         <Copy text={location.origin + location.pathname + write({ ...view.value, at: view.value.at || Math.round(e.seen) })}>Copy link</Copy>
         <ShowFlows />
       </div>
-      {e.outcome === "denied" && !e.ended && e.flip?.revert && (
-        <>
-          <h2>Undo the change</h2>
-          <Command text={e.flip.revert} />
-        </>
-      )}
+      {!e.ended && <Undo answer={e} />}
       <Requests title="Requests" list={e.requests} />
       <Requests title="DNS questions" list={e.questions} />
       {e.events.length > 0 && (
@@ -290,7 +286,7 @@ function Because({ e, way }: { e: Explanation; way: Way }) {
           <h2>Events that led to this</h2>
           <ol class="chain">
             {e.events.map((ev) => (
-              <li key={ev.revision} class={ev.revision === e.flip?.event?.revision ? "cause" : ""}>
+              <li key={ev.revision} class={[e.flip?.event, ...causesIn(e)].some((c) => c?.revision === ev.revision) ? "cause" : ""}>
                 {ev.kept ? ev.text : "an event that the log has deleted"}
                 <small>{ev.time ? `${when(ev.time)} · ${who(ev.actor)} · ` : ""}revision {full(ev.revision)}</small>
               </li>

@@ -2260,13 +2260,14 @@ func (x *WhyResponse) GetDiagnosis() *AuditDiagnosis {
 type AuditDiagnosis struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// "broken": it works without the causes, and worked before them.
-	// "never-worked": it works without the causes, but its workloads are newer than they are.
+	// "never-worked": it works without the causes, but is not known to have worked before them.
+	// "fact": an undoing would help, but it still worked after those changes. text names them.
 	// "not-looked-up": nothing needs undoing; the client's next DNS query opens the address.
-	// "no-undoing": no undoing helps; the reason is a fact, or is older than the kept records.
+	// "no-undoing": no undoing helps.
 	// "unknown": not all changes could be tried.
 	Finding string `protobuf:"bytes,1,opt,name=finding,proto3" json:"finding,omitempty"`
 	Text    string `protobuf:"bytes,2,opt,name=text,proto3" json:"text,omitempty"` // the finding in sentences, with what the trial assumes
-	// The changes without which the connection would work, by revision. Each one is needed. Their roles say how they differ.
+	// The changes without which the connection would work, by revision. Each one is needed.
 	Causes []*AuditEvent `protobuf:"bytes,3,rep,name=causes,proto3" json:"causes,omitempty"`
 	// Other changes of the same objects, which the commands undo too.
 	AlsoUndone []*AuditEvent `protobuf:"bytes,4,rep,name=also_undone,json=alsoUndone,proto3" json:"also_undone,omitempty"`

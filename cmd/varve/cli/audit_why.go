@@ -30,7 +30,9 @@ func (a *app) auditWhy() *cobra.Command {
 		Long: `
 Tell whether a connection was allowed, at any revision. The answer has the verdict of
 both directions, the rules that decided, the events that led to these rules and to the
-identities of both ends, and the event that last changed the outcome. Addresses that
+identities of both ends, and the event that last changed the outcome. For a denied
+connection, varve undoes earlier changes in a copy of the state. It names those without
+which the connection would work, and the commands that undo them. Addresses that
 --from learned from DNS count until they expire. With --method, --path, --host, --header
 or --server-name, the question is about a request on the connection; with --dns-name,
 about a question to a DNS server. The exit code is 1 if the connection was denied, or one
@@ -153,25 +155,59 @@ func (a *app) showWhy(w *varvev1.WhyResponse) {
 	a.showSides(w)
 	a.showEvents(w.Events)
 	fmt.Fprintln(a.stdout)
-	if w.Flip == nil {
+	a.showFlip(w)
+	a.showDiagnosis(w)
+}
+
+func (a *app) showFlip(w *varvev1.WhyResponse) {
+	f := w.Flip
+	if f == nil {
 		fmt.Fprintf(a.stdout, "It has been so since the oldest record kept (revision %d).\n", w.HeldFrom)
 		return
 	}
-	cells := a.eventCells(w.Flip.Event)
-	before, after := a.flipWords(w.Flip)
+	before, after := a.flipWords(f)
 	switch {
-	case isExpiry(w.Flip):
-		fmt.Fprintf(a.stdout, "Last changed from %s to %s at %s, by no event: the address learned at revision %s expired\n",
-			before, after, a.formatUTC(w.Flip.TimeUnixNs), cells[0])
+	case isExpiry(f):
+		fmt.Fprintf(a.stdout, "Last changed from %s to %s at %s, by no event: the address learned at revision %d expired\n",
+			before, after, a.formatUTC(f.TimeUnixNs), f.Event.GetRevision())
 		return
-	case w.Flip.Trigger != nil && (w.Flip.Reason == string(verdict.ResultNoBackend) || w.Flip.Reason == string(verdict.ResultNoLocalBackend)):
-		fmt.Fprintf(a.stdout, "The health check failed at %s (revision %d), because policy stopped its probes.\n", a.formatUTC(w.Flip.TimeUnixNs), w.Flip.Revision)
-	case w.Flip.Event.GetRevision() != w.Flip.Revision || len(w.Flip.Expired) > 0:
-		fmt.Fprintf(a.stdout, "The address closed at %s, and the client could no longer look up its name.\n", a.formatUTC(w.Flip.TimeUnixNs))
+	case f.Trigger != nil:
+		fmt.Fprintf(a.stdout, "The trigger, but not the cause, was %s\n", a.eventSentence(f.Trigger))
+	case len(f.Expired) > 0:
+		fmt.Fprintf(a.stdout, "The trigger, but not the cause, was the end of a TTL at %s.\n", a.formatUTC(f.TimeUnixNs))
 	}
-	fmt.Fprintf(a.stdout, "Last changed from %s to %s by revision %s, %s, by %s: %s\n", before, after, cells[0], cells[1], cells[2], cells[3])
-	if w.Flip.Revert != "" {
-		fmt.Fprintln(a.stdout, "To undo that change:", w.Flip.Revert)
+	fmt.Fprintf(a.stdout, "Last changed from %s to %s by %s\n", before, after, a.eventSentence(f.Event))
+	if f.Revert != "" && w.Diagnosis == nil {
+		fmt.Fprintln(a.stdout, "To undo that change:", f.Revert)
+	}
+}
+
+func (a *app) eventSentence(e *varvev1.AuditEvent) string {
+	cells := a.eventCells(e)
+	return fmt.Sprintf("revision %s, %s, by %s: %s", cells[0], cells[1], cells[2], cells[3])
+}
+
+// showDiagnosis prints what would repair a denied connection.
+func (a *app) showDiagnosis(w *varvev1.WhyResponse) {
+	d := w.Diagnosis
+	if d == nil {
+		return
+	}
+	fmt.Fprintln(a.stdout, d.Text)
+	for _, e := range d.Causes {
+		if len(d.Causes) > 1 || e.Revision != w.Flip.GetEvent().GetRevision() || len(e.Roles) > 0 {
+			fmt.Fprintln(a.stdout, "  "+strings.Join(append([]string{a.eventSentence(e)}, e.Roles...), "; "))
+		}
+	}
+	what := "that change"
+	if len(d.Causes) > 1 {
+		what = "these changes"
+	}
+	for _, command := range d.Commands {
+		fmt.Fprintf(a.stdout, "To undo %s: %s\n", what, command)
+	}
+	for _, e := range d.AlsoUndone {
+		fmt.Fprintf(a.stdout, "That also undoes %s\n", a.eventSentence(e))
 	}
 }
 

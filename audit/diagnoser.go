@@ -1,0 +1,279 @@
+package audit
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/varve-net/varve/audit/internal/trial"
+	"github.com/varve-net/varve/flows"
+	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/undo"
+	"github.com/varve-net/varve/log"
+	"github.com/varve-net/varve/policy"
+	"github.com/varve-net/varve/verdict"
+)
+
+const (
+	// maxTried limits the changes that a diagnosis undoes one after the other.
+	maxTried = 1000
+	// maxTriedAlone limits those that it then undoes each by itself.
+	maxTriedAlone = 32
+)
+
+// diagnoser tries changes for one question. After an error, its methods return zero values.
+type diagnoser struct {
+	*Auditor
+	ctx  context.Context // of the one question
+	q    Question
+	flip *Flip
+	keep *recordFilter
+	now  fsm.View // an excerpt
+
+	changes []*trial.Change // the newest first
+	seen    map[string]log.Revision
+	names   lookedUp
+	err     error
+}
+
+func (a *Auditor) newDiagnoser(ctx context.Context, q Question, view fsm.View, flip *Flip) (*diagnoser, error) {
+	keep, err := a.filterFor(ctx, q, view, view.Revision())
+	if err != nil {
+		return nil, err
+	}
+	if to, _ := verdict.ParseParty(view, q.To); to.Addr.IsValid() && to.Endpoint == nil && len(keep.services) == 0 {
+		// The client may know the address by a name, so its DNS server matters.
+		dns, err := a.filterFor(ctx, Question{From: q.From, To: "name.invalid."}, view, view.Revision())
+		if err != nil {
+			return nil, err
+		}
+		for ref := range dns.services {
+			keep.addService(ref)
+		}
+	}
+	keep.workloads = map[string]bool{}
+	for _, ref := range keep.endpoints {
+		keep.workloads[flows.Workload(ref.String())] = true
+	}
+	q.TimeNS = q.time(view)
+	return &diagnoser{Auditor: a, ctx: ctx, q: q, flip: flip, keep: keep, now: keep.excerpt(view).View(), seen: map[string]log.Revision{}, names: lookedUp{}}, nil
+}
+
+// walk undoes changes, the newest first, until the connection works. It returns these changes, or else the diagnosis.
+func (d *diagnoser) walk() ([]*trial.Change, *Diagnosis) {
+	var state *trial.State
+	at, oldest, done, tried, untried := d.now.Revision(), d.Past.Oldest(), 0, 0, false
+	for span := d.firstSpan(); (at > oldest || state == nil) && !d.workedAfter(at) && d.err == nil; span *= spanGrowth {
+		from, names := at-min(at, span), len(d.names)
+		if d.flip != nil && state == nil && d.flip.Before == Allowed {
+			from = min(from, max(d.flip.Revision, 1)-1)
+		}
+		if from = max(from, oldest); at-from > d.firstSpan() {
+			from = d.Past.Near(from)
+		}
+		from = min(from, d.groupStart(from+1)-1)
+		d.read(from, at)
+		if at = from; state == nil || len(d.names) > names {
+			if state, done = trial.New(d.now), 0; d.works(state, d.q, d.keep) {
+				return nil, d.nothingToUndo()
+			}
+		}
+		for ; done < len(d.changes) && d.err == nil && !d.workedAfter(d.changes[done].Revision); done++ {
+			c, was := d.changes[done], state.View()
+			if state.Undo(c) != nil { // the log would refuse it, too
+				d.changes = slices.Delete(d.changes, done, done+1)
+				state, done = d.undo(d.changes[:done]), done-1
+				continue
+			}
+			// The middle of a group is no state of the network.
+			if untried = untried || d.mayMatter(c, was, state.View()); !untried || done+1 < len(d.changes) && d.changes[done+1].TimeNS == c.TimeNS {
+				continue
+			}
+			if untried = false; d.works(state, d.q, d.keep) {
+				return d.changes[:done+1], nil
+			}
+			if tried++; tried == maxTried {
+				return d.tryAlone(FindingUnknown, "It is not known whether an undoing helps: those of the changes since revision %d do not.", c.Revision)
+			}
+		}
+	}
+	if oldest > 0 && !d.workedAfter(at) {
+		return d.tryAlone(FindingUnknown, "No undoing of a change since revision %d helps. The log has deleted earlier ones.", oldest+1)
+	}
+	return d.tryAlone(FindingNoUndoing, "No undoing helps.")
+}
+
+func (d *diagnoser) nothingToUndo() *Diagnosis {
+	if a, err := d.ask(d.now)(d.q); err == nil && (a.Service != nil || len(d.names) == 0 && a.Name == nil) {
+		return &Diagnosis{Finding: FindingNoUndoing, Text: "Nothing needs undoing. The backends or the owner of the address have not followed the last change."}
+	}
+	return &Diagnosis{Finding: FindingNotLookedUp, Text: "Nothing needs undoing. The client's next DNS query opens the address."}
+}
+
+// workedAfter reports whether the connection has worked for good after a revision, so that no earlier change is a cause.
+func (d *diagnoser) workedAfter(revision log.Revision) bool {
+	f := d.flip
+	// Learned addresses, backends and their health follow a change later.
+	return f != nil && f.Before == Allowed && len(d.keep.services)+len(d.names) == 0 && len(d.changes) > 0 && revision < f.Revision &&
+		revision < d.groupStart(f.Revision)
+}
+
+// tryAlone returns the newest change that helps by itself: a later one may only have followed a fact. If there is none,
+// it returns a diagnosis.
+func (d *diagnoser) tryAlone(finding Finding, format string, args ...any) ([]*trial.Change, *Diagnosis) {
+	for _, c := range d.changes[:min(len(d.changes), maxTriedAlone)] {
+		if some := []*trial.Change{c}; !d.workedAfter(c.Revision) && d.helps(trial.WithLater(some, d.changes)) {
+			return some, nil
+		}
+	}
+	return nil, &Diagnosis{Finding: finding, Text: fmt.Sprintf(format, args...)}
+}
+
+// mayMatter is false if an undoing has changed only policies that select no party.
+func (d *diagnoser) mayMatter(c *trial.Change, was, is fsm.View) bool {
+	if c.Pod != nil {
+		return was.Revision() != is.Revision()
+	}
+	return slices.ContainsFunc(c.Objects, func(x undo.Change) bool {
+		ref, err := policy.ParseStream(x.Object().Stream)
+		return err != nil || d.keep.selects(was, ref) || d.keep.selects(is, ref)
+	})
+}
+
+// read adds the changes after one revision and up to another, and the names that the client has looked up.
+func (d *diagnoser) read(after, until log.Revision) {
+	view, err := d.Past.View(d.ctx, after)
+	if d.err = cmp.Or(d.err, err); d.err != nil {
+		return
+	}
+	excerpt := d.keep.excerpt(view)
+	names := newNameFinder(d.q, d.now, excerpt.View())
+	h := trial.NewHistory(excerpt, d.keep.hasObject)
+	if after < until {
+		d.err = d.Past.Read(d.ctx, after+1, until, func(r log.Record) error {
+			switch {
+			case bytes.HasPrefix(log.PeekStream(r.Event), []byte(dnsStreams)):
+				return names.add(&r)
+			case d.keep.matches(&r):
+				return h.Add(new(r)) // a copy, so that skipped records need no memory
+			}
+			return nil
+		})
+	}
+	slices.Reverse(h.Changes)
+	d.changes = append(d.changes, h.Changes...)
+	maps.Copy(d.seen, h.Seen)
+	maps.Copy(names.found, d.names) // later responses count
+	d.names = names.found
+}
+
+// undo returns the state without some changes; nil if the log would refuse it.
+func (d *diagnoser) undo(changes []*trial.Change) *trial.State {
+	state := trial.New(d.now)
+	for _, c := range changes {
+		if state.Undo(c) != nil {
+			return nil
+		}
+	}
+	return state
+}
+
+// helps reports whether the connection works without some changes.
+func (d *diagnoser) helps(changes []*trial.Change) bool {
+	state := d.undo(changes)
+	return state != nil && d.works(state, d.q, d.keep)
+}
+
+func (d *diagnoser) works(state *trial.State, q Question, keep *recordFilter) bool {
+	view, _, err := state.Settled(keep.services, keep.endpoints)
+	if d.err = cmp.Or(d.err, d.ctx.Err()); err != nil || d.err != nil {
+		return false
+	}
+	works, err := d.names.works(q, d.ask(view))
+	d.err = err
+	return works
+}
+
+func (d *diagnoser) ask(view fsm.View) asker {
+	verdicts := verdict.NewCache(d.Options)
+	verdicts.Follow(view)
+	return d.askerOf(d.ctx, view, verdicts, 0)
+}
+
+// workedAt reports whether the connection worked for good at a revision, between the pods that the workloads had
+// then. If a workload had none then, but an earlier one, the result is between.
+func (d *diagnoser) workedAt(at log.Revision, between bool) bool {
+	if d.err != nil || at < d.Past.Oldest() {
+		return false
+	}
+	view, err := d.Past.View(d.ctx, at)
+	if d.err = err; err != nil {
+		return false
+	}
+	q := d.q
+	q.TimeNS = view.TimeNS()
+	for _, party := range []*string{&q.From, &q.To} {
+		ref, _ := podOf(*party)
+		if e, exists := d.now.Endpoint(ref); exists {
+			if *party = predecessor(view, e); *party == "" {
+				return between && d.ranBefore(flows.Workload(ref.String()), at)
+			}
+		}
+	}
+	keep, err := d.filterFor(d.ctx, q, view, at)
+	if d.err = err; err != nil {
+		return false
+	}
+	for ref := range d.keep.services {
+		keep.addService(ref)
+	}
+	return d.works(trial.New(keep.excerpt(view).View()), q, keep)
+}
+
+// ranBefore reports whether a workload had an endpoint not long before a revision.
+func (d *diagnoser) ranBefore(workload string, at log.Revision) bool {
+	if first, seen := d.seen[workload]; !seen || first > at {
+		d.read(d.Past.Near(at-min(at, d.firstSpan()*spanGrowth)), at)
+	}
+	first, seen := d.seen[workload]
+	return seen && first <= at
+}
+
+// predecessor returns the endpoint of a View with the name, else the workload, else the labels of a later one; "" if
+// there is none.
+func predecessor(view fsm.View, e *fsm.Endpoint) (found string) {
+	if _, ok := view.Endpoint(e.Ref); ok {
+		return e.Ref.String()
+	}
+	for old := range view.EndpointsIn(e.Ref.Namespace) {
+		if flows.Workload(old.Ref.String()) == flows.Workload(e.Ref.String()) {
+			return old.Ref.String()
+		}
+		if len(e.Labels) > 0 && maps.Equal(old.Labels, e.Labels) {
+			found = old.Ref.String()
+		}
+	}
+	return found
+}
+
+func (d *diagnoser) eventAt(revision log.Revision) Event {
+	e, err := d.event(d.ctx, revision)
+	d.err = errors.Join(d.err, err)
+	return e
+}
+
+func (d *diagnoser) groupStart(revision log.Revision) log.Revision {
+	first, err := d.endOfGroup(d.ctx, revision, d.Past.Oldest()+1)
+	d.err = cmp.Or(d.err, err)
+	return first
+}
+
+func (d *diagnoser) groupEnd(revision log.Revision) log.Revision {
+	last, err := d.endOfGroup(d.ctx, revision, d.now.Revision())
+	d.err = cmp.Or(d.err, err)
+	return last
+}

@@ -1,0 +1,172 @@
+package audit
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/varve-net/varve/audit/internal/trial"
+	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/log"
+)
+
+// Finding says what has come of undoing changes. The words are part of the API, and never change.
+type Finding string
+
+// Findings.
+const (
+	// FindingBroken: the connection works without the causes, and worked before them.
+	FindingBroken Finding = "broken"
+	// FindingNeverWorked: it works without the causes, but it is not known to have worked before them.
+	FindingNeverWorked Finding = "never-worked"
+	// FindingFact: an undoing would help, but the connection still worked after those changes.
+	FindingFact Finding = "fact"
+	// FindingNotLookedUp: nothing needs undoing. The client's next DNS query opens the address.
+	FindingNotLookedUp Finding = "not-looked-up"
+	// FindingNoUndoing: no undoing helps.
+	FindingNoUndoing Finding = "no-undoing"
+	// FindingUnknown: not all changes could be tried.
+	FindingUnknown Finding = "unknown"
+)
+
+// Diagnosis is the result of undoing changes in a copy of the state, for a denied connection (ADR 107).
+type Diagnosis struct {
+	Finding Finding
+	Text    string
+	// Causes are the changes without which the connection would work, by revision. Each one is needed.
+	Causes []Event
+	// AlsoUndone are other changes of the same objects. Revert undoes them too.
+	AlsoUndone []Event
+	// Revert is the command that undoes the changes of objects, and Relabel has those that undo the changes of endpoints.
+	Revert  string
+	Relabel []string
+}
+
+// diagnose finds out why a connection is denied in a View. flip is the last one up to then; it may be nil.
+func (a *Auditor) diagnose(ctx context.Context, q Question, view fsm.View, flip *Flip) (*Diagnosis, error) {
+	d, err := a.newDiagnoser(ctx, q, view, flip)
+	if err != nil {
+		return nil, err
+	}
+	undone, out := d.walk()
+	if d.err != nil || out != nil {
+		return out, d.err
+	}
+	all := d.changes
+	undone = trial.WithLater(trial.Fewest(undone, func(some []*trial.Change) bool { return d.helps(trial.WithLater(some, all)) }), all)
+	causes := trial.Fewest(undone, d.helps)
+	first, last := causes[len(causes)-1].Revision, causes[0].Revision
+	out = &Diagnosis{Finding: FindingBroken, Text: fmt.Sprintf("Without %s, the connection works.", revisionsText(causes))}
+	workedAtFlip := flip != nil && flip.Before == Allowed
+	switch {
+	case workedAtFlip && last >= flip.Revision && len(flip.Expired) == 0:
+	case d.workedAt(d.groupEnd(last), false):
+		out.Finding, out.Text = FindingFact, fmt.Sprintf("Undoing %s would help. But the connection still worked after that, so something later has broken it, "+
+			"which cannot be undone.", revisionsText(causes))
+		return out, d.err
+	case !workedAtFlip && !d.workedAt(d.groupStart(first)-1, true):
+		out.Finding, out.Text = FindingNeverWorked, "The connection is not known to have worked before. "+out.Text
+	}
+	d.describe(out, causes, undone)
+	return out, d.err
+}
+
+// describe adds events and commands.
+func (d *diagnoser) describe(out *Diagnosis, causes, undone []*trial.Change) {
+	needed := revisionsOf(causes)
+	for _, revision := range revisionsOf(undone) {
+		switch e := d.eventAt(revision); {
+		case !slices.Contains(needed, revision):
+			out.AlsoUndone = append(out.AlsoUndone, e)
+		case e.Kind == log.KindEndpointCreated:
+			e.Roles = []string{"it has other labels or ports than the earlier endpoints of its workload"}
+			fallthrough
+		default:
+			out.Causes = append(out.Causes, e)
+		}
+	}
+	out.Revert = d.revertCommand(slices.DeleteFunc(slices.Clone(undone), func(c *trial.Change) bool { return c.Pod != nil }))
+	state := d.undo(undone)
+	if state == nil {
+		return
+	}
+	var others []string
+	if out.Relabel, others = state.LabelCommands(); len(others) > 0 {
+		out.Text += fmt.Sprintf(" %s must get its earlier ports and service account; no command of varve does that.", strings.Join(others, ", "))
+	}
+	if _, supposed, _ := state.Settled(d.keep.services, d.keep.endpoints); supposed {
+		out.Text += " That assumes that the pods which Kubernetes then selects are ready."
+	}
+}
+
+// revertCommand returns the command that undoes some changes of objects, and no others.
+func (d *diagnoser) revertCommand(changes []*trial.Change) string {
+	revisions := revisionsOf(changes)
+	if len(revisions) == 0 {
+		return ""
+	}
+	command := "varve log revert " + strings.Trim(fmt.Sprint(revisions), "[]")
+	if slices.ContainsFunc(revisions, func(r log.Revision) bool {
+		return d.groupStart(r) < r && !slices.Contains(revisions, r-1) || d.groupEnd(r) > r && !slices.Contains(revisions, r+1)
+	}) {
+		command += " --alone"
+	}
+	if !slices.ContainsFunc(changes, func(c *trial.Change) bool { return c.OfRestore }) {
+		return command
+	}
+	var streams []string
+	for _, c := range changes {
+		for _, x := range c.Objects {
+			streams = append(streams, x.Object().Stream)
+		}
+	}
+	slices.Sort(streams)
+	return command + " --only " + strings.Join(slices.Compact(streams), ",")
+}
+
+func revisionsOf(changes []*trial.Change) (out []log.Revision) {
+	for _, c := range changes {
+		out = append(out, c.Revision)
+	}
+	slices.Sort(out)
+	return slices.Compact(out)
+}
+
+// revisionsText returns "revision 5" or "revisions 5, 7 and 9".
+func revisionsText(changes []*trial.Change) string {
+	all := strings.Fields(strings.Trim(fmt.Sprint(revisionsOf(changes)), "[]"))
+	if n := len(all) - 1; n > 0 {
+		return fmt.Sprintf("revisions %s and %s", strings.Join(all[:n], ", "), all[n])
+	}
+	return "revision " + all[0]
+}
+
+// blame sets the cause of a flip.
+func (f *Flip) blame(d *Diagnosis) {
+	if d.Finding == FindingBroken && (d.Causes[0].Revision != f.Revision || len(f.Expired) > 0) {
+		f.Blamed = d.Causes[0].Revision
+	} else {
+		f.Lost, f.Probe = "", nil
+	}
+}
+
+// blame finds the causes of the flips that an earlier change has brought about.
+func (a *Auditor) blame(ctx context.Context, q Question, flips ...*Flip) error {
+	for _, f := range flips {
+		if f.Lost == "" && f.Probe == nil {
+			continue
+		}
+		view, err := a.Past.View(ctx, f.Revision)
+		if err != nil {
+			return err
+		}
+		q.TimeNS = f.TimeNS
+		d, err := a.diagnose(ctx, q, view, f)
+		if err != nil {
+			return err
+		}
+		f.blame(d)
+	}
+	return nil
+}

@@ -1,0 +1,138 @@
+package trial
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/varve-net/varve/flows"
+	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/undo"
+	"github.com/varve-net/varve/log"
+	"github.com/varve-net/varve/log/eventpb"
+	"github.com/varve-net/varve/policy"
+)
+
+// History finds the changes in a span of records.
+type History struct {
+	// Changes has the oldest one first.
+	Changes []*Change
+	// Seen has, for each workload, the first revision at which it is known to have had an endpoint.
+	Seen map[string]log.Revision
+
+	state *fsm.State
+	view  fsm.View
+	keep  func(stream string) bool
+	last  map[string]*eventpb.WorkloadSet // the traits of each endpoint and each workload, also after its end
+	known map[string]bool                 // all traits that each workload has had
+}
+
+// NewHistory begins at an excerpt. keep says which objects matter.
+func NewHistory(excerpt *fsm.State, keep func(stream string) bool) *History {
+	h := &History{
+		Seen:  map[string]log.Revision{},
+		state: excerpt,
+		view:  excerpt.View(),
+		keep:  keep,
+		last:  map[string]*eventpb.WorkloadSet{},
+		known: map[string]bool{},
+	}
+	for _, e := range slices.SortedFunc(h.view.Endpoints(), func(a, b *fsm.Endpoint) int { return int(a.Created) - int(b.Created) }) {
+		h.meet(e)
+	}
+	return h
+}
+
+// Add reads the next record that concerns the excerpt.
+func (h *History) Add(r *log.Record) error {
+	if err := h.state.Fold(r); err != nil {
+		return err
+	}
+	was := h.view
+	h.view = h.state.View()
+	c := &Change{Revision: r.Revision, TimeNS: r.TimeNS}
+	stream := string(log.PeekStream(r.Event))
+	switch kind, name, _ := strings.Cut(stream, "/"); {
+	case kind == "endpoint":
+		c.Pod = h.podChange(was, fsm.ParseEndpointRef(name))
+	case undo.WhyNot(log.PeekKind(r.Event)) != "":
+	case kind == "edge": // a pool changes services, too
+		c.Objects = undo.Changes(h.view, was)
+	case kind == "restore":
+		many := objectsOf(r) != 1
+		for _, x := range undo.Changes(h.view, was) {
+			if h.matters(was, x.Object()) {
+				h.Changes = append(h.Changes, &Change{Revision: r.Revision, TimeNS: r.TimeNS, Objects: []undo.Change{x}, OfRestore: many})
+			}
+		}
+	default:
+		x := undo.Change{From: ObjectOf(h.view, stream), To: ObjectOf(was, stream)}
+		if !undo.Same(x.From, x.To) && h.matters(was, x.Object()) {
+			c.Objects = []undo.Change{x}
+		}
+	}
+	if c.Pod != nil || len(c.Objects) > 0 {
+		h.Changes = append(h.Changes, c)
+	}
+	return nil
+}
+
+// matters is false for the EndpointSlices that Kubernetes writes: those are facts.
+func (h *History) matters(was fsm.View, o *eventpb.Object) bool {
+	list := o.GetBackends()
+	if list == nil {
+		return h.keep(o.Stream)
+	}
+	ref := fsm.ServiceRef{Namespace: list.Ref.Namespace, Name: list.Service}
+	x, exists := was.Service(ref)
+	return h.keep("service/"+ref.String()) && (!exists || !FollowsSelector(x)) && ref.String() != "default/kubernetes"
+}
+
+func (h *History) podChange(was fsm.View, ref fsm.EndpointRef) *PodChange {
+	e, exists := h.view.Endpoint(ref)
+	if !exists {
+		return nil
+	}
+	after, before := h.meet(e)
+	if old, ok := was.Endpoint(ref); ok && old.Created == e.Created {
+		after, before = Traits(e), Traits(old)
+	}
+	if before == nil || proto.Equal(after, before) {
+		return nil
+	}
+	return &PodChange{ref, after, before}
+}
+
+// meet notes an endpoint. It returns its traits, and those of its predecessor; nil if it has none, or if its workload
+// has had these traits before. It leaves out labels that are no part of an identity, which each rollout changes.
+func (h *History) meet(e *fsm.Endpoint) (now, before *eventpb.WorkloadSet) {
+	now = Traits(e)
+	if id, ok := h.view.Identity(e.Identity); ok {
+		now.Labels = maps.Clone(now.Labels)
+		maps.DeleteFunc(now.Labels, func(key, _ string) bool {
+			return !slices.ContainsFunc(id.Labels, func(l policy.Label) bool { return l.Key == key })
+		})
+	}
+	name := e.Ref.String()
+	workload := flows.Workload(name)
+	key := fmt.Sprint(workload, now.Labels, e.ServiceAccount, e.NamedPorts)
+	if before = h.last[name]; before == nil && !h.known[key] {
+		before = h.last[workload]
+	}
+	h.last[name], h.last[workload], h.known[key] = now, now, true
+	if _, ok := h.Seen[workload]; !ok {
+		h.Seen[workload] = e.Created
+	}
+	return now, before
+}
+
+// objectsOf returns how many objects a restore has changed; 0 if its record does not say. An excerpt may lack some.
+func objectsOf(r *log.Record) int {
+	if e, err := log.Unmarshal(r.Event); err == nil && e.GetObjectsRestored().GetParts() == 0 {
+		return len(e.GetObjectsRestored().GetObjects())
+	}
+	return 0
+}

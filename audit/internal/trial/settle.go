@@ -1,0 +1,195 @@
+package trial
+
+import (
+	"errors"
+	"maps"
+	"net/netip"
+	"slices"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/edge"
+	"github.com/varve-net/varve/log/eventpb"
+	"github.com/varve-net/varve/projections"
+	"github.com/varve-net/varve/verdict"
+)
+
+// Settled returns the state after others have reacted to it: Kubernetes has selected the backends of some services,
+// nodes have checked them, and the leader has chosen who announces their addresses. parties stay in any case.
+// supposed says that Kubernetes' backends were computed here.
+func (s *State) Settled(services map[fsm.ServiceRef]bool, parties []fsm.EndpointRef) (_ fsm.View, supposed bool, err error) {
+	view := s.View()
+	var all []*fsm.Service
+	var objects []*eventpb.Object
+	var unready []fsm.EndpointRef
+	for x := range view.Services() {
+		if !services[x.Ref] {
+			continue
+		}
+		if all = append(all, x); !s.outdated(view, x) {
+			continue
+		}
+		objects = append(objects, selecting(view, x)...)
+		for _, b := range s.start.BackendsOf(x.Ref) {
+			if e, ok := view.EndpointAt(b.Addr); ok && !b.Ready && !b.Terminating && !slices.Contains(parties, e.Ref) {
+				unready = append(unready, e.Ref)
+			}
+		}
+	}
+	if len(all) == 0 {
+		return view, false, nil
+	}
+	next := New(view, unready...)
+	err = next.restore(objects)
+	for _, x := range all {
+		if err == nil {
+			err = errors.Join(next.check(s.start, x), next.announce(x))
+		}
+	}
+	return next.View(), len(objects) > 0, err
+}
+
+// FollowsSelector reports whether Kubernetes writes the EndpointSlices of a service.
+func FollowsSelector(x *fsm.Service) bool {
+	return edge.FromKubernetes(x.Set) && len(x.Set.Selector) > 0
+}
+
+// outdated reports whether Kubernetes would list other pods or ports for a service.
+func (s *State) outdated(view fsm.View, x *fsm.Service) bool {
+	if !FollowsSelector(x) {
+		return false
+	}
+	samePort := func(a, b *eventpb.ServicePort) bool { return proto.Equal(a, b) }
+	old, existed := s.start.Service(x.Ref)
+	if !existed || !maps.Equal(old.Set.Selector, x.Set.Selector) || !slices.EqualFunc(old.Set.Ports, x.Set.Ports, samePort) {
+		return true
+	}
+	for e := range view.EndpointsIn(x.Ref.Namespace) {
+		if was, ok := s.start.Endpoint(e.Ref); ok && selects(x, e) && (!selects(x, was) || !slices.Equal(was.NamedPorts, e.NamedPorts)) {
+			return true
+		}
+	}
+	for _, b := range view.BackendsOf(x.Ref) {
+		if e, ok := view.EndpointAt(b.Addr); ok && !selects(x, e) {
+			return true
+		}
+	}
+	return slices.ContainsFunc(x.Set.Ports, func(p *eventpb.ServicePort) bool { return lacksPort(view, x, p) })
+}
+
+// lacksPort reports whether a backend of a service is listed without the number of a target port.
+func lacksPort(view fsm.View, x *fsm.Service, p *eventpb.ServicePort) bool {
+	for l, b := range view.BackendsOf(x.Ref) {
+		if p.TargetPort != 0 && !slices.ContainsFunc(l.PortsOf(b), func(has fsm.BackendPort) bool { return has.Name == p.Name && uint32(has.Port) == p.TargetPort }) {
+			return true
+		}
+	}
+	return false
+}
+
+func selects(x *fsm.Service, e *fsm.Endpoint) bool {
+	for key, value := range x.Set.Selector {
+		if has, ok := e.Labels[key]; !ok || has != value {
+			return false
+		}
+	}
+	return true
+}
+
+// selecting returns the objects with which a service selects its backends by itself.
+func selecting(view fsm.View, x *fsm.Service) (objects []*eventpb.Object) {
+	for l := range view.BackendListsOf(x.Ref) {
+		if o := ObjectOf(view, "backends/"+fsm.EndpointRef(l.Ref).String()); o != nil {
+			objects = append(objects, &eventpb.Object{Kind: o.Kind, Stream: o.Stream})
+		}
+	}
+	o := proto.CloneOf(ObjectOf(view, "service/"+x.Ref.String()))
+	o.GetService().Set.SelectEndpoints = true
+	return append(objects, o)
+}
+
+// ObjectOf returns the object of a stream, or nil.
+func ObjectOf(view fsm.View, stream string) *eventpb.Object {
+	for _, table := range objectTables {
+		if o := view.Object(table.Kind, stream); o != nil {
+			return o
+		}
+	}
+	return nil
+}
+
+var objectTables = slices.DeleteFunc(fsm.Tables(), func(t *fsm.Table) bool { return !t.HasObjects() })
+
+// check lets the health checks fail whose probes policy denies, and lets those pass whose probes it denied at the start.
+func (s *State) check(start fsm.View, x *fsm.Service) error {
+	if x.Set.HealthCheck == nil {
+		return nil
+	}
+	view := s.View()
+	for _, b := range view.BackendsOf(x.Ref) {
+		p := verdict.Probe{Service: x.Ref, Backend: b.Addr, Node: b.FailedBy}
+		if e, ok := view.EndpointAt(b.Addr); ok && p.Node == "" {
+			p.Node = e.Node
+		}
+		report := &eventpb.BackendsChecked{Node: p.Node, Service: x.Set.Ref}
+		switch {
+		case blocks(view, p):
+			report.Failed = [][]byte{b.Addr.AsSlice()}
+		case b.FailedBy != "" && blocks(start, p):
+			report.Recovered = [][]byte{b.Addr.AsSlice()}
+		default:
+			continue
+		}
+		if err := s.fold(eventpb.Role_ROLE_NODE, p.Node, &eventpb.Event{Payload: &eventpb.Event_BackendsChecked{BackendsChecked: report}}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// blocks reports whether there is such a probe, and policy denies it.
+func blocks(view fsm.View, p verdict.Probe) bool {
+	q, checked, err := p.Question(view)
+	if err != nil || !checked {
+		return false
+	}
+	a, err := verdict.Reach(view, verdict.Projected(view), q)
+	return err == nil && !a.Allowed()
+}
+
+// announce gives each address of a service an owner that an L2 policy selects, if there is one.
+func (s *State) announce(x *fsm.Service) error {
+	view := s.View()
+	moved := new(eventpb.AddressesMoved)
+	for _, addr := range slices.Concat(x.LoadBalancerIPs, x.ExternalIPs) {
+		if node := newOwner(view, x, addr); node != "" {
+			moved.Moves = append(moved.Moves, &eventpb.AddressMove{Addresses: [][]byte{addr.AsSlice()}, Node: node})
+		}
+	}
+	if len(moved.Moves) == 0 {
+		return nil
+	}
+	return s.fold(eventpb.Role_ROLE_ADMIN, "", &eventpb.Event{Payload: &eventpb.Event_AddressesMoved{AddressesMoved: moved}})
+}
+
+// newOwner returns a node that can serve an address; "" if there is none, or if the owner can stay.
+func newOwner(view fsm.View, x *fsm.Service, addr netip.Addr) (found string) {
+	owner, owned := view.Announcer(addr)
+	for n := range view.Nodes() {
+		if !fsm.SelectsNode(nil, n) || projections.L2InterfacesOf(view, n, addr).ID == 0 {
+			continue
+		}
+		serves := !x.Set.ExternalLocal
+		for _, b := range view.BackendsOf(x.Ref) {
+			serves = serves || b.Usable() && b.IsOn(n.Name)
+		}
+		if serves && owned && owner.Node == n.Name {
+			return ""
+		}
+		if serves && found == "" {
+			found = n.Name
+		}
+	}
+	return found
+}

@@ -1,0 +1,146 @@
+// Package trial undoes changes in a copy of a state, and finds the fewest whose undoing helps (ADR 107).
+package trial
+
+import (
+	"cmp"
+	"slices"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/varve-net/varve/flows"
+	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/undo"
+	"github.com/varve-net/varve/log"
+	"github.com/varve-net/varve/log/eventpb"
+)
+
+// Change is what one event has done to things that people choose.
+type Change struct {
+	Revision log.Revision
+	TimeNS   int64
+	// Objects lead from the values that the event has left to the earlier ones.
+	Objects []undo.Change
+	// OfRestore says that the event is a restore or a revert of several objects. Each has a Change of its own.
+	OfRestore bool
+	// Pod is set if the event has given a workload other labels, ports or another service account.
+	Pod *PodChange
+}
+
+// PodChange is a change of an endpoint, or the first endpoint of a workload that differs from the earlier ones.
+type PodChange struct {
+	Ref           fsm.EndpointRef
+	After, Before *eventpb.WorkloadSet
+}
+
+// State is an excerpt in which changes can be undone.
+type State struct {
+	state *fsm.State
+	start fsm.View
+}
+
+// New returns a copy of an excerpt, without some endpoints.
+func New(excerpt fsm.View, leftOut ...fsm.EndpointRef) *State {
+	var refs []fsm.EndpointRef
+	for e := range excerpt.AllEndpoints() {
+		if !slices.Contains(leftOut, e.Ref) {
+			refs = append(refs, e.Ref)
+		}
+	}
+	return &State{excerpt.Excerpt(refs, nil), excerpt}
+}
+
+// View returns the state with all that was undone.
+func (s *State) View() fsm.View { return s.state.View() }
+
+// Undo takes a change back. Call it for newer changes first. An error says that the log would refuse the result; the
+// State is then of no more use.
+func (s *State) Undo(c *Change) error {
+	view := s.View()
+	if c.Pod != nil {
+		return s.undoPod(view, c)
+	}
+	var objects []*eventpb.Object
+	for _, x := range c.Objects {
+		o := x.Object()
+		switch now := view.Object(o.Kind, o.Stream); {
+		case x.To == nil:
+			objects = append(objects, &eventpb.Object{Kind: o.Kind, Stream: o.Stream})
+		case undo.Same(now, x.From):
+			objects = append(objects, x.To)
+		case now != nil && x.From != nil:
+			objects = append(objects, without(now, x.From, x.To))
+		}
+	}
+	return s.restore(objects)
+}
+
+// undoPod changes the endpoint, and those of its workload that came later.
+func (s *State) undoPod(view fsm.View, c *Change) error {
+	workload := flows.Workload(c.Pod.Ref.String())
+	for e := range view.EndpointsIn(c.Pod.Ref.Namespace) {
+		if e.Ref != c.Pod.Ref && (e.Created < c.Revision || flows.Workload(e.Ref.String()) != workload) {
+			continue
+		}
+		now := Traits(e)
+		if next := without(now, c.Pod.After, c.Pod.Before); !proto.Equal(now, next) {
+			if err := s.setTraits(view, e, next); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// Traits returns the labels, service account and named ports of an endpoint.
+func Traits(e *fsm.Endpoint) *eventpb.WorkloadSet {
+	set := (&fsm.Workload{Labels: e.Labels, ServiceAccount: e.ServiceAccount, NamedPorts: e.NamedPorts}).Event()
+	set.Ref = nil
+	return set
+}
+
+// Orchestrated reports whether an endpoint gets its traits from an orchestrator.
+func Orchestrated(view fsm.View, e *fsm.Endpoint) bool {
+	w, ok := view.Workload(e.Ref)
+	return ok && w.UID == e.WorkloadUID
+}
+
+func (s *State) setTraits(view fsm.View, e *fsm.Endpoint, set *eventpb.WorkloadSet) error {
+	set.Ref, set.Uid = &eventpb.EndpointRef{Namespace: e.Ref.Namespace, Name: e.Ref.Name}, e.WorkloadUID
+	if Orchestrated(view, e) {
+		return s.fold(eventpb.Role_ROLE_ADMIN, "", &eventpb.Event{Payload: &eventpb.Event_WorkloadSet{WorkloadSet: set}})
+	}
+	return s.fold(eventpb.Role_ROLE_NODE, e.Node, &eventpb.Event{Payload: &eventpb.Event_EndpointUpdated{EndpointUpdated: &eventpb.EndpointUpdated{
+		Ref:             set.Ref,
+		Incarnation:     e.Incarnation,
+		Labels:          set.Labels,
+		ServiceAccount:  set.ServiceAccount,
+		NamedPorts:      set.NamedPorts,
+		PolicyAuditMode: e.AuditMode,
+		NoInterface:     e.NoInterface,
+	}}})
+}
+
+// restore sets objects as a revert does.
+func (s *State) restore(objects []*eventpb.Object) error {
+	if len(objects) == 0 {
+		return nil
+	}
+	slices.SortFunc(objects, func(a, b *eventpb.Object) int { return cmp.Compare(a.Stream, b.Stream) })
+	r := new(undo.Plan).Event("trial", s.start)
+	r.Objects = objects
+	const oneEvent = 1 << 30
+	return s.fold(eventpb.Role_ROLE_RESTORER, "", fsm.ObjectEvents(r, oneEvent)[0])
+}
+
+func (s *State) fold(role eventpb.Role, node string, e *eventpb.Event) (err error) {
+	view := s.View()
+	e.Actor, e.Origin = &eventpb.Actor{Role: role}, &eventpb.Origin{Cluster: view.Cluster(), Node: node}
+	r := log.Record{Revision: view.Revision() + 1, TimeNS: view.TimeNS(), Outcome: log.OutcomeApplied}
+	if e.Stream, err = log.StreamOf(e); err != nil {
+		return err
+	}
+	if r.Event, err = log.Marshal(e); err != nil {
+		return err
+	}
+	return s.state.Fold(&r)
+}
