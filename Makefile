@@ -147,7 +147,7 @@ test-programs: deps-go
 	if grep -qE '/integrations/kubernetes|/test/cluster' <<<"$$packages"; then $(if $(MICROMAMBA),test/kube/programs,true); fi; \
 	if grep -qE '/test/(cluster|releases)' <<<"$$packages"; then $(if $(GATE_ONLY),true,$(FAST) $(GO) run ./hack/releases); fi; \
 	if grep -qE '/test/cluster|/internal/archive' <<<"$$packages"; then $(MAKE) -s $(RCLONE)/rclone; fi; \
-	if grep -qE '/cmd/varve/cli|/hack/manifest' <<<"$$packages"; then $(MAKE) -s $(HELM)/helm; fi; \
+	if grep -qE '/cmd/varve/cli|/hack/manifest|/integrations/kubernetes' <<<"$$packages"; then $(MAKE) -s $(HELM)/helm; fi; \
 	if grep -qE '/test/(bgp|matrix)' <<<"$$packages"; then $(FAST) $(GO) build -buildvcs=false -ldflags -w -o $(BIN)/test/varve-bgp ./cmd/varve-bgp; fi; \
 	if grep -q /test/docs <<<"$$packages"; then $(MAKE) -s $(GRPCURL)/grpcurl $(BIN)/natsjs/node_modules; fi; \
 	if grep -q /test/http <<<"$$packages"; then $(FAST) $(GO) -C test/http/h2spec tool -n h2spec >/dev/null; fi

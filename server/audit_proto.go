@@ -7,6 +7,7 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/audit"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/author"
 	"github.com/varve-net/varve/internal/undo"
 	"github.com/varve-net/varve/projections"
 	"github.com/varve-net/varve/verdict"
@@ -135,7 +136,7 @@ func auditEvent(e *audit.Event) *varvev1.AuditEvent {
 	out := &varvev1.AuditEvent{Revision: uint64(e.Revision), Kept: e.Kept, Roles: e.Roles}
 	if e.Kept {
 		out.TimeUnixNs, out.Kind, out.Stream, out.Actor, out.Node = e.TimeNS, e.Kind.String(), e.Stream, e.Actor, e.Node
-		out.Rejected, out.Text = e.Rejected, e.Text
+		out.Rejected, out.Text, out.AuthorKind = e.Rejected, e.Text, author.Kind(e.Actor)
 	}
 	return out
 }

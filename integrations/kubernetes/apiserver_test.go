@@ -39,12 +39,13 @@ const patience = 3 * time.Minute
 type apiServer struct {
 	*testing.T
 	testkube.ControlPlane
-	stop func()
+	flags []string // more flags of the API server
+	stop  func()
 }
 
-func newAPIServer(t *testing.T) *apiServer {
+func newAPIServer(t *testing.T, flags ...string) *apiServer {
 	t.Helper()
-	s := &apiServer{T: t, ControlPlane: testkube.ControlPlane{
+	s := &apiServer{T: t, flags: flags, ControlPlane: testkube.ControlPlane{
 		Dir: t.TempDir(), Address: netip.MustParseAddrPort(fmt.Sprint("127.0.0.1:", freePort(t))), EtcdPort: freePort(t), EtcdPeerPort: freePort(t),
 	}}
 	s.run("etcd", s.EtcdArgs()...)
@@ -93,7 +94,7 @@ func (s *apiServer) run(name string, args ...string) (stop func()) {
 
 func (s *apiServer) start() {
 	s.Helper()
-	s.stop = s.run("kube-apiserver", s.APIServerArgs()...)
+	s.stop = s.run("kube-apiserver", append(s.APIServerArgs(), s.flags...)...)
 	c := s.client()
 	s.await("an API server that is ready", func() bool {
 		return c.core.Get().AbsPath("/readyz").Do(s.Context()).Error() == nil

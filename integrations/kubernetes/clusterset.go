@@ -53,7 +53,7 @@ func (f *Follower) exports() kind {
 			if !ok {
 				return nil
 			}
-			return &desired{manager: managerOf(o), event: &eventpb.Event{Payload: &eventpb.Event_ServiceExported{ServiceExported: &eventpb.ServiceExported{
+			return &desired{event: &eventpb.Event{Payload: &eventpb.Event_ServiceExported{ServiceExported: &eventpb.ServiceExported{
 				Ref: &eventpb.ServiceRef{Namespace: o.GetNamespace(), Name: o.GetName()}, SinceUnixNs: o.GetCreationTimestamp().UnixNano(),
 			}}}}
 		},

@@ -121,7 +121,7 @@ func (f *Follower) edgeKind(k edge.Kind, reports *reporter) kind {
 }
 
 func (f *Follower) readEdge(k edge.Kind, o *unstructured.Unstructured, reports *reporter) *desired {
-	w := &desired{manager: managerOf(o), created: o.GetCreationTimestamp().Time, object: reports.object(edgeResource(k), o), status: statusOf(edgeResource(k), o)}
+	w := &desired{created: o.GetCreationTimestamp().Time, object: reports.object(edgeResource(k), o), status: statusOf(edgeResource(k), o)}
 	name := o.GetName()
 	w.object.inLog = func() bool { _, ok := f.Log.View().EdgeObject(k.Kind, name); return ok }
 	var doubts []string

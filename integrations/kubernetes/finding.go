@@ -27,6 +27,7 @@ const (
 	problemNoAddress problem = "no_address"
 	problemSelector  problem = "impossible_selector"
 	problemUnchecked problem = "unchecked_kind"
+	problemNoUsers   problem = "no_users"
 )
 
 // problems has, in the order of `varve status`, the words for each problem and the reason of its Event.
@@ -43,6 +44,7 @@ var problems = []struct {
 	{problemNoAddress, "load balancers without an address", "NoAddress"},
 	{problemSelector, "policies that select by a label that no pod has", "ImpossibleSelector"},
 	{problemUnchecked, "kinds that cannot be listed", ""},
+	{problemNoUsers, "users are not recorded, for lack of", ""},
 }
 
 // finding says that an object does not do what it says.

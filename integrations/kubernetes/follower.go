@@ -1,6 +1,7 @@
 package kubernetes
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -21,6 +22,7 @@ import (
 	"k8s.io/client-go/tools/cache"
 
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/author"
 	"github.com/varve-net/varve/internal/catchup"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
@@ -48,6 +50,8 @@ type Follower struct {
 	Connects bool
 	// PodRanges says that pods get their addresses from the podCIDRs of their Node.
 	PodRanges bool
+	// RecordUsers makes users the authors of changes, while the chart's admission policy for that is installed.
+	RecordUsers bool
 	// Silent returns the nodes that have not answered for a long time.
 	Silent func(context.Context) []string
 	// Fits returns an error if the maps cannot hold the rules of some more policies. It may be nil.
@@ -73,6 +77,8 @@ type Follower struct {
 
 	fence *fence // nil: new pods do not wait
 	local localNamespaces
+
+	stamps *stamps // nil without RecordUsers
 
 	caughtUp map[string]bool // the kinds that the last catchUp has brought into the log, or may not read
 
@@ -131,11 +137,15 @@ func (f *Follower) follow(ctx context.Context) {
 	reports := newReporter(f.Client, f.Logger)
 	running.Go(func() { reports.run(ctx) })
 	epoch := f.Log.View().Epoch() + 1
+	f.stamps = f.watchStamps(ctx, &running)
 	var sources []*source
 	var services *source
 	listing := listing{Follower: f, epoch: epoch}
 	for _, k := range f.kinds(policies, reports) {
 		s := newSource(ctx, k, f.Log.View, wake)
+		if !k.resource.Empty() || k.name == servicesResource.Resource {
+			s.stamps = f.stamps
+		}
 		sources = append(sources, s)
 		listing.add(s)
 		running.Go(func() { s.watch(ctx, f.Logger) })
@@ -257,11 +267,7 @@ func (f *Follower) append(ctx context.Context, changes []change, epoch uint64) e
 	events := make([]*eventpb.Event, len(changes))
 	for i, c := range changes {
 		e := c.Event
-		name := "kubernetes"
-		if c.want != nil && c.want.manager != "" {
-			name += ":" + c.want.manager
-		}
-		e.Actor = &eventpb.Actor{Role: eventpb.Role_ROLE_ADMIN, Name: name}
+		e.Actor = &eventpb.Actor{Role: eventpb.Role_ROLE_ADMIN, Name: cmp.Or(c.actor, author.Nobody)}
 		e.Origin = &eventpb.Origin{Cluster: f.Cluster, Node: f.Node}
 		e.Epoch = epoch
 		var err error
@@ -307,6 +313,8 @@ func (f *Follower) append(ctx context.Context, changes []change, epoch uint64) e
 			}
 			if c.want != nil && c.GetBackendsDeleted() != nil {
 				c.requeue() // this slice now belongs to another service, so it is compared again
+			} else {
+				c.appended()
 			}
 		}
 		return nil
@@ -353,7 +361,7 @@ func (f *Follower) namespaces() kind {
 			if !ok {
 				return nil
 			}
-			return &desired{manager: managerOf(n), local: isLocal(n), event: &eventpb.Event{Payload: &eventpb.Event_NamespaceSet{NamespaceSet: &eventpb.NamespaceSet{Name: n.Name, Labels: n.Labels}}}}
+			return &desired{local: isLocal(n), event: &eventpb.Event{Payload: &eventpb.Event_NamespaceSet{NamespaceSet: &eventpb.NamespaceSet{Name: n.Name, Labels: n.Labels}}}}
 		},
 		namesInLog: names(fsm.View.Namespaces, func(n *fsm.Namespace) (string, bool) { return n.Name, true }),
 		change: func(view fsm.View, name string, w *desired) *eventpb.Event {
@@ -389,7 +397,7 @@ const podsName = "pods"
 
 func (f *Follower) pods() kind {
 	return kind{
-		name: podsName, objectType: &corev1.Pod{}, lister: cache.NewListWatchFromClient(f.Client.core, "pods", "", fields.Everything()),
+		name: podsName, onlyEdits: true, objectType: &corev1.Pod{}, lister: cache.NewListWatchFromClient(f.Client.core, "pods", "", fields.Everything()),
 		read: func(object any) *desired {
 			p, ok := object.(*corev1.Pod)
 			if !ok {
@@ -454,7 +462,7 @@ func (f *Follower) policies(p policyKind, reports *reporter) kind {
 			if !ok {
 				return nil
 			}
-			w := &desired{manager: managerOf(o), object: reports.object(p.resource, o)}
+			w := &desired{object: reports.object(p.resource, o)}
 			ref := policy.Ref{Kind: p.kind, Namespace: o.GetNamespace(), Name: o.GetName()}
 			w.object.isPolicy = true
 			if status := statusOf(p.resource, o); f.InForce != nil && p.kind != policy.KindNetworkPolicy && !status.isEnforced() {

@@ -36,7 +36,7 @@ func (f *Follower) nodes() kind {
 			}
 			labelled := &eventpb.NodeLabelled{Name: n.Name, Labels: labels}
 			return &desired{
-				manager: managerOf(n), addresses: statusAddresses(n), ranVarve: machineOf(n).Ran, ranges: podRanges(n),
+				addresses: statusAddresses(n), ranVarve: machineOf(n).Ran, ranges: podRanges(n),
 				event: &eventpb.Event{Payload: &eventpb.Event_NodeLabelled{NodeLabelled: labelled}},
 			}
 		},

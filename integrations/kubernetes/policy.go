@@ -24,6 +24,7 @@ func policyOf(o *unstructured.Unstructured, cluster string) (reduce.Result, erro
 	}
 	annotations := o.GetAnnotations()
 	delete(annotations, lastApplied)
+	delete(annotations, stampAnnotation)
 	if len(annotations) > 0 {
 		metadata["annotations"] = annotations
 	}

@@ -46,7 +46,7 @@ func (f *Follower) services(reports *reporter) kind {
 			if !ok {
 				return nil
 			}
-			w := &desired{manager: managerOf(o), object: reports.object(servicesResource, o)}
+			w := &desired{object: reports.object(servicesResource, o)}
 			ref := fsm.ServiceRef{Namespace: o.GetNamespace(), Name: o.GetName()}
 			w.object.inLog = func() bool { _, ok := f.Log.View().Service(ref); return ok }
 			w.object.withoutAddress, w.closesAll = withoutAddressSince(o), closesAll(o.GetAnnotations())
@@ -113,7 +113,7 @@ func (f *Follower) slices(reports *reporter) kind {
 			if list == nil || o.GetLabels()[labelSliceOwner] == managedByValue {
 				return nil
 			}
-			return &desired{manager: managerOf(o), headless: s.Headless(), event: &eventpb.Event{Payload: &eventpb.Event_BackendsChanged{BackendsChanged: list}}}
+			return &desired{headless: s.Headless(), event: &eventpb.Event{Payload: &eventpb.Event_BackendsChanged{BackendsChanged: list}}}
 		},
 		namesInLog: func(view fsm.View) iter.Seq[string] {
 			return names(fsm.View.BackendLists, func(l *fsm.BackendList) (string, bool) {

@@ -18,6 +18,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/watch"
 	"k8s.io/client-go/tools/cache"
 
 	"github.com/varve-net/varve/fsm"
@@ -44,6 +45,8 @@ type kind struct {
 	order func(a, b *desired) int
 	// oneByOne means that a change depends on the one before it, so that each is a group of its own.
 	oneByOne bool
+	// onlyEdits means that the objects enter and leave the log by what Kubernetes does with them. Only edits have authors.
+	onlyEdits bool
 	// read converts an object to what the log should have; nil if the log should not have it.
 	read func(object any) *desired
 	// namesInLog returns the names of this kind's objects in the log that came from Kubernetes.
@@ -55,7 +58,6 @@ type kind struct {
 
 // desired is what the log should have for an object.
 type desired struct {
-	manager  string         // the field manager that changed the object last
 	event    *eventpb.Event // only the payload is set
 	object   *reportTarget  // for reports to the user; or nil
 	headless bool           // for an EndpointSlice: its service has no address
@@ -76,6 +78,10 @@ type desired struct {
 	uid     types.UID
 	version string
 	arrived time.Time
+	// trace, stamp and the number of annotations help to find the author of the next version.
+	trace       trace
+	stamp       string
+	annotations int
 }
 
 // source has all objects of one kind, and remembers which of them may differ from the log. The reflector
@@ -89,6 +95,8 @@ type source struct {
 	ctx         context.Context //nolint:containedctx // the reflector's context, which it does not pass to its store
 	// forbidden has the error while varve lacks the rights for a kind that may be absent.
 	forbidden atomic.Pointer[error]
+	// stamps is nil unless the kind's objects are stamped with users.
+	stamps *stamps
 
 	mu     sync.Mutex
 	wants  map[string]*desired
@@ -100,6 +108,8 @@ type source struct {
 	headless map[string]*desired
 	// replaced has the earlier versions of objects while a fence needs them; else nil.
 	replaced map[string][]string
+	// authors has the objects with changes that the log still lacks.
+	authors map[string]authors
 }
 
 // withoutCache makes the reflector get full lists from the API server's database. By default it asks the server's
@@ -118,7 +128,7 @@ func withoutCache(l *cache.ListWatch) *cache.ListWatch {
 func newSource(ctx context.Context, k kind, view func() fsm.View, wake func()) *source {
 	return &source{
 		kind: k, view: view, wake: wake, relistDelay: relistDelay, ctx: ctx,
-		wants: map[string]*desired{}, headless: map[string]*desired{}, dirty: map[string]bool{},
+		wants: map[string]*desired{}, headless: map[string]*desired{}, dirty: map[string]bool{}, authors: map[string]authors{},
 	}
 }
 
@@ -128,30 +138,32 @@ var _ cache.ReflectorStore = (*source)(nil)
 func nameOf(object any) (string, error) { return cache.MetaNamespaceKeyFunc(object) }
 
 // Add implements cache.Store.
-func (s *source) Add(object any) error { return s.set(object, true) }
+func (s *source) Add(object any) error { return s.set(object, watch.Added) }
 
 // Update implements cache.Store.
-func (s *source) Update(object any) error { return s.set(object, true) }
+func (s *source) Update(object any) error { return s.set(object, watch.Modified) }
 
 // Delete implements cache.Store.
-func (s *source) Delete(object any) error { return s.set(object, false) }
+func (s *source) Delete(object any) error { return s.set(object, watch.Deleted) }
 
 // Resync implements cache.Store. It does nothing, since changed objects are remembered until the log has
 // them.
 func (s *source) Resync() error { return nil }
 
-func (s *source) set(object any, there bool) error {
+func (s *source) set(object any, how watch.EventType) error {
 	name, err := nameOf(object)
 	if err != nil {
 		return err
 	}
 	var w *desired
-	if there {
+	if how != watch.Deleted {
 		w = s.convert(object)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.seen++
+	o, _ := object.(metav1.Object) // it has a name
+	s.credit(name, s.watchedActor(s.wants[name], w, o, how == watch.Added))
 	s.put(name, w)
 	s.wake()
 	return nil
@@ -162,6 +174,8 @@ func (s *source) convert(object any) *desired {
 	w := s.read(object)
 	if o, ok := object.(metav1.Object); ok && w != nil {
 		w.uid, w.version, w.arrived = o.GetUID(), o.GetResourceVersion(), time.Now()
+		annotations := o.GetAnnotations()
+		w.trace, w.stamp, w.annotations = traceOf(o), annotations[stampAnnotation], len(annotations)
 	}
 	return w
 }
@@ -191,6 +205,7 @@ func (s *source) put(name string, w *desired) {
 // removed, unless too many are missing (see relistOneIn).
 func (s *source) Replace(objects []any, _ string) error {
 	wants := make(map[string]*desired, len(objects))
+	listed := make(map[string]metav1.Object, len(objects))
 	for _, object := range objects {
 		name, err := nameOf(object)
 		if err != nil {
@@ -198,25 +213,37 @@ func (s *source) Replace(objects []any, _ string) error {
 		}
 		if w := s.convert(object); w != nil {
 			wants[name] = w
+			listed[name], _ = object.(metav1.Object) // it has a name
 		}
 	}
 	view := s.view()
 	var gone []string
-	known := 0
+	inLog := map[string]bool{}
 	for name := range s.namesInLog(view) {
-		known++
+		inLog[name] = true
 		if wants[name] == nil {
 			gone = append(gone, name)
 		}
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	for name := range s.authors {
+		if wants[name] == nil {
+			delete(s.authors, name)
+		}
+	}
+	for _, name := range gone {
+		s.credit(name, s.anonymous())
+	}
+	for name, w := range wants {
+		s.credit(name, s.listedActor(s.wants[name], w, listed[name], inLog[name]))
+	}
 	s.wants, s.listed, s.seen = wants, true, s.seen+1
 	clear(s.headless)
 	for name, w := range wants {
 		s.put(name, w)
 	}
-	if len(gone)*relistOneIn > known && (len(gone) > fewMissing || len(gone) == known) {
+	if known := len(inLog); len(gone)*relistOneIn > known && (len(gone) > fewMissing || len(gone) == known) {
 		s.doubts++
 		go s.confirmMissing(gone)
 	} else {
@@ -324,6 +351,7 @@ type change struct {
 	source *source
 	name   string
 	want   *desired
+	actor  string // "" if no write of the object has caused the event
 }
 
 // deferred means that a change must wait. It is never appended.
@@ -341,14 +369,17 @@ func (s *source) take(most int) (changes []change) {
 			break
 		}
 		delete(s.dirty, name)
-		w := s.wants[name]
+		w, actor := s.wants[name], s.takeActor(name)
 		switch e := s.change(view, name, w); {
 		case e == deferred:
 			waiting = append(waiting, name)
 		case e != nil:
-			changes = append(changes, change{e, s, name, w})
-		case w != nil && w.object != nil:
-			w.object.report()
+			changes = append(changes, change{e, s, name, w, actor})
+		default:
+			s.settle(name, w)
+			if w != nil && w.object != nil {
+				w.object.report()
+			}
 		}
 	}
 	if len(s.dirty) == 0 {

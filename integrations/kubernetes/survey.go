@@ -49,7 +49,7 @@ func (s *survey) round(ctx context.Context, now time.Time) {
 		s.listed, s.published = now, nil
 		s.foreign = s.Client.foreignObjects(ctx, s.Edge.ignored())
 	}
-	found := slices.Concat(s.foreign, s.watched(now))
+	found := slices.Concat(s.foreign, s.watched(now), s.stamps.findings())
 	s.Client.findings.count(found)
 	reported := make(map[finding]bool, len(found))
 	for _, f := range found {

@@ -39,6 +39,9 @@ func inServedVersion[T any](c *Client, resource schema.GroupVersionResource, req
 	if resource == clusterPolicies && apierrors.IsNotFound(err) {
 		return request(c.objects.Resource(olderClusterPolicies))
 	}
+	if resource.Group == admissionGroup && apierrors.IsNotFound(err) {
+		return request(c.objects.Resource(resource.GroupResource().WithVersion("v1beta1")))
+	}
 	if k, ok := edge.FindKind(resource.Resource); ok && len(k.Versions) > 1 && apierrors.IsNotFound(err) {
 		return request(c.objects.Resource(resource.GroupResource().WithVersion(k.Versions[1])))
 	}

@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/varve-net/varve/log/eventpb"
 )
@@ -85,15 +84,4 @@ var perPodLabels = []string{
 	"pod-template-generation", "pod-template-hash", "controller-revision-hash", "controller-uid", "etcd_node",
 	"statefulset.kubernetes.io/pod-name", "apps.kubernetes.io/pod-index",
 	"batch.kubernetes.io/job-completion-index", "batch.kubernetes.io/controller-uid",
-}
-
-// managerOf returns the field manager that last changed an object. Changes of the status do not count.
-func managerOf(o metav1.Object) string {
-	var last metav1.ManagedFieldsEntry
-	for _, m := range o.GetManagedFields() {
-		if m.Subresource == "" && (last.Time == nil || m.Time != nil && !m.Time.Before(last.Time)) {
-			last = m
-		}
-	}
-	return last.Manager
 }

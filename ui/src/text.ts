@@ -43,8 +43,11 @@ export function long(ms: number): string {
   return `${Math.round(s / 86400)} days`;
 }
 
-/** who returns a short name for an actor in the log: "anna" for "unix:uid=0,gid=0,pid=7,login=anna". */
+/** who returns a short name for an actor in the log: "anna" for "unix:uid=0,gid=0,pid=7,login=anna". For Kubernetes it adds the kind of author. */
 export function who(actor: string): string {
+  if (actor === "kubernetes" || actor === "kubernetes/unknown") return "an unknown author in Kubernetes";
+  if (actor.startsWith("kubernetes/user:")) return `${actor.slice("kubernetes/user:".length)} (Kubernetes user)`;
+  if (actor.startsWith("kubernetes:")) return `${actor} (field manager)`;
   const field = (key: string) => new RegExp(`(?:^|[:,])${key}=([^,]+)`).exec(actor)?.[1];
   const uid = field("uid");
   return field("login") ?? field("name") ?? field("node") ?? (uid === "0" ? "root" : uid ? `user ${uid}` : actor || "somebody");

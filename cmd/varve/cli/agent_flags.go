@@ -49,6 +49,7 @@ type agentFlags struct {
 	cni                  bool
 	kube                 bool
 	ipam                 string
+	recordUsers          bool   // value of --k8s-record-users
 	cidrMatch            string // value of --policy-cidr-match-mode
 	edge                 edgeFlags
 	cniInstall           cni.Installer
@@ -211,6 +212,7 @@ func (f *agentFlags) recordFlags(cmd *cobra.Command, cfg *agent.Config) {
 func (f *agentFlags) containerFlags(cmd *cobra.Command, cfg *agent.Config) {
 	flags := cmd.Flags()
 	flags.BoolVar(&f.kube, "kubernetes", false, "the agent runs as a pod on this node of Kubernetes: follow its pods, namespaces and policies, and join the other nodes' cluster")
+	flags.BoolVar(&f.recordUsers, "k8s-record-users", false, "with --kubernetes: record the users who change policies, Services and namespaces; needs the admission policy of the Helm value history.recordUsers")
 	flags.StringVar(&f.cidrMatch, "policy-cidr-match-mode", "", "with --kubernetes: what an ipBlock of a NetworkPolicy matches besides hosts outside the cluster: pods (default nothing)")
 	f.edge.add(cmd)
 	addChoiceFlag(cmd, &f.ipam, "ipam", ipamPool, "where this node's range of addresses comes from: cluster-pool, or kubernetes (spec.podCIDRs of its Node)", ipamPool, ipamKubernetes)
@@ -275,7 +277,7 @@ func (f *agentFlags) fill(cfg *agent.Config, stderr io.Writer) (err error) {
 	if err == nil {
 		client, err = client.Limited(f.edge.qps, f.edge.burst)
 	}
-	cfg.Orchestrator = kubernetesAgent{client, cfg.Logger, f.cidrMatch == cidrMatchPods, f.cni, f.edge.EdgeConfig, f.given("kube-apiserver")}
+	cfg.Orchestrator = kubernetesAgent{client, cfg.Logger, f.cidrMatch == cidrMatchPods, f.cni, f.edge.EdgeConfig, f.given("kube-apiserver"), f.recordUsers}
 	return err
 }
 
@@ -388,6 +390,9 @@ func (f *agentFlags) fillContainers(cfg *agent.Config) error {
 		return fmt.Errorf("ipam: %q; give %s, or with --kubernetes %s", f.ipam, ipamPool, ipamKubernetes)
 	}
 	cfg.PodRanges = f.ipam == ipamKubernetes
+	if f.recordUsers && !f.kube {
+		return errors.New("k8s-record-users: works only with --kubernetes")
+	}
 	if f.cidrMatch != "" && (f.cidrMatch != cidrMatchPods || !f.kube) {
 		return fmt.Errorf("policy-cidr-match-mode: %q; give nothing, or with --kubernetes %s", f.cidrMatch, cidrMatchPods)
 	}

@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/internal/author"
 )
 
 func (a *app) auditCommand() *cobra.Command {
@@ -90,7 +91,7 @@ func actorName(e *varvev1.AuditEvent) string {
 	if e.Node != "" && strings.HasPrefix(e.Actor, "node:") {
 		return "node " + e.Node
 	}
-	return orDash(e.Actor)
+	return orDash(author.Text(e.Actor))
 }
 
 func (a *app) partyText(p *varvev1.AuditParty) string {

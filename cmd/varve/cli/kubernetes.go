@@ -17,6 +17,7 @@ type kubernetesAgent struct {
 	edge                   kubernetes.EdgeConfig
 	// apiServerGiven says that the user has said whether the API server runs on this node.
 	apiServerGiven bool
+	recordUsers    bool
 }
 
 var (
@@ -61,5 +62,6 @@ func (k kubernetesAgent) follower(f agent.FollowConfig) *kubernetes.Follower {
 	return &kubernetes.Follower{
 		Client: k.Client, Log: f.Log, Cluster: f.Cluster, Node: f.Node, Authority: f.Authority, Addresses: f.Addresses, Silent: f.Silent, Logger: k.logger,
 		BlocksMatchPods: k.blocksMatchPods, Connects: k.isCNI, Fits: f.Fits, InForce: f.InForce, PodRanges: f.PodRanges, Edge: k.edge,
+		RecordUsers: k.recordUsers,
 	}
 }

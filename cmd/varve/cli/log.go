@@ -13,6 +13,7 @@ import (
 
 	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/internal/author"
 	"github.com/varve-net/varve/internal/socket"
 	"github.com/varve-net/varve/log"
 )
@@ -234,7 +235,7 @@ func (p *recordPrinter) print(r *varvev1.Record) error {
 	}
 	const all, fits = "%-9v %-29s %-18s %-36s %s", "%-8v %-24s %-18s %s"
 	columns := []any{"REVISION", "TIME", "KIND", "STREAM", "BY"}
-	cells := []any{r.Revision, p.formatTime(r.TimeUnixNs), r.Kind, r.Event.GetStream(), orDash(r.Event.GetActor().GetName())}
+	cells := []any{r.Revision, p.formatTime(r.TimeUnixNs), r.Kind, r.Event.GetStream(), orDash(author.Text(r.Event.GetActor().GetName()))}
 	format, reason := all, "  "
 	if width := p.width(); width > 0 && width < 120 {
 		format, reason, columns, cells = fits, "\n         ", columns[:4], cells[:4]

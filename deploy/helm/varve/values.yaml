@@ -150,6 +150,7 @@ dnsProxy: # see docs/dns.md
 history: # of the log, on each node
   maxAge: 0s # 0s: no limit
   maxBytes: -1 # 0: no limit; -1: 10 GiB or a tenth of the disk, whichever is less
+  recordUsers: false # name the user, not the field manager, who changes a policy, Service or namespace; see docs/kubernetes.md
 archive: # a copy of the log that outlives all nodes; see docs/archive.md
   url: "" # s3://BUCKET/PREFIX[?addressing=auto|virtual|path], or the path of a folder that all nodes have mounted
   secretName: "" # a Secret whose keys become the agent's environment: AWS_REGION, AWS_ACCESS_KEY_ID, AWS_ENDPOINT_URL, ...

@@ -70,6 +70,9 @@ agent
 {{- if ne .Values.tunnelPort 8472 }}{{/* the agent's default depends on --cni-chaining-mode */}}
 --tunnel-port={{ .Values.tunnelPort }}
 {{- end }}
+{{- if .Values.history.recordUsers }}
+--k8s-record-users
+{{- end }}
 {{- with .Values.policyCIDRMatchMode }}
 --policy-cidr-match-mode={{ . }}
 {{- end }}

@@ -33,6 +33,12 @@ rules:
   resources: [services, endpointslices] # for services with backends in several clusters
   verbs: [create, patch, delete]
 {{- end }}
+{{- if .Values.history.recordUsers }}
+- apiGroups: [admissionregistration.k8s.io]
+  resources: [mutatingadmissionpolicies, mutatingadmissionpolicybindings]
+  resourceNames: [varve-authors]
+  verbs: [list, watch]
+{{- end }}
 - apiGroups: [networking.k8s.io]
   resources: [networkpolicies]
   verbs: [get, list, watch]

@@ -55,6 +55,7 @@
     clustermesh.secretName: [others, "secretName: others"]
     clustermesh.dns: [":5300", "--clusterset-dns=:5300"]
     clustermesh.staleness: [30s, --clustermesh-staleness=30s]
+    history.recordUsers: [true, --k8s-record-users]
     policyAuditMode: [true, --policy-audit-mode=true]
     policyCIDRMatchMode: [pods, --policy-cidr-match-mode=pods]
     groups.machines: [{databases: {db-1: [192.0.2.10]}}, 192.0.2.10]
