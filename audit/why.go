@@ -10,6 +10,7 @@ import (
 
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/author"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/projections"
 	"github.com/varve-net/varve/verdict"
@@ -55,7 +56,7 @@ func (e *AbsentError) Error() string {
 	if e.LastSeen == 0 {
 		return fmt.Sprintf("%v; nor at any earlier revision that is kept", e.Err)
 	}
-	return fmt.Sprintf("%v; ask with --at %d (then revision %d: %s; by %s)", e.Err, e.LastSeen, e.Gone.Revision, e.Gone.Text, e.Gone.Actor)
+	return fmt.Sprintf("%v; ask with --at %d (then revision %d: %s; by %s)", e.Err, e.LastSeen, e.Gone.Revision, e.Gone.Text, author.Text(e.Gone.Actor))
 }
 
 func (e *AbsentError) Unwrap() error { return e.Err }
@@ -119,7 +120,7 @@ func (w *Why) addCauses(c causes) {
 	first := w.Diagnosis.Causes[0].Revision
 	for _, e := range w.Diagnosis.Causes[1:] {
 		w.Answer.Caveat = strings.TrimSpace(fmt.Sprintf("%s Undoing revision %d is not enough. Without it, revision %d, by %s, would have denied the connection: %s.",
-			w.Answer.Caveat, first, e.Revision, e.Actor, e.Text))
+			w.Answer.Caveat, first, e.Revision, author.Text(e.Actor), e.Text))
 		if len(c[e.Revision]) == 0 {
 			c.add(e.Revision, "would deny it without revision %d, too", first)
 		}
