@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/log"
@@ -135,6 +136,9 @@ func (r *replayRun) run(ctx context.Context, toNS int64) error {
 		return err
 	}
 	keep := newRecordFilter(r.endpoints())
+	if err := r.keepSenders(ctx, keep, view, last); err != nil {
+		return err
+	}
 	if err := r.readLearned(ctx, keep, start); err != nil {
 		return err
 	}
@@ -347,6 +351,52 @@ func (w *replayState) party(addr netip.Addr, name string) (verdict.Party, bool) 
 	return verdict.Party{Endpoint: e, Addr: addr}, true
 }
 
+// sender returns the client of a flow that names no endpoint. If a node has put its own address in the place of the
+// client's, the recorded identity says who the client was for policy. It is false if that was an unknown container.
+func (w *replayState) sender(end flowEnd) (verdict.Party, bool) {
+	node := w.verdicts.NodeAt(end.addr)
+	switch {
+	case node == "":
+	case policy.EntityWorld.MatchesIdentity(end.identity):
+		return verdict.Party{Addr: netip.PrefixFrom(end.addr, 0).Masked().Addr()}, true
+	case end.identity == abi.IdentityUnmanaged:
+		return verdict.Party{Identity: end.identity}, true
+	case end.identity >= abi.IdentityFirstDynamic:
+		for e := range w.view.Endpoints() {
+			if addr := addressLike(e, end.addr); e.Identity == end.identity && e.Node == node && addr.IsValid() {
+				return verdict.Party{Endpoint: e, Addr: addr}, true
+			}
+		}
+		return verdict.Party{}, false
+	}
+	return verdict.Party{Addr: end.addr}, true
+}
+
+// keepSenders adds the containers that the record knows only by their identity, as they are in two states.
+func (r *replayRun) keepSenders(ctx context.Context, keep *recordFilter, first fsm.View, last log.Revision) error {
+	nameless := map[uint32]bool{}
+	for _, p := range r.parties.all {
+		if p.name == "" && p.identity >= abi.IdentityFirstDynamic {
+			nameless[p.identity] = true
+		}
+	}
+	if len(nameless) == 0 {
+		return nil
+	}
+	later, err := r.Past.View(ctx, last)
+	if err != nil {
+		return err
+	}
+	for _, view := range []fsm.View{first, later} {
+		for e := range view.Endpoints() {
+			if nameless[e.Identity] {
+				keep.addEndpoint(e.Ref)
+			}
+		}
+	}
+	return nil
+}
+
 // workloadLabels are the labels that name an endpoint's workload. The first one that the
 // endpoint has counts.
 var workloadLabels = []string{"app.kubernetes.io/name", "k8s-app", "app"}
@@ -364,6 +414,9 @@ func (w *replayState) workload(p verdict.Party) string {
 	}
 	if node := w.verdicts.NodeAt(p.Addr); node != "" {
 		return "node " + node
+	}
+	if p.Identity != 0 {
+		return p.String()
 	}
 	return "world"
 }

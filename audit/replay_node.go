@@ -172,7 +172,9 @@ func (w *replayState) ask(q *verdict.Question, src, dst flowEnd) (s sides, ok bo
 	for i, end := range [2]flowEnd{src, dst} {
 		if last := &w.last[i]; last.end != end {
 			last.end = end
-			last.party, last.ok = w.party(end.addr, end.name)
+			if last.party, last.ok = w.party(end.addr, end.name); i == 0 && end.name == "" {
+				last.party, last.ok = w.sender(end)
+			}
 		}
 	}
 	if q.From, q.To = w.last[0].party, w.last[1].party; !w.last[0].ok || !w.last[1].ok {

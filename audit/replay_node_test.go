@@ -61,7 +61,7 @@ func askPlainly(t *testing.T, view fsm.View, q verdict.Question) *verdict.Answer
 	t.Helper()
 	q.From, _ = verdict.ParseParty(view, q.From.Addr.String())
 	q.To, _ = verdict.ParseParty(view, q.To.Addr.String())
-	a, err := verdict.Ask(view, verdict.Projected(view), q)
+	a, err := verdict.Reach(view, verdict.Projected(view), q)
 	if err != nil {
 		t.Fatal(err)
 	}

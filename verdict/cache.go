@@ -81,9 +81,32 @@ var (
 	sideElsewhere = Side{Allowed: true, Reason: Elsewhere}
 )
 
-// Side returns the verdict of one direction: the egress of q.From, or the ingress of q.To. Both parties must have an
-// Addr. The caller must not change the result. The errors are those of [Ask].
+// Side returns the verdict of one direction: the egress of q.From, or the ingress of q.To. A container that dials another
+// node counts there as in [Reach]. Both parties must have an Addr, unless the client is a reserved identity. The caller
+// must not change the result. The errors are those of [Ask].
 func (c *Cache) Side(d policy.Direction, q *Question) (*Side, error) {
+	if q.From.Identity != 0 && q.To.Addr.IsValid() {
+		a, err := Ask(c.view, c.build, *q)
+		if err != nil {
+			return nil, err
+		}
+		return [2]*Side{&a.Egress, &a.Ingress}[d], nil
+	}
+	s, err := c.side(d, q)
+	if err != nil || d == policy.Egress || s.Reason == NoPolicy || q.To.Endpoint != nil {
+		return s, err
+	}
+	own, source := resolver{view: c.view}.sender(&Answer{Question: *q, Ingress: *s})
+	if own == nil {
+		return s, nil
+	}
+	arrives := *q
+	arrives.From = source
+	return c.Side(d, &arrives)
+}
+
+// side is one direction of [Ask].
+func (c *Cache) side(d policy.Direction, q *Question) (*Side, error) {
 	if !q.From.Addr.IsValid() || !q.To.Addr.IsValid() {
 		return nil, fmt.Errorf("%s to %s: %w; both need an address", q.From, q.To, ErrParty)
 	}
@@ -140,11 +163,11 @@ func (c *Cache) ask(q Question) (*Answer, error) {
 	q.From, q.To = q.From.ofNodeAt(from), q.To.ofNodeAt(to)
 	a := &Answer{Question: q, Revision: c.view.Revision()}
 	q.From.Addr, q.To.Addr = from, to
-	egress, err := c.Side(policy.Egress, &q)
+	egress, err := c.side(policy.Egress, &q)
 	if err != nil {
 		return nil, err
 	}
-	ingress, err := c.Side(policy.Ingress, &q)
+	ingress, err := c.side(policy.Ingress, &q)
 	if err != nil {
 		return nil, err
 	}

@@ -167,9 +167,7 @@ func (p Party) address(v6 bool) (addr netip.Addr, ok bool) {
 	case p.Addr.IsValid():
 		addr = p.Addr
 	case p.Node != nil:
-		if i := slices.IndexFunc(p.Node.Addresses, func(a netip.Addr) bool { return a.Is6() == v6 }); i >= 0 {
-			addr = p.Node.Addresses[i]
-		}
+		addr = addressOfNode(p.Node, v6)
 	case p.Identity == abi.IdentityWorldIPv4:
 		return addr, !v6
 	case p.Identity == abi.IdentityWorldIPv6:
@@ -182,6 +180,21 @@ func (p Party) address(v6 bool) (addr netip.Addr, ok bool) {
 		addr = p.Endpoint.IPv4
 	}
 	return addr, addr.IsValid() && addr.Is6() == v6
+}
+
+// addressOfNode returns the address of one family by which other machines know a node; the zero Addr if it has none.
+// That is the gateway of its containers only if there is no other.
+func addressOfNode(n *fsm.Node, v6 bool) (gateway netip.Addr) {
+	for _, a := range slices.Concat(n.TunnelAddresses, n.Addresses) {
+		switch {
+		case a.Is6() != v6 || !slices.Contains(n.Addresses, a):
+		case !slices.ContainsFunc(n.EndpointCIDRs, func(p netip.Prefix) bool { return p.Contains(a) }):
+			return a
+		case !gateway.IsValid():
+			gateway = a
+		}
+	}
+	return gateway
 }
 
 // ParsePort parses "NUMBER/PROTOCOL", such as "80/tcp". For ICMP and ICMPv6, the number is

@@ -254,8 +254,8 @@ func (r resolver) policy(q Question) (*Answer, error) {
 	if err != nil {
 		return nil, err
 	}
-	own, source := r.masquerade(a)
-	if own == nil || r.isNamed(a, own, &source) {
+	own, source := r.sender(a)
+	if own == nil {
 		return a.concludePolicy(), nil
 	}
 	q.From, q.To = source, a.To
@@ -273,6 +273,14 @@ func (r resolver) policy(q Question) (*Answer, error) {
 		a.Text += fmt.Sprintf(" There, %s counts as remote-node: it has the address of its node %s.", a.From, own.Name)
 	}
 	return a, nil
+}
+
+// sender returns the client's node, and who the client is for the destination. The node is nil if the client is itself.
+func (r resolver) sender(a *Answer) (own *fsm.Node, source Party) {
+	if own, source = r.masquerade(a); own != nil && r.isNamed(a, own, &source) {
+		return nil, source
+	}
+	return own, source
 }
 
 // masquerade returns the node of a container, and what the container is for the policy of the other node that it
