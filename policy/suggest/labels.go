@@ -190,7 +190,7 @@ func (all groups) warning(g *group) string {
 			"; if these are different workloads, give each a label of its own")
 	}
 	for _, key := range slices.Sorted(maps.Keys(g.Labels)) {
-		if mayChange(key, g.Labels[key]) {
+		if mayChange(key, g.Labels[key]) || slices.Contains(namingLabels, key) && stagedName.MatchString(g.Labels[key]) {
 			warnings = append(warnings, "it needs the label "+key+", whose value may change; give the pods a label of their own that stays")
 		}
 	}

@@ -19,12 +19,13 @@ var (
 	numberedValue = regexp.MustCompile(`^[vV]?\d[\d._TZ-]*$|\d{4}-?\d\d-?\d\d|[-_.]v?\d{3,}$|[-_.]v\d+$|(^|[-_.])[a-f]*\d[0-9a-f]{5,}($|[-_.])`)
 	roleKey       = regexp.MustCompile(`(?i)role$`)
 	// movingRole matches the roles that pods exchange in a failover.
-	movingRole = regexp.MustCompile(`(?i)^(primary|secondary|master|slave|replica|standby|active|leader|follower)$`)
+	movingRole = regexp.MustCompile(`(?i)^(primary|secondary|master|slave|replica|standby|active|leader|follower|standby[-_]leader|promoted|demoted)$`)
 )
 
 // mayChange reports whether the value of a label looks as if it does not stay. Unlike [Workload.changes] it is a guess.
 func mayChange(key, value string) bool {
-	return roleKey.MatchString(key) && movingRole.MatchString(value) || !slices.Contains(identifyingLabels, key) && numberedValue.MatchString(value)
+	return isStage(key, value) || roleKey.MatchString(key) && movingRole.MatchString(value) ||
+		!slices.Contains(identifyingLabels, key) && numberedValue.MatchString(value)
 }
 
 // version is a workload without the labels that are known to change.
@@ -62,9 +63,13 @@ func stableLabels(all []Workload, running int) map[string]Workload {
 			versions[w.key()], applications[application] = v, append(applications[application], v)
 		}
 	}
-	stable, namespaces := map[string]Workload{}, map[string][]Workload{}
+	stable, guessed, namespaces := map[string]Workload{}, map[string][]Workload{}, map[string][]Workload{}
 	for key, v := range versions {
 		stable[key] = v.withoutGuessed(applications[v.application()])
+		guessed[v.Namespace] = append(guessed[v.Namespace], stable[key])
+	}
+	for key, v := range versions {
+		stable[key] = v.keepStages(stable[key], guessed[v.Namespace])
 		namespaces[v.Namespace] = append(namespaces[v.Namespace], stable[key])
 	}
 	for key, w := range stable {

@@ -145,16 +145,10 @@ func Policies(flows []Flow, known []Workload) []Policy {
 
 // WithWarnings is like [Policies]. It also says which policies may select more than one workload.
 func WithWarnings(flows []Flow, known []Workload) ([]Policy, map[Metadata]string) {
-	running := len(known)
-	known = slices.Clone(known)
-	for _, f := range flows {
-		for _, w := range []*Workload{f.From.Workload, f.To.Workload} {
-			if w != nil {
-				known = append(known, *w)
-			}
-		}
+	s := suggester{groups: groupsOf(flows, known), subjects: map[string]*subject{}}
+	if more := s.withNextStages(flows); len(more) > len(flows) {
+		flows, s.groups = more, groupsOf(more, known)
 	}
-	s := suggester{groups: newGroups(known, running), subjects: map[string]*subject{}}
 	for _, f := range flows {
 		s.add(f.From, f.To, f, false)
 		s.add(f.To, f.From, f, true)
@@ -181,6 +175,19 @@ func WithWarnings(flows []Flow, known []Workload) ([]Policy, map[Metadata]string
 		}})
 	}
 	return out, warnings
+}
+
+// groupsOf groups the running workloads and those of some flows.
+func groupsOf(flows []Flow, running []Workload) groups {
+	all := slices.Clone(running)
+	for _, f := range flows {
+		for _, w := range []*Workload{f.From.Workload, f.To.Workload} {
+			if w != nil {
+				all = append(all, *w)
+			}
+		}
+	}
+	return newGroups(all, len(running))
 }
 
 // maxPorts is how many ports one entry of toPorts may have.

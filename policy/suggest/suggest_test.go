@@ -11,7 +11,7 @@ import (
 
 func TestPolicies(t *testing.T) {
 	web := Workload{"shop", map[string]string{"app": "web"}}
-	canary := Workload{"shop", map[string]string{"app": "web", "track": "canary"}}
+	daily := Workload{"shop", map[string]string{"app": "web", "track": "daily"}}
 	db := Workload{"data", map[string]string{"app": "db"}}
 	flows := []Flow{
 		{Party{Workload: &web}, Party{Workload: &db}, "TCP", 5432},
@@ -22,7 +22,7 @@ func TestPolicies(t *testing.T) {
 	}
 	var text strings.Builder
 	enc := yaml.NewEncoder(&text)
-	for _, p := range Policies(flows, []Workload{web, canary, db}) {
+	for _, p := range Policies(flows, []Workload{web, daily, db}) {
 		if err := enc.Encode(p); err != nil {
 			t.Fatal(err)
 		}

@@ -22,7 +22,8 @@ func (a *app) policySuggest() *cobra.Command {
 		Long: `
 Write policies that allow the connections which the nodes have recorded, and nothing
 else. There is one policy for each workload. It selects by the labels that stay, without
-versions, hashes and the names of pods and jobs. It names a server by its DNS name if the
+versions, hashes, stages of rollouts and the names of pods and jobs. It allows a node as
+host and as remote-node, because pods move. It names a server by its DNS name if the
 DNS proxy saw that. Flows that only audit mode let pass are allowed, too. Read the
 policies before you apply them, and test them with "varve audit replay" on other days.
 With --log and a state directory no agent is needed.

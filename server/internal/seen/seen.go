@@ -32,7 +32,8 @@ type node struct {
 	connections map[connection]*varvev1.SeenConnection
 }
 
-// end is a party. Only one field is set, but a name comes with its address.
+// end is a party. Only one field is set, but a name comes with its address, and so does
+// the host at an address that each node has.
 type end struct {
 	labels, entity, name string
 	addr                 netip.Addr
@@ -156,6 +157,8 @@ func (n *node) party(labels policy.Labels, identity uint32, addr netip.Addr, nam
 		key.entity = "world"
 	case key.entity == "":
 		key = end{addr: addr, name: name}
+	case identity == abi.IdentityHost && onEachNode(n.view, addr):
+		key.addr = addr
 	}
 	i, known := n.parties[key]
 	if known {
@@ -230,7 +233,7 @@ func (c *Cluster) Add(answer *varvev1.SuggestNodeResponse) {
 		default:
 			parties[i] = suggest.Party{Entity: p.Entity, CIDR: p.Cidr}
 		}
-		names[i] = fmt.Sprintf("%q %q %q %q %q", p.Namespace, p.Labels, p.Entity, parties[i].CIDR, p.DnsName)
+		names[i] = partyName(parties[i])
 	}
 	for _, x := range answer.Connections {
 		if int(max(x.From, x.To)) >= len(parties) {
@@ -249,6 +252,10 @@ func (c *Cluster) Add(answer *varvev1.SuggestNodeResponse) {
 			j.flows[fmt.Sprint(x.DnsRules, x.EgressRequests, "\x00", x.IngressRequests)] = f
 		}
 	}
+}
+
+func partyName(p suggest.Party) string {
+	return fmt.Sprintf("%q %q %q %q", cmp.Or(p.Workload, new(suggest.Workload)), p.Entity, p.CIDR, p.DNSName)
 }
 
 // contentOf converts the rules of a [varvev1.SeenConnection]; nil if there are none.
@@ -290,9 +297,15 @@ func contentOf(dns []string, requests string) *suggest.Content {
 // and those that left a client and that no server refused. With a namespace, it returns only the policies there.
 func (c *Cluster) Suggest(view fsm.View, namespace string) (*varvev1.SuggestResponse, error) {
 	var worked []suggest.Flow
-	for _, j := range c.connections {
-		if j.reached || j.left && !j.refused {
-			worked = slices.AppendSeq(worked, maps.Values(j.flows))
+	for key, j := range c.connections {
+		if !j.reached && (!j.left || j.refused) {
+			continue
+		}
+		for _, f := range j.flows {
+			if later, ok := c.moved(key, f); ok {
+				worked = append(worked, later)
+			}
+			worked = append(worked, withoutAddress(f))
 		}
 	}
 	var known []suggest.Workload
@@ -305,7 +318,7 @@ func (c *Cluster) Suggest(view fsm.View, namespace string) (*varvev1.SuggestResp
 	enc := yaml.NewEncoder(&text)
 	enc.SetIndent(2)
 	out := new(varvev1.SuggestResponse)
-	policies, warnings := suggest.WithWarnings(worked, known)
+	policies, warnings := suggest.WithWarnings(withCanaries(view, worked), known)
 	for _, p := range policies {
 		if warning := warnings[p.Metadata]; warning != "" {
 			// Other policies name the same pods as peers, so this matters in every namespace.

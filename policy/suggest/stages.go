@@ -1,0 +1,73 @@
+package suggest
+
+import (
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+var (
+	// stageKey matches the keys with which rollouts and operators say what a pod does at present.
+	stageKey = regexp.MustCompile(`(?i)role$|(^|[-_./])(track|slot|colou?r|release|channel|stage|phase|state|status|variant|lane|deploy(ment)?|rollout)([-_]type)?$`)
+	// flagKey matches the keys that say the same with true and false, such as "canary" and "vault-active".
+	flagKey = regexp.MustCompile(`(?i)(^|[-_./]|is)(canary|stable|preview|active|leader|primary|master|standby|sealed|initialized)$`)
+	// stagedName matches the name of an application that ends in a stage.
+	stagedName = regexp.MustCompile(`-(stable|canary|blue|green)$`)
+)
+
+// nextStages has the stages of rollouts, each with the one that the pods of the next version have.
+var nextStages = map[string]string{
+	"stable": "canary", "canary": "stable", "baseline": "canary",
+	"blue": "green", "green": "blue",
+	"active": "preview", "preview": "active", "inactive": "active",
+}
+
+// isStage reports whether a label names a stage of a rollout. With other keys, as in team=blue, it names a workload.
+func isStage(key, value string) bool {
+	return nextStages[strings.ToLower(value)] != "" && stageKey.MatchString(key) ||
+		(value == "stable" || value == "canary") && slices.Contains([]string{"env", "environment", "tier"}, key) ||
+		(value == "true" || value == "false") && flagKey.MatchString(key)
+}
+
+// keepStages puts back the stages that tell a workload from another one, such as track=stable beside track=daily.
+func (v *version) keepStages(stable Workload, neighbours []Workload) Workload {
+	out := Workload{stable.Namespace, maps.Clone(stable.Labels)}
+	for key, value := range v.Labels {
+		isOther := func(other Workload) bool {
+			has, ok := other.Labels[key]
+			return ok && !mayChange(key, has) && Selector{Labels: stable.Labels}.matches(other)
+		}
+		if isStage(key, value) && slices.ContainsFunc(neighbours, isOther) {
+			out.Labels[key] = value
+		}
+	}
+	return out
+}
+
+// withNextStages adds the flows that the next version of a workload will have, if its selector needs a stage.
+func (all groups) withNextStages(flows []Flow) (out []Flow) {
+	stages := func(p Party) []Party {
+		if p.Workload == nil {
+			return []Party{p}
+		}
+		next := Workload{p.Workload.Namespace, maps.Clone(p.Workload.Labels)}
+		for key, value := range all.byVersion[p.Workload.key()].Labels {
+			if nextStages[value] != "" && isStage(key, value) {
+				next.Labels[key] = nextStages[value]
+			}
+		}
+		if maps.Equal(next.Labels, p.Workload.Labels) {
+			return []Party{p}
+		}
+		return []Party{p, {Workload: &next, Only: p.Only}}
+	}
+	for _, f := range flows {
+		for _, from := range stages(f.From) {
+			for _, to := range stages(f.To) {
+				out = append(out, Flow{from, to, f.Protocol, f.Port})
+			}
+		}
+	}
+	return out
+}
