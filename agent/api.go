@@ -4,6 +4,7 @@ import (
 	"context"
 	"net"
 	"os"
+	"slices"
 	"time"
 
 	"github.com/varve-net/varve/agent/internal/page"
@@ -35,6 +36,7 @@ func (n node) openServer(ctx context.Context, listener net.Listener, e *enforcer
 		Workloads: n.Orchestrator, Checks: inStatusOrder(n.parts.Checks()), StatusOnly: append(n.findingLines(), server.Check{Name: "owners", Run: c.owners.Status}),
 		Speaker: e.bgp, DNSSocket: n.DNSSocket, TunnelPort: n.TunnelPort, StaysOpen: n.staysOpen(), NoProxies: n.noProxies(), Logger: n.Logger,
 		NoServices: n.Services == nil, NodeRanges: n.nodeRanges(),
+		DNSNameError: slices.Contains(n.DNSProxyArgs, "--tofqdns-dns-reject-response-code=nameError"),
 	}
 	if o.names != nil {
 		cfg.Names = o.names

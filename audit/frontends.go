@@ -28,6 +28,7 @@ type frontendIndex struct {
 	held    map[fsm.ServiceRef][]*tenure // the tenures that have not ended; it has a key for each service that exists
 	byAddr  map[netip.Addr][]*tenure
 	deleted map[fsm.ServiceRef][]log.Revision // ascending
+	aliases map[fsm.ServiceRef][]string       // each external name that a service has had
 }
 
 // tenure is a time in which a service has a frontend. Its Revision is 0 until it ends.
@@ -44,6 +45,7 @@ func (a *Auditor) withFrontends(ctx context.Context, at log.Revision, fn func(*f
 	if oldest := a.Past.Oldest(); x.state == nil || x.oldest != oldest {
 		x.state, x.oldest, x.damage = nil, oldest, nil
 		x.held, x.byAddr, x.deleted = map[fsm.ServiceRef][]*tenure{}, map[netip.Addr][]*tenure{}, map[fsm.ServiceRef][]log.Revision{}
+		x.aliases = map[fsm.ServiceRef][]string{}
 		if err := x.startAt(ctx, a.Past, oldest); err != nil {
 			return err
 		}
@@ -112,6 +114,9 @@ func (x *frontendIndex) update(ref fsm.ServiceRef) {
 	service, exists := x.view.Service(ref)
 	if exists {
 		now = x.view.Frontends(service)
+		if name := service.Set.ExternalName; name != "" {
+			x.aliases[ref] = appendOnce(x.aliases[ref], name)
+		}
 	}
 	held, existed := x.held[ref]
 	var stay []*tenure

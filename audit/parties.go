@@ -97,19 +97,32 @@ func (p partyFinder) addrsAsBytes() (out [][]byte) {
 	return out
 }
 
-// findNamed adds what the cluster's DNS may answer for a name, and that server itself.
+// findNamed adds what the cluster's DNS may answer for a name or an alias, and that server itself.
 func (p partyFinder) findNamed(ctx context.Context, to verdict.Party) error {
-	if to.Name == "" {
+	// Without a span, the View shows whether a service is an alias.
+	if x, ok := p.view.Service(to.Service); to.Name == "" && (!to.IsService() || p.view.Revision() >= p.last && (!ok || x.Set.ExternalName == "")) {
 		return nil
 	}
-	if addr := to.AddrInName(); addr.IsValid() {
-		p.addrs[addr] = true
-	}
 	return p.withFrontends(ctx, p.last, func(x *frontendIndex) {
-		for _, ref := range slices.AppendSeq(slices.Collect(maps.Keys(x.held)), maps.Keys(x.deleted)) {
-			if to.MayNeed(ref) {
+		services := slices.AppendSeq(slices.Collect(maps.Keys(x.held)), maps.Keys(x.deleted))
+		names := []string{to.Name}
+		if to.Name == "" && x.aliases[to.Service] != nil {
+			names[0] = verdict.NameOfService(to.Service)
+		}
+		for i := 0; i < len(names); i++ {
+			name, _ := verdict.ParseParty(fsm.View{}, names[i]) // the zero Party needs nothing
+			if addr := name.AddrInName(); addr.IsValid() {
+				p.addrs[addr] = true
+			}
+			for _, ref := range services {
+				if !name.MayNeed(ref) {
+					continue
+				}
 				p.addService(ref)
-				p.names = append(p.names, verdict.NameOfService(ref))
+				p.names = appendOnce(p.names, verdict.NameOfService(ref))
+				for _, target := range x.aliases[ref] {
+					names = appendOnce(names, target)
+				}
 			}
 		}
 	})

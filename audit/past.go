@@ -53,6 +53,8 @@ type Auditor struct {
 	Options projections.Options
 	// KubeProxyNode is as in [verdict.Question].
 	KubeProxyNode string
+	// DNSNameError is as in [verdict.Question].
+	DNSNameError bool
 
 	span log.Revision // for tests, instead of firstSpan
 

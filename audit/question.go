@@ -161,6 +161,7 @@ func (a *Auditor) reach(ctx context.Context, view fsm.View, q Question, timeNS i
 		return nil, err
 	}
 	at.TimeNS, at.Lookups, at.KubeProxyNode = timeNS, a.Lookups(ctx), a.KubeProxyNode
+	at.DNSNameError = a.DNSNameError
 	answer, err := by(at)
 	if errors.Is(err, verdict.ErrFamily) || errors.Is(err, verdict.ErrParty) {
 		return nil, absent{err}

@@ -152,7 +152,7 @@ func TestAQueryMustReachTheDNSServer(t *testing.T) {
 	refusedBy(rules("TCP"), "UDP")
 	refusedBy("{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: dns, namespace: kube-system}, spec: {endpointSelector: {}, ingress: [{}]}}", "kube-dns")
 
-	m.apply(webEgress("egress: [{toEntities: [cluster]}, {toCIDR: [192.0.2.53/32], toPorts: [{ports: [{port: '53'}], " + anyName + "}]}]"))
+	m.apply(webEgress("egress: [{toEntities: [cluster]}, {toCIDR: [169.254.20.10/32], toPorts: [{ports: [{port: '53'}], " + anyName + "}]}]"))
 	expectAnswer(t, m, dialled(t, "web db.default.svc 80"), verdict.ResultAllowed, "kube-dns") // its DNS rule is for another server
 }
 

@@ -133,6 +133,8 @@ type Config struct {
 	TunnelPort int
 	// NoServices says that this node leaves services to kube-proxy or another program.
 	NoServices bool
+	// DNSNameError says that the DNS proxy of this node refuses queries with NXDOMAIN.
+	DNSNameError bool
 	// StaysOpen describes the connections that policies for nodes never close.
 	StaysOpen []string
 	// NoProxies is the reason why rules that need a proxy do not work on this node, and their connections
@@ -164,7 +166,7 @@ type Server struct {
 
 // New makes a server that is ready to Serve.
 func New(cfg Config) *Server {
-	s := &Server{Config: cfg, auditor: &audit.Auditor{Past: cfg.Past}, local: endpoint.NewLocal(cfg.Node)}
+	s := &Server{Config: cfg, auditor: &audit.Auditor{Past: cfg.Past, DNSNameError: cfg.DNSNameError}, local: endpoint.NewLocal(cfg.Node)}
 	if cfg.NoServices {
 		s.auditor.KubeProxyNode = cfg.Node
 	}

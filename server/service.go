@@ -12,6 +12,7 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/edge"
+	"github.com/varve-net/varve/internal/targetport"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/service"
@@ -122,11 +123,35 @@ func (p *servicePlan) service(set *eventpb.ServiceSet) {
 			}
 		}
 	}
+	p.checkTargetPorts(ref, set)
 	if p.view.SameService(set) {
 		a.Action = varvev1.AppliedService_UNCHANGED
 		return
 	}
 	p.append(a, &eventpb.Event{Payload: &eventpb.Event_ServiceSet{ServiceSet: set}})
+}
+
+// checkTargetPorts warns of target ports that the selected endpoints do not declare.
+func (p *servicePlan) checkTargetPorts(ref fsm.ServiceRef, set *eventpb.ServiceSet) {
+	if len(set.Selector) == 0 || set.Headless {
+		return
+	}
+	var backends []*fsm.Endpoint
+	for e := range p.view.EndpointsIn(ref.Namespace) {
+		selected := true
+		for key, want := range set.Selector {
+			value, ok := e.Labels[key]
+			selected = selected && ok && value == want
+		}
+		if selected {
+			backends = append(backends, e)
+		}
+	}
+	for _, port := range set.Ports {
+		if warning := targetport.Warning(ref, port, backends); warning != "" {
+			p.warn("%s", warning)
+		}
+	}
 }
 
 func (p *servicePlan) list(whole *eventpb.BackendsChanged) {

@@ -6,6 +6,7 @@ import (
 	"connectrpc.com/connect"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/internal/testevent"
 	"github.com/varve-net/varve/log/eventpb"
 )
 
@@ -44,6 +45,23 @@ func TestARejectedRequestFailsAgain(t *testing.T) {
 		missing := &varvev1.DeleteServiceRequest{Ref: &eventpb.ServiceRef{Namespace: "default", Name: "none"}, RequestId: "r1"}
 		if _, err := k.Services.Delete(t.Context(), connect.NewRequest(missing)); connect.CodeOf(err) != connect.CodeFailedPrecondition {
 			t.Errorf("attempt %d: %v", attempt, err)
+		}
+	}
+}
+
+func TestApplyWarnsOfATargetPortThatNoBackendDeclares(t *testing.T) {
+	k := newKit(t)
+	k.node(t, testevent.Endpoint(testNode, "api", 9, func(e *eventpb.EndpointCreated) {
+		e.Labels["app"], e.Addresses, e.NamedPorts = "api", [][]byte{{10, 1, 0, 9}}, []*eventpb.NamedPort{{Name: "http", Protocol: 6, Port: 8080}}
+	}))
+	for port, want := range map[string]int{
+		"port: 8080": 0, "port: 80, targetPort: 8080": 0, "port: 80, targetPort: http": 0,
+		"port: 80": 1, "port: 80, targetPort: 8081": 1, "port: 80, targetPort: web": 1, "port: 8080, protocol: UDP": 1,
+	} {
+		manifest := "{apiVersion: v1, kind: Service, metadata: {name: api}, spec: {selector: {app: api}, ports: [{" + port + "}]}}"
+		r, err := k.Services.Apply(t.Context(), connect.NewRequest(&varvev1.ApplyServicesRequest{Manifest: manifest, DryRun: true}))
+		if err != nil || len(r.Msg.Warnings) != want {
+			t.Errorf("%s: %v, %v; want %d warnings", port, r, err, want)
 		}
 	}
 }

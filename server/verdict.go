@@ -83,6 +83,7 @@ func (s policyService) verdictQuestion(ctx context.Context, c *viewAt, req *varv
 	}
 	q.TimeNS, q.TunnelPort, q.DNSName = c.askedNS, uint16(s.TunnelPort), req.Request.GetDnsName()
 	q.Lookups, q.KubeProxyNode = s.auditor.Lookups(ctx), s.auditor.KubeProxyNode
+	q.DNSNameError = s.auditor.DNSNameError
 	if c.isCurrent() && q.To.Endpoint == nil && (q.To.Addr.IsValid() || q.To.Name != "") {
 		q.ExtraLearned = s.askProxy(ctx, q.From.Endpoint, q.To.Addr, q.To.Name)
 	}

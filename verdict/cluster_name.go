@@ -1,15 +1,14 @@
 package verdict
 
 import (
-	"errors"
+	"cmp"
 	"fmt"
 	"net/netip"
-	"slices"
 	"strings"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/projections"
+	"github.com/varve-net/varve/service/clusterset"
 )
 
 // spelling says where a DNS name comes from.
@@ -24,10 +23,29 @@ const (
 // clusterDomain is the default domain of Kubernetes' DNS. The log does not know whether a cluster has another one.
 const clusterDomain = ".cluster.local"
 
+// exportedDomain ends the names of exported services.
+const exportedDomain = ".svc." + clusterset.Zone
+
+// splitName returns the service below which a DNS name without the last dot is, and the labels before the service's
+// name. The service is the zero value if there is none.
+func splitName(name string) (ref fsm.ServiceRef, before []string) {
+	rest, exported := strings.CutSuffix(name, exportedDomain)
+	rest, own := strings.CutSuffix(strings.TrimSuffix(rest, clusterDomain), ".svc")
+	labels := strings.Split(rest, ".")
+	n := len(labels)
+	if own == exported || n < 2 {
+		return ref, nil
+	}
+	if ref = (fsm.ServiceRef{Namespace: labels[n-1], Name: labels[n-2]}); exported {
+		ref.Name = clusterset.DerivedName(ref)
+	}
+	return ref, labels[:n-2]
+}
+
 // serviceOfName returns the service for which a DNS name without the last dot stands; the zero value if there is none.
 func serviceOfName(name string) fsm.ServiceRef {
-	if labels := strings.Split(strings.TrimSuffix(name, clusterDomain), "."); len(labels) == 3 && labels[2] == "svc" {
-		return fsm.ServiceRef{Namespace: labels[1], Name: labels[0]}
+	if ref, before := splitName(name); len(before) == 0 {
+		return ref
 	}
 	return fsm.ServiceRef{}
 }
@@ -37,18 +55,36 @@ func NameOfService(ref fsm.ServiceRef) string {
 	return ref.Name + "." + ref.Namespace + ".svc" + clusterDomain + "."
 }
 
-// dnsService is the service that the containers of Kubernetes ask by default.
-var dnsService = fsm.ServiceRef{Namespace: "kube-system", Name: "kube-dns"}
+// fullName returns the name in the query that the DNS server answers with addresses.
+func (p Party) fullName() string {
+	if p.IsService() && strings.HasSuffix(p.Name, ".svc.") {
+		return NameOfService(p.Service)
+	}
+	return p.Name
+}
+
+// inCluster reports whether only the cluster's DNS knows a party's name.
+func (p Party) inCluster() bool {
+	return strings.HasSuffix(p.Name, clusterDomain+".") || strings.HasSuffix(p.Name, exportedDomain+".") || strings.HasSuffix(p.Name, ".svc.")
+}
+
+// searchDomains returns the search domains that Kubernetes gives to a container, in order.
+func searchDomains(e *fsm.Endpoint) []string {
+	return []string{e.Ref.Namespace + ".svc" + clusterDomain, "svc" + clusterDomain, clusterDomain[1:]}
+}
 
 // labels returns the labels of a party's DNS name, without the cluster's domain.
 func (p Party) labels() []string {
 	return strings.Split(strings.TrimSuffix(strings.TrimSuffix(p.Name, "."), clusterDomain), ".")
 }
 
-// MayNeed reports whether the answer of [Reach] for a DNS name may depend on a service and its backends.
+// MayNeed reports whether the answer of [Reach] for a DNS name may depend on a service and its backends. If that service
+// is an alias, the answer also depends on what its target needs.
 func (p Party) MayNeed(ref fsm.ServiceRef) bool {
 	l := p.labels()
-	return len(l) > 1 && (ref == dnsService || ref.Name == l[0] && ref.Namespace == l[1] || ref.Name == l[1] && (len(l) == 2 || ref.Namespace == l[2]))
+	below, _ := splitName(strings.TrimSuffix(p.Name, "."))
+	return p.Name != "" && (mayServeDNS(ref) || ref == below) ||
+		len(l) > 1 && (ref.Name == l[0] && ref.Namespace == l[1] || ref.Name == l[1] && (len(l) == 2 || ref.Namespace == l[2]))
 }
 
 // AddrInName returns the address in a DNS name such as 10-244-1-2.shop.pod.cluster.local; the zero Addr for other parties.
@@ -75,7 +111,7 @@ func (r resolver) complete(q Question) Party {
 	if q.To.spelling != relative || e == nil || q.To.IsService() || len(LearnedAs(r.view, e, q.To.Name)) > 0 {
 		return q.To
 	}
-	for _, domain := range []string{e.Ref.Namespace + ".svc" + clusterDomain, "svc" + clusterDomain, clusterDomain[1:]} {
+	for _, domain := range searchDomains(e) {
 		full, err := dnsName(q.To.Name + domain + ".")
 		if err != nil {
 			continue
@@ -84,24 +120,25 @@ func (r resolver) complete(q Question) Party {
 		asked.To = full
 		known, _ := r.knowsService(asked) // in a damaged log, a deleted service is unknown
 		if _, members := r.members(full); known || len(members) > 0 || full.AddrInName().IsValid() {
+			full.dialled, full.spelling = q.To.Name, relative
 			return full
 		}
 	}
 	return q.To
 }
 
-// members returns the backends that a name such as db-0.db.shop.svc.cluster.local stands for, and their service.
+// members returns the backends that a name stands for, and their service. Such names are db-0.db.shop.svc.cluster.local
+// and db-0.CLUSTER.db.shop.svc.clusterset.local.
 func (r resolver) members(p Party) (x *fsm.Service, members []*fsm.Backend) {
-	l := p.labels()
-	if len(l) != 4 || l[3] != "svc" {
-		return nil, nil
-	}
-	x, ok := r.view.Service(fsm.ServiceRef{Namespace: l[2], Name: l[1]})
+	ref, l := splitName(strings.TrimSuffix(p.Name, "."))
+	x, ok := r.view.Service(ref)
 	if !ok {
 		return nil, nil
 	}
-	for _, b := range r.view.BackendsOf(x.Ref) {
-		if b.Hostname == l[0] || b.Hostname == "" && (x.Set.Headless && b.Name == l[0] || b.Addr == dashed(l[0])) {
+	exported := strings.HasSuffix(p.Name, exportedDomain+".")
+	for list, b := range r.view.BackendsOf(x.Ref) {
+		fits := !exported && len(l) == 1 || exported && len(l) == 2 && l[1] == cmp.Or(list.Cluster(), r.view.Cluster())
+		if fits && (b.Hostname == l[0] || b.Hostname == "" && (x.Set.Headless && b.Name == l[0] || b.Addr == dashed(l[0]))) {
 			members = append(members, b)
 		}
 	}
@@ -150,53 +187,8 @@ func (r resolver) member(q Question, x *fsm.Service, members []*fsm.Backend) (*A
 // a rule expects it.
 func (r resolver) learnedName(q Question) (*Answer, error) {
 	a, err := askName(r.view, q, r.address)
-	inCluster := q.To.IsService() || strings.HasSuffix(q.To.Name, clusterDomain+".") || strings.HasSuffix(q.To.Name, ".svc.")
-	if err == nil && inCluster && len(a.Name.Known) == 0 && len(a.Name.Selected) == 0 {
+	if err == nil && q.To.inCluster() && len(a.Name.Known) == 0 && len(a.Name.Selected) == 0 {
 		return nil, fmt.Errorf("to: %s: %w at revision %d; no service or backend has this name", q.To, ErrParty, r.view.Revision())
 	}
 	return a, err
-}
-
-// clusterDNS follows the client's query to the DNS service of the cluster, unless its policy points to another server.
-func (r resolver) clusterDNS(q Question, a *Answer) error {
-	e := q.From.Endpoint
-	waits := a.Result == ResultNotLookedUp || a.Result == ResultNoDNSRule
-	if _, exists := r.view.Service(dnsService); !exists || e == nil || e.Cluster() != "" || !a.Allowed() && !waits {
-		return nil
-	}
-	query, err := r.serviceByName(Question{From: q.From, To: Party{Service: dnsService}, Protocol: policy.ProtoUDP, Port: dnsPort, TimeNS: q.TimeNS})
-	if errors.Is(err, ErrFamily) {
-		return nil
-	}
-	if err != nil || query.Allowed() {
-		return err
-	}
-	// DNS rules that do not apply to a backend are for another server.
-	asks := query.Egress.Allowed && (a.Name.Query == QueryUnchecked || query.Egress.DNSRules != nil)
-	switch {
-	case query.Result == ResultPolicy && asks:
-		a.refuseQuery(policy.Ingress, &query.Ingress, query.To)
-	case query.Result == ResultPolicy && !query.Egress.Allowed && !r.opensOtherServer(e):
-		a.refuseQuery(policy.Egress, &query.Egress, q.From)
-	default:
-		a.assume("If %s asks service %s, DNS queries fail. %s", q.From, dnsService, query.Text)
-		return nil
-	}
-	a.Name.Query = QueryDropped
-	a.assume("The client is taken to ask service %s over UDP, as is the default of Kubernetes.", dnsService)
-	a.conclude(ResultDNSRefused, "%s cannot look up %s, because service %s does not get the query. %s", q.From, q.To, dnsService, query.Text)
-	return nil
-}
-
-// opensOtherServer reports whether a rule of a client may be meant for a DNS server: it names the port, or it opens all
-// ports of something else than containers.
-func (r resolver) opensOtherServer(e *fsm.Endpoint) bool {
-	machines := func(p policy.Peer) bool { return p.CIDR.IsValid() || p.Entity != "" }
-	for _, rule := range egressRules(r.view, e) {
-		if !rule.Section.Denies() && !rule.Section.Passes() && (rule.AllPorts && (rule.AnyPeer || slices.ContainsFunc(rule.Peers, machines)) ||
-			slices.ContainsFunc(rule.Ports, func(p policy.Port) bool { return carriesDNS(p, policy.ProtoUDP) })) {
-			return true
-		}
-	}
-	return false
 }

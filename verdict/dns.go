@@ -20,19 +20,27 @@ func (s *Side) judgeDNSName(view fsm.View, got *projections.Answer, name string)
 			s.Rules = append(s.Rules, ruleAt(view, ref))
 		}
 	}
-	for _, text := range got.Names.Selectors() {
+	allowed, err := hasName(got.Names, name)
+	if err == nil && !allowed {
+		s.Allowed, s.Audited, s.Reason = false, false, ByDNSName
+	}
+	return err
+}
+
+// hasName reports whether DNS rules allow a name.
+func hasName(names projections.NameSet, name string) (bool, error) {
+	for _, text := range names.Selectors() {
 		exact, pattern := text, ""
 		if strings.Contains(text, "*") {
 			exact, pattern = "", text
 		}
 		selector, err := policy.ParseFQDN(exact, pattern)
 		if err != nil {
-			return err
+			return false, err
 		}
 		if selector.IsEverything() || selector.Matches(name) {
-			return nil
+			return true, nil
 		}
 	}
-	s.Allowed, s.Audited, s.Reason = false, false, ByDNSName
-	return nil
+	return false, nil
 }

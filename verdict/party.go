@@ -29,6 +29,7 @@ type Party struct {
 	Service fsm.ServiceRef
 
 	spelling spelling // of Name
+	dialled  string   // Name without the search domain that was added; "" if none was
 }
 
 // IsService reports whether the party is a service that was given by its name or DNS name.

@@ -1,7 +1,9 @@
 package verdict
 
 import (
+	"cmp"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -10,8 +12,8 @@ import (
 	"github.com/varve-net/varve/policy"
 )
 
-// Query says what happens to a client's DNS query for a name. The log does not know which server a client asks. If it
-// has DNS rules, they are taken to be for that server.
+// Query says what happens to a client's DNS query for a name. The log does not know which server a client asks. It is
+// taken to be the cluster's DNS service, or else the one that the client's rules name.
 type Query string
 
 // What happens to a query.
@@ -22,41 +24,47 @@ const (
 	QueryAllowed Query = "allowed"
 	// QueryRefused: the client's DNS rules do not allow it.
 	QueryRefused Query = "refused"
-	// QueryDropped: the client's policy closes the port of DNS, for all servers.
+	// QueryDropped: the query does not reach a DNS server.
 	QueryDropped Query = "dropped"
 )
 
 const dnsPort = 53
 
-// lookUp adds the client's DNS query to the answer for a name. A refused query ends the connection before it begins.
-func (r resolver) lookUp(q Question, a *Answer) (err error) {
-	name := strings.TrimSuffix(a.Name.Asked, ".")
-	var rules []Rule
-	if a.Name.Query, rules, err = r.query(q, a.Name.Asked); err != nil {
-		return err
+// lookup is the verdict on a client's DNS query.
+type lookup struct {
+	Query
+	why      string // the query is refused or dropped
+	evidence []Evidence
+	// allows reports whether the proxy lets a query for another name pass.
+	allows func(name string) (bool, error)
+}
+
+// lookUp adds the client's DNS queries to the answer for a name. A failed query ends the connection before it begins.
+func (r resolver) lookUp(q Question, a *Answer) error {
+	l, err := r.clusterDNS(q, a)
+	if l == nil && err == nil {
+		l, err = r.anyServer(q, a)
 	}
-	closed, err := r.portClosed(q, a)
+	if err == nil && l.Query == QueryAllowed {
+		err = l.search(q, a)
+	}
 	if err != nil {
 		return err
 	}
+	a.Name.Query = l.Query
+	name := strings.TrimSuffix(a.Name.Asked, ".")
 	allows := func(rule Rule) bool { return !rule.Section.Denies() && !rule.Section.Passes() }
 	waits := a.Result == ResultPolicy && a.Egress.ByName && !a.Name.Judged.IsValid() && slices.ContainsFunc(a.Name.Selected, allows)
 	switch {
-	case closed != nil:
-		if a.Name.Query = QueryDropped; !a.Allowed() && !waits {
-			break // the connection itself is denied, too
-		}
-		a.refuseQuery(policy.Egress, closed, q.From)
-		a.conclude(ResultDNSRefused, "%s cannot look up %s, because its egress policy closes port %d/UDP: %s.", q.From, name, dnsPort, closed.denial())
-	case a.Name.Query == QueryRefused:
+	case l.Query == QueryRefused, l.Query == QueryDropped && (a.Allowed() || waits):
 		if a.Allowed() {
 			a.assume("A connection to an address that %s already knows is allowed.", q.From)
 		}
-		for _, rule := range rules {
-			a.cite(rule.Revision, "egress: rule %s decides about DNS queries", rule)
-		}
-		a.conclude(ResultDNSRefused, "%s may not look up %s: the DNS query is refused under %s.", q.From, name, ruleNames(rules))
-	case waits && a.Name.Query == QueryUnchecked:
+		a.Evidence = append(a.Evidence, l.evidence...)
+		a.conclude(ResultDNSRefused, "%s %s", q.From, l.why)
+	case l.Query == QueryDropped:
+		a.assume("Besides, %s %s", q.From, l.why)
+	case waits && l.Query == QueryUnchecked:
 		a.conclude(ResultNoDNSRule, "%s allows %s, but %s has no DNS rule, so varve never sees its addresses.", ruleNames(a.Name.Selected), name, q.From)
 	case waits:
 		a.conclude(ResultNotLookedUp, "%s allows %s, but %s knows no valid address of it. Its next DNS query opens the addresses.", ruleNames(a.Name.Selected), name, q.From)
@@ -64,17 +72,85 @@ func (r resolver) lookUp(q Question, a *Answer) (err error) {
 	return nil
 }
 
-// refuseQuery adds the evidence that the policy of a subject drops the client's DNS queries.
-func (a *Answer) refuseQuery(d policy.Direction, s *Side, subject Party) {
-	if a.Allowed() {
-		a.assume("A connection to an address that %s already knows is allowed.", a.From)
+// ndots is the option of Kubernetes: a name with fewer dots is first tried with each search domain.
+const ndots = 5
+
+// search judges the queries that a resolver sends before the one that gets addresses. After NXDOMAIN every resolver
+// continues. After REFUSED, musl gives up, glibc skips the other search domains and tries the name as it is, and Go continues.
+func (l *lookup) search(q Question, a *Answer) error {
+	dialled := cmp.Or(q.To.dialled, q.To.Name)
+	needsDomain := dialled != a.Name.Asked
+	if l.allows == nil || q.DNSNameError || q.To.spelling != relative || !needsDomain && strings.Count(dialled, ".") > ndots {
+		return nil
+	}
+	for _, domain := range searchDomains(q.From.Endpoint) {
+		tried := dialled + domain
+		if tried+"." == a.Name.Asked {
+			break
+		}
+		allowed, err := l.allows(tried + ".")
+		switch {
+		case err != nil:
+			return err
+		case allowed:
+			continue
+		case needsDomain:
+			l.Query = QueryRefused
+			l.why = fmt.Sprintf("cannot look up %s: its DNS rules refuse %s, which is tried first. glibc and musl then stop searching.", strings.TrimSuffix(dialled, "."), tried)
+			a.assume("Go's resolver still finds the name, and so does each resolver if the proxy has --tofqdns-dns-reject-response-code nameError.")
+		default:
+			a.assume("With the search domains of Kubernetes, musl (Alpine) does not find the name, because DNS rules refuse %s.", tried)
+		}
+		break
+	}
+	return nil
+}
+
+// cite adds what denies the query in one direction.
+func (l *lookup) cite(d policy.Direction, s *Side, subject Party) {
+	if s.Allowed {
+		return
 	}
 	for _, rule := range s.Rules {
-		a.cite(rule.Revision, "%s: rule %s denies DNS queries", d, rule)
+		l.evidence = append(l.evidence, Evidence{rule.Revision, fmt.Sprintf("%s: rule %s denies DNS queries", d, rule)})
 	}
 	for _, i := range s.Isolated {
-		a.cite(i.Revision, "%s: policy %s isolates %s, and no rule allows DNS queries", d, i.Policy, subject)
+		l.evidence = append(l.evidence, Evidence{i.Revision, fmt.Sprintf("%s: policy %s isolates %s, and no rule allows DNS queries", d, i.Policy, subject)})
 	}
+}
+
+// citeRules adds the DNS rules that the proxy asks, and says that they refuse a name.
+func (l *lookup) citeRules(name string, rules []Rule) {
+	for _, rule := range rules {
+		l.evidence = append(l.evidence, Evidence{rule.Revision, fmt.Sprintf("egress: rule %s decides about DNS queries", rule)})
+	}
+	l.why = fmt.Sprintf("may not look up %s: the DNS query is refused under %s.", strings.TrimSuffix(name, "."), ruleNames(rules))
+}
+
+// anyServer judges a query by the client's rules alone, because its server is not known.
+func (r resolver) anyServer(q Question, a *Answer) (*lookup, error) {
+	query, rules, err := r.query(q, a.Name.Asked)
+	if err != nil {
+		return nil, err
+	}
+	l := &lookup{Query: query}
+	a.Name.Query = query
+	closed, err := r.portClosed(q, a)
+	switch {
+	case closed != nil:
+		l.Query = QueryDropped
+		l.cite(policy.Egress, closed, q.From)
+		l.why = fmt.Sprintf("cannot look up %s, because its egress policy closes port %d/UDP: %s.", strings.TrimSuffix(a.Name.Asked, "."), dnsPort, closed.denial())
+	case query == QueryRefused:
+		l.citeRules(a.Name.Asked, rules)
+	case q.To.inCluster(): // the client has the search domains of Kubernetes
+		l.allows = func(name string) (bool, error) {
+			query, rules, err := r.query(q, name)
+			l.citeRules(name, rules)
+			return query != QueryRefused, err
+		}
+	}
+	return l, err
 }
 
 // carriesDNS reports whether a port of a rule may be that of DNS queries over a protocol.

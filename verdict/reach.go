@@ -9,7 +9,6 @@ import (
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/log"
-	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/projections"
 )
@@ -76,13 +75,10 @@ func (r resolver) reach(q Question) (*Answer, error) {
 	if hostless {
 		a.assumeHost(q.Request.Host)
 	}
-	if dialled.spelling != verbatim {
-		err = r.clusterDNS(q, a)
-	}
-	if err == nil && a.Name != nil && a.Allowed() {
+	if a.Name != nil && a.Allowed() {
 		return r.otherAddresses(q, a)
 	}
-	return a, err
+	return a, nil
 }
 
 // hostHeader returns the host that a client sends to what it dials; "" if the question has no name or address.
@@ -98,11 +94,11 @@ func hostHeader(q Question) string {
 
 // destination chooses the first step for what the client dials.
 func (r resolver) destination(q Question) (*Answer, error) {
-	x, exists := r.view.Service(q.To.Service)
 	switch {
-	case exists && x.Set.Type == eventpb.ServiceType_EXTERNAL_NAME:
-		return r.alias(q, x)
 	case q.To.Name != "":
+		return r.name(q)
+	case r.aliasOf(q.To) != nil:
+		q.To.Name, q.To.spelling = NameOfService(q.To.Service), absolute
 		return r.name(q)
 	case q.To.IsService():
 		return r.serviceByName(q)
@@ -110,28 +106,9 @@ func (r resolver) destination(q Question) (*Answer, error) {
 	return r.address(q)
 }
 
-// alias answers for a service of type ExternalName. The client learns the addresses under the service's own name.
-func (r resolver) alias(q Question, x *fsm.Service) (*Answer, error) {
-	q.To = Party{Name: NameOfService(x.Ref)}
-	a, err := r.name(q)
-	if err == nil {
-		a.cite(x.Revision, "service %s is an alias of %s", x.Ref, x.Set.ExternalName)
-		a.assume("Service %s is an alias of %s; the log knows its addresses only from the client's DNS queries.", x.Ref, x.Set.ExternalName)
-	}
-	return a, err
-}
-
 // name answers for a DNS name. The client must be able to look it up, and to reach what the name stands for.
-func (r resolver) name(q Question) (a *Answer, err error) {
-	ofService, err := r.knowsService(q)
-	if err != nil {
-		return nil, err
-	}
-	if !ofService {
-		a, err = r.otherName(q)
-	} else if a, err = r.serviceByName(q); err == nil {
-		a.Name = &Name{Asked: NameOfService(q.To.Service)}
-	}
+func (r resolver) name(q Question) (*Answer, error) {
+	a, err := r.owner(q)
 	if err != nil {
 		return nil, err
 	}
@@ -142,6 +119,25 @@ func (r resolver) name(q Question) (a *Answer, err error) {
 		a.assume("The log has no valid address for %s. This is the answer for an address outside the cluster that no rule names.", q.To)
 	}
 	return a, nil
+}
+
+// owner answers for whoever has a DNS name.
+func (r resolver) owner(q Question) (*Answer, error) {
+	if r.aliasOf(q.To) != nil {
+		return r.alias(q)
+	}
+	ofService, err := r.knowsService(q)
+	if err != nil {
+		return nil, err
+	}
+	if !ofService {
+		return r.otherName(q)
+	}
+	a, err := r.serviceByName(q)
+	if err == nil {
+		a.Name = &Name{Asked: q.To.fullName()}
+	}
+	return a, err
 }
 
 // knowsService reports whether the destination is a service that exists, or that has existed.

@@ -28,7 +28,7 @@ const (
 	ResultPolicy Result = "policy"
 	// ResultRequestRefused: the HTTP or TLS rules of the port do not allow the request.
 	ResultRequestRefused Result = "request-refused"
-	// ResultDNSRefused: the client's policy does not allow a DNS query for the name.
+	// ResultDNSRefused: the client cannot look up the name. DNS rules refuse a query, or it reaches no DNS server.
 	ResultDNSRefused Result = "dns-refused"
 	// ResultNoDNSRule: a rule allows the name, but the proxy sees no query, so no address ever opens.
 	ResultNoDNSRule Result = "no-dns-rule"
@@ -41,7 +41,7 @@ const (
 	ResultIPv4Denied Result = "ipv4-denied"
 	// ResultIPv6Denied: both ends have both families, and only IPv4 passes.
 	ResultIPv6Denied Result = "ipv6-denied"
-	// ResultNoService: the service was deleted, or lacks the address. Or a container dials a node port at its own loopback.
+	// ResultNoService: the service was deleted, lacks the address, or is an alias of nothing. Or a container dials a node port at its own loopback.
 	ResultNoService Result = "no-service"
 	// ResultNoEndpoint: the address is in a node's range for containers, and no endpoint has it.
 	ResultNoEndpoint Result = "no-endpoint"

@@ -11,6 +11,7 @@ import (
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/edge"
+	"github.com/varve-net/varve/internal/targetport"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/projections"
 )
@@ -233,11 +234,27 @@ func (r resolver) backends(q Question, x *fsm.Service, c client, chosen []projec
 	a := *shown
 	a.Service, about.Judged = about, judged.At
 	a.cite(x.Revision, "service %s leads to its backends", x.Ref)
+	a.checkTargetPort(x)
 	a.cite(judged.Revision, "%s is a backend of service %s", judged.Addr, x.Ref)
 	if n := len(denied); n > 0 && n < len(about.Backends) {
 		a.conclude(ResultSomeBackends, "%d of the %d backends of service %s are denied (%s), so some connections fail. %s", n, len(about.Backends), x.Ref, list(denied), shown.Text)
 	}
 	return &a, nil
+}
+
+// checkTargetPort adds a caveat if the backends of an answer may not listen on the port that they get.
+func (a *Answer) checkTargetPort(x *fsm.Service) {
+	if x.Set.Headless { // the client chooses the port
+		return
+	}
+	var backends []*fsm.Endpoint
+	for _, b := range a.Service.Backends {
+		backends = append(backends, b.To.Endpoint)
+	}
+	port := &eventpb.ServicePort{Protocol: uint32(a.Protocol), TargetPort: uint32(a.Port)}
+	if warning := targetport.Warning(x.Ref, port, backends); warning != "" {
+		a.assume("The backends may refuse the connection: %s.", warning)
+	}
 }
 
 // backendParty returns who has the address of a backend. Containers on several nodes may have the same private

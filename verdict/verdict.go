@@ -54,6 +54,8 @@ type Question struct {
 	TunnelPort uint16
 	// KubeProxyNode is a node that leaves services to kube-proxy; "": none is known. The log does not have that setting.
 	KubeProxyNode string
+	// DNSNameError says that DNS proxies are known to refuse queries with NXDOMAIN. The log does not have that setting.
+	DNSNameError bool
 	// IPVersion is 4 or 6 if the connection is known to have that family; 0: [Reach] judges each family that both
 	// ends have. It matters only if To is an endpoint or a node without an address.
 	IPVersion uint8

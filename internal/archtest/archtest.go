@@ -56,6 +56,7 @@ var Pure = []Purity{
 	{phrases, noWorld},
 	{selectors, noWorld},
 	{isolation, noWorld},
+	{targetPorts, noWorld},
 	{nearestNames, noWorld},
 	{"internal/bgp/plan", noWorld},
 }
@@ -84,9 +85,9 @@ var Forbidden = slices.Concat(
 	only("fsm", "the state is computed only from the log", "log", "log/eventpb", "policy"),
 	only("projections", "tables depend only on the state, not on the kernel", "fsm", "policy", "log", "log/eventpb", "bpf/abi"),
 	only("ipsec", "the choice of keys depends only on the log and on key files", "fsm", "policy", "log", "log/eventpb"),
-	only("verdict", "a verdict depends only on the state and the tables of a revision", "projections", "fsm", "policy", "log", "log/eventpb", "bpf/abi"),
-	only("audit", "answers about the past need only records and states, with or without an agent", "verdict", "flows", "projections", "fsm", "policy", "log", "log/eventpb", "bpf/abi", "internal"),
-	only("traffic", "the data for the web page needs only the flow record and the state", "flows", "verdict", "projections", "fsm", "policy", "log", "log/eventpb", "bpf/abi", "internal"),
+	only("verdict", "a verdict depends only on the state and the tables of a revision", "service/clusterset", "projections", "fsm", "policy", "log", "log/eventpb", "bpf/abi"),
+	only("audit", "answers about the past need only records and states, with or without an agent", "verdict", "service/clusterset", "flows", "projections", "fsm", "policy", "log", "log/eventpb", "bpf/abi", "internal"),
+	only("traffic", "the data for the web page needs only the flow record and the state", "flows", "verdict", "service/clusterset", "projections", "fsm", "policy", "log", "log/eventpb", "bpf/abi", "internal"),
 	only("flows", "the flow record only stores flows", "bpf/abi", "log", "log/eventpb", "internal"),
 	only("flows/explain", "explaining an event needs only the state and tables in force", "dataplane", "ipsec", "flows", "projections", "fsm", "policy", "log", "log/eventpb", "bpf", "bpf/abi", "internal"),
 	only("bpf/abi", "layouts must match the C code, and depend on nothing in Go"),
@@ -99,6 +100,7 @@ var Forbidden = slices.Concat(
 	only("past", "the past is computed only from the log, with or without an agent", "log", "log/eventpb", "log/history", "fsm", "policy", "projections", "bpf/abi", "internal"),
 	only(nearestNames, "pure packages import it"),
 	only(selectors, "pure packages import it"),
+	only(targetPorts, "pure packages import it", "fsm", "policy", "log", "log/eventpb"),
 	only(isolation, "pure packages import it", "policy", "log/eventpb"),
 	only(labelIndex, "pure packages import it", "policy", "log/eventpb"),
 	only("policy/advise", "advice compares a policy with a state", "fsm", "policy", "log", "log/eventpb"),
@@ -113,7 +115,7 @@ var Forbidden = slices.Concat(
 		"past", "flows", "log", "log/eventpb", "log/history", "fsm", "policy", "projections", "bpf/abi", "internal"),
 	only("server", "handlers translate between the API and the domain packages; changes to the machine go through interfaces that the agent implements", served...),
 	only("dns/linkrpc", "agent and proxy are separate processes that call each other with the API's protocol",
-		"dns/link", "api", "cluster/trust", "verdict", "projections", "fsm", "policy", "log", "log/eventpb", "bpf/abi", "internal"),
+		"dns/link", "api", "cluster/trust", "verdict", "service/clusterset", "projections", "fsm", "policy", "log", "log/eventpb", "bpf/abi", "internal"),
 	only("dns/process", "the proxies must run without an agent", append([]string{"server", "dns", "dns/link", "dns/linkrpc", "l7", "metrics"}, served...)...),
 	[]Arrow{
 		{From: "", To: "agent", Except: []string{"agent", "cmd"}, Reason: "only the varve command may start the agent"},
@@ -130,7 +132,7 @@ var Forbidden = slices.Concat(
 	only("integrations/cni", "runtimes start the plugin for each container, so it must be small and start fast", "internal"),
 	only("integrations/containers", "listing the containers of runtimes must not depend on varve's state", "policy", "log/eventpb"),
 	only("integrations/groups", "groups of machines come into force only through the log", "log", "log/eventpb", "fsm", "policy", "internal"),
-	only("integrations/hubble", "answers to Hubble's clients need only the flow record and the state", "traffic", "flows", "verdict", "projections", "fsm", "policy", "log", "log/eventpb", "bpf/abi", "internal"),
+	only("integrations/hubble", "answers to Hubble's clients need only the flow record and the state", "traffic", "flows", "verdict", "service/clusterset", "projections", "fsm", "policy", "log", "log/eventpb", "bpf/abi", "internal"),
 	only("bugtool", "the archive must also work with an agent of another version, so it uses only the API and the machine", "api", "log", "log/eventpb", "cluster/trust", "internal"),
 	only("integrations/monitoring", "rules and dashboards are files"),
 	only("deploy", "the chart is files"),
@@ -150,7 +152,7 @@ var served = []string{
 var folders = []string{
 	"log/eventpb", "log/raftlog", "log/history", "log/journal", "log", "policy/advise", "policy/policytest", "policy/suggest", "policy", "service/clusterset", "service/health", "service", "fsm", "ipsec", "projections",
 	"verdict", "audit", "traffic", "past", "flows/explain", "flows", "bpf/abi", "bpf", "dataplane/dns", "dataplane", "dns/process", "dns/linkrpc", "dns/link", "dns", "l7", "endpoint", "metrics", "server", "agent",
-	"cluster/trust", "cluster/member", "cluster/mesh", "cluster", "api", "ui", "bugtool", "integrations/cni", "integrations/containers", "integrations/groups", "integrations/hubble", "integrations/kubernetes", "integrations/monitoring", "deploy", "cmd", "internal/archive", reader, labelIndex, edgeObjects, phrases, nearestNames, selectors, isolation, "internal", "test",
+	"cluster/trust", "cluster/member", "cluster/mesh", "cluster", "api", "ui", "bugtool", "integrations/cni", "integrations/containers", "integrations/groups", "integrations/hubble", "integrations/kubernetes", "integrations/monitoring", "deploy", "cmd", "internal/archive", reader, labelIndex, edgeObjects, phrases, nearestNames, selectors, isolation, targetPorts, "internal", "test",
 }
 
 // reader is the folder that reads users' files. Every folder may import it.
@@ -174,12 +176,15 @@ const selectors = "internal/selector"
 // isolation says which rules refuse nothing without a default deny. Every folder may import it.
 const isolation = "internal/isolation"
 
+// targetPorts compares the ports of services with those of their backends. Every folder may import it.
+const targetPorts = "internal/targetport"
+
 // only forbids all imports in from, except of from itself, the helpers above and the allowed folders. An allowed folder does not
 // include subfolders that are also in folders.
 func only(from, reason string, allowed ...string) []Arrow {
 	var arrows []Arrow
 	for _, to := range folders {
-		if to != from && to != reader && to != labelIndex && to != edgeObjects && to != phrases && to != nearestNames && to != selectors && to != isolation && !slices.Contains(allowed, to) {
+		if to != from && to != reader && to != labelIndex && to != edgeObjects && to != phrases && to != nearestNames && to != selectors && to != isolation && to != targetPorts && !slices.Contains(allowed, to) {
 			arrows = append(arrows, Arrow{From: from, To: to, Reason: reason})
 		}
 	}

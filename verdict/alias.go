@@ -1,0 +1,57 @@
+package verdict
+
+import (
+	"errors"
+	"slices"
+	"strings"
+
+	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/log/eventpb"
+)
+
+// aliasOf returns the service of a party if its type is ExternalName; otherwise nil.
+func (r resolver) aliasOf(p Party) *fsm.Service {
+	if x, ok := r.view.Service(p.Service); ok && x.Set.Type == eventpb.ServiceType_EXTERNAL_NAME {
+		return x
+	}
+	return nil
+}
+
+// alias answers for the name of a service of type ExternalName. The DNS server follows the chain of aliases, without
+// search domains. So the client asks only for the first name, and learns the addresses under it.
+func (r resolver) alias(q Question) (a *Answer, err error) {
+	asked, target := q.To.fullName(), q
+	var chain []*fsm.Service
+	for x := r.aliasOf(q.To); x != nil && !slices.Contains(chain, x); x = r.aliasOf(target.To) {
+		chain = append(chain, x)
+		target.To, _ = dnsName(strings.TrimSuffix(x.Set.ExternalName, ".") + ".") // nobody has an invalid name
+		if strings.HasSuffix(target.To.Name, ".svc.") {
+			target.To = Party{}
+		}
+	}
+	switch {
+	case target.To.Name == "" || r.aliasOf(target.To) != nil:
+		err = ErrParty
+	case target.To.inCluster():
+		a, err = r.owner(target)
+	default:
+		q.To = Party{Name: asked}
+		if a, err = askName(r.view, q, r.address); err == nil {
+			a.assume("Service %s is an alias of %s; the log knows its addresses only from the client's DNS queries.", chain[0].Ref, target.To)
+		}
+	}
+	if errors.Is(err, ErrParty) {
+		a, err = r.unanswered(q, chain[0].Ref), nil
+		a.Name = new(Name)
+		last := chain[len(chain)-1]
+		a.conclude(ResultNoService, "Service %s is an alias of %s, and that name leads to no address.", last.Ref, last.Set.ExternalName)
+	}
+	if err != nil {
+		return nil, err
+	}
+	for _, x := range chain {
+		a.cite(x.Revision, "service %s is an alias of %s", x.Ref, x.Set.ExternalName)
+	}
+	a.Name.Asked = asked
+	return a, nil
+}
