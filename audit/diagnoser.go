@@ -28,11 +28,12 @@ const (
 // diagnoser tries changes for one question. After an error, its methods return zero values.
 type diagnoser struct {
 	*Auditor
-	ctx  context.Context // of the one question
-	q    Question
-	flip *Flip
-	keep *recordFilter
-	now  fsm.View // an excerpt
+	ctx   context.Context // of the one question
+	q     Question
+	flip  *Flip
+	keep  *recordFilter
+	whole fsm.View
+	now   fsm.View // an excerpt of whole
 
 	changes []*trial.Change // the newest first
 	seen    map[string]log.Revision
@@ -55,17 +56,19 @@ func (a *Auditor) newDiagnoser(ctx context.Context, q Question, view fsm.View, f
 			keep.addService(ref)
 		}
 	}
+	now := keep.excerpt(view).View() // only the history needs the other pods of the workloads
 	keep.workloads = map[string]bool{}
 	for _, ref := range keep.endpoints {
 		keep.workloads[flows.Workload(ref.String())] = true
 	}
 	q.TimeNS = q.time(view)
-	return &diagnoser{Auditor: a, ctx: ctx, q: q, flip: flip, keep: keep, now: keep.excerpt(view).View(), seen: map[string]log.Revision{}, names: lookedUp{}}, nil
+	return &diagnoser{Auditor: a, ctx: ctx, q: q, flip: flip, keep: keep, whole: view, now: now, seen: map[string]log.Revision{}, names: lookedUp{}}, nil
 }
 
 // walk undoes changes, the newest first, until the connection works. It returns these changes, or else the diagnosis.
 func (d *diagnoser) walk() ([]*trial.Change, *Diagnosis) {
 	var state *trial.State
+	idle := map[*trial.Change]bool{} // undoing them changes nothing
 	at, oldest, done, tried, untried := d.now.Revision(), d.Past.Oldest(), 0, 0, false
 	for span := d.firstSpan(); (at > oldest || state == nil) && !d.workedAfter(at) && d.err == nil; span *= spanGrowth {
 		from, names := at-min(at, span), len(d.names)
@@ -89,12 +92,13 @@ func (d *diagnoser) walk() ([]*trial.Change, *Diagnosis) {
 				state, done = d.undo(d.changes[:done]), done-1
 				continue
 			}
+			idle[c] = was.Revision() == state.View().Revision()
 			// The middle of a group is no state of the network.
-			if untried = untried || d.mayMatter(c, was, state.View()); !untried || done+1 < len(d.changes) && d.changes[done+1].TimeNS == c.TimeNS {
+			if untried = untried || !idle[c] && d.mayMatter(c, was, state.View()); !untried || done+1 < len(d.changes) && d.changes[done+1].TimeNS == c.TimeNS {
 				continue
 			}
 			if untried = false; d.works(state, d.q, d.keep) {
-				return d.changes[:done+1], nil
+				return slices.DeleteFunc(slices.Clone(d.changes[:done+1]), func(c *trial.Change) bool { return idle[c] }), nil
 			}
 			if tried++; tried == maxTried {
 				return d.tryAlone(FindingUnknown, "It is not known whether an undoing helps: those of the changes since revision %d do not.", c.Revision)
@@ -135,10 +139,7 @@ func (d *diagnoser) tryAlone(finding Finding, format string, args ...any) ([]*tr
 
 // mayMatter is false if an undoing has changed only policies that select no party.
 func (d *diagnoser) mayMatter(c *trial.Change, was, is fsm.View) bool {
-	if c.Pod != nil {
-		return was.Revision() != is.Revision()
-	}
-	return slices.ContainsFunc(c.Objects, func(x undo.Change) bool {
+	return c.Pod != nil || slices.ContainsFunc(c.Objects, func(x undo.Change) bool {
 		ref, err := policy.ParseStream(x.Object().Stream)
 		return err != nil || d.keep.selects(was, ref) || d.keep.selects(is, ref)
 	})
@@ -163,6 +164,12 @@ func (d *diagnoser) read(after, until log.Revision) {
 			}
 			return nil
 		})
+	}
+	for _, c := range h.Changes {
+		if c.Pod != nil {
+			_, lives := d.whole.Endpoint(c.Pod.Ref)
+			c.Pod.Inherited = c.Pod.Inherited || !lives
+		}
 	}
 	slices.Reverse(h.Changes)
 	d.changes = append(d.changes, h.Changes...)
@@ -204,25 +211,34 @@ func (d *diagnoser) ask(view fsm.View) asker {
 	return d.askerOf(d.ctx, view, verdicts, 0)
 }
 
-// workedAt reports whether the connection worked for good at a revision, between the pods that the workloads had
-// then. If a workload had none then, but an earlier one, the result is between.
-func (d *diagnoser) workedAt(at log.Revision, between bool) bool {
-	if d.err != nil || at < d.Past.Oldest() {
-		return false
+// workedAround reports whether the connection worked for good before or after the group of a change, between the pods
+// that the workloads had then. A workload that had none before the change counts as working, if it had an earlier one.
+func (d *diagnoser) workedAround(c *trial.Change, after bool) bool {
+	at := d.groupStart(c.Revision) - 1
+	if after {
+		at = d.groupEnd(c.Revision)
+	}
+	var excerpt fsm.View
+	for _, x := range d.changes {
+		if after && x.Revision <= at {
+			excerpt = x.Is
+			break
+		}
+		if !after && x.Revision > at {
+			excerpt = x.Was
+		}
+	}
+	// An excerpt lacks pods of other names, and earlier owners of an address.
+	if q, missing := d.predecessors(excerpt); excerpt.Revision() != 0 && missing == "" && d.byName() {
+		return d.works(trial.New(excerpt), q, d.keep)
 	}
 	view, err := d.Past.View(d.ctx, at)
-	if d.err = err; err != nil {
+	if d.err = cmp.Or(d.err, err); d.err != nil {
 		return false
 	}
-	q := d.q
-	q.TimeNS = view.TimeNS()
-	for _, party := range []*string{&q.From, &q.To} {
-		ref, _ := podOf(*party)
-		if e, exists := d.now.Endpoint(ref); exists {
-			if *party = predecessor(view, e); *party == "" {
-				return between && d.ranBefore(flows.Workload(ref.String()), at)
-			}
-		}
+	q, missing := d.predecessors(view)
+	if missing != "" {
+		return !after && d.ranBefore(missing, at)
 	}
 	keep, err := d.filterFor(d.ctx, q, view, at)
 	if d.err = err; err != nil {
@@ -232,6 +248,29 @@ func (d *diagnoser) workedAt(at log.Revision, between bool) bool {
 		keep.addService(ref)
 	}
 	return d.works(trial.New(keep.excerpt(view).View()), q, keep)
+}
+
+// byName reports whether the question gives no endpoint by its address.
+func (d *diagnoser) byName() bool {
+	return !slices.ContainsFunc([]string{d.q.From, d.q.To}, func(party string) bool {
+		addr, ok := addrOf(party)
+		return ok && len(d.now.ServicesWithAddress(addr)) == 0
+	})
+}
+
+// predecessors returns the question for the pods of an earlier View, or else a workload that has none there.
+func (d *diagnoser) predecessors(view fsm.View) (q Question, missing string) {
+	q = d.q
+	q.TimeNS = view.TimeNS()
+	for _, party := range []*string{&q.From, &q.To} {
+		ref, _ := podOf(*party)
+		if e, exists := d.now.Endpoint(ref); exists {
+			if *party = predecessor(view, e); *party == "" {
+				return q, flows.Workload(ref.String())
+			}
+		}
+	}
+	return q, ""
 }
 
 // ranBefore reports whether a workload had an endpoint not long before a revision.

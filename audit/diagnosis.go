@@ -56,16 +56,16 @@ func (a *Auditor) diagnose(ctx context.Context, q Question, view fsm.View, flip 
 	all := d.changes
 	undone = trial.WithLater(trial.Fewest(undone, func(some []*trial.Change) bool { return d.helps(trial.WithLater(some, all)) }), all)
 	causes := trial.Fewest(undone, d.helps)
-	first, last := causes[len(causes)-1].Revision, causes[0].Revision
+	first, last := causes[len(causes)-1], causes[0]
 	out = &Diagnosis{Finding: FindingBroken, Text: fmt.Sprintf("Without %s, the connection works.", revisionsText(causes))}
 	workedAtFlip := flip != nil && flip.Before == Allowed
 	switch {
-	case workedAtFlip && last >= flip.Revision && len(flip.Expired) == 0:
-	case d.workedAt(d.groupEnd(last), false):
+	case workedAtFlip && last.Revision >= flip.Revision && len(flip.Expired) == 0:
+	case d.workedAround(last, true):
 		out.Finding, out.Text = FindingFact, fmt.Sprintf("Undoing %s would help. But the connection still worked after that, so something later has broken it, "+
 			"which cannot be undone.", revisionsText(causes))
 		return out, d.err
-	case !workedAtFlip && !d.workedAt(d.groupStart(first)-1, true):
+	case !workedAtFlip && !d.workedAround(first, false):
 		out.Finding, out.Text = FindingNeverWorked, "The connection is not known to have worked before. "+out.Text
 	}
 	d.describe(out, causes, undone)

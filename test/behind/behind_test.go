@@ -144,8 +144,12 @@ func newWorld(t *testing.T) (*world, map[string]*testcluster.Machine) {
 		if nodes[name] = m; join == nil {
 			join = strings.Fields(w.varve(m, "token create"))[2:]
 		}
-		testwait.Until(t, "the voters", func(context.Context) error {
-			if s := w.status(m); s.Partial || len(s.Problems) > 0 || len(nodes) >= 3 && s.Voters != 3 {
+		testwait.Until(t, "the voters", func(ctx context.Context) error {
+			r, err := m.Client.Cluster.Status(ctx, connect.NewRequest(&varvev1.ClusterStatusRequest{}))
+			if err != nil {
+				return err // a node closes its connections when it gets a vote
+			}
+			if s := r.Msg; s.Partial || len(s.Problems) > 0 || len(nodes) >= 3 && s.Voters != 3 {
 				return fmt.Errorf("%v", s)
 			}
 			return nil

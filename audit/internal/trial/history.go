@@ -53,7 +53,7 @@ func (h *History) Add(r *log.Record) error {
 	}
 	was := h.view
 	h.view = h.state.View()
-	c := &Change{Revision: r.Revision, TimeNS: r.TimeNS}
+	c := &Change{Revision: r.Revision, TimeNS: r.TimeNS, Was: was, Is: h.view}
 	stream := string(log.PeekStream(r.Event))
 	switch kind, name, _ := strings.Cut(stream, "/"); {
 	case kind == "endpoint":
@@ -65,7 +65,9 @@ func (h *History) Add(r *log.Record) error {
 		many := objectsOf(r) != 1
 		for _, x := range undo.Changes(h.view, was) {
 			if h.matters(was, x.Object()) {
-				h.Changes = append(h.Changes, &Change{Revision: r.Revision, TimeNS: r.TimeNS, Objects: []undo.Change{x}, OfRestore: many})
+				one := *c
+				one.Objects, one.OfRestore = []undo.Change{x}, many
+				h.add(&one)
 			}
 		}
 	default:
@@ -75,9 +77,19 @@ func (h *History) Add(r *log.Record) error {
 		}
 	}
 	if c.Pod != nil || len(c.Objects) > 0 {
-		h.Changes = append(h.Changes, c)
+		h.add(c)
 	}
 	return nil
+}
+
+// keptViews limits the changes that keep their excerpts, since each one holds memory.
+const keptViews = 2000
+
+func (h *History) add(c *Change) {
+	if h.Changes = append(h.Changes, c); len(h.Changes) > keptViews {
+		old := h.Changes[len(h.Changes)-keptViews-1]
+		old.Was, old.Is = fsm.View{}, fsm.View{}
+	}
 }
 
 // matters is false for the EndpointSlices that Kubernetes writes: those are facts.
@@ -96,6 +108,7 @@ func (h *History) podChange(was fsm.View, ref fsm.EndpointRef) *PodChange {
 	if !exists {
 		return nil
 	}
+	rollout := h.last[ref.String()] == nil
 	after, before := h.meet(e)
 	if old, ok := was.Endpoint(ref); ok && old.Created == e.Created {
 		after, before = Traits(e), Traits(old)
@@ -103,7 +116,7 @@ func (h *History) podChange(was fsm.View, ref fsm.EndpointRef) *PodChange {
 	if before == nil || proto.Equal(after, before) {
 		return nil
 	}
-	return &PodChange{ref, after, before}
+	return &PodChange{ref, after, before, rollout}
 }
 
 // meet notes an endpoint. It returns its traits, and those of its predecessor; nil if it has none, or if its workload

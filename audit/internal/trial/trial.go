@@ -22,6 +22,8 @@ type Change struct {
 	Objects []undo.Change
 	// OfRestore says that the event is a restore or a revert of several objects. Each has a Change of its own.
 	OfRestore bool
+	// Was and Is are the excerpts before and after the event. Only the newest changes of a History have them.
+	Was, Is fsm.View
 	// Pod is set if the event has given a workload other labels, ports or another service account.
 	Pod *PodChange
 }
@@ -30,6 +32,8 @@ type Change struct {
 type PodChange struct {
 	Ref           fsm.EndpointRef
 	After, Before *eventpb.WorkloadSet
+	// Inherited says that later endpoints of the workload may have got After from this one: it has begun a rollout, or it is gone.
+	Inherited bool
 }
 
 // State is an excerpt in which changes can be undone.
@@ -74,11 +78,11 @@ func (s *State) Undo(c *Change) error {
 	return s.restore(objects)
 }
 
-// undoPod changes the endpoint, and those of its workload that came later.
+// undoPod changes the endpoint, and those that may have inherited the change.
 func (s *State) undoPod(view fsm.View, c *Change) error {
 	workload := flows.Workload(c.Pod.Ref.String())
 	for e := range view.EndpointsIn(c.Pod.Ref.Namespace) {
-		if e.Ref != c.Pod.Ref && (e.Created < c.Revision || flows.Workload(e.Ref.String()) != workload) {
+		if e.Ref != c.Pod.Ref && (!c.Pod.Inherited || e.Created < c.Revision || flows.Workload(e.Ref.String()) != workload) {
 			continue
 		}
 		now := Traits(e)
