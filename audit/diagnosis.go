@@ -3,6 +3,7 @@ package audit
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -41,10 +42,21 @@ type Diagnosis struct {
 	// Revert is the command that undoes the changes of objects, and Relabel has those that undo the changes of endpoints.
 	Revert  string
 	Relabel []string
+	// Names are those by which the client's workload has known the destination. They are set with Causes.
+	Names []string
 }
 
-// diagnose finds out why a connection is denied in a View. flip is the last one up to then; it may be nil.
+// diagnose finds out why a connection is denied in a View. flip is the last one up to then; it may be nil. A trial may
+// read further back than the rest of an answer, so a damaged or missing record ends only the trial.
 func (a *Auditor) diagnose(ctx context.Context, q Question, view fsm.View, flip *Flip) (*Diagnosis, error) {
+	out, err := a.try(ctx, q, view, flip)
+	if err != nil && ctx.Err() == nil {
+		return &Diagnosis{Finding: FindingUnknown, Text: fmt.Sprintf("It is not known whether an undoing helps: %v.", err)}, nil
+	}
+	return out, err
+}
+
+func (a *Auditor) try(ctx context.Context, q Question, view fsm.View, flip *Flip) (*Diagnosis, error) {
 	d, err := a.newDiagnoser(ctx, q, view, flip)
 	if err != nil {
 		return nil, err
@@ -74,6 +86,7 @@ func (a *Auditor) diagnose(ctx context.Context, q Question, view fsm.View, flip 
 
 // describe adds events and commands.
 func (d *diagnoser) describe(out *Diagnosis, causes, undone []*trial.Change) {
+	out.Names = slices.Sorted(maps.Keys(d.names))
 	needed := revisionsOf(causes)
 	for _, revision := range revisionsOf(undone) {
 		switch e := d.eventAt(revision); {

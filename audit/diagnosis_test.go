@@ -183,6 +183,32 @@ func TestAConnectionThatNeverWorked(t *testing.T) {
 	expectCauses(t, m, "stranger db-2 80", FindingUnknown)
 }
 
+// damaged cannot read the records up to a revision.
+type damaged struct {
+	*memory
+	until log.Revision
+}
+
+func (d damaged) Read(ctx context.Context, first, last log.Revision, fn func(log.Record) error) error {
+	if first <= d.until {
+		return log.ErrCorrupt
+	}
+	return d.memory.Read(ctx, first, last, fn)
+}
+
+func TestDamageEndsOnlyTheTrial(t *testing.T) {
+	m := shop(t)
+	m.apply(fromWeb("web", "80"))
+	m.must(m.relabel("default", "db-1", nil))
+	m.must(m.namespace("other", nil))
+	m.must(m.namespace("more", nil))
+	created := m.must(m.pod("one", "default", "stranger", 9, map[string]string{"app": "stranger"}))
+	d, err := (&Auditor{Past: damaged{m, created - 3}, span: 1}).diagnose(t.Context(), dialled(t, "stranger db-2 80"), m.state.View(), nil)
+	if err != nil || d.Finding != FindingUnknown || !strings.Contains(d.Text, log.ErrCorrupt.Error()) {
+		t.Errorf("got %+v, %v", d, err)
+	}
+}
+
 func TestACauseOutlivesATTL(t *testing.T) {
 	rules := func(name, more string) string {
 		return webEgress("egress: [{toFQDNs: [{matchName: " + name + "}]}, {toCIDR: [192.0.2.53/32], toPorts: [{ports: [{port: '53'}], " + anyName + "}]}]" + more)

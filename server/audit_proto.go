@@ -55,7 +55,14 @@ func whyProto(view fsm.View, w *audit.Why) *varvev1.WhyResponse {
 // addDiagnosis adds what undoing has shown. It replaces the command of the flip, which nobody has tried.
 func addDiagnosis(out *varvev1.WhyResponse, w *audit.Why) {
 	d := w.Diagnosis
-	out.Diagnosis = &varvev1.AuditDiagnosis{Finding: string(d.Finding), Text: d.Text, Causes: eventsProto(d.Causes), AlsoUndone: eventsProto(d.AlsoUndone), Commands: d.Relabel}
+	out.Diagnosis = &varvev1.AuditDiagnosis{
+		Finding:    string(d.Finding),
+		Text:       d.Text,
+		Causes:     eventsProto(d.Causes),
+		AlsoUndone: eventsProto(d.AlsoUndone),
+		Commands:   d.Relabel,
+		Names:      d.Names,
+	}
 	if d.Revert != "" {
 		out.Diagnosis.Commands = append([]string{d.Revert}, d.Relabel...)
 	}

@@ -167,6 +167,12 @@ func TestRepairedLine(t *testing.T) {
 	says("Since", 4, "when carol changed policy team-00/carol")
 	b.waits(bothBlamed, "to blame both changes")
 
+	open("ok +anna +carol new gone drop:1") // two breaks, and another pod
+	says("Since", 1, "when anna changed policy team-00/anna")
+	b.clicks(".card", "team-00/db")
+	b.sees("varve log revert 4 5")
+	b.sees("The trigger, but not the cause")
+
 	open("+anna drop -anna ok +carol drop") // it was refused before it first worked
 	says("Since", 4, "when carol changed policy team-00/carol")
 	b.waits(`!!document.querySelector(".line.broken")`, "to draw the broken line") // the map may come after the text

@@ -207,6 +207,7 @@ export interface Diagnosis {
   causes: LogEvent[];
   alsoUndone: LogEvent[];
   commands: string[];
+  names: string[]; // by which the client's workload has known the destination
 }
 
 /** Flip is a change of an Answer. */
@@ -497,7 +498,14 @@ function flip(f: Json): Flip {
 }
 
 function diagnosis(d: Json): Diagnosis {
-  return { finding: d.finding ?? "", text: d.text ?? "", causes: list(d.causes).map(logEvent), alsoUndone: list(d.alsoUndone).map(logEvent), commands: d.commands ?? [] };
+  return {
+    finding: d.finding ?? "",
+    text: d.text ?? "",
+    causes: list(d.causes).map(logEvent),
+    alsoUndone: list(d.alsoUndone).map(logEvent),
+    commands: d.commands ?? [],
+    names: d.names ?? [],
+  };
 }
 
 function answer(why: Json): Answer {

@@ -57,6 +57,9 @@ export const refuser = (w: Way) => `${w.refusedBy} ${w.refusedBy === "egress" ? 
 const mayBeBroken = (w: Way) => w.refused > 0 && (w.worked > 0 || w.allowed > 0 || w.to.startsWith("service ") || w.to === outsideServers || (!w.refusal && !w.reason.startsWith("policy")));
 const ofService = new Set(["no-service", "no-port", "no-backend", "no-local-backend", "source-range", "not-announced"]);
 
+/** usedName is true if the client has looked up the destination. The record has its earlier connections under that name, on another line. */
+const usedName = (e: Explanation) => e.diagnosis?.finding === "broken" && e.diagnosis.names.length > 0;
+
 /** newestFirst gives the same order at each update, so that the same lines are asked about. */
 const newestFirst = (a: Way | Break, b: Way | Break) => b.since - a.since || (keyOf(a) < keyOf(b) ? -1 : 1);
 
@@ -121,7 +124,7 @@ export function startAsking(): void {
       const e = explanationOf(w);
       const correct = (better: Partial<Way>) => found.set(w, { ...found.get(w), ...better });
       if (e?.ended) correct({ over: true });
-      if (!w.worked && causeOf(w).is === "event" && (w.allowed > 0 || ofService.has(e!.reason))) correct({ worked: w.since });
+      if (!w.worked && causeOf(w).is === "event" && (w.allowed > 0 || ofService.has(e!.reason) || usedName(e!))) correct({ worked: w.since });
       // A packet of an open connection is dropped where it is seen first, whichever side's policy has changed.
       const sides = e?.reason === "policy" ? e.sides.filter((s) => !s.allowed).map((s) => s.direction as Way["refusedBy"]) : [];
       if (sides[0] && !sides.includes(w.refusedBy)) correct({ refusedBy: sides[0] });

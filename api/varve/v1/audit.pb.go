@@ -2272,7 +2272,9 @@ type AuditDiagnosis struct {
 	// Other changes of the same objects, which the commands undo too.
 	AlsoUndone []*AuditEvent `protobuf:"bytes,4,rep,name=also_undone,json=alsoUndone,proto3" json:"also_undone,omitempty"`
 	// The commands that repair the connection. They are for the moment of the question.
-	Commands      []string `protobuf:"bytes,5,rep,name=commands,proto3" json:"commands,omitempty"`
+	Commands []string `protobuf:"bytes,5,rep,name=commands,proto3" json:"commands,omitempty"`
+	// The DNS names by which the client's workload has known the destination. The trial takes it to look them up again.
+	Names         []string `protobuf:"bytes,6,rep,name=names,proto3" json:"names,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2338,6 +2340,13 @@ func (x *AuditDiagnosis) GetAlsoUndone() []*AuditEvent {
 func (x *AuditDiagnosis) GetCommands() []string {
 	if x != nil {
 		return x.Commands
+	}
+	return nil
+}
+
+func (x *AuditDiagnosis) GetNames() []string {
+	if x != nil {
+		return x.Names
 	}
 	return nil
 }
@@ -3516,14 +3525,15 @@ const file_api_varve_v1_audit_proto_rawDesc = "" +
 	"\x06caveat\x18\x11 \x01(\tR\x06caveat\x122\n" +
 	"\aservice\x18\x12 \x01(\v2\x18.varve.v1.VerdictServiceR\aservice\x12)\n" +
 	"\x04name\x18\x13 \x01(\v2\x15.varve.v1.NameVerdictR\x04name\x126\n" +
-	"\tdiagnosis\x18\x14 \x01(\v2\x18.varve.v1.AuditDiagnosisR\tdiagnosis\"\xbf\x01\n" +
+	"\tdiagnosis\x18\x14 \x01(\v2\x18.varve.v1.AuditDiagnosisR\tdiagnosis\"\xd5\x01\n" +
 	"\x0eAuditDiagnosis\x12\x18\n" +
 	"\afinding\x18\x01 \x01(\tR\afinding\x12\x12\n" +
 	"\x04text\x18\x02 \x01(\tR\x04text\x12,\n" +
 	"\x06causes\x18\x03 \x03(\v2\x14.varve.v1.AuditEventR\x06causes\x125\n" +
 	"\valso_undone\x18\x04 \x03(\v2\x14.varve.v1.AuditEventR\n" +
 	"alsoUndone\x12\x1a\n" +
-	"\bcommands\x18\x05 \x03(\tR\bcommands\"T\n" +
+	"\bcommands\x18\x05 \x03(\tR\bcommands\x12\x14\n" +
+	"\x05names\x18\x06 \x03(\tR\x05names\"T\n" +
 	"\fKnownCluster\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12\x14\n" +
