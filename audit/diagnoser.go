@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/varve-net/varve/audit/internal/trial"
 	"github.com/varve-net/varve/flows"
@@ -35,10 +36,16 @@ type diagnoser struct {
 	whole fsm.View
 	now   fsm.View // an excerpt of whole
 
+	// toService says that only a service can answer at the destination.
+	toService bool
+
 	changes []*trial.Change // the newest first
 	seen    map[string]log.Revision
 	names   lookedUp
-	err     error
+	// searched is as in nameFinder, and readFrom the revision after which all records were read.
+	searched string
+	readFrom log.Revision
+	err      error
 }
 
 func (a *Auditor) newDiagnoser(ctx context.Context, q Question, view fsm.View, flip *Flip) (*diagnoser, error) {
@@ -57,12 +64,27 @@ func (a *Auditor) newDiagnoser(ctx context.Context, q Question, view fsm.View, f
 		}
 	}
 	now := keep.excerpt(view).View() // only the history needs the other pods of the workloads
+	for p := range now.Policies() {
+		p.Policy.RefersTo(func(peer *policy.Peer) bool {
+			if peer.Service != nil {
+				keep.named = append(keep.named, peer.Service)
+			}
+			return false
+		})
+	}
 	keep.workloads = map[string]bool{}
 	for _, ref := range keep.endpoints {
 		keep.workloads[flows.Workload(ref.String())] = true
 	}
 	q.TimeNS = q.time(view)
-	return &diagnoser{Auditor: a, ctx: ctx, q: q, flip: flip, keep: keep, whole: view, now: now, seen: map[string]log.Revision{}, names: lookedUp{}}, nil
+	d := &diagnoser{Auditor: a, ctx: ctx, q: q, flip: flip, keep: keep, whole: view, now: now, seen: map[string]log.Revision{}, names: lookedUp{}}
+	answer, err := d.ask(now)(q)
+	if err == nil && answer.Service != nil {
+		addr, _ := addrOf(q.To)
+		x, exists := now.Service(answer.Service.Ref)
+		d.toService = !exists || !slices.Contains(x.ExternalIPs, addr)
+	}
+	return d, err
 }
 
 // walk undoes changes, the newest first, until the connection works. It returns these changes, or else the diagnosis.
@@ -108,12 +130,18 @@ func (d *diagnoser) walk() ([]*trial.Change, *Diagnosis) {
 	if oldest > 0 && !d.workedAfter(at) {
 		return d.tryAlone(FindingUnknown, "No undoing of a change since revision %d helps. The log has deleted earlier ones.", oldest+1)
 	}
-	return d.tryAlone(FindingNoUndoing, "No undoing helps.")
+	return d.tryAlone(FindingNoUndoing, "No revert helps, nor other labels.")
 }
 
 func (d *diagnoser) nothingToUndo() *Diagnosis {
 	if a, err := d.ask(d.now)(d.q); err == nil && (a.Service != nil || len(d.names) == 0 && a.Name == nil) {
 		return &Diagnosis{Finding: FindingNoUndoing, Text: "Nothing needs undoing. The backends or the owner of the address have not followed the last change."}
+	}
+	q := d.q
+	q.To = d.searched
+	if a, err := d.ask(d.now)(q); d.searched != "" && len(d.names) == 0 && (err != nil || refuses(a)) {
+		return &Diagnosis{Finding: FindingNoUndoing, Text: fmt.Sprintf("The client's next query does not help. Its DNS server has answered for %s, with a search domain, "+
+			"as the plugin autopath of CoreDNS does. Allow that name too.", strings.TrimSuffix(d.searched, "."))}
 	}
 	return &Diagnosis{Finding: FindingNotLookedUp, Text: "Nothing needs undoing. The client's next DNS query opens the address."}
 }
@@ -152,7 +180,7 @@ func (d *diagnoser) read(after, until log.Revision) {
 		return
 	}
 	excerpt := d.keep.excerpt(view)
-	names := newNameFinder(d.q, d.now, excerpt.View())
+	names := newNameFinder(d.q, d.now, excerpt.View(), nil)
 	h := trial.NewHistory(excerpt, d.keep.hasObject)
 	if after < until {
 		d.err = d.Past.Read(d.ctx, after+1, until, func(r log.Record) error {
@@ -168,14 +196,14 @@ func (d *diagnoser) read(after, until log.Revision) {
 	for _, c := range h.Changes {
 		if c.Pod != nil {
 			_, lives := d.whole.Endpoint(c.Pod.Ref)
-			c.Pod.Inherited = c.Pod.Inherited || !lives
+			c.Pod.Inherited = c.Pod.Inherited || !lives && !trial.Numbered(c.Pod.Ref)
 		}
 	}
 	slices.Reverse(h.Changes)
 	d.changes = append(d.changes, h.Changes...)
 	maps.Copy(d.seen, h.Seen)
 	maps.Copy(names.found, d.names) // later responses count
-	d.names = names.found
+	d.names, d.searched, d.readFrom = names.found, cmp.Or(d.searched, names.searched), after
 }
 
 // undo returns the state without some changes; nil if the log would refuse it.
@@ -200,7 +228,12 @@ func (d *diagnoser) works(state *trial.State, q Question, keep *recordFilter) bo
 	if d.err = cmp.Or(d.err, d.ctx.Err()); err != nil || d.err != nil {
 		return false
 	}
-	works, err := d.names.works(q, d.ask(view))
+	ask := d.ask(view)
+	works, err := d.names.works(q, ask)
+	if works && d.toService { // without the service, policy allows its address, but nobody has that
+		a, _ := ask(q)
+		works = a != nil && a.Service != nil
+	}
 	d.err = err
 	return works
 }
@@ -209,94 +242,6 @@ func (d *diagnoser) ask(view fsm.View) asker {
 	verdicts := verdict.NewCache(d.Options)
 	verdicts.Follow(view)
 	return d.askerOf(d.ctx, view, verdicts, 0)
-}
-
-// workedAround reports whether the connection worked for good before or after the group of a change, between the pods
-// that the workloads had then. A workload that had none before the change counts as working, if it had an earlier one.
-func (d *diagnoser) workedAround(c *trial.Change, after bool) bool {
-	at := d.groupStart(c.Revision) - 1
-	if after {
-		at = d.groupEnd(c.Revision)
-	}
-	var excerpt fsm.View
-	for _, x := range d.changes {
-		if after && x.Revision <= at {
-			excerpt = x.Is
-			break
-		}
-		if !after && x.Revision > at {
-			excerpt = x.Was
-		}
-	}
-	// An excerpt lacks pods of other names, and earlier owners of an address.
-	if q, missing := d.predecessors(excerpt); excerpt.Revision() != 0 && missing == "" && d.byName() {
-		return d.works(trial.New(excerpt), q, d.keep)
-	}
-	view, err := d.Past.View(d.ctx, at)
-	if d.err = cmp.Or(d.err, err); d.err != nil {
-		return false
-	}
-	q, missing := d.predecessors(view)
-	if missing != "" {
-		return !after && d.ranBefore(missing, at)
-	}
-	keep, err := d.filterFor(d.ctx, q, view, at)
-	if d.err = err; err != nil {
-		return false
-	}
-	for ref := range d.keep.services {
-		keep.addService(ref)
-	}
-	return d.works(trial.New(keep.excerpt(view).View()), q, keep)
-}
-
-// byName reports whether the question gives no endpoint by its address.
-func (d *diagnoser) byName() bool {
-	return !slices.ContainsFunc([]string{d.q.From, d.q.To}, func(party string) bool {
-		addr, ok := addrOf(party)
-		return ok && len(d.now.ServicesWithAddress(addr)) == 0
-	})
-}
-
-// predecessors returns the question for the pods of an earlier View, or else a workload that has none there.
-func (d *diagnoser) predecessors(view fsm.View) (q Question, missing string) {
-	q = d.q
-	q.TimeNS = view.TimeNS()
-	for _, party := range []*string{&q.From, &q.To} {
-		ref, _ := podOf(*party)
-		if e, exists := d.now.Endpoint(ref); exists {
-			if *party = predecessor(view, e); *party == "" {
-				return q, flows.Workload(ref.String())
-			}
-		}
-	}
-	return q, ""
-}
-
-// ranBefore reports whether a workload had an endpoint not long before a revision.
-func (d *diagnoser) ranBefore(workload string, at log.Revision) bool {
-	if first, seen := d.seen[workload]; !seen || first > at {
-		d.read(d.Past.Near(at-min(at, d.firstSpan()*spanGrowth)), at)
-	}
-	first, seen := d.seen[workload]
-	return seen && first <= at
-}
-
-// predecessor returns the endpoint of a View with the name, else the workload, else the labels of a later one; "" if
-// there is none.
-func predecessor(view fsm.View, e *fsm.Endpoint) (found string) {
-	if _, ok := view.Endpoint(e.Ref); ok {
-		return e.Ref.String()
-	}
-	for old := range view.EndpointsIn(e.Ref.Namespace) {
-		if flows.Workload(old.Ref.String()) == flows.Workload(e.Ref.String()) {
-			return old.Ref.String()
-		}
-		if len(e.Labels) > 0 && maps.Equal(old.Labels, e.Labels) {
-			found = old.Ref.String()
-		}
-	}
-	return found
 }
 
 func (d *diagnoser) eventAt(revision log.Revision) Event {

@@ -71,14 +71,20 @@ func (a *Auditor) try(ctx context.Context, q Question, view fsm.View, flip *Flip
 	first, last := causes[len(causes)-1], causes[0]
 	out = &Diagnosis{Finding: FindingBroken, Text: fmt.Sprintf("Without %s, the connection works.", revisionsText(causes))}
 	workedAtFlip := flip != nil && flip.Before == Allowed
-	switch {
+	switch moved := d.addressMoved(last); {
+	case moved != 0:
+		out.Finding, out.Text = FindingFact, fmt.Sprintf("At revision %d, DNS has given the client another address, which policy denies. The earlier one is allowed.", moved)
+		return out, d.err
 	case workedAtFlip && last.Revision >= flip.Revision && len(flip.Expired) == 0:
+	case workedAtFlip && d.reactsTo(last):
+		out.Text += " That assumes that the nodes then report what they did before."
 	case d.workedAround(last, true):
 		out.Finding, out.Text = FindingFact, fmt.Sprintf("Undoing %s would help. But the connection still worked after that, so something later has broken it, "+
 			"which cannot be undone.", revisionsText(causes))
 		return out, d.err
 	case !workedAtFlip && !d.workedAround(first, false):
-		out.Finding, out.Text = FindingNeverWorked, "The connection is not known to have worked before. "+out.Text
+		out.Finding, out.Text = FindingNeverWorked, "The connection is not known to have worked before. "+out.Text+
+			" But an undoing may open more than a new rule would."
 	}
 	d.describe(out, causes, undone)
 	return out, d.err
@@ -104,10 +110,9 @@ func (d *diagnoser) describe(out *Diagnosis, causes, undone []*trial.Change) {
 	if state == nil {
 		return
 	}
-	var others []string
-	if out.Relabel, others = state.LabelCommands(); len(others) > 0 {
-		out.Text += fmt.Sprintf(" %s must get its earlier ports and service account; no command of varve does that.", strings.Join(others, ", "))
-	}
+	var notes []string
+	out.Relabel, notes = state.EndpointCommands()
+	out.Text = strings.Join(append([]string{out.Text}, notes...), " ")
 	if _, supposed, _ := state.Settled(d.keep.services, d.keep.endpoints); supposed {
 		out.Text += " That assumes that the pods which Kubernetes then selects are ready."
 	}

@@ -295,6 +295,112 @@ func TestEndpointSlicesAreFacts(t *testing.T) {
 	expectCauses(t, m, question, FindingBroken, label)
 }
 
+func TestMembersOfAStatefulSetKeepTheirRoles(t *testing.T) {
+	role := func(name string) map[string]string { return map[string]string{"app": "pg", "role": name} }
+	m := shop(t)
+	m.must(m.pod("one", "default", "pg-0", 10, role("primary")))
+	m.must(m.pod("one", "default", "pg-1", 11, role("replica")))
+	m.serve(dbService("clusterIP: 10.96.0.50, selector: {role: primary}, ports: [{port: 80}]"))
+	allow := func(name string) string {
+		return strings.Replace(dbIngress("ingress: [{fromEndpoints: [{matchLabels: {role: "+name+"}}]}]"), "name: db", "name: "+name, 1)
+	}
+	first := m.apply(allow("primary"))
+	m.must(m.pod("one", "default", "pg-9", 19, role("stranger")))
+	expectCauses(t, m, "pg-9 db-2 80", FindingNeverWorked, first)
+
+	m.apply(allow("replica"))
+	deleted := m.must(m.delete(policy.Ref{Kind: policy.KindCiliumNetworkPolicy, Namespace: "default", Name: "replica"}))
+	m.must(m.pod("one", "default", "pg-2", 12, role("replica")))
+	expectRepair(t, m, "pg-2 db-2 80", deleted)
+
+	gone := m.must(m.remove("default", "pg-0"))
+	if why := expectCauses(t, m, "web 10.96.0.50 80", FindingNoUndoing); why.FlipEvent.Revision != gone {
+		t.Errorf("the flip blames %+v, want revision %d", why.FlipEvent, gone)
+	}
+}
+
+func TestARollingUpdateIsACause(t *testing.T) {
+	m := shop(t)
+	m.must(m.pod("one", "default", "api-7d9f8b6c5d-x2x4z", 10, map[string]string{"app": "api"}))
+	m.serve(dbService("clusterIP: 10.96.0.50, selector: {app: api}, ports: [{port: 80}]"))
+	rollout := m.must(m.pod("one", "default", "api-5c6d7f8b9c-k2k4z", 11, map[string]string{"app": "new"}))
+	m.must(m.remove("default", "api-7d9f8b6c5d-x2x4z"))
+	if d := expectRepair(t, m, "web 10.96.0.50 80", rollout).Diagnosis; !strings.Contains(d.Text, "on node one") {
+		t.Errorf("the text does not name the node: %s", d.Text)
+	}
+}
+
+const toDNS = "{toCIDR: [192.0.2.53/32], toPorts: [{ports: [{port: '53'}], " + anyName + "}]}"
+
+func TestANewAddressIsAFact(t *testing.T) {
+	m := shop(t)
+	m.apply(webEgress("egress: [{toCIDR: [203.0.113.1/32]}, " + toDNS + "]"))
+	m.must(m.observe("default", "web", "a.example.com.", m.now+100e9, "203.0.113.1"))
+	m.must(m.forget("default", "web", "a.example.com.", "203.0.113.1"))
+	moved := m.must(m.observe("default", "web", "a.example.com.", m.now+100e9, "203.0.113.2"))
+	for _, q := range []string{"web a.example.com 443", "web 203.0.113.2 443"} {
+		if d := expectCauses(t, m, q, FindingFact).Diagnosis; !strings.Contains(d.Text, fmt.Sprint("At revision ", moved)) {
+			t.Errorf("%s: %s", q, d.Text)
+		}
+	}
+}
+
+func TestTheEndOfATTLAllowsNothing(t *testing.T) {
+	const rules = "egress: [{toEntities: [world]}, " + toDNS + "]"
+	m := shop(t)
+	m.apply(webEgress(rules))
+	m.must(m.observe("default", "web", "a.example.com.", m.now+100e9, "203.0.113.1"))
+	denied := m.apply(webEgress(rules + ", egressDeny: [{toCIDR: [203.0.113.0/24]}]"))
+	m.must(m.forget("default", "web", "a.example.com.", "203.0.113.1"))
+	expectCauses(t, m, "web a.example.com 443", FindingBroken, denied)
+}
+
+func TestAResponseForASearchDomain(t *testing.T) {
+	m := shop(t)
+	m.apply(webEgress("egress: [{toFQDNs: [{matchName: a.example.com}]}, " + toDNS + "]"))
+	m.must(m.observe("default", "web", "a.example.com.", m.now+100e9, "203.0.113.1"))
+	m.must(m.forget("default", "web", "a.example.com.", "203.0.113.1"))
+	web, _ := m.state.View().Endpoint(fsm.EndpointRef{Namespace: "default", Name: "web"})
+	m.must(m.fact("one", &eventpb.Event{Payload: &eventpb.Event_DnsObserved{DnsObserved: &eventpb.DnsObserved{
+		Node: "one", Ref: &eventpb.EndpointRef{Namespace: "default", Name: "web"}, Incarnation: web.Incarnation,
+		Name: "a.example.com.default.svc.cluster.local.", Chain: []string{"a.example.com."},
+		Addresses: []*eventpb.DnsAddress{{Address: []byte{203, 0, 113, 1}, ExpiresUnixNs: m.now + 100e9}},
+	}}}))
+	if d := expectCauses(t, m, "web a.example.com 443", FindingNoUndoing).Diagnosis; !strings.Contains(d.Text, "a.example.com.default.svc.cluster.local") {
+		t.Errorf("the text lacks the name: %s", d.Text)
+	}
+}
+
+func TestAServiceInARuleIsACause(t *testing.T) {
+	m := shop(t)
+	m.serve(dbService("clusterIP: 10.96.0.50, " + dbBackends))
+	m.apply(webEgress("egress: [{toServices: [{k8sService: {serviceName: db, namespace: default}}]}]"))
+	expectRepair(t, m, "web db-1 80", m.serve(dbService("clusterIP: 10.96.0.50, selector: {far: 'yes'}, ports: [{port: 80}]")))
+}
+
+func TestAWrongHealthCheckIsACause(t *testing.T) {
+	checked := func(port string) string {
+		return "{apiVersion: v1, kind: Service, metadata: {name: db, annotations: {service.varve.net/health-check: 'http:" + port + "/'}}, " +
+			"spec: {clusterIP: 10.96.0.50, selector: {far: 'yes'}, ports: [{port: 80}]}}"
+	}
+	m := shop(t)
+	m.serve(checked("9090"))
+	wrong := m.serve(checked("9091"))
+	m.must(m.append(eventpb.Role_ROLE_NODE, "two", &eventpb.Event{Payload: &eventpb.Event_BackendsChecked{BackendsChecked: &eventpb.BackendsChecked{
+		Node: "two", Service: &eventpb.ServiceRef{Namespace: "default", Name: "db"}, Failed: addressList([]string{"10.0.0.7"}),
+	}}}))
+	expectCauses(t, m, "web 10.96.0.50 80", FindingBroken, wrong)
+}
+
+func TestTheAddressOfAPodIsNoOtherDNSServer(t *testing.T) {
+	m := shop(t)
+	m.joinWithRange()
+	m.must(m.pod("three", "kube-system", "dns", 140, map[string]string{"app": "dns"}))
+	m.serve("{apiVersion: v1, kind: Service, metadata: {name: kube-dns, namespace: kube-system}, spec: {clusterIP: 10.96.0.53, selector: {app: dns}, ports: [{port: 53, protocol: UDP}]}}")
+	m.apply(webEgress("egress: [{toEntities: [world]}, {toCIDR: [10.0.0.140/32], toPorts: [{ports: [{port: '53'}]}]}]"))
+	expectAnswer(t, m, dialled(t, "web a.example.com 443"), verdict.ResultDNSRefused, "")
+}
+
 // In random histories, the commands repair the connection, by a second reading of the log.
 func TestCommandsRepair(t *testing.T) {
 	t.Parallel()

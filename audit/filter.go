@@ -36,6 +36,8 @@ type recordFilter struct {
 	names []string
 	// workloads, if not nil, are those of the endpoints. All their endpoints matter.
 	workloads map[string]bool
+	// named are the services that policies have as peers. Only hasObject looks at them.
+	named []*policy.Services
 	// noRules says that policies and backends do not matter.
 	noRules bool
 }
@@ -107,7 +109,10 @@ func (f *recordFilter) matches(r *log.Record) bool {
 // hasObject reports whether the object of a stream may change the answer.
 func (f *recordFilter) hasObject(stream string) bool {
 	if name, ok := strings.CutPrefix(stream, "service/"); ok {
-		return f.services[fsm.ServiceRef(fsm.ParseEndpointRef(name))]
+		ref := fsm.ServiceRef(fsm.ParseEndpointRef(name))
+		return f.services[ref] || slices.ContainsFunc(f.named, func(s *policy.Services) bool {
+			return (s.Namespace == "" || s.Namespace == ref.Namespace) && (s.Labels != nil || s.Name == ref.Name)
+		})
 	}
 	return f.matchesStream([]byte(stream))
 }

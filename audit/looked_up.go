@@ -82,15 +82,19 @@ func ignoreAbsent(err error) error {
 
 // nameFinder finds in DNS responses what the client's workload has learned about the destination.
 type nameFinder struct {
-	found    lookedUp
+	found lookedUp
+	// searched is the destination's name with a search domain, if the last response for it was one for that name.
+	searched string
+	// each, if not nil, gets each response.
+	each     func(log.Revision, lookedUp)
 	workload string
 	to       verdict.Party
 	term     []byte // each such response has it; nil: no name matters
 }
 
 // newNameFinder begins with what the endpoints of an earlier View knew.
-func newNameFinder(q Question, now, earlier fsm.View) *nameFinder {
-	f := &nameFinder{found: lookedUp{}}
+func newNameFinder(q Question, now, earlier fsm.View, each func(log.Revision, lookedUp)) *nameFinder {
+	f := &nameFinder{found: lookedUp{}, each: each}
 	from, err := verdict.ParseParty(now, q.From)
 	if f.to, _ = verdict.ParseParty(now, q.To); err != nil || from.Endpoint == nil || f.to.Endpoint != nil {
 		return f
@@ -102,28 +106,83 @@ func newNameFinder(q Question, now, earlier fsm.View) *nameFinder {
 	var all []opening
 	for n := range earlier.Names() {
 		for _, a := range n.Addresses {
-			all = append(all, opening{n.Endpoint.String(), verdict.LearnedAddress{Name: n.Name, Addr: a.Addr}})
+			all = append(all, opening{n.Endpoint.String(), verdict.LearnedAddress{Name: n.Name, Addr: a.Addr, Chain: n.Chain}})
 		}
 	}
-	f.note(all)
+	f.note(earlier.Revision(), all)
 	return f
 }
 
 func (f *nameFinder) add(r *log.Record) error {
-	if f.term == nil || r.Outcome != log.OutcomeApplied || !bytes.Contains(r.Event, f.term) {
+	if f.term == nil || r.Outcome != log.OutcomeApplied || !bytes.HasPrefix(log.PeekStream(r.Event), []byte(dnsStreams)) || !bytes.Contains(r.Event, f.term) {
 		return nil
 	}
 	e, err := log.Unmarshal(r.Event)
-	f.note(openings(e, r.Revision))
+	f.note(r.Revision, openings(e, r.Revision))
 	return err
 }
 
-func (f *nameFinder) note(all []opening) {
+func (f *nameFinder) note(at log.Revision, all []opening) {
 	newer := lookedUp{}
 	for _, o := range all {
-		if a := o.learned; (a.Name == f.to.Name || a.Addr == f.to.Addr) && flows.Workload(o.endpoint) == f.workload {
+		a := o.learned
+		if flows.Workload(o.endpoint) != f.workload {
+			continue
+		}
+		if a.Name == f.to.Name || a.Addr == f.to.Addr {
 			newer[a.Name] = append(newer[a.Name], a.Addr)
 		}
+		if a.Name == f.to.Name {
+			f.searched = ""
+		}
+		for _, name := range a.Chain {
+			if len(a.Name) > len(name) && strings.HasPrefix(a.Name, name) {
+				if delete(f.found, name); name == f.to.Name {
+					f.searched = a.Name
+				}
+			}
+		}
 	}
-	maps.Copy(f.found, newer)
+	if maps.Copy(f.found, newer); f.each != nil && len(newer) > 0 {
+		f.each(at, newer)
+	}
+}
+
+// findNames reads the responses after one revision and up to that of a View.
+func (a *Auditor) findNames(ctx context.Context, q Question, after log.Revision, now fsm.View, each func(log.Revision, lookedUp)) (lookedUp, error) {
+	earlier, err := a.Past.View(ctx, after)
+	if err != nil {
+		return nil, err
+	}
+	f := newNameFinder(q, now, earlier, each)
+	if after < now.Revision() && f.term != nil {
+		err = a.Past.Read(ctx, after+1, now.Revision(), func(r log.Record) error { return f.add(&r) })
+	}
+	return f.found, err
+}
+
+// lastKnown returns the addresses that the client last got for a name, if none is valid now and policy denies one of them.
+// Otherwise the answer would turn to "allowed" at the end of each TTL.
+func (a *Auditor) lastKnown(ctx context.Context, q Question, view fsm.View, answer *verdict.Answer, flip *Flip) (out []verdict.LearnedAddress, err error) {
+	if q.supposed != nil || answer.Name == nil || answer.Service != nil || answer.Name.Judged.IsValid() || refuses(answer) {
+		return nil, nil
+	}
+	after := view.Revision() - min(view.Revision(), a.firstSpan())
+	if flip != nil && flip.Before != Absent {
+		after = min(after, max(flip.Revision, 1)-1)
+	}
+	found, err := a.findNames(ctx, q, max(after, a.Past.Oldest()), view, nil)
+	if err != nil {
+		return nil, err
+	}
+	for _, addr := range found[answer.Name.Asked] {
+		out = append(out, verdict.LearnedAddress{Name: answer.Name.Asked, Addr: addr, ExpiresNS: fsm.UntilClosed})
+	}
+	if q.supposed = &out; out == nil {
+		return nil, nil
+	}
+	if again, err := a.Answer(ctx, q, view.Revision()); err != nil || again.Allowed() {
+		return nil, err
+	}
+	return out, nil
 }

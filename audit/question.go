@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"slices"
 	"strings"
 
 	"github.com/varve-net/varve/fsm"
@@ -35,6 +36,8 @@ type Question struct {
 	TunnelPort uint16
 	// IPVersion is as in [verdict.Question].
 	IPVersion uint8
+
+	supposed *[]verdict.LearnedAddress // addresses that count as learned at every revision; a pointer keeps Question comparable
 }
 
 // Port is a port of the destination.
@@ -120,6 +123,9 @@ func (q Question) resolve(view fsm.View) (verdict.Question, error) {
 	out.Protocol, out.Port = q.Port.Protocol, q.Port.Number
 	out.Request, out.ServerName, out.DNSName = q.Request, q.ServerName, q.DNSName
 	out.TunnelPort, out.IPVersion = q.TunnelPort, q.IPVersion
+	if q.supposed != nil {
+		out.ExtraLearned = slices.Clip(*q.supposed)
+	}
 	if q.Port.Name == "" {
 		return out, nil
 	}

@@ -166,7 +166,7 @@ func TestAFailedHealthCheckIsBlamedOnWhatStopsItsProbes(t *testing.T) {
 	for name, change := range map[string]func(*memory) log.Revision{
 		"a policy":    func(m *memory) log.Revision { m.serve(checked); return m.apply(dbIngress(blocked)) },
 		"a new check": func(m *memory) log.Revision { m.apply(dbIngress(blocked)); return m.serve(checked) },
-		"the backend": func(m *memory) log.Revision { m.serve(checked); m.apply(dbIngress(open)); return 0 },
+		"the backend": func(m *memory) log.Revision { m.serve(checked); m.apply(dbIngress(open)); m.now += 600e9; return 0 },
 	} {
 		t.Run(name, func(t *testing.T) {
 			m := shop(t)

@@ -82,6 +82,15 @@ func (a *Auditor) Why(ctx context.Context, q Question, at log.Revision) (*Why, e
 	if err != nil {
 		return nil, err
 	}
+	if known, err := a.lastKnown(ctx, q, view, answer, flip); err != nil {
+		return nil, err
+	} else if known != nil {
+		q.supposed = &known
+		return a.Why(ctx, q, at)
+	}
+	if q.supposed != nil {
+		answer.Caveat = strings.TrimSpace(answer.Caveat + " The client has no valid address of the name. This is the answer for those that it last got.")
+	}
 	out := &Why{Question: q, Revision: at, TimeNS: view.TimeNS(), AskedNS: q.time(view), Outcome: outcomeOf(answer), Answer: answer, Flip: flip, HeldFrom: a.Past.Oldest()}
 	chain.follow(answer)
 	if out.Outcome == Denied {
@@ -99,6 +108,9 @@ func (a *Auditor) Why(ctx context.Context, q Question, at log.Revision) (*Why, e
 		out.FlipEvent.Roles, out.HeldFrom = []string{fmt.Sprintf("changes it from %s to %s", flip.Before, flip.After)}, flip.Revision
 		if flip.Blamed != 0 {
 			out.FlipEvent.Roles = []string{"breaks it"}
+			if slices.ContainsFunc(out.Diagnosis.Causes, func(e Event) bool { return e.Revision == flip.Revision }) {
+				out.Trigger = nil
+			}
 		}
 	}
 	if out.Events, err = a.events(ctx, chain.causes); err != nil {

@@ -73,15 +73,19 @@ func addDiagnosis(out *varvev1.WhyResponse, w *audit.Why) {
 	if f.Revert = ""; d.Finding == audit.FindingBroken {
 		f.Revert = d.Revert
 	}
-	// The flip of a new pod, or one between two denials, is not the one that has begun the outage.
-	if w.Flip.Blamed != 0 && w.Flip.Before != audit.Allowed {
+	if beganEarlier(w) {
 		f.Revision, f.TimeUnixNs, f.Before, f.ReasonBefore = f.Event.Revision, beganNS(w), audit.Allowed.String(), audit.Allowed.String()
 	}
 }
 
+// beganEarlier reports whether the flip is that of a new pod, or one between two denials, in an outage with a known cause.
+func beganEarlier(w *audit.Why) bool {
+	return w.Diagnosis != nil && w.Diagnosis.Finding == audit.FindingBroken && w.Flip.Before != audit.Allowed
+}
+
 // beganNS returns when the outage of an answer began. The answer must have a flip.
 func beganNS(w *audit.Why) int64 {
-	if w.Flip.Blamed != 0 && w.Flip.Before != audit.Allowed {
+	if beganEarlier(w) {
 		return w.FlipEvent.TimeNS
 	}
 	return w.Flip.TimeNS

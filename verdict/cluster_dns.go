@@ -3,6 +3,7 @@ package verdict
 import (
 	"errors"
 	"fmt"
+	"net/netip"
 	"slices"
 	"strings"
 
@@ -88,11 +89,11 @@ func (r resolver) clusterDNS(q Question, a *Answer) (*lookup, error) {
 }
 
 // asksOtherServer reports whether a client's rules for the port of DNS name only single machines. The address of a
-// service is no machine, and a public one does not know the names of the cluster.
+// service or of a container is no machine, and a public one does not know the names of the cluster.
 func (r resolver) asksOtherServer(e *fsm.Endpoint, forCluster bool) bool {
 	answers := func(p Party) bool {
 		public := p.Addr.IsGlobalUnicast() && !p.Addr.IsPrivate()
-		return !p.Addr.IsValid() || len(r.view.ServicesWithAddress(p.Addr)) == 0 && (!public || !forCluster)
+		return !p.Addr.IsValid() || len(r.view.ServicesWithAddress(p.Addr)) == 0 && !r.ofContainer(p.Addr) && (!public || !forCluster)
 	}
 	ofDNS := func(p policy.Port) bool { return carriesDNS(p, policy.ProtoUDP) }
 	found := false
@@ -107,4 +108,14 @@ func (r resolver) asksOtherServer(e *fsm.Endpoint, forCluster bool) bool {
 		found = found || slices.ContainsFunc(servers, answers)
 	}
 	return found
+}
+
+// ofContainer reports whether an address is in a node's range for containers, and is not the node's own.
+func (r resolver) ofContainer(addr netip.Addr) bool {
+	for n := range r.view.Nodes() {
+		if !n.Left && slices.ContainsFunc(n.EndpointCIDRs, func(p netip.Prefix) bool { return p.Contains(addr) && addr != p.Addr().Next() }) {
+			return true
+		}
+	}
+	return false
 }

@@ -135,9 +135,10 @@ export function startAsking(): void {
 }
 
 /** causeIn returns what an explanation says about the cause. */
-export function causeIn({ problem, outcome, flip }: Explanation): Cause {
+export function causeIn({ problem, outcome, flip, diagnosis }: Explanation): Cause {
   if (problem) return { is: "unknown", reason: problem };
   if (outcome === "allowed") return { is: "unknown", reason: "The log allows the last connection that was recorded." };
+  if (diagnosis?.finding === "fact" && flip?.event?.stream.startsWith("policy/")) return { is: "unknown", reason: diagnosis.text };
   return causeOfFlip(flip);
 }
 

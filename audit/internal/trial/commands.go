@@ -7,16 +7,22 @@ import (
 	"strings"
 )
 
-// LabelCommands returns the commands that give endpoints the labels that they have here. others are the endpoints whose
-// ports or service account differ, which no command changes.
-func (s *State) LabelCommands() (commands, others []string) {
+// EndpointCommands returns the commands that make endpoints as they are here. notes are sentences about them, and about
+// what no command changes.
+func (s *State) EndpointCommands() (commands, notes []string) {
+	severalNodes := len(slices.Collect(s.start.Nodes())) > 1
 	for e := range s.View().Endpoints() {
 		now, ok := s.start.Endpoint(e.Ref)
 		if !ok {
 			continue
 		}
 		if now.ServiceAccount != e.ServiceAccount || !slices.Equal(now.NamedPorts, e.NamedPorts) {
-			others = append(others, e.Ref.String())
+			notes = append(notes, fmt.Sprintf("%s must get its earlier ports and service account; no command of varve does that.", e.Ref))
+		}
+		local := now.AuditMode != e.AuditMode
+		if local {
+			commands = append(commands, fmt.Sprintf("varve endpoint config %s PolicyAuditMode=%s", e.Ref, map[bool]string{true: "Enabled", false: "Disabled"}[e.AuditMode]))
+			notes = append(notes, fmt.Sprintf("Only audit mode has let it pass at %s, so a rule that allows it is the better repair.", e.Ref))
 		}
 		var args []string
 		for _, key := range slices.Sorted(maps.Keys(e.Labels)) {
@@ -34,8 +40,12 @@ func (s *State) LabelCommands() (commands, others []string) {
 		case Orchestrated(s.start, now):
 			commands = append(commands, fmt.Sprintf("kubectl label pod %s -n %s --overwrite %s", e.Ref.Name, e.Ref.Namespace, strings.Join(args, " ")))
 		default:
+			local = true
 			commands = append(commands, fmt.Sprintf("varve endpoint label %s %s", e.Ref, strings.Join(args, " ")))
 		}
+		if local && severalNodes {
+			notes = append(notes, fmt.Sprintf("Run `varve endpoint` for %s on node %s.", e.Ref, e.Node))
+		}
 	}
-	return commands, others
+	return commands, notes
 }

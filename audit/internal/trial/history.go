@@ -26,8 +26,8 @@ type History struct {
 	state *fsm.State
 	view  fsm.View
 	keep  func(stream string) bool
-	last  map[string]*eventpb.WorkloadSet // the traits of each endpoint and each workload, also after its end
-	known map[string]bool                 // all traits that each workload has had
+	last  map[string]*eventpb.EndpointUpdated // the traits of each endpoint and each workload, also after its end
+	known map[string]bool                     // all traits that each workload has had
 }
 
 // NewHistory begins at an excerpt. keep says which objects matter.
@@ -37,7 +37,7 @@ func NewHistory(excerpt *fsm.State, keep func(stream string) bool) *History {
 		state: excerpt,
 		view:  excerpt.View(),
 		keep:  keep,
-		last:  map[string]*eventpb.WorkloadSet{},
+		last:  map[string]*eventpb.EndpointUpdated{},
 		known: map[string]bool{},
 	}
 	for _, e := range slices.SortedFunc(h.view.Endpoints(), func(a, b *fsm.Endpoint) int { return int(a.Created) - int(b.Created) }) {
@@ -116,13 +116,23 @@ func (h *History) podChange(was fsm.View, ref fsm.EndpointRef) *PodChange {
 	if before == nil || proto.Equal(after, before) {
 		return nil
 	}
-	return &PodChange{ref, after, before, rollout}
+	c := &PodChange{Ref: ref, After: after, Before: before, Inherited: rollout}
+	for other := range was.EndpointsIn(ref.Namespace) {
+		if rollout && flows.Workload(other.Ref.String()) == flows.Workload(ref.String()) {
+			c.Replaces = append(c.Replaces, other.Ref)
+		}
+	}
+	if len(c.Replaces) > 0 && Numbered(ref) {
+		return nil // it joins the others
+	}
+	return c
 }
 
 // meet notes an endpoint. It returns its traits, and those of its predecessor; nil if it has none, or if its workload
 // has had these traits before. It leaves out labels that are no part of an identity, which each rollout changes.
-func (h *History) meet(e *fsm.Endpoint) (now, before *eventpb.WorkloadSet) {
+func (h *History) meet(e *fsm.Endpoint) (now, before *eventpb.EndpointUpdated) {
 	now = Traits(e)
+	now.PolicyAuditMode = false // no new endpoint inherits it
 	if id, ok := h.view.Identity(e.Identity); ok {
 		now.Labels = maps.Clone(now.Labels)
 		maps.DeleteFunc(now.Labels, func(key, _ string) bool {

@@ -44,7 +44,7 @@ func (s *State) Settled(services map[fsm.ServiceRef]bool, parties []fsm.Endpoint
 	err = next.restore(objects)
 	for _, x := range all {
 		if err == nil {
-			err = errors.Join(next.check(s.start, x), next.announce(x))
+			err = errors.Join(next.check(s.start, x), next.announce(s.start, x))
 		}
 	}
 	return next.View(), len(objects) > 0, err
@@ -71,7 +71,8 @@ func (s *State) outdated(view fsm.View, x *fsm.Service) bool {
 		}
 	}
 	for _, b := range view.BackendsOf(x.Ref) {
-		if e, ok := view.EndpointAt(b.Addr); ok && !selects(x, e) {
+		_, had := s.start.EndpointAt(b.Addr)
+		if e, ok := view.EndpointAt(b.Addr); ok && !selects(x, e) || had && !ok {
 			return true
 		}
 	}
@@ -121,12 +122,15 @@ func ObjectOf(view fsm.View, stream string) *eventpb.Object {
 
 var objectTables = slices.DeleteFunc(fsm.Tables(), func(t *fsm.Table) bool { return !t.HasObjects() })
 
-// check lets the health checks fail whose probes policy denies, and lets those pass whose probes it denied at the start.
+// check lets the health checks fail whose probes policy denies, and lets those pass whose probes were denied or
+// different at the start.
 func (s *State) check(start fsm.View, x *fsm.Service) error {
 	if x.Set.HealthCheck == nil {
 		return nil
 	}
 	view := s.View()
+	old, existed := start.Service(x.Ref)
+	differs := existed && !proto.Equal(old.Set.HealthCheck, x.Set.HealthCheck)
 	for _, b := range view.BackendsOf(x.Ref) {
 		p := verdict.Probe{Service: x.Ref, Backend: b.Addr, Node: b.FailedBy}
 		if e, ok := view.EndpointAt(b.Addr); ok && p.Node == "" {
@@ -136,7 +140,7 @@ func (s *State) check(start fsm.View, x *fsm.Service) error {
 		switch {
 		case blocks(view, p):
 			report.Failed = [][]byte{b.Addr.AsSlice()}
-		case b.FailedBy != "" && blocks(start, p):
+		case b.FailedBy != "" && (differs || blocks(start, p)):
 			report.Recovered = [][]byte{b.Addr.AsSlice()}
 		default:
 			continue
@@ -159,11 +163,11 @@ func blocks(view fsm.View, p verdict.Probe) bool {
 }
 
 // announce gives each address of a service an owner that an L2 policy selects, if there is one.
-func (s *State) announce(x *fsm.Service) error {
+func (s *State) announce(start fsm.View, x *fsm.Service) error {
 	view := s.View()
 	moved := new(eventpb.AddressesMoved)
 	for _, addr := range slices.Concat(x.LoadBalancerIPs, x.ExternalIPs) {
-		if node := newOwner(view, x, addr); node != "" {
+		if node := newOwner(view, start, x, addr); node != "" {
 			moved.Moves = append(moved.Moves, &eventpb.AddressMove{Addresses: [][]byte{addr.AsSlice()}, Node: node})
 		}
 	}
@@ -174,22 +178,34 @@ func (s *State) announce(x *fsm.Service) error {
 }
 
 // newOwner returns a node that can serve an address; "" if there is none, or if the owner can stay.
-func newOwner(view fsm.View, x *fsm.Service, addr netip.Addr) (found string) {
+func newOwner(view, start fsm.View, x *fsm.Service, addr netip.Addr) (found string) {
 	owner, owned := view.Announcer(addr)
 	for n := range view.Nodes() {
 		if !fsm.SelectsNode(nil, n) || projections.L2InterfacesOf(view, n, addr).ID == 0 {
 			continue
 		}
-		serves := !x.Set.ExternalLocal
-		for _, b := range view.BackendsOf(x.Ref) {
-			serves = serves || b.Usable() && b.IsOn(n.Name)
+		if !serves(view, x.Ref, n) {
+			continue
 		}
-		if serves && owned && owner.Node == n.Name {
+		if owned && owner.Node == n.Name {
 			return ""
 		}
-		if serves && found == "" {
+		// If the leader has passed over a node, it knows more than the log does.
+		passedOver := projections.L2InterfacesOf(start, n, addr).ID == projections.L2InterfacesOf(view, n, addr).ID && serves(start, x.Ref, n)
+		if found == "" && !passedOver {
 			found = n.Name
 		}
 	}
 	return found
+}
+
+// serves reports whether a node has a backend for clients outside.
+func serves(view fsm.View, ref fsm.ServiceRef, n *fsm.Node) bool {
+	x, exists := view.Service(ref)
+	for _, b := range view.BackendsOf(ref) {
+		if exists && b.Usable() && (!x.Set.ExternalLocal || b.IsOn(n.Name)) {
+			return true
+		}
+	}
+	return false
 }

@@ -4,6 +4,7 @@ package trial
 import (
 	"cmp"
 	"slices"
+	"strings"
 
 	"google.golang.org/protobuf/proto"
 
@@ -31,9 +32,17 @@ type Change struct {
 // PodChange is a change of an endpoint, or the first endpoint of a workload that differs from the earlier ones.
 type PodChange struct {
 	Ref           fsm.EndpointRef
-	After, Before *eventpb.WorkloadSet
+	After, Before *eventpb.EndpointUpdated
 	// Inherited says that later endpoints of the workload may have got After from this one: it has begun a rollout, or it is gone.
 	Inherited bool
+	// Replaces are the earlier endpoints of the workload that still existed when a rollout began.
+	Replaces []fsm.EndpointRef
+}
+
+// Numbered reports whether the name of an endpoint is that of its workload, with or without a number, as in a
+// StatefulSet. Such endpoints often have different roles.
+func Numbered(ref fsm.EndpointRef) bool {
+	return strings.Trim(strings.TrimPrefix(ref.String(), flows.Workload(ref.String())), "-0123456789") == ""
 }
 
 // State is an excerpt in which changes can be undone.
@@ -95,11 +104,10 @@ func (s *State) undoPod(view fsm.View, c *Change) error {
 	return nil
 }
 
-// Traits returns the labels, service account and named ports of an endpoint.
-func Traits(e *fsm.Endpoint) *eventpb.WorkloadSet {
-	set := (&fsm.Workload{Labels: e.Labels, ServiceAccount: e.ServiceAccount, NamedPorts: e.NamedPorts}).Event()
-	set.Ref = nil
-	return set
+// Traits returns the labels, service account, named ports and audit mode of an endpoint.
+func Traits(e *fsm.Endpoint) *eventpb.EndpointUpdated {
+	ports := (&fsm.Workload{NamedPorts: e.NamedPorts}).Event().NamedPorts
+	return &eventpb.EndpointUpdated{Labels: e.Labels, ServiceAccount: e.ServiceAccount, NamedPorts: ports, PolicyAuditMode: e.AuditMode}
 }
 
 // Orchestrated reports whether an endpoint gets its traits from an orchestrator.
@@ -108,20 +116,26 @@ func Orchestrated(view fsm.View, e *fsm.Endpoint) bool {
 	return ok && w.UID == e.WorkloadUID
 }
 
-func (s *State) setTraits(view fsm.View, e *fsm.Endpoint, set *eventpb.WorkloadSet) error {
-	set.Ref, set.Uid = &eventpb.EndpointRef{Namespace: e.Ref.Namespace, Name: e.Ref.Name}, e.WorkloadUID
+func (s *State) setTraits(view fsm.View, e *fsm.Endpoint, u *eventpb.EndpointUpdated) error {
+	u.Ref, u.Incarnation, u.NoInterface = &eventpb.EndpointRef{Namespace: e.Ref.Namespace, Name: e.Ref.Name}, e.Incarnation, e.NoInterface
 	if Orchestrated(view, e) {
-		return s.fold(eventpb.Role_ROLE_ADMIN, "", &eventpb.Event{Payload: &eventpb.Event_WorkloadSet{WorkloadSet: set}})
+		set := &eventpb.WorkloadSet{Ref: u.Ref, Uid: e.WorkloadUID, Labels: u.Labels, ServiceAccount: u.ServiceAccount, NamedPorts: u.NamedPorts}
+		if err := s.fold(eventpb.Role_ROLE_ADMIN, "", &eventpb.Event{Payload: &eventpb.Event_WorkloadSet{WorkloadSet: set}}); err != nil {
+			return err
+		}
 	}
-	return s.fold(eventpb.Role_ROLE_NODE, e.Node, &eventpb.Event{Payload: &eventpb.Event_EndpointUpdated{EndpointUpdated: &eventpb.EndpointUpdated{
-		Ref:             set.Ref,
-		Incarnation:     e.Incarnation,
-		Labels:          set.Labels,
-		ServiceAccount:  set.ServiceAccount,
-		NamedPorts:      set.NamedPorts,
-		PolicyAuditMode: e.AuditMode,
-		NoInterface:     e.NoInterface,
-	}}})
+	return s.fold(eventpb.Role_ROLE_NODE, e.Node, &eventpb.Event{Payload: &eventpb.Event_EndpointUpdated{EndpointUpdated: u}})
+}
+
+// Remove deletes endpoints.
+func (s *State) Remove(refs []fsm.EndpointRef) (err error) {
+	for _, ref := range refs {
+		if e, ok := s.start.Endpoint(ref); ok && err == nil {
+			deleted := &eventpb.EndpointDeleted{Ref: &eventpb.EndpointRef{Namespace: ref.Namespace, Name: ref.Name}, Incarnation: e.Incarnation}
+			err = s.fold(eventpb.Role_ROLE_NODE, e.Node, &eventpb.Event{Payload: &eventpb.Event_EndpointDeleted{EndpointDeleted: deleted}})
+		}
+	}
+	return err
 }
 
 // restore sets objects as a revert does.

@@ -42,7 +42,7 @@ for these varve prints the manifests to apply there, and the commands for the re
 			if err != nil {
 				return err
 			}
-			what := fmt.Sprint("revision ", req.Revision)
+			what := "revision " + args[0]
 			if first := resp.Msg.SnapshotRevision + 1; len(args) > 1 {
 				what = "revisions " + strings.Join(args, ", ")
 			} else if first < resp.Msg.Reverts {

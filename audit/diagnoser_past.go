@@ -1,0 +1,169 @@
+package audit
+
+import (
+	"cmp"
+	"maps"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/varve-net/varve/audit/internal/trial"
+	"github.com/varve-net/varve/flows"
+	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/undo"
+	"github.com/varve-net/varve/log"
+)
+
+// An undoing may help although the change has broken nothing. This file asks the past whether it has.
+
+// workedAround reports whether the connection worked for good before or after the group of a change, between the pods
+// that the workloads had then. A workload that had none before the change counts as working, if it had an earlier one.
+func (d *diagnoser) workedAround(c *trial.Change, after bool) bool {
+	at := d.groupStart(c.Revision) - 1
+	if after {
+		at = d.groupEnd(c.Revision)
+	}
+	var excerpt fsm.View
+	without := func(view fsm.View) *trial.State { // the pods that a rollout is about to replace
+		state := trial.New(view)
+		if after && c.Pod != nil {
+			d.err = cmp.Or(d.err, state.Remove(c.Pod.Replaces))
+		}
+		return state
+	}
+	for _, x := range d.changes {
+		if after && x.Revision <= at {
+			excerpt = x.Is
+			break
+		}
+		if !after && x.Revision > at {
+			excerpt = x.Was
+		}
+	}
+	// An excerpt lacks pods of other names, and earlier owners of an address.
+	if excerpt.Revision() != 0 && d.byName() {
+		state := without(excerpt)
+		if q, missing := d.predecessors(state.View()); missing == "" {
+			return d.works(state, q, d.keep)
+		}
+	}
+	view, err := d.Past.View(d.ctx, at)
+	if d.err = cmp.Or(d.err, err); d.err != nil {
+		return false
+	}
+	q, missing := d.predecessors(view)
+	if missing != "" {
+		return !after && d.ranBefore(missing, at) && !hasWorkload(view, missing)
+	}
+	keep, err := d.filterFor(d.ctx, q, view, at)
+	if d.err = err; err != nil {
+		return false
+	}
+	for ref := range d.keep.services {
+		keep.addService(ref)
+	}
+	return d.works(without(keep.excerpt(view).View()), q, keep)
+}
+
+// reactionTime is how long nodes and the leader may need to notice a change.
+const reactionTime = 2 * time.Minute
+
+// reactsTo reports whether the flip is a failed health check or a lost owner, just after a change of the check or of an L2 policy.
+func (d *diagnoser) reactsTo(c *trial.Change) bool {
+	kind := d.eventAt(d.flip.Revision).Kind
+	return d.flip.TimeNS-c.TimeNS < int64(reactionTime) && slices.ContainsFunc(c.Objects, func(x undo.Change) bool {
+		return kind == log.KindBackendsChecked && x.Object().GetService() != nil || kind == log.KindAddressesMoved && x.Object().GetEdge() != nil
+	})
+}
+
+// addressMoved returns the revision at which the client first got the addresses that fail now, if it got working ones
+// for the same name between a change and then; otherwise 0.
+func (d *diagnoser) addressMoved(c *trial.Change) log.Revision {
+	for _, name := range slices.Sorted(maps.Keys(d.names)) {
+		q := d.q
+		q.To = name
+		var moved log.Revision
+		var earlier lookedUp
+		_, err := d.findNames(d.ctx, q, d.readFrom, d.whole, func(at log.Revision, got lookedUp) {
+			switch {
+			case moved != 0:
+			case slices.ContainsFunc(got[name], func(a netip.Addr) bool { return slices.Contains(d.names[name], a) }):
+				moved = at
+			case at > c.Revision:
+				earlier = got
+			}
+		})
+		if d.err = cmp.Or(d.err, err); d.err != nil || earlier == nil {
+			continue
+		}
+		q.To, q.supposed = earlier[name][0].String(), nil
+		if works, err := earlier.works(q, d.ask(d.now)); err != nil || works {
+			d.err = err
+			return moved
+		}
+	}
+	return 0
+}
+
+// byName reports whether the question gives no endpoint by its address.
+func (d *diagnoser) byName() bool {
+	return !slices.ContainsFunc([]string{d.q.From, d.q.To}, func(party string) bool {
+		addr, ok := addrOf(party)
+		return ok && len(d.now.ServicesWithAddress(addr)) == 0
+	})
+}
+
+// predecessors returns the question for the pods of an earlier View, or else a workload that has none there.
+func (d *diagnoser) predecessors(view fsm.View) (q Question, missing string) {
+	q = d.q
+	q.TimeNS = view.TimeNS()
+	for _, party := range []*string{&q.From, &q.To} {
+		ref, _ := podOf(*party)
+		if e, exists := d.now.Endpoint(ref); exists {
+			if *party = d.predecessor(view, e); *party == "" {
+				return q, flows.Workload(ref.String())
+			}
+		}
+	}
+	return q, ""
+}
+
+func hasWorkload(view fsm.View, workload string) bool {
+	return slices.ContainsFunc(slices.Collect(view.EndpointsIn(fsm.ParseEndpointRef(workload).Namespace)), func(e *fsm.Endpoint) bool {
+		return flows.Workload(e.Ref.String()) == workload
+	})
+}
+
+// ranBefore reports whether a workload had an endpoint not long before a revision.
+func (d *diagnoser) ranBefore(workload string, at log.Revision) bool {
+	if first, seen := d.seen[workload]; !seen || first > at {
+		d.read(d.Past.Near(at-min(at, d.firstSpan()*spanGrowth)), at)
+	}
+	first, seen := d.seen[workload]
+	return seen && first <= at
+}
+
+// predecessor returns the endpoint of a View that has the name of a later one, or else is the most like it among those
+// of its workload or with its labels; "" if there is none.
+func (d *diagnoser) predecessor(view fsm.View, e *fsm.Endpoint) (found string) {
+	if _, ok := view.Endpoint(e.Ref); ok {
+		return e.Ref.String()
+	}
+	best := -1
+	for old := range view.EndpointsIn(e.Ref.Namespace) {
+		related := flows.Workload(old.Ref.String()) == flows.Workload(e.Ref.String())
+		if still, lives := d.whole.Endpoint(old.Ref); lives && trial.Numbered(e.Ref) && still.Identity != e.Identity {
+			related = false // another member, with another role
+		}
+		common := 0
+		for key, value := range e.Labels {
+			if has, ok := old.Labels[key]; ok && has == value {
+				common++
+			}
+		}
+		if common > best && (related || common > 0 && maps.Equal(old.Labels, e.Labels)) {
+			found, best = old.Ref.String(), common
+		}
+	}
+	return found
+}
