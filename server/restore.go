@@ -15,6 +15,7 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/fsm"
+	yamlof "github.com/varve-net/varve/internal/manifest"
 	"github.com/varve-net/varve/internal/undo"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
@@ -120,7 +121,7 @@ func (s snapshotService) carryOut(ctx context.Context, r restoration) (*connect.
 	for _, c := range r.plan.LeftOut {
 		resp.LeftOut = append(resp.LeftOut, &varvev1.LeftOutStream{Action: c.Action(), Stream: c.Object().Stream, Reason: c.Reason})
 	}
-	resp.KubernetesManifests, resp.KubernetesCommands = r.plan.Kubernetes(r.want)
+	resp.KubernetesManifests, resp.KubernetesCommands = r.plan.Kubernetes(r.want, yamlof.OfObject)
 	if len(resp.Streams) == 0 {
 		return connect.NewResponse(resp), nil
 	}

@@ -194,7 +194,7 @@ func testUsers(t *testing.T, cluster *edgeCluster) {
 		fmt.Fprintf(&many, "a%d: %s, ", i, strings.Repeat("x", 250))
 	}
 	crowded := subject{namespacesResource, "Namespace", "", "crowded"}
-	o = s.edit(crowded, "with many annotations", anna, "anna", apply, "metadata: {annotations: {"+many.String()+"}}")
+	s.edit(crowded, "with many annotations", anna, "anna", apply, "metadata: {annotations: {"+many.String()+"}}")
 	if o = s.as("bob", crowded, merge, "metadata: {annotations: {"+stampAnnotation+": carl after 0}}"); o.GetAnnotations()[stampAnnotation] != "anna after 0" {
 		t.Error("the policy gives up on a number of annotations with which stamps count")
 	}

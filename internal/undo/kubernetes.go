@@ -8,7 +8,6 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/edge"
-	"github.com/varve-net/varve/internal/manifest"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
 )
@@ -32,8 +31,8 @@ func ofKubernetes(now fsm.View, o *eventpb.Object) bool {
 }
 
 // Kubernetes returns what makes the changes ForKubernetes there: manifests to apply, and commands for the rest. source
-// is the state that the objects come from.
-func (p *Plan) Kubernetes(source fsm.View) (manifests string, commands []string) {
+// is the state that the objects come from, and manifestOf writes one as YAML.
+func (p *Plan) Kubernetes(source fsm.View, manifestOf func(*eventpb.Object) string) (manifests string, commands []string) {
 	var docs []string
 	for _, c := range p.ForKubernetes {
 		switch o := c.Object(); {
@@ -43,7 +42,7 @@ func (p *Plan) Kubernetes(source fsm.View) (manifests string, commands []string)
 		case c.To == nil:
 			commands = append(commands, deleteCommand(o))
 		default:
-			docs = append(docs, "---\n"+manifest.OfObject(o))
+			docs = append(docs, "---\n"+manifestOf(o))
 		}
 	}
 	return strings.Join(docs, ""), commands

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -185,7 +186,7 @@ func (w *world) compare(r *recording, selected func(*answer) bool) {
 		}
 		asked++
 		got, said := w.ask(today, "Asia/Kathmandu", want.question)
-		wrong := differences("", want.Output, got.Output)
+		wrong := differences("", corrected(want), got.Output)
 		if got.ExitCode != want.ExitCode {
 			wrong = append(wrong, fmt.Sprintf("exit code %d, want %d", got.ExitCode, want.ExitCode))
 		}
@@ -196,4 +197,25 @@ func (w *world) compare(r *recording, selected func(*answer) bool) {
 	if asked == 0 {
 		w.Error("the recording has no such question")
 	}
+}
+
+// corrected returns what an answer must be today (docs/upgrade.md). For one question, releases report a flip in the
+// middle of one apply, between the policy that isolates the server and the one that allows the client. The last true
+// flip is the creation of the server.
+func corrected(a answer) any {
+	list := a.Output
+	if len(list) != 1 || !strings.HasPrefix(a.Command, "audit why") {
+		return a.Output
+	}
+	why, _ := list[0].(map[string]any)
+	flip, _ := why["flip"].(map[string]any)
+	if event, _ := flip["event"].(map[string]any); event["stream"] != "policy/cnp/shop/from-east" || flip["after"] != "allowed" {
+		return a.Output
+	}
+	why = maps.Clone(why)
+	why["heldFrom"] = "17"
+	why["flip"] = map[string]any{
+		"revision": "17", "before": "absent", "after": "allowed", "event": map[string]any{"kind": "endpoint-created", "stream": "endpoint/shop/db"},
+	}
+	return []any{why}
 }
