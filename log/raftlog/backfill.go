@@ -11,6 +11,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/hashicorp/raft"
+
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/history"
 )
@@ -23,6 +25,8 @@ const (
 	// olderPatience is how long readers wait for the older records of a silent voter, if another has answered.
 	olderPatience = time.Minute
 )
+
+var errNoVoterKnown = errors.New("this node has not learned of other voters yet")
 
 // backfiller fetches the records that the history lacks, for voters and workers alike.
 type backfiller struct {
@@ -79,6 +83,9 @@ func (l *Log) backfillFrom(ctx context.Context, sources iter.Seq[Source]) (refus
 			}
 			r.ask(ctx, source)
 		}
+		if own := l.currentRaft(); r.asked == 0 && b.installed.Load() != 0 && len(l.history.Gaps()) > 0 && own != nil && own.State() != raft.Leader {
+			r.failures = append(r.failures, errNoVoterKnown) // but one has sent the snapshot
+		}
 		switch {
 		case ctx.Err() != nil:
 			return nil, ctx.Err()
@@ -87,7 +94,7 @@ func (l *Log) backfillFrom(ctx context.Context, sources iter.Seq[Source]) (refus
 		case len(r.failures) == 0:
 			return errors.Join(r.refusals...), r.settle(last, resumes)
 		default:
-			if len(r.failures) == r.asked {
+			if len(r.failures) >= r.asked {
 				b.answered = time.Time{}
 			} else if b.answered.IsZero() {
 				b.answered = time.Now()

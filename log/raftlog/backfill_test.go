@@ -176,6 +176,27 @@ func TestAVoterFillsTheGapOfASnapshot(t *testing.T) {
 	}
 }
 
+// A voter that has just started may get a snapshot before it has learned who the other voters are.
+func TestAGapWaitsForTheListOfVoters(t *testing.T) {
+	t.Parallel()
+	p, errs := voterWith(t, 10)
+	source := &peer{leader: p}
+	var known atomic.Bool
+	closeLog(t, p.to.log)
+	p.to.config.Sources = func(yield func(Source) bool) { _ = known.Load() && yield(source) }
+	p.start()
+	p.catchUp()
+	if _, err := p.to.log.backfillFrom(t.Context(), p.to.config.Sources); err == nil {
+		t.Error("a round without a source has ended the wait")
+	}
+	known.Store(true)
+	got := p.settled()
+	closeLog(t, p.to.log)
+	if got != "from 1" || errs.Load() != 0 {
+		t.Errorf("%s, with %d errors in the log", got, errs.Load())
+	}
+}
+
 // Without Sources, the voter leaves the gap as older versions did.
 func TestAGapIsFilledAfterARestart(t *testing.T) {
 	t.Parallel()
