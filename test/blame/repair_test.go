@@ -178,6 +178,14 @@ func (w *world) awaitExplanation(p path, causes []uint64) {
 		var lines varvev1.TrafficMapResponse
 		w.call("Map", &varvev1.TrafficMapRequest{Seconds: 10}, &lines)
 		var found []string
+		// A service without backends refuses a connection without a drop. The web UI has a card for it.
+		for _, s := range lines.EmptyServices {
+			got := causesOf(w.whyByUI(&varvev1.WhyRequest{From: "reserved:host", To: "service:" + s.Name, Port: s.Port}))
+			if len(got) == 1 && slices.Contains(causes, got[0]) {
+				return nil
+			}
+			found = append(found, fmt.Sprint(s.Name, ": ", got))
+		}
 		for _, l := range lines.Lines {
 			from, to := lines.Parties[l.From].Name, lines.Parties[l.To].Name
 			if from != "default/client" || l.Refused == 0 {
