@@ -146,7 +146,7 @@ test-programs: deps-go
 	@packages=$$($(GO) list $(PKG)); \
 	if grep -qE '/integrations/kubernetes|/test/cluster' <<<"$$packages"; then $(if $(MICROMAMBA),test/kube/programs,true); fi; \
 	if grep -qE '/test/(cluster|releases)' <<<"$$packages"; then $(if $(GATE_ONLY),true,$(FAST) $(GO) run ./hack/releases); fi; \
-	if grep -qE '/test/cluster|/internal/archive' <<<"$$packages"; then $(MAKE) -s $(RCLONE)/rclone; fi; \
+	if grep -qE '/test/cluster|/internal/feature/archive' <<<"$$packages"; then $(MAKE) -s $(RCLONE)/rclone; fi; \
 	if grep -qE '/cmd/varve/cli|/hack/manifest|/integrations/kubernetes' <<<"$$packages"; then $(MAKE) -s $(HELM)/helm; fi; \
 	if grep -qE '/test/(bgp|matrix)' <<<"$$packages"; then $(FAST) $(GO) build -buildvcs=false -ldflags -w -o $(BIN)/test/varve-bgp ./cmd/varve-bgp; fi; \
 	if grep -q /test/docs <<<"$$packages"; then $(MAKE) -s $(GRPCURL)/grpcurl $(BIN)/natsjs/node_modules; fi; \
@@ -172,7 +172,7 @@ test-unit: deps-go ## Run the tests that need neither root nor the kernel; PKG c
 
 .PHONY: check
 check: check-format check-modules vet check-api $(HELM)/helm ## Find slips before a commit: format, go.mod, vet, the API, archtest and golden files
-	$(FAST) $(GO) test -vet=off -count=1 ./internal/archtest
+	$(FAST) $(GO) test -vet=off -count=1 ./hack/internal/archtest
 	PATH=$(HELM):$$PATH $(FAST) $(GO) test -vet=off -count=1 -run '^Test(Golden|Manifest|Transcripts)' \
 	  ./cmd/varve/cli ./fsm ./hack/manifest ./log/raftlog ./policy ./projections
 
@@ -298,7 +298,7 @@ ACTIONLINT := $(BIN)/actionlint-$(ACTIONLINT_VERSION)/bin/actionlint
 .PHONY: lint
 lint: deps-go $(GOLANGCI_LINT) $(ACTIONLINT) ## Check the workflow and the pure packages, and run the linters in .golangci.yml on new files
 	$(ACTIONLINT) .github/workflows/*.yml
-	$(GO) test ./internal/lint/purity -vet=off -count=1 -run TestPurePackages
+	$(GO) test ./hack/internal/purity -vet=off -count=1 -run TestPurePackages
 	hack/lint.sh $(LINT_SINCE) $(GOLANGCI_LINT) --build-tags guest,apiserver,distro
 
 $(ACTIONLINT):

@@ -12,7 +12,8 @@ import (
 	"github.com/varve-net/varve/agent/internal/join"
 	"github.com/varve-net/varve/agent/internal/reconcile"
 	"github.com/varve-net/varve/cluster/member"
-	"github.com/varve-net/varve/internal/bgp/link"
+	"github.com/varve-net/varve/internal/feature/bgp/dismiss"
+	"github.com/varve-net/varve/internal/feature/bgp/link"
 	"github.com/varve-net/varve/log"
 )
 
@@ -39,7 +40,7 @@ func Run(ctx context.Context, cfg Config) error {
 		p.change, _ = errors.AsType[*heal.Change](context.Cause(parts))
 		restart(nil)
 		if errors.Is(err, member.ErrRemoved) { // the node's own log may not say so
-			err = errors.Join(err, link.FolderOf(cfg.Socket).Dismiss())
+			err = errors.Join(err, dismiss.Speaker(link.FolderOf(cfg.Socket)))
 		}
 		p.removed = p.change == nil && errors.Is(err, member.ErrRemoved) && (cfg.Token != "" || cfg.Orchestrator != nil) && !p.removed
 		if errors.Is(err, log.ErrCorrupt) && p.change == nil {

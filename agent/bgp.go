@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/agent/internal/bgp"
-	"github.com/varve-net/varve/internal/bgp/link"
+	"github.com/varve-net/varve/internal/feature/bgp/link"
 )
 
 // The values of Config.BGPSpeaker say what starts the node's BGP speaker.

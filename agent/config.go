@@ -25,7 +25,7 @@ import (
 	"github.com/varve-net/varve/cluster/trust"
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/integrations/cni"
-	"github.com/varve-net/varve/internal/archive"
+	"github.com/varve-net/varve/internal/feature/archive"
 	"github.com/varve-net/varve/internal/socket"
 )
 

@@ -14,8 +14,8 @@ import (
 	"github.com/varve-net/varve/cluster"
 	"github.com/varve-net/varve/cluster/member"
 	"github.com/varve-net/varve/dataplane"
-	"github.com/varve-net/varve/internal/bgp/link"
-	"github.com/varve-net/varve/internal/epoch"
+	"github.com/varve-net/varve/internal/feature/bgp/link"
+	"github.com/varve-net/varve/internal/feature/epoch"
 	"github.com/varve-net/varve/log/raftlog"
 )
 

@@ -7,7 +7,7 @@ import (
 
 	"github.com/varve-net/varve/agent/internal/part"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/hostcheck"
+	"github.com/varve-net/varve/internal/feature/hostcheck"
 )
 
 // MachineNeeds returns what an agent with these settings needs of its machine, for `varve doctor`.

@@ -22,7 +22,7 @@ import (
 	"github.com/varve-net/varve/cluster/port"
 	"github.com/varve-net/varve/cluster/stream"
 	"github.com/varve-net/varve/cluster/trust"
-	"github.com/varve-net/varve/internal/subscription"
+	"github.com/varve-net/varve/internal/feature/subscription"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/raftlog"
 	"github.com/varve-net/varve/log/witness"

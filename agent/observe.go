@@ -18,7 +18,7 @@ import (
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/dns/link"
 	"github.com/varve-net/varve/flows"
-	"github.com/varve-net/varve/internal/archive"
+	"github.com/varve-net/varve/internal/feature/archive"
 	"github.com/varve-net/varve/log/eventpb"
 )
 

@@ -12,7 +12,7 @@ import (
 	"github.com/varve-net/varve/cluster"
 	"github.com/varve-net/varve/cluster/member"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/epoch"
+	"github.com/varve-net/varve/internal/feature/epoch"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/raftlog"
 	"github.com/varve-net/varve/past"

@@ -13,7 +13,7 @@ import (
 	"github.com/varve-net/varve/agent/internal/join"
 	"github.com/varve-net/varve/agent/internal/part"
 	"github.com/varve-net/varve/cluster"
-	"github.com/varve-net/varve/internal/epoch"
+	"github.com/varve-net/varve/internal/feature/epoch"
 	"github.com/varve-net/varve/metrics"
 )
 

@@ -13,7 +13,7 @@ import (
 	"github.com/varve-net/varve/audit/internal/trial"
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/undo"
+	"github.com/varve-net/varve/internal/view/undo"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/verdict"

@@ -11,9 +11,10 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/edge"
+	"github.com/varve-net/varve/internal/model/edge"
+	"github.com/varve-net/varve/internal/model/policytext"
 	"github.com/varve-net/varve/internal/phrase"
-	"github.com/varve-net/varve/internal/undo"
+	"github.com/varve-net/varve/internal/view/undo"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
@@ -108,7 +109,7 @@ func describe(e *eventpb.Event, kind log.Kind) string {
 	_, name, _ := strings.Cut(e.Stream, "/")
 	switch p := e.Payload.(type) {
 	case *eventpb.Event_PolicySet:
-		return fmt.Sprintf("sets policy %s: %s", name, phrase.Rules(p.PolicySet))
+		return fmt.Sprintf("sets policy %s: %s", name, policytext.Rules(p.PolicySet))
 	case *eventpb.Event_PolicyDeleted:
 		return "deletes policy " + name
 	case *eventpb.Event_NamespaceSet:

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/varve-net/varve/internal/genhistory"
+	"github.com/varve-net/varve/internal/testkit/genhistory"
 )
 
 func TestEveryKindOfEventHasAText(t *testing.T) {

@@ -15,8 +15,8 @@ import (
 	"github.com/google/go-cmp/cmp/cmpopts"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/bgp/plan"
-	"github.com/varve-net/varve/internal/genhistory"
+	"github.com/varve-net/varve/internal/feature/bgp/plan"
+	"github.com/varve-net/varve/internal/testkit/genhistory"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/projections"

@@ -10,7 +10,7 @@ import (
 	"sync"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/bgp/plan"
+	"github.com/varve-net/varve/internal/feature/bgp/plan"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/verdict"
 )

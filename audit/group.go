@@ -3,7 +3,7 @@ package audit
 import (
 	"context"
 
-	"github.com/varve-net/varve/internal/undo"
+	"github.com/varve-net/varve/internal/view/undo"
 	"github.com/varve-net/varve/log"
 )
 

@@ -10,7 +10,7 @@ import (
 
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/isolation"
+	"github.com/varve-net/varve/internal/model/isolation"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/verdict"

@@ -8,8 +8,8 @@ import (
 
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/genhistory"
-	"github.com/varve-net/varve/internal/testevent"
+	"github.com/varve-net/varve/internal/testkit/genhistory"
+	"github.com/varve-net/varve/internal/testkit/testevent"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"

@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/undo"
+	"github.com/varve-net/varve/internal/view/undo"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/verdict"
 )

@@ -10,7 +10,7 @@ import (
 
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/author"
+	"github.com/varve-net/varve/internal/model/author"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/projections"
 	"github.com/varve-net/varve/verdict"

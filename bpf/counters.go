@@ -4,18 +4,11 @@ import (
 	"fmt"
 
 	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/internal/model/datapath"
 )
 
 // Counter counts packets and bytes since the map was created, over all CPUs.
-type Counter struct {
-	Reason    abi.Reason
-	Direction abi.Direction
-	// Audited: it counts first packets that passed in audit mode. Reason says why they
-	// would have been dropped. These packets are also counted as forwarded.
-	Audited bool
-	Packets uint64
-	Bytes   uint64
-}
+type Counter = datapath.Counter
 
 // ReadCounters returns every counter that is not zero, sorted by reason, egress first, and
 // those of audit mode last. It also returns the number of events that did not fit into the

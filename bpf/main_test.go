@@ -5,7 +5,7 @@ import (
 	"os"
 	"testing"
 
-	"github.com/varve-net/varve/internal/testleak"
+	"github.com/varve-net/varve/internal/testkit/testleak"
 )
 
 // pins is a bpffs for the whole test run. Each test has its own directory on it.

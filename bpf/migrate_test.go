@@ -19,7 +19,7 @@ import (
 	"github.com/cilium/ebpf"
 
 	"github.com/varve-net/varve/bpf/abi"
-	"github.com/varve-net/varve/internal/testns"
+	"github.com/varve-net/varve/internal/testkit/testns"
 )
 
 // ctValue0 is a conntrack entry of layout 0, which exists only for this test. See

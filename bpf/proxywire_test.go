@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/bpf/abi"
-	"github.com/varve-net/varve/internal/testns"
+	"github.com/varve-net/varve/internal/testkit/testns"
 )
 
 // asks gives a an egress policy that allows only port 53 of pods, the host and the world,

@@ -9,6 +9,7 @@ import (
 	"github.com/cilium/ebpf"
 
 	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/internal/model/datapath"
 )
 
 // holderProbes is HOLDER_PROBES of include/share.h.
@@ -42,13 +43,7 @@ func (o *Objects) setRoom(fragments *ebpf.Map) error {
 }
 
 // MapUse says how full a map is that packets fill.
-type MapUse struct {
-	Map string
-	// Used is the number of entries that count to the share of a holder, and Room the
-	// maximum. A holder that already has more entries than are free gets no new one, so the
-	// map never becomes full.
-	Used, Room int
-}
+type MapUse = datapath.MapUse
 
 // MapUses returns how full each map is that packets fill. It only reads shared memory, and
 // needs no system call.
@@ -56,10 +51,10 @@ func (o *Objects) MapUses() []MapUse {
 	s := o.shares.value
 	load := func(n *int32) int { return max(int(atomic.LoadInt32(n)), 0) }
 	return []MapUse{
-		{"ct4", int(atomic.LoadUint32(&s.Flows[0])), int(atomic.LoadUint32(&s.Room[0]))},
-		{"ct6", int(atomic.LoadUint32(&s.Flows[1])), int(atomic.LoadUint32(&s.Room[1]))},
-		{"fragments", load(&s.Recent.Firsts[0]) + load(&s.Recent.Firsts[1]), int(atomic.LoadUint32(&s.Room[abi.RoomFragments]))},
-		{"held", load(&s.Recent.Held[0]) + load(&s.Recent.Held[1]), int(abi.HeldSlots)},
+		{Map: "ct4", Used: int(atomic.LoadUint32(&s.Flows[0])), Room: int(atomic.LoadUint32(&s.Room[0]))},
+		{Map: "ct6", Used: int(atomic.LoadUint32(&s.Flows[1])), Room: int(atomic.LoadUint32(&s.Room[1]))},
+		{Map: "fragments", Used: load(&s.Recent.Firsts[0]) + load(&s.Recent.Firsts[1]), Room: int(atomic.LoadUint32(&s.Room[abi.RoomFragments]))},
+		{Map: "held", Used: load(&s.Recent.Held[0]) + load(&s.Recent.Held[1]), Room: int(abi.HeldSlots)},
 	}
 }
 

@@ -18,7 +18,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/varve-net/varve/bpf/abi"
-	"github.com/varve-net/varve/internal/testns"
+	"github.com/varve-net/varve/internal/testkit/testns"
 )
 
 // fastNode is a node whose pods have accelerated sockets.

@@ -16,7 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/varve-net/varve/bpf/abi"
-	"github.com/varve-net/varve/internal/testns"
+	"github.com/varve-net/varve/internal/testkit/testns"
 )
 
 // Verdicts of a TCX program.

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/varve-net/varve/cluster"
-	"github.com/varve-net/varve/internal/testlog"
+	"github.com/varve-net/varve/internal/testkit/testlog"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 )

@@ -17,6 +17,7 @@ import (
 
 	"github.com/varve-net/varve/bpf"
 	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/internal/system"
 )
 
 // adoptedInterfaces is the kind of the veth pairs that somebody else made. Their owner decides
@@ -395,13 +396,9 @@ func (d *Dataplane) reportImportedFlow(ifindex int, c connection) {
 	if c.accepted {
 		from, to, direction = c.remote, c.local, abi.Ingress
 	}
-	var clock unix.Timespec
-	if unix.ClockGettime(unix.CLOCK_BOOTTIME, &clock) != nil {
-		return
-	}
 	peers := bpf.Lookup{Objects: d.objs}
 	_ = (*tell)(Event{
-		Type: abi.EventNewFlow, Direction: direction, SinceBoot: time.Duration(clock.Nano()), Endpoint: own.ID, Ifindex: ifindex, Protocol: c.protocol,
+		Type: abi.EventNewFlow, Direction: direction, SinceBoot: system.SinceBoot(), Endpoint: own.ID, Ifindex: ifindex, Protocol: c.protocol,
 		Src: from.Addr(), Dst: to.Addr(), SrcPort: from.Port(), DstPort: to.Port(),
 		SrcPeer: peers.Peer(abi.AddrFrom(from.Addr())), DstPeer: peers.Peer(abi.AddrFrom(to.Addr())),
 	})

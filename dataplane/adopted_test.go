@@ -23,7 +23,7 @@ func TestDriftOfAdoptedInterface(t *testing.T) {
 	w.check(err)
 	w.check(w.ActivateInterface(ctx, spec))
 
-	own, adopted := Bound{w.pods["a"].spec, w.bind[w.pods["a"].id]}, Bound{spec, ifindex}
+	own, adopted := Bound{InterfaceSpec: w.pods["a"].spec, Ifindex: w.bind[w.pods["a"].id]}, Bound{InterfaceSpec: spec, Ifindex: ifindex}
 	expect := func(when string, want ...string) {
 		t.Helper()
 		for range sweepPasses {

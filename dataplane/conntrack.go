@@ -1,7 +1,6 @@
 package dataplane
 
 import (
-	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -14,32 +13,11 @@ import (
 
 	"github.com/varve-net/varve/bpf"
 	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/internal/model/datapath"
 )
 
 // Flow is a conntrack entry.
-type Flow struct {
-	// Src opened the flow. For ICMP echo, both ports contain the identifier.
-	Src, Dst    netip.AddrPort
-	Protocol    uint8
-	SrcIdentity uint32
-	Denied      bool // judged again and denied: packets are dropped in both directions
-	SeenReply   bool
-	Proxy       bool // Src talks to the DNS proxy, whatever address Dst shows
-	Overflow    bool // the owner has used up its share, so its other flows may replace this one
-	// TCP flags that each side has sent: abi.TCPSyn and so on.
-	SrcTCP, DstTCP uint8
-	// Interface numbers of the host sides, if the source or the destination is a local
-	// endpoint.
-	SrcIfindex, DstIfindex int
-	// ExpiresIn is the remaining time. 0 or less: the entry has expired.
-	ExpiresIn  time.Duration
-	Row        uint64 // the policy row that allowed it; 0: no policy applies
-	Generation uint32
-	// Hidden says that Src is not the address of the client: a node has replaced it.
-	Hidden bool
-	// Client is then the address of a client outside, if the map origins has it. Only [Dataplane.Flows] sets it.
-	Client netip.Addr
-}
+type Flow = datapath.Flow
 
 // Flows calls fn for each conntrack entry, also for expired ones, IPv4 first. If an entry
 // is added or removed during the call, fn may get it once, twice or not at all.
@@ -218,9 +196,4 @@ func bootSeconds() (uint32, error) {
 		return 0, fmt.Errorf("boot clock: %w", err)
 	}
 	return uint32(ts.Sec), nil
-}
-
-// Compare sorts flows by protocol, source and destination.
-func (f Flow) Compare(g Flow) int {
-	return cmp.Or(cmp.Compare(f.Protocol, g.Protocol), f.Src.Compare(g.Src), f.Dst.Compare(g.Dst))
 }

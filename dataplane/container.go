@@ -24,7 +24,7 @@ func checkContainer(ctx context.Context, node, pod *namespace, s InterfaceSpec) 
 // noOtherDefault returns an error if the container already has a default route through
 // another interface, such as that of another endpoint.
 func noOtherDefault(ctx context.Context, pod *namespace, s InterfaceSpec) error {
-	for _, f := range s.families() {
+	for _, f := range familiesOf(s) {
 		routes, err := dump(ctx, func() ([]netlink.Route, error) {
 			return pod.handle.RouteListFiltered(f.netlink, &netlink.Route{Table: unix.RT_TABLE_MAIN}, netlink.RT_FILTER_TABLE)
 		})

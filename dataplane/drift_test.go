@@ -14,7 +14,7 @@ import (
 	"github.com/cilium/ebpf"
 
 	"github.com/varve-net/varve/bpf/abi"
-	"github.com/varve-net/varve/internal/testns"
+	"github.com/varve-net/varve/internal/testkit/testns"
 	"github.com/varve-net/varve/internal/timing"
 )
 
@@ -233,7 +233,7 @@ func TestInterfaceGoneIsTold(t *testing.T) {
 		default:
 		}
 	}
-	bound := Bound{b.spec, w.bind[b.id]}
+	bound := Bound{InterfaceSpec: b.spec, Ifindex: w.bind[b.id]}
 	if out, err := b.ns.Output(t.Context(), "ip", "link", "del", "eth0"); err != nil {
 		t.Fatal(err, out)
 	}

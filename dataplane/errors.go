@@ -2,13 +2,14 @@ package dataplane
 
 import (
 	"errors"
-	"fmt"
+
+	"github.com/varve-net/varve/internal/model/datapath"
 )
 
 var (
 	// ErrMapFull: a map has no room for the rows. Nothing that refers to them was changed,
 	// so the old policy still applies completely. It is always inside a *FullError.
-	ErrMapFull = errors.New("map is full")
+	ErrMapFull = datapath.ErrMapFull
 	// ErrPinsBusy: another agent uses this directory of pins. Two agents would each delete
 	// the rows and interfaces of the other.
 	ErrPinsBusy = errors.New("another agent uses these BPF pins")
@@ -16,14 +17,14 @@ var (
 	// another state directory.
 	ErrPinsForeign = errors.New("BPF pins belong to another log")
 	// ErrNoNamespace: the container's network namespace does not exist.
-	ErrNoNamespace = errors.New("network namespace does not exist")
+	ErrNoNamespace = datapath.ErrNoNamespace
 	// ErrForeignInterface: an interface of that name exists, but was not made here.
 	ErrForeignInterface = errors.New("interface exists, and varve did not make it")
 	// ErrNotContainer: the network namespace is that of the node, or is already connected
 	// to another network. We must not replace its default route.
 	ErrNotContainer = errors.New("network namespace does not belong to an unconnected container")
 	// ErrNoInterface: an expected interface does not exist.
-	ErrNoInterface = errors.New("no such interface")
+	ErrNoInterface = datapath.ErrNoInterface
 	// ErrNotAdoptable: policy cannot be applied to this kind of interface.
 	ErrNotAdoptable = errors.New("interface cannot be adopted")
 	// ErrByIPVLAN: an IPVLAN slave does not support the requested setting.
@@ -38,33 +39,7 @@ var (
 )
 
 // FullError says which map is too small, and by how much.
-type FullError struct {
-	Map        string
-	MaxEntries int
-	// Need is the number of rows that the map must hold at the same time. During a change,
-	// these are the old and the new rows.
-	Need int
-	// Unfit is the number of rows for which there was no room.
-	Unfit int
-}
-
-func (e *FullError) Error() string {
-	return fmt.Sprintf("map %s: no room for %d rows: the change needs %d at the same time, the map holds %d; increase its size with %s",
-		e.Map, e.Unfit, e.Need, e.MaxEntries, SizeFlag(e.Map))
-}
+type FullError = datapath.FullError
 
 // SizeFlag returns the agent's setting for the size of a map.
-func SizeFlag(name string) string {
-	switch name {
-	case "policy":
-		return "bpf-policy-map-max"
-	case "ct4", "ct6":
-		return "bpf-ct-max"
-	case "fragments":
-		return "bpf-fragments-map-max"
-	}
-	return "bpf-map-max " + name + "=ENTRIES"
-}
-
-// Unwrap returns ErrMapFull.
-func (e *FullError) Unwrap() error { return ErrMapFull }
+func SizeFlag(name string) string { return datapath.SizeFlag(name) }

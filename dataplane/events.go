@@ -4,42 +4,17 @@ import (
 	"context"
 	"encoding/binary"
 	"fmt"
-	"net/netip"
 	"time"
 	"unsafe"
 
 	"github.com/cilium/ebpf/ringbuf"
 
 	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/internal/model/datapath"
 )
 
 // Event is a record of the ring buffer, decoded.
-type Event struct {
-	Type      abi.EventType
-	Reason    abi.Reason
-	Direction abi.Direction // whose policy or check decided
-	// SinceBoot is the time of the event on the boot clock.
-	SinceBoot time.Duration
-	Endpoint  uint32 // id of the endpoint that decided; 0: none was found
-	Ifindex   int
-	EtherType uint16
-	Protocol  uint8
-	DSCP      uint8 // of the IP header (RFC 2474)
-	Src, Dst  netip.Addr
-	// SrcPort and DstPort; for ICMP the type and the code.
-	SrcPort, DstPort uint16
-	Length           int    // length of the packet in bytes
-	SrcPeer, DstPeer uint64 // the peers that the programs found for the addresses
-	// Row is the policy row that decided; 0: none did. Table is the table that was
-	// searched.
-	Row, Table uint64
-	// Drift is set if the event does not come from the ring buffer, but reports what
-	// somebody else has changed. Then only SinceBoot and Endpoint are also valid.
-	Drift *Drift
-	// Overuse is set if the event reports an endpoint that begins to use more than its share. Like Drift, it does not
-	// come from the ring buffer.
-	Overuse *Overuse
-}
+type Event = datapath.Event
 
 // eventPause is how long the reader of the ring buffer pauses after it has read everything.
 // The programs wake up a waiting reader (bpf_ringbuf_submit without flags does that if all

@@ -19,8 +19,8 @@ import (
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/gencluster"
-	"github.com/varve-net/varve/internal/testns"
+	"github.com/varve-net/varve/internal/testkit/gencluster"
+	"github.com/varve-net/varve/internal/testkit/testns"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/projections"
 )

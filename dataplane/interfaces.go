@@ -2,6 +2,8 @@ package dataplane
 
 import (
 	"context"
+
+	"github.com/varve-net/varve/internal/model/datapath"
 )
 
 // interfaceKind is one way to connect a container: [vethPairs], [ipvlanSlaves] or [adoptedInterfaces]. The exported
@@ -103,10 +105,7 @@ func (d *Dataplane) AdoptInterface(ctx context.Context, hostName string) (ifinde
 func (d *Dataplane) ListInterfaces(ctx context.Context) ([]string, error) { return d.mode.list(ctx) }
 
 // Bound is an interface as it should be, with the interface number of its host side.
-type Bound struct {
-	InterfaceSpec
-	Ifindex int
-}
+type Bound = datapath.Bound
 
 // SuspectInterfaces returns the HostName of the interfaces whose host side is not as it
 // should be. It changes nothing. Somebody may be creating or removing one of them, so the

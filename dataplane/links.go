@@ -14,36 +14,16 @@ import (
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+
+	"github.com/varve-net/varve/internal/model/datapath"
 )
 
 // InterfaceSpec describes an endpoint's interface as it should be. If an address is zero,
 // the endpoint has none of that family.
-type InterfaceSpec struct {
-	HostName      string // at most 15 bytes
-	ContainerName string // "eth0" if empty
-	NetnsPath     string // the container's namespace
-	MAC           [6]byte
-	IPv4, IPv6    netip.Addr
-	// Gateways are the addresses to which the container sends its packets. They are also
-	// the source addresses of packets from the host to the container.
-	Gateway4, Gateway6 netip.Addr
-	MTU                int // 0: the kernel's default
-	// BigTCP4 and BigTCP6 allow packets of up to 192 KiB in both directions. This
-	// helps only if the other side of a connection supports it too.
-	BigTCP4, BigTCP6 bool
-	// IngressRate and EgressRate limit what the container receives and sends, in bits per
-	// second; 0: no limit.
-	IngressRate, EgressRate uint64
-	// Adopted: somebody else made the interface. Except for the programs, it stays as it
-	// is. See FindInterface.
-	Adopted bool
-	// Bridge is the bridge to which the host side of an adopted interface belongs, as found
-	// by FindInterface.
-	Bridge string
-}
+type InterfaceSpec = datapath.InterfaceSpec
 
 // withDefaults checks s and fills in the defaults.
-func (s InterfaceSpec) withDefaults() (InterfaceSpec, error) {
+func withDefaults(s InterfaceSpec) (InterfaceSpec, error) {
 	if s.ContainerName == "" {
 		s.ContainerName = "eth0"
 	}
@@ -55,7 +35,7 @@ func (s InterfaceSpec) withDefaults() (InterfaceSpec, error) {
 	if s.MAC == [6]byte{} || s.MAC[0]&1 != 0 {
 		return s, fmt.Errorf("interface %s: MAC %x must be a unicast address", s.HostName, s.MAC)
 	}
-	for _, f := range s.families() {
+	for _, f := range familiesOf(s) {
 		if !f.gateway.IsValid() {
 			return s, fmt.Errorf("interface %s: address %s has no gateway of its family", s.HostName, f.addr)
 		}
@@ -73,7 +53,7 @@ type family struct {
 	all           *net.IPNet // destination of the default route
 }
 
-func (s InterfaceSpec) families() []family {
+func familiesOf(s InterfaceSpec) []family {
 	var fs []family
 	if s.IPv4.IsValid() {
 		fs = append(fs, family{s.IPv4, s.Gateway4, netlink.FAMILY_V4, &net.IPNet{IP: net.IPv4zero, Mask: net.CIDRMask(0, 32)}})
@@ -172,7 +152,7 @@ func prepareContainer(ctx context.Context, pod *namespace, s InterfaceSpec, isNe
 			return err
 		}
 	}
-	for _, f := range s.families() {
+	for _, f := range familiesOf(s) {
 		a := &netlink.Addr{IPNet: hostPrefixNet(f.addr)}
 		if f.addr.Is6() {
 			a.Flags = unix.IFA_F_NODAD
@@ -186,7 +166,7 @@ func prepareContainer(ctx context.Context, pod *namespace, s InterfaceSpec, isNe
 
 func removeOldAddresses(ctx context.Context, pod *namespace, peer netlink.Link, s InterfaceSpec) error {
 	want := make(map[netip.Addr]bool)
-	for _, f := range s.families() {
+	for _, f := range familiesOf(s) {
 		want[f.addr] = true
 	}
 	addrs, err := dump(ctx, func() ([]netlink.Addr, error) { return pod.handle.AddrList(peer, netlink.FAMILY_ALL) })
@@ -208,7 +188,7 @@ func removeOldAddresses(ctx context.Context, pod *namespace, peer netlink.Link, 
 // does not send packets the slow way while it checks an old entry. gatewayMAC is nil for
 // an IPVLAN slave, which has no neighbours.
 func activateInterface(ctx context.Context, gatewayMAC net.HardwareAddr, s InterfaceSpec) error {
-	s, err := s.withDefaults()
+	s, err := withDefaults(s)
 	if err != nil {
 		return err
 	}
@@ -234,7 +214,7 @@ func activateInterface(ctx context.Context, gatewayMAC net.HardwareAddr, s Inter
 		return fmt.Errorf("interface %s: %w", s.HostName, err)
 	}
 	index := peer.Attrs().Index
-	for _, f := range s.families() {
+	for _, f := range familiesOf(s) {
 		onLink := &netlink.Route{LinkIndex: index, Dst: hostPrefixNet(f.gateway), Src: f.addr.AsSlice(), Scope: netlink.SCOPE_LINK}
 		if err := pod.handle.RouteReplace(onLink); err != nil {
 			return fmt.Errorf("interface %s in %s: route to gateway %s: %w", s.ContainerName, s.NetnsPath, f.gateway, err)

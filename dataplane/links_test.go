@@ -15,7 +15,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/varve-net/varve/bpf/abi"
-	"github.com/varve-net/varve/internal/testns"
+	"github.com/varve-net/varve/internal/testkit/testns"
 )
 
 // picture returns everything that we have made in a namespace, and our pins.
@@ -308,11 +308,11 @@ func TestBadInterfaceSpecs(t *testing.T) {
 	} {
 		s := good
 		spoil(&s)
-		if _, err := s.withDefaults(); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := withDefaults(s); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("error %v, want %q in it", err, want)
 		}
 	}
-	if s, err := good.withDefaults(); err != nil || s.ContainerName != "eth0" {
+	if s, err := withDefaults(good); err != nil || s.ContainerName != "eth0" {
 		t.Errorf("a good spec gave %+v, %v", s, err)
 	}
 }

@@ -11,7 +11,7 @@ import (
 	"sync/atomic"
 
 	"github.com/varve-net/varve/bpf"
-	"github.com/varve-net/varve/internal/pins"
+	"github.com/varve-net/varve/internal/model/pins"
 )
 
 // knownPins has what the agent needs to pin objects again. Dataplane.pins guards it.

@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"context"
 	"maps"
-	"net/netip"
 	"slices"
 	"time"
 
@@ -13,17 +12,12 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/internal/model/datapath"
 )
 
 // NameRow is a row of the map `fqdn`. It contains the DNS name classes that allow an
 // endpoint to use an address.
-type NameRow struct {
-	Endpoint uint32
-	Addr     netip.Addr
-	Class    []uint64
-	// Expires says for each class when the kernel stops allowing new connections.
-	Expires []time.Time
-}
+type NameRow = datapath.NameRow
 
 // Names reads the map `fqdn`, sorted by endpoint and address.
 func (d *Dataplane) Names(ctx context.Context) ([]NameRow, error) {

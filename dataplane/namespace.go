@@ -14,6 +14,7 @@ import (
 	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
 
+	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/internal/netdump"
 )
 
@@ -165,14 +166,4 @@ func (n *namespace) routes(ctx context.Context, family int, filter *netlink.Rout
 
 // NetnsID identifies the current namespace at path, as "device:inode". All paths of a
 // namespace give the same id. The error is ErrNoNamespace if there is none.
-func NetnsID(path string) (string, error) {
-	var st unix.Stat_t
-	err := unix.Stat(path, &st)
-	if errors.Is(err, fs.ErrNotExist) {
-		return "", fmt.Errorf("network namespace %s: %w", path, ErrNoNamespace)
-	}
-	if err != nil {
-		return "", fmt.Errorf("network namespace %s: %w", path, err)
-	}
-	return fmt.Sprintf("%d:%d", st.Dev, st.Ino), nil
-}
+func NetnsID(path string) (string, error) { return datapath.NetnsID(path) }

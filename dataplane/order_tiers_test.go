@@ -8,7 +8,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/varve-net/varve/bpf/abi"
-	"github.com/varve-net/varve/internal/gentiers"
+	"github.com/varve-net/varve/internal/testkit/gentiers"
 	"github.com/varve-net/varve/projections"
 )
 

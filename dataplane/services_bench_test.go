@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/varve-net/varve/internal/gencluster"
+	"github.com/varve-net/varve/internal/testkit/gencluster"
 	"github.com/varve-net/varve/projections"
 )
 

@@ -109,7 +109,7 @@ const addressTimeout = 10 * time.Second
 
 func (x *ipvlanSlaves) ensure(ctx context.Context, s InterfaceSpec) (int, error) {
 	d := x.d
-	s, err := s.withDefaults()
+	s, err := withDefaults(s)
 	if err != nil {
 		return 0, err
 	}

@@ -83,7 +83,7 @@ func outsideOfSlaves(t *testing.T) {
 	_, err = w.outside.Output(t.Context(), "ip", "address", "del", a.spec.IPv4.String()+"/32", "dev", "lo")
 	w.check(err)
 
-	all := []Bound{{a.spec, w.bind[a.id]}, {b.spec, w.bind[b.id]}}
+	all := []Bound{{InterfaceSpec: a.spec, Ifindex: w.bind[a.id]}, {InterfaceSpec: b.spec, Ifindex: w.bind[b.id]}}
 	suspects := func() (names []string) {
 		for range sweepPasses {
 			some, err := w.SuspectInterfaces(t.Context(), all)

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/varve-net/varve/bpf/abi"
-	"github.com/varve-net/varve/internal/testns"
+	"github.com/varve-net/varve/internal/testkit/testns"
 )
 
 // TestAccelerate: containers are accelerated while they are selected and after their

@@ -9,6 +9,7 @@ import (
 
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/projections"
 )
 
@@ -62,47 +63,17 @@ func tableRows[K, V comparable](m map[K]V) []*projections.Row[K, V] {
 }
 
 // DifferenceKind says how a row in the kernel differs from the desired one.
-type DifferenceKind uint8
+type DifferenceKind = datapath.DifferenceKind
 
 // Kinds of differences.
 const (
-	Missing DifferenceKind = iota + 1 // desired, but not in the kernel
-	Extra                             // in the kernel, but not desired
-	Differs                           // in both, with different values
+	Missing = datapath.Missing // desired, but not in the kernel
+	Extra   = datapath.Extra   // in the kernel, but not desired
+	Differs = datapath.Differs // in both, with different values
 )
 
-// String returns the kind as a word.
-func (k DifferenceKind) String() string {
-	switch k {
-	case Missing:
-		return "missing"
-	case Extra:
-		return "extra"
-	case Differs:
-		return "differs"
-	}
-	return fmt.Sprintf("difference %d", uint8(k))
-}
-
 // Difference describes one row in the kernel that is not as desired.
-type Difference struct {
-	Map  string
-	Kind DifferenceKind
-	Key  string
-	Have string // empty if Missing
-	Want string // empty if Extra
-}
-
-// String returns one line, e.g. "ipcache: 10.0.0.1 differs: has peer 300, want peer 301".
-func (d Difference) String() string {
-	switch d.Kind {
-	case Missing:
-		return fmt.Sprintf("%s: %s missing: want %s", d.Map, d.Key, d.Want)
-	case Extra:
-		return fmt.Sprintf("%s: %s extra: has %s", d.Map, d.Key, d.Have)
-	}
-	return fmt.Sprintf("%s: %s differs: has %s, want %s", d.Map, d.Key, d.Have, d.Want)
-}
+type Difference = datapath.Difference
 
 // Verify reads the maps and compares them with desired, row by row, including the interface
 // numbers. The differences are sorted by map, key and kind. Endpoints that are missing in

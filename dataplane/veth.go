@@ -116,7 +116,7 @@ func (v vethPairs) list(ctx context.Context) ([]string, error) {
 // container side up. It reuses what a crashed agent left. It calls attach with the
 // interface number of the host side. If the pair is new, both sides are still down then.
 func ensureInterface(ctx context.Context, node *namespace, by owner, s InterfaceSpec, attach func(ifindex int) error) (int, error) {
-	s, err := s.withDefaults()
+	s, err := withDefaults(s)
 	if err != nil {
 		return 0, err
 	}
@@ -269,7 +269,7 @@ func hostSysctls(node *namespace, s InterfaceSpec) []sysctl {
 // address.
 func hostRoutes(node *namespace, host netlink.Link, s InterfaceSpec) error {
 	ifindex := host.Attrs().Index
-	for _, f := range s.families() {
+	for _, f := range familiesOf(s) {
 		route := &netlink.Route{LinkIndex: ifindex, Dst: hostPrefixNet(f.addr), Src: f.gateway.AsSlice(), Scope: netlink.SCOPE_LINK}
 		if err := node.handle.RouteReplace(route); err != nil {
 			return fmt.Errorf("route to %s from %s: %w; does the node have the gateway's address?", f.addr, f.gateway, err)

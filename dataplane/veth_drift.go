@@ -159,7 +159,7 @@ func (s *snapshot) drift(gatewayMAC [6]byte, b Bound) []Drift {
 	if l.Attrs().Flags&net.FlagUp == 0 {
 		wrong(DriftInterface, "is down")
 	}
-	for _, f := range b.families() {
+	for _, f := range familiesOf(b.InterfaceSpec) {
 		at := hop{b.Ifindex, f.addr}
 		switch src, ok := s.routes[at]; {
 		case !ok:

@@ -3,8 +3,8 @@ package endpoint
 import (
 	"sync"
 
-	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/projections"
 )
 
@@ -29,7 +29,7 @@ func (b *Bindings) Of(view fsm.View) map[uint32]int {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	out := make(map[uint32]int, len(local)+1)
-	out[projections.HostID] = dataplane.HostIndex
+	out[projections.HostID] = datapath.HostIndex
 	for _, ep := range local {
 		if ifindex, ok := b.ifindex[ep.HostInterface]; ok {
 			out[ep.ID] = ifindex

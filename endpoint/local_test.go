@@ -8,7 +8,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/gencluster"
+	"github.com/varve-net/varve/internal/testkit/gencluster"
 )
 
 func TestLocalEndpointsAreFollowed(t *testing.T) {

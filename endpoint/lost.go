@@ -5,8 +5,8 @@ import (
 	"errors"
 	"slices"
 
-	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/model/datapath"
 )
 
 // DeleteLost deletes the endpoints that a runtime has connected, and whose network namespace and interface are both
@@ -41,6 +41,6 @@ func (m *Manager) DeleteLost(ctx context.Context, due func(*fsm.Endpoint) bool) 
 
 // namespaceGone is the opposite of [ContainerExists], except that it is false if that is not known.
 func namespaceGone(ep *fsm.Endpoint) bool {
-	id, err := dataplane.NetnsID(ep.Netns)
-	return errors.Is(err, dataplane.ErrNoNamespace) || err == nil && id != ep.NetnsID
+	id, err := datapath.NetnsID(ep.Netns)
+	return errors.Is(err, datapath.ErrNoNamespace) || err == nil && id != ep.NetnsID
 }

@@ -15,8 +15,8 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 )
@@ -29,17 +29,17 @@ const Ready = "ready"
 
 // Interfaces is the part of the dataplane that manages interfaces.
 type Interfaces interface {
-	EnsureInterface(ctx context.Context, spec dataplane.InterfaceSpec) (ifindex int, err error)
-	ActivateInterface(ctx context.Context, spec dataplane.InterfaceSpec) error
+	EnsureInterface(ctx context.Context, spec datapath.InterfaceSpec) (ifindex int, err error)
+	ActivateInterface(ctx context.Context, spec datapath.InterfaceSpec) error
 	RemoveInterface(ctx context.Context, hostName string) error
 	// FindInterface describes an interface that somebody else made. ReleaseInterface
 	// removes our programs from it.
-	FindInterface(ctx context.Context, netns, containerName string) (dataplane.InterfaceSpec, error)
+	FindInterface(ctx context.Context, netns, containerName string) (datapath.InterfaceSpec, error)
 	ReleaseInterface(ctx context.Context, hostName string) error
 	// AdoptInterface finds an existing interface and attaches the programs again.
 	AdoptInterface(ctx context.Context, hostName string) (ifindex int, err error)
 	ListInterfaces(ctx context.Context) ([]string, error)
-	RepairInterface(ctx context.Context, b dataplane.Bound) ([]dataplane.Drift, error)
+	RepairInterface(ctx context.Context, b datapath.Bound) ([]datapath.Drift, error)
 }
 
 // Facts appends events about this node to the log; see cluster.Facts.
@@ -307,7 +307,7 @@ func (m *Manager) nextIncarnation() uint64 {
 }
 
 // find describes the interface to adopt. It must not belong to another endpoint.
-func (m *Manager) find(ctx context.Context, w checkedSpec) (dataplane.InterfaceSpec, error) {
+func (m *Manager) find(ctx context.Context, w checkedSpec) (datapath.InterfaceSpec, error) {
 	found, err := m.Links.FindInterface(ctx, w.Netns, w.ContainerInterface)
 	if err != nil {
 		return found, err
@@ -414,7 +414,7 @@ func (m *Manager) UndoRefused(ctx context.Context, e *eventpb.Event, reason erro
 }
 
 // activate sets the interface up, after the kernel has the endpoint's rows.
-func (m *Manager) activate(ctx context.Context, ref fsm.EndpointRef, rev log.Revision, spec dataplane.InterfaceSpec) error {
+func (m *Manager) activate(ctx context.Context, ref fsm.EndpointRef, rev log.Revision, spec datapath.InterfaceSpec) error {
 	err := m.waitInForce(ctx, rev)
 	if err == nil {
 		err = m.Links.ActivateInterface(ctx, spec)
@@ -468,13 +468,13 @@ func (m *Manager) addAgain(ctx context.Context, actor string, old *fsm.Endpoint,
 
 // specOf returns the settings of an endpoint's interface: those requested for it, or else
 // the agent's.
-func (m *Manager) specOf(ep *fsm.Endpoint) dataplane.InterfaceSpec {
+func (m *Manager) specOf(ep *fsm.Endpoint) datapath.InterfaceSpec {
 	if ep.Adopted {
-		return dataplane.InterfaceSpec{
+		return datapath.InterfaceSpec{
 			HostName: ep.HostInterface, ContainerName: ep.ContainerInterface, NetnsPath: ep.Netns, MAC: ep.MAC, IPv4: ep.IPv4, IPv6: ep.IPv6, Adopted: true,
 		}
 	}
-	s := dataplane.InterfaceSpec{
+	s := datapath.InterfaceSpec{
 		HostName: ep.HostInterface, ContainerName: ep.ContainerInterface, NetnsPath: ep.Netns, MAC: ep.MAC, IPv4: ep.IPv4, IPv6: ep.IPv6,
 		Gateway4: Gateway(m.IPv4Range), Gateway6: Gateway(m.IPv6Range), MTU: int(ep.MTU),
 		BigTCP4: ep.BigTCP || m.IPv4BigTCP, BigTCP6: ep.BigTCP || m.IPv6BigTCP, IngressRate: ep.IngressBandwidth, EgressRate: ep.EgressBandwidth,

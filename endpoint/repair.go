@@ -6,14 +6,14 @@ import (
 	"fmt"
 	"sync/atomic"
 
-	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/model/datapath"
 )
 
 // Repair repairs an endpoint's interface, and returns what somebody else had changed. It
 // waits until a running Add or Delete of the endpoint ends. If that has replaced the
 // endpoint, Repair does nothing.
-func (m *Manager) Repair(ctx context.Context, ep *fsm.Endpoint) ([]dataplane.Drift, error) {
+func (m *Manager) Repair(ctx context.Context, ep *fsm.Endpoint) ([]datapath.Drift, error) {
 	defer m.lock(ep.Ref)()
 	now, ok := m.View().Endpoint(ep.Ref)
 	if !ok || now.Incarnation != ep.Incarnation || now.Node != m.Node {
@@ -24,11 +24,11 @@ func (m *Manager) Repair(ctx context.Context, ep *fsm.Endpoint) ([]dataplane.Dri
 		if !ContainerExists(now) {
 			return nil, nil
 		}
-		return []dataplane.Drift{{Kind: dataplane.DriftInterface, Object: "interface " + now.HostInterface, What: "is gone", Err: m.recreate(ctx, now)}}, nil
+		return []datapath.Drift{{Kind: datapath.DriftInterface, Object: "interface " + now.HostInterface, What: "is gone", Err: m.recreate(ctx, now)}}, nil
 	}
 	ds, err := m.Links.RepairInterface(ctx, b)
 	for i := range ds {
-		if errors.Is(ds[i].Err, dataplane.ErrNoInterface) {
+		if errors.Is(ds[i].Err, datapath.ErrNoInterface) {
 			ds[i].Err = m.recreate(ctx, now)
 		}
 	}
@@ -37,7 +37,7 @@ func (m *Manager) Repair(ctx context.Context, ep *fsm.Endpoint) ([]dataplane.Dri
 
 // ContainerExists reports whether the container of an endpoint still exists.
 func ContainerExists(ep *fsm.Endpoint) bool {
-	id, err := dataplane.NetnsID(ep.Netns)
+	id, err := datapath.NetnsID(ep.Netns)
 	return err == nil && id == ep.NetnsID
 }
 
@@ -46,9 +46,9 @@ func ContainerExists(ep *fsm.Endpoint) bool {
 // under the endpoint's lock.
 func (m *Manager) recreate(ctx context.Context, ep *fsm.Endpoint) error {
 	spec := m.specOf(ep)
-	id, err := dataplane.NetnsID(ep.Netns)
+	id, err := datapath.NetnsID(ep.Netns)
 	if err == nil && id != ep.NetnsID {
-		err = dataplane.ErrNoNamespace
+		err = datapath.ErrNoNamespace
 	}
 	var ifindex int
 	if err == nil {
@@ -73,9 +73,9 @@ func (m *Manager) recreate(ctx context.Context, ep *fsm.Endpoint) error {
 }
 
 // InterfaceOf returns the interface that an endpoint should have, if it has one.
-func (m *Manager) InterfaceOf(ep *fsm.Endpoint) (dataplane.Bound, bool) {
+func (m *Manager) InterfaceOf(ep *fsm.Endpoint) (datapath.Bound, bool) {
 	ifindex := m.Bindings.get(ep.HostInterface)
-	return dataplane.Bound{InterfaceSpec: m.specOf(ep), Ifindex: ifindex}, ifindex != 0
+	return datapath.Bound{InterfaceSpec: m.specOf(ep), Ifindex: ifindex}, ifindex != 0
 }
 
 // DeleteGone deletes endpoints with an adopted interface that no longer exists, with or without
@@ -102,7 +102,7 @@ func (m *Manager) interfaceGone(ctx context.Context, ep *fsm.Endpoint) bool {
 		return false // if it is removed later, Repair notices it
 	}
 	found, err := m.Links.FindInterface(ctx, ep.Netns, ep.ContainerInterface)
-	return errors.Is(err, dataplane.ErrNoInterface) || err == nil && found.HostName != ep.HostInterface
+	return errors.Is(err, datapath.ErrNoInterface) || err == nil && found.HostName != ep.HostInterface
 }
 
 // MTU is the MTU for interfaces that have no setting of their own. New interfaces get it at once, and existing ones

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
 )
@@ -90,7 +90,7 @@ func (m *Manager) check(s Spec) (checkedSpec, error) {
 		return w, errors.New("adopt: leave out addresses, mtu, big_tcp and bandwidths; the interface has them already")
 	}
 	var err error
-	if w.netnsID, err = dataplane.NetnsID(w.Netns); err != nil {
+	if w.netnsID, err = datapath.NetnsID(w.Netns); err != nil {
 		return w, fmt.Errorf("netns: %w", err)
 	}
 	for i, addr := range s.Addresses {

@@ -7,7 +7,7 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/varve-net/varve/internal/edge"
+	"github.com/varve-net/varve/internal/model/edge"
 	"github.com/varve-net/varve/log/eventpb"
 )
 

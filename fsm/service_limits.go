@@ -3,7 +3,7 @@ package fsm
 import (
 	"maps"
 
-	"github.com/varve-net/varve/internal/edge"
+	"github.com/varve-net/varve/internal/model/edge"
 )
 
 func (v View) limits(x *Service) edge.Limits {

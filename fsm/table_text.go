@@ -6,7 +6,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/varve-net/varve/internal/edge"
+	"github.com/varve-net/varve/internal/model/edge"
+	"github.com/varve-net/varve/internal/model/policytext"
 	"github.com/varve-net/varve/internal/phrase"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
@@ -83,7 +84,7 @@ func workloadText(w *Workload, _ formatTime) string {
 }
 
 func policyText(p *Policy, _ formatTime) string {
-	return fmt.Sprintf("%s, set at revision %d", phrase.Rules(p.Set), p.Revision)
+	return fmt.Sprintf("%s, set at revision %d", policytext.Rules(p.Set), p.Revision)
 }
 
 func nameText(n *Name, format formatTime) string {

@@ -19,7 +19,7 @@ import (
 
 	"github.com/varve-net/varve/bpf"
 	"github.com/varve-net/varve/bpf/abi"
-	"github.com/varve-net/varve/internal/redirected"
+	"github.com/varve-net/varve/internal/model/redirected"
 	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/policy"
 )

@@ -60,7 +60,7 @@ func schemaOf(m Message) (*schema, error) {
 	return nil, fmt.Errorf("%w: %s is no message of the log", ErrInvalid, name)
 }
 
-// newer is the name of a field that this build treats as unknown. Only internal/testbin sets it, with the linker, to
+// newer is the name of a field that this build treats as unknown. Only internal/testkit/testbin sets it, with the linker, to
 // simulate an older version.
 var newer string
 

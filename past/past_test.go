@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/genhistory"
+	"github.com/varve-net/varve/internal/testkit/genhistory"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/projections"
 )

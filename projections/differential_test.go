@@ -11,8 +11,8 @@ import (
 
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/genpolicy"
-	"github.com/varve-net/varve/internal/reference"
+	"github.com/varve-net/varve/internal/testkit/genpolicy"
+	"github.com/varve-net/varve/internal/testkit/reference"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/policy"
 )

@@ -13,8 +13,8 @@ import (
 
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/genpolicy"
-	"github.com/varve-net/varve/internal/testevent"
+	"github.com/varve-net/varve/internal/testkit/genpolicy"
+	"github.com/varve-net/varve/internal/testkit/testevent"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"

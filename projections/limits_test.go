@@ -4,8 +4,8 @@ import (
 	"testing"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/edge"
-	"github.com/varve-net/varve/internal/testevent"
+	"github.com/varve-net/varve/internal/model/edge"
+	"github.com/varve-net/varve/internal/testkit/testevent"
 	"github.com/varve-net/varve/log/eventpb"
 )
 

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/varve-net/varve/internal/testevent"
+	"github.com/varve-net/varve/internal/testkit/testevent"
 	"github.com/varve-net/varve/log/eventpb"
 )
 

@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/varve-net/varve/internal/labelindex"
+	"github.com/varve-net/varve/internal/model/labelindex"
 	"github.com/varve-net/varve/policy"
 )
 

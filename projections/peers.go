@@ -6,7 +6,7 @@ import (
 
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/labelindex"
+	"github.com/varve-net/varve/internal/model/labelindex"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/policy"
 )

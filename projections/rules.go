@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/isolation"
+	"github.com/varve-net/varve/internal/model/isolation"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/policy"
 )

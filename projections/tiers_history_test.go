@@ -5,7 +5,7 @@ import (
 
 	"pgregory.net/rapid"
 
-	"github.com/varve-net/varve/internal/gentiers"
+	"github.com/varve-net/varve/internal/testkit/gentiers"
 )
 
 // Updates equal Build while policies of all tiers, pods, nodes and their labels change.

@@ -11,7 +11,7 @@ import (
 
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/transcript"
+	"github.com/varve-net/varve/internal/testkit/transcript"
 )
 
 var update = flag.Bool("update", false, "write what the transcripts in testdata give now; review the difference")

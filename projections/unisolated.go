@@ -3,7 +3,7 @@ package projections
 import (
 	"slices"
 
-	"github.com/varve-net/varve/internal/isolation"
+	"github.com/varve-net/varve/internal/model/isolation"
 	"github.com/varve-net/varve/policy"
 )
 

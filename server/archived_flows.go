@@ -10,7 +10,7 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/flows"
-	"github.com/varve-net/varve/internal/archive"
+	"github.com/varve-net/varve/internal/feature/archive"
 )
 
 // errBeforePeriod says that a node has nothing to do with a period, because it had left by then.

@@ -8,7 +8,7 @@ import (
 	"connectrpc.com/connect"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/stateapi"
+	"github.com/varve-net/varve/internal/feature/stateapi"
 )
 
 // auditService answers questions about the past. Package audit finds the answers.

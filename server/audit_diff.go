@@ -13,7 +13,7 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/audit"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/stateapi"
+	"github.com/varve-net/varve/internal/feature/stateapi"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/projections"
 )

@@ -7,8 +7,8 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/audit"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/author"
-	"github.com/varve-net/varve/internal/undo"
+	"github.com/varve-net/varve/internal/model/author"
+	"github.com/varve-net/varve/internal/view/undo"
 	"github.com/varve-net/varve/projections"
 	"github.com/varve-net/varve/verdict"
 )

@@ -10,7 +10,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"syscall"
 
 	"connectrpc.com/connect"
 	"google.golang.org/protobuf/reflect/protoreflect"
@@ -18,6 +17,7 @@ import (
 	"google.golang.org/protobuf/types/descriptorpb"
 
 	"github.com/varve-net/varve/internal/socket"
+	"github.com/varve-net/varve/internal/system"
 	"github.com/varve-net/varve/log/eventpb"
 )
 
@@ -58,13 +58,9 @@ func (a authenticator) identify(ctx context.Context, c net.Conn) context.Context
 		return context.WithValue(ctx, peerKey{}, &peer{certificate: shown})
 	}
 	var p peer
-	var cred *syscall.Ucred // nil: the caller is unknown, and is refused
-	uc, isUnix := c.(*net.UnixConn)
-	if isUnix {
-		cred, _ = socket.Peer(uc)
-	}
+	cred, login := socket.Caller(c) // an unknown caller is refused
 	if p.actor, p.err = a.actor(cred); p.err == nil {
-		p.actor.Name += loginOf(uc, cred)
+		p.actor.Name += login
 	}
 	return context.WithValue(ctx, peerKey{}, &p)
 }
@@ -83,7 +79,7 @@ type authenticator struct {
 }
 
 // actor turns a connection's credentials, nil for none, into an Actor.
-func (a authenticator) actor(cred *syscall.Ucred) (Actor, error) {
+func (a authenticator) actor(cred *system.Process) (Actor, error) {
 	if cred == nil {
 		return Actor{}, connect.NewError(connect.CodeUnauthenticated, fmt.Errorf("the connection carries no credential: connect over the agent's unix socket"))
 	}
@@ -98,7 +94,7 @@ func (a authenticator) actor(cred *syscall.Ucred) (Actor, error) {
 	return Actor{}, denied("user %d may not use varve: run as root or join the group %q", cred.Uid, a.group)
 }
 
-func inGroup(group string, cred *syscall.Ucred) bool {
+func inGroup(group string, cred *system.Process) bool {
 	if group == "" {
 		return false
 	}

@@ -10,7 +10,7 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/bgp/plan"
+	"github.com/varve-net/varve/internal/feature/bgp/plan"
 	"github.com/varve-net/varve/log/eventpb"
 )
 

@@ -8,10 +8,10 @@ import (
 	"net/netip"
 	"time"
 
-	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/endpoint"
 	"github.com/varve-net/varve/flows/explain"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/history"
 	"github.com/varve-net/varve/projections"
@@ -62,15 +62,15 @@ type Endpoints interface {
 // Kernel reads the current datapath.
 type Kernel interface {
 	KernelTables(ctx context.Context) (*projections.Tables, error)
-	Verify(ctx context.Context, desired *projections.Tables) ([]dataplane.Difference, error)
-	Flows(ctx context.Context, fn func(dataplane.Flow) error) error
-	Counters() (counters []dataplane.Counter, lostEvents uint64, err error)
+	Verify(ctx context.Context, desired *projections.Tables) ([]datapath.Difference, error)
+	Flows(ctx context.Context, fn func(datapath.Flow) error) error
+	Counters() (counters []datapath.Counter, lostEvents uint64, err error)
 	Capacities() map[string]int
 	// MapUses returns how full each map is that packets fill.
-	MapUses() []dataplane.MapUse
+	MapUses() []datapath.MapUse
 	Ifindex(endpointID uint32) int
 	// Names returns the rows of the map `fqdn`.
-	Names(ctx context.Context) ([]dataplane.NameRow, error)
+	Names(ctx context.Context) ([]datapath.NameRow, error)
 }
 
 // Names asks the node's DNS proxy, which knows an answer a moment before the log has it. Calls fail while the
@@ -81,7 +81,7 @@ type Names interface {
 	Learned(ctx context.Context, of fsm.EndpointRef, addr netip.Addr, name string) ([]verdict.LearnedAddress, error)
 	// Verify compares the rows of the map `fqdn` with the proxy's memory. It returns how many differ, and the
 	// first of them.
-	Verify(ctx context.Context) (int, []dataplane.Difference, error)
+	Verify(ctx context.Context) (int, []datapath.Difference, error)
 }
 
 // Monitor passes on the events of the ring buffer.

@@ -7,13 +7,13 @@ import (
 	"time"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/dataplane"
+	"github.com/varve-net/varve/internal/model/datapath"
 )
 
 // DriftReport has the changes by others in the kernel that the agent has found since its start.
 type DriftReport struct {
 	Found, Repaired uint64
-	Kinds           map[dataplane.DriftKind]uint64 // how many were found
+	Kinds           map[datapath.DriftKind]uint64 // how many were found
 	Last            *SeenDrift
 	// Open has the drifts of the last check that could not be repaired. Err is why the last check failed.
 	Open    []SeenDrift
@@ -23,7 +23,7 @@ type DriftReport struct {
 
 // SeenDrift is a Drift with the time when it was found.
 type SeenDrift struct {
-	dataplane.Drift
+	datapath.Drift
 	At time.Time
 }
 
@@ -43,7 +43,7 @@ func driftStatus(r DriftReport) *varvev1.DriftStatus {
 	if !r.Checked.IsZero() {
 		out.CheckedUnixNs = r.Checked.UnixNano()
 	}
-	for _, k := range dataplane.DriftKinds {
+	for _, k := range datapath.DriftKinds {
 		if n := r.Kinds[k]; n > 0 {
 			out.Kinds = append(out.Kinds, &varvev1.DriftCount{Kind: string(k), Found: n})
 		}

@@ -10,8 +10,8 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/bpf/abi"
-	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/projections"
 )
 
@@ -64,8 +64,8 @@ func (s datapathService) Dump(ctx context.Context, req *connect.Request[varvev1.
 }
 
 func (s datapathService) flows(ctx context.Context, only *fsm.Endpoint) ([]*varvev1.ConntrackRow, error) {
-	var flows []dataplane.Flow
-	err := s.Kernel.Flows(ctx, func(f dataplane.Flow) error {
+	var flows []datapath.Flow
+	err := s.Kernel.Flows(ctx, func(f datapath.Flow) error {
 		if only == nil || concerns(f, only) {
 			flows = append(flows, f)
 		}
@@ -74,7 +74,7 @@ func (s datapathService) flows(ctx context.Context, only *fsm.Endpoint) ([]*varv
 	if err != nil {
 		return nil, connect.NewError(connect.CodeInternal, err)
 	}
-	slices.SortFunc(flows, dataplane.Flow.Compare)
+	slices.SortFunc(flows, datapath.Flow.Compare)
 	var out []*varvev1.ConntrackRow
 	for _, f := range flows {
 		out = append(out, flowRow(f))
@@ -91,11 +91,11 @@ type dump struct {
 }
 
 // concerns returns whether an endpoint is at one of the flow's ends.
-func concerns(f dataplane.Flow, ep *fsm.Endpoint) bool {
+func concerns(f datapath.Flow, ep *fsm.Endpoint) bool {
 	return slices.ContainsFunc([]netip.Addr{f.Src.Addr(), f.Dst.Addr()}, func(a netip.Addr) bool { return a == ep.IPv4 || a == ep.IPv6 })
 }
 
-func flowRow(f dataplane.Flow) *varvev1.ConntrackRow {
+func flowRow(f datapath.Flow) *varvev1.ConntrackRow {
 	return &varvev1.ConntrackRow{
 		Protocol: projections.ProtocolText(f.Protocol), Source: f.Src.String(), Destination: f.Dst.String(),
 		State: flowState(f), ExpiresSeconds: uint32(max(0, f.ExpiresIn).Seconds()), SourceIdentity: f.SrcIdentity, Row: projections.IDText(f.Row),
@@ -103,7 +103,7 @@ func flowRow(f dataplane.Flow) *varvev1.ConntrackRow {
 }
 
 // flowState describes a flow's state in a few words.
-func flowState(f dataplane.Flow) string {
+func flowState(f datapath.Flow) string {
 	tcp := f.SrcTCP | f.DstTCP
 	switch {
 	case f.ExpiresIn <= 0:

@@ -8,7 +8,7 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
-	"github.com/varve-net/varve/internal/subscription"
+	"github.com/varve-net/varve/internal/feature/subscription"
 )
 
 // flushKey is the context key of the function that flushes a stream of records.

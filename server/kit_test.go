@@ -18,7 +18,7 @@ import (
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/flows/explain"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/testevent"
+	"github.com/varve-net/varve/internal/testkit/testevent"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/log/raftlog"

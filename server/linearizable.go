@@ -8,8 +8,8 @@ import (
 	"connectrpc.com/connect"
 
 	"github.com/varve-net/varve/api"
-	"github.com/varve-net/varve/internal/catchup"
-	"github.com/varve-net/varve/internal/catchup/raftnode"
+	"github.com/varve-net/varve/internal/feature/catchup"
+	"github.com/varve-net/varve/internal/feature/catchup/raftnode"
 )
 
 // linearizable makes a call with api.LinearizableHeader wait until this node has every event that any node has

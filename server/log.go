@@ -12,8 +12,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/internal/feature/subscription"
 	"github.com/varve-net/varve/internal/input"
-	"github.com/varve-net/varve/internal/subscription"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/log/history"

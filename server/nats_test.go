@@ -19,7 +19,7 @@ import (
 	"github.com/varve-net/varve/cluster/port"
 	"github.com/varve-net/varve/internal/greeting"
 	"github.com/varve-net/varve/internal/pbjson"
-	"github.com/varve-net/varve/internal/testwait"
+	"github.com/varve-net/varve/internal/testkit/testwait"
 	"github.com/varve-net/varve/log/eventpb"
 )
 

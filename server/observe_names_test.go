@@ -14,7 +14,7 @@ import (
 	"github.com/varve-net/varve/integrations/hubble/observer"
 	"github.com/varve-net/varve/integrations/hubble/observer/observerconnect"
 	"github.com/varve-net/varve/internal/fanin"
-	"github.com/varve-net/varve/internal/testevent"
+	"github.com/varve-net/varve/internal/testkit/testevent"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 )

@@ -9,8 +9,8 @@ import (
 
 	"connectrpc.com/connect"
 
-	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/projections"
@@ -77,12 +77,12 @@ func (s *Server) preflightState(view fsm.View) error {
 	return nil
 }
 
-// fitsMaps returns a *dataplane.FullError for each map that is too small.
+// fitsMaps returns a *datapath.FullError for each map that is too small.
 func fitsMaps(n projections.Need, capacity map[string]int) error {
 	var errs []error
 	for _, name := range slices.Sorted(maps.Keys(n)) {
 		if most, known := capacity[name]; known && n[name] > most {
-			errs = append(errs, &dataplane.FullError{Map: name, MaxEntries: most, Need: n[name], Unfit: n[name] - most})
+			errs = append(errs, &datapath.FullError{Map: name, MaxEntries: most, Need: n[name], Unfit: n[name] - most})
 		}
 	}
 	return errors.Join(errs...)

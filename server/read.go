@@ -9,8 +9,8 @@ import (
 	"connectrpc.com/connect"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/internal/feature/subscription"
 	"github.com/varve-net/varve/internal/socket"
-	"github.com/varve-net/varve/internal/subscription"
 	"github.com/varve-net/varve/log"
 )
 

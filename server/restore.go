@@ -15,8 +15,8 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/fsm"
-	yamlof "github.com/varve-net/varve/internal/manifest"
-	"github.com/varve-net/varve/internal/undo"
+	yamlof "github.com/varve-net/varve/internal/feature/manifest"
+	"github.com/varve-net/varve/internal/view/undo"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/past"

@@ -12,7 +12,7 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/endpoint"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/undo"
+	"github.com/varve-net/varve/internal/view/undo"
 	"github.com/varve-net/varve/log/eventpb"
 )
 

@@ -20,7 +20,7 @@ import (
 	"github.com/varve-net/varve/cluster/mesh"
 	"github.com/varve-net/varve/cluster/port"
 	"github.com/varve-net/varve/cluster/trust"
-	"github.com/varve-net/varve/internal/testwait"
+	"github.com/varve-net/varve/internal/testkit/testwait"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/log/raftlog"

@@ -29,13 +29,13 @@ import (
 	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
 	"github.com/varve-net/varve/audit"
 	"github.com/varve-net/varve/cluster/trust"
-	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/endpoint"
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/integrations/hubble"
 	"github.com/varve-net/varve/integrations/hubble/observer/observerconnect"
 	"github.com/varve-net/varve/integrations/hubble/peer/peerconnect"
-	"github.com/varve-net/varve/internal/archive"
+	"github.com/varve-net/varve/internal/feature/archive"
+	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/past"
 	"github.com/varve-net/varve/past/inforce"
 	"github.com/varve-net/varve/server/internal/lookups"
@@ -110,7 +110,7 @@ type Config struct {
 	Firewalls func() (admitted []string, err error)
 	// Overuses returns the endpoints that have used up their share of a common resource; nil if that is not
 	// checked.
-	Overuses func() []dataplane.Overuse
+	Overuses func() []datapath.Overuse
 	// Checks are further checks of the node's health. The server also has its own.
 	Checks []Check
 	// StatusOnly are further lines of `varve status`. They run only when it asks, and are no part of the node's health.

@@ -11,8 +11,8 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/edge"
-	"github.com/varve-net/varve/internal/targetport"
+	"github.com/varve-net/varve/internal/model/edge"
+	"github.com/varve-net/varve/internal/view/targetport"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/service"

@@ -13,8 +13,8 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
-	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/raftlog"
 	"github.com/varve-net/varve/projections"
@@ -210,7 +210,7 @@ func (s agentService) checkMaps(tables *projections.Tables) func(context.Context
 		}
 		capacity, uses, rows := s.Kernel.Capacities(), s.Kernel.MapUses(), tables.Need()
 		for _, name := range slices.Sorted(maps.Keys(capacity)) {
-			uses = append(uses, dataplane.MapUse{Map: name, Used: rows[name], Room: capacity[name]})
+			uses = append(uses, datapath.MapUse{Map: name, Used: rows[name], Room: capacity[name]})
 		}
 		fullest, most := "", 0.0
 		var errs []error
@@ -224,7 +224,7 @@ func (s agentService) checkMaps(tables *projections.Tables) func(context.Context
 			}
 			if full >= maxMapPressure {
 				errs = append(errs, fmt.Errorf("map %s is %.0f%% full, %d of %d rows; raise its size with %s",
-					m.Map, 100*full, m.Used, m.Room, dataplane.SizeFlag(m.Map)))
+					m.Map, 100*full, m.Used, m.Room, datapath.SizeFlag(m.Map)))
 			}
 		}
 		if len(errs) > 0 {

@@ -10,8 +10,8 @@ import (
 
 	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/internal/feature/subscription"
 	"github.com/varve-net/varve/internal/socket"
-	"github.com/varve-net/varve/internal/subscription"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/history"
 )

@@ -2,7 +2,7 @@ package server
 
 import (
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/edge"
+	"github.com/varve-net/varve/internal/model/edge"
 	"github.com/varve-net/varve/internal/nearest"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"

@@ -11,8 +11,8 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
-	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/flows"
+	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/server/internal/unused"
@@ -136,7 +136,7 @@ func (s ruleService) usesIn(ctx context.Context, history *unused.History, r *nod
 	if r.node == s.Node && !s.Archive {
 		// This node's clock may be behind that of the node that chose the period.
 		nowNS := max(r.toNS, r.fromNS)
-		if err := s.Kernel.Flows(ctx, func(f dataplane.Flow) error { return judge.Open(f, nowNS) }); err != nil {
+		if err := s.Kernel.Flows(ctx, func(f datapath.Flow) error { return judge.Open(f, nowNS) }); err != nil {
 			return nil, streamError(fmt.Errorf("open connections: %w", err))
 		}
 	}

@@ -10,7 +10,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/varve-net/varve/internal/edge"
+	"github.com/varve-net/varve/internal/model/edge"
 	"github.com/varve-net/varve/log/eventpb"
 )
 

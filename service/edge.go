@@ -7,8 +7,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/varve-net/varve/internal/edge"
 	"github.com/varve-net/varve/internal/input"
+	"github.com/varve-net/varve/internal/model/edge"
 	"github.com/varve-net/varve/log/eventpb"
 )
 

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/varve-net/varve/internal/edge"
+	"github.com/varve-net/varve/internal/model/edge"
 	"github.com/varve-net/varve/log/eventpb"
 )
 

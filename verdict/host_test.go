@@ -3,7 +3,7 @@ package verdict_test
 import (
 	"testing"
 
-	"github.com/varve-net/varve/internal/testevent"
+	"github.com/varve-net/varve/internal/testkit/testevent"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/verdict"
 )

@@ -11,7 +11,7 @@ import (
 
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/isolation"
+	"github.com/varve-net/varve/internal/model/isolation"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/projections"
 )

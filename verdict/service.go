@@ -10,8 +10,8 @@ import (
 
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/edge"
-	"github.com/varve-net/varve/internal/targetport"
+	"github.com/varve-net/varve/internal/model/edge"
+	"github.com/varve-net/varve/internal/view/targetport"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/projections"
 )

@@ -8,7 +8,7 @@ import (
 	"path/filepath"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/epoch"
+	"github.com/varve-net/varve/internal/feature/epoch"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/raftlog"
 )

@@ -14,7 +14,7 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/cluster/trust"
-	"github.com/varve-net/varve/internal/testwait"
+	"github.com/varve-net/varve/internal/testkit/testwait"
 	"github.com/varve-net/varve/log/witness"
 )
 

@@ -12,8 +12,8 @@ import (
 	"os/signal"
 	"syscall"
 
-	"github.com/varve-net/varve/internal/bgp/link"
-	"github.com/varve-net/varve/internal/bgp/speaker"
+	"github.com/varve-net/varve/cmd/varve-bgp/internal/speaker"
+	"github.com/varve-net/varve/internal/feature/bgp/link"
 	"github.com/varve-net/varve/internal/socket"
 	"github.com/varve-net/varve/internal/version"
 )

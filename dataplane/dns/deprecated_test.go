@@ -27,7 +27,7 @@ import (
 	"github.com/varve-net/varve/dataplane/dns/relay"
 	"github.com/varve-net/varve/dataplane/dns/sock"
 	"github.com/varve-net/varve/dataplane/dns/wire"
-	"github.com/varve-net/varve/internal/testns"
+	"github.com/varve-net/varve/internal/testkit/testns"
 	"github.com/varve-net/varve/policy"
 )
 

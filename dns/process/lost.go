@@ -11,7 +11,7 @@ import (
 
 	"github.com/varve-net/varve/internal/child"
 	"github.com/varve-net/varve/internal/filelock"
-	"github.com/varve-net/varve/internal/pins"
+	"github.com/varve-net/varve/internal/model/pins"
 	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/server"
 )

@@ -24,7 +24,7 @@ import (
 	"github.com/varve-net/varve/dns"
 	"github.com/varve-net/varve/dns/link"
 	"github.com/varve-net/varve/dns/linkrpc"
-	"github.com/varve-net/varve/internal/pins"
+	"github.com/varve-net/varve/internal/model/pins"
 	"github.com/varve-net/varve/internal/socket"
 	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/l7"

@@ -4,8 +4,8 @@ import (
 	"os"
 	"testing"
 
-	"github.com/varve-net/varve/internal/testleak"
-	"github.com/varve-net/varve/internal/testns"
+	"github.com/varve-net/varve/internal/testkit/testleak"
+	"github.com/varve-net/varve/internal/testkit/testns"
 )
 
 func TestMain(m *testing.M) { os.Exit(testns.Main(testleak.Tests{M: m}, "relay")) }

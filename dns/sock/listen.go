@@ -13,7 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/varve-net/varve/bpf/abi"
-	"github.com/varve-net/varve/internal/redirected"
+	"github.com/varve-net/varve/internal/model/redirected"
 )
 
 const (

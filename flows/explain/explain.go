@@ -9,12 +9,11 @@ import (
 	"sync"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/varve-net/varve/bpf/abi"
-	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/model/datapath"
+	"github.com/varve-net/varve/internal/system"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/projections"
 )
@@ -22,7 +21,7 @@ import (
 // Event is an event of the datapath with its meaning, according to the state that was in
 // force when the event was read. Several readers share it, so do not change it.
 type Event struct {
-	dataplane.Event
+	datapath.Event
 	TimeNS int64 // wall clock, nanoseconds since the Unix epoch
 	// Subject is the endpoint of this node whose policy decided; nil: none was found.
 	Subject *fsm.Endpoint
@@ -107,7 +106,7 @@ func New(node string, inForce func() (fsm.View, *projections.Tables)) *Explainer
 }
 
 // Explain adds the meaning to an event.
-func (x *Explainer) Explain(e dataplane.Event) *Event {
+func (x *Explainer) Explain(e datapath.Event) *Event {
 	view, tables := x.inForce()
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -253,10 +252,4 @@ func (x *Explainer) wallClock(sinceBoot time.Duration) int64 {
 	return x.bootNS + int64(sinceBoot-x.boot)
 }
 
-func readClocks() (time.Duration, int64) {
-	var boot unix.Timespec
-	if err := unix.ClockGettime(unix.CLOCK_BOOTTIME, &boot); err != nil {
-		return 0, 0
-	}
-	return time.Duration(boot.Nano()), time.Now().UnixNano()
-}
+func readClocks() (time.Duration, int64) { return system.SinceBoot(), time.Now().UnixNano() }

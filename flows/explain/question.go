@@ -2,13 +2,13 @@ package explain
 
 import (
 	"github.com/varve-net/varve/bpf/abi"
-	"github.com/varve-net/varve/dataplane"
+	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/projections"
 )
 
 // ExplainQuestion is [Explainer.Explain] for an event of the DNS proxy. The proxy names no row for a refused name, so
 // the cause is the row that has sent the question to the proxy.
-func (x *Explainer) ExplainQuestion(e dataplane.Event) *Event {
+func (x *Explainer) ExplainQuestion(e datapath.Event) *Event {
 	out := x.Explain(e)
 	out.Subject = out.Source.Endpoint
 	if e.Row != 0 || e.Type != abi.EventDrop || !e.Reason.ByPolicy() || out.Subject == nil || out.Tables == nil {

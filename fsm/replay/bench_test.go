@@ -7,7 +7,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/genhistory"
+	"github.com/varve-net/varve/internal/testkit/genhistory"
 )
 
 // BenchmarkReplay replays 100,000 typical events from memory.

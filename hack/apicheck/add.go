@@ -10,7 +10,7 @@ import (
 	"path/filepath"
 	"strings"
 
-	"github.com/varve-net/varve/internal/testbin"
+	"github.com/varve-net/varve/internal/testkit/testbin"
 )
 
 // add writes the baseline of a revision of the git repository in root. Its folder has the name of the commit.

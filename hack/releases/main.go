@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"os"
 
-	"github.com/varve-net/varve/internal/testbin"
+	"github.com/varve-net/varve/internal/testkit/testbin"
 )
 
 func main() {

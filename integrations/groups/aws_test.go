@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/varve-net/varve/internal/testec2"
+	"github.com/varve-net/varve/internal/testkit/testec2"
 	"github.com/varve-net/varve/policy"
 )
 

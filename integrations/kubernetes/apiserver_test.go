@@ -26,8 +26,8 @@ import (
 	"k8s.io/client-go/util/retry"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/testkube"
-	"github.com/varve-net/varve/internal/testlog"
+	"github.com/varve-net/varve/internal/testkit/testkube"
+	"github.com/varve-net/varve/internal/testkit/testlog"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/policy"
 )

@@ -6,7 +6,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/varve-net/varve/internal/author"
+	"github.com/varve-net/varve/internal/model/author"
 )
 
 // authors says who has made the changes of an object that the log still lacks (ADR 108). Each field is an actor, or ""

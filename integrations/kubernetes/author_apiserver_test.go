@@ -16,8 +16,8 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"sigs.k8s.io/yaml"
 
-	"github.com/varve-net/varve/internal/author"
-	"github.com/varve-net/varve/internal/testlog"
+	"github.com/varve-net/varve/internal/model/author"
+	"github.com/varve-net/varve/internal/testkit/testlog"
 	"github.com/varve-net/varve/log"
 )
 

@@ -19,8 +19,8 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/serviceindex"
 	"github.com/varve-net/varve/internal/timing"
+	"github.com/varve-net/varve/internal/view/serviceindex"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/service"

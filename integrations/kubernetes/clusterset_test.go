@@ -14,7 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/testlog"
+	"github.com/varve-net/varve/internal/testkit/testlog"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/service/clusterset"

@@ -21,8 +21,8 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/edge"
-	"github.com/varve-net/varve/internal/testlog"
+	"github.com/varve-net/varve/internal/model/edge"
+	"github.com/varve-net/varve/internal/testkit/testlog"
 	"github.com/varve-net/varve/log/eventpb"
 )
 

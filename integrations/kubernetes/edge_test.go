@@ -16,7 +16,7 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/testlog"
+	"github.com/varve-net/varve/internal/testkit/testlog"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 )

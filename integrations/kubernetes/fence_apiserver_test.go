@@ -19,9 +19,9 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/epoch"
-	"github.com/varve-net/varve/internal/testlog"
-	"github.com/varve-net/varve/internal/testwait"
+	"github.com/varve-net/varve/internal/feature/epoch"
+	"github.com/varve-net/varve/internal/testkit/testlog"
+	"github.com/varve-net/varve/internal/testkit/testwait"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/raftlog"
 	"github.com/varve-net/varve/policy"

@@ -22,8 +22,8 @@ import (
 	"k8s.io/client-go/tools/cache"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/author"
-	"github.com/varve-net/varve/internal/catchup"
+	"github.com/varve-net/varve/internal/feature/catchup"
+	"github.com/varve-net/varve/internal/model/author"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"

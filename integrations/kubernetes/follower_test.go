@@ -18,7 +18,7 @@ import (
 	"k8s.io/client-go/tools/cache"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/testlog"
+	"github.com/varve-net/varve/internal/testkit/testlog"
 	"github.com/varve-net/varve/log/raftlog"
 	"github.com/varve-net/varve/policy"
 )

@@ -12,9 +12,9 @@ import (
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/clientcmd"
 
-	"github.com/varve-net/varve/internal/edge"
+	"github.com/varve-net/varve/internal/feature/migrate"
 	"github.com/varve-net/varve/internal/input"
-	"github.com/varve-net/varve/internal/migrate"
+	"github.com/varve-net/varve/internal/model/edge"
 )
 
 // inventoryKinds are the kinds, by their groups, that may ask something of Cilium, besides input.Ignored.

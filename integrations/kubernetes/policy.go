@@ -5,7 +5,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
-	"github.com/varve-net/varve/internal/reduce"
+	"github.com/varve-net/varve/internal/model/reduce"
 	"github.com/varve-net/varve/policy"
 )
 

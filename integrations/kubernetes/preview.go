@@ -5,9 +5,9 @@ import (
 
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
-	"github.com/varve-net/varve/internal/edge"
+	"github.com/varve-net/varve/internal/feature/migrate"
 	"github.com/varve-net/varve/internal/input"
-	"github.com/varve-net/varve/internal/migrate"
+	"github.com/varve-net/varve/internal/model/edge"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
 )

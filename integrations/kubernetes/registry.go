@@ -14,7 +14,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/varve-net/varve/internal/epoch"
+	"github.com/varve-net/varve/internal/feature/epoch"
 )
 
 const (

@@ -16,9 +16,9 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/author"
-	"github.com/varve-net/varve/internal/testlog"
-	"github.com/varve-net/varve/internal/testwait"
+	"github.com/varve-net/varve/internal/model/author"
+	"github.com/varve-net/varve/internal/testkit/testlog"
+	"github.com/varve-net/varve/internal/testkit/testwait"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/raftlog"
 )

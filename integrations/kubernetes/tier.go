@@ -12,7 +12,7 @@ import (
 	"k8s.io/client-go/dynamic"
 	"k8s.io/client-go/tools/cache"
 
-	"github.com/varve-net/varve/internal/edge"
+	"github.com/varve-net/varve/internal/model/edge"
 	"github.com/varve-net/varve/internal/timing"
 )
 

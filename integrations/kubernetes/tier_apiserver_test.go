@@ -22,8 +22,8 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/epoch"
-	"github.com/varve-net/varve/internal/testlog"
+	"github.com/varve-net/varve/internal/feature/epoch"
+	"github.com/varve-net/varve/internal/testkit/testlog"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"

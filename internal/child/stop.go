@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/varve-net/varve/internal/socket"
+	"github.com/varve-net/varve/internal/system"
 )
 
 // ListenerOf reports whether a process listens on a unix socket, and returns its id. The id is 0 if the
@@ -19,7 +19,7 @@ func ListenerOf(path string) (pid int, listens bool) {
 		return 0, false
 	}
 	defer c.Close()
-	if peer, err := socket.Peer(c); err == nil {
+	if peer, err := system.Peer(c); err == nil {
 		pid = int(peer.Pid)
 	}
 	return pid, true

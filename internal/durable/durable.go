@@ -14,6 +14,8 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/varve-net/varve/internal/system"
 )
 
 // Unfinished is the suffix of a file that Replace is still writing. A crash may leave such a file. The next
@@ -104,7 +106,7 @@ func Copy(from, to string, mode fs.FileMode) error {
 // SyncData makes what was written to a file durable, and its size, but not its times.
 func SyncData(f *os.File) error {
 	for {
-		err := unix.Fdatasync(int(f.Fd()))
+		err := system.SyncData(f)
 		if err == nil {
 			return nil
 		}
@@ -123,8 +125,7 @@ const writeBehindBytes = 512 << 10
 func WriteBehind(f *os.File, offset, n int64) {
 	start, end := offset&^(writeBehindBytes-1), (offset+n)&^(writeBehindBytes-1)
 	if end > start {
-		// The kernel keeps an error of the disk for the next SyncData, since this call does not wait.
-		_ = unix.SyncFileRange(int(f.Fd()), start, end-start, unix.SYNC_FILE_RANGE_WRITE)
+		system.BeginWriting(f, start, end-start)
 	}
 }
 

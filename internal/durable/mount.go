@@ -9,13 +9,12 @@ import (
 	"path/filepath"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/varve-net/varve/internal/system"
 )
 
 // IsMountPoint reports whether something is mounted at path. Such a file or folder cannot be renamed or replaced.
-func IsMountPoint(path string) bool {
-	var s unix.Statx_t
-	return unix.Statx(unix.AT_FDCWD, path, 0, 0, &s) == nil && s.Attributes&unix.STATX_ATTR_MOUNT_ROOT != 0
-}
+func IsMountPoint(path string) bool { return system.IsMountPoint(path) }
 
 // overwrite collects the new content in a temporary file, and then copies it into the file at path. A crash during
 // that copy leaves a damaged file.
@@ -46,7 +45,7 @@ func overwrite(path string, write func(io.Writer) error) error {
 		return err
 	}
 	// A full disk must show before the old content is touched. Some file systems cannot reserve space.
-	if err := unix.Fallocate(int(f.Fd()), unix.FALLOC_FL_KEEP_SIZE, 0, size); errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT) {
+	if err := system.Reserve(f, size); errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT) {
 		return errors.Join(&os.PathError{Op: "write", Path: path, Err: err}, f.Close())
 	}
 	_, err = io.Copy(f, io.NewSectionReader(staged, 0, size))

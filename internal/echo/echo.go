@@ -15,7 +15,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/varve-net/varve/internal/ownprobe/mark"
+	"github.com/varve-net/varve/internal/mark"
 )
 
 // Types of messages, for IPv4 and IPv6.

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/internal/echo"
-	"github.com/varve-net/varve/internal/testns"
+	"github.com/varve-net/varve/internal/testkit/testns"
 )
 
 // Many requests at the same time must each get their own answer. A request without an answer must end in

@@ -14,7 +14,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/testwait"
+	"github.com/varve-net/varve/internal/testkit/testwait"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/history"
 )

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/varve-net/varve/internal/testwait"
+	"github.com/varve-net/varve/internal/testkit/testwait"
 )
 
 func TestDeprecatedSnapshotInterval(t *testing.T) {

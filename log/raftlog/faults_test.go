@@ -11,7 +11,7 @@ import (
 
 	"github.com/anishathalye/porcupine"
 
-	"github.com/varve-net/varve/internal/testlinear"
+	"github.com/varve-net/varve/internal/testkit/testlinear"
 	"github.com/varve-net/varve/log"
 )
 

@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/varve-net/varve/internal/testseed"
+	"github.com/varve-net/varve/internal/testkit/testseed"
 	"github.com/varve-net/varve/log"
 )
 

@@ -5,7 +5,7 @@ import (
 	"os"
 	"testing"
 
-	"github.com/varve-net/varve/internal/testleak"
+	"github.com/varve-net/varve/internal/testkit/testleak"
 	"github.com/varve-net/varve/log"
 )
 

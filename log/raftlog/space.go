@@ -8,6 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/varve-net/varve/internal/system"
 	"github.com/varve-net/varve/log"
 )
 
@@ -24,7 +25,7 @@ func freeBytes(dir string) (uint64, error) {
 			return 0, fmt.Errorf("%s: the file system has only %d free inodes; delete some files, and the log continues by itself: %w", dir, s.Ffree, log.ErrNoSpace)
 		}
 		if err == nil {
-			return s.Bavail * uint64(s.Frsize), nil
+			return system.FreeBytes(&s), nil
 		}
 		if err != unix.EINTR {
 			return 0, &os.PathError{Op: "statfs", Path: dir, Err: err}

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/varve-net/varve/internal/transcript"
+	"github.com/varve-net/varve/internal/testkit/transcript"
 	"github.com/varve-net/varve/log"
 )
 

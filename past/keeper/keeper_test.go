@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/genhistory"
+	"github.com/varve-net/varve/internal/testkit/genhistory"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/history"
 	"github.com/varve-net/varve/past"

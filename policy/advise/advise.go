@@ -8,7 +8,7 @@ import (
 	"slices"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/labelindex"
+	"github.com/varve-net/varve/internal/model/labelindex"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
 )

@@ -7,7 +7,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/testevent"
+	"github.com/varve-net/varve/internal/testkit/testevent"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
 )

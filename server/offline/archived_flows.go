@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/flows"
-	"github.com/varve-net/varve/internal/archive"
+	"github.com/varve-net/varve/internal/feature/archive"
 	"github.com/varve-net/varve/server"
 )
 

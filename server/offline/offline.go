@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -20,7 +21,8 @@ import (
 	"github.com/varve-net/varve/cluster"
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/fsm"
-	clusterarchive "github.com/varve-net/varve/internal/archive"
+	clusterarchive "github.com/varve-net/varve/internal/feature/archive"
+	"github.com/varve-net/varve/internal/socket"
 	"github.com/varve-net/varve/internal/version"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/past"
@@ -182,8 +184,7 @@ func (s *Server) Close() error {
 	return errors.Join(err, closeLog(s.Archive), s.unread())
 }
 
-// pairs is a listener for connections within this process. They are socket pairs, so they have the
-// credentials of the process, and nobody else can connect.
+// pairs is a listener for connections within this process. They are socket pairs, so nobody else can connect.
 type pairs struct {
 	accept chan net.Conn
 	closed chan struct{}
@@ -192,21 +193,31 @@ type pairs struct {
 
 func newPairs() *pairs { return &pairs{accept: make(chan net.Conn), closed: make(chan struct{})} }
 
+func socketPair() (near, far net.Conn, err error) {
+	syscall.ForkLock.RLock() // no child process may inherit the sockets
+	defer syscall.ForkLock.RUnlock()
+	fds, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM, 0)
+	if err != nil {
+		return nil, nil, os.NewSyscallError("socketpair", err)
+	}
+	near, err = conn(fds[0])
+	if err != nil {
+		return nil, nil, errors.Join(err, unix.Close(fds[1]))
+	}
+	far, err = conn(fds[1])
+	if err != nil {
+		return nil, nil, errors.Join(err, near.Close())
+	}
+	return near, far, nil
+}
+
 func (p *pairs) dial(ctx context.Context) (net.Conn, error) {
-	fds, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
+	near, far, err := socketPair()
 	if err != nil {
-		return nil, os.NewSyscallError("socketpair", err)
-	}
-	near, err := conn(fds[0])
-	if err != nil {
-		return nil, errors.Join(err, unix.Close(fds[1]))
-	}
-	far, err := conn(fds[1])
-	if err != nil {
-		return nil, errors.Join(err, near.Close())
+		return nil, err
 	}
 	select {
-	case p.accept <- far:
+	case p.accept <- socket.Own{Conn: far}:
 		return near, nil
 	case <-p.closed:
 		err = net.ErrClosed

@@ -8,10 +8,10 @@ import (
 
 	"connectrpc.com/connect"
 
-	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/endpoint"
 	"github.com/varve-net/varve/flows/explain"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/log/history"
@@ -132,15 +132,15 @@ type kernel struct{}
 
 func (kernel) KernelTables(context.Context) (*projections.Tables, error) { return nil, errNoKernel }
 
-func (kernel) Verify(context.Context, *projections.Tables) ([]dataplane.Difference, error) {
+func (kernel) Verify(context.Context, *projections.Tables) ([]datapath.Difference, error) {
 	return nil, errNoKernel
 }
-func (kernel) Flows(context.Context, func(dataplane.Flow) error) error { return errNoKernel }
-func (kernel) Counters() ([]dataplane.Counter, uint64, error)          { return nil, 0, errNoKernel }
-func (kernel) Capacities() map[string]int                              { return nil }
-func (kernel) MapUses() []dataplane.MapUse                             { return nil }
-func (kernel) Ifindex(uint32) int                                      { return 0 }
-func (kernel) Names(context.Context) ([]dataplane.NameRow, error)      { return nil, errNoKernel }
+func (kernel) Flows(context.Context, func(datapath.Flow) error) error { return errNoKernel }
+func (kernel) Counters() ([]datapath.Counter, uint64, error)          { return nil, 0, errNoKernel }
+func (kernel) Capacities() map[string]int                             { return nil }
+func (kernel) MapUses() []datapath.MapUse                             { return nil }
+func (kernel) Ifindex(uint32) int                                     { return 0 }
+func (kernel) Names(context.Context) ([]datapath.NameRow, error)      { return nil, errNoKernel }
 
 type monitor struct{}
 

@@ -9,7 +9,7 @@ import (
 	"net/http"
 	"slices"
 
-	"github.com/varve-net/varve/internal/ownprobe/mark"
+	"github.com/varve-net/varve/internal/mark"
 )
 
 // Probe finds out whether a backend answers its check. It must accept a connection or, for

@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/edge"
-	"github.com/varve-net/varve/internal/serviceindex"
+	"github.com/varve-net/varve/internal/model/edge"
+	"github.com/varve-net/varve/internal/view/serviceindex"
 	"github.com/varve-net/varve/log/eventpb"
 )
 

@@ -23,9 +23,9 @@ import (
 
 	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/testbin"
-	"github.com/varve-net/varve/internal/testns"
-	"github.com/varve-net/varve/internal/testseed"
+	"github.com/varve-net/varve/internal/testkit/testbin"
+	"github.com/varve-net/varve/internal/testkit/testns"
+	"github.com/varve-net/varve/internal/testkit/testseed"
 	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/log/eventpb"
 )

@@ -20,7 +20,7 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/flows"
-	"github.com/varve-net/varve/internal/genhistory"
+	"github.com/varve-net/varve/internal/testkit/genhistory"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/history"
 	"github.com/varve-net/varve/server/offline"

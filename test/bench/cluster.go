@@ -15,7 +15,7 @@ import (
 	"connectrpc.com/connect"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/testcluster"
+	"github.com/varve-net/varve/internal/testkit/testcluster"
 )
 
 // clusterVoters is the number of members of both clusters, varve's and etcd's.

@@ -13,7 +13,7 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/varve-net/varve/internal/genhistory"
+	"github.com/varve-net/varve/internal/testkit/genhistory"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/history"
 	"github.com/varve-net/varve/past"

@@ -10,7 +10,7 @@ import (
 
 	"github.com/varve-net/varve/cluster"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/genhistory"
+	"github.com/varve-net/varve/internal/testkit/genhistory"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/log/history"

@@ -18,8 +18,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/varve-net/varve/internal/testkube"
-	"github.com/varve-net/varve/internal/testwait"
+	"github.com/varve-net/varve/internal/testkit/testkube"
+	"github.com/varve-net/varve/internal/testkit/testwait"
 )
 
 // kubeAPI is a real API server of Kubernetes with its etcd, in a namespace of their own, and a client of it.

@@ -12,8 +12,8 @@ import (
 
 	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/testkube"
-	"github.com/varve-net/varve/internal/testns"
+	"github.com/varve-net/varve/internal/testkit/testkube"
+	"github.com/varve-net/varve/internal/testkit/testns"
 )
 
 // kubeNode is a node of Kubernetes without a kubelet. Its client is in the namespace a, and its backends in b and m.

@@ -16,7 +16,7 @@ import (
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 
-	"github.com/varve-net/varve/internal/testkube"
+	"github.com/varve-net/varve/internal/testkit/testkube"
 )
 
 // Rows and metrics of the section kubeproxy.

@@ -16,7 +16,7 @@ import (
 
 	"github.com/varve-net/varve/bpf"
 	"github.com/varve-net/varve/dataplane"
-	"github.com/varve-net/varve/internal/gencluster"
+	"github.com/varve-net/varve/internal/testkit/gencluster"
 	"github.com/varve-net/varve/projections"
 )
 

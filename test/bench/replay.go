@@ -14,7 +14,7 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/fsm/replay"
-	"github.com/varve-net/varve/internal/genhistory"
+	"github.com/varve-net/varve/internal/testkit/genhistory"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/history"
 )

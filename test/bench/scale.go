@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/flows"
-	"github.com/varve-net/varve/internal/gencluster"
+	"github.com/varve-net/varve/internal/testkit/gencluster"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/policy/advise"
 	"github.com/varve-net/varve/projections"

@@ -9,7 +9,7 @@ import (
 	"github.com/cilium/ebpf/asm"
 	"github.com/cilium/ebpf/link"
 
-	"github.com/varve-net/varve/internal/testns"
+	"github.com/varve-net/varve/internal/testkit/testns"
 )
 
 // sockmapAlone is a veth pair whose TCP data goes from socket to socket with nothing asked: no policy, no

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/varve-net/varve/internal/testec2"
+	"github.com/varve-net/varve/internal/testkit/testec2"
 )
 
 // Containers must be able to connect to a group's machines, from EC2 or from a file. If there is no new

@@ -16,9 +16,9 @@ import (
 	"time"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/testbin"
-	"github.com/varve-net/varve/internal/testseed"
-	"github.com/varve-net/varve/internal/testwait"
+	"github.com/varve-net/varve/internal/testkit/testbin"
+	"github.com/varve-net/varve/internal/testkit/testseed"
+	"github.com/varve-net/varve/internal/testkit/testwait"
 )
 
 var binary string

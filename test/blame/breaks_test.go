@@ -11,8 +11,8 @@ import (
 	"github.com/miekg/dns"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/testdns"
-	"github.com/varve-net/varve/internal/testns"
+	"github.com/varve-net/varve/internal/testkit/testdns"
+	"github.com/varve-net/varve/internal/testkit/testns"
 )
 
 // change is a command that appends one event: it applies a manifest, or has other arguments.

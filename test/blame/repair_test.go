@@ -18,10 +18,10 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/testcluster"
-	"github.com/varve-net/varve/internal/testdns"
-	"github.com/varve-net/varve/internal/testseed"
-	"github.com/varve-net/varve/internal/testwait"
+	"github.com/varve-net/varve/internal/testkit/testcluster"
+	"github.com/varve-net/varve/internal/testkit/testdns"
+	"github.com/varve-net/varve/internal/testkit/testseed"
+	"github.com/varve-net/varve/internal/testkit/testwait"
 )
 
 // path is a connection of the workload client, and the changes that break it, each by itself and in any order.

@@ -28,10 +28,10 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/testcluster"
-	"github.com/varve-net/varve/internal/testdns"
-	"github.com/varve-net/varve/internal/testns"
-	"github.com/varve-net/varve/internal/testwait"
+	"github.com/varve-net/varve/internal/testkit/testcluster"
+	"github.com/varve-net/varve/internal/testkit/testdns"
+	"github.com/varve-net/varve/internal/testkit/testns"
+	"github.com/varve-net/varve/internal/testkit/testwait"
 )
 
 // dialLimit is how long a client waits for its server.

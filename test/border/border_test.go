@@ -21,10 +21,10 @@ import (
 
 	"github.com/varve-net/varve/bpf"
 	"github.com/varve-net/varve/internal/netns"
-	"github.com/varve-net/varve/internal/testbin"
-	"github.com/varve-net/varve/internal/testdns"
-	"github.com/varve-net/varve/internal/testns"
-	"github.com/varve-net/varve/internal/testwait"
+	"github.com/varve-net/varve/internal/testkit/testbin"
+	"github.com/varve-net/varve/internal/testkit/testdns"
+	"github.com/varve-net/varve/internal/testkit/testns"
+	"github.com/varve-net/varve/internal/testkit/testwait"
 )
 
 // limit is how long to wait for something that must happen, on a busy machine.

@@ -15,7 +15,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/varve-net/varve/internal/testns"
+	"github.com/varve-net/varve/internal/testkit/testns"
 )
 
 // byBPF are the settings with which BPF programs masquerade.

@@ -9,8 +9,8 @@ import (
 	"testing"
 
 	"github.com/varve-net/varve/internal/netns"
-	"github.com/varve-net/varve/internal/testcluster"
-	"github.com/varve-net/varve/internal/tests3"
+	"github.com/varve-net/varve/internal/testkit/testcluster"
+	"github.com/varve-net/varve/internal/testkit/tests3"
 )
 
 const onlyGET = `

@@ -11,7 +11,7 @@ import (
 
 	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/testcluster"
+	"github.com/varve-net/varve/internal/testkit/testcluster"
 	"github.com/varve-net/varve/log/eventpb"
 )
 

@@ -15,8 +15,8 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/internal/netns"
-	"github.com/varve-net/varve/internal/testcluster"
-	"github.com/varve-net/varve/internal/tests3"
+	"github.com/varve-net/varve/internal/testkit/testcluster"
+	"github.com/varve-net/varve/internal/testkit/tests3"
 )
 
 // withS3 makes a cluster with a machine that is an S3 server. The varve of the other machines uses it; varve is its path.

@@ -19,8 +19,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/testcluster"
-	"github.com/varve-net/varve/internal/testns"
+	"github.com/varve-net/varve/internal/testkit/testcluster"
+	"github.com/varve-net/varve/internal/testkit/testns"
 )
 
 // every chooses the cases for TestCasesOverThreeNodes: 1 means all, which takes minutes, and 10 every tenth.

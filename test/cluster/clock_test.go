@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/cluster/trust"
-	"github.com/varve-net/varve/internal/testcluster"
+	"github.com/varve-net/varve/internal/testkit/testcluster"
 )
 
 // setClocks sets the clocks of all agents, and waits until each has a certificate that is valid by its clock.

@@ -12,7 +12,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/varve-net/varve/internal/testcluster"
+	"github.com/varve-net/varve/internal/testkit/testcluster"
 )
 
 // restore replaces a machine by a new one that has a copy as its state directory, and starts its agent.

@@ -8,8 +8,8 @@ import (
 	"testing"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/testbin"
-	"github.com/varve-net/varve/internal/testcluster"
+	"github.com/varve-net/varve/internal/testkit/testbin"
+	"github.com/varve-net/varve/internal/testkit/testcluster"
 )
 
 // corrections returns the corrections that a machine shows as enabled.

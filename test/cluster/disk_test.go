@@ -9,7 +9,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/varve-net/varve/internal/testcluster"
+	"github.com/varve-net/varve/internal/testkit/testcluster"
 )
 
 // withOwnDisk adds a machine whose state is on a disk of its own, and starts its agent.

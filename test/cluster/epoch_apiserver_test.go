@@ -18,9 +18,9 @@ import (
 
 	"github.com/varve-net/varve/integrations/kubernetes"
 	"github.com/varve-net/varve/internal/netns"
-	"github.com/varve-net/varve/internal/testcluster"
-	"github.com/varve-net/varve/internal/testkube"
-	"github.com/varve-net/varve/internal/testleak"
+	"github.com/varve-net/varve/internal/testkit/testcluster"
+	"github.com/varve-net/varve/internal/testkit/testkube"
+	"github.com/varve-net/varve/internal/testkit/testleak"
 )
 
 const apiPort = 6443

@@ -19,8 +19,8 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/internal/netns"
 	"github.com/varve-net/varve/internal/pbjson"
-	"github.com/varve-net/varve/internal/testcluster"
-	"github.com/varve-net/varve/internal/testwait"
+	"github.com/varve-net/varve/internal/testkit/testcluster"
+	"github.com/varve-net/varve/internal/testkit/testwait"
 	"github.com/varve-net/varve/log/eventpb"
 )
 

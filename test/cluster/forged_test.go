@@ -15,7 +15,7 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/cluster"
-	"github.com/varve-net/varve/internal/testcluster"
+	"github.com/varve-net/varve/internal/testkit/testcluster"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/test/forge"
 )

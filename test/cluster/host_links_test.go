@@ -15,8 +15,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/varve-net/varve/internal/testcluster"
-	"github.com/varve-net/varve/internal/testns"
+	"github.com/varve-net/varve/internal/testkit/testcluster"
+	"github.com/varve-net/varve/internal/testkit/testns"
 )
 
 // byPackets makes an agent translate packets, since the tests' processes are not in the node's cgroup.

@@ -13,7 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/varve-net/varve/internal/testns"
+	"github.com/varve-net/varve/internal/testkit/testns"
 )
 
 // most is how many times the instructions of the kernel's own tunnel an encrypted packet may take.

@@ -23,7 +23,7 @@ import (
 	"github.com/varve-net/varve/cluster"
 	"github.com/varve-net/varve/cluster/member"
 	"github.com/varve-net/varve/internal/pbjson"
-	"github.com/varve-net/varve/internal/testcluster"
+	"github.com/varve-net/varve/internal/testkit/testcluster"
 	"github.com/varve-net/varve/log/eventpb"
 )
 

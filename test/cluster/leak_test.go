@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/varve-net/varve/internal/testcluster"
-	"github.com/varve-net/varve/internal/testleak"
+	"github.com/varve-net/varve/internal/testkit/testcluster"
+	"github.com/varve-net/varve/internal/testkit/testleak"
 )
 
 // foundWithoutGC is found for a test that calls watchForLeaks.

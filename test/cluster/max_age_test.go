@@ -10,7 +10,7 @@ import (
 	"time"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/testcluster"
+	"github.com/varve-net/varve/internal/testkit/testcluster"
 )
 
 // In a quiet log the age limit deletes all records. Whatever reads or copies the log still works.

@@ -12,8 +12,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/varve-net/varve/internal/testcluster"
-	"github.com/varve-net/varve/internal/testns"
+	"github.com/varve-net/varve/internal/testkit/testcluster"
+	"github.com/varve-net/varve/internal/testkit/testns"
 )
 
 const native = "--routing-mode=native"

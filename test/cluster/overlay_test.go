@@ -20,9 +20,9 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/varve-net/varve/internal/echo"
-	"github.com/varve-net/varve/internal/testcluster"
-	"github.com/varve-net/varve/internal/testdns"
-	"github.com/varve-net/varve/internal/testns"
+	"github.com/varve-net/varve/internal/testkit/testcluster"
+	"github.com/varve-net/varve/internal/testkit/testdns"
+	"github.com/varve-net/varve/internal/testkit/testns"
 )
 
 // silence is how long to wait for something that must not happen.

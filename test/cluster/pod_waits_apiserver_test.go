@@ -7,7 +7,7 @@ import (
 	"net/http"
 	"testing"
 
-	"github.com/varve-net/varve/internal/testwait"
+	"github.com/varve-net/varve/internal/testkit/testwait"
 )
 
 // Without a leader, a node starts a pod if its log has all policies. Otherwise the pod waits until it has.

@@ -15,7 +15,7 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/internal/echo"
-	"github.com/varve-net/varve/internal/ownprobe/mark"
+	"github.com/varve-net/varve/internal/mark"
 )
 
 // Probes between nodes and health checks are no flows. The same packets from a user or a container are.

@@ -11,8 +11,8 @@ import (
 	"github.com/anishathalye/porcupine"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/testcluster"
-	"github.com/varve-net/varve/internal/testlinear"
+	"github.com/varve-net/varve/internal/testkit/testcluster"
+	"github.com/varve-net/varve/internal/testkit/testlinear"
 	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/log"
 )

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/varve-net/varve/internal/testcluster"
+	"github.com/varve-net/varve/internal/testkit/testcluster"
 )
 
 // Five nodes: two are at the same switch, three are behind routers, one of them in a network with a smaller

@@ -16,9 +16,9 @@ import (
 
 	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/testcluster"
-	"github.com/varve-net/varve/internal/testseed"
-	"github.com/varve-net/varve/internal/testwait"
+	"github.com/varve-net/varve/internal/testkit/testcluster"
+	"github.com/varve-net/varve/internal/testkit/testseed"
+	"github.com/varve-net/varve/internal/testkit/testwait"
 	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/log"
 )

@@ -23,8 +23,8 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/varve-net/varve/internal/echo"
-	"github.com/varve-net/varve/internal/testcluster"
-	"github.com/varve-net/varve/internal/testns"
+	"github.com/varve-net/varve/internal/testkit/testcluster"
+	"github.com/varve-net/varve/internal/testkit/testns"
 )
 
 // edge is a cluster with a service, and a client outside behind a router that sends it at most 1300 bytes.

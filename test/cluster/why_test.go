@@ -8,7 +8,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/varve-net/varve/internal/testcluster"
+	"github.com/varve-net/varve/internal/testkit/testcluster"
 )
 
 // failsWith waits until a command fails at all of the machines, and prints the words.

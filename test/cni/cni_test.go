@@ -17,9 +17,9 @@ import (
 	"github.com/containernetworking/cni/pkg/types"
 	current "github.com/containernetworking/cni/pkg/types/100"
 
-	"github.com/varve-net/varve/internal/testbin"
-	"github.com/varve-net/varve/internal/testcluster"
-	"github.com/varve-net/varve/internal/testns"
+	"github.com/varve-net/varve/internal/testkit/testbin"
+	"github.com/varve-net/varve/internal/testkit/testcluster"
+	"github.com/varve-net/varve/internal/testkit/testns"
 )
 
 // patience is how long to wait for something that must happen, on a busy machine.

@@ -18,7 +18,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/varve-net/varve/internal/testwait"
+	"github.com/varve-net/varve/internal/testkit/testwait"
 )
 
 // patience is how long one step may take in an emulator on a busy host.

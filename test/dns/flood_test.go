@@ -14,7 +14,7 @@ import (
 	"github.com/miekg/dns"
 	"golang.org/x/sys/unix"
 
-	"github.com/varve-net/varve/internal/testns"
+	"github.com/varve-net/varve/internal/testkit/testns"
 )
 
 var portRE = regexp.MustCompile(`DNS proxy listens.* port=(\d+)(?: own_port=(\d+))?`)

@@ -22,9 +22,9 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/dns/linkrpc"
 	"github.com/varve-net/varve/internal/netns"
-	"github.com/varve-net/varve/internal/testbin"
-	"github.com/varve-net/varve/internal/testns"
-	"github.com/varve-net/varve/internal/testwait"
+	"github.com/varve-net/varve/internal/testkit/testbin"
+	"github.com/varve-net/varve/internal/testkit/testns"
+	"github.com/varve-net/varve/internal/testkit/testwait"
 )
 
 const (

@@ -18,7 +18,7 @@ import (
 	"connectrpc.com/connect"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/testns"
+	"github.com/varve-net/varve/internal/testkit/testns"
 )
 
 // pages starts a server for HTTP/1.1 and HTTP/2 without TLS. Its answers contain the client's address and the

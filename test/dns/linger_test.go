@@ -8,8 +8,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/varve-net/varve/internal/testbin"
-	"github.com/varve-net/varve/internal/testwait"
+	"github.com/varve-net/varve/internal/testkit/testbin"
+	"github.com/varve-net/varve/internal/testkit/testwait"
 )
 
 // The proxies of a DaemonSet take turns, and none ends before it is told to.

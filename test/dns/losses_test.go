@@ -17,8 +17,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/varve-net/varve/dns/linkrpc"
-	"github.com/varve-net/varve/internal/testns"
-	"github.com/varve-net/varve/internal/testwait"
+	"github.com/varve-net/varve/internal/testkit/testns"
+	"github.com/varve-net/varve/internal/testkit/testwait"
 )
 
 // After each loss, with and without a running agent, packets must do what they did before.

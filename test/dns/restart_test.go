@@ -12,7 +12,7 @@ import (
 
 	"github.com/miekg/dns"
 
-	"github.com/varve-net/varve/internal/testbin"
+	"github.com/varve-net/varve/internal/testkit/testbin"
 )
 
 // steady sends questions without a pause, over UDP and TCP: for known names, for new ones, and for one whose

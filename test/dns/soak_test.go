@@ -21,7 +21,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/testns"
+	"github.com/varve-net/varve/internal/testkit/testns"
 )
 
 var soakFull = flag.Bool("soak.full", false, "soak the DNS proxy for a minute with 50 endpoints, 10,000 names and 2,000 questions a second")

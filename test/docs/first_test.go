@@ -13,8 +13,8 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/varve-net/varve/internal/netns"
-	"github.com/varve-net/varve/internal/testdns"
-	"github.com/varve-net/varve/internal/testns"
+	"github.com/varve-net/varve/internal/testkit/testdns"
+	"github.com/varve-net/varve/internal/testkit/testns"
 )
 
 var blockRE = regexp.MustCompile("(?ms)^```(\\w*)\n(.*?)^```$")

@@ -17,10 +17,10 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/varve-net/varve/internal/hostcheck"
-	"github.com/varve-net/varve/internal/testbin"
-	"github.com/varve-net/varve/internal/testcluster"
-	"github.com/varve-net/varve/internal/testwait"
+	"github.com/varve-net/varve/internal/feature/hostcheck"
+	"github.com/varve-net/varve/internal/testkit/testbin"
+	"github.com/varve-net/varve/internal/testkit/testcluster"
+	"github.com/varve-net/varve/internal/testkit/testwait"
 )
 
 const patience = 2 * time.Minute

@@ -16,8 +16,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/varve-net/varve/internal/testbin"
-	"github.com/varve-net/varve/internal/testcluster"
+	"github.com/varve-net/varve/internal/testkit/testbin"
+	"github.com/varve-net/varve/internal/testkit/testcluster"
 )
 
 var binary string

@@ -12,7 +12,7 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/cluster"
-	"github.com/varve-net/varve/internal/testwait"
+	"github.com/varve-net/varve/internal/testkit/testwait"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/log/raftlog"
 )

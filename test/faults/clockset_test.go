@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/testwait"
+	"github.com/varve-net/varve/internal/testkit/testwait"
 	"github.com/varve-net/varve/log/eventpb"
 )
 

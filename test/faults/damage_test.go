@@ -15,7 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/testseed"
+	"github.com/varve-net/varve/internal/testkit/testseed"
 )
 
 // damaged has the state directory of a stopped agent, and the events that were acknowledged.

@@ -15,7 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/testns"
+	"github.com/varve-net/varve/internal/testkit/testns"
 )
 
 // guard is the test's policy, which allows only one client.

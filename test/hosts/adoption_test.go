@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/varve-net/varve/internal/testcluster"
-	"github.com/varve-net/varve/internal/testns"
+	"github.com/varve-net/varve/internal/testkit/testcluster"
+	"github.com/varve-net/varve/internal/testkit/testns"
 )
 
 func (s *site) dockerBridge(m *testcluster.Machine) {

@@ -16,10 +16,10 @@ import (
 	"connectrpc.com/connect"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/lan"
-	"github.com/varve-net/varve/internal/testbin"
-	"github.com/varve-net/varve/internal/testns"
-	"github.com/varve-net/varve/internal/testwait"
+	"github.com/varve-net/varve/internal/feature/lan"
+	"github.com/varve-net/varve/internal/testkit/testbin"
+	"github.com/varve-net/varve/internal/testkit/testns"
+	"github.com/varve-net/varve/internal/testkit/testwait"
 )
 
 // limit is how long to wait for something that must happen, on a busy machine.

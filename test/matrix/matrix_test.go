@@ -19,7 +19,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/varve-net/varve/internal/testbin"
+	"github.com/varve-net/varve/internal/testkit/testbin"
 )
 
 var (

@@ -16,7 +16,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/testwait"
+	"github.com/varve-net/varve/internal/testkit/testwait"
 )
 
 var profileName = flag.String("profile", "", "run all chosen combinations on this host of testdata/profiles.yaml, instead of a sample on each")

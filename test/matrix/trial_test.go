@@ -14,7 +14,7 @@ import (
 	"connectrpc.com/connect"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/testwait"
+	"github.com/varve-net/varve/internal/testkit/testwait"
 )
 
 // portsPerTrial is how many ports a trial may use. Late packets and flows of other trials have other ports.

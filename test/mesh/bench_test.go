@@ -13,7 +13,7 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/bpf/abi"
-	"github.com/varve-net/varve/internal/testcluster"
+	"github.com/varve-net/varve/internal/testkit/testcluster"
 	"github.com/varve-net/varve/log/eventpb"
 )
 

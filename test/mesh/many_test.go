@@ -24,7 +24,7 @@ import (
 	"github.com/varve-net/varve/cluster/mesh"
 	"github.com/varve-net/varve/cluster/port"
 	"github.com/varve-net/varve/cluster/trust"
-	"github.com/varve-net/varve/internal/testcluster"
+	"github.com/varve-net/varve/internal/testkit/testcluster"
 	"github.com/varve-net/varve/log/eventpb"
 )
 

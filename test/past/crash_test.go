@@ -16,8 +16,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/varve-net/varve/internal/genhistory"
-	"github.com/varve-net/varve/internal/testseed"
+	"github.com/varve-net/varve/internal/testkit/genhistory"
+	"github.com/varve-net/varve/internal/testkit/testseed"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/log/raftlog"

@@ -20,8 +20,8 @@ import (
 
 	"github.com/varve-net/varve/audit"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/genhistory"
-	"github.com/varve-net/varve/internal/testseed"
+	"github.com/varve-net/varve/internal/testkit/genhistory"
+	"github.com/varve-net/varve/internal/testkit/testseed"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/past"

@@ -12,7 +12,7 @@ import (
 
 	"github.com/varve-net/varve/audit"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/reference"
+	"github.com/varve-net/varve/internal/testkit/reference"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"

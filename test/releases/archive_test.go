@@ -11,7 +11,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/varve-net/varve/internal/testcluster"
+	"github.com/varve-net/varve/internal/testkit/testcluster"
 )
 
 // answersFile is the file in each archive with its [recording].

@@ -12,7 +12,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/varve-net/varve/internal/testbin"
+	"github.com/varve-net/varve/internal/testkit/testbin"
 )
 
 var recordFlag = flag.String("record", "", "write testdata for this commit with its real binary, before it is tested")

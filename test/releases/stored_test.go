@@ -12,9 +12,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/varve-net/varve/internal/testbin"
-	"github.com/varve-net/varve/internal/testcluster"
-	"github.com/varve-net/varve/internal/testwait"
+	"github.com/varve-net/varve/internal/testkit/testbin"
+	"github.com/varve-net/varve/internal/testkit/testcluster"
+	"github.com/varve-net/varve/internal/testkit/testwait"
 )
 
 // Today's binary must open everything that a release has stored, and give the release's answers about it.

@@ -23,7 +23,7 @@ import (
 	"github.com/varve-net/varve/integrations/hubble/flow"
 	"github.com/varve-net/varve/integrations/hubble/observer"
 	"github.com/varve-net/varve/integrations/hubble/observer/observerconnect"
-	"github.com/varve-net/varve/internal/testbin"
+	"github.com/varve-net/varve/internal/testkit/testbin"
 )
 
 var stay = flag.Duration("stay", 0, "how long the cluster is left as it is, to look at, before its agents are killed")

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/api"
-	"github.com/varve-net/varve/internal/testns"
+	"github.com/varve-net/varve/internal/testkit/testns"
 	"github.com/varve-net/varve/server/offline"
 	"github.com/varve-net/varve/ui"
 )

@@ -10,7 +10,7 @@ import (
 	"connectrpc.com/connect"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/testwait"
+	"github.com/varve-net/varve/internal/testkit/testwait"
 )
 
 // With a wide ip_local_port_range, sockets of the host get node ports, and ports that translated clients use too.

@@ -9,8 +9,8 @@ import (
 	"testing"
 
 	"github.com/varve-net/varve/internal/netns"
-	"github.com/varve-net/varve/internal/testdns"
-	"github.com/varve-net/varve/internal/testwait"
+	"github.com/varve-net/varve/internal/testkit/testdns"
+	"github.com/varve-net/varve/internal/testkit/testwait"
 )
 
 // tiered returns a ClusterNetworkPolicy for the containers of one app.

@@ -6,7 +6,7 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/integrations/containers"
-	"github.com/varve-net/varve/internal/testlog"
+	"github.com/varve-net/varve/internal/testkit/testlog"
 	"github.com/varve-net/varve/log/eventpb"
 )
 

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/varve-net/varve/cluster"
-	"github.com/varve-net/varve/internal/testlog"
+	"github.com/varve-net/varve/internal/testkit/testlog"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/witness"
 	"github.com/varve-net/varve/past"

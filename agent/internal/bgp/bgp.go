@@ -12,8 +12,8 @@ import (
 	"github.com/varve-net/varve/agent/internal/part"
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/bgp/link"
-	"github.com/varve-net/varve/internal/bgp/plan"
+	"github.com/varve-net/varve/internal/feature/bgp/link"
+	"github.com/varve-net/varve/internal/feature/bgp/plan"
 	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/projections"
 )

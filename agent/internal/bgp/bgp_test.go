@@ -16,8 +16,8 @@ import (
 
 	"github.com/varve-net/varve/agent/internal/part"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/bgp/link"
-	"github.com/varve-net/varve/internal/testevent"
+	"github.com/varve-net/varve/internal/feature/bgp/link"
+	"github.com/varve-net/varve/internal/testkit/testevent"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/projections"
 	"github.com/varve-net/varve/service"

@@ -11,7 +11,7 @@ import (
 
 	"github.com/varve-net/varve/agent/internal/part"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/bgp/link"
+	"github.com/varve-net/varve/internal/feature/bgp/link"
 	"github.com/varve-net/varve/metrics"
 )
 

@@ -11,8 +11,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/bgp/link"
-	"github.com/varve-net/varve/internal/bgp/plan"
+	"github.com/varve-net/varve/internal/feature/bgp/link"
+	"github.com/varve-net/varve/internal/feature/bgp/plan"
 	"github.com/varve-net/varve/internal/netdump"
 )
 

@@ -10,8 +10,9 @@ import (
 
 	"github.com/varve-net/varve/agent/internal/hostnet"
 	"github.com/varve-net/varve/endpoint"
-	"github.com/varve-net/varve/internal/bgp/link"
 	"github.com/varve-net/varve/internal/child"
+	"github.com/varve-net/varve/internal/feature/bgp/dismiss"
+	"github.com/varve-net/varve/internal/feature/bgp/link"
 	"github.com/varve-net/varve/internal/timing"
 )
 
@@ -29,7 +30,7 @@ func (b *BGP) Run(ctx context.Context) error {
 			b.speak(ctx)
 			continue
 		}
-		if err := b.Folder.Dismiss(); err != nil {
+		if err := dismiss.Speaker(b.Folder); err != nil {
 			b.Logger.Error("the BGP speaker could not be ended", "error", err)
 		}
 		b.locked(func() { b.seen, b.whole, b.resolved, b.unusable, b.passwords = seen{}, true, false, nil, nil })

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/varve-net/varve/dataplane"
-	"github.com/varve-net/varve/internal/bgp/link"
+	"github.com/varve-net/varve/internal/feature/bgp/link"
 )
 
 // inTurn calls f when nobody else calls the speaker.

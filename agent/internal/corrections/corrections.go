@@ -13,7 +13,7 @@ import (
 	"github.com/varve-net/varve/agent/internal/part"
 	"github.com/varve-net/varve/agent/internal/self"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/isolation"
+	"github.com/varve-net/varve/internal/model/isolation"
 	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/log/eventpb"
 )

@@ -9,8 +9,8 @@ import (
 	"github.com/varve-net/varve/agent/internal/self"
 	"github.com/varve-net/varve/cluster"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/testevent"
-	"github.com/varve-net/varve/internal/testlog"
+	"github.com/varve-net/varve/internal/testkit/testevent"
+	"github.com/varve-net/varve/internal/testkit/testlog"
 	"github.com/varve-net/varve/log/eventpb"
 )
 

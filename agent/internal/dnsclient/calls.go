@@ -11,7 +11,7 @@ import (
 	"sync/atomic"
 
 	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
-	"github.com/varve-net/varve/internal/socket"
+	"github.com/varve-net/varve/internal/system"
 )
 
 // proxyCalls are the calls that the agent makes to the DNS proxy, or forwards to it.
@@ -38,7 +38,7 @@ func unknownCalls(ctx context.Context, proxySocket string) (unknown []string, pi
 		if err != nil {
 			return nil, err
 		}
-		if credentials, err := socket.Peer(c.(*net.UnixConn)); err == nil {
+		if credentials, err := system.Peer(c.(*net.UnixConn)); err == nil {
 			peer.Store(credentials.Pid)
 		}
 		return c, nil

@@ -10,7 +10,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/varve-net/varve/endpoint"
-	"github.com/varve-net/varve/internal/gencluster"
+	"github.com/varve-net/varve/internal/testkit/gencluster"
 	"github.com/varve-net/varve/projections"
 )
 

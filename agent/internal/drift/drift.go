@@ -15,6 +15,7 @@ import (
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/endpoint"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/system"
 	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/projections"
 	"github.com/varve-net/varve/server"
@@ -264,7 +265,7 @@ func (d *Watcher) record(all []endpointDrift, err error) {
 	}
 	for _, f := range all[:min(len(all), maxDriftsReported)] {
 		d.log(f, now)
-		d.Publish(dataplane.Event{Drift: &f.Drift, Endpoint: f.endpoint, SinceBoot: part.SinceBoot()})
+		d.Publish(dataplane.Event{Drift: &f.Drift, Endpoint: f.endpoint, SinceBoot: system.SinceBoot()})
 	}
 	if n := len(all) - maxDriftsReported; n > 0 {
 		d.Logger.Warn("others changed more than is logged here", "more", n)

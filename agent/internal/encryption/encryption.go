@@ -22,6 +22,7 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/durable"
 	"github.com/varve-net/varve/internal/input"
+	"github.com/varve-net/varve/internal/system"
 	"github.com/varve-net/varve/ipsec"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
@@ -228,7 +229,7 @@ func (e *encryption) apply(ctx context.Context) (*eventpb.NodeEncrypted, error) 
 	// key that the operator has just removed, because it is no longer secret.
 	e.stepped = e.View()
 	e.read()
-	out, err := e.keeper.Step(ctx, e.stepped, e.keys, int64(part.SinceBoot()))
+	out, err := e.keeper.Step(ctx, e.stepped, e.keys, int64(system.SinceBoot()))
 	e.mu.Lock()
 	for _, what := range out.Changed {
 		e.drifts = append(e.drifts, dataplane.Drift{Kind: dataplane.DriftEncryption, Object: "encryption", What: what, Err: err})

@@ -10,7 +10,7 @@ import (
 	"github.com/varve-net/varve/cluster/member"
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/archive"
+	"github.com/varve-net/varve/internal/feature/archive"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/traffic"
 )

@@ -13,7 +13,7 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
 	"github.com/varve-net/varve/cluster/member"
-	"github.com/varve-net/varve/internal/archive"
+	"github.com/varve-net/varve/internal/feature/archive"
 )
 
 // callTimeout limits a call to a voter. The voter has shorter limits for each request to the archive.

@@ -13,7 +13,7 @@ import (
 
 	"github.com/varve-net/varve/cluster/member"
 	"github.com/varve-net/varve/cluster/trust"
-	"github.com/varve-net/varve/internal/epoch"
+	"github.com/varve-net/varve/internal/feature/epoch"
 	"github.com/varve-net/varve/internal/timing"
 )
 

@@ -8,7 +8,7 @@ import (
 	"github.com/varve-net/varve/agent/internal/self"
 	"github.com/varve-net/varve/cluster"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/testlog"
+	"github.com/varve-net/varve/internal/testkit/testlog"
 )
 
 func TestMoreRanges(t *testing.T) {

@@ -13,7 +13,7 @@ import (
 	"github.com/varve-net/varve/agent/internal/part"
 	"github.com/varve-net/varve/agent/internal/self"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/epoch"
+	"github.com/varve-net/varve/internal/feature/epoch"
 	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"

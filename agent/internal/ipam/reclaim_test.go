@@ -12,7 +12,7 @@ import (
 	"github.com/varve-net/varve/agent/internal/self"
 	"github.com/varve-net/varve/endpoint"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/testevent"
+	"github.com/varve-net/varve/internal/testkit/testevent"
 	"github.com/varve-net/varve/log/eventpb"
 )
 

@@ -13,7 +13,7 @@ import (
 
 	js "github.com/nats-io/nats.go/jetstream"
 
-	"github.com/varve-net/varve/internal/testwait"
+	"github.com/varve-net/varve/internal/testkit/testwait"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 )

@@ -10,8 +10,8 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"github.com/varve-net/varve/internal/feature/subscription"
 	"github.com/varve-net/varve/internal/pbjson"
-	"github.com/varve-net/varve/internal/subscription"
 	"github.com/varve-net/varve/log"
 )
 

@@ -13,9 +13,9 @@ import (
 
 	"github.com/varve-net/varve/agent/internal/part"
 	"github.com/varve-net/varve/cluster"
-	"github.com/varve-net/varve/internal/archive"
 	"github.com/varve-net/varve/internal/durable"
-	"github.com/varve-net/varve/internal/epoch"
+	"github.com/varve-net/varve/internal/feature/archive"
+	"github.com/varve-net/varve/internal/feature/epoch"
 	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/log/raftlog"
 	"github.com/varve-net/varve/policy"

@@ -8,7 +8,7 @@ import (
 	"github.com/varve-net/varve/cluster/member"
 	"github.com/varve-net/varve/cluster/trust"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/epoch"
+	"github.com/varve-net/varve/internal/feature/epoch"
 	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/past"
 )

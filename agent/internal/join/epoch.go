@@ -7,7 +7,7 @@ import (
 
 	"github.com/varve-net/varve/agent/internal/heal"
 	"github.com/varve-net/varve/cluster"
-	"github.com/varve-net/varve/internal/epoch"
+	"github.com/varve-net/varve/internal/feature/epoch"
 )
 
 // enterEpoch gives the node its place in an epoch, and returns its identity. own is zero if it has none. Without a

@@ -7,8 +7,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/varve-net/varve/internal/archive"
-	"github.com/varve-net/varve/internal/epoch"
+	"github.com/varve-net/varve/internal/feature/archive"
+	"github.com/varve-net/varve/internal/feature/epoch"
 	"github.com/varve-net/varve/internal/timing"
 )
 

@@ -21,8 +21,9 @@ import (
 	"github.com/varve-net/varve/dns/process"
 	"github.com/varve-net/varve/endpoint"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/bgp/link"
-	"github.com/varve-net/varve/internal/epoch"
+	"github.com/varve-net/varve/internal/feature/bgp/dismiss"
+	"github.com/varve-net/varve/internal/feature/bgp/link"
+	"github.com/varve-net/varve/internal/feature/epoch"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/past"
 )
@@ -207,7 +208,7 @@ const joinTakes = 5 * time.Second
 // endpoints from the kernel. Otherwise the machine would keep addresses that the cluster gives to others.
 func (n Config) leave(ctx context.Context, own cluster.Identity, left []dataplane.Leftover) (err error) {
 	if n.Speaker != "" {
-		err = n.Speaker.Dismiss()
+		err = dismiss.Speaker(n.Speaker)
 	}
 	for _, l := range left {
 		if l.Remove != nil {

@@ -6,7 +6,7 @@ import (
 	"github.com/varve-net/varve/agent/internal/heal"
 	"github.com/varve-net/varve/cluster/member"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/epoch"
+	"github.com/varve-net/varve/internal/feature/epoch"
 	"github.com/varve-net/varve/past"
 )
 

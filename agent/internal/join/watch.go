@@ -18,7 +18,7 @@ import (
 	"github.com/varve-net/varve/cluster"
 	"github.com/varve-net/varve/cluster/member"
 	"github.com/varve-net/varve/cluster/trust"
-	"github.com/varve-net/varve/internal/epoch"
+	"github.com/varve-net/varve/internal/feature/epoch"
 	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/log/raftlog"

@@ -25,7 +25,7 @@ import (
 	"github.com/varve-net/varve/cluster"
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/testevent"
+	"github.com/varve-net/varve/internal/testkit/testevent"
 	"github.com/varve-net/varve/internal/version"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/metrics"

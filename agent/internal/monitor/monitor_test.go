@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/varve-net/varve/flows/explain"
-	"github.com/varve-net/varve/internal/testwait"
+	"github.com/varve-net/varve/internal/testkit/testwait"
 )
 
 func TestMonitorTellsWhatAListenerMissed(t *testing.T) {

@@ -9,8 +9,8 @@ import (
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/flows/explain"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/ownprobe"
-	"github.com/varve-net/varve/internal/ownprobe/mark"
+	"github.com/varve-net/varve/internal/mark"
+	"github.com/varve-net/varve/internal/view/ownprobe"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/projections"
 )

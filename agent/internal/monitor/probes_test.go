@@ -9,7 +9,7 @@ import (
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/flows/explain"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/ownprobe/mark"
+	"github.com/varve-net/varve/internal/mark"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/projections"
 )

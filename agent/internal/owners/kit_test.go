@@ -18,7 +18,7 @@ import (
 	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
 	"github.com/varve-net/varve/cluster/member"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/testevent"
+	"github.com/varve-net/varve/internal/testkit/testevent"
 	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"

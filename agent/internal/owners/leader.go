@@ -11,8 +11,8 @@ import (
 	"github.com/varve-net/varve/agent/internal/owners/placement"
 	"github.com/varve-net/varve/agent/internal/part"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/serviceindex"
 	"github.com/varve-net/varve/internal/timing"
+	"github.com/varve-net/varve/internal/view/serviceindex"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 )

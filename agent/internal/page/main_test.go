@@ -4,7 +4,7 @@ import (
 	"os"
 	"testing"
 
-	"github.com/varve-net/varve/internal/testleak"
+	"github.com/varve-net/varve/internal/testkit/testleak"
 )
 
 func TestMain(m *testing.M) { os.Exit(testleak.Tests{M: m}.Run()) }

@@ -6,8 +6,6 @@ import (
 	"errors"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/projections"
@@ -117,11 +115,4 @@ func If(on bool, p Part) Part {
 		return nil
 	}
 	return p
-}
-
-// SinceBoot returns the current time on the clock that the BPF programs use for events.
-func SinceBoot() time.Duration {
-	var t unix.Timespec
-	_ = unix.ClockGettime(unix.CLOCK_BOOTTIME, &t) // fails only for a bad pointer
-	return time.Duration(t.Nano())
 }

@@ -11,7 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/varve-net/varve/internal/hostcheck"
+	"github.com/varve-net/varve/internal/feature/hostcheck"
 	"github.com/varve-net/varve/internal/timing"
 )
 

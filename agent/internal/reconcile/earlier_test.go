@@ -9,8 +9,8 @@ import (
 
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/testevent"
-	"github.com/varve-net/varve/internal/testlog"
+	"github.com/varve-net/varve/internal/testkit/testevent"
+	"github.com/varve-net/varve/internal/testkit/testlog"
 	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/projections"

@@ -8,7 +8,7 @@ import (
 
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/testevent"
+	"github.com/varve-net/varve/internal/testkit/testevent"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/projections"
 )

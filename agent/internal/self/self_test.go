@@ -7,7 +7,7 @@ import (
 
 	"github.com/varve-net/varve/agent/internal/signer"
 	"github.com/varve-net/varve/cluster"
-	"github.com/varve-net/varve/internal/testlog"
+	"github.com/varve-net/varve/internal/testkit/testlog"
 )
 
 func TestAnnounceIsSilentWhenNothingChanged(t *testing.T) {

@@ -9,12 +9,12 @@ import (
 	"sync"
 	"time"
 
-	"github.com/varve-net/varve/agent/internal/part"
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/dataplane/netfilter"
 	"github.com/varve-net/varve/dns/link"
 	"github.com/varve-net/varve/endpoint"
+	"github.com/varve-net/varve/internal/system"
 	"github.com/varve-net/varve/internal/timing"
 )
 
@@ -153,7 +153,7 @@ func (o *Watcher) take(now []dataplane.Overuse) {
 	for _, u := range now {
 		if !before[use{u.Endpoint, u.Resource}] {
 			o.logger.Warn("a container has used up its share", "endpoint", u.Endpoint, "of", u.Resource, "uses", u.Uses, "limit", u.Limit, "refused", u.Refused)
-			o.publish(dataplane.Event{Overuse: &u, SinceBoot: part.SinceBoot()})
+			o.publish(dataplane.Event{Overuse: &u, SinceBoot: system.SinceBoot()})
 		}
 	}
 	o.mu.Lock()

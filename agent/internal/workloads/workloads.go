@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/epoch"
+	"github.com/varve-net/varve/internal/feature/epoch"
 	"github.com/varve-net/varve/log/eventpb"
 )
 

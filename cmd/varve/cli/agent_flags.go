@@ -21,7 +21,7 @@ import (
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/integrations/cni"
 	"github.com/varve-net/varve/integrations/kubernetes"
-	"github.com/varve-net/varve/internal/archive"
+	"github.com/varve-net/varve/internal/feature/archive"
 )
 
 // agentFlags are the settings of `varve agent` that have another form in agent.Config.

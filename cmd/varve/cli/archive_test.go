@@ -16,8 +16,8 @@ import (
 	"testing"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/archive"
-	"github.com/varve-net/varve/internal/tests3"
+	"github.com/varve-net/varve/internal/feature/archive"
+	"github.com/varve-net/varve/internal/testkit/tests3"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/witness"
 	"github.com/varve-net/varve/past"

@@ -8,7 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/author"
+	"github.com/varve-net/varve/internal/model/author"
 )
 
 func (a *app) auditCommand() *cobra.Command {

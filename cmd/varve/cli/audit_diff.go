@@ -10,8 +10,8 @@ import (
 
 	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/internal/feature/stateapi"
 	"github.com/varve-net/varve/internal/nearest"
-	"github.com/varve-net/varve/internal/stateapi"
 )
 
 // diffLimit is how many rows of each kind a table shows if --limit is not given.

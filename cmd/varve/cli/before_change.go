@@ -4,7 +4,7 @@ import (
 	"connectrpc.com/connect"
 
 	"github.com/varve-net/varve/api"
-	"github.com/varve-net/varve/internal/catchup"
+	"github.com/varve-net/varve/internal/feature/catchup"
 )
 
 // beforeChange makes the request of a read from which a command computes a change. The node answers it only when it has

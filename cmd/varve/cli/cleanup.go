@@ -25,7 +25,8 @@ import (
 	"github.com/varve-net/varve/dns/process"
 	"github.com/varve-net/varve/endpoint"
 	"github.com/varve-net/varve/integrations/cni"
-	"github.com/varve-net/varve/internal/bgp/link"
+	"github.com/varve-net/varve/internal/feature/bgp/dismiss"
+	"github.com/varve-net/varve/internal/feature/bgp/link"
 	"github.com/varve-net/varve/internal/owned"
 )
 
@@ -194,7 +195,7 @@ func leftoverSpeaker(f link.Folder) []dataplane.Leftover {
 	if files, err := os.ReadDir(string(f)); err != nil || !f.Wanted() && len(files) > 0 {
 		return nil
 	}
-	return []dataplane.Leftover{{Kind: "BGP", Name: string(f), What: "withdraw all routes, end the speaker, and remove", Remove: f.Remove}}
+	return []dataplane.Leftover{{Kind: "BGP", Name: string(f), What: "withdraw all routes, end the speaker, and remove", Remove: func() error { return errors.Join(dismiss.Speaker(f), f.Remove()) }}}
 }
 
 func leftoverFiles(socket, dnsSocket, stateDir string, state bool) (found []dataplane.Leftover) {

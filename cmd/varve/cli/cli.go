@@ -17,7 +17,7 @@ import (
 	"github.com/varve-net/varve/api"
 	"github.com/varve-net/varve/bugtool"
 	"github.com/varve-net/varve/integrations/kubernetes"
-	"github.com/varve-net/varve/internal/archive"
+	"github.com/varve-net/varve/internal/feature/archive"
 	"github.com/varve-net/varve/internal/nearest"
 	"github.com/varve-net/varve/internal/version"
 	"github.com/varve-net/varve/server/offline"

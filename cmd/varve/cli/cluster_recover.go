@@ -13,7 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/varve-net/varve/cluster/member"
-	"github.com/varve-net/varve/internal/epoch"
+	"github.com/varve-net/varve/internal/feature/epoch"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/raftlog"
 	"github.com/varve-net/varve/past"

@@ -12,7 +12,7 @@ import (
 
 	"github.com/varve-net/varve/agent"
 	"github.com/varve-net/varve/bpf"
-	"github.com/varve-net/varve/internal/hostcheck"
+	"github.com/varve-net/varve/internal/feature/hostcheck"
 )
 
 func (a *app) doctorCommand() *cobra.Command {

@@ -21,7 +21,7 @@ import (
 	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/dns"
-	"github.com/varve-net/varve/internal/hostcheck"
+	"github.com/varve-net/varve/internal/feature/hostcheck"
 	"github.com/varve-net/varve/internal/socket"
 )
 

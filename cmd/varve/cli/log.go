@@ -13,7 +13,7 @@ import (
 
 	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/author"
+	"github.com/varve-net/varve/internal/model/author"
 	"github.com/varve-net/varve/internal/socket"
 	"github.com/varve-net/varve/log"
 )

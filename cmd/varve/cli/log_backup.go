@@ -17,7 +17,7 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/cluster"
 	"github.com/varve-net/varve/internal/durable"
-	"github.com/varve-net/varve/internal/epoch"
+	"github.com/varve-net/varve/internal/feature/epoch"
 	"github.com/varve-net/varve/internal/owned"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/history"

@@ -15,7 +15,7 @@ import (
 	"github.com/varve-net/varve/cluster/member"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/durable"
-	"github.com/varve-net/varve/internal/epoch"
+	"github.com/varve-net/varve/internal/feature/epoch"
 )
 
 // copyKeys puts the keys of the node with this server id into the new backup, if the user has asked for them.

@@ -8,7 +8,7 @@ import (
 
 	"github.com/varve-net/varve/cluster"
 	"github.com/varve-net/varve/internal/durable"
-	"github.com/varve-net/varve/internal/epoch"
+	"github.com/varve-net/varve/internal/feature/epoch"
 )
 
 // partialName ends the name of the folder in which a new backup is made.

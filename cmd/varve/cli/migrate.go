@@ -15,8 +15,8 @@ import (
 
 	"github.com/varve-net/varve/deploy/helm"
 	"github.com/varve-net/varve/integrations/kubernetes"
+	"github.com/varve-net/varve/internal/feature/migrate"
 	"github.com/varve-net/varve/internal/input"
-	"github.com/varve-net/varve/internal/migrate"
 )
 
 // formatValues prints only the values for varve's chart on standard output.

@@ -18,7 +18,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"sigs.k8s.io/yaml"
 
-	"github.com/varve-net/varve/internal/migrate"
+	"github.com/varve-net/varve/internal/feature/migrate"
 )
 
 func checkMigration(t *testing.T, stdin string, args ...string) (report migrate.Report) {

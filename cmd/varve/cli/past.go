@@ -17,7 +17,7 @@ import (
 	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/bugtool"
-	"github.com/varve-net/varve/internal/archive"
+	"github.com/varve-net/varve/internal/feature/archive"
 	"github.com/varve-net/varve/past"
 	"github.com/varve-net/varve/server/offline"
 )

@@ -8,8 +8,8 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/cmd/varve/internal/manifests"
+	"github.com/varve-net/varve/cmd/varve/internal/policydiff"
 	"github.com/varve-net/varve/internal/pbjson"
-	"github.com/varve-net/varve/internal/policydiff"
 	"github.com/varve-net/varve/policy"
 )
 

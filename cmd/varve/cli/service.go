@@ -14,8 +14,8 @@ import (
 
 	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/edge"
 	"github.com/varve-net/varve/internal/input"
+	"github.com/varve-net/varve/internal/model/edge"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/service"
 )

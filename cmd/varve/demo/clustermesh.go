@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/varve-net/varve/internal/lan"
+	"github.com/varve-net/varve/internal/feature/lan"
 	"github.com/varve-net/varve/internal/netns"
 )
 

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/varve-net/varve/internal/gencluster"
+	"github.com/varve-net/varve/internal/testkit/gencluster"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/projections"
 )

@@ -8,10 +8,10 @@ import (
 	"strings"
 
 	"github.com/varve-net/varve/bpf/abi"
-	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/ownprobe"
+	"github.com/varve-net/varve/internal/model/datapath"
+	"github.com/varve-net/varve/internal/view/ownprobe"
 	"github.com/varve-net/varve/policy"
 )
 
@@ -19,7 +19,7 @@ import (
 var senders = map[uint32]uint32{14: abi.IdentityWorld, 15: abi.IdentityUnmanaged}
 
 // Open returns the connections that are open on a node, for [audit.NodeQuestion]. entries lists the node's conntrack.
-func Open(ctx context.Context, view fsm.View, node string, entries func(context.Context, func(dataplane.Flow) error) error) ([]flows.Key, error) {
+func Open(ctx context.Context, view fsm.View, node string, entries func(context.Context, func(datapath.Flow) error) error) ([]flows.Key, error) {
 	local := map[netip.Addr]*fsm.Endpoint{} // their addresses may be private
 	for e := range view.Endpoints() {
 		if e.Node == node {
@@ -38,7 +38,7 @@ func Open(ctx context.Context, view fsm.View, node string, entries func(context.
 	}
 	nodes := nodeIdentities(view, node)
 	var all []flows.Key
-	err := entries(ctx, func(f dataplane.Flow) error {
+	err := entries(ctx, func(f datapath.Flow) error {
 		isPing := f.Protocol == policy.ProtoICMP || f.Protocol == policy.ProtoICMPv6
 		if f.ExpiresIn <= 0 || f.Denied || f.Proxy || isPing || !f.SeenReply || (f.SrcTCP|f.DstTCP)&(abi.TCPRst|abi.TCPFin) != 0 {
 			return nil

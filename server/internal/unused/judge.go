@@ -9,10 +9,10 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/bpf/abi"
-	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/ownprobe"
+	"github.com/varve-net/varve/internal/model/datapath"
+	"github.com/varve-net/varve/internal/view/ownprobe"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/projections"
 )
@@ -87,7 +87,7 @@ func (j *Judge) Recorded(f *flows.Flow) error {
 }
 
 // Open adds an entry of conntrack, which was read at the time nowNS.
-func (j *Judge) Open(f dataplane.Flow, nowNS int64) error {
+func (j *Judge) Open(f datapath.Flow, nowNS int64) error {
 	if f.ExpiresIn <= 0 || f.Denied || (f.SrcTCP|f.DstTCP)&abi.TCPRst != 0 || f.SrcTCP&f.DstTCP&abi.TCPFin != 0 {
 		return nil
 	}

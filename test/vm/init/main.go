@@ -17,7 +17,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"github.com/varve-net/varve/internal/testbin"
+	"github.com/varve-net/varve/internal/testkit/testbin"
 	"github.com/varve-net/varve/test/vm/guest"
 	"github.com/varve-net/varve/test/vm/wire"
 )

@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/edge"
+	"github.com/varve-net/varve/internal/model/edge"
 )
 
 const (

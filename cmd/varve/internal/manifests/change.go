@@ -8,8 +8,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/varve-net/varve/cmd/varve/internal/policydiff"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/policydiff"
 	"github.com/varve-net/varve/policy"
 )
 

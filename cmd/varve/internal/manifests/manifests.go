@@ -16,7 +16,7 @@ import (
 	"strings"
 
 	"github.com/varve-net/varve/internal/input"
-	"github.com/varve-net/varve/internal/reduce"
+	"github.com/varve-net/varve/internal/model/reduce"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/service"

@@ -6,8 +6,8 @@ import (
 	"net/netip"
 	"slices"
 
+	"github.com/varve-net/varve/cmd/varve/internal/policydiff"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/policydiff"
 	"github.com/varve-net/varve/policy"
 )
 

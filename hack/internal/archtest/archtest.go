@@ -1,0 +1,186 @@
+// Package archtest has the rules for which packages may import which others, with the reasons. Its test
+// checks the whole repository (see ARCHITECTURE.md, "Folders").
+package archtest
+
+import (
+	"cmp"
+	"fmt"
+	"go/parser"
+	"go/token"
+	"io/fs"
+	"maps"
+	"path"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// Module is the import path of the repository's root.
+const Module = "github.com/varve-net/varve"
+
+// A Purity forbids imports to a set of packages.
+type Purity struct {
+	Package string // path in the module, without subfolders
+	Forbid  map[string]string
+}
+
+// noWorld are the packages that a pure package may not import directly, with the reasons.
+var noWorld = map[string]string{
+	"time":         "a clock read while events are applied makes replicas differ; time enters as int64 nanoseconds in events",
+	"os":           "files and the environment differ between nodes; what a pure package needs is an argument",
+	"net":          "sockets are an effect, and net.IP has two forms of one address; use net/netip",
+	"math/rand":    "the same events must give the same state everywhere; ids are hashes or are allocated in order",
+	"math/rand/v2": "the same events must give the same state everywhere; ids are hashes or are allocated in order",
+	"crypto/rand":  "the same events must give the same state everywhere; ids enter before append",
+	"syscall":      "a system call is an effect and belongs into dataplane, bpf or raftlog",
+	"os/exec":      "a process is an effect",
+	"log":          "a pure package says nothing; it returns what happened",
+	"log/slog":     "a pure package says nothing; it returns what happened",
+}
+
+// Pure lists the packages that only compute results, without side effects. The rules do not apply to *.pb.go
+// and *_test.go.
+var Pure = []Purity{
+	{"log", noWorld},
+	{"log/eventpb", noWorld},
+	{"policy", noWorld},
+	{"fsm", noWorld},
+	{"projections", noWorld},
+	{"ipsec", noWorld},
+	{"service/clusterset", noWorld},
+	{"verdict", noWorld},
+	{"agent/internal/owners/placement", noWorld},
+	{"bpf/abi", noWorld},
+	{"internal/nearest", noWorld},
+	{"internal/phrase", noWorld},
+	{"internal/selector", noWorld},
+	{"internal/model/edge", noWorld},
+	{"internal/model/isolation", noWorld},
+	{"internal/model/labelindex", noWorld},
+	{"internal/model/policytext", noWorld},
+	{"internal/view/targetport", noWorld},
+	{"internal/feature/bgp/plan", noWorld},
+}
+
+// Arrow forbids an import between packages of the module: packages in From may not import packages in To,
+// neither directly nor through others.
+type Arrow struct {
+	From, To string // folders in the module, with their subfolders but without Except
+	Except   []string
+	Reason   string
+}
+
+// folderOf returns the longest path in folders that contains the package, or "".
+func folderOf(pkg string) string {
+	best := ""
+	for _, f := range folders {
+		if within(pkg, f) && len(f) > len(best) {
+			best = f
+		}
+	}
+	return best
+}
+
+// Imports has the imports of all packages in a module, by the package's folder; "" is the root. Tests and
+// testdata are not included.
+type Imports map[string][]Import
+
+// Import is one import in one file.
+type Import struct {
+	File      string // relative to the root
+	Path      string
+	Generated bool // the file is *.pb.go
+}
+
+// Scan parses the imports of all Go files in a tree.
+func Scan(root fs.FS) (Imports, error) {
+	imports := Imports{}
+	err := fs.WalkDir(root, ".", func(name string, d fs.DirEntry, err error) error {
+		if err != nil {
+			return err
+		}
+		base := path.Base(name)
+		if d.IsDir() {
+			if name != "." && (strings.HasPrefix(base, ".") || strings.HasPrefix(base, "_") || base == "testdata") {
+				return fs.SkipDir
+			}
+			return nil
+		}
+		if !strings.HasSuffix(base, ".go") || strings.HasSuffix(base, "_test.go") {
+			return nil
+		}
+		source, err := fs.ReadFile(root, name)
+		if err != nil {
+			return err
+		}
+		file, err := parser.ParseFile(token.NewFileSet(), name, source, parser.ImportsOnly)
+		if err != nil {
+			return err
+		}
+		dir := path.Dir(name)
+		if dir == "." {
+			dir = ""
+		}
+		if _, ok := imports[dir]; !ok {
+			imports[dir] = nil
+		}
+		for _, spec := range file.Imports {
+			p, err := strconv.Unquote(spec.Path.Value)
+			if err != nil {
+				return fmt.Errorf("%s: import %s: %w", name, spec.Path.Value, err)
+			}
+			imports[dir] = append(imports[dir], Import{File: name, Path: p, Generated: strings.HasSuffix(base, ".pb.go")})
+		}
+		return nil
+	})
+	return imports, err
+}
+
+// Check returns all forbidden imports, sorted, each with its place and the reason.
+func (im Imports) Check(pure []Purity, forbidden []Arrow) []string {
+	var breaches []string
+	for _, p := range pure {
+		for _, i := range im[p.Package] {
+			if reason, bad := p.Forbid[i.Path]; bad && !i.Generated {
+				breaches = append(breaches, fmt.Sprintf("%s: imports %s: %s", i.File, i.Path, reason))
+			}
+		}
+	}
+	for pkg := range im {
+		from := folderOf(pkg)
+		for reached, via := range im.reach(pkg) {
+			to := folderOf(reached)
+			for _, a := range forbidden {
+				if a.To != to || (a.From != "" && a.From != from) || slices.Contains(a.Except, from) {
+					continue
+				}
+				breaches = append(breaches, fmt.Sprintf("%s: imports %s (%s): %s",
+					cmp.Or(pkg, "."), reached, strings.Join(via, " -> "), a.Reason))
+			}
+		}
+	}
+	slices.Sort(breaches)
+	return slices.Compact(breaches)
+}
+
+// reach returns all packages of the module that pkg imports, directly or through others, each with the chain
+// of imports.
+func (im Imports) reach(pkg string) map[string][]string {
+	ways := map[string][]string{}
+	var visit func(at string, way []string)
+	visit = func(at string, way []string) {
+		for _, i := range im[at] {
+			next, inside := strings.CutPrefix(i.Path, Module+"/")
+			if _, seen := ways[next]; !inside || seen || next == pkg {
+				continue
+			}
+			ways[next] = append(slices.Clone(way), next)
+			visit(next, ways[next])
+		}
+	}
+	visit(pkg, []string{cmp.Or(pkg, ".")})
+	return ways
+}
+
+// Packages lists the scanned packages, sorted.
+func (im Imports) Packages() []string { return slices.Sorted(maps.Keys(im)) }

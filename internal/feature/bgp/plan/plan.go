@@ -1,0 +1,170 @@
+// Package plan computes from the state what a node says by BGP: its sessions, and the routes for each peer. It is pure.
+package plan
+
+import (
+	"slices"
+
+	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/feature/bgp/link"
+	"github.com/varve-net/varve/log/eventpb"
+)
+
+// Plan is the plan of one node at one View. It is not safe for concurrent use.
+type Plan struct {
+	node  string
+	view  fsm.View
+	setup setup
+	// claims has the claims of each service, and those for ranges of containers under the empty name.
+	claims map[fsm.ServiceRef][]claim
+	// routes counts the claims to each route, by advertisement. Many services may claim one aggregate.
+	routes map[link.Key][]count
+}
+
+type count struct {
+	what   *eventpb.BgpAdvertisement
+	claims int
+}
+
+// New returns a plan without peers, which [Plan.Update] fills.
+func New(node string) *Plan {
+	return &Plan{node: node, claims: map[fsm.ServiceRef][]claim{}, routes: map[link.Key][]count{}}
+}
+
+// Of returns the plan of a node at a View.
+func Of(v fsm.View, node string) *Plan {
+	p := New(node)
+	p.Update(v)
+	return p
+}
+
+// Peers returns the sessions. The caller must not change the slice.
+func (p *Plan) Peers() []Peer { return p.setup.peers }
+
+// Problems says what of the configuration has no effect, and what to do.
+func (p *Plan) Problems() []string { return p.setup.problems }
+
+// HasRanges reports whether some peer gets ranges of containers.
+func (p *Plan) HasRanges() bool { return len(p.claims[fsm.ServiceRef{}]) > 0 }
+
+// Route finds a route.
+func (p *Plan) Route(k link.Key) (link.Route, bool) {
+	counts, ok := p.routes[k]
+	return link.Route{Key: k, Attributes: merge(counts)}, ok
+}
+
+// Explained is a route with the services that have an address in it, sorted.
+type Explained struct {
+	link.Route
+	Services []string
+}
+
+// Routes returns all routes, sorted.
+func (p *Plan) Routes() []Explained {
+	services := map[link.Key][]string{}
+	//purity:ordered the lists are sorted below
+	for ref, claims := range p.claims {
+		for _, c := range claims {
+			if ref != (fsm.ServiceRef{}) {
+				services[c.key] = append(services[c.key], ref.String())
+			}
+		}
+	}
+	all := make([]Explained, 0, len(p.routes))
+	//purity:ordered the result is sorted below
+	for k, counts := range p.routes {
+		slices.Sort(services[k])
+		all = append(all, Explained{link.Route{Key: k, Attributes: merge(counts)}, slices.Compact(services[k])})
+	}
+	slices.SortFunc(all, func(a, b Explained) int { return a.Compare(b.Key) })
+	return all
+}
+
+// Update moves the plan to another View. It returns the keys of the routes that may have changed, in any order, and
+// some of them twice. Unless the advertisements have changed, its cost depends only on the services that have.
+func (p *Plan) Update(v fsm.View) (touched []link.Key) {
+	was, old := p.view, p.setup
+	changes, known := v.ChangesSince(was)
+	p.view = v
+	// Without peers it is as cheap to look again, and the first View needs no case of its own.
+	if !known || len(old.peers) == 0 || slices.ContainsFunc(changes, func(c fsm.Change) bool { return c.Kind == fsm.ChangeEdge || c.Kind == fsm.ChangeNode }) {
+		p.setup = newSetup(v, p.node)
+	}
+	if len(old.offers)+len(p.setup.offers) == 0 {
+		return nil
+	}
+	if !known || !p.setup.sameRoutes(&old) {
+		return p.rebuild()
+	}
+	done := map[fsm.ServiceRef]bool{}
+	for _, c := range changes {
+		if ref, ok := concerns(c, was, v); ok && !done[ref] {
+			done[ref] = true
+			x, _ := v.Service(ref)
+			touched = p.replace(ref, p.setup.serviceClaims(v, x), touched)
+		}
+	}
+	return touched
+}
+
+// concerns returns the service whose routes may depend on a change.
+func concerns(c fsm.Change, was, is fsm.View) (fsm.ServiceRef, bool) {
+	if c.Kind != fsm.ChangeBackend {
+		return c.Service(), c.Kind == fsm.ChangeService
+	}
+	ref, _ := c.Backend()
+	l, ok := is.BackendList(ref)
+	if !ok {
+		if l, ok = was.BackendList(ref); !ok {
+			return fsm.ServiceRef{}, false
+		}
+	}
+	x, ok := is.Service(l.ServiceRef())
+	return l.ServiceRef(), ok && x.Local()
+}
+
+func (p *Plan) rebuild() (touched []link.Key) {
+	//purity:ordered the caller gets them in any order
+	for k := range p.routes {
+		touched = append(touched, k)
+	}
+	p.claims, p.routes = map[fsm.ServiceRef][]claim{}, map[link.Key][]count{}
+	touched = p.replace(fsm.ServiceRef{}, p.setup.rangeClaims(), touched)
+	for x := range p.view.Services() {
+		touched = p.replace(x.Ref, p.setup.serviceClaims(p.view, x), touched)
+	}
+	return touched
+}
+
+// replace replaces the claims of a service, and appends the keys of the old and the new ones to touched.
+func (p *Plan) replace(ref fsm.ServiceRef, claims []claim, touched []link.Key) []link.Key {
+	old := p.claims[ref]
+	if slices.Equal(old, claims) {
+		return touched
+	}
+	for _, c := range claims {
+		p.count(c, 1)
+		touched = append(touched, c.key)
+	}
+	for _, c := range old {
+		p.count(c, -1)
+		touched = append(touched, c.key)
+	}
+	if p.claims[ref] = claims; len(claims) == 0 {
+		delete(p.claims, ref)
+	}
+	return touched
+}
+
+func (p *Plan) count(c claim, by int) {
+	counts := p.routes[c.key]
+	i := slices.IndexFunc(counts, func(n count) bool { return n.what == c.what })
+	if i < 0 {
+		i, counts = len(counts), append(counts, count{what: c.what})
+	}
+	if counts[i].claims += by; counts[i].claims == 0 {
+		counts = slices.Delete(counts, i, i+1)
+	}
+	if p.routes[c.key] = counts; len(counts) == 0 {
+		delete(p.routes, c.key)
+	}
+}

@@ -1,0 +1,145 @@
+package migrate
+
+import (
+	"cmp"
+	"encoding/json"
+	"path"
+	"slices"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+
+	"github.com/varve-net/varve/internal/input"
+	"github.com/varve-net/varve/internal/model/edge"
+	"github.com/varve-net/varve/log/eventpb"
+)
+
+// objectCheck adds the verdicts on objects to a report.
+type objectCheck struct {
+	report      *Report
+	translation *translation
+	preview     func(manifest []byte, cluster string) *Outlook
+}
+
+func nameOf(o input.Object) string {
+	return strings.TrimSpace(o.Kind + " " + path.Join(o.Namespace, o.Name))
+}
+
+func (c objectCheck) check(place Line, o input.Object) {
+	if holdsSettings(o) {
+		return
+	}
+	lines := slices.Concat(c.byKind(place, o), annotations(place, o))
+	if len(lines) == 0 && o.Class == input.Service && o.Kind == "Service" {
+		lines = append(lines, place.with(Carries, ""))
+	}
+	if len(lines) == 0 {
+		c.report.PassedOver[o.Kind]++
+	}
+	c.report.Lines = append(c.report.Lines, lines...)
+}
+
+const noGateway = "varve has no controller for Ingress or Gateway; install one, and give this object its class"
+
+func (c objectCheck) byKind(place Line, o input.Object) []Line {
+	if o.Class != input.Other && o.Class != input.Service || strings.HasPrefix(o.APIVersion, "cilium.io/") || strings.Contains(o.APIVersion, ".gke.io/") {
+		if lines := c.previewed(place, o); lines != nil {
+			return lines
+		}
+	}
+	spec := at(o.Node, "spec")
+	class := cmp.Or(textAt(spec, "ingressClassName"), textAt(spec, "gatewayClassName"), textAt(spec, "controllerName"), textAt(spec, "controller"),
+		textAt(o.Node, "metadata", "annotations", "kubernetes.io/ingress.class"))
+	var l Line
+	switch {
+	case o.Kind == "CiliumNodeConfig":
+		l = place.with(Lacks, "all nodes have the same settings")
+	case o.Kind == "CiliumGatewayClassConfig":
+		l = place.with(Lacks, noGateway)
+	case o.Class == input.Unknown || o.Class == input.Foreign:
+		e := o.Refusal("")
+		l = place.with(Unknown, strings.TrimSuffix(e.Problem+"; "+e.Remedy, "; "))
+	case slices.Contains([]string{"Ingress", "IngressClass", "Gateway", "GatewayClass"}, o.Kind) && (class == "cilium" || isCiliums(class)),
+		o.Kind == "Ingress" && class == "" && isOn(c.translation.cilium["ingressController.default"]):
+		l = place.with(Lacks, noGateway)
+	case o.Kind == "Service" && textAt(spec, "type") == "LoadBalancer":
+		l = balancer(place, o)
+	case strings.HasPrefix(o.APIVersion, "metallb.io/") && insteadOfMetalLB[o.Kind] != "":
+		l = place.with(Carries, "while MetalLB runs; to do without it, write "+insteadOfMetalLB[o.Kind]+" (docs/migrate.md)")
+	default:
+		return nil
+	}
+	return []Line{l}
+}
+
+// previewed returns the lines for what the agent would do with an object, or nil.
+func (c objectCheck) previewed(place Line, o input.Object) (lines []Line) {
+	if problems := input.Decode(o.Node, new(map[string]any)); len(problems) > 0 && o.Class == input.Policy {
+		return []Line{place.with(Invalid, problems[0].Error())}
+	}
+	manifest, _ := json.Marshal(plain(o.Node)) // plain makes nothing that JSON lacks
+	outlook := c.preview(manifest, cmp.Or(text(c.translation.carried["cluster.name"]), "default"))
+	switch {
+	case outlook == nil:
+		return nil
+	case outlook.Invalid != nil:
+		return []Line{place.with(Invalid, strings.ReplaceAll(outlook.Invalid.Error(), "\n", "; "))}
+	}
+	for _, lacks := range outlook.Lacks {
+		lines = append(lines, place.with(Lacks, lacks))
+	}
+	if outlook.SelectsNodes && c.translation.found && !isOn(c.translation.cilium["hostFirewall.enabled"]) {
+		lines = append(lines, place.with(Lacks, "Cilium ignores this policy for nodes, since hostFirewall is off, but varve enforces it; check it, or delete it"))
+	}
+	if strings.HasPrefix(o.APIVersion, "policy.networking.k8s.io/") && c.translation.found &&
+		(o.Kind != "ClusterNetworkPolicy" || !isOn(c.translation.cilium["k8sClusterNetworkPolicy.enabled"])) {
+		lines = append(lines, place.with(Lacks, "Cilium ignores this policy, but varve enforces it; check it, or delete it"))
+	}
+	if outlook.Switch != "" && c.translation.found && !c.translation.switchedOn(outlook.Switch) {
+		lines = append(lines, place.with(Tuning, "it does nothing while "+outlook.Switch+" is off"))
+	}
+	if lines == nil {
+		lines = append(lines, place.with(Carries, strings.Join(outlook.Warnings, "; ")))
+	}
+	return lines
+}
+
+// isCiliums reports whether the name of an annotation or a class is in a domain of Cilium.
+func isCiliums(name string) bool {
+	domain, _, _ := strings.Cut(name, "/")
+	return strings.HasSuffix("."+domain, ".cilium.io") || strings.HasPrefix(domain+".", "io.cilium.")
+}
+
+// servedAnnotations are Cilium's annotations that varve reads, or that only Cilium writes.
+var servedAnnotations = []string{
+	"service.cilium.io/global", "service.cilium.io/shared", "service.cilium.io/affinity", "service.cilium.io/global-sync-endpoint-slices",
+	edge.AnnotationRangesPolicy, edge.AnnotationType, edge.AnnotationNode, edge.AnnotationNodeSelector,
+	"lbipam.cilium.io/ips", "lbipam.cilium.io/sharing-key", "lbipam.cilium.io/sharing-cross-namespace", "lbipam.cilium.io/sharing-permit-different-pods",
+	"io.cilium/lb-ipam-ips", "io.cilium/lb-ipam-sharing-key", "io.cilium/lb-ipam-sharing-cross-namespace",
+	"io.cilium/global-service", "io.cilium/shared-service", "io.cilium/service-affinity",
+	"cilium.io/cilium-configmap-checksum", "cilium.io/hubble-relay-configmap-checksum", "cilium.io/hubble-ui-nginx-configmap-checksum",
+	"cilium.io/cilium-envoy-configmap-checksum", "io.cilium/app",
+}
+
+// annotations returns a line for each annotation of Cilium that varve ignores, also in a template of pods.
+func annotations(place Line, o input.Object) (lines []Line) {
+	for _, holder := range []*yaml.Node{o.Node, at(o.Node, "spec", "template"), at(o.Node, "spec", "jobTemplate", "spec", "template")} {
+		for key, value := range input.Fields(at(holder, "metadata", "annotations")) {
+			place.Line = key.Line
+			limits := edge.LimitsOf(&eventpb.ServiceSet{Annotations: map[string]string{key.Value: value.Value}})
+			switch {
+			case o.Kind == "Service" && limits.Err != nil && !variable.MatchString(value.Value):
+				lines = append(lines, place.with(Invalid, limits.Err.Error()+"; varve closes its "+strings.Join(limits.Closed(), ", ")))
+			case !isCiliums(key.Value), slices.Contains(servedAnnotations, key.Value):
+			case key.Value == "service.cilium.io/weight" && o.Kind == "EndpointSlice" && value.Value == "0":
+			case key.Value == "clustermesh.cilium.io/global" && o.Kind == "Namespace":
+				if !strings.EqualFold(value.Value, "true") {
+					lines = append(lines, place.with(Lacks, "its Services are neither global nor exported, but connected clusters still know its pods"))
+				}
+			default:
+				lines = append(lines, place.with(Lacks, "varve ignores the annotation "+key.Value))
+			}
+		}
+	}
+	return lines
+}

@@ -1,0 +1,62 @@
+// Package testcluster is [lan] for tests. It adds other ways to connect the machines, and faults: lost packets,
+// full disks, wrong clocks, expired certificates.
+package testcluster
+
+import (
+	"errors"
+
+	"github.com/varve-net/varve/internal/feature/lan"
+)
+
+// BusyMachine are Settings for tests that run beside others. Nodes get their votes sooner, and a leader stays the
+// leader although it has to wait for a processor.
+const BusyMachine = "node-report-interval: 500ms\nleader-timeout: 1500ms\n"
+
+// Cluster has a switch and the machines connected to it.
+type Cluster struct {
+	*lan.Cluster
+
+	machines []*Machine
+}
+
+// Machine is a machine on which an agent can run, and which can have faults.
+type Machine struct {
+	*lan.Machine
+
+	cluster *Cluster
+	number  int  // the first machine has 1
+	routed  bool // see Route
+	ownDisk bool // see OwnDisk
+}
+
+// New makes a switch without machines. dir is for the files of all machines.
+func New(binary, dir, id string) (*Cluster, error) {
+	c, err := lan.New(binary, dir, id)
+	if err != nil {
+		return nil, err
+	}
+	return &Cluster{Cluster: c}, nil
+}
+
+// Add makes a machine and connects it to the switch.
+func (c *Cluster) Add(name string) (*Machine, error) {
+	plain, err := c.Cluster.Add(name)
+	if err != nil {
+		return nil, err
+	}
+	m := &Machine{Machine: plain, cluster: c, number: len(c.machines) + 1}
+	c.machines = append(c.machines, m)
+	return m, nil
+}
+
+// Close ends all agents, and removes all namespaces and disks.
+func (c *Cluster) Close() error {
+	for _, m := range c.machines {
+		m.thaw()
+	}
+	err := c.Cluster.Close()
+	for _, m := range c.machines {
+		err = errors.Join(err, m.removeDisk())
+	}
+	return err
+}
