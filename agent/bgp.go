@@ -6,6 +6,7 @@ import (
 
 	"github.com/varve-net/varve/agent/internal/bgp"
 	"github.com/varve-net/varve/internal/feature/bgp/link"
+	"github.com/varve-net/varve/internal/feature/orchestrator"
 )
 
 // The values of Config.BGPSpeaker say what starts the node's BGP speaker.
@@ -24,14 +25,10 @@ func (n node) newBGP(serving func() error) *bgp.BGP {
 		Serving: serving, Logger: n.Logger,
 		Masquerades: n.EnableIPv4 && n.IPv4Masquerade && !n.IPv4NativeRouting.IsValid() || n.EnableIPv6 && n.IPv6Masquerade && !n.IPv6NativeRouting.IsValid(),
 	}
-	if o, ok := n.Orchestrator.(interface {
-		BGPPassword(ctx context.Context, secret string) ([]byte, error)
-	}); ok && n.BGPPasswordsDir == "" {
+	if o, ok := n.Orchestrator.(orchestrator.PasswordSource); ok && n.BGPPasswordsDir == "" {
 		c.Passwords = bgp.Passwords{Read: o.BGPPassword, Every: secretInterval}
 	}
-	if o, ok := n.Orchestrator.(interface {
-		Replaced(ctx context.Context, node string) (bool, error)
-	}); ok {
+	if o, ok := n.Orchestrator.(orchestrator.Replacer); ok {
 		c.Replaced = func(ctx context.Context) (bool, error) { return o.Replaced(ctx, n.Node) }
 	}
 	return bgp.New(c)

@@ -23,6 +23,7 @@ import (
 	"github.com/varve-net/varve/cluster/member"
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/integrations/groups"
+	"github.com/varve-net/varve/internal/feature/orchestrator"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/service/health"
 )
@@ -108,9 +109,7 @@ func (n node) proxyHealth(healthy func() bool) part.Part {
 	if s.Address == "" && n.Orchestrator != nil {
 		s.Address = proxyhealth.DefaultAddress
 	}
-	if o, ok := n.Orchestrator.(interface {
-		Leaving(ctx context.Context, node string) (bool, error)
-	}); ok {
+	if o, ok := n.Orchestrator.(orchestrator.Drainer); ok {
 		s.Leaving = func(ctx context.Context) (bool, error) { return o.Leaving(ctx, n.Node) }
 	}
 	return part.If(n.Services != nil && s.Address != "" && s.Address != ClusterAddressOff, part.Task(s.Run))

@@ -16,11 +16,11 @@ import (
 	"github.com/varve-net/varve/internal/feature/catchup"
 	"github.com/varve-net/varve/internal/feature/catchup/raftnode"
 	"github.com/varve-net/varve/internal/feature/epoch"
+	"github.com/varve-net/varve/internal/feature/orchestrator"
 	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/log/raftlog"
-	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/server"
 )
 
@@ -64,24 +64,7 @@ type Invitation struct {
 }
 
 // FollowConfig is what Orchestrator.Follow needs.
-type FollowConfig struct {
-	Log interface {
-		log.Appender
-		View() fsm.View
-	}
-	Cluster, Node string
-	Authority     string          // as in Invitation; empty: the agent publishes it by itself
-	Addresses     func() []string // as in Invitation
-	// Silent returns the nodes from which the leader has not heard for a long time. Without a leader it
-	// returns none.
-	Silent func(context.Context) []string
-	// Fits returns an error if the maps, at the largest size to which they grow, cannot hold some more policies.
-	Fits func(fsm.View, []*policy.Policy) error
-	// PodRanges says that endpoints get their addresses from the ranges of their [Machine].
-	PodRanges bool
-	// InForce waits until a revision is in force on a node.
-	InForce func(context.Context, *fsm.Node, log.Revision) error
-}
+type FollowConfig = orchestrator.FollowConfig
 
 // FindingReporter is an Orchestrator that knows which of its objects do not do what they say.
 type FindingReporter interface {
@@ -174,9 +157,7 @@ func (n node) followOrchestrator(e *enforcer, c *membership, api *server.Server)
 			}
 		})
 	})
-	if o, ok := n.Orchestrator.(interface {
-		ReportStuck(ctx context.Context, f FollowConfig, stuck func() error)
-	}); ok {
+	if o, ok := n.Orchestrator.(orchestrator.StuckReporter); ok {
 		n.parts.Go(func(ctx context.Context) {
 			o.ReportStuck(ctx, FollowConfig{Log: n.log, Cluster: n.Cluster, Node: n.Node}, c.appendsErr)
 		})
@@ -214,7 +195,7 @@ func (n node) followOrchestrator(e *enforcer, c *membership, api *server.Server)
 // workloads returns what finds out whether a container of the orchestrator may start.
 func (n node) workloads() *workloads.Source {
 	s := &workloads.Source{Log: n.log, Cluster: n.Cluster, Ask: n.Orchestrator.Workload, Logger: n.Logger}
-	s.Policies, _ = n.Orchestrator.(workloads.PolicyLister)
+	s.Policies, _ = n.Orchestrator.(orchestrator.PolicyLister)
 	if n.watcher != nil {
 		s.Membership = n.watcher
 	}
@@ -249,9 +230,7 @@ const readyRetry = 5 * time.Second
 
 // registry returns what the orchestrator knows about machines, or nil if it cannot prove that one is gone.
 func (c *Config) registry() epoch.Registry {
-	if o, ok := c.Orchestrator.(interface {
-		Registry(node string) epoch.Registry
-	}); ok {
+	if o, ok := c.Orchestrator.(orchestrator.RegistrySource); ok {
 		return o.Registry(c.Node)
 	}
 	return nil

@@ -7,6 +7,7 @@ import (
 	"github.com/varve-net/varve/agent/internal/owners"
 	"github.com/varve-net/varve/agent/internal/part"
 	"github.com/varve-net/varve/cluster/member"
+	"github.com/varve-net/varve/internal/feature/orchestrator"
 	"github.com/varve-net/varve/log"
 )
 
@@ -35,9 +36,7 @@ func (n node) addressOwners(e *enforcer, c *membership) part.Part {
 // restarts reports whether the agent, which was asked to end, is known to start again at once.
 func (n node) restarts(ctx context.Context) (bool, error) {
 	restarts, err := owners.SystemdRestarts(ctx)
-	if o, ok := n.Orchestrator.(interface {
-		Replaced(ctx context.Context, node string) (bool, error)
-	}); ok && !restarts {
+	if o, ok := n.Orchestrator.(orchestrator.Replacer); ok && !restarts {
 		return o.Replaced(ctx, n.Node)
 	}
 	return restarts, err

@@ -15,6 +15,7 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
+	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/log/eventpb"
 )
 
@@ -156,7 +157,7 @@ func (a *Appender) begin(ctx context.Context, group *varvev1.AppendRequest) (*Pe
 		return nil, err
 	}
 	a.unsent = append(a.unsent, p)
-	a.notify()
+	timing.Wake(a.wake)
 	return p, nil
 }
 
@@ -200,7 +201,7 @@ func (a *Appender) Close(ctx context.Context) error {
 	defer a.cancel()
 	a.mu.Lock()
 	a.closed = true
-	a.notify()
+	timing.Wake(a.wake)
 	a.mu.Unlock()
 	select {
 	case <-a.ended:
@@ -220,13 +221,6 @@ func (a *Appender) endCause() error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.cause
-}
-
-func (a *Appender) notify() {
-	select {
-	case a.wake <- struct{}{}:
-	default:
-	}
 }
 
 // run opens a new stream whenever one breaks, until Close, or until a new one would not help.

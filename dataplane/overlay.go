@@ -17,10 +17,11 @@ import (
 
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/dataplane/internal/vxlanport"
+	"github.com/varve-net/varve/internal/model/datapath"
 )
 
 // OverlayDevice is the name of the VXLAN device to other nodes.
-const OverlayDevice = "varve-vxlan"
+const OverlayDevice = datapath.OverlayDevice
 
 // Bytes that the tunnel adds to each packet, by the address family between the nodes.
 const (

@@ -7,6 +7,8 @@ import (
 	"github.com/vishvananda/netlink/nl"
 	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
+
+	"github.com/varve-net/varve/internal/timing"
 )
 
 // subscribeSettings sends to changed when somebody sets forwarding or rp_filter of an interface, until ctx ends. It
@@ -23,10 +25,7 @@ func subscribeSettings(ctx context.Context, at netns.NsHandle, changed chan<- st
 			if _, _, err := socket.Receive(); err != nil && !errors.Is(err, unix.ENOBUFS) { // ENOBUFS: there were many
 				return
 			}
-			select {
-			case changed <- struct{}{}:
-			default:
-			}
+			timing.Wake(changed)
 		}
 	}()
 	return nil

@@ -81,10 +81,7 @@ func (k *keeper) noteOpenState(n *knownName, x *knownAddress, now int64) {
 	if c.bytes > changesBytes {
 		c.names, c.bytes, c.whole = nil, 0, true
 	}
-	select {
-	case k.changesWait <- struct{}{}:
-	default:
-	}
+	timing.Wake(k.changesWait)
 }
 
 // sweep calls settle for all addresses, to notice expired ones. It releases the lock at short intervals, so that

@@ -15,6 +15,7 @@ import (
 	"github.com/varve-net/varve/bpf"
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/dns/relay"
+	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/log/journal"
 )
 
@@ -167,10 +168,7 @@ func (k *keeper) Learn(e *relay.Exchange, w relay.Waiter) {
 	k.queueMu.Lock()
 	k.queue = append(k.queue, l)
 	k.queueMu.Unlock()
-	select {
-	case k.ready <- struct{}{}:
-	default:
-	}
+	timing.Wake(k.ready)
 }
 
 // refreshEvery is how often later expiries are written to the journal.
@@ -302,8 +300,5 @@ func (k *keeper) updateGauges() {
 }
 
 func (k *keeper) wakeCollector() {
-	select {
-	case k.collectNow <- struct{}{}:
-	default:
-	}
+	timing.Wake(k.collectNow)
 }

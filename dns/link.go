@@ -40,6 +40,8 @@ func (p *Proxy) Load(ctx context.Context) error {
 	return p.load(ctx, raw)
 }
 
+var _ link.RulesLoader = (*Proxy)(nil)
+
 // LoadRules implements link.RulesLoader.
 func (p *Proxy) LoadRules(ctx context.Context, raw *link.Rules) error {
 	p.loading.Lock()

@@ -15,6 +15,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/varve-net/varve/dns/relay"
+	"github.com/varve-net/varve/internal/timing"
 )
 
 // Entry is a question with its answer in the log of questions. Each line of the file is an Entry as JSON.
@@ -135,10 +136,7 @@ func (l *Log) Add(endpoint uint32, line func([]byte) []byte) {
 	l.lines = line(l.lines)
 	l.count++
 	if had < writeSize && len(l.lines) >= writeSize {
-		select {
-		case l.flushNow <- struct{}{}:
-		default:
-		}
+		timing.Wake(l.flushNow)
 	}
 	if had >= maxWaiting/2 {
 		l.late[endpoint] += len(l.lines) - had

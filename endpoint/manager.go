@@ -22,7 +22,7 @@ import (
 )
 
 // HostPrefix is the prefix of the name of the host side of every endpoint's interface.
-const HostPrefix = "vv"
+const HostPrefix = datapath.HostPrefix
 
 // Ready is the state of an endpoint without problems.
 const Ready = "ready"

@@ -57,19 +57,20 @@ func (s *State) reallocateAll(c *change) {
 			keys = append(keys, x.Ref.key())
 		}
 	}
-	s.allocator(c).reallocate(keys, true, stepKeep, stepRegain, stepWanted, stepAny)
+	s.allocator(c).reallocate(keys, stepKeep, stepRegain, stepWanted, stepAny)
 }
 
 // allocateWaiting tries again for the services that lack an address. Call it when one may have become free.
 func (s *State) allocateWaiting(c *change) {
 	if !c.restoring && tree(s.waiting).Len() > 0 {
-		s.allocator(c).reallocate(tree(s.waiting).Keys(), false, stepWanted, stepAny)
+		s.allocator(c).reallocate(tree(s.waiting).Keys(), stepWanted, stepAny)
 	}
 }
 
 // reallocate takes services through some steps, the oldest service first. A row is stored early only if other
 // services must see its new addresses; so a service that ends as it began keeps its revision.
-func (al *allocator) reallocate(keys []string, regain bool, steps ...step) {
+func (al *allocator) reallocate(keys []string, steps ...step) {
+	regain := slices.Contains(steps, stepRegain)
 	rows := make([]Service, len(keys))
 	for i, key := range keys {
 		x, _ := lookup(al.s.services, key)

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/varve-net/varve/internal/model/edge"
+	"github.com/varve-net/varve/internal/selector"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
 )
@@ -148,7 +149,7 @@ func (s *State) selectAll(c *change, x *Service) {
 	var changed []Backend
 	found := map[netip.Addr]bool{}
 	s.inNamespace(x.Ref.Namespace, func(cell *cell[string, Endpoint]) bool {
-		if selects(x.Set, &cell.row) {
+		if selector.HasAll(cell.row.Labels, x.Set.Selector) {
 			changed = s.appendBackends(changed, x, &cell.row)
 		}
 		return true
@@ -187,7 +188,7 @@ func (s *State) reselect(c *change, endpoint EndpointRef, had [2]netip.Addr, e *
 		}
 		next := *l
 		var changed []Backend
-		if e != nil && selects(x.Set, e) {
+		if e != nil && selector.HasAll(e.Labels, x.Set.Selector) {
 			changed = s.appendBackends(nil, x, e)
 		}
 		var removed []netip.Addr
@@ -233,15 +234,6 @@ func (t *tables) selectingIn(namespace string) (refs []ServiceRef) {
 		return in == namespace
 	})
 	return refs
-}
-
-func selects(set *eventpb.ServiceSet, e *Endpoint) bool {
-	for k, v := range set.Selector {
-		if has, ok := e.Labels[k]; !ok || has != v {
-			return false
-		}
-	}
-	return true
 }
 
 // appendBackends appends one backend for each address of an endpoint that the service selects.

@@ -74,17 +74,16 @@ func (v View) CheckEdge(set *eventpb.EdgeSet) error {
 // CheckEdges is [View.CheckEdge] for objects that are stored together, those that exist already first.
 func (v View) CheckEdges(sets []*eventpb.EdgeSet) error {
 	s := resume(v)
-	for _, exists := range []bool{true, false} {
-		for _, set := range sets {
-			if _, ok := lookup(v.tables().edge, edge.Name(set.GetRef())); ok != exists {
-				continue
-			}
-			o, err := s.admitEdge(set)
-			if err != nil {
-				return err
-			}
-			s.putEdge(o)
+	exists := func(set *eventpb.EdgeSet) bool {
+		_, ok := lookup(v.tables().edge, edge.Name(set.GetRef()))
+		return ok
+	}
+	for _, set := range edge.ExistingFirst(sets, exists) {
+		o, err := s.admitEdge(set)
+		if err != nil {
+			return err
 		}
+		s.putEdge(o)
 	}
 	return nil
 }

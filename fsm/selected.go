@@ -4,6 +4,8 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+
+	"github.com/varve-net/varve/internal/selector"
 )
 
 // This file keeps the lists of selected endpoints under CorrectionSelectedBackends. The backend
@@ -64,7 +66,7 @@ func (s *State) selectAt(x *Service, addrs []netip.Addr, renewed string) (remove
 // selectedBackend returns the backend that a service with a selector has at an address.
 func (s *State) selectedBackend(x *Service, a netip.Addr) (Backend, bool) {
 	endpoints := slices.DeleteFunc(s.endpointsAt(a), func(e *Endpoint) bool {
-		return e.Ref.Namespace != x.Ref.Namespace || !selects(x.Set, e)
+		return e.Ref.Namespace != x.Ref.Namespace || !selector.HasAll(e.Labels, x.Set.Selector)
 	})
 	if len(endpoints) == 0 {
 		return Backend{}, false

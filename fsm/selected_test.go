@@ -9,6 +9,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"pgregory.net/rapid"
 
+	"github.com/varve-net/varve/internal/selector"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 )
@@ -98,7 +99,7 @@ func selectFromScratch(v View, x *Service) map[netip.Addr]selection {
 	// Of several endpoints at one address, one with an interface counts first, then one that all nodes reach.
 	for _, pass := range [][2]bool{{false, false}, {false, true}, {true, false}, {true, true}} {
 		for e := range v.Endpoints() {
-			if e.Ref.Namespace != x.Ref.Namespace || !selects(x.Set, e) || pass != [2]bool{e.NoInterface, e.Private()} {
+			if e.Ref.Namespace != x.Ref.Namespace || !selector.HasAll(e.Labels, x.Set.Selector) || pass != [2]bool{e.NoInterface, e.Private()} {
 				continue
 			}
 			for _, a := range e.addresses() {

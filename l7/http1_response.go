@@ -6,6 +6,7 @@ import (
 	"io"
 	"time"
 
+	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/l7/http1"
 	"github.com/varve-net/varve/l7/internal/repair"
 	"github.com/varve-net/varve/policy"
@@ -169,10 +170,7 @@ func (s *session) next() error {
 		s.waiting[len(s.waiting)-1] = nil
 		s.waiting = s.waiting[:len(s.waiting)-1]
 		s.memoryBytes.Add(-exchangeSize)
-		select {
-		case s.fewer <- struct{}{}:
-		default:
-		}
+		timing.Wake(s.fewer)
 		if len(s.waiting) == 0 || s.waiting[0].reply == nil {
 			return nil
 		}

@@ -29,8 +29,10 @@ type HistoryLog struct{ *history.History }
 func (k HistoryLog) Head() (log.Revision, log.Hash) { return k.Last() }
 
 var (
-	_ Log         = HistoryLog{}
-	_ Checkpoints = HistoryLog{}
+	_ Log           = HistoryLog{}
+	_ Checkpoints   = HistoryLog{}
+	_ withBeginning = HistoryLog{}
+	_ withCursor    = HistoryLog{}
 )
 
 // OpenArchive opens an exported file, the state directory of an agent, or the log or the

@@ -37,6 +37,14 @@ func (e *DivergedError) Error() string {
 	return e.What
 }
 
+// withBeginning is a Log that knows the chain value before its first record.
+type withBeginning interface{ Before() log.Hash }
+
+// withCursor is a Log that has the chain values of records which a filtered export leaves out.
+type withCursor interface {
+	Cursor(first log.Revision) (*history.Cursor, error)
+}
+
 // withHistory is the log of a node.
 type withHistory interface{ History() *history.History }
 
@@ -51,7 +59,7 @@ func (p *Past) ChainAt(ctx context.Context, revision log.Revision) (log.Hash, er
 	case revision == head:
 		return chain, nil
 	case revision+1 == first:
-		if b, ok := p.Log.(interface{ Before() log.Hash }); ok {
+		if b, ok := p.Log.(withBeginning); ok {
 			return b.Before(), nil
 		}
 		if l, ok := p.Log.(withHistory); ok && l.History() != nil {
@@ -63,9 +71,7 @@ func (p *Past) ChainAt(ctx context.Context, revision log.Revision) (log.Hash, er
 		return log.Hash{}, fmt.Errorf("revision %d (the oldest kept is %d): %w", revision, first, log.ErrCompacted)
 	}
 	r, err := p.Record(ctx, revision)
-	if filtered, ok := p.Log.(interface {
-		Cursor(log.Revision) (*history.Cursor, error)
-	}); ok && errors.Is(err, history.ErrLeftOut) {
+	if filtered, ok := p.Log.(withCursor); ok && errors.Is(err, history.ErrLeftOut) {
 		return chainLeftOut(filtered.Cursor(revision))
 	}
 	return r.Chain, err

@@ -82,6 +82,8 @@ func (c *Client) Load(ctx context.Context) error {
 	return nil
 }
 
+var _ link.RulesLoader = (*Client)(nil)
+
 // LoadRules implements link.RulesLoader. An older proxy reads the file instead.
 func (c *Client) LoadRules(ctx context.Context, r *link.Rules) error {
 	text, err := json.Marshal(r)

@@ -184,8 +184,5 @@ func (e *enforcement) ofPolicy(u *statusUpdate, view fsm.View, w *desired) {
 		set(metav1.ConditionFalse, reasonNodesBehind, fmt.Sprintf("not all nodes enforce generation %d: %s", u.generation, found.behind))
 	}
 	e.wanted.Store(max(e.wanted.Load(), uint64(p.Revision)))
-	select {
-	case e.awake <- struct{}{}:
-	default:
-	}
+	timing.Wake(e.awake)
 }

@@ -56,10 +56,7 @@ func (x *fence) holds(pod *desired) bool {
 		return false
 	}
 	if !pod.arrived.Before(*x.passed.Load()) {
-		select {
-		case x.wanted <- struct{}{}:
-		default:
-		}
+		timing.Wake(x.wanted)
 	}
 	return true
 }

@@ -24,6 +24,7 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/feature/catchup"
 	"github.com/varve-net/varve/internal/model/author"
+	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
@@ -128,12 +129,7 @@ func (f *Follower) follow(ctx context.Context) {
 		return
 	}
 	awake := make(chan struct{}, 1)
-	wake := func() {
-		select {
-		case awake <- struct{}{}:
-		default: // a full comparison is already waiting
-		}
-	}
+	wake := func() { timing.Wake(awake) }
 	reports := newReporter(f.Client, f.Logger)
 	running.Go(func() { reports.run(ctx) })
 	epoch := f.Log.View().Epoch() + 1

@@ -18,6 +18,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/policy"
 )
 
@@ -54,10 +55,7 @@ func (r *reporter) enqueue(about string, write func(context.Context) error) {
 	r.mu.Lock()
 	r.waiting[about] = write
 	r.mu.Unlock()
-	select {
-	case r.awake <- struct{}{}:
-	default:
-	}
+	timing.Wake(r.awake)
 }
 
 func (r *reporter) run(ctx context.Context) {

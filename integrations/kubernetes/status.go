@@ -145,10 +145,7 @@ func (w *statusWriter) afterCatchUp(err error) {
 }
 
 func (w *statusWriter) wake() {
-	select {
-	case w.awake <- struct{}{}:
-	default:
-	}
+	timing.Wake(w.awake)
 }
 
 func (w *statusWriter) run(ctx context.Context) {

@@ -10,6 +10,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"github.com/varve-net/varve/internal/phrase"
 )
 
 // StdinPath is the path that means standard input.
@@ -97,7 +99,7 @@ func Find(paths []string, opt Options) (files []File, notes []string, err error)
 		}
 	}
 	if total > MaxTotalBytes {
-		return []File{{Name: some(paths, 3), Err: tooLarge(MaxTotalBytes).In(some(paths, 3))}}, notes, nil
+		return []File{{Name: phrase.List(paths, 3), Err: tooLarge(MaxTotalBytes).In(phrase.List(paths, 3))}}, notes, nil
 	}
 	for _, e := range entries {
 		f, err := e.read(opt.Stdin)
@@ -208,7 +210,7 @@ func (w *walker) folder(dir string, recursive bool) error {
 	}
 	if !recursive && len(w.entries) > before {
 		if len(folders) > 0 {
-			w.notes = append(w.notes, fmt.Sprintf("subfolders are not read: %s; name them, or give --recursive", some(folders, 5)))
+			w.notes = append(w.notes, fmt.Sprintf("subfolders are not read: %s; name them, or give --recursive", phrase.List(folders, 5)))
 		}
 		return nil
 	}

@@ -10,6 +10,8 @@ import (
 	"strings"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/varve-net/varve/internal/phrase"
 )
 
 var (
@@ -191,6 +193,6 @@ func (w *walker) noteUnlisted(kustomization string, paths []string) {
 		}
 	}
 	if paths = slices.DeleteFunc(paths, func(path string) bool { return used[realPath(path)] }); len(paths) > 0 {
-		w.notes = append(w.notes, fmt.Sprintf("not read, since %s does not list them: %s", kustomization, some(paths, 5)))
+		w.notes = append(w.notes, fmt.Sprintf("not read, since %s does not list them: %s", kustomization, phrase.List(paths, 5)))
 	}
 }

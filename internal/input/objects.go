@@ -9,6 +9,8 @@ import (
 	"strings"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/varve-net/varve/internal/phrase"
 )
 
 // Object is what should be an object of Kubernetes. Its strings are empty if the object lacks them.
@@ -192,18 +194,10 @@ func (p *PassedOver) Warning() *Error {
 	remedies := map[Class]string{Policy: "`varve policy apply` takes the policies", Service: "`varve service apply` takes the services"}
 	return &Error{
 		Path:    PassedOverPath,
-		Problem: fmt.Sprintf("passed over %d %s (%s)", p.total, noun, some(counts, 20)),
+		Problem: fmt.Sprintf("passed over %d %s (%s)", p.total, noun, phrase.List(counts, 20)),
 		Remedy:  cmp.Or(remedies[p.sibling], "varve does not apply such objects"),
 	}
 }
 
 // PassedOverPath is the path in the warning of [PassedOver].
 const PassedOverPath = "kind"
-
-// some joins the first names, and counts the others.
-func some(names []string, most int) string {
-	if len(names) <= most {
-		return strings.Join(names, ", ")
-	}
-	return fmt.Sprintf("%s and %d more", strings.Join(names[:most], ", "), len(names)-most)
-}

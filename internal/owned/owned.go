@@ -102,17 +102,6 @@ func (l Layout) Clear(dir string) error {
 	return err
 }
 
-// Remove clears dir and removes it. It fails if others have files there, and leaves these.
-func (l Layout) Remove(dir string) error {
-	if err := l.Clear(dir); err != nil {
-		return err
-	}
-	if err := os.Remove(dir); !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	return nil
-}
-
 // MoveOthers moves the files of others to the same paths in another directory. It replaces nothing there.
 func (l Layout) MoveOthers(from, to string) error {
 	others, err := l.Others(from)

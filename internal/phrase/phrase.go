@@ -1,7 +1,8 @@
-// Package phrase has the phrases that the texts of rows and of events share. It is pure.
+// Package phrase has the phrases that many texts share. It is pure.
 package phrase
 
 import (
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -29,4 +30,12 @@ func Scope(namespaces, streams []string) string {
 		parts = append(parts, "notes in "+strings.Join(streams, ", "))
 	}
 	return strings.Join(parts, " and ")
+}
+
+// List joins the first names, and counts the others.
+func List(names []string, most int) string {
+	if len(names) <= most {
+		return strings.Join(names, ", ")
+	}
+	return fmt.Sprintf("%s and %d more", strings.Join(names[:most], ", "), len(names)-most)
 }

@@ -67,3 +67,13 @@ func (s Selector) MatchesFunc(has func(Term) bool) bool {
 
 // Accepts reports whether the term names a value, or names none.
 func (t Term) Accepts(value string) bool { return t.Values == nil || slices.Contains(t.Values, value) }
+
+// HasAll reports whether labels has each wanted label with its value, as the selector of a Service asks.
+func HasAll(labels, wanted map[string]string) bool {
+	for key, value := range wanted {
+		if has, ok := labels[key]; !ok || has != value {
+			return false
+		}
+	}
+	return true
+}

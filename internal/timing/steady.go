@@ -41,3 +41,11 @@ func (s *Steady) Of(wall time.Time) time.Time {
 	*s = Steady{believed: wall, at: now}
 	return wall
 }
+
+// Age returns the time since a moment. It is 0 for the zero time, and never negative.
+func Age(since time.Time) time.Duration {
+	if since.IsZero() {
+		return 0
+	}
+	return max(0, time.Since(since))
+}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/varve-net/varve/internal/durable"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 )
@@ -114,9 +115,6 @@ const (
 	sharedTrailingLogs       = 1 << 16
 	defaultLinger            = 100 * time.Microsecond
 	defaultMaxBatchEvents    = 4096
-	// defaultReserve is many times what the largest batch needs in wal/ and in history. It
-	// also has room for the next segments of both.
-	defaultReserve = 64 << 20
 )
 
 // withDefaults checks a Config and fills in the defaults.
@@ -144,7 +142,7 @@ func (c Config) withDefaults() (Config, error) {
 	setDefault(&c.Linger, defaultLinger)
 	setDefault(&c.MaxBatchEvents, defaultMaxBatchEvents)
 	setDefault(&c.MaxBatchBytes, log.MaxBatchBytes)
-	setDefault(&c.ReserveBytes, defaultReserve)
+	setDefault(&c.ReserveBytes, durable.ReserveBytes)
 	if c.NoTrailingLogs {
 		c.TrailingLogs = 0
 	}

@@ -4,6 +4,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/log"
 )
 
@@ -36,15 +37,8 @@ func (q *queue) put(r *request) error {
 		return q.closeErr
 	}
 	q.waiting = append(q.waiting, r)
-	q.notify()
+	timing.Wake(q.wake)
 	return nil
-}
-
-func (q *queue) notify() {
-	select {
-	case q.wake <- struct{}{}:
-	default:
-	}
 }
 
 // close makes later calls of put fail, and answers all waiting requests with the error.
@@ -59,7 +53,7 @@ func (q *queue) close(err error) {
 		r.answer <- answer{err: err}
 	}
 	q.waiting = nil
-	q.notify()
+	timing.Wake(q.wake)
 }
 
 // state returns how many requests wait, and whether the queue was closed.

@@ -3,6 +3,8 @@ package raftlog
 import (
 	"context"
 	"time"
+
+	"github.com/varve-net/varve/internal/timing"
 )
 
 const (
@@ -29,10 +31,7 @@ type snapshotTrigger struct {
 func (u *snapshotTrigger) add(c *Config, events, bytes int) {
 	u.events, u.bytes = u.events+uint64(events), u.bytes+uint64(bytes)
 	if u.events >= c.SnapshotThreshold || u.bytes >= c.SnapshotBytes {
-		select {
-		case u.due <- struct{}{}:
-		default:
-		}
+		timing.Wake(u.due)
 	}
 }
 

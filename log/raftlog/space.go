@@ -8,12 +8,10 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/varve-net/varve/internal/durable"
 	"github.com/varve-net/varve/internal/system"
 	"github.com/varve-net/varve/log"
 )
-
-// reserveFiles is how many more files the log must be able to create.
-const reserveFiles = 32
 
 // freeBytes returns how much an unprivileged process may still write to the file system of
 // a directory.
@@ -21,7 +19,7 @@ func freeBytes(dir string) (uint64, error) {
 	var s unix.Statfs_t
 	for {
 		err := unix.Statfs(dir, &s)
-		if err == nil && s.Files > 0 && s.Ffree < reserveFiles {
+		if err == nil && s.Files > 0 && s.Ffree < durable.ReserveFiles {
 			return 0, fmt.Errorf("%s: the file system has only %d free inodes; delete some files, and the log continues by itself: %w", dir, s.Ffree, log.ErrNoSpace)
 		}
 		if err == nil {

@@ -141,7 +141,7 @@ func (b *BGP) Follow(_ context.Context, now part.InForce) {
 	defer b.mu.Unlock()
 	_, b.guarded = now.Tables.Endpoints.Get(projections.EndpointKey{ID: projections.HostID})
 	if b.ahead = false; len(b.peers) > 0 && (len(b.dirty) > 0 || !b.resolved) {
-		signal(b.wake)
+		timing.Wake(b.wake)
 	}
 }
 
@@ -151,13 +151,6 @@ func (b *BGP) Repair(context.Context) (found []dataplane.Drift, _ error) {
 	defer b.mu.Unlock()
 	found, b.drifts = b.drifts, nil
 	return found, nil
-}
-
-func signal(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
 }
 
 // locked calls f with the mutex.

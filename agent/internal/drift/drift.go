@@ -123,10 +123,7 @@ func (d *Watcher) Run(ctx context.Context) error {
 func (d *Watcher) watch(ctx context.Context) {
 	for {
 		err := d.Kernel.Watch(ctx, func() {
-			select {
-			case d.wake <- struct{}{}:
-			default:
-			}
+			timing.Wake(d.wake)
 		})
 		if ctx.Err() != nil {
 			return

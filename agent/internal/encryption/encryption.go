@@ -23,6 +23,7 @@ import (
 	"github.com/varve-net/varve/internal/durable"
 	"github.com/varve-net/varve/internal/input"
 	"github.com/varve-net/varve/internal/system"
+	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/ipsec"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
@@ -148,10 +149,7 @@ func (e *encryption) read() {
 
 // Follow wakes the loop that updates the kernel for a new View.
 func (e *encryption) Follow(context.Context, part.InForce) {
-	select {
-	case e.wake <- struct{}{}:
-	default:
-	}
+	timing.Wake(e.wake)
 }
 
 func (e *encryption) Run(ctx context.Context) error {

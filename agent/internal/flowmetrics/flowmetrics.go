@@ -10,6 +10,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/varve-net/varve/agent/internal/part"
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/flows/explain"
@@ -40,6 +41,8 @@ type Metrics struct {
 
 	drops, flows, queries, responses, requests, durations *metric
 }
+
+var _ part.Starter = (*Metrics)(nil)
 
 // New returns the part. It counts nothing before [Metrics.Start].
 func New(c Config) *Metrics { return &Metrics{cfg: c} }

@@ -12,6 +12,8 @@ import (
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
+
+	"github.com/varve-net/varve/internal/timing"
 )
 
 // Watch sends to changed, without waiting, when an interface, an address or a default route of the host may have
@@ -30,10 +32,7 @@ func Watch(ctx context.Context, containerPrefix string, changed chan<- struct{})
 	buffer := make([]byte, 64<<10)
 	for news := true; err == nil; {
 		if news {
-			select {
-			case changed <- struct{}{}:
-			default:
-			}
+			timing.Wake(changed)
 		}
 		var n int
 		if n, err = socket.Read(buffer); errors.Is(err, unix.ENOBUFS) { // messages were lost

@@ -88,12 +88,7 @@ func (f *Feed) watchLag(ctx context.Context) {
 func (f *Feed) Fed() log.Revision { return f.current().fed }
 
 // Behind returns the age of the oldest record that the stream is not known to have got, or 0. It returns at once.
-func (f *Feed) Behind() time.Duration {
-	if since := f.current().lacksSince; !since.IsZero() {
-		return max(0, time.Since(since))
-	}
-	return 0
-}
+func (f *Feed) Behind() time.Duration { return timing.Age(f.current().lacksSince) }
 
 // Checks implements [part.Checker].
 func (f *Feed) Checks() []part.Check { return []part.Check{{Name: CheckName, Run: f.check}} }

@@ -15,13 +15,13 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/varve-net/varve/agent/internal/owners/placement"
 	"github.com/varve-net/varve/agent/internal/part"
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/log"
-	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/metrics"
 )
 
@@ -105,7 +105,7 @@ func (a *Announcer) Start(context.Context) error {
 func (a *Announcer) Follow(_ context.Context, now part.InForce) {
 	next, last := &input{InForce: now}, a.input.Load()
 	// A view can be newer than the tables. Then the next round has the rows that belong to it.
-	changed := (a.engaged.Load() || hasPolicies(now.View)) && (last == nil || last.View.Revision() != last.Tables.Revision ||
+	changed := (a.engaged.Load() || placement.HasPolicies(now.View)) && (last == nil || last.View.Revision() != last.Tables.Revision ||
 		now.View.MayDiffer(last.View, fsm.ChangeAnnouncer, fsm.ChangeEdge, fsm.ChangeNode, fsm.ChangeService))
 	if changed {
 		next.relevant = now.Tables.Revision
@@ -118,19 +118,9 @@ func (a *Announcer) Follow(_ context.Context, now part.InForce) {
 	}
 }
 
-func hasPolicies(v fsm.View) bool {
-	for range v.EdgeObjects(eventpb.EdgeKind_L2_POLICY) {
-		return true
-	}
-	return false
-}
-
 // Wake says that the interfaces which serve services may have changed. It does not block.
 func (a *Announcer) Wake() {
-	select {
-	case a.wake <- struct{}{}:
-	default:
-	}
+	timing.Wake(a.wake)
 }
 
 // Announced waits until this node has sent the first announcement for each address that it has just got, or until ctx
@@ -246,7 +236,7 @@ func (a *Announcer) refresh(ctx context.Context) (changed []dataplane.Drift) {
 	a.publish()
 	a.announced.Store(uint64(a.plan.revision))
 	joined, failed := a.Kernel.Listen(ctx, a.plan.groups())
-	if a.fail(errors.Join(err, failed)); a.err == nil && !hasPolicies(in.View) {
+	if a.fail(errors.Join(err, failed)); a.err == nil && !placement.HasPolicies(in.View) {
 		a.engaged.Store(false)
 		if a.input.Load() != in { // Follow may have set it meanwhile
 			a.engaged.Store(true)

@@ -46,13 +46,10 @@ func (o *Owners) Run(ctx context.Context) error {
 
 // inUse reports whether a cluster announces addresses, or has done so.
 func inUse(view fsm.View) bool {
-	for range view.EdgeObjects(eventpb.EdgeKind_L2_POLICY) {
-		return true
-	}
 	for range view.Announcers() {
 		return true
 	}
-	return false
+	return placement.HasPolicies(view)
 }
 
 // term is one time of this node as the leader. What it has learnt about the nodes ends with it.
@@ -211,7 +208,7 @@ func (t *term) watchNodes(ctx context.Context, view fsm.View, names []string) {
 	}
 	for i := range t.addresses { // the question also makes a new owner act at once
 		if a := &t.addresses[i]; a.Revision > before && t.watches[a.Node] != nil {
-			signal(t.watches[a.Node].poke)
+			timing.Wake(t.watches[a.Node].poke)
 		}
 	}
 }
@@ -275,7 +272,7 @@ func (t *term) releaseLeaving(nodes map[string]placement.Node) {
 	for name, w := range t.watches {
 		if nodes[name].State == placement.Leaving && w.State == placement.Leaving && !needed[name] && !w.released {
 			w.released = true
-			signal(w.poke)
+			timing.Wake(w.poke)
 		}
 	}
 }

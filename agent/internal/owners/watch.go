@@ -12,6 +12,7 @@ import (
 
 	"github.com/varve-net/varve/agent/internal/owners/placement"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/log"
 )
 
@@ -135,7 +136,7 @@ func (t *term) update(w *watch, change func()) {
 	state, late, confirmed := w.State, w.late, w.InForce >= t.moved
 	change()
 	if state != w.State || late != w.late && w.State == placement.Well || confirmed != (w.InForce >= t.moved) || t.unableChanged {
-		signal(t.wake)
+		timing.Wake(t.wake)
 	}
 }
 
@@ -267,12 +268,4 @@ func (t *term) witnesses(of *watch) (ids []string, voters int) {
 		}
 	}
 	return ids, voters
-}
-
-// signal fills a channel that has room for one value.
-func signal(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
 }

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/varve-net/varve/internal/phrase"
 )
 
 // Fault says what is wrong with the way to another node.
@@ -154,11 +156,8 @@ func (n Network) Explain(nodes map[Fault][]string) error {
 func list(names []string) string {
 	const most = 8
 	names = slices.Sorted(slices.Values(names))
-	switch {
-	case len(names) == 1:
+	if len(names) == 1 {
 		return "node " + names[0]
-	case len(names) > most:
-		return fmt.Sprintf("nodes %s and %d more", strings.Join(names[:most], ", "), len(names)-most)
 	}
-	return "nodes " + strings.Join(names, ", ")
+	return "nodes " + phrase.List(names, most)
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/varve-net/varve/agent/internal/part"
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/metrics"
 	"github.com/varve-net/varve/projections"
@@ -212,10 +213,7 @@ func (p *Loop) Wait(ctx context.Context, revision log.Revision) error {
 		p.mu.Lock()
 		if revision > p.wanted {
 			p.wanted = revision
-			select {
-			case p.hurry <- struct{}{}:
-			default:
-			}
+			timing.Wake(p.hurry)
 		}
 		current, tried, err, changed := p.current, p.tried, p.err, p.changed
 		p.mu.Unlock()

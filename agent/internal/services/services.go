@@ -21,6 +21,7 @@ import (
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/endpoint"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/projections"
 )
 
@@ -138,10 +139,7 @@ func (s *Services) Follow(_ context.Context, now part.InForce) {
 	defer s.mu.Unlock()
 	self, _ := s.View().Node(s.Node)
 	if s.self != nil && self != nil && self.Revision != s.self.Revision {
-		select {
-		case s.changed <- struct{}{}:
-		default:
-		}
+		timing.Wake(s.changed)
 	}
 	s.self = self
 	wider := s.Spec != nil && s.ports.Follow(s.View())

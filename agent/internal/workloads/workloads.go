@@ -12,6 +12,7 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/feature/epoch"
+	"github.com/varve-net/varve/internal/feature/orchestrator"
 	"github.com/varve-net/varve/log/eventpb"
 )
 
@@ -25,12 +26,6 @@ const (
 	// patience is how long a workload waits. It is shorter than the runtimes' limits, so that they show the reason.
 	patience = 40 * time.Second
 )
-
-// PolicyLister is an orchestrator that has policies of its own.
-type PolicyLister interface {
-	// Policies lists them. The result says what a View lacks of them for a new workload in a namespace, or returns nil.
-	Policies(ctx context.Context, cluster string) (lacks func(view fsm.View, namespace string) error, err error)
-}
 
 // Membership says whether the log is that of the orchestrator's cluster.
 type Membership interface {
@@ -49,7 +44,7 @@ type Source struct {
 	// Ask asks the orchestrator. It returns nil if there is no workload with this uid.
 	Ask func(ctx context.Context, ref fsm.EndpointRef, uid string) (*eventpb.WorkloadSet, error)
 	// Policies is nil if the orchestrator has none.
-	Policies PolicyLister
+	Policies orchestrator.PolicyLister
 	// Membership is nil if the orchestrator cannot tell. Otherwise the log may also have begun anew, and no workload is
 	// known until it has the orchestrator's policies.
 	Membership Membership
@@ -59,7 +54,7 @@ type Source struct {
 	last list
 }
 
-// list is a result of [PolicyLister.Policies].
+// list is a result of [orchestrator.PolicyLister.Policies].
 type list struct {
 	began time.Time
 	lacks func(fsm.View, string) error

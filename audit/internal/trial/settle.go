@@ -10,6 +10,7 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/model/edge"
+	"github.com/varve-net/varve/internal/selector"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/projections"
 	"github.com/varve-net/varve/verdict"
@@ -66,13 +67,13 @@ func (s *State) outdated(view fsm.View, x *fsm.Service) bool {
 		return true
 	}
 	for e := range view.EndpointsIn(x.Ref.Namespace) {
-		if was, ok := s.start.Endpoint(e.Ref); ok && selects(x, e) && (!selects(x, was) || !slices.Equal(was.NamedPorts, e.NamedPorts)) {
+		if was, ok := s.start.Endpoint(e.Ref); ok && selector.HasAll(e.Labels, x.Set.Selector) && (!selector.HasAll(was.Labels, x.Set.Selector) || !slices.Equal(was.NamedPorts, e.NamedPorts)) {
 			return true
 		}
 	}
 	for _, b := range view.BackendsOf(x.Ref) {
 		_, had := s.start.EndpointAt(b.Addr)
-		if e, ok := view.EndpointAt(b.Addr); ok && !selects(x, e) || had && !ok {
+		if e, ok := view.EndpointAt(b.Addr); ok && !selector.HasAll(e.Labels, x.Set.Selector) || had && !ok {
 			return true
 		}
 	}
@@ -87,15 +88,6 @@ func lacksPort(view fsm.View, x *fsm.Service, p *eventpb.ServicePort) bool {
 		}
 	}
 	return false
-}
-
-func selects(x *fsm.Service, e *fsm.Endpoint) bool {
-	for key, value := range x.Set.Selector {
-		if has, ok := e.Labels[key]; !ok || has != value {
-			return false
-		}
-	}
-	return true
 }
 
 // selecting returns the objects with which a service selects its backends by itself.

@@ -6,6 +6,7 @@ import (
 
 	"github.com/varve-net/varve/agent"
 	"github.com/varve-net/varve/integrations/kubernetes"
+	"github.com/varve-net/varve/internal/feature/orchestrator"
 )
 
 // kubernetesAgent connects the agent to Kubernetes.
@@ -23,6 +24,7 @@ type kubernetesAgent struct {
 var (
 	_ agent.Orchestrator    = kubernetesAgent{}
 	_ agent.FindingReporter = kubernetesAgent{}
+	_ orchestrator.Complete = kubernetesAgent{}
 )
 
 // Machine returns what Kubernetes knows about a node.

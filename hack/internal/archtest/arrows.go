@@ -28,7 +28,7 @@ const (
 // Forbidden are all forbidden imports.
 var Forbidden = slices.Concat(
 	only("internal", "helpers know nothing of varve's subject", pureHelpers),
-	only("internal/input", "all packages read files in the same way, so the reader can depend on none of them", ""),
+	only("internal/input", "all packages read files in the same way, so the reader can depend on none of them", "internal/phrase"),
 	only("internal/nearest", "pure packages import it", ""),
 	only("internal/phrase", "pure packages import it", ""),
 	only("internal/selector", "pure packages import it", ""),

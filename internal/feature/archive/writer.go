@@ -291,12 +291,7 @@ func (w *Writer) Admitted() error {
 }
 
 // Behind returns the age of the oldest record that the archive is not known to have, or 0. It returns at once.
-func (w *Writer) Behind() time.Duration {
-	if since := w.current().lacksSince; !since.IsZero() {
-		return max(0, time.Since(since))
-	}
-	return 0
-}
+func (w *Writer) Behind() time.Duration { return timing.Age(w.current().lacksSince) }
 
 // Check is the check for `varve status`. It fails if no cluster could start from the archive. It bears errors for
 // [MaxBehind], unless they need a person.

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/varve-net/varve/internal/durable"
 )
 
 // fileSystem describes the file system on which path is, or would be made. dir is the nearest folder that exists.
@@ -54,12 +56,6 @@ func (c Config) checkCgroup() ([]Finding, error) {
 	}}, nil
 }
 
-// The log refuses events if less is free; see ReserveBytes of package raftlog.
-const (
-	reserveBytes = 64 << 20
-	reserveFiles = 32
-)
-
 func (c Config) checkState() ([]Finding, error) {
 	fs, dir, err := fileSystem(c.StateDir)
 	if err != nil {
@@ -69,9 +65,9 @@ func (c Config) checkState() ([]Finding, error) {
 	switch free := fs.Bavail * uint64(fs.Frsize); {
 	case fs.Flags&unix.ST_RDONLY != 0:
 		f = readOnly(c.StateDir, dir, "state-dir", f.Breaks)
-	case free < reserveBytes:
-		f.Problem = fmt.Sprintf("the file system of %s has %d MiB free, and the log leaves %d MiB", c.StateDir, free>>20, reserveBytes>>20)
-	case fs.Files > 0 && fs.Ffree < reserveFiles:
+	case free < durable.ReserveBytes:
+		f.Problem = fmt.Sprintf("the file system of %s has %d MiB free, and the log leaves %d MiB", c.StateDir, free>>20, durable.ReserveBytes>>20)
+	case fs.Files > 0 && fs.Ffree < durable.ReserveFiles:
 		f.Problem = fmt.Sprintf("the file system of %s has only %d free inodes", c.StateDir, fs.Ffree)
 	default:
 		return nil, nil

@@ -12,6 +12,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"github.com/varve-net/varve/internal/model/datapath"
 )
 
 // Config says how the agent runs, or is going to run.
@@ -138,10 +140,10 @@ func (c Config) configFiles(pattern string, dirs ...string) (paths []string) {
 
 // Names of varve's network devices.
 const (
-	containerPrefix = "vv"
+	containerPrefix = datapath.HostPrefix
 	containerDevice = containerPrefix + "0123456789ab" // an example
 	probePrefix     = containerPrefix + "probe"
-	tunnelDevice    = "varve-vxlan"
+	tunnelDevice    = datapath.OverlayDevice
 )
 
 func isOurDevice(name string) bool {

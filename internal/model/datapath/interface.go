@@ -65,3 +65,11 @@ func NetnsID(path string) (string, error) {
 	}
 	return fmt.Sprintf("%d:%d", st.Dev, st.Ino), nil
 }
+
+// Names of varve's network devices.
+const (
+	// HostPrefix begins the name of the host side of each container's interface.
+	HostPrefix = "vv"
+	// OverlayDevice is the VXLAN device of the tunnel between nodes.
+	OverlayDevice = "varve-vxlan"
+)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/log"
+	"github.com/varve-net/varve/log/eventpb"
 )
 
 // State is what the leader knows about a node.
@@ -245,6 +246,14 @@ func (p *plan) shed(from string, movable func(*slot) bool) bool {
 		}
 		p.owned[from] = slices.Delete(p.owned[from], i, i+1)
 		p.give(s, to.Node)
+		return true
+	}
+	return false
+}
+
+// HasPolicies reports whether a cluster has an L2 policy.
+func HasPolicies(v fsm.View) bool {
+	for range v.EdgeObjects(eventpb.EdgeKind_L2_POLICY) {
 		return true
 	}
 	return false

@@ -1,0 +1,78 @@
+// Package orchestrator names what an agent.Orchestrator can do beyond that interface. The agent asks for each ability by
+// itself, so an orchestrator may have any of them.
+package orchestrator
+
+import (
+	"context"
+
+	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/feature/epoch"
+	"github.com/varve-net/varve/log"
+	"github.com/varve-net/varve/policy"
+)
+
+// Complete has all abilities. An orchestrator that asserts it cannot lose one by a rename.
+type Complete interface {
+	PasswordSource
+	Replacer
+	Drainer
+	StuckReporter
+	RegistrySource
+	PolicyLister
+}
+
+// PasswordSource is an orchestrator that stores secrets.
+type PasswordSource interface {
+	// BGPPassword returns the password of BGP sessions that a secret has.
+	BGPPassword(ctx context.Context, secret string) ([]byte, error)
+}
+
+// Replacer is an orchestrator that starts the agents.
+type Replacer interface {
+	// Replaced reports whether the agent of a node ends only because another one starts in its place at once.
+	Replaced(ctx context.Context, node string) (bool, error)
+}
+
+// Drainer is an orchestrator that removes nodes.
+type Drainer interface {
+	// Leaving reports whether a node is about to be removed, so that load balancers should stop using it.
+	Leaving(ctx context.Context, node string) (bool, error)
+}
+
+// StuckReporter is an orchestrator that can show its users that the log takes no changes.
+type StuckReporter interface {
+	// ReportStuck shows it while stuck returns an error, until ctx ends. Of f it gets Log, Cluster and Node.
+	ReportStuck(ctx context.Context, f FollowConfig, stuck func() error)
+}
+
+// RegistrySource is an orchestrator that can prove that a machine is gone.
+type RegistrySource interface {
+	// Registry returns that proof, as one node sees it.
+	Registry(node string) epoch.Registry
+}
+
+// PolicyLister is an orchestrator that has policies of its own.
+type PolicyLister interface {
+	// Policies lists them. The result says what a View lacks of them for a new workload in a namespace, or returns nil.
+	Policies(ctx context.Context, cluster string) (lacks func(view fsm.View, namespace string) error, err error)
+}
+
+// FollowConfig is what an orchestrator needs to append its changes.
+type FollowConfig struct {
+	Log interface {
+		log.Appender
+		View() fsm.View
+	}
+	Cluster, Node string
+	Authority     string          // as in agent.Invitation; empty: the agent publishes it by itself
+	Addresses     func() []string // as in agent.Invitation
+	// Silent returns the nodes from which the leader has not heard for a long time. Without a leader it
+	// returns none.
+	Silent func(context.Context) []string
+	// Fits returns an error if the maps, at the largest size to which they grow, cannot hold some more policies.
+	Fits func(fsm.View, []*policy.Policy) error
+	// PodRanges says that endpoints get their addresses from the ranges of their machine.
+	PodRanges bool
+	// InForce waits until a revision is in force on a node.
+	InForce func(context.Context, *fsm.Node, log.Revision) error
+}
