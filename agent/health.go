@@ -20,7 +20,7 @@ import (
 var statusOrder = strings.Fields(`appends past facts machine enforcement ipam ranges corrections growth retention tunnel nodes host groups clustermesh epoch
 	datapath encryption archive jetstream ip-masq-agent dns proxies services masquerade sockops netfilter voters`)
 
-// inStatusOrder returns checks for the server, which has some of its own (server/health.go).
+// inStatusOrder returns checks for the server, which has some of its own (server/internal/health).
 func inStatusOrder(checks []part.Check) (all []server.Check) {
 	for _, c := range checks {
 		all = append(all, server.Check(c))

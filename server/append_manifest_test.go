@@ -9,14 +9,16 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/log/eventpb"
+	"github.com/varve-net/varve/server/internal/apierr"
+	"github.com/varve-net/varve/server/internal/changes"
 )
 
 func TestLargeManifestSaysHowFarItGot(t *testing.T) {
 	k := newKit(t)
 	var text strings.Builder
-	for i := range maxGroupEvents + 1 { // the last one has a name that the state rejects
+	for i := range changes.MaxGroupEvents + 1 { // the last one has a name that the state rejects
 		name := fmt.Sprint("s", i)
-		if i == maxGroupEvents {
+		if i == changes.MaxGroupEvents {
 			name = "Not_A_Name"
 		}
 		fmt.Fprintf(&text, `{"apiVersion": "v1", "kind": "Service", "metadata": {"name": %q}, "spec": {"clusterIP": "None"}}`, name)
@@ -38,7 +40,7 @@ func TestValidateKnowsTheSizeOfMaps(t *testing.T) {
 	_, refused := k.Policies.Apply(t.Context(), connect.NewRequest(&varvev1.ApplyPolicyRequest{Manifest: text}))
 	codeIs(t, refused, connect.CodeFailedPrecondition)
 	resp, err := k.Policies.Validate(t.Context(), connect.NewRequest(&varvev1.ValidatePolicyRequest{Manifest: text}))
-	if err != nil || len(resp.Msg.Valid) != 0 || len(resp.Msg.Errors) != 1 || resp.Msg.Errors[0].Problem != asConnect(refused).Message() {
+	if err != nil || len(resp.Msg.Valid) != 0 || len(resp.Msg.Errors) != 1 || resp.Msg.Errors[0].Problem != apierr.As(refused).Message() {
 		t.Errorf("%v, %v; apply said %v", resp, err, refused)
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/varve-net/varve/internal/testkit/genhistory"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
+	"github.com/varve-net/varve/server/internal/changes"
 )
 
 // Of two events that expect the same revision, only the first may be applied.
@@ -33,7 +34,7 @@ func TestAConditionHoldsOrIsRefused(t *testing.T) {
 	}
 	delete(stays, log.KindCorrectionsEnabled) // only if it changes nothing
 	for _, kind := range log.Kinds() {
-		if listed := slices.Contains(unconditional, kind); listed != (stays[kind] != 0) {
+		if listed := slices.Contains(changes.Unconditional, kind); listed != (stays[kind] != 0) {
 			t.Errorf("%s: in the list unconditional: %t; leaves its stream's revision as it is: %t", kind, listed, stays[kind] != 0)
 		}
 	}

@@ -14,6 +14,7 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/feature/serving/access"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
@@ -163,14 +164,14 @@ func TestDelegateWritesOnlyItsScope(t *testing.T) {
 
 // A new method or kind of event is closed to delegates.
 func TestDelegateIsRefusedEverythingElse(t *testing.T) {
-	actor := Actor{Role: eventpb.Role_ROLE_DELEGATE, ID: "x", scope: shopScope()}
+	actor := Actor{Role: eventpb.Role_ROLE_DELEGATE, ID: "x"}
 	var open []string
 	protoregistry.GlobalFiles.RangeFilesByPackage("varve.v1", func(f protoreflect.FileDescriptor) bool {
 		for i := range f.Services().Len() {
 			service := f.Services().Get(i)
 			for j := range service.Methods().Len() {
 				procedure := fmt.Sprintf("/%s/%s", service.FullName(), service.Methods().Get(j).Name())
-				if !readsOnly(procedure) && (authenticator{}).permit(actor, procedure) == nil {
+				if !access.ReadsOnly(procedure) && (access.Authenticator{}).Permit(actor, procedure) == nil {
 					open = append(open, strings.TrimPrefix(procedure, "/varve.v1."))
 				}
 			}
@@ -237,7 +238,7 @@ func TestDelegateUsesOnlyItsOwnSessions(t *testing.T) {
 	opening := func() *eventpb.Event {
 		return &eventpb.Event{Payload: &eventpb.Event_SessionOpened{SessionOpened: &eventpb.SessionOpened{Client: "test"}}}
 	}
-	opened, err := k.server.appendAs(t.Context(), Actor{Role: eventpb.Role_ROLE_NODE, Name: "agent"}, opening())
+	opened, err := k.server.shared.writer.AppendAs(t.Context(), Actor{Role: eventpb.Role_ROLE_NODE, Name: "agent"}, opening())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -267,7 +268,7 @@ func TestDelegateUsesOnlyItsOwnSessions(t *testing.T) {
 	}
 	forwarded := noteTo("deploy/bank", "1")
 	forwarded.Session, forwarded.SessionSeq = ofNode, 1
-	if r, err := k.server.appendAs(t.Context(), Actor{Role: eventpb.Role_ROLE_ADMIN, Name: "anna"}, forwarded); err != nil || r[0].Outcome != log.OutcomeApplied {
+	if r, err := k.server.shared.writer.AppendAs(t.Context(), Actor{Role: eventpb.Role_ROLE_ADMIN, Name: "anna"}, forwarded); err != nil || r[0].Outcome != log.OutcomeApplied {
 		t.Errorf("an admin's event in the node's session: %+v, %v", r, err)
 	}
 }

@@ -28,11 +28,12 @@ func (r relabels) Add(_ context.Context, _ string, req endpoint.Spec) (fsm.Endpo
 func TestAddTellsOfChanges(t *testing.T) {
 	k := newKit(t)
 	k.endpoint(t, "w", "web", "10.1.0.2", 2)
-	s := endpointService{&Server{Config: Config{Log: k.log, Projector: projector{k.log}, Node: testNode, Endpoints: relabels{update: func(labels map[string]string) {
+	s := k.server.services.endpoint
+	s.Endpoints = relabels{update: func(labels map[string]string) {
 		k.node(t, &eventpb.Event{Payload: &eventpb.Event_EndpointUpdated{EndpointUpdated: &eventpb.EndpointUpdated{
 			Ref: &eventpb.EndpointRef{Namespace: "default", Name: "w"}, Incarnation: 1, Labels: labels,
 		}}})
-	}}}}}
+	}}
 	for want, labels := range map[bool]map[string]string{true: {"app": "db"}, false: nil} {
 		resp, err := s.Add(t.Context(), connect.NewRequest(&varvev1.AddEndpointRequest{Name: "w", Labels: labels}))
 		if err != nil || resp.Msg.Created || resp.Msg.Changed != want {

@@ -14,7 +14,7 @@ import (
 func TestHealthIsOne(t *testing.T) {
 	full := errors.New("appends are refused: the disk is full")
 	k := newKit(t, func(c *Config) {
-		c.Checks = []Check{{"appends", func(context.Context) (string, error) { return "", full }}}
+		c.Checks = []Check{{Name: "appends", Run: func(context.Context) (string, error) { return "", full }}}
 	})
 	k.server.RunChecks(t.Context())
 	health := k.server.Health()

@@ -139,6 +139,7 @@ func (k *kit) endpoint(t *testing.T, name, app, addr string, last byte) {
 type projector struct{ log *raftlog.Log }
 
 func (p projector) Wait(ctx context.Context, rev log.Revision) error { return p.log.Wait(ctx, rev) }
+
 func (p projector) Current() *projections.Tables {
 	t, err := projections.Build(p.log.View(), testNode)
 	if err != nil {
@@ -146,17 +147,21 @@ func (p projector) Current() *projections.Tables {
 	}
 	return t
 }
+
 func (p projector) Hold(_ context.Context, fn func(fsm.View, *projections.Tables) error) error {
 	return fn(p.log.View(), p.Current())
 }
+
 func (p projector) InForce() (fsm.View, *projections.Tables) { return p.log.View(), p.Current() }
-func (p projector) Err() error                               { return nil }
+
+func (p projector) Err() error { return nil }
 
 type endpoints struct{}
 
 func (endpoints) Add(context.Context, string, endpoint.Spec) (fsm.EndpointRef, bool, error) {
 	return fsm.EndpointRef{}, false, connect.NewError(connect.CodeUnimplemented, nil)
 }
+
 func (endpoints) Configure(context.Context, string, fsm.EndpointRef, endpoint.Options) error {
 	return nil
 }
@@ -164,13 +169,17 @@ func (endpoints) Configure(context.Context, string, fsm.EndpointRef, endpoint.Op
 func (endpoints) SetLabels(context.Context, string, fsm.EndpointRef, map[string]string, []string) error {
 	return nil
 }
+
 func (endpoints) Delete(context.Context, string, fsm.EndpointRef) (bool, error) { return false, nil }
+
 func (endpoints) Detach(context.Context, string, endpoint.Attachment) (bool, error) {
 	return false, nil
 }
+
 func (endpoints) Collect(context.Context, string, string, []endpoint.Attachment) ([]fsm.EndpointRef, error) {
 	return nil, nil
 }
+
 func (endpoints) State(fsm.EndpointRef) string { return "ready" }
 
 type kernel struct{}
@@ -178,15 +187,22 @@ type kernel struct{}
 func (kernel) KernelTables(context.Context) (*projections.Tables, error) {
 	return &projections.Tables{}, nil
 }
+
 func (kernel) Verify(context.Context, *projections.Tables) ([]dataplane.Difference, error) {
 	return []dataplane.Difference{{Map: "policy", Kind: dataplane.Missing, Key: "some row", Want: "allow"}}, nil
 }
+
 func (kernel) Flows(context.Context, func(dataplane.Flow) error) error { return nil }
-func (kernel) Counters() ([]dataplane.Counter, uint64, error)          { return nil, 7, nil }
-func (kernel) Capacities() map[string]int                              { return map[string]int{"policy": 100} }
-func (kernel) MapUses() []dataplane.MapUse                             { return nil }
-func (kernel) Ifindex(uint32) int                                      { return 42 }
-func (kernel) Names(context.Context) ([]dataplane.NameRow, error)      { return nil, nil }
+
+func (kernel) Counters() ([]dataplane.Counter, uint64, error) { return nil, 7, nil }
+
+func (kernel) Capacities() map[string]int { return map[string]int{"policy": 100} }
+
+func (kernel) MapUses() []dataplane.MapUse { return nil }
+
+func (kernel) Ifindex(uint32) int { return 42 }
+
+func (kernel) Names(context.Context) ([]dataplane.NameRow, error) { return nil, nil }
 
 type monitor struct{}
 

@@ -11,6 +11,7 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/log/eventpb"
+	"github.com/varve-net/varve/server/internal/changes"
 )
 
 func namespaceSet(name, label string) *eventpb.Event {
@@ -98,7 +99,7 @@ func TestAppendRefusesWhatIsNoEvent(t *testing.T) {
 	for name, req := range map[string]*varvev1.AppendRequest{
 		"nothing":    {},
 		"no payload": {Events: []*eventpb.Event{{RequestId: "x"}}},
-		"long id":    {Events: []*eventpb.Event{{RequestId: strings.Repeat("x", maxRequestIDBytes+1), Payload: namespaceSet("a", "b").Payload}}},
+		"long id":    {Events: []*eventpb.Event{{RequestId: strings.Repeat("x", changes.MaxRequestIDBytes+1), Payload: namespaceSet("a", "b").Payload}}},
 		"bad policy": {Events: []*eventpb.Event{{Payload: &eventpb.Event_PolicySet{PolicySet: &eventpb.PolicySet{Manifest: "kind: Nonsense"}}}}},
 	} {
 		t.Run(name, func(t *testing.T) {

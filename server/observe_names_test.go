@@ -50,7 +50,7 @@ func TestHubbleKeepsANameAfterItsTTL(t *testing.T) {
 	k := newKit(t)
 	k.flows.Observe(k.expiredLookup(t, testNode), 0)
 	mux := http.NewServeMux()
-	k.server.hubble().Handle(mux)
+	k.server.services.flow.Hubble().Handle(mux)
 	server := httptest.NewServer(mux)
 	defer server.Close()
 	var got []string
@@ -70,11 +70,11 @@ func TestArchivedFlowKeepsANameAfterItsTTL(t *testing.T) {
 	k := newKit(t)
 	k.elsewhere(t, testevent.Node("n2"))
 	f := k.expiredLookup(t, "n2")
-	onMap, err := k.server.newMapFilter(t.Context(), &varvev1.MapFilter{}, "n2", f.FirstNS, f.LastNS)
+	onMap, err := k.server.shared.namer.Filter(t.Context(), &varvev1.MapFilter{}, "n2", f.FirstNS, f.LastNS)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, to, _ := onMap.match(&f); to != "a.io" {
+	if _, to, _ := onMap.Match(&f); to != "a.io" {
 		t.Errorf("got %q, want a.io", to)
 	}
 }

@@ -10,9 +10,11 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/feature/serving/access"
 	"github.com/varve-net/varve/internal/testkit/testevent"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
+	"github.com/varve-net/varve/server/internal/membership"
 )
 
 // apiServer has pods by name. It is down if it is nil.
@@ -64,10 +66,10 @@ func (k workerKit) commit(each bool, events ...*eventpb.Event) ([]*varvev1.Appen
 		}
 		req.Events = append(req.Events, b)
 	}
-	leader := &Server{Config: k.server.Config}
-	leader.Members = &Membership{Commit: k.log.AppendEncoded, ProveLead: k.log.Linearize}
-	ctx := context.WithValue(k.t.Context(), peerKey{}, &peer{actor: Actor{Role: eventpb.Role_ROLE_NODE, ID: "sw"}})
-	resp, err := peersService{leader}.Commit(ctx, connect.NewRequest(req))
+	leader := *k.server.services.peer
+	leader.Members = &membership.Node{Commit: k.log.AppendEncoded, ProveLead: k.log.Linearize}
+	ctx := access.WithPeer(k.t.Context(), &access.Peer{Actor: Actor{Role: eventpb.Role_ROLE_NODE, ID: "sw"}})
+	resp, err := leader.Commit(ctx, connect.NewRequest(req))
 	if err != nil {
 		return nil, err
 	}

@@ -2,6 +2,7 @@ package server
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -9,8 +10,10 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/dataplane"
+	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/projections"
+	"github.com/varve-net/varve/server/internal/health"
 )
 
 // A policy that does not fit into the maps is not recorded.
@@ -89,8 +92,9 @@ func (busy) MapUses() []dataplane.MapUse {
 }
 
 func TestAFullConntrackIsNoHealth(t *testing.T) {
-	s := agentService{&Server{Config: Config{Kernel: busy{}}}}
-	if text, err := s.checkMaps(new(projections.Tables))(t.Context()); err == nil || !strings.HasPrefix(err.Error(), "map ct4 is 95% full") || strings.Contains(err.Error(), "held") {
+	checks := (&health.Checker{Kernel: busy{}}).All(fsm.View{}, new(projections.Tables))
+	maps := checks[slices.IndexFunc(checks, func(c Check) bool { return c.Name == "maps" })]
+	if text, err := maps.Run(t.Context()); err == nil || !strings.HasPrefix(err.Error(), "map ct4 is 95% full") || strings.Contains(err.Error(), "held") {
 		t.Errorf("%q, %v", text, err)
 	}
 }

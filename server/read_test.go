@@ -99,15 +99,13 @@ func (l *gappedLog) Read(ctx context.Context, first, last log.Revision, fn func(
 }
 
 func TestRecordsThatAreBeingFetchedAreNotLost(t *testing.T) {
-	patience := fetchPatience
-	fetchPatience = 0
-	t.Cleanup(func() { fetchPatience = patience })
 	for _, tt := range []struct {
 		had   log.Revision
 		never connect.Code
 	}{{100, connect.CodeDataLoss}, {0, connect.CodeOutOfRange}} {
 		l := new(gappedLog)
 		k := newKit(t, func(c *Config) { l.Log, c.Log, c.Past.Log = c.Log, l, l })
+		k.server.services.log.FetchPatience = 0
 		rare := withRareNotes(t, k)
 		h, err := history.Open(t.TempDir(), k.server.Logger)
 		if err != nil {

@@ -6,11 +6,9 @@ import (
 	"fmt"
 	"net"
 	"net/http"
-	"net/http/httptest"
 	"os"
 	"os/exec"
 	"strings"
-	"syscall"
 	"testing"
 
 	"connectrpc.com/connect"
@@ -20,49 +18,6 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/log/eventpb"
 )
-
-// Members of the reader group can use only calls that change nothing.
-func TestReadersOnlyRead(t *testing.T) {
-	a := authenticator{uid: 1000, group: "no-such-group", readers: "root"}
-	reader, err := a.actor(&syscall.Ucred{Uid: 4711, Gid: 0})
-	if err != nil || reader.Role != eventpb.Role_ROLE_READER {
-		t.Fatalf("%+v, %v", reader, err)
-	}
-	if both, _ := (authenticator{uid: 1000, group: "root", readers: "root"}).actor(&syscall.Ucred{Uid: 4711, Gid: 0}); both.Role != eventpb.Role_ROLE_ADMIN {
-		t.Errorf("a member of both groups: %+v", both)
-	}
-	reached := false
-	h := a.authenticate(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { reached = true }))
-	for path, want := range map[string]bool{
-		"/varve.v1.LogService/Read":            true,
-		"/varve.v1.LogService/Subscribe":       true,
-		"/varve.v1.AuditService/Why":           true,
-		"/varve.v1.AgentService/Status":        true,
-		"/varve.v1.FQDNService/ReadQuestions":  true,
-		"/varve.v1.HTTPService/ReadRequests":   true,
-		"/grpc.health.v1.Health/Check":         true,
-		"/varve.v1.LogService/Append":          false,
-		"/varve.v1.LogService/AppendStream":    false,
-		"/varve.v1.PolicyService/Apply":        false,
-		"/varve.v1.EndpointService/Delete":     false,
-		"/varve.v1.SnapshotService/Restore":    false,
-		"/varve.v1.LogService/Read/../Append":  false,
-		"/varve.v1.LogService/NoSuchMethod":    false,
-		"/varve.v1.LogService":                 false,
-		"/debug/pprof/heap":                    false,
-		"/":                                    false,
-		"//varve.v1.LogService/Read":           false,
-		"/varve.v1.LogService/Append?x=1/Read": false,
-	} {
-		reached = false
-		r := httptest.NewRequest(http.MethodPost, path, strings.NewReader("{}"))
-		r = r.WithContext(context.WithValue(r.Context(), peerKey{}, &peer{actor: reader}))
-		h.ServeHTTP(httptest.NewRecorder(), r)
-		if reached != want {
-			t.Errorf("%s: reached %t, want %t", path, reached, want)
-		}
-	}
-}
 
 // If a user logged in and then became root, the event's actor names that user.
 func TestActorNamesWhoLoggedIn(t *testing.T) {

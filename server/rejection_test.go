@@ -7,16 +7,18 @@ import (
 	"connectrpc.com/connect"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/internal/feature/serving/access"
 	"github.com/varve-net/varve/log/eventpb"
 )
 
 // The remedy follows from the rejection's code, not from a word in its reason.
 func TestOnlyAnOverlapOfClustersHasItsRemedy(t *testing.T) {
 	t.Parallel()
-	k := newKit(t)
+	k := newKit(t, func(c *Config) { c.Authority = newAuthority(t) })
+	admin := access.WithPeer(t.Context(), &access.Peer{Actor: Actor{Role: eventpb.Role_ROLE_ADMIN, Name: "test"}})
 	connectTo := func(name, authority, cidr string) error {
 		other := &varvev1.ClusterDescription{Name: name, Authority: []byte(authority), Addresses: []string{"192.0.2.1:4747"}, Ranges: []string{cidr}}
-		_, err := k.server.connectCluster(t.Context(), Actor{Role: eventpb.Role_ROLE_ADMIN, Name: "test"}, name, other, "")
+		_, err := k.server.services.mesh.Connect(admin, connect.NewRequest(&varvev1.ConnectClusterRequest{Facts: other}))
 		return err
 	}
 	if err := connectTo("overlaps", "a", "10.8.0.0/16"); err != nil {

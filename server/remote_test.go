@@ -17,6 +17,7 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/cluster/port"
 	"github.com/varve-net/varve/cluster/trust"
+	"github.com/varve-net/varve/internal/feature/serving/access"
 	"github.com/varve-net/varve/log/eventpb"
 )
 
@@ -223,7 +224,7 @@ func TestExpiredCertificateIsRefusedInWords(t *testing.T) {
 			t.Fatal(err)
 		}
 		time.Sleep(2 * time.Hour) //nolint:forbidigo // the bubble's clock
-		_, err = certificateActor(k.log.View(), credentials.Certificate())
+		_, err = access.CertificateActor(k.log.View(), credentials.Certificate())
 		if connect.CodeOf(err) != connect.CodeUnauthenticated || !strings.Contains(err.Error(), "expired at") {
 			t.Error(err)
 		}
@@ -268,7 +269,7 @@ func TestWorkerSendsPeopleToVoters(t *testing.T) {
 	id, bundle := voter.person(t, "anna", eventpb.Role_ROLE_ADMIN)
 	known := &eventpb.CredentialIssued{Id: id, Kind: eventpb.CredentialKind_CERTIFICATE, Role: eventpb.Role_ROLE_ADMIN, Name: "anna"}
 	admin := Actor{Role: eventpb.Role_ROLE_ADMIN, Name: "test"}
-	e, err := worker.server.eventOf(admin, &eventpb.Event{Payload: &eventpb.Event_CredentialIssued{CredentialIssued: known}})
+	e, err := worker.server.shared.writer.EventOf(admin, &eventpb.Event{Payload: &eventpb.Event_CredentialIssued{CredentialIssued: known}})
 	if err != nil {
 		t.Fatal(err)
 	}

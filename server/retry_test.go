@@ -11,6 +11,7 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
+	"github.com/varve-net/varve/server/internal/changes"
 )
 
 // manifestOf returns a manifest with one object for each word, such as "a1": its name, and a version.
@@ -70,7 +71,7 @@ func TestARetryOfAManifestGetsTheFirstAnswer(t *testing.T) {
 	for name, apply := range map[string]func(*kit, *testing.T, string, string) (proto.Message, error){
 		"policies": (*kit).tryPolicies, "services": (*kit).tryServices,
 	} {
-		for _, id := range []string{"job", strings.Repeat("x", maxRequestIDBytes)} {
+		for _, id := range []string{"job", strings.Repeat("x", changes.MaxRequestIDBytes)} {
 			t.Run(fmt.Sprint(name, len(id)), func(t *testing.T) {
 				k, ok := newKit(t), succeeds(t)
 				ok(apply(k, t, "", "a1 b1"))

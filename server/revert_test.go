@@ -1,7 +1,6 @@
 package server
 
 import (
-	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -12,6 +11,7 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/endpoint"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/feature/serving/access"
 	"github.com/varve-net/varve/internal/view/undo"
 	"github.com/varve-net/varve/log/eventpb"
 )
@@ -140,12 +140,12 @@ func TestRestoreScopes(t *testing.T) {
 	k.hasObjectsOf(t, was)
 
 	// An admin may revert a revert, but only a restorer may revert a restore.
-	admin := context.WithValue(t.Context(), peerKey{}, &peer{actor: Actor{Role: eventpb.Role_ROLE_ADMIN, Name: "anna"}})
-	_, err := snapshotService{k.server}.Revert(admin, connect.NewRequest(&varvev1.RevertRequest{Revision: head + 1}))
+	admin := access.WithPeer(t.Context(), &access.Peer{Actor: Actor{Role: eventpb.Role_ROLE_ADMIN, Name: "anna"}})
+	_, err := k.server.services.snapshot.Revert(admin, connect.NewRequest(&varvev1.RevertRequest{Revision: head + 1}))
 	codeIs(t, err, connect.CodePermissionDenied)
-	_, err = snapshotService{k.server}.RestoreAt(admin, connect.NewRequest(&varvev1.RestoreAtRequest{At: at}))
+	_, err = k.server.services.snapshot.RestoreAt(admin, connect.NewRequest(&varvev1.RestoreAtRequest{At: at}))
 	codeIs(t, err, connect.CodePermissionDenied)
-	restoredIs(t, restoredText(snapshotService{k.server}.Revert(admin, connect.NewRequest(&varvev1.RevertRequest{Revision: head + 3}))), "...set service/new/web")
+	restoredIs(t, restoredText(k.server.services.snapshot.Revert(admin, connect.NewRequest(&varvev1.RevertRequest{Revision: head + 3}))), "...set service/new/web")
 }
 
 func TestRestoreFromAnotherLog(t *testing.T) {

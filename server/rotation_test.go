@@ -24,6 +24,7 @@ import (
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/log/raftlog"
+	"github.com/varve-net/varve/server/internal/apierr"
 )
 
 // newRotationKit is the only voter of a cluster whose worker w1 has never reported. Its authority is a copy of the first CA.
@@ -144,7 +145,7 @@ func TestTheOldCAIsRetiredOnlyIfNobodyNeedsIt(t *testing.T) {
 	}
 	err = k.retire(ctx, false)
 	refusedWith(t, err, "node w1", "certificate anna ("+anna+")", "token "+token.Msg.Id, "cluster west")
-	if strings.Contains(message(err), "bert") {
+	if strings.Contains(apierr.Message(err), "bert") {
 		t.Errorf("a new certificate is in the way: %v", err)
 	}
 	retired := &eventpb.CaRetired{Rotation: uint64(k.log.View().Rotation().Began)}

@@ -13,6 +13,7 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
+	"github.com/varve-net/varve/server/internal/middleware"
 )
 
 func (k *kit) save(t *testing.T, at string) []byte {
@@ -208,7 +209,7 @@ func TestNoSnapshotOfATimeBeforeTheLog(t *testing.T) {
 func TestRestoreReadsALargeFile(t *testing.T) {
 	stream := newKit(t).Snapshots.Restore(t.Context())
 	piece := make([]byte, 1<<20)
-	for range maxRequestBytes/len(piece) + 1 {
+	for range middleware.MaxRequestBytes/len(piece) + 1 {
 		if stream.Send(&varvev1.RestoreSnapshotRequest{Data: piece}) != nil {
 			break
 		}

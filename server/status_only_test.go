@@ -13,7 +13,7 @@ import (
 func TestSomeLinesRunOnlyForStatus(t *testing.T) {
 	var runs atomic.Int32
 	k := newKit(t, func(c *Config) {
-		c.StatusOnly = []Check{{"objects", func(context.Context) (string, error) { runs.Add(1); return "one is ignored", nil }}}
+		c.StatusOnly = []Check{{Name: "objects", Run: func(context.Context) (string, error) { runs.Add(1); return "one is ignored", nil }}}
 	})
 	k.server.RunChecks(t.Context())
 	if _, ok := k.server.Health()["objects"]; ok || runs.Load() != 0 {

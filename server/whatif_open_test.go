@@ -138,16 +138,16 @@ func TestReplayDoubtsWhatItPassesOver(t *testing.T) {
 func TestSinceAfterTheEnd(t *testing.T) {
 	t.Parallel()
 	since := time.Now().Add(time.Hour).Format(time.RFC3339)
-	s := &Server{Config: newKit(t).server.Config}
-	if _, err := s.flowPeriod(since, ""); err == nil || !strings.Contains(err.Error(), "since: is in the future") {
+	s := newKit(t).server.shared.records
+	if _, err := s.Period(since, ""); err == nil || !strings.Contains(err.Error(), "since: is in the future") {
 		t.Errorf("an agent: %v", err)
 	}
 	s.Archive = true
-	if _, err := s.flowPeriod(since, ""); err == nil || !strings.Contains(err.Error(), "since: is after the end of the flow record") {
+	if _, err := s.Period(since, ""); err == nil || !strings.Contains(err.Error(), "since: is after the end of the flow record") {
 		t.Errorf("files with flows: %v", err)
 	}
 	s.Flows = nil
-	if _, err := s.flowPeriod(since, ""); err == nil || !strings.Contains(err.Error(), "there is no flow record") {
+	if _, err := s.Period(since, ""); err == nil || !strings.Contains(err.Error(), "there is no flow record") {
 		t.Errorf("an export: %v", err)
 	}
 }

@@ -34,6 +34,7 @@ type signer struct {
 func (s signer) Head(context.Context) (*witness.Head, error) {
 	return s.Sign(past.HeadOf(s.log.View()))
 }
+
 func (s signer) Sign(h witness.Head) (*witness.Head, error) {
 	h.Cluster, h.Node, h.SignedNS = testCluster, testNode, s.log.View().TimeNS()
 	return h.Sign(s.key)

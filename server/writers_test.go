@@ -19,14 +19,17 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
 	"github.com/varve-net/varve/cluster/member"
+	"github.com/varve-net/varve/internal/feature/serving/access"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/log/raftlog"
+	"github.com/varve-net/varve/server/internal/apierr"
+	"github.com/varve-net/varve/server/internal/linearize"
 )
 
 func TestEveryWriterIsClassified(t *testing.T) {
-	left := maps.Clone(writers)
-	for _, name := range services {
+	left := maps.Clone(linearize.Writers)
+	for _, name := range serviceNames {
 		d, err := protoregistry.GlobalFiles.FindDescriptorByName(protoreflect.FullName(name))
 		service, ok := d.(protoreflect.ServiceDescriptor)
 		if !ok {
@@ -34,10 +37,10 @@ func TestEveryWriterIsClassified(t *testing.T) {
 		}
 		for i := range service.Methods().Len() {
 			procedure := fmt.Sprintf("/%s/%s", name, service.Methods().Get(i).Name())
-			if readsOnly(procedure) || strings.HasPrefix(procedure, peerService) {
+			if access.ReadsOnly(procedure) || strings.HasPrefix(procedure, access.PeerService) {
 				continue
 			}
-			if writers[procedure] == 0 {
+			if linearize.Writers[procedure] == 0 {
 				t.Errorf("%s has side effects; add it to writers", procedure)
 			}
 			delete(left, procedure)
@@ -83,7 +86,7 @@ func newLaggingKit(t *testing.T) laggingKit {
 		c.Members = &Membership{Self: "self", Peers: peers, Await: func(ctx context.Context, _ log.Revision) (err error) {
 			select {
 			case events := <-k.missing:
-				_, err = k.server.appendAs(ctx, Actor{Role: eventpb.Role_ROLE_ADMIN, Name: "test"}, events...)
+				_, err = k.server.shared.writer.AppendAs(ctx, Actor{Role: eventpb.Role_ROLE_ADMIN, Name: "test"}, events...)
 			default:
 			}
 			return err
@@ -117,7 +120,7 @@ func TestUnchangedIsDecidedAfterCatchingUp(t *testing.T) {
 	_, err := k.applyWeb(t, false)
 	codeIs(t, err, connect.CodeUnavailable)
 
-	k.refusals <- invalid("no events") // as a worker of an older release, which is asked during an election
+	k.refusals <- apierr.Invalid("no events") // as a worker of an older release, which is asked during an election
 	if action, err := k.applyWeb(t, false); err != nil || action != varvev1.AppliedPolicy_CREATED {
 		t.Errorf("the cluster has deleted the policy: %v, %v", action, err)
 	}
@@ -136,9 +139,9 @@ func TestAnUnknownTokenIsNotRefusedWithoutALeader(t *testing.T) {
 		k := newKit(t, func(c *Config) {
 			c.Members = &Membership{Admitter: new(member.Admitter), Current: func() error { return behind }}
 		})
-		_, err := joinService{k.server}.Join(t.Context(), connect.NewRequest(&varvev1.JoinRequest{Token: "new"}))
+		_, err := k.server.services.join.Join(t.Context(), connect.NewRequest(&varvev1.JoinRequest{Token: "new"}))
 		codeIs(t, err, want)
-		_, err = meetService{k.server}.Meet(t.Context(), connect.NewRequest(&varvev1.MeetRequest{Token: "new"}))
+		_, err = k.server.services.mesh.Meet(t.Context(), connect.NewRequest(&varvev1.MeetRequest{Token: "new"}))
 		codeIs(t, err, want)
 	}
 }

@@ -10,10 +10,10 @@ import (
 	"path/filepath"
 
 	"github.com/varve-net/varve/internal/child"
+	"github.com/varve-net/varve/internal/feature/serving"
 	"github.com/varve-net/varve/internal/filelock"
 	"github.com/varve-net/varve/internal/model/pins"
 	"github.com/varve-net/varve/internal/timing"
-	"github.com/varve-net/varve/server"
 )
 
 func journalLock(cfg *Config) string { return filepath.Join(cfg.StateDir, "journal", "lock") }
@@ -23,7 +23,7 @@ func bindAgain(cfg *Config) (net.Listener, error) {
 	if _, err := os.Stat(filepath.Join(cfg.StateDir, lockFile)); err != nil {
 		return nil, net.ErrClosed
 	}
-	return server.Bind(cfg.Socket, "", "")
+	return serving.Bind(cfg.Socket, "", "")
 }
 
 // awaitSocket waits while a proxy runs without its socket. A second proxy would take its packets, and then fail at

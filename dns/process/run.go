@@ -24,12 +24,13 @@ import (
 	"github.com/varve-net/varve/dns"
 	"github.com/varve-net/varve/dns/link"
 	"github.com/varve-net/varve/dns/linkrpc"
+	"github.com/varve-net/varve/internal/feature/serving"
+	"github.com/varve-net/varve/internal/feature/serving/access"
 	"github.com/varve-net/varve/internal/model/pins"
 	"github.com/varve-net/varve/internal/socket"
 	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/l7"
 	"github.com/varve-net/varve/metrics"
-	"github.com/varve-net/varve/server"
 )
 
 // StateDir is the proxy's directory in the agent's state directory.
@@ -80,9 +81,9 @@ func run(ctx context.Context, cfg Config, over chan struct{}) (err error) {
 	if err != nil {
 		return err
 	}
-	bind := server.Bind
+	bind := serving.Bind
 	if before != nil {
-		cfg.TakeOver, bind = before.takeOver, server.Replace
+		cfg.TakeOver, bind = before.takeOver, serving.Replace
 	}
 	proxy, err := dns.Open(ctx, cfg.Config, registry)
 	if err != nil {
@@ -134,13 +135,13 @@ func run(ctx context.Context, cfg Config, over chan struct{}) (err error) {
 	if cfg.Linger > 0 {
 		mux.HandleFunc(lingersPath, func(http.ResponseWriter, *http.Request) {})
 	}
-	srv := server.NewHTTP(mux, "", cfg.Logger)
+	srv := serving.NewHTTP(mux, access.Authenticator{UID: uint32(os.Geteuid())}, cfg.Logger)
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return proxy.Run(ctx) })
 	g.Go(func() error { return web.Run(ctx) })
 	g.Go(func() error { return requests.Run(ctx) })
 	g.Go(func() error {
-		err := server.ServeHTTP(ctx, srv, listener)
+		err := serving.ServeHTTP(ctx, srv, listener)
 		if errors.Is(err, net.ErrClosed) {
 			err = nil
 		}

@@ -1,0 +1,164 @@
+package access
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"fmt"
+	"net"
+	"net/http"
+	"path"
+	"slices"
+	"strings"
+	"time"
+
+	"connectrpc.com/connect"
+
+	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
+	"github.com/varve-net/varve/cluster/trust"
+	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/phrase"
+	"github.com/varve-net/varve/log/eventpb"
+)
+
+// CertificateOf returns the client's certificate, or nil if c is not a TLS connection.
+func CertificateOf(c net.Conn) *x509.Certificate {
+	secure, ok := c.(*tls.Conn)
+	if !ok {
+		return nil
+	}
+	shown := secure.ConnectionState().PeerCertificates
+	if len(shown) == 0 {
+		return nil
+	}
+	return shown[0]
+}
+
+// CertificateActor returns to whom a certificate belongs, according to the log's current state. A node's certificate is
+// valid as long as the node belongs to the cluster, even after it has expired, so that a node that was off
+// for a long time can ask for a new one.
+func CertificateActor(view fsm.View, c *x509.Certificate) (Actor, error) {
+	id, err := trust.IDOf(c)
+	if err != nil {
+		return Actor{}, connect.NewError(connect.CodeUnauthenticated, err)
+	}
+	if n, ok := view.NodeByServer(id); ok {
+		return Actor{Role: eventpb.Role_ROLE_NODE, Name: fmt.Sprintf("tls:node=%s,id=%s", n.Name, id), ID: id}, nil
+	}
+	now := time.Now()
+	if err := trust.CheckTime(c, now); err != nil {
+		return Actor{}, connect.NewError(connect.CodeUnauthenticated, err)
+	}
+	known, ok := view.Credential(id)
+	if !ok || known.Kind != eventpb.CredentialKind_CERTIFICATE || known.ExpiresNS != 0 && known.ExpiresNS <= now.UnixNano() {
+		err := connect.NewError(connect.CodeUnauthenticated,
+			fmt.Errorf("certificate %s is no longer valid: it was revoked, or its node was removed; an admin can make another one", id))
+		if d, derr := connect.NewErrorDetail(&varvev1.NotInLog{Revision: uint64(view.Revision())}); derr == nil {
+			err.AddDetail(d)
+		}
+		return Actor{}, err
+	}
+	a := Actor{Role: known.Role, Name: fmt.Sprintf("tls:name=%s,id=%s", known.Name, id), ID: id}
+	switch known.Role {
+	case eventpb.Role_ROLE_ADMIN, eventpb.Role_ROLE_READER:
+		return a, nil
+	case eventpb.Role_ROLE_DELEGATE:
+		a.scope = known.Scope
+		return a, nil
+	case eventpb.Role_ROLE_RESTORER: // an admin who may also restore snapshots
+		a.Role, a.MayRestore = eventpb.Role_ROLE_ADMIN, true
+		return a, nil
+	default:
+		return Actor{}, denied("certificate %s has a role that allows no calls: %v", id, known.Role)
+	}
+}
+
+// certRecheckInterval is how often the server checks whether the certificate of a running call is still valid.
+const certRecheckInterval = time.Second
+
+// serveWithCertificate answers a call over TCP. It ends the call if the certificate becomes invalid meanwhile.
+func (a Authenticator) serveWithCertificate(w http.ResponseWriter, r *http.Request, p *Peer, serve http.HandlerFunc) {
+	c := p.Certificate
+	now := &Peer{Certificate: c, ReadOnly: p.ReadOnly}
+	if r.TLS != nil {
+		now.Shown = r.TLS.PeerCertificates
+	}
+	now.Actor, now.err = a.LookupCertificate(c)
+	if p.ReadOnly {
+		now.Actor = Actor{Role: eventpb.Role_ROLE_READER, Name: now.Actor.Name, ID: now.Actor.ID}
+	}
+	ctx, end := context.WithCancelCause(WithPeer(r.Context(), now))
+	defer end(nil)
+	var look *time.Timer
+	look = time.AfterFunc(time.Hour, func() {
+		if _, err := a.LookupCertificate(c); err != nil {
+			end(err)
+		} else if ctx.Err() == nil { // Stop has no effect while this function runs
+			look.Reset(certRecheckInterval)
+		}
+	})
+	look.Reset(certRecheckInterval) // start the timer only now, because the function uses the variable
+	defer look.Stop()
+	serve(w, r.WithContext(ctx))
+}
+
+// PeerService is the path of the service for calls between nodes.
+const PeerService = "/varve.v1.PeerService/"
+
+// forDelegates are the changing methods that a delegate may call. They change nothing but by the caller's own events,
+// which log.Authorize checks against the scope.
+var forDelegates = []string{
+	varvev1connect.LogServiceAppendProcedure, varvev1connect.LogServiceAppendStreamProcedure,
+	varvev1connect.PolicyServiceApplyProcedure, varvev1connect.PolicyServiceDeleteProcedure,
+}
+
+// Permit returns an error if an actor may not call a method.
+func (a Authenticator) Permit(actor Actor, procedure string) error {
+	isNode, forNodes := actor.Role == eventpb.Role_ROLE_NODE, strings.HasPrefix(procedure, PeerService)
+	method := path.Base(procedure)
+	switch {
+	case forNodes && !isNode:
+		return denied("only nodes of the cluster may call %s", method)
+	case forNodes, ReadsOnly(procedure):
+		return nil
+	case isNode:
+		return denied("nodes may not call %s", method)
+	case actor.Role == eventpb.Role_ROLE_READER && actor.ID != "":
+		return denied("you may only read: %s needs the certificate of an admin", method)
+	case actor.Role == eventpb.Role_ROLE_READER:
+		return denied("you may only read: to call %s, run as root or join the group %q", method, a.Group)
+	case actor.Role == eventpb.Role_ROLE_DELEGATE && !slices.Contains(forDelegates, procedure):
+		return denied("%s needs the certificate of an admin; yours may change only %s", method, phrase.Scope(actor.scope.GetNamespaces(), actor.scope.GetStreams()))
+	case a.Worker && !isNodeLocal(procedure):
+		return a.NeedVoterError("this node never votes, so it may change only its own part of the cluster")
+	default:
+		return nil
+	}
+}
+
+// isNodeLocal returns whether a method changes only the called node. All other changing methods change the
+// state of the cluster.
+func isNodeLocal(procedure string) bool {
+	return procedure == varvev1connect.LogServiceConfirmBackupProcedure || strings.HasPrefix(procedure, "/"+varvev1connect.EndpointServiceName+"/") ||
+		procedure == varvev1connect.ClusterServiceHandOverProcedure || strings.HasPrefix(procedure, ProfilesPath)
+}
+
+// NeedVoterError returns the error for a call that only a voter can answer. It has the voters' addresses. If the
+// client of package api calls over TCP, it then calls a voter automatically.
+func (a Authenticator) NeedVoterError(why string) error {
+	var voters []string
+	if a.Voters != nil {
+		voters = a.Voters()
+	}
+	err := connect.NewError(connect.CodeFailedPrecondition, fmt.Errorf(
+		"%s; call a voter with your own certificate: varve --server %s", why, cmp.Or(strings.Join(voters, " or "), "HOST")))
+	if detail, e := connect.NewErrorDetail(&varvev1.AskVoters{Addresses: voters}); e == nil {
+		err.AddDetail(detail)
+	}
+	return err
+}
+
+// ProfilesPath is the path of Go's profiles.
+const ProfilesPath = "/debug/pprof/"

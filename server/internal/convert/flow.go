@@ -1,0 +1,89 @@
+package convert
+
+import (
+	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/flows"
+	"github.com/varve-net/varve/internal/model/datapath"
+	"github.com/varve-net/varve/policy"
+	"github.com/varve-net/varve/projections"
+	"github.com/varve-net/varve/server/internal/outages"
+)
+
+// Flow converts a flow of a node's record to the API's message.
+func Flow(node string, f *flows.Flow) *varvev1.Flow {
+	out := &varvev1.Flow{
+		FirstUnixNs: f.FirstNS, LastUnixNs: f.LastNS, Count: f.Count, Verdict: f.Verdict.String(), Direction: Direction(f.Direction),
+		Protocol: policy.ProtocolName(f.Protocol), Port: uint32(f.Port), Row: projections.IDText(f.Row), Rules: f.Rules,
+		FirstRevision: uint64(f.FirstRevision), LastRevision: uint64(f.LastRevision), Node: node,
+		Source:      &varvev1.FlowParty{Pod: f.SrcName, Identity: f.SrcIdentity},
+		Destination: &varvev1.FlowParty{Pod: f.DstName, Identity: f.DstIdentity},
+	}
+	if f.Protocol == 0 {
+		out.Protocol = "no IP"
+	}
+	if f.Src.IsValid() {
+		out.Source.Address = f.Src.String()
+	}
+	if f.Dst.IsValid() {
+		out.Destination.Address = f.Dst.String()
+	}
+	if f.Verdict != flows.Forwarded {
+		out.DropReason = f.Reason.String()
+	}
+	if latencyNS := f.LatencyNS / int64(max(1, f.Count)); f.Request.IsDNS() {
+		out.Dns = DNSQuery(&f.Request, latencyNS)
+	} else if f.Request.Protocol != "" {
+		out.Request = Request(&f.Request, latencyNS)
+	}
+	return out
+}
+
+// Request converts an HTTP request. latencyNS is the average.
+func Request(r *flows.Request, latencyNS int64) *varvev1.HTTPRequest {
+	return &varvev1.HTTPRequest{
+		Protocol: r.Protocol, Method: r.Method, Path: r.Path, Host: r.Host, Status: uint32(r.Status), Rule: r.Rule, Problem: r.Problem, LatencyNs: latencyNS,
+	}
+}
+
+// Gap converts a gap of the record to the API's message.
+func Gap(g flows.Gap) *varvev1.FlowGap {
+	return &varvev1.FlowGap{FromUnixNs: g.FromNS, ToUnixNs: g.ToNS, Lost: g.Lost, Overflowed: g.Overflowed, Damaged: g.Damaged}
+}
+
+// Refusal returns nil for a flow of packets.
+func Refusal(r *flows.Request) *varvev1.TrafficRefusal {
+	switch r.Kind() {
+	case "":
+		return nil
+	case flows.ProtocolDNS:
+		return &varvev1.TrafficRefusal{Kind: varvev1.TrafficRefusal_DNS_NAME, Text: outages.RefusalText(r), Question: &varvev1.RequestQuestion{DnsName: r.Host}}
+	case "tls":
+		return &varvev1.TrafficRefusal{Kind: varvev1.TrafficRefusal_SERVER_NAME, Text: outages.RefusalText(r), Question: &varvev1.RequestQuestion{ServerName: r.Host}}
+	}
+	return &varvev1.TrafficRefusal{
+		Kind: varvev1.TrafficRefusal_REQUEST, Text: outages.RefusalText(r), Question: &varvev1.RequestQuestion{Method: r.Method, Path: r.Path, Host: r.Host},
+	}
+}
+
+// DNSQuery converts a DNS question. latencyNS is the average.
+func DNSQuery(r *flows.Request, latencyNS int64) *varvev1.FlowQuestion {
+	return &varvev1.FlowQuestion{Name: r.Host, Type: r.QueryTypeName(), Rcode: r.RCodeName(), Rule: r.Rule, Problem: r.Problem, LatencyNs: latencyNS}
+}
+
+// Drift converts a change in the kernel that was found at a time.
+func Drift(d datapath.Drift, timeNS int64) *varvev1.Drift {
+	out := &varvev1.Drift{TimeUnixNs: timeNS, Kind: string(d.Kind), Object: d.Object, What: d.What}
+	if d.Err != nil {
+		out.Error = d.Err.Error()
+	}
+	return out
+}
+
+// Direction returns "egress" or "ingress".
+func Direction(d abi.Direction) string {
+	if d == abi.Egress {
+		return "egress"
+	}
+	return "ingress"
+}

@@ -1,0 +1,125 @@
+package flowapi
+
+import (
+	"net/netip"
+	"slices"
+	"strings"
+
+	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/flows"
+	"github.com/varve-net/varve/policy"
+	"github.com/varve-net/varve/server/internal/apierr"
+)
+
+// flowFilter keeps flows that match every field that is set.
+type flowFilter struct {
+	verdicts          []flows.Verdict
+	reasons           []abi.Reason
+	from, to, any     ends
+	ports, identities []uint32
+	protocols         []uint8
+	requests          *flows.RequestFilter // nil: all flows
+	kinds             []string             // of requests; a flow matches if it has one of these or of the protocols
+	questions         flows.QuestionFilter // nil: all flows
+}
+
+// ends has the pods and prefixes that one end of a flow must match.
+type ends struct {
+	pods     []string
+	prefixes []netip.Prefix
+}
+
+func newFlowFilter(f *varvev1.FlowFilter) (flowFilter, error) {
+	out := flowFilter{ports: f.GetPorts(), identities: f.GetIdentities()}
+	for i, v := range f.GetVerdicts() {
+		all := []flows.Verdict{flows.Forwarded, flows.Dropped, flows.Audited}
+		n := slices.IndexFunc(all, func(known flows.Verdict) bool { return strings.EqualFold(known.String(), v) })
+		if n < 0 {
+			return out, apierr.Invalid("filter.verdicts[%d]: %q is not one of %s, %s, %s", i, v, all[0], all[1], all[2])
+		}
+		out.verdicts = append(out.verdicts, all[n])
+	}
+	for i, name := range f.GetDropReasons() {
+		n := abi.Reason(0)
+		for ; n < abi.ReasonCount && !strings.EqualFold(n.String(), name); n++ {
+		}
+		if n == abi.ReasonCount {
+			return out, apierr.Invalid("filter.drop_reasons[%d]: %q is unknown; `varve bpf metrics list` shows the reasons that occurred, e.g. %q", i, name, abi.PolicyDenied)
+		}
+		out.reasons = append(out.reasons, n)
+	}
+	for i, name := range f.GetProtocols() {
+		if kind := strings.ToLower(name); slices.Contains([]string{"http", "tls", flows.ProtocolDNS}, kind) {
+			out.kinds = append(out.kinds, kind)
+			continue
+		}
+		all := []uint8{policy.ProtoTCP, policy.ProtoUDP, policy.ProtoSCTP, policy.ProtoICMP, policy.ProtoICMPv6}
+		n := slices.IndexFunc(all, func(known uint8) bool { return strings.EqualFold(policy.ProtocolName(known), name) })
+		if n < 0 {
+			return out, apierr.Invalid("filter.protocols[%d]: %q is not one of tcp, udp, sctp, icmp, icmpv6, http, tls, dns", i, name)
+		}
+		out.protocols = append(out.protocols, all[n])
+	}
+	var err error
+	if out.questions, err = flows.NewQuestionFilter(f.GetDnsQueries()); err != nil {
+		return out, apierr.Invalid("filter: DNS %v", err)
+	}
+	if len(f.GetHttpMethods())+len(f.GetHttpPaths())+len(f.GetHttpStatuses()) > 0 {
+		if out.requests, err = flows.NewRequestFilter(f.GetHttpMethods(), f.GetHttpPaths(), f.GetHttpStatuses()); err != nil {
+			return out, apierr.Invalid("filter: HTTP %v", err)
+		}
+	}
+	for i, p := range f.GetPorts() {
+		if p > 65535 {
+			return out, apierr.Invalid("filter.ports[%d]: %d is not a port; give 0 to 65535", i, p)
+		}
+	}
+	for _, e := range []struct {
+		to        *ends
+		name      string
+		pods, ips []string
+	}{{&out.from, "from_", f.GetFromPods(), f.GetFromIps()}, {&out.to, "to_", f.GetToPods(), f.GetToIps()}, {&out.any, "", f.GetPods(), f.GetIps()}} {
+		for i, pod := range e.pods {
+			if namespace, _, ok := strings.Cut(pod, "/"); !ok || namespace == "" {
+				return out, apierr.Invalid("filter.%spods[%d]: %q; give NAMESPACE/NAME, or NAMESPACE/ for all in it", e.name, i, pod)
+			}
+		}
+		e.to.pods = e.pods
+		for i, ip := range e.ips {
+			prefix, err := netip.ParsePrefix(ip)
+			if addr, addrErr := netip.ParseAddr(ip); addrErr == nil {
+				prefix, err = netip.PrefixFrom(addr.Unmap(), addr.Unmap().BitLen()), nil
+			}
+			if err != nil {
+				return out, apierr.Invalid("filter.%sips[%d]: %q is neither an address nor a prefix", e.name, i, ip)
+			}
+			e.to.prefixes = append(e.to.prefixes, prefix.Masked())
+		}
+	}
+	return out, nil
+}
+
+func (f *flowFilter) match(flow *flows.Flow) bool {
+	return oneOf(f.verdicts, flow.Verdict) && oneOf(f.ports, uint32(flow.Port)) &&
+		(len(f.protocols)+len(f.kinds) == 0 || slices.Contains(f.protocols, flow.Protocol) || slices.Contains(f.kinds, flow.Request.Kind())) &&
+		(f.questions == nil || f.questions.Match(&flow.Request)) &&
+		(len(f.reasons) == 0 || flow.Verdict == flows.Dropped && oneOf(f.reasons, flow.Reason)) &&
+		(f.requests == nil || f.requests.Match(&flow.Request)) &&
+		(oneOf(f.identities, flow.SrcIdentity) || oneOf(f.identities, flow.DstIdentity)) &&
+		f.from.match(flow.SrcName, flow.Src) && f.to.match(flow.DstName, flow.Dst) &&
+		(f.any.match(flow.SrcName, flow.Src) || f.any.match(flow.DstName, flow.Dst))
+}
+
+// oneOf returns whether v is in a list, or the list is empty.
+func oneOf[T comparable](list []T, v T) bool { return len(list) == 0 || slices.Contains(list, v) }
+
+// match returns whether one end of a flow is one of the pods (if any are given) and in one of the prefixes
+// (if any are given).
+func (e *ends) match(pod string, addr netip.Addr) bool {
+	named := func(want string) bool {
+		return want == pod || strings.HasSuffix(want, "/") && strings.HasPrefix(pod, want)
+	}
+	within := func(p netip.Prefix) bool { return p.Contains(addr) }
+	return (len(e.pods) == 0 || slices.ContainsFunc(e.pods, named)) && (len(e.prefixes) == 0 || slices.ContainsFunc(e.prefixes, within))
+}

@@ -1,0 +1,67 @@
+package flownames
+
+import (
+	"cmp"
+	"context"
+	"strings"
+
+	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/flows"
+	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/traffic"
+)
+
+// Filter selects the flows of one node's record by the names that the page's map gives their ends.
+type Filter struct {
+	want  *varvev1.MapFilter
+	node  string
+	names *traffic.Names
+}
+
+// Filter returns the filter for a period of a node's record, or nil if want is nil. It has the names of the map.
+func (n *Namer) Filter(ctx context.Context, want *varvev1.MapFilter, node string, fromNS, toNS int64) (*Filter, error) {
+	if want == nil {
+		return nil, nil
+	}
+	var views []fsm.View
+	for _, ns := range []int64{toNS, fromNS} {
+		if revision, err := n.States.RevisionAt(ctx, ns); err == nil {
+			if view, err := n.Past.View(ctx, revision); err == nil {
+				views = append(views, view)
+			}
+		}
+	}
+	names, err := n.Names(ctx, node, fromNS, views...)
+	return &Filter{want: want, node: node, names: names}, err
+}
+
+// Match returns the names of a flow's ends, and whether the filter keeps it. A nil filter keeps all, and gives no names.
+func (m *Filter) Match(f *flows.Flow) (from, to string, ok bool) {
+	if m == nil {
+		return "", "", true
+	}
+	source, destination := m.names.At(f.LastNS).Ends(&f.Key)
+	from, to = source.Name, destination.Name
+	ok = isParty(from, m.want.From) && isParty(to, m.want.To) && (isParty(from, m.want.Party) || isParty(to, m.want.Party)) &&
+		hasPart(m.want.Node, func() string { return m.node }) &&
+		hasPart(m.want.Source, func() string { return cmp.Or(f.SrcName, from) + " " + f.Src.String() }) &&
+		hasPart(m.want.Destination, func() string { return cmp.Or(f.DstName, to) + " " + f.Dst.String() }) &&
+		hasPart(m.want.Text, func() string {
+			text := f.Request.String() + " " + f.Request.Method + " " + f.Request.Path // the table shows no host
+			if f.Verdict != flows.Forwarded {
+				text += " " + f.Reason.String()
+			}
+			return text
+		})
+	return from, to, ok
+}
+
+// isParty reports whether want is empty, the name, or its namespace with a slash.
+func isParty(name, want string) bool {
+	return want == "" || name == want || strings.HasSuffix(want, "/") && strings.HasPrefix(name, want)
+}
+
+// hasPart reports whether a text contains part, in any case. It makes the text only if part is not empty.
+func hasPart(part string, text func() string) bool {
+	return part == "" || strings.Contains(strings.ToLower(text()), strings.ToLower(strings.TrimSpace(part)))
+}

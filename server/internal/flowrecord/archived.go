@@ -1,0 +1,73 @@
+package flowrecord
+
+import (
+	"cmp"
+	"context"
+	"errors"
+
+	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/flows"
+	"github.com/varve-net/varve/internal/feature/archive"
+)
+
+// ErrBeforePeriod says that a node has nothing to do with a period, because it had left by then.
+var ErrBeforePeriod = errors.New("the node left before the period")
+
+// Archived returns a period of what the archive has of a node, until the node left or else until now. Without
+// archived flows the record is one gap. The error may be [ErrBeforePeriod].
+func (rs *Records) Archived(ctx context.Context, node string, untilNS int64, period *varvev1.FlowPeriod) (*Record, error) {
+	archived := new(archive.FlowRecord)
+	if rs.ArchivedFlows != nil {
+		var err error
+		if archived, err = archive.OpenFlows(ctx, rs.ArchivedFlows, node); err != nil {
+			return nil, err
+		}
+	}
+	span := archived.Span()
+	r := &Record{
+		Node:     node,
+		FromNS:   cmp.Or(period.GetFromUnixNs(), span.FromNS),
+		ToNS:     min(cmp.Or(period.GetToUnixNs(), rs.Now().UnixNano()), max(untilNS, span.ToNS)),
+		source:   archived,
+		Coverage: &varvev1.NodeCoverage{Node: node, RecordedFromUnixNs: span.FromNS, Archived: span.FromNS != 0},
+	}
+	if r.FromNS == 0 && rs.Flows != nil {
+		r.FromNS = rs.Flows.Stats().FromNS
+	}
+	if r.FromNS == 0 || r.FromNS > r.ToNS {
+		return nil, ErrBeforePeriod
+	}
+	return r, nil
+}
+
+// ownFlows is this node's flow record, and before it what only the archive has under the node's name: flows that the
+// record has deleted, and those of an earlier machine.
+type ownFlows struct{ *Records }
+
+// Begins returns when the node's record begins, and when it does together with the archive's part. An empty record begins now.
+func (rs *Records) Begins() (recordNS, allNS int64) {
+	recordNS = cmp.Or(rs.Flows.Stats().FromNS, rs.Flows.Now().UnixNano())
+	if rs.ArchivedFrom == nil {
+		return recordNS, recordNS
+	}
+	return recordNS, min(recordNS, cmp.Or(rs.ArchivedFrom(), recordNS))
+}
+
+// Read implements [audit.Recording].
+func (s ownFlows) Read(ctx context.Context, fromNS, toNS int64, flow func(*flows.Flow) error, gap func(flows.Gap) error) error {
+	if recordNS, allNS := s.Begins(); max(fromNS, allNS) < recordNS {
+		archived, err := archive.OpenFlows(ctx, s.ArchivedFlows, s.Node)
+		if err != nil {
+			return err
+		}
+		older := archived.Before(recordNS)
+		endNS := older.Span().ToNS
+		if fromNS <= endNS {
+			if err := older.Read(ctx, fromNS, min(toNS, endNS), flow, gap); err != nil || toNS <= endNS {
+				return err
+			}
+			fromNS = endNS + 1
+		}
+	}
+	return s.Flows.Read(ctx, fromNS, toNS, flow, gap)
+}

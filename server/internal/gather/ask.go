@@ -1,0 +1,188 @@
+// Package gather answers a question from the flows of all nodes, and reports which nodes and times the answer covers.
+package gather
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"runtime"
+	"slices"
+	"sync"
+
+	"golang.org/x/sync/errgroup"
+
+	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/server/internal/apierr"
+	"github.com/varve-net/varve/server/internal/fanout"
+	"github.com/varve-net/varve/server/internal/flowrecord"
+	"github.com/varve-net/varve/server/internal/membership"
+	"github.com/varve-net/varve/server/internal/states"
+)
+
+// Nodes are the nodes whose flows make up an answer: this one, the other members, and those that have left.
+type Nodes struct {
+	Node       string
+	Log        states.Source
+	Members    *membership.Node // nil for an archive
+	OtherNodes fanout.Nodes
+	Records    *flowrecord.Records
+}
+
+// maxAsked is how many nodes are asked at the same time.
+const maxAsked = 256
+
+// Answer is what one node contributes to an answer about the cluster.
+type Answer interface {
+	GetCoverage() *varvev1.NodeCoverage
+}
+
+// Question is a question that each node answers from its own flows.
+type Question[T Answer] struct {
+	Period   *varvev1.FlowPeriod // from [flowrecord.Records.Period]
+	ThisNode bool                // ask no other node
+	// local answers from a record that this process reads. The answer must have the record's coverage, and is
+	// nil after an error.
+	Local func(context.Context, *flowrecord.Record) (T, error)
+	// remote asks another node, whose handler does what local does, with [flowrecord.Records.Own].
+	Remote func(context.Context, fanout.Node) (T, error)
+	// take gets the answers, one at a time and in any order.
+	Take func(node string, answer T)
+	// progress, if set, is told how many nodes have answered or failed. It never runs beside take.
+	Progress func(done, all int)
+}
+
+// Ask puts a question to all nodes, side by side, and says what their answers cover. A node may work as long as
+// it needs, if it answers probes. One that fails makes the coverage incomplete. For it, and for nodes that have left,
+// this node reads the archive. The error is that of ctx, or this node's own if it is the only source of flows.
+func Ask[T Answer](ctx context.Context, s *Nodes, q Question[T]) (*varvev1.Coverage, error) {
+	reading := make(chan struct{}, runtime.GOMAXPROCS(0)) // limits the records that this process holds in memory
+	read := func(record *flowrecord.Record, err error) (none T, _ error) {
+		if err != nil {
+			return none, err
+		}
+		reading <- struct{}{}
+		defer func() { <-reading }()
+		return q.Local(ctx, record)
+	}
+	asks, former := map[string]func() (T, error){}, map[string]int64{}
+	var others []fanout.Node
+	if !q.ThisNode {
+		for _, name := range s.Names(ctx) {
+			asks[name] = func() (none T, err error) { return none, s.errUnreachable() }
+		}
+		former = s.Former(ctx, q.Period)
+		if s.OtherNodes != nil {
+			others = s.OtherNodes()
+		}
+	}
+	for _, o := range others {
+		asks[o.Name] = func() (T, error) { return fanout.WhileAlive(ctx, o, fanout.ProbeTimeout, q.Remote) }
+	}
+	for name, leftNS := range former {
+		asks[name] = func() (T, error) { return read(s.Records.Archived(ctx, name, leftNS, q.Period)) }
+	}
+	var ownErr error
+	if s.Node != "" || len(others) == 0 { // files may belong to no node
+		asks[s.Node] = func() (answer T, _ error) {
+			answer, ownErr = read(s.Records.Own(q.Period))
+			return answer, ownErr
+		}
+	}
+
+	out := &varvev1.Coverage{FromUnixNs: q.Period.GetFromUnixNs(), ToUnixNs: cmp.Or(q.Period.GetToUnixNs(), s.Records.Now().UnixNano())}
+	var mu sync.Mutex
+	var done int
+	var running errgroup.Group
+	running.SetLimit(maxAsked)
+	for _, name := range slices.Sorted(maps.Keys(asks)) {
+		running.Go(func() error {
+			answer, err := asks[name]()
+			if err == nil && answer.GetCoverage() == nil {
+				err = fanout.ErrOldNode
+			}
+			if _, left := former[name]; err != nil && !left && s.Records.ArchivedFlows != nil {
+				// If this fails too, the first error says enough.
+				if record, err := s.Records.Archived(ctx, name, out.ToUnixNs, q.Period); err == nil && record.Coverage.Archived {
+					answer, _ = read(record, nil)
+				}
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			covered := &varvev1.NodeCoverage{Node: name}
+			if c := answer.GetCoverage(); c != nil {
+				covered.RecordedFromUnixNs, covered.Gaps, covered.Archived = c.RecordedFromUnixNs, c.Gaps, c.Archived || s.Records.OfClusterArchive
+				q.Take(name, answer)
+			}
+			if done++; !errors.Is(err, flowrecord.ErrBeforePeriod) {
+				if out.Nodes = append(out.Nodes, covered); err != nil {
+					covered.Problem, out.Incomplete = fanout.Problem(err), true
+				}
+			}
+			if q.Progress != nil {
+				q.Progress(done, len(asks))
+			}
+			return ctx.Err()
+		})
+	}
+	if err := running.Wait(); err != nil {
+		return nil, apierr.FromStream(err)
+	}
+	if ownErr != nil && len(others) == 0 && (s.Records.Archive || len(out.Nodes) == 1) {
+		return nil, ownErr
+	}
+	slices.SortFunc(out.Nodes, func(a, b *varvev1.NodeCoverage) int { return cmp.Compare(a.Node, b.Node) })
+	if out.FromUnixNs == 0 {
+		out.FromUnixNs = out.ToUnixNs
+		for _, n := range out.Nodes {
+			out.FromUnixNs = min(out.FromUnixNs, cmp.Or(n.RecordedFromUnixNs, out.ToUnixNs))
+		}
+	}
+	return out, nil
+}
+
+// Names returns the names of the cluster's nodes. It first tries to catch up with the leader, since a log that
+// lags may lack a node.
+func (s *Nodes) Names(ctx context.Context) (names []string) {
+	if s.Members != nil {
+		wait, cancel := context.WithTimeout(ctx, fanout.ReachTimeout)
+		defer cancel()
+		_ = s.Members.CatchUp(wait) // without a leader no node can join, and the nodes that are cut off are reported
+	}
+	for n := range s.Log.View().Nodes() {
+		if !n.Left {
+			names = append(names, n.Name)
+		}
+	}
+	return names
+}
+
+// errUnreachable is the problem of a node that this server cannot call.
+func (s *Nodes) errUnreachable() error {
+	if s.Records.Archive {
+		return errors.New("its flows are not in these files; ask an agent, without --log")
+	}
+	return errors.New("this node knows no address of its agent")
+}
+
+// Former returns the nodes that have left the cluster but may have flows in a period, and when they left.
+func (s *Nodes) Former(ctx context.Context, period *varvev1.FlowPeriod) map[string]int64 {
+	former := map[string]int64{}
+	if s.Records.Archive { // there, all nodes with flows are OtherNodes
+		return former
+	}
+	for n := range s.Log.View().Nodes() {
+		if !n.Left {
+			continue
+		}
+		// If the history has lost the event, its oldest one is the latest possible time.
+		leftNS := s.Records.Now().UnixNano()
+		if r, err := s.Records.Past.Record(ctx, max(n.Revision, s.Records.Past.Log.First())); err == nil {
+			leftNS = r.TimeNS
+		}
+		if leftNS >= period.GetFromUnixNs() {
+			former[n.Name] = leftNS
+		}
+	}
+	return former
+}

@@ -1,0 +1,77 @@
+package logapi
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"net"
+	"net/http"
+
+	"connectrpc.com/connect"
+
+	"github.com/varve-net/varve/api"
+	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
+	"github.com/varve-net/varve/internal/feature/serving"
+	"github.com/varve-net/varve/internal/feature/serving/access"
+	"github.com/varve-net/varve/log"
+	"github.com/varve-net/varve/server/internal/apierr"
+	"github.com/varve-net/varve/server/internal/middleware"
+)
+
+// AwaitBackup waits until an operator confirms that the state directory is a restored backup, and returns that operator.
+// Until then, every other call gets the error in why. revision is the log's last revision; known is the newest revision
+// that the log had before; with 0, nobody can confirm. If both are 0, the node has no state yet, and is unavailable.
+// AwaitBackup closes l.
+func AwaitBackup(ctx context.Context, l net.Listener, auth access.Authenticator, logger *slog.Logger, why error, revision, known log.Revision) (access.Actor, error) {
+	ctx, done := context.WithCancel(ctx)
+	defer done()
+	confirmed := make(chan access.Actor, 1)
+	refuse := connect.NewErrorWriter()
+	code := connect.CodeFailedPrecondition
+	if revision == 0 && known == 0 {
+		code = connect.CodeUnavailable
+	}
+	mux := http.NewServeMux()
+	mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
+		if refuse.IsSupported(r) {
+			_ = refuse.Write(w, r, connect.NewError(code, why))
+			return
+		}
+		http.Error(w, why.Error(), http.StatusServiceUnavailable)
+	})
+	mux.Handle(varvev1connect.LogServiceConfirmBackupProcedure, connect.NewUnaryHandler(varvev1connect.LogServiceConfirmBackupProcedure,
+		func(ctx context.Context, req *connect.Request[varvev1.ConfirmBackupRequest]) (*connect.Response[varvev1.ConfirmBackupResponse], error) {
+			actor := access.ActorFrom(ctx)
+			if !actor.MayRestore {
+				return nil, connect.NewError(connect.CodePermissionDenied, access.ErrMayNotRestore)
+			}
+			if known == 0 {
+				return nil, connect.NewError(connect.CodeFailedPrecondition, why)
+			}
+			if log.Revision(req.Msg.Revision) != revision {
+				return nil, apierr.Invalid("revision: %d; the log in the state directory ends at revision %d: give that revision if you have restored this backup", req.Msg.Revision, revision)
+			}
+			select {
+			case confirmed <- actor:
+				done() // ends the server after this call is answered
+			default:
+			}
+			return connect.NewResponse(&varvev1.ConfirmBackupResponse{Known: uint64(known)}), nil
+		}, connect.WithCodec(api.Codec()), connect.WithCodec(middleware.JSONCodec{})))
+	err := serving.ServeHTTP(ctx, serving.NewHTTP(middleware.PlainContentType(mux), auth, logger), l)
+	select {
+	case actor := <-confirmed:
+		return actor, err
+	default:
+		return access.Actor{}, errors.Join(err, ctx.Err())
+	}
+}
+
+var errNoBackup = errors.New("there is nothing to confirm: the log is up to date")
+
+// ConfirmBackup implements LogService. If there is something to confirm, AwaitBackup answers this call
+// instead.
+func (s *Service) ConfirmBackup(context.Context, *connect.Request[varvev1.ConfirmBackupRequest]) (*connect.Response[varvev1.ConfirmBackupResponse], error) {
+	return nil, connect.NewError(connect.CodeFailedPrecondition, errNoBackup)
+}

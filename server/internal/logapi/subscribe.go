@@ -1,0 +1,101 @@
+package logapi
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+
+	"connectrpc.com/connect"
+
+	"github.com/varve-net/varve/api"
+	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/internal/feature/subscription"
+	"github.com/varve-net/varve/internal/socket"
+	"github.com/varve-net/varve/log"
+	"github.com/varve-net/varve/log/history"
+	"github.com/varve-net/varve/server/internal/apierr"
+)
+
+// Subscribe implements LogService.
+func (s *Service) Subscribe(ctx context.Context, req *connect.Request[varvev1.SubscribeRequest], stream *connect.ServerStream[varvev1.Record]) error {
+	epoch := func() uint64 { return s.Log.View().Recovery().Epoch }
+	var sub subscription.Subscription
+	err := s.whenFetched(ctx, func() (err error) {
+		sub, err = s.subscription(ctx, req.Msg)
+		return err
+	})
+	if req.Msg.Marks {
+		sub.Epoch = epoch
+		stream.ResponseHeader().Set(socket.EpochHeader, strconv.FormatUint(epoch(), 10))
+		stream.ResponseHeader().Set(api.NodeHeader, s.Node)
+	}
+	if err != nil {
+		return err
+	}
+	// Sending the header tells the client that the subscription is active.
+	out := newRecordStream(ctx, stream)
+	if err := errors.Join(out.Send(nil), out.Flush()); err != nil {
+		return err
+	}
+	return s.subscriptionError(sub.After, sub.Run(ctx, out))
+}
+
+// subscriptionError converts the error of a subscription that began after a revision.
+func (s *Service) subscriptionError(after log.Revision, err error) error {
+	switch {
+	case errors.Is(err, subscription.ErrNoLeader), errors.Is(err, history.ErrNotFetched):
+		return connect.NewError(connect.CodeUnavailable, err)
+	case errors.Is(err, log.ErrCompacted):
+		err = fmt.Errorf("after: %d, but the oldest record in the log is %d; those between were deleted, so read them from an archive, "+
+			"and go on from there or without after and after_chain: %w", after, s.Log.First(), err)
+	}
+	return apierr.FromStream(err)
+}
+
+// subscription checks a request, and finds where it begins.
+func (s *Service) subscription(ctx context.Context, req *varvev1.SubscribeRequest) (sub subscription.Subscription, err error) {
+	sub = subscription.Subscription{Log: s.Log, After: log.Revision(req.After), Lost: s.Members.CheckLeader, Lacks: s.lacks}
+	if sub.Filter, err = newFilter(req.Filter); err != nil {
+		return sub, err
+	}
+	head, _ := s.Log.Head()
+	switch oldest := max(s.oldest(), 1); {
+	case req.Tail != nil && *req.Tail == 0:
+		sub.After = head
+	case req.Tail != nil:
+		if oldest, err = s.tailStart(ctx, oldest, head, *req.Tail, sub.Filter); err != nil {
+			return sub, err
+		}
+		fallthrough
+	case sub.After == 0 && (!req.Marks || len(req.AfterChain) == 0): // a mark of the empty log is a position too
+		sub.After = oldest - 1
+		if err := s.checkFetched(oldest, s.Log.First()-1); err != nil { // where the history will begin is not known yet
+			return sub, err
+		}
+	default:
+		if err := s.CheckResume(ctx, sub.After, req.AfterChain); err != nil {
+			return sub, err
+		}
+	}
+	if req.Marks { // a subscription without marks waits for a later revision
+		if err := s.awaitPosition(ctx, sub.After); err != nil {
+			return sub, err
+		}
+		if head, _ := s.Log.Head(); sub.After > head {
+			return sub, apierr.FailedPrecondition("after: %d, but the log ends at revision %d; you have read another log, so begin again with after: 0", sub.After, head)
+		}
+		if chain, err := s.Past.ChainAt(ctx, sub.After); err == nil { // the record may be deleted
+			sub.Chain = &chain
+		}
+	}
+	return sub, nil
+}
+
+// lacks returns an error if the node does not have a committed record yet.
+func (s *Service) lacks(ctx context.Context, revision log.Revision) error {
+	if err := s.Log.Read(ctx, revision, revision, func(log.Record) error { return nil }); errors.Is(err, history.ErrNotFetched) {
+		return err
+	}
+	return nil
+}

@@ -1,0 +1,69 @@
+package peerapi
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+
+	"connectrpc.com/connect"
+
+	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/internal/feature/archive"
+	"github.com/varve-net/varve/internal/feature/serving/access"
+	"github.com/varve-net/varve/server/internal/apierr"
+)
+
+// flowArchiveFor returns the archive for a call of another node, and the name of that node.
+func (s *Service) flowArchiveFor(ctx context.Context) (archive.FlowStore, string, error) {
+	from, ok := s.Log.View().NodeByServer(access.ActorFrom(ctx).ID)
+	if !ok {
+		return nil, "", errNoNode
+	}
+	store, direct := s.ArchivedFlows.(*archive.FlowFolder)
+	if !direct {
+		return nil, "", apierr.FailedPrecondition("node %s does not open an archive for flows; give all agents the same --archive and --archive-flows-max-age", s.Node)
+	}
+	return store, from.Name, nil
+}
+
+// ArchiveFlows implements PeerService. A node can add only to its own flows.
+func (s *Service) ArchiveFlows(ctx context.Context, req *connect.Request[varvev1.ArchiveFlowsRequest]) (*connect.Response[varvev1.ArchiveFlowsResponse], error) {
+	store, node, err := s.flowArchiveFor(ctx)
+	if err != nil {
+		return nil, err
+	}
+	span, err := store.Add(ctx, node, req.Msg.Summary)
+	if err != nil {
+		return nil, connect.NewError(connect.CodeUnavailable, err)
+	}
+	return connect.NewResponse(&varvev1.ArchiveFlowsResponse{BeginUnixNs: span.FromNS, EndUnixNs: span.ToNS}), nil
+}
+
+// ListArchivedFlows implements PeerService.
+func (s *Service) ListArchivedFlows(ctx context.Context, req *connect.Request[varvev1.ListArchivedFlowsRequest]) (*connect.Response[varvev1.ListArchivedFlowsResponse], error) {
+	store, _, err := s.flowArchiveFor(ctx)
+	if err != nil {
+		return nil, err
+	}
+	sizes, err := store.List(ctx, req.Msg.Node)
+	if err != nil {
+		return nil, connect.NewError(connect.CodeUnavailable, err)
+	}
+	return connect.NewResponse(&varvev1.ListArchivedFlowsResponse{Sizes: sizes}), nil
+}
+
+// GetArchivedFlows implements PeerService.
+func (s *Service) GetArchivedFlows(ctx context.Context, req *connect.Request[varvev1.GetArchivedFlowsRequest]) (*connect.Response[varvev1.GetArchivedFlowsResponse], error) {
+	store, _, err := s.flowArchiveFor(ctx)
+	if err != nil {
+		return nil, err
+	}
+	data, err := store.Get(ctx, req.Msg.Node, req.Msg.Name)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, connect.NewError(connect.CodeNotFound, err)
+	}
+	if err != nil {
+		return nil, connect.NewError(connect.CodeUnavailable, err)
+	}
+	return connect.NewResponse(&varvev1.GetArchivedFlowsResponse{Data: data}), nil
+}

@@ -1,0 +1,39 @@
+package peerapi
+
+import (
+	"context"
+
+	"connectrpc.com/connect"
+
+	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/internal/feature/serving/access"
+	"github.com/varve-net/varve/server/internal/apierr"
+)
+
+// checkLeaderCall returns an error unless the caller may be the leader, and this node has the part that answers.
+func (s *Service) checkLeaderCall(ctx context.Context) error {
+	if from, ok := s.Log.View().NodeByServer(access.ActorFrom(ctx).ID); !ok || from.Worker {
+		return apierr.Denied("only nodes that may vote may call this")
+	}
+	return s.Members.CheckOwners(s.Node)
+}
+
+// Announcing implements PeerService.
+func (s *Service) Announcing(ctx context.Context, req *connect.Request[varvev1.AnnouncingRequest]) (*connect.Response[varvev1.AnnouncingResponse], error) {
+	if err := s.checkLeaderCall(ctx); err != nil {
+		return nil, err
+	}
+	return connect.NewResponse(s.Members.Owners.Announcing(ctx, req.Msg)), nil
+}
+
+// ProbeMachine implements PeerService. It probes only addresses that the log has for nodes of this cluster.
+func (s *Service) ProbeMachine(ctx context.Context, req *connect.Request[varvev1.ProbeMachineRequest]) (*connect.Response[varvev1.ProbeMachineResponse], error) {
+	if err := s.checkLeaderCall(ctx); err != nil {
+		return nil, err
+	}
+	n, ok := s.Log.View().Node(req.Msg.Node)
+	if !ok || n.Left || n.Cluster() != "" || n.PeerAddress == "" {
+		return nil, apierr.NotFound("node %.80q has no address in this cluster", req.Msg.Node)
+	}
+	return connect.NewResponse(&varvev1.ProbeMachineResponse{Answers: s.Members.Owners.Reaches(ctx, n.PeerAddress)}), nil
+}

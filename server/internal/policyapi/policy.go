@@ -1,0 +1,245 @@
+// Package policyapi implements PolicyService: applying and listing policies, and verdicts about connections.
+package policyapi
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"connectrpc.com/connect"
+	"google.golang.org/protobuf/proto"
+
+	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/audit"
+	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/feature/serving/access"
+	"github.com/varve-net/varve/log/eventpb"
+	"github.com/varve-net/varve/policy"
+	"github.com/varve-net/varve/policy/advise"
+	"github.com/varve-net/varve/server/findings"
+	"github.com/varve-net/varve/server/internal/apierr"
+	"github.com/varve-net/varve/server/internal/changes"
+	"github.com/varve-net/varve/server/internal/convert"
+	"github.com/varve-net/varve/server/internal/dnsproxy"
+	"github.com/varve-net/varve/server/internal/fanout"
+	"github.com/varve-net/varve/server/internal/hints"
+	"github.com/varve-net/varve/server/internal/preflight"
+	"github.com/varve-net/varve/server/internal/states"
+)
+
+// Service implements PolicyService.
+type Service struct {
+	Cluster    string
+	Node       string
+	TunnelPort int
+	StaysOpen  []string // the connections that policies for nodes never close
+	NoProxies  string   // why rules that need a proxy do not work on this node; "" if they work
+	Log        states.Source
+	OtherNodes fanout.Nodes
+	Auditor    *audit.Auditor
+	States     *states.Reader
+	Writer     *changes.Writer
+	Preflight  *preflight.Checker
+	Proxy      *dnsproxy.Client
+}
+
+// Apply implements PolicyService.
+func (s *Service) Apply(ctx context.Context, req *connect.Request[varvev1.ApplyPolicyRequest]) (*connect.Response[varvev1.ApplyPolicyResponse], error) {
+	policies, warnings, err := policy.Parse(req.Msg.Source, []byte(req.Msg.Manifest), policy.Options{Cluster: s.Cluster})
+	if err != nil {
+		return nil, apierr.FromPolicy(err)
+	}
+	if len(policies) == 0 {
+		return nil, apierr.Invalid("manifest: contains no policy")
+	}
+	if req.Msg.ExpectedRevision != nil && len(policies) != 1 {
+		return nil, apierr.Invalid("expected_revision: the manifest contains %d policies; this field works only with one", len(policies))
+	}
+	if large := findings.TooLarge(req.Msg.Source, policies); len(large) > 0 {
+		return nil, connect.NewError(connect.CodeOutOfRange, fmt.Errorf("%s: %s; %s", large[0].Path, large[0].Problem, large[0].Remedy))
+	}
+	try, err := s.Writer.Begin(ctx, req.Msg.RequestId)
+	if err != nil {
+		return nil, err
+	}
+	view := try.View
+	resp := &varvev1.ApplyPolicyResponse{Warnings: append(findings.Warnings(warnings), s.adviceOn(view, req.Msg.Source, policies)...)}
+	var events []*eventpb.Event
+	var setting []*policy.Policy
+	var changed []*varvev1.AppliedPolicy
+	for _, p := range policies {
+		a := &varvev1.AppliedPolicy{Ref: p.Set.Ref, Action: varvev1.AppliedPolicy_CREATED}
+		resp.Policies = append(resp.Policies, a)
+		if old, ok := view.Policy(p.Ref); ok {
+			a.Action, a.Revision = varvev1.AppliedPolicy_CONFIGURED, uint64(old.Revision)
+			if proto.Equal(old.Set, p.Set) && req.Msg.ExpectedRevision == nil {
+				a.Action = varvev1.AppliedPolicy_UNCHANGED
+				continue
+			}
+		}
+		e, err := s.Writer.Event(ctx, &eventpb.Event{ExpectedRevision: req.Msg.ExpectedRevision, Payload: &eventpb.Event_PolicySet{PolicySet: p.Set}})
+		if err != nil {
+			return nil, err
+		}
+		events, changed, setting = append(events, e), append(changed, a), append(setting, p)
+	}
+	if err := try.Number(events); err != nil {
+		return nil, err
+	}
+	if len(events) > 0 && !try.Has(len(events)-1) {
+		if err := s.Preflight.Policies(try.Now, setting); err != nil {
+			return nil, err
+		}
+	}
+	if slices.ContainsFunc(policies, func(p *policy.Policy) bool {
+		return slices.ContainsFunc(p.Specs, func(spec policy.Spec) bool { return spec.Nodes })
+	}) {
+		resp.StaysOpen, resp.Warnings = s.StaysOpen, append(resp.Warnings, bgpWarning(view, req.Msg.Source)...)
+	}
+	if req.Msg.DryRun {
+		return connect.NewResponse(resp), nil
+	}
+	revision := view.Revision()
+	if len(events) > 0 {
+		results, err := s.Writer.AppendManifest(ctx, events)
+		if err != nil {
+			return nil, err
+		}
+		for i, r := range results {
+			changed[i].Revision = uint64(r.Revision)
+		}
+		revision = max(revision, changes.NewestOf(results))
+	}
+	if err := s.Writer.InForce(ctx, revision); err != nil {
+		return nil, err
+	}
+	if req.Msg.Wait {
+		resp.Nodes, resp.Behind = s.OtherNodes.AwaitInForce(ctx, revision)
+	} else if req.Msg.NameBehind {
+		resp.Behind = s.OtherNodes.Behind(ctx, revision)
+	}
+	return connect.NewResponse(resp), nil
+}
+
+// adviceOn returns warnings about new policies that follow from the state and from this node.
+func (s *Service) adviceOn(view fsm.View, source string, policies []*policy.Policy) []*varvev1.PolicyWarning {
+	out := findings.Advice(source, advise.Warnings(view, policies))
+	out = append(out, unenforcedWarning(view, source)...)
+	if s.NoProxies == "" {
+		return out
+	}
+	for _, p := range policies {
+		for i, spec := range p.Specs {
+			if slices.ContainsFunc(spec.Rules, needsProxy) {
+				out = append(out, &varvev1.PolicyWarning{
+					Source: source, Path: fmt.Sprintf("%s specs[%d]", p.Ref, i),
+					Problem: "its rules for DNS names or requests keep connections closed there: " + s.NoProxies, Remedy: "use ports and addresses, or run these containers on another node",
+				})
+			}
+		}
+	}
+	return out
+}
+
+func needsProxy(r policy.Rule) bool {
+	return slices.ContainsFunc(r.Ports, func(p policy.Port) bool { return p.DNS != nil || p.L7 != nil }) ||
+		slices.ContainsFunc(r.Peers, func(p policy.Peer) bool { return p.FQDN != policy.FQDNSelector{} })
+}
+
+// Validate implements PolicyService.
+func (s *Service) Validate(ctx context.Context, req *connect.Request[varvev1.ValidatePolicyRequest]) (*connect.Response[varvev1.ValidatePolicyResponse], error) {
+	policies, warnings, err := policy.Parse(req.Msg.Source, []byte(req.Msg.Manifest), policy.Options{Cluster: s.Cluster})
+	resp := &varvev1.ValidatePolicyResponse{Errors: findings.Errors(err), Warnings: findings.Warnings(warnings)}
+	if err != nil && len(resp.Errors) == 0 {
+		return nil, apierr.FromPolicy(err)
+	}
+	view := s.Log.View()
+	for _, p := range policies { // a delegate learns of a refusal before it applies the first of several files
+		if old, ok := view.Policy(p.Ref); !access.IsDelegate(ctx) || ok && proto.Equal(old.Set, p.Set) {
+			continue
+		}
+		if _, err := s.Writer.Event(ctx, &eventpb.Event{Payload: &eventpb.Event_PolicySet{PolicySet: p.Set}}); err != nil {
+			return nil, err
+		}
+	}
+	if err == nil {
+		resp.Errors = s.refusals(view, req.Msg.Source, policies)
+	}
+	if len(resp.Errors) == 0 {
+		for _, p := range policies {
+			resp.Valid = append(resp.Valid, p.Set.Ref)
+		}
+		resp.Revision = uint64(view.Revision())
+		resp.Warnings = append(resp.Warnings, s.adviceOn(view, req.Msg.Source, policies)...)
+	}
+	return connect.NewResponse(resp), nil
+}
+
+// refusals returns why Apply would refuse policies that are well formed.
+func (s *Service) refusals(view fsm.View, source string, policies []*policy.Policy) []*varvev1.PolicyError {
+	if large := findings.TooLarge(source, policies); len(large) > 0 {
+		return large
+	}
+	changed := slices.DeleteFunc(slices.Clone(policies), func(p *policy.Policy) bool {
+		old, ok := view.Policy(p.Ref)
+		return ok && proto.Equal(old.Set, p.Set)
+	})
+	if err := s.Preflight.Policies(view, changed); err != nil {
+		return []*varvev1.PolicyError{{Source: source, Problem: apierr.As(err).Message()}}
+	}
+	return nil
+}
+
+// List implements PolicyService.
+func (s *Service) List(ctx context.Context, req *connect.Request[varvev1.ListPoliciesRequest]) (*connect.Response[varvev1.ListPoliciesResponse], error) {
+	c, err := s.States.At(ctx, req.Msg.At)
+	if err != nil {
+		return nil, err
+	}
+	resp := &varvev1.ListPoliciesResponse{Revision: uint64(c.View.Revision()), At: c.At}
+	for p := range c.View.Policies() {
+		if req.Msg.Namespace == "" || p.Policy.Ref.Namespace == req.Msg.Namespace {
+			resp.Policies = append(resp.Policies, convert.Policy(c.View, p, s.Node))
+		}
+	}
+	return connect.NewResponse(resp), nil
+}
+
+// Get implements PolicyService.
+func (s *Service) Get(ctx context.Context, req *connect.Request[varvev1.GetPolicyRequest]) (*connect.Response[varvev1.GetPolicyResponse], error) {
+	ref, err := policy.RefFromPB(req.Msg.Ref)
+	if err != nil {
+		return nil, apierr.Invalid("ref: %v", err)
+	}
+	c, err := s.States.At(ctx, req.Msg.At)
+	if err != nil {
+		return nil, err
+	}
+	p, ok := c.View.Policy(ref)
+	if !ok {
+		return nil, apierr.NotFound("%s does not exist%s; `varve policy list` shows all policies%s", ref, c.AtSuffix(), hints.Policies(c.View, ref))
+	}
+	return connect.NewResponse(&varvev1.GetPolicyResponse{Policy: convert.Policy(c.View, p, s.Node), Revision: uint64(c.View.Revision()), At: c.At}), nil
+}
+
+// Delete implements PolicyService.
+func (s *Service) Delete(ctx context.Context, req *connect.Request[varvev1.DeletePolicyRequest]) (*connect.Response[varvev1.DeletePolicyResponse], error) {
+	ref, err := policy.RefFromPB(req.Msg.Ref)
+	if err != nil {
+		return nil, apierr.Invalid("ref: %v", err)
+	}
+	if _, ok := s.Log.View().Policy(ref); !ok && req.Msg.RequestId == "" {
+		return nil, apierr.NotFound("%s does not exist; `varve policy list` shows what does%s", ref, hints.Policies(s.Log.View(), ref))
+	}
+	r, err := s.Writer.Append(ctx, &eventpb.Event{
+		RequestId: req.Msg.RequestId, ExpectedRevision: req.Msg.ExpectedRevision,
+		Payload: &eventpb.Event_PolicyDeleted{PolicyDeleted: &eventpb.PolicyDeleted{Ref: req.Msg.Ref}},
+	})
+	if err != nil {
+		return nil, err
+	}
+	if err := s.Writer.InForce(ctx, r.Revision); err != nil {
+		return nil, err
+	}
+	return connect.NewResponse(&varvev1.DeletePolicyResponse{Revision: uint64(r.Revision)}), nil
+}

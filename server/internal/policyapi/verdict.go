@@ -1,0 +1,90 @@
+package policyapi
+
+import (
+	"context"
+	"errors"
+
+	"connectrpc.com/connect"
+
+	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/audit"
+	"github.com/varve-net/varve/server/internal/apierr"
+	"github.com/varve-net/varve/server/internal/convert"
+	"github.com/varve-net/varve/server/internal/hints"
+	"github.com/varve-net/varve/server/internal/states"
+	"github.com/varve-net/varve/verdict"
+)
+
+// Verdict answers questions about now with the tables in force on this node, which may be behind the log. For
+// the past it uses tables computed from the log.
+func (s *Service) Verdict(ctx context.Context, req *connect.Request[varvev1.VerdictRequest]) (*connect.Response[varvev1.VerdictResponse], error) {
+	c, tables, err := s.States.WithTables(ctx, req.Msg.At)
+	if err != nil {
+		return nil, err
+	}
+	q, err := s.verdictQuestion(ctx, c, req.Msg)
+	if err != nil {
+		return nil, err
+	}
+	a, err := verdict.Reach(c.View, tables, q)
+	if err == nil && c.IsCurrent() && a.Service != nil && a.Egress.ByName { // a backend outside the cluster
+		q.ExtraLearned = append(q.ExtraLearned, s.Proxy.Learned(ctx, q.From.Endpoint, a.To.Addr, "")...)
+		a, err = verdict.Reach(c.View, tables, q)
+	}
+	switch {
+	case errors.Is(err, verdict.ErrParty) && q.To.IsService() && q.From.Name == "" && !q.From.IsService():
+		return nil, apierr.NotFound("%v%s", err, hints.Party(c.View, req.Msg.To))
+	case errors.Is(err, verdict.ErrFamily), errors.Is(err, verdict.ErrParty):
+		return nil, apierr.Invalid("%v", err)
+	case err != nil:
+		return nil, apierr.FromPast(ctx, err)
+	}
+	to := req.Msg.To
+	if a.Service != nil && a.Service.Judged.IsValid() {
+		to = a.To.Addr.String()
+	}
+	return connect.NewResponse(&varvev1.VerdictResponse{
+		Allowed:     a.Allowed(),
+		Audited:     a.Audited(),
+		Revision:    uint64(a.Revision),
+		From:        convert.VerdictParty(c.View, req.Msg.From, a.From),
+		To:          convert.VerdictParty(c.View, to, a.To),
+		Port:        audit.Port{Protocol: a.Protocol, Number: a.Port}.String(),
+		Egress:      convert.DirectionVerdict(a.Egress),
+		Ingress:     convert.DirectionVerdict(a.Ingress),
+		Name:        convert.NameVerdict(a, q.TimeNS),
+		At:          c.At,
+		Service:     convert.ServiceVerdict(a),
+		Reason:      string(a.Result),
+		Explanation: a.Text,
+		Caveat:      a.Caveat,
+	}), nil
+}
+
+// verdictQuestion converts a request.
+func (s *Service) verdictQuestion(ctx context.Context, c *states.State, req *varvev1.VerdictRequest) (q verdict.Question, err error) {
+	for _, side := range []struct {
+		field, words string
+		party        *verdict.Party
+	}{{"from", req.From, &q.From}, {"to", req.To, &q.To}} {
+		if side.words == "" {
+			return q, apierr.Invalid("%s: empty; name an endpoint or an address", side.field)
+		}
+		if *side.party, err = verdict.ParseParty(c.View, side.words); err != nil {
+			return q, apierr.NotFound("%s: %v%s", side.field, err, hints.Party(c.View, side.words))
+		}
+	}
+	if q.Protocol, q.Port, err = verdict.ParsePort(req.Port); err != nil {
+		return q, apierr.Invalid("%v", err)
+	}
+	if q.Request, q.ServerName, err = convert.RequestAsked(req.Request, q.Protocol); err != nil {
+		return q, err
+	}
+	q.TimeNS, q.TunnelPort, q.DNSName = c.AskedNS, uint16(s.TunnelPort), req.Request.GetDnsName()
+	q.Lookups, q.KubeProxyNode = s.Auditor.Lookups(ctx), s.Auditor.KubeProxyNode
+	q.DNSNameError = s.Auditor.DNSNameError
+	if c.IsCurrent() && q.To.Endpoint == nil && (q.To.Addr.IsValid() || q.To.Name != "") {
+		q.ExtraLearned = s.Proxy.Learned(ctx, q.From.Endpoint, q.To.Addr, q.To.Name)
+	}
+	return q, nil
+}

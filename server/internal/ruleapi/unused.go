@@ -1,0 +1,210 @@
+// Package ruleapi implements RuleService, which lists unused rules. Package unused finds them.
+package ruleapi
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"connectrpc.com/connect"
+
+	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
+	"github.com/varve-net/varve/flows"
+	"github.com/varve-net/varve/internal/model/datapath"
+	"github.com/varve-net/varve/log"
+	"github.com/varve-net/varve/past"
+	"github.com/varve-net/varve/policy"
+	"github.com/varve-net/varve/server/internal/apierr"
+	"github.com/varve-net/varve/server/internal/fanout"
+	"github.com/varve-net/varve/server/internal/flowrecord"
+	"github.com/varve-net/varve/server/internal/gather"
+	"github.com/varve-net/varve/server/internal/membership"
+	"github.com/varve-net/varve/server/internal/unused"
+)
+
+// Kernel is the part of server.Kernel that this package calls.
+type Kernel interface {
+	Flows(ctx context.Context, fn func(datapath.Flow) error) error
+}
+
+// Service implements RuleService.
+type Service struct {
+	Node     string
+	Archive  bool // the server answers from an archive
+	Past     *past.Past
+	Kernel   Kernel
+	Flows    *flows.Store     // nil: flows are not recorded
+	Members  *membership.Node // nil for an archive
+	Records  *flowrecord.Records
+	AllNodes *gather.Nodes
+}
+
+// lookBack is how long before the period the last use of a rule is searched. An archive may have years of flows.
+const lookBack = 30 * 24 * time.Hour
+
+// Unused implements RuleService.
+func (s *Service) Unused(ctx context.Context, req *connect.Request[varvev1.UnusedRulesRequest]) (*connect.Response[varvev1.UnusedRulesResponse], error) {
+	namespace := req.Msg.Namespace
+	if err := policy.CheckNamespace(namespace); namespace != "" && err != nil {
+		return nil, apierr.Invalid("%v", err)
+	}
+	now := s.Records.Now()
+	fromNS, err := flowrecord.ParseTime("since", req.Msg.Since, now, now.Add(-flows.DefaultMaxAge).UnixNano())
+	if err != nil {
+		return nil, err
+	}
+	if fromNS <= 0 || fromNS >= now.UnixNano() {
+		return nil, apierr.Invalid("since: %q is not between 1970 and now; give how long ago the period begins, such as 7d", req.Msg.Since)
+	}
+	s.AllNodes.Names(ctx) // it catches up with the leader, so that the policies are the newest
+	ask := &varvev1.RuleUsesRequest{FromUnixNs: fromNS, Revision: uint64(s.Past.Newest())}
+	history, err := s.ruleHistory(ctx, ask)
+	if err != nil {
+		return nil, err
+	}
+	var uses *varvev1.RuleUses // nil while no node has answered
+	coverage, err := gather.Ask(ctx, s.AllNodes, gather.Question[*varvev1.RuleUses]{
+		Period: &varvev1.FlowPeriod{FromUnixNs: fromNS},
+		Local: func(ctx context.Context, r *flowrecord.Record) (*varvev1.RuleUses, error) {
+			return s.usesIn(ctx, history, r)
+		},
+		Remote: func(ctx context.Context, o fanout.Node) (*varvev1.RuleUses, error) {
+			resp, err := varvev1connect.NewRuleServiceClient(o.HTTP, o.URL).Uses(ctx, connect.NewRequest(ask))
+			if err != nil {
+				return nil, err
+			}
+			return resp.Msg, nil
+		},
+		Take: func(_ string, answer *varvev1.RuleUses) {
+			uses = cmp.Or(uses, new(varvev1.RuleUses))
+			unused.Add(uses, answer)
+		},
+	})
+	if err != nil && (s.Flows != nil || ctx.Err() != nil) {
+		return nil, err
+	}
+	if err != nil { // the log alone still shows the rules that are shadowed or select nobody
+		own := &varvev1.NodeCoverage{Node: s.Node, Problem: fanout.Problem(err)}
+		coverage = &varvev1.Coverage{FromUnixNs: fromNS, ToUnixNs: now.UnixNano(), Nodes: []*varvev1.NodeCoverage{own}, Incomplete: true}
+	}
+	rules, err := history.Find(ctx, uses)
+	if err != nil {
+		return nil, apierr.FromStream(err)
+	}
+	rules = slices.DeleteFunc(rules, func(r *varvev1.UnusedRule) bool { return namespace != "" && r.Policy.GetNamespace() != namespace })
+	for _, r := range rules {
+		if r.Kind == unused.Idle && coverage.Incomplete {
+			r.Cautions = append(r.Cautions, "a node that does not answer may use it")
+		}
+	}
+	return connect.NewResponse(&varvev1.UnusedRulesResponse{
+		Rules: rules, Coverage: coverage, Warnings: s.unusedWarnings(history, uses, coverage), Revision: ask.Revision,
+	}), nil
+}
+
+// Uses implements RuleService.
+func (s *Service) Uses(ctx context.Context, req *connect.Request[varvev1.RuleUsesRequest]) (*connect.Response[varvev1.RuleUses], error) {
+	record, err := s.Records.Own(&varvev1.FlowPeriod{FromUnixNs: req.Msg.FromUnixNs})
+	if err != nil {
+		return nil, err
+	}
+	revision := log.Revision(req.Msg.Revision)
+	if s.Members != nil {
+		wait, cancel := context.WithTimeout(ctx, fanout.ForceTimeout)
+		defer cancel()
+		_ = s.Members.Await(wait, revision) // the check below reports it
+	}
+	if newest := s.Past.Newest(); revision > newest || revision < s.Past.Oldest() {
+		return nil, apierr.FailedPrecondition("revision %d: is not in the log of node %s, which ends at %d; `varve node list` shows how far each node is", revision, s.Node, newest)
+	}
+	history, err := s.ruleHistory(ctx, req.Msg)
+	if err != nil {
+		return nil, err
+	}
+	uses, err := s.usesIn(ctx, history, record)
+	if err != nil {
+		return nil, err
+	}
+	return connect.NewResponse(uses), nil
+}
+
+// ruleHistory reads the log for the period, and for the time before it in which this node has flows.
+func (s *Service) ruleHistory(ctx context.Context, req *varvev1.RuleUsesRequest) (*unused.History, error) {
+	earliestNS := req.FromUnixNs
+	if r, err := s.Records.Own(nil); err == nil {
+		earliestNS = max(r.FromNS, earliestNS-int64(lookBack))
+	}
+	history, err := unused.Read(ctx, s.Past, log.Revision(req.Revision), earliestNS, req.FromUnixNs)
+	if err != nil {
+		return nil, apierr.FromPast(ctx, err)
+	}
+	return history, nil
+}
+
+// usesIn judges a node's record and, for this node, its open connections.
+func (s *Service) usesIn(ctx context.Context, history *unused.History, r *flowrecord.Record) (*varvev1.RuleUses, error) {
+	judge := history.Judge(r.Node)
+	// The time before the period says when an idle rule was last used. Its gaps do not count.
+	if begins := r.Coverage.RecordedFromUnixNs; begins != 0 && begins < r.FromNS {
+		if err := r.Read(ctx, max(begins, r.FromNS-int64(lookBack)), r.FromNS-1, judge.Recorded, nil); err != nil {
+			return nil, apierr.FromStream(err)
+		}
+		judge.Uses.Unjudged = 0
+	}
+	if err := r.Read(ctx, r.FromNS, r.ToNS, judge.Recorded, nil); err != nil {
+		return nil, apierr.FromStream(err)
+	}
+	if r.Node == s.Node && !s.Archive {
+		// This node's clock may be behind that of the node that chose the period.
+		nowNS := max(r.ToNS, r.FromNS)
+		if err := s.Kernel.Flows(ctx, func(f datapath.Flow) error { return judge.Open(f, nowNS) }); err != nil {
+			return nil, apierr.FromStream(fmt.Errorf("open connections: %w", err))
+		}
+	}
+	judge.Uses.Coverage = r.Coverage
+	return judge.Uses, nil
+}
+
+// unusedWarnings says what the answer could not take into account.
+func (s *Service) unusedWarnings(history *unused.History, uses *varvev1.RuleUses, c *varvev1.Coverage) (warnings []string) {
+	var short []*varvev1.NodeCoverage
+	gaps := false
+	for _, n := range c.Nodes {
+		for _, g := range n.Gaps {
+			if n.RecordedFromUnixNs != 0 && g.ToUnixNs > n.RecordedFromUnixNs {
+				gaps = true
+			}
+		}
+		if n.Problem == "" && cmp.Or(n.RecordedFromUnixNs, c.ToUnixNs) > c.FromUnixNs {
+			short = append(short, n)
+		}
+	}
+	length := func(n *varvev1.NodeCoverage) time.Duration {
+		return time.Duration(max(0, c.ToUnixNs-cmp.Or(n.RecordedFromUnixNs, c.ToUnixNs))).Round(time.Second)
+	}
+	if len(short) > 0 {
+		n := slices.MinFunc(short, func(a, b *varvev1.NodeCoverage) int { return cmp.Compare(length(a), length(b)) })
+		warnings = append(warnings, fmt.Sprintf(
+			"the flow record is shorter than the period on %d of %d nodes, on %s only %s; a rule that is needed less often may be listed",
+			len(short), len(c.Nodes), n.Node, length(n)))
+	}
+	if gaps {
+		warnings = append(warnings, "the flow records have gaps; a rule that was used only then is listed as idle")
+	}
+	if history.ShortLog {
+		warnings = append(warnings, "the log is shorter than the period; workloads that ended before it begins are unknown")
+	}
+	if n := uses.GetUnjudged(); n > 0 {
+		warnings = append(warnings, fmt.Sprintf("%d events are about endpoints that the log does not have; they count only for the rules that the record names", n))
+	}
+	switch {
+	case uses == nil:
+		warnings = append(warnings, "no flow record was read, so no rule is listed as idle")
+	case s.Archive:
+		warnings = append(warnings, "these files do not show open connections; one that is older than the period may need an idle rule")
+	}
+	return warnings
+}

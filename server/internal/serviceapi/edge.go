@@ -1,0 +1,88 @@
+package serviceapi
+
+import (
+	"context"
+	"slices"
+
+	"connectrpc.com/connect"
+
+	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/feature/serving/access"
+	"github.com/varve-net/varve/internal/model/edge"
+	"github.com/varve-net/varve/log/eventpb"
+	"github.com/varve-net/varve/server/internal/apierr"
+	"github.com/varve-net/varve/server/internal/changes"
+	"github.com/varve-net/varve/server/internal/hints"
+)
+
+// checkEdge returns the error with which the log would refuse the objects of a manifest.
+func checkEdge(view fsm.View, objects []*eventpb.EdgeSet) error {
+	if err := view.CheckEdges(objects); err != nil {
+		return connect.NewError(connect.CodeFailedPrecondition, err)
+	}
+	return nil
+}
+
+// balancerAddresses says where the addresses that others must find come from, and which node answers for each.
+func balancerAddresses(view fsm.View, x *fsm.Service) (out []*varvev1.BalancerAddress) {
+	for _, a := range slices.Concat(x.LoadBalancerIPs, x.ExternalIPs) {
+		pb := &varvev1.BalancerAddress{Address: a.String()}
+		if given, ok := x.Pooled(a); ok {
+			pb.Revision, pb.TimeUnixNs, pb.Adopted = uint64(given.Revision), given.TimeNS, given.Adopted
+			if pool, ok := view.PoolOf(a); ok {
+				pb.Pool = pool.Set.Ref.Name
+			}
+		}
+		for _, other := range view.ServicesWithAddress(a) {
+			if other.Ref != x.Ref {
+				pb.SharedWith = append(pb.SharedWith, other.Ref.String())
+			}
+		}
+		if row, ok := view.Announcer(a); ok {
+			pb.Owner = &varvev1.AddressOwner{Node: row.Node, Previous: row.Previous, Reason: row.Reason, Revision: uint64(row.Revision), TimeUnixNs: row.TimeNS}
+		}
+		out = append(out, pb)
+	}
+	return out
+}
+
+// ListEdge implements ServiceService.
+func (s *Service) ListEdge(ctx context.Context, req *connect.Request[varvev1.ListEdgeRequest]) (*connect.Response[varvev1.ListEdgeResponse], error) {
+	c, err := s.States.At(ctx, req.Msg.At)
+	if err != nil {
+		return nil, err
+	}
+	resp := &varvev1.ListEdgeResponse{Revision: uint64(c.View.Revision()), At: c.At}
+	for _, kind := range edge.Kinds() {
+		for o := range c.View.EdgeObjects(kind.Kind) {
+			pb := &varvev1.EdgeObject{Name: o.String(), Set: o.Set, Revision: uint64(o.Revision)}
+			if o.Set.Pool != nil {
+				total, used := c.View.PoolUsage(o)
+				pb.Total, pb.Used = total.String(), uint64(used)
+			}
+			resp.Objects = append(resp.Objects, pb)
+		}
+	}
+	return connect.NewResponse(resp), nil
+}
+
+// DeleteEdge implements ServiceService.
+func (s *Service) DeleteEdge(ctx context.Context, req *connect.Request[varvev1.DeleteEdgeRequest]) (*connect.Response[varvev1.DeleteServiceResponse], error) {
+	ref := req.Msg.GetRef()
+	if _, ok := s.Log.View().EdgeObject(ref.GetKind(), ref.GetName()); !ok && req.Msg.RequestId == "" {
+		return nil, apierr.NotFound("%s does not exist; `varve service edge list` shows what does%s", edge.Name(ref), hints.EdgeObjects(s.Log.View(), ref))
+	}
+	results, err := s.Writer.AppendAs(ctx, access.ActorFrom(ctx), &eventpb.Event{
+		RequestId: req.Msg.RequestId, ExpectedRevision: req.Msg.ExpectedRevision,
+		Payload: &eventpb.Event_EdgeDeleted{EdgeDeleted: &eventpb.EdgeDeleted{Ref: ref}},
+	})
+	if err != nil {
+		return nil, err
+	}
+	revision := changes.NewestOf(results)
+	if err := s.Writer.InForce(ctx, revision); err != nil {
+		return nil, err
+	}
+	return connect.NewResponse(&varvev1.DeleteServiceResponse{Revision: uint64(revision)}), nil
+}

@@ -1,0 +1,257 @@
+package trafficapi
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"connectrpc.com/connect"
+
+	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
+	"github.com/varve-net/varve/audit"
+	"github.com/varve-net/varve/flows"
+	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/policy"
+	"github.com/varve-net/varve/server/internal/apierr"
+	"github.com/varve-net/varve/server/internal/convert"
+	"github.com/varve-net/varve/server/internal/outages"
+	"github.com/varve-net/varve/server/internal/states"
+	"github.com/varve-net/varve/traffic"
+	"github.com/varve-net/varve/verdict"
+)
+
+// maxRequests is how many different requests are returned for a line.
+const maxRequests = 50
+
+// Explain implements TrafficService.
+func (s *Service) Explain(ctx context.Context, req *connect.Request[varvev1.ExplainTrafficRequest]) (*connect.Response[varvev1.ExplainTrafficResponse], error) {
+	if s.Flows == nil {
+		return nil, s.Records.ErrNoFlows()
+	}
+	port, err := audit.ParsePort(req.Msg.Port)
+	if err != nil {
+		return nil, apierr.Invalid("port: %v", err)
+	}
+	span, err := s.span(ctx, req.Msg.At, req.Msg.Seconds)
+	if err != nil {
+		return nil, err
+	}
+	way := traffic.Edge{From: traffic.Party{Name: req.Msg.From}, To: traffic.Party{Name: req.Msg.To}, Protocol: port.Protocol, Port: port.Number}
+	found, err := s.explainLine(ctx, way, req.Msg.RefusalText, span)
+	if err != nil {
+		return nil, apierr.FromStream(err)
+	}
+	// The server's node may refuse what the client's node has allowed.
+	var silent []*varvev1.SilentNode
+	if rank := func(e *varvev1.ExplainTrafficResponse) int { return explanationRank(e, req.Msg.RefusalText) }; !req.Msg.ThisNode && rank(found) < explainsBroken {
+		request := &varvev1.ExplainTrafficRequest{
+			From:        req.Msg.From,
+			To:          req.Msg.To,
+			Port:        req.Msg.Port,
+			At:          states.Stamp(span.ToNS),
+			Seconds:     req.Msg.Seconds,
+			RefusalText: req.Msg.RefusalText,
+			ThisNode:    true,
+		}
+		silent = askTraffic(ctx, s.OtherNodes, func(ctx context.Context, c varvev1connect.TrafficServiceClient) (*connect.Response[varvev1.ExplainTrafficResponse], error) {
+			return c.Explain(ctx, connect.NewRequest(request))
+		}, func(more *varvev1.ExplainTrafficResponse) {
+			if rank(more) > rank(found) {
+				found = more
+			}
+		})
+	}
+	if found == nil {
+		missing := ""
+		if len(silent) > 0 {
+			missing = fmt.Sprintf(" on the nodes that answer; %s does not", silent[0].Node)
+		}
+		return nil, apierr.NotFound("no flow from %s to %s, port %s, was recorded in that time%s", req.Msg.From, req.Msg.To, req.Msg.Port, missing)
+	}
+	return connect.NewResponse(found), nil
+}
+
+// explainLine explains a line with the flows of this node. It returns nil if there are none.
+func (s *Service) explainLine(ctx context.Context, way traffic.Edge, refusalText string, span *outages.Span) (*varvev1.ExplainTrafficResponse, error) {
+	flow, err := traffic.Sample(ctx, s.Flows, span.Names, way, span.FromNS, span.ToNS)
+	if flow == nil || err != nil {
+		return nil, err
+	}
+	requests, err := traffic.Requests(ctx, s.Flows, span.Names, way, span.FromNS, span.ToNS, maxRequests)
+	if err != nil {
+		return nil, err
+	}
+	if i := slices.IndexFunc(requests, func(r *flows.Flow) bool {
+		return r.Verdict == flows.Dropped && outages.RefusalText(&r.Request) == refusalText
+	}); i >= 0 {
+		flow = requests[i]
+	}
+	out, err := s.explainAt(ctx, flow, span)
+	if err == nil && out.Ended != nil {
+		out, err = s.stillRefused(ctx, way, flow, span, out)
+	}
+	if err != nil {
+		return nil, err
+	}
+	for _, r := range requests {
+		if r.Request.IsDNS() {
+			out.Questions = append(out.Questions, convert.Flow(s.Node, r))
+		} else {
+			out.Requests = append(out.Requests, convert.Flow(s.Node, r))
+		}
+	}
+	return out, nil
+}
+
+// explainAt explains a flow. For a dropped one it also says what has become of its outage at the end of a span.
+func (s *Service) explainAt(ctx context.Context, f *flows.Flow, span *outages.Span) (*varvev1.ExplainTrafficResponse, error) {
+	q := outages.QuestionOf(f)
+	out := &varvev1.ExplainTrafficResponse{From: q.From, To: q.To, SeenUnixNs: f.LastNS, Node: s.Node, Refusal: convert.Refusal(&f.Request)}
+	why, problem := s.Outages.Judge(ctx, f)
+	if why == nil {
+		out.Problem = problem
+		return out, nil
+	}
+	var err error
+	if f.Verdict == flows.Dropped {
+		if why, err = s.addOutages(ctx, out, f, why, span); err != nil {
+			out.Problem, out.Ended, out.Earlier = err.Error(), nil, nil
+			return out, ctx.Err()
+		}
+		out.From, out.To = why.Question.From, why.Question.To
+	}
+	view, err := s.Past.View(ctx, why.Revision)
+	if err != nil {
+		out.Problem = err.Error()
+		return out, ctx.Err()
+	}
+	out.Why = convert.Why(view, why)
+	out.Policies = sourceProtos(traffic.Deciding(view, why.Answer))
+	out.Enforcement = enforcementNote(why.Answer)
+	if why.FlipEvent != nil {
+		out.Before = s.previousPolicy(ctx, why)
+	}
+	return out, nil
+}
+
+// Ranks of explanations. Two nodes may have seen different parts of a line, and the highest rank explains it.
+const (
+	explainsNothing = iota
+	explainsAllowed
+	explainsOther // another refusal than the one that the caller has asked about
+	explainsEnded
+	explainsOtherBroken
+	explainsRefused
+	explainsBroken
+)
+
+func explanationRank(e *varvev1.ExplainTrafficResponse, refusalText string) int {
+	flip := e.GetWhy().GetFlip()
+	broken := flip != nil && flip.Before != "absent" && e.Ended == nil
+	other := refusalText != "" && e.GetRefusal().GetText() != refusalText
+	switch {
+	case e == nil:
+		return explainsNothing
+	case e.Why.GetOutcome() == "allowed":
+		return explainsAllowed
+	case other && broken:
+		return explainsOtherBroken
+	case other:
+		return explainsOther
+	case e.Ended != nil:
+		return explainsEnded
+	case broken:
+		return explainsBroken
+	}
+	return explainsRefused
+}
+
+// previousPolicy returns the old version of the policy whose change has caused the current outcome.
+func (s *Service) previousPolicy(ctx context.Context, why *audit.Why) *varvev1.PolicySource {
+	ref, err := policy.ParseStream(why.FlipEvent.Stream)
+	if err != nil || why.Flip.Revision == 0 {
+		return nil
+	}
+	view, err := s.Past.View(ctx, why.Flip.Cause()-1)
+	if err != nil {
+		return nil
+	}
+	source := traffic.SourceOf(view, ref)
+	if source == nil {
+		return nil
+	}
+	return sourceProto(source)
+}
+
+func sourceProtos(all []*traffic.Source) (out []*varvev1.PolicySource) {
+	for _, s := range all {
+		out = append(out, sourceProto(s))
+	}
+	return out
+}
+
+func sourceProto(s *traffic.Source) *varvev1.PolicySource {
+	out := &varvev1.PolicySource{Ref: s.Ref.PB(), Name: s.Ref.String(), Revision: uint64(s.Revision), Yaml: s.YAML}
+	for _, m := range s.Marks {
+		out.Marks = append(out.Marks, &varvev1.PolicyMark{First: uint32(m.First), Last: uint32(m.Last), Allows: m.Allows, Text: m.Text})
+	}
+	return out
+}
+
+// addOutages adds the end of the last outage of a dropped flow, and the outages before it. It returns the answer that
+// explains that last outage.
+func (s *Service) addOutages(ctx context.Context, out *varvev1.ExplainTrafficResponse, f *flows.Flow, why *audit.Why, span *outages.Span) (*audit.Why, error) {
+	why, ended, err := s.Outages.Last(ctx, why, span)
+	if err != nil {
+		return nil, err
+	}
+	if ended != nil {
+		cause, trigger, err := s.Auditor.FlipEvents(ctx, ended)
+		if err != nil {
+			return nil, err
+		}
+		out.Ended = convert.Flip(ended, cause, trigger)
+	}
+	if why.Flip == nil {
+		return why, nil
+	}
+	earlier, err := s.Outages.Earlier(ctx, f, outages.BeganNS(why))
+	for _, e := range earlier {
+		out.Earlier = append(out.Earlier, convert.Why(span.View, e).Flip)
+	}
+	return why, err
+}
+
+// stillRefused explains another pod, address or request of a line that the log still refuses. If there is none, it
+// returns ended, the explanation of f.
+func (s *Service) stillRefused(ctx context.Context, way traffic.Edge, f *flows.Flow, span *outages.Span, ended *varvev1.ExplainTrafficResponse) (*varvev1.ExplainTrafficResponse, error) {
+	other, err := s.Outages.StillRefused(ctx, way, f, span)
+	switch {
+	case other != nil:
+		return s.explainAt(ctx, other, span)
+	case errors.Is(err, outages.ErrTooMany):
+		ended.Problem, ended.Why, ended.Ended = "The log allows some of these connections again. There are too many to ask about each.", nil, nil
+		return ended, nil
+	}
+	return ended, err
+}
+
+// enforcementNote says in sentences where a node's enforcement mode decides an answer; "" if it does not.
+func enforcementNote(a *verdict.Answer) string {
+	var notes []string
+	for _, end := range []struct {
+		reason         verdict.Reason
+		subject, other verdict.Party
+	}{{a.Egress.Reason, a.From, a.To}, {a.Ingress.Reason, a.To, a.From}} {
+		if end.reason == verdict.AlwaysEnforced {
+			notes = append(notes, fmt.Sprintf("%s is isolated, because its node has %s, and no rule allows %s.", end.subject, fsm.EnforceAlways.Setting(), end.other))
+		}
+		if end.reason == verdict.NeverEnforced && a.Allowed() {
+			notes = append(notes, fmt.Sprintf("No policy is enforced for %s, because its node has %s.", end.subject, fsm.EnforceNever.Setting()))
+		}
+	}
+	return strings.Join(notes, " ")
+}

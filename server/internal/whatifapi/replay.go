@@ -1,0 +1,230 @@
+// Package whatifapi implements WhatIfService: replaying recorded flows with other policies, and suggesting policies.
+package whatifapi
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+
+	"connectrpc.com/connect"
+
+	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
+	"github.com/varve-net/varve/audit"
+	"github.com/varve-net/varve/flows"
+	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/model/datapath"
+	"github.com/varve-net/varve/server/internal/apierr"
+	"github.com/varve-net/varve/server/internal/dnsproxy"
+	"github.com/varve-net/varve/server/internal/fanout"
+	"github.com/varve-net/varve/server/internal/flownames"
+	"github.com/varve-net/varve/server/internal/flowrecord"
+	"github.com/varve-net/varve/server/internal/gather"
+	"github.com/varve-net/varve/server/internal/seen"
+	"github.com/varve-net/varve/server/internal/shares"
+	"github.com/varve-net/varve/server/internal/states"
+	"github.com/varve-net/varve/verdict"
+)
+
+// Kernel is the part of server.Kernel that this package calls.
+type Kernel interface {
+	Flows(ctx context.Context, fn func(datapath.Flow) error) error
+}
+
+// Service implements WhatIfService. It answers questions about policies from the flow records of all nodes.
+type Service struct {
+	Cluster  string
+	Node     string
+	Archive  bool // the server answers from an archive
+	Log      states.Source
+	Kernel   Kernel
+	Flows    *flows.Store // nil: flows are not recorded
+	Auditor  *audit.Auditor
+	States   *states.Reader
+	Records  *flowrecord.Records
+	AllNodes *gather.Nodes
+	Namer    *flownames.Namer
+	Proxy    *dnsproxy.Client
+}
+
+// progressPause is the shortest time between two messages about progress.
+const progressPause = 250 * time.Millisecond
+
+// Replay implements WhatIfService.
+func (s *Service) Replay(ctx context.Context, req *connect.Request[varvev1.AuditReplayRequest], stream *connect.ServerStream[varvev1.ReplayUpdate]) error {
+	result, err := s.ReplayCluster(ctx, req.Msg, func(u *varvev1.ReplayUpdate) {
+		_ = stream.Send(u) // if the client is gone, ctx ends
+	})
+	if err != nil {
+		return err
+	}
+	return stream.Send(&varvev1.ReplayUpdate{Result: result})
+}
+
+// ReplayNode implements WhatIfService.
+func (s *Service) ReplayNode(ctx context.Context, req *connect.Request[varvev1.ReplayNodeRequest], stream *connect.ServerStream[varvev1.ReplayNodeUpdate]) error {
+	what, err := s.parseWhatIf(cmp.Or(req.Msg.Change, new(varvev1.AuditReplayRequest)))
+	if err != nil {
+		return err
+	}
+	record, err := s.Records.Own(req.Msg.Period)
+	if err != nil {
+		return err
+	}
+	var sent time.Time
+	result, err := s.replayRecord(ctx, record, what, false, func(judged, found int) {
+		if time.Since(sent) >= progressPause {
+			sent = time.Now()
+			_ = stream.Send(&varvev1.ReplayNodeUpdate{Judged: uint64(judged), Found: uint64(found)}) // if the client is gone, ctx ends
+		}
+	})
+	if err != nil {
+		return err
+	}
+	return stream.Send(&varvev1.ReplayNodeUpdate{Result: result})
+}
+
+// ReplayCluster lets all nodes replay their flows, and adds up the results. It calls show now and then, one call at a
+// time.
+func (s *Service) ReplayCluster(ctx context.Context, req *varvev1.AuditReplayRequest, show func(*varvev1.ReplayUpdate)) (*varvev1.AuditReplayResponse, error) {
+	period, err := s.Records.Period(req.Since, req.Until)
+	if err != nil {
+		return nil, err
+	}
+	what, err := s.parseWhatIf(req)
+	if err != nil {
+		return nil, err
+	}
+	begins := period.FromUnixNs
+	if begins == 0 && s.Flows != nil {
+		begins = s.Flows.Stats().FromNS
+	}
+	if err := s.checkDeletable(ctx, what, begins); err != nil {
+		return nil, err
+	}
+	progress := &replayProgress{show: show}
+	parts := map[string]*varvev1.ReplayNodeResult{}
+	covered, err := gather.Ask(ctx, s.AllNodes, gather.Question[*varvev1.ReplayNodeResult]{
+		Period:   period,
+		ThisNode: req.ThisNode,
+		Local: func(ctx context.Context, record *flowrecord.Record) (*varvev1.ReplayNodeResult, error) {
+			return s.replayRecord(ctx, record, what, req.ThisNode, progress.ofNode())
+		},
+		Remote: func(ctx context.Context, o fanout.Node) (*varvev1.ReplayNodeResult, error) {
+			return replayAt(ctx, o, &varvev1.ReplayNodeRequest{Change: req, Period: period}, progress.ofNode())
+		},
+		Take:     func(node string, part *varvev1.ReplayNodeResult) { parts[node] = part },
+		Progress: func(done, all int) { progress.update(func() { progress.done, progress.nodes = done, all }) },
+	})
+	if err != nil {
+		return nil, err
+	}
+	var inOrder []*varvev1.ReplayNodeResult
+	for _, node := range slices.Sorted(maps.Keys(parts)) {
+		shares.DoubtOldNode(parts[node], node, what, s.Log.View())
+		inOrder = append(inOrder, parts[node])
+	}
+	out := shares.Sum(inOrder)
+	out.UndecidedGroups = append(out.UndecidedGroups, shares.Unjudged(req, s.Log.View())...)
+	out.Node, out.Coverage, out.FromUnixNs, out.ToUnixNs = s.Node, covered, covered.FromUnixNs, covered.ToUnixNs
+	for _, n := range covered.Nodes {
+		out.Gaps = append(out.Gaps, n.Gaps...)
+	}
+	slices.SortStableFunc(out.Gaps, func(a, b *varvev1.FlowGap) int { return cmp.Compare(a.FromUnixNs, b.FromUnixNs) })
+	return out, nil
+}
+
+// replayRecord replays the flows of one node. alone says that no other node is asked.
+func (s *Service) replayRecord(ctx context.Context, record *flowrecord.Record, what audit.PolicyOverride, alone bool, progress func(judged, found int)) (*varvev1.ReplayNodeResult, error) {
+	q, err := s.nodeQuestion(ctx, record)
+	if err != nil {
+		return nil, err
+	}
+	q.Override, q.Alone, q.Progress = what, alone, progress
+	r, err := s.Auditor.ReplayNode(ctx, q)
+	if err != nil {
+		return nil, replayError(ctx, err)
+	}
+	names, err := s.Namer.Names(ctx, record.Node, record.FromNS, s.Log.View())
+	if err != nil {
+		return nil, apierr.FromPast(ctx, err)
+	}
+	return shares.Proto(r, names, record.Coverage), nil
+}
+
+// nodeQuestion returns the question about a record, with the open connections if the record ends now. It stops
+// asking the DNS proxy if that is slow.
+func (s *Service) nodeQuestion(ctx context.Context, record *flowrecord.Record) (q audit.NodeQuestion, err error) {
+	var waited time.Duration
+	learned := func(ref fsm.EndpointRef, addr netip.Addr) []verdict.LearnedAddress {
+		if waited >= dnsproxy.Timeout || time.Since(time.Unix(0, record.ToNS)) > time.Minute { // it knows only the present
+			return nil
+		}
+		defer func(began time.Time) { waited += time.Since(began) }(time.Now())
+		e, _ := s.Log.View().Endpoint(ref)
+		return s.Proxy.Learned(ctx, e, addr, "")
+	}
+	q = audit.NodeQuestion{Record: record, FromNS: record.FromNS, ToNS: record.ToNS, Node: record.Node, Learned: learned}
+	if record.Node == s.Node && !s.Archive && time.Since(time.Unix(0, record.ToNS)) < time.Minute {
+		if q.Open, err = seen.Open(ctx, s.Log.View(), s.Node, s.Kernel.Flows); err != nil {
+			return q, apierr.FromStream(fmt.Errorf("open connections: %w", err))
+		}
+	}
+	return q, nil
+}
+
+func replayError(ctx context.Context, err error) error {
+	if errors.Is(err, audit.ErrTooMany) {
+		return connect.NewError(connect.CodeOutOfRange, fmt.Errorf("since: %w", err))
+	}
+	return apierr.FromPast(ctx, err)
+}
+
+// replayAt asks another node for its part.
+func replayAt(ctx context.Context, o fanout.Node, req *varvev1.ReplayNodeRequest, progress func(judged, found int)) (*varvev1.ReplayNodeResult, error) {
+	stream, err := varvev1connect.NewWhatIfServiceClient(o.HTTP, o.URL).ReplayNode(ctx, connect.NewRequest(req))
+	if err != nil {
+		return nil, err
+	}
+	defer stream.Close()
+	for stream.Receive() {
+		if result := stream.Msg().Result; result != nil {
+			return result, nil
+		}
+		progress(int(stream.Msg().Judged), int(stream.Msg().Found))
+	}
+	return nil, cmp.Or(stream.Err(), errors.New("its answer has ended without a result"))
+}
+
+// replayProgress adds up the progress of all nodes.
+type replayProgress struct {
+	show func(*varvev1.ReplayUpdate)
+
+	mu                         sync.Mutex
+	judged, found, done, nodes int
+	shown                      time.Time
+}
+
+// ofNode returns the function that takes the progress of one more node.
+func (p *replayProgress) ofNode() func(judged, found int) {
+	var hadJudged, hadFound int
+	return func(judged, found int) {
+		p.update(func() { p.judged, p.found = p.judged+judged-hadJudged, p.found+found-hadFound })
+		hadJudged, hadFound = judged, found
+	}
+}
+
+func (p *replayProgress) update(change func()) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if change(); time.Since(p.shown) >= progressPause {
+		p.shown = time.Now()
+		p.show(&varvev1.ReplayUpdate{Judged: uint64(p.judged), Found: uint64(p.found), NodesDone: uint32(p.done), Nodes: uint32(p.nodes)})
+	}
+}

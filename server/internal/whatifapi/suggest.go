@@ -1,0 +1,74 @@
+package whatifapi
+
+import (
+	"context"
+
+	"connectrpc.com/connect"
+
+	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
+	"github.com/varve-net/varve/server/internal/fanout"
+	"github.com/varve-net/varve/server/internal/flowrecord"
+	"github.com/varve-net/varve/server/internal/gather"
+	"github.com/varve-net/varve/server/internal/seen"
+)
+
+// Suggest implements WhatIfService.
+func (s *Service) Suggest(ctx context.Context, req *connect.Request[varvev1.SuggestRequest]) (*connect.Response[varvev1.SuggestResponse], error) {
+	period, err := s.Records.Period(req.Msg.Since, req.Msg.Until)
+	if err != nil {
+		return nil, err
+	}
+	var all seen.Cluster
+	covered, err := gather.Ask(ctx, s.AllNodes, gather.Question[*varvev1.SuggestNodeResponse]{
+		Period:   period,
+		ThisNode: req.Msg.ThisNode,
+		Local: func(ctx context.Context, record *flowrecord.Record) (*varvev1.SuggestNodeResponse, error) {
+			return s.connectionsIn(ctx, record, req.Msg.Namespace)
+		},
+		Remote: func(ctx context.Context, o fanout.Node) (*varvev1.SuggestNodeResponse, error) {
+			r, err := varvev1connect.NewWhatIfServiceClient(o.HTTP, o.URL).SuggestNode(ctx, connect.NewRequest(&varvev1.SuggestNodeRequest{Period: period, Namespace: req.Msg.Namespace}))
+			if err != nil {
+				return nil, err
+			}
+			return r.Msg, nil
+		},
+		Take: func(_ string, answer *varvev1.SuggestNodeResponse) { all.Add(answer) },
+	})
+	if err != nil {
+		return nil, err
+	}
+	out, err := all.Suggest(s.Log.View(), req.Msg.Namespace)
+	if err != nil {
+		return nil, connect.NewError(connect.CodeInternal, err)
+	}
+	out.Coverage = covered
+	return connect.NewResponse(out), nil
+}
+
+// SuggestNode implements WhatIfService.
+func (s *Service) SuggestNode(ctx context.Context, req *connect.Request[varvev1.SuggestNodeRequest]) (*connect.Response[varvev1.SuggestNodeResponse], error) {
+	record, err := s.Records.Own(req.Msg.Period)
+	if err != nil {
+		return nil, err
+	}
+	out, err := s.connectionsIn(ctx, record, req.Msg.Namespace)
+	if err != nil {
+		return nil, err
+	}
+	return connect.NewResponse(out), nil
+}
+
+// connectionsIn returns each kind of connection in a record once.
+func (s *Service) connectionsIn(ctx context.Context, record *flowrecord.Record, namespace string) (*varvev1.SuggestNodeResponse, error) {
+	q, err := s.nodeQuestion(ctx, record)
+	if err != nil {
+		return nil, err
+	}
+	out, err := seen.Connections(ctx, s.Auditor, q, s.Log.View(), namespace)
+	if err != nil {
+		return nil, replayError(ctx, err)
+	}
+	out.Coverage = record.Coverage
+	return out, nil
+}

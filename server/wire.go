@@ -1,0 +1,358 @@
+package server
+
+import (
+	"crypto/x509"
+	"net/http"
+	"os"
+	"time"
+
+	"github.com/varve-net/varve/audit"
+	"github.com/varve-net/varve/endpoint"
+	"github.com/varve-net/varve/internal/feature/serving/access"
+	"github.com/varve-net/varve/server/internal/agentapi"
+	"github.com/varve-net/varve/server/internal/auditapi"
+	"github.com/varve-net/varve/server/internal/bgpapi"
+	"github.com/varve-net/varve/server/internal/certificateapi"
+	"github.com/varve-net/varve/server/internal/changes"
+	"github.com/varve-net/varve/server/internal/clusterapi"
+	"github.com/varve-net/varve/server/internal/credential"
+	"github.com/varve-net/varve/server/internal/datapathapi"
+	"github.com/varve-net/varve/server/internal/dnsproxy"
+	"github.com/varve-net/varve/server/internal/endpointapi"
+	"github.com/varve-net/varve/server/internal/exportfile"
+	"github.com/varve-net/varve/server/internal/flowapi"
+	"github.com/varve-net/varve/server/internal/flownames"
+	"github.com/varve-net/varve/server/internal/flowrecord"
+	"github.com/varve-net/varve/server/internal/fqdnapi"
+	"github.com/varve-net/varve/server/internal/gather"
+	"github.com/varve-net/varve/server/internal/health"
+	"github.com/varve-net/varve/server/internal/linearize"
+	"github.com/varve-net/varve/server/internal/logapi"
+	"github.com/varve-net/varve/server/internal/lookups"
+	"github.com/varve-net/varve/server/internal/membership"
+	"github.com/varve-net/varve/server/internal/meshapi"
+	"github.com/varve-net/varve/server/internal/outages"
+	"github.com/varve-net/varve/server/internal/peerapi"
+	"github.com/varve-net/varve/server/internal/policyapi"
+	"github.com/varve-net/varve/server/internal/preflight"
+	"github.com/varve-net/varve/server/internal/requestlog"
+	"github.com/varve-net/varve/server/internal/ruleapi"
+	"github.com/varve-net/varve/server/internal/serviceapi"
+	"github.com/varve-net/varve/server/internal/snapshotapi"
+	"github.com/varve-net/varve/server/internal/states"
+	"github.com/varve-net/varve/server/internal/trafficapi"
+	"github.com/varve-net/varve/server/internal/whatifapi"
+	"github.com/varve-net/varve/server/internal/witnesses"
+	"github.com/varve-net/varve/server/internal/workers"
+	"github.com/varve-net/varve/traffic"
+)
+
+// shared has the parts that several services call.
+type shared struct {
+	access    access.Authenticator
+	members   *membership.Node
+	auditor   *audit.Auditor
+	local     *endpoint.Local
+	states    *states.Reader
+	writer    *changes.Writer
+	guard     *linearize.Guard
+	issuer    *credential.Issuer
+	preflight *preflight.Checker
+	witnesses *witnesses.Checker
+	files     *exportfile.Writer
+	records   *flowrecord.Records
+	allNodes  *gather.Nodes
+	namer     *flownames.Namer
+	outages   *outages.Finder
+	proxy     *dnsproxy.Client
+	requests  *requestlog.Reader
+	workers   *workers.Guard
+	checker   *health.Checker
+}
+
+func newShared(c Config) *shared {
+	p := &shared{
+		access:  localAccess(c),
+		members: (*membership.Node)(c.Members),
+		auditor: &audit.Auditor{Past: c.Past, DNSNameError: c.DNSNameError},
+		local:   endpoint.NewLocal(c.Node),
+	}
+	p.access.Worker, p.access.Voters = c.Worker, c.Voters
+	p.access.LookupCertificate = func(shown *x509.Certificate) (Actor, error) { return access.CertificateActor(c.Log.View(), shown) }
+	if c.NoServices {
+		p.auditor.KubeProxyNode = c.Node
+	}
+	p.states = &states.Reader{Node: c.Node, Archive: c.Archive, Log: c.Log, Past: c.Past, Projector: c.Projector}
+	p.writer = &changes.Writer{Cluster: c.Cluster, Node: c.Node, Log: c.Log, Past: c.Past, Projector: c.Projector}
+	p.guard = &linearize.Guard{Node: c.Node, Log: c.Log, Members: p.members}
+	p.issuer = &credential.Issuer{Log: c.Log, Authority: c.Authority, Members: p.members, Access: p.access, Writer: p.writer}
+	p.preflight = &preflight.Checker{Node: c.Node, Projector: c.Projector, Kernel: c.Kernel}
+	p.witnesses = &witnesses.Checker{Log: c.Log, Past: c.Past}
+	p.files = &exportfile.Writer{Node: c.Node, Version: c.Info.Version, Signer: c.Signer, Logger: c.Logger}
+	p.records = &flowrecord.Records{
+		Node:             c.Node,
+		Archive:          c.Archive,
+		OfClusterArchive: c.Archive && c.OtherNodes != nil,
+		Past:             c.Past,
+		Flows:            c.Flows,
+		ArchivedFlows:    c.ArchivedFlows,
+		ArchivedFrom:     c.ArchivedFrom,
+	}
+	p.allNodes = &gather.Nodes{Node: c.Node, Log: c.Log, Members: p.members, OtherNodes: c.OtherNodes, Records: p.records}
+	p.namer = &flownames.Namer{
+		Node:    c.Node,
+		Log:     c.Log,
+		Past:    c.Past,
+		Lookups: &lookups.Index{Past: c.Past, Node: c.Node},
+		States:  p.states,
+		Records: p.records,
+		Logger:  c.Logger,
+	}
+	p.outages = &outages.Finder{Flows: c.Flows, Auditor: p.auditor, States: p.states}
+	p.proxy = &dnsproxy.Client{
+		Node:   c.Node,
+		Socket: c.DNSSocket,
+		HTTP:   dnsproxy.HTTPClient(c.DNSSocket),
+		Names:  c.Names,
+		Logger: c.Logger,
+	}
+	p.requests = &requestlog.Reader{Node: c.Node, Log: c.Log, Past: c.Past, Flows: c.Flows, Proxy: p.proxy}
+	p.workers = &workers.Guard{NodeRanges: c.NodeRanges}
+	p.checker = &health.Checker{
+		Archive:   c.Archive,
+		Log:       c.Log,
+		Projector: c.Projector,
+		Kernel:    c.Kernel,
+		Endpoints: c.Endpoints,
+		Flows:     c.Flows,
+		Drift:     c.Drift,
+		Firewalls: c.Firewalls,
+		Overuses:  c.Overuses,
+		Further:   c.Checks,
+		Local:     p.local,
+	}
+	return p
+}
+
+// localAccess decides who may call on the unix socket.
+func localAccess(c Config) access.Authenticator {
+	return access.Authenticator{UID: uint32(os.Geteuid()), Group: c.Group, Readers: c.ReaderGroup, Restorers: c.RestoreGroup}
+}
+
+// services has the handlers of all calls.
+type services struct {
+	log         *logapi.Service
+	policy      *policyapi.Service
+	rule        *ruleapi.Service
+	endpoint    *endpointapi.Service
+	namespace   *endpointapi.Namespaces
+	identity    *endpointapi.Identities
+	snapshot    *snapshotapi.Service
+	service     *serviceapi.Service
+	certificate *certificateapi.Service
+	agent       *agentapi.Service
+	datapath    *datapathapi.Service
+	flow        *flowapi.Service
+	fqdn        *fqdnapi.Service
+	whatIf      *whatifapi.Service
+	audit       *auditapi.Service
+	bgp         *bgpapi.Service
+	traffic     *trafficapi.Service
+	mesh        *meshapi.Service
+	export      *meshapi.Exporter
+	cluster     *clusterapi.Service
+	node        *clusterapi.Nodes
+	peer        *peerapi.Service
+	join        *peerapi.Joiner
+}
+
+func newServices(c Config, p *shared, handlerFor func(*access.Peer) http.Handler) *services {
+	s := new(services)
+	s.log = &logapi.Service{
+		Cluster:       c.Cluster,
+		Node:          c.Node,
+		Version:       c.Info.Version,
+		Archive:       c.Archive,
+		FetchPatience: logapi.FetchPatience,
+		Log:           c.Log,
+		Past:          c.Past,
+		Signer:        c.Signer,
+		Members:       p.members,
+		States:        p.states,
+		Writer:        p.writer,
+		Preflight:     p.preflight,
+		Witnesses:     p.witnesses,
+		Files:         p.files,
+		Logger:        c.Logger,
+	}
+	s.policy = &policyapi.Service{
+		Cluster:    c.Cluster,
+		Node:       c.Node,
+		TunnelPort: c.TunnelPort,
+		StaysOpen:  c.StaysOpen,
+		NoProxies:  c.NoProxies,
+		Log:        c.Log,
+		OtherNodes: c.OtherNodes,
+		Auditor:    p.auditor,
+		States:     p.states,
+		Writer:     p.writer,
+		Preflight:  p.preflight,
+		Proxy:      p.proxy,
+	}
+	s.rule = &ruleapi.Service{
+		Node:     c.Node,
+		Archive:  c.Archive,
+		Past:     c.Past,
+		Kernel:   c.Kernel,
+		Flows:    c.Flows,
+		Members:  p.members,
+		Records:  p.records,
+		AllNodes: p.allNodes,
+	}
+	s.endpoint = &endpointapi.Service{
+		Node:      c.Node,
+		Log:       c.Log,
+		Projector: c.Projector,
+		Endpoints: c.Endpoints,
+		States:    p.states,
+		Guard:     p.guard,
+	}
+	s.namespace = &endpointapi.Namespaces{States: p.states, Writer: p.writer}
+	s.identity = &endpointapi.Identities{States: p.states}
+	s.snapshot = &snapshotapi.Service{
+		Cluster:   c.Cluster,
+		Log:       c.Log,
+		Past:      c.Past,
+		Workloads: c.Workloads,
+		States:    p.states,
+		Writer:    p.writer,
+		Guard:     p.guard,
+		Preflight: p.preflight,
+		Files:     p.files,
+		Logger:    c.Logger,
+	}
+	s.service = &serviceapi.Service{Log: c.Log, States: p.states, Writer: p.writer}
+	s.certificate = &certificateapi.Service{Authority: c.Authority, States: p.states, Writer: p.writer, Issuer: p.issuer}
+	s.agent = &agentapi.Service{
+		Node:       c.Node,
+		Info:       c.Info,
+		Log:        c.Log,
+		Projector:  c.Projector,
+		Kernel:     c.Kernel,
+		Names:      c.Names,
+		Flows:      c.Flows,
+		OtherNodes: c.OtherNodes,
+		Drift:      c.Drift,
+		StatusOnly: c.StatusOnly,
+		Reached:    c.Reach,
+		Page:       c.Page,
+		HandlerFor: handlerFor,
+		Access:     p.access,
+		Local:      p.local,
+		States:     p.states,
+		Checker:    p.checker,
+	}
+	s.datapath = &datapathapi.Service{Node: c.Node, Kernel: c.Kernel, Events: c.Monitor, States: p.states, Proxy: p.proxy}
+	s.flow = &flowapi.Service{
+		Cluster:    c.Cluster,
+		Node:       c.Node,
+		Version:    c.Info.Version,
+		Started:    time.Unix(0, c.Info.StartedUnixNS),
+		Archive:    c.Archive,
+		Log:        c.Log,
+		Flows:      c.Flows,
+		OtherNodes: c.OtherNodes,
+		Records:    p.records,
+		AllNodes:   p.allNodes,
+		Namer:      p.namer,
+		Proxy:      p.proxy,
+		Requests:   p.requests,
+	}
+	s.fqdn = &fqdnapi.Service{Node: c.Node, States: p.states, AllNodes: p.allNodes, Proxy: p.proxy, Requests: p.requests}
+	s.whatIf = &whatifapi.Service{
+		Cluster:  c.Cluster,
+		Node:     c.Node,
+		Archive:  c.Archive,
+		Log:      c.Log,
+		Kernel:   c.Kernel,
+		Flows:    c.Flows,
+		Auditor:  p.auditor,
+		States:   p.states,
+		Records:  p.records,
+		AllNodes: p.allNodes,
+		Namer:    p.namer,
+		Proxy:    p.proxy,
+	}
+	s.audit = &auditapi.Service{
+		Node:          c.Node,
+		TunnelPort:    c.TunnelPort,
+		Log:           c.Log,
+		Past:          c.Past,
+		InForce:       c.InForce,
+		ReplayCluster: s.whatIf.ReplayCluster,
+		Auditor:       p.auditor,
+		States:        p.states,
+		Witnesses:     p.witnesses,
+	}
+	s.bgp = &bgpapi.Service{Node: c.Node, Speaker: c.Speaker, States: p.states}
+	s.traffic = &trafficapi.Service{
+		Node:       c.Node,
+		Log:        c.Log,
+		Past:       c.Past,
+		Flows:      c.Flows,
+		Members:    p.members,
+		OtherNodes: c.OtherNodes,
+		Auditor:    p.auditor,
+		Changes:    &traffic.Changes{Log: c.Past.Log},
+		States:     p.states,
+		Records:    p.records,
+		Namer:      p.namer,
+		Outages:    p.outages,
+	}
+	s.mesh = &meshapi.Service{
+		Cluster:    c.Cluster,
+		Node:       c.Node,
+		TunnelPort: c.TunnelPort,
+		Log:        c.Log,
+		Authority:  c.Authority,
+		Members:    p.members,
+		Reach:      c.Reach,
+		Access:     p.access,
+		States:     p.states,
+		Writer:     p.writer,
+		Guard:      p.guard,
+		Issuer:     p.issuer,
+	}
+	s.export = &meshapi.Exporter{Log: c.Log, Past: c.Past, Members: p.members, Logger: c.Logger}
+	s.cluster = &clusterapi.Service{
+		Cluster:    c.Cluster,
+		Node:       c.Node,
+		Archive:    c.Archive,
+		Log:        c.Log,
+		Past:       c.Past,
+		Authority:  c.Authority,
+		Members:    p.members,
+		Health:     p.checker.Results,
+		MeshStatus: s.mesh.Status,
+		Access:     p.access,
+		States:     p.states,
+		Writer:     p.writer,
+		Guard:      p.guard,
+		Issuer:     p.issuer,
+	}
+	s.node = &clusterapi.Nodes{Cluster: s.cluster, Node: c.Node, Members: p.members, States: p.states}
+	s.peer = &peerapi.Service{
+		Node:          c.Node,
+		Log:           c.Log,
+		Past:          c.Past,
+		Projector:     c.Projector,
+		ArchivedFlows: c.ArchivedFlows,
+		Authority:     c.Authority,
+		Members:       p.members,
+		Workloads:     c.Workloads,
+		States:        p.states,
+		Workers:       p.workers,
+	}
+	s.join = &peerapi.Joiner{Cluster: c.Cluster, Node: c.Node, Log: c.Log, Past: c.Past, Members: p.members, Logger: c.Logger}
+	return s
+}
