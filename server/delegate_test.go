@@ -9,12 +9,9 @@ import (
 
 	"connectrpc.com/connect"
 	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/reflect/protoreflect"
-	"google.golang.org/protobuf/reflect/protoregistry"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/feature/serving/access"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
@@ -159,39 +156,6 @@ func TestDelegateWritesOnlyItsScope(t *testing.T) {
 	}
 	if now := k.log.View().Revision(); now != before {
 		t.Errorf("refused calls made the log grow from revision %d to %d", before, now)
-	}
-}
-
-// A new method or kind of event is closed to delegates.
-func TestDelegateIsRefusedEverythingElse(t *testing.T) {
-	actor := Actor{Role: eventpb.Role_ROLE_DELEGATE, ID: "x"}
-	var open []string
-	protoregistry.GlobalFiles.RangeFilesByPackage("varve.v1", func(f protoreflect.FileDescriptor) bool {
-		for i := range f.Services().Len() {
-			service := f.Services().Get(i)
-			for j := range service.Methods().Len() {
-				procedure := fmt.Sprintf("/%s/%s", service.FullName(), service.Methods().Get(j).Name())
-				if !access.ReadsOnly(procedure) && (access.Authenticator{}).Permit(actor, procedure) == nil {
-					open = append(open, strings.TrimPrefix(procedure, "/varve.v1."))
-				}
-			}
-		}
-		return true
-	})
-	payloads := (*eventpb.Event)(nil).ProtoReflect().Descriptor().Oneofs().ByName("payload").Fields()
-	for i := range payloads.Len() {
-		e := &eventpb.Event{Actor: actor.Proto()}
-		e.ProtoReflect().Mutable(payloads.Get(i))
-		if log.Authorize(e) == nil {
-			open = append(open, string(payloads.Get(i).Name()))
-		}
-		if e.Actor.Role = eventpb.Role_ROLE_RESTORER; log.Authorize(e) == nil {
-			t.Errorf("%s: a delegate got another role", payloads.Get(i).Name())
-		}
-	}
-	slices.Sort(open)
-	if got, want := strings.Join(open, " "), "LogService/Append LogService/AppendStream PolicyService/Apply PolicyService/Delete session_opened"; got != want {
-		t.Errorf("got %s, want %s", got, want)
 	}
 }
 

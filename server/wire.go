@@ -63,10 +63,8 @@ type shared struct {
 	records   *flowrecord.Records
 	allNodes  *gather.Nodes
 	namer     *flownames.Namer
-	outages   *outages.Finder
 	proxy     *dnsproxy.Client
 	requests  *requestlog.Reader
-	workers   *workers.Guard
 	checker   *health.Checker
 }
 
@@ -108,7 +106,6 @@ func newShared(c Config) *shared {
 		Records: p.records,
 		Logger:  c.Logger,
 	}
-	p.outages = &outages.Finder{Flows: c.Flows, Auditor: p.auditor, States: p.states}
 	p.proxy = &dnsproxy.Client{
 		Node:   c.Node,
 		Socket: c.DNSSocket,
@@ -117,7 +114,6 @@ func newShared(c Config) *shared {
 		Logger: c.Logger,
 	}
 	p.requests = &requestlog.Reader{Node: c.Node, Log: c.Log, Past: c.Past, Flows: c.Flows, Proxy: p.proxy}
-	p.workers = &workers.Guard{NodeRanges: c.NodeRanges}
 	p.checker = &health.Checker{
 		Archive:   c.Archive,
 		Log:       c.Log,
@@ -307,7 +303,7 @@ func newServices(c Config, p *shared, handlerFor func(*access.Peer) http.Handler
 		States:     p.states,
 		Records:    p.records,
 		Namer:      p.namer,
-		Outages:    p.outages,
+		Outages:    &outages.Finder{Flows: c.Flows, Auditor: p.auditor, States: p.states},
 	}
 	s.mesh = &meshapi.Service{
 		Cluster:    c.Cluster,
@@ -351,7 +347,7 @@ func newServices(c Config, p *shared, handlerFor func(*access.Peer) http.Handler
 		Members:       p.members,
 		Workloads:     c.Workloads,
 		States:        p.states,
-		Workers:       p.workers,
+		Workers:       &workers.Guard{NodeRanges: c.NodeRanges},
 	}
 	s.join = &peerapi.Joiner{Cluster: c.Cluster, Node: c.Node, Log: c.Log, Past: c.Past, Members: p.members, Logger: c.Logger}
 	return s

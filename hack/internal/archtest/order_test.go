@@ -19,6 +19,9 @@ func TestImportsRunOneWay(t *testing.T) {
 	for _, breach := range imports.CheckUsers() {
 		t.Error(breach)
 	}
+	for _, breach := range imports.CheckServices() {
+		t.Error(breach)
+	}
 	for i, l := range Order {
 		switch isSubfolder := strings.Contains(l.Folder, "/"); {
 		case isSubfolder != (l.Apart != ""):

@@ -54,7 +54,7 @@ func (wr *Writer) Event(ctx context.Context, e *eventpb.Event) (*eventpb.Event, 
 	return wr.EventOf(access.ActorFrom(ctx), e)
 }
 
-// EventOf is like event, for a given actor.
+// EventOf is like Event, for a given actor.
 func (wr *Writer) EventOf(actor access.Actor, e *eventpb.Event) (*eventpb.Event, error) {
 	if err := checkRequestID(e.RequestId); err != nil {
 		return nil, err
@@ -88,7 +88,7 @@ func (wr *Writer) Append(ctx context.Context, e *eventpb.Event) (log.Result, err
 	return results[0], nil
 }
 
-// AppendAs is like append, for a given actor and a group of events. Either all of them are applied, or none.
+// AppendAs is like Append, for a given actor and a group of events. Either all of them are applied, or none.
 func (wr *Writer) AppendAs(ctx context.Context, actor access.Actor, group ...*eventpb.Event) ([]log.Result, error) {
 	for _, e := range group {
 		if _, err := wr.EventOf(actor, e); err != nil {

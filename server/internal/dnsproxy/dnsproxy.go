@@ -30,7 +30,7 @@ type Client struct {
 	Node   string
 	Socket string       // "": there is no proxy
 	HTTP   *http.Client // nil: there is no proxy
-	Names  Names        // nil: there is no DNS proxy
+	Names  Names        // nil: there is no proxy
 	Logger *slog.Logger
 }
 

@@ -15,7 +15,7 @@ import (
 	"github.com/varve-net/varve/server/internal/requestlog"
 )
 
-// newProxyLogStream returns the stream for the logs of all proxies. The caller sets read and sendCoverage.
+// newProxyLogStream returns the stream for the logs of all proxies. The caller sets Read and SendCoverage.
 func newProxyLogStream[T requestlog.Entry](sinceNS int64, last uint32, follow bool, send func(T) error) *gather.Stream[T] {
 	return &gather.Stream[T]{
 		Merge:  fanin.Merge[T]{Span: requestlog.EntrySpan[T], Last: int(last), Follow: follow, Send: send},

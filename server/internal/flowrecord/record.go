@@ -72,7 +72,7 @@ type Record struct {
 	Node         string
 	FromNS, ToNS int64
 	source       audit.Recording
-	// coverage says when the record begins. After a Read it also has the gaps.
+	// Coverage says when the record begins. After a Read it also has the gaps.
 	Coverage *varvev1.NodeCoverage
 }
 

@@ -46,7 +46,7 @@ func (s *Service) listNames(ctx context.Context, req *connect.Request[varvev1.Li
 	return connect.NewResponse(resp.Msg), nil
 }
 
-// EndpointFilter is like states.State.only, but the endpoint must be on this node.
+// endpointFilter is like [states.State.EndpointFilter], but the endpoint must be on this node.
 func (s *Service) endpointFilter(c *states.State, name string) (*fsm.Endpoint, error) {
 	e, err := c.EndpointFilter(name)
 	if e != nil && e.Node != s.Node {

@@ -41,14 +41,14 @@ type Answer interface {
 type Question[T Answer] struct {
 	Period   *varvev1.FlowPeriod // from [flowrecord.Records.Period]
 	ThisNode bool                // ask no other node
-	// local answers from a record that this process reads. The answer must have the record's coverage, and is
+	// Local answers from a record that this process reads. The answer must have the record's coverage, and is
 	// nil after an error.
 	Local func(context.Context, *flowrecord.Record) (T, error)
-	// remote asks another node, whose handler does what local does, with [flowrecord.Records.Own].
+	// Remote asks another node, whose handler does what Local does, with [flowrecord.Records.Own].
 	Remote func(context.Context, fanout.Node) (T, error)
-	// take gets the answers, one at a time and in any order.
+	// Take gets the answers, one at a time and in any order.
 	Take func(node string, answer T)
-	// progress, if set, is told how many nodes have answered or failed. It never runs beside take.
+	// Progress, if set, is told how many nodes have answered or failed. It never runs beside Take.
 	Progress func(done, all int)
 }
 

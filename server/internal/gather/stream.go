@@ -37,7 +37,7 @@ type Stream[T any] struct {
 	// Merge has no Sources, State and Live, which Run sets.
 	fanin.Merge[T]
 	Period *varvev1.FlowPeriod
-	// read sends the entries of a node. other is nil for this node.
+	// Read sends the entries of a node. other is nil for this node.
 	Read         func(ctx context.Context, other *fanout.Node, part fanin.Part, send func(T) error) error
 	SendCoverage func(*varvev1.Coverage) error
 

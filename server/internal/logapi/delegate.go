@@ -45,7 +45,7 @@ func (s *Service) sessionFor(ctx context.Context, id uint64) (uint64, error) {
 	return id, nil
 }
 
-// preflightDelegate is like preflight, for the raw events of a delegate. All namespaces share the maps, so a delegate
+// preflightDelegate is [preflight.Checker.Policies] for the raw events of a delegate. All namespaces share the maps, so a delegate
 // may not skip this check, as an admin may.
 func (s *Service) preflightDelegate(ctx context.Context, events []*eventpb.Event) error {
 	if !access.IsDelegate(ctx) {

@@ -107,7 +107,7 @@ func (s *Service) awaitRevision(ctx context.Context, field string, value uint64,
 	return nil
 }
 
-// awaitWitnessed is awaitPosition for signed heads. It leaves invalid ones to Check.
+// awaitWitnessed is awaitPosition for signed heads. It leaves invalid ones to [witnesses.Checker.Check].
 func (s *Service) awaitWitnessed(ctx context.Context, lines []string) error {
 	var newest log.Revision
 	for _, line := range lines {

@@ -13,7 +13,7 @@ import (
 )
 
 // nodeMap shows one of a node's BPF maps in `varve bpf`, diffs, and questions about a row's cause. Its
-// description is in package projections; only the API's messages for rows are here, in dump_rows.go.
+// description is in package projections; only the API's messages for rows are here, in rows.go.
 type nodeMap[K, V comparable] struct {
 	*projections.Map[K, V]
 	kind varvev1.Map // MAP_UNSPECIFIED: requests use its name
@@ -45,7 +45,7 @@ var All = func() []Map {
 	return all
 }()
 
-// Names has the names of All.
+// Names has the names of the maps in All.
 var Names = func() (names []string) {
 	for _, m := range All {
 		names = append(names, m.Command())

@@ -12,6 +12,14 @@ import (
 	"github.com/varve-net/varve/server/internal/convert"
 )
 
+// Dump converts rows of a node's tables to messages.
+type Dump struct {
+	*projections.Legend
+	Only *fsm.Endpoint // only rows of this endpoint; nil: all
+	// Ifindex returns the interface of an endpoint; nil: unknown.
+	Ifindex func(endpointID uint32) int
+}
+
 // The methods below add a row of a map to a response, each as the API's message for that map.
 
 func (d Dump) endpoint(row *projections.Row[projections.EndpointKey, abi.EndpointValue], out *varvev1.DumpResponse) {
@@ -100,12 +108,4 @@ func (d Dump) plain(p *projections.PlainMap, row *projections.Row[string, string
 		r.Rules, r.Revisions = convert.Cause(desired.Cause)
 	}
 	out.Tables[i].Rows = append(out.Tables[i].Rows, r)
-}
-
-// Dump converts rows of a node's tables to messages.
-type Dump struct {
-	*projections.Legend
-	Only *fsm.Endpoint // only rows of this endpoint; nil: all
-	// ifindex returns the interface of an endpoint; nil: unknown.
-	Ifindex func(endpointID uint32) int
 }

@@ -25,7 +25,7 @@ type Node struct {
 	Admitter    *member.Admitter
 	Coordinator *member.Coordinator // nil: this node does not vote
 	Self        string              // id of this node's server
-	// Report describes this node for the leader, with the result of Server.Health.
+	// Report describes this node for the leader, with the result of server.Server.Health.
 	Report func(health map[string]error) member.Report
 	// Commit appends events that another node has accepted. It is AppendEncoded of raftlog.Log.
 	Commit func(ctx context.Context, each bool, events [][]byte) ([]log.Result, error)

@@ -22,6 +22,13 @@ type Finder struct {
 	States  *states.Reader
 }
 
+// Span is a time range that ends at the requested moment, with the names that addresses had in it.
+type Span struct {
+	FromNS, ToNS int64
+	View         fsm.View // state at toNS
+	Names        *traffic.Names
+}
+
 // Limits for the questions to the log about one line.
 const (
 	maxEarlier  = 16  // drops before its last outage
@@ -186,13 +193,6 @@ func BeganNS(w *audit.Why) int64 {
 		return w.FlipEvent.TimeNS
 	}
 	return w.Flip.TimeNS
-}
-
-// Span is a time range that ends at the requested moment, with the names that addresses had in it.
-type Span struct {
-	FromNS, ToNS int64
-	View         fsm.View // state at toNS
-	Names        *traffic.Names
 }
 
 // StillRefused returns a dropped flow of a line that the log refuses at the end of a span, with another pod, address or

@@ -58,7 +58,7 @@ func (c *Checker) Policies(view fsm.View, policies []*policy.Policy) error {
 	return nil
 }
 
-// State is like preflight, for a whole new state.
+// State is like Policies, for a whole new state.
 func (c *Checker) State(view fsm.View) error {
 	tables := c.Projector.Current()
 	if tables == nil {

@@ -59,7 +59,7 @@ func (s *Service) Save(ctx context.Context, req *connect.Request[varvev1.SaveSna
 	return out.Flush()
 }
 
-// stateToRestore is states.State, but refuses a time before the log: a restore of that state would delete every object.
+// stateToRestore is [states.Reader.At], but refuses a time before the log: a restore of that state would delete every object.
 func (s *Service) stateToRestore(ctx context.Context, at string) (*states.State, error) {
 	c, err := s.States.At(ctx, at)
 	if err == nil && !c.IsCurrent() && c.View.Revision() == 0 && c.AskedNS != 0 {

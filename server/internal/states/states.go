@@ -46,7 +46,7 @@ type State struct {
 	reader *Reader
 	View   fsm.View
 	At     *varvev1.Moment // the moment of the past; nil: now
-	// askedNS is the requested time. For the past it may be later than the revision's time.
+	// AskedNS is the requested time. For the past it may be later than the revision's time.
 	AskedNS int64
 }
 

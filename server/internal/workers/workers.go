@@ -19,7 +19,8 @@ type Guard struct {
 	NodeRanges func(ctx context.Context, node string) ([]netip.Prefix, error) // asks the orchestrator; may be nil
 }
 
-// Permit is checkWorkerEvent, but a worker may also ask for a range that its orchestrator has given to it.
+// Permit returns an error if the worker n may not append an event. It allows what checkWorkerEvent allows, and a range
+// that the orchestrator has given to the worker.
 func (g *Guard) Permit(ctx context.Context, view fsm.View, n *fsm.Node, event []byte) error {
 	refused := checkWorkerEvent(view, n, event)
 	if refused == nil || g.NodeRanges == nil {

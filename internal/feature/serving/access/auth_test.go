@@ -1,14 +1,19 @@
 package access
 
 import (
+	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
 
 	"connectrpc.com/connect"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/reflect/protoregistry"
 
+	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 )
 
@@ -129,5 +134,38 @@ func TestReadersOnlyRead(t *testing.T) {
 		if reached != want {
 			t.Errorf("%s: reached %t, want %t", path, reached, want)
 		}
+	}
+}
+
+// A new method or kind of event is closed to delegates.
+func TestDelegateIsRefusedEverythingElse(t *testing.T) {
+	actor := Actor{Role: eventpb.Role_ROLE_DELEGATE, ID: "x", scope: &eventpb.Scope{Namespaces: []string{"shop", "default"}, Streams: []string{"deploy/shop"}}}
+	var open []string
+	protoregistry.GlobalFiles.RangeFilesByPackage("varve.v1", func(f protoreflect.FileDescriptor) bool {
+		for i := range f.Services().Len() {
+			service := f.Services().Get(i)
+			for j := range service.Methods().Len() {
+				procedure := fmt.Sprintf("/%s/%s", service.FullName(), service.Methods().Get(j).Name())
+				if !ReadsOnly(procedure) && (Authenticator{}).Permit(actor, procedure) == nil {
+					open = append(open, strings.TrimPrefix(procedure, "/varve.v1."))
+				}
+			}
+		}
+		return true
+	})
+	payloads := (*eventpb.Event)(nil).ProtoReflect().Descriptor().Oneofs().ByName("payload").Fields()
+	for i := range payloads.Len() {
+		e := &eventpb.Event{Actor: actor.Proto()}
+		e.ProtoReflect().Mutable(payloads.Get(i))
+		if log.Authorize(e) == nil {
+			open = append(open, string(payloads.Get(i).Name()))
+		}
+		if e.Actor.Role = eventpb.Role_ROLE_RESTORER; log.Authorize(e) == nil {
+			t.Errorf("%s: a delegate got another role", payloads.Get(i).Name())
+		}
+	}
+	slices.Sort(open)
+	if got, want := strings.Join(open, " "), "LogService/Append LogService/AppendStream PolicyService/Apply PolicyService/Delete session_opened"; got != want {
+		t.Errorf("got %s, want %s", got, want)
 	}
 }
