@@ -16,6 +16,7 @@ import (
 
 	"github.com/varve-net/varve/api"
 	"github.com/varve-net/varve/internal/feature/serving/access"
+	"github.com/varve-net/varve/internal/timing"
 )
 
 // ShutdownGrace is how long unary calls may still run when the server stops.
@@ -102,8 +103,12 @@ func (c *runningCalls) in(ctx context.Context) context.Context {
 
 // wait returns when no call runs, or after limit.
 func (c *runningCalls) wait(limit time.Duration) {
-	for end := time.Now().Add(limit); c.n.Load() > 0 && time.Now().Before(end); {
-		time.Sleep(time.Millisecond)
+	ctx, cancel := context.WithTimeout(context.Background(), limit)
+	defer cancel()
+	for c.n.Load() > 0 {
+		if !timing.Sleep(ctx, time.Millisecond) {
+			return
+		}
 	}
 }
 

@@ -16,9 +16,9 @@ import (
 	"github.com/varve-net/varve/server/internal/apierr"
 )
 
-// attempt is a call whose events depend on the state, such as one that applies a manifest. A retry gets the state that
+// Attempt is a call whose events depend on the state, such as one that applies a manifest. A retry gets the state that
 // the first attempt has changed. So it computes the same events and the same answer, whatever has happened since.
-type attempt struct {
+type Attempt struct {
 	id   string   // of the request; may be empty
 	View fsm.View // to compute the events from
 	Now  fsm.View
@@ -28,12 +28,12 @@ type attempt struct {
 
 // Begin begins a call with a request id. If the state before the first attempt is no longer kept, a retry gets the
 // current one.
-func (wr *Writer) Begin(ctx context.Context, id string) (attempt, error) {
+func (wr *Writer) Begin(ctx context.Context, id string) (Attempt, error) {
 	if err := checkRequestID(id); err != nil {
-		return attempt{}, err
+		return Attempt{}, err
 	}
 	now := wr.Log.View()
-	a := attempt{id: id, View: now, Now: now, first: now.RequestRevision(id)}
+	a := Attempt{id: id, View: now, Now: now, first: now.RequestRevision(id)}
 	if a.first == 0 {
 		return a, nil
 	}
@@ -61,7 +61,7 @@ func (wr *Writer) viewOrNewest(ctx context.Context, revision log.Revision) (fsm.
 
 // Number gives the events their request ids. For a retry, it returns an error if the first attempt had more or fewer
 // events. The log compares their content.
-func (a attempt) Number(events []*eventpb.Event) error {
+func (a Attempt) Number(events []*eventpb.Event) error {
 	for i, e := range events {
 		e.RequestId = subRequestID(a.id, i)
 	}
@@ -80,7 +80,7 @@ func (a attempt) Number(events []*eventpb.Event) error {
 }
 
 // Has reports whether an earlier attempt has appended the i-th event.
-func (a attempt) Has(i int) bool {
+func (a Attempt) Has(i int) bool {
 	return a.first != 0 && a.Now.RequestRevision(subRequestID(a.id, i)) >= a.first
 }
 

@@ -2,6 +2,7 @@ package convert
 
 import (
 	"cmp"
+	"net/http"
 	"net/netip"
 	"strings"
 
@@ -134,7 +135,7 @@ func RequestAsked(r *varvev1.RequestQuestion, protocol uint8) (request *policy.H
 	if hosts := headers["host"]; request.Host == "" && len(hosts) > 0 {
 		request.Host = hosts[0]
 	}
-	if r.Path != "" || r.Method != "CONNECT" {
+	if r.Path != "" || r.Method != http.MethodConnect {
 		request.SetTarget(cmp.Or(r.Path, "/"))
 	}
 	return request, "", nil

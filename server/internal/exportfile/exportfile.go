@@ -69,6 +69,7 @@ type Chunks struct {
 	Send func([]byte) error
 }
 
+// Write implements io.Writer.
 func (c *Chunks) Write(b []byte) (int, error) {
 	c.buf = append(c.buf, b...)
 	if len(c.buf) >= chunkBytes {
@@ -77,6 +78,7 @@ func (c *Chunks) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
+// Flush sends the rest.
 func (c *Chunks) Flush() error {
 	if len(c.buf) == 0 {
 		return nil

@@ -26,6 +26,7 @@ func (d Dump) fqdn(row *projections.Row[projections.OpenedKey, projections.Opene
 	out.Names = append(out.Names, r)
 }
 
+// FQDNRow converts a row of the map `fqdn`. expires has a time for each class.
 func (d Dump) FQDNRow(endpoint uint32, addr netip.Addr, classes []uint64, expires []time.Time) *varvev1.FQDNRow {
 	r := &varvev1.FQDNRow{Endpoint: d.Endpoint(endpoint), Id: endpoint, Address: addr.String()}
 	for i, class := range classes {
