@@ -148,6 +148,7 @@ func reasonWord(o audit.Outcome, r verdict.Result) string {
 	return cmp.Or(string(r), o.String())
 }
 
+// Flip converts a change of the outcome, with the event that has caused it and its trigger. It returns nil if f is nil.
 func Flip(f *audit.Flip, e, trigger *audit.Event) *varvev1.AuditFlip {
 	if f == nil {
 		return nil

@@ -33,7 +33,7 @@ func TestFollowersBeginAnew(t *testing.T) {
 		if d := took("east", 1); d > 0 {
 			t.Errorf("another cluster had to wait for %s", d)
 		}
-		time.Sleep(2 * streamBurst * streamRefillInterval) //nolint:forbidigo // the bubble's clock
+		time.Sleep(2 * streamBurst * streamRefillInterval) // the bubble's clock
 		if d := took("west", streamBurst); d > 0 {
 			t.Errorf("it had to wait for %s after it had been quiet", d)
 		}
