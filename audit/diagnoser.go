@@ -139,7 +139,7 @@ func (d *diagnoser) nothingToUndo() *Diagnosis {
 	}
 	q := d.q
 	q.To = d.searched
-	if a, err := d.ask(d.now)(q); d.searched != "" && len(d.names) == 0 && (err != nil || refuses(a)) {
+	if a, err := d.ask(d.now)(q); d.searched != "" && len(d.names) == 0 && (err != nil || a.Refused()) {
 		return &Diagnosis{Finding: FindingNoUndoing, Text: fmt.Sprintf("The client's next query does not help. Its DNS server has answered for %s, with a search domain, "+
 			"as the plugin autopath of CoreDNS does. Allow that name too.", strings.TrimSuffix(d.searched, "."))}
 	}

@@ -45,7 +45,7 @@ func (l lookedUp) works(q Question, ask asker) (bool, error) {
 		return err == nil, ignoreAbsent(err)
 	}
 	if !byAddress && (a.Name == nil || a.Name.Query != verdict.QueryAllowed || len(l) == 0) {
-		return !refuses(a), nil
+		return !a.Refused(), nil
 	}
 	for _, name := range names {
 		if byAddress {
@@ -63,15 +63,12 @@ func (l lookedUp) works(q Question, ask asker) (bool, error) {
 				q.ExtraLearned = append(q.ExtraLearned, verdict.LearnedAddress{Name: name, Addr: addr, ExpiresNS: fsm.UntilClosed})
 			}
 		})
-		if err != nil || !refuses(again) {
+		if err != nil || !again.Refused() {
 			return err == nil, ignoreAbsent(err)
 		}
 	}
 	return false, nil
 }
-
-// refuses reports whether a client that looks up the name and then connects would fail.
-func refuses(a *verdict.Answer) bool { return !a.Allowed() && a.Result != verdict.ResultNotLookedUp }
 
 func ignoreAbsent(err error) error {
 	if errors.Is(err, ErrAbsent) {
@@ -164,7 +161,7 @@ func (a *Auditor) findNames(ctx context.Context, q Question, after log.Revision,
 // lastKnown returns the addresses that the client last got for a name, if none is valid now and policy denies one of them.
 // Otherwise the answer would turn to "allowed" at the end of each TTL.
 func (a *Auditor) lastKnown(ctx context.Context, q Question, view fsm.View, answer *verdict.Answer, flip *Flip) (out []verdict.LearnedAddress, err error) {
-	if q.supposed != nil || answer.Name == nil || answer.Service != nil || answer.Name.Judged.IsValid() || refuses(answer) {
+	if q.supposed != nil || answer.Name == nil || answer.Service != nil || answer.Name.Judged.IsValid() || answer.Refused() {
 		return nil, nil
 	}
 	after := view.Revision() - min(view.Revision(), a.firstSpan())

@@ -23,10 +23,10 @@ import (
 	"github.com/varve-net/varve/past"
 	"github.com/varve-net/varve/past/inforce"
 	"github.com/varve-net/varve/projections"
-	"github.com/varve-net/varve/server/internal/agentapi"
 	"github.com/varve-net/varve/server/internal/fanout"
 	"github.com/varve-net/varve/server/internal/health"
 	"github.com/varve-net/varve/server/internal/membership"
+	"github.com/varve-net/varve/server/internal/services/agentapi"
 	"github.com/varve-net/varve/verdict"
 )
 

@@ -50,7 +50,7 @@ func TestHubbleKeepsANameAfterItsTTL(t *testing.T) {
 	k := newKit(t)
 	k.flows.Observe(k.expiredLookup(t, testNode), 0)
 	mux := http.NewServeMux()
-	k.server.services.flow.Hubble().Handle(mux)
+	k.server.wired().services.flow.Hubble().Handle(mux)
 	server := httptest.NewServer(mux)
 	defer server.Close()
 	var got []string
@@ -70,7 +70,7 @@ func TestArchivedFlowKeepsANameAfterItsTTL(t *testing.T) {
 	k := newKit(t)
 	k.elsewhere(t, testevent.Node("n2"))
 	f := k.expiredLookup(t, "n2")
-	onMap, err := k.server.shared.namer.Filter(t.Context(), &varvev1.MapFilter{}, "n2", f.FirstNS, f.LastNS)
+	onMap, err := k.server.wired().shared.namer.Filter(t.Context(), &varvev1.MapFilter{}, "n2", f.FirstNS, f.LastNS)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -66,7 +66,7 @@ func (k workerKit) commit(each bool, events ...*eventpb.Event) ([]*varvev1.Appen
 		}
 		req.Events = append(req.Events, b)
 	}
-	leader := *k.server.services.peer
+	leader := *k.server.wired().services.peer
 	leader.Members = &membership.Node{Commit: k.log.AppendEncoded, ProveLead: k.log.Linearize}
 	ctx := access.WithPeer(k.t.Context(), &access.Peer{Actor: Actor{Role: eventpb.Role_ROLE_NODE, ID: "sw"}})
 	resp, err := leader.Commit(ctx, connect.NewRequest(req))

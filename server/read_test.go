@@ -105,7 +105,7 @@ func TestRecordsThatAreBeingFetchedAreNotLost(t *testing.T) {
 	}{{100, connect.CodeDataLoss}, {0, connect.CodeOutOfRange}} {
 		l := new(gappedLog)
 		k := newKit(t, func(c *Config) { l.Log, c.Log, c.Past.Log = c.Log, l, l })
-		k.server.services.log.FetchPatience = 0
+		k.server.wired().services.log.FetchPatience = 0
 		rare := withRareNotes(t, k)
 		h, err := history.Open(t.TempDir(), k.server.Logger)
 		if err != nil {

@@ -141,11 +141,11 @@ func TestRestoreScopes(t *testing.T) {
 
 	// An admin may revert a revert, but only a restorer may revert a restore.
 	admin := access.WithPeer(t.Context(), &access.Peer{Actor: Actor{Role: eventpb.Role_ROLE_ADMIN, Name: "anna"}})
-	_, err := k.server.services.snapshot.Revert(admin, connect.NewRequest(&varvev1.RevertRequest{Revision: head + 1}))
+	_, err := k.server.wired().services.snapshot.Revert(admin, connect.NewRequest(&varvev1.RevertRequest{Revision: head + 1}))
 	codeIs(t, err, connect.CodePermissionDenied)
-	_, err = k.server.services.snapshot.RestoreAt(admin, connect.NewRequest(&varvev1.RestoreAtRequest{At: at}))
+	_, err = k.server.wired().services.snapshot.RestoreAt(admin, connect.NewRequest(&varvev1.RestoreAtRequest{At: at}))
 	codeIs(t, err, connect.CodePermissionDenied)
-	restoredIs(t, restoredText(k.server.services.snapshot.Revert(admin, connect.NewRequest(&varvev1.RevertRequest{Revision: head + 3}))), "...set service/new/web")
+	restoredIs(t, restoredText(k.server.wired().services.snapshot.Revert(admin, connect.NewRequest(&varvev1.RevertRequest{Revision: head + 3}))), "...set service/new/web")
 }
 
 func TestRestoreFromAnotherLog(t *testing.T) {

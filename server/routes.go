@@ -14,8 +14,8 @@ import (
 	"github.com/varve-net/varve/integrations/hubble"
 	"github.com/varve-net/varve/integrations/hubble/observer/observerconnect"
 	"github.com/varve-net/varve/integrations/hubble/peer/peerconnect"
-	"github.com/varve-net/varve/server/internal/logapi"
 	"github.com/varve-net/varve/server/internal/middleware"
+	"github.com/varve-net/varve/server/internal/services/logapi"
 )
 
 // serviceNames are the names of all services of this server.
@@ -31,7 +31,7 @@ var serviceNames = []string{
 }
 
 // routes returns the handler of all calls of authenticated clients. Their streams end with the context.
-func (s *Server) routes(streams context.Context) http.Handler {
+func (w *wiring) routes(streams context.Context, c Config) http.Handler {
 	opts := connect.WithHandlerOptions(
 		connect.WithReadMaxBytes(4*middleware.MaxRequestBytes), // after decompression; LimitMessages has the other limits
 		connect.WithConditionalHandlerOptions(func(spec connect.Spec) []connect.HandlerOption {
@@ -41,39 +41,39 @@ func (s *Server) routes(streams context.Context) http.Handler {
 			return []connect.HandlerOption{connect.WithReadMaxBytes(middleware.MaxRequestBytes)}
 		}),
 		connect.WithCodec(api.Codec()), connect.WithCodec(middleware.JSONCodec{}),
-		connect.WithInterceptors(middleware.Stopping{Streams: streams}, s.shared.guard.Interceptor()),
+		connect.WithInterceptors(middleware.Stopping{Streams: streams}, w.shared.guard.Interceptor()),
 	)
 	mux := http.NewServeMux()
-	mux.Handle(varvev1connect.NewLogServiceHandler(s.services.log, opts))
-	mux.Handle(varvev1connect.NewPolicyServiceHandler(s.services.policy, opts))
-	mux.Handle(varvev1connect.NewRuleServiceHandler(s.services.rule, opts))
-	mux.Handle(varvev1connect.NewEndpointServiceHandler(s.services.endpoint, opts))
-	mux.Handle(varvev1connect.NewNamespaceServiceHandler(s.services.namespace, opts))
-	mux.Handle(varvev1connect.NewIdentityServiceHandler(s.services.identity, opts))
-	mux.Handle(varvev1connect.NewSnapshotServiceHandler(s.services.snapshot, opts))
-	mux.Handle(varvev1connect.NewNodeServiceHandler(s.services.node, opts))
-	mux.Handle(varvev1connect.NewServiceServiceHandler(s.services.service, opts))
-	mux.Handle(varvev1connect.NewCertificateServiceHandler(s.services.certificate, opts))
-	mux.Handle(varvev1connect.NewAgentServiceHandler(s.services.agent, opts))
-	mux.Handle(varvev1connect.NewDatapathServiceHandler(s.services.datapath, opts))
-	mux.Handle(varvev1connect.NewFlowServiceHandler(s.services.flow, opts))
-	mux.Handle(varvev1connect.NewAuditServiceHandler(s.services.audit, opts))
-	mux.Handle(varvev1connect.NewWhatIfServiceHandler(s.services.whatIf, opts))
-	mux.Handle(varvev1connect.NewBGPServiceHandler(s.services.bgp, opts))
-	mux.Handle(varvev1connect.NewTrafficServiceHandler(s.services.traffic, opts))
+	mux.Handle(varvev1connect.NewLogServiceHandler(w.services.log, opts))
+	mux.Handle(varvev1connect.NewPolicyServiceHandler(w.services.policy, opts))
+	mux.Handle(varvev1connect.NewRuleServiceHandler(w.services.rule, opts))
+	mux.Handle(varvev1connect.NewEndpointServiceHandler(w.services.endpoint, opts))
+	mux.Handle(varvev1connect.NewNamespaceServiceHandler(w.services.namespace, opts))
+	mux.Handle(varvev1connect.NewIdentityServiceHandler(w.services.identity, opts))
+	mux.Handle(varvev1connect.NewSnapshotServiceHandler(w.services.snapshot, opts))
+	mux.Handle(varvev1connect.NewNodeServiceHandler(w.services.node, opts))
+	mux.Handle(varvev1connect.NewServiceServiceHandler(w.services.service, opts))
+	mux.Handle(varvev1connect.NewCertificateServiceHandler(w.services.certificate, opts))
+	mux.Handle(varvev1connect.NewAgentServiceHandler(w.services.agent, opts))
+	mux.Handle(varvev1connect.NewDatapathServiceHandler(w.services.datapath, opts))
+	mux.Handle(varvev1connect.NewFlowServiceHandler(w.services.flow, opts))
+	mux.Handle(varvev1connect.NewAuditServiceHandler(w.services.audit, opts))
+	mux.Handle(varvev1connect.NewWhatIfServiceHandler(w.services.whatIf, opts))
+	mux.Handle(varvev1connect.NewBGPServiceHandler(w.services.bgp, opts))
+	mux.Handle(varvev1connect.NewTrafficServiceHandler(w.services.traffic, opts))
 
-	if s.Members != nil || s.Archive {
-		mux.Handle(varvev1connect.NewClusterServiceHandler(s.services.cluster, opts))
-		mux.Handle(varvev1connect.NewClusterMeshServiceHandler(s.services.mesh, opts))
+	if c.Members != nil || c.Archive {
+		mux.Handle(varvev1connect.NewClusterServiceHandler(w.services.cluster, opts))
+		mux.Handle(varvev1connect.NewClusterMeshServiceHandler(w.services.mesh, opts))
 	}
-	if s.Members != nil {
-		mux.Handle(varvev1connect.NewPeerServiceHandler(s.services.peer, opts))
+	if c.Members != nil {
+		mux.Handle(varvev1connect.NewPeerServiceHandler(w.services.peer, opts))
 	}
 
-	s.services.fqdn.Handle(mux, opts)
+	w.services.fqdn.Handle(mux, opts)
 	middleware.HandleProfiles(mux)
-	if s.Flows != nil {
-		s.services.flow.Hubble().Handle(mux, opts)
+	if c.Flows != nil {
+		w.services.flow.Hubble().Handle(mux, opts)
 	}
 
 	// For grpcurl and gRPC health probes. These calls also need authentication.
@@ -83,7 +83,7 @@ func (s *Server) routes(streams context.Context) http.Handler {
 	mux.Handle(grpchealth.NewHandler(grpchealth.NewStaticChecker(append(slices.Clone(serviceNames), hubble.HealthName)...)))
 
 	var routes http.Handler = mux
-	if s.Archive {
+	if c.Archive {
 		routes = middleware.RefuseInArchive(mux)
 	}
 	return middleware.PlainContentType(middleware.LimitMessages(middleware.JSONLines(logapi.FlushOnRequest(routes))))

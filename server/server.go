@@ -5,6 +5,7 @@ import (
 	"crypto/x509"
 	"net"
 	"net/http"
+	"sync"
 	"time"
 
 	"connectrpc.com/connect"
@@ -16,15 +17,20 @@ import (
 	"github.com/varve-net/varve/internal/feature/serving/access"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/server/internal/convert"
-	"github.com/varve-net/varve/server/internal/logapi"
 	"github.com/varve-net/varve/server/internal/middleware"
 	"github.com/varve-net/varve/server/internal/natsapi"
+	"github.com/varve-net/varve/server/internal/services/logapi"
 )
 
 // Server answers the API.
 type Server struct {
-	// Config is what New got. New has passed its values to the services, so a later change does not reach them.
+	// Config may change until the first call of a method.
 	Config
+	wired func() *wiring
+}
+
+// wiring has all that a Server makes from its Config.
+type wiring struct {
 	shared     *shared
 	services   *services
 	http       *http.Server
@@ -34,11 +40,15 @@ type Server struct {
 
 // New makes a server that is ready to Serve.
 func New(cfg Config) *Server {
-	streams, endStreams := context.WithCancel(context.Background())
-	s := &Server{Config: cfg, shared: newShared(cfg), endStreams: endStreams}
-	s.services = newServices(cfg, s.shared, s.handlerFor)
-	s.handler = s.routes(streams)
-	s.http = serving.NewHTTP(s.handler, s.shared.access, cfg.Logger)
+	s := &Server{Config: cfg}
+	s.wired = sync.OnceValue(func() *wiring {
+		streams, endStreams := context.WithCancel(context.Background())
+		w := &wiring{shared: newShared(s.Config), endStreams: endStreams}
+		w.services = newServices(s.Config, w.shared, s.handlerFor)
+		w.handler = w.routes(streams, s.Config)
+		w.http = serving.NewHTTP(w.handler, w.shared.access, s.Logger)
+		return w
+	})
 	return s
 }
 
@@ -46,8 +56,8 @@ func New(cfg Config) *Server {
 // TLS connections that have negotiated the protocol port.Join.
 func (s *Server) ServeJoins(ctx context.Context, l net.Listener) error {
 	mux := http.NewServeMux()
-	mux.Handle(varvev1connect.NewJoinServiceHandler(s.services.join, connect.WithReadMaxBytes(middleware.MaxJoinBytes)))
-	mux.Handle(varvev1connect.NewMeetServiceHandler(s.services.mesh, connect.WithReadMaxBytes(middleware.MaxJoinBytes)))
+	mux.Handle(varvev1connect.NewJoinServiceHandler(s.wired().services.join, connect.WithReadMaxBytes(middleware.MaxJoinBytes)))
+	mux.Handle(varvev1connect.NewMeetServiceHandler(s.wired().services.mesh, connect.WithReadMaxBytes(middleware.MaxJoinBytes)))
 	h := &http.Server{Handler: serving.LogPanics(mux, s.Logger), ReadHeaderTimeout: 10 * time.Second}
 	return serving.ServeHTTP(ctx, h, middleware.HideTLS(l))
 }
@@ -57,25 +67,27 @@ func (s *Server) ServeJoins(ctx context.Context, l net.Listener) error {
 func (s *Server) ServeNATS(ctx context.Context, l net.Listener) error {
 	return natsapi.Serve(ctx, l, serving.ErrStopping, func(c net.Conn) natsapi.Client {
 		p := &access.Peer{Certificate: access.CertificateOf(c), ReadOnly: true}
-		return natsapi.HTTPClient(p, s.shared.access, s.handlerFor(p))
+		return natsapi.HTTPClient(p, s.wired().shared.access, s.handlerFor(p))
 	})
 }
 
 // Serve answers calls until ctx ends.
-func (s *Server) Serve(ctx context.Context) error { return serving.ServeHTTP(ctx, s.http, s.Listener) }
+func (s *Server) Serve(ctx context.Context) error {
+	return serving.ServeHTTP(ctx, s.wired().http, s.Listener)
+}
 
 // Finish accepts no new calls, ends all streams, and waits a moment for the other running calls.
 func (s *Server) Finish() {
-	s.endStreams()
+	s.wired().endStreams()
 	grace, cancel := context.WithTimeout(context.Background(), serving.ShutdownGrace)
 	defer cancel()
-	_ = s.http.Shutdown(grace) // the remaining calls end with the context of Serve
+	_ = s.wired().http.Shutdown(grace) // the remaining calls end with the context of Serve
 }
 
 // handlerFor returns a handler that serves requests with the rights of p. If p has a certificate, the handler looks it up in
 // the log at each request.
 func (s *Server) handlerFor(p *access.Peer) http.Handler {
-	h := serving.LogPanics(s.shared.access.Authenticate(s.handler), s.Logger)
+	h := serving.LogPanics(s.wired().shared.access.Authenticate(s.wired().handler), s.Logger)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		h.ServeHTTP(w, r.WithContext(access.WithPeer(r.Context(), p)))
 	})
@@ -84,7 +96,7 @@ func (s *Server) handlerFor(p *access.Peer) http.Handler {
 // ServeRemote answers calls over TCP until ctx ends. The connections of l must be *tls.Conn, on which the
 // client has shown a valid certificate of the cluster.
 func (s *Server) ServeRemote(ctx context.Context, l net.Listener) error {
-	h := serving.NewHTTP(s.handler, s.shared.access, s.Logger)
+	h := serving.NewHTTP(s.wired().handler, s.wired().shared.access, s.Logger)
 	h.Protocols.SetHTTP2(true)
 	return serving.ServeHTTP(ctx, h, l)
 }
@@ -92,22 +104,22 @@ func (s *Server) ServeRemote(ctx context.Context, l net.Listener) error {
 // ServeClusters answers nodes of other clusters, until ctx ends. l must accept the TLS connections that have
 // negotiated the protocol port.Mesh.
 func (s *Server) ServeClusters(ctx context.Context, l net.Listener) error {
-	return s.services.export.Serve(ctx, l)
+	return s.wired().services.export.Serve(ctx, l)
 }
 
 // CheckCluster returns nil if the certificates belong to a node of a connected cluster.
 func (s *Server) CheckCluster(shown []*x509.Certificate) error {
-	return s.services.export.CheckCluster(shown)
+	return s.wired().services.export.CheckCluster(shown)
 }
 
 // RunChecks runs all checks, and stores the results for Health.
-func (s *Server) RunChecks(ctx context.Context) { s.shared.checker.Update(ctx) }
+func (s *Server) RunChecks(ctx context.Context) { s.wired().shared.checker.Update(ctx) }
 
 // WatchHealth calls RunChecks at regular intervals, until ctx ends.
-func (s *Server) WatchHealth(ctx context.Context) { s.shared.checker.Watch(ctx) }
+func (s *Server) WatchHealth(ctx context.Context) { s.wired().shared.checker.Watch(ctx) }
 
 // Health returns the last result of each check by name: nil or an error. It returns at once.
-func (s *Server) Health() map[string]error { return s.shared.checker.Results() }
+func (s *Server) Health() map[string]error { return s.wired().shared.checker.Results() }
 
 // AwaitBackup waits until an operator confirms that the state directory is a restored backup, and returns that operator.
 // Until then, every other call gets the error in why. revision is the log's last revision; known is the newest revision

@@ -138,7 +138,7 @@ func TestReplayDoubtsWhatItPassesOver(t *testing.T) {
 func TestSinceAfterTheEnd(t *testing.T) {
 	t.Parallel()
 	since := time.Now().Add(time.Hour).Format(time.RFC3339)
-	s := newKit(t).server.shared.records
+	s := newKit(t).server.wired().shared.records
 	if _, err := s.Period(since, ""); err == nil || !strings.Contains(err.Error(), "since: is in the future") {
 		t.Errorf("an agent: %v", err)
 	}

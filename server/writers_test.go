@@ -86,7 +86,7 @@ func newLaggingKit(t *testing.T) laggingKit {
 		c.Members = &Membership{Self: "self", Peers: peers, Await: func(ctx context.Context, _ log.Revision) (err error) {
 			select {
 			case events := <-k.missing:
-				_, err = k.server.shared.writer.AppendAs(ctx, Actor{Role: eventpb.Role_ROLE_ADMIN, Name: "test"}, events...)
+				_, err = k.server.wired().shared.writer.AppendAs(ctx, Actor{Role: eventpb.Role_ROLE_ADMIN, Name: "test"}, events...)
 			default:
 			}
 			return err
@@ -139,9 +139,9 @@ func TestAnUnknownTokenIsNotRefusedWithoutALeader(t *testing.T) {
 		k := newKit(t, func(c *Config) {
 			c.Members = &Membership{Admitter: new(member.Admitter), Current: func() error { return behind }}
 		})
-		_, err := k.server.services.join.Join(t.Context(), connect.NewRequest(&varvev1.JoinRequest{Token: "new"}))
+		_, err := k.server.wired().services.join.Join(t.Context(), connect.NewRequest(&varvev1.JoinRequest{Token: "new"}))
 		codeIs(t, err, want)
-		_, err = k.server.services.mesh.Meet(t.Context(), connect.NewRequest(&varvev1.MeetRequest{Token: "new"}))
+		_, err = k.server.wired().services.mesh.Meet(t.Context(), connect.NewRequest(&varvev1.MeetRequest{Token: "new"}))
 		codeIs(t, err, want)
 	}
 }

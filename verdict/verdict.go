@@ -131,6 +131,10 @@ type Answer struct {
 // Allowed reports whether the connection is allowed.
 func (a *Answer) Allowed() bool { return a.Egress.Allowed && a.Ingress.Allowed && !a.Result.refuses() }
 
+// Refused reports whether a client that tries now would fail. Unlike [Answer.Allowed], it assumes that the client first looks
+// up the name.
+func (a *Answer) Refused() bool { return !a.Allowed() && a.Result != ResultNotLookedUp }
+
 // Audited reports whether the connection is allowed only because of audit mode.
 func (a *Answer) Audited() bool { return a.Allowed() && (a.Egress.Audited || a.Ingress.Audited) }
 

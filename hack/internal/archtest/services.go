@@ -2,12 +2,9 @@ package archtest
 
 import (
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 )
-
-var service = regexp.MustCompile(`^server/internal/\w+api$`)
 
 // CheckServices returns the imports that tie the API's services together, sorted. Only package server may import a
 // service, and no package below server/internal may import server.
@@ -15,7 +12,7 @@ func (im Imports) CheckServices() (breaches []string) {
 	for pkg, imports := range im {
 		for _, i := range imports {
 			switch to := strings.TrimPrefix(i.Path, Module+"/"); {
-			case service.MatchString(to) && pkg != "server":
+			case within(to, "server/internal/services") && pkg != "server":
 				breaches = append(breaches, fmt.Sprintf("%s: imports the service %s; move what both need to a package of its own", pkg, to))
 			case to == "server" && within(pkg, "server/internal"):
 				breaches = append(breaches, fmt.Sprintf("%s: imports server; add a field for what it needs, and set it in server/wire.go", pkg))

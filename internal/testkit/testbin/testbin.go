@@ -14,7 +14,7 @@ import (
 func Main(m *testing.M, binary *string) (code int) {
 	dir, err := os.MkdirTemp("", "varve-test-")
 	if err == nil {
-		defer os.RemoveAll(dir)
+		defer func() { _ = os.RemoveAll(dir) }()
 		*binary, err = Build(dir)
 	}
 	if err != nil {

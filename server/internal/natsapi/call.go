@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"connectrpc.com/connect"
+
+	"github.com/varve-net/varve/internal/timing"
 )
 
 const (
@@ -137,9 +139,6 @@ func (c *conn) acknowledge(numbers string) {
 	defer c.mu.Unlock()
 	if x := c.calls[which]; x != nil && answer > x.acked.Load() {
 		x.acked.Store(answer)
-		select {
-		case x.wake <- struct{}{}:
-		default:
-		}
+		timing.Wake(x.wake)
 	}
 }

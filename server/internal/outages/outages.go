@@ -100,7 +100,7 @@ func (fi *Finder) endBySuccessor(ctx context.Context, o *outage, span *Span) (*a
 	switch absent := errors.Is(err, audit.ErrAbsent); {
 	case err != nil && !absent:
 		return nil, err
-	case !absent && refuses(now.Answer):
+	case !absent && now.Answer.Refused():
 		if o.repaired != nil {
 			o.why = now
 		}
@@ -112,9 +112,6 @@ func (fi *Finder) endBySuccessor(ctx context.Context, o *outage, span *Span) (*a
 	}
 	return o.gone, nil
 }
-
-// refuses reports whether a client that tries now would fail.
-func refuses(a *verdict.Answer) bool { return !a.Allowed() && a.Result != verdict.ResultNotLookedUp }
 
 // successor returns another pod of the same workload if a pod does not exist. Otherwise it returns its argument.
 func successor(view fsm.View, pod string) string {
@@ -222,7 +219,7 @@ func (fi *Finder) StillRefused(ctx context.Context, way traffic.Edge, f *flows.F
 		switch answer, err := fi.Auditor.Answer(ctx, q, span.View.Revision()); {
 		case errors.Is(err, audit.ErrAbsent):
 			return nil
-		case err != nil || !refuses(answer):
+		case err != nil || !answer.Refused():
 			return err
 		}
 		other = *g

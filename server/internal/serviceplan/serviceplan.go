@@ -142,12 +142,12 @@ func (p *Plan) servicesAndEdge(services []*eventpb.ServiceSet, objects []*eventp
 			p.service(set)
 		}
 	}
-	for _, exists := range []bool{true, false} {
-		for _, set := range objects {
-			if old, ok := p.view.EdgeObject(set.Ref.Kind, set.Ref.Name); ok == exists {
-				p.edgeObject(set, cmp.Or(old, new(fsm.EdgeObject)))
-			}
-		}
+	stored := func(set *eventpb.EdgeSet) (*fsm.EdgeObject, bool) {
+		return p.view.EdgeObject(set.Ref.Kind, set.Ref.Name)
+	}
+	for _, set := range edge.ExistingFirst(objects, func(set *eventpb.EdgeSet) bool { _, ok := stored(set); return ok }) {
+		old, _ := stored(set)
+		p.edgeObject(set, cmp.Or(old, new(fsm.EdgeObject)))
 	}
 	for _, set := range later {
 		p.service(set)

@@ -30,3 +30,12 @@ func TestSomeLinesRunOnlyForStatus(t *testing.T) {
 	}
 	t.Errorf("status lacks the line: %v", resp.Msg.Checks)
 }
+
+func TestConfigMayChangeUntilTheFirstCall(t *testing.T) {
+	s := New(newKit(t).server.Config)
+	s.Checks = []Check{{Name: "late", Run: func(context.Context) (string, error) { return "ok", nil }}}
+	s.RunChecks(t.Context())
+	if _, ok := s.Health()["late"]; !ok {
+		t.Errorf("the checks are %v, without the one that was set after New", s.Health())
+	}
+}
