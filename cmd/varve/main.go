@@ -5,22 +5,16 @@ import (
 	"context"
 	"os"
 	"os/signal"
-	"path/filepath"
 	"syscall"
 
 	_ "golang.org/x/crypto/x509roots/fallback" // the container image has no certificate authorities, which AWS needs
 
 	"github.com/varve-net/varve/cmd/varve/cli"
-	"github.com/varve-net/varve/integrations/cni"
-	"github.com/varve-net/varve/internal/version"
 )
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	// A second signal kills the process if the first did not end it.
 	context.AfterFunc(ctx, stop)
-	if name := filepath.Base(os.Args[0]); name == cni.Plugin || name == cni.Loopback { // container runtimes start it by these names
-		os.Exit(cni.Run(ctx, "varve "+version.String()))
-	}
 	os.Exit(cli.Run(ctx, os.Args[1:], os.Stdin, os.Stdout, os.Stderr))
 }

@@ -15,6 +15,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/varve-net/varve/cmd/varve/internal/exit"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/feature/archive"
 	"github.com/varve-net/varve/internal/testkit/tests3"
@@ -94,7 +95,7 @@ func TestQuestionsFetchFewObjects(t *testing.T) {
 	for args, limit := range map[string]int64{"namespace list": 3, "namespace list --at 152": 4, "log read --from 204": 1} {
 		gets.Store(0)
 		got, want := ask(args), varve(t, nil, "", strings.Fields(args+" --log "+node.path)...)
-		if got != want || got.code != exitYes {
+		if got != want || got.code != exit.Yes {
 			t.Errorf("varve %s:\n%+v\nwant:\n%+v", args, got, want)
 		}
 		if gets.Load() > limit {
@@ -102,7 +103,7 @@ func TestQuestionsFetchFewObjects(t *testing.T) {
 		}
 	}
 	gets.Store(0)
-	if got := ask("log verify"); got.code != exitYes || gets.Load() < 30 {
+	if got := ask("log verify"); got.code != exit.Yes || gets.Load() < 30 {
 		t.Errorf("a verification fetches %d objects: %+v", gets.Load(), got)
 	}
 
@@ -115,14 +116,14 @@ func TestQuestionsFetchFewObjects(t *testing.T) {
 		}
 	})
 	for args, shows := range map[string]string{"namespace list": "n=205", "log read": "ns21"} {
-		if got := ask(args); got.code != exitYes || !strings.Contains(got.stdout, shows) || !strings.Contains(got.stderr, "revisions 1 to 120") {
+		if got := ask(args); got.code != exit.Yes || !strings.Contains(got.stdout, shows) || !strings.Contains(got.stderr, "revisions 1 to 120") {
 			t.Errorf("varve %s without the oldest records: %+v", args, got)
 		}
 	}
 	// A checkpoint that the server does not send must not look like one that retention has deleted.
 	refuseCheckpoints.Store(true)
 	for _, args := range []string{"namespace list", "status", "bpf ipcache list"} {
-		if got := ask(args); got.code != exitFailure || !strings.Contains(got.stderr, "403") {
+		if got := ask(args); got.code != exit.Failure || !strings.Contains(got.stderr, "403") {
 			t.Errorf("varve %s without checkpoints: %+v", args, got)
 		}
 	}
@@ -146,15 +147,15 @@ func TestOvertakenFollowerCatchesUpFromTheArchive(t *testing.T) {
 		archive, says string
 		code, endsAt  int
 	}{
-		{"", "give the cluster's archive with --archive", exitFailure, 1},
-		{short, "has only 1 to 10", exitNo, 1},
-		{foreign, "do not link this copy to the node's log", exitNo, 1},
-		{whole, "has them from " + whole + ", up to revision 21", exitNo, 21}, // it ends, since a file sends no new records
+		{"", "give the cluster's archive with --archive", exit.Failure, 1},
+		{short, "has only 1 to 10", exit.No, 1},
+		{foreign, "do not link this copy to the node's log", exit.No, 1},
+		{whole, "has them from " + whole + ", up to revision 21", exit.No, 21}, // it ends, since a file sends no new records
 	} {
 		if code, said := runVarve(t, "log", "follow", "--log", kept, "--archive", c.archive, dir); code != c.code || !strings.Contains(said, c.says) {
 			t.Errorf("with --archive %q, want %q: exit code %d: %s", c.archive, c.says, code, said)
 		}
-		if code, said := runVarve(t, "log", "verify", "--log", dir); code != exitYes || !strings.Contains(said, fmt.Sprintf("1 to %d\n", c.endsAt)) {
+		if code, said := runVarve(t, "log", "verify", "--log", dir); code != exit.Yes || !strings.Contains(said, fmt.Sprintf("1 to %d\n", c.endsAt)) {
 			t.Errorf("after --archive %q, the copy must end at revision %d: exit code %d: %s", c.archive, c.endsAt, code, said)
 		}
 	}

@@ -13,6 +13,8 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	v1c "github.com/varve-net/varve/api/varve/v1/varvev1connect"
+	"github.com/varve-net/varve/cmd/varve/internal/exit"
+	"github.com/varve-net/varve/internal/version"
 )
 
 // Deleting something that does not exist is an error for all kinds of objects, unless the user gives
@@ -24,11 +26,11 @@ func TestDeleteNothing(t *testing.T) {
 	f.fail(v1c.PolicyServiceDeleteProcedure, connect.CodeNotFound, "does not exist")
 	for _, command := range []string{"endpoint delete web", "policy delete web", "policy delete cnp/default/web"} {
 		got := varve(t, f, "", strings.Fields(command)...)
-		if got.code != exitNo || got.stdout != "" || !strings.Contains(got.stderr, "does not exist") {
-			t.Errorf("%s: %+v, want exit code %d and why", command, got, exitNo)
+		if got.code != exit.No || got.stdout != "" || !strings.Contains(got.stderr, "does not exist") {
+			t.Errorf("%s: %+v, want exit code %d and why", command, got, exit.No)
 		}
 		got = varve(t, f, "", strings.Fields(command+" --ignore-not-found")...)
-		if got.code != exitYes || got.stderr != "" {
+		if got.code != exit.Yes || got.stderr != "" {
 			t.Errorf("%s --ignore-not-found: %+v, want exit code 0", command, got)
 		}
 	}
@@ -36,7 +38,7 @@ func TestDeleteNothing(t *testing.T) {
 	f.on(v1c.PolicyServiceListProcedure, &varvev1.ListPoliciesResponse{Policies: []*varvev1.Policy{webPolicy()}})
 	f.on(v1c.PolicyServiceDeleteProcedure, &varvev1.DeletePolicyResponse{Revision: 44})
 	got := varve(t, f, "", "policy", "delete", "none", "web")
-	if got.code != exitNo || got.stdout != "policy cnp/default/web deleted at revision 44\n" || !strings.Contains(got.stderr, "policy none does not exist") {
+	if got.code != exit.No || got.stdout != "policy cnp/default/web deleted at revision 44\n" || !strings.Contains(got.stderr, "policy none does not exist") {
 		t.Errorf("policy delete none web: %+v", got)
 	}
 }
@@ -59,7 +61,7 @@ func TestDryRun(t *testing.T) {
 	f := startFakeAgent(t)
 	f.on(v1c.PolicyServiceApplyProcedure, &varvev1.ApplyPolicyResponse{Policies: []*varvev1.AppliedPolicy{{Ref: cnp("default", "web"), Action: varvev1.AppliedPolicy_CREATED}}})
 	got := varve(t, f, "x", "policy", "apply", "--dry-run", "-")
-	if got.code != exitYes || got.stdout != "policy cnp/default/web created (dry run)\n" || !last[*varvev1.ApplyPolicyRequest](t, f).DryRun {
+	if got.code != exit.Yes || got.stdout != "policy cnp/default/web created (dry run)\n" || !last[*varvev1.ApplyPolicyRequest](t, f).DryRun {
 		t.Errorf("%+v", got)
 	}
 }
@@ -68,8 +70,8 @@ func TestDryRun(t *testing.T) {
 func TestStatusWaits(t *testing.T) {
 	f := startFakeAgent(t)
 	f.on(v1c.AgentServiceStatusProcedure, badStatus())
-	if got := varve(t, f, "", "status", "--wait=200ms"); got.code != exitNo || f.questions() < 2 {
-		t.Errorf("%+v after %d questions, want exit code %d", got, f.questions(), exitNo)
+	if got := varve(t, f, "", "status", "--wait=200ms"); got.code != exit.No || f.questions() < 2 {
+		t.Errorf("%+v after %d questions, want exit code %d", got, f.questions(), exit.No)
 	}
 	f.fail(v1c.AgentServiceStatusProcedure, connect.CodeUnavailable, "starting")
 	go func() {
@@ -78,7 +80,7 @@ func TestStatusWaits(t *testing.T) {
 		}
 		f.on(v1c.AgentServiceStatusProcedure, goodStatus())
 	}()
-	if got := varve(t, f, "", "status", "--wait"); got.code != exitYes {
+	if got := varve(t, f, "", "status", "--wait"); got.code != exit.Yes {
 		t.Errorf("%+v, want exit code 0", got)
 	}
 }
@@ -99,7 +101,7 @@ func TestSelector(t *testing.T) {
 }
 
 func TestVersionFlag(t *testing.T) {
-	if got := varve(t, nil, "", "--version"); got.code != exitYes || !strings.HasPrefix(got.stdout, "varve ") {
+	if got := varve(t, nil, "", "--version"); got.code != exit.Yes || got.stdout != "varve "+version.String()+"\n" {
 		t.Errorf("%+v", got)
 	}
 }

@@ -1,5 +1,3 @@
-//go:build !unit
-
 package cli
 
 import (
@@ -18,10 +16,14 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 	"sigs.k8s.io/yaml"
 
 	"github.com/varve-net/varve/agent"
+	"github.com/varve-net/varve/cmd/varve/internal/agentflags"
+	"github.com/varve-net/varve/cmd/varve/internal/settings"
 	"github.com/varve-net/varve/dns"
+	"github.com/varve-net/varve/dns/process"
 )
 
 const chartDir = "../../../deploy/helm/varve"
@@ -114,7 +116,7 @@ func checkPod(t *testing.T, output string) (flags []string) {
 			case "agent":
 				checkAgentArgs(t, c)
 			case "dns-proxy":
-				if err := newApp(nil, io.Discard, io.Discard).dnsProxyCommand().ParseFlags(c.Args[1:]); err != nil {
+				if err := proxyFlags().Parse(c.Args[1:]); err != nil {
 					t.Errorf("%v: %v", c.Args, err)
 				}
 			default:
@@ -132,20 +134,26 @@ func checkPod(t *testing.T, output string) (flags []string) {
 	return flags
 }
 
+func proxyFlags() *pflag.FlagSet {
+	cmd := new(cobra.Command)
+	new(agentflags.Proxy).AddAll(cmd, new(process.Config), "")
+	return cmd.Flags()
+}
+
 func checkAgentArgs(t *testing.T, c chartContainer) {
 	t.Helper()
-	var f agentFlags
+	var f agentflags.Agent
 	var cfg agent.Config
 	cmd := &cobra.Command{}
-	f.addAll(cmd, &cfg, new(dnsProxyFlags), new(dns.Config), "")
+	f.AddAll(cmd, &cfg, new(agentflags.Proxy), new(dns.Config), "")
 	if err := cmd.ParseFlags(c.Args[1:]); err != nil {
 		t.Fatalf("%v: %v", c.Args, err)
 	}
 	// The last step of fill looks for the account of a pod.
-	if err := f.fill(&cfg, io.Discard); err != nil && !strings.HasPrefix(err.Error(), "kubernetes: ") {
+	if err := f.Fill(&cfg, io.Discard); err != nil && !strings.HasPrefix(err.Error(), "kubernetes: ") {
 		t.Fatalf("%v: %v", c.Args, err)
 	}
-	files := []string{cfg.MasqFile, cfg.GroupsFile, cfg.ClusterMeshConfig, cfg.CgroupRoot, f.uiConfig.CertFile, f.uiConfig.KeyFile}
+	files := []string{cfg.MasqFile, cfg.GroupsFile, cfg.ClusterMeshConfig, cfg.CgroupRoot, f.UI.CertFile, f.UI.KeyFile}
 	if cfg.Encryption != nil {
 		files = append(files, cfg.Encryption.KeyFile)
 		cfg.Encryption.KeyFile = writeConfig(t, "1 rfc4106(gcm(aes)) 0123456789abcdef0123456789abcdef01234567 128\n")
@@ -214,9 +222,8 @@ func TestChartDoesWhatItsValuesSay(t *testing.T) {
 	if len(untested) > 0 {
 		t.Errorf("testdata/chart has no case for %v", slices.Sorted(maps.Keys(untested)))
 	}
-	a := newApp(nil, io.Discard, io.Discard)
 	flags = append(flags, slices.Concat(slices.Collect(maps.Values(flagsWithoutValue))...)...)
-	for _, name := range slices.Concat(settingsOf(a.agentCommand()), settingsOf(a.dnsProxyCommand())) {
+	for _, name := range slices.Concat(settings.Names(agentflags.Set("")), settings.Names(proxyFlags())) {
 		if !slices.Contains(flags, name) {
 			t.Errorf("no value gives --%s; add one to the chart, or a reason to flagsWithoutValue", name)
 		}

@@ -6,13 +6,15 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/varve-net/varve/cmd/varve/internal/exit"
 )
 
 // complete returns the completions of the last word.
 func complete(t *testing.T, f *fakeAgent, words ...string) []string {
 	t.Helper()
 	got := varve(t, nil, "", append([]string{"__complete", "--socket", f.socket}, words...)...)
-	if got.code != exitYes {
+	if got.code != exit.Yes {
 		t.Fatalf("complete %q: %+v", words, got)
 	}
 	var out []string
@@ -60,14 +62,14 @@ func TestComplete(t *testing.T) {
 // TestCompleteWithoutAgent checks that completion prints no errors into the shell if no agent runs.
 func TestCompleteWithoutAgent(t *testing.T) {
 	got := varve(t, nil, "", "__complete", "--socket", filepath.Join(t.TempDir(), "none"), "endpoint", "get", "")
-	if got.code != exitYes || !strings.HasPrefix(got.stdout, ":4\n") {
+	if got.code != exit.Yes || !strings.HasPrefix(got.stdout, ":4\n") {
 		t.Errorf("got %+v, want no completions and no file names", got)
 	}
 }
 
 func TestCompletionScripts(t *testing.T) {
 	for _, shell := range []string{"bash", "zsh", "fish", "powershell"} {
-		if got := varve(t, nil, "", "completion", shell); got.code != exitYes || !strings.Contains(got.stdout, "varve") {
+		if got := varve(t, nil, "", "completion", shell); got.code != exit.Yes || !strings.Contains(got.stdout, "varve") {
 			t.Errorf("completion %s: exit code %d, %d bytes", shell, got.code, len(got.stdout))
 		}
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/varve-net/varve/agent"
 	"github.com/varve-net/varve/cluster/member"
 	"github.com/varve-net/varve/cluster/mesh"
+	"github.com/varve-net/varve/cmd/varve/internal/exit"
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/flows"
 )
@@ -126,7 +127,7 @@ bpf-ct-max: 1000
 				t.Setenv(name, value)
 			}
 			cfg, got := runAgentWith(t, tt.args...)
-			if got.code != exitYes {
+			if got.code != exit.Yes {
 				t.Fatalf("got %+v", got)
 			}
 			if cfg.Logger == nil || cfg.Version == "" {
@@ -186,8 +187,8 @@ func TestAgentConfigRefused(t *testing.T) {
 				args = append(args, "--config", writeConfig(t, tt.file))
 			}
 			cfg, got := runAgentWith(t, args...)
-			if got.code != exitUsage || strings.Count(got.stderr, "\n") != 1 || !strings.Contains(got.stderr, tt.want) {
-				t.Errorf("got %+v, want exit code %d and one line with %q", got, exitUsage, tt.want)
+			if got.code != exit.Usage || strings.Count(got.stderr, "\n") != 1 || !strings.Contains(got.stderr, tt.want) {
+				t.Errorf("got %+v, want exit code %d and one line with %q", got, exit.Usage, tt.want)
 			}
 			if cfg.Logger != nil {
 				t.Error("the agent was run")

@@ -16,6 +16,8 @@ import (
 	v1c "github.com/varve-net/varve/api/varve/v1/varvev1connect"
 	"github.com/varve-net/varve/cluster/port"
 	"github.com/varve-net/varve/cluster/trust"
+	"github.com/varve-net/varve/cmd/varve/internal/contexts"
+	"github.com/varve-net/varve/cmd/varve/internal/exit"
 	"github.com/varve-net/varve/log/eventpb"
 )
 
@@ -80,32 +82,32 @@ func TestContexts(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	says(t, exitYes, "*   local", "", "context", "list")
-	says(t, exitUsage, "a credential is missing", "", "policy", "list", "--server", address)
-	says(t, exitYes, "context prod added", "", "context", "add", "prod", "--server", address, "--credential", credential)
-	says(t, exitYes, "context staging added", string(anna), "context", "add", "staging", "--server", "staging.example", "--credential", "-")
+	says(t, exit.Yes, "*   local", "", "context", "list")
+	says(t, exit.Usage, "a credential is missing", "", "policy", "list", "--server", address)
+	says(t, exit.Yes, "context prod added", "", "context", "add", "prod", "--server", address, "--credential", credential)
+	says(t, exit.Yes, "context staging added", string(anna), "context", "add", "staging", "--server", "staging.example", "--credential", "-")
 	info, err := os.Stat(filepath.Join(home, "varve", "config.yaml"))
 	if err != nil || info.Mode() != 0o600 {
 		t.Errorf("contexts: mode %v, %v", info.Mode(), err)
 	}
 
-	says(t, exitYes, "lockdown", "", "policy", "list", "--context", "prod")
-	says(t, exitYes, "lockdown", "", "policy", "list", "--context", "staging", "--server", address)
-	says(t, exitYes, "commands now use "+address, "", "context", "use", "prod")
-	says(t, exitYes, "lockdown", "", "policy", "list")
-	says(t, exitYes, "staging.example:4747", "", "context", "show", "staging")
-	says(t, exitYes, `"current": true`, "", "context", "show", "-o", "json")
-	says(t, exitUsage, `context "prd": does not exist; there are local, prod, staging`, "", "policy", "list", "--context", "prd")
-	says(t, exitUsage, "cannot be combined with --server or --context", "", "policy", "list", "--context", "prod", "--socket", f.socket)
+	says(t, exit.Yes, "lockdown", "", "policy", "list", "--context", "prod")
+	says(t, exit.Yes, "lockdown", "", "policy", "list", "--context", "staging", "--server", address)
+	says(t, exit.Yes, "commands now use "+address, "", "context", "use", "prod")
+	says(t, exit.Yes, "lockdown", "", "policy", "list")
+	says(t, exit.Yes, "staging.example:4747", "", "context", "show", "staging")
+	says(t, exit.Yes, `"current": true`, "", "context", "show", "-o", "json")
+	says(t, exit.Usage, `context "prd": does not exist; there are local, prod, staging`, "", "policy", "list", "--context", "prd")
+	says(t, exit.Usage, "cannot be combined with --server or --context", "", "policy", "list", "--context", "prod", "--socket", f.socket)
 	if diff := cmp.Diff([]string{"local", "prod", "staging"}, complete(t, f, "context", "use", "")); diff != "" {
 		t.Errorf("completions (-want +got):\n%s", diff)
 	}
-	says(t, exitYes, "context prod deleted", "", "context", "delete", "prod")
-	says(t, exitYes, "*   local", "", "context", "list")
+	says(t, exit.Yes, "context prod deleted", "", "context", "delete", "prod")
+	says(t, exit.Yes, "*   local", "", "context", "list")
 
-	t.Setenv(serverEnv, address)
-	t.Setenv(credentialEnv, credential)
-	says(t, exitYes, "lockdown", "", "policy", "list")
+	t.Setenv(contexts.ServerEnv, address)
+	t.Setenv(contexts.CredentialEnv, credential)
+	says(t, exit.Yes, "lockdown", "", "policy", "list")
 }
 
 func TestWrongServerIsNamed(t *testing.T) {
@@ -122,12 +124,12 @@ func TestWrongServerIsNamed(t *testing.T) {
 	if err := trust.Save(credential, bundle(t, home, "anna")); err != nil {
 		t.Fatal(err)
 	}
-	t.Setenv(credentialEnv, credential)
+	t.Setenv(contexts.CredentialEnv, credential)
 	address := f.listen(t, abroad)
-	says(t, exitFailure, address+": its certificate was not issued by this cluster's authority", "", "policy", "list", "--server", address)
-	says(t, exitFailure, "ask an admin for a new certificate", "", "policy", "list", "--server", address)
-	says(t, exitFailure, "127.0.0.1:1: connection refused; does an agent run there", "", "policy", "list", "--server", "127.0.0.1:1")
-	says(t, exitUsage, `--server: address "a b": is not HOST or HOST:PORT`, "", "policy", "list", "--server", "a b")
+	says(t, exit.Failure, address+": its certificate was not issued by this cluster's authority", "", "policy", "list", "--server", address)
+	says(t, exit.Failure, "ask an admin for a new certificate", "", "policy", "list", "--server", address)
+	says(t, exit.Failure, "127.0.0.1:1: connection refused; does an agent run there", "", "policy", "list", "--server", "127.0.0.1:1")
+	says(t, exit.Usage, `--server: address "a b": is not HOST or HOST:PORT`, "", "policy", "list", "--server", "a b")
 }
 
 func TestCertificates(t *testing.T) {
@@ -144,14 +146,14 @@ func TestCertificates(t *testing.T) {
 	f.on(v1c.CertificateServiceListProcedure, &varvev1.ListCertificatesResponse{Certificates: known})
 	f.on(v1c.CertificateServiceRevokeProcedure, &varvev1.RevokeCertificateResponse{Revision: 10})
 	f.fail(v1c.CertificateServiceCreateProcedure, connect.CodeFailedPrecondition, "this node does not vote")
-	says(t, exitNo, "this node does not vote", "", "certificate", "create", "anna", "--socket", f.socket)
-	says(t, exitUsage, `"30x" is no duration`, "", "certificate", "create", "anna", "--expires", "30x")
+	says(t, exit.No, "this node does not vote", "", "certificate", "create", "anna", "--socket", f.socket)
+	says(t, exit.Usage, `"30x" is no duration`, "", "certificate", "create", "anna", "--expires", "30x")
 
-	says(t, exitYes, "reader", "", "certificate", "list", "--socket", f.socket)
-	says(t, exitYes, "certificate aaaaaaaa revoked at revision 10", "", "certificate", "revoke", "anna", "--socket", f.socket)
-	says(t, exitYes, "certificate cccccccc revoked", "", "certificate", "revoke", "cccccccc", "--socket", f.socket)
-	says(t, exitUsage, "bbbbbbbb, cccccccc", "", "certificate", "revoke", "ci", "--socket", f.socket)
-	says(t, exitNo, `certificate "eva": does not exist`, "", "certificate", "revoke", "eva", "--socket", f.socket)
+	says(t, exit.Yes, "reader", "", "certificate", "list", "--socket", f.socket)
+	says(t, exit.Yes, "certificate aaaaaaaa revoked at revision 10", "", "certificate", "revoke", "anna", "--socket", f.socket)
+	says(t, exit.Yes, "certificate cccccccc revoked", "", "certificate", "revoke", "cccccccc", "--socket", f.socket)
+	says(t, exit.Usage, "bbbbbbbb, cccccccc", "", "certificate", "revoke", "ci", "--socket", f.socket)
+	says(t, exit.No, `certificate "eva": does not exist`, "", "certificate", "revoke", "eva", "--socket", f.socket)
 
 	// The certificate in the answer is for another key, so the command must refuse it.
 	key, err := trust.NewKey()
@@ -163,7 +165,7 @@ func TestCertificates(t *testing.T) {
 		t.Fatal(err)
 	}
 	f.on(v1c.CertificateServiceCreateProcedure, &varvev1.CreateCertificateResponse{Certificate: known[0], Der: der, Authority: authority.Certificate()})
-	says(t, exitFailure, "does not belong to the certificate", "", "certificate", "create", "anna", "--expires", "2d", "--role", "reader", "--socket", f.socket)
+	says(t, exit.Failure, "does not belong to the certificate", "", "certificate", "create", "anna", "--expires", "2d", "--role", "reader", "--socket", f.socket)
 	asked := last[*varvev1.CreateCertificateRequest](t, f)
 	if asked.LifetimeNs != int64(48*time.Hour) || asked.Role != eventpb.Role_ROLE_READER {
 		t.Errorf("asked for %v", asked)

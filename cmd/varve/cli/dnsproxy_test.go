@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/varve-net/varve/cmd/varve/internal/exit"
 	"github.com/varve-net/varve/dns/process"
 	"github.com/varve-net/varve/dns/wire"
 )
@@ -27,7 +28,7 @@ func TestDNSProxyConfig(t *testing.T) {
 	file := writeConfig(t, "state-dir: /from/file\nmtu: 9000\ntofqdns-min-ttl: 30\nnode-name: n7\n")
 	t.Setenv("VARVE_TOFQDNS_ENDPOINT_MAX_IP_PER_HOSTNAME", "50")
 	cfg, got := runDNSProxyWith(t, "--config", file, "--tofqdns-dns-reject-response-code", "nameError", "--tofqdns-proxy-port", "5353", "--tofqdns-idle-connection-grace-period", "5s")
-	if got.code != exitYes {
+	if got.code != exit.Yes {
 		t.Fatalf("got %+v", got)
 	}
 	if cfg.StateDir != "/from/file/dns" || cfg.MinTTL != 30*time.Second || cfg.Node != "n7" || cfg.MaxAddresses != 50 || cfg.RejectCode != wire.NXDomain ||
@@ -44,7 +45,7 @@ func TestDNSProxyConfig(t *testing.T) {
 		"log-level: \"x\" is not one of debug, info": {"--log-level", "x"},
 	} {
 		_, got := runDNSProxyWith(t, args...)
-		if got.code != exitUsage || !strings.Contains(got.stderr, want) {
+		if got.code != exit.Usage || !strings.Contains(got.stderr, want) {
 			t.Errorf("%q: %+v, want %q", args, got, want)
 		}
 	}

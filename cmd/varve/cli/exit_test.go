@@ -1,8 +1,6 @@
 package cli
 
 import (
-	"errors"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
@@ -13,6 +11,7 @@ import (
 	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	v1c "github.com/varve-net/varve/api/varve/v1/varvev1connect"
+	"github.com/varve-net/varve/cmd/varve/internal/exit"
 )
 
 // TestUsage checks errors in command lines: the message is one line that names the flag or argument, the exit
@@ -69,8 +68,8 @@ func TestUsage(t *testing.T) {
 	} {
 		t.Run(args, func(t *testing.T) {
 			got := varve(t, nil, "", strings.Fields(args)...)
-			if got.code != exitUsage {
-				t.Errorf("exit code %d, want %d", got.code, exitUsage)
+			if got.code != exit.Usage {
+				t.Errorf("exit code %d, want %d", got.code, exit.Usage)
 			}
 			if got.stdout != "" {
 				t.Errorf("standard output has %q, want nothing", got.stdout)
@@ -85,8 +84,8 @@ func TestUsage(t *testing.T) {
 func TestGroupAloneShowsHelp(t *testing.T) {
 	for _, args := range [][]string{nil, {"endpoint"}, {"bpf", "ct"}} {
 		got := varve(t, nil, "", args...)
-		if got.code != exitUsage || got.stdout != "" || !strings.Contains(got.stderr, "Usage:") {
-			t.Errorf("%v: %+v, want the help on standard error and exit code %d", args, got, exitUsage)
+		if got.code != exit.Usage || got.stdout != "" || !strings.Contains(got.stderr, "Usage:") {
+			t.Errorf("%v: %+v, want the help on standard error and exit code %d", args, got, exit.Usage)
 		}
 	}
 }
@@ -94,7 +93,7 @@ func TestGroupAloneShowsHelp(t *testing.T) {
 // TestEveryCommandHasHelp prints the help of all commands.
 func TestEveryCommandHasHelp(t *testing.T) {
 	got := varve(t, nil, "", "help", "endpoint", "add")
-	if got.code != exitYes || !strings.Contains(got.stdout, "--netns") || !strings.Contains(got.stdout, "Examples:") {
+	if got.code != exit.Yes || !strings.Contains(got.stdout, "--netns") || !strings.Contains(got.stdout, "Examples:") {
 		t.Errorf("help endpoint add: %+v", got)
 	}
 }
@@ -104,20 +103,13 @@ func TestUnreachable(t *testing.T) {
 		t.Run(command, func(t *testing.T) {
 			args := append(strings.Fields(command), "--socket", filepath.Join(t.TempDir(), "none"))
 			got := varve(t, nil, `{"namespace_set": {"name": "x"}}`, args...)
-			if got.code != exitFailure {
-				t.Errorf("exit code %d, want %d", got.code, exitFailure)
+			if got.code != exit.Failure {
+				t.Errorf("exit code %d, want %d", got.code, exit.Failure)
 			}
 			if !strings.Contains(got.stderr, "no such file or directory; is the agent running? start it with `varve agent` or give --socket") {
 				t.Errorf("standard error is %q, want the remedy", got.stderr)
 			}
 		})
-	}
-}
-
-func TestExplainPermission(t *testing.T) {
-	message, code := explain(t.Context(), connect.NewError(connect.CodeUnavailable, &api.DialError{Address: "/s", Err: fs.ErrPermission}))
-	if code != exitFailure || !strings.Contains(message, "root") || !strings.Contains(message, "group varve") {
-		t.Errorf("explain: %q, %d; want root or group varve", message, code)
 	}
 }
 
@@ -130,17 +122,17 @@ func TestRefusals(t *testing.T) {
 		exit int
 		want string
 	}{
-		{connect.CodeNotFound, exitNo, "varve: words\n"},
-		{connect.CodeAborted, exitNo, "varve: words\n"},
-		{connect.CodeFailedPrecondition, exitNo, "varve: words\n"},
-		{connect.CodeAlreadyExists, exitNo, "varve: words\n"},
-		{connect.CodeInvalidArgument, exitUsage, "varve: words\n"},
-		{connect.CodeOutOfRange, exitUsage, "varve: words\n"},
-		{connect.CodePermissionDenied, exitFailure, "varve: words\n"},
-		{connect.CodeUnimplemented, exitFailure, "varve: words; is the agent of another version? compare `varve version` with `varve status`\n"},
-		{connect.CodeUnavailable, exitFailure, "varve: words; `varve status` and the agent's log tell more\n"},
-		{connect.CodeResourceExhausted, exitFailure, "varve: words\n"},
-		{connect.CodeInternal, exitFailure, "varve: words\n"},
+		{connect.CodeNotFound, exit.No, "varve: words\n"},
+		{connect.CodeAborted, exit.No, "varve: words\n"},
+		{connect.CodeFailedPrecondition, exit.No, "varve: words\n"},
+		{connect.CodeAlreadyExists, exit.No, "varve: words\n"},
+		{connect.CodeInvalidArgument, exit.Usage, "varve: words\n"},
+		{connect.CodeOutOfRange, exit.Usage, "varve: words\n"},
+		{connect.CodePermissionDenied, exit.Failure, "varve: words\n"},
+		{connect.CodeUnimplemented, exit.Failure, "varve: words; is the agent of another version? compare `varve version` with `varve status`\n"},
+		{connect.CodeUnavailable, exit.Failure, "varve: words; `varve status` and the agent's log tell more\n"},
+		{connect.CodeResourceExhausted, exit.Failure, "varve: words\n"},
+		{connect.CodeInternal, exit.Failure, "varve: words\n"},
 	} {
 		t.Run(tt.code.String(), func(t *testing.T) {
 			f.fail(v1c.EndpointServiceGetProcedure, tt.code, "words")
@@ -159,7 +151,7 @@ func TestDeleteGoesOn(t *testing.T) {
 	f.fail(v1c.EndpointServiceDeleteProcedure, connect.CodeInternal, "busy")
 	got := varve(t, f, "", "endpoint", "delete", "a", "b")
 	want := "varve: endpoint default/a: busy\nvarve: endpoint default/b: busy\n"
-	if got.code != exitFailure || got.stderr != want {
+	if got.code != exit.Failure || got.stderr != want {
 		t.Errorf("got %+v, want %q", got, want)
 	}
 }
@@ -176,8 +168,8 @@ func TestSeveralFilesAreAllValidatedFirst(t *testing.T) {
 	}
 	got := varve(t, f, "", "policy", "apply", "-f", dir)
 	want := strings.Repeat("varve: b.yaml:2: bad\n", 2)
-	if got.code != exitNo || got.stderr != want {
-		t.Errorf("got %+v, want exit code %d and %q", got, exitNo, want)
+	if got.code != exit.No || got.stderr != want {
+		t.Errorf("got %+v, want exit code %d and %q", got, exit.No, want)
 	}
 	for _, m := range f.asked {
 		if _, ok := m.(*varvev1.ApplyPolicyRequest); ok {
@@ -186,17 +178,10 @@ func TestSeveralFilesAreAllValidatedFirst(t *testing.T) {
 	}
 }
 
-func TestExplainKeepsEveryCause(t *testing.T) {
-	message, code := explain(t.Context(), errors.Join(answerNof("first"), connect.NewError(connect.CodeInternal, errors.New("second"))))
-	if message != "first\nsecond" || code != exitFailure {
-		t.Errorf("explain = %q, %d", message, code)
-	}
-}
-
 // The message must name the flag only once.
 func TestMomentOfAFlag(t *testing.T) {
 	got := varve(t, startFakeAgent(t), "", "policy", "list", "--at", "+5m")
-	if got.code != exitUsage || strings.Count(got.stderr, `"+5m"`) != 1 || !strings.Contains(got.stderr, "--at") {
+	if got.code != exit.Usage || strings.Count(got.stderr, `"+5m"`) != 1 || !strings.Contains(got.stderr, "--at") {
 		t.Errorf("%+v", got)
 	}
 }

@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"golang.org/x/text/encoding/unicode"
+
+	"github.com/varve-net/varve/cmd/varve/internal/exit"
 )
 
 func asPowerShell(text string) string {
@@ -16,11 +18,11 @@ func asPowerShell(text string) string {
 
 func TestAgentConfigAsSaved(t *testing.T) {
 	cfg, got := runAgentWith(t, "--config", writeConfig(t, "# M\xfcller\n<<: {mtu: '1400'}\nenable-ipv6: no\n---\nmtu: 1300\n"))
-	if got.code != exitYes || cfg.MTU != 1400 || !strings.Contains(got.stderr, "config.yaml:5: only the first document is read") {
+	if got.code != exit.Yes || cfg.MTU != 1400 || !strings.Contains(got.stderr, "config.yaml:5: only the first document is read") {
 		t.Errorf("MTU %d, %+v", cfg.MTU, got)
 	}
 	cfg, got = runAgentWith(t, "--config", writeConfig(t, asPowerShell(`{"state-dir": "\/srv\/varve"}`)))
-	if got.code != exitYes || cfg.StateDir != "/srv/varve" {
+	if got.code != exit.Yes || cfg.StateDir != "/srv/varve" {
 		t.Errorf("state-dir %q, %+v", cfg.StateDir, got)
 	}
 }
@@ -32,7 +34,7 @@ func TestPolicyTestAsSaved(t *testing.T) {
 		path := filepath.Join(t.TempDir(), "cases.jsonl")
 		os.WriteFile(path, []byte(text), 0o600)
 		got := varve(t, nil, "", "policy", "test", "--engine", "tables", path)
-		if got.code != exitYes || !strings.Contains(got.stdout, "8 verdicts") {
+		if got.code != exit.Yes || !strings.Contains(got.stdout, "8 verdicts") {
 			t.Errorf("%+v", got)
 		}
 	}

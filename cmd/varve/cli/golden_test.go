@@ -15,6 +15,7 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	v1c "github.com/varve-net/varve/api/varve/v1/varvev1connect"
+	"github.com/varve-net/varve/cmd/varve/internal/exit"
 	"github.com/varve-net/varve/log/eventpb"
 )
 
@@ -260,8 +261,8 @@ func TestGoldenAudited(t *testing.T) {
 	})
 	for _, args := range []string{"policy verdict --from cart --to web --port 22", "policy verdict --from cart --to web --port 22 -o json"} {
 		got := varve(t, f, "", strings.Fields(args)...)
-		if got.code != exitYes {
-			t.Errorf("%s: exit code %d, want %d", args, got.code, exitYes)
+		if got.code != exit.Yes {
+			t.Errorf("%s: exit code %d, want %d", args, got.code, exit.Yes)
 		}
 		golden(t, args, got)
 	}
@@ -298,8 +299,8 @@ func TestGoldenTrouble(t *testing.T) {
 	} {
 		t.Run(args, func(t *testing.T) {
 			got := varve(t, f, `[{"namespace_set":{}},{"namespace_set":{}},{"namespace_set":{}},{"namespace_set":{}}]`, strings.Fields(args)...)
-			if got.code != exitNo {
-				t.Errorf("exit code %d, want %d", got.code, exitNo)
+			if got.code != exit.No {
+				t.Errorf("exit code %d, want %d", got.code, exit.No)
 			}
 			golden(t, "trouble "+args, got)
 		})

@@ -122,3 +122,9 @@ func explainNoAt(cmd *cobra.Command, err error) error {
 	}
 	return nil
 }
+
+// commandsThatVerify are those that read all of a cluster's archive, with its signed heads.
+var commandsThatVerify = []string{"log verify", "audit verify"}
+
+// commandsWithFlows are those for which the flows in a cluster's archive are downloaded.
+var commandsWithFlows = []string{"observe", "ui", "audit replay", "policy suggest", "policy unused", "policy diff"}

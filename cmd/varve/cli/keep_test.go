@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/varve-net/varve/cmd/varve/internal/leftover"
 	"github.com/varve-net/varve/server"
 )
 
@@ -177,7 +178,7 @@ func TestDeleteStateKeepsFilesOfUsers(t *testing.T) {
 	s := grownLog(t)
 	check := plant(t, s.path, "notes", "log/syslog", "dns/zones/example")
 	stay := 0
-	for _, l := range leftoverFiles("", "", s.path, true) {
+	for _, l := range leftover.Files("", "", s.path, true) {
 		if l.Remove == nil {
 			stay++
 			continue
@@ -185,7 +186,7 @@ func TestDeleteStateKeepsFilesOfUsers(t *testing.T) {
 		must(t, l.Remove())
 	}
 	check()
-	if stay != 3 || exists(filepath.Join(s.path, "log", "history")) {
+	if _, err := os.Stat(filepath.Join(s.path, "log", "history")); stay != 3 || err == nil {
 		t.Errorf("%d files are listed as staying, want 3, and the history must be gone", stay)
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/varve-net/varve/cmd/varve/internal/exit"
 	"github.com/varve-net/varve/internal/feature/epoch"
 	"github.com/varve-net/varve/log/history"
 	"github.com/varve-net/varve/log/raftlog"
@@ -25,7 +26,7 @@ func TestFollowNeverGoesBackAnEpoch(t *testing.T) {
 	must(t, l.Close(t.Context()))
 	runVarve(t, "log", "follow", "--log", old.path, dir) // it ends, since a directory sends no new records
 
-	if code, said := runVarve(t, "log", "follow", "--log", stale, dir); code != exitNo || !strings.Contains(said, "has gone on to epoch 1") {
+	if code, said := runVarve(t, "log", "follow", "--log", stale, dir); code != exit.No || !strings.Contains(said, "has gone on to epoch 1") {
 		t.Errorf("exit code %d: %s", code, said)
 	}
 }

@@ -11,7 +11,7 @@ import (
 func TestMain(m *testing.M) {
 	for _, pair := range os.Environ() {
 		name, _, _ := strings.Cut(pair, "=")
-		if strings.HasPrefix(name, envPrefix) || name == "NO_COLOR" {
+		if strings.HasPrefix(name, "VARVE_") || name == "NO_COLOR" {
 			os.Unsetenv(name)
 		}
 	}

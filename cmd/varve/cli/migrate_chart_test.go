@@ -1,5 +1,3 @@
-//go:build !unit
-
 package cli
 
 import (
@@ -7,6 +5,8 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
+
+	"github.com/varve-net/varve/cmd/varve/internal/exit"
 )
 
 // Whatever goes in, Helm and the agent must accept the values that come out.
@@ -36,7 +36,7 @@ func TestChartAcceptsWhatMigratePrints(t *testing.T) {
 			}
 		}
 		got := varve(t, nil, string(valuesFile(set)), "migrate", "check", "--values", "-", "-o", "values")
-		if got.code > exitNo || got.stdout == "" {
+		if got.code > exit.No || got.stdout == "" {
 			t.Fatalf("%+v", got)
 		}
 		checkPod(t, mustRender(t, chartDir, []byte(got.stdout)))

@@ -18,6 +18,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"sigs.k8s.io/yaml"
 
+	"github.com/varve-net/varve/cmd/varve/internal/exit"
 	"github.com/varve-net/varve/internal/feature/migrate"
 )
 
@@ -27,7 +28,7 @@ func checkMigration(t *testing.T, stdin string, args ...string) (report migrate.
 	if err := json.Unmarshal([]byte(got.stdout), &report); err != nil {
 		t.Fatalf("%v: %+v", err, got)
 	}
-	if report.OK != (got.code == exitYes) || got.code > exitNo {
+	if report.OK != (got.code == exit.Yes) || got.code > exit.No {
 		t.Errorf("exit code %d, with ok=%t", got.code, report.OK)
 	}
 	return report
@@ -113,13 +114,13 @@ func TestMigrateExitCodes(t *testing.T) {
 		code  int
 		says  string
 	}{
-		{"", nil, exitUsage, "nothing to check"},
-		{"", []string{"--values", "testdata/none.yaml"}, exitUsage, "none.yaml"},
-		{"", []string{"--values", "testdata"}, exitUsage, "is a folder"},
-		{"a: [", []string{"--values", "-"}, exitNo, "not YAML"},
-		{"- a", []string{"--values", "-"}, exitNo, "must be a mapping"},
-		{"", []string{"--values", "-"}, exitYes, "mode: cluster-pool"},
-		{"", []string{"--kubeconfig", kubeconfigFor(t, closed.URL)}, exitFailure, "connection refused"},
+		{"", nil, exit.Usage, "nothing to check"},
+		{"", []string{"--values", "testdata/none.yaml"}, exit.Usage, "none.yaml"},
+		{"", []string{"--values", "testdata"}, exit.Usage, "is a folder"},
+		{"a: [", []string{"--values", "-"}, exit.No, "not YAML"},
+		{"- a", []string{"--values", "-"}, exit.No, "must be a mapping"},
+		{"", []string{"--values", "-"}, exit.Yes, "mode: cluster-pool"},
+		{"", []string{"--kubeconfig", kubeconfigFor(t, closed.URL)}, exit.Failure, "connection refused"},
 	} {
 		got := varve(t, nil, tt.stdin, append([]string{"migrate", "check"}, tt.args...)...)
 		if got.code != tt.code || !strings.Contains(got.stdout+got.stderr, tt.says) {

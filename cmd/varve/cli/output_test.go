@@ -10,6 +10,8 @@ import (
 	"unicode/utf8"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/varve-net/varve/cmd/varve/internal/exit"
 )
 
 // terminal returns the output of run on a terminal with this many columns.
@@ -59,8 +61,8 @@ func TestTablesFit(t *testing.T) {
 		show := func(args ...string) string {
 			return terminal(t, 80, func(tty *os.File) {
 				a := newApp(strings.NewReader(""), tty, io.Discard)
-				a.zone = at.Location()
-				if code := a.run(t.Context(), append([]string{"--socket", f.socket}, args...)); code != exitYes {
+				a.out.Zone = at.Location()
+				if code := a.run(t.Context(), append([]string{"--socket", f.socket}, args...)); code != exit.Yes {
 					t.Errorf("%s: exit code %d", command, code)
 				}
 			})
@@ -77,22 +79,6 @@ func TestTablesFit(t *testing.T) {
 		}
 		if wide, piped := show(append(args, "-o", "wide")...), varve(t, f, "", args...).stdout; head(wide) != head(piped) {
 			t.Errorf("%s -o wide begins with %q, a pipe with %q", command, head(wide), head(piped))
-		}
-	}
-}
-
-// TestNarrowTables checks that a narrow table first loses its optional columns in their order, and then wraps
-// the widest one.
-func TestNarrowTables(t *testing.T) {
-	g := newGrid("NAME", "ID", "TEXT").optional("ID")
-	g.add("web", "4711", strings.Repeat("word ", 10)+"end")
-	for width, want := range map[int]string{
-		0:  "NAME   ID     TEXT\nweb    4711   " + strings.Repeat("word ", 10) + "end",
-		62: "NAME   TEXT\nweb    " + strings.Repeat("word ", 10) + "end",
-		40: "NAME   TEXT\nweb    word word word word word word\n       word word word word end",
-	} {
-		if got := g.text(width); got != want {
-			t.Errorf("%d columns:\n%s\nwant\n%s", width, got, want)
 		}
 	}
 }

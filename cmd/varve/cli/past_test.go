@@ -12,6 +12,7 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
+	"github.com/varve-net/varve/cmd/varve/internal/exit"
 )
 
 // logCase says what a command does with --log on the late state of [storePast].
@@ -154,7 +155,7 @@ func TestEveryCommandTakesAtAndLog(t *testing.T) {
 	stored, dir := storePast(t), t.TempDir()
 	export, snapshot := filepath.Join(dir, "export.varve"), filepath.Join(dir, "snapshot.varve")
 	for _, args := range []string{"log export -f " + export, "snapshot save --at 2 -f " + snapshot} {
-		if code, out := runVarve(t, strings.Fields(args+" --log-node alpha --log "+stored.late)...); code != exitYes {
+		if code, out := runVarve(t, strings.Fields(args+" --log-node alpha --log "+stored.late)...); code != exit.Yes {
 			t.Fatalf("varve %s: %s", args, out)
 		}
 	}
@@ -171,7 +172,7 @@ func TestEveryCommandTakesAtAndLog(t *testing.T) {
 				t.Fatal("it must either have the flag --at, or an entry in inabilities")
 			}
 			if !takesAt && !cmd.DisableFlagParsing {
-				if got := varve(t, nil, "", strings.Fields(name+" --at 1")...); got.code != exitUsage || !strings.Contains(got.stderr, "--at: "+unable.noAt) {
+				if got := varve(t, nil, "", strings.Fields(name+" --at 1")...); got.code != exit.Usage || !strings.Contains(got.stderr, "--at: "+unable.noAt) {
 					t.Errorf("with --at: %+v", got)
 				}
 			}
@@ -193,17 +194,17 @@ func TestEveryCommandTakesAtAndLog(t *testing.T) {
 					until = &c.shows
 				}
 				got := varveUntil(t.Context(), t, nil, "", until, append(strings.Fields(name+" "+args+" --log-node alpha --log "+from), more...)...)
-				if name == "snapshot save" && got.code == exitYes { // its answer is the file
+				if name == "snapshot save" && got.code == exit.Yes { // its answer is the file
 					return varve(t, nil, "", "node", "list", "--log", created)
 				}
 				return got
 			}
 			for _, from := range []string{stored.late, export, archived} {
 				got := run(from)
-				if c.refuses != "" && (got.code == exitYes || !strings.Contains(got.stderr, c.refuses)) {
+				if c.refuses != "" && (got.code == exit.Yes || !strings.Contains(got.stderr, c.refuses)) {
 					t.Errorf("with --log %s, want the reason %q: %+v", from, c.refuses, got)
 				}
-				if c.refuses == "" && (got.code == exitUsage || got.code == exitFailure || !strings.Contains(got.stdout, c.shows)) {
+				if c.refuses == "" && (got.code == exit.Usage || got.code == exit.Failure || !strings.Contains(got.stdout, c.shows)) {
 					t.Errorf("with --log %s, want %q: %+v", from, c.shows, got)
 				}
 			}
@@ -219,7 +220,7 @@ func TestEveryCommandTakesAtAndLog(t *testing.T) {
 			// The answer is the one that was given when the log ended there.
 			at := fmt.Sprint("--at=", stored.earlyRevision)
 			got, want := run(export, at), run(stored.early)
-			if got.code != want.code || got.code > exitNo || got.stdout != want.stdout || got.stdout == run(export).stdout {
+			if got.code != want.code || got.code > exit.No || got.stdout != want.stdout || got.stdout == run(export).stdout {
 				t.Errorf("with %s:\n%+v\nwant what is not the newest answer:\n%+v", at, got, want)
 			}
 		})
@@ -241,7 +242,7 @@ func TestEveryCommandTakesAtAndLog(t *testing.T) {
 // A command that works on this machine must not seem to be about the archive. doctor is the one that changes nothing.
 func TestMachineCommandsRefuseLog(t *testing.T) {
 	t.Parallel()
-	if got := varve(t, nil, "", "doctor", "--log", t.TempDir()); got.code != exitUsage || !strings.Contains(got.stderr, "--log: "+actsHere) {
+	if got := varve(t, nil, "", "doctor", "--log", t.TempDir()); got.code != exit.Usage || !strings.Contains(got.stderr, "--log: "+actsHere) {
 		t.Errorf("%+v", got)
 	}
 }
@@ -250,7 +251,7 @@ func TestAnOlderAgentCannotPassNowForThePast(t *testing.T) {
 	t.Parallel()
 	f := startFakeAgent(t)
 	f.on(varvev1connect.CertificateServiceListProcedure, &varvev1.ListCertificatesResponse{})
-	if got := varve(t, f, "", "certificate", "list", "--at", "1"); got.code != exitFailure || !strings.Contains(got.stderr, "too old") {
+	if got := varve(t, f, "", "certificate", "list", "--at", "1"); got.code != exit.Failure || !strings.Contains(got.stderr, "too old") {
 		t.Errorf("%+v", got)
 	}
 }
@@ -262,34 +263,34 @@ func TestUnknownNamesGetSuggestions(t *testing.T) {
 		args, want string
 		code       int
 	}{
-		{"policy get guarf", "cnp/default/guard", exitNo},
-		{"policy get np/default/guard", "cnp/default/guard", exitNo},
-		{"policy delete guard -n shop", "cnp/default/guard", exitNo},
-		{"policy delete cnp/default/guar", "cnp/default/guard", exitNo},
-		{"endpoint get wbe", "default/web", exitNo},
-		{"endpoint get shop/web", "default/web", exitNo},
-		{"endpoint release wbe", "default/web", exitNo},
-		{"bpf policy list --endpoint wbe", "default/web", exitNo},
-		{"fqdn cache list wbe", "default/web", exitNo},
-		{"policy verdict --from wbe --to db --port 80", "default/web", exitNo},
-		{"service get stor", "default/store", exitNo},
-		{"service delete stoer", "default/store", exitNo},
-		{"service export stoer", "default/store", exitNo},
-		{"service edge delete pool/lna", "pool/lan", exitNo},
-		{"service edge delete lan", "pool/lan", exitUsage},
-		{"encrypt status brvo", "bravo", exitNo},
-		{"bgp routes brvo", "bravo", exitNo},
-		{"node list --log-node brvo", "bravo", exitYes},
-		{"audit provenance ipcache 10.0.0.10 --node brvo", "bravo", exitNo},
-		{"audit provenance ipcahce 10.0.0.10", "ipcache", exitUsage},
-		{"bpf ipcahce", "ipcache", exitUsage},
-		{"endpoint list -n shpo", "shop", exitYes},
-		{"service list -n defaukt", "default", exitYes},
-		{"policy list -n defaukt -o json", "default", exitYes},
-		{"certificate revoke ana", "anna", exitNo},
-		{"endpoint get wbe --at 2", "", exitNo},
-		{"endpoint get mail", "", exitNo},
-		{"endpoint list -n shop", "", exitYes},
+		{"policy get guarf", "cnp/default/guard", exit.No},
+		{"policy get np/default/guard", "cnp/default/guard", exit.No},
+		{"policy delete guard -n shop", "cnp/default/guard", exit.No},
+		{"policy delete cnp/default/guar", "cnp/default/guard", exit.No},
+		{"endpoint get wbe", "default/web", exit.No},
+		{"endpoint get shop/web", "default/web", exit.No},
+		{"endpoint release wbe", "default/web", exit.No},
+		{"bpf policy list --endpoint wbe", "default/web", exit.No},
+		{"fqdn cache list wbe", "default/web", exit.No},
+		{"policy verdict --from wbe --to db --port 80", "default/web", exit.No},
+		{"service get stor", "default/store", exit.No},
+		{"service delete stoer", "default/store", exit.No},
+		{"service export stoer", "default/store", exit.No},
+		{"service edge delete pool/lna", "pool/lan", exit.No},
+		{"service edge delete lan", "pool/lan", exit.Usage},
+		{"encrypt status brvo", "bravo", exit.No},
+		{"bgp routes brvo", "bravo", exit.No},
+		{"node list --log-node brvo", "bravo", exit.Yes},
+		{"audit provenance ipcache 10.0.0.10 --node brvo", "bravo", exit.No},
+		{"audit provenance ipcahce 10.0.0.10", "ipcache", exit.Usage},
+		{"bpf ipcahce", "ipcache", exit.Usage},
+		{"endpoint list -n shpo", "shop", exit.Yes},
+		{"service list -n defaukt", "default", exit.Yes},
+		{"policy list -n defaukt -o json", "default", exit.Yes},
+		{"certificate revoke ana", "anna", exit.No},
+		{"endpoint get wbe --at 2", "", exit.No},
+		{"endpoint get mail", "", exit.No},
+		{"endpoint list -n shop", "", exit.Yes},
 	} {
 		got := varve(t, nil, "", strings.Fields("--log-node alpha --log "+stored.late+" "+tt.args)...)
 		_, hint, _ := strings.Cut(got.stderr, "; did you mean ")

@@ -9,6 +9,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/varve-net/varve/cmd/varve/internal/exit"
 )
 
 func deployment(name, labels, spec string) string {
@@ -75,35 +77,35 @@ func TestPolicyDiff(t *testing.T) {
 		code                int
 		want                string // a part of the output, with | between columns; "" for no warning
 	}{
-		{"another kind and name", diffShop + db, diffShop + asNetworkPolicy, exitYes, ""},
-		{"the same ranges", webTo("{toCIDR: [10.0.0.0/8]}"), webTo("{toCIDR: [10.128.0.0/9, 10.0.0.0/9]}"), exitYes, "the rules differ"},
-		{"the same methods", http(`{method: "GET|PUT"}`), http("{method: PUT}, {method: GET}"), exitYes, "No connection"},
-		{"a port", diffShop + db, diffShop + dbFrom("web", "5433", ""), exitNo, "Closes:\nFROM|TO|PORTS\ndefault/web|default/db|5432/TCP\n"},
-		{"a named port", diffShop + dbFrom("web", "sql", ""), strings.Replace(diffShop, "5432", "1", 1) + dbFrom("web", "sql", ""), exitNo, "default/web|default/db|1/TCP"},
-		{"isolation", diffShop, diffShop + db, exitNo, "everyone except default/web, host|default/db|all ports\ndefault/web|default/db|all ports but 5432/TCP"},
-		{"egress stays closed", webTo("{toEntities: [world]}") + db, webTo("{toEntities: [world]}") + dbFrom("web", "5433", ""), exitYes, "the rules differ"},
-		{"a label", diffShop + db, strings.Replace(diffShop, "app: web", "app: www", 1) + db, exitNo, "default/web (changed)"},
-		{"the host's network", diffShop + db, strings.Replace(diffShop, "spec: {}", "spec: {hostNetwork: true}", 1) + db, exitNo, "default/web|default/db|5432/TCP"},
-		{"a workload appears", diffShop, diffShop + deployment("job", "", ""), exitNo, "default/job (added)"},
-		{"policies alone", db, dbFrom("api", "5432", ""), exitNo, "Opens:\nFROM|TO|PORTS\ndefault/{app=api}|default/{app=db}|5432/TCP"},
-		{"only unknown pods", diffShop + db, diffShop + strings.Replace(db, "{app: web}}", "{app: web}, matchExpressions: [{key: canary, operator: DoesNotExist}]}", 1), exitNo, "default/{app=web,canary=(other)}"},
-		{"labels of a namespace", team("b"), team("a"), exitNo, "x/{}|default/db|all ports"},
-		{"an exception", webTo("{toCIDR: [10.0.0.0/8]}"), webTo("{toCIDRSet: [{cidr: 10.0.0.0/8, except: [10.1.0.0/16]}]}"), exitNo, "default/web|10.1.0.0/16|all ports"},
-		{"a name stays open", webTo("{toEntities: [world]}"), webTo("{toFQDNs: [{matchName: a.io}]}"), exitNo, "Stays open by name:\nFROM|TO|PORTS\ndefault/web|name a.io|all ports"},
-		{"a wider pattern", webTo(`{toFQDNs: [{matchPattern: "*.a.io"}]}`), webTo(`{toFQDNs: [{matchPattern: "**.a.io"}]}`), exitNo, "Opens:\nFROM|TO|PORTS\ndefault/web|name **.a.io"},
-		{"fewer questions", dns("*"), dns("*.a.io"), exitNo, "Lets less pass inside"},
-		{"more requests", http("{path: /a/b}"), http(`{path: "/a/.*"}`), exitNo, "Lets more pass inside"},
-		{"other requests", http("{path: /a}"), http("{path: /b}"), exitNo, "Changes what passes inside"},
-		{"a service", service("db"), service("web"), exitNo, "Closes:\nFROM|TO|PORTS\ndefault/web|default/db|all ports"},
-		{"an unknown service", webTo("{}"), webTo("{toServices: [{k8sService: {serviceName: s}}]}"), exitNo, "default/{backend-of=s}"},
-		{"a group of ranges", group("192.0.2.0/24"), group("192.0.2.0/25"), exitNo, "192.0.2.0/24 (except 192.0.2.0/25)"},
-		{"what varve lacks stays", kafka("a"), kafka("a"), exitYes, "uses what varve lacks"},
-		{"what varve lacks changes", kafka("a"), kafka("b"), exitNo, "cannot judge in full:\nOBJECT\nCiliumNetworkPolicy db"},
-		{"a replaced object changes", db + dbFrom("web", "1", ""), dbFrom("web", "2", "") + dbFrom("web", "1", ""), exitNo, "cannot judge in full"},
-		{"a misspelt field", db, strings.Replace(db, "fromEndpoints", "fromEndponts", 1), exitUsage, "stdin:2"},
-		{"a misspelt kind", db, strings.Replace(db, "NetworkPolicy", "NetworkPolcy", 1), exitUsage, "stdin:2"},
-		{"no YAML", db, "{", exitUsage, "stdin"},
-		{"nothing", "", "a: b", exitUsage, "neither side"},
+		{"another kind and name", diffShop + db, diffShop + asNetworkPolicy, exit.Yes, ""},
+		{"the same ranges", webTo("{toCIDR: [10.0.0.0/8]}"), webTo("{toCIDR: [10.128.0.0/9, 10.0.0.0/9]}"), exit.Yes, "the rules differ"},
+		{"the same methods", http(`{method: "GET|PUT"}`), http("{method: PUT}, {method: GET}"), exit.Yes, "No connection"},
+		{"a port", diffShop + db, diffShop + dbFrom("web", "5433", ""), exit.No, "Closes:\nFROM|TO|PORTS\ndefault/web|default/db|5432/TCP\n"},
+		{"a named port", diffShop + dbFrom("web", "sql", ""), strings.Replace(diffShop, "5432", "1", 1) + dbFrom("web", "sql", ""), exit.No, "default/web|default/db|1/TCP"},
+		{"isolation", diffShop, diffShop + db, exit.No, "everyone except default/web, host|default/db|all ports\ndefault/web|default/db|all ports but 5432/TCP"},
+		{"egress stays closed", webTo("{toEntities: [world]}") + db, webTo("{toEntities: [world]}") + dbFrom("web", "5433", ""), exit.Yes, "the rules differ"},
+		{"a label", diffShop + db, strings.Replace(diffShop, "app: web", "app: www", 1) + db, exit.No, "default/web (changed)"},
+		{"the host's network", diffShop + db, strings.Replace(diffShop, "spec: {}", "spec: {hostNetwork: true}", 1) + db, exit.No, "default/web|default/db|5432/TCP"},
+		{"a workload appears", diffShop, diffShop + deployment("job", "", ""), exit.No, "default/job (added)"},
+		{"policies alone", db, dbFrom("api", "5432", ""), exit.No, "Opens:\nFROM|TO|PORTS\ndefault/{app=api}|default/{app=db}|5432/TCP"},
+		{"only unknown pods", diffShop + db, diffShop + strings.Replace(db, "{app: web}}", "{app: web}, matchExpressions: [{key: canary, operator: DoesNotExist}]}", 1), exit.No, "default/{app=web,canary=(other)}"},
+		{"labels of a namespace", team("b"), team("a"), exit.No, "x/{}|default/db|all ports"},
+		{"an exception", webTo("{toCIDR: [10.0.0.0/8]}"), webTo("{toCIDRSet: [{cidr: 10.0.0.0/8, except: [10.1.0.0/16]}]}"), exit.No, "default/web|10.1.0.0/16|all ports"},
+		{"a name stays open", webTo("{toEntities: [world]}"), webTo("{toFQDNs: [{matchName: a.io}]}"), exit.No, "Stays open by name:\nFROM|TO|PORTS\ndefault/web|name a.io|all ports"},
+		{"a wider pattern", webTo(`{toFQDNs: [{matchPattern: "*.a.io"}]}`), webTo(`{toFQDNs: [{matchPattern: "**.a.io"}]}`), exit.No, "Opens:\nFROM|TO|PORTS\ndefault/web|name **.a.io"},
+		{"fewer questions", dns("*"), dns("*.a.io"), exit.No, "Lets less pass inside"},
+		{"more requests", http("{path: /a/b}"), http(`{path: "/a/.*"}`), exit.No, "Lets more pass inside"},
+		{"other requests", http("{path: /a}"), http("{path: /b}"), exit.No, "Changes what passes inside"},
+		{"a service", service("db"), service("web"), exit.No, "Closes:\nFROM|TO|PORTS\ndefault/web|default/db|all ports"},
+		{"an unknown service", webTo("{}"), webTo("{toServices: [{k8sService: {serviceName: s}}]}"), exit.No, "default/{backend-of=s}"},
+		{"a group of ranges", group("192.0.2.0/24"), group("192.0.2.0/25"), exit.No, "192.0.2.0/24 (except 192.0.2.0/25)"},
+		{"what varve lacks stays", kafka("a"), kafka("a"), exit.Yes, "uses what varve lacks"},
+		{"what varve lacks changes", kafka("a"), kafka("b"), exit.No, "cannot judge in full:\nOBJECT\nCiliumNetworkPolicy db"},
+		{"a replaced object changes", db + dbFrom("web", "1", ""), dbFrom("web", "2", "") + dbFrom("web", "1", ""), exit.No, "cannot judge in full"},
+		{"a misspelt field", db, strings.Replace(db, "fromEndpoints", "fromEndponts", 1), exit.Usage, "stdin:2"},
+		{"a misspelt kind", db, strings.Replace(db, "NetworkPolicy", "NetworkPolcy", 1), exit.Usage, "stdin:2"},
+		{"no YAML", db, "{", exit.Usage, "stdin"},
+		{"nothing", "", "a: b", exit.Usage, "neither side"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			got := diffOf(t, c.before, c.after)
@@ -126,11 +128,11 @@ func TestPolicyDiffOfManyWorkloads(t *testing.T) {
 		t.Errorf("a default deny is not one row:\n%s", got.stdout)
 	}
 	got := diffOf(t, workloads, workloads+policies, "-o", "markdown")
-	if len(got.stdout) > maxComment || !strings.Contains(got.stdout, "`default/a\\|'b' @c <d>, ") || !strings.Contains(got.stdout, "more, to ") {
+	if len(got.stdout) > 60_000 || !strings.Contains(got.stdout, "`default/a\\|'b' @c <d>, ") || !strings.Contains(got.stdout, "more, to ") {
 		t.Errorf("%d bytes of Markdown:\n%.2000s", len(got.stdout), got.stdout)
 	}
 	var doc struct {
-		Changes []struct{ From, To diffParties }
+		Changes []struct{ From, To struct{ AllExcept bool } }
 	}
 	if err := json.Unmarshal([]byte(diffOf(t, workloads, workloads+policies, "-o", "json").stdout), &doc); err != nil || len(doc.Changes) != 300 || !doc.Changes[0].From.AllExcept {
 		t.Errorf("JSON has %d changes, want 300: %v", len(doc.Changes), err)
@@ -151,18 +153,18 @@ func TestPolicyDiffOfRevisions(t *testing.T) {
 	}
 	writeFiles(t, dir, map[string]string{"base/all.yaml": diffShop + dbFrom("web", "2", "")})
 	for args, code := range map[string]int{
-		"HEAD .": exitNo, "HEAD:prod/ prod": exitNo, "HEAD HEAD:./prod": exitYes,
-		"HEAD:none prod": exitUsage, "none .": exitUsage, "HEAD:../x .": exitUsage, "-- --output=x .": exitUsage,
+		"HEAD .": exit.No, "HEAD:prod/ prod": exit.No, "HEAD HEAD:./prod": exit.Yes,
+		"HEAD:none prod": exit.Usage, "none .": exit.Usage, "HEAD:../x .": exit.Usage, "-- --output=x .": exit.Usage,
 	} {
 		got := varve(t, nil, "", append([]string{"policy", "diff"}, strings.Fields(args)...)...)
-		if got.code != code || code == exitNo && !strings.Contains(got.stdout, "shop/web   shop/db   2/TCP") {
+		if got.code != code || code == exit.No && !strings.Contains(got.stdout, "shop/web   shop/db   2/TCP") {
 			t.Errorf("%s: got %+v, want exit code %d", args, got, code)
 		}
 	}
 	writeFiles(t, dir, map[string]string{"prod/kustomization.yaml": `
 resources: [../base]
 patches: [{target: {kind: Deployment}, patch: "[{op: remove, path: /spec/template/metadata/labels/app}]"}]`})
-	if got := varve(t, nil, "", "policy", "diff", "HEAD", "."); got.code != exitUsage || !strings.Contains(got.stderr, "kubectl kustomize") {
+	if got := varve(t, nil, "", "policy", "diff", "HEAD", "."); got.code != exit.Usage || !strings.Contains(got.stderr, "kubectl kustomize") {
 		t.Errorf("a patch of labels: got %+v", got)
 	}
 }
@@ -170,7 +172,7 @@ patches: [{target: {kind: Deployment}, patch: "[{op: remove, path: /spec/templat
 func TestPolicyDiffWithoutDefaultDeny(t *testing.T) {
 	t.Parallel()
 	adds := diffShop + policyOfApp("adds", "db", `enableDefaultDeny: {ingress: false}, ingress: [{toPorts: [{ports: [{port: "80", protocol: TCP}], rules: {http: [{path: /a}]}}]}]`)
-	if got := diffOf(t, diffShop, adds); got.code != exitYes {
+	if got := diffOf(t, diffShop, adds); got.code != exit.Yes {
 		t.Errorf("rules that refuse nothing: %+v", got)
 	}
 	if got := diffOf(t, adds, adds+dbFrom("web", "5432", "")); !strings.Contains(got.stdout, "http(/a)") {

@@ -3,6 +3,8 @@ package cli
 import (
 	"strings"
 	"testing"
+
+	"github.com/varve-net/varve/cmd/varve/internal/exit"
 )
 
 func TestCommandsForPoliciesPassOverPools(t *testing.T) {
@@ -11,7 +13,7 @@ func TestCommandsForPoliciesPassOverPools(t *testing.T) {
 		return diffShop + dbFrom("web", "5432", "") + "---\n{apiVersion: cilium.io/v2, kind: CiliumLoadBalancerIPPool, metadata: {name: lan}, spec: {blocks: [{cidr: " + cidr + "}]}}\n"
 	}
 	for _, got := range []result{diffOf(t, pool("192.0.2.0/24"), pool("'${CIDR}'")), varve(t, nil, pool("192.0.2.0/24"), "policy", "validate", "-")} {
-		if got.code != exitYes || !strings.Contains(got.stdout+got.stderr, "CiliumLoadBalancerIPPool") {
+		if got.code != exit.Yes || !strings.Contains(got.stdout+got.stderr, "CiliumLoadBalancerIPPool") {
 			t.Errorf("%+v", got)
 		}
 	}

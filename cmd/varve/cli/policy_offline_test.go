@@ -13,6 +13,8 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	v1c "github.com/varve-net/varve/api/varve/v1/varvev1connect"
+	"github.com/varve-net/varve/cmd/varve/internal/exit"
+	"github.com/varve-net/varve/cmd/varve/internal/policyref"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy/policytest"
 )
@@ -28,11 +30,11 @@ spec:
 
 func TestValidateAccepts(t *testing.T) {
 	got := varve(t, nil, goodPolicy, "policy", "validate", "--offline", "-")
-	if got != (result{code: exitYes, stdout: "policy cnp/default/web is valid\n"}) {
+	if got != (result{code: exit.Yes, stdout: "policy cnp/default/web is valid\n"}) {
 		t.Errorf("got %+v", got)
 	}
 	got = varve(t, nil, goodPolicy, "policy", "validate", "-") // no agent answers
-	if got.code != exitYes || !strings.Contains(got.stderr, "not compared with the existing policies") {
+	if got.code != exit.Yes || !strings.Contains(got.stderr, "not compared with the existing policies") {
 		t.Errorf("got %+v", got)
 	}
 }
@@ -47,8 +49,8 @@ func TestValidateSaysEveryError(t *testing.T) {
 	}
 	got := varve(t, nil, goodPolicy, "policy", "validate", "--offline", "-", path)
 	lines := strings.Split(strings.TrimSpace(got.stdout), "\n")
-	if got.code != exitNo || len(lines) != 3 || got.stderr != "" {
-		t.Fatalf("got %+v, want exit code %d and three lines", got, exitNo)
+	if got.code != exit.No || len(lines) != 3 || got.stderr != "" {
+		t.Fatalf("got %+v, want exit code %d and three lines", got, exit.No)
 	}
 	for i, want := range []string{"policy cnp/default/web is valid", path + ":7: spec.ingress[0].fromEntites: ", path + ":8: spec.unheardOf: "} {
 		if !strings.HasPrefix(lines[i], want) {
@@ -58,7 +60,7 @@ func TestValidateSaysEveryError(t *testing.T) {
 
 	got = varve(t, nil, "", "policy", "validate", path, "-o", "json")
 	var doc struct{ Errors []struct{ Path string } }
-	if err := json.Unmarshal([]byte(got.stdout), &doc); err != nil || got.code != exitNo || len(doc.Errors) != 2 {
+	if err := json.Unmarshal([]byte(got.stdout), &doc); err != nil || got.code != exit.No || len(doc.Errors) != 2 {
 		t.Errorf("-o json: %v, %+v", err, got)
 	}
 }
@@ -74,8 +76,8 @@ func TestPolicyTestFails(t *testing.T) {
 		t.Fatal(err)
 	}
 	got := varve(t, nil, "", "policy", "test", "cases.jsonl")
-	if got.code != exitNo || got.stderr != "" {
-		t.Errorf("got %+v, want exit code %d and no progress bar", got, exitNo)
+	if got.code != exit.No || got.stderr != "" {
+		t.Errorf("got %+v, want exit code %d and no progress bar", got, exit.No)
 	}
 	for _, want := range []string{"FAIL cases.jsonl:2: wrong (says denied)", "1 default/a  .1    .3   .x\n", "cases.jsonl   2       1        1        0 "} {
 		if !strings.Contains(got.stdout, want) {
@@ -85,7 +87,7 @@ func TestPolicyTestFails(t *testing.T) {
 
 	got = varve(t, nil, "", "policy", "test", "cases.jsonl", "-o", "json")
 	var report policytest.Report
-	if err := json.Unmarshal([]byte(got.stdout), &report); err != nil || got.code != exitNo || report.Passed != 1 || report.Failed != 1 {
+	if err := json.Unmarshal([]byte(got.stdout), &report); err != nil || got.code != exit.No || report.Passed != 1 || report.Failed != 1 {
 		t.Errorf("-o json: %v, %+v", err, got)
 	}
 
@@ -100,7 +102,7 @@ func TestPolicyTestFails(t *testing.T) {
 			} `xml:"failure"`
 		} `xml:"testsuite>testcase"`
 	}
-	if err := xml.Unmarshal([]byte(got.stdout), &suites); err != nil || got.code != exitNo {
+	if err := xml.Unmarshal([]byte(got.stdout), &suites); err != nil || got.code != exit.No {
 		t.Fatalf("-o junit: %v, %+v", err, got)
 	}
 	if suites.Tests != 2 || suites.Failures != 1 || len(suites.Cases) != 2 || suites.Cases[0].Failure != nil ||
@@ -121,8 +123,8 @@ func TestPolicyTestEngines(t *testing.T) {
 	}
 	for engine, says := range map[string]string{"bpf": "4 verdicts by bpf in ", "both": "8 verdicts by tables, bpf in "} {
 		got := varve(t, nil, "", "policy", "test", "--engine", engine, "cases.jsonl")
-		if got.code != exitYes || !strings.Contains(got.stdout, says) {
-			t.Errorf("%s: got %+v, want exit code %d and %q", engine, got, exitYes, says)
+		if got.code != exit.Yes || !strings.Contains(got.stdout, says) {
+			t.Errorf("%s: got %+v, want exit code %d and %q", engine, got, exit.Yes, says)
 		}
 	}
 }
@@ -133,8 +135,8 @@ func TestPolicyTestPasses(t *testing.T) {
 	if err := os.WriteFile("cases.jsonl", []byte(first), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if got := varve(t, nil, "", "policy", "test", "cases.jsonl"); got.code != exitYes {
-		t.Errorf("got %+v, want exit code %d", got, exitYes)
+	if got := varve(t, nil, "", "policy", "test", "cases.jsonl"); got.code != exit.Yes {
+		t.Errorf("got %+v, want exit code %d", got, exit.Yes)
 	}
 }
 
@@ -151,12 +153,12 @@ items:
 ---
 `
 	got := varve(t, f, manifest, "policy", "delete", "-f", "-")
-	if got.code != exitYes {
+	if got.code != exit.Yes {
 		t.Fatalf("got %+v", got)
 	}
 	var asked []string
 	for _, m := range f.asked {
-		asked = append(asked, refArg(m.(*varvev1.DeletePolicyRequest).Ref))
+		asked = append(asked, policyref.Arg(m.(*varvev1.DeletePolicyRequest).Ref))
 	}
 	if diff := cmp.Diff([]string{"cnp/default/web", "ccnp/lockdown", "np/shop/np"}, asked); diff != "" {
 		t.Errorf("deleted (-want +got):\n%s", diff)
@@ -167,13 +169,13 @@ items:
 func TestDeleteByManifestInANamespace(t *testing.T) {
 	const manifest = "{kind: NetworkPolicy, metadata: {name: a}}\n---\n{kind: NetworkPolicy, metadata: {name: b, namespace: shop}}\n"
 	f := everything(t)
-	if got := varve(t, f, manifest, "policy", "delete", "-n", "bank", "-f", "-"); got.code != exitUsage || !strings.Contains(got.stderr, `"shop"`) || len(f.asked) > 0 {
+	if got := varve(t, f, manifest, "policy", "delete", "-n", "bank", "-f", "-"); got.code != exit.Usage || !strings.Contains(got.stderr, `"shop"`) || len(f.asked) > 0 {
 		t.Fatalf("got %+v after %v", got, f.asked)
 	}
 	varve(t, f, manifest, "policy", "delete", "-n", "shop", "-f", "-")
 	var asked []string
 	for _, m := range f.asked {
-		asked = append(asked, refArg(m.(*varvev1.DeletePolicyRequest).Ref))
+		asked = append(asked, policyref.Arg(m.(*varvev1.DeletePolicyRequest).Ref))
 	}
 	if diff := cmp.Diff([]string{"np/shop/a", "np/shop/b"}, asked); diff != "" {
 		t.Errorf("deleted (-want +got):\n%s", diff)
@@ -202,15 +204,15 @@ func TestPolicyNames(t *testing.T) {
 		t.Run(tt.arg, func(t *testing.T) {
 			got := varve(t, f, "", "policy", "get", tt.arg, "-o", "yaml")
 			if tt.no != "" {
-				if got.code == exitYes || !strings.Contains(got.stderr, tt.no) {
+				if got.code == exit.Yes || !strings.Contains(got.stderr, tt.no) {
 					t.Errorf("got %+v, want %q", got, tt.no)
 				}
 				return
 			}
-			if got.code != exitYes {
+			if got.code != exit.Yes {
 				t.Fatalf("got %+v", got)
 			}
-			if ref := refArg(last[*varvev1.GetPolicyRequest](t, f).Ref); ref != tt.want {
+			if ref := policyref.Arg(last[*varvev1.GetPolicyRequest](t, f).Ref); ref != tt.want {
 				t.Errorf("asked for %s, want %s", ref, tt.want)
 			}
 		})
@@ -260,7 +262,7 @@ func TestRequests(t *testing.T) {
 		if diff := cmp.Diff(want, asked, protocmp.Transform()); diff != "" {
 			t.Errorf("request (-want +got):\n%s", diff)
 		}
-		if first, _, _ := strings.Cut(got.stdout, "\n"); got.code != exitNo || first != "denied  web -> db, port 443/tcp, at revision 17 of 2001-09-09T01:46:40Z" {
+		if first, _, _ := strings.Cut(got.stdout, "\n"); got.code != exit.No || first != "denied  web -> db, port 443/tcp, at revision 17 of 2001-09-09T01:46:40Z" {
 			t.Errorf("got %+v", got)
 		}
 	})
@@ -288,7 +290,7 @@ func TestRequests(t *testing.T) {
 func TestEmptyListsSayNothingToScripts(t *testing.T) {
 	f := startFakeAgent(t)
 	f.on(v1c.EndpointServiceListProcedure, &varvev1.ListEndpointsResponse{})
-	if got := varve(t, f, "", "endpoint", "list"); got != (result{code: exitYes, stderr: "no endpoints\n"}) {
+	if got := varve(t, f, "", "endpoint", "list"); got != (result{code: exit.Yes, stderr: "no endpoints\n"}) {
 		t.Errorf("got %+v", got)
 	}
 	if got := varve(t, f, "", "endpoint", "list", "-o", "json"); !strings.Contains(got.stdout, `"endpoints": []`) {

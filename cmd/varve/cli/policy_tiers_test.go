@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"github.com/varve-net/varve/cmd/varve/internal/exit"
 )
 
 func adminPolicy(name string, priority int, rules string) string {
@@ -33,8 +35,8 @@ func TestPolicyDiffOfTiers(t *testing.T) {
 		{"unknown addresses", diffShop, with("{action: Deny, to: [{networks: [10.0.0.0/8]}]}"), "the networks 10.0.0.0/8 may also match workloads"},
 	} {
 		got := diffOf(t, c.before, c.after)
-		if got.code != exitNo || !strings.Contains(diffColumns.ReplaceAllString(got.stdout, "|")+got.stderr, c.want) {
-			t.Errorf("%s: exit code %d, want %d and %q:\n%s%s", c.name, got.code, exitNo, c.want, got.stdout, got.stderr)
+		if got.code != exit.No || !strings.Contains(diffColumns.ReplaceAllString(got.stdout, "|")+got.stderr, c.want) {
+			t.Errorf("%s: exit code %d, want %d and %q:\n%s%s", c.name, got.code, exit.No, c.want, got.stdout, got.stderr)
 		}
 	}
 }
@@ -47,7 +49,7 @@ func TestValidateWarnsOfEqualPrioritiesInTwoFiles(t *testing.T) {
 		"b.yaml": adminPolicy("first", 1, "{action: Accept, to: [{nodes: {matchLabels: {zone: a}}}]}"),
 	})
 	got := varve(t, nil, "", "policy", "validate", "--offline", dir)
-	if got.code != exitYes || strings.Count(got.stderr, "so clnp/first comes first; give them different priorities") != 1 {
+	if got.code != exit.Yes || strings.Count(got.stderr, "so clnp/first comes first; give them different priorities") != 1 {
 		t.Errorf("exit code %d:\n%s%s", got.code, got.stdout, got.stderr)
 	}
 }

@@ -7,6 +7,7 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
+	"github.com/varve-net/varve/cmd/varve/internal/exit"
 	"github.com/varve-net/varve/log/eventpb"
 )
 
@@ -17,10 +18,10 @@ func TestTheRetryOfARejectedEventFailsAgain(t *testing.T) {
 		return varve(t, f, `{"namespaceDeleted": {"name": "a"}, "requestId": "r"}`, "log", "append")
 	}
 	first, again := answer(varvev1.Outcome_OUTCOME_REJECTED, "does not exist"), answer(varvev1.Outcome_OUTCOME_REPEAT, "does not exist")
-	if first.code != exitNo || again != first {
+	if first.code != exit.No || again != first {
 		t.Errorf("first %+v, then %+v", first, again)
 	}
-	if got := answer(varvev1.Outcome_OUTCOME_REPEAT, ""); got.code != exitYes {
+	if got := answer(varvev1.Outcome_OUTCOME_REPEAT, ""); got.code != exit.Yes {
 		t.Errorf("the repeat of an applied event: %+v", got)
 	}
 }
@@ -33,10 +34,10 @@ func TestARepeatedDeleteFindsItsPolicy(t *testing.T) {
 	f.on(varvev1connect.LogServiceReadProcedure, &varvev1.Record{Event: &eventpb.Event{
 		RequestId: "r1", Payload: &eventpb.Event_PolicyDeleted{PolicyDeleted: &eventpb.PolicyDeleted{Ref: ccnp("web")}},
 	}})
-	if got := varve(t, f, "", "policy", "delete", "web", "--request-id", "r2"); got.code != exitNo {
+	if got := varve(t, f, "", "policy", "delete", "web", "--request-id", "r2"); got.code != exit.No {
 		t.Errorf("another request: %+v", got)
 	}
-	if got := varve(t, f, "", "policy", "delete", "web", "--request-id", "r1"); got.code != exitYes {
+	if got := varve(t, f, "", "policy", "delete", "web", "--request-id", "r1"); got.code != exit.Yes {
 		t.Fatalf("the retry: %+v", got)
 	}
 	if sent := last[*varvev1.DeletePolicyRequest](t, f); !proto.Equal(sent.Ref, ccnp("web")) || sent.RequestId != "r1" {

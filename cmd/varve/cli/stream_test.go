@@ -13,6 +13,7 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	v1c "github.com/varve-net/varve/api/varve/v1/varvev1connect"
+	"github.com/varve-net/varve/cmd/varve/internal/exit"
 	"github.com/varve-net/varve/log"
 )
 
@@ -50,8 +51,8 @@ func TestStreamEndedByAgent(t *testing.T) {
 	f := startFakeAgent(t)
 	f.on(v1c.DatapathServiceMonitorProcedure, datapathEvents()...)
 	got := varve(t, f, "", "monitor")
-	if got.code != exitFailure || !strings.Contains(got.stderr, "the agent ended the stream") {
-		t.Errorf("got %+v, want exit code %d and the reason", got, exitFailure)
+	if got.code != exit.Failure || !strings.Contains(got.stderr, "the agent ended the stream") {
+		t.Errorf("got %+v, want exit code %d and the reason", got, exit.Failure)
 	}
 }
 
@@ -94,7 +95,7 @@ func TestTail(t *testing.T) {
 			f.answer(v1c.LogServiceSubscribeProcedure, answer{messages: []proto.Message{next}, hang: true})
 			until := "\n43 "
 			got := varveUntil(t.Context(), t, f, "", &until, append([]string{"log", "tail"}, tt.args...)...)
-			if got.code != exitYes {
+			if got.code != exit.Yes {
 				t.Fatalf("got %+v", got)
 			}
 			var shown []string
@@ -132,14 +133,14 @@ func TestTailOfALogWithoutAnAgent(t *testing.T) {
 func TestTailOfAnEmptyLog(t *testing.T) {
 	f := startFakeAgent(t)
 	f.on(v1c.AgentServiceStatusProcedure, &varvev1.StatusResponse{})
-	if got := varve(t, f, "", "log", "tail"); got.code != exitYes || got.stdout != "" {
+	if got := varve(t, f, "", "log", "tail"); got.code != exit.Yes || got.stdout != "" {
 		t.Errorf("got %+v, want nothing", got)
 	}
 }
 
 func TestReadSaysThatNoStreamMatches(t *testing.T) {
 	got := varve(t, nil, "", "log", "read", "--stream", "namespace/*", "--log", grownLog(t).path)
-	if got.code != exitYes || got.stdout != "" || !strings.Contains(got.stderr, "without wildcards") {
+	if got.code != exit.Yes || got.stdout != "" || !strings.Contains(got.stderr, "without wildcards") {
 		t.Errorf("got %+v", got)
 	}
 }

@@ -32,10 +32,10 @@ var textReaders = map[string]string{
 	"agent/internal/owners/placement.decide": "it does not append the reason for a missing owner twice",
 	// These only reword an error for people. Nothing else depends on the text.
 	"cmd/varve/internal/manifests.Read":                 "it names the revision, not its temporary folder",
-	"cmd/varve/cli.explainCall":                         "it leaves out the code that connect puts before a message",
-	"cmd/varve/cli.valueError":                          "it names a wrong value only once",
+	"cmd/varve/internal/exit.explainCall":               "it leaves out the code that connect puts before a message",
+	"cmd/varve/internal/cmdline.ValueError":             "it names a wrong value only once",
 	"internal/feature/migrate.byKind":                   "it leaves out the separator before an empty remedy",
-	"cmd/varve/cli.showCase":                            "it indents the lines of a reason",
+	"cmd/varve/internal/commands/policycmd.showCase":    "it indents the lines of a reason",
 	"internal/feature/migrate.previewed":                "it puts the error on one line",
 	"log/raftlog.DryRun":                                "it names the original directory, not its copy",
 	"policy.trimErrInvalid":                             "it leaves out the word \"invalid\"",

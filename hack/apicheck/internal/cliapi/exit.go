@@ -30,14 +30,18 @@ const runLimit = time.Minute
 // and those of real runs, such as "exit varve endpoint get if the agent says not_found".
 func (p *Program) ExitCodes(ctx context.Context) (fact.Set, error) {
 	facts := fact.Set{}
-	named := p.code.Search(func(v flow.Value) bool { return isLiteral(v, "", "exitError") })
+	named := p.code.Search(isExitError)
 	for _, c := range p.commands {
 		if c.code.Node == nil {
 			continue
 		}
 		named.From(c.code, func(v flow.Value) {
 			fields, _ := v.Fields()
-			if code, ok := fields["code"]; ok && code.Constant() != nil {
+			code, ok := fields["Code"]
+			if !ok {
+				code, ok = fields["code"]
+			}
+			if ok && code.Constant() != nil {
 				for _, path := range p.names(c) {
 					facts[fmt.Sprintf("exit %s can be %s", path, code.Constant())] = ""
 				}
@@ -61,6 +65,11 @@ func (p *Program) ExitCodes(ctx context.Context) (fact.Set, error) {
 		}
 	}
 	return facts, errors.Join(errs...)
+}
+
+// isExitError reports whether v is a literal of exit.Error, which older releases call exitError.
+func isExitError(v flow.Value) bool {
+	return isLiteral(v, "/cmd/varve/internal/exit", "Error") || isLiteral(v, "/cmd/varve/cli", "exitError")
 }
 
 // scenario is one run of a command.

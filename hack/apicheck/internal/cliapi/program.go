@@ -12,6 +12,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/varve-net/varve/hack/apicheck/internal/flow"
 	"github.com/varve-net/varve/hack/apicheck/internal/source"
@@ -19,6 +20,14 @@ import (
 
 //go:embed probe.go.txt
 var probe []byte
+
+// probeSettings gives the probe two functions by the names that they have in older releases.
+const probeSettings = `package cli
+
+import %q
+
+var isSetting, envName = settings.IsSetting, settings.EnvName
+`
 
 // Program is a varve that was built from the source of one version.
 type Program struct {
@@ -65,13 +74,19 @@ func Build(ctx context.Context, m *source.Module, code *flow.Code, dir string, a
 		return nil, err
 	}
 	// The name of the file makes its init the last of the package.
-	overlay, err := json.Marshal(map[string]any{"Replace": map[string]string{
-		filepath.Join(root, "cmd/varve/cli/zz_probe.go"): filepath.Join(dir, "probe.go"),
-	}})
+	sources := map[string][]byte{"zz_probe.go": probe}
+	if _, err := os.Stat(filepath.Join(root, settingsPackage)); err == nil {
+		sources["probe_settings.go"] = fmt.Appendf(nil, probeSettings, m.Path+"/"+settingsPackage)
+	}
+	replace := map[string]string{}
+	for name := range sources {
+		replace[filepath.Join(root, "cmd/varve/cli", name)] = filepath.Join(dir, name)
+	}
+	sources["overlay.json"], err = json.Marshal(map[string]any{"Replace": replace})
 	if err != nil {
 		return nil, err
 	}
-	for name, content := range map[string][]byte{"overlay.json": overlay, "probe.go": probe} {
+	for name, content := range sources {
 		if err := os.WriteFile(filepath.Join(dir, name), content, 0o600); err != nil {
 			return nil, err
 		}
@@ -163,11 +178,11 @@ func mentionsRunE(code ast.Node) bool {
 	return false
 }
 
-// isLiteral reports whether v is a literal of a named type. An empty path matches every package.
+// isLiteral reports whether v is a literal of a named type. path is the end of its package's import path.
 func isLiteral(v flow.Value, path, name string) bool {
 	if _, ok := v.Expr.(*ast.CompositeLit); !ok {
 		return false
 	}
 	t, ok := v.Type().(*types.Named)
-	return ok && t.Obj().Name() == name && (path == "" || t.Obj().Pkg().Path() == path)
+	return ok && t.Obj().Name() == name && strings.HasSuffix(t.Obj().Pkg().Path(), path)
 }

@@ -7,13 +7,16 @@ import (
 	"github.com/varve-net/varve/hack/apicheck/internal/flow"
 )
 
+// settingsPackage reads the settings of commands. In older releases the package cli does that.
+const settingsPackage = "cmd/varve/internal/settings"
+
 // Settings returns the keys of the configuration file, such as "setting agent mtu", and the environment
 // variables, such as "variable agent VARVE_MTU" and "variable NO_COLOR".
 func (p *Program) Settings() (fact.Set, error) {
 	facts := fact.Set{}
-	// A command has a setting for each of its flags if it calls loadConfig(cmd.Flags()).
+	// A command has a setting for each of its flags if it calls settings.Load(cmd.Flags()), or loadConfig in older releases.
 	loads := p.code.Search(func(v flow.Value) bool {
-		if f := v.Callee(); f == nil || f.Name() != "loadConfig" || len(v.Args()) == 0 {
+		if f := v.Callee(); f == nil || f.Name() != "loadConfig" && !strings.HasSuffix(f.FullName(), "/"+settingsPackage+".Load") || len(v.Args()) == 0 {
 			return false
 		}
 		name, _ := v.Args()[0].Calls("github.com/spf13/cobra")

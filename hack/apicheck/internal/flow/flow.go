@@ -1,13 +1,18 @@
 // Package flow finds out which values reach a place in Go code, without running it. It follows constants,
-// variables, loops over literals, and the parameters of functions in the same package.
+// variables, loops over literals, and the parameters of functions in the same package. The packages of the
+// command line count as one.
 package flow
 
 import (
 	"go/ast"
 	"go/token"
 	"go/types"
+	"maps"
+	"slices"
+	"strings"
 
 	"golang.org/x/tools/go/packages"
+	"golang.org/x/tools/go/types/typeutil"
 )
 
 // Code is an index of packages.
@@ -16,8 +21,11 @@ type Code struct {
 	Roots []Root
 
 	fset      *token.FileSet
+	infos     map[*types.Package]*types.Info
 	functions map[types.Object]*ast.FuncDecl
 	sources   map[types.Object][]source
+	// passed has the functions that the command line gives to each parameter and field.
+	passed map[types.Object][]source
 }
 
 // Root is a piece of code at which a walk begins.
@@ -44,9 +52,14 @@ const (
 
 // Index indexes the packages, which must have been loaded together.
 func Index(list []*packages.Package) *Code {
-	c := &Code{functions: map[types.Object]*ast.FuncDecl{}, sources: map[types.Object][]source{}}
+	c := &Code{
+		infos:     map[*types.Package]*types.Info{},
+		functions: map[types.Object]*ast.FuncDecl{},
+		sources:   map[types.Object][]source{},
+		passed:    map[types.Object][]source{},
+	}
 	for _, p := range list {
-		c.fset = p.Fset
+		c.fset, c.infos[p.Types] = p.Fset, p.TypesInfo
 		for _, file := range p.Syntax {
 			if ast.IsGenerated(file) {
 				continue
@@ -59,9 +72,15 @@ func Index(list []*packages.Package) *Code {
 			}
 			for n := range ast.Preorder(file) {
 				c.indexAssignment(n, p.TypesInfo)
+				if inCommandLine(p.Types) {
+					c.indexPassed(n, p.TypesInfo)
+				}
 			}
 		}
 	}
+	// With several functions, each command would seem to run those of all others.
+	maps.DeleteFunc(c.passed, func(o types.Object, from []source) bool { return len(from) > 1 || c.sources[o] != nil })
+	maps.Copy(c.sources, c.passed)
 	return c
 }
 
@@ -84,4 +103,40 @@ func (c *Code) indexAssignment(n ast.Node, info *types.Info) {
 		assign(n.Key, n.X, keys)
 		assign(n.Value, n.X, elements)
 	}
+}
+
+func (c *Code) indexPassed(n ast.Node, info *types.Info) {
+	pass := func(to types.Object, from ast.Expr) {
+		if v, ok := to.(*types.Var); ok && inCommandLine(v.Pkg()) {
+			if _, isFunc := v.Type().Underlying().(*types.Signature); isFunc {
+				c.passed[v] = append(c.passed[v], source{from, info, whole})
+			}
+		}
+	}
+	switch n := n.(type) {
+	case *ast.KeyValueExpr:
+		if name, ok := n.Key.(*ast.Ident); ok {
+			pass(info.Uses[name], n.Value)
+		}
+	case *ast.CallExpr:
+		if f := typeutil.StaticCallee(info, n); f != nil {
+			for i := range min(len(n.Args), f.Signature().Params().Len()) {
+				pass(f.Signature().Params().At(i), n.Args[i])
+			}
+		}
+	}
+}
+
+// libraries are the packages in cmd/varve/internal that are no part of the command line. What they encode is not printed.
+var libraries = []string{"manifests", "policydiff"}
+
+// together reports whether a walk goes from one package into the other.
+func together(a, b *types.Package) bool { return a == b || inCommandLine(a) && inCommandLine(b) }
+
+func inCommandLine(p *types.Package) bool {
+	if p == nil {
+		return false
+	}
+	_, name, below := strings.Cut(p.Path(), "/cmd/varve/internal/")
+	return below && !slices.Contains(libraries, name) || strings.HasSuffix(p.Path(), "/cmd/varve/cli")
 }

@@ -27,7 +27,7 @@ func (c *Code) Search(match func(Value) bool) *Search {
 		for n := range ast.Preorder(code) {
 			if e, ok := n.(ast.Expr); ok && match(Value{Expr: e, Info: info, code: c}) {
 				queue = append(queue, o)
-			} else if used := usedBy(n, info); used != nil && used.Pkg() == o.Pkg() {
+			} else if used := usedBy(n, info); used != nil && together(used.Pkg(), o.Pkg()) {
 				users[used] = append(users[used], o)
 			}
 		}
@@ -38,7 +38,7 @@ func (c *Code) Search(match func(Value) bool) *Search {
 		}
 	}
 	for o, sources := range c.sources {
-		if _, isFunc := sources[0].expr.(*ast.FuncLit); o.Pkg() != nil && (isFunc || o.Parent() == o.Pkg().Scope()) {
+		if _, isFunc := sources[0].expr.(*ast.FuncLit); o.Pkg() != nil && (isFunc || c.passed[o] != nil || o.Parent() == o.Pkg().Scope()) {
 			scan(o, sources[0].expr, sources[0].info)
 		}
 	}
@@ -63,8 +63,8 @@ func usedBy(n ast.Node, info *types.Info) types.Object {
 	return info.Uses[name]
 }
 
-// From calls visit for each match in root, and in the functions and variables of its package that root uses. It
-// visits a match once for each chain of calls that leads to it.
+// From calls visit for each match in root, and in the functions and variables that root uses, as far as their packages
+// belong together. It visits a match once for each chain of calls that leads to it.
 func (s *Search) From(root Root, visit func(Value)) {
 	s.walk(root.Node, Value{Info: root.Package.TypesInfo, code: s.code}, root.Package.Types, nil, visit)
 }
@@ -95,16 +95,17 @@ func (s *Search) walk(code ast.Node, at Value, pkg *types.Package, stack []types
 			calls[calledName(call.Fun)] = call
 		}
 		used := usedBy(n, at.Info)
-		if !s.leads[used] || used.Pkg() != pkg || slices.Contains(stack, used) {
+		if !s.leads[used] || !together(used.Pkg(), pkg) || slices.Contains(stack, used) {
 			continue
 		}
 		var body ast.Node
+		var info *types.Info
 		var signature *types.Signature
 		if f := s.code.functions[used]; f != nil {
-			body, signature = f.Body, used.Type().(*types.Signature)
+			body, info, signature = f.Body, s.code.infos[used.Pkg()], used.Type().(*types.Signature)
 		} else if sources := s.code.sources[used]; len(sources) > 0 {
-			body = sources[0].expr
-			signature, _ = at.Info.TypeOf(sources[0].expr).(*types.Signature)
+			body, info = sources[0].expr, sources[0].info
+			signature, _ = info.TypeOf(sources[0].expr).(*types.Signature)
 		} else {
 			continue // a function without a body
 		}
@@ -112,6 +113,7 @@ func (s *Search) walk(code ast.Node, at Value, pkg *types.Package, stack []types
 		if name := n.(*ast.Ident); calls[name] != nil && signature != nil {
 			inside = at.bind(name, calls[name], signature)
 		}
+		inside.Info = info
 		s.walk(body, inside, pkg, append(slices.Clip(stack), used), visit)
 	}
 }

@@ -35,6 +35,7 @@ func Added(releases []string, today string) (map[string]Addition, error) {
 	if err != nil {
 		return nil, fmt.Errorf("declarations of today: %w", err)
 	}
+	is.addMoved(known)
 	added, names := map[string]Addition{}, is.names()
 	for _, name := range slices.Sorted(maps.Keys(names)) {
 		if path := names[name]; known[name] == "" {
@@ -63,6 +64,23 @@ func (a api) names() map[string]string {
 		}
 	}
 	return all
+}
+
+// addMoved adds to known the fields and methods of types that have moved, and left an alias behind.
+func (a api) addMoved(known map[string]string) {
+	for _, id := range a.pkg.Scope().Names() {
+		o, ok := a.pkg.Scope().Lookup(id).(*types.TypeName)
+		if !ok || !o.IsAlias() {
+			continue
+		}
+		if target, ok := types.Unalias(o.Type()).(*types.Named); ok {
+			for name, path := range maps.Clone(known) {
+				if member, ok := strings.CutPrefix(name, fromIdentifier.Replace(id)+"."); ok {
+					known[fromIdentifier.Replace(target.Obj().Name())+"."+member] = path
+				}
+			}
+		}
+	}
 }
 
 // members returns the exported fields and methods that a type declares itself.

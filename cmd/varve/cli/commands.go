@@ -1,0 +1,75 @@
+package cli
+
+import (
+	"github.com/spf13/cobra"
+
+	"github.com/varve-net/varve/cmd/varve/internal/commands/accesscmd"
+	"github.com/varve-net/varve/cmd/varve/internal/commands/auditcmd"
+	"github.com/varve-net/varve/cmd/varve/internal/commands/bpfcmd"
+	"github.com/varve-net/varve/cmd/varve/internal/commands/clustercmd"
+	"github.com/varve-net/varve/cmd/varve/internal/commands/contextcmd"
+	"github.com/varve-net/varve/cmd/varve/internal/commands/endpointcmd"
+	"github.com/varve-net/varve/cmd/varve/internal/commands/flowcmd"
+	"github.com/varve-net/varve/cmd/varve/internal/commands/logcmd"
+	"github.com/varve-net/varve/cmd/varve/internal/commands/meshcmd"
+	"github.com/varve-net/varve/cmd/varve/internal/commands/migratecmd"
+	"github.com/varve-net/varve/cmd/varve/internal/commands/policycmd"
+	"github.com/varve-net/varve/cmd/varve/internal/commands/servicecmd"
+	"github.com/varve-net/varve/cmd/varve/internal/commands/statuscmd"
+	"github.com/varve-net/varve/cmd/varve/internal/commands/uicmd"
+	"github.com/varve-net/varve/cmd/varve/internal/connection"
+	"github.com/varve-net/varve/cmd/varve/internal/output"
+)
+
+// addCommands adds all commands to the root, each in its section of the help text.
+func addCommands(root *cobra.Command, conn *connection.Connection, out *output.Printer, m machine) {
+	section := func(id, title string, commands ...*cobra.Command) {
+		root.AddGroup(&cobra.Group{ID: id, Title: title})
+		for _, c := range commands {
+			c.GroupID = id
+			root.AddCommand(c)
+		}
+	}
+	section("run", "Run:",
+		m.agent, m.dnsProxy, m.demo, m.doctor, m.cni, m.cleanup,
+		statuscmd.Status(conn, out),
+	)
+	section("cluster", "Many machines:",
+		clustercmd.Cluster(conn, out, m.recover),
+		clustercmd.Node(conn, out),
+		clustercmd.Encrypt(conn, out),
+		meshcmd.ClusterMesh(conn, out),
+		accesscmd.Token(conn, out),
+		accesscmd.Certificate(conn, out),
+	)
+	section("change", "Connect and protect:",
+		endpointcmd.Endpoint(conn, out),
+		endpointcmd.Namespace(conn, out),
+		policycmd.Policy(conn, out, m.newKernelEngine),
+		servicecmd.Service(conn, out),
+	)
+	section("look", "Look inside:",
+		endpointcmd.Identity(conn, out),
+		bpfcmd.BPF(conn, out),
+		servicecmd.BGP(conn, out),
+		flowcmd.Monitor(conn, out),
+		flowcmd.Observe(conn, out),
+		flowcmd.FQDN(conn, out),
+		flowcmd.HTTP(conn, out),
+		logcmd.Log(conn, out),
+		logcmd.Snapshot(conn, out),
+		auditcmd.Audit(conn, out),
+		uicmd.UI(conn, out),
+		statuscmd.Bugtool(conn, out, m.writeFindings),
+		statuscmd.Monitoring(out),
+	)
+	section("other", "Other:",
+		contextcmd.Context(conn, out),
+		migratecmd.Migrate(out),
+		statuscmd.Version(out),
+		m.kubernetes,
+		manCommand(),
+	)
+	root.SetHelpCommandGroupID("other")
+	root.SetCompletionCommandGroupID("other")
+}

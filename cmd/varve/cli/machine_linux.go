@@ -1,0 +1,37 @@
+package cli
+
+import (
+	"context"
+	"io"
+
+	"github.com/varve-net/varve/agent"
+	"github.com/varve-net/varve/cmd/varve/internal/commands/agentcmd"
+	"github.com/varve-net/varve/cmd/varve/internal/output"
+	"github.com/varve-net/varve/dns/process"
+)
+
+// Functions that run the agent and the DNS proxy. Tests replace them.
+var (
+	runAgent    = agent.Run
+	runDNSProxy = process.Run
+)
+
+func thisMachine(out *output.Printer, agentConfig string) machine {
+	return machine{
+		agent:      agentcmd.Agent(out, agentConfig, runAgent),
+		dnsProxy:   agentcmd.DNSProxy(out, agentConfig, runDNSProxy),
+		demo:       agentcmd.Demo(out),
+		doctor:     agentcmd.Doctor(out, agentConfig),
+		cni:        agentcmd.CNI(),
+		cleanup:    agentcmd.Cleanup(out, agentConfig),
+		kubernetes: agentcmd.Kubernetes(out),
+		recover:    agentcmd.Recover(out, agentConfig),
+
+		newKernelEngine: agentcmd.NewKernelEngine,
+		writeFindings: func(ctx context.Context, socket string, w io.Writer) error {
+			return agentcmd.WriteFindings(ctx, agentConfig, socket, w)
+		},
+	}
+}
+
+var runAsPlugin = agentcmd.RunAsPlugin

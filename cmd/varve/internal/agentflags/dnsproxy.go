@@ -1,0 +1,136 @@
+package agentflags
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/varve-net/varve/agent"
+	"github.com/varve-net/varve/cmd/varve/internal/cmdline"
+	"github.com/varve-net/varve/cmd/varve/internal/settings"
+	"github.com/varve-net/varve/dns"
+	"github.com/varve-net/varve/dns/process"
+	"github.com/varve-net/varve/dns/wire"
+)
+
+// dnsMetricsFlag is a setting of the proxy that the agent passes on, but that Cilium does not have.
+const dnsMetricsFlag = "dns-prometheus-serve-addr"
+
+// Proxy are the settings of `varve dns-proxy` that have another form in its Config.
+type Proxy struct {
+	config    string
+	stateDir  string
+	minTTL    int
+	reject    string
+	logLevel  string
+	logFormat string
+}
+
+// AddAll adds all flags of the DNS proxy. file is the default configuration file.
+func (f *Proxy) AddAll(cmd *cobra.Command, cfg *process.Config, file string) {
+	flags := cmd.Flags()
+	flags.SortFlags = false
+	flags.StringVar(&f.config, settings.FileFlag, file, "YAML file with settings; the default file may be missing")
+	flags.StringVar(&f.stateDir, "state-dir", agent.DefaultStateDir, "the agent's state directory; the proxy keeps its files in the folder dns there")
+	flags.StringVar(&cfg.Socket, "dns-socket", agent.DefaultDNS, "unix socket where the proxy answers the agent")
+	flags.StringVar(&cfg.PinDir, "bpf-root", agent.DefaultBPFRoot, "directory of the BPF pins")
+	flags.StringVar(&cfg.Cluster, "cluster-name", agent.DefaultCluster, "name of the cluster")
+	flags.StringVar(&cfg.Node, "node-name", "", "name of this node (default the host's name)")
+	f.fqdnFlags(cmd, &cfg.Config)
+	flags.StringVar(&cfg.PrometheusServeAddr, dnsMetricsFlag, "", "TCP address of the proxy's /metrics and /healthz, without authentication (empty: none)")
+	flags.DurationVar(&cfg.Linger, "linger", 0, "for a DaemonSet: stand by after a handover, and serve open connections for this long after SIGTERM (0: end at once)")
+	cmdline.AddChoiceFlag(cmd, &f.logLevel, "log-level", "info", "least severe level to log: debug, info, warn, error", logLevels...)
+	cmdline.AddChoiceFlag(cmd, &f.logFormat, "log-format", "text", "format of the proxy's own log: text, json", logFormats...)
+	_ = cmd.MarkFlagFilename("config", "yaml", "yml")
+	_ = cmd.MarkFlagDirname("state-dir")
+	_ = cmd.MarkFlagDirname("bpf-root")
+}
+
+const dnsLogFlag = "dns-log-max-bytes"
+
+// fqdnFlags adds the flags that the agent passes on to the proxy. Those that Cilium also has keep their names.
+func (f *Proxy) fqdnFlags(cmd *cobra.Command, cfg *dns.Config) {
+	flags := cmd.Flags()
+	flags.Uint16Var(&cfg.Port, "tofqdns-proxy-port", 0, "port of the proxy, not visible to containers (0: a free one)")
+	flags.IntVar(&f.minTTL, "tofqdns-min-ttl", 0, "shortest time that an address stays open, in seconds, even if its TTL is shorter")
+	flags.IntVar(&cfg.MaxAddresses, "tofqdns-endpoint-max-ip-per-hostname", dns.DefaultMaxAddresses, "how many addresses to keep for one name of one endpoint, not counting those in use")
+	flags.IntVar(&cfg.MaxEndpointAddresses, "tofqdns-endpoint-max-ip-total", dns.DefaultEndpointMax, "how many addresses to keep for all names of one endpoint, not counting those in use")
+	cmdline.AddChoiceFlag(cmd, &f.reject, "tofqdns-dns-reject-response-code", "refused", "answer to a question that no rule allows: refused, nameError", "refused", "nameError")
+	flags.DurationVar(&cfg.MaxDelay, "tofqdns-proxy-response-max-delay", dns.DefaultMaxDelay, "how long an answer may wait until its addresses are open; after that the client gets SERVFAIL")
+	flags.DurationVar(&cfg.IdleGrace, "tofqdns-idle-connection-grace-period", 0, "how long an address stays open after its TTL and the end of its last connection")
+	flags.BoolVar(&cfg.Compress, "tofqdns-enable-dns-compression", true, "compress answers that are too long for the client, before cutting them")
+	flags.Int64Var(&cfg.LogBytes, dnsLogFlag, dns.DefaultLogBytes, "largest size of the log of questions, in bytes")
+	for _, r := range refusedFlags {
+		flags.Var(refusedFlag(r), r.name, "refused: "+r.reason)
+		_ = flags.MarkHidden(r.name)
+	}
+}
+
+// Args returns the arguments for the DNS proxy that the agent starts: those of the agent's settings that
+// are for the proxy.
+func (f *Proxy) Args(flags *pflag.FlagSet) (args []string) {
+	flags.VisitAll(func(x *pflag.Flag) {
+		if x.Changed && (strings.HasPrefix(x.Name, "tofqdns-") || x.Name == "log-level" || x.Name == "log-format" || x.Name == dnsMetricsFlag || x.Name == dnsLogFlag) {
+			args = append(args, "--"+x.Name+"="+x.Value.String())
+		}
+	})
+	return args
+}
+
+// Check reports values that the proxy would refuse.
+func (f *Proxy) Check(cfg *dns.Config) error {
+	if f.minTTL < 0 {
+		return fmt.Errorf("tofqdns-min-ttl: %d; give a number of seconds", f.minTTL)
+	}
+	cfg.MinTTL = time.Duration(f.minTTL) * time.Second
+	if cfg.RejectCode = wire.Refused; f.reject == "nameError" {
+		cfg.RejectCode = wire.NXDomain
+	}
+	return nil
+}
+
+// refusedFlags are Cilium's flags that varve does not have, with the reason.
+var refusedFlags = []refused{
+	{"tofqdns-max-deferred-connection-deletes", "addresses with open connections always stay open, so no limit is needed; leave it out"},
+	{"tofqdns-pre-cache", "an address is open only to endpoints that got it in a DNS answer; leave it out"},
+}
+
+type refused struct{ name, reason string }
+
+// refusedFlag is the value of a flag in refusedFlags. Setting it is always an error.
+type refusedFlag refused
+
+func (r refusedFlag) String() string   { return "" }
+func (r refusedFlag) Type() string     { return "string" }
+func (r refusedFlag) Set(string) error { return errors.New(r.reason) }
+
+// Fill checks the settings and puts them into cfg. Its errors name the setting.
+func (f *Proxy) Fill(cfg *process.Config, stderr io.Writer) error {
+	if err := f.Check(&cfg.Config); err != nil {
+		return err
+	}
+	if cfg.Linger < 0 {
+		return fmt.Errorf("linger: %s; give 0 or more", cfg.Linger)
+	}
+	if f.stateDir == "" {
+		return errors.New("state-dir: empty")
+	}
+	cfg.StateDir = filepath.Join(f.stateDir, process.StateDir)
+	if cfg.Node == "" {
+		host, err := os.Hostname()
+		if err != nil {
+			return fmt.Errorf("node-name: missing, and the host's name is unknown: %w", err)
+		}
+		cfg.Node = host
+	}
+	var err error
+	cfg.Logger, err = newLogger(stderr, f.logLevel, f.logFormat)
+	return err
+}

@@ -1,0 +1,69 @@
+package agentflags
+
+import (
+	"context"
+	"log/slog"
+
+	"github.com/varve-net/varve/agent"
+	"github.com/varve-net/varve/integrations/kubernetes"
+	"github.com/varve-net/varve/internal/feature/orchestrator"
+)
+
+// kubernetesAgent connects the agent to Kubernetes.
+type kubernetesAgent struct {
+	*kubernetes.Client
+	logger *slog.Logger
+	// See kubernetes.Follower.
+	blocksMatchPods, isCNI bool
+	edge                   kubernetes.EdgeConfig
+	// apiServerGiven says that the user has said whether the API server runs on this node.
+	apiServerGiven bool
+	recordUsers    bool
+}
+
+var (
+	_ agent.Orchestrator    = kubernetesAgent{}
+	_ agent.FindingReporter = kubernetesAgent{}
+	_ orchestrator.Complete = kubernetesAgent{}
+)
+
+// Machine returns what Kubernetes knows about a node.
+func (k kubernetesAgent) Machine(ctx context.Context, node string, ranged bool) (agent.Machine, error) {
+	n, err := k.Node(ctx, node, ranged, k.logger)
+	n.APIServer = n.APIServer && !k.apiServerGiven
+	return agent.Machine(n), err
+}
+
+// Invitation returns how this node joins the cluster, or nil if it should start the cluster.
+func (k kubernetesAgent) Invitation(ctx context.Context, node string, votes bool) (*agent.Invitation, error) {
+	i, err := k.Client.Invitation(ctx, node, votes, k.logger)
+	return (*agent.Invitation)(i), err
+}
+
+// Ready tells Kubernetes that the node's network works.
+func (k kubernetesAgent) Ready(ctx context.Context, node string) error {
+	return k.NetworkReady(ctx, node)
+}
+
+// Follow copies pods, namespaces, services and policies of Kubernetes into the log, until ctx ends.
+func (k kubernetesAgent) Follow(ctx context.Context, f agent.FollowConfig) {
+	k.follower(f).Run(ctx)
+}
+
+// ReportStuck shows in Kubernetes while the log takes no changes, until ctx ends.
+func (k kubernetesAgent) ReportStuck(ctx context.Context, f agent.FollowConfig, stuck func() error) {
+	k.follower(f).ReportStuck(ctx, stuck)
+}
+
+// BGPPassword returns the password of BGP sessions in a Secret.
+func (k kubernetesAgent) BGPPassword(ctx context.Context, secret string) ([]byte, error) {
+	return k.Client.BGPPassword(ctx, k.edge.SecretsNamespace, secret)
+}
+
+func (k kubernetesAgent) follower(f agent.FollowConfig) *kubernetes.Follower {
+	return &kubernetes.Follower{
+		Client: k.Client, Log: f.Log, Cluster: f.Cluster, Node: f.Node, Authority: f.Authority, Addresses: f.Addresses, Silent: f.Silent, Logger: k.logger,
+		BlocksMatchPods: k.blocksMatchPods, Connects: k.isCNI, Fits: f.Fits, InForce: f.InForce, PodRanges: f.PodRanges, Edge: k.edge,
+		RecordUsers: k.recordUsers,
+	}
+}

@@ -1,0 +1,205 @@
+// Package accesscmd has the commands that give access to a cluster: certificate and token.
+package accesscmd
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"connectrpc.com/connect"
+	"github.com/spf13/cobra"
+
+	"github.com/varve-net/varve/api"
+	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/cluster/trust"
+	"github.com/varve-net/varve/cmd/varve/internal/calls"
+	"github.com/varve-net/varve/cmd/varve/internal/cmdline"
+	"github.com/varve-net/varve/cmd/varve/internal/complete"
+	"github.com/varve-net/varve/cmd/varve/internal/connection"
+	"github.com/varve-net/varve/cmd/varve/internal/exit"
+	"github.com/varve-net/varve/cmd/varve/internal/human"
+	"github.com/varve-net/varve/cmd/varve/internal/output"
+	"github.com/varve-net/varve/internal/nearest"
+	"github.com/varve-net/varve/internal/phrase"
+	"github.com/varve-net/varve/log/eventpb"
+)
+
+// Certificate returns `varve certificate`.
+func Certificate(conn *connection.Connection, out *output.Printer) *cobra.Command {
+	cmd := cmdline.Group("certificate", "Let people and programs use varve from other machines", "", `
+  varve certificate create anna
+  varve certificate create grafana --role reader --expires 365d
+  varve certificate revoke anna`)
+	cmd.Aliases = []string{"certificates", "cert"}
+	cmd.AddCommand(certificateCreate(conn, out), certificateList(conn, out), certificateRevoke(conn, out))
+	return cmd
+}
+
+// roles are the roles of certificates, by their names on the command line.
+var roles = map[string]eventpb.Role{
+	"admin": eventpb.Role_ROLE_ADMIN, "reader": eventpb.Role_ROLE_READER, "restorer": eventpb.Role_ROLE_RESTORER,
+	"delegate": eventpb.Role_ROLE_DELEGATE,
+}
+
+func roleName(r eventpb.Role) string { return strings.ToLower(strings.TrimPrefix(r.String(), "ROLE_")) }
+
+func certificateCreate(conn *connection.Connection, out *output.Printer) *cobra.Command {
+	role, target, lifetime := "", "", cmdline.DaysValue(30*24*time.Hour)
+	var namespaces, streams []string
+	cmd := &cobra.Command{
+		Use:   "create NAME",
+		Short: "Write a file with which a person or program can log in",
+		Long: `
+Write a credential with which somebody can call varve from another machine. The file has
+a private key, a certificate, and the certificate of the cluster's authority. Whoever
+has the file has access until the certificate expires or is revoked. Use it with 'varve
+context add', or with curl's --cert and --cacert.
+
+Roles: a reader changes nothing. An admin may do everything except restore snapshots. A
+restorer may do that as well. A delegate reads everything, and changes only what
+--policies-in and --notes-in name.`,
+		Example: `  varve certificate create anna
+  varve certificate create grafana --role reader --expires 365d -o /etc/grafana/varve.pem
+  varve certificate create shop-ci --policies-in shop,shop-test --notes-in deploy/shop`,
+		Args: cmdline.OneArg("NAME"),
+		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, args []string) error {
+			var scope *eventpb.Scope
+			if len(namespaces)+len(streams) > 0 {
+				scope = &eventpb.Scope{Namespaces: namespaces, Streams: streams}
+			}
+			// An empty variable in a script must not make an admin's certificate.
+			limited := cmd.Flags().Changed("policies-in") || cmd.Flags().Changed("notes-in")
+			if limited && !cmd.Flags().Changed("role") {
+				role = "delegate"
+			}
+			if role == "delegate" && scope == nil {
+				return exit.Usagef("a delegate needs a namespace in --policies-in or a stream in --notes-in")
+			}
+			if role != "delegate" && limited {
+				return exit.Usagef("--policies-in and --notes-in make a delegate's certificate; leave out --role %s", role)
+			}
+			key, err := trust.NewKey()
+			if err != nil {
+				return err
+			}
+			resp, err := c.Certificates.Create(cmd.Context(), connect.NewRequest(&varvev1.CreateCertificateRequest{
+				Name: args[0], Role: roles[role], LifetimeNs: int64(lifetime), PublicKey: key.Public(), Scope: scope,
+			}))
+			if err != nil {
+				return err
+			}
+			bundle, err := key.Bundle(resp.Msg.Der, resp.Msg.Authority)
+			if err != nil {
+				return err
+			}
+			if target == "-" {
+				_, err := out.Stdout.Write(bundle)
+				return err
+			}
+			if target == "" {
+				target = args[0] + ".pem"
+			}
+			if err := trust.Save(target, bundle); err != nil {
+				return err
+			}
+			fmt.Fprintf(out.Stdout, "with %s, %s can log in as %s until %s\n", target, args[0], role, out.Time(resp.Msg.Certificate.ExpiresUnixNs))
+			return nil
+		}),
+	}
+	flags := cmd.Flags()
+	cmdline.AddChoiceFlag(cmd, &role, "role", "admin", "what it allows: admin, reader, restorer, delegate", "admin", "reader", "restorer", "delegate")
+	flags.StringSliceVar(&namespaces, "policies-in", nil, "make a delegate who may apply and delete the policies of these namespaces")
+	flags.StringSliceVar(&streams, "notes-in", nil, "make a delegate who may append notes to these streams, and to those below them")
+	flags.Var(&lifetime, "expires", "how long it is valid, such as 12h or 365d")
+	flags.StringVarP(&target, "out", "o", "", "file to write, or - for standard output (default NAME.pem)")
+	return cmd
+}
+
+func certificateList(conn *connection.Connection, out *output.Printer) *cobra.Command {
+	var req varvev1.ListCertificatesRequest
+	cmd := &cobra.Command{
+		Use:     "list",
+		Aliases: []string{"ls"},
+		Short:   "List the valid certificates of people and programs",
+		Args:    cmdline.NoArgs,
+		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
+			return calls.AndPrint(out, cmd, calls.AboutMoment(c.Certificates.List), &req, func(r *varvev1.ListCertificatesResponse) {
+				out.PrintMoment(r.At)
+				g := output.NewGrid("ID", "NAME", "ROLE", "REVISION", "EXPIRES").Optional("REVISION")
+				for _, x := range r.Certificates {
+					role := roleName(x.Role)
+					if x.Scope != nil {
+						role += " for " + phrase.Scope(x.Scope.Namespaces, x.Scope.Streams)
+					}
+					g.Add(x.Id, x.Name, role, human.Number(x.Revision), out.Time(x.ExpiresUnixNs))
+				}
+				out.PrintGrid(g, "no certificates")
+			})
+		}),
+	}
+	return cmdline.WithAt(out, out.WithFlag(cmd), &req.At)
+}
+
+func certificateRevoke(conn *connection.Connection, out *output.Printer) *cobra.Command {
+	return out.WithFlag(&cobra.Command{
+		Use:               "revoke ID|NAME",
+		Short:             "Make a certificate invalid at once",
+		Args:              cmdline.OneArg("ID or NAME"),
+		ValidArgsFunction: complete.First(conn, certificateNames),
+		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, args []string) error {
+			id, err := certificateID(cmd.Context(), c, args[0])
+			if err != nil {
+				return err
+			}
+			return calls.AndPrint(out, cmd, c.Certificates.Revoke, &varvev1.RevokeCertificateRequest{Id: id}, func(r *varvev1.RevokeCertificateResponse) {
+				printRevoked(out, "certificate", id, r.Revision)
+			})
+		}),
+	})
+}
+
+// printRevoked says that a certificate or a token was revoked.
+func printRevoked(out *output.Printer, kind, id string, revision uint64) {
+	fmt.Fprintf(out.Stdout, "%s %s %s at revision %d\n", kind, id, out.Colors.Good.Sprint("revoked"), revision)
+}
+
+// certificateID returns the id of a certificate, given the id itself or the name of its owner. An owner with
+// several certificates is an error.
+func certificateID(ctx context.Context, c *api.Client, name string) (string, error) {
+	resp, err := c.Certificates.List(ctx, calls.BeforeChange(&varvev1.ListCertificatesRequest{}))
+	if err != nil {
+		return "", err
+	}
+	var ids, known []string
+	for _, x := range resp.Msg.Certificates {
+		known = append(known, x.Id, x.Name)
+		if x.Id == name {
+			return x.Id, nil
+		}
+		if x.Name == name {
+			ids = append(ids, x.Id)
+		}
+	}
+	switch len(ids) {
+	case 0:
+		return "", exit.Nof("certificate %q: does not exist; `varve certificate list` shows the valid ones%s", name, nearest.Hint(name, slices.Values(known)))
+	case 1:
+		return ids[0], nil
+	default:
+		return "", exit.Usagef("%q has %d certificates; give the id of one: %s", name, len(ids), strings.Join(ids, ", "))
+	}
+}
+
+func certificateNames(ctx context.Context, c *api.Client, _ *cobra.Command) ([]string, error) {
+	resp, err := c.Certificates.List(ctx, connect.NewRequest(&varvev1.ListCertificatesRequest{}))
+	if err != nil {
+		return nil, err
+	}
+	var out []string
+	for _, x := range resp.Msg.Certificates {
+		out = append(out, x.Id+"\t"+x.Name+", "+roleName(x.Role))
+	}
+	return out, nil
+}

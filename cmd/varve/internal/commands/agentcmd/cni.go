@@ -1,0 +1,45 @@
+package agentcmd
+
+import (
+	"context"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/varve-net/varve/cmd/varve/internal/cmdline"
+	"github.com/varve-net/varve/cmd/varve/internal/exit"
+	"github.com/varve-net/varve/integrations/cni"
+	"github.com/varve-net/varve/internal/version"
+)
+
+// CNI returns `varve cni`.
+func CNI() *cobra.Command {
+	return &cobra.Command{
+		Use:   "cni",
+		Short: "Connect a container for a container runtime",
+		Long: strings.TrimSpace(`
+Answer one call of a container runtime, by CNI: versions 0.1.0 to 1.1.0, commands ADD,
+DEL, CHECK, GC, STATUS and VERSION. Runtimes start it as ` + cni.Plugin + `, a copy of this
+program that 'varve agent --cni' puts in place. They pass the request in the environment and on
+standard input.`),
+		Example: "  varve agent --cni\n  CNI_COMMAND=VERSION varve cni </dev/null",
+		Args:    cmdline.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if code := cni.Run(cmd.Context(), "varve "+version.String()); code != 0 {
+				return &exit.Error{Code: code}
+			}
+			return nil
+		},
+	}
+}
+
+// RunAsPlugin answers a container runtime if that has started the program by the name of a plugin, and returns the exit
+// code. Otherwise ok is false.
+func RunAsPlugin(ctx context.Context) (code int, ok bool) {
+	if name := filepath.Base(os.Args[0]); name != cni.Plugin && name != cni.Loopback {
+		return 0, false
+	}
+	return cni.Run(ctx, "varve "+version.String()), true
+}

@@ -1,0 +1,129 @@
+package agentcmd
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/varve-net/varve/agent"
+	"github.com/varve-net/varve/bpf"
+	"github.com/varve-net/varve/cmd/varve/internal/cmdline"
+	"github.com/varve-net/varve/cmd/varve/internal/exit"
+	"github.com/varve-net/varve/cmd/varve/internal/output"
+	"github.com/varve-net/varve/cmd/varve/internal/settings"
+	"github.com/varve-net/varve/internal/feature/hostcheck"
+)
+
+// Doctor returns `varve doctor`.
+func Doctor(out *output.Printer, configFile string) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "doctor",
+		Short: "Look for what keeps varve from working on this machine",
+		Long: `
+Look for what keeps varve from working on this machine: kernel, modules, file systems,
+clock, ports, routes, firewalls, CNI files and network managers. Each finding says what it
+breaks, and how to mend it. The command changes nothing. The exit code is 1 if a finding is
+a fault; warnings do not count.
+
+Run it as root, before or after the installation. It takes all settings of 'varve agent':
+flags, environment and configuration file. If an agent runs, it takes that one's.`,
+		Example: "  varve doctor\n  varve doctor --cni --enable-ipsec\n  varve doctor -o json",
+		Args:    cmdline.NoArgs,
+	}
+	given := addAgentSettings(configFile, cmd)
+	cmd.Flags().VisitAll(func(f *pflag.Flag) { f.Hidden = f.Name != settings.FileFlag && f.Name != "socket" }) // `varve agent --help` lists them
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		for _, flag := range []string{"server", "context"} {
+			if cmd.Flags().Changed(flag) {
+				return exit.Usagef("--%s: the doctor looks only at the machine on which it runs; run it on that node", flag)
+			}
+		}
+		needs, err := machineNeeds(cmd.Context(), configFile, given)
+		if err != nil {
+			return &exit.Error{Code: exit.Usage, Err: err}
+		}
+		needs.LoadPrograms = func() error { return tryPrograms(&given.cfg) }
+		report := hostcheck.Run(cmd.Context(), needs)
+		if out.Format == output.Table {
+			showFindings(out, report)
+		} else if doc, err := json.Marshal(report); err != nil {
+			return err
+		} else if err := out.PrintJSON(doc); err != nil {
+			return err
+		}
+		if !report.OK {
+			return exit.ErrNo
+		}
+		return nil
+	}
+	return out.WithFlag(cmd)
+}
+
+// WriteFindings writes the findings for the bugtool. It loads no programs, since the agent has.
+func WriteFindings(ctx context.Context, configFile string, socket string, w io.Writer) error {
+	given := addAgentSettings(configFile, &cobra.Command{})
+	if err := given.set.Set("socket", socket); err != nil {
+		return err
+	}
+	needs, err := machineNeeds(ctx, configFile, given)
+	if err != nil {
+		return err
+	}
+	encoder := json.NewEncoder(w)
+	encoder.SetIndent("", "  ")
+	return encoder.Encode(hostcheck.Run(ctx, needs))
+}
+
+// tryPrograms loads the programs that the settings need, with maps of their own, and releases them.
+func tryPrograms(cfg *agent.Config) error {
+	objs, err := bpf.LoadUnpinned(map[string]uint32{"ct4": 1024, "ct6": 1024})
+	if err != nil {
+		return err
+	}
+	defer objs.Close()
+	uplinks, err := objs.LoadUplinks(cfg.MaglevPlaces, cfg.Encryption != nil)
+	if err != nil {
+		return err
+	}
+	uplinks.Close()
+	if cfg.Services != nil && cfg.Services.Sockets {
+		sockets, err := objs.LoadSockets()
+		if err != nil {
+			return err
+		}
+		sockets.Close()
+	}
+	if cfg.SockOps {
+		sockOps, err := objs.LoadSockOps()
+		if err != nil {
+			return err
+		}
+		sockOps.Close()
+	}
+	return nil
+}
+
+func showFindings(out *output.Printer, r hostcheck.Report) {
+	found := map[string]bool{}
+	for _, f := range r.Findings {
+		severity := out.Colors.Warn.Sprint(f.Severity)
+		if f.Severity == hostcheck.Fault {
+			severity = out.Colors.Bad.Sprint("FAULT")
+		}
+		found[f.Check] = true
+		// No table, which would break the lines of a command.
+		fmt.Fprintf(out.Stdout, "%s %s: %s\n  breaks: %s\n  remedy: %s\n\n", severity, f.Check, f.Problem, f.Breaks, f.Remedy)
+	}
+	var good []string
+	for _, check := range r.Checks {
+		if !found[check] {
+			good = append(good, check)
+		}
+	}
+	fmt.Fprintf(out.Stdout, "%s: %s\n", out.Colors.Good.Sprint("ok"), strings.Join(good, ", "))
+}

@@ -1,0 +1,147 @@
+package agentcmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/netip"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"connectrpc.com/connect"
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/varve-net/varve/agent"
+	"github.com/varve-net/varve/api"
+	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/cmd/varve/internal/agentflags"
+	"github.com/varve-net/varve/cmd/varve/internal/calls"
+	"github.com/varve-net/varve/cmd/varve/internal/settings"
+	"github.com/varve-net/varve/dns"
+	"github.com/varve-net/varve/internal/feature/hostcheck"
+	"github.com/varve-net/varve/internal/socket"
+	"github.com/varve-net/varve/internal/system"
+)
+
+// agentSettings are the agent's settings in a command that does not start one.
+type agentSettings struct {
+	set   *pflag.FlagSet
+	flags agentflags.Agent
+	cfg   agent.Config
+}
+
+func addAgentSettings(configFile string, cmd *cobra.Command) *agentSettings {
+	s := &agentSettings{set: pflag.NewFlagSet("agent", pflag.ContinueOnError)}
+	s.flags.AddAll(cmd, &s.cfg, new(agentflags.Proxy), new(dns.Config), configFile)
+	s.set.AddFlagSet(cmd.Flags()) // without the flags that the command adds later
+	return s
+}
+
+// machineNeeds completes the settings, and returns what they need of the machine. The order is: the command's flags,
+// flags and environment of a running agent, the command's environment, the configuration file.
+func machineNeeds(ctx context.Context, configFile string, s *agentSettings) (needs hostcheck.Config, err error) {
+	path := s.cfg.Socket
+	if !s.set.Changed("socket") {
+		first := addAgentSettings(configFile, &cobra.Command{})
+		if s.set.Changed(settings.FileFlag) {
+			err = first.set.Set(settings.FileFlag, s.flags.Config)
+		}
+		if err := errors.Join(err, settings.Load(first.set)); err != nil {
+			return needs, err
+		}
+		path = first.cfg.Socket
+	}
+	if path, err = socket.Path(path); err != nil {
+		return needs, fmt.Errorf("socket: %w", err)
+	}
+	ctx, cancel := context.WithTimeout(ctx, calls.LastAnswerTimeout)
+	defer cancel()
+	pid, running := listeningProcess(ctx, path)
+	if err := errors.Join(s.takeFrom(pid), settings.Load(s.set)); err != nil {
+		return needs, err
+	}
+	// After the logger, fill only makes the client for Kubernetes, which works only in a pod.
+	if err := s.flags.Fill(&s.cfg, io.Discard); err != nil && s.cfg.Logger == nil {
+		return needs, err
+	}
+	s.cfg.Defaulted.ClusterAddress = !s.flags.Given("cluster-address")
+	needs = s.cfg.MachineNeeds()
+	if needs.Running, needs.AgentPID = running, pid; running {
+		needs.Ranges, needs.Peers = clusterRanges(ctx, path)
+	}
+	return needs, nil
+}
+
+// listeningProcess reports whether a process listens on a unix socket. pid is 0 if it is hidden from this one.
+func listeningProcess(ctx context.Context, path string) (pid int, listens bool) {
+	conn, err := (&net.Dialer{Timeout: 5 * time.Second}).DialContext(ctx, "unix", path)
+	if err != nil {
+		return 0, errors.Is(err, os.ErrPermission)
+	}
+	defer conn.Close()
+	if peer, err := system.Peer(conn.(*net.UnixConn)); err == nil {
+		pid = int(peer.Pid)
+	}
+	return pid, true
+}
+
+// takeFrom sets what is not set yet from the flags and the environment of a running agent, as far as it can read them.
+func (s *agentSettings) takeFrom(pid int) error {
+	read := func(file string) []string {
+		text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/%s", pid, file))
+		return strings.Split(strings.TrimSuffix(string(text), "\x00"), "\x00")
+	}
+	given := map[string]bool{}
+	s.set.VisitAll(func(f *pflag.Flag) { given[f.Name] = f.Changed })
+	args := read("cmdline")
+	if !slices.Contains(args, "agent") {
+		return nil
+	}
+	s.set.ParseErrorsAllowlist.UnknownFlags = true // it may be a newer version
+	err := s.set.ParseAll(args[1:], func(f *pflag.Flag, value string) error {
+		if given[f.Name] {
+			return nil
+		}
+		return s.set.Set(f.Name, value)
+	})
+	environment := read("environ")
+	s.set.VisitAll(func(f *pflag.Flag) {
+		for _, variable := range environment {
+			if value, ok := strings.CutPrefix(variable, settings.EnvName(f.Name)+"="); ok && value != "" && !f.Changed && settings.IsSetting(f) {
+				err = errors.Join(err, s.set.Set(f.Name, value))
+			}
+		}
+	})
+	if err != nil {
+		return fmt.Errorf("settings of the agent with pid %d: %w", pid, err)
+	}
+	return nil
+}
+
+// clusterRanges asks an agent for the ranges of all nodes, and whether there are several. An agent that does not
+// answer has none; `varve status` reports it.
+func clusterRanges(ctx context.Context, path string) (ranges []netip.Prefix, several bool) {
+	c, err := api.New(path)
+	if err != nil {
+		return nil, false
+	}
+	defer c.Close()
+	list, err := c.Nodes.List(ctx, connect.NewRequest(&varvev1.ListNodesRequest{}))
+	if err != nil {
+		return nil, false
+	}
+	nodes := slices.DeleteFunc(list.Msg.Nodes, (*varvev1.Node).GetLeft)
+	for _, node := range nodes {
+		for _, text := range node.EndpointCidrs {
+			if r, err := netip.ParsePrefix(text); err == nil {
+				ranges = append(ranges, r)
+			}
+		}
+	}
+	return ranges, len(nodes) > 1
+}

@@ -1,0 +1,273 @@
+package auditcmd
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"fmt"
+	"net/netip"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"connectrpc.com/connect"
+	"github.com/spf13/cobra"
+
+	"github.com/varve-net/varve/api"
+	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/cmd/varve/internal/cmdline"
+	"github.com/varve-net/varve/cmd/varve/internal/connection"
+	"github.com/varve-net/varve/cmd/varve/internal/exit"
+	"github.com/varve-net/varve/cmd/varve/internal/human"
+	"github.com/varve-net/varve/cmd/varve/internal/output"
+	"github.com/varve-net/varve/cmd/varve/internal/render"
+	"github.com/varve-net/varve/verdict"
+)
+
+func auditWhy(conn *connection.Connection, out *output.Printer) *cobra.Command {
+	var req varvev1.WhyRequest
+	var others []string
+	var about varvev1.RequestQuestion
+	cmd := &cobra.Command{
+		Use:   "why --from PARTY --to PARTY --port PORT",
+		Short: "Show whether a connection was allowed, and whose change decided it",
+		Long: `
+Tell whether a connection was allowed, at any revision. The answer has the verdict of
+both directions, the rules that decided, the events that led to these rules and to the
+identities of both ends, and the event that last changed the outcome. For a denied
+connection, varve undoes earlier changes in a copy of the state. It names those without
+which the connection would work, and the commands that undo them. Addresses that
+--from learned from DNS count until they expire. With --method, --path, --host, --header
+or --server-name, the question is about a request on the connection; with --dns-name,
+about a question to a DNS server. The exit code is 1 if the connection was denied, or one
+end did not exist.
+
+--to is whatever the client dials: an endpoint, a node, a DNS name, or a service by its
+name, by one of its addresses or at a node port. The reason need not be a policy: it may
+be a refused DNS query, a deleted service, or one without a ready backend.
+
+For a connection to another cluster, this cluster's log has only its own policies. With
+--other, varve also asks the other cluster's log, and proves that it is the log which this
+cluster has followed.`,
+		Example: `
+  varve audit why --from web --to db --port 5432
+  varve audit why --from web --to service:shop/db --port 5432
+  varve audit why --from web --to api --port 80 --method DELETE --path /orders/1
+  varve audit why --from web --to 192.0.2.53 --port 53/udp --dns-name api.example.com
+  varve audit why --from web --to db --port 5432 --at 2026-03-01T03:00:00Z -o json
+  varve audit why --from web --to west/shop/db --port 5432 --other west=west.varve`,
+		Args: cmdline.NoArgs,
+		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
+			req.Request = cmdline.RequestFromFlags(&about)
+			resp, err := c.Audit.Why(cmd.Context(), connect.NewRequest(&req))
+			if err != nil {
+				return err
+			}
+			for _, other := range others {
+				if err := queryOtherCluster(cmd.Context(), out, resp.Msg, &req, other); err != nil {
+					return fmt.Errorf("--other %s: %w", other, err)
+				}
+			}
+			if err := out.Print(resp.Msg, func() { showWhy(out, resp.Msg) }); err != nil {
+				return err
+			}
+			for _, o := range resp.Msg.Others {
+				if !o.Proven || o.Why.Outcome != "allowed" {
+					return exit.ErrNo
+				}
+			}
+			if resp.Msg.Outcome != "allowed" {
+				return exit.ErrNo
+			}
+			return nil
+		}),
+	}
+	addQuestionFlags(conn, cmd, &req.From, &req.To, &req.Port, &about)
+	cmd.Flags().StringArrayVar(&others, "other", nil, "CLUSTER=FILE or CLUSTER=CONTEXT: also ask the log of that cluster, repeatable")
+	return cmdline.WithAt(out, out.WithFlag(cmd), &req.At)
+}
+
+// queryOtherCluster asks the log of another cluster about the same connection. It names client and server by their
+// addresses, since the clusters may use different names for each other.
+func queryOtherCluster(ctx context.Context, out *output.Printer, own *varvev1.WhyResponse, req *varvev1.WhyRequest, where string) error {
+	name, where, _ := strings.Cut(where, "=")
+	i := slices.IndexFunc(own.Clusters, func(c *varvev1.KnownCluster) bool { return c.Name == name })
+	if i < 0 || where == "" {
+		return exit.Usagef("give CLUSTER=FILE or CLUSTER=CONTEXT, where CLUSTER is the client's or the server's cluster")
+	}
+	other := connection.New(out)
+	if _, err := os.Stat(where); err == nil {
+		other.Archive = where
+	} else {
+		other.Context = where
+	}
+	defer func() { _ = other.Close() }() // nothing was written, so an error does not matter
+	c, err := other.Dial(ctx)
+	if err != nil {
+		return err
+	}
+	known := own.Clusters[i]
+	then, err := c.Audit.At(ctx, connect.NewRequest(&varvev1.AuditAtRequest{At: strconv.FormatUint(known.Revision, 10), Summary: true}))
+	if err != nil {
+		return err
+	}
+	ask := &varvev1.WhyRequest{From: own.From.Address, To: own.To.Address, Port: req.Port, Request: req.Request}
+	if backend, err := netip.ParseAddrPort(own.Service.GetJudged()); err == nil {
+		_, protocol, _ := strings.Cut(own.Service.Port, "/")
+		ask.Port = fmt.Sprintf("%d/%s", backend.Port(), protocol)
+	}
+	if req.At != "" {
+		ask.At = time.Unix(0, cmp.Or(own.AskedUnixNs, own.TimeUnixNs)).UTC().Format(time.RFC3339Nano)
+	}
+	why, err := c.Audit.Why(ctx, connect.NewRequest(ask))
+	if err != nil {
+		return err
+	}
+	now, err := c.Audit.At(ctx, connect.NewRequest(&varvev1.AuditAtRequest{At: strconv.FormatUint(why.Msg.Revision, 10), Summary: true}))
+	if err != nil {
+		return err
+	}
+	own.Others = append(own.Others, &varvev1.ClusterWhy{Cluster: known, Proven: bytes.Equal(then.Msg.Chain, known.Chain), Why: why.Msg, Chain: now.Msg.Chain})
+	return nil
+}
+
+// showOther prints what the log of the other cluster says about the connection.
+func showOther(out *output.Printer, o *varvev1.ClusterWhy) {
+	heading(out, fmt.Sprintf("The log of cluster %s says, at revision %d, chain value %x", o.Cluster.Name, o.Why.Revision, o.Chain[:min(len(o.Chain), 6)]))
+	if o.Proven {
+		fmt.Fprintf(out.Stdout, "%s: this cluster was told the same chain value for revision %d, %x\n", out.Colors.Good.Sprint("proven"), o.Cluster.Revision, o.Cluster.Chain[:min(len(o.Cluster.Chain), 6)])
+	} else {
+		fmt.Fprintf(out.Stdout, "%s: this cluster was told another chain value for revision %d, so this is another log, or somebody changed it\n", out.Colors.Bad.Sprint("not proven"), o.Cluster.Revision)
+	}
+	showWhy(out, o.Why)
+}
+
+func showWhy(out *output.Printer, w *varvev1.WhyResponse) {
+	defer func() {
+		for _, o := range w.Others {
+			showOther(out, o)
+		}
+	}()
+	defer func() {
+		if len(w.Notes) > 0 {
+			heading(out, "Notes in the hour before")
+			showNotes(out, w.Notes)
+		}
+	}()
+	fmt.Fprintf(out.Stdout, "%s  %s -> %s, port %s, at %s\n\n", render.Outcome(out, w.Outcome), partyText(out, w.From), partyText(out, w.To), w.Port, out.RevisionAt(w.Revision, w.TimeUnixNs))
+	render.ShowExplanation(out, w.Reason, w.Explanation, w.Caveat)
+	showSides(out, w)
+	showEvents(out, w.Events)
+	fmt.Fprintln(out.Stdout)
+	showFlip(out, w)
+	showDiagnosis(out, w)
+}
+
+func showFlip(out *output.Printer, w *varvev1.WhyResponse) {
+	f := w.Flip
+	if f == nil {
+		fmt.Fprintf(out.Stdout, "It has been so since the oldest record kept (revision %d).\n", w.HeldFrom)
+		return
+	}
+	before, after := flipWords(out, f)
+	switch {
+	case isExpiry(f):
+		fmt.Fprintf(out.Stdout, "Last changed from %s to %s at %s, by no event: the address learned at revision %d expired\n",
+			before, after, human.UTC(f.TimeUnixNs), f.Event.GetRevision())
+		return
+	case f.Trigger != nil:
+		fmt.Fprintf(out.Stdout, "The trigger, but not the cause, was %s\n", eventSentence(out, f.Trigger))
+	case len(f.Expired) > 0:
+		fmt.Fprintf(out.Stdout, "The trigger, but not the cause, was the end of a TTL at %s.\n", human.UTC(f.TimeUnixNs))
+	}
+	fmt.Fprintf(out.Stdout, "Last changed from %s to %s by %s\n", before, after, eventSentence(out, f.Event))
+	if f.Revert != "" && w.Diagnosis == nil {
+		fmt.Fprintln(out.Stdout, "To undo that change:", f.Revert)
+	}
+}
+
+func eventSentence(out *output.Printer, e *varvev1.AuditEvent) string {
+	cells := eventCells(out, e)
+	return fmt.Sprintf("revision %s, %s, by %s: %s", cells[0], cells[1], cells[2], cells[3])
+}
+
+// showDiagnosis prints what would repair a denied connection.
+func showDiagnosis(out *output.Printer, w *varvev1.WhyResponse) {
+	d := w.Diagnosis
+	if d == nil {
+		return
+	}
+	fmt.Fprintln(out.Stdout, d.Text)
+	for _, e := range d.Causes {
+		if len(d.Causes) > 1 || e.Revision != w.Flip.GetEvent().GetRevision() || len(e.Roles) > 0 {
+			fmt.Fprintln(out.Stdout, "  "+strings.Join(append([]string{eventSentence(out, e)}, e.Roles...), "; "))
+		}
+	}
+	what := "that change"
+	if len(d.Causes) > 1 {
+		what = "these changes"
+	}
+	for _, command := range d.Commands {
+		fmt.Fprintf(out.Stdout, "To undo %s: %s\n", what, command)
+	}
+	for _, e := range d.AlsoUndone {
+		fmt.Fprintf(out.Stdout, "That also undoes %s\n", eventSentence(out, e))
+	}
+}
+
+// showSides prints what policy says, if the connection gets that far.
+func showSides(out *output.Printer, w *varvev1.WhyResponse) {
+	g := output.NewGrid("DIRECTION", "OF", "VERDICT", "BECAUSE", "ROW").Optional("ROW")
+	for _, s := range w.Sides {
+		if s.Reason == string(verdict.NotEvaluated) {
+			return
+		}
+		verdict := "allow"
+		if !s.Allowed {
+			verdict = "deny"
+		}
+		g.Add(s.Direction, s.Subject, render.Verdict(out, verdict), strings.Join(append(slices.Clone(s.PassedBy), sideReason(s)), "\n"), human.OrDash(s.Row))
+	}
+	out.PrintGrid(g, "")
+	render.ShowVerdictService(out, w.Service)
+	for _, s := range w.Sides {
+		render.ShowLearned(out, s.Subject, s.ByName, s.Facts)
+	}
+	fmt.Fprintln(out.Stdout)
+}
+
+// isExpiry reports whether nothing but the end of a TTL has caused a flip. Its event is then the DNS response.
+func isExpiry(f *varvev1.AuditFlip) bool {
+	return len(f.Expired) > 0 && f.Expired[0].Revision == f.Event.GetRevision()
+}
+
+// flipWords returns the results before and after a flip. If the outcome has stayed, they have the reasons too.
+// A denial of one family names it.
+func flipWords(out *output.Printer, f *varvev1.AuditFlip) (before, after string) {
+	word := func(outcome, reason string) string {
+		switch {
+		case reason == string(verdict.ResultIPv4Denied):
+			return render.Outcome(out, outcome) + " (only IPv4)"
+		case reason == string(verdict.ResultIPv6Denied):
+			return render.Outcome(out, outcome) + " (only IPv6)"
+		case f.Before != f.After || reason == outcome:
+			return render.Outcome(out, outcome)
+		}
+		return render.Outcome(out, outcome) + " (" + reason + ")"
+	}
+	return word(f.Before, f.ReasonBefore), word(f.After, f.Reason)
+}
+
+func sideReason(s *varvev1.AuditSide) string {
+	switch {
+	case s.Reason == string(verdict.ByRequest), s.Reason == string(verdict.ByDNSName):
+		return s.Reason + "; " + strings.Join(s.Rules, ", ") + " opens the port for " + s.Requests
+	case len(s.Rules) > 0:
+		return strings.Join(s.Rules, ", ")
+	case len(s.IsolatedBy) > 0:
+		return s.Reason + ": isolated by " + strings.Join(s.IsolatedBy, ", ")
+	}
+	return s.Reason
+}

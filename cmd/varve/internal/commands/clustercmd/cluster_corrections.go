@@ -1,0 +1,82 @@
+package clustercmd
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/varve-net/varve/api"
+	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/cmd/varve/internal/calls"
+	"github.com/varve-net/varve/cmd/varve/internal/cmdline"
+	"github.com/varve-net/varve/cmd/varve/internal/connection"
+	"github.com/varve-net/varve/cmd/varve/internal/exit"
+	"github.com/varve-net/varve/cmd/varve/internal/human"
+	"github.com/varve-net/varve/cmd/varve/internal/output"
+	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/model/isolation"
+	"github.com/varve-net/varve/log/eventpb"
+)
+
+func clusterCorrections(conn *connection.Connection, out *output.Printer) *cobra.Command {
+	var at string
+	cmd := &cobra.Command{
+		Use:   "corrections",
+		Short: "Show which corrected rules hold, and since which revision",
+		Long: `
+Show the corrected rules that this version knows, and the revision since which each
+one holds. A new cluster has all of them. An upgraded cluster enables a correction by
+itself when every node runs a version that knows it; "varve node list" shows the
+versions. A correction with which the cluster's policies would allow more waits for
+"varve cluster corrections enable". Earlier revisions keep the old rule.`,
+		Example: "  varve cluster corrections\n  varve cluster corrections --at -1d",
+		Args:    cmdline.NoArgs,
+		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
+			return calls.AndPrint(out, cmd, c.Audit.Corrections, &varvev1.CorrectionsRequest{At: at}, func(r *varvev1.CorrectionsResponse) {
+				out.PrintMoment(r.At)
+				g := output.NewGrid("NAME", "SINCE", "RULE")
+				for _, x := range r.Corrections {
+					since := "not yet"
+					if x.Since != 0 {
+						since = human.Number(x.Since)
+					}
+					g.Add(x.Name, since, x.Rule)
+				}
+				out.PrintGrid(g, "no corrections")
+			})
+		}),
+	}
+	cmd.AddCommand(clusterCorrectionsEnable(conn, out))
+	return cmdline.WithAt(out, out.WithFlag(cmd), &at)
+}
+
+func clusterCorrectionsEnable(conn *connection.Connection, out *output.Printer) *cobra.Command {
+	var names []string
+	for _, w := range isolation.Waits {
+		names = append(names, fsm.CorrectionsIn(w.Message())[0].String())
+	}
+	return out.WithFlag(&cobra.Command{
+		Use:   "enable NAME",
+		Short: "Enable a correction that waits for an admin",
+		Long: `
+Enable a correction with which the cluster's policies allow more. "varve status" names
+the correction and these policies. All nodes must know it. It cannot be disabled again.
+
+With l7-without-isolation, the HTTP and DNS rules of a policy with enableDefaultDeny:
+false refuse nothing on an endpoint that no other policy isolates.
+
+With exact-peers, a selector of endpoints matches only endpoints, also in a rule that
+denies. In a policy for nodes, remote-node no longer matches containers: allow the
+entity cluster first, if they need the node.`,
+		Example:   "  varve cluster corrections enable l7-without-isolation",
+		ValidArgs: names,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if len(args) != 1 || !slices.Contains(names, args[0]) {
+				return exit.Usagef("give the name %s; the cluster enables all other corrections by itself", strings.Join(names, " or "))
+			}
+			enabled := &eventpb.CorrectionsEnabled{Corrections: isolation.Waits[slices.Index(names, args[0])].Message()}
+			return calls.AppendEvents(conn, out, cmd, &varvev1.AppendRequest{Events: []*eventpb.Event{{Payload: &eventpb.Event_CorrectionsEnabled{CorrectionsEnabled: enabled}}}})
+		},
+	})
+}

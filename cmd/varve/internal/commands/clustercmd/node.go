@@ -1,0 +1,106 @@
+package clustercmd
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"connectrpc.com/connect"
+	"github.com/spf13/cobra"
+
+	"github.com/varve-net/varve/api"
+	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/cmd/varve/internal/calls"
+	"github.com/varve-net/varve/cmd/varve/internal/cmdline"
+	"github.com/varve-net/varve/cmd/varve/internal/complete"
+	"github.com/varve-net/varve/cmd/varve/internal/connection"
+	"github.com/varve-net/varve/cmd/varve/internal/human"
+	"github.com/varve-net/varve/cmd/varve/internal/output"
+	"github.com/varve-net/varve/cmd/varve/internal/render"
+)
+
+// Node returns `varve node`.
+func Node(conn *connection.Connection, out *output.Printer) *cobra.Command {
+	cmd := cmdline.Group("node", "List the nodes, remove one, or give it more addresses", "", "  varve node list")
+	cmd.Aliases = []string{"nodes"}
+	cmd.AddCommand(nodeList(conn, out), nodeRemove(conn, out), nodeAddRange(conn, out), nodeHandOver(conn, out))
+	return cmd
+}
+
+func nodeList(conn *connection.Connection, out *output.Printer) *cobra.Command {
+	var req varvev1.ListNodesRequest
+	cmd := &cobra.Command{
+		Use:     "list",
+		Aliases: []string{"ls"},
+		Short:   "List the nodes",
+		Example: "  varve node list\n  varve node list --at -1d",
+		Args:    cmdline.NoArgs,
+		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
+			return calls.AndPrint(out, cmd, c.Nodes.List, &req, func(r *varvev1.ListNodesResponse) {
+				out.PrintMoment(r.At)
+				render.ShowNodes(out, r.Nodes)
+			})
+		}),
+	}
+	return cmdline.WithAt(out, out.WithFlag(cmd), &req.At)
+}
+
+func nodeRemove(conn *connection.Connection, out *output.Printer) *cobra.Command {
+	return out.WithFlag(&cobra.Command{
+		Use:   "remove NAME",
+		Short: "Remove a node with its certificate, endpoints and addresses",
+		Long: `
+Remove a node from the cluster: its certificate, endpoints, vote and address ranges end
+at once, and its agent stops. Its own kernel goes on enforcing the last policies. The
+machine can join again with a new token.`,
+		Example:           "  varve node remove rack2-7",
+		Args:              cmdline.OneArg("NAME"),
+		ValidArgsFunction: complete.First(conn, nodeNames),
+		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, args []string) error {
+			return calls.AndPrint(out, cmd, c.Cluster.RemoveNode, &varvev1.RemoveNodeRequest{Name: args[0]}, func(r *varvev1.RemoveNodeResponse) {
+				fmt.Fprintf(out.Stdout, "node %s %s at revision %d\n", args[0], out.Colors.Good.Sprint("removed"), r.Revision)
+			})
+		}),
+	})
+}
+
+func nodeAddRange(conn *connection.Connection, out *output.Printer) *cobra.Command {
+	var req varvev1.AddNodeRangeRequest
+	cmd := &cobra.Command{
+		Use:   "add-range NAME [RANGE]",
+		Short: "Give a node one more range of addresses for its endpoints",
+		Long: `
+Give a node one more address range for its endpoints, while it runs. Without RANGE it
+gets a free one from the cluster's pool. Nodes with ranges from the pool do this by
+themselves when all their addresses are in use. The node keeps the range until it is
+removed.`,
+		Example:           "  varve node add-range rack2-7\n  varve node add-range rack2-7 10.9.0.0/24",
+		Args:              cobra.MatchAll(cmdline.AtLeast(1, "the NAME of a node"), cobra.MaximumNArgs(2)),
+		ValidArgsFunction: complete.First(conn, nodeNames),
+		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, args []string) error {
+			req.Name = args[0]
+			if len(args) == 2 {
+				req.EndpointCidr = args[1]
+			}
+			return calls.AndPrint(out, cmd, c.Cluster.AddNodeRange, &req, func(r *varvev1.AddNodeRangeResponse) {
+				fmt.Fprintf(out.Stdout, "node %s has %s for its endpoints since revision %d\n", args[0], strings.Join(r.EndpointCidrs, " "), r.Revision)
+			})
+		}),
+	}
+	cmd.Flags().BoolVar(&req.Ipv6, "ipv6", false, "without RANGE: take the range from the pool of IPv6 addresses")
+	return out.WithFlag(cmd)
+}
+
+func nodeNames(ctx context.Context, c *api.Client, _ *cobra.Command) ([]string, error) {
+	resp, err := c.Nodes.List(ctx, connect.NewRequest(&varvev1.ListNodesRequest{}))
+	if err != nil {
+		return nil, err
+	}
+	var out []string
+	for _, n := range resp.Msg.Nodes {
+		if !n.Left {
+			out = append(out, n.Name+"\t"+human.Plural(int(n.Endpoints), "endpoint"))
+		}
+	}
+	return out, nil
+}

@@ -1,0 +1,203 @@
+// Package flowcmd has the commands that show traffic: monitor, observe, fqdn and http.
+package flowcmd
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"connectrpc.com/connect"
+	"github.com/spf13/cobra"
+
+	"github.com/varve-net/varve/api"
+	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/cmd/varve/internal/calls"
+	"github.com/varve-net/varve/cmd/varve/internal/cmdline"
+	"github.com/varve-net/varve/cmd/varve/internal/complete"
+	"github.com/varve-net/varve/cmd/varve/internal/connection"
+	"github.com/varve-net/varve/cmd/varve/internal/human"
+	"github.com/varve-net/varve/cmd/varve/internal/namespaced"
+	"github.com/varve-net/varve/cmd/varve/internal/output"
+	"github.com/varve-net/varve/past"
+)
+
+// observeLast is how many flows are shown without flags for time or number, as in hubble.
+const observeLast = 20
+
+// formatJSONPB is Hubble's name for JSON with one flow in each line.
+const formatJSONPB = "jsonpb"
+
+// Observe returns `varve observe`.
+func Observe(conn *connection.Connection, out *output.Printer) *cobra.Command {
+	req := &varvev1.ObserveRequest{Filter: &varvev1.FlowFilter{}}
+	f := req.Filter
+	var ports, identities []uint
+	cmd := &cobra.Command{
+		Use:   "observe",
+		Short: "Show flows that this node or all nodes have recorded",
+		Long: `
+Show flows that this node has recorded: both ends, the verdict, the rule that decided,
+how often and when. Equal flows within five seconds are one line. Without --since and
+--last the newest 20 are shown. Gaps in the record are shown too. "varve monitor" shows
+every event as it happens.
+
+With --all-nodes each line begins with its node, and the nodes that have left are read
+from the archive. Standard error says what is covered.
+
+With --log no agent is needed. Give a cluster's archive or a state directory; or with
+--log-flows a copy of its folder "flows". A time such as "5m" then counts back from the
+end of the record.`,
+		Example: `
+  varve observe --all-nodes --since 5m --verdict DROPPED
+  varve observe --from-pod default/web --port 5432 --last 100
+  varve observe --to-pod default/api --http-method POST --http-status 5+
+  varve observe --protocol dns --verdict DROPPED
+  varve observe --follow --to-ip 192.0.2.0/24 -o jsonpb`,
+		Args: cmdline.NoArgs,
+		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
+			for _, pods := range [][]string{f.FromPods, f.ToPods, f.Pods} {
+				for i, pod := range pods {
+					pods[i] = namespaced.Qualify(pod)
+				}
+			}
+			req.Since, req.Until = past.WithZone(req.Since, out.Zone), past.WithZone(req.Until, out.Zone)
+			f.Ports, f.Identities = toUint32s(ports), toUint32s(identities)
+			if req.Since == "" && !cmd.Flags().Changed("last") {
+				req.Last = observeLast
+			}
+			if out.Format == formatJSONPB {
+				out.Format = output.JSON
+			}
+			stream, err := c.Flows.Observe(cmd.Context(), connect.NewRequest(req))
+			if err != nil {
+				return calls.StreamEnd(cmd.Context(), err)
+			}
+			if !req.AllNodes {
+				return receiveOwn(cmd.Context(), out, stream, req.Follow, func(r *varvev1.ObserveResponse) error { return printFlow(out, r, nil) })
+			}
+			var nodes nodeColumn
+			return receiveAll(cmd.Context(), out, stream, req.Follow, func(r *varvev1.ObserveResponse) error { return printFlow(out, r, &nodes) })
+		}),
+	}
+	flags := cmd.Flags()
+	flags.SortFlags = false
+	flags.StringVar(&req.Since, "since", "", "only flows seen since this time, or for how long, such as 5m")
+	flags.StringVar(&req.Until, "until", "", "only flows seen until this time")
+	flags.Uint64Var(&req.Last, "last", 0, "only this many of the newest")
+	flags.BoolVarP(&req.Follow, "follow", "f", false, "then show each new flow")
+	addAllNodes(cmd, &req.AllNodes, "flows")
+	flags.StringSliceVar(&f.Verdicts, "verdict", nil, "FORWARDED, DROPPED or AUDIT")
+	flags.StringSliceVar(&f.DropReasons, "drop-reason", nil, `reason of the drop, such as "policy denied"`)
+	flags.StringSliceVar(&f.FromPods, "from-pod", nil, "client: [NAMESPACE/]NAME, or NAMESPACE/ for all pods in it")
+	flags.StringSliceVar(&f.ToPods, "to-pod", nil, "server: the same")
+	flags.StringSliceVar(&f.Pods, "pod", nil, "at either end")
+	flags.StringSliceVar(&f.FromIps, "from-ip", nil, "client's address or prefix")
+	flags.StringSliceVar(&f.ToIps, "to-ip", nil, "server's address or prefix")
+	flags.StringSliceVar(&f.Ips, "ip", nil, "at either end")
+	flags.UintSliceVar(&ports, "port", nil, "destination port, or type of ICMP")
+	flags.StringSliceVar(&f.Protocols, "protocol", nil, "tcp, udp, sctp, icmp or icmpv6; http, tls or dns for what a proxy has judged")
+	flags.UintSliceVar(&identities, "identity", nil, "identity at either end")
+	flags.StringSliceVar(&f.HttpMethods, "http-method", nil, "HTTP requests with this method")
+	flags.StringArrayVar(&f.HttpPaths, "http-path", nil, "HTTP requests whose path contains a match of this regular expression")
+	flags.StringSliceVar(&f.HttpStatuses, "http-status", nil, "HTTP requests with this status in the answer: 404, or 5+ for 500 to 599")
+	flags.StringArrayVar(&f.DnsQueries, "dns-query", nil, "DNS questions whose name, with a dot at its end, contains a match of this regular expression")
+	fixed := func(flag string, values ...string) {
+		_ = cmd.RegisterFlagCompletionFunc(flag, cobra.FixedCompletions(values, cobra.ShellCompDirectiveNoFileComp))
+	}
+	fixed("verdict", "FORWARDED", "DROPPED", "AUDIT")
+	fixed("protocol", "tcp", "udp", "sctp", "icmp", "icmpv6", "http", "tls", "dns")
+	fixed("http-method", cmdline.HTTPMethods...)
+	fixed("http-path")
+	fixed("dns-query")
+	fixed("http-status", "4+", "5+")
+	for _, flag := range []string{"from-pod", "to-pod", "pod"} {
+		_ = cmd.RegisterFlagCompletionFunc(flag, complete.Flag(conn, complete.Endpoints))
+	}
+	return out.WithFlag(cmd, formatJSONPB)
+}
+
+func toUint32s(in []uint) []uint32 {
+	var out []uint32
+	for _, n := range in {
+		out = append(out, uint32(min(n, 1<<32-1)))
+	}
+	return out
+}
+
+func printFlow(out *output.Printer, r *varvev1.ObserveResponse, nodes *nodeColumn) error {
+	if out.Format != output.Table {
+		return out.PrintItem(r)
+	}
+	node := ""
+	if nodes != nil {
+		node = nodes.cell(r.GetFlow().GetNode() + r.GetGap().GetNode())
+	}
+	if g := r.GetGap(); g != nil {
+		// Gaps go to standard error, so that standard output has only flows.
+		_, err := fmt.Fprintln(out.Stderr, node+gapLine(out, g))
+		return err
+	}
+	_, err := fmt.Fprintln(out.Stdout, node+flowLine(out, r.GetFlow()))
+	return err
+}
+
+// flowLine formats a flow for people.
+func flowLine(out *output.Printer, f *varvev1.Flow) string {
+	verdict := out.Colors.Good
+	what := f.Direction
+	switch f.Verdict {
+	case "DROPPED":
+		verdict, what = out.Colors.Bad, f.DropReason+", "+f.Direction
+	case "AUDIT":
+		verdict = out.Colors.Warn
+	}
+	to, protocol := f.Destination.Address, f.Protocol
+	switch {
+	case hasPorts(f.Protocol):
+		to = endpointText(out, "", f.Destination.Address, f.Port, f.Protocol)
+	case strings.HasPrefix(f.Protocol, "ICMP"):
+		protocol += fmt.Sprintf(" type %d", f.Port)
+	}
+	line := fmt.Sprintf("%s %s %-8s %s -> %s ", out.Time(f.FirstUnixNs), verdict.Sprintf("%-9s", f.Verdict), flowCount(f),
+		flowPartyText(out, f.Source, f.Source.Address), flowPartyText(out, f.Destination, to))
+	if f.Request != nil {
+		line += requestText(out, f.Request)
+	} else if f.Dns != nil {
+		line += dnsText(out, f.Dns)
+	} else {
+		line += protocol + " " + what
+	}
+	if len(f.Services) > 0 {
+		line += out.Colors.Dim.Sprint(" to a backend of service ") + strings.Join(f.Services, ", ")
+	}
+	if len(f.Rules) > 0 {
+		line += out.Colors.Dim.Sprint(" by ") + strings.Join(f.Rules, ", ")
+	}
+	return line
+}
+
+func flowPartyText(out *output.Printer, p *varvev1.FlowParty, where string) string {
+	if p.Pod == "" {
+		return human.OrDash(where)
+	}
+	return out.Colors.Strong.Sprint(p.Pod) + " " + where
+}
+
+// flowCount returns how often a flow was seen, and over which time.
+func flowCount(f *varvev1.Flow) string {
+	if d := time.Duration(f.LastUnixNs - f.FirstUnixNs); d >= time.Second {
+		return fmt.Sprintf("x%d/%s", f.Count, d.Round(time.Second))
+	}
+	return fmt.Sprintf("x%d", f.Count)
+}
+
+func gapLine(out *output.Printer, g *varvev1.FlowGap) string {
+	when := fmt.Sprintf("%s to %s", out.Time(g.FromUnixNs), out.Time(g.ToUnixNs))
+	switch {
+	case g.Damaged != "":
+		return out.Colors.Warn.Sprintf("no record, %s: %s", when, g.Damaged)
+	case g.Lost > 0 || g.Overflowed > 0:
+		return out.Colors.Warn.Sprintf("incomplete, %s: %s missing", when, human.Plural(int(g.Lost+g.Overflowed), "event"))
+	}
+	return out.Colors.Warn.Sprintf("no record, %s: no agent was running", when)
+}

@@ -1,0 +1,83 @@
+package logcmd
+
+import (
+	"io"
+
+	"connectrpc.com/connect"
+	"github.com/spf13/cobra"
+
+	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/cmd/varve/internal/calls"
+	"github.com/varve-net/varve/cmd/varve/internal/cmdline"
+	"github.com/varve-net/varve/cmd/varve/internal/connection"
+	"github.com/varve-net/varve/cmd/varve/internal/exit"
+	"github.com/varve-net/varve/cmd/varve/internal/output"
+	"github.com/varve-net/varve/internal/pbjson"
+)
+
+// Formats of an export.
+const (
+	exportProto = "proto"
+	exportJSON  = "json"
+)
+
+func logExport(conn *connection.Connection, out *output.Printer) *cobra.Command {
+	req := &varvev1.ReadRequest{Filter: &varvev1.Filter{}}
+	var file, format string
+	cmd := &cobra.Command{
+		Use:   "export",
+		Short: "Write records to a file that can be verified anywhere",
+		Long: `
+Write records to a file. The format proto has the stored events, compressed, and the
+state before the first one: with --log FILE, varve can verify, read and audit it without
+an agent. The format json has one line of JSON for each record.
+
+With a filter, the file has only the hashes of the other records. The chain can still be
+verified, but the state cannot be computed from such a file.`,
+		Example: `
+  varve log export -f all.varve
+  varve log export -f march.varve --since 2026-03-01 --until 2026-04-01
+  varve log verify --log march.varve
+  varve log export --format json --kind policy-set | jq .event.actor.name`,
+		Args: cmdline.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if req.Last != 0 && req.First > req.Last {
+				return exit.Usagef("--from %d: is after --to %d", req.First, req.Last)
+			}
+			if err := checkFilter(req.Filter); err != nil {
+				return err
+			}
+			if file == "" && format == exportProto && output.IsTerminal(out.Stdout) {
+				return exit.Usagef("-f: the format proto cannot be shown in a terminal; name a file")
+			}
+			return out.WriteFile(file, func(w io.Writer) error { return export(conn, cmd, req, format, w) })
+		},
+	}
+	cmd.Flags().StringVarP(&file, "file", "f", "", "file to write (default standard output)")
+	cmdline.AddChoiceFlag(cmd, &format, "format", exportProto, "format: proto, json", exportProto, exportJSON)
+	withSpan(out, cmd, req)
+	withFilter(cmd, req.Filter)
+	return cmd
+}
+
+func export(conn *connection.Connection, cmd *cobra.Command, req *varvev1.ReadRequest, format string, w io.Writer) error {
+	c, err := conn.Dial(cmd.Context())
+	if err != nil {
+		return err
+	}
+	if format == exportJSON {
+		return readLog(cmd.Context(), c, req, func(r *varvev1.Record) error {
+			doc, err := pbjson.MarshalWhole(r)
+			if err != nil {
+				return err
+			}
+			_, err = w.Write(append(doc, '\n'))
+			return err
+		})
+	}
+	stream, err := c.Log.Export(cmd.Context(), connect.NewRequest(req))
+	if err != nil {
+		return err
+	}
+	return calls.WriteStream(w, stream)
+}

@@ -1,0 +1,239 @@
+package policycmd
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"runtime/debug"
+	"strings"
+	"sync"
+
+	"connectrpc.com/connect"
+	"github.com/spf13/cobra"
+
+	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/cmd/varve/internal/calls"
+	"github.com/varve-net/varve/cmd/varve/internal/cmdline"
+	"github.com/varve-net/varve/cmd/varve/internal/connection"
+	"github.com/varve-net/varve/cmd/varve/internal/exit"
+	"github.com/varve-net/varve/cmd/varve/internal/human"
+	"github.com/varve-net/varve/cmd/varve/internal/manifests"
+	"github.com/varve-net/varve/cmd/varve/internal/output"
+	"github.com/varve-net/varve/cmd/varve/internal/policydiff"
+	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/input"
+	"github.com/varve-net/varve/past"
+)
+
+const formatMarkdown = "markdown"
+
+// diffOptions are the flags of policy diff.
+type diffOptions struct {
+	manifests.Options
+	useCluster, knownOnly, noFlows bool
+	since, enforcement, at         string
+}
+
+func policyDiff(conn *connection.Connection, out *output.Printer) *cobra.Command {
+	var o diffOptions
+	cmd := &cobra.Command{
+		Use:   "diff OLD NEW",
+		Short: "Show which connections a change of manifests opens and closes",
+		Long: `
+Compare two versions of manifests by their meaning, and show which connections open and
+close. Each side is a file, a folder, - for standard input, a git REVISION, or
+REVISION:PATH. It needs no agent and no root.
+
+The workloads are those in the manifests. Where a selector matches none, a stand-in such
+as shop/{app=web} takes their place. With --cluster, --socket, --server, --context or
+--log, both sides are laid over that cluster, and its recorded flows show which real
+connections would have been cut. With --at, they are laid over the cluster of that moment,
+and no flows are tested.
+
+Exit codes: 0 nothing changes, 1 something does, 2 the input is invalid, 3 the cluster
+cannot be asked, 4 the flows of some node are missing.`,
+		Example: `
+  varve policy diff old.yaml new.yaml
+  varve policy diff main HEAD -o markdown
+  varve policy diff main:deploy/ deploy/ --cluster --since 3d
+  varve policy diff HEAD~1 . --log today.varve`,
+		Args: func(_ *cobra.Command, args []string) error {
+			if len(args) != 2 {
+				return exit.Usagef("give OLD and NEW, not %s", human.Plural(len(args), "argument"))
+			}
+			if args[0] == input.StdinPath && args[1] == input.StdinPath {
+				return exit.Usagef("only one side can be standard input")
+			}
+			return nil
+		},
+		RunE: func(cmd *cobra.Command, args []string) error {
+			o.Stdin, o.useCluster = cmd.InOrStdin(), o.useCluster || o.at+conn.Archive+conn.Socket+conn.Server+conn.Context != ""
+			report, err := diff(cmd.Context(), conn, out, [2]string(args), o)
+			if err == nil {
+				err = printDiff(out, report)
+			}
+			if err != nil {
+				// Here the exit code 1 means only that something changes.
+				message, code := exit.Explain(cmd.Context(), err)
+				if code == exit.No {
+					code = exit.Failure
+				}
+				return &exit.Error{Code: code, Err: errors.New(message)}
+			}
+			if report.differs() {
+				err = exit.ErrNo
+			}
+			return exit.IfIncomplete(report.replay.GetCoverage(), err)
+		},
+	}
+	flags := cmd.Flags()
+	flags.BoolVar(&o.useCluster, "cluster", false, "also use the workloads, policies and recorded flows of the agent's cluster")
+	flags.StringVar(&o.since, "since", "7d", "with a cluster: test flows seen since this time, or for how long")
+	flags.BoolVar(&o.noFlows, "no-flows", false, "with a cluster: do not test its recorded flows")
+	flags.BoolVar(&o.knownOnly, "known-only", false, "make no stand-ins for selectors")
+	flags.StringVar(&o.Cluster, "cluster-name", "default", "without a cluster: name of the local cluster, for selectors that name one")
+	flags.StringVar(&o.enforcement, "enable-policy", "", "enforcement mode for the workloads in the manifests: default, always or never (default: that of the cluster's nodes)")
+	flags.BoolVarP(&o.Recursive, "recursive", "R", true, "also read the subdirectories of a directory that has files of its own")
+	for _, name := range []string{"since", "cluster-name", "enable-policy"} {
+		_ = cmd.RegisterFlagCompletionFunc(name, cobra.NoFileCompletions)
+	}
+	return cmdline.WithAt(out, out.WithFlag(cmd, formatMarkdown), &o.at)
+}
+
+func diff(ctx context.Context, conn *connection.Connection, out *output.Printer, names [2]string, o diffOptions) (_ *diffReport, err error) {
+	cluster := fsm.New(o.Cluster).View()
+	if o.useCluster {
+		if cluster, err = clusterView(ctx, conn, o.at); err != nil {
+			return nil, err
+		}
+		o.Cluster = cluster.Cluster()
+	}
+	mode, ok := map[string]fsm.Enforcement{
+		"": usualEnforcement(cluster), "default": fsm.EnforceDefault, "always": fsm.EnforceAlways, "never": fsm.EnforceNever,
+	}[o.enforcement]
+	if !ok {
+		return nil, exit.Usagef("--enable-policy: %q is not one of default, always, never", o.enforcement)
+	}
+	debug.SetGCPercent(200) // most memory is in use until the end
+	var sides [2]*manifests.Side
+	var errs [2]error
+	var wg sync.WaitGroup
+	for i, name := range names {
+		wg.Go(func() { sides[i], errs[i] = manifests.Read(ctx, name, o.Options) })
+	}
+	wg.Wait()
+	if err := errors.Join(errs[:]...); err != nil {
+		return nil, exit.Usagef("%w", err)
+	}
+	change, err := manifests.Combine(sides, cluster, mode)
+	if err != nil {
+		return nil, exit.Usagef("%w", err)
+	}
+	change.KnownOnly = o.knownOnly
+	r := &diffReport{change: change}
+	if r.Result, err = policydiff.Compare(change.Input); err != nil {
+		return nil, err
+	}
+	switch {
+	case !o.useCluster || o.noFlows:
+	case o.at != "":
+		r.change.Warnings = append(r.change.Warnings, "recorded flows are not tested with --at; `varve audit replay` takes --since and --until")
+	default:
+		err = replayChange(ctx, conn, out, r, cluster, o.since)
+	}
+	return r, err
+}
+
+// usualEnforcement returns the mode that all nodes have, or else the default.
+func usualEnforcement(cluster fsm.View) fsm.Enforcement {
+	for _, mode := range []fsm.Enforcement{fsm.EnforceAlways, fsm.EnforceNever} {
+		if n := len(cluster.NodesWith(mode)); n > 0 && len(cluster.NodesWith(fsm.EnforceDefault)) == 0 {
+			return mode
+		}
+	}
+	return fsm.EnforceDefault
+}
+
+// clusterView returns the state of the agent's cluster or of --log at a moment; "" is the newest.
+func clusterView(ctx context.Context, conn *connection.Connection, at string) (fsm.View, error) {
+	c, err := conn.Dial(ctx)
+	if err != nil {
+		return fsm.View{}, err
+	}
+	if archived := conn.Past(); archived != nil {
+		moment, err := archived.Resolve(ctx, cmp.Or(at, "now"))
+		if err != nil {
+			return fsm.View{}, exit.Usagef("--at: %w", err)
+		}
+		return archived.View(ctx, moment.Revision)
+	}
+	dir, err := os.MkdirTemp("", "varve-diff-")
+	if err != nil {
+		return fsm.View{}, err
+	}
+	defer func() { _ = os.RemoveAll(dir) }()
+	f, err := os.Create(filepath.Join(dir, "state.varve"))
+	if err != nil {
+		return fsm.View{}, err
+	}
+	stream, err := c.Snapshots.Save(ctx, connect.NewRequest(&varvev1.SaveSnapshotRequest{At: at}))
+	if err == nil {
+		err = calls.WriteStream(f, stream)
+	}
+	if err = cmp.Or(err, f.Close()); err != nil {
+		return fsm.View{}, err
+	}
+	source, err := past.ReadSource(ctx, f.Name())
+	if err != nil {
+		return fsm.View{}, fmt.Errorf("the agent's snapshot: %w", err)
+	}
+	return source.State.View(), nil
+}
+
+// replayChange asks the cluster which recorded flows the changed policies would have judged differently.
+func replayChange(ctx context.Context, conn *connection.Connection, out *output.Printer, r *diffReport, cluster fsm.View, since string) error {
+	warn := func(text string) { r.change.Warnings = append(r.change.Warnings, text) }
+	req := &varvev1.AuditReplayRequest{Source: "NEW", Since: past.WithZone(since, out.Zone)}
+	var documents []string
+	for _, p := range r.change.Set {
+		documents = append(documents, p.Set.Manifest)
+	}
+	req.Manifest = strings.Join(documents, "\n")
+	for _, ref := range r.change.Deleted {
+		if _, exists := cluster.Policy(ref); exists {
+			req.Delete = append(req.Delete, ref.PB())
+		}
+	}
+	if len(documents)+len(req.Delete) == 0 {
+		if r.differs() {
+			warn("recorded flows are not tested, since no policy of the cluster changes")
+		}
+		return nil
+	}
+	if len(r.changedWorkloads()) > 0 {
+		warn("recorded flows are tested with the new policies, but with the labels and ports that the workloads had")
+	}
+	resp, err := conn.Client().Audit.Replay(ctx, connect.NewRequest(req))
+	if conn.Past() != nil && connect.CodeOf(err) == connect.CodeFailedPrecondition {
+		message, _ := exit.Explain(ctx, err)
+		warn("recorded flows are not tested: " + message)
+		return nil
+	} else if err != nil {
+		return fmt.Errorf("recorded flows (--no-flows leaves them out): %w", err)
+	}
+	if r.replay = resp.Msg; r.replay.Coverage == nil { // an agent of an earlier release asks no other node
+		coverage := &varvev1.Coverage{FromUnixNs: r.replay.FromUnixNs, ToUnixNs: r.replay.ToUnixNs}
+		for n := range cluster.Nodes() {
+			if n.Name == r.replay.Node {
+				coverage.Nodes = append(coverage.Nodes, &varvev1.NodeCoverage{Node: n.Name, Gaps: r.replay.Gaps})
+			} else if !n.Left {
+				coverage.Nodes, coverage.Incomplete = append(coverage.Nodes, &varvev1.NodeCoverage{Node: n.Name, Problem: "the agent is too old to ask it"}), true
+			}
+		}
+		r.replay.Coverage = coverage
+	}
+	return nil
+}

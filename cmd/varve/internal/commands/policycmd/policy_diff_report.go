@@ -1,0 +1,255 @@
+package policycmd
+
+import (
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+
+	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/cmd/varve/internal/human"
+	"github.com/varve-net/varve/cmd/varve/internal/manifests"
+	"github.com/varve-net/varve/cmd/varve/internal/output"
+	"github.com/varve-net/varve/cmd/varve/internal/policydiff"
+	"github.com/varve-net/varve/cmd/varve/internal/render"
+	"github.com/varve-net/varve/internal/pbjson"
+	"github.com/varve-net/varve/policy"
+)
+
+// diffReport is the answer of policy diff.
+type diffReport struct {
+	*policydiff.Result
+	change *manifests.Change
+	replay *varvev1.AuditReplayResponse // nil if no flows were tested
+}
+
+func (r *diffReport) differs() bool {
+	return len(r.Changes)+len(r.change.Undecided)+len(r.replay.GetGroups())+len(r.replay.GetUndecidedGroups()) > 0
+}
+
+// changeOf says what happens to a party itself; "" if nothing does.
+func changeOf(p policydiff.Party) string {
+	switch was, is := p.Forms[policydiff.Old], p.Forms[policydiff.New]; {
+	case was == is || p.Kind == policydiff.StandIn:
+		return ""
+	case was == nil:
+		return "added"
+	case is == nil:
+		return "removed"
+	}
+	return "changed"
+}
+
+func (r *diffReport) changedWorkloads() (names []string) {
+	for _, p := range r.Parties {
+		if what := changeOf(p); what != "" {
+			names = append(names, p.Name+" ("+what+")")
+		}
+	}
+	return names
+}
+
+func (r *diffReport) count(kind policydiff.PartyKind) (n int) {
+	for _, p := range r.Parties {
+		if p.Kind == kind {
+			n++
+		}
+	}
+	return n
+}
+
+func (r *diffReport) warnings() []string {
+	if !r.RulesDiffer {
+		return r.change.Warnings
+	}
+	return append([]string{"the rules differ, but not for the workloads and stand-ins that were compared; they may differ for pods with other labels"}, r.change.Warnings...)
+}
+
+// diffSection is a table of the report. Its title and header are ours; its cells may have users' text.
+type diffSection struct {
+	title  string
+	header []string
+	rows   [][]string
+	more   string // says what the rows leave out
+}
+
+var diffTitles = map[policydiff.ChangeKind]string{
+	policydiff.Opened:    "Opens",
+	policydiff.Closed:    "Closes",
+	policydiff.Kept:      "Stays open by name",
+	policydiff.Widened:   "Lets more pass inside",
+	policydiff.Narrowed:  "Lets less pass inside",
+	policydiff.Changed:   "Changes what passes inside",
+	policydiff.Audited:   "Would close, but for audit mode",
+	policydiff.Unaudited: "No longer needs audit mode",
+}
+
+// diffSections returns the tables, each with at most maxRows rows, and lists of at most maxNames names.
+func diffSections(out *output.Printer, r *diffReport, maxRows, maxNames int) (sections []diffSection) {
+	for _, kind := range policydiff.Kinds {
+		changes := slices.DeleteFunc(slices.Clone(r.Changes), func(c policydiff.Change) bool { return c.Kind != kind })
+		if len(changes) == 0 {
+			continue
+		}
+		shown := changes[:min(len(changes), maxRows)]
+		s := diffSection{title: diffTitles[kind], header: []string{"FROM", "TO", "PORTS"}}
+		if slices.ContainsFunc(shown, func(c policydiff.Change) bool { return c.Before != "" }) {
+			s.header = append(s.header, "BEFORE", "AFTER")
+		} else if slices.ContainsFunc(shown, func(c policydiff.Change) bool { return c.After != "" }) {
+			s.header = append(s.header, "ONLY")
+		}
+		for _, c := range shown {
+			row := []string{r.Describe(c.From, maxNames), r.Server(c, maxNames), c.Ports.String(), human.OrDash(c.Before), human.OrDash(c.After)}
+			if len(s.header) == 4 {
+				row[3] = row[4]
+			}
+			s.rows = append(s.rows, row[:len(s.header)])
+		}
+		if rest := changes[len(shown):]; len(rest) > 0 {
+			servers := make(policydiff.Set, len(rest[0].To))
+			for _, c := range rest {
+				for i, word := range c.To {
+					servers[i] |= word
+				}
+			}
+			s.more = fmt.Sprintf("and %d more, to %s; -o wide lists all", len(rest), r.Describe(servers, maxNames))
+		}
+		sections = append(sections, s)
+	}
+	undecided := diffSection{title: "Changes that varve cannot judge in full", header: []string{"OBJECT"}}
+	for _, name := range r.change.Undecided {
+		undecided.rows = append(undecided.rows, []string{name})
+	}
+	header := []string{"FROM", "TO", "PORT", "SEEN", "LAST", "BECAUSE"}
+	cut, passed := diffSection{title: "Real connections that would have been cut", header: header}, diffSection{title: "Real drops that would have passed", header: header}
+	for _, g := range r.replay.GetGroups() {
+		row := []string{g.From, g.To, g.Port, human.Times(g.Events), out.Time(g.LastUnixNs), human.OrDash(g.Because)}
+		if g.Is == "allowed" {
+			passed.rows = append(passed.rows, row)
+		} else {
+			cut.rows = append(cut.rows, row)
+		}
+	}
+	open := diffSection{title: "Real connections that are undecided", header: []string{"FROM", "TO", "PORT", "NOT RECORDED", "RULES"}}
+	for _, g := range r.replay.GetUndecidedGroups() {
+		open.rows = append(open.rows, []string{g.From, g.To, g.Port, strings.Join(g.Missing, ", "), human.OrDash(g.Because)})
+	}
+	for _, s := range []diffSection{undecided, cut, passed, open} {
+		if n := len(s.rows) - maxRows; n > 0 {
+			s.rows, s.more = s.rows[:maxRows], fmt.Sprintf("and %d more; -o wide lists all", n)
+		}
+		if len(s.rows) > 0 {
+			sections = append(sections, s)
+		}
+	}
+	return sections
+}
+
+// diffFooter says what was compared.
+func diffFooter(out *output.Printer, r *diffReport, maxNames int) (lines []string) {
+	var policies []string
+	for _, p := range r.change.Set {
+		policies = append(policies, p.Ref.String())
+	}
+	for _, ref := range r.change.Deleted {
+		policies = append(policies, ref.String()+" (removed)")
+	}
+	if policies != nil {
+		lines = append(lines, "Changed policies: "+policydiff.List(policies, maxNames))
+	}
+	if names := r.changedWorkloads(); names != nil {
+		lines = append(lines, "Changed workloads: "+policydiff.List(names, maxNames))
+	}
+	compared := "Compared " + human.Plural(r.count(policydiff.Workload), "workload")
+	if n := r.count(policydiff.StandIn); n > 0 {
+		compared += ", and " + human.Plural(n, "stand-in") + " for pods that are not known; their labels are in {braces}"
+	}
+	lines = append(lines, compared+".")
+	if p := r.replay; p != nil {
+		tested := fmt.Sprintf("Tested %s; %d would have been judged differently.", human.Plural(int(p.Flows), "recorded flow"), p.DifferingFlows)
+		if p.UndecidedFlows > 0 {
+			tested += fmt.Sprintf(" Undecided: %d.", p.UndecidedFlows)
+		}
+		if n := p.Unexplained + p.TooOld; n > 0 {
+			tested += fmt.Sprintf(" %s could not be compared.", human.Plural(int(n), "event"))
+		}
+		lines = append(append(lines, tested), render.CoverageLines(out, p.Coverage)...)
+	}
+	return lines
+}
+
+// headline is the first line of a report without tables.
+func (r *diffReport) headline() string {
+	if r.replay.GetCoverage().GetIncomplete() {
+		return "The manifests open and close no connection, but the flows of some nodes are missing."
+	}
+	return "No connection opens or closes."
+}
+
+// diffParties is a set of parties in JSON: those of names, or with allExcept all others.
+type diffParties struct {
+	AllExcept bool     `json:"allExcept"`
+	Names     []string `json:"names"`
+}
+
+func (r *diffReport) partiesOf(s policydiff.Set) diffParties {
+	out := diffParties{AllExcept: 2*s.Len() > len(r.Parties), Names: []string{}}
+	for i := range r.Parties {
+		if s.Has(i) != out.AllExcept {
+			out.Names = append(out.Names, r.Parties[i].Name)
+		}
+	}
+	return out
+}
+
+func (r *diffReport) json() (_ []byte, err error) {
+	type (
+		party struct {
+			Name   string               `json:"name"`
+			Kind   policydiff.PartyKind `json:"kind"`
+			Change string               `json:"change,omitempty"`
+		}
+		ports struct {
+			Protocol string `json:"protocol"`
+			First    uint16 `json:"first"`
+			Last     uint16 `json:"last"`
+		}
+		change struct {
+			Kind    policydiff.ChangeKind `json:"kind"`
+			From    diffParties           `json:"from"`
+			To      diffParties           `json:"to"`
+			DNSName string                `json:"dnsName,omitempty"`
+			Ports   []ports               `json:"ports"`
+			Before  string                `json:"before,omitempty"`
+			After   string                `json:"after,omitempty"`
+		}
+	)
+	doc := struct {
+		Differs   bool            `json:"differs"`
+		Changes   []change        `json:"changes"`
+		Undecided []string        `json:"undecided"`
+		Warnings  []string        `json:"warnings"`
+		Parties   []party         `json:"parties"`
+		Replay    json.RawMessage `json:"replay,omitempty"`
+	}{Differs: r.differs(), Changes: []change{}, Undecided: append([]string{}, r.change.Undecided...), Warnings: append([]string{}, r.warnings()...)}
+	for _, p := range r.Parties {
+		doc.Parties = append(doc.Parties, party{p.Name, p.Kind, changeOf(p)})
+	}
+	for _, c := range r.Changes {
+		out := change{Kind: c.Kind, From: r.partiesOf(c.From), To: r.partiesOf(c.To), DNSName: c.Name, Before: c.Before, After: c.After}
+		for _, p := range c.Ports {
+			name := strings.ToLower(policy.ProtocolName(p.Protocol))
+			if p.Protocol == policydiff.OtherProtocols {
+				name = "other"
+			}
+			out.Ports = append(out.Ports, ports{name, p.First, p.Last})
+		}
+		doc.Changes = append(doc.Changes, out)
+	}
+	if r.replay != nil {
+		if doc.Replay, err = pbjson.MarshalWhole(r.replay); err != nil {
+			return nil, err
+		}
+	}
+	return json.Marshal(doc)
+}

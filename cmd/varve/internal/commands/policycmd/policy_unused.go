@@ -1,0 +1,89 @@
+package policycmd
+
+import (
+	"fmt"
+	"strings"
+
+	"connectrpc.com/connect"
+	"github.com/spf13/cobra"
+
+	"github.com/varve-net/varve/api"
+	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/cmd/varve/internal/cmdline"
+	"github.com/varve-net/varve/cmd/varve/internal/connection"
+	"github.com/varve-net/varve/cmd/varve/internal/exit"
+	"github.com/varve-net/varve/cmd/varve/internal/human"
+	"github.com/varve-net/varve/cmd/varve/internal/namespaced"
+	"github.com/varve-net/varve/cmd/varve/internal/output"
+	"github.com/varve-net/varve/cmd/varve/internal/render"
+	"github.com/varve-net/varve/past"
+)
+
+func policyUnused(conn *connection.Connection, out *output.Printer) *cobra.Command {
+	var since string
+	cmd := &cobra.Command{
+		Use:   "unused",
+		Short: "List rules that are idle, shadowed by others, or select nobody",
+		Long: strings.TrimSpace(`
+List the rules of the cluster's policies that can go:
+
+  idle            no connection of the period has used it, and no open one does
+  shadowed        other rules admit or deny all that it applies to
+  selects-nobody  its policy or its peers have matched nobody in the period
+
+Read the cautions and warnings before you remove a rule. Nothing is changed. The
+exit code is 1 if a rule is listed, and 4 if a node does not answer. With --log no
+agent is needed.`),
+		Example: `
+  varve policy unused
+  varve policy unused --since 24h -n shop
+  varve policy unused -o json`,
+		Args: cmdline.NoArgs,
+		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
+			namespace, _ := cmd.Flags().GetString("namespace")
+			resp, err := c.Rules.Unused(cmd.Context(), connect.NewRequest(&varvev1.UnusedRulesRequest{Since: past.WithZone(since, out.Zone), Namespace: namespace}))
+			if err != nil {
+				return err
+			}
+			if err := out.Print(resp.Msg, func() { showUnused(out, resp.Msg) }); err != nil {
+				return err
+			}
+			for _, w := range resp.Msg.Warnings {
+				out.Warn(w)
+			}
+			if len(resp.Msg.Rules) > 0 {
+				err = exit.ErrNo
+			}
+			return exit.IfIncomplete(resp.Msg.Coverage, err)
+		}),
+	}
+	cmd.Flags().StringVar(&since, "since", "7d", "the period begins at this time, or this long ago")
+	_ = cmd.RegisterFlagCompletionFunc("since", cobra.NoFileCompletions)
+	return namespaced.WithFlag(conn, out, out.WithFlag(cmd), "")
+}
+
+func showUnused(out *output.Printer, r *varvev1.UnusedRulesResponse) {
+	g := output.NewGrid("RULE", "FINDING", "LAST USED", "WHY")
+	for _, x := range r.Rules {
+		last, why := "-", x.Because
+		if x.LastUsedUnixNs != 0 {
+			last = out.Time(x.LastUsedUnixNs)
+		}
+		if len(x.ShadowedBy) > 0 {
+			why += ": " + strings.Join(human.FirstOf(x.ShadowedBy, "more"), ", ")
+		}
+		if len(x.Cautions) > 0 {
+			why += ". " + out.Colors.Warn.Sprint("Caution:") + " " + strings.Join(x.Cautions, "; ")
+		}
+		g.Add(x.Rule, x.Kind, last, why)
+	}
+	switch {
+	case len(r.Rules) > 0:
+		out.PrintGrid(g, "")
+	case r.Coverage.GetIncomplete():
+		fmt.Fprintln(out.Stdout, "No unused rule was found, but the answer is incomplete.")
+	default:
+		fmt.Fprintln(out.Stdout, out.Colors.Good.Sprint("No rule is unused."))
+	}
+	fmt.Fprintln(out.Stdout, "\n"+strings.Join(render.CoverageLines(out, r.Coverage), "\n"))
+}

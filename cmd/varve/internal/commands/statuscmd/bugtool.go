@@ -1,0 +1,70 @@
+package statuscmd
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/varve-net/varve/api"
+	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/bugtool"
+	"github.com/varve-net/varve/cmd/varve/internal/bpfmaps"
+	"github.com/varve-net/varve/cmd/varve/internal/cmdline"
+	"github.com/varve-net/varve/cmd/varve/internal/connection"
+	"github.com/varve-net/varve/cmd/varve/internal/output"
+	"github.com/varve-net/varve/internal/input"
+)
+
+// Bugtool returns `varve bugtool`. doctor writes the findings about this machine; it may be nil.
+func Bugtool(conn *connection.Connection, out *output.Printer, doctor func(ctx context.Context, socket string, w io.Writer) error) *cobra.Command {
+	var file string
+	var opts bugtool.Options
+	cmd := &cobra.Command{
+		Use:   "bugtool",
+		Short: "Write an archive for support, without secrets",
+		Long: `
+Write one archive for support. It has the agent's status, tables, policies and
+endpoints, the newest events and flows, the agent's own log, and the machine's
+interfaces, routes, firewall and BPF programs, and what 'varve doctor' finds. It has no tokens, passwords and keys, but
+names, labels and addresses of your workloads. Run it on the node, as root.
+
+With --log FILE, all reading commands answer from the archive.`,
+		Example: "  varve bugtool\n  varve --log varve-bugtool.tar.gz audit why --from shop/web --to shop/db --port 5432\n  varve --log varve-bugtool.tar.gz ui",
+		Args:    cmdline.NoArgs,
+		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
+			opts.Now, opts.Maps = out.Now(), map[string]*varvev1.DumpRequest{}
+			for _, m := range bpfmaps.All {
+				opts.Maps[m.Name] = m.Request()
+			}
+			if conn.Server == "" && doctor != nil {
+				opts.Doctor = func(ctx context.Context, w io.Writer) error { return doctor(ctx, c.Address(), w) }
+			}
+			if file == "" {
+				file = "varve-bugtool-" + opts.Now.UTC().Format("20060102-150405") + ".tar.gz"
+			}
+			var missing []string
+			err := out.WriteFile(file, func(w io.Writer) (err error) {
+				missing, err = bugtool.Write(cmd.Context(), w, c, opts)
+				return err
+			})
+			if err != nil {
+				return err
+			}
+			if len(missing) > 0 {
+				fmt.Fprintf(out.Stderr, "missing in the archive (errors.txt in it says why): %s\n", strings.Join(missing, ", "))
+			}
+			if file != input.StdinPath {
+				fmt.Fprintln(out.Stdout, file)
+			}
+			return nil
+		}),
+	}
+	cmd.Flags().StringVarP(&file, "file", "f", "", "file to write; - is standard output (default varve-bugtool-TIME.tar.gz)")
+	cmd.Flags().Uint64Var(&opts.Events, "events", 50_000, "how many of the newest events the archive has")
+	cmd.Flags().DurationVar(&opts.Flows, "flows", 6*time.Hour, "how far back the flows in the archive go")
+	return cmd
+}

@@ -1,0 +1,110 @@
+// Package uicmd has the commands of `varve ui`, which open the web UI.
+package uicmd
+
+import (
+	"bufio"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/http"
+	"syscall"
+	"time"
+
+	"connectrpc.com/connect"
+	"github.com/spf13/cobra"
+
+	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/cmd/varve/internal/cmdline"
+	"github.com/varve-net/varve/cmd/varve/internal/connection"
+	"github.com/varve-net/varve/cmd/varve/internal/exit"
+	"github.com/varve-net/varve/cmd/varve/internal/output"
+	"github.com/varve-net/varve/server"
+	"github.com/varve-net/varve/ui"
+)
+
+// defaultUI is the address of the web page, the same as that of `cilium hubble ui`.
+const defaultUI = "127.0.0.1:12000"
+
+// UI returns `varve ui`.
+func UI(conn *connection.Connection, out *output.Printer) *cobra.Command {
+	var listen string
+	var changes bool
+	cmd := &cobra.Command{
+		Use:   "ui",
+		Short: "Show connections, drops and their reasons in a browser",
+		Long: `
+Serve a page on this machine that shows the traffic of the cluster, now or at any
+recorded moment. It shows which connections broke, since when, by which rule and whose
+change, and what another policy would have done. The command prints a link, which a
+browser can open for five minutes; press Enter for another one. The page changes nothing
+unless you give --allow-changes.
+
+To see another node, name it with --server or --context, or forward the port: "ssh -L
+12000:127.0.0.1:12000 NODE". With --log the page shows an archive. If a node's agent
+runs with --ui-serve-addr, the node serves the page itself, and "varve ui link" prints a
+link to it.`,
+		Example: "  varve ui\n  varve ui --listen 127.0.0.1:8080 --allow-changes\n  varve ui --log /var/lib/varve",
+		Args:    cmdline.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if !ui.Loopback(listen) {
+				return exit.Usagef("--listen %s: the page is not encrypted, so it works only on this machine; give 127.0.0.1:PORT, and use `ssh -L` from others", listen)
+			}
+			client, err := conn.Dial(cmd.Context())
+			if err != nil {
+				return err
+			}
+			l, err := new(net.ListenConfig).Listen(cmd.Context(), "tcp", listen)
+			if errors.Is(err, syscall.EADDRINUSE) && !cmd.Flags().Changed("listen") {
+				l, err = new(net.ListenConfig).Listen(cmd.Context(), "tcp", "127.0.0.1:0")
+			}
+			if err != nil {
+				return fmt.Errorf("--listen: %w", err)
+			}
+			page, rights := ui.New(l.Addr().String(), false), ui.Rights{API: client.Proxy(), Changes: changes}
+			link := func() { fmt.Fprintf(out.Stdout, "http://%s%s\n", l.Addr(), page.Link(rights)) }
+			fmt.Fprintln(out.Stderr, "Open this link in a browser. Press Enter for a new link, Ctrl-C to stop.")
+			link()
+			go func() {
+				for lines := bufio.NewScanner(cmd.InOrStdin()); lines.Scan(); {
+					link()
+				}
+			}()
+			return server.ServeHTTP(cmd.Context(), &http.Server{
+				Handler: page.Handler(), ReadHeaderTimeout: 10 * time.Second, ErrorLog: slog.NewLogLogger(slog.DiscardHandler, slog.LevelError),
+			}, l)
+		},
+	}
+	cmd.Flags().StringVar(&listen, "listen", defaultUI, "address of this machine to serve the page on")
+	cmd.Flags().BoolVar(&changes, "allow-changes", false, "let the page apply policies, with your rights")
+	cmd.AddCommand(uiLinkCommand(conn, out))
+	return cmd
+}
+
+func uiLinkCommand(conn *connection.Connection, out *output.Printer) *cobra.Command {
+	req := new(varvev1.OpenPageRequest)
+	cmd := &cobra.Command{
+		Use:   "link",
+		Short: "Print a link to the page that a node serves",
+		Long: `
+Print a link to the page of a node whose agent runs with --ui-serve-addr. Whoever opens
+it within five minutes has your rights there for twelve hours, as long as your
+certificate is valid: treat it as a password. The page changes nothing, unless you allow
+it to apply policies.`,
+		Example: "  varve --server 192.0.2.1 ui link\n  varve ui link --allow-changes",
+		Args:    cmdline.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			client, err := conn.Dial(cmd.Context())
+			if err != nil {
+				return err
+			}
+			resp, err := client.Agent.OpenPage(cmd.Context(), connect.NewRequest(req))
+			if err != nil {
+				return err
+			}
+			return out.Print(resp.Msg, func() { fmt.Fprintln(out.Stdout, resp.Msg.Url) })
+		},
+	}
+	cmd.Flags().BoolVar(&req.AllowChanges, "allow-changes", false, "let the page apply policies, with your rights")
+	return cmd
+}

@@ -1,0 +1,160 @@
+// Package contexts reads and writes the file with the servers and credentials that a user has saved.
+package contexts
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+
+	"github.com/varve-net/varve/cluster/trust"
+	"github.com/varve-net/varve/cmd/varve/internal/exit"
+	"github.com/varve-net/varve/internal/durable"
+	"github.com/varve-net/varve/internal/input"
+	"github.com/varve-net/varve/internal/nearest"
+)
+
+// Environment variables that are used if the command line does not name a server.
+const (
+	ServerEnv     = "VARVE_SERVER"
+	ContextEnv    = "VARVE_CONTEXT"
+	CredentialEnv = "VARVE_CREDENTIAL" // file with a credential, for use without a context
+)
+
+// Local always exists. It is the agent of this machine.
+const Local = "local"
+
+// File are the servers that a user has saved, each with the user's credential for it. They are in one
+// file, which only the user can read.
+type File struct {
+	Current string             `yaml:"current,omitempty"`
+	All     map[string]*Remote `yaml:"contexts"`
+
+	unread *input.Error // set if the file has a second document
+}
+
+// Remote is one context.
+type Remote struct {
+	Server     string `yaml:"server"`
+	Credential string `yaml:"credential"` // content of the file that varve certificate create writes
+}
+
+func contextsPath() (string, error) {
+	dir, err := os.UserConfigDir()
+	if err != nil {
+		return "", fmt.Errorf("contexts: %w", err)
+	}
+	return filepath.Join(dir, "varve", "config.yaml"), nil
+}
+
+// Load reads the file with the contexts. If the file is missing, there are no contexts.
+func Load() (*File, error) {
+	all := &File{All: map[string]*Remote{}}
+	path, err := contextsPath()
+	if err != nil {
+		return all, nil // the user has no home directory, for example in a systemd unit
+	}
+	doc, err := input.ReadFile(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return all, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	if all.unread, err = input.DecodeSettings(doc, all); err != nil {
+		return nil, fmt.Errorf("%s: %w", path, err)
+	}
+	return all, nil
+}
+
+// Save writes the file.
+func (c *File) Save() error {
+	path, err := contextsPath()
+	if err != nil {
+		return err
+	}
+	if c.unread != nil {
+		return c.unread.In(path) // saving would delete the rest
+	}
+	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
+		return err
+	}
+	doc, err := yaml.Marshal(c)
+	if err != nil {
+		return err
+	}
+	return durable.ReplaceShared(path, func(w io.Writer) error {
+		_, err := w.Write(doc)
+		return err
+	})
+}
+
+// Get returns the context with this name, or an error that lists the names.
+func (c *File) Get(name string) (*Remote, error) {
+	if r := c.All[name]; r != nil {
+		return r, nil
+	}
+	if c.unread != nil {
+		return nil, exit.Usagef("context %q: is not in the file of contexts: %w", name, c.unread)
+	}
+	names := append([]string{Local}, slices.Sorted(maps.Keys(c.All))...)
+	return nil, exit.Usagef("context %q: does not exist; there are %s; `varve context add` makes one%s", name, strings.Join(names, ", "), nearest.Hint(name, slices.Values(names)))
+}
+
+// Saved returns the context with this name, or the current one. It returns nil for the agent of this
+// machine, and also if a server was named and the environment has a credential, since no context is needed
+// then.
+func Saved(name, server string) (*Remote, error) {
+	if file := os.Getenv(CredentialEnv); server != "" && file != "" {
+		b, err := input.ReadFile(file)
+		if err != nil {
+			return nil, exit.Usagef("%s: %w", CredentialEnv, err)
+		}
+		return &Remote{Server: server, Credential: string(b)}, nil
+	}
+	all, err := Load()
+	if err != nil {
+		return nil, err
+	}
+	if name == "" {
+		name = all.Current
+	}
+	if name != "" && name != Local {
+		return all.Get(name)
+	}
+	if server != "" {
+		return nil, exit.Usagef("--server: a credential is missing; name a --context, or a file in $%s; `varve certificate create` on a node makes one", CredentialEnv)
+	}
+	return nil, nil
+}
+
+// Credentials parses the credential.
+func (r *Remote) Credentials() (*trust.Credentials, error) {
+	c, err := trust.Parse([]byte(r.Credential))
+	if err != nil {
+		return nil, exit.Usagef("the credential for %s: %w", r.Server, err)
+	}
+	return c, nil
+}
+
+// Names returns the contexts that begin with prefix, each with a description, for a shell.
+func Names(prefix string) []string {
+	all, err := Load()
+	if err != nil {
+		return nil
+	}
+	names := []string{Local + "\tthe agent of this machine"}
+	for name, r := range all.All {
+		names = append(names, name+"\t"+r.Server)
+	}
+	names = slices.DeleteFunc(names, func(s string) bool { return !strings.HasPrefix(s, prefix) })
+	slices.Sort(names)
+	return names
+}

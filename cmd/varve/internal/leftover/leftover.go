@@ -1,0 +1,90 @@
+// Package leftover finds the processes and files of varve that `varve cleanup` removes.
+package leftover
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"syscall"
+
+	"github.com/varve-net/varve/agent"
+	"github.com/varve-net/varve/dataplane"
+	"github.com/varve-net/varve/dns/process"
+	"github.com/varve-net/varve/internal/feature/bgp/dismiss"
+	"github.com/varve-net/varve/internal/feature/bgp/link"
+	"github.com/varve-net/varve/internal/owned"
+)
+
+// Proxy finds a DNS proxy that still runs after its agent has ended.
+func Proxy(ctx context.Context, socket string) []dataplane.Leftover {
+	proxy, ok := process.Find(ctx, socket)
+	if !ok {
+		return nil
+	}
+	return []dataplane.Leftover{{Kind: "process", Name: fmt.Sprintf("DNS proxy, pid %d", proxy.PID), What: "end", Remove: proxy.Stop}}
+}
+
+// Speaker finds a BGP speaker, or its empty folder.
+func Speaker(f link.Folder) []dataplane.Leftover {
+	if files, err := os.ReadDir(string(f)); err != nil || !f.Wanted() && len(files) > 0 {
+		return nil
+	}
+	return []dataplane.Leftover{{Kind: "BGP", Name: string(f), What: "withdraw all routes, end the speaker, and remove", Remove: func() error { return errors.Join(dismiss.Speaker(f), f.Remove()) }}}
+}
+
+// Files finds the sockets and the files of the state directory. With state, that includes the log.
+func Files(socket, dnsSocket, stateDir string, state bool) (found []dataplane.Leftover) {
+	remove := func(path string) func() error {
+		return func() error {
+			if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
+				return err
+			}
+			return nil
+		}
+	}
+	for _, path := range []string{socket, dnsSocket} {
+		if st, err := os.Lstat(path); err == nil && st.Mode()&fs.ModeSocket != 0 {
+			found = append(found, dataplane.Leftover{Kind: "socket", Name: path, What: "remove", Remove: func() error {
+				err := remove(path)()
+				if dir := filepath.Dir(path); dir == filepath.Dir(agent.DefaultSocket) {
+					_ = os.Remove(dir) // the agent made the folder; Remove fails if others have files in it
+				}
+				return err
+			}})
+		}
+	}
+	if _, err := os.Stat(stateDir); err != nil {
+		return found
+	}
+	if state {
+		found = append(found, dataplane.Leftover{
+			Kind: "state", Name: stateDir, What: "delete the log and varve's other files in it", Remove: func() error { return removeState(stateDir) },
+		})
+		others, _ := owned.State.Others(stateDir) // removeState reports an error
+		for _, path := range others {
+			found = append(found, dataplane.Leftover{Kind: "file", Name: filepath.Join(stateDir, path), What: "stays: varve has not written it"})
+		}
+		return found
+	}
+	record := agent.HostRecord(stateDir)
+	if _, err := os.Stat(record); err == nil {
+		found = append(found, dataplane.Leftover{Kind: "file", Name: record, What: "remove", Remove: remove(record)})
+	}
+	return found
+}
+
+// removeState removes varve's files from a state directory. It also removes the directory, unless that is a mount
+// point or a link, or has files of others.
+func removeState(dir string) error {
+	if err := owned.State.Clear(dir); err != nil {
+		return err
+	}
+	err := syscall.Rmdir(dir)
+	if err == nil || errors.Is(err, syscall.EBUSY) || errors.Is(err, syscall.ENOTDIR) || errors.Is(err, syscall.ENOTEMPTY) {
+		return nil
+	}
+	return err
+}
