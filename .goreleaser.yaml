@@ -24,16 +24,29 @@ builds:
   id: varve-bgp
   main: ./cmd/varve-bgp
   binary: varve-bgp
+# macOS gets the commands that need no kernel.
+- <<: *build
+  id: varve-darwin
+  goos: [darwin]
 
 archives:
-- name_template: "varve_{{ .Version }}_linux_{{ .Arch }}"
+- &archive
+  id: linux
+  ids: [varve, varve-cni, varve-bgp]
+  name_template: "varve_{{ .Version }}_{{ .Os }}_{{ .Arch }}"
   wrap_in_directory: true
   builds_info: {owner: root, group: root, mode: 0755, mtime: "{{ .Env.DIST_DATE }}"}
   files:
-  - {src: ".bin/dist/tar/**/*", dst: ., info: {owner: root, group: root, mode: 0644, mtime: "{{ .Env.DIST_DATE }}"}}
+  - {src: ".bin/dist/tar/**/*", dst: ., info: &file {owner: root, group: root, mode: 0644, mtime: "{{ .Env.DIST_DATE }}"}}
+- <<: *archive
+  id: darwin
+  ids: [varve-darwin]
+  files:
+  - {src: ".bin/dist/tar/share/**/*", dst: share, info: *file}
 
 nfpms:
 - formats: [deb, rpm]
+  ids: [varve, varve-cni, varve-bgp]
   file_name_template: "varve_{{ .Version }}_{{ .Arch }}"
   description: |-
     Networking and policy for Linux containers, with a complete history

@@ -176,6 +176,10 @@ check: check-format check-modules vet check-api $(HELM)/helm ## Find slips befor
 	PATH=$(HELM):$$PATH $(FAST) $(GO) test -vet=off -count=1 -run '^Test(Golden|Manifest|Transcripts)' \
 	  ./cmd/varve/cli ./fsm ./hack/manifest ./log/raftlog ./policy ./projections
 
+.PHONY: check-darwin
+check-darwin: deps-go ## Check that varve compiles for macOS, where it has the commands that need no kernel
+	GOOS=darwin GOARCH=arm64 $(FAST) $(GO) build -buildvcs=false -o /dev/null ./cmd/varve
+
 .PHONY: check-modules
 check-modules: deps-go ## Check that go.mod and go.sum of each module are tidy
 	@# test/kube/upstream has no go.sum: its go.mod is a template.

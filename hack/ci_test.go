@@ -43,7 +43,7 @@ exit 2
 `
 
 func TestStepsOfCI(t *testing.T) {
-	const gate = "check check-generated check-ui demo lint test"
+	const gate = "check check-generated check-ui check-darwin demo lint test"
 	for _, tt := range []struct {
 		command, made, ends string
 		passes              bool
