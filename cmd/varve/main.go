@@ -5,6 +5,7 @@ import (
 	"context"
 	"os"
 	"os/signal"
+	"path/filepath"
 	"syscall"
 
 	_ "golang.org/x/crypto/x509roots/fallback" // the container image has no certificate authorities, which AWS needs
@@ -12,9 +13,15 @@ import (
 	"github.com/varve-net/varve/cmd/varve/cli"
 )
 
+// plugins are the functions that run instead of the command line, by the name with which the program was started.
+var plugins map[string]func(context.Context) int
+
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	// A second signal kills the process if the first did not end it.
 	context.AfterFunc(ctx, stop)
+	if run, ok := plugins[filepath.Base(os.Args[0])]; ok {
+		os.Exit(run(ctx))
+	}
 	os.Exit(cli.Run(ctx, os.Args[1:], os.Stdin, os.Stdout, os.Stderr))
 }

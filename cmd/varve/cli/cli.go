@@ -24,11 +24,7 @@ import (
 // Run executes a command line, given without the program's name, and returns the exit code: 0 for success or
 // yes, 1 if the answer is no, 2 for a mistake in the command line, 3 if the agent cannot be reached or
 // something else failed, 4 if an answer about the cluster lacks some node. It stops when ctx ends.
-// If the program was started by the name of a CNI plugin, Run answers the container runtime instead.
 func Run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
-	if code, ok := runAsPlugin(ctx); ok {
-		return code
-	}
 	kubernetes.ResolveServiceNames() // for the agent, and for the commands of `kubectl varve`
 	return newApp(stdin, stdout, stderr).run(ctx, args)
 }

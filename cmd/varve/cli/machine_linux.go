@@ -33,5 +33,3 @@ func thisMachine(out *output.Printer, agentConfig string) machine {
 		},
 	}
 }
-
-var runAsPlugin = agentcmd.RunAsPlugin

@@ -130,3 +130,13 @@ func TestIndexHasEveryPage(t *testing.T) {
 		}
 	}
 }
+
+func TestPictureHasEveryFolder(t *testing.T) {
+	t.Parallel()
+	picture := strings.Fields(fencedRE.FindString(textOf(t, "ARCHITECTURE.md")))
+	for _, l := range Order {
+		if l.Apart == "" && !slices.Contains(picture, l.Folder) {
+			t.Errorf("the picture in ARCHITECTURE.md lacks %s", l.Folder)
+		}
+	}
+}

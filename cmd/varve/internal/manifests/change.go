@@ -10,6 +10,8 @@ import (
 
 	"github.com/varve-net/varve/cmd/varve/internal/policydiff"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/phrase"
+	"github.com/varve-net/varve/internal/selector"
 	"github.com/varve-net/varve/policy"
 )
 
@@ -135,7 +137,7 @@ func (c *Change) inManifests(e *fsm.Endpoint) bool {
 	for name, end := e.Ref.Name, 0; end >= 0; name = name[:max(end, 0)] {
 		for _, s := range c.sides {
 			for _, kind := range []string{"Pod", "Deployment", "StatefulSet", "DaemonSet", "ReplicaSet", "ReplicationController", "Job", "CronJob"} {
-				if w := s.workloads[workloadKey{e.Ref.Namespace, name, kind}]; w != nil && (name == e.Ref.Name || hasAll(e.Labels, w.labels)) {
+				if w := s.workloads[workloadKey{e.Ref.Namespace, name, kind}]; w != nil && (name == e.Ref.Name || selector.HasAll(e.Labels, w.labels)) {
 					return true
 				}
 			}
@@ -143,15 +145,6 @@ func (c *Change) inManifests(e *fsm.Endpoint) bool {
 		end = strings.LastIndex(name, "-")
 	}
 	return false
-}
-
-func hasAll(labels, wanted map[string]string) bool {
-	for key, value := range wanted {
-		if have, ok := labels[key]; !ok || have != value {
-			return false
-		}
-	}
-	return true
 }
 
 // addEndpoints adds the other endpoints of the cluster. Those that policies cannot tell apart are one party.
@@ -226,7 +219,7 @@ func (c *Change) warnOfUnknownNamespaces() {
 		})
 	}) {
 		slices.Sort(unknown)
-		c.Warnings = append(c.Warnings, "policies select by labels of namespaces, but those of "+policydiff.List(slices.Compact(unknown), 5)+
+		c.Warnings = append(c.Warnings, "policies select by labels of namespaces, but those of "+phrase.List(slices.Compact(unknown), 5)+
 			" are not known; add the Namespace objects, or compare with a cluster")
 	}
 }

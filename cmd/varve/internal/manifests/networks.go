@@ -6,8 +6,8 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/varve-net/varve/cmd/varve/internal/policydiff"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/phrase"
 	"github.com/varve-net/varve/policy"
 )
 
@@ -99,7 +99,7 @@ func (c *Change) locate() {
 		}
 	}
 	if slices.Sort(unsure); unsure != nil {
-		c.Warnings = append(c.Warnings, "the networks "+policydiff.List(slices.Compact(unsure), 5)+" may also match workloads and nodes; "+
+		c.Warnings = append(c.Warnings, "the networks "+phrase.List(slices.Compact(unsure), 5)+" may also match workloads and nodes; "+
 			"these are judged by their IPv4 address, and count as outside if a cluster does not tell it")
 	}
 }

@@ -1,8 +1,9 @@
 package policydiff
 
 import (
-	"fmt"
 	"strings"
+
+	"github.com/varve-net/varve/internal/phrase"
 )
 
 // Describe names a set for people: "everyone except shop/web", "shop/*, world". A list in it has at most limit
@@ -38,19 +39,19 @@ func (r *Result) describe(has func(int) bool, limit int) (text string, items int
 	case allPods:
 		parts, items = []string{"all workloads"}, 1
 	case len(rest)+1 < len(pods):
-		parts, items = []string{"all workloads except " + List(rest, limit)}, len(rest)+1
+		parts, items = []string{"all workloads except " + phrase.List(rest, limit)}, len(rest)+1
 	case len(pods) > 0:
-		parts, items = []string{List(pods, limit)}, len(pods)
+		parts, items = []string{phrase.List(pods, limit)}, len(pods)
 	}
 	if allNodes && nodes != nil {
 		nodes = []string{"all nodes and entities"}
 	}
 	if nodes != nil {
-		parts = append(parts, List(nodes, limit))
+		parts = append(parts, phrase.List(nodes, limit))
 	}
 	world, n := r.world(has, limit)
 	if world != nil {
-		parts = append(parts, List(world, limit))
+		parts = append(parts, phrase.List(world, limit))
 	}
 	if strings.Contains(strings.Join(parts, ""), " except ") {
 		return strings.Join(parts, "; "), items + len(nodes) + n
@@ -109,7 +110,7 @@ func (r *Result) world(has func(int) bool, limit int) (names []string, items int
 	}
 	for _, b := range blocks {
 		if items += 1 + len(b.except); b.except != nil {
-			b.name += " (except " + List(b.except, limit) + ")"
+			b.name += " (except " + phrase.List(b.except, limit) + ")"
 		}
 		names = append(names, b.name)
 	}
@@ -127,12 +128,4 @@ func (r *Result) Server(c Change, limit int) string {
 		}
 	}
 	return "name " + c.Name + " in " + r.Describe(c.To, limit)
-}
-
-// List joins at most limit names, and counts the others.
-func List(names []string, limit int) string {
-	if len(names) <= limit {
-		return strings.Join(names, ", ")
-	}
-	return fmt.Sprintf("%s and %d more", strings.Join(names[:limit], ", "), len(names)-limit)
 }

@@ -1,9 +1,6 @@
 package agentcmd
 
 import (
-	"context"
-	"os"
-	"path/filepath"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -33,13 +30,4 @@ standard input.`),
 			return nil
 		},
 	}
-}
-
-// RunAsPlugin answers a container runtime if that has started the program by the name of a plugin, and returns the exit
-// code. Otherwise ok is false.
-func RunAsPlugin(ctx context.Context) (code int, ok bool) {
-	if name := filepath.Base(os.Args[0]); name != cni.Plugin && name != cni.Loopback {
-		return 0, false
-	}
-	return cni.Run(ctx, "varve "+version.String()), true
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/varve-net/varve/cmd/varve/internal/policydiff"
 	"github.com/varve-net/varve/cmd/varve/internal/render"
 	"github.com/varve-net/varve/internal/pbjson"
+	"github.com/varve-net/varve/internal/phrase"
 	"github.com/varve-net/varve/policy"
 )
 
@@ -155,10 +156,10 @@ func diffFooter(out *output.Printer, r *diffReport, maxNames int) (lines []strin
 		policies = append(policies, ref.String()+" (removed)")
 	}
 	if policies != nil {
-		lines = append(lines, "Changed policies: "+policydiff.List(policies, maxNames))
+		lines = append(lines, "Changed policies: "+phrase.List(policies, maxNames))
 	}
 	if names := r.changedWorkloads(); names != nil {
-		lines = append(lines, "Changed workloads: "+policydiff.List(names, maxNames))
+		lines = append(lines, "Changed workloads: "+phrase.List(names, maxNames))
 	}
 	compared := "Compared " + human.Plural(r.count(policydiff.Workload), "workload")
 	if n := r.count(policydiff.StandIn); n > 0 {

@@ -1,0 +1,14 @@
+package main
+
+import (
+	"context"
+
+	"github.com/varve-net/varve/integrations/cni"
+	"github.com/varve-net/varve/internal/version"
+)
+
+// Container runtimes start the program by the names of the CNI plugins.
+func init() {
+	run := func(ctx context.Context) int { return cni.Run(ctx, "varve "+version.String()) }
+	plugins = map[string]func(context.Context) int{cni.Plugin: run, cni.Loopback: run}
+}
