@@ -342,6 +342,13 @@ type endpointL2Secret struct {
 	K1 uint64
 }
 
+type endpointNatCopy struct {
+	_         structs.HostLayout
+	Row       endpointNatValue
+	OtherPort uint16
+	Pad       [6]uint8
+}
+
 type endpointNatKey struct {
 	_        structs.HostLayout
 	Src      [16]uint8
@@ -548,6 +555,7 @@ const (
 	endpointMapL2Silenced     = "l2_silenced"
 	endpointMapLeftBackends   = "left_backends"
 	endpointMapNat            = "nat"
+	endpointMapNatAssured     = "nat_assured"
 	endpointMapNodeAddresses  = "node_addresses"
 	endpointMapOrigins        = "origins"
 	endpointMapOverlay        = "overlay"
@@ -656,6 +664,7 @@ type endpointMapSpecs struct {
 	L2Silenced    *ebpf.MapSpec `ebpf:"l2_silenced"`
 	LeftBackends  *ebpf.MapSpec `ebpf:"left_backends"`
 	Nat           *ebpf.MapSpec `ebpf:"nat"`
+	NatAssured    *ebpf.MapSpec `ebpf:"nat_assured"`
 	NodeAddresses *ebpf.MapSpec `ebpf:"node_addresses"`
 	Origins       *ebpf.MapSpec `ebpf:"origins"`
 	Overlay       *ebpf.MapSpec `ebpf:"overlay"`
@@ -734,6 +743,7 @@ type endpointMaps struct {
 	L2Silenced    *ebpf.Map `ebpf:"l2_silenced"`
 	LeftBackends  *ebpf.Map `ebpf:"left_backends"`
 	Nat           *ebpf.Map `ebpf:"nat"`
+	NatAssured    *ebpf.Map `ebpf:"nat_assured"`
 	NodeAddresses *ebpf.Map `ebpf:"node_addresses"`
 	Origins       *ebpf.Map `ebpf:"origins"`
 	Overlay       *ebpf.Map `ebpf:"overlay"`
@@ -787,6 +797,7 @@ func (m *endpointMaps) Close() error {
 		m.L2Silenced,
 		m.LeftBackends,
 		m.Nat,
+		m.NatAssured,
 		m.NodeAddresses,
 		m.Origins,
 		m.Overlay,

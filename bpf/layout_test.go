@@ -11,6 +11,7 @@ import (
 	"github.com/cilium/ebpf/btf"
 
 	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/internal/model/datapath"
 )
 
 // TestLayout compares every type of package abi with its struct in abi.h: the size, and
@@ -86,6 +87,7 @@ func TestLayout(t *testing.T) {
 		"node_address":       reflect.TypeFor[abi.NodeAddress](),
 		"nat_key":            reflect.TypeFor[abi.NATKey](),
 		"nat_value":          reflect.TypeFor[abi.NATValue](),
+		"nat_copy":           reflect.TypeFor[datapath.NATCopy](),
 		"service_config":     reflect.TypeFor[abi.ServiceConfig](),
 		"uplink_source":      reflect.TypeFor[abi.UplinkSource](),
 
@@ -207,6 +209,7 @@ func TestMapTypes(t *testing.T) {
 		"affinity":       {reflect.TypeFor[abi.AffinityKey]().Size(), reflect.TypeFor[abi.AffinityValue]().Size()},
 		"vacated":        {16, 4},
 		"node_addresses": {16, reflect.TypeFor[abi.NodeAddress]().Size()},
+		"nat_assured":    {reflect.TypeFor[abi.NATKey]().Size(), reflect.TypeFor[datapath.NATCopy]().Size()},
 		"nat":            {reflect.TypeFor[abi.NATKey]().Size(), reflect.TypeFor[abi.NATValue]().Size()},
 		"service_config": {4, reflect.TypeFor[abi.ServiceConfig]().Size()},
 

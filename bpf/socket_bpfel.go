@@ -336,6 +336,13 @@ type socketL2Secret struct {
 	K1 uint64
 }
 
+type socketNatCopy struct {
+	_         structs.HostLayout
+	Row       socketNatValue
+	OtherPort uint16
+	Pad       [6]uint8
+}
+
 type socketNatKey struct {
 	_        structs.HostLayout
 	Src      [16]uint8
@@ -557,6 +564,7 @@ const (
 	socketMapL2Silenced           = "l2_silenced"
 	socketMapLeftBackends         = "left_backends"
 	socketMapNat                  = "nat"
+	socketMapNatAssured           = "nat_assured"
 	socketMapNodeAddresses        = "node_addresses"
 	socketMapOrigins              = "origins"
 	socketMapOverlay              = "overlay"
@@ -677,6 +685,7 @@ type socketMapSpecs struct {
 	L2Silenced    *ebpf.MapSpec `ebpf:"l2_silenced"`
 	LeftBackends  *ebpf.MapSpec `ebpf:"left_backends"`
 	Nat           *ebpf.MapSpec `ebpf:"nat"`
+	NatAssured    *ebpf.MapSpec `ebpf:"nat_assured"`
 	NodeAddresses *ebpf.MapSpec `ebpf:"node_addresses"`
 	Origins       *ebpf.MapSpec `ebpf:"origins"`
 	Overlay       *ebpf.MapSpec `ebpf:"overlay"`
@@ -757,6 +766,7 @@ type socketMaps struct {
 	L2Silenced    *ebpf.Map `ebpf:"l2_silenced"`
 	LeftBackends  *ebpf.Map `ebpf:"left_backends"`
 	Nat           *ebpf.Map `ebpf:"nat"`
+	NatAssured    *ebpf.Map `ebpf:"nat_assured"`
 	NodeAddresses *ebpf.Map `ebpf:"node_addresses"`
 	Origins       *ebpf.Map `ebpf:"origins"`
 	Overlay       *ebpf.Map `ebpf:"overlay"`
@@ -811,6 +821,7 @@ func (m *socketMaps) Close() error {
 		m.L2Silenced,
 		m.LeftBackends,
 		m.Nat,
+		m.NatAssured,
 		m.NodeAddresses,
 		m.Origins,
 		m.Overlay,

@@ -342,6 +342,13 @@ type uplinkL2Secret struct {
 	K1 uint64
 }
 
+type uplinkNatCopy struct {
+	_         structs.HostLayout
+	Row       uplinkNatValue
+	OtherPort uint16
+	Pad       [6]uint8
+}
+
 type uplinkNatKey struct {
 	_        structs.HostLayout
 	Src      [16]uint8
@@ -556,6 +563,7 @@ const (
 	uplinkMapMaglev         = "maglev"
 	uplinkMapMasquerade     = "masquerade"
 	uplinkMapNat            = "nat"
+	uplinkMapNatAssured     = "nat_assured"
 	uplinkMapNodeAddresses  = "node_addresses"
 	uplinkMapOpening        = "opening"
 	uplinkMapOrigins        = "origins"
@@ -671,6 +679,7 @@ type uplinkMapSpecs struct {
 	Maglev        *ebpf.MapSpec `ebpf:"maglev"`
 	Masquerade    *ebpf.MapSpec `ebpf:"masquerade"`
 	Nat           *ebpf.MapSpec `ebpf:"nat"`
+	NatAssured    *ebpf.MapSpec `ebpf:"nat_assured"`
 	NodeAddresses *ebpf.MapSpec `ebpf:"node_addresses"`
 	Opening       *ebpf.MapSpec `ebpf:"opening"`
 	Origins       *ebpf.MapSpec `ebpf:"origins"`
@@ -756,6 +765,7 @@ type uplinkMaps struct {
 	Maglev        *ebpf.Map `ebpf:"maglev"`
 	Masquerade    *ebpf.Map `ebpf:"masquerade"`
 	Nat           *ebpf.Map `ebpf:"nat"`
+	NatAssured    *ebpf.Map `ebpf:"nat_assured"`
 	NodeAddresses *ebpf.Map `ebpf:"node_addresses"`
 	Opening       *ebpf.Map `ebpf:"opening"`
 	Origins       *ebpf.Map `ebpf:"origins"`
@@ -813,6 +823,7 @@ func (m *uplinkMaps) Close() error {
 		m.Maglev,
 		m.Masquerade,
 		m.Nat,
+		m.NatAssured,
 		m.NodeAddresses,
 		m.Opening,
 		m.Origins,

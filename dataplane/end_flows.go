@@ -12,6 +12,7 @@ import (
 
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/dataplane/internal/tracked"
+	"github.com/varve-net/varve/internal/model/datapath"
 )
 
 // endFlows removes all that the node remembers about the traffic of some addresses: the connections of the proxies,
@@ -29,6 +30,7 @@ func (d *Dataplane) endFlows(last lastOwners) error {
 		return plain[netip.AddrFrom4(k.Addr[0])] || plain[netip.AddrFrom4(k.Addr[1])]
 	}
 	ct6 := func(k *abi.CT6Key, _ *abi.CTValue) bool { return addrs[k.Addr[0]] || addrs[k.Addr[1]] }
+	nat := func(k *abi.NATKey, v *abi.NATValue) bool { return addrs[k.Src] || addrs[k.Dst] || addrs[v.Addr] }
 	// This comes first, because the last packets of the proxies make flows. It must not keep containers from starting:
 	// some kernels cannot list sockets, and the programs judge each packet of a proxy.
 	if err := d.node.do(func() error { return closeProxied(plain) }); err != nil {
@@ -36,7 +38,8 @@ func (d *Dataplane) endFlows(last lastOwners) error {
 	}
 	all := d.objs.Maps()
 	return errors.Join(
-		deleteRows(all, "nat", func(k *abi.NATKey, v *abi.NATValue) bool { return addrs[k.Src] || addrs[k.Dst] || addrs[v.Addr] }),
+		deleteRows(all, "nat_assured", func(k *abi.NATKey, v *datapath.NATCopy) bool { return nat(k, &v.Row) }), // first: it restores rows
+		deleteRows(all, "nat", nat),
 		deleteRows(all, "affinity", func(k *abi.AffinityKey, v *abi.AffinityValue) bool { return addrs[k.Client] || addrs[v.Addr] }),
 		deleteRows(all, "origins", func(k *abi.OriginKey, v *abi.OriginValue) bool { return addrs[k.Src] || addrs[k.Dst] || addrs[v.Addr] }),
 		d.node.do(func() error { return tracked.Delete(translated) }),

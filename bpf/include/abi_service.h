@@ -156,6 +156,13 @@ struct nat_value {
 	__u32 expires; /* seconds of CLOCK_MONOTONIC */
 };
 
+/* A row of the map `nat_assured`. */
+struct nat_copy {
+	struct nat_value row;
+	__be16 other_port; /* the new port of the side that row does not replace; 0: it stays */
+	__u8 pad[6];
+};
+
 /* Value of an address in the map `masquerade`. An address without a row is outside. */
 #define MASQUERADE_FROM 1U /* belongs to a container here, and nobody outside knows it */
 #define MASQUERADE_KEEP 2U /* a destination that knows the containers' addresses */

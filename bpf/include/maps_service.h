@@ -82,6 +82,19 @@ struct {
 	__type(value, struct nat_value);
 } nat SEC(".maps");
 
+/*
+ * Copies of the rows that short flows must not evict: those of established connections. A row that
+ * `nat` has lost is restored from here. The programs remove a copy when its connection closes, and
+ * the agent when it has expired.
+ */
+struct {
+	__uint(type, BPF_MAP_TYPE_HASH);
+	__uint(max_entries, 262144);
+	__uint(map_flags, BPF_F_NO_PREALLOC);
+	__type(key, struct nat_key);
+	__type(value, struct nat_copy);
+} nat_assured SEC(".maps");
+
 struct {
 	__uint(type, BPF_MAP_TYPE_ARRAY);
 	__uint(max_entries, 1);
