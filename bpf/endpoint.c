@@ -291,8 +291,8 @@ static __always_inline enum result flow(struct __sk_buff *skb, struct packet *p,
 		return slow(skb, p, 0);
 	src = ct_src_side(p);
 	ct = ct_find_any(p, src);
-	if (!ct && p->direction == DIR_EGRESS) {
-		enum result result = to_service(skb, p);
+	if (p->direction == DIR_EGRESS && (!ct || ct_answers(ct->flags, src ^ 1))) {
+		enum result result = to_service(skb, p, ct);
 
 		if (result == RESULT_TO_BACKEND) {
 			src = ct_src_side(p);

@@ -343,10 +343,9 @@ type endpointL2Secret struct {
 }
 
 type endpointNatCopy struct {
-	_         structs.HostLayout
-	Row       endpointNatValue
-	OtherPort uint16
-	Pad       [6]uint8
+	_     structs.HostLayout
+	Row   endpointNatValue
+	Other endpointNatValue
 }
 
 type endpointNatKey struct {

@@ -261,20 +261,22 @@ func TestWireServiceByPacket(t *testing.T) {
 	})
 }
 
-// TestWireServiceFromOutside: clients on other machines reach a service at the node's
-// address. Its backend is on this node or on another one. If nobody listens there, the
-// clients get an ICMP error.
-func TestWireServiceFromOutside(t *testing.T) {
-	n := newNode(t)
+// Addresses by "is IPv6": of the node, of a load balancer, and of a backend on another machine.
+var (
+	here     = map[bool]netip.Addr{false: netip.MustParseAddr("203.0.113.1"), true: netip.MustParseAddr("2001:db8::1")}
+	balancer = map[bool]netip.Addr{false: netip.MustParseAddr("203.0.113.99"), true: netip.MustParseAddr("2001:db8::99")}
+	there    = map[bool]netip.Addr{false: netip.MustParseAddr("203.0.113.8"), true: netip.MustParseAddr("2001:db8::8")}
+)
+
+// serveOutside lets the node serve clients on another machine, and returns that machine.
+func (n *node) serveOutside(t *testing.T, firstNATPort uint16) *testns.NS {
+	t.Helper()
 	out := n.outside(t)
-	here := map[bool]netip.Addr{false: netip.MustParseAddr("203.0.113.1"), true: netip.MustParseAddr("2001:db8::1")}
-	balancer := map[bool]netip.Addr{false: netip.MustParseAddr("203.0.113.99"), true: netip.MustParseAddr("2001:db8::99")}
-	there := map[bool]netip.Addr{false: netip.MustParseAddr("203.0.113.8"), true: netip.MustParseAddr("2001:db8::8")}
 	uplinks, err := n.o.LoadUplinks(0, false)
 	if err != nil {
 		t.Fatalf("%+v", err)
 	}
-	defer uplinks.Close()
+	t.Cleanup(uplinks.Close)
 	do(t, n.ns, func() error {
 		l, err := netlink.LinkByName("uplink")
 		if err != nil {
@@ -300,12 +302,21 @@ func TestWireServiceFromOutside(t *testing.T) {
 		return errors.Join(append(errs, os.WriteFile("/proc/sys/net/ipv4/conf/all/accept_local", []byte("1"), 0))...)
 	})
 	err = n.o.SetServiceConfig(abi.ServiceConfig{
-		Flags: abi.ServicesPackets, NodePortMin: 30000, NodePortMax: 32767, NATPortMin: 32768, NATPortMax: 65535,
+		Flags: abi.ServicesPackets, NodePortMin: 30000, NodePortMax: 32767, NATPortMin: firstNATPort, NATPortMax: 65535,
 		Source4: abi.AddrFrom(here[false]), Source6: abi.AddrFrom(here[true]),
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
+	return out
+}
+
+// TestWireServiceFromOutside: clients on other machines reach a service at the node's
+// address. Its backend is on this node or on another one. If nobody listens there, the
+// clients get an ICMP error.
+func TestWireServiceFromOutside(t *testing.T) {
+	n := newNode(t)
+	out := n.serveOutside(t, 32768)
 	bothWays(t, map[string]*testns.NS{"b-pod": n.pods[1], "b": n.ns, "uplink": n.ns, "out": out}, func(t *testing.T) {
 		families(t, func(t *testing.T, v family) {
 			six := v.host.Is6()

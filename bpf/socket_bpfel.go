@@ -337,10 +337,9 @@ type socketL2Secret struct {
 }
 
 type socketNatCopy struct {
-	_         structs.HostLayout
-	Row       socketNatValue
-	OtherPort uint16
-	Pad       [6]uint8
+	_     structs.HostLayout
+	Row   socketNatValue
+	Other socketNatValue
 }
 
 type socketNatKey struct {

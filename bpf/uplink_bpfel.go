@@ -343,10 +343,9 @@ type uplinkL2Secret struct {
 }
 
 type uplinkNatCopy struct {
-	_         structs.HostLayout
-	Row       uplinkNatValue
-	OtherPort uint16
-	Pad       [6]uint8
+	_     structs.HostLayout
+	Row   uplinkNatValue
+	Other uplinkNatValue
 }
 
 type uplinkNatKey struct {

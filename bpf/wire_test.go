@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net"
 	"net/netip"
 	"os"
@@ -31,7 +32,15 @@ type node struct {
 // them.
 func newNode(t *testing.T) *node {
 	t.Helper()
-	n := &node{world: newWorld(t, smallSizes())}
+	return newNodeWith(t, nil)
+}
+
+// newNodeWith is newNode with other sizes for some maps.
+func newNodeWith(t *testing.T, sizes map[string]uint32) *node {
+	t.Helper()
+	all := smallSizes()
+	maps.Copy(all, sizes)
+	n := &node{world: newWorld(t, all)}
 	n.live = true
 	for i, p := range []*pod{&n.a, &n.b} {
 		name := []string{"a", "b"}[i]

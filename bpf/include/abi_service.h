@@ -146,21 +146,24 @@ struct nat_key {
 	__u8 pad[2];
 };
 
+#define NAT_ASSURED 16 /* the flow is established, so the row has a copy if there is room */
+#define NAT_ENDED 32   /* a side has sent a RST, or both a FIN */
+#define NAT_BOTH 64 /* the client's port changes too; the row always has a copy, which says how */
+
 /* The new source or destination. */
 struct nat_value {
 	__u64 set; /* the set of the backend addr; 0: addr is not a backend */
 	__u8 addr[16];
 	__be16 port;
 	__u8 source;   /* 1: replace the source, 0: the destination */
-	__u8 tcp;      /* CT_TCP_* of the packets so far */
+	__u8 tcp;      /* CT_TCP_* of the packets so far, and NAT_* */
 	__u32 expires; /* seconds of CLOCK_MONOTONIC */
 };
 
 /* A row of the map `nat_assured`. */
 struct nat_copy {
 	struct nat_value row;
-	__be16 other_port; /* the new port of the side that row does not replace; 0: it stays */
-	__u8 pad[6];
+	struct nat_value other; /* with NAT_BOTH: the change of the other side */
 };
 
 /* Value of an address in the map `masquerade`. An address without a row is outside. */

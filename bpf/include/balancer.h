@@ -8,7 +8,7 @@
 #include "event.h"
 #include "maglev.h"
 #include "masquerade.h"
-#include "nat.h"
+#include "nat_open.h"
 #include "native.h"
 
 #define BACKEND_TRIES 4
@@ -29,48 +29,6 @@ static __noinline bool in_ranges(__u64 set, const struct packet *p)
 	__builtin_memcpy(key.set, &set, sizeof(key.set));
 	__builtin_memcpy(key.addr, p->src.b, 16);
 	return bpf_map_lookup_elem(&source_ranges, &key);
-}
-
-/*
- * Adds the row that gives the backend's replies the service's address as their source. It
- * returns false if the client already uses that backend, from the same port and through
- * another address.
- */
-static __noinline bool claim_answers(const struct packet *p, const struct slot_value *backend,
-				     __u32 expires)
-{
-	struct nat_value v = { .expires = expires, .port = p->dst_port, .source = 1 };
-	struct nat_key key = { .protocol = p->protocol, .hook = NAT_OUT };
-
-	__builtin_memcpy(key.src, backend->addr, 16);
-	__builtin_memcpy(key.dst, p->src.b, 16);
-	key.src_port = backend->port;
-	key.dst_port = p->src_port;
-	__builtin_memcpy(v.addr, p->dst.b, 16);
-	return nat_claim(&key, &v, true);
-}
-
-/*
- * p opens a connection that is not translated. The client may have reached the same backend from
- * the same port before, through a service. If that connection has ended, this deletes the row
- * that would give the replies the service's address. Global, so verified only once.
- */
-__noinline int release_answers(const struct packet *p)
-{
-	struct nat_key key = { .hook = NAT_OUT };
-	const struct nat_value *v;
-
-	if (!p)
-		return 0;
-	key.protocol = p->protocol;
-	__builtin_memcpy(key.src, p->dst.b, 16);
-	__builtin_memcpy(key.dst, p->src.b, 16);
-	key.src_port = p->dst_port;
-	key.dst_port = p->src_port;
-	v = bpf_map_lookup_elem(&nat, &key);
-	if (v && nat_over(&key, v, true))
-		bpf_map_delete_elem(&nat, &key);
-	return 0;
 }
 
 /*
@@ -101,33 +59,31 @@ __noinline enum result open_service(struct __sk_buff *skb, struct packet *p,
 				    const struct frontend_value *f)
 {
 	const struct config *cfg = config_get();
-	struct slot_value backend = {};
+	struct nat_plan plan = { .hook = NAT_IN };
 	struct nat_value *v;
-	__u32 expires;
-	__u64 set;
 
 	if (!cfg || !p)
 		return TC_ACT_SHOT;
-	set = f ? f->set : NAT_NOBODY;
-	if (f && (f->flags & FRONTEND_RANGES) && !in_ranges(set, p))
+	plan.set = f ? f->set : NAT_NOBODY;
+	if (f && (f->flags & FRONTEND_RANGES) && !in_ranges(plan.set, p))
 		return refuse_packet(skb, p, REASON_SOURCE_RANGE);
-	expires = now_seconds() + nat_lifetime(cfg, p->protocol, p->tcp);
+	plan.expires = now_seconds() + nat_lifetime(cfg, p->protocol, 0);
 	for (int i = 0; i < BACKEND_TRIES; i++) {
-		backend.port = 0;
+		plan.backend.port = 0;
 		if (f && !i)
-			maglev_find(p, f, &backend);
-		if (!f || !choose(f, p->protocol, &p->src, &backend)) {
+			maglev_find(p, f, &plan.backend);
+		if (!f || !choose(f, p->protocol, &p->src, &plan.backend)) {
 			if (f && (f->flags & FRONTEND_ELSEWHERE))
 				return refuse_packet(skb, p, REASON_NO_BACKEND);
-			if (!refusing_host(p, &backend))
+			if (!refusing_host(p, &plan.backend))
 				return TC_ACT_UNSPEC; /* the host refuses */
-			set = NAT_NOBODY;
+			plan.set = NAT_NOBODY;
 		}
-		if (!claim_answers(p, &backend, expires))
+		if (!nat_answers(skb, p, &plan))
 			continue;
-		if (!(backend.flags & BACKEND_HERE) && !nat_towards(p, &backend, expires))
+		if (!(plan.backend.flags & BACKEND_HERE) && !nat_towards(skb, p, &plan))
 			continue;
-		if (!nat_backend(p, NAT_IN, &backend, set, expires))
+		if (!nat_backend(p, &plan))
 			break;
 		v = nat_find(p, NAT_IN);
 		if (!v || nat_apply(skb, p, v, NAT_IN))
@@ -221,6 +177,22 @@ static __noinline enum result send_on(struct __sk_buff *skb, const struct packet
 	return TC_ACT_UNSPEC;
 }
 
+/*
+ * Handles a packet from outside that can open a flow, but is not for a service. It returns
+ * RESULT_CONTINUE if p is unchanged.
+ */
+static __always_inline enum result enter_directly(struct __sk_buff *skb, struct packet *p)
+{
+	int added = nat_keep_apart(skb, p, NAT_IN);
+	struct nat_value *v;
+
+	if (!added)
+		return RESULT_CONTINUE;
+	v = added > 0 ? nat_find(p, NAT_IN) : 0;
+	return v && !nat_apply(skb, p, v, NAT_IN) ? TC_ACT_UNSPEC :
+						    refuse_packet(skb, p, REASON_NAT_FULL);
+}
+
 /* Translates a packet from outside. It returns RESULT_CONTINUE if it is not for a service. */
 static __noinline enum result enter(struct __sk_buff *skb, struct packet *p)
 {
@@ -230,9 +202,12 @@ static __noinline enum result enter(struct __sk_buff *skb, struct packet *p)
 	const struct frontend_value *f;
 	enum result result;
 
-	if (v && nat_goes_on(p, v))
-		return nat_apply(skb, p, v, NAT_IN) ? refuse_packet(skb, p, REASON_MALFORMED) :
-						      send_on(skb, p, v->set);
+	if (v && nat_goes_on(p, v)) {
+		if (nat_apply(skb, p, v, NAT_IN))
+			return refuse_packet(skb, p, REASON_MALFORMED);
+		/* A flow of enter_directly() must pass the host's firewall, like any other. */
+		return !v->set && (v->tcp & NAT_BOTH) ? TC_ACT_UNSPEC : send_on(skb, p, v->set);
+	}
 	/* Nobody outside has the address of a container here. With nftables, a rule drops these. */
 	if (masquerade_says(&p->src) == MASQUERADE_FROM)
 		return refuse_packet(skb, p, REASON_SPOOFED_ADDRESS);
@@ -243,10 +218,8 @@ static __noinline enum result enter(struct __sk_buff *skb, struct packet *p)
 	key.scope = SCOPE_OUTSIDE;
 	__builtin_memcpy(key.addr, p->dst.b, 16);
 	f = frontend_find(&key, cfg, false);
-	if (!f && (p->flags & PKT_OPENS))
-		release_answers(p);
 	if (!f)
-		return RESULT_CONTINUE;
+		return enter_directly(skb, p);
 	result = open_service(skb, p, f);
 	return result == TC_ACT_UNSPEC ? send_on(skb, p, true) : result;
 }
@@ -255,11 +228,14 @@ static __noinline enum result leave(struct __sk_buff *skb, struct packet *p)
 {
 	struct nat_value *v = nat_find(p, NAT_OUT);
 
-	/* If a port is used again, it is for another connection. */
-	if (!v || ((p->flags & PKT_OPENS) && (v->tcp & (CT_TCP_FIN | CT_TCP_RST)))) {
-		if (!open_outside(p))
+	if (!v) {
+		int added = open_outside(p);
+
+		if (added <= 0)
+			added = nat_make_way(skb, p) ?: added;
+		if (added < 0)
 			return refuse_leaving(skb, p);
-		v = nat_find(p, NAT_OUT);
+		v = added ? nat_find(p, NAT_OUT) : 0;
 	}
 	if (v && nat_apply(skb, p, v, NAT_OUT))
 		return refuse_packet(skb, p, REASON_MALFORMED);

@@ -8,23 +8,8 @@
 #pragma once
 
 #include "event.h"
-#include "nat.h"
+#include "nat_open.h"
 #include "sender.h"
-
-/* Adds the row that gives the backend's replies the service's address as their source. */
-static __noinline bool client_answers(const struct packet *p, const struct slot_value *backend,
-				      __u32 expires)
-{
-	struct nat_value v = { .expires = expires, .port = p->dst_port, .source = 1 };
-	struct nat_key key = { .protocol = p->protocol, .hook = NAT_TO_CLIENT };
-
-	__builtin_memcpy(key.src, backend->addr, 16);
-	__builtin_memcpy(key.dst, p->src.b, 16);
-	key.src_port = backend->port;
-	key.dst_port = p->src_port;
-	__builtin_memcpy(v.addr, p->dst.b, 16);
-	return !bpf_map_update_elem(&nat, &key, &v, BPF_ANY);
-}
 
 /*
  * For a container that is its own backend. It accepts no packet from its own address, so
@@ -41,20 +26,20 @@ static __noinline bool client_is_backend(const struct packet *p, const struct sl
 	__builtin_memcpy(key.dst, backend->addr, 16);
 	key.dst_port = backend->port;
 	__builtin_memcpy(v.addr, p->dst.b, 16);
-	if (bpf_map_update_elem(&nat, &key, &v, BPF_ANY))
+	if (!nat_put(&key, &v))
 		return false;
 	/* itself -> client: the source becomes the service */
 	key.src_port = backend->port;
 	key.dst_port = p->src_port;
 	v.port = p->dst_port;
-	if (bpf_map_update_elem(&nat, &key, &v, BPF_ANY))
+	if (!nat_put(&key, &v))
 		return false;
 	/* itself -> service, at the client's port: the destination becomes the client */
 	__builtin_memcpy(key.dst, p->dst.b, 16);
 	__builtin_memcpy(v.addr, p->src.b, 16);
 	v.port = p->src_port;
 	v.source = 0;
-	return !bpf_map_update_elem(&nat, &key, &v, BPF_ANY);
+	return nat_put(&key, &v);
 }
 
 /*
@@ -77,28 +62,29 @@ static __noinline const struct frontend_value *client_frontend(const struct pack
  * exists. To refuse a client, it sends the client's packets back to the client, to port 0.
  * Nobody can listen there, so the client's own network stack returns an error.
  */
-static __noinline bool client_open(const struct packet *p, const struct frontend_value *f)
+static __noinline bool client_open(struct __sk_buff *skb, struct packet *p,
+				   const struct frontend_value *f)
 {
-	const struct config *cfg = config_get();
-	struct slot_value backend = {};
-	__u64 set = f ? f->set : NAT_NOBODY;
+	struct nat_plan plan = { .set = f ? f->set : NAT_NOBODY,
+				 .client_port = p->src_port,
+				 .hook = NAT_FROM_CLIENT };
 	bool elsewhere = f && (f->flags & FRONTEND_ELSEWHERE);
-	__u32 expires;
+	const struct config *cfg = config_get();
 
 	if (!cfg)
 		return false;
-	expires = now_seconds() + nat_lifetime(cfg, p->protocol, p->tcp);
-	if (!f || !choose(f, p->protocol, &p->src, &backend)) {
+	plan.expires = now_seconds() + nat_lifetime(cfg, p->protocol, 0);
+	if (!f || !choose(f, p->protocol, &p->src, &plan.backend)) {
 		if (elsewhere || p->protocol == PROTO_SCTP) /* its ports cannot be changed */
 			return false;
-		set = NAT_NOBODY;
-		__builtin_memcpy(backend.addr, p->src.b, 16);
+		plan.set = NAT_NOBODY;
+		__builtin_memcpy(plan.backend.addr, p->src.b, 16);
 	}
-	if (!(addr_equal(&p->src, (union addr *)backend.addr) ?
-		      client_is_backend(p, &backend, expires) :
-		      client_answers(p, &backend, expires)))
+	if (!(addr_equal(&p->src, (union addr *)plan.backend.addr) ?
+		      client_is_backend(p, &plan.backend, plan.expires) :
+		      nat_answers(skb, p, &plan)))
 		return false;
-	return nat_backend(p, NAT_FROM_CLIENT, &backend, set, expires);
+	return nat_backend(p, &plan);
 }
 
 static __noinline enum result client_refused(struct __sk_buff *skb, const struct packet *p,
@@ -135,9 +121,10 @@ static __noinline enum result to_itself(struct __sk_buff *skb, struct packet *p)
 /*
  * If p, which leaves a container, goes to a service, it replaces the destination with a
  * backend. It returns RESULT_TO_BACKEND, a verdict, or RESULT_CONTINUE if p is unchanged.
- * Global, so verified only once.
+ * taken says that a flow to a service has p's addresses and ports after its translation. Global, so
+ * verified only once.
  */
-__noinline enum result to_service(struct __sk_buff *skb, struct packet *p)
+__noinline enum result to_service(struct __sk_buff *skb, struct packet *p, bool taken)
 {
 	const struct service_config *cfg = service_config_get();
 	const struct frontend_value *f;
@@ -150,10 +137,15 @@ __noinline enum result to_service(struct __sk_buff *skb, struct packet *p)
 		bool opens = nat_may_open(p);
 
 		f = opens ? client_frontend(p) : 0;
-		if (opens ? !f : !v)
-			return RESULT_CONTINUE;
-		if (!client_open(p, f))
+		if (opens ? !f : !v) {
+			int added = opens && taken ? nat_keep_apart(skb, p, NAT_FROM_CLIENT) : 0;
+
+			if (added <= 0)
+				return added ? client_refused(skb, p, REASON_NAT_FULL) :
+					       RESULT_CONTINUE;
+		} else if (!client_open(skb, p, f)) {
 			return client_refused(skb, p, REASON_NO_BACKEND);
+		}
 		v = nat_find(p, NAT_FROM_CLIENT);
 	}
 	if (!v || nat_apply(skb, p, v, NAT_FROM_CLIENT))

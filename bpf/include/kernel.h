@@ -218,6 +218,10 @@ struct bpf_sk_lookup {
 };
 
 /* The key of a socket look-up. The given size says which of the two members is used. */
+enum { /* values of bpf_sock.state */
+	SOCKET_LISTEN = 10,
+};
+
 struct bpf_sock_tuple {
 	union {
 		struct {

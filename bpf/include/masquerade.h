@@ -3,7 +3,7 @@
 #pragma once
 
 #include "event.h"
-#include "nat.h"
+#include "nat_ports.h"
 #include "tunnel.h"
 
 /*
@@ -86,9 +86,9 @@ static __noinline bool may_open_outside(const struct packet *p)
 /*
  * Adds rows that change nothing, if p leaves from a UDP port that is also a node port. Without
  * them, its replies would count as requests for the service. The host's sockets get such ports
- * if ip_local_port_range is wide.
+ * if ip_local_port_range is wide. It reports whether it has added them.
  */
-static __noinline void keep_from_service(const struct packet *p, const struct service_config *cfg,
+static __noinline bool keep_from_service(const struct packet *p, const struct service_config *cfg,
 					 __u32 expires)
 {
 	struct frontend_key front = { .port = p->src_port,
@@ -102,19 +102,18 @@ static __noinline void keep_from_service(const struct packet *p, const struct se
 
 	__builtin_memcpy(front.addr, p->src.b, 16);
 	if (!frontend_find(&front, cfg, false))
-		return;
+		return false;
 	__builtin_memcpy(key.src, p->dst.b, 16);
 	__builtin_memcpy(key.dst, p->src.b, 16);
 	__builtin_memcpy(back.addr, p->src.b, 16);
-	if (nat_claim(&key, &back, false))
-		nat_source(p, &p->src, p->src_port, expires);
+	return nat_claim(&key, &back, false) && nat_source(p, &p->src, p->src_port, expires);
 }
 
 /*
  * Adds the rows for a flow that leaves the node, if its source must change. If the node
  * itself uses a port from the range for translated sources, that flow also gets rows, so
- * that no other flow gets its replies. It returns false if no port is free, or if a container
- * opens too many. Global, so verified only once.
+ * that no other flow gets its replies. It returns 1 if it has added rows, 0 if none are needed, and
+ * -1 if no port is free or a container opens too many. Global, so verified only once.
  */
 __noinline int open_outside(const struct packet *p)
 {
@@ -123,26 +122,28 @@ __noinline int open_outside(const struct packet *p)
 	const struct uplink_source *source;
 	const union addr *node;
 	__u32 ifindex;
-	bool own;
+	bool own, kept = false;
 
 	if (!p || !cfg || !lifetimes || (p->flags & (PKT_RELATED | PKT_NO_NEW)))
-		return true;
+		return 0;
 	ifindex = p->ifindex;
 	source = bpf_map_lookup_elem(&uplink_sources, &ifindex);
 	if (!source)
-		return true;
+		return 0;
 	node = (const union addr *)(p->ethertype == bpf_htons(ETHERTYPE_IPV4) ? source->ipv4 :
 										source->ipv6);
 	own = addr_equal(&p->src, node);
 	if (p->protocol == PROTO_UDP && is_node_port(cfg, p->src_port))
-		keep_from_service(p, cfg, now_seconds() + lifetimes->other_seconds);
+		kept = keep_from_service(p, cfg, now_seconds() + lifetimes->other_seconds);
 	if (!(node->d[0] | node->d[1]) ||
 	    (own ? !nat_is_port(cfg, p->src_port) : !leaves_cluster(p)))
-		return true;
+		return kept;
 	if (!own && !may_open_outside(p))
-		return false;
-	return nat_masquerade(p, node, now_seconds() + nat_lifetime(lifetimes, p->protocol, p->tcp),
-			      !own);
+		return -1;
+	return nat_masquerade(p, node, now_seconds() + nat_lifetime(lifetimes, p->protocol, 0),
+			      !own) ?
+		       1 :
+		       -1;
 }
 
 static __noinline enum result refuse_leaving(struct __sk_buff *skb, const struct packet *p)

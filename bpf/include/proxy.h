@@ -14,10 +14,6 @@
 #include "packet.h"
 #include "sender.h"
 
-enum { /* values of bpf_sock.state */
-	SOCKET_LISTEN = 10,
-};
-
 static __always_inline bool from_proxy(const struct __sk_buff *skb)
 {
 	return (skb->mark & MARK_MASK) == MARK_FROM_PROXY;

@@ -11,7 +11,7 @@
 #include "frame.h"
 #include "host.h"
 #include "named.h"
-#include "nat.h"
+#include "nat_ports.h"
 #include "overlay.h"
 #include "parse.h"
 #include "policy.h"
@@ -510,6 +510,8 @@ static __always_inline enum result leave_by_tunnel(struct __sk_buff *skb)
 	vni = vni_of(skb, &p);
 	if (address_tunnel(skb, o->enable_ipv4 ? t->ipv4 : 0, to, vni))
 		return drop_at_tunnel(skb, &p, REASON_NO_ENDPOINT);
+	if (parsed == PARSED_FLOW && nat_make_way(skb, &p) < 0)
+		return drop_at_tunnel(skb, &p, REASON_NAT_FULL);
 	client = p.src;
 	translated = translate_client(skb, &p, NAT_OUT);
 	/* The other node accepts only our addresses, but a router may have sent an error. */
