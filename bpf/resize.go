@@ -29,7 +29,7 @@ const oldMark = "-old-"
 // isTable reports whether only the agent writes a map. A verdict depends on several of these
 // maps, so they are replaced together: no program sees new rows in one and old rows in another.
 func isTable(name string, m *ebpf.MapSpec) bool {
-	return (m.Type == ebpf.Hash || m.Type == ebpf.LPMTrie) && name != "fqdn" && name != "fqdn_flows"
+	return (m.Type == ebpf.Hash || m.Type == ebpf.LPMTrie) && name != "fqdn" && name != "fqdn_flows" && name != "nat_assured"
 }
 
 // toReplace returns the pinned maps that must be replaced, and keeps spec from using their pins.
@@ -116,6 +116,10 @@ func (o *Objects) retire(ctx context.Context, name, pin string) error {
 		err = denyAll(ctx, old)
 	case now != nil && old.Type() == ebpf.LRUHash:
 		_, err = addMissing(ctx, old, now) // flows that old programs have opened meanwhile
+	case now != nil && name == "nat_assured":
+		if _, err = addMissing(ctx, old, now); errors.Is(err, unix.E2BIG) {
+			err = nil // the map is full: nat still has these rows, and the status warns
+		}
 	}
 	if err != nil {
 		return err
