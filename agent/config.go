@@ -26,6 +26,7 @@ import (
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/integrations/cni"
 	"github.com/varve-net/varve/internal/feature/archive"
+	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/internal/socket"
 )
 
@@ -168,6 +169,8 @@ type Config struct {
 	PolicyMax    int
 	FragmentsMax int
 	MapMax       map[string]uint32
+	// Lifetimes are those of idle flows in conntrack and NAT.
+	Lifetimes datapath.Lifetimes
 
 	// DriftInterval is how often the agent compares the kernel with the tables.
 	DriftInterval time.Duration

@@ -8,6 +8,7 @@ import (
 	"github.com/varve-net/varve/agent/internal/bgp"
 	"github.com/varve-net/varve/agent/internal/dnsclient"
 	"github.com/varve-net/varve/agent/internal/l2"
+	"github.com/varve-net/varve/agent/internal/nat"
 	"github.com/varve-net/varve/agent/internal/part"
 	"github.com/varve-net/varve/agent/internal/reconcile"
 	"github.com/varve-net/varve/cluster"
@@ -28,6 +29,7 @@ type enforcer struct {
 	grower    *reconcile.Grower
 	endpoints *endpoint.Manager
 	l2        *l2.Announcer
+	nat       *nat.Collector
 	written   dataplane.Stats // what the first round wrote
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/varve-net/varve/agent/internal/l2"
 	"github.com/varve-net/varve/agent/internal/logtime"
 	"github.com/varve-net/varve/agent/internal/masq"
+	"github.com/varve-net/varve/agent/internal/nat"
 	"github.com/varve-net/varve/agent/internal/part"
 	"github.com/varve-net/varve/agent/internal/pools"
 	"github.com/varve-net/varve/agent/internal/probe"
@@ -40,6 +41,7 @@ func (n node) hostParts(e *enforcer) []part.Part {
 		Node: n.Node, Spec: n.Services, Kernel: k, View: n.log.View, State: e.facts.State, Tables: e.loop.Current, Attached: e.l2.Wake, Logger: logger,
 	})
 	e.bgp = n.newBGP(balancer.Err)
+	e.nat = &nat.Collector{Kernel: k}
 	return []part.Part{
 		encryption.New(n.encryptionConfig(k)),
 		balancer,
@@ -60,6 +62,7 @@ func (n node) hostParts(e *enforcer) []part.Part {
 		n.installer(),
 		n.watchMachine(),
 		shares.Collect(k),
+		e.nat,
 		wallclock.New(logger),
 	}
 }

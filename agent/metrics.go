@@ -8,6 +8,7 @@ import (
 	"github.com/varve-net/varve/agent/internal/bgp"
 	"github.com/varve-net/varve/agent/internal/jetstream"
 	"github.com/varve-net/varve/agent/internal/join"
+	"github.com/varve-net/varve/agent/internal/nat"
 	"github.com/varve-net/varve/agent/internal/part"
 	"github.com/varve-net/varve/agent/internal/reach"
 	"github.com/varve-net/varve/agent/internal/reconcile"
@@ -65,6 +66,7 @@ func (n node) sources(e *enforcer, o *observers, c *membership, api *server.Serv
 		},
 	}
 	s.BGP, s.AboutOthers = e.bgp.Sessions, append(s.AboutOthers, bgp.CheckName)
+	s.NAT, s.AboutOthers = e.nat.Use, append(s.AboutOthers, nat.CheckName) // any client can cause pressure
 	if o.archive != nil {
 		s.ArchiveBehind = o.archive.Behind
 	}

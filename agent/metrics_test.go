@@ -124,6 +124,7 @@ func TestMetricsOfAnAgent(t *testing.T) {
 		`varve_endpoint_state{endpoint_state="ready"} 0`, `varve_endpoint_regenerations_total{outcome="success"} 1`,
 		`varve_log_append_total{outcome="applied"} 1`, `varve_log_commit_seconds_count 1`,
 		`varve_agent_bootstrap_seconds_count{outcome="success",scope="overall"} 1`,
+		`varve_bpf_map_pressure{map_name="nat_assured"} 0`, `varve_nat_port_pressure{type="forwarded"} 0`,
 		`varve_bpf_map_pressure{map_name="policy"} 0`, `varve_drop_count_total{direction="EGRESS",reason="policy denied"} 0`,
 	} {
 		if !strings.Contains(body, "\n"+line+"\n") {

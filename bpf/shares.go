@@ -15,18 +15,13 @@ import (
 // holderProbes is HOLDER_PROBES of include/share.h.
 const holderProbes = 8
 
-// lruSlack is how many free entries of an LRU map each CPU can reserve (LOCAL_FREE_TARGET
-// of kernel/bpf/bpf_lru_list.c). When only these are left, the map evicts live entries.
-const lruSlack = 128
-
 // lruRoom returns how many entries of an LRU map can be used before it evicts one.
 func lruRoom(m *ebpf.Map) (uint32, error) {
 	cpus, err := ebpf.PossibleCPU()
 	if err != nil {
 		return 0, fmt.Errorf("CPUs: %w", err)
 	}
-	n := m.MaxEntries()
-	return n - min(max(uint32(cpus)*lruSlack, n/8), n/2), nil
+	return datapath.LRURoom(m.MaxEntries(), cpus), nil
 }
 
 // setRoom tells the programs how much room there is for all holders together.

@@ -134,7 +134,7 @@ func (d *Dataplane) CollectFlows(ctx context.Context) (int, error) {
 // collect does the work of CollectFlows for one family: 0 is IPv4, 1 is IPv6.
 func collect[K comparable](ctx context.Context, o *bpf.Objects, family int, m, overflow *ebpf.Map, now uint32) (removed int, err error) {
 	count := o.Recount(family)
-	removed, err = removeExpired[K](ctx, m, now, func(_ *K, v *abi.CTValue) error {
+	removed, err = removeExpired(ctx, m, now, flowExpiry, func(_ *K, v *abi.CTValue) error {
 		count.Add(v)
 		return nil
 	})
@@ -143,7 +143,7 @@ func collect[K comparable](ctx context.Context, o *bpf.Objects, family int, m, o
 	}
 	count.End()
 	overflowed, left := o.Overflowed(family), 0
-	more, err := removeExpired[K](ctx, overflow, now, func(k *K, v *abi.CTValue) error {
+	more, err := removeExpired(ctx, overflow, now, flowExpiry, func(k *K, v *abi.CTValue) error {
 		if !o.TryReserveFlow(v.Holder(), family) {
 			left++
 			return nil
@@ -163,10 +163,12 @@ func collect[K comparable](ctx context.Context, o *bpf.Objects, family int, m, o
 	return removed + more, err
 }
 
+func flowExpiry(v *abi.CTValue) uint32 { return v.ExpiresSeconds }
+
 // removeExpired removes the expired entries of a map, and calls keep for the others.
-func removeExpired[K comparable](ctx context.Context, m *ebpf.Map, now uint32, keep func(*K, *abi.CTValue) error) (removed int, err error) {
-	expired := func(v *abi.CTValue) bool { return int64(v.ExpiresSeconds)+collectGrace < int64(now) }
-	err = eachBatch(ctx, m, func(keys []K, values []abi.CTValue) error {
+func removeExpired[K comparable, V any](ctx context.Context, m *ebpf.Map, now uint32, expiry func(*V) uint32, keep func(*K, *V) error) (removed int, err error) {
+	expired := func(v *V) bool { return int64(expiry(v))+collectGrace < int64(now) }
+	err = eachBatch(ctx, m, func(keys []K, values []V) error {
 		for i := range keys {
 			k, v := &keys[i], &values[i]
 			var err error

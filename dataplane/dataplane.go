@@ -21,6 +21,7 @@ import (
 	"github.com/varve-net/varve/bpf"
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/dataplane/netfilter"
+	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/internal/offload"
 	"github.com/varve-net/varve/projections"
 )
@@ -50,6 +51,8 @@ type Config struct {
 	// MaglevPlaces is the size of the Maglev tables, a prime number. The tables choose the backend for clients on other
 	// machines. 0: choose it at random.
 	MaglevPlaces int
+	// Lifetimes apply to each flow from its next packet on.
+	Lifetimes datapath.Lifetimes
 	// Netns is the path of the node's network namespace; empty: that of this process.
 	Netns string
 	// Owner identifies the log from which the tables come. It consists of letters, digits
@@ -190,6 +193,7 @@ func (d *Dataplane) takeOver() (err error) {
 	settings := abi.DefaultConfig(d.config.GatewayMAC)
 	settings.EnableIPv4, settings.EnableIPv6 = d.config.EnableIPv4, d.config.EnableIPv6
 	settings.NewFlowEvents, settings.IPVS = d.config.NewFlowEvents, d.hasIPVS()
+	d.config.Lifetimes.Apply(&settings)
 	if err := d.objs.SetConfig(settings); err != nil {
 		return err
 	}

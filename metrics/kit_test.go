@@ -15,6 +15,7 @@ import (
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/internal/testkit/testevent"
 	"github.com/varve-net/varve/internal/version"
 	"github.com/varve-net/varve/log"
@@ -101,6 +102,7 @@ func (k *kit) attach() {
 			return []dataplane.Overuse{{Endpoint: "default/web", Resource: "names", Uses: 6, Limit: 4}}
 		},
 		Reach:    func() map[string][3]int { return map[string][3]int{"node": {2, 1, 0}, "endpoint": {2, 0, 0}} },
+		NAT:      func() datapath.NATUse { return datapath.NATUse{} },
 		Findings: func() map[string]int { return map[string]int{"invalid_policy": 1} },
 		BGP:      func() []BGPSession { return []BGPSession{{BFD: true, Families: []BGPFamily{{Name: "ipv4"}}}} },
 		Flows: func() flows.Stats {

@@ -15,6 +15,7 @@ import (
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/policy"
 )
@@ -53,6 +54,8 @@ type Sources struct {
 	// Overuses returns the endpoints that have used up their share of a common resource; nil if that is not
 	// checked.
 	Overuses func() []dataplane.Overuse
+	// NAT returns how full the NAT maps and the source ports are. It may be nil.
+	NAT func() datapath.NATUse
 	// Health returns the result of each check of the node's health: nil, or why the check fails.
 	Health func() map[string]error
 	// AboutOthers names the checks of Health that another node can make fail. /healthz ignores them.
@@ -134,6 +137,7 @@ var (
 	descOwned           = desc("l2_addresses_owned", "Addresses of services for which this node answers ARP and NDP.")
 	descOwnerless       = desc("l2_addresses_without_owner", "Addresses that an L2 policy announces, and for which no node answers.")
 	descPressure        = desc("bpf_map_pressure", "How full a BPF map is; 1 is full.", "map_name")
+	descNATPorts        = desc("nat_port_pressure", "Part of the source ports that is taken, for the destination with the fewest free ones; 1 is all.", "type")
 	descDropCount       = desc("drop_count_total", "Dropped packets.", "reason", "direction")
 	descAuditCount      = desc("policy_audit_count_total", "First packets of flows that passed only because of audit mode, by the reason for which policy would have dropped them.", "reason", "direction")
 	descDropBytes       = desc("drop_bytes_total", "Bytes of dropped packets.", "reason", "direction")
@@ -166,7 +170,7 @@ type scrapeCollector struct{ m *Metrics }
 func (scrapeCollector) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
 		descPolicy, descPolicyMax, descIdentity, descNodes, descReach, descClusters, descGlobal, descEndpointState, descPressure, descDropCount, descDropBytes,
-		descOwned, descOwnerless,
+		descOwned, descOwnerless, descNATPorts,
 		descForwardCount, descForwardBytes, descEventsLost, descRevision, descChain, descLag, descHistoryBytes, descHistoryMax, descHealth, descHistoryFirst, descHistoryLost, descClockBehind,
 		descFlowBytes, descFlowEvents, descFlowMissing, descFlowOldest, descOveruse, descArchiveBehind, descJetStreamBehind, descFindings,
 		descBGPSession, descBGPBFD, descBGPAdvertised, descBGPReceived,
@@ -260,6 +264,13 @@ func (s scrapeCollector) Collect(ch chan<- prometheus.Metric) {
 	}
 	for _, use := range src.Datapath.MapUses() {
 		gauge(descPressure, float64(use.Used)/float64(use.Room), use.Map)
+	}
+	if src.NAT != nil {
+		use := src.NAT()
+		gauge(descPressure, use.Unassured.Pressure(), "nat")
+		gauge(descPressure, use.Assured.Pressure(), "nat_assured")
+		gauge(descNATPorts, use.Forwarded.Pressure(), "forwarded")
+		gauge(descNATPorts, use.Masqueraded.Pressure(), "masqueraded")
 	}
 	collectCounters(src.Datapath, ch)
 	if src.Overuses != nil {

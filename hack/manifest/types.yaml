@@ -122,6 +122,12 @@ extraConfig:
     node-silent-after: *timer
     leader-timeout: *timer
     drift-interval: *timer
+    bpf-ct-timeout-regular-any: &lifetime {pattern: '^([1-9][0-9]*[hms]([0-9]+[ms])*)$', type: [string, "null"]}
+    bpf-ct-timeout-regular-tcp: *lifetime
+    bpf-ct-timeout-regular-tcp-fin: *lifetime
+    bpf-ct-timeout-regular-tcp-syn: *lifetime
+    bpf-ct-timeout-service-any: *lifetime
+    bpf-ct-timeout-service-tcp: *lifetime
     snapshot-threshold: *count
     checkpoint-events: *count
 extraArgs: {items: {type: [string, number]}}

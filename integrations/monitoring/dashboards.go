@@ -67,6 +67,7 @@ func node() Dashboard {
 		{"Datapath", []Panel{
 			{Title: "Forwarded bytes", Unit: "Bps", Queries: []Query{{rate("varve_forward_bytes_total", "direction", ""), "{{direction}}"}}},
 			{Title: "How full BPF maps are", Unit: "percentunit", Queries: []Query{{"max by (map_name) (varve_bpf_map_pressure{" + instanceFilter + "})", "{{map_name}}"}}},
+			{Title: "Source ports taken for one destination", Unit: "percentunit", Queries: []Query{{"max by (type) (varve_nat_port_pressure{" + instanceFilter + "})", "{{type}}"}}},
 			{Title: "Rows written", Unit: "ops", Queries: []Query{{rate("varve_bpf_map_ops_total", "map_name, operation", ""), "{{map_name}} {{operation}}"}}},
 		}},
 		{"Kernel and log agree", []Panel{

@@ -62,7 +62,7 @@ groups:
           summary: "Policies drop {{ $value | humanize }} packets a second at {{ $labels.instance }}, far more than an hour ago"
           description: "`varve ui` shows which connections fail, since when, and whose change caused it."
       - alert: VarveMapNearlyFull
-        expr: varve_bpf_map_pressure > 0.9
+        expr: varve_bpf_map_pressure{map_name!~"nat|nat_assured"} > 0.9
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -74,6 +74,26 @@ groups:
         annotations:
           summary: "A change did not fit into BPF map {{ $labels.map_name }} at {{ $labels.instance }}"
           description: "The old tables stay in force."
+      - alert: VarveNATNearlyFull
+        expr: varve_bpf_map_pressure{map_name=~"nat|nat_assured"} >= 0.8
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "BPF map {{ $labels.map_name }} is {{ $value | humanizePercentage }} full at {{ $labels.instance }}"
+          description: "When it is full, new connections can be evicted. Raise its size with --bpf-map-max."
+      - alert: VarveNATPortsNearlyGone
+        expr: varve_nat_port_pressure >= 0.8
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value | humanizePercentage }} of the source ports to one destination are taken at {{ $labels.instance }}"
+          description: "`varve status` on the node names the destination."
+      - alert: VarveNATDrops
+        expr: increase(varve_drop_count_total{reason="no free port for translation"}[5m]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "New connections get no source port at {{ $labels.instance }}"
+          description: "`varve status` on the node names the destination, and `varve observe --verdict DROPPED` the clients."
       - alert: VarveKernelDiffers
         expr: increase(varve_digest_mismatch_total[15m]) > 0
         labels: {severity: critical}

@@ -61,7 +61,8 @@ func TestMasqueradeByBPF(t *testing.T) {
 	if err := os.WriteFile(file, []byte("nonMasqueradeCIDRs: [192.0.2.0/24]"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	args := []string{"--bpf-lb-sock=false", "--enable-ip-masq-agent", "--ip-masq-agent-config-path", file}
+	// The status is not healthy until the flows of the greedy container have expired.
+	args := []string{"--bpf-lb-sock=false", "--bpf-ct-timeout-regular-any=20s", "--enable-ip-masq-agent", "--ip-masq-agent-config-path", file}
 	s.start(append(args, byBPF...)...)
 	one, two := s.add("one", "10.244.0.9"), s.add("two", "10.244.0.10")
 	s.whoami(one)

@@ -33,6 +33,7 @@ const (
 	Map_MAP_CT          Map = 4
 	Map_MAP_CLASS       Map = 5
 	Map_MAP_FQDN        Map = 6
+	Map_MAP_NAT         Map = 7
 )
 
 // Enum value maps for Map.
@@ -45,6 +46,7 @@ var (
 		4: "MAP_CT",
 		5: "MAP_CLASS",
 		6: "MAP_FQDN",
+		7: "MAP_NAT",
 	}
 	Map_value = map[string]int32{
 		"MAP_UNSPECIFIED": 0,
@@ -54,6 +56,7 @@ var (
 		"MAP_CT":          4,
 		"MAP_CLASS":       5,
 		"MAP_FQDN":        6,
+		"MAP_NAT":         7,
 	}
 )
 
@@ -1298,10 +1301,10 @@ func (x *Difference) GetHave() string {
 type DumpRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Map   Map                    `protobuf:"varint,1,opt,name=map,proto3,enum=varve.v1.Map" json:"map,omitempty"`
-	// Only rows of this endpoint, "namespace/name"; for MAP_POLICY, MAP_CT and MAP_FQDN.
+	// Only rows of this endpoint, "namespace/name"; for MAP_POLICY, MAP_CT, MAP_NAT and MAP_FQDN.
 	Endpoint string `protobuf:"bytes,2,opt,name=endpoint,proto3" json:"endpoint,omitempty"`
 	// A moment of the past; empty: now. Rows of now are read from the kernel. Rows of the past are computed
-	// from the log. MAP_CT has no past.
+	// from the log. MAP_CT and MAP_NAT have no past.
 	At string `protobuf:"bytes,3,opt,name=at,proto3" json:"at,omitempty"`
 	// The name of a map that is not in Map, such as "tunnels".
 	Name          string `protobuf:"bytes,4,opt,name=name,proto3" json:"name,omitempty"`
@@ -1377,6 +1380,7 @@ type DumpResponse struct {
 	At            *Moment                `protobuf:"bytes,6,opt,name=at,proto3" json:"at,omitempty"` // for the past: the rows were computed from the log, not read from the kernel
 	Names         []*FQDNRow             `protobuf:"bytes,7,rep,name=names,proto3" json:"names,omitempty"`
 	Tables        []*MapTable            `protobuf:"bytes,8,rep,name=tables,proto3" json:"tables,omitempty"` // for maps without their own message here
+	Nat           []*NATRow              `protobuf:"bytes,9,rep,name=nat,proto3" json:"nat,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1463,6 +1467,13 @@ func (x *DumpResponse) GetNames() []*FQDNRow {
 func (x *DumpResponse) GetTables() []*MapTable {
 	if x != nil {
 		return x.Tables
+	}
+	return nil
+}
+
+func (x *DumpResponse) GetNat() []*NATRow {
+	if x != nil {
+		return x.Nat
 	}
 	return nil
 }
@@ -2166,6 +2177,107 @@ func (x *ConntrackRow) GetRow() string {
 	return ""
 }
 
+// NATRow translates one direction of a flow at one hook.
+type NATRow struct {
+	state                 protoimpl.MessageState `protogen:"open.v1"`
+	Protocol              string                 `protobuf:"bytes,1,opt,name=protocol,proto3" json:"protocol,omitempty"`
+	Hook                  string                 `protobuf:"bytes,2,opt,name=hook,proto3" json:"hook,omitempty"`     // "in" and "out" at an uplink; "from-container" and "to-container"
+	Source                string                 `protobuf:"bytes,3,opt,name=source,proto3" json:"source,omitempty"` // "10.10.0.5:43210", before the translation
+	Destination           string                 `protobuf:"bytes,4,opt,name=destination,proto3" json:"destination,omitempty"`
+	TranslatedSource      string                 `protobuf:"bytes,5,opt,name=translated_source,json=translatedSource,proto3" json:"translated_source,omitempty"`
+	TranslatedDestination string                 `protobuf:"bytes,6,opt,name=translated_destination,json=translatedDestination,proto3" json:"translated_destination,omitempty"`
+	ExpiresSeconds        uint32                 `protobuf:"varint,7,opt,name=expires_seconds,json=expiresSeconds,proto3" json:"expires_seconds,omitempty"` // 0: it has expired
+	Assured               bool                   `protobuf:"varint,8,opt,name=assured,proto3" json:"assured,omitempty"`                                     // other flows cannot evict it
+	unknownFields         protoimpl.UnknownFields
+	sizeCache             protoimpl.SizeCache
+}
+
+func (x *NATRow) Reset() {
+	*x = NATRow{}
+	mi := &file_api_varve_v1_agent_proto_msgTypes[26]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NATRow) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NATRow) ProtoMessage() {}
+
+func (x *NATRow) ProtoReflect() protoreflect.Message {
+	mi := &file_api_varve_v1_agent_proto_msgTypes[26]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NATRow.ProtoReflect.Descriptor instead.
+func (*NATRow) Descriptor() ([]byte, []int) {
+	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{26}
+}
+
+func (x *NATRow) GetProtocol() string {
+	if x != nil {
+		return x.Protocol
+	}
+	return ""
+}
+
+func (x *NATRow) GetHook() string {
+	if x != nil {
+		return x.Hook
+	}
+	return ""
+}
+
+func (x *NATRow) GetSource() string {
+	if x != nil {
+		return x.Source
+	}
+	return ""
+}
+
+func (x *NATRow) GetDestination() string {
+	if x != nil {
+		return x.Destination
+	}
+	return ""
+}
+
+func (x *NATRow) GetTranslatedSource() string {
+	if x != nil {
+		return x.TranslatedSource
+	}
+	return ""
+}
+
+func (x *NATRow) GetTranslatedDestination() string {
+	if x != nil {
+		return x.TranslatedDestination
+	}
+	return ""
+}
+
+func (x *NATRow) GetExpiresSeconds() uint32 {
+	if x != nil {
+		return x.ExpiresSeconds
+	}
+	return 0
+}
+
+func (x *NATRow) GetAssured() bool {
+	if x != nil {
+		return x.Assured
+	}
+	return false
+}
+
 type ClassRow struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Scope         string                 `protobuf:"bytes,1,opt,name=scope,proto3" json:"scope,omitempty"`
@@ -2177,7 +2289,7 @@ type ClassRow struct {
 
 func (x *ClassRow) Reset() {
 	*x = ClassRow{}
-	mi := &file_api_varve_v1_agent_proto_msgTypes[26]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2189,7 +2301,7 @@ func (x *ClassRow) String() string {
 func (*ClassRow) ProtoMessage() {}
 
 func (x *ClassRow) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_agent_proto_msgTypes[26]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2202,7 +2314,7 @@ func (x *ClassRow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClassRow.ProtoReflect.Descriptor instead.
 func (*ClassRow) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{26}
+	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ClassRow) GetScope() string {
@@ -2234,7 +2346,7 @@ type CountersRequest struct {
 
 func (x *CountersRequest) Reset() {
 	*x = CountersRequest{}
-	mi := &file_api_varve_v1_agent_proto_msgTypes[27]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2246,7 +2358,7 @@ func (x *CountersRequest) String() string {
 func (*CountersRequest) ProtoMessage() {}
 
 func (x *CountersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_agent_proto_msgTypes[27]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2259,7 +2371,7 @@ func (x *CountersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountersRequest.ProtoReflect.Descriptor instead.
 func (*CountersRequest) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{27}
+	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{28}
 }
 
 type CountersResponse struct {
@@ -2272,7 +2384,7 @@ type CountersResponse struct {
 
 func (x *CountersResponse) Reset() {
 	*x = CountersResponse{}
-	mi := &file_api_varve_v1_agent_proto_msgTypes[28]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2284,7 +2396,7 @@ func (x *CountersResponse) String() string {
 func (*CountersResponse) ProtoMessage() {}
 
 func (x *CountersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_agent_proto_msgTypes[28]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2297,7 +2409,7 @@ func (x *CountersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountersResponse.ProtoReflect.Descriptor instead.
 func (*CountersResponse) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{28}
+	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *CountersResponse) GetCounters() []*Counter {
@@ -2327,7 +2439,7 @@ type Counter struct {
 
 func (x *Counter) Reset() {
 	*x = Counter{}
-	mi := &file_api_varve_v1_agent_proto_msgTypes[29]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2339,7 +2451,7 @@ func (x *Counter) String() string {
 func (*Counter) ProtoMessage() {}
 
 func (x *Counter) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_agent_proto_msgTypes[29]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2352,7 +2464,7 @@ func (x *Counter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Counter.ProtoReflect.Descriptor instead.
 func (*Counter) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{29}
+	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Counter) GetReason() string {
@@ -2402,7 +2514,7 @@ type MonitorRequest struct {
 
 func (x *MonitorRequest) Reset() {
 	*x = MonitorRequest{}
-	mi := &file_api_varve_v1_agent_proto_msgTypes[30]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2414,7 +2526,7 @@ func (x *MonitorRequest) String() string {
 func (*MonitorRequest) ProtoMessage() {}
 
 func (x *MonitorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_agent_proto_msgTypes[30]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2427,7 +2539,7 @@ func (x *MonitorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MonitorRequest.ProtoReflect.Descriptor instead.
 func (*MonitorRequest) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{30}
+	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *MonitorRequest) GetTypes() []string {
@@ -2483,7 +2595,7 @@ type DatapathEvent struct {
 
 func (x *DatapathEvent) Reset() {
 	*x = DatapathEvent{}
-	mi := &file_api_varve_v1_agent_proto_msgTypes[31]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2495,7 +2607,7 @@ func (x *DatapathEvent) String() string {
 func (*DatapathEvent) ProtoMessage() {}
 
 func (x *DatapathEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_agent_proto_msgTypes[31]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2508,7 +2620,7 @@ func (x *DatapathEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DatapathEvent.ProtoReflect.Descriptor instead.
 func (*DatapathEvent) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{31}
+	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *DatapathEvent) GetTimeUnixNs() int64 {
@@ -2828,7 +2940,7 @@ const file_api_varve_v1_agent_proto_rawDesc = "" +
 	"\x03map\x18\x01 \x01(\x0e2\r.varve.v1.MapR\x03map\x12\x1a\n" +
 	"\bendpoint\x18\x02 \x01(\tR\bendpoint\x12\x0e\n" +
 	"\x02at\x18\x03 \x01(\tR\x02at\x12\x12\n" +
-	"\x04name\x18\x04 \x01(\tR\x04name\"\xf7\x02\n" +
+	"\x04name\x18\x04 \x01(\tR\x04name\"\x9b\x03\n" +
 	"\fDumpResponse\x123\n" +
 	"\tendpoints\x18\x01 \x03(\v2\x15.varve.v1.EndpointRowR\tendpoints\x12.\n" +
 	"\aipcache\x18\x02 \x03(\v2\x14.varve.v1.IPCacheRowR\aipcache\x12/\n" +
@@ -2837,7 +2949,8 @@ const file_api_varve_v1_agent_proto_rawDesc = "" +
 	"\aclasses\x18\x05 \x03(\v2\x12.varve.v1.ClassRowR\aclasses\x12 \n" +
 	"\x02at\x18\x06 \x01(\v2\x10.varve.v1.MomentR\x02at\x12'\n" +
 	"\x05names\x18\a \x03(\v2\x11.varve.v1.FQDNRowR\x05names\x12*\n" +
-	"\x06tables\x18\b \x03(\v2\x12.varve.v1.MapTableR\x06tables\"r\n" +
+	"\x06tables\x18\b \x03(\v2\x12.varve.v1.MapTableR\x06tables\x12\"\n" +
+	"\x03nat\x18\t \x03(\v2\x10.varve.v1.NATRowR\x03nat\"r\n" +
 	"\bMapTable\x12\x10\n" +
 	"\x03map\x18\x01 \x01(\tR\x03map\x12\x14\n" +
 	"\x05title\x18\x02 \x01(\tR\x05title\x12\x18\n" +
@@ -2903,7 +3016,16 @@ const file_api_varve_v1_agent_proto_rawDesc = "" +
 	"\x05state\x18\x04 \x01(\tR\x05state\x12'\n" +
 	"\x0fexpires_seconds\x18\x05 \x01(\rR\x0eexpiresSeconds\x12'\n" +
 	"\x0fsource_identity\x18\x06 \x01(\rR\x0esourceIdentity\x12\x10\n" +
-	"\x03row\x18\a \x01(\tR\x03row\"J\n" +
+	"\x03row\x18\a \x01(\tR\x03row\"\x99\x02\n" +
+	"\x06NATRow\x12\x1a\n" +
+	"\bprotocol\x18\x01 \x01(\tR\bprotocol\x12\x12\n" +
+	"\x04hook\x18\x02 \x01(\tR\x04hook\x12\x16\n" +
+	"\x06source\x18\x03 \x01(\tR\x06source\x12 \n" +
+	"\vdestination\x18\x04 \x01(\tR\vdestination\x12+\n" +
+	"\x11translated_source\x18\x05 \x01(\tR\x10translatedSource\x125\n" +
+	"\x16translated_destination\x18\x06 \x01(\tR\x15translatedDestination\x12'\n" +
+	"\x0fexpires_seconds\x18\a \x01(\rR\x0eexpiresSeconds\x12\x18\n" +
+	"\aassured\x18\b \x01(\bR\aassured\"J\n" +
 	"\bClassRow\x12\x14\n" +
 	"\x05scope\x18\x01 \x01(\tR\x05scope\x12\x12\n" +
 	"\x04peer\x18\x02 \x01(\tR\x04peer\x12\x14\n" +
@@ -2955,7 +3077,7 @@ const file_api_varve_v1_agent_proto_rawDesc = "" +
 	"\x05facts\x18\x1a \x03(\v2\x18.varve.v1.LearnedAddressR\x05facts\x12\x1a\n" +
 	"\bservices\x18\x1b \x03(\tR\bservices\x12/\n" +
 	"\arequest\x18\x1c \x01(\v2\x15.varve.v1.HTTPRequestR\arequest\x12(\n" +
-	"\x03dns\x18\x1d \x01(\v2\x16.varve.v1.FlowQuestionR\x03dns*v\n" +
+	"\x03dns\x18\x1d \x01(\v2\x16.varve.v1.FlowQuestionR\x03dns*\x83\x01\n" +
 	"\x03Map\x12\x13\n" +
 	"\x0fMAP_UNSPECIFIED\x10\x00\x12\x10\n" +
 	"\fMAP_ENDPOINT\x10\x01\x12\x0f\n" +
@@ -2965,7 +3087,8 @@ const file_api_varve_v1_agent_proto_rawDesc = "" +
 	"\n" +
 	"\x06MAP_CT\x10\x04\x12\r\n" +
 	"\tMAP_CLASS\x10\x05\x12\f\n" +
-	"\bMAP_FQDN\x10\x062\xd7\x01\n" +
+	"\bMAP_FQDN\x10\x06\x12\v\n" +
+	"\aMAP_NAT\x10\a2\xd7\x01\n" +
 	"\fAgentService\x12@\n" +
 	"\x06Status\x12\x17.varve.v1.StatusRequest\x1a\x18.varve.v1.StatusResponse\"\x03\x90\x02\x01\x12F\n" +
 	"\bOpenPage\x12\x19.varve.v1.OpenPageRequest\x1a\x1a.varve.v1.OpenPageResponse\"\x03\x90\x02\x01\x12=\n" +
@@ -2988,7 +3111,7 @@ func file_api_varve_v1_agent_proto_rawDescGZIP() []byte {
 }
 
 var file_api_varve_v1_agent_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_api_varve_v1_agent_proto_msgTypes = make([]protoimpl.MessageInfo, 33)
+var file_api_varve_v1_agent_proto_msgTypes = make([]protoimpl.MessageInfo, 34)
 var file_api_varve_v1_agent_proto_goTypes = []any{
 	(Map)(0),                 // 0: varve.v1.Map
 	(*OpenPageRequest)(nil),  // 1: varve.v1.OpenPageRequest
@@ -3017,17 +3140,18 @@ var file_api_varve_v1_agent_proto_goTypes = []any{
 	(*IPCacheRow)(nil),       // 24: varve.v1.IPCacheRow
 	(*PolicyRow)(nil),        // 25: varve.v1.PolicyRow
 	(*ConntrackRow)(nil),     // 26: varve.v1.ConntrackRow
-	(*ClassRow)(nil),         // 27: varve.v1.ClassRow
-	(*CountersRequest)(nil),  // 28: varve.v1.CountersRequest
-	(*CountersResponse)(nil), // 29: varve.v1.CountersResponse
-	(*Counter)(nil),          // 30: varve.v1.Counter
-	(*MonitorRequest)(nil),   // 31: varve.v1.MonitorRequest
-	(*DatapathEvent)(nil),    // 32: varve.v1.DatapathEvent
-	nil,                      // 33: varve.v1.MapRow.CellsEntry
-	(*Moment)(nil),           // 34: varve.v1.Moment
-	(*LearnedAddress)(nil),   // 35: varve.v1.LearnedAddress
-	(*HTTPRequest)(nil),      // 36: varve.v1.HTTPRequest
-	(*FlowQuestion)(nil),     // 37: varve.v1.FlowQuestion
+	(*NATRow)(nil),           // 27: varve.v1.NATRow
+	(*ClassRow)(nil),         // 28: varve.v1.ClassRow
+	(*CountersRequest)(nil),  // 29: varve.v1.CountersRequest
+	(*CountersResponse)(nil), // 30: varve.v1.CountersResponse
+	(*Counter)(nil),          // 31: varve.v1.Counter
+	(*MonitorRequest)(nil),   // 32: varve.v1.MonitorRequest
+	(*DatapathEvent)(nil),    // 33: varve.v1.DatapathEvent
+	nil,                      // 34: varve.v1.MapRow.CellsEntry
+	(*Moment)(nil),           // 35: varve.v1.Moment
+	(*LearnedAddress)(nil),   // 36: varve.v1.LearnedAddress
+	(*HTTPRequest)(nil),      // 37: varve.v1.HTTPRequest
+	(*FlowQuestion)(nil),     // 38: varve.v1.FlowQuestion
 }
 var file_api_varve_v1_agent_proto_depIdxs = []int32{
 	5,  // 0: varve.v1.ReachResponse.nodes:type_name -> varve.v1.NodeReach
@@ -3048,35 +3172,36 @@ var file_api_varve_v1_agent_proto_depIdxs = []int32{
 	24, // 15: varve.v1.DumpResponse.ipcache:type_name -> varve.v1.IPCacheRow
 	25, // 16: varve.v1.DumpResponse.policies:type_name -> varve.v1.PolicyRow
 	26, // 17: varve.v1.DumpResponse.flows:type_name -> varve.v1.ConntrackRow
-	27, // 18: varve.v1.DumpResponse.classes:type_name -> varve.v1.ClassRow
-	34, // 19: varve.v1.DumpResponse.at:type_name -> varve.v1.Moment
+	28, // 18: varve.v1.DumpResponse.classes:type_name -> varve.v1.ClassRow
+	35, // 19: varve.v1.DumpResponse.at:type_name -> varve.v1.Moment
 	21, // 20: varve.v1.DumpResponse.names:type_name -> varve.v1.FQDNRow
 	19, // 21: varve.v1.DumpResponse.tables:type_name -> varve.v1.MapTable
-	20, // 22: varve.v1.MapTable.rows:type_name -> varve.v1.MapRow
-	33, // 23: varve.v1.MapRow.cells:type_name -> varve.v1.MapRow.CellsEntry
-	22, // 24: varve.v1.FQDNRow.classes:type_name -> varve.v1.FQDNClass
-	30, // 25: varve.v1.CountersResponse.counters:type_name -> varve.v1.Counter
-	14, // 26: varve.v1.DatapathEvent.drift:type_name -> varve.v1.Drift
-	35, // 27: varve.v1.DatapathEvent.facts:type_name -> varve.v1.LearnedAddress
-	36, // 28: varve.v1.DatapathEvent.request:type_name -> varve.v1.HTTPRequest
-	37, // 29: varve.v1.DatapathEvent.dns:type_name -> varve.v1.FlowQuestion
-	8,  // 30: varve.v1.AgentService.Status:input_type -> varve.v1.StatusRequest
-	1,  // 31: varve.v1.AgentService.OpenPage:input_type -> varve.v1.OpenPageRequest
-	3,  // 32: varve.v1.AgentService.Reach:input_type -> varve.v1.ReachRequest
-	17, // 33: varve.v1.DatapathService.Dump:input_type -> varve.v1.DumpRequest
-	28, // 34: varve.v1.DatapathService.Counters:input_type -> varve.v1.CountersRequest
-	31, // 35: varve.v1.DatapathService.Monitor:input_type -> varve.v1.MonitorRequest
-	10, // 36: varve.v1.AgentService.Status:output_type -> varve.v1.StatusResponse
-	2,  // 37: varve.v1.AgentService.OpenPage:output_type -> varve.v1.OpenPageResponse
-	4,  // 38: varve.v1.AgentService.Reach:output_type -> varve.v1.ReachResponse
-	18, // 39: varve.v1.DatapathService.Dump:output_type -> varve.v1.DumpResponse
-	29, // 40: varve.v1.DatapathService.Counters:output_type -> varve.v1.CountersResponse
-	32, // 41: varve.v1.DatapathService.Monitor:output_type -> varve.v1.DatapathEvent
-	36, // [36:42] is the sub-list for method output_type
-	30, // [30:36] is the sub-list for method input_type
-	30, // [30:30] is the sub-list for extension type_name
-	30, // [30:30] is the sub-list for extension extendee
-	0,  // [0:30] is the sub-list for field type_name
+	27, // 22: varve.v1.DumpResponse.nat:type_name -> varve.v1.NATRow
+	20, // 23: varve.v1.MapTable.rows:type_name -> varve.v1.MapRow
+	34, // 24: varve.v1.MapRow.cells:type_name -> varve.v1.MapRow.CellsEntry
+	22, // 25: varve.v1.FQDNRow.classes:type_name -> varve.v1.FQDNClass
+	31, // 26: varve.v1.CountersResponse.counters:type_name -> varve.v1.Counter
+	14, // 27: varve.v1.DatapathEvent.drift:type_name -> varve.v1.Drift
+	36, // 28: varve.v1.DatapathEvent.facts:type_name -> varve.v1.LearnedAddress
+	37, // 29: varve.v1.DatapathEvent.request:type_name -> varve.v1.HTTPRequest
+	38, // 30: varve.v1.DatapathEvent.dns:type_name -> varve.v1.FlowQuestion
+	8,  // 31: varve.v1.AgentService.Status:input_type -> varve.v1.StatusRequest
+	1,  // 32: varve.v1.AgentService.OpenPage:input_type -> varve.v1.OpenPageRequest
+	3,  // 33: varve.v1.AgentService.Reach:input_type -> varve.v1.ReachRequest
+	17, // 34: varve.v1.DatapathService.Dump:input_type -> varve.v1.DumpRequest
+	29, // 35: varve.v1.DatapathService.Counters:input_type -> varve.v1.CountersRequest
+	32, // 36: varve.v1.DatapathService.Monitor:input_type -> varve.v1.MonitorRequest
+	10, // 37: varve.v1.AgentService.Status:output_type -> varve.v1.StatusResponse
+	2,  // 38: varve.v1.AgentService.OpenPage:output_type -> varve.v1.OpenPageResponse
+	4,  // 39: varve.v1.AgentService.Reach:output_type -> varve.v1.ReachResponse
+	18, // 40: varve.v1.DatapathService.Dump:output_type -> varve.v1.DumpResponse
+	30, // 41: varve.v1.DatapathService.Counters:output_type -> varve.v1.CountersResponse
+	33, // 42: varve.v1.DatapathService.Monitor:output_type -> varve.v1.DatapathEvent
+	37, // [37:43] is the sub-list for method output_type
+	31, // [31:37] is the sub-list for method input_type
+	31, // [31:31] is the sub-list for extension type_name
+	31, // [31:31] is the sub-list for extension extendee
+	0,  // [0:31] is the sub-list for field type_name
 }
 
 func init() { file_api_varve_v1_agent_proto_init() }
@@ -3094,7 +3219,7 @@ func file_api_varve_v1_agent_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_api_varve_v1_agent_proto_rawDesc), len(file_api_varve_v1_agent_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   33,
+			NumMessages:   34,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -182,6 +182,7 @@ var flagsWithoutValue = map[string][]string{
 	"Secrets have the passwords":      {"bgp-passwords-dir"},
 	"nodes expect the usual port":     {"cluster-address"},
 	"another flag does the same":      {"bpf-ct-max", "flannel-manage-existing-containers"},
+	"it has no effect":                {"bpf-ct-timeout-service-tcp-grace"},
 	"only tests need it":              {"raft-trailing-logs"},
 	"the agent refuses it":            {"tofqdns-max-deferred-connection-deletes", "tofqdns-pre-cache"},
 }

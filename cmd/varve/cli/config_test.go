@@ -93,6 +93,16 @@ bpf-ct-max: 1000
 			want: func(c *agent.Config) { c.DNSProxyArgs = []string{"--dns-log-max-bytes=1048576"} },
 		},
 		{
+			name: "lifetimes", args: []string{"--bpf-ct-timeout-regular-tcp=6h", "--bpf-ct-timeout-regular-tcp-syn=20s", "--bpf-ct-timeout-regular-tcp-fin=3s", "--bpf-ct-timeout-regular-any=5s"},
+			want: func(c *agent.Config) {
+				c.Lifetimes.TCP, c.Lifetimes.TCPSyn, c.Lifetimes.TCPFin, c.Lifetimes.Any = 21600, 20, 3, 5
+			},
+		},
+		{
+			name: "the longer lifetime wins", args: []string{"--bpf-ct-timeout-service-tcp=1m", "--bpf-ct-timeout-service-any=2m", "--bpf-ct-timeout-service-tcp-grace=5s"},
+			want: func(c *agent.Config) { c.Lifetimes.TCP, c.Lifetimes.Any = 8000, 120 },
+		},
+		{
 			name: "map sizes", args: []string{"--bpf-ct-global-tcp-max", "1000", "--bpf-ct-global-any-max", "500", "--bpf-policy-map-max", "10", "--bpf-map-max", "classes=20,events=4096", "--bpf-fragments-map-max", "7"},
 			want: func(c *agent.Config) {
 				c.ConntrackMax, c.PolicyMax, c.FragmentsMax = 1500, 10, 7
@@ -172,6 +182,9 @@ func TestAgentConfigRefused(t *testing.T) {
 		{name: "code of a rejection", args: []string{"--tofqdns-dns-reject-response-code", "drop"}, want: `tofqdns-dns-reject-response-code: "drop" is not one of refused, nameError`},
 		{name: "what is not bounded here", args: []string{"--tofqdns-max-deferred-connection-deletes", "10000"}, want: "open connections always stay open"},
 		{name: "what would open an address to all", file: "tofqdns-pre-cache: /x.json", want: "tofqdns-pre-cache: "},
+		{name: "no lifetime", args: []string{"--bpf-ct-timeout-regular-tcp=0"}, want: "bpf-ct-timeout-regular-tcp: 0s; give whole seconds"},
+		{name: "part of a second", args: []string{"--bpf-ct-timeout-service-any=1500ms"}, want: "bpf-ct-timeout-service-any: 1.5s"},
+		{name: "endless lifetime", args: []string{"--bpf-ct-timeout-regular-any=900000h"}, want: "bpf-ct-timeout-regular-any: 900000h"},
 		{name: "map size", args: []string{"--bpf-map-max", "classes"}, want: `bpf-map-max: "classes"; give MAP=ENTRIES`},
 		{name: "map of no size", args: []string{"--bpf-map-max", "classes=0"}, want: `bpf-map-max: "classes=0"; give MAP=ENTRIES`},
 		{name: "conntrack twice", args: []string{"--bpf-ct-max", "5", "--bpf-ct-global-any-max", "5"}, want: "bpf-ct-max: cannot be combined"},

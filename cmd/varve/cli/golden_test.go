@@ -208,6 +208,10 @@ func everything(t *testing.T) *fakeAgent {
 		Policies: []*varvev1.PolicyRow{{Table: "00aa", Class: "any peer", Direction: "ingress", Protocol: "TCP", Ports: "80", Verdict: "allow", Rules: []string{"cnp/default/web ingress[0]"}, Revisions: []uint64{17}, Endpoints: []string{"default/web"}}},
 		Flows:    []*varvev1.ConntrackRow{{Protocol: "TCP", Source: "10.244.0.5:43210", Destination: "10.244.0.6:5432", State: "denied", ExpiresSeconds: 75, SourceIdentity: 70001}},
 		Classes:  []*varvev1.ClassRow{{Scope: "00cc", Peer: "default/web", Class: "00dd"}},
+		Nat: []*varvev1.NATRow{{
+			Protocol: "TCP", Hook: "in", Source: "203.0.113.9:43210", Destination: "192.0.2.1:30080",
+			TranslatedSource: "203.0.113.9:43210", TranslatedDestination: "10.244.0.5:80", ExpiresSeconds: 75, Assured: true,
+		}},
 		Names: []*varvev1.FQDNRow{
 			{
 				Endpoint: "default/web", Id: 7, Address: "203.0.113.7", Rules: []string{"cnp/default/web egress[2]"}, Revisions: []uint64{17, 40},
@@ -231,7 +235,7 @@ func TestGolden(t *testing.T) {
 		"policy list", "policy list -o json", "policy get default/web", "policy get web -o yaml", "policy get cnp/default/web -o json",
 		"policy apply -", "policy apply - -o json", "policy delete cnp/default/web lockdown", "policy delete cnp/default/web lockdown -o yaml",
 		"policy verdict --from web --to 203.0.113.7 --port 443/tcp", "policy verdict --from web --to 203.0.113.7 --port 443 -o json",
-		"bpf endpoint list", "bpf ipcache list", "bpf policy list", "bpf ct list", "bpf class list", "bpf fqdn list", "bpf fqdn list -o json", "fqdn cache list web --at 41", "audit bisect --from web --to 203.0.113.7 --port 443 --all", "bpf metrics list", "bpf class list -o yaml",
+		"bpf endpoint list", "bpf ipcache list", "bpf policy list", "bpf ct list", "bpf nat list", "bpf class list", "bpf fqdn list", "bpf fqdn list -o json", "fqdn cache list web --at 41", "audit bisect --from web --to 203.0.113.7 --port 443 --all", "bpf metrics list", "bpf class list -o yaml",
 		"log tail", "log read --from 16", "log read -o json", "log read -o yaml", "log verify", "log head", "log head -o json", "log append -",
 	} {
 		t.Run(args, func(t *testing.T) {

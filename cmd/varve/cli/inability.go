@@ -88,7 +88,7 @@ var inabilities = []inability{
 	},
 	{
 		noAt:     onlyInKernels,
-		commands: "bpf ct, bpf metrics, monitor",
+		commands: "bpf ct, bpf metrics, bpf nat, monitor",
 	},
 	{
 		noAt:     "the web UI has a timeline; choose the moment there",

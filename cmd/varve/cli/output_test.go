@@ -56,7 +56,7 @@ func TestTablesFit(t *testing.T) {
 	f := everything(t)
 	for _, command := range []string{
 		"endpoint list", "policy list", "namespace list", "identity list",
-		"bpf endpoint list", "bpf ipcache list", "bpf policy list", "bpf ct list", "bpf class list", "bpf fqdn list", "fqdn cache list web --at 41", "log read",
+		"bpf endpoint list", "bpf ipcache list", "bpf policy list", "bpf ct list", "bpf nat list", "bpf class list", "bpf fqdn list", "fqdn cache list web --at 41", "log read",
 	} {
 		show := func(args ...string) string {
 			return terminal(t, 80, func(tty *os.File) {

@@ -44,6 +44,7 @@ var logCases = map[string]logCase{
 	"bgp routes":             {shows: "10.0.0.0/24"},
 	"bpf backends list":      {shows: "10.0.0.11"},
 	"bpf class list":         {shows: "web"},
+	"bpf nat list":           {refuses: "only a running agent can list its current flows"},
 	"bpf ct list":            {refuses: "only a running agent can list its current flows"},
 	"bpf endpoint list":      {shows: "web"},
 	"bpf fqdn list":          {shows: "203.0.113.7"},

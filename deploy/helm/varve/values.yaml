@@ -243,7 +243,7 @@ livenessProbe:
 readinessProbe:
   periodSeconds: 5
   failureThreshold: 3
-extraConfig: {} # flags of the agent for timers and snapshots, such as leader-timeout: 1s
+extraConfig: {} # flags of the agent for timers, lifetimes of flows and snapshots, such as leader-timeout: 1s or bpf-ct-timeout-regular-tcp: 6h
 extraArgs: [] # for `varve agent`; the chart does not check them
 extraEnv: [] # for the agent; the DNS proxy gets those that are neither from a Secret nor for a cloud, such as AWS_*
 extraVolumes: []

@@ -19,6 +19,12 @@ settings:
   bgp-secrets-namespace: bgpControlPlane.secretsNamespace.name
   bpf-ct-global-any-max: bpf.ctAnyMax
   bpf-ct-global-tcp-max: bpf.ctTcpMax
+  bpf-ct-timeout-regular-any: extraConfig.bpf-ct-timeout-regular-any
+  bpf-ct-timeout-regular-tcp: extraConfig.bpf-ct-timeout-regular-tcp
+  bpf-ct-timeout-regular-tcp-fin: extraConfig.bpf-ct-timeout-regular-tcp-fin
+  bpf-ct-timeout-regular-tcp-syn: extraConfig.bpf-ct-timeout-regular-tcp-syn
+  bpf-ct-timeout-service-any: extraConfig.bpf-ct-timeout-service-any
+  bpf-ct-timeout-service-tcp: extraConfig.bpf-ct-timeout-service-tcp
   bpf-fragments-map-max: bpf.fragmentsMapMax
   bpf-lb-algorithm: loadBalancer.algorithm
   bpf-lb-maglev-table-size: maglev.tableSize
@@ -127,6 +133,12 @@ rules:
 - {values: [clustermesh.enableMCSAPISupport], to: clustermesh.mcsapi.enabled}
 - {values: [hubble.ui.enabled], note: "each node serves varve's own page on port 12000; `varve ui link` opens it"}
 - {values: [prometheus.enabled], note: "the metrics have other names: docs/metrics.md"}
+- values: [extraConfig.bpf-ct-timeout-regular-any, extraConfig.bpf-ct-timeout-regular-tcp, extraConfig.bpf-ct-timeout-regular-tcp-fin, extraConfig.bpf-ct-timeout-regular-tcp-syn]
+  note: it also applies to Services
+  else: &lifetime give whole hours, minutes and seconds, such as 1h30m or 90s
+- values: [extraConfig.bpf-ct-timeout-service-any, extraConfig.bpf-ct-timeout-service-tcp]
+  note: the longer of this and the regular lifetime applies to all flows
+  else: *lifetime
 - {values: [resources], note: check that the limits suit varve}
 - values: [extraVolumes, extraVolumeMounts, extraHostPathMounts, extraContainers, extraInitContainers, extraEnv]
   note: check that it does not rely on Cilium
@@ -252,6 +264,7 @@ rules:
 - values: [socketLB.enabled, socketLB.terminatePodConnections, socketLB.tracing, loadBalancer.acceleration, loadBalancer.dsrDispatch, loadBalancer.experimental, maglev.hashSeed, nodePort.range, nodePort.bindProtection, nodePort.autoProtectPortRange, nodePort.directRoutingDevice, nodePort.enableHealthCheckLoadBalancerIP, enableNoServiceEndpointsRoutable, bpf.disableExternalIPMitigation]
   settings: [bpf-lb-sock*, bpf-lb-acceleration, bpf-lb-dsr-*, bpf-lb-maglev-hash-seed, node-port-*, enable-auto-protect-node-port-range, direct-routing-device, enable-health-check-loadbalancer-ip, enable-no-service-endpoints-routable, disable-external-ip-mitigation, enable-experimental-lb]
   tuning: it tunes Cilium's load balancer
+- {settings: [bpf-ct-timeout-service-tcp-grace], tuning: each new connection gets its backend chosen again}
 - values: [l2announcements]
   settings: [l2-announcements-*]
   tuning: varve chooses the node for an address in its log, without Leases

@@ -38,6 +38,8 @@ type Agent struct {
 	routing string
 	mode    string
 
+	lifetimes map[string]*time.Duration // by the name of the flag, without lifetimePrefix
+
 	ipsec      bool
 	encryption agent.Encryption
 
@@ -271,6 +273,9 @@ func (f *Agent) Fill(cfg *agent.Config, stderr io.Writer) (err error) {
 	if cfg.Logger, err = newLogger(stderr, f.logLevel, f.logFormat); err != nil {
 		return err
 	}
+	if err := f.fillLifetimes(cfg); err != nil {
+		return err
+	}
 	if f.mode == modeIPVLAN && f.Given("dns-proxy") && cfg.DNSProxy != agent.DNSProxyOff {
 		cfg.Logger.Warn("--dns-proxy has no effect: containers with IPVLAN cannot use the proxy; leave it out, or give off")
 	}
@@ -413,6 +418,7 @@ func (f *Agent) AddAll(cmd *cobra.Command, cfg *agent.Config, df *Proxy, proxy *
 	f.routingFlags(cmd, cfg)
 	f.serviceFlags(cmd, cfg)
 	f.sizeFlags(cmd, cfg)
+	f.lifetimeFlags(cmd)
 	f.recordFlags(cmd, cfg)
 	f.containerFlags(cmd, cfg)
 	f.reportFlags(cmd, cfg, df, proxy)

@@ -58,6 +58,7 @@ var All = append([]*Map{
 		Show: ShowFQDNMap,
 	},
 	{Name: "ct", Short: "Tracked connections", kind: varvev1.Map_MAP_CT, ByEndpoint: true, Show: showConntrack},
+	{Name: "nat", Short: "Address translations of current flows", kind: varvev1.Map_MAP_NAT, ByEndpoint: true, Show: showNAT},
 }, plainMaps()...)
 
 // plainMaps are the maps that need no special table: the agent's answer has the columns.
@@ -182,6 +183,28 @@ func showConntrack(out *output.Printer, resp *varvev1.DumpResponse) {
 			(time.Duration(f.ExpiresSeconds) * time.Second).String(), human.Number(f.SourceIdentity))
 	}
 	out.PrintGrid(g, "no flows")
+}
+
+func showNAT(out *output.Printer, resp *varvev1.DumpResponse) {
+	g := output.NewGrid("PROTOCOL", "HOOK", "SOURCE", "DESTINATION", "TRANSLATED", "EXPIRES", "ASSURED").Optional("ASSURED", "EXPIRES")
+	for _, r := range resp.Nat {
+		var changes []string
+		if r.TranslatedSource != r.Source {
+			changes = append(changes, "from "+r.TranslatedSource)
+		}
+		if r.TranslatedDestination != r.Destination {
+			changes = append(changes, "to "+r.TranslatedDestination)
+		}
+		expires, assured := "expired", "no"
+		if r.ExpiresSeconds > 0 {
+			expires = (time.Duration(r.ExpiresSeconds) * time.Second).String()
+		}
+		if r.Assured {
+			assured = "yes"
+		}
+		g.Add(r.Protocol, r.Hook, r.Source, r.Destination, human.OrDash(strings.Join(changes, " ")), expires, assured)
+	}
+	out.PrintGrid(g, "no translations")
 }
 
 // ShowClasses prints the rows of the class map.

@@ -58,11 +58,15 @@ func (s *Service) Dump(ctx context.Context, req *connect.Request[varvev1.DumpReq
 		return nil, err
 	}
 	resp := &varvev1.DumpResponse{At: c.At}
-	if req.Msg.Map == varvev1.Map_MAP_CT {
+	if req.Msg.Map == varvev1.Map_MAP_CT || req.Msg.Map == varvev1.Map_MAP_NAT {
 		if !c.IsCurrent() {
 			return nil, apierr.Invalid("map: flows are not in the log, so only a running agent can list its current flows")
 		}
-		resp.Flows, err = s.flows(ctx, only)
+		if req.Msg.Map == varvev1.Map_MAP_NAT {
+			resp.Nat, err = s.natRows(ctx, only)
+		} else {
+			resp.Flows, err = s.flows(ctx, only)
+		}
 		return connect.NewResponse(resp), err
 	}
 	desired, err := c.Tables(ctx)
@@ -89,7 +93,7 @@ func (s *Service) Dump(ctx context.Context, req *connect.Request[varvev1.DumpReq
 			return connect.NewResponse(resp), apierr.Internal(m.Dump(d, have, resp))
 		}
 	}
-	return nil, apierr.Invalid("map: unknown; give MAP_ENDPOINT, MAP_IPCACHE, MAP_POLICY, MAP_CLASS, MAP_FQDN or MAP_CT, or the name of another map")
+	return nil, apierr.Invalid("map: unknown; give MAP_ENDPOINT, MAP_IPCACHE, MAP_POLICY, MAP_CLASS, MAP_FQDN, MAP_CT or MAP_NAT, or the name of another map")
 }
 
 func (s *Service) flows(ctx context.Context, only *fsm.Endpoint) ([]*varvev1.ConntrackRow, error) {

@@ -123,7 +123,8 @@
     readinessProbe.periodSeconds: [45, "periodSeconds: 45"]
     readinessProbe.failureThreshold: [46, "failureThreshold: 46"]
     extraConfig:
-    - {node-report-interval: 1s, node-silent-after: 5s, leader-timeout: 1s, drift-interval: 5s, snapshot-threshold: 1048576, checkpoint-events: 1024}
+    - {node-report-interval: 1s, node-silent-after: 5s, leader-timeout: 1s, drift-interval: 5s, snapshot-threshold: 1048576, checkpoint-events: 1024,
+       bpf-ct-timeout-regular-any: 1m30s, bpf-ct-timeout-regular-tcp: 1m30s, bpf-ct-timeout-regular-tcp-fin: 1m30s, bpf-ct-timeout-regular-tcp-syn: 1m30s, bpf-ct-timeout-service-any: 1m30s, bpf-ct-timeout-service-tcp: 1m30s}
     - --snapshot-threshold=1048576
     extraArgs: [[--witness-file, /witness/heads], /witness/heads]
     extraEnv: [[{name: GOGC, value: "50"}], GOGC]

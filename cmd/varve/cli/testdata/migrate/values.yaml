@@ -50,6 +50,10 @@ affinity:
   podAntiAffinity: {} #= tuning
 extraConfig:
   tofqdns-min-ttl: "60" #= carries
+  bpf-ct-timeout-regular-tcp: 6h0m0s #= carries
+  bpf-ct-timeout-service-any: 2m #= carries
+  bpf-ct-timeout-regular-any: 0s #= lacks
+  bpf-ct-timeout-service-tcp-grace: 30s #= tuning
   allow-localhost: policy #= lacks
 extraArgs:
 - --enable-something-new #= unknown

@@ -1,0 +1,62 @@
+package agentflags
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/varve-net/varve/agent"
+	"github.com/varve-net/varve/bpf/abi"
+)
+
+const (
+	lifetimePrefix = "bpf-ct-timeout-"
+	// maxLifetime is far below the 2^31 seconds at which the programs' comparisons of times go wrong.
+	maxLifetime = 365 * 24 * time.Hour
+)
+
+// lifetimeFlags adds the flags for the lifetimes of flows. Their names and defaults are Cilium's.
+func (f *Agent) lifetimeFlags(cmd *cobra.Command) {
+	f.lifetimes = map[string]*time.Duration{}
+	add := func(name string, seconds uint32, usage string) {
+		f.lifetimes[name] = cmd.Flags().Duration(lifetimePrefix+name, time.Duration(seconds)*time.Second, usage)
+	}
+	c := abi.DefaultConfig([6]byte{})
+	add("regular-tcp", c.TCPEstablishedSeconds, "how long conntrack and NAT keep an idle TCP or SCTP connection")
+	add("regular-tcp-syn", c.TCPSynSeconds, "how long conntrack and NAT keep a connection that is not established yet")
+	add("regular-tcp-fin", c.TCPClosingSeconds, "how long conntrack keeps a closed connection, and NAT reserves its port")
+	add("regular-any", c.OtherSeconds, "how long conntrack and NAT keep an idle flow of another protocol, such as UDP")
+	add("service-tcp", c.TCPEstablishedSeconds, "for settings of Cilium: if it is given and longer than --bpf-ct-timeout-regular-tcp, it replaces that for all connections")
+	add("service-any", c.OtherSeconds, "for settings of Cilium: if it is given and longer than --bpf-ct-timeout-regular-any, it replaces that for all flows")
+	add("service-tcp-grace", c.TCPSynSeconds, "for settings of Cilium: it has no effect, because each new connection gets its backend chosen again")
+}
+
+// fillLifetimes puts the given lifetimes into cfg. It logs each flag for services that does not do what it does in Cilium.
+func (f *Agent) fillLifetimes(cfg *agent.Config) error {
+	given := map[string]uint32{} // in seconds
+	for name, d := range f.lifetimes {
+		if *d < time.Second || *d > maxLifetime || *d%time.Second != 0 {
+			return fmt.Errorf("%s%s: %s; give whole seconds from 1s to %.0fh, such as 90s", lifetimePrefix, name, *d, maxLifetime.Hours())
+		}
+		if f.Given(lifetimePrefix + name) {
+			given[name] = uint32(*d / time.Second)
+		}
+	}
+	for _, kind := range []string{"tcp", "any"} {
+		regular, service := "regular-"+kind, "service-"+kind
+		if given[service] == 0 || *f.lifetimes[service] == *f.lifetimes[regular] {
+			continue
+		}
+		longer := max(*f.lifetimes[service], *f.lifetimes[regular])
+		given[regular] = uint32(longer / time.Second)
+		cfg.Logger.Warn("--"+lifetimePrefix+service+" differs from --"+lifetimePrefix+regular+
+			": varve has one lifetime for flows with and without a service, and uses the longer one; give both the same value", "lifetime", longer)
+	}
+	if given["service-tcp-grace"] != 0 {
+		cfg.Logger.Warn("--" + lifetimePrefix + "service-tcp-grace has no effect: each new connection gets its backend chosen again; leave it out")
+	}
+	l := &cfg.Lifetimes
+	l.TCP, l.TCPSyn, l.TCPFin, l.Any = given["regular-tcp"], given["regular-tcp-syn"], given["regular-tcp-fin"], given["regular-any"]
+	return nil
+}

@@ -1,0 +1,86 @@
+package border
+
+import (
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+
+	"google.golang.org/protobuf/encoding/protojson"
+
+	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/internal/testkit/testns"
+)
+
+// natRows returns the NAT rows of the container "one" for a protocol.
+func (s *stage) natRows(protocol string) []*varvev1.NATRow {
+	s.t.Helper()
+	var dump varvev1.DumpResponse
+	if err := protojson.Unmarshal([]byte(s.must("bpf", "nat", "list", "--endpoint", "one", "-o", "json")), &dump); err != nil {
+		s.t.Fatal(err)
+	}
+	return slices.DeleteFunc(dump.Nat, func(r *varvev1.NATRow) bool { return r.Protocol != protocol })
+}
+
+// Expired rows go, a restart changes the lifetimes of open connections, and the status warns before the ports run out.
+func TestNATLifetimesAndPressure(t *testing.T) {
+	t.Parallel()
+	s := newStage(t)
+	s.run(s.host, "echo 1024 64511 > /proc/sys/net/ipv4/ip_local_port_range") // a container may use 512 ports
+	echo, err := s.outside.EchoTCP(netip.MustParseAddrPort("[::]:7"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer echo.Close()
+	s.start("--bpf-lb-sock=false", "--enable-bpf-masquerade", "--bpf-ct-timeout-regular-any=5s")
+	one, at := s.add("one", "10.244.0.9"), netip.AddrPortFrom(netip.MustParseAddr(site4), 7)
+	s.masquerades(true)
+	send := func() {
+		t.Helper()
+		c, err := one.DialUDP(t.Context(), at)
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { _ = c.Close() })
+		if _, err := c.Write([]byte("x")); err != nil {
+			t.Fatal(err)
+		}
+	}
+	hasUDPRows := func(want bool) error {
+		if rows := s.natRows("UDP"); len(rows) > 0 != want {
+			return fmt.Errorf("rows: %v", rows)
+		}
+		return nil
+	}
+	var held net.Conn
+	if held, err = one.DialTCP(t.Context(), at); err != nil {
+		t.Fatal(err)
+	}
+	defer held.Close()
+	s.eventually("a flow has rows", func() error { send(); return hasUDPRows(true) })
+	s.eventually("expired rows are removed", func() error { return hasUDPRows(false) })
+
+	s.stop()
+	s.start("--bpf-lb-sock=false", "--enable-bpf-masquerade", "--bpf-ct-timeout-regular-any=1h", "--bpf-ct-timeout-regular-tcp=10h")
+	s.eventually("the open connection has the new lifetime", func() error {
+		if err := testns.RoundTrip(held, "varve", limit); err != nil {
+			t.Fatal(err)
+		}
+		if rows := s.natRows("TCP"); len(rows) != 2 || min(rows[0].ExpiresSeconds, rows[1].ExpiresSeconds) < 9*3600 {
+			return fmt.Errorf("rows: %v", rows)
+		}
+		return nil
+	})
+
+	for range 420 {
+		send()
+	}
+	s.eventually("the status names the destination", func() error {
+		if out, err := s.varve("status"); err == nil || !strings.Contains(out+err.Error(), "203.0.113.7:7/UDP") {
+			return fmt.Errorf("status: %s", out)
+		}
+		return nil
+	})
+}
