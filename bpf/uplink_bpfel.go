@@ -570,6 +570,7 @@ const (
 	uplinkMapPartial        = "partial"
 	uplinkMapPolicy         = "policy"
 	uplinkMapProxy          = "proxy"
+	uplinkMapRightWays      = "right_ways"
 	uplinkMapRouted         = "routed"
 	uplinkMapServiceConfig  = "service_config"
 	uplinkMapSets           = "sets"
@@ -686,6 +687,7 @@ type uplinkMapSpecs struct {
 	Partial       *ebpf.MapSpec `ebpf:"partial"`
 	Policy        *ebpf.MapSpec `ebpf:"policy"`
 	Proxy         *ebpf.MapSpec `ebpf:"proxy"`
+	RightWays     *ebpf.MapSpec `ebpf:"right_ways"`
 	Routed        *ebpf.MapSpec `ebpf:"routed"`
 	ServiceConfig *ebpf.MapSpec `ebpf:"service_config"`
 	Sets          *ebpf.MapSpec `ebpf:"sets"`
@@ -772,6 +774,7 @@ type uplinkMaps struct {
 	Partial       *ebpf.Map `ebpf:"partial"`
 	Policy        *ebpf.Map `ebpf:"policy"`
 	Proxy         *ebpf.Map `ebpf:"proxy"`
+	RightWays     *ebpf.Map `ebpf:"right_ways"`
 	Routed        *ebpf.Map `ebpf:"routed"`
 	ServiceConfig *ebpf.Map `ebpf:"service_config"`
 	Sets          *ebpf.Map `ebpf:"sets"`
@@ -830,6 +833,7 @@ func (m *uplinkMaps) Close() error {
 		m.Partial,
 		m.Policy,
 		m.Proxy,
+		m.RightWays,
 		m.Routed,
 		m.ServiceConfig,
 		m.Sets,

@@ -149,6 +149,7 @@ struct nat_key {
 #define NAT_ASSURED 16 /* the flow is established, so the row has a copy if there is room */
 #define NAT_ENDED 32   /* a side has sent a RST, or both a FIN */
 #define NAT_BOTH 64 /* the client's port changes too; the row always has a copy, which says how */
+#define NAT_ANSWERS 128 /* the row gives a backend's replies the address of its service */
 
 /* The new source or destination. */
 struct nat_value {

@@ -10,6 +10,7 @@
 #include "masquerade.h"
 #include "nat_open.h"
 #include "native.h"
+#include "reply_route.h"
 
 #define BACKEND_TRIES 4
 
@@ -227,6 +228,7 @@ static __noinline enum result enter(struct __sk_buff *skb, struct packet *p)
 static __noinline enum result leave(struct __sk_buff *skb, struct packet *p)
 {
 	struct nat_value *v = nat_find(p, NAT_OUT);
+	union addr backend;
 
 	if (!v) {
 		int added = open_outside(p);
@@ -237,7 +239,10 @@ static __noinline enum result leave(struct __sk_buff *skb, struct packet *p)
 			return refuse_leaving(skb, p);
 		v = added ? nat_find(p, NAT_OUT) : 0;
 	}
-	if (v && nat_apply(skb, p, v, NAT_OUT))
+	if (!v)
+		return TC_ACT_UNSPEC;
+	backend = p->src;
+	if (nat_apply(skb, p, v, NAT_OUT))
 		return refuse_packet(skb, p, REASON_MALFORMED);
-	return TC_ACT_UNSPEC;
+	return v->tcp & NAT_ANSWERS ? route_reply(skb, p, &backend) : TC_ACT_UNSPEC;
 }

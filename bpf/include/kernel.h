@@ -144,6 +144,14 @@ struct bpf_fib_lookup {
 	__u8 dmac[6];
 };
 
+/* The next hop for bpf_redirect_neigh. */
+struct bpf_redir_neigh {
+	__u32 family;
+	__be32 addr[4]; /* an IPv4 address is the first word */
+};
+
+#define BPF_MTU_CHK_SEGS 1 /* bpf_check_mtu also checks the segments of a GSO packet */
+
 /* A socket that was found by a look-up. */
 struct bpf_sock {
 	__u32 unused_0[3];

@@ -74,7 +74,7 @@ __noinline bool port_is_used(struct __sk_buff *skb, struct packet *p,
  */
 __noinline bool nat_answers_at(const struct packet *p, const struct nat_plan *plan, bool used)
 {
-	struct nat_value v = { .source = 1 };
+	struct nat_value v = { .source = 1, .tcp = NAT_ANSWERS };
 	const struct nat_value *has;
 	struct nat_key key = {};
 
@@ -90,7 +90,7 @@ __noinline bool nat_answers_at(const struct packet *p, const struct nat_plan *pl
 	v.port = p->dst_port;
 	v.expires = plan->expires;
 	if (plan->client_port != p->src_port) {
-		v.tcp = NAT_BOTH;
+		v.tcp |= NAT_BOTH;
 		return !used && nat_claim(&key, &v, false) && nat_both(&key, &v, p->src_port);
 	}
 	if (used && (!(has = nat_row(&key)) || nat_over(has, true)))
