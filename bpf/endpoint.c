@@ -275,6 +275,19 @@ static __noinline enum result established(struct __sk_buff *skb, struct packet *
 }
 
 /*
+ * Reports whether p may go to a service that did not exist when the entry ct was made. Flows
+ * between containers need no look-up for that.
+ */
+static __always_inline bool may_precede_service(const struct packet *p, const struct ct_value *ct,
+						__u32 src)
+{
+	const struct ct_side *far = &ct->side[(src ^ 1) & 1];
+
+	return nat_may_open(p) && src == (ct->flags & CT_ORIGIN) && !far->ifindex &&
+	       !side_is_tunnelled(far);
+}
+
+/*
  * Handles a packet. An established one needs only one hash look-up, because the entry knows
  * both sides. If the result is RESULT_TO_NODE, *node is the address of the other side's node, or 0
  * if it is unknown.
@@ -291,8 +304,8 @@ static __always_inline enum result flow(struct __sk_buff *skb, struct packet *p,
 		return slow(skb, p, 0);
 	src = ct_src_side(p);
 	ct = ct_find_any(p, src);
-	if (p->direction == DIR_EGRESS && (!ct || ct_answers(ct->flags, src ^ 1))) {
-		enum result result = to_service(skb, p, ct);
+	if (p->direction == DIR_EGRESS && (!ct || ct_answers(ct->flags, src ^ 1) || may_precede_service(p, ct, src))) {
+		enum result result = to_service(skb, p, ct && (ct->flags & CT_SERVICE));
 
 		if (result == RESULT_TO_BACKEND) {
 			src = ct_src_side(p);

@@ -104,7 +104,8 @@ func take[T any](o *Objects, from map[string]*T) (err error) {
 var fixedSizeMaps = map[string]bool{"generations": true, "config": true, "counters": true, "held": true, "clock": true, "proxy": true, "shares": true, "service_config": true, "overlay": true, "framing": true, "tunnel_source": true, "kept_open": true, "l2_config": true}
 
 // unpinnedMaps are the maps that are not pinned. They disappear with the programs that use them.
-var unpinnedMaps = map[string]bool{"maglev": true, "masquerade": true, "uplink_sources": true, "listeners": true, "hops": true, "right_ways": true}
+var unpinnedMaps = map[string]bool{"maglev": true, "masquerade": true, "uplink_sources": true, "listeners": true, "hops": true,
+	"right_ways": true, "service_ips": true, "host_flows": true, "refusals": true}
 
 // Load loads the programs. It uses the pinned maps in PinDir, and creates and pins those
 // that are missing. Programs that are running in the kernel do not change: Attach replaces

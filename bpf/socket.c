@@ -161,7 +161,8 @@ static __noinline bool recall(struct socket_value *v, const struct frontend_valu
 {
 	struct translation *t = by_service(v, p);
 
-	if (!t || !backend_find(f->set, t->backend, t->backend_port, p->protocol))
+	if (!t || !keeps_datagrams(f->set,
+				   backend_find(f->set, t->backend, t->backend_port, p->protocol)))
 		return false;
 	__builtin_memcpy(p->addr.b, t->backend, 16);
 	p->port = t->backend_port;
@@ -260,7 +261,12 @@ static __noinline int translate(struct bpf_sock_addr *ctx, struct peer *p, bool 
 			return refuse(f);
 		answer_itself(sk, &backend);
 	} else if (!choose(f, p->protocol, &client, &backend)) {
-		return refuse(f);
+		if (!connects || p->protocol != PROTO_UDP || netns == cfg->netns ||
+		    !(cfg->flags & SERVICES_PACKETS) || (f->flags & FRONTEND_ELSEWHERE))
+			return refuse(f);
+		/* client.h refuses its datagrams, and translates them once there is a backend. */
+		note_peer(ctx, p, false);
+		return PROCEED;
 	}
 	if (connects)
 		note_peer(ctx, p, true);

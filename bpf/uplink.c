@@ -16,6 +16,7 @@
 #include "l2.h"
 #include "native.h"
 #include "parse.h"
+#include "unserved.h"
 
 /* Fills p. It returns false for a packet without a flow, which is never translated. */
 static __always_inline bool parse_flow(struct __sk_buff *skb, struct packet *p)
@@ -128,14 +129,14 @@ SEC("tc") enum result uplink_in(struct __sk_buff *skb)
 		return TC_ACT_UNSPEC;
 	if (!parse_flow(skb, &p)) {
 		result = l2_config_get() ? l2_enter(skb, &p) : RESULT_CONTINUE;
-		return result == RESULT_CONTINUE ? guard_any(skb, &p, DIR_INGRESS) : result;
+		if (result == RESULT_CONTINUE)
+			result = serves() ? drop_stranded(skb, &p) : TC_ACT_UNSPEC;
+		return result == TC_ACT_UNSPEC ? guard_any(skb, &p, DIR_INGRESS) : result;
 	}
 	if (nat_may_open(&p))
 		note_unnamed(skb, &p);
 	if (serves())
-		result = enter(skb, &p);
-	if (result == RESULT_CONTINUE)
-		result = l2_may_own(&p.dst) ? l2_unserved(skb, &p) : TC_ACT_UNSPEC;
+		result = refuse_stranded(skb, &p, enter(skb, &p));
 	return result == TC_ACT_UNSPEC ? guard_host(skb, &p, PARSED_FLOW, DIR_INGRESS) : result;
 }
 
@@ -227,9 +228,9 @@ SEC("tc") enum result link_in(struct __sk_buff *skb)
 	if (nat_may_open(&p))
 		note_unnamed(skb, &p);
 	if (may_translate(skb, &p, parsed))
-		result = enter(skb, &p);
-	if (result == RESULT_CONTINUE)
-		result = TC_ACT_UNSPEC;
+		result = refuse_stranded(skb, &p, enter(skb, &p));
+	else if (serves() && bpf_map_lookup_elem(&uplink_sources, &p.ifindex))
+		result = drop_stranded(skb, &p);
 	return result == TC_ACT_UNSPEC ? guard_host(skb, &p, parsed, DIR_INGRESS) : result;
 }
 

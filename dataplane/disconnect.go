@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"unsafe"
 
@@ -44,8 +45,8 @@ func (s *Syncer) hasAddr(a abi.Addr) bool {
 }
 
 // GoneBackends returns the backends that were removed from all services and whose address
-// no endpoint has any more, and the UDP backends that were removed from any service. It
-// returns each of them once.
+// no endpoint has any more, and the UDP backends that were removed from any service, or that
+// do not serve while another one does. It returns each of them once for a change.
 func (d *Dataplane) GoneBackends() ([]abi.BackendKey, error) { return d.syncer.goneBackends() }
 
 func (s *Syncer) goneBackends() (gone []abi.BackendKey, err error) {
@@ -60,6 +61,8 @@ func (s *Syncer) goneBackends() (gone []abi.BackendKey, err error) {
 			delete(s.released, b)
 		}
 	}
+	gone = slices.AppendSeq(gone, maps.Keys(s.have.passedOver))
+	s.have.passedOver = nil
 	if len(gone) == 0 {
 		return nil, nil
 	}
@@ -81,7 +84,7 @@ func (s *Syncer) goneBackends() (gone []abi.BackendKey, err error) {
 // Disconnect closes the connections to removed backends in the node's network namespace and
 // in those at paths. So clients get an error and do not wait for an answer. It leaves
 // sockets that are not connected. It closes a UDP socket only if that was connected through
-// a service which no longer has its backend; see [socketServices.hasLost].
+// a service which no longer uses its backend; see [socketServices.hasLost].
 func (d *Dataplane) Disconnect(gone []abi.BackendKey, paths []string) error {
 	if len(gone) == 0 {
 		return nil
@@ -143,42 +146,54 @@ func disconnect(gone []abi.BackendKey, services *socketServices) error {
 		if !slices.ContainsFunc(gone, func(b abi.BackendKey) bool { return b.Protocol == protocol }) {
 			continue
 		}
-		states := uint32(connectedTCP)
-		if protocol == unix.IPPROTO_UDP {
-			states = connectedUDP
-		}
-		for _, family := range []uint8{unix.AF_INET, unix.AF_INET6} {
-			list := nl.NewNetlinkRequest(sockDiagByFamily, unix.NLM_F_DUMP)
-			list.AddData(&diagRequest{family: family, protocol: protocol, states: states})
-			sockets, err := list.Execute(unix.NETLINK_INET_DIAG, 0)
-			if err != nil {
-				errs = append(errs, fmt.Errorf("list sockets of protocol %d: %w", protocol, err))
-				continue
+		errs = append(errs, eachConnected(protocol, func(socket diagRequest) error {
+			peer := peerOf(socket.id, socket.family, protocol)
+			if !slices.Contains(gone, peer) {
+				return nil
 			}
-			for _, s := range sockets {
-				if len(s) < diagMessageIDAt+diagIDBytes {
-					continue
+			if protocol == unix.IPPROTO_UDP {
+				if lost, err := services.hasLost(socket.id, peer); !lost {
+					return err
 				}
-				id := [diagIDBytes]byte(s[diagMessageIDAt:])
-				peer := peerOf(id, family, protocol)
-				if !slices.Contains(gone, peer) {
-					continue
-				}
-				if protocol == unix.IPPROTO_UDP {
-					if lost, err := services.hasLost(id, peer); !lost {
-						errs = append(errs, err)
-						continue
-					}
-				}
-				end := nl.NewNetlinkRequest(sockDestroy, unix.NLM_F_ACK)
-				end.AddData(&diagRequest{family: family, protocol: protocol, states: states, id: id})
-				if _, err := end.Execute(unix.NETLINK_INET_DIAG, 0); err != nil && !errors.Is(err, unix.ENOENT) {
-					errs = append(errs, fmt.Errorf("end a socket of protocol %d: %w", protocol, err))
-				}
+			}
+			return socket.destroy()
+		}))
+	}
+	return errors.Join(errs...)
+}
+
+// eachConnected calls fn for each connected socket in the calling thread's network namespace, also after an error.
+func eachConnected(protocol uint8, fn func(socket diagRequest) error) error {
+	var errs []error
+	states := uint32(connectedTCP)
+	if protocol == unix.IPPROTO_UDP {
+		states = connectedUDP
+	}
+	for _, family := range []uint8{unix.AF_INET, unix.AF_INET6} {
+		list := nl.NewNetlinkRequest(sockDiagByFamily, unix.NLM_F_DUMP)
+		list.AddData(&diagRequest{family: family, protocol: protocol, states: states})
+		sockets, err := list.Execute(unix.NETLINK_INET_DIAG, 0)
+		if err != nil {
+			errs = append(errs, fmt.Errorf("list sockets of protocol %d: %w", protocol, err))
+			continue
+		}
+		for _, s := range sockets {
+			if len(s) >= diagMessageIDAt+diagIDBytes {
+				errs = append(errs, fn(diagRequest{family, protocol, states, [diagIDBytes]byte(s[diagMessageIDAt:])}))
 			}
 		}
 	}
 	return errors.Join(errs...)
+}
+
+// destroy closes the socket that r names.
+func (r *diagRequest) destroy() error {
+	end := nl.NewNetlinkRequest(sockDestroy, unix.NLM_F_ACK)
+	end.AddData(r)
+	if _, err := end.Execute(unix.NETLINK_INET_DIAG, 0); err != nil && !errors.Is(err, unix.ENOENT) {
+		return fmt.Errorf("end a socket of protocol %d: %w", r.protocol, err)
+	}
+	return nil
 }
 
 // peerOf returns the address and port to which a socket is connected, as a backend without a set.

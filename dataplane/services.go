@@ -64,6 +64,7 @@ type serviceState struct {
 	hostPolicy bool
 	// containerPrefix is ServiceSpec.HostPrefix.
 	containerPrefix string
+	unserved        unservedState
 }
 
 func (x *serviceState) close() {

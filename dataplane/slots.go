@@ -4,6 +4,8 @@ import (
 	"encoding/binary"
 	"slices"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/projections"
 )
@@ -172,6 +174,7 @@ func (w *writer) updateSlots(c *change) (sets map[string]string, err error) {
 			e.slots[k] = e.slots[k]
 		}
 	}
+	w.have.notePassedOver(e.sets)
 	if err := putEdited(w, w.Slots, w.have.slots, e.slots); err != nil {
 		return nil, err
 	}
@@ -182,6 +185,28 @@ func (w *writer) updateSlots(c *change) (sets map[string]string, err error) {
 		return nil, err
 	}
 	return e.sets, removeEdited(w, w.Slots, w.have.slots, e.slots)
+}
+
+// passesOver reports whether UDP conversations leave a backend of a tier, if the lowest tier of its set is best. It
+// agrees with keeps_datagrams in bpf/include/service.h.
+func passesOver(tier, best uint8) bool { return tier >= abi.TierSilent && tier > best }
+
+// notePassedOver records the backends of some sets that connected UDP sockets must leave.
+func (r *rows) notePassedOver(sets map[string]string) {
+	for set := range sets {
+		s := r.slotTables[set]
+		if s == nil || len(s.tiers) < 2 {
+			continue
+		}
+		for k, v := range s.members {
+			if b := backendOf(k); b.Protocol == unix.IPPROTO_UDP && passesOver(v[0], s.tier) {
+				if r.passedOver == nil {
+					r.passedOver = map[abi.BackendKey]bool{}
+				}
+				r.passedOver[b] = true
+			}
+		}
+	}
 }
 
 func putEdited(w *writer, m Map[string, string], have, edited map[string]string) error {

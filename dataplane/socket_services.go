@@ -7,16 +7,17 @@ import (
 	"io/fs"
 
 	"github.com/cilium/ebpf"
+	"golang.org/x/sys/unix"
 
 	"github.com/varve-net/varve/bpf/abi"
 )
 
 // socketServices finds the service through which a UDP socket was connected. The programs in bpf/socket.c record that.
 type socketServices struct {
-	peers               *ebpf.Map // nil: the programs were never loaded
-	frontends, backends *ebpf.Map
-	syncer              *Syncer
-	gone                map[abi.BackendKey]bool // the results of [Syncer.isGone]
+	peers                                    *ebpf.Map // nil: the programs were never loaded
+	frontends, backends, sets, nodeAddresses *ebpf.Map
+	syncer                                   *Syncer
+	gone                                     map[abi.BackendKey]bool // the results of [Syncer.isGone]
 }
 
 func (d *Dataplane) openSocketServices() (*socketServices, error) {
@@ -25,7 +26,7 @@ func (d *Dataplane) openSocketServices() (*socketServices, error) {
 		return nil, fmt.Errorf("map udp_peers: %w", err)
 	}
 	maps := d.objs.Maps()
-	return &socketServices{peers, maps["frontends"], maps["backends"], d.syncer, map[abi.BackendKey]bool{}}, nil
+	return &socketServices{peers, maps["frontends"], maps["backends"], maps["sets"], maps["node_addresses"], d.syncer, map[abi.BackendKey]bool{}}, nil
 }
 
 func (s *socketServices) close() {
@@ -34,16 +35,49 @@ func (s *socketServices) close() {
 	}
 }
 
-// hasLost reports whether a socket was connected to its peer through a service that no longer has this backend. If
-// the programs know nothing of the socket, it reports whether the peer is gone.
-func (s *socketServices) hasLost(id [diagIDBytes]byte, peer abi.BackendKey) (bool, error) {
+// translation returns what a socket was connected to. The error is ebpf.ErrKeyNotExist if the programs do not know it.
+func (s *socketServices) translation(id [diagIDBytes]byte) (through abi.Translation, err error) {
 	const cookieAt = 40 // two words, the lower one first
 	cookie := uint64(binary.NativeEndian.Uint32(id[cookieAt:])) | uint64(binary.NativeEndian.Uint32(id[cookieAt+4:]))<<32
-	var through abi.Translation
-	err := ebpf.ErrKeyNotExist
-	if s.peers != nil {
-		err = s.peers.Lookup(&cookie, &through)
+	if s.peers == nil {
+		return through, ebpf.ErrKeyNotExist
 	}
+	err = s.peers.Lookup(&cookie, &through)
+	return through, err
+}
+
+// frontend returns the frontend for clients on this node. With nodePort, any address counts as that of a node.
+func (s *socketServices) frontend(a abi.Addr, port [2]byte, nodePort bool) (f abi.FrontendValue, err error) {
+	key := abi.FrontendKey{Addr: a, PortBE: port, Protocol: unix.IPPROTO_UDP, Scope: abi.ScopeInside}
+	if err = s.frontends.Lookup(&key, &f); nodePort && errors.Is(err, ebpf.ErrKeyNotExist) {
+		if key.Addr = abi.EveryNodeAddress6; a.Addr().Is4() {
+			key.Addr = abi.EveryNodeAddress4
+		}
+		err = s.frontends.Lookup(&key, &f)
+	}
+	return f, err
+}
+
+// hasMissed reports whether a socket is connected to the address of a service that has backends, and not to one of them.
+func (s *socketServices) hasMissed(id [diagIDBytes]byte, peer abi.BackendKey) (bool, error) {
+	if through, err := s.translation(id); err == nil && through.Used != 0 {
+		return false, nil
+	}
+	own := peer.Addr.Addr().IsLoopback() || s.nodeAddresses.Lookup(&peer.Addr, new(abi.NodeAddress)) == nil
+	f, err := s.frontend(peer.Addr, peer.PortBE, own)
+	if err == nil {
+		err = s.sets.Lookup(&f.Set, new(abi.SetValue))
+	}
+	if err != nil && !errors.Is(err, ebpf.ErrKeyNotExist) {
+		return false, fmt.Errorf("service %s of a socket: %w", peer.Addr.Addr(), err)
+	}
+	return err == nil, nil
+}
+
+// hasLost reports whether a socket was connected to its peer through a service that no longer uses this backend. If
+// the programs know nothing of the socket, it reports whether the peer is gone.
+func (s *socketServices) hasLost(id [diagIDBytes]byte, peer abi.BackendKey) (bool, error) {
+	through, err := s.translation(id)
 	switch {
 	case errors.Is(err, ebpf.ErrKeyNotExist):
 		if _, known := s.gone[peer]; !known {
@@ -55,22 +89,17 @@ func (s *socketServices) hasLost(id [diagIDBytes]byte, peer abi.BackendKey) (boo
 	case through.Used == 0:
 		return false, nil
 	}
-	key := abi.FrontendKey{Addr: through.Service, PortBE: through.ServicePortBE, Protocol: peer.Protocol, Scope: abi.ScopeInside}
-	var frontend abi.FrontendValue
-	if err = s.frontends.Lookup(&key, &frontend); errors.Is(err, ebpf.ErrKeyNotExist) { // it may be a node port
-		if key.Addr = abi.EveryNodeAddress6; through.Service.Addr().Is4() {
-			key.Addr = abi.EveryNodeAddress4
-		}
-		err = s.frontends.Lookup(&key, &frontend)
-	}
+	var backend abi.BackendValue
+	frontend, err := s.frontend(through.Service, through.ServicePortBE, true)
 	if err == nil {
 		peer.Set = frontend.Set
-		err = s.backends.Lookup(&peer, new(abi.BackendValue))
+		err = s.backends.Lookup(&peer, &backend)
 	}
 	if err != nil && !errors.Is(err, ebpf.ErrKeyNotExist) {
 		return false, fmt.Errorf("service %s of a socket: %w", through.Service.Addr(), err)
 	}
-	return err != nil, nil
+	var set abi.SetValue
+	return err != nil || s.sets.Lookup(&frontend.Set, &set) == nil && passesOver(backend.Tier, set.Tier), nil
 }
 
 // isGone reports whether no service has a backend, and no endpoint or node has its address.

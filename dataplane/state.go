@@ -18,6 +18,8 @@ type rows struct {
 
 	sets, slots map[string]string // nil: computed from the backends in plain
 	slotTables  slotTables        // nil: unknown
+	// passedOver are the UDP backends from notePassedOver that GoneBackends has not returned yet.
+	passedOver map[abi.BackendKey]bool
 }
 
 // readRows reads all maps. It needs less memory if most rows of the ipcache are as in like.

@@ -491,7 +491,7 @@ enum reason {
 	REASON_TUNNEL_FORGED = 27, /* a container sends packets of the tunnel protocol to a node */
 	REASON_CLIENT_UNKNOWN =
 		28,		/* its address was lost, and rules keep out some that it might be */
-	REASON_NO_SERVICE = 29, /* for an announced address, but for none of its services */
+	REASON_NO_SERVICE = 29, /* for the address of a service, but not served */
 	REASON_DESTINATION_UNKNOWN = 30, /* it might be a container that the rules deny */
 	REASON_MAX,
 };

@@ -10,6 +10,7 @@
 #include "masquerade.h"
 #include "nat_open.h"
 #include "native.h"
+#include "refusal.h"
 #include "reply_route.h"
 
 #define BACKEND_TRIES 4
@@ -35,21 +36,28 @@ static __noinline bool in_ranges(__u64 set, const struct packet *p)
 /*
  * Sets the receiver that refuses a client if a service has no backends: the host, at a port
  * where nobody can listen. It returns false if the packet goes to an address of the host
- * anyway.
+ * anyway, or if it gets no answer: then it sets PKT_UNANSWERED.
  */
-static __noinline bool refusing_host(const struct packet *p, struct slot_value *backend)
+static __noinline bool refusing_host(struct packet *p, struct slot_value *backend)
 {
 	const struct service_config *cfg = service_config_get();
 	union addr to = p->dst; /* in Linux 6.1, a key must be on the function's own stack */
 	const union addr *node;
 
-	if (!cfg || p->protocol == PROTO_SCTP || bpf_map_lookup_elem(&node_addresses, to.b))
+	if (!cfg || bpf_map_lookup_elem(&node_addresses, to.b))
 		return false;
 	node = (const union addr *)nat_node(cfg, p);
+	if (p->protocol == PROTO_SCTP || (p->tcp & CT_TCP_RST) || !(node->d[0] | node->d[1]) ||
+	    !may_refuse(p)) {
+		p->flags |= PKT_UNANSWERED;
+		return false;
+	}
+	if (p->protocol == PROTO_TCP)
+		p->tcp = CT_TCP_RST; /* its rows must not last like those of a connection */
 	__builtin_memcpy(backend->addr, node, 16);
 	backend->port = 0;
 	backend->flags = BACKEND_HERE;
-	return node->d[0] | node->d[1];
+	return true;
 }
 
 /*

@@ -110,7 +110,7 @@ static __noinline enum result l2_nd(struct __sk_buff *skb, const struct packet *
 	return bpf_redirect(skb->ifindex, 0);
 }
 
-/* A quick check before l2_unserved(), so that the host's own packets need no look-up. */
+/* A quick check before l2_would_loop(), so that the host's own packets need no look-up. */
 static __always_inline bool l2_may_own(const union addr *a)
 {
 	const struct l2_config *cfg = l2_config_get();
@@ -172,25 +172,4 @@ static __noinline enum result l2_hand_back(struct __sk_buff *skb, const struct p
 	__builtin_memcpy(eth->dst, previous->mac, 6);
 	__builtin_memcpy(eth->src, link->mac, 6);
 	return bpf_redirect(skb->ifindex, 0);
-}
-
-/*
- * Handles a packet for which enter() has found no service. At an announced address, the host
- * refuses TCP and UDP as if the port were closed, and all else is dropped. Global, so verified only
- * once.
- */
-__noinline enum result l2_unserved(struct __sk_buff *skb, struct packet *p)
-{
-	enum result result;
-
-	if (!p || !l2_would_loop(p))
-		return TC_ACT_UNSPEC;
-	if (is_icmp(p) || (p->flags & PKT_RELATED))
-		return refuse_packet(skb, p, REASON_NO_SERVICE);
-	result = nat_may_open(p) ? RESULT_CONTINUE : l2_hand_back(skb, p);
-	if (result == RESULT_CONTINUE)
-		result = open_service(skb, p, 0);
-	return result == TC_ACT_UNSPEC && l2_would_loop(p) ?
-		       refuse_packet(skb, p, REASON_NO_SERVICE) :
-		       result;
 }

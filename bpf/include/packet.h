@@ -136,6 +136,7 @@ static __always_inline bool is_mapped(const union addr *a)
 #define PKT_NO_NEW (1U << 2)  /* judged if it belongs to no flow, but opens none: echo reply */
 #define PKT_NO_FLOW (1U << 3) /* has no flow, so it is always judged: other ICMP messages */
 #define PKT_SERVICE (1U << 4) /* its original destination was a service */
+#define PKT_UNANSWERED (1U << 7) /* from outside, and neither served nor refused: to be dropped */
 
 /*
  * The result of parsing. For an ICMP error, it is the flow of the packet that it quotes, in

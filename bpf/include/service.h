@@ -70,6 +70,20 @@ static __always_inline const struct backend_value *backend_find(__u64 set, const
 	return bpf_map_lookup_elem(&backends, &key);
 }
 
+/*
+ * Reports whether a UDP conversation keeps its backend. As with kube-proxy, it leaves one that does
+ * not serve as soon as another one does.
+ */
+static __always_inline bool keeps_datagrams(__u64 set, const struct backend_value *b)
+{
+	const struct set_value *s;
+
+	if (!b || b->tier < TIER_SILENT)
+		return b;
+	s = bpf_map_lookup_elem(&sets, &set);
+	return !s || b->tier <= s->tier;
+}
+
 #define DRAW_TRIES 8 /* because a set can change while it is read */
 
 /* Chooses one of the backends of a set at random. It returns false if there is none. */

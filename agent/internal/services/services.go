@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net/netip"
 	"slices"
 	"sync"
 	"time"
@@ -22,6 +23,7 @@ import (
 	"github.com/varve-net/varve/endpoint"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/timing"
+	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/projections"
 )
 
@@ -52,6 +54,8 @@ type Kernel interface {
 	ServesOwnSockets() bool
 	Masquerading() (bool, error)
 	AttachHostPolicy(dataplane.ServiceSpec) error
+	SetServiceAddresses(map[netip.Addr]bool) error
+	DisconnectEarlySockets() error
 	GoneBackends() ([]abi.BackendKey, error)
 	Disconnect(gone []abi.BackendKey, containers []string) error
 }
@@ -69,6 +73,7 @@ type Services struct {
 	probe probe.Services
 
 	changed chan struct{}         // interfaces or addresses may have changed
+	moved   chan struct{}         // the frontends have changed
 	gone    chan []abi.BackendKey // has at most one element, with all removed backends that were not handled yet
 
 	mu       sync.Mutex
@@ -79,11 +84,15 @@ type Services struct {
 	guarded  bool  // a policy selects the node itself
 	guardErr error // the reason if these policies are not enforced at all interfaces
 	err      error // the reason if some clients cannot reach services
+
+	inForce   fsm.View
+	frontends log.Hash // their digest
+	refuseErr error    // from followAddresses
 }
 
 // New returns a part that has attached nothing yet.
 func New(c Config) *Services {
-	s := &Services{Config: c, changed: make(chan struct{}, 1), gone: make(chan []abi.BackendKey, 1)}
+	s := &Services{Config: c, changed: make(chan struct{}, 1), moved: make(chan struct{}, 1), gone: make(chan []abi.BackendKey, 1)}
 	s.probe.Tables, s.probe.Translated, s.probe.Logger = c.Tables, c.Kernel.ServesOwnSockets, c.Logger
 	return s
 }
@@ -118,6 +127,12 @@ func (s *Services) Checks() []part.Check {
 		if err := s.View().CheckServiceAddresses(); err != nil {
 			return "", err
 		}
+		s.mu.Lock()
+		err := s.refuseErr
+		s.mu.Unlock()
+		if err != nil {
+			return "", fmt.Errorf("clients that cannot be served may get no error: %w", err)
+		}
 		return s.check()
 	}})
 	if s.Spec.Masquerade {
@@ -145,6 +160,11 @@ func (s *Services) Follow(_ context.Context, now part.InForce) {
 	wider := s.Spec != nil && s.ports.Follow(s.View())
 	if s.Spec != nil && !s.serving && (s.served || s.Spec.Masquerade || projections.FrontendMap.In(t).Len() > 0) || s.serving && wider {
 		s.attach()
+	}
+	s.inForce = now.View
+	if digest := projections.FrontendMap.In(t).Digest(); digest != s.frontends {
+		s.frontends = digest
+		timing.Wake(s.moved)
 	}
 	_, selected := t.Endpoints.Get(projections.EndpointKey{ID: projections.HostID})
 	if selected && !s.guarded {
@@ -253,8 +273,12 @@ func (s *Services) run(ctx context.Context) {
 			}
 		case <-t.C:
 			s.update()
+			s.followAddresses()
 		case <-s.changed:
 			s.update()
+			s.followAddresses()
+		case <-s.moved:
+			s.followAddresses()
 		}
 	}
 }

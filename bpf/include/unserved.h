@@ -1,0 +1,115 @@
+/* SPDX-License-Identifier: (GPL-2.0-only OR BSD-2-Clause) */
+/*
+ * Packets from outside for the address of a service, for which enter() has found no service. The
+ * host would forward them, and the router would send them back. The maps are removed with the
+ * programs.
+ */
+#pragma once
+
+#include "balancer.h"
+#include "l2.h"
+
+#define HOP_PROHIBITED 3 /* from bpf_fib_lookup; 1 is a blackhole route, 2 an unreachable one */
+
+/* The addresses of services that the host does not have. 1: no machine has it, 0: one may. */
+struct {
+	__uint(type, BPF_MAP_TYPE_HASH);
+	__uint(max_entries, 65536);
+	__uint(map_flags, BPF_F_NO_PREALLOC);
+	__type(key, struct ipcache_key);
+	__type(value, __u8);
+} service_ips SEC(".maps");
+
+/* Connections to these addresses that the host translates, because kube-proxy has accepted them. */
+struct {
+	__uint(type, BPF_MAP_TYPE_HASH);
+	__uint(max_entries, 262144);
+	__uint(map_flags, BPF_F_NO_PREALLOC);
+	__type(key, struct nat_key);
+	__type(value, __u8);
+} host_flows SEC(".maps");
+
+static __noinline bool is_host_flow(const struct packet *p)
+{
+	struct nat_key key = nat_key_of(p, NAT_IN);
+
+	return bpf_map_lookup_elem(&host_flows, &key);
+}
+
+static __noinline bool is_service_port(const struct packet *p)
+{
+	struct frontend_key key = { .port = p->dst_port, .protocol = p->protocol };
+
+	key.scope = SCOPE_OUTSIDE;
+	__builtin_memcpy(key.addr, p->dst.b, 16);
+	return bpf_map_lookup_elem(&frontends, &key);
+}
+
+/*
+ * Reports whether the host's routes discard p, or lead back: to the neighbour that has sent it, or
+ * to the next hop towards its source. A router with a virtual address sends from another MAC.
+ */
+static __noinline bool leads_nowhere(struct __sk_buff *skb, const struct packet *p)
+{
+	const struct hop *hop = hop_to(skb, &p->dst);
+	const struct ethernet *eth = packet_start(skb);
+	__u32 ifindex;
+	__be32 via;
+
+	if (!hop)
+		return false;
+	if (hop->err && hop->err != HOP_UNKNOWN)
+		return hop->err > 0 && hop->err <= HOP_PROHIBITED;
+	if (!hop->err && ip_offset(p) == ETH_LEN && (void *)(eth + 1) <= packet_end(skb) &&
+	    mac_equal(eth->src, hop->dmac))
+		return true;
+	ifindex = hop->ifindex;
+	via = hop->via;
+	hop = hop_to(skb, &p->src);
+	return hop && (!hop->err || hop->err == HOP_UNKNOWN) && hop->ifindex == ifindex &&
+	       hop->via == via;
+}
+
+/* Reports whether p is here only because of a service. Global, so verified only once. */
+__noinline bool is_stranded(struct __sk_buff *skb, const struct packet *p)
+{
+	const __u8 *exclusive;
+	union addr to;
+
+	if (!p)
+		return false;
+	if (l2_may_own(&p->dst) && l2_would_loop(p))
+		return !is_host_flow(p);
+	to = p->dst; /* in Linux 6.1, a key must be on the function's own stack */
+	exclusive = bpf_map_lookup_elem(&service_ips, &to);
+	if (!exclusive || bpf_map_lookup_elem(&node_addresses, &to) || is_host_flow(p))
+		return false;
+	return *exclusive || is_service_port(p) || leads_nowhere(skb, p);
+}
+
+/* Handles a packet without a flow. It returns TC_ACT_UNSPEC if the host gets it. */
+static __always_inline enum result drop_stranded(struct __sk_buff *skb, const struct packet *p)
+{
+	return is_stranded(skb, p) ? refuse_packet(skb, p, REASON_NO_SERVICE) : TC_ACT_UNSPEC;
+}
+
+/*
+ * Completes the result of enter(). The host refuses stranded TCP and UDP as if the port were
+ * closed. What it cannot refuse is dropped.
+ */
+static __always_inline enum result refuse_stranded(struct __sk_buff *skb, struct packet *p,
+						   enum result result)
+{
+	if (result == RESULT_CONTINUE) {
+		if (!is_stranded(skb, p))
+			return TC_ACT_UNSPEC;
+		if (is_icmp(p) || (p->flags & PKT_RELATED))
+			return refuse_packet(skb, p, REASON_NO_SERVICE);
+		result = nat_may_open(p) ? RESULT_CONTINUE : l2_hand_back(skb, p);
+		if (result == RESULT_CONTINUE)
+			result = open_service(skb, p, 0);
+	}
+	return result == TC_ACT_UNSPEC && (p->flags & PKT_UNANSWERED) ?
+		       refuse_packet(skb, p, REASON_NO_SERVICE) :
+		       result;
+}

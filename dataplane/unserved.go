@@ -1,0 +1,127 @@
+package dataplane
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"maps"
+	"net/netip"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+
+	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/dataplane/internal/tracked"
+)
+
+// unservedState is what this run has written for bpf/include/unserved.h.
+type unservedState struct {
+	addrs map[abi.Addr]bool
+	flows int
+}
+
+// SetServiceAddresses says which addresses services have. True means that no machine can have the address. The node
+// refuses packets from outside for them that it cannot serve. Call it after [Dataplane.ServeServices], when the addresses
+// change, and every few seconds, but not concurrently.
+func (d *Dataplane) SetServiceAddresses(addrs map[netip.Addr]bool) error {
+	own, err := dump(context.Background(), func() ([]netlink.Addr, error) { return d.node.handle.AddrList(nil, netlink.FAMILY_ALL) })
+	if err != nil {
+		return fmt.Errorf("addresses: %w", err)
+	}
+	want := make(map[abi.Addr]bool, len(addrs))
+	for a, exclusive := range addrs {
+		want[abi.AddrFrom(a)] = exclusive
+	}
+	for _, a := range own {
+		delete(want, abi.AddrFrom(addrOf(a.IP)))
+	}
+	d.pins.Lock()
+	had := d.services.unserved
+	d.pins.Unlock()
+	if had.flows == 0 && maps.Equal(had.addrs, want) {
+		return nil
+	}
+	flows, err := d.hostFlows() // slow, so without the lock
+	if err != nil {
+		return err
+	}
+	maps.DeleteFunc(flows, func(k abi.NATKey, _ bool) bool {
+		_, service := want[k.Dst]
+		return !service || k.Protocol == unix.IPPROTO_UDP // the programs take over UDP flows
+	})
+	d.pins.Lock()
+	defer d.pins.Unlock()
+	if d.services.uplinks == nil {
+		return nil
+	}
+	ips, kept := d.services.uplinks.Unserved()
+	if _, err = syncMap(NewKernelMap[abi.NATKey, bool]("host_flows", kept), flows); err == nil { // first, or they would be reset
+		_, err = syncMap(NewKernelMap[abi.Addr, bool]("service_ips", ips), want)
+	}
+	if err == nil {
+		d.services.unserved = unservedState{want, len(flows)}
+	}
+	return err
+}
+
+// hostFlows returns the flows whose destination the host's connection tracking translates, as it does for kube-proxy.
+func (d *Dataplane) hostFlows() (map[abi.NATKey]bool, error) {
+	flows := map[abi.NATKey]bool{}
+	err := d.node.do(func() error {
+		return tracked.EachTranslated(func(protocol uint8, from, to netip.AddrPort) {
+			k := abi.NATKey{Src: abi.AddrFrom(from.Addr()), Dst: abi.AddrFrom(to.Addr()), Protocol: protocol}
+			binary.BigEndian.PutUint16(k.SrcPortBE[:], from.Port())
+			binary.BigEndian.PutUint16(k.DstPortBE[:], to.Port())
+			flows[k] = true
+		})
+	})
+	return flows, err
+}
+
+// DisconnectEarlySockets closes the node's own UDP sockets that were connected to the address of a service before the
+// service existed, once it has a backend. Nothing translates their packets, so their clients must connect again.
+func (d *Dataplane) DisconnectEarlySockets() error {
+	d.pins.Lock()
+	attached := d.services.cgroup != ""
+	d.pins.Unlock()
+	if !attached {
+		return nil
+	}
+	services, err := d.openSocketServices()
+	if err != nil {
+		return err
+	}
+	defer services.close()
+	var early []diagRequest
+	err = d.node.do(func() error {
+		return eachConnected(unix.IPPROTO_UDP, func(socket diagRequest) error {
+			missed, err := services.hasMissed(socket.id, peerOf(socket.id, socket.family, socket.protocol))
+			if missed {
+				early = append(early, socket)
+			}
+			return err
+		})
+	})
+	if len(early) == 0 {
+		return err
+	}
+	flows, failed := d.hostFlows()
+	if failed != nil {
+		return errors.Join(err, failed)
+	}
+	served := map[abi.NATKey]bool{} // by kube-proxy
+	for k := range flows {
+		k.Src = abi.Addr{}
+		served[k] = true
+	}
+	return errors.Join(err, d.node.do(func() (err error) {
+		for _, s := range early {
+			peer := peerOf(s.id, s.family, s.protocol)
+			if !served[abi.NATKey{Dst: peer.Addr, SrcPortBE: [2]byte(s.id[:]), DstPortBE: peer.PortBE, Protocol: s.protocol}] {
+				err = errors.Join(err, s.destroy())
+			}
+		}
+		return err
+	}))
+}
