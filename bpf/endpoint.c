@@ -101,7 +101,7 @@ __noinline enum result check_proxy(struct __sk_buff *skb, const struct packet *p
 	enum result result;
 
 	if (!p || !own)
-		return TC_ACT_SHOT;
+		return DROP_UNREACHABLE;
 	if (from_proxy(skb) || (p->flags & PKT_OPENS))
 		return RESULT_CONTINUE;
 	to = proxy_user(p, own);
@@ -186,14 +186,14 @@ __noinline enum result slow(struct __sk_buff *skb, struct packet *p, struct ct_v
 	enum result result;
 
 	if (!p)
-		return TC_ACT_SHOT;
+		return DROP_UNREACHABLE;
 	for (int i = 0; i < JUDGE_TRIES; i++) {
 		result = slow_once(skb, p, ct);
 		if (result == RESULT_AGAIN)
 			continue;
 		if (result != TC_ACT_SHOT && ct && ct_answers(ct->flags, ct_src_side(p)) &&
 		    from_service(skb, p))
-			return TC_ACT_SHOT;
+			return drop_early(skb, p, 0, REASON_MALFORMED);
 		return result;
 	}
 	return drop_early(skb, p, 0, REASON_NO_ENDPOINT);
@@ -236,7 +236,7 @@ __noinline enum result not_a_flow(struct __sk_buff *skb, struct packet *p, enum 
 	bool egress;
 
 	if (!p)
-		return TC_ACT_SHOT;
+		return DROP_UNREACHABLE;
 	egress = p->direction == DIR_EGRESS;
 	if (egress && (parsed == PARSED_ARP || parsed == PARSED_ND) && skb->len > NEIGHBOUR_BYTES)
 		return drop_early(skb, p, 0, REASON_MALFORMED);
@@ -263,14 +263,14 @@ static __noinline enum result established(struct __sk_buff *skb, struct packet *
 	const struct config *cfg = config_get();
 
 	if (!cfg)
-		return TC_ACT_SHOT;
+		return DROP_UNREACHABLE;
 	if (own)
 		t.endpoint = own->id;
 	if (ct->flags & CT_L7)
 		t.flags = TRACE_L7;
 	ct_touch(ct, p, cfg, ct_src_side(p), ct->flags, now_seconds());
 	if (ct_answers(ct->flags, ct_src_side(p)) && from_service(skb, p))
-		return TC_ACT_SHOT;
+		return drop_early(skb, p, 0, REASON_MALFORMED);
 	return with_proxy(skb, p, &t);
 }
 
@@ -304,7 +304,8 @@ static __always_inline enum result flow(struct __sk_buff *skb, struct packet *p,
 		return slow(skb, p, 0);
 	src = ct_src_side(p);
 	ct = ct_find_any(p, src);
-	if (p->direction == DIR_EGRESS && (!ct || ct_answers(ct->flags, src ^ 1) || may_precede_service(p, ct, src))) {
+	if (p->direction == DIR_EGRESS &&
+	    (!ct || ct_answers(ct->flags, src ^ 1) || may_precede_service(p, ct, src))) {
 		enum result result = to_service(skb, p, ct && (ct->flags & CT_SERVICE));
 
 		if (result == RESULT_TO_BACKEND) {
@@ -342,7 +343,7 @@ static __always_inline enum result flow(struct __sk_buff *skb, struct packet *p,
 	}
 	ct_touch(ct, p, cfg, src, judged.flags, now);
 	if (ct_answers(judged.flags, src) && from_service(skb, p))
-		return TC_ACT_SHOT;
+		return drop_early(skb, p, 0, REASON_MALFORMED);
 	far = &ct->side[(src ^ 1) & 1];
 	*node = side_node(far);
 	return deliver(skb, p, cfg, far);
@@ -358,7 +359,7 @@ static __always_inline enum result judge_packet(struct __sk_buff *skb, enum dire
 	enum result result;
 
 	if (!cfg)
-		return TC_ACT_SHOT;
+		return DROP_UNREACHABLE;
 	parsed = parse(skb, &p, cfg);
 	if (parsed != PARSED_FLOW)
 		return not_a_flow(skb, &p, parsed);

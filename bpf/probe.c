@@ -44,11 +44,11 @@ SEC("tc") enum result from_probe(struct __sk_buff *skb)
 	struct packet p = { .direction = DIR_EGRESS, .ifindex = skb->ifindex };
 
 	if (!parse_probe(skb, &p))
-		return TC_ACT_SHOT;
+		return drop_unparsed(skb, REASON_MALFORMED, DIR_EGRESS);
 	if (p.protocol == PROTO_UDP && p.dst_port != bpf_htons(DNS_PORT))
 		return return_to_host(skb, &p);
 	if (!to_proxy(skb, &p, 0, p.dst_port == bpf_htons(DNS_PORT) ? 0 : TRACE_L7))
-		return TC_ACT_SHOT;
+		return drop_unparsed(skb, REASON_PROXY_MISSING, DIR_EGRESS);
 	return TC_ACT_OK;
 }
 

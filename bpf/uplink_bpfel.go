@@ -549,6 +549,7 @@ const (
 	uplinkMapGenerations    = "generations"
 	uplinkMapHeld           = "held"
 	uplinkMapHops           = "hops"
+	uplinkMapHostFlows      = "host_flows"
 	uplinkMapIpcache        = "ipcache"
 	uplinkMapIpcacheLpm     = "ipcache_lpm"
 	uplinkMapKeptOpen       = "kept_open"
@@ -570,9 +571,11 @@ const (
 	uplinkMapPartial        = "partial"
 	uplinkMapPolicy         = "policy"
 	uplinkMapProxy          = "proxy"
+	uplinkMapRefusals       = "refusals"
 	uplinkMapRightWays      = "right_ways"
 	uplinkMapRouted         = "routed"
 	uplinkMapServiceConfig  = "service_config"
+	uplinkMapServiceIps     = "service_ips"
 	uplinkMapSets           = "sets"
 	uplinkMapShares         = "shares"
 	uplinkMapSlots          = "slots"
@@ -666,6 +669,7 @@ type uplinkMapSpecs struct {
 	Generations   *ebpf.MapSpec `ebpf:"generations"`
 	Held          *ebpf.MapSpec `ebpf:"held"`
 	Hops          *ebpf.MapSpec `ebpf:"hops"`
+	HostFlows     *ebpf.MapSpec `ebpf:"host_flows"`
 	Ipcache       *ebpf.MapSpec `ebpf:"ipcache"`
 	IpcacheLpm    *ebpf.MapSpec `ebpf:"ipcache_lpm"`
 	KeptOpen      *ebpf.MapSpec `ebpf:"kept_open"`
@@ -687,9 +691,11 @@ type uplinkMapSpecs struct {
 	Partial       *ebpf.MapSpec `ebpf:"partial"`
 	Policy        *ebpf.MapSpec `ebpf:"policy"`
 	Proxy         *ebpf.MapSpec `ebpf:"proxy"`
+	Refusals      *ebpf.MapSpec `ebpf:"refusals"`
 	RightWays     *ebpf.MapSpec `ebpf:"right_ways"`
 	Routed        *ebpf.MapSpec `ebpf:"routed"`
 	ServiceConfig *ebpf.MapSpec `ebpf:"service_config"`
+	ServiceIps    *ebpf.MapSpec `ebpf:"service_ips"`
 	Sets          *ebpf.MapSpec `ebpf:"sets"`
 	Shares        *ebpf.MapSpec `ebpf:"shares"`
 	Slots         *ebpf.MapSpec `ebpf:"slots"`
@@ -753,6 +759,7 @@ type uplinkMaps struct {
 	Generations   *ebpf.Map `ebpf:"generations"`
 	Held          *ebpf.Map `ebpf:"held"`
 	Hops          *ebpf.Map `ebpf:"hops"`
+	HostFlows     *ebpf.Map `ebpf:"host_flows"`
 	Ipcache       *ebpf.Map `ebpf:"ipcache"`
 	IpcacheLpm    *ebpf.Map `ebpf:"ipcache_lpm"`
 	KeptOpen      *ebpf.Map `ebpf:"kept_open"`
@@ -774,9 +781,11 @@ type uplinkMaps struct {
 	Partial       *ebpf.Map `ebpf:"partial"`
 	Policy        *ebpf.Map `ebpf:"policy"`
 	Proxy         *ebpf.Map `ebpf:"proxy"`
+	Refusals      *ebpf.Map `ebpf:"refusals"`
 	RightWays     *ebpf.Map `ebpf:"right_ways"`
 	Routed        *ebpf.Map `ebpf:"routed"`
 	ServiceConfig *ebpf.Map `ebpf:"service_config"`
+	ServiceIps    *ebpf.Map `ebpf:"service_ips"`
 	Sets          *ebpf.Map `ebpf:"sets"`
 	Shares        *ebpf.Map `ebpf:"shares"`
 	Slots         *ebpf.Map `ebpf:"slots"`
@@ -812,6 +821,7 @@ func (m *uplinkMaps) Close() error {
 		m.Generations,
 		m.Held,
 		m.Hops,
+		m.HostFlows,
 		m.Ipcache,
 		m.IpcacheLpm,
 		m.KeptOpen,
@@ -833,9 +843,11 @@ func (m *uplinkMaps) Close() error {
 		m.Partial,
 		m.Policy,
 		m.Proxy,
+		m.Refusals,
 		m.RightWays,
 		m.Routed,
 		m.ServiceConfig,
+		m.ServiceIps,
 		m.Sets,
 		m.Shares,
 		m.Slots,

@@ -72,7 +72,7 @@ __noinline enum result open_service(struct __sk_buff *skb, struct packet *p,
 	struct nat_value *v;
 
 	if (!cfg || !p)
-		return TC_ACT_SHOT;
+		return DROP_UNREACHABLE;
 	plan.set = f ? f->set : NAT_NOBODY;
 	if (f && (f->flags & FRONTEND_RANGES) && !in_ranges(plan.set, p))
 		return refuse_packet(skb, p, REASON_SOURCE_RANGE);
@@ -141,7 +141,7 @@ __noinline enum result serve(struct __sk_buff *skb, const struct packet *p, __u3
 	struct ct_value *ct;
 
 	if (!p)
-		return TC_ACT_SHOT;
+		return DROP_UNREACHABLE;
 	src = ct_src_side(p);
 	ct = flow_of(p, src);
 	if (slaves || p->link || !cfg || !to || framing_get().encrypted)

@@ -103,10 +103,10 @@ static __noinline enum result to_itself(struct __sk_buff *skb, struct packet *p)
 	struct ethernet *eth;
 
 	if (!cfg || !v || nat_apply(skb, p, v, NAT_FROM_CLIENT))
-		return TC_ACT_SHOT;
+		return client_refused(skb, p, REASON_MALFORMED);
 	eth = header(skb, ETH_LEN);
 	if (!eth)
-		return TC_ACT_SHOT;
+		return DROP_UNREACHABLE;
 	__builtin_memcpy(eth->dst, eth->src, 6);
 	__builtin_memcpy(eth->src, cfg->gateway_mac, 6);
 	count(COUNTER_INDEX(REASON_FORWARDED, DIR_EGRESS), skb->len);

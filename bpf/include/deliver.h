@@ -43,7 +43,7 @@ static __always_inline enum result deliver(struct __sk_buff *skb, const struct p
 		return TC_ACT_OK; /* the host's network stack routes it */
 	eth = packet_start(skb);
 	if ((void *)(eth + 1) > packet_end(skb))
-		return TC_ACT_SHOT; /* cannot happen, because parse() has read it */
+		return DROP_UNREACHABLE; /* parse() has read it */
 	__builtin_memcpy(eth->dst, to->mac, 6);
 	__builtin_memcpy(eth->src, cfg->gateway_mac, 6);
 	count(COUNTER_INDEX(REASON_FORWARDED, DIR_INGRESS), skb->len);

@@ -2,7 +2,7 @@
 /*
  * Counters and the ring buffer. Every packet that the programs see is counted exactly once,
  * or twice if it goes directly from one container to another. Every dropped packet goes
- * through drop().
+ * through drop() or drop_unparsed().
  */
 #pragma once
 
@@ -129,13 +129,13 @@ __noinline enum result drop(struct __sk_buff *skb, const struct packet *p, const
 	const struct config *cfg = config_get();
 
 	if (!p || !t)
-		return TC_ACT_SHOT;
+		return DROP_UNREACHABLE;
 	if (cfg && cfg->handover)
 		return TC_ACT_UNSPEC;
 	count(COUNTER_INDEX((__u32)reason, (__u32)t->direction), skb->len);
 	if (!is_noise(reason))
 		emit(skb, p, t, EVENT_DROP, reason);
-	return TC_ACT_SHOT;
+	return DROP_REPORTED;
 }
 
 /* Drops a packet before any policy was checked. */
@@ -145,4 +145,12 @@ static __noinline enum result drop_early(struct __sk_buff *skb, const struct pac
 	struct trace t = { .direction = p->direction, .endpoint = endpoint };
 
 	return drop(skb, p, &t, reason);
+}
+
+/* Counts a drop without an event, where no struct packet describes the packet as it is. */
+static __always_inline enum result drop_unparsed(const struct __sk_buff *skb, enum reason reason,
+						 enum direction direction)
+{
+	count(COUNTER_INDEX((__u32)reason, (__u32)direction), skb->len);
+	return DROP_REPORTED;
 }

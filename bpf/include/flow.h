@@ -70,7 +70,7 @@ __noinline enum result open_flow(struct __sk_buff *skb, const struct packet *p,
 	enum reason reason;
 
 	if (!cfg || !p || !own)
-		return TC_ACT_SHOT;
+		return DROP_UNREACHABLE;
 	a.t.direction = p->direction;
 	a.t.endpoint = own->id;
 	if (p->flags & PKT_RELATED)
@@ -146,7 +146,7 @@ static __noinline enum result confirm(struct __sk_buff *skb, const struct packet
 	struct ct_side *far = &ct->side[(own_side & 1) ^ 1];
 
 	if (!cfg)
-		return TC_ACT_SHOT;
+		return DROP_UNREACHABLE;
 	if (a->t.flags & TRACE_DNS)
 		now.flags |= CT_PROXY;
 	if (a->t.flags & TRACE_L7)
@@ -197,7 +197,7 @@ __noinline enum result judge_again(struct __sk_buff *skb, const struct packet *p
 	enum reason reason;
 
 	if (!p || !own || !ct)
-		return TC_ACT_SHOT;
+		return DROP_UNREACHABLE;
 	a.t.direction = p->direction;
 	a.t.endpoint = own->id;
 	a.t.flags = TRACE_AGAIN;

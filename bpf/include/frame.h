@@ -98,7 +98,7 @@ static __noinline enum result frame_send(struct __sk_buff *skb, const struct pac
 		return RESULT_CONTINUE;
 	f = packet_start(skb);
 	if ((void *)(f + 1) + 2 > packet_end(skb))
-		return TC_ACT_SHOT; /* cannot happen */
+		return DROP_UNREACHABLE;
 	f->eth.type = bpf_htons(ETHERTYPE_IPV4);
 	f->ip.version_ihl = 0x45;
 	f->ip.tos = outer_ecn(f + 1, p->ethertype);

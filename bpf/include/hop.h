@@ -106,7 +106,7 @@ static __always_inline enum result send_to_hop(struct __sk_buff *skb, struct hop
 		return bpf_redirect_neigh(hop->ifindex, 0, 0, 0);
 	}
 	if ((void *)(eth + 1) > packet_end(skb))
-		return TC_ACT_SHOT;
+		return DROP_UNREACHABLE;
 	__builtin_memcpy(eth->dst, hop->dmac, 6);
 	__builtin_memcpy(eth->src, hop->smac, 6);
 	return bpf_redirect(hop->ifindex, 0);

@@ -93,11 +93,11 @@ static __noinline enum result l2_nd(struct __sk_buff *skb, const struct packet *
 	__builtin_memcpy(c.answer.mac, link->mac, 6);
 	sum = bpf_csum_diff(0, 0, (void *)&c, sizeof(c), 0);
 	if (sum < 0 || (skb->len != ND_ANSWER_LEN && bpf_skb_change_tail(skb, ND_ANSWER_LEN, 0)))
-		return TC_ACT_SHOT;
+		return drop_unparsed(skb, REASON_MALFORMED, DIR_INGRESS);
 	c.answer.nd.checksum = fold(sum);
 	eth = header(skb, ND_ANSWER_LEN);
 	if (!eth)
-		return TC_ACT_SHOT;
+		return drop_unparsed(skb, REASON_MALFORMED, DIR_INGRESS);
 	__builtin_memcpy(eth->dst, eth->src, 6);
 	if (probe)
 		__builtin_memcpy(eth->dst, "\x33\x33\0\0\0\1", 6);

@@ -5,6 +5,7 @@
  */
 #pragma once
 
+#include "event.h"
 #include "maps_l2.h"
 #include "packet.h"
 #include "siphash.h"
@@ -78,11 +79,11 @@ __noinline enum result l2_receive(struct __sk_buff *skb)
 	peer = m.node;
 	if (m.kind == L2_CLAIM) {
 		if (m.session != cfg->session || !m.tag || m.tag != l2_tag(skb, &m, peer))
-			return TC_ACT_SHOT;
+			return drop_unparsed(skb, REASON_TUNNEL_STRANGER, DIR_INGRESS);
 		for (__u32 i = 0; i < L2_MOVES_MAX && i < m.moves; i++)
 			released |= l2_silence(skb, i);
-		if (released < 0)
-			return TC_ACT_SHOT; /* without a confirmation, the sender reports it */
+		if (released < 0) /* without a confirmation, the sender reports it */
+			return drop_unparsed(skb, REASON_MALFORMED, DIR_INGRESS);
 		m.kind = released ? L2_RELEASED : L2_TAKEN;
 		m.about = m.tag;
 	} else if (m.kind == L2_HELLO && m.about > cfg->revision) {
@@ -97,10 +98,10 @@ __noinline enum result l2_receive(struct __sk_buff *skb)
 	m.tag = m.kind == L2_HELLO ? 0 : l2_tag(skb, &m, peer);
 	if (bpf_skb_change_tail(skb, L2_MESSAGE_END, 0) ||
 	    bpf_skb_store_bytes(skb, ETH_LEN, &m, sizeof(m), 0))
-		return TC_ACT_SHOT;
+		return drop_unparsed(skb, REASON_MALFORMED, DIR_INGRESS);
 	eth = header(skb, ETH_LEN);
 	if (!eth || (eth->src[0] & 1))
-		return TC_ACT_SHOT;
+		return drop_unparsed(skb, REASON_MALFORMED, DIR_INGRESS);
 	__builtin_memcpy(eth->dst, eth->src, 6);
 	if (m.kind == L2_RELEASED)
 		__builtin_memset(eth->dst, 0xff, 6);

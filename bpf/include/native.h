@@ -41,7 +41,7 @@ __noinline enum result enter_first(struct __sk_buff *skb, struct packet *p, enum
 	__u32 ifindex;
 
 	if (!p || !cfg)
-		return TC_ACT_SHOT;
+		return DROP_UNREACHABLE;
 	from = tunnel_find(&p->src);
 	if (!from || (from->flags & TUNNEL_HERE))
 		return TC_ACT_UNSPEC;
@@ -59,7 +59,8 @@ __noinline enum result enter_first(struct __sk_buff *skb, struct packet *p, enum
 		return TC_ACT_UNSPEC;
 	}
 	to = endpoint_find(ifindex);
-	return to ? send_to_container(skb, cfg, to, ifindex, MARK_STRAIGHT) : TC_ACT_SHOT;
+	return to ? send_to_container(skb, cfg, to, ifindex, MARK_STRAIGHT) :
+		    drop_unparsed(skb, REASON_NO_ENDPOINT, DIR_INGRESS);
 }
 
 /*
@@ -196,7 +197,7 @@ __noinline enum result enter_framed(struct __sk_buff *skb)
 	bpf_csum_level(skb, BPF_CSUM_LEVEL_DEC);
 	eth = packet_start(skb);
 	if ((void *)(eth + 1) > packet_end(skb))
-		return TC_ACT_SHOT;
+		return drop_unparsed(skb, REASON_MALFORMED, DIR_INGRESS);
 	eth->type = p.ethertype;
 	if (!to)
 		return enter_container(skb, &p, cfg, ct, src);

@@ -271,7 +271,7 @@ static __noinline enum result return_to_host(struct __sk_buff *skb, const struct
 	}
 	eth = packet_start(skb);
 	if ((void *)(eth + 1) > packet_end(skb))
-		return TC_ACT_SHOT;
+		return DROP_UNREACHABLE;
 	__builtin_memcpy(eth->dst, to->mac, 6);
 	mark_to_proxy(skb, ifindex == LOOPBACK);
 	count(COUNTER_INDEX(REASON_FORWARDED, DIR_INGRESS), skb->len);
@@ -314,7 +314,7 @@ __noinline enum result answer(struct __sk_buff *skb, const struct packet *p)
 	struct bpf_sock *sk;
 
 	if (!p)
-		return TC_ACT_SHOT;
+		return DROP_UNREACHABLE;
 	if (slaves || (p->flags & PKT_NO_FLOW))
 		return RESULT_CONTINUE;
 	if (p->protocol != PROTO_TCP && p->protocol != PROTO_UDP)
@@ -327,7 +327,7 @@ __noinline enum result answer(struct __sk_buff *skb, const struct packet *p)
 			bpf_sk_release(sk);
 			accept_at_host(skb);
 		} else if (!assign(skb, sk)) {
-			return TC_ACT_SHOT;
+			return drop_early(skb, p, 0, REASON_PROXY_MISSING);
 		}
 		count(COUNTER_INDEX(REASON_FORWARDED, DIR_EGRESS), skb->len);
 		return TC_ACT_OK;

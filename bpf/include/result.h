@@ -32,6 +32,10 @@ enum result {
 	RESULT_TO_CLIENT,      /* allowed and counted: call send_to_client() */
 };
 
+/* Steps return TC_ACT_SHOT only by these names, so that no drop lacks a reason. */
+#define DROP_REPORTED TC_ACT_SHOT    /* the drop is counted, with its reason */
+#define DROP_UNREACHABLE TC_ACT_SHOT /* after a check that only the verifier needs */
+
 /*
  * The reason of a check that has read a row which was replaced meanwhile. The packet is judged
  * again, up to JUDGE_TRIES times. So no counter or event has this reason.

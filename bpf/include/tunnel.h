@@ -190,7 +190,7 @@ static __always_inline enum result send_to_container(struct __sk_buff *skb,
 						     __u32 mark)
 {
 	if (!address_container(skb, cfg, to->mac))
-		return TC_ACT_SHOT;
+		return DROP_UNREACHABLE;
 	if (mark)
 		set_mark(skb, mark);
 	return bpf_redirect(ifindex, 0);
@@ -204,7 +204,7 @@ static __always_inline enum result enter_container(struct __sk_buff *skb, const 
 	const struct ct_side *to = &ct->side[(src ^ 1) & 1];
 
 	if (!address_container(skb, cfg, to->mac))
-		return TC_ACT_SHOT;
+		return DROP_UNREACHABLE;
 	ct_touch(ct, p, cfg, src, ct->flags, now_seconds());
 	count(COUNTER_INDEX(REASON_FORWARDED, DIR_INGRESS), skb->len);
 	return bpf_redirect_peer(to->ifindex, 0);
@@ -221,7 +221,7 @@ static __always_inline enum result enter_flow(struct __sk_buff *skb, struct pack
 	if (!ct->side[(src ^ 1) & 1].ifindex)
 		return TC_ACT_UNSPEC;
 	if (ct_answers(ct->flags, src) && from_service(skb, p))
-		return TC_ACT_SHOT;
+		return drop_unparsed(skb, REASON_MALFORMED, DIR_INGRESS);
 	return enter_container(skb, p, cfg, ct, src);
 }
 
@@ -321,19 +321,20 @@ __noinline enum result enter_slowly(struct __sk_buff *skb, struct packet *p, boo
 	__u32 ifindex;
 
 	if (!p)
-		return TC_ACT_SHOT;
+		return DROP_UNREACHABLE;
 	if (is_host(ipcache_peer(&p->dst, p->ethertype, &ifindex))) {
 		if (translate_client(skb, p, NAT_IN) < 0)
-			return TC_ACT_SHOT;
+			return drop_unparsed(skb, REASON_MALFORMED, DIR_INGRESS);
 		if (rare && (skb->mark & MARK_MASK) == MARK_CLIENT)
 			note_client(skb, p, 0); /* now p has its ports */
-		return guard_any(skb, p, DIR_INGRESS) == TC_ACT_UNSPEC ? TC_ACT_OK : TC_ACT_SHOT;
+		return guard_any(skb, p, DIR_INGRESS) == TC_ACT_UNSPEC ? TC_ACT_OK : DROP_REPORTED;
 	}
 	if (slaves && ifindex)
 		return drop_at_tunnel(skb, p, REASON_NO_ENDPOINT); /* its sender would be lost */
 	if (ifindex && !by_host && !(rare && needs_host(skb, p))) {
 		to = endpoint_find(ifindex);
-		return cfg && to ? send_to_container(skb, cfg, to, ifindex, 0) : TC_ACT_SHOT;
+		return cfg && to ? send_to_container(skb, cfg, to, ifindex, 0) :
+				   drop_unparsed(skb, REASON_NO_ENDPOINT, DIR_INGRESS);
 	}
 	t = tunnel_find(&p->dst);
 	if (t ? t->flags & TUNNEL_HERE : ifindex && (skb->mark & MARK_MASK) == MARK_CLIENT)
@@ -371,7 +372,7 @@ static __always_inline enum result enter_from_tunnel(struct __sk_buff *skb)
 	__u32 src;
 
 	if (!cfg)
-		return TC_ACT_SHOT;
+		return DROP_UNREACHABLE;
 	if ((skb->mark & MARK_MASK) == MARK_TO_PROXY)
 		return TC_ACT_OK; /* it comes from return_to_host() */
 	parsed = parse_plain(skb, &p);
@@ -481,7 +482,7 @@ static __always_inline enum result leave_by_tunnel(struct __sk_buff *skb)
 	__u32 vni;
 
 	if (!cfg || !o || !eth)
-		return TC_ACT_SHOT;
+		return drop_unparsed(skb, REASON_MALFORMED, DIR_EGRESS);
 	to_many = eth->dst[0] & 1;
 	if (mac_equal(eth->src, OVERLAY_SENDER))
 		return TC_ACT_OK; /* send_to_node() has set the destination */
@@ -506,7 +507,7 @@ static __always_inline enum result leave_by_tunnel(struct __sk_buff *skb)
 	if (parsed == PARSED_FLOW)
 		remember_translated(&p, cfg, from_proxy(skb));
 	if (!skb->ingress_ifindex && guard_any(skb, &p, DIR_EGRESS) != TC_ACT_UNSPEC)
-		return TC_ACT_SHOT;
+		return DROP_REPORTED;
 	vni = vni_of(skb, &p);
 	if (address_tunnel(skb, o->enable_ipv4 ? t->ipv4 : 0, to, vni))
 		return drop_at_tunnel(skb, &p, REASON_NO_ENDPOINT);
