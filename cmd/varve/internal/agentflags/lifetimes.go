@@ -50,8 +50,8 @@ func (f *Agent) fillLifetimes(cfg *agent.Config) error {
 		}
 		longer := max(*f.lifetimes[service], *f.lifetimes[regular])
 		given[regular] = uint32(longer / time.Second)
-		cfg.Logger.Warn("--"+lifetimePrefix+service+" differs from --"+lifetimePrefix+regular+
-			": varve has one lifetime for flows with and without a service, and uses the longer one; give both the same value", "lifetime", longer)
+		cfg.Logger.Warn("varve has one lifetime for flows with and without a service, and uses the longer one; give both flags the same value",
+			"flags", "--"+lifetimePrefix+service+", --"+lifetimePrefix+regular, "lifetime", longer)
 	}
 	if given["service-tcp-grace"] != 0 {
 		cfg.Logger.Warn("--" + lifetimePrefix + "service-tcp-grace has no effect: each new connection gets its backend chosen again; leave it out")
