@@ -81,6 +81,8 @@ static __noinline struct nat_value *nat_find(const struct packet *p, enum nat_ho
 	 * services. */
 	if (v->set || !(p->flags & PKT_OPENS) || !(v->tcp & NAT_CLOSING))
 		return v;
+	if (!v->source && !(v->tcp & NAT_BOTH)) /* a row for replies: p is no reply */
+		return v;
 	nat_remove(&key);
 	return 0;
 }

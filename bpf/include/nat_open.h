@@ -178,7 +178,7 @@ static __noinline bool answers_taken(const struct packet *p, enum nat_hook hook)
 	key.dst_port = p->src_port;
 	v = nat_row(&key);
 	if (v && !nat_over(v, true))
-		return true;
+		return v->tcp & NAT_ANSWERS;
 	if (v)
 		nat_remove(&key);
 	return false;
