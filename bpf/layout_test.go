@@ -187,7 +187,6 @@ func TestMapTypes(t *testing.T) {
 		"held":          {4, reflect.TypeFor[abi.HeldValue]().Size()},
 		"clock":         {4, reflect.TypeFor[abi.Clock]().Size()},
 		"hops":          {4, 48}, // used only by the programs
-		"right_ways":    {4, 8},  // the same
 		"events":        {0, 0},
 		"shares":        {4, reflect.TypeFor[abi.Shares]().Size()},
 		"tunnels":       {reflect.TypeFor[abi.IPCacheLPMKey]().Size(), reflect.TypeFor[abi.Tunnel]().Size()},
