@@ -146,8 +146,8 @@ struct bpf_fib_lookup {
 
 /* The next hop for bpf_redirect_neigh. */
 struct bpf_redir_neigh {
-	__u32 family;
-	__be32 addr[4]; /* an IPv4 address is the first word */
+	__u32 nh_family;
+	__be32 ipv6_nh[4]; /* an IPv4 address is the first word */
 };
 
 #define BPF_MTU_CHK_SEGS 1 /* bpf_check_mtu also checks the segments of a GSO packet */

@@ -63,18 +63,18 @@ __noinline enum result route_reply(struct __sk_buff *skb, const struct packet *p
 	*right = now;
 	err = route_from(skb, p, &p->src, &way);
 	eth = header(skb, ETH_LEN);
-	__builtin_memcpy(next.addr, way.dmac, 6); /* aligned for mac_equal() */
+	__builtin_memcpy(next.ipv6_nh, way.dmac, 6); /* aligned for mac_equal() */
 	if (!eth || (err && err != HOP_UNKNOWN) ||
-	    (!err && way.ifindex == skb->ifindex && mac_equal((__u8 *)next.addr, eth->dst)))
+	    (!err && way.ifindex == skb->ifindex && mac_equal((__u8 *)next.ipv6_nh, eth->dst)))
 		return TC_ACT_UNSPEC;
 	ifindex = way.ifindex;
-	next.family = way.family;
-	__builtin_memcpy(next.addr, way.ipv6_dst, 16);
+	next.nh_family = way.family;
+	__builtin_memcpy(next.ipv6_nh, way.ipv6_dst, 16);
 	/* If the source makes no difference, a mark or a VRF has chosen the way. */
 	err = route_from(skb, p, backend, &way);
 	if ((!err || err == HOP_UNKNOWN) && way.ifindex == ifindex &&
-	    !((way.ipv6_dst[0] ^ next.addr[0]) | (way.ipv6_dst[1] ^ next.addr[1]) |
-	      (way.ipv6_dst[2] ^ next.addr[2]) | (way.ipv6_dst[3] ^ next.addr[3])))
+	    !((way.ipv6_dst[0] ^ next.ipv6_nh[0]) | (way.ipv6_dst[1] ^ next.ipv6_nh[1]) |
+	      (way.ipv6_dst[2] ^ next.ipv6_nh[2]) | (way.ipv6_dst[3] ^ next.ipv6_nh[3])))
 		return TC_ACT_UNSPEC;
 	*right = 0;
 	if (bpf_check_mtu(skb, ifindex, &mtu, 0, BPF_MTU_CHK_SEGS))
