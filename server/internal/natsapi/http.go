@@ -13,7 +13,6 @@ import (
 
 	"github.com/varve-net/varve/cluster/trust"
 	"github.com/varve-net/varve/internal/feature/serving/access"
-	"github.com/varve-net/varve/server/internal/apierr"
 )
 
 // httpClient makes the calls of one NATS connection.
@@ -53,7 +52,7 @@ func (httpClient) Method(subject string) (streams bool, err error) {
 			fmt.Errorf("subject %.80q: is no method of the API; to follow the log, send a request to varve.v1.LogService.Subscribe", subject))
 	}
 	if !access.ReadsOnly(procedure) || m.IsStreamingClient() {
-		return false, apierr.Denied("over NATS you may only read; call %s over HTTPS", m.Name())
+		return false, access.Denied("over NATS you may only read; call %s over HTTPS", m.Name())
 	}
 	return m.IsStreamingServer(), nil
 }

@@ -103,7 +103,7 @@ func (a Authenticator) actor(cred *system.Process) (Actor, error) {
 	if inGroup(a.Readers, cred) {
 		return Actor{Role: eventpb.Role_ROLE_READER, Name: name}, nil
 	}
-	return Actor{}, denied("user %d may not use varve: run as root or join the group %q", cred.Uid, a.Group)
+	return Actor{}, Denied("user %d may not use varve: run as root or join the group %q", cred.Uid, a.Group)
 }
 
 func inGroup(group string, cred *system.Process) bool {
@@ -205,6 +205,7 @@ func MayRestore(ctx context.Context, dryRun bool) error {
 	return connect.NewError(connect.CodePermissionDenied, ErrMayNotRestore)
 }
 
-func denied(format string, args ...any) error {
+// Denied returns the error for a call that its caller may not make.
+func Denied(format string, args ...any) error {
 	return connect.NewError(connect.CodePermissionDenied, fmt.Errorf(format, args...))
 }

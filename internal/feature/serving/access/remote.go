@@ -71,7 +71,7 @@ func CertificateActor(view fsm.View, c *x509.Certificate) (Actor, error) {
 		a.Role, a.MayRestore = eventpb.Role_ROLE_ADMIN, true
 		return a, nil
 	default:
-		return Actor{}, denied("certificate %s has a role that allows no calls: %v", id, known.Role)
+		return Actor{}, Denied("certificate %s has a role that allows no calls: %v", id, known.Role)
 	}
 }
 
@@ -120,17 +120,17 @@ func (a Authenticator) Permit(actor Actor, procedure string) error {
 	method := path.Base(procedure)
 	switch {
 	case forNodes && !isNode:
-		return denied("only nodes of the cluster may call %s", method)
+		return Denied("only nodes of the cluster may call %s", method)
 	case forNodes, ReadsOnly(procedure):
 		return nil
 	case isNode:
-		return denied("nodes may not call %s", method)
+		return Denied("nodes may not call %s", method)
 	case actor.Role == eventpb.Role_ROLE_READER && actor.ID != "":
-		return denied("you may only read: %s needs the certificate of an admin", method)
+		return Denied("you may only read: %s needs the certificate of an admin", method)
 	case actor.Role == eventpb.Role_ROLE_READER:
-		return denied("you may only read: to call %s, run as root or join the group %q", method, a.Group)
+		return Denied("you may only read: to call %s, run as root or join the group %q", method, a.Group)
 	case actor.Role == eventpb.Role_ROLE_DELEGATE && !slices.Contains(forDelegates, procedure):
-		return denied("%s needs the certificate of an admin; yours may change only %s", method, phrase.Scope(actor.scope.GetNamespaces(), actor.scope.GetStreams()))
+		return Denied("%s needs the certificate of an admin; yours may change only %s", method, phrase.Scope(actor.scope.GetNamespaces(), actor.scope.GetStreams()))
 	case a.Worker && !isNodeLocal(procedure):
 		return a.NeedVoterError("this node never votes, so it may change only its own part of the cluster")
 	default:

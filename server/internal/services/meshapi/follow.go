@@ -23,11 +23,11 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/clients"
 	"github.com/varve-net/varve/internal/feature/serving"
+	"github.com/varve-net/varve/internal/feature/serving/access"
 	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/past"
-	"github.com/varve-net/varve/server/internal/apierr"
 	"github.com/varve-net/varve/server/internal/membership"
 	"github.com/varve-net/varve/server/internal/middleware"
 	"github.com/varve-net/varve/server/internal/states"
@@ -101,7 +101,7 @@ func (s *Exporter) clusterBy(shown []*x509.Certificate) (*fsm.Cluster, error) {
 			return x, nil
 		}
 	}
-	return nil, apierr.Denied("this node does not belong to a connected cluster: %w", err)
+	return nil, access.Denied("this node does not belong to a connected cluster: %w", err)
 }
 
 // exportPause is the shortest time between two messages, so that changes under load are sent together.
@@ -138,7 +138,7 @@ func (s *Exporter) Follow(ctx context.Context, req *connect.Request[varvev1.Foll
 		is := s.Log.View()
 		now, ok := is.RemoteCluster(to.Name)
 		if !ok {
-			return apierr.Denied("the clusters are not connected any more")
+			return access.Denied("the clusters are not connected any more")
 		}
 		// The follower learns of another CA only in a handshake, and so does this node.
 		own, _ := s.Members.Authorities()

@@ -15,10 +15,10 @@ import (
 	"github.com/varve-net/varve/cluster/member"
 	"github.com/varve-net/varve/cluster/trust"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/feature/serving/access"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/raftlog"
 	"github.com/varve-net/varve/past"
-	"github.com/varve-net/varve/server/internal/apierr"
 	"github.com/varve-net/varve/server/internal/membership"
 )
 
@@ -41,7 +41,7 @@ func (s *Joiner) Join(ctx context.Context, req *connect.Request[varvev1.JoinRequ
 	if r.NodeToken != "" {
 		token, err = m.Admitter.NodeToken(ctx, r.NodeToken, r.Node)
 	} else if err != nil {
-		return nil, s.Members.RefuseToken(s.Node, apierr.Denied("%w", err))
+		return nil, s.Members.RefuseToken(s.Node, access.Denied("%w", err))
 	}
 	if err != nil {
 		return nil, connect.NewError(connect.CodePermissionDenied, err)

@@ -13,7 +13,7 @@ import (
 // checkLeaderCall returns an error unless the caller may be the leader, and this node has the part that answers.
 func (s *Service) checkLeaderCall(ctx context.Context) error {
 	if from, ok := s.Log.View().NodeByServer(access.ActorFrom(ctx).ID); !ok || from.Worker {
-		return apierr.Denied("only nodes that may vote may call this")
+		return access.Denied("only nodes that may vote may call this")
 	}
 	return s.Members.CheckOwners(s.Node)
 }

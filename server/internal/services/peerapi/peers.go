@@ -56,7 +56,7 @@ type Service struct {
 
 var _ varvev1connect.PeerServiceHandler = (*Service)(nil)
 
-var errNoNode = apierr.Denied("only nodes of the cluster may call this")
+var errNoNode = access.Denied("only nodes of the cluster may call this")
 
 // Commit appends events that another node has accepted. A node that never votes may append only events about
 // itself. Without events, the answer has only the newest revision.
