@@ -99,7 +99,7 @@ var calls = []call{
 
 // groups are the commands that only have subcommands.
 const groups = `audit, bgp, bpf, bpf backends, bpf class, bpf ct, bpf endpoint, bpf fqdn, bpf frontends, bpf ipcache, bpf l2_addresses,
-	bpf lb, bpf metrics, bpf policy, bpf source_ranges, bpf tunnels, certificate, cluster, clustermesh, completion, context, encrypt, endpoint,
+	bpf lb, bpf metrics, bpf nat, bpf policy, bpf source_ranges, bpf tunnels, certificate, cluster, clustermesh, completion, context, encrypt, endpoint,
 	fqdn, fqdn cache, http, identity, log, migrate, monitoring, namespace, node, policy, service, service edge, snapshot, token`
 
 // readers are the commands that ask an agent, and change nothing in the cluster.
