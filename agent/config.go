@@ -27,6 +27,7 @@ import (
 	"github.com/varve-net/varve/integrations/cni"
 	"github.com/varve-net/varve/internal/feature/archive"
 	"github.com/varve-net/varve/internal/model/datapath"
+	"github.com/varve-net/varve/internal/model/edge"
 	"github.com/varve-net/varve/internal/socket"
 )
 
@@ -162,6 +163,8 @@ type Config struct {
 	ProxyHealthAddress string
 	// MaglevPlaces is as in dataplane.Config.
 	MaglevPlaces int
+	// LBMode says how clients on other machines reach backends on other nodes: "snat", "dsr" or "hybrid". Empty: "snat".
+	LBMode string
 
 	// Sizes of BPF maps, in entries; 0: the default of package bpf. MapMax can set the size of any map by its
 	// name, and has precedence.
@@ -373,6 +376,8 @@ func (c *Config) check() error {
 	refuse(!slices.Contains([]string{"", BGPSpeakerChild, BGPSpeakerExternal}, c.BGPSpeaker), "bgp-speaker: %q; give %s or %s", c.BGPSpeaker, BGPSpeakerChild, BGPSpeakerExternal)
 	refuse(!slices.Contains([]string{DNSProxyChild, DNSProxyExternal, DNSProxyOff}, c.DNSProxy), "dns-proxy: %q; give %s, %s or %s", c.DNSProxy, DNSProxyChild, DNSProxyExternal, DNSProxyOff)
 	refuse(!slices.Contains([]string{"", "default", "always", "never"}, c.EnablePolicy), "enable-policy: %q; give default, always or never", c.EnablePolicy)
+	refuse(c.LBMode != "" && c.LBMode != edge.ModeSNAT && !edge.IsDirectMode(c.LBMode), "bpf-lb-mode: %q; give snat, dsr or hybrid", c.LBMode)
+	refuse(edge.IsDirectMode(c.LBMode) && c.lbMode() == edge.ModeNone, "bpf-lb-mode: %s needs kube-proxy-replacement and datapath-mode veth; give snat", c.LBMode)
 	refuse(!c.EnableIPv4 && !c.EnableIPv6, "enable-ipv4, enable-ipv6: both are off; endpoints need one")
 	refuse(c.IPv4Range.IsValid() && (!c.IPv4Range.Addr().Is4() || c.IPv4Range.Bits() > 30), "ipv4-range: %s; give an IPv4 prefix, at most /30", c.IPv4Range)
 	refuse(c.IPv6Range.IsValid() && (c.IPv6Range.Addr().Is4() || c.IPv6Range.Bits() > 126), "ipv6-range: %s; give an IPv6 prefix, at most /126", c.IPv6Range)

@@ -38,7 +38,7 @@ func (n node) hostParts(e *enforcer) []part.Part {
 		Kernel: k.L2(), Keys: e.keys, Metrics: n.met.L2(), Logger: logger,
 	})
 	balancer := services.New(services.Config{
-		Node: n.Node, Spec: n.Services, Kernel: k, View: n.log.View, State: e.facts.State, Tables: e.loop.Current, Attached: e.l2.Wake, Logger: logger,
+		Node: n.Node, Spec: n.Services, LBMode: n.LBMode, Kernel: k, View: n.log.View, State: e.facts.State, Tables: e.loop.Current, Attached: e.l2.Wake, Logger: logger,
 	})
 	e.bgp = n.newBGP(balancer.Err)
 	e.nat = &nat.Collector{Kernel: k}

@@ -108,7 +108,7 @@ func (n node) openJournal(ctx context.Context, h host) (j journal, err error) {
 	j.keys = signer.OpenKeys(n.StateDir, n.id, n.Logger)
 	if j.announcer, err = self.Announce(ctx, self.Config{
 		Finder: n.finderOf(n.machine), Version: n.Version, Zone: n.Zone, Worker: n.Worker, KubeAPIServer: n.KubeAPIServer, PolicyAuditMode: n.PolicyAuditMode,
-		KeepsRanges: n.PodRanges, Labels: n.NodeLabels, Enforcement: n.enforcement(), Native: n.Native, TakesNative: h.native, Log: n.log, Facts: j.facts, Keys: j.keys,
+		KeepsRanges: n.PodRanges, Labels: n.NodeLabels, Enforcement: n.enforcement(), LBMode: n.lbMode(), Native: n.Native, TakesNative: h.native, Log: n.log, Facts: j.facts, Keys: j.keys,
 	}); err != nil {
 		return j, err
 	}

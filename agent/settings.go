@@ -11,6 +11,7 @@ import (
 	"github.com/varve-net/varve/cluster"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/integrations/cni"
+	"github.com/varve-net/varve/internal/model/edge"
 )
 
 // mapSizes returns the sizes of BPF maps that are set in the configuration.
@@ -53,6 +54,17 @@ func (c *Config) enforcement() fsm.Enforcement {
 		return fsm.EnforceDefault
 	}
 	return fsm.Enforcement(c.EnablePolicy)
+}
+
+// lbMode returns the mode for the log. Containers with IPVLAN get no packets from the tunnel.
+func (c *Config) lbMode() string {
+	switch {
+	case c.Services == nil || c.IPVLANMaster != "":
+		return edge.ModeNone
+	case c.LBMode == edge.ModeSNAT:
+		return ""
+	}
+	return c.LBMode
 }
 
 // replacesOtherNetworks reports whether varve is to be the only network of this machine's containers.

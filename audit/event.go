@@ -135,6 +135,9 @@ func describe(e *eventpb.Event, kind log.Kind) string {
 		if mode := fsm.Enforcement(p.NodeJoined.EnablePolicy); mode != fsm.EnforceDefault {
 			text += ", " + mode.Setting()
 		}
+		if edge.IsDirectMode(p.NodeJoined.LbMode) {
+			text += ", bpf-lb-mode=" + p.NodeJoined.LbMode
+		}
 		return text
 	case *eventpb.Event_NodeUpdated:
 		return fmt.Sprintf("node %s now has %s", name, addresses(p.NodeUpdated.Addresses))

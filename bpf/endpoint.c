@@ -8,6 +8,7 @@
 #include "client.h"
 #include "conntrack.h"
 #include "deliver.h"
+#include "direct_device.h"
 #include "event.h"
 #include "flow.h"
 #include "held.h"

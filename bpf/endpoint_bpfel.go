@@ -481,6 +481,11 @@ type endpointShares struct {
 	}
 }
 
+type endpointShortAddr struct {
+	_ structs.HostLayout
+	W [3]uint32
+}
+
 type endpointSlotKey struct {
 	_     structs.HostLayout
 	Set   uint64
@@ -561,11 +566,14 @@ const (
 	endpointMapPartial        = "partial"
 	endpointMapPolicy         = "policy"
 	endpointMapProxy          = "proxy"
+	endpointMapRefusals       = "refusals"
 	endpointMapRouted         = "routed"
 	endpointMapServiceConfig  = "service_config"
 	endpointMapSets           = "sets"
 	endpointMapShares         = "shares"
+	endpointMapShortIpv6      = "short_ipv6"
 	endpointMapSlots          = "slots"
+	endpointMapSnatNodes      = "snat_nodes"
 	endpointMapSourceRanges   = "source_ranges"
 	endpointMapTunnelSource   = "tunnel_source"
 	endpointMapTunnels        = "tunnels"
@@ -670,11 +678,14 @@ type endpointMapSpecs struct {
 	Partial       *ebpf.MapSpec `ebpf:"partial"`
 	Policy        *ebpf.MapSpec `ebpf:"policy"`
 	Proxy         *ebpf.MapSpec `ebpf:"proxy"`
+	Refusals      *ebpf.MapSpec `ebpf:"refusals"`
 	Routed        *ebpf.MapSpec `ebpf:"routed"`
 	ServiceConfig *ebpf.MapSpec `ebpf:"service_config"`
 	Sets          *ebpf.MapSpec `ebpf:"sets"`
 	Shares        *ebpf.MapSpec `ebpf:"shares"`
+	ShortIpv6     *ebpf.MapSpec `ebpf:"short_ipv6"`
 	Slots         *ebpf.MapSpec `ebpf:"slots"`
+	SnatNodes     *ebpf.MapSpec `ebpf:"snat_nodes"`
 	SourceRanges  *ebpf.MapSpec `ebpf:"source_ranges"`
 	TunnelSource  *ebpf.MapSpec `ebpf:"tunnel_source"`
 	Tunnels       *ebpf.MapSpec `ebpf:"tunnels"`
@@ -749,11 +760,14 @@ type endpointMaps struct {
 	Partial       *ebpf.Map `ebpf:"partial"`
 	Policy        *ebpf.Map `ebpf:"policy"`
 	Proxy         *ebpf.Map `ebpf:"proxy"`
+	Refusals      *ebpf.Map `ebpf:"refusals"`
 	Routed        *ebpf.Map `ebpf:"routed"`
 	ServiceConfig *ebpf.Map `ebpf:"service_config"`
 	Sets          *ebpf.Map `ebpf:"sets"`
 	Shares        *ebpf.Map `ebpf:"shares"`
+	ShortIpv6     *ebpf.Map `ebpf:"short_ipv6"`
 	Slots         *ebpf.Map `ebpf:"slots"`
+	SnatNodes     *ebpf.Map `ebpf:"snat_nodes"`
 	SourceRanges  *ebpf.Map `ebpf:"source_ranges"`
 	TunnelSource  *ebpf.Map `ebpf:"tunnel_source"`
 	Tunnels       *ebpf.Map `ebpf:"tunnels"`
@@ -803,11 +817,14 @@ func (m *endpointMaps) Close() error {
 		m.Partial,
 		m.Policy,
 		m.Proxy,
+		m.Refusals,
 		m.Routed,
 		m.ServiceConfig,
 		m.Sets,
 		m.Shares,
+		m.ShortIpv6,
 		m.Slots,
+		m.SnatNodes,
 		m.SourceRanges,
 		m.TunnelSource,
 		m.Tunnels,

@@ -211,6 +211,9 @@ func TestMapTypes(t *testing.T) {
 		"node_addresses": {16, reflect.TypeFor[abi.NodeAddress]().Size()},
 		"nat_assured":    {reflect.TypeFor[abi.NATKey]().Size(), reflect.TypeFor[datapath.NATCopy]().Size()},
 		"nat":            {reflect.TypeFor[abi.NATKey]().Size(), reflect.TypeFor[abi.NATValue]().Size()},
+		"snat_nodes":     {8, 1},
+		"short_ipv6":     {12, 16},
+		"refusals":       {4, 8},
 		"service_config": {4, reflect.TypeFor[abi.ServiceConfig]().Size()},
 
 		"l2_addresses": {16, reflect.TypeFor[abi.L2Address]().Size()},

@@ -118,6 +118,8 @@ SEC("tc") enum result uplink_in(struct __sk_buff *skb)
 		return TC_ACT_UNSPEC; /* it comes from return_to_host() */
 	if (o) {
 		result = slaves || !may_be_frame(skb, o) ? RESULT_CONTINUE : enter_framed(skb);
+		if (result == RESULT_TO_BACKEND)
+			return enter_framed_direct(skb, &p);
 		if (result != RESULT_CONTINUE)
 			return result;
 		result = enter_natively(skb, &p);

@@ -481,6 +481,11 @@ type uplinkShares struct {
 	}
 }
 
+type uplinkShortAddr struct {
+	_ structs.HostLayout
+	W [3]uint32
+}
+
 type uplinkSlotKey struct {
 	_     structs.HostLayout
 	Set   uint64
@@ -578,7 +583,9 @@ const (
 	uplinkMapServiceIps     = "service_ips"
 	uplinkMapSets           = "sets"
 	uplinkMapShares         = "shares"
+	uplinkMapShortIpv6      = "short_ipv6"
 	uplinkMapSlots          = "slots"
+	uplinkMapSnatNodes      = "snat_nodes"
 	uplinkMapSourceRanges   = "source_ranges"
 	uplinkMapTunnelSource   = "tunnel_source"
 	uplinkMapTunnels        = "tunnels"
@@ -698,7 +705,9 @@ type uplinkMapSpecs struct {
 	ServiceIps    *ebpf.MapSpec `ebpf:"service_ips"`
 	Sets          *ebpf.MapSpec `ebpf:"sets"`
 	Shares        *ebpf.MapSpec `ebpf:"shares"`
+	ShortIpv6     *ebpf.MapSpec `ebpf:"short_ipv6"`
 	Slots         *ebpf.MapSpec `ebpf:"slots"`
+	SnatNodes     *ebpf.MapSpec `ebpf:"snat_nodes"`
 	SourceRanges  *ebpf.MapSpec `ebpf:"source_ranges"`
 	TunnelSource  *ebpf.MapSpec `ebpf:"tunnel_source"`
 	Tunnels       *ebpf.MapSpec `ebpf:"tunnels"`
@@ -788,7 +797,9 @@ type uplinkMaps struct {
 	ServiceIps    *ebpf.Map `ebpf:"service_ips"`
 	Sets          *ebpf.Map `ebpf:"sets"`
 	Shares        *ebpf.Map `ebpf:"shares"`
+	ShortIpv6     *ebpf.Map `ebpf:"short_ipv6"`
 	Slots         *ebpf.Map `ebpf:"slots"`
+	SnatNodes     *ebpf.Map `ebpf:"snat_nodes"`
 	SourceRanges  *ebpf.Map `ebpf:"source_ranges"`
 	TunnelSource  *ebpf.Map `ebpf:"tunnel_source"`
 	Tunnels       *ebpf.Map `ebpf:"tunnels"`
@@ -850,7 +861,9 @@ func (m *uplinkMaps) Close() error {
 		m.ServiceIps,
 		m.Sets,
 		m.Shares,
+		m.ShortIpv6,
 		m.Slots,
+		m.SnatNodes,
 		m.SourceRanges,
 		m.TunnelSource,
 		m.Tunnels,

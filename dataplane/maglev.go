@@ -26,8 +26,12 @@ var frontendsIndex = slices.Index(projections.PlainMaps(), projections.FrontendM
 type maglev struct {
 	tableSize int // size of a table: a prime number
 	tables    Map[string, string]
-	outside   map[string]bool // sets that can be reached from outside
+	always    bool            // also for sets without direct server return
+	outside   map[string]bool // sets that need a table
 }
+
+// directPlaces is the size of the tables for direct server return, if other backends are chosen at random.
+const directPlaces = 16381
 
 // maglevTable assigns each place to one of the backends, as evenly as possible. The result
 // depends only on which backends there are, not on their order.
@@ -65,23 +69,24 @@ func maglevTable(backends []string, places int) []uint16 {
 	}
 }
 
-// externalSets returns the sets that clients from outside can reach.
-func (r *rows) externalSets() map[string]bool {
-	const scopeAt = unsafe.Offsetof(abi.FrontendKey{}.Scope)
+// externalSets returns the sets that clients from outside can reach. Unless all is set, it returns only those with direct
+// server return.
+func (r *rows) externalSets(all bool) map[string]bool {
+	const scopeAt, flagsAt = unsafe.Offsetof(abi.FrontendKey{}.Scope), unsafe.Offsetof(abi.FrontendValue{}.Flags)
 	sets := map[string]bool{}
 	for k, v := range r.plain[frontendsIndex] {
-		if k[scopeAt] == byte(abi.ScopeOutside) {
+		if k[scopeAt] == byte(abi.ScopeOutside) && (all || uint32(v[flagsAt])&abi.FrontendDirect != 0) {
 			sets[v[:setBytes]] = true
 		}
 	}
 	return sets
 }
 
-// useMaglev enables the tables for clients from outside.
+// useMaglev enables the tables for clients from outside. places is as in [Config.MaglevPlaces].
 func (s *Syncer) useMaglev(tables Map[string, string], places int) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.maglev = &maglev{tableSize: places, tables: tables}
+	s.maglev = &maglev{tableSize: cmp.Or(places, directPlaces), tables: tables, always: places > 0}
 	if s.have == nil {
 		return nil // the next Sync writes the tables
 	}
@@ -97,7 +102,7 @@ func (w *writer) updateMaglev(changed map[string]string, frontends bool) error {
 		return nil
 	}
 	if frontends {
-		outside := w.have.externalSets()
+		outside := w.have.externalSets(x.always)
 		changed = maps.Clone(changed)
 		for _, sets := range [][2]map[string]bool{{outside, x.outside}, {x.outside, outside}} {
 			for set := range sets[0] {

@@ -124,7 +124,8 @@ func natRow(k abi.NATKey, v datapath.NATCopy, now uint32) datapath.NATRow {
 	return r
 }
 
-func replacesSource(v *abi.NATValue) bool { return v.Source != 0 }
+// replacesSource reports whether a row has a new source. A row of direct server return (NAT_DIRECT) has the backend.
+func replacesSource(v *abi.NATValue) bool { return v.Source == 1 }
 
 func natEnd(a abi.Addr, portBE [2]byte) netip.AddrPort {
 	return netip.AddrPortFrom(a.Addr(), binary.BigEndian.Uint16(portBE[:]))

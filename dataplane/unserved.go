@@ -17,9 +17,16 @@ import (
 
 // unservedState is what this run has written for bpf/include/unserved.h.
 type unservedState struct {
-	addrs map[abi.Addr]bool
+	addrs map[abi.Addr]uint8
 	flows int
 }
+
+// The values of the map service_ips: enum address_use.
+const (
+	addressShared uint8 = iota
+	addressExclusive
+	addressOwn
+)
 
 // SetServiceAddresses says which addresses services have. True means that no machine can have the address. The node
 // refuses packets from outside for them that it cannot serve. Call it after [Dataplane.ServeServices], when the addresses
@@ -29,12 +36,18 @@ func (d *Dataplane) SetServiceAddresses(addrs map[netip.Addr]bool) error {
 	if err != nil {
 		return fmt.Errorf("addresses: %w", err)
 	}
-	want := make(map[abi.Addr]bool, len(addrs))
+	want := make(map[abi.Addr]uint8, len(addrs))
 	for a, exclusive := range addrs {
-		want[abi.AddrFrom(a)] = exclusive
+		if want[abi.AddrFrom(a)] = addressShared; exclusive {
+			want[abi.AddrFrom(a)] = addressExclusive
+		}
 	}
 	for _, a := range own {
-		delete(want, abi.AddrFrom(addrOf(a.IP)))
+		if a.IP.IsGlobalUnicast() {
+			want[abi.AddrFrom(addrOf(a.IP))] = addressOwn
+		} else {
+			delete(want, abi.AddrFrom(addrOf(a.IP)))
+		}
 	}
 	d.pins.Lock()
 	had := d.services.unserved
@@ -46,8 +59,15 @@ func (d *Dataplane) SetServiceAddresses(addrs map[netip.Addr]bool) error {
 	if err != nil {
 		return err
 	}
+	c, err := d.objs.GetServiceConfig()
+	if err != nil {
+		return err
+	}
 	maps.DeleteFunc(flows, func(k abi.NATKey, _ bool) bool {
-		_, service := want[k.Dst]
+		_, service := addrs[k.Dst.Addr()]
+		if port := binary.BigEndian.Uint16(k.DstPortBE[:]); want[k.Dst] == addressOwn {
+			service = service || port >= c.NodePortMin && port <= c.NodePortMax
+		}
 		return !service || k.Protocol == unix.IPPROTO_UDP // the programs take over UDP flows
 	})
 	d.pins.Lock()
@@ -57,7 +77,7 @@ func (d *Dataplane) SetServiceAddresses(addrs map[netip.Addr]bool) error {
 	}
 	ips, kept := d.services.uplinks.Unserved()
 	if _, err = syncMap(NewKernelMap[abi.NATKey, bool]("host_flows", kept), flows); err == nil { // first, or they would be reset
-		_, err = syncMap(NewKernelMap[abi.Addr, bool]("service_ips", ips), want)
+		_, err = syncMap(NewKernelMap[abi.Addr, uint8]("service_ips", ips), want)
 	}
 	if err == nil {
 		d.services.unserved = unservedState{want, len(flows)}

@@ -1,6 +1,7 @@
 package dataplane
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -69,15 +70,13 @@ func (d *Dataplane) wantedUplinks(more []int) (map[int]uplinkPrograms, error) {
 func (d *Dataplane) loadUplinks() (err error) {
 	x, places := &d.services, d.config.MaglevPlaces
 	if x.uplinks == nil {
-		if x.uplinks, err = d.objs.LoadUplinks(places, d.config.Encrypted && d.clearsIPsecState()); err != nil {
+		if x.uplinks, err = d.objs.LoadUplinks(cmp.Or(places, directPlaces), d.config.Encrypted && d.clearsIPsecState()); err != nil {
 			return err
 		}
 	}
 	if x.devices == nil {
-		if places > 0 {
-			if err := d.syncer.useMaglev(NewBytesMap("maglev", x.uplinks.Maglev()), places); err != nil {
-				return err
-			}
+		if err := d.syncer.useMaglev(NewBytesMap("maglev", x.uplinks.Maglev()), places); err != nil {
+			return err
 		}
 		x.devices = map[int]uplinkPrograms{}
 	}

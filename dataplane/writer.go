@@ -12,7 +12,7 @@ import (
 type writer struct {
 	Maps
 	have   *rows
-	maglev *maglev // nil: a backend is chosen at random
+	maglev *maglev // nil until the programs for clients from outside are loaded
 	wrote  bool
 }
 

@@ -122,6 +122,7 @@ func (s *State) changeBackends(c *change, next BackendList, removed []netip.Addr
 func (s *State) updateAfterBackends(ref ServiceRef, before Hinted) {
 	if s.hinted(ref) != before {
 		s.noteBackendsOf(ref)
+		s.noteService(ref) // with direct server return, hints decide which set of backends it has
 	}
 	s.resolveAgain(isService)
 	s.resolveAPIServer(ref)

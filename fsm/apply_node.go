@@ -55,7 +55,7 @@ func (s *State) nodeUpdated(c *change, u *eventpb.NodeUpdated) error {
 		}
 	}
 	n.Keys, n.PeerAddress, n.Version, n.Zone, n.Worker = old.Keys, old.PeerAddress, old.Version, old.Zone, old.Worker
-	n.Labels, n.Native, n.LocalAddresses, n.Enforcement = old.Labels, old.Native, old.LocalAddresses, old.Enforcement
+	n.Labels, n.Native, n.LocalAddresses, n.Enforcement, n.LBMode = old.Labels, old.Native, old.LocalAddresses, old.Enforcement, old.LBMode
 	return s.setNode(c, n, false)
 }
 
@@ -179,6 +179,7 @@ func (s *State) setNode(c *change, n Node, fromPools bool) error {
 	}
 	s.noteBackendsAt(n.Addresses)
 	s.noteServicesOfNodes(old, &n)
+	s.noteLBMode(old, &n)
 	s.putNode(n)
 	if moved {
 		s.reselectNode(c, n.Name)

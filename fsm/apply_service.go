@@ -97,15 +97,17 @@ func (s *State) serviceDeleted(c *change, p *eventpb.ServiceDeleted) error {
 
 func (s *State) putService(x Service) {
 	s.noteService(x.Ref)
-	balanced, local, global, affinity := false, false, false, ""
+	balanced, local, global, affinity, forwarding := false, false, false, "", ""
 	var exposed []netip.Addr
 	if old, ok := lookup(s.services, x.Ref.key()); ok {
 		exposed = slices.Concat(old.LoadBalancerIPs, old.ExternalIPs)
 		balanced, local, global, affinity = old.Balanced(), old.Local(), old.Global(), old.ClusterAffinity()
+		forwarding = old.Set.Annotations[edge.AnnotationForwardingMode]
 		s.setClaims(old, false)
 	}
 	s.setClaims(&x, true)
-	if balanced != x.Balanced() || local != x.Local() || global != x.Global() || affinity != x.ClusterAffinity() {
+	if balanced != x.Balanced() || local != x.Local() || global != x.Global() || affinity != x.ClusterAffinity() ||
+		forwarding != x.Set.Annotations[edge.AnnotationForwardingMode] {
 		s.noteBackendsOf(x.Ref)
 	}
 	setMember(s.selectorServices, x.Ref.key(), x.selects())

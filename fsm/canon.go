@@ -124,6 +124,9 @@ func canonNode(b []byte, n *Node) []byte {
 	if n.Enforcement != EnforceDefault {
 		b = appendString(append(b, 19), string(n.Enforcement))
 	}
+	if n.LBMode != "" {
+		b = appendString(append(b, 20), n.LBMode)
+	}
 	if n.Encryption != nil {
 		b = n.Encryption.canon(append(b, 50))
 	}

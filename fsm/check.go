@@ -9,6 +9,7 @@ import (
 	"strings"
 	"unicode"
 
+	"github.com/varve-net/varve/internal/model/edge"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
 )
@@ -269,9 +270,9 @@ func nodeRow(j *eventpb.NodeJoined, exact bool) (Node, error) {
 	n := Node{
 		Name: j.GetName(), KubeAPIServer: j.GetKubeApiserver(), AuditMode: j.GetPolicyAuditMode(),
 		ServerID: j.GetServerId(), PeerAddress: j.GetPeerAddress(), Version: j.GetVersion(), Zone: j.GetZone(), Worker: j.GetWorker(), Labels: j.GetLabels(), Native: j.GetNative(),
-		Enforcement: Enforcement(j.GetEnablePolicy()),
+		Enforcement: Enforcement(j.GetEnablePolicy()), LBMode: j.GetLbMode(),
 	}
-	if err := n.Enforcement.check(); err != nil {
+	if err := cmp.Or(n.Enforcement.check(), edge.CheckLBMode(n.LBMode)); err != nil {
 		return Node{}, err
 	}
 	if err := checkLabels(n.Labels); err != nil {

@@ -29,6 +29,7 @@ const (
 	CorrectionExactPeers
 	CorrectionL7WithoutIsolation
 	CorrectionServiceLimits
+	CorrectionDirectServerReturn
 
 	correctionsEnd
 )
@@ -43,6 +44,7 @@ var correctionRules = [correctionsEnd]string{
 	CorrectionExactPeers:         "a selector of endpoints matches only endpoints, a node is itself at all its addresses, and policies for nodes know the containers of other nodes",
 	CorrectionL7WithoutIsolation: "rules for requests and DNS names refuse nothing on an endpoint that no policy isolates",
 	CorrectionServiceLimits:      "annotations limit where a service is served and to whom, and source ranges cover external IPs",
+	CorrectionDirectServerReturn: "the mode of a node and the annotation of a service can ask for direct server return",
 }
 
 // repair corrects what the old rule has left in the state.

@@ -122,7 +122,7 @@ func namespacePB(n *Namespace) *eventpb.SnapshotNamespace {
 func nodePB(n *Node) *eventpb.SnapshotNode {
 	j := &eventpb.NodeJoined{
 		Name: n.Name, KubeApiserver: n.KubeAPIServer, PolicyAuditMode: n.AuditMode, EnablePolicy: string(n.Enforcement),
-		ServerId: n.ServerID, PeerAddress: n.PeerAddress, Version: n.Version, Zone: n.Zone, Worker: n.Worker, Labels: n.Labels, Native: n.Native,
+		ServerId: n.ServerID, PeerAddress: n.PeerAddress, Version: n.Version, Zone: n.Zone, Worker: n.Worker, Labels: n.Labels, Native: n.Native, LbMode: n.LBMode,
 	}
 	for _, a := range n.Addresses {
 		j.Addresses = append(j.Addresses, a.AsSlice())

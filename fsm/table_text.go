@@ -44,6 +44,7 @@ func nodeText(n *Node, _ formatTime) string {
 	addEach(&p, "endpoints in ", n.EndpointCIDRs)
 	p.addIf(n.KubeAPIServer, "kube-apiserver")
 	p.addIf(n.Enforcement != EnforceDefault, n.Enforcement.Setting())
+	p.addIf(edge.IsDirectMode(n.LBMode), "bpf-lb-mode="+n.LBMode)
 	return cmp.Or(p.String(), "no address")
 }
 

@@ -142,6 +142,8 @@ type Node struct {
 	// Native says that it also receives packets of other nodes' endpoints outside of the
 	// tunnel.
 	Native bool
+	// LBMode is as in [eventpb.NodeJoined].
+	LBMode string
 	// LocalAddresses are further addresses of the machine. They are the host on this node. Several nodes
 	// may have the same one. Other nodes know them only with [CorrectionExactPeers].
 	LocalAddresses []netip.Addr

@@ -28,7 +28,7 @@ type ChosenBackend struct {
 // Choose returns the Choice of a node for clients in a scope. It reads the same rows that the node has in
 // [FrontendMap] and [BackendMap].
 func Choose(v fsm.View, self *fsm.Node, x *fsm.Service, f fsm.Frontend, from abi.ServiceScope) Choice {
-	front := frontendRow(v, x, f, from).Value
+	front := frontendRow(v, self, x, f, from).Value
 	out := Choice{
 		Local:     front.Flags&abi.FrontendLocal != 0,
 		Elsewhere: front.Flags&abi.FrontendElsewhere != 0,

@@ -73,16 +73,19 @@ func backendRows(v fsm.View, self *fsm.Node, x *fsm.Service, l *fsm.BackendList,
 			continue
 		}
 		flags := backendFlags(v, self, b)
-		add := func(here bool) {
+		add := func(kind setKind) {
 			rows = append(rows, Row[abi.BackendKey, abi.BackendValue]{
-				Key:   abi.BackendKey{Set: setID(x.Ref, p.Name, p.Protocol, b.Addr, here), Addr: abi.AddrFrom(b.Addr), PortBE: portBE(p.Port), Protocol: p.Protocol},
-				Value: abi.BackendValue{Tier: backendTier(v, self, x, l, b, here), Flags: flags},
+				Key:   abi.BackendKey{Set: setID(x.Ref, p.Name, p.Protocol, b.Addr, kind), Addr: abi.AddrFrom(b.Addr), PortBE: portBE(p.Port), Protocol: p.Protocol},
+				Value: abi.BackendValue{Tier: backendTier(v, self, x, l, b, kind), Flags: flags},
 				Cause: Cause{Events: []log.Revision{b.Revision}},
 			})
 		}
-		add(false)
+		add(setAll)
 		if x.Local() && flags&abi.BackendHere != 0 {
-			add(true)
+			add(setHere)
+		}
+		if outsideKind(v, self, x, p.Protocol, false) == setUnhinted {
+			add(setUnhinted)
 		}
 	}
 	return rows

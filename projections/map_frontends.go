@@ -21,19 +21,20 @@ var FrontendMap = AddMap(Plain[abi.FrontendKey, abi.FrontendValue]{
 		if !ok {
 			return nil
 		}
-		if n, ok := v.Node(node); ok && !edge.LimitsIf(v.Corrected(fsm.CorrectionServiceLimits), x.Set).ServedOn(n.PeerLabels()) {
+		self, ok := v.Node(node)
+		if ok && !edge.LimitsIf(v.Corrected(fsm.CorrectionServiceLimits), x.Set).ServedOn(self.PeerLabels()) {
 			return nil
 		}
 		var rows []Row[abi.FrontendKey, abi.FrontendValue]
 		for _, f := range v.Frontends(x) {
 			if f.Kind != fsm.FrontendCluster {
-				rows = append(rows, frontendRow(v, x, f, abi.ScopeOutside))
+				rows = append(rows, frontendRow(v, self, x, f, abi.ScopeOutside))
 			} else if by, ok := v.AdvertisesClusterIPs(x); ok {
-				row := frontendRow(v, x, f, abi.ScopeOutside)
+				row := frontendRow(v, self, x, f, abi.ScopeOutside)
 				row.Cause.Events = []log.Revision{min(x.Revision, by.Revision), max(x.Revision, by.Revision)}
 				rows = append(rows, row)
 			}
-			rows = append(rows, frontendRow(v, x, f, abi.ScopeInside))
+			rows = append(rows, frontendRow(v, self, x, f, abi.ScopeInside))
 		}
 		return rows
 	},
@@ -68,7 +69,7 @@ var FrontendMap = AddMap(Plain[abi.FrontendKey, abi.FrontendValue]{
 			for _, n := range []struct {
 				flag uint32
 				name string
-			}{{abi.FrontendLocal, "this-node-only"}, {abi.FrontendRanges, "source-ranges"}, {abi.FrontendElsewhere, "backends-elsewhere"}} {
+			}{{abi.FrontendLocal, "this-node-only"}, {abi.FrontendRanges, "source-ranges"}, {abi.FrontendElsewhere, "backends-elsewhere"}, {abi.FrontendDirect, "dsr"}} {
 				if f.Flags&n.flag != 0 {
 					flags = append(flags, n.name)
 				}
@@ -78,7 +79,7 @@ var FrontendMap = AddMap(Plain[abi.FrontendKey, abi.FrontendValue]{
 	},
 })
 
-func frontendRow(v fsm.View, x *fsm.Service, f fsm.Frontend, from abi.ServiceScope) Row[abi.FrontendKey, abi.FrontendValue] {
+func frontendRow(v fsm.View, self *fsm.Node, x *fsm.Service, f fsm.Frontend, from abi.ServiceScope) Row[abi.FrontendKey, abi.FrontendValue] {
 	// Packets from containers and from the node itself to other addresses of the service
 	// never leave the cluster. So ExternalLocal, which is for clients outside, does not
 	// apply to them.
@@ -86,10 +87,17 @@ func frontendRow(v fsm.View, x *fsm.Service, f fsm.Frontend, from abi.ServiceSco
 	if f.Kind == fsm.FrontendCluster {
 		here = x.Set.InternalLocal
 	}
+	kind := setAll
+	if here || from == abi.ScopeOutside {
+		kind = outsideKind(v, self, x, f.Protocol, here)
+	}
 	row := Row[abi.FrontendKey, abi.FrontendValue]{
 		Key:   abi.FrontendKey{Addr: abi.AddrFrom(f.Addr), PortBE: portBE(f.Port), Protocol: f.Protocol, Scope: from},
-		Value: abi.FrontendValue{Set: setID(x.Ref, f.For.Name, f.Protocol, f.Addr, here), AffinitySeconds: x.Set.AffinitySeconds},
+		Value: abi.FrontendValue{Set: setID(x.Ref, f.For.Name, f.Protocol, f.Addr, kind), AffinitySeconds: x.Set.AffinitySeconds},
 		Cause: Cause{Events: []log.Revision{x.Revision}},
+	}
+	if from == abi.ScopeOutside && !here && returnsDirectly(v, self, x, f.Protocol) {
+		row.Value.Flags = abi.FrontendDirect
 	}
 	if here {
 		row.Value.Flags = abi.FrontendLocal

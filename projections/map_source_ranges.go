@@ -16,16 +16,17 @@ import (
 var SourceRangeMap = AddMap(Plain[abi.SourceRangeKey, abi.SourceRangeValue]{
 	Name: "source_ranges", Title: "Which clients from outside may reach a service",
 	Follows: []fsm.ChangeKind{fsm.ChangeService},
-	Each: func(v fsm.View, _ string, c fsm.Change) []Row[abi.SourceRangeKey, abi.SourceRangeValue] {
+	Each: func(v fsm.View, node string, c fsm.Change) []Row[abi.SourceRangeKey, abi.SourceRangeValue] {
 		x, ok := v.Service(c.Service())
 		if !ok || !x.Balanced() {
 			return nil
 		}
+		self, _ := v.Node(node)
 		var rows []Row[abi.SourceRangeKey, abi.SourceRangeValue]
 		admitted := slices.Compact(slices.SortedFunc(slices.Values(edge.LimitsIf(v.Corrected(fsm.CorrectionServiceLimits), x.Set).Admitted(x.SourceRanges)), netip.Prefix.Compare))
 		for _, p := range x.Set.Ports {
 			for _, r := range admitted {
-				set := setID(x.Ref, p.Name, uint8(p.Protocol), r.Addr(), x.Set.ExternalLocal)
+				set := setID(x.Ref, p.Name, uint8(p.Protocol), r.Addr(), outsideKind(v, self, x, uint8(p.Protocol), x.Set.ExternalLocal))
 				rows = append(rows, Row[abi.SourceRangeKey, abi.SourceRangeValue]{
 					Key: abi.SourceRange(set, r), Value: abi.SourceRangeValue{Allowed: 1}, Cause: Cause{Events: []log.Revision{x.Revision}},
 				})

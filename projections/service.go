@@ -8,6 +8,7 @@ import (
 
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/model/edge"
 )
 
 // Tiers of backends. A new connection goes to a backend in the lowest tier that has any.
@@ -25,19 +26,44 @@ const (
 	tierSilent = abi.TierSilent // of a cluster that does not answer
 )
 
+// setKind tells apart the sets of backends of one port.
+type setKind byte
+
+const (
+	setAll      setKind = iota
+	setHere             // only backends on this node
+	setUnhinted         // all, without topology hints, so that every node chooses the same one for a flow
+)
+
+// returnsDirectly reports whether a node uses direct server return for the ports of a service that have a protocol.
+func returnsDirectly(v fsm.View, self *fsm.Node, x *fsm.Service, protocol uint8) bool {
+	return self != nil && v.Corrected(fsm.CorrectionDirectServerReturn) && edge.ReturnsDirectly(self.LBMode, x.Set, protocol)
+}
+
+// outsideKind returns which set clients from outside use. here says that a traffic policy allows only this node's backends.
+func outsideKind(v fsm.View, self *fsm.Node, x *fsm.Service, protocol uint8, here bool) setKind {
+	switch {
+	case here:
+		return setHere
+	case returnsDirectly(v, self, x, protocol) && v.Hinted(x.Ref) != fsm.Hinted{}:
+		return setUnhinted
+	}
+	return setAll
+}
+
 // setID returns the id of a set of backends: those of one port of a service, with addresses
-// of the family of a. With here, it has only backends on this node.
-func setID(service fsm.ServiceRef, port string, protocol uint8, a netip.Addr, here bool) uint64 {
+// of the family of a.
+func setID(service fsm.ServiceRef, port string, protocol uint8, a netip.Addr, kind setKind) uint64 {
 	name := append([]byte(service.Namespace+"\x00"+service.Name+"\x00"+port+"\x00"), protocol, byte(a.BitLen()))
-	if here {
-		name = append(name, 1)
+	if kind != setAll {
+		name = append(name, byte(kind))
 	}
 	sum := sha256.Sum256(name)
 	return le.Uint64(sum[:])
 }
 
 // backendTier returns the tier of a backend for clients on a node.
-func backendTier(v fsm.View, self *fsm.Node, x *fsm.Service, l *fsm.BackendList, b *fsm.Backend, here bool) uint8 {
+func backendTier(v fsm.View, self *fsm.Node, x *fsm.Service, l *fsm.BackendList, b *fsm.Backend, kind setKind) uint8 {
 	remote := l.Cluster() != ""
 	if remote && (b.Usable() || b.Draining()) {
 		if cluster, ok := v.RemoteCluster(l.Cluster()); ok && cluster.Silent {
@@ -55,7 +81,7 @@ func backendTier(v fsm.View, self *fsm.Node, x *fsm.Service, l *fsm.BackendList,
 		return tierDraining
 	case !b.Usable() || isPrivate(v, b) && !b.IsOn(self.Name):
 		return abi.TierKept
-	case here:
+	case kind == setHere:
 		return tierUsable
 	}
 	if prefers == "local" && remote || prefers == "remote" && !remote {
@@ -63,6 +89,7 @@ func backendTier(v fsm.View, self *fsm.Node, x *fsm.Service, l *fsm.BackendList,
 	}
 	hinted := v.Hinted(x.Ref)
 	switch {
+	case kind == setUnhinted:
 	case hinted.Nodes && slices.Contains(b.ForNodes, self.Name):
 		return tierNode
 	case hinted.Zones && self.Zone != "" && slices.Contains(b.ForZones, self.Zone):

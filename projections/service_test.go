@@ -112,7 +112,7 @@ func TestTiers(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			set := setID(fsm.ServiceRef{Namespace: "default", Name: "web"}, "", 6, netip.IPv4Unspecified(), false)
+			set := setID(fsm.ServiceRef{Namespace: "default", Name: "web"}, "", 6, netip.IPv4Unspecified(), setAll)
 			if got := BackendMap.In(tables).Len(); got != len(tt.want) {
 				t.Errorf("%d rows, want %d", got, len(tt.want))
 			}
@@ -149,7 +149,7 @@ func TestTrafficDistribution(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			set := setID(fsm.ServiceRef{Namespace: "default", Name: "web"}, "", 6, netip.IPv4Unspecified(), false)
+			set := setID(fsm.ServiceRef{Namespace: "default", Name: "web"}, "", 6, netip.IPv4Unspecified(), setAll)
 			for i, tier := range want {
 				key := abi.BackendKey{Set: set, Addr: abi.AddrFrom(netip.AddrFrom4([4]byte{10, 0, 0, byte(10 + i)})), PortBE: portBE(80), Protocol: 6}
 				if row, ok := BackendMap.In(tables).Get(bytesOf(key)); !ok || row.Value[0] != tier {
@@ -174,7 +174,7 @@ func TestLocalPolicies(t *testing.T) {
 		got[FrontendMap.KeyText(h.state.View(), row.Key)] = FrontendMap.ValueText(h.state.View(), row.Value)
 	}
 	ref := fsm.ServiceRef{Namespace: "default", Name: "web"}
-	all, here := setText(setID(ref, "", 6, netip.IPv4Unspecified(), false)), setText(setID(ref, "", 6, netip.IPv4Unspecified(), true))
+	all, here := setText(setID(ref, "", 6, netip.IPv4Unspecified(), setAll)), setText(setID(ref, "", 6, netip.IPv4Unspecified(), true))
 	want := map[string]string{
 		"10.96.0.1 80 tcp inside": "backends " + all,
 		"node 30080 tcp inside":   "backends " + all,

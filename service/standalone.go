@@ -22,6 +22,9 @@ func standalone(s *Service) (*eventpb.ServiceSet, error) {
 	if err := edge.LimitsOf(set).Err; err != nil {
 		return nil, err
 	}
+	if _, err := edge.ForwardingMode(set); err != nil {
+		return nil, err
+	}
 	set.SelectEndpoints = len(set.Selector) > 0
 	if set.HealthCheck, err = healthCheck(s.Metadata.Annotations); err != nil {
 		return nil, err

@@ -34,6 +34,7 @@ const (
 	FrontendLocal     uint32 = 1 << 0 // use only backends on this node, which see the client's address
 	FrontendRanges    uint32 = 1 << 1 // clients from outside need a row in source_ranges
 	FrontendElsewhere uint32 = 1 << 2 // other nodes have backends: if there is none here, drop packets instead of rejecting them
+	FrontendDirect    uint32 = 1 << 3 // backends on other nodes answer the client themselves
 )
 
 // FrontendValue says which backends a frontend has. Set is a hash that identifies them.

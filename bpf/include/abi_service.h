@@ -28,6 +28,7 @@ struct frontend_key {
 #define FRONTEND_LOCAL (1U << 0)  /* only backends on this node, which see the client's address */
 #define FRONTEND_RANGES (1U << 1) /* clients from outside need a row in `source_ranges` */
 #define FRONTEND_ELSEWHERE (1U << 2) /* other nodes have backends: if there is none here, drop */
+#define FRONTEND_DIRECT (1U << 3)    /* direct server return: direct.h */
 
 struct frontend_value {
 	__u64 set;		/* a hash that identifies its backends */

@@ -5,6 +5,7 @@
  */
 #pragma once
 
+#include "direct_entry.h"
 #include "event.h"
 #include "maglev.h"
 #include "masquerade.h"
@@ -14,14 +15,6 @@
 #include "reply_route.h"
 
 #define BACKEND_TRIES 4
-
-static __noinline enum result refuse_packet(struct __sk_buff *skb, const struct packet *p,
-					    enum reason reason)
-{
-	struct trace t = { .direction = DIR_INGRESS };
-
-	return drop(skb, p, &t, reason);
-}
 
 /* Reports whether a client may use a frontend that is restricted to some ranges. */
 static __noinline bool in_ranges(__u64 set, const struct packet *p)
@@ -34,35 +27,9 @@ static __noinline bool in_ranges(__u64 set, const struct packet *p)
 }
 
 /*
- * Sets the receiver that refuses a client if a service has no backends: the host, at a port
- * where nobody can listen. It returns false if the packet goes to an address of the host
- * anyway, or if it gets no answer: then it sets PKT_UNANSWERED.
- */
-static __noinline bool refusing_host(struct packet *p, struct slot_value *backend)
-{
-	const struct service_config *cfg = service_config_get();
-	union addr to = p->dst; /* in Linux 6.1, a key must be on the function's own stack */
-	const union addr *node;
-
-	if (!cfg || bpf_map_lookup_elem(&node_addresses, to.b))
-		return false;
-	node = (const union addr *)nat_node(cfg, p);
-	if (p->protocol == PROTO_SCTP || (p->tcp & CT_TCP_RST) || !(node->d[0] | node->d[1]) ||
-	    !may_refuse(p)) {
-		p->flags |= PKT_UNANSWERED;
-		return false;
-	}
-	if (p->protocol == PROTO_TCP)
-		p->tcp = CT_TCP_RST; /* its rows must not last like those of a connection */
-	__builtin_memcpy(backend->addr, node, 16);
-	backend->port = 0;
-	backend->flags = BACKEND_HERE;
-	return true;
-}
-
-/*
  * Handles the first packet from a client to a service. f is NULL if the packet belongs to a
- * connection whose backend no longer exists. Global, so verified only once.
+ * connection whose backend no longer exists. It returns RESULT_TO_NODE for direct server return.
+ * Global, so verified only once.
  */
 __noinline enum result open_service(struct __sk_buff *skb, struct packet *p,
 				    const struct frontend_value *f)
@@ -88,6 +55,9 @@ __noinline enum result open_service(struct __sk_buff *skb, struct packet *p,
 				return TC_ACT_UNSPEC; /* the host refuses */
 			plan.set = NAT_NOBODY;
 		}
+		if (f && (f->flags & FRONTEND_DIRECT) && !(plan.backend.flags & BACKEND_HERE) &&
+		    open_direct(p, &plan))
+			return RESULT_TO_NODE;
 		if (!nat_answers(skb, p, &plan))
 			continue;
 		if (!(plan.backend.flags & BACKEND_HERE) && !nat_towards(skb, p, &plan))
@@ -100,17 +70,6 @@ __noinline enum result open_service(struct __sk_buff *skb, struct packet *p,
 		return TC_ACT_UNSPEC;
 	}
 	return refuse_packet(skb, p, REASON_NAT_FULL);
-}
-
-/*
- * Reports whether the host would reply to the sender of a packet through the interface from
- * which it came.
- */
-static __noinline bool is_routed_back(struct __sk_buff *skb, const struct packet *p)
-{
-	const struct hop *hop = hop_to(skb, &p->src);
-
-	return hop && (!hop->err || hop->err == HOP_UNKNOWN) && hop->ifindex == skb->ifindex;
 }
 
 /*
@@ -154,7 +113,7 @@ __noinline enum result serve(struct __sk_buff *skb, const struct packet *p, __u3
 		if (is_live(p, ct, src) && !(p->flags & PKT_RELATED))
 			return enter_container(skb, p, cfg, ct, src);
 	}
-	if (!is_routed_back(skb, p) || bpf_check_mtu(skb, ifindex, &mtu, 0, 0))
+	if (way_back(skb, p) != skb->ifindex || bpf_check_mtu(skb, ifindex, &mtu, 0, 0))
 		return leave_to_stack(skb, p); /* if it is too long, the stack tells the sender */
 	return send_to_container(skb, cfg, to, ifindex, MARK_SERVED);
 }
@@ -211,7 +170,11 @@ static __noinline enum result enter(struct __sk_buff *skb, struct packet *p)
 	const struct frontend_value *f;
 	enum result result;
 
-	if (v && nat_goes_on(p, v)) {
+	if (v && v->source == NAT_DIRECT) {
+		result = nat_goes_on(p, v) ? send_direct(skb, p, v) : RESULT_CONTINUE;
+		if (result != RESULT_CONTINUE)
+			return result;
+	} else if (v && nat_goes_on(p, v)) {
 		if (nat_apply(skb, p, v, NAT_IN))
 			return refuse_packet(skb, p, REASON_MALFORMED);
 		/* A flow of enter_directly() must pass the host's firewall, like any other. */
@@ -230,6 +193,8 @@ static __noinline enum result enter(struct __sk_buff *skb, struct packet *p)
 	if (!f)
 		return enter_directly(skb, p);
 	result = open_service(skb, p, f);
+	if (result == RESULT_TO_NODE)
+		return send_direct(skb, p, nat_find(p, NAT_IN));
 	return result == TC_ACT_UNSPEC ? send_on(skb, p, true) : result;
 }
 

@@ -13,6 +13,7 @@
  */
 #pragma once
 
+#include "direct.h"
 #include "hop.h"
 #include "overlay.h"
 
@@ -41,6 +42,12 @@ static __always_inline union addr machine_at(__be32 ipv4)
 	a.w[2] = V4_MAPPED;
 	a.w[3] = ipv4;
 	return a;
+}
+
+/* Returns the field vni of a frame for the backend in a row. */
+static __always_inline __be32 direct_vni(const struct nat_value *v)
+{
+	return bpf_htonl((VNI_DIRECT | bpf_ntohs(v->port)) << 8);
 }
 
 /* Returns the ECN bits for the outer header of a packet: RFC 6040. */
@@ -76,9 +83,12 @@ static __always_inline bool follows_device(const struct ct_side *far)
 	return far->mac[5] && (__u8)(this_second() - far->mac[5]) < 4; /* up to two seconds */
 }
 
-/* Sends an allowed packet to a node in a frame. It returns RESULT_CONTINUE if the device must. */
+/*
+ * Sends an allowed packet to a node in a frame. It returns RESULT_CONTINUE if the device must.
+ * direct is the row of a flow with direct server return, or NULL.
+ */
 static __noinline enum result frame_send(struct __sk_buff *skb, const struct packet *p, __be16 port,
-					 __be32 node)
+					 __be32 node, const struct nat_value *direct)
 {
 	const __u64 room = BPF_F_ADJ_ROOM_ENCAP_L3_IPV4 | BPF_F_ADJ_ROOM_ENCAP_L4_UDP |
 			   BPF_F_ADJ_ROOM_ENCAP_L2_ETH | ADJ_ROOM_ENCAP_L2(ETH_LEN) |
@@ -126,6 +136,10 @@ static __noinline enum result frame_send(struct __sk_buff *skb, const struct pac
 	__builtin_memcpy(f->inner.dst, OVERLAY_MAC, 6);
 	__builtin_memcpy(f->inner.src, OVERLAY_SENDER, 6);
 	f->inner.type = p->ethertype;
+	if (direct) {
+		f->vni = direct_vni(direct);
+		*(struct short_addr *)&f->inner = shorten((const union addr *)direct->addr);
+	}
 	set_mark(skb, MARK_STRAIGHT);
 	return send_to_hop(skb, hop);
 }
@@ -141,7 +155,7 @@ static __noinline enum result send_by_tunnel(struct __sk_buff *skb, const struct
 
 		node = t ? t->ipv4 : 0;
 	}
-	sent = frame_send(skb, p, o->port, node);
+	sent = frame_send(skb, p, o->port, node, 0);
 	if (sent != RESULT_CONTINUE)
 		return sent;
 	if (address_tunnel(skb, node, &p->dst, 0))

@@ -84,24 +84,26 @@ static __noinline bool may_open_outside(const struct packet *p)
 }
 
 /*
- * Adds rows that change nothing, if p leaves from a UDP port that is also a node port. Without
- * them, its replies would count as requests for the service. The host's sockets get such ports
- * if ip_local_port_range is wide. It reports whether it has added them.
+ * Adds rows that change nothing, if p leaves from a node port of UDP or with direct server return.
+ * Without them, its replies would count as requests for the service. The host's sockets get such
+ * ports if ip_local_port_range is wide. It reports whether it has added them.
  */
 static __noinline bool keep_from_service(const struct packet *p, const struct service_config *cfg,
 					 __u32 expires)
 {
 	struct frontend_key front = { .port = p->src_port,
-				      .protocol = PROTO_UDP,
+				      .protocol = p->protocol,
 				      .scope = SCOPE_OUTSIDE };
 	struct nat_key key = { .src_port = p->dst_port,
 			       .dst_port = p->src_port,
-			       .protocol = PROTO_UDP,
+			       .protocol = p->protocol,
 			       .hook = NAT_IN };
 	struct nat_value back = { .expires = expires, .port = p->src_port };
+	const struct frontend_value *f;
 
 	__builtin_memcpy(front.addr, p->src.b, 16);
-	if (!frontend_find(&front, cfg, false))
+	f = frontend_find(&front, cfg, false);
+	if (!f || (p->protocol != PROTO_UDP && !(f->flags & FRONTEND_DIRECT)))
 		return false;
 	__builtin_memcpy(key.src, p->dst.b, 16);
 	__builtin_memcpy(key.dst, p->src.b, 16);
@@ -133,8 +135,9 @@ __noinline int open_outside(const struct packet *p)
 	node = (const union addr *)(p->ethertype == bpf_htons(ETHERTYPE_IPV4) ? source->ipv4 :
 										source->ipv6);
 	own = addr_equal(&p->src, node);
-	if (p->protocol == PROTO_UDP && is_node_port(cfg, p->src_port))
-		kept = keep_from_service(p, cfg, now_seconds() + lifetimes->other_seconds);
+	if (nat_may_open(p) && is_node_port(cfg, p->src_port))
+		kept = keep_from_service(p, cfg,
+					 now_seconds() + nat_lifetime(lifetimes, p->protocol, 0));
 	if (!(node->d[0] | node->d[1]) ||
 	    (own ? !nat_is_port(cfg, p->src_port) : !leaves_cluster(p)))
 		return kept;

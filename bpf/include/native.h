@@ -148,10 +148,78 @@ static __always_inline long unframe(struct __sk_buff *skb, const struct packet *
 	return bpf_skb_adjust_room(skb, -(__s32)FRAME_MORE, BPF_ADJ_ROOM_MAC, flags);
 }
 
+/* Reports whether a frame with VNI_DIRECT is for the backend of a row. */
+static __always_inline bool names_backend(const struct frame *f, const struct nat_value *v)
+{
+	struct short_addr want = shorten((const union addr *)v->addr);
+	const struct short_addr *told = (const void *)&f->inner;
+
+	return f->vni == direct_vni(v) && told->w[0] == want.w[0] && told->w[1] == want.w[1] &&
+	       told->w[2] == want.w[2];
+}
+
+/*
+ * Returns the entry that p's flow has after a row has changed its destination, if p can enter that
+ * container at once.
+ */
+static __noinline struct ct_value *translated_flow(const struct packet *p,
+						   const struct nat_value *v)
+{
+	struct packet to = *p;
+	struct ct_value *ct;
+	__u32 src;
+
+	__builtin_memcpy(to.dst.b, v->addr, 16);
+	to.dst_port = v->port;
+	src = ct_src_side(&to);
+	ct = flow_of(&to, src);
+	return ct && side_is_served(&ct->side[src & 1]) && ct->side[(src ^ 1) & 1].ifindex &&
+			       !follows_device(&ct->side[src & 1]) && is_live(&to, ct, src) ?
+		       ct :
+		       0;
+}
+
+/*
+ * Delivers the next packet of a connection with direct server return into its container. It returns
+ * TC_ACT_UNSPEC for all other frames: the device handles them. Global, so verified only once.
+ */
+__noinline enum result enter_framed_direct(struct __sk_buff *skb, struct packet *p)
+{
+	union addr machine;
+	const struct config *cfg = config_get();
+	const struct frame *f;
+	struct ethernet *eth;
+	struct nat_value *v;
+	struct ct_value *ct;
+
+	if (!p || !cfg || parse_framed(skb, p) != PARSED_FLOW || (p->flags & PKT_OPENS))
+		return TC_ACT_UNSPEC;
+	v = nat_find(p, NAT_IN);
+	f = packet_start(skb);
+	if (!v || !v->set || v->source || (v->tcp & NAT_BOTH) || (void *)(f + 1) > packet_end(skb))
+		return TC_ACT_UNSPEC;
+	if (p->protocol == PROTO_UDP && !names_backend(f, v))
+		return TC_ACT_UNSPEC;
+	machine = machine_at(f->ip.src);
+	ct = translated_flow(p, v);
+	if (!ct || !is_direct_machine(&machine) ||
+	    (!framing_get().encrypted && !came_from(skb, &machine)) || unframe(skb, p))
+		return TC_ACT_UNSPEC;
+	bpf_csum_level(skb, BPF_CSUM_LEVEL_DEC);
+	eth = packet_start(skb);
+	if ((void *)(eth + 1) > packet_end(skb))
+		return drop_unparsed(skb, REASON_MALFORMED, DIR_INGRESS);
+	eth->type = p->ethertype;
+	if (nat_apply(skb, p, v, NAT_IN))
+		return drop_unparsed(skb, REASON_MALFORMED, DIR_INGRESS);
+	return enter_container(skb, p, cfg, ct, ct_src_side(p));
+}
+
 /*
  * Reads a frame of the tunnel, and delivers its packet into the container that has its
  * flow, or to the hook before it. It returns TC_ACT_UNSPEC for frames that the device must
- * handle, and RESULT_CONTINUE if skb is no frame. Global, so verified only once.
+ * handle, RESULT_CONTINUE if skb is no frame, and RESULT_TO_BACKEND for one of direct server
+ * return. Global, so verified only once.
  */
 __noinline enum result enter_framed(struct __sk_buff *skb)
 {
@@ -173,8 +241,11 @@ __noinline enum result enter_framed(struct __sk_buff *skb)
 		return TC_ACT_UNSPEC; /* the host's network stack knows whether it had to be */
 	machine = machine_at(f->ip.src);
 	congested = (f->ip.tos & ECN_MASK) == ECN_CE; /* the device tells the receiver */
-	if (f->checksum || f->vxlan != FRAME_VXLAN || f->vni ||
-	    !mac_equal(f->inner.dst, OVERLAY_MAC) || tells_origin(&f->inner) ||
+	if (f->checksum || f->vxlan != FRAME_VXLAN)
+		return TC_ACT_UNSPEC;
+	if (is_direct_vni(bpf_ntohl(f->vni) >> 8) && !congested)
+		return RESULT_TO_BACKEND;
+	if (f->vni || !mac_equal(f->inner.dst, OVERLAY_MAC) || tells_origin(&f->inner) ||
 	    *(const __be16 *)f->inner.src == ORIGIN_POD || parse_framed(skb, &p) != PARSED_FLOW)
 		return TC_ACT_UNSPEC;
 	src = ct_src_side(&p);

@@ -3,7 +3,8 @@
  */
 #pragma once
 
-#include "nat.h"
+#include "event.h"
+#include "nat_ports.h"
 
 #define REFUSALS_AT_ONCE 2048
 #define REFUSAL_NS (NS_PER_SECOND / 200)
@@ -32,4 +33,39 @@ static __noinline bool may_refuse(const struct packet *p)
 		*until = now;
 	__sync_fetch_and_add(until, REFUSAL_NS);
 	return true;
+}
+
+/*
+ * Sets the receiver that refuses a client if a service has no backends: the host, at a port
+ * where nobody can listen. It returns false if the packet goes to an address of the host
+ * anyway, or if it gets no answer: then it sets PKT_UNANSWERED.
+ */
+static __noinline bool refusing_host(struct packet *p, struct slot_value *backend)
+{
+	const struct service_config *cfg = service_config_get();
+	union addr to = p->dst; /* in Linux 6.1, a key must be on the function's own stack */
+	const union addr *node;
+
+	if (!cfg || bpf_map_lookup_elem(&node_addresses, to.b))
+		return false;
+	node = (const union addr *)nat_node(cfg, p);
+	if (p->protocol == PROTO_SCTP || (p->tcp & CT_TCP_RST) || !(node->d[0] | node->d[1]) ||
+	    !may_refuse(p)) {
+		p->flags |= PKT_UNANSWERED;
+		return false;
+	}
+	if (p->protocol == PROTO_TCP)
+		p->tcp = CT_TCP_RST; /* its rows must not last like those of a connection */
+	__builtin_memcpy(backend->addr, node, 16);
+	backend->port = 0;
+	backend->flags = BACKEND_HERE;
+	return true;
+}
+
+static __noinline enum result refuse_packet(struct __sk_buff *skb, const struct packet *p,
+					    enum reason reason)
+{
+	struct trace t = { .direction = DIR_INGRESS };
+
+	return drop(skb, p, &t, reason);
 }

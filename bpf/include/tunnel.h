@@ -99,9 +99,10 @@ static __noinline enum result drop_at_tunnel(struct __sk_buff *skb, const struct
 
 /*
  * Finds the address of the machine that sent a packet through the tunnel. If that machine
- * says that the original sender is outside the cluster, it marks the packet.
+ * says that the original sender is outside the cluster, it marks the packet. It returns the VNI, or
+ * -1.
  */
-static __noinline bool machine_of(struct __sk_buff *skb, union addr *machine)
+static __noinline int machine_of(struct __sk_buff *skb, union addr *machine)
 {
 	struct bpf_tunnel_key key;
 
@@ -112,13 +113,13 @@ static __noinline bool machine_of(struct __sk_buff *skb, union addr *machine)
 	} else if (!bpf_skb_get_tunnel_key(skb, &key, sizeof(key), BPF_F_TUNINFO_IPV6)) {
 		__builtin_memcpy(machine->b, key.remote_ipv6, 16);
 	} else {
-		return false;
+		return -1;
 	}
 	if (key.tunnel_id == ID_WORLD)
 		set_mark(skb, MARK_CLIENT);
 	else if (key.tunnel_id == VNI_NAMED)
 		set_mark(skb, MARK_NAMED);
-	return true;
+	return key.tunnel_id;
 }
 
 /*
@@ -370,6 +371,7 @@ static __always_inline enum result enter_from_tunnel(struct __sk_buff *skb)
 	enum reason reason;
 	enum result result;
 	__u32 src;
+	int vni;
 
 	if (!cfg)
 		return DROP_UNREACHABLE;
@@ -378,8 +380,11 @@ static __always_inline enum result enter_from_tunnel(struct __sk_buff *skb)
 	parsed = parse_plain(skb, &p);
 	if (is_refused(parsed))
 		return drop_at_tunnel(skb, &p, why_refused(parsed));
-	if (!machine_of(skb, &machine))
+	vni = machine_of(skb, &machine);
+	if (vni < 0 || (is_direct_vni(vni) && !is_direct_machine(&machine)))
 		return drop_at_tunnel(skb, &p, REASON_TUNNEL_STRANGER);
+	if (is_direct_vni(vni))
+		return enter_direct(skb, &p, vni, &machine);
 	if (parsed == PARSED_FLOW && (skb->mark & MARK_MASK) == MARK_CLIENT)
 		note_client(skb, &p, &machine);
 	src = ct_src_side(&p);
@@ -484,12 +489,15 @@ static __always_inline enum result leave_by_tunnel(struct __sk_buff *skb)
 	if (!cfg || !o || !eth)
 		return drop_unparsed(skb, REASON_MALFORMED, DIR_EGRESS);
 	to_many = eth->dst[0] & 1;
-	if (mac_equal(eth->src, OVERLAY_SENDER))
-		return TC_ACT_OK; /* send_to_node() has set the destination */
-	if ((skb->mark & MARK_MASK) == MARK_BY_TUNNEL)
+	if (mac_equal(eth->src, OVERLAY_SENDER) || (skb->mark & MARK_MASK) == MARK_STRAIGHT)
+		return TC_ACT_OK; /* send_to_node() or send_direct() has set the destination */
+	if ((skb->mark & MARK_MASK) == MARK_BY_TUNNEL) {
 		set_mark(skb, 0); /* otherwise the routing rule sends the result here again */
-	else if (from_proxy(skb))
+		if (skb->tc_index == INDEX_DIRECT)
+			return leave_direct(skb, &p);
+	} else if (from_proxy(skb)) {
 		skb->mark &= ~MARK_TUNNELLED; /* the same */
+	}
 	parsed = parse_plain(skb, &p);
 	if (is_refused(parsed))
 		return drop_at_tunnel(skb, &p, why_refused(parsed));

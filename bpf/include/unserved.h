@@ -11,7 +11,13 @@
 
 #define HOP_PROHIBITED 3 /* from bpf_fib_lookup; 1 is a blackhole route, 2 an unreachable one */
 
-/* The addresses of services that the host does not have. 1: no machine has it, 0: one may. */
+enum address_use {
+	ADDRESS_SHARED,	   /* of a service, and perhaps of another machine */
+	ADDRESS_EXCLUSIVE, /* only of services */
+	ADDRESS_OWN,	   /* of the host */
+};
+
+/* The addresses of services and of the host. The agent adds one after its rows of `host_flows`. */
 struct {
 	__uint(type, BPF_MAP_TYPE_HASH);
 	__uint(max_entries, 65536);
@@ -73,7 +79,7 @@ static __noinline bool leads_nowhere(struct __sk_buff *skb, const struct packet 
 /* Reports whether p is here only because of a service. Global, so verified only once. */
 __noinline bool is_stranded(struct __sk_buff *skb, const struct packet *p)
 {
-	const __u8 *exclusive;
+	const __u8 *use;
 	union addr to;
 
 	if (!p)
@@ -81,10 +87,46 @@ __noinline bool is_stranded(struct __sk_buff *skb, const struct packet *p)
 	if (l2_may_own(&p->dst) && l2_would_loop(p))
 		return !is_host_flow(p);
 	to = p->dst; /* in Linux 6.1, a key must be on the function's own stack */
-	exclusive = bpf_map_lookup_elem(&service_ips, &to);
-	if (!exclusive || bpf_map_lookup_elem(&node_addresses, &to) || is_host_flow(p))
+	use = bpf_map_lookup_elem(&service_ips, &to);
+	if (!use || *use == ADDRESS_OWN || bpf_map_lookup_elem(&node_addresses, &to) ||
+	    is_host_flow(p))
 		return false;
-	return *exclusive || is_service_port(p) || leads_nowhere(skb, p);
+	return *use == ADDRESS_EXCLUSIVE || is_service_port(p) || leads_nowhere(skb, p);
+}
+
+/*
+ * Adds the row for a flow with direct server return that has begun at another node. It returns
+ * false if p is not such a packet. Global, so verified only once.
+ */
+__noinline bool resume_direct(struct __sk_buff *skb, const struct packet *p)
+{
+	const struct service_config *services = service_config_get();
+	struct frontend_key key = { .scope = SCOPE_OUTSIDE };
+	const struct config *cfg = config_get();
+	struct nat_plan plan = {};
+	const struct frontend_value *f;
+	const __u8 *use;
+
+	if (!p || !cfg || !services || is_icmp(p) || (nat_may_open(p) && !(p->flags & PKT_RELATED)))
+		return false;
+	__builtin_memcpy(key.addr, p->dst.b, 16);
+	key.port = p->dst_port;
+	key.protocol = p->protocol;
+	f = frontend_find(&key, services, false);
+	if (!f || !(f->flags & FRONTEND_DIRECT))
+		return false;
+	__builtin_memcpy(key.addr, p->dst.b, 16);
+	use = bpf_map_lookup_elem(&service_ips, key.addr);
+	if (!use || is_host_flow(p) || ((f->flags & FRONTEND_RANGES) && !in_ranges(f->set, p)))
+		return false;
+	if (*use == ADDRESS_OWN &&
+	    host_socket(skb, p, &p->src, &p->dst, (__u32)p->src_port << 16 | p->dst_port) ==
+		    HOST_CONNECTED)
+		return false;
+	maglev_find(p, f, &plan.backend);
+	plan.set = f->set;
+	plan.expires = now_seconds() + nat_lifetime(cfg, p->protocol, 0);
+	return plan.backend.port && open_direct(p, &plan);
 }
 
 /* Handles a packet without a flow. It returns TC_ACT_UNSPEC if the host gets it. */
@@ -100,6 +142,8 @@ static __always_inline enum result drop_stranded(struct __sk_buff *skb, const st
 static __always_inline enum result refuse_stranded(struct __sk_buff *skb, struct packet *p,
 						   enum result result)
 {
+	if (result == RESULT_CONTINUE && resume_direct(skb, p))
+		result = send_direct(skb, p, nat_find(p, NAT_IN));
 	if (result == RESULT_CONTINUE) {
 		if (!is_stranded(skb, p))
 			return TC_ACT_UNSPEC;

@@ -41,6 +41,7 @@ cni.binPath: *path
 
 kubeProxyReplacementHealthzBindAddr: {pattern: "^(|off|[^ ]*:[0-9]+)$"}
 loadBalancer.algorithm: {enum: [random, maglev]}
+loadBalancer.mode: {enum: [snat, dsr, hybrid]}
 maglev.tableSize: {enum: [251, 509, 1021, 2039, 4093, 8191, 16381, 32749, 65521, 131071]}
 # The agent takes names, and no patterns such as eth+.
 devices: {type: [array, string], pattern: "^[^+!$]*$", items: {type: string, pattern: "^[^+!$ ]+$"}}

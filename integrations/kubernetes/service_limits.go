@@ -67,7 +67,7 @@ func (f *Follower) serviceFor(view fsm.View, set *eventpb.ServiceSet) *eventpb.S
 	return set
 }
 
-// limitFindings says why the limits of a Service are not in force as they are written.
+// limitFindings says why the limits or the forwarding mode of a Service are not in force as they are written.
 func limitFindings(view fsm.View, w *desired) []finding {
 	set := w.event.GetServiceSet()
 	if set == nil {
@@ -79,6 +79,12 @@ func limitFindings(view fsm.View, w *desired) []finding {
 		return []finding{{problemIgnored, w.object.ref, "this Service is served more widely than it says, until all nodes know the correction service-limits; upgrade them"}}
 	case limits.Err != nil:
 		return []finding{{problemRefused, w.object.ref, "closed are its " + strings.Join(limits.Closed(), ", ") + ": " + limits.Err.Error()}}
+	}
+	switch mode, err := edge.ForwardingMode(set); {
+	case err != nil:
+		return []finding{{problemIgnored, w.object.ref, "the mode of the nodes applies: " + err.Error()}}
+	case mode == edge.ModeDSR && !view.Corrected(fsm.CorrectionDirectServerReturn):
+		return []finding{{problemIgnored, w.object.ref, "this Service has no direct server return until all nodes know the correction direct-server-return; upgrade them"}}
 	}
 	return nil
 }

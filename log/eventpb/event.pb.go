@@ -4142,7 +4142,11 @@ type NodeJoined struct {
 	Corrections *Corrections `protobuf:"bytes,18,opt,name=corrections,proto3" json:"corrections,omitempty"`
 	// "always": the node's endpoints are isolated even if no policy selects them. "never": the
 	// node enforces no policy. Empty: the policies say which endpoints are isolated.
-	EnablePolicy  string `protobuf:"bytes,19,opt,name=enable_policy,json=enablePolicy,proto3" json:"enable_policy,omitempty"`
+	EnablePolicy string `protobuf:"bytes,19,opt,name=enable_policy,json=enablePolicy,proto3" json:"enable_policy,omitempty"`
+	// How the node forwards clients from outside to backends on other nodes. Empty: with its own
+	// address. "dsr": with direct server return. "hybrid": so only for TCP. "none": it takes no
+	// part in direct server return, also not for its own backends.
+	LbMode        string `protobuf:"bytes,20,opt,name=lb_mode,json=lbMode,proto3" json:"lb_mode,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4306,6 +4310,13 @@ func (x *NodeJoined) GetCorrections() *Corrections {
 func (x *NodeJoined) GetEnablePolicy() string {
 	if x != nil {
 		return x.EnablePolicy
+	}
+	return ""
+}
+
+func (x *NodeJoined) GetLbMode() string {
+	if x != nil {
+		return x.LbMode
 	}
 	return ""
 }
@@ -7271,8 +7282,10 @@ type Corrections struct {
 	L7WithoutIsolation bool `protobuf:"varint,7,opt,name=l7_without_isolation,json=l7WithoutIsolation,proto3" json:"l7_without_isolation,omitempty"`
 	// Annotations limit where a service is served and to whom, and source ranges cover external IPs.
 	ServiceLimits bool `protobuf:"varint,8,opt,name=service_limits,json=serviceLimits,proto3" json:"service_limits,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// Nodes accept clients that others forward with direct server return.
+	DirectServerReturn bool `protobuf:"varint,9,opt,name=direct_server_return,json=directServerReturn,proto3" json:"direct_server_return,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *Corrections) Reset() {
@@ -7357,6 +7370,13 @@ func (x *Corrections) GetL7WithoutIsolation() bool {
 func (x *Corrections) GetServiceLimits() bool {
 	if x != nil {
 		return x.ServiceLimits
+	}
+	return false
+}
+
+func (x *Corrections) GetDirectServerReturn() bool {
+	if x != nil {
+		return x.DirectServerReturn
 	}
 	return false
 }
@@ -13505,7 +13525,7 @@ const file_log_eventpb_event_proto_rawDesc = "" +
 	"\tNamedPort\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
 	"\bprotocol\x18\x02 \x01(\rR\bprotocol\x12\x12\n" +
-	"\x04port\x18\x03 \x01(\rR\x04port\"\xdf\x05\n" +
+	"\x04port\x18\x03 \x01(\rR\x04port\"\xf8\x05\n" +
 	"\n" +
 	"NodeJoined\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1c\n" +
@@ -13528,7 +13548,8 @@ const file_log_eventpb_event_proto_rawDesc = "" +
 	"\x06native\x18\x10 \x01(\bR\x06native\x12'\n" +
 	"\x0flocal_addresses\x18\x11 \x03(\fR\x0elocalAddresses\x12=\n" +
 	"\vcorrections\x18\x12 \x01(\v2\x1b.varve.event.v1.CorrectionsR\vcorrections\x12#\n" +
-	"\renable_policy\x18\x13 \x01(\tR\fenablePolicy\x1a9\n" +
+	"\renable_policy\x18\x13 \x01(\tR\fenablePolicy\x12\x17\n" +
+	"\alb_mode\x18\x14 \x01(\tR\x06lbMode\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xb9\x01\n" +
@@ -13778,7 +13799,7 @@ const file_log_eventpb_event_proto_rawDesc = "" +
 	"\x11service_ipv6_cidr\x18\x11 \x01(\tR\x0fserviceIpv6Cidr\"v\n" +
 	"\x12CorrectionsEnabled\x12=\n" +
 	"\vcorrections\x18\x01 \x01(\v2\x1b.varve.event.v1.CorrectionsR\vcorrections\x12!\n" +
-	"\funless_wider\x18\x02 \x01(\bR\vunlessWider\"\xed\x02\n" +
+	"\funless_wider\x18\x02 \x01(\bR\vunlessWider\"\x9f\x03\n" +
 	"\vCorrections\x12+\n" +
 	"\x11selected_backends\x18\x01 \x01(\bR\x10selectedBackends\x12-\n" +
 	"\x12unchecked_backends\x18\x02 \x01(\bR\x11uncheckedBackends\x12+\n" +
@@ -13788,7 +13809,8 @@ const file_log_eventpb_event_proto_rawDesc = "" +
 	"\vexact_peers\x18\x06 \x01(\bR\n" +
 	"exactPeers\x120\n" +
 	"\x14l7_without_isolation\x18\a \x01(\bR\x12l7WithoutIsolation\x12%\n" +
-	"\x0eservice_limits\x18\b \x01(\bR\rserviceLimits\"7\n" +
+	"\x0eservice_limits\x18\b \x01(\bR\rserviceLimits\x120\n" +
+	"\x14direct_server_return\x18\t \x01(\bR\x12directServerReturn\"7\n" +
 	"\x04Pool\x12\x12\n" +
 	"\x04cidr\x18\x01 \x01(\tR\x04cidr\x12\x1b\n" +
 	"\tmask_size\x18\x02 \x01(\rR\bmaskSize\"]\n" +

@@ -61,6 +61,14 @@ var sections = []section{
 		},
 	},
 	{
+		name: "dsr", run: runDSR, reference: withSNAT,
+		comparisons: []comparison{
+			{"Direct server return: TCP_RR/s", cell{rrRate, "", withDSR}, withSNAT, more},
+			{"TCP_CRR/s", cell{crrRate, "", withDSR}, withSNAT, more},
+		},
+		tables: []table{{metric: survivors, title: survivors}},
+	},
+	{
 		name: "kubeproxy", run: runKubeProxy, reference: proxyNftables,
 		comparisons: []comparison{
 			{"TCP_CRR/s", cell{crrRate, "", "varve"}, proxyNftables, more},

@@ -22,6 +22,7 @@ import (
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/endpoint"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/model/edge"
 	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/projections"
@@ -37,6 +38,8 @@ type Config struct {
 	// Spec is nil if another program serves services.
 	Spec   *dataplane.ServiceSpec
 	Kernel Kernel
+	// LBMode is the mode that the node is configured for.
+	LBMode string
 	// View returns the log's state. State returns it with the events of this node that still wait for the log.
 	View, State func() fsm.View
 	// Tables returns the tables in force.
@@ -133,7 +136,11 @@ func (s *Services) Checks() []part.Check {
 		if err != nil {
 			return "", fmt.Errorf("clients that cannot be served may get no error: %w", err)
 		}
-		return s.check()
+		text, err := s.check()
+		if edge.IsDirectMode(s.LBMode) && !s.View().Corrected(fsm.CorrectionDirectServerReturn) {
+			text += "; bpf-lb-mode=" + s.LBMode + " waits until all nodes are upgraded"
+		}
+		return text, err
 	}})
 	if s.Spec.Masquerade {
 		all = append(all, part.Check{Name: "masquerade", Run: s.checkMasquerade})

@@ -82,6 +82,7 @@ func storePast(t *testing.T) (p storedPast) {
 	join := func(name, cidr string, last byte) {
 		r.add(node, name, testevent.Node(name, func(n *eventpb.NodeJoined) {
 			n.Addresses, n.TunnelAddresses, n.EndpointCidrs = [][]byte{{192, 0, 2, last}}, [][]byte{{192, 0, 2, last}}, []string{cidr}
+			n.Addresses, n.LbMode = append(n.Addresses, []byte{0x20, 1, 0xd, 0xb8, 15: last}), "none"
 			n.Corrections = fsm.View{}.MissingCorrections()
 		}))
 	}

@@ -54,6 +54,8 @@ var logCases = map[string]logCase{
 	"bpf lb list":            {shows: "192.0.2.200"},
 	"bpf metrics list":       {refuses: "an archive has no kernel"},
 	"bpf policy list":        {shows: "guard"},
+	"bpf short_ipv6 list":    {shows: "2001:db8::1"},
+	"bpf snat_nodes list":    {shows: "bravo"},
 	"bpf source_ranges list": {shows: "198.51.100.0/24"},
 	"bpf tunnels list":       {shows: "10.0.1.0/24"},
 	"certificate create":     {args: "ben -o NEW", refuses: readOnly},

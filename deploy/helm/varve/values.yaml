@@ -88,6 +88,7 @@ socketLB:
   hostNamespaceOnly: false # true for Kata, gVisor and service meshes that need the service's address
 loadBalancer:
   algorithm: random # maglev: every node chooses the same backend for a connection from outside
+  mode: snat # dsr: a backend on another node sees the client's address, and answers it directly; hybrid: dsr for TCP only
 maglev:
   tableSize: 16381 # a prime number, at least 100 times the number of a service's backends
 devices: [] # interfaces where clients outside reach node ports; []: those with a default route or an address

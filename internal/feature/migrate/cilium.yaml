@@ -182,14 +182,12 @@ rules:
   lacks: the metrics of flows cannot change while the agent runs; use hubble.metrics.enabled
 - values: [clustermesh.useAPIServer, clustermesh.config.enabled]
   lacks: varve connects only to clusters that run varve, with clustermesh.secretName; see docs/clustermesh.md
-- {values: [loadBalancer.mode], fine: [snat], lacks: "answers return through the node that got the request; externalTrafficPolicy: Local keeps the client's address"}
 - {values: [loadBalancer.l7.backend], settings: [loadbalancer-l7], fine: [disabled], lacks: "varve balances connections, not requests"}
 - values: [bpf.lbExternalClusterIP]
   settings: [bpf-lb-external-clusterip]
   lacks: varve has no switch for clients outside that use cluster IPs; give them node ports or load balancers, or advertise ClusterIP by BGP
-- values: [bpf.lbAlgorithmAnnotation, bpf.lbModeAnnotation]
-  settings: [bpf-lb-algorithm-annotation, bpf-lb-mode-annotation]
-  lacks: all Services have the same algorithm and mode
+- {values: [bpf.lbAlgorithmAnnotation], settings: [bpf-lb-algorithm-annotation], lacks: all Services have the same algorithm}
+- {values: [bpf.lbModeAnnotation], settings: [bpf-lb-mode-annotation], tuning: varve always reads the annotation service.cilium.io/forwarding-mode}
 - {values: [bpf.lbSourceRangeAllTypes], settings: [bpf-lb-source-range-all-types], lacks: source ranges apply only to external IPs and to the addresses of load balancers}
 - {values: [loadBalancer.standalone], settings: [bpf-lb-only], lacks: varve has no mode in which it is only a load balancer}
 - {values: [nodePort.addresses], settings: [nodeport-addresses], lacks: "node ports are not limited by address; name their interfaces in devices"}

@@ -113,7 +113,7 @@ func isCiliums(name string) bool {
 // servedAnnotations are Cilium's annotations that varve reads, or that only Cilium writes.
 var servedAnnotations = []string{
 	"service.cilium.io/global", "service.cilium.io/shared", "service.cilium.io/affinity", "service.cilium.io/global-sync-endpoint-slices",
-	edge.AnnotationRangesPolicy, edge.AnnotationType, edge.AnnotationNode, edge.AnnotationNodeSelector,
+	edge.AnnotationRangesPolicy, edge.AnnotationType, edge.AnnotationNode, edge.AnnotationNodeSelector, edge.AnnotationForwardingMode,
 	"lbipam.cilium.io/ips", "lbipam.cilium.io/sharing-key", "lbipam.cilium.io/sharing-cross-namespace", "lbipam.cilium.io/sharing-permit-different-pods",
 	"io.cilium/lb-ipam-ips", "io.cilium/lb-ipam-sharing-key", "io.cilium/lb-ipam-sharing-cross-namespace",
 	"io.cilium/global-service", "io.cilium/shared-service", "io.cilium/service-affinity",
@@ -126,8 +126,11 @@ func annotations(place Line, o input.Object) (lines []Line) {
 	for _, holder := range []*yaml.Node{o.Node, at(o.Node, "spec", "template"), at(o.Node, "spec", "jobTemplate", "spec", "template")} {
 		for key, value := range input.Fields(at(holder, "metadata", "annotations")) {
 			place.Line = key.Line
-			limits := edge.LimitsOf(&eventpb.ServiceSet{Annotations: map[string]string{key.Value: value.Value}})
-			switch {
+			set := &eventpb.ServiceSet{Annotations: map[string]string{key.Value: value.Value}}
+			limits := edge.LimitsOf(set)
+			switch _, err := edge.ForwardingMode(set); {
+			case o.Kind == "Service" && err != nil && !variable.MatchString(value.Value):
+				lines = append(lines, place.with(Invalid, err.Error()+"; the mode of the nodes applies"))
 			case o.Kind == "Service" && limits.Err != nil && !variable.MatchString(value.Value):
 				lines = append(lines, place.with(Invalid, limits.Err.Error()+"; varve closes its "+strings.Join(limits.Closed(), ", ")))
 			case !isCiliums(key.Value), slices.Contains(servedAnnotations, key.Value):

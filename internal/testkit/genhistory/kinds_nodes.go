@@ -29,6 +29,7 @@ func (w *world) join(i int) {
 		Labels:          map[string]string{"role": pick(w, "edge", "worker")},
 		EnablePolicy:    pick(w, "", "", "", "", "", "", "", "", "always", "never"),
 	}
+	joined.LbMode = []string{"dsr", "", "hybrid", "none"}[(i+len(joined.Labels["role"])+int(joined.Zone[0]))%4]
 	if w.oneIn(2) {
 		joined.Corrections = fsm.View{}.MissingCorrections()
 	}

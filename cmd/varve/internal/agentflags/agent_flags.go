@@ -175,6 +175,7 @@ func (f *Agent) serviceFlags(cmd *cobra.Command, cfg *agent.Config) {
 	flags.BoolVar(&f.services.Sockets, "bpf-lb-sock", true, "choose a service's backend when a process connects; false: translate packets, which works only for containers")
 	flags.BoolVar(&f.services.HostSockets, "bpf-lb-sock-hostns-only", false, "choose the backend at connect only for the node's own processes, and translate containers' packets; for Kata and gVisor")
 	cmdline.AddChoiceFlag(cmd, &f.algorithm, "bpf-lb-algorithm", "random", "how clients on other machines get a backend: random, or maglev (every node chooses the same backend for a connection)", "random", "maglev")
+	cmdline.AddChoiceFlag(cmd, &cfg.LBMode, "bpf-lb-mode", "snat", "how clients on other machines reach a backend on another node: snat (with this node's address), dsr (with their own; that node answers them), or hybrid (dsr for TCP only)", "snat", "dsr", "hybrid")
 	flags.IntVar(&f.maglevTableSize, "bpf-lb-maglev-table-size", 16381, "size of a service's maglev table: a prime number, at least 100 times the number of its backends")
 	flags.BoolVar(&cfg.SockOps, "sockops-enable", false, "send TCP data between endpoints of this node from socket to socket, past the network stack")
 	flags.StringVar(&cfg.CgroupRoot, "cgroup-root", "", "cgroup2 whose processes get a service's backend when they connect, or a folder where one can be mounted (default the mounted one)")

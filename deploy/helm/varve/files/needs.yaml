@@ -4,8 +4,9 @@
 - {values: [routingMode], needs: {encryption.enabled: false}} # encrypted packets use the tunnel
 - {values: [autoDirectNodeRoutes], needs: {routingMode: native}}
 - {values: [encryption.nodeEncryption, encryption.strictMode], needs: {encryption.enabled: true}}
-- {values: [bpf.masquerade, loadBalancer.algorithm, kubeProxyReplacementHealthzBindAddr, l2announcements], needs: {kubeProxyReplacement: true}}
+- {values: [bpf.masquerade, loadBalancer.algorithm, loadBalancer.mode, kubeProxyReplacementHealthzBindAddr, l2announcements], needs: {kubeProxyReplacement: true}}
 - {values: [bgpControlPlane.secretsNamespace], needs: {bgpControlPlane.enabled: true}}
+- {values: [loadBalancer.mode], needs: {bpf.datapathMode: veth}}
 - {values: [maglev], needs: {loadBalancer.algorithm: maglev}}
 - {values: [cni.chainingMode], needs: {ipam.mode: cluster-pool}}
 - {values: [ipvlan], needs: {bpf.datapathMode: ipvlan}}

@@ -129,6 +129,7 @@ agent
   "bpf-ct-global-tcp-max" "bpf.ctTcpMax"
   "bpf-fragments-map-max" "bpf.fragmentsMapMax"
   "bpf-lb-algorithm" "loadBalancer.algorithm"
+  "bpf-lb-mode" "loadBalancer.mode"
   "bpf-lb-maglev-table-size" "maglev.tableSize"
   "bpf-lb-sock" "socketLB.enabled"
   "bpf-policy-map-max" "bpf.policyMapMax"

@@ -50,6 +50,7 @@
     socketLB.enabled: [false, --bpf-lb-sock=false]
     socketLB.hostNamespaceOnly: [true, --bpf-lb-sock-hostns-only=true]
     loadBalancer.algorithm: [maglev, --bpf-lb-algorithm=maglev]
+    loadBalancer.mode: [hybrid, --bpf-lb-mode=hybrid]
     maglev.tableSize: [65521, --bpf-lb-maglev-table-size=65521]
     devices: [[eth0, eth1], --devices=eth1]
     clustermesh.secretName: [others, "secretName: others"]

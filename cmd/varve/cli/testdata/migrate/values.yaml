@@ -18,7 +18,7 @@ encryption:
 maglev:
   tableSize: 4093 #= tuning
 loadBalancer:
-  mode: dsr #= lacks
+  mode: dsr #= carries
 l2announcements:
   enabled: true #= carries
   leaseDuration: 3s #= tuning

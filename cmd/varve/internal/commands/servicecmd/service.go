@@ -244,6 +244,8 @@ func showService(out *output.Printer, resp *varvev1.GetServiceResponse) {
 	g.AddIf("Only on nodes", limits.Nodes)
 	g.AddIf("Inside clients", localOnly(object.Spec.InternalTrafficPolicy))
 	g.AddIf("Outside clients", localOnly(object.Spec.ExternalTrafficPolicy))
+	forwarding, _ := edge.ForwardingMode(s.Set) // an invalid one has no effect
+	g.AddIf("Forwarding", forwarding)
 	g.AddIf("Prefers", strings.TrimPrefix(object.Spec.TrafficDistribution, "Prefer"))
 	if s.Set.AffinitySeconds > 0 {
 		g.Add("Affinity", fmt.Sprintf("a client keeps its backend for %d s", s.Set.AffinitySeconds))

@@ -40,7 +40,8 @@ metadata:
   name: front
   annotations:
     lbipam.cilium.io/ips: 192.0.2.80
-    service.cilium.io/forwarding-mode: dsr #= lacks
+    service.cilium.io/forwarding-mode: dsr
+    service.cilium.io/lb-algorithm: maglev #= lacks
 spec: {type: LoadBalancer}
 ---
 apiVersion: gateway.networking.k8s.io/v1 #= lacks

@@ -1,0 +1,172 @@
+/* SPDX-License-Identifier: (GPL-2.0-only OR BSD-2-Clause) */
+/*
+ * Direct server return at the entry node: see direct.h. Its row for a flow keeps the backend while
+ * the set of backends changes. Without the row, every node finds the backend by Maglev.
+ */
+#pragma once
+
+#include "direct.h"
+#include "frame.h"
+#include "nat_open.h"
+#include "refusal.h"
+
+#define DETOUR_SECONDS 3 /* lifetime of the rows of send_by_host() */
+
+/* Returns the interface through which the host would reply to the sender of p; 0: none. */
+static __noinline __u32 way_back(struct __sk_buff *skb, const struct packet *p)
+{
+	const struct hop *hop = hop_to(skb, &p->src);
+
+	return hop && (!hop->err || hop->err == HOP_UNKNOWN) ? hop->ifindex : 0;
+}
+
+/*
+ * Adds the row of p's flow, if client and backend can do without a translation on this node.
+ * Global, so verified only once.
+ */
+__noinline bool open_direct(const struct packet *p, const struct nat_plan *plan)
+{
+	struct nat_value v = { .source = NAT_DIRECT };
+	struct nat_key key;
+
+	if (!p || !plan || !overlay_get() || (ip_offset(p) && ip_offset(p) != ETH_LEN) ||
+	    !direct_node((const union addr *)plan->backend.addr) || !is_direct_client(p))
+		return false;
+	key = nat_key_of(p, NAT_IN);
+	__builtin_memcpy(v.addr, plan->backend.addr, 16);
+	v.port = plan->backend.port;
+	v.set = plan->set;
+	v.expires = plan->expires;
+	return nat_put(&key, &v);
+}
+
+/*
+ * Updates the row for a packet of the client; the replies do not pass here. Only a connection gets
+ * a copy: a UDP flow may change its backend.
+ */
+static __noinline void touch_direct(const struct packet *p, struct nat_value *v,
+				    const struct config *cfg)
+{
+	__u8 was = v->tcp, is = was | p->tcp, state = 0;
+	__u32 now = now_seconds();
+	struct nat_key key;
+
+	if (is == was && v->expires == now + nat_lifetime(cfg, p->protocol, was))
+		return;
+	if (is & (CT_TCP_FIN | CT_TCP_RST))
+		state = NAT_ENDED;
+	else if ((is & CT_TCP_DATA) && (was & (CT_TCP_SYN | CT_TCP_DATA)))
+		state = NAT_ASSURED;
+	v->tcp = is;
+	key = nat_key_of(p, NAT_IN);
+	nat_note(&key, v, state, now + nat_lifetime(cfg, p->protocol, state));
+}
+
+/*
+ * Reports whether p can take the tunnel as it is: it is no fragment, and neither it nor its
+ * segments are too long.
+ */
+static __noinline bool fits_tunnel(struct __sk_buff *skb, const struct packet *p,
+				   const struct overlay *o)
+{
+	__u32 at = ip_offset(p), length = skb->len - at, mtu = 0;
+	__u8 h[8];
+
+	if (bpf_skb_load_bytes(skb, at, h, sizeof(h)))
+		return false;
+	if (is_mapped(&p->dst) ? (h[6] & 0x3f) | h[7] : h[6] == PROTO_FRAGMENT)
+		return false;
+	if (length <= 576)
+		return true;
+	if (skb->gso_size) {
+		length = is_mapped(&p->dst) ? (h[0] & 15) * 4 :
+					      IPV6_LEN + (h[6] == PROTO_HOPOPTS ? 8 : 0);
+		if (p->protocol != PROTO_TCP || bpf_skb_load_bytes(skb, at + length + 12, h, 1))
+			h[0] = L4_MIN << 2;
+		length = (is_mapped(&p->dst) ? length : IPV6_LEN) + (h[0] >> 4) * 4 + skb->gso_size;
+	}
+	bpf_check_mtu(skb, o->ifindex, &mtu, 0, 0);
+	return length <= mtu;
+}
+
+/*
+ * Lets the host's network stack route p into the tunnel. It checks the source address, fragments p
+ * or tells the client that p is too long. For that, p has the backend's address until
+ * leave_direct(). Global, so verified only once.
+ */
+__noinline enum reason send_by_host(struct __sk_buff *skb, struct packet *p,
+				    const struct nat_value *row)
+{
+	struct nat_value v = { .source = 1, .tcp = NAT_ANSWERS };
+	struct nat_key key = { .hook = NAT_OUT };
+
+	if (!p || !row)
+		return REASON_MALFORMED;
+	__builtin_memcpy(v.addr, p->dst.b, 16);
+	v.port = p->dst_port;
+	v.expires = now_seconds() + DETOUR_SECONDS;
+	key.protocol = p->protocol;
+	__builtin_memcpy(key.src, row->addr, 16); /* for ICMP errors of the host */
+	__builtin_memcpy(key.dst, p->src.b, 16);
+	key.src_port = row->port;
+	key.dst_port = p->src_port;
+	if (!nat_claim(&key, &v, true))
+		return REASON_NAT_FULL;
+	__builtin_memcpy(key.src, p->src.b, 16);
+	__builtin_memcpy(key.dst, row->addr, 16);
+	key.src_port = p->src_port;
+	key.dst_port = row->port;
+	v.source = v.tcp = 0;
+	if (!nat_put(&key, &v))
+		return REASON_NAT_FULL;
+	__builtin_memcpy(v.addr, key.dst, 16);
+	v.port = key.dst_port;
+	if (((p->flags & PKT_RELATED) && rewrite_cited(skb, p, &v)) || rewrite(skb, p, &v))
+		return REASON_MALFORMED;
+	set_mark(skb, MARK_BY_TUNNEL);
+	skb->tc_index = INDEX_DIRECT;
+	return 0;
+}
+
+/* Gives p an Ethernet header, if its link has none. */
+static __always_inline bool with_ethernet(struct __sk_buff *skb, const struct packet *p)
+{
+	return ip_offset(p) || (!bpf_skb_change_head(skb, ETH_LEN, 0) &&
+				!bpf_skb_store_bytes(skb, ETH_LEN - 2, &p->ethertype, 2, 0));
+}
+
+/*
+ * Sends p to the backend in its row. It returns RESULT_CONTINUE if that node takes no part any
+ * more. Global, so verified only once.
+ */
+__noinline enum result send_direct(struct __sk_buff *skb, struct packet *p, struct nat_value *v)
+{
+	const struct config *cfg = config_get();
+	const struct overlay *o = overlay_get();
+	const struct tunnel *t;
+	enum reason reason;
+	enum result sent;
+
+	if (!p || !v || !cfg)
+		return DROP_UNREACHABLE;
+	t = direct_node((const union addr *)v->addr);
+	if (!t || !o)
+		return RESULT_CONTINUE;
+	if (!(p->flags & PKT_RELATED))
+		touch_direct(p, v, cfg);
+	if (!fits_tunnel(skb, p, o) || (nat_may_open(p) && way_back(skb, p) != skb->ifindex)) {
+		reason = send_by_host(skb, p, v);
+		return reason ? refuse_packet(skb, p, reason) : TC_ACT_UNSPEC;
+	}
+	if (!with_ethernet(skb, p))
+		return refuse_packet(skb, p, REASON_MALFORMED);
+	sent = p->link || !o->enable_ipv4 ? RESULT_CONTINUE :
+					    frame_send(skb, p, o->port, t->ipv4, v);
+	if (sent != RESULT_CONTINUE)
+		return sent;
+	reason = address_backend(skb, o, t, (const union addr *)v->addr, v->port);
+	if (reason)
+		return refuse_packet(skb, p, reason);
+	set_mark(skb, MARK_STRAIGHT);
+	return bpf_redirect(o->ifindex, 0);
+}
