@@ -14,7 +14,7 @@ type shortAddr = [12]byte
 
 // The map short_ipv6 has the IPv6 addresses of a node and its endpoints, by their short form.
 var _ = AddMap(Plain[shortAddr, abi.Addr]{
-	Name: "short_ipv6", Title: "IPv6 addresses here, as other nodes name them for direct server return",
+	Name: "short_ipv6", Title: "Short forms of IPv6 addresses here, for direct server return",
 	Follows: []fsm.ChangeKind{fsm.ChangeNode, fsm.ChangeEndpoint},
 	Each:    shortIPv6Rows,
 	Key:     []Column[shortAddr]{{Name: "short", Text: func(_ fsm.View, k shortAddr) string { return hex.EncodeToString(k[:]) }}},

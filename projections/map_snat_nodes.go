@@ -8,7 +8,7 @@ import (
 
 // The map snat_nodes has the nodes that take no part in direct server return, by their number in [TunnelMap].
 var _ = AddMap(Plain[uint64, uint8]{
-	Name: "snat_nodes", Title: "Nodes whose backends get no clients with direct server return",
+	Name: "snat_nodes", Title: "Nodes that take no part in direct server return",
 	Follows: []fsm.ChangeKind{fsm.ChangeNode},
 	Each: func(v fsm.View, _ string, c fsm.Change) []Row[uint64, uint8] {
 		n, ok := v.Node(c.Name())

@@ -174,7 +174,7 @@ func TestLocalPolicies(t *testing.T) {
 		got[FrontendMap.KeyText(h.state.View(), row.Key)] = FrontendMap.ValueText(h.state.View(), row.Value)
 	}
 	ref := fsm.ServiceRef{Namespace: "default", Name: "web"}
-	all, here := setText(setID(ref, "", 6, netip.IPv4Unspecified(), setAll)), setText(setID(ref, "", 6, netip.IPv4Unspecified(), true))
+	all, here := setText(setID(ref, "", 6, netip.IPv4Unspecified(), setAll)), setText(setID(ref, "", 6, netip.IPv4Unspecified(), setHere))
 	want := map[string]string{
 		"10.96.0.1 80 tcp inside": "backends " + all,
 		"node 30080 tcp inside":   "backends " + all,

@@ -75,7 +75,7 @@ func TestMigrateJudgesEachLine(t *testing.T) {
 	}
 	wantValues(t, report, `{k8sServiceHost: localhost, k8sServicePort: 7445, bpf: {masquerade: true}, encryption: {enabled: true}, policyEnforcementMode: always,
   ipam: {mode: cluster-pool, operator: {clusterPoolIPv4PodCIDRList: [10.0.0.0/8]}}, ipv6: {enabled: false}, dnsProxy: {minTtl: 60},
-  l2announcements: {enabled: true}, bgpControlPlane: {enabled: true, secretsNamespace: {name: bgp}}, enableLBIPAM: false,
+  loadBalancer: {mode: dsr}, l2announcements: {enabled: true}, bgpControlPlane: {enabled: true, secretsNamespace: {name: bgp}}, enableLBIPAM: false,
   extraConfig: {bpf-ct-timeout-regular-tcp: 6h0m0s, bpf-ct-timeout-service-any: 2m},
   podAnnotations: {example.org/team: net}, affinity: {nodeAffinity: {preferredDuringSchedulingIgnoredDuringExecution: []}}}`)
 }

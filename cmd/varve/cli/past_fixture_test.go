@@ -82,7 +82,7 @@ func storePast(t *testing.T) (p storedPast) {
 	join := func(name, cidr string, last byte) {
 		r.add(node, name, testevent.Node(name, func(n *eventpb.NodeJoined) {
 			n.Addresses, n.TunnelAddresses, n.EndpointCidrs = [][]byte{{192, 0, 2, last}}, [][]byte{{192, 0, 2, last}}, []string{cidr}
-			n.Addresses, n.LbMode = append(n.Addresses, []byte{0x20, 1, 0xd, 0xb8, 15: last}), "none"
+			n.LbMode = "none"
 			n.Corrections = fsm.View{}.MissingCorrections()
 		}))
 	}
@@ -92,7 +92,8 @@ func storePast(t *testing.T) (p storedPast) {
 
 	join("bravo", "10.0.1.0/24", 2)
 	r.add(node, "alpha", testevent.Endpoint("alpha", "web", 10), testevent.Endpoint("alpha", "db", 11),
-		testevent.Endpoint("alpha", "adopted", 12, func(e *eventpb.EndpointCreated) { e.Adopted = true }))
+		testevent.Endpoint("alpha", "adopted", 12, func(e *eventpb.EndpointCreated) { e.Adopted = true }),
+		testevent.Endpoint("alpha", "six", 13, func(e *eventpb.EndpointCreated) { e.Addresses = [][]byte{{0x20, 1, 0xd, 0xb8, 15: 1}} }))
 	r.add(admin, "alpha", testevent.Policies(t, storedPolicy)...)
 	expires := at.Add(time.Hour).UnixNano()
 	r.add(admin, "alpha",
