@@ -38,6 +38,7 @@ func BenchmarkPacket(b *testing.B) {
 	}{
 		{"IPv4/established", w.o.FromContainer, w.a, frame{src: w.a.v4, dst: w.b.v4, proto: tcp, dstPort: 80, flags: ack}, abi.Forwarded, abi.Ingress},
 		{"IPv6/established", w.o.FromContainer, w.a, frame{src: w.a.v6, dst: w.b.v6, proto: tcp, dstPort: 80, flags: ack}, abi.Forwarded, abi.Ingress},
+		{"IPv4/UDP", w.o.FromContainer, w.a, frame{src: w.a.v4, dst: w.b.v4, proto: udp, dstPort: 80}, abi.Forwarded, abi.Ingress},
 		{"IPv4/to-container", w.o.ToContainer, w.b, frame{src: remote4, dst: w.b.v4, proto: tcp, dstPort: 80, flags: ack}, abi.Forwarded, abi.Ingress},
 		{"IPv4/SCTP", w.o.FromContainer, w.a, frame{src: w.a.v4, dst: w.b.v4, proto: sctp, dstPort: 80}, abi.Forwarded, abi.Ingress},
 		{"IPv6/hop-by-hop", w.o.FromContainer, w.a, frame{src: w.a.v6, dst: w.b.v6, proto: tcp, dstPort: 80, flags: ack, next: hopByHop, options: ext(tcp)}, abi.Forwarded, abi.Ingress},

@@ -513,6 +513,20 @@ type endpointSourceRangeValue struct {
 	Allowed uint32
 }
 
+type endpointTcpBucket struct {
+	_    structs.HostLayout
+	Tag  [8]uint32
+	Rank [8]uint32
+	Side [8][2]struct {
+		_       structs.HostLayout
+		Last    uint32
+		Maybe   uint32
+		Acked   uint16
+		Pending uint8
+		Closed  uint8
+	}
+}
+
 type endpointTunnel struct {
 	_     structs.HostLayout
 	Node  uint64
@@ -575,6 +589,7 @@ const (
 	endpointMapSlots          = "slots"
 	endpointMapSnatNodes      = "snat_nodes"
 	endpointMapSourceRanges   = "source_ranges"
+	endpointMapTcpNumbers     = "tcp_numbers"
 	endpointMapTunnelSource   = "tunnel_source"
 	endpointMapTunnels        = "tunnels"
 	endpointMapVacated        = "vacated"
@@ -687,6 +702,7 @@ type endpointMapSpecs struct {
 	Slots         *ebpf.MapSpec `ebpf:"slots"`
 	SnatNodes     *ebpf.MapSpec `ebpf:"snat_nodes"`
 	SourceRanges  *ebpf.MapSpec `ebpf:"source_ranges"`
+	TcpNumbers    *ebpf.MapSpec `ebpf:"tcp_numbers"`
 	TunnelSource  *ebpf.MapSpec `ebpf:"tunnel_source"`
 	Tunnels       *ebpf.MapSpec `ebpf:"tunnels"`
 	Vacated       *ebpf.MapSpec `ebpf:"vacated"`
@@ -769,6 +785,7 @@ type endpointMaps struct {
 	Slots         *ebpf.Map `ebpf:"slots"`
 	SnatNodes     *ebpf.Map `ebpf:"snat_nodes"`
 	SourceRanges  *ebpf.Map `ebpf:"source_ranges"`
+	TcpNumbers    *ebpf.Map `ebpf:"tcp_numbers"`
 	TunnelSource  *ebpf.Map `ebpf:"tunnel_source"`
 	Tunnels       *ebpf.Map `ebpf:"tunnels"`
 	Vacated       *ebpf.Map `ebpf:"vacated"`
@@ -826,6 +843,7 @@ func (m *endpointMaps) Close() error {
 		m.Slots,
 		m.SnatNodes,
 		m.SourceRanges,
+		m.TcpNumbers,
 		m.TunnelSource,
 		m.Tunnels,
 		m.Vacated,

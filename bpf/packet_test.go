@@ -33,6 +33,8 @@ type frame struct {
 	proto            uint8
 	srcPort, dstPort uint16
 	flags            uint8 // of TCP
+	seq, acks        uint32
+	padding          int // bytes after the packet
 	icmpType, code   uint8
 	id               uint16 // for an ICMP echo
 	chunk            uint8  // type of the first SCTP chunk; 0 is data
@@ -58,7 +60,7 @@ func (f frame) bytes() []byte {
 	default:
 		l3, etherType = f.ipv6(f.l4()), or(etherType, etherIPv6)
 	}
-	b := slices.Concat(f.dstMAC[:], f.srcMAC[:], be16(etherType), l3)
+	b := slices.Concat(f.dstMAC[:], f.srcMAC[:], be16(etherType), l3, make([]byte, f.padding))
 	if f.edit != nil {
 		f.edit(b)
 	}
@@ -81,6 +83,8 @@ func (f frame) l4() []byte {
 	case tcp:
 		b := make([]byte, 20)
 		copy(b, slices.Concat(be16(f.srcPort), be16(f.dstPort)))
+		binary.BigEndian.PutUint32(b[4:], f.seq)
+		binary.BigEndian.PutUint32(b[8:], f.acks)
 		b[12], b[13] = 5<<4, f.flags
 		b = append(b, f.payload...)
 		binary.BigEndian.PutUint16(b[16:], f.l4Checksum(b))

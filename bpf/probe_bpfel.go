@@ -335,6 +335,20 @@ type probeShares struct {
 	}
 }
 
+type probeTcpBucket struct {
+	_    structs.HostLayout
+	Tag  [8]uint32
+	Rank [8]uint32
+	Side [8][2]struct {
+		_       structs.HostLayout
+		Last    uint32
+		Maybe   uint32
+		Acked   uint16
+		Pending uint8
+		Closed  uint8
+	}
+}
+
 type probeTunnel struct {
 	_     structs.HostLayout
 	Node  uint64
@@ -376,6 +390,7 @@ const (
 	probeMapProxy        = "proxy"
 	probeMapRouted       = "routed"
 	probeMapShares       = "shares"
+	probeMapTcpNumbers   = "tcp_numbers"
 	probeMapTunnelSource = "tunnel_source"
 	probeMapTunnels      = "tunnels"
 	probeMapVacated      = "vacated"
@@ -461,6 +476,7 @@ type probeMapSpecs struct {
 	Proxy        *ebpf.MapSpec `ebpf:"proxy"`
 	Routed       *ebpf.MapSpec `ebpf:"routed"`
 	Shares       *ebpf.MapSpec `ebpf:"shares"`
+	TcpNumbers   *ebpf.MapSpec `ebpf:"tcp_numbers"`
 	TunnelSource *ebpf.MapSpec `ebpf:"tunnel_source"`
 	Tunnels      *ebpf.MapSpec `ebpf:"tunnels"`
 	Vacated      *ebpf.MapSpec `ebpf:"vacated"`
@@ -522,6 +538,7 @@ type probeMaps struct {
 	Proxy        *ebpf.Map `ebpf:"proxy"`
 	Routed       *ebpf.Map `ebpf:"routed"`
 	Shares       *ebpf.Map `ebpf:"shares"`
+	TcpNumbers   *ebpf.Map `ebpf:"tcp_numbers"`
 	TunnelSource *ebpf.Map `ebpf:"tunnel_source"`
 	Tunnels      *ebpf.Map `ebpf:"tunnels"`
 	Vacated      *ebpf.Map `ebpf:"vacated"`
@@ -558,6 +575,7 @@ func (m *probeMaps) Close() error {
 		m.Proxy,
 		m.Routed,
 		m.Shares,
+		m.TcpNumbers,
 		m.TunnelSource,
 		m.Tunnels,
 		m.Vacated,

@@ -509,6 +509,20 @@ type socketSourceRangeValue struct {
 	Allowed uint32
 }
 
+type socketTcpBucket struct {
+	_    structs.HostLayout
+	Tag  [8]uint32
+	Rank [8]uint32
+	Side [8][2]struct {
+		_       structs.HostLayout
+		Last    uint32
+		Maybe   uint32
+		Acked   uint16
+		Pending uint8
+		Closed  uint8
+	}
+}
+
 type socketTranslation struct {
 	_           structs.HostLayout
 	Service     [16]uint8
@@ -577,6 +591,7 @@ const (
 	socketMapSlots                = "slots"
 	socketMapSockets              = "sockets"
 	socketMapSourceRanges         = "source_ranges"
+	socketMapTcpNumbers           = "tcp_numbers"
 	socketMapTunnelSource         = "tunnel_source"
 	socketMapTunnels              = "tunnels"
 	socketMapUdpPeers             = "udp_peers"
@@ -698,6 +713,7 @@ type socketMapSpecs struct {
 	Slots         *ebpf.MapSpec `ebpf:"slots"`
 	Sockets       *ebpf.MapSpec `ebpf:"sockets"`
 	SourceRanges  *ebpf.MapSpec `ebpf:"source_ranges"`
+	TcpNumbers    *ebpf.MapSpec `ebpf:"tcp_numbers"`
 	TunnelSource  *ebpf.MapSpec `ebpf:"tunnel_source"`
 	Tunnels       *ebpf.MapSpec `ebpf:"tunnels"`
 	UdpPeers      *ebpf.MapSpec `ebpf:"udp_peers"`
@@ -779,6 +795,7 @@ type socketMaps struct {
 	Slots         *ebpf.Map `ebpf:"slots"`
 	Sockets       *ebpf.Map `ebpf:"sockets"`
 	SourceRanges  *ebpf.Map `ebpf:"source_ranges"`
+	TcpNumbers    *ebpf.Map `ebpf:"tcp_numbers"`
 	TunnelSource  *ebpf.Map `ebpf:"tunnel_source"`
 	Tunnels       *ebpf.Map `ebpf:"tunnels"`
 	UdpPeers      *ebpf.Map `ebpf:"udp_peers"`
@@ -834,6 +851,7 @@ func (m *socketMaps) Close() error {
 		m.Slots,
 		m.Sockets,
 		m.SourceRanges,
+		m.TcpNumbers,
 		m.TunnelSource,
 		m.Tunnels,
 		m.UdpPeers,

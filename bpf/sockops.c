@@ -349,7 +349,7 @@ static __noinline bool is_still_allowed(struct link *l, __u32 now, __u32 generat
 	} else if (j.flags & CT_DENIED) {
 		return false;
 	}
-	ct_touch(ct, p, cfg, side, j.flags, now);
+	ct_note(ct, p, cfg, side, j.flags, now, p->tcp);
 	l->far_ifindex = ct->side[(side & 1) ^ 1].ifindex;
 	l->generation = generation;
 	l->allowed_second = now;

@@ -288,8 +288,7 @@ type sockopsLink struct {
 		Tcp        uint8
 		Flags      uint8
 		Direction  uint8
-		IcmpType   uint8
-		IcmpCode   uint8
+		Acked      uint16
 		Outside    uint8
 		Link       uint8
 		FragmentId uint32
@@ -414,6 +413,20 @@ type sockopsShares struct {
 	}
 }
 
+type sockopsTcpBucket struct {
+	_    structs.HostLayout
+	Tag  [8]uint32
+	Rank [8]uint32
+	Side [8][2]struct {
+		_       structs.HostLayout
+		Last    uint32
+		Maybe   uint32
+		Acked   uint16
+		Pending uint8
+		Closed  uint8
+	}
+}
+
 type sockopsTunnel struct {
 	_     structs.HostLayout
 	Node  uint64
@@ -462,6 +475,7 @@ const (
 	sockopsMapProxy          = "proxy"
 	sockopsMapRouted         = "routed"
 	sockopsMapShares         = "shares"
+	sockopsMapTcpNumbers     = "tcp_numbers"
 	sockopsMapTunnelSource   = "tunnel_source"
 	sockopsMapTunnels        = "tunnels"
 	sockopsMapVacated        = "vacated"
@@ -556,6 +570,7 @@ type sockopsMapSpecs struct {
 	Proxy        *ebpf.MapSpec `ebpf:"proxy"`
 	Routed       *ebpf.MapSpec `ebpf:"routed"`
 	Shares       *ebpf.MapSpec `ebpf:"shares"`
+	TcpNumbers   *ebpf.MapSpec `ebpf:"tcp_numbers"`
 	TunnelSource *ebpf.MapSpec `ebpf:"tunnel_source"`
 	Tunnels      *ebpf.MapSpec `ebpf:"tunnels"`
 	Vacated      *ebpf.MapSpec `ebpf:"vacated"`
@@ -624,6 +639,7 @@ type sockopsMaps struct {
 	Proxy        *ebpf.Map `ebpf:"proxy"`
 	Routed       *ebpf.Map `ebpf:"routed"`
 	Shares       *ebpf.Map `ebpf:"shares"`
+	TcpNumbers   *ebpf.Map `ebpf:"tcp_numbers"`
 	TunnelSource *ebpf.Map `ebpf:"tunnel_source"`
 	Tunnels      *ebpf.Map `ebpf:"tunnels"`
 	Vacated      *ebpf.Map `ebpf:"vacated"`
@@ -667,6 +683,7 @@ func (m *sockopsMaps) Close() error {
 		m.Proxy,
 		m.Routed,
 		m.Shares,
+		m.TcpNumbers,
 		m.TunnelSource,
 		m.Tunnels,
 		m.Vacated,

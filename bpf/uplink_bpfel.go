@@ -513,6 +513,20 @@ type uplinkSourceRangeValue struct {
 	Allowed uint32
 }
 
+type uplinkTcpBucket struct {
+	_    structs.HostLayout
+	Tag  [8]uint32
+	Rank [8]uint32
+	Side [8][2]struct {
+		_       structs.HostLayout
+		Last    uint32
+		Maybe   uint32
+		Acked   uint16
+		Pending uint8
+		Closed  uint8
+	}
+}
+
 type uplinkTunnel struct {
 	_     structs.HostLayout
 	Node  uint64
@@ -587,6 +601,7 @@ const (
 	uplinkMapSlots          = "slots"
 	uplinkMapSnatNodes      = "snat_nodes"
 	uplinkMapSourceRanges   = "source_ranges"
+	uplinkMapTcpNumbers     = "tcp_numbers"
 	uplinkMapTunnelSource   = "tunnel_source"
 	uplinkMapTunnels        = "tunnels"
 	uplinkMapUplinkSources  = "uplink_sources"
@@ -709,6 +724,7 @@ type uplinkMapSpecs struct {
 	Slots         *ebpf.MapSpec `ebpf:"slots"`
 	SnatNodes     *ebpf.MapSpec `ebpf:"snat_nodes"`
 	SourceRanges  *ebpf.MapSpec `ebpf:"source_ranges"`
+	TcpNumbers    *ebpf.MapSpec `ebpf:"tcp_numbers"`
 	TunnelSource  *ebpf.MapSpec `ebpf:"tunnel_source"`
 	Tunnels       *ebpf.MapSpec `ebpf:"tunnels"`
 	UplinkSources *ebpf.MapSpec `ebpf:"uplink_sources"`
@@ -801,6 +817,7 @@ type uplinkMaps struct {
 	Slots         *ebpf.Map `ebpf:"slots"`
 	SnatNodes     *ebpf.Map `ebpf:"snat_nodes"`
 	SourceRanges  *ebpf.Map `ebpf:"source_ranges"`
+	TcpNumbers    *ebpf.Map `ebpf:"tcp_numbers"`
 	TunnelSource  *ebpf.Map `ebpf:"tunnel_source"`
 	Tunnels       *ebpf.Map `ebpf:"tunnels"`
 	UplinkSources *ebpf.Map `ebpf:"uplink_sources"`
@@ -865,6 +882,7 @@ func (m *uplinkMaps) Close() error {
 		m.Slots,
 		m.SnatNodes,
 		m.SourceRanges,
+		m.TcpNumbers,
 		m.TunnelSource,
 		m.Tunnels,
 		m.UplinkSources,

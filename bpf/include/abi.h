@@ -239,7 +239,7 @@ struct ct6_key {
 struct ct_side {
 	__u32 ifindex; /* host side of a local endpoint; 0: not local; can change with a reboot */
 	__u8 mac[6];
-	__u8 tcp;     /* CT_TCP_* sent by this side; for SCTP: INIT, SHUTDOWN and ABORT */
+	__u8 tcp;     /* CT_TCP_* sent by this side (see tcp.h); SCTP: INIT, SHUTDOWN and ABORT */
 	__u8 by_host; /* a bridge or the host delivers packets to this side: see ENDPOINT_ADOPTED */
 };
 

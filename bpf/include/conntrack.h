@@ -7,9 +7,11 @@
  */
 #pragma once
 
+#include "ipcache.h"
 #include "maps.h"
 #include "packet.h"
 #include "share.h"
+#include "tcp.h"
 
 #define NS_PER_SECOND 1000000000ULL
 
@@ -201,33 +203,84 @@ static __always_inline __u32 ct_lifetime(const struct config *cfg, __u8 protocol
 {
 	if (protocol != PROTO_TCP && protocol != PROTO_SCTP)
 		return cfg->other_seconds;
-	if (((tcp0 | tcp1) & CT_TCP_RST) || (tcp0 & tcp1 & CT_TCP_FIN))
+	if (tcp_ended(tcp0, tcp1))
 		return cfg->tcp_closing_seconds;
 	return flags & CT_SEEN_REPLY ? cfg->tcp_established_seconds : cfg->tcp_syn_seconds;
 }
 
+/* Reports whether p's flow is a TCP connection that is past its handshake, and has not ended. */
+static __always_inline bool ct_established(const struct ct_value *ct, const struct packet *p)
+{
+	__u32 flags = ct->flags;
+
+	return p->protocol == PROTO_TCP && (flags & CT_SEEN_REPLY) &&
+	       (ct->side[flags & CT_ORIGIN].tcp & CT_TCP_DATA) &&
+	       !tcp_ended(ct->side[0].tcp, ct->side[1].tcp);
+}
+
 /*
- * Updates the entry for a packet of the flow. It writes only what changes, so a busy flow
+ * Notes that a side has sent the CT_TCP_* in seen. It writes only what changes, so a busy flow
  * writes to its cache line only once a second.
  */
-static __always_inline void ct_touch(struct ct_value *ct, const struct packet *p,
-				     const struct config *cfg, __u32 side, __u32 flags, __u32 now)
+static __always_inline void ct_note(struct ct_value *ct, const struct packet *p,
+				    const struct config *cfg, __u32 side, __u32 flags, __u32 now,
+				    __u8 seen)
 {
 	struct ct_side *from = &ct->side[side & 1];
 	__u32 expires;
 
-	if (p->flags & PKT_RELATED)
-		return;
 	if (side != (flags & CT_ORIGIN) && !(flags & CT_SEEN_REPLY)) {
 		flags |= CT_SEEN_REPLY;
 		/* Atomic, because another CPU may set CT_DENIED at the same time. */
 		__sync_fetch_and_or(&ct->flags, CT_SEEN_REPLY);
 	}
-	if (p->tcp & ~from->tcp)
-		from->tcp |= p->tcp;
+	if (seen & ~from->tcp)
+		from->tcp |= seen;
 	expires = now + ct_lifetime(cfg, p->protocol, ct->side[0].tcp, ct->side[1].tcp, flags);
 	if (ct->expires != expires)
 		ct->expires = expires;
+}
+
+/*
+ * Does the work of ct_touch() for TCP. If ct is NULL, p is the first packet of a new entry. Global,
+ * so verified only once.
+ */
+__noinline int ct_follow(struct ct_value *ct, const struct packet *p, __u32 side, __u32 now)
+{
+	const struct config *cfg;
+	bool established;
+	__u64 flow;
+	int seen;
+
+	if (!p)
+		return 0;
+	established = ct && ct_established(ct, p);
+	flow = tcp_flow(tcp_end(&p->src, p->src_port), tcp_end(&p->dst, p->dst_port), false);
+	seen = tcp_follow(p, flow, established, now);
+	cfg = config_get();
+	if (!ct || !cfg || (seen & TCP_STRAY))
+		return 0;
+	if (seen & TCP_PEER_FIN)
+		ct->side[~side & 1].tcp |= CT_TCP_FIN;
+	if (seen & TCP_ANEW)
+		ct->side[0].tcp = ct->side[1].tcp = CT_TCP_SYN;
+	if ((seen & TCP_ANEW) && side == (ct->flags & CT_ORIGIN))
+		ct->expires = now; /* the other side has opened it, so its ACK makes a new entry */
+	else
+		ct_note(ct, p, cfg, side, ct->flags, now, seen & TCP_BITS);
+	return 0;
+}
+
+/* Updates the entry for a packet of the flow. */
+static __always_inline void ct_touch(struct ct_value *ct, const struct packet *p,
+				     const struct config *cfg, __u32 side, __u32 flags, __u32 now)
+{
+	if (p->flags & PKT_RELATED)
+		return;
+	if (p->protocol == PROTO_TCP)
+		ct_follow(ct, p, side, now);
+	else
+		ct_note(ct, p, cfg, side, flags, now, p->tcp);
 }
 
 static __always_inline bool ct_same_place(const struct ct_side *a, const struct ct_side *b)

@@ -49,10 +49,10 @@ static __noinline bool stays_with(const struct packet *p, const struct nat_value
 {
 	if (!v->set || v->set == NAT_NOBODY || v->source || !backend_here(p, v->addr))
 		return false;
-	if (!nat_may_open(p) || (p->flags & PKT_RELATED))
+	if (!nat_may_open(p) || (p->flags & PKT_RELATED) || nat_established(p, v))
 		return true;
-	if ((p->flags & PKT_OPENS) && (v->tcp & (NAT_CLOSING | NAT_ASSURED)))
-		return !(v->tcp & NAT_CLOSING);
+	if ((p->flags & PKT_OPENS) && (v->tcp & NAT_CLOSING))
+		return false;
 	return v->port == told->port &&
 	       addr_equal((const union addr *)v->addr, (const union addr *)told->addr);
 }

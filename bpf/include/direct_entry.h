@@ -41,14 +41,30 @@ __noinline bool open_direct(const struct packet *p, const struct nat_plan *plan)
 }
 
 /*
+ * Returns the CT_TCP_* of p that count. A FIN always does: after a loss, only the replies could
+ * confirm its number. Global, so verified only once.
+ */
+__noinline int direct_follow(const struct packet *p, bool established, __u32 now)
+{
+	int seen;
+
+	if (!p || p->protocol != PROTO_TCP)
+		return p ? p->tcp : 0;
+	seen = tcp_follow(
+		p, tcp_flow(tcp_end(&p->src, p->src_port), tcp_end(&p->dst, p->dst_port), true),
+		established, now);
+	return seen & TCP_STRAY ? 0 : p->tcp;
+}
+
+/*
  * Updates the row for a packet of the client; the replies do not pass here. Only a connection gets
  * a copy: a UDP flow may change its backend.
  */
 static __noinline void touch_direct(const struct packet *p, struct nat_value *v,
 				    const struct config *cfg)
 {
-	__u8 was = v->tcp, is = was | p->tcp, state = 0;
 	__u32 now = now_seconds();
+	__u8 was = v->tcp, is = was | direct_follow(p, nat_established(p, v), now), state = 0;
 	struct nat_key key;
 
 	if (is == was && v->expires == now + nat_lifetime(cfg, p->protocol, was))

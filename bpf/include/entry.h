@@ -28,6 +28,24 @@ static __always_inline void set_sides(struct ct_side *self, struct ct_side *far,
 }
 
 /*
+ * Reports whether the entry old stays, although the SYN p was allowed as the flow v. An established
+ * connection ignores a SYN, and only the answer shows whether it still exists.
+ */
+static __always_inline bool outlasts(const struct ct_value *old, const struct packet *p,
+				     const struct ct_value *v)
+{
+	__u32 differs = old->flags ^ v->flags;
+
+	if (!(p->flags & PKT_OPENS) || !ct_established(old, p) || (old->flags & CT_DENIED) ||
+	    ct_expired(old, now_seconds()))
+		return false;
+	if (differs & CT_ORIGIN)
+		return !(v->flags & CT_PROXY);
+	return !(differs & (CT_PROXY | CT_L7 | CT_HIDDEN | CT_UNSURE | CT_RELAYED)) &&
+	       old->src_identity == v->src_identity;
+}
+
+/*
  * Creates the entry of a flow from its first packet. It returns false if there is no room.
  * old is the existing entry with the same key, if any. Global, so verified only once.
  */
@@ -37,6 +55,7 @@ __noinline int make_entry(const struct packet *p, const struct endpoint_value *o
 	const struct config *cfg = config_get();
 	struct ct_value ct = {};
 	__u32 src;
+	bool stays;
 
 	if (!cfg || !p || !own || !a)
 		return false;
@@ -58,6 +77,11 @@ __noinline int make_entry(const struct packet *p, const struct endpoint_value *o
 		set_sides(&ct.side[0], &ct.side[1], p, own, &a->other);
 	else
 		set_sides(&ct.side[1], &ct.side[0], p, own, &a->other);
+	stays = old && outlasts(old, p, &ct);
+	if (p->protocol == PROTO_TCP)
+		ct_follow(stays ? old : 0, p, src, now_seconds());
+	if (stays)
+		return true;
 	if (old) {
 		/* The previous owner is still charged for it, until the agent counts again. */
 		ct.flags |= old->flags & CT_OVERFLOW;

@@ -18,9 +18,16 @@
 #include "rewrite.h"
 #include "service.h"
 
-#define NAT_CLOSING                                                                                \
-	(CT_TCP_FIN | CT_TCP_RST | NAT_ENDED) /* a SYN then opens another connection               \
-					       */
+#define NAT_CLOSING (CT_TCP_FIN | CT_TCP_RST | NAT_ENDED)
+
+/*
+ * Reports whether p's flow is a TCP connection that is past its handshake, and has not ended. A SYN
+ * does not replace it: if its sender has lost the connection, it resets the receiver's answer.
+ */
+static __always_inline bool nat_established(const struct packet *p, const struct nat_value *v)
+{
+	return p->protocol == PROTO_TCP && (v->tcp & NAT_ASSURED);
+}
 
 static __always_inline struct nat_key nat_key_of(const struct packet *p, enum nat_hook hook)
 {
@@ -79,7 +86,7 @@ static __noinline struct nat_value *nat_find(const struct packet *p, enum nat_ho
 		return 0;
 	/* If a port is used again, it is for another connection. nat_goes_on() decides for
 	 * services. */
-	if (v->set || !(p->flags & PKT_OPENS) || !(v->tcp & NAT_CLOSING))
+	if (v->set || !(p->flags & PKT_OPENS) || !(v->tcp & NAT_CLOSING) || nat_established(p, v))
 		return v;
 	if (!v->source && !(v->tcp & NAT_BOTH)) /* a row for replies: p is no reply */
 		return v;
@@ -115,17 +122,18 @@ static __always_inline bool nat_may_open(const struct packet *p)
  */
 static __always_inline bool nat_goes_on(const struct packet *p, const struct nat_value *v)
 {
+	bool opens = nat_may_open(p) && !nat_established(p, v);
 	const struct backend_value *b;
 	const struct set_value *s;
 
 	if (!v->set)
 		return true;
-	if (!nat_may_open(p) && v->set != NAT_NOBODY && bpf_map_lookup_elem(&ipcache, v->addr))
+	if (!opens && v->set != NAT_NOBODY && bpf_map_lookup_elem(&ipcache, v->addr))
 		return true;
-	if ((p->flags & PKT_OPENS) && (v->tcp & NAT_CLOSING))
+	if (opens && (p->flags & PKT_OPENS) && (v->tcp & NAT_CLOSING))
 		return false;
 	b = backend_find(v->set, v->addr, v->port, p->protocol);
-	if (!b || !nat_may_open(p) || (p->protocol == PROTO_UDP && b->tier < TIER_SILENT))
+	if (!b || !opens || (p->protocol == PROTO_UDP && b->tier < TIER_SILENT))
 		return b;
 	s = bpf_map_lookup_elem(&sets, &v->set);
 	return s ? b->tier <= s->tier : !(p->flags & PKT_OPENS);
@@ -165,7 +173,7 @@ static __always_inline __u8 nat_state(__u8 protocol, __u8 forth, __u8 back, bool
 
 	if (!has_connections(protocol))
 		return answered && !news ? NAT_ASSURED : 0;
-	if (((forth | back) & CT_TCP_RST) || (forth & back & CT_TCP_FIN))
+	if (tcp_ended(forth, back))
 		return NAT_ENDED;
 	return answered && ((forth | back) & CT_TCP_DATA) ? NAT_ASSURED : 0;
 }
@@ -177,6 +185,26 @@ static __noinline const struct nat_value *nat_other(const struct packet *p, enum
 	const struct nat_copy *copy = bpf_map_lookup_elem(&nat_assured, &key);
 
 	return copy ? &copy->other : 0;
+}
+
+/*
+ * Returns the same as tcp_follow(), for a packet with the row v. The rows of both directions must
+ * find the same numbers. So it uses the source after its translation, and the destination before.
+ * Global, so verified only once.
+ */
+__noinline int nat_follow(const struct packet *p, const struct nat_value *v, __be16 other_port,
+			  __u32 now)
+{
+	__u64 from, to;
+	int seen;
+
+	if (!p || !v)
+		return 0;
+	from = v->source ? tcp_end((const union addr *)v->addr, v->port) :
+			   tcp_end(&p->src, p->src_port);
+	to = tcp_end(&p->dst, v->source ? other_port : p->dst_port);
+	seen = tcp_follow(p, tcp_flow(from, to, true), nat_established(p, v), now);
+	return v->set == NAT_NOBODY ? p->tcp : seen; /* see refusing_host() */
 }
 
 /*
@@ -194,9 +222,14 @@ __noinline int nat_touch(const struct packet *p, struct nat_value *v, enum nat_h
 
 	if (!p || !v || !cfg)
 		return 0;
-	seen = (has_connections(p->protocol) ? p->tcp : CT_TCP_DATA) & ~v->tcp;
+	seen = has_connections(p->protocol) ? nat_follow(p, v, other_port, now) : CT_TCP_DATA;
+	if (seen & TCP_STRAY)
+		return 0;
+	if (seen & TCP_ANEW)
+		v->tcp &= ~CT_TCP_FIN;
+	seen &= ~(v->tcp & TCP_BITS);
 	if (seen)
-		v->tcp |= seen;
+		v->tcp |= seen & TCP_BITS;
 	else if (v->expires == now + nat_lifetime(cfg, p->protocol, v->tcp))
 		return 0;
 
@@ -213,6 +246,10 @@ __noinline int nat_touch(const struct packet *p, struct nat_value *v, enum nat_h
 	if (addr_equal(&p->src, (union addr *)key.src))
 		key.hook = hook; /* from client_is_backend() */
 	back = nat_row(&key);
+	if (back && (seen & TCP_ANEW))
+		back->tcp &= ~CT_TCP_FIN;
+	if (back && (seen & TCP_PEER_FIN))
+		back->tcp |= CT_TCP_FIN;
 	state = nat_state(p->protocol, v->tcp, back ? back->tcp : 0, seen);
 	now += nat_lifetime(cfg, p->protocol, state);
 	if (back)

@@ -92,6 +92,14 @@ struct ports {
 	__be16 dst;
 };
 
+struct tcp {
+	struct ports ports;
+	__be32 sequence;
+	__be32 acknowledged;
+	__u8 words; /* the length of the header, in the upper four bits */
+	__u8 flags;
+};
+
 struct icmp {
 	__u8 type;
 	__u8 code;
@@ -131,11 +139,12 @@ static __always_inline bool is_mapped(const union addr *a)
 	return !a->d[0] && a->w[2] == V4_MAPPED;
 }
 
-#define PKT_OPENS (1U << 0)   /* can only be the first packet of a flow: SYN, INIT, echo request */
-#define PKT_RELATED (1U << 1) /* an ICMP error; its flow is that of the packet that it quotes */
-#define PKT_NO_NEW (1U << 2)  /* judged if it belongs to no flow, but opens none: echo reply */
-#define PKT_NO_FLOW (1U << 3) /* has no flow, so it is always judged: other ICMP messages */
-#define PKT_SERVICE (1U << 4) /* its original destination was a service */
+#define PKT_OPENS (1U << 0)    /* can only be the first packet of a flow: SYN, INIT, echo request */
+#define PKT_RELATED (1U << 1)  /* an ICMP error; its flow is that of the packet that it quotes */
+#define PKT_NO_NEW (1U << 2)   /* judged if it belongs to no flow, but opens none: echo reply */
+#define PKT_NO_FLOW (1U << 3)  /* has no flow, so it is always judged: other ICMP messages */
+#define PKT_SERVICE (1U << 4)  /* its original destination was a service */
+#define PKT_NUMBERED (1U << 5) /* TCP, and no fragment: it has the fields acked, span and last */
 #define PKT_UNANSWERED (1U << 7) /* from outside, and neither served nor refused: to be dropped */
 
 /*
@@ -154,13 +163,22 @@ struct packet {
 	__u8 tcp;	/* CT_TCP_* */
 	__u8 flags;	/* PKT_* */
 	__u8 direction; /* enum direction: at which hook */
-	__u8 icmp_type;
-	__u8 icmp_code;
-	__u8 outside; /* for a fragment: the result of from_outside() */
-	__u8 link;    /* from parse_any(): 1 + the offset of the IP header; else 0 */
+	union {
+		__u16 acked; /* for TCP: tcp_digest() of the last acknowledged number; 0: no ACK */
+		struct {
+			__u8 icmp_type;
+			__u8 icmp_code;
+		};
+	};
+	union {
+		__u8 outside; /* for a fragment: the result of from_outside() */
+		__u8 span;    /* for TCP: how many numbers it takes, see tcp_span_bytes() */
+	};
+	__u8 link; /* from parse_any(): 1 + the offset of the IP header; else 0 */
 	union {
 		__u32 fragment_id; /* for a fragment */
 		__u32 cited;	   /* for an ICMP error: offset of the quoted packet */
+		__u32 last; /* for TCP: the sequence number before that of the next segment */
 	};
 };
 
@@ -252,4 +270,39 @@ static __always_inline __u8 tcp_state(__u8 f)
 static __always_inline bool tcp_opens(__u8 f)
 {
 	return (f & 18) == 2;
+}
+
+/* Reports whether a connection has ended, from the CT_TCP_* of its two sides. */
+static __always_inline bool tcp_ended(__u8 a, __u8 b)
+{
+	return ((a | b) & CT_TCP_RST) || (a & b & CT_TCP_FIN);
+}
+
+/* Returns 16 bits that stand for a sequence number, and are not 0. */
+static __always_inline __u16 tcp_digest(__u32 number)
+{
+	return number * 0x9E3779B1U >> 16 ?: 1;
+}
+
+#define TCP_SPAN_EXACT 128 /* a longer segment is rounded up to units */
+#define TCP_SPAN_UNIT 2048
+
+static __always_inline __u32 tcp_span_bytes(__u8 span)
+{
+	return span < TCP_SPAN_EXACT ? span : (span - TCP_SPAN_EXACT + 1) * TCP_SPAN_UNIT;
+}
+
+/* Sets the numbers of p from its header h. length is that of header and data. */
+static __always_inline void tcp_number(struct packet *p, const struct tcp *h, __u32 length)
+{
+	__u32 f = h->flags, n = length - (h->words >> 4) * 4 + (f & 1) + (f >> 1 & 1);
+	__u32 span;
+
+	if ((f & 4) || (__s32)n < 0)
+		n = 0;
+	span = n < TCP_SPAN_EXACT ? n : TCP_SPAN_EXACT + n / TCP_SPAN_UNIT;
+	p->span = span < 255 ? span : 255;
+	p->last = bpf_ntohl(h->sequence) + n - 1;
+	p->acked = f & 16 ? tcp_digest(bpf_ntohl(h->acknowledged) - 1) : 0;
+	p->flags |= PKT_NUMBERED;
 }

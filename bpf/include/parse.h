@@ -80,6 +80,39 @@ __noinline enum reason parse_l4(struct __sk_buff *skb, struct packet *p, __u32 a
 	return 0;
 }
 
+/*
+ * Returns the length of a packet from offset at on. The IP header says that there are length bytes
+ * after offset from; a frame can be longer. With BIG TCP, it says 0.
+ */
+static __always_inline __u32 length_from(const struct __sk_buff *skb, __u32 at, __u32 from,
+					 __be16 length)
+{
+	return (length ? from + bpf_ntohs(length) : skb->len) - at;
+}
+
+/* Sets the numbers of TCP whose header is at any offset. */
+static __noinline enum reason parse_numbers(struct __sk_buff *skb, struct packet *p, __u32 at,
+					    __u32 length)
+{
+	struct tcp h;
+
+	if (bpf_skb_load_bytes(skb, at, &h, sizeof(h)))
+		return REASON_MALFORMED;
+	tcp_number(p, &h, length);
+	return 0;
+}
+
+/* Parses the length bytes at offset at of a packet that is no fragment. */
+static __always_inline enum parsed parse_whole(struct __sk_buff *skb, struct packet *p, __u32 at,
+					       __u32 length)
+{
+	enum reason reason = parse_l4(skb, p, at);
+
+	if (!reason && p->protocol == PROTO_TCP)
+		reason = parse_numbers(skb, p, at, length);
+	return flow_unless(reason);
+}
+
 /* Parses a fragment with offset 0. Its transport header, at offset at, must be complete. */
 static __noinline enum parsed parse_first(struct __sk_buff *skb, struct packet *p,
 					  const struct fragment *f, __u32 at)
@@ -116,7 +149,7 @@ __noinline enum parsed parse_rare4(struct __sk_buff *skb, struct packet *p)
 	p->protocol = ip.protocol;
 	f.at = ip_offset(p) + length;
 	if (!(ip.fragment & bpf_htons(0x3fff)))
-		return flow_unless(parse_l4(skb, p, f.at));
+		return parse_whole(skb, p, f.at, length_from(skb, f.at, ip_offset(p), ip.length));
 	/* A frame can be longer than its packet. */
 	end = ip_offset(p) + bpf_ntohs(ip.length);
 	if (end < f.at || end > skb->len)
@@ -147,7 +180,8 @@ __noinline enum parsed parse_rare6(struct __sk_buff *skb, struct packet *p)
 	if (reason)
 		return refused(reason);
 	if (!c.fragmented || (!c.fragment.offset && !c.fragment.more))
-		return flow_unless(parse_l4(skb, p, c.at));
+		return parse_whole(skb, p, c.at,
+				   length_from(skb, c.at, ip_offset(p) + IPV6_LEN, payload));
 	end = ip_offset(p) + IPV6_LEN + bpf_ntohs(payload);
 	if (end < c.fragment.at || end > skb->len)
 		return refused(REASON_MALFORMED);
@@ -175,6 +209,7 @@ static __always_inline enum reason parse_ports(struct __sk_buff *skb, struct pac
 	void *data;
 
 	if (p->protocol == PROTO_TCP) {
+		__u32 length;
 		__u8 f;
 
 		data = header(skb, l4 + TCP_LEN);
@@ -184,6 +219,13 @@ static __always_inline enum reason parse_ports(struct __sk_buff *skb, struct pac
 		p->tcp = tcp_state(f);
 		if (tcp_opens(f))
 			p->flags = PKT_OPENS;
+		if (l4 < ETH_LEN + IPV6_LEN || p->ethertype == bpf_htons(ETHERTYPE_IPV4))
+			length = length_from(skb, l4, l4 - IPV4_LEN,
+					     ((struct ipv4 *)(data + l4 - IPV4_LEN))->length);
+		else
+			length = length_from(skb, l4, l4,
+					     ((struct ipv6 *)(data + l4 - IPV6_LEN))->length);
+		tcp_number(p, data + l4, length);
 	} else {
 		data = header(skb, l4 + L4_MIN);
 		if (!data)
