@@ -171,7 +171,7 @@ static __noinline enum result enter(struct __sk_buff *skb, struct packet *p)
 	enum result result;
 
 	if (v && v->source == NAT_DIRECT) {
-		result = nat_goes_on(p, v) ? send_direct(skb, p, v) : RESULT_CONTINUE;
+		result = direct_goes_on(p, v) ? send_direct(skb, p, v) : RESULT_CONTINUE;
 		if (result != RESULT_CONTINUE)
 			return result;
 	} else if (v && nat_goes_on(p, v)) {

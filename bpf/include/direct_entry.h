@@ -41,6 +41,18 @@ __noinline bool open_direct(const struct packet *p, const struct nat_plan *plan)
 }
 
 /*
+ * Does the same as nat_goes_on(). But the backend may have reset the connection, which this node
+ * does not see. So a SYN always gets a backend that is in use.
+ */
+static __noinline bool direct_goes_on(const struct packet *p, const struct nat_value *v)
+{
+	struct nat_value unsure = *v;
+
+	unsure.tcp &= ~NAT_ASSURED;
+	return nat_goes_on(p, &unsure);
+}
+
+/*
  * Returns the CT_TCP_* of p that count. A FIN always does: after a loss, only the replies could
  * confirm its number. Global, so verified only once.
  */
