@@ -271,6 +271,13 @@ var (
 // serveOutside lets the node serve clients on another machine, and returns that machine.
 func (n *node) serveOutside(t *testing.T, firstNATPort uint16) *testns.NS {
 	t.Helper()
+	out, _ := n.attachOutside(t, firstNATPort)
+	return out
+}
+
+// attachOutside does the same, and also returns the programs.
+func (n *node) attachOutside(t *testing.T, firstNATPort uint16) (*testns.NS, *Uplinks) {
+	t.Helper()
 	out := n.outside(t)
 	uplinks, err := n.o.LoadUplinks(0, false)
 	if err != nil {
@@ -308,7 +315,7 @@ func (n *node) serveOutside(t *testing.T, firstNATPort uint16) *testns.NS {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return out
+	return out, uplinks
 }
 
 // TestWireServiceFromOutside: clients on other machines reach a service at the node's

@@ -8,9 +8,11 @@
  * translation, and l2.h the answers to ARP and neighbour discovery.
  *
  * uplink_in and uplink_out need an Ethernet header. link_in and link_out work on any link, and
- * leave the delivery of all packets to the host's network stack.
+ * leave the delivery of packets to the host's network stack, unless it would misroute them.
  */
 #include "balancer.h"
+#include "bridge.h"
+#include "early.h"
 #include "event.h"
 #include "host.h"
 #include "l2.h"
@@ -18,15 +20,16 @@
 #include "parse.h"
 #include "unserved.h"
 
-/* Fills p. It returns false for a packet without a flow, which is never translated. */
-static __always_inline bool parse_flow(struct __sk_buff *skb, struct packet *p)
+static __always_inline enum parsed parse_ethernet(struct __sk_buff *skb, struct packet *p)
 {
 	const struct config *cfg = config_get();
-	enum parsed parsed;
 
-	if (!cfg)
-		return false;
-	parsed = parse(skb, p, cfg);
+	return cfg ? parse(skb, p, cfg) : PARSED_NOT_IP;
+}
+
+/* Reports whether p has a flow. Other packets are never translated. */
+static __always_inline bool has_flow(const struct packet *p, enum parsed parsed)
+{
 	return (parsed == PARSED_FLOW || parsed == PARSED_RELEASE) && !(p->flags & PKT_NO_FLOW);
 }
 
@@ -101,13 +104,98 @@ static __noinline enum result guard_tagged(struct __sk_buff *skb, struct packet 
 					 TC_ACT_UNSPEC;
 }
 
+const volatile bool knows_ipsec = false; /* the kernel has bpf_skb_get_xfrm_state */
+
+/*
+ * Reports whether skb may be sent to this hook again. Then the kernel forgets that it has decrypted
+ * the packet, and the host's IPsec policy drops it.
+ */
+static __noinline bool may_come_again(struct __sk_buff *skb)
+{
+	struct bpf_xfrm_state state;
+
+	return !knows_ipsec || bpf_skb_get_xfrm_state(skb, 0, &state, sizeof(state), 0);
+}
+
+/* Does the work of order_fragments() for the addresses of services. Global, so verified only once.
+ */
+__noinline enum result order_at_uplink(struct __sk_buff *skb, const struct packet *p,
+				       enum parsed parsed)
+{
+	union addr to;
+
+	if (!p)
+		return DROP_UNREACHABLE;
+	to = p->dst; /* in Linux 6.1, a key must be on the function's own stack */
+	if (parsed == PARSED_HOLD && (!serves() || !may_come_again(skb) ||
+				      (!bpf_map_lookup_elem(&node_addresses, &to) &&
+				       !bpf_map_lookup_elem(&service_ips, &to))))
+		return RESULT_CONTINUE;
+	return order_fragments(skb, p, parsed);
+}
+
+/*
+ * Handles a translated request that serve() has left to the host's network stack. The stack checks
+ * its source, and routes the replies, with the backend's address in the place of the service's. It
+ * returns TC_ACT_OK if the stack gets p. Global, so verified only once.
+ */
+__noinline enum result enter_by_rule(struct __sk_buff *skb, const struct packet *p)
+{
+	const struct config *cfg = config_get();
+	const struct endpoint_value *to;
+	const struct ct_value *ct;
+	const struct hop *hop;
+	__u32 ifindex, mtu = 0;
+
+	if (!p || !cfg || (skb->mark & MARK_MASK) || is_routed_back(skb, p) ||
+	    !service_routes_back(skb, p))
+		return TC_ACT_OK;
+	hop = hop_to(skb, &p->src);
+	if (hop && !has_route(hop->err))
+		set_mark(skb, MARK_SERVED); /* the stack will not see the replies */
+	ipcache_peer(&p->dst, p->ethertype, &ifindex);
+	to = ifindex && !ip_offset(p) && !framing_get().encrypted ? endpoint_find(ifindex) : 0;
+	if (!to || (to->flags & ENDPOINT_ADOPTED) || bpf_check_mtu(skb, ifindex, &mtu, ETH_LEN, 0))
+		return TC_ACT_OK;
+	ct = flow_of(p, ct_src_side(p));
+	if (ct && !ct_expired(ct, now_seconds()) && !ct_opens_anew(ct, p, ct_src_side(p)) &&
+	    !side_is_served(&ct->side[ct_src_side(p) & 1]))
+		return TC_ACT_OK; /* it has begun in the stack */
+	if (bpf_skb_change_head(skb, ETH_LEN, 0) ||
+	    bpf_skb_store_bytes(skb, ETH_LEN - 2, &p->ethertype, 2, 0))
+		return drop_unparsed(skb, REASON_MALFORMED, DIR_INGRESS);
+	return send_to_container(skb, cfg, to, ifindex, MARK_SERVED);
+}
+
+/* Handles a packet from outside that has a flow, on a node with services. */
+static __always_inline enum result enter_served(struct __sk_buff *skb, struct packet *p)
+{
+	enum result result = enter(skb, p);
+	bool translated = result == TC_ACT_UNSPEC;
+
+	result = refuse_stranded(skb, p, result);
+	if (result == TC_ACT_UNSPEC)
+		result = guard_host(skb, p, PARSED_FLOW, DIR_INGRESS);
+	if (result != TC_ACT_UNSPEC || !translated)
+		return result;
+	result = enter_by_rule(skb, p);
+	if (result == TC_ACT_OK)
+		result = send_unrouted(skb, p);
+	if (result != TC_ACT_OK)
+		return result;
+	return may_come_again(skb) ? track_anew(skb, p) : TC_ACT_UNSPEC;
+}
+
 /* With TC_ACT_UNSPEC, the next program of the hook gets the packet. */
 SEC("tc") enum result uplink_in(struct __sk_buff *skb)
 {
 	struct packet p = { .direction = DIR_INGRESS, .ifindex = skb->ifindex };
 	const struct overlay *o = overlay_get();
-	enum result result = TC_ACT_UNSPEC;
+	enum parsed parsed;
+	enum result result;
 
+	if (comes_again(skb))
+		return TC_ACT_UNSPEC; /* from track_anew() */
 	if (slaves)
 		set_mark(skb, MARK_OUTSIDE);
 	if (skb->pkt_type == PACKET_OTHERHOST || is_sealed(skb))
@@ -129,7 +217,13 @@ SEC("tc") enum result uplink_in(struct __sk_buff *skb)
 	}
 	if (!o && !serves() && !endpoint_find(LOOPBACK))
 		return TC_ACT_UNSPEC;
-	if (!parse_flow(skb, &p)) {
+	parsed = parse_ethernet(skb, &p);
+	if (parsed == PARSED_HOLD || parsed == PARSED_RELEASE) {
+		result = order_at_uplink(skb, &p, parsed);
+		if (result != RESULT_CONTINUE)
+			return result;
+	}
+	if (!has_flow(&p, parsed)) {
 		result = l2_config_get() ? l2_enter(skb, &p) : RESULT_CONTINUE;
 		if (result == RESULT_CONTINUE)
 			result = serves() ? drop_stranded(skb, &p) : TC_ACT_UNSPEC;
@@ -137,9 +231,7 @@ SEC("tc") enum result uplink_in(struct __sk_buff *skb)
 	}
 	if (nat_may_open(&p))
 		note_unnamed(skb, &p);
-	if (serves())
-		result = refuse_stranded(skb, &p, enter(skb, &p));
-	return result == TC_ACT_UNSPEC ? guard_host(skb, &p, PARSED_FLOW, DIR_INGRESS) : result;
+	return serves() ? enter_served(skb, &p) : guard_host(skb, &p, PARSED_FLOW, DIR_INGRESS);
 }
 
 /* Lets p leave with the result of hint_for(). */
@@ -163,7 +255,8 @@ SEC("tc") enum result uplink_out(struct __sk_buff *skb)
 	remember_native(skb);
 	if (!serves() && !skb->ingress_ifindex && !from_proxy(skb) && !endpoint_find(LOOPBACK))
 		return TC_ACT_UNSPEC;
-	if (!parse_flow(skb, &p)) /* with a tag, it was judged at the interface of its VLAN */
+	/* With a tag, it was judged at the interface of its VLAN. */
+	if (!has_flow(&p, parse_ethernet(skb, &p)))
 		return skb->vlan_present ? TC_ACT_UNSPEC : guard_any(skb, &p, DIR_EGRESS);
 	if (forges_tunnel(skb, &p))
 		return refuse_packet(skb, &p, REASON_TUNNEL_FORGED);
@@ -183,8 +276,7 @@ SEC("tc") enum result uplink_out(struct __sk_buff *skb)
 static __always_inline bool may_translate(struct __sk_buff *skb, struct packet *p,
 					  enum parsed parsed)
 {
-	if ((parsed != PARSED_FLOW && parsed != PARSED_RELEASE) || (p->flags & PKT_NO_FLOW) ||
-	    !serves() || !bpf_map_lookup_elem(&uplink_sources, &p->ifindex))
+	if (!has_flow(p, parsed) || !serves() || !bpf_map_lookup_elem(&uplink_sources, &p->ifindex))
 		return false;
 	return !(p->flags & PKT_RELATED) || !parse_cited(skb, p);
 }
@@ -226,12 +318,19 @@ SEC("tc") enum result link_in(struct __sk_buff *skb)
 	if (!untag(skb))
 		return guard_tagged(skb, &p);
 	parsed = parse_any(skb, &p);
+	if (parsed == PARSED_RELEASE ||
+	    (parsed == PARSED_HOLD && bpf_map_lookup_elem(&uplink_sources, &p.ifindex))) {
+		enum result ordered = order_at_uplink(skb, &p, parsed);
+
+		if (ordered != RESULT_CONTINUE)
+			return ordered;
+	}
 	mark_native(skb, &p);
 	if (nat_may_open(&p))
 		note_unnamed(skb, &p);
 	if (may_translate(skb, &p, parsed))
-		result = refuse_stranded(skb, &p, enter(skb, &p));
-	else if (serves() && bpf_map_lookup_elem(&uplink_sources, &p.ifindex))
+		return enter_served(skb, &p);
+	if (serves() && bpf_map_lookup_elem(&uplink_sources, &p.ifindex))
 		result = drop_stranded(skb, &p);
 	return result == TC_ACT_UNSPEC ? guard_host(skb, &p, parsed, DIR_INGRESS) : result;
 }

@@ -548,6 +548,7 @@ const (
 	uplinkMapAffinity       = "affinity"
 	uplinkMapBackends       = "backends"
 	uplinkMapBlocked        = "blocked"
+	uplinkMapBridges        = "bridges"
 	uplinkMapClasses        = "classes"
 	uplinkMapClock          = "clock"
 	uplinkMapConfig         = "config"
@@ -610,6 +611,7 @@ const (
 	uplinkProgLinkOut       = "link_out"
 	uplinkProgUplinkIn      = "uplink_in"
 	uplinkProgUplinkOut     = "uplink_out"
+	uplinkVarKnowsIpsec     = "knows_ipsec"
 	uplinkVarMaglevPlaces   = "maglev_places"
 	uplinkVarOpeningNs      = "opening_ns"
 	uplinkVarReadsDecrypted = "reads_decrypted"
@@ -671,6 +673,7 @@ type uplinkMapSpecs struct {
 	Affinity      *ebpf.MapSpec `ebpf:"affinity"`
 	Backends      *ebpf.MapSpec `ebpf:"backends"`
 	Blocked       *ebpf.MapSpec `ebpf:"blocked"`
+	Bridges       *ebpf.MapSpec `ebpf:"bridges"`
 	Classes       *ebpf.MapSpec `ebpf:"classes"`
 	Clock         *ebpf.MapSpec `ebpf:"clock"`
 	Config        *ebpf.MapSpec `ebpf:"config"`
@@ -735,6 +738,7 @@ type uplinkMapSpecs struct {
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type uplinkVariableSpecs struct {
+	KnowsIpsec     *ebpf.VariableSpec `ebpf:"knows_ipsec"`
 	MaglevPlaces   *ebpf.VariableSpec `ebpf:"maglev_places"`
 	OpeningNs      *ebpf.VariableSpec `ebpf:"opening_ns"`
 	ReadsDecrypted *ebpf.VariableSpec `ebpf:"reads_decrypted"`
@@ -764,6 +768,7 @@ type uplinkMaps struct {
 	Affinity      *ebpf.Map `ebpf:"affinity"`
 	Backends      *ebpf.Map `ebpf:"backends"`
 	Blocked       *ebpf.Map `ebpf:"blocked"`
+	Bridges       *ebpf.Map `ebpf:"bridges"`
 	Classes       *ebpf.Map `ebpf:"classes"`
 	Clock         *ebpf.Map `ebpf:"clock"`
 	Config        *ebpf.Map `ebpf:"config"`
@@ -829,6 +834,7 @@ func (m *uplinkMaps) Close() error {
 		m.Affinity,
 		m.Backends,
 		m.Blocked,
+		m.Bridges,
 		m.Classes,
 		m.Clock,
 		m.Config,
@@ -894,6 +900,7 @@ func (m *uplinkMaps) Close() error {
 //
 // It can be passed to loadUplinkObjects or ebpf.CollectionSpec.LoadAndAssign.
 type uplinkVariables struct {
+	KnowsIpsec     *ebpf.Variable `ebpf:"knows_ipsec"`
 	MaglevPlaces   *ebpf.Variable `ebpf:"maglev_places"`
 	OpeningNs      *ebpf.Variable `ebpf:"opening_ns"`
 	ReadsDecrypted *ebpf.Variable `ebpf:"reads_decrypted"`

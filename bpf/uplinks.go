@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/cilium/ebpf"
+	"github.com/cilium/ebpf/asm"
+	"github.com/cilium/ebpf/features"
 
 	"github.com/varve-net/varve/bpf/abi"
 )
@@ -32,6 +34,7 @@ func (o *Objects) LoadUplinks(places int, decrypted bool) (*Uplinks, error) {
 	}
 	perSecond := max(1, o.Maps()["nat"].MaxEntries()/2/abi.OpenedPart) // each connection needs two rows
 	if err := errors.Join(spec.Variables["maglev_places"].Set(uint32(places)), spec.Variables["slaves"].Set(o.slaves),
+		spec.Variables["knows_ipsec"].Set(features.HaveProgramHelper(ebpf.SchedCLS, asm.FnSkbGetXfrmState) == nil),
 		spec.Variables["reads_decrypted"].Set(decrypted), spec.Variables["opening_ns"].Set(uint64(time.Second)/uint64(perSecond))); err != nil {
 		return nil, fmt.Errorf("programs of uplinks: %w", err)
 	}
@@ -67,7 +70,12 @@ func (u *Uplinks) Unserved() (addrs, flows *ebpf.Map) {
 // Attach attaches both programs to an interface in the caller's network namespace and pins
 // them, like Objects.Attach. Packets that they do not translate go to the next program of
 // the hook. It can be repeated.
-func (u *Uplinks) Attach(ifindex int) error { return u.attach(ifindex, "uplink_") }
+func (u *Uplinks) Attach(ifindex int) error {
+	if err := u.noteBridge(ifindex); err != nil {
+		return fmt.Errorf("interface %d: %w", ifindex, err)
+	}
+	return u.attach(ifindex, "uplink_")
+}
 
 // AttachAnyLink is like Attach, with programs that need no Ethernet header. They translate packets
 // only if the map of sources (see Masquerade) has the interface.

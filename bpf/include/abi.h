@@ -205,6 +205,8 @@ struct proxy {
 #define MARK_NAMED 0xa00U      /* packets of a container to another node, see named.h */
 #define MARK_FROM_PROXY 0xb00U /* the proxy's sockets, and so the packets that they send */
 #define MARK_PROBE 0xc00U      /* the agent's socket that probes services */
+#define MARK_AGAIN 0xe00U      /* packets that a program has sent to its own hook, see again.h */
+#define MARK_UNROUTED 0xf00U   /* replies of backends from send_unrouted() */
 /* With MARK_TO_PROXY: the packet enters through another interface than the loopback (ADR 67). */
 #define MARK_NOT_LOOPED 0x8U
 /* Bits in addition to MARK_FROM_PROXY. bpf/abi has all of them. */

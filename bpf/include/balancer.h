@@ -113,7 +113,9 @@ __noinline enum result serve(struct __sk_buff *skb, const struct packet *p, __u3
 		if (is_live(p, ct, src) && !(p->flags & PKT_RELATED))
 			return enter_container(skb, p, cfg, ct, src);
 	}
-	if (way_back(skb, p) != skb->ifindex || bpf_check_mtu(skb, ifindex, &mtu, 0, 0))
+	/* Netfilter reassembles a datagram, so the stack needs all of its fragments, or none. */
+	if ((is_routed_back(skb, p) ? is_outside_fragment(p) : !service_routes_back(skb, p)) ||
+	    bpf_check_mtu(skb, ifindex, &mtu, 0, 0))
 		return leave_to_stack(skb, p); /* if it is too long, the stack tells the sender */
 	return send_to_container(skb, cfg, to, ifindex, MARK_SERVED);
 }

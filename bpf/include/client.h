@@ -14,30 +14,25 @@
 /*
  * For a container that is its own backend. It accepts no packet from its own address, so
  * the source becomes the service's address. The replies go to that address, and are
- * translated in the same way.
+ * translated in the same way. nat_answers() has added the row that gives them their source.
  */
-static __noinline bool client_is_backend(const struct packet *p, const struct slot_value *backend,
-					 __u32 expires)
+static __noinline bool client_is_backend(const struct packet *p, const struct nat_plan *plan)
 {
-	struct nat_value v = { .expires = expires, .port = p->src_port, .source = 1 };
+	struct nat_value v = { .expires = plan->expires, .port = plan->client_port, .source = 1 };
 	struct nat_key key = nat_key_of(p, NAT_FROM_CLIENT);
 
 	/* client -> itself: the source becomes the service, with the client's port */
-	__builtin_memcpy(key.dst, backend->addr, 16);
-	key.dst_port = backend->port;
+	__builtin_memcpy(key.dst, plan->backend.addr, 16);
+	key.src_port = plan->client_port;
+	key.dst_port = plan->backend.port;
 	__builtin_memcpy(v.addr, p->dst.b, 16);
-	if (!nat_put(&key, &v))
-		return false;
-	/* itself -> client: the source becomes the service */
-	key.src_port = backend->port;
-	key.dst_port = p->src_port;
-	v.port = p->dst_port;
 	if (!nat_put(&key, &v))
 		return false;
 	/* itself -> service, at the client's port: the destination becomes the client */
 	__builtin_memcpy(key.dst, p->dst.b, 16);
+	key.src_port = plan->backend.port;
+	key.dst_port = plan->client_port;
 	__builtin_memcpy(v.addr, p->src.b, 16);
-	v.port = p->src_port;
 	v.source = 0;
 	return nat_put(&key, &v);
 }
@@ -80,10 +75,12 @@ static __noinline bool client_open(struct __sk_buff *skb, struct packet *p,
 		plan.set = NAT_NOBODY;
 		__builtin_memcpy(plan.backend.addr, p->src.b, 16);
 	}
-	if (!(addr_equal(&p->src, (union addr *)plan.backend.addr) ?
-		      client_is_backend(p, &plan.backend, plan.expires) :
-		      nat_answers(skb, p, &plan)))
+	if (addr_equal(&p->src, (union addr *)plan.backend.addr))
+		plan.hook = NAT_TO_CLIENT; /* so its replies are translated when they leave it */
+	if (!nat_answers(skb, p, &plan) ||
+	    (plan.hook == NAT_TO_CLIENT && !client_is_backend(p, &plan)))
 		return false;
+	plan.hook = NAT_FROM_CLIENT;
 	return nat_backend(p, &plan);
 }
 

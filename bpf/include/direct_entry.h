@@ -9,16 +9,10 @@
 #include "frame.h"
 #include "nat_open.h"
 #include "refusal.h"
+#include "too_long.h"
 
+#define SURELY_FITS 576	 /* bytes */
 #define DETOUR_SECONDS 3 /* lifetime of the rows of send_by_host() */
-
-/* Returns the interface through which the host would reply to the sender of p; 0: none. */
-static __noinline __u32 way_back(struct __sk_buff *skb, const struct packet *p)
-{
-	const struct hop *hop = hop_to(skb, &p->src);
-
-	return hop && (!hop->err || hop->err == HOP_UNKNOWN) ? hop->ifindex : 0;
-}
 
 /*
  * Adds the row of p's flow, if client and backend can do without a translation on this node.
@@ -97,24 +91,14 @@ static __noinline void touch_direct(const struct packet *p, struct nat_value *v,
 static __noinline bool fits_tunnel(struct __sk_buff *skb, const struct packet *p,
 				   const struct overlay *o)
 {
-	__u32 at = ip_offset(p), length = skb->len - at, mtu = 0;
-	__u8 h[8];
+	__u32 mtu = 0;
 
-	if (bpf_skb_load_bytes(skb, at, h, sizeof(h)))
+	if (is_outside_fragment(p))
 		return false;
-	if (is_mapped(&p->dst) ? (h[6] & 0x3f) | h[7] : h[6] == PROTO_FRAGMENT)
-		return false;
-	if (length <= 576)
+	if (skb->len <= SURELY_FITS)
 		return true;
-	if (skb->gso_size) {
-		length = is_mapped(&p->dst) ? (h[0] & 15) * 4 :
-					      IPV6_LEN + (h[6] == PROTO_HOPOPTS ? 8 : 0);
-		if (p->protocol != PROTO_TCP || bpf_skb_load_bytes(skb, at + length + 12, h, 1))
-			h[0] = L4_MIN << 2;
-		length = (is_mapped(&p->dst) ? length : IPV6_LEN) + (h[0] >> 4) * 4 + skb->gso_size;
-	}
 	bpf_check_mtu(skb, o->ifindex, &mtu, 0, 0);
-	return length <= mtu;
+	return wire_length(skb, p) <= mtu;
 }
 
 /*
@@ -182,7 +166,7 @@ __noinline enum result send_direct(struct __sk_buff *skb, struct packet *p, stru
 		return RESULT_CONTINUE;
 	if (!(p->flags & PKT_RELATED))
 		touch_direct(p, v, cfg);
-	if (!fits_tunnel(skb, p, o) || (nat_may_open(p) && way_back(skb, p) != skb->ifindex)) {
+	if (!fits_tunnel(skb, p, o) || (nat_may_open(p) && !is_routed_back(skb, p))) {
 		reason = send_by_host(skb, p, v);
 		return reason ? refuse_packet(skb, p, reason) : TC_ACT_UNSPEC;
 	}

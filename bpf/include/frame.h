@@ -16,6 +16,7 @@
 #include "direct.h"
 #include "hop.h"
 #include "overlay.h"
+#include "reply_way.h"
 
 #define FRAME_VXLAN bpf_htonl(0x08000000) /* the header contains a VNI */
 #define ECN_MASK 3
@@ -196,6 +197,8 @@ static __noinline enum result send_to_client(struct __sk_buff *skb, const struct
 	struct hop *hop = hop_to(skb, &p->dst);
 
 	set_mark(skb, MARK_SERVED);
+	if (hop && !has_route(hop->err))
+		return send_unrouted(skb, p);
 	return hop && !framing_get().encrypted && hop_fits(hop, skb, 0) ? send_to_hop(skb, hop) :
 									  TC_ACT_OK;
 }

@@ -14,6 +14,7 @@
 
 #include "event.h"
 #include "fragment.h"
+#include "sender.h"
 
 static __always_inline __u32 held_start(const struct fragment_key *key)
 {
@@ -33,12 +34,16 @@ static __always_inline bool held_is(const struct held_value *s, const struct fra
 	return !differ;
 }
 
-/* Sends a copy of skb to the current hook. */
-static __always_inline void send_again(struct __sk_buff *skb, __u8 direction)
+/* Returns the flags for send_again() at the hook of a container. */
+static __always_inline __u32 container_hook(const struct packet *p)
 {
-	bool comes_in = (direction == DIR_EGRESS) != slaves;
+	return (p->direction == DIR_EGRESS) != slaves ? BPF_F_INGRESS : 0;
+}
 
-	bpf_clone_redirect(skb, skb->ifindex, comes_in ? BPF_F_INGRESS : 0);
+/* Sends a copy of skb to a hook of its interface: BPF_F_INGRESS, or 0 for the other one. */
+static __always_inline void send_again(struct __sk_buff *skb, __u32 hook)
+{
+	bpf_clone_redirect(skb, skb->ifindex, hook);
 }
 
 /* Takes a slot if it is free. Global, so verified once and not for every slot. */
@@ -89,7 +94,7 @@ static __always_inline bool held_fits(__u32 *length)
  * Holds the fragment p until the first one comes. It returns false if there is no room or
  * if the fragment is too long. Global, so verified only once.
  */
-__noinline int held_put(struct __sk_buff *skb, const struct packet *p)
+__noinline int held_store(struct __sk_buff *skb, const struct packet *p, __u32 hook)
 {
 	struct fragment_value *v, waiting = {};
 	struct fragment_key key;
@@ -122,11 +127,27 @@ __noinline int held_put(struct __sk_buff *skb, const struct packet *p)
 	if (!v || !v->known ||
 	    __sync_val_compare_and_swap(&s->state, HELD_FULL, HELD_FREE) != HELD_FULL)
 		return true;
-	send_again(skb, p->direction);
+	send_again(skb, hook);
 	sent = true;
 not_held:
 	share_held_free(p->ifindex, p->direction, now + FRAGMENT_SECONDS);
 	return sent;
+}
+
+/* Does the same at the hook of a container. */
+static __always_inline int held_put(struct __sk_buff *skb, const struct packet *p)
+{
+	return held_store(skb, p, container_hook(p));
+}
+
+/* Replaces the content of skb with that of a slot. It reports whether that worked. */
+static __always_inline bool held_load(struct __sk_buff *skb, const struct held_value *s)
+{
+	__u32 length = s->length;
+
+	return length > 0 && length <= HELD_BYTES && !bpf_skb_change_tail(skb, length, 0) &&
+	       held_fits(&length) &&
+	       !bpf_skb_store_bytes(skb, 0, s->frame, length, BPF_F_RECOMPUTE_CSUM);
 }
 
 /*
@@ -134,10 +155,9 @@ not_held:
  * not for every slot.
  */
 __noinline int held_release_slot(struct __sk_buff *skb, const struct fragment_key *key, __u32 slot,
-				 __u8 direction)
+				 __u32 hook)
 {
 	struct held_value *s = bpf_map_lookup_elem(&held, &slot);
-	__u32 length;
 
 	if (!s || !key)
 		return 0;
@@ -149,14 +169,25 @@ __noinline int held_release_slot(struct __sk_buff *skb, const struct fragment_ke
 		__sync_lock_test_and_set(&s->state, HELD_FULL);
 		return 0;
 	}
-	length = s->length;
-	if (length > 0 && length <= HELD_BYTES && !bpf_skb_change_tail(skb, length, 0) &&
-	    held_fits(&length) &&
-	    !bpf_skb_store_bytes(skb, 0, s->frame, length, BPF_F_RECOMPUTE_CSUM))
-		send_again(skb, direction);
-	share_held_free(key->ifindex, direction, s->expires);
+	if (held_load(skb, s))
+		send_again(skb, hook);
+	share_held_free(key->ifindex, key->direction, s->expires);
 	__sync_lock_test_and_set(&s->state, HELD_FREE);
 	return 0;
+}
+
+/* Sends all fragments that were held for the first fragment p. It overwrites skb. */
+static __always_inline void held_send(struct __sk_buff *skb, const struct packet *p, __u32 hook)
+{
+	struct fragment_key key;
+	__u32 start;
+
+	/* The parser has set the protocol, but the key for IPv6 does not contain it. */
+	fragment_key_of(&key, p, p->fragment_id,
+			p->ethertype == bpf_htons(ETHERTYPE_IPV4) ? p->protocol : 0);
+	start = held_start(&key);
+	for (__u32 i = 0; i < HELD_SLOTS; i++)
+		held_release_slot(skb, &key, (start + i) % HELD_SLOTS, hook);
 }
 
 /*
@@ -165,17 +196,57 @@ __noinline int held_release_slot(struct __sk_buff *skb, const struct fragment_ke
  */
 __noinline int held_release(struct __sk_buff *skb, const struct packet *p)
 {
-	struct fragment_key key;
-	__u32 start;
+	if (!p)
+		return 0;
+	send_again(skb, container_hook(p));
+	held_send(skb, p, container_hook(p));
+	return 0;
+}
+
+/* Copies skb into a busy slot, and returns its number or -1. Global, so verified only once. */
+__noinline int held_borrow(struct __sk_buff *skb)
+{
+	__u32 now = now_seconds(), length, slot;
+	struct held_value *s;
+
+	for (__u32 i = 0; i < HELD_SLOTS; i++) {
+		if (!held_take(i, now))
+			continue;
+		slot = i;
+		s = bpf_map_lookup_elem(&held, &slot);
+		if (!s)
+			break;
+		s->length = length = skb->len;
+		if (held_fits(&length) && !bpf_skb_load_bytes(skb, 0, s->frame, length))
+			return slot;
+		__sync_lock_test_and_set(&s->state, HELD_FREE);
+		break;
+	}
+	return -1;
+}
+
+/*
+ * Queues the fragments that were held for p at the ingress hook. p itself goes on at once, so that
+ * no fragment overtakes it on the way to an egress hook, where none is held. Meanwhile it waits in
+ * one of the slots that the shares leave free. If it fits none, it is queued first. It returns 0,
+ * or -1 if skb does not contain p any more. Global, so verified only once.
+ */
+__noinline int held_follow(struct __sk_buff *skb, const struct packet *p)
+{
+	struct held_value *s;
+	bool restored;
+	__u32 slot;
 
 	if (!p)
 		return 0;
-	/* The parser has set the protocol, but the key for IPv6 does not contain it. */
-	fragment_key_of(&key, p, p->fragment_id,
-			p->ethertype == bpf_htons(ETHERTYPE_IPV4) ? p->protocol : 0);
-	send_again(skb, p->direction);
-	start = held_start(&key);
-	for (__u32 i = 0; i < HELD_SLOTS; i++)
-		held_release_slot(skb, &key, (start + i) % HELD_SLOTS, p->direction);
-	return 0;
+	slot = held_borrow(skb);
+	s = bpf_map_lookup_elem(&held, &slot);
+	if (!s)
+		send_again(skb, BPF_F_INGRESS);
+	held_send(skb, p, BPF_F_INGRESS);
+	if (!s)
+		return -1;
+	restored = held_load(skb, s);
+	__sync_lock_test_and_set(&s->state, HELD_FREE);
+	return restored ? 0 : -1;
 }

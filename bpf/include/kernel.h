@@ -105,7 +105,8 @@ struct __sk_buff {
 	__u32 ingress_ifindex;
 	__u32 ifindex;
 	__u32 tc_index; /* 16 bits that stay with the packet in the network stack */
-	__u32 unused_48[6];
+	__u32 cb[5];	/* for programs; it stays with a redirected packet */
+	__u32 unused_68;
 	__u32 tc_classid; /* with TC_ACT_OK, the kernel copies it to tc_index */
 	__u32 data;
 	__u32 data_end;
@@ -269,10 +270,10 @@ HELPER(26, long, bpf_skb_load_bytes, const struct __sk_buff *skb, __u32 offset, 
 HELPER(28, __s64, bpf_csum_diff, const void *from, __u32 from_size, const void *to, __u32 to_size,
        __u32 seed);
 HELPER(32, long, bpf_skb_change_type, struct __sk_buff *skb, __u32 type);
-HELPER(43, long, bpf_skb_change_head, struct __sk_buff *skb, __u32 len, __u64 flags);
 HELPER(35, __u64, bpf_get_current_task, void);
 HELPER(38, long, bpf_skb_change_tail, struct __sk_buff *skb, __u32 len, __u64 flags);
 HELPER(39, long, bpf_skb_pull_data, struct __sk_buff *skb, __u32 len);
+HELPER(43, long, bpf_skb_change_head, struct __sk_buff *skb, __u32 len, __u64 flags);
 HELPER(46, __u64, bpf_get_socket_cookie, void *ctx);
 HELPER(49, long, bpf_setsockopt, void *ctx, int level, int option, const void *value, int size);
 HELPER(50, long, bpf_skb_adjust_room, struct __sk_buff *skb, __s32 by, __u32 mode, __u64 flags);

@@ -182,6 +182,12 @@ struct packet {
 	};
 };
 
+/* Reports whether p is a fragment that came from outside the node. */
+static __always_inline bool is_outside_fragment(const struct packet *p)
+{
+	return !(p->flags & PKT_NUMBERED) && p->outside;
+}
+
 /* Returns the offset of the IP header. */
 static __always_inline __u32 ip_offset(const struct packet *p)
 {

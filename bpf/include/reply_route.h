@@ -5,8 +5,8 @@
  */
 #pragma once
 
-#include "hop.h"
-#include "sender.h"
+#include "reply_way.h"
+#include "too_long.h"
 
 #define ROUTED_BITS 8
 
@@ -18,22 +18,46 @@ struct {
 	__type(value, __u64);
 } right_ways SEC(".maps");
 
-/*
- * Searches the route from an address to p's destination, as for a packet of the host itself. It
- * returns the result of bpf_fib_lookup. Afterwards, the destination in way is the next hop.
- */
-static __noinline long route_from(struct __sk_buff *skb, const struct packet *p,
-				  const union addr *from, struct bpf_fib_lookup *way)
+/* Reports whether skb already goes to the next hop in way. */
+static __always_inline bool is_on_way(struct __sk_buff *skb, const struct packet *p,
+				      const struct bpf_fib_lookup *way)
 {
-	*way = (struct bpf_fib_lookup){ .family = AF_INET, .ifindex = LOOPBACK, .tot_len = 1 };
-	way->ipv6_src[0] = from->w[3];
-	way->ipv6_dst[0] = p->dst.w[3];
-	if (!is_mapped(from)) {
-		way->family = AF_INET6;
-		__builtin_memcpy(way->ipv6_src, from->b, 16);
-		__builtin_memcpy(way->ipv6_dst, p->dst.b, 16);
-	}
-	return bpf_fib_lookup(skb, way, sizeof(*way), 0);
+	const struct ethernet *eth = packet_start(skb);
+	const __u16 *a = (const __u16 *)way->dmac, *b = (const __u16 *)eth;
+
+	if (way->ifindex != skb->ifindex)
+		return false;
+	return !ip_offset(p) || ((void *)(eth + 1) <= packet_end(skb) && a[0] == b[0] &&
+				 a[1] == b[1] && a[2] == b[2]);
+}
+
+/*
+ * Searches the route for the source of the reply p. It returns the interface, and sets next and
+ * mtu. It returns 0 if p is on that route, or on one that the source has not decided.
+ */
+static __noinline __u32 other_way(struct __sk_buff *skb, const struct packet *p,
+				  const union addr *backend, struct bpf_redir_neigh *next,
+				  __u32 *mtu)
+{
+	bool routed = (skb->mark & MARK_MASK) != MARK_UNROUTED;
+	struct bpf_fib_lookup way;
+	long err = route_from(skb, &p->src, &p->dst, &way);
+	__u32 ifindex = way.ifindex;
+
+	if (!has_route(err) || (routed && !err && is_on_way(skb, p, &way)))
+		return 0;
+	next->nh_family = way.family;
+	__builtin_memcpy(next->ipv6_nh, way.ipv6_dst, 16);
+	*mtu = err ? 0 : way.tot_len;
+	if (err) /* in this case, bpf_fib_lookup does not return the MTU */
+		bpf_check_mtu(skb, ifindex, mtu, 0, 0);
+	/* If the source makes no difference, a mark or a VRF has chosen the way. */
+	if (routed && has_route(route_from(skb, backend, &p->dst, &way)) &&
+	    way.ifindex == ifindex &&
+	    !((way.ipv6_dst[0] ^ next->ipv6_nh[0]) | (way.ipv6_dst[1] ^ next->ipv6_nh[1]) |
+	      (way.ipv6_dst[2] ^ next->ipv6_nh[2]) | (way.ipv6_dst[3] ^ next->ipv6_nh[3])))
+		return 0;
+	return ifindex;
 }
 
 /*
@@ -44,14 +68,11 @@ __noinline enum result route_reply(struct __sk_buff *skb, const struct packet *p
 				   const union addr *backend)
 {
 	struct bpf_redir_neigh next = {};
-	struct bpf_fib_lookup way;
 	__u32 hash, slot, ifindex, mtu = 0;
-	struct ethernet *eth;
 	__u64 now, *right;
-	long err;
+	bool whole;
 
-	if (!p || !backend ||
-	    ip_offset(p) != ETH_LEN) /* the kernel redirects only Ethernet frames */
+	if (!p || !backend || !can_send_by(p))
 		return TC_ACT_UNSPEC;
 	hash = (p->src.w[0] ^ p->src.w[1] ^ p->src.w[2] ^ p->src.w[3] ^ p->ifindex) * 0x9E3779B1U;
 	hash = (hash ^ p->dst.w[0] ^ p->dst.w[1] ^ p->dst.w[2] ^ p->dst.w[3]) * 0x9E3779B1U;
@@ -61,24 +82,16 @@ __noinline enum result route_reply(struct __sk_buff *skb, const struct packet *p
 	if (!right || *right == now)
 		return TC_ACT_UNSPEC;
 	*right = now;
-	err = route_from(skb, p, &p->src, &way);
-	eth = header(skb, ETH_LEN);
-	__builtin_memcpy(next.ipv6_nh, way.dmac, 6); /* aligned for mac_equal() */
-	if (!eth || (err && err != HOP_UNKNOWN) ||
-	    (!err && way.ifindex == skb->ifindex && mac_equal((__u8 *)next.ipv6_nh, eth->dst)))
-		return TC_ACT_UNSPEC;
-	ifindex = way.ifindex;
-	next.nh_family = way.family;
-	__builtin_memcpy(next.ipv6_nh, way.ipv6_dst, 16);
-	/* If the source makes no difference, a mark or a VRF has chosen the way. */
-	err = route_from(skb, p, backend, &way);
-	if ((!err || err == HOP_UNKNOWN) && way.ifindex == ifindex &&
-	    !((way.ipv6_dst[0] ^ next.ipv6_nh[0]) | (way.ipv6_dst[1] ^ next.ipv6_nh[1]) |
-	      (way.ipv6_dst[2] ^ next.ipv6_nh[2]) | (way.ipv6_dst[3] ^ next.ipv6_nh[3])))
+	ifindex = other_way(skb, p, backend, &next, &mtu);
+	if (!ifindex)
 		return TC_ACT_UNSPEC;
 	*right = 0;
-	if (bpf_check_mtu(skb, ifindex, &mtu, 0, BPF_MTU_CHK_SEGS))
-		return TC_ACT_UNSPEC; /* nobody would tell the backend that it is too long */
+	if (wire_length(skb, p) > mtu) {
+		/* No error is sent about an error, or about a later fragment: RFC 1122. */
+		if ((p->flags & PKT_RELATED) || !transport(skb, p, ip_offset(p), &whole))
+			return drop_unparsed(skb, REASON_FRAGMENT, DIR_EGRESS);
+		return tell_too_long(skb, p, mtu);
+	}
 	set_mark(skb, MARK_STRAIGHT); /* the other interface's program has nothing more to do */
-	return bpf_redirect_neigh(ifindex, &next, sizeof(next), 0);
+	return send_by(skb, p, ifindex, &next);
 }

@@ -7,7 +7,9 @@
  */
 #pragma once
 
+#include "again.h"
 #include "client.h"
+#include "early.h"
 #include "frame.h"
 #include "host.h"
 #include "named.h"
@@ -310,6 +312,28 @@ static __noinline bool needs_host(struct __sk_buff *skb, struct packet *p)
 }
 
 /*
+ * Does the work of order_fragments() if p, whose sender was checked, can be a backend's reply to a
+ * client outside. It overwrites p. Global, so verified only once.
+ */
+__noinline enum result order_at_tunnel(struct __sk_buff *skb, struct packet *p)
+{
+	const struct service_config *services = service_config_get();
+	const struct config *cfg = config_get();
+	enum parsed parsed;
+	enum result result;
+
+	if (!p || !cfg || !services || !services->flags || (skb->mark & MARK_MASK) ||
+	    !addr_equal(&p->dst, (const union addr *)nat_node(services, p)))
+		return RESULT_CONTINUE;
+	*p = (struct packet){ .direction = DIR_INGRESS, .ifindex = skb->ifindex };
+	parsed = parse(skb, p, cfg);
+	mark_again(skb); /* the copies do not have the address of their sender */
+	result = order_fragments(skb, p, parsed);
+	comes_again(skb);
+	return result;
+}
+
+/*
  * Delivers p, whose sender was checked, to the hook before the container that has its
  * destination address, or to the host's network stack. rare says that p contains only addresses.
  */
@@ -324,8 +348,17 @@ __noinline enum result enter_slowly(struct __sk_buff *skb, struct packet *p, boo
 	if (!p)
 		return DROP_UNREACHABLE;
 	if (is_host(ipcache_peer(&p->dst, p->ethertype, &ifindex))) {
-		if (translate_client(skb, p, NAT_IN) < 0)
+		enum result result = rare ? order_at_tunnel(skb, p) : RESULT_CONTINUE;
+		long translated;
+
+		if (result != RESULT_CONTINUE)
+			return result;
+		translated = translate_client(skb, p, NAT_IN);
+		if (translated < 0)
 			return drop_unparsed(skb, REASON_MALFORMED, DIR_INGRESS);
+		result = translated ? send_unrouted(skb, p) : TC_ACT_OK;
+		if (result != TC_ACT_OK)
+			return result;
 		if (rare && (skb->mark & MARK_MASK) == MARK_CLIENT)
 			note_client(skb, p, 0); /* now p has its ports */
 		return guard_any(skb, p, DIR_INGRESS) == TC_ACT_UNSPEC ? TC_ACT_OK : DROP_REPORTED;
@@ -380,6 +413,8 @@ static __always_inline enum result enter_from_tunnel(struct __sk_buff *skb)
 	parsed = parse_plain(skb, &p);
 	if (is_refused(parsed))
 		return drop_at_tunnel(skb, &p, why_refused(parsed));
+	if (comes_again(skb)) /* from order_at_tunnel() */
+		return enter_slowly(skb, &p, false, true);
 	vni = machine_of(skb, &machine);
 	if (vni < 0 || (is_direct_vni(vni) && !is_direct_machine(&machine)))
 		return drop_at_tunnel(skb, &p, REASON_TUNNEL_STRANGER);

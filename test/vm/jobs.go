@@ -35,8 +35,9 @@ type left struct {
 // only tests whose result may depend on the kernel.
 var jobs = []job{
 	{
-		pkg:   "bpf",
-		quick: "TestStackFitsOldKernels|TestOneSentence|TestAttach$|TestTakeOverFilters|TestLocalDelivery|TestHostStack|TestThroughHost|TestDropReasons|TestEcho|TestICMPErrors|TestFragments$|TestExtensionHeaders|TestLearned$|TestAudit$|TestWire$|TestWireFragments|TestWireProxy$|TestWireOnePort|TestWireHostMakesWay|TestAroundProxy|TestSockOpsPolicy",
+		pkg:      "bpf",
+		quick:    "TestStackFitsOldKernels|TestOneSentence|TestAttach$|TestTakeOverFilters|TestLocalDelivery|TestHostStack|TestThroughHost|TestDropReasons|TestEcho|TestICMPErrors|TestFragments$|TestExtensionHeaders|TestLearned$|TestAudit$|TestWire$|TestWireFragments|TestWireProxy$|TestWireOnePort|TestWireHostMakesWay|TestAroundProxy|TestSockOpsPolicy",
+		commands: []string{"sh", "nft"},
 	},
 	{
 		pkg:   "dataplane",
