@@ -80,13 +80,45 @@ const (
 	tun      value = "tun" // has no Ethernet header, like WireGuard and PPP
 )
 
+// What happens meanwhile, that is, while long flows are open. meanwhile_test.go has these events.
+const (
+	backendLeaves   value = "backend-leaves"   // another takes its place, and it still runs
+	backendReplaced value = "backend-replaced" // it is gone without a FIN, and then another takes its place
+	addressReused   value = "address-reused"   // the same, and a container that is no backend gets its address
+	serviceAnew     value = "service-anew"     // it is deleted, and made again with the same addresses
+	entryChanges    value = "entry-changes"    // the router sends the load balancer's address to the node here
+	flood           value = "flood"            // more short flows pass than the maps hold
+	timePasses      value = "time-passes"      // more than any lifetime of a flow
+)
+
 // modes are those that this kernel runs. The emulated kernel runs the others.
 var modes = []value{tunnel, native, masquerade, adopted, sockmap}
 
-const dimensionCount = 9
+const dimensionCount = 10
 
-func dimensions() [dimensionCount][]value {
-	return [...][]value{
+// space has the values that a test uses of each dimension. It leaves out a dimension without values.
+type space [dimensionCount][]value
+
+// spaces returns the space of each test.
+func spaces() []space { return []space{shortFlows(), longFlows()} }
+
+// dimensions returns all values of each dimension.
+func dimensions() (all space) {
+	for _, s := range spaces() {
+		for d, values := range s {
+			for _, v := range values {
+				if !slices.Contains(all[d], v) {
+					all[d] = append(all[d], v)
+				}
+			}
+		}
+	}
+	return all
+}
+
+// shortFlows is the space of TestCombinations.
+func shortFlows() space {
+	return space{
 		modes,
 		{containerHere, containerThere, hostHere, hostThere, outside, otherCluster},
 		{address, socketIP, packetIP, nodePortHere, nodePortThere, loadBalancer, byARP, byBGP, hostPort, nodeAddress, outsideAddress},
@@ -99,7 +131,7 @@ func dimensions() [dimensionCount][]value {
 	}
 }
 
-// combination has one value of each dimension.
+// combination has one value of each dimension of a space, and "" for the others.
 type combination [dimensionCount]value
 
 // has reports whether c has one of the values.
@@ -111,7 +143,9 @@ func (c combination) has(values ...value) bool {
 func (c combination) String() string {
 	var words []string
 	for _, v := range c {
-		words = append(words, string(v))
+		if v != "" {
+			words = append(words, string(v))
+		}
 	}
 	return strings.Join(words, ",")
 }
@@ -123,10 +157,13 @@ func (c combination) toNodePort() bool {
 	return c.has(nodePortHere, nodePortThere, loadBalancer, byARP, byBGP)
 }
 
-// allCombinations returns every combination, also those that make no sense.
-func allCombinations() []combination {
+// combinations returns every combination of s that makes sense.
+func (s space) combinations() []combination {
 	all := []combination{{}}
-	for d, values := range dimensions() {
+	for d, values := range s {
+		if len(values) == 0 {
+			continue
+		}
 		var longer []combination
 		for _, c := range all {
 			for _, c[d] = range values {
@@ -135,5 +172,5 @@ func allCombinations() []combination {
 		}
 		all = longer
 	}
-	return all
+	return slices.DeleteFunc(all, func(c combination) bool { return !makesSense(c) })
 }

@@ -19,8 +19,17 @@ func cover(candidates []combination, strength int, first ...combination) []combi
 			ofDimension[d] |= bit[v]
 		}
 	}
+	if len(candidates) == 0 {
+		return nil
+	}
+	var used uint // the dimensions of the candidates' space
+	for d, v := range candidates[0] {
+		if v != "" {
+			used |= 1 << d
+		}
+	}
 	for chosen := range uint(1 << dimensionCount) {
-		if bits.OnesCount(chosen) == strength {
+		if chosen&^used == 0 && bits.OnesCount(chosen) == min(strength, bits.OnesCount(used)) {
 			var mask uint64
 			for d := range dimensionCount {
 				mask |= ofDimension[d] * uint64(chosen>>d&1)
@@ -95,7 +104,7 @@ func TestEveryPairIsCovered(t *testing.T) {
 		t.Fatal(err)
 	}
 	has := pairs(chosen)
-	for pair := range pairs(slices.DeleteFunc(allCombinations(), func(c combination) bool { return !makesSense(c) })) {
+	for pair := range pairs(shortFlows().combinations()) {
 		if !has[pair] {
 			t.Errorf("none of %d combinations has %v", len(chosen), pair)
 		}

@@ -7,6 +7,8 @@
 //   - in modes with a tunnel, no address of a container is on the wire outside of it;
 //   - with sockmap and BPF masquerade, these carry the traffic, and not their fallbacks.
 //
+// TestMeanwhile keeps flows open while their service changes.
+//
 // A [world] has the machines of one mode and one [profile]. A [trial] runs one [combination] in it.
 package matrix
 
@@ -60,17 +62,19 @@ func choose(only string, strength int) ([]combination, error) {
 	if strength < 1 || strength > dimensionCount {
 		return nil, fmt.Errorf("-strength: %d is not from 1 to %d", strength, dimensionCount)
 	}
-	all, err := candidatesOf(only)
+	all, err := candidatesOf(shortFlows(), only)
 	return cover(all, strength, always...), err
 }
 
-// candidatesOf returns the combinations that make sense. In a dimension of which only names values, it uses no others.
-func candidatesOf(only string) ([]combination, error) {
-	all := slices.DeleteFunc(allCombinations(), func(c combination) bool { return !makesSense(c) })
+// candidatesOf returns the combinations of a space. In a dimension of which only names values, it uses no others.
+// It returns none if those are all for other spaces.
+func candidatesOf(s space, only string) ([]combination, error) {
+	all, elsewhere := s.combinations(), false
 	words := strings.FieldsFunc(only, func(r rune) bool { return r == ',' })
-	for _, values := range dimensions() {
+	for d, values := range dimensions() {
 		named := slices.DeleteFunc(slices.Clone(values), func(v value) bool { return !slices.Contains(words, string(v)) })
 		if len(named) > 0 {
+			elsewhere = elsewhere || !slices.ContainsFunc(named, func(v value) bool { return slices.Contains(s[d], v) })
 			all = slices.DeleteFunc(all, func(c combination) bool { return !c.has(named...) })
 			words = slices.DeleteFunc(words, func(w string) bool { return slices.Contains(named, value(w)) })
 		}
@@ -78,7 +82,7 @@ func candidatesOf(only string) ([]combination, error) {
 	switch {
 	case len(words) > 0:
 		return nil, fmt.Errorf("-only: %v is not among %v", words, dimensions())
-	case len(all) == 0:
+	case len(all) == 0 && !elsewhere:
 		return nil, fmt.Errorf("-only: no combination with %s makes sense; see senseless_test.go", only)
 	}
 	return all, nil

@@ -79,7 +79,7 @@ func TestProfiles(t *testing.T) {
 	if _, ok := profiles[*profileName]; !ok && *profileName != "" {
 		t.Fatalf("-profile: %s is not among %v", *profileName, slices.Sorted(maps.Keys(profiles)))
 	}
-	candidates, err := candidatesOf(*only)
+	candidates, err := candidatesOf(shortFlows(), *only)
 	if err != nil {
 		t.Fatal(err)
 	}

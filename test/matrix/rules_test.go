@@ -139,7 +139,11 @@ func (x *trial) applyPolicy(rules string) {
 		annotations = "policy.varve.net/audit-mode: Enabled"
 	}
 	manifest := fmt.Sprintf("{apiVersion: cilium.io/v2, kind: %s, metadata: {name: trial, annotations: {%s}}, spec: {%s, %s}}", kind, annotations, subject, rules)
-	at := x.judge
+	x.applyManifest(x.judge, manifest)
+}
+
+// applyManifest puts a policy in force in the cluster of a node, until the trial ends.
+func (x *trial) applyManifest(at *node, manifest string) {
 	ctx := x.limit(startLimit)
 	applied, err := at.Client.Policies.Apply(ctx, connect.NewRequest(&varvev1.ApplyPolicyRequest{Manifest: manifest}))
 	x.must(err)

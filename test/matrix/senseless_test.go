@@ -61,9 +61,9 @@ func makesSense(c combination) bool {
 // The table must not take a whole value out of the test.
 func TestEveryValueMakesSense(t *testing.T) {
 	t.Parallel()
-	all := slices.DeleteFunc(allCombinations(), func(c combination) bool { return !makesSense(c) })
-	for _, values := range dimensions() {
-		for _, v := range values {
+	for _, s := range spaces() {
+		all := s.combinations()
+		for _, v := range slices.Concat(s[:]...) {
 			if !slices.ContainsFunc(all, func(c combination) bool { return c.has(v) }) {
 				t.Errorf("no combination has %s", v)
 			}

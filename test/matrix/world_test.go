@@ -49,6 +49,7 @@ type node struct {
 	cgroup          *testns.Cgroup
 	flows           *flowRecord
 	flags           []string // of its profile
+	bridged         int      // how many addresses the other plugin has given out
 }
 
 type container struct {
@@ -177,15 +178,22 @@ func (w *world) varve(n *node, args ...string) string {
 }
 
 func (w *world) addContainer(n *node, name string) *container {
+	return w.addContainerAt(n, name, dual{})
+}
+
+// addContainerAt adds a container with these addresses. If they are zero, it gets free ones.
+func (w *world) addContainerAt(n *node, name string, addrs dual) *container {
 	c := &container{ns: w.namespace(name), node: n, name: name}
 	request := &varvev1.AddEndpointRequest{Name: name, Labels: map[string]string{"app": name}, Netns: c.ns.Path()}
 	if w.mode == adopted && n != w.far {
-		host := 2
-		if w.server != nil {
-			host = 3
+		if addrs == (dual{}) {
+			n.bridged++
+			addrs = onBridge(n, 1+n.bridged)
 		}
-		w.plugIntoBridge(n, c.ns, name, onBridge(n, host))
+		w.plugIntoBridge(n, c.ns, name, addrs)
 		request.Adopt, request.Routed = true, true
+	} else if addrs != (dual{}) {
+		request.Addresses = []string{addrs[0].String(), addrs[1].String()}
 	}
 	added, err := n.Client.Endpoints.Add(w.Context(), connect.NewRequest(request))
 	w.must(err)
