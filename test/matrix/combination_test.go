@@ -91,16 +91,30 @@ const (
 	timePasses      value = "time-passes"      // more than any lifetime of a flow
 )
 
+// How a node forwards a client outside to a backend on another node.
+const (
+	snat             value = "snat"
+	dsr              value = "dsr"                // direct server return
+	hybrid           value = "hybrid"             // dsr for TCP, snat for UDP
+	dsrByAnnotation  value = "dsr-by-annotation"  // the agents have snat
+	snatByAnnotation value = "snat-by-annotation" // the agents have dsr
+)
+
 // modes are those that this kernel runs. The emulated kernel runs the others.
 var modes = []value{tunnel, native, masquerade, adopted, sockmap}
 
-const dimensionCount = 10
+// The dimensions that only some spaces have come last.
+const (
+	eventDimension = 9 + iota
+	forwardingDimension
+	dimensionCount
+)
 
 // space has the values that a test uses of each dimension. It leaves out a dimension without values.
 type space [dimensionCount][]value
 
 // spaces returns the space of each test.
-func spaces() []space { return []space{shortFlows(), longFlows()} }
+func spaces() []space { return []space{shortFlows(), longFlows(), directFlows()} }
 
 // dimensions returns all values of each dimension.
 func dimensions() (all space) {
@@ -158,19 +172,23 @@ func (c combination) toNodePort() bool {
 }
 
 // combinations returns every combination of s that makes sense.
-func (s space) combinations() []combination {
-	all := []combination{{}}
-	for d, values := range s {
-		if len(values) == 0 {
-			continue
-		}
-		var longer []combination
-		for _, c := range all {
-			for _, c[d] = range values {
-				longer = append(longer, c)
+func (s space) combinations() (all []combination) {
+	var c combination
+	var fill func(d int)
+	fill = func(d int) {
+		switch {
+		case d == dimensionCount:
+			if makesSense(c) {
+				all = append(all, c)
+			}
+		case len(s[d]) == 0:
+			fill(d + 1)
+		default:
+			for _, c[d] = range s[d] {
+				fill(d + 1)
 			}
 		}
-		all = longer
 	}
-	return slices.DeleteFunc(all, func(c combination) bool { return !makesSense(c) })
+	fill(0)
+	return all
 }

@@ -26,7 +26,7 @@ import (
 
 var proxyMode = flag.String("proxy-mode", "nftables", "the mode of kube-proxy: nftables or iptables")
 
-// TestNoWorseThanKubeProxy plays the scenes of TestMeanwhile twice: with a real kube-proxy on each node, and with
+// TestNoWorseThanKubeProxy plays the scenes of TestMeanwhile with a real kube-proxy on each node, and then with
 // varve in its place. A flow that kube-proxy keeps must get its answer from varve, too. One that kube-proxy ends
 // must not hang.
 func TestNoWorseThanKubeProxy(t *testing.T) {
@@ -35,31 +35,36 @@ func TestNoWorseThanKubeProxy(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	chosen = slices.DeleteFunc(chosen, func(c combination) bool { return !c.has(tunnel) })
+	chosen = slices.DeleteFunc(chosen, func(c combination) bool { return !c.has(tunnel) || !c.has(snat) })
 	for name, ofWorld := range byWorld(chosen) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			theirs := map[string]fate{}
+			theirs := map[value][]*longFlow{} // by event
 			t.Run("kube-proxy", func(t *testing.T) {
 				w := newWorldFor(t, ofWorld[0], "--kube-proxy-replacement=false")
-				playAll(w, startKubeProxy(w, ofWorld[0]), ofWorld, func(s *scene) {
-					for _, f := range s.flows {
-						theirs[f.String()] = f.fate
-					}
-				})
+				playAll(w, startKubeProxy(w, ofWorld[0]), ofWorld, func(s *scene) { theirs[s.event()] = s.flows })
 			})
-			t.Run("varve", func(t *testing.T) {
-				playAll(newWorldFor(t, ofWorld[0]), varveProxy{}, ofWorld, func(s *scene) {
-					for _, f := range s.flows {
-						if other, played := theirs[f.String()]; !played {
-							s.Fatal("kube-proxy has not played this scene")
-						} else if f.isWorseThan(other) {
-							s.Errorf("%s: %s; with kube-proxy it %s", f, f.result(), other)
-						}
-					}
+			for _, forwarding := range []value{snat, dsr} {
+				for i := range ofWorld {
+					ofWorld[i][forwardingDimension] = forwarding
+				}
+				t.Run("varve,"+string(forwarding), func(t *testing.T) {
+					playAll(newWorldFor(t, ofWorld[0]), varveProxy{}, ofWorld, func(s *scene) { s.compareWith(theirs[s.event()]) })
 				})
-			})
+			}
 		})
+	}
+}
+
+// compareWith checks the flows of s against those of the same scene with kube-proxy.
+func (s *scene) compareWith(theirs []*longFlow) {
+	if len(theirs) != len(s.flows) {
+		s.Fatal("kube-proxy has not played this scene")
+	}
+	for i, f := range s.flows {
+		if f.isWorseThan(theirs[i].fate) {
+			s.Errorf("%s: %s; with kube-proxy it %s", f, f.result(), theirs[i].fate)
+		}
 	}
 }
 

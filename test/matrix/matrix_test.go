@@ -7,7 +7,7 @@
 //   - in modes with a tunnel, no address of a container is on the wire outside of it;
 //   - with sockmap and BPF masquerade, these carry the traffic, and not their fallbacks.
 //
-// TestMeanwhile keeps flows open while their service changes.
+// TestMeanwhile keeps flows open while their service changes. TestDirectServerReturn adds the ways of forwarding.
 //
 // A [world] has the machines of one mode and one [profile]. A [trial] runs one [combination] in it.
 package matrix

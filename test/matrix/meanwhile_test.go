@@ -22,11 +22,12 @@ func longFlows() space {
 		{short},
 		{ethernet},
 		{backendLeaves, backendReplaced, addressReused, serviceAnew, entryChanges, timePasses, flood},
+		{snat, dsr, hybrid},
 	}
 }
 
 // event returns what happens meanwhile.
-func (c combination) event() value { return c[9] }
+func (c combination) event() value { return c[eventDimension] }
 
 // The limits of the agents. Only a world in which time passes has the short lifetimes.
 const (
@@ -38,6 +39,9 @@ const (
 
 // agentFlags returns the settings that c needs besides those of its mode.
 func (c combination) agentFlags() (flags []string) {
+	if mode := c.balancerMode(); mode != snat {
+		flags = append(flags, "--bpf-lb-mode="+string(mode))
+	}
 	switch {
 	case c.has(timePasses):
 		flags = append(flags, fmt.Sprint("--bpf-ct-timeout-regular-tcp=", tcpLifetime))
@@ -98,7 +102,7 @@ func (c combination) bySocket() bool {
 
 // allowed returns what may become of f with varve. It follows the manual.
 func (f *longFlow) allowed() []fate {
-	rerouted := f.has(entryChanges) && f.has(outside) && f.has(loadBalancer)
+	rerouted := f.has(entryChanges) && f.has(outside) && f.has(loadBalancer) && !f.isDirect()
 	forgotten := f.has(timePasses) && (f.habit == idle || f.habit == unconnected)
 	switch {
 	case f.has(tcp) && f.has(backendReplaced, addressReused), f.isAborted() && f.losesBackend():
@@ -122,8 +126,10 @@ func TestMeanwhile(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if *only == "" { // short lifetimes cost another world
-		chosen = slices.DeleteFunc(chosen, func(c combination) bool { return c.has(timePasses) && !c.has(modes[:2]...) })
+	if *only == "" { // each of these would cost another world
+		chosen = slices.DeleteFunc(chosen, func(c combination) bool {
+			return c.has(timePasses) && (c.has(hybrid) || !c.has(modes[:2]...)) || c.has(hybrid) && !c.has(modes[0]) || c.has(dsr) && c.has(sockmap)
+		})
 	}
 	for name, ofWorld := range byWorld(chosen) {
 		t.Run(name, func(t *testing.T) {
@@ -132,6 +138,10 @@ func TestMeanwhile(t *testing.T) {
 				for _, f := range s.flows {
 					if !slices.Contains(f.allowed(), f.fate) {
 						s.Errorf("%s: %s; want %q", f, f.result(), f.allowed())
+					}
+					// Only with direct server return is the source the same for backends on both nodes.
+					if err := f.checkSource(f.first.source); err != nil && (f.isDirect() || !f.has(entryChanges)) {
+						s.Errorf("%s: %v", f, err)
 					}
 				}
 				s.must(s.w.wire.leaked())
@@ -144,7 +154,7 @@ func TestMeanwhile(t *testing.T) {
 func byWorld(all []combination) map[string][]combination {
 	groups := map[string][]combination{}
 	for _, c := range all {
-		name := string(c[0])
+		name := fmt.Sprint(c[0], ",", c.balancerMode())
 		if c.has(timePasses) {
 			name += ",short-lifetimes"
 		}
@@ -160,7 +170,7 @@ func newWorldFor(t *testing.T, c combination, flags ...string) *world {
 
 // playAll plays a scene for each event of the combinations, and gives it to check.
 func playAll(w *world, p proxy, all []combination, check func(*scene)) {
-	for number, event := range longFlows()[9] {
+	for number, event := range longFlows()[eventDimension] {
 		ofEvent := slices.DeleteFunc(slices.Clone(all), func(c combination) bool { return !c.has(event) })
 		if len(ofEvent) == 0 {
 			continue

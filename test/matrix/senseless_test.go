@@ -47,6 +47,9 @@ var senseless = []struct {
 	{"with IPVLAN the host forwards nothing to or from containers (docs/network.md)", func(c combination) bool {
 		return c.has(ipvlan) && (c.has(hostPort, tun) || c.has(outside, otherCluster) && c.has(nodePortThere, loadBalancer, byARP, byBGP))
 	}},
+	{"backends on nodes with IPVLAN are always translated (docs/services.md)", func(c combination) bool {
+		return c.has(ipvlan) && c.has(dsr, hybrid, dsrByAnnotation, snatByAnnotation)
+	}},
 }
 
 func makesSense(c combination) bool {

@@ -61,7 +61,7 @@ func (x *trial) serve(at place, port uint16) {
 				if err != nil {
 					return
 				}
-				x.arrived.Store(arrival{port: port}, true)
+				x.arrived.Store(arrival{port: port}, from.String())
 				_, _ = conn.WriteTo(message[:size], from) // the client sees a loss
 			}
 		}()
@@ -72,7 +72,7 @@ func (x *trial) serve(at place, port uint16) {
 	server := &httptest.Server{Listener: listener, Config: &http.Server{
 		ErrorLog: log.New(io.Discard, "", 0), // the client sees the errors
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			x.arrived.Store(arrival{port, strings.TrimPrefix(r.URL.Path, "/")}, true)
+			x.arrived.Store(arrival{port, strings.TrimPrefix(r.URL.Path, "/")}, r.RemoteAddr)
 			body, _ := io.ReadAll(r.Body)
 			_, _ = w.Write(body)
 		}),

@@ -36,7 +36,7 @@ type trial struct {
 	from, to   peer  // the ends, as the judge sees them
 	translated bool  // the judge sees the server's own port
 
-	arrived sync.Map // has each arrival
+	arrived sync.Map // has each arrival, with its source unless it is a DNS query
 }
 
 func newTrial(t *testing.T, w *world, c combination, number int) *trial {
@@ -120,7 +120,7 @@ func (x *trial) run() {
 			failures = errors.Join(failures, fmt.Errorf("%s %s, want %q: %w", c.target, a.name, a.want, err))
 		}
 	}
-	if err := errors.Join(failures, x.w.wire.leaked()); err != nil {
+	if err := errors.Join(failures, x.checkSources(), x.w.wire.leaked()); err != nil {
 		x.Error(err)
 	}
 	if x.Failed() {

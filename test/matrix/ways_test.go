@@ -134,9 +134,9 @@ func (x *trial) applyService(n *node, ports []uint16) {
 		status = fmt.Sprintf("loadBalancer: {ingress: [{ip: %q}, {ip: %q}]}", addrs[0], addrs[1])
 	}
 	manifest := fmt.Sprintf(`{apiVersion: v1, kind: Service,
-		metadata: {name: %s, labels: {address: %q}, annotations: {service.cilium.io/global: "true"}},
+		metadata: {name: %s, labels: {address: %q}, annotations: {service.cilium.io/global: "true"%s}},
 		spec: {type: LoadBalancer, selector: {app: server}, clusterIPs: [%q, %q], ports: [%s]}, status: {%s}}`,
-		ref.Name, addrs[0], clusterIPs[0], clusterIPs[1], strings.Join(list, ", "), status)
+		ref.Name, addrs[0], x.forwardingAnnotation(), clusterIPs[0], clusterIPs[1], strings.Join(list, ", "), status)
 	ctx := x.limit(startLimit)
 	_, err := n.Client.Services.Apply(ctx, connect.NewRequest(&varvev1.ApplyServicesRequest{Manifest: manifest}))
 	x.must(err)

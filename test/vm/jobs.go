@@ -78,7 +78,7 @@ var jobs = []job{
 	},
 	{
 		// By a real clock, the timers of three agents and their proxies use up an emulated processor.
-		pkg: "test/matrix", run: "TestCombinations", guest: "TestCombinations",
+		pkg: "test/matrix", run: "TestCombinations|TestDirectServerReturn", guest: "TestCombinations|TestDirectServerReturn",
 		binary: true, commands: []string{"nft", "bird"}, icount: true,
 	},
 	{
