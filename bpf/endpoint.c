@@ -307,7 +307,7 @@ static __always_inline enum result flow(struct __sk_buff *skb, struct packet *p,
 	ct = ct_find_any(p, src);
 	if (p->direction == DIR_EGRESS &&
 	    (!ct || ct_answers(ct->flags, src ^ 1) || may_precede_service(p, ct, src))) {
-		enum result result = to_service(skb, p, ct && (ct->flags & CT_SERVICE));
+		enum result result = to_service(skb, p, ct && (ct->flags & CT_SERVICE), ct);
 
 		if (result == RESULT_TO_BACKEND) {
 			src = ct_src_side(p);

@@ -562,6 +562,7 @@ const (
 	endpointMapGenerations    = "generations"
 	endpointMapHeld           = "held"
 	endpointMapHops           = "hops"
+	endpointMapHostFlows      = "host_flows"
 	endpointMapIpcache        = "ipcache"
 	endpointMapIpcacheLpm     = "ipcache_lpm"
 	endpointMapKeptOpen       = "kept_open"
@@ -583,6 +584,7 @@ const (
 	endpointMapRefusals       = "refusals"
 	endpointMapRouted         = "routed"
 	endpointMapServiceConfig  = "service_config"
+	endpointMapServiceIps     = "service_ips"
 	endpointMapSets           = "sets"
 	endpointMapShares         = "shares"
 	endpointMapShortIpv6      = "short_ipv6"
@@ -675,6 +677,7 @@ type endpointMapSpecs struct {
 	Generations   *ebpf.MapSpec `ebpf:"generations"`
 	Held          *ebpf.MapSpec `ebpf:"held"`
 	Hops          *ebpf.MapSpec `ebpf:"hops"`
+	HostFlows     *ebpf.MapSpec `ebpf:"host_flows"`
 	Ipcache       *ebpf.MapSpec `ebpf:"ipcache"`
 	IpcacheLpm    *ebpf.MapSpec `ebpf:"ipcache_lpm"`
 	KeptOpen      *ebpf.MapSpec `ebpf:"kept_open"`
@@ -696,6 +699,7 @@ type endpointMapSpecs struct {
 	Refusals      *ebpf.MapSpec `ebpf:"refusals"`
 	Routed        *ebpf.MapSpec `ebpf:"routed"`
 	ServiceConfig *ebpf.MapSpec `ebpf:"service_config"`
+	ServiceIps    *ebpf.MapSpec `ebpf:"service_ips"`
 	Sets          *ebpf.MapSpec `ebpf:"sets"`
 	Shares        *ebpf.MapSpec `ebpf:"shares"`
 	ShortIpv6     *ebpf.MapSpec `ebpf:"short_ipv6"`
@@ -758,6 +762,7 @@ type endpointMaps struct {
 	Generations   *ebpf.Map `ebpf:"generations"`
 	Held          *ebpf.Map `ebpf:"held"`
 	Hops          *ebpf.Map `ebpf:"hops"`
+	HostFlows     *ebpf.Map `ebpf:"host_flows"`
 	Ipcache       *ebpf.Map `ebpf:"ipcache"`
 	IpcacheLpm    *ebpf.Map `ebpf:"ipcache_lpm"`
 	KeptOpen      *ebpf.Map `ebpf:"kept_open"`
@@ -779,6 +784,7 @@ type endpointMaps struct {
 	Refusals      *ebpf.Map `ebpf:"refusals"`
 	Routed        *ebpf.Map `ebpf:"routed"`
 	ServiceConfig *ebpf.Map `ebpf:"service_config"`
+	ServiceIps    *ebpf.Map `ebpf:"service_ips"`
 	Sets          *ebpf.Map `ebpf:"sets"`
 	Shares        *ebpf.Map `ebpf:"shares"`
 	ShortIpv6     *ebpf.Map `ebpf:"short_ipv6"`
@@ -816,6 +822,7 @@ func (m *endpointMaps) Close() error {
 		m.Generations,
 		m.Held,
 		m.Hops,
+		m.HostFlows,
 		m.Ipcache,
 		m.IpcacheLpm,
 		m.KeptOpen,
@@ -837,6 +844,7 @@ func (m *endpointMaps) Close() error {
 		m.Refusals,
 		m.Routed,
 		m.ServiceConfig,
+		m.ServiceIps,
 		m.Sets,
 		m.Shares,
 		m.ShortIpv6,

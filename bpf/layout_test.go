@@ -212,6 +212,8 @@ func TestMapTypes(t *testing.T) {
 		"node_addresses": {16, reflect.TypeFor[abi.NodeAddress]().Size()},
 		"nat_assured":    {reflect.TypeFor[abi.NATKey]().Size(), reflect.TypeFor[datapath.NATCopy]().Size()},
 		"nat":            {reflect.TypeFor[abi.NATKey]().Size(), reflect.TypeFor[abi.NATValue]().Size()},
+		"service_ips":    {16, 1},
+		"host_flows":     {reflect.TypeFor[abi.NATKey]().Size(), 1},
 		"snat_nodes":     {8, 1},
 		"short_ipv6":     {12, 16},
 		"refusals":       {4, 8},

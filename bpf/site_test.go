@@ -29,7 +29,7 @@ func newSite(t *testing.T) *site {
 	t.Helper()
 	s := &site{node: newNode(t)}
 	s.out, s.uplinks = s.attachOutside(t, 61000)
-	addrs, _ := s.uplinks.Unserved()
+	addrs := s.o.Maps()["service_ips"]
 	for six, a := range balancer {
 		s.put(addrs, abi.IPCacheKey{Addr: abi.AddrFrom(a)}, uint8(1))
 		s.put(s.o.IPCache, abi.IPCacheKey{Addr: abi.AddrFrom(here[six])}, abi.IPCacheValue{Peer: uint64(abi.IdentityHost)})

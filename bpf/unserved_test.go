@@ -18,7 +18,7 @@ func TestUnservedAddresses(t *testing.T) {
 		t.Fatalf("%+v", err)
 	}
 	defer uplinks.Close()
-	addrs, flows := uplinks.Unserved()
+	addrs, flows := w.o.Maps()["service_ips"], w.o.Maps()["host_flows"]
 	_, sources := uplinks.Masquerade()
 	w.put(sources, at.ifindex, abi.UplinkSource{})
 	limits := uplinks.collection.Maps["refusals"]

@@ -60,13 +60,6 @@ func (u *Uplinks) Masquerade() (ranges, sources *ebpf.Map) {
 	return u.collection.Maps["masquerade"], u.collection.Maps["uplink_sources"]
 }
 
-// Unserved returns two maps. addrs has the addresses of services, at which the programs refuse what
-// they cannot serve. flows has an abi.NATKey for each connection that they leave to the host. Both
-// maps are closed with u.
-func (u *Uplinks) Unserved() (addrs, flows *ebpf.Map) {
-	return u.collection.Maps["service_ips"], u.collection.Maps["host_flows"]
-}
-
 // Attach attaches both programs to an interface in the caller's network namespace and pins
 // them, like Objects.Attach. Packets that they do not translate go to the next program of
 // the hook. It can be repeated.

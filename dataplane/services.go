@@ -116,6 +116,9 @@ func (d *Dataplane) ServeServices(s ServiceSpec) error {
 	if err := d.setNodeAddresses(slices.Concat(s.Addresses, s.LocalAddresses)); err != nil {
 		return err
 	}
+	if err := d.forgetStaleAddresses(); err != nil {
+		return err
+	}
 	if err := d.objs.SetServiceConfig(c); err != nil {
 		return err
 	}

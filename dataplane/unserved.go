@@ -75,12 +75,22 @@ func (d *Dataplane) SetServiceAddresses(addrs map[netip.Addr]bool) error {
 	if d.services.uplinks == nil {
 		return nil
 	}
-	ips, kept := d.services.uplinks.Unserved()
+	ips, kept := d.objs.Maps()["service_ips"], d.objs.Maps()["host_flows"]
 	if _, err = syncMap(NewKernelMap[abi.NATKey, bool]("host_flows", kept), flows); err == nil { // first, or they would be reset
 		_, err = syncMap(NewKernelMap[abi.Addr, uint8]("service_ips", ips), want)
 	}
 	if err == nil {
 		d.services.unserved = unservedState{want, len(flows)}
+	}
+	return err
+}
+
+// forgetStaleAddresses empties the map service_ips if the node does not serve services yet. Meanwhile, kube-proxy may
+// have accepted connections that the map host_flows lacks.
+func (d *Dataplane) forgetStaleAddresses() error {
+	serves, err := d.Serves()
+	if err == nil && !serves {
+		_, err = syncMap(NewKernelMap[abi.Addr, uint8]("service_ips", d.objs.Maps()["service_ips"]), nil)
 	}
 	return err
 }

@@ -10,6 +10,7 @@
 #include "event.h"
 #include "nat_open.h"
 #include "sender.h"
+#include "service_ips.h"
 
 /*
  * For a container that is its own backend. It accepts no packet from its own address, so
@@ -116,12 +117,24 @@ static __noinline enum result to_itself(struct __sk_buff *skb, struct packet *p)
 }
 
 /*
+ * Reports whether p, which has neither rows nor an entry, gets a backend that continues or resets
+ * its connection. An adopted container may have connections through kube-proxy.
+ */
+static __noinline bool is_lost(const struct packet *p)
+{
+	union addr to = p->dst; /* in Linux 6.1, a key must be on the function's own stack */
+
+	return p->protocol == PROTO_TCP && !(p->tcp & CT_TCP_RST) &&
+	       bpf_map_lookup_elem(&service_ips, &to) && !is_host_flow(p);
+}
+
+/*
  * If p, which leaves a container, goes to a service, it replaces the destination with a
  * backend. It returns RESULT_TO_BACKEND, a verdict, or RESULT_CONTINUE if p is unchanged.
- * taken says that a flow to a service has p's addresses and ports after its translation. Global, so
- * verified only once.
+ * taken says that a flow to a service has p's addresses and ports after its translation. tracked
+ * says that conntrack knows p as it is. Global, so verified only once.
  */
-__noinline enum result to_service(struct __sk_buff *skb, struct packet *p, bool taken)
+__noinline enum result to_service(struct __sk_buff *skb, struct packet *p, bool taken, bool tracked)
 {
 	const struct service_config *cfg = service_config_get();
 	const struct frontend_value *f;
@@ -133,8 +146,8 @@ __noinline enum result to_service(struct __sk_buff *skb, struct packet *p, bool 
 	if (!v || !nat_goes_on(p, v)) {
 		bool opens = nat_may_open(p);
 
-		f = opens ? client_frontend(p) : 0;
-		if (opens ? !f : !v) {
+		f = opens || (!v && !tracked && is_lost(p)) ? client_frontend(p) : 0;
+		if (!f && (opens || !v)) {
 			int added = opens && taken ? nat_keep_apart(skb, p, NAT_FROM_CLIENT) : 0;
 
 			if (added <= 0)

@@ -1,46 +1,15 @@
 /* SPDX-License-Identifier: (GPL-2.0-only OR BSD-2-Clause) */
 /*
  * Packets from outside for the address of a service, for which enter() has found no service. The
- * host would forward them, and the router would send them back. The maps are removed with the
- * programs.
+ * host would forward them, and the router would send them back.
  */
 #pragma once
 
 #include "balancer.h"
 #include "l2.h"
+#include "service_ips.h"
 
 #define HOP_PROHIBITED 3 /* from bpf_fib_lookup; 1 is a blackhole route, 2 an unreachable one */
-
-enum address_use {
-	ADDRESS_SHARED,	   /* of a service, and perhaps of another machine */
-	ADDRESS_EXCLUSIVE, /* only of services */
-	ADDRESS_OWN,	   /* of the host */
-};
-
-/* The addresses of services and of the host. The agent adds one after its rows of `host_flows`. */
-struct {
-	__uint(type, BPF_MAP_TYPE_HASH);
-	__uint(max_entries, 65536);
-	__uint(map_flags, BPF_F_NO_PREALLOC);
-	__type(key, struct ipcache_key);
-	__type(value, __u8);
-} service_ips SEC(".maps");
-
-/* Connections to these addresses that the host translates, because kube-proxy has accepted them. */
-struct {
-	__uint(type, BPF_MAP_TYPE_HASH);
-	__uint(max_entries, 262144);
-	__uint(map_flags, BPF_F_NO_PREALLOC);
-	__type(key, struct nat_key);
-	__type(value, __u8);
-} host_flows SEC(".maps");
-
-static __noinline bool is_host_flow(const struct packet *p)
-{
-	struct nat_key key = nat_key_of(p, NAT_IN);
-
-	return bpf_map_lookup_elem(&host_flows, &key);
-}
 
 static __noinline bool is_service_port(const struct packet *p)
 {
