@@ -8,7 +8,7 @@ import (
 	"github.com/varve-net/varve/internal/testkit/testcluster"
 )
 
-func TestEncryptedDirectServerReturn(t *testing.T) { //nolint:paralleltest // emulated machines are slow
+func TestIPsecDirectServerReturn(t *testing.T) { //nolint:paralleltest // emulated machines are slow
 	w := newTestCluster(t)
 	newSite(w, func(m *testcluster.Machine) []string {
 		return append(w.keyFile(m, 1), dsr, "--enable-encryption-strict-mode")
