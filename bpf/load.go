@@ -104,7 +104,7 @@ func take[T any](o *Objects, from map[string]*T) (err error) {
 var fixedSizeMaps = map[string]bool{"generations": true, "config": true, "counters": true, "held": true, "clock": true, "proxy": true, "shares": true, "service_config": true, "overlay": true, "framing": true, "tunnel_source": true, "kept_open": true, "refusals": true, "l2_config": true, "tcp_numbers": true}
 
 // unpinnedMaps are the maps that are not pinned. They disappear with the programs that use them.
-var unpinnedMaps = map[string]bool{"maglev": true, "masquerade": true, "uplink_sources": true, "listeners": true, "hops": true,
+var unpinnedMaps = map[string]bool{"maglev": true, "members": true, "masquerade": true, "uplink_sources": true, "listeners": true, "hops": true,
 	"right_ways": true, "refusals": true, "bridges": true}
 
 // Load loads the programs. It uses the pinned maps in PinDir, and creates and pins those

@@ -342,6 +342,13 @@ type uplinkL2Secret struct {
 	K1 uint64
 }
 
+type uplinkMembers struct {
+	_     structs.HostLayout
+	Count uint64
+	Pad   uint64
+	Addr  [511]uplinkAddr
+}
+
 type uplinkNatCopy struct {
 	_     structs.HostLayout
 	Row   uplinkNatValue
@@ -582,6 +589,7 @@ const (
 	uplinkMapLeftBackends   = "left_backends"
 	uplinkMapMaglev         = "maglev"
 	uplinkMapMasquerade     = "masquerade"
+	uplinkMapMembers        = "members"
 	uplinkMapNat            = "nat"
 	uplinkMapNatAssured     = "nat_assured"
 	uplinkMapNodeAddresses  = "node_addresses"
@@ -707,6 +715,7 @@ type uplinkMapSpecs struct {
 	LeftBackends  *ebpf.MapSpec `ebpf:"left_backends"`
 	Maglev        *ebpf.MapSpec `ebpf:"maglev"`
 	Masquerade    *ebpf.MapSpec `ebpf:"masquerade"`
+	Members       *ebpf.MapSpec `ebpf:"members"`
 	Nat           *ebpf.MapSpec `ebpf:"nat"`
 	NatAssured    *ebpf.MapSpec `ebpf:"nat_assured"`
 	NodeAddresses *ebpf.MapSpec `ebpf:"node_addresses"`
@@ -802,6 +811,7 @@ type uplinkMaps struct {
 	LeftBackends  *ebpf.Map `ebpf:"left_backends"`
 	Maglev        *ebpf.Map `ebpf:"maglev"`
 	Masquerade    *ebpf.Map `ebpf:"masquerade"`
+	Members       *ebpf.Map `ebpf:"members"`
 	Nat           *ebpf.Map `ebpf:"nat"`
 	NatAssured    *ebpf.Map `ebpf:"nat_assured"`
 	NodeAddresses *ebpf.Map `ebpf:"node_addresses"`
@@ -868,6 +878,7 @@ func (m *uplinkMaps) Close() error {
 		m.LeftBackends,
 		m.Maglev,
 		m.Masquerade,
+		m.Members,
 		m.Nat,
 		m.NatAssured,
 		m.NodeAddresses,

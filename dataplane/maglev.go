@@ -26,8 +26,10 @@ var frontendsIndex = slices.Index(projections.PlainMaps(), projections.FrontendM
 type maglev struct {
 	tableSize int // size of a table: a prime number
 	tables    Map[string, string]
-	always    bool            // also for sets without direct server return
-	outside   map[string]bool // sets that need a table
+	always    bool                // also for sets without direct server return
+	outside   map[string]bool     // sets that need a table
+	members   Map[string, string] // nil: none are written
+	direct    map[string]bool     // sets that need a row there
 }
 
 // directPlaces is the size of the tables for direct server return, if other backends are chosen at random.
@@ -83,10 +85,10 @@ func (r *rows) externalSets(all bool) map[string]bool {
 }
 
 // useMaglev enables the tables for clients from outside. places is as in [Config.MaglevPlaces].
-func (s *Syncer) useMaglev(tables Map[string, string], places int) error {
+func (s *Syncer) useMaglev(tables, members Map[string, string], places int) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.maglev = &maglev{tableSize: cmp.Or(places, directPlaces), tables: tables, always: places > 0}
+	s.maglev = &maglev{tableSize: cmp.Or(places, directPlaces), tables: tables, members: members, always: places > 0}
 	if s.have == nil {
 		return nil // the next Sync writes the tables
 	}
@@ -101,17 +103,11 @@ func (w *writer) updateMaglev(changed map[string]string, frontends bool) error {
 	if x == nil || len(changed) == 0 && !frontends {
 		return nil
 	}
+	if err := w.updateMembers(changed, frontends); err != nil {
+		return err
+	}
 	if frontends {
-		outside := w.have.externalSets(x.always)
-		changed = maps.Clone(changed)
-		for _, sets := range [][2]map[string]bool{{outside, x.outside}, {x.outside, outside}} {
-			for set := range sets[0] {
-				if !sets[1][set] {
-					changed[set] = ""
-				}
-			}
-		}
-		x.outside = outside
+		x.outside, changed = w.followSets(x.outside, changed, x.always)
 	}
 	var gone []string
 	for set := range changed {
@@ -132,4 +128,17 @@ func (w *writer) updateMaglev(changed map[string]string, frontends bool) error {
 		}
 	}
 	return x.tables.Delete(gone)
+}
+
+// followSets returns the result of externalSets, and a copy of changed with the sets in which that differs from before.
+func (w *writer) followSets(before map[string]bool, changed map[string]string, all bool) (now map[string]bool, more map[string]string) {
+	now, more = w.have.externalSets(all), maps.Clone(changed)
+	for _, sets := range [][2]map[string]bool{{now, before}, {before, now}} {
+		for set := range sets[0] {
+			if !sets[1][set] {
+				more[set] = ""
+			}
+		}
+	}
+	return now, more
 }

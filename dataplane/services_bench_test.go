@@ -66,7 +66,7 @@ func BenchmarkServices(b *testing.B) {
 				b.Fatal(err)
 			}
 			defer x.Close()
-			if err := w.syncer.useMaglev(NewBytesMap("maglev", x.Maglev()), places); err != nil {
+			if err := w.syncer.useMaglev(NewBytesMap("maglev", x.Maglev()), nil, places); err != nil {
 				b.Fatal(err)
 			}
 		}

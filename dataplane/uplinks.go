@@ -75,7 +75,7 @@ func (d *Dataplane) loadUplinks() (err error) {
 		}
 	}
 	if x.devices == nil {
-		if err := d.syncer.useMaglev(NewBytesMap("maglev", x.uplinks.Maglev()), places); err != nil {
+		if err := d.syncer.useMaglev(NewBytesMap("maglev", x.uplinks.Maglev()), NewBytesMap("members", x.uplinks.Members()), places); err != nil {
 			return err
 		}
 		x.devices = map[int]uplinkPrograms{}

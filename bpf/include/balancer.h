@@ -5,7 +5,7 @@
  */
 #pragma once
 
-#include "direct_entry.h"
+#include "direct_search.h"
 #include "event.h"
 #include "maglev.h"
 #include "masquerade.h"
@@ -173,7 +173,7 @@ static __noinline enum result enter(struct __sk_buff *skb, struct packet *p)
 	enum result result;
 
 	if (v && v->source == NAT_DIRECT) {
-		result = direct_goes_on(p, v) ? send_direct(skb, p, v) : RESULT_CONTINUE;
+		result = follow_direct(skb, p, v);
 		if (result != RESULT_CONTINUE)
 			return result;
 	} else if (v && nat_goes_on(p, v)) {

@@ -13,7 +13,16 @@
 #include "nat.h"
 #include "origin.h"
 
-#define VNI_DIRECT 0x10000 /* plus the backend's port */
+#define VNI_DIRECT 0x10000   /* plus the backend's port */
+#define VNI_GUESSED 0x20000  /* the same, but a node that does not know the flow stays silent */
+#define VNI_QUESTION 0x30000 /* who has this connection? See direct_search.h */
+#define VNI_CLAIM 0x40000    /* the answer, with a struct slot_value at CLAIM_AT */
+#define VNI_KIND 0xff0000
+
+#define CLAIM_AT 96 /* behind the headers of plain TCP */
+#define QUESTION_BYTES (CLAIM_AT + sizeof(struct slot_value))
+
+#define NAT_SEARCHING NAT_ANSWERS /* in an entry node's row: its backend is only a guess */
 #define NAT_DIRECT 2 /* as nat_value.source: the row is an entry node's, and changes nothing */
 #define INDEX_DIRECT 0xfff7 /* as skb->tc_index: from send_by_host() */
 
@@ -42,7 +51,7 @@ struct {
 
 static __always_inline bool is_direct_vni(__u32 vni)
 {
-	return vni >> 16 == VNI_DIRECT >> 16;
+	return vni >= VNI_DIRECT && (vni & VNI_KIND) <= VNI_CLAIM;
 }
 
 static __always_inline struct short_addr shorten(const union addr *a)
@@ -84,11 +93,10 @@ static __noinline bool is_direct_client(const struct packet *p)
  */
 static __noinline enum reason address_backend(struct __sk_buff *skb, const struct overlay *o,
 					      const struct tunnel *t, const union addr *backend,
-					      __be16 port)
+					      __u32 vni)
 {
-	enum reason reason =
-		address_tunnel(skb, o->enable_ipv4 ? t->ipv4 : 0, routed_node(backend) ?: backend,
-			       VNI_DIRECT | bpf_ntohs(port));
+	enum reason reason = address_tunnel(skb, o->enable_ipv4 ? t->ipv4 : 0,
+					    routed_node(backend) ?: backend, vni);
 	struct short_addr *told = packet_start(skb);
 
 	if (reason || (void *)(told + 1) > packet_end(skb))
@@ -99,4 +107,6 @@ static __noinline enum reason address_backend(struct __sk_buff *skb, const struc
 
 /* Defined in direct_device.h, for tunnel.h. */
 enum result enter_direct(struct __sk_buff *skb, struct packet *p, __u32 vni, union addr *backend);
+enum result enter_search(struct __sk_buff *skb, const struct packet *p, __u32 vni,
+			 const union addr *machine);
 enum result leave_direct(struct __sk_buff *skb, struct packet *p);

@@ -40,6 +40,12 @@ static __noinline __u8 backend_here(const struct packet *p, const __u8 *addr)
 	return ifindex ? BACKEND_HERE : 0;
 }
 
+/* Reports whether a row gives a client's packets a backend on this node. */
+static __noinline bool leads_here(const struct packet *p, const struct nat_value *v)
+{
+	return v->set && v->set != NAT_NOBODY && !v->source && backend_here(p, v->addr);
+}
+
 /*
  * Reports whether p belongs to the flow of a row. The entry node chooses the backend of a new flow,
  * and moves a UDP flow. A connection stays where it is.
@@ -47,7 +53,7 @@ static __noinline __u8 backend_here(const struct packet *p, const __u8 *addr)
 static __noinline bool stays_with(const struct packet *p, const struct nat_value *v,
 				  const struct slot_value *told)
 {
-	if (!v->set || v->set == NAT_NOBODY || v->source || !backend_here(p, v->addr))
+	if (!leads_here(p, v))
 		return false;
 	if (!nat_may_open(p) || (p->flags & PKT_RELATED) || nat_established(p, v))
 		return true;
@@ -75,9 +81,9 @@ static __always_inline enum reason accept_direct(struct __sk_buff *skb, struct p
  * reason to drop. Global, so verified only once.
  */
 __noinline enum reason open_told(struct __sk_buff *skb, struct packet *p, const union addr *backend,
-				 __be16 port)
+				 __u32 vni)
 {
-	struct nat_plan plan = { .hook = NAT_IN, .backend.port = port };
+	struct nat_plan plan = { .hook = NAT_IN, .backend.port = bpf_htons(vni) };
 	const struct config *cfg = config_get();
 	const struct nat_value *v;
 
@@ -87,8 +93,8 @@ __noinline enum reason open_told(struct __sk_buff *skb, struct packet *p, const 
 	v = nat_find(p, NAT_IN);
 	if (v && stays_with(p, v, &plan.backend))
 		return 0;
-	if (p->flags & PKT_RELATED)
-		return REASON_ICMP_UNSOLICITED;
+	if ((p->flags & PKT_RELATED) || (vni & VNI_KIND) == VNI_GUESSED)
+		return REASON_STALE; /* other nodes may have got it too */
 	plan.backend.flags = nat_may_open(p) ? backend_here(p, plan.backend.addr) : 0;
 	plan.set = plan.backend.flags ? NAT_TOLD : NAT_NOBODY;
 	plan.expires = now_seconds() + nat_lifetime(cfg, p->protocol, 0);
@@ -147,15 +153,53 @@ __noinline enum result enter_direct(struct __sk_buff *skb, struct packet *p, __u
 
 	if (!p || !backend)
 		return DROP_UNREACHABLE;
-	reason = accept_direct(skb, p, backend) ?: open_told(skb, p, backend, bpf_htons(vni));
+	reason = accept_direct(skb, p, backend) ?: open_told(skb, p, backend, vni);
 	if (!reason && (!(v = nat_find(p, NAT_IN)) || nat_apply(skb, p, v, NAT_IN)))
 		reason = REASON_MALFORMED;
+	if (reason == REASON_STALE)
+		return drop_unparsed(skb, REASON_NO_SERVICE, DIR_INGRESS);
 	if (reason)
 		return drop_at_tunnel(skb, p, reason);
 	result = serve_direct(skb, p);
 	if (result == TC_ACT_UNSPEC)
 		result = guard_host(skb, p, PARSED_FLOW, DIR_INGRESS);
 	return result == TC_ACT_UNSPEC ? TC_ACT_OK : result;
+}
+
+/*
+ * Answers a question of direct_search.h, or takes its answer. machine has sent it, and was checked.
+ * Global, so verified only once.
+ */
+__noinline enum result enter_search(struct __sk_buff *skb, const struct packet *p, __u32 vni,
+				    const union addr *machine)
+{
+	const struct tunnel *from, *owner;
+	struct slot_value backend = {};
+	struct nat_value *v;
+
+	if (!p || !machine)
+		return DROP_UNREACHABLE;
+	v = nat_find(p, NAT_IN);
+	if (v && vni == VNI_QUESTION && leads_here(p, v)) {
+		__builtin_memcpy(backend.addr, v->addr, 16);
+		backend.port = v->port;
+		if (bpf_skb_store_bytes(skb, CLAIM_AT, &backend, sizeof(backend),
+					BPF_F_RECOMPUTE_CSUM) ||
+		    address_tunnel(skb, is_mapped(machine) ? machine->w[3] : 0, machine, VNI_CLAIM))
+			return drop_unparsed(skb, REASON_MALFORMED, DIR_INGRESS);
+		return bpf_redirect(skb->ifindex, 0);
+	}
+	if (!v || vni != VNI_CLAIM || v->source != NAT_DIRECT || !(v->tcp & NAT_SEARCHING) ||
+	    bpf_skb_load_bytes(skb, CLAIM_AT, &backend, sizeof(backend)))
+		return DROP_CONSUMED;
+	from = tunnel_find(machine);
+	owner = direct_node((const union addr *)backend.addr);
+	if (!from || !owner || from->node != owner->node)
+		return drop_at_tunnel(skb, p, REASON_TUNNEL_SOURCE);
+	__builtin_memcpy(v->addr, backend.addr, 16);
+	v->port = backend.port;
+	*(volatile __u8 *)&v->tcp = CT_TCP_DATA; /* last, because it ends the search */
+	return DROP_CONSUMED;
 }
 
 /*
@@ -173,7 +217,8 @@ __noinline enum result leave_direct(struct __sk_buff *skb, struct packet *p)
 		return DROP_UNREACHABLE;
 	v = parse_again(skb, p) ? nat_find(p, NAT_OUT) : 0;
 	t = v && !v->source ? direct_node(&p->dst) : 0;
-	reason = t ? address_backend(skb, o, t, &p->dst, p->dst_port) : REASON_NO_ENDPOINT;
+	reason = t ? address_backend(skb, o, t, &p->dst, VNI_DIRECT | (__u16)v->set) :
+		     REASON_NO_ENDPOINT;
 	if (!reason &&
 	    (((p->flags & PKT_RELATED) && rewrite_cited(skb, p, v)) || rewrite(skb, p, v)))
 		reason = REASON_MALFORMED;

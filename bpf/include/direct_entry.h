@@ -23,7 +23,7 @@ __noinline bool open_direct(const struct packet *p, const struct nat_plan *plan)
 	struct nat_value v = { .source = NAT_DIRECT };
 	struct nat_key key;
 
-	if (!p || !plan || !overlay_get() || (ip_offset(p) && ip_offset(p) != ETH_LEN) ||
+	if (!p || !plan || !overlay_get() || !can_send_by(p) ||
 	    !direct_node((const union addr *)plan->backend.addr) || !is_direct_client(p))
 		return false;
 	key = nat_key_of(p, NAT_IN);
@@ -102,6 +102,16 @@ static __noinline bool fits_tunnel(struct __sk_buff *skb, const struct packet *p
 }
 
 /*
+ * Returns the port that p has in the host's network stack. It depends on the service, because the
+ * client may use its port for another flow to the same backend.
+ */
+static __always_inline __be16 detour_port(const struct packet *p, const struct nat_value *row)
+{
+	return p->protocol == PROTO_SCTP ? row->port :
+					   tcp_end(&p->dst, p->dst_port) | bpf_htons(0x8000);
+}
+
+/*
  * Lets the host's network stack route p into the tunnel. It checks the source address, fragments p
  * or tells the client that p is too long. For that, p has the backend's address until
  * leave_direct(). Global, so verified only once.
@@ -120,15 +130,16 @@ __noinline enum reason send_by_host(struct __sk_buff *skb, struct packet *p,
 	key.protocol = p->protocol;
 	__builtin_memcpy(key.src, row->addr, 16); /* for ICMP errors of the host */
 	__builtin_memcpy(key.dst, p->src.b, 16);
-	key.src_port = row->port;
+	key.src_port = detour_port(p, row);
 	key.dst_port = p->src_port;
 	if (!nat_claim(&key, &v, true))
 		return REASON_NAT_FULL;
 	__builtin_memcpy(key.src, p->src.b, 16);
 	__builtin_memcpy(key.dst, row->addr, 16);
+	key.dst_port = key.src_port;
 	key.src_port = p->src_port;
-	key.dst_port = row->port;
 	v.source = v.tcp = 0;
+	v.set = bpf_ntohs(row->port); /* for leave_direct() */
 	if (!nat_put(&key, &v))
 		return REASON_NAT_FULL;
 	__builtin_memcpy(v.addr, key.dst, 16);
@@ -176,7 +187,8 @@ __noinline enum result send_direct(struct __sk_buff *skb, struct packet *p, stru
 					    frame_send(skb, p, o->port, t->ipv4, v);
 	if (sent != RESULT_CONTINUE)
 		return sent;
-	reason = address_backend(skb, o, t, (const union addr *)v->addr, v->port);
+	reason = address_backend(skb, o, t, (const union addr *)v->addr,
+				 VNI_DIRECT | bpf_ntohs(v->port));
 	if (reason)
 		return refuse_packet(skb, p, reason);
 	set_mark(skb, MARK_STRAIGHT);

@@ -187,6 +187,17 @@ static __always_inline enum result send_to_node(struct __sk_buff *skb, const str
 	return send_to_hop(skb, hop);
 }
 
+/* Reports whether a packet from a container is a fragment. parse() has read its IP header. */
+static __always_inline bool is_fragment(const struct __sk_buff *skb, const struct packet *p)
+{
+	const struct ipv4 *ip = packet_start(skb) + ETH_LEN;
+
+	if ((p->flags & PKT_NUMBERED) || (void *)(ip + 1) > packet_end(skb))
+		return false;
+	return is_mapped(&p->dst) ? ip->fragment & bpf_htons(0x3fff) :
+				    ((const struct ipv6 *)ip)->next == PROTO_FRAGMENT;
+}
+
 /*
  * Sends a reply of a service to a client outside whose request did not pass the host's
  * network stack. The program at the interface to the outside replaces its source with the
@@ -199,6 +210,8 @@ static __noinline enum result send_to_client(struct __sk_buff *skb, const struct
 	set_mark(skb, MARK_SERVED);
 	if (hop && !has_route(hop->err))
 		return send_unrouted(skb, p);
+	if (is_fragment(skb, p)) /* if one is too long, netfilter waits for the others too */
+		return TC_ACT_OK;
 	return hop && !framing_get().encrypted && hop_fits(hop, skb, 0) ? send_to_hop(skb, hop) :
 									  TC_ACT_OK;
 }

@@ -243,7 +243,7 @@ __noinline enum result enter_framed(struct __sk_buff *skb)
 	congested = (f->ip.tos & ECN_MASK) == ECN_CE; /* the device tells the receiver */
 	if (f->checksum || f->vxlan != FRAME_VXLAN)
 		return TC_ACT_UNSPEC;
-	if (is_direct_vni(bpf_ntohl(f->vni) >> 8) && !congested)
+	if ((bpf_ntohl(f->vni) >> 8 & VNI_KIND) == VNI_DIRECT && !congested)
 		return RESULT_TO_BACKEND;
 	if (f->vni || !mac_equal(f->inner.dst, OVERLAY_MAC) || tells_origin(&f->inner) ||
 	    *(const __be16 *)f->inner.src == ORIGIN_POD || parse_framed(skb, &p) != PARSED_FLOW)

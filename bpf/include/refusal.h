@@ -8,31 +8,44 @@
 
 #define REFUSALS_AT_ONCE 2048
 #define REFUSAL_NS (NS_PER_SECOND / 200)
+#define COPIES_AT_ONCE 100000
+#define COPY_NS (NS_PER_SECOND / 20000)
 
 /*
  * The time until which earlier refusals use up the rate. New flows have their own row, so that a
- * port scan does not delay the resets of lost connections.
+ * port scan does not delay the resets of lost connections. The third row is for may_copy().
  */
 struct {
 	__uint(type, BPF_MAP_TYPE_ARRAY);
-	__uint(max_entries, 2);
+	__uint(max_entries, 3);
 	__type(key, __u32);
 	__type(value, __u64);
 } refusals SEC(".maps");
 
-/* Reports whether the sender of p may get a refusal now, and counts it. */
-static __noinline bool may_refuse(const struct packet *p)
+/* Reports whether a row of `refusals` allows one more, and counts it. */
+static __noinline bool within_rate(__u32 kind, __u64 at_once, __u64 each_ns)
 {
-	__u32 kind = nat_may_open(p);
 	__u64 *until = bpf_map_lookup_elem(&refusals, &kind);
 	__u64 now = bpf_ktime_get_coarse_ns();
 
-	if (!until || *until >= now + REFUSALS_AT_ONCE * REFUSAL_NS)
+	if (!until || *until >= now + at_once * each_ns)
 		return false;
 	if (*until < now)
 		*until = now;
-	__sync_fetch_and_add(until, REFUSAL_NS);
+	__sync_fetch_and_add(until, each_ns);
 	return true;
+}
+
+/* Reports whether the sender of p may get a refusal now, and counts it. */
+static __always_inline bool may_refuse(const struct packet *p)
+{
+	return within_rate(nat_may_open(p), REFUSALS_AT_ONCE, REFUSAL_NS);
+}
+
+/* Does the same for a copy that direct_search.h sends to one of many nodes. */
+static __always_inline bool may_copy(void)
+{
+	return within_rate(2, COPIES_AT_ONCE, COPY_NS);
 }
 
 /*

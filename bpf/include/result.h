@@ -33,7 +33,8 @@ enum result {
 };
 
 /* Steps return TC_ACT_SHOT only by these names, so that no drop lacks a reason. */
-#define DROP_REPORTED TC_ACT_SHOT    /* the drop is counted, with its reason */
+#define DROP_REPORTED TC_ACT_SHOT /* the drop is counted, with its reason */
+#define DROP_CONSUMED TC_ACT_SHOT /* nothing is lost: a copy was sent, or the packet was for us */
 #define DROP_UNREACHABLE TC_ACT_SHOT /* after a check that only the verifier needs */
 
 /*

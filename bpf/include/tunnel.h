@@ -418,6 +418,9 @@ static __always_inline enum result enter_from_tunnel(struct __sk_buff *skb)
 	vni = machine_of(skb, &machine);
 	if (vni < 0 || (is_direct_vni(vni) && !is_direct_machine(&machine)))
 		return drop_at_tunnel(skb, &p, REASON_TUNNEL_STRANGER);
+	if (is_direct_vni(vni) && vni >= VNI_QUESTION)
+		return parsed == PARSED_FLOW ? enter_search(skb, &p, vni, &machine) :
+					       drop_unparsed(skb, REASON_MALFORMED, DIR_INGRESS);
 	if (is_direct_vni(vni))
 		return enter_direct(skb, &p, vni, &machine);
 	if (parsed == PARSED_FLOW && (skb->mark & MARK_MASK) == MARK_CLIENT)

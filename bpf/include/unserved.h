@@ -63,39 +63,69 @@ __noinline bool is_stranded(struct __sk_buff *skb, const struct packet *p)
 	return *use == ADDRESS_EXCLUSIVE || is_service_port(p) || leads_nowhere(skb, p);
 }
 
-/*
- * Adds the row for a flow with direct server return that has begun at another node. It returns
- * false if p is not such a packet. Global, so verified only once.
- */
-__noinline bool resume_direct(struct __sk_buff *skb, const struct packet *p)
+/* Returns the frontend with direct server return for which p is, unless the host has its flow. */
+static __noinline const struct frontend_value *direct_frontend(struct __sk_buff *skb,
+							       const struct packet *p)
 {
 	const struct service_config *services = service_config_get();
-	struct frontend_key key = { .scope = SCOPE_OUTSIDE };
-	const struct config *cfg = config_get();
-	struct nat_plan plan = {};
+	struct frontend_key key = { .port = p->dst_port,
+				    .protocol = p->protocol,
+				    .scope = SCOPE_OUTSIDE };
 	const struct frontend_value *f;
 	const __u8 *use;
 
-	if (!p || !cfg || !services || is_icmp(p) || (nat_may_open(p) && !(p->flags & PKT_RELATED)))
-		return false;
 	__builtin_memcpy(key.addr, p->dst.b, 16);
-	key.port = p->dst_port;
-	key.protocol = p->protocol;
-	f = frontend_find(&key, services, false);
+	f = services ? frontend_find(&key, services, false) : 0;
 	if (!f || !(f->flags & FRONTEND_DIRECT))
-		return false;
+		return 0;
 	__builtin_memcpy(key.addr, p->dst.b, 16);
 	use = bpf_map_lookup_elem(&service_ips, key.addr);
 	if (!use || is_host_flow(p) || ((f->flags & FRONTEND_RANGES) && !in_ranges(f->set, p)))
-		return false;
-	if (*use == ADDRESS_OWN &&
-	    host_socket(skb, p, &p->src, &p->dst, (__u32)p->src_port << 16 | p->dst_port) ==
-		    HOST_CONNECTED)
-		return false;
-	maglev_find(p, f, &plan.backend);
-	plan.set = f->set;
-	plan.expires = now_seconds() + nat_lifetime(cfg, p->protocol, 0);
-	return plan.backend.port && open_direct(p, &plan);
+		return 0;
+	return *use == ADDRESS_OWN && host_socket(skb, p, &p->src, &p->dst,
+						  (__u32)p->src_port << 16 | p->dst_port) ==
+					      HOST_CONNECTED ?
+		       0 :
+		       f;
+}
+
+/* Adds a row for p's flow, and returns it. */
+static __noinline struct nat_value *put_guess(const struct packet *p, const struct nat_value *guess)
+{
+	struct nat_key key = nat_key_of(p, NAT_IN);
+
+	return nat_put(&key, guess) ? nat_row(&key) : 0;
+}
+
+/*
+ * Handles a packet of a flow with direct server return that has no row here. It returns
+ * RESULT_CONTINUE for other packets. Global, so verified only once.
+ */
+__noinline enum result resume_direct(struct __sk_buff *skb, struct packet *p)
+{
+	struct nat_value guess = { .source = NAT_DIRECT }, *v = &guess;
+	struct slot_value backend = {};
+	const struct frontend_value *f;
+
+	if (!p || is_icmp(p) || (nat_may_open(p) && !(p->flags & PKT_RELATED)) || !overlay_get() ||
+	    !can_send_by(p))
+		return RESULT_CONTINUE;
+	f = direct_frontend(skb, p);
+	if (!f || !is_direct_client(p))
+		return RESULT_CONTINUE;
+	maglev_find(p, f, &backend);
+	if (!(p->flags & PKT_RELATED) && backend.port && !(backend.flags & BACKEND_HERE) &&
+	    !direct_node((const union addr *)backend.addr))
+		return RESULT_CONTINUE; /* its entry node has translated it */
+	__builtin_memcpy(guess.addr, backend.addr, 16);
+	guess.port = backend.port;
+	guess.set = f->set;
+	guess.expires = now_seconds() + SEARCH_SECONDS;
+	guess.tcp = p->protocol == PROTO_TCP ? NAT_SEARCHING : 0; /* questions are only for TCP */
+	if (!(p->flags & PKT_RELATED) && !(v = put_guess(p, &guess)))
+		return RESULT_CONTINUE;
+	return guess.tcp || (p->flags & PKT_RELATED) ? search_direct(skb, p, v) :
+						       send_direct(skb, p, v);
 }
 
 /* Handles a packet without a flow. It returns TC_ACT_UNSPEC if the host gets it. */
@@ -111,8 +141,8 @@ static __always_inline enum result drop_stranded(struct __sk_buff *skb, const st
 static __always_inline enum result refuse_stranded(struct __sk_buff *skb, struct packet *p,
 						   enum result result)
 {
-	if (result == RESULT_CONTINUE && resume_direct(skb, p))
-		result = send_direct(skb, p, nat_find(p, NAT_IN));
+	if (result == RESULT_CONTINUE)
+		result = resume_direct(skb, p);
 	if (result == RESULT_CONTINUE) {
 		if (!is_stranded(skb, p))
 			return TC_ACT_UNSPEC;

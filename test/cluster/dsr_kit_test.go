@@ -34,6 +34,8 @@ type site struct {
 	*testCluster
 	router *testcluster.Machine
 	client *testns.NS
+	// terminating are the addresses of a further backend, for publish with hosts.
+	terminating []netip.Addr
 }
 
 // lanAddrs returns the addresses of a machine at the switch, one of each family.
@@ -135,12 +137,16 @@ func (s *site) tellWho(ns *testns.NS, addrs ...netip.Addr) {
 // publish applies the service, and waits until every node has it. Without hosts, it selects the backends.
 func (s *site) publish(annotations string, hosts ...netip.Addr) {
 	s.Helper()
-	const ports = "{name: a, port: 80%s}, {name: b, port: 80, protocol: UDP%[1]s}, {name: c, port: 8080%s}, {name: d, port: 8080, protocol: UDP%[2]s}"
+	const ports = "{name: a, port: 80%s}, {name: b, port: 80, protocol: UDP%[1]s}, {name: c, port: 8080%s}, {name: d, port: 8080, protocol: UDP%[2]s}, {name: e, port: 81}"
 	selector, lists := "selector: {site: 'yes'}, ", ""
 	for i, a := range hosts {
 		selector = ""
+		more := ""
+		if s.terminating != nil {
+			more = fmt.Sprintf(", {addresses: ['%s'], conditions: {ready: false, serving: true, terminating: true}}", s.terminating[i])
+		}
 		lists += fmt.Sprintf("---\n{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {name: site-%d, labels: {kubernetes.io/service-name: site}}, "+
-			"addressType: IPv%d, ports: [%s], endpoints: [{addresses: ['%s']}]}\n", i, 4+2*i, fmt.Sprintf(ports, "", ""), a)
+			"addressType: IPv%d, ports: [%s], endpoints: [{addresses: ['%s']}%s]}\n", i, 4+2*i, fmt.Sprintf(ports, "", ""), a, more)
 	}
 	text := fmt.Sprintf("{apiVersion: v1, kind: Service, metadata: {name: site, annotations: {%s}}, spec: {type: NodePort, ipFamilyPolicy: RequireDualStack, "+
 		"%sexternalIPs: [%s, '%s'], ports: [%s]}}\n%s", annotations, selector, siteAddrs[0], siteAddrs[1], fmt.Sprintf(ports, ", nodePort: 30080", ", nodePort: 30880"), lists)
@@ -239,8 +245,17 @@ func (s *site) goOn(when string, conns []net.Conn) {
 	s.Helper()
 	for _, c := range conns {
 		if err := testns.RoundTrip(c, when, patience); err != nil {
-			s.Fatalf("%s: %s to %s: %v", when, c.LocalAddr(), c.RemoteAddr(), err)
+			s.Fatalf("%.80s: %s to %s: %v", when, c.LocalAddr(), c.RemoteAddr(), err)
 		}
+	}
+}
+
+// narrowWayBack makes the router refuse long replies, and report that to a node.
+func (s *site) narrowWayBack(m *testcluster.Machine) {
+	s.Helper()
+	for i, family := range []string{"-4 ", "-6 "} {
+		s.ip(s.router.NS, fmt.Sprintf("route add %s dev out mtu lock 1300", siteClient[i]), family+"rule add iif lo table 7",
+			fmt.Sprintf("route add %s via %s table 7", siteAddrs[i], lanAddrs(m)[i]))
 	}
 }
 
@@ -261,11 +276,7 @@ func (s *site) returnsDirectly(connections int) {
 		s.goOn("at "+m.Name, conns)
 	}
 
-	// The router reports to another node than the entry node that replies are too long.
-	for i, family := range []string{"-4 ", "-6 "} {
-		s.ip(s.router.NS, fmt.Sprintf("route add %s dev out mtu lock 1300", siteClient[i]), family+"rule add iif lo table 7",
-			fmt.Sprintf("route add %s via %s table 7", siteAddrs[i], lanAddrs(n3)[i]))
-	}
+	s.narrowWayBack(n3)
 	for range 4 { // some go to each backend
 		s.sendsMuch("with a small MTU on the way back", 80, siteAddrs...)
 	}

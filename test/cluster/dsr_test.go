@@ -4,10 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"net/netip"
-	"slices"
+	"strings"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -82,8 +84,8 @@ func TestDirectServerReturnWithRules(t *testing.T) {
 	s.goOn("a node is the backend", conns)
 }
 
-// Connections go on while the nodes change their mode, and while backends come and go at the same entry node. If both
-// the backends and the entry node change, some get a reset, and none hangs.
+// Connections go on while the nodes change their mode, and while backends and the entry node change. Those that no
+// node knows get a reset.
 func TestDirectServerReturnChanges(t *testing.T) {
 	t.Parallel()
 	s := newSite(newTestCluster(t), everywhere())
@@ -119,18 +121,99 @@ func TestDirectServerReturnChanges(t *testing.T) {
 	s.equal()
 	s.goOn("with one more backend", conns)
 	s.enterAt(n3)
-	lost := slices.DeleteFunc(slices.Clone(conns), func(c net.Conn) bool {
-		err := testns.RoundTrip(c, "moved", patience)
-		if err != nil && !errors.Is(err, unix.ECONNRESET) {
-			t.Fatal(err)
+	s.goOn("at a node whose Maglev table gives other backends", conns)
+
+	for i := range 4 {
+		s.varve(n2, "endpoint", "delete", fmt.Sprint("b", i))
+	}
+	s.backend(n2, "b5")
+	s.equal()
+	restart(n2, dsr)
+	s.enterAt(n2)
+	for _, c := range conns[:4] {
+		if err := testns.RoundTrip(c, "gone", patience); !errors.Is(err, unix.ECONNRESET) {
+			t.Errorf("a connection to a deleted backend: %v, want a reset", err)
 		}
-		return err == nil
-	})
-	if len(lost) == 0 || len(lost) > len(conns)*2/5 { // 7 standard deviations from a fifth
-		t.Errorf("%d of %d connections were reset, want about a fifth", len(lost), len(conns))
 	}
 
+	s.enterAt(n1)
 	s.varve(n1, "endpoint", "delete", "b4")
 	restart(n2, "--kube-proxy-replacement=false")
 	s.sees("the backends' node takes no part", false, false, whoPort, siteAddrs...)
+}
+
+// A node that has not seen a connection finds it, although its backend gets no new ones: for an ICMP error, and after
+// its own row has expired. One port may go to two services, and replies may come in fragments.
+func TestDirectServerReturnFindsBackends(t *testing.T) {
+	t.Parallel()
+	s := newSite(newTestCluster(t), everywhere(dsr, "--bpf-ct-timeout-regular-tcp-syn=3s"))
+	n1, n2, n3 := s.nodes[0], s.nodes[1], s.nodes[2]
+	old := s.backend(n2, "old")
+	s.publish("", old.addrs...)
+	s.sees("at first", true, true, whoPort, siteAddrs...)
+	for i, a := range siteAddrs {
+		s.ip(n2.NS, fmt.Sprintf("route add %s via %s mtu lock 1300", siteClient[i], lanAddrs(s.router)[i]))
+		var conn *net.UDPConn
+		if err := s.client.Do(func() (err error) { conn, err = net.ListenUDP("udp", nil); return err }); err != nil {
+			t.Fatal(err)
+		}
+		defer conn.Close()
+		for _, to := range []netip.AddrPort{netip.AddrPortFrom(a, 80), netip.AddrPortFrom(lanAddrs(n1)[i], 30080)} {
+			s.eventually("a long datagram to "+to.String(), func(context.Context) error {
+				buf := make([]byte, 4000)
+				_, err := conn.WriteToUDPAddrPort(buf, to)
+				if err = errors.Join(err, conn.SetReadDeadline(time.Now().Add(2*time.Second))); err != nil {
+					return err
+				}
+				n, from, err := conn.ReadFromUDPAddrPort(buf)
+				if err == nil && (n != len(buf) || from.Port() != to.Port()) {
+					err = fmt.Errorf("%d bytes from %s", n, from)
+				}
+				return err
+			})
+		}
+		s.ip(n2.NS, fmt.Sprint("route delete ", siteClient[i]))
+	}
+	s.ip(old.NS, "-4 route flush cache", "-6 route flush cache")
+
+	var late net.Listener
+	if err := old.Do(func() (err error) { late, err = net.ListenTCP("tcp", &net.TCPAddr{Port: 81}); return err }); err != nil {
+		t.Fatal(err)
+	}
+	defer late.Close()
+	conns := s.connect(1)
+	half, err := s.client.DialTCP(t.Context(), netip.AddrPortFrom(siteAddrs[0], 81))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer half.Close()
+	server, err := late.Accept()
+	if err = errors.Join(err, half.(*net.TCPConn).CloseWrite()); err != nil {
+		t.Fatal(err)
+	}
+	defer server.Close()
+	s.terminating = old.addrs
+	s.publish("", s.run(n1, "new").addrs...)
+	s.eventually("the row of the half-closed connection expires", func(ctx context.Context) error {
+		rows, err := n1.Varve(ctx, "bpf", "nat", "list")
+		if err == nil && strings.Contains(rows, half.LocalAddr().String()) {
+			err = errors.New("it is still there")
+		}
+		return err
+	})
+	go func() { _, _ = server.Write(make([]byte, 1<<20)); _ = server.Close() }()
+	if n, err := io.Copy(io.Discard, deadlined(t, half)); n != 1<<20 || err != nil {
+		t.Errorf("a half-closed connection got %d bytes: %v", n, err)
+	}
+
+	s.narrowWayBack(n3)
+	s.goOn(strings.Repeat("long", 2000), conns)
+}
+
+func deadlined(t *testing.T, c net.Conn) net.Conn {
+	t.Helper()
+	if err := c.SetDeadline(time.Now().Add(patience)); err != nil {
+		t.Fatal(err)
+	}
+	return c
 }
