@@ -107,8 +107,9 @@ static __noinline bool fits_tunnel(struct __sk_buff *skb, const struct packet *p
  */
 static __always_inline __be16 detour_port(const struct packet *p, const struct nat_value *row)
 {
-	return p->protocol == PROTO_SCTP ? row->port :
-					   tcp_end(&p->dst, p->dst_port) | bpf_htons(0x8000);
+	__u64 hash = tcp_flow(tcp_end(&p->dst, p->dst_port), 0, false);
+
+	return p->protocol == PROTO_SCTP ? row->port : hash >> 48 | bpf_htons(0x8000);
 }
 
 /*

@@ -10,9 +10,10 @@
 #include "direct_entry.h"
 
 #define MEMBERS_MOST 511
-#define SEARCH_SECONDS 120 /* lifetime of a row without a claim; longer than between keep-alives   \
-			    */
-#define CLAIM_SECONDS 2	   /* a claim is awaited until the clock has moved on so far */
+#define SEARCH_SECONDS                                                                             \
+	120		/* lifetime of a row without a claim; longer than between keep-alives      \
+			 */
+#define CLAIM_SECONDS 2 /* a claim is awaited until the clock has moved on so far */
 #define ASKED_ONE CT_TCP_DATA
 #define ASKED_ALL CT_TCP_SYN
 

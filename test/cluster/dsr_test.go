@@ -153,12 +153,14 @@ func TestDirectServerReturnFindsBackends(t *testing.T) {
 	s.sees("at first", true, true, whoPort, siteAddrs...)
 	for i, a := range siteAddrs {
 		s.ip(n2.NS, fmt.Sprintf("route add %s via %s mtu lock 1300", siteClient[i], lanAddrs(s.router)[i]))
+		second := lanAddrs(n1)[i].Next().Next().Next().Next() // it differs from the first one only in its last byte
+		s.ip(n1.NS, fmt.Sprintf("address add %s dev eth0", second))
 		var conn *net.UDPConn
 		if err := s.client.Do(func() (err error) { conn, err = net.ListenUDP("udp", nil); return err }); err != nil {
 			t.Fatal(err)
 		}
 		defer conn.Close()
-		for _, to := range []netip.AddrPort{netip.AddrPortFrom(a, 80), netip.AddrPortFrom(lanAddrs(n1)[i], 30080)} {
+		for _, to := range []netip.AddrPort{netip.AddrPortFrom(a, 80), netip.AddrPortFrom(lanAddrs(n1)[i], 30080), netip.AddrPortFrom(second, 30080)} {
 			s.eventually("a long datagram to "+to.String(), func(context.Context) error {
 				buf := make([]byte, 4000)
 				_, err := conn.WriteToUDPAddrPort(buf, to)
@@ -166,7 +168,7 @@ func TestDirectServerReturnFindsBackends(t *testing.T) {
 					return err
 				}
 				n, from, err := conn.ReadFromUDPAddrPort(buf)
-				if err == nil && (n != len(buf) || from.Port() != to.Port()) {
+				if err == nil && (n != len(buf) || from.Addr().Unmap() != to.Addr()) {
 					err = fmt.Errorf("%d bytes from %s", n, from)
 				}
 				return err
