@@ -218,7 +218,7 @@ SEC("tc") enum result uplink_in(struct __sk_buff *skb)
 	if (!o && !serves() && !endpoint_find(LOOPBACK))
 		return TC_ACT_UNSPEC;
 	parsed = parse_ethernet(skb, &p);
-	if (parsed == PARSED_HOLD || parsed == PARSED_RELEASE) {
+	if (is_outside_fragment(&p)) {
 		result = order_at_uplink(skb, &p, parsed);
 		if (result != RESULT_CONTINUE)
 			return result;
@@ -318,8 +318,7 @@ SEC("tc") enum result link_in(struct __sk_buff *skb)
 	if (!untag(skb))
 		return guard_tagged(skb, &p);
 	parsed = parse_any(skb, &p);
-	if (parsed == PARSED_RELEASE ||
-	    (parsed == PARSED_HOLD && bpf_map_lookup_elem(&uplink_sources, &p.ifindex))) {
+	if (is_outside_fragment(&p) && bpf_map_lookup_elem(&uplink_sources, &p.ifindex)) {
 		enum result ordered = order_at_uplink(skb, &p, parsed);
 
 		if (ordered != RESULT_CONTINUE)

@@ -36,7 +36,7 @@ type left struct {
 var jobs = []job{
 	{
 		pkg:      "bpf",
-		quick:    "TestStackFitsOldKernels|TestOneSentence|TestAttach$|TestTakeOverFilters|TestLocalDelivery|TestHostStack|TestThroughHost|TestDropReasons|TestEcho|TestICMPErrors|TestFragments$|TestExtensionHeaders|TestLearned$|TestAudit$|TestWire$|TestWireFragments|TestWireProxy$|TestWireOnePort|TestWireHostMakesWay|TestAroundProxy|TestSockOpsPolicy",
+		quick:    "TestStackFitsOldKernels|TestOneSentence|TestAttach$|TestTakeOverFilters|TestLocalDelivery|TestHostStack|TestThroughHost|TestDropReasons|TestEcho|TestICMPErrors|TestFragments$|TestExtensionHeaders|TestLearned$|TestAudit$|TestWire$|TestWireFragments|TestWireProxy$|TestWireOnePort|TestWireClientsAtSecondLink|TestWireHostMakesWay|TestAroundProxy|TestSockOpsPolicy",
 		commands: []string{"sh", "nft"},
 	},
 	{
