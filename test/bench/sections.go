@@ -66,7 +66,7 @@ var sections = []section{
 			{"Direct server return: TCP_RR/s", cell{rrRate, "", withDSR}, withSNAT, more},
 			{"TCP_CRR/s", cell{crrRate, "", withDSR}, withSNAT, more},
 		},
-		tables: []table{{metric: survivors, title: survivors}},
+		tables: []table{{metric: rrRate, title: rrRate}, {metric: crrRate, title: crrRate}, {metric: survivors, title: survivors}},
 	},
 	{
 		name: "kubeproxy", run: runKubeProxy, reference: proxyNftables,
