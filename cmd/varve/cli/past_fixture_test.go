@@ -91,9 +91,9 @@ func storePast(t *testing.T) (p storedPast) {
 	p.early, p.earlyRevision = r.save(t), log.Revision(len(r.records))
 
 	join("bravo", "10.0.1.0/24", 2)
-	r.add(node, "alpha", testevent.Endpoint("alpha", "web", 10), testevent.Endpoint("alpha", "db", 11),
-		testevent.Endpoint("alpha", "adopted", 12, func(e *eventpb.EndpointCreated) { e.Adopted = true }),
-		testevent.Endpoint("alpha", "six", 13, func(e *eventpb.EndpointCreated) { e.Addresses = [][]byte{{0x20, 1, 0xd, 0xb8, 15: 1}} }))
+	r.add(node, "alpha", testevent.Endpoint("alpha", "web", 10),
+		testevent.Endpoint("alpha", "db", 11, func(e *eventpb.EndpointCreated) { e.Addresses = append(e.Addresses, []byte{0x20, 1, 0xd, 0xb8, 15: 1}) }),
+		testevent.Endpoint("alpha", "adopted", 12, func(e *eventpb.EndpointCreated) { e.Adopted = true }))
 	r.add(admin, "alpha", testevent.Policies(t, storedPolicy)...)
 	expires := at.Add(time.Hour).UnixNano()
 	r.add(admin, "alpha",
