@@ -19,6 +19,7 @@
 #include "proxy.h"
 #include "sender.h"
 #include "tunnel.h"
+#include "tunnel_out.h"
 
 /*
  * Checks that own may send p, or is the receiver of p. It returns 0 or the reason to drop.

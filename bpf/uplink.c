@@ -161,8 +161,7 @@ __noinline enum result enter_by_rule(struct __sk_buff *skb, const struct packet 
 	if (ct && !ct_expired(ct, now_seconds()) && !ct_opens_anew(ct, p, ct_src_side(p)) &&
 	    !side_is_served(&ct->side[ct_src_side(p) & 1]))
 		return TC_ACT_OK; /* it has begun in the stack */
-	if (bpf_skb_change_head(skb, ETH_LEN, 0) ||
-	    bpf_skb_store_bytes(skb, ETH_LEN - 2, &p->ethertype, 2, 0))
+	if (!with_ethernet(skb, p))
 		return drop_unparsed(skb, REASON_MALFORMED, DIR_INGRESS);
 	return send_to_container(skb, cfg, to, ifindex, MARK_SERVED);
 }

@@ -109,4 +109,3 @@ static __noinline enum reason address_backend(struct __sk_buff *skb, const struc
 enum result enter_direct(struct __sk_buff *skb, struct packet *p, __u32 vni, union addr *backend);
 enum result enter_search(struct __sk_buff *skb, const struct packet *p, __u32 vni,
 			 const union addr *machine);
-enum result leave_direct(struct __sk_buff *skb, struct packet *p);

@@ -152,13 +152,6 @@ __noinline enum reason send_by_host(struct __sk_buff *skb, struct packet *p,
 	return 0;
 }
 
-/* Gives p an Ethernet header, if its link has none. */
-static __always_inline bool with_ethernet(struct __sk_buff *skb, const struct packet *p)
-{
-	return ip_offset(p) || (!bpf_skb_change_head(skb, ETH_LEN, 0) &&
-				!bpf_skb_store_bytes(skb, ETH_LEN - 2, &p->ethertype, 2, 0));
-}
-
 /*
  * Sends p to the backend in its row. It returns RESULT_CONTINUE if that node takes no part any
  * more. Global, so verified only once.

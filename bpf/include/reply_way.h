@@ -46,6 +46,13 @@ static __always_inline bool can_send_by(const struct packet *p)
 	return !ip_offset(p) || ip_offset(p) == ETH_LEN;
 }
 
+/* Gives p an Ethernet header, if its link has none. */
+static __always_inline bool with_ethernet(struct __sk_buff *skb, const struct packet *p)
+{
+	return ip_offset(p) || (!bpf_skb_change_head(skb, ETH_LEN, 0) &&
+				!bpf_skb_store_bytes(skb, ETH_LEN - 2, &p->ethertype, 2, 0));
+}
+
 /* Sends p to a next hop, through a link of any kind. */
 static __always_inline enum result send_by(struct __sk_buff *skb, const struct packet *p,
 					   __u32 ifindex, const struct bpf_redir_neigh *next)
