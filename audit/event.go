@@ -205,6 +205,8 @@ func describe(e *eventpb.Event, kind log.Kind) string {
 		return "sets " + edge.Name(p.EdgeSet.GetRef())
 	case *eventpb.Event_EdgeDeleted:
 		return "deletes " + edge.Name(p.EdgeDeleted.GetRef())
+	case *eventpb.Event_NodeAssessed:
+		return assessmentText(p.NodeAssessed)
 	case *eventpb.Event_AddressesMoved:
 		return movesText(p.AddressesMoved)
 	case *eventpb.Event_ClusterConfigured:

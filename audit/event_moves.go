@@ -26,3 +26,21 @@ func movesText(p *eventpb.AddressesMoved) string {
 	}
 	return "moves " + strings.Join(parts, ", ")
 }
+
+// assessmentText says what the leader has found out about a node.
+func assessmentText(p *eventpb.NodeAssessed) string {
+	var parts []string
+	if p.Dead {
+		parts = append(parts, "is dead, so its backends get no new connections")
+	}
+	if p.Leaving {
+		parts = append(parts, "hands its addresses over")
+	}
+	if p.NoSession {
+		parts = append(parts, "has no BGP session")
+	}
+	if len(p.Stale) > 0 {
+		parts = append(parts, fmt.Sprintf("has a stopped agent and must withdraw %d of its prefixes (%s)", len(p.Stale), p.StaleReason))
+	}
+	return fmt.Sprintf("finds that node %s %s", p.Name, cmp.Or(strings.Join(parts, ", "), "is well again"))
+}

@@ -199,7 +199,7 @@ func (f *recordFilter) foreign(c fsm.Change, view fsm.View) bool {
 		ref, _ := c.Backend()
 		l, ok := view.BackendList(ref)
 		return !ok || !f.services[l.ServiceRef()] && l.ServiceRef() != apiService
-	case fsm.ChangeAnnouncer:
+	case fsm.ChangeAnnouncer, fsm.ChangeCondition:
 		return len(f.services) == 0
 	default:
 		return false

@@ -101,7 +101,7 @@ func (s *State) changeBackends(c *change, next BackendList, removed []netip.Addr
 	}
 	for i := range changed {
 		b := &changed[i]
-		b.Created, b.Revision = c.rev, c.rev
+		b.Created, b.Revision, b.Dead = c.rev, c.rev, s.isDead(&next, b)
 		if was, ok := lookup(s.backends, backendKey(key, b.Addr)); ok {
 			b.Created, b.FailedBy = was.Created, was.FailedBy
 			if b.sameFields(was) {
@@ -163,7 +163,7 @@ func (l *BackendList) count(b *Backend, by int) {
 
 func (b *Backend) sameFields(o *Backend) bool {
 	return b.Ready == o.Ready && b.Serving == o.Serving && b.Terminating == o.Terminating && b.Node == o.Node && b.Zone == o.Zone &&
-		b.Name == o.Name && b.Hostname == o.Hostname && b.FailedBy == o.FailedBy &&
+		b.Name == o.Name && b.Hostname == o.Hostname && b.FailedBy == o.FailedBy && b.Dead == o.Dead &&
 		slices.Equal(b.ForZones, o.ForZones) && slices.Equal(b.ForNodes, o.ForNodes) && slices.Equal(b.AlsoOn, o.AlsoOn) &&
 		(b.Ports == nil) == (o.Ports == nil) && slices.Equal(b.Ports, o.Ports)
 }

@@ -87,6 +87,7 @@ func (s *State) nodeLeft(c *change, l *eventpb.NodeLeft) error {
 	s.removeCredential(row.ServerID)
 	row.Left, row.Encryption, row.OrchestratorLabels, row.Revision = true, nil, nil, c.rev
 	s.putNode(row)
+	s.setCondition(c, Condition{Node: l.Name})
 	return nil
 }
 

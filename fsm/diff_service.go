@@ -85,7 +85,7 @@ func (v View) BackendsDiff(whole *eventpb.BackendsChanged) *eventpb.BackendsChan
 // sameReport is sameFields without the fields that follow from other events.
 func (b *Backend) sameReport(o *Backend) bool {
 	x := *b
-	x.FailedBy, x.Ports = o.FailedBy, o.Ports
+	x.FailedBy, x.Dead, x.Ports = o.FailedBy, o.Dead, o.Ports
 	return x.sameFields(o)
 }
 

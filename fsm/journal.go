@@ -26,6 +26,7 @@ const (
 	ChangeBackend
 	ChangeEdge
 	ChangeAnnouncer
+	ChangeCondition
 )
 
 // Change names a row that an event added, changed or removed. Look it up in the Views
@@ -65,7 +66,7 @@ func (c Change) Policy() policy.Ref {
 	return policy.Ref{Kind: c.policyKind, Namespace: c.namespace, Name: c.name}
 }
 
-// Name returns the row's name if it is a namespace, a node or an [EdgeObject].
+// Name returns the row's name if it is a namespace, a node, a [Condition] or an [EdgeObject].
 func (c Change) Name() string { return c.name }
 
 // Identity returns the row's number if it is an identity.
@@ -102,6 +103,8 @@ func (v View) Rows(kind ChangeKind) iter.Seq[Change] {
 		return changesOf(t.edge, func(o *EdgeObject) Change { return Change{Kind: kind, name: o.String()} })
 	case ChangeAnnouncer:
 		return changesOf(t.announcers, func(a *Announcer) Change { return Change{Kind: kind, within: addressKey(a.Addr)} })
+	case ChangeCondition:
+		return changesOf(t.conditions, func(x *Condition) Change { return Change{Kind: kind, name: x.Node} })
 	}
 	panic(fmt.Sprintf("View.Rows does not know kind %d", kind))
 }

@@ -353,6 +353,7 @@ type contents struct {
 	Edge       []*EdgeObject
 	Announcers []*Announcer
 	Waiting    []string
+	Conditions []*Condition
 }
 
 func contentsOf(v View) contents {
@@ -368,7 +369,7 @@ func contentsOf(v View) contents {
 		slices.Concat(tree(v.tables().listsOf).Keys(), tree(v.tables().listsByAddr).Keys(), tree(v.tables().claims).Keys(), tree(v.tables().private).Keys()),
 		slices.Collect(v.Workloads()), v.Epoch(),
 		slices.Collect(v.RemoteClusters()), slices.Collect(v.Groups()), slices.Collect(v.Exports()),
-		slices.Collect(all(v.tables().edge)), slices.Collect(v.Announcers()), tree(v.tables().waiting).Keys(),
+		slices.Collect(all(v.tables().edge)), slices.Collect(v.Announcers()), tree(v.tables().waiting).Keys(), slices.Collect(v.Conditions()),
 	}
 }
 
@@ -459,6 +460,9 @@ func digestFromScratch(v View) log.Hash {
 	}
 	for a := range v.Announcers() {
 		s.putAnnouncer(*a)
+	}
+	for x := range v.Conditions() {
+		s.putCondition(*x)
 	}
 	return s.sum()
 }

@@ -108,6 +108,8 @@ func (l *loader) add(r *eventpb.SnapshotRecord) error {
 		return recordError("object", p.Edge.GetSet().GetRef().GetName(), l.edge(p.Edge))
 	case *eventpb.SnapshotRecord_Announcer:
 		return recordError("announcer", fmt.Sprintf("%x", p.Announcer.GetAddress()), l.announcer(p.Announcer))
+	case *eventpb.SnapshotRecord_Condition:
+		return recordError("condition", p.Condition.GetAssessed().GetName(), l.condition(p.Condition))
 	case *eventpb.SnapshotRecord_Export:
 		return recordError("export", p.Export.GetExport().GetService().GetRef().GetName(), l.export(p.Export))
 	case *eventpb.SnapshotRecord_Workload:
@@ -148,6 +150,7 @@ const (
 	sectionExports
 	sectionEdge
 	sectionAnnouncers
+	sectionConditions
 )
 
 // next checks that the record comes after the previous one. key must not be empty.

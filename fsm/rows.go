@@ -78,6 +78,7 @@ type writers struct {
 
 	edge      tableWriter[string, EdgeObject]
 	announcer tableWriter[string, Announcer]
+	condition tableWriter[string, Condition]
 
 	credential tableWriter[string, Credential]
 	workload   tableWriter[string, Workload]

@@ -50,6 +50,7 @@ func (s *State) selectAt(x *Service, addrs []netip.Addr, renewed string) (remove
 		if known && (!wanted || was.Name != b.Name || was.Name == renewed) {
 			removed, known = append(removed, a), false
 		}
+		b.Dead = known && was.Dead
 		if known && was.FailedBy != "" {
 			b.FailedBy = was.FailedBy
 			if s.corrected(CorrectionUncheckedBackends) && x.CheckPort(&BackendList{Ports: targetPorts(x.Set, nil)}, &b) == 0 {

@@ -116,6 +116,8 @@ type Backend struct {
 	Ports              []BackendPort // its own; nil: those of its list
 	// FailedBy is the node that found that the backend does not answer; "" if it answers.
 	FailedBy string
+	// Dead says that the leader has found its machine dead.
+	Dead bool
 	// AlsoOn is for a selected endpoint with a private address. It has the other nodes,
 	// ascending, on which a selected endpoint has the same address and ports.
 	AlsoOn []string
@@ -128,11 +130,11 @@ type Backend struct {
 func (b *Backend) IsOn(node string) bool { return b.Node == node || slices.Contains(b.AlsoOn, node) }
 
 // Usable reports whether the backend gets new connections.
-func (b *Backend) Usable() bool { return b.Ready && b.FailedBy == "" }
+func (b *Backend) Usable() bool { return b.Ready && b.FailedBy == "" && !b.Dead }
 
 // Draining reports whether the backend gets new connections if no other one is usable.
 func (b *Backend) Draining() bool {
-	return !b.Usable() && b.Serving && b.Terminating && b.FailedBy == ""
+	return !b.Usable() && b.Serving && b.Terminating && b.FailedBy == "" && !b.Dead
 }
 
 // backendKey makes the backends of one list neighbours in the table.

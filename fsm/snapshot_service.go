@@ -50,6 +50,9 @@ func canonBackend(b []byte, x *Backend) []byte {
 	for _, node := range x.AlsoOn { // only if there are any, so that older logs keep their digest
 		b = appendString(append(b, 7), node)
 	}
+	if x.Dead {
+		b = append(b, 8)
+	}
 	return b
 }
 
@@ -67,7 +70,7 @@ func backendListPB(l *BackendList) *eventpb.SnapshotBackends {
 func backendPB(b *Backend) *eventpb.SnapshotBackend {
 	return &eventpb.SnapshotBackend{
 		Ref:     &eventpb.BackendsRef{Namespace: b.List.Namespace, Name: b.List.Name},
-		Backend: b.PB(), Ports: backendPortsPB(b.Ports), FailedBy: b.FailedBy, AlsoOn: b.AlsoOn,
+		Backend: b.PB(), Ports: backendPortsPB(b.Ports), FailedBy: b.FailedBy, AlsoOn: b.AlsoOn, Dead: b.Dead,
 		CreatedRevision: uint64(b.Created), Revision: uint64(b.Revision),
 	}
 }
@@ -140,7 +143,7 @@ func (l *loader) backend(pb *eventpb.SnapshotBackend) error {
 	if err != nil {
 		return err
 	}
-	b.List, b.FailedBy, b.AlsoOn = ref, pb.FailedBy, pb.AlsoOn
+	b.List, b.FailedBy, b.AlsoOn, b.Dead = ref, pb.FailedBy, pb.AlsoOn, pb.Dead
 	b.Created, b.Revision = log.Revision(pb.CreatedRevision), log.Revision(pb.Revision)
 	if pb.Ports != nil {
 		if b.Ports, err = backendPorts(pb.Ports); err != nil {

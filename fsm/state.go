@@ -294,6 +294,8 @@ func (s *State) apply(c *change) error {
 		return s.edgeSet(c, p.EdgeSet)
 	case *eventpb.Event_EdgeDeleted:
 		return s.edgeDeleted(c, p.EdgeDeleted)
+	case *eventpb.Event_NodeAssessed:
+		return s.nodeAssessed(c, p.NodeAssessed)
 	case *eventpb.Event_AddressesMoved:
 		return s.addressesMoved(c, p.AddressesMoved)
 	case *eventpb.Event_ServiceExported:

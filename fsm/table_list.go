@@ -558,6 +558,30 @@ var tableList = []*Table{
 		},
 		text: announcerText,
 	}),
+	withRows(Table{
+		Name:     "conditions of nodes",
+		Kind:     "condition",
+		Owner:    OwnerReported,
+		Events:   []log.Kind{log.KindNodeAssessed},
+		signedAs: "services",
+		hash: func(t *tables, h hash.Hash) {
+			if tree(t.conditions).Len() > 0 { // so that older signatures stay valid
+				h.Write(hashRows(t.conditions).Sum([]byte{1}))
+			}
+		},
+	}, manyRows[string, Condition]{
+		in:         func(t *tables) *table[string, Condition] { return &t.conditions },
+		writer:     func(w *writers) *tableWriter[string, Condition] { return &w.condition },
+		digestName: "condition",
+		canon:      canonCondition,
+		record: func(_ *tables, x *Condition) *eventpb.SnapshotRecord {
+			return &eventpb.SnapshotRecord{Record: &eventpb.SnapshotRecord_Condition{Condition: &eventpb.SnapshotCondition{Assessed: x.PB(), Revision: uint64(x.Revision)}}}
+		},
+		row: func(x *Condition) Row {
+			return Row{Name: x.Node, Stream: "condition/" + x.Node, Revision: x.Revision}
+		},
+		text: conditionText,
+	}),
 	withOneRow(Table{
 		Name:     "set-backs of the time",
 		Kind:     "time",

@@ -176,6 +176,7 @@ func backendText(b *Backend, _ formatTime) string {
 	p.addIf(!b.Ready, "not ready")
 	p.addIf(b.Terminating, "terminating")
 	p.addIf(b.FailedBy != "", "fails the health check of node "+b.FailedBy)
+	p.addIf(b.Dead, "its machine is dead")
 	p.addIf(b.Name != "", "endpoint "+b.Name)
 	p.addIf(b.Node != "", "node "+b.Node)
 	return p.String()

@@ -53,6 +53,7 @@ type tables struct {
 
 	edge       table[string, EdgeObject] // by EdgeObject.String
 	announcers table[string, Announcer]  // by addressKey
+	conditions table[string, Condition]  // by node
 	waiting    sorted[string, struct{}]  // index of the services that lack an address of a pool
 
 	credentials table[string, Credential]
@@ -313,6 +314,10 @@ func (t *tables) streamRevision(stream string) log.Revision {
 		namespace, name, _ := strings.Cut(rest, "/")
 		if l, ok := lookup(t.lists, BackendsRef{namespace, name}.key()); ok {
 			return l.Revision
+		}
+	case "condition":
+		if x, ok := lookup(t.conditions, rest); ok {
+			return x.Revision
 		}
 	case "encryption":
 		if n, ok := lookup(t.nodes, rest); ok && n.Encryption != nil {

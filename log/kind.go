@@ -27,6 +27,7 @@ const (
 	KindNodeUpdated      Kind = 41
 	KindNodeLeft         Kind = 42
 	KindNodeLabelled     Kind = 43
+	KindNodeAssessed     Kind = 44
 	KindServiceSet       Kind = 48
 	KindServiceDeleted   Kind = 49
 	KindBackendsChanged  Kind = 50
@@ -153,6 +154,12 @@ var kinds = [...]kindInfo{
 		KindNodeLabelled, "node-labelled", eventpb.Role_ROLE_ADMIN,
 		func(e *eventpb.Event) (streamName, error) {
 			return newStreamName("node", e.GetNodeLabelled().GetName())
+		}, nil,
+	},
+	{
+		KindNodeAssessed, "node-assessed", eventpb.Role_ROLE_ADMIN,
+		func(e *eventpb.Event) (streamName, error) {
+			return newStreamName("condition", e.GetNodeAssessed().GetName())
 		}, nil,
 	},
 	{
@@ -482,6 +489,8 @@ func KindOf(e *eventpb.Event) (Kind, error) {
 		k, empty = KindEdgeSet, p.EdgeSet == nil
 	case *eventpb.Event_EdgeDeleted:
 		k, empty = KindEdgeDeleted, p.EdgeDeleted == nil
+	case *eventpb.Event_NodeAssessed:
+		k, empty = KindNodeAssessed, p.NodeAssessed == nil
 	case *eventpb.Event_AddressesMoved:
 		k, empty = KindAddressesMoved, p.AddressesMoved == nil
 	case *eventpb.Event_SnapshotStaged:

@@ -204,6 +204,7 @@ func TestAuthorize(t *testing.T) {
 		"group-forgotten":      {Payload: &eventpb.Event_GroupForgotten{GroupForgotten: &eventpb.GroupForgotten{}}},
 		"edge-set":             {Payload: &eventpb.Event_EdgeSet{EdgeSet: &eventpb.EdgeSet{}}},
 		"edge-deleted":         {Payload: &eventpb.Event_EdgeDeleted{EdgeDeleted: &eventpb.EdgeDeleted{}}},
+		"node-assessed":        {Payload: &eventpb.Event_NodeAssessed{NodeAssessed: &eventpb.NodeAssessed{Name: "n1"}}},
 		"addresses-moved":      {Payload: &eventpb.Event_AddressesMoved{AddressesMoved: &eventpb.AddressesMoved{}}},
 		"keys-rotated":         {Payload: &eventpb.Event_KeysRotated{KeysRotated: &eventpb.KeysRotated{}}},
 		"credential-revoked":   {Payload: &eventpb.Event_CredentialRevoked{CredentialRevoked: &eventpb.CredentialRevoked{Id: "a"}}},

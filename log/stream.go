@@ -25,6 +25,7 @@ import (
 //	clustermesh/CLUSTER       another cluster
 //	group/ID                  a group of machines that policies use as a peer
 //	edge/KIND/NAME            a pool, or an object of L2 or BGP; see [EdgeKindName]
+//	condition/NODE            what the leader has found out about a node
 //	cluster/addresses         which nodes answer for the addresses of services
 //	cluster/settings, cluster/keys
 //	session/CLIENT

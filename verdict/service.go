@@ -282,9 +282,13 @@ func (r resolver) noBackend(q Question, x *fsm.Service) (*Answer, error) {
 	}
 	var states []string
 	var blocked string
-	for _, b := range r.view.BackendsOf(x.Ref) {
+	for l, b := range r.view.BackendsOf(x.Ref) {
 		state := "does not serve this port, address family or node"
 		switch {
+		case b.Dead:
+			node := r.view.MachineOf(l, b)
+			state = "is on node " + node + ", which is dead"
+			a.cite(b.Revision, "the machine of node %s does not answer", node)
 		case b.FailedBy != "":
 			state = "fails its health check"
 			why, err := r.probe(a, Probe{x.Ref, b.Addr, b.FailedBy, b.Revision})

@@ -274,7 +274,7 @@ func (x *export) exported(v fsm.View, ref fsm.BackendsRef) (*fsm.BackendList, bo
 // backendOf converts a backend for other clusters. If it failed its health check, it is not ready.
 func backendOf(b *fsm.Backend) *eventpb.Backend {
 	return &eventpb.Backend{
-		Address: b.Addr.AsSlice(), Ready: b.Usable(), Serving: b.Serving && b.FailedBy == "", Terminating: b.Terminating,
+		Address: b.Addr.AsSlice(), Ready: b.Usable(), Serving: b.Serving && b.FailedBy == "" && !b.Dead, Terminating: b.Terminating,
 		Node: b.Node, Zone: b.Zone, Name: b.Name, Hostname: b.Hostname,
 	}
 }

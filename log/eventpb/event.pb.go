@@ -695,6 +695,7 @@ type Event struct {
 	//	*Event_NodeUpdated
 	//	*Event_NodeLeft
 	//	*Event_NodeLabelled
+	//	*Event_NodeAssessed
 	//	*Event_ServiceSet
 	//	*Event_ServiceDeleted
 	//	*Event_BackendsChanged
@@ -956,6 +957,15 @@ func (x *Event) GetNodeLabelled() *NodeLabelled {
 	if x != nil {
 		if x, ok := x.Payload.(*Event_NodeLabelled); ok {
 			return x.NodeLabelled
+		}
+	}
+	return nil
+}
+
+func (x *Event) GetNodeAssessed() *NodeAssessed {
+	if x != nil {
+		if x, ok := x.Payload.(*Event_NodeAssessed); ok {
+			return x.NodeAssessed
 		}
 	}
 	return nil
@@ -1350,6 +1360,10 @@ type Event_NodeLabelled struct {
 	NodeLabelled *NodeLabelled `protobuf:"bytes,43,opt,name=node_labelled,json=nodeLabelled,proto3,oneof"`
 }
 
+type Event_NodeAssessed struct {
+	NodeAssessed *NodeAssessed `protobuf:"bytes,44,opt,name=node_assessed,json=nodeAssessed,proto3,oneof"`
+}
+
 type Event_ServiceSet struct {
 	ServiceSet *ServiceSet `protobuf:"bytes,48,opt,name=service_set,json=serviceSet,proto3,oneof"`
 }
@@ -1523,6 +1537,8 @@ func (*Event_NodeUpdated) isEvent_Payload() {}
 func (*Event_NodeLeft) isEvent_Payload() {}
 
 func (*Event_NodeLabelled) isEvent_Payload() {}
+
+func (*Event_NodeAssessed) isEvent_Payload() {}
 
 func (*Event_ServiceSet) isEvent_Payload() {}
 
@@ -4497,6 +4513,96 @@ func (x *NodeLabelled) GetLabels() map[string]string {
 	return nil
 }
 
+// NodeAssessed replaces what the leader has found out about a node. If only name is set, the node is well.
+type NodeAssessed struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// Its machine answers no other node. Its backends get no new connections.
+	Dead bool `protobuf:"varint,2,opt,name=dead,proto3" json:"dead,omitempty"`
+	// It has asked to be relieved of the addresses of services.
+	Leaving bool `protobuf:"varint,3,opt,name=leaving,proto3" json:"leaving,omitempty"`
+	// It has peers for BGP, but no session.
+	NoSession bool `protobuf:"varint,4,opt,name=no_session,json=noSession,proto3" json:"no_session,omitempty"`
+	// Its agent is stopped, and its tables are wrong for these prefixes, which other nodes announce by BGP.
+	// Ascending, each only once.
+	Stale         []string `protobuf:"bytes,5,rep,name=stale,proto3" json:"stale,omitempty"`
+	StaleReason   string   `protobuf:"bytes,6,opt,name=stale_reason,json=staleReason,proto3" json:"stale_reason,omitempty"` // for people: what is wrong for one of them
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *NodeAssessed) Reset() {
+	*x = NodeAssessed{}
+	mi := &file_log_eventpb_event_proto_msgTypes[38]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NodeAssessed) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NodeAssessed) ProtoMessage() {}
+
+func (x *NodeAssessed) ProtoReflect() protoreflect.Message {
+	mi := &file_log_eventpb_event_proto_msgTypes[38]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NodeAssessed.ProtoReflect.Descriptor instead.
+func (*NodeAssessed) Descriptor() ([]byte, []int) {
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{38}
+}
+
+func (x *NodeAssessed) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *NodeAssessed) GetDead() bool {
+	if x != nil {
+		return x.Dead
+	}
+	return false
+}
+
+func (x *NodeAssessed) GetLeaving() bool {
+	if x != nil {
+		return x.Leaving
+	}
+	return false
+}
+
+func (x *NodeAssessed) GetNoSession() bool {
+	if x != nil {
+		return x.NoSession
+	}
+	return false
+}
+
+func (x *NodeAssessed) GetStale() []string {
+	if x != nil {
+		return x.Stale
+	}
+	return nil
+}
+
+func (x *NodeAssessed) GetStaleReason() string {
+	if x != nil {
+		return x.StaleReason
+	}
+	return ""
+}
+
 type ServiceRef struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Namespace     string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
@@ -4507,7 +4613,7 @@ type ServiceRef struct {
 
 func (x *ServiceRef) Reset() {
 	*x = ServiceRef{}
-	mi := &file_log_eventpb_event_proto_msgTypes[38]
+	mi := &file_log_eventpb_event_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4519,7 +4625,7 @@ func (x *ServiceRef) String() string {
 func (*ServiceRef) ProtoMessage() {}
 
 func (x *ServiceRef) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[38]
+	mi := &file_log_eventpb_event_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4532,7 +4638,7 @@ func (x *ServiceRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceRef.ProtoReflect.Descriptor instead.
 func (*ServiceRef) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{38}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *ServiceRef) GetNamespace() string {
@@ -4595,7 +4701,7 @@ type ServiceSet struct {
 
 func (x *ServiceSet) Reset() {
 	*x = ServiceSet{}
-	mi := &file_log_eventpb_event_proto_msgTypes[39]
+	mi := &file_log_eventpb_event_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4607,7 +4713,7 @@ func (x *ServiceSet) String() string {
 func (*ServiceSet) ProtoMessage() {}
 
 func (x *ServiceSet) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[39]
+	mi := &file_log_eventpb_event_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4620,7 +4726,7 @@ func (x *ServiceSet) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceSet.ProtoReflect.Descriptor instead.
 func (*ServiceSet) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{39}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *ServiceSet) GetRef() *ServiceRef {
@@ -4809,7 +4915,7 @@ type ServicePort struct {
 
 func (x *ServicePort) Reset() {
 	*x = ServicePort{}
-	mi := &file_log_eventpb_event_proto_msgTypes[40]
+	mi := &file_log_eventpb_event_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4821,7 +4927,7 @@ func (x *ServicePort) String() string {
 func (*ServicePort) ProtoMessage() {}
 
 func (x *ServicePort) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[40]
+	mi := &file_log_eventpb_event_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4834,7 +4940,7 @@ func (x *ServicePort) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServicePort.ProtoReflect.Descriptor instead.
 func (*ServicePort) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{40}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *ServicePort) GetName() string {
@@ -4905,7 +5011,7 @@ type HealthCheck struct {
 
 func (x *HealthCheck) Reset() {
 	*x = HealthCheck{}
-	mi := &file_log_eventpb_event_proto_msgTypes[41]
+	mi := &file_log_eventpb_event_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4917,7 +5023,7 @@ func (x *HealthCheck) String() string {
 func (*HealthCheck) ProtoMessage() {}
 
 func (x *HealthCheck) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[41]
+	mi := &file_log_eventpb_event_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4930,7 +5036,7 @@ func (x *HealthCheck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HealthCheck.ProtoReflect.Descriptor instead.
 func (*HealthCheck) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{41}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *HealthCheck) GetPort() uint32 {
@@ -4994,7 +5100,7 @@ type BackendsRef struct {
 
 func (x *BackendsRef) Reset() {
 	*x = BackendsRef{}
-	mi := &file_log_eventpb_event_proto_msgTypes[42]
+	mi := &file_log_eventpb_event_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5006,7 +5112,7 @@ func (x *BackendsRef) String() string {
 func (*BackendsRef) ProtoMessage() {}
 
 func (x *BackendsRef) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[42]
+	mi := &file_log_eventpb_event_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5019,7 +5125,7 @@ func (x *BackendsRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackendsRef.ProtoReflect.Descriptor instead.
 func (*BackendsRef) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{42}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *BackendsRef) GetNamespace() string {
@@ -5047,7 +5153,7 @@ type ServiceDeleted struct {
 
 func (x *ServiceDeleted) Reset() {
 	*x = ServiceDeleted{}
-	mi := &file_log_eventpb_event_proto_msgTypes[43]
+	mi := &file_log_eventpb_event_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5059,7 +5165,7 @@ func (x *ServiceDeleted) String() string {
 func (*ServiceDeleted) ProtoMessage() {}
 
 func (x *ServiceDeleted) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[43]
+	mi := &file_log_eventpb_event_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5072,7 +5178,7 @@ func (x *ServiceDeleted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceDeleted.ProtoReflect.Descriptor instead.
 func (*ServiceDeleted) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{43}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *ServiceDeleted) GetRef() *ServiceRef {
@@ -5100,7 +5206,7 @@ type BackendsChanged struct {
 
 func (x *BackendsChanged) Reset() {
 	*x = BackendsChanged{}
-	mi := &file_log_eventpb_event_proto_msgTypes[44]
+	mi := &file_log_eventpb_event_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5112,7 +5218,7 @@ func (x *BackendsChanged) String() string {
 func (*BackendsChanged) ProtoMessage() {}
 
 func (x *BackendsChanged) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[44]
+	mi := &file_log_eventpb_event_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5125,7 +5231,7 @@ func (x *BackendsChanged) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackendsChanged.ProtoReflect.Descriptor instead.
 func (*BackendsChanged) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{44}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *BackendsChanged) GetRef() *BackendsRef {
@@ -5179,7 +5285,7 @@ type BackendPorts struct {
 
 func (x *BackendPorts) Reset() {
 	*x = BackendPorts{}
-	mi := &file_log_eventpb_event_proto_msgTypes[45]
+	mi := &file_log_eventpb_event_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5191,7 +5297,7 @@ func (x *BackendPorts) String() string {
 func (*BackendPorts) ProtoMessage() {}
 
 func (x *BackendPorts) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[45]
+	mi := &file_log_eventpb_event_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5204,7 +5310,7 @@ func (x *BackendPorts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackendPorts.ProtoReflect.Descriptor instead.
 func (*BackendPorts) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{45}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *BackendPorts) GetPorts() []*BackendPort {
@@ -5225,7 +5331,7 @@ type BackendPort struct {
 
 func (x *BackendPort) Reset() {
 	*x = BackendPort{}
-	mi := &file_log_eventpb_event_proto_msgTypes[46]
+	mi := &file_log_eventpb_event_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5237,7 +5343,7 @@ func (x *BackendPort) String() string {
 func (*BackendPort) ProtoMessage() {}
 
 func (x *BackendPort) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[46]
+	mi := &file_log_eventpb_event_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5250,7 +5356,7 @@ func (x *BackendPort) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackendPort.ProtoReflect.Descriptor instead.
 func (*BackendPort) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{46}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *BackendPort) GetName() string {
@@ -5292,7 +5398,7 @@ type Backend struct {
 
 func (x *Backend) Reset() {
 	*x = Backend{}
-	mi := &file_log_eventpb_event_proto_msgTypes[47]
+	mi := &file_log_eventpb_event_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5304,7 +5410,7 @@ func (x *Backend) String() string {
 func (*Backend) ProtoMessage() {}
 
 func (x *Backend) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[47]
+	mi := &file_log_eventpb_event_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5317,7 +5423,7 @@ func (x *Backend) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backend.ProtoReflect.Descriptor instead.
 func (*Backend) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{47}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *Backend) GetAddress() []byte {
@@ -5400,7 +5506,7 @@ type BackendsDeleted struct {
 
 func (x *BackendsDeleted) Reset() {
 	*x = BackendsDeleted{}
-	mi := &file_log_eventpb_event_proto_msgTypes[48]
+	mi := &file_log_eventpb_event_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5412,7 +5518,7 @@ func (x *BackendsDeleted) String() string {
 func (*BackendsDeleted) ProtoMessage() {}
 
 func (x *BackendsDeleted) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[48]
+	mi := &file_log_eventpb_event_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5425,7 +5531,7 @@ func (x *BackendsDeleted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackendsDeleted.ProtoReflect.Descriptor instead.
 func (*BackendsDeleted) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{48}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *BackendsDeleted) GetRef() *BackendsRef {
@@ -5452,7 +5558,7 @@ type BackendsChecked struct {
 
 func (x *BackendsChecked) Reset() {
 	*x = BackendsChecked{}
-	mi := &file_log_eventpb_event_proto_msgTypes[49]
+	mi := &file_log_eventpb_event_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5464,7 +5570,7 @@ func (x *BackendsChecked) String() string {
 func (*BackendsChecked) ProtoMessage() {}
 
 func (x *BackendsChecked) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[49]
+	mi := &file_log_eventpb_event_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5477,7 +5583,7 @@ func (x *BackendsChecked) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackendsChecked.ProtoReflect.Descriptor instead.
 func (*BackendsChecked) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{49}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *BackendsChecked) GetNode() string {
@@ -5530,7 +5636,7 @@ type DnsChanged struct {
 
 func (x *DnsChanged) Reset() {
 	*x = DnsChanged{}
-	mi := &file_log_eventpb_event_proto_msgTypes[50]
+	mi := &file_log_eventpb_event_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5542,7 +5648,7 @@ func (x *DnsChanged) String() string {
 func (*DnsChanged) ProtoMessage() {}
 
 func (x *DnsChanged) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[50]
+	mi := &file_log_eventpb_event_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5555,7 +5661,7 @@ func (x *DnsChanged) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DnsChanged.ProtoReflect.Descriptor instead.
 func (*DnsChanged) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{50}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *DnsChanged) GetNode() string {
@@ -5584,7 +5690,7 @@ type DnsNames struct {
 
 func (x *DnsNames) Reset() {
 	*x = DnsNames{}
-	mi := &file_log_eventpb_event_proto_msgTypes[51]
+	mi := &file_log_eventpb_event_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5596,7 +5702,7 @@ func (x *DnsNames) String() string {
 func (*DnsNames) ProtoMessage() {}
 
 func (x *DnsNames) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[51]
+	mi := &file_log_eventpb_event_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5609,7 +5715,7 @@ func (x *DnsNames) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DnsNames.ProtoReflect.Descriptor instead.
 func (*DnsNames) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{51}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *DnsNames) GetRef() *EndpointRef {
@@ -5648,7 +5754,7 @@ type DnsName struct {
 
 func (x *DnsName) Reset() {
 	*x = DnsName{}
-	mi := &file_log_eventpb_event_proto_msgTypes[52]
+	mi := &file_log_eventpb_event_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5660,7 +5766,7 @@ func (x *DnsName) String() string {
 func (*DnsName) ProtoMessage() {}
 
 func (x *DnsName) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[52]
+	mi := &file_log_eventpb_event_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5673,7 +5779,7 @@ func (x *DnsName) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DnsName.ProtoReflect.Descriptor instead.
 func (*DnsName) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{52}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *DnsName) GetName() string {
@@ -5723,7 +5829,7 @@ type DnsObserved struct {
 
 func (x *DnsObserved) Reset() {
 	*x = DnsObserved{}
-	mi := &file_log_eventpb_event_proto_msgTypes[53]
+	mi := &file_log_eventpb_event_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5735,7 +5841,7 @@ func (x *DnsObserved) String() string {
 func (*DnsObserved) ProtoMessage() {}
 
 func (x *DnsObserved) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[53]
+	mi := &file_log_eventpb_event_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5748,7 +5854,7 @@ func (x *DnsObserved) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DnsObserved.ProtoReflect.Descriptor instead.
 func (*DnsObserved) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{53}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *DnsObserved) GetNode() string {
@@ -5803,7 +5909,7 @@ type DnsAddress struct {
 
 func (x *DnsAddress) Reset() {
 	*x = DnsAddress{}
-	mi := &file_log_eventpb_event_proto_msgTypes[54]
+	mi := &file_log_eventpb_event_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5815,7 +5921,7 @@ func (x *DnsAddress) String() string {
 func (*DnsAddress) ProtoMessage() {}
 
 func (x *DnsAddress) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[54]
+	mi := &file_log_eventpb_event_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5828,7 +5934,7 @@ func (x *DnsAddress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DnsAddress.ProtoReflect.Descriptor instead.
 func (*DnsAddress) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{54}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *DnsAddress) GetAddress() []byte {
@@ -5859,7 +5965,7 @@ type DnsCollected struct {
 
 func (x *DnsCollected) Reset() {
 	*x = DnsCollected{}
-	mi := &file_log_eventpb_event_proto_msgTypes[55]
+	mi := &file_log_eventpb_event_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5871,7 +5977,7 @@ func (x *DnsCollected) String() string {
 func (*DnsCollected) ProtoMessage() {}
 
 func (x *DnsCollected) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[55]
+	mi := &file_log_eventpb_event_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5884,7 +5990,7 @@ func (x *DnsCollected) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DnsCollected.ProtoReflect.Descriptor instead.
 func (*DnsCollected) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{55}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *DnsCollected) GetNode() string {
@@ -5944,7 +6050,7 @@ type ClusterConnected struct {
 
 func (x *ClusterConnected) Reset() {
 	*x = ClusterConnected{}
-	mi := &file_log_eventpb_event_proto_msgTypes[56]
+	mi := &file_log_eventpb_event_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5956,7 +6062,7 @@ func (x *ClusterConnected) String() string {
 func (*ClusterConnected) ProtoMessage() {}
 
 func (x *ClusterConnected) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[56]
+	mi := &file_log_eventpb_event_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5969,7 +6075,7 @@ func (x *ClusterConnected) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterConnected.ProtoReflect.Descriptor instead.
 func (*ClusterConnected) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{56}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *ClusterConnected) GetName() string {
@@ -6031,7 +6137,7 @@ type ClusterDisconnected struct {
 
 func (x *ClusterDisconnected) Reset() {
 	*x = ClusterDisconnected{}
-	mi := &file_log_eventpb_event_proto_msgTypes[57]
+	mi := &file_log_eventpb_event_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6043,7 +6149,7 @@ func (x *ClusterDisconnected) String() string {
 func (*ClusterDisconnected) ProtoMessage() {}
 
 func (x *ClusterDisconnected) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[57]
+	mi := &file_log_eventpb_event_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6056,7 +6162,7 @@ func (x *ClusterDisconnected) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterDisconnected.ProtoReflect.Descriptor instead.
 func (*ClusterDisconnected) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{57}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *ClusterDisconnected) GetName() string {
@@ -6091,7 +6197,7 @@ type ClusterChanged struct {
 
 func (x *ClusterChanged) Reset() {
 	*x = ClusterChanged{}
-	mi := &file_log_eventpb_event_proto_msgTypes[58]
+	mi := &file_log_eventpb_event_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6103,7 +6209,7 @@ func (x *ClusterChanged) String() string {
 func (*ClusterChanged) ProtoMessage() {}
 
 func (x *ClusterChanged) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[58]
+	mi := &file_log_eventpb_event_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6116,7 +6222,7 @@ func (x *ClusterChanged) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterChanged.ProtoReflect.Descriptor instead.
 func (*ClusterChanged) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{58}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *ClusterChanged) GetName() string {
@@ -6217,7 +6323,7 @@ type ServiceExported struct {
 
 func (x *ServiceExported) Reset() {
 	*x = ServiceExported{}
-	mi := &file_log_eventpb_event_proto_msgTypes[59]
+	mi := &file_log_eventpb_event_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6229,7 +6335,7 @@ func (x *ServiceExported) String() string {
 func (*ServiceExported) ProtoMessage() {}
 
 func (x *ServiceExported) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[59]
+	mi := &file_log_eventpb_event_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6242,7 +6348,7 @@ func (x *ServiceExported) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceExported.ProtoReflect.Descriptor instead.
 func (*ServiceExported) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{59}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *ServiceExported) GetRef() *ServiceRef {
@@ -6268,7 +6374,7 @@ type ServiceUnexported struct {
 
 func (x *ServiceUnexported) Reset() {
 	*x = ServiceUnexported{}
-	mi := &file_log_eventpb_event_proto_msgTypes[60]
+	mi := &file_log_eventpb_event_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6280,7 +6386,7 @@ func (x *ServiceUnexported) String() string {
 func (*ServiceUnexported) ProtoMessage() {}
 
 func (x *ServiceUnexported) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[60]
+	mi := &file_log_eventpb_event_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6293,7 +6399,7 @@ func (x *ServiceUnexported) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceUnexported.ProtoReflect.Descriptor instead.
 func (*ServiceUnexported) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{60}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *ServiceUnexported) GetRef() *ServiceRef {
@@ -6315,7 +6421,7 @@ type ServiceExport struct {
 
 func (x *ServiceExport) Reset() {
 	*x = ServiceExport{}
-	mi := &file_log_eventpb_event_proto_msgTypes[61]
+	mi := &file_log_eventpb_event_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6327,7 +6433,7 @@ func (x *ServiceExport) String() string {
 func (*ServiceExport) ProtoMessage() {}
 
 func (x *ServiceExport) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[61]
+	mi := &file_log_eventpb_event_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6340,7 +6446,7 @@ func (x *ServiceExport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceExport.ProtoReflect.Descriptor instead.
 func (*ServiceExport) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{61}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *ServiceExport) GetService() *ServiceSet {
@@ -6369,7 +6475,7 @@ type ClusterChecked struct {
 
 func (x *ClusterChecked) Reset() {
 	*x = ClusterChecked{}
-	mi := &file_log_eventpb_event_proto_msgTypes[62]
+	mi := &file_log_eventpb_event_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6381,7 +6487,7 @@ func (x *ClusterChecked) String() string {
 func (*ClusterChecked) ProtoMessage() {}
 
 func (x *ClusterChecked) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[62]
+	mi := &file_log_eventpb_event_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6394,7 +6500,7 @@ func (x *ClusterChecked) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterChecked.ProtoReflect.Descriptor instead.
 func (*ClusterChecked) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{62}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *ClusterChecked) GetName() string {
@@ -6424,7 +6530,7 @@ type RemoteNode struct {
 
 func (x *RemoteNode) Reset() {
 	*x = RemoteNode{}
-	mi := &file_log_eventpb_event_proto_msgTypes[63]
+	mi := &file_log_eventpb_event_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6436,7 +6542,7 @@ func (x *RemoteNode) String() string {
 func (*RemoteNode) ProtoMessage() {}
 
 func (x *RemoteNode) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[63]
+	mi := &file_log_eventpb_event_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6449,7 +6555,7 @@ func (x *RemoteNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteNode.ProtoReflect.Descriptor instead.
 func (*RemoteNode) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{63}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *RemoteNode) GetName() string {
@@ -6497,7 +6603,7 @@ type LabelSet struct {
 
 func (x *LabelSet) Reset() {
 	*x = LabelSet{}
-	mi := &file_log_eventpb_event_proto_msgTypes[64]
+	mi := &file_log_eventpb_event_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6509,7 +6615,7 @@ func (x *LabelSet) String() string {
 func (*LabelSet) ProtoMessage() {}
 
 func (x *LabelSet) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[64]
+	mi := &file_log_eventpb_event_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6522,7 +6628,7 @@ func (x *LabelSet) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LabelSet.ProtoReflect.Descriptor instead.
 func (*LabelSet) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{64}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *LabelSet) GetLabels() []string {
@@ -6546,7 +6652,7 @@ type RemoteEndpoint struct {
 
 func (x *RemoteEndpoint) Reset() {
 	*x = RemoteEndpoint{}
-	mi := &file_log_eventpb_event_proto_msgTypes[65]
+	mi := &file_log_eventpb_event_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6558,7 +6664,7 @@ func (x *RemoteEndpoint) String() string {
 func (*RemoteEndpoint) ProtoMessage() {}
 
 func (x *RemoteEndpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[65]
+	mi := &file_log_eventpb_event_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6571,7 +6677,7 @@ func (x *RemoteEndpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteEndpoint.ProtoReflect.Descriptor instead.
 func (*RemoteEndpoint) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{65}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *RemoteEndpoint) GetRef() *EndpointRef {
@@ -6633,7 +6739,7 @@ type GroupChanged struct {
 
 func (x *GroupChanged) Reset() {
 	*x = GroupChanged{}
-	mi := &file_log_eventpb_event_proto_msgTypes[66]
+	mi := &file_log_eventpb_event_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6645,7 +6751,7 @@ func (x *GroupChanged) String() string {
 func (*GroupChanged) ProtoMessage() {}
 
 func (x *GroupChanged) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[66]
+	mi := &file_log_eventpb_event_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6658,7 +6764,7 @@ func (x *GroupChanged) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GroupChanged.ProtoReflect.Descriptor instead.
 func (*GroupChanged) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{66}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *GroupChanged) GetId() string {
@@ -6706,7 +6812,7 @@ type GroupMember struct {
 
 func (x *GroupMember) Reset() {
 	*x = GroupMember{}
-	mi := &file_log_eventpb_event_proto_msgTypes[67]
+	mi := &file_log_eventpb_event_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6718,7 +6824,7 @@ func (x *GroupMember) String() string {
 func (*GroupMember) ProtoMessage() {}
 
 func (x *GroupMember) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[67]
+	mi := &file_log_eventpb_event_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6731,7 +6837,7 @@ func (x *GroupMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GroupMember.ProtoReflect.Descriptor instead.
 func (*GroupMember) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{67}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *GroupMember) GetAddress() []byte {
@@ -6758,7 +6864,7 @@ type GroupForgotten struct {
 
 func (x *GroupForgotten) Reset() {
 	*x = GroupForgotten{}
-	mi := &file_log_eventpb_event_proto_msgTypes[68]
+	mi := &file_log_eventpb_event_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6770,7 +6876,7 @@ func (x *GroupForgotten) String() string {
 func (*GroupForgotten) ProtoMessage() {}
 
 func (x *GroupForgotten) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[68]
+	mi := &file_log_eventpb_event_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6783,7 +6889,7 @@ func (x *GroupForgotten) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GroupForgotten.ProtoReflect.Descriptor instead.
 func (*GroupForgotten) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{68}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *GroupForgotten) GetId() string {
@@ -6812,7 +6918,7 @@ type NodeEncrypted struct {
 
 func (x *NodeEncrypted) Reset() {
 	*x = NodeEncrypted{}
-	mi := &file_log_eventpb_event_proto_msgTypes[69]
+	mi := &file_log_eventpb_event_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6824,7 +6930,7 @@ func (x *NodeEncrypted) String() string {
 func (*NodeEncrypted) ProtoMessage() {}
 
 func (x *NodeEncrypted) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[69]
+	mi := &file_log_eventpb_event_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6837,7 +6943,7 @@ func (x *NodeEncrypted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeEncrypted.ProtoReflect.Descriptor instead.
 func (*NodeEncrypted) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{69}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *NodeEncrypted) GetName() string {
@@ -6886,7 +6992,7 @@ type EncryptionKey struct {
 
 func (x *EncryptionKey) Reset() {
 	*x = EncryptionKey{}
-	mi := &file_log_eventpb_event_proto_msgTypes[70]
+	mi := &file_log_eventpb_event_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6898,7 +7004,7 @@ func (x *EncryptionKey) String() string {
 func (*EncryptionKey) ProtoMessage() {}
 
 func (x *EncryptionKey) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[70]
+	mi := &file_log_eventpb_event_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6911,7 +7017,7 @@ func (x *EncryptionKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EncryptionKey.ProtoReflect.Descriptor instead.
 func (*EncryptionKey) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{70}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *EncryptionKey) GetId() uint32 {
@@ -6961,7 +7067,7 @@ type ClusterReady struct {
 
 func (x *ClusterReady) Reset() {
 	*x = ClusterReady{}
-	mi := &file_log_eventpb_event_proto_msgTypes[71]
+	mi := &file_log_eventpb_event_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6973,7 +7079,7 @@ func (x *ClusterReady) String() string {
 func (*ClusterReady) ProtoMessage() {}
 
 func (x *ClusterReady) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[71]
+	mi := &file_log_eventpb_event_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6986,7 +7092,7 @@ func (x *ClusterReady) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterReady.ProtoReflect.Descriptor instead.
 func (*ClusterReady) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{71}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *ClusterReady) GetName() string {
@@ -7015,7 +7121,7 @@ type KeysRotated struct {
 
 func (x *KeysRotated) Reset() {
 	*x = KeysRotated{}
-	mi := &file_log_eventpb_event_proto_msgTypes[72]
+	mi := &file_log_eventpb_event_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7027,7 +7133,7 @@ func (x *KeysRotated) String() string {
 func (*KeysRotated) ProtoMessage() {}
 
 func (x *KeysRotated) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[72]
+	mi := &file_log_eventpb_event_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7040,7 +7146,7 @@ func (x *KeysRotated) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeysRotated.ProtoReflect.Descriptor instead.
 func (*KeysRotated) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{72}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *KeysRotated) GetNow() bool {
@@ -7065,7 +7171,7 @@ type Encryption struct {
 
 func (x *Encryption) Reset() {
 	*x = Encryption{}
-	mi := &file_log_eventpb_event_proto_msgTypes[73]
+	mi := &file_log_eventpb_event_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7077,7 +7183,7 @@ func (x *Encryption) String() string {
 func (*Encryption) ProtoMessage() {}
 
 func (x *Encryption) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[73]
+	mi := &file_log_eventpb_event_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7090,7 +7196,7 @@ func (x *Encryption) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Encryption.ProtoReflect.Descriptor instead.
 func (*Encryption) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{73}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *Encryption) GetKeys() []*EncryptionKey {
@@ -7150,7 +7256,7 @@ type ClusterConfigured struct {
 
 func (x *ClusterConfigured) Reset() {
 	*x = ClusterConfigured{}
-	mi := &file_log_eventpb_event_proto_msgTypes[74]
+	mi := &file_log_eventpb_event_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7162,7 +7268,7 @@ func (x *ClusterConfigured) String() string {
 func (*ClusterConfigured) ProtoMessage() {}
 
 func (x *ClusterConfigured) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[74]
+	mi := &file_log_eventpb_event_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7175,7 +7281,7 @@ func (x *ClusterConfigured) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterConfigured.ProtoReflect.Descriptor instead.
 func (*ClusterConfigured) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{74}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *ClusterConfigured) GetIpv4Pool() *Pool {
@@ -7219,7 +7325,7 @@ type CorrectionsEnabled struct {
 
 func (x *CorrectionsEnabled) Reset() {
 	*x = CorrectionsEnabled{}
-	mi := &file_log_eventpb_event_proto_msgTypes[75]
+	mi := &file_log_eventpb_event_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7231,7 +7337,7 @@ func (x *CorrectionsEnabled) String() string {
 func (*CorrectionsEnabled) ProtoMessage() {}
 
 func (x *CorrectionsEnabled) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[75]
+	mi := &file_log_eventpb_event_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7244,7 +7350,7 @@ func (x *CorrectionsEnabled) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CorrectionsEnabled.ProtoReflect.Descriptor instead.
 func (*CorrectionsEnabled) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{75}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *CorrectionsEnabled) GetCorrections() *Corrections {
@@ -7290,7 +7396,7 @@ type Corrections struct {
 
 func (x *Corrections) Reset() {
 	*x = Corrections{}
-	mi := &file_log_eventpb_event_proto_msgTypes[76]
+	mi := &file_log_eventpb_event_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7302,7 +7408,7 @@ func (x *Corrections) String() string {
 func (*Corrections) ProtoMessage() {}
 
 func (x *Corrections) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[76]
+	mi := &file_log_eventpb_event_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7315,7 +7421,7 @@ func (x *Corrections) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Corrections.ProtoReflect.Descriptor instead.
 func (*Corrections) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{76}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *Corrections) GetSelectedBackends() bool {
@@ -7392,7 +7498,7 @@ type Pool struct {
 
 func (x *Pool) Reset() {
 	*x = Pool{}
-	mi := &file_log_eventpb_event_proto_msgTypes[77]
+	mi := &file_log_eventpb_event_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7404,7 +7510,7 @@ func (x *Pool) String() string {
 func (*Pool) ProtoMessage() {}
 
 func (x *Pool) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[77]
+	mi := &file_log_eventpb_event_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7417,7 +7523,7 @@ func (x *Pool) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Pool.ProtoReflect.Descriptor instead.
 func (*Pool) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{77}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *Pool) GetCidr() string {
@@ -7447,7 +7553,7 @@ type NodeRangeAdded struct {
 
 func (x *NodeRangeAdded) Reset() {
 	*x = NodeRangeAdded{}
-	mi := &file_log_eventpb_event_proto_msgTypes[78]
+	mi := &file_log_eventpb_event_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7459,7 +7565,7 @@ func (x *NodeRangeAdded) String() string {
 func (*NodeRangeAdded) ProtoMessage() {}
 
 func (x *NodeRangeAdded) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[78]
+	mi := &file_log_eventpb_event_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7472,7 +7578,7 @@ func (x *NodeRangeAdded) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeRangeAdded.ProtoReflect.Descriptor instead.
 func (*NodeRangeAdded) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{78}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *NodeRangeAdded) GetName() string {
@@ -7516,7 +7622,7 @@ type SnapshotStaged struct {
 
 func (x *SnapshotStaged) Reset() {
 	*x = SnapshotStaged{}
-	mi := &file_log_eventpb_event_proto_msgTypes[79]
+	mi := &file_log_eventpb_event_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7528,7 +7634,7 @@ func (x *SnapshotStaged) String() string {
 func (*SnapshotStaged) ProtoMessage() {}
 
 func (x *SnapshotStaged) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[79]
+	mi := &file_log_eventpb_event_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7541,7 +7647,7 @@ func (x *SnapshotStaged) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotStaged.ProtoReflect.Descriptor instead.
 func (*SnapshotStaged) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{79}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *SnapshotStaged) GetRestore() string {
@@ -7605,7 +7711,7 @@ type ObjectsRestored struct {
 
 func (x *ObjectsRestored) Reset() {
 	*x = ObjectsRestored{}
-	mi := &file_log_eventpb_event_proto_msgTypes[80]
+	mi := &file_log_eventpb_event_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7617,7 +7723,7 @@ func (x *ObjectsRestored) String() string {
 func (*ObjectsRestored) ProtoMessage() {}
 
 func (x *ObjectsRestored) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[80]
+	mi := &file_log_eventpb_event_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7630,7 +7736,7 @@ func (x *ObjectsRestored) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ObjectsRestored.ProtoReflect.Descriptor instead.
 func (*ObjectsRestored) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{80}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *ObjectsRestored) GetRestore() string {
@@ -7715,7 +7821,7 @@ type Object struct {
 
 func (x *Object) Reset() {
 	*x = Object{}
-	mi := &file_log_eventpb_event_proto_msgTypes[81]
+	mi := &file_log_eventpb_event_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7727,7 +7833,7 @@ func (x *Object) String() string {
 func (*Object) ProtoMessage() {}
 
 func (x *Object) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[81]
+	mi := &file_log_eventpb_event_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7740,7 +7846,7 @@ func (x *Object) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Object.ProtoReflect.Descriptor instead.
 func (*Object) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{81}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *Object) GetKind() string {
@@ -7935,7 +8041,7 @@ type ServiceObject struct {
 
 func (x *ServiceObject) Reset() {
 	*x = ServiceObject{}
-	mi := &file_log_eventpb_event_proto_msgTypes[82]
+	mi := &file_log_eventpb_event_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7947,7 +8053,7 @@ func (x *ServiceObject) String() string {
 func (*ServiceObject) ProtoMessage() {}
 
 func (x *ServiceObject) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[82]
+	mi := &file_log_eventpb_event_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7960,7 +8066,7 @@ func (x *ServiceObject) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceObject.ProtoReflect.Descriptor instead.
 func (*ServiceObject) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{82}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *ServiceObject) GetSet() *ServiceSet {
@@ -7994,7 +8100,7 @@ type SnapshotRestored struct {
 
 func (x *SnapshotRestored) Reset() {
 	*x = SnapshotRestored{}
-	mi := &file_log_eventpb_event_proto_msgTypes[83]
+	mi := &file_log_eventpb_event_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8006,7 +8112,7 @@ func (x *SnapshotRestored) String() string {
 func (*SnapshotRestored) ProtoMessage() {}
 
 func (x *SnapshotRestored) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[83]
+	mi := &file_log_eventpb_event_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8019,7 +8125,7 @@ func (x *SnapshotRestored) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotRestored.ProtoReflect.Descriptor instead.
 func (*SnapshotRestored) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{83}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *SnapshotRestored) GetRestore() string {
@@ -8063,7 +8169,7 @@ type SnapshotSource struct {
 
 func (x *SnapshotSource) Reset() {
 	*x = SnapshotSource{}
-	mi := &file_log_eventpb_event_proto_msgTypes[84]
+	mi := &file_log_eventpb_event_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8075,7 +8181,7 @@ func (x *SnapshotSource) String() string {
 func (*SnapshotSource) ProtoMessage() {}
 
 func (x *SnapshotSource) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[84]
+	mi := &file_log_eventpb_event_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8088,7 +8194,7 @@ func (x *SnapshotSource) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotSource.ProtoReflect.Descriptor instead.
 func (*SnapshotSource) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{84}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *SnapshotSource) GetRevision() uint64 {
@@ -8130,7 +8236,7 @@ type SnapshotAbandoned struct {
 
 func (x *SnapshotAbandoned) Reset() {
 	*x = SnapshotAbandoned{}
-	mi := &file_log_eventpb_event_proto_msgTypes[85]
+	mi := &file_log_eventpb_event_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8142,7 +8248,7 @@ func (x *SnapshotAbandoned) String() string {
 func (*SnapshotAbandoned) ProtoMessage() {}
 
 func (x *SnapshotAbandoned) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[85]
+	mi := &file_log_eventpb_event_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8155,7 +8261,7 @@ func (x *SnapshotAbandoned) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotAbandoned.ProtoReflect.Descriptor instead.
 func (*SnapshotAbandoned) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{85}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *SnapshotAbandoned) GetRestore() string {
@@ -8189,7 +8295,7 @@ type BackupRestored struct {
 
 func (x *BackupRestored) Reset() {
 	*x = BackupRestored{}
-	mi := &file_log_eventpb_event_proto_msgTypes[86]
+	mi := &file_log_eventpb_event_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8201,7 +8307,7 @@ func (x *BackupRestored) String() string {
 func (*BackupRestored) ProtoMessage() {}
 
 func (x *BackupRestored) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[86]
+	mi := &file_log_eventpb_event_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8214,7 +8320,7 @@ func (x *BackupRestored) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupRestored.ProtoReflect.Descriptor instead.
 func (*BackupRestored) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{86}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *BackupRestored) GetNode() string {
@@ -8269,7 +8375,7 @@ type ClusterRecovered struct {
 
 func (x *ClusterRecovered) Reset() {
 	*x = ClusterRecovered{}
-	mi := &file_log_eventpb_event_proto_msgTypes[87]
+	mi := &file_log_eventpb_event_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8281,7 +8387,7 @@ func (x *ClusterRecovered) String() string {
 func (*ClusterRecovered) ProtoMessage() {}
 
 func (x *ClusterRecovered) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[87]
+	mi := &file_log_eventpb_event_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8294,7 +8400,7 @@ func (x *ClusterRecovered) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterRecovered.ProtoReflect.Descriptor instead.
 func (*ClusterRecovered) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{87}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *ClusterRecovered) GetEpoch() uint64 {
@@ -8365,7 +8471,7 @@ type Head struct {
 
 func (x *Head) Reset() {
 	*x = Head{}
-	mi := &file_log_eventpb_event_proto_msgTypes[88]
+	mi := &file_log_eventpb_event_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8377,7 +8483,7 @@ func (x *Head) String() string {
 func (*Head) ProtoMessage() {}
 
 func (x *Head) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[88]
+	mi := &file_log_eventpb_event_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8390,7 +8496,7 @@ func (x *Head) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Head.ProtoReflect.Descriptor instead.
 func (*Head) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{88}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *Head) GetCluster() string {
@@ -8474,7 +8580,7 @@ type SignedHead struct {
 
 func (x *SignedHead) Reset() {
 	*x = SignedHead{}
-	mi := &file_log_eventpb_event_proto_msgTypes[89]
+	mi := &file_log_eventpb_event_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8486,7 +8592,7 @@ func (x *SignedHead) String() string {
 func (*SignedHead) ProtoMessage() {}
 
 func (x *SignedHead) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[89]
+	mi := &file_log_eventpb_event_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8499,7 +8605,7 @@ func (x *SignedHead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignedHead.ProtoReflect.Descriptor instead.
 func (*SignedHead) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{89}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *SignedHead) GetHead() []byte {
@@ -8529,7 +8635,7 @@ type SessionOpened struct {
 
 func (x *SessionOpened) Reset() {
 	*x = SessionOpened{}
-	mi := &file_log_eventpb_event_proto_msgTypes[90]
+	mi := &file_log_eventpb_event_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8541,7 +8647,7 @@ func (x *SessionOpened) String() string {
 func (*SessionOpened) ProtoMessage() {}
 
 func (x *SessionOpened) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[90]
+	mi := &file_log_eventpb_event_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8554,7 +8660,7 @@ func (x *SessionOpened) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionOpened.ProtoReflect.Descriptor instead.
 func (*SessionOpened) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{90}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *SessionOpened) GetClient() string {
@@ -8587,7 +8693,7 @@ type CredentialIssued struct {
 
 func (x *CredentialIssued) Reset() {
 	*x = CredentialIssued{}
-	mi := &file_log_eventpb_event_proto_msgTypes[91]
+	mi := &file_log_eventpb_event_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8599,7 +8705,7 @@ func (x *CredentialIssued) String() string {
 func (*CredentialIssued) ProtoMessage() {}
 
 func (x *CredentialIssued) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[91]
+	mi := &file_log_eventpb_event_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8612,7 +8718,7 @@ func (x *CredentialIssued) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CredentialIssued.ProtoReflect.Descriptor instead.
 func (*CredentialIssued) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{91}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *CredentialIssued) GetId() string {
@@ -8688,7 +8794,7 @@ type CredentialRevoked struct {
 
 func (x *CredentialRevoked) Reset() {
 	*x = CredentialRevoked{}
-	mi := &file_log_eventpb_event_proto_msgTypes[92]
+	mi := &file_log_eventpb_event_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8700,7 +8806,7 @@ func (x *CredentialRevoked) String() string {
 func (*CredentialRevoked) ProtoMessage() {}
 
 func (x *CredentialRevoked) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[92]
+	mi := &file_log_eventpb_event_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8713,7 +8819,7 @@ func (x *CredentialRevoked) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CredentialRevoked.ProtoReflect.Descriptor instead.
 func (*CredentialRevoked) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{92}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *CredentialRevoked) GetId() string {
@@ -8735,7 +8841,7 @@ type CaRotated struct {
 
 func (x *CaRotated) Reset() {
 	*x = CaRotated{}
-	mi := &file_log_eventpb_event_proto_msgTypes[93]
+	mi := &file_log_eventpb_event_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8747,7 +8853,7 @@ func (x *CaRotated) String() string {
 func (*CaRotated) ProtoMessage() {}
 
 func (x *CaRotated) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[93]
+	mi := &file_log_eventpb_event_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8760,7 +8866,7 @@ func (x *CaRotated) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CaRotated.ProtoReflect.Descriptor instead.
 func (*CaRotated) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{93}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *CaRotated) GetOldCertificate() []byte {
@@ -8788,7 +8894,7 @@ type CaRetired struct {
 
 func (x *CaRetired) Reset() {
 	*x = CaRetired{}
-	mi := &file_log_eventpb_event_proto_msgTypes[94]
+	mi := &file_log_eventpb_event_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8800,7 +8906,7 @@ func (x *CaRetired) String() string {
 func (*CaRetired) ProtoMessage() {}
 
 func (x *CaRetired) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[94]
+	mi := &file_log_eventpb_event_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8813,7 +8919,7 @@ func (x *CaRetired) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CaRetired.ProtoReflect.Descriptor instead.
 func (*CaRetired) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{94}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *CaRetired) GetRotation() uint64 {
@@ -8842,7 +8948,7 @@ type TimeSetBack struct {
 
 func (x *TimeSetBack) Reset() {
 	*x = TimeSetBack{}
-	mi := &file_log_eventpb_event_proto_msgTypes[95]
+	mi := &file_log_eventpb_event_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8854,7 +8960,7 @@ func (x *TimeSetBack) String() string {
 func (*TimeSetBack) ProtoMessage() {}
 
 func (x *TimeSetBack) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[95]
+	mi := &file_log_eventpb_event_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8867,7 +8973,7 @@ func (x *TimeSetBack) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TimeSetBack.ProtoReflect.Descriptor instead.
 func (*TimeSetBack) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{95}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *TimeSetBack) GetFirst() uint64 {
@@ -8898,7 +9004,7 @@ type Note struct {
 
 func (x *Note) Reset() {
 	*x = Note{}
-	mi := &file_log_eventpb_event_proto_msgTypes[96]
+	mi := &file_log_eventpb_event_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8910,7 +9016,7 @@ func (x *Note) String() string {
 func (*Note) ProtoMessage() {}
 
 func (x *Note) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[96]
+	mi := &file_log_eventpb_event_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8923,7 +9029,7 @@ func (x *Note) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Note.ProtoReflect.Descriptor instead.
 func (*Note) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{96}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *Note) GetStream() string {
@@ -8963,7 +9069,7 @@ type SnapshotHeader struct {
 
 func (x *SnapshotHeader) Reset() {
 	*x = SnapshotHeader{}
-	mi := &file_log_eventpb_event_proto_msgTypes[97]
+	mi := &file_log_eventpb_event_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8975,7 +9081,7 @@ func (x *SnapshotHeader) String() string {
 func (*SnapshotHeader) ProtoMessage() {}
 
 func (x *SnapshotHeader) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[97]
+	mi := &file_log_eventpb_event_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8988,7 +9094,7 @@ func (x *SnapshotHeader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotHeader.ProtoReflect.Descriptor instead.
 func (*SnapshotHeader) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{97}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *SnapshotHeader) GetFormat() uint32 {
@@ -9093,7 +9199,7 @@ type SnapshotForgotten struct {
 
 func (x *SnapshotForgotten) Reset() {
 	*x = SnapshotForgotten{}
-	mi := &file_log_eventpb_event_proto_msgTypes[98]
+	mi := &file_log_eventpb_event_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9105,7 +9211,7 @@ func (x *SnapshotForgotten) String() string {
 func (*SnapshotForgotten) ProtoMessage() {}
 
 func (x *SnapshotForgotten) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[98]
+	mi := &file_log_eventpb_event_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9118,7 +9224,7 @@ func (x *SnapshotForgotten) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotForgotten.ProtoReflect.Descriptor instead.
 func (*SnapshotForgotten) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{98}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *SnapshotForgotten) GetRevision() uint64 {
@@ -9147,7 +9253,7 @@ type SnapshotRotation struct {
 
 func (x *SnapshotRotation) Reset() {
 	*x = SnapshotRotation{}
-	mi := &file_log_eventpb_event_proto_msgTypes[99]
+	mi := &file_log_eventpb_event_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9159,7 +9265,7 @@ func (x *SnapshotRotation) String() string {
 func (*SnapshotRotation) ProtoMessage() {}
 
 func (x *SnapshotRotation) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[99]
+	mi := &file_log_eventpb_event_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9172,7 +9278,7 @@ func (x *SnapshotRotation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotRotation.ProtoReflect.Descriptor instead.
 func (*SnapshotRotation) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{99}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *SnapshotRotation) GetRotated() *CaRotated {
@@ -9207,7 +9313,7 @@ type SnapshotRecovery struct {
 
 func (x *SnapshotRecovery) Reset() {
 	*x = SnapshotRecovery{}
-	mi := &file_log_eventpb_event_proto_msgTypes[100]
+	mi := &file_log_eventpb_event_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9219,7 +9325,7 @@ func (x *SnapshotRecovery) String() string {
 func (*SnapshotRecovery) ProtoMessage() {}
 
 func (x *SnapshotRecovery) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[100]
+	mi := &file_log_eventpb_event_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9232,7 +9338,7 @@ func (x *SnapshotRecovery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotRecovery.ProtoReflect.Descriptor instead.
 func (*SnapshotRecovery) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{100}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *SnapshotRecovery) GetEpoch() uint64 {
@@ -9263,7 +9369,7 @@ type SnapshotSetBack struct {
 
 func (x *SnapshotSetBack) Reset() {
 	*x = SnapshotSetBack{}
-	mi := &file_log_eventpb_event_proto_msgTypes[101]
+	mi := &file_log_eventpb_event_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9275,7 +9381,7 @@ func (x *SnapshotSetBack) String() string {
 func (*SnapshotSetBack) ProtoMessage() {}
 
 func (x *SnapshotSetBack) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[101]
+	mi := &file_log_eventpb_event_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9288,7 +9394,7 @@ func (x *SnapshotSetBack) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotSetBack.ProtoReflect.Descriptor instead.
 func (*SnapshotSetBack) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{101}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *SnapshotSetBack) GetRevision() uint64 {
@@ -9329,7 +9435,7 @@ type SnapshotCorrection struct {
 
 func (x *SnapshotCorrection) Reset() {
 	*x = SnapshotCorrection{}
-	mi := &file_log_eventpb_event_proto_msgTypes[102]
+	mi := &file_log_eventpb_event_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9341,7 +9447,7 @@ func (x *SnapshotCorrection) String() string {
 func (*SnapshotCorrection) ProtoMessage() {}
 
 func (x *SnapshotCorrection) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[102]
+	mi := &file_log_eventpb_event_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9354,7 +9460,7 @@ func (x *SnapshotCorrection) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotCorrection.ProtoReflect.Descriptor instead.
 func (*SnapshotCorrection) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{102}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *SnapshotCorrection) GetNumber() uint32 {
@@ -9398,6 +9504,7 @@ type SnapshotRecord struct {
 	//	*SnapshotRecord_Group
 	//	*SnapshotRecord_Edge
 	//	*SnapshotRecord_Announcer
+	//	*SnapshotRecord_Condition
 	Record        isSnapshotRecord_Record `protobuf_oneof:"record"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -9405,7 +9512,7 @@ type SnapshotRecord struct {
 
 func (x *SnapshotRecord) Reset() {
 	*x = SnapshotRecord{}
-	mi := &file_log_eventpb_event_proto_msgTypes[103]
+	mi := &file_log_eventpb_event_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9417,7 +9524,7 @@ func (x *SnapshotRecord) String() string {
 func (*SnapshotRecord) ProtoMessage() {}
 
 func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[103]
+	mi := &file_log_eventpb_event_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9430,7 +9537,7 @@ func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotRecord.ProtoReflect.Descriptor instead.
 func (*SnapshotRecord) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{103}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *SnapshotRecord) GetRecord() isSnapshotRecord_Record {
@@ -9647,6 +9754,15 @@ func (x *SnapshotRecord) GetAnnouncer() *SnapshotAnnouncer {
 	return nil
 }
 
+func (x *SnapshotRecord) GetCondition() *SnapshotCondition {
+	if x != nil {
+		if x, ok := x.Record.(*SnapshotRecord_Condition); ok {
+			return x.Condition
+		}
+	}
+	return nil
+}
+
 type isSnapshotRecord_Record interface {
 	isSnapshotRecord_Record()
 }
@@ -9743,6 +9859,10 @@ type SnapshotRecord_Announcer struct {
 	Announcer *SnapshotAnnouncer `protobuf:"bytes,56,opt,name=announcer,proto3,oneof"`
 }
 
+type SnapshotRecord_Condition struct {
+	Condition *SnapshotCondition `protobuf:"bytes,57,opt,name=condition,proto3,oneof"`
+}
+
 func (*SnapshotRecord_Namespace) isSnapshotRecord_Record() {}
 
 func (*SnapshotRecord_Node) isSnapshotRecord_Record() {}
@@ -9789,6 +9909,8 @@ func (*SnapshotRecord_Edge) isSnapshotRecord_Record() {}
 
 func (*SnapshotRecord_Announcer) isSnapshotRecord_Record() {}
 
+func (*SnapshotRecord_Condition) isSnapshotRecord_Record() {}
+
 type SnapshotNamespace struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Set           *NamespaceSet          `protobuf:"bytes,1,opt,name=set,proto3" json:"set,omitempty"`
@@ -9799,7 +9921,7 @@ type SnapshotNamespace struct {
 
 func (x *SnapshotNamespace) Reset() {
 	*x = SnapshotNamespace{}
-	mi := &file_log_eventpb_event_proto_msgTypes[104]
+	mi := &file_log_eventpb_event_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9811,7 +9933,7 @@ func (x *SnapshotNamespace) String() string {
 func (*SnapshotNamespace) ProtoMessage() {}
 
 func (x *SnapshotNamespace) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[104]
+	mi := &file_log_eventpb_event_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9824,7 +9946,7 @@ func (x *SnapshotNamespace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotNamespace.ProtoReflect.Descriptor instead.
 func (*SnapshotNamespace) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{104}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *SnapshotNamespace) GetSet() *NamespaceSet {
@@ -9859,7 +9981,7 @@ type SnapshotNode struct {
 
 func (x *SnapshotNode) Reset() {
 	*x = SnapshotNode{}
-	mi := &file_log_eventpb_event_proto_msgTypes[105]
+	mi := &file_log_eventpb_event_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9871,7 +9993,7 @@ func (x *SnapshotNode) String() string {
 func (*SnapshotNode) ProtoMessage() {}
 
 func (x *SnapshotNode) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[105]
+	mi := &file_log_eventpb_event_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9884,7 +10006,7 @@ func (x *SnapshotNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotNode.ProtoReflect.Descriptor instead.
 func (*SnapshotNode) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{105}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *SnapshotNode) GetJoined() *NodeJoined {
@@ -9967,7 +10089,7 @@ type SnapshotNodeKey struct {
 
 func (x *SnapshotNodeKey) Reset() {
 	*x = SnapshotNodeKey{}
-	mi := &file_log_eventpb_event_proto_msgTypes[106]
+	mi := &file_log_eventpb_event_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9979,7 +10101,7 @@ func (x *SnapshotNodeKey) String() string {
 func (*SnapshotNodeKey) ProtoMessage() {}
 
 func (x *SnapshotNodeKey) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[106]
+	mi := &file_log_eventpb_event_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9992,7 +10114,7 @@ func (x *SnapshotNodeKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotNodeKey.ProtoReflect.Descriptor instead.
 func (*SnapshotNodeKey) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{106}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *SnapshotNodeKey) GetKey() []byte {
@@ -10022,7 +10144,7 @@ type SnapshotIdentity struct {
 
 func (x *SnapshotIdentity) Reset() {
 	*x = SnapshotIdentity{}
-	mi := &file_log_eventpb_event_proto_msgTypes[107]
+	mi := &file_log_eventpb_event_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10034,7 +10156,7 @@ func (x *SnapshotIdentity) String() string {
 func (*SnapshotIdentity) ProtoMessage() {}
 
 func (x *SnapshotIdentity) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[107]
+	mi := &file_log_eventpb_event_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10047,7 +10169,7 @@ func (x *SnapshotIdentity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotIdentity.ProtoReflect.Descriptor instead.
 func (*SnapshotIdentity) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{107}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *SnapshotIdentity) GetId() uint32 {
@@ -10100,7 +10222,7 @@ type SnapshotEndpoint struct {
 
 func (x *SnapshotEndpoint) Reset() {
 	*x = SnapshotEndpoint{}
-	mi := &file_log_eventpb_event_proto_msgTypes[108]
+	mi := &file_log_eventpb_event_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10112,7 +10234,7 @@ func (x *SnapshotEndpoint) String() string {
 func (*SnapshotEndpoint) ProtoMessage() {}
 
 func (x *SnapshotEndpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[108]
+	mi := &file_log_eventpb_event_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10125,7 +10247,7 @@ func (x *SnapshotEndpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotEndpoint.ProtoReflect.Descriptor instead.
 func (*SnapshotEndpoint) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{108}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *SnapshotEndpoint) GetCreated() *EndpointCreated {
@@ -10191,7 +10313,7 @@ type SnapshotName struct {
 
 func (x *SnapshotName) Reset() {
 	*x = SnapshotName{}
-	mi := &file_log_eventpb_event_proto_msgTypes[109]
+	mi := &file_log_eventpb_event_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10203,7 +10325,7 @@ func (x *SnapshotName) String() string {
 func (*SnapshotName) ProtoMessage() {}
 
 func (x *SnapshotName) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[109]
+	mi := &file_log_eventpb_event_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10216,7 +10338,7 @@ func (x *SnapshotName) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotName.ProtoReflect.Descriptor instead.
 func (*SnapshotName) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{109}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *SnapshotName) GetRef() *EndpointRef {
@@ -10265,7 +10387,7 @@ type SnapshotNameAddress struct {
 
 func (x *SnapshotNameAddress) Reset() {
 	*x = SnapshotNameAddress{}
-	mi := &file_log_eventpb_event_proto_msgTypes[110]
+	mi := &file_log_eventpb_event_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10277,7 +10399,7 @@ func (x *SnapshotNameAddress) String() string {
 func (*SnapshotNameAddress) ProtoMessage() {}
 
 func (x *SnapshotNameAddress) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[110]
+	mi := &file_log_eventpb_event_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10290,7 +10412,7 @@ func (x *SnapshotNameAddress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotNameAddress.ProtoReflect.Descriptor instead.
 func (*SnapshotNameAddress) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{110}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *SnapshotNameAddress) GetAddress() []byte {
@@ -10325,7 +10447,7 @@ type SnapshotPolicy struct {
 
 func (x *SnapshotPolicy) Reset() {
 	*x = SnapshotPolicy{}
-	mi := &file_log_eventpb_event_proto_msgTypes[111]
+	mi := &file_log_eventpb_event_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10337,7 +10459,7 @@ func (x *SnapshotPolicy) String() string {
 func (*SnapshotPolicy) ProtoMessage() {}
 
 func (x *SnapshotPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[111]
+	mi := &file_log_eventpb_event_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10350,7 +10472,7 @@ func (x *SnapshotPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotPolicy.ProtoReflect.Descriptor instead.
 func (*SnapshotPolicy) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{111}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *SnapshotPolicy) GetSet() *PolicySet {
@@ -10387,7 +10509,7 @@ type SnapshotRequest struct {
 
 func (x *SnapshotRequest) Reset() {
 	*x = SnapshotRequest{}
-	mi := &file_log_eventpb_event_proto_msgTypes[112]
+	mi := &file_log_eventpb_event_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10399,7 +10521,7 @@ func (x *SnapshotRequest) String() string {
 func (*SnapshotRequest) ProtoMessage() {}
 
 func (x *SnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[112]
+	mi := &file_log_eventpb_event_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10412,7 +10534,7 @@ func (x *SnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotRequest.ProtoReflect.Descriptor instead.
 func (*SnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{112}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *SnapshotRequest) GetId() string {
@@ -10463,7 +10585,7 @@ type SnapshotSession struct {
 
 func (x *SnapshotSession) Reset() {
 	*x = SnapshotSession{}
-	mi := &file_log_eventpb_event_proto_msgTypes[113]
+	mi := &file_log_eventpb_event_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10475,7 +10597,7 @@ func (x *SnapshotSession) String() string {
 func (*SnapshotSession) ProtoMessage() {}
 
 func (x *SnapshotSession) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[113]
+	mi := &file_log_eventpb_event_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10488,7 +10610,7 @@ func (x *SnapshotSession) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotSession.ProtoReflect.Descriptor instead.
 func (*SnapshotSession) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{113}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *SnapshotSession) GetId() uint64 {
@@ -10530,7 +10652,7 @@ type SnapshotAnswer struct {
 
 func (x *SnapshotAnswer) Reset() {
 	*x = SnapshotAnswer{}
-	mi := &file_log_eventpb_event_proto_msgTypes[114]
+	mi := &file_log_eventpb_event_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10542,7 +10664,7 @@ func (x *SnapshotAnswer) String() string {
 func (*SnapshotAnswer) ProtoMessage() {}
 
 func (x *SnapshotAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[114]
+	mi := &file_log_eventpb_event_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10555,7 +10677,7 @@ func (x *SnapshotAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotAnswer.ProtoReflect.Descriptor instead.
 func (*SnapshotAnswer) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{114}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *SnapshotAnswer) GetSeq() uint64 {
@@ -10591,7 +10713,7 @@ type SnapshotNote struct {
 
 func (x *SnapshotNote) Reset() {
 	*x = SnapshotNote{}
-	mi := &file_log_eventpb_event_proto_msgTypes[115]
+	mi := &file_log_eventpb_event_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10603,7 +10725,7 @@ func (x *SnapshotNote) String() string {
 func (*SnapshotNote) ProtoMessage() {}
 
 func (x *SnapshotNote) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[115]
+	mi := &file_log_eventpb_event_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10616,7 +10738,7 @@ func (x *SnapshotNote) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotNote.ProtoReflect.Descriptor instead.
 func (*SnapshotNote) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{115}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *SnapshotNote) GetStream() string {
@@ -10653,7 +10775,7 @@ type SnapshotPart struct {
 
 func (x *SnapshotPart) Reset() {
 	*x = SnapshotPart{}
-	mi := &file_log_eventpb_event_proto_msgTypes[116]
+	mi := &file_log_eventpb_event_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10665,7 +10787,7 @@ func (x *SnapshotPart) String() string {
 func (*SnapshotPart) ProtoMessage() {}
 
 func (x *SnapshotPart) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[116]
+	mi := &file_log_eventpb_event_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10678,7 +10800,7 @@ func (x *SnapshotPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotPart.ProtoReflect.Descriptor instead.
 func (*SnapshotPart) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{116}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *SnapshotPart) GetStaged() *SnapshotStaged {
@@ -10722,7 +10844,7 @@ type SnapshotRewind struct {
 
 func (x *SnapshotRewind) Reset() {
 	*x = SnapshotRewind{}
-	mi := &file_log_eventpb_event_proto_msgTypes[117]
+	mi := &file_log_eventpb_event_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10734,7 +10856,7 @@ func (x *SnapshotRewind) String() string {
 func (*SnapshotRewind) ProtoMessage() {}
 
 func (x *SnapshotRewind) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[117]
+	mi := &file_log_eventpb_event_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10747,7 +10869,7 @@ func (x *SnapshotRewind) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotRewind.ProtoReflect.Descriptor instead.
 func (*SnapshotRewind) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{117}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *SnapshotRewind) GetRevision() uint64 {
@@ -10788,7 +10910,7 @@ type SnapshotCredential struct {
 
 func (x *SnapshotCredential) Reset() {
 	*x = SnapshotCredential{}
-	mi := &file_log_eventpb_event_proto_msgTypes[118]
+	mi := &file_log_eventpb_event_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10800,7 +10922,7 @@ func (x *SnapshotCredential) String() string {
 func (*SnapshotCredential) ProtoMessage() {}
 
 func (x *SnapshotCredential) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[118]
+	mi := &file_log_eventpb_event_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10813,7 +10935,7 @@ func (x *SnapshotCredential) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotCredential.ProtoReflect.Descriptor instead.
 func (*SnapshotCredential) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{118}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *SnapshotCredential) GetIssued() *CredentialIssued {
@@ -10840,7 +10962,7 @@ type SnapshotWorkload struct {
 
 func (x *SnapshotWorkload) Reset() {
 	*x = SnapshotWorkload{}
-	mi := &file_log_eventpb_event_proto_msgTypes[119]
+	mi := &file_log_eventpb_event_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10852,7 +10974,7 @@ func (x *SnapshotWorkload) String() string {
 func (*SnapshotWorkload) ProtoMessage() {}
 
 func (x *SnapshotWorkload) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[119]
+	mi := &file_log_eventpb_event_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10865,7 +10987,7 @@ func (x *SnapshotWorkload) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotWorkload.ProtoReflect.Descriptor instead.
 func (*SnapshotWorkload) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{119}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *SnapshotWorkload) GetSet() *WorkloadSet {
@@ -10892,7 +11014,7 @@ type SnapshotSettings struct {
 
 func (x *SnapshotSettings) Reset() {
 	*x = SnapshotSettings{}
-	mi := &file_log_eventpb_event_proto_msgTypes[120]
+	mi := &file_log_eventpb_event_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10904,7 +11026,7 @@ func (x *SnapshotSettings) String() string {
 func (*SnapshotSettings) ProtoMessage() {}
 
 func (x *SnapshotSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[120]
+	mi := &file_log_eventpb_event_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10917,7 +11039,7 @@ func (x *SnapshotSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotSettings.ProtoReflect.Descriptor instead.
 func (*SnapshotSettings) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{120}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *SnapshotSettings) GetConfigured() *ClusterConfigured {
@@ -10946,7 +11068,7 @@ type SnapshotService struct {
 
 func (x *SnapshotService) Reset() {
 	*x = SnapshotService{}
-	mi := &file_log_eventpb_event_proto_msgTypes[121]
+	mi := &file_log_eventpb_event_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10958,7 +11080,7 @@ func (x *SnapshotService) String() string {
 func (*SnapshotService) ProtoMessage() {}
 
 func (x *SnapshotService) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[121]
+	mi := &file_log_eventpb_event_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10971,7 +11093,7 @@ func (x *SnapshotService) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotService.ProtoReflect.Descriptor instead.
 func (*SnapshotService) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{121}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *SnapshotService) GetSet() *ServiceSet {
@@ -11015,7 +11137,7 @@ type SnapshotBackends struct {
 
 func (x *SnapshotBackends) Reset() {
 	*x = SnapshotBackends{}
-	mi := &file_log_eventpb_event_proto_msgTypes[122]
+	mi := &file_log_eventpb_event_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11027,7 +11149,7 @@ func (x *SnapshotBackends) String() string {
 func (*SnapshotBackends) ProtoMessage() {}
 
 func (x *SnapshotBackends) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[122]
+	mi := &file_log_eventpb_event_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11040,7 +11162,7 @@ func (x *SnapshotBackends) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotBackends.ProtoReflect.Descriptor instead.
 func (*SnapshotBackends) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{122}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *SnapshotBackends) GetRef() *BackendsRef {
@@ -11081,13 +11203,14 @@ type SnapshotBackend struct {
 	Revision        uint64                 `protobuf:"varint,5,opt,name=revision,proto3" json:"revision,omitempty"`
 	FailedBy        string                 `protobuf:"bytes,6,opt,name=failed_by,json=failedBy,proto3" json:"failed_by,omitempty"` // the node whose health check failed
 	AlsoOn          []string               `protobuf:"bytes,7,rep,name=also_on,json=alsoOn,proto3" json:"also_on,omitempty"`       // other nodes that have a selected endpoint with this private address
+	Dead            bool                   `protobuf:"varint,8,opt,name=dead,proto3" json:"dead,omitempty"`                        // its machine is
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
 
 func (x *SnapshotBackend) Reset() {
 	*x = SnapshotBackend{}
-	mi := &file_log_eventpb_event_proto_msgTypes[123]
+	mi := &file_log_eventpb_event_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11099,7 +11222,7 @@ func (x *SnapshotBackend) String() string {
 func (*SnapshotBackend) ProtoMessage() {}
 
 func (x *SnapshotBackend) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[123]
+	mi := &file_log_eventpb_event_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11112,7 +11235,7 @@ func (x *SnapshotBackend) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotBackend.ProtoReflect.Descriptor instead.
 func (*SnapshotBackend) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{123}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *SnapshotBackend) GetRef() *BackendsRef {
@@ -11164,6 +11287,13 @@ func (x *SnapshotBackend) GetAlsoOn() []string {
 	return nil
 }
 
+func (x *SnapshotBackend) GetDead() bool {
+	if x != nil {
+		return x.Dead
+	}
+	return false
+}
+
 // SnapshotRemoteEndpoint is an endpoint of another cluster. These records come among those
 // of the endpoints.
 type SnapshotRemoteEndpoint struct {
@@ -11179,7 +11309,7 @@ type SnapshotRemoteEndpoint struct {
 
 func (x *SnapshotRemoteEndpoint) Reset() {
 	*x = SnapshotRemoteEndpoint{}
-	mi := &file_log_eventpb_event_proto_msgTypes[124]
+	mi := &file_log_eventpb_event_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11191,7 +11321,7 @@ func (x *SnapshotRemoteEndpoint) String() string {
 func (*SnapshotRemoteEndpoint) ProtoMessage() {}
 
 func (x *SnapshotRemoteEndpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[124]
+	mi := &file_log_eventpb_event_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11204,7 +11334,7 @@ func (x *SnapshotRemoteEndpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotRemoteEndpoint.ProtoReflect.Descriptor instead.
 func (*SnapshotRemoteEndpoint) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{124}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *SnapshotRemoteEndpoint) GetEndpoint() *RemoteEndpoint {
@@ -11256,7 +11386,7 @@ type SnapshotCluster struct {
 
 func (x *SnapshotCluster) Reset() {
 	*x = SnapshotCluster{}
-	mi := &file_log_eventpb_event_proto_msgTypes[125]
+	mi := &file_log_eventpb_event_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11268,7 +11398,7 @@ func (x *SnapshotCluster) String() string {
 func (*SnapshotCluster) ProtoMessage() {}
 
 func (x *SnapshotCluster) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[125]
+	mi := &file_log_eventpb_event_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11281,7 +11411,7 @@ func (x *SnapshotCluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotCluster.ProtoReflect.Descriptor instead.
 func (*SnapshotCluster) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{125}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *SnapshotCluster) GetConnected() *ClusterConnected {
@@ -11337,7 +11467,7 @@ type SnapshotExport struct {
 
 func (x *SnapshotExport) Reset() {
 	*x = SnapshotExport{}
-	mi := &file_log_eventpb_event_proto_msgTypes[126]
+	mi := &file_log_eventpb_event_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11349,7 +11479,7 @@ func (x *SnapshotExport) String() string {
 func (*SnapshotExport) ProtoMessage() {}
 
 func (x *SnapshotExport) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[126]
+	mi := &file_log_eventpb_event_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11362,7 +11492,7 @@ func (x *SnapshotExport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotExport.ProtoReflect.Descriptor instead.
 func (*SnapshotExport) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{126}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *SnapshotExport) GetExport() *ServiceExport {
@@ -11405,7 +11535,7 @@ type ArchiveHeader struct {
 
 func (x *ArchiveHeader) Reset() {
 	*x = ArchiveHeader{}
-	mi := &file_log_eventpb_event_proto_msgTypes[127]
+	mi := &file_log_eventpb_event_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11417,7 +11547,7 @@ func (x *ArchiveHeader) String() string {
 func (*ArchiveHeader) ProtoMessage() {}
 
 func (x *ArchiveHeader) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[127]
+	mi := &file_log_eventpb_event_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11430,7 +11560,7 @@ func (x *ArchiveHeader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ArchiveHeader.ProtoReflect.Descriptor instead.
 func (*ArchiveHeader) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{127}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *ArchiveHeader) GetCluster() string {
@@ -11499,7 +11629,7 @@ type SnapshotGroup struct {
 
 func (x *SnapshotGroup) Reset() {
 	*x = SnapshotGroup{}
-	mi := &file_log_eventpb_event_proto_msgTypes[128]
+	mi := &file_log_eventpb_event_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11511,7 +11641,7 @@ func (x *SnapshotGroup) String() string {
 func (*SnapshotGroup) ProtoMessage() {}
 
 func (x *SnapshotGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[128]
+	mi := &file_log_eventpb_event_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11524,7 +11654,7 @@ func (x *SnapshotGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotGroup.ProtoReflect.Descriptor instead.
 func (*SnapshotGroup) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{128}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *SnapshotGroup) GetGroup() *GroupChanged {
@@ -11551,7 +11681,7 @@ type EdgeRef struct {
 
 func (x *EdgeRef) Reset() {
 	*x = EdgeRef{}
-	mi := &file_log_eventpb_event_proto_msgTypes[129]
+	mi := &file_log_eventpb_event_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11563,7 +11693,7 @@ func (x *EdgeRef) String() string {
 func (*EdgeRef) ProtoMessage() {}
 
 func (x *EdgeRef) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[129]
+	mi := &file_log_eventpb_event_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11576,7 +11706,7 @@ func (x *EdgeRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EdgeRef.ProtoReflect.Descriptor instead.
 func (*EdgeRef) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{129}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *EdgeRef) GetKind() EdgeKind {
@@ -11614,7 +11744,7 @@ type EdgeSet struct {
 
 func (x *EdgeSet) Reset() {
 	*x = EdgeSet{}
-	mi := &file_log_eventpb_event_proto_msgTypes[130]
+	mi := &file_log_eventpb_event_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11626,7 +11756,7 @@ func (x *EdgeSet) String() string {
 func (*EdgeSet) ProtoMessage() {}
 
 func (x *EdgeSet) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[130]
+	mi := &file_log_eventpb_event_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11639,7 +11769,7 @@ func (x *EdgeSet) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EdgeSet.ProtoReflect.Descriptor instead.
 func (*EdgeSet) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{130}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *EdgeSet) GetRef() *EdgeRef {
@@ -11714,7 +11844,7 @@ type EdgeDeleted struct {
 
 func (x *EdgeDeleted) Reset() {
 	*x = EdgeDeleted{}
-	mi := &file_log_eventpb_event_proto_msgTypes[131]
+	mi := &file_log_eventpb_event_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11726,7 +11856,7 @@ func (x *EdgeDeleted) String() string {
 func (*EdgeDeleted) ProtoMessage() {}
 
 func (x *EdgeDeleted) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[131]
+	mi := &file_log_eventpb_event_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11739,7 +11869,7 @@ func (x *EdgeDeleted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EdgeDeleted.ProtoReflect.Descriptor instead.
 func (*EdgeDeleted) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{131}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *EdgeDeleted) GetRef() *EdgeRef {
@@ -11761,7 +11891,7 @@ type AddressPool struct {
 
 func (x *AddressPool) Reset() {
 	*x = AddressPool{}
-	mi := &file_log_eventpb_event_proto_msgTypes[132]
+	mi := &file_log_eventpb_event_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11773,7 +11903,7 @@ func (x *AddressPool) String() string {
 func (*AddressPool) ProtoMessage() {}
 
 func (x *AddressPool) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[132]
+	mi := &file_log_eventpb_event_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11786,7 +11916,7 @@ func (x *AddressPool) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddressPool.ProtoReflect.Descriptor instead.
 func (*AddressPool) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{132}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *AddressPool) GetBlocks() []*AddressBlock {
@@ -11829,7 +11959,7 @@ type AddressBlock struct {
 
 func (x *AddressBlock) Reset() {
 	*x = AddressBlock{}
-	mi := &file_log_eventpb_event_proto_msgTypes[133]
+	mi := &file_log_eventpb_event_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11841,7 +11971,7 @@ func (x *AddressBlock) String() string {
 func (*AddressBlock) ProtoMessage() {}
 
 func (x *AddressBlock) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[133]
+	mi := &file_log_eventpb_event_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11854,7 +11984,7 @@ func (x *AddressBlock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddressBlock.ProtoReflect.Descriptor instead.
 func (*AddressBlock) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{133}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *AddressBlock) GetCidr() string {
@@ -11891,7 +12021,7 @@ type L2Policy struct {
 
 func (x *L2Policy) Reset() {
 	*x = L2Policy{}
-	mi := &file_log_eventpb_event_proto_msgTypes[134]
+	mi := &file_log_eventpb_event_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11903,7 +12033,7 @@ func (x *L2Policy) String() string {
 func (*L2Policy) ProtoMessage() {}
 
 func (x *L2Policy) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[134]
+	mi := &file_log_eventpb_event_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11916,7 +12046,7 @@ func (x *L2Policy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use L2Policy.ProtoReflect.Descriptor instead.
 func (*L2Policy) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{134}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *L2Policy) GetServiceSelector() *Selector {
@@ -11964,7 +12094,7 @@ type BgpCluster struct {
 
 func (x *BgpCluster) Reset() {
 	*x = BgpCluster{}
-	mi := &file_log_eventpb_event_proto_msgTypes[135]
+	mi := &file_log_eventpb_event_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11976,7 +12106,7 @@ func (x *BgpCluster) String() string {
 func (*BgpCluster) ProtoMessage() {}
 
 func (x *BgpCluster) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[135]
+	mi := &file_log_eventpb_event_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11989,7 +12119,7 @@ func (x *BgpCluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BgpCluster.ProtoReflect.Descriptor instead.
 func (*BgpCluster) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{135}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *BgpCluster) GetNodeSelector() *Selector {
@@ -12018,7 +12148,7 @@ type BgpInstance struct {
 
 func (x *BgpInstance) Reset() {
 	*x = BgpInstance{}
-	mi := &file_log_eventpb_event_proto_msgTypes[136]
+	mi := &file_log_eventpb_event_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12030,7 +12160,7 @@ func (x *BgpInstance) String() string {
 func (*BgpInstance) ProtoMessage() {}
 
 func (x *BgpInstance) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[136]
+	mi := &file_log_eventpb_event_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12043,7 +12173,7 @@ func (x *BgpInstance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BgpInstance.ProtoReflect.Descriptor instead.
 func (*BgpInstance) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{136}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{137}
 }
 
 func (x *BgpInstance) GetName() string {
@@ -12088,7 +12218,7 @@ type BgpPeer struct {
 
 func (x *BgpPeer) Reset() {
 	*x = BgpPeer{}
-	mi := &file_log_eventpb_event_proto_msgTypes[137]
+	mi := &file_log_eventpb_event_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12100,7 +12230,7 @@ func (x *BgpPeer) String() string {
 func (*BgpPeer) ProtoMessage() {}
 
 func (x *BgpPeer) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[137]
+	mi := &file_log_eventpb_event_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12113,7 +12243,7 @@ func (x *BgpPeer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BgpPeer.ProtoReflect.Descriptor instead.
 func (*BgpPeer) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{137}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{138}
 }
 
 func (x *BgpPeer) GetName() string {
@@ -12170,7 +12300,7 @@ type BgpPeerConfig struct {
 
 func (x *BgpPeerConfig) Reset() {
 	*x = BgpPeerConfig{}
-	mi := &file_log_eventpb_event_proto_msgTypes[138]
+	mi := &file_log_eventpb_event_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12182,7 +12312,7 @@ func (x *BgpPeerConfig) String() string {
 func (*BgpPeerConfig) ProtoMessage() {}
 
 func (x *BgpPeerConfig) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[138]
+	mi := &file_log_eventpb_event_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12195,7 +12325,7 @@ func (x *BgpPeerConfig) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BgpPeerConfig.ProtoReflect.Descriptor instead.
 func (*BgpPeerConfig) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{138}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{139}
 }
 
 func (x *BgpPeerConfig) GetHoldSeconds() uint32 {
@@ -12278,7 +12408,7 @@ type BgpFamily struct {
 
 func (x *BgpFamily) Reset() {
 	*x = BgpFamily{}
-	mi := &file_log_eventpb_event_proto_msgTypes[139]
+	mi := &file_log_eventpb_event_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12290,7 +12420,7 @@ func (x *BgpFamily) String() string {
 func (*BgpFamily) ProtoMessage() {}
 
 func (x *BgpFamily) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[139]
+	mi := &file_log_eventpb_event_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12303,7 +12433,7 @@ func (x *BgpFamily) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BgpFamily.ProtoReflect.Descriptor instead.
 func (*BgpFamily) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{139}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{140}
 }
 
 func (x *BgpFamily) GetIpv6() bool {
@@ -12331,7 +12461,7 @@ type Bfd struct {
 
 func (x *Bfd) Reset() {
 	*x = Bfd{}
-	mi := &file_log_eventpb_event_proto_msgTypes[140]
+	mi := &file_log_eventpb_event_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12343,7 +12473,7 @@ func (x *Bfd) String() string {
 func (*Bfd) ProtoMessage() {}
 
 func (x *Bfd) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[140]
+	mi := &file_log_eventpb_event_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12356,7 +12486,7 @@ func (x *Bfd) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bfd.ProtoReflect.Descriptor instead.
 func (*Bfd) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{140}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{141}
 }
 
 func (x *Bfd) GetTransmitMs() uint32 {
@@ -12389,7 +12519,7 @@ type BgpAdvertisements struct {
 
 func (x *BgpAdvertisements) Reset() {
 	*x = BgpAdvertisements{}
-	mi := &file_log_eventpb_event_proto_msgTypes[141]
+	mi := &file_log_eventpb_event_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12401,7 +12531,7 @@ func (x *BgpAdvertisements) String() string {
 func (*BgpAdvertisements) ProtoMessage() {}
 
 func (x *BgpAdvertisements) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[141]
+	mi := &file_log_eventpb_event_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12414,7 +12544,7 @@ func (x *BgpAdvertisements) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BgpAdvertisements.ProtoReflect.Descriptor instead.
 func (*BgpAdvertisements) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{141}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{142}
 }
 
 func (x *BgpAdvertisements) GetItems() []*BgpAdvertisement {
@@ -12444,7 +12574,7 @@ type BgpAdvertisement struct {
 
 func (x *BgpAdvertisement) Reset() {
 	*x = BgpAdvertisement{}
-	mi := &file_log_eventpb_event_proto_msgTypes[142]
+	mi := &file_log_eventpb_event_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12456,7 +12586,7 @@ func (x *BgpAdvertisement) String() string {
 func (*BgpAdvertisement) ProtoMessage() {}
 
 func (x *BgpAdvertisement) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[142]
+	mi := &file_log_eventpb_event_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12469,7 +12599,7 @@ func (x *BgpAdvertisement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BgpAdvertisement.ProtoReflect.Descriptor instead.
 func (*BgpAdvertisement) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{142}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{143}
 }
 
 func (x *BgpAdvertisement) GetPodCidr() bool {
@@ -12551,7 +12681,7 @@ type BgpCommunity struct {
 
 func (x *BgpCommunity) Reset() {
 	*x = BgpCommunity{}
-	mi := &file_log_eventpb_event_proto_msgTypes[143]
+	mi := &file_log_eventpb_event_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12563,7 +12693,7 @@ func (x *BgpCommunity) String() string {
 func (*BgpCommunity) ProtoMessage() {}
 
 func (x *BgpCommunity) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[143]
+	mi := &file_log_eventpb_event_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12576,7 +12706,7 @@ func (x *BgpCommunity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BgpCommunity.ProtoReflect.Descriptor instead.
 func (*BgpCommunity) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{143}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{144}
 }
 
 func (x *BgpCommunity) GetValue() uint32 {
@@ -12597,7 +12727,7 @@ type BgpLargeCommunity struct {
 
 func (x *BgpLargeCommunity) Reset() {
 	*x = BgpLargeCommunity{}
-	mi := &file_log_eventpb_event_proto_msgTypes[144]
+	mi := &file_log_eventpb_event_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12609,7 +12739,7 @@ func (x *BgpLargeCommunity) String() string {
 func (*BgpLargeCommunity) ProtoMessage() {}
 
 func (x *BgpLargeCommunity) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[144]
+	mi := &file_log_eventpb_event_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12622,7 +12752,7 @@ func (x *BgpLargeCommunity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BgpLargeCommunity.ProtoReflect.Descriptor instead.
 func (*BgpLargeCommunity) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{144}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{145}
 }
 
 func (x *BgpLargeCommunity) GetAsn() uint32 {
@@ -12655,7 +12785,7 @@ type BgpOverride struct {
 
 func (x *BgpOverride) Reset() {
 	*x = BgpOverride{}
-	mi := &file_log_eventpb_event_proto_msgTypes[145]
+	mi := &file_log_eventpb_event_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12667,7 +12797,7 @@ func (x *BgpOverride) String() string {
 func (*BgpOverride) ProtoMessage() {}
 
 func (x *BgpOverride) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[145]
+	mi := &file_log_eventpb_event_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12680,7 +12810,7 @@ func (x *BgpOverride) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BgpOverride.ProtoReflect.Descriptor instead.
 func (*BgpOverride) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{145}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{146}
 }
 
 func (x *BgpOverride) GetInstances() []*BgpInstanceOverride {
@@ -12704,7 +12834,7 @@ type BgpInstanceOverride struct {
 
 func (x *BgpInstanceOverride) Reset() {
 	*x = BgpInstanceOverride{}
-	mi := &file_log_eventpb_event_proto_msgTypes[146]
+	mi := &file_log_eventpb_event_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12716,7 +12846,7 @@ func (x *BgpInstanceOverride) String() string {
 func (*BgpInstanceOverride) ProtoMessage() {}
 
 func (x *BgpInstanceOverride) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[146]
+	mi := &file_log_eventpb_event_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12729,7 +12859,7 @@ func (x *BgpInstanceOverride) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BgpInstanceOverride.ProtoReflect.Descriptor instead.
 func (*BgpInstanceOverride) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{146}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{147}
 }
 
 func (x *BgpInstanceOverride) GetName() string {
@@ -12778,7 +12908,7 @@ type BgpPeerOverride struct {
 
 func (x *BgpPeerOverride) Reset() {
 	*x = BgpPeerOverride{}
-	mi := &file_log_eventpb_event_proto_msgTypes[147]
+	mi := &file_log_eventpb_event_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12790,7 +12920,7 @@ func (x *BgpPeerOverride) String() string {
 func (*BgpPeerOverride) ProtoMessage() {}
 
 func (x *BgpPeerOverride) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[147]
+	mi := &file_log_eventpb_event_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12803,7 +12933,7 @@ func (x *BgpPeerOverride) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BgpPeerOverride.ProtoReflect.Descriptor instead.
 func (*BgpPeerOverride) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{147}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{148}
 }
 
 func (x *BgpPeerOverride) GetName() string {
@@ -12838,7 +12968,7 @@ type AddressesMoved struct {
 
 func (x *AddressesMoved) Reset() {
 	*x = AddressesMoved{}
-	mi := &file_log_eventpb_event_proto_msgTypes[148]
+	mi := &file_log_eventpb_event_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12850,7 +12980,7 @@ func (x *AddressesMoved) String() string {
 func (*AddressesMoved) ProtoMessage() {}
 
 func (x *AddressesMoved) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[148]
+	mi := &file_log_eventpb_event_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12863,7 +12993,7 @@ func (x *AddressesMoved) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddressesMoved.ProtoReflect.Descriptor instead.
 func (*AddressesMoved) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{148}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{149}
 }
 
 func (x *AddressesMoved) GetMoves() []*AddressMove {
@@ -12884,7 +13014,7 @@ type AddressMove struct {
 
 func (x *AddressMove) Reset() {
 	*x = AddressMove{}
-	mi := &file_log_eventpb_event_proto_msgTypes[149]
+	mi := &file_log_eventpb_event_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12896,7 +13026,7 @@ func (x *AddressMove) String() string {
 func (*AddressMove) ProtoMessage() {}
 
 func (x *AddressMove) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[149]
+	mi := &file_log_eventpb_event_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12909,7 +13039,7 @@ func (x *AddressMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddressMove.ProtoReflect.Descriptor instead.
 func (*AddressMove) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{149}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{150}
 }
 
 func (x *AddressMove) GetAddresses() [][]byte {
@@ -12947,7 +13077,7 @@ type Allocation struct {
 
 func (x *Allocation) Reset() {
 	*x = Allocation{}
-	mi := &file_log_eventpb_event_proto_msgTypes[150]
+	mi := &file_log_eventpb_event_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12959,7 +13089,7 @@ func (x *Allocation) String() string {
 func (*Allocation) ProtoMessage() {}
 
 func (x *Allocation) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[150]
+	mi := &file_log_eventpb_event_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12972,7 +13102,7 @@ func (x *Allocation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Allocation.ProtoReflect.Descriptor instead.
 func (*Allocation) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{150}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{151}
 }
 
 func (x *Allocation) GetReported() [][]byte {
@@ -13022,7 +13152,7 @@ type AllocatedAddress struct {
 
 func (x *AllocatedAddress) Reset() {
 	*x = AllocatedAddress{}
-	mi := &file_log_eventpb_event_proto_msgTypes[151]
+	mi := &file_log_eventpb_event_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13034,7 +13164,7 @@ func (x *AllocatedAddress) String() string {
 func (*AllocatedAddress) ProtoMessage() {}
 
 func (x *AllocatedAddress) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[151]
+	mi := &file_log_eventpb_event_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13047,7 +13177,7 @@ func (x *AllocatedAddress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AllocatedAddress.ProtoReflect.Descriptor instead.
 func (*AllocatedAddress) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{151}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{152}
 }
 
 func (x *AllocatedAddress) GetAddress() []byte {
@@ -13089,7 +13219,7 @@ type SnapshotEdge struct {
 
 func (x *SnapshotEdge) Reset() {
 	*x = SnapshotEdge{}
-	mi := &file_log_eventpb_event_proto_msgTypes[152]
+	mi := &file_log_eventpb_event_proto_msgTypes[153]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13101,7 +13231,7 @@ func (x *SnapshotEdge) String() string {
 func (*SnapshotEdge) ProtoMessage() {}
 
 func (x *SnapshotEdge) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[152]
+	mi := &file_log_eventpb_event_proto_msgTypes[153]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13114,7 +13244,7 @@ func (x *SnapshotEdge) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotEdge.ProtoReflect.Descriptor instead.
 func (*SnapshotEdge) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{152}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{153}
 }
 
 func (x *SnapshotEdge) GetSet() *EdgeSet {
@@ -13138,6 +13268,58 @@ func (x *SnapshotEdge) GetRevision() uint64 {
 	return 0
 }
 
+type SnapshotCondition struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Assessed      *NodeAssessed          `protobuf:"bytes,1,opt,name=assessed,proto3" json:"assessed,omitempty"`
+	Revision      uint64                 `protobuf:"varint,2,opt,name=revision,proto3" json:"revision,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SnapshotCondition) Reset() {
+	*x = SnapshotCondition{}
+	mi := &file_log_eventpb_event_proto_msgTypes[154]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SnapshotCondition) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SnapshotCondition) ProtoMessage() {}
+
+func (x *SnapshotCondition) ProtoReflect() protoreflect.Message {
+	mi := &file_log_eventpb_event_proto_msgTypes[154]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SnapshotCondition.ProtoReflect.Descriptor instead.
+func (*SnapshotCondition) Descriptor() ([]byte, []int) {
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{154}
+}
+
+func (x *SnapshotCondition) GetAssessed() *NodeAssessed {
+	if x != nil {
+		return x.Assessed
+	}
+	return nil
+}
+
+func (x *SnapshotCondition) GetRevision() uint64 {
+	if x != nil {
+		return x.Revision
+	}
+	return 0
+}
+
 type SnapshotAnnouncer struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Address       []byte                 `protobuf:"bytes,1,opt,name=address,proto3" json:"address,omitempty"`
@@ -13152,7 +13334,7 @@ type SnapshotAnnouncer struct {
 
 func (x *SnapshotAnnouncer) Reset() {
 	*x = SnapshotAnnouncer{}
-	mi := &file_log_eventpb_event_proto_msgTypes[153]
+	mi := &file_log_eventpb_event_proto_msgTypes[155]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13164,7 +13346,7 @@ func (x *SnapshotAnnouncer) String() string {
 func (*SnapshotAnnouncer) ProtoMessage() {}
 
 func (x *SnapshotAnnouncer) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[153]
+	mi := &file_log_eventpb_event_proto_msgTypes[155]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13177,7 +13359,7 @@ func (x *SnapshotAnnouncer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotAnnouncer.ProtoReflect.Descriptor instead.
 func (*SnapshotAnnouncer) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{153}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{155}
 }
 
 func (x *SnapshotAnnouncer) GetAddress() []byte {
@@ -13226,7 +13408,7 @@ var File_log_eventpb_event_proto protoreflect.FileDescriptor
 
 const file_log_eventpb_event_proto_rawDesc = "" +
 	"\n" +
-	"\x17log/eventpb/event.proto\x12\x0evarve.event.v1\"\xb4\x1f\n" +
+	"\x17log/eventpb/event.proto\x12\x0evarve.event.v1\"\xf9\x1f\n" +
 	"\x05Event\x12 \n" +
 	"\ftime_unix_ns\x18\x01 \x01(\x03R\n" +
 	"timeUnixNs\x12+\n" +
@@ -13257,7 +13439,8 @@ const file_log_eventpb_event_proto_rawDesc = "" +
 	"nodeJoined\x12@\n" +
 	"\fnode_updated\x18) \x01(\v2\x1b.varve.event.v1.NodeUpdatedH\x00R\vnodeUpdated\x127\n" +
 	"\tnode_left\x18* \x01(\v2\x18.varve.event.v1.NodeLeftH\x00R\bnodeLeft\x12C\n" +
-	"\rnode_labelled\x18+ \x01(\v2\x1c.varve.event.v1.NodeLabelledH\x00R\fnodeLabelled\x12=\n" +
+	"\rnode_labelled\x18+ \x01(\v2\x1c.varve.event.v1.NodeLabelledH\x00R\fnodeLabelled\x12C\n" +
+	"\rnode_assessed\x18, \x01(\v2\x1c.varve.event.v1.NodeAssessedH\x00R\fnodeAssessed\x12=\n" +
 	"\vservice_set\x180 \x01(\v2\x1a.varve.event.v1.ServiceSetH\x00R\n" +
 	"serviceSet\x12I\n" +
 	"\x0fservice_deleted\x181 \x01(\v2\x1e.varve.event.v1.ServiceDeletedH\x00R\x0eserviceDeleted\x12L\n" +
@@ -13566,7 +13749,15 @@ const file_log_eventpb_event_proto_rawDesc = "" +
 	"\x06labels\x18\x02 \x03(\v2(.varve.event.v1.NodeLabelled.LabelsEntryR\x06labels\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\">\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa8\x01\n" +
+	"\fNodeAssessed\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
+	"\x04dead\x18\x02 \x01(\bR\x04dead\x12\x18\n" +
+	"\aleaving\x18\x03 \x01(\bR\aleaving\x12\x1d\n" +
+	"\n" +
+	"no_session\x18\x04 \x01(\bR\tnoSession\x12\x14\n" +
+	"\x05stale\x18\x05 \x03(\tR\x05stale\x12!\n" +
+	"\fstale_reason\x18\x06 \x01(\tR\vstaleReason\">\n" +
 	"\n" +
 	"ServiceRef\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
@@ -13964,7 +14155,7 @@ const file_log_eventpb_event_proto_rawDesc = "" +
 	"lastUnixNs\"H\n" +
 	"\x12SnapshotCorrection\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\rR\x06number\x12\x1a\n" +
-	"\brevision\x18\x02 \x01(\x04R\brevision\"\x93\v\n" +
+	"\brevision\x18\x02 \x01(\x04R\brevision\"\xd6\v\n" +
 	"\x0eSnapshotRecord\x12A\n" +
 	"\tnamespace\x18\x01 \x01(\v2!.varve.event.v1.SnapshotNamespaceH\x00R\tnamespace\x122\n" +
 	"\x04node\x18\x02 \x01(\v2\x1c.varve.event.v1.SnapshotNodeH\x00R\x04node\x12>\n" +
@@ -13991,7 +14182,8 @@ const file_log_eventpb_event_proto_rawDesc = "" +
 	"\x06export\x18* \x01(\v2\x1e.varve.event.v1.SnapshotExportH\x00R\x06export\x125\n" +
 	"\x05group\x186 \x01(\v2\x1d.varve.event.v1.SnapshotGroupH\x00R\x05group\x122\n" +
 	"\x04edge\x187 \x01(\v2\x1c.varve.event.v1.SnapshotEdgeH\x00R\x04edge\x12A\n" +
-	"\tannouncer\x188 \x01(\v2!.varve.event.v1.SnapshotAnnouncerH\x00R\tannouncerB\b\n" +
+	"\tannouncer\x188 \x01(\v2!.varve.event.v1.SnapshotAnnouncerH\x00R\tannouncer\x12A\n" +
+	"\tcondition\x189 \x01(\v2!.varve.event.v1.SnapshotConditionH\x00R\tconditionB\b\n" +
 	"\x06record\"_\n" +
 	"\x11SnapshotNamespace\x12.\n" +
 	"\x03set\x18\x01 \x01(\v2\x1c.varve.event.v1.NamespaceSetR\x03set\x12\x1a\n" +
@@ -14099,7 +14291,7 @@ const file_log_eventpb_event_proto_rawDesc = "" +
 	"\x03ref\x18\x01 \x01(\v2\x1b.varve.event.v1.BackendsRefR\x03ref\x12\x18\n" +
 	"\aservice\x18\x02 \x01(\tR\aservice\x122\n" +
 	"\x05ports\x18\x03 \x01(\v2\x1c.varve.event.v1.BackendPortsR\x05ports\x12\x1a\n" +
-	"\brevision\x18\x04 \x01(\x04R\brevision\"\xa4\x02\n" +
+	"\brevision\x18\x04 \x01(\x04R\brevision\"\xb8\x02\n" +
 	"\x0fSnapshotBackend\x12-\n" +
 	"\x03ref\x18\x01 \x01(\v2\x1b.varve.event.v1.BackendsRefR\x03ref\x121\n" +
 	"\abackend\x18\x02 \x01(\v2\x17.varve.event.v1.BackendR\abackend\x122\n" +
@@ -14107,7 +14299,8 @@ const file_log_eventpb_event_proto_rawDesc = "" +
 	"\x10created_revision\x18\x04 \x01(\x04R\x0fcreatedRevision\x12\x1a\n" +
 	"\brevision\x18\x05 \x01(\x04R\brevision\x12\x1b\n" +
 	"\tfailed_by\x18\x06 \x01(\tR\bfailedBy\x12\x17\n" +
-	"\aalso_on\x18\a \x03(\tR\x06alsoOn\"\xe4\x01\n" +
+	"\aalso_on\x18\a \x03(\tR\x06alsoOn\x12\x12\n" +
+	"\x04dead\x18\b \x01(\bR\x04dead\"\xe4\x01\n" +
 	"\x16SnapshotRemoteEndpoint\x12:\n" +
 	"\bendpoint\x18\x01 \x01(\v2\x1e.varve.event.v1.RemoteEndpointR\bendpoint\x12\x1a\n" +
 	"\bidentity\x18\x02 \x01(\rR\bidentity\x12)\n" +
@@ -14273,7 +14466,10 @@ const file_log_eventpb_event_proto_rawDesc = "" +
 	"\fSnapshotEdge\x12)\n" +
 	"\x03set\x18\x01 \x01(\v2\x17.varve.event.v1.EdgeSetR\x03set\x12)\n" +
 	"\x10created_revision\x18\x02 \x01(\x04R\x0fcreatedRevision\x12\x1a\n" +
-	"\brevision\x18\x03 \x01(\x04R\brevision\"\xb3\x01\n" +
+	"\brevision\x18\x03 \x01(\x04R\brevision\"i\n" +
+	"\x11SnapshotCondition\x128\n" +
+	"\bassessed\x18\x01 \x01(\v2\x1c.varve.event.v1.NodeAssessedR\bassessed\x12\x1a\n" +
+	"\brevision\x18\x02 \x01(\x04R\brevision\"\xb3\x01\n" +
 	"\x11SnapshotAnnouncer\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\fR\aaddress\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12\x1a\n" +
@@ -14348,7 +14544,7 @@ func file_log_eventpb_event_proto_rawDescGZIP() []byte {
 }
 
 var file_log_eventpb_event_proto_enumTypes = make([]protoimpl.EnumInfo, 11)
-var file_log_eventpb_event_proto_msgTypes = make([]protoimpl.MessageInfo, 165)
+var file_log_eventpb_event_proto_msgTypes = make([]protoimpl.MessageInfo, 167)
 var file_log_eventpb_event_proto_goTypes = []any{
 	(Role)(0),                      // 0: varve.event.v1.Role
 	(PolicyKind)(0),                // 1: varve.event.v1.PolicyKind
@@ -14399,133 +14595,135 @@ var file_log_eventpb_event_proto_goTypes = []any{
 	(*NodeUpdated)(nil),            // 46: varve.event.v1.NodeUpdated
 	(*NodeLeft)(nil),               // 47: varve.event.v1.NodeLeft
 	(*NodeLabelled)(nil),           // 48: varve.event.v1.NodeLabelled
-	(*ServiceRef)(nil),             // 49: varve.event.v1.ServiceRef
-	(*ServiceSet)(nil),             // 50: varve.event.v1.ServiceSet
-	(*ServicePort)(nil),            // 51: varve.event.v1.ServicePort
-	(*HealthCheck)(nil),            // 52: varve.event.v1.HealthCheck
-	(*BackendsRef)(nil),            // 53: varve.event.v1.BackendsRef
-	(*ServiceDeleted)(nil),         // 54: varve.event.v1.ServiceDeleted
-	(*BackendsChanged)(nil),        // 55: varve.event.v1.BackendsChanged
-	(*BackendPorts)(nil),           // 56: varve.event.v1.BackendPorts
-	(*BackendPort)(nil),            // 57: varve.event.v1.BackendPort
-	(*Backend)(nil),                // 58: varve.event.v1.Backend
-	(*BackendsDeleted)(nil),        // 59: varve.event.v1.BackendsDeleted
-	(*BackendsChecked)(nil),        // 60: varve.event.v1.BackendsChecked
-	(*DnsChanged)(nil),             // 61: varve.event.v1.DnsChanged
-	(*DnsNames)(nil),               // 62: varve.event.v1.DnsNames
-	(*DnsName)(nil),                // 63: varve.event.v1.DnsName
-	(*DnsObserved)(nil),            // 64: varve.event.v1.DnsObserved
-	(*DnsAddress)(nil),             // 65: varve.event.v1.DnsAddress
-	(*DnsCollected)(nil),           // 66: varve.event.v1.DnsCollected
-	(*ClusterConnected)(nil),       // 67: varve.event.v1.ClusterConnected
-	(*ClusterDisconnected)(nil),    // 68: varve.event.v1.ClusterDisconnected
-	(*ClusterChanged)(nil),         // 69: varve.event.v1.ClusterChanged
-	(*ServiceExported)(nil),        // 70: varve.event.v1.ServiceExported
-	(*ServiceUnexported)(nil),      // 71: varve.event.v1.ServiceUnexported
-	(*ServiceExport)(nil),          // 72: varve.event.v1.ServiceExport
-	(*ClusterChecked)(nil),         // 73: varve.event.v1.ClusterChecked
-	(*RemoteNode)(nil),             // 74: varve.event.v1.RemoteNode
-	(*LabelSet)(nil),               // 75: varve.event.v1.LabelSet
-	(*RemoteEndpoint)(nil),         // 76: varve.event.v1.RemoteEndpoint
-	(*GroupChanged)(nil),           // 77: varve.event.v1.GroupChanged
-	(*GroupMember)(nil),            // 78: varve.event.v1.GroupMember
-	(*GroupForgotten)(nil),         // 79: varve.event.v1.GroupForgotten
-	(*NodeEncrypted)(nil),          // 80: varve.event.v1.NodeEncrypted
-	(*EncryptionKey)(nil),          // 81: varve.event.v1.EncryptionKey
-	(*ClusterReady)(nil),           // 82: varve.event.v1.ClusterReady
-	(*KeysRotated)(nil),            // 83: varve.event.v1.KeysRotated
-	(*Encryption)(nil),             // 84: varve.event.v1.Encryption
-	(*ClusterConfigured)(nil),      // 85: varve.event.v1.ClusterConfigured
-	(*CorrectionsEnabled)(nil),     // 86: varve.event.v1.CorrectionsEnabled
-	(*Corrections)(nil),            // 87: varve.event.v1.Corrections
-	(*Pool)(nil),                   // 88: varve.event.v1.Pool
-	(*NodeRangeAdded)(nil),         // 89: varve.event.v1.NodeRangeAdded
-	(*SnapshotStaged)(nil),         // 90: varve.event.v1.SnapshotStaged
-	(*ObjectsRestored)(nil),        // 91: varve.event.v1.ObjectsRestored
-	(*Object)(nil),                 // 92: varve.event.v1.Object
-	(*ServiceObject)(nil),          // 93: varve.event.v1.ServiceObject
-	(*SnapshotRestored)(nil),       // 94: varve.event.v1.SnapshotRestored
-	(*SnapshotSource)(nil),         // 95: varve.event.v1.SnapshotSource
-	(*SnapshotAbandoned)(nil),      // 96: varve.event.v1.SnapshotAbandoned
-	(*BackupRestored)(nil),         // 97: varve.event.v1.BackupRestored
-	(*ClusterRecovered)(nil),       // 98: varve.event.v1.ClusterRecovered
-	(*Head)(nil),                   // 99: varve.event.v1.Head
-	(*SignedHead)(nil),             // 100: varve.event.v1.SignedHead
-	(*SessionOpened)(nil),          // 101: varve.event.v1.SessionOpened
-	(*CredentialIssued)(nil),       // 102: varve.event.v1.CredentialIssued
-	(*CredentialRevoked)(nil),      // 103: varve.event.v1.CredentialRevoked
-	(*CaRotated)(nil),              // 104: varve.event.v1.CaRotated
-	(*CaRetired)(nil),              // 105: varve.event.v1.CaRetired
-	(*TimeSetBack)(nil),            // 106: varve.event.v1.TimeSetBack
-	(*Note)(nil),                   // 107: varve.event.v1.Note
-	(*SnapshotHeader)(nil),         // 108: varve.event.v1.SnapshotHeader
-	(*SnapshotForgotten)(nil),      // 109: varve.event.v1.SnapshotForgotten
-	(*SnapshotRotation)(nil),       // 110: varve.event.v1.SnapshotRotation
-	(*SnapshotRecovery)(nil),       // 111: varve.event.v1.SnapshotRecovery
-	(*SnapshotSetBack)(nil),        // 112: varve.event.v1.SnapshotSetBack
-	(*SnapshotCorrection)(nil),     // 113: varve.event.v1.SnapshotCorrection
-	(*SnapshotRecord)(nil),         // 114: varve.event.v1.SnapshotRecord
-	(*SnapshotNamespace)(nil),      // 115: varve.event.v1.SnapshotNamespace
-	(*SnapshotNode)(nil),           // 116: varve.event.v1.SnapshotNode
-	(*SnapshotNodeKey)(nil),        // 117: varve.event.v1.SnapshotNodeKey
-	(*SnapshotIdentity)(nil),       // 118: varve.event.v1.SnapshotIdentity
-	(*SnapshotEndpoint)(nil),       // 119: varve.event.v1.SnapshotEndpoint
-	(*SnapshotName)(nil),           // 120: varve.event.v1.SnapshotName
-	(*SnapshotNameAddress)(nil),    // 121: varve.event.v1.SnapshotNameAddress
-	(*SnapshotPolicy)(nil),         // 122: varve.event.v1.SnapshotPolicy
-	(*SnapshotRequest)(nil),        // 123: varve.event.v1.SnapshotRequest
-	(*SnapshotSession)(nil),        // 124: varve.event.v1.SnapshotSession
-	(*SnapshotAnswer)(nil),         // 125: varve.event.v1.SnapshotAnswer
-	(*SnapshotNote)(nil),           // 126: varve.event.v1.SnapshotNote
-	(*SnapshotPart)(nil),           // 127: varve.event.v1.SnapshotPart
-	(*SnapshotRewind)(nil),         // 128: varve.event.v1.SnapshotRewind
-	(*SnapshotCredential)(nil),     // 129: varve.event.v1.SnapshotCredential
-	(*SnapshotWorkload)(nil),       // 130: varve.event.v1.SnapshotWorkload
-	(*SnapshotSettings)(nil),       // 131: varve.event.v1.SnapshotSettings
-	(*SnapshotService)(nil),        // 132: varve.event.v1.SnapshotService
-	(*SnapshotBackends)(nil),       // 133: varve.event.v1.SnapshotBackends
-	(*SnapshotBackend)(nil),        // 134: varve.event.v1.SnapshotBackend
-	(*SnapshotRemoteEndpoint)(nil), // 135: varve.event.v1.SnapshotRemoteEndpoint
-	(*SnapshotCluster)(nil),        // 136: varve.event.v1.SnapshotCluster
-	(*SnapshotExport)(nil),         // 137: varve.event.v1.SnapshotExport
-	(*ArchiveHeader)(nil),          // 138: varve.event.v1.ArchiveHeader
-	(*SnapshotGroup)(nil),          // 139: varve.event.v1.SnapshotGroup
-	(*EdgeRef)(nil),                // 140: varve.event.v1.EdgeRef
-	(*EdgeSet)(nil),                // 141: varve.event.v1.EdgeSet
-	(*EdgeDeleted)(nil),            // 142: varve.event.v1.EdgeDeleted
-	(*AddressPool)(nil),            // 143: varve.event.v1.AddressPool
-	(*AddressBlock)(nil),           // 144: varve.event.v1.AddressBlock
-	(*L2Policy)(nil),               // 145: varve.event.v1.L2Policy
-	(*BgpCluster)(nil),             // 146: varve.event.v1.BgpCluster
-	(*BgpInstance)(nil),            // 147: varve.event.v1.BgpInstance
-	(*BgpPeer)(nil),                // 148: varve.event.v1.BgpPeer
-	(*BgpPeerConfig)(nil),          // 149: varve.event.v1.BgpPeerConfig
-	(*BgpFamily)(nil),              // 150: varve.event.v1.BgpFamily
-	(*Bfd)(nil),                    // 151: varve.event.v1.Bfd
-	(*BgpAdvertisements)(nil),      // 152: varve.event.v1.BgpAdvertisements
-	(*BgpAdvertisement)(nil),       // 153: varve.event.v1.BgpAdvertisement
-	(*BgpCommunity)(nil),           // 154: varve.event.v1.BgpCommunity
-	(*BgpLargeCommunity)(nil),      // 155: varve.event.v1.BgpLargeCommunity
-	(*BgpOverride)(nil),            // 156: varve.event.v1.BgpOverride
-	(*BgpInstanceOverride)(nil),    // 157: varve.event.v1.BgpInstanceOverride
-	(*BgpPeerOverride)(nil),        // 158: varve.event.v1.BgpPeerOverride
-	(*AddressesMoved)(nil),         // 159: varve.event.v1.AddressesMoved
-	(*AddressMove)(nil),            // 160: varve.event.v1.AddressMove
-	(*Allocation)(nil),             // 161: varve.event.v1.Allocation
-	(*AllocatedAddress)(nil),       // 162: varve.event.v1.AllocatedAddress
-	(*SnapshotEdge)(nil),           // 163: varve.event.v1.SnapshotEdge
-	(*SnapshotAnnouncer)(nil),      // 164: varve.event.v1.SnapshotAnnouncer
-	nil,                            // 165: varve.event.v1.NamespaceSet.LabelsEntry
-	nil,                            // 166: varve.event.v1.EndpointCreated.LabelsEntry
-	nil,                            // 167: varve.event.v1.EndpointUpdated.LabelsEntry
-	nil,                            // 168: varve.event.v1.WorkloadSet.LabelsEntry
-	nil,                            // 169: varve.event.v1.NodeJoined.LabelsEntry
-	nil,                            // 170: varve.event.v1.NodeLabelled.LabelsEntry
-	nil,                            // 171: varve.event.v1.ServiceSet.LabelsEntry
-	nil,                            // 172: varve.event.v1.ServiceSet.AnnotationsEntry
-	nil,                            // 173: varve.event.v1.ServiceSet.SelectorEntry
-	nil,                            // 174: varve.event.v1.SnapshotNode.OrchestratorLabelsEntry
-	nil,                            // 175: varve.event.v1.EdgeSet.LabelsEntry
+	(*NodeAssessed)(nil),           // 49: varve.event.v1.NodeAssessed
+	(*ServiceRef)(nil),             // 50: varve.event.v1.ServiceRef
+	(*ServiceSet)(nil),             // 51: varve.event.v1.ServiceSet
+	(*ServicePort)(nil),            // 52: varve.event.v1.ServicePort
+	(*HealthCheck)(nil),            // 53: varve.event.v1.HealthCheck
+	(*BackendsRef)(nil),            // 54: varve.event.v1.BackendsRef
+	(*ServiceDeleted)(nil),         // 55: varve.event.v1.ServiceDeleted
+	(*BackendsChanged)(nil),        // 56: varve.event.v1.BackendsChanged
+	(*BackendPorts)(nil),           // 57: varve.event.v1.BackendPorts
+	(*BackendPort)(nil),            // 58: varve.event.v1.BackendPort
+	(*Backend)(nil),                // 59: varve.event.v1.Backend
+	(*BackendsDeleted)(nil),        // 60: varve.event.v1.BackendsDeleted
+	(*BackendsChecked)(nil),        // 61: varve.event.v1.BackendsChecked
+	(*DnsChanged)(nil),             // 62: varve.event.v1.DnsChanged
+	(*DnsNames)(nil),               // 63: varve.event.v1.DnsNames
+	(*DnsName)(nil),                // 64: varve.event.v1.DnsName
+	(*DnsObserved)(nil),            // 65: varve.event.v1.DnsObserved
+	(*DnsAddress)(nil),             // 66: varve.event.v1.DnsAddress
+	(*DnsCollected)(nil),           // 67: varve.event.v1.DnsCollected
+	(*ClusterConnected)(nil),       // 68: varve.event.v1.ClusterConnected
+	(*ClusterDisconnected)(nil),    // 69: varve.event.v1.ClusterDisconnected
+	(*ClusterChanged)(nil),         // 70: varve.event.v1.ClusterChanged
+	(*ServiceExported)(nil),        // 71: varve.event.v1.ServiceExported
+	(*ServiceUnexported)(nil),      // 72: varve.event.v1.ServiceUnexported
+	(*ServiceExport)(nil),          // 73: varve.event.v1.ServiceExport
+	(*ClusterChecked)(nil),         // 74: varve.event.v1.ClusterChecked
+	(*RemoteNode)(nil),             // 75: varve.event.v1.RemoteNode
+	(*LabelSet)(nil),               // 76: varve.event.v1.LabelSet
+	(*RemoteEndpoint)(nil),         // 77: varve.event.v1.RemoteEndpoint
+	(*GroupChanged)(nil),           // 78: varve.event.v1.GroupChanged
+	(*GroupMember)(nil),            // 79: varve.event.v1.GroupMember
+	(*GroupForgotten)(nil),         // 80: varve.event.v1.GroupForgotten
+	(*NodeEncrypted)(nil),          // 81: varve.event.v1.NodeEncrypted
+	(*EncryptionKey)(nil),          // 82: varve.event.v1.EncryptionKey
+	(*ClusterReady)(nil),           // 83: varve.event.v1.ClusterReady
+	(*KeysRotated)(nil),            // 84: varve.event.v1.KeysRotated
+	(*Encryption)(nil),             // 85: varve.event.v1.Encryption
+	(*ClusterConfigured)(nil),      // 86: varve.event.v1.ClusterConfigured
+	(*CorrectionsEnabled)(nil),     // 87: varve.event.v1.CorrectionsEnabled
+	(*Corrections)(nil),            // 88: varve.event.v1.Corrections
+	(*Pool)(nil),                   // 89: varve.event.v1.Pool
+	(*NodeRangeAdded)(nil),         // 90: varve.event.v1.NodeRangeAdded
+	(*SnapshotStaged)(nil),         // 91: varve.event.v1.SnapshotStaged
+	(*ObjectsRestored)(nil),        // 92: varve.event.v1.ObjectsRestored
+	(*Object)(nil),                 // 93: varve.event.v1.Object
+	(*ServiceObject)(nil),          // 94: varve.event.v1.ServiceObject
+	(*SnapshotRestored)(nil),       // 95: varve.event.v1.SnapshotRestored
+	(*SnapshotSource)(nil),         // 96: varve.event.v1.SnapshotSource
+	(*SnapshotAbandoned)(nil),      // 97: varve.event.v1.SnapshotAbandoned
+	(*BackupRestored)(nil),         // 98: varve.event.v1.BackupRestored
+	(*ClusterRecovered)(nil),       // 99: varve.event.v1.ClusterRecovered
+	(*Head)(nil),                   // 100: varve.event.v1.Head
+	(*SignedHead)(nil),             // 101: varve.event.v1.SignedHead
+	(*SessionOpened)(nil),          // 102: varve.event.v1.SessionOpened
+	(*CredentialIssued)(nil),       // 103: varve.event.v1.CredentialIssued
+	(*CredentialRevoked)(nil),      // 104: varve.event.v1.CredentialRevoked
+	(*CaRotated)(nil),              // 105: varve.event.v1.CaRotated
+	(*CaRetired)(nil),              // 106: varve.event.v1.CaRetired
+	(*TimeSetBack)(nil),            // 107: varve.event.v1.TimeSetBack
+	(*Note)(nil),                   // 108: varve.event.v1.Note
+	(*SnapshotHeader)(nil),         // 109: varve.event.v1.SnapshotHeader
+	(*SnapshotForgotten)(nil),      // 110: varve.event.v1.SnapshotForgotten
+	(*SnapshotRotation)(nil),       // 111: varve.event.v1.SnapshotRotation
+	(*SnapshotRecovery)(nil),       // 112: varve.event.v1.SnapshotRecovery
+	(*SnapshotSetBack)(nil),        // 113: varve.event.v1.SnapshotSetBack
+	(*SnapshotCorrection)(nil),     // 114: varve.event.v1.SnapshotCorrection
+	(*SnapshotRecord)(nil),         // 115: varve.event.v1.SnapshotRecord
+	(*SnapshotNamespace)(nil),      // 116: varve.event.v1.SnapshotNamespace
+	(*SnapshotNode)(nil),           // 117: varve.event.v1.SnapshotNode
+	(*SnapshotNodeKey)(nil),        // 118: varve.event.v1.SnapshotNodeKey
+	(*SnapshotIdentity)(nil),       // 119: varve.event.v1.SnapshotIdentity
+	(*SnapshotEndpoint)(nil),       // 120: varve.event.v1.SnapshotEndpoint
+	(*SnapshotName)(nil),           // 121: varve.event.v1.SnapshotName
+	(*SnapshotNameAddress)(nil),    // 122: varve.event.v1.SnapshotNameAddress
+	(*SnapshotPolicy)(nil),         // 123: varve.event.v1.SnapshotPolicy
+	(*SnapshotRequest)(nil),        // 124: varve.event.v1.SnapshotRequest
+	(*SnapshotSession)(nil),        // 125: varve.event.v1.SnapshotSession
+	(*SnapshotAnswer)(nil),         // 126: varve.event.v1.SnapshotAnswer
+	(*SnapshotNote)(nil),           // 127: varve.event.v1.SnapshotNote
+	(*SnapshotPart)(nil),           // 128: varve.event.v1.SnapshotPart
+	(*SnapshotRewind)(nil),         // 129: varve.event.v1.SnapshotRewind
+	(*SnapshotCredential)(nil),     // 130: varve.event.v1.SnapshotCredential
+	(*SnapshotWorkload)(nil),       // 131: varve.event.v1.SnapshotWorkload
+	(*SnapshotSettings)(nil),       // 132: varve.event.v1.SnapshotSettings
+	(*SnapshotService)(nil),        // 133: varve.event.v1.SnapshotService
+	(*SnapshotBackends)(nil),       // 134: varve.event.v1.SnapshotBackends
+	(*SnapshotBackend)(nil),        // 135: varve.event.v1.SnapshotBackend
+	(*SnapshotRemoteEndpoint)(nil), // 136: varve.event.v1.SnapshotRemoteEndpoint
+	(*SnapshotCluster)(nil),        // 137: varve.event.v1.SnapshotCluster
+	(*SnapshotExport)(nil),         // 138: varve.event.v1.SnapshotExport
+	(*ArchiveHeader)(nil),          // 139: varve.event.v1.ArchiveHeader
+	(*SnapshotGroup)(nil),          // 140: varve.event.v1.SnapshotGroup
+	(*EdgeRef)(nil),                // 141: varve.event.v1.EdgeRef
+	(*EdgeSet)(nil),                // 142: varve.event.v1.EdgeSet
+	(*EdgeDeleted)(nil),            // 143: varve.event.v1.EdgeDeleted
+	(*AddressPool)(nil),            // 144: varve.event.v1.AddressPool
+	(*AddressBlock)(nil),           // 145: varve.event.v1.AddressBlock
+	(*L2Policy)(nil),               // 146: varve.event.v1.L2Policy
+	(*BgpCluster)(nil),             // 147: varve.event.v1.BgpCluster
+	(*BgpInstance)(nil),            // 148: varve.event.v1.BgpInstance
+	(*BgpPeer)(nil),                // 149: varve.event.v1.BgpPeer
+	(*BgpPeerConfig)(nil),          // 150: varve.event.v1.BgpPeerConfig
+	(*BgpFamily)(nil),              // 151: varve.event.v1.BgpFamily
+	(*Bfd)(nil),                    // 152: varve.event.v1.Bfd
+	(*BgpAdvertisements)(nil),      // 153: varve.event.v1.BgpAdvertisements
+	(*BgpAdvertisement)(nil),       // 154: varve.event.v1.BgpAdvertisement
+	(*BgpCommunity)(nil),           // 155: varve.event.v1.BgpCommunity
+	(*BgpLargeCommunity)(nil),      // 156: varve.event.v1.BgpLargeCommunity
+	(*BgpOverride)(nil),            // 157: varve.event.v1.BgpOverride
+	(*BgpInstanceOverride)(nil),    // 158: varve.event.v1.BgpInstanceOverride
+	(*BgpPeerOverride)(nil),        // 159: varve.event.v1.BgpPeerOverride
+	(*AddressesMoved)(nil),         // 160: varve.event.v1.AddressesMoved
+	(*AddressMove)(nil),            // 161: varve.event.v1.AddressMove
+	(*Allocation)(nil),             // 162: varve.event.v1.Allocation
+	(*AllocatedAddress)(nil),       // 163: varve.event.v1.AllocatedAddress
+	(*SnapshotEdge)(nil),           // 164: varve.event.v1.SnapshotEdge
+	(*SnapshotCondition)(nil),      // 165: varve.event.v1.SnapshotCondition
+	(*SnapshotAnnouncer)(nil),      // 166: varve.event.v1.SnapshotAnnouncer
+	nil,                            // 167: varve.event.v1.NamespaceSet.LabelsEntry
+	nil,                            // 168: varve.event.v1.EndpointCreated.LabelsEntry
+	nil,                            // 169: varve.event.v1.EndpointUpdated.LabelsEntry
+	nil,                            // 170: varve.event.v1.WorkloadSet.LabelsEntry
+	nil,                            // 171: varve.event.v1.NodeJoined.LabelsEntry
+	nil,                            // 172: varve.event.v1.NodeLabelled.LabelsEntry
+	nil,                            // 173: varve.event.v1.ServiceSet.LabelsEntry
+	nil,                            // 174: varve.event.v1.ServiceSet.AnnotationsEntry
+	nil,                            // 175: varve.event.v1.ServiceSet.SelectorEntry
+	nil,                            // 176: varve.event.v1.SnapshotNode.OrchestratorLabelsEntry
+	nil,                            // 177: varve.event.v1.EdgeSet.LabelsEntry
 }
 var file_log_eventpb_event_proto_depIdxs = []int32{
 	12,  // 0: varve.event.v1.Event.actor:type_name -> varve.event.v1.Actor
@@ -14543,249 +14741,252 @@ var file_log_eventpb_event_proto_depIdxs = []int32{
 	46,  // 12: varve.event.v1.Event.node_updated:type_name -> varve.event.v1.NodeUpdated
 	47,  // 13: varve.event.v1.Event.node_left:type_name -> varve.event.v1.NodeLeft
 	48,  // 14: varve.event.v1.Event.node_labelled:type_name -> varve.event.v1.NodeLabelled
-	50,  // 15: varve.event.v1.Event.service_set:type_name -> varve.event.v1.ServiceSet
-	54,  // 16: varve.event.v1.Event.service_deleted:type_name -> varve.event.v1.ServiceDeleted
-	55,  // 17: varve.event.v1.Event.backends_changed:type_name -> varve.event.v1.BackendsChanged
-	59,  // 18: varve.event.v1.Event.backends_deleted:type_name -> varve.event.v1.BackendsDeleted
-	60,  // 19: varve.event.v1.Event.backends_checked:type_name -> varve.event.v1.BackendsChecked
-	64,  // 20: varve.event.v1.Event.dns_observed:type_name -> varve.event.v1.DnsObserved
-	66,  // 21: varve.event.v1.Event.dns_collected:type_name -> varve.event.v1.DnsCollected
-	61,  // 22: varve.event.v1.Event.dns_changed:type_name -> varve.event.v1.DnsChanged
-	67,  // 23: varve.event.v1.Event.cluster_connected:type_name -> varve.event.v1.ClusterConnected
-	68,  // 24: varve.event.v1.Event.cluster_disconnected:type_name -> varve.event.v1.ClusterDisconnected
-	69,  // 25: varve.event.v1.Event.cluster_changed:type_name -> varve.event.v1.ClusterChanged
-	73,  // 26: varve.event.v1.Event.cluster_checked:type_name -> varve.event.v1.ClusterChecked
-	70,  // 27: varve.event.v1.Event.service_exported:type_name -> varve.event.v1.ServiceExported
-	71,  // 28: varve.event.v1.Event.service_unexported:type_name -> varve.event.v1.ServiceUnexported
-	80,  // 29: varve.event.v1.Event.node_encrypted:type_name -> varve.event.v1.NodeEncrypted
-	83,  // 30: varve.event.v1.Event.keys_rotated:type_name -> varve.event.v1.KeysRotated
-	77,  // 31: varve.event.v1.Event.group_changed:type_name -> varve.event.v1.GroupChanged
-	79,  // 32: varve.event.v1.Event.group_forgotten:type_name -> varve.event.v1.GroupForgotten
-	141, // 33: varve.event.v1.Event.edge_set:type_name -> varve.event.v1.EdgeSet
-	142, // 34: varve.event.v1.Event.edge_deleted:type_name -> varve.event.v1.EdgeDeleted
-	159, // 35: varve.event.v1.Event.addresses_moved:type_name -> varve.event.v1.AddressesMoved
-	85,  // 36: varve.event.v1.Event.cluster_configured:type_name -> varve.event.v1.ClusterConfigured
-	89,  // 37: varve.event.v1.Event.node_range_added:type_name -> varve.event.v1.NodeRangeAdded
-	86,  // 38: varve.event.v1.Event.corrections_enabled:type_name -> varve.event.v1.CorrectionsEnabled
-	90,  // 39: varve.event.v1.Event.snapshot_staged:type_name -> varve.event.v1.SnapshotStaged
-	94,  // 40: varve.event.v1.Event.snapshot_restored:type_name -> varve.event.v1.SnapshotRestored
-	96,  // 41: varve.event.v1.Event.snapshot_abandoned:type_name -> varve.event.v1.SnapshotAbandoned
-	97,  // 42: varve.event.v1.Event.backup_restored:type_name -> varve.event.v1.BackupRestored
-	98,  // 43: varve.event.v1.Event.cluster_recovered:type_name -> varve.event.v1.ClusterRecovered
-	91,  // 44: varve.event.v1.Event.objects_restored:type_name -> varve.event.v1.ObjectsRestored
-	101, // 45: varve.event.v1.Event.session_opened:type_name -> varve.event.v1.SessionOpened
-	107, // 46: varve.event.v1.Event.note:type_name -> varve.event.v1.Note
-	102, // 47: varve.event.v1.Event.credential_issued:type_name -> varve.event.v1.CredentialIssued
-	103, // 48: varve.event.v1.Event.credential_revoked:type_name -> varve.event.v1.CredentialRevoked
-	106, // 49: varve.event.v1.Event.time_set_back:type_name -> varve.event.v1.TimeSetBack
-	104, // 50: varve.event.v1.Event.ca_rotated:type_name -> varve.event.v1.CaRotated
-	105, // 51: varve.event.v1.Event.ca_retired:type_name -> varve.event.v1.CaRetired
-	0,   // 52: varve.event.v1.Actor.role:type_name -> varve.event.v1.Role
-	13,  // 53: varve.event.v1.Actor.scope:type_name -> varve.event.v1.Scope
-	1,   // 54: varve.event.v1.PolicyRef.kind:type_name -> varve.event.v1.PolicyKind
-	15,  // 55: varve.event.v1.PolicySet.ref:type_name -> varve.event.v1.PolicyRef
-	19,  // 56: varve.event.v1.PolicySet.specs:type_name -> varve.event.v1.PolicySpec
-	17,  // 57: varve.event.v1.PolicySet.cidr_group:type_name -> varve.event.v1.CidrGroup
-	27,  // 58: varve.event.v1.CidrGroup.labels:type_name -> varve.event.v1.GroupLabel
-	15,  // 59: varve.event.v1.PolicyDeleted.ref:type_name -> varve.event.v1.PolicyRef
-	34,  // 60: varve.event.v1.PolicySpec.subject:type_name -> varve.event.v1.Selector
-	20,  // 61: varve.event.v1.PolicySpec.ingress:type_name -> varve.event.v1.Rule
-	20,  // 62: varve.event.v1.PolicySpec.egress:type_name -> varve.event.v1.Rule
-	20,  // 63: varve.event.v1.PolicySpec.ingress_deny:type_name -> varve.event.v1.Rule
-	20,  // 64: varve.event.v1.PolicySpec.egress_deny:type_name -> varve.event.v1.Rule
-	2,   // 65: varve.event.v1.PolicySpec.tier:type_name -> varve.event.v1.Tier
-	21,  // 66: varve.event.v1.Rule.peers:type_name -> varve.event.v1.Peer
-	29,  // 67: varve.event.v1.Rule.ports:type_name -> varve.event.v1.Port
-	8,   // 68: varve.event.v1.Rule.action:type_name -> varve.event.v1.Rule.Action
-	34,  // 69: varve.event.v1.Peer.endpoints:type_name -> varve.event.v1.Selector
-	28,  // 70: varve.event.v1.Peer.cidr:type_name -> varve.event.v1.Cidr
-	24,  // 71: varve.event.v1.Peer.fqdn:type_name -> varve.event.v1.FqdnSelector
-	25,  // 72: varve.event.v1.Peer.aws_group:type_name -> varve.event.v1.AwsGroup
-	23,  // 73: varve.event.v1.Peer.service:type_name -> varve.event.v1.ServicePeer
-	26,  // 74: varve.event.v1.Peer.file_group:type_name -> varve.event.v1.FileGroup
-	22,  // 75: varve.event.v1.Peer.cidr_group:type_name -> varve.event.v1.CidrGroupPeer
-	34,  // 76: varve.event.v1.Peer.nodes:type_name -> varve.event.v1.Selector
-	34,  // 77: varve.event.v1.CidrGroupPeer.labels:type_name -> varve.event.v1.Selector
-	34,  // 78: varve.event.v1.ServicePeer.labels:type_name -> varve.event.v1.Selector
-	27,  // 79: varve.event.v1.AwsGroup.labels:type_name -> varve.event.v1.GroupLabel
-	30,  // 80: varve.event.v1.Port.dns:type_name -> varve.event.v1.DnsRules
-	31,  // 81: varve.event.v1.Port.http:type_name -> varve.event.v1.HttpRules
-	24,  // 82: varve.event.v1.DnsRules.names:type_name -> varve.event.v1.FqdnSelector
-	32,  // 83: varve.event.v1.HttpRules.rules:type_name -> varve.event.v1.HttpRule
-	33,  // 84: varve.event.v1.HttpRule.headers:type_name -> varve.event.v1.HttpHeader
-	9,   // 85: varve.event.v1.HttpHeader.mismatch:type_name -> varve.event.v1.HttpHeader.Mismatch
-	35,  // 86: varve.event.v1.Selector.requirements:type_name -> varve.event.v1.Requirement
-	10,  // 87: varve.event.v1.Requirement.operator:type_name -> varve.event.v1.Requirement.Operator
-	165, // 88: varve.event.v1.NamespaceSet.labels:type_name -> varve.event.v1.NamespaceSet.LabelsEntry
-	38,  // 89: varve.event.v1.EndpointCreated.ref:type_name -> varve.event.v1.EndpointRef
-	166, // 90: varve.event.v1.EndpointCreated.labels:type_name -> varve.event.v1.EndpointCreated.LabelsEntry
-	44,  // 91: varve.event.v1.EndpointCreated.named_ports:type_name -> varve.event.v1.NamedPort
-	3,   // 92: varve.event.v1.EndpointCreated.sock_ops:type_name -> varve.event.v1.SockOps
-	38,  // 93: varve.event.v1.EndpointUpdated.ref:type_name -> varve.event.v1.EndpointRef
-	167, // 94: varve.event.v1.EndpointUpdated.labels:type_name -> varve.event.v1.EndpointUpdated.LabelsEntry
-	44,  // 95: varve.event.v1.EndpointUpdated.named_ports:type_name -> varve.event.v1.NamedPort
-	3,   // 96: varve.event.v1.EndpointUpdated.sock_ops:type_name -> varve.event.v1.SockOps
-	38,  // 97: varve.event.v1.EndpointDeleted.ref:type_name -> varve.event.v1.EndpointRef
-	38,  // 98: varve.event.v1.WorkloadSet.ref:type_name -> varve.event.v1.EndpointRef
-	168, // 99: varve.event.v1.WorkloadSet.labels:type_name -> varve.event.v1.WorkloadSet.LabelsEntry
-	44,  // 100: varve.event.v1.WorkloadSet.named_ports:type_name -> varve.event.v1.NamedPort
-	38,  // 101: varve.event.v1.WorkloadDeleted.ref:type_name -> varve.event.v1.EndpointRef
-	169, // 102: varve.event.v1.NodeJoined.labels:type_name -> varve.event.v1.NodeJoined.LabelsEntry
-	87,  // 103: varve.event.v1.NodeJoined.corrections:type_name -> varve.event.v1.Corrections
-	170, // 104: varve.event.v1.NodeLabelled.labels:type_name -> varve.event.v1.NodeLabelled.LabelsEntry
-	49,  // 105: varve.event.v1.ServiceSet.ref:type_name -> varve.event.v1.ServiceRef
-	4,   // 106: varve.event.v1.ServiceSet.type:type_name -> varve.event.v1.ServiceType
-	171, // 107: varve.event.v1.ServiceSet.labels:type_name -> varve.event.v1.ServiceSet.LabelsEntry
-	172, // 108: varve.event.v1.ServiceSet.annotations:type_name -> varve.event.v1.ServiceSet.AnnotationsEntry
-	51,  // 109: varve.event.v1.ServiceSet.ports:type_name -> varve.event.v1.ServicePort
-	5,   // 110: varve.event.v1.ServiceSet.traffic_distribution:type_name -> varve.event.v1.TrafficDistribution
-	173, // 111: varve.event.v1.ServiceSet.selector:type_name -> varve.event.v1.ServiceSet.SelectorEntry
-	52,  // 112: varve.event.v1.ServiceSet.health_check:type_name -> varve.event.v1.HealthCheck
-	49,  // 113: varve.event.v1.ServiceDeleted.ref:type_name -> varve.event.v1.ServiceRef
-	53,  // 114: varve.event.v1.BackendsChanged.ref:type_name -> varve.event.v1.BackendsRef
-	56,  // 115: varve.event.v1.BackendsChanged.ports:type_name -> varve.event.v1.BackendPorts
-	58,  // 116: varve.event.v1.BackendsChanged.changed:type_name -> varve.event.v1.Backend
-	57,  // 117: varve.event.v1.BackendPorts.ports:type_name -> varve.event.v1.BackendPort
-	53,  // 118: varve.event.v1.BackendsDeleted.ref:type_name -> varve.event.v1.BackendsRef
-	49,  // 119: varve.event.v1.BackendsChecked.service:type_name -> varve.event.v1.ServiceRef
-	62,  // 120: varve.event.v1.DnsChanged.endpoints:type_name -> varve.event.v1.DnsNames
-	38,  // 121: varve.event.v1.DnsNames.ref:type_name -> varve.event.v1.EndpointRef
-	63,  // 122: varve.event.v1.DnsNames.names:type_name -> varve.event.v1.DnsName
-	38,  // 123: varve.event.v1.DnsObserved.ref:type_name -> varve.event.v1.EndpointRef
-	65,  // 124: varve.event.v1.DnsObserved.addresses:type_name -> varve.event.v1.DnsAddress
-	38,  // 125: varve.event.v1.DnsCollected.ref:type_name -> varve.event.v1.EndpointRef
-	74,  // 126: varve.event.v1.ClusterChanged.nodes:type_name -> varve.event.v1.RemoteNode
-	75,  // 127: varve.event.v1.ClusterChanged.identities:type_name -> varve.event.v1.LabelSet
-	76,  // 128: varve.event.v1.ClusterChanged.endpoints:type_name -> varve.event.v1.RemoteEndpoint
-	38,  // 129: varve.event.v1.ClusterChanged.endpoints_removed:type_name -> varve.event.v1.EndpointRef
-	55,  // 130: varve.event.v1.ClusterChanged.backends:type_name -> varve.event.v1.BackendsChanged
-	53,  // 131: varve.event.v1.ClusterChanged.backends_removed:type_name -> varve.event.v1.BackendsRef
-	72,  // 132: varve.event.v1.ClusterChanged.exports:type_name -> varve.event.v1.ServiceExport
-	49,  // 133: varve.event.v1.ClusterChanged.exports_removed:type_name -> varve.event.v1.ServiceRef
-	49,  // 134: varve.event.v1.ServiceExported.ref:type_name -> varve.event.v1.ServiceRef
-	49,  // 135: varve.event.v1.ServiceUnexported.ref:type_name -> varve.event.v1.ServiceRef
-	50,  // 136: varve.event.v1.ServiceExport.service:type_name -> varve.event.v1.ServiceSet
-	84,  // 137: varve.event.v1.RemoteNode.encryption:type_name -> varve.event.v1.Encryption
-	38,  // 138: varve.event.v1.RemoteEndpoint.ref:type_name -> varve.event.v1.EndpointRef
-	44,  // 139: varve.event.v1.RemoteEndpoint.named_ports:type_name -> varve.event.v1.NamedPort
-	21,  // 140: varve.event.v1.GroupChanged.group:type_name -> varve.event.v1.Peer
-	78,  // 141: varve.event.v1.GroupChanged.members:type_name -> varve.event.v1.GroupMember
-	81,  // 142: varve.event.v1.NodeEncrypted.keys:type_name -> varve.event.v1.EncryptionKey
-	82,  // 143: varve.event.v1.NodeEncrypted.clusters:type_name -> varve.event.v1.ClusterReady
-	81,  // 144: varve.event.v1.Encryption.keys:type_name -> varve.event.v1.EncryptionKey
-	82,  // 145: varve.event.v1.Encryption.clusters:type_name -> varve.event.v1.ClusterReady
-	88,  // 146: varve.event.v1.ClusterConfigured.ipv4_pool:type_name -> varve.event.v1.Pool
-	88,  // 147: varve.event.v1.ClusterConfigured.ipv6_pool:type_name -> varve.event.v1.Pool
-	87,  // 148: varve.event.v1.CorrectionsEnabled.corrections:type_name -> varve.event.v1.Corrections
-	36,  // 149: varve.event.v1.SnapshotStaged.namespaces:type_name -> varve.event.v1.NamespaceSet
-	16,  // 150: varve.event.v1.SnapshotStaged.policies:type_name -> varve.event.v1.PolicySet
-	92,  // 151: varve.event.v1.SnapshotStaged.objects:type_name -> varve.event.v1.Object
-	92,  // 152: varve.event.v1.ObjectsRestored.objects:type_name -> varve.event.v1.Object
-	95,  // 153: varve.event.v1.ObjectsRestored.source:type_name -> varve.event.v1.SnapshotSource
-	36,  // 154: varve.event.v1.Object.namespace:type_name -> varve.event.v1.NamespaceSet
-	16,  // 155: varve.event.v1.Object.policy:type_name -> varve.event.v1.PolicySet
-	93,  // 156: varve.event.v1.Object.service:type_name -> varve.event.v1.ServiceObject
-	55,  // 157: varve.event.v1.Object.backends:type_name -> varve.event.v1.BackendsChanged
-	70,  // 158: varve.event.v1.Object.export:type_name -> varve.event.v1.ServiceExported
-	141, // 159: varve.event.v1.Object.edge:type_name -> varve.event.v1.EdgeSet
-	85,  // 160: varve.event.v1.Object.settings:type_name -> varve.event.v1.ClusterConfigured
-	48,  // 161: varve.event.v1.Object.node_labels:type_name -> varve.event.v1.NodeLabelled
-	67,  // 162: varve.event.v1.Object.cluster:type_name -> varve.event.v1.ClusterConnected
-	50,  // 163: varve.event.v1.ServiceObject.set:type_name -> varve.event.v1.ServiceSet
-	161, // 164: varve.event.v1.ServiceObject.allocation:type_name -> varve.event.v1.Allocation
-	95,  // 165: varve.event.v1.SnapshotRestored.source:type_name -> varve.event.v1.SnapshotSource
-	6,   // 166: varve.event.v1.CredentialIssued.kind:type_name -> varve.event.v1.CredentialKind
-	0,   // 167: varve.event.v1.CredentialIssued.role:type_name -> varve.event.v1.Role
-	13,  // 168: varve.event.v1.CredentialIssued.scope:type_name -> varve.event.v1.Scope
-	113, // 169: varve.event.v1.SnapshotHeader.corrections:type_name -> varve.event.v1.SnapshotCorrection
-	111, // 170: varve.event.v1.SnapshotHeader.recovery:type_name -> varve.event.v1.SnapshotRecovery
-	112, // 171: varve.event.v1.SnapshotHeader.set_backs:type_name -> varve.event.v1.SnapshotSetBack
-	110, // 172: varve.event.v1.SnapshotHeader.rotation:type_name -> varve.event.v1.SnapshotRotation
-	109, // 173: varve.event.v1.SnapshotHeader.forgotten:type_name -> varve.event.v1.SnapshotForgotten
-	104, // 174: varve.event.v1.SnapshotRotation.rotated:type_name -> varve.event.v1.CaRotated
-	115, // 175: varve.event.v1.SnapshotRecord.namespace:type_name -> varve.event.v1.SnapshotNamespace
-	116, // 176: varve.event.v1.SnapshotRecord.node:type_name -> varve.event.v1.SnapshotNode
-	118, // 177: varve.event.v1.SnapshotRecord.identity:type_name -> varve.event.v1.SnapshotIdentity
-	119, // 178: varve.event.v1.SnapshotRecord.endpoint:type_name -> varve.event.v1.SnapshotEndpoint
-	122, // 179: varve.event.v1.SnapshotRecord.policy:type_name -> varve.event.v1.SnapshotPolicy
-	123, // 180: varve.event.v1.SnapshotRecord.request:type_name -> varve.event.v1.SnapshotRequest
-	120, // 181: varve.event.v1.SnapshotRecord.name:type_name -> varve.event.v1.SnapshotName
-	127, // 182: varve.event.v1.SnapshotRecord.part:type_name -> varve.event.v1.SnapshotPart
-	124, // 183: varve.event.v1.SnapshotRecord.session:type_name -> varve.event.v1.SnapshotSession
-	126, // 184: varve.event.v1.SnapshotRecord.note:type_name -> varve.event.v1.SnapshotNote
-	128, // 185: varve.event.v1.SnapshotRecord.rewind:type_name -> varve.event.v1.SnapshotRewind
-	129, // 186: varve.event.v1.SnapshotRecord.credential:type_name -> varve.event.v1.SnapshotCredential
-	131, // 187: varve.event.v1.SnapshotRecord.settings:type_name -> varve.event.v1.SnapshotSettings
-	132, // 188: varve.event.v1.SnapshotRecord.service:type_name -> varve.event.v1.SnapshotService
-	133, // 189: varve.event.v1.SnapshotRecord.backends:type_name -> varve.event.v1.SnapshotBackends
-	134, // 190: varve.event.v1.SnapshotRecord.backend:type_name -> varve.event.v1.SnapshotBackend
-	130, // 191: varve.event.v1.SnapshotRecord.workload:type_name -> varve.event.v1.SnapshotWorkload
-	135, // 192: varve.event.v1.SnapshotRecord.remote_endpoint:type_name -> varve.event.v1.SnapshotRemoteEndpoint
-	136, // 193: varve.event.v1.SnapshotRecord.cluster:type_name -> varve.event.v1.SnapshotCluster
-	137, // 194: varve.event.v1.SnapshotRecord.export:type_name -> varve.event.v1.SnapshotExport
-	139, // 195: varve.event.v1.SnapshotRecord.group:type_name -> varve.event.v1.SnapshotGroup
-	163, // 196: varve.event.v1.SnapshotRecord.edge:type_name -> varve.event.v1.SnapshotEdge
-	164, // 197: varve.event.v1.SnapshotRecord.announcer:type_name -> varve.event.v1.SnapshotAnnouncer
-	36,  // 198: varve.event.v1.SnapshotNamespace.set:type_name -> varve.event.v1.NamespaceSet
-	45,  // 199: varve.event.v1.SnapshotNode.joined:type_name -> varve.event.v1.NodeJoined
-	117, // 200: varve.event.v1.SnapshotNode.keys:type_name -> varve.event.v1.SnapshotNodeKey
-	174, // 201: varve.event.v1.SnapshotNode.orchestrator_labels:type_name -> varve.event.v1.SnapshotNode.OrchestratorLabelsEntry
-	84,  // 202: varve.event.v1.SnapshotNode.encryption:type_name -> varve.event.v1.Encryption
-	39,  // 203: varve.event.v1.SnapshotEndpoint.created:type_name -> varve.event.v1.EndpointCreated
-	38,  // 204: varve.event.v1.SnapshotName.ref:type_name -> varve.event.v1.EndpointRef
-	121, // 205: varve.event.v1.SnapshotName.addresses:type_name -> varve.event.v1.SnapshotNameAddress
-	16,  // 206: varve.event.v1.SnapshotPolicy.set:type_name -> varve.event.v1.PolicySet
-	125, // 207: varve.event.v1.SnapshotSession.answers:type_name -> varve.event.v1.SnapshotAnswer
-	90,  // 208: varve.event.v1.SnapshotPart.staged:type_name -> varve.event.v1.SnapshotStaged
-	102, // 209: varve.event.v1.SnapshotCredential.issued:type_name -> varve.event.v1.CredentialIssued
-	42,  // 210: varve.event.v1.SnapshotWorkload.set:type_name -> varve.event.v1.WorkloadSet
-	85,  // 211: varve.event.v1.SnapshotSettings.configured:type_name -> varve.event.v1.ClusterConfigured
-	50,  // 212: varve.event.v1.SnapshotService.set:type_name -> varve.event.v1.ServiceSet
-	161, // 213: varve.event.v1.SnapshotService.allocation:type_name -> varve.event.v1.Allocation
-	53,  // 214: varve.event.v1.SnapshotBackends.ref:type_name -> varve.event.v1.BackendsRef
-	56,  // 215: varve.event.v1.SnapshotBackends.ports:type_name -> varve.event.v1.BackendPorts
-	53,  // 216: varve.event.v1.SnapshotBackend.ref:type_name -> varve.event.v1.BackendsRef
-	58,  // 217: varve.event.v1.SnapshotBackend.backend:type_name -> varve.event.v1.Backend
-	56,  // 218: varve.event.v1.SnapshotBackend.ports:type_name -> varve.event.v1.BackendPorts
-	76,  // 219: varve.event.v1.SnapshotRemoteEndpoint.endpoint:type_name -> varve.event.v1.RemoteEndpoint
-	67,  // 220: varve.event.v1.SnapshotCluster.connected:type_name -> varve.event.v1.ClusterConnected
-	72,  // 221: varve.event.v1.SnapshotExport.export:type_name -> varve.event.v1.ServiceExport
-	77,  // 222: varve.event.v1.SnapshotGroup.group:type_name -> varve.event.v1.GroupChanged
-	7,   // 223: varve.event.v1.EdgeRef.kind:type_name -> varve.event.v1.EdgeKind
-	140, // 224: varve.event.v1.EdgeSet.ref:type_name -> varve.event.v1.EdgeRef
-	175, // 225: varve.event.v1.EdgeSet.labels:type_name -> varve.event.v1.EdgeSet.LabelsEntry
-	143, // 226: varve.event.v1.EdgeSet.pool:type_name -> varve.event.v1.AddressPool
-	145, // 227: varve.event.v1.EdgeSet.l2_policy:type_name -> varve.event.v1.L2Policy
-	146, // 228: varve.event.v1.EdgeSet.bgp_cluster:type_name -> varve.event.v1.BgpCluster
-	149, // 229: varve.event.v1.EdgeSet.bgp_peer_config:type_name -> varve.event.v1.BgpPeerConfig
-	152, // 230: varve.event.v1.EdgeSet.bgp_advertisements:type_name -> varve.event.v1.BgpAdvertisements
-	156, // 231: varve.event.v1.EdgeSet.bgp_override:type_name -> varve.event.v1.BgpOverride
-	140, // 232: varve.event.v1.EdgeDeleted.ref:type_name -> varve.event.v1.EdgeRef
-	144, // 233: varve.event.v1.AddressPool.blocks:type_name -> varve.event.v1.AddressBlock
-	34,  // 234: varve.event.v1.AddressPool.service_selector:type_name -> varve.event.v1.Selector
-	34,  // 235: varve.event.v1.L2Policy.service_selector:type_name -> varve.event.v1.Selector
-	34,  // 236: varve.event.v1.L2Policy.node_selector:type_name -> varve.event.v1.Selector
-	34,  // 237: varve.event.v1.BgpCluster.node_selector:type_name -> varve.event.v1.Selector
-	147, // 238: varve.event.v1.BgpCluster.instances:type_name -> varve.event.v1.BgpInstance
-	148, // 239: varve.event.v1.BgpInstance.peers:type_name -> varve.event.v1.BgpPeer
-	150, // 240: varve.event.v1.BgpPeerConfig.families:type_name -> varve.event.v1.BgpFamily
-	151, // 241: varve.event.v1.BgpPeerConfig.bfd:type_name -> varve.event.v1.Bfd
-	34,  // 242: varve.event.v1.BgpFamily.advertisements:type_name -> varve.event.v1.Selector
-	153, // 243: varve.event.v1.BgpAdvertisements.items:type_name -> varve.event.v1.BgpAdvertisement
-	34,  // 244: varve.event.v1.BgpAdvertisement.selector:type_name -> varve.event.v1.Selector
-	154, // 245: varve.event.v1.BgpAdvertisement.communities:type_name -> varve.event.v1.BgpCommunity
-	155, // 246: varve.event.v1.BgpAdvertisement.large_communities:type_name -> varve.event.v1.BgpLargeCommunity
-	157, // 247: varve.event.v1.BgpOverride.instances:type_name -> varve.event.v1.BgpInstanceOverride
-	158, // 248: varve.event.v1.BgpInstanceOverride.peers:type_name -> varve.event.v1.BgpPeerOverride
-	160, // 249: varve.event.v1.AddressesMoved.moves:type_name -> varve.event.v1.AddressMove
-	162, // 250: varve.event.v1.Allocation.pooled:type_name -> varve.event.v1.AllocatedAddress
-	162, // 251: varve.event.v1.Allocation.released:type_name -> varve.event.v1.AllocatedAddress
-	141, // 252: varve.event.v1.SnapshotEdge.set:type_name -> varve.event.v1.EdgeSet
-	253, // [253:253] is the sub-list for method output_type
-	253, // [253:253] is the sub-list for method input_type
-	253, // [253:253] is the sub-list for extension type_name
-	253, // [253:253] is the sub-list for extension extendee
-	0,   // [0:253] is the sub-list for field type_name
+	49,  // 15: varve.event.v1.Event.node_assessed:type_name -> varve.event.v1.NodeAssessed
+	51,  // 16: varve.event.v1.Event.service_set:type_name -> varve.event.v1.ServiceSet
+	55,  // 17: varve.event.v1.Event.service_deleted:type_name -> varve.event.v1.ServiceDeleted
+	56,  // 18: varve.event.v1.Event.backends_changed:type_name -> varve.event.v1.BackendsChanged
+	60,  // 19: varve.event.v1.Event.backends_deleted:type_name -> varve.event.v1.BackendsDeleted
+	61,  // 20: varve.event.v1.Event.backends_checked:type_name -> varve.event.v1.BackendsChecked
+	65,  // 21: varve.event.v1.Event.dns_observed:type_name -> varve.event.v1.DnsObserved
+	67,  // 22: varve.event.v1.Event.dns_collected:type_name -> varve.event.v1.DnsCollected
+	62,  // 23: varve.event.v1.Event.dns_changed:type_name -> varve.event.v1.DnsChanged
+	68,  // 24: varve.event.v1.Event.cluster_connected:type_name -> varve.event.v1.ClusterConnected
+	69,  // 25: varve.event.v1.Event.cluster_disconnected:type_name -> varve.event.v1.ClusterDisconnected
+	70,  // 26: varve.event.v1.Event.cluster_changed:type_name -> varve.event.v1.ClusterChanged
+	74,  // 27: varve.event.v1.Event.cluster_checked:type_name -> varve.event.v1.ClusterChecked
+	71,  // 28: varve.event.v1.Event.service_exported:type_name -> varve.event.v1.ServiceExported
+	72,  // 29: varve.event.v1.Event.service_unexported:type_name -> varve.event.v1.ServiceUnexported
+	81,  // 30: varve.event.v1.Event.node_encrypted:type_name -> varve.event.v1.NodeEncrypted
+	84,  // 31: varve.event.v1.Event.keys_rotated:type_name -> varve.event.v1.KeysRotated
+	78,  // 32: varve.event.v1.Event.group_changed:type_name -> varve.event.v1.GroupChanged
+	80,  // 33: varve.event.v1.Event.group_forgotten:type_name -> varve.event.v1.GroupForgotten
+	142, // 34: varve.event.v1.Event.edge_set:type_name -> varve.event.v1.EdgeSet
+	143, // 35: varve.event.v1.Event.edge_deleted:type_name -> varve.event.v1.EdgeDeleted
+	160, // 36: varve.event.v1.Event.addresses_moved:type_name -> varve.event.v1.AddressesMoved
+	86,  // 37: varve.event.v1.Event.cluster_configured:type_name -> varve.event.v1.ClusterConfigured
+	90,  // 38: varve.event.v1.Event.node_range_added:type_name -> varve.event.v1.NodeRangeAdded
+	87,  // 39: varve.event.v1.Event.corrections_enabled:type_name -> varve.event.v1.CorrectionsEnabled
+	91,  // 40: varve.event.v1.Event.snapshot_staged:type_name -> varve.event.v1.SnapshotStaged
+	95,  // 41: varve.event.v1.Event.snapshot_restored:type_name -> varve.event.v1.SnapshotRestored
+	97,  // 42: varve.event.v1.Event.snapshot_abandoned:type_name -> varve.event.v1.SnapshotAbandoned
+	98,  // 43: varve.event.v1.Event.backup_restored:type_name -> varve.event.v1.BackupRestored
+	99,  // 44: varve.event.v1.Event.cluster_recovered:type_name -> varve.event.v1.ClusterRecovered
+	92,  // 45: varve.event.v1.Event.objects_restored:type_name -> varve.event.v1.ObjectsRestored
+	102, // 46: varve.event.v1.Event.session_opened:type_name -> varve.event.v1.SessionOpened
+	108, // 47: varve.event.v1.Event.note:type_name -> varve.event.v1.Note
+	103, // 48: varve.event.v1.Event.credential_issued:type_name -> varve.event.v1.CredentialIssued
+	104, // 49: varve.event.v1.Event.credential_revoked:type_name -> varve.event.v1.CredentialRevoked
+	107, // 50: varve.event.v1.Event.time_set_back:type_name -> varve.event.v1.TimeSetBack
+	105, // 51: varve.event.v1.Event.ca_rotated:type_name -> varve.event.v1.CaRotated
+	106, // 52: varve.event.v1.Event.ca_retired:type_name -> varve.event.v1.CaRetired
+	0,   // 53: varve.event.v1.Actor.role:type_name -> varve.event.v1.Role
+	13,  // 54: varve.event.v1.Actor.scope:type_name -> varve.event.v1.Scope
+	1,   // 55: varve.event.v1.PolicyRef.kind:type_name -> varve.event.v1.PolicyKind
+	15,  // 56: varve.event.v1.PolicySet.ref:type_name -> varve.event.v1.PolicyRef
+	19,  // 57: varve.event.v1.PolicySet.specs:type_name -> varve.event.v1.PolicySpec
+	17,  // 58: varve.event.v1.PolicySet.cidr_group:type_name -> varve.event.v1.CidrGroup
+	27,  // 59: varve.event.v1.CidrGroup.labels:type_name -> varve.event.v1.GroupLabel
+	15,  // 60: varve.event.v1.PolicyDeleted.ref:type_name -> varve.event.v1.PolicyRef
+	34,  // 61: varve.event.v1.PolicySpec.subject:type_name -> varve.event.v1.Selector
+	20,  // 62: varve.event.v1.PolicySpec.ingress:type_name -> varve.event.v1.Rule
+	20,  // 63: varve.event.v1.PolicySpec.egress:type_name -> varve.event.v1.Rule
+	20,  // 64: varve.event.v1.PolicySpec.ingress_deny:type_name -> varve.event.v1.Rule
+	20,  // 65: varve.event.v1.PolicySpec.egress_deny:type_name -> varve.event.v1.Rule
+	2,   // 66: varve.event.v1.PolicySpec.tier:type_name -> varve.event.v1.Tier
+	21,  // 67: varve.event.v1.Rule.peers:type_name -> varve.event.v1.Peer
+	29,  // 68: varve.event.v1.Rule.ports:type_name -> varve.event.v1.Port
+	8,   // 69: varve.event.v1.Rule.action:type_name -> varve.event.v1.Rule.Action
+	34,  // 70: varve.event.v1.Peer.endpoints:type_name -> varve.event.v1.Selector
+	28,  // 71: varve.event.v1.Peer.cidr:type_name -> varve.event.v1.Cidr
+	24,  // 72: varve.event.v1.Peer.fqdn:type_name -> varve.event.v1.FqdnSelector
+	25,  // 73: varve.event.v1.Peer.aws_group:type_name -> varve.event.v1.AwsGroup
+	23,  // 74: varve.event.v1.Peer.service:type_name -> varve.event.v1.ServicePeer
+	26,  // 75: varve.event.v1.Peer.file_group:type_name -> varve.event.v1.FileGroup
+	22,  // 76: varve.event.v1.Peer.cidr_group:type_name -> varve.event.v1.CidrGroupPeer
+	34,  // 77: varve.event.v1.Peer.nodes:type_name -> varve.event.v1.Selector
+	34,  // 78: varve.event.v1.CidrGroupPeer.labels:type_name -> varve.event.v1.Selector
+	34,  // 79: varve.event.v1.ServicePeer.labels:type_name -> varve.event.v1.Selector
+	27,  // 80: varve.event.v1.AwsGroup.labels:type_name -> varve.event.v1.GroupLabel
+	30,  // 81: varve.event.v1.Port.dns:type_name -> varve.event.v1.DnsRules
+	31,  // 82: varve.event.v1.Port.http:type_name -> varve.event.v1.HttpRules
+	24,  // 83: varve.event.v1.DnsRules.names:type_name -> varve.event.v1.FqdnSelector
+	32,  // 84: varve.event.v1.HttpRules.rules:type_name -> varve.event.v1.HttpRule
+	33,  // 85: varve.event.v1.HttpRule.headers:type_name -> varve.event.v1.HttpHeader
+	9,   // 86: varve.event.v1.HttpHeader.mismatch:type_name -> varve.event.v1.HttpHeader.Mismatch
+	35,  // 87: varve.event.v1.Selector.requirements:type_name -> varve.event.v1.Requirement
+	10,  // 88: varve.event.v1.Requirement.operator:type_name -> varve.event.v1.Requirement.Operator
+	167, // 89: varve.event.v1.NamespaceSet.labels:type_name -> varve.event.v1.NamespaceSet.LabelsEntry
+	38,  // 90: varve.event.v1.EndpointCreated.ref:type_name -> varve.event.v1.EndpointRef
+	168, // 91: varve.event.v1.EndpointCreated.labels:type_name -> varve.event.v1.EndpointCreated.LabelsEntry
+	44,  // 92: varve.event.v1.EndpointCreated.named_ports:type_name -> varve.event.v1.NamedPort
+	3,   // 93: varve.event.v1.EndpointCreated.sock_ops:type_name -> varve.event.v1.SockOps
+	38,  // 94: varve.event.v1.EndpointUpdated.ref:type_name -> varve.event.v1.EndpointRef
+	169, // 95: varve.event.v1.EndpointUpdated.labels:type_name -> varve.event.v1.EndpointUpdated.LabelsEntry
+	44,  // 96: varve.event.v1.EndpointUpdated.named_ports:type_name -> varve.event.v1.NamedPort
+	3,   // 97: varve.event.v1.EndpointUpdated.sock_ops:type_name -> varve.event.v1.SockOps
+	38,  // 98: varve.event.v1.EndpointDeleted.ref:type_name -> varve.event.v1.EndpointRef
+	38,  // 99: varve.event.v1.WorkloadSet.ref:type_name -> varve.event.v1.EndpointRef
+	170, // 100: varve.event.v1.WorkloadSet.labels:type_name -> varve.event.v1.WorkloadSet.LabelsEntry
+	44,  // 101: varve.event.v1.WorkloadSet.named_ports:type_name -> varve.event.v1.NamedPort
+	38,  // 102: varve.event.v1.WorkloadDeleted.ref:type_name -> varve.event.v1.EndpointRef
+	171, // 103: varve.event.v1.NodeJoined.labels:type_name -> varve.event.v1.NodeJoined.LabelsEntry
+	88,  // 104: varve.event.v1.NodeJoined.corrections:type_name -> varve.event.v1.Corrections
+	172, // 105: varve.event.v1.NodeLabelled.labels:type_name -> varve.event.v1.NodeLabelled.LabelsEntry
+	50,  // 106: varve.event.v1.ServiceSet.ref:type_name -> varve.event.v1.ServiceRef
+	4,   // 107: varve.event.v1.ServiceSet.type:type_name -> varve.event.v1.ServiceType
+	173, // 108: varve.event.v1.ServiceSet.labels:type_name -> varve.event.v1.ServiceSet.LabelsEntry
+	174, // 109: varve.event.v1.ServiceSet.annotations:type_name -> varve.event.v1.ServiceSet.AnnotationsEntry
+	52,  // 110: varve.event.v1.ServiceSet.ports:type_name -> varve.event.v1.ServicePort
+	5,   // 111: varve.event.v1.ServiceSet.traffic_distribution:type_name -> varve.event.v1.TrafficDistribution
+	175, // 112: varve.event.v1.ServiceSet.selector:type_name -> varve.event.v1.ServiceSet.SelectorEntry
+	53,  // 113: varve.event.v1.ServiceSet.health_check:type_name -> varve.event.v1.HealthCheck
+	50,  // 114: varve.event.v1.ServiceDeleted.ref:type_name -> varve.event.v1.ServiceRef
+	54,  // 115: varve.event.v1.BackendsChanged.ref:type_name -> varve.event.v1.BackendsRef
+	57,  // 116: varve.event.v1.BackendsChanged.ports:type_name -> varve.event.v1.BackendPorts
+	59,  // 117: varve.event.v1.BackendsChanged.changed:type_name -> varve.event.v1.Backend
+	58,  // 118: varve.event.v1.BackendPorts.ports:type_name -> varve.event.v1.BackendPort
+	54,  // 119: varve.event.v1.BackendsDeleted.ref:type_name -> varve.event.v1.BackendsRef
+	50,  // 120: varve.event.v1.BackendsChecked.service:type_name -> varve.event.v1.ServiceRef
+	63,  // 121: varve.event.v1.DnsChanged.endpoints:type_name -> varve.event.v1.DnsNames
+	38,  // 122: varve.event.v1.DnsNames.ref:type_name -> varve.event.v1.EndpointRef
+	64,  // 123: varve.event.v1.DnsNames.names:type_name -> varve.event.v1.DnsName
+	38,  // 124: varve.event.v1.DnsObserved.ref:type_name -> varve.event.v1.EndpointRef
+	66,  // 125: varve.event.v1.DnsObserved.addresses:type_name -> varve.event.v1.DnsAddress
+	38,  // 126: varve.event.v1.DnsCollected.ref:type_name -> varve.event.v1.EndpointRef
+	75,  // 127: varve.event.v1.ClusterChanged.nodes:type_name -> varve.event.v1.RemoteNode
+	76,  // 128: varve.event.v1.ClusterChanged.identities:type_name -> varve.event.v1.LabelSet
+	77,  // 129: varve.event.v1.ClusterChanged.endpoints:type_name -> varve.event.v1.RemoteEndpoint
+	38,  // 130: varve.event.v1.ClusterChanged.endpoints_removed:type_name -> varve.event.v1.EndpointRef
+	56,  // 131: varve.event.v1.ClusterChanged.backends:type_name -> varve.event.v1.BackendsChanged
+	54,  // 132: varve.event.v1.ClusterChanged.backends_removed:type_name -> varve.event.v1.BackendsRef
+	73,  // 133: varve.event.v1.ClusterChanged.exports:type_name -> varve.event.v1.ServiceExport
+	50,  // 134: varve.event.v1.ClusterChanged.exports_removed:type_name -> varve.event.v1.ServiceRef
+	50,  // 135: varve.event.v1.ServiceExported.ref:type_name -> varve.event.v1.ServiceRef
+	50,  // 136: varve.event.v1.ServiceUnexported.ref:type_name -> varve.event.v1.ServiceRef
+	51,  // 137: varve.event.v1.ServiceExport.service:type_name -> varve.event.v1.ServiceSet
+	85,  // 138: varve.event.v1.RemoteNode.encryption:type_name -> varve.event.v1.Encryption
+	38,  // 139: varve.event.v1.RemoteEndpoint.ref:type_name -> varve.event.v1.EndpointRef
+	44,  // 140: varve.event.v1.RemoteEndpoint.named_ports:type_name -> varve.event.v1.NamedPort
+	21,  // 141: varve.event.v1.GroupChanged.group:type_name -> varve.event.v1.Peer
+	79,  // 142: varve.event.v1.GroupChanged.members:type_name -> varve.event.v1.GroupMember
+	82,  // 143: varve.event.v1.NodeEncrypted.keys:type_name -> varve.event.v1.EncryptionKey
+	83,  // 144: varve.event.v1.NodeEncrypted.clusters:type_name -> varve.event.v1.ClusterReady
+	82,  // 145: varve.event.v1.Encryption.keys:type_name -> varve.event.v1.EncryptionKey
+	83,  // 146: varve.event.v1.Encryption.clusters:type_name -> varve.event.v1.ClusterReady
+	89,  // 147: varve.event.v1.ClusterConfigured.ipv4_pool:type_name -> varve.event.v1.Pool
+	89,  // 148: varve.event.v1.ClusterConfigured.ipv6_pool:type_name -> varve.event.v1.Pool
+	88,  // 149: varve.event.v1.CorrectionsEnabled.corrections:type_name -> varve.event.v1.Corrections
+	36,  // 150: varve.event.v1.SnapshotStaged.namespaces:type_name -> varve.event.v1.NamespaceSet
+	16,  // 151: varve.event.v1.SnapshotStaged.policies:type_name -> varve.event.v1.PolicySet
+	93,  // 152: varve.event.v1.SnapshotStaged.objects:type_name -> varve.event.v1.Object
+	93,  // 153: varve.event.v1.ObjectsRestored.objects:type_name -> varve.event.v1.Object
+	96,  // 154: varve.event.v1.ObjectsRestored.source:type_name -> varve.event.v1.SnapshotSource
+	36,  // 155: varve.event.v1.Object.namespace:type_name -> varve.event.v1.NamespaceSet
+	16,  // 156: varve.event.v1.Object.policy:type_name -> varve.event.v1.PolicySet
+	94,  // 157: varve.event.v1.Object.service:type_name -> varve.event.v1.ServiceObject
+	56,  // 158: varve.event.v1.Object.backends:type_name -> varve.event.v1.BackendsChanged
+	71,  // 159: varve.event.v1.Object.export:type_name -> varve.event.v1.ServiceExported
+	142, // 160: varve.event.v1.Object.edge:type_name -> varve.event.v1.EdgeSet
+	86,  // 161: varve.event.v1.Object.settings:type_name -> varve.event.v1.ClusterConfigured
+	48,  // 162: varve.event.v1.Object.node_labels:type_name -> varve.event.v1.NodeLabelled
+	68,  // 163: varve.event.v1.Object.cluster:type_name -> varve.event.v1.ClusterConnected
+	51,  // 164: varve.event.v1.ServiceObject.set:type_name -> varve.event.v1.ServiceSet
+	162, // 165: varve.event.v1.ServiceObject.allocation:type_name -> varve.event.v1.Allocation
+	96,  // 166: varve.event.v1.SnapshotRestored.source:type_name -> varve.event.v1.SnapshotSource
+	6,   // 167: varve.event.v1.CredentialIssued.kind:type_name -> varve.event.v1.CredentialKind
+	0,   // 168: varve.event.v1.CredentialIssued.role:type_name -> varve.event.v1.Role
+	13,  // 169: varve.event.v1.CredentialIssued.scope:type_name -> varve.event.v1.Scope
+	114, // 170: varve.event.v1.SnapshotHeader.corrections:type_name -> varve.event.v1.SnapshotCorrection
+	112, // 171: varve.event.v1.SnapshotHeader.recovery:type_name -> varve.event.v1.SnapshotRecovery
+	113, // 172: varve.event.v1.SnapshotHeader.set_backs:type_name -> varve.event.v1.SnapshotSetBack
+	111, // 173: varve.event.v1.SnapshotHeader.rotation:type_name -> varve.event.v1.SnapshotRotation
+	110, // 174: varve.event.v1.SnapshotHeader.forgotten:type_name -> varve.event.v1.SnapshotForgotten
+	105, // 175: varve.event.v1.SnapshotRotation.rotated:type_name -> varve.event.v1.CaRotated
+	116, // 176: varve.event.v1.SnapshotRecord.namespace:type_name -> varve.event.v1.SnapshotNamespace
+	117, // 177: varve.event.v1.SnapshotRecord.node:type_name -> varve.event.v1.SnapshotNode
+	119, // 178: varve.event.v1.SnapshotRecord.identity:type_name -> varve.event.v1.SnapshotIdentity
+	120, // 179: varve.event.v1.SnapshotRecord.endpoint:type_name -> varve.event.v1.SnapshotEndpoint
+	123, // 180: varve.event.v1.SnapshotRecord.policy:type_name -> varve.event.v1.SnapshotPolicy
+	124, // 181: varve.event.v1.SnapshotRecord.request:type_name -> varve.event.v1.SnapshotRequest
+	121, // 182: varve.event.v1.SnapshotRecord.name:type_name -> varve.event.v1.SnapshotName
+	128, // 183: varve.event.v1.SnapshotRecord.part:type_name -> varve.event.v1.SnapshotPart
+	125, // 184: varve.event.v1.SnapshotRecord.session:type_name -> varve.event.v1.SnapshotSession
+	127, // 185: varve.event.v1.SnapshotRecord.note:type_name -> varve.event.v1.SnapshotNote
+	129, // 186: varve.event.v1.SnapshotRecord.rewind:type_name -> varve.event.v1.SnapshotRewind
+	130, // 187: varve.event.v1.SnapshotRecord.credential:type_name -> varve.event.v1.SnapshotCredential
+	132, // 188: varve.event.v1.SnapshotRecord.settings:type_name -> varve.event.v1.SnapshotSettings
+	133, // 189: varve.event.v1.SnapshotRecord.service:type_name -> varve.event.v1.SnapshotService
+	134, // 190: varve.event.v1.SnapshotRecord.backends:type_name -> varve.event.v1.SnapshotBackends
+	135, // 191: varve.event.v1.SnapshotRecord.backend:type_name -> varve.event.v1.SnapshotBackend
+	131, // 192: varve.event.v1.SnapshotRecord.workload:type_name -> varve.event.v1.SnapshotWorkload
+	136, // 193: varve.event.v1.SnapshotRecord.remote_endpoint:type_name -> varve.event.v1.SnapshotRemoteEndpoint
+	137, // 194: varve.event.v1.SnapshotRecord.cluster:type_name -> varve.event.v1.SnapshotCluster
+	138, // 195: varve.event.v1.SnapshotRecord.export:type_name -> varve.event.v1.SnapshotExport
+	140, // 196: varve.event.v1.SnapshotRecord.group:type_name -> varve.event.v1.SnapshotGroup
+	164, // 197: varve.event.v1.SnapshotRecord.edge:type_name -> varve.event.v1.SnapshotEdge
+	166, // 198: varve.event.v1.SnapshotRecord.announcer:type_name -> varve.event.v1.SnapshotAnnouncer
+	165, // 199: varve.event.v1.SnapshotRecord.condition:type_name -> varve.event.v1.SnapshotCondition
+	36,  // 200: varve.event.v1.SnapshotNamespace.set:type_name -> varve.event.v1.NamespaceSet
+	45,  // 201: varve.event.v1.SnapshotNode.joined:type_name -> varve.event.v1.NodeJoined
+	118, // 202: varve.event.v1.SnapshotNode.keys:type_name -> varve.event.v1.SnapshotNodeKey
+	176, // 203: varve.event.v1.SnapshotNode.orchestrator_labels:type_name -> varve.event.v1.SnapshotNode.OrchestratorLabelsEntry
+	85,  // 204: varve.event.v1.SnapshotNode.encryption:type_name -> varve.event.v1.Encryption
+	39,  // 205: varve.event.v1.SnapshotEndpoint.created:type_name -> varve.event.v1.EndpointCreated
+	38,  // 206: varve.event.v1.SnapshotName.ref:type_name -> varve.event.v1.EndpointRef
+	122, // 207: varve.event.v1.SnapshotName.addresses:type_name -> varve.event.v1.SnapshotNameAddress
+	16,  // 208: varve.event.v1.SnapshotPolicy.set:type_name -> varve.event.v1.PolicySet
+	126, // 209: varve.event.v1.SnapshotSession.answers:type_name -> varve.event.v1.SnapshotAnswer
+	91,  // 210: varve.event.v1.SnapshotPart.staged:type_name -> varve.event.v1.SnapshotStaged
+	103, // 211: varve.event.v1.SnapshotCredential.issued:type_name -> varve.event.v1.CredentialIssued
+	42,  // 212: varve.event.v1.SnapshotWorkload.set:type_name -> varve.event.v1.WorkloadSet
+	86,  // 213: varve.event.v1.SnapshotSettings.configured:type_name -> varve.event.v1.ClusterConfigured
+	51,  // 214: varve.event.v1.SnapshotService.set:type_name -> varve.event.v1.ServiceSet
+	162, // 215: varve.event.v1.SnapshotService.allocation:type_name -> varve.event.v1.Allocation
+	54,  // 216: varve.event.v1.SnapshotBackends.ref:type_name -> varve.event.v1.BackendsRef
+	57,  // 217: varve.event.v1.SnapshotBackends.ports:type_name -> varve.event.v1.BackendPorts
+	54,  // 218: varve.event.v1.SnapshotBackend.ref:type_name -> varve.event.v1.BackendsRef
+	59,  // 219: varve.event.v1.SnapshotBackend.backend:type_name -> varve.event.v1.Backend
+	57,  // 220: varve.event.v1.SnapshotBackend.ports:type_name -> varve.event.v1.BackendPorts
+	77,  // 221: varve.event.v1.SnapshotRemoteEndpoint.endpoint:type_name -> varve.event.v1.RemoteEndpoint
+	68,  // 222: varve.event.v1.SnapshotCluster.connected:type_name -> varve.event.v1.ClusterConnected
+	73,  // 223: varve.event.v1.SnapshotExport.export:type_name -> varve.event.v1.ServiceExport
+	78,  // 224: varve.event.v1.SnapshotGroup.group:type_name -> varve.event.v1.GroupChanged
+	7,   // 225: varve.event.v1.EdgeRef.kind:type_name -> varve.event.v1.EdgeKind
+	141, // 226: varve.event.v1.EdgeSet.ref:type_name -> varve.event.v1.EdgeRef
+	177, // 227: varve.event.v1.EdgeSet.labels:type_name -> varve.event.v1.EdgeSet.LabelsEntry
+	144, // 228: varve.event.v1.EdgeSet.pool:type_name -> varve.event.v1.AddressPool
+	146, // 229: varve.event.v1.EdgeSet.l2_policy:type_name -> varve.event.v1.L2Policy
+	147, // 230: varve.event.v1.EdgeSet.bgp_cluster:type_name -> varve.event.v1.BgpCluster
+	150, // 231: varve.event.v1.EdgeSet.bgp_peer_config:type_name -> varve.event.v1.BgpPeerConfig
+	153, // 232: varve.event.v1.EdgeSet.bgp_advertisements:type_name -> varve.event.v1.BgpAdvertisements
+	157, // 233: varve.event.v1.EdgeSet.bgp_override:type_name -> varve.event.v1.BgpOverride
+	141, // 234: varve.event.v1.EdgeDeleted.ref:type_name -> varve.event.v1.EdgeRef
+	145, // 235: varve.event.v1.AddressPool.blocks:type_name -> varve.event.v1.AddressBlock
+	34,  // 236: varve.event.v1.AddressPool.service_selector:type_name -> varve.event.v1.Selector
+	34,  // 237: varve.event.v1.L2Policy.service_selector:type_name -> varve.event.v1.Selector
+	34,  // 238: varve.event.v1.L2Policy.node_selector:type_name -> varve.event.v1.Selector
+	34,  // 239: varve.event.v1.BgpCluster.node_selector:type_name -> varve.event.v1.Selector
+	148, // 240: varve.event.v1.BgpCluster.instances:type_name -> varve.event.v1.BgpInstance
+	149, // 241: varve.event.v1.BgpInstance.peers:type_name -> varve.event.v1.BgpPeer
+	151, // 242: varve.event.v1.BgpPeerConfig.families:type_name -> varve.event.v1.BgpFamily
+	152, // 243: varve.event.v1.BgpPeerConfig.bfd:type_name -> varve.event.v1.Bfd
+	34,  // 244: varve.event.v1.BgpFamily.advertisements:type_name -> varve.event.v1.Selector
+	154, // 245: varve.event.v1.BgpAdvertisements.items:type_name -> varve.event.v1.BgpAdvertisement
+	34,  // 246: varve.event.v1.BgpAdvertisement.selector:type_name -> varve.event.v1.Selector
+	155, // 247: varve.event.v1.BgpAdvertisement.communities:type_name -> varve.event.v1.BgpCommunity
+	156, // 248: varve.event.v1.BgpAdvertisement.large_communities:type_name -> varve.event.v1.BgpLargeCommunity
+	158, // 249: varve.event.v1.BgpOverride.instances:type_name -> varve.event.v1.BgpInstanceOverride
+	159, // 250: varve.event.v1.BgpInstanceOverride.peers:type_name -> varve.event.v1.BgpPeerOverride
+	161, // 251: varve.event.v1.AddressesMoved.moves:type_name -> varve.event.v1.AddressMove
+	163, // 252: varve.event.v1.Allocation.pooled:type_name -> varve.event.v1.AllocatedAddress
+	163, // 253: varve.event.v1.Allocation.released:type_name -> varve.event.v1.AllocatedAddress
+	142, // 254: varve.event.v1.SnapshotEdge.set:type_name -> varve.event.v1.EdgeSet
+	49,  // 255: varve.event.v1.SnapshotCondition.assessed:type_name -> varve.event.v1.NodeAssessed
+	256, // [256:256] is the sub-list for method output_type
+	256, // [256:256] is the sub-list for method input_type
+	256, // [256:256] is the sub-list for extension type_name
+	256, // [256:256] is the sub-list for extension extendee
+	0,   // [0:256] is the sub-list for field type_name
 }
 
 func init() { file_log_eventpb_event_proto_init() }
@@ -14807,6 +15008,7 @@ func file_log_eventpb_event_proto_init() {
 		(*Event_NodeUpdated)(nil),
 		(*Event_NodeLeft)(nil),
 		(*Event_NodeLabelled)(nil),
+		(*Event_NodeAssessed)(nil),
 		(*Event_ServiceSet)(nil),
 		(*Event_ServiceDeleted)(nil),
 		(*Event_BackendsChanged)(nil),
@@ -14857,7 +15059,7 @@ func file_log_eventpb_event_proto_init() {
 		(*Peer_Nodes)(nil),
 		(*Peer_Network)(nil),
 	}
-	file_log_eventpb_event_proto_msgTypes[81].OneofWrappers = []any{
+	file_log_eventpb_event_proto_msgTypes[82].OneofWrappers = []any{
 		(*Object_Namespace)(nil),
 		(*Object_Policy)(nil),
 		(*Object_Service)(nil),
@@ -14868,7 +15070,7 @@ func file_log_eventpb_event_proto_init() {
 		(*Object_NodeLabels)(nil),
 		(*Object_Cluster)(nil),
 	}
-	file_log_eventpb_event_proto_msgTypes[103].OneofWrappers = []any{
+	file_log_eventpb_event_proto_msgTypes[104].OneofWrappers = []any{
 		(*SnapshotRecord_Namespace)(nil),
 		(*SnapshotRecord_Node)(nil),
 		(*SnapshotRecord_Identity)(nil),
@@ -14892,15 +15094,16 @@ func file_log_eventpb_event_proto_init() {
 		(*SnapshotRecord_Group)(nil),
 		(*SnapshotRecord_Edge)(nil),
 		(*SnapshotRecord_Announcer)(nil),
+		(*SnapshotRecord_Condition)(nil),
 	}
-	file_log_eventpb_event_proto_msgTypes[142].OneofWrappers = []any{}
+	file_log_eventpb_event_proto_msgTypes[143].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_log_eventpb_event_proto_rawDesc), len(file_log_eventpb_event_proto_rawDesc)),
 			NumEnums:      11,
-			NumMessages:   165,
+			NumMessages:   167,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

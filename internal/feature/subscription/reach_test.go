@@ -32,6 +32,7 @@ var followedAs = map[string][3]string{
 	"cluster-report": {"cluster-changed", "cluster-changed", "cluster-changed"},
 	"export":         {"service-exported", "service-exported", "service-unexported"},
 	"edge":           {"edge-set", "edge-set", "edge-deleted"},
+	"condition":      {"node-assessed", "node-assessed", "node-assessed"},
 	"l2-owner":       {"addresses-moved", "addresses-moved", "addresses-moved"},
 }
 

@@ -101,7 +101,7 @@ func (w *world) steps() []func() {
 			func() { w.setEdge(eventpb.EdgeKind(1 + w.rand.IntN(len(eventpb.EdgeKind_name)-1))) },
 		}, 6),
 		slices.Repeat([]func(){
-			w.deletePolicy, w.updatePod, w.changeBackends, w.checkBackends, w.moveAddress, w.changeNames, w.reportRemote,
+			w.deletePolicy, w.updatePod, w.changeBackends, w.checkBackends, w.moveAddress, w.assessNode, w.changeNames, w.reportRemote,
 		}, 3),
 		slices.Repeat([]func(){
 			w.setNamespace, w.labelNode, w.setWorkload, w.changeGroup, w.connect, w.setCIDRGroup, w.issue,

@@ -183,3 +183,11 @@ func (w *world) moveAddress() {
 		}}}, eventpb.Role_ROLE_ADMIN, "leader:"+Nodes[0], Nodes[0])
 	}
 }
+
+// assessNode lets the leader find something wrong with a node, or nothing.
+func (w *world) assessNode() {
+	found := pick(w, &eventpb.NodeAssessed{}, &eventpb.NodeAssessed{}, &eventpb.NodeAssessed{Dead: true},
+		&eventpb.NodeAssessed{Leaving: true, NoSession: true, Stale: []string{"203.0.113.0/24"}, StaleReason: "a backend is gone"})
+	found.Name = pick(w, "n1", "n2")
+	w.add(&eventpb.Event{Payload: &eventpb.Event_NodeAssessed{NodeAssessed: found}}, eventpb.Role_ROLE_ADMIN, "leader:"+Nodes[0], Nodes[0])
+}
