@@ -10,6 +10,7 @@ import (
 	"github.com/varve-net/varve/agent/internal/heal"
 	"github.com/varve-net/varve/agent/internal/ipam"
 	"github.com/varve-net/varve/agent/internal/join"
+	"github.com/varve-net/varve/agent/internal/l2"
 	"github.com/varve-net/varve/agent/internal/reconcile"
 	"github.com/varve-net/varve/cluster/member"
 	"github.com/varve-net/varve/internal/feature/bgp/dismiss"
@@ -40,7 +41,7 @@ func Run(ctx context.Context, cfg Config) error {
 		p.change, _ = errors.AsType[*heal.Change](context.Cause(parts))
 		restart(nil)
 		if errors.Is(err, member.ErrRemoved) { // the node's own log may not say so
-			err = errors.Join(err, dismiss.Speaker(link.FolderOf(cfg.Socket)))
+			err = errors.Join(err, l2.Silence(cfg.BPFRoot), dismiss.Speaker(link.FolderOf(cfg.Socket)))
 		}
 		p.removed = p.change == nil && errors.Is(err, member.ErrRemoved) && (cfg.Token != "" || cfg.Orchestrator != nil) && !p.removed
 		if errors.Is(err, log.ErrCorrupt) && p.change == nil {

@@ -16,6 +16,7 @@ import (
 	"github.com/varve-net/varve/endpoint"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/log/raftlog"
+	"github.com/varve-net/varve/service/health"
 )
 
 // enforcer has the loop from the log to the kernel, and what it works with.
@@ -30,6 +31,7 @@ type enforcer struct {
 	endpoints *endpoint.Manager
 	l2        *l2.Announcer
 	nat       *nat.Collector
+	ports     *health.Ports
 	written   dataplane.Stats // what the first round wrote
 }
 

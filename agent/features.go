@@ -41,6 +41,7 @@ func (n node) hostParts(e *enforcer) []part.Part {
 		Node: n.Node, Spec: n.Services, LBMode: n.LBMode, Kernel: k, View: n.log.View, State: e.facts.State, Tables: e.loop.Current, Attached: e.l2.Wake, Logger: logger,
 	})
 	e.bgp = n.newBGP(balancer.Err)
+	e.ports = &health.Ports{Node: n.Node, Log: n.log, Logger: logger, Healthy: func() bool { return e.loop.Current() != nil }}
 	e.nat = &nat.Collector{Kernel: k}
 	return []part.Part{
 		encryption.New(n.encryptionConfig(k)),
@@ -49,7 +50,7 @@ func (n node) hostParts(e *enforcer) []part.Part {
 		e.bgp,
 		pools.Status(n.log.View),
 		n.proxyHealth(func() bool { return balancer.Err() == nil && e.loop.Err() == nil }),
-		part.Task((&health.Ports{Node: n.Node, Log: n.log, Logger: logger, Healthy: func() bool { return e.loop.Current() != nil }}).Run),
+		part.Task(e.ports.Run),
 		sockops.New(sockops.Config{Node: n.Node, Enabled: n.SockOps, IPVLAN: n.IPVLANMaster != "", CgroupRoot: n.CgroupRoot, Kernel: k, Logger: logger}),
 		part.If(n.MasqFile != "", masq.New(n.MasqFile, k.Untranslated, logger)),
 		part.If(n.ClustersetDNS != "", clustersetdns.New(n.ClustersetDNS, n.listen, n.log.View)),

@@ -7,8 +7,10 @@ import (
 	"github.com/varve-net/varve/agent/internal/owners"
 	"github.com/varve-net/varve/agent/internal/part"
 	"github.com/varve-net/varve/cluster/member"
+	"github.com/varve-net/varve/internal/feature/bgp/link"
 	"github.com/varve-net/varve/internal/feature/orchestrator"
 	"github.com/varve-net/varve/log"
+	"github.com/varve-net/varve/server"
 )
 
 // addressOwners returns the part that decides which node announces each address, and gives it to the API.
@@ -26,12 +28,25 @@ func (n node) addressOwners(e *enforcer, c *membership) part.Part {
 			}
 			return min(e.loop.Current().Revision, e.l2.Announced(ctx))
 		},
-		Unable: e.l2.Unable,
+		Unable: e.l2.Unable, Kernels: e.l2.Kernels, NoSession: e.bgp.NoSession, ViewAt: n.past.ViewOnce,
+		Missing: func() []string { return c.Coordinator.Missing() },
 	}
 	c.owners = owners.New(cfg)
 	c.Owners = c.owners
+	e.ports.Leaving = c.owners.HandsOver
+	e.bgp.Contact = func() link.Beat {
+		b := link.Beat{Node: n.Node, Pass: e.keys.SpeakerPass(), Authority: n.credentials.Authority(), Behind: c.owners.Lags() || c.reporter.Err() != nil}
+		for _, v := range n.peers.Voters() {
+			if v.Name != n.Node {
+				b.Voters = append(b.Voters, link.Voter{ID: v.ID, Address: v.Address})
+			}
+		}
+		return b
+	}
 	return c.owners
 }
+
+var _ server.Edge = (*owners.Owners)(nil)
 
 // restarts reports whether the agent, which was asked to end, is known to start again at once.
 func (n node) restarts(ctx context.Context) (bool, error) {

@@ -177,5 +177,13 @@ func (l lookups) Released(view fsm.View, addr netip.Addr) (out []verdict.Release
 }
 
 func (lookups) Advertisers(view fsm.View, x *fsm.Service, addr netip.Addr) []*fsm.Node {
-	return plan.Advertisers(view, x, addr)
+	nodes, _ := plan.Advertisers(view, x, addr)
+	return nodes
+}
+
+var _ verdict.Withholder = lookups{}
+
+func (lookups) Withheld(view fsm.View, x *fsm.Service, addr netip.Addr) map[string]string {
+	_, withheld := plan.Advertisers(view, x, addr)
+	return withheld
 }

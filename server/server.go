@@ -13,6 +13,7 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
 	"github.com/varve-net/varve/flows"
+	"github.com/varve-net/varve/internal/feature/bgp/link"
 	"github.com/varve-net/varve/internal/feature/serving"
 	"github.com/varve-net/varve/internal/feature/serving/access"
 	"github.com/varve-net/varve/log"
@@ -52,12 +53,13 @@ func New(cfg Config) *Server {
 	return s
 }
 
-// ServeJoins answers machines that want to join, and clusters that want to connect, until ctx ends. l must accept the
+// ServeJoins answers machines that want to join, clusters that want to connect, and BGP speakers, until ctx ends. l must accept the
 // TLS connections that have negotiated the protocol port.Join.
 func (s *Server) ServeJoins(ctx context.Context, l net.Listener) error {
 	mux := http.NewServeMux()
 	mux.Handle(varvev1connect.NewJoinServiceHandler(s.wired().services.join, connect.WithReadMaxBytes(middleware.MaxJoinBytes)))
 	mux.Handle(varvev1connect.NewMeetServiceHandler(s.wired().services.mesh, connect.WithReadMaxBytes(middleware.MaxJoinBytes)))
+	mux.Handle("POST "+link.PathStale, http.MaxBytesHandler(http.HandlerFunc(s.wired().services.peer.AnswerSpeaker), middleware.MaxJoinBytes))
 	h := &http.Server{Handler: serving.LogPanics(mux, s.Logger), ReadHeaderTimeout: 10 * time.Second}
 	return serving.ServeHTTP(ctx, h, middleware.HideTLS(l))
 }

@@ -2,6 +2,7 @@ package verdict
 
 import (
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 
@@ -126,11 +127,23 @@ func (r resolver) announcers(q Question, x *fsm.Service, f fsm.Frontend) (e entr
 			}
 		}
 	}
+	var withheld []string
+	if w, ok := q.Lookups.(Withholder); ok && len(e.nodes) == 0 {
+		reasons := w.Withheld(r.view, x, f.Addr)
+		for _, node := range slices.Sorted(maps.Keys(reasons)) {
+			withheld = append(withheld, reasons[node])
+			if found := r.view.Condition(node); found.Revision != 0 {
+				e.evidence = append(e.evidence, Evidence{found.Revision, reasons[node]})
+			}
+		}
+	}
 	_, pooled := x.Pooled(f.Addr)
 	switch {
 	case len(e.nodes) > 0:
 	case len(policies) > 0:
 		e.unannounced = fmt.Sprintf("%s selects it, but none of its nodes owns the address", policies[0])
+	case len(withheld) > 0:
+		e.unannounced = "a BGP advertisement covers it, but " + list(withheld)
 	case pooled || owned:
 		e.unannounced = "neither an L2 policy nor a BGP advertisement covers it"
 	default:

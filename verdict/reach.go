@@ -24,6 +24,12 @@ type Lookups interface {
 	Advertisers(view fsm.View, x *fsm.Service, addr netip.Addr) []*fsm.Node
 }
 
+// Withholder is an optional ability of [Lookups].
+type Withholder interface {
+	// Withheld says, by node, why nodes with a BGP advertisement for an address of a service do not announce it.
+	Withheld(view fsm.View, x *fsm.Service, addr netip.Addr) map[string]string
+}
+
 // ReleasedFrontend is a frontend that a service no longer has.
 type ReleasedFrontend struct {
 	fsm.Frontend

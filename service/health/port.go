@@ -8,12 +8,11 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
-	"net/netip"
 	"strconv"
 	"time"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/model/edge"
+	"github.com/varve-net/varve/internal/view/fitness"
 	"github.com/varve-net/varve/internal/view/serviceindex"
 	"github.com/varve-net/varve/log/eventpb"
 )
@@ -25,6 +24,8 @@ type Ports struct {
 	Log  Log
 	// Healthy reports whether this node balances connections at all.
 	Healthy func() bool
+	// Leaving reports whether this node hands its addresses over. It may be nil.
+	Leaving func() bool
 	Logger  *slog.Logger
 
 	open map[uint16]*port
@@ -115,20 +116,44 @@ type answer struct {
 	} `json:"service"`
 	LocalEndpoints      int  `json:"localEndpoints"`
 	ServiceProxyHealthy bool `json:"serviceProxyHealthy"`
+	// Reason is set if the node has backends, but others should get the clients.
+	Reason string `json:"reason,omitempty"`
 }
 
 func (p *Ports) handler(ref fsm.ServiceRef) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		a := answer{LocalEndpoints: LocalBackends(p.Log.View(), ref, p.Node), ServiceProxyHealthy: p.Healthy()}
+		view := p.Log.View()
+		a := answer{LocalEndpoints: LocalBackends(view, ref, p.Node), ServiceProxyHealthy: p.Healthy()}
+		if a.LocalEndpoints > 0 {
+			a.Reason = p.withheld(view, ref)
+		}
 		a.Service.Namespace, a.Service.Name = ref.Namespace, ref.Name
 		w.Header().Set("Content-Type", "application/json")
 		w.Header().Set("X-Content-Type-Options", "nosniff")
 		w.Header().Set("X-Load-Balancing-Endpoint-Weight", strconv.Itoa(a.LocalEndpoints))
-		if a.LocalEndpoints == 0 || !a.ServiceProxyHealthy {
+		if a.LocalEndpoints == 0 || a.Reason != "" || !a.ServiceProxyHealthy {
 			w.WriteHeader(http.StatusServiceUnavailable)
 		}
 		_ = json.NewEncoder(w).Encode(a) // fails only if the client has gone
 	})
+}
+
+// withheld says why this node should not get the clients of a service, or returns "".
+func (p *Ports) withheld(view fsm.View, ref fsm.ServiceRef) string {
+	x, known := view.Service(ref)
+	self, joined := view.Node(p.Node)
+	if !known || !joined {
+		return ""
+	}
+	a, all := fitness.Of(view, x), fitness.NewGroup(view, func(*fsm.Node) bool { return true })
+	v := a.Judge(self, all)
+	if p.Leaving != nil && p.Leaving() {
+		v = v.Leaves()
+	}
+	if a.Serves(v, all) {
+		return ""
+	}
+	return v.Reason()
 }
 
 // LocalBackends returns how many usable backends a service has on a node. Terminating backends do
@@ -136,14 +161,12 @@ func (p *Ports) handler(ref fsm.ServiceRef) http.Handler {
 // another node.
 func LocalBackends(view fsm.View, ref fsm.ServiceRef, node string) int {
 	x, known := view.Service(ref)
-	if n, ok := view.Node(node); ok && known && !edge.LimitsIf(view.Corrected(fsm.CorrectionServiceLimits), x.Set).ServedOn(n.PeerLabels()) {
+	if !known {
 		return 0
 	}
-	addrs := map[netip.Addr]bool{}
-	for _, b := range view.BackendsOf(ref) {
-		if b.IsOn(node) && b.Usable() {
-			addrs[b.Addr] = true
-		}
+	n, ok := view.Node(node)
+	if !ok {
+		n = &fsm.Node{Name: node} // backends may name a node before it has joined
 	}
-	return len(addrs)
+	return fitness.Of(view, x).Ready(n)
 }

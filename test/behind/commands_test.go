@@ -46,6 +46,7 @@ var calls = []call{
 	{"service edge delete", "pool/new --ignore-not-found", leader},
 	{"service export", "old", leader},
 	{"service export", "new", leader},
+	{"service spread", "", leader},
 	{"namespace apply", "old", leader},
 
 	{"token create", "", voter},

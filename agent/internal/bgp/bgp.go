@@ -15,6 +15,7 @@ import (
 	"github.com/varve-net/varve/internal/feature/bgp/link"
 	"github.com/varve-net/varve/internal/feature/bgp/plan"
 	"github.com/varve-net/varve/internal/timing"
+	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/projections"
 )
 
@@ -52,9 +53,13 @@ var _ interface {
 // BGP is the part.
 type BGP struct {
 	Config
-	client *link.Client
-	wake   chan struct{} // the speaker needs an update
-	turn   chan struct{} // full while somebody calls the speaker, so that updates keep their order
+	// Contact returns all of a beat but the revision. It must be set before Run; nil: the speaker asks nobody.
+	Contact func() link.Beat
+
+	beatDue chan struct{}
+	client  *link.Client
+	wake    chan struct{} // the speaker needs an update
+	turn    chan struct{} // full while somebody calls the speaker, so that updates keep their order
 
 	patience time.Duration // is withdrawTimeout, except in tests
 	plan     *plan.Plan    // only rounds use it
@@ -78,10 +83,11 @@ type wanted struct {
 	unusable  []string       // why some peers have no session, or lack routes
 	passwords map[string]password
 
-	table link.Table
-	ahead bool              // the kernel may not serve the routes in dirty yet
-	dirty map[link.Key]bool // the speaker may have these routes otherwise
-	whole bool              // it may have any route otherwise
+	inForce log.Revision // of the kernel's tables
+	table   link.Table
+	ahead   bool              // the kernel may not serve the routes in dirty yet
+	dirty   map[link.Key]bool // the speaker may have these routes otherwise
+	whole   bool              // it may have any route otherwise
 }
 
 // seen is what the agent knows of the speaker.
@@ -97,7 +103,7 @@ type seen struct {
 func New(c Config) *BGP {
 	return &BGP{
 		Config: c, client: link.NewClient(c.Folder), wake: make(chan struct{}, 1), turn: make(chan struct{}, 1), plan: plan.New(c.Node),
-		patience: withdrawTimeout, wanted: wanted{dirty: map[link.Key]bool{}, whole: true},
+		beatDue: make(chan struct{}, 1), patience: withdrawTimeout, wanted: wanted{dirty: map[link.Key]bool{}, whole: true},
 	}
 }
 
@@ -140,6 +146,8 @@ func (b *BGP) Follow(_ context.Context, now part.InForce) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	_, b.guarded = now.Tables.Endpoints.Get(projections.EndpointKey{ID: projections.HostID})
+	b.inForce = now.Tables.Revision
+	timing.Wake(b.beatDue)
 	if b.ahead = false; len(b.peers) > 0 && (len(b.dirty) > 0 || !b.resolved) {
 		timing.Wake(b.wake)
 	}

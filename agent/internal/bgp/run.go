@@ -78,6 +78,7 @@ func (b *BGP) speak(ctx context.Context) {
 	hostChanged := make(chan struct{}, 1)
 	tasks.Go(func() { b.watchHost(ctx, hostChanged) })
 	tasks.Go(func() { b.readPasswords(ctx) })
+	tasks.Go(func() { b.beat(ctx) })
 	if !b.External {
 		tasks.Go(func() { b.keeper().Run(ctx) })
 	}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/internal/feature/bgp/link"
+	"github.com/varve-net/varve/internal/timing"
 )
 
 // inTurn calls f when nobody else calls the speaker.
@@ -33,6 +34,7 @@ func (b *BGP) update(ctx context.Context) error {
 		b.status, b.digest, b.err = status, digest, err
 		if err == nil {
 			b.ended = nil
+			timing.Wake(b.beatDue)
 		}
 		if !status.Updated { // the call has failed, or a new process has answered
 			b.whole = true

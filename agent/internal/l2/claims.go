@@ -45,7 +45,10 @@ type claims struct {
 // peer is another node.
 type peer struct {
 	heard time.Time
-	macs  map[uint32][6]byte // by the interface of this node
+	// revision is what its last hello has said, at helloAt.
+	revision uint64
+	helloAt  time.Time
+	macs     map[uint32][6]byte // by the interface of this node
 
 	claimed   time.Time
 	confirmed map[uint64]bool // for the tag of each claim that it needs
@@ -72,10 +75,10 @@ func tag(secret abi.L2Secret, message []byte) uint64 {
 	return siphash.Hash(secret.K0, secret.K1, message[8:])
 }
 
-// hello tells the other nodes how far the log is, if this node owns an address.
+// hello tells the other nodes how far the log is, if this node owns an address or stands guard.
 func (a *Announcer) hello() {
 	a.helloAt = time.Now().Add(helloEvery)
-	if len(a.plan.owned) == 0 || len(a.plan.peers) == 0 || len(a.plan.moves) == 0 {
+	if len(a.plan.owned) == 0 && !a.plan.guards || len(a.plan.peers)+len(a.keyring.former) == 0 || len(a.plan.moves) == 0 {
 		return
 	}
 	m := abi.L2Message{Kind: abi.L2Hello, Session: a.session, Revision: uint64(a.plan.revision), About: uint64(a.plan.moves[len(a.plan.moves)-1].Revision)}
@@ -94,6 +97,11 @@ func (a *Announcer) receive(f frame) {
 	var m abi.L2Message
 	size, err := binary.Decode(f.payload, le, &m)
 	secret, known := a.plan.spec.Secrets[m.Node]
+	if !known && err == nil {
+		if former := a.keyring.formerSecret(a.Keys, m.Node); former != nil {
+			secret, known = *former, true
+		}
+	}
 	if err != nil || !known || m.Cluster != a.plan.spec.Config.Cluster || f.peer[0]&1 != 0 ||
 		!slices.ContainsFunc(a.plan.sets[0], func(l dataplane.L2Link) bool { return l.Index == f.ifindex }) {
 		return
@@ -107,6 +115,7 @@ func (a *Announcer) receive(f frame) {
 	a.prolongHandover(a.plan.peers[m.Node])
 	switch m.Kind {
 	case abi.L2Hello:
+		p.revision, p.helloAt = m.Revision, p.heard
 		a.claim(p, f, m, secret)
 		if m.About != 0 && a.lostAfter != 0 && a.told[m.Node] < releaseRepeats {
 			a.told[m.Node]++
@@ -131,7 +140,7 @@ func (a *Announcer) claim(p *peer, from frame, hello abi.L2Message, secret abi.L
 	}
 	var moves []abi.L2Move
 	for _, m := range a.plan.moves {
-		if uint64(m.Revision) > hello.Revision && m.Node != a.plan.peers[hello.Node] {
+		if uint64(m.Revision) > hello.Revision && (m.Node == "" || m.Node != a.plan.peers[hello.Node]) {
 			moves = append(moves, abi.L2Move{Addr: abi.AddrFrom(m.Addr), Revision: uint64(m.Revision)})
 		}
 	}
@@ -152,8 +161,16 @@ func (a *Announcer) claim(p *peer, from frame, hello abi.L2Message, secret abi.L
 	}
 	if !ignored && p.ignoresClaims() {
 		a.Logger.Warn("a node is behind the log and does not accept this node's claims, so it may answer for addresses that it has lost; start its agent",
-			"node", a.plan.peers[hello.Node])
+			"node", a.nameOf(hello.Node))
 	}
+}
+
+// nameOf returns the name of the node with a number.
+func (a *Announcer) nameOf(number uint64) string {
+	if f := a.keyring.former[number]; f != nil {
+		return f.node
+	}
+	return a.plan.peers[number]
 }
 
 // noteLosses tells the others if the next plan takes addresses from this node. Its neighbours may have missed the new

@@ -22,6 +22,28 @@ type Keys interface {
 type keyring struct {
 	own     ed25519.PublicKey
 	secrets map[[ed25519.PublicKeySize]byte]*abi.L2Secret // nil: the key is unusable
+	// former has, by their numbers, the keys of removed nodes and the earlier keys of others. A machine that has one is
+	// silenced, but silences nobody.
+	former map[uint64]*formerKey
+}
+
+type formerKey struct {
+	node string
+	key  [ed25519.PublicKeySize]byte
+}
+
+// formerSecret returns the secret for the machine with a former key, or nil. Few are ever needed.
+func (k *keyring) formerSecret(own Keys, number uint64) *abi.L2Secret {
+	f := k.former[number]
+	if f == nil {
+		return nil
+	}
+	secret, known := k.secrets[f.key]
+	if !known {
+		secret, _ = derive(own, f.key[:]) // with an unusable key, its machine has no secret either
+		k.secrets[f.key] = secret
+	}
+	return secret
 }
 
 // update returns the number of this node, and the names and secrets of the others by their numbers. A node's number is
@@ -34,9 +56,14 @@ func (k *keyring) update(c Config, v fsm.View) (self uint64, names map[uint64]st
 	if !bytes.Equal(own, k.own) {
 		known = nil
 	}
-	*k = keyring{own, map[[ed25519.PublicKeySize]byte]*abi.L2Secret{}}
+	*k = keyring{own, map[[ed25519.PublicKeySize]byte]*abi.L2Secret{}, map[uint64]*formerKey{}}
 	names, secrets = map[uint64]string{}, map[uint64]abi.L2Secret{}
 	for n := range v.Nodes() {
+		for i, old := range n.Keys {
+			if n.Left || i < len(n.Keys)-1 {
+				k.former[le.Uint64(old.Key[:])] = &formerKey{n.Name, old.Key}
+			}
+		}
 		if n.Left || n.Name == c.Node || len(n.Keys) == 0 {
 			continue
 		}

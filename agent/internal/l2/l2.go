@@ -106,7 +106,8 @@ func (a *Announcer) Follow(_ context.Context, now part.InForce) {
 	next, last := &input{InForce: now}, a.input.Load()
 	// A view can be newer than the tables. Then the next round has the rows that belong to it.
 	changed := (a.engaged.Load() || placement.HasPolicies(now.View)) && (last == nil || last.View.Revision() != last.Tables.Revision ||
-		now.View.MayDiffer(last.View, fsm.ChangeAnnouncer, fsm.ChangeEdge, fsm.ChangeNode, fsm.ChangeService))
+		now.View.MayDiffer(last.View, fsm.ChangeAnnouncer, fsm.ChangeEdge, fsm.ChangeNode, fsm.ChangeService) ||
+		a.status.Load().owns && now.View.MayDiffer(last.View, fsm.ChangeBackend)) // the programs tell others how new their backends are
 	if changed {
 		next.relevant = now.Tables.Revision
 	} else if last != nil {
@@ -219,7 +220,7 @@ func (a *Announcer) refresh(ctx context.Context) (changed []dataplane.Drift) {
 	before, next := a.plan, a.makePlan(in.InForce, links, serving)
 	a.noteLosses(next)
 	a.plan = next
-	maps.DeleteFunc(a.peers, func(number uint64, _ *peer) bool { return next.peers[number] == "" })
+	maps.DeleteFunc(a.peers, func(number uint64, _ *peer) bool { return next.peers[number] == "" && a.keyring.former[number] == nil })
 	changed, err = a.Kernel.Set(a.plan.spec)
 	if !a.plan.selected {
 		a.closeWire()

@@ -87,6 +87,7 @@ type node struct {
 	log      testevent.Writer
 	keys     map[string]*signer.Keys
 	isolated atomic.Bool
+	quiet    bool // expect does not count hellos
 }
 
 func vip(i int) netip.Addr { return netip.AddrFrom4([4]byte{203, 0, 113, byte(i)}) }
@@ -178,6 +179,10 @@ func (n *node) expect(what string, wait time.Duration, want string) []frame {
 			counts[[]string{"", "hello", "claim", "taken", "released"}[le.Uint16(f.payload[12:])]]++
 		}
 	}
+	if n.quiet {
+		delete(counts, "hello")
+		sent = slices.DeleteFunc(sent, func(f frame) bool { return le.Uint16(f.payload[12:]) == uint16(abi.L2Hello) })
+	}
 	var got []string
 	for _, kind := range slices.Sorted(maps.Keys(counts)) {
 		got = append(got, fmt.Sprint(counts[kind], " ", kind))
@@ -228,7 +233,7 @@ func TestWhatAnOwnerSends(t *testing.T) {
 		n.expect("when it has had others", moment, "")
 
 		n.move("b", 0, 2)
-		n.expect("after a loss", time.Minute, "1 released")
+		n.expect("after a loss, as one of the oldest nodes", time.Minute, "60 hello, 1 released")
 		for range 5 {
 			n.hear("b", abi.L2Message{Kind: abi.L2Hello, Revision: revision + 1, About: revision + 1}, nil)
 		}
@@ -252,6 +257,7 @@ func TestWhatAnOwnerSends(t *testing.T) {
 func TestClaimsAreRepeatedUntilConfirmed(t *testing.T) {
 	simulate(t, func(n *node) {
 		n.policy(&eventpb.L2Policy{})
+		n.quiet = true
 		stale := n.move("b", 0, 40)
 		n.move("c", 0, 39)
 		n.move("b", 38, 39)

@@ -25,6 +25,7 @@ var le = binary.LittleEndian
 type plan struct {
 	revision log.Revision
 	selected bool              // by some policy
+	guards   bool              // it says hello even without an address
 	unable   map[string]string // see [Announcer.Unable]
 	owned    map[netip.Addr]abi.L2Address
 	disabled []netip.Addr // owned by the log's word, but of a family that is switched off
@@ -68,6 +69,7 @@ func (a *Announcer) makePlan(now part.InForce, links []dataplane.L2Link, serving
 	}
 	slices.SortStableFunc(p.moves, func(x, y fsm.Announcer) int { return cmp.Compare(x.Revision, y.Revision) })
 
+	p.guards = len(p.owned) == 0 && slices.ContainsFunc(p.moves, func(m fsm.Announcer) bool { return m.Previous != "" }) && isOld(now.View, self)
 	cluster := sha256.Sum256([]byte(a.Cluster))
 	p.spec.Config = abi.L2Config{Session: a.session, Revision: uint64(p.revision), Cluster: le.Uint32(cluster[:])}
 	p.spec.Config.Node, p.peers, p.spec.Secrets = a.keyring.update(a.Config, now.View)
@@ -81,6 +83,28 @@ func (a *Announcer) makePlan(now part.InForce, links []dataplane.L2Link, serving
 		}
 	}
 	return p
+}
+
+// isOld reports whether a node is one of the two living ones with the oldest keys that policies select. A node whose agent
+// has stopped believes only nodes that it knew by then, and may not know the new owners.
+func isOld(view fsm.View, self *fsm.Node) bool {
+	since := func(n *fsm.Node) log.Revision { return n.Keys[len(n.Keys)-1].Revision }
+	older := 0
+	for n := range view.Nodes() {
+		if len(self.Keys) == 0 || older == 2 {
+			return false
+		}
+		if len(n.Keys) == 0 || since(n) >= since(self) || view.Condition(n.Name).Dead {
+			continue
+		}
+		for o := range view.EdgeObjects(eventpb.EdgeKind_L2_POLICY) {
+			if fsm.SelectsNode(o.Set.L2Policy.NodeSelector, n) {
+				older++
+				break
+			}
+		}
+	}
+	return older < 2
 }
 
 // addOwned adds the rows that the kernel has, and their interfaces.

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/internal/model/pins"
 )
 
 // disbeliefAfter is how long a node with a leader believes a claim that its log does not bear out. Such a claim is from
@@ -69,3 +70,6 @@ func (a *Announcer) reviewSilence(ctx context.Context) {
 		a.refresh(ctx)
 	}
 }
+
+// Silence ends all answers of the programs that are pinned in a folder. It is for a removed node, whose log may not say so.
+func Silence(pinDir string) error { return pins.Clear(pinDir, "l2_links") }

@@ -17,6 +17,7 @@ const usualSilence = 2 * time.Second
 
 // status is what other goroutines may know. It is immutable.
 type status struct {
+	owns    bool
 	unable  map[string]string
 	message string
 	err     error
@@ -36,7 +37,7 @@ func (a *Announcer) Checks() []part.Check {
 
 // publish updates the status and the metrics.
 func (a *Announcer) publish() {
-	p, s := &a.plan, &status{unable: a.plan.unable}
+	p, s := &a.plan, &status{owns: len(a.plan.owned) > 0, unable: a.plan.unable}
 	answered, silenced := 0, 0
 	for addr, row := range p.owned {
 		if a.isSilenced(addr) {
@@ -71,7 +72,7 @@ func (a *Announcer) publish() {
 		var deaf []string
 		for number, peer := range a.peers {
 			if peer.ignoresClaims() {
-				deaf = append(deaf, p.peers[number])
+				deaf = append(deaf, a.nameOf(number))
 			}
 		}
 		if slices.Sort(deaf); len(deaf) > 0 {

@@ -1,7 +1,9 @@
 package owners
 
 import (
+	"bytes"
 	"context"
+	"crypto/ed25519"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -38,7 +40,10 @@ type sim struct {
 	changed, leaderChanged chan struct{}
 	leader                 string
 	faults                 map[string]bool // "dead X", "stopped X", "frozen X", "stuck X", "starting X", "no link X", "restarts X", "cut X Y"
-	questions              int
+	// More faults: "only voter", "no session X", "no backend answers", "programs mute X", and "hidden X" for a closed port.
+	views     map[log.Revision]fsm.View
+	tables    map[string]log.Revision // of the nodes that no longer follow the log
+	questions int
 }
 
 func simulate(t *testing.T, test func(*sim)) {
@@ -46,12 +51,13 @@ func simulate(t *testing.T, test func(*sim)) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &sim{
 			T: t, nodes: map[string]*Owners{}, state: fsm.New("test"), changed: make(chan struct{}), leaderChanged: make(chan struct{}),
-			leader: "a", faults: map[string]bool{},
+			leader: "a", faults: map[string]bool{}, views: map[log.Revision]fsm.View{}, tables: map[string]log.Revision{},
 		}
 		for i, name := range []string{"a", "b", "c", "d"} {
 			s.event(eventpb.Role_ROLE_NODE, name, testevent.Node(name, func(n *eventpb.NodeJoined) {
 				n.ServerId, n.PeerAddress, n.Worker = name, name+":4747", name == "d"
 				n.Addresses, n.EndpointCidrs = [][]byte{{198, 51, 100, byte(i + 1)}}, []string{fmt.Sprintf("10.0.%d.0/24", i)}
+				n.Key = []byte(keyOf(name).Public().(ed25519.PublicKey))
 			}))
 			s.nodes[name] = s.newNode(name)
 		}
@@ -66,7 +72,6 @@ func simulate(t *testing.T, test func(*sim)) {
 }
 
 func (s *sim) newNode(name string) *Owners {
-	var inForce log.Revision
 	o := New(Config{
 		Node: name, Log: simLog{s, name}, Peers: simPeers{s, name}, SettleAfter: settle, Moved: func(string) {}, Logger: slog.New(slog.DiscardHandler),
 		Leads: func() bool { return s.leads() == name }, KnowsLeader: func() bool { return s.leads() != "" },
@@ -75,13 +80,29 @@ func (s *sim) newNode(name string) *Owners {
 			e.Actor, e.Origin = &eventpb.Actor{Role: eventpb.Role_ROLE_ADMIN}, &eventpb.Origin{Cluster: "test", Node: name}
 			return e
 		},
-		InForce: func(context.Context, log.Revision) log.Revision {
+		InForce:   func(context.Context, log.Revision) log.Revision { return s.reached(name) },
+		NoSession: func() bool { return s.has("no session " + name) },
+		Kernels: func(_ context.Context, nodes []string) map[string]uint64 {
+			all := map[string]uint64{}
+			for _, n := range nodes {
+				if s.connects(name, n) && !s.has("programs mute "+n) {
+					all[n] = uint64(s.reached(n))
+				}
+			}
+			return all
+		},
+		Missing: func() (all []string) {
+			for _, n := range []string{"a", "b", "c", "d"} {
+				if s.has("dead "+n) || s.has("stopped "+n) || s.has("frozen "+n) {
+					all = append(all, n)
+				}
+			}
+			return all
+		},
+		ViewAt: func(_ context.Context, r log.Revision) (fsm.View, error) {
 			s.mu.Lock()
 			defer s.mu.Unlock()
-			if !s.faults["stuck "+name] {
-				inForce = s.state.View().Revision()
-			}
-			return inForce
+			return s.views[r], nil
 		},
 		Unable: func() map[string]string {
 			if s.has("no link " + name) {
@@ -100,17 +121,37 @@ func (s *sim) newNode(name string) *Owners {
 		}
 		return false
 	}
+	o.accepts = func(_ context.Context, backend netip.AddrPort) bool {
+		return !s.has("no backend answers") && !s.has("dead "+string('a'+backend.Addr().As4()[2]))
+	}
 	return o
+}
+
+// reached returns the revision of a node's tables.
+func (s *sim) reached(node string) log.Revision {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.faults["stuck "+node] || s.faults["stopped "+node] || s.faults["frozen "+node] {
+		return s.tables[node]
+	}
+	return s.state.View().Revision()
 }
 
 func (s *sim) pass(d time.Duration) { time.Sleep(d); synctest.Wait() }
 
-func (s *sim) set(fault string, on bool) { s.mu.Lock(); defer s.mu.Unlock(); s.faults[fault] = on }
+func (s *sim) set(fault string, on bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if kind, node, _ := strings.Cut(fault, " "); kind == "stuck" || kind == "stopped" || kind == "frozen" {
+		s.tables[node] = s.state.View().Revision()
+	}
+	s.faults[fault] = on
+}
 
 func (s *sim) has(fault string) bool { s.mu.Lock(); defer s.mu.Unlock(); return s.faults[fault] }
 
 func (s *sim) connects(from, to string) bool {
-	return !s.has("dead "+from) && !s.has("dead "+to) && !s.has("cut "+from+" "+to)
+	return !s.has("dead "+from) && !s.has("dead "+to) && !s.has("cut "+from+" "+to) && !s.has("hidden "+to)
 }
 
 func (s *sim) leads() string { s.mu.Lock(); defer s.mu.Unlock(); return s.leader }
@@ -129,6 +170,7 @@ func (s *sim) Apply(event []byte) (log.Record, log.Result, error) {
 	defer s.mu.Unlock()
 	close(s.changed)
 	s.changed = make(chan struct{})
+	defer func() { s.views[s.state.View().Revision()] = s.state.View() }()
 	return s.state.Apply(event)
 }
 
@@ -170,7 +212,7 @@ func (s *sim) backends(number int, all ...*eventpb.Backend) {
 	s.Helper()
 	name := fmt.Sprint("s", number)
 	s.admin(&eventpb.Event{Payload: &eventpb.Event_BackendsChanged{BackendsChanged: &eventpb.BackendsChanged{
-		Ref: &eventpb.BackendsRef{Namespace: "default", Name: name}, Service: name, Ports: new(eventpb.BackendPorts), Replace: true, Changed: all,
+		Ref: &eventpb.BackendsRef{Namespace: "default", Name: name}, Service: name, Ports: &eventpb.BackendPorts{Ports: []*eventpb.BackendPort{{Protocol: 6, Port: 80}}}, Replace: true, Changed: all,
 	}}})
 	s.pass(time.Second)
 }
@@ -248,7 +290,10 @@ type simPeers struct {
 	from string
 }
 
-func (simPeers) Voters() []member.Peer {
+func (p simPeers) Voters() []member.Peer {
+	if p.has("only voter") {
+		return []member.Peer{{ID: "a", Name: "a"}}
+	}
 	return []member.Peer{{ID: "a", Name: "a"}, {ID: "b", Name: "b"}, {ID: "c", Name: "c"}}
 }
 
@@ -290,4 +335,8 @@ func (c simClient) ProbeMachine(ctx context.Context, r *connect.Request[varvev1.
 		return nil, err
 	}
 	return connect.NewResponse(&varvev1.ProbeMachineResponse{Answers: c.nodes[c.to].Reaches(ctx, r.Msg.Node+":4747")}), nil
+}
+
+func keyOf(node string) ed25519.PrivateKey {
+	return ed25519.NewKeyFromSeed(bytes.Repeat([]byte(node), ed25519.SeedSize))
 }

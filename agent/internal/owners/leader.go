@@ -6,11 +6,14 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/varve-net/varve/agent/internal/owners/placement"
 	"github.com/varve-net/varve/agent/internal/part"
+	"github.com/varve-net/varve/cluster/member"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/feature/bgp/plan"
 	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/internal/view/serviceindex"
 	"github.com/varve-net/varve/log"
@@ -24,24 +27,47 @@ const (
 	maxEventBytes = log.MaxEventBytes / 4
 )
 
-// Run moves addresses whenever this node is the leader, until ctx ends.
+// Run moves addresses and assesses nodes whenever this node is the leader, until ctx ends.
 func (o *Owners) Run(ctx context.Context) error {
-	for ctx.Err() == nil {
+	look := time.NewTicker(lookEvery)
+	defer look.Stop()
+	for missing := false; ctx.Err() == nil; {
 		leaderChanged, changed := o.cfg.Log.LeaderChanged(), o.cfg.Log.Changed()
-		switch {
+		var due <-chan time.Time
+		switch view := o.cfg.Log.View(); {
 		case !o.cfg.Leads():
-			changed = nil
-		case inUse(o.cfg.Log.View()):
+			changed, missing = nil, false
+		case missing || inUse(view) || plan.InUse(view) || hasConditions(view):
 			o.lead(ctx, leaderChanged)
 			continue
+		case o.hasOthers(view):
+			due = look.C
 		}
 		select {
 		case <-ctx.Done():
 		case <-leaderChanged:
 		case <-changed:
+		case <-due:
+			missing = len(o.cfg.Missing()) > 0
 		}
 	}
 	return nil
+}
+
+func (o *Owners) hasOthers(view fsm.View) bool {
+	for n := range view.Nodes() {
+		if !n.Left && n.Name != o.cfg.Node {
+			return true
+		}
+	}
+	return false
+}
+
+func hasConditions(view fsm.View) bool {
+	for range view.Conditions() {
+		return true
+	}
+	return false
 }
 
 // inUse reports whether a cluster announces addresses, or has done so.
@@ -56,25 +82,30 @@ func inUse(view fsm.View) bool {
 type term struct {
 	*Owners
 	running sync.WaitGroup
-	wake    chan struct{}
+	// wake is for [term.step], and wakeAssess for [term.assess].
+	wake, wakeAssess chan struct{}
+	unrecorded       atomic.Pointer[error] // why the last finding was not appended; nil: it was
 
 	// Only [term.step] uses these.
-	exposed   *serviceindex.Index
-	seen      fsm.View
-	addresses []placement.Address
-	relevant  map[fsm.ServiceRef]*fsm.Service // the services that exposed had at the last survey
-	lists     map[fsm.BackendsRef]bool        // their backend lists, if the policy is Local
+	exposed  *serviceindex.Index
+	seen     fsm.View
+	relevant map[fsm.ServiceRef]*fsm.Service // the services that exposed had at the last survey
+	lists    map[fsm.BackendsRef]bool        // their backend lists, if the policy is Local
 
-	mu            sync.Mutex
-	watches       map[string]*watch
-	owners        int          // how many nodes own addresses
-	moved         log.Revision // of the last move, or of the term's start
-	unableChanged bool         // since the last survey
+	mu        sync.Mutex
+	watches   map[string]*watch
+	addresses []placement.Address // only [term.survey] replaces them
+	missing   []string
+	onlyVoter string
+	owners    int          // how many nodes own addresses
+	moved     log.Revision // of the last move, or of the term's start
+	resurvey  bool         // what the last survey has read here has changed
 }
 
 // lead runs a term, until ctx ends or the leader changes.
 func (o *Owners) lead(ctx context.Context, leaderChanged <-chan struct{}) {
-	t := &term{Owners: o, wake: make(chan struct{}, 1), exposed: serviceindex.New(placement.Exposed), watches: map[string]*watch{}}
+	t := &term{Owners: o, wake: make(chan struct{}, 1), wakeAssess: make(chan struct{}, 1), exposed: serviceindex.New(placement.Exposed)}
+	t.watches, t.onlyVoter = map[string]*watch{}, o.onlyVoter()
 	defer o.refusal.Store(nil)
 	defer t.running.Wait()
 	ctx, cancel := context.WithCancel(ctx)
@@ -92,6 +123,10 @@ func (o *Owners) lead(ctx context.Context, leaderChanged <-chan struct{}) {
 		}
 	}
 	t.moved = o.cfg.Log.View().Revision()
+	t.survey(ctx, o.cfg.Log.View())
+	o.term.Store(t)
+	defer o.term.Store(nil)
+	t.running.Go(func() { t.assess(ctx) })
 	var again <-chan time.Time
 	for woken := true; ctx.Err() == nil; {
 		changed, view := o.cfg.Log.Changed(), o.cfg.Log.View()
@@ -133,7 +168,7 @@ func (t *term) concerns(view fsm.View) bool {
 	changes, known := view.ChangesSince(t.seen)
 	return !known || slices.ContainsFunc(changes, func(c fsm.Change) bool {
 		switch c.Kind {
-		case fsm.ChangeEdge, fsm.ChangeAnnouncer, fsm.ChangeNode:
+		case fsm.ChangeEdge, fsm.ChangeAnnouncer, fsm.ChangeNode, fsm.ChangeCondition:
 			return true
 		case fsm.ChangeService:
 			x, ok := view.Service(c.Service())
@@ -153,7 +188,8 @@ func (t *term) survey(ctx context.Context, view fsm.View) bool {
 	t.seen = view
 	unable := placement.Unable{}
 	t.mu.Lock()
-	if needed, t.unableChanged = needed || t.unableChanged, false; needed {
+	others, onlyVoter := t.missing, t.onlyVoter
+	if needed, t.resurvey = needed || t.resurvey, false; needed {
 		for name, w := range t.watches {
 			unable[name] = w.unable
 		}
@@ -162,7 +198,10 @@ func (t *term) survey(ctx context.Context, view fsm.View) bool {
 	if !needed {
 		return false
 	}
-	services := t.exposed.In(view)
+	var services []*fsm.Service
+	if inUse(view) {
+		services = t.exposed.In(view)
+	}
 	t.relevant, t.lists = map[fsm.ServiceRef]*fsm.Service{}, map[fsm.BackendsRef]bool{}
 	for _, x := range services {
 		if t.relevant[x.Ref] = x; x.Set.ExternalLocal {
@@ -171,16 +210,42 @@ func (t *term) survey(ctx context.Context, view fsm.View) bool {
 			}
 		}
 	}
-	var nodes []string
-	t.addresses, nodes = placement.Survey(view, services, unable)
-	t.watchNodes(ctx, view, nodes)
+	addresses, offered := placement.Survey(view, services, unable, onlyVoter)
+	speakers := plan.Speakers(view)
+	names := slices.Concat(offered, speakers, others)
+	for found := range view.Conditions() {
+		names = append(names, found.Node)
+	}
+	names = slices.DeleteFunc(names, func(name string) bool { // nobody can ask a node that only an event has described
+		n, ok := view.Node(name)
+		return !ok || n.Left || (n.ServerID == "" || n.PeerAddress == "") && name != t.cfg.Node && !has(offered, name)
+	})
+	slices.Sort(names)
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.addresses = addresses
+	t.watchNodes(ctx, view, slices.Compact(names))
+	for name, w := range t.watches {
+		w.offered, w.speaks = has(offered, name), has(speakers, name)
+	}
 	return true
 }
 
-// watchNodes makes sure that exactly the nodes with these sorted names are watched.
+func has(sorted []string, name string) bool {
+	_, found := slices.BinarySearch(sorted, name)
+	return found
+}
+
+// onlyVoter returns the name of this node if no other one votes.
+func (o *Owners) onlyVoter() string {
+	if slices.ContainsFunc(o.cfg.Peers.Voters(), func(v member.Peer) bool { return v.Name != o.cfg.Node }) {
+		return ""
+	}
+	return o.cfg.Node
+}
+
+// watchNodes makes sure that exactly the nodes with these sorted names are watched. The caller holds t.mu.
 func (t *term) watchNodes(ctx context.Context, view fsm.View, names []string) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
 	owners, before := map[string]bool{}, t.moved
 	for i := range t.addresses {
 		if a := &t.addresses[i]; a.Node != "" {
@@ -190,7 +255,7 @@ func (t *term) watchNodes(ctx context.Context, view fsm.View, names []string) {
 	t.owners = len(owners)
 	for name, w := range t.watches {
 		n, _ := view.Node(name)
-		if _, wanted := slices.BinarySearch(names, name); !wanted || n.ServerID != w.id || n.PeerAddress != w.address {
+		if !has(names, name) || n.ServerID != w.id || n.PeerAddress != w.address {
 			w.stop()
 			delete(t.watches, name)
 		}
@@ -201,6 +266,7 @@ func (t *term) watchNodes(ctx context.Context, view fsm.View, names []string) {
 			n, _ := view.Node(name)
 			watching, stop := context.WithCancel(ctx)
 			w = &watch{name: name, id: n.ServerID, address: n.PeerAddress, added: time.Now(), stop: stop, poke: make(chan struct{}, 1), wanted: t.moved}
+			w.confirmed = view
 			t.watches[name] = w
 			t.running.Go(func() { t.follow(watching, w) })
 		}
@@ -209,6 +275,9 @@ func (t *term) watchNodes(ctx context.Context, view fsm.View, names []string) {
 	for i := range t.addresses { // the question also makes a new owner act at once
 		if a := &t.addresses[i]; a.Revision > before && t.watches[a.Node] != nil {
 			timing.Wake(t.watches[a.Node].poke)
+			if a.Reason == placement.ReasonSpread {
+				t.cfg.Moved(string(placement.CauseBalance))
+			}
 		}
 	}
 }
@@ -228,7 +297,7 @@ func (t *term) snapshot() (nodes map[string]placement.Node, wait time.Duration, 
 	for name, w := range t.watches {
 		n := w.Node
 		switch {
-		case n.State == placement.Unknown && pending(firstAnswerWait-time.Since(w.added)):
+		case n.State == placement.Unknown && w.offered && pending(firstAnswerWait-time.Since(w.added)):
 			ready = false
 		case n.State != placement.Well:
 		case w.late:
@@ -263,7 +332,7 @@ func (t *term) releaseLeaving(nodes map[string]placement.Node) {
 		owner := nodes[a.Node]
 		if owner.State == placement.Leaving { // it may still find a successor
 			needed[a.Node] = needed[a.Node] || slices.ContainsFunc(a.Candidates, func(c placement.Candidate) bool { return nodes[c.Node].State == placement.Unknown })
-		} else if a.Node != "" && owner.State != placement.Away && owner.InForce < a.Revision {
+		} else if a.Node != "" && owner.InForce < a.Revision && (owner.State != placement.Away || owner.InForce != 0 && owner.Outdated[a.Addr] == "") {
 			needed[a.Previous] = true
 		}
 	}
@@ -280,21 +349,9 @@ func (t *term) releaseLeaving(nodes map[string]placement.Node) {
 // append appends as many moves as one event takes. The next step has the others.
 func (t *term) append(ctx context.Context, moves []placement.Move) error {
 	payload, taken := pack(moves)
-	e := t.cfg.OfAdmin(&eventpb.Event{TimeUnixNs: time.Now().UnixNano(), Payload: &eventpb.Event_AddressesMoved{AddressesMoved: payload}})
-	var err error
-	if e.Stream, err = log.StreamOf(e); err != nil {
-		return err
-	}
-	encoded, err := log.Marshal(e)
+	revision, err := t.commit(ctx, &eventpb.Event{Payload: &eventpb.Event_AddressesMoved{AddressesMoved: payload}})
 	if err != nil {
 		return err
-	}
-	results, err := t.cfg.Log.AppendEncoded(ctx, false, [][]byte{encoded})
-	if err != nil {
-		return err
-	}
-	if r := results[0]; r.Outcome != log.OutcomeApplied {
-		return fmt.Errorf("the log has rejected the moves: %s", r.Reason)
 	}
 	for _, m := range moves[:taken] {
 		if m.Cause != "" {
@@ -302,8 +359,29 @@ func (t *term) append(ctx context.Context, moves []placement.Move) error {
 		}
 	}
 	first := moves[0]
-	t.cfg.Logger.Info("addresses have moved", "count", taken, "revision", results[0].Revision, "first", first.Addr, "to", first.Node, "reason", first.Reason)
+	t.cfg.Logger.Info("addresses have moved", "count", taken, "revision", revision, "first", first.Addr, "to", first.Node, "reason", first.Reason)
 	return nil
+}
+
+// commit appends an event of the leader.
+func (t *term) commit(ctx context.Context, e *eventpb.Event) (_ log.Revision, err error) {
+	e.TimeUnixNs = time.Now().UnixNano()
+	e = t.cfg.OfAdmin(e)
+	if e.Stream, err = log.StreamOf(e); err != nil {
+		return 0, err
+	}
+	encoded, err := log.Marshal(e)
+	if err != nil {
+		return 0, err
+	}
+	results, err := t.cfg.Log.AppendEncoded(ctx, false, [][]byte{encoded})
+	if err != nil {
+		return 0, err
+	}
+	if r := results[0]; r.Outcome != log.OutcomeApplied {
+		return 0, fmt.Errorf("the log has rejected the event: %s", r.Reason)
+	}
+	return results[0].Revision, nil
 }
 
 // pack returns an event with the first moves, and how many those are.

@@ -1,5 +1,5 @@
 // Package owners decides which node answers ARP and NDP for each address (ADR 88). The leader watches the nodes, and
-// appends the moves that package placement computes. Every node answers its questions, and hands its addresses over
+// appends the moves that package placement computes. It also records which nodes are dead or stale (ADR 113). Every node answers its questions, and hands its addresses over
 // before it shuts down.
 package owners
 
@@ -7,6 +7,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"net/netip"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -49,6 +50,14 @@ type Config struct {
 	InForce func(ctx context.Context, revision log.Revision) log.Revision
 	// Unable returns why this node cannot announce, by the name of an L2 policy.
 	Unable func() map[string]string
+	// NoSession reports whether BGP selects this node, but it has no session.
+	NoSession func() bool
+	// Kernels asks the BPF programs of other nodes for the revisions of their tables. It returns those that it has got.
+	Kernels func(ctx context.Context, nodes []string) map[string]uint64
+	// Missing returns, on the leader, the nodes that have stopped reporting.
+	Missing func() []string
+	// ViewAt returns the state at an earlier revision.
+	ViewAt func(context.Context, log.Revision) (fsm.View, error)
 	// Restarts reports whether the agent, which was asked to end, is known to start again at once.
 	Restarts func(context.Context) (bool, error)
 	// SettleAfter is how long a node must be well before it gets addresses that could stay where they are.
@@ -60,24 +69,26 @@ type Config struct {
 
 // Owners is the part.
 type Owners struct {
-	cfg     Config
-	began   time.Time
-	probe   func(ctx context.Context, address string, rounds int) bool
-	refusal atomic.Pointer[error] // why the last moves were not appended; nil: they were
+	cfg      Config
+	began    time.Time
+	probe    func(ctx context.Context, address string, rounds int) bool
+	accepts  func(ctx context.Context, backend netip.AddrPort) bool
+	term     atomic.Pointer[term]  // nil unless this node leads, and has something to watch
+	speakers sync.Map              // the last [word] of each node's BGP speaker
+	refusal  atomic.Pointer[error] // why the last moves were not appended; nil: they were
 
-	leaving  atomic.Bool
-	asked    atomic.Int64  // when a leader has last asked, as the time since began
-	released chan struct{} // closed when a leader has said that this node may go
-	release  func()
+	leaving     atomic.Bool
+	handingOver atomic.Bool  // it leaves, and also wants to withdraw its routes
+	lagging     atomic.Bool  // the leader has said so
+	asked       atomic.Int64 // when a leader has last asked, as the time since began
+	released    atomic.Bool  // a leader has said that this node may go
 }
 
 var _ part.Finisher = (*Owners)(nil)
 
 // New returns the part.
 func New(c Config) *Owners {
-	o := &Owners{cfg: c, began: time.Now(), probe: probeMachine, released: make(chan struct{})}
-	o.release = sync.OnceFunc(func() { close(o.released) })
-	return o
+	return &Owners{cfg: c, began: time.Now(), probe: probeMachine, accepts: probeBackend}
 }
 
 // Count returns how many addresses are announced, how many of them this node owns, and the rows of those that have no
@@ -104,6 +115,11 @@ func (o *Owners) Count() (all, own int, ownerless []*fsm.Announcer) {
 func (o *Owners) Status(context.Context) (string, error) {
 	if err := o.refusal.Load(); err != nil {
 		return "", fmt.Errorf("addresses cannot move: %w", *err)
+	}
+	if t := o.term.Load(); t != nil {
+		if err := t.unrecorded.Load(); err != nil {
+			return "", fmt.Errorf("the log does not take what was found about a node: %w", *err)
+		}
 	}
 	all, own, ownerless := o.Count()
 	if all == 0 {

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/varve-net/varve/agent/internal/owners/placement"
+	"github.com/varve-net/varve/internal/view/fitness"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 )
@@ -40,11 +41,12 @@ func TestMachineDiesAndReturns(t *testing.T) {
 		}
 		s.idle()
 		s.set("dead d", false)
-		s.pass(settle - time.Second)
-		s.owns(334, 333, 333, 0)
-		s.pass(5 * time.Second)
-		s.owns(250, 250, 250, 250)
 		s.idle()
+		s.owns(334, 333, 333, 0)
+		plan, err := s.nodes["a"].PlanSpread()
+		if err != nil || len(plan.Moves) != 250 || plan.Moves[0].To != "d" || log.Revision(plan.StreamRevision) != s.View().Revision() {
+			s.Errorf("the plan has %d moves after revision %d: %v", len(plan.GetMoves()), plan.GetStreamRevision(), err)
+		}
 	})
 }
 
@@ -94,7 +96,7 @@ func TestNewOwnerNeedsAnAgent(t *testing.T) {
 				s.set(fault, true) // the leader does not know yet
 				s.expose(2, vip(2), false)
 				s.pass(5 * time.Second)
-				s.row(vip(2), "c", "the agent of node b has not taken the address over")
+				s.row(vip(2), "c", "node b does not follow the log, and has not taken the address over")
 				s.expose(3, vip(3), false)
 				s.pass(time.Second)
 				s.owns(1, 0, 1, 1)
@@ -108,8 +110,8 @@ func TestCandidates(t *testing.T) {
 		s.announce(1)
 		step := func(node, reason string) { s.Helper(); s.pass(time.Second); s.row(vip(1), node, reason); s.idle() }
 		step("a", "the address is newly announced")
-		s.label("a", placement.LabelExclude)
-		step("b", "node a has the label "+placement.LabelExclude)
+		s.label("a", fitness.LabelExclude)
+		step("b", "node a has the label "+fitness.LabelExclude)
 		s.label("b", "node.kubernetes.io/unschedulable")
 		step("c", "node b is cordoned")
 		s.set("no link c", true)
@@ -127,6 +129,7 @@ func TestCandidates(t *testing.T) {
 		s.policy("")
 		step("c", "a node can announce it now")
 		s.admin(&eventpb.Event{Payload: &eventpb.Event_EdgeDeleted{EdgeDeleted: &eventpb.EdgeDeleted{Ref: &eventpb.EdgeRef{Kind: eventpb.EdgeKind_L2_POLICY, Name: "lan"}}}})
+		s.set("dead b", false)
 		step("", "no L2 policy announces it")
 		s.questions = 0
 		s.idle()
@@ -154,24 +157,24 @@ func TestLocalPolicy(t *testing.T) {
 			b.Ready, b.Terminating = false, true
 			return b
 		}
-		const of1 = " ready backend of default/s1, whose externalTrafficPolicy is Local"
+		const of1 = " ready backend of default/s1, whose traffic policy is Local"
 		s.expose(1, vip(1), true)
 		s.policy("")
 		s.backends(1, &eventpb.Backend{Address: netip.MustParseAddr("fd00::1").AsSlice(), Node: "a", Ready: true})
-		s.row(vip(1), "", "no node that may announce it has a"+of1)
+		s.row(vip(1), "", "no selected node can serve it: node a has no"+of1)
 		s.backends(1, &eventpb.Backend{Address: []byte{10, 0, 2, 9}, Ready: true}) // it names no node
 		s.row(vip(1), "c", "a node can announce it now")
 		s.backends(1, draining("b"))
 		s.row(vip(1), "b", "node c has no"+of1)
 		s.backends(1, draining("b"), ready("c"), ready("d"))
-		s.row(vip(1), "c", "the backends on node b are terminating")
+		s.row(vip(1), "c", "node b has only terminating backends of default/s1")
 		s.expose(2, vip(1), true) // it shares the address, and has no backend yet
 		s.pass(time.Second)
 		s.owns(0, 0, 1, 0)
 		s.backends(2, ready("a"), ready("d"))
 		s.owns(0, 0, 0, 1)
-		s.backends(2, ready("a"))
-		s.owns(0, 0, 0, 0)
+		s.backends(2, ready("a")) // nobody has both, so the first service counts
+		s.owns(0, 0, 0, 1)
 		s.idle()
 	})
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/varve-net/varve/internal/echo"
 	"github.com/varve-net/varve/internal/timing"
+	"github.com/varve-net/varve/service/health"
 )
 
 const (
@@ -66,4 +67,9 @@ func knock(ctx context.Context, address string) bool {
 	_ = c.(*net.TCPConn).SetLinger(0) // without it, the socket only stays a minute longer
 	c.Close()
 	return true
+}
+
+// probeBackend reports whether a backend accepts a connection.
+func probeBackend(ctx context.Context, backend netip.AddrPort) bool {
+	return health.Probe(ctx, health.Target{Addr: backend}) == nil
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/varve-net/varve/agent/internal/owners/placement"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/log"
 )
@@ -43,6 +44,25 @@ type watch struct {
 	released       bool         // it is leaving, and the leader has nothing more to do for it
 	wanted         log.Revision // the leader's revision at wantedAt
 	wantedAt       time.Time
+	stopped        []string // the nodes whose programs it should ask
+	// offered says that an L2 policy selects it, and speaks that a configuration of BGP does.
+	offered, speaks bool
+	signs
+
+	tables tables // only [term.assess] uses it
+}
+
+// signs are what [term.assess] reads of a watch.
+type signs struct {
+	answering, handingOver bool // of the agent, at the last question
+	answeredAt             time.Time
+	noSessionSince         time.Time
+	// confirmed is the newest View that the leader had while the node's tables were as new; at first, that of the watch's start.
+	confirmed fsm.View
+	// kernel is the revision that its programs have named since the agent has last answered.
+	kernel   log.Revision
+	backends life
+	probing  bool
 }
 
 type answer struct {
@@ -50,7 +70,7 @@ type answer struct {
 	err error
 }
 
-// follow asks a node's agent again and again, until ctx ends. If the agent of an owner does not answer at once, it
+// follow asks a node's agent again and again, until ctx ends. If the agent does not answer at once, it
 // examines the machine.
 func (t *term) follow(ctx context.Context, w *watch) {
 	answers := make(chan answer, 1)
@@ -72,7 +92,7 @@ func (t *term) follow(ctx context.Context, w *watch) {
 		case <-time.After(probeRound):
 			t.update(w, func() { w.late = true })
 		}
-		if owns, _ := t.pace(w); !alive && owns && w.name != t.cfg.Node {
+		if !alive && w.name != t.cfg.Node {
 			found := t.examine(ctx, w)
 			if unconfirmed++; found != silentForLeader {
 				unconfirmed = 0
@@ -83,11 +103,10 @@ func (t *term) follow(ctx context.Context, w *watch) {
 		} else {
 			unconfirmed = 0
 		}
-		_, pause := t.pace(w)
 		select {
 		case a := <-answers:
 			take(a)
-		case <-time.After(pause):
+		case <-time.After(t.pace(w)):
 		case <-w.poke:
 		case <-ctx.Done():
 		}
@@ -102,20 +121,21 @@ func (w *watch) judge(dead, alive bool) {
 	}
 }
 
-// pace returns whether a node owns addresses, and the pause between two questions to it. In a large cluster the pauses
+// pace returns the pause between two questions to a node. In a large cluster the pauses
 // grow, so that the leader asks at most 1,000 owners and 100 other nodes a second.
-func (t *term) pace(w *watch) (owns bool, pause time.Duration) {
+func (t *term) pace(w *watch) time.Duration {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if w.owns {
-		return true, max(2*probeRound, time.Duration(t.owners)*time.Millisecond)
+		return max(2*probeRound, time.Duration(t.owners)*time.Millisecond)
 	}
-	return false, max(5*probeRound, time.Duration(len(t.watches))*10*time.Millisecond)
+	return max(5*probeRound, time.Duration(len(t.watches))*10*time.Millisecond)
 }
 
 func (t *term) ask(ctx context.Context, w *watch) answer {
 	t.mu.Lock()
-	req := &varvev1.AnnouncingRequest{Revision: uint64(t.moved), Released: w.released}
+	req := &varvev1.AnnouncingRequest{Revision: uint64(t.moved), Released: w.released, Stopped: w.stopped, Lagging: w.answering && w.State == placement.Away}
+	w.stopped = nil
 	t.mu.Unlock()
 	if w.name == t.cfg.Node {
 		return answer{t.Announcing(ctx, req), nil}
@@ -134,8 +154,12 @@ func (t *term) update(w *watch, change func()) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	state, late, confirmed := w.State, w.late, w.InForce >= t.moved
+	answering, handingOver := w.answering, w.handingOver
 	change()
-	if state != w.State || late != w.late && w.State == placement.Well || confirmed != (w.InForce >= t.moved) || t.unableChanged {
+	if state != w.State || answering != w.answering || handingOver != w.handingOver {
+		timing.Wake(t.wakeAssess)
+	}
+	if state != w.State || late != w.late && w.State == placement.Well || confirmed != (w.InForce >= t.moved) || t.resurvey {
 		timing.Wake(t.wake)
 	}
 }
@@ -144,12 +168,13 @@ func (t *term) update(w *watch, change func()) {
 func (t *term) note(w *watch, a answer) {
 	was, now := w.State, time.Now()
 	w.late, w.released = false, w.released && a.GetLeaving()
-	if a.err != nil {
+	if w.answering = a.err == nil; !w.answering {
 		if was != placement.Dead {
 			w.State = placement.Away
 		}
 		return
 	}
+	t.noteSigns(w, a)
 	// An agent that has just started may name a revision older than what its kernel has. That must cost it no address.
 	inForce := log.Revision(a.InForce)
 	if inForce >= w.wanted || time.Duration(a.UptimeNs) > lagLimit {
@@ -176,7 +201,26 @@ func (t *term) note(w *watch, a answer) {
 		if len(w.unable) > 0 { // a link that has come back may fail again
 			w.wellSince = now
 		}
-		w.unable, t.unableChanged = unable, true
+		w.unable, t.resurvey = unable, true
+	}
+}
+
+// noteSigns records the parts of an answer that [term.assess] reads.
+func (t *term) noteSigns(w *watch, a answer) {
+	w.answeredAt, w.handingOver, w.kernel, w.backends = time.Now(), a.HandingOver, 0, unprobed
+	if !a.NoSession {
+		w.noSessionSince = time.Time{}
+	} else if w.noSessionSince.IsZero() {
+		w.noSessionSince = w.answeredAt
+	}
+	view := t.cfg.Log.View()
+	if log.Revision(a.InForce) >= view.Revision() {
+		w.confirmed = view
+	}
+	for name, revision := range a.Kernels {
+		if other := t.watches[name]; other != nil && log.Revision(revision) <= view.Revision() {
+			other.kernel = max(other.kernel, log.Revision(revision))
+		}
 	}
 }
 

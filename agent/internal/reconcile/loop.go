@@ -164,6 +164,7 @@ func (p *Loop) Run(ctx context.Context) error {
 			return err
 		}
 		p.pause(ctx, time.Until(began.Add(minRoundInterval)))
+		p.awaitRevival(ctx)
 		began = time.Now()
 		stats, err := p.Round(ctx)
 		switch {
@@ -174,6 +175,23 @@ func (p *Loop) Run(ctx context.Context) error {
 		case stats.Total() > 0:
 			p.logger.Debug("tables in force", "revision", p.Current().Revision, "rows", stats.Total(), "took", time.Since(began))
 		}
+	}
+}
+
+// revivalWait is how long the leader may take to notice that a node which it has found dead is back.
+const revivalWait = 3 * time.Second
+
+// awaitRevival delays a round that would first tell this node that it is dead. It was cut off, and perhaps so were many
+// others. Their backends and routes have served all the time, and must not be taken away for a moment.
+func (p *Loop) awaitRevival(ctx context.Context) {
+	view := p.views.View()
+	if inForce, _ := p.InForce(); !view.Condition(p.node).Dead || inForce.Condition(p.node).Dead {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, revivalWait)
+	defer cancel()
+	for view.Condition(p.node).Dead && p.views.Wait(ctx, view.Revision()+1) == nil {
+		view = p.views.View()
 	}
 }
 

@@ -6,6 +6,8 @@ import (
 	"crypto/sha512"
 
 	"filippo.io/edwards25519"
+
+	"github.com/varve-net/varve/internal/feature/bgp/link"
 )
 
 // Public returns the public half of the key in use, or nil.
@@ -41,4 +43,14 @@ func (s *Keys) Exchange(peer ed25519.PublicKey) ([]byte, error) {
 		return nil, err
 	}
 	return ours.ECDH(theirs)
+}
+
+// SpeakerPass returns the signature with which the node's BGP speaker asks voters, or nil.
+func (s *Keys) SpeakerPass() []byte {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.key == nil {
+		return nil
+	}
+	return ed25519.Sign(s.key, link.PassText(s.cluster, s.node))
 }

@@ -308,7 +308,8 @@ func (*HandOverRequest) Descriptor() ([]byte, []int) {
 type HandOverResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Node          string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
-	Moved         uint32                 `protobuf:"varint,2,opt,name=moved,proto3" json:"moved,omitempty"` // how many addresses
+	Moved         uint32                 `protobuf:"varint,2,opt,name=moved,proto3" json:"moved,omitempty"`         // how many addresses
+	Withdrawn     uint32                 `protobuf:"varint,3,opt,name=withdrawn,proto3" json:"withdrawn,omitempty"` // how many prefixes it no longer announces by BGP
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -357,6 +358,169 @@ func (x *HandOverResponse) GetMoved() uint32 {
 	return 0
 }
 
+func (x *HandOverResponse) GetWithdrawn() uint32 {
+	if x != nil {
+		return x.Withdrawn
+	}
+	return 0
+}
+
+type SpreadAddressesRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	DryRun        bool                   `protobuf:"varint,1,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"` // only return the moves
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SpreadAddressesRequest) Reset() {
+	*x = SpreadAddressesRequest{}
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SpreadAddressesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SpreadAddressesRequest) ProtoMessage() {}
+
+func (x *SpreadAddressesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SpreadAddressesRequest.ProtoReflect.Descriptor instead.
+func (*SpreadAddressesRequest) Descriptor() ([]byte, []int) {
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *SpreadAddressesRequest) GetDryRun() bool {
+	if x != nil {
+		return x.DryRun
+	}
+	return false
+}
+
+type SpreadAddressesResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Moves         []*SpreadMove          `protobuf:"bytes,1,rep,name=moves,proto3" json:"moves,omitempty"`
+	Revision      uint64                 `protobuf:"varint,2,opt,name=revision,proto3" json:"revision,omitempty"` // of the moves; 0 if nothing was appended
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SpreadAddressesResponse) Reset() {
+	*x = SpreadAddressesResponse{}
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SpreadAddressesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SpreadAddressesResponse) ProtoMessage() {}
+
+func (x *SpreadAddressesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SpreadAddressesResponse.ProtoReflect.Descriptor instead.
+func (*SpreadAddressesResponse) Descriptor() ([]byte, []int) {
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *SpreadAddressesResponse) GetMoves() []*SpreadMove {
+	if x != nil {
+		return x.Moves
+	}
+	return nil
+}
+
+func (x *SpreadAddressesResponse) GetRevision() uint64 {
+	if x != nil {
+		return x.Revision
+	}
+	return 0
+}
+
+type SpreadMove struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Address       string                 `protobuf:"bytes,1,opt,name=address,proto3" json:"address,omitempty"`
+	From          string                 `protobuf:"bytes,2,opt,name=from,proto3" json:"from,omitempty"`
+	To            string                 `protobuf:"bytes,3,opt,name=to,proto3" json:"to,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SpreadMove) Reset() {
+	*x = SpreadMove{}
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SpreadMove) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SpreadMove) ProtoMessage() {}
+
+func (x *SpreadMove) ProtoReflect() protoreflect.Message {
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SpreadMove.ProtoReflect.Descriptor instead.
+func (*SpreadMove) Descriptor() ([]byte, []int) {
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *SpreadMove) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+func (x *SpreadMove) GetFrom() string {
+	if x != nil {
+		return x.From
+	}
+	return ""
+}
+
+func (x *SpreadMove) GetTo() string {
+	if x != nil {
+		return x.To
+	}
+	return ""
+}
+
 type ClusterStatusRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	At            string                 `protobuf:"bytes,1,opt,name=at,proto3" json:"at,omitempty"` // a moment of the past; empty: now
@@ -366,7 +530,7 @@ type ClusterStatusRequest struct {
 
 func (x *ClusterStatusRequest) Reset() {
 	*x = ClusterStatusRequest{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[7]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -378,7 +542,7 @@ func (x *ClusterStatusRequest) String() string {
 func (*ClusterStatusRequest) ProtoMessage() {}
 
 func (x *ClusterStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[7]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -391,7 +555,7 @@ func (x *ClusterStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterStatusRequest.ProtoReflect.Descriptor instead.
 func (*ClusterStatusRequest) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{7}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ClusterStatusRequest) GetAt() string {
@@ -422,7 +586,7 @@ type ClusterStatusResponse struct {
 
 func (x *ClusterStatusResponse) Reset() {
 	*x = ClusterStatusResponse{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[8]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -434,7 +598,7 @@ func (x *ClusterStatusResponse) String() string {
 func (*ClusterStatusResponse) ProtoMessage() {}
 
 func (x *ClusterStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[8]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -447,7 +611,7 @@ func (x *ClusterStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterStatusResponse.ProtoReflect.Descriptor instead.
 func (*ClusterStatusResponse) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{8}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ClusterStatusResponse) GetCluster() string {
@@ -544,7 +708,7 @@ type AddressPool struct {
 
 func (x *AddressPool) Reset() {
 	*x = AddressPool{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[9]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -556,7 +720,7 @@ func (x *AddressPool) String() string {
 func (*AddressPool) ProtoMessage() {}
 
 func (x *AddressPool) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[9]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -569,7 +733,7 @@ func (x *AddressPool) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddressPool.ProtoReflect.Descriptor instead.
 func (*AddressPool) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{9}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *AddressPool) GetCidr() string {
@@ -609,7 +773,7 @@ type ClusterNode struct {
 
 func (x *ClusterNode) Reset() {
 	*x = ClusterNode{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[10]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -621,7 +785,7 @@ func (x *ClusterNode) String() string {
 func (*ClusterNode) ProtoMessage() {}
 
 func (x *ClusterNode) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[10]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -634,7 +798,7 @@ func (x *ClusterNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterNode.ProtoReflect.Descriptor instead.
 func (*ClusterNode) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{10}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ClusterNode) GetName() string {
@@ -732,7 +896,7 @@ type CreateTokenRequest struct {
 
 func (x *CreateTokenRequest) Reset() {
 	*x = CreateTokenRequest{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[11]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -744,7 +908,7 @@ func (x *CreateTokenRequest) String() string {
 func (*CreateTokenRequest) ProtoMessage() {}
 
 func (x *CreateTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[11]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -757,7 +921,7 @@ func (x *CreateTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTokenRequest.ProtoReflect.Descriptor instead.
 func (*CreateTokenRequest) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{11}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *CreateTokenRequest) GetLifetimeNs() int64 {
@@ -786,7 +950,7 @@ type CreateTokenResponse struct {
 
 func (x *CreateTokenResponse) Reset() {
 	*x = CreateTokenResponse{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[12]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -798,7 +962,7 @@ func (x *CreateTokenResponse) String() string {
 func (*CreateTokenResponse) ProtoMessage() {}
 
 func (x *CreateTokenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[12]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -811,7 +975,7 @@ func (x *CreateTokenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTokenResponse.ProtoReflect.Descriptor instead.
 func (*CreateTokenResponse) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{12}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *CreateTokenResponse) GetToken() string {
@@ -851,7 +1015,7 @@ type ListTokensRequest struct {
 
 func (x *ListTokensRequest) Reset() {
 	*x = ListTokensRequest{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[13]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -863,7 +1027,7 @@ func (x *ListTokensRequest) String() string {
 func (*ListTokensRequest) ProtoMessage() {}
 
 func (x *ListTokensRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[13]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -876,7 +1040,7 @@ func (x *ListTokensRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTokensRequest.ProtoReflect.Descriptor instead.
 func (*ListTokensRequest) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{13}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ListTokensRequest) GetAt() string {
@@ -896,7 +1060,7 @@ type ListTokensResponse struct {
 
 func (x *ListTokensResponse) Reset() {
 	*x = ListTokensResponse{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[14]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -908,7 +1072,7 @@ func (x *ListTokensResponse) String() string {
 func (*ListTokensResponse) ProtoMessage() {}
 
 func (x *ListTokensResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[14]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -921,7 +1085,7 @@ func (x *ListTokensResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTokensResponse.ProtoReflect.Descriptor instead.
 func (*ListTokensResponse) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{14}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ListTokensResponse) GetTokens() []*JoinToken {
@@ -951,7 +1115,7 @@ type JoinToken struct {
 
 func (x *JoinToken) Reset() {
 	*x = JoinToken{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[15]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -963,7 +1127,7 @@ func (x *JoinToken) String() string {
 func (*JoinToken) ProtoMessage() {}
 
 func (x *JoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[15]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -976,7 +1140,7 @@ func (x *JoinToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinToken.ProtoReflect.Descriptor instead.
 func (*JoinToken) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{15}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *JoinToken) GetId() string {
@@ -1016,7 +1180,7 @@ type RevokeTokenRequest struct {
 
 func (x *RevokeTokenRequest) Reset() {
 	*x = RevokeTokenRequest{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[16]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1028,7 +1192,7 @@ func (x *RevokeTokenRequest) String() string {
 func (*RevokeTokenRequest) ProtoMessage() {}
 
 func (x *RevokeTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[16]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1041,7 +1205,7 @@ func (x *RevokeTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeTokenRequest.ProtoReflect.Descriptor instead.
 func (*RevokeTokenRequest) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{16}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *RevokeTokenRequest) GetId() string {
@@ -1060,7 +1224,7 @@ type RevokeTokenResponse struct {
 
 func (x *RevokeTokenResponse) Reset() {
 	*x = RevokeTokenResponse{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[17]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1072,7 +1236,7 @@ func (x *RevokeTokenResponse) String() string {
 func (*RevokeTokenResponse) ProtoMessage() {}
 
 func (x *RevokeTokenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[17]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1085,7 +1249,7 @@ func (x *RevokeTokenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeTokenResponse.ProtoReflect.Descriptor instead.
 func (*RevokeTokenResponse) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{17}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *RevokeTokenResponse) GetRevision() uint64 {
@@ -1104,7 +1268,7 @@ type RemoveNodeRequest struct {
 
 func (x *RemoveNodeRequest) Reset() {
 	*x = RemoveNodeRequest{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[18]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1116,7 +1280,7 @@ func (x *RemoveNodeRequest) String() string {
 func (*RemoveNodeRequest) ProtoMessage() {}
 
 func (x *RemoveNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[18]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1129,7 +1293,7 @@ func (x *RemoveNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNodeRequest.ProtoReflect.Descriptor instead.
 func (*RemoveNodeRequest) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{18}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *RemoveNodeRequest) GetName() string {
@@ -1148,7 +1312,7 @@ type RemoveNodeResponse struct {
 
 func (x *RemoveNodeResponse) Reset() {
 	*x = RemoveNodeResponse{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[19]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1160,7 +1324,7 @@ func (x *RemoveNodeResponse) String() string {
 func (*RemoveNodeResponse) ProtoMessage() {}
 
 func (x *RemoveNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[19]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1173,7 +1337,7 @@ func (x *RemoveNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNodeResponse.ProtoReflect.Descriptor instead.
 func (*RemoveNodeResponse) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{19}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *RemoveNodeResponse) GetRevision() uint64 {
@@ -1194,7 +1358,7 @@ type AddNodeRangeRequest struct {
 
 func (x *AddNodeRangeRequest) Reset() {
 	*x = AddNodeRangeRequest{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[20]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1206,7 +1370,7 @@ func (x *AddNodeRangeRequest) String() string {
 func (*AddNodeRangeRequest) ProtoMessage() {}
 
 func (x *AddNodeRangeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[20]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1219,7 +1383,7 @@ func (x *AddNodeRangeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNodeRangeRequest.ProtoReflect.Descriptor instead.
 func (*AddNodeRangeRequest) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{20}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *AddNodeRangeRequest) GetName() string {
@@ -1253,7 +1417,7 @@ type AddNodeRangeResponse struct {
 
 func (x *AddNodeRangeResponse) Reset() {
 	*x = AddNodeRangeResponse{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[21]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1265,7 +1429,7 @@ func (x *AddNodeRangeResponse) String() string {
 func (*AddNodeRangeResponse) ProtoMessage() {}
 
 func (x *AddNodeRangeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[21]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1278,7 +1442,7 @@ func (x *AddNodeRangeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNodeRangeResponse.ProtoReflect.Descriptor instead.
 func (*AddNodeRangeResponse) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{21}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *AddNodeRangeResponse) GetRevision() uint64 {
@@ -1303,7 +1467,7 @@ type CompareRequest struct {
 
 func (x *CompareRequest) Reset() {
 	*x = CompareRequest{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[22]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1315,7 +1479,7 @@ func (x *CompareRequest) String() string {
 func (*CompareRequest) ProtoMessage() {}
 
 func (x *CompareRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[22]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1328,7 +1492,7 @@ func (x *CompareRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompareRequest.ProtoReflect.Descriptor instead.
 func (*CompareRequest) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{22}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{25}
 }
 
 type CompareResponse struct {
@@ -1341,7 +1505,7 @@ type CompareResponse struct {
 
 func (x *CompareResponse) Reset() {
 	*x = CompareResponse{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[23]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1353,7 +1517,7 @@ func (x *CompareResponse) String() string {
 func (*CompareResponse) ProtoMessage() {}
 
 func (x *CompareResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[23]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1366,7 +1530,7 @@ func (x *CompareResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompareResponse.ProtoReflect.Descriptor instead.
 func (*CompareResponse) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{23}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *CompareResponse) GetNode() string {
@@ -1399,7 +1563,7 @@ type ComparedNode struct {
 
 func (x *ComparedNode) Reset() {
 	*x = ComparedNode{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[24]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1411,7 +1575,7 @@ func (x *ComparedNode) String() string {
 func (*ComparedNode) ProtoMessage() {}
 
 func (x *ComparedNode) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[24]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1424,7 +1588,7 @@ func (x *ComparedNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ComparedNode.ProtoReflect.Descriptor instead.
 func (*ComparedNode) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{24}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ComparedNode) GetName() string {
@@ -1497,7 +1661,7 @@ type JoinRequest struct {
 
 func (x *JoinRequest) Reset() {
 	*x = JoinRequest{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[25]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1509,7 +1673,7 @@ func (x *JoinRequest) String() string {
 func (*JoinRequest) ProtoMessage() {}
 
 func (x *JoinRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[25]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1522,7 +1686,7 @@ func (x *JoinRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinRequest.ProtoReflect.Descriptor instead.
 func (*JoinRequest) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{25}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *JoinRequest) GetToken() string {
@@ -1646,7 +1810,7 @@ type JoinResponse struct {
 
 func (x *JoinResponse) Reset() {
 	*x = JoinResponse{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[26]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1658,7 +1822,7 @@ func (x *JoinResponse) String() string {
 func (*JoinResponse) ProtoMessage() {}
 
 func (x *JoinResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[26]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1671,7 +1835,7 @@ func (x *JoinResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinResponse.ProtoReflect.Descriptor instead.
 func (*JoinResponse) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{26}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *JoinResponse) GetCluster() string {
@@ -1728,7 +1892,7 @@ type Peer struct {
 
 func (x *Peer) Reset() {
 	*x = Peer{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[27]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1740,7 +1904,7 @@ func (x *Peer) String() string {
 func (*Peer) ProtoMessage() {}
 
 func (x *Peer) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[27]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1753,7 +1917,7 @@ func (x *Peer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Peer.ProtoReflect.Descriptor instead.
 func (*Peer) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{27}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Peer) GetId() string {
@@ -1788,7 +1952,7 @@ type NotInLog struct {
 
 func (x *NotInLog) Reset() {
 	*x = NotInLog{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[28]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1800,7 +1964,7 @@ func (x *NotInLog) String() string {
 func (*NotInLog) ProtoMessage() {}
 
 func (x *NotInLog) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[28]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1813,7 +1977,7 @@ func (x *NotInLog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NotInLog.ProtoReflect.Descriptor instead.
 func (*NotInLog) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{28}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *NotInLog) GetRevision() uint64 {
@@ -1832,7 +1996,7 @@ type ShareCARequest struct {
 
 func (x *ShareCARequest) Reset() {
 	*x = ShareCARequest{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[29]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1844,7 +2008,7 @@ func (x *ShareCARequest) String() string {
 func (*ShareCARequest) ProtoMessage() {}
 
 func (x *ShareCARequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[29]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1857,7 +2021,7 @@ func (x *ShareCARequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareCARequest.ProtoReflect.Descriptor instead.
 func (*ShareCARequest) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{29}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ShareCARequest) GetAuthority() []byte {
@@ -1875,7 +2039,7 @@ type ShareCAResponse struct {
 
 func (x *ShareCAResponse) Reset() {
 	*x = ShareCAResponse{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[30]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1887,7 +2051,7 @@ func (x *ShareCAResponse) String() string {
 func (*ShareCAResponse) ProtoMessage() {}
 
 func (x *ShareCAResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[30]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1900,20 +2064,23 @@ func (x *ShareCAResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareCAResponse.ProtoReflect.Descriptor instead.
 func (*ShareCAResponse) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{30}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{33}
 }
 
 type AnnouncingRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Revision      uint64                 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"` // the answer waits a moment for this revision
-	Released      bool                   `protobuf:"varint,2,opt,name=released,proto3" json:"released,omitempty"` // for a node that is leaving: all its addresses that can move have their new owners
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Revision uint64                 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"` // the answer waits a moment for this revision
+	Released bool                   `protobuf:"varint,2,opt,name=released,proto3" json:"released,omitempty"` // for a node that is leaving: all its addresses that can move have their new owners
+	// Nodes whose agents do not answer. This node asks their BPF programs.
+	Stopped       []string `protobuf:"bytes,3,rep,name=stopped,proto3" json:"stopped,omitempty"`
+	Lagging       bool     `protobuf:"varint,4,opt,name=lagging,proto3" json:"lagging,omitempty"` // the leader finds that the node does not follow the log
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *AnnouncingRequest) Reset() {
 	*x = AnnouncingRequest{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[31]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1925,7 +2092,7 @@ func (x *AnnouncingRequest) String() string {
 func (*AnnouncingRequest) ProtoMessage() {}
 
 func (x *AnnouncingRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[31]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1938,7 +2105,7 @@ func (x *AnnouncingRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AnnouncingRequest.ProtoReflect.Descriptor instead.
 func (*AnnouncingRequest) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{31}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *AnnouncingRequest) GetRevision() uint64 {
@@ -1955,19 +2122,36 @@ func (x *AnnouncingRequest) GetReleased() bool {
 	return false
 }
 
+func (x *AnnouncingRequest) GetStopped() []string {
+	if x != nil {
+		return x.Stopped
+	}
+	return nil
+}
+
+func (x *AnnouncingRequest) GetLagging() bool {
+	if x != nil {
+		return x.Lagging
+	}
+	return false
+}
+
 type AnnouncingResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	InForce       uint64                 `protobuf:"varint,1,opt,name=in_force,json=inForce,proto3" json:"in_force,omitempty"`                                                         // the newest revision on which the node has acted
-	Unable        map[string]string      `protobuf:"bytes,2,rep,name=unable,proto3" json:"unable,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // why it cannot announce, by the name of an L2 policy
-	Leaving       bool                   `protobuf:"varint,3,opt,name=leaving,proto3" json:"leaving,omitempty"`                                                                        // it asks the leader to move its addresses
-	UptimeNs      int64                  `protobuf:"varint,4,opt,name=uptime_ns,json=uptimeNs,proto3" json:"uptime_ns,omitempty"`                                                      // of its agent
+	InForce       uint64                 `protobuf:"varint,1,opt,name=in_force,json=inForce,proto3" json:"in_force,omitempty"`                                                            // the newest revision on which the node has acted
+	Unable        map[string]string      `protobuf:"bytes,2,rep,name=unable,proto3" json:"unable,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`    // why it cannot announce, by the name of an L2 policy
+	Leaving       bool                   `protobuf:"varint,3,opt,name=leaving,proto3" json:"leaving,omitempty"`                                                                           // it asks the leader to move its addresses
+	UptimeNs      int64                  `protobuf:"varint,4,opt,name=uptime_ns,json=uptimeNs,proto3" json:"uptime_ns,omitempty"`                                                         // of its agent
+	HandingOver   bool                   `protobuf:"varint,5,opt,name=handing_over,json=handingOver,proto3" json:"handing_over,omitempty"`                                                // with leaving: it also wants to withdraw its routes
+	NoSession     bool                   `protobuf:"varint,6,opt,name=no_session,json=noSession,proto3" json:"no_session,omitempty"`                                                      // it has peers for BGP, but no session
+	Kernels       map[string]uint64      `protobuf:"bytes,7,rep,name=kernels,proto3" json:"kernels,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // for nodes in stopped: the revision that their programs have just named
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *AnnouncingResponse) Reset() {
 	*x = AnnouncingResponse{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[32]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1979,7 +2163,7 @@ func (x *AnnouncingResponse) String() string {
 func (*AnnouncingResponse) ProtoMessage() {}
 
 func (x *AnnouncingResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[32]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1992,7 +2176,7 @@ func (x *AnnouncingResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AnnouncingResponse.ProtoReflect.Descriptor instead.
 func (*AnnouncingResponse) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{32}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *AnnouncingResponse) GetInForce() uint64 {
@@ -2023,6 +2207,123 @@ func (x *AnnouncingResponse) GetUptimeNs() int64 {
 	return 0
 }
 
+func (x *AnnouncingResponse) GetHandingOver() bool {
+	if x != nil {
+		return x.HandingOver
+	}
+	return false
+}
+
+func (x *AnnouncingResponse) GetNoSession() bool {
+	if x != nil {
+		return x.NoSession
+	}
+	return false
+}
+
+func (x *AnnouncingResponse) GetKernels() map[string]uint64 {
+	if x != nil {
+		return x.Kernels
+	}
+	return nil
+}
+
+type PlanSpreadRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PlanSpreadRequest) Reset() {
+	*x = PlanSpreadRequest{}
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[36]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PlanSpreadRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PlanSpreadRequest) ProtoMessage() {}
+
+func (x *PlanSpreadRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[36]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PlanSpreadRequest.ProtoReflect.Descriptor instead.
+func (*PlanSpreadRequest) Descriptor() ([]byte, []int) {
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{36}
+}
+
+type PlanSpreadResponse struct {
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Moves          []*SpreadMove          `protobuf:"bytes,1,rep,name=moves,proto3" json:"moves,omitempty"`
+	StreamRevision uint64                 `protobuf:"varint,2,opt,name=stream_revision,json=streamRevision,proto3" json:"stream_revision,omitempty"` // of the last move that the plan knows
+	Reason         string                 `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`                                        // for the event
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *PlanSpreadResponse) Reset() {
+	*x = PlanSpreadResponse{}
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[37]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PlanSpreadResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PlanSpreadResponse) ProtoMessage() {}
+
+func (x *PlanSpreadResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[37]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PlanSpreadResponse.ProtoReflect.Descriptor instead.
+func (*PlanSpreadResponse) Descriptor() ([]byte, []int) {
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{37}
+}
+
+func (x *PlanSpreadResponse) GetMoves() []*SpreadMove {
+	if x != nil {
+		return x.Moves
+	}
+	return nil
+}
+
+func (x *PlanSpreadResponse) GetStreamRevision() uint64 {
+	if x != nil {
+		return x.StreamRevision
+	}
+	return 0
+}
+
+func (x *PlanSpreadResponse) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
 type ProbeMachineRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Node          string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
@@ -2032,7 +2333,7 @@ type ProbeMachineRequest struct {
 
 func (x *ProbeMachineRequest) Reset() {
 	*x = ProbeMachineRequest{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[33]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2044,7 +2345,7 @@ func (x *ProbeMachineRequest) String() string {
 func (*ProbeMachineRequest) ProtoMessage() {}
 
 func (x *ProbeMachineRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[33]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2057,7 +2358,7 @@ func (x *ProbeMachineRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProbeMachineRequest.ProtoReflect.Descriptor instead.
 func (*ProbeMachineRequest) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{33}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *ProbeMachineRequest) GetNode() string {
@@ -2076,7 +2377,7 @@ type ProbeMachineResponse struct {
 
 func (x *ProbeMachineResponse) Reset() {
 	*x = ProbeMachineResponse{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[34]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2088,7 +2389,7 @@ func (x *ProbeMachineResponse) String() string {
 func (*ProbeMachineResponse) ProtoMessage() {}
 
 func (x *ProbeMachineResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[34]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2101,7 +2402,7 @@ func (x *ProbeMachineResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProbeMachineResponse.ProtoReflect.Descriptor instead.
 func (*ProbeMachineResponse) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{34}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *ProbeMachineResponse) GetAnswers() bool {
@@ -2121,7 +2422,7 @@ type CommitRequest struct {
 
 func (x *CommitRequest) Reset() {
 	*x = CommitRequest{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[35]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2133,7 +2434,7 @@ func (x *CommitRequest) String() string {
 func (*CommitRequest) ProtoMessage() {}
 
 func (x *CommitRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[35]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2146,7 +2447,7 @@ func (x *CommitRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommitRequest.ProtoReflect.Descriptor instead.
 func (*CommitRequest) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{35}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *CommitRequest) GetEvents() [][]byte {
@@ -2173,7 +2474,7 @@ type CommitResponse struct {
 
 func (x *CommitResponse) Reset() {
 	*x = CommitResponse{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[36]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2185,7 +2486,7 @@ func (x *CommitResponse) String() string {
 func (*CommitResponse) ProtoMessage() {}
 
 func (x *CommitResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[36]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2198,7 +2499,7 @@ func (x *CommitResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommitResponse.ProtoReflect.Descriptor instead.
 func (*CommitResponse) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{36}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *CommitResponse) GetResults() []*AppendResult {
@@ -2241,7 +2542,7 @@ type ReportRequest struct {
 
 func (x *ReportRequest) Reset() {
 	*x = ReportRequest{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[37]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2253,7 +2554,7 @@ func (x *ReportRequest) String() string {
 func (*ReportRequest) ProtoMessage() {}
 
 func (x *ReportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[37]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2266,7 +2567,7 @@ func (x *ReportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportRequest.ProtoReflect.Descriptor instead.
 func (*ReportRequest) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{37}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *ReportRequest) GetRevision() uint64 {
@@ -2365,7 +2666,7 @@ type ReportResponse struct {
 
 func (x *ReportResponse) Reset() {
 	*x = ReportResponse{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[38]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2377,7 +2678,7 @@ func (x *ReportResponse) String() string {
 func (*ReportResponse) ProtoMessage() {}
 
 func (x *ReportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[38]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2390,7 +2691,7 @@ func (x *ReportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportResponse.ProtoReflect.Descriptor instead.
 func (*ReportResponse) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{38}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *ReportResponse) GetTimeUnixNs() int64 {
@@ -2480,7 +2781,7 @@ type Stalled struct {
 
 func (x *Stalled) Reset() {
 	*x = Stalled{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[39]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2492,7 +2793,7 @@ func (x *Stalled) String() string {
 func (*Stalled) ProtoMessage() {}
 
 func (x *Stalled) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[39]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2505,7 +2806,7 @@ func (x *Stalled) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Stalled.ProtoReflect.Descriptor instead.
 func (*Stalled) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{39}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *Stalled) GetReason() string {
@@ -2524,7 +2825,7 @@ type InForceRequest struct {
 
 func (x *InForceRequest) Reset() {
 	*x = InForceRequest{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[40]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2536,7 +2837,7 @@ func (x *InForceRequest) String() string {
 func (*InForceRequest) ProtoMessage() {}
 
 func (x *InForceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[40]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2549,7 +2850,7 @@ func (x *InForceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InForceRequest.ProtoReflect.Descriptor instead.
 func (*InForceRequest) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{40}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *InForceRequest) GetRevision() uint64 {
@@ -2567,7 +2868,7 @@ type InForceResponse struct {
 
 func (x *InForceResponse) Reset() {
 	*x = InForceResponse{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[41]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2579,7 +2880,7 @@ func (x *InForceResponse) String() string {
 func (*InForceResponse) ProtoMessage() {}
 
 func (x *InForceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[41]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2592,7 +2893,7 @@ func (x *InForceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InForceResponse.ProtoReflect.Descriptor instead.
 func (*InForceResponse) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{41}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{46}
 }
 
 type StateAtRequest struct {
@@ -2605,7 +2906,7 @@ type StateAtRequest struct {
 
 func (x *StateAtRequest) Reset() {
 	*x = StateAtRequest{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[42]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2617,7 +2918,7 @@ func (x *StateAtRequest) String() string {
 func (*StateAtRequest) ProtoMessage() {}
 
 func (x *StateAtRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[42]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2630,7 +2931,7 @@ func (x *StateAtRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StateAtRequest.ProtoReflect.Descriptor instead.
 func (*StateAtRequest) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{42}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *StateAtRequest) GetRevision() uint64 {
@@ -2659,7 +2960,7 @@ type StateAtResponse struct {
 
 func (x *StateAtResponse) Reset() {
 	*x = StateAtResponse{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[43]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2671,7 +2972,7 @@ func (x *StateAtResponse) String() string {
 func (*StateAtResponse) ProtoMessage() {}
 
 func (x *StateAtResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[43]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2684,7 +2985,7 @@ func (x *StateAtResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StateAtResponse.ProtoReflect.Descriptor instead.
 func (*StateAtResponse) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{43}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *StateAtResponse) GetRevision() uint64 {
@@ -2736,10 +3037,21 @@ const file_api_varve_v1_cluster_proto_rawDesc = "" +
 	"dependents\x18\x02 \x03(\tR\n" +
 	"dependents\x12\x16\n" +
 	"\x06quorum\x18\x03 \x01(\bR\x06quorum\"\x11\n" +
-	"\x0fHandOverRequest\"<\n" +
+	"\x0fHandOverRequest\"Z\n" +
 	"\x10HandOverResponse\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x14\n" +
-	"\x05moved\x18\x02 \x01(\rR\x05moved\"&\n" +
+	"\x05moved\x18\x02 \x01(\rR\x05moved\x12\x1c\n" +
+	"\twithdrawn\x18\x03 \x01(\rR\twithdrawn\"1\n" +
+	"\x16SpreadAddressesRequest\x12\x17\n" +
+	"\adry_run\x18\x01 \x01(\bR\x06dryRun\"a\n" +
+	"\x17SpreadAddressesResponse\x12*\n" +
+	"\x05moves\x18\x01 \x03(\v2\x14.varve.v1.SpreadMoveR\x05moves\x12\x1a\n" +
+	"\brevision\x18\x02 \x01(\x04R\brevision\"J\n" +
+	"\n" +
+	"SpreadMove\x12\x18\n" +
+	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x12\n" +
+	"\x04from\x18\x02 \x01(\tR\x04from\x12\x0e\n" +
+	"\x02to\x18\x03 \x01(\tR\x02to\"&\n" +
 	"\x14ClusterStatusRequest\x12\x0e\n" +
 	"\x02at\x18\x01 \x01(\tR\x02at\"\xa6\x03\n" +
 	"\x15ClusterStatusResponse\x12\x18\n" +
@@ -2855,18 +3167,32 @@ const file_api_varve_v1_cluster_proto_rawDesc = "" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\".\n" +
 	"\x0eShareCARequest\x12\x1c\n" +
 	"\tauthority\x18\x01 \x01(\fR\tauthority\"\x11\n" +
-	"\x0fShareCAResponse\"K\n" +
+	"\x0fShareCAResponse\"\x7f\n" +
 	"\x11AnnouncingRequest\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x1a\n" +
-	"\breleased\x18\x02 \x01(\bR\breleased\"\xe3\x01\n" +
+	"\breleased\x18\x02 \x01(\bR\breleased\x12\x18\n" +
+	"\astopped\x18\x03 \x03(\tR\astopped\x12\x18\n" +
+	"\alagging\x18\x04 \x01(\bR\alagging\"\xa6\x03\n" +
 	"\x12AnnouncingResponse\x12\x19\n" +
 	"\bin_force\x18\x01 \x01(\x04R\ainForce\x12@\n" +
 	"\x06unable\x18\x02 \x03(\v2(.varve.v1.AnnouncingResponse.UnableEntryR\x06unable\x12\x18\n" +
 	"\aleaving\x18\x03 \x01(\bR\aleaving\x12\x1b\n" +
-	"\tuptime_ns\x18\x04 \x01(\x03R\buptimeNs\x1a9\n" +
+	"\tuptime_ns\x18\x04 \x01(\x03R\buptimeNs\x12!\n" +
+	"\fhanding_over\x18\x05 \x01(\bR\vhandingOver\x12\x1d\n" +
+	"\n" +
+	"no_session\x18\x06 \x01(\bR\tnoSession\x12C\n" +
+	"\akernels\x18\a \x03(\v2).varve.v1.AnnouncingResponse.KernelsEntryR\akernels\x1a9\n" +
 	"\vUnableEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\")\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a:\n" +
+	"\fKernelsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\x13\n" +
+	"\x11PlanSpreadRequest\"\x81\x01\n" +
+	"\x12PlanSpreadResponse\x12*\n" +
+	"\x05moves\x18\x01 \x03(\v2\x14.varve.v1.SpreadMoveR\x05moves\x12'\n" +
+	"\x0fstream_revision\x18\x02 \x01(\x04R\x0estreamRevision\x12\x16\n" +
+	"\x06reason\x18\x03 \x01(\tR\x06reason\")\n" +
 	"\x13ProbeMachineRequest\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\"0\n" +
 	"\x14ProbeMachineResponse\x12\x18\n" +
@@ -2923,7 +3249,7 @@ const file_api_varve_v1_cluster_proto_rawDesc = "" +
 	"\x0efirst_revision\x18\x04 \x01(\x04R\rfirstRevision\x1a9\n" +
 	"\vTablesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x012\xec\x05\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x012\xc4\x06\n" +
 	"\x0eClusterService\x12N\n" +
 	"\x06Status\x12\x1e.varve.v1.ClusterStatusRequest\x1a\x1f.varve.v1.ClusterStatusResponse\"\x03\x90\x02\x01\x12J\n" +
 	"\vCreateToken\x12\x1c.varve.v1.CreateTokenRequest\x1a\x1d.varve.v1.CreateTokenResponse\x12L\n" +
@@ -2933,12 +3259,13 @@ const file_api_varve_v1_cluster_proto_rawDesc = "" +
 	"\n" +
 	"RemoveNode\x12\x1b.varve.v1.RemoveNodeRequest\x1a\x1c.varve.v1.RemoveNodeResponse\x12M\n" +
 	"\fAddNodeRange\x12\x1d.varve.v1.AddNodeRangeRequest\x1a\x1e.varve.v1.AddNodeRangeResponse\x12A\n" +
-	"\bHandOver\x12\x19.varve.v1.HandOverRequest\x1a\x1a.varve.v1.HandOverResponse\x12A\n" +
+	"\bHandOver\x12\x19.varve.v1.HandOverRequest\x1a\x1a.varve.v1.HandOverResponse\x12V\n" +
+	"\x0fSpreadAddresses\x12 .varve.v1.SpreadAddressesRequest\x1a!.varve.v1.SpreadAddressesResponse\x12A\n" +
 	"\bRotateCA\x12\x19.varve.v1.RotateCARequest\x1a\x1a.varve.v1.RotateCAResponse\x12A\n" +
 	"\bRetireCA\x12\x19.varve.v1.RetireCARequest\x1a\x1a.varve.v1.RetireCAResponse\x12C\n" +
 	"\aCompare\x12\x18.varve.v1.CompareRequest\x1a\x19.varve.v1.CompareResponse\"\x03\x90\x02\x012D\n" +
 	"\vJoinService\x125\n" +
-	"\x04Join\x12\x15.varve.v1.JoinRequest\x1a\x16.varve.v1.JoinResponse2\xfb\x05\n" +
+	"\x04Join\x12\x15.varve.v1.JoinRequest\x1a\x16.varve.v1.JoinResponse2\xc9\x06\n" +
 	"\vPeerService\x12;\n" +
 	"\x06Commit\x12\x17.varve.v1.CommitRequest\x1a\x18.varve.v1.CommitResponse\x12;\n" +
 	"\x06Report\x12\x17.varve.v1.ReportRequest\x1a\x18.varve.v1.ReportResponse\x12C\n" +
@@ -2949,7 +3276,9 @@ const file_api_varve_v1_cluster_proto_rawDesc = "" +
 	"\x10GetArchivedFlows\x12!.varve.v1.GetArchivedFlowsRequest\x1a\".varve.v1.GetArchivedFlowsResponse\"\x03\x90\x02\x01\x12G\n" +
 	"\n" +
 	"Announcing\x12\x1b.varve.v1.AnnouncingRequest\x1a\x1c.varve.v1.AnnouncingResponse\x12M\n" +
-	"\fProbeMachine\x12\x1d.varve.v1.ProbeMachineRequest\x1a\x1e.varve.v1.ProbeMachineResponse\x12>\n" +
+	"\fProbeMachine\x12\x1d.varve.v1.ProbeMachineRequest\x1a\x1e.varve.v1.ProbeMachineResponse\x12L\n" +
+	"\n" +
+	"PlanSpread\x12\x1b.varve.v1.PlanSpreadRequest\x1a\x1c.varve.v1.PlanSpreadResponse\"\x03\x90\x02\x01\x12>\n" +
 	"\aShareCA\x12\x18.varve.v1.ShareCARequest\x1a\x19.varve.v1.ShareCAResponseB1Z/github.com/varve-net/varve/api/varve/v1;varvev1b\x06proto3"
 
 var (
@@ -2964,7 +3293,7 @@ func file_api_varve_v1_cluster_proto_rawDescGZIP() []byte {
 	return file_api_varve_v1_cluster_proto_rawDescData
 }
 
-var file_api_varve_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 46)
+var file_api_varve_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 52)
 var file_api_varve_v1_cluster_proto_goTypes = []any{
 	(*RotateCARequest)(nil),           // 0: varve.v1.RotateCARequest
 	(*RotateCAResponse)(nil),          // 1: varve.v1.RotateCAResponse
@@ -2973,114 +3302,127 @@ var file_api_varve_v1_cluster_proto_goTypes = []any{
 	(*CARotation)(nil),                // 4: varve.v1.CARotation
 	(*HandOverRequest)(nil),           // 5: varve.v1.HandOverRequest
 	(*HandOverResponse)(nil),          // 6: varve.v1.HandOverResponse
-	(*ClusterStatusRequest)(nil),      // 7: varve.v1.ClusterStatusRequest
-	(*ClusterStatusResponse)(nil),     // 8: varve.v1.ClusterStatusResponse
-	(*AddressPool)(nil),               // 9: varve.v1.AddressPool
-	(*ClusterNode)(nil),               // 10: varve.v1.ClusterNode
-	(*CreateTokenRequest)(nil),        // 11: varve.v1.CreateTokenRequest
-	(*CreateTokenResponse)(nil),       // 12: varve.v1.CreateTokenResponse
-	(*ListTokensRequest)(nil),         // 13: varve.v1.ListTokensRequest
-	(*ListTokensResponse)(nil),        // 14: varve.v1.ListTokensResponse
-	(*JoinToken)(nil),                 // 15: varve.v1.JoinToken
-	(*RevokeTokenRequest)(nil),        // 16: varve.v1.RevokeTokenRequest
-	(*RevokeTokenResponse)(nil),       // 17: varve.v1.RevokeTokenResponse
-	(*RemoveNodeRequest)(nil),         // 18: varve.v1.RemoveNodeRequest
-	(*RemoveNodeResponse)(nil),        // 19: varve.v1.RemoveNodeResponse
-	(*AddNodeRangeRequest)(nil),       // 20: varve.v1.AddNodeRangeRequest
-	(*AddNodeRangeResponse)(nil),      // 21: varve.v1.AddNodeRangeResponse
-	(*CompareRequest)(nil),            // 22: varve.v1.CompareRequest
-	(*CompareResponse)(nil),           // 23: varve.v1.CompareResponse
-	(*ComparedNode)(nil),              // 24: varve.v1.ComparedNode
-	(*JoinRequest)(nil),               // 25: varve.v1.JoinRequest
-	(*JoinResponse)(nil),              // 26: varve.v1.JoinResponse
-	(*Peer)(nil),                      // 27: varve.v1.Peer
-	(*NotInLog)(nil),                  // 28: varve.v1.NotInLog
-	(*ShareCARequest)(nil),            // 29: varve.v1.ShareCARequest
-	(*ShareCAResponse)(nil),           // 30: varve.v1.ShareCAResponse
-	(*AnnouncingRequest)(nil),         // 31: varve.v1.AnnouncingRequest
-	(*AnnouncingResponse)(nil),        // 32: varve.v1.AnnouncingResponse
-	(*ProbeMachineRequest)(nil),       // 33: varve.v1.ProbeMachineRequest
-	(*ProbeMachineResponse)(nil),      // 34: varve.v1.ProbeMachineResponse
-	(*CommitRequest)(nil),             // 35: varve.v1.CommitRequest
-	(*CommitResponse)(nil),            // 36: varve.v1.CommitResponse
-	(*ReportRequest)(nil),             // 37: varve.v1.ReportRequest
-	(*ReportResponse)(nil),            // 38: varve.v1.ReportResponse
-	(*Stalled)(nil),                   // 39: varve.v1.Stalled
-	(*InForceRequest)(nil),            // 40: varve.v1.InForceRequest
-	(*InForceResponse)(nil),           // 41: varve.v1.InForceResponse
-	(*StateAtRequest)(nil),            // 42: varve.v1.StateAtRequest
-	(*StateAtResponse)(nil),           // 43: varve.v1.StateAtResponse
-	nil,                               // 44: varve.v1.AnnouncingResponse.UnableEntry
-	nil,                               // 45: varve.v1.StateAtResponse.TablesEntry
-	(*Moment)(nil),                    // 46: varve.v1.Moment
-	(*AppendResult)(nil),              // 47: varve.v1.AppendResult
-	(*ArchiveFlowsRequest)(nil),       // 48: varve.v1.ArchiveFlowsRequest
-	(*ListArchivedFlowsRequest)(nil),  // 49: varve.v1.ListArchivedFlowsRequest
-	(*GetArchivedFlowsRequest)(nil),   // 50: varve.v1.GetArchivedFlowsRequest
-	(*ArchiveFlowsResponse)(nil),      // 51: varve.v1.ArchiveFlowsResponse
-	(*ListArchivedFlowsResponse)(nil), // 52: varve.v1.ListArchivedFlowsResponse
-	(*GetArchivedFlowsResponse)(nil),  // 53: varve.v1.GetArchivedFlowsResponse
+	(*SpreadAddressesRequest)(nil),    // 7: varve.v1.SpreadAddressesRequest
+	(*SpreadAddressesResponse)(nil),   // 8: varve.v1.SpreadAddressesResponse
+	(*SpreadMove)(nil),                // 9: varve.v1.SpreadMove
+	(*ClusterStatusRequest)(nil),      // 10: varve.v1.ClusterStatusRequest
+	(*ClusterStatusResponse)(nil),     // 11: varve.v1.ClusterStatusResponse
+	(*AddressPool)(nil),               // 12: varve.v1.AddressPool
+	(*ClusterNode)(nil),               // 13: varve.v1.ClusterNode
+	(*CreateTokenRequest)(nil),        // 14: varve.v1.CreateTokenRequest
+	(*CreateTokenResponse)(nil),       // 15: varve.v1.CreateTokenResponse
+	(*ListTokensRequest)(nil),         // 16: varve.v1.ListTokensRequest
+	(*ListTokensResponse)(nil),        // 17: varve.v1.ListTokensResponse
+	(*JoinToken)(nil),                 // 18: varve.v1.JoinToken
+	(*RevokeTokenRequest)(nil),        // 19: varve.v1.RevokeTokenRequest
+	(*RevokeTokenResponse)(nil),       // 20: varve.v1.RevokeTokenResponse
+	(*RemoveNodeRequest)(nil),         // 21: varve.v1.RemoveNodeRequest
+	(*RemoveNodeResponse)(nil),        // 22: varve.v1.RemoveNodeResponse
+	(*AddNodeRangeRequest)(nil),       // 23: varve.v1.AddNodeRangeRequest
+	(*AddNodeRangeResponse)(nil),      // 24: varve.v1.AddNodeRangeResponse
+	(*CompareRequest)(nil),            // 25: varve.v1.CompareRequest
+	(*CompareResponse)(nil),           // 26: varve.v1.CompareResponse
+	(*ComparedNode)(nil),              // 27: varve.v1.ComparedNode
+	(*JoinRequest)(nil),               // 28: varve.v1.JoinRequest
+	(*JoinResponse)(nil),              // 29: varve.v1.JoinResponse
+	(*Peer)(nil),                      // 30: varve.v1.Peer
+	(*NotInLog)(nil),                  // 31: varve.v1.NotInLog
+	(*ShareCARequest)(nil),            // 32: varve.v1.ShareCARequest
+	(*ShareCAResponse)(nil),           // 33: varve.v1.ShareCAResponse
+	(*AnnouncingRequest)(nil),         // 34: varve.v1.AnnouncingRequest
+	(*AnnouncingResponse)(nil),        // 35: varve.v1.AnnouncingResponse
+	(*PlanSpreadRequest)(nil),         // 36: varve.v1.PlanSpreadRequest
+	(*PlanSpreadResponse)(nil),        // 37: varve.v1.PlanSpreadResponse
+	(*ProbeMachineRequest)(nil),       // 38: varve.v1.ProbeMachineRequest
+	(*ProbeMachineResponse)(nil),      // 39: varve.v1.ProbeMachineResponse
+	(*CommitRequest)(nil),             // 40: varve.v1.CommitRequest
+	(*CommitResponse)(nil),            // 41: varve.v1.CommitResponse
+	(*ReportRequest)(nil),             // 42: varve.v1.ReportRequest
+	(*ReportResponse)(nil),            // 43: varve.v1.ReportResponse
+	(*Stalled)(nil),                   // 44: varve.v1.Stalled
+	(*InForceRequest)(nil),            // 45: varve.v1.InForceRequest
+	(*InForceResponse)(nil),           // 46: varve.v1.InForceResponse
+	(*StateAtRequest)(nil),            // 47: varve.v1.StateAtRequest
+	(*StateAtResponse)(nil),           // 48: varve.v1.StateAtResponse
+	nil,                               // 49: varve.v1.AnnouncingResponse.UnableEntry
+	nil,                               // 50: varve.v1.AnnouncingResponse.KernelsEntry
+	nil,                               // 51: varve.v1.StateAtResponse.TablesEntry
+	(*Moment)(nil),                    // 52: varve.v1.Moment
+	(*AppendResult)(nil),              // 53: varve.v1.AppendResult
+	(*ArchiveFlowsRequest)(nil),       // 54: varve.v1.ArchiveFlowsRequest
+	(*ListArchivedFlowsRequest)(nil),  // 55: varve.v1.ListArchivedFlowsRequest
+	(*GetArchivedFlowsRequest)(nil),   // 56: varve.v1.GetArchivedFlowsRequest
+	(*ArchiveFlowsResponse)(nil),      // 57: varve.v1.ArchiveFlowsResponse
+	(*ListArchivedFlowsResponse)(nil), // 58: varve.v1.ListArchivedFlowsResponse
+	(*GetArchivedFlowsResponse)(nil),  // 59: varve.v1.GetArchivedFlowsResponse
 }
 var file_api_varve_v1_cluster_proto_depIdxs = []int32{
-	10, // 0: varve.v1.ClusterStatusResponse.nodes:type_name -> varve.v1.ClusterNode
-	9,  // 1: varve.v1.ClusterStatusResponse.pools:type_name -> varve.v1.AddressPool
-	46, // 2: varve.v1.ClusterStatusResponse.at:type_name -> varve.v1.Moment
-	4,  // 3: varve.v1.ClusterStatusResponse.ca_rotation:type_name -> varve.v1.CARotation
-	15, // 4: varve.v1.ListTokensResponse.tokens:type_name -> varve.v1.JoinToken
-	46, // 5: varve.v1.ListTokensResponse.at:type_name -> varve.v1.Moment
-	24, // 6: varve.v1.CompareResponse.nodes:type_name -> varve.v1.ComparedNode
-	27, // 7: varve.v1.JoinResponse.peers:type_name -> varve.v1.Peer
-	44, // 8: varve.v1.AnnouncingResponse.unable:type_name -> varve.v1.AnnouncingResponse.UnableEntry
-	47, // 9: varve.v1.CommitResponse.results:type_name -> varve.v1.AppendResult
-	27, // 10: varve.v1.ReportResponse.peers:type_name -> varve.v1.Peer
-	45, // 11: varve.v1.StateAtResponse.tables:type_name -> varve.v1.StateAtResponse.TablesEntry
-	7,  // 12: varve.v1.ClusterService.Status:input_type -> varve.v1.ClusterStatusRequest
-	11, // 13: varve.v1.ClusterService.CreateToken:input_type -> varve.v1.CreateTokenRequest
-	13, // 14: varve.v1.ClusterService.ListTokens:input_type -> varve.v1.ListTokensRequest
-	16, // 15: varve.v1.ClusterService.RevokeToken:input_type -> varve.v1.RevokeTokenRequest
-	18, // 16: varve.v1.ClusterService.RemoveNode:input_type -> varve.v1.RemoveNodeRequest
-	20, // 17: varve.v1.ClusterService.AddNodeRange:input_type -> varve.v1.AddNodeRangeRequest
-	5,  // 18: varve.v1.ClusterService.HandOver:input_type -> varve.v1.HandOverRequest
-	0,  // 19: varve.v1.ClusterService.RotateCA:input_type -> varve.v1.RotateCARequest
-	2,  // 20: varve.v1.ClusterService.RetireCA:input_type -> varve.v1.RetireCARequest
-	22, // 21: varve.v1.ClusterService.Compare:input_type -> varve.v1.CompareRequest
-	25, // 22: varve.v1.JoinService.Join:input_type -> varve.v1.JoinRequest
-	35, // 23: varve.v1.PeerService.Commit:input_type -> varve.v1.CommitRequest
-	37, // 24: varve.v1.PeerService.Report:input_type -> varve.v1.ReportRequest
-	40, // 25: varve.v1.PeerService.InForce:input_type -> varve.v1.InForceRequest
-	42, // 26: varve.v1.PeerService.StateAt:input_type -> varve.v1.StateAtRequest
-	48, // 27: varve.v1.PeerService.ArchiveFlows:input_type -> varve.v1.ArchiveFlowsRequest
-	49, // 28: varve.v1.PeerService.ListArchivedFlows:input_type -> varve.v1.ListArchivedFlowsRequest
-	50, // 29: varve.v1.PeerService.GetArchivedFlows:input_type -> varve.v1.GetArchivedFlowsRequest
-	31, // 30: varve.v1.PeerService.Announcing:input_type -> varve.v1.AnnouncingRequest
-	33, // 31: varve.v1.PeerService.ProbeMachine:input_type -> varve.v1.ProbeMachineRequest
-	29, // 32: varve.v1.PeerService.ShareCA:input_type -> varve.v1.ShareCARequest
-	8,  // 33: varve.v1.ClusterService.Status:output_type -> varve.v1.ClusterStatusResponse
-	12, // 34: varve.v1.ClusterService.CreateToken:output_type -> varve.v1.CreateTokenResponse
-	14, // 35: varve.v1.ClusterService.ListTokens:output_type -> varve.v1.ListTokensResponse
-	17, // 36: varve.v1.ClusterService.RevokeToken:output_type -> varve.v1.RevokeTokenResponse
-	19, // 37: varve.v1.ClusterService.RemoveNode:output_type -> varve.v1.RemoveNodeResponse
-	21, // 38: varve.v1.ClusterService.AddNodeRange:output_type -> varve.v1.AddNodeRangeResponse
-	6,  // 39: varve.v1.ClusterService.HandOver:output_type -> varve.v1.HandOverResponse
-	1,  // 40: varve.v1.ClusterService.RotateCA:output_type -> varve.v1.RotateCAResponse
-	3,  // 41: varve.v1.ClusterService.RetireCA:output_type -> varve.v1.RetireCAResponse
-	23, // 42: varve.v1.ClusterService.Compare:output_type -> varve.v1.CompareResponse
-	26, // 43: varve.v1.JoinService.Join:output_type -> varve.v1.JoinResponse
-	36, // 44: varve.v1.PeerService.Commit:output_type -> varve.v1.CommitResponse
-	38, // 45: varve.v1.PeerService.Report:output_type -> varve.v1.ReportResponse
-	41, // 46: varve.v1.PeerService.InForce:output_type -> varve.v1.InForceResponse
-	43, // 47: varve.v1.PeerService.StateAt:output_type -> varve.v1.StateAtResponse
-	51, // 48: varve.v1.PeerService.ArchiveFlows:output_type -> varve.v1.ArchiveFlowsResponse
-	52, // 49: varve.v1.PeerService.ListArchivedFlows:output_type -> varve.v1.ListArchivedFlowsResponse
-	53, // 50: varve.v1.PeerService.GetArchivedFlows:output_type -> varve.v1.GetArchivedFlowsResponse
-	32, // 51: varve.v1.PeerService.Announcing:output_type -> varve.v1.AnnouncingResponse
-	34, // 52: varve.v1.PeerService.ProbeMachine:output_type -> varve.v1.ProbeMachineResponse
-	30, // 53: varve.v1.PeerService.ShareCA:output_type -> varve.v1.ShareCAResponse
-	33, // [33:54] is the sub-list for method output_type
-	12, // [12:33] is the sub-list for method input_type
-	12, // [12:12] is the sub-list for extension type_name
-	12, // [12:12] is the sub-list for extension extendee
-	0,  // [0:12] is the sub-list for field type_name
+	9,  // 0: varve.v1.SpreadAddressesResponse.moves:type_name -> varve.v1.SpreadMove
+	13, // 1: varve.v1.ClusterStatusResponse.nodes:type_name -> varve.v1.ClusterNode
+	12, // 2: varve.v1.ClusterStatusResponse.pools:type_name -> varve.v1.AddressPool
+	52, // 3: varve.v1.ClusterStatusResponse.at:type_name -> varve.v1.Moment
+	4,  // 4: varve.v1.ClusterStatusResponse.ca_rotation:type_name -> varve.v1.CARotation
+	18, // 5: varve.v1.ListTokensResponse.tokens:type_name -> varve.v1.JoinToken
+	52, // 6: varve.v1.ListTokensResponse.at:type_name -> varve.v1.Moment
+	27, // 7: varve.v1.CompareResponse.nodes:type_name -> varve.v1.ComparedNode
+	30, // 8: varve.v1.JoinResponse.peers:type_name -> varve.v1.Peer
+	49, // 9: varve.v1.AnnouncingResponse.unable:type_name -> varve.v1.AnnouncingResponse.UnableEntry
+	50, // 10: varve.v1.AnnouncingResponse.kernels:type_name -> varve.v1.AnnouncingResponse.KernelsEntry
+	9,  // 11: varve.v1.PlanSpreadResponse.moves:type_name -> varve.v1.SpreadMove
+	53, // 12: varve.v1.CommitResponse.results:type_name -> varve.v1.AppendResult
+	30, // 13: varve.v1.ReportResponse.peers:type_name -> varve.v1.Peer
+	51, // 14: varve.v1.StateAtResponse.tables:type_name -> varve.v1.StateAtResponse.TablesEntry
+	10, // 15: varve.v1.ClusterService.Status:input_type -> varve.v1.ClusterStatusRequest
+	14, // 16: varve.v1.ClusterService.CreateToken:input_type -> varve.v1.CreateTokenRequest
+	16, // 17: varve.v1.ClusterService.ListTokens:input_type -> varve.v1.ListTokensRequest
+	19, // 18: varve.v1.ClusterService.RevokeToken:input_type -> varve.v1.RevokeTokenRequest
+	21, // 19: varve.v1.ClusterService.RemoveNode:input_type -> varve.v1.RemoveNodeRequest
+	23, // 20: varve.v1.ClusterService.AddNodeRange:input_type -> varve.v1.AddNodeRangeRequest
+	5,  // 21: varve.v1.ClusterService.HandOver:input_type -> varve.v1.HandOverRequest
+	7,  // 22: varve.v1.ClusterService.SpreadAddresses:input_type -> varve.v1.SpreadAddressesRequest
+	0,  // 23: varve.v1.ClusterService.RotateCA:input_type -> varve.v1.RotateCARequest
+	2,  // 24: varve.v1.ClusterService.RetireCA:input_type -> varve.v1.RetireCARequest
+	25, // 25: varve.v1.ClusterService.Compare:input_type -> varve.v1.CompareRequest
+	28, // 26: varve.v1.JoinService.Join:input_type -> varve.v1.JoinRequest
+	40, // 27: varve.v1.PeerService.Commit:input_type -> varve.v1.CommitRequest
+	42, // 28: varve.v1.PeerService.Report:input_type -> varve.v1.ReportRequest
+	45, // 29: varve.v1.PeerService.InForce:input_type -> varve.v1.InForceRequest
+	47, // 30: varve.v1.PeerService.StateAt:input_type -> varve.v1.StateAtRequest
+	54, // 31: varve.v1.PeerService.ArchiveFlows:input_type -> varve.v1.ArchiveFlowsRequest
+	55, // 32: varve.v1.PeerService.ListArchivedFlows:input_type -> varve.v1.ListArchivedFlowsRequest
+	56, // 33: varve.v1.PeerService.GetArchivedFlows:input_type -> varve.v1.GetArchivedFlowsRequest
+	34, // 34: varve.v1.PeerService.Announcing:input_type -> varve.v1.AnnouncingRequest
+	38, // 35: varve.v1.PeerService.ProbeMachine:input_type -> varve.v1.ProbeMachineRequest
+	36, // 36: varve.v1.PeerService.PlanSpread:input_type -> varve.v1.PlanSpreadRequest
+	32, // 37: varve.v1.PeerService.ShareCA:input_type -> varve.v1.ShareCARequest
+	11, // 38: varve.v1.ClusterService.Status:output_type -> varve.v1.ClusterStatusResponse
+	15, // 39: varve.v1.ClusterService.CreateToken:output_type -> varve.v1.CreateTokenResponse
+	17, // 40: varve.v1.ClusterService.ListTokens:output_type -> varve.v1.ListTokensResponse
+	20, // 41: varve.v1.ClusterService.RevokeToken:output_type -> varve.v1.RevokeTokenResponse
+	22, // 42: varve.v1.ClusterService.RemoveNode:output_type -> varve.v1.RemoveNodeResponse
+	24, // 43: varve.v1.ClusterService.AddNodeRange:output_type -> varve.v1.AddNodeRangeResponse
+	6,  // 44: varve.v1.ClusterService.HandOver:output_type -> varve.v1.HandOverResponse
+	8,  // 45: varve.v1.ClusterService.SpreadAddresses:output_type -> varve.v1.SpreadAddressesResponse
+	1,  // 46: varve.v1.ClusterService.RotateCA:output_type -> varve.v1.RotateCAResponse
+	3,  // 47: varve.v1.ClusterService.RetireCA:output_type -> varve.v1.RetireCAResponse
+	26, // 48: varve.v1.ClusterService.Compare:output_type -> varve.v1.CompareResponse
+	29, // 49: varve.v1.JoinService.Join:output_type -> varve.v1.JoinResponse
+	41, // 50: varve.v1.PeerService.Commit:output_type -> varve.v1.CommitResponse
+	43, // 51: varve.v1.PeerService.Report:output_type -> varve.v1.ReportResponse
+	46, // 52: varve.v1.PeerService.InForce:output_type -> varve.v1.InForceResponse
+	48, // 53: varve.v1.PeerService.StateAt:output_type -> varve.v1.StateAtResponse
+	57, // 54: varve.v1.PeerService.ArchiveFlows:output_type -> varve.v1.ArchiveFlowsResponse
+	58, // 55: varve.v1.PeerService.ListArchivedFlows:output_type -> varve.v1.ListArchivedFlowsResponse
+	59, // 56: varve.v1.PeerService.GetArchivedFlows:output_type -> varve.v1.GetArchivedFlowsResponse
+	35, // 57: varve.v1.PeerService.Announcing:output_type -> varve.v1.AnnouncingResponse
+	39, // 58: varve.v1.PeerService.ProbeMachine:output_type -> varve.v1.ProbeMachineResponse
+	37, // 59: varve.v1.PeerService.PlanSpread:output_type -> varve.v1.PlanSpreadResponse
+	33, // 60: varve.v1.PeerService.ShareCA:output_type -> varve.v1.ShareCAResponse
+	38, // [38:61] is the sub-list for method output_type
+	15, // [15:38] is the sub-list for method input_type
+	15, // [15:15] is the sub-list for extension type_name
+	15, // [15:15] is the sub-list for extension extendee
+	0,  // [0:15] is the sub-list for field type_name
 }
 
 func init() { file_api_varve_v1_cluster_proto_init() }
@@ -3097,7 +3439,7 @@ func file_api_varve_v1_cluster_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_api_varve_v1_cluster_proto_rawDesc), len(file_api_varve_v1_cluster_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   46,
+			NumMessages:   52,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

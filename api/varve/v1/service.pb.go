@@ -304,6 +304,7 @@ type Service struct {
 	LoadBalancer    []*BalancerAddress     `protobuf:"bytes,7,rep,name=load_balancer,json=loadBalancer,proto3" json:"load_balancer,omitempty"` // its load balancer's addresses and its external ones
 	Pending         string                 `protobuf:"bytes,8,opt,name=pending,proto3" json:"pending,omitempty"`                               // why a service of type LoadBalancer lacks an address
 	Limited         bool                   `protobuf:"varint,9,opt,name=limited,proto3" json:"limited,omitempty"`                              // its annotations limit where it is served or to whom, and nodes enforce that
+	Advertised      []*AdvertisedAddress   `protobuf:"bytes,10,rep,name=advertised,proto3" json:"advertised,omitempty"`                        // only Get sets it
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -401,6 +402,13 @@ func (x *Service) GetLimited() bool {
 	return false
 }
 
+func (x *Service) GetAdvertised() []*AdvertisedAddress {
+	if x != nil {
+		return x.Advertised
+	}
+	return nil
+}
+
 type BalancerAddress struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Address string                 `protobuf:"bytes,1,opt,name=address,proto3" json:"address,omitempty"`
@@ -494,6 +502,67 @@ func (x *BalancerAddress) GetOwner() *AddressOwner {
 	return nil
 }
 
+// AdvertisedAddress is an address of a service for which BGP has an advertisement.
+type AdvertisedAddress struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Address       string                 `protobuf:"bytes,1,opt,name=address,proto3" json:"address,omitempty"`
+	Nodes         []string               `protobuf:"bytes,2,rep,name=nodes,proto3" json:"nodes,omitempty"`                                                                                 // those that announce it
+	Withheld      map[string]string      `protobuf:"bytes,3,rep,name=withheld,proto3" json:"withheld,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // by node: why a node with the advertisement does not
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AdvertisedAddress) Reset() {
+	*x = AdvertisedAddress{}
+	mi := &file_api_varve_v1_service_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AdvertisedAddress) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AdvertisedAddress) ProtoMessage() {}
+
+func (x *AdvertisedAddress) ProtoReflect() protoreflect.Message {
+	mi := &file_api_varve_v1_service_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AdvertisedAddress.ProtoReflect.Descriptor instead.
+func (*AdvertisedAddress) Descriptor() ([]byte, []int) {
+	return file_api_varve_v1_service_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *AdvertisedAddress) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+func (x *AdvertisedAddress) GetNodes() []string {
+	if x != nil {
+		return x.Nodes
+	}
+	return nil
+}
+
+func (x *AdvertisedAddress) GetWithheld() map[string]string {
+	if x != nil {
+		return x.Withheld
+	}
+	return nil
+}
+
 // AddressOwner is the node that answers ARP and NDP for an address, and the event that chose it.
 type AddressOwner struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -508,7 +577,7 @@ type AddressOwner struct {
 
 func (x *AddressOwner) Reset() {
 	*x = AddressOwner{}
-	mi := &file_api_varve_v1_service_proto_msgTypes[5]
+	mi := &file_api_varve_v1_service_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -520,7 +589,7 @@ func (x *AddressOwner) String() string {
 func (*AddressOwner) ProtoMessage() {}
 
 func (x *AddressOwner) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_service_proto_msgTypes[5]
+	mi := &file_api_varve_v1_service_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -533,7 +602,7 @@ func (x *AddressOwner) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddressOwner.ProtoReflect.Descriptor instead.
 func (*AddressOwner) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_service_proto_rawDescGZIP(), []int{5}
+	return file_api_varve_v1_service_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *AddressOwner) GetNode() string {
@@ -580,7 +649,7 @@ type ListEdgeRequest struct {
 
 func (x *ListEdgeRequest) Reset() {
 	*x = ListEdgeRequest{}
-	mi := &file_api_varve_v1_service_proto_msgTypes[6]
+	mi := &file_api_varve_v1_service_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -592,7 +661,7 @@ func (x *ListEdgeRequest) String() string {
 func (*ListEdgeRequest) ProtoMessage() {}
 
 func (x *ListEdgeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_service_proto_msgTypes[6]
+	mi := &file_api_varve_v1_service_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -605,7 +674,7 @@ func (x *ListEdgeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListEdgeRequest.ProtoReflect.Descriptor instead.
 func (*ListEdgeRequest) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_service_proto_rawDescGZIP(), []int{6}
+	return file_api_varve_v1_service_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ListEdgeRequest) GetAt() string {
@@ -626,7 +695,7 @@ type ListEdgeResponse struct {
 
 func (x *ListEdgeResponse) Reset() {
 	*x = ListEdgeResponse{}
-	mi := &file_api_varve_v1_service_proto_msgTypes[7]
+	mi := &file_api_varve_v1_service_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -638,7 +707,7 @@ func (x *ListEdgeResponse) String() string {
 func (*ListEdgeResponse) ProtoMessage() {}
 
 func (x *ListEdgeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_service_proto_msgTypes[7]
+	mi := &file_api_varve_v1_service_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -651,7 +720,7 @@ func (x *ListEdgeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListEdgeResponse.ProtoReflect.Descriptor instead.
 func (*ListEdgeResponse) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_service_proto_rawDescGZIP(), []int{7}
+	return file_api_varve_v1_service_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ListEdgeResponse) GetObjects() []*EdgeObject {
@@ -688,7 +757,7 @@ type EdgeObject struct {
 
 func (x *EdgeObject) Reset() {
 	*x = EdgeObject{}
-	mi := &file_api_varve_v1_service_proto_msgTypes[8]
+	mi := &file_api_varve_v1_service_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -700,7 +769,7 @@ func (x *EdgeObject) String() string {
 func (*EdgeObject) ProtoMessage() {}
 
 func (x *EdgeObject) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_service_proto_msgTypes[8]
+	mi := &file_api_varve_v1_service_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -713,7 +782,7 @@ func (x *EdgeObject) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EdgeObject.ProtoReflect.Descriptor instead.
 func (*EdgeObject) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_service_proto_rawDescGZIP(), []int{8}
+	return file_api_varve_v1_service_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *EdgeObject) GetName() string {
@@ -762,7 +831,7 @@ type DeleteEdgeRequest struct {
 
 func (x *DeleteEdgeRequest) Reset() {
 	*x = DeleteEdgeRequest{}
-	mi := &file_api_varve_v1_service_proto_msgTypes[9]
+	mi := &file_api_varve_v1_service_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -774,7 +843,7 @@ func (x *DeleteEdgeRequest) String() string {
 func (*DeleteEdgeRequest) ProtoMessage() {}
 
 func (x *DeleteEdgeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_service_proto_msgTypes[9]
+	mi := &file_api_varve_v1_service_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -787,7 +856,7 @@ func (x *DeleteEdgeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteEdgeRequest.ProtoReflect.Descriptor instead.
 func (*DeleteEdgeRequest) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_service_proto_rawDescGZIP(), []int{9}
+	return file_api_varve_v1_service_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *DeleteEdgeRequest) GetRef() *eventpb.EdgeRef {
@@ -816,7 +885,8 @@ type ServiceBackend struct {
 	Address string                 `protobuf:"bytes,1,opt,name=address,proto3" json:"address,omitempty"`
 	Ports   []string               `protobuf:"bytes,2,rep,name=ports,proto3" json:"ports,omitempty"` // "8080/TCP", with "=NAME" for a named port of the service
 	// "usable"; "draining": is ending, and gets new connections only if no other backend is usable; "failing":
-	// does not answer health checks of a node; "not ready"; "ending"; "no interface": its container is gone.
+	// does not answer health checks of a node; "not ready"; "ending"; "no interface": its container is gone;
+	// "dead": its machine does not answer.
 	State         string   `protobuf:"bytes,3,opt,name=state,proto3" json:"state,omitempty"`
 	Name          string   `protobuf:"bytes,4,opt,name=name,proto3" json:"name,omitempty"` // of the endpoint or pod, in the service's namespace
 	Node          string   `protobuf:"bytes,5,opt,name=node,proto3" json:"node,omitempty"`
@@ -831,7 +901,7 @@ type ServiceBackend struct {
 
 func (x *ServiceBackend) Reset() {
 	*x = ServiceBackend{}
-	mi := &file_api_varve_v1_service_proto_msgTypes[10]
+	mi := &file_api_varve_v1_service_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -843,7 +913,7 @@ func (x *ServiceBackend) String() string {
 func (*ServiceBackend) ProtoMessage() {}
 
 func (x *ServiceBackend) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_service_proto_msgTypes[10]
+	mi := &file_api_varve_v1_service_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -856,7 +926,7 @@ func (x *ServiceBackend) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceBackend.ProtoReflect.Descriptor instead.
 func (*ServiceBackend) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_service_proto_rawDescGZIP(), []int{10}
+	return file_api_varve_v1_service_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ServiceBackend) GetAddress() string {
@@ -939,7 +1009,7 @@ type ListServicesRequest struct {
 
 func (x *ListServicesRequest) Reset() {
 	*x = ListServicesRequest{}
-	mi := &file_api_varve_v1_service_proto_msgTypes[11]
+	mi := &file_api_varve_v1_service_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -951,7 +1021,7 @@ func (x *ListServicesRequest) String() string {
 func (*ListServicesRequest) ProtoMessage() {}
 
 func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_service_proto_msgTypes[11]
+	mi := &file_api_varve_v1_service_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -964,7 +1034,7 @@ func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesRequest.ProtoReflect.Descriptor instead.
 func (*ListServicesRequest) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_service_proto_rawDescGZIP(), []int{11}
+	return file_api_varve_v1_service_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ListServicesRequest) GetNamespace() string {
@@ -992,7 +1062,7 @@ type ListServicesResponse struct {
 
 func (x *ListServicesResponse) Reset() {
 	*x = ListServicesResponse{}
-	mi := &file_api_varve_v1_service_proto_msgTypes[12]
+	mi := &file_api_varve_v1_service_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1004,7 +1074,7 @@ func (x *ListServicesResponse) String() string {
 func (*ListServicesResponse) ProtoMessage() {}
 
 func (x *ListServicesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_service_proto_msgTypes[12]
+	mi := &file_api_varve_v1_service_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1017,7 +1087,7 @@ func (x *ListServicesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesResponse.ProtoReflect.Descriptor instead.
 func (*ListServicesResponse) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_service_proto_rawDescGZIP(), []int{12}
+	return file_api_varve_v1_service_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ListServicesResponse) GetServices() []*Service {
@@ -1052,7 +1122,7 @@ type GetServiceRequest struct {
 
 func (x *GetServiceRequest) Reset() {
 	*x = GetServiceRequest{}
-	mi := &file_api_varve_v1_service_proto_msgTypes[13]
+	mi := &file_api_varve_v1_service_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1064,7 +1134,7 @@ func (x *GetServiceRequest) String() string {
 func (*GetServiceRequest) ProtoMessage() {}
 
 func (x *GetServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_service_proto_msgTypes[13]
+	mi := &file_api_varve_v1_service_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1077,7 +1147,7 @@ func (x *GetServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetServiceRequest.ProtoReflect.Descriptor instead.
 func (*GetServiceRequest) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_service_proto_rawDescGZIP(), []int{13}
+	return file_api_varve_v1_service_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *GetServiceRequest) GetRef() *eventpb.ServiceRef {
@@ -1112,7 +1182,7 @@ type GetServiceResponse struct {
 
 func (x *GetServiceResponse) Reset() {
 	*x = GetServiceResponse{}
-	mi := &file_api_varve_v1_service_proto_msgTypes[14]
+	mi := &file_api_varve_v1_service_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1124,7 +1194,7 @@ func (x *GetServiceResponse) String() string {
 func (*GetServiceResponse) ProtoMessage() {}
 
 func (x *GetServiceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_service_proto_msgTypes[14]
+	mi := &file_api_varve_v1_service_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1137,7 +1207,7 @@ func (x *GetServiceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetServiceResponse.ProtoReflect.Descriptor instead.
 func (*GetServiceResponse) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_service_proto_rawDescGZIP(), []int{14}
+	return file_api_varve_v1_service_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *GetServiceResponse) GetService() *Service {
@@ -1172,7 +1242,7 @@ type DeleteServiceRequest struct {
 
 func (x *DeleteServiceRequest) Reset() {
 	*x = DeleteServiceRequest{}
-	mi := &file_api_varve_v1_service_proto_msgTypes[15]
+	mi := &file_api_varve_v1_service_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1184,7 +1254,7 @@ func (x *DeleteServiceRequest) String() string {
 func (*DeleteServiceRequest) ProtoMessage() {}
 
 func (x *DeleteServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_service_proto_msgTypes[15]
+	mi := &file_api_varve_v1_service_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1197,7 +1267,7 @@ func (x *DeleteServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteServiceRequest.ProtoReflect.Descriptor instead.
 func (*DeleteServiceRequest) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_service_proto_rawDescGZIP(), []int{15}
+	return file_api_varve_v1_service_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *DeleteServiceRequest) GetRef() *eventpb.ServiceRef {
@@ -1230,7 +1300,7 @@ type DeleteServiceResponse struct {
 
 func (x *DeleteServiceResponse) Reset() {
 	*x = DeleteServiceResponse{}
-	mi := &file_api_varve_v1_service_proto_msgTypes[16]
+	mi := &file_api_varve_v1_service_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1242,7 +1312,7 @@ func (x *DeleteServiceResponse) String() string {
 func (*DeleteServiceResponse) ProtoMessage() {}
 
 func (x *DeleteServiceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_service_proto_msgTypes[16]
+	mi := &file_api_varve_v1_service_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1255,7 +1325,7 @@ func (x *DeleteServiceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteServiceResponse.ProtoReflect.Descriptor instead.
 func (*DeleteServiceResponse) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_service_proto_rawDescGZIP(), []int{16}
+	return file_api_varve_v1_service_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *DeleteServiceResponse) GetRevision() uint64 {
@@ -1275,7 +1345,7 @@ type ExportServiceRequest struct {
 
 func (x *ExportServiceRequest) Reset() {
 	*x = ExportServiceRequest{}
-	mi := &file_api_varve_v1_service_proto_msgTypes[17]
+	mi := &file_api_varve_v1_service_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1287,7 +1357,7 @@ func (x *ExportServiceRequest) String() string {
 func (*ExportServiceRequest) ProtoMessage() {}
 
 func (x *ExportServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_service_proto_msgTypes[17]
+	mi := &file_api_varve_v1_service_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1300,7 +1370,7 @@ func (x *ExportServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportServiceRequest.ProtoReflect.Descriptor instead.
 func (*ExportServiceRequest) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_service_proto_rawDescGZIP(), []int{17}
+	return file_api_varve_v1_service_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ExportServiceRequest) GetRef() *eventpb.ServiceRef {
@@ -1327,7 +1397,7 @@ type ExportServiceResponse struct {
 
 func (x *ExportServiceResponse) Reset() {
 	*x = ExportServiceResponse{}
-	mi := &file_api_varve_v1_service_proto_msgTypes[18]
+	mi := &file_api_varve_v1_service_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1339,7 +1409,7 @@ func (x *ExportServiceResponse) String() string {
 func (*ExportServiceResponse) ProtoMessage() {}
 
 func (x *ExportServiceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_service_proto_msgTypes[18]
+	mi := &file_api_varve_v1_service_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1352,7 +1422,7 @@ func (x *ExportServiceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportServiceResponse.ProtoReflect.Descriptor instead.
 func (*ExportServiceResponse) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_service_proto_rawDescGZIP(), []int{18}
+	return file_api_varve_v1_service_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ExportServiceResponse) GetDnsName() string {
@@ -1378,7 +1448,7 @@ type ListExportedServicesRequest struct {
 
 func (x *ListExportedServicesRequest) Reset() {
 	*x = ListExportedServicesRequest{}
-	mi := &file_api_varve_v1_service_proto_msgTypes[19]
+	mi := &file_api_varve_v1_service_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1390,7 +1460,7 @@ func (x *ListExportedServicesRequest) String() string {
 func (*ListExportedServicesRequest) ProtoMessage() {}
 
 func (x *ListExportedServicesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_service_proto_msgTypes[19]
+	mi := &file_api_varve_v1_service_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1403,7 +1473,7 @@ func (x *ListExportedServicesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListExportedServicesRequest.ProtoReflect.Descriptor instead.
 func (*ListExportedServicesRequest) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_service_proto_rawDescGZIP(), []int{19}
+	return file_api_varve_v1_service_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ListExportedServicesRequest) GetAt() string {
@@ -1423,7 +1493,7 @@ type ListExportedServicesResponse struct {
 
 func (x *ListExportedServicesResponse) Reset() {
 	*x = ListExportedServicesResponse{}
-	mi := &file_api_varve_v1_service_proto_msgTypes[20]
+	mi := &file_api_varve_v1_service_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1435,7 +1505,7 @@ func (x *ListExportedServicesResponse) String() string {
 func (*ListExportedServicesResponse) ProtoMessage() {}
 
 func (x *ListExportedServicesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_service_proto_msgTypes[20]
+	mi := &file_api_varve_v1_service_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1448,7 +1518,7 @@ func (x *ListExportedServicesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListExportedServicesResponse.ProtoReflect.Descriptor instead.
 func (*ListExportedServicesResponse) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_service_proto_rawDescGZIP(), []int{20}
+	return file_api_varve_v1_service_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ListExportedServicesResponse) GetServices() []*ExportedService {
@@ -1482,7 +1552,7 @@ type ExportedService struct {
 
 func (x *ExportedService) Reset() {
 	*x = ExportedService{}
-	mi := &file_api_varve_v1_service_proto_msgTypes[21]
+	mi := &file_api_varve_v1_service_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1494,7 +1564,7 @@ func (x *ExportedService) String() string {
 func (*ExportedService) ProtoMessage() {}
 
 func (x *ExportedService) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_service_proto_msgTypes[21]
+	mi := &file_api_varve_v1_service_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1507,7 +1577,7 @@ func (x *ExportedService) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportedService.ProtoReflect.Descriptor instead.
 func (*ExportedService) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_service_proto_rawDescGZIP(), []int{21}
+	return file_api_varve_v1_service_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ExportedService) GetNamespace() string {
@@ -1587,7 +1657,7 @@ const file_api_varve_v1_service_proto_rawDesc = "" +
 	"\aCREATED\x10\x01\x12\x0e\n" +
 	"\n" +
 	"CONFIGURED\x10\x02\x12\r\n" +
-	"\tUNCHANGED\x10\x03\"\xde\x02\n" +
+	"\tUNCHANGED\x10\x03\"\x9b\x03\n" +
 	"\aService\x12,\n" +
 	"\x03set\x18\x01 \x01(\v2\x1a.varve.event.v1.ServiceSetR\x03set\x124\n" +
 	"\bbackends\x18\x02 \x03(\v2\x18.varve.v1.ServiceBackendR\bbackends\x12\x16\n" +
@@ -1597,7 +1667,11 @@ const file_api_varve_v1_service_proto_rawDesc = "" +
 	"\taddresses\x18\x06 \x03(\tR\taddresses\x12>\n" +
 	"\rload_balancer\x18\a \x03(\v2\x19.varve.v1.BalancerAddressR\floadBalancer\x12\x18\n" +
 	"\apending\x18\b \x01(\tR\apending\x12\x18\n" +
-	"\alimited\x18\t \x01(\bR\alimited\"\xe6\x01\n" +
+	"\alimited\x18\t \x01(\bR\alimited\x12;\n" +
+	"\n" +
+	"advertised\x18\n" +
+	" \x03(\v2\x1b.varve.v1.AdvertisedAddressR\n" +
+	"advertised\"\xe6\x01\n" +
 	"\x0fBalancerAddress\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x12\n" +
 	"\x04pool\x18\x02 \x01(\tR\x04pool\x12\x1a\n" +
@@ -1607,7 +1681,14 @@ const file_api_varve_v1_service_proto_rawDesc = "" +
 	"\aadopted\x18\x05 \x01(\bR\aadopted\x12\x1f\n" +
 	"\vshared_with\x18\x06 \x03(\tR\n" +
 	"sharedWith\x12,\n" +
-	"\x05owner\x18\a \x01(\v2\x16.varve.v1.AddressOwnerR\x05owner\"\x94\x01\n" +
+	"\x05owner\x18\a \x01(\v2\x16.varve.v1.AddressOwnerR\x05owner\"\xc7\x01\n" +
+	"\x11AdvertisedAddress\x12\x18\n" +
+	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x14\n" +
+	"\x05nodes\x18\x02 \x03(\tR\x05nodes\x12E\n" +
+	"\bwithheld\x18\x03 \x03(\v2).varve.v1.AdvertisedAddress.WithheldEntryR\bwithheld\x1a;\n" +
+	"\rWithheldEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x94\x01\n" +
 	"\fAddressOwner\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x1a\n" +
 	"\bprevious\x18\x02 \x01(\tR\bprevious\x12\x16\n" +
@@ -1712,7 +1793,7 @@ func file_api_varve_v1_service_proto_rawDescGZIP() []byte {
 }
 
 var file_api_varve_v1_service_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_api_varve_v1_service_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
+var file_api_varve_v1_service_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
 var file_api_varve_v1_service_proto_goTypes = []any{
 	(AppliedService_Action)(0),           // 0: varve.v1.AppliedService.Action
 	(*ApplyServicesRequest)(nil),         // 1: varve.v1.ApplyServicesRequest
@@ -1720,70 +1801,74 @@ var file_api_varve_v1_service_proto_goTypes = []any{
 	(*AppliedService)(nil),               // 3: varve.v1.AppliedService
 	(*Service)(nil),                      // 4: varve.v1.Service
 	(*BalancerAddress)(nil),              // 5: varve.v1.BalancerAddress
-	(*AddressOwner)(nil),                 // 6: varve.v1.AddressOwner
-	(*ListEdgeRequest)(nil),              // 7: varve.v1.ListEdgeRequest
-	(*ListEdgeResponse)(nil),             // 8: varve.v1.ListEdgeResponse
-	(*EdgeObject)(nil),                   // 9: varve.v1.EdgeObject
-	(*DeleteEdgeRequest)(nil),            // 10: varve.v1.DeleteEdgeRequest
-	(*ServiceBackend)(nil),               // 11: varve.v1.ServiceBackend
-	(*ListServicesRequest)(nil),          // 12: varve.v1.ListServicesRequest
-	(*ListServicesResponse)(nil),         // 13: varve.v1.ListServicesResponse
-	(*GetServiceRequest)(nil),            // 14: varve.v1.GetServiceRequest
-	(*GetServiceResponse)(nil),           // 15: varve.v1.GetServiceResponse
-	(*DeleteServiceRequest)(nil),         // 16: varve.v1.DeleteServiceRequest
-	(*DeleteServiceResponse)(nil),        // 17: varve.v1.DeleteServiceResponse
-	(*ExportServiceRequest)(nil),         // 18: varve.v1.ExportServiceRequest
-	(*ExportServiceResponse)(nil),        // 19: varve.v1.ExportServiceResponse
-	(*ListExportedServicesRequest)(nil),  // 20: varve.v1.ListExportedServicesRequest
-	(*ListExportedServicesResponse)(nil), // 21: varve.v1.ListExportedServicesResponse
-	(*ExportedService)(nil),              // 22: varve.v1.ExportedService
-	(*eventpb.ServiceSet)(nil),           // 23: varve.event.v1.ServiceSet
-	(*Moment)(nil),                       // 24: varve.v1.Moment
-	(*eventpb.EdgeSet)(nil),              // 25: varve.event.v1.EdgeSet
-	(*eventpb.EdgeRef)(nil),              // 26: varve.event.v1.EdgeRef
-	(*eventpb.ServiceRef)(nil),           // 27: varve.event.v1.ServiceRef
+	(*AdvertisedAddress)(nil),            // 6: varve.v1.AdvertisedAddress
+	(*AddressOwner)(nil),                 // 7: varve.v1.AddressOwner
+	(*ListEdgeRequest)(nil),              // 8: varve.v1.ListEdgeRequest
+	(*ListEdgeResponse)(nil),             // 9: varve.v1.ListEdgeResponse
+	(*EdgeObject)(nil),                   // 10: varve.v1.EdgeObject
+	(*DeleteEdgeRequest)(nil),            // 11: varve.v1.DeleteEdgeRequest
+	(*ServiceBackend)(nil),               // 12: varve.v1.ServiceBackend
+	(*ListServicesRequest)(nil),          // 13: varve.v1.ListServicesRequest
+	(*ListServicesResponse)(nil),         // 14: varve.v1.ListServicesResponse
+	(*GetServiceRequest)(nil),            // 15: varve.v1.GetServiceRequest
+	(*GetServiceResponse)(nil),           // 16: varve.v1.GetServiceResponse
+	(*DeleteServiceRequest)(nil),         // 17: varve.v1.DeleteServiceRequest
+	(*DeleteServiceResponse)(nil),        // 18: varve.v1.DeleteServiceResponse
+	(*ExportServiceRequest)(nil),         // 19: varve.v1.ExportServiceRequest
+	(*ExportServiceResponse)(nil),        // 20: varve.v1.ExportServiceResponse
+	(*ListExportedServicesRequest)(nil),  // 21: varve.v1.ListExportedServicesRequest
+	(*ListExportedServicesResponse)(nil), // 22: varve.v1.ListExportedServicesResponse
+	(*ExportedService)(nil),              // 23: varve.v1.ExportedService
+	nil,                                  // 24: varve.v1.AdvertisedAddress.WithheldEntry
+	(*eventpb.ServiceSet)(nil),           // 25: varve.event.v1.ServiceSet
+	(*Moment)(nil),                       // 26: varve.v1.Moment
+	(*eventpb.EdgeSet)(nil),              // 27: varve.event.v1.EdgeSet
+	(*eventpb.EdgeRef)(nil),              // 28: varve.event.v1.EdgeRef
+	(*eventpb.ServiceRef)(nil),           // 29: varve.event.v1.ServiceRef
 }
 var file_api_varve_v1_service_proto_depIdxs = []int32{
 	3,  // 0: varve.v1.ApplyServicesResponse.applied:type_name -> varve.v1.AppliedService
 	0,  // 1: varve.v1.AppliedService.action:type_name -> varve.v1.AppliedService.Action
-	23, // 2: varve.v1.Service.set:type_name -> varve.event.v1.ServiceSet
-	11, // 3: varve.v1.Service.backends:type_name -> varve.v1.ServiceBackend
+	25, // 2: varve.v1.Service.set:type_name -> varve.event.v1.ServiceSet
+	12, // 3: varve.v1.Service.backends:type_name -> varve.v1.ServiceBackend
 	5,  // 4: varve.v1.Service.load_balancer:type_name -> varve.v1.BalancerAddress
-	6,  // 5: varve.v1.BalancerAddress.owner:type_name -> varve.v1.AddressOwner
-	9,  // 6: varve.v1.ListEdgeResponse.objects:type_name -> varve.v1.EdgeObject
-	24, // 7: varve.v1.ListEdgeResponse.at:type_name -> varve.v1.Moment
-	25, // 8: varve.v1.EdgeObject.set:type_name -> varve.event.v1.EdgeSet
-	26, // 9: varve.v1.DeleteEdgeRequest.ref:type_name -> varve.event.v1.EdgeRef
-	4,  // 10: varve.v1.ListServicesResponse.services:type_name -> varve.v1.Service
-	24, // 11: varve.v1.ListServicesResponse.at:type_name -> varve.v1.Moment
-	27, // 12: varve.v1.GetServiceRequest.ref:type_name -> varve.event.v1.ServiceRef
-	4,  // 13: varve.v1.GetServiceResponse.service:type_name -> varve.v1.Service
-	24, // 14: varve.v1.GetServiceResponse.at:type_name -> varve.v1.Moment
-	27, // 15: varve.v1.DeleteServiceRequest.ref:type_name -> varve.event.v1.ServiceRef
-	27, // 16: varve.v1.ExportServiceRequest.ref:type_name -> varve.event.v1.ServiceRef
-	22, // 17: varve.v1.ListExportedServicesResponse.services:type_name -> varve.v1.ExportedService
-	24, // 18: varve.v1.ListExportedServicesResponse.at:type_name -> varve.v1.Moment
-	1,  // 19: varve.v1.ServiceService.Apply:input_type -> varve.v1.ApplyServicesRequest
-	12, // 20: varve.v1.ServiceService.List:input_type -> varve.v1.ListServicesRequest
-	14, // 21: varve.v1.ServiceService.Get:input_type -> varve.v1.GetServiceRequest
-	16, // 22: varve.v1.ServiceService.Delete:input_type -> varve.v1.DeleteServiceRequest
-	7,  // 23: varve.v1.ServiceService.ListEdge:input_type -> varve.v1.ListEdgeRequest
-	10, // 24: varve.v1.ServiceService.DeleteEdge:input_type -> varve.v1.DeleteEdgeRequest
-	18, // 25: varve.v1.ServiceService.Export:input_type -> varve.v1.ExportServiceRequest
-	20, // 26: varve.v1.ServiceService.ListExported:input_type -> varve.v1.ListExportedServicesRequest
-	2,  // 27: varve.v1.ServiceService.Apply:output_type -> varve.v1.ApplyServicesResponse
-	13, // 28: varve.v1.ServiceService.List:output_type -> varve.v1.ListServicesResponse
-	15, // 29: varve.v1.ServiceService.Get:output_type -> varve.v1.GetServiceResponse
-	17, // 30: varve.v1.ServiceService.Delete:output_type -> varve.v1.DeleteServiceResponse
-	8,  // 31: varve.v1.ServiceService.ListEdge:output_type -> varve.v1.ListEdgeResponse
-	17, // 32: varve.v1.ServiceService.DeleteEdge:output_type -> varve.v1.DeleteServiceResponse
-	19, // 33: varve.v1.ServiceService.Export:output_type -> varve.v1.ExportServiceResponse
-	21, // 34: varve.v1.ServiceService.ListExported:output_type -> varve.v1.ListExportedServicesResponse
-	27, // [27:35] is the sub-list for method output_type
-	19, // [19:27] is the sub-list for method input_type
-	19, // [19:19] is the sub-list for extension type_name
-	19, // [19:19] is the sub-list for extension extendee
-	0,  // [0:19] is the sub-list for field type_name
+	6,  // 5: varve.v1.Service.advertised:type_name -> varve.v1.AdvertisedAddress
+	7,  // 6: varve.v1.BalancerAddress.owner:type_name -> varve.v1.AddressOwner
+	24, // 7: varve.v1.AdvertisedAddress.withheld:type_name -> varve.v1.AdvertisedAddress.WithheldEntry
+	10, // 8: varve.v1.ListEdgeResponse.objects:type_name -> varve.v1.EdgeObject
+	26, // 9: varve.v1.ListEdgeResponse.at:type_name -> varve.v1.Moment
+	27, // 10: varve.v1.EdgeObject.set:type_name -> varve.event.v1.EdgeSet
+	28, // 11: varve.v1.DeleteEdgeRequest.ref:type_name -> varve.event.v1.EdgeRef
+	4,  // 12: varve.v1.ListServicesResponse.services:type_name -> varve.v1.Service
+	26, // 13: varve.v1.ListServicesResponse.at:type_name -> varve.v1.Moment
+	29, // 14: varve.v1.GetServiceRequest.ref:type_name -> varve.event.v1.ServiceRef
+	4,  // 15: varve.v1.GetServiceResponse.service:type_name -> varve.v1.Service
+	26, // 16: varve.v1.GetServiceResponse.at:type_name -> varve.v1.Moment
+	29, // 17: varve.v1.DeleteServiceRequest.ref:type_name -> varve.event.v1.ServiceRef
+	29, // 18: varve.v1.ExportServiceRequest.ref:type_name -> varve.event.v1.ServiceRef
+	23, // 19: varve.v1.ListExportedServicesResponse.services:type_name -> varve.v1.ExportedService
+	26, // 20: varve.v1.ListExportedServicesResponse.at:type_name -> varve.v1.Moment
+	1,  // 21: varve.v1.ServiceService.Apply:input_type -> varve.v1.ApplyServicesRequest
+	13, // 22: varve.v1.ServiceService.List:input_type -> varve.v1.ListServicesRequest
+	15, // 23: varve.v1.ServiceService.Get:input_type -> varve.v1.GetServiceRequest
+	17, // 24: varve.v1.ServiceService.Delete:input_type -> varve.v1.DeleteServiceRequest
+	8,  // 25: varve.v1.ServiceService.ListEdge:input_type -> varve.v1.ListEdgeRequest
+	11, // 26: varve.v1.ServiceService.DeleteEdge:input_type -> varve.v1.DeleteEdgeRequest
+	19, // 27: varve.v1.ServiceService.Export:input_type -> varve.v1.ExportServiceRequest
+	21, // 28: varve.v1.ServiceService.ListExported:input_type -> varve.v1.ListExportedServicesRequest
+	2,  // 29: varve.v1.ServiceService.Apply:output_type -> varve.v1.ApplyServicesResponse
+	14, // 30: varve.v1.ServiceService.List:output_type -> varve.v1.ListServicesResponse
+	16, // 31: varve.v1.ServiceService.Get:output_type -> varve.v1.GetServiceResponse
+	18, // 32: varve.v1.ServiceService.Delete:output_type -> varve.v1.DeleteServiceResponse
+	9,  // 33: varve.v1.ServiceService.ListEdge:output_type -> varve.v1.ListEdgeResponse
+	18, // 34: varve.v1.ServiceService.DeleteEdge:output_type -> varve.v1.DeleteServiceResponse
+	20, // 35: varve.v1.ServiceService.Export:output_type -> varve.v1.ExportServiceResponse
+	22, // 36: varve.v1.ServiceService.ListExported:output_type -> varve.v1.ListExportedServicesResponse
+	29, // [29:37] is the sub-list for method output_type
+	21, // [21:29] is the sub-list for method input_type
+	21, // [21:21] is the sub-list for extension type_name
+	21, // [21:21] is the sub-list for extension extendee
+	0,  // [0:21] is the sub-list for field type_name
 }
 
 func init() { file_api_varve_v1_service_proto_init() }
@@ -1792,15 +1877,15 @@ func file_api_varve_v1_service_proto_init() {
 		return
 	}
 	file_api_varve_v1_moment_proto_init()
-	file_api_varve_v1_service_proto_msgTypes[9].OneofWrappers = []any{}
-	file_api_varve_v1_service_proto_msgTypes[15].OneofWrappers = []any{}
+	file_api_varve_v1_service_proto_msgTypes[10].OneofWrappers = []any{}
+	file_api_varve_v1_service_proto_msgTypes[16].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_api_varve_v1_service_proto_rawDesc), len(file_api_varve_v1_service_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   22,
+			NumMessages:   24,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

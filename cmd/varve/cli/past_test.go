@@ -101,6 +101,7 @@ var logCases = map[string]logCase{
 	"cluster rotate-ca":      {refuses: readOnly},
 	"cluster retire-ca":      {refuses: readOnly},
 	"node add-range":         {args: "bravo", refuses: readOnly},
+	"service spread":         {refuses: readOnly},
 	"node hand-over":         {refuses: readOnly},
 	"node list":              {shows: "bravo"},
 	"node remove":            {args: "bravo", refuses: readOnly},

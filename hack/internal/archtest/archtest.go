@@ -60,6 +60,7 @@ var Pure = []Purity{
 	{"internal/model/policytext", noWorld},
 	{"internal/view/targetport", noWorld},
 	{"internal/feature/bgp/plan", noWorld},
+	{"internal/view/fitness", noWorld},
 }
 
 // Arrow forbids an import between packages of the module: packages in From may not import packages in To,

@@ -222,3 +222,25 @@ func (h *Holder) Close() {
 	}
 	h.held = nil
 }
+
+// Clear removes all rows of the hash map that is pinned under a name, if there is one.
+func Clear(pinDir, name string) error {
+	m, err := ebpf.LoadPinnedMap(filepath.Join(layout(pinDir), folders[0], name), nil)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	} else if err != nil {
+		return fmt.Errorf("pinned map %s: %w", name, err)
+	}
+	defer m.Close()
+	for {
+		key, err := m.NextKeyBytes(nil)
+		if err == nil && key == nil {
+			return nil
+		} else if err == nil {
+			err = m.Delete(key)
+		}
+		if err != nil {
+			return fmt.Errorf("pinned map %s: %w", name, err)
+		}
+	}
+}

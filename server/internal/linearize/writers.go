@@ -22,20 +22,21 @@ const (
 
 // Writers has each procedure for users that has side effects. A test fails if one is missing.
 var Writers = map[string]decider{
-	varvev1connect.PolicyServiceApplyProcedure:           afterCatchUp,
-	varvev1connect.PolicyServiceDeleteProcedure:          afterCatchUp,
-	varvev1connect.ServiceServiceApplyProcedure:          afterCatchUp,
-	varvev1connect.ServiceServiceDeleteProcedure:         afterCatchUp,
-	varvev1connect.ServiceServiceDeleteEdgeProcedure:     afterCatchUp,
-	varvev1connect.ServiceServiceExportProcedure:         afterCatchUp,
-	varvev1connect.CertificateServiceRevokeProcedure:     afterCatchUp,
-	varvev1connect.ClusterServiceRevokeTokenProcedure:    afterCatchUp,
-	varvev1connect.ClusterServiceRemoveNodeProcedure:     afterCatchUp,
-	varvev1connect.ClusterServiceRetireCAProcedure:       afterCatchUp,
-	varvev1connect.ClusterMeshServiceDisconnectProcedure: afterCatchUp,
-	varvev1connect.ClusterMeshServiceExportProcedure:     afterCatchUp,
-	varvev1connect.SnapshotServiceRestoreAtProcedure:     afterCatchUp,
-	varvev1connect.SnapshotServiceRevertProcedure:        afterCatchUp,
+	varvev1connect.PolicyServiceApplyProcedure:            afterCatchUp,
+	varvev1connect.PolicyServiceDeleteProcedure:           afterCatchUp,
+	varvev1connect.ServiceServiceApplyProcedure:           afterCatchUp,
+	varvev1connect.ServiceServiceDeleteProcedure:          afterCatchUp,
+	varvev1connect.ServiceServiceDeleteEdgeProcedure:      afterCatchUp,
+	varvev1connect.ServiceServiceExportProcedure:          afterCatchUp,
+	varvev1connect.CertificateServiceRevokeProcedure:      afterCatchUp,
+	varvev1connect.ClusterServiceRevokeTokenProcedure:     afterCatchUp,
+	varvev1connect.ClusterServiceRemoveNodeProcedure:      afterCatchUp,
+	varvev1connect.ClusterServiceSpreadAddressesProcedure: afterCatchUp,
+	varvev1connect.ClusterServiceRetireCAProcedure:        afterCatchUp,
+	varvev1connect.ClusterMeshServiceDisconnectProcedure:  afterCatchUp,
+	varvev1connect.ClusterMeshServiceExportProcedure:      afterCatchUp,
+	varvev1connect.SnapshotServiceRestoreAtProcedure:      afterCatchUp,
+	varvev1connect.SnapshotServiceRevertProcedure:         afterCatchUp,
 
 	varvev1connect.SnapshotServiceRestoreProcedure:    inHandler, // only the messages say whether it is a dry run
 	varvev1connect.ClusterServiceRotateCAProcedure:    inHandler, // a worker names the voters, also without a leader
@@ -64,6 +65,7 @@ type dryRunner interface{ GetDryRun() bool }
 
 var _ = []dryRunner{
 	(*varvev1.ApplyPolicyRequest)(nil), (*varvev1.ApplyServicesRequest)(nil), (*varvev1.RestoreAtRequest)(nil), (*varvev1.RevertRequest)(nil),
+	(*varvev1.SpreadAddressesRequest)(nil),
 }
 
 // needsCatchUp reports whether the interceptor must confirm the node's View for a request.

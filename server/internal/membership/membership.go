@@ -3,8 +3,11 @@ package membership
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
+
+	"github.com/varve-net/varve/internal/feature/bgp/link"
 
 	"connectrpc.com/connect"
 
@@ -73,6 +76,29 @@ type AddressOwners interface {
 	Reaches(ctx context.Context, address string) bool
 	// HandOver returns when other nodes announce this node's addresses, or when that has failed.
 	HandOver(context.Context) (moved int, err error)
+}
+
+// Edge is an optional ability of [AddressOwners].
+type Edge interface {
+	// Relieve is HandOver, and also returns how many prefixes the node no longer announces by BGP.
+	Relieve(context.Context) (moved, withdrawn int, err error)
+	// PlanSpread returns, on the leader, the moves that would spread the addresses evenly.
+	PlanSpread() (*varvev1.PlanSpreadResponse, error)
+	// AnswerSpeaker checks and answers the question of another node's BGP speaker.
+	AnswerSpeaker(link.Question) (link.Answer, error)
+}
+
+// PlanSpread returns the leader's plan. It fails on other nodes.
+func (m *Node) PlanSpread() (*varvev1.PlanSpreadResponse, error) {
+	edge, ok := m.Owners.(Edge)
+	if leader, _ := m.Leader(); !ok || leader != m.Self {
+		return nil, connect.NewError(connect.CodeUnavailable, errors.New("no leader answers; `varve cluster status` says why"))
+	}
+	plan, err := edge.PlanSpread()
+	if err != nil {
+		return nil, connect.NewError(connect.CodeUnavailable, err)
+	}
+	return plan, nil
 }
 
 // CheckOwners returns an error if this node announces no addresses. node is its name.

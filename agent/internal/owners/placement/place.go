@@ -5,11 +5,13 @@ package placement
 import (
 	"cmp"
 	"maps"
+	"math"
 	"net/netip"
 	"slices"
 	"strings"
 
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/view/fitness"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 )
@@ -24,7 +26,7 @@ const (
 	Away                 // its agent does not answer, or does not follow the log; it keeps what it has
 	Leaving              // it asks to be relieved of its addresses
 	Well
-	Settled // it has been well for so long that a move to it is worth the broken connections
+	Settled // it has been well for so long that it gets addresses which could stay where they are
 )
 
 // Node is the input of [Place] about one node.
@@ -32,25 +34,24 @@ type Node struct {
 	State State
 	// InForce is the newest revision that the node has acted on; 0: not known.
 	InForce log.Revision
+	// Outdated says, for a node that is Away, what is wrong with its tables for some of its addresses.
+	Outdated map[netip.Addr]string
 }
 
 // Candidate is a node that may own an address.
 type Candidate struct {
 	Node string
-	// Draining says that its backends of some service at the address are all terminating.
-	Draining bool
-	Cordoned bool
+	fitness.Verdict
+	// OnlyVoter says that nothing can move once this node is dead.
+	OnlyVoter bool
 }
 
 // rank orders candidates; the lowest is the best.
-func (c Candidate) rank() (r int) {
-	if c.Draining {
-		r += 2
+func (c Candidate) rank() int {
+	if c.OnlyVoter {
+		return int(c.Flaws)<<1 | 1
 	}
-	if c.Cordoned {
-		r++
-	}
-	return r
+	return int(c.Flaws) << 1
 }
 
 // Address is the input of [Place] about one address.
@@ -77,8 +78,8 @@ type Cause string
 // Causes of moves.
 const (
 	CauseNew        Cause = "new"        // the address had no owner
-	CauseFailure    Cause = "failure"    // the owner is dead, or has not taken the address over
-	CausePlanned    Cause = "planned"    // the owner shuts down, or is cordoned
+	CauseFailure    Cause = "failure"    // the owner is dead, or its tables are outdated
+	CausePlanned    Cause = "planned"    // the owner shuts down, is cordoned, or is the only voter
 	CauseIneligible Cause = "ineligible" // the owner lacks a policy, a backend or a link
 	CauseBalance    Cause = "balance"
 )
@@ -91,14 +92,21 @@ type Move struct {
 	Reason string
 }
 
+// ReasonSpread is the reason of the moves that only [Spread] makes.
+const ReasonSpread = "the addresses were spread anew"
+
 const noAgent = "no node that may announce it has a running agent that follows the log"
 
 // Place returns the moves after which each address has a fitting owner, in the order of the addresses. A node that is
 // missing in nodes is Unknown. Once the moves are made, the same nodes give no further ones.
 //
-// A move breaks connections. So an address stays unless its owner cannot or should not keep it, or has at least two
-// addresses more than a Settled candidate.
-func Place(addresses []Address, nodes map[string]Node) (moves []Move) {
+// An address stays unless its owner cannot keep it, or a better node could. Those that move anyway are spread evenly.
+func Place(addresses []Address, nodes map[string]Node) []Move { return place(addresses, nodes, false) }
+
+// Spread returns the moves of [Place], and further ones until no node has two addresses more than an equally good one.
+func Spread(addresses []Address, nodes map[string]Node) []Move { return place(addresses, nodes, true) }
+
+func place(addresses []Address, nodes map[string]Node, balance bool) (moves []Move) {
 	p := plan{nodes: nodes, owned: map[string][]*slot{}}
 	slots := make([]slot, len(addresses))
 	var homeless []*slot
@@ -118,7 +126,12 @@ func Place(addresses []Address, nodes map[string]Node) (moves []Move) {
 		p.give(s, to.Node)
 	}
 	p.spread(func(s *slot) bool { return s.owner != s.Node }) // these move anyway
-	p.spread(func(*slot) bool { return true })
+	if balance {
+		for _, s := range homeless {
+			s.least = Well
+		}
+		p.spread(func(*slot) bool { return true })
+	}
 	for _, s := range slots {
 		if s.owner != s.Node || s.owner == "" && s.reason != "" {
 			moves = append(moves, Move{s.Addr, s.owner, s.cause, s.reason})
@@ -153,7 +166,7 @@ func (p *plan) decide(s *slot) {
 		}
 		return found
 	}
-	const anyRank = 4
+	const anyRank = math.MaxInt
 	var cause Cause
 	var reason string
 	switch {
@@ -169,11 +182,12 @@ func (p *plan) decide(s *slot) {
 		switch {
 		case node.State == Leaving:
 			moveIf(Well, anyRank, CausePlanned, who+" shuts down")
-		case node.State == Away && node.InForce != 0 && node.InForce < s.Revision:
-			moveIf(Well, anyRank, CauseFailure, "the agent of "+who+" has not taken the address over")
-		case own.Draining && moveIf(Well, Candidate{Draining: true}.rank(), CauseIneligible, "the backends on "+who+" are terminating"):
-		case own.Cordoned:
-			moveIf(Settled, own.rank(), CausePlanned, who+" is cordoned")
+		case node.State == Away && node.Outdated[s.Addr] != "":
+			moveIf(Well, anyRank, CauseFailure, who+" does not follow the log, and "+node.Outdated[s.Addr])
+		case own.Flaws >= fitness.Terminating && moveIf(Well, int(own.Flaws&^(fitness.Terminating-1))<<1, CauseIneligible, own.Reason()):
+		case own.Flaws > 0 && moveIf(Settled, int(own.Flaws)<<1, CausePlanned, own.Reason()):
+		case own.OnlyVoter:
+			moveIf(Settled, own.rank(), CausePlanned, who+" is the only voter, so nothing could move after its death")
 		}
 		return
 	}
@@ -182,7 +196,7 @@ func (p *plan) decide(s *slot) {
 	}
 	lack := cmp.Or(s.Lack, noAgent)
 	switch s.owner = ""; {
-	case s.Node != "" && reason != lack:
+	case s.Node != "" && !strings.HasSuffix(lack, reason):
 		s.cause, s.reason = cause, reason+"; "+lack
 	case s.Node != "":
 		s.cause, s.reason = cause, lack
@@ -237,12 +251,12 @@ func (p *plan) shed(from string, movable func(*slot) bool) bool {
 			continue
 		}
 		own, _ := findCandidate(s.Candidates, from)
-		to, found := p.best(s, cmp.Or(s.least, Settled))
+		to, found := p.best(s, cmp.Or(s.least, Well))
 		if !found || to.rank() > own.rank() || len(p.owned[to.Node])+2 > len(p.owned[from]) {
 			continue
 		}
 		if s.least == Unknown {
-			s.cause, s.reason = CauseBalance, "node "+s.Node+" had more addresses than others"
+			s.cause, s.reason = CauseBalance, ReasonSpread
 		}
 		p.owned[from] = slices.Delete(p.owned[from], i, i+1)
 		p.give(s, to.Node)

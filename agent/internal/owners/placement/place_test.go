@@ -9,7 +9,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/log"
+	"github.com/varve-net/varve/internal/view/fitness"
 )
 
 func address(i int, owner string, candidates []Candidate) Address {
@@ -39,33 +39,42 @@ func TestProperties(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		nodes := map[string]Node{}
 		for _, n := range names {
-			nodes[n] = Node{
-				State:   rapid.SampledFrom([]State{Settled, Settled, Settled, Well, Well, Leaving, Away, Dead, Unknown}).Draw(t, "state"),
-				InForce: rapid.SampledFrom([]log.Revision{7, 0, 3}).Draw(t, "in force"),
+			node := Node{State: rapid.SampledFrom([]State{Settled, Settled, Settled, Well, Well, Leaving, Away, Dead, Unknown}).Draw(t, "state")}
+			if rapid.Bool().Draw(t, "outdated") {
+				node.Outdated = map[netip.Addr]string{address(0, "", nil).Addr: "is wrong"}
 			}
+			nodes[n] = node
 		}
+		balance, voter := rapid.Bool().Draw(t, "balance"), rapid.SampledFrom([]string{"", "a"}).Draw(t, "only voter")
 		cordoned := rapid.SampledFrom(append([]string{""}, names...)).Draw(t, "cordoned")
 		before := make([]Address, rapid.IntRange(0, 25).Draw(t, "addresses"))
 		for i := range before {
 			var candidates []Candidate
 			for _, n := range names {
 				if kind := rapid.IntRange(0, 5).Draw(t, "candidate"); kind < 4 {
-					candidates = append(candidates, Candidate{Node: n, Draining: kind == 3, Cordoned: n == cordoned})
+					c := Candidate{Node: n, OnlyVoter: n == voter}
+					if kind == 3 {
+						c.Verdict = c.Add(fitness.Terminating, "terminates", "")
+					}
+					if n == cordoned {
+						c.Verdict = c.Add(fitness.Cordoned, "is cordoned", "")
+					}
+					candidates = append(candidates, c)
 				}
 			}
 			before[i] = address(i, rapid.SampledFrom([]string{"a", "a", "b", "c", "", ""}).Draw(t, "owner"), candidates)
 		}
-		moves := Place(before, nodes)
+		moves := place(before, nodes, balance)
 		now, counts := after(before, moves)
-		if again := Place(now, nodes); len(again) > 0 {
+		if again := place(now, nodes, balance); len(again) > 0 {
 			t.Fatalf("after %v come %v", moves, again)
 		}
 		for i, m := range moves {
 			if m.Reason == "" || i > 0 && !moves[i-1].Addr.Less(m.Addr) {
 				t.Fatalf("%v has no reason, or is not the address's only move", m)
 			}
-			if m.Cause == CauseBalance && nodes[m.Node].State != Settled {
-				t.Fatalf("%v goes to a node that has not settled", m)
+			if m.Cause == CauseBalance && !balance {
+				t.Fatalf("nobody has asked for %v", m)
 			}
 		}
 		for i, a := range now {
@@ -85,16 +94,20 @@ func TestProperties(t *testing.T) {
 				t.Fatalf("%+v has gone to a node that is not fit", a)
 			case (!isCandidate || state == Dead) && !waits, state == Leaving && well:
 				t.Fatalf("%+v has stayed", a)
-			case own.Draining && can(func(c Candidate, s State) bool { return s >= Well && !c.Draining }):
+			case own.Flaws >= fitness.Terminating && can(func(c Candidate, s State) bool { return s >= Well && c.Flaws < fitness.Terminating }):
 				t.Fatalf("%+v is on a node whose backends terminate", a)
-			case state >= Well && can(func(c Candidate, s State) bool {
-				return s == Settled && c.rank() <= own.rank() && counts[c.Node]+2 <= counts[a.Node]
+			case can(func(c Candidate, s State) bool { return s == Settled && c.rank() < own.rank() }):
+				t.Fatalf("%+v could have a better owner", a)
+			case state == Away && old.Outdated[a.Addr] != "" && well:
+				t.Fatalf("%+v is on a node with wrong tables", a)
+			case balance && state >= Well && can(func(c Candidate, s State) bool {
+				return s >= Well && c.rank() <= own.rank() && counts[c.Node]+2 <= counts[a.Node]
 			}):
 				t.Fatalf("%+v could make %v more even", a, counts)
-			case a.Node != was.Node && wasCandidate && old.State == Away && old.InForce != 3 && !slices.ContainsFunc(a.Candidates, func(c Candidate) bool {
+			case a.Node != was.Node && wasCandidate && (old.State == Away && old.Outdated[a.Addr] == "" || old.State >= Well && !balance) && !slices.ContainsFunc(a.Candidates, func(c Candidate) bool {
 				return c.Node == was.Node && c.rank() > 0
 			}):
-				t.Fatalf("%+v was taken from a stopped agent", was)
+				t.Fatalf("%+v was taken from a node that could keep it", was)
 			}
 		}
 	})
@@ -124,7 +137,7 @@ func TestFewestMoves(t *testing.T) {
 		for i, n := range has {
 			want -= min(n, (len(addresses)+i)/len(has))
 		}
-		if moves := Place(addresses, nodes); len(moves) != want {
+		if moves := Spread(addresses, nodes); len(moves) != want {
 			t.Fatalf("%d moves, want %d", len(moves), want)
 		}
 	})

@@ -3,23 +3,15 @@ package placement
 import (
 	"cmp"
 	"fmt"
-	"maps"
 	"net/netip"
 	"slices"
 	"strings"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/model/edge"
+	"github.com/varve-net/varve/internal/view/fitness"
 )
 
-const (
-	// LabelExclude marks a node that owns no address, whatever its value.
-	LabelExclude = "node.kubernetes.io/exclude-from-external-load-balancers"
-	// labelCordoned is how the follower of Kubernetes marks an unschedulable node.
-	labelCordoned = "node.kubernetes.io/unschedulable"
-
-	notAnnounced = "no L2 policy announces it"
-)
+const notAnnounced = "no L2 policy announces it"
 
 // Unable says why nodes cannot announce, by node and then by the name of an L2 policy.
 type Unable map[string]map[string]string
@@ -40,8 +32,8 @@ func Policies(view fsm.View, a netip.Addr) (all []*fsm.EdgeObject) {
 }
 
 // Survey returns the addresses that are announced or have a row, sorted, and the sorted names of the nodes that their
-// policies offer. services must have all of the view's services that are [Exposed].
-func Survey(view fsm.View, services []*fsm.Service, unable Unable) (addresses []Address, nodes []string) {
+// policies offer. services must have all of the view's services that are [Exposed]. onlyVoter is empty if there are several.
+func Survey(view fsm.View, services []*fsm.Service, unable Unable, onlyVoter string) (addresses []Address, nodes []string) {
 	var addrs []netip.Addr
 	for _, x := range services {
 		addrs = append(append(addrs, x.LoadBalancerIPs...), x.ExternalIPs...)
@@ -70,8 +62,10 @@ func Survey(view fsm.View, services []*fsm.Service, unable Unable) (addresses []
 		if len(policies) > 0 {
 			key := names(policies)
 			if offers[key] == nil {
-				offers[key] = newOffer(view, policies, unable)
-				nodes = append(nodes, offers[key].selected...)
+				offers[key] = newOffer(view, policies, unable, onlyVoter)
+				for _, n := range offers[key].group.Nodes {
+					nodes = append(nodes, n.Name)
+				}
 			}
 			offers[key].fill(view, &out)
 		}
@@ -93,139 +87,81 @@ func names(policies []*fsm.EdgeObject) string {
 
 // offer has the nodes that some policies give to their addresses.
 type offer struct {
-	selected   []string          // by the policies, and not excluded
-	candidates []Candidate       // those of them that can announce
-	refused    map[string]string // why a node that the policies select is no candidate
-	lack       string            // why there is no candidate
+	policies, onlyVoter string
+	group               *fitness.Group
+	unlinked            map[string]string // why a node has none of the policies' interfaces
+	plain               *choice           // for all plain addresses
 }
 
-func newOffer(view fsm.View, policies []*fsm.EdgeObject, unable Unable) *offer {
-	o := &offer{refused: map[string]string{}}
-	for n := range view.Nodes() {
-		selected, able, why := false, false, ""
+// choice has the candidates for an address, or why there is none.
+type choice struct {
+	candidates []Candidate
+	lack       string
+}
+
+func newOffer(view fsm.View, policies []*fsm.EdgeObject, unable Unable, onlyVoter string) *offer {
+	o := &offer{policies: names(policies), onlyVoter: onlyVoter, unlinked: map[string]string{}}
+	o.group = fitness.NewGroup(view, func(n *fsm.Node) (selected bool) {
+		able, why := false, ""
 		for _, p := range policies {
 			if fsm.SelectsNode(p.Set.L2Policy.NodeSelector, n) {
 				problem := unable[n.Name][p.Set.Ref.Name]
 				selected, able, why = true, able || problem == "", cmp.Or(why, problem)
 			}
 		}
-		if !selected {
-			continue
+		if selected && !able {
+			o.unlinked[n.Name] = why
 		}
-		if _, excluded := n.AllLabels()[LabelExclude]; excluded {
-			o.refused[n.Name] = "node " + n.Name + " has the label " + LabelExclude
-			continue
-		}
-		o.selected = append(o.selected, n.Name)
-		if !able {
-			o.refused[n.Name] = "node " + n.Name + " cannot announce: " + why
-			continue
-		}
-		_, cordoned := n.OrchestratorLabels[labelCordoned]
-		o.candidates = append(o.candidates, Candidate{Node: n.Name, Cordoned: cordoned})
-	}
-	switch {
-	case len(o.candidates) > 0:
-	case len(o.selected) > 0:
-		o.lack = "no selected node can announce it; " + o.refused[o.selected[0]]
-	case len(o.refused) > 0:
-		o.lack = "all selected nodes have the label " + LabelExclude
-	default:
-		o.lack = fmt.Sprintf("the nodeSelector of L2 policy %.300s selects no node", names(policies))
-	}
+		return selected
+	})
 	return o
+}
+
+func (o *offer) judge(at fitness.Address, n *fsm.Node) fitness.Verdict {
+	v := at.Judge(n, o.group)
+	if why := o.unlinked[n.Name]; why != "" {
+		return v.Add(fitness.Unable, "cannot announce: %s", why)
+	}
+	return v
+}
+
+func (o *offer) choose(at fitness.Address) *choice {
+	var c choice
+	var example fitness.Verdict
+	for _, n := range o.group.Nodes {
+		if v := o.judge(at, n); v.Flaws < fitness.Unable {
+			c.candidates = append(c.candidates, Candidate{n.Name, v, n.Name == o.onlyVoter})
+		} else if example.Flaws == 0 || example.NoBackend && !v.NoBackend {
+			example = v
+		}
+	}
+	if len(o.group.Nodes) == 0 {
+		c.lack = fmt.Sprintf("the nodeSelector of L2 policy %.300s selects no node", o.policies)
+	} else if len(c.candidates) == 0 {
+		c.lack = "no selected node can serve it: " + example.Reason()
+	}
+	return &c
 }
 
 // fill sets the candidates of an address, and the reasons.
 func (o *offer) fill(view fsm.View, a *Address) {
-	a.Candidates, a.Lack, a.Dropped = o.candidates, o.lack, ""
-	if _, offered := findCandidate(o.candidates, a.Node); !offered && a.Node != "" {
-		a.Dropped = cmp.Or(o.refused[a.Node], "no L2 policy selects node "+a.Node+" for it")
-		if n, ok := view.Node(a.Node); !ok || n.Left {
-			a.Dropped = "node " + a.Node + " was removed"
-		}
+	at, c := fitness.At(view, a.Addr), o.plain
+	if !at.Plain(o.group) {
+		c = o.choose(at)
+	} else if c == nil {
+		c = o.choose(at)
+		o.plain = c
 	}
-	// A service without any backend on a node must not silence others at its address. It counts only if all are so.
-	var idle *fsm.Service
-	served := false
-	for _, x := range view.ServicesWithAddress(a.Addr) {
-		if !x.Balanced() || !slices.Contains(x.LoadBalancerIPs, a.Addr) && !slices.Contains(x.ExternalIPs, a.Addr) {
-			continue
-		}
-		a.keepServing(view, x)
-		if !x.Set.ExternalLocal {
-			served = true
-		} else if usable := nodesWithBackends(view, x, a.Addr); len(usable) > 0 {
-			served = true
-			a.narrow(x, usable)
-		} else {
-			idle = cmp.Or(idle, x)
-		}
-	}
-	if !served && idle != nil {
-		a.narrow(idle, nil)
-	}
-}
-
-// keepServing keeps the candidates that the annotations of a service select.
-func (a *Address) keepServing(view fsm.View, x *fsm.Service) {
-	limits := edge.LimitsIf(view.Corrected(fsm.CorrectionServiceLimits), x.Set)
-	if limits.Nodes == "" {
+	a.Candidates, a.Lack, a.Dropped = c.candidates, c.lack, ""
+	if _, offered := findCandidate(a.Candidates, a.Node); offered || a.Node == "" {
 		return
 	}
-	excluded := func(node string) bool {
-		n, ok := view.Node(node)
-		return !ok || !limits.ServedOn(n.PeerLabels())
+	switch n, ok := view.Node(a.Node); {
+	case !ok:
+		a.Dropped = "node " + a.Node + " was removed"
+	case n.Left || slices.Contains(o.group.Nodes, n):
+		a.Dropped = o.judge(at, n).Reason()
+	default:
+		a.Dropped = "no L2 policy selects node " + a.Node + " for it"
 	}
-	a.Candidates = slices.DeleteFunc(slices.Clone(a.Candidates), func(c Candidate) bool { return excluded(c.Node) })
-	if a.Node != "" && excluded(a.Node) {
-		a.Dropped = cmp.Or(a.Dropped, "node "+a.Node+" does not serve "+x.Ref.String())
-	}
-	if len(a.Candidates) == 0 {
-		a.Lack = cmp.Or(a.Lack, "no node that may announce it has the labels "+limits.Nodes+", which "+x.Ref.String()+" asks for")
-	}
-}
-
-// narrow keeps the candidates that have a backend of a service. usable is the result of [nodesWithBackends].
-func (a *Address) narrow(x *fsm.Service, usable map[string]bool) {
-	var kept []Candidate
-	for _, node := range slices.Sorted(maps.Keys(usable)) {
-		if c, ok := findCandidate(a.Candidates, node); ok {
-			c.Draining = c.Draining || !usable[node]
-			kept = append(kept, c)
-		}
-	}
-	a.Candidates = kept
-	backend := " ready backend of " + x.Ref.String() + ", whose externalTrafficPolicy is Local"
-	if _, has := usable[a.Node]; !has && a.Node != "" {
-		a.Dropped = cmp.Or(a.Dropped, "node "+a.Node+" has no"+backend)
-	}
-	if len(kept) == 0 {
-		a.Lack = cmp.Or(a.Lack, "no node that may announce it has a"+backend)
-	}
-}
-
-// nodesWithBackends returns the nodes that have backends of a service in the family of an address: true if one is
-// usable, false if all are draining. As in the tables, a backend that names no node is where its address is.
-func nodesWithBackends(view fsm.View, x *fsm.Service, a netip.Addr) map[string]bool {
-	usable := map[string]bool{}
-	for l, b := range view.BackendsOf(x.Ref) {
-		if l.Cluster() != "" || b.Addr.Is4() != a.Is4() || !b.Usable() && !b.Draining() {
-			continue
-		}
-		on := slices.Clone(b.AlsoOn)
-		if b.Node != "" {
-			on = append(on, b.Node)
-		} else {
-			for n := range view.Nodes() {
-				if !n.Left && (slices.Contains(n.Addresses, b.Addr) || slices.ContainsFunc(n.EndpointCIDRs, func(r netip.Prefix) bool { return r.Contains(b.Addr) })) {
-					on = append(on, n.Name)
-				}
-			}
-		}
-		for _, node := range on {
-			usable[node] = usable[node] || b.Usable()
-		}
-	}
-	return usable
 }

@@ -7,12 +7,14 @@
 package varvev1connect
 
 import (
-	connect "connectrpc.com/connect"
 	context "context"
 	errors "errors"
-	v1 "github.com/varve-net/varve/api/varve/v1"
 	http "net/http"
 	strings "strings"
+
+	connect "connectrpc.com/connect"
+
+	v1 "github.com/varve-net/varve/api/varve/v1"
 )
 
 // This is a compile-time assertion to ensure that this generated file and the connect package are
@@ -58,6 +60,9 @@ const (
 	ClusterServiceAddNodeRangeProcedure = "/varve.v1.ClusterService/AddNodeRange"
 	// ClusterServiceHandOverProcedure is the fully-qualified name of the ClusterService's HandOver RPC.
 	ClusterServiceHandOverProcedure = "/varve.v1.ClusterService/HandOver"
+	// ClusterServiceSpreadAddressesProcedure is the fully-qualified name of the ClusterService's
+	// SpreadAddresses RPC.
+	ClusterServiceSpreadAddressesProcedure = "/varve.v1.ClusterService/SpreadAddresses"
 	// ClusterServiceRotateCAProcedure is the fully-qualified name of the ClusterService's RotateCA RPC.
 	ClusterServiceRotateCAProcedure = "/varve.v1.ClusterService/RotateCA"
 	// ClusterServiceRetireCAProcedure is the fully-qualified name of the ClusterService's RetireCA RPC.
@@ -88,6 +93,8 @@ const (
 	// PeerServiceProbeMachineProcedure is the fully-qualified name of the PeerService's ProbeMachine
 	// RPC.
 	PeerServiceProbeMachineProcedure = "/varve.v1.PeerService/ProbeMachine"
+	// PeerServicePlanSpreadProcedure is the fully-qualified name of the PeerService's PlanSpread RPC.
+	PeerServicePlanSpreadProcedure = "/varve.v1.PeerService/PlanSpread"
 	// PeerServiceShareCAProcedure is the fully-qualified name of the PeerService's ShareCA RPC.
 	PeerServiceShareCAProcedure = "/varve.v1.PeerService/ShareCA"
 )
@@ -107,6 +114,8 @@ type ClusterServiceClient interface {
 	// HandOver moves the addresses that the answering node announces to other nodes. The node gets none until its
 	// agent starts again.
 	HandOver(context.Context, *connect.Request[v1.HandOverRequest]) (*connect.Response[v1.HandOverResponse], error)
+	// SpreadAddresses moves addresses that are announced with ARP and NDP, until their owners have about equally many.
+	SpreadAddresses(context.Context, *connect.Request[v1.SpreadAddressesRequest]) (*connect.Response[v1.SpreadAddressesResponse], error)
 	// RotateCA makes a new CA. Nodes trust it beside the old one, and get its certificates by themselves.
 	RotateCA(context.Context, *connect.Request[v1.RotateCARequest]) (*connect.Response[v1.RotateCAResponse], error)
 	// RetireCA ends a rotation. Afterwards nodes accept nothing that the old CA has signed.
@@ -170,6 +179,12 @@ func NewClusterServiceClient(httpClient connect.HTTPClient, baseURL string, opts
 			connect.WithSchema(clusterServiceMethods.ByName("HandOver")),
 			connect.WithClientOptions(opts...),
 		),
+		spreadAddresses: connect.NewClient[v1.SpreadAddressesRequest, v1.SpreadAddressesResponse](
+			httpClient,
+			baseURL+ClusterServiceSpreadAddressesProcedure,
+			connect.WithSchema(clusterServiceMethods.ByName("SpreadAddresses")),
+			connect.WithClientOptions(opts...),
+		),
 		rotateCA: connect.NewClient[v1.RotateCARequest, v1.RotateCAResponse](
 			httpClient,
 			baseURL+ClusterServiceRotateCAProcedure,
@@ -194,16 +209,17 @@ func NewClusterServiceClient(httpClient connect.HTTPClient, baseURL string, opts
 
 // clusterServiceClient implements ClusterServiceClient.
 type clusterServiceClient struct {
-	status       *connect.Client[v1.ClusterStatusRequest, v1.ClusterStatusResponse]
-	createToken  *connect.Client[v1.CreateTokenRequest, v1.CreateTokenResponse]
-	listTokens   *connect.Client[v1.ListTokensRequest, v1.ListTokensResponse]
-	revokeToken  *connect.Client[v1.RevokeTokenRequest, v1.RevokeTokenResponse]
-	removeNode   *connect.Client[v1.RemoveNodeRequest, v1.RemoveNodeResponse]
-	addNodeRange *connect.Client[v1.AddNodeRangeRequest, v1.AddNodeRangeResponse]
-	handOver     *connect.Client[v1.HandOverRequest, v1.HandOverResponse]
-	rotateCA     *connect.Client[v1.RotateCARequest, v1.RotateCAResponse]
-	retireCA     *connect.Client[v1.RetireCARequest, v1.RetireCAResponse]
-	compare      *connect.Client[v1.CompareRequest, v1.CompareResponse]
+	status          *connect.Client[v1.ClusterStatusRequest, v1.ClusterStatusResponse]
+	createToken     *connect.Client[v1.CreateTokenRequest, v1.CreateTokenResponse]
+	listTokens      *connect.Client[v1.ListTokensRequest, v1.ListTokensResponse]
+	revokeToken     *connect.Client[v1.RevokeTokenRequest, v1.RevokeTokenResponse]
+	removeNode      *connect.Client[v1.RemoveNodeRequest, v1.RemoveNodeResponse]
+	addNodeRange    *connect.Client[v1.AddNodeRangeRequest, v1.AddNodeRangeResponse]
+	handOver        *connect.Client[v1.HandOverRequest, v1.HandOverResponse]
+	spreadAddresses *connect.Client[v1.SpreadAddressesRequest, v1.SpreadAddressesResponse]
+	rotateCA        *connect.Client[v1.RotateCARequest, v1.RotateCAResponse]
+	retireCA        *connect.Client[v1.RetireCARequest, v1.RetireCAResponse]
+	compare         *connect.Client[v1.CompareRequest, v1.CompareResponse]
 }
 
 // Status calls varve.v1.ClusterService.Status.
@@ -241,6 +257,11 @@ func (c *clusterServiceClient) HandOver(ctx context.Context, req *connect.Reques
 	return c.handOver.CallUnary(ctx, req)
 }
 
+// SpreadAddresses calls varve.v1.ClusterService.SpreadAddresses.
+func (c *clusterServiceClient) SpreadAddresses(ctx context.Context, req *connect.Request[v1.SpreadAddressesRequest]) (*connect.Response[v1.SpreadAddressesResponse], error) {
+	return c.spreadAddresses.CallUnary(ctx, req)
+}
+
 // RotateCA calls varve.v1.ClusterService.RotateCA.
 func (c *clusterServiceClient) RotateCA(ctx context.Context, req *connect.Request[v1.RotateCARequest]) (*connect.Response[v1.RotateCAResponse], error) {
 	return c.rotateCA.CallUnary(ctx, req)
@@ -271,6 +292,8 @@ type ClusterServiceHandler interface {
 	// HandOver moves the addresses that the answering node announces to other nodes. The node gets none until its
 	// agent starts again.
 	HandOver(context.Context, *connect.Request[v1.HandOverRequest]) (*connect.Response[v1.HandOverResponse], error)
+	// SpreadAddresses moves addresses that are announced with ARP and NDP, until their owners have about equally many.
+	SpreadAddresses(context.Context, *connect.Request[v1.SpreadAddressesRequest]) (*connect.Response[v1.SpreadAddressesResponse], error)
 	// RotateCA makes a new CA. Nodes trust it beside the old one, and get its certificates by themselves.
 	RotateCA(context.Context, *connect.Request[v1.RotateCARequest]) (*connect.Response[v1.RotateCAResponse], error)
 	// RetireCA ends a rotation. Afterwards nodes accept nothing that the old CA has signed.
@@ -330,6 +353,12 @@ func NewClusterServiceHandler(svc ClusterServiceHandler, opts ...connect.Handler
 		connect.WithSchema(clusterServiceMethods.ByName("HandOver")),
 		connect.WithHandlerOptions(opts...),
 	)
+	clusterServiceSpreadAddressesHandler := connect.NewUnaryHandler(
+		ClusterServiceSpreadAddressesProcedure,
+		svc.SpreadAddresses,
+		connect.WithSchema(clusterServiceMethods.ByName("SpreadAddresses")),
+		connect.WithHandlerOptions(opts...),
+	)
 	clusterServiceRotateCAHandler := connect.NewUnaryHandler(
 		ClusterServiceRotateCAProcedure,
 		svc.RotateCA,
@@ -365,6 +394,8 @@ func NewClusterServiceHandler(svc ClusterServiceHandler, opts ...connect.Handler
 			clusterServiceAddNodeRangeHandler.ServeHTTP(w, r)
 		case ClusterServiceHandOverProcedure:
 			clusterServiceHandOverHandler.ServeHTTP(w, r)
+		case ClusterServiceSpreadAddressesProcedure:
+			clusterServiceSpreadAddressesHandler.ServeHTTP(w, r)
 		case ClusterServiceRotateCAProcedure:
 			clusterServiceRotateCAHandler.ServeHTTP(w, r)
 		case ClusterServiceRetireCAProcedure:
@@ -406,6 +437,10 @@ func (UnimplementedClusterServiceHandler) AddNodeRange(context.Context, *connect
 
 func (UnimplementedClusterServiceHandler) HandOver(context.Context, *connect.Request[v1.HandOverRequest]) (*connect.Response[v1.HandOverResponse], error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("varve.v1.ClusterService.HandOver is not implemented"))
+}
+
+func (UnimplementedClusterServiceHandler) SpreadAddresses(context.Context, *connect.Request[v1.SpreadAddressesRequest]) (*connect.Response[v1.SpreadAddressesResponse], error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("varve.v1.ClusterService.SpreadAddresses is not implemented"))
 }
 
 func (UnimplementedClusterServiceHandler) RotateCA(context.Context, *connect.Request[v1.RotateCARequest]) (*connect.Response[v1.RotateCAResponse], error) {
@@ -509,6 +544,8 @@ type PeerServiceClient interface {
 	Announcing(context.Context, *connect.Request[v1.AnnouncingRequest]) (*connect.Response[v1.AnnouncingResponse], error)
 	// ProbeMachine lets the leader ask whether another node's machine answers this node.
 	ProbeMachine(context.Context, *connect.Request[v1.ProbeMachineRequest]) (*connect.Response[v1.ProbeMachineResponse], error)
+	// PlanSpread asks the leader which moves would spread the addresses of services evenly.
+	PlanSpread(context.Context, *connect.Request[v1.PlanSpreadRequest]) (*connect.Response[v1.PlanSpreadResponse], error)
 	// ShareCA gives a voter the key of the CA that the log names as the new one.
 	ShareCA(context.Context, *connect.Request[v1.ShareCARequest]) (*connect.Response[v1.ShareCAResponse], error)
 }
@@ -582,6 +619,13 @@ func NewPeerServiceClient(httpClient connect.HTTPClient, baseURL string, opts ..
 			connect.WithSchema(peerServiceMethods.ByName("ProbeMachine")),
 			connect.WithClientOptions(opts...),
 		),
+		planSpread: connect.NewClient[v1.PlanSpreadRequest, v1.PlanSpreadResponse](
+			httpClient,
+			baseURL+PeerServicePlanSpreadProcedure,
+			connect.WithSchema(peerServiceMethods.ByName("PlanSpread")),
+			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+			connect.WithClientOptions(opts...),
+		),
 		shareCA: connect.NewClient[v1.ShareCARequest, v1.ShareCAResponse](
 			httpClient,
 			baseURL+PeerServiceShareCAProcedure,
@@ -602,6 +646,7 @@ type peerServiceClient struct {
 	getArchivedFlows  *connect.Client[v1.GetArchivedFlowsRequest, v1.GetArchivedFlowsResponse]
 	announcing        *connect.Client[v1.AnnouncingRequest, v1.AnnouncingResponse]
 	probeMachine      *connect.Client[v1.ProbeMachineRequest, v1.ProbeMachineResponse]
+	planSpread        *connect.Client[v1.PlanSpreadRequest, v1.PlanSpreadResponse]
 	shareCA           *connect.Client[v1.ShareCARequest, v1.ShareCAResponse]
 }
 
@@ -650,6 +695,11 @@ func (c *peerServiceClient) ProbeMachine(ctx context.Context, req *connect.Reque
 	return c.probeMachine.CallUnary(ctx, req)
 }
 
+// PlanSpread calls varve.v1.PeerService.PlanSpread.
+func (c *peerServiceClient) PlanSpread(ctx context.Context, req *connect.Request[v1.PlanSpreadRequest]) (*connect.Response[v1.PlanSpreadResponse], error) {
+	return c.planSpread.CallUnary(ctx, req)
+}
+
 // ShareCA calls varve.v1.PeerService.ShareCA.
 func (c *peerServiceClient) ShareCA(ctx context.Context, req *connect.Request[v1.ShareCARequest]) (*connect.Response[v1.ShareCAResponse], error) {
 	return c.shareCA.CallUnary(ctx, req)
@@ -674,6 +724,8 @@ type PeerServiceHandler interface {
 	Announcing(context.Context, *connect.Request[v1.AnnouncingRequest]) (*connect.Response[v1.AnnouncingResponse], error)
 	// ProbeMachine lets the leader ask whether another node's machine answers this node.
 	ProbeMachine(context.Context, *connect.Request[v1.ProbeMachineRequest]) (*connect.Response[v1.ProbeMachineResponse], error)
+	// PlanSpread asks the leader which moves would spread the addresses of services evenly.
+	PlanSpread(context.Context, *connect.Request[v1.PlanSpreadRequest]) (*connect.Response[v1.PlanSpreadResponse], error)
 	// ShareCA gives a voter the key of the CA that the log names as the new one.
 	ShareCA(context.Context, *connect.Request[v1.ShareCARequest]) (*connect.Response[v1.ShareCAResponse], error)
 }
@@ -743,6 +795,13 @@ func NewPeerServiceHandler(svc PeerServiceHandler, opts ...connect.HandlerOption
 		connect.WithSchema(peerServiceMethods.ByName("ProbeMachine")),
 		connect.WithHandlerOptions(opts...),
 	)
+	peerServicePlanSpreadHandler := connect.NewUnaryHandler(
+		PeerServicePlanSpreadProcedure,
+		svc.PlanSpread,
+		connect.WithSchema(peerServiceMethods.ByName("PlanSpread")),
+		connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+		connect.WithHandlerOptions(opts...),
+	)
 	peerServiceShareCAHandler := connect.NewUnaryHandler(
 		PeerServiceShareCAProcedure,
 		svc.ShareCA,
@@ -769,6 +828,8 @@ func NewPeerServiceHandler(svc PeerServiceHandler, opts ...connect.HandlerOption
 			peerServiceAnnouncingHandler.ServeHTTP(w, r)
 		case PeerServiceProbeMachineProcedure:
 			peerServiceProbeMachineHandler.ServeHTTP(w, r)
+		case PeerServicePlanSpreadProcedure:
+			peerServicePlanSpreadHandler.ServeHTTP(w, r)
 		case PeerServiceShareCAProcedure:
 			peerServiceShareCAHandler.ServeHTTP(w, r)
 		default:
@@ -814,6 +875,10 @@ func (UnimplementedPeerServiceHandler) Announcing(context.Context, *connect.Requ
 
 func (UnimplementedPeerServiceHandler) ProbeMachine(context.Context, *connect.Request[v1.ProbeMachineRequest]) (*connect.Response[v1.ProbeMachineResponse], error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("varve.v1.PeerService.ProbeMachine is not implemented"))
+}
+
+func (UnimplementedPeerServiceHandler) PlanSpread(context.Context, *connect.Request[v1.PlanSpreadRequest]) (*connect.Response[v1.PlanSpreadResponse], error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("varve.v1.PeerService.PlanSpread is not implemented"))
 }
 
 func (UnimplementedPeerServiceHandler) ShareCA(context.Context, *connect.Request[v1.ShareCARequest]) (*connect.Response[v1.ShareCAResponse], error) {

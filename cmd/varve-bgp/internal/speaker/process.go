@@ -61,6 +61,7 @@ type process struct {
 
 	mu      sync.Mutex
 	speaker speaker
+	beatAt  time.Time
 	unsaved bool
 	stopped bool
 }
@@ -84,10 +85,14 @@ func serve(ctx context.Context, c Config) error {
 	if earlier, err := load(c.Folder); err != nil {
 		c.Logger.Warn("the saved routes cannot be read; waiting for the agent", "error", err)
 	} else if earlier != nil {
-		p.speaker.update(ctx, *earlier, true)
+		p.speaker.past = earlier.Past
+		p.speaker.update(ctx, earlier.Update, true)
 	}
 	server := &http.Server{Handler: p.handler(), ReadHeaderTimeout: time.Minute}
 	go func() { end(server.Serve(listener)) }()
+	var following sync.WaitGroup
+	defer following.Wait()
+	following.Go(func() { p.followVoters(ctx) })
 	for timing.Sleep(ctx, tick) {
 		p.upkeep()
 	}
@@ -142,12 +147,12 @@ func (p *process) upkeep() {
 		return
 	}
 	p.mu.Lock()
-	var state link.Update
+	var state saved
 	if p.unsaved {
 		state, p.unsaved = p.speaker.whole(), false
 	}
 	p.mu.Unlock()
-	if !state.Whole {
+	if !state.Update.Whole {
 		return
 	}
 	if err := save(p.Folder, state); err != nil {
@@ -175,6 +180,7 @@ func (p *process) handler() http.Handler {
 	mux := http.NewServeMux()
 	mux.Handle(link.PathStatus, handle(p, func(ctx context.Context, _ any) (link.Status, error) { return p.speaker.status(ctx) }))
 	mux.Handle(link.PathSent, handle(p, func(ctx context.Context, _ any) ([]link.Key, error) { return p.speaker.sent(ctx) }))
+	mux.Handle(link.PathBeat, handle(p, p.beat))
 	mux.Handle(link.PathUpgrade, handle(p, p.upgrade))
 	mux.Handle(link.PathUpdate, handle(p, func(ctx context.Context, u link.Update) (link.Status, error) {
 		p.unsaved = p.speaker.update(ctx, u, false) || p.unsaved

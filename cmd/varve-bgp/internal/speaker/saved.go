@@ -16,6 +16,7 @@ type saved struct {
 	// Boot is the kernel's id of this boot. After the next one, the kernel serves none of the routes.
 	Boot   string
 	Update link.Update
+	Past   past
 }
 
 func bootID() (string, error) {
@@ -23,20 +24,19 @@ func bootID() (string, error) {
 	return string(id), err
 }
 
-func (s *speaker) whole() link.Update {
-	return link.Update{Sessions: s.sessions, Passwords: s.passwords, Whole: true, Announce: s.table.Routes()}
+func (s *speaker) whole() saved {
+	return saved{Update: link.Update{Sessions: s.sessions, Passwords: s.passwords, Whole: true, Announce: s.table.Routes()}, Past: s.past}
 }
 
-func save(f link.Folder, u link.Update) error {
-	boot, err := bootID()
-	if err != nil {
+func save(f link.Folder, s saved) (err error) {
+	if s.Boot, err = bootID(); err != nil {
 		return err
 	}
-	return durable.Replace(f.Saved(), 0o600, func(w io.Writer) error { return json.NewEncoder(w).Encode(saved{boot, u}) })
+	return durable.Replace(f.Saved(), 0o600, func(w io.Writer) error { return json.NewEncoder(w).Encode(s) })
 }
 
 // load returns what a speaker has saved since the last boot, or nil.
-func load(f link.Folder) (*link.Update, error) {
+func load(f link.Folder) (*saved, error) {
 	data, err := os.ReadFile(f.Saved())
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
@@ -50,5 +50,5 @@ func load(f link.Folder) (*link.Update, error) {
 	if boot, err := bootID(); err != nil || boot != s.Boot {
 		return nil, err
 	}
-	return &s.Update, nil
+	return &s, nil
 }

@@ -22,6 +22,7 @@ type speaker struct {
 	passwords map[string]string
 	table     link.Table
 	updated   bool // see link.Status
+	past      past
 
 	instances map[string]*instance
 	failed    map[link.PeerID]error // sessions that GoBGP does not have
@@ -94,7 +95,7 @@ func (s *speaker) prepareInstance(ctx context.Context, name string, sessions []l
 			changed[prefix] = true
 		}
 	}
-	if err := errors.Join(in.closePeers(ctx, s.passwords), in.announce(ctx, &s.table, changed, all)); err != nil {
+	if err := errors.Join(in.closePeers(ctx, s.passwords), in.announce(ctx, s.shown(), changed, all)); err != nil {
 		s.stopInstance(name, false) // it is unknown which routes it has
 		return nil, fmt.Errorf("instance %s: %w", name, err)
 	}

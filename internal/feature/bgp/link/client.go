@@ -16,6 +16,7 @@ import (
 const (
 	PathStatus  = "/status"
 	PathUpdate  = "/update"
+	PathBeat    = "/beat"
 	PathSent    = "/sent"
 	PathUpgrade = "/upgrade"
 )
@@ -43,6 +44,17 @@ func (c *Client) Update(ctx context.Context, u Update) (Status, error) {
 	return call[Status](ctx, c, PathUpdate, u)
 }
 
+// Beat tells the speaker that the agent runs.
+func (c *Client) Beat(ctx context.Context, b Beat) error {
+	_, err := call[bool](ctx, c, PathBeat, b)
+	return err
+}
+
+// Ask puts a question to the voter that h connects to.
+func Ask(ctx context.Context, h *http.Client, q Question) (Answer, error) {
+	return post[Answer](ctx, h, PathStale, q)
+}
+
 // Sent returns the routes that peers have got in their current sessions.
 func (c *Client) Sent(ctx context.Context) ([]Key, error) { return call[[]Key](ctx, c, PathSent, nil) }
 
@@ -52,7 +64,11 @@ func (c *Client) Upgrade(ctx context.Context, program string) (bool, error) {
 	return call[bool](ctx, c, PathUpgrade, program)
 }
 
-func call[T any](ctx context.Context, c *Client, path string, in any) (out T, err error) {
+func call[T any](ctx context.Context, c *Client, path string, in any) (T, error) {
+	return post[T](ctx, &c.http, path, in)
+}
+
+func post[T any](ctx context.Context, h *http.Client, path string, in any) (out T, err error) {
 	body, err := json.Marshal(in)
 	if err != nil {
 		return out, err
@@ -61,7 +77,7 @@ func call[T any](ctx context.Context, c *Client, path string, in any) (out T, er
 	if err != nil {
 		return out, err
 	}
-	resp, err := c.http.Do(req)
+	resp, err := h.Do(req)
 	if wrapped, ok := errors.AsType[*url.Error](err); ok {
 		return out, wrapped.Err // the URL means nothing to users
 	} else if err != nil {

@@ -10,8 +10,8 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/feature/bgp/link"
 	"github.com/varve-net/varve/internal/model/edge"
+	"github.com/varve-net/varve/internal/view/fitness"
 	"github.com/varve-net/varve/log/eventpb"
-	"github.com/varve-net/varve/projections"
 )
 
 // claim says that an advertisement asks for a route.
@@ -37,57 +37,54 @@ func (s *setup) rangeClaims() (out []claim) {
 
 // serviceClaims returns the claims for the addresses at which the node serves a service, which may be nil.
 func (s *setup) serviceClaims(v fsm.View, x *fsm.Service) (out []claim) {
-	if x == nil || s.self != nil && !edge.LimitsIf(v.Corrected(fsm.CorrectionServiceLimits), x.Set).ServedOn(s.self.PeerLabels()) {
+	if x == nil {
 		return nil
 	}
-	var seen []netip.Addr
-	for _, f := range v.Frontends(x) {
-		if f.Kind == fsm.FrontendNode || slices.Contains(seen, f.Addr) {
+	for _, addr := range addressesOf(x) {
+		if claims, a := s.offered(v, x, addr); len(claims) > 0 && a.Serves(a.Judge(s.self, s.group), s.group) {
+			out = append(out, claims...)
+		}
+	}
+	return out
+}
+
+func addressesOf(x *fsm.Service) []netip.Addr {
+	all := slices.Concat(x.ClusterIPs, x.LoadBalancerIPs, x.ExternalIPs)
+	slices.SortFunc(all, netip.Addr.Compare)
+	return slices.Compact(all)
+}
+
+// offered returns the claims that advertisements make for an address of a service, whether or not the node can serve it.
+func (s *setup) offered(v fsm.View, x *fsm.Service, addr netip.Addr) (out []claim, a fitness.Address) {
+	for _, o := range s.offers {
+		if o.ipv6 != addr.Is6() || o.what.Selector == nil || !wants(o.what, x, addr) || !edge.SelectsService(o.what.Selector, x.Set) {
 			continue
 		}
-		seen = append(seen, f.Addr)
-		for _, o := range s.offers {
-			if o.ipv6 != f.Addr.Is6() || o.what.Selector == nil {
-				continue
+		if len(out) == 0 {
+			if !slices.ContainsFunc(v.Frontends(x), func(f fsm.Frontend) bool { return f.Addr == addr }) {
+				return nil, a
 			}
-			wanted, local := wants(o.what, x, f.Addr)
-			if !wanted || !edge.SelectsService(o.what.Selector, x.Set) {
-				continue
-			}
-			length := o.what.AggregationIpv4
-			if o.ipv6 {
-				length = o.what.AggregationIpv6
-			}
-			bits := f.Addr.BitLen()
-			if length != nil && !local {
-				bits = int(*length)
-			}
-			if local && projections.HasLocalBackend(v, s.self, x.Ref, o.ipv6) || !local && !s.excluded {
-				out = append(out, o.claim(netip.PrefixFrom(f.Addr, bits)))
-			}
+			a = fitness.At(v, addr)
 		}
+		length, bits := o.what.AggregationIpv4, addr.BitLen()
+		if o.ipv6 {
+			length = o.what.AggregationIpv6
+		}
+		if length != nil && !a.Local() {
+			bits = int(*length)
+		}
+		out = append(out, o.claim(netip.PrefixFrom(addr, bits)))
 	}
-	return out
+	return out, a
 }
 
-// Advertisers returns the nodes that give some peer a route to an address of a service, sorted by name.
-func Advertisers(v fsm.View, x *fsm.Service, a netip.Addr) (out []*fsm.Node) {
-	for n := range v.Nodes() {
-		s := newSetup(v, n.Name)
-		if slices.ContainsFunc(s.serviceClaims(v, x), func(c claim) bool { return c.key.Prefix.Contains(a) }) {
-			out = append(out, n)
-		}
-	}
-	return out
-}
-
-// wants reports whether an advertisement is for this kind of address, and whether its traffic policy is Local.
-func wants(what *eventpb.BgpAdvertisement, x *fsm.Service, a netip.Addr) (wanted, local bool) {
+// wants reports whether an advertisement is for this kind of address.
+func wants(what *eventpb.BgpAdvertisement, x *fsm.Service, a netip.Addr) bool {
 	if slices.Contains(x.ClusterIPs, a) {
-		return what.ClusterIps, x.Set.InternalLocal
+		return what.ClusterIps
 	}
 	return what.LoadBalancerIps && slices.Contains(x.LoadBalancerIPs, a) && edge.HasClass(x.Set, edge.ClassBGP) ||
-		what.ExternalIps && slices.Contains(x.ExternalIPs, a), x.Set.ExternalLocal
+		what.ExternalIps && slices.Contains(x.ExternalIPs, a)
 }
 
 // merge returns the attributes of a route for which several advertisements ask: all their communities, and the highest

@@ -9,11 +9,9 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/feature/bgp/link"
 	"github.com/varve-net/varve/internal/model/edge"
+	"github.com/varve-net/varve/internal/view/fitness"
 	"github.com/varve-net/varve/log/eventpb"
 )
-
-// labelExclude asks load balancers not to use a node. kubeadm and Talos put it on the control plane.
-const labelExclude = "node.kubernetes.io/exclude-from-external-load-balancers"
 
 // Peer is a session as far as the log describes it. The node adds what only its kernel knows.
 type Peer struct {
@@ -37,7 +35,8 @@ type setup struct {
 	peers    []Peer
 	offers   []offer
 	ranges   []netip.Prefix // of containers
-	excluded bool           // other nodes take the traffic that any node could take
+	config   *eventpb.BgpCluster
+	group    *fitness.Group // see [groups]
 	problems []string
 }
 
@@ -47,7 +46,7 @@ func (s *setup) problem(format string, args ...any) {
 
 // sameRoutes reports whether the same services give the same routes with both.
 func (s *setup) sameRoutes(other *setup) bool {
-	return slices.Equal(s.offers, other.offers) && slices.Equal(s.ranges, other.ranges) && s.excluded == other.excluded
+	return slices.Equal(s.offers, other.offers) && slices.Equal(s.ranges, other.ranges)
 }
 
 func newSetup(v fsm.View, node string) (s setup) {
@@ -71,7 +70,7 @@ func newSetup(v fsm.View, node string) (s setup) {
 			s.problem("the override of node %s names the instance %q, which the node does not have; correct the name", node, o.Name)
 		}
 	}
-	s.excluded = isExcluded(v, config, s.self)
+	s.config = config
 	if slices.ContainsFunc(s.offers, func(o offer) bool { return o.what.PodCidr }) {
 		s.addRanges(v)
 	}
@@ -102,19 +101,6 @@ func (s *setup) chooseConfig(v fsm.View) *eventpb.BgpCluster {
 		s.problem("%s is ignored, since the older %s also selects node %s; change one nodeSelector", o, all[0], s.self.Name)
 	}
 	return all[0].Set.BgpCluster
-}
-
-// isExcluded reports whether a node has labelExclude, and another one that the configuration selects does not.
-func isExcluded(v fsm.View, config *eventpb.BgpCluster, self *fsm.Node) bool {
-	if _, has := self.PeerLabels()[labelExclude]; !has {
-		return false
-	}
-	for n := range v.Nodes() {
-		if _, has := n.PeerLabels()[labelExclude]; !has && fsm.SelectsNode(config.NodeSelector, n) {
-			return true
-		}
-	}
-	return false
 }
 
 func (s *setup) addRanges(v fsm.View) {

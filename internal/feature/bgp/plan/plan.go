@@ -2,6 +2,7 @@
 package plan
 
 import (
+	"net/netip"
 	"slices"
 
 	"github.com/varve-net/varve/fsm"
@@ -46,6 +47,21 @@ func (p *Plan) Problems() []string { return p.setup.problems }
 // HasRanges reports whether some peer gets ranges of containers.
 func (p *Plan) HasRanges() bool { return len(p.claims[fsm.ServiceRef{}]) > 0 }
 
+// ServicePrefixes returns how many prefixes the node announces for services.
+func (p *Plan) ServicePrefixes() int { return len(p.servicePrefixes()) }
+
+func (p *Plan) servicePrefixes() map[netip.Prefix]bool {
+	all := map[netip.Prefix]bool{}
+	for ref, claims := range p.claims {
+		for _, c := range claims {
+			if ref != (fsm.ServiceRef{}) {
+				all[c.key.Prefix] = true
+			}
+		}
+	}
+	return all
+}
+
 // Route finds a route.
 func (p *Plan) Route(k link.Key) (link.Route, bool) {
 	counts, ok := p.routes[k]
@@ -80,14 +96,14 @@ func (p *Plan) Routes() []Explained {
 }
 
 // Update moves the plan to another View. It returns the keys of the routes that may have changed, in any order, and
-// some of them twice. Unless the advertisements have changed, its cost depends only on the services that have.
+// some of them twice. Unless advertisements or nodes have changed, its cost depends only on the services that have.
 func (p *Plan) Update(v fsm.View) (touched []link.Key) {
 	was, old := p.view, p.setup
 	changes, known := v.ChangesSince(was)
 	p.view = v
 	// Without peers it is as cheap to look again, and the first View needs no case of its own.
-	if !known || len(old.peers) == 0 || slices.ContainsFunc(changes, func(c fsm.Change) bool { return c.Kind == fsm.ChangeEdge || c.Kind == fsm.ChangeNode }) {
-		p.setup = newSetup(v, p.node)
+	if !known || len(old.peers) == 0 || v.MayDiffer(was, fsm.ChangeEdge, fsm.ChangeNode, fsm.ChangeCondition) {
+		p.setup = groups{}.setup(v, p.node)
 	}
 	if len(old.offers)+len(p.setup.offers) == 0 {
 		return nil
@@ -95,15 +111,43 @@ func (p *Plan) Update(v fsm.View) (touched []link.Key) {
 	if !known || !p.setup.sameRoutes(&old) {
 		return p.rebuild()
 	}
-	done := map[fsm.ServiceRef]bool{}
+	var refs []fsm.ServiceRef
 	for _, c := range changes {
-		if ref, ok := concerns(c, was, v); ok && !done[ref] {
-			done[ref] = true
-			x, _ := v.Service(ref)
-			touched = p.replace(ref, p.setup.serviceClaims(v, x), touched)
+		if ref, ok := concerns(c, was, v); ok {
+			refs = append(refs, ref)
+		}
+	}
+	if g := p.setup.group; !g.Same(old.group) {
+		all := !g.Flawless(p.node) || !old.group.Flawless(p.node)
+		for x := range v.Services() {
+			if all || x.Local() || len(x.Set.Annotations) > 0 { // only these can be better served by another node
+				refs = append(refs, x.Ref)
+			}
+		}
+	}
+	done := map[fsm.ServiceRef]bool{}
+	for _, ref := range refs {
+		for _, ref := range slices.Concat([]fsm.ServiceRef{ref}, sharers(was, ref), sharers(v, ref)) {
+			if !done[ref] {
+				done[ref] = true
+				x, _ := v.Service(ref)
+				touched = p.replace(ref, p.setup.serviceClaims(v, x), touched)
+			}
 		}
 	}
 	return touched
+}
+
+// sharers returns the services that have an address of a service.
+func sharers(v fsm.View, ref fsm.ServiceRef) (all []fsm.ServiceRef) {
+	if x, ok := v.Service(ref); ok {
+		for _, a := range addressesOf(x) {
+			for _, other := range v.ServicesWithAddress(a) {
+				all = append(all, other.Ref)
+			}
+		}
+	}
+	return all
 }
 
 // concerns returns the service whose routes may depend on a change.

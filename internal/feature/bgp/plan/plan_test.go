@@ -13,6 +13,7 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/feature/bgp/link"
 	"github.com/varve-net/varve/internal/testkit/testevent"
+	"github.com/varve-net/varve/internal/view/fitness"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/projections"
 	"github.com/varve-net/varve/service"
@@ -59,7 +60,7 @@ func (c cluster) apply(manifests ...string) {
 func (c cluster) exclude(node string, on bool) {
 	labels := map[string]string{"role": "any"}
 	if on {
-		labels[labelExclude] = ""
+		labels[fitness.LabelExclude] = ""
 	}
 	c.Admin(&eventpb.Event{Payload: &eventpb.Event_NodeLabelled{NodeLabelled: &eventpb.NodeLabelled{Name: node, Labels: labels}}})
 }
@@ -199,7 +200,7 @@ func TestUpdatesEqualAPlanFromScratch(t *testing.T) {
 		var followed link.Table
 		node, number := rapid.SampledFrom([]string{"n1", "n2", "n3"}), rapid.IntRange(1, 3)
 		for range 30 {
-			switch n := number.Draw(t, "service"); rapid.IntRange(0, 5).Draw(t, "step") {
+			switch n := number.Draw(t, "service"); rapid.IntRange(0, 8).Draw(t, "step") {
 			case 0:
 				w.apply(advertise(rapid.SliceOfN(rapid.SampledFrom([]string{
 					aggregated, "advertisementType: PodCIDR", addresses("ClusterIP, ExternalIP"), addresses("LoadBalancerIP") + ", attributes: {localPreference: 7}",
@@ -210,6 +211,13 @@ func TestUpdatesEqualAPlanFromScratch(t *testing.T) {
 				w.apply(backend(n, node.Draw(t, "node"), rapid.Bool().Draw(t, "ready")))
 			case 4:
 				w.exclude(node.Draw(t, "node"), rapid.Bool().Draw(t, "excluded"))
+			case 6:
+				w.apply(shared(n, rapid.SampledFrom([]string{"", local}).Draw(t, "policy")))
+			case 7:
+				w.apply(backends(n, rapid.SliceOfN(rapid.SampledFrom([]string{"n1", "n2", "n1 ending", "n2 ending"}), 0, 2).Draw(t, "backends")...))
+			case 8:
+				bit := func() bool { return rapid.IntRange(0, 2).Draw(t, "flaw") == 0 }
+				w.assess(&eventpb.NodeAssessed{Name: node.Draw(t, "node"), Dead: bit(), Leaving: bit(), NoSession: bit()})
 			case 5:
 				ref := &eventpb.ServiceRef{Namespace: "default", Name: fmt.Sprint("s", n)}
 				w.Try(eventpb.Role_ROLE_ADMIN, "", &eventpb.Event{Payload: &eventpb.Event_ServiceDeleted{ServiceDeleted: &eventpb.ServiceDeleted{Ref: ref}}})

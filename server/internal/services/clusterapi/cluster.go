@@ -289,15 +289,3 @@ func (s *Service) AddNodeRange(ctx context.Context, req *connect.Request[varvev1
 	}
 	return connect.NewResponse(out), nil
 }
-
-// HandOver implements ClusterService.
-func (s *Service) HandOver(ctx context.Context, _ *connect.Request[varvev1.HandOverRequest]) (*connect.Response[varvev1.HandOverResponse], error) {
-	if err := s.Members.CheckOwners(s.Node); err != nil {
-		return nil, err
-	}
-	moved, err := s.Members.Owners.HandOver(ctx)
-	if err != nil {
-		return nil, apierr.FailedPrecondition("%w", err)
-	}
-	return connect.NewResponse(&varvev1.HandOverResponse{Node: s.Node, Moved: uint32(moved)}), nil
-}

@@ -2,12 +2,16 @@ package peerapi
 
 import (
 	"context"
+	"encoding/json"
+	"net/http"
 
 	"connectrpc.com/connect"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/internal/feature/bgp/link"
 	"github.com/varve-net/varve/internal/feature/serving/access"
 	"github.com/varve-net/varve/server/internal/apierr"
+	"github.com/varve-net/varve/server/internal/membership"
 )
 
 // checkLeaderCall returns an error unless the caller may be the leader, and this node has the part that answers.
@@ -36,4 +40,33 @@ func (s *Service) ProbeMachine(ctx context.Context, req *connect.Request[varvev1
 		return nil, apierr.NotFound("node %.80q has no address in this cluster", req.Msg.Node)
 	}
 	return connect.NewResponse(&varvev1.ProbeMachineResponse{Answers: s.Members.Owners.Reaches(ctx, n.PeerAddress)}), nil
+}
+
+// PlanSpread implements PeerService.
+func (s *Service) PlanSpread(context.Context, *connect.Request[varvev1.PlanSpreadRequest]) (*connect.Response[varvev1.PlanSpreadResponse], error) {
+	plan, err := s.Members.PlanSpread()
+	if err != nil {
+		return nil, err
+	}
+	return connect.NewResponse(plan), nil
+}
+
+// AnswerSpeaker answers [link.PathStale]. The caller has no certificate.
+func (s *Service) AnswerSpeaker(w http.ResponseWriter, r *http.Request) {
+	var q link.Question
+	if err := json.NewDecoder(r.Body).Decode(&q); err != nil {
+		http.Error(w, err.Error(), http.StatusBadRequest)
+		return
+	}
+	edge, ok := s.Members.Owners.(membership.Edge)
+	if !ok {
+		http.NotFound(w, r)
+		return
+	}
+	answer, err := edge.AnswerSpeaker(q)
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusForbidden)
+		return
+	}
+	_ = json.NewEncoder(w).Encode(answer) // fails only if the speaker has gone
 }

@@ -8,6 +8,7 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/feature/bgp/plan"
 	"github.com/varve-net/varve/internal/feature/serving/access"
 	"github.com/varve-net/varve/internal/model/edge"
 	"github.com/varve-net/varve/log/eventpb"
@@ -41,6 +42,22 @@ func balancerAddresses(view fsm.View, x *fsm.Service) (out []*varvev1.BalancerAd
 		}
 		if row, ok := view.Announcer(a); ok {
 			pb.Owner = &varvev1.AddressOwner{Node: row.Node, Previous: row.Previous, Reason: row.Reason, Revision: uint64(row.Revision), TimeUnixNs: row.TimeNS}
+		}
+		out = append(out, pb)
+	}
+	return out
+}
+
+// advertised says which nodes announce the addresses of a service by BGP.
+func advertised(view fsm.View, x *fsm.Service) (out []*varvev1.AdvertisedAddress) {
+	for _, a := range slices.Concat(x.LoadBalancerIPs, x.ExternalIPs, x.ClusterIPs) {
+		nodes, withheld := plan.Advertisers(view, x, a)
+		if len(nodes)+len(withheld) == 0 {
+			continue
+		}
+		pb := &varvev1.AdvertisedAddress{Address: a.String(), Withheld: withheld}
+		for _, n := range nodes {
+			pb.Nodes = append(pb.Nodes, n.Name)
 		}
 		out = append(out, pb)
 	}

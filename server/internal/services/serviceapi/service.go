@@ -109,7 +109,9 @@ func (s *Service) Get(ctx context.Context, req *connect.Request[varvev1.GetServi
 	if err != nil {
 		return nil, err
 	}
-	return connect.NewResponse(&varvev1.GetServiceResponse{Service: serviceProto(c.View, x), Revision: uint64(c.View.Revision()), At: c.At}), nil
+	pb := serviceProto(c.View, x)
+	pb.Advertised = advertised(c.View, x)
+	return connect.NewResponse(&varvev1.GetServiceResponse{Service: pb, Revision: uint64(c.View.Revision()), At: c.At}), nil
 }
 
 func findService(c *states.State, req *varvev1.GetServiceRequest) (*fsm.Service, error) {
@@ -218,6 +220,8 @@ func backendState(l *fsm.BackendList, b *fsm.Backend) string {
 		return "usable"
 	case l.Ref.Selected() && !b.Ready:
 		return "no interface"
+	case b.Dead:
+		return "dead"
 	case b.FailedBy != "":
 		return "failing"
 	case b.Draining():

@@ -19,13 +19,17 @@ func nodeHandOver(conn *connection.Connection, out *output.Printer) *cobra.Comma
 		Short: "Move the addresses that this node announces to other nodes",
 		Long: `
 Move the addresses of services that this node announces with ARP and NDP to other nodes,
-and wait until those announce them. Use it before the machine loses its network. The node
-gets no address until its agent starts again.`,
+and wait until those announce them. Withdraw its BGP routes to the services that other nodes
+can serve. Use it before the machine loses its network. The node gets no address until its
+agent starts again.`,
 		Example: "  varve node hand-over",
 		Args:    cmdline.NoArgs,
 		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
 			return calls.AndPrint(out, cmd, c.Cluster.HandOver, &varvev1.HandOverRequest{}, func(r *varvev1.HandOverResponse) {
 				fmt.Fprintf(out.Stdout, "node %s has handed over %d addresses, and gets none until its agent starts again\n", r.Node, r.Moved)
+				if r.Withdrawn > 0 {
+					fmt.Fprintf(out.Stdout, "it has withdrawn %d prefixes from BGP\n", r.Withdrawn)
+				}
 			})
 		}),
 	})

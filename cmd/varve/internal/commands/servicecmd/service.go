@@ -41,7 +41,8 @@ and an EndpointSlice that lists addresses.`, `
   varve service get web
   varve service get 10.96.3.7 --at -1d`)
 	cmd.Aliases = []string{"services", "svc"}
-	cmd.AddCommand(serviceApply(conn, out), serviceList(conn, out), serviceGet(conn, out), serviceDelete(conn, out), serviceEdge(conn, out), serviceExport(conn, out), serviceExports(conn, out))
+	cmd.AddCommand(serviceApply(conn, out), serviceList(conn, out), serviceGet(conn, out), serviceDelete(conn, out), serviceEdge(conn, out), serviceSpread(conn, out),
+		serviceExport(conn, out), serviceExports(conn, out))
 	return cmd
 }
 
@@ -253,7 +254,7 @@ func showService(out *output.Printer, resp *varvev1.GetServiceResponse) {
 	g.Add("Created", fmt.Sprintf("at revision %d", s.CreatedRevision))
 	g.Add("Changed", fmt.Sprintf("at revision %d", s.Revision))
 	out.PrintGrid(g, "")
-	showBalancerAddresses(out, s.LoadBalancer)
+	showBalancerAddresses(out, s.LoadBalancer, s.Advertised)
 	fmt.Fprintln(out.Stdout)
 	backends := output.NewGrid("BACKEND", "PORTS", "STATE", "NAME", "NODE", "LIST", "REVISION").Optional("LIST", "REVISION", "NODE")
 	for _, b := range s.Backends {
@@ -261,7 +262,7 @@ func showService(out *output.Printer, resp *varvev1.GetServiceResponse) {
 		switch {
 		case state == "usable":
 			state = out.Colors.Good.Sprint(state)
-		case b.FailedBy != "":
+		case b.FailedBy != "" || state == "dead":
 			state = out.Colors.Bad.Sprint(state)
 		}
 		backends.Add(b.Address, human.OrDash(strings.Join(b.Ports, " ")), state, human.OrDash(b.Name), human.OrDash(strings.Join(append([]string{b.Node}, b.AlsoOn...), " ")), b.List, human.Number(b.Revision))

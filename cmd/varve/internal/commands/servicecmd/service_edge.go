@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -115,12 +116,18 @@ addresses of a deleted pool.`,
 }
 
 // showBalancerAddresses says where each address comes from, and which node answers for it.
-func showBalancerAddresses(out *output.Printer, addresses []*varvev1.BalancerAddress) {
+func showBalancerAddresses(out *output.Printer, addresses []*varvev1.BalancerAddress, advertised []*varvev1.AdvertisedAddress) {
+	routes := map[string]*varvev1.AdvertisedAddress{}
+	for _, r := range advertised {
+		if routes[r.Address] = r; !slices.ContainsFunc(addresses, func(x *varvev1.BalancerAddress) bool { return x.Address == r.Address }) {
+			addresses = append(slices.Clip(addresses), &varvev1.BalancerAddress{Address: r.Address}) // a cluster IP
+		}
+	}
 	when := func(unixNS int64, revision uint64) string {
 		return fmt.Sprintf("%s (revision %d)", time.Unix(0, unixNS).Format("2006-01-02 15:04:05.000"), revision)
 	}
 	for _, x := range addresses {
-		if x.Pool == "" && x.Owner == nil {
+		if x.Pool == "" && x.Owner == nil && routes[x.Address] == nil {
 			continue
 		}
 		g := output.NewGrid()
@@ -137,6 +144,12 @@ func showBalancerAddresses(out *output.Printer, addresses []*varvev1.BalancerAdd
 			g.Add("Owner", fmt.Sprintf("%s, since %s", cmp.Or(o.Node, "no node"), when(o.TimeUnixNs, o.Revision)))
 			g.AddIf("Because", o.Reason)
 			g.AddIf("Before", o.Previous)
+		}
+		if r := routes[x.Address]; r != nil {
+			g.Add("BGP", "announced by "+cmp.Or(strings.Join(r.Nodes, ", "), "no node"))
+			for _, node := range slices.Sorted(maps.Keys(r.Withheld)) {
+				g.Add("Withheld", r.Withheld[node])
+			}
 		}
 		fmt.Fprintln(out.Stdout)
 		out.PrintGrid(g, "")
