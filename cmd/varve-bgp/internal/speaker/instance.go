@@ -35,8 +35,9 @@ type instance struct {
 	server *server.BgpServer
 	cancel context.CancelFunc
 
-	wanted []link.Session
-	peers  map[link.PeerID]peer // those that GoBGP has
+	wanted    []link.Session
+	peers     map[link.PeerID]peer // those that GoBGP has
+	histories map[link.PeerID]*history
 
 	marks    map[class]uint32
 	lastMark uint32
@@ -55,7 +56,7 @@ func startInstance(r link.Router, logger *slog.Logger) (*instance, error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	in := &instance{
 		Router: r, server: server.NewBgpServer(server.LoggerOption(logger, new(slog.LevelVar))), cancel: cancel,
-		peers: map[link.PeerID]peer{}, marks: map[class]uint32{}, paths: map[netip.Prefix][]uint32{},
+		peers: map[link.PeerID]peer{}, histories: map[link.PeerID]*history{}, marks: map[class]uint32{}, paths: map[netip.Prefix][]uint32{},
 	}
 	go in.server.Serve()
 	global := &api.Global{Asn: r.LocalASN, RouterId: r.RouterID.String(), ListenPort: int32(r.ListenPort)}
@@ -90,15 +91,23 @@ func asPeer(s link.Session, passwords map[string]string) peer {
 
 // closePeers closes the sessions that are not wanted as they are.
 func (in *instance) closePeers(ctx context.Context, passwords map[string]string) error {
-	for id, p := range in.peers {
+	for _, p := range in.peers {
 		if slices.ContainsFunc(in.wanted, func(s link.Session) bool { return asPeer(s, passwords) == p }) {
 			continue
 		}
-		if err := in.server.DeletePeer(ctx, &api.DeletePeerRequest{Address: p.Address.String()}); err != nil {
-			return fmt.Errorf("peer %s: %w", id, err)
+		if err := in.closePeer(ctx, p); err != nil {
+			return err
 		}
-		delete(in.peers, id)
 	}
+	return nil
+}
+
+func (in *instance) closePeer(ctx context.Context, p peer) error {
+	if err := in.server.DeletePeer(ctx, &api.DeletePeerRequest{Address: p.Address.String()}); err != nil {
+		return fmt.Errorf("peer %s: %w", p.PeerID, err)
+	}
+	delete(in.peers, p.PeerID)
+	delete(in.histories, p.PeerID)
 	return nil
 }
 
@@ -113,7 +122,7 @@ func (in *instance) openPeer(ctx context.Context, p peer, restarted bool) error 
 	if err := in.server.AddPeer(ctx, &api.AddPeerRequest{Peer: p.settings(restarted)}); err != nil {
 		return err
 	}
-	in.peers[p.PeerID] = p
+	in.peers[p.PeerID], in.histories[p.PeerID] = p, new(history)
 	return nil
 }
 
@@ -122,7 +131,9 @@ func (p peer) settings(restarted bool) *api.Peer {
 	out := &api.Peer{
 		Conf: &api.PeerConf{NeighborAddress: p.Address.String(), PeerAsn: p.ASN, AuthPassword: p.password},
 		Timers: &api.Timers{Config: &api.TimersConfig{
-			HoldTime: uint64(p.HoldSeconds), KeepaliveInterval: uint64(p.KeepaliveSeconds), ConnectRetry: uint64(p.ConnectRetrySeconds),
+			HoldTime: uint64(p.HoldSeconds), KeepaliveInterval: uint64(p.KeepaliveSeconds),
+			ConnectRetry:           uint64(min(p.ConnectRetrySeconds, connectRetrySeconds)),
+			IdleHoldTimeAfterReset: uint64(min(p.ConnectRetrySeconds, refusedSeconds)),
 		}},
 		Transport:    &api.Transport{RemotePort: p.Port, LocalPort: p.LocalPort, IpTos: networkControl},
 		EbgpMultihop: &api.EbgpMultihop{Enabled: p.Multihop > 1 && p.ASN != p.LocalASN, MultihopTtl: p.Multihop},
