@@ -95,6 +95,9 @@ func serve(ctx context.Context, c Config) error {
 	following.Go(func() { p.followVoters(ctx) })
 	for timing.Sleep(ctx, tick) {
 		p.upkeep()
+		p.mu.Lock()
+		p.speaker.watchPeers(context.WithoutCancel(ctx))
+		p.mu.Unlock()
 	}
 	why := context.Cause(ctx)
 	restart := errors.Is(why, ErrRestart)
