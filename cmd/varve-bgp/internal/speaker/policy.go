@@ -25,6 +25,9 @@ type class struct {
 	nextHop netip.Addr // zero: the session's local address
 }
 
+// defaultPreference is the local preference that routers expect of a route without one.
+const defaultPreference = 100
+
 // Names of the policies.
 const (
 	importPolicy = "own"
@@ -68,13 +71,15 @@ func (in *instance) assignPolicies(ctx context.Context) error {
 func (c class) actions() *api.Actions {
 	a := &api.Actions{
 		RouteAction: api.RouteAction_ROUTE_ACTION_ACCEPT,
+		LocalPref:   &api.LocalPrefAction{Value: defaultPreference},
 		Community:   &api.CommunityAction{Type: api.CommunityAction_TYPE_REPLACE, Communities: strings.Fields(c.Communities)},
 	}
 	if c.LargeCommunities != "" {
 		a.LargeCommunity = &api.CommunityAction{Type: api.CommunityAction_TYPE_ADD, Communities: strings.Fields(c.LargeCommunities)}
 	}
+	// GoBGP ignores an action with the value 0. So each path has that preference, and all others come from actions.
 	if c.HasPreference {
-		a.LocalPref = &api.LocalPrefAction{Value: c.LocalPreference}
+		a.LocalPref.Value = c.LocalPreference
 	}
 	if c.nextHop.IsValid() {
 		a.Nexthop = &api.NexthopAction{Address: c.nextHop.String()}
@@ -161,6 +166,6 @@ func newPath(prefix netip.Prefix, marks []uint32) (*apiutil.Path, error) {
 		return nil, err
 	}
 	return &apiutil.Path{Family: family, Nlri: nlri, Attrs: []bgp.PathAttributeInterface{
-		bgp.NewPathAttributeOrigin(bgp.BGP_ORIGIN_ATTR_TYPE_IGP), reach, bgp.NewPathAttributeCommunities(marks),
+		bgp.NewPathAttributeOrigin(bgp.BGP_ORIGIN_ATTR_TYPE_IGP), reach, bgp.NewPathAttributeLocalPref(0), bgp.NewPathAttributeCommunities(marks),
 	}}, nil
 }
