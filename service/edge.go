@@ -15,11 +15,12 @@ import (
 // edgeSpec is the specification of a pool, an L2 policy or an object of BGP.
 type edgeSpec interface {
 	// fill sets its field of the event. [edge.Check] checks the values later.
-	fill(set *eventpb.EdgeSet, meta *Metadata) error
+	fill(set *eventpb.EdgeSet, meta *Metadata, left *omissions) error
 }
 
 // EdgeFromKubernetes converts a pool, an L2 policy or an object of BGP, as JSON of the API server, to an event. It
-// refuses unknown fields.
+// leaves out the parts that varve does not support, unless the rest would announce more or lose a protection. [Parse]
+// does the same, and warns of each part.
 func EdgeFromKubernetes(data []byte) (*eventpb.EdgeSet, error) {
 	for doc, err := range input.Documents(data) {
 		if err != nil {
@@ -28,7 +29,7 @@ func EdgeFromKubernetes(data []byte) (*eventpb.EdgeSet, error) {
 		if len(doc.Objects) != 1 {
 			break
 		}
-		set, problems, err := readEdge(doc.Objects[0])
+		set, problems, err := readEdge(doc.Objects[0], new(omissions))
 		for _, p := range problems {
 			p.Line = 0
 			err = errors.Join(err, p)
@@ -43,7 +44,7 @@ func EdgeFromKubernetes(data []byte) (*eventpb.EdgeSet, error) {
 }
 
 // readEdge converts an object. problems are about its form, err is about its values.
-func readEdge(o input.Object) (set *eventpb.EdgeSet, problems []*input.Error, err error) {
+func readEdge(o input.Object, left *omissions) (set *eventpb.EdgeSet, problems []*input.Error, err error) {
 	kind, ok := edge.FindKind(o.Kind)
 	if !ok || kind.Name != o.Kind {
 		return nil, []*input.Error{o.Refusal(supportedKinds)}, nil
@@ -55,29 +56,29 @@ func readEdge(o input.Object) (set *eventpb.EdgeSet, problems []*input.Error, er
 	var spec edgeSpec
 	switch kind.Kind {
 	case eventpb.EdgeKind_ADDRESS_POOL:
-		meta, spec, problems = decodeEdge[poolSpec](o)
+		meta, spec, problems = decodeEdge[poolSpec](o, left)
 	case eventpb.EdgeKind_L2_POLICY:
-		meta, spec, problems = decodeEdge[l2Spec](o)
+		meta, spec, problems = decodeEdge[l2Spec](o, left)
 	case eventpb.EdgeKind_BGP_CLUSTER:
-		meta, spec, problems = decodeEdge[bgpClusterSpec](o)
+		meta, spec, problems = decodeEdge[bgpClusterSpec](o, left)
 	case eventpb.EdgeKind_BGP_PEER_CONFIG:
-		meta, spec, problems = decodeEdge[bgpPeerSpec](o)
+		meta, spec, problems = decodeEdge[bgpPeerSpec](o, left)
 	case eventpb.EdgeKind_BGP_ADVERTISEMENT:
-		meta, spec, problems = decodeEdge[bgpAdvertisementSpec](o)
+		meta, spec, problems = decodeEdge[bgpAdvertisementSpec](o, left)
 	default:
-		meta, spec, problems = decodeEdge[bgpOverrideSpec](o)
+		meta, spec, problems = decodeEdge[bgpOverrideSpec](o, left)
 	}
 	if len(problems) > 0 {
 		return nil, problems, nil
 	}
 	set = &eventpb.EdgeSet{Ref: &eventpb.EdgeRef{Kind: kind.Kind, Name: meta.Name}, Labels: meta.Labels}
-	if err := spec.fill(set, meta); err != nil {
+	if err := spec.fill(set, meta, left); err != nil {
 		return nil, nil, err
 	}
-	return set, nil, edge.Check(set)
+	return set, nil, left.inManifest(edge.Check(set))
 }
 
-func decodeEdge[S any](o input.Object) (*Metadata, *S, []*input.Error) {
+func decodeEdge[S any](o input.Object, left *omissions) (*Metadata, *S, []*input.Error) {
 	var object struct {
 		APIVersion string   `yaml:"apiVersion"`
 		Kind       string   `yaml:"kind"`
@@ -85,7 +86,7 @@ func decodeEdge[S any](o input.Object) (*Metadata, *S, []*input.Error) {
 		Spec       S        `yaml:"spec"`
 		Status     ignored  `yaml:"status"`
 	}
-	problems := input.Decode(o.Node, &object)
+	problems := left.decode(o, &object)
 	return &object.Metadata, &object.Spec, problems
 }
 
@@ -117,18 +118,32 @@ func (s *labelSelector) event() *eventpb.Selector {
 	return out
 }
 
+type poolBlock struct {
+	CIDR  string `yaml:"cidr"`
+	Start string `yaml:"start"`
+	Stop  string `yaml:"stop"`
+}
+
 type poolSpec struct {
-	Blocks []struct {
-		CIDR  string `yaml:"cidr"`
-		Start string `yaml:"start"`
-		Stop  string `yaml:"stop"`
-	} `yaml:"blocks"`
+	Blocks            []poolBlock    `yaml:"blocks"`
+	CIDRs             []poolBlock    `yaml:"cidrs"`             // the older name of blocks
 	AllowFirstLastIPs any            `yaml:"allowFirstLastIPs"` // tools with YAML 1.1 turn No into false
 	ServiceSelector   *labelSelector `yaml:"serviceSelector"`
 	Disabled          bool           `yaml:"disabled"`
 }
 
-func (s *poolSpec) fill(set *eventpb.EdgeSet, _ *Metadata) error {
+func (s *poolSpec) fill(set *eventpb.EdgeSet, _ *Metadata, left *omissions) error {
+	switch {
+	case len(s.CIDRs) == 0:
+	case len(s.Blocks) > 0:
+		left.warn("spec.cidrs", "outdated, and has no effect beside blocks; move its items there")
+	case s.AllowFirstLastIPs == nil: // the versions of Cilium that had only cidrs kept these addresses free
+		s.Blocks, s.AllowFirstLastIPs = s.CIDRs, false
+		left.warn("spec.cidrs", "outdated, and read as blocks with allowFirstLastIPs: No; write that instead")
+	default:
+		s.Blocks = s.CIDRs
+		left.warn("spec.cidrs", "outdated, and read as blocks; rename it")
+	}
 	set.Pool = &eventpb.AddressPool{ServiceSelector: s.ServiceSelector.event(), Disabled: s.Disabled}
 	switch text := fmt.Sprint(s.AllowFirstLastIPs); strings.ToLower(text) {
 	case "<nil>", "", "yes", "true":
@@ -151,7 +166,7 @@ type l2Spec struct {
 	ExternalIPs     bool           `yaml:"externalIPs"`
 }
 
-func (s *l2Spec) fill(set *eventpb.EdgeSet, _ *Metadata) error {
+func (s *l2Spec) fill(set *eventpb.EdgeSet, _ *Metadata, _ *omissions) error {
 	set.L2Policy = &eventpb.L2Policy{
 		ServiceSelector: s.ServiceSelector.event(), NodeSelector: s.NodeSelector.event(),
 		Interfaces: s.Interfaces, LoadBalancerIps: s.LoadBalancerIPs, ExternalIps: s.ExternalIPs,

@@ -3,6 +3,7 @@ package service
 import (
 	"cmp"
 	"fmt"
+	"net/netip"
 	"slices"
 	"strconv"
 	"strings"
@@ -29,6 +30,7 @@ type bgpClusterSpec struct {
 type bgpPeer struct {
 	Name      string `yaml:"name"`
 	Address   string `yaml:"peerAddress"`
+	Interface string `yaml:"peerInterface"`
 	ASN       uint32 `yaml:"peerASN"`
 	ConfigRef struct {
 		Name  string  `yaml:"name"`
@@ -40,20 +42,36 @@ type bgpPeer struct {
 		DefaultGateway struct {
 			AddressFamily string `yaml:"addressFamily"`
 		} `yaml:"defaultGateway"`
+		Unnumbered ignored `yaml:"unnumbered"` // its mode is not supported
 	} `yaml:"autoDiscovery"`
 }
 
-func (s *bgpClusterSpec) fill(set *eventpb.EdgeSet, _ *Metadata) error {
+func (s *bgpClusterSpec) fill(set *eventpb.EdgeSet, _ *Metadata, left *omissions) error {
 	set.BgpCluster = &eventpb.BgpCluster{NodeSelector: s.NodeSelector.event()}
 	for i, in := range s.Instances {
 		instance := &eventpb.BgpInstance{Name: in.Name, LocalAsn: in.LocalASN, LocalPort: in.LocalPort}
+		list := fmt.Sprintf("spec.bgpInstances[%d].peers", i)
 		for j, p := range in.Peers {
+			path := fmt.Sprintf("%s[%d]", list, j)
 			peer := &eventpb.BgpPeer{Name: p.Name, Address: p.Address, Asn: p.ASN, Config: p.ConfigRef.Name}
-			if d := p.AutoDiscovery; d != nil {
-				if peer.GatewayFamily = d.DefaultGateway.AddressFamily; d.Mode != "DefaultGateway" || peer.GatewayFamily == "" {
-					return edge.Errorf(fmt.Sprintf("spec.bgpInstances[%d].peers[%d].autoDiscovery", i, j),
-						"want mode: DefaultGateway, with defaultGateway.addressFamily: ipv4 or ipv6")
+			if p.Interface != "" {
+				if a, _ := netip.ParseAddr(p.Address); !a.Is6() || !a.IsLinkLocalUnicast() || a.Zone() != "" {
+					left.omit(list, j, "peerInterface without a link-local peerAddress is not supported, so this peer has no session; give one, such as fe80::1")
+					continue
 				}
+				peer.Address += "%" + p.Interface
+			}
+			switch d := p.AutoDiscovery; {
+			case d == nil:
+			case p.Address != "":
+				left.warn(path+".autoDiscovery", "has no effect beside peerAddress; remove one of them")
+			case d.Mode != "" && d.Mode != "DefaultGateway":
+				left.omit(list, j, "the autoDiscovery mode %.40q is not supported, so this peer has no session; use DefaultGateway, or give peerAddress", d.Mode)
+				continue
+			case d.Mode == "" || d.DefaultGateway.AddressFamily == "":
+				return edge.Errorf(path+".autoDiscovery", "want mode: DefaultGateway, with defaultGateway.addressFamily: ipv4 or ipv6")
+			default:
+				peer.GatewayFamily = d.DefaultGateway.AddressFamily
 			}
 			instance.Peers = append(instance.Peers, peer)
 		}
@@ -91,11 +109,13 @@ type bfdSpec struct {
 	Transmit   *uint32 `yaml:"transmitIntervalMilliseconds"`
 	Receive    *uint32 `yaml:"receiveIntervalMilliseconds"`
 	Multiplier *uint32 `yaml:"detectMultiplier"`
+	// DetectionMultiplier is Cilium's name for Multiplier.
+	DetectionMultiplier *uint32 `yaml:"detectionMultiplier"`
 }
 
 func orDefault[T any](given *T, usual T) T { return *cmp.Or(given, &usual) }
 
-func (s *bgpPeerSpec) fill(set *eventpb.EdgeSet, meta *Metadata) (err error) {
+func (s *bgpPeerSpec) fill(set *eventpb.EdgeSet, meta *Metadata, left *omissions) (err error) {
 	hold := orDefault(s.Timers.Hold, 90)
 	c := &eventpb.BgpPeerConfig{
 		HoldSeconds: hold, KeepaliveSeconds: orDefault(s.Timers.KeepAlive, min(30, hold/3)), ConnectRetrySeconds: orDefault(s.Timers.ConnectRetry, 120),
@@ -109,9 +129,24 @@ func (s *bgpPeerSpec) fill(set *eventpb.EdgeSet, meta *Metadata) (err error) {
 	}
 	for i, f := range s.Families {
 		if f.AFI != "ipv4" && f.AFI != "ipv6" || f.SAFI != "unicast" {
-			return edge.Errorf(fmt.Sprintf("spec.families[%d]", i), "afi %.40q with safi %.40q: want ipv4 or ipv6, with unicast", f.AFI, f.SAFI)
+			if i == len(s.Families)-1 && len(c.Families) == 0 { // without families, a session would have both
+				return edge.Errorf(fmt.Sprintf("spec.families[%d]", i), "afi %.40q with safi %.40q: want ipv4 or ipv6, with unicast", f.AFI, f.SAFI)
+			}
+			left.omit("spec.families", i, "afi %.40q with safi %.40q is not supported, and is left out; use ipv4 or ipv6, with unicast", f.AFI, f.SAFI)
+			continue
 		}
 		c.Families = append(c.Families, &eventpb.BgpFamily{Ipv6: f.AFI == "ipv6", Advertisements: f.Advertisements.event()})
+	}
+	if b := s.BFD; b != nil && b.DetectionMultiplier != nil {
+		switch {
+		case b.Multiplier != nil:
+			left.warn("spec.bfd.detectionMultiplier", "has no effect beside detectMultiplier; remove one of them")
+		case *b.DetectionMultiplier == 1:
+			b.Multiplier = new(uint32(2))
+			left.warn("spec.bfd.detectionMultiplier", "1 is not supported, so 2 is used; write 2 or more")
+		default:
+			b.Multiplier = b.DetectionMultiplier
+		}
 	}
 	c.Bfd, err = s.BFD.event(meta.Annotations[annotationBFD])
 	set.BgpPeerConfig = c
@@ -151,7 +186,7 @@ type bgpAdvertisement struct {
 		LengthV4  *uint32  `yaml:"aggregationLengthIPv4"`
 		LengthV6  *uint32  `yaml:"aggregationLengthIPv6"`
 	} `yaml:"service"`
-	Interface  ignored        `yaml:"interface"` // its type is refused
+	Interface  ignored        `yaml:"interface"` // its type is not supported
 	Selector   *labelSelector `yaml:"selector"`
 	Attributes struct {
 		LocalPreference *uint32     `yaml:"localPreference"`
@@ -165,30 +200,64 @@ type communities struct {
 	Large     []string `yaml:"large"`
 }
 
-func (s *bgpAdvertisementSpec) fill(set *eventpb.EdgeSet, _ *Metadata) error {
+func (s *bgpAdvertisementSpec) fill(set *eventpb.EdgeSet, _ *Metadata, left *omissions) error {
+	const list = "spec.advertisements"
 	set.BgpAdvertisements = new(eventpb.BgpAdvertisements)
 	for i, a := range s.Advertisements {
-		path := fmt.Sprintf("spec.advertisements[%d]", i)
+		path := fmt.Sprintf("%s[%d]", list, i)
 		if a.Type != "Service" && a.Type != "PodCIDR" {
-			return edge.Errorf(path+".advertisementType", "%.80q is not supported; use Service or PodCIDR", a.Type)
-		}
-		out := &eventpb.BgpAdvertisement{
-			PodCidr: a.Type == "PodCIDR", Selector: a.Selector.event(), LocalPreference: a.Attributes.LocalPreference,
-			AggregationIpv4: a.Service.LengthV4, AggregationIpv6: a.Service.LengthV6,
-		}
-		kinds := map[string]*bool{"LoadBalancerIP": &out.LoadBalancerIps, "ClusterIP": &out.ClusterIps, "ExternalIP": &out.ExternalIps}
-		for j, kind := range a.Service.Addresses {
-			if kinds[kind] == nil {
-				return edge.Errorf(fmt.Sprintf("%s.service.addresses[%d]", path, j), "%.80q: want LoadBalancerIP, ClusterIP or ExternalIP", kind)
+			// A type that Cilium does not have either may be a misspelt one, whose routes another item announces too.
+			protects := a.Type != "CiliumPodIPPool" && a.Type != "Interface" && a.hasAttributes()
+			if protects || i == len(s.Advertisements)-1 && len(set.BgpAdvertisements.Items) == 0 {
+				return edge.Errorf(path+".advertisementType", "%.80q is not supported; use Service or PodCIDR", a.Type)
 			}
-			*kinds[kind] = true
+			left.omit(list, i, "the advertisementType %.80q is not supported, so this item announces nothing; use Service or PodCIDR", a.Type)
+			continue
 		}
-		if err := a.Attributes.Communities.fill(out, path+".attributes.communities"); err != nil {
+		out, err := a.event(path, left)
+		if err != nil {
 			return err
 		}
 		set.BgpAdvertisements.Items = append(set.BgpAdvertisements.Items, out)
 	}
 	return nil
+}
+
+func (a *bgpAdvertisement) hasAttributes() bool {
+	c := a.Attributes.Communities
+	return a.Attributes.LocalPreference != nil || len(c.Standard)+len(c.WellKnown)+len(c.Large) > 0
+}
+
+// event converts an advertisement of the type Service or PodCIDR.
+func (a *bgpAdvertisement) event(path string, left *omissions) (*eventpb.BgpAdvertisement, error) {
+	out := &eventpb.BgpAdvertisement{
+		PodCidr: a.Type == "PodCIDR", Selector: a.Selector.event(), LocalPreference: a.Attributes.LocalPreference,
+		AggregationIpv4: a.Service.LengthV4, AggregationIpv6: a.Service.LengthV6,
+	}
+	addresses := a.Service.Addresses
+	if a.Interface != nil {
+		left.warn(path+".interface", "has no effect with the type %s; remove it", a.Type)
+	}
+	if out.PodCidr && out.Selector != nil && len(out.Selector.Requirements) == 0 { // edge.Check refuses one that limits
+		out.Selector = nil
+		left.warn(path+".selector", "has no effect with the type PodCIDR; remove it")
+	}
+	if out.PodCidr && len(addresses) > 0 {
+		addresses = nil
+		left.warn(path+".service", "has no effect with the type PodCIDR; move it to an item of the type Service")
+	}
+	kinds := map[string]*bool{"LoadBalancerIP": &out.LoadBalancerIps, "ClusterIP": &out.ClusterIps, "ExternalIP": &out.ExternalIps}
+	for j, kind := range addresses {
+		switch at := fmt.Sprintf("%s.service.addresses[%d]", path, j); {
+		case kinds[kind] != nil:
+			*kinds[kind] = true
+		case a.hasAttributes() || !slices.ContainsFunc(addresses, func(other string) bool { return kinds[other] != nil }):
+			return nil, edge.Errorf(at, "%.80q: want LoadBalancerIP, ClusterIP or ExternalIP", kind)
+		default:
+			left.warn(at, "%.80q is not supported, and is left out; use LoadBalancerIP, ClusterIP or ExternalIP", kind)
+		}
+	}
+	return out, a.Attributes.Communities.fill(out, path+".attributes.communities")
 }
 
 // wellKnownCommunities has the values of IANA's registry, by Cilium's names.
@@ -260,7 +329,7 @@ type bgpOverrideSpec struct {
 	} `yaml:"bgpInstances"`
 }
 
-func (s *bgpOverrideSpec) fill(set *eventpb.EdgeSet, _ *Metadata) error {
+func (s *bgpOverrideSpec) fill(set *eventpb.EdgeSet, _ *Metadata, _ *omissions) error {
 	set.BgpOverride = new(eventpb.BgpOverride)
 	for _, in := range s.Instances {
 		instance := &eventpb.BgpInstanceOverride{Name: in.Name, RouterId: in.RouterID, LocalPort: in.LocalPort, LocalAsn: in.LocalASN}

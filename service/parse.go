@@ -143,7 +143,12 @@ func (p *parser) object(o input.Object) {
 		}
 		p.out.Lists = append(p.out.Lists, list)
 	default:
-		set, problems, err := readEdge(o)
+		var left omissions
+		set, problems, err := readEdge(o, &left)
+		for _, w := range left.warnings {
+			w.Line = lineOf(n, w.Path)
+			p.warn(w)
+		}
 		for _, e := range problems {
 			p.errs = append(p.errs, e.In(p.source))
 		}

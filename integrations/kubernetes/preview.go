@@ -2,6 +2,7 @@ package kubernetes
 
 import (
 	"slices"
+	"strings"
 
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
@@ -26,12 +27,16 @@ func Preview(manifest []byte, cluster string) *migrate.Outlook {
 		}
 	}
 	if k, ok := edge.FindKind(kind.Kind); ok && k.Name == kind.Kind {
-		set, err := edgeSetOf(o)
+		set, omitted, err := edgeSetOf(o)
 		if err != nil {
 			return &migrate.Outlook{Invalid: err}
 		}
 		_, value := EdgeConfig{}.switchOf(k.Kind)
-		return &migrate.Outlook{Warnings: edge.Doubts(set), Switch: value}
+		outlook := &migrate.Outlook{Warnings: slices.Concat(omitted, edge.Doubts(set)), Switch: value}
+		if slices.ContainsFunc(omitted, func(w string) bool { return strings.Contains(w, "is not supported") }) {
+			outlook.Lacks = outlook.Warnings // Cilium does more with this object
+		}
+		return outlook
 	}
 	if !slices.ContainsFunc(policyKinds, func(p policyKind) bool { return policy.KindName(p.kind) == kind.Kind }) {
 		return nil

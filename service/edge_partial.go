@@ -1,0 +1,121 @@
+package service
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+
+	"github.com/varve-net/varve/internal/input"
+	"github.com/varve-net/varve/internal/model/edge"
+	"github.com/varve-net/varve/internal/nearest"
+)
+
+// omissions records the parts of an object that have no effect. Nothing is left out if the rest would then announce
+// more, or lose a protection.
+type omissions struct {
+	warnings []*input.Error
+	items    []omittedItem // in the order of the manifest
+}
+
+type omittedItem struct {
+	list  string
+	index int
+}
+
+func (o *omissions) warn(path, format string, args ...any) {
+	o.warnings = append(o.warnings, &input.Error{Path: path, Problem: fmt.Sprintf(format, args...)})
+}
+
+// omit records that the event lacks an item of a list.
+func (o *omissions) omit(list string, index int, format string, args ...any) {
+	o.items = append(o.items, omittedItem{list, index})
+	o.warn(fmt.Sprintf("%s[%d]", list, index), format, args...)
+}
+
+// inManifest changes the path of an error about the event, so that its indexes count the omitted items too.
+func (o *omissions) inManifest(err error) error {
+	if field, ok := errors.AsType[*edge.FieldError](err); ok {
+		for _, item := range o.items {
+			rest, inList := strings.CutPrefix(field.Path, item.list+"[")
+			index, rest, _ := strings.Cut(rest, "]")
+			if i, _ := strconv.Atoi(index); inList && i >= item.index {
+				field.Path = fmt.Sprintf("%s[%d]%s", item.list, i+1, rest)
+			}
+		}
+	}
+	return err
+}
+
+// sessionField matches the paths of fields that describe a session, or the attributes of a route. An unknown field
+// anywhere else may limit what is announced.
+var sessionField = regexp.MustCompile(`^(CiliumBGPPeerConfig spec(\.(timers|gracefulRestart|transport|bfd|families\[\d+]))?` +
+	`|CiliumBGP(ClusterConfig|NodeConfigOverride) spec\.bgpInstances\[\d+](\.peers\[\d+])?` +
+	`|CiliumBGPAdvertisement spec\.advertisements\[\d+]\.attributes)\.[^.]+$`)
+
+// protectiveWord matches the names of fields that select, authenticate, mark routes or switch something off.
+var protectiveWord = regexp.MustCompile(
+	`(?i)select|match|node|filter|polic|prefix|exclu|except|deny|auth|secret|passw|md5|key|tcp.?ao|secur|gtsm|asn|config|communit|export|disable|enable|shutdown|pause`)
+
+// protectiveFields are the fields that must not get lost by a typing mistake, or in a wrong place.
+var protectiveFields = []string{
+	"nodeselector", "authsecretref", "peerasn", "peerconfigref", "communities", "standard", "wellknown", "large", "localpreference",
+}
+
+// mayProtect reports whether a field, or one inside it, looks like a protection.
+func mayProtect(name string, value *yaml.Node) bool {
+	isNear := func(known string) bool { return nearest.Distance(strings.ToLower(name), known) <= len(known)/3 }
+	if protectiveWord.MatchString(name) || slices.ContainsFunc(protectiveFields, isNear) {
+		return true
+	}
+	if value.Kind == yaml.SequenceNode {
+		return slices.ContainsFunc(value.Content, func(item *yaml.Node) bool { return mayProtect("", item) })
+	}
+	for key, inner := range input.Fields(value) {
+		if key.Value != "enabled" && mayProtect(key.Value, inner) { // enabled belongs to the field around it
+			return true
+		}
+	}
+	return false
+}
+
+// decode is [input.Decode], but it leaves out the unknown fields that are harmless.
+func (o *omissions) decode(object input.Object, to any) []*input.Error {
+	problems := input.Decode(object.Node, to)
+	unknown := map[string]*input.Error{}
+	for _, p := range problems {
+		if p.Problem == "unknown field" && sessionField.MatchString(object.Kind+" "+p.Path) {
+			unknown[p.Path] = p
+		}
+	}
+	if len(unknown) == 0 {
+		return problems
+	}
+	return input.Decode(o.without(object.Node, "", unknown), to)
+}
+
+// without returns a copy of a tree that lacks those of the unknown fields that are no protection.
+func (o *omissions) without(n *yaml.Node, path string, unknown map[string]*input.Error) *yaml.Node {
+	out := *n
+	out.Content = nil
+	if n.Kind != yaml.MappingNode {
+		for i, item := range n.Content {
+			out.Content = append(out.Content, o.without(item, fmt.Sprintf("%s[%d]", path, i), unknown))
+		}
+		return &out
+	}
+	for key, value := range input.Fields(n) {
+		at := strings.TrimPrefix(path+"."+key.Value, ".")
+		if p := unknown[at]; p == nil || mayProtect(key.Value, value) {
+			out.Content = append(out.Content, key, o.without(value, at, unknown))
+		} else {
+			o.warn(at, "unknown field, which has no effect; %s", cmp.Or(p.Remedy, "remove it"))
+		}
+	}
+	return &out
+}
