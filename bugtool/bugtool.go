@@ -137,6 +137,8 @@ func fromAgent(c *api.Client, opts Options) []part {
 		answerPart("agent/nodes.json", c.Nodes.List, &varvev1.ListNodesRequest{}),
 		answerPart("agent/endpoints.json", c.Endpoints.List, &varvev1.ListEndpointsRequest{}),
 		answerPart("agent/policies.json", c.Policies.List, &varvev1.ListPoliciesRequest{}),
+		answerPart("agent/bgp-peers.json", c.BGP.ListPeers, &varvev1.ListBGPPeersRequest{}),
+		answerPart("agent/bgp-routes.json", c.BGP.ListRoutes, &varvev1.ListBGPRoutesRequest{}),
 		{logFile, func(ctx context.Context, w io.Writer) error {
 			stream, err := c.Log.Export(ctx, connect.NewRequest(&varvev1.ReadRequest{Tail: opts.Events}))
 			return copyStream(w, stream, err)

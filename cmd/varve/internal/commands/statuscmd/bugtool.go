@@ -27,8 +27,8 @@ func Bugtool(conn *connection.Connection, out *output.Printer, doctor func(ctx c
 		Use:   "bugtool",
 		Short: "Write an archive for support, without secrets",
 		Long: `
-Write one archive for support. It has the agent's status, tables, policies and
-endpoints, the newest events and flows, the agent's own log, and the machine's
+Write one archive for support. It has the agent's status, tables, policies, endpoints,
+BGP sessions and routes, the newest events and flows, the agent's own log, and the machine's
 interfaces, routes, firewall and BPF programs, and what 'varve doctor' finds. It has no tokens, passwords and keys, but
 names, labels and addresses of your workloads. Run it on the node, as root.
 
