@@ -19,9 +19,12 @@ type edgeSpec interface {
 }
 
 // EdgeFromKubernetes converts a pool, an L2 policy or an object of BGP, as JSON of the API server, to an event. It
-// leaves out the parts that varve does not support, unless the rest would announce more or lose a protection. [Parse]
-// does the same, and warns of each part.
+// leaves out the parts that varve does not support, unless the rest would announce more or lose a protection; see [EdgeWarnings].
 func EdgeFromKubernetes(data []byte) (*eventpb.EdgeSet, error) {
+	return edgeFromKubernetes(data, new(omissions))
+}
+
+func edgeFromKubernetes(data []byte, left *omissions) (*eventpb.EdgeSet, error) {
 	for doc, err := range input.Documents(data) {
 		if err != nil {
 			return nil, err
@@ -29,7 +32,7 @@ func EdgeFromKubernetes(data []byte) (*eventpb.EdgeSet, error) {
 		if len(doc.Objects) != 1 {
 			break
 		}
-		set, problems, err := readEdge(doc.Objects[0], new(omissions))
+		set, problems, err := readEdge(doc.Objects[0], left)
 		for _, p := range problems {
 			p.Line = 0
 			err = errors.Join(err, p)

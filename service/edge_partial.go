@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"reflect"
 	"regexp"
 	"slices"
 	"strconv"
@@ -87,35 +88,61 @@ func mayProtect(name string, value *yaml.Node) bool {
 // decode is [input.Decode], but it leaves out the unknown fields that are harmless.
 func (o *omissions) decode(object input.Object, to any) []*input.Error {
 	problems := input.Decode(object.Node, to)
-	unknown := map[string]*input.Error{}
-	for _, p := range problems {
-		if p.Problem == "unknown field" && sessionField.MatchString(object.Kind+" "+p.Path) {
-			unknown[p.Path] = p
+	if len(problems) == 0 {
+		return nil
+	}
+	isOmitted := func(path, name string, value *yaml.Node) bool {
+		i := slices.IndexFunc(problems, func(p *input.Error) bool { return p.Path == path })
+		if i < 0 || !sessionField.MatchString(object.Kind+" "+path) || mayProtect(name, value) {
+			return false
 		}
+		o.warn(path, "unknown field, which has no effect; %s", cmp.Or(problems[i].Remedy, "remove it"))
+		return true
 	}
-	if len(unknown) == 0 {
-		return problems
-	}
-	return input.Decode(o.without(object.Node, "", unknown), to)
+	return input.Decode(withoutFields(object.Node, reflect.TypeOf(to), "", isOmitted), to)
 }
 
-// without returns a copy of a tree that lacks those of the unknown fields that are no protection.
-func (o *omissions) without(n *yaml.Node, path string, unknown map[string]*input.Error) *yaml.Node {
+// withoutFields returns a copy of a tree. It asks isOmitted about each field that a type does not have.
+func withoutFields(n *yaml.Node, t reflect.Type, path string, isOmitted func(path, name string, value *yaml.Node) bool) *yaml.Node {
+	if t.Kind() == reflect.Pointer {
+		t = t.Elem()
+	}
 	out := *n
 	out.Content = nil
-	if n.Kind != yaml.MappingNode {
+	switch {
+	case n.Kind == yaml.SequenceNode && t.Kind() == reflect.Slice:
 		for i, item := range n.Content {
-			out.Content = append(out.Content, o.without(item, fmt.Sprintf("%s[%d]", path, i), unknown))
+			out.Content = append(out.Content, withoutFields(item, t.Elem(), fmt.Sprintf("%s[%d]", path, i), isOmitted))
 		}
-		return &out
-	}
-	for key, value := range input.Fields(n) {
-		at := strings.TrimPrefix(path+"."+key.Value, ".")
-		if p := unknown[at]; p == nil || mayProtect(key.Value, value) {
-			out.Content = append(out.Content, key, o.without(value, at, unknown))
-		} else {
-			o.warn(at, "unknown field, which has no effect; %s", cmp.Or(p.Remedy, "remove it"))
+	case n.Kind == yaml.MappingNode && t.Kind() == reflect.Struct:
+		fields := map[string]reflect.Type{}
+		for f := range t.Fields() {
+			name, _, _ := strings.Cut(f.Tag.Get("yaml"), ",")
+			fields[name] = f.Type
 		}
+		for key, value := range input.Fields(n) {
+			at := strings.TrimPrefix(path+"."+key.Value, ".")
+			if field := fields[key.Value]; field != nil {
+				out.Content = append(out.Content, key, withoutFields(value, field, at, isOmitted))
+			} else if !isOmitted(at, key.Value, value) {
+				out.Content = append(out.Content, key, value)
+			}
+		}
+	default:
+		return n
 	}
 	return &out
+}
+
+// EdgeWarnings names each part of an object that [EdgeFromKubernetes] leaves out. lacksItem reports whether a whole
+// peer, family or advertisement is among them.
+func EdgeWarnings(data []byte) (warnings []string, lacksItem bool) {
+	var left omissions
+	if _, err := edgeFromKubernetes(data, &left); err != nil {
+		return nil, false
+	}
+	for _, w := range left.warnings {
+		warnings = append(warnings, w.Error())
+	}
+	return warnings, len(left.items) > 0
 }

@@ -131,13 +131,13 @@ func (f *Follower) readEdge(k edge.Kind, o *unstructured.Unstructured, reports *
 		}
 		w.status.valid.Store(&c)
 	}
-	set, omitted, err := edgeSetOf(o)
+	set, warnings, _, err := edgeSetOf(o)
 	if err != nil {
 		w.status.invalid = err
 		w.object.markInvalid(err.Error())
 		return w
 	}
-	doubts = append(omitted, edge.Doubts(set)...)
+	doubts = warnings
 	for _, text := range doubts {
 		w.object.event("Warning", text)
 	}
@@ -145,9 +145,9 @@ func (f *Follower) readEdge(k edge.Kind, o *unstructured.Unstructured, reports *
 	return w
 }
 
-// edgeSetOf converts a pool, an L2 policy or an object of BGP. omitted has a warning for each part that has no effect.
-// The error says why the object is invalid.
-func edgeSetOf(o *unstructured.Unstructured) (set *eventpb.EdgeSet, omitted []string, err error) {
+// edgeSetOf converts a pool, an L2 policy or an object of BGP. It returns all warnings, and whether a whole peer,
+// family or advertisement has no effect. The error says why the object is invalid.
+func edgeSetOf(o *unstructured.Unstructured) (set *eventpb.EdgeSet, warnings []string, lacksItem bool, err error) {
 	annotations := o.GetAnnotations()
 	delete(annotations, lastApplied)
 	text, err := json.Marshal(map[string]any{
@@ -155,16 +155,13 @@ func edgeSetOf(o *unstructured.Unstructured) (set *eventpb.EdgeSet, omitted []st
 		"metadata": map[string]any{"name": o.GetName(), "labels": o.GetLabels(), "annotations": annotations},
 	})
 	if err != nil {
-		return nil, nil, err
+		return nil, nil, false, err
 	}
 	if set, err = service.EdgeFromKubernetes(text); err != nil {
-		return nil, nil, err
+		return nil, nil, false, err
 	}
-	parsed, err := service.Parse("object", text) // only it has the warnings
-	for _, w := range parsed.Warnings {
-		omitted = append(omitted, strings.TrimPrefix(w, "object:1: "))
-	}
-	return set, omitted, err
+	warnings, lacksItem = service.EdgeWarnings(text)
+	return set, append(warnings, edge.Doubts(set)...), lacksItem, nil
 }
 
 // onlyIfWatchable makes lists fail unless varve may also watch the kind. An older manifest may allow only lists. It

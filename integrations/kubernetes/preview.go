@@ -2,7 +2,6 @@ package kubernetes
 
 import (
 	"slices"
-	"strings"
 
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
@@ -27,14 +26,14 @@ func Preview(manifest []byte, cluster string) *migrate.Outlook {
 		}
 	}
 	if k, ok := edge.FindKind(kind.Kind); ok && k.Name == kind.Kind {
-		set, omitted, err := edgeSetOf(o)
+		_, warnings, lacksItem, err := edgeSetOf(o)
 		if err != nil {
 			return &migrate.Outlook{Invalid: err}
 		}
 		_, value := EdgeConfig{}.switchOf(k.Kind)
-		outlook := &migrate.Outlook{Warnings: slices.Concat(omitted, edge.Doubts(set)), Switch: value}
-		if slices.ContainsFunc(omitted, func(w string) bool { return strings.Contains(w, "is not supported") }) {
-			outlook.Lacks = outlook.Warnings // Cilium does more with this object
+		outlook := &migrate.Outlook{Warnings: warnings, Switch: value}
+		if lacksItem {
+			outlook.Lacks = warnings // Cilium does more with this object
 		}
 		return outlook
 	}
