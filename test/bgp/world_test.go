@@ -40,6 +40,15 @@ type world struct {
 
 // newWorld starts nodes n1, n2 and so on. Node N has the ranges 10.244.N.0/24 and fd00:10:244:N::/64.
 func newWorld(t *testing.T, nodes int, args ...string) *world {
+	w := newMachines(t, nodes)
+	for i := range w.nodes {
+		w.start(i, args...)
+	}
+	return w
+}
+
+// newMachines is newWorld without agents.
+func newMachines(t *testing.T, nodes int) *world {
 	dir, err := os.MkdirTemp("", "bgp") // short, for the paths of sockets
 	w := &world{T: t, dir: dir}
 	w.check(err)
@@ -62,18 +71,20 @@ func newWorld(t *testing.T, nodes int, args ...string) *world {
 		w.nodes = append(w.nodes, w.machine(fmt.Sprint("n", i+1)))
 	}
 	w.frr, w.bird = w.newRouter("frr", 100), w.newRouter("bird", 101)
-	for i, m := range w.nodes {
-		all := append([]string{
-			"--bpf-lb-sock=false", "--dns-proxy=off", "--bgp-passwords-dir", dir,
-			fmt.Sprintf("--ipv4-range=10.244.%d.0/24", i+1), fmt.Sprintf("--ipv6-range=fd00:10:244:%d::/64", i+1),
-		}, args...)
-		if i > 0 {
-			all = append(all, strings.Fields(w.varve(w.nodes[0], "token", "create"))[2:]...)
-		}
-		w.check(m.Start(all...))
-		w.ready(m)
-	}
 	return w
+}
+
+// start starts the agent of the node with an index. All but the first join.
+func (w *world) start(i int, args ...string) {
+	all := append([]string{
+		"--bpf-lb-sock=false", "--dns-proxy=off", "--bgp-passwords-dir", w.dir,
+		fmt.Sprintf("--ipv4-range=10.244.%d.0/24", i+1), fmt.Sprintf("--ipv6-range=fd00:10:244:%d::/64", i+1),
+	}, args...)
+	if i > 0 {
+		all = append(all, strings.Fields(w.varve(w.nodes[0], "token", "create"))[2:]...)
+	}
+	w.check(w.nodes[i].Start(all...))
+	w.ready(w.nodes[i])
 }
 
 func (w *world) check(err error) {

@@ -137,7 +137,6 @@ func agentFails(s *site) error {
 		s.sh(m, "echo 1 >/proc/sys/net/ipv4/icmp_echo_ignore_all")
 		defer s.sh(m, "echo 0 >/proc/sys/net/ipv4/icmp_echo_ignore_all")
 	}
-	time.Sleep(time.Second) // an agent that ends before it has confirmed its addresses loses them
 	s.down[leader], s.down[worker] = true, true
 	err := s.steady(before, func() {
 		worker.Agent.Kill()
@@ -154,7 +153,6 @@ func agentFails(s *site) error {
 
 func leaderCannotReach(s *site) error {
 	before, worker := s.even(), s.nodes[3]
-	time.Sleep(time.Second) // as in agentFails
 	defer func() { s.must(worker.LoseNone()) }()
 	return s.steady(before, func() { s.must(worker.Lose(testcluster.In, s.leader())) })
 }

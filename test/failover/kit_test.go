@@ -55,7 +55,7 @@ func newSite(t *testing.T) *site {
 	s := &site{T: t, Cluster: c, down: map[machine]bool{}}
 	c.Settings = "bpf-lb-sock: false\ndns-proxy: \"off\"\n"
 	if !*defaults {
-		c.Settings += testcluster.BusyMachine + "node-silent-after: 1500ms\n" // so a node gets addresses back after 4.5 s
+		c.Settings += testcluster.BusyMachine + "node-silent-after: 1500ms\n" // so a node has settled after 4.5 s
 	}
 	t.Cleanup(func() {
 		for _, m := range s.nodes {
@@ -246,11 +246,15 @@ func (s *site) owners() owners {
 	return s.await("owners", func(owners) bool { return true })
 }
 
-// even waits until all nodes have their share, and all addresses answer.
+// even spreads the addresses until all nodes have their share, and all addresses answer.
 func (s *site) even() owners {
 	s.Helper()
 	now := s.await("an even spread", func(o owners) bool {
-		return !slices.ContainsFunc(s.nodes, func(m machine) bool { return len(o.of(m)) != len(o)/len(s.nodes) })
+		uneven := slices.ContainsFunc(s.nodes, func(m machine) bool { return len(o.of(m)) != len(o)/len(s.nodes) })
+		if uneven {
+			_, _ = s.up().Varve(s.Context(), "service", "spread") // the owners show whether it has worked
+		}
+		return !uneven
 	})
 	s.answer(now)
 	return now

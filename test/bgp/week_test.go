@@ -1,0 +1,198 @@
+package bgp
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/internal/testkit/testcluster"
+	"github.com/varve-net/varve/internal/view/fitness"
+)
+
+// observed is how long an event watches for something that must not happen.
+const observed = 4 * time.Second
+
+// event is a row of the table. The nodes n1 to n3 vote once all three have joined.
+type event struct {
+	name string
+	do   func(*week)
+	// cluster and local are the nodes that announce by BGP afterwards, as digits. One of them is the owner by L2, or one of owners.
+	cluster, local, owners string
+	// dead has the machines that are dead afterwards. Connections through or to a machine that dies may fail meanwhile.
+	dead []int
+	// dies says that one does, and spareLocal that it has no backend, so that the policy Local must not notice.
+	dies, spareLocal bool
+	noQuorum         bool
+	// stays says that no address gets another owner.
+	stays bool
+}
+
+var events = []event{
+	{name: "one machine", do: func(*week) {}, cluster: "1", local: "1"},
+	{name: "the last backend terminates", do: func(w *week) { w.setBackend(1, false) }, cluster: "1", local: "1", stays: true},
+	{name: "a second machine joins", do: func(w *week) { w.join(2) }, cluster: "12", local: "1", owners: "2"},
+	{name: "another backend is ready", do: func(w *week) { w.setBackend(2, true) }, cluster: "12", local: "2", owners: "2"},
+	{name: "the only voter dies", do: func(w *week) { w.plug(1, false) }, cluster: "2", local: "2", dies: true, spareLocal: true, noQuorum: true, stays: true},
+	{name: "it returns", do: func(w *week) { w.plug(1, true); w.setBackend(1, true) }, cluster: "12", local: "12", owners: "2", stays: true},
+	{name: "the other machine dies", do: func(w *week) { w.plug(2, false) }, cluster: "1", local: "1", dies: true, dead: []int{2}},
+	{name: "it returns too", do: func(w *week) { w.plug(2, true) }, cluster: "12", local: "12", owners: "2"},
+	{name: "two more machines join", do: grow, cluster: "1234", local: "12", stays: true},
+	{name: "the addresses are spread", do: spread, cluster: "1234", local: "12"},
+	{name: "nothing happens", do: idle, cluster: "1234", local: "12", stays: true},
+	{name: "a pool is edited", do: func(w *week) { w.change(w.pools(50)) }, cluster: "1234", local: "12", stays: true},
+	{name: "all nodes are excluded", do: func(w *week) { w.label(fitness.LabelExclude, 1, 2, 3, 4) }, cluster: "1234", local: "12"},
+	{name: "one is not", do: func(w *week) { w.label("plain", 3) }, cluster: "3", local: "12"},
+	{name: "one is cordoned", do: func(w *week) { w.label("plain", 1, 2, 4); w.label("node.kubernetes.io/unschedulable", 3) }, cluster: "124", local: "12"},
+	{name: "the worker gets addresses", do: func(w *week) { w.label("plain", 3); w.give(4) }, cluster: "1234", local: "12"},
+	{name: "only the leader cannot reach it", do: leaderCannotReach, cluster: "1234", local: "12", stays: true},
+	{name: "the leader's agent hangs", do: leaderHangs, cluster: "1234", local: "12", stays: true},
+	{name: "the worker's agent is killed", do: func(w *week) { w.kill(4) }, cluster: "1234", local: "12", stays: true},
+	{name: "a backend is added", do: func(w *week) { w.setBackend(3, true); time.Sleep(observed) }, cluster: "1234", local: "123", stays: true},
+	{name: "one that it knows terminates", do: func(w *week) { w.setBackend(1, false) }, cluster: "123", local: "23"},
+	{name: "its agent returns", do: func(w *week) { w.restart(4) }, cluster: "1234", local: "23", stays: true},
+	{name: "the worker gets addresses again", do: func(w *week) { w.give(4) }, cluster: "1234", local: "23"},
+	{name: "there is no quorum", do: noQuorum, cluster: "1234", local: "23", stays: true},
+	{name: "the worker dies", do: func(w *week) { w.plug(4, false) }, cluster: "123", local: "23", dies: true, spareLocal: true, dead: []int{4}},
+	{name: "the worker returns", do: func(w *week) { w.plug(4, true) }, cluster: "1234", local: "23", stays: true},
+	{name: "n2 leads, and gets addresses", do: func(w *week) { w.elect(2); w.give(2) }, cluster: "1234", local: "23"},
+	{name: "the leader dies", do: func(w *week) { w.plug(2, false) }, cluster: "134", local: "3", dies: true, dead: []int{2}},
+	{name: "the former leader returns", do: func(w *week) { w.plug(2, true) }, cluster: "1234", local: "23", stays: true},
+	{name: "n2 leads, and gets addresses again", do: func(w *week) { w.elect(2); w.give(2) }, cluster: "1234", local: "23"},
+	{name: "the leader hands over and stops", do: func(w *week) { w.varve(w.node(2), "node", "hand-over"); w.stop(2) }, cluster: "134", local: "3"},
+	{name: "it starts again", do: func(w *week) { w.restart(2) }, cluster: "1234", local: "23", stays: true},
+	{name: "a node without an agent is removed", do: func(w *week) { w.give(4); w.kill(4); w.remove(4) }, cluster: "123", local: "23", dies: true, spareLocal: true},
+	{name: "a running node is removed", do: func(w *week) { w.give(1); w.down[1] = true; w.remove(1) }, cluster: "23", local: "23", dies: true},
+}
+
+// Each event happens once, while clients use all kinds of announcements, both policies and both families.
+func TestOrdinaryWeek(t *testing.T) {
+	w := newWeek(t)
+	for i, e := range events {
+		if !t.Run(e.name, func(t *testing.T) {
+			defer func() { w.T = w.keep }()
+			w.T = t
+			w.run(e, i > 0)
+		}) {
+			return
+		}
+	}
+}
+
+func (w *week) run(e event, underLoad bool) {
+	before := w.owners()
+	loaded := slices.DeleteFunc(slices.Clone(w.targets), func(x target) bool {
+		return !underLoad || e.dies && (x.policy == anyNode || !e.spareLocal)
+	})
+	end := w.clients(loaded)
+	e.do(w)
+	for _, x := range w.targets {
+		nodes := map[string]string{anyNode: e.cluster, ownNode: e.local}[x.policy]
+		if x.router == nil && e.owners != "" && strings.Contains(nodes, e.owners) {
+			nodes = e.owners
+		}
+		w.settle(x, nodes, !e.noQuorum)
+	}
+	w.spared(e.dead)
+	w.check(end())
+	w.check(w.clients(w.targets)())
+	for _, x := range w.targets {
+		if err := x.client.Ping(x.addr, patience); err != nil {
+			w.Errorf("ping to %s: %v", x, err)
+		}
+	}
+	if after := w.owners(); e.stays && after != before {
+		w.Errorf("addresses have moved:\n%s\nnow:\n%s", before, after)
+	}
+}
+
+// owners lists the last move of each address that has an owner.
+func (w *week) owners() (text string) {
+	for _, x := range w.targets {
+		if x.router == nil {
+			owner, _, err := w.announcers(w.Context(), x.addr.String())
+			w.check(err)
+			text += fmt.Sprintln(x.addr, owner.GetNode(), owner.GetRevision(), owner.GetReason())
+		}
+	}
+	return text
+}
+
+func (w *week) kill(n int) {
+	w.down[n] = true
+	w.node(n).Agent.Kill()
+	time.Sleep(observed)
+}
+
+func (w *week) stop(n int) {
+	w.down[n] = true
+	w.node(n).Agent.Stop()
+}
+
+func (w *week) remove(n int) {
+	if out, err := w.up().Varve(w.Context(), "node", "remove", w.node(n).Name); err != nil {
+		w.Fatal(out, err)
+	}
+}
+
+// elect lets leaders hang until a node leads.
+func (w *week) elect(n int) {
+	for w.leader() != n {
+		leaderHangs(w)
+	}
+}
+
+func grow(w *week) {
+	w.join(3)
+	w.status("three voters", func(s *varvev1.ClusterStatusResponse) bool { return s.Voters == 3 })
+	w.join(4)
+	time.Sleep(2 * observed) // until they have settled
+}
+
+func spread(w *week) {
+	if out := w.varve(w.node(4), "service", "spread"); !strings.Contains(out, "moved at revision") {
+		w.Fatalf("service spread:\n%s", out)
+	}
+	if owners := w.owners(); strings.Count(owners, " n2 ") != 1 {
+		w.Fatalf("n2 should have one address:\n%s", owners)
+	}
+}
+
+func idle(w *week) {
+	revision := func() uint64 {
+		return w.status("a status", func(*varvev1.ClusterStatusResponse) bool { return true }).Revision
+	}
+	before := revision()
+	if time.Sleep(observed); revision() != before {
+		w.Errorf("%d events were appended", revision()-before)
+	}
+}
+
+func leaderCannotReach(w *week) {
+	w.elect(3) // it has no backend, so no client needs the way
+	w.check(w.node(4).Lose(testcluster.In, w.node(3)))
+	time.Sleep(observed)
+	w.check(w.node(4).LoseNone())
+}
+
+func leaderHangs(w *week) {
+	old := w.leader()
+	w.down[old] = true
+	w.check(w.node(old).Pause(true))
+	w.status("another leader", func(s *varvev1.ClusterStatusResponse) bool {
+		return s.Leader != "" && s.Leader != w.node(old).Name && !s.Partial
+	})
+	w.check(w.node(old).Pause(false))
+	delete(w.down, old)
+	w.ready(w.node(old))
+}
+
+func noQuorum(w *week) {
+	for _, still := range []bool{true, false} {
+		w.check(w.node(1).Pause(still))
+		w.check(w.node(2).Pause(still))
+		time.Sleep(observed)
+	}
+}
