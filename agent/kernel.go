@@ -117,5 +117,5 @@ func (n node) openJournal(ctx context.Context, h host) (j journal, err error) {
 		return j, err
 	}
 	return j, n.parts.Start(ctx, j.announcer, corrections.Status(n.log.View),
-		part.If(n.votes, &corrections.Switch{Author: n.author(n.log), Leads: n.leads, Next: n.vocabularies.NextCorrections, Logger: n.Logger}))
+		part.If(n.votes, &corrections.Switch{Author: n.author(n.log), Leads: n.leads, Next: n.vocabularies.NextCorrections, AnnounceGateways: j.announcer.AnnounceGateways, Logger: n.Logger}))
 }

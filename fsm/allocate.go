@@ -30,6 +30,8 @@ type allocator struct {
 	pools []*EdgeObject // the oldest first
 	// full has ranges without a free address. It is valid while no service loses one.
 	full map[edge.Range]bool
+	// leftOut has the addresses of machines in the pools; nil until it is needed. It is valid as long as full.
+	leftOut map[netip.Addr]machine
 }
 
 func (s *State) allocator(c *change) *allocator {
@@ -90,7 +92,7 @@ func (al *allocator) reallocate(keys []string, steps ...step) {
 			rows[i] = next
 			al.s.putService(next)
 			if slices.ContainsFunc(x.LoadBalancerIPs, func(a netip.Addr) bool { return !slices.Contains(next.LoadBalancerIPs, a) }) {
-				al.full = nil
+				al.full, al.leftOut = nil, nil
 			}
 		}
 	}
@@ -239,7 +241,7 @@ func (r *applicant) obstacle(a netip.Addr, has, adopted bool) *Service {
 // regain takes back addresses that the service has just lost, and gives up those that it got in their place.
 func (r *applicant) regain() {
 	for _, lost := range slices.Clone(r.Released) {
-		if !lost.regainable(r.c.now) || !r.suits(lost.Addr) || r.obstacle(lost.Addr, false, lost.Adopted) != nil {
+		if !lost.regainable(r.c.now) || !r.suits(lost.Addr) || r.isLeftOut(lost.Addr) || r.obstacle(lost.Addr, false, lost.Adopted) != nil {
 			continue
 		}
 		r.Pooled = slices.DeleteFunc(r.Pooled, func(p AllocatedAddress) bool {
@@ -264,7 +266,7 @@ func (r *applicant) adopt(served bool) {
 			r.release(a)
 		case !served || r.poolOf(a) == nil:
 			r.others = append(r.others, a)
-		case r.suits(a) && r.obstacle(a, true, true) == nil:
+		case r.suits(a) && !r.isLeftOut(a) && r.obstacle(a, true, true) == nil:
 			r.take(a, true)
 		default:
 			r.release(a)
@@ -287,7 +289,9 @@ func (r *applicant) takeWanted() {
 			r.lacks("pool_selector_mismatch", "it asks for %s, but %s does not select it; change its labels, or the pool's serviceSelector", a, pool)
 		case pool.Set.Pool.Disabled:
 			r.lacks("pool_disabled", "it asks for %s, but %s is disabled; enable the pool, or ask for another address", a, pool)
-		case r.s.ownerOf(a) != "":
+		case r.isLeftOut(a):
+			r.lacks("already_allocated", "it asks for %s, which %s has; ask for another address", a, r.leftOut[a])
+		case r.s.ownerOf(a) != "" && !r.s.keptFromOwner(a):
 			r.lacks("already_allocated", "it asks for %s, which %s has; ask for another address", a, r.s.ownerOf(a))
 		case other != nil:
 			r.lacks("already_allocated", "it asks for %s, which the service %s has; %s", a, other.Ref,
@@ -359,7 +363,7 @@ func (r *applicant) find(ranges []edge.Range) (netip.Addr, bool) {
 		if r.full[block] {
 			continue
 		}
-		if a, ok := r.s.lowestFree(block); ok {
+		if a, ok := r.s.lowestFree(block, r.isLeftOut); ok {
 			return a, true
 		}
 		if r.full == nil {

@@ -35,11 +35,13 @@ func (v View) Announcers() iter.Seq[*Announcer] { return all(v.tables().announce
 
 // L2Policies returns the L2 policies that announce an address of a service, sorted by name. Which nodes they
 // select is a matter of [SelectsNode].
-func (v View) L2Policies(x *Service, a netip.Addr) (out []*EdgeObject) {
+func (v View) L2Policies(x *Service, a netip.Addr) []*EdgeObject { return v.tables().l2Policies(x, a) }
+
+func (t *tables) l2Policies(x *Service, a netip.Addr) (out []*EdgeObject) {
 	if !x.Balanced() || !edge.HasClass(x.Set, edge.ClassL2) {
 		return nil
 	}
-	for o := range v.EdgeObjects(eventpb.EdgeKind_L2_POLICY) {
+	for o := range t.edgeObjects(eventpb.EdgeKind_L2_POLICY) {
 		p := o.Set.L2Policy
 		if (p.LoadBalancerIps && slices.Contains(x.LoadBalancerIPs, a) || p.ExternalIps && slices.Contains(x.ExternalIPs, a)) &&
 			edge.SelectsService(p.ServiceSelector, x.Set) {
@@ -104,10 +106,14 @@ func (s *State) putAnnouncer(row Announcer) {
 func (s *State) forgetAnnouncers(addrs []netip.Addr) {
 	for _, a := range addrs {
 		if _, ok := lookup(s.announcers, addressKey(a)); ok && !s.isExposed(a) {
-			s.note(Change{Kind: ChangeAnnouncer, within: addressKey(a)})
-			remove(s, s.announcers, &s.write.announcer, addressKey(a))
+			s.removeAnnouncer(a)
 		}
 	}
+}
+
+func (s *State) removeAnnouncer(a netip.Addr) {
+	s.note(Change{Kind: ChangeAnnouncer, within: addressKey(a)})
+	remove(s, s.announcers, &s.write.announcer, addressKey(a))
 }
 
 func canonAnnouncer(b []byte, x *Announcer) []byte {

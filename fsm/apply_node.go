@@ -56,6 +56,7 @@ func (s *State) nodeUpdated(c *change, u *eventpb.NodeUpdated) error {
 	}
 	n.Keys, n.PeerAddress, n.Version, n.Zone, n.Worker = old.Keys, old.PeerAddress, old.Version, old.Zone, old.Worker
 	n.Labels, n.Native, n.LocalAddresses, n.Enforcement, n.LBMode = old.Labels, old.Native, old.LocalAddresses, old.Enforcement, old.LBMode
+	n.Gateways = old.Gateways
 	return s.setNode(c, n, false)
 }
 
@@ -78,7 +79,7 @@ func (s *State) nodeLeft(c *change, l *eventpb.NodeLeft) error {
 		s.removeEndpoint(c, key, e)
 	}
 	n, _ := lookup(s.nodes, l.Name)
-	row := *n
+	before, row := *n, *n
 	s.removeOwner(row.Addresses)
 	s.noteBackendsAt(row.Addresses)
 	if s.ranges != nil {
@@ -88,6 +89,7 @@ func (s *State) nodeLeft(c *change, l *eventpb.NodeLeft) error {
 	row.Left, row.Encryption, row.OrchestratorLabels, row.Revision = true, nil, nil, c.rev
 	s.putNode(row)
 	s.setCondition(c, Condition{Node: l.Name})
+	s.followMachines(c, &before, &row)
 	return nil
 }
 
@@ -181,7 +183,14 @@ func (s *State) setNode(c *change, n Node, fromPools bool) error {
 	s.noteBackendsAt(n.Addresses)
 	s.noteServicesOfNodes(old, &n)
 	s.noteLBMode(old, &n)
+	var before Node // putNode may overwrite the old row
+	if live {
+		before = *old
+	}
 	s.putNode(n)
+	if live {
+		s.followMachines(c, &before, &n)
+	}
 	if moved {
 		s.reselectNode(c, n.Name)
 	}

@@ -63,7 +63,7 @@ func (s *State) checkPeerAddresses(x *Service) error {
 			continue
 		}
 		for n := range all(s.nodes) {
-			if !n.Left && slices.Contains(n.Addresses, f.Addr) && strings.HasSuffix(n.PeerAddress, ":"+strconv.Itoa(int(f.Port))) {
+			if !n.Left && slices.Contains(n.Addresses, f.Addr) && strings.HasSuffix(n.PeerAddress, ":"+strconv.Itoa(int(f.Port))) && !s.keptFrom(n, f.Addr) {
 				return fmt.Errorf("ports: node %s uses %s, port %d, for its connections with other nodes; choose another port for the service", n.Name, f.Addr, f.Port)
 			}
 		}

@@ -127,6 +127,12 @@ func canonNode(b []byte, n *Node) []byte {
 	if n.LBMode != "" {
 		b = appendString(append(b, 20), n.LBMode)
 	}
+	if len(n.Gateways) > 0 {
+		b = appendUint(append(b, 21), uint64(len(n.Gateways)))
+		for _, a := range n.Gateways {
+			b = appendAddr(b, a)
+		}
+	}
 	if n.Encryption != nil {
 		b = n.Encryption.canon(append(b, 50))
 	}

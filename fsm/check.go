@@ -311,6 +311,10 @@ func nodeRow(j *eventpb.NodeJoined, exact bool) (Node, error) {
 	if err := n.setLocalAddresses(j.GetLocalAddresses(), exact); err != nil {
 		return Node{}, err
 	}
+	var err error
+	if n.Gateways, err = parseAddrs(j.GetGateways(), maxGateways); err != nil {
+		return Node{}, fmt.Errorf("gateways%w", err)
+	}
 	for i, s := range cidrs {
 		p, err := rangeOf(s)
 		if err != nil {

@@ -30,6 +30,7 @@ const (
 	CorrectionL7WithoutIsolation
 	CorrectionServiceLimits
 	CorrectionDirectServerReturn
+	CorrectionPoolsAroundNodes
 
 	correctionsEnd
 )
@@ -45,6 +46,7 @@ var correctionRules = [correctionsEnd]string{
 	CorrectionL7WithoutIsolation: "rules for requests and DNS names refuse nothing on an endpoint that no policy isolates",
 	CorrectionServiceLimits:      "annotations limit where a service is served and to whom, and source ranges cover external IPs",
 	CorrectionDirectServerReturn: "the mode of a node and the annotation of a service can ask for direct server return",
+	CorrectionPoolsAroundNodes:   "a pool may contain the addresses of nodes and their gateways, and leaves them out; a service keeps an address that it had first",
 }
 
 // repair corrects what the old rule has left in the state.
@@ -63,6 +65,8 @@ func (s *State) repair(c *change, x Correction) {
 		s.resolveAPIServer(apiService)
 	case CorrectionForgottenStreams:
 		s.assumeForgotten(c)
+	case CorrectionPoolsAroundNodes:
+		s.yieldToNodes(c)
 	default: // the rule is applied when the state is read
 	}
 }

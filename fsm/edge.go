@@ -68,7 +68,7 @@ func (v View) SameEdge(set *eventpb.EdgeSet) bool {
 // CheckEdge returns the reason for which the log would reject an object now, or nil.
 func (v View) CheckEdge(set *eventpb.EdgeSet) error {
 	_, err := v.tables().admitEdge(set)
-	return err
+	return v.tables().explainOldRule(set, err)
 }
 
 // CheckEdges is [View.CheckEdge] for objects that are stored together, those that exist already first.
@@ -81,7 +81,7 @@ func (v View) CheckEdges(sets []*eventpb.EdgeSet) error {
 	for _, set := range edge.ExistingFirst(sets, exists) {
 		o, err := s.admitEdge(set)
 		if err != nil {
-			return err
+			return s.explainOldRule(set, err)
 		}
 		s.putEdge(o)
 	}

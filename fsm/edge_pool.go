@@ -11,44 +11,56 @@ import (
 	"github.com/varve-net/varve/log/eventpb"
 )
 
-// PoolOf returns the pool that has an address.
+// PoolOf returns the pool that has an address. A pool does not have those that it leaves out for nodes and gateways.
 func (v View) PoolOf(a netip.Addr) (*EdgeObject, bool) {
 	for p := range v.EdgeObjects(eventpb.EdgeKind_ADDRESS_POOL) {
 		if p.has(a) {
+			if _, leftOut := v.tables().machineAt(a); leftOut {
+				break
+			}
 			return p, true
 		}
 	}
 	return nil, false
 }
 
-// PoolUsage returns how many addresses a pool has, and at how many of them there is a service.
+// PoolUsage returns how many addresses a pool has, and at how many of them there is a service. Those that it
+// leaves out count for neither.
 func (v View) PoolUsage(pool *EdgeObject) (total *big.Int, used int) {
-	total = new(big.Int)
+	leftOut := v.tables().leftOut(pool.has)
+	total = big.NewInt(-int64(len(leftOut)))
 	for _, r := range pool.ranges {
 		total.Add(total, r.Size())
-		for range v.tables().claimedIn(r) {
-			used++
+		for a := range v.tables().claimedIn(r) {
+			if _, is := leftOut[a]; !is {
+				used++
+			}
 		}
 	}
 	return total, used
 }
 
-// CheckPools returns an error if a pool has addresses that a node has got since the pool was stored.
+// CheckPools returns an error if a node or its gateway has got an address that a service keeps, or if a pool overlaps
+// something that a node has got since the pool was stored.
 func (v View) CheckPools() error {
 	for p := range v.EdgeObjects(eventpb.EdgeKind_ADDRESS_POOL) {
 		if err := v.tables().poolConflict(p); err != nil {
 			return fmt.Errorf("%s: %w", p, err)
 		}
 	}
-	return nil
+	return v.tables().checkMachines()
 }
 
-// poolConflict returns an error if a pool overlaps another pool, a node, containers, or another cluster.
+// poolConflict returns an error if a pool overlaps another pool, containers, or another cluster; by the old rule also a node.
 func (t *tables) poolConflict(pool *EdgeObject) error {
+	return t.poolConflictWith(pool, !t.corrected(CorrectionPoolsAroundNodes))
+}
+
+func (t *tables) poolConflictWith(pool *EdgeObject, nodes bool) error {
 	if len(pool.ranges) == 0 {
 		return nil
 	}
-	for r, whose := range t.rangesInUse(pool.Set.Ref.Name) {
+	for r, whose := range t.rangesInUse(pool.Set.Ref.Name, nodes) {
 		if i := slices.IndexFunc(pool.ranges, r.Overlaps); i >= 0 {
 			return fmt.Errorf("%s: %s overlaps %s, %s %s; %w", edge.BlockPath(i), pool.ranges[i], r, whose[0], whose[1], ErrPoolConflict)
 		}
@@ -57,7 +69,8 @@ func (t *tables) poolConflict(pool *EdgeObject) error {
 }
 
 // rangesInUse yields the addresses that the pool with a name must not have, each with the two halves of a description.
-func (t *tables) rangesInUse(pool string) iter.Seq2[edge.Range, [2]string] {
+// nodes adds the addresses of nodes.
+func (t *tables) rangesInUse(pool string, nodes bool) iter.Seq2[edge.Range, [2]string] {
 	return func(yield func(edge.Range, [2]string) bool) {
 		more := true
 		add := func(r edge.Range, what, name string) { more = more && yield(r, [2]string{what, name}) }
@@ -81,7 +94,9 @@ func (t *tables) rangesInUse(pool string) iter.Seq2[edge.Range, [2]string] {
 				continue
 			}
 			for _, a := range n.Addresses {
-				add(edge.Range{First: a, Last: a}, "an address of the node", n.Name)
+				if nodes {
+					add(edge.Range{First: a, Last: a}, "an address of the node", n.Name)
+				}
 			}
 			for _, p := range n.EndpointCIDRs {
 				add(edge.RangeOf(p), "the containers of the node", n.Name)
@@ -121,8 +136,9 @@ func (t *tables) claimedIn(r edge.Range) iter.Seq[netip.Addr] {
 	}
 }
 
-// lowestFree returns the first address of a range that neither a service nor a node or an endpoint has.
-func (t *tables) lowestFree(r edge.Range) (netip.Addr, bool) {
+// lowestFree returns the first address of a range that neither a service nor a node or an endpoint has, and that
+// is not left out.
+func (t *tables) lowestFree(r edge.Range, leftOut func(netip.Addr) bool) (netip.Addr, bool) {
 	for r.Contains(r.First) {
 		for a := range t.claimedIn(r) {
 			if a != r.First {
@@ -130,7 +146,7 @@ func (t *tables) lowestFree(r edge.Range) (netip.Addr, bool) {
 			}
 			r.First = a.Next()
 		}
-		if t.ownerOf(r.First) == "" {
+		if t.ownerOf(r.First) == "" && !leftOut(r.First) {
 			return r.First, r.Contains(r.First)
 		}
 		r.First = r.First.Next()

@@ -159,6 +159,11 @@ func (s *State) restoreService(c *change, o *eventpb.Object) error {
 	if set := o.GetService().GetSet().GetRef(); has == nil || ref != (EndpointRef{set.GetNamespace(), set.GetName()}) {
 		return errWrongValue
 	}
+	for _, a := range has.Pooled {
+		if m, ok := s.machineAt(a.Addr); ok && !c.folded {
+			return fmt.Errorf("%s has its address %s now; leave the service out, and apply it again to get another address", m, a.Addr)
+		}
+	}
 	var old Service
 	if row, ok := lookup(s.services, ref.key()); ok {
 		old = *row

@@ -84,6 +84,7 @@ func drawEvent(t *rapid.T, v View) *eventpb.Event {
 		e.GetNodeJoined().PolicyAuditMode = audited()
 		e.GetNodeJoined().EnablePolicy = pick("enable policy", "", "", "always", "never")
 		e.GetNodeJoined().LbMode = pick("lb mode", "", "", "dsr", "hybrid", "none")
+		e.GetNodeJoined().Gateways = [][]byte{ip("203.0.113.1"), ip("2001:db8:113::1")}[:small("gateways", 2)]
 		e.GetNodeJoined().Labels, e.GetNodeJoined().Native = someLabels(), small("native", 1) == 1
 		e.GetNodeJoined().LocalAddresses = [][]byte{ip("169.254.20.10"), ip("172.17.0.1")}[:small("local addresses", 2)]
 	case 16, 17, 18:

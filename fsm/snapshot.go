@@ -123,6 +123,7 @@ func nodePB(n *Node) *eventpb.SnapshotNode {
 	j := &eventpb.NodeJoined{
 		Name: n.Name, KubeApiserver: n.KubeAPIServer, PolicyAuditMode: n.AuditMode, EnablePolicy: string(n.Enforcement),
 		ServerId: n.ServerID, PeerAddress: n.PeerAddress, Version: n.Version, Zone: n.Zone, Worker: n.Worker, Labels: n.Labels, Native: n.Native, LbMode: n.LBMode,
+		Gateways: rawAddrs(n.Gateways),
 	}
 	for _, a := range n.Addresses {
 		j.Addresses = append(j.Addresses, a.AsSlice())

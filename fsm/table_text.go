@@ -41,6 +41,7 @@ func nodeText(n *Node, _ formatTime) string {
 	p.addIf(n.Left, "left")
 	addEach(&p, "", n.Addresses)
 	addEach(&p, "local ", n.LocalAddresses)
+	addEach(&p, "gateway ", n.Gateways)
 	addEach(&p, "endpoints in ", n.EndpointCIDRs)
 	p.addIf(n.KubeAPIServer, "kube-apiserver")
 	p.addIf(n.Enforcement != EnforceDefault, n.Enforcement.Setting())

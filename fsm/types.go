@@ -147,6 +147,8 @@ type Node struct {
 	// LocalAddresses are further addresses of the machine. They are the host on this node. Several nodes
 	// may have the same one. Other nodes know them only with [CorrectionExactPeers].
 	LocalAddresses []netip.Addr
+	// Gateways are the next hops of its default routes. Pools leave them out.
+	Gateways []netip.Addr
 	// Encryption is nil if the node does not encrypt what it sends to other nodes. Changes
 	// of Encryption and OrchestratorLabels do not change Revision.
 	Encryption *Encryption

@@ -71,16 +71,13 @@ func l2Rows(v fsm.View, node string) (rows []Row[abi.IPCacheKey, abi.L2Address])
 	if !ok {
 		return nil
 	}
-	var ofNodes map[netip.Addr]bool
 	for a := range v.Announcers() {
 		if a.Node != node {
 			continue
 		}
-		if ofNodes == nil {
-			ofNodes = nodeAddresses(v)
-		}
 		// An external address may be that of a node, whose kernel answers for it.
-		if in := L2InterfacesOf(v, self, a.Addr); in.ID != 0 && !ofNodes[a.Addr] {
+		_, ofNode := v.NodeWithAddress(a.Addr)
+		if in := L2InterfacesOf(v, self, a.Addr); in.ID != 0 && !ofNode {
 			events := append(in.events, a.Revision)
 			slices.Sort(events)
 			rows = append(rows, Row[abi.IPCacheKey, abi.L2Address]{
@@ -91,14 +88,4 @@ func l2Rows(v fsm.View, node string) (rows []Row[abi.IPCacheKey, abi.L2Address])
 		}
 	}
 	return rows
-}
-
-func nodeAddresses(v fsm.View) map[netip.Addr]bool {
-	all := map[netip.Addr]bool{}
-	for n := range v.AllNodes() {
-		for _, a := range n.Addresses {
-			all[a] = all[a] || !n.Left
-		}
-	}
-	return all
 }

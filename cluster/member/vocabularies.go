@@ -160,7 +160,7 @@ func leastVocabulary(view fsm.View) log.Vocabulary {
 	joined := (&eventpb.NodeJoined{}).ProtoReflect().Descriptor()
 	known := slices.Clone(v[string(joined.Name())])
 	for n := range view.Nodes() {
-		for field, has := range map[protoreflect.Name]bool{"tunnel_addresses": len(n.TunnelAddresses) > 0, "labels": len(n.Labels) > 0, "native": n.Native, "lb_mode": n.LBMode != "", "local_addresses": len(n.LocalAddresses) > 0} {
+		for field, has := range map[protoreflect.Name]bool{"tunnel_addresses": len(n.TunnelAddresses) > 0, "labels": len(n.Labels) > 0, "native": n.Native, "lb_mode": n.LBMode != "", "local_addresses": len(n.LocalAddresses) > 0, "gateways": len(n.Gateways) > 0} {
 			if number := joined.Fields().ByName(field).Number(); has && !slices.Contains(known, number) {
 				known = append(known, number)
 			}

@@ -4162,7 +4162,9 @@ type NodeJoined struct {
 	// How the node forwards clients from outside to backends on other nodes. Empty: with its own
 	// address. "dsr": with direct server return. "hybrid": so only for TCP. "none": it takes no
 	// part in direct server return, also not for its own backends.
-	LbMode        string `protobuf:"bytes,20,opt,name=lb_mode,json=lbMode,proto3" json:"lb_mode,omitempty"`
+	LbMode string `protobuf:"bytes,20,opt,name=lb_mode,json=lbMode,proto3" json:"lb_mode,omitempty"`
+	// Routers in the node's networks. Pools do not give out their addresses.
+	Gateways      [][]byte `protobuf:"bytes,21,rep,name=gateways,proto3" json:"gateways,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4335,6 +4337,13 @@ func (x *NodeJoined) GetLbMode() string {
 		return x.LbMode
 	}
 	return ""
+}
+
+func (x *NodeJoined) GetGateways() [][]byte {
+	if x != nil {
+		return x.Gateways
+	}
+	return nil
 }
 
 type NodeUpdated struct {
@@ -7390,8 +7399,10 @@ type Corrections struct {
 	ServiceLimits bool `protobuf:"varint,8,opt,name=service_limits,json=serviceLimits,proto3" json:"service_limits,omitempty"`
 	// Nodes accept clients that others forward with direct server return.
 	DirectServerReturn bool `protobuf:"varint,9,opt,name=direct_server_return,json=directServerReturn,proto3" json:"direct_server_return,omitempty"`
-	unknownFields      protoimpl.UnknownFields
-	sizeCache          protoimpl.SizeCache
+	// Pools may contain the addresses of nodes and their gateways, and leave them out.
+	PoolsAroundNodes bool `protobuf:"varint,10,opt,name=pools_around_nodes,json=poolsAroundNodes,proto3" json:"pools_around_nodes,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *Corrections) Reset() {
@@ -7483,6 +7494,13 @@ func (x *Corrections) GetServiceLimits() bool {
 func (x *Corrections) GetDirectServerReturn() bool {
 	if x != nil {
 		return x.DirectServerReturn
+	}
+	return false
+}
+
+func (x *Corrections) GetPoolsAroundNodes() bool {
+	if x != nil {
+		return x.PoolsAroundNodes
 	}
 	return false
 }
@@ -13708,7 +13726,7 @@ const file_log_eventpb_event_proto_rawDesc = "" +
 	"\tNamedPort\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
 	"\bprotocol\x18\x02 \x01(\rR\bprotocol\x12\x12\n" +
-	"\x04port\x18\x03 \x01(\rR\x04port\"\xf8\x05\n" +
+	"\x04port\x18\x03 \x01(\rR\x04port\"\x94\x06\n" +
 	"\n" +
 	"NodeJoined\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1c\n" +
@@ -13732,7 +13750,8 @@ const file_log_eventpb_event_proto_rawDesc = "" +
 	"\x0flocal_addresses\x18\x11 \x03(\fR\x0elocalAddresses\x12=\n" +
 	"\vcorrections\x18\x12 \x01(\v2\x1b.varve.event.v1.CorrectionsR\vcorrections\x12#\n" +
 	"\renable_policy\x18\x13 \x01(\tR\fenablePolicy\x12\x17\n" +
-	"\alb_mode\x18\x14 \x01(\tR\x06lbMode\x1a9\n" +
+	"\alb_mode\x18\x14 \x01(\tR\x06lbMode\x12\x1a\n" +
+	"\bgateways\x18\x15 \x03(\fR\bgateways\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xb9\x01\n" +
@@ -13990,7 +14009,7 @@ const file_log_eventpb_event_proto_rawDesc = "" +
 	"\x11service_ipv6_cidr\x18\x11 \x01(\tR\x0fserviceIpv6Cidr\"v\n" +
 	"\x12CorrectionsEnabled\x12=\n" +
 	"\vcorrections\x18\x01 \x01(\v2\x1b.varve.event.v1.CorrectionsR\vcorrections\x12!\n" +
-	"\funless_wider\x18\x02 \x01(\bR\vunlessWider\"\x9f\x03\n" +
+	"\funless_wider\x18\x02 \x01(\bR\vunlessWider\"\xcd\x03\n" +
 	"\vCorrections\x12+\n" +
 	"\x11selected_backends\x18\x01 \x01(\bR\x10selectedBackends\x12-\n" +
 	"\x12unchecked_backends\x18\x02 \x01(\bR\x11uncheckedBackends\x12+\n" +
@@ -14001,7 +14020,9 @@ const file_log_eventpb_event_proto_rawDesc = "" +
 	"exactPeers\x120\n" +
 	"\x14l7_without_isolation\x18\a \x01(\bR\x12l7WithoutIsolation\x12%\n" +
 	"\x0eservice_limits\x18\b \x01(\bR\rserviceLimits\x120\n" +
-	"\x14direct_server_return\x18\t \x01(\bR\x12directServerReturn\"7\n" +
+	"\x14direct_server_return\x18\t \x01(\bR\x12directServerReturn\x12,\n" +
+	"\x12pools_around_nodes\x18\n" +
+	" \x01(\bR\x10poolsAroundNodes\"7\n" +
 	"\x04Pool\x12\x12\n" +
 	"\x04cidr\x18\x01 \x01(\tR\x04cidr\x12\x1b\n" +
 	"\tmask_size\x18\x02 \x01(\rR\bmaskSize\"]\n" +

@@ -14,9 +14,9 @@ func TestPools(t *testing.T) {
 		{"varve service get mail", "it asks for 192.0.2.25, which no pool has"},
 		{"varve status --verbose", "services that lack one: 1, such as default/mail"},
 		{"sed s/lan}/two}/ edge.yaml | varve service apply --dry-run -", "a block of the pool lan"},
-		{"sed s/2.200/2.1/ edge.yaml | varve service apply -", "spec.blocks[0]: 192.0.2.1-192.0.2.201 overlaps 192.0.2.1, an address of the node node-1"},
 		{"sed s/2.200/2.20/ edge.yaml | varve service apply -", "load balancer 192.0.2.25\n"},
 		{"varve service get web", "192.0.2.200"},
+		{"sed s/2.200/2.1/ edge.yaml | varve service apply - && varve service edge list", "2 of 200"}, // without the node's address
 		{"varve service edge delete pool/lan", "deleted"},
 		{"varve service get web", "no CiliumLoadBalancerIPPool exists"},
 		{"varve service get 192.0.2.200 --at 5", "default/web"},

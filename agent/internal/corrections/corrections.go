@@ -27,8 +27,10 @@ type Switch struct {
 	// Leads reports whether this node is the leader.
 	Leads func() bool
 	// Next returns the event that enables what all nodes know and a view lacks, or nil.
-	Next   func(fsm.View) *eventpb.Event
-	Logger *slog.Logger
+	Next func(fsm.View) *eventpb.Event
+	// AnnounceGateways appends this node's gateways. It may be nil.
+	AnnounceGateways func(context.Context) error
+	Logger           *slog.Logger
 
 	reported string // the last error
 }
@@ -74,6 +76,12 @@ func (s *Switch) append(ctx context.Context) error {
 	}
 	if len(fsm.CorrectionsIn(enabled.Corrections)) == 0 {
 		return nil
+	}
+	// A pool that has waited for this correction comes at once, before the nodes have named their gateways.
+	if enabled.Corrections.PoolsAroundNodes && s.AnnounceGateways != nil {
+		if err := s.AnnounceGateways(ctx); err != nil {
+			return err
+		}
 	}
 	r, err := s.Author.AsAdmin(ctx, e)
 	if err == nil {

@@ -15,22 +15,23 @@ func Status(view func() fsm.View) part.Part {
 	return part.Status("pools", func(context.Context) (string, error) { return describe(view()), nil })
 }
 
-// describe returns "" if there is no pool.
+// describe returns "" if there is neither a pool nor a conflict.
 func describe(view fsm.View) string {
 	pools, used := 0, 0
 	for p := range view.EdgeObjects(eventpb.EdgeKind_ADDRESS_POOL) {
 		_, n := view.PoolUsage(p)
 		pools, used = pools+1, used+n
 	}
-	if pools == 0 {
+	conflict := view.CheckPools()
+	if pools == 0 && conflict == nil {
 		return ""
 	}
 	text := fmt.Sprintf("addresses in use: %d", used)
 	if waiting := view.WaitingServices(); len(waiting) > 0 {
 		text += fmt.Sprintf("; services that lack one: %d, such as %s: %s", len(waiting), waiting[0].Ref, waiting[0].Allocation.Message)
 	}
-	if err := view.CheckPools(); err != nil {
-		text += "; " + err.Error()
+	if conflict != nil {
+		text += "; " + conflict.Error()
 	}
 	return text
 }

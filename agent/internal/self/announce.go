@@ -50,6 +50,9 @@ type Announcer struct {
 	Config
 	announcing sync.Mutex   // held from describing this node until the event is appended, so that none overtakes a newer one
 	unlisted   atomic.Int64 // how many addresses of the host the last description had no room for
+
+	gateways        gatewayMemory
+	allReadGateways atomic.Bool // all nodes know the field, though the log does not say so yet
 }
 
 var _ part.Checker = (*Announcer)(nil)
@@ -200,6 +203,13 @@ func (n *Announcer) describe(view fsm.View) (*eventpb.NodeJoined, error) {
 	for _, a := range local {
 		joined.LocalAddresses = append(joined.LocalAddresses, a.AsSlice())
 	}
+	gateways, err := n.findGateways(view)
+	if err != nil {
+		return nil, err
+	}
+	for _, a := range gateways {
+		joined.Gateways = append(joined.Gateways, a.AsSlice())
+	}
 	for _, a := range own.tunnel {
 		joined.TunnelAddresses = append(joined.TunnelAddresses, a.AsSlice())
 	}
@@ -223,6 +233,6 @@ func alreadyAnnounced(view fsm.View, j *eventpb.NodeJoined) bool {
 	sameRange := func(r netip.Prefix, text string) bool { return r.String() == text }
 	return n.KubeAPIServer == j.KubeApiserver && n.AuditMode == j.PolicyAuditMode && n.ServerID == j.ServerId && n.PeerAddress == j.PeerAddress &&
 		n.Version == j.Version && n.Zone == j.Zone && n.Worker == j.Worker && n.Native == j.Native && n.LBMode == j.LbMode && maps.Equal(n.Labels, j.Labels) &&
-		string(n.Enforcement) == j.EnablePolicy && slices.EqualFunc(n.LocalAddresses, j.LocalAddresses, sameAddress) &&
+		string(n.Enforcement) == j.EnablePolicy && slices.EqualFunc(n.LocalAddresses, j.LocalAddresses, sameAddress) && slices.EqualFunc(n.Gateways, j.Gateways, sameAddress) &&
 		slices.EqualFunc(n.Addresses, j.Addresses, sameAddress) && slices.EqualFunc(n.TunnelAddresses, j.TunnelAddresses, sameAddress) && slices.EqualFunc(n.EndpointCIDRs[:len(n.EndpointCIDRs)-n.AddedRanges], j.EndpointCidrs, sameRange)
 }

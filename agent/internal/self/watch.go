@@ -52,7 +52,7 @@ func (n *Announcer) watchAddresses(ctx context.Context, changed <-chan struct{})
 		case <-settled.C:
 			waiting, retry = false, nil
 			joined, err := n.describe(n.Facts.State())
-			now := []any{joined.GetAddresses(), joined.GetLocalAddresses(), joined.GetTunnelAddresses(), joined.GetPeerAddress()}
+			now := []any{joined.GetAddresses(), joined.GetLocalAddresses(), joined.GetTunnelAddresses(), joined.GetPeerAddress(), joined.GetGateways()}
 			if err == nil && !reflect.DeepEqual(now, recorded) {
 				err = n.Announce(ctx)
 			}
@@ -61,7 +61,7 @@ func (n *Announcer) watchAddresses(ctx context.Context, changed <-chan struct{})
 			} else if ctx.Err() == nil {
 				n.Logger.Warn("the host's addresses could not be recorded; it is tried again at the next change", "error", err)
 			}
-			if n.lacksAddress(joined.GetPeerAddress()) {
+			if n.lacksAddress(joined.GetPeerAddress()) || n.gateways.lingers() {
 				retry = time.After(addressRetry)
 			}
 		}

@@ -46,6 +46,7 @@ var causes = []cause{
 	{"endpoint", []log.Kind{log.KindWorkloadSet}, []change{changes(ownStream, log.KindEndpointUpdated, log.KindEndpointDeleted), selected, names}},
 	{"node", []log.Kind{log.KindNodeJoined}, []change{changes("cluster/corrections", log.KindCorrectionsEnabled)}},
 	{"node", []log.Kind{log.KindNodeJoined, log.KindNodeUpdated}, []change{anyBackends, remoteRows}},
+	{"node", []log.Kind{log.KindNodeJoined, log.KindNodeUpdated, log.KindNodeLeft}, []change{allocations, l2Owners}}, // an address becomes free
 	{"node", []log.Kind{log.KindNodeLabelled}, []change{changes(ownStream, log.KindNodeUpdated)}},
 	{"node", []log.Kind{log.KindNodeLeft}, []change{changes("endpoint", log.KindEndpointDeleted), changes("encryption/*", log.KindNodeEncrypted), changes("condition/*", log.KindNodeAssessed), anyBackends, names, credentials}},
 	{"condition", []log.Kind{log.KindNodeAssessed}, []change{anyBackends}},
@@ -57,7 +58,7 @@ var causes = []cause{
 	{"edge", []log.Kind{log.KindEdgeSet, log.KindEdgeDeleted}, []change{allocations, l2Owners}},
 	{"clustermesh", []log.Kind{log.KindClusterConnected, log.KindClusterDisconnected}, []change{changes(ownStream, log.KindClusterChanged)}},
 	{"clustermesh", []log.Kind{log.KindClusterChanged, log.KindClusterChecked}, []change{changes(ownStream, log.KindClusterConnected)}}, // its CA
-	{"cluster/corrections", []log.Kind{log.KindCorrectionsEnabled}, []change{changes("backends", log.KindBackendsChanged, log.KindBackendsDeleted)}},
+	{"cluster/corrections", []log.Kind{log.KindCorrectionsEnabled}, []change{changes("backends", log.KindBackendsChanged, log.KindBackendsDeleted), allocations, l2Owners}},
 	{"cluster/recovery", []log.Kind{log.KindClusterRecovered}, []change{changes("node", log.KindNodeUpdated), changes("backup", log.KindBackupRestored)}},
 	{"credential", []log.Kind{log.KindCredentialIssued}, []change{credentials}}, // it removes the expired ones
 	{"cluster/time", []log.Kind{log.KindTimeSetBack}, []change{credentials}},
