@@ -39,14 +39,6 @@ func Survey(view fsm.View, services []*fsm.Service, unable Unable, onlyVoter str
 		addrs = append(append(addrs, x.LoadBalancerIPs...), x.ExternalIPs...)
 	}
 	slices.SortFunc(addrs, netip.Addr.Compare)
-	ofNodes := map[netip.Addr]string{} // the machine's kernel answers for these
-	for n := range view.Nodes() {
-		for _, a := range n.Addresses {
-			if !n.Left {
-				ofNodes[a] = n.Name
-			}
-		}
-	}
 	offers := map[string]*offer{} // by the names of the policies
 	for _, a := range slices.Compact(addrs) {
 		out := Address{Announcer: fsm.Announcer{Addr: a}, Dropped: notAnnounced, Lack: notAnnounced}
@@ -55,8 +47,8 @@ func Survey(view fsm.View, services []*fsm.Service, unable Unable, onlyVoter str
 			out.Announcer = *row
 		}
 		policies := Policies(view, a)
-		if node := ofNodes[a]; node != "" {
-			policies, out.Lack = nil, "it is an address of node "+node
+		if node, ok := view.NodeWithAddress(a); ok { // the machine's kernel answers for it
+			policies, out.Lack = nil, "it is an address of node "+node.Name
 			out.Dropped = out.Lack
 		}
 		if len(policies) > 0 {
