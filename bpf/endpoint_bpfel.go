@@ -32,6 +32,12 @@ type endpointAffinityValue struct {
 	Used uint32
 }
 
+type endpointAsking struct {
+	_     structs.HostLayout
+	At    uint32
+	Tries uint32
+}
+
 type endpointBackendKey struct {
 	_        structs.HostLayout
 	Set      uint64
@@ -342,6 +348,13 @@ type endpointL2Secret struct {
 	K1 uint64
 }
 
+type endpointMembers struct {
+	_     structs.HostLayout
+	Count uint64
+	Pad   uint64
+	Addr  [511]endpointAddr
+}
+
 type endpointNatCopy struct {
 	_     structs.HostLayout
 	Row   endpointNatValue
@@ -552,6 +565,7 @@ const (
 	endpointMapCt6Overflow    = "ct6_overflow"
 	endpointMapDevices        = "devices"
 	endpointMapEndpoints      = "endpoints"
+	endpointMapEntryNodes     = "entry_nodes"
 	endpointMapEvents         = "events"
 	endpointMapFqdn           = "fqdn"
 	endpointMapFqdnFlows      = "fqdn_flows"
@@ -583,6 +597,7 @@ const (
 	endpointMapProxy          = "proxy"
 	endpointMapRefusals       = "refusals"
 	endpointMapRouted         = "routed"
+	endpointMapSearches       = "searches"
 	endpointMapServiceConfig  = "service_config"
 	endpointMapServiceIps     = "service_ips"
 	endpointMapSets           = "sets"
@@ -667,6 +682,7 @@ type endpointMapSpecs struct {
 	Ct6Overflow   *ebpf.MapSpec `ebpf:"ct6_overflow"`
 	Devices       *ebpf.MapSpec `ebpf:"devices"`
 	Endpoints     *ebpf.MapSpec `ebpf:"endpoints"`
+	EntryNodes    *ebpf.MapSpec `ebpf:"entry_nodes"`
 	Events        *ebpf.MapSpec `ebpf:"events"`
 	Fqdn          *ebpf.MapSpec `ebpf:"fqdn"`
 	FqdnFlows     *ebpf.MapSpec `ebpf:"fqdn_flows"`
@@ -698,6 +714,7 @@ type endpointMapSpecs struct {
 	Proxy         *ebpf.MapSpec `ebpf:"proxy"`
 	Refusals      *ebpf.MapSpec `ebpf:"refusals"`
 	Routed        *ebpf.MapSpec `ebpf:"routed"`
+	Searches      *ebpf.MapSpec `ebpf:"searches"`
 	ServiceConfig *ebpf.MapSpec `ebpf:"service_config"`
 	ServiceIps    *ebpf.MapSpec `ebpf:"service_ips"`
 	Sets          *ebpf.MapSpec `ebpf:"sets"`
@@ -752,6 +769,7 @@ type endpointMaps struct {
 	Ct6Overflow   *ebpf.Map `ebpf:"ct6_overflow"`
 	Devices       *ebpf.Map `ebpf:"devices"`
 	Endpoints     *ebpf.Map `ebpf:"endpoints"`
+	EntryNodes    *ebpf.Map `ebpf:"entry_nodes"`
 	Events        *ebpf.Map `ebpf:"events"`
 	Fqdn          *ebpf.Map `ebpf:"fqdn"`
 	FqdnFlows     *ebpf.Map `ebpf:"fqdn_flows"`
@@ -783,6 +801,7 @@ type endpointMaps struct {
 	Proxy         *ebpf.Map `ebpf:"proxy"`
 	Refusals      *ebpf.Map `ebpf:"refusals"`
 	Routed        *ebpf.Map `ebpf:"routed"`
+	Searches      *ebpf.Map `ebpf:"searches"`
 	ServiceConfig *ebpf.Map `ebpf:"service_config"`
 	ServiceIps    *ebpf.Map `ebpf:"service_ips"`
 	Sets          *ebpf.Map `ebpf:"sets"`
@@ -812,6 +831,7 @@ func (m *endpointMaps) Close() error {
 		m.Ct6Overflow,
 		m.Devices,
 		m.Endpoints,
+		m.EntryNodes,
 		m.Events,
 		m.Fqdn,
 		m.FqdnFlows,
@@ -843,6 +863,7 @@ func (m *endpointMaps) Close() error {
 		m.Proxy,
 		m.Refusals,
 		m.Routed,
+		m.Searches,
 		m.ServiceConfig,
 		m.ServiceIps,
 		m.Sets,

@@ -214,6 +214,8 @@ func TestMapTypes(t *testing.T) {
 		"nat":            {reflect.TypeFor[abi.NATKey]().Size(), reflect.TypeFor[abi.NATValue]().Size()},
 		"service_ips":    {16, 1},
 		"host_flows":     {reflect.TypeFor[abi.NATKey]().Size(), 1},
+		"entry_nodes":    {8, reflect.TypeFor[datapath.Members]().Size()},
+		"searches":       {reflect.TypeFor[abi.NATKey]().Size(), 8},
 		"snat_nodes":     {8, 1},
 		"short_ipv6":     {12, 16},
 		"refusals":       {4, 8},

@@ -32,6 +32,12 @@ type uplinkAffinityValue struct {
 	Used uint32
 }
 
+type uplinkAsking struct {
+	_     structs.HostLayout
+	At    uint32
+	Tries uint32
+}
+
 type uplinkBackendKey struct {
 	_        structs.HostLayout
 	Set      uint64
@@ -566,6 +572,7 @@ const (
 	uplinkMapCt6Overflow    = "ct6_overflow"
 	uplinkMapDevices        = "devices"
 	uplinkMapEndpoints      = "endpoints"
+	uplinkMapEntryNodes     = "entry_nodes"
 	uplinkMapEvents         = "events"
 	uplinkMapFqdn           = "fqdn"
 	uplinkMapFqdnFlows      = "fqdn_flows"
@@ -602,6 +609,7 @@ const (
 	uplinkMapRefusals       = "refusals"
 	uplinkMapRightWays      = "right_ways"
 	uplinkMapRouted         = "routed"
+	uplinkMapSearches       = "searches"
 	uplinkMapServiceConfig  = "service_config"
 	uplinkMapServiceIps     = "service_ips"
 	uplinkMapSets           = "sets"
@@ -692,6 +700,7 @@ type uplinkMapSpecs struct {
 	Ct6Overflow   *ebpf.MapSpec `ebpf:"ct6_overflow"`
 	Devices       *ebpf.MapSpec `ebpf:"devices"`
 	Endpoints     *ebpf.MapSpec `ebpf:"endpoints"`
+	EntryNodes    *ebpf.MapSpec `ebpf:"entry_nodes"`
 	Events        *ebpf.MapSpec `ebpf:"events"`
 	Fqdn          *ebpf.MapSpec `ebpf:"fqdn"`
 	FqdnFlows     *ebpf.MapSpec `ebpf:"fqdn_flows"`
@@ -728,6 +737,7 @@ type uplinkMapSpecs struct {
 	Refusals      *ebpf.MapSpec `ebpf:"refusals"`
 	RightWays     *ebpf.MapSpec `ebpf:"right_ways"`
 	Routed        *ebpf.MapSpec `ebpf:"routed"`
+	Searches      *ebpf.MapSpec `ebpf:"searches"`
 	ServiceConfig *ebpf.MapSpec `ebpf:"service_config"`
 	ServiceIps    *ebpf.MapSpec `ebpf:"service_ips"`
 	Sets          *ebpf.MapSpec `ebpf:"sets"`
@@ -788,6 +798,7 @@ type uplinkMaps struct {
 	Ct6Overflow   *ebpf.Map `ebpf:"ct6_overflow"`
 	Devices       *ebpf.Map `ebpf:"devices"`
 	Endpoints     *ebpf.Map `ebpf:"endpoints"`
+	EntryNodes    *ebpf.Map `ebpf:"entry_nodes"`
 	Events        *ebpf.Map `ebpf:"events"`
 	Fqdn          *ebpf.Map `ebpf:"fqdn"`
 	FqdnFlows     *ebpf.Map `ebpf:"fqdn_flows"`
@@ -824,6 +835,7 @@ type uplinkMaps struct {
 	Refusals      *ebpf.Map `ebpf:"refusals"`
 	RightWays     *ebpf.Map `ebpf:"right_ways"`
 	Routed        *ebpf.Map `ebpf:"routed"`
+	Searches      *ebpf.Map `ebpf:"searches"`
 	ServiceConfig *ebpf.Map `ebpf:"service_config"`
 	ServiceIps    *ebpf.Map `ebpf:"service_ips"`
 	Sets          *ebpf.Map `ebpf:"sets"`
@@ -855,6 +867,7 @@ func (m *uplinkMaps) Close() error {
 		m.Ct6Overflow,
 		m.Devices,
 		m.Endpoints,
+		m.EntryNodes,
 		m.Events,
 		m.Fqdn,
 		m.FqdnFlows,
@@ -891,6 +904,7 @@ func (m *uplinkMaps) Close() error {
 		m.Refusals,
 		m.RightWays,
 		m.Routed,
+		m.Searches,
 		m.ServiceConfig,
 		m.ServiceIps,
 		m.Sets,

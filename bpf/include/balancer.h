@@ -5,13 +5,13 @@
  */
 #pragma once
 
-#include "direct_search.h"
 #include "event.h"
 #include "maglev.h"
 #include "masquerade.h"
 #include "nat_open.h"
 #include "native.h"
 #include "refusal.h"
+#include "relay.h"
 #include "reply_route.h"
 
 #define BACKEND_TRIES 4
@@ -172,8 +172,11 @@ static __noinline enum result enter(struct __sk_buff *skb, struct packet *p)
 	const struct frontend_value *f;
 	enum result result;
 
-	if (v && v->source == NAT_DIRECT) {
-		result = follow_direct(skb, p, v);
+	if (v && v->source >= NAT_DIRECT) {
+		result = v->source == NAT_DIRECT ? follow_direct(skb, p, v) :
+						   follow_relay(skb, p, v);
+		if (result == RESULT_TO_NODE)
+			result = send_direct(skb, p, v);
 		if (result != RESULT_CONTINUE)
 			return result;
 	} else if (v && nat_goes_on(p, v)) {

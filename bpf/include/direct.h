@@ -24,6 +24,8 @@
 
 #define NAT_SEARCHING NAT_ANSWERS /* in an entry node's row: its backend is only a guess */
 #define NAT_DIRECT 2 /* as nat_value.source: the row is an entry node's, and changes nothing */
+#define NAT_RELAY 3  /* the same for relay.h; the row has a struct asking in the place of its set  \
+		      */
 #define INDEX_DIRECT 0xfff7 /* as skb->tc_index: from send_by_host() */
 
 /* An IPv4 address as in union addr, or an IPv6 address whose first two words are mixed. */
@@ -48,6 +50,44 @@ struct {
 	__type(key, struct short_addr);
 	__type(value, union addr);
 } short_ipv6 SEC(".maps");
+
+#define MEMBERS_MOST 511
+#define ENTRY_NODES 0 /* a set that no service has */
+
+/* The backends of a set, of all tiers. Those of one node mostly follow each other. */
+struct members {
+	__u64 count;
+	__u64 pad;
+	union addr addr[MEMBERS_MOST];
+};
+
+/* An address of each node that relay.h asks. The key is ENTRY_NODES; no row: there is none. */
+struct {
+	__uint(type, BPF_MAP_TYPE_HASH);
+	__uint(max_entries, 1);
+	__uint(map_flags, BPF_F_NO_PREALLOC);
+	__type(key, __u64);
+	__type(value, struct members);
+} entry_nodes SEC(".maps");
+
+/* The questions about a connection since its last claim. */
+struct asking {
+	__u32 at; /* now_ms() of the last question, or else of the claim */
+	__u32 tries;
+};
+
+/* The connections that relay.h has asked for. They get a row of `nat` only with a claim. */
+struct {
+	__uint(type, BPF_MAP_TYPE_LRU_HASH);
+	__uint(max_entries, 32768);
+	__type(key, struct nat_key);
+	__type(value, struct asking);
+} searches SEC(".maps");
+
+static __always_inline __u32 now_ms(void)
+{
+	return bpf_ktime_get_coarse_ns() / (NS_PER_SECOND / 1000);
+}
 
 static __always_inline bool is_direct_vni(__u32 vni)
 {

@@ -46,6 +46,13 @@ static __noinline bool leads_here(const struct packet *p, const struct nat_value
 	return v->set && v->set != NAT_NOBODY && !v->source && backend_here(p, v->addr);
 }
 
+/* Reports whether p continues a connection that this node translates, to a backend anywhere. */
+static __noinline bool began_here(const struct packet *p, const struct nat_value *v)
+{
+	return !nat_may_open(p) && v->set && v->set != NAT_NOBODY && !v->source &&
+	       (backend_here(p, v->addr) || nat_goes_on(p, v));
+}
+
 /*
  * Reports whether p belongs to the flow of a row. The entry node chooses the backend of a new flow,
  * and moves a UDP flow. A connection stays where it is.
@@ -91,7 +98,9 @@ __noinline enum reason open_told(struct __sk_buff *skb, struct packet *p, const 
 		return REASON_MALFORMED;
 	__builtin_memcpy(plan.backend.addr, backend, 16);
 	v = nat_find(p, NAT_IN);
-	if (v && stays_with(p, v, &plan.backend))
+	if (v && (vni & VNI_KIND) == VNI_GUESSED && (v->tcp & NAT_ENDED))
+		return REASON_STALE; /* the client may use its port again, at another node */
+	if (v && (began_here(p, v) || stays_with(p, v, &plan.backend)))
 		return 0;
 	if ((p->flags & PKT_RELATED) || (vni & VNI_KIND) == VNI_GUESSED)
 		return REASON_STALE; /* other nodes may have got it too */
@@ -166,22 +175,41 @@ __noinline enum result enter_direct(struct __sk_buff *skb, struct packet *p, __u
 	return result == TC_ACT_UNSPEC ? TC_ACT_OK : result;
 }
 
+/* Adds the row that relays p's connection to the node that has claimed it, if this one has asked.
+ */
+static __noinline void open_relay(const struct packet *p, const struct slot_value *claim)
+{
+	struct nat_value v = { .source = NAT_RELAY, .tcp = CT_TCP_DATA, .port = claim->port };
+	struct nat_key key = nat_key_of(p, NAT_IN);
+	const struct config *cfg = config_get();
+
+	if (!cfg || bpf_map_delete_elem(&searches, &key))
+		return;
+	__builtin_memcpy(v.addr, claim->addr, 16);
+	v.set = now_ms(); /* a struct asking without tries */
+	v.expires = now_seconds() + nat_lifetime(cfg, PROTO_TCP, 0);
+	nat_put(&key, &v);
+}
+
 /*
- * Answers a question of direct_search.h, or takes its answer. machine has sent it, and was checked.
- * Global, so verified only once.
+ * Answers a question of direct_search.h or relay.h, or takes its answer. machine has sent it, and
+ * was checked. Global, so verified only once.
  */
 __noinline enum result enter_search(struct __sk_buff *skb, const struct packet *p, __u32 vni,
 				    const union addr *machine)
 {
+	const struct service_config *services = service_config_get();
 	const struct tunnel *from, *owner;
 	struct slot_value backend = {};
 	struct nat_value *v;
 
-	if (!p || !machine)
+	if (!p || !machine || !services)
 		return DROP_UNREACHABLE;
 	v = nat_find(p, NAT_IN);
-	if (v && vni == VNI_QUESTION && leads_here(p, v)) {
-		__builtin_memcpy(backend.addr, v->addr, 16);
+	if (v && vni == VNI_QUESTION && began_here(p, v) && !(v->tcp & NAT_ENDED)) {
+		/* The claim must have an address on this node. */
+		__builtin_memcpy(backend.addr, leads_here(p, v) ? v->addr : nat_node(services, p),
+				 16);
 		backend.port = v->port;
 		if (bpf_skb_store_bytes(skb, CLAIM_AT, &backend, sizeof(backend),
 					BPF_F_RECOMPUTE_CSUM) ||
@@ -189,13 +217,19 @@ __noinline enum result enter_search(struct __sk_buff *skb, const struct packet *
 			return drop_unparsed(skb, REASON_MALFORMED, DIR_INGRESS);
 		return bpf_redirect(skb->ifindex, 0);
 	}
-	if (!v || vni != VNI_CLAIM || v->source != NAT_DIRECT || !(v->tcp & NAT_SEARCHING) ||
-	    bpf_skb_load_bytes(skb, CLAIM_AT, &backend, sizeof(backend)))
+	if (vni != VNI_CLAIM || bpf_skb_load_bytes(skb, CLAIM_AT, &backend, sizeof(backend)))
 		return DROP_CONSUMED;
 	from = tunnel_find(machine);
 	owner = direct_node((const union addr *)backend.addr);
 	if (!from || !owner || from->node != owner->node)
 		return drop_at_tunnel(skb, p, REASON_TUNNEL_SOURCE);
+	if (!v)
+		open_relay(p, &backend);
+	else if (v->source == NAT_RELAY &&
+		 addr_equal((const union addr *)v->addr, (const union addr *)backend.addr))
+		v->set = now_ms();
+	if (!v || v->source != NAT_DIRECT || !(v->tcp & NAT_SEARCHING))
+		return DROP_CONSUMED;
 	__builtin_memcpy(v->addr, backend.addr, 16);
 	v->port = backend.port;
 	*(volatile __u8 *)&v->tcp = CT_TCP_DATA; /* last, because it ends the search */

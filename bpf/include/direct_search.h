@@ -9,20 +9,12 @@
 
 #include "direct_entry.h"
 
-#define MEMBERS_MOST 511
 #define SEARCH_SECONDS                                                                             \
 	120		/* lifetime of a row without a claim; longer than between keep-alives      \
 			 */
 #define CLAIM_SECONDS 2 /* a claim is awaited until the clock has moved on so far */
 #define ASKED_ONE CT_TCP_DATA
 #define ASKED_ALL CT_TCP_SYN
-
-/* The backends of a set, of all tiers. Those of one node mostly follow each other. */
-struct members {
-	__u64 count;
-	__u64 pad;
-	union addr addr[MEMBERS_MOST];
-};
 
 /* The key is a set. The map is removed with the programs. */
 struct {
@@ -49,7 +41,8 @@ static __noinline void copy_to(struct __sk_buff *skb, const union addr *backend,
  */
 __noinline bool copy_to_member(struct __sk_buff *skb, __u64 set, __u32 i, __u32 vni, __u64 *last)
 {
-	const struct members *all = bpf_map_lookup_elem(&members, &set);
+	const struct members *all = set == ENTRY_NODES ? bpf_map_lookup_elem(&entry_nodes, &set) :
+							 bpf_map_lookup_elem(&members, &set);
 	const struct tunnel *t;
 
 	if (!all || !last || i >= MEMBERS_MOST || i >= all->count)
@@ -123,8 +116,8 @@ __noinline enum result search_direct(struct __sk_buff *skb, const struct packet 
 }
 
 /*
- * Handles a packet with an entry node's row. It returns RESULT_CONTINUE if the row does not count
- * any more.
+ * Handles a packet with an entry node's row. It returns RESULT_TO_NODE if the caller must call
+ * send_direct(), and RESULT_CONTINUE if the row does not count any more.
  */
 static __always_inline enum result follow_direct(struct __sk_buff *skb, struct packet *p,
 						 struct nat_value *v)
@@ -137,5 +130,5 @@ static __always_inline enum result follow_direct(struct __sk_buff *skb, struct p
 			return search_direct(skb, p, v);
 		v->tcp = 0;
 	}
-	return direct_goes_on(p, v) ? send_direct(skb, p, v) : RESULT_CONTINUE;
+	return direct_goes_on(p, v) ? RESULT_TO_NODE : RESULT_CONTINUE;
 }

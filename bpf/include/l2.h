@@ -157,12 +157,13 @@ __noinline enum result l2_enter(struct __sk_buff *skb, const struct packet *p)
 
 /*
  * Sends a packet of an unknown connection to the node that had its address a moment ago, or returns
- * RESULT_CONTINUE. The connection has begun there, and only that node can translate it.
+ * RESULT_CONTINUE. This is for connections that relay.h cannot find. Only the owner passes packets
+ * on, so none circles.
  */
 static __noinline enum result l2_hand_back(struct __sk_buff *skb, const struct packet *p)
 {
-	const struct l2_link *link = l2_link_find(0, skb->ifindex);
 	union addr to = p->dst;
+	const struct l2_link *link = l2_answers(skb, &to);
 	const struct l2_previous *previous = bpf_map_lookup_elem(&l2_previous, &to);
 	struct ethernet *eth = header(skb, ETH_LEN);
 

@@ -13,11 +13,12 @@
 
 /*
  * The time until which earlier refusals use up the rate. New flows have their own row, so that a
- * port scan does not delay the resets of lost connections. The third row is for may_copy().
+ * port scan does not delay the resets of lost connections. The others are for may_copy() and
+ * may_guess().
  */
 struct {
 	__uint(type, BPF_MAP_TYPE_ARRAY);
-	__uint(max_entries, 3);
+	__uint(max_entries, 4);
 	__type(key, __u32);
 	__type(value, __u64);
 } refusals SEC(".maps");
@@ -46,6 +47,21 @@ static __always_inline bool may_refuse(const struct packet *p)
 static __always_inline bool may_copy(void)
 {
 	return within_rate(2, COPIES_AT_ONCE, COPY_NS);
+}
+
+/* Reports whether half of that limit is left, which is enough for a copy to each node. */
+static __noinline bool may_copy_to_all(void)
+{
+	__u32 kind = 2;
+	const __u64 *until = bpf_map_lookup_elem(&refusals, &kind);
+
+	return until && *until < bpf_ktime_get_coarse_ns() + COPIES_AT_ONCE / 2 * COPY_NS;
+}
+
+/* Reports whether relay.h may send a whole packet to all nodes, and counts it. */
+static __always_inline bool may_guess(void)
+{
+	return within_rate(3, REFUSALS_AT_ONCE, REFUSAL_NS);
 }
 
 /*

@@ -11,7 +11,7 @@
 
 #define HOP_PROHIBITED 3 /* from bpf_fib_lookup; 1 is a blackhole route, 2 an unreachable one */
 
-static __noinline bool is_service_port(const struct packet *p)
+static __noinline const struct frontend_value *service_at(const struct packet *p)
 {
 	struct frontend_key key = { .port = p->dst_port, .protocol = p->protocol };
 
@@ -60,7 +60,7 @@ __noinline bool is_stranded(struct __sk_buff *skb, const struct packet *p)
 	if (!use || *use == ADDRESS_OWN || bpf_map_lookup_elem(&node_addresses, &to) ||
 	    is_host_flow(p))
 		return false;
-	return *use == ADDRESS_EXCLUSIVE || is_service_port(p) || leads_nowhere(skb, p);
+	return *use == ADDRESS_EXCLUSIVE || service_at(p) || leads_nowhere(skb, p);
 }
 
 /* Returns the frontend with direct server return for which p is, unless the host has its flow. */
@@ -128,6 +128,17 @@ __noinline enum result resume_direct(struct __sk_buff *skb, struct packet *p)
 						       send_direct(skb, p, v);
 }
 
+/* Reports whether p may continue a TCP connection to a service that has begun at another node. */
+static __noinline bool may_have_moved(const struct packet *p)
+{
+	const struct frontend_value *f;
+
+	if (p->protocol != PROTO_TCP || nat_may_open(p) || !can_send_by(p))
+		return false;
+	f = service_at(p);
+	return f && (!(f->flags & FRONTEND_RANGES) || in_ranges(f->set, p)) && is_direct_client(p);
+}
+
 /* Handles a packet without a flow. It returns TC_ACT_UNSPEC if the host gets it. */
 static __always_inline enum result drop_stranded(struct __sk_buff *skb, const struct packet *p)
 {
@@ -146,6 +157,9 @@ static __always_inline enum result refuse_stranded(struct __sk_buff *skb, struct
 	if (result == RESULT_CONTINUE) {
 		if (!is_stranded(skb, p))
 			return TC_ACT_UNSPEC;
+		result = may_have_moved(p) ? search_relay(skb, p) : RESULT_CONTINUE;
+		if (result != RESULT_CONTINUE)
+			return result;
 		if (is_icmp(p) || (p->flags & PKT_RELATED))
 			return refuse_packet(skb, p, REASON_NO_SERVICE);
 		result = nat_may_open(p) ? RESULT_CONTINUE : l2_hand_back(skb, p);

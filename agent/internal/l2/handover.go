@@ -11,9 +11,10 @@ import (
 	"github.com/varve-net/varve/bpf/abi"
 )
 
-// Only the node at which a connection has begun can translate it. So after a move, the programs pass packets of
-// connections that they do not know to the previous owner: for handoverTrial, and if that node shows that it lives,
-// for handoverTime. After that, such a connection is reset.
+// Only the node at which a connection has begun can translate it. The programs find that node through the tunnel
+// (ADR 114), but not for SCTP, and not if it takes no part. So after a move, they pass packets of the remaining
+// unknown connections to the previous owner: for handoverTrial, and if that node shows that it lives, for handoverTime.
+// After that, such a connection is reset.
 const (
 	handoverTrial = 2 * time.Second
 	handoverTime  = 10 * time.Second

@@ -34,7 +34,7 @@ func (s *Services) followAddresses() {
 	if !serving {
 		return
 	}
-	err := errors.Join(s.Kernel.SetServiceAddresses(addresses(v)), s.Kernel.DisconnectEarlySockets())
+	err := errors.Join(s.Kernel.SetEntry(entry(v, s.Node)), s.Kernel.SetServiceAddresses(addresses(v)), s.Kernel.DisconnectEarlySockets())
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if err != nil && s.refuseErr == nil {

@@ -22,6 +22,7 @@ import (
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/endpoint"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/internal/model/edge"
 	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/log"
@@ -58,6 +59,7 @@ type Kernel interface {
 	Masquerading() (bool, error)
 	AttachHostPolicy(dataplane.ServiceSpec) error
 	SetServiceAddresses(map[netip.Addr]bool) error
+	SetEntry(datapath.Entry) error
 	DisconnectEarlySockets() error
 	GoneBackends() ([]abi.BackendKey, error)
 	Disconnect(gone []abi.BackendKey, containers []string) error
@@ -76,7 +78,7 @@ type Services struct {
 	probe probe.Services
 
 	changed chan struct{}         // interfaces or addresses may have changed
-	moved   chan struct{}         // the frontends have changed
+	moved   chan struct{}         // the frontends, the nodes or the announcements have changed
 	gone    chan []abi.BackendKey // has at most one element, with all removed backends that were not handled yet
 
 	mu       sync.Mutex
@@ -168,8 +170,9 @@ func (s *Services) Follow(_ context.Context, now part.InForce) {
 	if s.Spec != nil && !s.serving && (s.served || s.Spec.Masquerade || projections.FrontendMap.In(t).Len() > 0) || s.serving && wider {
 		s.attach()
 	}
+	before := s.inForce
 	s.inForce = now.View
-	if digest := projections.FrontendMap.In(t).Digest(); digest != s.frontends {
+	if digest := projections.FrontendMap.In(t).Digest(); digest != s.frontends || s.serving && entryMayDiffer(before, now.View) {
 		s.frontends = digest
 		timing.Wake(s.moved)
 	}
