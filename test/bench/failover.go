@@ -154,7 +154,7 @@ func (s *segment) cut(ctx context.Context, m *testcluster.Machine, addrs []netip
 
 // failVarve gives each of three voters n addresses, and cuts off a follower and the leader in turn.
 func (s *segment) failVarve(ctx context.Context, n, cuts int, add func(string, time.Duration)) error {
-	// With these timers a node gets its addresses back after 3 s. They have no part in a failover.
+	// With these timers a node is soon well again. They have no part in a failover.
 	s.Settings = "dns-proxy: \"off\"\nbpf-lb-sock: false\nlog-level: warn\nnode-report-interval: 300ms\nnode-silent-after: 1s\n"
 	backend, err := s.Add("backend")
 	if err != nil {
@@ -182,11 +182,13 @@ func (s *segment) failVarve(ctx context.Context, n, cuts int, add func(string, t
 		var addrs []netip.Addr
 		if err := until(ctx, "an even spread", func() error {
 			leader, owned, err := spreadOf(ctx, voters, n)
-			if err == nil {
-				dies = voters[slices.IndexFunc(voters, func(m *testcluster.Machine) bool { return (m.Name == leader) == (subject == leaderDies) })]
-				addrs = owned[dies.Name]
+			if err != nil {
+				_, failed := voters[0].Varve(ctx, "service", "spread")
+				return errors.Join(err, failed)
 			}
-			return err
+			dies = voters[slices.IndexFunc(voters, func(m *testcluster.Machine) bool { return (m.Name == leader) == (subject == leaderDies) })]
+			addrs = owned[dies.Name]
+			return nil
 		}); err != nil {
 			return err
 		}
