@@ -19,8 +19,8 @@ func TestPools(t *testing.T) {
 		{"sed s/2.200/2.1/ edge.yaml | varve service apply - && varve service edge list", "2 of 200"}, // without the node's address
 		{"varve service edge delete pool/lan", "deleted"},
 		{"varve service get web", "no CiliumLoadBalancerIPPool exists"},
-		{"varve service get 192.0.2.200 --at 5", "default/web"},
-		{"varve service edge list --at 5", "1 of 2"},
+		{"varve service get 192.0.2.200 --at 4", "default/web"},
+		{"varve service edge list --at 4", "1 of 2"},
 		{"varve log tail", "pool/lan"},
 	} {
 		if got := s.run(step[0]); !strings.Contains(got, step[1]) {
