@@ -22,7 +22,9 @@ func TestWorkerEndsNoAnnouncement(t *testing.T) {
 			Ref: &eventpb.EdgeRef{Kind: eventpb.EdgeKind_L2_POLICY, Name: "all"}, L2Policy: &eventpb.L2Policy{ExternalIps: true},
 		}}})
 		h.admin(&eventpb.Event{Payload: &eventpb.Event_AddressesMoved{AddressesMoved: &eventpb.AddressesMoved{Moves: []*eventpb.AddressMove{{Node: "one", Addresses: address}}}}})
-		h.fact("worker", testevent.Node("worker", func(j *eventpb.NodeJoined) { j.Worker, j.Addresses, j.TunnelAddresses, j.EndpointCidrs = true, address, nil, nil }))
+		h.fact("worker", testevent.Node("worker", func(j *eventpb.NodeJoined) {
+			j.Worker, j.Addresses, j.TunnelAddresses, j.EndpointCidrs = true, address, nil, nil
+		}))
 		if rows := l2Rows(h.state.View(), "one"); (len(rows) == 1) != corrected {
 			t.Errorf("corrected: %t; rows: %v", corrected, rows)
 		}
