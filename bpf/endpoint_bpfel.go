@@ -418,6 +418,17 @@ type endpointPartialValue struct {
 	Charge uint32
 }
 
+type endpointPingAddress struct {
+	_      structs.HostLayout
+	Routed uint32
+	Ports  [15]struct {
+		_        structs.HostLayout
+		Port     uint16
+		Protocol uint8
+		Pad      uint8
+	}
+}
+
 type endpointPolicyKey struct {
 	_        structs.HostLayout
 	Table    uint64
@@ -593,6 +604,7 @@ const (
 	endpointMapOrigins        = "origins"
 	endpointMapOverlay        = "overlay"
 	endpointMapPartial        = "partial"
+	endpointMapPingAddresses  = "ping_addresses"
 	endpointMapPolicy         = "policy"
 	endpointMapProxy          = "proxy"
 	endpointMapRefusals       = "refusals"
@@ -710,6 +722,7 @@ type endpointMapSpecs struct {
 	Origins       *ebpf.MapSpec `ebpf:"origins"`
 	Overlay       *ebpf.MapSpec `ebpf:"overlay"`
 	Partial       *ebpf.MapSpec `ebpf:"partial"`
+	PingAddresses *ebpf.MapSpec `ebpf:"ping_addresses"`
 	Policy        *ebpf.MapSpec `ebpf:"policy"`
 	Proxy         *ebpf.MapSpec `ebpf:"proxy"`
 	Refusals      *ebpf.MapSpec `ebpf:"refusals"`
@@ -797,6 +810,7 @@ type endpointMaps struct {
 	Origins       *ebpf.Map `ebpf:"origins"`
 	Overlay       *ebpf.Map `ebpf:"overlay"`
 	Partial       *ebpf.Map `ebpf:"partial"`
+	PingAddresses *ebpf.Map `ebpf:"ping_addresses"`
 	Policy        *ebpf.Map `ebpf:"policy"`
 	Proxy         *ebpf.Map `ebpf:"proxy"`
 	Refusals      *ebpf.Map `ebpf:"refusals"`
@@ -859,6 +873,7 @@ func (m *endpointMaps) Close() error {
 		m.Origins,
 		m.Overlay,
 		m.Partial,
+		m.PingAddresses,
 		m.Policy,
 		m.Proxy,
 		m.Refusals,

@@ -216,6 +216,7 @@ func TestMapTypes(t *testing.T) {
 		"host_flows":     {reflect.TypeFor[abi.NATKey]().Size(), 1},
 		"entry_nodes":    {8, reflect.TypeFor[datapath.Members]().Size()},
 		"searches":       {reflect.TypeFor[abi.NATKey]().Size(), 8},
+		"ping_addresses": {16, reflect.TypeFor[datapath.PingAddress]().Size()},
 		"snat_nodes":     {8, 1},
 		"short_ipv6":     {12, 16},
 		"refusals":       {4, 8},

@@ -418,6 +418,17 @@ type uplinkPartialValue struct {
 	Charge uint32
 }
 
+type uplinkPingAddress struct {
+	_      structs.HostLayout
+	Routed uint32
+	Ports  [15]struct {
+		_        structs.HostLayout
+		Port     uint16
+		Protocol uint8
+		Pad      uint8
+	}
+}
+
 type uplinkPolicyKey struct {
 	_        structs.HostLayout
 	Table    uint64
@@ -604,6 +615,7 @@ const (
 	uplinkMapOrigins        = "origins"
 	uplinkMapOverlay        = "overlay"
 	uplinkMapPartial        = "partial"
+	uplinkMapPingAddresses  = "ping_addresses"
 	uplinkMapPolicy         = "policy"
 	uplinkMapProxy          = "proxy"
 	uplinkMapRefusals       = "refusals"
@@ -732,6 +744,7 @@ type uplinkMapSpecs struct {
 	Origins       *ebpf.MapSpec `ebpf:"origins"`
 	Overlay       *ebpf.MapSpec `ebpf:"overlay"`
 	Partial       *ebpf.MapSpec `ebpf:"partial"`
+	PingAddresses *ebpf.MapSpec `ebpf:"ping_addresses"`
 	Policy        *ebpf.MapSpec `ebpf:"policy"`
 	Proxy         *ebpf.MapSpec `ebpf:"proxy"`
 	Refusals      *ebpf.MapSpec `ebpf:"refusals"`
@@ -830,6 +843,7 @@ type uplinkMaps struct {
 	Origins       *ebpf.Map `ebpf:"origins"`
 	Overlay       *ebpf.Map `ebpf:"overlay"`
 	Partial       *ebpf.Map `ebpf:"partial"`
+	PingAddresses *ebpf.Map `ebpf:"ping_addresses"`
 	Policy        *ebpf.Map `ebpf:"policy"`
 	Proxy         *ebpf.Map `ebpf:"proxy"`
 	Refusals      *ebpf.Map `ebpf:"refusals"`
@@ -899,6 +913,7 @@ func (m *uplinkMaps) Close() error {
 		m.Origins,
 		m.Overlay,
 		m.Partial,
+		m.PingAddresses,
 		m.Policy,
 		m.Proxy,
 		m.Refusals,

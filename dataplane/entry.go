@@ -1,6 +1,11 @@
 package dataplane
 
-import "github.com/varve-net/varve/internal/model/datapath"
+import (
+	"errors"
+
+	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/internal/model/datapath"
+)
 
 // SetEntry writes the maps for packets from outside that belong to no connection of this node. They stay when the
 // agent ends. It must not be called concurrently.
@@ -12,5 +17,6 @@ func (d *Dataplane) SetEntry(e datapath.Entry) error {
 	d.pins.Lock()
 	defer d.pins.Unlock()
 	_, err := syncMap(NewKernelMap[uint64, datapath.Members]("entry_nodes", d.objs.Maps()["entry_nodes"]), nodes)
-	return err
+	_, failed := syncMap(NewKernelMap[abi.Addr, datapath.PingAddress]("ping_addresses", d.objs.Maps()["ping_addresses"]), e.Pings)
+	return errors.Join(err, failed)
 }

@@ -175,6 +175,11 @@ func (r resolver) address(q Question) (*Answer, error) {
 	if q.To.Endpoint != nil {
 		return r.policy(q)
 	}
+	if node == nil && isPing(q) {
+		if a, err := r.ping(q, c); a != nil || err != nil {
+			return a, err
+		}
+	}
 	if node == nil {
 		for _, x := range r.view.ServicesWithAddress(to) {
 			if slices.Contains(x.ClusterIPs, to) || slices.Contains(x.LoadBalancerIPs, to) {

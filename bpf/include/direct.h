@@ -24,8 +24,9 @@
 
 #define NAT_SEARCHING NAT_ANSWERS /* in an entry node's row: its backend is only a guess */
 #define NAT_DIRECT 2 /* as nat_value.source: the row is an entry node's, and changes nothing */
-#define NAT_RELAY 3  /* the same for relay.h; the row has a struct asking in the place of its set  \
-		      */
+#define NAT_RELAY                                                                                  \
+	3 /* the same for relay.h; the row has a struct asking in the place of its set             \
+	   */
 #define INDEX_DIRECT 0xfff7 /* as skb->tc_index: from send_by_host() */
 
 /* An IPv4 address as in union addr, or an IPv6 address whose first two words are mixed. */

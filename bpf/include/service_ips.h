@@ -30,6 +30,28 @@ struct {
 	__type(value, __u8);
 } host_flows SEC(".maps");
 
+#define PING_PORTS 15
+
+struct ping_port {
+	__be16 port;
+	__u8 protocol; /* 0: the end of the list */
+	__u8 pad;
+};
+
+struct ping_address {
+	__u32 routed; /* not 0: a BGP advertisement covers it, so not only its owner answers */
+	struct ping_port ports[PING_PORTS]; /* one of each service with the address */
+};
+
+/* The announced addresses, for ping.h. */
+struct {
+	__uint(type, BPF_MAP_TYPE_HASH);
+	__uint(max_entries, 65536);
+	__uint(map_flags, BPF_F_NO_PREALLOC);
+	__type(key, struct ipcache_key);
+	__type(value, struct ping_address);
+} ping_addresses SEC(".maps");
+
 static __noinline bool is_host_flow(const struct packet *p)
 {
 	struct nat_key key = nat_key_of(p, NAT_IN);

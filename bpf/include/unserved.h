@@ -7,6 +7,7 @@
 
 #include "balancer.h"
 #include "l2.h"
+#include "ping.h"
 #include "service_ips.h"
 
 #define HOP_PROHIBITED 3 /* from bpf_fib_lookup; 1 is a blackhole route, 2 an unreachable one */
@@ -157,7 +158,10 @@ static __always_inline enum result refuse_stranded(struct __sk_buff *skb, struct
 	if (result == RESULT_CONTINUE) {
 		if (!is_stranded(skb, p))
 			return TC_ACT_UNSPEC;
-		result = may_have_moved(p) ? search_relay(skb, p) : RESULT_CONTINUE;
+		if (is_icmp(p))
+			result = answer_ping(skb, p);
+		else if (may_have_moved(p))
+			result = search_relay(skb, p);
 		if (result != RESULT_CONTINUE)
 			return result;
 		if (is_icmp(p) || (p->flags & PKT_RELATED))

@@ -9,12 +9,13 @@ import (
 
 // entry returns what a node needs for packets from outside that belong to none of its connections.
 func entry(v fsm.View, node string) datapath.Entry {
-	return datapath.Entry{Nodes: entryNodes(v, node)}
+	return datapath.Entry{Nodes: entryNodes(v, node), Pings: pingAddresses(v)}
 }
 
 // entryMayDiffer reports whether entry may have another result, although the frontends are the same.
 func entryMayDiffer(before, now fsm.View) bool {
-	return now.MayDiffer(before, fsm.ChangeNode) || now.Corrected(fsm.CorrectionDirectServerReturn) != before.Corrected(fsm.CorrectionDirectServerReturn)
+	return now.MayDiffer(before, fsm.ChangeNode, fsm.ChangeEdge, fsm.ChangeService) ||
+		now.Corrected(fsm.CorrectionDirectServerReturn) != before.Corrected(fsm.CorrectionDirectServerReturn)
 }
 
 // entryNodes returns the nodes that a node asks for a connection (ADR 114). The questions are frames of direct server

@@ -6,6 +6,21 @@ import "github.com/varve-net/varve/bpf/abi"
 type Entry struct {
 	// Nodes are the other nodes at which a connection may have begun.
 	Nodes Members
+	// Pings has the announced addresses.
+	Pings map[abi.Addr]PingAddress
+}
+
+// PingAddress is struct ping_address in bpf/include/service_ips.h.
+type PingAddress struct {
+	Routed uint32       // 1: a BGP advertisement covers the address, so not only its owner answers
+	Ports  [15]PingPort // one of each service with the address
+}
+
+// PingPort is a port of a service. The zero value ends a list.
+type PingPort struct {
+	PortBE   [2]byte
+	Protocol uint8
+	_        uint8
 }
 
 // Members is struct members in bpf/include/direct.h.

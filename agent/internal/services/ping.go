@@ -1,0 +1,61 @@
+package services
+
+import (
+	"net/netip"
+	"slices"
+
+	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/model/datapath"
+	"github.com/varve-net/varve/internal/model/edge"
+	"github.com/varve-net/varve/log/eventpb"
+)
+
+// pingAddresses returns the addresses that an L2 policy or a BGP advertisement covers, except those of nodes. For each
+// ping, the programs check the owner, the source ranges and the local backends.
+func pingAddresses(v fsm.View) map[abi.Addr]datapath.PingAddress {
+	all, announced := map[abi.Addr]datapath.PingAddress{}, map[abi.Addr]datapath.PingAddress{}
+	for x := range v.Services() {
+		var seen []netip.Addr
+		for _, f := range v.Frontends(x) {
+			if f.Kind == fsm.FrontendNode || slices.Contains(seen, f.Addr) {
+				continue
+			}
+			seen = append(seen, f.Addr)
+			key := abi.AddrFrom(f.Addr)
+			row := all[key]
+			if i := slices.Index(row.Ports[:], datapath.PingPort{}); i >= 0 {
+				row.Ports[i] = datapath.PingPort{PortBE: [2]byte{byte(f.Port >> 8), byte(f.Port)}, Protocol: f.Protocol}
+			}
+			if isAdvertised(v, x, f) {
+				row.Routed = 1
+			}
+			all[key] = row
+			if _, is := announced[key]; is || row.Routed != 0 || len(v.L2Policies(x, f.Addr)) > 0 {
+				announced[key] = row
+			}
+		}
+	}
+	for n := range v.Nodes() {
+		for _, a := range n.Addresses {
+			if !n.Left {
+				delete(announced, abi.AddrFrom(a))
+			}
+		}
+	}
+	return announced
+}
+
+// isAdvertised reports whether a BGP advertisement covers the address of a frontend, on whichever node.
+func isAdvertised(v fsm.View, x *fsm.Service, f fsm.Frontend) bool {
+	for o := range v.EdgeObjects(eventpb.EdgeKind_BGP_ADVERTISEMENT) {
+		for _, a := range o.Set.BgpAdvertisements.GetItems() {
+			covered := a.ClusterIps && f.Kind == fsm.FrontendCluster || a.ExternalIps && slices.Contains(x.ExternalIPs, f.Addr) ||
+				a.LoadBalancerIps && slices.Contains(x.LoadBalancerIPs, f.Addr) && edge.HasClass(x.Set, edge.ClassBGP)
+			if covered && a.Selector != nil && edge.SelectsService(a.Selector, x.Set) {
+				return true
+			}
+		}
+	}
+	return false
+}
