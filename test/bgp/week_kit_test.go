@@ -18,6 +18,7 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/internal/netns"
+	"github.com/varve-net/varve/internal/testkit/testbin"
 	"github.com/varve-net/varve/internal/testkit/testcluster"
 	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/log/eventpb"
@@ -55,6 +56,7 @@ type week struct {
 	backends map[int]bool
 	// down has the nodes that cannot answer calls, or cannot read the log.
 	down map[int]bool
+	led  int // the node that was the leader when it got addresses
 }
 
 // The last parts of the addresses, by kind of announcement and traffic policy.
@@ -80,6 +82,8 @@ func newWeek(t *testing.T) *week {
 			}
 		}
 	}
+	_, err := testbin.BuildSpeaker(w.dir)
+	w.check(err)
 	w.write("secret", password)
 	w.frr.startFRR()
 	w.bird.startBIRD()
@@ -103,7 +107,7 @@ func (w *week) node(n int) *testcluster.Machine { return w.nodes[n-1] }
 
 // join starts a node, with a container.
 func (w *week) join(n int) {
-	w.start(n - 1)
+	w.start(n-1, fmt.Sprint("--worker=", n == 4))
 	delete(w.down, n)
 	defer func(step *testing.T) { w.T = step }(w.T)
 	w.T = w.keep // the container outlives the event

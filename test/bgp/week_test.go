@@ -8,7 +8,6 @@ import (
 	"time"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/testkit/testcluster"
 	"github.com/varve-net/varve/internal/view/fitness"
 )
 
@@ -26,6 +25,8 @@ type event struct {
 	// dies says that one does, and spareLocal that it has no backend, so that the policy Local must not notice.
 	dies, spareLocal bool
 	noQuorum         bool
+	// leaderGoes says that the former leader is missing in cluster and local, and is dead if one dies.
+	leaderGoes bool
 	// stays says that no address gets another owner.
 	stays bool
 }
@@ -44,9 +45,9 @@ var events = []event{
 	{name: "nothing happens", do: idle, cluster: "1234", local: "12", stays: true},
 	{name: "a pool is edited", do: func(w *week) { w.change(w.pools(50)) }, cluster: "1234", local: "12", stays: true},
 	{name: "all nodes are excluded", do: func(w *week) { w.label(fitness.LabelExclude, 1, 2, 3, 4) }, cluster: "1234", local: "12"},
-	{name: "one is not", do: func(w *week) { w.label("plain", 3) }, cluster: "3", local: "12"},
-	{name: "one is cordoned", do: func(w *week) { w.label("plain", 1, 2, 4); w.label("node.kubernetes.io/unschedulable", 3) }, cluster: "124", local: "12"},
-	{name: "the worker gets addresses", do: func(w *week) { w.label("plain", 3); w.give(4) }, cluster: "1234", local: "12"},
+	{name: "one is not", do: func(w *week) { w.label("plain", 4) }, cluster: "4", local: "12"},
+	{name: "one is cordoned", do: func(w *week) { w.label("plain", 1, 2, 3); w.label("node.kubernetes.io/unschedulable", 4) }, cluster: "123", local: "12"},
+	{name: "the worker gets addresses", do: func(w *week) { w.label("plain", 4); w.give(4) }, cluster: "1234", local: "12"},
 	{name: "only the leader cannot reach it", do: leaderCannotReach, cluster: "1234", local: "12", stays: true},
 	{name: "the leader's agent hangs", do: leaderHangs, cluster: "1234", local: "12", stays: true},
 	{name: "the worker's agent is killed", do: func(w *week) { w.kill(4) }, cluster: "1234", local: "12", stays: true},
@@ -57,12 +58,12 @@ var events = []event{
 	{name: "there is no quorum", do: noQuorum, cluster: "1234", local: "23", stays: true},
 	{name: "the worker dies", do: func(w *week) { w.plug(4, false) }, cluster: "123", local: "23", dies: true, spareLocal: true, dead: []int{4}},
 	{name: "the worker returns", do: func(w *week) { w.plug(4, true) }, cluster: "1234", local: "23", stays: true},
-	{name: "n2 leads, and gets addresses", do: func(w *week) { w.elect(2); w.give(2) }, cluster: "1234", local: "23"},
-	{name: "the leader dies", do: func(w *week) { w.plug(2, false) }, cluster: "134", local: "3", dies: true, dead: []int{2}},
-	{name: "the former leader returns", do: func(w *week) { w.plug(2, true) }, cluster: "1234", local: "23", stays: true},
-	{name: "n2 leads, and gets addresses again", do: func(w *week) { w.elect(2); w.give(2) }, cluster: "1234", local: "23"},
-	{name: "the leader hands over and stops", do: func(w *week) { w.varve(w.node(2), "node", "hand-over"); w.stop(2) }, cluster: "134", local: "3"},
-	{name: "it starts again", do: func(w *week) { w.restart(2) }, cluster: "1234", local: "23", stays: true},
+	{name: "the leader gets addresses", do: giveToLeader, cluster: "1234", local: "23"},
+	{name: "the leader dies", do: func(w *week) { w.plug(w.led, false) }, cluster: "1234", local: "23", dies: true, leaderGoes: true},
+	{name: "the former leader returns", do: func(w *week) { w.plug(w.led, true) }, cluster: "1234", local: "23", stays: true},
+	{name: "the new leader gets addresses", do: giveToLeader, cluster: "1234", local: "23"},
+	{name: "the leader hands over and stops", do: shutDown, cluster: "1234", local: "23", leaderGoes: true},
+	{name: "it starts again", do: func(w *week) { w.restart(w.led) }, cluster: "1234", local: "23", stays: true},
 	{name: "a node without an agent is removed", do: func(w *week) { w.give(4); w.kill(4); w.remove(4) }, cluster: "123", local: "23", dies: true, spareLocal: true},
 	{name: "a running node is removed", do: func(w *week) { w.give(1); w.down[1] = true; w.remove(1) }, cluster: "23", local: "23", dies: true},
 }
@@ -87,7 +88,12 @@ func (w *week) run(e event, underLoad bool) {
 		return !underLoad || e.dies && (x.policy == anyNode || !e.spareLocal)
 	})
 	end := w.clients(loaded)
-	e.do(w)
+	if e.do(w); e.leaderGoes {
+		e.cluster, e.local = strings.ReplaceAll(e.cluster, fmt.Sprint(w.led), ""), strings.ReplaceAll(e.local, fmt.Sprint(w.led), "")
+		if e.dies {
+			e.dead = []int{w.led}
+		}
+	}
 	for _, x := range w.targets {
 		nodes := map[string]string{anyNode: e.cluster, ownNode: e.local}[x.policy]
 		if x.router == nil && e.owners != "" && strings.Contains(nodes, e.owners) {
@@ -126,21 +132,9 @@ func (w *week) kill(n int) {
 	time.Sleep(observed)
 }
 
-func (w *week) stop(n int) {
-	w.down[n] = true
-	w.node(n).Agent.Stop()
-}
-
 func (w *week) remove(n int) {
 	if out, err := w.up().Varve(w.Context(), "node", "remove", w.node(n).Name); err != nil {
 		w.Fatal(out, err)
-	}
-}
-
-// elect lets leaders hang until a node leads.
-func (w *week) elect(n int) {
-	for w.leader() != n {
-		leaderHangs(w)
 	}
 }
 
@@ -170,11 +164,22 @@ func idle(w *week) {
 	}
 }
 
+// leaderCannotReach leaves only the tunnel from the leader to the worker.
 func leaderCannotReach(w *week) {
-	w.elect(3) // it has no backend, so no client needs the way
-	w.check(w.node(4).Lose(testcluster.In, w.node(3)))
+	w.sh(w.node(4).NS, "nft 'table ip cut { chain in { type filter hook input priority 0; ip saddr %s ip protocol { tcp, icmp } drop; }; }'", w.node(w.leader()).Addr)
 	time.Sleep(observed)
-	w.check(w.node(4).LoseNone())
+	w.sh(w.node(4).NS, "nft delete table ip cut")
+}
+
+func giveToLeader(w *week) {
+	w.led = w.leader()
+	w.give(w.led)
+}
+
+func shutDown(w *week) {
+	w.varve(w.node(w.led), "node", "hand-over")
+	w.down[w.led] = true
+	w.node(w.led).Agent.Stop()
 }
 
 func leaderHangs(w *week) {

@@ -17,15 +17,18 @@ const usualSilence = 2 * time.Second
 
 // status is what other goroutines may know. It is immutable.
 type status struct {
-	owns    bool
-	unable  map[string]string
-	message string
-	err     error
+	owns, unplugged bool
+	unable          map[string]string
+	message         string
+	err             error
 }
 
 // Unable returns, by name, the L2 policies that select this node but for which it cannot answer, each with the reason.
 // It does not block. The caller must not change the result.
 func (a *Announcer) Unable() map[string]string { return a.status.Load().unable }
+
+// Unplugged reports whether the node has interfaces for announcing, and none has a carrier. It does not block.
+func (a *Announcer) Unplugged() bool { return a.status.Load().unplugged }
 
 // Checks implements [part.Checker]. The message is empty unless a policy selects the node.
 func (a *Announcer) Checks() []part.Check {
@@ -37,7 +40,7 @@ func (a *Announcer) Checks() []part.Check {
 
 // publish updates the status and the metrics.
 func (a *Announcer) publish() {
-	p, s := &a.plan, &status{owns: len(a.plan.owned) > 0, unable: a.plan.unable}
+	p, s := &a.plan, &status{owns: len(a.plan.owned) > 0, unplugged: len(a.plan.sets[0]) > 0 && len(a.plan.up(0)) == 0, unable: a.plan.unable}
 	answered, silenced := 0, 0
 	for addr, row := range p.owned {
 		if a.isSilenced(addr) {

@@ -169,7 +169,9 @@ func TestOnlyVoterOwnsNothingThatOthersCould(t *testing.T) {
 	simulate(t, func(s *sim) {
 		s.announce(4)
 		s.set("only voter", true)
-		s.pass(2 * time.Second)
+		s.idle() // a move would end connections
+		s.admin(&eventpb.Event{Payload: &eventpb.Event_CorrectionsEnabled{CorrectionsEnabled: &eventpb.CorrectionsEnabled{Corrections: s.View().MissingCorrections()}}})
+		s.pass(time.Second)
 		s.row(vip(1), "b", "node a is the only voter, so nothing could move after its death")
 		s.expose(5, vip(5), false)
 		s.expose(6, vip(6), true)
@@ -180,6 +182,22 @@ func TestOnlyVoterOwnsNothingThatOthersCould(t *testing.T) {
 		}
 		s.pass(3 * time.Second)
 		s.owns(6, 0, 0, 0)
+	})
+}
+
+func TestOnlyVoterLosesItsCable(t *testing.T) {
+	simulate(t, func(s *sim) {
+		s.set("only voter", true)
+		s.announce(3)
+		s.backends(1, on("b"))
+		before := s.View().Revision()
+		for _, out := range []bool{true, false} {
+			s.set("dead a", out)
+			s.pass(time.Minute)
+		}
+		if events := s.View().Revision() - before; events > 0 {
+			s.Errorf("%d events were appended", events)
+		}
 	})
 }
 

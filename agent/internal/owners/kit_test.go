@@ -81,6 +81,7 @@ func (s *sim) newNode(name string) *Owners {
 			return e
 		},
 		InForce:   func(context.Context, log.Revision) log.Revision { return s.reached(name) },
+		Unplugged: func() bool { return s.has("dead " + name) },
 		NoSession: func() bool { return s.has("no session " + name) },
 		Kernels: func(_ context.Context, nodes []string) map[string]uint64 {
 			all := map[string]uint64{}

@@ -92,14 +92,15 @@ type term struct {
 	relevant map[fsm.ServiceRef]*fsm.Service // the services that exposed had at the last survey
 	lists    map[fsm.BackendsRef]bool        // their backend lists, if the policy is Local
 
-	mu        sync.Mutex
-	watches   map[string]*watch
-	addresses []placement.Address // only [term.survey] replaces them
-	missing   []string
-	onlyVoter string
-	owners    int          // how many nodes own addresses
-	moved     log.Revision // of the last move, or of the term's start
-	resurvey  bool         // what the last survey has read here has changed
+	mu          sync.Mutex
+	watches     map[string]*watch
+	addresses   []placement.Address // only [term.survey] replaces them
+	missing     []string
+	onlyVoter   string
+	unpluggedAt time.Time
+	owners      int          // how many nodes own addresses
+	moved       log.Revision // of the last move, or of the term's start
+	resurvey    bool         // what the last survey has read here has changed
 }
 
 // lead runs a term, until ctx ends or the leader changes.

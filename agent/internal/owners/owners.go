@@ -50,6 +50,8 @@ type Config struct {
 	InForce func(ctx context.Context, revision log.Revision) log.Revision
 	// Unable returns why this node cannot announce, by the name of an L2 policy.
 	Unable func() map[string]string
+	// Unplugged reports whether this node has interfaces for announcing, and none has a carrier.
+	Unplugged func() bool
 	// NoSession reports whether BGP selects this node, but it has no session.
 	NoSession func() bool
 	// Kernels asks the BPF programs of other nodes for the revisions of their tables. It returns those that it has got.

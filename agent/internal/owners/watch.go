@@ -26,6 +26,8 @@ const (
 	witnessLimit = time.Second
 	// leastWitnesses is how many other nodes probe a machine, if there are so many. All voters do.
 	leastWitnesses = 2
+	// replugWait is how long other machines may take to answer a leader whose carrier has returned.
+	replugWait     = 3 * time.Second
 	maxUnableBytes = 200
 )
 
@@ -241,7 +243,7 @@ const (
 	machineAnswers  finding = iota // it answers the leader or another node
 	silentForAll                   // it answers neither the leader nor a witness, or there is no witness
 	silentForLeader                // no witness has answered, and none of them is a voter
-	undecided                      // no other voter has answered, so the fault may be the leader's
+	undecided                      // no other voter has answered, or the leader lacks a carrier, so the fault may be the leader's
 )
 
 // examine probes a machine. If it does not answer at once, other nodes probe it too.
@@ -285,12 +287,26 @@ func (t *term) examine(ctx context.Context, w *watch) finding {
 		}
 	}
 	switch {
+	case t.wasUnplugged() && (len(witnesses) == 0 || !confirmed):
+		return undecided
 	case confirmed:
 		return silentForAll
 	case voters > 0:
 		return undecided
 	}
 	return silentForLeader
+}
+
+// wasUnplugged reports whether this node has lacked a carrier just now. The only voter leads even then, and must not take
+// all others for dead.
+func (t *term) wasUnplugged() bool {
+	unplugged := t.cfg.Unplugged()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if unplugged {
+		t.unpluggedAt = time.Now()
+	}
+	return time.Since(t.unpluggedAt) < replugWait
 }
 
 // witnesses returns the ids of the nodes that can probe a machine for the leader, and how many of them vote.

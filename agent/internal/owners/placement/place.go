@@ -62,6 +62,8 @@ type Address struct {
 	Candidates []Candidate
 	// Dropped says why the owner is no candidate, and Lack why there is none at all.
 	Dropped, Lack string
+	// Relayed says that its connections survive a move. They do not before all nodes are upgraded.
+	Relayed bool
 }
 
 func findCandidate(all []Candidate, node string) (Candidate, bool) {
@@ -186,7 +188,7 @@ func (p *plan) decide(s *slot) {
 			moveIf(Well, anyRank, CauseFailure, who+" does not follow the log, and "+node.Outdated[s.Addr])
 		case own.Flaws >= fitness.Terminating && moveIf(Well, int(own.Flaws&^(fitness.Terminating-1))<<1, CauseIneligible, own.Reason()):
 		case own.Flaws > 0 && moveIf(Settled, int(own.Flaws)<<1, CausePlanned, own.Reason()):
-		case own.OnlyVoter:
+		case own.OnlyVoter && s.Relayed:
 			moveIf(Settled, own.rank(), CausePlanned, who+" is the only voter, so nothing could move after its death")
 		}
 		return

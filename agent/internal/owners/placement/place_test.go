@@ -13,7 +13,7 @@ import (
 )
 
 func address(i int, owner string, candidates []Candidate) Address {
-	a := Address{Announcer: fsm.Announcer{Addr: netip.AddrFrom4([4]byte{10, 0, byte(i >> 8), byte(i)}), Node: owner}, Candidates: candidates, Dropped: "dropped"}
+	a := Address{Announcer: fsm.Announcer{Addr: netip.AddrFrom4([4]byte{10, 0, byte(i >> 8), byte(i)}), Node: owner}, Candidates: candidates, Dropped: "dropped", Relayed: true}
 	if owner != "" {
 		a.Revision = 5
 	}

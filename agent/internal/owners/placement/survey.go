@@ -60,6 +60,7 @@ func Survey(view fsm.View, services []*fsm.Service, unable Unable, onlyVoter str
 				}
 			}
 			offers[key].fill(view, &out)
+			out.Relayed = view.Corrected(fsm.CorrectionDirectServerReturn)
 		}
 		if hasRow || len(policies) > 0 {
 			addresses = append(addresses, out)
