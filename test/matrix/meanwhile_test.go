@@ -107,7 +107,7 @@ func (f *longFlow) allowed() []fate {
 	switch {
 	case f.has(tcp) && f.has(backendReplaced, addressReused), f.isAborted() && f.losesBackend():
 		return []fate{ends}
-	case f.has(tcp) && (rerouted || forgotten), f.isAborted():
+	case f.has(tcp) && (rerouted && f.has(ipvlan) || forgotten), f.isAborted():
 		return []fate{continues, ends}
 	case f.has(udp) && f.losesBackend():
 		return []fate{moves}
