@@ -37,10 +37,13 @@ func assessmentText(p *eventpb.NodeAssessed) string {
 		parts = append(parts, "hands its addresses over")
 	}
 	if p.NoSession {
-		parts = append(parts, "has no BGP session")
+		parts = append(parts, "has no known BGP session")
 	}
 	if len(p.Stale) > 0 {
-		parts = append(parts, fmt.Sprintf("has a stopped agent and must withdraw %d of its prefixes (%s)", len(p.Stale), p.StaleReason))
+		parts = append(parts, fmt.Sprintf("must stop announcing %d of its prefixes (it %s)", len(p.Stale), p.StaleReason))
+	}
+	if p.Wrong != "" {
+		parts = append(parts, "keeps an address although it "+p.Wrong)
 	}
 	return fmt.Sprintf("finds that node %s %s", p.Name, cmp.Or(strings.Join(parts, ", "), "is well again"))
 }

@@ -16,7 +16,7 @@ type Condition struct {
 	Node                     string
 	Dead, Leaving, NoSession bool
 	Stale                    []netip.Prefix // ascending
-	StaleReason              string
+	StaleReason, Wrong       string
 	Revision                 log.Revision
 }
 
@@ -43,7 +43,7 @@ func (x Condition) StaleFor(a netip.Addr) bool {
 
 // PB returns the row as an event describes it.
 func (x Condition) PB() *eventpb.NodeAssessed {
-	pb := &eventpb.NodeAssessed{Name: x.Node, Dead: x.Dead, Leaving: x.Leaving, NoSession: x.NoSession, StaleReason: x.StaleReason}
+	pb := &eventpb.NodeAssessed{Name: x.Node, Dead: x.Dead, Leaving: x.Leaving, NoSession: x.NoSession, StaleReason: x.StaleReason, Wrong: x.Wrong}
 	for _, p := range x.Stale {
 		pb.Stale = append(pb.Stale, p.String())
 	}
@@ -51,7 +51,7 @@ func (x Condition) PB() *eventpb.NodeAssessed {
 }
 
 func conditionOf(pb *eventpb.NodeAssessed, revision log.Revision) (Condition, error) {
-	x := Condition{pb.GetName(), pb.GetDead(), pb.GetLeaving(), pb.GetNoSession(), nil, pb.GetStaleReason(), revision}
+	x := Condition{pb.GetName(), pb.GetDead(), pb.GetLeaving(), pb.GetNoSession(), nil, pb.GetStaleReason(), pb.GetWrong(), revision}
 	for i, text := range pb.GetStale() {
 		p, err := netip.ParsePrefix(text)
 		if err != nil || p != p.Masked() || i > 0 && x.Stale[i-1].Compare(p) >= 0 {
@@ -61,6 +61,9 @@ func conditionOf(pb *eventpb.NodeAssessed, revision log.Revision) (Condition, er
 	}
 	if err := checkMoveReason(x.StaleReason); err != nil {
 		return x, fmt.Errorf("stale_%w", err)
+	}
+	if err := checkMoveReason(x.Wrong); err != nil {
+		return x, fmt.Errorf("wrong: %w", err)
 	}
 	return x, nil
 }
@@ -82,7 +85,7 @@ func (s *State) setCondition(c *change, x Condition) {
 	old, had := lookup(s.conditions, x.Node)
 	wasDead := had && old.Dead
 	switch {
-	case x.Dead || x.Leaving || x.NoSession || len(x.Stale) > 0:
+	case x.Dead || x.Leaving || x.NoSession || len(x.Stale) > 0 || x.Wrong != "":
 		s.putCondition(x)
 	case had:
 		s.note(Change{Kind: ChangeCondition, name: x.Node})
@@ -141,7 +144,7 @@ func (t *tables) machineOf(l *BackendList, b *Backend) string {
 
 func canonCondition(b []byte, x *Condition) []byte {
 	b = appendBool(appendBool(appendBool(appendString(b, x.Node), x.Dead), x.Leaving), x.NoSession)
-	b = appendUint(appendUint(appendString(b, x.StaleReason), uint64(x.Revision)), uint64(len(x.Stale)))
+	b = appendUint(appendUint(appendString(appendString(b, x.StaleReason), x.Wrong), uint64(x.Revision)), uint64(len(x.Stale)))
 	for _, p := range x.Stale {
 		b = appendUint(appendAddr(b, p.Addr()), uint64(p.Bits()))
 	}
@@ -152,8 +155,9 @@ func conditionText(x *Condition, _ formatTime) string {
 	var p phrases
 	p.addIf(x.Dead, "its machine does not answer")
 	p.addIf(x.Leaving, "hands its addresses over")
-	p.addIf(x.NoSession, "has no BGP session")
+	p.addIf(x.NoSession, "has no known BGP session")
 	p.addIf(len(x.Stale) > 0, fmt.Sprintf("stale prefixes: %d (%s)", len(x.Stale), x.StaleReason))
+	p.addIf(x.Wrong != "", "does not follow the log, and "+x.Wrong)
 	return p.String()
 }
 

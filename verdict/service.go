@@ -165,6 +165,12 @@ func (r resolver) service(q Question, x *fsm.Service, c client, frontends []fsm.
 	case a.Allowed() && q.From.Endpoint == nil && c.node != nil:
 		a.assume("With --bpf-lb-sock=false, a node's own processes reach no service; the log does not have that setting.")
 	}
+	for _, n := range best.nodes {
+		if found := r.view.Condition(n.Name); found.Wrong != "" && best.unannounced == "" && !best.assumed {
+			a.cite(found.Revision, "node %s does not follow the log", n.Name)
+			a.assume("Node %s does not follow the log, and %s. So it may treat the connection otherwise.", n.Name, found.Wrong)
+		}
+	}
 	return a, r.kubeProxy(q, a, best.nodes, frontends[0])
 }
 

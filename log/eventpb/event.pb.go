@@ -4530,12 +4530,15 @@ type NodeAssessed struct {
 	Dead bool `protobuf:"varint,2,opt,name=dead,proto3" json:"dead,omitempty"`
 	// It has asked to be relieved of the addresses of services.
 	Leaving bool `protobuf:"varint,3,opt,name=leaving,proto3" json:"leaving,omitempty"`
-	// It has peers for BGP, but no session.
+	// BGP selects it, but it has no session that the leader knows of.
 	NoSession bool `protobuf:"varint,4,opt,name=no_session,json=noSession,proto3" json:"no_session,omitempty"`
-	// Its agent is stopped, and its tables are wrong for these prefixes, which other nodes announce by BGP.
+	// It does not follow the log, and must stop announcing these prefixes: other nodes serve them, or they are gone.
 	// Ascending, each only once.
-	Stale         []string `protobuf:"bytes,5,rep,name=stale,proto3" json:"stale,omitempty"`
-	StaleReason   string   `protobuf:"bytes,6,opt,name=stale_reason,json=staleReason,proto3" json:"stale_reason,omitempty"` // for people: what is wrong for one of them
+	Stale       []string `protobuf:"bytes,5,rep,name=stale,proto3" json:"stale,omitempty"`
+	StaleReason string   `protobuf:"bytes,6,opt,name=stale_reason,json=staleReason,proto3" json:"stale_reason,omitempty"` // for people: what is wrong for one of them
+	// It does not follow the log, and keeps an address for which its tables are wrong, since no other node can serve that.
+	// For people: what is wrong.
+	Wrong         string `protobuf:"bytes,7,opt,name=wrong,proto3" json:"wrong,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4608,6 +4611,13 @@ func (x *NodeAssessed) GetStale() []string {
 func (x *NodeAssessed) GetStaleReason() string {
 	if x != nil {
 		return x.StaleReason
+	}
+	return ""
+}
+
+func (x *NodeAssessed) GetWrong() string {
+	if x != nil {
+		return x.Wrong
 	}
 	return ""
 }
@@ -13768,7 +13778,7 @@ const file_log_eventpb_event_proto_rawDesc = "" +
 	"\x06labels\x18\x02 \x03(\v2(.varve.event.v1.NodeLabelled.LabelsEntryR\x06labels\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa8\x01\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xbe\x01\n" +
 	"\fNodeAssessed\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04dead\x18\x02 \x01(\bR\x04dead\x12\x18\n" +
@@ -13776,7 +13786,8 @@ const file_log_eventpb_event_proto_rawDesc = "" +
 	"\n" +
 	"no_session\x18\x04 \x01(\bR\tnoSession\x12\x14\n" +
 	"\x05stale\x18\x05 \x03(\tR\x05stale\x12!\n" +
-	"\fstale_reason\x18\x06 \x01(\tR\vstaleReason\">\n" +
+	"\fstale_reason\x18\x06 \x01(\tR\vstaleReason\x12\x14\n" +
+	"\x05wrong\x18\a \x01(\tR\x05wrong\">\n" +
 	"\n" +
 	"ServiceRef\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +

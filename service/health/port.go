@@ -146,7 +146,7 @@ func (p *Ports) withheld(view fsm.View, ref fsm.ServiceRef) string {
 		return ""
 	}
 	a, all := fitness.Of(view, x), fitness.NewGroup(view, func(*fsm.Node) bool { return true })
-	v := a.Judge(self, all)
+	v := a.Judge(self)
 	if p.Leaving != nil && p.Leaving() {
 		v = v.Leaves()
 	}

@@ -107,7 +107,7 @@ func (w *week) node(n int) *testcluster.Machine { return w.nodes[n-1] }
 
 // join starts a node, with a container.
 func (w *week) join(n int) {
-	w.start(n-1, fmt.Sprint("--worker=", n == 4))
+	w.start(n-1, n == 4)
 	delete(w.down, n)
 	defer func(step *testing.T) { w.T = step }(w.T)
 	w.T = w.keep // the container outlives the event

@@ -146,7 +146,7 @@ func grow(w *week) {
 }
 
 func spread(w *week) {
-	if out := w.varve(w.node(4), "service", "spread"); !strings.Contains(out, "moved at revision") {
+	if out := w.varve(w.node(3), "service", "spread"); !strings.Contains(out, "moved at revision") {
 		w.Fatalf("service spread:\n%s", out)
 	}
 	if owners := w.owners(); strings.Count(owners, " n2 ") != 1 {

@@ -42,7 +42,7 @@ type world struct {
 func newWorld(t *testing.T, nodes int, args ...string) *world {
 	w := newMachines(t, nodes)
 	for i := range w.nodes {
-		w.start(i, args...)
+		w.start(i, false, args...)
 	}
 	return w
 }
@@ -75,13 +75,13 @@ func newMachines(t *testing.T, nodes int) *world {
 }
 
 // start starts the agent of the node with an index. All but the first join.
-func (w *world) start(i int, args ...string) {
+func (w *world) start(i int, worker bool, args ...string) {
 	all := append([]string{
 		"--bpf-lb-sock=false", "--dns-proxy=off", "--bgp-passwords-dir", w.dir,
 		fmt.Sprintf("--ipv4-range=10.244.%d.0/24", i+1), fmt.Sprintf("--ipv6-range=fd00:10:244:%d::/64", i+1),
 	}, args...)
 	if i > 0 {
-		all = append(all, strings.Fields(w.varve(w.nodes[0], "token", "create"))[2:]...)
+		all = append(all, strings.Fields(w.varve(w.nodes[0], "token", "create", fmt.Sprint("--worker=", worker)))[2:]...)
 	}
 	w.check(w.nodes[i].Start(all...))
 	w.ready(w.nodes[i])

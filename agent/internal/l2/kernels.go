@@ -14,23 +14,43 @@ import (
 const answerWait = 30 * time.Millisecond
 
 // Kernels asks the programs of other nodes at which revision they are. That needs no agent there. It returns the answers
-// of the last second.
+// of the last second, and 0 for a node that this one has heard only earlier.
 func (a *Announcer) Kernels(ctx context.Context, nodes []string) map[string]uint64 {
 	if len(nodes) == 0 {
 		return nil
 	}
-	a.mu.Lock()
-	// Programs answer a hello that knows of a newer move.
-	a.tellAll(abi.L2Message{Kind: abi.L2Hello, Session: a.session, Revision: uint64(a.plan.revision), About: math.MaxUint64})
-	a.mu.Unlock()
+	a.ask(nodes)
 	timing.Sleep(ctx, answerWait)
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	revisions := map[string]uint64{}
 	for number, p := range a.peers {
-		if name := a.plan.peers[number]; time.Since(p.helloAt) < helloEvery && slices.Contains(nodes, name) {
-			revisions[name] = p.revision
+		if name := a.plan.peers[number]; slices.Contains(nodes, name) && a.wire != nil {
+			if revisions[name] = 0; time.Since(p.helloAt) < helloEvery {
+				revisions[name] = p.revision
+			}
 		}
 	}
 	return revisions
+}
+
+// ask sends a hello that knows of a newer move than any node, so that the programs answer it.
+func (a *Announcer) ask(nodes []string) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	m, asked := abi.L2Message{Kind: abi.L2Hello, Session: a.session, Revision: uint64(a.plan.revision), About: math.MaxUint64}, 0
+	for number, p := range a.peers {
+		if !slices.Contains(nodes, a.plan.peers[number]) || time.Since(p.helloAt) > peerLife {
+			continue
+		}
+		asked++
+		for _, l := range a.plan.up(0) {
+			if mac, ok := p.macs[l.Index]; ok {
+				a.send(a.message(frame{ifindex: l.Index, peer: mac}, m, nil))
+			}
+		}
+	}
+	if asked < len(nodes) {
+		a.tellAll(m)
+	}
 }

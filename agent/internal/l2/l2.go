@@ -106,7 +106,7 @@ func (a *Announcer) Follow(_ context.Context, now part.InForce) {
 	next, last := &input{InForce: now}, a.input.Load()
 	// A view can be newer than the tables. Then the next round has the rows that belong to it.
 	changed := (a.engaged.Load() || placement.HasPolicies(now.View)) && (last == nil || last.View.Revision() != last.Tables.Revision ||
-		now.View.MayDiffer(last.View, fsm.ChangeAnnouncer, fsm.ChangeEdge, fsm.ChangeNode, fsm.ChangeService) ||
+		now.View.MayDiffer(last.View, fsm.ChangeAnnouncer, fsm.ChangeEdge, fsm.ChangeNode, fsm.ChangeService, fsm.ChangeCondition) ||
 		a.status.Load().owns && now.View.MayDiffer(last.View, fsm.ChangeBackend)) // the programs tell others how new their backends are
 	if changed {
 		next.relevant = now.Tables.Revision

@@ -67,6 +67,13 @@ func (a *Announcer) makePlan(now part.InForce, links []dataplane.L2Link, serving
 	for m := range now.View.Announcers() {
 		p.moves = append(p.moves, *m)
 	}
+	for found := range now.View.Conditions() { // an address that is gone has no row, but a stale node may still answer for it
+		for _, prefix := range found.Stale {
+			if _, has := now.View.Announcer(prefix.Addr()); !has && prefix.IsSingleIP() {
+				p.moves = append(p.moves, fsm.Announcer{Addr: prefix.Addr(), Previous: found.Node, Revision: found.Revision})
+			}
+		}
+	}
 	slices.SortStableFunc(p.moves, func(x, y fsm.Announcer) int { return cmp.Compare(x.Revision, y.Revision) })
 
 	p.guards = len(p.owned) == 0 && slices.ContainsFunc(p.moves, func(m fsm.Announcer) bool { return m.Previous != "" }) && isOld(now.View, self)

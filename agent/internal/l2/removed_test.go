@@ -42,3 +42,14 @@ func TestKernels(t *testing.T) {
 		}
 	})
 }
+
+func TestAddressThatIsGoneIsClaimed(t *testing.T) {
+	simulate(t, func(n *node) {
+		n.policy(&eventpb.L2Policy{})
+		stale := n.move("b", 0, 1)
+		n.log.Admin(&eventpb.Event{Payload: &eventpb.Event_NodeAssessed{NodeAssessed: &eventpb.NodeAssessed{Name: "b", Stale: []string{"198.51.100.9/32"}}}})
+		n.follow()
+		n.hear("b", abi.L2Message{Kind: abi.L2Hello, Revision: stale}, nil)
+		n.expect("to the stale node", time.Second, "1 claim, 1 hello")
+	})
+}

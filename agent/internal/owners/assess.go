@@ -100,14 +100,15 @@ func (t *term) assessNode(ctx context.Context, view fsm.View, w *watch, well []s
 		want.NoSession = !seen.noSessionSince.IsZero() && (want.NoSession || time.Since(seen.noSessionSince) > sessionWait)
 	default:
 		want.Dead = t.isDead(ctx, view, w)
+		want.NoSession = t.lacksSession(w, want)
 	}
 	want.Leaving, want.NoSession = want.Leaving && speaks, want.NoSession && speaks // only routes follow them
 	if node.State == placement.Away {
 		t.checkTables(ctx, view, w, well, &want)
 	} else if t.forgetTables(w); node.State != placement.Dead && node.InForce >= want.Revision {
-		want.Stale, want.StaleReason = nil, ""
+		want.Stale, want.StaleReason, want.Wrong = nil, "", ""
 	}
-	return want, node.State <= placement.Away || len(want.Stale) > 0
+	return want, node.State <= placement.Away || len(want.Stale) > 0 || want.Wrong != ""
 }
 
 // record appends a condition, unless the log has it.
@@ -123,6 +124,21 @@ func (t *term) record(ctx context.Context, view fsm.View, name string, want fsm.
 			"dead", want.Dead, "leaving", want.Leaving, "no_session", want.NoSession, "stale_prefixes", len(want.Stale))
 	}
 	return err
+}
+
+// lacksSession reports whether a node whose agent does not answer has no BGP session that the leader knows of.
+func (t *term) lacksSession(w *watch, now fsm.Condition) bool {
+	last, asks := t.speakerWord(w.name)
+	if asks {
+		return last.noSession
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	// A node that reports only has a closed port. A death says enough.
+	if !slices.Contains(t.missing, w.name) || now.Dead || w.State == placement.Dead {
+		return now.NoSession
+	}
+	return now.NoSession || min(time.Since(last.at), time.Since(w.answeredAt), time.Since(w.added)) > wordLife+sessionWait
 }
 
 // isDead reports whether the machine of a node whose agent does not answer counts as dead. Every sign of life says no:

@@ -56,7 +56,7 @@ func (s *sim) speaker(node, signer string) string {
 		s.pass(time.Second / 2)
 		var err error
 		pass := ed25519.Sign(keyOf(signer), link.PassText("test", node))
-		if last, err = s.nodes[s.leads()].AnswerSpeaker(link.Question{Node: node, Pass: pass, Revision: uint64(s.reached(node))}); err != nil {
+		if last, err = s.nodes[s.leads()].AnswerSpeaker(link.Question{Node: node, Pass: pass, Revision: uint64(s.reached(node)), NoSession: s.has("no session " + node)}); err != nil {
 			return err.Error()
 		}
 	}
@@ -263,5 +263,60 @@ func TestHandOverWithdrawsRoutes(t *testing.T) {
 			s.Errorf("c has withdrawn %d: %v", withdrawn, err)
 		}
 		s.idle()
+	})
+}
+
+func TestProgramsOfAStoppedAgentGo(t *testing.T) {
+	simulate(t, func(s *sim) {
+		s.announce(4)
+		s.set("stopped b", true)
+		s.idle()
+		s.set("programs gone b", true)
+		s.pass(5 * time.Second)
+		s.row(vip(2), "a", "node b does not follow the log, and has no programs that answer in the clients' network")
+		s.idle()
+	})
+}
+
+func TestStaleNodeThatNobodyCanReplace(t *testing.T) {
+	simulate(t, func(s *sim) {
+		s.expose(1, vip(1), true)
+		s.backends(1, on("b"))
+		s.policy("")
+		s.pass(time.Second)
+		s.set("stopped b", true)
+		s.backends(1, &eventpb.Backend{Address: []byte{10, 0, 1, 7}, Node: "b", Ready: true})
+		s.pass(2 * time.Second)
+		if _, err := s.nodes["c"].Status(s.Context()); !strings.Contains(fmt.Sprint(err), "node b does not follow the log, and sends clients of default/s1 to 10.0.1.9:80") {
+			s.Errorf("status: %v", err)
+		}
+		s.idle()
+		s.admin(&eventpb.Event{Payload: &eventpb.Event_ServiceDeleted{ServiceDeleted: &eventpb.ServiceDeleted{Ref: &eventpb.ServiceRef{Namespace: "default", Name: "s1"}}}})
+		s.pass(2 * time.Second)
+		if found := s.View().Condition("b"); !found.StaleFor(vip(1)) || found.Wrong != "" {
+			s.Errorf("after the service was deleted: %+v", found)
+		}
+		s.idle()
+		s.set("stopped b", false)
+		if s.pass(2 * time.Second); s.View().Condition("b").Revision != 0 {
+			s.Errorf("the agent is back: %+v", s.View().Condition("b"))
+		}
+	})
+}
+
+func TestSessionOfAStoppedAgent(t *testing.T) {
+	simulate(t, func(s *sim) {
+		s.expose(1, vip(1), false)
+		s.bgp()
+		s.set("stopped d", true)
+		for _, none := range []bool{false, true, false} {
+			s.set("no session d", none)
+			if s.speaker("d", "d"); s.View().Condition("d").NoSession != none {
+				s.Errorf("the speaker has no session: %t; the log has %+v", none, s.View().Condition("d"))
+			}
+		}
+		if s.pass(6 * time.Second); !s.View().Condition("d").NoSession {
+			s.Error("a node without agent and speaker counts as one with a session")
+		}
 	})
 }

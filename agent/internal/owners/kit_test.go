@@ -40,7 +40,7 @@ type sim struct {
 	changed, leaderChanged chan struct{}
 	leader                 string
 	faults                 map[string]bool // "dead X", "stopped X", "frozen X", "stuck X", "starting X", "no link X", "restarts X", "cut X Y"
-	// More faults: "only voter", "no session X", "no backend answers", "programs mute X", and "hidden X" for a closed port.
+	// More faults: "only voter", "no session X", "no backend answers", "programs mute X", "programs gone X", and "hidden X" for a closed port.
 	views     map[log.Revision]fsm.View
 	tables    map[string]log.Revision // of the nodes that no longer follow the log
 	questions int
@@ -86,7 +86,9 @@ func (s *sim) newNode(name string) *Owners {
 		Kernels: func(_ context.Context, nodes []string) map[string]uint64 {
 			all := map[string]uint64{}
 			for _, n := range nodes {
-				if s.connects(name, n) && !s.has("programs mute "+n) {
+				if s.has("programs gone " + n) {
+					all[n] = 0
+				} else if s.connects(name, n) && !s.has("programs mute "+n) {
 					all[n] = uint64(s.reached(n))
 				}
 			}

@@ -271,7 +271,7 @@ func (t *term) watchNodes(ctx context.Context, view fsm.View, names []string) {
 			t.watches[name] = w
 			t.running.Go(func() { t.follow(watching, w) })
 		}
-		w.owns = owners[name]
+		w.owns, w.owned = owners[name], w.owned || owners[name]
 	}
 	for i := range t.addresses { // the question also makes a new owner act at once
 		if a := &t.addresses[i]; a.Revision > before && t.watches[a.Node] != nil {

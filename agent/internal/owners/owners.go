@@ -123,6 +123,11 @@ func (o *Owners) Status(context.Context) (string, error) {
 			return "", fmt.Errorf("the log does not take what was found about a node: %w", *err)
 		}
 	}
+	for found := range o.cfg.Log.View().Conditions() {
+		if found.Wrong != "" && !found.Dead {
+			return "", fmt.Errorf("node %s does not follow the log, and %s; no other node can take its place, so start or repair its agent", found.Node, found.Wrong)
+		}
+	}
 	all, own, ownerless := o.Count()
 	if all == 0 {
 		return "", nil

@@ -119,8 +119,10 @@ func TestCandidates(t *testing.T) {
 		s.admin(&eventpb.Event{Payload: &eventpb.Event_NodeLeft{NodeLeft: &eventpb.NodeLeft{Name: "d"}}})
 		step("b", "node d was removed")
 		s.set("dead b", true)
-		step("", "node b does not answer; no node that may announce it has a running agent that follows the log")
-		if line, _ := s.nodes["c"].Status(s.Context()); !strings.HasPrefix(line, "this node owns 0 of 1 addresses; 1 without an owner, such as 203.0.0.1: node b") {
+		step("a", "node b does not answer") // an excluded node is better than none
+		s.set("no link a", true)
+		step("", "node a cannot announce: eth1 is down; no node that may announce it has a running agent that follows the log")
+		if line, _ := s.nodes["c"].Status(s.Context()); !strings.HasPrefix(line, "this node owns 0 of 1 addresses; 1 without an owner, such as 203.0.0.1: node a") {
 			s.Errorf("status: %s", line)
 		}
 		s.policy("nodeSelector: {matchLabels: {rack: x}}")

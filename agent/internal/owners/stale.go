@@ -1,21 +1,19 @@
 package owners
 
 import (
+	"cmp"
 	"context"
-	"crypto/ed25519"
-	"errors"
 	"maps"
 	"net/netip"
 	"slices"
 	"time"
 
-	"github.com/varve-net/varve/agent/internal/owners/placement"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/feature/bgp/link"
 	"github.com/varve-net/varve/internal/feature/bgp/plan"
 	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/internal/view/fitness"
 	"github.com/varve-net/varve/log"
+	"github.com/varve-net/varve/log/eventpb"
 )
 
 const (
@@ -23,6 +21,9 @@ const (
 	kernelWait = time.Second
 	// kernelAskers is how many nodes ask them.
 	kernelAskers = 3
+	// muteWait is how long they may be silent before they count as gone, and askKernelEvery how often they are asked.
+	muteWait       = 3 * time.Second
+	askKernelEvery = 500 * time.Millisecond
 	// wordLife is how long the question of a speaker shows that it runs.
 	wordLife = 2 * time.Second
 	// maxStale is how many prefixes an event names.
@@ -35,51 +36,90 @@ type tables struct {
 	then     fsm.View     // the state at it, if it had to be replayed
 	replayed bool
 
+	askedAt time.Time // of its programs
+
 	// The results, and what they are for.
-	at       log.Revision
-	well     []string
-	routes   bool
-	outdated map[netip.Addr]string
-	since    time.Time // when outdated stopped being empty
-	stale    []netip.Prefix
-	reason   string
+	at            log.Revision
+	well          []string
+	routes        bool
+	outdated      map[netip.Addr]string // of the addresses that it owns
+	since         time.Time             // when outdated stopped being empty
+	gone, stale   []netip.Prefix        // addresses that it has owned and that no service has; routes
+	reason, wrong string                // for one of the stale routes, and for one that it keeps
 }
 
 // checkTables finds the addresses and the routes for which the tables of a node that is away are wrong.
 func (t *term) checkTables(ctx context.Context, view fsm.View, w *watch, well []string, want *fsm.Condition) {
 	spoken, asks := t.speakerWord(w.name)
 	t.mu.Lock()
-	reached, confirmed, owns := max(w.InForce, w.kernel, spoken), w.confirmed, w.owns
+	reached, seen := max(w.InForce, w.kernel), w.signs
 	t.mu.Unlock()
+	if asks {
+		reached = max(reached, spoken.revision)
+	}
 	x := &w.tables
 	if x.reached != reached {
-		*x = tables{reached: reached}
+		*x = tables{reached: reached, askedAt: x.askedAt}
 	}
 	if x.at != view.Revision() || x.routes != asks || !slices.Equal(x.well, well) {
-		x.at, x.routes, x.well, x.outdated = view.Revision(), asks, well, nil
-		if owns || asks {
-			then := t.stateOf(ctx, view, confirmed, w)
-			if x.outdated = outdatedOf(then, view, w.name); asks {
-				x.stale, x.reason = plan.Stale(then, view, w.name, well)
+		x.at, x.routes, x.well, x.outdated, x.wrong = view.Revision(), asks, well, nil, ""
+		if seen.owned || asks {
+			then := t.stateOf(ctx, view, seen.confirmed, w)
+			if x.outdated, x.gone = outdatedOf(then, view, w.name); asks {
+				x.stale, x.reason, x.wrong = plan.Stale(then, view, w.name, well)
 			}
 		}
 	}
-	if asks { // else nobody would withdraw them
-		want.Stale, want.StaleReason = x.stale[:min(len(x.stale), maxStale)], printable(x.reason)
-	}
-	if len(x.outdated) == 0 {
+	if len(x.outdated)+len(x.gone) == 0 {
 		x.since = time.Time{}
 	} else if x.since.IsZero() {
 		x.since = time.Now()
 	}
+	var outdated map[netip.Addr]string
+	var gone []netip.Prefix
+	certain := time.Since(x.since) >= kernelWait
+	if certain {
+		outdated, gone = x.outdated, x.gone
+	}
+	if !seen.muteSince.IsZero() && time.Since(seen.muteSince) > muteWait {
+		outdated = map[netip.Addr]string{}
+		for row := range view.Announcers() {
+			if row.Node == w.name {
+				outdated[row.Addr] = "has no programs that answer in the clients' network"
+			}
+		}
+	}
+	x.describe(want, outdated, gone)
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if time.Since(x.since) >= kernelWait {
-		t.setOutdated(w, x.outdated)
-		return
+	// What the last pass has found, and is still there, had no other node to go to.
+	for _, a := range slices.SortedFunc(maps.Keys(outdated), netip.Addr.Compare) {
+		if w.Outdated[a] != "" {
+			want.Wrong = cmp.Or(want.Wrong, outdated[a])
+		}
 	}
-	t.setOutdated(w, nil)
-	t.askKernel(view, w, well, slices.MinFunc(slices.Collect(maps.Keys(x.outdated)), netip.Addr.Compare))
+	t.setOutdated(w, outdated)
+	if seen.owned && !seen.answering && (!certain || time.Since(x.askedAt) > askKernelEvery) {
+		x.askedAt = time.Now()
+		t.askKernel(view, w, well)
+	}
+}
+
+// describe puts the results into a condition. Routes change only while the speaker asks, since else nobody withdraws them.
+func (x *tables) describe(want *fsm.Condition, outdated map[netip.Addr]string, gone []netip.Prefix) {
+	if x.routes {
+		want.Stale, want.StaleReason = x.stale, printable(x.reason)
+	}
+	if len(gone) > 0 {
+		want.Stale, want.StaleReason = slices.Concat(want.Stale, gone), cmp.Or(want.StaleReason, "still serves "+gone[0].Addr().String())
+		slices.SortFunc(want.Stale, netip.Prefix.Compare)
+		want.Stale = slices.Compact(want.Stale)
+	}
+	want.Stale = want.Stale[:min(len(want.Stale), maxStale)]
+	if x.wrong == "" && len(outdated) == 0 {
+		want.Wrong = ""
+	}
+	want.Wrong = cmp.Or(want.Wrong, printable(x.wrong)) // the first reason stays, so that not each change is an event
 }
 
 // forgetTables is for a node that is not away.
@@ -98,12 +138,15 @@ func (t *term) setOutdated(w *watch, outdated map[netip.Addr]string) {
 	}
 }
 
-// askKernel lets some nodes in the network of an address ask the programs of its owner. The caller holds t.mu.
-func (t *term) askKernel(view fsm.View, of *watch, well []string, a netip.Addr) {
-	policies, asked := placement.Policies(view, a), 0
+// askKernel lets some nodes in the same network ask the programs of a node. The caller holds t.mu.
+func (t *term) askKernel(view fsm.View, of *watch, well []string) {
+	owner, known := view.Node(of.name)
+	policies, asked := slices.DeleteFunc(slices.Collect(view.EdgeObjects(eventpb.EdgeKind_L2_POLICY)), func(p *fsm.EdgeObject) bool {
+		return !known || !fsm.SelectsNode(p.Set.L2Policy.NodeSelector, owner)
+	}), 0
 	for _, name := range well {
 		n, ok := view.Node(name)
-		if w := t.watches[name]; ok && w != nil && asked < kernelAskers &&
+		if w := t.watches[name]; ok && w != nil && len(w.unable) == 0 && asked < kernelAskers &&
 			slices.ContainsFunc(policies, func(p *fsm.EdgeObject) bool { return fsm.SelectsNode(p.Set.L2Policy.NodeSelector, n) }) {
 			if asked++; !slices.Contains(w.stopped, of.name) {
 				w.stopped = append(w.stopped, of.name)
@@ -133,9 +176,14 @@ func (t *term) stateOf(ctx context.Context, now, confirmed fsm.View, w *watch) f
 	return x.then
 }
 
-// outdatedOf says what is wrong for those addresses that a node owns now.
-func outdatedOf(then, now fsm.View, node string) map[netip.Addr]string {
-	all := map[netip.Addr]string{}
+// outdatedOf says what is wrong for those addresses that a node owns now, and which of its addresses are gone.
+func outdatedOf(then, now fsm.View, node string) (all map[netip.Addr]string, gone []netip.Prefix) {
+	for row := range then.Announcers() {
+		if _, stays := now.Announcer(row.Addr); row.Node == node && !stays {
+			gone = append(gone, netip.PrefixFrom(row.Addr, row.Addr.BitLen()))
+		}
+	}
+	all = map[netip.Addr]string{}
 	for row := range now.Announcers() {
 		if row.Node != node {
 			continue
@@ -146,40 +194,5 @@ func outdatedOf(then, now fsm.View, node string) map[netip.Addr]string {
 			all[row.Addr] = printable(why)
 		}
 	}
-	return all
-}
-
-// word is what a node's BGP speaker has said with its last question.
-type word struct {
-	revision log.Revision
-	at       time.Time
-}
-
-// speakerWord returns the revision of a node's routes, if its speaker asks at present.
-func (o *Owners) speakerWord(node string) (_ log.Revision, asks bool) {
-	value, _ := o.speakers.Load(node)
-	if w, ok := value.(word); ok && time.Since(w.at) < wordLife {
-		return w.revision, true
-	}
-	return 0, false
-}
-
-// AnswerSpeaker tells the BGP speaker of another node which routes it must withdraw. Anybody can call it.
-func (o *Owners) AnswerSpeaker(q link.Question) (link.Answer, error) {
-	view, key := o.cfg.Log.View(), -1
-	n, ok := view.Node(q.Node)
-	if ok && n.Cluster() == "" {
-		key = slices.IndexFunc(n.Keys, func(k fsm.NodeKey) bool {
-			return ed25519.Verify(k.Key[:], link.PassText(view.Cluster(), q.Node), q.Pass)
-		})
-	}
-	switch {
-	case key < 0:
-		return link.Answer{}, errors.New("no node of this cluster has signed the pass")
-	case n.Left || key < len(n.Keys)-1: // another machine has the name now
-		return link.Answer{Revision: uint64(view.Revision()), Removed: true}, nil
-	}
-	o.speakers.Store(q.Node, word{log.Revision(q.Revision), time.Now()})
-	found := view.Condition(q.Node)
-	return link.Answer{Revision: uint64(view.Revision()), Since: uint64(found.Revision), Stale: found.Stale, Reason: found.StaleReason}, nil
+	return all, gone
 }

@@ -62,9 +62,12 @@ type signs struct {
 	// confirmed is the newest View that the leader had while the node's tables were as new; at first, that of the watch's start.
 	confirmed fsm.View
 	// kernel is the revision that its programs have named since the agent has last answered.
-	kernel   log.Revision
-	backends life
-	probing  bool
+	kernel log.Revision
+	// muteSince is when they fell silent. owned says that it has owned addresses since the agent has last answered.
+	muteSince time.Time
+	owned     bool
+	backends  life
+	probing   bool
 }
 
 type answer struct {
@@ -210,6 +213,7 @@ func (t *term) note(w *watch, a answer) {
 // noteSigns records the parts of an answer that [term.assess] reads.
 func (t *term) noteSigns(w *watch, a answer) {
 	w.answeredAt, w.handingOver, w.kernel, w.backends = time.Now(), a.HandingOver, 0, unprobed
+	w.muteSince, w.owned = time.Time{}, w.owns
 	if !a.NoSession {
 		w.noSessionSince = time.Time{}
 	} else if w.noSessionSince.IsZero() {
@@ -220,8 +224,12 @@ func (t *term) noteSigns(w *watch, a answer) {
 		w.confirmed = view
 	}
 	for name, revision := range a.Kernels {
-		if other := t.watches[name]; other != nil && log.Revision(revision) <= view.Revision() {
-			other.kernel = max(other.kernel, log.Revision(revision))
+		switch other := t.watches[name]; {
+		case other == nil || other.answering || log.Revision(revision) > view.Revision():
+		case revision > 0:
+			other.kernel, other.muteSince = max(other.kernel, log.Revision(revision)), time.Time{}
+		case other.muteSince.IsZero():
+			other.muteSince = time.Now()
 		}
 	}
 }

@@ -2144,7 +2144,7 @@ type AnnouncingResponse struct {
 	UptimeNs      int64                  `protobuf:"varint,4,opt,name=uptime_ns,json=uptimeNs,proto3" json:"uptime_ns,omitempty"`                                                         // of its agent
 	HandingOver   bool                   `protobuf:"varint,5,opt,name=handing_over,json=handingOver,proto3" json:"handing_over,omitempty"`                                                // with leaving: it also wants to withdraw its routes
 	NoSession     bool                   `protobuf:"varint,6,opt,name=no_session,json=noSession,proto3" json:"no_session,omitempty"`                                                      // it has peers for BGP, but no session
-	Kernels       map[string]uint64      `protobuf:"bytes,7,rep,name=kernels,proto3" json:"kernels,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // for nodes in stopped: the revision that their programs have just named
+	Kernels       map[string]uint64      `protobuf:"bytes,7,rep,name=kernels,proto3" json:"kernels,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // for nodes in stopped: the revision that their programs have just named; 0 if they have fallen silent
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

@@ -305,6 +305,7 @@ type Service struct {
 	Pending         string                 `protobuf:"bytes,8,opt,name=pending,proto3" json:"pending,omitempty"`                               // why a service of type LoadBalancer lacks an address
 	Limited         bool                   `protobuf:"varint,9,opt,name=limited,proto3" json:"limited,omitempty"`                              // its annotations limit where it is served or to whom, and nodes enforce that
 	Advertised      []*AdvertisedAddress   `protobuf:"bytes,10,rep,name=advertised,proto3" json:"advertised,omitempty"`                        // only Get sets it
+	Problems        []string               `protobuf:"bytes,11,rep,name=problems,proto3" json:"problems,omitempty"`                            // of the nodes that announce its addresses, for people; only Get sets it
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -405,6 +406,13 @@ func (x *Service) GetLimited() bool {
 func (x *Service) GetAdvertised() []*AdvertisedAddress {
 	if x != nil {
 		return x.Advertised
+	}
+	return nil
+}
+
+func (x *Service) GetProblems() []string {
+	if x != nil {
+		return x.Problems
 	}
 	return nil
 }
@@ -1657,7 +1665,7 @@ const file_api_varve_v1_service_proto_rawDesc = "" +
 	"\aCREATED\x10\x01\x12\x0e\n" +
 	"\n" +
 	"CONFIGURED\x10\x02\x12\r\n" +
-	"\tUNCHANGED\x10\x03\"\x9b\x03\n" +
+	"\tUNCHANGED\x10\x03\"\xb7\x03\n" +
 	"\aService\x12,\n" +
 	"\x03set\x18\x01 \x01(\v2\x1a.varve.event.v1.ServiceSetR\x03set\x124\n" +
 	"\bbackends\x18\x02 \x03(\v2\x18.varve.v1.ServiceBackendR\bbackends\x12\x16\n" +
@@ -1671,7 +1679,8 @@ const file_api_varve_v1_service_proto_rawDesc = "" +
 	"\n" +
 	"advertised\x18\n" +
 	" \x03(\v2\x1b.varve.v1.AdvertisedAddressR\n" +
-	"advertised\"\xe6\x01\n" +
+	"advertised\x12\x1a\n" +
+	"\bproblems\x18\v \x03(\tR\bproblems\"\xe6\x01\n" +
 	"\x0fBalancerAddress\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x12\n" +
 	"\x04pool\x18\x02 \x01(\tR\x04pool\x12\x1a\n" +

@@ -26,6 +26,8 @@ const (
 	// Reluctant is a node that is cordoned or excluded, but has backends that only it can serve. It stays beside better nodes.
 	Reluctant Flaws = 1 << iota
 	Cordoned
+	// Excluded is a node with [LabelExclude].
+	Excluded
 	// Terminating is a node whose backends of a service with the policy Local all terminate.
 	Terminating
 	// partial is the lowest of partialBits flaws, one for each service at the address that the node cannot serve. The first
@@ -163,8 +165,8 @@ func (a Address) Ready(n *fsm.Node) (count int) {
 	return count
 }
 
-// Judge says whether a node of a group can serve the address.
-func (a Address) Judge(n *fsm.Node, g *Group) Verdict {
+// Judge says whether a node can serve the address.
+func (a Address) Judge(n *fsm.Node) Verdict {
 	v, found := Verdict{node: n.Name}, a.view.Condition(n.Name)
 	switch {
 	case n.Left:
@@ -184,8 +186,8 @@ func (a Address) Judge(n *fsm.Node, g *Group) Verdict {
 		}
 		return f
 	}
-	if isExcluded(n) && !g.allExcluded {
-		v = v.Add(spare(Unable), "has the label %s", LabelExclude)
+	if isExcluded(n) {
+		v = v.Add(spare(Excluded), "has the label %s", LabelExclude)
 	}
 	if isCordoned(n) {
 		v = v.Add(spare(Cordoned), "is cordoned", "")
@@ -227,7 +229,7 @@ func (a Address) judgeServices(n *fsm.Node, v Verdict) Verdict {
 func (a Address) Serves(v Verdict, g *Group) bool {
 	own := v.Flaws &^ Reluctant
 	return own == 0 || own < Unable && !slices.ContainsFunc(g.reachable, func(n *fsm.Node) bool {
-		return n.Name != v.node && a.Judge(n, g).Flaws&^Reluctant < own
+		return n.Name != v.node && a.Judge(n).Flaws&^Reluctant < own
 	})
 }
 

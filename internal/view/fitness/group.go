@@ -12,10 +12,9 @@ type Group struct {
 	// Nodes are sorted by name.
 	Nodes []*fsm.Node
 
-	reachable   []*fsm.Node // without those that lack a BGP session
-	allExcluded bool        // then the label does not count
-	stale       []fsm.Condition
-	traits      []trait
+	reachable []*fsm.Node // without those that lack a BGP session
+	stale     []fsm.Condition
+	traits    []trait
 }
 
 // trait has all that verdicts read of a node, unless a change of it is also one of services or backends.
@@ -27,13 +26,13 @@ type trait struct {
 
 // NewGroup returns the nodes of the cluster for which selects returns true.
 func NewGroup(view fsm.View, selects func(*fsm.Node) bool) *Group {
-	g := &Group{allExcluded: true}
+	g := new(Group)
 	for n := range view.Nodes() {
 		if n.Left || n.Cluster() != "" || !selects(n) {
 			continue
 		}
 		found := view.Condition(n.Name)
-		g.Nodes, g.allExcluded = append(g.Nodes, n), g.allExcluded && isExcluded(n)
+		g.Nodes = append(g.Nodes, n)
 		g.traits = append(g.traits, trait{n.Name, isExcluded(n), isCordoned(n), found.Revision})
 		if !found.NoSession {
 			g.reachable = append(g.reachable, n)

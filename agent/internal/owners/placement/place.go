@@ -186,7 +186,7 @@ func (p *plan) decide(s *slot) {
 			moveIf(Well, anyRank, CausePlanned, who+" shuts down")
 		case node.State == Away && node.Outdated[s.Addr] != "":
 			moveIf(Well, anyRank, CauseFailure, who+" does not follow the log, and "+node.Outdated[s.Addr])
-		case own.Flaws >= fitness.Terminating && moveIf(Well, int(own.Flaws&^(fitness.Terminating-1))<<1, CauseIneligible, own.Reason()):
+		case own.Flaws >= fitness.Excluded && moveIf(Well, int(own.Flaws&^(fitness.Excluded-1))<<1, CauseIneligible, own.Reason()):
 		case own.Flaws > 0 && moveIf(Settled, int(own.Flaws)<<1, CausePlanned, own.Reason()):
 		case own.OnlyVoter && s.Relayed:
 			moveIf(Settled, own.rank(), CausePlanned, who+" is the only voter, so nothing could move after its death")

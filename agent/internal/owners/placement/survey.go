@@ -111,7 +111,7 @@ func newOffer(view fsm.View, policies []*fsm.EdgeObject, unable Unable, onlyVote
 }
 
 func (o *offer) judge(at fitness.Address, n *fsm.Node) fitness.Verdict {
-	v := at.Judge(n, o.group)
+	v := at.Judge(n)
 	if why := o.unlinked[n.Name]; why != "" {
 		return v.Add(fitness.Unable, "cannot announce: %s", why)
 	}

@@ -12,6 +12,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/osrg/gobgp/v4/api"
+
 	"github.com/varve-net/varve/cluster/trust"
 	"github.com/varve-net/varve/internal/feature/bgp/link"
 	"github.com/varve-net/varve/internal/timing"
@@ -87,6 +89,7 @@ func (p *process) followVoters(ctx context.Context) {
 		b := p.speaker.past.Beat
 		due := len(b.Voters) > 0 && (b.Behind || time.Since(p.beatAt) > agentSilence)
 		p.unsaved = p.unsaved || due && len(voters) == 0 // for the revision
+		q := link.Question{Node: b.Node, Pass: b.Pass, Revision: b.Revision, NoSession: due && !p.hasSession(ctx)}
 		p.mu.Unlock()
 		if !due {
 			hangUp()
@@ -99,7 +102,7 @@ func (p *process) followVoters(ctx context.Context) {
 				voters[v] = clientFor(v, b.Authority)
 			}
 			h := voters[v]
-			asking.Go(func() { errs[i] = p.ask(ctx, h, b) })
+			asking.Go(func() { errs[i] = p.ask(ctx, h, q) })
 		}
 		asking.Wait()
 		was := failing
@@ -109,10 +112,20 @@ func (p *process) followVoters(ctx context.Context) {
 	}
 }
 
-func (p *process) ask(ctx context.Context, h *http.Client, b link.Beat) error {
+// hasSession reports whether some session is established. The caller holds p.mu.
+func (p *process) hasSession(ctx context.Context) (has bool) {
+	for _, in := range p.speaker.instances {
+		_ = in.server.ListPeer(ctx, &api.ListPeerRequest{}, func(peer *api.Peer) { // after an error, none is known
+			has = has || peer.State.GetSessionState() == api.PeerState_SESSION_STATE_ESTABLISHED
+		})
+	}
+	return has
+}
+
+func (p *process) ask(ctx context.Context, h *http.Client, q link.Question) error {
 	limited, cancel := context.WithTimeout(ctx, askLimit)
 	defer cancel()
-	found, err := link.Ask(limited, h, link.Question{Node: b.Node, Pass: b.Pass, Revision: b.Revision})
+	found, err := link.Ask(limited, h, q)
 	if err != nil {
 		return err
 	}

@@ -41,6 +41,8 @@ type Question struct {
 	Node     string
 	Pass     []byte
 	Revision uint64
+	// NoSession is not of the beat: the speaker has no established session.
+	NoSession bool
 }
 
 // Answer is what a voter's log says about the node.

@@ -41,7 +41,7 @@ func (s *setup) serviceClaims(v fsm.View, x *fsm.Service) (out []claim) {
 		return nil
 	}
 	for _, addr := range addressesOf(x) {
-		if claims, a := s.offered(v, x, addr); len(claims) > 0 && a.Serves(a.Judge(s.self, s.group), s.group) {
+		if claims, a := s.offered(v, x, addr); len(claims) > 0 && a.Serves(a.Judge(s.self), s.group) {
 			out = append(out, claims...)
 		}
 	}

@@ -1,6 +1,7 @@
 package plan
 
 import (
+	"cmp"
 	"maps"
 	"net/netip"
 	"slices"
@@ -60,13 +61,13 @@ func Advertisers(v fsm.View, x *fsm.Service, addr netip.Addr) (nodes []*fsm.Node
 		if len(claims) == 0 {
 			continue
 		}
-		switch verdict := a.Judge(s.self, s.group); {
+		switch verdict := a.Judge(s.self); {
 		case !a.Serves(verdict, s.group) && verdict.NoBackend:
 			idle[name] = verdict.Reason()
 		case !a.Serves(verdict, s.group):
 			withheld[name] = verdict.Reason()
 		case v.Condition(name).NoSession:
-			withheld[name] = "node " + name + " has no BGP session"
+			withheld[name] = "node " + name + " has no known BGP session"
 		default:
 			nodes = append(nodes, s.self)
 		}
@@ -79,8 +80,8 @@ func Advertisers(v fsm.View, x *fsm.Service, addr netip.Addr) (nodes []*fsm.Node
 
 // Stale returns the prefixes that a node must not announce, since it has stopped following the log at an earlier View,
 // and the reason for one of them. These are the ones that the log no longer gives it, and those for which its tables are
-// wrong while one of the other nodes can serve them. The result is sorted.
-func Stale(then, now fsm.View, node string, others []string) (prefixes []netip.Prefix, reason string) {
+// wrong while one of the other nodes can serve them. The result is sorted. wrong is the reason for one that it keeps.
+func Stale(then, now fsm.View, node string, others []string) (prefixes []netip.Prefix, reason, wrong string) {
 	g, had := groups{}, Of(then, node).servicePrefixes()
 	s, stale, keeps := g.setup(now, node), map[netip.Prefix]string{}, map[netip.Prefix]bool{}
 	var standIns []setup
@@ -95,7 +96,7 @@ func Stale(then, now fsm.View, node string, others []string) (prefixes []netip.P
 			if len(claims) == 0 {
 				continue
 			}
-			verdict := a.Judge(s.self, s.group)
+			verdict := a.Judge(s.self)
 			if verdict.Flaws &^= fitness.Stale; !a.Serves(verdict, s.group) {
 				continue
 			}
@@ -105,8 +106,13 @@ func Stale(then, now fsm.View, node string, others []string) (prefixes []netip.P
 				if keeps[prefix] = true; why == "" && !had[prefix] {
 					why = "has no route for " + x.Ref.String()
 				}
-				if why != "" && stale[prefix] == "" && slices.ContainsFunc(standIns, func(o setup) bool { return o.canServe(now, x, addr) }) {
+				if why == "" || stale[prefix] != "" {
+					continue
+				}
+				if slices.ContainsFunc(standIns, func(o setup) bool { return o.canServe(now, x, addr) }) {
 					stale[prefix] = why
+				} else {
+					wrong = cmp.Or(wrong, why)
 				}
 			}
 		}
@@ -119,10 +125,10 @@ func Stale(then, now fsm.View, node string, others []string) (prefixes []netip.P
 	if prefixes = slices.SortedFunc(maps.Keys(stale), netip.Prefix.Compare); len(prefixes) > 0 {
 		reason = stale[prefixes[0]]
 	}
-	return prefixes, reason
+	return prefixes, reason, wrong
 }
 
 func (s *setup) canServe(v fsm.View, x *fsm.Service, addr netip.Addr) bool {
 	claims, a := s.offered(v, x, addr)
-	return len(claims) > 0 && a.Judge(s.self, s.group).Flaws < fitness.Stale
+	return len(claims) > 0 && a.Judge(s.self).Flaws < fitness.Stale
 }

@@ -65,10 +65,14 @@ func TestWhoAnnounces(t *testing.T) {
 		"cordoned":                   {[]string{balancer(1, "")}, []func(cluster){cordonsN1}, "n2; node n1 is cordoned"},
 		"cordoned with a backend":    {[]string{balancer(1, local), backends(1, "n1", "n2")}, []func(cluster){cordonsN1}, "n1 n2"},
 		"cordoned, and one leaves":   {[]string{balancer(1, "")}, []func(cluster){cordonsN1, leaves("n2")}, "n1; node n2 hands its addresses over"},
-		"all leave":                  {[]string{balancer(1, "")}, []func(cluster){leaves("n1"), leaves("n2")}, "n1 n2"},
+		"excluded, and the other is dead": {[]string{balancer(1, "")}, []func(cluster){func(c cluster) {
+			c.exclude("n1", true)
+			c.assess(&eventpb.NodeAssessed{Name: "n2", Dead: true})
+		}}, "n1; node n2 does not answer"},
+		"all leave": {[]string{balancer(1, "")}, []func(cluster){leaves("n1"), leaves("n2")}, "n1 n2"},
 		"the other has no session": {[]string{balancer(1, "")}, []func(cluster){cordonsN1, func(c cluster) {
 			c.assess(&eventpb.NodeAssessed{Name: "n2", NoSession: true})
-		}}, "n1; node n2 has no BGP session"},
+		}}, "n1; node n2 has no known BGP session"},
 		"dead": {[]string{balancer(1, "")}, []func(cluster){func(c cluster) { c.assess(&eventpb.NodeAssessed{Name: "n1", Dead: true}) }}, "n2; node n1 does not answer"},
 		"stale": {[]string{balancer(1, "")}, []func(cluster){func(c cluster) {
 			c.assess(&eventpb.NodeAssessed{Name: "n1", Stale: []string{"10.98.0.0/24"}, StaleReason: "is wrong"})
@@ -110,7 +114,7 @@ func TestStale(t *testing.T) {
 		"a backend ends":          {"", []string{"n2", "n3"}, backends(1, "n2 ending", "n3"), []string{"n2"}, first + "sends clients of default/s1 to 10.7.2.1:80, which gets none any more"},
 		"the last backend ends":   {"", []string{"n2"}, backends(1, "n2 ending"), []string{"n2"}, "[] "},
 		"the first backend":       {"", nil, backends(1, "n2"), []string{"n2"}, first + "knows no backend of default/s1"},
-		"no other node is well":   {"", []string{"n2"}, backends(1, "n3"), []string{"n3"}, "[] "},
+		"no other node is well":   {"", []string{"n2"}, backends(1, "n3"), []string{"n3"}, "[] sends clients of default/s1 to 10.7.2.1:80, which gets none any more"},
 		"Local, on another node":  {local, []string{"n1", "n2"}, backends(1, "n1", "n3"), []string{"n2"}, "[] "},
 		"Local, its backend goes": {local, []string{"n1"}, backends(1, "n2"), []string{"n2"}, first + "should no longer announce 10.98.0.1/32"},
 		"fewer clients":           {"", []string{"n2"}, balancer(1, "loadBalancerSourceRanges: [192.0.2.0/24]"), []string{"n2"}, first + "has an old version of default/s1"},
@@ -122,8 +126,8 @@ func TestStale(t *testing.T) {
 		then := w.state.View()
 		w.apply(c.change)
 		for range 2 { // the second time, the log has the result
-			prefixes, reason := Stale(then, w.state.View(), "n1", c.others)
-			if got := fmt.Sprint(prefixes, " ", reason); got != c.want {
+			prefixes, reason, wrong := Stale(then, w.state.View(), "n1", c.others)
+			if got := fmt.Sprint(prefixes, " ", reason, wrong); got != c.want {
 				t.Errorf("%s: %q, want %q", name, got, c.want)
 			}
 			w.assess(fsm.Condition{Node: "n1", Stale: prefixes}.PB())

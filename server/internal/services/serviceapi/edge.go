@@ -2,6 +2,7 @@ package serviceapi
 
 import (
 	"context"
+	"net/netip"
 	"slices"
 
 	"connectrpc.com/connect"
@@ -11,6 +12,7 @@ import (
 	"github.com/varve-net/varve/internal/feature/bgp/plan"
 	"github.com/varve-net/varve/internal/feature/serving/access"
 	"github.com/varve-net/varve/internal/model/edge"
+	"github.com/varve-net/varve/internal/view/fitness"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/server/internal/apierr"
 	"github.com/varve-net/varve/server/internal/changes"
@@ -62,6 +64,33 @@ func advertised(view fsm.View, x *fsm.Service) (out []*varvev1.AdvertisedAddress
 		out = append(out, pb)
 	}
 	return out
+}
+
+// problemsOf says what is wrong with the nodes that announce the addresses of a service, since no better ones can.
+func problemsOf(view fsm.View, pb *varvev1.Service) (problems []string) {
+	check := func(address, node string) {
+		n, ok := view.Node(node)
+		if !ok {
+			return
+		}
+		a, _ := netip.ParseAddr(address) // it was written from one
+		if v := fitness.At(view, a).Judge(n); v.Flaws >= fitness.Terminating {
+			problems = append(problems, v.Reason())
+		}
+		if wrong := view.Condition(node).Wrong; wrong != "" {
+			problems = append(problems, "node "+node+" does not follow the log, and "+wrong)
+		}
+	}
+	for _, x := range pb.LoadBalancer {
+		check(x.Address, x.Owner.GetNode())
+	}
+	for _, x := range pb.Advertised {
+		for _, node := range x.Nodes {
+			check(x.Address, node)
+		}
+	}
+	slices.Sort(problems)
+	return slices.Compact(problems)
 }
 
 // ListEdge implements ServiceService.

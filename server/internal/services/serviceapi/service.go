@@ -111,6 +111,7 @@ func (s *Service) Get(ctx context.Context, req *connect.Request[varvev1.GetServi
 	}
 	pb := serviceProto(c.View, x)
 	pb.Advertised = advertised(c.View, x)
+	pb.Problems = problemsOf(c.View, pb)
 	return connect.NewResponse(&varvev1.GetServiceResponse{Service: pb, Revision: uint64(c.View.Revision()), At: c.At}), nil
 }
 

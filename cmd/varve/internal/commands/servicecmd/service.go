@@ -251,6 +251,9 @@ func showService(out *output.Printer, resp *varvev1.GetServiceResponse) {
 	if s.Set.AffinitySeconds > 0 {
 		g.Add("Affinity", fmt.Sprintf("a client keeps its backend for %d s", s.Set.AffinitySeconds))
 	}
+	for _, problem := range s.Problems {
+		g.Add("Problem", problem)
+	}
 	g.Add("Created", fmt.Sprintf("at revision %d", s.CreatedRevision))
 	g.Add("Changed", fmt.Sprintf("at revision %d", s.Revision))
 	out.PrintGrid(g, "")
