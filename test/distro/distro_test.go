@@ -25,7 +25,12 @@ mkdir -p /etc/varve
 printf 'cni: true\ncni-exclusive: false\ndrift-interval: 10s\n%s' >/etc/varve/config.yaml
 systemctl enable --now varve-agent varve-dns-proxy`
 
-func TestTwoMachines(t *testing.T) {
+// units are the files of systemd that both machines get.
+var units = []string{"../../deploy/systemd/varve-agent.service", "../../deploy/systemd/varve-dns-proxy.service", "../../deploy/systemd/varve-hand-over.service"}
+
+// twoMachines returns the folder of the image, and two machines that have no disk yet.
+func twoMachines(t *testing.T) (image string, a, b *machine) {
+	t.Helper()
 	build := exec.CommandContext(t.Context(), "./image.sh")
 	build.Stderr = os.Stderr
 	out, err := build.Output()
@@ -33,13 +38,18 @@ func TestTwoMachines(t *testing.T) {
 		t.Fatalf("image.sh: %v", err)
 	}
 	image, dir := strings.TrimSpace(string(out)), t.TempDir()
-	a := &machine{t: t, dir: dir, name: "a", addr: "192.0.2.1", web: "10.244.0.10"}
-	b := &machine{t: t, dir: dir, name: "b", addr: "192.0.2.2", web: "10.244.1.10", other: a}
+	a = &machine{t: t, dir: dir, name: "a", addr: "192.0.2.1", web: "10.244.0.10"}
+	b = &machine{t: t, dir: dir, name: "b", addr: "192.0.2.2", web: "10.244.1.10", other: a}
 	a.other = b
+	runHub(t, dir, a.file("first"), b.file("first"), a.file("second"))
+	return image, a, b
+}
+
+func TestTwoMachines(t *testing.T) {
+	image, a, b := twoMachines(t)
 	both := []*machine{a, b}
 	for _, m := range both {
-		m.makeDisk(image, "../../varve", "../../varve-cni", "../../deploy/systemd/varve-agent.service",
-			"../../deploy/systemd/varve-dns-proxy.service", "../../deploy/systemd/varve-hand-over.service", "testdata/policies.yaml")
+		m.makeDisk(image, append([]string{"../../varve", "../../varve-cni", "testdata/policies.yaml"}, units...)...)
 		m.start(image)
 	}
 	defer func() {

@@ -31,6 +31,7 @@ type machine struct {
 	name      string
 	addr, web string // of the machine, and of its web container
 	other     *machine
+	hasClient bool // its second card is on the wire too, for a client outside the cluster
 }
 
 func (m *machine) file(suffix string) string { return filepath.Join(m.dir, m.name+"."+suffix) }
@@ -51,17 +52,24 @@ func (m *machine) makeDisk(image string, kit ...string) {
 	}
 }
 
-// start switches the machine on. Its first card is joined to that of the other machine; the second leads nowhere.
+// start switches the machine on. Its first card is at the hub; the second leads nowhere,
+// unless the machine has a client.
 func (m *machine) start(image string) {
 	m.t.Helper()
 	mac := "mac=02:00:00:00:0" + m.name
+	wire := func(id string) string {
+		return fmt.Sprintf("dgram,id=%s,local.type=unix,local.path=%s,remote.type=unix,remote.path=%s", id, m.file(id), filepath.Join(m.dir, hubSocket))
+	}
+	second := "hubport,id=second,hubid=0"
+	if m.hasClient {
+		second = wire("second")
+	}
 	cmd := exec.Command("qemu-system-x86_64", "-accel", "tcg", "-cpu", "max,la57=off,erms=off,fsrm=off", "-machine", "q35", "-m", "2048",
 		"-nodefaults", "-no-user-config", "-display", "none", "-serial", "file:"+m.file("console"),
 		"-kernel", filepath.Join(image, "vmlinuz"), "-initrd", filepath.Join(image, "initrd.img"),
 		"-append", "root=/dev/vda console=ttyS0 quiet mitigations=off no_timer_check systemd.default_timeout_start_sec=10min",
-		"-netdev", fmt.Sprintf("dgram,id=link,local.type=unix,local.path=%s,remote.type=unix,remote.path=%s", m.file("link"), m.other.file("link")),
-		"-device", "virtio-net-pci,netdev=link,addr=2,romfile=,"+mac+":01",
-		"-netdev", "hubport,id=nowhere,hubid=0", "-device", "virtio-net-pci,netdev=nowhere,addr=3,romfile=,"+mac+":02",
+		"-netdev", wire("first"), "-device", "virtio-net-pci,netdev=first,addr=2,romfile=,"+mac+":01",
+		"-netdev", second, "-device", "virtio-net-pci,netdev=second,addr=3,romfile=,"+mac+":02",
 		"-drive", "if=virtio,format=raw,cache=unsafe,file="+m.file("disk"), "-device", "virtio-rng-pci",
 		"-chardev", "socket,id=agent,server=on,wait=off,path="+m.file("agent"),
 		"-device", "virtio-serial-pci", "-device", "virtserialport,chardev=agent,name=org.qemu.guest_agent.0")
