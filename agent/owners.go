@@ -9,8 +9,8 @@ import (
 	"github.com/varve-net/varve/cluster/member"
 	"github.com/varve-net/varve/internal/feature/bgp/link"
 	"github.com/varve-net/varve/internal/feature/orchestrator"
+	"github.com/varve-net/varve/internal/feature/serving"
 	"github.com/varve-net/varve/log"
-	"github.com/varve-net/varve/server"
 )
 
 // addressOwners returns the part that decides which node announces each address, and gives it to the API.
@@ -46,7 +46,7 @@ func (n node) addressOwners(e *enforcer, c *membership) part.Part {
 	return c.owners
 }
 
-var _ server.Edge = (*owners.Owners)(nil)
+var _ serving.Edge = (*owners.Owners)(nil)
 
 // restarts reports whether the agent, which was asked to end, is known to start again at once.
 func (n node) restarts(ctx context.Context) (bool, error) {

@@ -209,8 +209,6 @@ type (
 	Actor = access.Actor
 	// AddressOwners is a node's part in choosing who announces the addresses of services.
 	AddressOwners = membership.AddressOwners
-	// Edge is an optional ability of AddressOwners.
-	Edge = membership.Edge
 	// Check is one health check of a node.
 	Check = health.Check
 	// DriftReport has the changes by others in the kernel that the agent has found since its start.

@@ -61,7 +61,7 @@ var sessionField = regexp.MustCompile(`^(CiliumBGPPeerConfig spec(\.(timers|grac
 
 // protectiveWord matches the names of fields that select, authenticate, mark routes or switch something off.
 var protectiveWord = regexp.MustCompile(
-	`(?i)select|match|node|filter|polic|prefix|exclu|except|deny|auth|secret|passw|md5|key|tcp.?ao|secur|gtsm|asn|config|communit|export|disable|enable|shutdown|pause`)
+	`(?i)select|match|node|filter|polic|prefix|exclu|except|deny|auth|secret|passw|md5|key|tcp.?ao|secur|gtsm|asn|config|community|communities|export|disable|enable|shutdown|pause`)
 
 // protectiveFields are the fields that must not get lost by a typing mistake, or in a wrong place.
 var protectiveFields = []string{

@@ -27,7 +27,7 @@ func Gateways() ([]netip.Addr, error) {
 		routes = append(routes, some...)
 	}
 	var found []netip.Addr
-	add := func(ip net.IP, via netlink.Destination) {
+	add := func(ip net.IP, via netlink.Destination) { //nolint:forbidigo // netlink has this type
 		if v, ok := via.(*netlink.Via); ok { // a next hop of the other family
 			ip = v.Addr
 		}

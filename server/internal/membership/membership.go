@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/varve-net/varve/internal/feature/bgp/link"
+	"github.com/varve-net/varve/internal/feature/serving"
 
 	"connectrpc.com/connect"
 
@@ -78,19 +78,9 @@ type AddressOwners interface {
 	HandOver(context.Context) (moved int, err error)
 }
 
-// Edge is an optional ability of [AddressOwners].
-type Edge interface {
-	// Relieve is HandOver, and also returns how many prefixes the node no longer announces by BGP.
-	Relieve(context.Context) (moved, withdrawn int, err error)
-	// PlanSpread returns, on the leader, the moves that would spread the addresses evenly.
-	PlanSpread() (*varvev1.PlanSpreadResponse, error)
-	// AnswerSpeaker checks and answers the question of another node's BGP speaker.
-	AnswerSpeaker(link.Question) (link.Answer, error)
-}
-
 // PlanSpread returns the leader's plan. It fails on other nodes.
 func (m *Node) PlanSpread() (*varvev1.PlanSpreadResponse, error) {
-	edge, ok := m.Owners.(Edge)
+	edge, ok := m.Owners.(serving.Edge)
 	if leader, _ := m.Leader(); !ok || leader != m.Self {
 		return nil, connect.NewError(connect.CodeUnavailable, errors.New("no leader answers; `varve cluster status` says why"))
 	}

@@ -124,7 +124,7 @@ func isReplaced(local, peer netip.Addr) bool {
 
 // connectFrom asks the kernel whether it could send to a peer. It sends no packet. local may be zero.
 func connectFrom(local, peer netip.Addr) error {
-	from := &net.UDPAddr{IP: local.AsSlice(), Zone: peer.Zone()}
+	from := &net.UDPAddr{IP: local.AsSlice(), Zone: peer.Zone()} //nolint:forbidigo // a zero address must become nil
 	conn, err := net.DialUDP("udp", from, net.UDPAddrFromAddrPort(netip.AddrPortFrom(peer, 179)))
 	if err != nil {
 		return err

@@ -10,6 +10,7 @@ import (
 	"connectrpc.com/connect"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/internal/feature/serving"
 	"github.com/varve-net/varve/internal/feature/serving/access"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/server/internal/apierr"
@@ -24,7 +25,7 @@ func (s *Service) HandOver(ctx context.Context, _ *connect.Request[varvev1.HandO
 		return nil, err
 	}
 	var moved, withdrawn int
-	if edge, ok := s.Members.Owners.(membership.Edge); ok {
+	if edge, ok := s.Members.Owners.(serving.Edge); ok {
 		moved, withdrawn, err = edge.Relieve(ctx)
 	} else {
 		moved, err = s.Members.Owners.HandOver(ctx)

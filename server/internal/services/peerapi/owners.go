@@ -9,9 +9,9 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/internal/feature/bgp/link"
+	"github.com/varve-net/varve/internal/feature/serving"
 	"github.com/varve-net/varve/internal/feature/serving/access"
 	"github.com/varve-net/varve/server/internal/apierr"
-	"github.com/varve-net/varve/server/internal/membership"
 )
 
 // checkLeaderCall returns an error unless the caller may be the leader, and this node has the part that answers.
@@ -58,7 +58,7 @@ func (s *Service) AnswerSpeaker(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
-	edge, ok := s.Members.Owners.(membership.Edge)
+	edge, ok := s.Members.Owners.(serving.Edge)
 	if !ok {
 		http.NotFound(w, r)
 		return
