@@ -38,9 +38,11 @@ func (w *world) newRouter(name string, n int) *router {
 	w.Cleanup(func() { os.RemoveAll(r.dir) })
 	w.check(os.Chmod(r.dir, 0o777))
 	w.check(r.Forward())
+	// It hashes addresses and ports. With policy 1 it would take the hash of the client's socket, which changes at each timeout.
 	w.sh(r.NS, `ip link add inside type veth peer name eth0 netns %s; ip link set inside up
 		ip addr add 198.51.%d.1/24 dev inside; ip addr add 2001:db8:%[2]d::1/64 dev inside nodad
-		cd /proc/sys/net; echo 1 >ipv6/conf/all/forwarding; echo 1 >ipv4/fib_multipath_hash_policy; echo 1 >ipv6/fib_multipath_hash_policy`, r.client.Path(), n)
+		cd /proc/sys/net; echo 1 >ipv6/conf/all/forwarding
+		for v in 4 6; do echo 3 >ipv$v/fib_multipath_hash_policy; echo 0x37 >ipv$v/fib_multipath_hash_fields; done`, r.client.Path(), n)
 	w.sh(r.client, `ip link set eth0 up; ip addr add 198.51.%d.2/24 dev eth0; ip addr add 2001:db8:%[1]d::2/64 dev eth0 nodad
 		ip route add default via 198.51.%[1]d.1; ip route add default via 2001:db8:%[1]d::1`, n)
 	for _, m := range w.nodes {
