@@ -81,7 +81,7 @@ func reread(t *testing.T, v fsm.View) *fsm.State {
 	return s
 }
 
-// timeless returns the record of a row without its revisions, and without what pools only remember.
+// timeless returns the record of a row without its revisions, what pools only remember, and the health of backends.
 func timeless(r *fsm.Row) proto.Message {
 	if r == nil {
 		return nil
@@ -89,7 +89,7 @@ func timeless(r *fsm.Row) proto.Message {
 	m := proto.Clone(r.Message())
 	fields := m.ProtoReflect().Descriptor().Fields()
 	for i := range fields.Len() {
-		if f := fields.Get(i); slices.Contains([]string{"revision", "created_revision", "allocation", "failed_by"}, string(f.Name())) {
+		if f := fields.Get(i); slices.Contains([]string{"revision", "created_revision", "allocation", "failed_by", "dead"}, string(f.Name())) {
 			m.ProtoReflect().Clear(f)
 		}
 	}
@@ -154,6 +154,11 @@ func checkRows(t *testing.T, name string, now, source, after fsm.View) {
 		comesOrGoes := d.Was == nil || d.Is == nil
 		if d.Table.Owner == fsm.OwnerCredential || comesOrGoes && slices.Contains([]string{"node", "endpoint", "cluster", "name"}, d.Table.Kind) {
 			t.Fatalf("%s: it has changed %s %s", name, d.Table.Kind, d.Row().Name)
+		}
+	}
+	for b := range after.Backends() { // a restore neither kills nor revives a machine
+		if b.Node != "" && len(b.AlsoOn) == 0 && b.List.Cluster() == "" && b.Dead != now.Condition(b.Node).Dead {
+			t.Fatalf("%s: backend %s on node %s is dead: %t", name, b.Addr, b.Node, b.Dead)
 		}
 	}
 	got, want := after.Settings(), source.Settings()
