@@ -11,7 +11,7 @@ import (
 // Unconditional are the kinds of events that leave the revision of their stream as it is. Two such events could
 // expect the same revision, and both be applied.
 var Unconditional = []log.Kind{
-	log.KindWorkloadSet, log.KindWorkloadDeleted, log.KindNodeLabelled, log.KindBackendsChecked,
+	log.KindWorkloadSet, log.KindWorkloadDeleted, log.KindNodeLabelled, log.KindNodeAssessed, log.KindBackendsChecked,
 	log.KindDNSCollected, log.KindDNSChanged, log.KindObjectsRestored, log.KindSessionOpened,
 }
 
