@@ -92,7 +92,8 @@ func (c *routeCheck) stillValid(now *routeCheck) bool {
 	return c.changeCount == now.changeCount && now.at.Sub(c.at) < routeCheckInterval && reflect.DeepEqual(c.overlay, now.overlay) && reflect.DeepEqual(c.underlay, now.underlay)
 }
 
-// EnsureOverlay sets up the tunnel, or removes it if there are no ranges. It returns what
+// EnsureOverlay sets up the tunnel, or removes it if there are no ranges. With encryption it stays,
+// so that it is ready before another node sends a frame. It returns what
 // it has changed. mtu is the size of a packet that fits into the tunnel; 0: there is no
 // tunnel. When it returns, the routes are in place. They are removed with their ranges.
 // While Watch runs, it reads the routes only after the kernel has announced a change.
@@ -101,7 +102,7 @@ func (d *Dataplane) EnsureOverlay(ctx context.Context, o Overlay) (changed []Dri
 	if err != nil {
 		return nil, 0, err
 	}
-	if len(o.Ranges)+len(o.Direct) == 0 && !o.Native && (!o.Encrypted || len(o.Peers) == 0) || len(o.Addresses) == 0 {
+	if len(o.Ranges)+len(o.Direct) == 0 && !o.Native && !o.Encrypted || len(o.Addresses) == 0 {
 		return nil, 0, d.removeOverlay(ctx, device, o)
 	}
 	note := func(kind DriftKind, object, what string) {
@@ -123,6 +124,10 @@ func (d *Dataplane) EnsureOverlay(ctx context.Context, o Overlay) (changed []Dri
 	changed = append(changed, direct...)
 	if err != nil {
 		return changed, 0, err
+	}
+	// The programs come first: with encryption they drop what has no tunnel.
+	if err := d.attachNative(between); err != nil {
+		return changed, mtu, err
 	}
 	object := "interface " + OverlayDevice
 	if device != nil && !d.isOverlay(device, o) {
@@ -159,9 +164,6 @@ func (d *Dataplane) EnsureOverlay(ctx context.Context, o Overlay) (changed []Dri
 		if err := d.node.handle.LinkSetMTU(device, mtu); err != nil {
 			return changed, mtu, fmt.Errorf("%s: MTU %d: %w", object, mtu, err)
 		}
-	}
-	if err := d.attachNative(between); err != nil {
-		return changed, mtu, err
 	}
 	if what, err := d.attachOverlay(device, o); err != nil {
 		return changed, mtu, fmt.Errorf("%s: %w", object, err)

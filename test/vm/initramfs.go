@@ -13,6 +13,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/varve-net/varve/internal/testkit/testbin"
 	"github.com/varve-net/varve/test/vm/wire"
 )
 
@@ -118,6 +119,13 @@ func writeInitramfs(file string, k kernel, dir string, with contents) (err error
 	}
 	if slices.ContainsFunc(with.jobs, wantsBinary) {
 		c.copy("bin/varve", 0o755, filepath.Join(dir, "varve"))
+	}
+	if slices.ContainsFunc(with.jobs, func(j job) bool { return j.release && j.run != j.quick }) {
+		release, err := testbin.BuildRelease(testbin.Releases()[len(testbin.Releases())-1])
+		if err != nil {
+			return err
+		}
+		c.copy("bin/varve-release", 0o755, release)
 	}
 	slices.Sort(commands)
 	for _, name := range slices.Compact(commands) {

@@ -20,6 +20,7 @@ type job struct {
 	left     []left   // tests that are left out
 	args     []string // arguments for the test binary, which make tests smaller
 	binary   bool     // whether the tests need the varve binary
+	release  bool     // whether some need /bin/varve-release, the newest release
 	commands []string // further commands that the tests need, besides everyJob
 	plugins  string   // a folder with libraries that the commands load while they run
 	icount   bool     // whether the tests always need -icount
@@ -78,7 +79,7 @@ var jobs = []job{
 		// The other tests of IPsec take half an hour: make test-ipsec
 		pkg: "test/cluster", run: "TestIPsecBriefly|TestIPVLAN|TestWithoutNetfilter", quick: "TestIPsecBriefly",
 		guest:  "TestIPsec|TestIPVLAN|TestWithoutNetfilter",
-		binary: true,
+		binary: true, release: true,
 	},
 	{
 		// By a real clock, the timers of three agents and their proxies use up an emulated processor.
