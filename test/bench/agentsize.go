@@ -22,6 +22,15 @@ import (
 	"github.com/varve-net/varve/log/raftlog"
 )
 
+var agentSection = section{
+	name: "agent", run: runAgent,
+	figures: []figure{
+		{"from the start until policy is in force, s", cell{"start to enforcing, s", "", "varve agent"}},
+		{"highest resident memory, MiB", cell{"VmHWM, MiB", "", "varve agent"}},
+		{"`policy apply` until it is on disk and in force, ms", cell{"a policy over the API, ms until in force", "", "p50"}},
+	},
+}
+
 // clusterGroup is how many events writeCluster puts into one Raft entry.
 const clusterGroup = 64
 
@@ -55,11 +64,10 @@ func runAgent(ctx context.Context, p *plan, out sink) error {
 		return err
 	}
 	const column = "10,000 remote endpoints, 110 local ones, 2,500 policies"
-	for round := range p.rounds {
+	for _, out := range p.eachRound(out) {
 		if err := p.agentRound(ctx, dir, pt, out, column); err != nil {
 			return err
 		}
-		p.say("agent: round %d of %d", round+1, p.rounds)
 	}
 	return nil
 }

@@ -21,13 +21,12 @@ const streamDepth = 16
 // runAppend measures durable appends of clients in a separate process: events of 256 bytes to varve, values of 256
 // bytes to etcd. Both use the same disk and a unix socket, in alternating order.
 func runAppend(ctx context.Context, p *plan, out sink) error {
-	for round := range p.rounds {
+	for round, out := range p.eachRound(out) {
 		for _, clients := range appendClients {
 			if err := p.appendRound(ctx, out, round, clients); err != nil {
 				return err
 			}
 		}
-		p.say("append: round %d of %d", round+1, p.rounds)
 	}
 	return nil
 }

@@ -26,6 +26,17 @@ import (
 	"github.com/varve-net/varve/server/offline"
 )
 
+var auditSection = section{
+	name: "audit", run: runAudit,
+	figures: []figure{
+		{"the state at a revision, ms", cell{"ms", "", askCold}},
+		{"then 100 revisions later, ms", cell{"ms", "", askNext}},
+		{"`audit why`, ms", cell{"ms", "", askWhy}},
+		{"`audit bisect`, ms", cell{"ms", "", askBisect}},
+		{"`audit diff` of 1,000 revisions, ms", cell{"ms", "", askDiff}},
+	},
+}
+
 // Audit has the times of each question that a process asked about one history, in milliseconds.
 type Audit map[string][]float64
 

@@ -24,7 +24,7 @@ const clusterVoters = 3
 // runCluster measures durable appends to clusters of three. Each round measures varve and etcd, on the same disk and
 // processors. The clients connect to the leader through its unix socket, as in runAppend.
 func runCluster(ctx context.Context, p *plan, out sink) error {
-	for round := range p.rounds {
+	for round, out := range p.eachRound(out) {
 		steps := []func(context.Context, string, sink) error{p.clusterVarve, p.clusterEtcd}
 		for i := range steps {
 			dir := filepath.Join(p.dir, fmt.Sprintf("cluster-%d-%d", round, i))
@@ -32,7 +32,6 @@ func runCluster(ctx context.Context, p *plan, out sink) error {
 				return err
 			}
 		}
-		p.say("cluster: round %d of %d", round+1, p.rounds)
 	}
 	return nil
 }

@@ -48,7 +48,7 @@ func runCNI(ctx context.Context, p *plan, out sink) (err error) {
 			"ipam": {"type": "host-local", "subnet": "10.98.0.0/16", "dataDir": %q}}`, filepath.Join(dir, "host-local"))},
 		{"varve", filepath.Join(plugins, "varve-cni"), fmt.Sprintf(`{"cniVersion": "1.0.0", "name": "varve", "type": "varve-cni", "socket": %q}`, a.socket)},
 	}
-	for round := range p.rounds {
+	for round, out := range p.eachRound(out) {
 		for _, column := range []struct {
 			name     string
 			together int
@@ -63,7 +63,6 @@ func runCNI(ctx context.Context, p *plan, out sink) (err error) {
 				out.add("p99, ms", column.name, s.label, quantile(took, 0.99))
 			}
 		}
-		p.say("cni: round %d of %d", round+1, p.rounds)
 	}
 	return nil
 }

@@ -43,7 +43,7 @@ func (p *plan) measurePaths(ctx context.Context, section string, paths []*path, 
 	modes := []struct{ mode, metric string }{
 		{"rr", "TCP_RR, 1/s"}, {"crr", "TCP_CRR, 1/s"}, {"udp", "UDP_RR, 1/s"}, {"stream", "stream, Gbit/s"},
 	}
-	for round := range p.rounds {
+	for round, out := range p.eachRound(out) {
 		for _, m := range modes {
 			order := slices.Concat(paths[round%len(paths):], paths[:round%len(paths)])
 			order = slices.DeleteFunc(order, func(pt *path) bool { return pt.only != "" && pt.only != m.mode })
@@ -56,14 +56,13 @@ func (p *plan) measurePaths(ctx context.Context, section string, paths []*path, 
 			}
 		}
 		for _, pt := range paths {
-			if pt.agent == 0 || pt.only != "" || round > 0 {
+			if pt.agent == 0 || pt.only != "" || round != min(1, p.rounds-1) {
 				continue
 			}
 			if err := p.measureLive(ctx, pt, out); err != nil {
 				return fmt.Errorf("%s, live traffic: %w", pt.label, err)
 			}
 		}
-		p.say(section+": round %d of %d", round+1, p.rounds)
 	}
 	return nil
 }

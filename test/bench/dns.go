@@ -18,6 +18,16 @@ import (
 	"github.com/varve-net/varve/dns/linkrpc"
 )
 
+var dnsSection = section{
+	name: "dns", run: runDNS, reference: "CoreDNS",
+	comparisons: []comparison{
+		{"DNS, 100 outstanding: known names/s", cell{dnsRate, "", "varve, known names"}, "CoreDNS", more},
+		{"new names/s", cell{dnsRate, "", "varve, new names"}, "CoreDNS", more},
+		{"one new name at a time, µs", cell{dnsMean, "1 outstanding", "varve, new names"}, "CoreDNS", less},
+	},
+	plots: []table{{dnsRate, "DNS queries per second", "bench-dns.svg"}},
+}
+
 const (
 	// While varve is measured, its node has dnsEndpoints endpoints, and its policies allow dnsPatterns patterns.
 	dnsEndpoints = 100
@@ -71,7 +81,7 @@ func runDNS(ctx context.Context, p *plan, out sink) error {
 		}
 		defer down()
 	}
-	for round := range p.rounds {
+	for round, out := range p.eachRound(out) {
 		for _, n := range dnsOutstanding {
 			for i := range subjects {
 				s := subjects[(i+round)%len(subjects)]
@@ -82,7 +92,6 @@ func runDNS(ctx context.Context, p *plan, out sink) error {
 				}
 			}
 		}
-		p.say("dns: round %d of %d", round+1, p.rounds)
 	}
 	return nil
 }

@@ -49,7 +49,7 @@ func runEmulated(ctx context.Context, p *plan, out sink) error {
 // guestCommand is the part of runEmulated that runs in the machine.
 // With an argument, it measures only the ways that match it, once, and only with netfilter.
 func guestCommand(ctx context.Context, args []string, stdout, stderr io.Writer) (err error) {
-	p := &plan{varve: "/bin/varve", rounds: 3, length: 50 * time.Millisecond, progress: stderr}
+	p := &plan{varve: "/bin/varve", rounds: headlineRounds, length: 50 * time.Millisecond, progress: stderr}
 	if p.small = len(args) > 0 && args[0] != ""; p.small {
 		p.rounds = 1
 		if p.ways, err = regexp.Compile(args[0]); err != nil {
@@ -117,7 +117,8 @@ func (p *plan) countWay(ctx context.Context, w way, column string, percentiles b
 		mode, metric string
 		unit         float64 // divided by Traffic.PerSecond, it gives nanoseconds
 	}{{"rr", emulatedRR, 1e9}, {"crr", emulatedCRR, 1e9}, {"stream", emulatedStream, 8 << 10}}
-	for _, m := range slices.Repeat(modes, p.rounds) {
+	few := min(p.rounds, otherRounds)
+	for _, m := range slices.Concat(slices.Repeat(modes, few), slices.Repeat(modes[:1], p.rounds-few)) {
 		t, err := p.measureWay(ctx, w, m.mode)
 		if err != nil {
 			return err

@@ -36,15 +36,14 @@ const failoverPort = 80
 
 // runFailover measures how long addresses do not answer a client after their machine has lost its cable.
 func runFailover(ctx context.Context, p *plan, out sink) error {
-	rounds := min(p.rounds, 3) // a round takes seconds, whatever the plan's length
 	for _, n := range slices.Compact([]int{1, p.size(1000, 1)}) {
 		column := "1 address"
 		if n > 1 {
 			column = fmt.Sprint(n, " addresses")
 		}
 		add := func(subject string, took time.Duration) { out.add(failoverTime, column, subject, took.Seconds()*1000) }
-		err := p.inSegment(ctx, func(s *segment) error { return s.failVarve(ctx, n, p.size(2*rounds, 1), add) })
-		for range rounds {
+		err := p.inSegment(ctx, func(s *segment) error { return s.failVarve(ctx, n, p.size(2*p.rounds, 1), add) })
+		for range p.rounds {
 			for _, k := range []struct {
 				subject string
 				advert  time.Duration

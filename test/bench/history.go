@@ -19,6 +19,17 @@ import (
 	"github.com/varve-net/varve/past"
 )
 
+var historySection = section{
+	name: "history", run: runHistory,
+	figures: []figure{
+		{"an event as appended, bytes", cell{"bytes an event", "", "as appended"}},
+		{"packed, bytes", cell{"bytes an event", "", "packed"}},
+		{"its part of the checkpoints, bytes", cell{"bytes an event", "", "checkpoints"}},
+		{"the history's part of an append's time, %", cell{"share of an append, %", "", "append to history"}},
+		{"`log verify`, events/s", cell{"verify", "", "everything, events/s"}},
+	},
+}
+
 // History is what one process measured that wrote a history and computed states at past revisions.
 type History struct {
 	PlainBytes, PackedBytes, CheckpointBytes float64 // per event

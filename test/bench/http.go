@@ -21,6 +21,16 @@ import (
 	"github.com/varve-net/varve/dns/linkrpc"
 )
 
+var httpSection = section{
+	name: "http", run: runHTTP, reference: "haproxy",
+	comparisons: []comparison{
+		{"HTTP, 1 connection: requests/s", cell{httpRate, "1 connection", "varve"}, "haproxy", more},
+		{"64 connections: requests/s", cell{httpRate, "", "varve"}, "haproxy", more},
+		{"added at the 99th percentile, µs", cell{httpAdded, "", "varve"}, "haproxy", less},
+	},
+	plots: []table{{httpRate, "HTTP requests per second", "bench-http.svg"}},
+}
+
 // httpConnections are the numbers of connections. Each has one request in flight.
 var httpConnections = []int{1, 64}
 
@@ -51,7 +61,7 @@ func runHTTP(ctx context.Context, p *plan, out sink) error {
 		}
 		defer down()
 	}
-	for round := range p.rounds {
+	for round, out := range p.eachRound(out) {
 		for _, n := range httpConnections {
 			column := counted(n, "connection")
 			direct, err := p.httpLoad(ctx, subjects[0], n)
@@ -85,7 +95,6 @@ func runHTTP(ctx context.Context, p *plan, out sink) error {
 				out.add(httpCPU, column, s.label, (after.processes-before.processes).Seconds()*1e6/float64(l.Requests))
 			}
 		}
-		p.say("http: round %d of %d", round+1, p.rounds)
 	}
 	return nil
 }

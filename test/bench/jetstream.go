@@ -110,11 +110,10 @@ func runJetStream(ctx context.Context, p *plan, out sink) (err error) {
 	if b.js, err = jetstream.New(conn, jetstream.WithPublishAsyncMaxPending(plainWindow)); err != nil {
 		return err
 	}
-	for round := range p.rounds {
+	for round, out := range p.eachRound(out) {
 		if err := b.round(ctx, p, out, round); err != nil {
 			return err
 		}
-		p.say("jetstream: round %d of %d", round+1, p.rounds)
 	}
 	return nil
 }

@@ -19,6 +19,19 @@ import (
 	"github.com/varve-net/varve/internal/testkit/testkube"
 )
 
+var kubeProxySection = section{
+	name: "kubeproxy", run: runKubeProxy, reference: proxyNftables,
+	comparisons: []comparison{
+		{"TCP_CRR/s", cell{crrRate, "", "varve"}, proxyNftables, more},
+		{"TCP_CRR/s", cell{crrRate, "", "varve"}, proxyIptables, more},
+		{"a changed backend, ms", cell{changeTime, "", "varve"}, proxyIptables, less},
+		{"the same", cell{changeTime, "", "varve"}, proxyNftables, less},
+		{"its processor time, ms", cell{changeCPU, "", "varve"}, proxyNftables, less},
+		{"memory meanwhile, MiB", cell{changeMemory, "", "varve"}, proxyNftables, less},
+	},
+	tables: []table{{metric: changeTime, title: changeTime}},
+}
+
 // Rows and metrics of the section kubeproxy.
 const (
 	proxyNftables = "kube-proxy, nftables"
@@ -107,7 +120,7 @@ func (p *plan) compareProxies(ctx context.Context, k *kubeAPI, firstHost int, ou
 	}
 	short := *p
 	short.length /= 2
-	for range p.rounds {
+	for _, out := range p.eachRound(out) {
 		for _, m := range []struct{ mode, metric string }{{"rr", rrRate}, {"crr", crrRate}} {
 			all, err := short.takeTurns(ctx, paths, m.mode)
 			if err != nil {

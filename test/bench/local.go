@@ -72,7 +72,7 @@ func (p *plan) measureWays(ctx context.Context, ways []way, out sink) error {
 	if err != nil {
 		return err
 	}
-	for round := range p.rounds {
+	for round, out := range p.eachRound(out) {
 		for _, m := range localModes {
 			for i := range ways {
 				w := ways[(i+round)%len(ways)]
@@ -86,7 +86,6 @@ func (p *plan) measureWays(ctx context.Context, ways []way, out sink) error {
 				}
 			}
 		}
-		p.say("local: round %d of %d", round+1, p.rounds)
 	}
 	return p.checkAccelerated(ctx, ways)
 }

@@ -19,6 +19,11 @@ import (
 	"github.com/varve-net/varve/log/history"
 )
 
+var replaySection = section{
+	name: "replay", run: runReplay, reference: "verify",
+	comparisons: []comparison{{"Replay to a state, events/s", cell{"events/s", "", "replay to state"}, "verify", more}},
+}
+
 // Replay is what one replaying process measured.
 type Replay struct {
 	VerifySeconds float64 `json:"verify_seconds"`
@@ -36,14 +41,13 @@ func runReplay(ctx context.Context, p *plan, out sink) error {
 		return err
 	}
 	column := counted(p.replay, "event")
-	for round := range p.rounds {
+	for _, out := range p.eachRound(out) {
 		var r Replay
 		if err := runSelf(ctx, &r, "replay", "-dir", dir, "-events", fmt.Sprint(p.replay), "-digest", digest.String()); err != nil {
 			return err
 		}
 		out.add("events/s", column, "verify", float64(p.replay)/r.VerifySeconds)
 		out.add("events/s", column, "replay to state", float64(p.replay)/r.ReplaySeconds)
-		p.say("replay: round %d of %d", round+1, p.rounds)
 	}
 	return nil
 }

@@ -39,7 +39,7 @@ func reportCommand(_ context.Context, args []string, _, stderr io.Writer) error 
 
 // writeReport replaces all figures of the document by those of one run.
 func writeReport(docs string, r *Results) error {
-	parts := map[string]string{"ratios": ratiosText(r), "machine": machineText(r)}
+	parts := map[string]string{"ratios": ratiosText(r, sections...), "machine": machineText(r)}
 	for _, s := range sections {
 		if !slices.Contains(r.Tried, s.name) {
 			return fmt.Errorf("the run lacks the section %s, and the page shows one whole run; run `make bench` without ONLY", s.name)
@@ -75,18 +75,20 @@ func writeReport(docs string, r *Results) error {
 const notMeasured = "not measured"
 
 // ratiosText returns the table that compares varve with its peers.
-func ratiosText(r *Results) string {
+func ratiosText(r *Results, sections ...section) string {
 	var w strings.Builder
-	w.WriteString("| work | varve | peer | figure | ratio | |\n|---|--:|---|--:|--:|---|\n")
+	w.WriteString("| work | varve | peer | figure | ratio | range | |\n|---|--:|---|--:|--:|---|---|\n")
 	for _, s := range sections {
 		for _, c := range s.comparisons {
 			own, peer := c.find(r, s.name)
 			if own == nil || peer == nil {
-				fmt.Fprintf(&w, "| %s | %s | %s | | | |\n", c.work, notMeasured, c.peer)
+				fmt.Fprintf(&w, "| %s | %s | %s | | | | |\n", c.work, notMeasured, c.peer)
 				continue
 			}
 			each := ratios(own, peer)
-			fmt.Fprintf(&w, "| %s | %s | %s | %s | **%s** | %s |\n", c.work, number(median(own.Values)), c.peer, number(median(peer.Values)), number(median(each)), c.verdict(each))
+			low, high, _ := likelyRange(each)
+			fmt.Fprintf(&w, "| %s | %s | %s | %s | **%s** | %s to %s | %s |\n",
+				c.work, number(median(own.Values)), c.peer, number(median(peer.Values)), number(median(each)), number(low), number(high), c.verdict(each))
 		}
 	}
 	return w.String() + "\n"
@@ -145,6 +147,9 @@ func writeAll(w io.Writer, r *Results, s section) {
 			}
 			return text
 		})
+	}
+	if len(s.comparisons) > 0 {
+		fmt.Fprint(w, ratiosText(r, s))
 	}
 }
 

@@ -2,6 +2,7 @@ package main
 
 import (
 	"errors"
+	"io"
 	"os"
 	"path/filepath"
 	"slices"
@@ -15,7 +16,7 @@ func complete() *Results {
 	for _, s := range sections {
 		r.Tried = append(r.Tried, s.name)
 		out := sink{r, s.name}
-		for _, c := range s.comparisons {
+		for _, c := range slices.Repeat(s.comparisons, headlineRounds) {
 			out.add(c.metric, c.column, c.subject, 2)
 			out.add(c.metric, c.column, c.peer, 1)
 		}
@@ -43,7 +44,7 @@ func TestAFailedSectionCostsOnlyItsFigures(t *testing.T) {
 	r.Failed["http"] = "no haproxy"
 	r.Series = slices.DeleteFunc(r.Series, func(s Series) bool { return s.Section == "http" })
 	page, err := reportOf(t, r)
-	for _, want := range []string{"| 64 connections: requests/s | not measured |", "The section `http` has failed", "| 256 clients | 2.00 | etcd | 1.00 | **2.00** | ahead |", "**2.00** | behind |"} {
+	for _, want := range []string{"| 64 connections: requests/s | not measured |", "The section `http` has failed", "| 256 clients | 2.00 | etcd | 1.00 | **2.00** | 2.00 to 2.00 | ahead |", "2.00 | behind |"} {
 		if err != nil || !strings.Contains(page, want) {
 			t.Errorf("the page lacks %q: %v", want, err)
 		}
@@ -55,5 +56,34 @@ func TestThePageShowsOneWholeRun(t *testing.T) {
 	r.Tried = r.Tried[1:]
 	if _, err := reportOf(t, r); err == nil {
 		t.Error("a part of a run was written into the page")
+	}
+}
+
+func TestVerdicts(t *testing.T) {
+	for _, tt := range []struct {
+		want   string
+		ratios []float64
+	}{
+		{"unclear", []float64{0.9, 5.41, 7}},
+		{"unclear", []float64{2, 2, 2, 2, 2}},
+		{"ahead", []float64{2, 2, 2, 2, 2, 2}},
+		{"ahead", []float64{0.5, 2, 2, 2, 2, 2, 2, 2, 2, 2}},
+		{"unclear", []float64{0.5, 0.5, 2, 2, 2, 2, 2, 2, 2, 2}},
+		{"behind", []float64{0.98, 0.98, 0.98, 0.98, 0.98, 0.98, 0.98, 0.98, 0.98, 3}},
+		{"even", []float64{0.5, 0.96, 1, 1, 1, 1, 1, 1, 1.04, 3}},
+	} {
+		if got := (comparison{better: more}).verdict(tt.ratios); got != tt.want {
+			t.Errorf("%v: %s, want %s", tt.ratios, got, tt.want)
+		}
+	}
+}
+
+func TestTheWarmUpLeavesNoFigure(t *testing.T) {
+	r := new(Results)
+	for round, out := range (&plan{rounds: 2, progress: io.Discard}).eachRound(sink{r, "s"}) {
+		out.add("m", "c", "varve", float64(round))
+	}
+	if got := r.find("s", "m", "c", "varve").Values; !slices.Equal(got, []float64{1, 2}) {
+		t.Errorf("figures of the rounds %v", got)
 	}
 }

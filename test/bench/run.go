@@ -8,6 +8,7 @@ import (
 	"flag"
 	"fmt"
 	"io"
+	"iter"
 	"maps"
 	"os"
 	"os/exec"
@@ -35,8 +36,29 @@ type plan struct {
 var plans = map[string]plan{
 	"moment": {rounds: 1, length: 100 * time.Millisecond, replay: 30_000, small: true},
 	"quick":  {rounds: 3, length: 400 * time.Millisecond, replay: 200_000},
-	"usual":  {rounds: 5, length: 400 * time.Millisecond, replay: 1_000_000},
-	"long":   {rounds: 11, length: 2 * time.Second, replay: 1_000_000},
+	"usual":  {rounds: headlineRounds, length: time.Second, replay: 1_000_000},
+	"long":   {rounds: 2 * headlineRounds, length: 2 * time.Second, replay: 1_000_000},
+}
+
+// A section with comparisons has the plan's rounds. The others have at most otherRounds.
+const headlineRounds, otherRounds = 10, 3
+
+// eachRound returns the number of each round, and the sink for its figures. A further round comes first as a warm-up.
+// Its figures are dropped.
+func (p *plan) eachRound(out sink) iter.Seq2[int, sink] {
+	return func(yield func(int, sink) bool) {
+		warmUps := p.size(1, 0)
+		for round := range warmUps + p.rounds {
+			to := out
+			if round < warmUps {
+				to.results = &Results{Machine: out.results.Machine}
+			}
+			if !yield(round, to) {
+				return
+			}
+			p.say("%s: round %d of %d", out.section, round+1-warmUps, p.rounds)
+		}
+	}
 }
 
 // size returns full, or small in the plan "moment".
@@ -191,6 +213,9 @@ func sectionCommand(ctx context.Context, args []string, _, stderr io.Writer) err
 	chosen, err := o.chosen()
 	if err != nil {
 		return err
+	}
+	if len(chosen[0].comparisons) == 0 {
+		o.rounds = min(o.rounds, otherRounds)
 	}
 	r := &Results{Machine: Machine{Versions: map[string]string{}}}
 	if err := chosen[0].run(ctx, &o.plan, sink{r, o.only}); err != nil {

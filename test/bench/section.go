@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 )
 
@@ -45,16 +46,38 @@ func (c comparison) find(r *Results, section string) (own, peer *Series) {
 	return c.cell.find(r, section), cell{c.metric, c.column, c.peer}.find(r, section)
 }
 
-// verdict says whether varve was ahead or behind in every round.
-func (c comparison) verdict(ratios []float64) string {
-	above, below := quantile(ratios, 0) > 1, quantile(ratios, 1) < 1
-	switch {
-	case above == below:
-		return "even"
-	case better(above) == c.better:
-		return "ahead"
+// likelyRange returns two of the rounds' ratios. The true median is between them with a probability of at least 95%,
+// whatever the distribution is. With fewer than six rounds no two are enough: then ok is false.
+func likelyRange(ratios []float64) (low, high float64, ok bool) {
+	sorted, n := slices.Sorted(slices.Values(ratios)), len(ratios)
+	// tail is the probability that at most k rounds are below the median.
+	exactly := math.Pow(0.5, float64(n))
+	for k, tail := 0, exactly; tail <= 0.025; k++ {
+		low, high, ok = sorted[k], sorted[n-1-k], true
+		exactly *= float64(n-k) / float64(k+1)
+		tail += exactly
 	}
-	return "behind"
+	if !ok {
+		return quantile(ratios, 0), quantile(ratios, 1), false
+	}
+	return low, high, true
+}
+
+// evenWithin is how far from 1 the range of a ratio may reach if varve and its peer count as even.
+const evenWithin = 0.05
+
+// verdict says whether varve is ahead, behind or even, as far as the rounds show it.
+func (c comparison) verdict(ratios []float64) string {
+	low, high, ok := likelyRange(ratios)
+	switch differ := low > 1 || high < 1; {
+	case ok && differ && better(low > 1) == c.better:
+		return "ahead"
+	case ok && differ:
+		return "behind"
+	case ok && low >= 1-evenWithin && high <= 1+evenWithin:
+		return "even"
+	}
+	return "unclear"
 }
 
 // figure is a number without a peer.

@@ -69,18 +69,7 @@ var sections = []section{
 		},
 		tables: []table{{metric: rrRate, title: rrRate}, {metric: crrRate, title: crrRate}, {metric: survivors, title: survivors}},
 	},
-	{
-		name: "kubeproxy", run: runKubeProxy, reference: proxyNftables,
-		comparisons: []comparison{
-			{"TCP_CRR/s", cell{crrRate, "", "varve"}, proxyNftables, more},
-			{"TCP_CRR/s", cell{crrRate, "", "varve"}, proxyIptables, more},
-			{"a changed backend, ms", cell{changeTime, "", "varve"}, proxyIptables, less},
-			{"the same", cell{changeTime, "", "varve"}, proxyNftables, less},
-			{"its processor time, ms", cell{changeCPU, "", "varve"}, proxyNftables, less},
-			{"memory meanwhile, MiB", cell{changeMemory, "", "varve"}, proxyNftables, less},
-		},
-		tables: []table{{metric: changeTime, title: changeTime}},
-	},
+	kubeProxySection,
 	{
 		name: "backends", run: goSection(backendBenchmarks),
 		figures: []figure{
@@ -99,24 +88,8 @@ var sections = []section{
 		},
 		tables: []table{{metric: failoverTime, title: failoverTime}},
 	},
-	{
-		name: "dns", run: runDNS, reference: "CoreDNS",
-		comparisons: []comparison{
-			{"DNS, 100 outstanding: known names/s", cell{dnsRate, "", "varve, known names"}, "CoreDNS", more},
-			{"new names/s", cell{dnsRate, "", "varve, new names"}, "CoreDNS", more},
-			{"one new name at a time, µs", cell{dnsMean, "1 outstanding", "varve, new names"}, "CoreDNS", less},
-		},
-		plots: []table{{dnsRate, "DNS queries per second", "bench-dns.svg"}},
-	},
-	{
-		name: "http", run: runHTTP, reference: "haproxy",
-		comparisons: []comparison{
-			{"HTTP, 1 connection: requests/s", cell{httpRate, "1 connection", "varve"}, "haproxy", more},
-			{"64 connections: requests/s", cell{httpRate, "", "varve"}, "haproxy", more},
-			{"added at the 99th percentile, µs", cell{httpAdded, "", "varve"}, "haproxy", less},
-		},
-		plots: []table{{httpRate, "HTTP requests per second", "bench-http.svg"}},
-	},
+	dnsSection,
+	httpSection,
 	{
 		name: "cni", run: runCNI, reference: "ptp, host-local",
 		comparisons: []comparison{
@@ -148,10 +121,7 @@ var sections = []section{
 			{"a subscriber catches up, events/s", cell{watchCatchUp, "", "varve"}, "etcd", more},
 		},
 	},
-	{
-		name: "replay", run: runReplay, reference: "verify",
-		comparisons: []comparison{{"Replay to a state, events/s", cell{"events/s", "", "replay to state"}, "verify", more}},
-	},
+	replaySection,
 	{
 		name: "snapshot", run: runSnapshot, reference: "etcd",
 		comparisons: []comparison{
@@ -160,30 +130,9 @@ var sections = []section{
 		},
 		tables: []table{{metric: snapshotSize, title: snapshotSize}},
 	},
-	{
-		name: "history", run: runHistory,
-		figures: []figure{
-			{"an event as appended, bytes", cell{"bytes an event", "", "as appended"}},
-			{"packed, bytes", cell{"bytes an event", "", "packed"}},
-			{"its part of the checkpoints, bytes", cell{"bytes an event", "", "checkpoints"}},
-			{"the history's part of an append's time, %", cell{"share of an append, %", "", "append to history"}},
-			{"`log verify`, events/s", cell{"verify", "", "everything, events/s"}},
-		},
-	},
-	{
-		name: "audit", run: runAudit,
-		figures: []figure{
-			{"the state at a revision, ms", cell{"ms", "", askCold}},
-			{"then 100 revisions later, ms", cell{"ms", "", askNext}},
-			{"`audit why`, ms", cell{"ms", "", askWhy}},
-			{"`audit bisect`, ms", cell{"ms", "", askBisect}},
-			{"`audit diff` of 1,000 revisions, ms", cell{"ms", "", askDiff}},
-		},
-	},
-	{
-		name: "whatif", run: runWhatIf,
-		tables: []table{{metric: whatIfMetric, title: "processor time, s"}},
-	},
+	historySection,
+	auditSection,
+	whatIfSection,
 	{
 		name: "policy-diff", run: runPolicyDiff,
 		tables: []table{{metric: "s", title: "time, s"}},
@@ -208,14 +157,7 @@ var sections = []section{
 		name: "scale", run: runScale,
 		tables: []table{{metric: scaleTime, title: scaleTime}},
 	},
-	{
-		name: "agent", run: runAgent,
-		figures: []figure{
-			{"from the start until policy is in force, s", cell{"start to enforcing, s", "", "varve agent"}},
-			{"highest resident memory, MiB", cell{"VmHWM, MiB", "", "varve agent"}},
-			{"`policy apply` until it is on disk and in force, ms", cell{"a policy over the API, ms until in force", "", "p50"}},
-		},
-	},
+	agentSection,
 	{
 		name: "large", run: goSection(largeBenchmarks),
 		figures: []figure{

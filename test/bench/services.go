@@ -46,7 +46,7 @@ func runServices(ctx context.Context, p *plan, out sink) error {
 		"":               func(pt *path) (string, string) { return pt.a(), pt.to },
 		", from outside": func(pt *path) (string, string) { return pt.other(), cmp.Or(pt.toOutside, pt.to) },
 	}
-	for round := range p.rounds {
+	for round, out := range p.eachRound(out) {
 		for from, way := range ways {
 			for mode, metric := range map[string]string{"rr": "TCP_RR", "crr": "TCP_CRR", "udp": "UDP_RR"} {
 				for i := range paths {
@@ -60,7 +60,6 @@ func runServices(ctx context.Context, p *plan, out sink) error {
 				}
 			}
 		}
-		p.say("services: round %d of %d", round+1, p.rounds)
 	}
 	return nil
 }

@@ -83,14 +83,13 @@ func runSnapshot(ctx context.Context, p *plan, out sink) error {
 		return err
 	}
 	both := []snapshotter{varve, etcdSnapshotter(ctx, socket)}
-	for round := range p.rounds {
+	for _, out := range p.eachRound(out) {
 		for _, s := range both {
 			if err := s.measure(out, counted(m.Endpoints, "endpoint"), subdir(dir, "round")); err != nil {
 				return fmt.Errorf("%s: %w", s.name, err)
 			}
 		}
 		slices.Reverse(both)
-		p.say("snapshot: round %d of %d", round+1, p.rounds)
 	}
 	return nil
 }

@@ -69,11 +69,10 @@ func watchEtcd(ctx context.Context, socket string, seen func()) (err error) {
 // runWatch measures api.Follow beside etcd's watch, in alternating order.
 func runWatch(ctx context.Context, p *plan, out sink) error {
 	dir := filepath.Join(p.dir, "watch")
-	for round := range p.rounds {
+	for round, out := range p.eachRound(out) {
 		if err := errors.Join(p.watchRound(ctx, out, dir, round), os.RemoveAll(dir)); err != nil {
 			return err
 		}
-		p.say("watch: round %d of %d", round+1, p.rounds)
 	}
 	return nil
 }

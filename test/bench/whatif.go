@@ -31,6 +31,11 @@ import (
 	"github.com/varve-net/varve/verdict"
 )
 
+var whatIfSection = section{
+	name: "whatif", run: runWhatIf,
+	tables: []table{{metric: whatIfMetric, title: "processor time, s"}},
+}
+
 const (
 	whatIfMetric = "processor time, s"
 	// whatIfSetUp is the number of events that create the cluster.
