@@ -115,7 +115,8 @@ func BenchmarkScopes(b *testing.B) {
 
 func scopeCosts(f input) (perSet, perSubject, perNode [2]int) {
 	bl := &builder{
-		env: env{policies: f.policies}, ids: newIDs(f.cluster), node: "node00", names: make(map[uint64]string), tableIdentity: make(map[uint64]uint32),
+		selected: map[uint32][]selection{},
+		env:      env{policies: f.policies}, ids: newIDs(f.cluster), node: "node00", names: make(map[uint64]string), tableIdentity: make(map[uint64]uint32),
 		subjects: make(map[string]*subject), tables: make(map[uint64]*table), scopes: make(map[uint64]*scope),
 	}
 	for _, e := range f.endpoints {

@@ -1,6 +1,7 @@
 package projections
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"net/netip"
@@ -86,8 +87,8 @@ type input struct {
 	localhostByPolicy bool
 	// variants are further peers, which have no rows in the ipcache.
 	variants []variant
-	// fits, if set, makes build return a *tooLarge as soon as the policy rows do not fit.
-	fits func(Need) bool
+	// countRow, if set, gets the key of each policy row. Then the tables have no such rows, and no causes.
+	countRow func(abi.PolicyKey) error
 }
 
 func build(f input, node string) (*Tables, error) {
@@ -100,6 +101,8 @@ func build(f input, node string) (*Tables, error) {
 		ids:      newIDs(f.cluster),
 		node:     node,
 		wanted:   f.subject,
+		counts:   f.countRow != nil,
+		selected: make(map[uint32][]selection),
 		subjects: make(map[string]*subject),
 		tables:   make(map[uint64]*table),
 		scopes:   make(map[uint64]*scope),
@@ -121,6 +124,11 @@ func build(f input, node string) (*Tables, error) {
 	b.nodes, b.further = f.nodes, f.variants
 	b.computeClasses()
 	out := &Tables{Node: node, Revision: f.revision, Names: b.names}
+	out.extent.known = f.subject == nil
+	//purity:ordered the extent has maxima
+	for _, t := range b.tables {
+		out.extent = out.extent.with(t, len(t.scope.classes))
+	}
 	var err error
 	if out.Endpoints, err = EndpointMap.Table(b.endpointRows()); err != nil {
 		return nil, err
@@ -143,10 +151,10 @@ func build(f input, node string) (*Tables, error) {
 	if out.Reasons, err = newTable(&reasonCodec, reasons); err != nil {
 		return nil, err
 	}
-	policies, questions, requests, learned, err := b.policyRows(f.fits)
-	if err != nil {
-		return nil, err
+	if b.counts {
+		return out, errors.Join(b.countRows(f.countRow), b.ids.err)
 	}
+	policies, questions, requests, learned := b.policyRows()
 	if out.Policy, err = PolicyMap.Table(policies); err != nil {
 		return nil, err
 	}
@@ -169,8 +177,10 @@ type builder struct {
 	node string
 	// wanted says which endpoints of the node get policy tables; nil means all.
 	wanted func(*fsm.Endpoint, *fsm.Identity) bool
+	counts bool // see input.countRow
 
-	endpoints     []endpoint // of the cluster, by namespace and name
+	selected      map[uint32][]selection // by identity
+	endpoints     []endpoint             // of the cluster, by namespace and name
 	nodes         []*fsm.Node
 	further       []variant // see input.variants
 	host          *endpoint // the node itself; nil if no policy selects it
@@ -213,7 +223,12 @@ func (b *builder) subject(d policy.Direction, id *fsm.Identity, ports []fsm.Name
 	if s, ok := b.subjects[key]; ok {
 		return s
 	}
-	rs := b.env.forSubject(id).selectRules(d, id.Labels, ports)
+	selected, ok := b.selected[id.ID]
+	if !ok {
+		selected = b.env.selecting(id.Labels)
+		b.selected[id.ID] = selected
+	}
+	rs := b.env.forSubject(id).rulesOf(d, selected, ports)
 	sc := b.env.newScope(rs, b.ids)
 	if known, ok := b.scopes[sc.id]; ok {
 		sc = known
@@ -279,6 +294,10 @@ func (b *builder) gatherCauses() {
 	b.itemCauses = make(map[*scope]causeLists[string])
 	for _, id := range slices.Sorted(maps.Keys(b.tables)) {
 		t := b.tables[id]
+		if b.counts {
+			t.scope.collectPrefixes(prefixes)
+			continue
+		}
 		if b.itemCauses[t.scope] == nil {
 			b.itemCauses[t.scope] = causeLists[string]{}
 		}
@@ -317,14 +336,11 @@ func (b *builder) variants() []variant {
 
 // policyRows returns the rows of all policy tables, and the DNS names and requests that
 // belong to them.
-func (b *builder) policyRows(fits func(Need) bool) (rows []*PolicyRow, questions []*questionRow, requests []*requestRow, learned []*learnedRow, err error) {
+func (b *builder) policyRows() (rows []*PolicyRow, questions []*questionRow, requests []*requestRow, learned []*learnedRow) {
 	for _, id := range slices.Sorted(maps.Keys(b.tables)) {
 		t := b.tables[id]
 		for r := range t.rows(b.ids) {
 			rows = append(rows, r.PolicyRow)
-			if n := len(rows); fits != nil && n%fitsEvery == 0 && !fits(Need{PolicyMap.name: n}) {
-				return nil, nil, nil, nil, &tooLarge{Need{PolicyMap.name: n}}
-			}
 			if r.Value.Flags&abi.PolicyDNS != 0 {
 				questions = append(questions, r.question())
 			}
@@ -338,7 +354,21 @@ func (b *builder) policyRows(fits func(Need) bool) (rows []*PolicyRow, questions
 			learned = append(learned, &learnedRow{Key: LearnedKey{t.id, class}, Value: s, Cause: t.learnedCause(s)})
 		}
 	}
-	return rows, questions, requests, learned, nil
+	return rows, questions, requests, learned
+}
+
+// countRows calls count with the key of each row of policyRows, until it returns an error.
+func (b *builder) countRows(count func(abi.PolicyKey) error) error {
+	for _, id := range slices.Sorted(maps.Keys(b.tables)) {
+		for some := range b.tables[id].decisions(b.ids) {
+			for i := range some.decisions {
+				if err := count(policyKey(id, some.class, some.decisions[i].node)); err != nil {
+					return err
+				}
+			}
+		}
+	}
+	return nil
 }
 
 // classRows returns the class map's rows for all scopes, and the reasons for each class.

@@ -14,8 +14,8 @@ func mergeCauses(all []Cause) Cause {
 	if len(all) == 1 {
 		return all[0]
 	}
-	var events []log.Revision
-	var rules []*RuleRef // a RuleRef is too large to move while sorting
+	events := make([]log.Revision, 0, len(all))
+	rules := make([]*RuleRef, 0, len(all)) // a RuleRef is too large to move while sorting
 	for _, c := range all {
 		events = append(events, c.Events...)
 		for i := range c.Rules {
@@ -33,8 +33,10 @@ func mergeCauses(all []Cause) Cause {
 }
 
 func compareRuleRefs(a, b *RuleRef) int {
+	if c := a.Policy.Compare(b.Policy); c != 0 {
+		return c
+	}
 	return cmp.Or(
-		a.Policy.Compare(b.Policy),
 		cmp.Compare(a.Spec, b.Spec),
 		cmp.Compare(a.Section, b.Section),
 		cmp.Compare(a.Index, b.Index),
@@ -74,6 +76,17 @@ func (t *table) collectCauses(items causeLists[string], prefixes causeLists[neti
 		}
 		for _, key := range r.named {
 			items.add(key, cause)
+		}
+	}
+}
+
+// collectPrefixes adds the same prefixes as collectCauses does for a table with this scope, without causes.
+func (s *scope) collectPrefixes(prefixes causeLists[netip.Prefix]) {
+	for _, key := range s.keys {
+		if p := s.items[key].peer; p != nil && p.CIDR.IsValid() {
+			for _, prefix := range append([]netip.Prefix{p.CIDR}, p.Except...) {
+				prefixes[prefix] = []Cause{{}}
+			}
 		}
 	}
 }

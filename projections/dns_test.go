@@ -22,7 +22,7 @@ func dnsRows(t *testing.T, rules string) []string {
 	c.apply("apiVersion: cilium.io/v2\nkind: CiliumNetworkPolicy\nmetadata: {name: web}\nspec:\n  endpointSelector: {}\n" + rules)
 	e := env{policies: c.policies}
 	labels := policy.EndpointLabels("default", "default", nil, map[string]string{"app": "dns"}, "")
-	rs := e.selectRules(policy.Egress, labels, nil)
+	rs := e.rulesOf(policy.Egress, e.selecting(labels), nil)
 	ids := newIDs("default")
 	scope := e.newScope(rs, ids)
 	table := e.newTable(rs, scope, ids)

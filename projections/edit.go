@@ -149,6 +149,20 @@ func (e *editor[K, V]) rowsWhile(from K, in func(K) bool) []*Row[K, V] {
 	return out
 }
 
+// removeWhile deletes the rows of rowsWhile, and returns them.
+func (e *editor[K, V]) removeWhile(from K, in func(K) bool) []*Row[K, V] {
+	rows := e.rowsWhile(from, in)
+	var hint btree.PathHint
+	for _, r := range slices.Backward(rows) {
+		e.tree.DeleteHint(entry[K, V]{key: r.Key}, &hint)
+	}
+	for _, r := range rows {
+		e.digest.Remove(e.hash(r))
+		e.note(edit[K, V]{key: r.Key, was: r})
+	}
+	return rows
+}
+
 // freeze returns the present table and the changes since the last freeze. The first time it returns
 // no changes.
 func (e *editor[K, V]) freeze() (Table[K, V], Changes[K, V]) {

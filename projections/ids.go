@@ -39,6 +39,8 @@ type ids struct {
 	seen  map[idKey]log.Hash
 	ports map[string]log.Hash // hashes of sets of named ports, because many endpoints have the same set
 	err   error
+	// These only save allocations.
+	scratch, rowContent content
 }
 
 type idKey struct {
@@ -50,10 +52,20 @@ func newIDs(cluster string) *ids {
 	return &ids{seed: cluster, seen: make(map[idKey]log.Hash), ports: make(map[string]log.Hash)}
 }
 
+// copiedContent is the largest content that is copied for its hash.
+const copiedContent = 4096
+
 func (x *ids) hash(kind string, c *content) log.Hash {
-	var seeded content
-	seeded.str(x.seed).str(kind)
-	return sha256.Sum256(append(seeded.b, c.b...))
+	x.scratch.b = x.scratch.b[:0]
+	x.scratch.str(x.seed).str(kind)
+	if len(c.b) <= copiedContent {
+		x.scratch.b = append(x.scratch.b, c.b...)
+		return sha256.Sum256(x.scratch.b)
+	}
+	h := sha256.New()
+	h.Write(x.scratch.b)
+	h.Write(c.b)
+	return log.Hash(h.Sum(nil))
 }
 
 // claim records that an id belongs to the content with hash h. No content may have the id
@@ -99,8 +111,8 @@ func (x *ids) cidrPeer(p netip.Prefix) uint64 {
 
 // row returns the id of a policy row.
 func (x *ids) row(k abi.PolicyKey, d decision) uint64 {
-	var c content
-	c.b = appendPolicyKey(c.b, k)
+	c := &x.rowContent
+	c.b = appendPolicyKey(c.b[:0], k)
 	c.num(uint64(d.verdict)).num(uint64(d.flags()))
 	if d.dns != nil {
 		c.str(d.dns.String())
@@ -108,7 +120,7 @@ func (x *ids) row(k abi.PolicyKey, d decision) uint64 {
 	if d.l7 != nil {
 		c.str(d.l7.Text())
 	}
-	return x.id("row", &c)
+	return x.id("row", c)
 }
 
 // keptPorts limits how many hashes of sets of named ports are cached.

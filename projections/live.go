@@ -192,7 +192,15 @@ func emptied[K comparable, V any](m map[K]V) map[K]V {
 // freeze returns the present tables, and the changes since the last call.
 func (x *live) freeze(revision log.Revision) (*Tables, Delta) {
 	t := &Tables{Node: x.node, Revision: revision, Names: x.names}
-	x.namesShared = true
+	x.namesShared, t.extent.known = true, true
+	//purity:ordered the extent has maxima
+	for _, each := range x.tables {
+		classes := 0
+		if each.in != nil {
+			classes = len(each.in.classes)
+		}
+		t.extent = t.extent.with(each.table, classes)
+	}
 	var d Delta
 	t.Endpoints, d.Endpoints = x.endpoints.freeze()
 	t.IPCache, d.IPCache = x.ipcache.freeze()
@@ -332,13 +340,25 @@ func (x *live) changePolicies(changes map[policy.Ref]policyChange) {
 		if !lost && len(more) == 0 {
 			continue
 		}
-		id.selected = slices.DeleteFunc(id.selected, func(s selection) bool { _, ok := changes[s.policy.Policy.Ref]; return ok })
-		id.selected = append(id.selected, more...)
-		slices.SortFunc(id.selected, func(a, b selection) int {
+		if lost {
+			id.selected = slices.DeleteFunc(id.selected, func(s selection) bool { _, ok := changes[s.policy.Policy.Ref]; return ok })
+		}
+		id.selected = withSorted(id.selected, more, func(a, b selection) int {
 			return cmp.Or(a.policy.Policy.Ref.Compare(b.policy.Policy.Ref), cmp.Compare(a.spec, b.spec))
 		})
 		for s := range id.subjects {
 			x.dirtySubjects[s] = struct{}{}
 		}
 	}
+}
+
+// withSorted returns a sorted list with more elements, which it sorts. It compares only those with others.
+func withSorted[T any](sorted, more []T, compare func(a, b T) int) []T {
+	slices.SortFunc(more, compare)
+	out := make([]T, 0, len(sorted)+len(more))
+	for _, x := range more {
+		at, _ := slices.BinarySearchFunc(sorted, x, compare)
+		out, sorted = append(append(out, sorted[:at]...), x), sorted[at:]
+	}
+	return append(out, sorted...)
 }

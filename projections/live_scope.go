@@ -245,7 +245,7 @@ func (x *live) newClass(s *liveScope, base uint64, tokens []token32) *liveClass 
 	//purity:ordered a table has rows of its own
 	for t := range s.tables {
 		if t.filled {
-			x.putRows(t.classRowsOf(c, x.ids))
+			x.putRows(t, t.ofClass(c, x.ids))
 		}
 	}
 	return out

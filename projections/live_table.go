@@ -4,6 +4,8 @@ import (
 	"net/netip"
 	"slices"
 
+	"github.com/tidwall/btree"
+
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/policy"
@@ -210,10 +212,13 @@ func (x *live) dropTable(t *liveTable) {
 // dropRows removes rows of a table. It begins with key first, and stops when more returns
 // false.
 func (x *live) dropRows(table uint64, more func(abi.PolicyKey) bool, first abi.PolicyKey) {
-	for _, row := range x.policy.rowsWhile(first, func(k abi.PolicyKey) bool { return k.Table == table && more(k) }) {
-		x.policy.remove(row.Key)
-		x.questions.remove(QuestionKey{row.Value.Row})
-		x.requests.remove(RequestKey{row.Value.Row})
+	for _, row := range x.policy.removeWhile(first, func(k abi.PolicyKey) bool { return k.Table == table && more(k) }) {
+		if row.Value.Flags&abi.PolicyDNS != 0 {
+			x.questions.remove(QuestionKey{row.Value.Row})
+		}
+		if row.Value.Flags&abi.PolicyL7 != 0 {
+			x.requests.remove(RequestKey{row.Value.Row})
+		}
 		x.ids.release("row", row.Value.Row)
 	}
 }
@@ -225,25 +230,32 @@ func (x *live) reconcileRows(t *liveTable) {
 		return
 	}
 	x.putLearned(t)
-	t.filled, t.causesStale = true, false
-	x.putRows(t.generalRows(x.ids))
+	defer func() { t.filled, t.causesStale = true, false }()
+	x.putRows(t, t.general(x.ids))
 	if t.in == nil {
 		return
 	}
 	//purity:ordered rows of a class are its own
 	for _, c := range t.in.classes {
-		x.putRows(t.classRowsOf(c.class, x.ids))
+		x.putRows(t, t.ofClass(c.class, x.ids))
 	}
 }
 
-func (x *live) putRows(rows []namedRow) {
-	for _, row := range rows {
-		putRow(x.policy, row.PolicyRow)
-		if row.Value.Flags&abi.PolicyDNS != 0 {
-			putRow(x.questions, row.question())
-		}
-		if row.Value.Flags&abi.PolicyL7 != 0 {
-			putRow(x.requests, row.request())
+func (x *live) putRows(t *liveTable, all []decided) {
+	var hint btree.PathHint
+	for _, some := range all {
+		for _, row := range t.policyRowsOf(some, x.ids) {
+			if t.filled {
+				putRow(x.policy, row.PolicyRow)
+			} else {
+				x.policy.put(row.PolicyRow, &hint)
+			}
+			if row.Value.Flags&abi.PolicyDNS != 0 {
+				putRow(x.questions, row.question())
+			}
+			if row.Value.Flags&abi.PolicyL7 != 0 {
+				putRow(x.requests, row.request())
+			}
 		}
 	}
 }

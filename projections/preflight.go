@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/policy"
 )
@@ -66,7 +67,6 @@ func (*tooLarge) Error() string { return "the rows do not fit" }
 
 func preflight(current *Tables, f input, set []*policy.Policy, fits func(Need) bool) (Need, error) {
 	marksBefore := markerOf(f.policies, f.exact)
-	f.fits = fits
 	touched, all := slices.Clone(set), slices.Clone(f.policies)
 	added := make(map[policy.Ref]*fsm.Policy)
 	for _, p := range set {
@@ -79,17 +79,15 @@ func preflight(current *Tables, f input, set []*policy.Policy, fits func(Need) b
 		}
 	}
 	//purity:ordered the policies are sorted next, and no two have one name
-	f.policies = slices.AppendSeq(all, maps.Values(added))
-	slices.SortFunc(f.policies, func(a, b *fsm.Policy) int { return a.Policy.Ref.Compare(b.Policy.Ref) })
+	f.policies = withSorted(all, slices.Collect(maps.Values(added)), func(a, b *fsm.Policy) int { return a.Policy.Ref.Compare(b.Policy.Ref) })
 	f.subject = func(e *fsm.Endpoint, id *fsm.Identity) bool {
 		return slices.ContainsFunc(touched, func(p *policy.Policy) bool { return selectsAny(p, id.Labels) })
 	}
 	f.rangesOnly = true // the current tables have the addresses of endpoints and nodes
-	t, err := build(f, current.Node)
+	need, ranges, err := current.needOf(f, fits)
 	if err != nil {
 		return nil, err
 	}
-	need, ranges := current.needWith(t)
 	// Wherever rules name a range around the new one, the new range may become a class of
 	// its own. At most, that is one row in each scope, and the rows of one class in each
 	// table.
@@ -101,11 +99,29 @@ func preflight(current *Tables, f input, set []*policy.Policy, fits func(Need) b
 		return need, nil
 	}
 	f.subject, f.rangesOnly = nil, false
-	if t, err = build(f, current.Node); err != nil {
-		return nil, err
+	need, _, err = current.needOf(f, fits)
+	return need, err
+}
+
+// needOf is needWith for the tables of an input. It only counts their policy rows.
+func (t *Tables) needOf(f input, fits func(Need) bool) (need Need, ranges int, err error) {
+	all, added := 0, 0
+	f.countRow = func(key abi.PolicyKey) error {
+		if _, has := t.Policy.Get(key); !has {
+			added++
+		}
+		if all++; all%fitsEvery == 0 && !fits(Need{PolicyMap.name: all}) {
+			return &tooLarge{Need{PolicyMap.name: all}}
+		}
+		return nil
 	}
-	need, _ = current.needWith(t)
-	return need, nil
+	other, err := build(f, t.Node)
+	if err != nil {
+		return nil, 0, err
+	}
+	need, ranges = t.needWith(other)
+	need[PolicyMap.name] += added
+	return need, ranges, nil
 }
 
 func selectsAny(p *policy.Policy, labels policy.Labels) bool {

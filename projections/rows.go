@@ -2,6 +2,7 @@ package projections
 
 import (
 	"iter"
+	"math/bits"
 	"slices"
 
 	"github.com/varve-net/varve/bpf/abi"
@@ -26,6 +27,9 @@ type table struct {
 	tiering
 	// excludes has the flags abi.PolicyExcludesIPv4, abi.PolicyExcludesIPv6 and abi.PolicyExcludesPods.
 	excludes uint32
+	// A table has at most generalClaims rows, and itemClaims more for each class, unless it has tiers or namesPorts.
+	generalClaims, itemClaims int
+	namesPorts                bool
 	// indexed is nil until [table.index] is called.
 	indexed *ruleIndex
 }
@@ -36,7 +40,8 @@ func (e env) newTable(rs *ruleSet, s *scope, ids *ids) *table {
 	if len(t.rules) == 0 {
 		return t
 	}
-	var c content
+	const usualRule = 192 // bytes
+	c := content{make([]byte, 0, usualRule*len(t.rules))}
 	c.num(uint64(rs.direction)).flag(e.hostServesAPI).num(uint64(len(t.rules)))
 	for _, r := range t.rules {
 		r.describe(&c)
@@ -55,7 +60,9 @@ func (e env) newTable(rs *ruleSet, s *scope, ids *ids) *table {
 				t.classLens |= n.lens()
 			}
 		}
+		t.countClaims(r)
 		if len(r.named) > 0 {
+			t.namesPorts = true
 			t.classLens |= portPrefix{protocol: 1, bits: 16}.lens()
 		}
 	}
@@ -67,6 +74,16 @@ func (e env) newTable(rs *ruleSet, s *scope, ids *ids) *table {
 		t.anyLens |= d.node.lens()
 	}
 	return t
+}
+
+func (t *table) countClaims(r *rule) {
+	general := bits.OnesCount32(uint32(r.bases))
+	if r.any || r.learned != "" {
+		general++
+	}
+	if t.generalClaims += general * len(r.nodes); len(r.items) > 0 {
+		t.itemClaims += len(r.nodes)
+	}
 }
 
 // describe adds everything that distinguishes r from another rule. The section already says
@@ -107,8 +124,8 @@ func (t *table) anyRows() []decision {
 		return nil
 	}
 	var claims []claim
-	for i, r := range t.rules {
-		if r.any {
+	for _, i := range t.index().general {
+		if r := t.rules[i]; r.any {
 			claims = r.claimNodes(claims, i)
 		}
 	}
@@ -118,8 +135,8 @@ func (t *table) anyRows() []decision {
 // baseRows returns the rows for peers of a base class, without those for every peer.
 func (t *table) baseRows(base uint64) []decision {
 	var claims []claim
-	for i, r := range t.rules {
-		if r.bases.has(base) {
+	for _, i := range t.index().general {
+		if r := t.rules[i]; r.bases.has(base) {
 			claims = r.claimNodes(claims, i)
 		}
 	}
@@ -134,7 +151,9 @@ func (t *table) classRows(c *class) []decision {
 
 // classClaims returns the claims of the rules that match peers of c by an item.
 func (t *table) classClaims(c *class) (claims []claim) {
-	for _, i := range t.rulesOf(c) {
+	rules := t.rulesOf(c)
+	claims = slices.Grow(claims, len(rules))
+	for _, i := range rules {
 		r := t.rules[i]
 		if r.names(c) {
 			claims = r.claimNodes(claims, i)
@@ -170,40 +189,57 @@ func (r *rule) claimNodes(claims []claim, index int) []claim {
 // rows yields all policy rows of t.
 func (t *table) rows(ids *ids) iter.Seq[namedRow] {
 	return func(yield func(namedRow) bool) {
-		all := func(rows []namedRow) bool {
-			return !slices.ContainsFunc(rows, func(r namedRow) bool { return !yield(r) })
-		}
-		more := all(t.generalRows(ids))
-		for _, c := range t.scope.classes {
-			more = more && all(t.classRowsOf(c, ids))
+		for some := range t.decisions(ids) {
+			if slices.ContainsFunc(t.policyRowsOf(some, ids), func(r namedRow) bool { return !yield(r) }) {
+				return
+			}
 		}
 	}
 }
 
-// generalRows returns the rows that do not depend on the classes of the scope.
-func (t *table) generalRows(ids *ids) (out []namedRow) {
+// decided has the decisions of a table for the peers of one class.
+type decided struct {
+	class     uint64
+	decisions []decision
+}
+
+// decisions yields all decisions of t.
+func (t *table) decisions(ids *ids) iter.Seq[decided] {
+	return func(yield func(decided) bool) {
+		all := func(some []decided) bool {
+			return !slices.ContainsFunc(some, func(d decided) bool { return !yield(d) })
+		}
+		more := all(t.general(ids))
+		for _, c := range t.scope.classes {
+			more = more && all(t.ofClass(c, ids))
+		}
+	}
+}
+
+// general returns the decisions that do not depend on the classes of the scope.
+func (t *table) general(ids *ids) (out []decided) {
 	if t.tiered {
 		for _, base := range rowBases {
 			out = append(out, t.tierRows(&class{id: base, base: base}, ids)...)
 		}
 		return out
 	}
-	out = t.policyRowsOf(abi.ClassAny, t.anyRows(), ids)
+	out = []decided{{abi.ClassAny, t.anyRows()}}
 	for _, base := range rowBases {
-		out = append(out, t.policyRowsOf(base, t.baseRows(base), ids)...)
+		out = append(out, decided{base, t.baseRows(base)})
 	}
 	for _, s := range t.learnedSets() {
-		out = append(out, t.policyRowsOf(ids.learnedClass(s), t.learnedRows(s), ids)...)
+		out = append(out, decided{ids.learnedClass(s), t.learnedRows(s)})
 	}
 	return out
 }
 
-// classRowsOf returns the rows for a class of the scope.
-func (t *table) classRowsOf(c *class, ids *ids) []namedRow {
+// ofClass returns the decisions for a class of the scope.
+func (t *table) ofClass(c *class, ids *ids) []decided {
 	if t.tiered {
 		return t.tierRows(c, ids)
 	}
-	return t.policyRowsOf(c.id, t.classRows(c), ids)
+	return []decided{{c.id, t.classRows(c)}}
 }
 
 // namedRow is a policy row, with the DNS names or requests that it allows.
@@ -223,15 +259,17 @@ func (r namedRow) request() *requestRow {
 	return &requestRow{Key: RequestKey{r.Value.Row}, Value: r.requests, Cause: r.Cause}
 }
 
-func (t *table) policyRowsOf(class uint64, decisions []decision, ids *ids) []namedRow {
-	out := make([]namedRow, 0, len(decisions))
-	for _, d := range decisions {
-		key := policyKey(t.id, class, d.node)
-		row := namedRow{PolicyRow: &PolicyRow{
+// policyRowsOf returns the rows for some decisions. They share one allocation, since they are removed together.
+func (t *table) policyRowsOf(of decided, ids *ids) []namedRow {
+	out, slab := make([]namedRow, 0, len(of.decisions)), make([]PolicyRow, len(of.decisions))
+	for i, d := range of.decisions {
+		key := policyKey(t.id, of.class, d.node)
+		slab[i] = PolicyRow{
 			Key:   key,
 			Value: abi.PolicyValue{Row: ids.row(key, d), Verdict: d.verdict, Flags: d.flags()},
 			Cause: t.cause(d.rules),
-		}}
+		}
+		row := namedRow{PolicyRow: &slab[i]}
 		if d.dns != nil {
 			row.Value.Flags |= abi.PolicyDNS
 			row.names = nameSet(d.dns.Names)
@@ -250,6 +288,9 @@ func (t *table) policyRowsOf(class uint64, decisions []decision, ids *ids) []nam
 
 // cause returns the rules at some positions, and the revisions of their policies.
 func (t *table) cause(rules []int) Cause {
+	if len(rules) == 1 && t.rules[rules[0]].alone.Rules != nil {
+		return t.rules[rules[0]].alone
+	}
 	var c Cause
 	c.Rules = slices.Grow(c.Rules, len(rules))
 	for _, i := range rules {
@@ -260,6 +301,9 @@ func (t *table) cause(rules []int) Cause {
 	}
 	c.Rules = slices.Compact(c.Rules) // a rule for the API server is followed by one for its service
 	c.Events = ascending(c.Events)
+	if len(rules) == 1 {
+		t.rules[rules[0]].alone = c
+	}
 	return c
 }
 

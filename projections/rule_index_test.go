@@ -35,7 +35,8 @@ func TestPortsNearLeavesOutNoPortThatAllows(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		w := drawWorld(t)
 		b := &builder{
-			env: env{policies: w.input.policies}, ids: newIDs("default"), node: "one", names: map[uint64]string{}, tableIdentity: map[uint64]uint32{},
+			selected: map[uint32][]selection{},
+			env:      env{policies: w.input.policies}, ids: newIDs("default"), node: "one", names: map[uint64]string{}, tableIdentity: map[uint64]uint32{},
 			subjects: map[string]*subject{}, tables: map[uint64]*table{}, scopes: map[uint64]*scope{},
 		}
 		for _, e := range w.input.endpoints {

@@ -42,6 +42,8 @@ type rule struct {
 	// that they report instead, because only a policy in audit mode isolates the subject.
 	yields      string
 	onlyReports bool
+	// alone is the cause of all that only this rule explains. It is empty until [table.cause] needs it.
+	alone Cause
 }
 
 // ruleSet has the rules of one direction of a subject, in the order of tiers, policies, specs and
@@ -72,23 +74,23 @@ func selectionsOf(out []selection, p *fsm.Policy, labels policy.Labels) []select
 	return out
 }
 
-// selectRules returns the rules that apply to a subject. ports are the subject's named
-// ports: ingress rules need their numbers, egress rules ignore them.
-func (e env) selectRules(d policy.Direction, labels policy.Labels, ports []fsm.NamedPort) *ruleSet {
-	var selected []selection
+// selecting returns the specs that select a subject.
+func (e env) selecting(labels policy.Labels) (selected []selection) {
 	for _, p := range e.policies {
 		selected = selectionsOf(selected, p, labels)
 	}
-	return e.rulesOf(d, selected, ports)
+	return selected
 }
 
-// rulesOf is selectRules if the specs that select the subject are already known.
+// rulesOf returns the rules of the specs that select a subject. ports are the subject's named
+// ports: ingress rules need their numbers, egress rules ignore them.
 func (e env) rulesOf(d policy.Direction, selected []selection, ports []fsm.NamedPort) *ruleSet {
 	s := &ruleSet{direction: d, items: make(map[string]item), enforced: e.enforcement.mode == fsm.EnforceAlways}
 	if e.enforcement.mode == fsm.EnforceNever {
 		return s
 	}
 	var yielding []*rule
+	s.revisions = slices.Grow(s.revisions, len(selected))
 	for _, x := range inTierOrder(selected) {
 		p, spec := x.policy, &x.policy.Policy.Specs[x.spec]
 		s.revisions = append(s.revisions, p.Revision)
@@ -123,9 +125,10 @@ func (e env) rulesOf(d policy.Direction, selected []selection, ports []fsm.Named
 func (e env) rule(s *ruleSet, r *policy.Rule, ref RuleRef, revision log.Revision, ports []fsm.NamedPort) *rule {
 	out := &rule{ref: ref, revision: revision, deny: r.Section.Denies(), from: r, ports: r.Ports}
 	for i := range r.Peers {
-		p := &r.Peers[i]
-		out.any = out.any || p.Entity == policy.EntityAll
-		out.bases |= e.entityBases(p.Entity)
+		if entity := r.Peers[i].Entity; entity != "" {
+			out.any = out.any || entity == policy.EntityAll
+			out.bases |= e.entityBases(entity)
+		}
 	}
 	peers := r.Peers
 	if out.tiered() {
@@ -194,7 +197,7 @@ func numericPrefixes(ports []policy.Port) []portPrefix {
 	var out []portPrefix
 	for _, p := range ports {
 		if p.Name == "" {
-			out = append(out, rangePrefixes(p.Protocol, p.First, p.Last)...)
+			out = appendRange(out, p.Protocol, p.First, p.Last)
 		}
 	}
 	slices.SortFunc(out, comparePortPrefixes)
@@ -204,6 +207,9 @@ func numericPrefixes(ports []policy.Port) []portPrefix {
 // resolvePorts replaces named ports by their numbers. It drops names that the pod does not
 // have.
 func resolvePorts(ports []policy.Port, named []fsm.NamedPort) []policy.Port {
+	if !slices.ContainsFunc(ports, func(p policy.Port) bool { return p.Name != "" }) {
+		return ports
+	}
 	out := make([]policy.Port, 0, len(ports))
 	for _, p := range ports {
 		if p.Name == "" {

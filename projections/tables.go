@@ -96,4 +96,6 @@ type Tables struct {
 	// CIDR peer, and for a table the labels of its subject with the lowest identity. It is
 	// in no digest.
 	Names map[uint64]string
+
+	extent extent
 }

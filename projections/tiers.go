@@ -61,7 +61,7 @@ func (t *table) addTiers(rs *ruleSet, c *content) {
 
 // tierRows returns all rows for peers of c, which may be a base class. For peers in the world, these include the rows
 // for DNS names.
-func (t *table) tierRows(c *class, ids *ids) []namedRow {
+func (t *table) tierRows(c *class, ids *ids) []decided {
 	claims := t.classClaims(c)
 	for _, i := range t.index().general {
 		if r := t.rules[i]; r.matchesWithoutItems(c) {
@@ -74,7 +74,7 @@ func (t *table) tierRows(c *class, ids *ids) []namedRow {
 		}
 	}
 	byAddress := t.newPortTree(c, claims)
-	out := t.policyRowsOf(c.id, byAddress.rows(byAddress.resultAt), ids)
+	out := []decided{{c.id, byAddress.rows(byAddress.resultAt)}}
 	if !abi.IsWorld(c.base) {
 		return out
 	}
@@ -86,7 +86,7 @@ func (t *table) tierRows(c *class, ids *ids) []namedRow {
 		}
 		byName := t.newPortTree(&named, more)
 		rows := byName.rows(func(n portPrefix) result { return byName.resultAt(n).overriding(byAddress.resultAt(n)) })
-		out = append(out, t.policyRowsOf(nameClass(names, c, ids), rows, ids)...)
+		out = append(out, decided{nameClass(names, c, ids), rows})
 	}
 	return out
 }

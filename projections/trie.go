@@ -65,7 +65,10 @@ func maskPort(port uint16, bits int) uint16 { return port &^ (0xffff >> bits) }
 // rangePrefixes returns the fewest nodes that together cover exactly the ports from first to
 // last. There are at most 30.
 func rangePrefixes(protocol uint8, first, last uint16) []portPrefix {
-	var out []portPrefix
+	return appendRange(nil, protocol, first, last)
+}
+
+func appendRange(out []portPrefix, protocol uint8, first, last uint16) []portPrefix {
 	for lo, hi := uint32(first), uint32(last); lo <= hi; {
 		bits, size := 16, uint32(1)
 		for bits > 0 && lo&(2*size-1) == 0 && lo+2*size-1 <= hi {
@@ -142,31 +145,49 @@ func groupClaims(claims []claim) (byNode map[portPrefix][]claim, nodes []portPre
 	return byNode, nodes
 }
 
+// covers reports whether other is n or below it.
+func (n portPrefix) covers(other portPrefix) bool {
+	return n.isRoot() || n.protocol == other.protocol && n.bits <= other.bits && n.port == maskPort(other.port, int(n.bits))
+}
+
+// rank orders nodes so that each is followed by all that are below it.
+func (n portPrefix) rank() uint32 { return uint32(n.protocol)<<24 | uint32(n.port)<<8 | uint32(n.bits) }
+
 // resolve turns claims into rows for which the longest match decides. A node is denied if a
 // claim for it or an ancestor denies; else it is allowed. If the nearest row above it says
-// the same, a node needs no row of its own, unless DNS questions are checked there.
+// the same, a node needs no row of its own, unless DNS questions are checked there. It sorts claims.
 func resolve(claims []claim, insideAt func(portPrefix) inside) []decision {
-	byNode, nodes := groupClaims(claims)
+	if len(claims) == 0 {
+		return nil
+	}
+	slices.SortFunc(claims, func(a, b claim) int { return cmp.Compare(a.node.rank(), b.node.rank()) })
 
 	// state is what holds at a node, by its own claims and those of its ancestors.
 	type state struct {
+		own                []claim
 		allow, deny, audit bool
 		verdict            abi.Verdict
 		audited            bool
 		l7                 string
 	}
-	var out []decision
-	states := make(map[portPrefix]state, len(nodes))
-	for _, n := range nodes {
-		var above state
-		for at := range n.upwards { // n itself has no state yet
-			if s, ok := states[at]; ok {
-				above = s
-				break
-			}
+	out := make([]decision, 0, len(claims))
+	rules := make([]int, 0, len(claims)) // of all decisions
+	var path []state                     // the node's ancestors that have claims
+	for len(claims) > 0 {
+		n, end := claims[0].node, 1
+		for end < len(claims) && claims[end].node == n {
+			end++
 		}
-		s := state{allow: above.allow, deny: above.deny, audit: above.audit}
-		for _, c := range byNode[n] {
+		for len(path) > 0 && !path[len(path)-1].own[0].node.covers(n) {
+			path = path[:len(path)-1]
+		}
+		var above state
+		if len(path) > 0 {
+			above = path[len(path)-1]
+		}
+		s := state{own: claims[:end], allow: above.allow, deny: above.deny, audit: above.audit}
+		claims = claims[end:]
+		for _, c := range s.own {
 			s.allow, s.deny, s.audit = s.allow || !c.deny, s.deny || c.drops(), s.audit || c.deny && c.audit
 		}
 		d := decision{node: n}
@@ -182,19 +203,20 @@ func resolve(claims []claim, insideAt func(portPrefix) inside) []decision {
 		if d.l7 != nil {
 			s.l7 = d.l7.Text()
 		}
-		states[n] = s
+		path = append(path, s)
 		if s.verdict == above.verdict && s.audited == above.audited && s.l7 == above.l7 && d.dns == nil {
 			continue
 		}
-		for at := range n.upwards {
-			for _, c := range byNode[at] {
+		first := len(rules)
+		for i := range path {
+			for _, c := range path[i].own {
 				if c.drops() == s.deny {
-					d.rules = append(d.rules, c.rule)
+					rules = append(rules, c.rule)
 				}
 			}
 		}
-		slices.Sort(d.rules)
-		d.rules = slices.Compact(d.rules)
+		slices.Sort(rules[first:])
+		d.rules = slices.Clip(slices.Compact(rules[first:]))
 		out = append(out, d)
 	}
 	return out

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/internal/testkit/gencluster"
+	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/projections"
 )
 
@@ -124,5 +125,31 @@ func BenchmarkAdversary(b *testing.B) {
 	b.Run("policy", func(b *testing.B) {
 		g := adversary(b)
 		each(b, g, func(n int) error { return g.SetPolicies(gencluster.OnePolicy(n%10, n%30000)) })
+	})
+}
+
+// BenchmarkCrowdedPod adds a policy to a pod that has 10,000.
+func BenchmarkCrowdedPod(b *testing.B) {
+	const many = 10_000
+	g, err := gencluster.Base()
+	policies := gencluster.Dimensions()[0]
+	if err == nil {
+		err = policies.Grow(g, 0, many)
+	}
+	if err != nil {
+		b.Fatal(err)
+	}
+	b.Run("preflight", func(b *testing.B) {
+		tables, _ := update(b, projections.New(gencluster.Node), g)
+		set, _, err := policy.Parse("", []byte(policies.Manifest(many, many+1)), policy.Options{})
+		for b.ReportAllocs(); err == nil && b.Loop(); {
+			_, err = projections.Preflight(tables, g.State.View(), set, func(projections.Need) bool { return true })
+		}
+		if err != nil {
+			b.Fatal(err)
+		}
+	})
+	b.Run("update", func(b *testing.B) {
+		each(b, g, func(n int) error { return policies.Grow(g, many+n, many+n+1) })
 	})
 }

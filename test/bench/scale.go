@@ -111,8 +111,18 @@ func (n *policyNode) apply(manifest string) error {
 	if warnings := advise.Warnings(view, policies); len(warnings) > 0 {
 		return fmt.Errorf("%s: %s", warnings[0].Ref, warnings[0].Problem)
 	}
-	if _, err := projections.Preflight(n.tables, view, view.PoliciesAfter(policies), func(projections.Need) bool { return true }); err != nil {
-		return err
+	set, fits := view.PoliciesAfter(policies), func(need projections.Need) bool {
+		for name, rows := range need {
+			if m, ok := n.objs.Maps()[name]; ok && rows > int(m.MaxEntries()) {
+				return false
+			}
+		}
+		return true
+	}
+	if !n.tables.SurelyFit(view, set, fits) {
+		if _, err := projections.Preflight(n.tables, view, set, fits); err != nil {
+			return err
+		}
 	}
 	return n.cluster.SetParsed(policies)
 }

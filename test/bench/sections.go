@@ -149,6 +149,7 @@ var sections = []section{
 			{"rows of classes", cell{"rows", "typical", "classes"}},
 		},
 	},
+	oneMoreSection,
 	{
 		name: "tiers", run: runTiers,
 		tables: []table{{metric: tiersMetric, title: "ClusterNetworkPolicy"}},

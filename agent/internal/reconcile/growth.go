@@ -102,6 +102,9 @@ func (g *Grower) Fits(view fsm.View, policies []*policy.Policy) error {
 // cannot be computed are no reason to keep a policy out: the [Loop] reports that.
 func checkRoom(tables *projections.Tables, view fsm.View, policies []*policy.Policy, check func(projections.Need) error) error {
 	set, fits := view.PoliciesAfter(policies), func(need projections.Need) bool { return check(need) == nil }
+	if tables.SurelyFit(view, set, fits) {
+		return nil
+	}
 	if need, err := projections.Preflight(tables, view, set, fits); err == nil && !fits(need) {
 		return check(need)
 	}

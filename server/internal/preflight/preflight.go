@@ -41,6 +41,9 @@ func (c *Checker) Policies(view fsm.View, policies []*policy.Policy) error {
 	}
 	capacity := c.Kernel.Capacities()
 	set, fits := view.PoliciesAfter(policies), func(n projections.Need) bool { return fitsMaps(n, capacity) == nil }
+	if tables.SurelyFit(view, set, fits) {
+		return nil
+	}
 	need, err := projections.Preflight(tables, view, set, fits)
 	if err != nil {
 		return connect.NewError(connect.CodeInternal, err)
