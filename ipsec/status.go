@@ -28,29 +28,45 @@ func Pairs(v fsm.View, node string) (out []Pair, ok bool) {
 		return nil, false
 	}
 	for p := range peers(v, node) {
-		pair := Pair{Peer: p.Name}
-		if me.Encryption != nil && p.Encryption != nil {
-			f, t := chooseKeys(me.Encryption.Keys, p.Encryption.Keys, p.Encryption.Ready)
-			g, u := chooseKeys(p.Encryption.Keys, me.Encryption.Keys, readyFor(me, p))
-			if f != nil {
-				pair.Sends, pair.SendsByCertificate = f.ID, isCertified(*f)
-			}
-			if g != nil {
-				pair.Receives, pair.ReceivesByCertificate = g.ID, isCertified(*g)
-			}
-			if f != nil && g != nil {
-				pair.SinceNS = max(f.TimeNS, t.TimeNS, g.TimeNS, u.TimeNS)
-			}
-		}
-		if pair.Sends == 0 || pair.Receives == 0 {
-			pair.Problem = problem(me, p)
-		}
-		if text := cmp.Or(distrust(me, p), distrust(p, me)); text != "" {
-			pair = Pair{Peer: p.Name, Problem: text}
-		}
-		out = append(out, pair)
+		out = append(out, pairOf(me, p))
 	}
 	return out, true
+}
+
+func pairOf(me, p *fsm.Node) Pair {
+	pair := Pair{Peer: p.Name}
+	if me.Encryption != nil && p.Encryption != nil {
+		f, t := chooseKeys(me.Encryption.Keys, p.Encryption.Keys, p.Encryption.Ready)
+		g, u := chooseKeys(p.Encryption.Keys, me.Encryption.Keys, readyFor(me, p))
+		if f != nil {
+			pair.Sends, pair.SendsByCertificate = f.ID, isCertified(*f)
+		}
+		if g != nil {
+			pair.Receives, pair.ReceivesByCertificate = g.ID, isCertified(*g)
+		}
+		if f != nil && g != nil {
+			pair.SinceNS = max(f.TimeNS, t.TimeNS, g.TimeNS, u.TimeNS)
+		}
+	}
+	if pair.Sends == 0 || pair.Receives == 0 {
+		pair.Problem = problem(me, p)
+	}
+	if text := cmp.Or(distrust(me, p), distrust(p, me)); text != "" {
+		pair = Pair{Peer: p.Name, Problem: text}
+	}
+	return pair
+}
+
+// Drops says why packets between containers of two nodes are dropped; "" if they pass, encrypted or not. Without keys,
+// nodes drop them in strict mode, and if they have encrypted before. me must be a node of this cluster.
+func Drops(me, p *fsm.Node) string {
+	pair, x, y := pairOf(me, p), me.Encryption, p.Encryption
+	strict := x != nil && x.Scope.GetStrict() || y != nil && y.Scope.GetStrict()
+	waits := x != nil && y != nil && (pair.Sends == 0 && y.Ready >= x.Since || pair.Receives == 0 && readyFor(me, p) >= y.Since)
+	if !strict && !waits {
+		return ""
+	}
+	return pair.Problem
 }
 
 // distrust says so if a node refuses the newest key of another.

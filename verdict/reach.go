@@ -263,7 +263,7 @@ func (r resolver) policy(q Question) (*Answer, error) {
 	}
 	own, source := r.sender(a)
 	if own == nil {
-		return a.concludePolicy(), nil
+		return r.betweenNodes(a.concludePolicy()), nil
 	}
 	q.From, q.To = source, a.To
 	arrives, err := r.ask(q)

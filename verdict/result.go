@@ -55,6 +55,8 @@ const (
 	ResultSourceRange Result = "source-range"
 	// ResultNotAnnounced: the client is outside the cluster, and no node announces the address.
 	ResultNotAnnounced Result = "not-announced"
+	// ResultNotEncrypted: the nodes of two containers have no keys for each other, and send nothing in clear text.
+	ResultNotEncrypted Result = "not-encrypted"
 )
 
 func (r Result) refuses() bool {

@@ -140,9 +140,12 @@ func TestIPsecCoversNodes(t *testing.T) {
 		w.shout(from, netip.Addr{}, append(b.addrs, own[n2]...)...)
 	}
 	w.heard(e, "while n2 has no keys")
+	if out, _ := n1.Varve(w.Context(), "audit", "why", "--from", "a", "--to", "b", "--port", "80", "-o", "json"); !strings.Contains(out, "not-encrypted") {
+		t.Errorf("the audit does not know of the drops: %s", out)
+	}
 
 	w.varve(n1, "node", "remove", "n2")
-	w.checkSays(n1, "encryption", true, "IPsec to 0")
+	w.checkSays(n1, "encryption", true, "IPsec to 0 addresses of other nodes; packets for")
 	for _, from := range []*testns.NS{n1.NS, a.NS} {
 		w.shout(from, netip.Addr{}, append(b.addrs, own[n2]...)...)
 	}

@@ -351,7 +351,8 @@ func (e *encryption) Repair(context.Context) ([]dataplane.Drift, error) {
 
 func (e *encryption) Checks() []part.Check { return []part.Check{{Name: "encryption", Run: e.check}} }
 
-func (e *encryption) check(context.Context) (string, error) {
+func (e *encryption) check(ctx context.Context) (string, error) {
+	rows, unread := e.Seals.Rows(ctx)
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	var plain, waiting []string
@@ -367,7 +368,7 @@ func (e *encryption) check(context.Context) (string, error) {
 		}
 	}
 	plain, waiting = slices.Compact(plain), slices.Compact(waiting)
-	err := errors.Join(e.fileErr, e.err)
+	err := errors.Join(e.fileErr, e.err, unread)
 	if names := slices.Sorted(maps.Keys(e.distrusted)); len(names) > 0 {
 		err = errors.Join(err, fmt.Errorf("the key of %s is refused: %w; remove that node, and let it join again", phrase.List(names, 5), e.distrusted[names[0]]))
 	}
@@ -384,5 +385,9 @@ func (e *encryption) check(context.Context) (string, error) {
 		}
 		err = errors.Join(err, fmt.Errorf("packets go %s to %s; see `varve encrypt status`", what, strings.Join(plain, ", ")))
 	}
-	return fmt.Sprintf("IPsec to %d addresses of other nodes", encrypted), err
+	text := fmt.Sprintf("IPsec to %d addresses of other nodes", encrypted)
+	if count, left := sealRows(rows).lingering(system.SinceBoot()); count > 0 {
+		text += fmt.Sprintf("; packets for %d addresses and ranges of removed nodes are dropped for %s more", count, left.Round(time.Second))
+	}
+	return text, err
 }

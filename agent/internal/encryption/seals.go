@@ -167,6 +167,16 @@ func (rows sealRows) linger(v fsm.View, have sealRows, strict bool, now time.Dur
 	}
 }
 
+// lingering returns how many rows drop packets for removed nodes, and how long the last one still does.
+func (rows sealRows) lingering(now time.Duration) (count int, left time.Duration) {
+	for _, row := range rows {
+		if end := time.Duration(row.Until) * time.Second; end > now {
+			count, left = count+1, max(left, end-now)
+		}
+	}
+	return count, left
+}
+
 // removedAddresses returns the addresses that only removed nodes have.
 func removedAddresses(v fsm.View) map[abi.IPCacheLPMKey]bool {
 	removed := map[abi.IPCacheLPMKey]bool{}

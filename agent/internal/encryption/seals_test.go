@@ -152,6 +152,9 @@ func TestRemovedNodeGetsNoClearText(t *testing.T) {
 		if row("10.244.2.0/24").Flags != datapath.SealDrop || row("198.51.100.3").Flags&datapath.SealDrop != 0 {
 			t.Errorf("strict %t: the removed containers have %+v, and the node that is back %+v", strict, row("10.244.2.0/24"), row("198.51.100.3"))
 		}
+		if count, left := sealRows(must(c.Seals.Rows(t.Context()))).lingering(lingering); count == 0 || left != time.Minute {
+			t.Errorf("strict %t: the status has %d rows for %s", strict, count, left)
+		}
 		if row = c.rows(scope, ipsec.Encrypted, time.Minute+lingering); row("198.51.100.2").Flags|row("10.244.2.0/24").Flags != 0 {
 			t.Errorf("strict %t: the rows stay", strict)
 		}

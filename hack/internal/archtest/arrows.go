@@ -13,7 +13,7 @@ const (
 	model       = events + "policy internal/model "
 	state       = model + "fsm internal/view "
 	tables      = state + "projections bpf/abi "
-	verdicts    = tables + "verdict service/clusterset "
+	verdicts    = tables + "verdict service/clusterset ipsec "
 )
 
 // Further sets of folders.

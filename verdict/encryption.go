@@ -1,0 +1,23 @@
+package verdict
+
+import "github.com/varve-net/varve/ipsec"
+
+// betweenNodes denies an allowed connection between two containers if their nodes lack the keys to carry it.
+func (r resolver) betweenNodes(a *Answer) *Answer {
+	from, to := a.From.Endpoint, a.To.Endpoint
+	if !a.Allowed() || from == nil || to == nil || from.Node == to.Node || from.Routed || to.Routed {
+		return a
+	}
+	if from.Cluster() != "" {
+		from, to = to, from
+	}
+	me, known := r.view.Node(from.Node)
+	other, alsoKnown := r.view.Node(to.Node)
+	if !known || !alsoKnown || me.Cluster() != "" {
+		return a
+	}
+	if why := ipsec.Drops(me, other); why != "" {
+		a.conclude(ResultNotEncrypted, "Policy allows it, but nodes %s and %s send each other nothing in clear text, and cannot encrypt: %s.", me.Name, other.Name, why)
+	}
+	return a
+}
