@@ -23,7 +23,8 @@ var dnsSection = section{
 	comparisons: []comparison{
 		{"DNS, 100 outstanding: known names/s", cell{dnsRate, "", "varve, known names"}, "CoreDNS", more},
 		{"new names/s", cell{dnsRate, "", "varve, new names"}, "CoreDNS", more},
-		{"one new name at a time, µs", cell{dnsMean, "1 outstanding", "varve, new names"}, "CoreDNS", less},
+		{"one new name at a time: median, µs", cell{dnsMedian, "1 outstanding", "varve, new names"}, "CoreDNS", less},
+		{"one new name, beside a known one: median, µs", cell{dnsMedian, "1 outstanding", "varve, new names"}, "varve, known names", less},
 	},
 	plots: []table{{dnsRate, "DNS queries per second", "bench-dns.svg"}},
 }
@@ -44,6 +45,7 @@ var dnsOutstanding = []int{1, 100}
 const (
 	dnsRate     = "queries/s"
 	dnsMean     = "mean, us"
+	dnsMedian   = "median, us"
 	dnsP99      = "p99, us"
 	dnsCPU      = "CPU of its processes, us a query"
 	dnsCPUWhole = "CPU of the machine, us a query"
@@ -105,7 +107,7 @@ func (p *plan) measureDNS(ctx context.Context, out sink, s *dnsSubject, kind dns
 		// Ask for each name once, since some may have expired since the last round.
 		var l DNSLoad
 		prime := []string{"dns-load", "-to", s.to, "-outstanding", "100", "-prefix", kind.prefix, "-names", names, "-once"}
-		for tries := 0; tries == 0 || l.Lost > 0; tries++ { // a slow disk gives SERVFAIL
+		for tries := 0; tries == 0 || l.Lost > 0; tries++ { // a busy machine may give SERVFAIL
 			if tries == 10 {
 				return fmt.Errorf("%d of %s names are not known", l.Lost, names)
 			}
@@ -151,6 +153,7 @@ func (p *plan) measureDNS(ctx context.Context, out sink, s *dnsSubject, kind dns
 	column := fmt.Sprintf("%d outstanding", outstanding)
 	out.add(dnsRate, column, kind.label, float64(l.Queries)/l.Seconds)
 	out.add(dnsMean, column, kind.label, l.MeanMicros)
+	out.add(dnsMedian, column, kind.label, l.MedianMicros)
 	out.add(dnsP99, column, kind.label, l.P99Micros)
 	if len(s.processes) > 0 {
 		out.add(dnsCPU, column, kind.label, (settled.processes-before.processes).Seconds()*1e6/float64(l.All))

@@ -17,12 +17,13 @@ import (
 
 // DNSLoad is what one client process measured.
 type DNSLoad struct {
-	Queries    int     `json:"queries"` // answered after the warm-up
-	Seconds    float64 `json:"seconds"`
-	All        int     `json:"all"`  // answered, warm-up included
-	Lost       int     `json:"lost"` // not answered in time, or with SERVFAIL
-	MeanMicros float64 `json:"mean_us"`
-	P99Micros  float64 `json:"p99_us"`
+	Queries      int     `json:"queries"` // answered after the warm-up
+	Seconds      float64 `json:"seconds"`
+	All          int     `json:"all"`  // answered, warm-up included
+	Lost         int     `json:"lost"` // not answered in time, or with SERVFAIL
+	MeanMicros   float64 `json:"mean_us"`
+	MedianMicros float64 `json:"median_us"`
+	P99Micros    float64 `json:"p99_us"`
 }
 
 // dnsTimeout is how long the client waits for an answer before it asks another question.
@@ -137,7 +138,7 @@ func (a *asker) run(length time.Duration) (DNSLoad, error) {
 		}
 		if a.last > 0 && out.All+a.lost >= a.last || a.last == 0 && measured(now.Sub(from), length, len(micros)) {
 			out.Queries, out.Seconds, out.Lost = len(micros), now.Sub(from).Seconds(), a.lost
-			out.MeanMicros, out.P99Micros = mean(micros), quantile(micros, 0.99)
+			out.MeanMicros, out.MedianMicros, out.P99Micros = mean(micros), quantile(micros, 0.5), quantile(micros, 0.99)
 			return out, nil
 		}
 	}

@@ -22,11 +22,12 @@ import (
 )
 
 var httpSection = section{
-	name: "http", run: runHTTP, reference: "haproxy",
+	name: "http", run: runHTTP, reference: haproxyLogging,
 	comparisons: []comparison{
-		{"HTTP, 1 connection: requests/s", cell{httpRate, "1 connection", "varve"}, "haproxy", more},
-		{"64 connections: requests/s", cell{httpRate, "", "varve"}, "haproxy", more},
-		{"added at the 99th percentile, µs", cell{httpAdded, "", "varve"}, "haproxy", less},
+		{"HTTP, 1 connection: requests/s", cell{httpRate, "1 connection", "varve"}, haproxyLogging, more},
+		{"64 connections: requests/s", cell{httpRate, "", "varve"}, haproxyLogging, more},
+		{"64 connections: 99th percentile, µs", cell{httpP99, "", "varve"}, haproxyLogging, less},
+		{"64 connections, beside a proxy that records nothing: requests/s", cell{httpRate, "", "varve"}, "haproxy", more},
 	},
 	plots: []table{{httpRate, "HTTP requests per second", "bench-http.svg"}},
 }
@@ -35,15 +36,20 @@ var httpSection = section{
 var httpConnections = []int{1, 64}
 
 const (
-	httpRate  = "requests/s"
-	httpAdded = "added p99, us"
-	httpCPU   = "CPU of its processes, us a request"
+	httpRate   = "requests/s"
+	httpMedian = "median, us"
+	httpP99    = "p99, us"
+	httpAdded  = "added p99, us"
+	httpCPU    = "CPU of its processes, us a request"
+
+	haproxyLogging = "haproxy with logging"
 )
 
 // httpSubject is a proxy between client and server that checks requests; or none, for comparison.
 type httpSubject struct {
 	*path
 	processes []int
+	log       string // the file that must get a line for each request; empty: none
 }
 
 // runHTTP sends requests to a server in another namespace, directly and through proxies that apply
@@ -90,13 +96,33 @@ func runHTTP(ctx context.Context, p *plan, out sink) error {
 				if err != nil {
 					return err
 				}
+				if err := s.checkLog(l.All); err != nil {
+					return err
+				}
 				out.add(httpRate, column, s.label, float64(l.Requests)/l.Seconds)
+				out.add(httpMedian, column, s.label, l.MedianMicros)
+				out.add(httpP99, column, s.label, l.P99Micros)
 				out.add(httpAdded, column, s.label, l.P99Micros-direct.P99Micros)
-				out.add(httpCPU, column, s.label, (after.processes-before.processes).Seconds()*1e6/float64(l.Requests))
+				out.add(httpCPU, column, s.label, (after.processes-before.processes).Seconds()*1e6/float64(l.All))
 			}
 		}
 	}
 	return nil
+}
+
+// checkLog returns an error unless the subject's log has a line for each request. It empties the file.
+func (s *httpSubject) checkLog(requests int) error {
+	if s.log == "" {
+		return nil
+	}
+	text, err := os.ReadFile(s.log)
+	if err != nil {
+		return err
+	}
+	if lines := bytes.Count(text, []byte("GET /public/")); lines < requests {
+		return fmt.Errorf("%s has logged %d of %d requests", s.label, lines, requests)
+	}
+	return os.Truncate(s.log, 0)
 }
 
 func (p *plan) httpLoad(ctx context.Context, s *httpSubject, connections int) (l HTTPLoad, err error) {
@@ -135,7 +161,7 @@ func (p *plan) httpSubjects() []*httpSubject {
 	varve.setup = func(ctx context.Context, _ *path) (func() error, error) { return p.startHTTPAgent(ctx, varve) }
 	subjects := []*httpSubject{direct, varve}
 	for _, f := range httpProxies {
-		s := &httpSubject{path: &path{name: "http" + f.name, label: f.name, to: addrNode}}
+		s := &httpSubject{path: &path{name: "http" + f.name, label: f.label, to: addrNode}}
 		s.setup = func(ctx context.Context, pt *path) (func() error, error) {
 			stopPages, err := startPages(ctx, pt, routed+forward+"ip -n $N addr add "+addrNode+"/32 dev lo")
 			if err != nil {
@@ -149,6 +175,15 @@ func (p *plan) httpSubjects() []*httpSubject {
 			cmd := exec.CommandContext(ctx, "nsenter", append(args, config)...)
 			var log bytes.Buffer
 			cmd.Stdout, cmd.Stderr, cmd.WaitDelay = &log, &log, stopGrace
+			if f.label == haproxyLogging {
+				s.log = filepath.Join(p.dir, f.name+".log")
+				file, err := os.OpenFile(s.log, os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600)
+				if err != nil {
+					return nil, errors.Join(err, stopPages())
+				}
+				defer file.Close()
+				cmd.Stdout = file
+			}
 			if err := onLastCPU(cmd.Start); err != nil {
 				return nil, errors.Join(err, stopPages())
 			}
@@ -197,16 +232,14 @@ func (p *plan) awaitPages(ctx context.Context, s *httpSubject) (err error) {
 	return fmt.Errorf("does not answer: %w", err)
 }
 
-// httpProxies are compared with varve. Each applies the rules of httpPolicy with one thread, and listens at addrNode.
-var httpProxies = []struct {
-	name, config string
-	command      []string
-}{
-	{"haproxy", fmt.Sprintf(`global
+// haproxyConfig returns the configuration of haproxy, with more lines for its defaults.
+func haproxyConfig(defaults string) string {
+	return fmt.Sprintf(`global
   nbthread 1
   maxconn 4096
 defaults
   mode http
+%s
   timeout connect 5s
   timeout client 60s
   timeout server 60s
@@ -220,8 +253,18 @@ frontend in
   default_backend pages
 backend pages
   server one %s:%d
-`, addrNode, httpPort, addrB, httpPort), []string{"haproxy", "-db", "-f"}},
-	{"nginx", fmt.Sprintf(`daemon off;
+`, defaults, addrNode, httpPort, addrB, httpPort)
+}
+
+// httpProxies are compared with varve. Each applies the rules of httpPolicy with one thread, and listens at addrNode.
+var httpProxies = []struct {
+	name, label, config string
+	command             []string
+}{
+	{"haproxy", "haproxy", haproxyConfig(""), []string{"haproxy", "-db", "-f"}},
+	// Its standard output is a file. That is cheaper than syslog, which needs a second process.
+	{"halog", haproxyLogging, haproxyConfig("  log stdout format raw local0\n  option httplog"), []string{"haproxy", "-db", "-f"}},
+	{"nginx", "nginx", fmt.Sprintf(`daemon off;
 master_process off;
 worker_processes 1;
 pid %s;

@@ -8,9 +8,9 @@ import (
 	"flag"
 	"fmt"
 	"io"
+	"maps"
 	"net/netip"
 	"runtime"
-	"slices"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -18,9 +18,11 @@ import (
 
 // HTTPLoad is what an HTTP client measured.
 type HTTPLoad struct {
-	Requests  int     `json:"requests"`
-	Seconds   float64 `json:"seconds"`
-	P99Micros float64 `json:"p99_us"`
+	Requests     int     `json:"requests"` // answered after the warm-up
+	All          int     `json:"all"`      // answered, warm-up included
+	MedianMicros float64 `json:"median_us"`
+	Seconds      float64 `json:"seconds"`
+	P99Micros    float64 `json:"p99_us"`
 }
 
 const (
@@ -125,7 +127,6 @@ func httpLoadCommand(_ context.Context, args []string, stdout, stderr io.Writer)
 		sent[fd] = time.Now()
 		return send(fd, []byte(httpGet))
 	}
-	begin := time.Now()
 	for range *connections {
 		fd, err := unix.Socket(unix.AF_INET, unix.SOCK_STREAM, 0)
 		if err != nil {
@@ -138,8 +139,11 @@ func httpLoadCommand(_ context.Context, args []string, stdout, stderr io.Writer)
 			return err
 		}
 	}
-	var took []float64
-	parts := map[int][]byte{} // of answers that are not whole yet
+	// The first request of a connection also waits for the proxy's connection to the server, so it is not measured.
+	begin, cold := time.Now().Add(warmup), maps.Clone(sent)
+	var l HTTPLoad
+	took := make([]float64, 0, 1<<20) // growing it would delay requests
+	parts := map[int][]byte{}         // of answers that are not whole yet
 	for !measured(time.Since(begin), time.Duration(*seconds*float64(time.Second)), len(took)) {
 		err := e.wait(func(fd int) error {
 			n, err := recv(fd, e.buf)
@@ -159,17 +163,21 @@ func httpLoadCommand(_ context.Context, args []string, stdout, stderr io.Writer)
 			if !bytes.HasPrefix(answer, []byte("HTTP/1.1 200 ")) {
 				return fmt.Errorf("the answer is %q", answer)
 			}
-			took = append(took, float64(time.Since(sent[fd]).Nanoseconds())/1e3)
+			l.All++
+			if now := time.Now(); len(cold) > 0 {
+				if delete(cold, fd); len(cold) == 0 && now.After(begin) {
+					begin = now
+				}
+			} else if now.After(begin) {
+				took = append(took, float64(now.Sub(sent[fd]).Nanoseconds())/1e3)
+			}
 			return ask(fd)
 		})
 		if err != nil {
 			return err
 		}
 	}
-	l := HTTPLoad{Requests: len(took), Seconds: time.Since(begin).Seconds()}
-	slices.Sort(took)
-	if len(took) > 0 {
-		l.P99Micros = took[len(took)*99/100]
-	}
+	l.Requests, l.Seconds = len(took), time.Since(begin).Seconds()
+	l.MedianMicros, l.P99Micros = quantile(took, 0.5), quantile(took, 0.99)
 	return json.NewEncoder(stdout).Encode(l)
 }
