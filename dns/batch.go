@@ -175,12 +175,13 @@ func (b *batch) refresh() (more bool) {
 	return false
 }
 
-// commit writes the events to the journal and then applies them. After an error
+// commit passes the events to the journal's backlog and then applies them. After an error
 // nothing has changed.
 func (b *batch) commit() error {
 	k := b.k
 	now := k.clock()
-	var records [][]byte
+	// Only responses must survive a kill. The next process takes later expiries from the map.
+	var records, promised [][]byte
 	var events []*observed
 	for _, o := range b.events {
 		events = append(events, o.events()...)
@@ -192,11 +193,14 @@ func (b *batch) commit() error {
 		}
 		records = append(records, rs...)
 		o.record = len(records) - 1
+		if len(o.answers) > 0 {
+			promised = append(promised, rs...)
+		}
 	}
 	if len(records) == 0 {
 		return nil
 	}
-	first, err := k.append(records)
+	first, err := k.backlog.Add(records, promised)
 	if err != nil {
 		return err
 	}

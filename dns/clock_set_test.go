@@ -77,10 +77,10 @@ func TestClockSetWhileAway(t *testing.T) {
 func TestClockDrifts(t *testing.T) {
 	n := newNode(t, nil)
 	n.learn(answer(podID, "api.domain.com.", 600, far))
-	before := n.journal.Last()
+	before := n.keeper.backlog.Last()
 	n.set(clockTolerance / 2)
 	n.keeper.followClock()
-	if n.journal.Last() != before {
+	if n.keeper.backlog.Last() != before {
 		t.Errorf("facts %q", n.facts(0))
 	}
 }
@@ -98,6 +98,7 @@ func TestBothFamiliesInOrder(t *testing.T) {
 		n.expire("api.domain.com.", a, time.Second)
 	}
 	n.put(n.keeper.collect(context.Background()))
+	n.put(n.keeper.backlog.Flush())
 	records, err := n.journal.Read(0, 100)
 	n.put(err)
 	both := 0

@@ -5,21 +5,26 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net/netip"
 	"runtime"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/log/eventpb"
+	"github.com/varve-net/varve/log/journal"
 )
 
 // runCollector removes expired addresses that are not in use, at regular intervals.
 func (k *keeper) runCollector(ctx context.Context) error {
 	t := time.NewTicker(k.cfg.CollectInterval)
 	defer t.Stop()
+	var compactions sync.WaitGroup
+	defer compactions.Wait()
 	for {
 		select {
 		case <-ctx.Done():
@@ -31,9 +36,12 @@ func (k *keeper) runCollector(ctx context.Context) error {
 		if err := k.collect(ctx); err != nil && ctx.Err() == nil {
 			k.logger.Warn("expired addresses could not be removed", "error", err)
 		}
-		if err := k.compact(); err != nil {
-			k.logger.Warn("the journal of DNS answers could not be compacted", "error", err)
-		}
+		// A container at its limit needs the next round, which therefore must not wait for the disk.
+		compactions.Go(func() {
+			if err := k.compact(); err != nil {
+				k.logger.Warn("the journal of DNS answers could not be compacted", "error", err)
+			}
+		})
 		// Pause between two rounds, even if containers need new room all the time.
 		if !timing.Sleep(ctx, max(collectPause, collectShare*time.Since(began))) {
 			return nil
@@ -44,20 +52,27 @@ func (k *keeper) runCollector(ctx context.Context) error {
 // compactBytes is how much the journal may grow before unneeded records are removed.
 const compactBytes = 8 << 20
 
-// compact removes records from the journal that no address needs.
+// compact removes records from the journal that no address needs, unless another call is doing that.
 func (k *keeper) compact() error {
+	if !k.compacting.TryLock() {
+		return nil
+	}
+	defer k.compacting.Unlock()
 	size := k.journal.Size()
 	if size < compactBytes || size < 2*k.compacted {
 		return nil
 	}
-	k.writing.Lock() // a batch first appends its records, and then counts the addresses that need them
-	k.journal.Shipped(k.journal.Last())
+	k.writing.Lock() // a batch first adds its records, and then counts the addresses that need them
+	k.mu.Lock()
+	last, backing := k.backlog.Last(), maps.Clone(k.memory.backing)
+	k.mu.Unlock()
 	k.writing.Unlock()
-	err := k.journal.Compact(func(seq uint64) bool {
-		k.mu.Lock()
-		defer k.mu.Unlock()
-		return k.memory.backing[seq] > 0
-	})
+	// A record may go only when the one that replaces it is durable. But a full journal needs the room first.
+	if err := k.backlog.Flush(); err != nil && !errors.Is(err, journal.ErrFull) {
+		return err
+	}
+	k.journal.Shipped(last)
+	err := k.journal.Compact(func(seq uint64) bool { return backing[seq] > 0 })
 	k.compacted = k.journal.Size()
 	return err
 }
@@ -253,7 +268,7 @@ func (k *keeper) remove(events []*eventpb.DnsCollected) error {
 	if len(records) == 0 {
 		return nil
 	}
-	if _, err := k.append(records); err != nil {
+	if _, err := k.backlog.Add(records, nil); err != nil {
 		return err
 	}
 	k.mu.Lock()

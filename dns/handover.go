@@ -17,8 +17,8 @@ import (
 //	new proxy                             old proxy
 //	---------                             ---------
 //	opens its sockets
-//	HandOver             ------------->   writes pending records; releases the journal,
-//	                                      map `fqdn` and unix socket
+//	HandOver             ------------->   writes pending records while it still answers;
+//	                                      releases the journal, map `fqdn` and unix socket
 //	writes its port to the map `proxy`    receives questions until then
 //	reads the journal, and answers        answers its open questions ...
 //	stores the addresses <-------------   ... and sends the addresses in the answers (Learn)
@@ -47,10 +47,27 @@ func (l *learner) Known(e *relay.Exchange) bool {
 
 // Learn implements relay.Learner.
 func (l *learner) Learn(e *relay.Exchange, w relay.Waiter) {
+	l.Queue(e, w)
+	timing.Wake(l.keeper.ready)
+}
+
+// Commit handles the queued answers on the caller's thread, which saves waking another one.
+func (l *learner) Commit() {
+	l.mu.RLock()
+	defer l.mu.RUnlock()
+	if l.next == nil && l.keeper.writing.TryLock() {
+		l.keeper.batchAndUnlock(false)
+	} else {
+		timing.Wake(l.keeper.ready)
+	}
+}
+
+// Queue is like Learn, but the caller must call Commit afterwards.
+func (l *learner) Queue(e *relay.Exchange, w relay.Waiter) {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
 	if l.next == nil {
-		l.keeper.Learn(e, w)
+		l.keeper.enqueue(e, w)
 		return
 	}
 	answer := link.Answer{Endpoint: e.Ruling.Endpoint, Name: e.Name, Chain: e.Chain}
@@ -87,13 +104,26 @@ func forwardAnswer(next link.Proxy, l link.Answer) error {
 }
 
 // HandOverTo makes this proxy send all further answers to the next one. When it returns, everything is in the
-// journal, and the journal is closed. Run continues until Drain.
+// journal or its backlog, and the journal is closed. Run continues until Drain.
 func (p *Proxy) HandOverTo(ctx context.Context, next link.Proxy) error {
-	p.loading.Lock()
-	defer p.loading.Unlock()
+	// Wait for the disk first, while this proxy still answers.
+	k := p.keeper
+	k.compacting.Lock()
+	defer k.compacting.Unlock()
 	if p.learner.successor() != nil {
 		return errors.New("another process is already taking over")
 	}
+	for k.batch(true) {
+	}
+	k.backlog.Pause()
+	began := time.Now()
+	diskIsFast := k.backlog.Flush() == nil && time.Since(began) < p.cfg.MaxDelay
+	if err := ctx.Err(); err != nil {
+		k.backlog.Resume()
+		return err
+	}
+	p.loading.Lock()
+	defer p.loading.Unlock()
 	p.relay.ExtendMaxDelay()
 	p.learner.mu.Lock()
 	p.learner.next = next
@@ -105,7 +135,10 @@ func (p *Proxy) HandOverTo(ctx context.Context, next link.Proxy) error {
 	case <-p.keeperDone:
 	}
 	p.log.Share()
-	return p.journal.Close()
+	if diskIsFast {
+		_ = k.backlog.Flush() // for a proxy of a release that does not know the backlog; a failure is logged
+	}
+	return errors.Join(k.backlog.Close(), p.journal.Close())
 }
 
 // Drain returns when all questions from before the handover are answered, or when ctx ends.

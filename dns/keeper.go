@@ -14,6 +14,7 @@ import (
 
 	"github.com/varve-net/varve/bpf"
 	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/dns/internal/backlog"
 	"github.com/varve-net/varve/dns/relay"
 	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/log/journal"
@@ -24,21 +25,23 @@ import (
 type keeper struct {
 	cfg     *Config
 	maps    *bpf.Objects
-	journal *journal.Journal
+	journal *journal.Journal // gets its records from backlog; it holds its lock across syncs
+	backlog *backlog.Backlog
 	rules   *atomic.Pointer[rules]
 	flush   func() // sends the answers that were released
 	metrics *Metrics
 	logger  *slog.Logger
 
 	// writing is held while the next events are chosen, written and applied, so that they are applied in the order of
-	// the journal. Lock it before mu.
+	// the journal. Lock it before mu. Responses wait for both locks, so nobody may wait for the disk while holding one.
 	writing sync.Mutex
+	// compacting is held during a compaction of the journal, and during a handover.
+	compacting sync.Mutex
 	// mu guards the following fields, and writes to the map.
 	mu     sync.Mutex
 	memory *memory
 	// refreshes are names with an expiry that is later than in the journal.
-	refreshes  map[*knownName]bool
-	journalErr error // the error of the last write to the journal
+	refreshes map[*knownName]bool
 	// row is a buffer for writes to the map.
 	row struct {
 		key   abi.FQDNKey
@@ -56,7 +59,7 @@ type keeper struct {
 
 	collectNow chan struct{}
 	capacity   int   // number of addresses that fit into the map; see capacityOf
-	compacted  int64 // size of the journal after it was last compacted; used only by the collector
+	compacted  int64 // size of the journal after it was last compacted; guarded by compacting
 
 	// Changes for the agent; guarded by mu.
 
@@ -164,11 +167,15 @@ func loggableName(name []byte) bool {
 
 // Learn implements relay.Learner.
 func (k *keeper) Learn(e *relay.Exchange, w relay.Waiter) {
+	k.enqueue(e, w)
+	timing.Wake(k.ready)
+}
+
+func (k *keeper) enqueue(e *relay.Exchange, w relay.Waiter) {
 	l := &pendingAnswer{answer: e, at: k.clock().monotonicNS, waiter: w}
 	k.queueMu.Lock()
+	defer k.queueMu.Unlock()
 	k.queue = append(k.queue, l)
-	k.queueMu.Unlock()
-	timing.Wake(k.ready)
 }
 
 // refreshEvery is how often later expiries are written to the journal.
@@ -201,11 +208,16 @@ func (k *keeper) run(ctx context.Context) error {
 // batch handles all waiting answers and, if refresh is set, some later expiries. It returns whether
 // more expiries are waiting.
 func (k *keeper) batch(refresh bool) (more bool) {
+	k.writing.Lock()
+	return k.batchAndUnlock(refresh)
+}
+
+// batchAndUnlock is batch for a caller that holds k.writing.
+func (k *keeper) batchAndUnlock(refresh bool) (more bool) {
 	k.queueMu.Lock()
 	answers := k.queue
 	k.queue = nil
 	k.queueMu.Unlock()
-	k.writing.Lock()
 	b := newBatch(k)
 	for _, l := range answers {
 		b.add(l)
@@ -225,21 +237,6 @@ func (k *keeper) batch(refresh bool) (more bool) {
 		k.flush()
 	}
 	return more
-}
-
-// append writes records to the journal, and stores an error for Status.
-func (k *keeper) append(records [][]byte) (uint64, error) {
-	first, err := k.journal.Append(records...)
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if err != nil && k.journalErr == nil {
-		k.logger.Error("DNS answers are refused, because they cannot be written to disk", "error", err)
-	}
-	if err == nil && k.journalErr != nil {
-		k.logger.Info("DNS answers can be written to disk again")
-	}
-	k.journalErr = err
-	return first, err
 }
 
 // write updates the row of an address in the map. The caller holds k.mu.

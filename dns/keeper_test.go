@@ -329,10 +329,14 @@ func TestSeed(t *testing.T) {
 	}
 }
 
-// TestNotDurable checks that an answer is not sent if its addresses cannot be written to the journal.
+// TestNotDurable checks that no new answer is sent after a write to the journal has failed.
 func TestNotDurable(t *testing.T) {
 	n := newNode(t, nil)
 	n.put(n.journal.Close())
+	n.learn(answer(podID, "first.domain.com.", 60, otherAddr))
+	if n.keeper.backlog.Flush() == nil {
+		t.Error("a closed journal took a record")
+	}
 	var w waiter
 	n.keeper.Learn(answer(podID, "www.domain.com.", 60, far), &w)
 	n.keeper.batch(false)
@@ -489,7 +493,7 @@ func TestMoreThanAnEvent(t *testing.T) {
 	if got := n.keeper.memory.addresses; got != answers*each {
 		t.Errorf("%d addresses after a restart, want %d", got, answers*each)
 	}
-	learned := n.journal.Last()
+	learned := n.keeper.backlog.Last()
 	n.keeper.mu.Lock()
 	for _, x := range n.keeper.memory.endpoints[endpointKey{"default", "pod", 1}].names["www.domain.com."].addresses {
 		x.extend(monotonic() - int64(time.Second))

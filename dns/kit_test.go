@@ -201,6 +201,7 @@ func (n *node) noFlow(to netip.Addr) {
 // records returns the journal's records after a number, as many as it reads at once.
 func (n *node) records(after uint64) (out []*eventpb.Event) {
 	n.t.Helper()
+	n.put(n.keeper.backlog.Flush())
 	records, err := n.journal.Read(after, 10000)
 	n.put(err)
 	for _, r := range records {

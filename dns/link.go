@@ -18,13 +18,13 @@ import (
 func (p *Proxy) Status(context.Context) (link.Status, error) {
 	s := link.Status{
 		Cluster: p.cfg.Cluster, Node: p.cfg.Node, PID: os.Getpid(), Version: p.cfg.Version, FollowsMaps: true,
-		Rules: p.rules.Load().Revision, Last: p.journal.Last(), Overuses: append(p.keeper.overuses(), p.refusals.overuses(p.rules.Load())...),
+		Rules: p.rules.Load().Revision, Last: p.keeper.backlog.Last(), Overuses: append(p.keeper.overuses(), p.refusals.overuses(p.rules.Load())...),
 	}
 	p.keeper.mu.Lock()
 	defer p.keeper.mu.Unlock()
 	s.Lost = p.keeper.journalLost
-	if p.keeper.journalErr != nil {
-		s.Err = p.keeper.journalErr.Error()
+	if err := p.Health(); err != nil {
+		s.Err = err.Error()
 	}
 	return s, nil
 }
@@ -107,7 +107,7 @@ func (p *Proxy) Seed(ctx context.Context, known []*eventpb.DnsObserved) error {
 	k.journalLost = false
 	k.mu.Unlock()
 	_, err = k.repair(ctx)
-	return err
+	return errors.Join(err, k.backlog.Flush())
 }
 
 func (p *Proxy) seedPath() string { return filepath.Join(p.cfg.StateDir, "seed") }

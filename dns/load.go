@@ -13,7 +13,7 @@ import (
 	"github.com/varve-net/varve/log/journal"
 )
 
-// restore fills the memory from the journal, and from a file of older versions.
+// restore fills the memory from the journal and its backlog, and from a file of older versions.
 func (k *keeper) restore(seed []*eventpb.DnsObserved) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -21,7 +21,7 @@ func (k *keeper) restore(seed []*eventpb.DnsObserved) error {
 	for _, o := range seed {
 		k.memory.observe(k.memory.endpoint(keyOf(o), r), 0, o, now)
 	}
-	err := k.journal.Replay(func(rec journal.Record) error {
+	apply := func(rec journal.Record) error {
 		e, err := decode(rec)
 		if err != nil {
 			return err
@@ -35,7 +35,12 @@ func (k *keeper) restore(seed []*eventpb.DnsObserved) error {
 			}
 		}
 		return nil
-	})
+	}
+	err := k.journal.Replay(apply)
+	first, left := k.backlog.Waiting()
+	for i := 0; i < len(left) && err == nil; i++ {
+		err = apply(journal.Record{Seq: first + uint64(i), Data: left[i]})
+	}
 	k.updateGauges()
 	return err
 }

@@ -22,8 +22,8 @@ func TestManyAtOnce(t *testing.T) {
 		n.keeper.Learn(answer(podID, text, 60, a), &w)
 	}
 	n.keeper.batch(false)
-	if w.told != many || w.err != nil || n.journal.Last() != many {
-		t.Fatalf("told %d times, %d facts: %v", w.told, n.journal.Last(), w.err)
+	if w.told != many || w.err != nil || n.keeper.backlog.Last() != many {
+		t.Fatalf("told %d times, %d facts: %v", w.told, n.keeper.backlog.Last(), w.err)
 	}
 	for i := range many {
 		text, a := name(i)
@@ -33,11 +33,11 @@ func TestManyAtOnce(t *testing.T) {
 	}
 	pieces := 1
 	for ; n.keeper.batch(true); pieces++ {
-		if got := n.journal.Last(); got != uint64(many+pieces*refreshAtOnce) {
+		if got := n.keeper.backlog.Last(); got != uint64(many+pieces*refreshAtOnce) {
 			t.Fatalf("%d facts after %d pieces", got, pieces)
 		}
 	}
-	if got := n.journal.Last(); got != 2*many || pieces != 3 {
+	if got := n.keeper.backlog.Last(); got != 2*many || pieces != 3 {
 		t.Fatalf("%d facts after %d pieces, want %d", got, pieces, 2*many)
 	}
 	for i := range many {
@@ -45,7 +45,7 @@ func TestManyAtOnce(t *testing.T) {
 		n.expire(text, a, time.Second)
 	}
 	n.put(n.keeper.collect(context.Background()))
-	if got := n.journal.Last(); got != 3*many || n.keeper.memory.names > 0 {
+	if got := n.keeper.backlog.Last(); got != 3*many || n.keeper.memory.names > 0 {
 		t.Errorf("%d facts, want %d; %d names are left", got, 3*many, n.keeper.memory.names)
 	}
 	for i := range many {

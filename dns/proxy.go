@@ -18,6 +18,7 @@ import (
 
 	"github.com/varve-net/varve/bpf"
 	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/dns/internal/backlog"
 	"github.com/varve-net/varve/dns/link"
 	"github.com/varve-net/varve/dns/relay"
 	"github.com/varve-net/varve/internal/timing"
@@ -100,11 +101,20 @@ func Open(ctx context.Context, cfg Config, metrics prometheus.Registerer) (_ *Pr
 		return nil, err
 	}
 	p.keeper.journal = p.journal
+	// The folder of the layout is removed together with the map `fqdn`.
+	pin := filepath.Join(cfg.PinDir, fmt.Sprintf("v%d", abi.Layout), "dns_backlog")
+	if p.keeper.backlog, err = backlog.Open(p.journal, pin, p.damaged, cfg.Logger); err != nil {
+		return nil, err
+	}
 	if p.log, err = OpenLog(filepath.Join(cfg.StateDir, "log"), cfg.LogBytes); err != nil {
 		return nil, err
 	}
 	p.log.lost, p.log.exceeded = met.logLost, p.logEntriesDropped
-	return p, p.restore()
+	if err := p.restore(); err != nil {
+		return nil, err
+	}
+	p.keeper.backlog.Resume()
+	return p, nil
 }
 
 // openJournal opens the journal. If it is damaged, it keeps all records that can be read. Containers have to
@@ -166,7 +176,7 @@ func (p *Proxy) restore() error {
 	if err != nil {
 		return err
 	}
-	p.keeper.journalLost = len(rows) > 0 && (p.damaged || p.journal.Last() == 0)
+	p.keeper.journalLost = len(rows) > 0 && (p.damaged || p.keeper.backlog.Last() == 0)
 	if err := p.keeper.restore(seed); err != nil {
 		return err
 	}
@@ -183,7 +193,7 @@ func (p *Proxy) restore() error {
 		p.cfg.Logger.Error("some addresses could not be opened; containers have to ask for their names again", "error", err)
 	}
 	if written != nil {
-		p.cfg.Logger.Info("DNS names restored", "names", p.keeper.memory.names, "addresses", p.keeper.memory.addresses, "rows_written", written.count, "last", p.journal.Last())
+		p.cfg.Logger.Info("DNS names restored", "names", p.keeper.memory.names, "addresses", p.keeper.memory.addresses, "rows_written", written.count, "last", p.keeper.backlog.Last())
 	}
 	return nil
 }
@@ -227,11 +237,7 @@ func (p *Proxy) Port() uint16 { return p.relay.Port() }
 func (p *Proxy) Log() *Log { return p.log }
 
 // Health returns why new answers are refused, or nil.
-func (p *Proxy) Health() error {
-	p.keeper.mu.Lock()
-	defer p.keeper.mu.Unlock()
-	return p.keeper.journalErr
-}
+func (p *Proxy) Health() error { return p.keeper.backlog.Err() }
 
 // Run answers questions until ctx ends.
 func (p *Proxy) Run(ctx context.Context) error {
@@ -260,6 +266,10 @@ func (p *Proxy) Close() error {
 		errs = append(errs, p.log.Close())
 	}
 	if p.journal != nil && p.learner.successor() == nil {
+		if b := p.keeper.backlog; b != nil {
+			_ = b.Flush() // it logs a failure, and the next proxy tries again
+			errs = append(errs, b.Close())
+		}
 		errs = append(errs, p.journal.Close())
 	}
 	if p.maps != nil {

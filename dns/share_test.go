@@ -140,6 +140,7 @@ func TestDamagedFiles(t *testing.T) {
 	n := newNode(t, nil)
 	for i := range 100 {
 		n.put(n.ask(podID, fmt.Sprintf("g%d.domain.com.", i), 600, greedyAddr(i)))
+		n.put(n.keeper.backlog.Flush())
 	}
 	n.close()
 	file := filepath.Join(n.cfg.StateDir, "journal", fmt.Sprintf("%020d.journal", 1))

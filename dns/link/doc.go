@@ -40,5 +40,5 @@
 // When endpoint E gets an answer for name N, the proxy writes a row (E, address) to `fqdn` for each address. The row
 // has every class in Rules.Classes that belongs to an egress table of E and whose set matches N. A row has room for
 // abi.FQDNPairs classes; further classes are left out and counted. The proxy sends the answer when the rows are in
-// the map and the record is in the journal.
+// the map and the record would survive a kill. The journal on disk gets the record a moment later.
 package link

@@ -11,6 +11,7 @@ import (
 	"github.com/varve-net/varve/dns/link"
 	"github.com/varve-net/varve/dns/linkrpc"
 	"github.com/varve-net/varve/internal/child"
+	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/l7"
 )
 
@@ -42,8 +43,12 @@ func (r *proxyServer) HandOver(ctx context.Context) error {
 	return nil
 }
 
-// oldProxyTimeout is the timeout for calls to the running proxy, including the handover.
-const oldProxyTimeout = 3 * time.Second
+const (
+	// oldProxyTimeout is the timeout for calls to the running proxy.
+	oldProxyTimeout = 3 * time.Second
+	// handOverTimeout is how long a proxy that still answers may wait for its disk before it hands over.
+	handOverTimeout = time.Minute
+)
 
 // oldProxy is the proxy that is already running on this node.
 type oldProxy struct {
@@ -79,8 +84,13 @@ func findOldProxy(ctx context.Context, cfg *Config) (*oldProxy, error) {
 // questions are then lost.
 func (b *oldProxy) takeOver(ctx context.Context) error {
 	defer b.proxy.Close()
-	wait, cancel := context.WithTimeout(ctx, oldProxyTimeout)
+	wait, cancel := context.WithTimeout(ctx, handOverTimeout)
 	defer cancel()
+	go func() {
+		defer cancel()
+		for timing.Sleep(wait, oldProxyTimeout/3) && b.answers(wait) {
+		}
+	}()
 	err := b.proxy.HandOver(wait)
 	if err == nil {
 		b.logger.Info("the old DNS proxy has handed over", "pid", b.pid)
@@ -91,4 +101,12 @@ func (b *oldProxy) takeOver(ctx context.Context) error {
 		return nil // it runs in another container, so this process cannot end it
 	}
 	return Instance{PID: b.pid}.Stop()
+}
+
+// answers returns false if the running proxy hangs. Another error can mean that it has just released its socket.
+func (b *oldProxy) answers(ctx context.Context) bool {
+	wait, cancel := context.WithTimeout(ctx, oldProxyTimeout*2/3)
+	defer cancel()
+	_, err := b.proxy.Status(wait)
+	return err == nil || wait.Err() == nil
 }

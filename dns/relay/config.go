@@ -96,10 +96,10 @@ func (r *Ruling) Admits(name []byte) (row uint64, selector string, ok bool) {
 
 // Learner stores answers and opens their addresses.
 type Learner interface {
-	// Known returns whether all addresses in the answer are already open and durable. It returns at once, and
+	// Known returns whether all addresses in the answer are already open and stored. It returns at once, and
 	// keeps nothing of e.
 	Known(e *Exchange) bool
-	// Learn opens the addresses, and calls w.Learned when they are open and durable. Until then it may read the
+	// Learn opens the addresses, and calls w.Learned when they are open and stored. Until then it may read the
 	// answer's endpoint, name, chain and addresses.
 	Learn(e *Exchange, w Waiter)
 }

@@ -39,6 +39,15 @@ type worker struct {
 	waiting queue
 	held    []*heldAnswer // oldest first
 	free    []*question
+
+	batcher batcher // nil: the Learner is none
+	queued  bool    // batcher has got answers in this step
+}
+
+// batcher is a Learner that can open addresses on the worker's thread. Queue is like Learn, but Commit must follow.
+type batcher interface {
+	Queue(*Exchange, Waiter)
+	Commit()
 }
 
 func newWorker(r *Relay) (_ *worker, err error) {
@@ -48,6 +57,7 @@ func newWorker(r *Relay) (_ *worker, err error) {
 		r: r, epoll: -1, stop: -1, batch: sock.NewBatch(), inbox: sock.NewInbox(), random: rand.NewChaCha8(seed),
 		pools: map[poolKey]*pool{}, clients: map[netip.Addr]*client{}, now: time.Now(),
 	}
+	w.batcher, _ = r.cfg.Learner.(batcher)
 	defer func() {
 		if err != nil {
 			w.close()
@@ -120,14 +130,19 @@ func (w *worker) step(patience int) (ended bool, err error) {
 		case door != 0:
 			w.questions(uint32(door-1), fd)
 		case fd == w.stop:
-			return true, nil
+			ended = true
 		default:
 			w.reply(fd)
 		}
 	}
+	if w.queued {
+		w.answers.Flush()
+		w.batcher.Commit()
+		w.queued = false
+	}
 	w.expire()
 	w.answers.Flush()
-	return false, nil
+	return ended, nil
 }
 
 // sweepEvery is how often unused sockets are closed.
@@ -314,7 +329,12 @@ func (w *worker) release(q *question, msg []byte) {
 	if e.opens() && !w.r.cfg.Learner.Known(e) {
 		h := hold(w.r, e, msg, q.text, &q.query)
 		w.held = append(w.held, h)
-		w.r.cfg.Learner.Learn(&h.e, h)
+		if w.batcher != nil {
+			w.batcher.Queue(&h.e, h)
+			w.queued = true
+		} else {
+			w.r.cfg.Learner.Learn(&h.e, h)
+		}
 		return
 	}
 	w.answers.Add(q.server, q.client, msg)

@@ -14,7 +14,7 @@
 //
 // All integers are little-endian. A write begins only when the one before it is durable. So
 // if the last write of the last file is incomplete or damaged, nobody was told that it is
-// durable, and Open cuts it off. It also cuts off the zeros with which the last file is
+// durable, and Open cuts it off. It skips the zeros with which the last file is
 // filled in advance. Any other damage is ErrDamaged.
 //
 // Compaction writes the remaining records of all closed files into a new one. It replaces

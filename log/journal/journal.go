@@ -159,6 +159,9 @@ func (j *Journal) roll(first uint64) error {
 		if err := j.segments[n-1].trim(); err != nil {
 			return err
 		}
+		if err := j.segments[n-1].file.Sync(); err != nil {
+			return err
+		}
 	}
 	s, err := createSegment(j.config.Dir, first)
 	if err != nil {

@@ -34,6 +34,9 @@ type segment struct {
 	size  int64 // end of the valid records
 	zeros int64 // end of the zeros after that, if greater than size
 	holds atomic.Int32
+	// inherited says that an earlier process wrote the file, and that it was not synced since. Open and Close leave that
+	// to the next write, so that a slow disk does not delay a restart.
+	inherited bool
 }
 
 func segmentPath(dir string, first uint64) string {
@@ -163,13 +166,14 @@ func (s *segment) scan(newest bool, fn func(seq uint64, offset int64, data []byt
 	if err != nil {
 		return err
 	}
-	if len(b) < len(magic) && newest && strings.HasPrefix(magic, string(b)) {
-		// A crash came after the file was created and before its header was written.
+	s.inherited = newest
+	if newest && len(b) <= len(magic) && string(b) != magic && strings.HasPrefix(magic, strings.TrimRight(string(b), "\x00")) {
+		// A crash came after the file was created and before its header was durable.
 		if _, err := s.file.WriteAt([]byte(magic), 0); err != nil {
 			return err
 		}
 		s.size = int64(len(magic))
-		return s.file.Sync()
+		return nil
 	}
 	if !strings.HasPrefix(string(b), magic) {
 		return fmt.Errorf("%w: no header", ErrDamaged)
@@ -195,13 +199,14 @@ func (s *segment) scan(newest bool, fn func(seq uint64, offset int64, data []byt
 		return nil
 	}
 	rest := b[offset:]
-	if !newest || len(bytes.Trim(rest, "\x00")) > 0 && laterWrite(rest, last+1) {
+	if newest && len(bytes.Trim(rest, "\x00")) == 0 {
+		s.zeros = int64(len(b))
+		return nil
+	}
+	if !newest || laterWrite(rest, last+1) {
 		return fmt.Errorf("%w: at byte %d", ErrDamaged, offset)
 	}
-	if err := s.file.Truncate(s.size); err != nil {
-		return err
-	}
-	return s.file.Sync()
+	return s.file.Truncate(s.size)
 }
 
 // laterWrite reports whether b contains a record from a write that began after the record with this number. If so, the
@@ -230,7 +235,7 @@ func (s *segment) reserve(n int64) {
 	s.zeros = s.size + n + reserveBytes
 }
 
-// trim removes the zeros, because only the newest file may contain anything except records.
+// trim removes the zeros, because only the newest file may contain anything except records. It does not sync.
 func (s *segment) trim() error {
 	if s.zeros <= s.size {
 		return nil
@@ -239,12 +244,18 @@ func (s *segment) trim() error {
 		return fmt.Errorf("%s: %w", filepath.Base(s.path()), err)
 	}
 	s.zeros = 0
-	return s.file.Sync()
+	return nil
 }
 
 // append writes complete records after size, and makes them durable. The caller must update
 // size. After an ErrFull, the file is unchanged.
 func (s *segment) append(records []byte) error {
+	if s.inherited {
+		if err := durable.SyncData(s.file); err != nil {
+			return err
+		}
+		s.inherited = false
+	}
 	s.reserve(int64(len(records)))
 	if _, err := s.file.WriteAt(records, s.size); err != nil {
 		err = wrapNoSpace(err)
