@@ -71,6 +71,9 @@ type Log struct {
 	size   int64
 	shared atomic.Bool // another process writes to the file, and replaces it
 
+	// The bytes of each endpoint in the two files; nil: unknown. They save most rotations from reading the files.
+	inOlder, inNewer usage
+
 	replacing sync.RWMutex // held while the files are renamed
 }
 
@@ -79,10 +82,11 @@ type Log struct {
 const maxWaiting = 8 << 20
 
 // Lines are written at this interval, or when this many bytes are waiting. Larger batches would delay
-// questions and requests on a machine with one processor.
+// questions and requests on a machine with one processor. Smaller ones cost more: after each write that blocks
+// its thread, the monitor thread of Go's runtime wakes up some fifty times.
 const (
 	writeEvery = 100 * time.Millisecond
-	writeSize  = 64 << 10
+	writeSize  = 512 << 10
 )
 
 const (
@@ -113,7 +117,10 @@ func (l *Log) open() error {
 	if err != nil {
 		return errors.Join(fmt.Errorf("log of questions: %w", err), f.Close())
 	}
-	l.file, l.size = f, info.Size()
+	l.file, l.size, l.inNewer = f, info.Size(), nil
+	if l.size == 0 {
+		l.inNewer = usage{}
+	}
 	return nil
 }
 
@@ -271,6 +278,9 @@ func (l *Log) write() {
 		}
 		n, err := l.file.Write(lines)
 		l.size += int64(n)
+		if l.inNewer.add(lines); err != nil {
+			l.inNewer = nil
+		}
 		if err != nil && l.lost != nil {
 			l.lost.Add(float64(count))
 		}
@@ -291,6 +301,8 @@ func (l *Log) Share() { l.shared.Store(true) }
 // the file grows until it works.
 func (l *Log) rotate() {
 	shared, err := l.rebalance()
+	inNewer := l.inNewer
+	l.inOlder, l.inNewer = nil, nil
 	l.replacing.Lock()
 	defer l.replacing.Unlock()
 	// The file is missing if the last call could not open a new one.
@@ -299,6 +311,8 @@ func (l *Log) rotate() {
 	}
 	if shared && err == nil { // otherwise the file replaces the older one unchanged
 		_ = os.Rename(filepath.Join(l.dir, nextFile), filepath.Join(l.dir, oldFile))
+	} else {
+		l.inOlder = inNewer
 	}
 	old := l.file
 	if l.open() != nil {

@@ -24,8 +24,9 @@ const (
 	// longestLine is the longest possible line of the log, in bytes. An answer has up to 64 KiB, in which an
 	// address takes at least 16 bytes; in the line it takes at most 50.
 	longestLine = 1 << 20
-	// scanPause is the pause after each writeSize bytes while whole files are read, so that others can run.
+	// scanPause is the pause after each scanBytes while whole files are read, so that others can run.
 	scanPause = 100 * time.Microsecond
+	scanBytes = 64 << 10
 )
 
 // logLine is a line of the log, without its text.
@@ -39,6 +40,25 @@ type logIndex struct {
 	lines  []logLine
 	owners map[string]int32
 	newer  int // index of the first line of the newer file
+}
+
+// usage has the bytes of each endpoint in a file.
+type usage map[string]*int64
+
+// add counts lines, unless u is nil.
+func (u usage) add(lines []byte) {
+	if u == nil {
+		return
+	}
+	for line := range bytes.Lines(lines) {
+		name := endpointOf(line)
+		n := u[string(name)]
+		if n == nil {
+			n = new(int64)
+			u[string(name)] = n
+		}
+		*n += int64(len(line))
+	}
 }
 
 // endpointOf reads the endpoint from a line that appendEntry wrote.
@@ -62,7 +82,7 @@ func eachLine(path string, fn func([]byte) error) error {
 	s.Buffer(make([]byte, 0, 64<<10), longestLine)
 	read := 0
 	for s.Scan() {
-		if read += len(s.Bytes()); read >= writeSize {
+		if read += len(s.Bytes()); read >= scanBytes {
 			// Without this pause, questions and requests would wait for up to 10 ms on a machine with one
 			// processor.
 			time.Sleep(scanPause)
@@ -88,22 +108,15 @@ func (x *logIndex) add(line []byte) error {
 
 // greedy returns whether an endpoint has more than its share of the newer file, while others have older
 // entries that could stay instead.
-func (x *logIndex) greedy(share int64) bool {
-	used := make([]int64, len(x.owners))
-	for _, l := range x.lines[x.newer:] {
-		used[l.owner] += int64(l.size)
+func greedy(older, newer usage, share int64) bool {
+	var above, others bool
+	for _, n := range newer {
+		above = above || *n > share
 	}
-	for _, l := range x.lines[:x.newer] {
-		if used[l.owner] <= share {
-			for _, n := range used {
-				if n > share {
-					return true
-				}
-			}
-			return false
-		}
+	for name := range older {
+		others = others || newer[name] == nil || *newer[name] <= share
 	}
-	return false
+	return above && others
 }
 
 // choose returns which lines stay in a file of the given size: the newest of each endpoint up to its share,
@@ -128,17 +141,23 @@ func (x *logIndex) choose(size, share int64) (stays []bool) {
 // file can be renamed unchanged.
 func (l *Log) rebalance() (bool, error) {
 	older, newer := filepath.Join(l.dir, oldFile), filepath.Join(l.dir, logFile)
-	x := &logIndex{owners: map[string]int32{}}
-	if err := eachLine(older, x.add); err != nil {
+	size := l.max / 2
+	share := size / logShares
+	if info, err := os.Stat(newer); err != nil || info.Size() != l.size { // the previous proxy has also written
+		l.inNewer = nil
+	}
+	if l.inOlder != nil && l.inNewer != nil && !greedy(l.inOlder, l.inNewer, share) {
+		return false, nil
+	}
+	x, inOlder, inNewer := &logIndex{owners: map[string]int32{}}, usage{}, usage{}
+	if err := eachLine(older, func(line []byte) error { inOlder.add(line); return x.add(line) }); err != nil {
 		return false, err
 	}
 	x.newer = len(x.lines)
-	if err := eachLine(newer, x.add); err != nil {
+	if err := eachLine(newer, func(line []byte) error { inNewer.add(line); return x.add(line) }); err != nil {
 		return false, err
 	}
-	size := l.max / 2
-	share := size / logShares
-	if !x.greedy(share) {
+	if l.inNewer = inNewer; !greedy(inOlder, inNewer, share) {
 		return false, nil
 	}
 	stays := x.choose(size, share)
