@@ -43,6 +43,9 @@ type session struct {
 	idle    bool          // no data of the next request has arrived
 	done    chan struct{} // closed when the server is no longer read; nil: it was never read
 	fewer   chan struct{} // gets a value when waiting has become shorter
+	// asked is the request that is being judged, and header its Header. They are fields so that judging allocates nothing.
+	asked  policy.HTTPRequest
+	header func(name string) []string
 }
 
 // maxWaiting is how many unanswered requests a client may have. At this limit, the proxy reads
@@ -68,6 +71,7 @@ func (c *conn) serveHTTP1(ctx context.Context) {
 		}
 	}()
 	var head http1.Head
+	s.header = head.Values
 	for {
 		err := s.request(ctx, &head)
 		switch {
@@ -130,9 +134,10 @@ func (s *session) request(ctx context.Context, h *http1.Head) error {
 		}
 		return s.refuse(&Entry{Problem: err.Error()}, 400)
 	}
-	asked.Header = h.Values
-	answer := ruling.Request(&asked)
-	entry := s.entry(start, protocolHTTP1, &asked, ruling, &answer)
+	asked.Header = s.header
+	s.asked = asked
+	answer := ruling.Request(&s.asked)
+	entry := s.entry(start, protocolHTTP1, &s.asked, ruling, &answer)
 	if !answer.Allowed {
 		s.client.use(size)
 		last := h.ExpectsContinue || wantsClose(h) // with Expect, it is unknown whether the client will send the body

@@ -2,6 +2,7 @@ package l7
 
 import (
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -12,6 +13,17 @@ import (
 type Metrics struct {
 	requests *prometheus.CounterVec   // verdict, method, status
 	latency  *prometheus.HistogramVec // protocol
+	// last saves looking up the labels if a request is like the one before it.
+	last atomic.Pointer[series]
+}
+
+type labels struct{ verdict, method, status, protocol string }
+
+// series are the metrics for some labels.
+type series struct {
+	labels
+	requests prometheus.Counter
+	latency  prometheus.Observer // nil: the request was refused
 }
 
 // NewMetrics makes the metrics and registers them.
@@ -46,8 +58,16 @@ func (m *Metrics) Observe(e *Entry) {
 	if class := e.Status / 100; class < len(statusClasses) {
 		status = statusClasses[class]
 	}
-	m.requests.WithLabelValues(e.Verdict, method, status).Inc()
-	if e.Verdict == VerdictAllowed || e.Verdict == VerdictAudited {
-		m.latency.WithLabelValues(e.Protocol).Observe(time.Duration(e.LatencyNS).Seconds())
+	s, of := m.last.Load(), labels{e.Verdict, method, status, e.Protocol}
+	if s == nil || s.labels != of {
+		s = &series{labels: of, requests: m.requests.WithLabelValues(e.Verdict, method, status)}
+		if e.Verdict == VerdictAllowed || e.Verdict == VerdictAudited {
+			s.latency = m.latency.WithLabelValues(e.Protocol)
+		}
+		m.last.Store(s)
+	}
+	s.requests.Inc()
+	if s.latency != nil {
+		s.latency.Observe(time.Duration(e.LatencyNS).Seconds())
 	}
 }

@@ -52,6 +52,9 @@ type requests struct {
 	revision  log.Revision        // of the state for which explained is valid
 	tables    *projections.Tables // of that state
 	explained map[judgedConnection]*explain.Event
+	// The current request. They are fields so that recording it allocates little.
+	event explain.Event
+	asked explain.Request
 }
 
 // judgedConnection has the fields of an entry that its explanation depends on.
@@ -71,10 +74,12 @@ func (r *requests) request(e *l7.Entry) {
 	if connection == nil {
 		return
 	}
-	explained := *r.asOf(e.Time.UnixNano(), connection, c.explain)
+	explained := &r.event
+	*explained = *r.asOf(e.Time.UnixNano(), connection, c.explain)
 	// The record uses the time of the answer, since a stream may have begun hours ago.
 	explained.TimeNS = e.Time.UnixNano() + e.LatencyNS
-	explained.Request = &explain.Request{Verdict: e.Verdict, LatencyNS: e.LatencyNS, Request: flows.Request{
+	explained.Request = &r.asked
+	r.asked = explain.Request{Verdict: e.Verdict, LatencyNS: e.LatencyNS, Request: flows.Request{
 		Protocol: e.Protocol, Method: e.Method, Path: e.Path, Host: e.Host, Status: uint16(e.Status), Rule: e.Rule, Problem: e.Problem,
 	}}
 	if e.HasQuery {
@@ -82,7 +87,15 @@ func (r *requests) request(e *l7.Entry) {
 	} else if e.NoQuery {
 		explained.Request.Query = flows.WithoutQuery
 	}
-	r.dispatch(&explained, holderOf(&explained))
+	if r.counter.Load() != nil || r.hasListeners() { // they may keep the event
+		kept := r.event
+		kept.Request = new(r.asked)
+		r.dispatch(&kept, holderOf(&kept))
+	} else if r.cfg.Recorded != nil && !r.probes.has(explained) {
+		if f, ok := explained.Flow(); ok {
+			r.cfg.Recorded.Observe(f, holderOf(explained))
+		}
+	}
 }
 
 // explain returns the event of a connection, without time and request, or nil if an address is invalid.
