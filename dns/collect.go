@@ -268,7 +268,7 @@ func (k *keeper) remove(events []*eventpb.DnsCollected) error {
 	if len(records) == 0 {
 		return nil
 	}
-	if _, err := k.backlog.Add(records, nil); err != nil {
+	if _, err := k.backlog.Add(records, records); err != nil {
 		return err
 	}
 	k.mu.Lock()

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/dns/internal/backlog"
@@ -88,7 +89,9 @@ func TestAHungDiskDelaysNoResponseAndAKillLosesNone(t *testing.T) {
 	d := n.hang()
 	n.askFor(10, 20)
 	<-d.writing
-	n.askFor(20, 30)
+	n.askFor(20, 31)
+	n.expire("g30.domain.com.", greedyAddr(30), time.Second) // before its TTL, as at the limit of a share
+	n.put(n.keeper.collect(t.Context()))
 	n.put(n.Load(t.Context()))
 	if s, err := n.Status(t.Context()); err != nil || s.Err != "" {
 		t.Errorf("%+v, %v", s, err)

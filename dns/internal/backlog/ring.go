@@ -34,7 +34,7 @@ type header struct {
 }
 
 const (
-	// ringBytes limits the responses that wait for the disk: some 35,000 new names.
+	// ringBytes limits the records that wait for the disk: some 35,000 new or removed names.
 	ringBytes  = 4 << 20
 	pageBytes  = 4096
 	lengthSize = 4
