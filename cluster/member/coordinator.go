@@ -12,6 +12,7 @@ import (
 
 	"github.com/varve-net/varve/cluster/port"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/raftlog"
 )
@@ -126,7 +127,7 @@ func (c *Coordinator) Peers() (all []Peer) {
 
 // Run makes sure that the right nodes vote while this node is the leader, until ctx ends.
 func (c *Coordinator) Run(ctx context.Context) {
-	t := time.NewTicker(c.Timers.reconcileEvery())
+	t := timing.NewTicker(c.Timers.reconcileEvery())
 	defer t.Stop()
 	for {
 		if _, leads := c.Leads(); !leads {

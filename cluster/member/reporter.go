@@ -97,7 +97,7 @@ func (d *Reporter) Err() error {
 // Run sends the results of current to the leader, until ctx ends. The error is ErrNewRole or ErrRemoved.
 func (d *Reporter) Run(ctx context.Context, current func() Report) error {
 	defer func() { _ = d.disk.Flush(context.WithoutCancel(ctx)) }() // the agent's next parts read the files
-	for range timing.Every(ctx, d.Timers.reportEvery()) {
+	for range timing.Ticks(ctx, d.Timers.reportEvery()) {
 		began := time.Now()
 		err := d.report(ctx, current)
 		switch {

@@ -146,7 +146,7 @@ func (r *Rotator) dropRetired(now fsm.Rotation) error {
 // Share sends the new CA's key to the other voters, until ctx ends. It sends the key to their addresses in the log, so
 // that nobody can get it by asking in a voter's name.
 func (r *Rotator) Share(ctx context.Context) {
-	for range timing.Every(ctx, r.Coordinator.Timers.reconcileEvery()) {
+	for range timing.Ticks(ctx, r.Coordinator.Timers.reconcileEvery()) {
 		now, a := r.Admitter.Log.View().Rotation(), r.Admitter.Authority
 		if !bytes.Equal(a.Certificate(), now.New) {
 			continue

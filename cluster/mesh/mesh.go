@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/service/clusterset"
@@ -128,7 +129,7 @@ func (m *Mesh) Run(ctx context.Context) {
 	var running sync.WaitGroup
 	defer running.Wait()
 	defer m.syncLinks(nil)
-	t := time.NewTicker(pollEvery)
+	t := timing.NewTicker(pollEvery)
 	defer t.Stop()
 	var looked log.Revision // revision at which exported services were last checked
 	var read time.Time

@@ -31,7 +31,7 @@ type dueHead struct {
 // publish sends new records, and the head once a second, until ctx ends or the log fails. After a quiet time,
 // all groups get a record at once. Then it makes rounds, until no record has arrived during a whole round.
 func (p *Publisher) publish(ctx context.Context) error {
-	second := time.NewTicker(headEvery)
+	second := timing.NewTicker(headEvery)
 	defer second.Stop()
 	var seen log.Revision // all groups have the records up to here
 	for quiet := true; ; {

@@ -54,7 +54,7 @@ const (
 // Run updates the groups until ctx ends.
 func (f *Follower) Run(ctx context.Context) {
 	due := map[string]time.Time{} // when to refresh each group, by its id
-	for range timing.Every(ctx, pollInterval) {
+	for range timing.Ticks(ctx, pollInterval) {
 		if f.IsLeader() {
 			f.refreshDue(ctx, due)
 		} else {

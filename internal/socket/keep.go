@@ -9,9 +9,11 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/varve-net/varve/internal/timing"
 )
 
-// checkEvery is how long a listener waits for a connection before it looks for its file.
+// checkEvery is how long a listener waits at most for a connection before it looks for its file.
 const checkEvery = 500 * time.Millisecond
 
 // Kept is a listener that binds its unix socket again if somebody removes the file. Only one goroutine may call Accept.
@@ -42,7 +44,7 @@ func (k *Kept) current() *net.UnixListener {
 func (k *Kept) Accept() (net.Conn, error) {
 	for {
 		l := k.current()
-		if err := l.SetDeadline(time.Now().Add(checkEvery)); err != nil {
+		if err := l.SetDeadline(time.Now().Add(timing.UntilTick(checkEvery))); err != nil {
 			return nil, err
 		}
 		if c, err := l.Accept(); !errors.Is(err, os.ErrDeadlineExceeded) {

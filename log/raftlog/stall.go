@@ -41,7 +41,7 @@ const (
 //
 // others returns why too few other voters store entries, or nil.
 func (l *Log) AnswerWhileStalled(ctx context.Context, others func() error) {
-	for range timing.Every(ctx, stallEvery) {
+	for range timing.Ticks(ctx, stallEvery) {
 		e := l.flight.oldest()
 		if e == nil || time.Since(e.began) < stallAfter {
 			continue

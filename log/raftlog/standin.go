@@ -22,7 +22,7 @@ const stuckEvery = 500 * time.Millisecond
 //
 // connect is called each time that the disk gets stuck, and release when it works again.
 func (l *Log) FollowWhileStuck(ctx context.Context, connect func() (source Source, release func())) {
-	for range timing.Every(ctx, stuckEvery) {
+	for range timing.Ticks(ctx, stuckEvery) {
 		reason := l.stuck()
 		if reason == nil || !l.hasOtherMembers() {
 			continue

@@ -97,7 +97,7 @@ func (d *Watcher) Run(ctx context.Context) error {
 	var watching sync.WaitGroup
 	watching.Go(func() { d.watch(ctx) })
 	defer watching.Wait()
-	t := time.NewTicker(d.Every)
+	t := timing.NewTicker(d.Every)
 	defer t.Stop()
 	took := time.Duration(0)
 	for {

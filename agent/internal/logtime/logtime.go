@@ -50,7 +50,7 @@ type Mender struct {
 
 // Run works until ctx ends.
 func (m *Mender) Run(ctx context.Context) {
-	for timing.Sleep(ctx, interval) {
+	for timing.Tick(ctx, interval) {
 		if err := m.round(ctx); err != nil && ctx.Err() == nil && err.Error() != m.reported {
 			m.reported = err.Error()
 			m.Logger.Warn("the log's time is ahead and could not be set back; it is tried again", "error", err)

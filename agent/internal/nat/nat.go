@@ -51,7 +51,7 @@ var _ part.Checker = (*Collector)(nil)
 
 // Run implements [part.Part].
 func (c *Collector) Run(ctx context.Context) error {
-	for range timing.Every(ctx, interval) {
+	for range timing.Ticks(ctx, interval) {
 		c.scan(ctx, time.Now())
 	}
 	return nil

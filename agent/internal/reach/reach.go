@@ -20,6 +20,7 @@ import (
 	"github.com/varve-net/varve/endpoint"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/echo"
+	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/log"
 )
 
@@ -131,7 +132,7 @@ func (r *Prober) Run(ctx context.Context) error {
 	}
 	var probing sync.WaitGroup
 	defer func() { probing.Wait(); socket.Close() }()
-	t := time.NewTicker(time.Second)
+	t := timing.NewTicker(time.Second)
 	defer t.Stop()
 	var seen log.Revision
 	for last := (time.Time{}); ; {

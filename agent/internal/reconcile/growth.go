@@ -130,7 +130,7 @@ func fitsGrown(need projections.Need, capacity map[string]int, configured map[st
 // sizes as an error. If a map is full, it does not wait. In both cases the proxy must be able to follow.
 func (g *Grower) Run(ctx context.Context) error {
 	wait := rand.N(growSpread)
-	for range timing.Every(ctx, part.Retry) {
+	for range timing.Ticks(ctx, part.Retry) {
 		larger := g.Needed()
 		if len(larger) == 0 {
 			g.heldBack.Store(nil)

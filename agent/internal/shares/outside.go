@@ -35,7 +35,7 @@ type recentOveruse struct {
 
 func (b *outsideShare) run(ctx context.Context) {
 	failed := false
-	for timing.Sleep(ctx, beyondInterval) {
+	for timing.Tick(ctx, beyondInterval) {
 		err := b.round(time.Now())
 		if err != nil && !failed {
 			b.logger.Warn("connections beyond this node cannot be shared fairly: a container with very many may block the others", "error", err)

@@ -93,7 +93,7 @@ func (o *Watcher) Run(ctx context.Context) error {
 	defer outside.Wait()
 	o.ofKernel(time.Now()) // ignore what was refused before the agent's start
 	var names []dataplane.Overuse
-	for timing.Sleep(ctx, overuseInterval) {
+	for timing.Tick(ctx, overuseInterval) {
 		if o.proxy != nil {
 			wait, cancel := context.WithTimeout(ctx, overuseInterval)
 			s, err := o.proxy.Status(wait)

@@ -99,7 +99,7 @@ func (s *sockOps) Run(ctx context.Context) error {
 		a, _ := s.Kernel.Acceleration() // check reports the error
 		s.Logger.Info("probed which receivers this kernel cannot serve from socket to socket", "splice", a.Splice, "blocking", a.Blocking, "fionread", a.FIONREAD)
 	}
-	for timing.Sleep(ctx, judgeInterval) {
+	for timing.Tick(ctx, judgeInterval) {
 		if err := s.Kernel.WakeReceivers(); err != nil {
 			s.Logger.Warn("some slow receivers could not be woken, so they may overlook data", "error", err)
 		}

@@ -37,7 +37,7 @@ func clockOffset() func() time.Duration {
 // "clock" also fails; if it is set ahead, only this function notices it.
 func watchClock(ctx context.Context, offset func() time.Duration, logger *slog.Logger) {
 	was := offset()
-	for timing.Sleep(ctx, clockInterval) {
+	for timing.Tick(ctx, clockInterval) {
 		is := offset()
 		if by := is - was; by.Abs() > clockTolerance {
 			was = is

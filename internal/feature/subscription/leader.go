@@ -34,7 +34,7 @@ type LeaderWatch struct {
 func (w *LeaderWatch) Run(ctx context.Context) {
 	var failing time.Duration
 	var before log.Revision
-	for range timing.Every(ctx, checkEvery) {
+	for range timing.Ticks(ctx, checkEvery) {
 		head, _ := w.Head()
 		cause := w.Check()
 		if failing += checkEvery; cause == nil || head != before {
