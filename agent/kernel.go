@@ -8,6 +8,7 @@ import (
 
 	"github.com/varve-net/varve/agent/internal/corrections"
 	"github.com/varve-net/varve/agent/internal/dnsclient"
+	"github.com/varve-net/varve/agent/internal/gc"
 	"github.com/varve-net/varve/agent/internal/hostsetup"
 	"github.com/varve-net/varve/agent/internal/join"
 	"github.com/varve-net/varve/agent/internal/overlay"
@@ -23,6 +24,7 @@ import (
 // loadKernel starts to load the datapath. The result waits for it.
 func (m machine) loadKernel() func() (*dataplane.Dataplane, error) {
 	loaded := inBackground(func() (*dataplane.Dataplane, error) {
+		defer gc.MapsLoaded()
 		return dataplane.Load(dataplane.Config{
 			PinDir: m.BPFRoot, MapSizes: m.mapSizes, EnableIPv4: m.EnableIPv4, EnableIPv6: m.EnableIPv6, Encrypted: m.Encryption != nil, Master: m.IPVLANMaster,
 			BBR: m.BBR, BBRHostOnly: m.BBRHostOnly,

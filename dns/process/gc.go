@@ -1,24 +1,21 @@
 package process
 
 import (
-	"os"
-	"runtime/debug"
+	"context"
+	"sync"
+
+	"github.com/varve-net/varve/internal/gctune"
 )
 
-// Nearly all memory is used for names. They live long and have many pointers, so garbage collection was a
-// fifth of the proxy's work while containers asked for new names. So the proxy collects garbage less often
-// than by default, up to softMemory.
-const (
-	gcPercent  = 400
-	softMemory = 512 << 20 // bytes
-)
+// Nearly all memory is used for names. They live long and have many pointers, so collections are costly while
+// containers ask for new names. LeastGarbage is half of what the chart requests.
+var gcPolicy = gctune.Policy{Percent: 100, LeastGarbage: 32 << 20, SoftLimit: 512 << 20}
 
-// tuneGC sets gcPercent and softMemory, unless GOGC or GOMEMLIMIT is set.
-func tuneGC() {
-	if os.Getenv("GOGC") == "" {
-		debug.SetGCPercent(gcPercent)
-	}
-	if os.Getenv("GOMEMLIMIT") == "" {
-		debug.SetMemoryLimit(softMemory)
-	}
+// tuneGC tunes the garbage collector until the caller calls stop.
+func tuneGC(ctx context.Context) (stop func()) {
+	gctune.Set(gcPolicy)
+	ctx, cancel := context.WithCancel(ctx)
+	var running sync.WaitGroup
+	running.Go(func() { gctune.Run(ctx) })
+	return func() { cancel(); running.Wait() }
 }

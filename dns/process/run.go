@@ -56,7 +56,7 @@ type Config struct {
 
 // Run runs the proxies until ctx ends or a part fails. Open addresses stay in the kernel in any case.
 func Run(ctx context.Context, cfg Config) error {
-	tuneGC()
+	defer tuneGC(ctx)()
 	if cfg.Linger > 0 {
 		return linger(ctx, cfg)
 	}
@@ -190,7 +190,7 @@ func watchDir(ctx context.Context, dir string) error {
 	if err != nil {
 		return err
 	}
-	for timing.Sleep(ctx, watchEvery) {
+	for timing.Tick(ctx, watchEvery) {
 		if now, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) || err == nil && !os.SameFile(own, now) {
 			return fmt.Errorf("state directory %s was removed or replaced", dir)
 		}

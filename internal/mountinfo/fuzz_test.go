@@ -23,7 +23,7 @@ func FuzzParse(f *testing.F) {
 			}
 		}
 		got := parse(fmt.Sprintf("%s\n40 25 0:4 %s %[2]s rw shared:7 master:2 - nsfs nsfs rw\n", others, escaped))
-		if want := append(parse(others+"\n"), Mount{"0:4", path, "nsfs"}); !slices.Equal(got, want) {
+		if want := append(parse(others+"\n"), Mount{"0:4", path, path, "nsfs"}); !slices.Equal(got, want) {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	})

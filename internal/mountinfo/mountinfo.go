@@ -9,6 +9,7 @@ import (
 // Mount is one line of the list.
 type Mount struct {
 	Device string // MAJOR:MINOR
+	Root   string // the folder of the file system that is mounted
 	Point  string // the path at which it is mounted
 	Type   string // of the file system
 }
@@ -32,7 +33,7 @@ func parse(text string) (mounts []Mount) {
 		fields := strings.Split(before, " ") // a path may have other white space, which the kernel does not escape
 		if ok && len(fields) >= 5 {
 			kind, _, _ := strings.Cut(after, " ")
-			mounts = append(mounts, Mount{Device: fields[2], Point: unescape.Replace(fields[4]), Type: kind})
+			mounts = append(mounts, Mount{Device: fields[2], Root: unescape.Replace(fields[3]), Point: unescape.Replace(fields[4]), Type: kind})
 		}
 	}
 	return mounts

@@ -1,73 +1,29 @@
-// Package gc tunes Go's garbage collector for an agent.
+// Package gc has an agent's policies for Go's garbage collector.
 package gc
 
 import (
 	"context"
-	"math"
-	"os"
-	"runtime"
-	"runtime/debug"
-	"runtime/metrics"
-	"time"
 
-	"github.com/varve-net/varve/internal/timing"
+	"github.com/varve-net/varve/internal/gctune"
 )
 
-// Values for GOGC: how much garbage may accumulate, in percent of the memory in use. In a large cluster the
-// state takes hundreds of MiB, so the limit is lower there.
-const (
-	gcSmall   = 100
-	gcLarge   = 50
-	largeHeap = 128 << 20 // bytes in use
-	startHeap = 96 << 20  // no garbage collection below this size while the agent starts, since there is little garbage
-	// leastGarbage is always allowed. Connecting a container makes some 3 MiB of garbage; with a lower limit,
-	// every tenth container had to wait for a collection.
-	leastGarbage = 64 << 20
+var (
+	// Nearly everything that a start allocates is needed later, so more collections would only take time. The reserve is
+	// for the BPF maps of default size, which the kernel charges to the agent's cgroup.
+	starting = gctune.Policy{Percent: 100, FirstHeap: 96 << 20, Reserve: 192 << 20}
+	// Connecting a container makes some 3 MiB of garbage. With less than 64 MiB, every tenth container had to wait for
+	// a collection. In a large cluster the state takes hundreds of MiB, so the percentage is low.
+	running = gctune.Policy{Percent: 50, LeastGarbage: 64 << 20}
 )
 
 // Start delays the collector while an agent starts. It returns the task that tunes it afterwards.
 func Start() func(context.Context) {
-	starting := delayFirstGC()
+	gctune.Set(starting)
 	return func(ctx context.Context) {
-		starting.Stop() // it would overwrite the setting of tuneGC
-		tuneGC(ctx)
+		gctune.Set(running)
+		gctune.Run(ctx)
 	}
 }
 
-// tuneGC chooses the limit by the size of the heap, once a minute until ctx ends.
-func tuneGC(ctx context.Context) {
-	live := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
-	for {
-		metrics.Read(live)
-		if heap := live[0].Value.Uint64(); heap > largeHeap {
-			setGCPercent(gcLarge)
-		} else {
-			setGCPercent(max(gcSmall, int(100*leastGarbage/max(heap, 16<<20))))
-		}
-		if !timing.Sleep(ctx, time.Minute) {
-			return
-		}
-	}
-}
-
-// delayFirstGC delays the first garbage collection until the heap has startHeap bytes. After it, the limit is
-// gcSmall until the agent has started, unless the caller stops the returned cleanup: nearly everything that a
-// start allocates is needed later, so more collections would only take time.
-func delayFirstGC() (then runtime.Cleanup) {
-	if os.Getenv("GOGC") != "" || os.Getenv("GOMEMLIMIT") != "" {
-		return then
-	}
-	debug.SetGCPercent(-1)
-	debug.SetMemoryLimit(startHeap)
-	return runtime.AddCleanup(new([64]byte), setGCPercent, gcSmall) // runs after the first collection
-}
-
-// setGCPercent sets the limit, unless the environment has GOGC.
-func setGCPercent(percent int) {
-	if os.Getenv("GOGC") == "" {
-		debug.SetGCPercent(percent)
-	}
-	if os.Getenv("GOMEMLIMIT") == "" {
-		debug.SetMemoryLimit(math.MaxInt64)
-	}
-}
+// MapsLoaded says that the BPF maps exist, so that the collector need not leave room for them.
+func MapsLoaded() { gctune.Unreserve() }

@@ -1,0 +1,139 @@
+package gctune
+
+import (
+	"math"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/varve-net/varve/internal/mountinfo"
+)
+
+// unlimited is the free memory of a process without a limit. Cgroup v1 shows a missing limit as a larger number.
+const unlimited = math.MaxInt64 / 2
+
+// cgroups finds out how much more memory this process may use.
+type cgroups struct {
+	membership string   // the content of /proc/self/cgroup for which dirs were found
+	dirs       []string // the process's cgroup, and its parents
+}
+
+// free returns how many bytes are left in the fullest cgroup above this process.
+func (c *cgroups) free() int64 {
+	if now := read("/proc/self", "cgroup"); now != c.membership {
+		mounts, err := mountinfo.Read("self")
+		if err != nil {
+			return unlimited
+		}
+		c.membership, c.dirs = now, cgroupDirs(now, mounts, os.Getpid())
+	}
+	free := int64(unlimited)
+	for _, dir := range c.dirs {
+		free = min(free, freeIn(dir))
+	}
+	return free
+}
+
+// cgroupDirs returns the folders of a process's memory cgroup and of its parents, as far as a mount shows them.
+// membership is the content of /proc/PID/cgroup.
+func cgroupDirs(membership string, mounts []mountinfo.Mount, pid int) (most []string) {
+	kind, path, proof := "cgroup2", "", "cgroup.procs"
+	for line := range strings.Lines(membership) {
+		// ID:CONTROLLERS:PATH. A controller that is in v1 is not in v2.
+		switch f := strings.SplitN(strings.TrimSuffix(line, "\n"), ":", 3); {
+		case len(f) < 3:
+		case slices.Contains(strings.Split(f[1], ","), "memory"):
+			kind, path, proof = "cgroup", f[2], "memory.limit_in_bytes"
+		case f[0] == "0" && kind == "cgroup2":
+			path = f[2]
+		}
+	}
+	for _, m := range mounts {
+		if _, err := os.Stat(filepath.Join(m.Point, proof)); m.Type != kind || path == "" || err != nil {
+			continue
+		}
+		var dirs []string
+		for dir := ownDir(m, path, pid); dir != ""; dir = filepath.Dir(dir) {
+			if dirs = append(dirs, dir); dir == m.Point {
+				break
+			}
+		}
+		if len(dirs) > len(most) {
+			most = dirs
+		}
+	}
+	return most
+}
+
+// ownDir returns the folder of a process's cgroup below a mount; "" if it is not there.
+func ownDir(m mountinfo.Mount, path string, pid int) string {
+	// A mount from outside of the cgroup namespace has a root such as /../.., which hides the names in between.
+	hidden := strings.Count(m.Root, "/..")
+	candidates := []string{m.Point}
+	if hidden > 0 && m.Root == strings.Repeat("/..", hidden) {
+		candidates, _ = filepath.Glob(m.Point + strings.Repeat("/*", hidden)) // fails only for a bad pattern
+		m.Root = "/"
+	}
+	below, err := filepath.Rel(m.Root, path)
+	if err != nil || !filepath.IsLocal(below) {
+		return ""
+	}
+	for _, dir := range candidates {
+		if dir = filepath.Join(dir, below); slices.Contains(strings.Fields(read(dir, "cgroup.procs")), strconv.Itoa(pid)) {
+			return dir
+		}
+	}
+	return ""
+}
+
+// freeIn returns the limit of a cgroup, less what its processes and their BPF maps use. Caches count as free. The
+// files are described in the kernel's admin-guide/cgroup-v2.rst and admin-guide/cgroup-v1/memory.rst.
+func freeIn(dir string) int64 {
+	if v1 := read(dir, "memory.limit_in_bytes"); v1 != "" {
+		stat := read(dir, "memory.stat")
+		limit := min(number(v1, unlimited), number(field(stat, "hierarchical_memory_limit"), unlimited)) // also of hidden parents
+		if limit == unlimited {
+			return unlimited
+		}
+		return limit - number(read(dir, "memory.usage_in_bytes"), 0) + sum(stat, "total_active_file", "total_inactive_file")
+	}
+	limit := min(number(read(dir, "memory.max"), unlimited), number(read(dir, "memory.high"), unlimited))
+	if limit == unlimited {
+		return unlimited
+	}
+	return limit - number(read(dir, "memory.current"), 0) + sum(read(dir, "memory.stat"), "active_file", "inactive_file", "slab_reclaimable")
+}
+
+// read returns the content of a file; "" if it cannot be read.
+func read(dir, name string) string {
+	text, _ := os.ReadFile(filepath.Join(dir, name)) // a cgroup without the controller lacks its files
+	return string(text)
+}
+
+// number parses a number of bytes. It returns otherwise for any other text, such as "max".
+func number(text string, otherwise int64) int64 {
+	n, err := strconv.ParseInt(strings.TrimSpace(text), 10, 64)
+	if err != nil {
+		return otherwise
+	}
+	return min(n, unlimited)
+}
+
+// field returns the value of a key in memory.stat.
+func field(stat, key string) string {
+	for line := range strings.Lines(stat) {
+		if name, value, _ := strings.Cut(line, " "); name == key {
+			return value
+		}
+	}
+	return ""
+}
+
+func sum(stat string, keys ...string) (n int64) {
+	for _, key := range keys {
+		n += number(field(stat, key), 0)
+	}
+	return n
+}
