@@ -85,7 +85,7 @@ func (s *source) watchedActor(old, w *desired, o metav1.Object, created bool) st
 
 // listedActor is like watchedActor for an object in a list. Any number of writes may have been missed, so only the
 // creator of an unchanged object can be proven.
-func (s *source) listedActor(old, w *desired, o metav1.Object, inLog bool) string {
+func (s *source) listedActor(old, w *desired, creator string, inLog bool) string {
 	switch {
 	case !differs(old, w):
 		return ""
@@ -93,7 +93,13 @@ func (s *source) listedActor(old, w *desired, o metav1.Object, inLog bool) strin
 		return author.Nobody
 	case inLog:
 		return author.Unknown
-	case isAsCreated(o):
+	}
+	return creator
+}
+
+// listedCreator returns the actor for an object in a list that is new to the log.
+func (s *source) listedCreator(o metav1.Object) string {
+	if isAsCreated(o) {
 		return actorOf(s.stamps.creatorOf(o), creatorOf(o))
 	}
 	return actorOf(s.stamps.creatorOf(o), "")

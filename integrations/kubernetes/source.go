@@ -206,15 +206,19 @@ func (s *source) put(name string, w *desired) {
 // removed, unless too many are missing (see relistOneIn).
 func (s *source) Replace(objects []any, _ string) error {
 	wants := make(map[string]*desired, len(objects))
-	listed := make(map[string]metav1.Object, len(objects))
+	creators := make(map[string]string, len(objects))
 	for _, object := range objects {
 		name, err := nameOf(object)
 		if err != nil {
 			return err
 		}
-		if w := s.convert(object); w != nil {
-			wants[name] = w
-			listed[name], _ = object.(metav1.Object) // it has a name
+		c, err := s.convertListed(object)
+		if err != nil {
+			return err
+		}
+		if c.want != nil {
+			c.want.arrived = time.Now()
+			wants[name], creators[name] = c.want, c.creator
 		}
 	}
 	view := s.view()
@@ -237,7 +241,7 @@ func (s *source) Replace(objects []any, _ string) error {
 		s.credit(name, s.anonymous())
 	}
 	for name, w := range wants {
-		s.credit(name, s.listedActor(s.wants[name], w, listed[name], inLog[name]))
+		s.credit(name, s.listedActor(s.wants[name], w, creators[name], inLog[name]))
 	}
 	s.wants, s.listed, s.seen = wants, true, s.seen+1
 	clear(s.headless)

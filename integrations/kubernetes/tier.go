@@ -10,7 +10,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/client-go/dynamic"
-	"k8s.io/client-go/tools/cache"
 
 	"github.com/varve-net/varve/internal/model/edge"
 	"github.com/varve-net/varve/internal/timing"
@@ -54,7 +53,7 @@ func (s *source) watch(ctx context.Context, logger *slog.Logger) {
 		s.switchOff()
 		return
 	}
-	reflector := cache.NewReflectorWithOptions(withoutCache(s.lister), s.objectType, s, cache.ReflectorOptions{Name: s.name})
+	reflector := s.newReflector()
 	if !s.mayBeAbsent {
 		reflector.RunWithContext(ctx)
 		return
