@@ -352,7 +352,7 @@ spec:
         resources:
           requests:
             cpu: 100m
-            memory: 256Mi
+            memory: 448Mi
         securityContext:
           capabilities:
             drop: [ALL]

@@ -211,6 +211,7 @@ bpf:
   policyMapMax: 0 # for all pods of a node together; 0: the map grows by itself
   fragmentsMapMax: 0
   mapMax: {} # sizes of BPF maps by name, such as classes: 1048576
+  memoryRequestMiB: 192 # for the maps; added to resources.requests.memory if that has its default and there is no limit
 cgroup:
   hostRoot: /sys/fs/cgroup # where the nodes have cgroup2
 

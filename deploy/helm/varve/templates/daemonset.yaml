@@ -94,7 +94,11 @@ spec:
           timeoutSeconds: 5
           failureThreshold: {{ .Values.readinessProbe.failureThreshold }}
         resources:
-          {{- toYaml .Values.resources | nindent 10 }}
+          {{- $resources := deepCopy (.Values.resources | default dict) }}
+          {{- if and (eq (toString ($resources.requests).memory) "256Mi") (not ($resources.limits).memory) }}
+          {{- $_ := set $resources.requests "memory" (printf "%dMi" (add 256 (int .Values.bpf.memoryRequestMiB))) }}
+          {{- end }}
+          {{- toYaml $resources | nindent 10 }}
         securityContext:
           capabilities:
             drop: [ALL]

@@ -188,3 +188,5 @@
     k8sServicePort: [6443, "Warning: k8sServicePort works only with k8sServiceHost"]
     ipam.operator.clusterPoolIPv4MaskSize: [25, "works only with ipam.mode=cluster-pool"]
     encryption.ipsec.keyFile: [other, "works only with encryption.enabled=true"]
+- set:
+    bpf.memoryRequestMiB: [300, "memory: 556Mi"]

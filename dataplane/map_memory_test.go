@@ -1,0 +1,33 @@
+package dataplane
+
+import (
+	"os"
+	"testing"
+
+	"sigs.k8s.io/yaml"
+)
+
+func TestMapsFitWhatTheChartRequests(t *testing.T) {
+	text, err := os.ReadFile("../deploy/helm/varve/values.yaml")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var values struct {
+		BPF struct{ MemoryRequestMiB uint64 }
+	}
+	if err := yaml.Unmarshal(text, &values); err != nil {
+		t.Fatal(err)
+	}
+	var bytes uint64
+	for name, m := range newWorld(t, nil).objs.Maps() {
+		info, err := m.Info()
+		if err != nil {
+			t.Fatalf("map %s: %v", name, err)
+		}
+		size, _ := info.Memlock()
+		bytes += size
+	}
+	if bytes == 0 || bytes>>20 >= values.BPF.MemoryRequestMiB {
+		t.Errorf("empty maps take %d MiB, and the chart requests %d; raise bpf.memoryRequestMiB, and the reserve in agent/internal/gc", bytes>>20, values.BPF.MemoryRequestMiB)
+	}
+}
