@@ -31,10 +31,15 @@ type Guard struct {
 	// spare are second copies of the programs. The kernel allows a program only once on a
 	// hook, and to move a link, it must be attached again before the old one is removed.
 	spare *ebpf.Collection
+	// These remember answers that take the kernel long. The pin of a map stays right while it is the same file.
+	programIDs map[*ebpf.Program]ebpf.ProgramID
+	rightPins  sync.Map // *ebpf.Map -> fs.FileInfo
 }
 
 // NewGuard returns the Guard of o. The caller must close first the Guard and then o.
-func NewGuard(o *Objects) *Guard { return &Guard{o: o, held: make(map[string]link.Link)} }
+func NewGuard(o *Objects) *Guard {
+	return &Guard{o: o, held: make(map[string]link.Link), programIDs: make(map[*ebpf.Program]ebpf.ProgramID)}
+}
 
 // Close closes the links. Pinned links stay attached.
 func (g *Guard) Close() error {
@@ -228,9 +233,12 @@ func (g *Guard) check(ifindex int, h hook) (what []string, err error) {
 	if tcx := info.TCX(); tcx == nil || int(tcx.Ifindex) != ifindex || ebpf.AttachType(tcx.AttachType) != h.attach {
 		return append(what, "its link is detached"), nil
 	}
-	ours, err := idOfProgram(g.program(h))
-	if err != nil {
-		return nil, err
+	ours, known := g.programIDs[g.program(h)]
+	if !known {
+		if ours, err = idOfProgram(g.program(h)); err != nil {
+			return nil, err
+		}
+		g.programIDs[g.program(h)] = ours
 	}
 	if info.Program != ours {
 		what = append(what, "its link runs "+programName(info.Program))
@@ -406,11 +414,16 @@ func (g *Guard) RepairMapPins() []Finding {
 }
 
 func (g *Guard) checkMapPin(name string, m *ebpf.Map) (what string, err error) {
+	path := g.o.mapPin(name)
+	file, _ := os.Stat(path) // Load returns the error
+	if right, ok := g.rightPins.Load(m); ok && os.SameFile(right.(fs.FileInfo), file) {
+		return "", nil
+	}
 	want, err := mapID(m)
 	if err != nil {
 		return "", err
 	}
-	pinned, err := pin.Load(filepath.Join(g.o.dir, "maps", name), nil)
+	pinned, err := pin.Load(path, nil)
 	if errors.Is(err, fs.ErrNotExist) {
 		return "it is gone", nil
 	}
@@ -425,6 +438,8 @@ func (g *Guard) checkMapPin(name string, m *ebpf.Map) (what string, err error) {
 	id, err := mapID(there)
 	if err == nil && id != want {
 		what = fmt.Sprintf("it is map %d, not %d", id, want)
+	} else if err == nil && file != nil {
+		g.rightPins.Store(m, file)
 	}
 	return what, err
 }

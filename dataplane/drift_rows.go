@@ -86,6 +86,9 @@ type scanCursor struct {
 	size int // size of a batch; 0: the default
 	// keys and values are slices for a batch, or nil. They are reused, so that checks for drift make no garbage.
 	keys, values any
+	rows         int  // in the last batch
+	midway       bool // at is not the start
+	whole        bool // the last batch was the whole map
 }
 
 // errRestart: a hash bucket has more rows than a batch. The scan starts again with larger
@@ -97,7 +100,7 @@ func (m *KernelMap[K, V]) scan(cursor *scanCursor, fn func([]K, []V)) (end bool,
 	if size := cursor.sizeFor(m.m); cursor.keys == nil {
 		cursor.keys, cursor.values = make([]K, size), make([]V, size)
 	}
-	n, err := m.m.BatchLookup(&cursor.at, cursor.keys, cursor.values, nil)
+	n, err := cursor.read(m.m)
 	if end, err = cursor.after(m.name, err); err == nil {
 		fn(cursor.keys.([]K)[:n], cursor.values.([]V)[:n])
 	}
@@ -195,7 +198,8 @@ func rowsOfPass(count, most int) int {
 }
 
 func (w *sweep[K, V]) begin() {
-	w.begun, w.cursor.at = true, ebpf.MapBatchCursor{}
+	w.begun = true
+	w.cursor.rewind()
 	w.compare.begin()
 	if n, ok := w.m.(*writeTracker[K, V]); ok {
 		n.begin()

@@ -49,5 +49,8 @@ func (d *Dataplane) Names(ctx context.Context) ([]NameRow, error) {
 // EachName calls fn for the rows of the map `fqdn`, in batches. Rows that are written
 // meanwhile may be missing. fn must not keep the slices.
 func EachName(ctx context.Context, m *ebpf.Map, fn func([]abi.FQDNKey, []abi.FQDNValue) error) error {
+	if m == nil || countedEmpty(m) {
+		return nil
+	}
 	return eachBatch(ctx, m, fn)
 }

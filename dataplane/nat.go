@@ -32,7 +32,7 @@ func (d *Dataplane) CollectNAT(ctx context.Context) (use datapath.NATUse, err er
 	rows, copies := all["nat"], all["nat_assured"]
 	use.Assured = MapUse{Map: "nat_assured", Room: int(copies.MaxEntries())}
 	use.Unassured = MapUse{Map: "nat", Room: int(datapath.LRURoom(rows.MaxEntries(), cpus))}
-	if hasNoRows(rows) && hasNoRows(copies) {
+	if hasNoRows(rows) && (countedEmpty(copies) || hasNoRows(copies)) {
 		return use, nil
 	}
 	ports, err := d.newPortCounter(now)

@@ -63,7 +63,7 @@ func (m *BytesMap) scan(cursor *scanCursor, fn func(keys, values []string)) (end
 	if size := cursor.sizeFor(m.m); cursor.keys == nil {
 		cursor.keys, cursor.values = reflect.MakeSlice(m.keys, size, size).Interface(), reflect.MakeSlice(m.values, size, size).Interface()
 	}
-	n, err := m.m.BatchLookup(&cursor.at, cursor.keys, cursor.values, nil)
+	n, err := cursor.read(m.m)
 	if end, err = cursor.after(m.name, err); err == nil {
 		fn(stringsOf(reflect.ValueOf(cursor.keys), n), stringsOf(reflect.ValueOf(cursor.values), n))
 	}

@@ -16,24 +16,11 @@ import (
 // does not read the rules of iptables-legacy, because there may be thousands.
 func (r *Rules) EmptyChains() (idle []string, others int, err error) {
 	err = r.inNetns(func(conn *nftables.Conn) error {
-		chains, err := listChains(conn)
+		found, err := r.baseChains(conn)
 		if err != nil {
 			return err
 		}
-		for _, ch := range chains {
-			if ch.Hooknum == nil {
-				continue // not a base chain: only other chains jump to it
-			}
-			rules, err := conn.GetRules(ch.Table, ch)
-			if err != nil {
-				return fmt.Errorf("nftables: %s: %w", chainName(ch), err)
-			}
-			if len(rules) > 0 || ch.Policy != nil && *ch.Policy == nftables.ChainPolicyDrop {
-				others++
-				continue
-			}
-			idle = append(idle, chainName(ch))
-		}
+		idle, others = slices.Clone(found.idle), found.others
 		for _, f := range legacyFamilies {
 			for _, table := range f.tables() {
 				rules, err := legacyCount(f.family, f.level, table)
@@ -54,6 +41,42 @@ func (r *Rules) EmptyChains() (idle []string, others int, err error) {
 		return nil
 	})
 	return idle, others, err
+}
+
+// baseChains is the part of nftables in the result of EmptyChains, for one generation of the ruleset.
+type baseChains struct {
+	generation uint32
+	idle       []string
+	others     int
+}
+
+// baseChains reads the chains, unless no rule has changed since the last call.
+func (r *Rules) baseChains(conn *nftables.Conn) (*baseChains, error) {
+	found := new(baseChains)
+	found.generation, _ = r.getGeneration() // 0 after an error
+	if last := r.chains.Load(); last != nil && last.generation == found.generation && found.generation != 0 {
+		return last, nil
+	}
+	chains, err := listChains(conn)
+	if err != nil {
+		return nil, err
+	}
+	for _, ch := range chains {
+		if ch.Hooknum == nil {
+			continue // not a base chain: only other chains jump to it
+		}
+		rules, err := conn.GetRules(ch.Table, ch)
+		if err != nil {
+			return nil, fmt.Errorf("nftables: %s: %w", chainName(ch), err)
+		}
+		if len(rules) > 0 || ch.Policy != nil && *ch.Policy == nftables.ChainPolicyDrop {
+			found.others++
+			continue
+		}
+		found.idle = append(found.idle, chainName(ch))
+	}
+	r.chains.Store(found)
+	return found, nil
 }
 
 // getInfo is IPT_SO_GET_INFO, and the same for IPv6.

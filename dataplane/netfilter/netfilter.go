@@ -13,6 +13,7 @@ import (
 	"runtime"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/google/nftables"
@@ -69,6 +70,8 @@ type Rules struct {
 	err         error
 	config      Config // from the last Ensure
 	lastScan    conntrackScan
+
+	chains atomic.Pointer[baseChains] // from the last EmptyChains
 }
 
 // New returns the Rules for the network namespace of an open file. The file must stay open.
@@ -262,7 +265,18 @@ func removeFromOthers(conn *nftables.Conn, c Config) error {
 func (r *Rules) inNetns(fn func(*nftables.Conn) error) error {
 	done := make(chan error, 1)
 	go func() {
-		runtime.LockOSThread() // so the thread ends with this function
+		runtime.LockOSThread()
+		home, err := unix.Open("/proc/thread-self/ns/net", unix.O_RDONLY|unix.O_CLOEXEC, 0)
+		if err != nil {
+			done <- fmt.Errorf("network namespace of a thread: %w", err)
+			return
+		}
+		defer func() {
+			if unix.Setns(home, unix.CLONE_NEWNET) == nil {
+				runtime.UnlockOSThread() // otherwise the thread ends with this function
+			}
+			unix.Close(home)
+		}()
 		if err := unix.Setns(r.netns, unix.CLONE_NEWNET); err != nil {
 			done <- fmt.Errorf("setns: %w", err)
 			return

@@ -26,7 +26,16 @@ type boundSocket struct {
 }
 
 // sockets returns the sockets on a port. protocol is "tcp" or "udp".
-func sockets(protocol string, port uint16) (found []boundSocket) {
+func sockets(protocol string, port uint16) []boundSocket {
+	if protocol == "tcp" {
+		if found, ok := listeners(port); ok {
+			return found
+		}
+	}
+	return socketsInProc(protocol, port)
+}
+
+func socketsInProc(protocol string, port uint16) (found []boundSocket) {
 	for _, family := range []string{"", "6"} {
 		file, err := os.Open("/proc/thread-self/net/" + protocol + family)
 		if err != nil {
