@@ -184,7 +184,7 @@ const refreshEvery = time.Second
 // run writes the waiting answers to the journal and applies them, in batches. Answers that arrive while a
 // batch is written are in the next one.
 func (k *keeper) run(ctx context.Context) error {
-	t := time.NewTicker(refreshEvery)
+	t := timing.NewTicker(refreshEvery)
 	defer t.Stop()
 	for {
 		refresh := false

@@ -66,6 +66,7 @@ type Log struct {
 	spare    []byte
 	change   chan struct{} // closed and replaced when lines were written
 	flushNow chan struct{} // gets a value when writeSize bytes are waiting
+	added    chan struct{} // wakes Run for the first waiting line
 
 	file   *os.File
 	size   int64
@@ -104,7 +105,7 @@ func OpenLog(dir string, max int64) (*Log, error) {
 	if err := finishRotation(dir); err != nil {
 		return nil, fmt.Errorf("log of questions: %w", err)
 	}
-	l := &Log{dir: dir, max: max, change: make(chan struct{}), flushNow: make(chan struct{}, 1), late: map[uint32]int{}}
+	l := &Log{dir: dir, max: max, change: make(chan struct{}), flushNow: make(chan struct{}, 1), added: make(chan struct{}, 1), late: map[uint32]int{}}
 	return l, l.open()
 }
 
@@ -142,6 +143,9 @@ func (l *Log) Add(endpoint uint32, line func([]byte) []byte) {
 	}
 	l.lines = line(l.lines)
 	l.count++
+	if had == 0 {
+		timing.Wake(l.added)
+	}
 	if had < writeSize && len(l.lines) >= writeSize {
 		timing.Wake(l.flushNow)
 	}
@@ -252,13 +256,16 @@ func verdictName(v relay.Verdict) string {
 
 // Run writes the added entries, until ctx ends.
 func (l *Log) Run(ctx context.Context) error {
-	t := time.NewTicker(writeEvery)
-	defer t.Stop()
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-t.C:
+		case <-l.added:
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-time.After(timing.UntilTick(writeEvery)):
 		case <-l.flushNow:
 		}
 		l.write()

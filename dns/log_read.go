@@ -11,6 +11,8 @@ import (
 	"os"
 	"path/filepath"
 	"time"
+
+	"github.com/varve-net/varve/internal/timing"
 )
 
 // LogCursor is the position of a reader in the log. The caller must call Close.
@@ -112,7 +114,7 @@ func (l *Log) next(p *LogCursor, fn func([]byte) error) (again bool, err error) 
 	return true, err
 }
 
-// followEvery is how often FollowLog checks for new lines, and followSoon the pause if there were some.
+// followEvery is how often FollowLog checks for new lines if the kernel does not report them, and followSoon the pause if there were some.
 const (
 	followEvery = 200 * time.Millisecond
 	followSoon  = 10 * time.Millisecond
@@ -125,8 +127,8 @@ const (
 // fn must not keep the line. The log need not exist yet.
 func FollowLog(ctx context.Context, dir string, fn func(line []byte) error) error {
 	l := &Log{dir: dir}
-	t := time.NewTicker(followEvery)
-	defer t.Stop()
+	changes, stop := watchDir(dir)
+	defer stop()
 	var p *LogCursor
 	defer func() {
 		if p != nil {
@@ -146,10 +148,8 @@ func FollowLog(ctx context.Context, dir string, fn func(line []byte) error) erro
 			return fmt.Errorf("following the log in %s: %w", dir, err)
 		}
 		from = io.SeekStart // there was no file, so all lines are new
-		select {
-		case <-ctx.Done():
+		if !changes.wait(ctx) {
 			return nil
-		case <-t.C:
 		}
 	}
 	found := 0
@@ -168,16 +168,10 @@ func FollowLog(ctx context.Context, dir string, fn func(line []byte) error) erro
 		if again {
 			continue
 		}
-		pause := followEvery
-		if found > 0 {
-			pause, found = followSoon, 0
-		}
-		t.Reset(pause)
-		select {
-		case <-ctx.Done():
+		if found > 0 && !timing.Sleep(ctx, followSoon) || !changes.wait(ctx) {
 			return nil
-		case <-t.C:
 		}
+		found = 0
 	}
 }
 
@@ -200,6 +194,9 @@ func readLines(f *os.File, fn func([]byte) error) error {
 	start, err := f.Seek(0, io.SeekCurrent)
 	if err != nil {
 		return fmt.Errorf("log of questions: %w", err)
+	}
+	if info, err := f.Stat(); err == nil && info.Size() == start {
+		return nil // an idle follower needs no buffer
 	}
 	r := bufio.NewReaderSize(f, 64<<10)
 	var long []byte // a line that is longer than the reader's buffer

@@ -84,7 +84,7 @@ func (p *Proxy) logEntriesDropped(endpoint string, entries uint64) {
 const overflowEvery = time.Second
 
 func (p *Proxy) watchOverflow(ctx context.Context) error {
-	for timing.Sleep(ctx, overflowEvery) {
+	for timing.Tick(ctx, overflowEvery) {
 		p.relay.Overflowed(func(endpoint uint32) { p.refusals.add(endpoint, relay.ShareReceived, 1) })
 	}
 	return nil

@@ -206,7 +206,7 @@ func (p *Proxy) Run(ctx context.Context) error {
 	for _, l := range p.listeners {
 		accepting.Go(func() { p.accept(ctx, l) })
 	}
-	t := time.NewTicker(checkEvery)
+	t := timing.NewTicker(checkEvery)
 	defer t.Stop()
 	for {
 		select {

@@ -51,7 +51,7 @@ func isLocked(path string) bool {
 // watchLosses returns an error when only a new proxy can go on. proxyMap is the id of the map `proxy` that this one has
 // opened, and health returns why it refuses answers.
 func watchLosses(ctx context.Context, cfg *Config, proxyMap uint32, health func() error) error {
-	for timing.Sleep(ctx, watchEvery) {
+	for timing.Tick(ctx, watchEvery) {
 		if now, err := pins.MapID(cfg.PinDir, "proxy"); err == nil && now != proxyMap {
 			return fmt.Errorf("the pins in %s were lost, and the agent has created new maps; the next proxy uses them", cfg.PinDir)
 		}

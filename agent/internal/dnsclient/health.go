@@ -15,6 +15,8 @@ import (
 const (
 	// healthEvery is how often the agent asks the DNS proxy for its status.
 	healthEvery = time.Second
+	// compareEvery is how often the same proxy is asked which calls it knows, if it knew all.
+	compareEvery = 30 * time.Second
 	// unhealthyAfter is how long the proxy may be silent. It is longer than a proxy takes to start.
 	unhealthyAfter = 5 * time.Second
 	// If a proxy ends healthEnds times within healthWindow, the check fails.
@@ -31,6 +33,10 @@ type dnsHealth struct {
 	socket string
 	child  bool // the agent starts the proxy
 
+	comparePause time.Duration // only run and ask use these three
+	compared     proxyProcess
+	comparedAt   time.Time // when it knew all calls; zero: it did not
+
 	mu       sync.Mutex
 	answered time.Time // time of the last answer; before the first one, time of the first question
 	silent   error     // why it does not answer
@@ -39,6 +45,12 @@ type dnsHealth struct {
 	matched  time.Time // when it last knew all calls, or the agent started
 	ends     []time.Time
 	last     error // why it ended the last time
+}
+
+// proxyProcess tells one proxy from the next.
+type proxyProcess struct {
+	pid     int
+	version string
 }
 
 func newDNSHealth(dir string, proxy link.Proxy) *dnsHealth {
@@ -66,7 +78,8 @@ func (h *dnsHealth) Err() error {
 
 // run asks the proxy until ctx ends.
 func (h *dnsHealth) run(ctx context.Context) {
-	for range timing.Every(ctx, healthEvery) {
+	h.comparePause = compareEvery
+	for range timing.Ticks(ctx, healthEvery) {
 		h.ask(ctx)
 	}
 }
@@ -78,7 +91,14 @@ func (h *dnsHealth) ask(ctx context.Context) {
 	if err != nil {
 		err = h.exitReason(err)
 	}
-	mismatch := h.compareCalls(wait, s.Version)
+	var mismatch error
+	if is := (proxyProcess{s.PID, s.Version}); err != nil || is != h.compared || h.now().Sub(h.comparedAt) >= h.comparePause {
+		h.compared, h.comparedAt = is, time.Time{}
+		var known bool
+		if known, mismatch = h.compareCalls(wait, s.Version); known && err == nil {
+			h.comparedAt = h.now()
+		}
+	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.silent = err; err == nil {
@@ -90,15 +110,16 @@ func (h *dnsHealth) ask(ctx context.Context) {
 }
 
 // compareCalls returns an error if the proxy does not know a call of the agent. A silent proxy is no error here.
-func (h *dnsHealth) compareCalls(ctx context.Context, version string) error {
+// known is true if it knows them all.
+func (h *dnsHealth) compareCalls(ctx context.Context, version string) (known bool, _ error) {
 	if h.socket == "" {
-		return nil
+		return false, nil
 	}
 	unknown, pid, err := unknownCalls(ctx, h.socket)
 	if err != nil || len(unknown) == 0 {
-		return nil
+		return err == nil, nil
 	}
-	return &proxyMismatch{unknown: unknown, pid: pid, version: version, restartAgent: h.child || binaryReplaced()}
+	return false, &proxyMismatch{unknown: unknown, pid: pid, version: version, restartAgent: h.child || binaryReplaced()}
 }
 
 // ended records that the proxy has ended.

@@ -39,6 +39,8 @@ type questions struct {
 	tallies map[string]*tally
 	shares  map[string]int // number of tallies, by the client's address
 	missed  uint64
+
+	tallied chan struct{} // there is something to flush
 }
 
 // tally adds up equal questions.
@@ -50,7 +52,7 @@ type tally struct {
 }
 
 func newQuestions(x *Events) *questions {
-	return &questions{Events: x, tallies: map[string]*tally{}, shares: map[string]int{}}
+	return &questions{Events: x, tallies: map[string]*tally{}, shares: map[string]int{}, tallied: make(chan struct{}, 1)}
 }
 
 // follow reads each question that the node's proxy handles from now on.
@@ -58,8 +60,15 @@ func (q *questions) follow(ctx context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	wg.Go(func() {
-		for timing.Sleep(ctx, tallyEvery) {
-			q.flush()
+		for {
+			select {
+			case <-ctx.Done():
+				return
+			case <-q.tallied:
+			}
+			if timing.Tick(ctx, tallyEvery) {
+				q.flush()
+			}
 		}
 	})
 	for ctx.Err() == nil {
@@ -128,6 +137,7 @@ func (q *questions) read(line []byte) {
 		if first == nil {
 			return
 		}
+		timing.Wake(q.tallied)
 		t = &tally{first: first}
 		q.tallies[string(q.key)] = t
 		q.shares[string(l.client)]++
