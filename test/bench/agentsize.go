@@ -7,8 +7,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
-	"strings"
 	"time"
 
 	"connectrpc.com/connect"
@@ -17,6 +15,7 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/cluster"
 	"github.com/varve-net/varve/internal/testkit/genhistory"
+	"github.com/varve-net/varve/internal/testkit/testns"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/log/raftlog"
@@ -26,7 +25,8 @@ var agentSection = section{
 	name: "agent", run: runAgent,
 	figures: []figure{
 		{"from the start until policy is in force, s", cell{"start to enforcing, s", "", "varve agent"}},
-		{"highest resident memory, MiB", cell{"VmHWM, MiB", "", "varve agent"}},
+		{"highest memory of agent and proxy with BPF maps, MiB", cell{highestMemory, "", "varve agent"}},
+		{"of the processes alone, MiB", cell{highestOfProcesses, "", "varve agent"}},
 		{"`policy apply` until it is on disk and in force, ms", cell{"a policy over the API, ms until in force", "", "p50"}},
 	},
 }
@@ -73,8 +73,8 @@ func runAgent(ctx context.Context, p *plan, out sink) error {
 }
 
 // startLocal starts the agent of localNode.
-func (p *plan) startLocal(ctx context.Context, dir string, pt *path) (*agent, error) {
-	return p.startAgent(ctx, dir, pt.node(), "--node-name", localNode, "--ipv4-range", "10.200.0.0/24", "--node-ip", "192.0.2.200")
+func (p *plan) startLocal(ctx context.Context, dir string, pt *path, more ...string) (*agent, error) {
+	return p.startAgent(ctx, dir, pt.node(), append(more, "--node-name", localNode, "--ipv4-range", "10.200.0.0/24", "--node-ip", "192.0.2.200")...)
 }
 
 // connect adds the endpoints of this node.
@@ -101,9 +101,18 @@ func (p *plan) connect(ctx context.Context, dir string, pt *path) error {
 	return nil
 }
 
-func (p *plan) agentRound(ctx context.Context, dir string, pt *path, out sink, column string) error {
-	a, err := p.startLocal(ctx, dir, pt)
+func (p *plan) agentRound(ctx context.Context, dir string, pt *path, out sink, column string) (err error) {
+	work, err := testns.NewCgroup()
 	if err != nil {
+		return err
+	}
+	end := sample(ctx, work.Path())
+	defer func() {
+		_, failed := end()
+		err = errors.Join(err, failed, closeCgroup(work))
+	}()
+	var a *agent
+	if err := work.Do(func() (err error) { a, err = p.startLocal(ctx, dir, pt, "--dns-proxy", "child"); return err }); err != nil {
 		return err
 	}
 	defer a.stop()
@@ -120,13 +129,19 @@ func (p *plan) agentRound(ctx context.Context, dir string, pt *path, out sink, c
 		return fmt.Errorf("kernel differs from the tables: %v", d)
 	}
 	out.add("rows in the kernel", column, "varve agent", float64(rows))
-	for _, key := range []string{"VmRSS", "VmHWM"} {
-		kb, err := procStatus(a.cmd.Process.Pid, key)
-		if err != nil {
-			return err
-		}
-		out.add(key+", MiB", column, "varve agent", float64(kb)/1024)
+	if err := awaitProxy(ctx, work.Path()); err != nil {
+		return err
 	}
+	if err := awaitIdle(ctx, work.Path()); err != nil {
+		return err
+	}
+	seen, failed := end()
+	maps, err := mapsMiB(work.Path())
+	if err := errors.Join(failed, err); err != nil {
+		return err
+	}
+	out.add(highestMemory, column, "varve agent", seen.highestMiB+maps)
+	out.add(highestOfProcesses, column, "varve agent", seen.highestMiB)
 	return a.applyPolicies(ctx, out, column)
 }
 
@@ -165,20 +180,6 @@ spec:
 		}
 	}
 	return nil
-}
-
-// procStatus returns a value of /proc/PID/status in kB.
-func procStatus(pid int, key string) (int, error) {
-	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
-	if err != nil {
-		return 0, err
-	}
-	for line := range strings.Lines(string(b)) {
-		if name, value, ok := strings.Cut(line, ":"); ok && name == key {
-			return strconv.Atoi(strings.TrimSuffix(strings.TrimSpace(value), " kB"))
-		}
-	}
-	return 0, fmt.Errorf("process %d: no %s", pid, key)
 }
 
 // writeCluster makes a state directory whose log has the whole cluster.

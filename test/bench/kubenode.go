@@ -29,6 +29,9 @@ type kubeNode struct {
 	logs    string
 	// backends are the addresses in b and m.
 	backends [2]string
+	// endStart ends the samples of the subject's start. highestMiB is the highest memory of its processes so far.
+	endStart   func() (samples, error)
+	highestMiB float64
 }
 
 // backendNamespace returns the namespace of one of the two backends.
@@ -50,15 +53,19 @@ func (n *kubeNode) open(ctx context.Context, host int, start func(context.Contex
 	if err := n.api.addNode(ctx, n.path, n.nodeName, host); err != nil {
 		return err
 	}
+	n.endStart = sample(ctx, n.work.Path())
 	return n.work.Do(func() error { return start(ctx, n) })
 }
 
 func (n *kubeNode) close() (err error) {
+	if n.endStart != nil {
+		_, err = n.endStart()
+	}
 	if n.subject != nil {
 		n.subject.kill()
 	}
-	if n.work != nil { // a child of kube-proxy may still run
-		err = errors.Join(os.WriteFile(filepath.Join(n.work.Path(), "cgroup.kill"), []byte("1"), 0), n.work.Close())
+	if n.work != nil { // varve's proxy or a child of kube-proxy may still run
+		err = errors.Join(err, closeCgroup(n.work))
 	}
 	if n.clients != nil {
 		err = errors.Join(err, n.clients.Close())
@@ -124,7 +131,7 @@ func (p *plan) startKubeVarve(ctx context.Context, n *kubeNode) error {
 		"env", "KUBERNETES_SERVICE_HOST=" + kubeAddress, fmt.Sprint("KUBERNETES_SERVICE_PORT=", n.api.Address.Port()),
 		"unshare", "--mount", "sh", "-ec", asPod, run,
 	}
-	a, err := p.startAgentUnder(ctx, under, n.dir, n.node(), "--kubernetes", "--node-name", n.nodeName, "--cgroup-root", n.cgroup)
+	a, err := p.startAgentUnder(ctx, under, n.dir, n.node(), "--kubernetes", "--node-name", n.nodeName, "--cgroup-root", n.cgroup, "--dns-proxy", "child")
 	if err != nil {
 		return err
 	}
@@ -152,5 +159,5 @@ func (p *plan) startKubeVarve(ctx context.Context, n *kubeNode) error {
 			n.backends[i] = r.Msg.Endpoint.Ipv4
 		}
 	}
-	return nil
+	return awaitProxy(ctx, n.work.Path())
 }

@@ -25,11 +25,13 @@ var kubeProxySection = section{
 		{"TCP_CRR/s", cell{crrRate, "", "varve"}, proxyNftables, more},
 		{"TCP_CRR/s", cell{crrRate, "", "varve"}, proxyIptables, more},
 		{"a changed backend, ms", cell{changeTime, "", "varve"}, proxyIptables, less},
-		{"the same", cell{changeTime, "", "varve"}, proxyNftables, less},
-		{"its processor time, ms", cell{changeCPU, "", "varve"}, proxyNftables, less},
-		{"memory meanwhile, MiB", cell{changeMemory, "", "varve"}, proxyNftables, less},
+		{"the same; most of that peer's time is one `nft list sets`", cell{changeTime, "", "varve"}, proxyNftables, less},
+		{"its processor time, ms; that listing included", cell{changeCPU, "", "varve"}, proxyNftables, less},
+		{"highest memory with BPF maps, MiB", cell{highestMemory, "", "varve"}, proxyNftables, less},
+		{"of the processes alone, MiB", cell{highestOfProcesses, "", "varve"}, proxyNftables, less},
 	},
-	tables: []table{{metric: changeTime, title: changeTime}},
+	figures: []figure{{"share of `nft list sets` in a change of kube-proxy with nftables, %", cell{listingShare, "", proxyNftables}}},
+	tables:  []table{{metric: changeTime, title: changeTime}},
 }
 
 // Rows and metrics of the section kubeproxy.
@@ -40,7 +42,11 @@ const (
 
 	changeTime   = "a changed backend, ms"
 	changeCPU    = "processor time for a change, ms"
-	changeMemory = "highest resident memory, MiB"
+	listingShare = "share of nft list sets, %"
+
+	changeMemory       = "memory during a change, with BPF maps, MiB"
+	highestMemory      = "highest memory since the start, with BPF maps, MiB"
+	highestOfProcesses = "highest memory of the processes since the start, MiB"
 )
 
 // minSyncPeriod is kube-proxy's default: it delays a change that comes sooner after the one before.
@@ -141,6 +147,11 @@ func (n *kubeNode) measureChanges(ctx context.Context, rounds int, column string
 		if err != nil {
 			return err
 		}
+		start, err := n.endStart()
+		if err != nil {
+			return err
+		}
+		n.highestMiB = max(n.highestMiB, start.highestMiB, c.highestMiB)
 		if left == rounds {
 			// The first change includes the subject's start. Conntrack remembers the unanswered tries of that time, and would
 			// send later connections from their ports the same way.
@@ -154,7 +165,19 @@ func (n *kubeNode) measureChanges(ctx context.Context, rounds int, column string
 		}
 		out.add(changeTime, column, n.label, c.reached.Seconds()*1e3)
 		out.add(changeCPU, column, n.label, c.cpu.Seconds()*1e3)
-		out.add(changeMemory, column, n.label, float64(c.memoryKB)/1024)
+		if n.label == proxyNftables {
+			out.add(listingShare, column, n.label, min(100, 100*c.listing.Seconds()/c.reached.Seconds()))
+		}
+		maps, err := mapsMiB(n.work.Path())
+		if err != nil {
+			return err
+		}
+		if c.highestMiB == 0 || n.label == "varve" && maps == 0 {
+			return fmt.Errorf("found %.0f MiB in processes and %.0f MiB in BPF maps", c.highestMiB, maps)
+		}
+		out.add(changeMemory, column, n.label, c.highestMiB+maps)
+		out.add(highestMemory, column, n.label, n.highestMiB+maps)
+		out.add(highestOfProcesses, column, n.label, n.highestMiB)
 	}
 	return nil
 }
@@ -164,9 +187,11 @@ type backendChange struct {
 	// watched is the time from the start of the write until a watch has the change, and reached until the new backend
 	// has answered a packet.
 	watched, reached time.Duration
-	// cpu and memoryKB are the subject's, with its children, from the write to the end of the pause after the change.
-	cpu      time.Duration
-	memoryKB int
+	// listing is the part of reached in which `nft list sets` ran.
+	listing time.Duration
+	// cpu and highestMiB are the subject's, with its children, from the write to the end of the pause after the change.
+	cpu        time.Duration
+	highestMiB float64
 }
 
 // change gives the service another backend, and then pauses until the subject can take the next change at once.
@@ -193,22 +218,22 @@ func (n *kubeNode) change(ctx context.Context, backend int) (c backendChange, er
 	if err != nil {
 		return c, err
 	}
-	sampling, done := context.WithCancel(ctx)
-	defer done()
-	g.Go(func() (err error) { c.memoryKB, err = highestMemory(sampling, n.work.Path()); return err })
+	end := sample(ctx, n.work.Path())
 	began := time.Now()
 	g.Go(func() error { return n.api.setBackend(ctx, service, n.backends[backend]) })
 	g.Go(func() error { err := next(); c.watched = time.Since(began); return err })
 	g.Go(func() error {
-		defer done()
 		if err := inNamespace(n.a(), func() (err error) { c.reached, err = firstConnection(ctx, n.to, began); return err }); err != nil {
 			return err
 		}
 		return errors.Join(awaitIdle(ctx, n.work.Path()), sleep(ctx, minSyncPeriod))
 	})
-	if err := g.Wait(); err != nil {
+	failed := g.Wait()
+	seen, err := end()
+	if err := errors.Join(failed, err); err != nil {
 		return c, err
 	}
+	c.highestMiB, c.listing = seen.highestMiB, seen.listingBefore(began.Add(c.reached))
 	after, err := cgroupTime(n.work.Path())
 	c.cpu = after - before
 	return c, err

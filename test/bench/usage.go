@@ -2,12 +2,13 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
-	"strconv"
-	"strings"
 	"time"
+
+	"github.com/varve-net/varve/internal/testkit/testns"
 )
 
 // cgroupTime returns the processor time of all processes that are or were in a cgroup.
@@ -39,27 +40,20 @@ func awaitIdle(ctx context.Context, cgroup string) error {
 	}
 }
 
-// highestMemory looks at a cgroup until ctx ends, and returns the highest resident memory of its processes, in kB.
-func highestMemory(ctx context.Context, cgroup string) (highest int, err error) {
-	//testwait:other it takes samples until ctx ends
-	for sleep(ctx, 20*time.Millisecond) == nil {
-		pids, err := os.ReadFile(filepath.Join(cgroup, "cgroup.procs"))
-		if err != nil {
-			return 0, err
-		}
-		// A child shows the memory of its parent until it runs its own program. So each program counts once.
-		programs, sum := map[string]bool{}, 0
-		for text := range strings.FieldsSeq(string(pids)) {
-			pid, err := strconv.Atoi(text)
-			if err != nil {
-				return 0, err
-			}
-			program, ended := os.Readlink("/proc/" + text + "/exe")
-			if kB, err := procStatus(pid, "VmRSS"); ended == nil && err == nil && !programs[program] {
-				programs[program], sum = true, sum+kB
+// awaitProxy returns when the proxy runs in a cgroup.
+func awaitProxy(ctx context.Context, cgroup string) error {
+	return retry(ctx, func() error {
+		processes, err := processesOf(cgroup)
+		for _, args := range processes {
+			if len(args) > 1 && args[1] == "dns-proxy" {
+				return nil
 			}
 		}
-		highest = max(highest, sum)
-	}
-	return highest, nil
+		return errors.Join(err, errors.New("the agent has not started its proxy"))
+	})
+}
+
+// closeCgroup ends the processes of a cgroup, and removes it.
+func closeCgroup(c *testns.Cgroup) error {
+	return errors.Join(os.WriteFile(filepath.Join(c.Path(), "cgroup.kill"), []byte("1"), 0), c.Close())
 }
