@@ -159,6 +159,7 @@ var sections = []section{
 		tables: []table{{metric: scaleTime, title: scaleTime}},
 	},
 	agentSection,
+	idleSection,
 	{
 		name: "large", run: goSection(largeBenchmarks),
 		figures: []figure{
