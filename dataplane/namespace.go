@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"runtime"
 	"strings"
+	"sync"
 
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netns"
@@ -25,6 +26,9 @@ type namespace struct {
 	path   string // for error messages
 	file   *os.File
 	handle *netlink.Handle
+
+	filtering sync.Mutex
+	strict    *netlink.Handle // lets the kernel filter; nil until routes needs it
 }
 
 // openNamespace opens the namespace at path; "" means that of this process. The error is
@@ -54,6 +58,12 @@ func openNamespace(path string) (*namespace, error) {
 
 func (n *namespace) close() error {
 	n.handle.Close()
+	n.filtering.Lock()
+	defer n.filtering.Unlock()
+	if n.strict != nil {
+		n.strict.Close()
+		n.strict = nil
+	}
 	return n.file.Close()
 }
 
@@ -143,20 +153,27 @@ func dump[T any](ctx context.Context, fn func() ([]T, error)) ([]T, error) {
 // routes returns the routes that match filter in the fields of mask. The kernel filters
 // them, because a node in a large cluster has thousands of routes to other nodes.
 func (n *namespace) routes(ctx context.Context, family int, filter *netlink.Route, mask uint64) (all []netlink.Route, err error) {
-	h, err := netlink.NewHandleAt(netns.NsHandle(n.file.Fd()), unix.NETLINK_ROUTE)
-	if err != nil {
-		return nil, fmt.Errorf("network namespace %s: netlink: %w", n.path, err)
-	}
-	defer h.Close()
-	if err := h.SetStrictCheck(true); err != nil {
-		return nil, fmt.Errorf("network namespace %s: netlink: filters: %w", n.path, err)
+	n.filtering.Lock()
+	defer n.filtering.Unlock()
+	if n.strict == nil {
+		h, err := netlink.NewHandleAt(netns.NsHandle(n.file.Fd()), unix.NETLINK_ROUTE)
+		if err != nil {
+			return nil, fmt.Errorf("network namespace %s: netlink: %w", n.path, err)
+		}
+		if err := h.SetStrictCheck(true); err != nil {
+			h.Close()
+			return nil, fmt.Errorf("network namespace %s: netlink: filters: %w", n.path, err)
+		}
+		n.strict = h
 	}
 	for _, f := range []int{netlink.FAMILY_V4, netlink.FAMILY_V6} {
 		if family != netlink.FAMILY_ALL && family != f {
 			continue
 		}
-		some, err := dump(ctx, func() ([]netlink.Route, error) { return h.RouteListFiltered(f, filter, mask) })
+		some, err := dump(ctx, func() ([]netlink.Route, error) { return n.strict.RouteListFiltered(f, filter, mask) })
 		if err != nil && !errors.Is(err, unix.ENOENT) { // ENOENT: the table never had a route
+			n.strict.Close() // a part of the answer may still wait in the socket
+			n.strict = nil
 			return nil, err
 		}
 		all = append(all, some...)

@@ -120,10 +120,12 @@ func (rs *Vocabularies) replacesEnforcement(joined *eventpb.NodeJoined) bool {
 	return open && view.Enforcement(joined.Name) != fsm.EnforceDefault
 }
 
+var ownVocabularyID = sync.OnceValue(func() string { return log.CurrentVocabulary().ID() })
+
 // findOlder returns the nodes that cannot read all events that this one can. A node that has not reported yet
 // is judged by its version.
 func (rs *Vocabularies) findOlder() *[]olderNode {
-	older, own := []olderNode{}, log.CurrentVocabulary().ID()
+	older, own := []olderNode{}, ownVocabularyID()
 	view, open := rs.state.View()
 	if !open {
 		return &older
@@ -186,7 +188,7 @@ const maxVocabularies = 64
 func (rs *Vocabularies) Learn(id, text string) (want bool) {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
-	if id == "" || id == log.CurrentVocabulary().ID() {
+	if id == "" || id == ownVocabularyID() {
 		return false
 	}
 	if _, known := rs.byID[id]; known || len(rs.byID) >= maxVocabularies {

@@ -12,6 +12,7 @@ func TestTicksOfAllLoopsFallTogether(t *testing.T) {
 		start := time.Now()
 		var got []time.Duration
 		time.Sleep(300 * time.Millisecond)
+		//testwait:other the clock is fake
 		for range Ticks(t.Context(), time.Second) {
 			if got = append(got, time.Since(start)); len(got) == 3 {
 				break
