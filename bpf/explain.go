@@ -44,6 +44,9 @@ func explain(spec *ebpf.CollectionSpec, err error) error {
 		return lacks("the system call bpf (CONFIG_BPF_SYSCALL)")
 	case errors.Is(err, unix.EPERM):
 		return &kernelError{"the kernel does not permit this process to use BPF; run it as root, outside of user namespaces, or see `varve doctor`", err}
+	case errors.Is(err, unix.ENOMEM):
+		return &kernelError{fmt.Sprintf("no memory is left for varve's BPF maps and programs (%v); they count for this process's cgroup, "+
+			"so raise its limit, or choose smaller maps with --bpf-ct-max and --bpf-map-max", err), err}
 	case refused:
 		if m := unknownHelper.FindStringSubmatch(strings.Join(refusal.Log, "\n")); m != nil {
 			number, _ := strconv.Atoi(m[1])
