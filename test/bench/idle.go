@@ -62,7 +62,7 @@ func runIdle(ctx context.Context, p *plan, out sink) (err error) {
 				return err
 			}
 		}
-		if err := sleep(ctx, time.Duration(p.size(idleLengths, 1))*p.length); err != nil {
+		if err := sleep(ctx, idleLengths*p.length); err != nil {
 			return err
 		}
 		for i, n := range nodes {
