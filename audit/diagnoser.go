@@ -183,7 +183,7 @@ func (d *diagnoser) read(after, until log.Revision) {
 	names := newNameFinder(d.q, d.now, excerpt.View(), nil)
 	h := trial.NewHistory(excerpt, d.keep.hasObject)
 	if after < until {
-		d.err = d.Past.Read(d.ctx, after+1, until, func(r log.Record) error {
+		d.err = d.readConcerning(d.ctx, after+1, until, func(r log.Record) error {
 			switch {
 			case bytes.HasPrefix(log.PeekStream(r.Event), []byte(dnsStreams)):
 				return names.add(&r)

@@ -119,7 +119,7 @@ func (a searcher) last(ctx context.Context, at log.Revision) (last *Flip, err er
 	for span := a.firstSpan(); ; span *= spanGrowth {
 		from := max(first, at-min(at, span))
 		if span > a.firstSpan() {
-			from = a.Past.Near(from)
+			from = a.Past.Near(max(first, at-min(at, span/spanGrowth))) // a checkpoint is usually further away
 		}
 		if from, err = a.betweenGroups(ctx, from); err != nil {
 			return nil, err

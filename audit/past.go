@@ -43,6 +43,19 @@ type Past interface {
 	Read(ctx context.Context, first, last log.Revision, fn func(log.Record) error) error
 }
 
+// narrowPast is a Past for a question between two endpoints. It can leave out records of other namespaces.
+type narrowPast interface {
+	ReadConcerning(ctx context.Context, first, last log.Revision, fn func(log.Record) error) error
+}
+
+// readConcerning is Past.Read for a caller that skips the records of other namespaces.
+func (a *Auditor) readConcerning(ctx context.Context, first, last log.Revision, fn func(log.Record) error) error {
+	if narrow, ok := a.Past.(narrowPast); ok {
+		return narrow.ReadConcerning(ctx, first, last, fn)
+	}
+	return a.Past.Read(ctx, first, last, fn)
+}
+
 // Auditor answers questions about a Past. It is safe for concurrent use. Keep it for further
 // questions: it remembers which addresses services had.
 type Auditor struct {
@@ -56,7 +69,8 @@ type Auditor struct {
 	// DNSNameError is as in [verdict.Question].
 	DNSNameError bool
 
-	span log.Revision // for tests, instead of firstSpan
+	span        log.Revision // for tests, instead of firstSpan
+	plainReplay bool         // for tests: a replay takes no short cuts
 
 	frontends atomic.Pointer[frontendIndex]
 }

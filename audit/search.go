@@ -35,7 +35,7 @@ func (a searcher) search(ctx context.Context, after, until log.Revision, endNS i
 	}
 	t.open = t.learned(now)
 	if after < until {
-		if err := a.Past.Read(ctx, after+1, until, func(r log.Record) error { return t.record(ctx, &r) }); err != nil {
+		if err := a.readConcerning(ctx, after+1, until, func(r log.Record) error { return t.record(ctx, &r) }); err != nil {
 			return err
 		}
 	}

@@ -3,6 +3,7 @@ package fsm
 import (
 	"cmp"
 	"crypto/ed25519"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -281,8 +282,16 @@ func (l *loader) identity(pb *eventpb.SnapshotIdentity) error {
 	return l.revisions(pb.Revision, released)
 }
 
-func (l *loader) endpoint(pb *eventpb.SnapshotEndpoint) error {
+func endpointOf(pb *eventpb.SnapshotEndpoint) (Endpoint, error) {
 	e, err := endpointRow(pb.GetCreated())
+	e.ID, e.Identity, e.NoInterface = pb.Id, pb.Identity, pb.NoInterface
+	e.Created, e.Revision = log.Revision(pb.CreatedRevision), log.Revision(pb.Revision)
+	e.IdentityRevision = log.Revision(pb.IdentityRevision)
+	return e, err
+}
+
+func (l *loader) endpoint(pb *eventpb.SnapshotEndpoint) error {
+	e, err := endpointOf(pb)
 	if err != nil {
 		return err
 	}
@@ -290,10 +299,6 @@ func (l *loader) endpoint(pb *eventpb.SnapshotEndpoint) error {
 	if err := l.next(sectionEndpoints, key); err != nil {
 		return err
 	}
-	e.ID, e.Identity, e.NoInterface = pb.Id, pb.Identity, pb.NoInterface
-	e.Created, e.Revision = log.Revision(pb.CreatedRevision), log.Revision(pb.Revision)
-	e.IdentityRevision = log.Revision(pb.IdentityRevision)
-
 	node, ok := l.s.node(e.Node)
 	if !ok || node.Left {
 		return fmt.Errorf("node %s is not in the cluster", e.Node)
@@ -359,7 +364,7 @@ func (l *loader) request(pb *eventpb.SnapshotRequest) error {
 	if l.s.requests.len() == requestWindow {
 		return fmt.Errorf("more than %d requests", requestWindow)
 	}
-	if err := l.next(sectionRequests, fmt.Sprintf("%020d", pb.Revision)); err != nil {
+	if err := l.next(sectionRequests, string(binary.BigEndian.AppendUint64(l.scratch[:0], pb.Revision))); err != nil {
 		return err
 	}
 	l.s.rememberRequest(&r)

@@ -249,8 +249,11 @@ func settingsRecords(t *tables, write func(*eventpb.SnapshotRecord)) {
 }
 
 func requestRecords(t *tables, write func(*eventpb.SnapshotRecord)) {
+	one := new(eventpb.SnapshotRecord_Request)
+	record := &eventpb.SnapshotRecord{Record: one}
 	for r := range t.requests.all() {
-		write(&eventpb.SnapshotRecord{Record: &eventpb.SnapshotRecord_Request{Request: requestPB(r)}})
+		one.Request = requestPB(r)
+		write(record)
 	}
 }
 

@@ -10,6 +10,8 @@ import (
 	"hash"
 	"io"
 
+	"google.golang.org/protobuf/encoding/protowire"
+
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 )
@@ -19,8 +21,7 @@ import (
 // incomplete or not a snapshot, ErrUpgradeNeeded if a later version wrote it, or an error of r. The caller must check
 // that the snapshot is of the right cluster and chain.
 func ReadSnapshot(r io.Reader) (*State, error) {
-	sr := snapshotReader{r: bufio.NewReaderSize(r, 1<<16), sum: sha256.New()}
-	s, err := sr.state()
+	s, err := newSnapshotReader(r, 1<<16).state()
 	if err != nil {
 		return nil, fmt.Errorf("snapshot: %w", err)
 	}
@@ -28,17 +29,43 @@ func ReadSnapshot(r io.Reader) (*State, error) {
 }
 
 type snapshotReader struct {
-	r     *bufio.Reader
-	sum   hash.Hash // of everything read so far
-	count uint64
-	buf   bytes.Buffer
+	r      *bufio.Reader
+	file   *summingReader
+	count  uint64
+	buf    bytes.Buffer
+	others *otherRows // nil: all rows are kept
+
+	decoder log.Decoder
+	request eventpb.SnapshotRecord_Request
+	reused  eventpb.SnapshotRecord
+}
+
+func newSnapshotReader(r io.Reader, buffer int) *snapshotReader {
+	file := &summingReader{r: r, sum: sha256.New()}
+	return &snapshotReader{r: bufio.NewReaderSize(file, buffer), file: file, request: eventpb.SnapshotRecord_Request{Request: new(eventpb.SnapshotRequest)}}
+}
+
+// summingReader hashes all that it has read, except the last bytes, which may be the sum itself.
+type summingReader struct {
+	r    io.Reader
+	sum  hash.Hash
+	tail []byte
+}
+
+func (s *summingReader) Read(b []byte) (int, error) {
+	n, err := s.r.Read(b)
+	s.tail = append(s.tail, b[:n]...)
+	if before := len(s.tail) - sha256.Size; before > 0 {
+		s.sum.Write(s.tail[:before])
+		s.tail = append(s.tail[:0], s.tail[before:]...)
+	}
+	return n, err
 }
 
 // ReadSnapshotHeader reads only the header, which says of which cluster and revision the
 // snapshot is. It checks only the header's own bytes.
 func ReadSnapshotHeader(r io.Reader) (*eventpb.SnapshotHeader, error) {
-	sr := snapshotReader{r: bufio.NewReaderSize(r, 1<<12), sum: sha256.New()}
-	h, err := sr.header()
+	h, err := newSnapshotReader(r, 1<<12).header()
 	if err != nil {
 		return nil, fmt.Errorf("snapshot: %w", err)
 	}
@@ -79,16 +106,18 @@ func (sr *snapshotReader) state() (*State, error) {
 	if err != nil {
 		return nil, fmt.Errorf("header: %w", err)
 	}
-	var decoder log.Decoder
 	for {
 		b, err := sr.frame("frame")
 		if err == nil && b == nil {
 			break
 		}
 		sr.count++
+		if err == nil && sr.others != nil && sr.others.skip(l.s, b) {
+			continue
+		}
 		var record *eventpb.SnapshotRecord
 		if err == nil {
-			record, err = decoder.SnapshotRecord(b)
+			record, err = sr.decode(b)
 		}
 		if err == nil {
 			err = l.add(record)
@@ -103,6 +132,16 @@ func (sr *snapshotReader) state() (*State, error) {
 	return l.finish()
 }
 
+// decode decodes a record. The result is valid until the next call.
+func (sr *snapshotReader) decode(b []byte) (*eventpb.SnapshotRecord, error) {
+	if num, _, _ := protowire.ConsumeTag(b); num != recordRequest {
+		return sr.decoder.SnapshotRecord(b)
+	}
+	*sr.request.Request = eventpb.SnapshotRequest{Fingerprint: sr.request.Request.Fingerprint[:0]}
+	sr.reused.Record = &sr.request
+	return &sr.reused, log.UnmarshalMessage(b, &sr.reused)
+}
+
 func (sr *snapshotReader) trailer() error {
 	var count [8]byte
 	if err := sr.full(count[:], "count"); err != nil {
@@ -111,19 +150,18 @@ func (sr *snapshotReader) trailer() error {
 	if n := binary.LittleEndian.Uint64(count[:]); n != sr.count {
 		return corruptf("count: the file says %d records, but has %d", n, sr.count)
 	}
-	want := sr.sum.Sum(nil)
-	got := make([]byte, len(want))
+	got := make([]byte, sha256.Size)
 	if err := sr.full(got, "sum"); err != nil {
 		return err
-	}
-	if !bytes.Equal(got, want) {
-		return corruptf("sum: the SHA-256 is %x, want %x", got, want)
 	}
 	switch _, err := sr.r.ReadByte(); {
 	case err == nil:
 		return corruptf("there are more bytes after the end")
 	case !errors.Is(err, io.EOF):
 		return err
+	}
+	if want := sr.file.sum.Sum(nil); !bytes.Equal(got, want) {
+		return corruptf("sum: the SHA-256 is %x, want %x", got, want)
 	}
 	return nil
 }
@@ -135,10 +173,12 @@ func (sr *snapshotReader) frame(what string) ([]byte, error) {
 	if n == 0 || err != nil {
 		return nil, err
 	}
-	var crc [4]byte
-	if err := sr.full(crc[:], what); err != nil {
-		return nil, err
+	crc, err := sr.r.Peek(4)
+	if err != nil {
+		return nil, readError(err, what)
 	}
+	want := binary.LittleEndian.Uint32(crc)
+	_, _ = sr.r.Discard(len(crc)) // they are in the buffer
 	b, err := sr.r.Peek(int(min(n, int64(sr.r.Size()))))
 	if int64(len(b)) < n && err == nil {
 		// The buffer grows with the bytes that arrive. So a wrong length cannot make us
@@ -152,8 +192,7 @@ func (sr *snapshotReader) frame(what string) ([]byte, error) {
 	if err != nil {
 		return nil, readError(err, what)
 	}
-	sr.sum.Write(b)
-	if want, got := binary.LittleEndian.Uint32(crc[:]), log.Checksum(b); want != got {
+	if got := log.Checksum(b); want != got {
 		return nil, corruptf("%s: its CRC32C is %08x, want %08x", what, want, got)
 	}
 	return b, nil
@@ -163,7 +202,6 @@ func (sr *snapshotReader) full(b []byte, what string) error {
 	if _, err := io.ReadFull(sr.r, b); err != nil {
 		return readError(err, what)
 	}
-	sr.sum.Write(b)
 	return nil
 }
 
@@ -171,15 +209,15 @@ func (sr *snapshotReader) full(b []byte, what string) error {
 func (sr *snapshotReader) length(what string) (int64, error) {
 	var n int64
 	for shift := 0; ; shift += 7 {
-		var b [1]byte
-		if err := sr.full(b[:], what); err != nil {
-			return 0, err
+		b, err := sr.r.ReadByte()
+		if err != nil {
+			return 0, readError(err, what)
 		}
-		n |= int64(b[0]&0x7f) << shift
+		n |= int64(b&0x7f) << shift
 		if n > maxFrame || shift > 28 {
 			return 0, corruptf("%s: longer than %d bytes", what, maxFrame)
 		}
-		if b[0] < 0x80 {
+		if b < 0x80 {
 			return n, nil
 		}
 	}

@@ -1,7 +1,6 @@
 package fsm
 
 import (
-	"bufio"
 	"bytes"
 	"crypto/sha256"
 	"encoding/binary"
@@ -138,7 +137,7 @@ type parsed struct {
 
 func parse(t testing.TB, file []byte) parsed {
 	t.Helper()
-	sr := snapshotReader{r: bufio.NewReader(bytes.NewReader(file[len(snapshotMagic):])), sum: sha256.New()}
+	sr := newSnapshotReader(bytes.NewReader(file[len(snapshotMagic):]), 1<<12)
 	p := parsed{header: new(eventpb.SnapshotHeader)}
 	b, err := sr.frame("header")
 	if err == nil {

@@ -2,10 +2,14 @@ package past
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
+	"maps"
+	"slices"
+	"sync"
 	"testing"
 	"time"
 
@@ -19,6 +23,7 @@ import (
 type fake struct {
 	records     []log.Record
 	checkpoints map[log.Revision][]byte
+	mu          sync.Mutex
 	read        int // number of records read
 }
 
@@ -39,11 +44,14 @@ func (f *fake) Read(ctx context.Context, first, last log.Revision, fn func(log.R
 	if first < f.First() {
 		return log.ErrCompacted
 	}
-	for _, r := range f.records {
-		if r.Revision < first || r.Revision > last {
-			continue
+	start, _ := slices.BinarySearchFunc(f.records, first, func(r log.Record, at log.Revision) int { return cmp.Compare(r.Revision, at) })
+	for _, r := range f.records[start:] {
+		if r.Revision > last {
+			break
 		}
+		f.mu.Lock()
 		f.read++
+		f.mu.Unlock()
 		if err := fn(r); err != nil {
 			return err
 		}
@@ -51,13 +59,7 @@ func (f *fake) Read(ctx context.Context, first, last log.Revision, fn func(log.R
 	return ctx.Err()
 }
 func (f *fake) Checkpoints() []log.Revision {
-	var out []log.Revision
-	for r := log.Revision(0); len(out) < len(f.checkpoints); r++ {
-		if _, ok := f.checkpoints[r]; ok {
-			out = append(out, r)
-		}
-	}
-	return out
+	return slices.Sorted(maps.Keys(f.checkpoints))
 }
 func (f *fake) OpenCheckpoint(at log.Revision) (io.ReadCloser, error) {
 	return io.NopCloser(bytes.NewReader(f.checkpoints[at])), nil

@@ -3,9 +3,9 @@ package past
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/fsm/replay"
 	"github.com/varve-net/varve/log"
 )
 
@@ -38,10 +38,24 @@ func (p *Past) Verify(ctx context.Context, store Verifier, last log.Revision) (V
 
 // verify is Verify, and also returns the replayed state.
 func (p *Past) verify(ctx context.Context, store Verifier, last log.Revision) (Verified, *fsm.State, error) {
-	v := Verified{First: p.Log.First(), Last: last}
-	if err := store.Verify(ctx, 1); err != nil {
-		return v, nil, err
+	replaying, stop := context.WithCancel(ctx)
+	defer stop()
+	stored := make(chan error, 1)
+	go func() {
+		err := store.Verify(ctx, 1)
+		if stored <- err; err != nil {
+			stop()
+		}
+	}()
+	v, state, err := p.verifyByReplay(replaying, last)
+	if err := <-stored; err != nil { // it names the file
+		return Verified{First: v.First, Last: last}, nil, err
 	}
+	return v, state, err
+}
+
+func (p *Past) verifyByReplay(ctx context.Context, last log.Revision) (Verified, *fsm.State, error) {
+	v := Verified{First: p.Log.First(), Last: last}
 	if last == 0 {
 		return v, fsm.New(p.Cluster), nil
 	}
@@ -51,23 +65,11 @@ func (p *Past) verify(ctx context.Context, store Verifier, last log.Revision) (V
 		return v, nil, err
 	}
 	v.From = state.View().Revision()
-	for _, at := range p.checkpointsUpTo(last) {
-		if at < v.From {
-			continue
-		}
-		if at == v.From { // the replay began with it
-			v.Checkpoints++
-			continue
-		}
-		if err := replay.Run(ctx, p.Log, at, state); err != nil {
-			return v, nil, err
-		}
-		if err := p.compare(ctx, at, state.View()); err != nil {
-			return v, nil, err
-		}
+	state, v.Checkpoints, err = p.replayAll(ctx, state, last)
+	if slices.Contains(p.checkpointsUpTo(last), v.From) { // the replay began with it
 		v.Checkpoints++
 	}
-	if err := replay.Run(ctx, p.Log, last, state); err != nil {
+	if err != nil {
 		return v, nil, err
 	}
 	view := state.View()
@@ -105,7 +107,10 @@ func (p *Past) checkpointsUpTo(last log.Revision) []log.Revision {
 
 // compare compares a checkpoint with the replayed state of its revision.
 func (p *Past) compare(ctx context.Context, at log.Revision, want fsm.View) error {
-	state, err := p.checkpoint(ctx, at)
+	if p.hasBytesOf(at, want) {
+		return nil
+	}
+	state, err := p.checkpoint(ctx, at) // another version may word the reasons of rejections differently
 	if err != nil {
 		return err
 	}

@@ -37,8 +37,10 @@ type Config struct {
 	// directory, or the only node in the log.
 	Node string
 	// Flows is a copy of the folder with a node's flow record. Default: the one in the state directory.
-	Flows  string
-	Logger *slog.Logger
+	Flows string
+	// WithoutFlows leaves out the flow record of the state directory, since it takes time to open.
+	WithoutFlows bool
+	Logger       *slog.Logger
 	// ArchivedLog is read instead of Path, if it is not nil. Then [Server.Archive] has no History, and the server
 	// cannot verify the log.
 	ArchivedLog *clusterarchive.Reader
@@ -72,7 +74,7 @@ func Serve(ctx context.Context, c Config) (*Server, error) {
 	// about the past.
 	s := &Server{Archive: archive, pairs: newPairs(), served: make(chan error, 1)}
 	view := sync.OnceValue(s.newest)
-	node := nodeOf(c, archive, view)
+	node := nodeOf(ctx, c, archive, view)
 	var nodes *archivedNodes
 	if c.ArchivedFlows != nil {
 		if nodes, err = newArchivedNodes(ctx, c.ArchivedFlows); err == nil && recorded == nil {
@@ -120,6 +122,9 @@ func openFlows(c Config) (*flows.Store, error) {
 	if c.Flows != "" {
 		return flows.OpenReadOnly(c.Flows)
 	}
+	if c.WithoutFlows {
+		return nil, nil
+	}
 	s, err := flows.OpenReadOnly(filepath.Join(c.Path, "flows"))
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.ENOTDIR) {
 		return nil, nil
@@ -149,7 +154,7 @@ func (s *Server) unread() error {
 }
 
 // nodeOf returns the node for which to answer.
-func nodeOf(c Config, a *past.Archive, newest func() fsm.View) string {
+func nodeOf(ctx context.Context, c Config, a *past.Archive, newest func() fsm.View) string {
 	if c.Node != "" {
 		return c.Node
 	}
@@ -159,8 +164,12 @@ func nodeOf(c Config, a *past.Archive, newest func() fsm.View) string {
 	if id, err := cluster.LoadIdentity(c.Path); err == nil && id.Cluster == a.Cluster {
 		return id.Node
 	}
+	view, err := a.Narrow(0).View(ctx, a.Newest()) // it has only the nodes
+	if err != nil {
+		view = newest()
+	}
 	var names []string
-	for n := range newest().Nodes() {
+	for n := range view.Nodes() {
 		names = append(names, n.Name)
 	}
 	if len(names) == 1 {

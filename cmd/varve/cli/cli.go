@@ -114,6 +114,7 @@ func (a *app) prepareCommand(cmd *cobra.Command) {
 		cmd.RunE = func(c *cobra.Command, args []string) error {
 			a.running = true
 			a.conn.WholeLog = slices.Contains(commandsThatVerify, commandName(c))
+			a.conn.OnlyLog = slices.Contains(commandsOfTheLog, commandName(c))
 			a.conn.WithFlows = slices.Contains(commandsWithFlows, commandName(c))
 			if why := inabilityOf(c).noLog; why != "" && a.conn.Archive != "" {
 				return exit.Usagef("--log: %s", why)

@@ -126,5 +126,8 @@ func explainNoAt(cmd *cobra.Command, err error) error {
 // commandsThatVerify are those that read all of a cluster's archive, with its signed heads.
 var commandsThatVerify = []string{"log verify", "audit verify"}
 
+// commandsOfTheLog are those for which the flow record of a state directory is not opened.
+var commandsOfTheLog = []string{"audit why", "audit bisect", "audit diff", "audit at", "log verify"}
+
 // commandsWithFlows are those for which the flows in a cluster's archive are downloaded.
 var commandsWithFlows = []string{"observe", "ui", "audit replay", "policy suggest", "policy unused", "policy diff"}

@@ -105,7 +105,8 @@ func (c *Connection) dialArchive(ctx context.Context) (*api.Client, error) {
 	// time.
 	debug.SetGCPercent(200)
 	server, err := offline.Serve(context.Background(), offline.Config{
-		Path: path, Node: node, Flows: recorded, ArchivedLog: c.archiveReader, ArchivedFlows: archivedFlows, Logger: slog.New(slog.DiscardHandler),
+		Path: path, Node: node, Flows: recorded, WithoutFlows: c.OnlyLog,
+		ArchivedLog: c.archiveReader, ArchivedFlows: archivedFlows, Logger: slog.New(slog.DiscardHandler),
 	})
 	if err != nil {
 		return nil, fmt.Errorf("--log: %w", err)
@@ -126,7 +127,7 @@ func (c *Connection) suggestLogNode(ctx context.Context, p *past.Past) {
 	if c.node == "" {
 		return
 	}
-	view, err := p.View(ctx, p.Newest())
+	view, err := p.Narrow(0).View(ctx, p.Newest())
 	if err != nil {
 		return
 	}

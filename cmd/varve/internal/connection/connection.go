@@ -30,6 +30,8 @@ type Connection struct {
 	WholeLog bool
 	// WithFlows makes Dial offer the flows in a cluster's archive.
 	WithFlows bool
+	// OnlyLog says that the command reads no flows, not even those of a state directory.
+	OnlyLog bool
 
 	node         string // node that --log-node names
 	flows        string // folder that --log-flows names

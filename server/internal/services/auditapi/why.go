@@ -5,12 +5,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 
 	"connectrpc.com/connect"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/audit"
+	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/log"
+	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/server/internal/apierr"
 	"github.com/varve-net/varve/server/internal/convert"
 	"github.com/varve-net/varve/server/internal/hints"
@@ -22,19 +25,39 @@ func (s *Service) Why(ctx context.Context, req *connect.Request[varvev1.WhyReque
 	if err != nil {
 		return nil, err
 	}
-	c, err := s.States.At(ctx, cmp.Or(req.Msg.At, "now"))
+	moment, err := s.States.Moment(ctx, "at", cmp.Or(req.Msg.At, "now"))
 	if err != nil {
 		return nil, err
 	}
-	q.TimeNS, q.TunnelPort = c.AskedNS, uint16(s.TunnelPort)
-	why, err := s.Auditor.Why(ctx, q, c.View.Revision())
+	auditor := s.auditorFor(q, moment.Revision)
+	view, err := auditor.Past.View(ctx, moment.Revision)
+	if err != nil {
+		return nil, apierr.FromPast(ctx, fmt.Errorf("at: %w", err))
+	}
+	q.TimeNS, q.TunnelPort = moment.AskedNS, uint16(s.TunnelPort)
+	why, err := auditor.Why(ctx, q, moment.Revision)
 	if absent, ok := errors.AsType[*audit.AbsentError](err); ok && absent.LastSeen == 0 {
-		err = fmt.Errorf("%w%s", err, hints.Party(c.View, q.From, q.To))
+		whole, _ := s.Past.View(ctx, moment.Revision) // without it there is no hint
+		err = fmt.Errorf("%w%s", err, hints.Party(whole, q.From, q.To))
 	}
 	if err != nil {
 		return nil, apierr.FromPast(ctx, err)
 	}
-	return connect.NewResponse(convert.Why(c.View, why)), nil
+	return connect.NewResponse(convert.Why(view, why)), nil
+}
+
+// auditorFor returns an Auditor for one question at a revision. Between two endpoints of this cluster, it computes only
+// the states of their namespaces. An address, a name or a service may lead to any namespace.
+func (s *Service) auditorFor(q audit.Question, at log.Revision) *audit.Auditor {
+	var pods []fsm.EndpointRef
+	for _, party := range []string{q.From, q.To} {
+		ref := fsm.ParseEndpointRef(party)
+		if policy.CheckNamespace(ref.Namespace) != nil || strings.Contains(party, ":") {
+			return s.Auditor
+		}
+		pods = append(pods, ref)
+	}
+	return &audit.Auditor{Past: s.Past.Narrow(at, pods...), KubeProxyNode: s.Auditor.KubeProxyNode, DNSNameError: s.Auditor.DNSNameError}
 }
 
 // Bisect implements AuditService.
@@ -60,16 +83,17 @@ func (s *Service) Bisect(ctx context.Context, req *connect.Request[varvev1.Bisec
 	if since > at {
 		return nil, apierr.Invalid("since: revision %d is after revision %d of at", since, at)
 	}
-	flips, err := s.flips(ctx, req.Msg, q, since, at)
+	auditor := s.auditorFor(q, at)
+	flips, err := flipsOf(ctx, auditor, req.Msg, q, since, at)
 	if err != nil {
 		return nil, apierr.FromPast(ctx, err)
 	}
 	resp := &varvev1.BisectResponse{Since: uint64(since), At: uint64(at)}
-	if err := s.addResult(ctx, resp, q, at); err != nil {
+	if err := s.addResult(ctx, auditor, resp, q, at); err != nil {
 		return nil, apierr.FromPast(ctx, err)
 	}
 	for _, f := range flips {
-		cause, trigger, err := s.Auditor.FlipEvents(ctx, &f)
+		cause, trigger, err := auditor.FlipEvents(ctx, &f)
 		if err != nil {
 			return nil, apierr.FromPast(ctx, err)
 		}
@@ -79,8 +103,8 @@ func (s *Service) Bisect(ctx context.Context, req *connect.Request[varvev1.Bisec
 }
 
 // addResult adds the result at the end of a search to the response.
-func (s *Service) addResult(ctx context.Context, resp *varvev1.BisectResponse, q audit.Question, at log.Revision) error {
-	answer, err := s.Auditor.Answer(ctx, q, at)
+func (s *Service) addResult(ctx context.Context, auditor *audit.Auditor, resp *varvev1.BisectResponse, q audit.Question, at log.Revision) error {
+	answer, err := auditor.Answer(ctx, q, at)
 	if errors.Is(err, audit.ErrAbsent) {
 		view, viewErr := s.Past.View(ctx, at)
 		resp.Outcome, resp.Reason, resp.Explanation = audit.Absent.String(), audit.Absent.String(), err.Error()+hints.Party(view, q.From, q.To)
@@ -96,18 +120,18 @@ func (s *Service) addResult(ctx context.Context, resp *varvev1.BisectResponse, q
 	return nil
 }
 
-// flips returns the changes of the outcome that a request asks for: all, the first or the last.
-func (s *Service) flips(ctx context.Context, req *varvev1.BisectRequest, q audit.Question, since, at log.Revision) ([]audit.Flip, error) {
+// flipsOf returns the changes of the outcome that a request asks for: all, the first or the last.
+func flipsOf(ctx context.Context, auditor *audit.Auditor, req *varvev1.BisectRequest, q audit.Question, since, at log.Revision) ([]audit.Flip, error) {
 	var flips []audit.Flip
 	if req.All {
-		return flips, s.Auditor.Flips(ctx, q, since, at, func(f audit.Flip) error { flips = append(flips, f); return nil })
+		return flips, auditor.Flips(ctx, q, since, at, func(f audit.Flip) error { flips = append(flips, f); return nil })
 	}
 	var one *audit.Flip
 	var err error
 	if req.Since == "" {
-		one, err = s.Auditor.LastFlip(ctx, q, at)
+		one, err = auditor.LastFlip(ctx, q, at)
 	} else {
-		one, err = s.Auditor.NextFlip(ctx, q, since, at)
+		one, err = auditor.NextFlip(ctx, q, since, at)
 	}
 	if one != nil {
 		flips = append(flips, *one)
