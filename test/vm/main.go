@@ -119,7 +119,7 @@ func parse(args []string, stderr io.Writer) (config, error) {
 	fs.StringVar(&c.skip, "skip", "", "skip matching tests")
 	fs.DurationVar(&c.timeout, "timeout", 3*time.Hour, "time limit for all tests of a kernel, and by the machine's clock for each package; with -icount a limit for the host's processor time")
 	fs.DurationVar(&c.boot, "boot-timeout", 10*time.Minute, "time limit until the first test starts; with -icount for the host's processor time")
-	fs.IntVar(&c.memoryMB, "memory", 1536, "memory of a machine, in MiB")
+	fs.IntVar(&c.memoryMB, "memory", 2048, "memory of a machine, in MiB")
 	fs.IntVar(&c.cpus, "cpus", 1, "processors of a machine; with more than 1, an emulated kernel sometimes panics when it changes its own code")
 	fs.BoolVar(&c.icount, "icount", false, "let a machine's clock count its instructions, so that tests do not time out on a busy host")
 	fs.IntVar(&c.crash, "crash", 0, "instead of tests, kill a machine with the first kernel this many times while it appends to the log on its disk")
