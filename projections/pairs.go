@@ -1,6 +1,7 @@
 package projections
 
 import (
+	"cmp"
 	"encoding/binary"
 	"fmt"
 	"maps"
@@ -9,6 +10,7 @@ import (
 
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/model/isolation"
 	"github.com/varve-net/varve/policy"
 )
 
@@ -27,9 +29,14 @@ type Pairs struct {
 	policies map[string][]*fsm.Policy             // see policiesFor
 	groups   map[string]*specGroup
 	changed  map[policy.Ref]int // how often each policy has changed
-	epoch    int
-	weight   int // of all tables, in rows
-	key      []byte
+	numbers  map[string]uint32
+	// These two are much faster to ask than the View.
+	identities map[uint32]*knownIdentity
+	nodes      map[string]*fsm.Node
+
+	epoch  int
+	weight int // of all tables, in rows
+	key    []byte
 }
 
 const (
@@ -57,14 +64,35 @@ type subjectID struct {
 }
 
 type selectedBy struct {
-	identity *fsm.Identity
-	group    *specGroup
+	groups   [3]*specGroup // by direction, or bothDirections; nil: not known yet
+	policies []*fsm.Policy // at least those that select it, in order
+	identity *fsm.Identity // nil until it is a subject
+}
+
+// bothDirections is a further value of a direction.
+const bothDirections policy.Direction = 2
+
+// knownIdentity has what was found out about an identity of endpoints.
+type knownIdentity struct {
+	subject   selectedBy
+	namespace uint32 // the number of its label's value; see [Pairs.number]
+	// matched has the results of some selectors: twice the selector's number, plus one if it matches.
+	matched [4]uint32
+	row     *fsm.Identity
+	listed  string // the key of Pairs.subjects that has it
+}
+
+// peerSelector is a selector of peers, with what often saves a look at it.
+type peerSelector struct {
+	*policy.Selector
+	number    uint32
+	namespace uint32 // the number of the only one that it can match; 0: any
 }
 
 // specGroup is a set of specs that select some subject together.
 type specGroup struct {
 	policies  []*fsm.Policy
-	selectors []*policy.Selector // of all peers in their rules
+	selectors []peerSelector // of all peers in their rules
 	marker    marker
 	pairs     map[string]*Pair
 }
@@ -83,7 +111,10 @@ func (p *Pairs) Follow(v fsm.View) {
 	}
 	for _, c := range changes {
 		switch c.Kind {
+		case fsm.ChangeIdentity:
+			p.forgetIdentity(c.Identity())
 		case fsm.ChangeNode:
+			delete(p.nodes, c.Name())
 			was, is := presentNode(old, c.Name()), presentNode(v, c.Name())
 			if was == nil || is == nil || was.Revision != is.Revision || is.Revision == 0 || !maps.Equal(was.OrchestratorLabels, is.OrchestratorLabels) {
 				p.epoch++
@@ -98,6 +129,65 @@ func (p *Pairs) Follow(v fsm.View) {
 func (p *Pairs) reset() {
 	p.subjects, p.groups, p.changed = map[string]map[subjectID]*selectedBy{}, map[string]*specGroup{}, map[policy.Ref]int{}
 	p.policies, p.epoch, p.weight = map[string][]*fsm.Policy{}, p.epoch+1, 0
+	p.identities, p.nodes = map[uint32]*knownIdentity{}, map[string]*fsm.Node{}
+	p.numbers = map[string]uint32{}
+}
+
+// forgetIdentity forgets a number that is free, or that other labels have got.
+func (p *Pairs) forgetIdentity(number uint32) {
+	known := p.identities[number]
+	if known == nil {
+		return
+	}
+	if id, ok := p.view.Identity(number); !ok || id.Revision != known.row.Revision {
+		delete(p.identities, number)
+		delete(p.subjects[known.listed], subjectID{identity: number})
+	}
+}
+
+// identity returns the identity of an endpoint; nil if the View has none.
+func (p *Pairs) identity(e *fsm.Endpoint) *knownIdentity {
+	known := p.identities[e.Identity]
+	if known == nil {
+		if id, ok := p.view.Identity(e.Identity); ok {
+			namespace, _ := id.Labels.Get(policy.SourceK8s, policy.KeyNamespace)
+			known = &knownIdentity{row: id, namespace: p.number(namespace)}
+			p.identities[e.Identity] = known
+		}
+	}
+	return known
+}
+
+// number gives each text a number, from 1 on.
+func (p *Pairs) number(text string) uint32 {
+	if p.numbers[text] == 0 {
+		p.numbers[text] = uint32(len(p.numbers) + 1)
+	}
+	return p.numbers[text]
+}
+
+// node returns a node of the View, or nil. Its counters may be outdated.
+func (p *Pairs) node(name string) *fsm.Node {
+	n := p.nodes[name]
+	if n == nil {
+		n, _ = p.view.Node(name)
+		p.nodes[name] = n
+	}
+	return n
+}
+
+// matches reports whether a selector matches the identity.
+func (id *knownIdentity) matches(s *peerSelector) bool {
+	if s.namespace != 0 && s.namespace != id.namespace {
+		return false
+	}
+	result := &id.matched[int(s.number)%len(id.matched)]
+	if *result/2 != s.number {
+		if *result = 2 * s.number; s.Matches(id.row.Labels) {
+			*result++
+		}
+	}
+	return *result%2 == 1
 }
 
 // forgetPolicy forgets the subjects that a changed policy has selected or now selects.
@@ -107,30 +197,54 @@ func (p *Pairs) forgetPolicy(ref policy.Ref) {
 		p.epoch++
 		clear(p.subjects)
 		clear(p.policies)
+		clear(p.identities)
 		return
 	}
-	delete(p.policies, ref.Namespace)
 	is, exists := p.view.Policy(ref)
-	//purity:ordered each entry is kept or deleted by itself
-	for id, s := range p.subjects[ref.Namespace] {
-		had := slices.ContainsFunc(s.group.policies, func(x *fsm.Policy) bool { return x.Policy.Ref == ref })
+	if all, ok := p.policies[ref.Namespace]; ok {
+		p.policies[ref.Namespace] = withPolicy(all, ref, is)
+	}
+	//purity:ordered each entry is changed by itself
+	for _, s := range p.subjects[ref.Namespace] {
+		had := slices.ContainsFunc(s.policies, func(x *fsm.Policy) bool { return x.Policy.Ref == ref })
 		if had || exists && selectsAny(is.Policy, s.identity.Labels) {
-			delete(p.subjects[ref.Namespace], id)
+			s.groups, s.policies = [3]*specGroup{}, withPolicy(s.policies, ref, is)
 		}
 	}
+}
+
+// withPolicy returns a copy of a list in the order of a View, in which a policy is replaced or added, or removed if is is nil.
+func withPolicy(all []*fsm.Policy, ref policy.Ref, is *fsm.Policy) []*fsm.Policy {
+	i, had := slices.BinarySearchFunc(all, ref, func(x *fsm.Policy, ref policy.Ref) int {
+		return cmp.Or(cmp.Compare(x.Policy.Ref.Kind, ref.Kind), cmp.Compare(x.Policy.Ref.Namespace, ref.Namespace), cmp.Compare(x.Policy.Ref.Name, ref.Name))
+	})
+	rest := all[i:]
+	if had {
+		rest = rest[1:]
+	}
+	if is == nil {
+		return slices.Concat(all[:i], rest)
+	}
+	return slices.Concat(all[:i], []*fsm.Policy{is}, rest)
 }
 
 // Of returns the tables for a subject, which is an endpoint or the result of [HostOf], and the number that the peer has
 // in them. The peer has the address addr; it is nil if it is not known as an endpoint. The errors are those of [Build].
 func (p *Pairs) Of(subject, peer *fsm.Endpoint, addr netip.Addr) (*Pair, uint64, error) {
+	return p.OfDirection(bothDirections, subject, peer, addr)
+}
+
+// OfDirection is [Pairs.Of] for the verdicts of one direction. Its tables lack the policies that have no effect on it, so
+// more pairs share them.
+func (p *Pairs) OfDirection(d policy.Direction, subject, peer *fsm.Endpoint, addr netip.Addr) (*Pair, uint64, error) {
 	if p.weight > maxWeight {
 		p.reset()
 	}
-	node, ok := p.view.Node(subject.Node)
-	if !ok || node.Left {
+	node := p.node(subject.Node)
+	if node == nil || node.Left {
 		return nil, 0, fmt.Errorf("node %s: %w", subject.Node, ErrUnknownNode)
 	}
-	group, err := p.groupOf(subject, node)
+	group, err := p.groupOf(d, subject, node)
 	if err != nil {
 		return nil, 0, err
 	}
@@ -142,13 +256,13 @@ func (p *Pairs) Of(subject, peer *fsm.Endpoint, addr netip.Addr) (*Pair, uint64,
 	if peer == nil { // what an address means depends on the node
 		key = append(binary.AppendUvarint(key, uint64(p.epoch)), node.Name...)
 	} else {
-		id, ok := p.view.Identity(peer.Identity)
-		if !ok {
+		id := p.identity(peer)
+		if id == nil {
 			return nil, 0, unknownIdentity(peer)
 		}
-		key = appendPorts(binary.AppendUvarint(key, abi.BaseClass(uint64(id.ID))), peer.NamedPorts)
-		for _, s := range group.selectors {
-			key = appendBits(key, s.Matches(id.Labels))
+		key = appendPorts(binary.AppendUvarint(key, abi.BaseClass(uint64(peer.Identity))), peer.NamedPorts)
+		for i := range group.selectors {
+			key = appendBits(key, id.matches(&group.selectors[i]))
 		}
 		for _, mark := range group.marker.of(alone(addr)) {
 			key = append(key, mark...)
@@ -183,41 +297,67 @@ func appendPorts(key []byte, ports []fsm.NamedPort) []byte {
 	return key
 }
 
-// groupOf returns the specs that select a subject.
-func (p *Pairs) groupOf(subject *fsm.Endpoint, node *fsm.Node) (*specGroup, error) {
-	namespace, key := subject.Ref.Namespace, subjectID{identity: subject.Identity}
-	if subject.ID == HostID {
-		key.node = node.Name
+// groupOf returns the specs that select a subject, and that may have an effect on a direction.
+func (p *Pairs) groupOf(d policy.Direction, subject *fsm.Endpoint, node *fsm.Node) (*specGroup, error) {
+	by, err := p.selectedBy(subject, node)
+	if err != nil {
+		return nil, err
 	}
-	id, ok := p.view.Identity(subject.Identity)
-	// The number of an identity may be given to other labels later.
-	if s := p.subjects[namespace][key]; s != nil && (subject.ID == HostID || ok && s.identity.Revision == id.Revision) {
-		return s.group, nil
-	}
-	if subject.ID == HostID {
-		_, id, ok = HostOf(p.view, node)
-	}
-	if !ok {
-		return nil, unknownIdentity(subject)
+	if by.groups[d] != nil {
+		return by.groups[d], nil
 	}
 	var selected []selection
-	for _, x := range p.policiesFor(namespace) {
-		selected = selectionsOf(selected, x, id.Labels)
-	}
 	var name []byte
-	for _, s := range selected {
-		name = fmt.Appendln(name, s.policy.Policy.Ref, p.changed[s.policy.Policy.Ref], s.spec)
+	for _, x := range by.policies {
+		if d == bothDirections || isolation.Concerns(x.Policy, d) {
+			selected = selectionsOf(selected, x, by.identity.Labels)
+		}
 	}
-	group := p.groups[string(name)]
-	if group == nil {
-		group = newSpecGroup(selected)
-		p.groups[string(name)] = group
+	for _, s := range selected {
+		ref := s.policy.Policy.Ref
+		name = append(append(append(append(append(name, byte(ref.Kind)), ref.Namespace...), 0), ref.Name...), 0)
+		name = binary.AppendUvarint(binary.AppendUvarint(name, uint64(p.changed[ref])), uint64(s.spec))
+	}
+	if p.groups[string(name)] == nil {
+		p.groups[string(name)] = p.newSpecGroup(selected)
+	}
+	by.groups[d] = p.groups[string(name)]
+	return by.groups[d], nil
+}
+
+// selectedBy returns the entry of a subject.
+func (p *Pairs) selectedBy(subject *fsm.Endpoint, node *fsm.Node) (*selectedBy, error) {
+	namespace, key := subject.Ref.Namespace, subjectID{identity: subject.Identity}
+	var by *selectedBy
+	if subject.ID == HostID {
+		if key.node = node.Name; p.subjects[namespace][key] != nil {
+			return p.subjects[namespace][key], nil
+		}
+		_, id, ok := HostOf(p.view, node)
+		if !ok {
+			return nil, unknownIdentity(subject)
+		}
+		by = &selectedBy{identity: id}
+	} else {
+		known := p.identity(subject)
+		if known == nil {
+			return nil, unknownIdentity(subject)
+		}
+		if by = &known.subject; by.identity != nil {
+			return by, nil
+		}
+		by.identity, known.listed = known.row, namespace
+	}
+	for _, x := range p.policiesFor(namespace) {
+		if selectsAny(x.Policy, by.identity.Labels) {
+			by.policies = append(by.policies, x)
+		}
 	}
 	if p.subjects[namespace] == nil {
 		p.subjects[namespace] = map[subjectID]*selectedBy{}
 	}
-	p.subjects[namespace][key] = &selectedBy{id, group}
-	return group, nil
+	p.subjects[namespace][key] = by
+	return by, nil
 }
 
 // policiesFor returns the policies that may select a subject of a namespace, in the order of the View.
@@ -234,7 +374,7 @@ func (p *Pairs) policiesFor(namespace string) []*fsm.Policy {
 	return all
 }
 
-func newSpecGroup(selected []selection) *specGroup {
+func (p *Pairs) newSpecGroup(selected []selection) *specGroup {
 	g, known := &specGroup{pairs: map[string]*Pair{}}, map[string]bool{}
 	for _, s := range selected {
 		g.policies = append(g.policies, s.policy)
@@ -242,7 +382,7 @@ func newSpecGroup(selected []selection) *specGroup {
 			for _, peer := range r.Peers {
 				if peer.Selector != nil && !known[peer.Selector.String()] {
 					known[peer.Selector.String()] = true
-					g.selectors = append(g.selectors, peer.Selector)
+					g.selectors = append(g.selectors, p.peerSelector(peer.Selector))
 				}
 			}
 		}
@@ -250,6 +390,17 @@ func newSpecGroup(selected []selection) *specGroup {
 	g.policies = slices.Compact(g.policies)
 	g.marker = markerOf(g.policies, exactPeers{})
 	return g
+}
+
+func (p *Pairs) peerSelector(s *policy.Selector) peerSelector {
+	out := peerSelector{Selector: s, number: p.number(s.String())}
+	s.InRequirements(func(source, key string, values []string) bool {
+		if source == policy.SourceK8s && key == policy.KeyNamespace && len(values) == 1 {
+			out.namespace = p.number(values[0])
+		}
+		return true
+	})
+	return out
 }
 
 // build builds tables that know only the peer, or, without one, only the addresses of nodes and rules.

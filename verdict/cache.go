@@ -129,7 +129,7 @@ func (c *Cache) side(d policy.Direction, q *Question) (*Side, error) {
 	case e.Cluster() != "":
 		return &sideElsewhere, nil
 	}
-	pair, peer, err := c.pairs.Of(e, other.Endpoint, other.Addr)
+	pair, peer, err := c.pairs.OfDirection(d, e, other.Endpoint, other.Addr)
 	if err != nil {
 		return nil, err
 	}
