@@ -11,6 +11,7 @@ import (
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/model/isolation"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/verdict"
@@ -125,9 +126,8 @@ type replayRun struct {
 	groups map[groupKey]*ReplayGroup
 }
 
-// run reads the log once, over all revisions at which flows were seen. It folds the records
-// into two states: the real one, and the one under the PolicyOverride. It judges each flow in
-// both.
+// run reads the log once, over all revisions at which flows were seen. It follows two states: the
+// real one, and the one under the PolicyOverride. It judges each flow in both.
 func (r *replayRun) run(ctx context.Context, toNS int64) error {
 	found := len(r.flows)
 	start, last := r.dropUnknownRevisions()
@@ -195,11 +195,17 @@ func (r *replayRun) run(ctx context.Context, toNS int64) error {
 // startAt makes the states from a View.
 func (r *replayRun) startAt(view fsm.View, keep *recordFilter) {
 	r.real = &replayState{verdicts: verdict.NewCache(r.Options), state: keep.excerpt(view)}
-	if r.connection == nil {
-		unchanged := func(ref policy.Ref) bool { return keep.maySelect(ref) && !slices.Contains(r.changed, ref) }
-		r.supposed = &replayState{verdicts: verdict.NewCache(r.Options), state: view.Excerpt(keep.endpoints, unchanged)}
-		r.applyOverride(r.supposed)
+	if r.connection != nil {
+		return
 	}
+	r.supposed = &replayState{verdicts: verdict.NewCache(r.Options)}
+	if x := fsm.NewSimulation(r.override.Set, r.override.Delete); x != nil && !r.plainReplay {
+		r.supposed.base, r.supposed.simulation, r.supposed.override = r.real, x, r.override
+		return
+	}
+	unchanged := func(ref policy.Ref) bool { return keep.maySelect(ref) && !slices.Contains(r.changed, ref) }
+	r.supposed.state = view.Excerpt(keep.endpoints, unchanged)
+	r.applyOverride(r.supposed)
 }
 
 // dropUnknownRevisions takes out the flows for whose revisions the log has no state. It returns the span of the others,
@@ -244,7 +250,7 @@ func (r *replayRun) fold(rec *log.Record) error {
 	if err := r.supposed.fold(rec); err != nil {
 		return err
 	}
-	if isRestore { // it may have restored policies that the PolicyOverride changes
+	if isRestore && r.supposed.state != nil { // it may have restored policies that the PolicyOverride changes
 		r.applyOverride(r.supposed)
 	}
 	if isPolicy || isRestore || strings.HasPrefix(stream, "node/") {
@@ -290,13 +296,24 @@ func (r *replayRun) endpoints() []fsm.EndpointRef {
 
 // replayState is a state to which records are applied.
 type replayState struct {
-	state    *fsm.State
+	// Either state is set, or else the other two: then this is base with other policies.
+	state      *fsm.State
+	base       *replayState
+	simulation *fsm.Simulation
+
 	view     fsm.View
-	fresh    bool // view is the current one of state
-	present  bool // it is the newest, whatever the revision of a flow is
+	fresh    bool     // view is the current one of state
+	from     fsm.View // the View of base from which view was made
+	present  bool     // it is the newest, whatever the revision of a flow is
 	verdicts *verdict.Cache
 	// last has the last source and destination. Flows are sorted by them.
 	last [2]foundParty
+	// endpoints has those of view that were found, by the number of their party. That is much faster than the View.
+	endpoints []*fsm.Endpoint
+	numbers   map[fsm.EndpointRef][]uint32 // of the parties of each endpoint
+	// asBase says that the other policies have no effect on a direction, and neither have those that they replace.
+	asBase   [2]bool
+	override PolicyOverride
 }
 
 type foundParty struct {
@@ -306,15 +323,63 @@ type foundParty struct {
 }
 
 func (w *replayState) fold(r *log.Record) error {
+	if w.base != nil {
+		return nil
+	}
 	w.fresh = false
 	return w.state.Fold(r)
 }
 
 func (w *replayState) refresh() {
-	if !w.fresh {
+	switch {
+	case w.base != nil:
+		if w.base.refresh(); w.from != w.base.view {
+			if w.base.view.MayDiffer(w.from, fsm.ChangePolicy) {
+				w.asBase = [2]bool{!w.override.concerns(w.base.view, policy.Egress), !w.override.concerns(w.base.view, policy.Ingress)}
+			}
+			w.from, w.view = w.base.view, w.simulation.View(w.base.view)
+			w.verdicts.Follow(w.view)
+		}
+	case !w.fresh:
+		was := w.view
 		w.view, w.fresh, w.last = w.state.View(), true, [2]foundParty{}
 		w.verdicts.Follow(w.view)
+		changes, known := w.view.ChangesSince(was)
+		if !known {
+			w.endpoints, w.numbers = nil, map[fsm.EndpointRef][]uint32{}
+		}
+		for _, c := range changes {
+			if c.Kind == fsm.ChangeEndpoint {
+				for _, n := range w.numbers[c.Endpoint()] {
+					w.endpoints[n] = nil
+				}
+				delete(w.numbers, c.Endpoint())
+			}
+		}
 	}
+}
+
+// concerns reports whether one of the other policies, or one that they replace or delete in a View, may have an effect on
+// a direction.
+func (o PolicyOverride) concerns(view fsm.View, d policy.Direction) bool {
+	replaces := func(ref policy.Ref) bool {
+		old, ok := view.Policy(ref)
+		return ok && isolation.Concerns(old.Policy, d)
+	}
+	return slices.ContainsFunc(o.Delete, replaces) || slices.ContainsFunc(o.Set, func(p *policy.Policy) bool { return isolation.Concerns(p, d) || replaces(p.Ref) })
+}
+
+// endpoint returns the endpoint that a flow names.
+func (w *replayState) endpoint(end flowEnd) (*fsm.Endpoint, bool) {
+	if int(end.number) < len(w.endpoints) && w.endpoints[end.number] != nil {
+		return w.endpoints[end.number], true
+	}
+	e, ok := w.view.Endpoint(fsm.ParseEndpointRef(end.name))
+	if ok && end.number != 0 {
+		w.endpoints = append(w.endpoints, make([]*fsm.Endpoint, max(0, int(end.number)+1-len(w.endpoints)))...)
+		w.endpoints[end.number], w.numbers[e.Ref] = e, append(w.numbers[e.Ref], end.number)
+	}
+	return e, ok
 }
 
 // reasonText says in a few words what decided one direction.
@@ -337,11 +402,12 @@ func reasonText(s verdict.Side) string {
 
 // party returns the party that had an address. It is false if that was not the endpoint
 // that the flow record names.
-func (w *replayState) party(addr netip.Addr, name string) (verdict.Party, bool) {
-	if name == "" {
+func (w *replayState) party(end flowEnd) (verdict.Party, bool) {
+	addr := end.addr
+	if end.name == "" {
 		return verdict.Party{Addr: addr}, true
 	}
-	e, ok := w.view.Endpoint(fsm.ParseEndpointRef(name))
+	e, ok := w.endpoint(end)
 	if ok && w.present { // the endpoint may have been started again
 		addr = addressLike(e, addr)
 	}

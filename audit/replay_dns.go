@@ -117,7 +117,7 @@ func (r *replayRun) noteDNS(f *flows.Flow) {
 	if f.SrcName == "" || f.Verdict == flows.Dropped || !f.Request.IsDNS() && !slices.Contains(r.dns.ports, f.Port) {
 		return
 	}
-	c, server := r.dns.client(f.SrcName), dnsServer{r.parties.of(flowEnd{f.Dst, f.DstName, f.DstIdentity}), f.Protocol, f.Port}
+	c, server := r.dns.client(f.SrcName), dnsServer{r.parties.of(flowEnd{addr: f.Dst, name: f.DstName, identity: f.DstIdentity}), f.Protocol, f.Port}
 	c.servers = appendOnce(c.servers, server)
 	version := slices.Index([]uint16{typeA, typeAAAA}, f.Request.QueryType)
 	if version < 0 || f.Request.RCode != 0 {

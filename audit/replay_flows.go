@@ -23,6 +23,7 @@ type flowEnd struct {
 	addr     netip.Addr
 	name     string
 	identity uint32
+	number   uint32 // its index in parties, plus one; only [distinctFlows.ends] sets it
 }
 
 // distinct holds the fields of a flow that its verdict depends on.
@@ -68,7 +69,9 @@ func (n *numbered[T]) of(value T) uint32 {
 }
 
 func (d *distinctFlows) ends(f *flowCount) (src, dst flowEnd) {
-	return d.parties.all[f.src], d.parties.all[f.dst]
+	src, dst = d.parties.all[f.src], d.parties.all[f.dst]
+	src.number, dst.number = f.src+1, f.dst+1
+	return src, dst
 }
 
 // compact sorts the flows and adds up equal ones.
@@ -133,8 +136,8 @@ func (r *replayRun) gather(ctx context.Context, record Recording, fromNS, toNS i
 		r.flows = append(r.flows, flowCount{
 			distinct: distinct{
 				revision: f.FirstRevision,
-				src:      r.parties.of(flowEnd{f.Src, f.SrcName, f.SrcIdentity}),
-				dst:      r.parties.of(flowEnd{f.Dst, f.DstName, f.DstIdentity}),
+				src:      r.parties.of(flowEnd{addr: f.Src, name: f.SrcName, identity: f.SrcIdentity}),
+				dst:      r.parties.of(flowEnd{addr: f.Dst, name: f.DstName, identity: f.DstIdentity}),
 				request:  r.requests.of(request),
 				port:     f.Port,
 				protocol: f.Protocol,

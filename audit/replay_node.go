@@ -100,7 +100,7 @@ func (r *replayRun) replay(ctx context.Context, record Recording, fromNS, toNS i
 	}
 	mostEventsFirst := func(x, y ReplayGroup) int {
 		return cmp.Or(cmp.Compare(y.Events, x.Events), cmp.Compare(x.From, y.From), cmp.Compare(x.To, y.To), cmp.Compare(x.Port, y.Port),
-			cmp.Compare(x.Reason, y.Reason), slices.Compare(x.Missing, y.Missing))
+			cmp.Compare(x.Reason, y.Reason), slices.Compare(x.Missing, y.Missing), cmp.Compare(x.Protocol, y.Protocol), cmp.Compare(x.Was, y.Was), cmp.Compare(x.Is, y.Is))
 	}
 	for s := range maps.Values(r.shares) {
 		slices.SortFunc(s.Groups, mostEventsFirst)
@@ -169,25 +169,35 @@ func (s sides) reason() string {
 // ask returns the verdicts of a state on a flow, and sets the parties of q. It is false if they did not exist.
 func (w *replayState) ask(q *verdict.Question, src, dst flowEnd) (s sides, ok bool, err error) {
 	w.refresh()
-	for i, end := range [2]flowEnd{src, dst} {
-		if last := &w.last[i]; last.end != end {
-			last.end = end
-			if last.party, last.ok = w.party(end.addr, end.name); i == 0 && end.name == "" {
-				last.party, last.ok = w.sender(end)
-			}
-		}
-	}
-	if q.From, q.To = w.last[0].party, w.last[1].party; !w.last[0].ok || !w.last[1].ok {
+	if !cmp.Or(w.base, w).setParties(q, src, dst) {
 		return s, false, nil
 	}
 	for d := range s {
-		if s[d], err = w.verdicts.Side(policy.Direction(d), q); errors.Is(err, verdict.ErrFamily) {
+		verdicts := w.verdicts
+		if w.asBase[d] {
+			verdicts = w.base.verdicts
+		}
+		if s[d], err = verdicts.Side(policy.Direction(d), q); errors.Is(err, verdict.ErrFamily) {
 			return s, false, nil
 		} else if err != nil {
 			return s, false, err
 		}
 	}
 	return s, true, nil
+}
+
+// setParties sets the parties of a question. It is false if they did not exist.
+func (w *replayState) setParties(q *verdict.Question, src, dst flowEnd) bool {
+	for i, end := range [2]flowEnd{src, dst} {
+		if last := &w.last[i]; last.end != end {
+			last.end = end
+			if last.party, last.ok = w.party(end); i == 0 && end.name == "" {
+				last.party, last.ok = w.sender(end)
+			}
+		}
+	}
+	q.From, q.To = w.last[0].party, w.last[1].party
+	return w.last[0].ok && w.last[1].ok
 }
 
 // nodeOf returns the node that enforces the policies of a party; "" if there is none.

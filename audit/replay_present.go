@@ -119,6 +119,9 @@ func (r *replayRun) judgePresent(ctx context.Context, all []flowCount, keep *rec
 	if err := r.moveTo(view, keep); err != nil {
 		return err
 	}
+	if !r.plainReplay {
+		again = r.withoutUnchanged(ctx, again)
+	}
 	for i, f := range again {
 		if i%progressStep == 0 && ctx.Err() != nil {
 			return ctx.Err()
@@ -128,6 +131,56 @@ func (r *replayRun) judgePresent(ctx context.Context, all []flowCount, keep *rec
 		}
 	}
 	return r.judgeChecks(checks)
+}
+
+// withoutUnchanged leaves out the connections for which [replayRun.judgeNow] would do nothing, and keeps the order of the
+// others. It takes all flows of a party in a row, which is much faster: their rows are then in the processor's cache.
+func (r *replayRun) withoutUnchanged(ctx context.Context, all []*flowCount) []*flowCount {
+	type entry struct {
+		distinct
+		index int
+	}
+	uses := make([]int, len(r.parties.all))
+	for _, f := range all {
+		uses[f.src]++
+		uses[f.dst]++
+	}
+	byParty := make([][]entry, len(uses))
+	for i, f := range all {
+		rarer := f.src // the other one is likely to be in the cache anyway
+		if uses[f.dst] < uses[f.src] {
+			rarer = f.dst
+		}
+		if !f.onlyOpen && r.requests.all[f.request].Protocol == "" {
+			byParty[rarer] = append(byParty[rarer], entry{f.distinct, i})
+		}
+	}
+	q := new(verdict.Question)
+	for _, entries := range byParty {
+		for _, e := range entries {
+			if ctx.Err() == nil && r.isUnchanged(q, &flowCount{distinct: e.distinct}) {
+				all[e.index] = nil
+			}
+		}
+	}
+	return slices.DeleteFunc(all, func(f *flowCount) bool { return f == nil })
+}
+
+// isUnchanged reports whether a connection is denied already, or still allowed, and no more than that can be said of
+// it. It overwrites q.
+func (r *replayRun) isUnchanged(q *verdict.Question, f *flowCount) bool {
+	special := func(s *verdict.Side) bool { return s.ByName || s.Audited || s.DNSRules != nil || s.Requests != nil }
+	src, dst := r.ends(f)
+	*q = verdict.Question{Protocol: f.protocol, Port: f.port}
+	was, ok, _ := r.real.ask(q, src, dst) // judgeNow reports the error
+	if !ok || slices.ContainsFunc(was[:], special) {
+		return false
+	}
+	if was.outcome() == Denied {
+		return true
+	}
+	is, ok, _ := r.supposed.ask(q, src, dst)
+	return ok && is.outcome() == Allowed && !slices.ContainsFunc(is[:], special)
 }
 
 // unrecorded returns the open connections that are not among the recorded flows, as flows that were seen once.
@@ -151,7 +204,7 @@ func (r *replayRun) unrecorded(recorded []flowCount, nowNS int64) (out []*flowCo
 		if c := (connection{k.Src, k.Dst, k.Protocol, k.Port}); missing[c] {
 			delete(missing, c)
 			f := &flowCount{events: 1, firstNS: nowNS, lastNS: nowNS, onlyOpen: true}
-			f.src, f.dst = r.parties.of(flowEnd{k.Src, k.SrcName, k.SrcIdentity}), r.parties.of(flowEnd{k.Dst, k.DstName, k.DstIdentity})
+			f.src, f.dst = r.parties.of(flowEnd{addr: k.Src, name: k.SrcName, identity: k.SrcIdentity}), r.parties.of(flowEnd{addr: k.Dst, name: k.DstName, identity: k.DstIdentity})
 			f.request, f.protocol, f.port, f.allowed, f.atServer = r.requests.of(flows.Request{}), k.Protocol, k.Port, true, k.Direction == abi.Ingress
 			out = append(out, f)
 		}
@@ -203,7 +256,11 @@ func (r *replayRun) moveTo(view fsm.View, keep *recordFilter) error {
 		if added[e.Ref] = true; ok {
 			e.ID = n.NextEndpointID + uint32(len(added))
 		}
-		if err := cmp.Or(r.real.state.SimulateEndpoint(e, x.labels), r.supposed.state.SimulateEndpoint(e, x.labels)); err != nil {
+		err := r.real.state.SimulateEndpoint(e, x.labels)
+		if err == nil && r.supposed.state != nil {
+			err = r.supposed.state.SimulateEndpoint(e, x.labels)
+		}
+		if err != nil {
 			return err
 		}
 	}
@@ -216,7 +273,10 @@ func (r *replayRun) judgeNow(f *flowCount) error {
 		r.doubtClient(f)
 		return nil
 	}
-	names := r.now.names[[2]uint32{f.src, f.dst}]
+	var names []string
+	if r.parties.all[f.dst].name == "" {
+		names = r.now.names[[2]uint32{f.src, f.dst}]
+	}
 	q, found, err := r.compareNow(f, names)
 	if err != nil {
 		return err
@@ -247,7 +307,7 @@ func (r *replayRun) doubtClient(f *flowCount) {
 	r.real.refresh()
 	r.supposed.refresh()
 	_, dst := r.ends(f)
-	server, ok := r.real.party(dst.addr, dst.name)
+	server, ok := r.real.party(dst)
 	same := func(x, y *policy.Policy) bool { return proto.Equal(x.Set, y.Set) && x.SamePeers(y) }
 	if !ok || slices.EqualFunc(r.real.ingressPolicies(server.Endpoint), r.supposed.ingressPolicies(server.Endpoint), same) {
 		return
