@@ -22,16 +22,16 @@ import (
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/internal/testkit/genhistory"
 	"github.com/varve-net/varve/log"
-	"github.com/varve-net/varve/log/history"
 	"github.com/varve-net/varve/server/offline"
 )
 
 var auditSection = section{
 	name: "audit", run: runAudit,
+	comparisons: []comparison{{"`audit why` at a random revision, cold, ms", cell{whyMetric, "", ownRow}, releaseRow, less}},
 	figures: []figure{
 		{"the state at a revision, ms", cell{"ms", "", askCold}},
 		{"then 100 revisions later, ms", cell{"ms", "", askNext}},
-		{"`audit why`, ms", cell{"ms", "", askWhy}},
+		{"`audit why`, without the start of a process, ms", cell{"ms", "", askWhy}},
 		{"`audit bisect`, ms", cell{"ms", "", askBisect}},
 		{"`audit diff` of 1,000 revisions, ms", cell{"ms", "", askDiff}},
 	},
@@ -47,7 +47,7 @@ const (
 	askTables     = "a node's tables"
 	askTablesNext = "a node's tables 100 revisions later"
 	askDiff       = "diff of 1,000 revisions: events, state, tables"
-	askWhy        = "why a connection was allowed or denied"
+	askWhy        = "why a connection was allowed"
 	askCauses     = "why a connection was denied, with the trial of its causes"
 	askFlip       = "its last change alone (bisect --at)"
 	askBisect     = "which event last changed that (bisect)"
@@ -59,14 +59,22 @@ const (
 // flowsAsked is how many recorded flows a replay looks through.
 const flowsAsked = 20_000
 
-// runAudit starts a process that makes a history and a flow record, and asks every kind of audit question about them.
+// runAudit makes a history, and compares `audit why` with the release. Then it starts a process that makes a flow record,
+// and asks every kind of audit question.
 // For each question it opens the archive again, except for those with "100 revisions later".
 func runAudit(ctx context.Context, p *plan, out sink) error {
 	column := counted(p.replay, "event")
 	dir := filepath.Join(p.dir, "audit")
 	defer os.RemoveAll(dir)
+	h, err := makeWhyHistory(ctx, p, dir, p.replay)
+	if err != nil {
+		return err
+	}
+	if err := compareWhy(ctx, p, out, h); err != nil {
+		return err
+	}
 	var all Audit
-	if err := runSelf(ctx, &all, "audit", "-dir", dir, "-events", fmt.Sprint(p.replay), "-rounds", fmt.Sprint(p.rounds)); err != nil {
+	if err := runSelf(ctx, &all, "audit", "-dir", dir, "-events", fmt.Sprint(p.replay), "-rounds", fmt.Sprint(min(p.rounds, otherRounds))); err != nil {
 		return err
 	}
 	for _, what := range []string{askCold, askNext, askTables, askTablesNext, askDiff, askWhy, askCauses, askFlip, askBisect, askAll, askProvenance, askReplay} {
@@ -80,21 +88,13 @@ func runAudit(ctx context.Context, p *plan, out sink) error {
 func auditCommand(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	fs := flag.NewFlagSet("audit", flag.ContinueOnError)
 	fs.SetOutput(stderr)
-	dir := fs.String("dir", "", "state directory to make")
+	dir := fs.String("dir", "", "state directory")
 	events := fs.Int("events", 0, "events in its history")
 	rounds := fs.Int("rounds", 0, "how often each question is asked")
 	if err := fs.Parse(args); err != nil {
 		return err
 	}
-	m := genhistory.Whole(*events)
-	err := inHistory(filepath.Join(*dir, "log", "history"), func(h *history.History) error {
-		_, err := makeHistory(ctx, h, m, nil)
-		return err
-	})
-	if err != nil {
-		return err
-	}
-	a := &auditing{dir: *dir, m: m, random: rand.New(rand.NewPCG(1, 2)), out: Audit{}}
+	a := &auditing{dir: *dir, m: genhistory.Whole(*events), random: rand.New(rand.NewPCG(1, 2)), out: Audit{}}
 	if err := a.makeFlows(); err != nil {
 		return err
 	}
@@ -143,13 +143,13 @@ func (a *auditing) timed(what string, ask func() error) error {
 func (a *auditing) round(ctx context.Context) error {
 	at := 1000 + a.random.IntN(a.m.Events-2000)
 	pair := a.random.IntN(a.m.Endpoints)
-	from, to := a.pod(pair), a.pod((pair+a.m.Namespaces)%a.m.Endpoints)
-	denied, err := a.denied(ctx, max(at, a.m.Events/2), pair) // the policies come after the endpoints
+	allowed, err := a.withOutcome(ctx, "allowed", max(at, whySetUp), pair)
 	if err != nil {
 		return err
 	}
-	causes := func() error {
-		_, err := a.client.Audit.Why(ctx, connect.NewRequest(denied))
+	from, to := allowed.From, allowed.To
+	denied, err := a.withOutcome(ctx, "denied", max(at, a.m.Events/2), pair) // the policies come after the endpoints
+	if err != nil {
 		return err
 	}
 	flip := func() error {
@@ -169,8 +169,8 @@ func (a *auditing) round(ctx context.Context) error {
 		{{askCold, state(at, "")}, {askNext, state(at+100, "")}},
 		{{askTables, state(at, genhistory.Node(0))}, {askTablesNext, state(at+100, genhistory.Node(0))}},
 		{{askDiff, func() error { return a.diff(ctx, at, at+1000) }}},
-		{{askWhy, func() error { return a.why(ctx, from, to, at) }}},
-		{{askCauses, causes}},
+		{{askWhy, func() error { return a.why(ctx, allowed, "allowed") }}},
+		{{askCauses, func() error { return a.why(ctx, denied, "denied") }}},
 		{{askFlip, flip}},
 		{{askBisect, func() error { return a.bisect(ctx, from, to, false) }}},
 		{{askAll, func() error { return a.bisect(ctx, from, to, true) }}},
@@ -192,17 +192,21 @@ func (a *auditing) round(ctx context.Context) error {
 	return nil
 }
 
-// denied returns a question whose answer at a revision is "denied". It tries the pairs from a given one on.
-func (a *auditing) denied(ctx context.Context, at, pair int) (q *varvev1.WhyRequest, err error) {
+// withOutcome returns a question that has an outcome at a revision. It tries the pairs from a given one on.
+func (a *auditing) withOutcome(ctx context.Context, outcome string, at, pair int) (q *varvev1.WhyRequest, err error) {
 	err = a.fresh(ctx, func() error {
+		// With the whole state in memory, each try is short.
+		if _, err := a.client.Audit.At(ctx, connect.NewRequest(&varvev1.AuditAtRequest{At: fmt.Sprint(at), Summary: true})); err != nil {
+			return err
+		}
 		for i := range a.m.Endpoints {
 			q = &varvev1.WhyRequest{From: a.pod((pair + i) % a.m.Endpoints), To: a.pod((pair + i + a.m.Namespaces) % a.m.Endpoints), Port: "80", At: fmt.Sprint(at)}
 			r, err := a.client.Audit.Bisect(ctx, connect.NewRequest(&varvev1.BisectRequest{From: q.From, To: q.To, Port: q.Port, Since: q.At, At: q.At}))
-			if err != nil || r.Msg.Outcome == "denied" {
+			if err != nil || r.Msg.Outcome == outcome {
 				return err
 			}
 		}
-		return fmt.Errorf("no connection is denied at revision %d", at)
+		return fmt.Errorf("no connection is %s at revision %d", outcome, at)
 	})
 	return q, err
 }
@@ -220,11 +224,10 @@ func (a *auditing) diff(ctx context.Context, from, to int) error {
 	return errors.Join(stream.Err(), stream.Close())
 }
 
-// why accepts "not found" as an answer, because the endpoint may not exist at that revision.
-func (a *auditing) why(ctx context.Context, from, to string, at int) error {
-	_, err := a.client.Audit.Why(ctx, connect.NewRequest(&varvev1.WhyRequest{From: from, To: to, Port: "80", At: fmt.Sprint(at)}))
-	if connect.CodeOf(err) == connect.CodeNotFound {
-		return nil
+func (a *auditing) why(ctx context.Context, q *varvev1.WhyRequest, want string) error {
+	r, err := a.client.Audit.Why(ctx, connect.NewRequest(q))
+	if err == nil && r.Msg.Outcome != want {
+		err = fmt.Errorf("%v is %s, want %s", q, r.Msg.Outcome, want)
 	}
 	return err
 }
@@ -234,7 +237,10 @@ func (a *auditing) bisect(ctx context.Context, from, to string, all bool) error 
 	if all {
 		req.Since = "0"
 	}
-	_, err := a.client.Audit.Bisect(ctx, connect.NewRequest(req))
+	r, err := a.client.Audit.Bisect(ctx, connect.NewRequest(req))
+	if err == nil && len(r.Msg.Flips) == 0 { // at least, the endpoints were created
+		err = fmt.Errorf("%v has found no change", req)
+	}
 	return err
 }
 

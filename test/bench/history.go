@@ -13,6 +13,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/testkit/genhistory"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/history"
@@ -26,7 +27,6 @@ var historySection = section{
 		{"packed, bytes", cell{"bytes an event", "", "packed"}},
 		{"its part of the checkpoints, bytes", cell{"bytes an event", "", "checkpoints"}},
 		{"the history's part of an append's time, %", cell{"share of an append, %", "", "append to history"}},
-		{"`log verify`, events/s", cell{"verify", "", "everything, events/s"}},
 	},
 }
 
@@ -35,9 +35,6 @@ type History struct {
 	PlainBytes, PackedBytes, CheckpointBytes float64 // per event
 	AppendMicros, KeepMicros, ApplyMicros    float64 // per event
 	LogMicros                                float64 // per event, for the whole log with Raft, in the same batches
-	ChainSeconds                             float64 // to verify the records: checksums, revisions, hash chain
-	VerifySeconds                            float64 // to verify the records, checkpoints and a replay
-	Bytes                                    int64   // size of the verified files
 	ColdMillis, NearMillis, ColdMost         float64
 }
 
@@ -71,12 +68,6 @@ func runHistory(ctx context.Context, p *plan, out sink) error {
 		out.add("a moment of the past, ms", column, "the first revision asked for", h.ColdMillis)
 		out.add("a moment of the past, ms", column, "the first revision asked for, slowest of 20", h.ColdMost)
 		out.add("a moment of the past, ms", column, "another one shortly before it", h.NearMillis)
-		n := float64(p.replay)
-		out.add("verify", column, "records and chain, events/s", n/h.ChainSeconds)
-		out.add("verify", column, "records and chain, MB/s before packing", n*h.PlainBytes/1e6/h.ChainSeconds)
-		out.add("verify", column, "everything, events/s", n/h.VerifySeconds)
-		out.add("verify", column, "everything, MB/s before packing", n*h.PlainBytes/1e6/h.VerifySeconds)
-		out.add("verify", column, "everything, MB/s on disk", float64(h.Bytes)/1e6/h.VerifySeconds)
 		p.say("history: round %d of %d", round+1, histories(p))
 	}
 	return nil
@@ -119,10 +110,11 @@ func measureHistory(ctx context.Context, h *history.History, dir string, events 
 	}
 	digests := map[log.Revision]log.Hash{}
 	random := rand.New(rand.NewPCG(seed, 1))
+	visits := map[log.Revision]func(fsm.View){}
 	for range askedRevisions {
-		digests[log.Revision(1+random.IntN(events))] = log.Hash{}
+		visits[log.Revision(1+random.IntN(events))] = func(v fsm.View) { digests[v.Revision()] = v.Digest() }
 	}
-	made, err := makeHistory(ctx, h, m, digests)
+	made, err := makeHistory(ctx, h, m, visits)
 	if err != nil {
 		return nil, err
 	}
@@ -136,21 +128,7 @@ func measureHistory(ctx context.Context, h *history.History, dir string, events 
 	if r.LogMicros, err = appendAll(ctx, dir+".log", genhistory.Whole(min(events, logEvents))); err != nil {
 		return nil, err
 	}
-	if err := ask(ctx, newPast, digests, r); err != nil {
-		return nil, err
-	}
-	began := time.Now()
-	if err := h.Verify(ctx, 1); err != nil {
-		return nil, err
-	}
-	r.ChainSeconds = time.Since(began).Seconds()
-	began = time.Now()
-	v, err := newPast().Verify(ctx, h, log.Revision(events))
-	r.VerifySeconds = time.Since(began).Seconds()
-	if err == nil && v.Digest != made.state.View().Digest() {
-		err = fmt.Errorf("verify leads to digest %s, the events did to %s", v.Digest, made.state.View().Digest())
-	}
-	return r, err
+	return r, ask(ctx, newPast, digests, r)
 }
 
 // sizes adds up the sizes of the files, without the last segment, which is not packed yet.
@@ -162,7 +140,6 @@ func sizes(h *history.History, r *History, n float64) error {
 	var packed int64
 	var records float64
 	for _, s := range segments {
-		r.Bytes += s.Bytes
 		if s.Packed {
 			packed += s.Bytes
 			records += float64(s.Last - s.First + 1)
@@ -179,7 +156,6 @@ func sizes(h *history.History, r *History, n float64) error {
 		}
 		checkpoints += size
 	}
-	r.Bytes += checkpoints
 	r.CheckpointBytes = float64(checkpoints) / n
 	return nil
 }

@@ -50,8 +50,8 @@ const (
 )
 
 // makeHistory appends generated events as an agent does, in batches, while a keeper packs them in the background. It
-// fills in the state's digest for each revision in digests.
-func makeHistory(ctx context.Context, h *history.History, m genhistory.Mix, digests map[log.Revision]log.Hash) (*madeHistory, error) {
+// calls each of visits with the state at its revision.
+func makeHistory(ctx context.Context, h *history.History, m genhistory.Mix, visits map[log.Revision]func(fsm.View)) (*madeHistory, error) {
 	r := &madeHistory{state: fsm.New(m.Cluster)}
 	log0 := keptLog{&kept{History: h}}
 	k := keeper.New(keeper.Config{
@@ -69,8 +69,8 @@ func makeHistory(ctx context.Context, h *history.History, m genhistory.Mix, dige
 			return nil, err
 		}
 		r.plain += int64(61 + len(record.Event) + len(record.Chain))
-		if _, asked := digests[record.Revision]; asked {
-			digests[record.Revision] = r.state.View().Digest()
+		if visit := visits[record.Revision]; visit != nil {
+			visit(r.state.View())
 		}
 		if batch = append(batch, record); len(batch) < batchEvents && int(record.Revision) < m.Events {
 			continue

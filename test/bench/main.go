@@ -32,7 +32,6 @@ var commands = map[string]command{
 	"replay":      replayCommand,
 	"history":     historyCommand,
 	"audit":       auditCommand,
-	"whatif":      whatIfCommand,
 	"traffic":     trafficCommand,
 	"etcd-server": etcdServerCommand,
 	"dns-load":    dnsLoadCommand,

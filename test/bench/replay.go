@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -12,6 +13,7 @@ import (
 	"path/filepath"
 	"time"
 
+	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/fsm/replay"
 	"github.com/varve-net/varve/internal/testkit/genhistory"
@@ -21,8 +23,13 @@ import (
 
 var replaySection = section{
 	name: "replay", run: runReplay, reference: "verify",
-	comparisons: []comparison{{"Replay to a state, events/s", cell{"events/s", "", "replay to state"}, "verify", more}},
+	comparisons: []comparison{
+		{"Replay to a state, events/s", cell{"events/s", "", "replay to state"}, "verify", more},
+		{"`log verify`, events/s", cell{verifyMetric, "", ownRow}, releaseRow, more},
+	},
 }
+
+const verifyMetric = "`log verify` as a command, events/s"
 
 // Replay is what one replaying process measured.
 type Replay struct {
@@ -31,52 +38,45 @@ type Replay struct {
 	Bytes         int64   `json:"bytes"`
 }
 
-// runReplay writes a history of generated events. Separate processes verify it (CRC, revisions, hash chain), and replay
-// it: they read and decode the files, and compute the state and its digest.
+// runReplay writes a history of generated events, as an agent does. One process verifies its records (CRC, revisions,
+// hash chain), and replays them: it reads and decodes the files, and computes the state and its digest. Then both
+// binaries run `log verify` on the same files.
 func runReplay(ctx context.Context, p *plan, out sink) error {
-	dir := filepath.Join(p.dir, "replay")
+	dir, events := filepath.Join(p.dir, "replay"), p.replay/2
 	defer os.RemoveAll(dir)
-	digest, err := writeHistory(dir, genhistory.Standard(p.replay))
+	binaries, err := p.bothBinaries()
 	if err != nil {
 		return err
 	}
-	column := counted(p.replay, "event")
+	newest, err := makeStateDir(ctx, dir, genhistory.Whole(events), nil)
+	if err != nil {
+		return err
+	}
+	checkpoints, err := filepath.Glob(filepath.Join(historyOf(dir), "*.checkpoint"))
+	if err != nil {
+		return err
+	}
+	column, digest := counted(events, "event"), newest.Digest()
 	for _, out := range p.eachRound(out) {
 		var r Replay
-		if err := runSelf(ctx, &r, "replay", "-dir", dir, "-events", fmt.Sprint(p.replay), "-digest", digest.String()); err != nil {
+		if err := runSelf(ctx, &r, "replay", "-dir", historyOf(dir), "-events", fmt.Sprint(events), "-digest", digest.String()); err != nil {
 			return err
 		}
-		out.add("events/s", column, "verify", float64(p.replay)/r.VerifySeconds)
-		out.add("events/s", column, "replay to state", float64(p.replay)/r.ReplaySeconds)
+		out.add("events/s", column, "verify", float64(events)/r.VerifySeconds)
+		out.add("events/s", column, "replay to state", float64(events)/r.ReplaySeconds)
+		for _, b := range binaries {
+			v := new(varvev1.VerifyResponse)
+			took, err := b.answer(ctx, historyOf(dir), v, "log", "verify")
+			if err != nil {
+				return err
+			}
+			if v.Problem != "" || !bytes.Equal(v.ReplayDigest, digest[:]) || v.ReplayedFrom != 0 || v.Checkpoints != uint64(len(checkpoints)) {
+				return fmt.Errorf("%s: log verify gives %v, want the digest %s and %d checkpoints", b.row, v, digest, len(checkpoints))
+			}
+			out.add(verifyMetric, column, b.row, float64(events)/took.wall.Seconds())
+		}
 	}
 	return nil
-}
-
-// writeHistory writes generated events to a history, and returns the digest of the state after them.
-func writeHistory(dir string, m genhistory.Mix) (log.Hash, error) {
-	h, err := history.Open(dir, slog.New(slog.DiscardHandler))
-	if err != nil {
-		return log.Hash{}, err
-	}
-	s := fsm.New(m.Cluster)
-	var records []log.Record
-	for event, err := range m.All() {
-		if err != nil {
-			return log.Hash{}, errors.Join(err, h.Close())
-		}
-		r, result, err := s.Apply(event)
-		if err == nil && result.Outcome != log.OutcomeApplied {
-			err = fmt.Errorf("revision %d: %+v, want it applied", r.Revision, result)
-		}
-		if records = append(records, r); err == nil && len(records) == 1024 {
-			err = h.Append(records)
-			records = records[:0]
-		}
-		if err != nil {
-			return log.Hash{}, errors.Join(err, h.Close())
-		}
-	}
-	return s.View().Digest(), errors.Join(h.Append(records), h.Close())
 }
 
 func replayCommand(ctx context.Context, args []string, stdout, stderr io.Writer) error {
@@ -100,7 +100,7 @@ func replayCommand(ctx context.Context, args []string, stdout, stderr io.Writer)
 		return errors.Join(err, h.Close())
 	}
 	began = time.Now()
-	state := fsm.New(genhistory.Standard(0).Cluster)
+	state := fsm.New(genhistory.Whole(0).Cluster)
 	err = replay.Run(ctx, h, log.Revision(*events), state)
 	r.ReplaySeconds = time.Since(began).Seconds()
 	if err = errors.Join(err, h.Close()); err != nil {

@@ -1,22 +1,20 @@
 package main
 
 import (
+	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
-	"flag"
 	"fmt"
-	"io"
 	"log/slog"
 	"math/rand/v2"
 	"net/netip"
 	"os"
 	"path/filepath"
-	"runtime"
-	"syscall"
+	"slices"
+	"strings"
 	"time"
 
-	"connectrpc.com/connect"
+	"google.golang.org/protobuf/proto"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/bpf/abi"
@@ -24,16 +22,14 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/testkit/genhistory"
 	"github.com/varve-net/varve/log"
-	"github.com/varve-net/varve/log/history"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/projections"
-	"github.com/varve-net/varve/server/offline"
 	"github.com/varve-net/varve/verdict"
 )
 
 var whatIfSection = section{
 	name: "whatif", run: runWhatIf,
-	tables: []table{{metric: whatIfMetric, title: "processor time, s"}},
+	comparisons: []comparison{{"`audit replay` of a node's flows, processor time, s", cell{whatIfMetric, "", ownRow}, releaseRow, less}},
 }
 
 const (
@@ -47,79 +43,54 @@ const (
 spec: {endpointSelector: {}, enableDefaultDeny: {ingress: false}, ingressDeny: [{fromEntities: [world]}, {fromEndpoints: [{matchLabels: {app: app-1}}]}]}}`
 )
 
-// runWhatIf measures the replay of a node's flow record, and of one that is ten times as long.
+// runWhatIf replays a node's flow record with both binaries, which must find the same. The release takes most of a
+// minute for a million flows, so only the plan "long" has that many.
 func runWhatIf(ctx context.Context, p *plan, out sink) error {
-	dir := filepath.Join(p.dir, "whatif")
-	for _, n := range []int{max(p.replay/10, 10_000), p.replay} { // among fewer flows, none may differ
-		var seconds []float64
-		err := runSelf(ctx, &seconds, "whatif", "-dir", dir, "-flows", fmt.Sprint(n), "-rounds", fmt.Sprint(max(1, p.rounds/4)))
-		if err = errors.Join(err, os.RemoveAll(dir)); err != nil {
-			return err
+	dir, count := filepath.Join(p.dir, "whatif"), p.replay
+	defer os.RemoveAll(dir)
+	if p.rounds <= headlineRounds {
+		count = max(count/4, 10_000) // among fewer flows, none may differ
+	}
+	binaries, err := p.bothBinaries()
+	if err != nil {
+		return err
+	}
+	m, manifest := genhistory.Whole(whatIfSetUp+count/flowsPerEvent), filepath.Join(dir, "lockdown.yaml")
+	if _, err := makeStateDir(ctx, dir, m, nil); err != nil {
+		return err
+	}
+	if err := errors.Join(recordTraffic(filepath.Join(dir, "flows"), m), os.WriteFile(manifest, []byte(whatIfPolicy), 0o600)); err != nil {
+		return err
+	}
+	for _, out := range p.eachRound(out) {
+		var answers [2]proto.Message
+		for i, b := range binaries {
+			r := new(varvev1.AuditReplayResponse)
+			took, err := b.answer(ctx, dir, r, "audit", "replay", manifest, "--this-node")
+			if err != nil {
+				return err
+			}
+			if r.Events != uint64(count) || r.Unexplained+r.TooOld > 0 || r.DifferingFlows == 0 {
+				return fmt.Errorf("%s: of %d flows %d were read, %d not compared, and %d differ", b.row, count, r.Events, r.Unexplained+r.TooOld, r.DifferingFlows)
+			}
+			answers[i] = &varvev1.AuditReplayResponse{Flows: r.Flows, Groups: groupsOfThePast(r.Groups)}
+			out.add(whatIfMetric, counted(count, "flow"), b.row, took.processor.Seconds())
 		}
-		for _, s := range seconds {
-			out.add(whatIfMetric, counted(n, "flow"), "replay under another policy", s)
+		if err := sameAnswers(answers); err != nil {
+			return err
 		}
 	}
 	return nil
 }
 
-func whatIfCommand(ctx context.Context, args []string, stdout, stderr io.Writer) error {
-	fs := flag.NewFlagSet("whatif", flag.ContinueOnError)
-	fs.SetOutput(stderr)
-	dir := fs.String("dir", "", "state directory to make")
-	count := fs.Int("flows", 0, "flows in its record")
-	rounds := fs.Int("rounds", 3, "how often they are replayed")
-	if err := fs.Parse(args); err != nil {
-		return err
-	}
-	m := genhistory.Whole(whatIfSetUp + *count/flowsPerEvent)
-	err := inHistory(filepath.Join(*dir, "log", "history"), func(h *history.History) error {
-		_, err := makeHistory(ctx, h, m, nil)
-		return err
+// groupsOfThePast leaves out what the flows would meet in the newest state, which the release does not look at. It
+// sorts the rest.
+func groupsOfThePast(all []*varvev1.AuditReplayGroup) []*varvev1.AuditReplayGroup {
+	all = slices.DeleteFunc(all, func(g *varvev1.AuditReplayGroup) bool { return strings.HasPrefix(g.Because, "if applied now") })
+	slices.SortFunc(all, func(a, b *varvev1.AuditReplayGroup) int {
+		return cmp.Or(cmp.Compare(a.From, b.From), cmp.Compare(a.To, b.To), cmp.Compare(a.Port, b.Port), cmp.Compare(a.Because, b.Because), cmp.Compare(a.Was, b.Was))
 	})
-	if err != nil {
-		return err
-	}
-	if err := recordTraffic(filepath.Join(*dir, "flows"), m); err != nil {
-		return err
-	}
-	var seconds []float64
-	for range *rounds {
-		s, err := timeWhatIf(ctx, *dir, *count)
-		if err != nil {
-			return err
-		}
-		seconds = append(seconds, s)
-	}
-	return json.NewEncoder(stdout).Encode(seconds)
-}
-
-// timeWhatIf returns the processor time that it takes to open a state directory and to replay its flows.
-func timeWhatIf(ctx context.Context, dir string, count int) (seconds float64, err error) {
-	runtime.GC()
-	var before, after syscall.Rusage
-	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &before); err != nil {
-		return 0, err
-	}
-	s, err := offline.Serve(ctx, offline.Config{Path: dir, Node: genhistory.Node(0), Logger: slog.New(slog.DiscardHandler)})
-	if err != nil {
-		return 0, err
-	}
-	defer func() { err = errors.Join(err, s.Close()) }()
-	client, err := s.Client()
-	if err != nil {
-		return 0, err
-	}
-	defer client.Close()
-	r, err := client.Audit.Replay(ctx, connect.NewRequest(&varvev1.AuditReplayRequest{Manifest: whatIfPolicy, ThisNode: true}))
-	if err != nil {
-		return 0, err
-	}
-	if got := r.Msg; got.Events != uint64(count) || got.Unexplained+got.TooOld > 0 || got.DifferingFlows == 0 {
-		return 0, fmt.Errorf("of %d flows %d were read, %d not compared, and %d differ", count, got.Events, got.Unexplained+got.TooOld, got.DifferingFlows)
-	}
-	err = syscall.Getrusage(syscall.RUSAGE_SELF, &after)
-	return time.Duration(after.Utime.Nano() + after.Stime.Nano() - before.Utime.Nano() - before.Stime.Nano()).Seconds(), err
+	return all
 }
 
 // recordTraffic writes the flow record of the first node, while the cluster changes. Its endpoints are clients and

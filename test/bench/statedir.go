@@ -1,0 +1,78 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"os/exec"
+	"path/filepath"
+	"time"
+
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/varve-net/varve/cluster"
+	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/testkit/genhistory"
+	"github.com/varve-net/varve/log"
+	"github.com/varve-net/varve/log/history"
+)
+
+func historyOf(dir string) string { return filepath.Join(dir, "log", "history") }
+
+// makeStateDir makes the state directory of the first node, with a generated history. It returns the newest state.
+// visits is as in makeHistory.
+func makeStateDir(ctx context.Context, dir string, m genhistory.Mix, visits map[log.Revision]func(fsm.View)) (newest fsm.View, err error) {
+	err = inHistory(historyOf(dir), func(h *history.History) error {
+		made, err := makeHistory(ctx, h, m, visits)
+		if err == nil {
+			newest = made.state.View()
+		}
+		return err
+	})
+	if err == nil {
+		_, err = cluster.LoadOrCreateIdentity(dir, m.Cluster, genhistory.Node(0))
+	}
+	return newest, err
+}
+
+// varveBinary is a varve that answers from a state directory.
+type varveBinary struct{ row, path string }
+
+// bothBinaries returns this varve, and then the release.
+func (p *plan) bothBinaries() ([2]varveBinary, error) {
+	old, err := p.ofRelease()
+	return [2]varveBinary{{ownRow, p.varve}, {releaseRow, old.varve}}, err
+}
+
+const ownRow = "varve"
+
+// cost is what a process has taken, from its start to its end.
+type cost struct{ wall, processor time.Duration }
+
+// answer runs a command in a new process, and decodes what it prints. The exit code 1 may come with an answer, such as
+// "denied".
+func (b varveBinary) answer(ctx context.Context, dir string, into proto.Message, args ...string) (cost, error) {
+	cmd := exec.CommandContext(ctx, b.path, append(args, "--log", dir, "-o", "json")...)
+	var stderr bytes.Buffer
+	cmd.Stderr = &stderr
+	began := time.Now()
+	out, err := cmd.Output()
+	took := time.Since(began)
+	if exit, ok := errors.AsType[*exec.ExitError](err); err == nil || ok && exit.ExitCode() == 1 {
+		err = protojson.Unmarshal(out, into)
+	}
+	if err != nil {
+		return cost{}, fmt.Errorf("%s %v: %w: %s", b.row, args, err, stderr.String())
+	}
+	return cost{took, cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()}, nil
+}
+
+// sameAnswers returns an error unless both binaries have given the same answer.
+func sameAnswers(answers [2]proto.Message) error {
+	if !proto.Equal(answers[0], answers[1]) {
+		return fmt.Errorf("the answers differ:\n%s: %.3000v\n%s: %.3000v", ownRow, fmt.Sprint(answers[0]), releaseRow, fmt.Sprint(answers[1]))
+	}
+	return nil
+}

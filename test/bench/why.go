@@ -1,0 +1,123 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+
+	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/testkit/genhistory"
+	"github.com/varve-net/varve/log"
+)
+
+const (
+	whyMetric = "`audit why` as a command, median, ms"
+	// whyQuestions is how many questions a round has.
+	whyQuestions = 7
+	// whySetUp is a revision at which the generated cluster has all its endpoints and policies.
+	whySetUp = 13_000
+)
+
+// whyQuestion is about two endpoints that exist at a revision.
+type whyQuestion struct {
+	at       log.Revision
+	from, to string
+}
+
+// whyHistory is a state directory, with questions for each round.
+type whyHistory struct {
+	dir       string
+	questions []whyQuestion
+}
+
+// makeWhyHistory makes a history, and draws questions about two endpoints of one namespace at random revisions.
+func makeWhyHistory(ctx context.Context, p *plan, dir string, events int) (*whyHistory, error) {
+	h := &whyHistory{dir: dir, questions: make([]whyQuestion, (p.rounds+1)*p.size(whyQuestions, 1))}
+	m, random, visits := genhistory.Whole(events), rand.New(rand.NewPCG(1, 3)), map[log.Revision]func(fsm.View){}
+	for len(visits) < len(h.questions) {
+		at := log.Revision(whySetUp + random.IntN(events-whySetUp))
+		if i := len(visits); visits[at] == nil {
+			visits[at] = func(v fsm.View) {
+				pods := slices.Collect(v.EndpointsIn(fmt.Sprint("team-", random.IntN(m.Namespaces))))
+				two := random.Perm(len(pods))
+				h.questions[i] = whyQuestion{at, pods[two[0]].Ref.String(), pods[two[1]].Ref.String()}
+			}
+		}
+	}
+	_, err := makeStateDir(ctx, dir, m, visits)
+	return h, err
+}
+
+// round asks the questions of a round. The binaries take turns, and must give the same answers. It returns the median
+// time of each, in milliseconds.
+func (h *whyHistory) round(ctx context.Context, p *plan, round int, binaries [2]varveBinary) (medians [2]float64, err error) {
+	var ms [2][]float64
+	count := p.size(whyQuestions, 1)
+	for _, q := range h.questions[round*count:][:count] {
+		var answers [2]proto.Message
+		for i, b := range binaries {
+			r := new(varvev1.WhyResponse)
+			took, err := b.answer(ctx, h.dir, r, "audit", "why", "--from", q.from, "--to", q.to, "--port", "80", "--at", fmt.Sprint(q.at))
+			if err != nil {
+				return medians, err
+			}
+			if r.GetFrom().GetIdentity() == 0 || r.GetTo().GetIdentity() == 0 || len(r.Events) == 0 || r.Flip == nil {
+				return medians, fmt.Errorf("%s has no whole answer to %v: %v", b.row, q, r)
+			}
+			ms[i], answers[i] = append(ms[i], took.wall.Seconds()*1e3), sharedWithRelease(r)
+		}
+		if err := sameAnswers(answers); err != nil {
+			return medians, fmt.Errorf("%v: %w", q, err)
+		}
+	}
+	return [2]float64{median(ms[0]), median(ms[1])}, nil
+}
+
+// sharedWithRelease returns the part of an answer that the release has too. It does not try what has caused a denial, and
+// has other words for events.
+func sharedWithRelease(r *varvev1.WhyResponse) *varvev1.WhyResponse {
+	out := &varvev1.WhyResponse{Revision: r.Revision, TimeUnixNs: r.TimeUnixNs, Outcome: r.Outcome, From: r.From, To: r.To, Sides: r.Sides, HeldFrom: r.HeldFrom}
+	for _, e := range r.Events {
+		if slices.ContainsFunc(e.Roles, func(role string) bool { return !strings.HasPrefix(role, "would deny it without") }) {
+			out.Events = append(out.Events, &varvev1.AuditEvent{Revision: e.Revision})
+		}
+	}
+	return out
+}
+
+// compareWhy measures `audit why` with both binaries. The plan "long" also asks a history that is ten times as long.
+func compareWhy(ctx context.Context, p *plan, out sink, h *whyHistory) error {
+	binaries, err := p.bothBinaries()
+	if err != nil {
+		return err
+	}
+	histories, metrics, events := []*whyHistory{h}, []string{whyMetric, whyMetric + ", ten times the history"}, []int{p.replay, 10 * p.replay}
+	if p.rounds > headlineRounds {
+		dir := filepath.Join(p.dir, "audit-long")
+		defer os.RemoveAll(dir)
+		long, err := makeWhyHistory(ctx, p, dir, events[1])
+		if err != nil {
+			return err
+		}
+		histories = append(histories, long)
+	}
+	for round, out := range p.eachRound(out) {
+		for n, h := range histories {
+			medians, err := h.round(ctx, p, round, binaries)
+			if err != nil {
+				return err
+			}
+			for i, b := range binaries {
+				out.add(metrics[n], counted(events[n], "event"), b.row, medians[i])
+			}
+		}
+	}
+	return nil
+}
