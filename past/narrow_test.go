@@ -29,7 +29,7 @@ func whyText(t *testing.T, p audit.Past, at log.Revision, from, to string) strin
 		return err.Error()
 	}
 	why.Answer.Lookups = nil
-	text, err := json.Marshal(why)
+	text, err := json.Marshal(why) //nolint:staticcheck // only a request has a function, and the question has none
 	if err != nil {
 		t.Fatal(err)
 	}

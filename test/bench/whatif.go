@@ -47,7 +47,7 @@ spec: {endpointSelector: {}, enableDefaultDeny: {ingress: false}, ingressDeny: [
 // minute for a million flows, so only the plan "long" has that many.
 func runWhatIf(ctx context.Context, p *plan, out sink) error {
 	dir, count := filepath.Join(p.dir, "whatif"), p.replay
-	defer os.RemoveAll(dir)
+	defer func() { _ = os.RemoveAll(dir) }()
 	if p.rounds <= headlineRounds {
 		count = max(count/4, 10_000) // among fewer flows, none may differ
 	}

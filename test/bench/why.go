@@ -101,7 +101,7 @@ func compareWhy(ctx context.Context, p *plan, out sink, h *whyHistory) error {
 	histories, metrics, events := []*whyHistory{h}, []string{whyMetric, whyMetric + ", ten times the history"}, []int{p.replay, 10 * p.replay}
 	if p.rounds > headlineRounds {
 		dir := filepath.Join(p.dir, "audit-long")
-		defer os.RemoveAll(dir)
+		defer func() { _ = os.RemoveAll(dir) }()
 		long, err := makeWhyHistory(ctx, p, dir, events[1])
 		if err != nil {
 			return err
