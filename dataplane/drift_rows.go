@@ -102,7 +102,7 @@ func (m *KernelMap[K, V]) scan(cursor *scanCursor, fn func([]K, []V)) (end bool,
 	}
 	n, err := cursor.read(m.m)
 	if end, err = cursor.after(m.name, err); err == nil {
-		fn(cursor.keys.([]K)[:n], cursor.values.([]V)[:n])
+		fn(withoutUnreachable(cursor.keys.([]K)[:n], cursor.values.([]V)[:n]))
 	}
 	return end, err
 }

@@ -39,6 +39,7 @@ func (m *KernelMap[K, V]) MaxEntries() int { return int(m.m.MaxEntries()) }
 func (m *KernelMap[K, V]) Rows(ctx context.Context) (map[K]V, error) {
 	rows := make(map[K]V)
 	err := eachBatch(ctx, m.m, func(keys []K, values []V) error {
+		keys, values = withoutUnreachable(keys, values)
 		for i, k := range keys {
 			rows[k] = values[i]
 		}

@@ -20,28 +20,34 @@ import (
 // Rehearse returns the state with which the log would start, or the error of Open, for
 // example ErrInUse.
 func DryRun(ctx context.Context, config Config) (state fsm.View, err error) {
+	state, _, err = DryRunWithLosses(ctx, config)
+	return state, err
+}
+
+// DryRunWithLosses is like [DryRun], and also returns [Log.HistoryLost] after the start.
+func DryRunWithLosses(ctx context.Context, config Config) (state fsm.View, lost uint64, err error) {
 	if err := checkUnused(config.Dir); err != nil {
-		return state, fmt.Errorf("log %s: %w", config.Dir, err)
+		return state, lost, fmt.Errorf("log %s: %w", config.Dir, err)
 	}
 	dir, err := os.MkdirTemp("", "varve-rehearsal-")
 	if err != nil {
-		return state, err
+		return state, lost, err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
 	if err := copyForDryRun(config.Dir, dir); err != nil {
-		return state, err
+		return state, lost, err
 	}
 	original := config.Dir
 	config.Dir, config.ReserveBytes = dir, 1
 	l, err := Open(ctx, config)
 	if err == nil {
-		state = l.View()
+		state, lost = l.View(), l.HistoryLost()
 		err = l.Close(ctx)
 	}
 	if err != nil {
-		return state, errors.New(strings.ReplaceAll(err.Error(), dir, original))
+		return state, lost, errors.New(strings.ReplaceAll(err.Error(), dir, original))
 	}
-	return state, nil
+	return state, lost, nil
 }
 
 // copyForDryRun copies a log to another folder. Files of the history that a start does not change

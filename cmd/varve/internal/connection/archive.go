@@ -64,8 +64,24 @@ func (c *Connection) archivedFlows() *archive.FlowFolder {
 	return from.Flows()
 }
 
-// AddArchiveFindings adds to the result of a verification what only the download knows.
+// lostEnd returns the first record that a history on disk has lost at its end, and says so; 0 and "" if there is no sign
+// of that. A checkpoint is written only after the records before it.
+func (c *Connection) lostEnd() (log.Revision, string) {
+	if c.offline == nil || c.offline.Archive.History == nil || c.downloaded != nil {
+		return 0, ""
+	}
+	all, last := c.offline.Archive.History.Checkpoints(), c.offline.Archive.Newest()
+	if len(all) == 0 || all[len(all)-1] <= last {
+		return 0, ""
+	}
+	return last + 1, fmt.Sprintf("the history ends at revision %d, but has a checkpoint of revision %d: the records after its end are lost; use another copy", last, all[len(all)-1])
+}
+
+// AddArchiveFindings adds to the result of a verification what only the files or the download know.
 func (c *Connection) AddArchiveFindings(v *varvev1.VerifyResponse) {
+	if first, text := c.lostEnd(); text != "" && v.Problem == "" {
+		v.BadRevision, v.Problem = uint64(first), text
+	}
 	if c.downloaded == nil {
 		return
 	}
@@ -114,6 +130,9 @@ func (c *Connection) dialArchive(ctx context.Context) (*api.Client, error) {
 	c.offline = server
 	if h := server.Archive.History; h != nil && h.Damage() != nil {
 		c.warnOfArchive(h.Damage().Error())
+	}
+	if _, text := c.lostEnd(); text != "" {
+		c.warnOfArchive(text)
 	}
 	c.suggestLogNode(ctx, server.Archive.Past)
 	if c.client, err = server.Client(); err != nil {

@@ -305,6 +305,7 @@ func appendWithState(to, from *history.History) error {
 
 // testStart checks whether an agent could start with a copy of a state directory. It returns the problem, or
 // "" if there is none or if the path is no state directory. v is the result of replaying the records.
+// If the start would lose records, it notes that in v.
 func testStart(ctx context.Context, out *output.Printer, path string, v *varvev1.VerifyResponse) (problem string, err error) {
 	if info, err := os.Stat(filepath.Join(path, "log")); err != nil || !info.IsDir() {
 		return "", nil // an exported file, only a history, or a copy that `varve log follow` has made
@@ -313,7 +314,7 @@ func testStart(ctx context.Context, out *output.Printer, path string, v *varvev1
 	if err != nil {
 		return err.Error(), nil
 	}
-	state, err := raftlog.DryRun(ctx, raftlog.Config{
+	state, lost, err := raftlog.DryRunWithLosses(ctx, raftlog.Config{
 		Dir: filepath.Join(path, "log"), Cluster: identity.Cluster, Raft: cluster.RaftConfig(identity), Logger: slog.New(slog.DiscardHandler),
 	})
 	switch {
@@ -321,6 +322,9 @@ func testStart(ctx context.Context, out *output.Printer, path string, v *varvev1
 		fmt.Fprintf(out.Stderr, "an agent is using %s, so no test start was made\n", path)
 	case err != nil:
 		return err.Error(), nil
+	case uint64(state.Revision()) > v.Last && lost > 0:
+		v.BadRevision = v.Last + 1
+		v.Problem = fmt.Sprintf("the history ends too early: an agent would start at revision %d, and %s would be lost", state.Revision(), human.Plural(int(lost), "record"))
 	case uint64(state.Revision()) != v.Last:
 		fmt.Fprintf(out.Stderr, "an agent would start at revision %d, so its state was not compared with that at revision %d\n", state.Revision(), v.Last)
 	case state.Digest().String() != hex.EncodeToString(v.StateDigest):
