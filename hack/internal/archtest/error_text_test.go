@@ -37,7 +37,7 @@ var textReaders = map[string]string{
 	"internal/feature/migrate.byKind":                   "it leaves out the separator before an empty remedy",
 	"cmd/varve/internal/commands/policycmd.showCase":    "it indents the lines of a reason",
 	"internal/feature/migrate.previewed":                "it puts the error on one line",
-	"log/raftlog.DryRun":                                "it names the original directory, not its copy",
+	"log/raftlog.DryRunWithLosses":                      "it names the original directory, not its copy",
 	"policy.trimErrInvalid":                             "it leaves out the word \"invalid\"",
 	"server/internal/services/snapshotapi.hideTempName": "it leaves out the name of a temporary file",
 }
