@@ -249,10 +249,10 @@ fuzz: deps-go ## Run each fuzzer for FUZZTIME (default 20s); FUZZ=regexp PKG=./p
 	@$(FAST) hack/fuzz.sh $(or $(FUZZTIME),20s) '$(or $(value FUZZ),.)' $(PKG)
 
 .PHONY: bench
-bench: deps-bench build ## Measure varve and comparable programs (needs root); BENCH=moment, quick or long sets how long, ONLY=append,datapath chooses some
+bench: deps-bench build ## Measure varve and comparable programs (needs root); BENCH=moment, quick or long sets how long, ONLY=append,datapath chooses some, RESUME=1 continues
 	@mkdir -p $(BIN)
 	cd test/bench && $(if $(filter moment,$(BENCH)),$(GO) test . &&) $(GO) build -o $(BIN)/bench .
-	$(BIN)/bench run $(if $(BENCH),-plan $(BENCH)) $(if $(ONLY),-only $(ONLY)) -varve $(CURDIR)/varve \
+	$(BIN)/bench run $(if $(BENCH),-plan $(BENCH)) $(if $(ONLY),-only $(ONLY)) $(if $(RESUME),-resume) -varve $(CURDIR)/varve \
 	  -out $(or $(BENCH_OUT),test/bench/results.json)
 
 .PHONY: bench-report

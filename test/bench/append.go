@@ -21,9 +21,13 @@ const streamDepth = 16
 // runAppend measures durable appends of clients in a separate process: events of 256 bytes to varve, values of 256
 // bytes to etcd. Both use the same disk and a unix socket, in alternating order.
 func runAppend(ctx context.Context, p *plan, out sink) error {
+	old, err := p.ofRelease()
+	if err != nil {
+		return err
+	}
 	for round, out := range p.eachRound(out) {
 		for _, clients := range appendClients {
-			if err := p.appendRound(ctx, out, round, clients); err != nil {
+			if err := p.appendRound(ctx, old, out, round, clients); err != nil {
 				return err
 			}
 		}
@@ -31,7 +35,7 @@ func runAppend(ctx context.Context, p *plan, out sink) error {
 	return nil
 }
 
-func (p *plan) appendRound(ctx context.Context, out sink, round, clients int) error {
+func (p *plan) appendRound(ctx context.Context, old *plan, out sink, round, clients int) error {
 	dir := filepath.Join(p.dir, fmt.Sprintf("append-%d-%d", round, clients))
 	defer os.RemoveAll(dir)
 	if err := os.MkdirAll(dir, 0o700); err != nil {
@@ -39,7 +43,10 @@ func (p *plan) appendRound(ctx context.Context, out sink, round, clients int) er
 	}
 	column := counted(clients, "client")
 	steps := []func() error{
-		func() error { return p.appendVarve(ctx, out, dir, column, clients) },
+		func() error { return p.appendVarve(ctx, out, filepath.Join(dir, "v"), column, clients, appendWays) },
+		func() error {
+			return old.appendVarve(ctx, out, filepath.Join(dir, "r"), column, clients, []appendWay{{releaseRow, "varve", "1"}})
+		},
 		func() error { return p.appendEtcd(ctx, out, dir, column, clients) },
 		func() error {
 			return p.load(ctx, out, "varve, in process", column, "-target", "varve-inproc", "-addr", subdir(dir, "vi"), "-clients", strconv.Itoa(clients))
@@ -63,18 +70,23 @@ func subdir(dir, name string) string {
 	return path
 }
 
-func (p *plan) appendVarve(ctx context.Context, out sink, dir, column string, clients int) error {
-	a, err := p.startAgent(ctx, filepath.Join(dir, "v"), "")
+// appendWay is a row: a target of `bench load`, and how many appends each client has in flight.
+type appendWay struct{ subject, target, depth string }
+
+var appendWays = []appendWay{
+	{"varve", "varve", "1"},
+	{"varve, one request per event", "varve-unary", "1"},
+	{fmt.Sprintf("varve, stream, %d in flight", streamDepth), "varve-stream", strconv.Itoa(streamDepth)},
+}
+
+func (p *plan) appendVarve(ctx context.Context, out sink, dir, column string, clients int, ways []appendWay) error {
+	a, err := p.startAgent(ctx, dir, "")
 	if err != nil {
 		return err
 	}
 	defer a.stop()
 	conns := strconv.Itoa((clients + clientsPerConnection - 1) / clientsPerConnection)
-	for _, step := range []struct{ subject, target, depth string }{
-		{"varve", "varve", "1"},
-		{"varve, one request per event", "varve-unary", "1"},
-		{fmt.Sprintf("varve, stream, %d in flight", streamDepth), "varve-stream", strconv.Itoa(streamDepth)},
-	} {
+	for _, step := range ways {
 		err := p.load(ctx, out, step.subject, column, "-target", step.target, "-addr", a.socket,
 			"-clients", strconv.Itoa(clients), "-conns", conns, "-depth", step.depth)
 		if err != nil {
@@ -97,6 +109,9 @@ func (p *plan) appendEtcd(ctx context.Context, out sink, dir, column string, cli
 
 // load runs a process with clients and adds its measurements to out.
 func (p *plan) load(ctx context.Context, out sink, subject, column string, args ...string) error {
+	if out.spares(cell{"", column, subject}) {
+		return nil
+	}
 	var l Load
 	args = append([]string{"load", "-seconds", fmt.Sprint(p.length.Seconds())}, args...)
 	if err := runSelf(ctx, &l, args...); err != nil {

@@ -88,6 +88,9 @@ func runDNS(ctx context.Context, p *plan, out sink) error {
 			for i := range subjects {
 				s := subjects[(i+round)%len(subjects)]
 				for _, kind := range s.kinds {
+					if out.spares(cell{subject: kind.label}) {
+						continue
+					}
 					if err := p.measureDNS(ctx, out, s, kind, n, round); err != nil {
 						return fmt.Errorf("%s, %d outstanding: %w", kind.label, n, err)
 					}

@@ -60,10 +60,10 @@ func guestCommand(ctx context.Context, args []string, stdout, stderr io.Writer) 
 	if r.Machine, err = thisMachine(os.TempDir()); err != nil {
 		return err
 	}
-	if err := p.countWays(ctx, true, sink{&r, "emulated"}); err != nil {
+	if err := p.countWays(ctx, true, sink{results: &r, section: "emulated"}); err != nil {
 		return err
 	}
-	if err := p.countEncrypted(ctx, sink{&r, "emulated"}); err != nil {
+	if err := p.countEncrypted(ctx, sink{results: &r, section: "emulated"}); err != nil {
 		return err
 	}
 	if p.small {
@@ -72,7 +72,7 @@ func guestCommand(ctx context.Context, args []string, stdout, stderr io.Writer) 
 	if err := guest.RemoveNetfilter(); err != nil {
 		return err
 	}
-	if err := p.countWays(ctx, false, sink{&r, "emulated"}); err != nil {
+	if err := p.countWays(ctx, false, sink{results: &r, section: "emulated"}); err != nil {
 		return err
 	}
 	return json.NewEncoder(stdout).Encode(r)

@@ -77,6 +77,9 @@ func runHTTP(ctx context.Context, p *plan, out sink) error {
 			out.add(httpRate, column, subjects[0].label, float64(direct.Requests)/direct.Seconds)
 			for i := range subjects[1:] {
 				s := subjects[1+(i+round)%(len(subjects)-1)]
+				if out.spares(cell{subject: s.label}) {
+					continue
+				}
 				if err := settle(ctx, s.processes); err != nil {
 					return err
 				}

@@ -76,6 +76,9 @@ func (p *plan) measureWays(ctx context.Context, ways []way, out sink) error {
 		for _, m := range localModes {
 			for i := range ways {
 				w := ways[(i+round)%len(ways)]
+				if out.spares(cell{m.metric, "", w.label}) {
+					continue
+				}
 				t, err := p.measureWay(ctx, w, m.mode)
 				if err != nil {
 					return err

@@ -100,7 +100,7 @@ func machineText(r *Results) string {
 	for _, name := range slices.Sorted(maps.Keys(m.Versions)) {
 		versions = append(versions, name+" "+m.Versions[name])
 	}
-	text := fmt.Sprintf("All figures are from one run, which began %s and took %.0f minutes: %s of %g s.\nMachine: %d cores of %s, %d MiB, Linux %s, %s.\nVersions: %s.\n\n",
+	text := fmt.Sprintf("All figures are from one run, which began %s and took %.0f minutes. Each comparison has %s of %g s; other figures may have fewer.\nMachine: %d cores of %s, %d MiB, Linux %s, %s.\nVersions: %s.\n\n",
 		r.Started, r.Seconds/60, counted(r.Rounds, "round"), r.RoundSeconds, m.CPUs, m.CPU, m.MemoryMB, m.Kernel, m.Disk, strings.Join(versions, ", "))
 	for _, name := range slices.Sorted(maps.Keys(r.Failed)) {
 		text += fmt.Sprintf("The section `%s` has failed.\n\n", name)

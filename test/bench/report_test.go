@@ -15,7 +15,7 @@ func complete() *Results {
 	r := &Results{Failed: map[string]string{}}
 	for _, s := range sections {
 		r.Tried = append(r.Tried, s.name)
-		out := sink{r, s.name}
+		out := sink{results: r, section: s.name}
 		for _, c := range slices.Repeat(s.comparisons, headlineRounds) {
 			out.add(c.metric, c.column, c.subject, 2)
 			out.add(c.metric, c.column, c.peer, 1)
@@ -80,10 +80,28 @@ func TestVerdicts(t *testing.T) {
 
 func TestTheWarmUpLeavesNoFigure(t *testing.T) {
 	r := new(Results)
-	for round, out := range (&plan{rounds: 2, progress: io.Discard}).eachRound(sink{r, "s"}) {
+	for round, out := range (&plan{rounds: 2, progress: io.Discard}).eachRound(sink{results: r, section: "s"}) {
 		out.add("m", "c", "varve", float64(round))
 	}
 	if got := r.find("s", "m", "c", "varve").Values; !slices.Equal(got, []float64{1, 2}) {
 		t.Errorf("figures of the rounds %v", got)
+	}
+}
+
+func TestLaterRoundsAreOnlyForComparisons(t *testing.T) {
+	r := new(Results)
+	all := sink{results: r, section: "s", compared: []comparison{{cell: cell{"m", "", "varve"}, peer: "peer"}}}
+	want := map[cell]int{{"m", "c", "varve"}: 10, {"m", "c", "peer"}: 10, {"m", "c", "other"}: 3, {"n", "c", "varve"}: 3}
+	for _, out := range (&plan{rounds: 10, progress: io.Discard}).eachRound(all) {
+		for row := range want {
+			if !out.spares(row) {
+				out.add(row.metric, row.column, row.subject, 1)
+			}
+		}
+	}
+	for row, rounds := range want {
+		if got := len(row.find(r, "s").Values); got != rounds {
+			t.Errorf("%v has %d rounds, want %d", row, got, rounds)
+		}
 	}
 }

@@ -8,6 +8,7 @@ import (
 // Results are the figures of one run, and the machine on which they were measured.
 type Results struct {
 	Machine Machine `json:"machine"`
+	Binary  string  `json:"binary"`  // the SHA-256 of varve
 	Started string  `json:"started"` // RFC 3339, UTC
 	Seconds float64 `json:"seconds"` // that the run took
 	// Plan names the plan, which had so many rounds, each of that length.
@@ -43,6 +44,24 @@ func counted(n int, noun string) string {
 type sink struct {
 	results *Results
 	section string
+	// compared are the section's comparisons. onlyCompared says that this round is only for them.
+	compared     []comparison
+	onlyCompared bool
+}
+
+// spares reports whether this round may leave out a row. An empty metric or column stands for all.
+func (s sink) spares(row cell) bool {
+	matches := func(a, b string) bool { return a == "" || b == "" || a == b }
+	return s.onlyCompared && !slices.ContainsFunc(s.compared, func(c comparison) bool {
+		return (c.subject == row.subject || c.peer == row.subject) && matches(c.metric, row.metric) && matches(c.column, row.column)
+	})
+}
+
+// forget removes what a section has left.
+func (r *Results) forget(section string) {
+	delete(r.Failed, section)
+	r.Tried = slices.DeleteFunc(r.Tried, func(name string) bool { return name == section })
+	r.Series = slices.DeleteFunc(r.Series, func(s Series) bool { return s.Section == section })
 }
 
 func (s sink) add(metric, column, subject string, value float64) {

@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"context"
+	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"flag"
@@ -40,7 +41,7 @@ var plans = map[string]plan{
 	"long":   {rounds: 2 * headlineRounds, length: 2 * time.Second, replay: 1_000_000},
 }
 
-// A section with comparisons has the plan's rounds. The others have at most otherRounds.
+// The rows of comparisons have the plan's rounds. Other rows and sections may stop after otherRounds.
 const headlineRounds, otherRounds = 10, 3
 
 // eachRound returns the number of each round, and the sink for its figures. A further round comes first as a warm-up.
@@ -53,6 +54,7 @@ func (p *plan) eachRound(out sink) iter.Seq2[int, sink] {
 			if round < warmUps {
 				to.results = &Results{Machine: out.results.Machine}
 			}
+			to.onlyCompared = round >= warmUps+otherRounds
 			if !yield(round, to) {
 				return
 			}
@@ -77,6 +79,7 @@ func (p *plan) say(format string, args ...any) {
 type options struct {
 	plan
 	name, only, out string
+	resume          bool
 }
 
 func parseOptions(args []string, stderr io.Writer) (o options, err error) {
@@ -85,6 +88,7 @@ func parseOptions(args []string, stderr io.Writer) (o options, err error) {
 	fs.StringVar(&o.name, "plan", "usual", "how long to measure: moment, quick, usual or long")
 	fs.StringVar(&o.only, "only", "", "sections to measure, separated by commas (default all)")
 	fs.StringVar(&o.out, "out", "", "JSON file of the results")
+	fs.BoolVar(&o.resume, "resume", false, "continue the run in -out: measure only the sections that it lacks, or that have failed")
 	varve := fs.String("varve", "", "the varve binary")
 	dir := fs.String("dir", "", "working directory; its disk is measured (default: the directory for temporary files)")
 	ways := fs.String("ways", "", "regular expression: which ways of section local to measure (default all)")
@@ -139,13 +143,16 @@ func runCommand(ctx context.Context, args []string, stdout, stderr io.Writer) er
 		return err
 	}
 	defer os.RemoveAll(o.dir)
-	began := time.Now()
-	r := &Results{Started: began.UTC().Format(time.RFC3339), Plan: o.name, Rounds: o.rounds, RoundSeconds: o.length.Seconds(), Failed: map[string]string{}}
-	if r.Machine, err = thisMachine(o.dir); err != nil {
+	r, err := o.begin()
+	if err != nil {
 		return err
 	}
 	var failures []error
 	for _, s := range chosen {
+		if _, failed := r.Failed[s.name]; !failed && slices.Contains(r.Tried, s.name) {
+			continue
+		}
+		r.forget(s.name)
 		o.say("%s", s.name)
 		since := time.Now()
 		err := o.measure(ctx, s, args, r)
@@ -157,13 +164,42 @@ func runCommand(ctx context.Context, args []string, stdout, stderr io.Writer) er
 			r.Failed[s.name], failures = err.Error(), append(failures, fmt.Errorf("%s: %w", s.name, err))
 		}
 		o.say("%s took %s", s.name, time.Since(since).Round(time.Second))
-		r.Tried, r.Seconds = append(r.Tried, s.name), time.Since(began).Round(time.Second).Seconds()
+		r.Tried, r.Seconds = append(r.Tried, s.name), r.Seconds+time.Since(since).Round(time.Second).Seconds()
 		writeAll(stdout, r, s)
 		if err := writeJSON(o.out, r); err != nil {
 			return err
 		}
 	}
 	return errors.Join(failures...)
+}
+
+// begin returns the results so far: none, or with -resume those of an earlier run of the same kind.
+func (o *options) begin() (*Results, error) {
+	machine, err := thisMachine(o.dir)
+	if err != nil {
+		return nil, err
+	}
+	binary, err := os.ReadFile(o.varve)
+	if err != nil {
+		return nil, err
+	}
+	r := &Results{
+		Machine: machine, Binary: fmt.Sprintf("%x", sha256.Sum256(binary)), Started: time.Now().UTC().Format(time.RFC3339),
+		Plan: o.name, Rounds: o.rounds, RoundSeconds: o.length.Seconds(), Failed: map[string]string{},
+	}
+	earlier, err := readJSON(o.out)
+	switch {
+	case !o.resume || errors.Is(err, os.ErrNotExist):
+		return r, nil
+	case err != nil:
+		return nil, err
+	case earlier.Binary != r.Binary || earlier.Plan != r.Plan || earlier.Rounds != r.Rounds || earlier.Machine.CPU != machine.CPU:
+		return nil, fmt.Errorf("-resume: %s is of another binary, plan or machine; start a new run", o.out)
+	}
+	if earlier.Failed == nil {
+		earlier.Failed = r.Failed
+	}
+	return earlier, nil
 }
 
 // sectionLimit is how long a section may take for each round.
@@ -218,7 +254,7 @@ func sectionCommand(ctx context.Context, args []string, _, stderr io.Writer) err
 		o.rounds = min(o.rounds, otherRounds)
 	}
 	r := &Results{Machine: Machine{Versions: map[string]string{}}}
-	if err := chosen[0].run(ctx, &o.plan, sink{r, o.only}); err != nil {
+	if err := chosen[0].run(ctx, &o.plan, sink{results: r, section: o.only, compared: chosen[0].comparisons}); err != nil {
 		r.Failed = map[string]string{o.only: err.Error()}
 	}
 	return writeJSON(o.out, r)

@@ -51,6 +51,9 @@ func runServices(ctx context.Context, p *plan, out sink) error {
 			for mode, metric := range map[string]string{"rr": "TCP_RR", "crr": "TCP_CRR", "udp": "UDP_RR"} {
 				for i := range paths {
 					pt := paths[(i+round)%len(paths)]
+					if out.spares(cell{metric + ", 1/s" + from, "", pt.label}) {
+						continue
+					}
 					client, to := way(pt)
 					t, err := p.trafficFrom(ctx, pt, client, to, mode, p.length/2)
 					if err != nil {
