@@ -26,6 +26,7 @@ type enforcer struct {
 	dns       *dnsclient.Client // nil: there is no DNS proxy
 	bgp       *bgp.BGP
 	digests   *reconcile.Digests
+	gaps      *reconcile.Gaps
 	loop      *reconcile.Loop
 	grower    *reconcile.Grower
 	endpoints *endpoint.Manager
@@ -70,7 +71,7 @@ func (n node) enforce(ctx context.Context, h host, j journal) (*enforcer, error)
 	if err := e.endpoints.Adopt(ctx); err != nil {
 		return nil, err
 	}
-	if e.written, err = e.loop.Round(ctx); err != nil {
+	if e.written, err = e.loop.Round(ctx); err != nil && e.loop.Stalled() {
 		if larger := e.grower.Needed(); len(larger) > 0 {
 			return nil, larger
 		}
@@ -99,10 +100,16 @@ func (n node) newEnforcer(h host, j journal) (e *enforcer, err error) {
 		return nil, err
 	}
 	n.parts.OnClose(e.digests.Close)
+	e.gaps = reconcile.OpenGaps(n.StateDir, n.Node, n.Logger)
+	n.parts.OnClose(e.gaps.Close)
 	bindings := endpoint.NewBindings(n.Node)
 	e.loop = reconcile.New(reconcile.Config{
 		Node: n.Node, Log: logWithFacts{n.log, j.facts}, Kernel: h.kernel, Interfaces: bindings.Of, Rules: rules, Parts: n.parts,
-		Observe: n.met.ObserveRound, Record: e.digests.Record, Logger: n.Logger,
+		Observe: n.met.ObserveRound, Record: e.digests.Record, Gaps: e.gaps, Logger: n.Logger,
+		Room: reconcile.Room{
+			Capacities: h.kernel.Capacities, KernelTables: h.kernel.KernelTables,
+			Grows: func(full *dataplane.FullError) bool { return e.grower.Grows(full) },
+		},
 	})
 	c := endpoint.Config{
 		Cluster: n.Cluster, Node: n.Node, IPv4Range: n.IPv4Range, IPv6Range: n.IPv6Range, MoreAddresses: n.ranges(n.log).More, AdoptBehind: n.AdoptBehind,

@@ -50,7 +50,7 @@ func (n node) hostParts(e *enforcer) []part.Part {
 		e.l2,
 		e.bgp,
 		pools.Status(n.log.View),
-		n.proxyHealth(func() bool { return balancer.Err() == nil && e.loop.Err() == nil }),
+		n.proxyHealth(func() bool { return balancer.Err() == nil && !e.loop.Stalled() }),
 		part.Task(e.ports.Run),
 		sockops.New(sockops.Config{Node: n.Node, Enabled: n.SockOps, IPVLAN: n.IPVLANMaster != "", CgroupRoot: n.CgroupRoot, Kernel: k, Logger: logger}),
 		n.idleFeatures(e),

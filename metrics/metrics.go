@@ -252,6 +252,9 @@ func (m *Metrics) ObserveRound(r Round) {
 		m.countOverflow(r.Err)
 		return
 	}
+	if r.Overflow != nil {
+		m.countOverflow(r.Overflow)
+	}
 	for name, c := range r.Stats.ByMap() {
 		if c != (dataplane.Changes{}) {
 			m.mapOps.WithLabelValues(name, opUpdate, success).Add(float64(c.Added + c.Updated))

@@ -20,4 +20,6 @@ type Round struct {
 	Tables      *projections.Tables // nil if they could not be computed; valid only during the call
 	Stats       dataplane.Stats
 	Err         error // why Revision is not in force
+	// Overflow says which rows did not fit, if the round has put all others in force.
+	Overflow error
 }

@@ -52,6 +52,8 @@ type Config struct {
 	Signer    Signer // nil: the server signs nothing
 	// InForce returns the digests of the tables that this node had in force; nil if it records none.
 	InForce func() ([]inforce.Record, error)
+	// NotInForce says how this node's kernel differed from an answer at a time, or returns "". It may be nil.
+	NotInForce func(answer *verdict.Answer, askedNS int64) string
 	// Authority issues certificates. It is nil if this node does not vote.
 	Authority *trust.Authority
 	// Voters returns the addresses of the voters; nil if nobody can make calls over TCP.

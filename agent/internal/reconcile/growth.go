@@ -87,6 +87,11 @@ func (g *Grower) Needed() Growth {
 	return growthFor(need, g.Capacities(), g.Configured, maxMapRows())
 }
 
+// Grows is for [Room.Grows].
+func (g *Grower) Grows(full *dataplane.FullError) bool {
+	return g.heldBack.Load() == nil && len(growthFor(projections.Need{full.Map: full.Need}, g.Capacities(), g.Configured, maxMapRows())) > 0
+}
+
 // Fits returns an error if the maps cannot hold the tables in force and those with some more policies, even if they
 // grow as far as they can.
 func (g *Grower) Fits(view fsm.View, policies []*policy.Policy) error {

@@ -21,6 +21,8 @@ type Config struct {
 	Node   string
 	Log    Log
 	Kernel Kernel
+	Room   Room
+	Gaps   *Gaps // may be nil
 	// Interfaces returns [part.InForce.Interfaces] for a view.
 	Interfaces func(fsm.View) map[uint32]int
 	// Rules is nil if the node has no proxy.
@@ -53,6 +55,7 @@ type Rules interface {
 // New returns a loop that has written nothing yet.
 func New(c Config) *Loop {
 	l := newLoop(c.Node, c.Log, c.write, c.clean, c.roundDone, c.Logger)
+	l.room, l.gaps = c.Room, c.Gaps
 	l.preparer, _ = c.Parts.(part.Preparer)
 	return l
 }
@@ -92,7 +95,7 @@ func (c Config) roundDone(r metrics.Round, view fsm.View) {
 		view = c.Log.View() // the kernel is ahead of the last complete round, and the next start must know that
 	case r.Err != nil:
 		return
-	case r.Tables != nil && !view.IsDraft():
+	case r.Tables != nil && !view.IsDraft() && r.Overflow == nil: // no audit could compute the digest of a lockdown
 		c.Record(inforce.Record{Revision: r.Revision, JournalSeq: r.JournalSeq, TimeNS: r.Ended.UnixNano(), Digest: r.Tables.Digest()})
 	}
 	if err := c.Kernel.SetHead(dataplane.Head{Revision: view.Revision(), TimeNS: view.TimeNS(), Chain: view.Chain()}); err != nil {

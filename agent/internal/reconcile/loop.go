@@ -1,9 +1,10 @@
 // Package reconcile has the loop that is the product: it takes each new state of the log, computes the node's tables
 // from it, and makes the kernel equal to them. [Loop] decides when, kernel.go what is written in which order, and
-// [Grower] when the maps need more room.
+// [Grower] when the maps need more room. What gets no room ends in a [Lockdown].
 package reconcile
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -25,6 +26,9 @@ import (
 // After a quiet time, a change is applied at once.
 const minRoundInterval = 10 * time.Millisecond
 
+// lockdownRetry is how often a lockdown is tried again without an event. That keeps the metric of full maps rising.
+const lockdownRetry = time.Minute
+
 // Loop makes the kernel follow the log. When the state has changed, it starts a round: it updates the tables to
 // the newest view, lets the dataplane write the differences, and wakes the waiting callers. One round handles all
 // events since the last one, and its cost depends only on what has changed.
@@ -32,9 +36,11 @@ type Loop struct {
 	node   string
 	views  Log
 	sync   syncFunc
+	room   Room
 	logger *slog.Logger
 	// preparer is called before the tables are built. It may be nil.
 	preparer part.Preparer
+	gaps     *Gaps // may be nil
 	// clean removes rows that are no longer used. It runs after the waiting callers were woken.
 	clean func() error
 	// observe is called after each round, with the view that is then in force. The waiting callers are woken first.
@@ -45,7 +51,7 @@ type Loop struct {
 	began      time.Time     // of the last round; guarded by writing
 	hurry      chan struct{} // of capacity 1; signals that wanted has increased
 
-	mu      sync.Mutex
+	mu      sync.Mutex    // a round changes the fields below only while it also holds writing
 	changed chan struct{} // closed and replaced at the end of each round
 	wanted  log.Revision  // the newest revision for which somebody waits
 	current *projections.Tables
@@ -53,6 +59,8 @@ type Loop struct {
 	tried   log.Revision    // newest revision that a round has tried
 	err     error           // the reason if tried is not in force
 	earlier []*earlierState // the oldest first
+	// lockdown says what current lacks; nil: nothing.
+	lockdown *Lockdown
 }
 
 // Log has the methods of the log that the loop needs.
@@ -83,7 +91,7 @@ func (p *Loop) tables(view fsm.View) (*projections.Tables, projections.Delta, er
 	return p.projection.Update(view)
 }
 
-// Round updates the kernel to the newest view.
+// Round updates the kernel to the newest view. If that locks down an endpoint, the error is a [*Lockdown].
 func (p *Loop) Round(ctx context.Context) (dataplane.Stats, error) {
 	p.writing.Lock()
 	defer p.writing.Unlock()
@@ -99,26 +107,37 @@ func (p *Loop) Round(ctx context.Context) (dataplane.Stats, error) {
 	began := time.Now()
 	tables, delta, err := p.tables(view)
 	seen.Build, seen.Tables = time.Since(began), tables
-	var stats dataplane.Stats
+	var w written
 	if err == nil {
-		if stats, err = p.sync(ctx, tables, delta); err != nil && ctx.Err() == nil {
+		if w, err = p.write(ctx, view, tables, delta); err != nil && ctx.Err() == nil {
 			p.logger.Warn("tables will be built from scratch", "revision", view.Revision(), "error", err)
 			p.projection.Forget()
 		}
 		seen.Sync = time.Since(began) - seen.Build
 	}
-	seen.Ended, seen.Stats, seen.Err = time.Now(), stats, err
+	seen.Ended, seen.Stats, seen.Err = time.Now(), w.stats, err
+	locks := err == nil && w.lockdown != nil && w.lockdown.adds(p.lockdown)
+	if err == nil && w.lockdown != nil {
+		seen.Tables, seen.Overflow = w.tables, w.lockdown
+	}
+	if p.gaps != nil && ctx.Err() == nil && !errors.Is(err, ErrRulesUnsaved) {
+		p.gaps.record(view.Revision(), cmp.Or(err, seen.Overflow), seen.Ended)
+	}
 	defer func() {
 		view, _ := p.InForce()
 		p.observe(seen, view)
 	}()
-	if err = p.setResult(view, tables, err); err == nil {
+	if err = p.setResult(view, w, err); err == nil {
 		if err = p.clean(); err != nil {
 			p.projection.Forget()
-			err = p.setResult(view, tables, err)
+			err = p.setResult(view, w, err)
 		}
 	}
-	return stats, err
+	if err == nil && locks {
+		p.logger.Error("endpoints are locked down", "revision", view.Revision(), "error", w.lockdown)
+		return w.stats, w.lockdown
+	}
+	return w.stats, err
 }
 
 // Resync implements endpoint.Tables.
@@ -128,13 +147,18 @@ func (p *Loop) Resync(ctx context.Context) error {
 }
 
 // setResult records the result of a round, and wakes the waiting callers.
-func (p *Loop) setResult(view fsm.View, tables *projections.Tables, err error) error {
+func (p *Loop) setResult(view fsm.View, w written, err error) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.tried = view.Revision()
 	if p.err = err; err == nil {
 		p.keepEarlier(view)
-		p.current, p.view = tables, view
+		if l := w.lockdown; l != nil && l.adds(p.lockdown) {
+			l.after, l.at = p.view.Revision(), view.Revision()
+		} else if l != nil {
+			l.after, l.at = p.lockdown.after, p.lockdown.at
+		}
+		p.current, p.view, p.lockdown = w.tables, view, w.lockdown
 	} else {
 		p.err = fmt.Errorf("revision %d: %w", view.Revision(), err)
 	}
@@ -148,12 +172,15 @@ func (p *Loop) Run(ctx context.Context) error {
 	var began time.Time
 	for {
 		p.mu.Lock()
-		next, failed := p.tried+1, p.err != nil
+		next, failed, retry := p.tried+1, p.err != nil || p.lockdown != nil, part.Retry
+		if p.err == nil {
+			retry = lockdownRetry
+		}
 		p.mu.Unlock()
 
 		wait, cancel := ctx, context.CancelFunc(func() {})
 		if failed {
-			wait, cancel = context.WithTimeout(ctx, part.Retry)
+			wait, cancel = context.WithTimeout(ctx, retry)
 		}
 		err := p.views.Wait(wait, next)
 		cancel()
@@ -170,7 +197,7 @@ func (p *Loop) Run(ctx context.Context) error {
 		switch {
 		case ctx.Err() != nil:
 			return nil
-		case err != nil:
+		case err != nil && p.Stalled():
 			p.logger.Error("the new tables could not be written to the kernel; the last ones stay in force", "error", err)
 		case stats.Total() > 0:
 			p.logger.Debug("tables in force", "revision", p.Current().Revision, "rows", stats.Total(), "took", time.Since(began))
@@ -233,8 +260,11 @@ func (p *Loop) Wait(ctx context.Context, revision log.Revision) error {
 			p.wanted = revision
 			timing.Wake(p.hurry)
 		}
-		current, tried, err, changed := p.current, p.tried, p.err, p.changed
+		current, tried, err, changed, lockdown := p.current, p.tried, p.err, p.changed, p.lockdown
 		p.mu.Unlock()
+		if lockdown.hides(revision) {
+			return lockdown
+		}
 		if current != nil && current.Revision >= revision {
 			return nil
 		}
@@ -284,5 +314,15 @@ func (p *Loop) Hold(ctx context.Context, fn func(fsm.View, *projections.Tables) 
 func (p *Loop) Err() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	if p.err == nil && p.lockdown != nil {
+		return p.lockdown
+	}
 	return p.err
+}
+
+// Stalled reports whether the last round has failed, so that no change comes into force.
+func (p *Loop) Stalled() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.err != nil
 }

@@ -39,6 +39,16 @@ type Reader struct {
 	Log       Source
 	Past      *past.Past
 	Projector Projector
+	// NotInForce is that of server.Config.
+	NotInForce func(answer *verdict.Answer, askedNS int64) string
+}
+
+// Caveat returns the caveat of an answer, with what this node's kernel did otherwise at that time.
+func (r *Reader) Caveat(a *verdict.Answer, askedNS int64) string {
+	if r.NotInForce == nil {
+		return a.Caveat
+	}
+	return strings.TrimSpace(r.NotInForce(a, askedNS) + " " + a.Caveat)
 }
 
 // State is the state that a request is about: the current one, or one of the past.

@@ -35,6 +35,7 @@ type Log interface {
 type Projector interface {
 	InForce() (fsm.View, *projections.Tables)
 	Hold(ctx context.Context, fn func(fsm.View, *projections.Tables) error) error
+	Err() error
 }
 
 // Kernel is the part of server.Kernel that this package calls.
@@ -201,6 +202,9 @@ func (s *Service) checkKernel(tables *projections.Tables, resp *varvev1.StatusRe
 		}
 		if want := tables.Digest(); want != d {
 			return "", fmt.Errorf("digest %s, but the tables computed from the log have %s", d, want)
+		}
+		if s.Projector.Err() != nil {
+			return "equal to the tables last written, but those are not what the log says now: see the check projection", nil
 		}
 		return "equal to the tables computed from the log, digest " + fmt.Sprintf("%.8s", d), nil
 	}

@@ -43,7 +43,9 @@ func (s *Service) Why(ctx context.Context, req *connect.Request[varvev1.WhyReque
 	if err != nil {
 		return nil, apierr.FromPast(ctx, err)
 	}
-	return connect.NewResponse(convert.Why(view, why)), nil
+	resp := convert.Why(view, why)
+	resp.Caveat = s.States.Caveat(why.Answer, moment.AskedNS)
+	return connect.NewResponse(resp), nil
 }
 
 // auditorFor returns an Auditor for one question at a revision. Between two endpoints of this cluster, it computes only
