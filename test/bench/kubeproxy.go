@@ -108,6 +108,10 @@ func (p *plan) compareProxies(ctx context.Context, k *kubeAPI, firstHost int, ou
 			dir:  filepath.Join(p.dir, fmt.Sprint(s.name, k.services)),
 		}
 		defer func() { err = errors.Join(err, n.close()) }()
+		// Both nodes of kube-proxy have the same backends, and a write that changes nothing gives the watch no event.
+		if err := k.setBackend(ctx, middle(k.services), "10.200.255.1"); err != nil {
+			return err
+		}
 		err := n.open(ctx, firstHost+i, s.start)
 		if errors.Is(err, errKernelLacks) {
 			out.leave(s.label + ": " + strings.Join(strings.Fields(err.Error()), " "))
