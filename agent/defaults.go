@@ -26,7 +26,7 @@ type Defaulted struct {
 // oldDefaultsFile exists in a state directory that was taken over from release 0b9c3835. Its text is for people.
 const (
 	oldDefaultsFile = "defaults-of-0b9c3835"
-	oldDefaultsText = "This node keeps the defaults of release 0b9c3835; see docs/upgrade.md.\n" +
+	oldDefaultsText = "This node keeps the defaults of release 0b9c3835; see docs/operations/upgrade.md.\n" +
 		"To get those of a new node, delete this file and restart the agent.\n"
 )
 

@@ -8,9 +8,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// TestDocs checks that docs/metrics.md has all metrics of the proxy.
+// TestDocs checks that docs/reference/metrics.md has all metrics of the proxy.
 func TestDocs(t *testing.T) {
-	text, err := os.ReadFile("../docs/metrics.md")
+	text, err := os.ReadFile("../docs/reference/metrics.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -25,7 +25,7 @@ func TestDocs(t *testing.T) {
 	}
 	for _, f := range families {
 		if !strings.Contains(string(text), "`"+f.GetName()+"`") {
-			t.Errorf("docs/metrics.md lacks %s", f.GetName())
+			t.Errorf("docs/reference/metrics.md lacks %s", f.GetName())
 		}
 	}
 }

@@ -7,7 +7,7 @@ import (
 	"github.com/varve-net/varve/dns/wire"
 )
 
-// Metrics has the proxy's Prometheus metrics; docs/dns.md lists them. Names begin with varve_. If Cilium has
+// Metrics has the proxy's Prometheus metrics; docs/reference/metrics.md lists them. Names begin with varve_. If Cilium has
 // a metric with the same name after its prefix, it has the same meaning.
 type Metrics struct {
 	requests  *prometheus.CounterVec   // rule

@@ -8,7 +8,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// Metrics has the proxy's Prometheus metrics; docs/http.md lists them. Clients cannot create new values of
+// Metrics has the proxy's Prometheus metrics; docs/reference/metrics.md lists them. Clients cannot create new values of
 // labels.
 type Metrics struct {
 	requests *prometheus.CounterVec   // verdict, method, status

@@ -12,9 +12,9 @@ import (
 	"github.com/varve-net/varve/dataplane"
 )
 
-// The table in docs/metrics.md must have exactly the registered metrics.
+// The table in docs/reference/metrics.md must have exactly the registered metrics.
 func TestDocs(t *testing.T) {
-	text, err := os.ReadFile("../docs/metrics.md")
+	text, err := os.ReadFile("../docs/reference/metrics.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -58,6 +58,6 @@ func TestDocs(t *testing.T) {
 		registered[f.GetName()] = strings.ToLower(f.GetType().String()) + " " + strings.Join(labels, ", ")
 	}
 	if diff := cmp.Diff(registered, documented); diff != "" {
-		t.Errorf("docs/metrics.md (-registered +documented):\n%s", diff)
+		t.Errorf("docs/reference/metrics.md (-registered +documented):\n%s", diff)
 	}
 }

@@ -1,5 +1,5 @@
 // Package metrics has the agent's metrics for Prometheus. Names begin with varve_. If Cilium has a metric
-// with the same name after its prefix, both mean the same. docs/metrics.md lists all metrics; a test checks
+// with the same name after its prefix, both mean the same. docs/reference/metrics.md lists all metrics; a test checks
 // the list.
 //
 // Counters and histograms are updated when something happens (ObserveRound, ObserveCommit and so on). Gauges

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// samples has a spec for each field in the table of docs/policy.md.
+// samples has a spec for each field in the table of docs/policy/network-policy.md.
 var samples = map[string]string{
 	"spec.endpointSelector":  "endpointSelector: {matchLabels: {app: web}}\ningress: [{}]",
 	"spec.nodeSelector":      "nodeSelector: {}\ningress: [{}]",
@@ -59,10 +59,10 @@ var (
 	docsField = regexp.MustCompile("`([^`]+)`")
 )
 
-// The table in docs/policy.md must have every field that a rule or spec can have, and say
+// The table in docs/policy/network-policy.md must have every field that a rule or spec can have, and say
 // what Parse does with it.
 func TestDocsTableOfFields(t *testing.T) {
-	doc, err := os.ReadFile("../docs/policy.md")
+	doc, err := os.ReadFile("../docs/policy/network-policy.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -103,7 +103,7 @@ func TestDocsTableOfFields(t *testing.T) {
 				found = found || field == f || strings.HasSuffix(field, "."+f)
 			}
 			if !found && !strings.Contains(" ingress egress toPorts rules cidr except ", " "+f+" ") {
-				t.Errorf("%s: not in the table of docs/policy.md", f)
+				t.Errorf("%s: not in the table of docs/policy/network-policy.md", f)
 			}
 		}
 	}

@@ -143,7 +143,7 @@ func TestFQDNMatchAllocatesNothing(t *testing.T) {
 	}
 }
 
-// fqdnRegexp converts a pattern to a regular expression, exactly as docs/policy.md
+// fqdnRegexp converts a pattern to a regular expression, exactly as docs/policy/network-policy.md
 // describes it.
 func fqdnRegexp(pattern string) *regexp.Regexp {
 	const char = "[-a-zA-Z0-9_]"

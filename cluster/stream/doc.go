@@ -1,6 +1,6 @@
 // Package stream carries the log from voters to all other nodes, over NATS. Each voter has a Publisher, and
 // each worker has a Source, which follows one voter at a time. The voters' NATS servers are independent: they
-// have no routes between each other, no JetStream and no port of their own. docs/stream.md describes the
+// have no routes between each other, no JetStream and no port of their own. docs/log/stream-protocol.md describes the
 // protocol for followers in other languages.
 //
 //	Subject               From       Message

@@ -1,5 +1,5 @@
 // Command varve-bgp speaks BGP for a node. It is a program of its own, so that nodes without BGP pay no memory for
-// GoBGP. The agent, systemd or Kubernetes starts it; see docs/bgp.md.
+// GoBGP. The agent, systemd or Kubernetes starts it; see docs/load-balancing/bgp.md.
 package main
 
 import (

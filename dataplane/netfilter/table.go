@@ -16,7 +16,7 @@ import (
 	"github.com/varve-net/varve/bpf/abi"
 )
 
-// writeTable replaces our table in one step. docs/network.md shows it in the syntax of
+// writeTable replaces our table in one step. docs/networking/routing.md shows it in the syntax of
 // nft(8).
 func writeTable(conn *nftables.Conn, c Config) error {
 	table := &nftables.Table{Name: c.Table, Family: nftables.TableFamilyINet}

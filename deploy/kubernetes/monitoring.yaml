@@ -1,4 +1,4 @@
-# Prometheus and Grafana for varve, with its alerts and dashboards; see docs/metrics.md.
+# Prometheus and Grafana for varve, with its alerts and dashboards; see docs/operations/monitoring.md.
 #
 #   kubectl apply -f monitoring.yaml
 #   kubectl -n varve-monitoring port-forward deployment/monitoring 3000 9090

@@ -17,7 +17,7 @@ const (
 	releasesDir = "hack/apicheck/releases"
 	// exceptionsFile lists what exceptedRelease offered and later releases do not. No other release has exceptions:
 	// each later change must pass this check.
-	exceptionsFile  = "docs/upgrade.md"
+	exceptionsFile  = "docs/operations/upgrade.md"
 	exceptedRelease = "0b9c3835"
 )
 

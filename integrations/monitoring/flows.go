@@ -1,6 +1,6 @@
 package monitoring
 
-// flows needs the settings that docs/metrics.md recommends for the metrics of flows.
+// flows needs the settings that docs/reference/metrics.md recommends for the metrics of flows.
 func flows() Dashboard {
 	const (
 		client = "source_namespace, source_workload"

@@ -16,7 +16,7 @@ func TestAlertsAndMetricsAreDocumented(t *testing.T) {
 		}
 		return string(b)
 	}
-	alerts, metrics := read("alerts.md"), read("metrics.md")
+	alerts, metrics := read("alerts.md"), read("reference/metrics.md")
 	for _, m := range regexp.MustCompile(`alert: (\w+)`).FindAllStringSubmatch(string(Rules), -1) {
 		if !strings.Contains(alerts, "\n## "+m[1]+"\n") {
 			t.Errorf("docs/alerts.md does not say what to do about %s", m[1])

@@ -23,7 +23,7 @@ import (
 	"strconv"
 )
 
-// Limits of all input. docs/limits.md lists them.
+// Limits of all input. docs/reference/limits.md lists them.
 const (
 	// MaxBytes is the size of one file.
 	MaxBytes = 32 << 20

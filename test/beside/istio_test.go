@@ -14,7 +14,7 @@ import (
 	"github.com/varve-net/varve/internal/testkit/testwait"
 )
 
-// These tests check what docs/istio.md says. integrations/cni has the test for cni.exclusive.
+// These tests check what docs/networking/istio.md says. integrations/cni has the test for cni.exclusive.
 
 var istioModes = map[string]bool{"sidecar": false, "ambient": true}
 

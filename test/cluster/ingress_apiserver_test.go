@@ -26,7 +26,7 @@ import (
 	"github.com/varve-net/varve/internal/testkit/testns"
 )
 
-// The manifests and flags of docs/ingress.md work with Traefik, and do what the page says.
+// The manifests and flags of docs/load-balancing/ingress.md work with Traefik, and do what the page says.
 func TestIngressController(t *testing.T) {
 	t.Parallel()
 	program, err := exec.LookPath("traefik")
@@ -34,7 +34,7 @@ func TestIngressController(t *testing.T) {
 		t.Fatal(err, "; make test installs it")
 	}
 	k := newKubeCluster(t)
-	page, err := os.ReadFile("../../docs/ingress.md")
+	page, err := os.ReadFile("../../docs/load-balancing/ingress.md")
 	k.check(err)
 	blocks := func(kind string) (texts []string) {
 		for _, m := range regexp.MustCompile("(?s)```"+kind+"\n(.*?)```").FindAllStringSubmatch(string(page), -1) {

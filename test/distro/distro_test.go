@@ -16,7 +16,7 @@ import (
 
 var stay = flag.Duration("stay", 0, "how long the machines stay after a failure, to look at them")
 
-// install is what docs/hosts.md tells an administrator to do. Its argument is more of the agent's configuration.
+// install is what docs/start/linux-hosts.md tells an administrator to do. Its argument is more of the agent's configuration.
 // With the default interval, checks for drift would take half of an emulated processor.
 const install = `cd /root
 install varve varve-cni /usr/local/bin/

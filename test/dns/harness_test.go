@@ -1,4 +1,4 @@
-// Package dns tests the real binary and its DNS proxy against the promises in docs/dns.md, with real DNS
+// Package dns tests the real binary and its DNS proxy against the promises in docs/policy/dns.md, with real DNS
 // servers and clients, and with connections to the addresses in their answers.
 package dns
 

@@ -11,5 +11,5 @@ func TestTheExamplesOfAppend(t *testing.T) {
 	if _, err := exec.LookPath("grpcurl"); err != nil {
 		t.Fatalf("%v; `make test` installs it", err)
 	}
-	hold(t, "append.md", s.play(read(t, "append.md"), map[string]func(*stage){"agent": (*stage).start}))
+	hold(t, "log/append-api.md", s.play(read(t, "log/append-api.md"), map[string]func(*stage){"agent": (*stage).start}))
 }

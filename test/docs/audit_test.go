@@ -15,7 +15,7 @@ import (
 
 var database = netip.MustParseAddrPort("10.244.0.6:5432")
 
-// incident has the actions between the commands in docs/audit.md.
+// incident has the actions between the commands in docs/log/audit.md.
 var incident = map[string]func(*stage){
 	"pods": func(s *stage) {
 		s.start()
@@ -112,12 +112,12 @@ func (s *stage) written() {
 
 func TestTheIncidentOfTheDocument(t *testing.T) {
 	t.Parallel()
-	doc := read(t, "audit.md")
+	doc := read(t, "log/audit.md")
 	for range 10 {
 		s := newStage(t)
 		got := s.play(doc, incident)
 		if !s.divided {
-			hold(t, "audit.md", got)
+			hold(t, "log/audit.md", got)
 			return
 		}
 		// The agent writes a block every few seconds. The document shows flows that are all in one block.

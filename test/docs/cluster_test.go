@@ -76,7 +76,7 @@ func TestFromOneToFive(t *testing.T) {
 	c := newClusterStage(t)
 	first := c.start("n1")
 	s := &stage{t: t, dir: first.Dir, binary: c.binary, node: first.NS}
-	hold(t, "cluster.md", s.play(read(t, "cluster.md"), map[string]func(*stage){
+	hold(t, "operations/cluster.md", s.play(read(t, "operations/cluster.md"), map[string]func(*stage){
 		"one": func(*stage) {},
 		"five": func(*stage) {
 			line, err := first.Varve(t.Context(), "token", "create")

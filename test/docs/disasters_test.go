@@ -16,7 +16,7 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 )
 
-// The cluster of docs/disasters.md has three voters and a fourth node that only follows. One voter loses its
+// The cluster of docs/operations/disaster-recovery.md has three voters and a fourth node that only follows. One voter loses its
 // disk and comes back, the disk of another is full for a while, the follower's certificate expires while it is off,
 // and policies are deleted by mistake. At the end two voters are lost for good, and the third one continues with the
 // follower.
@@ -59,7 +59,7 @@ func TestDisasters(t *testing.T) {
 		return !r.Partial && len(r.Problems) == 0
 	}
 	filler := filepath.Join(small.State(), "filler")
-	got := s.play(read(t, "disasters.md"), map[string]func(*stage){
+	got := s.play(read(t, "operations/disaster-recovery.md"), map[string]func(*stage){
 		"wiped": func(*stage) {
 			is("three vote", func(r *varvev1.ClusterStatusResponse) bool { return r.Voters == 3 })
 			if err := os.RemoveAll(wiped.State()); err != nil {
@@ -114,7 +114,7 @@ func TestDisasters(t *testing.T) {
 			})
 		},
 	})
-	hold(t, "disasters.md", strings.ReplaceAll(got, small.State(), "/var/lib/varve"))
+	hold(t, "operations/disaster-recovery.md", strings.ReplaceAll(got, small.State(), "/var/lib/varve"))
 }
 
 // fill uses up nearly all space on a file's disk.

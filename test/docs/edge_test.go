@@ -8,7 +8,7 @@ import (
 func TestPools(t *testing.T) {
 	s := newStage(t)
 	s.flags = []string{"--bpf-lb-sock=false"}
-	hold(t, "edge.md", s.play(read(t, "edge.md"), map[string]func(*stage){"agent": (*stage).start}))
+	hold(t, "load-balancing/lb-ipam.md", s.play(read(t, "load-balancing/lb-ipam.md"), map[string]func(*stage){"agent": (*stage).start}))
 	for _, step := range [][2]string{
 		{"varve service get 192.0.2.200", "lan, given "},
 		{"varve service get mail", "it asks for 192.0.2.25, which no pool has"},

@@ -101,19 +101,19 @@ func TestFirstExamples(t *testing.T) {
 	c := newClusterStage(t)
 	m := c.machine("n1")
 	s := &stage{t: t, dir: m.Dir, binary: c.binary, node: m.NS, env: []string{"VARVE_CNI_BIN_DIR=" + cniBin, "VARVE_CNI_CONF_DIR=" + cniConf}}
-	acceleration := s.firstCommands("acceleration.md")
+	acceleration := s.firstCommands("networking/sockmap.md")
 	c.run(m, slices.Concat(
 		agentFlags(t, acceleration[0]),
-		agentFlags(t, s.firstCommands("metrics.md")[0]),
-		agentFlags(t, s.firstCommands("cni.md")[0]),
-		agentFlags(t, strings.Replace(s.firstCommands("archive.md")[1], "/mnt/share/prod", archive, 1)),
+		agentFlags(t, s.firstCommands("operations/monitoring.md")[0]),
+		agentFlags(t, s.firstCommands("networking/cni.md")[0]),
+		agentFlags(t, strings.Replace(s.firstCommands("log/archive.md")[1], "/mnt/share/prod", archive, 1)),
 		[]string{"--cni-bin-dir", cniBin, "--cni-conf-dir", cniConf, "--cgroup-root", cgroup.Path(), "--node-labels", "role=edge"},
 	)...)
 	for _, name := range []string{"web", "db", "api"} {
 		s.container(name)
 	}
 	s.namesOpenAddresses()
-	for _, page := range []string{"policy.md", "http.md", "services.md", "recovery.md", "network.md#Policies for nodes"} {
+	for _, page := range []string{"policy/network-policy.md", "policy/http.md", "load-balancing/services.md", "log/snapshots.md", "networking/routing.md#Policies for nodes"} {
 		for _, command := range s.firstCommands(page) {
 			s.succeeds(command)
 		}
@@ -121,12 +121,12 @@ func TestFirstExamples(t *testing.T) {
 	for _, command := range acceleration[1:] {
 		s.succeeds(command)
 	}
-	for _, command := range s.firstCommands("doctor.md") {
+	for _, command := range s.firstCommands("start/requirements.md") {
 		s.run(command) // the exit code may be 1, for faults of this machine
 	}
 	s.checksAreListed()
 	s.succeeds("curl -sf --noproxy '*' 127.0.0.1:9962/metrics | grep varve_health")
-	s.runsOn(s.firstCommands("see.md")[0], "http://127.0.0.1:")
+	s.runsOn(s.firstCommands("operations/web-ui.md")[0], "http://127.0.0.1:")
 	s.adopts()
 	s.eventually("the CNI configuration and the archive are written", func() error {
 		if written, _ := os.ReadDir(archive); len(written) == 0 {
@@ -151,7 +151,7 @@ func (s *stage) namesOpenAddresses() {
 		s.t.Fatal(err)
 	}
 	defer func() { _ = echo.Close() }()
-	for _, command := range s.firstCommands("dns.md") {
+	for _, command := range s.firstCommands("policy/dns.md") {
 		s.succeeds(command)
 	}
 	for name, want := range map[string]int{"api.carriers.example.": dns.RcodeSuccess, "other.example.": dns.RcodeRefused} {
@@ -179,7 +179,7 @@ func (s *stage) behindVeth(name, network string) *testns.NS {
 func (s *stage) adopts() {
 	s.succeeds("varve endpoint delete db")
 	db := s.behindVeth("docker", "172.17.0")
-	for _, command := range s.firstCommands("chaining.md") {
+	for _, command := range s.firstCommands("networking/cni-chaining.md") {
 		if strings.HasPrefix(command, "varve monitor") {
 			continue // it runs until the reader ends it
 		}
@@ -192,7 +192,7 @@ func TestFirstExampleOfClusters(t *testing.T) {
 	t.Parallel()
 	c := newClusterStage(t)
 	var stages []*stage
-	for i, command := range (&stage{t: t}).firstCommands("clustermesh.md") {
+	for i, command := range (&stage{t: t}).firstCommands("networking/clustermesh.md") {
 		m := c.start(fmt.Sprint("n", i+1), append(agentFlags(t, command), "--bpf-lb-sock=false")...)
 		stages = append(stages, &stage{t: t, dir: m.Dir, binary: c.binary, node: m.NS})
 	}

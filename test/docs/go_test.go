@@ -13,7 +13,7 @@ import (
 func TestGoPrograms(t *testing.T) {
 	t.Parallel()
 	s := newStage(t)
-	hold(t, "go.md", s.play(read(t, "go.md"), map[string]func(*stage){"agent": func(s *stage) {
+	hold(t, "log/go-client.md", s.play(read(t, "log/go-client.md"), map[string]func(*stage){"agent": func(s *stage) {
 		if _, err := s.node.Output(t.Context(), "ip", "address", "add", "192.0.2.1/32", "dev", "lo"); err != nil {
 			t.Fatal(err)
 		}

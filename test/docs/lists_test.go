@@ -23,10 +23,10 @@ func inTable(t *testing.T, page, name string) {
 func TestListOfDrift(t *testing.T) {
 	t.Parallel()
 	for _, kind := range dataplane.DriftKinds {
-		inTable(t, "drift.md", string(kind))
+		inTable(t, "operations/drift.md", string(kind))
 	}
 	for _, m := range projections.PlainMaps() {
-		inTable(t, "drift.md", m.Name())
+		inTable(t, "operations/drift.md", m.Name())
 	}
 }
 
@@ -45,9 +45,9 @@ func (s *stage) checksAreListed() {
 		s.t.Fatalf("doctor has %d checks and status %d, want some", len(doctor.Checks), len(status.Checks))
 	}
 	for _, name := range doctor.Checks {
-		inTable(s.t, "doctor.md", name)
+		inTable(s.t, "start/requirements.md", name)
 	}
 	for _, check := range status.Checks {
-		inTable(s.t, "metrics.md", check.Name)
+		inTable(s.t, "operations/monitoring.md", check.Name)
 	}
 }

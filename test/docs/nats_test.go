@@ -19,5 +19,5 @@ func TestFollowingWithNATSClients(t *testing.T) {
 	if err := os.Symlink(modules, filepath.Join(s.dir, "node_modules")); err != nil {
 		t.Fatal(err)
 	}
-	hold(t, "nats.md", s.play(read(t, "nats.md"), map[string]func(*stage){"agent": (*stage).startReachable}))
+	hold(t, "log/nats.md", s.play(read(t, "log/nats.md"), map[string]func(*stage){"agent": (*stage).startReachable}))
 }

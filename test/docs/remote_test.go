@@ -8,7 +8,7 @@ import (
 func TestCallingFromElsewhere(t *testing.T) {
 	s := newStage(t)
 	t.Setenv("XDG_CONFIG_HOME", filepath.Join(s.dir, "config"))
-	hold(t, "remote.md", s.play(read(t, "remote.md"), map[string]func(*stage){"agent": (*stage).startReachable}))
+	hold(t, "operations/remote-access.md", s.play(read(t, "operations/remote-access.md"), map[string]func(*stage){"agent": (*stage).startReachable}))
 }
 
 // startReachable starts an agent that has the address 192.0.2.1.

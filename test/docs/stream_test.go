@@ -5,7 +5,7 @@ import "testing"
 func TestTheAuditor(t *testing.T) {
 	t.Parallel()
 	s := newStage(t)
-	hold(t, "stream.md", s.play(read(t, "stream.md"), map[string]func(*stage){
+	hold(t, "log/stream-protocol.md", s.play(read(t, "log/stream-protocol.md"), map[string]func(*stage){
 		"agent": func(s *stage) {
 			s.start()
 			s.run("varve namespace apply shop --labels team=sales")

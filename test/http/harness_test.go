@@ -1,5 +1,5 @@
 // Package http sends the traffic of real clients and servers through the real binary's HTTP proxy, and checks the
-// promises in docs/http.md.
+// promises in docs/policy/http.md.
 package http
 
 import (

@@ -1,4 +1,4 @@
-// Package limits tests the figures of docs/limits.md: input at a limit works, and one item more is refused with the figure.
+// Package limits tests the figures of docs/reference/limits.md: input at a limit works, and one item more is refused with the figure.
 package limits
 
 import (

@@ -89,7 +89,7 @@ func (c combination) hasGap() bool { return c.has(backendReplaced, addressReused
 func (c combination) losesBackend() bool { return c.has(backendLeaves, backendReplaced, addressReused) }
 
 // isAborted reports whether varve ends f so that its client connects again. Such a UDP socket was connected
-// to the backend itself, and the service has lost that backend (docs/services.md).
+// to the backend itself, and the service has lost that backend (docs/load-balancing/services.md).
 func (f *longFlow) isAborted() bool {
 	return f.has(udp) && f.habit != unconnected && f.bySocket() && (f.losesBackend() || f.has(serviceAnew))
 }

@@ -14,7 +14,7 @@ var senseless = []struct {
 	{"cluster IPs are only for clients in a cluster", func(c combination) bool {
 		return c.has(outside) && c.has(socketIP, packetIP)
 	}},
-	{"a node's own processes reach services only by socket (docs/services.md)", func(c combination) bool {
+	{"a node's own processes reach services only by socket (docs/load-balancing/services.md)", func(c combination) bool {
 		return c.fromHost() && c.has(packetIP)
 	}},
 	{"the packets pass no interface of varve", func(c combination) bool {
@@ -38,16 +38,16 @@ var senseless = []struct {
 	{"rules for HTTP and TLS are for TCP", func(c combination) bool {
 		return c.has(httpRule, tlsRule) && c.has(udp)
 	}},
-	{"a connected cluster accepts only addresses of varve's own ranges (docs/clustermesh.md)", func(c combination) bool {
+	{"a connected cluster accepts only addresses of varve's own ranges (docs/networking/clustermesh.md)", func(c combination) bool {
 		return c.has(adopted) && c.has(otherCluster) && c.has(address, socketIP, packetIP)
 	}},
-	{"IPVLAN has no rules for names and requests (docs/network.md)", func(c combination) bool {
+	{"IPVLAN has no rules for names and requests (docs/networking/routing.md)", func(c combination) bool {
 		return c.has(ipvlan) && c.has(dnsRule, httpRule, tlsRule)
 	}},
-	{"with IPVLAN the host forwards nothing to or from containers (docs/network.md)", func(c combination) bool {
+	{"with IPVLAN the host forwards nothing to or from containers (docs/networking/routing.md)", func(c combination) bool {
 		return c.has(ipvlan) && (c.has(hostPort, tun) || c.has(outside, otherCluster) && c.has(nodePortThere, loadBalancer, byARP, byBGP))
 	}},
-	{"backends on nodes with IPVLAN are always translated (docs/services.md)", func(c combination) bool {
+	{"backends on nodes with IPVLAN are always translated (docs/load-balancing/services.md)", func(c combination) bool {
 		return c.has(ipvlan) && c.has(dsr, hybrid, dsrByAnnotation, snatByAnnotation)
 	}},
 }

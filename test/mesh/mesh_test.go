@@ -272,7 +272,7 @@ func TestClustersServeEachOther(t *testing.T) {
 }
 
 // Clusters with overlapping addresses must not be connected, and must not keep anything of each other. After
-// one has changed its addresses, as in docs/clustermesh.md, connecting must work. Then a map grows, and
+// one has changed its addresses, as in docs/networking/clustermesh.md, connecting must work. Then a map grows, and
 // the agent's old parts must leave nothing of the link behind.
 func TestCollidingClusters(t *testing.T) {
 	t.Parallel()

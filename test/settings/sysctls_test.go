@@ -28,7 +28,7 @@ func (h host) sysctls() map[string]string {
 
 // listedSysctls returns the names in the first column of the manual's table.
 func listedSysctls(t *testing.T) (patterns []string) {
-	page, err := os.ReadFile("../../docs/network.md")
+	page, err := os.ReadFile("../../docs/networking/routing.md")
 	must(t, err)
 	_, section, _ := strings.Cut(string(page), "\n## Settings of the host\n")
 	section, _, _ = strings.Cut(section, "\n## ")
@@ -56,14 +56,14 @@ func TestChangesOfTheHost(t *testing.T) {
 		}
 		i := slices.IndexFunc(listed, func(pattern string) bool { ok, _ := path.Match(pattern, name); return ok })
 		if i < 0 {
-			t.Errorf("the agent has set %s to %q, which docs/network.md does not list", name, now)
+			t.Errorf("the agent has set %s to %q, which docs/networking/routing.md does not list", name, now)
 			continue
 		}
 		used[listed[i]] = true
 	}
 	for _, pattern := range listed {
 		if !used[pattern] {
-			t.Errorf("docs/network.md lists %s, which the agent has not changed", pattern)
+			t.Errorf("docs/networking/routing.md lists %s, which the agent has not changed", pattern)
 		}
 	}
 

@@ -1,4 +1,4 @@
-// Package backup notices at the start that the state directory is a restored backup, or was changed (docs/recovery.md).
+// Package backup notices at the start that the state directory is a restored backup, or was changed (docs/log/snapshots.md).
 package backup
 
 import (

@@ -14,7 +14,7 @@ import (
 
 // ErrState is returned by [CheckState] if the state differs from the one computed from the history.
 var ErrState = errors.New("a snapshot or a checkpoint of the log was changed, and the state is not the one that follows from the history: " +
-	"see \"The state was changed\" in docs/recovery.md; what the kernel enforces stays in force")
+	"see \"The state was changed\" in docs/log/snapshots.md; what the kernel enforces stays in force")
 
 // CheckState compares the state from Raft's snapshot with the one computed from the history. Somebody who
 // changes a snapshot can also correct its checksums, and could so change what the kernel enforces.

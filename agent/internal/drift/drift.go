@@ -1,4 +1,4 @@
-// Package drift finds changes that others make in the kernel, repairs and reports them. docs/drift.md says what is
+// Package drift finds changes that others make in the kernel, repairs and reports them. docs/operations/drift.md says what is
 // checked and how often.
 package drift
 

@@ -1,4 +1,4 @@
-// Package flowarchive keeps summaries of a node's flows in the cluster's archive (docs/archive.md).
+// Package flowarchive keeps summaries of a node's flows in the cluster's archive (docs/log/archive.md).
 package flowarchive
 
 import (

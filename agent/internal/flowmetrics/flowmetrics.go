@@ -1,5 +1,5 @@
 // Package flowmetrics counts flows by namespace and workload, in metrics that have the names and labels of Hubble's.
-// docs/metrics.md describes them.
+// docs/reference/metrics.md describes them.
 package flowmetrics
 
 import (

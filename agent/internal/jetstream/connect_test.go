@@ -91,7 +91,7 @@ func TestCredentials(t *testing.T) {
 			"varve.prod.*", "$JS.API.STREAM.NAMES", "$JS.API.STREAM.INFO.AUDIT", "$JS.API.STREAM.MSG.GET.AUDIT", "$JS.API.STREAM.UPDATE.AUDIT", "$JS.API.STREAM.CREATE.AUDIT"]}}]}`,
 			files{"user": "varve", "password": "hunter1"}, files{"user": "varve", "password": "hunter2"}, refused},
 		"no permission": {`authorization {users: [{user: a, password: hunter2, permissions: {publish: "other"}}, {user: b, password: hunter2}]}`,
-			files{"user": "a", "password": "hunter2"}, files{"user": "b", "password": "hunter2"}, "docs/jetstream.md lists"},
+			files{"user": "a", "password": "hunter2"}, files{"user": "b", "password": "hunter2"}, "docs/log/jetstream.md lists"},
 		"token": {`authorization {token: hunter2}`, files{"token": "hunter1"}, files{"token": "hunter2"}, refused},
 		"nkey":  {fmt.Sprintf(`authorization {users: [{nkey: %s}]}`, userKey), files{"nkey": otherSeed}, files{"nkey": seed}, refused},
 		"creds": {operator, files{"nats.creds": otherCreds}, files{"nats.creds": creds}, refused},

@@ -1,4 +1,4 @@
-// Package jetstream copies the log to a stream of the user's NATS JetStream (docs/jetstream.md, ADR 102).
+// Package jetstream copies the log to a stream of the user's NATS JetStream (docs/log/jetstream.md, ADR 102).
 //
 // The stream is the truth about what was sent. The leader asks it for the cluster's last message, and each publish
 // names that message as its condition. So no event is stored twice or out of order, even if two nodes send at once.

@@ -133,7 +133,7 @@ func (s *stream) request(ctx context.Context, m *nats.Msg, response any) error {
 	switch {
 	case err == nil:
 	case errors.Is(s.conn.LastError(), nats.ErrPermissionViolation): // a server reports it only there
-		return fmt.Errorf("%w; give the user the permissions that docs/jetstream.md lists", s.conn.LastError())
+		return fmt.Errorf("%w; give the user the permissions that docs/log/jetstream.md lists", s.conn.LastError())
 	case s.conn.LastError() != nil:
 		return s.conn.LastError()
 	case errors.Is(err, nats.ErrNoResponders):

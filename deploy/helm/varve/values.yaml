@@ -21,7 +21,7 @@ cluster:
   name: default
   voters: 3 # how many nodes vote if there are enough: 3 or 5
 
-# Addresses and routes; see docs/network.md
+# Addresses and routes; see docs/networking/routing.md
 
 ipam:
   mode: kubernetes # pods get addresses from spec.podCIDRs of their Node; or cluster-pool
@@ -50,7 +50,7 @@ openHostFirewall: true # if a node's firewall drops forwarded packets, add rules
 enableIPv4BIGTCP: false # needs Linux 6.3
 enableIPv6BIGTCP: false
 sockops:
-  enabled: false # TCP between pods of one node goes from socket to socket; see docs/acceleration.md
+  enabled: false # TCP between pods of one node goes from socket to socket; see docs/networking/sockmap.md
 ipvlan:
   masterDevice: "" # with bpf.datapathMode ipvlan: the nodes' interface, such as eth0
 bandwidthManager:
@@ -60,7 +60,7 @@ bandwidthManager:
 sctp:
   enabled: true # always
 
-encryption: # for packets from pods to other nodes; see docs/encryption.md
+encryption: # for packets from pods to other nodes; see docs/networking/ipsec.md
   enabled: false
   type: ipsec # the only one
   nodeEncryption: false # also encrypt the nodes' own packets
@@ -75,7 +75,7 @@ encryption: # for packets from pods to other nodes; see docs/encryption.md
 cni:
   install: true
   exclusive: true # rename the configurations of other networks
-  chainingMode: none # generic-veth or flannel: another plugin connects pods; see docs/chaining.md
+  chainingMode: none # generic-veth or flannel: another plugin connects pods; see docs/networking/cni-chaining.md
   confPath: /etc/cni/net.d
   binPath: /opt/cni/bin
   version: 1.0.0 # 1.1.0 lets runtimes ask for the plugin's status; containerd 1.6 refuses it
@@ -83,7 +83,7 @@ manageExistingContainers: false # apply policy to pods that another network has 
 flannel:
   masterDevice: "" # of the pods of another network, apply policy only to those on this bridge, such as cni0
 
-# Services; see docs/services.md
+# Services; see docs/load-balancing/services.md
 
 kubeProxyReplacement: true # false: kube-proxy handles Services
 kubeProxyReplacementHealthzBindAddr: "" # where load balancers ask for /healthz; "": port 10256; "off": nowhere
@@ -99,7 +99,7 @@ devices: [] # interfaces where clients outside reach node ports, such as eth0, b
 externalIPs:
   enabled: true # always, with kubeProxyReplacement
 
-# Addresses of load balancers; see docs/kubernetes.md. To switch a kind off is the same as to delete its objects.
+# Addresses of load balancers; see docs/start/kubernetes.md. To switch a kind off is the same as to delete its objects.
 
 enableLBIPAM: true # Services of type LoadBalancer get addresses from CiliumLoadBalancerIPPools, if there are any
 defaultLBServiceIPAM: lbipam # none: Services without a loadBalancerClass are left to another controller
@@ -110,17 +110,17 @@ bgpControlPlane:
   secretsNamespace: # for the passwords of BGP. Every node may read all Secrets there, so better give them their own
     name: kube-system
     create: false
-  resources: # of the container with the speaker; see docs/bgp.md
+  resources: # of the container with the speaker; see docs/load-balancing/bgp.md
     requests: {cpu: 10m, memory: 32Mi}
 
-clustermesh: # connections to other clusters; see docs/clustermesh.md
+clustermesh: # connections to other clusters; see docs/networking/clustermesh.md
   secretName: "" # a Secret with a key NAME.json for each other cluster; its value is the output of `varve clustermesh describe` there
   dns: "" # HOST:PORT of a DNS server on each node for exported services, such as ":5300"
   staleness: 1m # the backends of a cluster that is silent for so long get connections only if there are no others
   mcsapi:
     enabled: false # lets varve write Services and EndpointSlices for services of other clusters; secretName does so too
 
-# Policy; see docs/policy.md
+# Policy; see docs/policy/network-policy.md
 
 policyEnforcementMode: default # always: also isolate pods that no policy selects; never: enforce nothing
 policyAuditMode: false # let packets pass that policy would drop, and only report them
@@ -134,7 +134,7 @@ groups: # for toGroups and fromGroups
   machines: {} # GROUP: {MACHINE: [ADDRESS, ...]}
   interval: 5m # how often AWS is asked for its groups
 l7Proxy: true # false: run no proxies; what rules for DNS names and requests would allow is then dropped
-dnsProxy: # see docs/dns.md
+dnsProxy: # see docs/policy/dns.md
   dnsRejectResponseCode: refused # the answer to a question that no rule allows; or nameError
   enableDnsCompression: true
   endpointMaxIpPerHostname: 1000 # addresses that are kept for one name of one pod
@@ -145,7 +145,7 @@ dnsProxy: # see docs/dns.md
   proxyResponseMaxDelay: 100ms # how long an answer may wait until its addresses are open
   logMaxBytes: 67108864 # of the log of questions
   healthPort: 9967 # for its probes and metrics; at 127.0.0.1, unless prometheus has a Service
-  maxSurge: 100% # on how many nodes at once a new pod of the DaemonSet varve-dns-proxy takes over; see docs/dns.md
+  maxSurge: 100% # on how many nodes at once a new pod of the DaemonSet varve-dns-proxy takes over; see docs/policy/dns.md
   terminationGracePeriodSeconds: 60 # how long the old pod then serves its open connections
   resources:
     requests: {cpu: 100m, memory: 64Mi}
@@ -155,30 +155,30 @@ dnsProxy: # see docs/dns.md
 history: # of the log, on each node
   maxAge: 0s # 0s: no limit
   maxBytes: -1 # 0: no limit; -1: 10 GiB or a tenth of the disk, whichever is less
-  recordUsers: false # name the user, not the field manager, who changes a policy, Service or namespace; see docs/kubernetes.md
-archive: # a copy of the log that outlives all nodes; see docs/archive.md
+  recordUsers: false # name the user, not the field manager, who changes a policy, Service or namespace; see docs/start/kubernetes.md
+archive: # a copy of the log that outlives all nodes; see docs/log/archive.md
   url: "" # s3://BUCKET/PREFIX[?addressing=auto|virtual|path], or the path of a folder that all nodes have mounted
   secretName: "" # a Secret whose keys become the agent's environment: AWS_REGION, AWS_ACCESS_KEY_ID, AWS_ENDPOINT_URL, ...
   claimName: "" # for a folder: a ReadWriteMany claim to mount at url, instead of the nodes' folder; agents cannot start without it
   interval: 10s # how often new events are copied; at most 10s
   flowsMaxAge: 720h # how long summaries of flows are kept; 0s: no flows are archived
-jetstream: # send each event to a stream of your NATS JetStream; see docs/jetstream.md
+jetstream: # send each event to a stream of your NATS JetStream; see docs/log/jetstream.md
   url: "" # nats://HOST:4222 or tls://HOST:4222; separate several with commas
   secretName: "" # a Secret with some of the keys user, password, token, nats.creds, nkey, ca.crt, tls.crt and tls.key
   subject: "" # to which the kind of each event is added; "": varve.CLUSTER
-hubble: # each agent answers Hubble's clients for the whole cluster, so there is no relay; see docs/see.md
+hubble: # each agent answers Hubble's clients for the whole cluster, so there is no relay; see docs/operations/web-ui.md
   enabled: true # false: record no flows
   record: # of flows, on each node
     maxAge: 168h
     maxBytes: 268435456
   metrics:
-    enabled: [] # metrics of flows at prometheus.port, such as "drop:labelsContext=source_namespace"; see docs/metrics.md
+    enabled: [] # metrics of flows at prometheus.port, such as "drop:labelsContext=source_namespace"; see docs/reference/metrics.md
   ui:
     enabled: false # each node serves varve's page at its address, to those who have a link of `varve ui link`
     port: 12000
     tls:
       secretName: "" # a Secret of the type kubernetes.io/tls; "": the node's own certificate
-disableEndpointCRD: true # false: keep a CiliumEndpoint for each pod, for `kubectl get cep`; see docs/kubernetes.md
+disableEndpointCRD: true # false: keep a CiliumEndpoint for each pod, for `kubectl get cep`; see docs/start/kubernetes.md
 prometheus:
   enabled: false # true: other machines can read /metrics, without authentication
   port: 9962

@@ -16,7 +16,7 @@ import (
 // Each limit in the manual equals the constant that the manual names.
 func TestTableOfLimits(t *testing.T) {
 	t.Parallel()
-	page, err := os.ReadFile("../../../docs/limits.md")
+	page, err := os.ReadFile("../../../docs/reference/limits.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,4 +1,4 @@
-// Package archive keeps a copy of a cluster's log in an S3 bucket or a folder, and reads it. docs/archive.md is for
+// Package archive keeps a copy of a cluster's log in an S3 bucket or a folder, and reads it. docs/log/archive.md is for
 // users; docs/adr/0072-the-archive-has-branches.md gives the reasons.
 //
 //	varve-archive-1/

@@ -150,21 +150,21 @@ rules:
 - {values: [k8sServiceHost], else: "set the API server's address, and k8sServicePort"}
 - {values: [devices], else: "write names such as eth0, eth+ or !eth1"}
 - {values: [forceDeviceDetection], lacks: "varve takes either the interfaces in devices or those that it finds; name all, or only exclusions"}
-- {values: [bandwidthManager.bbr], note: "the nodes need the module tcp_bbr; varve changes no qdisc, see docs/cni.md"}
-- {values: [encryption.type], else: "the values ask for IPsec instead; make its Secret as docs/encryption.md says"}
+- {values: [bandwidthManager.bbr], note: "the nodes need the module tcp_bbr; varve changes no qdisc, see docs/networking/cni.md"}
+- {values: [encryption.type], else: "the values ask for IPsec instead; make its Secret as docs/networking/ipsec.md says"}
 - {values: [encryption.secretName], to: encryption.ipsec.secretName}
 - {values: [encryption.keyFile], to: encryption.ipsec.keyFile}
 - {values: [encryption.strictMode.egress.enabled, encryption.strictMode.ingress.enabled], to: encryption.strictMode.enabled, note: it holds in both directions}
 - {values: [policyCIDRMatchMode], else: "address ranges do not match nodes; use the entities host, remote-node and kube-apiserver"}
 - {values: [policyEnforcementMode], map: {Default: default, Always: always, Never: never}}
-- {values: [cni.chainingMode], map: {portmap: none}, else: "varve follows other plugins as generic-veth or flannel; see docs/chaining.md"}
+- {values: [cni.chainingMode], map: {portmap: none}, else: "varve follows other plugins as generic-veth or flannel; see docs/networking/cni-chaining.md"}
 - {values: [bpf.datapathMode], map: {netkit: veth, netkit-l2: veth, auto: veth}, note: varve has no netkit}
 - {values: [cgroup.hostRoot], map: {/run/cilium/cgroupv2: /sys/fs/cgroup}}
 - {values: [logOptions.format], map: {json-ts: json, text-ts: text}}
 - {values: [logOptions.level], map: {warning: warn}}
 - {values: [clustermesh.enableMCSAPISupport], to: clustermesh.mcsapi.enabled}
 - {values: [hubble.ui.enabled], note: "each node serves varve's own page on port 12000; `varve ui link` opens it"}
-- {values: [prometheus.enabled], note: "the metrics have other names: docs/metrics.md"}
+- {values: [prometheus.enabled], note: "the metrics have other names: docs/reference/metrics.md"}
 - values: [extraConfig.bpf-ct-timeout-regular-any, extraConfig.bpf-ct-timeout-regular-tcp, extraConfig.bpf-ct-timeout-regular-tcp-fin, extraConfig.bpf-ct-timeout-regular-tcp-syn]
   note: it also applies to Services
   else: &lifetime give whole hours, minutes and seconds, such as 1h30m or 90s
@@ -188,7 +188,7 @@ rules:
   fine: [default]
   lacks: router IDs come from no pool; set routerID in a CiliumBGPNodeConfigOverride
 - {values: [bgpControlPlane.legacyOriginAttribute], settings: [enable-bgp-legacy-origin-attribute], feature: "the origin of routes cannot be set; change it at the router"}
-- {values: [ingressController], usedBy: [Ingress], feature: &controller "varve has no controller for Ingress or Gateway; install one as a workload, see docs/ingress.md"}
+- {values: [ingressController], usedBy: [Ingress], feature: &controller "varve has no controller for Ingress or Gateway; install one as a workload, see docs/load-balancing/ingress.md"}
 - {values: [gatewayAPI], usedBy: [Gateway, HTTPRoute, GRPCRoute], feature: *controller}
 - values: [envoyConfig]
   settings: [enable-envoy-config]
@@ -202,7 +202,7 @@ rules:
 - {values: [localRedirectPolicy], settings: [enable-local-redirect-policy], usedBy: [CiliumLocalRedirectPolicy], lacks: *redirect}
 - {values: [eni, azure, alibabacloud], feature: *pools}
 - {values: [ipam.operator.autoCreateCiliumPodIPPools], settings: [auto-create-cilium-pod-ip-pools], lacks: *pools}
-- {values: [gke, aksbyocni], feature: "varve has no presets for clouds; see the distributions in docs/kubernetes.md"}
+- {values: [gke, aksbyocni], feature: "varve has no presets for clouds; see the distributions in docs/start/kubernetes.md"}
 - {values: [vtep, externalWorkloads, highScaleIPcache], settings: [enable-vtep], feature: only machines that run varve take part in the tunnel}
 - {values: [nat46x64Gateway], settings: [enable-nat46x64-gateway], feature: varve does not translate between IPv4 and IPv6}
 - {values: [authentication.mutual.spire], settings: [mesh-auth-mutual-enabled], usedBy: [authentication], feature: "workloads do not authenticate each other; use a service mesh"}
@@ -211,7 +211,7 @@ rules:
 - {values: [hubble.dropEventEmitter], settings: [hubble-drop-events], feature: "drops are no events of Kubernetes; use `varve observe`"}
 - values: [hubble.metrics.enabled]
   note: they are served with varve's own metrics, at prometheus.port
-  else: the values leave it out; varve serves drop, flow, dns, httpV2 (in place of http), tcp, icmp and port-distribution, without exemplars and the kinds of workloads, see docs/metrics.md
+  else: the values leave it out; varve serves drop, flow, dns, httpV2 (in place of http), tcp, icmp and port-distribution, without exemplars and the kinds of workloads, see docs/reference/metrics.md
 - {values: [hubble.metrics.serviceMonitor.enabled], to: prometheus.serviceMonitor.enabled}
 - {values: [hubble.metrics.serviceMonitor.labels], to: prometheus.serviceMonitor.labels}
 - {values: [hubble.metrics.tls.enabled], lacks: "varve serves metrics without TLS; limit who reaches prometheus.port with a policy for nodes"}
@@ -219,7 +219,7 @@ rules:
   settings: [hubble-dynamic-metrics-config-path]
   lacks: the metrics of flows cannot change while the agent runs; use hubble.metrics.enabled
 - values: [clustermesh.useAPIServer, clustermesh.config.enabled]
-  lacks: varve connects only to clusters that run varve, with clustermesh.secretName; see docs/clustermesh.md
+  lacks: varve connects only to clusters that run varve, with clustermesh.secretName; see docs/networking/clustermesh.md
 - {values: [loadBalancer.l7.backend], settings: [loadbalancer-l7], fine: [disabled], usedBy: [service.cilium.io/lb-l7, io.cilium.service/lb-l7], lacks: "varve balances connections, not requests"}
 - values: [bpf.lbExternalClusterIP]
   settings: [bpf-lb-external-clusterip]
@@ -256,7 +256,7 @@ rules:
   settings: [enable-node-port, enable-health-check-nodeport, enable-external-ips, enable-session-affinity, enable-service-topology, enable-internal-traffic-policy, enable-svc-source-range-check, enable-k8s-terminating-endpoint]
   always: it is a part of kubeProxyReplacement
 - {values: [hostPort.enabled], settings: [enable-host-port], always: host ports work if the nodes have the plugin portmap}
-- {values: [hubble.relay.enabled], always: "each agent answers Hubble's clients for the whole cluster, on port 4747; see docs/see.md"}
+- {values: [hubble.relay.enabled], always: "each agent answers Hubble's clients for the whole cluster, on port 4747; see docs/operations/web-ui.md"}
 - {values: [fragmentTracking], settings: [enable-ipv4-fragment-tracking], always: varve always follows fragments}
 
 - {values: [image], tuning: "it is Cilium's image; set varve's"}
@@ -286,13 +286,13 @@ rules:
   - preferIpv6
   - monitor
   settings: [hubble-*, enable-hubble-open-metrics, monitor-aggregation*, bpf-events-*, trace-sock, ip-tracing-option-type]
-  tuning: varve records flows in its own way; see docs/see.md
+  tuning: varve records flows in its own way; see docs/operations/web-ui.md
 - values: [dashboards, prometheus.metrics, prometheus.controllerGroupMetrics, prometheus.serviceMonitor.trustCRDsExist, prometheus.serviceMonitor.jobLabel, nat]
   settings: [metrics, metrics-*, controller-group-metrics, nat-map-stats-*]
   tuning: varve has its own metrics; `varve monitoring manifests` prints dashboards and alerts
 - values: [clustermesh, cluster.id]
   settings: [clustermesh-*, cluster-id, max-connected-clusters, policy-default-local-cluster]
-  tuning: varve connects clusters in its own way; see docs/clustermesh.md
+  tuning: varve connects clusters in its own way; see docs/networking/clustermesh.md
 - values: [etcd, identityAllocationMode, identityChangeGracePeriod, ciliumEndpointSlice, enableCiliumEndpointSlice, annotateK8sNode, wellKnownIdentities, labels, nodeLabels, remoteNodeIdentity, enableCnpStatusUpdates, endpointStatus, enableK8sEndpointSlice, enableK8sEventHandover]
   settings: [etcd-config, kvstore*, identity-*, ces-*, enable-cilium-endpoint-slice, annotate-k8s-node, enable-well-known-identities, labels, node-labels, enable-remote-node-identity, "*cnp-status*", enable-k8s-endpoint-slice, auto-create-cilium-node-resource]
   tuning: varve keeps identities, endpoints and nodes in its log
@@ -345,7 +345,7 @@ rules:
   tuning: it tunes Cilium's datapath
 - values: [encryption.wireguard, encryption.ztunnel, encryption.mountPath, encryption.interface, encryption.ipsec.mountPath, encryption.ipsec.interface, encryption.ipsec.keyWatcher, encryption.ipsec.keyRotationDuration, encryption.ipsec.encryptedOverlay, encryption.strictMode.cidr, encryption.strictMode.allowRemoteNodeIdentities, encryption.strictMode.egress]
   settings: [wireguard-*, ipsec-*, enable-ipsec-*, encrypt-interface, encryption-strict-*]
-  tuning: varve encrypts in its own way; see docs/encryption.md
+  tuning: varve encrypts in its own way; see docs/networking/ipsec.md
 - values: [healthChecking, endpointHealthChecking, healthPort, clusterHealthPort, healthCheckICMPFailureThreshold, connectivityProbeFrequencyRatio, startupProbe, livenessProbe, readinessProbe, keepDeprecatedProbes, terminationGracePeriodSeconds]
   settings: ["*health-checking", "*-health-port", health-check-icmp-failure-threshold, connectivity-probe-frequency-ratio]
   tuning: varve has its own probes and checks

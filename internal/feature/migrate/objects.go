@@ -57,7 +57,7 @@ func withText(lines, refusals, unknowns []Line) []Line {
 	}), refusals, unknowns)
 }
 
-const noGateway = "varve has no controller for Ingress or Gateway; install one, and give this object its class; see docs/ingress.md"
+const noGateway = "varve has no controller for Ingress or Gateway; install one, and give this object its class; see docs/load-balancing/ingress.md"
 
 func (c objectCheck) byKind(place Line, o input.Object) []Line {
 	if o.Class != input.Other && o.Class != input.Service || strings.HasPrefix(o.APIVersion, "cilium.io/") || strings.Contains(o.APIVersion, ".gke.io/") {
@@ -82,7 +82,7 @@ func (c objectCheck) byKind(place Line, o input.Object) []Line {
 	case o.Kind == "Service" && textAt(spec, "type") == "LoadBalancer":
 		l = balancer(place, o)
 	case strings.HasPrefix(o.APIVersion, "metallb.io/") && insteadOfMetalLB[o.Kind] != "":
-		l = place.with(Carries, "while MetalLB runs; to do without it, write "+insteadOfMetalLB[o.Kind]+" (docs/migrate.md)")
+		l = place.with(Carries, "while MetalLB runs; to do without it, write "+insteadOfMetalLB[o.Kind]+" (docs/start/migrate-from-cilium.md)")
 	default:
 		return nil
 	}
@@ -137,7 +137,7 @@ func (c objectCheck) selectors(place Line, outlook *Outlook) (lines []Line) {
 	}
 	t := c.translation
 	if outlook.NamesIngress && (!t.found || isOn(t.cilium["ingressController.enabled"]) || isOn(t.cilium["gatewayAPI.enabled"])) {
-		lines = append(lines, place.with(Lacks, "no packet has the identity ingress; select the pods of the controller that replaces Cilium's; see docs/ingress.md"))
+		lines = append(lines, place.with(Lacks, "no packet has the identity ingress; select the pods of the controller that replaces Cilium's; see docs/load-balancing/ingress.md"))
 	}
 	return lines
 }

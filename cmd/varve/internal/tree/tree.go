@@ -96,7 +96,7 @@ type Tree struct {
 	Notes []string
 }
 
-// Find reads files, standard input and folders. docs/files.md has the rules. The error is for an argument that
+// Find reads files, standard input and folders. docs/policy/manifests.md has the rules. The error is for an argument that
 // cannot be read at all, or for input past a limit.
 func Find(ctx context.Context, paths []string, opt Options) (*Tree, error) {
 	f := &finder{ctx: ctx, Options: opt, files: map[string]*file{}}

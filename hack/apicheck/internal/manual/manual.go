@@ -1,4 +1,4 @@
-// Package manual reads lists of names from the tables of docs/upgrade.md.
+// Package manual reads lists of names from the tables of docs/operations/upgrade.md.
 package manual
 
 import (

@@ -198,7 +198,7 @@ func withRemedy(err error) error {
 	if r, ok := errors.AsType[changes.RejectedError](err); !ok || r.Rejection != log.RejectionClusterOverlap {
 		return err
 	}
-	return apierr.FailedPrecondition("%s: give one of the clusters other ranges (docs/clustermesh.md, \"Addresses\")", apierr.Message(err))
+	return apierr.FailedPrecondition("%s: give one of the clusters other ranges (docs/networking/clustermesh.md, \"Addresses\")", apierr.Message(err))
 }
 
 // meet calls another cluster with a token.

@@ -174,7 +174,7 @@ force. Options:
   SockOps           TCP data to other containers of this node goes from socket
                     to socket, past the network stack. Always: even if the
                     receiver could lose data, because its sockets block or it
-                    calls splice(2); see docs/acceleration.md. AsAgent: as
+                    calls splice(2); see docs/networking/sockmap.md. AsAgent: as
                     --sockops-enable of the agent`,
 		Example: `
   varve endpoint config web
