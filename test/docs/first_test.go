@@ -113,7 +113,7 @@ func TestFirstExamples(t *testing.T) {
 		s.container(name)
 	}
 	s.namesOpenAddresses()
-	for _, page := range []string{"policy/network-policy.md", "policy/http.md", "load-balancing/services.md", "log/snapshots.md", "networking/routing.md#Policies for nodes"} {
+	for _, page := range []string{"policy/network-policy.md", "policy/http.md", "load-balancing/services.md", "log/snapshots.md", "policy/host-firewall.md"} {
 		for _, command := range s.firstCommands(page) {
 			s.succeeds(command)
 		}

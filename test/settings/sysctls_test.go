@@ -28,9 +28,9 @@ func (h host) sysctls() map[string]string {
 
 // listedSysctls returns the names in the first column of the manual's table.
 func listedSysctls(t *testing.T) (patterns []string) {
-	page, err := os.ReadFile("../../docs/networking/routing.md")
+	page, err := os.ReadFile("../../docs/networking/host-changes.md")
 	must(t, err)
-	_, section, _ := strings.Cut(string(page), "\n## Settings of the host\n")
+	_, section, _ := strings.Cut(string(page), "\n## Sysctls\n")
 	section, _, _ = strings.Cut(section, "\n## ")
 	for _, cell := range regexp.MustCompile(`(?m)^\|[^|]*`).FindAllString(section, -1) {
 		patterns = append(patterns, regexp.MustCompile(`net\.[\w.*]+`).FindAllString(cell, -1)...)
@@ -56,14 +56,14 @@ func TestChangesOfTheHost(t *testing.T) {
 		}
 		i := slices.IndexFunc(listed, func(pattern string) bool { ok, _ := path.Match(pattern, name); return ok })
 		if i < 0 {
-			t.Errorf("the agent has set %s to %q, which docs/networking/routing.md does not list", name, now)
+			t.Errorf("the agent has set %s to %q, which docs/networking/host-changes.md does not list", name, now)
 			continue
 		}
 		used[listed[i]] = true
 	}
 	for _, pattern := range listed {
 		if !used[pattern] {
-			t.Errorf("docs/networking/routing.md lists %s, which the agent has not changed", pattern)
+			t.Errorf("docs/networking/host-changes.md lists %s, which the agent has not changed", pattern)
 		}
 	}
 
