@@ -192,8 +192,8 @@ test-unit: deps-go ## Run the tests that need neither root nor the kernel; PKG c
 .PHONY: check
 check: check-format check-modules vet check-api $(HELM)/helm ## Find slips before a commit: format, go.mod, vet, the API, archtest and golden files
 	$(FAST) $(GO) test -vet=off -count=1 ./hack/internal/archtest
-	PATH=$(HELM):$$PATH $(FAST) $(GO) test -vet=off -count=1 -run '^Test(Golden|Manifest|Transcripts)' \
-	  ./cmd/varve/cli ./fsm ./hack/manifest ./hack/monitoring ./log/raftlog ./policy ./projections
+	PATH=$(HELM):$$PATH $(FAST) $(GO) test -vet=off -count=1 -run '^Test(Golden|Manifest|Reference|Transcripts)' \
+	  ./cmd/varve/cli ./fsm ./hack/manifest ./hack/monitoring ./log ./log/raftlog ./metrics ./policy ./projections
 
 .PHONY: check-darwin
 check-darwin: deps-go ## Check that varve compiles for macOS, where it has the commands that need no kernel
@@ -280,6 +280,10 @@ manifest: deps-go $(HELM)/helm ## Write the schema of the Helm chart, deploy/kub
 	PATH=$(HELM):$$PATH $(GO) run ./hack/manifest
 	$(GO) run ./hack/monitoring
 
+.PHONY: reference
+reference: deps-go ## Write the generated pages in docs/reference from the code
+	VARVE_WRITE_REFERENCE=1 $(FAST) $(GO) test -vet=off -count=1 -run '^TestReference' ./cmd/varve/cli ./hack/manifest ./log ./metrics
+
 .PHONY: generate
 generate: proto bpf ## Regenerate protobuf code and BPF objects
 
@@ -323,7 +327,7 @@ ACTIONLINT := $(BIN)/actionlint-$(ACTIONLINT_VERSION)/bin/actionlint
 
 .PHONY: lint
 lint: deps-go $(GOLANGCI_LINT) $(ACTIONLINT) ## Check the workflow and the pure packages, and run the linters in .golangci.yml on new files
-	$(ACTIONLINT) .github/workflows/*.yml
+	$(ACTIONLINT) .github/workflows/*.yml examples/ci/*.yml
 	$(GO) test ./hack/internal/purity -vet=off -count=1 -run TestPurePackages
 	hack/lint.sh $(LINT_SINCE) $(GOLANGCI_LINT) --build-tags guest,apiserver,distro
 

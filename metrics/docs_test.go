@@ -1,41 +1,15 @@
 package metrics
 
 import (
-	"os"
-	"slices"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/google/go-cmp/cmp"
-
 	"github.com/varve-net/varve/dataplane"
+	"github.com/varve-net/varve/internal/testkit/testpage"
 )
 
-// The table in docs/reference/metrics.md must have exactly the registered metrics.
-func TestDocs(t *testing.T) {
-	text, err := os.ReadFile("../docs/reference/metrics.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	documented := map[string]string{} // type and labels by name
-	var order []string
-	for line := range strings.Lines(string(text)) {
-		cells := strings.Split(strings.TrimSpace(line), "|")
-		if len(cells) != 6 || !strings.HasPrefix(cells[1], " `varve_") {
-			continue
-		}
-		name := strings.Trim(cells[1], " `")
-		documented[name] = strings.TrimSpace(cells[2]) + " " + strings.TrimSpace(cells[3])
-		order = append(order, name)
-		if meaning := strings.TrimSpace(cells[4]); !strings.HasSuffix(meaning, ".") {
-			t.Errorf("%s: its meaning is no sentence: %q", name, meaning)
-		}
-	}
-	if !slices.IsSorted(order) {
-		t.Error("the table is not in the order of the names")
-	}
-
+func TestReferenceOfMetrics(t *testing.T) {
 	k := newKit(t)
 	k.attach()
 	k.mustAppend(joined())
@@ -46,7 +20,7 @@ func TestDocs(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	registered := map[string]string{}
+	table := testpage.Header("name", "type", "labels", "meaning")
 	for _, f := range families {
 		if !strings.HasPrefix(f.GetName(), namespace+"_") {
 			continue
@@ -55,9 +29,10 @@ func TestDocs(t *testing.T) {
 		for _, l := range f.Metric[0].Label {
 			labels = append(labels, l.GetName())
 		}
-		registered[f.GetName()] = strings.ToLower(f.GetType().String()) + " " + strings.Join(labels, ", ")
+		if !strings.HasSuffix(f.GetHelp(), ".") {
+			t.Errorf("%s: its help is no sentence: %q", f.GetName(), f.GetHelp())
+		}
+		table += testpage.Row("`"+f.GetName()+"`", strings.ToLower(f.GetType().String()), strings.Join(labels, ", "), f.GetHelp())
 	}
-	if diff := cmp.Diff(registered, documented); diff != "" {
-		t.Errorf("docs/reference/metrics.md (-registered +documented):\n%s", diff)
-	}
+	testpage.Check(t, "../docs/reference/metrics.md", table)
 }

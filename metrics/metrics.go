@@ -110,39 +110,39 @@ func New(v version.Info, logger *slog.Logger) *Metrics {
 	m := &Metrics{registry: prometheus.NewRegistry(), logger: logger, notReady: "the agent is starting"}
 	m.l2 = newL2(m.registry)
 	m.policyDelay = histogram("policy_implementation_delay",
-		"Seconds from the event of a policy change until it is in force on this node.", 0.0005, 18)
+		"Seconds from the event of a policy change until it is in force on this node, by the wall clock. If the clock was set back meanwhile, the value is 0.", 0.0005, 18)
 	m.regenerationTime = histograms("endpoint_regeneration_time_stats_seconds",
 		"Time to update all endpoints of this node to a new revision: policyCalculation computes the tables, mapSync writes the differences, total is both.",
 		0.0001, 18, "scope", "status")
 	m.regenerations = counters("endpoint_regenerations_total",
 		"Attempts to update all endpoints of this node to a new revision.", "outcome")
 	m.mapOps = counters("bpf_map_ops_total",
-		"Rows written to BPF maps and deleted from them.", "map_name", "operation", "outcome")
+		"Rows written (update) and deleted (delete) in successful updates. fail: rows that did not fit into a map. Other failures are in endpoint_regenerations_total.", "map_name", "operation", "outcome")
 	m.bootstrap = histograms("agent_bootstrap_seconds",
-		"Time from the agent's start to the end of a phase.", 0.01, 14, "scope", "outcome")
+		"Time from the agent's start to the end of a phase. restore: the log was replayed. bpfBase: programs and maps are loaded. mapsInit: the maps have all rows. overall: the API answers.", 0.01, 14, "scope", "outcome")
 	m.commits = histogram("log_commit_seconds",
 		"Time until a Raft entry is durable and applied. An entry has all events that were waiting.", 0.0001, 16)
 	m.appends = counters("log_append_total",
-		"Events proposed to the log, by outcome.", "outcome")
+		"Events proposed to the log: applied, rejected, conflict (the stream was not at the expected revision), repeat (a request id seen before), error (any other reason, such as a full disk).", "outcome")
 	m.digestMismatches = counters("digest_mismatch_total",
-		"How often two digests differed that should be equal.", "digest")
+		"How often two digests differed that should be equal. tables: the kernel's maps and the tables computed from the log, compared by varve status --verify. state: the state at the agent's start and the one computed from its history, compared after each start.", "digest")
 	m.mapDriftsRepaired = counters("map_drift_repaired_total",
 		"Rows of BPF maps that somebody else had changed and that were repaired.", "map_name")
 	m.nodeEvents = counters("nodes_all_events_received_total",
-		"Events about nodes of the cluster that this one has received.", "event_type", "source")
+		"Events about nodes that this one has received: add, update, delete. source is log.", "event_type", "source")
 	m.validations = prometheus.NewCounter(prometheus.CounterOpts{
 		Namespace: namespace, Name: "nodes_all_datapath_validations_total",
 		Help: "How often the whole datapath of this node was checked; differences are repaired.",
 	})
 	m.reach = histograms("node_health_connectivity_latency_seconds",
-		"Time until another node, or one of its endpoints, answered a probe.", 0.0001, 14, "type", "address_type", "protocol")
+		"Time until another node (type node), or one of its endpoints (endpoint), answered a probe. Probes use the same path as containers' packets.", 0.0001, 14, "type", "address_type", "protocol")
 	m.encryptedNodes = prometheus.NewGaugeVec(prometheus.GaugeOpts{
 		Namespace: namespace, Name: "ipsec_peers",
 		Help: "Addresses of other nodes, by how packets to them are sent: encrypted, plain (clear text), or waiting (dropped until they can be encrypted again). 0 without --enable-ipsec.",
 	}, []string{"state"})
 	m.encryptionErrors = counters("ipsec_xfrm_error_total",
-		"Packets that the kernel's IPsec has dropped since the agent's start, by the kernel's name for the reason.", "error")
-	m.addressMoves = counters("l2_moves_total", "Announced addresses whose owner this node has changed as the leader.", "cause")
+		"Packets that the kernel's IPsec has dropped since the agent's start, by the kernel's name for the reason (/proc/net/xfrm_stat).", "error")
+	m.addressMoves = counters("l2_moves_total", "Addresses whose owner this node has changed as the leader: new, failure, planned, ineligible (no policy, backend or link), balance.", "cause")
 	m.initSeries()
 
 	m.registry.MustRegister(

@@ -16,8 +16,7 @@ import (
 	"github.com/varve-net/varve/bpf/abi"
 )
 
-// writeTable replaces our table in one step. docs/networking/routing.md shows it in the syntax of
-// nft(8).
+// writeTable replaces our table in one step.
 func writeTable(conn *nftables.Conn, c Config) error {
 	table := &nftables.Table{Name: c.Table, Family: nftables.TableFamilyINet}
 	conn.AddTable(table) // the table must exist before it can be deleted

@@ -23,7 +23,7 @@ func TestGoPrograms(t *testing.T) {
 	}}))
 
 	// The follower goes on after the agent was killed, and prints no record twice.
-	follower, err := netns.Start(s.node, s.compile("follow.go"), "192.0.2.1", filepath.Join(s.dir, "follower.pem"))
+	follower, err := netns.Start(s.node, s.compile("./examples/go/follow"), "192.0.2.1", filepath.Join(s.dir, "follower.pem"))
 	if err != nil {
 		t.Fatal(err)
 	}

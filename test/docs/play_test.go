@@ -154,13 +154,17 @@ func (s *stage) run(line string) string {
 // again, and no source is downloaded.
 func (s *stage) compile(name string) string {
 	s.t.Helper()
-	program := filepath.Join(filepath.Dir(s.binary), strings.TrimSuffix(name, ".go"))
+	program := filepath.Join(filepath.Dir(s.binary), strings.TrimSuffix(filepath.Base(name), ".go"))
 	repository, err := filepath.Abs(filepath.Join("..", ".."))
 	if err != nil {
 		s.t.Fatal(err)
 	}
 	module := s.t.TempDir()
-	source, err := os.ReadFile(filepath.Join(s.dir, name))
+	file := filepath.Join(s.dir, name)
+	if strings.HasPrefix(name, "./examples/") { // in a module of its own too, so that it cannot use internal packages
+		file, name = filepath.Join(repository, name, "main.go"), "main.go"
+	}
+	source, err := os.ReadFile(file)
 	if err == nil {
 		err = os.WriteFile(filepath.Join(module, name), source, 0o600)
 	}

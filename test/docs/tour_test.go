@@ -11,26 +11,22 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/google/go-cmp/cmp"
 	"golang.org/x/sys/unix"
 )
 
 // The blocks of the section have the commands, their output, a question, and the commands that clean up.
-var tourRE = regexp.MustCompile("(?s)## A quick tour\n.*?```sh\n(.*?)```.*?```\n(.*?)```.*?```sh\n(.*?)```.*?```sh\n(.*?)```")
+var tourRE = regexp.MustCompile("(?s)# A quick tour\n.*?```sh\n(.*?)```.*?```\n(.*?)```.*?```sh\n(.*?)```.*?```sh\n(.*?)```")
 
-// TestTheQuickTour runs the commands in the README in one shell, like a reader who pastes all of them. The
+// TestTheQuickTour runs the commands of the tour in one shell, like a reader who pastes all of them. The
 // machine has an installed agent, which must notice nothing.
 func TestTheQuickTour(t *testing.T) {
 	t.Parallel()
 	s := newStage(t)
-	readme := filepath.Join("..", "..", "README.md")
-	text, err := os.ReadFile(readme)
-	if err != nil {
-		t.Fatal(err)
-	}
+	const tour, readme = "start/tour.md", "../README.md"
+	text := []byte(read(t, tour))
 	at := tourRE.FindSubmatchIndex(text)
 	if at == nil {
-		t.Fatal("README.md has no quick tour of four blocks")
+		t.Fatal("the tour does not have four blocks")
 	}
 	s.start()
 	const installed = "varve policy list; varve endpoint list; ip -brief link"
@@ -71,18 +67,15 @@ func TestTheQuickTour(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	answer := answerRE.FindSubmatchIndex(text)
+	front := read(t, readme)
+	answer := answerRE.FindStringSubmatchIndex(front)
 	if answer == nil {
 		t.Fatal("README.md does not show the answer of `audit why`")
 	}
-	why = eventsRE.ReplaceAllString(why, "...\n")
-	now := string(text[:answer[2]]) + why + string(text[answer[3]:at[4]]) + string(got) + string(text[at[5]:])
-	if *update {
-		if err := os.WriteFile(readme, []byte(now), 0o644); err != nil {
-			t.Fatal(err)
-		}
-	} else if diff := cmp.Diff(once(normal(string(text))), once(normal(now))); diff != "" {
-		t.Errorf("run with -update and look at what changed (-README +now):\n%s\n%s", diff, s.run("cat removal"))
+	hold(t, readme, front[:answer[2]]+eventsRE.ReplaceAllString(why, "...\n")+front[answer[3]:])
+	hold(t, tour, string(text[:at[4]])+once(string(got))+string(text[at[5]:]))
+	if t.Failed() {
+		t.Log(s.run("cat removal"))
 	}
 }
 
@@ -95,4 +88,6 @@ var (
 
 // once leaves out lines that repeat. On a busy machine curl tries for seconds until the server listens, and each second
 // has its own flow.
-func once(text string) string { return strings.Join(slices.Compact(strings.Split(text, "\n")), "\n") }
+func once(text string) string {
+	return strings.Join(slices.CompactFunc(strings.Split(text, "\n"), func(a, b string) bool { return normal(a) == normal(b) }), "\n")
+}

@@ -41,7 +41,7 @@ func (x *trial) nodePeer(n, at *node) peer {
 // clientPeer returns what the client is for a node on its way.
 func (x *trial) clientPeer(at *node) peer {
 	from := x.clientNode()
-	// A container has the address of its node when it connects to another node (docs/networking/routing.md).
+	// A container has the address of its node when it connects to another node (docs/networking/source-identity.md).
 	masqueraded := at != from && (x.has(hostPort, nodeAddress) || x.has(otherCluster) && x.toNodePort())
 	// The tunnel tells the other node who it is.
 	named := x.has(containerThere) && x.has(hostPort, nodeAddress) && !x.has(ipvlan)

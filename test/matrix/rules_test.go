@@ -55,7 +55,7 @@ func (x *trial) plan() (rules string, _ []attempt) {
 	}
 	section := func(suffix string, rules ...string) string {
 		if suffix == "" && x.has(containerHere) && x.has(hostPort) && x.has(egress) && !x.has(nodeRule) {
-			// The node judges this client again after its firewall has translated the port (docs/networking/routing.md).
+			// The node judges this client again after its firewall has translated the port (docs/networking/source-identity.md).
 			rules = append(rules, fmt.Sprintf("{%s, %s}", x.containerPeer(x.w.server).selector(side), x.toPorts(first, "")))
 			rules = append(rules, fmt.Sprintf("{%s, %s}", x.containerPeer(x.w.server).selector(side), x.toPorts(second, "")))
 		}
@@ -113,7 +113,7 @@ func (x *trial) unlessOwnHost(o outcome) outcome {
 }
 
 // nodeJudges reports whether a policy for the judging node applies to the connection. It does not apply to what
-// the node forwards, and not between the node and its own containers (docs/networking/routing.md).
+// the node forwards, and not between the node and its own containers (docs/policy/host-firewall.md).
 func (x *trial) nodeJudges() bool {
 	own, other := x.to, x.from
 	if x.has(egress) {

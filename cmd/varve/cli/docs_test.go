@@ -26,12 +26,20 @@ var flagsOfOthers = []string{"disable-kube-proxy", "flannel-backend", "network",
 // The manual names only commands and flags that exist.
 func TestCommandsOfTheManual(t *testing.T) {
 	t.Parallel()
-	pages, err := filepath.Glob("../../../docs/*.md")
-	if err != nil || len(pages) == 0 {
-		t.Fatalf("no pages: %v", err)
+	var pages []string
+	for _, pattern := range []string{"README.md", "SECURITY.md", "examples/README.md", "docs/*.md", "docs/*/*.md"} {
+		some, err := filepath.Glob("../../../" + pattern)
+		if err != nil || len(some) == 0 {
+			t.Fatalf("no page %s: %v", pattern, err)
+		}
+		pages = append(pages, some...)
 	}
 	root := newApp(os.Stdin, io.Discard, io.Discard).root()
-	for _, page := range append(pages, "../../../README.md") {
+	for _, page := range pages {
+		// Decisions also name alternatives, and the help of commands is prose.
+		if strings.Contains(page, "/adr/") || filepath.Base(page) == "commands.md" {
+			continue
+		}
 		text, err := os.ReadFile(page)
 		if err != nil {
 			t.Fatal(err)

@@ -21,7 +21,7 @@ cluster:
   name: default
   voters: 3 # how many nodes vote if there are enough: 3 or 5
 
-# Addresses and routes; see docs/networking/routing.md
+# Addresses and routes; see docs/networking/addresses.md and docs/networking/routing.md
 
 ipam:
   mode: kubernetes # pods get addresses from spec.podCIDRs of their Node; or cluster-pool
@@ -45,7 +45,7 @@ ipv4NativeRoutingCIDR: "" # packets to this range are not masqueraded
 ipv6NativeRoutingCIDR: ""
 ipMasqAgent:
   enabled: false # do not masquerade packets to the ranges of config
-  config: {} # such as nonMasqueradeCIDRs: [10.0.0.0/8]; {}: those of the ConfigMap ip-masq-agent, or all private ranges
+  config: {} # such as nonMasqueradeCIDRs: [10.0.0.0/8]; {}: those of the ConfigMap ip-masq-agent, or private and reserved IPv4 ranges
 openHostFirewall: true # if a node's firewall drops forwarded packets, add rules that accept those of pods
 enableIPv4BIGTCP: false # needs Linux 6.3
 enableIPv6BIGTCP: false
@@ -99,7 +99,7 @@ devices: [] # interfaces where clients outside reach node ports, such as eth0, b
 externalIPs:
   enabled: true # always, with kubeProxyReplacement
 
-# Addresses of load balancers; see docs/start/kubernetes.md. To switch a kind off is the same as to delete its objects.
+# Addresses of load balancers; see docs/operations/kubernetes.md. To switch a kind off is the same as to delete its objects.
 
 enableLBIPAM: true # Services of type LoadBalancer get addresses from CiliumLoadBalancerIPPools, if there are any
 defaultLBServiceIPAM: lbipam # none: Services without a loadBalancerClass are left to another controller
@@ -128,22 +128,22 @@ policyCIDRMatchMode: "" # "pods": an ipBlock of a NetworkPolicy also matches pod
 hostFirewall:
   enabled: true # policies with a nodeSelector always apply
 k8sClusterNetworkPolicy:
-  enabled: true # ClusterNetworkPolicy always applies, once you have installed its definition
+  enabled: true # ClusterNetworkPolicy always applies, once you have installed its CRD
 nodeSelectorLabels: true # policies can always select nodes as peers by their labels
 groups: # for toGroups and fromGroups
   machines: {} # GROUP: {MACHINE: [ADDRESS, ...]}
   interval: 5m # how often AWS is asked for its groups
 l7Proxy: true # false: run no proxies; what rules for DNS names and requests would allow is then dropped
 dnsProxy: # see docs/policy/dns.md
-  dnsRejectResponseCode: refused # the answer to a question that no rule allows; or nameError
+  dnsRejectResponseCode: refused # the response to a DNS query that no rule allows; or nameError
   enableDnsCompression: true
   endpointMaxIpPerHostname: 1000 # addresses that are kept for one name of one pod
   endpointMaxIpTotal: 16384 # and for all its names
   idleConnectionGracePeriod: 0s # how long an address stays open after its TTL and its last connection
   minTtl: 0 # in seconds
   proxyPort: 0 # 0: a free one. A new proxy also takes a free one while the old proxy has this port
-  proxyResponseMaxDelay: 100ms # how long an answer may wait until its addresses are open
-  logMaxBytes: 67108864 # of the log of questions
+  proxyResponseMaxDelay: 100ms # how long a response may wait until its addresses are open
+  logMaxBytes: 67108864 # of the query log
   healthPort: 9967 # for its probes and metrics; at 127.0.0.1, unless prometheus has a Service
   maxSurge: 100% # on how many nodes at once a new pod of the DaemonSet varve-dns-proxy takes over; see docs/policy/dns.md
   terminationGracePeriodSeconds: 60 # how long the old pod then serves its open connections
@@ -155,7 +155,7 @@ dnsProxy: # see docs/policy/dns.md
 history: # of the log, on each node
   maxAge: 0s # 0s: no limit
   maxBytes: -1 # 0: no limit; -1: 10 GiB or a tenth of the disk, whichever is less
-  recordUsers: false # name the user, not the field manager, who changes a policy, Service or namespace; see docs/start/kubernetes.md
+  recordUsers: false # name the user, not the field manager, who changes a policy, Service or namespace; see docs/operations/kubernetes.md
 archive: # a copy of the log that outlives all nodes; see docs/log/archive.md
   url: "" # s3://BUCKET/PREFIX[?addressing=auto|virtual|path], or the path of a folder that all nodes have mounted
   secretName: "" # a Secret whose keys become the agent's environment: AWS_REGION, AWS_ACCESS_KEY_ID, AWS_ENDPOINT_URL, ...
@@ -174,11 +174,11 @@ hubble: # each agent answers Hubble's clients for the whole cluster, so there is
   metrics:
     enabled: [] # metrics of flows at prometheus.port, such as "drop:labelsContext=source_namespace"; see docs/reference/metrics.md
   ui:
-    enabled: false # each node serves varve's page at its address, to those who have a link of `varve ui link`
+    enabled: false # each node serves the web UI at its address, to those who have a link of `varve ui link`
     port: 12000
     tls:
       secretName: "" # a Secret of the type kubernetes.io/tls; "": the node's own certificate
-disableEndpointCRD: true # false: keep a CiliumEndpoint for each pod, for `kubectl get cep`; see docs/start/kubernetes.md
+disableEndpointCRD: true # false: keep a CiliumEndpoint for each pod, for `kubectl get cep`; see docs/operations/kubernetes.md
 prometheus:
   enabled: false # true: other machines can read /metrics, without authentication
   port: 9962

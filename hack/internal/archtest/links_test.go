@@ -119,14 +119,11 @@ func TestPagesThatSourcesName(t *testing.T) {
 
 func TestIndexHasEveryPage(t *testing.T) {
 	t.Parallel()
-	_, index, _ := strings.Cut(proseOf(t, "README.md"), "\n## The manual\n")
-	pages, err := fs.Glob(checkout, "docs/*.md")
-	if err != nil || len(pages) == 0 {
-		t.Fatalf("no pages: %v", err)
-	}
-	for _, page := range pages {
-		if !strings.Contains(index, "("+page+")") {
-			t.Errorf(`the table "The manual" in README.md lacks %s`, page)
+	index := proseOf(t, "docs/README.md")
+	for _, file := range checkoutFiles(t) {
+		page, inDocs := strings.CutPrefix(file, "docs/")
+		if inDocs && path.Ext(page) == ".md" && page != "README.md" && path.Dir(page) != "adr" && !strings.Contains(index, "("+page+")") {
+			t.Errorf("docs/README.md lacks %s", page)
 		}
 	}
 }

@@ -59,6 +59,7 @@ var Order = []Level{
 	{Folder: "deploy"},
 	{Folder: "agent"},
 	{Folder: "cmd"},
+	{Folder: "examples"},
 	{"internal/testkit", "tests of every level use it"},
 	{Folder: "hack"},
 	{Folder: "test"},

@@ -147,7 +147,7 @@ func (f *Agent) addressFlags(cmd *cobra.Command, cfg *agent.Config) {
 	flags.Var(prefixValue{&cfg.IPv4NativeRouting}, "ipv4-native-routing-cidr", "IPv4 destinations that have a route back to endpoints: packets to them are not masqueraded")
 	flags.Var(prefixValue{&cfg.IPv6NativeRouting}, "ipv6-native-routing-cidr", "IPv6 destinations that have a route back to endpoints: packets to them are not masqueraded")
 	flags.BoolVar(&f.masq, "enable-ip-masq-agent", false, "do not masquerade packets to the ranges in ip-masq-agent's configuration file, which is read again when it changes")
-	flags.StringVar(&cfg.MasqFile, "ip-masq-agent-config-path", agent.DefaultMasqFile, "ip-masq-agent's configuration file; if it is missing, its defaults are used: all private ranges")
+	flags.StringVar(&cfg.MasqFile, "ip-masq-agent-config-path", agent.DefaultMasqFile, "ip-masq-agent's configuration file; if it is missing, its defaults are used: private and reserved IPv4 ranges")
 	flags.BoolVar(&f.openHostFirewall, "open-host-firewall", true, "if the host's firewall drops forwarded packets, add rules to it that accept those of containers")
 	flags.IntVar(&cfg.MTU, "mtu", 0, "MTU of the endpoints' interfaces, in bytes (default: the largest that fits between the nodes; 1500 without other nodes)")
 	_ = cmd.MarkFlagFilename("ip-masq-agent-config-path")
