@@ -72,9 +72,9 @@ func (a *app) run(ctx context.Context, args []string) int {
 }
 
 func (a *app) root() *cobra.Command {
-	root := cmdline.Group("varve", "Networking and security for Linux containers, based on a replicated log", `
-varve connects containers and enforces who may talk to whom. Its whole state is one log
-of events, from which the content of its BPF maps is computed.
+	root := cmdline.Group("varve", "eBPF networking and security for containers (CNI), based on a replicated log", `
+varve is an eBPF CNI: it connects containers, enforces network policy and load-balances
+services. Its whole state is one replicated log of events, from which it computes its BPF maps.
 
 Exit codes: 0 yes or success, 1 the answer is no, 2 wrong usage, 3 the agent cannot be
 reached, or something broke, 4 an answer about the cluster lacks some node.`, `

@@ -30,10 +30,10 @@ func withoutLinux(*output.Printer, string) machine {
 		agent:      needsLinux("agent", "Run the agent of this node"),
 		dnsProxy:   needsLinux("dns-proxy", "Run the DNS proxy of this node"),
 		demo:       needsLinux("demo", "Show what varve does, with real packets (needs root)"),
-		doctor:     needsLinux("doctor", "Look for what keeps varve from working on this machine"),
-		cni:        needsLinux("cni", "Connect a container for a container runtime"),
+		doctor:     needsLinux("doctor", "Diagnose what keeps varve from working on this machine"),
+		cni:        needsLinux("cni", "Run as the CNI plugin of a container runtime"),
 		cleanup:    needsLinux("cleanup", "Remove everything that varve has put on this machine"),
-		recover:    needsLinux("recover", "Start again from this node when most voters are lost for good"),
+		recover:    needsLinux("recover", "Recover the cluster from this node when quorum is lost for good"),
 		kubernetes: kubernetes,
 		newKernelEngine: func() (policytest.Engine, error) {
 			return nil, exit.Usagef("--engine: the BPF programs need Linux; give --engine tables")

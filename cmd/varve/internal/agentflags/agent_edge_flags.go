@@ -25,14 +25,14 @@ type edgeFlags struct {
 
 func (e *edgeFlags) add(cmd *cobra.Command) {
 	flags := cmd.Flags()
-	flags.BoolVar(&e.Pools, "enable-lb-ipam", true, "with --kubernetes: give Services of type LoadBalancer addresses from CiliumLoadBalancerIPPools, if there are any")
+	flags.BoolVar(&e.Pools, "enable-lb-ipam", true, "with --kubernetes: LB-IPAM gives Services of type LoadBalancer their VIPs from CiliumLoadBalancerIPPools, if there are any")
 	cmdline.AddChoiceFlag(cmd, &e.defaultIPAM, "default-lb-service-ipam", lbIPAMPools,
 		"with --kubernetes: who serves load balancers without a loadBalancerClass: lbipam (the pools), or none (another controller)", lbIPAMPools, lbIPAMNone)
-	flags.BoolVar(&e.L2, "enable-l2-announcements", false, "with --kubernetes: follow CiliumL2AnnouncementPolicies")
-	flags.BoolVar(&e.BGP, "enable-bgp-control-plane", false, "with --kubernetes: follow CiliumBGPClusterConfigs and the other kinds of BGP")
-	flags.StringVar(&e.SecretsNamespace, "bgp-secrets-namespace", "kube-system", "with --kubernetes: namespace of the Secrets with the passwords of BGP")
+	flags.BoolVar(&e.L2, "enable-l2-announcements", false, "with --kubernetes: announce VIPs by ARP and NDP, as CiliumL2AnnouncementPolicies say")
+	flags.BoolVar(&e.BGP, "enable-bgp-control-plane", false, "with --kubernetes: watch CiliumBGPClusterConfigs and the other BGP CRDs")
+	flags.StringVar(&e.SecretsNamespace, "bgp-secrets-namespace", "kube-system", "with --kubernetes: namespace of the Secrets with the BGP passwords")
 	flags.IntVar(&e.qps, "k8s-client-qps", 0, "with --kubernetes: most requests a second to each API group (0: 50, and no limit for writing the addresses of Services)")
-	flags.IntVar(&e.burst, "k8s-client-burst", 0, "with --kubernetes: requests that may come at once, before that limit applies (0: 100)")
+	flags.IntVar(&e.burst, "k8s-client-burst", 0, "with --kubernetes: requests that may come at once, before --k8s-client-qps applies (0: 100)")
 }
 
 func (f *Agent) fillEdge(*agent.Config) error {

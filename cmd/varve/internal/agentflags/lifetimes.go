@@ -24,12 +24,12 @@ func (f *Agent) lifetimeFlags(cmd *cobra.Command) {
 	}
 	c := abi.DefaultConfig([6]byte{})
 	add("regular-tcp", c.TCPEstablishedSeconds, "how long conntrack and NAT keep an idle TCP or SCTP connection")
-	add("regular-tcp-syn", c.TCPSynSeconds, "how long conntrack and NAT keep a connection that is not established yet")
+	add("regular-tcp-syn", c.TCPSynSeconds, "how long conntrack and NAT keep a connection whose handshake is not complete")
 	add("regular-tcp-fin", c.TCPClosingSeconds, "how long conntrack keeps a closed connection, and NAT reserves its port")
-	add("regular-any", c.OtherSeconds, "how long conntrack and NAT keep an idle flow of another protocol, such as UDP")
-	add("service-tcp", c.TCPEstablishedSeconds, "for settings of Cilium: if it is given and longer than --bpf-ct-timeout-regular-tcp, it replaces that for all connections")
-	add("service-any", c.OtherSeconds, "for settings of Cilium: if it is given and longer than --bpf-ct-timeout-regular-any, it replaces that for all flows")
-	add("service-tcp-grace", c.TCPSynSeconds, "for settings of Cilium: it has no effect, because each new connection gets its backend chosen again")
+	add("regular-any", c.OtherSeconds, "how long conntrack and NAT keep an idle flow that is neither TCP nor SCTP, such as UDP")
+	add("service-tcp", c.TCPEstablishedSeconds, "for compatibility with Cilium: if it is given and longer than --bpf-ct-timeout-regular-tcp, it replaces that for all connections")
+	add("service-any", c.OtherSeconds, "for compatibility with Cilium: if it is given and longer than --bpf-ct-timeout-regular-any, it replaces that for all flows")
+	add("service-tcp-grace", c.TCPSynSeconds, "for compatibility with Cilium: it has no effect, because each new connection gets its backend chosen again")
 }
 
 // fillLifetimes puts the given lifetimes into cfg. It logs each flag for services that does not do what it does in Cilium.

@@ -57,8 +57,8 @@ var All = append([]*Map{
 		Name: projections.FQDNMap.Command(), Short: projections.FQDNMap.Title(), kind: varvev1.Map_MAP_FQDN, ByEndpoint: true, Logged: true,
 		Show: ShowFQDNMap,
 	},
-	{Name: "ct", Short: "Tracked connections", kind: varvev1.Map_MAP_CT, ByEndpoint: true, Show: showConntrack},
-	{Name: "nat", Short: "Address translations of current flows", kind: varvev1.Map_MAP_NAT, ByEndpoint: true, Show: showNAT},
+	{Name: "ct", Short: "Conntrack entries", kind: varvev1.Map_MAP_CT, ByEndpoint: true, Show: showConntrack},
+	{Name: "nat", Short: "NAT entries of current flows", kind: varvev1.Map_MAP_NAT, ByEndpoint: true, Show: showNAT},
 }, plainMaps()...)
 
 // plainMaps are the maps that need no special table: the agent's answer has the columns.

@@ -16,8 +16,8 @@ func AddRequestFlags(cmd *cobra.Command, about *varvev1.RequestQuestion) {
 	flags.StringVar(&about.Path, "path", "", "path of an HTTP request, with its query (default /)")
 	flags.StringVar(&about.Host, "host", "", "Host header of an HTTP request")
 	flags.StringArrayVar(&about.Headers, "header", nil, `header of an HTTP request, such as "X-Team: blue"; repeatable`)
-	flags.StringVar(&about.ServerName, "server-name", "", "ask about a TLS connection to this server name instead")
-	flags.StringVar(&about.DnsName, "dns-name", "", "ask about a DNS question for this name instead; --to is the DNS server")
+	flags.StringVar(&about.ServerName, "server-name", "", "ask about a TLS connection to this server name (SNI)")
+	flags.StringVar(&about.DnsName, "dns-name", "", "ask about a DNS query for this name; --to is the DNS server")
 	for _, name := range []string{"method", "path", "host", "header", "server-name", "dns-name"} {
 		_ = cmd.RegisterFlagCompletionFunc(name, cobra.NoFileCompletions)
 	}

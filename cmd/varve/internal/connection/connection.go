@@ -53,7 +53,7 @@ func New(out *output.Printer) *Connection { return &Connection{out: out} }
 func (c *Connection) AddFlags(root *cobra.Command) {
 	flags := root.PersistentFlags()
 	flags.StringVar(&c.Socket, "socket", "", "the agent's unix socket (default $"+api.SocketEnv+" or "+api.DefaultSocket+")")
-	flags.StringVar(&c.Server, "server", "", "connect to a node over TCP, HOST[:PORT], with the credential of the context or of $"+contexts.CredentialEnv+" (default $"+contexts.ServerEnv+")")
+	flags.StringVar(&c.Server, "server", "", "connect to a node over mTLS, HOST[:PORT], with the credential of the context or of $"+contexts.CredentialEnv+" (default $"+contexts.ServerEnv+")")
 	flags.StringVar(&c.Context, "context", "", "connect to the server of a context, see 'varve context' (default $"+contexts.ContextEnv+", then the one chosen with 'varve context use')")
 	_ = root.RegisterFlagCompletionFunc("context", func(_ *cobra.Command, _ []string, prefix string) ([]string, cobra.ShellCompDirective) {
 		return contexts.Names(prefix), cobra.ShellCompDirectiveNoFileComp

@@ -28,7 +28,7 @@ import (
 
 // Certificate returns `varve certificate`.
 func Certificate(conn *connection.Connection, out *output.Printer) *cobra.Command {
-	cmd := cmdline.Group("certificate", "Let people and programs use varve from other machines", "", `
+	cmd := cmdline.Group("certificate", "Manage mTLS client certificates for remote access", "", `
   varve certificate create anna
   varve certificate create grafana --role reader --expires 365d
   varve certificate revoke anna`)
@@ -50,10 +50,10 @@ func certificateCreate(conn *connection.Connection, out *output.Printer) *cobra.
 	var namespaces, streams []string
 	cmd := &cobra.Command{
 		Use:   "create NAME",
-		Short: "Write a file with which a person or program can log in",
+		Short: "Create a client certificate for a person or a program",
 		Long: `
-Write a credential with which somebody can call varve from another machine. The file has
-a private key, a certificate, and the certificate of the cluster's authority. Whoever
+Write a credential with which somebody can call varve from another machine, over mTLS. The file has
+a private key, a certificate, and the certificate of the cluster's CA. Whoever
 has the file has access until the certificate expires or is revoked. Use it with 'varve
 context add', or with curl's --cert and --cacert.
 
@@ -109,10 +109,10 @@ restorer may do that as well. A delegate reads everything, and changes only what
 		}),
 	}
 	flags := cmd.Flags()
-	cmdline.AddChoiceFlag(cmd, &role, "role", "admin", "what it allows: admin, reader, restorer, delegate", "admin", "reader", "restorer", "delegate")
+	cmdline.AddChoiceFlag(cmd, &role, "role", "admin", "what the certificate allows: admin, reader, restorer, delegate", "admin", "reader", "restorer", "delegate")
 	flags.StringSliceVar(&namespaces, "policies-in", nil, "make a delegate who may apply and delete the policies of these namespaces")
 	flags.StringSliceVar(&streams, "notes-in", nil, "make a delegate who may append notes to these streams, and to those below them")
-	flags.Var(&lifetime, "expires", "how long it is valid, such as 12h or 365d")
+	flags.Var(&lifetime, "expires", "how long the certificate is valid, such as 12h or 365d")
 	flags.StringVarP(&target, "out", "o", "", "file to write, or - for standard output (default NAME.pem)")
 	return cmd
 }
@@ -145,7 +145,7 @@ func certificateList(conn *connection.Connection, out *output.Printer) *cobra.Co
 func certificateRevoke(conn *connection.Connection, out *output.Printer) *cobra.Command {
 	return out.WithFlag(&cobra.Command{
 		Use:               "revoke ID|NAME",
-		Short:             "Make a certificate invalid at once",
+		Short:             "Revoke a certificate at once",
 		Args:              cmdline.OneArg("ID or NAME"),
 		ValidArgsFunction: complete.First(conn, certificateNames),
 		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, args []string) error {

@@ -22,7 +22,7 @@ import (
 
 // Token returns `varve token`.
 func Token(conn *connection.Connection, out *output.Printer) *cobra.Command {
-	cmd := cmdline.Group("token", "Let other machines join the cluster", "", "  varve token create")
+	cmd := cmdline.Group("token", "Manage the tokens with which machines join the cluster", "", "  varve token create")
 	cmd.Aliases = []string{"tokens"}
 	cmd.AddCommand(tokenCreate(conn, out), tokenList(conn, out), tokenRevoke(conn, out))
 	return cmd
@@ -60,7 +60,7 @@ func tokenList(conn *connection.Connection, out *output.Printer) *cobra.Command 
 	cmd := &cobra.Command{
 		Use:     "list",
 		Aliases: []string{"ls"},
-		Short:   "List the tokens that let machines in",
+		Short:   "List the valid join tokens",
 		Args:    cmdline.NoArgs,
 		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
 			return calls.AndPrint(out, cmd, calls.AboutMoment(c.Cluster.ListTokens), &req, func(r *varvev1.ListTokensResponse) {
@@ -90,7 +90,7 @@ func tokenList(conn *connection.Connection, out *output.Printer) *cobra.Command 
 func tokenRevoke(conn *connection.Connection, out *output.Printer) *cobra.Command {
 	return out.WithFlag(&cobra.Command{
 		Use:               "revoke ID",
-		Short:             "Make a token invalid; machines that joined with it stay",
+		Short:             "Revoke a token; machines that joined with it stay",
 		Args:              cmdline.OneArg("ID"),
 		ValidArgsFunction: complete.First(conn, tokenIDs),
 		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, args []string) error {

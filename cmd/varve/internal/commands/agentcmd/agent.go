@@ -28,8 +28,8 @@ func Agent(out *output.Printer, configFile string, run func(context.Context, age
 		Use:   "agent",
 		Short: "Run the agent of this node",
 		Long: `
-Run the agent of this node until it is told to stop. Traffic and policy go on
-while no agent runs. When it starts again, it changes in the kernel only what differs.
+Run the agent of this node until it is told to stop. Traffic and policy
+enforcement continue while no agent runs. When it starts again, it changes in the kernel only what differs.
 
 Each setting is taken from the first place that has it: the flag, the environment
 (VARVE_STATE_DIR for --state-dir, and so on), the file given by --config, where

@@ -48,7 +48,7 @@ func Cleanup(out *output.Printer, configFile string) *cobra.Command {
 		Use:   "cleanup",
 		Short: "Remove everything that varve has put on this machine",
 		Long: `
-Remove everything that varve has put on this machine: containers' interfaces, programs,
+Remove everything that varve has put on this machine: containers' interfaces, eBPF programs,
 maps, routes, firewall rules, sockets. Kernel settings get their old values back. The
 command lists what it will remove, and asks first. The log stays unless you give
 --delete-state. Files that varve has not written always stay.
@@ -77,7 +77,7 @@ with the same settings: flags, environment or configuration file.`,
 		},
 	}
 	flags := cmd.Flags()
-	flags.BoolVarP(&yes, "yes", "y", false, "do not ask")
+	flags.BoolVarP(&yes, "yes", "y", false, "do not ask for confirmation")
 	flags.BoolVar(&dryRun, "dry-run", false, "only show what would be removed")
 	flags.BoolVar(&state, "delete-state", false, "delete the state directory too: the log, its history and the flow record are lost")
 	flags.BoolVar(&stay, "stay", false, "do not end after the cleanup; for a DaemonSet, whose pods must keep running")

@@ -48,16 +48,16 @@ func Recover(out *output.Printer, configFile string) *cobra.Command {
 	agentFlags := agentflags.Set(configFile)
 	cmd := &cobra.Command{
 		Use:   "recover",
-		Short: "Start again from this node when most voters are lost for good",
+		Short: "Recover the cluster from this node when quorum is lost for good",
 		Long: `
 Start the cluster again from this node, when most of the voters are lost for good. This
 node becomes the only voter, and keeps its log, state and endpoints. The other voters
-are removed; they can join again with a new token and --reset. Workers go on by
+are removed; they can join again with a new token and --reset. Workers continue by
 themselves.
 
 Events that this node never received are lost. So run this on the survivor with the
 highest revision; --dry-run shows the revision of each. Never start the agent of a lost
-voter again with its old state: two of three such voters would go on without this node.
+voter again with its old state: two of three such voters would continue without this node.
 
 The state directory may also be a copy: a backup, a restored snapshot or the copy of a
 follower. Stop the agent first. The command says what it will do, and asks.`,
@@ -74,7 +74,7 @@ follower. Stop the agent first. The command says what it will do, and asks.`,
 		},
 	}
 	flags := cmd.Flags()
-	flags.BoolVarP(&yes, "yes", "y", false, "do not ask")
+	flags.BoolVarP(&yes, "yes", "y", false, "do not ask for confirmation")
 	flags.BoolVar(&dryRun, "dry-run", false, "only show what would be done and lost")
 	for _, name := range []string{"state-dir", settings.FileFlag} {
 		flags.AddFlag(agentFlags.Lookup(name))

@@ -15,9 +15,9 @@ import (
 func CNI() *cobra.Command {
 	return &cobra.Command{
 		Use:   "cni",
-		Short: "Connect a container for a container runtime",
+		Short: "Run as the CNI plugin of a container runtime",
 		Long: strings.TrimSpace(`
-Answer one call of a container runtime, by CNI: versions 0.1.0 to 1.1.0, commands ADD,
+Handle one CNI call of a container runtime: versions 0.1.0 to 1.1.0, commands ADD,
 DEL, CHECK, GC, STATUS and VERSION. Runtimes start it as ` + cni.Plugin + `, a copy of this
 program that 'varve agent --cni' puts in place. They pass the request in the environment and on
 standard input.`),

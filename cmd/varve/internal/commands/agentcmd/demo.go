@@ -35,7 +35,7 @@ and nothing is left behind. The exit code is 0 only if everything worked as clai
 		Short: "Show how five machines form a cluster, and lose their leader",
 		Long: `
 Run five agents in network namespaces of their own: they join by one line, three of
-them vote, the leader is killed while somebody appends, the address of a service fails
+them vote, the leader is killed while somebody appends, the VIP of a service fails
 over, and one machine is removed.`,
 		Args: cmdline.NoArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -48,7 +48,7 @@ over, and one machine is removed.`,
 		Short: "Show how two clusters share a service, and one fails (needs root)",
 		Long: `
 Run two clusters in network namespaces: two commands connect them, policy tells their
-workloads apart, and when one loses its power the other serves on.`,
+workloads apart, and when one loses its power the other continues to serve.`,
 		Args: cmdline.NoArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			opts.Mesh = true

@@ -29,11 +29,11 @@ func DNSProxy(out *output.Printer, configFile string, run func(context.Context, 
 		Short: "Run the DNS proxy of this node",
 		Long: `
 Run the DNS proxy of this node until it is told to stop. The agent starts one and
-keeps it running; started by a service manager of its own, it goes on, and starts
-again, without the agent.
+keeps it running; if a service manager starts it instead, it runs and restarts
+without the agent.
 
-It takes DNS questions of containers whose policies have DNS rules, and forwards those
-that are allowed. It opens the addresses in an answer for the container that asked.
+It receives the DNS queries of containers whose policies have DNS rules, and forwards those
+that are allowed. It lets the container that asked connect to the addresses in the response.
 
 Settings come from the same places as those of the agent: flag, environment, configuration
 file, default. It ignores settings in the file that only the agent has.`,

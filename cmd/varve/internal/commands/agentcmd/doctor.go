@@ -23,11 +23,11 @@ import (
 func Doctor(out *output.Printer, configFile string) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "doctor",
-		Short: "Look for what keeps varve from working on this machine",
+		Short: "Diagnose what keeps varve from working on this machine",
 		Long: `
-Look for what keeps varve from working on this machine: kernel, modules, file systems,
+Diagnose what keeps varve from working on this machine: kernel, modules, file systems,
 clock, ports, routes, firewalls, CNI files and network managers. Each finding says what it
-breaks, and how to mend it. The command changes nothing. The exit code is 1 if a finding is
+breaks, and how to fix it. The command changes nothing. The exit code is 1 if a finding is
 a fault; warnings do not count.
 
 Run it as root, before or after the installation. It takes all settings of 'varve agent':

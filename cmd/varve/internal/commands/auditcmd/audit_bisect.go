@@ -24,7 +24,7 @@ func auditBisect(conn *connection.Connection, out *output.Printer) *cobra.Comman
 		Long: `
 Find the last event that changed whether a connection is allowed, or with --since the
 first one after that moment. The outcome is allowed, denied, or absent: one end did not
-exist. The cause can also be an expired DNS answer, for which there is no event. The
+exist. The cause can also be an expired DNS response, for which there is no event. The
 exit code is 1 if nothing changed.`,
 		Example: `
   varve audit bisect --from web --to db --port 5432

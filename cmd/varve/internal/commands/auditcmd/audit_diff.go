@@ -238,7 +238,7 @@ func auditProvenance(conn *connection.Connection, out *output.Printer) *cobra.Co
 Show the rule and the events behind one row of a node's BPF map, now or at any
 revision. Maps and keys are as "varve bpf MAP list" prints them:
   endpoint  [NAMESPACE/]NAME, or the endpoint's id
-  ipcache   a prefix; or an address, for which the longest prefix is taken
+  ipcache   a CIDR; or an address, for which the longest prefix is taken
   class     SCOPE PEER
   policy    the row's number, as in "varve monitor -o json" and "audit why";
             or TABLE CLASS PROTOCOL PORTS`,

@@ -32,8 +32,8 @@ func auditReplay(conn *connection.Connection, out *output.Printer) *cobra.Comman
 		Use:   "replay [FILE] [--delete POLICY]",
 		Short: "Find recorded flows that other policies would handle differently",
 		Long: strings.TrimSpace(`
-Find recorded flows of all nodes that other policies would have judged otherwise: with
-the policies of a manifest, or without those of --delete. Each flow is judged at the
+Find recorded flows of all nodes that other policies would have handled differently: with
+the policies of a manifest, or without those of --delete. Each flow is evaluated at the
 revision at which it was seen. Flows and health checks that the change would cut if it
 were applied now are reported too. The answer says which nodes and period it covers, and
 shows gaps in the records. Nothing is changed.

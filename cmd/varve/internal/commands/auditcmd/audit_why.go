@@ -41,11 +41,11 @@ connection, varve undoes earlier changes in a copy of the state. It names those 
 which the connection would work, and the commands that undo them. Addresses that
 --from learned from DNS count until they expire. With --method, --path, --host, --header
 or --server-name, the question is about a request on the connection; with --dns-name,
-about a question to a DNS server. The exit code is 1 if the connection was denied, or one
+about a DNS query. The exit code is 1 if the connection was denied, or one
 end did not exist.
 
 --to is whatever the client dials: an endpoint, a node, a DNS name, or a service by its
-name, by one of its addresses or at a node port. The reason need not be a policy: it may
+name, by one of its addresses or at a NodePort. The reason need not be a policy: it may
 be a refused DNS query, a deleted service, or one without a ready backend.
 
 For a connection to another cluster, this cluster's log has only its own policies. With

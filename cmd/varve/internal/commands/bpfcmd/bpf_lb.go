@@ -18,12 +18,12 @@ import (
 
 // bpfLB makes the group of commands that read all maps for services together.
 func bpfLB(conn *connection.Connection, out *output.Printer) *cobra.Command {
-	cmd := cmdline.Group("lb", "The addresses of services, with their backends", "", "  varve bpf lb list")
+	cmd := cmdline.Group("lb", "Service VIPs, with their backends", "", "  varve bpf lb list")
 	var at string
 	list := &cobra.Command{
 		Use:     "list",
 		Aliases: []string{"ls"},
-		Short:   "List the addresses of services with their backends",
+		Short:   "List the service VIPs with their backends",
 		Args:    cmdline.NoArgs,
 		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
 			all := &varvev1.DumpResponse{}

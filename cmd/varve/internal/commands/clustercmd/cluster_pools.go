@@ -22,11 +22,11 @@ func clusterPools(conn *connection.Connection, out *output.Printer) *cobra.Comma
 	var req varvev1.ClusterStatusRequest
 	cmd := &cobra.Command{
 		Use:   "pools",
-		Short: "Show or change the pools from which nodes get address ranges",
+		Short: "Show or change the pools from which nodes get pod CIDRs",
 		Long: `
-Show the pools from which nodes get the address ranges of their endpoints. With a flag,
-change them; the cluster may be running. Nodes keep their ranges, and nodes that join
-later get ranges of the new pool. The new pool must contain all ranges that nodes have
+Show the pools from which nodes get their pod CIDRs. With a flag,
+change them; the cluster may be running. Nodes keep their CIDRs, and nodes that join
+later get CIDRs from the new pool. The new pool must contain all CIDRs that nodes have
 from the old one.`,
 		Example: "  varve cluster pools\n  varve cluster pools --ipv4-cidr 10.244.0.0/14",
 		Args:    cmdline.NoArgs,
@@ -62,10 +62,10 @@ from the old one.`,
 		}),
 	}
 	flags := cmd.Flags()
-	flags.StringVar(&want.Ipv4Pool.Cidr, "ipv4-cidr", "", "pool of IPv4 addresses")
-	flags.Uint32Var(&want.Ipv4Pool.MaskSize, "ipv4-mask-size", 0, "prefix length of a node's IPv4 range")
-	flags.StringVar(&want.Ipv6Pool.Cidr, "ipv6-cidr", "", "pool of IPv6 addresses")
-	flags.Uint32Var(&want.Ipv6Pool.MaskSize, "ipv6-mask-size", 0, "prefix length of a node's IPv6 range")
+	flags.StringVar(&want.Ipv4Pool.Cidr, "ipv4-cidr", "", "CIDR of the IPv4 pool")
+	flags.Uint32Var(&want.Ipv4Pool.MaskSize, "ipv4-mask-size", 0, "prefix length of a node's IPv4 pod CIDR")
+	flags.StringVar(&want.Ipv6Pool.Cidr, "ipv6-cidr", "", "CIDR of the IPv6 pool")
+	flags.Uint32Var(&want.Ipv6Pool.MaskSize, "ipv6-mask-size", 0, "prefix length of a node's IPv6 pod CIDR")
 	for _, f := range poolFlags {
 		_ = cmd.RegisterFlagCompletionFunc(f, cobra.NoFileCompletions)
 	}

@@ -23,7 +23,7 @@ import (
 
 // Encrypt returns `varve encrypt`.
 func Encrypt(conn *connection.Connection, out *output.Printer) *cobra.Command {
-	cmd := cmdline.Group("encrypt", "Show and change the encryption between nodes", "", "  varve encrypt status\n  varve encrypt rotate")
+	cmd := cmdline.Group("encrypt", "Show IPsec encryption between nodes, and rotate its keys", "", "  varve encrypt status\n  varve encrypt rotate")
 	cmd.AddCommand(encryptStatus(conn, out), encryptRotate(conn, out))
 	return cmd
 }
@@ -88,7 +88,7 @@ func encryptRotate(conn *connection.Connection, out *output.Printer) *cobra.Comm
 	var now bool
 	cmd := &cobra.Command{
 		Use:   "rotate",
-		Short: "Replace the keys with which nodes encrypt",
+		Short: "Rotate the IPsec keys of all nodes",
 		Long: `
 Make all nodes use new keys. A key file stays as it is. Two nodes use the old keys
 until both have the new ones, so no packet is lost. A node that is away does so when

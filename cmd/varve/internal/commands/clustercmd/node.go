@@ -21,7 +21,7 @@ import (
 
 // Node returns `varve node`.
 func Node(conn *connection.Connection, out *output.Printer) *cobra.Command {
-	cmd := cmdline.Group("node", "List the nodes, remove one, or give it more addresses", "", "  varve node list")
+	cmd := cmdline.Group("node", "List the nodes, remove one, or give it another pod CIDR", "", "  varve node list")
 	cmd.Aliases = []string{"nodes"}
 	cmd.AddCommand(nodeList(conn, out), nodeRemove(conn, out), nodeAddRange(conn, out), nodeHandOver(conn, out))
 	return cmd
@@ -50,8 +50,8 @@ func nodeRemove(conn *connection.Connection, out *output.Printer) *cobra.Command
 		Use:   "remove NAME",
 		Short: "Remove a node with its certificate, endpoints and addresses",
 		Long: `
-Remove a node from the cluster: its certificate, endpoints, vote and address ranges end
-at once, and its agent stops. Its own kernel goes on enforcing the last policies. The
+Remove a node from the cluster: its certificate, endpoints, vote and pod CIDRs end
+at once, and its agent stops. Its own kernel continues to enforce the last policies. The
 machine can join again with a new token.`,
 		Example:           "  varve node remove rack2-7",
 		Args:              cmdline.OneArg("NAME"),
@@ -68,11 +68,11 @@ func nodeAddRange(conn *connection.Connection, out *output.Printer) *cobra.Comma
 	var req varvev1.AddNodeRangeRequest
 	cmd := &cobra.Command{
 		Use:   "add-range NAME [RANGE]",
-		Short: "Give a node one more range of addresses for its endpoints",
+		Short: "Give a node one more pod CIDR",
 		Long: `
-Give a node one more address range for its endpoints, while it runs. Without RANGE it
-gets a free one from the cluster's pool. Nodes with ranges from the pool do this by
-themselves when all their addresses are in use. The node keeps the range until it is
+Give a node one more CIDR for its endpoints, while it runs. Without RANGE it
+gets a free one from the cluster's pool. Nodes with CIDRs from the pool do this by
+themselves when all their addresses are in use. The node keeps the CIDR until it is
 removed.`,
 		Example:           "  varve node add-range rack2-7\n  varve node add-range rack2-7 10.9.0.0/24",
 		Args:              cobra.MatchAll(cmdline.AtLeast(1, "the NAME of a node"), cobra.MaximumNArgs(2)),
@@ -87,7 +87,7 @@ removed.`,
 			})
 		}),
 	}
-	cmd.Flags().BoolVar(&req.Ipv6, "ipv6", false, "without RANGE: take the range from the pool of IPv6 addresses")
+	cmd.Flags().BoolVar(&req.Ipv6, "ipv6", false, "without RANGE: take the CIDR from the IPv6 pool")
 	return out.WithFlag(cmd)
 }
 

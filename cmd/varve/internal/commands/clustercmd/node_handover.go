@@ -16,11 +16,11 @@ import (
 func nodeHandOver(conn *connection.Connection, out *output.Printer) *cobra.Command {
 	return out.WithFlag(&cobra.Command{
 		Use:   "hand-over",
-		Short: "Move the addresses that this node announces to other nodes",
+		Short: "Move the VIPs that this node announces to other nodes",
 		Long: `
-Move the addresses of services that this node announces with ARP and NDP to other nodes,
+Move the VIPs that this node announces with ARP and NDP to other nodes,
 and wait until those announce them. Withdraw its BGP routes to the services that other nodes
-can serve. Use it before the machine loses its network. The node gets no address until its
+can serve. Use it before the machine loses its network. The node gets no VIP until its
 agent starts again.`,
 		Example: "  varve node hand-over",
 		Args:    cmdline.NoArgs,

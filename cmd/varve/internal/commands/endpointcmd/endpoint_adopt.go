@@ -48,7 +48,7 @@ endpoint release" undoes it.`,
 	flags.StringVar(&req.Netns, "netns", "", "network namespace: a path as the agent sees it, or a name that ip netns knows")
 	flags.StringSliceVarP(&labels, "labels", "l", nil, "labels, key=value, comma-separated or repeated")
 	flags.StringVar(&req.ContainerInterface, "interface", "", "name of the interface in the network namespace (default eth0)")
-	flags.BoolVar(&req.PolicyAuditMode, "policy-audit-mode", false, "let its packets pass that policy would drop, and only report them")
+	flags.BoolVar(&req.PolicyAuditMode, "policy-audit-mode", false, "do not drop the endpoint's packets that policy denies; only report them")
 	flags.BoolVar(&req.Routed, "routed", false, "other nodes can reach the container's own addresses, as with flannel")
 	_ = cmd.MarkFlagRequired("netns")
 	return namespaced.WithFlag(conn, out, out.WithFlag(cmd), namespaced.Default)

@@ -67,14 +67,14 @@ only what differs.`,
 	flags.StringVar(&req.Netns, "netns", "", "network namespace: a path as the agent sees it, or a name that ip netns knows")
 	flags.StringSliceVarP(&labels, "labels", "l", nil, "labels, key=value, comma-separated or repeated")
 	flags.StringVar(&req.ServiceAccount, "service-account", "", "service account (default \"default\")")
-	flags.StringSliceVar(&req.Addresses, "address", nil, "address, at most one of each family (default the next free ones)")
+	flags.StringSliceVar(&req.Addresses, "address", nil, "address, at most one IPv4 and one IPv6 (default the next free ones)")
 	flags.StringSliceVar(&ports, "port", nil, "named port, name=number/protocol, repeatable")
 	flags.StringVar(&req.ContainerInterface, "interface", "", "name of the interface in the network namespace (default eth0)")
-	flags.BoolVar(&req.PolicyAuditMode, "policy-audit-mode", false, "let its packets pass that policy would drop, and only report them")
+	flags.BoolVar(&req.PolicyAuditMode, "policy-audit-mode", false, "do not drop the endpoint's packets that policy denies; only report them")
 	flags.Uint32Var(&req.Mtu, "mtu", 0, "MTU of the interface, in bytes (default the agent's)")
-	flags.BoolVar(&req.BigTcp, "big-tcp", false, "let its TCP packets to containers of this node grow to 192 KiB (default as the agent has it)")
-	flags.Var(bandwidth{&req.IngressBandwidth}, "ingress-bandwidth", "limit for what it receives, in bits a second, such as 10M (default no limit)")
-	flags.Var(bandwidth{&req.EgressBandwidth}, "egress-bandwidth", "limit for what it sends")
+	flags.BoolVar(&req.BigTcp, "big-tcp", false, "BIG TCP: let the endpoint's TCP packets to containers of this node grow to 192 KiB (default as the agent has it)")
+	flags.Var(bandwidth{&req.IngressBandwidth}, "ingress-bandwidth", "limit for what the endpoint receives, in bits a second, such as 10M (default no limit)")
+	flags.Var(bandwidth{&req.EgressBandwidth}, "egress-bandwidth", "limit for what the endpoint sends, in bits a second, such as 10M (default no limit)")
 	_ = cmd.MarkFlagRequired("netns")
 	return namespaced.WithFlag(conn, out, out.WithFlag(cmd), namespaced.Default)
 }
@@ -172,7 +172,7 @@ force. Options:
   PolicyAuditMode   packets that policy would drop pass, and are reported: by
                     varve monitor as "audited", and in policy_audit_count_total
   SockOps           TCP data to other containers of this node goes from socket
-                    to socket, past the network stack. Always: even if the
+                    to socket, bypassing the network stack. Always: even if the
                     receiver could lose data, because its sockets block or it
                     calls splice(2); see docs/networking/sockmap.md. AsAgent: as
                     --sockops-enable of the agent`,

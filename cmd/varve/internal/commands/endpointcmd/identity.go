@@ -47,6 +47,6 @@ func identityList(conn *connection.Connection, out *output.Printer) *cobra.Comma
 			})
 		}),
 	}
-	cmd.Flags().BoolVar(&req.Reserved, "reserved", false, "also list the reserved ones")
+	cmd.Flags().BoolVar(&req.Reserved, "reserved", false, "also list the reserved identities")
 	return cmdline.WithAt(out, out.WithFlag(cmd), &req.At)
 }

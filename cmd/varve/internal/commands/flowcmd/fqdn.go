@@ -36,8 +36,8 @@ func fqdnCacheList(conn *connection.Connection, out *output.Printer) *cobra.Comm
 		Short:   "List the DNS names that endpoints looked up, with their addresses",
 		Long: `
 List the DNS names that endpoints of this node have asked for, with the addresses in the
-answers. OPEN says whether a rule allows the endpoint to connect to them. That holds for
-this endpoint only, until the answer expires; existing connections go on. The list comes
+responses. OPEN says whether a rule allows the endpoint to connect to them. That holds for
+this endpoint only, until the response expires; existing connections continue. The list comes
 from the node's DNS proxy, with --at or --log from the log.`,
 		Example: `
   varve fqdn cache list
@@ -94,11 +94,11 @@ func fqdnLog(conn *connection.Connection, out *output.Printer) *cobra.Command {
 	var l proxyLog
 	cmd := &cobra.Command{
 		Use:   "log",
-		Short: "Show the DNS questions of endpoints, and the answers",
+		Short: "Show the DNS queries of endpoints, and the responses",
 		Long: `
-Show the DNS questions of this node's endpoints, one line each: time, verdict, endpoint,
-server, name, answer, latency, and the rule that allowed it. The node keeps the newest
-questions, up to a limit (--dns-log-max-bytes).`,
+Show the DNS queries of this node's endpoints, one line each: time, verdict, endpoint,
+server, name, response, latency, and the rule that allowed it. The node keeps the newest
+queries, up to a limit (--dns-log-max-bytes).`,
 		Example: `
   varve fqdn log --follow
   varve fqdn log --endpoint web --verdict denied --since 10m
@@ -113,9 +113,9 @@ questions, up to a limit (--dns-log-max-bytes).`,
 			return printProxyLog(cmd.Context(), out, c.FQDN.ReadQuestions, &req, l.follow, questionLine)
 		}),
 	}
-	l.addFlags(conn, cmd, "questions", "of", "allowed", "denied", "malformed")
+	l.addFlags(conn, cmd, "queries", "of", "allowed", "denied", "malformed")
 	flags := cmd.Flags()
-	flags.StringVar(&req.Pattern, "match-pattern", "", "only questions for matching names, such as '*.example.com'")
+	flags.StringVar(&req.Pattern, "match-pattern", "", "only queries for matching names, such as '*.example.com'")
 	return out.WithFlag(cmd)
 }
 

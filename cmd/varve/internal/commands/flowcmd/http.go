@@ -32,7 +32,7 @@ func httpLog(conn *connection.Connection, out *output.Printer) *cobra.Command {
 		Long: `
 Show HTTP requests and TLS connections of this node's endpoints, where a policy has
 rules.http or serverNames. A line has time, verdict, client, server, method and path,
-status of the response, latency, and the rule that allowed it. Queries are left out,
+status of the response, latency, and the rule that allowed it. Query strings are left out,
 because they may hold secrets. The node keeps the newest requests, up to a limit
 (--dns-log-max-bytes).`,
 		Example: `

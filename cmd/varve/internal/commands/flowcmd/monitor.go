@@ -39,10 +39,10 @@ Show drops and new flows as they happen, one line each, until interrupted: time,
 reason, direction, both ends, and the rule that decided. There are also lines for
 
   audited   packets that audit mode let pass, and why they would be dropped
-  request   HTTP requests and TLS connections that policy has judged
-  dns       DNS questions that policy has judged
+  request   HTTP requests and TLS connections that policy has evaluated
+  dns       DNS queries that policy has evaluated
   drift     rows, links and routes that somebody else had changed in the kernel
-  overuse   containers that have used up their share of something
+  overuse   containers that have used up a quota
 
 With -o json, each event is one line of JSON.`,
 		Example: `

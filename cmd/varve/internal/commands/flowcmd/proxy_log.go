@@ -26,11 +26,11 @@ type proxyLog struct {
 // addFlags adds the flags for l. entries is the word for the log's entries, and relation says how they belong to an endpoint.
 func (l *proxyLog) addFlags(conn *connection.Connection, cmd *cobra.Command, entries, relation string, verdicts ...string) {
 	flags := cmd.Flags()
-	flags.BoolVarP(&l.follow, "follow", "f", false, "then show new "+entries+", until interrupted")
+	flags.BoolVarP(&l.follow, "follow", "f", false, "also show new "+entries+", until interrupted")
 	addAllNodes(cmd, &l.allNodes, entries)
 	flags.StringVar(&l.endpoint, "endpoint", "", "only "+entries+" "+relation+" this endpoint, [NAMESPACE/]NAME")
 	flags.StringVar(&l.verdict, "verdict", "", "only "+entries+" with this verdict: "+strings.Join(verdicts, ", "))
-	flags.DurationVar(&l.since, "since", 0, "only "+entries+" of this last time, such as 10m")
+	flags.DurationVar(&l.since, "since", 0, "only "+entries+" newer than this duration, such as 10m")
 	flags.Uint32Var(&l.last, "last", 0, "only this many of the newest (0: all)")
 	_ = cmd.RegisterFlagCompletionFunc("endpoint", complete.Flag(conn, complete.Endpoints))
 	_ = cmd.RegisterFlagCompletionFunc("verdict", cobra.FixedCompletions(verdicts, cobra.ShellCompDirectiveNoFileComp))

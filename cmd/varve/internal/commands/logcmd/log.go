@@ -135,7 +135,7 @@ func logTail(conn *connection.Connection, out *output.Printer) *cobra.Command {
 			return tailLog(cmd.Context(), out, servers, filter, lines, follow)
 		},
 	}
-	cmd.Flags().BoolVarP(&follow, "follow", "f", false, "then show each new record, until interrupted, or until no node of --server has answered for 30s")
+	cmd.Flags().BoolVarP(&follow, "follow", "f", false, "also show each new record, until interrupted, or until no node of --server has answered for 30s")
 	cmd.Flags().Uint64VarP(&lines, "lines", "n", 10, "how many of the newest records")
 	withFilter(cmd, filter)
 	return out.WithFlag(cmd)

@@ -43,7 +43,7 @@ func logBackup(conn *connection.Connection, out *output.Printer) *cobra.Command 
 		Short: "Copy a running agent's log to a state directory that starts",
 		Long: `
 Copy the log of a running agent, with its history and newest state, to the directory
-DIR. Appends go on meanwhile. The next backup to the same directory copies only new
+DIR. Appends continue meanwhile. The next backup to the same directory copies only new
 records. Records that the agent has deleted since then stay in the backup.
 
 To restore, start an agent with a copy of DIR as its --state-dir. Every reading command

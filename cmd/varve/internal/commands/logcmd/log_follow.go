@@ -55,14 +55,14 @@ func logFollow(conn *connection.Connection, out *output.Printer) *cobra.Command 
 		Short: "Keep a verified copy of the log, until interrupted",
 		Long: `
 Keep a verified copy of the log in DIR, until interrupted. The command checks the hash
-chain and computes the outcome of each event again. The next run goes on where this one
+chain and computes the outcome of each event again. The next run continues where this one
 ended. If the node's past differs from the copy, the command says so, and ends with
 exit code 1. That happens if a new epoch lacks events of the copy. Then keep DIR, and
 start a new copy.
 
 Every user who may read the log can do this, also from another machine with --server.
 --server may name several nodes, with commas: when one fails or falls behind, the command
-goes on at another. It takes nothing from a node of an older epoch than it has seen.
+continues at another. It takes nothing from a node of an older epoch than it has seen.
 Every reading command answers from DIR with --log. Signed heads of the nodes are kept in
 DIR/heads.
 

@@ -147,8 +147,8 @@ namespace/NAME for all that is in a namespace. varve names each object that diff
 was left out. Nodes, endpoints, DNS names and credentials always stay as they are. With
 --at, --all or --only, varve prints the objects of Kubernetes as manifests to apply there.
 
-With --state-dir, make the state directory of a new node: its log goes on after the
-snapshot's revision and continues its chain. The directory must be empty. Start the
+With --state-dir, make the state directory of a new node: its log continues the
+snapshot's chain after its revision. The directory must be empty. Start the
 agent with it, and the same --cluster-name and --node-name, afterwards.
 
 varve first checks the whole file. It refuses a file that is damaged, of another cluster

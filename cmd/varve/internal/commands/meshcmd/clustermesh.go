@@ -118,9 +118,9 @@ func clustermeshDescribe(conn *connection.Connection, out *output.Printer) *cobr
 		Use:   "describe",
 		Short: "Print what another cluster needs to connect with this one",
 		Long: `
-Print what another cluster needs to connect to this one: the certificate of its
-authority, its addresses and its address ranges. None of it is secret. But protect the
-file on its way: whoever changes it can pretend to be this cluster.`,
+Print what another cluster needs to connect to this one: its CA certificate, its
+addresses and its CIDRs. None of it is secret. But protect the
+file in transit: whoever changes it can pretend to be this cluster.`,
 		Example: "  varve clustermesh describe >east.json",
 		Args:    cmdline.NoArgs,
 		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {

@@ -33,7 +33,7 @@ import (
 func Policy(conn *connection.Connection, out *output.Printer, newKernel func() (policytest.Engine, error)) *cobra.Command {
 	cmd := cmdline.Group("policy", "Apply, list, delete, check and test policies", `
 Policies are NetworkPolicy, ClusterNetworkPolicy, CiliumNetworkPolicy and CiliumClusterwideNetworkPolicy,
-in YAML or JSON, and CiliumCIDRGroup, the ranges that they name. varve refuses a policy with a field that it does not enforce.
+in YAML or JSON, and CiliumCIDRGroup, the CIDRs that they name. varve refuses a policy with a field that it does not enforce.
 `+policyref.Help, `
   varve policy validate web.yaml
   varve policy apply -f web.yaml

@@ -33,7 +33,7 @@ func policyApply(conn *connection.Connection, out *output.Printer) *cobra.Comman
 Apply the policies in manifests: files, directories, or - for standard input. The
 policies of one file are applied together or not at all, unless they are more than
 4,096 or 4 MiB. Nothing is applied unless all files are valid. Objects of other kinds
-are passed over. The command returns once the kernel of this node enforces the
+are skipped. The command returns once the kernel of this node enforces the
 policies, and names the nodes that have not confirmed them three seconds later. With
 --wait it gives each node that can be reached 30 seconds, and counts the nodes.
 With --dry-run the agent checks everything and says what it would do.`,

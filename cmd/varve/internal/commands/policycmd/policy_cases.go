@@ -58,7 +58,7 @@ match. A case with an unsupported field is refused, and the field is named.
 
 The engine "tables" computes the tables of a node and looks the verdict up there. The
 engine "bpf" writes these tables to BPF maps of its own, and runs a packet through the
-real programs for each verdict. It needs root, and does not touch what the node
+real eBPF programs for each verdict. It needs root, and does not touch what the node
 enforces. With "both", each engine must give the expected verdict.
 
 The exit code is 1 if a case fails.`,

@@ -25,7 +25,7 @@ func policyVerdict(conn *connection.Connection, out *output.Printer) *cobra.Comm
 		Use:   "verdict --from PARTY --to PARTY --port PORT",
 		Short: "Show whether policy allows a connection, and which rule decides",
 		Long: `
-Tell whether one party may open a connection to another, by the policies of now or of
+Tell whether a source may open a connection to a destination, by the policies of now or of
 --at. The answer has both directions, egress of --from and ingress of --to, each with
 the rules that decide, or the default. The exit code is 1 if the connection is denied.
 "audited" means that policy would deny it, but audit mode lets it pass.
@@ -39,7 +39,7 @@ With --method, --path, --host or --header, the question is about an HTTP request
 serverNames.
 
 --to is whatever the client dials: also node:NAME, or a service as service:[NAMESPACE/]NAME,
-by its DNS name, by one of its addresses or at a node port. Policy judges the backend that
+by its DNS name, by one of its addresses or at a NodePort. Policy applies to the backend that
 a connection reaches, so the answer has a verdict for each backend. The connection is also
 denied if it reaches no backend, or if the DNS query for a name is refused.`,
 		Example: `
@@ -71,7 +71,7 @@ denied if it reaches no backend, or if the DNS query for a name is refused.`,
 	}
 	flags := cmd.Flags()
 	flags.StringVar(&req.From, "from", "", "client: [NAMESPACE/]NAME, node:NAME, an address or reserved:IDENTITY")
-	flags.StringVar(&req.To, "to", "", "server: the same, a DNS name, or service:[NAMESPACE/]NAME")
+	flags.StringVar(&req.To, "to", "", "server: [NAMESPACE/]NAME, node:NAME, an address, reserved:IDENTITY, a DNS name, or service:[NAMESPACE/]NAME")
 	flags.StringVar(&req.Port, "port", "", "server's port: 80/tcp, 53/udp, 3868/sctp, or a type: 8/icmp, 128/icmpv6")
 	cmdline.AddRequestFlags(cmd, &about)
 	for _, name := range []string{"from", "to", "port"} {

@@ -20,7 +20,7 @@ import (
 // BGP returns `varve bgp`.
 func BGP(conn *connection.Connection, out *output.Printer) *cobra.Command {
 	cmd := cmdline.Group("bgp", "Show this node's BGP sessions and routes", `
-Nodes announce addresses of services and ranges of containers to routers. "varve service
+Nodes announce service VIPs and pod CIDRs to routers. "varve service
 apply" takes the configuration.`, `
   varve bgp peers
   varve bgp routes --at 03:00`)

@@ -32,8 +32,8 @@ import (
 
 // Service returns `varve service`.
 func Service(conn *connection.Connection, out *output.Printer) *cobra.Command {
-	cmd := cmdline.Group("service", "Give several backends one address", `
-A service is an address and ports that stand for many backends. Write it as Kubernetes
+	cmd := cmdline.Group("service", "Load-balance one VIP over several backends", `
+A service is a VIP and ports that stand for many backends. Write it as Kubernetes
 does: a Service whose selector finds endpoints of its namespace, or one without selector
 and an EndpointSlice that lists addresses.`, `
   varve service apply -f web.yaml
@@ -59,7 +59,7 @@ standard input. A Service or EndpointSlice replaces an earlier one of the same n
 Service without clusterIP gets an address from the cluster's pool, and keeps it. The
 command returns when the service is in force in this node's kernel.
 
-It also applies Cilium's kinds for pools of addresses, L2 announcements and BGP.`,
+It also applies Cilium's CRDs for LB-IPAM pools, L2 announcements and BGP.`,
 		Example: `
   varve service apply -f web.yaml
   kubectl get service,endpointslice -o yaml | varve service apply -`,
@@ -182,7 +182,7 @@ func serviceGet(conn *connection.Connection, out *output.Printer) *cobra.Command
 		Use:   "get [NAMESPACE/]NAME | ADDRESS",
 		Short: "Show one service and its backends",
 		Long: `
-Show a service and its backends, and which node answers for each address of its load
+Show a service and its backends, and which node answers for each VIP of its load
 balancer. Name the service, or give one of its addresses. With --at, show it as it was
 then.`,
 		Example:           "  varve service get web\n  varve service get 10.96.3.7 --at -1d\n  varve service get web --manifest >web.yaml",
@@ -344,7 +344,7 @@ namespace. In Kubernetes, create a ServiceExport instead.`,
 			})
 		}),
 	}
-	cmd.Flags().BoolVar(&req.Withdraw, "withdraw", false, "stop exporting it")
+	cmd.Flags().BoolVar(&req.Withdraw, "withdraw", false, "stop exporting the service")
 	return namespaced.WithFlag(conn, out, out.WithFlag(cmd), namespaced.Default)
 }
 

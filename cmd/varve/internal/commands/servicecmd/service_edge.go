@@ -27,9 +27,9 @@ import (
 )
 
 func serviceEdge(conn *connection.Connection, out *output.Printer) *cobra.Command {
-	cmd := cmdline.Group("edge", "Show and delete pools of addresses, L2 policies and objects of BGP", `
-These objects give a service of type LoadBalancer its address, and make the network find
-it. "varve service apply" creates and changes them.`, `
+	cmd := cmdline.Group("edge", "Show and delete LB-IPAM pools, L2 policies and BGP objects", `
+These objects give a service of type LoadBalancer its VIP, and announce it by L2 or
+BGP. "varve service apply" creates and changes them.`, `
   varve service edge list
   varve service edge delete pool/lan`)
 	cmd.AddCommand(edgeList(conn, out), edgeDelete(conn, out))
@@ -41,7 +41,7 @@ func edgeList(conn *connection.Connection, out *output.Printer) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "list",
 		Aliases: []string{"ls"},
-		Short:   "List the pools, L2 policies and objects of BGP",
+		Short:   "List LB-IPAM pools, L2 announcement policies and BGP objects",
 		Example: "  varve service edge list\n  varve service edge list --at 03:00 -o yaml",
 		Args:    cmdline.NoArgs,
 		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
@@ -80,10 +80,10 @@ func edgeDelete(conn *connection.Connection, out *output.Printer) *cobra.Command
 	cmd := &cobra.Command{
 		Use:     "delete KIND/NAME...",
 		Aliases: []string{"rm"},
-		Short:   "Delete pools, L2 policies or objects of BGP",
+		Short:   "Delete LB-IPAM pools, L2 announcement policies or BGP objects",
 		Long: `
 Delete objects by the names that "varve service edge list" shows. Services lose the
-addresses of a deleted pool.`,
+VIPs of a deleted pool.`,
 		Example: "  varve service edge delete pool/lan l2/all",
 		Args:    cobra.MinimumNArgs(1),
 		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, args []string) error {

@@ -17,11 +17,11 @@ func serviceSpread(conn *connection.Connection, out *output.Printer) *cobra.Comm
 	req := new(varvev1.SpreadAddressesRequest)
 	cmd := out.WithFlag(&cobra.Command{
 		Use:   "spread",
-		Short: "Spread the announced addresses evenly over the nodes",
+		Short: "Spread the L2-announced VIPs evenly over the nodes",
 		Long: `
-Move addresses that are announced with ARP and NDP, until the nodes that can serve them
-own about equally many. An address never moves for balance by itself, so use this after
-nodes have joined or come back. Open TCP connections go on through the previous owner.`,
+Move VIPs that are announced with ARP and NDP, until the nodes that can serve them
+own about equally many. A VIP never moves for balance by itself, so use this after
+nodes have joined or come back. Open TCP connections continue through the previous owner.`,
 		Example: "  varve service spread --dry-run\n  varve service spread",
 		Args:    cmdline.NoArgs,
 		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {

@@ -29,7 +29,7 @@ func Bugtool(conn *connection.Connection, out *output.Printer, doctor func(ctx c
 		Long: `
 Write one archive for support. It has the agent's status, tables, policies, endpoints,
 BGP sessions and routes, the newest events and flows, the agent's own log, and the machine's
-interfaces, routes, firewall and BPF programs, and what 'varve doctor' finds. It has no tokens, passwords and keys, but
+interfaces, routes, firewall and eBPF programs, and what 'varve doctor' finds. It has no tokens, passwords and keys, but
 names, labels and addresses of your workloads. Run it on the node, as root.
 
 With --log FILE, all reading commands answer from the archive.`,

@@ -32,7 +32,7 @@ func Monitoring(out *output.Printer) *cobra.Command {
 	}
 	manifests := &cobra.Command{
 		Use:     "manifests",
-		Short:   "Print alert rules and dashboards as objects of Kubernetes",
+		Short:   "Print alert rules and dashboards as Kubernetes manifests",
 		Long:    "Print a PrometheusRule for the Prometheus operator, and a ConfigMap with the label by which Grafana's sidecar finds dashboards.",
 		Example: "  varve monitoring manifests | kubectl apply -f -",
 		Args:    cmdline.NoArgs,

@@ -32,18 +32,18 @@ func UI(conn *connection.Connection, out *output.Printer) *cobra.Command {
 	var changes bool
 	cmd := &cobra.Command{
 		Use:   "ui",
-		Short: "Show connections, drops and their reasons in a browser",
+		Short: "Serve the web UI: connections, drops and their reasons",
 		Long: `
-Serve a page on this machine that shows the traffic of the cluster, now or at any
+Serve the web UI on this machine. It shows the traffic of the cluster, now or at any
 recorded moment. It shows which connections broke, since when, by which rule and whose
-change, and what another policy would have done. The command prints a link, which a
-browser can open for five minutes; press Enter for another one. The page changes nothing
+change, and what another policy would have done. The command prints a URL, which a
+browser can open for five minutes; press Enter for another one. The web UI changes nothing
 unless you give --allow-changes.
 
 To see another node, name it with --server or --context, or forward the port: "ssh -L
-12000:127.0.0.1:12000 NODE". With --log the page shows an archive. If a node's agent
-runs with --ui-serve-addr, the node serves the page itself, and "varve ui link" prints a
-link to it.`,
+12000:127.0.0.1:12000 NODE". With --log the web UI shows an archive. If a node's agent
+runs with --ui-serve-addr, the node serves the web UI itself, and "varve ui link" prints
+its URL.`,
 		Example: "  varve ui\n  varve ui --listen 127.0.0.1:8080 --allow-changes\n  varve ui --log /var/lib/varve",
 		Args:    cmdline.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -75,8 +75,8 @@ link to it.`,
 			}, l)
 		},
 	}
-	cmd.Flags().StringVar(&listen, "listen", defaultUI, "address of this machine to serve the page on")
-	cmd.Flags().BoolVar(&changes, "allow-changes", false, "let the page apply policies, with your rights")
+	cmd.Flags().StringVar(&listen, "listen", defaultUI, "address of this machine to serve the web UI on")
+	cmd.Flags().BoolVar(&changes, "allow-changes", false, "let the web UI apply policies, with your permissions")
 	cmd.AddCommand(uiLinkCommand(conn, out))
 	return cmd
 }
@@ -85,11 +85,11 @@ func uiLinkCommand(conn *connection.Connection, out *output.Printer) *cobra.Comm
 	req := new(varvev1.OpenPageRequest)
 	cmd := &cobra.Command{
 		Use:   "link",
-		Short: "Print a link to the page that a node serves",
+		Short: "Print a login URL for the web UI that a node serves",
 		Long: `
-Print a link to the page of a node whose agent runs with --ui-serve-addr. Whoever opens
-it within five minutes has your rights there for twelve hours, as long as your
-certificate is valid: treat it as a password. The page changes nothing, unless you allow
+Print a login URL for the web UI of a node whose agent runs with --ui-serve-addr. Whoever opens
+it within five minutes has your permissions there for twelve hours, as long as your
+certificate is valid: treat it as a password. The web UI changes nothing, unless you allow
 it to apply policies.`,
 		Example: "  varve --server 192.0.2.1 ui link\n  varve ui link --allow-changes",
 		Args:    cmdline.NoArgs,
@@ -105,6 +105,6 @@ it to apply policies.`,
 			return out.Print(resp.Msg, func() { fmt.Fprintln(out.Stdout, resp.Msg.Url) })
 		},
 	}
-	cmd.Flags().BoolVar(&req.AllowChanges, "allow-changes", false, "let the page apply policies, with your rights")
+	cmd.Flags().BoolVar(&req.AllowChanges, "allow-changes", false, "let the web UI apply policies, with your permissions")
 	return cmd
 }
