@@ -14,18 +14,18 @@ imagePullSecrets: [] # such as [{name: registry}]
 k8sServiceHost: ""
 k8sServicePort: 443
 k8sClientRateLimit: # for each API group. Announcements make no requests, so there is no need to raise it
-  qps: 0 # 0: 50, and no limit for writing the addresses of Services
+  qps: 0 # 0: 50, and no limit for writing the VIPs of Services
   burst: 0 # 0: 100
 
 cluster:
   name: default
-  voters: 3 # how many nodes vote if there are enough: 3 or 5
+  voters: 3 # number of Raft voters, if there are enough nodes: 3 or 5
 
-# Addresses and routes; see docs/networking/addresses.md and docs/networking/routing.md
+# IPAM and routing; see docs/networking/addresses.md and docs/networking/routing.md
 
 ipam:
   mode: kubernetes # pods get addresses from spec.podCIDRs of their Node; or cluster-pool
-  operator: # one pool of each family, for a new cluster with the mode cluster-pool; `varve cluster pools` changes them later
+  operator: # one IPv4 and one IPv6 pool, for a new cluster with the mode cluster-pool; `varve cluster pools` changes them later
     clusterPoolIPv4PodCIDRList: [10.244.0.0/16]
     clusterPoolIPv4MaskSize: 24
     clusterPoolIPv6PodCIDRList: ["fd00:10:244::/48"]
@@ -33,34 +33,34 @@ ipam:
 ipv4:
   enabled: true
 ipv6:
-  enabled: true # on the nodes that have IPv6
+  enabled: true # dual-stack, on the nodes that have IPv6
 routingMode: tunnel # native: packets go to other nodes unchanged
-autoDirectNodeRoutes: false # with native: add routes to nodes in the same segment, and use the tunnel to others
+autoDirectNodeRoutes: false # with routingMode native: add routes to nodes in the same L2 segment, and use the tunnel to others
 tunnelProtocol: vxlan # the only one
-tunnelPort: 8472 # UDP port of the tunnel between nodes; with cni.chainingMode, 8473 is used in place of 8472
+tunnelPort: 8472 # UDP port of the VXLAN tunnel between nodes; with cni.chainingMode, 8473 is used in place of 8472
 MTU: 0 # 0: the largest that fits between the nodes
-enableIPv4Masquerade: true
-enableIPv6Masquerade: true
-ipv4NativeRoutingCIDR: "" # packets to this range are not masqueraded
-ipv6NativeRoutingCIDR: ""
+enableIPv4Masquerade: true # SNAT IPv4 packets that leave the cluster to the node's address
+enableIPv6Masquerade: true # SNAT IPv6 packets that leave the cluster to the node's address
+ipv4NativeRoutingCIDR: "" # packets to this IPv4 CIDR are not masqueraded
+ipv6NativeRoutingCIDR: "" # packets to this IPv6 CIDR are not masqueraded
 ipMasqAgent:
-  enabled: false # do not masquerade packets to the ranges of config
-  config: {} # such as nonMasqueradeCIDRs: [10.0.0.0/8]; {}: those of the ConfigMap ip-masq-agent, or private and reserved IPv4 ranges
+  enabled: false # do not masquerade packets to the CIDRs in ipMasqAgent.config
+  config: {} # such as nonMasqueradeCIDRs: [10.0.0.0/8]; {}: those of the ConfigMap ip-masq-agent, or private and reserved IPv4 CIDRs
 openHostFirewall: true # if a node's firewall drops forwarded packets, add rules that accept those of pods
 enableIPv4BIGTCP: false # needs Linux 6.3
 enableIPv6BIGTCP: false
 sockops:
-  enabled: false # TCP between pods of one node goes from socket to socket; see docs/networking/sockmap.md
+  enabled: false # sockmap: TCP between pods of one node goes from socket to socket; see docs/networking/sockmap.md
 ipvlan:
-  masterDevice: "" # with bpf.datapathMode ipvlan: the nodes' interface, such as eth0
+  masterDevice: "" # with bpf.datapathMode ipvlan: the nodes' NIC, such as eth0
 bandwidthManager:
   enabled: true # the pods' annotations for bandwidth always apply
   bbr: false # BBR is the congestion control of TCP on the nodes and in new pods; needs the module tcp_bbr
-  bbrHostNamespaceOnly: false # only on the nodes; new pods get CUBIC
+  bbrHostNamespaceOnly: false # BBR only on the nodes; new pods get CUBIC
 sctp:
   enabled: true # always
 
-encryption: # for packets from pods to other nodes; see docs/networking/ipsec.md
+encryption: # IPsec for packets from pods to other nodes; see docs/networking/ipsec.md
   enabled: false
   type: ipsec # the only one
   nodeEncryption: false # also encrypt the nodes' own packets
@@ -68,49 +68,49 @@ encryption: # for packets from pods to other nodes; see docs/networking/ipsec.md
   strictMode:
     enabled: false # drop packets that cannot be encrypted
   ipsec:
-    keySource: file # the Secret below; certificates: those of the nodes, so no Secret is needed; both: certificates, and the Secret for nodes without
+    keySource: file # file: the Secret of secretName; certificates: those of the nodes, so no Secret is needed; both: certificates, and the Secret for nodes without
     secretName: varve-ipsec-keys # Cilium's cilium-ipsec-keys has the same format
     keyFile: keys
 
 cni:
   install: true
-  exclusive: true # rename the configurations of other networks
+  exclusive: true # rename the configurations of other CNIs
   chainingMode: none # generic-veth or flannel: another plugin connects pods; see docs/networking/cni-chaining.md
   confPath: /etc/cni/net.d
   binPath: /opt/cni/bin
   version: 1.0.0 # 1.1.0 lets runtimes ask for the plugin's status; containerd 1.6 refuses it
-manageExistingContainers: false # apply policy to pods that another network has connected
+manageExistingContainers: false # apply policy to pods that another CNI has connected
 flannel:
-  masterDevice: "" # of the pods of another network, apply policy only to those on this bridge, such as cni0
+  masterDevice: "" # of the pods of another CNI, apply policy only to those on this bridge, such as cni0
 
 # Services; see docs/load-balancing/services.md
 
 kubeProxyReplacement: true # false: kube-proxy handles Services
 kubeProxyReplacementHealthzBindAddr: "" # where load balancers ask for /healthz; "": port 10256; "off": nowhere
 socketLB:
-  enabled: true # false: translate packets, which works only for pods
-  hostNamespaceOnly: false # true for Kata, gVisor and service meshes that need the service's address
+  enabled: true # false: DNAT each packet, which works only for pods
+  hostNamespaceOnly: false # true for Kata, gVisor and service meshes that need the ClusterIP
 loadBalancer:
   algorithm: random # maglev: every node chooses the same backend for a connection from outside
-  mode: snat # dsr: a backend on another node sees the client's address, and answers it directly; hybrid: dsr for TCP only
+  mode: snat # dsr (direct server return): a backend on another node sees the client's address, and replies directly; hybrid: dsr for TCP only
 maglev:
   tableSize: 16381 # a prime number, at least 100 times the number of a service's backends
-devices: [] # interfaces where clients outside reach node ports, such as eth0, bond+ or "!eth1"; []: those with a default route or an address
+devices: [] # NICs where clients outside reach NodePorts, such as eth0, bond+ or "!eth1"; []: those with a default route or an address
 externalIPs:
   enabled: true # always, with kubeProxyReplacement
 
-# Addresses of load balancers; see docs/operations/kubernetes.md. To switch a kind off is the same as to delete its objects.
+# LB-IPAM, L2 announcements and BGP; see docs/operations/kubernetes.md. To switch a kind off is the same as to delete its objects.
 
-enableLBIPAM: true # Services of type LoadBalancer get addresses from CiliumLoadBalancerIPPools, if there are any
+enableLBIPAM: true # Services of type LoadBalancer get VIPs from CiliumLoadBalancerIPPools, if there are any
 defaultLBServiceIPAM: lbipam # none: Services without a loadBalancerClass are left to another controller
 l2announcements:
-  enabled: false # follow CiliumL2AnnouncementPolicies. varve uses no Leases for them, so there are no timers to set
+  enabled: false # announce VIPs by ARP and NDP, as CiliumL2AnnouncementPolicies say. varve uses no Leases for them, so there are no timers to set
 bgpControlPlane:
-  enabled: false # follow CiliumBGPClusterConfigs and the other kinds of BGP
-  secretsNamespace: # for the passwords of BGP. Every node may read all Secrets there, so better give them their own
+  enabled: false # watch CiliumBGPClusterConfigs and the other BGP CRDs
+  secretsNamespace: # for the BGP passwords. Every node may read all Secrets there, so better give them their own
     name: kube-system
     create: false
-  resources: # of the container with the speaker; see docs/load-balancing/bgp.md
+  resources: # of the container with the BGP speaker; see docs/load-balancing/bgp.md
     requests: {cpu: 10m, memory: 32Mi}
 
 clustermesh: # connections to other clusters; see docs/networking/clustermesh.md
@@ -123,7 +123,7 @@ clustermesh: # connections to other clusters; see docs/networking/clustermesh.md
 # Policy; see docs/policy/network-policy.md
 
 policyEnforcementMode: default # always: also isolate pods that no policy selects; never: enforce nothing
-policyAuditMode: false # let packets pass that policy would drop, and only report them
+policyAuditMode: false # do not drop packets that policy denies; only report them
 policyCIDRMatchMode: "" # "pods": an ipBlock of a NetworkPolicy also matches pods, which Kubernetes' own tests expect
 hostFirewall:
   enabled: true # policies with a nodeSelector always apply
@@ -133,20 +133,20 @@ nodeSelectorLabels: true # policies can always select nodes as peers by their la
 groups: # for toGroups and fromGroups
   machines: {} # GROUP: {MACHINE: [ADDRESS, ...]}
   interval: 5m # how often AWS is asked for its groups
-l7Proxy: true # false: run no proxies; what rules for DNS names and requests would allow is then dropped
+l7Proxy: true # false: run no proxies; what DNS and HTTP rules would allow is then dropped
 dnsProxy: # see docs/policy/dns.md
   dnsRejectResponseCode: refused # the response to a DNS query that no rule allows; or nameError
   enableDnsCompression: true
   endpointMaxIpPerHostname: 1000 # addresses that are kept for one name of one pod
-  endpointMaxIpTotal: 16384 # and for all its names
-  idleConnectionGracePeriod: 0s # how long an address stays open after its TTL and its last connection
-  minTtl: 0 # in seconds
+  endpointMaxIpTotal: 16384 # addresses that are kept for all names of one pod
+  idleConnectionGracePeriod: 0s # how long an address stays allowed after its TTL and its last connection
+  minTtl: 0 # shortest time that an address from a DNS response stays allowed, in seconds
   proxyPort: 0 # 0: a free one. A new proxy also takes a free one while the old proxy has this port
-  proxyResponseMaxDelay: 100ms # how long a response may wait until its addresses are open
-  logMaxBytes: 67108864 # of the query log
-  healthPort: 9967 # for its probes and metrics; at 127.0.0.1, unless prometheus has a Service
+  proxyResponseMaxDelay: 100ms # how long a response may wait until its addresses are allowed
+  logMaxBytes: 67108864 # largest size of the DNS query log
+  healthPort: 9967 # for the proxy's probes and metrics; at 127.0.0.1, unless prometheus has a Service
   maxSurge: 100% # on how many nodes at once a new pod of the DaemonSet varve-dns-proxy takes over; see docs/policy/dns.md
-  terminationGracePeriodSeconds: 60 # how long the old pod then serves its open connections
+  terminationGracePeriodSeconds: 60 # how long an old proxy pod serves its open connections after a new one has taken over
   resources:
     requests: {cpu: 100m, memory: 64Mi}
 
@@ -172,9 +172,9 @@ hubble: # each agent answers Hubble's clients for the whole cluster, so there is
     maxAge: 168h
     maxBytes: 268435456
   metrics:
-    enabled: [] # metrics of flows at prometheus.port, such as "drop:labelsContext=source_namespace"; see docs/reference/metrics.md
+    enabled: [] # Hubble flow metrics at prometheus.port, such as "drop:labelsContext=source_namespace"; see docs/reference/metrics.md
   ui:
-    enabled: false # each node serves the web UI at its address, to those who have a link of `varve ui link`
+    enabled: false # each node serves the web UI on its own IP, to those who have a URL from `varve ui link`
     port: 12000
     tls:
       secretName: "" # a Secret of the type kubernetes.io/tls; "": the node's own certificate
@@ -184,7 +184,7 @@ prometheus:
   port: 9962
   metricsService: false # make the Service varve-metrics, for agents and proxies
   serviceMonitor:
-    enabled: false # make that Service, and a ServiceMonitor for the Prometheus Operator
+    enabled: false # make the Service varve-metrics, and a ServiceMonitor for the Prometheus Operator
     namespace: "" # "": that of varve
     labels: {}
     annotations: {}
@@ -205,10 +205,10 @@ bpf:
   autoMount:
     enabled: true # false: it is mounted already, so no container is privileged
   datapathMode: veth # or ipvlan
-  masquerade: false # with BPF programs instead of nftables
-  ctTcpMax: 0 # entries of conntrack; all protocols share the sum of these two. 0: the built-in size
-  ctAnyMax: 0
-  policyMapMax: 0 # for all pods of a node together; 0: the map grows by itself
+  masquerade: false # masquerade with eBPF programs instead of nftables
+  ctTcpMax: 0 # conntrack entries; all protocols share the sum of ctTcpMax and ctAnyMax. 0: the built-in size
+  ctAnyMax: 0 # added to ctTcpMax
+  policyMapMax: 0 # entries of the policy map, for all pods of a node together; 0: the map grows by itself
   fragmentsMapMax: 0
   mapMax: {} # sizes of BPF maps by name, such as classes: 1048576
   memoryRequestMiB: 192 # for the maps; added to resources.requests.memory if that has its default and there is no limit
@@ -261,8 +261,8 @@ extraContainers: []
 
 operator:
   unmanagedPodWatcher:
-    restart: true # lets varve restart pods of the cluster's DNS that another network has connected
+    restart: true # lets varve restart pods of the cluster's DNS that another CNI has connected
 
 uninstall: # what `helm uninstall` does on each node
-  cleanup: true # remove interfaces, programs, rules and the CNI plugin, so that another network can take over
+  cleanup: true # remove interfaces, eBPF programs, rules and the CNI plugin, so that another CNI can take over
   deleteHistory: false # also delete /var/lib/varve, with the log
