@@ -282,7 +282,7 @@ manifest: deps-go $(HELM)/helm ## Write the schema of the Helm chart, deploy/kub
 
 .PHONY: reference
 reference: deps-go ## Write the generated pages in docs/reference from the code
-	VARVE_WRITE_REFERENCE=1 $(FAST) $(GO) test -vet=off -count=1 -run '^TestReference' ./cmd/varve/cli ./hack/manifest ./log ./metrics
+	WRITE_REFERENCE=1 $(FAST) $(GO) test -vet=off -count=1 -run '^TestReference' ./cmd/varve/cli ./hack/manifest ./log ./metrics
 
 .PHONY: generate
 generate: proto bpf ## Regenerate protobuf code and BPF objects

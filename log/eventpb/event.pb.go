@@ -1854,6 +1854,7 @@ func (x *PolicyRef) GetName() string {
 	return ""
 }
 
+// PolicySet creates or replaces a policy, or a CIDR group.
 type PolicySet struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Ref   *PolicyRef             `protobuf:"bytes,1,opt,name=ref,proto3" json:"ref,omitempty"`
@@ -1989,6 +1990,7 @@ func (x *CidrGroup) GetCidrs() []string {
 	return nil
 }
 
+// PolicyDeleted deletes a policy, or a CIDR group.
 type PolicyDeleted struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Ref           *PolicyRef             `protobuf:"bytes,1,opt,name=ref,proto3" json:"ref,omitempty"`
@@ -3334,6 +3336,7 @@ func (x *Requirement) GetValues() []string {
 	return nil
 }
 
+// NamespaceSet creates a namespace, or replaces its labels.
 type NamespaceSet struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -3386,6 +3389,7 @@ func (x *NamespaceSet) GetLabels() map[string]string {
 	return nil
 }
 
+// NamespaceDeleted deletes a namespace that has no endpoints.
 type NamespaceDeleted struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -3858,6 +3862,7 @@ func (x *EndpointUpdated) GetNoInterface() bool {
 	return false
 }
 
+// EndpointDeleted deletes an endpoint.
 type EndpointDeleted struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Ref           *EndpointRef           `protobuf:"bytes,1,opt,name=ref,proto3" json:"ref,omitempty"`
@@ -4346,6 +4351,7 @@ func (x *NodeJoined) GetGateways() [][]byte {
 	return nil
 }
 
+// NodeUpdated changes the addresses, ranges and settings of a node that has joined.
 type NodeUpdated struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -4423,6 +4429,7 @@ func (x *NodeUpdated) GetPolicyAuditMode() bool {
 	return false
 }
 
+// NodeLeft says that a node is no longer in the cluster.
 type NodeLeft struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -6384,6 +6391,7 @@ func (x *ServiceExported) GetSinceUnixNs() int64 {
 	return 0
 }
 
+// ServiceUnexported ends the export of a service.
 type ServiceUnexported struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Ref           *ServiceRef            `protobuf:"bytes,1,opt,name=ref,proto3" json:"ref,omitempty"`
@@ -12027,6 +12035,7 @@ func (x *EdgeSet) GetBgpOverride() *BgpOverride {
 	return nil
 }
 
+// EdgeDeleted deletes an object that EdgeSet has stored.
 type EdgeDeleted struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Ref           *EdgeRef               `protobuf:"bytes,1,opt,name=ref,proto3" json:"ref,omitempty"`

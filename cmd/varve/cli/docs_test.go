@@ -76,7 +76,8 @@ func hasFlag(cmd *cobra.Command, name string) bool {
 func checkCall(t *testing.T, page string, root *cobra.Command, args []string) {
 	t.Helper()
 	cmd, rest, err := root.Find(args)
-	if err != nil || cmd.HasSubCommands() && len(rest) > 0 && !strings.HasPrefix(rest[0], "-") && rest[0] != "..." {
+	takesArguments := strings.Contains(cmd.Use, " ")
+	if err != nil || cmd.HasSubCommands() && !takesArguments && len(rest) > 0 && !strings.HasPrefix(rest[0], "-") && rest[0] != "..." {
 		t.Errorf("%s: varve %s: no such command", page, strings.Join(args, " "))
 		return
 	}

@@ -55,7 +55,7 @@ func TestReferenceOfAgentFlags(t *testing.T) {
 // helpOf returns the syntax, the description and the examples of a command.
 func helpOf(cmd *cobra.Command) string {
 	parts := []string{"", strings.TrimSpace(wrapText(cmd.Long, 120)), ""}
-	if !cmd.HasAvailableSubCommands() {
+	if !cmd.HasAvailableSubCommands() || strings.Contains(cmd.Use, " ") {
 		parts[0] = "Usage: " + cmd.UseLine()
 	}
 	if cmd.Example != "" {

@@ -83,6 +83,7 @@ var Forbidden = slices.Concat(
 	only("integrations/monitoring", "rules and dashboards are files", ""),
 	only("deploy", "the chart is files", ""),
 	only("ui", "the web page uses only the API", ""),
+	only("examples", "users copy them, so they use only the packages for programs", "api api/varve/v1 cluster/trust log log/eventpb fsm verdict"),
 	[]Arrow{
 		{From: "", To: "agent", Except: []string{"agent", "cmd"}, Reason: "only the varve command may start the agent"},
 		{From: "agent", To: "integrations/kubernetes", Reason: "the agent must work without Kubernetes: the varve command passes the follower as agent.Orchestrator"},
@@ -98,7 +99,7 @@ var Forbidden = slices.Concat(
 const served = verdicts + member + "audit cluster/member cluster/mesh endpoint flows flows/explain integrations/hubble ipsec past policy/advise policy/suggest service traffic "
 
 // folders are all folders that rules can name.
-var folders = slices.Compact(slices.Sorted(strings.FieldsSeq(served + kernel + `agent bugtool cmd dataplane/dns deploy dns dns/link dns/linkrpc dns/process hack integrations/cni integrations/containers
+var folders = slices.Compact(slices.Sorted(strings.FieldsSeq(served + kernel + `agent bugtool cmd dataplane/dns deploy dns dns/link dns/linkrpc dns/process examples hack integrations/cni integrations/containers
 	integrations/groups integrations/kubernetes integrations/monitoring internal/testkit l7 metrics policy/policytest server service/health test ui`)))
 
 // only forbids all imports in from, except of from itself and of the allowed folders, which are separated by spaces. An
