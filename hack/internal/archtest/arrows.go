@@ -83,7 +83,7 @@ var Forbidden = slices.Concat(
 	only("integrations/monitoring", "rules and dashboards are files", ""),
 	only("deploy", "the chart is files", ""),
 	only("ui", "the web page uses only the API", ""),
-	only("examples", "users copy them, so they use only the packages for programs", "api api/varve/v1 cluster/trust log log/eventpb fsm verdict"),
+	only("examples", "users copy them, so they must not include the agent", client+verdicts),
 	[]Arrow{
 		{From: "", To: "agent", Except: []string{"agent", "cmd"}, Reason: "only the varve command may start the agent"},
 		{From: "agent", To: "integrations/kubernetes", Reason: "the agent must work without Kubernetes: the varve command passes the follower as agent.Orchestrator"},
