@@ -67,6 +67,8 @@ type JoinRequest struct {
 	Time        time.Time // by its clock
 	Cluster     string    // the cluster's name that the machine expects, or empty
 	NodeToken   string    // token of an orchestrator; Token then only identifies the authority
+	// Servers, unless it is empty, has the ids of the only nodes to which [Join] sends the request.
+	Servers []string
 	// StateDir is where [Join] keeps [JoinSeedFile], so that the machine can ask again; empty: nowhere.
 	StateDir string
 	// ServerID is set by a node that wants to keep its place: it comes from an older epoch, or from a copy without keys.

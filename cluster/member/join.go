@@ -8,6 +8,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -138,6 +139,9 @@ func sendJoin(ctx context.Context, address string, token trust.Token, a JoinRequ
 		return nil, unreachable(address, err)
 	}
 	defer c.Close()
+	if id, _ := trust.IDOf(c.ConnectionState().PeerCertificates[0]); len(a.Servers) > 0 && !slices.Contains(a.Servers, id) {
+		return nil, fmt.Errorf("the control plane does not know the node at %s (%s) as a voter, so that node does not get this machine's token", address, id)
+	}
 	if host, number, err := net.SplitHostPort(a.PeerAddress); err == nil && host == "" {
 		here, _, _ := net.SplitHostPort(c.LocalAddr().String())
 		a.PeerAddress = net.JoinHostPort(here, number)

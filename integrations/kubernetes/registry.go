@@ -144,6 +144,7 @@ func (r registry) Machines(ctx context.Context, controlPlane bool) iter.Seq2[*ep
 
 func machineOf(n *corev1.Node) *epoch.Machine {
 	m := &epoch.Machine{Name: n.Name, Addresses: internalAddresses(n)}
+	_, m.ControlPlane = n.Labels[controlPlaneLabel]
 	m.Ran = slices.ContainsFunc(n.Status.Conditions, func(c corev1.NodeCondition) bool { return c.Reason == reasonUp })
 	if mark := new(epoch.Mark); json.Unmarshal([]byte(n.Annotations[markAnnotation]), mark) == nil {
 		m.Mark = mark

@@ -142,7 +142,7 @@ func (h *Healer) Run(ctx context.Context) *Change {
 		case epoch.Join:
 			h.noteOutdated(d, nil)
 			var joined *member.Joined
-			if joined, err = h.join(ctx, d.Record); err == nil {
+			if joined, err = h.join(ctx, d.Record, d.Servers); err == nil {
 				return &Change{Epoch: d.Record.Epoch, Joined: joined}
 			}
 		case epoch.Retire:
@@ -185,12 +185,12 @@ func (h *Healer) noteOutdated(d epoch.Decision, err error) {
 }
 
 // join asks the voters of a record in turn.
-func (h *Healer) join(ctx context.Context, r epoch.Record) (_ *member.Joined, err error) {
+func (h *Healer) join(ctx context.Context, r epoch.Record, servers []string) (_ *member.Joined, err error) {
 	request := h.Request()
 	if request.NodeToken, err = h.Registry.Proof(); err != nil {
 		return nil, err
 	}
-	request.Token = r.Token
+	request.Token, request.Servers = r.Token, servers
 	errs := []error{errors.New("no node of the cluster accepts this machine")}
 	for _, v := range r.Voters {
 		joined, err := h.joinAt(ctx, v, request)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"net/netip"
 	"slices"
+	"strings"
 )
 
 // missing returns the voters that are gone for good: the machine was deleted, or says that it is no longer that
@@ -65,6 +66,21 @@ func (w *Watcher) isVouched(ctx context.Context, r Record) (bool, error) {
 		}
 	}
 	return vouched, nil
+}
+
+// trustedServers returns the server ids of the control plane, and of the voters that it knows. Every node can write an
+// address into the record. A worker that got the proof of a control plane node could join as a voter with it.
+// The result is nil if the control plane has no log.
+func (w *Watcher) trustedServers(ctx context.Context) (ids []string, _ error) {
+	for m, err := range w.Registry.Machines(ctx, true) {
+		if err != nil {
+			return nil, err
+		}
+		if m.Mark != nil && m.Mark.ID != "" {
+			ids = append(append(ids, m.Mark.ID), strings.Fields(m.Mark.Voters)...)
+		}
+	}
+	return ids, nil
 }
 
 // keeper returns another machine that has, or is about to have, the log of the record's epoch; "" if none is left.

@@ -73,6 +73,8 @@ type Machine struct {
 	Addresses []netip.Addr
 	Mark      *Mark // nil: it has not said anything, as with a release
 	Ran       bool  // varve has run there, of any version
+	// ControlPlane says that the machine belongs to the orchestrator's control plane.
+	ControlPlane bool
 }
 
 // Mark is what a machine says about itself. The zero value says that it has no log.
@@ -83,6 +85,8 @@ type Mark struct {
 	Lost bool `json:"lost,omitempty"`
 	// Leaderless is set by a voter that has no leader.
 	Leaderless bool `json:"leaderless,omitempty"`
+	// Voters has the server ids of the voters that it knows, with spaces between them. Only the control plane sets it.
+	Voters string `json:"voters,omitempty"`
 }
 
 // hasLog reports whether a machine may have a log of any epoch.

@@ -60,6 +60,8 @@ type Decision struct {
 	Action Action
 	Record Record
 	Lost   []Voter // with Begin: the voters that are gone
+	// Servers has, with Join, the ids of the only servers that may see the node's proof; nil: any node of the cluster.
+	Servers []string
 	// Outdated says that a newer epoch than the node's has begun.
 	Outdated bool
 	// Waits says what the node waits for, for people; empty: nothing.
@@ -76,9 +78,10 @@ type Watcher struct {
 	// Pin returns the authority that a token names, or "" if the token is not valid.
 	Pin func(token string) string
 
-	marked    *Mark // as stored
-	claim     Claim // the last one that was seen
-	claimSeen time.Time
+	marked       *Mark // as stored
+	controlPlane bool  // this machine belongs to the control plane
+	claim        Claim // the last one that was seen
+	claimSeen    time.Time
 }
 
 // Step looks at the registry once. A worker that has a leader does not, so nodes cause no load while all is well.
@@ -88,13 +91,14 @@ func (w *Watcher) Step(ctx context.Context, self Self, now time.Time) (d Decisio
 		gone, err = w.missing(ctx, self.Voters, func(Mark) bool { return false })
 	}
 	lost := noQuorum(self.Voters, gone)
-	if mark := (Mark{ID: self.ID, Authority: self.Authority, Lost: lost, Leaderless: self.Votes && !self.HasLeader}); err == nil && (w.marked == nil || *w.marked != mark) {
-		if err = w.Registry.SetMark(ctx, mark); err == nil {
-			w.marked = &mark
-		}
+	if err == nil {
+		err = w.mark(ctx, self, lost)
 	}
 	if err == nil && (!self.HasLeader || self.Votes) {
 		d, err = w.decide(ctx, self, lost, now)
+	}
+	if err == nil && d.Action == Join {
+		d.Servers, err = w.trustedServers(ctx)
 	}
 	switch {
 	case errors.Is(err, ErrConflict):
@@ -106,6 +110,34 @@ func (w *Watcher) Step(ctx context.Context, self Self, now time.Time) (d Decisio
 	}
 	d.Lost = gone
 	return d, nil
+}
+
+// mark stores what the node says about itself, if that has changed.
+func (w *Watcher) mark(ctx context.Context, self Self, lost bool) error {
+	if w.marked == nil && self.MayVote {
+		m, err := w.Registry.Machine(ctx, w.Node)
+		if err != nil {
+			return err
+		}
+		w.controlPlane = m != nil && m.ControlPlane
+	}
+	mark := Mark{ID: self.ID, Authority: self.Authority, Lost: lost, Leaderless: self.Votes && !self.HasLeader}
+	if w.controlPlane {
+		ids := make([]string, len(self.Voters))
+		for i, v := range self.Voters {
+			ids[i] = v.ID
+		}
+		slices.Sort(ids)
+		mark.Voters = strings.Join(ids, " ")
+	}
+	if w.marked != nil && *w.marked == mark {
+		return nil
+	}
+	if err := w.Registry.SetMark(ctx, mark); err != nil {
+		return err
+	}
+	w.marked = &mark
+	return nil
 }
 
 func (w *Watcher) decide(ctx context.Context, self Self, lost bool, now time.Time) (Decision, error) {

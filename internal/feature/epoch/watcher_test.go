@@ -81,6 +81,9 @@ func (r registry) Swap(_ context.Context, next Record) error {
 
 func (r registry) Machine(_ context.Context, name string) (*Machine, error) {
 	err := r.call()
+	if m := r.machines[name]; m != nil {
+		m.ControlPlane = r.control && name < "c"
+	}
 	return r.machines[name], err
 }
 
@@ -151,7 +154,7 @@ func (w *world) step(name string) {
 	switch {
 	case d.Action == Begin:
 		w.begin(name, n, d.Record.Epoch)
-	case d.Action == Join && w.leader(d.Record.Token) != "":
+	case d.Action == Join && w.leader(d.Record.Token) != "" && (d.Servers == nil || slices.Contains(d.Servers, w.nodes[w.leader(d.Record.Token)].ID)):
 		if n.ID == "" {
 			w.serial++
 			n.ID = fmt.Sprint("server", w.serial)
@@ -321,6 +324,50 @@ func TestTheLeaderPublishesARotatedCA(t *testing.T) {
 			if _, err := w.newWatcher("a").Step(t.Context(), leader, w.now); w.record.Token != want {
 				t.Fatalf("with the voter %s, the record has the token %s: %v", id, w.record.Token, err)
 			}
+		}
+	})
+}
+
+// Every node can write the record, and has a certificate of the cluster's CA.
+func TestTheRecordCannotNameAWorkerAsVoter(t *testing.T) {
+	t.Parallel()
+	rapid.Check(t, func(t *rapid.T) {
+		w := &world{
+			T: t, machines: map[string]*Machine{}, nodes: map[string]*simNode{}, voters: map[string][]Voter{}, begun: map[uint64]string{},
+			control: true, now: time.Unix(1e9, 0),
+		}
+		w.add("a")
+		w.add("c")
+		w.settle()
+		worker := w.nodes["c"].ID
+		w.record.Voters = []Voter{rapid.SampledFrom([]Voter{{Name: "c", ID: worker}, {Name: "a", ID: w.nodes["a"].ID}, {}}).Draw(t, "voter")}
+		w.record.Voters[0].Address = "192.0.2.3:4747"
+		name := rapid.SampledFrom([]string{"b", "d"}).Draw(t, "new node")
+		w.add(name)
+		d, err := w.nodes[name].watcher.Step(t.Context(), w.nodes[name].Self, w.now)
+		if err != nil || d.Action != Join || !slices.Contains(d.Servers, w.nodes["a"].ID) || slices.Contains(d.Servers, worker) {
+			t.Fatalf("%s may show its proof to %v, and the worker is %s: %+v, %v", name, d.Servers, worker, d, err)
+		}
+	})
+}
+
+// A worker has begun the epoch, since the whole control plane was lost.
+func TestTheControlPlaneVouchesForAVoterOutsideOfIt(t *testing.T) {
+	t.Parallel()
+	rapid.Check(t, func(t *rapid.T) {
+		w := &world{
+			T: t, machines: map[string]*Machine{}, nodes: map[string]*simNode{}, voters: map[string][]Voter{}, begun: map[uint64]string{},
+			control: true, now: time.Unix(1e9, 0),
+		}
+		w.add("a")
+		w.add("c")
+		w.settle()
+		w.add("a")
+		w.settle()
+		w.add("b")
+		w.settle()
+		if leader := w.leader(w.record.Token); leader != "c" {
+			t.Fatalf("the leader is %q, want the worker", leader)
 		}
 	})
 }
