@@ -108,8 +108,10 @@ type replayRun struct {
 	nodeOnly bool // for ReplayFlows
 	open     []flows.Key
 	alone    bool // the records of other nodes are not read
-	progress func(judged, found int)
-	askProxy func(fsm.EndpointRef, netip.Addr) []verdict.LearnedAddress
+	// onlyChange is [NodeQuestion.OnlyChange].
+	onlyChange bool
+	progress   func(judged, found int)
+	askProxy   func(fsm.EndpointRef, netip.Addr) []verdict.LearnedAddress
 	// connection is set if flows are not judged, but passed to it.
 	connection func(*Connection)
 
@@ -151,6 +153,9 @@ func (r *replayRun) run(ctx context.Context, toNS int64) error {
 	if alsoNow {
 		if r.now.view, err = r.Past.View(ctx, r.Past.Newest()); err != nil {
 			return err
+		}
+		if r.onlyChange {
+			r.now.notePolicies(keep)
 		}
 	}
 	judge := func(until log.Revision) error {

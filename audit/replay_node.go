@@ -55,6 +55,9 @@ type NodeQuestion struct {
 	// period does not have are judged in the newest state. They count only if the Override would cut them. An unspecified
 	// Src means that the client's address is not known.
 	Open []flows.Key
+	// OnlyChange judges the flows that are older than today's policies only in the newest state. The result then has
+	// nothing that earlier changes have already done to them.
+	OnlyChange bool
 	// Progress, if set, is told now and then how many distinct flows were judged, of those that were found so far.
 	Progress func(judged, found int)
 }
@@ -68,7 +71,7 @@ const progressStep = 1 << 13
 // unchanged, and the node's health checks, are also reported if the override would deny them in the newest state. The
 // Reason of their groups begins with "if applied now".
 func (a *Auditor) ReplayNode(ctx context.Context, q NodeQuestion) (*NodeReplay, error) {
-	r := &replayRun{Auditor: a, node: q.Node, alone: q.Alone, askProxy: q.Learned, override: q.Override, progress: q.Progress, open: q.Open}
+	r := &replayRun{Auditor: a, node: q.Node, alone: q.Alone, askProxy: q.Learned, override: q.Override, progress: q.Progress, open: q.Open, onlyChange: q.OnlyChange}
 	if err := r.replay(ctx, q.Record, q.FromNS, q.ToNS); err != nil {
 		return nil, err
 	}
@@ -212,7 +215,7 @@ func (w *replayState) nodeOf(p verdict.Party) string {
 func (r *replayRun) explained(f *flowCount, q *verdict.Question, was *sides) bool {
 	switch {
 	case r.real.present:
-		return was.outcome() == Allowed
+		return (was.outcome() == Allowed) == f.allowed
 	case r.nodeOnly:
 		for d, p := range []verdict.Party{q.From, q.To} {
 			if p.Endpoint == nil || p.Endpoint.Node != r.node {
@@ -249,6 +252,10 @@ func (r *replayRun) judge(f *flowCount) error {
 		return nil
 	}
 	r.remember(f, &q, was)
+	if r.now.supersedes(f) {
+		r.count(r.shareOf(f, &q), f)
+		return nil
+	}
 	found, err := r.compare(f, &q, was)
 	if err != nil {
 		return err

@@ -35,7 +35,20 @@ type present struct {
 	// changed is the last revision that may matter to all flows. changedFor has those that matter to one endpoint.
 	changed    log.Revision
 	changedFor map[string]log.Revision
+	// policiesSince is the revision since which the newest policies are in force; 0 without [NodeQuestion.OnlyChange].
+	policiesSince log.Revision
 }
+
+func (p *present) notePolicies(keep *recordFilter) {
+	for x := range p.view.Policies() {
+		if keep.maySelect(x.Policy.Ref) {
+			p.policiesSince = max(p.policiesSince, x.Revision)
+		}
+	}
+}
+
+// supersedes reports whether a flow is judged only in the newest state.
+func (p *present) supersedes(f *flowCount) bool { return !f.onlyOpen && f.revision < p.policiesSince }
 
 type recordedEndpoint struct {
 	*fsm.Endpoint
@@ -101,7 +114,7 @@ func (r *replayRun) judgePresent(ctx context.Context, all []flowCount, keep *rec
 	for i := range all {
 		f := &all[i]
 		src, dst := r.ends(f)
-		if !f.reported && r.mayCut(f) && f.revision < max(r.now.changed, r.now.changedFor[src.name], r.now.changedFor[dst.name]) {
+		if !f.reported && r.mayCut(f) && f.revision < max(r.now.policiesSince, r.now.changed, r.now.changedFor[src.name], r.now.changedFor[dst.name]) {
 			again = append(again, f)
 		}
 	}
@@ -151,7 +164,7 @@ func (r *replayRun) withoutUnchanged(ctx context.Context, all []*flowCount) []*f
 		if uses[f.dst] < uses[f.src] {
 			rarer = f.dst
 		}
-		if !f.onlyOpen && r.requests.all[f.request].Protocol == "" {
+		if !f.onlyOpen && r.requests.all[f.request].Protocol == "" && (f.allowed || !r.now.supersedes(f)) {
 			byParty[rarer] = append(byParty[rarer], entry{f.distinct, i})
 		}
 	}
@@ -296,6 +309,8 @@ func (r *replayRun) judgeNow(f *flowCount) error {
 	switch {
 	case found.differs() && f.onlyOpen:
 		r.addFinding(f, q, &found, ifAppliedNow+openConnection)
+	case found.differs() && r.now.supersedes(f):
+		r.addFinding(f, q, &found, "")
 	case found.differs():
 		r.addFinding(f, q, &found, ifAppliedNow)
 	}
@@ -335,7 +350,7 @@ func (w *replayState) ingressPolicies(e *fsm.Endpoint) (out []*policy.Policy) {
 }
 
 // compareNow judges a flow whose client has just asked for some DNS names. If the real policies deny it, the result has
-// their verdicts and does not differ.
+// their verdicts and does not differ, unless it is a drop that was not judged at its own revision.
 func (r *replayRun) compareNow(f *flowCount, names []string) (*verdict.Question, finding, error) {
 	src, dst := r.ends(f)
 	q := &verdict.Question{Protocol: f.protocol, Port: f.port, TimeNS: f.firstNS}
@@ -344,11 +359,11 @@ func (r *replayRun) compareNow(f *flowCount, names []string) (*verdict.Question,
 	}
 	was, ok, err := r.real.ask(q, src, dst)
 	denied := finding{was: Denied, is: Denied, by: was}
-	if !ok || was.outcome() == Denied {
+	if !ok || was.outcome() == Denied && (f.allowed || !r.now.supersedes(f)) {
 		return q, denied, err
 	}
 	working := *f
-	if working.allowed = true; f.onlyOpen {
+	if working.allowed = was.outcome() == Allowed; f.onlyOpen {
 		working.proxied = was.proxies()
 	}
 	found, err := r.compare(&working, q, was)

@@ -3,6 +3,7 @@ package audit
 import (
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"testing"
 
@@ -209,6 +210,40 @@ func TestReplayOfAnOpenConnectionWhoseClientIsUnknown(t *testing.T) {
 	} {
 		if got := findings(t, m, q, manifest); got != want {
 			t.Errorf("%s: got %q, want %q", manifest, got, want)
+		}
+	}
+}
+
+func TestReplayOfOnlyTheChange(t *testing.T) {
+	t.Parallel()
+	var (
+		isolate = podPolicy("isolate", "server", "ingress: [{}]")
+		allow   = podPolicy("allow", "server", "ingress: [{fromEndpoints: [{matchLabels: {app: client}}]}]")
+		other   = podPolicy("other", "server", "ingress: [{fromEndpoints: [{matchLabels: {app: other}}]}]")
+	)
+	for name, c := range map[string]struct {
+		before, since []string
+		change, want  string
+	}{
+		"a later policy allows it":       {since: []string{allow}, change: other},
+		"an earlier change has cut it":   {since: []string{other}, change: strings.Replace(other, "app: other", "app: third", 1)},
+		"an earlier change lets it pass": {before: []string{isolate}, since: []string{allow}, change: strings.Replace(allow, "}}]", "}}, {matchLabels: {a: b}}]", 1)},
+		"it cuts an old flow":            {since: []string{allow}, change: strings.Replace(allow, "app: client", "app: other", 1), want: "80 denied"},
+		"it cuts a new flow":             {before: []string{allow}, change: strings.Replace(allow, "app: client", "app: other", 1), want: "80 denied"},
+		"an old drop passes":             {before: []string{isolate}, since: []string{other}, change: allow, want: "80 allowed"},
+		"an old drop stays":              {before: []string{isolate}, since: []string{other}, change: strings.Replace(other, "app: other", "app: third", 1)},
+	} {
+		m := twoPods(t)
+		for _, p := range c.before {
+			m.apply(p)
+		}
+		q := recordOf(m.flow(m.Newest(), clientAddr, serverAddr, 80, !slices.Contains(c.before, isolate)))
+		for _, p := range c.since {
+			m.apply(p)
+		}
+		q.OnlyChange = true
+		if got := findings(t, m, q, c.change); got != c.want {
+			t.Errorf("%s: got %q, want %q", name, got, c.want)
 		}
 	}
 }

@@ -748,10 +748,12 @@ type AuditReplayRequest struct {
 	Source   string               `protobuf:"bytes,2,opt,name=source,proto3" json:"source,omitempty"`
 	Delete   []*eventpb.PolicyRef `protobuf:"bytes,3,rep,name=delete,proto3" json:"delete,omitempty"` // policies that are deleted for the test
 	// Times in RFC 3339, or how long ago; empty: all recorded flows.
-	Since         string            `protobuf:"bytes,4,opt,name=since,proto3" json:"since,omitempty"`
-	Until         string            `protobuf:"bytes,5,opt,name=until,proto3" json:"until,omitempty"`
-	Manifests     []*ReplayManifest `protobuf:"bytes,6,rep,name=manifests,proto3" json:"manifests,omitempty"`                // further manifests
-	ThisNode      bool              `protobuf:"varint,7,opt,name=this_node,json=thisNode,proto3" json:"this_node,omitempty"` // ask no other node
+	Since     string            `protobuf:"bytes,4,opt,name=since,proto3" json:"since,omitempty"`
+	Until     string            `protobuf:"bytes,5,opt,name=until,proto3" json:"until,omitempty"`
+	Manifests []*ReplayManifest `protobuf:"bytes,6,rep,name=manifests,proto3" json:"manifests,omitempty"`                // further manifests
+	ThisNode  bool              `protobuf:"varint,7,opt,name=this_node,json=thisNode,proto3" json:"this_node,omitempty"` // ask no other node
+	// Report only what the change itself does: a flow that is older than today's policies is judged in the newest state.
+	OnlyChange    bool `protobuf:"varint,8,opt,name=only_change,json=onlyChange,proto3" json:"only_change,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -831,6 +833,13 @@ func (x *AuditReplayRequest) GetManifests() []*ReplayManifest {
 func (x *AuditReplayRequest) GetThisNode() bool {
 	if x != nil {
 		return x.ThisNode
+	}
+	return false
+}
+
+func (x *AuditReplayRequest) GetOnlyChange() bool {
+	if x != nil {
+		return x.OnlyChange
 	}
 	return false
 }
@@ -3375,7 +3384,7 @@ const file_api_varve_v1_audit_proto_rawDesc = "" +
 	"\x03key\x18\x04 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x05 \x01(\tR\x05value\x12\x14\n" +
 	"\x05rules\x18\x06 \x03(\tR\x05rules\x12,\n" +
-	"\x06events\x18\a \x03(\v2\x14.varve.v1.AuditEventR\x06events\"\xfc\x01\n" +
+	"\x06events\x18\a \x03(\v2\x14.varve.v1.AuditEventR\x06events\"\x9d\x02\n" +
 	"\x12AuditReplayRequest\x12\x1a\n" +
 	"\bmanifest\x18\x01 \x01(\tR\bmanifest\x12\x16\n" +
 	"\x06source\x18\x02 \x01(\tR\x06source\x121\n" +
@@ -3383,7 +3392,9 @@ const file_api_varve_v1_audit_proto_rawDesc = "" +
 	"\x05since\x18\x04 \x01(\tR\x05since\x12\x14\n" +
 	"\x05until\x18\x05 \x01(\tR\x05until\x126\n" +
 	"\tmanifests\x18\x06 \x03(\v2\x18.varve.v1.ReplayManifestR\tmanifests\x12\x1b\n" +
-	"\tthis_node\x18\a \x01(\bR\bthisNode\"<\n" +
+	"\tthis_node\x18\a \x01(\bR\bthisNode\x12\x1f\n" +
+	"\vonly_change\x18\b \x01(\bR\n" +
+	"onlyChange\"<\n" +
 	"\x0eReplayManifest\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\tR\x06source\x12\x12\n" +
 	"\x04text\x18\x02 \x01(\tR\x04text\"\xe6\x04\n" +

@@ -78,7 +78,7 @@ func (s *Service) ReplayNode(ctx context.Context, req *connect.Request[varvev1.R
 		return err
 	}
 	var sent time.Time
-	result, err := s.replayRecord(ctx, record, what, false, func(judged, found int) {
+	result, err := s.replayRecord(ctx, record, what, req.Msg.Change.GetOnlyChange(), false, func(judged, found int) {
 		if time.Since(sent) >= progressPause {
 			sent = time.Now()
 			_ = stream.Send(&varvev1.ReplayNodeUpdate{Judged: uint64(judged), Found: uint64(found)}) // if the client is gone, ctx ends
@@ -114,7 +114,7 @@ func (s *Service) ReplayCluster(ctx context.Context, req *varvev1.AuditReplayReq
 		Period:   period,
 		ThisNode: req.ThisNode,
 		Local: func(ctx context.Context, record *flowrecord.Record) (*varvev1.ReplayNodeResult, error) {
-			return s.replayRecord(ctx, record, what, req.ThisNode, progress.ofNode())
+			return s.replayRecord(ctx, record, what, req.OnlyChange, req.ThisNode, progress.ofNode())
 		},
 		Remote: func(ctx context.Context, o fanout.Node) (*varvev1.ReplayNodeResult, error) {
 			return replayAt(ctx, o, &varvev1.ReplayNodeRequest{Change: req, Period: period}, progress.ofNode())
@@ -141,12 +141,12 @@ func (s *Service) ReplayCluster(ctx context.Context, req *varvev1.AuditReplayReq
 }
 
 // replayRecord replays the flows of one node. alone says that no other node is asked.
-func (s *Service) replayRecord(ctx context.Context, record *flowrecord.Record, what audit.PolicyOverride, alone bool, progress func(judged, found int)) (*varvev1.ReplayNodeResult, error) {
+func (s *Service) replayRecord(ctx context.Context, record *flowrecord.Record, what audit.PolicyOverride, onlyChange, alone bool, progress func(judged, found int)) (*varvev1.ReplayNodeResult, error) {
 	q, err := s.nodeQuestion(ctx, record)
 	if err != nil {
 		return nil, err
 	}
-	q.Override, q.Alone, q.Progress = what, alone, progress
+	q.Override, q.OnlyChange, q.Alone, q.Progress = what, onlyChange, alone, progress
 	r, err := s.Auditor.ReplayNode(ctx, q)
 	if err != nil {
 		return nil, replayError(ctx, err)

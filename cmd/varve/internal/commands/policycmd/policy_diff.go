@@ -228,7 +228,7 @@ func clusterView(ctx context.Context, conn *connection.Connection, at string) (f
 // replayChange asks the cluster which recorded flows the changed policies would have judged differently.
 func replayChange(ctx context.Context, conn *connection.Connection, out *output.Printer, r *diffReport, cluster fsm.View, since string) error {
 	warn := func(text string) { r.change.Warnings = append(r.change.Warnings, text) }
-	req := &varvev1.AuditReplayRequest{Source: "NEW", Since: past.WithZone(since, out.Zone)}
+	req := &varvev1.AuditReplayRequest{Source: "NEW", Since: past.WithZone(since, out.Zone), OnlyChange: true}
 	var documents []string
 	for _, p := range r.change.Set {
 		documents = append(documents, p.Set.Manifest)
