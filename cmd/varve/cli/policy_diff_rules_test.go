@@ -96,6 +96,8 @@ func TestPolicyDiffAccountsForEachRule(t *testing.T) {
 		{name: "Pass", both: tierPolicy("b", 2, "ingress: ["+allowJob+"]"), after: tierPolicy("a", 1, "ingress: ["+passWeb+"]"), want: "{app=web,role=job}|"},
 		{name: "a name decides the order", both: tierPolicy("b", 1, "ingress: ["+allowJob+"]"), before: tierPolicy("c", 1, "ingress: ["+denyWeb+"]"),
 			after: tierPolicy("a", 1, "ingress: ["+denyWeb+"]"), want: "{app=web,role=job}|"},
+		{name: "0.0.0.0/0 leaves IPv6", before: tierPolicy("a", 1, "egress: [{action: Deny, to: [{networks: [0.0.0.0/0]}]}]"),
+			after: tierPolicy("a", 1, "egress: [{action: Deny, to: [{networks: [0.0.0.0/0]}]}, "+denyPods+"]"), want: "the addresses of pods"},
 		{name: "pods in a network", before: tierPolicy("a", 1, "egress: ["+denyPods+", "+allowNet+"]"), after: tierPolicy("a", 1, "egress: ["+allowNet+", "+denyPods+"]"), want: "the addresses of pods"},
 
 		{name: "a label that no rule names", both: dbFrom("web", "1", ""), before: deployment("web", "app: web", ""), after: tiered},

@@ -2,6 +2,7 @@ package policydiff
 
 import (
 	"cmp"
+	"net/netip"
 	"slices"
 
 	"github.com/varve-net/varve/policy"
@@ -265,6 +266,13 @@ func (s *standIns) doubt(st statement, related, upsetting []*rule) string {
 	mayShareNumber := func(r *rule) bool {
 		return slices.ContainsFunc(r.ports(), func(p *policy.Port) bool { return p != nil && portsOverlap(p, st.port) && p.Name != st.port.Name })
 	}
+	// Stand-ins have IPv4 addresses. So 0.0.0.0/0 hides a selector for them, but not for the IPv6 of real pods.
+	onlyIPv4 := func(r *rule) bool {
+		has := func(all netip.Addr) bool {
+			return slices.ContainsFunc(r.Peers, func(p policy.Peer) bool { return p.Inside && p.CIDR == netip.PrefixFrom(all, 0) })
+		}
+		return has(netip.IPv4Unspecified()) && !has(netip.IPv6Unspecified())
+	}
 	switch {
 	case s.in.Unknown[peer.Key()] != "":
 		return "the members of " + s.in.Unknown[peer.Key()] + " are not known"
@@ -272,7 +280,8 @@ func (s *standIns) doubt(st statement, related, upsetting []*rule) string {
 		return "its policy selects no pods, but something that varve does not judge"
 	case peer.Selector != nil && slices.ContainsFunc(s.ofPeer(peer).reqs, isForeign) && !s.ofPeer(peer).asksForReserved():
 		return "its peer has a label that varve gives to nobody"
-	case isNetwork(*peer) && some(opposed, isSelector), isSelector(*peer) && some(opposed, isNetwork):
+	case isNetwork(*peer) && some(opposed, isSelector), isSelector(*peer) && some(opposed, isNetwork),
+		(isSelector(*peer) || peer.Entity.MatchesPods()) && slices.ContainsFunc(related, onlyIPv4):
 		return "its effect depends on the addresses of pods and nodes"
 	case st.port != nil && (st.port.Name != "" && s.ports.inRange || slices.ContainsFunc(upsetting, mayShareNumber)):
 		return "its effect depends on the number of a named port"
