@@ -160,9 +160,9 @@ func (w *window) block(b *block) error {
 	return nil
 }
 
-// end reports a gap if the blocks end before the period does.
+// end reports a gap if the blocks end before the period does. A read-only record seems to end where its damage begins.
 func (w *window) end() error {
-	if w.seenTo < w.toNS {
+	if w.seenTo < w.toNS || w.seenTo == w.toNS && w.damage != "" {
 		return w.gap(Gap{FromNS: w.seenTo, ToNS: w.toNS, Damaged: w.damage})
 	}
 	return nil

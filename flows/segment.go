@@ -67,6 +67,11 @@ func scanDir(dir string, seen func(*block)) ([]*segment, error) {
 		out = append(out, s)
 	}
 	slices.SortFunc(out, func(a, b *segment) int { return strings.Compare(a.path, b.path) })
+	for _, s := range out[:max(len(out)-1, 0)] {
+		if s.torn { // a crash tears only the last one
+			s.damage = fmt.Sprintf("the block at offset %d is incomplete", s.end)
+		}
+	}
 	return out, nil
 }
 

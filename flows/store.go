@@ -118,6 +118,18 @@ func OpenReadOnly(dir string) (*Store, error) {
 	return s, nil
 }
 
+// Damage names each damaged file of the record, and what is wrong with it.
+func (s *Store) Damage() (all []string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, seg := range s.segments {
+		if seg.damage != "" {
+			all = append(all, seg.path+": "+seg.damage)
+		}
+	}
+	return all
+}
+
 // Now returns the time from which "an hour ago" counts back: the clock's time, or the end
 // of the record if it is read-only.
 func (s *Store) Now() time.Time { return s.now() }

@@ -267,6 +267,28 @@ func TestFlippedBits(t *testing.T) {
 		if err := os.WriteFile(path, bad, 0o600); err != nil {
 			t.Fatal(err)
 		}
+		// Another segment follows without a pause, or a reader takes the end of the record for the present.
+		for _, later := range []bool{true, false} {
+			copied := t.TempDir()
+			files := map[string][]byte{filepath.Base(path): bad}
+			if later {
+				files[segmentName(c.ns)] = appendHeader(nil)
+			}
+			for name, content := range files {
+				if err := os.WriteFile(filepath.Join(copied, name), content, 0o600); err != nil {
+					t.Fatal(err)
+				}
+			}
+			r, err := OpenReadOnly(copied)
+			if err != nil {
+				t.Fatal(err)
+			}
+			damaged := false
+			err = r.Read(t.Context(), 0, r.Now().UnixNano(), func(*Flow) error { return nil }, func(g Gap) error { damaged = damaged || g.Damaged != ""; return nil })
+			if writing := !later && r.segments[0].torn; err != nil || !writing && (!damaged || len(r.Damage()) != 1) {
+				t.Fatalf("flipped at %d: a reader notices no damage: %v, %v", at, r.Damage(), err)
+			}
+		}
 		next := openStore(t, dir, c, nil)
 		got := next.all(0, c.ns)
 		for line := range strings.Lines(got) {

@@ -117,6 +117,14 @@ func closeLog(a *past.Archive) error {
 	return a.History.Close()
 }
 
+// FlowDamage names each damaged file of the node's flow record, and what is wrong with it.
+func (s *Server) FlowDamage() []string {
+	if s.flows == nil {
+		return nil
+	}
+	return s.flows.Damage()
+}
+
 // openFlows opens the flow record that belongs to the archive. It returns nil if there is none.
 func openFlows(c Config) (*flows.Store, error) {
 	if c.Flows != "" {

@@ -134,6 +134,9 @@ func (c *Connection) dialArchive(ctx context.Context) (*api.Client, error) {
 	if _, text := c.lostEnd(); text != "" {
 		c.warnOfArchive(text)
 	}
+	for _, text := range server.FlowDamage() {
+		c.warnOfArchive(text + "; the later flows of this file are missing")
+	}
 	c.suggestLogNode(ctx, server.Archive.Past)
 	if c.client, err = server.Client(); err != nil {
 		return nil, err
