@@ -278,7 +278,11 @@ With --peers it compares this node's events and state with those of every other 
 instead, and says who differs, since which revision, and in which table.`),
 		Example: "  varve log verify\n  varve log verify --log copy.varve --witness heads\n  varve log verify --log /var/lib/varve\n  varve log verify --log yesterday.varve",
 		Args:    cmdline.NoArgs,
-		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			c, err := conn.Dial(cmd.Context())
+			if err != nil {
+				return unopened(out, err)
+			}
 			lines, err := witnesses.Lines()
 			if err != nil {
 				return err
@@ -311,11 +315,26 @@ instead, and says who differs, since which revision, and in which table.`),
 				return exit.ErrNo
 			}
 			return nil
-		}),
+		},
 	}
 	witnesses = witnessflag.Add(conn, cmd)
 	cmd.Flags().BoolVar(&peers, "peers", false, "compare with all other nodes")
 	return out.WithFlag(cmd)
+}
+
+// unopened makes the error of a log that is too damaged to open into the verdict of `log verify`.
+func unopened(out *output.Printer, err error) error {
+	if !errors.Is(err, log.ErrCorrupt) {
+		return err
+	}
+	v := &varvev1.VerifyResponse{Problem: err.Error()}
+	if at, ok := errors.AsType[*log.CorruptError](err); ok {
+		v.BadRevision = uint64(at.Revision)
+	}
+	if err := out.Print(v, func() {}); err != nil {
+		return err
+	}
+	return &exit.Error{Code: exit.No, Err: err}
 }
 
 // replayed tells whether the records begin with the first one, so that they could be replayed.

@@ -156,6 +156,8 @@ func showVerify(out *output.Printer, v *varvev1.VerifyResponse) {
 	}
 	g.Add("Took", human.Duration(time.Duration(v.ReplayNanoseconds)))
 	switch {
+	case verified(v) && !witnessflag.Agree(v.Testimonies):
+		g.Add("Verdict", out.Colors.Bad.Sprint("NOT CONFIRMED")+": the records fit together, but the witnesses do not confirm them")
 	case verified(v):
 		g.Add("Verdict", out.Colors.Good.Sprint("intact"))
 	case v.Problem != "" && v.BadRevision == 0:

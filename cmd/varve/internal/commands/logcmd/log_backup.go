@@ -192,7 +192,7 @@ func (b *backup) last(ctx context.Context) (have log.Revision, chain log.Hash, e
 	case err != nil:
 		return 0, chain, fmt.Errorf("%s ends at revision %d, which the agent cannot read; choose an empty directory: %w", b.dir, have, err)
 	case found == nil:
-		return 0, chain, exit.Nof("%s: has revision %d, which the agent's log does not have yet, so somebody restored the log from an older copy; choose another directory", b.dir, have)
+		return 0, chain, exit.Nof("%s: has revision %d, which the agent's log does not have yet, so that log is new, or was restored from an older copy; choose another directory", b.dir, have)
 	case log.Hash(found.Chain) != chain:
 		return 0, chain, b.otherLog(have)
 	}
