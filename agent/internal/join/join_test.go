@@ -38,3 +38,15 @@ func TestLogsThatAreSetAsideInOneSecondAreAllKept(t *testing.T) {
 		t.Errorf("kept: %v", kept)
 	}
 }
+
+func TestABackupInAFolderOfTheStateDirectoryStartsNoNewCluster(t *testing.T) {
+	for folder, starts := range map[string]bool{"backup": false, asidePrefix + "20260101T000000": true} {
+		c := Config{StateDir: t.TempDir(), Node: "n1", Logger: slog.New(slog.DiscardHandler)}
+		if err := os.MkdirAll(filepath.Join(c.StateDir, folder, "log", "history"), 0o700); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := Identity(t.Context(), c, cluster.Identity{}); (err == nil) != starts {
+			t.Errorf("with a log in %s: %v", folder, err)
+		}
+	}
+}
