@@ -1,7 +1,11 @@
 package dataplane
 
 import (
+	"bytes"
 	"context"
+	"slices"
+
+	"github.com/vishvananda/netlink"
 
 	"github.com/varve-net/varve/internal/model/datapath"
 )
@@ -101,6 +105,16 @@ func (d *Dataplane) AdoptInterface(ctx context.Context, hostName string) (ifinde
 		return 0, err
 	}
 	return d.mode.reattach(hostName)
+}
+
+// LeadsElsewhere reports whether the host side of a veth pair was set up for a container with another MAC address.
+func (d *Dataplane) LeadsElsewhere(ctx context.Context, b Bound) (bool, error) {
+	if _, ok := d.mode.(vethPairs); !ok {
+		return false, nil
+	}
+	neighbours, err := dump(ctx, func() ([]netlink.Neigh, error) { return d.node.handle.NeighList(b.Ifindex, netlink.FAMILY_ALL) })
+	neighbours = slices.DeleteFunc(neighbours, func(n netlink.Neigh) bool { return n.State != netlink.NUD_PERMANENT })
+	return len(neighbours) > 0 && !slices.ContainsFunc(neighbours, func(n netlink.Neigh) bool { return bytes.Equal(n.HardwareAddr, b.MAC[:]) }), err
 }
 
 // ListInterfaces returns the sorted names of the host sides that this agent made or that

@@ -362,3 +362,19 @@ func TestManyAtOnce(t *testing.T) {
 		t.Errorf("after removal (-before +after):\n%s", diff)
 	}
 }
+
+func TestLeadsElsewhere(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, nil)
+	w.start(everything("a", "b"), "a", "b")
+	a := w.pods["a"].spec
+	ifindex, err := w.AdoptInterface(t.Context(), a.HostName)
+	w.check(err)
+	earlier := a
+	earlier.MAC[5]++
+	for spec, want := range map[*InterfaceSpec]bool{&a: false, &earlier: true} {
+		if got, err := w.LeadsElsewhere(t.Context(), Bound{InterfaceSpec: *spec, Ifindex: ifindex}); got != want || err != nil {
+			t.Errorf("for MAC %x: %t, %v, want %t", spec.MAC, got, err, want)
+		}
+	}
+}

@@ -3,10 +3,12 @@ package endpoint
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"strings"
 
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/model/datapath"
 )
 
 // Adopt finds the interfaces of the endpoints in the log. It does not interrupt traffic:
@@ -27,6 +29,9 @@ func (m *Manager) Adopt(ctx context.Context) error {
 		}
 		ifindex, err := adopt(ctx, ep.HostInterface)
 		if err == nil {
+			err = m.checkOwner(ctx, ep, ifindex)
+		}
+		if err == nil {
 			m.Bindings.set(ep.HostInterface, ifindex)
 			continue
 		}
@@ -40,6 +45,27 @@ func (m *Manager) Adopt(ctx context.Context) error {
 		}
 		m.setState(ep.Ref, "no interface: "+err.Error())
 		m.Logger.Warn("an endpoint has no interface; delete it, or add it again", "endpoint", ep.Ref, "error", err)
+	}
+	return nil
+}
+
+// ownerChecker is an [Interfaces] that knows for which container it has set up an interface.
+type ownerChecker interface {
+	LeadsElsewhere(ctx context.Context, b datapath.Bound) (bool, error)
+}
+
+// checkOwner returns an error if the interface with an endpoint's name leads to another container. That happens after a
+// restore: the log has an earlier container of the same name.
+func (m *Manager) checkOwner(ctx context.Context, ep *fsm.Endpoint, ifindex int) error {
+	links, ok := m.Links.(ownerChecker)
+	if !ok || ep.Adopted || ContainerExists(ep) {
+		return nil
+	}
+	other, err := links.LeadsElsewhere(ctx, datapath.Bound{InterfaceSpec: m.specOf(ep), Ifindex: ifindex})
+	if err != nil { // traffic must continue
+		m.Logger.Warn("cannot check to which container an interface leads", "endpoint", ep.Ref, "error", err)
+	} else if other {
+		return errors.New("a container that the log does not have was connected under this name; add it again")
 	}
 	return nil
 }
@@ -72,7 +98,7 @@ func (m *Manager) Recover(ctx context.Context) {
 			m.Logger.Warn("cannot remove a stale interface", "interface", host, "error", err)
 			continue
 		}
-		m.Logger.Info("removed an incomplete interface that a crash had left", "interface", host)
+		m.Logger.Warn("removed an interface that belongs to no endpoint in the log, as after a crash or a restore; if its container runs, add it again", "interface", host)
 	}
 }
 
