@@ -80,10 +80,10 @@ func (r *Prober) follow(view fsm.View) {
 	}
 }
 
-// gatewayOf returns the node's own address in its range.
+// gatewayOf returns the node's own address in its first range, IPv4 if possible. Added ranges have no gateway.
 func (r *Prober) gatewayOf(n *fsm.Node) (to netip.Addr) {
 	for _, p := range n.EndpointCIDRs {
-		if p.Addr().Is4() && r.cfg.EnableIPv4 || p.Addr().Is6() && r.cfg.EnableIPv6 && !to.IsValid() {
+		if p.Addr().Is4() && r.cfg.EnableIPv4 && !to.Is4() || p.Addr().Is6() && r.cfg.EnableIPv6 && !to.IsValid() {
 			to = endpoint.Gateway(p)
 		}
 	}
