@@ -94,6 +94,11 @@ var inabilities = []inability{
 		noAt:     "the web UI has a timeline; choose the moment there",
 		commands: "ui, ui link",
 	},
+	{
+		noAt:     "the web UI has a timeline; choose the moment there",
+		noLog:    "this command shows its own archive; use `varve ui --log`",
+		commands: "ui demo",
+	},
 }
 
 // commandName returns the path of a command without the program, such as "audit replay".

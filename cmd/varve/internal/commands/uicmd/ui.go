@@ -47,38 +47,43 @@ its URL.`,
 		Example: "  varve ui\n  varve ui --listen 127.0.0.1:8080 --allow-changes\n  varve ui --log /var/lib/varve",
 		Args:    cmdline.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if !ui.Loopback(listen) {
-				return exit.Usagef("--listen %s: the page is not encrypted, so it works only on this machine; give 127.0.0.1:PORT, and use `ssh -L` from others", listen)
-			}
-			client, err := conn.Dial(cmd.Context())
-			if err != nil {
-				return err
-			}
-			l, err := new(net.ListenConfig).Listen(cmd.Context(), "tcp", listen)
-			if errors.Is(err, syscall.EADDRINUSE) && !cmd.Flags().Changed("listen") {
-				l, err = new(net.ListenConfig).Listen(cmd.Context(), "tcp", "127.0.0.1:0")
-			}
-			if err != nil {
-				return fmt.Errorf("--listen: %w", err)
-			}
-			page, rights := ui.New(l.Addr().String(), false), ui.Rights{API: client.Proxy(), Changes: changes}
-			link := func() { fmt.Fprintf(out.Stdout, "http://%s%s\n", l.Addr(), page.Link(rights)) }
-			fmt.Fprintln(out.Stderr, "Open this link in a browser. Press Enter for a new link, Ctrl-C to stop.")
-			link()
-			go func() {
-				for lines := bufio.NewScanner(cmd.InOrStdin()); lines.Scan(); {
-					link()
-				}
-			}()
-			return server.ServeHTTP(cmd.Context(), &http.Server{
-				Handler: page.Handler(), ReadHeaderTimeout: 10 * time.Second, ErrorLog: slog.NewLogLogger(slog.DiscardHandler, slog.LevelError),
-			}, l)
+			return serve(cmd, conn, out, listen, changes, "")
 		},
 	}
 	cmd.Flags().StringVar(&listen, "listen", defaultUI, "address of this machine to serve the web UI on")
 	cmd.Flags().BoolVar(&changes, "allow-changes", false, "let the web UI apply policies, with your permissions")
-	cmd.AddCommand(uiLinkCommand(conn, out))
+	cmd.AddCommand(uiLinkCommand(conn, out), demoCommand(conn, out))
 	return cmd
+}
+
+// serve serves the web UI until the command is stopped. It prints intro before the first link.
+func serve(cmd *cobra.Command, conn *connection.Connection, out *output.Printer, listen string, changes bool, intro string) error {
+	if !ui.Loopback(listen) {
+		return exit.Usagef("--listen %s: the page is not encrypted, so it works only on this machine; give 127.0.0.1:PORT, and use `ssh -L` from others", listen)
+	}
+	client, err := conn.Dial(cmd.Context())
+	if err != nil {
+		return err
+	}
+	l, err := new(net.ListenConfig).Listen(cmd.Context(), "tcp", listen)
+	if errors.Is(err, syscall.EADDRINUSE) && !cmd.Flags().Changed("listen") {
+		l, err = new(net.ListenConfig).Listen(cmd.Context(), "tcp", "127.0.0.1:0")
+	}
+	if err != nil {
+		return fmt.Errorf("--listen: %w", err)
+	}
+	page, rights := ui.New(l.Addr().String(), false), ui.Rights{API: client.Proxy(), Changes: changes}
+	link := func() { fmt.Fprintf(out.Stdout, "http://%s%s\n", l.Addr(), page.Link(rights)) }
+	fmt.Fprintln(out.Stderr, intro+"Open this link in a browser. Press Enter for a new link, Ctrl-C to stop.")
+	link()
+	go func() {
+		for lines := bufio.NewScanner(cmd.InOrStdin()); lines.Scan(); {
+			link()
+		}
+	}()
+	return server.ServeHTTP(cmd.Context(), &http.Server{
+		Handler: page.Handler(), ReadHeaderTimeout: 10 * time.Second, ErrorLog: slog.NewLogLogger(slog.DiscardHandler, slog.LevelError),
+	}, l)
 }
 
 func uiLinkCommand(conn *connection.Connection, out *output.Printer) *cobra.Command {
