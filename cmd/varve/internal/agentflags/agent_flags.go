@@ -198,7 +198,7 @@ func (f *Agent) sizeFlags(cmd *cobra.Command, cfg *agent.Config) {
 	flags.IntVar(&f.ctAny, "bpf-ct-global-any-max", 0, "for compatibility with Cilium: conntrack entries for protocols other than TCP; added to --bpf-ct-global-tcp-max")
 	flags.IntVar(&cfg.PolicyMax, "bpf-policy-map-max", 0, "entries of the policy map (0: it grows by itself)")
 	flags.IntVar(&cfg.FragmentsMax, "bpf-fragments-map-max", 0, "entries of the map of fragmented datagrams (0: the built-in size)")
-	flags.StringSliceVar(&f.mapMax, "bpf-map-max", nil, "entries of any BPF map, as MAP=ENTRIES, repeatable: classes=1048576; see \"varve status\" for their names")
+	flags.StringSliceVar(&f.mapMax, "bpf-map-max", nil, "entries of any BPF map, as MAP=ENTRIES, repeatable: classes=1048576; the error for an unknown name lists all")
 }
 
 // recordFlags adds the flags for snapshots, the history, the flow record and the check for drift.
