@@ -227,6 +227,7 @@ test-ipsec: ## Run all tests of IPsec in emulated machines; test-vm has only a s
 test-kube: deps-kube build ## Start a Kubernetes cluster on this machine, and test varve in it (needs root)
 	test/kube/run
 	test/kube/cattle
+	test/kube/control-plane
 	test/kube/sockmap
 	test/kube/switches
 

@@ -10,6 +10,7 @@ import (
 	"github.com/varve-net/varve/agent/internal/clustersetdns"
 	"github.com/varve-net/varve/agent/internal/encryption"
 	"github.com/varve-net/varve/agent/internal/idle"
+	"github.com/varve-net/varve/agent/internal/join"
 	"github.com/varve-net/varve/agent/internal/l2"
 	"github.com/varve-net/varve/agent/internal/logtime"
 	"github.com/varve-net/varve/agent/internal/masq"
@@ -86,6 +87,7 @@ func (n node) clusterParts(e *enforcer, c *membership) []part.Part {
 			return "no other node has signed a different past", c.Heads.Err()
 		}),
 		part.Status("clustermesh", func(context.Context) (string, error) { return otherClusters(n.log.View()) }),
+		part.If(n.Worker && n.Orchestrator != nil, join.WorkerStatus(n.Node, n.log.View)),
 		part.If(!n.votes, part.Status("voters", func(context.Context) (string, error) { return followerHealth(n.source.Health()) })),
 	}
 }
