@@ -193,7 +193,7 @@ test-unit: deps-go ## Run the tests that need neither root nor the kernel; PKG c
 check: check-format check-modules vet check-api $(HELM)/helm ## Find slips before a commit: format, go.mod, vet, the API, archtest and golden files
 	$(FAST) $(GO) test -vet=off -count=1 ./hack/internal/archtest
 	PATH=$(HELM):$$PATH $(FAST) $(GO) test -vet=off -count=1 -run '^Test(Golden|Manifest|Reference|Transcripts)' \
-	  ./cmd/varve/cli ./fsm ./hack/manifest ./hack/monitoring ./log ./log/raftlog ./metrics ./policy ./projections
+	  ./agent/internal/flowmetrics ./cmd/varve/cli ./dns ./fsm ./hack/manifest ./hack/monitoring ./l7 ./log ./log/raftlog ./metrics ./policy ./projections
 
 .PHONY: check-darwin
 check-darwin: deps-go ## Check that varve compiles for macOS, where it has the commands that need no kernel
@@ -283,7 +283,8 @@ manifest: deps-go $(HELM)/helm ## Write the schema of the Helm chart, deploy/kub
 
 .PHONY: reference
 reference: deps-go ## Write the generated pages in docs/reference from the code
-	WRITE_REFERENCE=1 $(FAST) $(GO) test -vet=off -count=1 -run '^TestReference' ./cmd/varve/cli ./hack/manifest ./log ./metrics
+	WRITE_REFERENCE=1 $(FAST) $(GO) test -vet=off -count=1 -p 1 -run '^TestReference' \
+	  ./agent/internal/flowmetrics ./cmd/varve/cli ./dns ./hack/manifest ./l7 ./log ./metrics
 
 .PHONY: generate
 generate: proto bpf ## Regenerate protobuf code and BPF objects

@@ -1,31 +1,19 @@
 package dns
 
 import (
-	"os"
-	"strings"
 	"testing"
 
 	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/varve-net/varve/internal/testkit/testpage"
 )
 
-// TestDocs checks that docs/reference/metrics.md has all metrics of the proxy.
-func TestDocs(t *testing.T) {
-	text, err := os.ReadFile("../docs/reference/metrics.md")
-	if err != nil {
-		t.Fatal(err)
-	}
+func TestReferenceOfMetrics(t *testing.T) {
 	r := prometheus.NewRegistry()
-	NewMetrics(r).observer().m.upstream.WithLabelValues("", "udp")
-	families, err := r.Gather()
-	if err != nil {
-		t.Fatal(err)
+	NewMetrics(r)
+	table := testpage.Header("name", "labels", "meaning")
+	for _, row := range testpage.Metrics(t, r) {
+		table += testpage.Row(row...)
 	}
-	if len(families) < 8 {
-		t.Fatalf("%d metrics", len(families))
-	}
-	for _, f := range families {
-		if !strings.Contains(string(text), "`"+f.GetName()+"`") {
-			t.Errorf("docs/reference/metrics.md lacks %s", f.GetName())
-		}
-	}
+	testpage.CheckPart(t, "../docs/reference/metrics.md", "DNS", table)
 }

@@ -30,7 +30,7 @@ func NewMetrics(r prometheus.Registerer) *Metrics {
 	m := &Metrics{
 		requests: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Namespace: namespace, Name: "policy_l7_total",
-			Help: "DNS questions of containers, by the decision of policy: received, forwarded, denied, parse_errors.",
+			Help: "DNS queries of containers, by the decision of policy: received, forwarded, denied, parse_errors.",
 		}, []string{"rule"}),
 		upstream: prometheus.NewHistogramVec(prometheus.HistogramOpts{
 			Namespace: namespace, Name: "proxy_upstream_reply_seconds", Buckets: seconds,
@@ -38,19 +38,19 @@ func NewMetrics(r prometheus.Registerer) *Metrics {
 		}, []string{"error", "protocol"}),
 		total: prometheus.NewHistogram(prometheus.HistogramOpts{
 			Namespace: namespace, Name: "proxy_datapath_update_seconds", Buckets: seconds,
-			Help: "Seconds from a DNS server's answer until it was sent to the container.",
+			Help: "Seconds from a DNS server's response until it was sent to the container.",
 		}),
 		late: prometheus.NewCounter(prometheus.CounterOpts{
 			Namespace: namespace, Name: "proxy_datapath_update_timeout_total",
-			Help: "DNS answers whose addresses could not be opened within tofqdns-proxy-response-max-delay, so that the container got SERVFAIL.",
+			Help: "DNS responses whose addresses could not be opened within tofqdns-proxy-response-max-delay, so that the container got SERVFAIL.",
 		}),
 		refused: prometheus.NewCounter(prometheus.CounterOpts{
 			Namespace: namespace, Name: "fqdn_over_share_total",
-			Help: "DNS answers that a container did not get because it had used up its share of names and addresses.",
+			Help: "DNS responses that a container did not get because it had used up its quota of names and addresses.",
 		}),
 		unfit: prometheus.NewCounter(prometheus.CounterOpts{
 			Namespace: namespace, Name: "fqdn_classes_unfit_total",
-			Help: "Sets of names that did not fit into an address's row.",
+			Help: "Sets of names that did not fit into an address's row, which holds 8.",
 		}),
 		collected: prometheus.NewCounter(prometheus.CounterOpts{
 			Namespace: namespace, Name: "fqdn_gc_deletions_total",
@@ -59,7 +59,7 @@ func NewMetrics(r prometheus.Registerer) *Metrics {
 		names:     prometheus.NewGauge(prometheus.GaugeOpts{Namespace: namespace, Name: "fqdn_active_names", Help: "Names with open addresses."}),
 		addresses: prometheus.NewGauge(prometheus.GaugeOpts{Namespace: namespace, Name: "fqdn_active_ips", Help: "Open addresses of names."}),
 		logLost: prometheus.NewCounter(prometheus.CounterOpts{
-			Namespace: namespace, Name: "fqdn_log_lost_total", Help: "Questions that are missing in the log of questions.",
+			Namespace: namespace, Name: "fqdn_log_lost_total", Help: "Queries that are missing in the query log.",
 		}),
 	}
 	r.MustRegister(m.requests, m.upstream, m.total, m.late, m.refused, m.unfit, m.collected, m.names, m.addresses, m.logLost)

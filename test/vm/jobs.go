@@ -57,7 +57,7 @@ var jobs = []job{
 	{
 		pkg: "dns",
 		left: []left{
-			{"TestDocs", "compares the source with docs/reference/metrics.md"},
+			{"TestReferenceOfMetrics", "compares the source with docs/reference/metrics.md"},
 		},
 	},
 	{

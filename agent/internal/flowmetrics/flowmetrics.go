@@ -59,24 +59,24 @@ func (m *Metrics) Start(context.Context) (err error) {
 		m.drops = m.counter("hubble_drop_total", "Dropped packets, denied requests and refused names.", o, "reason", "protocol")
 	}
 	if o := m.settings[kindFlow]; o != nil {
-		m.flows = m.counter("hubble_flows_processed_total", "Opened flows, dropped packets, requests and DNS questions.", o, "protocol", "type", "subtype", "verdict")
+		m.flows = m.counter("hubble_flows_processed_total", "Opened flows, dropped packets, requests and DNS queries.", o, "protocol", "type", "subtype", "verdict")
 	}
 	if o := m.settings[kindDNS]; o != nil {
-		m.queries = m.counter("hubble_dns_queries_total", "DNS questions that policy has judged.", o, "rcode", "qtypes", "ips_returned")
-		m.responses = m.counter("hubble_dns_responses_total", "Answers to allowed DNS questions.", o, "rcode", "qtypes", "ips_returned")
+		m.queries = m.counter("hubble_dns_queries_total", "Queries under DNS rules. rcode is Policy denied, or empty.", o, "rcode", "qtypes", "ips_returned")
+		m.responses = m.counter("hubble_dns_responses_total", "Responses to allowed DNS queries. Their source is the server.", o, "rcode", "qtypes", "ips_returned")
 	}
 	if o := m.settings[kindHTTP]; o != nil {
-		m.requests = m.counter("hubble_http_requests_total", "HTTP requests that policy has judged.", o, "method", "protocol", "status", "reporter")
+		m.requests = m.counter("hubble_http_requests_total", "Requests under HTTP rules, also denied ones.", o, "method", "protocol", "status", "reporter")
 		m.durations = m.histogram("hubble_http_request_duration_seconds", "Time until the response to an allowed request.", o, "method", "reporter")
 	}
 	if o := m.settings[kindTCP]; o != nil {
-		m.tcpFlags = m.counter("hubble_tcp_flags_total", "SYNs that have opened a connection.", o, "flag", "family")
+		m.tcpFlags = m.counter("hubble_tcp_flags_total", "SYNs that have opened a connection. flag is always SYN.", o, "flag", "family")
 	}
 	if o := m.settings[kindICMP]; o != nil {
 		m.icmp = m.counter("hubble_icmp_total", "First echo requests of pings, and ICMP messages that were dropped or audited.", o, "family", "type")
 	}
 	if o := m.settings[kindPort]; o != nil {
-		m.ports = m.counter("hubble_port_distribution_total", "Allowed flows by their destination port.", o, "protocol", "port")
+		m.ports = m.counter("hubble_port_distribution_total", "Allowed flows by their destination port, without audited ones. The port of ICMP is 0.", o, "protocol", "port")
 	}
 	for _, metric := range m.all {
 		if err := m.cfg.Registry.Register(metric.vec); err != nil {

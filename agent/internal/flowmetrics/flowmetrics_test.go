@@ -98,15 +98,6 @@ func TestLabels(t *testing.T) {
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Error(diff)
 	}
-	docs, err := os.ReadFile("../../../docs/reference/metrics.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, line := range got {
-		if name := strings.Fields(line)[0]; !strings.Contains(string(docs), "`"+name+"`") {
-			t.Errorf("docs/reference/metrics.md lacks %s", name)
-		}
-	}
 }
 
 // A series ends with what its labels stand for: that of a workload outlives one of its pods.
