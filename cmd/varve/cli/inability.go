@@ -96,7 +96,7 @@ var inabilities = []inability{
 	},
 	{
 		noAt:     "the web UI has a timeline; choose the moment there",
-		noLog:    "this command shows its own archive; use `varve ui --log`",
+		noLog:    "this command shows its own record; use `varve ui --log`",
 		commands: "ui demo",
 	},
 }

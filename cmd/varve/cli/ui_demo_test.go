@@ -32,7 +32,7 @@ func TestTheQuestionsOfTheRecordedIncidentHaveAnswers(t *testing.T) {
 	answers := [][]string{
 		{"default deny: isolated by np/shop/db", "by tls:name=db-team", "the connection works"},
 		{"tls:name=db-team", "allowed denied"},
-		{"shop/app=billing shop/app=db 5432/tcp denied allowed", "Covers 2 nodes"},
+		{"shop/app=billing shop/app=db 5432/tcp denied allowed"},
 	}
 	if len(questions) != len(answers) {
 		t.Fatalf("the questions are %q", questions)

@@ -15,13 +15,13 @@ import (
 	"github.com/varve-net/varve/cmd/varve/internal/output"
 )
 
-// incident has the archive that hack/incident/record writes, and a policy that ends the outage.
+// incident has the log and the flows that hack/incident/record writes, and a policy that ends the outage.
 //
 //go:embed incident
 var incident embed.FS
 
-// questions is a format. Its arguments are the program, the archive and the policy.
-const questions = `This is the archive of a small shop on two nodes: half an hour of real packets.
+// questions is a format. Its arguments are the program, the log, the flows and the policy.
+const questions = `This is the record of a small shop: half an hour of real packets.
 At some point, billing has lost its database. Three questions to ask, in the web UI or in
 another terminal:
 
@@ -32,7 +32,7 @@ another terminal:
      %[1]s --log %[2]s audit bisect --from shop/billing-0 --to shop/db-0 --port 5432
 
 3. Would a fix work, and what else would it change? Paste the policy into "What if".
-     %[1]s --log %[2]s audit replay %[3]s
+     %[1]s --log %[2]s --log-flows %[3]s audit replay %[4]s
 
 `
 
@@ -42,14 +42,14 @@ func demoCommand(conn *connection.Connection, out *output.Printer) *cobra.Comman
 		Use:   "demo",
 		Short: "Serve the web UI on a recorded incident (needs no root)",
 		Long: `
-Serve the web UI on the archive of a small cluster, in which a policy change has cut a
-connection. The command suggests three questions to ask. While it runs, the archive is in
+Serve the web UI on the record of a small shop, in which a policy change has cut a
+connection. The command suggests three questions to ask. While it runs, the record is in
 a temporary folder, so that other commands can read it with --log.`,
 		Example: "  varve ui demo",
 		Args:    cmdline.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) (err error) {
 			if conn.Socket+conn.Server+conn.Context != "" {
-				return exit.Usagef("this command shows its own archive; leave out --socket, --server and --context")
+				return exit.Usagef("this command shows its own record; leave out --socket, --server and --context")
 			}
 			dir, err := os.MkdirTemp("", "varve-")
 			if err != nil {
@@ -59,8 +59,12 @@ a temporary folder, so that other commands can read it with --log.`,
 			if err := os.CopyFS(dir, incident); err != nil {
 				return err
 			}
-			conn.Archive, conn.WithFlows = filepath.Join(dir, "incident", "archive"), true
-			return serve(cmd, conn, out, listen, false, fmt.Sprintf(questions, os.Args[0], conn.Archive, filepath.Join(dir, "incident", "fix.yaml")))
+			path := func(name string) string { return filepath.Join(dir, "incident", name) }
+			conn.Archive = path("log.varve")
+			if err := cmd.Flags().Set("log-flows", path("flows")); err != nil {
+				return err
+			}
+			return serve(cmd, conn, out, listen, false, fmt.Sprintf(questions, os.Args[0], conn.Archive, path("flows"), path("fix.yaml")))
 		},
 	}
 	cmd.Flags().StringVar(&listen, "listen", defaultUI, "address of this machine to serve the web UI on")
