@@ -1,6 +1,7 @@
 package dns
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -279,18 +280,23 @@ func (l *Log) write() {
 	l.lines, l.spare, l.count = l.spare[:0], nil, 0
 	clear(l.late)
 	l.mu.Unlock()
-	if len(lines) > 0 {
-		if !l.shared.Load() && l.size > 0 && l.size+int64(len(lines)) > l.max/2 {
+	for rest := lines; len(rest) > 0; {
+		part := rest
+		if most := int(l.max / 2); len(rest) > most { // it would not fit into one file
+			part = rest[:max(bytes.LastIndexByte(rest[:most], '\n'), bytes.IndexByte(rest, '\n'))+1]
+		}
+		if !l.shared.Load() && l.size > 0 && l.size+int64(len(part)) > l.max/2 {
 			l.rotate()
 		}
-		n, err := l.file.Write(lines)
+		n, err := l.file.Write(part)
 		l.size += int64(n)
-		if l.inNewer.add(lines); err != nil {
-			l.inNewer = nil
+		if l.inNewer.add(part); err != nil {
+			if l.inNewer = nil; l.lost != nil {
+				l.lost.Add(float64(count - bytes.Count(lines[:len(lines)-len(rest)], []byte{'\n'})))
+			}
+			break
 		}
-		if err != nil && l.lost != nil {
-			l.lost.Add(float64(count))
-		}
+		rest = rest[len(part):]
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -49,3 +49,27 @@ func appendLine(t *rapid.T, path string, line []byte) {
 		t.Fatal(err)
 	}
 }
+
+func TestABurstDoesNotOutgrowASmallLog(t *testing.T) {
+	const limit = 16 << 10
+	dir := t.TempDir()
+	l, err := OpenLog(dir, limit)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	for step := range 1500 {
+		l.add(askedBy(1, step))
+	}
+	l.write()
+	files, err := os.ReadDir(dir)
+	var size int64
+	for _, f := range files {
+		if info, err := f.Info(); err == nil {
+			size += info.Size()
+		}
+	}
+	if err != nil || size > limit || size < limit/4 {
+		t.Errorf("the log has %d bytes, and its limit is %d: %v", size, limit, err)
+	}
+}
