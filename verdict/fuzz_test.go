@@ -2,6 +2,7 @@ package verdict_test
 
 import (
 	"errors"
+	"strings"
 	"testing"
 
 	"github.com/varve-net/varve/fsm"
@@ -11,7 +12,7 @@ import (
 
 // A source or destination is printed in a form that names it again.
 func FuzzParseParty(f *testing.F) {
-	for _, text := range []string{"web", "default/web", "10.0.0.1", "::ffff:192.0.2.1", "fe80::1%eth0", "reserved:world", "API.example.com.", "a..b", "localhost."} {
+	for _, text := range []string{"web", "default/web", "10.0.0.1", "::ffff:192.0.2.1", "fe80::1%eth0", "reserved:world", "API.example.com.", "a..b", "localhost.", "0.0"} {
 		f.Add(text)
 	}
 	state := fsm.New("default")
@@ -28,8 +29,8 @@ func FuzzParseParty(f *testing.F) {
 			return
 		}
 		printed := p.String()
-		if p.Name != "" {
-			printed += "." // without it, a name with one label is an endpoint
+		if p.Name != "" && strings.HasSuffix(text, ".") {
+			printed += "." // without it, search domains apply, and a name with one label is an endpoint
 		}
 		again, err := verdict.ParseParty(view, printed)
 		if p.Endpoint != nil {
