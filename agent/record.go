@@ -29,7 +29,7 @@ func (m machine) readOwnRecord(ctx context.Context, network *network, r trustedR
 	}
 	n := node{m, network, r, watcher}
 	if recorded, ok := self.In(view, m.id); ok {
-		n.Worker = m.Worker || recorded.Worker // a worker stays a worker until it is removed
+		n.Worker = m.Worker || recorded.Worker                     // a worker stays a worker until it is removed
 		if recorded.Worker && !m.Worker && m.Orchestrator != nil { // it has become part of the control plane, and the leader would refuse that
 			n.KubeAPIServer = n.KubeAPIServer && recorded.KubeAPIServer
 		}
