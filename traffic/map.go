@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/flows"
@@ -40,7 +41,12 @@ type EdgeStats struct {
 	SinceNS, WorkedNS int64
 	// Request is the refused request or name that Reason, Side and the times are about. Zero: they are about packets.
 	Request flows.Request
+	// LongerTime says that the counts include a flow that was summed up over a long time, and reaches out of the period.
+	LongerTime bool
 }
+
+// countSlack is how far a flow may reach out of a period. A node sums up flows for five seconds.
+const countSlack = int64(10 * time.Second)
 
 // Map adds up the flows of a period. A flow between two nodes is in the records of both,
 // and counts on the node of its source. A dropped flow is in only one of the records.
@@ -68,6 +74,7 @@ func Map(ctx context.Context, record *flows.Store, names *Names, view fsm.View, 
 		}
 		if line != nil {
 			line.add(f)
+			line.LongerTime = line.LongerTime || f.FirstNS < fromNS-countSlack || f.LastNS > toNS+countSlack
 		}
 		if f.Verdict == flows.Dropped {
 			if link := f.Link(); !slices.Contains(refused[link], line) {

@@ -108,6 +108,7 @@ export interface Traffic {
   ways: Way[];
   silent: Silent[];
   emptyServices: EmptyService[];
+  countsLongerTime: boolean; // an archive has summed up flows that reach out of the period
 }
 
 /** EmptyService is a service without a ready backend, or a deleted one that clients still dial. */
@@ -456,6 +457,7 @@ export async function getMap(at: string, seconds: number, signal?: AbortSignal):
     to: ms(r.toUnixNs),
     parties: parties.flatMap((p) => (p.name === "world" ? outside.map((name) => ({ ...p, name })) : p)),
     ways,
+    countsLongerTime: r.countsLongerTime === true,
     emptyServices: list(r.emptyServices).map((s) => ({ name: s.name ?? "", port: s.port ?? "", revision: num(s.revision) })),
     silent: list(r.silent).map((s) => ({ node: s.node ?? "", reason: s.reason ?? "" })),
   };

@@ -128,7 +128,7 @@ function Overview() {
       <ServiceRows />
       {refused.length > 0 && (
         <>
-          <h2>Refused <small>in {long(seconds() * 1000)}</small></h2>
+          <h2>Refused <small>in {counted()}</small></h2>
           <ul class="rows">{refused.slice(0, 12).map((l) => <Row key={l.id} line={l} note={l.ways[0]!.refusal ? `${refusals(l.count, l.ways[0]!.refusal)}: ${l.ways[0]!.refusal.text}` : l.ways[0]!.reason} />)}</ul>
         </>
       )}
@@ -136,6 +136,9 @@ function Overview() {
     </>
   );
 }
+
+/** counted returns the time that the counts cover. */
+const counted = (): string => long(seconds() * 1000) + (traffic.value?.countsLongerTime ? " or longer" : "");
 
 /** pastOutage says from when to when a connection was refused. */
 function pastOutage(way: Way, cause: Cause, e?: Explanation): string {
@@ -174,7 +177,7 @@ function Broken({ lines }: { lines: Line[] }) {
       <small>
         {beginning("Since", causeOf(way), way.since)}{" "}
         {more && (lines.some((l) => refuser(l.ways[0]!) !== refuser(way)) ? `The same for ${lines.length - 1} more. ` : refusal ? `The same for ${more}. ` : out ? `Nor can it reach ${more}. ` : `Nor can ${more}. `)}
-        {refusals(lines.reduce((sum, l) => sum + l.count, 0), refusal)} in the last {long(seconds() * 1000)}.
+        {refusals(lines.reduce((sum, l) => sum + l.count, 0), refusal)} in the last {counted()}.
       </small>
     </button>
   );
@@ -211,10 +214,10 @@ function LinePanel({ line }: { line: Line }) {
       <h1><Name of={line.from} /> → <Name of={line.to} /></h1>
       {refusal && <p class="refusal"><b>{headline({ ...way, refusal }, isDenied(e))}.</b></p>}
       <p>
-        {standing === "broken" && <>{beginning("Refused since", cause, way.since)} {refusals(way.refused, way.refusal)} in {long(seconds() * 1000)}.</>}
-        {standing === "over" && <>{pastOutage(way, cause, e)} {refusals(way.refused, way.refusal)} in {long(seconds() * 1000)}.</>}
-        {standing === "refused" && <>{refusals(way.refused, way.refusal)} in {long(seconds() * 1000)}. It is not known to have worked before.{cause.is === "event" && ` It has been denied since ${deed(cause.event)} at ${when(cause.event.time)}.`}</>}
-        {standing === "ok" && <>{count(way.allowed)} connections in {long(seconds() * 1000)}{way.audited > 0 && `, ${count(way.audited)} of them only because of audit mode`}.</>}
+        {standing === "broken" && <>{beginning("Refused since", cause, way.since)} {refusals(way.refused, way.refusal)} in {counted()}.</>}
+        {standing === "over" && <>{pastOutage(way, cause, e)} {refusals(way.refused, way.refusal)} in {counted()}.</>}
+        {standing === "refused" && <>{refusals(way.refused, way.refusal)} in {counted()}. It is not known to have worked before.{cause.is === "event" && ` It has been denied since ${deed(cause.event)} at ${when(cause.event.time)}.`}</>}
+        {standing === "ok" && <>{count(way.allowed)} connections in {counted()}{way.audited > 0 && `, ${count(way.audited)} of them only because of audit mode`}.</>}
       </p>
       {line.ways.length > 1 ? (
         <div class="ports">
@@ -236,7 +239,7 @@ function Requests({ title, list }: { title: string; list: Request[] }) {
   if (!list.length) return null;
   return (
     <>
-      <h2>{title} <small>in {long(seconds() * 1000)}</small></h2>
+      <h2>{title} <small>in {counted()}</small></h2>
       <ul class="rows">
         {list.map((r, i) => (
           <li key={i}>

@@ -655,8 +655,10 @@ type TrafficMapResponse struct {
 	Lines         []*TrafficLine         `protobuf:"bytes,5,rep,name=lines,proto3" json:"lines,omitempty"`
 	Silent        []*SilentNode          `protobuf:"bytes,6,rep,name=silent,proto3" json:"silent,omitempty"`
 	EmptyServices []*EmptyService        `protobuf:"bytes,7,rep,name=empty_services,json=emptyServices,proto3" json:"empty_services,omitempty"` // the one that changed last first; not set with this_node
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// Some counts include packets from outside the period, since an archive has summed up their flows over a longer time.
+	CountsLongerTime bool `protobuf:"varint,8,opt,name=counts_longer_time,json=countsLongerTime,proto3" json:"counts_longer_time,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *TrafficMapResponse) Reset() {
@@ -736,6 +738,13 @@ func (x *TrafficMapResponse) GetEmptyServices() []*EmptyService {
 		return x.EmptyServices
 	}
 	return nil
+}
+
+func (x *TrafficMapResponse) GetCountsLongerTime() bool {
+	if x != nil {
+		return x.CountsLongerTime
+	}
+	return false
 }
 
 // EmptyService is a service without a backend for new connections. The clients' own network stacks refuse such
@@ -1441,7 +1450,7 @@ const file_api_varve_v1_traffic_proto_rawDesc = "" +
 	"\x11TrafficMapRequest\x12\x0e\n" +
 	"\x02at\x18\x01 \x01(\tR\x02at\x12\x18\n" +
 	"\aseconds\x18\x02 \x01(\rR\aseconds\x12\x1b\n" +
-	"\tthis_node\x18\x03 \x01(\bR\bthisNode\"\xc2\x02\n" +
+	"\tthis_node\x18\x03 \x01(\bR\bthisNode\"\xf0\x02\n" +
 	"\x12TrafficMapResponse\x12 \n" +
 	"\x02at\x18\x01 \x01(\v2\x10.varve.v1.MomentR\x02at\x12 \n" +
 	"\ffrom_unix_ns\x18\x02 \x01(\x03R\n" +
@@ -1451,7 +1460,8 @@ const file_api_varve_v1_traffic_proto_rawDesc = "" +
 	"\aparties\x18\x04 \x03(\v2\x16.varve.v1.TrafficPartyR\aparties\x12+\n" +
 	"\x05lines\x18\x05 \x03(\v2\x15.varve.v1.TrafficLineR\x05lines\x12,\n" +
 	"\x06silent\x18\x06 \x03(\v2\x14.varve.v1.SilentNodeR\x06silent\x12=\n" +
-	"\x0eempty_services\x18\a \x03(\v2\x16.varve.v1.EmptyServiceR\remptyServices\"R\n" +
+	"\x0eempty_services\x18\a \x03(\v2\x16.varve.v1.EmptyServiceR\remptyServices\x12,\n" +
+	"\x12counts_longer_time\x18\b \x01(\bR\x10countsLongerTime\"R\n" +
 	"\fEmptyService\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04port\x18\x02 \x01(\tR\x04port\x12\x1a\n" +

@@ -84,6 +84,7 @@ func (s *trafficMap) add(way traffic.Edge, l *traffic.EdgeStats) {
 		line.Reason, line.RefusedBy, line.RefusedSinceUnixNs, line.WorkedUntilUnixNs = l.Reason.String(), convert.Direction(l.Side), l.SinceNS, l.WorkedNS
 		line.Refusal = convert.Refusal(&l.Request)
 	}
+	s.out.CountsLongerTime = s.out.CountsLongerTime || l.LongerTime
 	s.addLine(line)
 }
 
@@ -109,6 +110,7 @@ func (s *trafficMap) addLine(l *varvev1.TrafficLine) {
 
 // merge adds the map of another node.
 func (s *trafficMap) merge(more *varvev1.TrafficMapResponse) {
+	s.out.CountsLongerTime = s.out.CountsLongerTime || more.CountsLongerTime
 	at := make([]uint32, len(more.Parties))
 	for i, p := range more.Parties {
 		at[i] = s.index(traffic.Party{Name: p.Name, Kind: traffic.Kind(p.Kind)})
