@@ -22,6 +22,7 @@ import (
 	"github.com/varve-net/varve/log/witness"
 	"github.com/varve-net/varve/past"
 	"github.com/varve-net/varve/past/inforce"
+	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/projections"
 	"github.com/varve-net/varve/server/internal/fanout"
 	"github.com/varve-net/varve/server/internal/health"
@@ -54,6 +55,8 @@ type Config struct {
 	InForce func() ([]inforce.Record, error)
 	// NotInForce says how this node's kernel differed from an answer at a time, or returns "". It may be nil.
 	NotInForce func(answer *verdict.Answer, askedNS int64) string
+	// LockedDown reports whether this node had locked down a direction of an endpoint, at a revision and a time. It may be nil.
+	LockedDown func(e *fsm.Endpoint, direction policy.Direction, revision log.Revision, askedNS int64) bool
 	// Authority issues certificates. It is nil if this node does not vote.
 	Authority *trust.Authority
 	// Voters returns the addresses of the voters; nil if nobody can make calls over TCP.

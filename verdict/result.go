@@ -57,6 +57,9 @@ const (
 	ResultNotAnnounced Result = "not-announced"
 	// ResultNotEncrypted: the nodes of two containers have no keys for each other, and send nothing in clear text.
 	ResultNotEncrypted Result = "not-encrypted"
+	// ResultLockdown: the policy of an endpoint does not fit into the BPF maps, so its node denies all in that direction.
+	// The log does not know that, so only the API of that node has this result.
+	ResultLockdown Result = "lockdown"
 )
 
 func (r Result) refuses() bool {

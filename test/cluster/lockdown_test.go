@@ -32,6 +32,17 @@ func TestLockdown(t *testing.T) {
 	w.speaks("the other direction", big.NS, client.addrs...)
 	w.checkSays(n1, "projection", false, "lockdown", "ingress of default/web")
 	w.prints(n1, "policy verdict --from client --to web --port 80", "Lockdown since")
+	// The policy allows port 82.
+	deniedByLockdown := func(at ...string) {
+		t.Helper()
+		for _, command := range []string{"audit why", "policy verdict"} {
+			out, code := w.exitOf(n1, append(strings.Fields(command+" --from client --to web --port 82 -o json"), at...)...)
+			if code != 1 || !regexp.MustCompile(`"reason":\s*"lockdown"`).MatchString(out) {
+				t.Errorf("%s %v ends with %d: %s", command, at, code, out)
+			}
+		}
+	}
+	deniedByLockdown()
 
 	w.policy(n1, "other", `{"endpointSelector": {"matchLabels": {"app": "other"}}, "ingress": [{"fromEndpoints": [{"matchLabels": {"app": "late"}}]}]}`)
 	w.isolated(client, other)
@@ -49,6 +60,8 @@ func TestLockdown(t *testing.T) {
 	w.speaks("with a larger map", late.NS, big.addrs...)
 	w.checkSays(n1, "projection", true)
 	w.prints(n1, "audit why --from client --to web --port 80 --at "+revision[1], "Lockdown from", "denied all ingress of default/web")
+	deniedByLockdown("--at", revision[1])
+	w.varve(n1, strings.Fields("audit why --from client --to web --port 82")...)
 	for _, question := range []string{"--to web", "--to other --at " + revision[1]} {
 		if out, _ := w.exitOf(n1, strings.Fields("audit why --from client --port 80 "+question)...); strings.Contains(out, "Lockdown") || !strings.Contains(out, "default/client") {
 			t.Errorf("audit why %s: %s", question, out)

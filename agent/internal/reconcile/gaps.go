@@ -111,7 +111,7 @@ func (g *Gaps) Caveat(a *verdict.Answer, askedNS int64) string {
 	defer g.mu.Unlock()
 	var sentences []string
 	for _, each := range g.all {
-		if a.Revision < each.From || !each.Ended.IsZero() && (a.Revision > each.Through || askedNS >= each.Ended.UnixNano()) {
+		if !each.covers(a.Revision, askedNS) {
 			continue
 		}
 		locked := slices.DeleteFunc(slices.Clone(local), func(side string) bool { return !slices.Contains(each.Locked, side) })
@@ -123,6 +123,19 @@ func (g *Gaps) Caveat(a *verdict.Answer, askedNS int64) string {
 		}
 	}
 	return strings.Join(sentences, " ")
+}
+
+// LockedDown reports whether a direction of an endpoint was locked down on this node, at a revision and a time.
+func (g *Gaps) LockedDown(e *fsm.Endpoint, direction policy.Direction, revision log.Revision, askedNS int64) bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return e.Node == g.node && slices.ContainsFunc(g.all, func(each gap) bool {
+		return each.covers(revision, askedNS) && slices.Contains(each.Locked, lockedSide{e.Ref, direction}.String())
+	})
+}
+
+func (g gap) covers(revision log.Revision, ns int64) bool {
+	return revision >= g.From && (g.Ended.IsZero() || revision <= g.Through && ns < g.Ended.UnixNano())
 }
 
 func (g gap) when() string {

@@ -16,6 +16,7 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/past"
+	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/projections"
 	"github.com/varve-net/varve/server/internal/apierr"
 	"github.com/varve-net/varve/server/internal/hints"
@@ -39,16 +40,9 @@ type Reader struct {
 	Log       Source
 	Past      *past.Past
 	Projector Projector
-	// NotInForce is that of server.Config.
+	// NotInForce and LockedDown are those of server.Config.
 	NotInForce func(answer *verdict.Answer, askedNS int64) string
-}
-
-// Caveat returns the caveat of an answer, with what this node's kernel did otherwise at that time.
-func (r *Reader) Caveat(a *verdict.Answer, askedNS int64) string {
-	if r.NotInForce == nil {
-		return a.Caveat
-	}
-	return strings.TrimSpace(r.NotInForce(a, askedNS) + " " + a.Caveat)
+	LockedDown func(e *fsm.Endpoint, direction policy.Direction, revision log.Revision, askedNS int64) bool
 }
 
 // State is the state that a request is about: the current one, or one of the past.

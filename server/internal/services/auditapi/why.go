@@ -17,6 +17,7 @@ import (
 	"github.com/varve-net/varve/server/internal/apierr"
 	"github.com/varve-net/varve/server/internal/convert"
 	"github.com/varve-net/varve/server/internal/hints"
+	"github.com/varve-net/varve/verdict"
 )
 
 // Why implements AuditService.
@@ -45,6 +46,10 @@ func (s *Service) Why(ctx context.Context, req *connect.Request[varvev1.WhyReque
 	}
 	resp := convert.Why(view, why)
 	resp.Caveat = s.States.Caveat(why.Answer, moment.AskedNS)
+	if text := s.States.Lockdown(view, why.Answer, moment.AskedNS); text != "" && why.Answer.Allowed() {
+		// The flip is about what the log allows, and would name a wrong cause.
+		resp.Outcome, resp.Reason, resp.Explanation, resp.Flip = audit.Denied.String(), string(verdict.ResultLockdown), text, nil
+	}
 	return connect.NewResponse(resp), nil
 }
 

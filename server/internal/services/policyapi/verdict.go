@@ -39,6 +39,11 @@ func (s *Service) Verdict(ctx context.Context, req *connect.Request[varvev1.Verd
 	case err != nil:
 		return nil, apierr.FromPast(ctx, err)
 	}
+	// The present is judged by the tables in force. There, a lockdown looks like a default deny.
+	mayBeLocked := a.Allowed() || c.IsCurrent() && (a.Result == verdict.ResultPolicy || a.Result == verdict.ResultSomeBackends)
+	if text := s.States.Lockdown(c.View, a, c.AskedNS); text != "" && mayBeLocked {
+		a.Result, a.Text = verdict.ResultLockdown, text
+	}
 	to := req.Msg.To
 	if a.Service != nil && a.Service.Judged.IsValid() {
 		to = a.To.Addr.String()

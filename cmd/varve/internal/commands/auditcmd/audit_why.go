@@ -160,6 +160,9 @@ func showWhy(out *output.Printer, w *varvev1.WhyResponse) {
 	render.ShowExplanation(out, w.Reason, w.Explanation, w.Caveat)
 	showSides(out, w)
 	showEvents(out, w.Events)
+	if w.Reason == string(verdict.ResultLockdown) {
+		return // the log has no cause for it
+	}
 	fmt.Fprintln(out.Stdout)
 	showFlip(out, w)
 	showDiagnosis(out, w)
