@@ -97,7 +97,7 @@ func TestTwoMachines(t *testing.T) {
 		what string
 		a, b string
 	}{
-		{"reload the firewalls", "firewall-cmd --reload", "systemctl reload nftables"},
+		{"reload the firewalls", reloadFirewalld, "systemctl reload nftables"},
 		{"restart the network managers", "systemctl restart NetworkManager; nm-online -s -t 300; nmcli connection up lan", "systemctl restart systemd-networkd; networkctl reconfigure bond0 lan"},
 		{"restart varve", "systemctl restart varve-agent varve-dns-proxy", "systemctl restart varve-agent; systemd-run /usr/local/bin/varve dns-proxy"},
 	} {
@@ -115,6 +115,11 @@ func TestTwoMachines(t *testing.T) {
 	b.run("varve namespace apply after; varve cluster status; varve doctor")
 	a.run("varve doctor")
 }
+
+// reloadFirewalld returns when a rule of the runtime configuration is gone. `firewall-cmd --reload` waits only 25 s, which
+// is too short in an emulator.
+const reloadFirewalld = `firewall-cmd --add-port=9/udp; systemctl reload firewalld
+until firewall-cmd --query-port=9/udp | grep -x no; do sleep 5; done`
 
 // inWeb is the beginning of a command that runs in the network of the machine's web container.
 const inWeb = "nsenter -n -t $(pgrep -xo httpd) "
