@@ -3,6 +3,7 @@ package dns
 import (
 	"context"
 	"errors"
+	"flag"
 	"fmt"
 	"net/netip"
 	"strings"
@@ -29,10 +30,12 @@ type steady struct {
 	longest    time.Duration
 }
 
+var questionInterval = flag.Duration("question-interval", 25*time.Millisecond, "time between the questions that are sent while proxies restart")
+
 func (w *resolvers) askSteadily() *steady {
 	s := &steady{w: w, client: newClient(w.stage, w.client), stop: make(chan struct{})}
 	s.asking.Go(func() {
-		t := time.NewTicker(25 * time.Millisecond)
+		t := time.NewTicker(*questionInterval)
 		defer t.Stop()
 		for i := 0; ; i++ {
 			select {
@@ -90,7 +93,7 @@ func (s *steady) done() {
 	s.asking.Wait()
 	s.w.t.Logf("%d questions answered, the longest took %s", s.answered, s.longest)
 	if len(s.unanswered) > 0 || s.answered == 0 {
-		s.w.t.Errorf("%d questions have no answer: %.10q", len(s.unanswered), s.unanswered)
+		s.w.t.Errorf("%d questions have no answer; the first: %q", len(s.unanswered), s.unanswered[:min(10, len(s.unanswered))])
 	}
 }
 

@@ -75,14 +75,15 @@ var jobs = []job{
 			{"TestMusl", "needs a compiler"},
 			{"TestSoak", "the load is too high for an emulated machine"},
 		},
-		args:   []string{"-first-packets=6"},
-		binary: true, commands: []string{"dig"},
+		args:   []string{"-first-packets=6", "-question-interval=400ms"},
+		binary: true, commands: []string{"dig", "nft"},
 	},
 	{
-		// The other tests of IPsec take half an hour: make test-ipsec
+		// The other tests of IPsec take half an hour: make test-ipsec. By a real clock, an agent needs more than a
+		// minute to start beside another one.
 		pkg: "test/cluster", run: "TestIPsecBriefly|TestIPVLAN|TestWithoutNetfilter", quick: "TestIPsecBriefly",
 		guest:  "TestIPsec|TestIPVLAN|TestWithoutNetfilter",
-		binary: true, release: true,
+		binary: true, release: true, icount: true,
 	},
 	{
 		// By a real clock, the timers of three agents and their proxies use up an emulated processor.

@@ -52,6 +52,10 @@ func run(ctx context.Context, port io.Writer) error {
 	if err := loopbackUp(); err != nil {
 		return err
 	}
+	// The limits that systemd sets. The kernel's own hard limit is 4,096.
+	if err := unix.Setrlimit(unix.RLIMIT_NOFILE, &unix.Rlimit{Cur: 1024, Max: 512 << 10}); err != nil {
+		return fmt.Errorf("limit of open files: %w", err)
+	}
 	plan, err := readPlan()
 	if err != nil {
 		return err
