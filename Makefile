@@ -126,10 +126,10 @@ test: GATE_ONLY := $(filter ./...,$(PKG)$(if $(value RUN),-run))
 test: deps-test vet test-programs ## Run the gate's tests: all outside test/, and those in test/gate.txt (needs root); PKG=./test/dns RUN=regexp runs any others
 	@$(if $(MICROMAMBA),,echo 'The tests against a Kubernetes API server do not run, since micromamba is missing.')
 ifeq ($(PKG)$(value RUN),./...)
-	@# The packages below test/ start agents. They run one at a time, so that no agent starves.
+	@# The packages below test/ start agents. hack/suite.sh runs them one at a time.
 	@packages=$$($(GO) list $(TEST_TAGS) ./... | grep -v '^$(MODULE)/test/'); code=0; { \
 	  $(TEST_ENV) $(go_test) $(TEST_TAGS) $$packages || $(if $(FAILFAST),exit,code=1); \
-	  $(TEST_ENV) $(call go_test,gate) -p 1 $(TEST_TAGS) $(GATE_PACKAGES) && exit $$code; \
+	  $(TEST_ENV) $(call go_test,gate) -p 2 $(TEST_TAGS) $(GATE_PACKAGES) && exit $$code; \
 	} | $(TEST_REPORT)
 else
 	@$(TEST_ENV) $(go_test) $(TEST_TAGS) $(PKG) | $(TEST_REPORT)

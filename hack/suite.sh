@@ -14,5 +14,9 @@ for name in $names; do
 		exit 1
 	fi
 done
-declare -A flag=([gate]=run [long]=skip)
-exec "$@" "-test.${flag[$suite]}=^(${names//$'\n'/|})\$"
+pattern="^(${names//$'\n'/|})\$"
+if [[ $suite == gate ]]; then
+	# One package runs at a time, so that no agent starves. Meanwhile go test can link the next one.
+	exec flock --close "$list" "$@" "-test.run=$pattern"
+fi
+exec "$@" "-test.skip=$pattern"
