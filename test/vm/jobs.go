@@ -52,7 +52,7 @@ var jobs = []job{
 		},
 		args:     []string{"-hammer.changes=10", "-undisturbed.changes=20"},
 		files:    []string{"deploy/helm/varve/values.yaml"},
-		commands: []string{"ss", "bash"},
+		commands: []string{"ss", "sh", "bash"},
 	},
 	{
 		pkg: "dataplane/internal/sockprobe", quick: "TestThisKernel",
@@ -67,6 +67,7 @@ var jobs = []job{
 		pkg: "dns/relay",
 	},
 	{
+		// By a real clock, a flood of questions keeps the DNS server from answering in time.
 		pkg:   "test/dns",
 		quick: "TestPattern",
 		guest: "TestClockSet",
@@ -76,7 +77,7 @@ var jobs = []job{
 			{"TestSoak", "the load is too high for an emulated machine"},
 		},
 		args:   []string{"-first-packets=6", "-question-interval=400ms"},
-		binary: true, commands: []string{"dig", "nft"},
+		binary: true, commands: []string{"dig", "nft"}, icount: true,
 	},
 	{
 		// The other tests of IPsec take half an hour: make test-ipsec. By a real clock, an agent needs more than a
