@@ -290,6 +290,9 @@ func (d *Dataplane) SetupNode(ctx context.Context, s NodeSpec) error {
 		return err
 	}
 	if s.HostPrefix != "" {
+		if err := d.GuardNewInterfaces(); err != nil { // so that the new rules keep the guard of an earlier run
+			d.log.Error("new interfaces may be open although a policy selects this node", "error", err)
+		}
 		changed, err := d.ensureRules(s)
 		if len(changed) > 0 {
 			d.log.Info("added firewall rules", "added", changed)
@@ -336,6 +339,7 @@ type firewall struct {
 	// that the programs masquerade. unable is the reason why they cannot.
 	bpfRanges  Map[abi.IPCacheLPMKey, uint32]
 	bpfEnabled bool
+	guard      netfilter.Guard // from the last guardNewInterfaces
 }
 
 // ensureRules adds the firewall rules that the node needs and that are missing.
@@ -369,7 +373,7 @@ func (d *Dataplane) Untranslated(by string, ranges []netip.Prefix) error {
 // rulesOf returns the firewall rules that a node needs. The caller must hold d.firewall.
 func (d *Dataplane) rulesOf(s NodeSpec) netfilter.Config {
 	c := netfilter.Config{Table: tableOf(d.config.PinDir), Interfaces: s.HostPrefix, Tunnel: OverlayDevice, Ranges: s.Ranges, ClusterPort: s.ClusterPort, Encrypted: s.Encrypted}
-	c.LeaveOthers = s.LeaveHostFirewall
+	c.LeaveOthers, c.Guard = s.LeaveHostFirewall, d.firewall.guard
 	for _, m := range s.Masquerade {
 		m.Except = slices.Clone(m.Except)
 		for _, by := range slices.Sorted(maps.Keys(d.firewall.untranslated)) {

@@ -35,7 +35,7 @@ func (d *Dataplane) AttachHostPolicy(s ServiceSpec) error {
 		d.services.serviceLinks, d.services.containerPrefix, d.services.hostPolicy = indexes(devices), s.HostPrefix, true
 		err = d.attachUplinks(true)
 	}
-	if err != nil {
+	if err = errors.Join(err, d.guardNewInterfaces()); err != nil {
 		return fmt.Errorf("policy of the node: %w", err)
 	}
 	return nil

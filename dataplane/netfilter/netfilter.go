@@ -43,6 +43,7 @@ type Config struct {
 	Ranges     []netip.Prefix
 	Masquerade []Masquerade
 	Encrypted  Encrypted
+	Guard      Guard
 	// ByPrograms: BPF programs masquerade instead of the rules, and can track this many
 	// connections. 0: the rules masquerade.
 	ByPrograms int

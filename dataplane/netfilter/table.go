@@ -23,14 +23,7 @@ func writeTable(conn *nftables.Conn, c Config) error {
 	conn.DelTable(table)
 	conn.AddTable(table)
 	chain := func(name string, kind nftables.ChainType, hook *nftables.ChainHook, priority *nftables.ChainPriority) rule {
-		ch := conn.AddChain(&nftables.Chain{Name: name, Table: table, Type: kind, Hooknum: hook, Priority: priority})
-		return func(parts ...[]expr.Any) {
-			var all []expr.Any
-			for _, p := range parts {
-				all = append(all, p...)
-			}
-			conn.AddRule(&nftables.Rule{Table: table, Chain: ch, Exprs: all})
-		}
+		return addChain(conn, &nftables.Chain{Name: name, Table: table, Type: kind, Hooknum: hook, Priority: priority})
 	}
 
 	in := chain("incoming", nftables.ChainTypeFilter, nftables.ChainHookPrerouting, nftables.ChainPriorityRaw)
@@ -112,7 +105,18 @@ func writeTable(conn *nftables.Conn, c Config) error {
 			}
 		}
 	}
+	if err := addGuard(conn, table, c); err != nil {
+		return err
+	}
 	return conn.Flush()
+}
+
+// addChain adds a chain, and returns the function that adds its rules.
+func addChain(conn *nftables.Conn, ch *nftables.Chain) rule {
+	conn.AddChain(ch)
+	return func(parts ...[]expr.Any) {
+		conn.AddRule(&nftables.Rule{Table: ch.Table, Chain: ch, Exprs: slices.Concat(parts...)})
+	}
 }
 
 // rateLimitedTTL is how long a container is listed after one of its connections was refused.
@@ -232,6 +236,13 @@ func readTable(conn *nftables.Conn, name string) (string, error) {
 			b.WriteString("\n")
 			writeExpressions(&b, r.Exprs)
 		}
+		if ch.Name == guardChain {
+			set, err := readGuardSet(conn, ch.Table)
+			if err != nil {
+				return "", err
+			}
+			b.WriteString(set)
+		}
 		b.WriteString("\n")
 	}
 	return b.String(), nil
@@ -243,6 +254,9 @@ func writeExpressions(b *strings.Builder, all []expr.Any) {
 			fmt.Fprintf(b, "%T %s %d ", e, d.SetName, d.Operation)
 			writeExpressions(b, d.Exprs)
 			continue
+		}
+		if _, ok := e.(*expr.Counter); ok { // packets change it
+			e = &expr.Counter{}
 		}
 		fmt.Fprintf(b, "%T%+v ", e, e)
 	}

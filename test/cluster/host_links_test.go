@@ -86,6 +86,51 @@ func TestPolicyAtEveryInterface(t *testing.T) {
 	w.speaks("the client, which may now", client, append(node, late...)...)
 }
 
+// At a boot the host makes its VLANs and bonds when the agent is ready, and they work before it has seen them. So the
+// node's policy must hold at an interface that no agent has seen, also if it has the name of one that had programs.
+func TestPolicyAtUnseenInterface(t *testing.T) {
+	t.Parallel()
+	w := found(t)
+	n1, client := w.nodes[0], w.outsider("client")
+	var node, other []netip.Addr
+	replace := func(net int) {
+		n1.Agent.Stop()
+		if node != nil {
+			w.ip(n1.NS, "link delete side")
+		}
+		node = parseAddrs(fmt.Sprintf("198.18.%d.1", net), fmt.Sprintf("2001:db8:%d::1", net))
+		other = parseAddrs(fmt.Sprintf("198.18.%d.2", net), fmt.Sprintf("2001:db8:%d::2", net))
+		w.ip(n1.NS, "link add side type veth peer name side netns "+client.Path())
+		w.bringUp(n1.NS, "side", node)
+		w.bringUp(client, "side", other)
+		w.serve(n1.NS, node...)
+		w.serve(client, other...)
+	}
+
+	w.policyForNodes("closed", onlyCluster)
+	for net := range 2 {
+		replace(1 + net)
+		for i := range node {
+			if err := errors.Join(closed(client, node[i]), closed(n1.NS, other[i])); err != nil {
+				t.Fatal("without an agent: ", err)
+			}
+		}
+		w.restartWith(n1.Binary, n1)
+	}
+	w.policyForNodes("closed", `{"nodeSelector": {}, "ingress": [{"fromEntities": ["world"]}]}`)
+	w.speaks("the client, which may now", client, node...)
+
+	replace(3)
+	for _, a := range other {
+		w.eventually("the direction that has no rule", func(context.Context) error { return n1.NS.ExchangeTCP(netip.AddrPortFrom(a, 80), 2*time.Second) })
+	}
+	w.restartWith(n1.Binary, n1)
+	w.varve(n1, "policy", "delete", "ccnp/closed")
+	w.equal()
+	replace(4)
+	w.speaks("without a policy", client, node...)
+}
+
 // Packets that are no plain unicast TCP or UDP must not get past the node's policy, at the interface to the outside
 // and in the tunnel.
 func TestPolicyForRarePackets(t *testing.T) {

@@ -59,6 +59,7 @@ type Kernel interface {
 	CheckCgroup(root string, netns []string) error
 	Masquerading() (bool, error)
 	AttachHostPolicy(dataplane.ServiceSpec) error
+	GuardNewInterfaces() error
 	SetServiceAddresses(map[netip.Addr]bool) error
 	SetEntry(datapath.Entry) error
 	DisconnectEarlySockets() error
@@ -92,9 +93,11 @@ type Services struct {
 	guardErr error // the reason if these policies are not enforced at all interfaces
 	err      error // the reason if some clients cannot reach services
 
+	followed  bool // Follow has run
 	inForce   fsm.View
-	frontends log.Hash // their digest
-	refuseErr error    // from followAddresses
+	host      abi.EndpointValue // the node's own row in force; zero: no policy selects it
+	frontends log.Hash          // their digest
+	refuseErr error             // from followAddresses
 }
 
 // New returns a part that has attached nothing yet.
@@ -190,17 +193,25 @@ func (s *Services) Follow(_ context.Context, now part.InForce) {
 	if s.Spec != nil && !s.serving && (s.served || s.Spec.Masquerade || projections.FrontendMap.In(t).Len() > 0) || s.serving && wider {
 		s.attach()
 	}
-	before := s.inForce
-	s.inForce = now.View
+	before, first := s.inForce, !s.followed
+	s.inForce, s.followed = now.View, true
 	if digest := projections.FrontendMap.In(t).Digest(); digest != s.frontends || s.serving && entryMayDiffer(before, now.View) {
 		s.frontends = digest
 		timing.Wake(s.moved)
 	}
-	_, selected := t.Endpoints.Get(projections.EndpointKey{ID: projections.HostID})
+	var host abi.EndpointValue
+	row, selected := t.Endpoints.Get(projections.EndpointKey{ID: projections.HostID})
+	if selected {
+		host = row.Value
+	}
 	if selected && !s.guarded {
 		s.guardHost()
+	} else if host != s.host || first {
+		if err := s.Kernel.GuardNewInterfaces(); err != nil {
+			s.Logger.Error("the rules for new interfaces do not follow the policies for this node", "error", err)
+		}
 	}
-	s.guarded = selected
+	s.guarded, s.host = selected, host
 }
 
 // guardHost updates the programs that enforce policies for the node itself.
