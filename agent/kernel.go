@@ -112,6 +112,11 @@ func (n node) openJournal(ctx context.Context, h host) (j journal, err error) {
 	if j.announcer, err = self.Announce(ctx, self.Config{
 		Finder: n.finderOf(n.machine), Version: n.Version, Zone: n.Zone, Worker: n.Worker, KubeAPIServer: n.KubeAPIServer, PolicyAuditMode: n.PolicyAuditMode,
 		KeepsRanges: n.PodRanges, Labels: n.NodeLabels, Enforcement: n.enforcement(), LBMode: n.lbMode(), Native: n.Native, TakesNative: h.native, Log: n.log, Facts: j.facts, Keys: j.keys,
+		BeforeAppend: func(ctx context.Context) {
+			if err := h.kernel.AttachAtNewAddresses(ctx); err != nil && ctx.Err() == nil {
+				n.Logger.Error("clients that this node forwards at a new interface may count as this node; it is tried again", "error", err)
+			}
+		},
 	}); err != nil {
 		return j, err
 	}

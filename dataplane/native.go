@@ -51,12 +51,10 @@ func (d *Dataplane) findUnderlay(ctx context.Context, o *Overlay) (u underlay, e
 	if err != nil {
 		return u, fmt.Errorf("network between nodes: addresses: %w", err)
 	}
+	u.addressed = addressedLinks(addrs)
 	var addressed []way
 	for _, a := range addrs {
 		addr := addrOf(a.IP)
-		if addr.IsGlobalUnicast() && !slices.Contains(u.addressed, a.LinkIndex) {
-			u.addressed = append(u.addressed, a.LinkIndex)
-		}
 		if !slices.Contains(o.Addresses, addr) {
 			continue
 		}
@@ -94,6 +92,38 @@ func (d *Dataplane) findUnderlay(ctx context.Context, o *Overlay) (u underlay, e
 	u.mtu = max(cmp.Or(u.mtu, ethernetMTU), 1280)
 	u.tunnelMTU = max(u.mtu-overhead, 1280)
 	return u, nil
+}
+
+// addressedLinks returns the interfaces that have a global address.
+func addressedLinks(addrs []netlink.Addr) (links []int) {
+	for _, a := range addrs {
+		if addrOf(a.IP).IsGlobalUnicast() && !slices.Contains(links, a.LinkIndex) {
+			links = append(links, a.LinkIndex)
+		}
+	}
+	return links
+}
+
+// AttachAtNewAddresses attaches the programs to interfaces that have got an address since [Dataplane.EnsureOverlay] has
+// attached them. Call it before other nodes learn that address. Else clients that the host forwards there get no hint,
+// and pass for the node.
+func (d *Dataplane) AttachAtNewAddresses(ctx context.Context) error {
+	d.pins.Lock()
+	defer d.pins.Unlock()
+	x := &d.services
+	if len(x.addressedLinks) == 0 {
+		return nil
+	}
+	addrs, err := dump(ctx, func() ([]netlink.Addr, error) { return d.node.handle.AddrList(nil, netlink.FAMILY_ALL) })
+	if err != nil {
+		return fmt.Errorf("network between nodes: addresses: %w", err)
+	}
+	now := addressedLinks(addrs)
+	if slices.Equal(now, x.addressedLinks) {
+		return nil
+	}
+	x.addressedLinks, x.nodesCheckedAt = now, time.Time{} // the next check tries again
+	return d.attachUplinks(false)
 }
 
 // nativeCheckInterval is how often the agent checks that the programs are still on the interfaces.

@@ -142,3 +142,25 @@ func TestSendersThroughAnotherNetwork(t *testing.T) {
 	e.rules(denyBad)
 	e.never(hostPort.name, bad, hostPort.addrs, hostPort.offset)
 }
+
+// An interface must give hints when other nodes learn its address. A new address starts no check for drift.
+func TestSendersAtNewAddress(t *testing.T) {
+	t.Parallel()
+	e := newEdge(t)
+	e.varve(e.n1, "service", "delete", "web")
+	e.ip(e.n1.NS, "link add eth1 up type veth peer name eth1 netns "+e.n2.NS.Path(), "address add 198.19.0.1/24 dev eth1")
+	e.ip(e.n2.NS, "link set eth1 up")
+	web := e.web.addrs[:1]
+	e.forward(7000, web)
+	e.rules(onlyNodes)
+	e.n2.Agent.Kill()
+	e.start(e.n2, "--kube-proxy-replacement=false", "--drift-interval=1h")
+	e.each("the node, through the tunnel", []way{{"node", e.n2.NS, web, 0}}, echoPort, answers)
+
+	e.ip(e.n2.NS, "address add 198.19.0.2/24 dev eth1", fmt.Sprintf("route add %s via 198.19.0.1", web[0]))
+	e.knows(netip.MustParseAddr("198.19.0.2"))
+	e.each("the node", []way{{"node", e.n2.NS, web, 0}}, echoPort, answers)
+	e.never("a client outside", e.far, n2Addrs[:1], 7000)
+	e.rules(nodesAndWorld)
+	e.each("a client outside, which may now", []way{{"outside", e.far, n2Addrs[:1], 7000}}, echoPort, answers)
+}

@@ -43,6 +43,8 @@ type Config struct {
 	}
 	Facts *cluster.Facts
 	Keys  *signer.Keys
+	// BeforeAppend, if not nil, is called between describing the node and appending that description.
+	BeforeAppend func(context.Context)
 }
 
 // Announcer is the part that keeps the log's description of this node true.
@@ -120,6 +122,9 @@ func (n *Announcer) announceWith(ctx context.Context, nextKey bool) error {
 	}
 	if _, known := view.Node(n.Node); !known { // this node founds the cluster
 		joined.Corrections = view.MissingCorrections()
+	}
+	if n.BeforeAppend != nil {
+		n.BeforeAppend(ctx)
 	}
 	if _, err := n.Facts.Append(ctx, "agent:"+n.Node, &eventpb.Event{Payload: &eventpb.Event_NodeJoined{NodeJoined: joined}}); err != nil {
 		return err
