@@ -17,6 +17,7 @@ type kernel struct {
 	Kernel
 	served   bool
 	stopped  int
+	guarded  int
 	attached []dataplane.ServiceSpec
 	refuses  error
 }
@@ -25,6 +26,7 @@ func (k *kernel) Serves() (bool, error)                   { return k.served, nil
 func (k *kernel) CheckCgroup(string, []string) error      { return nil }
 func (k *kernel) ServesOwnSockets() bool                  { return false }
 func (k *kernel) StopServices() error                     { k.stopped++; return nil }
+func (k *kernel) GuardNewInterfaces() error               { k.guarded++; return nil }
 func (k *kernel) GoneBackends() ([]abi.BackendKey, error) { return make([]abi.BackendKey, 1), nil }
 func (k *kernel) ServeServices(s dataplane.ServiceSpec) error {
 	k.attached = append(k.attached, s)
@@ -60,6 +62,9 @@ func TestProgramsAreAttachedOnlyWhenNeeded(t *testing.T) {
 		}
 		if len(k.attached) != c.attached || k.stopped != c.stopped || !errors.Is(s.Err(), k.refuses) || len(<-s.gone) != 2 {
 			t.Errorf("%s: attached %d times, stopped %d times, %v", name, len(k.attached), k.stopped, s.Err())
+		}
+		if k.guarded != 1 {
+			t.Errorf("%s: the guard of an earlier agent was checked %d times, want once", name, k.guarded)
 		}
 	}
 }
