@@ -68,10 +68,16 @@ type serviceState struct {
 	unserved        unservedState
 }
 
-func (x *serviceState) close() {
+// stopServing releases what only services need.
+func (x *serviceState) stopServing() {
 	if x.sockets != nil {
 		x.sockets.Close()
 	}
+	x.sockets, x.cgroup, x.serviceLinks, x.unserved = nil, "", nil, unservedState{}
+}
+
+func (x *serviceState) close() {
+	x.stopServing()
 	if x.uplinks != nil {
 		x.uplinks.Close()
 	}
@@ -160,12 +166,13 @@ func (d *Dataplane) ServesOwnSockets() bool {
 func (d *Dataplane) StopServices() error {
 	d.pins.Lock()
 	defer d.pins.Unlock()
-	d.services.close()
+	d.services.stopServing()
 	errs := []error{d.objs.DetachSockets(), d.objs.SetServiceConfig(abi.ServiceConfig{})}
 	host, err := d.hasHostPolicy()
-	if o, oerr := d.objs.GetOverlay(); host || err != nil || oerr != nil || o.Native != 0 || len(d.mode.uplinks()) > 0 {
+	if o, oerr := d.objs.GetOverlay(); host || err != nil || oerr != nil || o != (abi.Overlay{}) || len(d.mode.uplinks()) > 0 {
 		return errors.Join(append(errs, err, oerr)...) // the programs at uplinks have other tasks too
 	}
+	d.services.close()
 	return errors.Join(append(errs, d.node.do(func() error {
 		devices, err := d.objs.AttachedUplinks()
 		for _, ifindex := range devices {
