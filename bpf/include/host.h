@@ -102,26 +102,37 @@ static __always_inline bool is_link_local6(const union addr *a)
 }
 
 /*
+ * Reports whether the host has the address a at this moment. The kernel gives the same answer if it
+ * has no route, so there must be one that would lead to the address. It may change a.
+ */
+static __always_inline bool host_has(struct __sk_buff *skb, union addr *a)
+{
+	union addr none = {};
+
+	if (route_result(skb, &none, a, 0) != FIB_NOT_FORWARDED)
+		return false;
+	if (route_result(skb, &none, a, FIB_MAIN_TABLE) != FIB_NOT_FORWARDED)
+		return true;
+	*a = far_away(a);
+	return route_result(skb, &none, a, 0) != FIB_NOT_FORWARDED;
+}
+
+/*
  * Returns CT_UNLISTED if the other side of p, which passes the hook of a container, is an address
- * of the host that the log lacks; else 0. The kernel gives the same answer if it has no route, so
- * there must be one that would lead to the address. Global, so verified only once.
+ * of the host that the log lacks; else 0. Global, so verified only once.
  */
 __noinline int unlisted_flag(struct __sk_buff *skb, const struct packet *p)
 {
 	const struct config *cfg = config_get();
-	union addr far, none = {};
+	union addr far;
 	__u32 ifindex;
 
 	if (slaves || !p || !cfg || cfg->ipvs)
 		return 0;
 	far = p->direction == DIR_EGRESS ? p->dst : p->src;
-	if (is_link_local6(&far) || !is_foreign(ipcache_peer(&far, p->ethertype, &ifindex)) ||
-	    route_result(skb, &none, &far, 0) != FIB_NOT_FORWARDED)
+	if (is_link_local6(&far) || !is_foreign(ipcache_peer(&far, p->ethertype, &ifindex)))
 		return 0;
-	if (route_result(skb, &none, &far, FIB_MAIN_TABLE) != FIB_NOT_FORWARDED)
-		return CT_UNLISTED;
-	far = far_away(&far);
-	return route_result(skb, &none, &far, 0) != FIB_NOT_FORWARDED ? CT_UNLISTED : 0;
+	return host_has(skb, &far) ? CT_UNLISTED : 0;
 }
 
 /*

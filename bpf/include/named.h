@@ -14,6 +14,7 @@
 
 #include "frame.h"
 #include "hint.h"
+#include "host.h"
 #include "nat.h"
 #include "origin.h"
 #include "policy.h"
@@ -181,11 +182,12 @@ __noinline int hint_for(struct __sk_buff *skb, const struct packet *p)
 		return 0;
 	key = p->src;
 	from = bpf_map_lookup_elem(&ipcache, key.b);
-	if (!from)
-		return 0;
-	if (from->ifindex)
+	if (from && from->ifindex)
 		return is_remote_node(to->peer) && !from_stranger(skb) ? TTL_CONTAINER : 0;
-	if (!is_host(from->peer) || (skb->ingress_ifindex <= LOOPBACK && !from_proxy(skb)))
+	if (skb->ingress_ifindex <= LOOPBACK && !from_proxy(skb))
+		return 0;
+	/* Another node may have a new address of this one in its maps first. */
+	if (from ? !is_host(from->peer) : !host_has(skb, &key))
 		return 0;
 	if (container_behind(skb, p)) {
 		if (!from_proxy(skb))
