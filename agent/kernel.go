@@ -43,8 +43,8 @@ func (m machine) loadKernel() func() (*dataplane.Dataplane, error) {
 // host is a machine's kernel, set up for containers.
 type host struct {
 	kernel *dataplane.Dataplane
-	mtu    *endpoint.MTU   // of containers
-	native <-chan struct{} // see [overlay.Overlay.Native]
+	mtu    *endpoint.MTU // of containers
+	tunnel *overlay.Overlay
 }
 
 // openKernel takes the kernel over from an earlier agent, and sets up the host.
@@ -65,7 +65,7 @@ func (n node) openKernel(ctx context.Context, loaded func() (*dataplane.Dataplan
 		return h, fmt.Errorf("%w: enable-ipv4-big-tcp: %w", ErrConfig, err)
 	}
 	h.mtu = endpoint.NewMTU(n.MTU)
-	tunnel, err := overlay.Open(overlay.Config{ // before the host's rules change
+	h.tunnel, err = overlay.Open(overlay.Config{ // before the host's rules change
 		Node: n.Node, TunnelPort: n.TunnelPort, IPv4Range: n.IPv4Range, IPv6Range: n.IPv6Range,
 		Native: n.Native, DirectRoutes: n.DirectRoutes, IPv4NativeRouting: n.IPv4NativeRouting, IPv6NativeRouting: n.IPv6NativeRouting,
 		Encrypted: n.Encryption != nil, IPVLAN: n.IPVLANMaster != "", ReplaceOthers: n.replacesOtherNetworks(),
@@ -74,7 +74,6 @@ func (n node) openKernel(ctx context.Context, loaded func() (*dataplane.Dataplan
 	if err != nil {
 		return h, err
 	}
-	h.native = tunnel.Native()
 	setup, err := hostsetup.Open(ctx, hostsetup.Config{
 		Node: n.Node, IPv4Range: n.IPv4Range, IPv6Range: n.IPv6Range,
 		IPv4Masquerade: n.IPv4Masquerade, IPv6Masquerade: n.IPv6Masquerade, IPv4NativeRouting: n.IPv4NativeRouting, IPv6NativeRouting: n.IPv6NativeRouting,
@@ -84,7 +83,7 @@ func (n node) openKernel(ctx context.Context, loaded func() (*dataplane.Dataplan
 	if err != nil {
 		return h, err
 	}
-	n.parts.Add(setup, tunnel)
+	n.parts.Add(setup, h.tunnel)
 	n.met.Bootstrapped(phaseBPF, time.Since(n.began))
 	return h, nil
 }
@@ -111,12 +110,8 @@ func (n node) openJournal(ctx context.Context, h host) (j journal, err error) {
 	j.keys = signer.OpenKeys(n.StateDir, n.id, n.Logger)
 	if j.announcer, err = self.Announce(ctx, self.Config{
 		Finder: n.finderOf(n.machine), Version: n.Version, Zone: n.Zone, Worker: n.Worker, KubeAPIServer: n.KubeAPIServer, PolicyAuditMode: n.PolicyAuditMode,
-		KeepsRanges: n.PodRanges, Labels: n.NodeLabels, Enforcement: n.enforcement(), LBMode: n.lbMode(), Native: n.Native, TakesNative: h.native, Log: n.log, Facts: j.facts, Keys: j.keys,
-		BeforeAppend: func(ctx context.Context) {
-			if err := h.kernel.AttachAtNewAddresses(ctx); err != nil && ctx.Err() == nil {
-				n.Logger.Error("clients that this node forwards at a new interface may count as this node; it is tried again", "error", err)
-			}
-		},
+		KeepsRanges: n.PodRanges, Labels: n.NodeLabels, Enforcement: n.enforcement(), LBMode: n.lbMode(), Native: n.Native, TakesNative: h.tunnel.Native(), Log: n.log, Facts: j.facts, Keys: j.keys,
+		BeforeAppend: h.tunnel.AttachAtNewAddresses,
 	}); err != nil {
 		return j, err
 	}

@@ -104,15 +104,15 @@ func addressedLinks(addrs []netlink.Addr) (links []int) {
 	return links
 }
 
-// AttachAtNewAddresses attaches the programs to interfaces that have got an address since [Dataplane.EnsureOverlay] has
-// attached them. Call it before other nodes learn that address. Else clients that the host forwards there get no hint,
-// and pass for the node.
+// AttachAtNewAddresses attaches the programs to interfaces that have an address but no programs, if this run or an
+// earlier one has set up the tunnel. Call it before other nodes learn that address. Else clients that the host forwards
+// there get no hint, and pass for the node.
 func (d *Dataplane) AttachAtNewAddresses(ctx context.Context) error {
 	d.pins.Lock()
 	defer d.pins.Unlock()
 	x := &d.services
-	if len(x.addressedLinks) == 0 {
-		return nil
+	if tunnel, err := d.objs.GetOverlay(); err != nil || tunnel == (abi.Overlay{}) && len(x.addressedLinks) == 0 {
+		return err
 	}
 	addrs, err := dump(ctx, func() ([]netlink.Addr, error) { return d.node.handle.AddrList(nil, netlink.FAMILY_ALL) })
 	if err != nil {
@@ -123,7 +123,7 @@ func (d *Dataplane) AttachAtNewAddresses(ctx context.Context) error {
 		return nil
 	}
 	x.addressedLinks, x.nodesCheckedAt = now, time.Time{} // the next check tries again
-	return d.attachUplinks(false)
+	return d.attachMissingUplinks()
 }
 
 // nativeCheckInterval is how often the agent checks that the programs are still on the interfaces.

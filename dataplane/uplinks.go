@@ -115,18 +115,47 @@ func (d *Dataplane) attachUplinks(detach bool, more ...int) error {
 				delete(x.devices, ifindex)
 			}
 		}
-		for ifindex, programs := range want {
-			if x.devices[ifindex] == programs && slices.Contains(had, ifindex) {
-				continue
-			}
-			if failed := x.attach(ifindex, programs); failed == nil {
-				x.devices[ifindex] = programs
-			} else if _, gone := d.node.handle.LinkByIndex(ifindex); !errors.As(gone, new(netlink.LinkNotFoundError)) {
-				err = errors.Join(err, failed)
-			}
-		}
-		return err
+		maps.DeleteFunc(want, func(ifindex int, programs uplinkPrograms) bool {
+			return x.devices[ifindex] == programs && slices.Contains(had, ifindex)
+		})
+		return errors.Join(err, d.attachEach(want))
 	})
+}
+
+// attachMissingUplinks attaches the programs to interfaces that need them and have none. It leaves those of an earlier
+// run, so it is safe before this run has filled its maps. The caller must hold d.pins.
+func (d *Dataplane) attachMissingUplinks() error {
+	want, err := d.wantedUplinks(nil)
+	if err != nil {
+		return err
+	}
+	err = d.node.do(func() error {
+		had, err := d.objs.AttachedUplinks()
+		for _, ifindex := range had {
+			delete(want, ifindex)
+		}
+		return errors.Join(err, d.withoutContainers(want))
+	})
+	if err != nil || len(want) == 0 {
+		return err
+	}
+	if err := d.loadUplinks(); err != nil {
+		return err
+	}
+	return d.node.do(func() error { return d.attachEach(want) })
+}
+
+// attachEach attaches the programs to each interface that still exists. It must run in the node's network namespace.
+func (d *Dataplane) attachEach(want map[int]uplinkPrograms) (err error) {
+	x := &d.services
+	for ifindex, programs := range want {
+		if failed := x.attach(ifindex, programs); failed == nil {
+			x.devices[ifindex] = programs
+		} else if _, gone := d.node.handle.LinkByIndex(ifindex); !errors.As(gone, new(netlink.LinkNotFoundError)) {
+			err = errors.Join(err, failed)
+		}
+	}
+	return err
 }
 
 // withoutContainers deletes the interfaces of adopted containers. Without TCX, the programs would replace those

@@ -1,9 +1,12 @@
 package cluster
 
 import (
+	"context"
 	"fmt"
 	"net/netip"
+	"sync"
 	"testing"
+	"time"
 
 	"connectrpc.com/connect"
 
@@ -143,24 +146,71 @@ func TestSendersThroughAnotherNetwork(t *testing.T) {
 	e.never(hostPort.name, bad, hostPort.addrs, hostPort.offset)
 }
 
-// An interface must give hints when other nodes learn its address. A new address starts no check for drift.
+// An interface must give hints while other nodes know its address. A new address starts no check for drift.
 func TestSendersAtNewAddress(t *testing.T) {
 	t.Parallel()
-	e := newEdge(t)
-	e.varve(e.n1, "service", "delete", "web")
-	e.ip(e.n1.NS, "link add eth1 up type veth peer name eth1 netns "+e.n2.NS.Path(), "address add 198.19.0.1/24 dev eth1")
-	e.ip(e.n2.NS, "link set eth1 up")
-	web := e.web.addrs[:1]
-	e.forward(7000, web)
-	e.rules(onlyNodes)
-	e.n2.Agent.Kill()
-	e.start(e.n2, "--kube-proxy-replacement=false", "--drift-interval=1h")
-	e.each("the node, through the tunnel", []way{{"node", e.n2.NS, web, 0}}, echoPort, answers)
+	addr, forwarded := netip.MustParseAddr("198.19.0.2"), netip.AddrPortFrom(n2Addrs[0], echoPort+7000)
+	start := func(e *edge) { e.start(e.n2, "--kube-proxy-replacement=false", "--drift-interval=1h") }
+	add := func(e *edge) {
+		e.ip(e.n2.NS, "address add 198.19.0.2/24 dev eth1", fmt.Sprintf("route add %s via 198.19.0.1", e.web.addrs[0]))
+	}
+	for name, change := range map[string]func(e *edge, outside []way){
+		"running": func(e *edge, _ []way) { add(e) },
+		"stopped": func(e *edge, _ []way) {
+			e.n2.Agent.Kill()
+			add(e)
+			e.neverDuring(e.far, forwarded, func() { start(e) })
+		},
+		"restarted": func(e *edge, _ []way) {
+			add(e)
+			e.knows(addr)
+			e.neverDuring(e.far, forwarded, func() { e.n2.Agent.Kill(); start(e) })
+		},
+		// The node has nothing new to report, as when the interface of a VPN is made again.
+		"known": func(e *edge, outside []way) {
+			e.ip(e.n2.NS, "address add 198.19.0.2/32 dev eth0")
+			e.knows(addr)
+			add(e)
+			e.each("the agent has seen the address", outside, echoPort, staysSilent)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			e := newEdge(t)
+			e.varve(e.n1, "service", "delete", "web")
+			e.ip(e.n1.NS, "link add eth1 up type veth peer name eth1 netns "+e.n2.NS.Path(), "address add 198.19.0.1/24 dev eth1")
+			e.ip(e.n2.NS, "link set eth1 addrgenmode none", "link set eth1 up") // a link-local address would be reported too
+			web := e.web.addrs[:1]
+			node, outside := []way{{"node", e.n2.NS, web, 0}}, []way{{"outside", e.far, n2Addrs[:1], 7000}}
+			e.forward(7000, web)
+			e.rules(onlyNodes)
+			e.n2.Agent.Kill()
+			start(e)
+			e.each("the node, through the tunnel", node, echoPort, answers)
 
-	e.ip(e.n2.NS, "address add 198.19.0.2/24 dev eth1", fmt.Sprintf("route add %s via 198.19.0.1", web[0]))
-	e.knows(netip.MustParseAddr("198.19.0.2"))
-	e.each("the node", []way{{"node", e.n2.NS, web, 0}}, echoPort, answers)
-	e.never("a client outside", e.far, n2Addrs[:1], 7000)
-	e.rules(nodesAndWorld)
-	e.each("a client outside, which may now", []way{{"outside", e.far, n2Addrs[:1], 7000}}, echoPort, answers)
+			change(e, outside)
+			e.knows(addr)
+			e.each("the node", node, echoPort, answers)
+			e.never("a client outside", e.far, n2Addrs[:1], 7000)
+			e.rules(nodesAndWorld)
+			e.each("a client outside, which may now", outside, echoPort, answers)
+		})
+	}
+}
+
+// neverDuring fails the test if a client gets an answer while do runs.
+func (e *edge) neverDuring(from *testns.NS, to netip.AddrPort, do func()) {
+	e.Helper()
+	var client sync.WaitGroup
+	defer client.Wait()
+	ctx, stop := context.WithCancel(e.Context())
+	defer stop()
+	client.Go(func() {
+		for ctx.Err() == nil {
+			if from.ExchangeUDP(to, 20*time.Millisecond) == nil {
+				e.Errorf("the client gets an answer at %s", to)
+				return
+			}
+		}
+	})
+	do()
 }

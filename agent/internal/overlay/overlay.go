@@ -12,6 +12,9 @@ import (
 	"strings"
 	"sync"
 
+	"golang.org/x/sync/errgroup"
+
+	"github.com/varve-net/varve/agent/internal/hostnet"
 	"github.com/varve-net/varve/agent/internal/part"
 	"github.com/varve-net/varve/agent/internal/routedmap"
 	"github.com/varve-net/varve/bpf/abi"
@@ -39,6 +42,7 @@ type Config struct {
 	FindMTU bool
 	Kernel  interface {
 		EnsureOverlay(context.Context, dataplane.Overlay) ([]dataplane.Drift, int, error)
+		AttachAtNewAddresses(context.Context) error
 		Untranslated(by string, ranges []netip.Prefix) error
 		Routed() dataplane.Map[abi.IPCacheLPMKey, abi.Addr]
 	}
@@ -74,8 +78,27 @@ func Open(c Config, view fsm.View) (*Overlay, error) {
 	return &Overlay{cfg: c, routed: routedmap.New(c.Kernel.Routed()), native: make(chan struct{})}, nil
 }
 
-// Run has nothing to do.
-func (*Overlay) Run(context.Context) error { return nil }
+// Run attaches the programs to each interface that gets an address. Other nodes may know that address already.
+func (o *Overlay) Run(ctx context.Context) error {
+	changed := make(chan struct{}, 1)
+	g, ctx := errgroup.WithContext(ctx)
+	g.Go(func() error { return hostnet.Watch(ctx, endpoint.HostPrefix, changed) })
+	for {
+		select {
+		case <-ctx.Done():
+			return g.Wait()
+		case <-changed:
+			o.AttachAtNewAddresses(ctx)
+		}
+	}
+}
+
+// AttachAtNewAddresses calls [dataplane.Dataplane.AttachAtNewAddresses], and logs its error. Repair tries again.
+func (o *Overlay) AttachAtNewAddresses(ctx context.Context) {
+	if err := o.cfg.Kernel.AttachAtNewAddresses(ctx); err != nil && ctx.Err() == nil {
+		o.cfg.Logger.Error("clients that this node forwards at a new interface may count as this node; it is tried again", "error", err)
+	}
+}
 
 // Native is closed as soon as this node accepts packets of other nodes without the tunnel. That happens only with
 // [Config.Native].
