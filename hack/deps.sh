@@ -52,6 +52,7 @@ for group in "$@"; do
 		want ethtool ethtool
 		want nft nftables
 		want iptables-legacy iptables
+		want ping iputils-ping
 		want arping iputils-arping
 		want ndisc6 ndisc6
 		want /usr/lib/cni/bridge containernetworking-plugins
