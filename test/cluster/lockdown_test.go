@@ -1,10 +1,16 @@
 package cluster
 
 import (
+	"context"
 	"fmt"
+	"net/netip"
 	"regexp"
 	"strings"
 	"testing"
+
+	"connectrpc.com/connect"
+
+	varvev1 "github.com/varve-net/varve/api/varve/v1"
 )
 
 // A label gives a container a table that does not fit into a map of a fixed size. The container must not keep its old,
@@ -41,8 +47,12 @@ func TestLockdown(t *testing.T) {
 				t.Errorf("%s %v ends with %d: %s", command, at, code, out)
 			}
 		}
+		if out, _ := w.exitOf(n1, append(strings.Fields("audit bisect --from client --to web --port 82"), at...)...); !regexp.MustCompile(`^denied .* by a lockdown`).MatchString(out) {
+			t.Errorf("audit bisect %v: %s", at, out)
+		}
 	}
 	deniedByLockdown()
+	w.explainsLockdown(client, big, 82)
 
 	w.policy(n1, "other", `{"endpointSelector": {"matchLabels": {"app": "other"}}, "ingress": [{"fromEndpoints": [{"matchLabels": {"app": "late"}}]}]}`)
 	w.isolated(client, other)
@@ -68,4 +78,22 @@ func TestLockdown(t *testing.T) {
 		}
 	}
 	w.varve(n1, "audit", "verify")
+}
+
+// explainsLockdown tries a connection, and checks that the web UI names the lockdown as the cause of its drop.
+func (w *testCluster) explainsLockdown(from, to *container, port uint16) {
+	w.Helper()
+	if from.NS.ExchangeTCP(netip.AddrPortFrom(to.addrs[0], port), silence) == nil {
+		w.Fatalf("port %d answers", port)
+	}
+	var got *connect.Response[varvev1.ExplainTrafficResponse]
+	w.eventually("the drop is recorded", func(ctx context.Context) (err error) {
+		got, err = from.node.Client.Traffic.Explain(ctx, connect.NewRequest(&varvev1.ExplainTrafficRequest{
+			From: "default/" + from.name, To: "default/" + to.name, Port: fmt.Sprint(port, "/tcp"), Seconds: 3600,
+		}))
+		return err
+	})
+	if !strings.Contains(got.Msg.Problem, "A lockdown dropped") {
+		w.Errorf("the web UI says %v", got.Msg)
+	}
 }

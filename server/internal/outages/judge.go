@@ -39,9 +39,21 @@ func (fi *Finder) Judge(ctx context.Context, f *flows.Flow) (why *audit.Why, pro
 		return nil, "The rules allow what the record has of this. It was refused for something else: " +
 			cmp.Or(f.Request.Problem, "the record lacks queries, headers, and TLS connections without a server name") + "."
 	case dropped && why.Outcome == audit.Allowed:
-		return nil, fmt.Sprintf("The log does not explain this drop (%s): it allows the connection at revision %d.", f.Reason, why.Revision)
+		return nil, fi.droppedAnyway(ctx, f, why)
 	}
 	return why, ""
+}
+
+// droppedAnyway says what this node knows about the drop of a flow that the log allows.
+func (fi *Finder) droppedAnyway(ctx context.Context, f *flows.Flow, why *audit.Why) string {
+	view, err := fi.Auditor.Past.View(ctx, why.Revision)
+	if err != nil {
+		return err.Error()
+	}
+	if text := fi.States.Lockdown(view, why.Answer, f.LastNS); text != "" {
+		return "A lockdown dropped these packets, although the rules allow them. " + text
+	}
+	return fmt.Sprintf("The log does not explain this drop (%s): it allows the connection at revision %d.", f.Reason, why.Revision)
 }
 
 // QuestionOf returns the question that the log answers about a flow.

@@ -121,7 +121,16 @@ func (s *Service) addResult(ctx context.Context, auditor *audit.Auditor, resp *v
 		return err
 	}
 	resp.Outcome, resp.Reason, resp.Explanation = audit.Denied.String(), string(answer.Result), answer.Text
-	if answer.Allowed() {
+	if !answer.Allowed() {
+		return nil
+	}
+	view, err := auditor.Past.View(ctx, at)
+	if err != nil {
+		return err
+	}
+	if text := s.States.Lockdown(view, answer, q.TimeNS); text != "" {
+		resp.Reason, resp.Explanation = string(verdict.ResultLockdown), text
+	} else {
 		resp.Outcome = audit.Allowed.String()
 	}
 	return nil

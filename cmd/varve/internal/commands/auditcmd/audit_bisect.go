@@ -13,6 +13,7 @@ import (
 	"github.com/varve-net/varve/cmd/varve/internal/exit"
 	"github.com/varve-net/varve/cmd/varve/internal/output"
 	"github.com/varve-net/varve/cmd/varve/internal/render"
+	"github.com/varve-net/varve/verdict"
 )
 
 func auditBisect(conn *connection.Connection, out *output.Printer) *cobra.Command {
@@ -55,6 +56,13 @@ exit code is 1 if nothing changed.`,
 }
 
 func showBisect(out *output.Printer, r *varvev1.BisectResponse) {
+	if r.Reason == string(verdict.ResultLockdown) {
+		fmt.Fprintf(out.Stdout, "%s at revision %d by a lockdown, which is no event of the log\n%s\n", render.Outcome(out, r.Outcome), r.At, r.Explanation)
+		if len(r.Flips) == 0 {
+			return
+		}
+		fmt.Fprintln(out.Stdout)
+	}
 	if len(r.Flips) == 0 {
 		fmt.Fprintf(out.Stdout, "%s at revision %d, and never changed since revision %d\n", render.Outcome(out, r.Outcome), r.At, r.Since)
 		if r.Outcome == "absent" && r.Explanation != "" {
