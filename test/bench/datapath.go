@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -50,16 +51,8 @@ func (p *plan) measurePaths(ctx context.Context, section string, paths []*path, 
 	}
 	for round, out := range p.eachRound(out) {
 		for _, m := range modes {
-			order := slices.Concat(paths[round%len(paths):], paths[:round%len(paths)])
-			order = slices.DeleteFunc(order, func(pt *path) bool {
-				return pt.only != "" && pt.only != m.mode || out.spares(cell{m.metric, "", pt.label})
-			})
-			all, err := p.takeTurns(ctx, order, m.mode)
-			if err != nil {
+			if _, err := p.measureRound(ctx, paths, round, m.mode, cell{metric: m.metric, column: oneCPU}, out); err != nil {
 				return err
-			}
-			for i, pt := range order {
-				out.add(m.metric, "both ends on one CPU", pt.label, all[i].PerSecond)
 			}
 		}
 		for _, pt := range paths {
@@ -72,6 +65,29 @@ func (p *plan) measurePaths(ctx context.Context, section string, paths []*path, 
 		}
 	}
 	return nil
+}
+
+const oneCPU = "both ends on one CPU"
+
+// measureRound lets the paths that a round needs take turns, and adds their rates to a column. Each round begins with
+// another path.
+func (p *plan) measureRound(ctx context.Context, paths []*path, round int, mode string, at cell, out sink) (map[*path]Traffic, error) {
+	order := slices.Concat(paths[round%len(paths):], paths[:round%len(paths)])
+	order = slices.DeleteFunc(order, func(pt *path) bool {
+		return pt.only != "" && pt.only != mode || out.spares(cell{at.metric, "", pt.label})
+	})
+	all, err := p.takeTurns(ctx, order, mode)
+	if err != nil {
+		return nil, err
+	}
+	measured := map[*path]Traffic{}
+	for _, pt := range paths {
+		if i := slices.Index(order, pt); i >= 0 {
+			measured[pt] = all[i]
+			out.add(at.metric, at.column, pt.label, all[i].PerSecond)
+		}
+	}
+	return measured, nil
 }
 
 // setUp makes all paths. down removes them.
@@ -106,7 +122,7 @@ func (p *plan) takeTurns(ctx context.Context, paths []*path, mode string) ([]Tra
 	for i, pt := range paths {
 		g.Go(func() (err error) {
 			own := first.Add(time.Duration(i) * (turn + gap))
-			all[i], err = p.trafficFrom(ctx, pt, pt.a(), pt.to, mode, p.length, "-first", fmt.Sprint(own.UnixNano()), "-every", (n * (turn + gap)).String())
+			all[i], err = p.trafficFrom(ctx, pt, cmp.Or(pt.client, pt.a()), pt.to, mode, p.length, "-first", fmt.Sprint(own.UnixNano()), "-every", (n * (turn + gap)).String())
 			if err != nil {
 				return fmt.Errorf("%s, %s: %w", pt.label, mode, err)
 			}

@@ -62,30 +62,39 @@ func varveWays(label string, pt *path) []way {
 
 var localModes = []struct{ mode, metric string }{{"rr", "TCP_RR, 1/s"}, {"crr", "TCP_CRR, 1/s"}, {"stream", "stream, Gbit/s"}}
 
-// measureWays sets up the ways' paths and measures each way in each mode, in alternating rounds.
+// measureWays measures each way in each mode. Each gets a path of its own, so that all can take turns.
 func (p *plan) measureWays(ctx context.Context, ways []way, out sink) error {
 	if p.ways != nil {
 		ways = slices.DeleteFunc(ways, func(w way) bool { return !p.ways.MatchString(w.label) })
 	}
-	down, err := setUp(ctx, pathsOf(ways))
+	if len(ways) == 0 {
+		return fmt.Errorf("-ways: %q matches no way; localWays in test/bench/local.go lists them", p.ways)
+	}
+	for i, w := range ways {
+		own := *w.path
+		own.name, own.label = fmt.Sprint(w.name, i), w.label
+		ways[i].path = &own
+	}
+	paths := pathsOf(ways)
+	down, err := setUp(ctx, paths)
 	defer down()
 	if err != nil {
 		return err
 	}
+	for _, w := range ways {
+		if w.to, err = p.prepare(ctx, w); err != nil {
+			return fmt.Errorf("%s: %w", w.label, err)
+		}
+	}
 	for round, out := range p.eachRound(out) {
 		for _, m := range localModes {
-			for i := range ways {
-				w := ways[(i+round)%len(ways)]
-				if out.spares(cell{m.metric, "", w.label}) {
-					continue
-				}
-				t, err := p.measureWay(ctx, w, m.mode)
-				if err != nil {
-					return err
-				}
-				out.add(m.metric, "both ends on one CPU", w.label, t.PerSecond)
-				for i, us := range t.Microseconds {
-					out.add(latencyMetric, latencies[i].name, w.label, us)
+			measured, err := p.measureRound(ctx, paths, round, m.mode, cell{metric: m.metric, column: oneCPU}, out)
+			if err != nil {
+				return err
+			}
+			for _, pt := range paths {
+				for i, us := range measured[pt].Microseconds {
+					out.add(latencyMetric, latencies[i].name, pt.label, us)
 				}
 			}
 		}
@@ -107,15 +116,20 @@ func pathsOf(ways []way) (all []*path) {
 	return all
 }
 
-func (p *plan) measureWay(ctx context.Context, w way, mode string) (t Traffic, err error) {
+// prepare gives the path the settings of a way, and returns the address for its client.
+func (p *plan) prepare(ctx context.Context, w way) (to string, err error) {
 	if w.agent != 0 {
 		err = p.choose(ctx, w)
 	}
+	if w.service {
+		return serviceIP(middle(services)), err
+	}
+	return w.to, err
+}
+
+func (p *plan) measureWay(ctx context.Context, w way, mode string) (t Traffic, err error) {
+	to, err := p.prepare(ctx, w)
 	if err == nil {
-		to := w.to
-		if w.service {
-			to = serviceIP(middle(services))
-		}
 		t, err = p.trafficFrom(ctx, w.path, w.a(), to, mode, p.length)
 	}
 	if err != nil {

@@ -14,6 +14,7 @@ type path struct {
 	label     string // row in the report
 	to        string // b's address
 	toOutside string // b's address for other machines, if it is different
+	client    string // namespace of the client that takes turns; empty: a
 	agent     int    // process id of the agent, if there is one
 	cgroup    string // cgroup of a's processes, if it matters
 	only      string // measure only this mode; empty: all

@@ -37,29 +37,23 @@ func runServices(ctx context.Context, p *plan, out sink) error {
 	if err != nil {
 		return err
 	}
+	var outside []*path
 	for _, pt := range paths {
+		far := *pt
+		far.client, far.to = pt.other(), cmp.Or(pt.toOutside, pt.to)
+		outside = append(outside, &far)
 		if err := pt.shell(ctx, "ip -n $M route add default via 192.0.2.1"); err != nil {
 			return err
 		}
 	}
-	ways := map[string]func(*path) (client, to string){
-		"":               func(pt *path) (string, string) { return pt.a(), pt.to },
-		", from outside": func(pt *path) (string, string) { return pt.other(), cmp.Or(pt.toOutside, pt.to) },
-	}
+	short := *p
+	short.length /= 2
 	for round, out := range p.eachRound(out) {
-		for from, way := range ways {
+		for from, paths := range map[string][]*path{"": paths, ", from outside": outside} {
 			for mode, metric := range map[string]string{"rr": "TCP_RR", "crr": "TCP_CRR", "udp": "UDP_RR"} {
-				for i := range paths {
-					pt := paths[(i+round)%len(paths)]
-					if out.spares(cell{metric + ", 1/s" + from, "", pt.label}) {
-						continue
-					}
-					client, to := way(pt)
-					t, err := p.trafficFrom(ctx, pt, client, to, mode, p.length/2)
-					if err != nil {
-						return fmt.Errorf("%s, %s%s: %w", pt.label, mode, from, err)
-					}
-					out.add(metric+", 1/s"+from, counted(n, "service"), pt.label, t.PerSecond)
+				at := cell{metric: metric + ", 1/s" + from, column: counted(n, "service")}
+				if _, err := short.measureRound(ctx, paths, round, mode, at, out); err != nil {
+					return fmt.Errorf("%s: %w", at.metric, err)
 				}
 			}
 		}
