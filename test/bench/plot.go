@@ -22,6 +22,7 @@ var colours = []string{"#2563eb", "#0d9488", "#7c3aed", "#9ca3af", "#db2777", "#
 // plot draws a bar for each cell of a table. The bar ends at the median, and a line shows the range from the lowest to
 // the highest value.
 func plot(r *Results, of section, f table) string {
+	r = r.sharedRounds(of.name, f.metric)
 	cases, subjects := r.cases(of.name, f.metric)
 	scaleOf := func(cases ...string) float64 {
 		most := 0.0

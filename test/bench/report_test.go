@@ -105,3 +105,20 @@ func TestLaterRoundsAreOnlyForComparisons(t *testing.T) {
 		}
 	}
 }
+
+func TestPlotComparesTheSameRounds(t *testing.T) {
+	r := &Results{Series: []Series{
+		{"s", "m", "c", "varve", []float64{100, 100, 900, 900, 900}}, // the machine gets faster
+		{"s", "m", "c", "peer", []float64{200, 200}},
+		{"s", "m", "alone", "varve", []float64{100, 100, 700, 700, 700}},
+	}}
+	svg := plot(r, section{name: "s"}, table{metric: "m"})
+	for _, want := range []string{">100<", ">200<", ">700<"} {
+		if !strings.Contains(svg, want) {
+			t.Errorf("no bar has %s:\n%s", want, svg)
+		}
+	}
+	if got := len(r.Series[0].Values); got != 5 {
+		t.Errorf("the results have %d rounds afterwards, want 5", got)
+	}
+}

@@ -118,6 +118,20 @@ func (r *Results) cases(section, metric string) (cases, subjects []string) {
 	return cases, subjects
 }
 
+// sharedRounds returns a metric's table with only the rounds that all rows of a column have. A machine's speed changes,
+// so medians of different rounds cannot be compared.
+func (r *Results) sharedRounds(section, metric string) *Results {
+	table := slices.DeleteFunc(slices.Clone(r.Series), func(s Series) bool { return s.Section != section || s.Metric != metric })
+	for i := range table {
+		for _, other := range table {
+			if s := &table[i]; other.Case == s.Case {
+				s.Values = s.Values[:min(len(s.Values), len(other.Values))]
+			}
+		}
+	}
+	return &Results{Series: table}
+}
+
 func median(v []float64) float64 { return quantile(v, 0.5) }
 
 // quantile returns a quantile of v, and 0 if v is empty. It does not change v.
