@@ -1,8 +1,10 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -22,7 +24,11 @@ const (
 	emulatedLatency = "instructions of a transaction"
 )
 
-// runEmulated compares the ways of runLocal in an emulated machine. Its kernel has IPVLAN, and can unload netfilter.
+// The columns of the ways of runLocal.
+const withNetfilter, withoutNetfilter = "with netfilter", "without netfilter"
+
+// runEmulated compares the ways of runLocal in emulated machines. Their kernel has IPVLAN, and can unload netfilter.
+// Each column has a machine. They run at the same time, since a busy host does not change a count of instructions.
 func runEmulated(ctx context.Context, p *plan, out sink) error {
 	self, err := os.Executable()
 	if err != nil {
@@ -30,27 +36,32 @@ func runEmulated(ctx context.Context, p *plan, out sink) error {
 	}
 	vm := exec.CommandContext(ctx, "go", "run", "./test/vm", "-kernels", "trixie", "-bench", self, "-varve", p.varve)
 	if p.small {
-		vm.Args = append(vm.Args, "-run", "^(bridge|varve, IPVLAN|"+kernelESP+"|"+varveESP+")$")
+		vm.Args = append(vm.Args, "-columns", withNetfilter+","+encryptedColumn, "-run", "^(bridge|varve, IPVLAN|"+kernelESP+"|"+varveESP+")$")
 	}
 	vm.Stderr = p.progress
 	text, err := vm.Output()
 	if err != nil {
-		return fmt.Errorf("the emulated machine: %w", err)
+		return fmt.Errorf("the emulated machines: %w", err)
 	}
-	var r Results
-	if err := json.Unmarshal(text, &r); err != nil {
-		return fmt.Errorf("results of the emulated machine: %w", err)
+	for line := range bytes.Lines(text) {
+		var r Results
+		if err := json.Unmarshal(line, &r); err != nil {
+			return fmt.Errorf("results of an emulated machine: %w", err)
+		}
+		out.results.Machine.Versions["emulated Linux"] = r.Machine.Kernel
+		out.results.Series = append(out.results.Series, r.Series...)
 	}
-	out.results.Machine.Versions["emulated Linux"] = r.Machine.Kernel
-	out.results.Series = append(out.results.Series, r.Series...)
 	return nil
 }
 
-// guestCommand is the part of runEmulated that runs in the machine.
-// With an argument, it measures only the ways that match it, once, and only with netfilter.
+// guestCommand is the part of runEmulated that runs in a machine. Its arguments are a regular expression and a column.
+// If the first is not empty, it measures only the ways that match it, once.
 func guestCommand(ctx context.Context, args []string, stdout, stderr io.Writer) (err error) {
+	if len(args) != 2 {
+		return errors.New("usage: bench guest WAYS COLUMN")
+	}
 	p := &plan{varve: "/bin/varve", rounds: headlineRounds, length: 50 * time.Millisecond, progress: stderr}
-	if p.small = len(args) > 0 && args[0] != ""; p.small {
+	if p.small = args[0] != ""; p.small {
 		p.rounds = 1
 		if p.ways, err = regexp.Compile(args[0]); err != nil {
 			return err
@@ -60,19 +71,20 @@ func guestCommand(ctx context.Context, args []string, stdout, stderr io.Writer) 
 	if r.Machine, err = thisMachine(os.TempDir()); err != nil {
 		return err
 	}
-	if err := p.countWays(ctx, true, sink{results: &r, section: "emulated"}); err != nil {
-		return err
+	out := sink{results: &r, section: "emulated"}
+	switch args[1] {
+	case withNetfilter:
+		err = p.countWays(ctx, true, out)
+	case encryptedColumn:
+		err = p.countEncrypted(ctx, out)
+	case withoutNetfilter:
+		if err = guest.RemoveNetfilter(); err == nil {
+			err = p.countWays(ctx, false, out)
+		}
+	default:
+		err = fmt.Errorf("there is no column %q; give %q, %q or %q", args[1], withNetfilter, withoutNetfilter, encryptedColumn)
 	}
-	if err := p.countEncrypted(ctx, sink{results: &r, section: "emulated"}); err != nil {
-		return err
-	}
-	if p.small {
-		return json.NewEncoder(stdout).Encode(r)
-	}
-	if err := guest.RemoveNetfilter(); err != nil {
-		return err
-	}
-	if err := p.countWays(ctx, false, sink{results: &r, section: "emulated"}); err != nil {
+	if err != nil {
 		return err
 	}
 	return json.NewEncoder(stdout).Encode(r)
@@ -86,9 +98,9 @@ func (p *plan) countWays(ctx context.Context, netfilter bool, out sink) (err err
 	}
 	defer os.RemoveAll(p.dir)
 	const byBPF = "--enable-bpf-masquerade"
-	column, ways := "with netfilter", p.localWays()
+	column, ways := withNetfilter, p.localWays()
 	if !netfilter {
-		column = "without netfilter"
+		column = withoutNetfilter
 		ways = slices.DeleteFunc(p.localWays(byBPF), func(w way) bool { return w.name == "ipt" || w.name == "nft" })
 	}
 	ways = append(ways, varveWays("varve, IPVLAN", &path{name: "ipvlan", label: "varve, IPVLAN",

@@ -10,6 +10,8 @@ import (
 	"slices"
 	"strings"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/varve-net/varve/test/vm/wire"
 )
 
@@ -24,8 +26,8 @@ var benchJob = job{
 var benchModules = []string{"br_netfilter", "ip_set_hash_net", "iptable_raw", "iptable_mangle", "iptable_nat", "iptable_filter", "ipt_rpfilter",
 	"xt_comment", "xt_conntrack", "xt_mark", "xt_multiport", "xt_set", "xt_tcpudp", "xt_nat", "xt_MASQUERADE", "nft_nat", "nft_numgen", "nft_reject_ipv4"}
 
-// runBench runs "bench guest" in a machine with the first kernel, which counts instructions. The results go to
-// stdout as JSON, all other lines to stderr.
+// runBench runs "bench guest" for each column, in machines with the first kernel, which count instructions. Each
+// column's results go to stdout as a line of JSON, all other lines to stderr.
 func runBench(ctx context.Context, c config, work string, stdout, stderr io.Writer) error {
 	k, err := fetch(ctx, c.cache, c.suites[0])
 	if err != nil {
@@ -37,15 +39,32 @@ func runBench(ctx context.Context, c config, work string, stdout, stderr io.Writ
 		return err
 	}
 	c.icount = true
-	m := machine{config: c, kernel: k, initrd: filepath.Join(work, "initrd"), console: filepath.Join(work, "console")}
-	err = writeInitramfs(m.initrd, k, work, contents{
+	columns, said := strings.Split(c.columns, ","), &lines{out: stderr}
+	results := make([]string, len(columns))
+	machines, ctx := errgroup.WithContext(ctx)
+	for i, column := range columns {
+		m := machine{config: c, kernel: k, initrd: filepath.Join(work, fmt.Sprint("initrd", i)), console: filepath.Join(work, fmt.Sprint("console", i))}
+		machines.Go(func() (err error) {
+			results[i], err = m.measure(ctx, work, column, said.writer())
+			return err
+		})
+	}
+	if err := machines.Wait(); err != nil {
+		return err
+	}
+	_, err = io.WriteString(stdout, strings.Join(results, ""))
+	return err
+}
+
+// measure boots the machine, and returns the line with the results of a column.
+func (m machine) measure(ctx context.Context, work, column string, stderr io.Writer) (results string, err error) {
+	err = writeInitramfs(m.initrd, m.kernel, work, contents{
 		jobs: []job{benchJob}, modules: slices.Concat(wanted, benchModules),
-		plan: wire.Plan{Jobs: []wire.Job{{Package: benchJob.pkg, Args: []string{"guest", c.run}, Program: true}}},
+		plan: wire.Plan{Jobs: []wire.Job{{Package: benchJob.pkg, Args: []string{"guest", m.config.run, column}, Program: true}}},
 	})
 	if err != nil {
-		return fmt.Errorf("initramfs: %w", err)
+		return "", fmt.Errorf("initramfs: %w", err)
 	}
-	results := ""
 	m.watch = func(line string) {
 		if strings.HasPrefix(line, "{") {
 			results = line
@@ -54,11 +73,10 @@ func runBench(ctx context.Context, c config, work string, stdout, stderr io.Writ
 		}
 	}
 	if _, err := m.run(ctx, io.Discard); err != nil {
-		return fmt.Errorf("%w\n%s", err, tail(m.console, 60))
+		return "", fmt.Errorf("%s: %w\n%s", column, err, tail(m.console, 60))
 	}
 	if results == "" {
-		return errors.New("the benchmark ended without results")
+		return "", fmt.Errorf("%s: the benchmark ended without results", column)
 	}
-	_, err = io.WriteString(stdout, results)
-	return err
+	return results, nil
 }

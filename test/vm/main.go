@@ -44,6 +44,7 @@ type config struct {
 	crash    int    // how often to kill a machine while it appends; 0: run tests
 	bench    string // path of the program test/bench; empty: run tests
 	varve    string // path of the binary that it measures
+	columns  string // what it measures, separated by commas
 }
 
 func main() {
@@ -125,6 +126,7 @@ func parse(args []string, stderr io.Writer) (config, error) {
 	fs.IntVar(&c.crash, "crash", 0, "instead of tests, kill a machine with the first kernel this many times while it appends to the log on its disk")
 	fs.StringVar(&c.bench, "bench", "", "instead of tests, run the program test/bench at this absolute path with the first kernel, and print its results")
 	fs.StringVar(&c.varve, "varve", "", "absolute path of the varve binary for -bench")
+	fs.StringVar(&c.columns, "columns", "with netfilter,encrypted,without netfilter", "what -bench measures; each column has a machine, and all run at the same time")
 	fs.BoolVar(&c.keep, "keep", false, "keep the programs, the initramfs and the console output, and print their path")
 	fs.StringVar(&c.reuse, "reuse", "", "use the programs in this folder, which an earlier run with -keep has left, instead of building them")
 	if err := fs.Parse(args); err != nil {
