@@ -26,6 +26,7 @@ const (
 	feedRate     = "stored, events/s"
 	feedLag      = "lag after the last append, ms"
 	plainPublish = "plain publishes"
+	feedAppends  = "the appends themselves"
 	feedBacklog  = "backlog"
 	feedSteady   = "10,000 appends a second"
 )
@@ -172,7 +173,7 @@ func (b *feedBench) round(ctx context.Context, p *plan, out sink, round int) err
 		return err
 	}
 	out.add(feedRate, feedSteady, "varve", float64(count)/steady.LastTime.Sub(began).Seconds())
-	out.add(feedRate, feedSteady, "the appends themselves", float64(count)/ended.Sub(began).Seconds())
+	out.add(feedRate, feedSteady, feedAppends, float64(count)/ended.Sub(began).Seconds())
 	out.add(feedLag, feedSteady, "varve", max(0, steady.LastTime.Sub(ended).Seconds()*1e3))
 	b.agent.Agent.Stop()
 	return errors.Join(b.js.DeleteStream(ctx, "varve"), b.js.DeleteStream(ctx, "plain"))

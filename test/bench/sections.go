@@ -43,7 +43,7 @@ var sections = []section{
 	{
 		name: "emulated", run: runEmulated, reference: "veth pair",
 		comparisons: []comparison{
-			{"IPVLAN: instructions for TCP_RR", cell{emulatedRR, "with netfilter", "varve, IPVLAN"}, "bridge", less},
+			{"IPVLAN: instructions for TCP_RR", cell{emulatedRR, withNetfilter, "varve, IPVLAN"}, "bridge", less},
 			{"IPsec: instructions for TCP_RR", cell{emulatedRR, encryptedColumn, varveESP}, kernelESP, less},
 		},
 		plots: []table{{emulatedRR, "TCP_RR, instructions per transaction", "bench-emulated-rr.svg"}},
@@ -188,6 +188,11 @@ var sections = []section{
 	{
 		name: "jetstream", run: runJetStream, reference: plainPublish,
 		comparisons: []comparison{{"The feed to JetStream: events/s", cell{feedRate, feedBacklog, "varve"}, plainPublish, more}},
+		figures: []figure{
+			{"the client's appends, events/s", cell{feedRate, feedSteady, feedAppends}},
+			{"the feed meanwhile, events/s", cell{feedRate, feedSteady, "varve"}},
+			{"from the last append until the stream has it, ms", cell{feedLag, feedSteady, "varve"}},
+		},
 	},
 	{
 		name: "mesh", run: goSection(meshBenchmarks),
