@@ -47,6 +47,9 @@ func thisMachine(dir string) (Machine, error) {
 			break
 		}
 	}
+	if runtime.GOARCH == "amd64" && !bytes.Contains(info, []byte(" sha_ni")) { // the hash chain is much slower then
+		m.CPU += " without SHA instructions"
+	}
 	if m.Disk, err = fileSystem(dir); err != nil {
 		return m, err
 	}
@@ -60,10 +63,17 @@ func thisMachine(dir string) (Machine, error) {
 			m.Versions[name] = cmp.Or(regexp.MustCompile(`\d+(\.\d+)+`).FindString(line), line)
 		}
 	}
-	if commit, err := exec.Command("git", "describe", "--always", "--dirty").Output(); err == nil {
-		m.Versions["varve"] = strings.TrimSpace(string(commit))
-	}
 	return m, nil
+}
+
+// versionOf asks a varve binary for its version. The working tree may have another one.
+func versionOf(varve string) (string, error) {
+	said, err := exec.Command(varve, "version").Output()
+	if err != nil {
+		return "", fmt.Errorf("%s version: %w", varve, err)
+	}
+	version, _, _ := strings.Cut(strings.TrimPrefix(string(said), "varve "), ",")
+	return version, nil
 }
 
 // fileSystem is the type of the file system that holds a directory.

@@ -179,6 +179,9 @@ func (o *options) begin() (*Results, error) {
 	if err != nil {
 		return nil, err
 	}
+	if machine.Versions["varve"], err = versionOf(o.varve); err != nil {
+		return nil, err
+	}
 	binary, err := os.ReadFile(o.varve)
 	if err != nil {
 		return nil, err
