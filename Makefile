@@ -116,6 +116,8 @@ TEST_REPORT = $(GO) run ./hack/testreport -repeat 'make $@$(if $(filter-out 1,$(
 TEST_ENV = PATH=$(GRPCURL):$(RCLONE):$(TRAEFIK):$(PROMETHEUS):$(HELM):$$PATH VARVE_TEST_BINARY=$(BIN)/test/varve
 TEST_TAGS := $(if $(MICROMAMBA),-tags apiserver)
 GATE_PACKAGES = $(sort $(shell awk '/^ *[a-z]/ {print "./test/" $$1}' test/gate.txt))
+# Slow packages whose tests only compute. They wait for no clock, so they can use the CPU time that agents leave over.
+CPU_PACKAGES := $(addprefix $(MODULE)/,audit fsm policy/policytest projections cmd/varve/internal/policydiff hack/internal/archtest hack/internal/purity)
 # The slowest package starts first, so that it does not run alone at the end.
 LONG_PACKAGES := $(if $(filter ./...,$(PKG)),./test/cluster ./test/...,$(PKG))
 
@@ -126,10 +128,13 @@ test: GATE_ONLY := $(filter ./...,$(PKG)$(if $(value RUN),-run))
 test: deps-test vet test-programs ## Run the gate's tests: all outside test/, and those in test/gate.txt (needs root); PKG=./test/dns RUN=regexp runs any others
 	@$(if $(MICROMAMBA),,echo 'The tests against a Kubernetes API server do not run, since micromamba is missing.')
 ifeq ($(PKG)$(value RUN),./...)
-	@# The packages below test/ start agents. hack/suite.sh runs them one at a time.
-	@packages=$$($(GO) list $(TEST_TAGS) ./... | grep -v '^$(MODULE)/test/'); code=0; { \
+	@# The packages below test/ start agents. hack/suite.sh runs them one at a time, and CPU_PACKAGES run beside them.
+	@# The pipe between the two carries nothing. Unlike &, it lets Ctrl-C end both.
+	@packages=$$($(GO) list $(TEST_TAGS) ./... | grep -v -e '^$(MODULE)/test/' $(CPU_PACKAGES:%=-e '^%$$')); code=0; { \
 	  $(TEST_ENV) $(go_test) $(TEST_TAGS) $$packages || $(if $(FAILFAST),exit,code=1); \
-	  $(TEST_ENV) $(call go_test,gate) -p 2 $(TEST_TAGS) $(GATE_PACKAGES) && exit $$code; \
+	  $(TEST_ENV) nice -n 19 env $(go_test) -exec 'env $(FAST)' $(TEST_TAGS) $(CPU_PACKAGES) >$(BIN)/test/cpu.json | \
+	    $(TEST_ENV) $(call go_test,gate) -p 2 $(TEST_TAGS) $(GATE_PACKAGES) || code=1; \
+	  cat $(BIN)/test/cpu.json && exit $$code; \
 	} | $(TEST_REPORT)
 else
 	@$(TEST_ENV) $(go_test) $(TEST_TAGS) $(PKG) | $(TEST_REPORT)

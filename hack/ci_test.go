@@ -43,13 +43,13 @@ exit 2
 `
 
 func TestStepsOfCI(t *testing.T) {
-	const gate = "check check-generated check-ui check-darwin demo lint test"
+	const gate = "check-format check-modules check-api check-generated check-ui check-darwin demo lint test"
 	for _, tt := range []struct {
 		command, made, ends string
 		passes              bool
 	}{
 		{".ci/run", gate, `ci: passed in \d+ s`, true},
-		{"FAILS=check-generated .ci/run", "check check-generated", "repeat the step with: make check-generated", false},
+		{"FAILS=check-generated .ci/run", "check-format check-modules check-api check-generated", "repeat the step with: make check-generated", false},
 		{"FAILS=test .ci/run", gate, "repeat the step with: make test FAILFAST=1", false},
 		{".ci/full test-race bench", "test-race bench", `ci: passed in \d+ s`, true},
 		{".ci/full test typo", "", "there is no step 'typo'.*", false},
@@ -67,6 +67,34 @@ func TestStepsOfCI(t *testing.T) {
 		}
 		if made := strings.TrimSpace(r.must("cat made")); made != tt.made {
 			t.Errorf("%s made %q, want %q", tt.command, made, tt.made)
+		}
+	}
+}
+
+// fakeGo has one package for each of the gate's calls of go test. The one in $FAILS fails.
+const fakeGo = `#!/bin/bash
+case $1 in
+list) printf 'github.com/varve-net/varve/%s\n' audit audit/below test/dns ;;
+run) cat ;;
+test)
+	for name in audit audit/below test/dns; do
+		[[ "$* " == *"/$name "* ]] || continue
+		echo "ran:$name"
+		[[ $FAILS != "$name" ]] || exit 1
+	done ;;
+esac
+`
+
+func TestGateRunsEachPackageOnce(t *testing.T) {
+	r := newRepository(t)
+	r.write("bin/go", fakeGo)
+	r.write("test/gate.txt", "dns TestOne\n")
+	for _, fails := range []string{"", "audit", "audit/below", "test/dns"} {
+		// The make that started this test has put its own variables into the environment.
+		out, err := r.run("env -i PATH=$PWD/bin:$PATH FAILS=" + fails + " make -f $HACK/../Makefile -o deps-test -o vet -o test-programs test BIN=$PWD")
+		ran := strings.Join(regexp.MustCompile(`ran:\S+`).FindAllString(out, -1), " ")
+		if (err == nil) != (fails == "") || ran != "ran:audit/below ran:test/dns ran:audit" {
+			t.Errorf("with a failure in %q: %v\n%s", fails, err, out)
 		}
 	}
 }
