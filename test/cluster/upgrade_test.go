@@ -32,9 +32,6 @@ func TestUpgrade(t *testing.T) {
 		return
 	}
 	for _, release := range testbin.Releases()[1:] { // the first has no clusters
-		if release == "8f5b229b" { // it has the events and protocols of the release before it
-			continue
-		}
 		t.Run(release, func(t *testing.T) {
 			t.Parallel()
 			upgrade(t, testbin.Release(t, release))
