@@ -98,7 +98,7 @@ var errDiskHangs = errors.New("the disk does not answer")
 
 // writeRecord replaces the record. After a timeout it fails at once, until the disk answers.
 func (d *Dataplane) writeRecord(r hostRecord) error {
-	if d.recording.Stalled() {
+	if _, age := d.recording.Backlog(); age >= recordTimeout {
 		return errDiskHangs
 	}
 	done := make(chan error, 1)

@@ -1,0 +1,36 @@
+package dataplane
+
+import (
+	"errors"
+	"path/filepath"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// An error ends an agent that is starting. So an earlier write that is only slow must not cause one.
+func TestRecordWaitsForASlowDisk(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := &Dataplane{config: Config{HostRecord: filepath.Join(t.TempDir(), "host.json")}}
+		r := hostRecord{Sysctls: []oldSysctl{{File: forwarding6}}}
+		d.recording.Do(0, func() { time.Sleep(recordTimeout / 2) })
+		if err := d.writeRecord(r); err != nil {
+			t.Errorf("a slow disk: %v", err)
+		}
+		if got, err := readRecord(d.config.HostRecord); err != nil || !got.has(forwarding6) {
+			t.Errorf("the record has %+v: %v", got, err)
+		}
+
+		d.recording.Do(0, func() { time.Sleep(time.Hour) })
+		for _, want := range []time.Duration{recordTimeout, 0} {
+			began := time.Now()
+			if err := d.writeRecord(r); !errors.Is(err, errDiskHangs) || time.Since(began) != want {
+				t.Errorf("a disk that hangs: %v after %s; want an error after %s", err, time.Since(began), want)
+			}
+		}
+		time.Sleep(2 * time.Hour)
+		if err := d.writeRecord(r); err != nil {
+			t.Errorf("the disk answers again: %v", err)
+		}
+	})
+}
