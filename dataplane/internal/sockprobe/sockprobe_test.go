@@ -2,7 +2,6 @@ package sockprobe
 
 import (
 	"errors"
-	"fmt"
 	"os"
 	"strings"
 	"testing"
@@ -70,18 +69,24 @@ func TestFaultsAreFound(t *testing.T) {
 	}
 }
 
-// The trials must run on each kernel, and always give the same result.
+// The trials must run on each kernel, and always exclude the same receivers. The reason may differ: a trial ends at
+// the first fault that it meets, and a kernel can have several.
 func TestThisKernel(t *testing.T) {
-	inNamespace(t, func() {
-		first := Run()
-		t.Logf("%+v", first)
-		for _, err := range []error{first.Splice, first.Blocking, first.FIONREAD} {
+	exclusions := func(r Result) (excluded [3]bool) {
+		for i, err := range []error{r.Splice, r.Blocking, r.FIONREAD} {
+			excluded[i] = err != nil
 			if err != nil && (strings.Contains(err.Error(), "trial") || strings.Contains(err.Error(), "no data arrives") || strings.Contains(err.Error(), "does not wait")) {
 				t.Errorf("a trial did not run: %v", err)
 			}
 		}
+		return excluded
+	}
+	inNamespace(t, func() {
+		first := Run()
+		t.Logf("%+v", first)
+		want := exclusions(first)
 		for range 20 {
-			if r := Run(); fmt.Sprint(r) != fmt.Sprint(first) {
+			if r := Run(); exclusions(r) != want {
 				t.Errorf("first %+v, then %+v", first, r)
 			}
 		}
