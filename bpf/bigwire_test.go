@@ -2,6 +2,7 @@ package bpf
 
 import (
 	"crypto/sha256"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
@@ -11,23 +12,28 @@ import (
 	"testing"
 
 	"github.com/vishvananda/netlink"
-
-	"github.com/varve-net/varve/bpf/abi"
+	"golang.org/x/sys/unix"
 )
 
-// forwarded returns the number of packets and bytes that were forwarded to containers.
-func (n *node) forwarded() (packets, bytes uint64) {
-	n.t.Helper()
-	counters, _, err := n.o.ReadCounters()
-	if err != nil {
-		n.t.Fatal(err)
+// longerThan returns a socket that gets the first byte of each frame of the second pod with more than size bytes.
+func (n *node) longerThan(t *testing.T, size int) (fd int) {
+	t.Helper()
+	filter := []unix.SockFilter{
+		{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_LEN},
+		{Code: unix.BPF_JMP | unix.BPF_JGT | unix.BPF_K, K: uint32(size), Jf: 1},
+		{Code: unix.BPF_RET | unix.BPF_K, K: 1},
+		{Code: unix.BPF_RET | unix.BPF_K},
 	}
-	for _, c := range counters {
-		if c.Reason == abi.Forwarded && c.Direction == abi.Ingress {
-			return c.Packets, c.Bytes
+	do(t, n.pods[1], func() (err error) {
+		if fd, err = unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0); err != nil {
+			return err
 		}
-	}
-	return 0, 0
+		t.Cleanup(func() { _ = unix.Close(fd) })
+		return errors.Join(
+			unix.SetsockoptSockFprog(fd, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, &unix.SockFprog{Len: uint16(len(filter)), Filter: &filter[0]}),
+			unix.Bind(fd, &unix.SockaddrLinklayer{Protocol: binary.NativeEndian.Uint16([]byte{0, unix.ETH_P_ALL})}))
+	})
+	return fd
 }
 
 // big sets the MTU on both sides of both pairs, and lets packets grow to size bytes. It
@@ -77,6 +83,10 @@ func TestWireBig(t *testing.T) {
 	if _, err := rnd.Read(data); err != nil {
 		t.Fatal(err)
 	}
+	// TCP makes packets of what it sends in a millisecond, which is little on a slow machine. BBR would ignore this minimum.
+	runIn(t, n.pods[0], "echo 255 >/proc/sys/net/ipv4/tcp_min_tso_segs; echo reno >/proc/sys/net/ipv4/tcp_congestion_control")
+	// A packet also has at most half of the receiver's window, which would otherwise grow only as fast as the receiver reads.
+	runIn(t, n.pods[1], "echo 4096 %[1]d %[1]d >/proc/sys/net/ipv4/tcp_rmem", size)
 	for _, tt := range []struct{ mtu, gso int }{{1500, 65536}, {9000, 65536}, {1500, 196608}, {9000, 196608}} {
 		ipv4 := n.big(tt.mtu, tt.gso)
 		families(t, func(t *testing.T, v family) {
@@ -84,19 +94,10 @@ func TestWireBig(t *testing.T) {
 			if v.of(n.b).Is4() {
 				gso = ipv4
 			}
-			// A slow sender fills its packets less, so try several transfers.
-			for attempt := 1; ; attempt++ {
-				packets, bytes := n.forwarded()
-				n.transfer(t, v, data)
-				p, b := n.forwarded()
-				mean := (b - bytes) / (p - packets) // includes acknowledgements
-				t.Logf("MTU %d, GSO %d: %d packets of %d bytes on average", tt.mtu, gso, p-packets, mean)
-				if mean >= uint64(gso)/8 {
-					return
-				}
-				if attempt == 5 {
-					t.Fatalf("packets have %d bytes on average, so they were not big", mean)
-				}
+			big := n.longerThan(t, gso/2)
+			n.transfer(t, v, data)
+			if _, err := unix.Read(big, make([]byte, 1)); err != nil {
+				t.Errorf("MTU %d, GSO %d: no packet of more than %d bytes arrived: %v", tt.mtu, gso, gso/2, err)
 			}
 		})
 	}
