@@ -24,6 +24,10 @@ func (s *Store) Follow(ctx context.Context, fromNS int64, flow func(*Flow) error
 	to := &follower{flows: make(chan Flow, followBuffer)}
 	s.mu.Lock()
 	segments := s.snapshotLocked()
+	toNS := s.now().UnixNano()
+	if segments.pending != nil {
+		toNS = segments.pending.toNS // the follower gets what comes later, so that is no gap
+	}
 	s.followers[to] = struct{}{}
 	s.mu.Unlock()
 	defer func() {
@@ -31,7 +35,7 @@ func (s *Store) Follow(ctx context.Context, fromNS int64, flow func(*Flow) error
 		delete(s.followers, to)
 		s.mu.Unlock()
 	}()
-	if err := s.read(ctx, segments, fromNS, s.now().UnixNano(), flow, gap); err != nil {
+	if err := s.read(ctx, segments, fromNS, toNS, flow, gap); err != nil {
 		return err
 	}
 	if err := live(); err != nil {
