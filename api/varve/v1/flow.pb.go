@@ -250,7 +250,10 @@ type ObserveRequest struct {
 	// The flows of all nodes, ordered by time; last counts them together. Nodes that have left are read from the archive.
 	// A Coverage with all gaps comes after the recorded flows. With follow, new flows and gaps then come as they arrive, and
 	// a new Coverage comes whenever a node fails, is back, joins or leaves.
-	AllNodes      bool `protobuf:"varint,6,opt,name=all_nodes,json=allNodes,proto3" json:"all_nodes,omitempty"`
+	AllNodes bool `protobuf:"varint,6,opt,name=all_nodes,json=allNodes,proto3" json:"all_nodes,omitempty"`
+	// With last, only flows are sent. This adds the gaps that may hide one of the newest flows; at most last, the newest.
+	// It has no effect with all_nodes.
+	WithGaps      bool `protobuf:"varint,7,opt,name=with_gaps,json=withGaps,proto3" json:"with_gaps,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -323,6 +326,13 @@ func (x *ObserveRequest) GetFilter() *FlowFilter {
 func (x *ObserveRequest) GetAllNodes() bool {
 	if x != nil {
 		return x.AllNodes
+	}
+	return false
+}
+
+func (x *ObserveRequest) GetWithGaps() bool {
+	if x != nil {
+		return x.WithGaps
 	}
 	return false
 }
@@ -1276,14 +1286,15 @@ const file_api_varve_v1_flow_proto_rawDesc = "" +
 	"\bresponse\"@\n" +
 	"\x12ExportFlowsRequest\x12\x14\n" +
 	"\x05since\x18\x01 \x01(\tR\x05since\x12\x14\n" +
-	"\x05until\x18\x02 \x01(\tR\x05until\"\xb3\x01\n" +
+	"\x05until\x18\x02 \x01(\tR\x05until\"\xd0\x01\n" +
 	"\x0eObserveRequest\x12\x14\n" +
 	"\x05since\x18\x01 \x01(\tR\x05since\x12\x14\n" +
 	"\x05until\x18\x02 \x01(\tR\x05until\x12\x12\n" +
 	"\x04last\x18\x03 \x01(\x04R\x04last\x12\x16\n" +
 	"\x06follow\x18\x04 \x01(\bR\x06follow\x12,\n" +
 	"\x06filter\x18\x05 \x01(\v2\x14.varve.v1.FlowFilterR\x06filter\x12\x1b\n" +
-	"\tall_nodes\x18\x06 \x01(\bR\ballNodes\"\xdc\x03\n" +
+	"\tall_nodes\x18\x06 \x01(\bR\ballNodes\x12\x1b\n" +
+	"\twith_gaps\x18\a \x01(\bR\bwithGaps\"\xdc\x03\n" +
 	"\n" +
 	"FlowFilter\x12\x1a\n" +
 	"\bverdicts\x18\x01 \x03(\tR\bverdicts\x12\x1b\n" +

@@ -77,7 +77,7 @@ func (s *Service) observeOwn(ctx context.Context, req *varvev1.ObserveRequest, k
 	if err := send(nil); err != nil {
 		return err
 	}
-	out := flowSender{node: s.Node, view: s.Log.View, keep: keep, last: req.Last, send: send}
+	out := flowSender{node: s.Node, view: s.Log.View, keep: keep, last: req.Last, withGaps: req.WithGaps, send: send}
 	if out.onMap, err = s.Namer.Filter(ctx, req.Filter.GetMap(), s.Node, from, to); err != nil {
 		return apierr.FromPast(ctx, err)
 	}
@@ -114,6 +114,9 @@ type flowSender struct {
 	kept  []*varvev1.ObserveResponse // a ring with the last ones; the oldest is at next
 	next  int
 	send  sendObserved
+
+	withGaps bool        // also send gaps if there is a limit
+	gaps     []flows.Gap // the last ones
 }
 
 func (o *flowSender) flow(f *flows.Flow) error {
@@ -142,20 +145,44 @@ func (o *flowSender) flow(f *flows.Flow) error {
 	return nil
 }
 
-// gap sends a gap of the record, unless there is a limit.
+// gap sends a gap of the record. With a limit, it keeps the gap for flush, or leaves it out.
 func (o *flowSender) gap(g flows.Gap) error {
-	if o.last > 0 {
-		return nil
+	if o.last == 0 {
+		return o.send(gapResponse(g))
 	}
-	return o.send(&varvev1.ObserveResponse{Response: &varvev1.ObserveResponse_Gap{Gap: convert.Gap(g)}})
+	if beforeRecord := g.FromNS == 0 && g.Damaged == ""; o.withGaps && !beforeRecord {
+		if o.gaps = append(o.gaps, g); uint64(len(o.gaps)) > o.last {
+			o.gaps = o.gaps[1:]
+		}
+	}
+	return nil
 }
 
+func gapResponse(g flows.Gap) *varvev1.ObserveResponse {
+	return &varvev1.ObserveResponse{Response: &varvev1.ObserveResponse_Gap{Gap: convert.Gap(g)}}
+}
+
+// flush sends the kept flows, and the gaps between and after them. Earlier gaps matter only if the limit is not reached.
 func (o *flowSender) flush() error {
+	var all []*varvev1.ObserveResponse
+	gaps, full := o.gaps, uint64(len(o.kept)) == o.last
 	for i := range o.kept {
-		if err := o.send(o.kept[(o.next+i)%len(o.kept)]); err != nil {
+		r := o.kept[(o.next+i)%len(o.kept)]
+		for atNS := r.GetFlow().FirstUnixNs; len(gaps) > 0 && gaps[0].FromNS < atNS; gaps = gaps[1:] {
+			if i > 0 || !full || gaps[0].ToNS > atNS {
+				all = append(all, gapResponse(gaps[0]))
+			}
+		}
+		all = append(all, r)
+	}
+	for _, g := range gaps {
+		all = append(all, gapResponse(g))
+	}
+	for _, r := range all {
+		if err := o.send(r); err != nil {
 			return err
 		}
 	}
-	o.last, o.kept = 0, nil
+	o.last, o.kept, o.gaps = 0, nil, nil
 	return nil
 }

@@ -38,8 +38,8 @@ func Observe(conn *connection.Connection, out *output.Printer) *cobra.Command {
 		Long: `
 Show flows that this node has recorded: both ends, the verdict, the rule that decided,
 how often and when. Equal flows within five seconds are one line. Without --since and
---last the newest 20 are shown. Gaps in the record are shown too. "varve monitor" shows
-every event as it happens.
+--last the newest 20 are shown. Gaps in the record are shown too, but JSON and YAML have
+only flows if their number is limited. "varve monitor" shows every event as it happens.
 
 With --all-nodes each line begins with its node, and the nodes that have left are read
 from the archive. Standard error says what is covered.
@@ -68,6 +68,7 @@ end of the record.`,
 			if out.Format == formatJSONPB {
 				out.Format = output.JSON
 			}
+			req.WithGaps = out.Format == output.Table // for scripts, each of the newest items is a flow
 			stream, err := c.Flows.Observe(cmd.Context(), connect.NewRequest(req))
 			if err != nil {
 				return calls.StreamEnd(cmd.Context(), err)
