@@ -75,6 +75,12 @@ func (d *Dataplane) Events(ctx context.Context, fn func(Event) error) error {
 	}
 }
 
+// The bits of abi.Event.DSCP, as in abi.h.
+const (
+	eventOpens     = 1 << 8
+	eventContinues = 1 << 9
+)
+
 // decodeEvent decodes a record that the programs wrote.
 func decodeEvent(raw []byte) (Event, error) {
 	var e abi.Event
@@ -91,7 +97,9 @@ func decodeEvent(raw []byte) (Event, error) {
 		Type: e.Type, Reason: e.Reason, Direction: e.Direction, SinceBoot: time.Duration(e.TimeNS),
 		Endpoint: e.Endpoint, Ifindex: int(e.Ifindex), EtherType: be.Uint16(e.EtherTypeBE[:]), Protocol: e.Protocol, DSCP: uint8(e.DSCP),
 		SrcPort: be.Uint16(e.SrcPortBE[:]), DstPort: be.Uint16(e.DstPortBE[:]), Length: int(e.Length),
-		SrcPeer: e.SrcPeer, DstPeer: e.DstPeer, Row: e.Row, Table: e.Table, Opens: e.DSCP>>8 != 0,
+		SrcPeer: e.SrcPeer, DstPeer: e.DstPeer, Row: e.Row, Table: e.Table, Opens: e.DSCP&eventOpens != 0,
+		// With a conntrack entry, the reason would be PolicyRevoked.
+		Untracked: e.DSCP&eventContinues != 0 && e.Type == abi.EventDrop && (e.Reason == abi.PolicyDefaultDeny || e.Reason == abi.PolicyDenied),
 	}
 	if !e.Src.IsZero() || !e.Dst.IsZero() {
 		out.Src, out.Dst = e.Src.Addr(), e.Dst.Addr()

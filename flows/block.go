@@ -57,7 +57,7 @@ func (b *block) encode() ([]byte, error) {
 			SourceIdentity: f.SrcIdentity, DestinationIdentity: f.DstIdentity,
 			Protocol: uint32(f.Protocol), Port: uint32(f.Port), Verdict: uint32(f.Verdict), Reason: uint32(f.Reason), Direction: uint32(f.Direction),
 			Row: f.Row, FirstNs: uint64(max(0, f.FirstNS-b.fromNS)), LastNs: uint64(max(0, f.LastNS-b.fromNS)), Count: f.Count,
-			FirstRevision: uint64(f.FirstRevision), MoreRevisions: uint64(f.LastRevision - f.FirstRevision),
+			FirstRevision: uint64(f.FirstRevision), MoreRevisions: uint64(f.LastRevision - f.FirstRevision), Untracked: f.Untracked,
 		}
 		for _, r := range f.Rules {
 			out.Rules = append(out.Rules, strings.add(r))
@@ -108,7 +108,7 @@ func decodeBlock(raw []byte) (*block, error) {
 			Key: Key{
 				Src: addrs[f.Source], Dst: addrs[f.Destination], SrcName: texts[f.SourceName], DstName: texts[f.DestinationName],
 				SrcIdentity: f.SourceIdentity, DstIdentity: f.DestinationIdentity, Protocol: uint8(f.Protocol), Port: uint16(f.Port),
-				Verdict: Verdict(f.Verdict), Reason: abi.Reason(f.Reason), Direction: abi.Direction(f.Direction), Row: f.Row,
+				Verdict: Verdict(f.Verdict), Reason: abi.Reason(f.Reason), Direction: abi.Direction(f.Direction), Row: f.Row, Untracked: f.Untracked,
 				Request: Request{
 					Protocol: texts[r.GetProtocol()], Method: texts[r.GetMethod()], Path: texts[r.GetPath()], Host: texts[r.GetHost()], Status: uint16(r.GetStatus()),
 					Rule: texts[r.GetRule()], Problem: texts[r.GetProblem()], QueryType: uint16(r.GetQueryType()), RCode: uint16(r.GetRcode()),

@@ -54,7 +54,10 @@ type Key struct {
 	Verdict                  Verdict
 	Reason                   abi.Reason // why the packet was dropped
 	Direction                abi.Direction
-	Row                      uint64 // the policy row that decided; 0: none
+	// Untracked says that policy has dropped later packets of a TCP or SCTP connection that has no conntrack entry.
+	// They may be replies, and then Dst is the client. Older records never say so.
+	Untracked bool
+	Row       uint64 // the policy row that decided; 0: none
 	// Request is the request that a proxy saw. The zero Request means a flow of packets.
 	// The connection of a request is a flow of its own.
 	Request Request

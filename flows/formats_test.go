@@ -45,7 +45,7 @@ func listing(t *testing.T, dir string) string {
 	defer s.Close()
 	var b strings.Builder
 	err = s.Read(t.Context(), 100*second, 200*second, func(f *Flow) error {
-		text := fmt.Sprintf("flow %+v\n", *f)
+		text := strings.Replace(fmt.Sprintf("flow %+v\n", *f), " Untracked:false", "", 1)
 		if f.Request == (Request{}) { // older versions recorded no more than this
 			text = strings.NewReplacer(fmt.Sprintf(" Request:%+v", f.Request), "", " LatencyNS:0", "").Replace(text)
 		}

@@ -139,7 +139,7 @@ func onOtherNode(view fsm.View, pod, node string) bool {
 // Sample returns the newest flow of a way in a period. It prefers a broken one, then any
 // dropped one; these may be requests or DNS questions. It returns nil if there is none.
 func Sample(ctx context.Context, record *flows.Store, names *Names, way Edge, fromNS, toNS int64) (found *flows.Flow, err error) {
-	const allowed, refused, broken = 0, 1, 2
+	const allowed, untracked, refused, broken = 0, 1, 2, 3
 	best := allowed
 	err = record.Read(ctx, fromNS, toNS, func(f *flows.Flow) error {
 		if f.Request.Protocol != "" && f.Verdict != flows.Dropped || f.Protocol != way.Protocol || f.Port != way.Port {
@@ -151,6 +151,8 @@ func Sample(ctx context.Context, record *flows.Store, names *Names, way Edge, fr
 		rank := allowed
 		if record.Broken(f) {
 			rank = broken
+		} else if f.Untracked {
+			rank = untracked
 		} else if f.Verdict == flows.Dropped {
 			rank = refused
 		}

@@ -534,5 +534,5 @@ type Event struct {
 	Protocol    uint8
 	Reason      Reason
 	EtherTypeBE [2]byte
-	DSCP        uint16 // of the IP header; bit 8 says that the packet can only be the first of a flow
+	DSCP        uint16 // of the IP header; bit 8 says that the packet can only be the first of a flow, bit 9 that it continues a connection
 }

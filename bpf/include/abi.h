@@ -525,5 +525,9 @@ struct event {
 	__u8 protocol;
 	__u8 reason; /* enum reason */
 	__be16 ethertype;
-	__u16 dscp; /* of the IP header; bit 8 is PKT_OPENS */
+	__u16 dscp; /* of the IP header, with the two bits below */
 };
+
+/* Older programs set neither bit, and their events may still be in the ring buffer. */
+#define EVENT_OPENS (1U << 8)	  /* as PKT_OPENS */
+#define EVENT_CONTINUES (1U << 9) /* TCP or SCTP, and not the first packet of a connection */

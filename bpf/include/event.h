@@ -95,7 +95,10 @@ __noinline int emit(struct __sk_buff *skb, const struct packet *p, const struct 
 		e->dscp = bpf_ntohs(e->dscp) >> 6 & 0x3f;
 	else
 		e->dscp = 0;
-	e->dscp |= (p->flags & PKT_OPENS) << 8;
+	if (p->flags & PKT_OPENS)
+		e->dscp |= EVENT_OPENS;
+	else if (p->tcp)
+		e->dscp |= EVENT_CONTINUES;
 	bpf_ringbuf_submit(e, 0);
 	return 0;
 }

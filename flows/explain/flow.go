@@ -34,7 +34,7 @@ func (e *Event) Flow() (flows.Flow, bool) {
 	case e.Type == abi.EventAudited:
 		f.Verdict, f.Reason = flows.Audited, e.Reason
 	case e.Type == abi.EventDrop:
-		f.Verdict, f.Reason = flows.Dropped, e.Reason
+		f.Verdict, f.Reason, f.Untracked = flows.Dropped, e.Reason, e.Untracked
 	default:
 		return f, false
 	}

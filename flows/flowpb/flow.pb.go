@@ -152,6 +152,7 @@ type Flow struct {
 	FirstRevision       uint64                 `protobuf:"varint,17,opt,name=first_revision,json=firstRevision,proto3" json:"first_revision,omitempty"` // revision in force when the flow was first seen
 	MoreRevisions       uint64                 `protobuf:"varint,18,opt,name=more_revisions,json=moreRevisions,proto3" json:"more_revisions,omitempty"` // how many revisions came into force after that, until the flow was last seen
 	Request             *Request               `protobuf:"bytes,19,opt,name=request,proto3" json:"request,omitempty"`                                   // only if a proxy judged the request; not set for a flow of packets
+	Untracked           bool                   `protobuf:"varint,20,opt,name=untracked,proto3" json:"untracked,omitempty"`                              // flows.Key.Untracked
 	unknownFields       protoimpl.UnknownFields
 	sizeCache           protoimpl.SizeCache
 }
@@ -319,6 +320,13 @@ func (x *Flow) GetRequest() *Request {
 	return nil
 }
 
+func (x *Flow) GetUntracked() bool {
+	if x != nil {
+		return x.Untracked
+	}
+	return false
+}
+
 // Request is an HTTP request, the start of a TLS connection, or a DNS question. All fields except status,
 // latency_ns, query_type, rcode and query_string are indexes of strings.
 type Request struct {
@@ -462,7 +470,7 @@ const file_flows_flowpb_flow_proto_rawDesc = "" +
 	"overflowed\x12\x18\n" +
 	"\astrings\x18\x06 \x03(\tR\astrings\x12\x1c\n" +
 	"\taddresses\x18\a \x03(\fR\taddresses\x12)\n" +
-	"\x05flows\x18\b \x03(\v2\x13.varve.flow.v1.FlowR\x05flows\"\xda\x04\n" +
+	"\x05flows\x18\b \x03(\v2\x13.varve.flow.v1.FlowR\x05flows\"\xf8\x04\n" +
 	"\x04Flow\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\rR\x06source\x12 \n" +
 	"\vdestination\x18\x02 \x01(\rR\vdestination\x12\x1f\n" +
@@ -484,7 +492,8 @@ const file_flows_flowpb_flow_proto_rawDesc = "" +
 	"\x05count\x18\x10 \x01(\x04R\x05count\x12%\n" +
 	"\x0efirst_revision\x18\x11 \x01(\x04R\rfirstRevision\x12%\n" +
 	"\x0emore_revisions\x18\x12 \x01(\x04R\rmoreRevisions\x120\n" +
-	"\arequest\x18\x13 \x01(\v2\x16.varve.flow.v1.RequestR\arequest\"\xa2\x02\n" +
+	"\arequest\x18\x13 \x01(\v2\x16.varve.flow.v1.RequestR\arequest\x12\x1c\n" +
+	"\tuntracked\x18\x14 \x01(\bR\tuntracked\"\xa2\x02\n" +
 	"\aRequest\x12\x1a\n" +
 	"\bprotocol\x18\x01 \x01(\rR\bprotocol\x12\x16\n" +
 	"\x06method\x18\x02 \x01(\rR\x06method\x12\x12\n" +

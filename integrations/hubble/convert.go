@@ -156,6 +156,9 @@ func (t *converter) flow(f *flows.Flow, event *flow.CiliumEventType) *flow.Flow 
 		Source: t.end(f.SrcName, f.SrcIdentity), Destination: t.end(f.DstName, f.DstIdentity), DestinationNames: t.namesOf(f, true),
 		EventType: event, TrafficDirection: direction(f), IsReply: wrapperspb.Bool(false), L4: layer4(f),
 	}
+	if isMidstream(f) {
+		out.IsReply = nil
+	}
 	if isLayer7(f) {
 		out.Type, out.L7 = flow.FlowType_L7, layer7(f)
 	}
@@ -241,11 +244,16 @@ func version(a netip.Addr) flow.IPVersion {
 	return flow.IPVersion_IPv6
 }
 
+// isMidstream reports whether a flow has later packets of a connection. The record has neither their flags, nor whether they are replies.
+func isMidstream(f *flows.Flow) bool {
+	return f.Untracked || f.Reason == abi.PolicyRevoked
+}
+
 func layer4(f *flows.Flow) *flow.Layer4 {
 	port := uint32(f.Port)
 	switch f.Protocol {
 	case policy.ProtoTCP:
-		return &flow.Layer4{Protocol: &flow.Layer4_TCP{TCP: &flow.TCP{DestinationPort: port, Flags: &flow.TCPFlags{SYN: true}}}}
+		return &flow.Layer4{Protocol: &flow.Layer4_TCP{TCP: &flow.TCP{DestinationPort: port, Flags: &flow.TCPFlags{SYN: !isMidstream(f)}}}}
 	case policy.ProtoUDP:
 		return &flow.Layer4{Protocol: &flow.Layer4_UDP{UDP: &flow.UDP{DestinationPort: port}}}
 	case policy.ProtoSCTP:

@@ -148,7 +148,7 @@ func newMatcher(f *flow.FlowFilter) (m matcher, err error) {
 	})
 	add(len(f.TcpFlags) > 0, func(_ *converter, x *flows.Flow) bool {
 		// A flow is recorded at its first packet, which has only the flag SYN.
-		return x.Protocol == policy.ProtoTCP && slices.ContainsFunc(f.TcpFlags, func(t *flow.TCPFlags) bool {
+		return x.Protocol == policy.ProtoTCP && !isMidstream(x) && slices.ContainsFunc(f.TcpFlags, func(t *flow.TCPFlags) bool {
 			return !(t.FIN || t.RST || t.PSH || t.ACK || t.URG || t.ECE || t.CWR || t.NS)
 		})
 	})

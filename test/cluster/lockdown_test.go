@@ -1,16 +1,11 @@
 package cluster
 
 import (
-	"context"
 	"fmt"
 	"net/netip"
 	"regexp"
 	"strings"
 	"testing"
-
-	"connectrpc.com/connect"
-
-	varvev1 "github.com/varve-net/varve/api/varve/v1"
 )
 
 // A label gives a container a table that does not fit into a map of a fixed size. The container must not keep its old,
@@ -86,14 +81,7 @@ func (w *testCluster) explainsLockdown(from, to *container, port uint16) {
 	if from.NS.ExchangeTCP(netip.AddrPortFrom(to.addrs[0], port), silence) == nil {
 		w.Fatalf("port %d answers", port)
 	}
-	var got *connect.Response[varvev1.ExplainTrafficResponse]
-	w.eventually("the drop is recorded", func(ctx context.Context) (err error) {
-		got, err = from.node.Client.Traffic.Explain(ctx, connect.NewRequest(&varvev1.ExplainTrafficRequest{
-			From: "default/" + from.name, To: "default/" + to.name, Port: fmt.Sprint(port, "/tcp"), Seconds: 3600,
-		}))
-		return err
-	})
-	if !strings.Contains(got.Msg.Problem, "A lockdown dropped") {
-		w.Errorf("the web UI says %v", got.Msg)
+	if got := w.explanation(from, to, port); !strings.Contains(got.Problem, "A lockdown dropped") {
+		w.Errorf("the web UI says %v", got)
 	}
 }

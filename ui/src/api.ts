@@ -396,7 +396,7 @@ function flow(f: Json): Flow {
     port: `${num(f.port)}/${f.protocol}`.toLowerCase(),
     verdict: String(f.verdict).toLowerCase(),
     direction: f.direction ?? "",
-    reason: f.dropReason ?? "",
+    reason: (f.dropReason ?? "") + (f.untracked ? " (no conntrack entry)" : ""),
     subject: r ? r.text + (r.result && ` → ${r.result}`) : "",
     count: num(f.count),
   };

@@ -2586,9 +2586,10 @@ type DatapathEvent struct {
 	// in the log yet.
 	ByName        bool              `protobuf:"varint,25,opt,name=by_name,json=byName,proto3" json:"by_name,omitempty"`
 	Facts         []*LearnedAddress `protobuf:"bytes,26,rep,name=facts,proto3" json:"facts,omitempty"`
-	Services      []string          `protobuf:"bytes,27,rep,name=services,proto3" json:"services,omitempty"` // services for which the destination answers on this port
-	Request       *HTTPRequest      `protobuf:"bytes,28,opt,name=request,proto3" json:"request,omitempty"`   // for the type request
-	Dns           *FlowQuestion     `protobuf:"bytes,29,opt,name=dns,proto3" json:"dns,omitempty"`           // for the type dns; reason is set if the question was refused
+	Services      []string          `protobuf:"bytes,27,rep,name=services,proto3" json:"services,omitempty"`    // services for which the destination answers on this port
+	Request       *HTTPRequest      `protobuf:"bytes,28,opt,name=request,proto3" json:"request,omitempty"`      // for the type request
+	Dns           *FlowQuestion     `protobuf:"bytes,29,opt,name=dns,proto3" json:"dns,omitempty"`              // for the type dns; reason is set if the question was refused
+	Untracked     bool              `protobuf:"varint,30,opt,name=untracked,proto3" json:"untracked,omitempty"` // for the type drop; as in Flow
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2826,6 +2827,13 @@ func (x *DatapathEvent) GetDns() *FlowQuestion {
 	return nil
 }
 
+func (x *DatapathEvent) GetUntracked() bool {
+	if x != nil {
+		return x.Untracked
+	}
+	return false
+}
+
 var File_api_varve_v1_agent_proto protoreflect.FileDescriptor
 
 const file_api_varve_v1_agent_proto_rawDesc = "" +
@@ -3043,7 +3051,7 @@ const file_api_varve_v1_agent_proto_rawDesc = "" +
 	"\aaudited\x18\x05 \x01(\bR\aaudited\"D\n" +
 	"\x0eMonitorRequest\x12\x14\n" +
 	"\x05types\x18\x01 \x03(\tR\x05types\x12\x1c\n" +
-	"\tendpoints\x18\x02 \x03(\tR\tendpoints\"\xa2\a\n" +
+	"\tendpoints\x18\x02 \x03(\tR\tendpoints\"\xc0\a\n" +
 	"\rDatapathEvent\x12 \n" +
 	"\ftime_unix_ns\x18\x01 \x01(\x03R\n" +
 	"timeUnixNs\x12\x12\n" +
@@ -3077,7 +3085,8 @@ const file_api_varve_v1_agent_proto_rawDesc = "" +
 	"\x05facts\x18\x1a \x03(\v2\x18.varve.v1.LearnedAddressR\x05facts\x12\x1a\n" +
 	"\bservices\x18\x1b \x03(\tR\bservices\x12/\n" +
 	"\arequest\x18\x1c \x01(\v2\x15.varve.v1.HTTPRequestR\arequest\x12(\n" +
-	"\x03dns\x18\x1d \x01(\v2\x16.varve.v1.FlowQuestionR\x03dns*\x83\x01\n" +
+	"\x03dns\x18\x1d \x01(\v2\x16.varve.v1.FlowQuestionR\x03dns\x12\x1c\n" +
+	"\tuntracked\x18\x1e \x01(\bR\tuntracked*\x83\x01\n" +
 	"\x03Map\x12\x13\n" +
 	"\x0fMAP_UNSPECIFIED\x10\x00\x12\x10\n" +
 	"\fMAP_ENDPOINT\x10\x01\x12\x0f\n" +

@@ -721,7 +721,10 @@ type Flow struct {
 	// endpoints and times are in the fields above. latency_ns is the average.
 	Request *HTTPRequest `protobuf:"bytes,17,opt,name=request,proto3" json:"request,omitempty"`
 	// The DNS question, if policy checks names on this connection. The verdict DROPPED says that it was refused.
-	Dns           *FlowQuestion `protobuf:"bytes,18,opt,name=dns,proto3" json:"dns,omitempty"`
+	Dns *FlowQuestion `protobuf:"bytes,18,opt,name=dns,proto3" json:"dns,omitempty"`
+	// Policy has dropped later packets of a TCP or SCTP connection that has no conntrack entry. They may be replies, and
+	// then destination is the client.
+	Untracked     bool `protobuf:"varint,19,opt,name=untracked,proto3" json:"untracked,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -880,6 +883,13 @@ func (x *Flow) GetDns() *FlowQuestion {
 		return x.Dns
 	}
 	return nil
+}
+
+func (x *Flow) GetUntracked() bool {
+	if x != nil {
+		return x.Untracked
+	}
+	return false
 }
 
 // FlowQuestion is a DNS question with its result. Show it as "dns A api.example.com: NXDOMAIN".
@@ -1331,7 +1341,7 @@ const file_api_varve_v1_flow_proto_rawDesc = "" +
 	"\x03gap\x18\x02 \x01(\v2\x11.varve.v1.FlowGapH\x00R\x03gap\x120\n" +
 	"\bcoverage\x18\x03 \x01(\v2\x12.varve.v1.CoverageH\x00R\bcoverageB\n" +
 	"\n" +
-	"\bresponse\"\xce\x04\n" +
+	"\bresponse\"\xec\x04\n" +
 	"\x04Flow\x12\"\n" +
 	"\rfirst_unix_ns\x18\x01 \x01(\x03R\vfirstUnixNs\x12 \n" +
 	"\flast_unix_ns\x18\x02 \x01(\x03R\n" +
@@ -1353,7 +1363,8 @@ const file_api_varve_v1_flow_proto_rawDesc = "" +
 	"\x04node\x18\x0f \x01(\tR\x04node\x12\x1a\n" +
 	"\bservices\x18\x10 \x03(\tR\bservices\x12/\n" +
 	"\arequest\x18\x11 \x01(\v2\x15.varve.v1.HTTPRequestR\arequest\x12(\n" +
-	"\x03dns\x18\x12 \x01(\v2\x16.varve.v1.FlowQuestionR\x03dns\"\x99\x01\n" +
+	"\x03dns\x18\x12 \x01(\v2\x16.varve.v1.FlowQuestionR\x03dns\x12\x1c\n" +
+	"\tuntracked\x18\x13 \x01(\bR\tuntracked\"\x99\x01\n" +
 	"\fFlowQuestion\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\tR\x04type\x12\x14\n" +

@@ -21,6 +21,7 @@ type Event struct {
 	Protocol  uint8
 	DSCP      uint8 // of the IP header (RFC 2474)
 	Opens     bool  // the packet can only be the first of a flow: a SYN without ACK, an INIT or an echo request
+	Untracked bool  // policy has dropped a later packet of a TCP or SCTP connection that has no conntrack entry
 	Src, Dst  netip.Addr
 	// SrcPort and DstPort; for ICMP the type and the code.
 	SrcPort, DstPort uint16

@@ -29,7 +29,7 @@ func Flow(node string, f *flows.Flow) *varvev1.Flow {
 		out.Destination.Address = f.Dst.String()
 	}
 	if f.Verdict != flows.Forwarded {
-		out.DropReason = f.Reason.String()
+		out.DropReason, out.Untracked = f.Reason.String(), f.Untracked
 	}
 	if latencyNS := f.LatencyNS / int64(max(1, f.Count)); f.Request.IsDNS() {
 		out.Dns = DNSQuery(&f.Request, latencyNS)

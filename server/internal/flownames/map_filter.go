@@ -51,6 +51,9 @@ func (m *Filter) Match(f *flows.Flow) (from, to string, ok bool) {
 			if f.Verdict != flows.Forwarded {
 				text += " " + f.Reason.String()
 			}
+			if f.Untracked {
+				text += " (no conntrack entry)"
+			}
 			return text
 		})
 	return from, to, ok

@@ -11,6 +11,10 @@ import (
 	"github.com/varve-net/varve/server/internal/lookups"
 )
 
+const untrackedProblem = "These packets continue a connection that has no conntrack entry, so policy took them for a new one. " +
+	"If they are replies, no rule is missing: the entry has expired (--bpf-ct-timeout-regular-tcp) or was evicted (--bpf-ct-max), or the connection is closed. " +
+	"If they are the client's, `varve audit why` names the rule."
+
 // logKnows reports whether the reason for a drop follows from the log.
 func logKnows(r abi.Reason) bool {
 	return r.ByPolicy() || r == abi.NoBackend || r == abi.OutsideRange || r == abi.NoService
@@ -40,6 +44,8 @@ func (fi *Finder) Judge(ctx context.Context, f *flows.Flow) (why *audit.Why, pro
 			cmp.Or(f.Request.Problem, "the record lacks queries, headers, and TLS connections without a server name") + "."
 	case dropped && why.Outcome == audit.Allowed:
 		return nil, fi.droppedAnyway(ctx, f, why)
+	case f.Untracked && !fi.Flows.Broken(f): // if connections to this port have worked, the packets are a client's
+		return nil, untrackedProblem
 	}
 	return why, ""
 }

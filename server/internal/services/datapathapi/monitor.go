@@ -98,7 +98,7 @@ func eventProto(e *explain.Event) *varvev1.DatapathEvent {
 		out.Destination = e.Dst.String()
 	}
 	if e.Type == abi.EventDrop || e.Type == abi.EventAudited {
-		out.Reason = e.Reason.String()
+		out.Reason, out.Untracked = e.Reason.String(), e.Untracked
 	}
 	switch e.Protocol {
 	case policy.ProtoICMP, policy.ProtoICMPv6:

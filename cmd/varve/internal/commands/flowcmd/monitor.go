@@ -141,7 +141,7 @@ func eventLine(out *output.Printer, e *varvev1.DatapathEvent) string {
 	for _, tag := range e.Log {
 		line += out.Colors.Dim.Sprint(" log ") + strconv.Quote(tag)
 	}
-	return line
+	return line + untrackedText(out, e.Untracked)
 }
 
 // endpointText formats one end of a flow: "default/web 10.0.0.5:43210".

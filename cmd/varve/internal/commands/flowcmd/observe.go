@@ -174,7 +174,15 @@ func flowLine(out *output.Printer, f *varvev1.Flow) string {
 	if len(f.Rules) > 0 {
 		line += out.Colors.Dim.Sprint(" by ") + strings.Join(f.Rules, ", ")
 	}
-	return line
+	return line + untrackedText(out, f.Untracked)
+}
+
+// untrackedText is the end of the line of a drop that may be a reply.
+func untrackedText(out *output.Printer, untracked bool) string {
+	if !untracked {
+		return ""
+	}
+	return out.Colors.Warn.Sprint(" (no conntrack entry)")
 }
 
 func flowPartyText(out *output.Printer, p *varvev1.FlowParty, where string) string {
