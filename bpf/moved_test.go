@@ -59,6 +59,7 @@ func TestSearchForMovedConnections(t *testing.T) {
 		n.put(limits, uint32(2), uint64(0))
 		asked("at first", 1)
 		asked("a second later", 2)
+		asked("two seconds later", 3)
 
 		previous := mac{2, 0, 0, 0, 0, 0xd}
 		n.set("l2_previous", abi.AddrFrom(v.cidr), abi.L2Previous{UntilSeconds: math.MaxInt32, Ifindex: n.at.ifindex, MAC: previous})

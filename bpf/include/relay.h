@@ -11,8 +11,12 @@
 
 #define RETRY_MS 80U	 /* doubles with each question; twice this is below TCP's shortest RTO */
 #define CONFIRM_MS 1000U /* how long a claim counts */
-#define SEARCH_TRIES 2	 /* unanswered questions, after which no node has the connection */
-#define CONFIRM_TRIES 4	 /* the same, after which the node that has claimed it is dead */
+/*
+ * Unanswered questions, after which no node has the connection. They take at least 1.12 s, since a
+ * question may wait for ARP or ND, and Linux repeats a lost request after 1 s.
+ */
+#define SEARCH_TRIES 3
+#define CONFIRM_TRIES 4 /* the same, after which the node that has claimed it is dead */
 
 /* Reports whether the answer to the last question is overdue, or the last claim is too old. */
 static __always_inline bool is_due(const struct asking *a)

@@ -127,6 +127,26 @@ func TestConnectionsSurviveAnotherEntryNode(t *testing.T) {
 	}
 }
 
+// A node whose link has just returned may get packets before it has resolved the other nodes. Its questions then wait
+// until Linux repeats the ARP request.
+func TestConnectionsSurviveALostARPRequest(t *testing.T) {
+	t.Parallel()
+	s := newSite(newTestCluster(t), everywhere())
+	n1, n2 := s.nodes[0], s.nodes[1]
+	s.applyText(exposed(siteAddrs, "", s.run(n1, "b1").addrs))
+	conns := s.hold(1, siteAddrs...)
+	for _, m := range s.nodes {
+		m.Agent.Kill() // else their packets cause the request
+	}
+	s.enterAt(n2)
+	script := fmt.Sprintf("nft 'table arp cut { chain out { type filter hook output priority 0; "+
+		"arp operation request arp daddr ip %s limit rate 1/hour burst 1 packets drop; }; }' && ip neighbour flush to %[1]s", n1.Addr)
+	if out, err := n2.NS.Output(t.Context(), "sh", "-c", script); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	s.goOn("after a lost ARP request", conns)
+}
+
 // ownerOf waits until the router sends the packets for an address to a node other than not.
 func (s *site) ownerOf(a netip.Addr, not *testcluster.Machine) (owner *testcluster.Machine) {
 	s.Helper()
