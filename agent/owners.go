@@ -29,7 +29,7 @@ func (n node) addressOwners(e *enforcer, c *membership) part.Part {
 			return min(e.loop.Current().Revision, e.l2.Announced(ctx))
 		},
 		Unable: e.l2.Unable, Unplugged: e.l2.Unplugged, Kernels: e.l2.Kernels, NoSession: e.bgp.NoSession, ViewAt: n.past.ViewOnce,
-		Missing: func() []string { return c.Coordinator.Missing() },
+		Lingers: e.bgp.Lingers, Missing: func() []string { return c.Coordinator.Missing() },
 	}
 	c.owners = owners.New(cfg)
 	c.Owners = c.owners

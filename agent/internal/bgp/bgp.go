@@ -85,6 +85,7 @@ type wanted struct {
 
 	inForce log.Revision // of the kernel's tables
 	table   link.Table
+	linger  lingering
 	ahead   bool              // the kernel may not serve the routes in dirty yet
 	dirty   map[link.Key]bool // the speaker may have these routes otherwise
 	whole   bool              // it may have any route otherwise
@@ -103,7 +104,8 @@ type seen struct {
 func New(c Config) *BGP {
 	return &BGP{
 		Config: c, client: link.NewClient(c.Folder), wake: make(chan struct{}, 1), turn: make(chan struct{}, 1), plan: plan.New(c.Node),
-		beatDue: make(chan struct{}, 1), patience: withdrawTimeout, wanted: wanted{dirty: map[link.Key]bool{}, whole: true},
+		beatDue: make(chan struct{}, 1), patience: withdrawTimeout,
+		wanted: wanted{dirty: map[link.Key]bool{}, whole: true, linger: lingering{routes: map[link.Key]stay{}}},
 	}
 }
 
@@ -126,13 +128,15 @@ func (b *BGP) Prepare(ctx context.Context, view fsm.View) {
 func (b *BGP) take(view fsm.View, touched []link.Key) (withdraws bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+	var lost []link.Key
 	for _, k := range touched {
 		if r, ok := b.plan.Route(k); ok && b.table.Set(r) {
 			b.dirty[k], b.ahead = true, true
 		} else if !ok && b.table.Delete(k) {
-			b.dirty[k], withdraws = true, true
+			b.dirty[k], lost = true, append(lost, k)
 		}
 	}
+	withdraws = b.linger.follow(b.plan, lost, view.Condition(b.Node).Leaving) || len(lost) > 0
 	self, _ := view.Node(b.Node)
 	if !slices.Equal(b.peers, b.plan.Peers()) || self != b.self && len(b.peers) > 0 {
 		b.resolved = false

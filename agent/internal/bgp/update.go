@@ -59,7 +59,7 @@ func (b *BGP) resolve(ctx context.Context) {
 func (b *BGP) nextUpdate(serving bool) (link.Update, uint64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	u := link.Update{Sessions: b.sessions, Passwords: map[string]string{}, Whole: b.whole, NothingNew: b.ahead || !serving}
+	u := link.Update{Sessions: b.sessions, Passwords: map[string]string{}, Whole: b.whole, NothingNew: b.ahead || !serving, Linger: b.linger.list()}
 	for secret, p := range b.passwords {
 		u.Passwords[secret] = p.text
 	}

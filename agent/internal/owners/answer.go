@@ -86,12 +86,12 @@ func (o *Owners) Relieve(ctx context.Context) (moved, withdrawn int, err error) 
 	o.handingOver.Store(true)
 	ctx, cancel := withHandOverLimit(ctx)
 	defer cancel()
-	if moved, err = o.leave(ctx); before == 0 {
+	if moved, err = o.leave(ctx); before == 0 && !o.cfg.Lingers() {
 		return moved, 0, err
 	}
 	why := o.await(ctx, func() bool {
 		found := o.cfg.Log.View().Condition(o.cfg.Node)
-		return found.Leaving && o.cfg.InForce(ctx, found.Revision) >= found.Revision
+		return found.Leaving && o.cfg.InForce(ctx, found.Revision) >= found.Revision && !o.cfg.Lingers()
 	})
 	left := plan.Of(o.cfg.Log.View(), o.cfg.Node).ServicePrefixes()
 	if why != nil || left > 0 {

@@ -266,6 +266,21 @@ func TestHandOverWithdrawsRoutes(t *testing.T) {
 	})
 }
 
+func TestHandOverWaitsForLingeringRoutes(t *testing.T) {
+	simulate(t, func(s *sim) {
+		s.expose(1, vip(1), true)
+		s.backends(1, on("b"), on("c"))
+		s.bgp()
+		for _, name := range []string{"c", "d"} { // the log gives d no route
+			s.set("lingers "+name, true)
+			time.AfterFunc(3*time.Second, func() { s.set("lingers "+name, false) })
+			if _, _, err := s.nodes[name].Relieve(s.Context()); err != nil || s.has("lingers "+name) {
+				s.Errorf("the hand-over of %s has ended before its routes: %v", name, err)
+			}
+		}
+	})
+}
+
 func TestProgramsOfAStoppedAgentGo(t *testing.T) {
 	simulate(t, func(s *sim) {
 		s.announce(4)

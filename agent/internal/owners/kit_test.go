@@ -83,6 +83,7 @@ func (s *sim) newNode(name string) *Owners {
 		InForce:   func(context.Context, log.Revision) log.Revision { return s.reached(name) },
 		Unplugged: func() bool { return s.has("dead " + name) },
 		NoSession: func() bool { return s.has("no session " + name) },
+		Lingers:   func() bool { return s.has("lingers " + name) },
 		Kernels: func(_ context.Context, nodes []string) map[string]uint64 {
 			all := map[string]uint64{}
 			for _, n := range nodes {

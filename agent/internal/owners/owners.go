@@ -54,6 +54,8 @@ type Config struct {
 	Unplugged func() bool
 	// NoSession reports whether BGP selects this node, but it has no session.
 	NoSession func() bool
+	// Lingers reports whether routers still get routes that the log no longer gives this node.
+	Lingers func() bool
 	// Kernels asks the BPF programs of other nodes for the revisions of their tables. It returns those that it has got.
 	Kernels func(ctx context.Context, nodes []string) map[string]uint64
 	// Missing returns, on the leader, the nodes that have stopped reporting.

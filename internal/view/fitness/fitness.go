@@ -233,6 +233,19 @@ func (a Address) Serves(v Verdict, g *Group) bool {
 	})
 }
 
+// Best returns a function that reports whether a node of a group [Address.Serves], and has a session.
+func (a Address) Best(g *Group) func(*fsm.Node) bool {
+	least := Unable - 1
+	for _, n := range g.reachable {
+		if least = min(least, a.Judge(n).Flaws&^Reluctant); least == 0 {
+			break
+		}
+	}
+	return func(n *fsm.Node) bool {
+		return a.Judge(n).Flaws&^Reluctant <= least && !a.view.Condition(n.Name).NoSession
+	}
+}
+
 func isExcluded(n *fsm.Node) bool {
 	_, own := n.Labels[LabelExclude]
 	_, given := n.OrchestratorLabels[LabelExclude]

@@ -2,6 +2,7 @@ package fitness
 
 import (
 	"slices"
+	"strings"
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/log"
@@ -42,6 +43,14 @@ func NewGroup(view fsm.View, selects func(*fsm.Node) bool) *Group {
 		}
 	}
 	return g
+}
+
+// Node finds a node, or returns nil.
+func (g *Group) Node(name string) *fsm.Node {
+	if i, ok := slices.BinarySearchFunc(g.Nodes, name, func(n *fsm.Node, name string) int { return strings.Compare(n.Name, name) }); ok {
+		return g.Nodes[i]
+	}
+	return nil
 }
 
 // Same reports whether the same services get the same verdicts in both groups.

@@ -87,13 +87,16 @@ func (c class) actions() *api.Actions {
 	return a
 }
 
-// announce gives GoBGP the paths for some prefixes, as the table has them. If they are all prefixes, it also forgets
+// finder finds the route that a peer should get.
+type finder func(link.Key) (link.Attributes, bool)
+
+// announce gives GoBGP the paths for some prefixes, as find has them. If they are all prefixes, it also forgets
 // the marks that are no longer used.
-func (in *instance) announce(ctx context.Context, table *link.Table, prefixes map[netip.Prefix]bool, all bool) error {
+func (in *instance) announce(ctx context.Context, find finder, prefixes map[netip.Prefix]bool, all bool) error {
 	var add, remove []*apiutil.Path
 	used, known := map[class]uint32{}, len(in.marks)
 	for prefix := range prefixes {
-		marks := in.marksOf(table, prefix, used)
+		marks := in.marksOf(find, prefix, used)
 		if slices.Equal(marks, in.paths[prefix]) {
 			continue
 		}
@@ -131,9 +134,9 @@ func (in *instance) announce(ctx context.Context, table *link.Table, prefixes ma
 }
 
 // marksOf returns the marks for a prefix, sorted, and adds them to used.
-func (in *instance) marksOf(table *link.Table, prefix netip.Prefix, used map[class]uint32) (marks []uint32) {
+func (in *instance) marksOf(find finder, prefix netip.Prefix, used map[class]uint32) (marks []uint32) {
 	for _, p := range in.wanted {
-		attributes, ok := table.Get(link.Key{PeerID: p.PeerID, Prefix: prefix})
+		attributes, ok := find(link.Key{PeerID: p.PeerID, Prefix: prefix})
 		c := class{attributes, p.Address, p.NextHop4}
 		if prefix.Addr().Is6() {
 			c.nextHop = p.NextHop6

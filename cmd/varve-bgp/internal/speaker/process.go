@@ -62,6 +62,7 @@ type process struct {
 	mu      sync.Mutex
 	speaker speaker
 	beatAt  time.Time
+	expiry  *time.Timer // of lingering routes
 	unsaved bool
 	stopped bool
 }
@@ -188,6 +189,7 @@ func (p *process) handler() http.Handler {
 	mux.Handle(link.PathUpdate, handle(p, func(ctx context.Context, u link.Update) (link.Status, error) {
 		p.unsaved = p.speaker.update(ctx, u, false) || p.unsaved
 		p.speaker.updated = p.speaker.updated || u.Whole
+		p.expire(ctx)
 		return p.speaker.status(ctx)
 	}))
 	return mux

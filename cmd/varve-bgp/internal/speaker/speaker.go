@@ -21,6 +21,7 @@ type speaker struct {
 	sessions  []link.Session
 	passwords map[string]string
 	table     link.Table
+	lingering map[link.Key]stay
 	updated   bool // see link.Status
 	past      past
 
@@ -42,7 +43,7 @@ func (s *speaker) update(ctx context.Context, u link.Update, restarted bool) boo
 	all := u.Whole || !slices.Equal(s.sessions, u.Sessions)
 	same, digest := !all && maps.Equal(s.passwords, passwords), s.table.Digest()
 	s.sessions, s.passwords = u.Sessions, passwords
-	s.reconcile(ctx, s.table.Apply(u), all, restarted)
+	s.reconcile(ctx, s.apply(u), all, restarted)
 	return !same || digest != s.table.Digest()
 }
 
@@ -95,7 +96,7 @@ func (s *speaker) prepareInstance(ctx context.Context, name string, sessions []l
 			changed[prefix] = true
 		}
 	}
-	if err := errors.Join(in.closePeers(ctx, s.passwords), in.announce(ctx, s.shown(), changed, all)); err != nil {
+	if err := errors.Join(in.closePeers(ctx, s.passwords), in.announce(ctx, s.shown, changed, all)); err != nil {
 		s.stopInstance(name, false) // it is unknown which routes it has
 		return nil, fmt.Errorf("instance %s: %w", name, err)
 	}

@@ -34,18 +34,16 @@ type past struct {
 	Found link.Answer
 }
 
-// shown returns the routes that peers get.
-func (s *speaker) shown() *link.Table {
-	if len(s.past.Found.Stale) == 0 {
-		return &s.table
+// shown finds a route that a peer gets.
+func (s *speaker) shown(k link.Key) (link.Attributes, bool) {
+	if _, stale := slices.BinarySearchFunc(s.past.Found.Stale, k.Prefix, netip.Prefix.Compare); stale {
+		return link.Attributes{}, false
 	}
-	shown := new(link.Table)
-	for _, r := range s.table.Routes() {
-		if _, stale := slices.BinarySearchFunc(s.past.Found.Stale, r.Prefix, netip.Prefix.Compare); !stale {
-			shown.Set(r)
-		}
+	if a, ok := s.table.Get(k); ok {
+		return a, true
 	}
-	return shown
+	l, ok := s.lingering[k]
+	return l.Attributes, ok
 }
 
 // beat implements [link.Client.Beat].

@@ -16,7 +16,7 @@ import (
 
 // status asks GoBGP for the state of all sessions.
 func (s *speaker) status(ctx context.Context) (link.Status, error) {
-	out := link.Status{PID: os.Getpid(), Version: version.String(), Updated: s.updated, Digest: s.table.Digest()}
+	out := link.Status{PID: os.Getpid(), Version: version.String(), Updated: s.updated, Digest: s.table.Digest(), Lingering: len(s.lingering)}
 	for _, session := range s.sessions {
 		state := link.SessionStatus{Session: session, State: link.NoSession}
 		if err := s.failed[session.PeerID]; err != nil {

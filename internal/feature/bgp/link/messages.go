@@ -84,6 +84,14 @@ type Update struct {
 	Withdraw []Key   `json:",omitzero"`
 	// NothingNew makes the speaker ignore those in Announce that it does not have already.
 	NothingNew bool
+	// Linger has all routes that peers keep for a while, although they are withdrawn. It adds none that they lack.
+	Linger []Linger `json:",omitzero"`
+}
+
+// Linger delays a withdrawal. The speaker keeps the time, so that the route also goes if the agent dies.
+type Linger struct {
+	Key
+	For time.Duration
 }
 
 // Status is the state of a speaker.
@@ -95,6 +103,8 @@ type Status struct {
 	// Digest is the [Table.Digest] of its routes.
 	Digest   uint64
 	Sessions []SessionStatus
+	// Lingering counts the routes of [Update.Linger] that it still has. The digest leaves them out.
+	Lingering int `json:",omitzero"`
 }
 
 // The values of [SessionStatus.State] that have a meaning for the agent.

@@ -18,10 +18,11 @@ import (
 type claim struct {
 	key  link.Key
 	what *eventpb.BgpAdvertisement
+	addr netip.Addr // before aggregation
 }
 
 func (o offer) claim(prefix netip.Prefix) claim {
-	return claim{link.Key{PeerID: o.to, Prefix: prefix.Masked()}, o.what}
+	return claim{link.Key{PeerID: o.to, Prefix: prefix.Masked()}, o.what, prefix.Addr()}
 }
 
 func (s *setup) rangeClaims() (out []claim) {

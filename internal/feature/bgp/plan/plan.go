@@ -19,6 +19,7 @@ type Plan struct {
 	claims map[fsm.ServiceRef][]claim
 	// routes counts the claims to each route, by advertisement. Many services may claim one aggregate.
 	routes map[link.Key][]count
+	lost   map[link.Key][]netip.Addr // see [Plan.Lost]
 }
 
 type count struct {
@@ -100,7 +101,7 @@ func (p *Plan) Routes() []Explained {
 func (p *Plan) Update(v fsm.View) (touched []link.Key) {
 	was, old := p.view, p.setup
 	changes, known := v.ChangesSince(was)
-	p.view = v
+	p.view, p.lost = v, nil
 	// Without peers it is as cheap to look again, and the first View needs no case of its own.
 	if !known || len(old.peers) == 0 || v.MayDiffer(was, fsm.ChangeEdge, fsm.ChangeNode, fsm.ChangeCondition) {
 		p.setup = groups{}.setup(v, p.node)
@@ -168,10 +169,9 @@ func concerns(c fsm.Change, was, is fsm.View) (fsm.ServiceRef, bool) {
 
 func (p *Plan) rebuild() (touched []link.Key) {
 	//purity:ordered the caller gets them in any order
-	for k := range p.routes {
-		touched = append(touched, k)
+	for ref := range p.claims {
+		touched = p.replace(ref, nil, touched)
 	}
-	p.claims, p.routes = map[fsm.ServiceRef][]claim{}, map[link.Key][]count{}
 	touched = p.replace(fsm.ServiceRef{}, p.setup.rangeClaims(), touched)
 	for x := range p.view.Services() {
 		touched = p.replace(x.Ref, p.setup.serviceClaims(p.view, x), touched)
@@ -189,8 +189,12 @@ func (p *Plan) replace(ref fsm.ServiceRef, claims []claim, touched []link.Key) [
 		p.count(c, 1)
 		touched = append(touched, c.key)
 	}
+	if p.lost == nil {
+		p.lost = map[link.Key][]netip.Addr{}
+	}
 	for _, c := range old {
 		p.count(c, -1)
+		p.lost[c.key] = append(p.lost[c.key], c.addr)
 		touched = append(touched, c.key)
 	}
 	if p.claims[ref] = claims; len(claims) == 0 {
