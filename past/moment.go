@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/varve-net/varve/internal/units"
 	"github.com/varve-net/varve/log"
 )
 
@@ -27,7 +28,7 @@ type Moment struct {
 //	4711                        a revision
 //	2026-03-01T03:00:00Z        a time (RFC 3339): the last revision until then
 //	2026-03-01, 2026-03-01T03:00, 2026-03-01 03:00:00     the same, in UTC (see WithZone)
-//	-2h, -90m, -1h30m, -7d      that long before now
+//	2h, -2h, -1h30m, 7d         that long before now
 //	now                         the newest revision
 //
 // The error is ErrMoment for any other text, ErrFuture for a moment in the future,
@@ -48,7 +49,7 @@ func (p *Past) Resolve(ctx context.Context, text string) (Moment, error) {
 		return m.askedAt(0), err
 	}
 	now := p.Now()
-	at, err := parseTime(text, now)
+	at, err := Time(text, now)
 	if err != nil {
 		return Moment{}, err
 	}
@@ -68,21 +69,29 @@ func (m Moment) askedAt(ns int64) Moment {
 // Check reports an error if a text cannot name a moment. It does not look into a log.
 func Check(text string) error {
 	text = strings.TrimSpace(text)
-	if _, err := strconv.ParseUint(text, 10, 64); err == nil || text == "now" {
+	if _, err := strconv.ParseUint(text, 10, 64); err == nil {
 		return nil
 	}
-	_, err := parseTime(text, time.Now())
+	_, err := Time(text, time.Now())
 	return err
 }
 
-// Time returns the time that a text names: a time of RFC 3339, a short form of it, or a
+// Time returns the time that a text names: a time of RFC 3339, a short form of it, now, or a
 // duration before now, with or without a minus. The error is ErrMoment for any other text.
 func Time(text string, now time.Time) (time.Time, error) {
 	text = strings.TrimSpace(text)
-	if d, err := parseDuration(text); err == nil {
-		return clampTime(now.Add(-d)), nil
+	if text == "now" {
+		return now, nil
 	}
-	return parseTime(text, now)
+	if d, err := units.ParseDuration(text); err == nil && !strings.HasPrefix(text, "+") {
+		return clampTime(now.Add(-d.Abs())), nil
+	}
+	for _, layout := range layouts {
+		if t, err := time.ParseInLocation(layout, text, time.UTC); err == nil {
+			return clampTime(t), nil
+		}
+	}
+	return time.Time{}, noMoment(text)
 }
 
 // layouts are the accepted forms of a time: RFC 3339 and its short forms.
@@ -102,22 +111,6 @@ func WithZone(text string, zone *time.Location) string {
 	return text
 }
 
-func parseTime(text string, now time.Time) (time.Time, error) {
-	if back, ok := strings.CutPrefix(text, "-"); ok {
-		d, err := parseDuration(back)
-		if err != nil {
-			return time.Time{}, noMoment(text)
-		}
-		return clampTime(now.Add(-d)), nil
-	}
-	for _, layout := range layouts {
-		if t, err := time.ParseInLocation(layout, text, time.UTC); err == nil {
-			return clampTime(t), nil
-		}
-	}
-	return time.Time{}, noMoment(text)
-}
-
 // clampTime moves a time into the years 1900 to 2190. Records have none outside of them, and within them nanoseconds
 // since 1970 and their differences fit into an int64.
 func clampTime(t time.Time) time.Time {
@@ -132,26 +125,6 @@ func clampTime(t time.Time) time.Time {
 
 func noMoment(text string) error {
 	return fmt.Errorf("%q %w; write for example 4711, 2026-03-01T03:00:00Z, 2026-03-01, -2h, -7d or now", text, ErrMoment)
-}
-
-// parseDuration does what time.ParseDuration does, but also accepts days at the beginning.
-func parseDuration(text string) (time.Duration, error) {
-	var days time.Duration
-	if n, rest, ok := strings.Cut(text, "d"); ok {
-		count, err := strconv.ParseUint(n, 10, 16)
-		if err != nil {
-			return 0, err
-		}
-		if days = time.Duration(count) * 24 * time.Hour; rest == "" {
-			return days, nil
-		}
-		text = rest
-	}
-	d, err := time.ParseDuration(text)
-	if err == nil && (d < 0 || days+d < 0 || strings.HasPrefix(text, "+")) {
-		err = strconv.ErrRange
-	}
-	return days + d, err
 }
 
 // until finds the last revision whose time is not after ns.

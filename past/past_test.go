@@ -309,6 +309,7 @@ func TestResolve(t *testing.T) {
 		"2001-02-03":                       0,
 		"2001-02-03 04:05":                 0,
 		"-1h":                              300,
+		"1h":                               300,
 		"-59m":                             300,
 		"-1d1h":                            0,
 		fmt.Sprintf("-%dms", 60*60*1000+1): 299,
@@ -319,7 +320,7 @@ func TestResolve(t *testing.T) {
 	}
 	for text, want := range map[string]error{
 		"301": ErrFuture, utc(now.UnixNano() + 1): ErrFuture,
-		"": ErrMoment, "2h": ErrMoment, "--2h": ErrMoment, "-": ErrMoment, "-2": ErrMoment, "yesterday": ErrMoment, "2026-13-01": ErrMoment, "-1": ErrMoment, "-+2h": ErrMoment, "1e3": ErrMoment,
+		"": ErrMoment, "+2h": ErrMoment, "--2h": ErrMoment, "-": ErrMoment, "-2": ErrMoment, "yesterday": ErrMoment, "2026-13-01": ErrMoment, "-1": ErrMoment, "-+2h": ErrMoment, "1e3": ErrMoment,
 	} {
 		if m, err := p.Resolve(t.Context(), text); !errors.Is(err, want) {
 			t.Errorf("%q: %+v, %v; want %v", text, m, err, want)

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"k8s.io/apimachinery/pkg/util/validation"
+
+	"github.com/varve-net/varve/internal/units"
 )
 
 // agentRefusal says why the agent would not start with a value, or an item of it, that the chart accepts. Otherwise it returns "".
@@ -38,11 +40,11 @@ func agentRefusal(path string, value any) string {
 			return "no map has so many entries"
 		}
 	case path == "dnsProxy.proxyResponseMaxDelay":
-		if d, _ := time.ParseDuration(s); d <= 0 {
+		if d, _ := units.ParseDuration(s); d <= 0 {
 			return "give more than 0"
 		}
 	case strings.HasPrefix(path, "extraConfig.bpf-ct-timeout-"):
-		if d, err := time.ParseDuration(s); err != nil || d > 365*24*time.Hour {
+		if d, err := units.ParseDuration(s); err != nil || d > 365*24*time.Hour {
 			return "give at most 8760h"
 		}
 	}

@@ -185,7 +185,7 @@ func (s *Service) span(ctx context.Context, at string, seconds uint32) (*outages
 	// Flows may be newer than the last event, also in an archive.
 	now := s.Flows.Now()
 	toNS, revision := now.UnixNano(), false
-	if t, err := past.Time(at, now); err == nil {
+	if t, err := past.Time(at, now); err == nil && at != "now" { // "now" is the newest revision
 		toNS = min(toNS, t.UnixNano())
 		at = states.Stamp(min(toNS, s.Past.Now().UnixNano()))
 	} else {
