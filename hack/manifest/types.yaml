@@ -51,7 +51,7 @@ devices:
   pattern: "^ *(!?([^+!$, ]+[+]?|[+])([, ]+|$))*$"
   items: {type: string, pattern: "^(!?([^+!$, ]+[+]?|[+])(,|$))+$"}
 clustermesh.dns: {pattern: "^([^ ]*:[0-9]+)?$"}
-clustermesh.staleness: &duration {pattern: "^([0-9]+(\\.[0-9]+)?(us|ms|s|m|h))+$"}
+clustermesh.staleness: &duration {pattern: '^([0-9]+d|([0-9]+d)?([0-9]+(\.[0-9]+)?(us|ms|s|m|h))+)$'}
 
 policyEnforcementMode: {enum: [default, always, never]}
 policyCIDRMatchMode: {enum: ["", pods]}
@@ -64,6 +64,8 @@ dnsProxy.dnsRejectResponseCode: {enum: [refused, nameError]}
 dnsProxy.idleConnectionGracePeriod: *duration
 dnsProxy.endpointMaxIpPerHostname: &positive {minimum: 1}
 dnsProxy.endpointMaxIpTotal: *positive
+dnsProxy.minTtl: {pattern: '^(0|-1|[1-9][0-9]*|([0-9]+d)?([0-9]+[hms])*)$'}
+dnsProxy.logMaxBytes: &size {pattern: '^(-1|(0|[1-9][0-9]*)( ?B|(\.[0-9]+)? ?(k|[KMGT]i?)B?)?)?$'}
 dnsProxy.proxyPort: *portOrZero
 dnsProxy.proxyResponseMaxDelay: *duration
 dnsProxy.healthPort: *port
@@ -73,14 +75,14 @@ dnsProxy.resources: &resources {additionalProperties: false, properties: {reques
 bgpControlPlane.resources: *resources
 
 history.maxAge: *duration
-history.maxBytes: {minimum: -1}
+history.maxBytes: {<<: *size, minimum: -1}
 archive.url: {pattern: "^(/.*|s3://.+)?$"}
 archive.interval: *duration
 archive.flowsMaxAge: *duration
 jetstream.url: {pattern: "^((nats|tls|wss?)://[^@]+)?$"}
 jetstream.subject: {pattern: "^([A-Za-z0-9_-]+([.][A-Za-z0-9_-]+)*)?$"}
 hubble.record.maxAge: *duration
-hubble.record.maxBytes: {minimum: 1048576}
+hubble.record.maxBytes: {<<: *size, minimum: 1048576}
 hubble.metrics.enabled: # what the agent's --hubble-metrics takes; a test of agent/internal/flowmetrics compares them
   items:
     type: string
@@ -128,7 +130,7 @@ extraConfig:
     node-silent-after: *timer
     leader-timeout: *timer
     drift-interval: *timer
-    bpf-ct-timeout-regular-any: &lifetime {pattern: '^([1-9][0-9]*[hms]([0-9]+[ms])*)$', type: [string, "null"]}
+    bpf-ct-timeout-regular-any: &lifetime {pattern: '^([1-9][0-9]*[dhms]([0-9]+[hms])*)$', type: [string, "null"]}
     bpf-ct-timeout-regular-tcp: *lifetime
     bpf-ct-timeout-regular-tcp-fin: *lifetime
     bpf-ct-timeout-regular-tcp-syn: *lifetime

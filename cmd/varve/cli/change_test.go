@@ -124,7 +124,9 @@ func TestHelp(t *testing.T) {
 			t.Errorf("%s: says nothing of itself", cmd.CommandPath())
 		}
 		cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
-			if strings.Contains(f.Usage, "`") || f.Usage == "" {
+			// pflag shows a word in backquotes as the name of the value.
+			usage := strings.NewReplacer("`time`", "", "`duration`", "", "`size`", "").Replace(f.Usage)
+			if strings.Contains(usage, "`") || f.Usage == "" {
 				t.Errorf("%s --%s: %q, want a text without backquotes", cmd.CommandPath(), f.Name, f.Usage)
 			}
 		})

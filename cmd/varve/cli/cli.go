@@ -31,7 +31,7 @@ func Run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.
 
 // app is one run of the program.
 type app struct {
-	stdin io.Reader
+	stdin *standardInput
 	out   *output.Printer
 	conn  *connection.Connection
 	// agentConfig is the default file with the agent's settings.
@@ -48,7 +48,13 @@ type app struct {
 
 func newApp(stdin io.Reader, stdout, stderr io.Writer) *app {
 	out := output.New(stdout, stderr)
-	return &app{stdin: stdin, out: out, conn: connection.New(out), agentConfig: "/etc/varve/config.yaml", newMachine: thisMachine}
+	return &app{
+		stdin:       &standardInput{from: stdin},
+		out:         out,
+		conn:        connection.New(out),
+		agentConfig: "/etc/varve/config.yaml",
+		newMachine:  thisMachine,
+	}
 }
 
 func (a *app) run(ctx context.Context, args []string) int {
@@ -58,14 +64,14 @@ func (a *app) run(ctx context.Context, args []string) int {
 	if err == nil {
 		err = a.unknownCmdErr
 	}
-	if err = errors.Join(err, a.conn.Close()); err == nil {
+	if err = errors.Join(err, a.conn.Close(), a.stdin.removeCopy()); err == nil {
 		return exit.Yes
 	}
 	if !a.running {
 		err = exit.Usagef("%w; see `%s --help`", err, cmd.CommandPath())
 	}
 	message, code := exit.Explain(ctx, err)
-	for line := range strings.Lines(message) {
+	for line := range strings.Lines(a.stdin.nameIn(message)) {
 		fmt.Fprintf(a.out.Stderr, "varve: %s\n", strings.TrimRight(line, "\n"))
 	}
 	return code
@@ -93,6 +99,7 @@ reached, or something broke, 4 an answer about the cluster lacks some node.`, `
 	})
 	root.SetHelpFunc(func(cmd *cobra.Command, _ []string) {
 		if a.unknownCmdErr = cmdline.UnknownCommand(cmd); a.unknownCmdErr == nil {
+			cmd.Flags().VisitAll(cmdline.HideZeroDuration)
 			printHelp(cmd)
 		}
 	})
@@ -118,6 +125,9 @@ func (a *app) prepareCommand(cmd *cobra.Command) {
 			a.conn.WithFlows = slices.Contains(commandsWithFlows, commandName(c))
 			if why := inabilityOf(c).noLog; why != "" && a.conn.Archive != "" {
 				return exit.Usagef("--log: %s", why)
+			}
+			if err := a.stdin.replaceDashes(c, args); err != nil {
+				return err
 			}
 			return run(c, args)
 		}

@@ -166,7 +166,7 @@ func TestAgentConfigRefused(t *testing.T) {
 	}{
 		{name: "unknown key", file: "statedir: x", want: "config.yaml: statedir: unknown setting; the settings are state-dir"},
 		{name: "near key", file: "State_Dir: x", want: `State_Dir: unknown setting; did you mean "state-dir"?`},
-		{name: "nested key", file: "bpf: {root: x}", want: "bpf.root: unknown setting"},
+		{name: "nested key", file: "bpf: {root: x}", want: "bpf: unknown setting"},
 		{name: "dotted key", file: "bpf.root: x", want: "bpf.root: unknown setting"},
 		{name: "flag of the command line", file: "no-color: true", want: "no-color: unknown setting"},
 		{name: "itself", file: "config: x", want: "config: cannot be set in the file itself"},

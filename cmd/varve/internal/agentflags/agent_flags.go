@@ -26,6 +26,7 @@ import (
 	"github.com/varve-net/varve/integrations/cni"
 	"github.com/varve-net/varve/integrations/kubernetes"
 	"github.com/varve-net/varve/internal/feature/archive"
+	"github.com/varve-net/varve/internal/input"
 )
 
 // Agent are the settings of `varve agent` that have another form in agent.Config.
@@ -116,12 +117,16 @@ func (f *Agent) clusterFlags(cmd *cobra.Command, cfg *agent.Config) {
 	flags.StringVar(&cfg.ClusterAddress, "cluster-address", agent.DefaultClusterAddress, "[ADDRESS]:PORT where other nodes and remote clients reach this node; \"off\": they cannot")
 	flags.BoolVar(&f.voter, "voter", true, "this node may be a Raft voter; false: it never votes, and may append only facts about itself")
 	flags.IntVar(&cfg.Voters, "voters", agent.DefaultVoters, "number of Raft voters, if there are enough nodes: 3 or 5")
-	flags.DurationVar(&cfg.Timers.ReportEvery, "node-report-interval", member.DefaultReportEvery, "how often a node reports to the leader; the same on all nodes, 100ms or more")
-	flags.DurationVar(&cfg.Timers.SilentAfter, "node-silent-after", member.DefaultSilentAfter, "time without a report after which a node counts as silent; its name is free after 3 times that, its vote after 60 times")
-	flags.DurationVar(&cfg.Timers.LeaderTimeout, "leader-timeout", 0, "time without a message from the leader after which voters elect another one; 100ms to 2s (default 450ms)")
+	flags.Var(cmdline.Duration(&cfg.Timers.ReportEvery, member.DefaultReportEvery), "node-report-interval",
+		"how often a node reports to the leader; the same on all nodes, 100ms or more")
+	flags.Var(cmdline.Duration(&cfg.Timers.SilentAfter, member.DefaultSilentAfter), "node-silent-after",
+		"time without a report after which a node counts as silent; its name is free after 3 times that, its vote after 60 times")
+	flags.Var(cmdline.Duration(&cfg.Timers.LeaderTimeout, 0), "leader-timeout",
+		"time without a message from the leader after which voters elect another one; 100ms to 2s (default 450ms)")
 	flags.StringVar(&cfg.ClustersetDNS, "clusterset-dns", "", "HOST:PORT of a DNS server for services that clusters export, SERVICE.NAMESPACE.svc.clusterset.local (default off)")
 	flags.StringVar(&cfg.ClusterMeshConfig, "clustermesh-config", "", "folder with a file NAME.json for each cluster to connect with, such as a mounted Secret; \"varve clustermesh describe\" prints the file in that cluster")
-	flags.DurationVar(&cfg.ClusterMeshStaleness, "clustermesh-staleness", mesh.DefaultStaleness, "how long another cluster may be silent; after that its backends get connections only if there are no others")
+	flags.Var(cmdline.Duration(&cfg.ClusterMeshStaleness, mesh.DefaultStaleness), "clustermesh-staleness",
+		"how long another cluster may be silent; after that its backends get connections only if there are no others")
 	flags.StringVar(&cfg.IPv4Pool.CIDR, "cluster-pool-ipv4-cidr", "", "for a new cluster: the IPv4 pool from which each node gets its pod CIDR (default 10.244.0.0/16)")
 	flags.Uint32Var(&cfg.IPv4Pool.MaskSize, "cluster-pool-ipv4-mask-size", 0, "for a new cluster: prefix length of a node's IPv4 pod CIDR (default 24)")
 	flags.StringVar(&cfg.IPv6Pool.CIDR, "cluster-pool-ipv6-cidr", "", "for a new cluster: the IPv6 pool from which each node gets its pod CIDR (default fd00:10:244::/48)")
@@ -207,20 +212,28 @@ func (f *Agent) recordFlags(cmd *cobra.Command, cfg *agent.Config) {
 	flags.Uint64Var(&cfg.SnapshotThreshold, "snapshot-threshold", agent.DefaultSnapshotThreshold, "events between two snapshots of the state; the agent's start replays the events after the last one")
 	flags.Uint64Var(&cfg.TrailingLogs, "raft-trailing-logs", 0, "for tests: how many entries from before a snapshot Raft keeps at most (0: 65536)")
 	_ = flags.MarkHidden("raft-trailing-logs")
-	flags.Int64Var(&cfg.FlowStoreMaxBytes, "flow-store-max-bytes", flows.DefaultMaxBytes, "largest size of the flow record that varve observe reads, in bytes (0: record no flows)")
-	flags.DurationVar(&cfg.FlowStoreMaxAge, "flow-store-max-age", flows.DefaultMaxAge, "how long recorded flows are kept")
+	flags.Var(cmdline.Size(&cfg.FlowStoreMaxBytes, flows.DefaultMaxBytes), "flow-store-max-bytes",
+		"largest `size` of the flow record that varve observe reads, in bytes or such as 500MiB (0: record no flows)")
+	flags.Var(cmdline.Duration(&cfg.FlowStoreMaxAge, flows.DefaultMaxAge), "flow-store-max-age",
+		"how long recorded flows are kept")
 	flags.StringArrayVar(&cfg.HubbleMetrics, "hubble-metrics", nil, "Hubble flow metrics, separated by spaces or repeated: drop, flow, dns, httpV2, tcp, icmp or port-distribution, with options as in drop:labelsContext=source_namespace (default none)")
 	flags.Uint64Var(&cfg.CheckpointEvents, "checkpoint-events", agent.DefaultCheckpointEvents, "events between two checkpoints of the history, from which the past is replayed")
 	flags.StringVar(&cfg.Archive, "archive", "", "keep a copy of the log at s3://BUCKET/PREFIX[?addressing=virtual|path] or in a folder that all nodes share; a cluster that starts from nothing continues it")
-	flags.DurationVar(&cfg.ArchiveInterval, "archive-interval", archive.DefaultInterval, "how often the leader copies new events to the archive")
-	flags.DurationVar(&cfg.ArchiveFlowsMaxAge, "archive-flows-max-age", archive.DefaultFlowsMaxAge, "how long the archive keeps summaries of each node's flows; 0: it gets none")
+	flags.Var(cmdline.Duration(&cfg.ArchiveInterval, archive.DefaultInterval), "archive-interval",
+		"how often the leader copies new events to the archive")
+	flags.Var(cmdline.Duration(&cfg.ArchiveFlowsMaxAge, archive.DefaultFlowsMaxAge), "archive-flows-max-age",
+		"how long the archive keeps summaries of each node's flows; 0: it gets none")
 	flags.StringVar(&cfg.JetStream, "jetstream", "", "send each event to a JetStream stream at these NATS servers: nats://HOST:PORT or tls://HOST:PORT, separated by commas")
 	flags.StringVar(&cfg.JetStreamCredentials, "jetstream-credentials", "", "with --jetstream: folder with credentials for the NATS servers: user and password, token, nats.creds or nkey; ca.crt, tls.crt and tls.key")
 	flags.StringVar(&cfg.JetStreamSubject, "jetstream-subject", "", "with --jetstream: NATS subject of the events, to which their kind is added (default varve.CLUSTER)")
 	_ = cmd.MarkFlagDirname("jetstream-credentials")
-	flags.DurationVar(&cfg.HistoryMaxAge, "history-max-age", 0, "delete events that are older than this from the history (0: keep them)")
-	flags.Int64Var(&cfg.HistoryMaxBytes, "history-max-bytes", agent.DefaultHistoryMaxBytes, "delete the oldest events when the history is larger, in bytes (0: no limit; -1: 10 GiB or a tenth of the disk, whichever is less; a history that an older version began has no limit)")
-	flags.DurationVar(&cfg.DriftInterval, "drift-interval", agent.DefaultDriftInterval, "how often to check the kernel for changes by other programs, and repair them")
+	flags.Var(cmdline.Duration(&cfg.HistoryMaxAge, 0), "history-max-age",
+		"delete events that are older than this from the history (0: keep them)")
+	flags.Var(cmdline.Size(&cfg.HistoryMaxBytes, agent.DefaultHistoryMaxBytes), "history-max-bytes",
+		"delete the oldest events when the history is larger than this `size`, in bytes or such as 10GiB "+
+			"(0: no limit; -1: 10 GiB or a tenth of the disk, whichever is less; a history that an older version began has no limit)")
+	flags.Var(cmdline.Duration(&cfg.DriftInterval, agent.DefaultDriftInterval), "drift-interval",
+		"how often to check the kernel for changes by other programs, and repair them")
 }
 
 // containerFlags adds the flags for who starts and connects containers.
@@ -241,7 +254,8 @@ func (f *Agent) containerFlags(cmd *cobra.Command, cfg *agent.Config) {
 	flags.BoolVar(&cfg.ManageExisting, "flannel-manage-existing-containers", false, "the same as --manage-existing-containers, by Cilium's name")
 	_ = flags.MarkHidden("flannel-manage-existing-containers")
 	flags.StringVar(&cfg.GroupsFile, "groups-file", "", "YAML file with groups of machines for toGroups and fromGroups: GROUP: {MACHINE: [ADDRESS, ...]}")
-	flags.DurationVar(&cfg.GroupsInterval, "groups-interval", 5*time.Minute, "how often to ask AWS which machines its groups have")
+	flags.Var(cmdline.Duration(&cfg.GroupsInterval, 5*time.Minute), "groups-interval",
+		"how often to ask AWS which machines its groups have")
 	cmdline.AddChoiceFlag(cmd, (*string)(&f.cniInstall.Chaining), "cni-chaining-mode", string(cni.ChainNone), "CNI chaining: another plugin connects containers, and varve applies policy: none, flannel, or generic-veth for any plugin that makes veth pairs", string(cni.ChainNone), string(cni.ChainVeth), string(cni.ChainFlannel))
 	flags.StringVar(&f.cniInstall.Version, "cni-version", cni.DefaultVersion, "version of CNI in the configuration; 1.1.0 lets runtimes ask for the plugin's status, and containerd 1.6 refuses it")
 }
@@ -272,7 +286,9 @@ const cidrMatchPods = "pods"
 
 // Fill checks the settings and puts them into cfg. Its errors name the setting.
 func (f *Agent) Fill(cfg *agent.Config, stderr io.Writer) (err error) {
-	for _, part := range []func(*agent.Config) error{f.fillNode, f.fillRouting, f.fillServices, f.fillSizes, f.fillContainers, f.fillEdge} {
+	for _, part := range []func(*agent.Config) error{
+		f.checkFiles, checkIntervals, f.fillNode, f.fillRouting, f.fillServices, f.fillSizes, f.fillContainers, f.fillEdge,
+	} {
 		if err := part(cfg); err != nil {
 			return err
 		}
@@ -310,6 +326,32 @@ func (f *Agent) Defaulted(cmd *cobra.Command) agent.Defaulted {
 		ClusterAddress:    !given("cluster-address"),
 		EnableIPv6:        !given("enable-ipv6"),
 	}
+}
+
+// checkFiles refuses standard input for the files that the agent opens again while it runs.
+func (f *Agent) checkFiles(cfg *agent.Config) error {
+	for name, path := range map[string]string{
+		"groups-file":               cfg.GroupsFile,
+		"ip-masq-agent-config-path": cfg.MasqFile,
+		"ipsec-key-file":            f.encryption.KeyFile,
+		"ui-tls-cert-file":          f.UI.CertFile,
+		"ui-tls-key-file":           f.UI.KeyFile,
+	} {
+		if path == input.StdinPath {
+			return fmt.Errorf("%s: %q is standard input, which the agent cannot read again for changes; name a file", name, path)
+		}
+	}
+	return nil
+}
+
+// checkIntervals checks the durations for which the agent has no range.
+func checkIntervals(cfg *agent.Config) error {
+	for name, d := range map[string]time.Duration{"clustermesh-staleness": cfg.ClusterMeshStaleness, "groups-interval": cfg.GroupsInterval} {
+		if d < 0 {
+			return fmt.Errorf("%s: %s; give the duration without a minus", name, d)
+		}
+	}
+	return nil
 }
 
 func (f *Agent) fillNode(cfg *agent.Config) (err error) {

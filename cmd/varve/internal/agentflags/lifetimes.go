@@ -8,6 +8,7 @@ import (
 
 	"github.com/varve-net/varve/agent"
 	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/cmd/varve/internal/cmdline"
 )
 
 const (
@@ -20,7 +21,8 @@ const (
 func (f *Agent) lifetimeFlags(cmd *cobra.Command) {
 	f.lifetimes = map[string]*time.Duration{}
 	add := func(name string, seconds uint32, usage string) {
-		f.lifetimes[name] = cmd.Flags().Duration(lifetimePrefix+name, time.Duration(seconds)*time.Second, usage)
+		f.lifetimes[name] = new(time.Duration)
+		cmd.Flags().Var(cmdline.Duration(f.lifetimes[name], time.Duration(seconds)*time.Second), lifetimePrefix+name, usage)
 	}
 	c := abi.DefaultConfig([6]byte{})
 	add("regular-tcp", c.TCPEstablishedSeconds, "how long conntrack and NAT keep an idle TCP or SCTP connection")

@@ -3,9 +3,7 @@ package cmdline
 import (
 	"fmt"
 	"slices"
-	"strconv"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 )
@@ -32,31 +30,4 @@ func AddChoiceFlag(cmd *cobra.Command, to *string, name, value, usage string, of
 	*to = value
 	cmd.Flags().Var(choice{to, of}, name, usage)
 	_ = cmd.RegisterFlagCompletionFunc(name, cobra.FixedCompletions(of, cobra.ShellCompDirectiveNoFileComp))
-}
-
-// DaysValue is the value of a flag with a duration, which may also be in days.
-type DaysValue time.Duration
-
-// Type names the value in the help text.
-func (v *DaysValue) Type() string { return "duration" }
-
-func (v *DaysValue) String() string {
-	if d := time.Duration(*v); d%(24*time.Hour) != 0 {
-		return d.String()
-	}
-	return strconv.FormatInt(int64(*v)/int64(24*time.Hour), 10) + "d"
-}
-
-// Set parses the value.
-func (v *DaysValue) Set(s string) error {
-	var d time.Duration
-	days, err := strconv.ParseUint(strings.TrimSuffix(s, "d"), 10, 16)
-	if d = time.Duration(days) * 24 * time.Hour; !strings.HasSuffix(s, "d") {
-		d, err = time.ParseDuration(s)
-	}
-	if err != nil || d <= 0 {
-		return fmt.Errorf("is no duration such as 12h or 30d")
-	}
-	*v = DaysValue(d)
-	return nil
 }

@@ -58,7 +58,7 @@ func (c *Connection) AddFlags(root *cobra.Command) {
 	_ = root.RegisterFlagCompletionFunc("context", func(_ *cobra.Command, _ []string, prefix string) ([]string, cobra.ShellCompDirective) {
 		return contexts.Names(prefix), cobra.ShellCompDirectiveNoFileComp
 	})
-	flags.StringVar(&c.Archive, "log", "", "answer from an exported log, a state directory, a cluster's archive (s3://BUCKET/PREFIX or a folder) or an archive of varve bugtool instead of asking an agent")
+	flags.StringVar(&c.Archive, "log", "", "answer from an exported log (- is standard input), a state directory, a cluster's archive (s3://BUCKET/PREFIX or a folder) or an archive of varve bugtool instead of asking an agent")
 	flags.StringVar(&c.node, "log-node", "", "with --log: answer as the agent of this node (default: the node that wrote the archive)")
 	flags.StringVar(&c.flows, "log-flows", "", "with --log: read flows from this copy of a node's folder \"flows\" (default: the one in the state directory)")
 	_ = root.MarkPersistentFlagFilename("log")

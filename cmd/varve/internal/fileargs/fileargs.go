@@ -2,6 +2,7 @@
 package fileargs
 
 import (
+	"io"
 	"os"
 	"regexp"
 	"slices"
@@ -89,6 +90,14 @@ func Find(out *output.Printer, cmd *cobra.Command, paths []string, wanted input.
 		files = []input.File{{Name: paths[0]}} // its parser says what is missing
 	}
 	return files, nil
+}
+
+// ReadFile returns the text of one file, or of standard input for "-".
+func ReadFile(stdin io.Reader, path string) ([]byte, error) {
+	if path == input.StdinPath {
+		return input.Read("stdin", stdin)
+	}
+	return input.ReadFile(path)
 }
 
 // WarnPassedOver warns about the objects that a command has left out, if there are any.

@@ -6,12 +6,12 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"os"
 	"slices"
 	"strings"
 
-	"github.com/knadh/koanf/providers/env/v2"
-	"github.com/knadh/koanf/v2"
 	"github.com/spf13/pflag"
+	"go.yaml.in/yaml/v3"
 
 	"github.com/varve-net/varve/cmd/varve/internal/cmdline"
 	"github.com/varve-net/varve/internal/input"
@@ -22,10 +22,6 @@ const FileFlag = "config"
 
 const envPrefix = "VARVE_"
 
-// keyDelimiter cannot occur in a key. So koanf takes "a.b" for one (unknown) key, and not for two nested
-// ones.
-const keyDelimiter = "\x00"
-
 // EnvName returns the environment variable for a setting: VARVE_STATE_DIR for state-dir.
 func EnvName(flag string) string {
 	return envPrefix + strings.ToUpper(strings.ReplaceAll(flag, "-", "_"))
@@ -35,122 +31,115 @@ func EnvName(flag string) string {
 // file. The flags parse the values, so a setting has the same syntax everywhere. Errors name the place and
 // the setting. others are settings in the file that belong to other commands; Load ignores them.
 func Load(flags *pflag.FlagSet, others ...string) error {
-	settings := map[string]string{} // by the names of their environment variables
-	flags.VisitAll(func(f *pflag.Flag) {
-		if IsSetting(f) {
-			settings[EnvName(f.Name)] = f.Name
-		}
-	})
-
-	environ := koanf.New(keyDelimiter)
-	err := environ.Load(env.Provider(keyDelimiter, env.Opt{
-		Prefix: envPrefix,
-		TransformFunc: func(name, value string) (string, any) {
-			if value == "" {
-				return "", nil
-			}
-			return settings[name], value
-		},
-	}), nil)
-	if err != nil {
-		return fmt.Errorf("environment: %w", err)
-	}
-	if err := setFlags(flags, environ, EnvName, nil); err != nil {
+	if err := loadEnvironment(flags); err != nil {
 		return err
 	}
-
 	path := flags.Lookup(FileFlag).Value.String()
-	file, err := readConfig(path, flags.Changed(FileFlag), flags.Output())
-	if err != nil {
+	root, err := readConfig(path, flags.Changed(FileFlag), flags.Output())
+	if err != nil || root == nil {
 		return err
 	}
-	return setFlags(flags, file, func(key string) string { return path + ": " + key }, others)
-}
-
-// readConfig reads the file. If must is false, the file may be missing.
-func readConfig(path string, must bool, warnings io.Writer) (*koanf.Koanf, error) {
-	k := koanf.New(keyDelimiter)
-	doc, err := input.ReadFile(path)
-	if errors.Is(err, fs.ErrNotExist) && !must {
-		return k, nil
-	}
-	if err != nil {
-		return nil, fmt.Errorf("%s: %w", FileFlag, err)
-	}
-	var settings settingsProvider
-	unread, err := input.DecodeSettings(doc, (*map[string]any)(&settings))
-	if unread != nil {
-		fmt.Fprintf(warnings, "varve: warning: %v\n", unread.In(path))
-	}
-	if err == nil {
-		err = k.Load(settings, nil)
-	}
-	if err != nil {
-		text := strings.Join(strings.Fields(err.Error()), " ")
-		return nil, fmt.Errorf("%s: %s; write one `setting: value` a line", path, text)
-	}
-	if k.Exists(FileFlag) {
-		return nil, fmt.Errorf("%s: %s: cannot be set in the file itself; leave it out", path, FileFlag)
-	}
-	return k, nil
-}
-
-// settingsProvider gives koanf settings that are parsed already.
-type settingsProvider map[string]any
-
-func (s settingsProvider) Read() (map[string]any, error) { return s, nil }
-func (settingsProvider) ReadBytes() ([]byte, error)      { return nil, errors.ErrUnsupported }
-
-// setFlags sets the flags in k that are not set yet. place returns the place of a key for error messages.
-func setFlags(flags *pflag.FlagSet, k *koanf.Koanf, place func(key string) string, others []string) error {
-	keys := k.Keys()
-	slices.Sort(keys)
-	for _, key := range keys {
-		f := flags.Lookup(key)
-		if f == nil && slices.Contains(others, key) {
-			continue
+	for key, value := range input.Fields(root) {
+		f := flags.Lookup(key.Value)
+		switch {
+		case key.Value == FileFlag:
+			err = errors.New("cannot be set in the file itself; leave it out")
+		case f == nil && slices.Contains(others, key.Value):
+		case f == nil || !IsSetting(f):
+			err = errors.New("unknown setting" + suggestSetting(flags, key.Value))
+		case !f.Changed:
+			err = setFromYAML(f, value)
 		}
-		if f == nil || !IsSetting(f) {
-			name := strings.ReplaceAll(key, keyDelimiter, ".")
-			return fmt.Errorf("%s: unknown setting%s", place(name), suggestSetting(flags, name))
-		}
-		if f.Changed {
-			continue
-		}
-		if err := setFlag(f, k.Get(key)); err != nil {
-			return fmt.Errorf("%s: %w", place(key), err)
+		if err != nil {
+			return fmt.Errorf("%s: %s: %w", path, key.Value, err)
 		}
 	}
 	return nil
 }
 
+func loadEnvironment(flags *pflag.FlagSet) error {
+	settings := map[string]*pflag.Flag{} // by the names of their environment variables
+	flags.VisitAll(func(f *pflag.Flag) { settings[EnvName(f.Name)] = f })
+	for _, variable := range os.Environ() {
+		name, value, _ := strings.Cut(variable, "=")
+		f := settings[name]
+		if f == nil || !IsSetting(f) || f.Changed || value == "" {
+			continue
+		}
+		if err := setFlag(f, value); err != nil {
+			return fmt.Errorf("%s: %w", name, err)
+		}
+	}
+	return nil
+}
+
+// readConfig returns the mapping in the file, or nil if the file is empty. If must is false, the file may be missing.
+func readConfig(path string, must bool, warnings io.Writer) (*yaml.Node, error) {
+	doc, err := input.ReadFile(path)
+	if errors.Is(err, fs.ErrNotExist) && !must {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", FileFlag, err)
+	}
+	root, unread, err := input.Settings(doc)
+	if unread != nil {
+		fmt.Fprintf(warnings, "varve: warning: %v\n", unread.In(path))
+	}
+	for _, problem := range input.Decode(root, new(map[string]any)) {
+		err = errors.Join(err, problem)
+	}
+	if err != nil {
+		text := strings.Join(strings.Fields(err.Error()), " ")
+		return nil, fmt.Errorf("%s: %s; write one `setting: value` a line", path, text)
+	}
+	return root, nil
+}
+
+func setFromYAML(f *pflag.Flag, value *yaml.Node) error {
+	list, takesList := f.Value.(pflag.SliceValue)
+	nodes := []*yaml.Node{value}
+	if value.Kind == yaml.SequenceNode && takesList {
+		nodes = value.Content
+	}
+	var items []string
+	for _, n := range nodes {
+		text, err := scalarText(f, n)
+		if err != nil {
+			return err
+		}
+		items = append(items, text)
+	}
+	if f.Value.Type() == "stringArray" { // its items may contain commas
+		f.Changed = true
+		return list.Replace(items)
+	}
+	return setFlag(f, strings.Join(items, ","))
+}
+
+// scalarText returns a value as the flag takes it. A flag for text gets what the user wrote: 010 stays 010.
+// Other flags get what YAML means: 1e3 is 1000.
+func scalarText(f *pflag.Flag, n *yaml.Node) (text string, err error) {
+	switch {
+	case n.Kind == yaml.SequenceNode:
+		return "", errors.New("is a list; give one value")
+	case n.Kind == yaml.MappingNode:
+		return "", errors.New("is a mapping; give one value")
+	case n.ShortTag() == "!!null":
+		return "", errors.New("has no value")
+	case strings.HasPrefix(f.Value.Type(), "string"):
+		err = n.Decode(&text)
+		return text, err
+	}
+	var value any
+	err = n.Decode(&value)
+	return fmt.Sprint(value), err
+}
+
 // yamlBooleans are the words of YAML 1.1, which Ansible and Helm write.
 var yamlBooleans = map[string]string{"yes": "true", "on": "true", "no": "false", "off": "false"}
 
-func setFlag(f *pflag.Flag, value any) error {
-	var text string
-	switch v := value.(type) {
-	case nil:
-		return errors.New("has no value")
-	case []any:
-		list, ok := f.Value.(pflag.SliceValue)
-		if !ok {
-			return errors.New("is a list; give one value")
-		}
-		items := make([]string, len(v))
-		for i, item := range v {
-			items[i] = fmt.Sprint(item)
-		}
-		if f.Value.Type() == "stringArray" { // its items may contain commas
-			f.Changed = true
-			return list.Replace(items)
-		}
-		text = strings.Join(items, ",")
-	case map[string]any:
-		return errors.New("is a mapping; give one value")
-	default:
-		text = fmt.Sprint(v)
-	}
+func setFlag(f *pflag.Flag, text string) error {
 	if word, ok := yamlBooleans[strings.ToLower(text)]; ok && f.Value.Type() == "bool" {
 		text = word
 	}

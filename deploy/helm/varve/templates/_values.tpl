@@ -23,6 +23,7 @@ from files/defaults.json. Lists and mappings do not: null removes them, so a new
       {{- if kindIs "invalid" $value }}{{ $value = $default }}{{ end }}
       {{- /* "false" in quotes would count as true, and large numbers would be printed as 1e+06. */}}
       {{- if kindIs "bool" $default }}{{ $value = eq (toString $value) "true" }}
+      {{- else if and (kindIs "float64" $default) (regexMatch "[A-Za-z]$" (toString $value)) }}{{ $default = toString $default }}{{/* with a unit */}}
       {{- else if kindIs "float64" $default }}{{ $value = int64 (ternary $default $value (eq (toString $value) "")) }}{{ $default = int64 $default }}
       {{- else }}{{ $value = include "varve.text" $value }}
       {{- end }}

@@ -46,7 +46,8 @@ var roles = map[string]eventpb.Role{
 func roleName(r eventpb.Role) string { return strings.ToLower(strings.TrimPrefix(r.String(), "ROLE_")) }
 
 func certificateCreate(conn *connection.Connection, out *output.Printer) *cobra.Command {
-	role, target, lifetime := "", "", cmdline.DaysValue(30*24*time.Hour)
+	var role, target string
+	var lifetime time.Duration
 	var namespaces, streams []string
 	cmd := &cobra.Command{
 		Use:   "create NAME",
@@ -112,7 +113,7 @@ restorer may do that as well. A delegate reads everything, and changes only what
 	cmdline.AddChoiceFlag(cmd, &role, "role", "admin", "what the certificate allows: admin, reader, restorer, delegate", "admin", "reader", "restorer", "delegate")
 	flags.StringSliceVar(&namespaces, "policies-in", nil, "make a delegate who may apply and delete the policies of these namespaces")
 	flags.StringSliceVar(&streams, "notes-in", nil, "make a delegate who may append notes to these streams, and to those below them")
-	flags.Var(&lifetime, "expires", "how long the certificate is valid, such as 12h or 365d")
+	flags.Var(cmdline.Lifetime(&lifetime, 30*24*time.Hour), "expires", "how long the certificate is valid, such as 12h or 365d")
 	flags.StringVarP(&target, "out", "o", "", "file to write, or - for standard output (default NAME.pem)")
 	return cmd
 }

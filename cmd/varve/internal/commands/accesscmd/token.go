@@ -30,7 +30,7 @@ func Token(conn *connection.Connection, out *output.Printer) *cobra.Command {
 
 func tokenCreate(conn *connection.Connection, out *output.Printer) *cobra.Command {
 	var req varvev1.CreateTokenRequest
-	lifetime := cmdline.DaysValue(time.Hour)
+	var lifetime time.Duration
 	cmd := &cobra.Command{
 		Use:   "create",
 		Short: "Print the command with which another machine joins",
@@ -50,7 +50,8 @@ join until it expires or is revoked, so treat it like a password.`,
 			})
 		}),
 	}
-	cmd.Flags().Var(&lifetime, "expires", "how long the token is valid, such as 30m or 7d")
+	cmd.Flags().Var(cmdline.Lifetime(&lifetime, time.Hour), "expires",
+		"how long the token is valid, such as 30m or 7d")
 	cmd.Flags().BoolVar(&req.Worker, "worker", false, "only for machines that never vote, and may append only facts about themselves")
 	return out.WithFlag(cmd)
 }

@@ -24,6 +24,7 @@ import (
 	"github.com/varve-net/varve/cmd/varve/internal/settings"
 	"github.com/varve-net/varve/dns"
 	"github.com/varve-net/varve/internal/feature/hostcheck"
+	"github.com/varve-net/varve/internal/input"
 	"github.com/varve-net/varve/internal/socket"
 	"github.com/varve-net/varve/internal/system"
 )
@@ -106,6 +107,9 @@ func (s *agentSettings) takeFrom(pid int) error {
 	err := s.set.ParseAll(args[1:], func(f *pflag.Flag, value string) error {
 		if given[f.Name] {
 			return nil
+		}
+		if f.Name == settings.FileFlag && value == input.StdinPath {
+			return errors.New("it has read them from standard input; give the same file with --config")
 		}
 		return s.set.Set(f.Name, value)
 	})

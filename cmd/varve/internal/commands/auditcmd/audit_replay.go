@@ -12,6 +12,7 @@ import (
 
 	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/cmd/varve/internal/cmdline"
 	"github.com/varve-net/varve/cmd/varve/internal/complete"
 	"github.com/varve-net/varve/cmd/varve/internal/connection"
 	"github.com/varve-net/varve/cmd/varve/internal/exit"
@@ -22,7 +23,6 @@ import (
 	"github.com/varve-net/varve/cmd/varve/internal/policyref"
 	"github.com/varve-net/varve/cmd/varve/internal/render"
 	"github.com/varve-net/varve/internal/input"
-	"github.com/varve-net/varve/past"
 )
 
 func auditReplay(conn *connection.Connection, out *output.Printer) *cobra.Command {
@@ -77,7 +77,6 @@ With --log no agent is needed. Give a state directory; or an exported log, and w
 				}
 				fileargs.WarnPassedOver(out, &passed)
 			}
-			req.Since, req.Until = past.WithZone(req.Since, out.Zone), past.WithZone(req.Until, out.Zone)
 			refs, err := policyref.Find(cmd.Context(), conn, cmd, deletes, "", false)
 			if err != nil {
 				return err
@@ -103,8 +102,9 @@ With --log no agent is needed. Give a state directory; or an exported log, and w
 	fileargs.WithTree(cmd)
 	flags := cmd.Flags()
 	flags.StringSliceVar(&deletes, "delete", nil, "test what happens without this policy")
-	flags.StringVar(&req.Since, "since", "", "test flows seen since this time, or for how long, such as 24h (default all recorded flows)")
-	flags.StringVar(&req.Until, "until", "", "test flows seen until this time")
+	flags.Var(cmdline.TimeFlag(out, &req.Since, ""), "since",
+		"test flows seen since this `time`: "+cmdline.TimeHelp+" (default all recorded flows)")
+	flags.Var(cmdline.TimeFlag(out, &req.Until, ""), "until", "test flows seen until this `time`")
 	flags.BoolVar(&req.ThisNode, "this-node", false, "test only the flows that this node has recorded")
 	_ = cmd.RegisterFlagCompletionFunc("delete", complete.Each(conn, complete.Policies))
 	_ = cmd.RegisterFlagCompletionFunc("since", cobra.NoFileCompletions)

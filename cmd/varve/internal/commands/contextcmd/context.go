@@ -17,9 +17,9 @@ import (
 	"github.com/varve-net/varve/cmd/varve/internal/connection"
 	"github.com/varve-net/varve/cmd/varve/internal/contexts"
 	"github.com/varve-net/varve/cmd/varve/internal/exit"
+	"github.com/varve-net/varve/cmd/varve/internal/fileargs"
 	"github.com/varve-net/varve/cmd/varve/internal/human"
 	"github.com/varve-net/varve/cmd/varve/internal/output"
-	"github.com/varve-net/varve/internal/input"
 )
 
 // Context returns `varve context`.
@@ -210,11 +210,7 @@ func newRemote(conn *connection.Connection, stdin io.Reader, name, file string) 
 	if err != nil {
 		return nil, exit.Usagef("--server: %w", err)
 	}
-	read := func() ([]byte, error) { return input.ReadFile(file) }
-	if file == "-" {
-		read = func() ([]byte, error) { return input.Read("stdin", stdin) }
-	}
-	b, err := read()
+	b, err := fileargs.ReadFile(stdin, file)
 	if err != nil {
 		return nil, exit.Usagef("--credential: %w", err)
 	}

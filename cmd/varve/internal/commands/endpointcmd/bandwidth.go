@@ -4,6 +4,8 @@ import (
 	"errors"
 	"strconv"
 	"strings"
+
+	"github.com/varve-net/varve/internal/units"
 )
 
 // bandwidth is the value of a flag in bits a second, in the format of Kubernetes: 10M.
@@ -30,17 +32,10 @@ func (b bandwidth) String() string {
 }
 
 func (b bandwidth) Set(s string) error {
-	for _, u := range bandwidthUnits {
-		number, ok := strings.CutSuffix(s, u.suffix)
-		if !ok {
-			continue
-		}
-		n, err := strconv.ParseUint(number, 10, 64)
-		if err != nil || n == 0 || n > 1e15/u.bits {
-			break
-		}
-		*b.bits = n * u.bits
-		return nil
+	n, err := units.ParseSize(s)
+	if err != nil || n == 0 || n > 1e15 || strings.HasSuffix(s, "B") {
+		return errors.New("is no bandwidth; give bits a second, such as 500k, 10M or 1G")
 	}
-	return errors.New("give bits a second, such as 500k, 10M or 1G")
+	*b.bits = uint64(n)
+	return nil
 }

@@ -113,7 +113,7 @@ queries, up to a limit (--dns-log-max-bytes).`,
 			return printProxyLog(cmd.Context(), out, c.FQDN.ReadQuestions, &req, l.follow, questionLine)
 		}),
 	}
-	l.addFlags(conn, cmd, "queries", "of", "allowed", "denied", "malformed")
+	l.addFlags(conn, out, cmd, "queries", "of", "allowed", "denied", "malformed")
 	flags := cmd.Flags()
 	flags.StringVar(&req.Pattern, "match-pattern", "", "only queries for matching names, such as '*.example.com'")
 	return out.WithFlag(cmd)

@@ -49,7 +49,7 @@ because they may hold secrets. The node keeps the newest requests, up to a limit
 			return printProxyLog(cmd.Context(), out, c.HTTP.ReadRequests, &req, l.follow, requestLine)
 		}),
 	}
-	l.addFlags(conn, cmd, "requests", "from or to", "allowed", "denied", "audited", "malformed")
+	l.addFlags(conn, out, cmd, "requests", "from or to", "allowed", "denied", "audited", "malformed")
 	flags := cmd.Flags()
 	flags.StringVar(&req.Method, "method", "", "only requests with this method, such as POST")
 	flags.StringVar(&req.Path, "path", "", "only requests whose whole path matches this regular expression")

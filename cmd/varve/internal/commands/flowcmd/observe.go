@@ -18,7 +18,6 @@ import (
 	"github.com/varve-net/varve/cmd/varve/internal/human"
 	"github.com/varve-net/varve/cmd/varve/internal/namespaced"
 	"github.com/varve-net/varve/cmd/varve/internal/output"
-	"github.com/varve-net/varve/past"
 )
 
 // observeLast is how many flows are shown without flags for time or number, as in hubble.
@@ -60,7 +59,6 @@ end of the record.`,
 					pods[i] = namespaced.Qualify(pod)
 				}
 			}
-			req.Since, req.Until = past.WithZone(req.Since, out.Zone), past.WithZone(req.Until, out.Zone)
 			f.Ports, f.Identities = toUint32s(ports), toUint32s(identities)
 			if req.Since == "" && !cmd.Flags().Changed("last") {
 				req.Last = observeLast
@@ -82,8 +80,9 @@ end of the record.`,
 	}
 	flags := cmd.Flags()
 	flags.SortFlags = false
-	flags.StringVar(&req.Since, "since", "", "only flows seen since this time, or for how long, such as 5m")
-	flags.StringVar(&req.Until, "until", "", "only flows seen until this time")
+	flags.Var(cmdline.TimeFlag(out, &req.Since, ""), "since",
+		"only flows seen since this `time`: "+cmdline.TimeHelp)
+	flags.Var(cmdline.TimeFlag(out, &req.Until, ""), "until", "only flows seen until this `time`")
 	flags.Uint64Var(&req.Last, "last", 0, "only this many of the newest flows")
 	flags.BoolVarP(&req.Follow, "follow", "f", false, "after the recorded flows, show each new one")
 	addAllNodes(cmd, &req.AllNodes, "flows")

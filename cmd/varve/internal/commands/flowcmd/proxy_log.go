@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/varve-net/varve/cmd/varve/internal/cmdline"
 	"github.com/varve-net/varve/cmd/varve/internal/complete"
 	"github.com/varve-net/varve/cmd/varve/internal/connection"
 	"github.com/varve-net/varve/cmd/varve/internal/namespaced"
@@ -19,18 +20,20 @@ import (
 type proxyLog struct {
 	follow, allNodes  bool
 	endpoint, verdict string
-	since             time.Duration
+	since             string
 	last              uint32
 }
 
 // addFlags adds the flags for l. entries is the word for the log's entries, and relation says how they belong to an endpoint.
-func (l *proxyLog) addFlags(conn *connection.Connection, cmd *cobra.Command, entries, relation string, verdicts ...string) {
+func (l *proxyLog) addFlags(
+	conn *connection.Connection, out *output.Printer, cmd *cobra.Command, entries, relation string, verdicts ...string,
+) {
 	flags := cmd.Flags()
 	flags.BoolVarP(&l.follow, "follow", "f", false, "also show new "+entries+", until interrupted")
 	addAllNodes(cmd, &l.allNodes, entries)
 	flags.StringVar(&l.endpoint, "endpoint", "", "only "+entries+" "+relation+" this endpoint, [NAMESPACE/]NAME")
 	flags.StringVar(&l.verdict, "verdict", "", "only "+entries+" with this verdict: "+strings.Join(verdicts, ", "))
-	flags.DurationVar(&l.since, "since", 0, "only "+entries+" newer than this duration, such as 10m")
+	flags.Var(cmdline.AgeFlag(out, &l.since, 0), "since", "only "+entries+" since this `time`: "+cmdline.TimeHelp)
 	flags.Uint32Var(&l.last, "last", 0, "only this many of the newest (0: all)")
 	_ = cmd.RegisterFlagCompletionFunc("endpoint", complete.Flag(conn, complete.Endpoints))
 	_ = cmd.RegisterFlagCompletionFunc("verdict", cobra.FixedCompletions(verdicts, cobra.ShellCompDirectiveNoFileComp))
@@ -41,8 +44,8 @@ func (l *proxyLog) filter(now time.Time) (endpoint string, sinceUnixNs int64) {
 	if l.endpoint != "" {
 		endpoint = namespaced.Qualify(l.endpoint)
 	}
-	if l.since > 0 {
-		sinceUnixNs = now.Add(-l.since).UnixNano()
+	if l.since != "0s" {
+		sinceUnixNs = now.Add(-cmdline.Age(l.since, now)).UnixNano()
 	}
 	return endpoint, sinceUnixNs
 }

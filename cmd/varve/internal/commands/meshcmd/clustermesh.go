@@ -18,9 +18,9 @@ import (
 	"github.com/varve-net/varve/cmd/varve/internal/cmdline"
 	"github.com/varve-net/varve/cmd/varve/internal/connection"
 	"github.com/varve-net/varve/cmd/varve/internal/exit"
+	"github.com/varve-net/varve/cmd/varve/internal/fileargs"
 	"github.com/varve-net/varve/cmd/varve/internal/human"
 	"github.com/varve-net/varve/cmd/varve/internal/output"
-	"github.com/varve-net/varve/internal/input"
 )
 
 // ClusterMesh returns `varve clustermesh`.
@@ -36,7 +36,7 @@ have, with the annotation service.cilium.io/global: "true", has the backends of 
 func clustermeshInvite(conn *connection.Connection, out *output.Printer) *cobra.Command {
 	var req varvev1.InviteClusterRequest
 	var address string
-	lifetime := cmdline.DaysValue(time.Hour)
+	var lifetime time.Duration
 	cmd := &cobra.Command{
 		Use:   "invite",
 		Short: "Print the command with which another cluster connects to this one",
@@ -65,7 +65,8 @@ command on a voter of the other cluster. It works once, until it expires.`,
 	}
 	cmd.Flags().StringVar(&req.Name, "as", "", "name for the other cluster here (default its own name)")
 	cmd.Flags().StringVar(&address, "address", "", "address where the other cluster reaches this one, such as a load balancer's (default the node's)")
-	cmd.Flags().Var(&lifetime, "expires", "how long the other cluster can connect with the token, such as 30m or 7d")
+	cmd.Flags().Var(cmdline.Lifetime(&lifetime, time.Hour), "expires",
+		"how long the other cluster can connect with the token, such as 30m or 7d")
 	return out.WithFlag(cmd)
 }
 
@@ -86,7 +87,7 @@ other one (-f).`,
 				return exit.Usagef("give either ADDRESS and --token, or -f")
 			}
 			if file != "" {
-				text, err := input.ReadFile(file)
+				text, err := fileargs.ReadFile(cmd.InOrStdin(), file)
 				if err != nil {
 					return err
 				}

@@ -110,7 +110,8 @@ cannot be asked, 4 the flows of some node are missing.`,
 	}
 	flags := cmd.Flags()
 	flags.BoolVar(&o.useCluster, "cluster", false, "also use the workloads, policies and recorded flows of the agent's cluster")
-	flags.StringVar(&o.since, "since", "7d", "with a cluster: test flows seen since this time, or for how long")
+	flags.Var(cmdline.TimeFlag(out, &o.since, "7d"), "since",
+		"with a cluster: test flows seen since this `time`: "+cmdline.TimeHelp)
 	flags.BoolVar(&o.noFlows, "no-flows", false, "with a cluster: do not test its recorded flows")
 	flags.BoolVar(&o.knownOnly, "known-only", false, "make no stand-ins for selectors")
 	flags.StringVar(&o.name, "cluster-name", "default", "without a cluster: name of the local cluster, for selectors that name one")
@@ -228,7 +229,7 @@ func clusterView(ctx context.Context, conn *connection.Connection, at string) (f
 // replayChange asks the cluster which recorded flows the changed policies would have judged differently.
 func replayChange(ctx context.Context, conn *connection.Connection, out *output.Printer, r *diffReport, cluster fsm.View, since string) error {
 	warn := func(text string) { r.change.Warnings = append(r.change.Warnings, text) }
-	req := &varvev1.AuditReplayRequest{Source: "NEW", Since: past.WithZone(since, out.Zone), OnlyChange: true}
+	req := &varvev1.AuditReplayRequest{Source: "NEW", Since: since, OnlyChange: true}
 	var documents []string
 	for _, p := range r.change.Set {
 		documents = append(documents, p.Set.Manifest)

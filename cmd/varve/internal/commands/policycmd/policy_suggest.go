@@ -17,7 +17,6 @@ import (
 	"github.com/varve-net/varve/cmd/varve/internal/namespaced"
 	"github.com/varve-net/varve/cmd/varve/internal/output"
 	"github.com/varve-net/varve/cmd/varve/internal/render"
-	"github.com/varve-net/varve/past"
 )
 
 func policySuggest(conn *connection.Connection, out *output.Printer) *cobra.Command {
@@ -44,7 +43,6 @@ lack connections.`,
 		Args: cmdline.NoArgs,
 		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
 			req.Namespace, _ = cmd.Flags().GetString("namespace")
-			req.Since, req.Until = past.WithZone(req.Since, out.Zone), past.WithZone(req.Until, out.Zone)
 			r, err := c.WhatIf.Suggest(cmd.Context(), connect.NewRequest(req))
 			if err != nil {
 				return err
@@ -60,8 +58,9 @@ lack connections.`,
 		}),
 	}
 	flags := cmd.Flags()
-	flags.StringVar(&req.Since, "since", "", "only flows seen since this time, or for how long, such as 24h (default the whole record)")
-	flags.StringVar(&req.Until, "until", "", "only flows seen until this time")
+	flags.Var(cmdline.TimeFlag(out, &req.Since, ""), "since",
+		"only flows seen since this `time`: "+cmdline.TimeHelp+" (default the whole record)")
+	flags.Var(cmdline.TimeFlag(out, &req.Until, ""), "until", "only flows seen until this `time`")
 	flags.BoolVar(&req.ThisNode, "this-node", false, "only the flows that this node has recorded")
 	return namespaced.WithFlag(conn, out, out.WithFlag(cmd), "")
 }

@@ -16,7 +16,6 @@ import (
 	"github.com/varve-net/varve/cmd/varve/internal/namespaced"
 	"github.com/varve-net/varve/cmd/varve/internal/output"
 	"github.com/varve-net/varve/cmd/varve/internal/render"
-	"github.com/varve-net/varve/past"
 )
 
 func policyUnused(conn *connection.Connection, out *output.Printer) *cobra.Command {
@@ -41,7 +40,7 @@ agent is needed.`),
 		Args: cmdline.NoArgs,
 		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
 			namespace, _ := cmd.Flags().GetString("namespace")
-			resp, err := c.Rules.Unused(cmd.Context(), connect.NewRequest(&varvev1.UnusedRulesRequest{Since: past.WithZone(since, out.Zone), Namespace: namespace}))
+			resp, err := c.Rules.Unused(cmd.Context(), connect.NewRequest(&varvev1.UnusedRulesRequest{Since: since, Namespace: namespace}))
 			if err != nil {
 				return err
 			}
@@ -57,7 +56,8 @@ agent is needed.`),
 			return exit.IfIncomplete(resp.Msg.Coverage, err)
 		}),
 	}
-	cmd.Flags().StringVar(&since, "since", "7d", "the period begins at this time, or this long ago")
+	cmd.Flags().Var(cmdline.TimeFlag(out, &since, "7d"), "since",
+		"the period begins at this `time`: "+cmdline.TimeHelp)
 	_ = cmd.RegisterFlagCompletionFunc("since", cobra.NoFileCompletions)
 	return namespaced.WithFlag(conn, out, out.WithFlag(cmd), "")
 }

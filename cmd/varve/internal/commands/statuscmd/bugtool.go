@@ -21,7 +21,7 @@ import (
 
 // Bugtool returns `varve bugtool`. doctor writes the findings about this machine; it may be nil.
 func Bugtool(conn *connection.Connection, out *output.Printer, doctor func(ctx context.Context, socket string, w io.Writer) error) *cobra.Command {
-	var file string
+	var file, flowsSince string
 	var opts bugtool.Options
 	cmd := &cobra.Command{
 		Use:   "bugtool",
@@ -36,6 +36,7 @@ With --log FILE, all reading commands answer from the archive.`,
 		Example: "  varve bugtool\n  varve --log varve-bugtool.tar.gz audit why --from shop/web --to shop/db --port 5432\n  varve --log varve-bugtool.tar.gz ui",
 		Args:    cmdline.NoArgs,
 		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
+			opts.Flows = max(cmdline.Age(flowsSince, out.Now()), 0)
 			opts.Now, opts.Maps = out.Now(), map[string]*varvev1.DumpRequest{}
 			for _, m := range bpfmaps.All {
 				opts.Maps[m.Name] = m.Request()
@@ -65,6 +66,6 @@ With --log FILE, all reading commands answer from the archive.`,
 	}
 	cmd.Flags().StringVarP(&file, "file", "f", "", "file to write; - is standard output (default varve-bugtool-TIME.tar.gz)")
 	cmd.Flags().Uint64Var(&opts.Events, "events", 50_000, "how many of the newest events the archive has")
-	cmd.Flags().DurationVar(&opts.Flows, "flows", 6*time.Hour, "how far back the flows in the archive go")
+	cmd.Flags().Var(cmdline.AgeFlag(out, &flowsSince, 6*time.Hour), "flows", "the archive has the flows since this `time`: "+cmdline.TimeHelp)
 	return cmd
 }

@@ -76,7 +76,8 @@ each: the latency of the last answer, and how many of the last ten probes were l
 	}
 	cmd.Flags().BoolVar(&req.Verify, "verify", false, "compare all BPF maps with the tables computed from the log")
 	cmd.Flags().BoolVar(&req.Reach, "verbose", false, "show which nodes reach each other, with latency and loss")
-	cmd.Flags().DurationVar(&wait, "wait", 0, "wait until the agent answers and is healthy, at most this long")
+	cmd.Flags().Var(cmdline.Duration(&wait, 0), "wait",
+		"wait until the agent answers and is healthy, at most this long")
 	cmd.Flags().Lookup("wait").NoOptDefVal = "5m"
 	return out.WithFlag(cmd)
 }
