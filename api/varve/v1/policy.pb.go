@@ -1273,7 +1273,7 @@ type VerdictResponse struct {
 	// tells whether from may connect to all backends. to, port and the directions are for the first denied
 	// backend, or for the first one if all are allowed.
 	Service *VerdictService `protobuf:"bytes,11,opt,name=service,proto3" json:"service,omitempty"`
-	// A stable word for the result; docs/log/audit.md lists them. If the answer ends before policy, as with "no-backend",
+	// A stable word for the result; docs/reference/audit.md lists them. If the answer ends before policy, as with "no-backend",
 	// both directions have the reason "not evaluated".
 	Reason        string `protobuf:"bytes,12,opt,name=reason,proto3" json:"reason,omitempty"`
 	Explanation   string `protobuf:"bytes,13,opt,name=explanation,proto3" json:"explanation,omitempty"` // the same for people, in one sentence
