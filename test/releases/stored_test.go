@@ -199,7 +199,7 @@ func (w *world) compare(r *recording, selected func(*answer) bool) {
 	}
 }
 
-// corrected returns what an answer must be today (docs/operations/upgrade.md). For one question, releases report a flip in the
+// corrected returns what an answer must be today (CHANGELOG.md). For one question, releases report a flip in the
 // middle of one apply, between the policy that isolates the server and the one that allows the client. The last true
 // flip is the creation of the server.
 func corrected(a answer) any {
