@@ -46,9 +46,9 @@ Copy the log of a running agent, with its history and newest state, to the direc
 DIR. Appends continue meanwhile. The next backup to the same directory copies only new
 records. Records that the agent has deleted since then stay in the backup.
 
-To restore, start an agent with a copy of DIR as its --state-dir. Every reading command
-answers from DIR with --log. DIR always holds a complete backup, even if this command is
-interrupted.
+To restore, start an agent with a copy of DIR as its --state-dir. Commands that read the
+state or the events answer from DIR with --log. DIR has no flows. It always holds a
+complete backup, even if this command is interrupted.
 
 With --with-keys, DIR also gets the private keys of the node and of the cluster's CA.
 Workers, clients and connected clusters then continue by themselves after a restore.

@@ -63,8 +63,10 @@ start a new copy.
 Every user who may read the log can do this, also from another machine with --server.
 --server may name several nodes, with commas: when one fails or falls behind, the command
 continues at another. It takes nothing from a node of an older epoch than it has seen.
-Every reading command answers from DIR with --log. Signed heads of the nodes are kept in
-DIR/heads.
+
+Commands that read the state or the events answer from DIR with --log. DIR has no flows,
+so 'varve observe' and 'varve audit replay' also need --log-flows. Signed heads of the
+nodes are kept in DIR/heads.
 
 If the nodes have deleted records that the copy lacks, the command takes them from
 --archive. It first checks that they link the copy's chain to that of the node.`,

@@ -38,7 +38,8 @@ import (
 func Snapshot(conn *connection.Connection, out *output.Printer) *cobra.Command {
 	cmd := cmdline.Group("snapshot", "Save the state to a file, show its content, and restore it", `
 A snapshot is a file of the whole state at one revision, with its checksums, its
-digest and its chain value. Every reading command answers from it with --log FILE.`, `
+digest and its chain value. Commands that read the state answer from it with --log FILE.
+It has no events and no flows.`, `
   varve snapshot save -f today.varve
   varve snapshot inspect today.varve
   varve snapshot restore today.varve

@@ -32,7 +32,7 @@ BGP sessions and routes, the newest events and flows, the agent's own log, and t
 interfaces, routes, firewall and eBPF programs, and what 'varve doctor' finds. It has no tokens, passwords and keys, but
 names, labels and addresses of your workloads. Run it on the node, as root.
 
-With --log FILE, all reading commands answer from the archive.`,
+With --log FILE, commands that read the state, the events or the flows answer from the archive.`,
 		Example: "  varve bugtool\n  varve --log varve-bugtool.tar.gz audit why --from shop/web --to shop/db --port 5432\n  varve --log varve-bugtool.tar.gz ui",
 		Args:    cmdline.NoArgs,
 		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
