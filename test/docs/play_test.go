@@ -206,6 +206,7 @@ var vary = []struct {
 	{regexp.MustCompile(`(?m)^(n\d +\w+ +well +)[01]( +[\d.]+m?s ago)`), "${1}N$2"}, // a node may have reported before the last event
 	{regexp.MustCompile(`(?m)^(set +policy/cnp/default/web +)\d+`), "${1}N"},
 	{regexp.MustCompile(`\d+ bytes free`), "N bytes free"},
+	{regexp.MustCompile(`(?m)^(Chain|State digest|Replay digest) +[0-9a-f]{64}`), "$1 HASH"},
 	{regexp.MustCompile(`\b(\d+h)?(\d+m)?\d+(\.\d+)?(ms|µs|s)\b`), "DURATION"},
 	{regexp.MustCompile(`x\d+(/DURATION)?`), "xN"},
 	{regexp.MustCompile(`(seen|SEEN) (once|\d+ times)`), "seen N times"}, // TCP may send a packet again

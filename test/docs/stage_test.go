@@ -67,9 +67,19 @@ func (s *stage) space(name string) *testns.NS {
 	return ns
 }
 
-// start starts the agent. It makes a Raft snapshot after a few entries, so that answers about the past cannot
-// come from the Raft log.
+// start starts the agent, and waits until it answers.
 func (s *stage) start() {
+	s.t.Helper()
+	s.launch()
+	s.eventually("the agent answers", func() error {
+		_, err := s.client.Agent.Status(s.t.Context(), connect.NewRequest(&varvev1.StatusRequest{}))
+		return err
+	})
+}
+
+// launch starts the agent. It makes a Raft snapshot after a few entries, so that answers about the past cannot
+// come from the Raft log.
+func (s *stage) launch() {
 	s.t.Helper()
 	s.agent = exec.Command(s.binary, "agent", "--config", os.DevNull, "--dns-proxy", "off", "--state-dir", filepath.Join(s.dir, "state"), "--socket", s.socket(),
 		"--bpf-root", filepath.Join(s.dir, "bpf"), "--node-name", "node-1", "--node-ip", "192.0.2.1", "--enable-ipv6=false", "--snapshot-threshold", "4")
@@ -85,10 +95,6 @@ func (s *stage) start() {
 		if s.t.Failed() {
 			s.t.Logf("agent:\n%s", s.output.String())
 		}
-	})
-	s.eventually("the agent answers", func() error {
-		_, err := s.client.Agent.Status(s.t.Context(), connect.NewRequest(&varvev1.StatusRequest{}))
-		return err
 	})
 }
 

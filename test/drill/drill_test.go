@@ -1,4 +1,4 @@
-// Package drill runs docs/operations/backups.md on a cluster of real agents: each kind of copy, for each loss.
+// Package drill runs docs/reference/restore.md on a cluster of real agents: each kind of copy, for each loss.
 package drill
 
 import (

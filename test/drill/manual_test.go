@@ -24,7 +24,7 @@ const (
 	archive  = "archive"
 )
 
-// manual is what docs/operations/backups.md says. A command is a line with placeholders in capitals.
+// manual is what docs/reference/restore.md says. A command is a line with placeholders in capitals.
 type manual struct {
 	cells []cell
 	// makes has the command that makes each kind of copy, and stateDir those that make a state directory from it.
@@ -60,7 +60,7 @@ func find(pattern *regexp.Regexp, text string) (all []string) {
 
 func readManual(t *testing.T) manual {
 	t.Helper()
-	page, err := os.ReadFile("../../docs/operations/backups.md")
+	page, err := os.ReadFile("../../docs/reference/restore.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,4 +1,4 @@
-// Package backup notices at the start that the state directory is a restored backup, or was changed (docs/log/snapshots.md).
+// Package backup notices at the start that the state directory is a restored backup, or was changed (docs/reference/restore.md).
 package backup
 
 import (

@@ -27,7 +27,7 @@ var flagsOfOthers = []string{"disable-kube-proxy", "flannel-backend", "network",
 func TestCommandsOfTheManual(t *testing.T) {
 	t.Parallel()
 	var pages []string
-	for _, pattern := range []string{"README.md", "SECURITY.md", "examples/README.md", "docs/*.md", "docs/*/*.md"} {
+	for _, pattern := range []string{"README.md", "CHANGELOG.md", "SECURITY.md", "examples/README.md", "docs/*.md", "docs/*/*.md"} {
 		some, err := filepath.Glob("../../../" + pattern)
 		if err != nil || len(some) == 0 {
 			t.Fatalf("no page %s: %v", pattern, err)
