@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"slices"
 
+	"github.com/varve-net/varve/hack/apicheck/internal/goapi"
 	"github.com/varve-net/varve/hack/apicheck/internal/manual"
 )
 
@@ -31,6 +32,10 @@ func check(ctx context.Context, root string, out io.Writer) error {
 		return errors.Join(fmt.Errorf("%s has no baseline; write one with `make add-release REV=...`", releasesDir), err)
 	}
 	document, err := os.ReadFile(filepath.Join(root, exceptionsFile))
+	if err != nil {
+		return err
+	}
+	reasons, err := os.ReadFile(filepath.Join(root, reasonsFile))
 	if err != nil {
 		return err
 	}
@@ -72,7 +77,11 @@ func check(ctx context.Context, root string, out io.Writer) error {
 			fmt.Fprintf(out, "release %s: the exception `%s` matches nothing that is gone or changed\n\tremove it from %s\n", exceptedRelease, name, exceptionsFile)
 		}
 	}
-	grown := checkGrowth(out, declarations, today[goFile], manual.Names(string(document), packagesHeading))
+	added, err := goapi.Added(declarations, today[goFile])
+	if err != nil {
+		return err
+	}
+	grown := checkGrowth(out, added, manual.Names(string(document), packagesHeading), string(reasons))
 	if count > 0 {
 		return errors.Join(fmt.Errorf("%w (findings: %d)", errBroken, count), grown)
 	}

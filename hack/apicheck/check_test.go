@@ -33,6 +33,8 @@ var compatible = []edit{
 	{file: storeGo, old: "engine.Engine", new: "engine.Motor"},
 	{file: "internal/engine/engine.go", old: "Engine", new: "Motor"},
 	{file: "internal/engine/engine.go", old: "func Private() {}", new: "\n"},
+	{file: reasonsFile, new: "store.Config.Mode a setting\nstore.Close the agent calls it\nstore.Client.Watch a new call"},
+	{file: reasonsFile, new: "internal/engine.Motor.Start its internal type was renamed"},
 
 	{file: protoFile, old: "oneof_decl", new: `field { name: "more" json_name: "more" number: 9 type: TYPE_BOOL } oneof_decl`},
 	{file: protoFile, old: `value { name: "OLD"`, new: `value { name: "GONE" number: 2 } value { name: "OLD"`},
@@ -128,7 +130,7 @@ func TestCheck(t *testing.T) {
 
 	t.Run("additions and invisible changes pass", func(t *testing.T) {
 		t.Parallel()
-		if out, err := checkEdited(t, baseline, []string{"v1"}, compatible); err != nil || !strings.Contains(out, "\tstore.Close\n") {
+		if out, err := checkEdited(t, baseline, []string{"v1"}, compatible); err != nil {
 			t.Errorf("%v\n%s", err, out)
 		}
 	})
@@ -178,7 +180,7 @@ func TestCheck(t *testing.T) {
 		}
 	})
 
-	t.Run("a new public package fails, and new names are printed", func(t *testing.T) {
+	t.Run("a new public package fails, and so do new names", func(t *testing.T) {
 		t.Parallel()
 		out, err := checkEdited(t, baseline, []string{"v1"}, []edit{
 			{file: "extra/extra.go", new: "package extra\nfunc Do() {}"},
@@ -190,17 +192,18 @@ func TestCheck(t *testing.T) {
 			{file: storeGo, new: "func Close() {}\nfunc helper() {}\nfunc (*Config) Check() {}\ntype Walker interface{ Walk() }"},
 			{file: "internal/engine/engine.go", new: "func (Engine) Stop() {}\nfunc Unreachable() {}"},
 		})
-		want := "`extra` is a new public package\n\t" + newPackageRemedy + "\n" + newNamesHeading + ` (7):
-	extra.Do
-	internal/engine.Engine.Stop
-	store.Close
-	store.Config.Check
-	store.Config.Mode
-	store.Walker
-	store.Walker.Walk
-`
-		if got, _, _ := strings.Cut(out, "all that"); got != want || !errors.Is(err, errGrown) || errors.Is(err, errBroken) {
-			t.Errorf("error %v, output (-want +got):\n%s", err, cmp.Diff(want, got))
+		want := []string{
+			"`extra` is a new public package",
+			"`extra.Do` is a new exported name",
+			"`internal/engine.Engine.Stop` is a new exported name",
+			"`store.Close` is a new exported name",
+			"`store.Config.Check` is a new exported name",
+			"`store.Config.Mode` is a new exported name",
+			"`store.Walker` is a new exported name",
+			"`store.Walker.Walk` is a new exported name",
+		}
+		if diff := cmp.Diff(want, growthFindings(out)); diff != "" || !errors.Is(err, errGrown) || errors.Is(err, errBroken) {
+			t.Errorf("error %v, findings (-want +got):\n%s", err, diff)
 		}
 	})
 

@@ -1,5 +1,5 @@
 // Command apicheck fails if something that a release offered to programs and scripts is gone or changed, or if a new
-// package is public by accident. It runs in the root of the repository:
+// package or name is public by accident. It runs in the root of the repository:
 //
 //	apicheck check          compares the working tree with each baseline in hack/apicheck/releases
 //	apicheck add REVISION   writes the baseline of a git revision
@@ -16,7 +16,7 @@ import (
 
 func main() { os.Exit(run(context.Background(), os.Args[1:], os.Stdout, os.Stderr)) }
 
-// run returns 0 for success, 1 if a promise is broken or has a new package, and 2 for any other failure.
+// run returns 0 for success, 1 if a promise is broken or grows without a reason, and 2 for any other failure.
 func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	ctx, stop := signal.NotifyContext(ctx, os.Interrupt)
 	defer stop()
