@@ -23,6 +23,8 @@ type recording struct {
 	Machines []storedMachine
 	// Archive says that the agents have kept an archive of the cluster in [archiveDir].
 	Archive bool `json:",omitempty"`
+	// LostPeer says that the snapshot has a node that may vote, and is not in Machines.
+	LostPeer bool `json:",omitempty"`
 	// Inputs are further files that the questions name.
 	Inputs  []string `json:",omitempty"`
 	Answers []answer

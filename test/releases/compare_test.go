@@ -12,7 +12,7 @@ import (
 
 var (
 	// sentence matches the paths of JSON fields that have text for people, whose wording may change.
-	sentence = regexp.MustCompile(`\.(roles\[\d+\]|text|sides\[\d+\]\.reason)$`)
+	sentence = regexp.MustCompile(`\.(roles\[\d+\]|text|explanation|sides\[\d+\]\.reason)$`)
 	// fact matches the words of such a text that must stay: names, labels, addresses, numbers and times.
 	fact = regexp.MustCompile(`[\w:-]*(\d|\w[/=.]\w)[\w/=.:-]*`)
 )

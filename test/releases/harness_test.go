@@ -30,6 +30,8 @@ const (
 	secondRelease = "1d09b2af"
 	// fourthRelease stores one thing more than the third: whether an HTTP request had a query string.
 	fourthRelease = "8f5b229b"
+	// fifthRelease adds delegates, reverts, rotations of the CA, dead nodes and six corrections.
+	fifthRelease = "560ccace"
 )
 
 // today is the binary of this source.

@@ -29,6 +29,9 @@ func scenarios(release string) map[string]scenario {
 	if release == fourthRelease {
 		return map[string]scenario{"requests": playRequests}
 	}
+	if release == fifthRelease {
+		return map[string]scenario{"operated": playOperated}
+	}
 	all := map[string]scenario{"node": playNode, "cluster": playCluster}
 	if release != secondRelease {
 		all["archived"] = playArchived

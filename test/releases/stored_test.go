@@ -159,9 +159,10 @@ func (w *world) checkMadeBy(r *recording, command string) {
 	w.varve(m, command+" "+m.State())
 	m.Binary = today
 	w.must(m.Start("--dns-proxy=off", "--bpf-lb-sock=false"))
+	hasPeers := len(r.Machines) > 1 || r.LostPeer
 	testwait.Until(w, "the agent, or its question whether the other voters are gone", func(ctx context.Context) error {
 		out, err := m.Varve(ctx, "log", "tail")
-		if _, revision, asks := strings.Cut(out, "confirm-backup "); err != nil && asks && len(r.Machines) > 1 {
+		if _, revision, asks := strings.Cut(out, "confirm-backup "); err != nil && asks && hasPeers {
 			_, err = m.Varve(ctx, "log", "confirm-backup", strings.Fields(revision)[0])
 		}
 		return err

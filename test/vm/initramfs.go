@@ -124,7 +124,7 @@ func writeInitramfs(file string, k kernel, dir string, with contents) (err error
 		c.copy("bin/varve", 0o755, filepath.Join(dir, "varve"))
 	}
 	if slices.ContainsFunc(with.jobs, func(j job) bool { return j.release && j.run != j.quick }) {
-		release, err := testbin.BuildRelease(testbin.Releases()[len(testbin.Releases())-1])
+		release, err := testbin.BuildRelease("8f5b229b")
 		if err != nil {
 			return err
 		}

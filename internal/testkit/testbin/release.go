@@ -12,7 +12,7 @@ import (
 )
 
 // Releases returns the commits that were released, the oldest first.
-func Releases() []string { return []string{"0b9c3835", "1d09b2af", "13108a6c", "8f5b229b"} }
+func Releases() []string { return []string{"0b9c3835", "1d09b2af", "13108a6c", "8f5b229b", "560ccace"} }
 
 // Release is like [BuildRelease], and ends the test after an error.
 func Release(t testing.TB, commit string) string {
