@@ -91,7 +91,9 @@ func wantGrammar(t *testing.T, name string, value pflag.Value, g grammar) {
 func TestTimesInRequests(t *testing.T) {
 	t.Parallel()
 	f := startFakeAgent(t)
-	for text, want := range map[string]string{"0": "0", "0300": "0300", "now": "now", "1h": "-1h", "-7d": "-7d", "18:00": "2026-01-01T18:00:00Z"} {
+	for text, want := range map[string]string{
+		"0": "0", "0300": "0300", "now": "now", "1h": "-1h", "-7d": "-7d", "18:00": "2026-01-01T18:00:00Z",
+	} {
 		got := varve(t, f, "", "namespace", "list", "--at", text)
 		sent := last[*varvev1.ListNamespacesRequest](t, f).At
 		if sent != want || strings.Contains(got.stderr, text+" is "+want) != (text == "18:00") {
