@@ -180,7 +180,11 @@ func (a *Auditor) blame(ctx context.Context, q Question, flips ...*Flip) error {
 			return err
 		}
 		q.TimeNS = f.TimeNS
-		d, err := a.diagnose(ctx, q, view, f)
+		pods, err := a.choosePods(ctx, q, view)
+		if err != nil {
+			return err
+		}
+		d, err := a.diagnose(ctx, q.between(pods.Pair), view, f)
 		if err != nil {
 			return err
 		}

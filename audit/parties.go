@@ -21,6 +21,9 @@ func (a *Auditor) filterFor(ctx context.Context, q Question, view fsm.View, last
 		if ref, ok := podOf(words); ok {
 			p.addEndpoint(ref)
 		}
+		if err := p.findPods(ctx, words); err != nil {
+			return nil, err
+		}
 	}
 	to, _ := verdict.ParseParty(fsm.View{}, q.To) // an endpoint or a node is the zero Party
 	if to.Addr.IsValid() {

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/feature/workload"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/projections"
@@ -18,7 +19,7 @@ import (
 // Question asks whether From may open a connection to To. Both are resolved again at each
 // revision: a name or an address means whoever had it at that time.
 type Question struct {
-	From, To string // in the syntax of verdict.ParseParty
+	From, To string // in the syntax of verdict.ParseParty, or workload:[NAMESPACE/]NAME
 	Port     Port
 	// Request, if set, is an HTTP request on the connection. ServerName is the server name
 	// in the TLS handshake.
@@ -95,6 +96,12 @@ func (q Question) check() error {
 		if side.words == "" {
 			return fmt.Errorf("%w: %s: empty", ErrQuestion, side.name)
 		}
+		if ref, ok := workload.Parse(side.words); ok {
+			if ref.Namespace == "" || ref.Name == "" {
+				return fmt.Errorf("%w: %s: %q; give workload:NAME or workload:NAMESPACE/NAME", ErrQuestion, side.name, side.words)
+			}
+			continue
+		}
 		party, err := verdict.ParseParty(fsm.View{}, side.words)
 		if _, isPod := podOf(side.words); err != nil && !isPod && !isNode(side.words) {
 			return fmt.Errorf("%w: %s: %w", ErrQuestion, side.name, err)
@@ -162,6 +169,12 @@ func (a absent) Unwrap() error { return a.error }
 // reach answers the question for a View, which may be an excerpt, and a time. by is [verdict.Reach] for that View. The
 // error is ErrAbsent if a party or its port did not exist.
 func (a *Auditor) reach(ctx context.Context, view fsm.View, q Question, timeNS int64, by func(verdict.Question) (*verdict.Answer, error)) (*verdict.Answer, error) {
+	if q.pair().HasWorkload() {
+		choice, err := workload.Worst(view, q.pair(), func(p workload.Pair) (*verdict.Answer, error) {
+			return a.reach(ctx, view, q.between(p), timeNS, by)
+		})
+		return choice.Answer, markAbsent(err)
+	}
 	at, err := q.resolve(view)
 	if err != nil {
 		return nil, err
@@ -169,10 +182,18 @@ func (a *Auditor) reach(ctx context.Context, view fsm.View, q Question, timeNS i
 	at.TimeNS, at.Lookups, at.KubeProxyNode = timeNS, a.Lookups(ctx), a.KubeProxyNode
 	at.DNSNameError = a.DNSNameError
 	answer, err := by(at)
-	if errors.Is(err, verdict.ErrFamily) || errors.Is(err, verdict.ErrParty) {
-		return nil, absent{err}
+	if err != nil {
+		return nil, markAbsent(err)
 	}
-	return answer, err
+	return answer, nil
+}
+
+// markAbsent makes an error of package verdict an ErrAbsent, if it says that a party does not exist.
+func markAbsent(err error) error {
+	if errors.Is(err, verdict.ErrFamily) || errors.Is(err, verdict.ErrParty) {
+		return absent{err}
+	}
+	return err
 }
 
 // Outcome says what happens to the connection.

@@ -182,14 +182,12 @@ func (t *flipSearch) learned(nowNS int64) (out []verdict.LearnedAddress) {
 	if len(t.keep.addrs) == 0 {
 		return nil
 	}
-	from, err := verdict.ParseParty(t.view, t.q.From)
-	if err != nil || from.Endpoint == nil {
-		return nil
-	}
-	for n := range t.view.NamesOf(from.Endpoint.Ref) {
-		for _, a := range verdict.LearnedAs(t.view, from.Endpoint, n.Name) {
-			if a.ExpiresNS > nowNS && t.keep.addrs[a.Addr] {
-				out = append(out, a)
+	for _, client := range t.q.clients(t.view) {
+		for n := range t.view.NamesOf(client.Ref) {
+			for _, a := range verdict.LearnedAs(t.view, client, n.Name) {
+				if a.ExpiresNS > nowNS && t.keep.addrs[a.Addr] {
+					out = append(out, a)
+				}
 			}
 		}
 	}

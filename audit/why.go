@@ -71,6 +71,12 @@ func (a *Auditor) Why(ctx context.Context, q Question, at log.Revision) (*Why, e
 	if err != nil {
 		return nil, err
 	}
+	if q.pair().HasWorkload() {
+		why, err := a.whyOfPods(ctx, q, view)
+		if !errors.Is(err, ErrAbsent) { // else the search finds out when it last had pods
+			return why, err
+		}
+	}
 	flip, err := searcher{a, q}.last(ctx, at)
 	if err != nil {
 		return nil, err

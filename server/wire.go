@@ -261,7 +261,6 @@ func newServices(c Config, p *shared, handlerFor func(*access.Peer) http.Handler
 		Records:    p.records,
 		AllNodes:   p.allNodes,
 		Namer:      p.namer,
-		Proxy:      p.proxy,
 		Requests:   p.requests,
 	}
 	s.fqdn = &fqdnapi.Service{Node: c.Node, States: p.states, AllNodes: p.allNodes, Proxy: p.proxy, Requests: p.requests}

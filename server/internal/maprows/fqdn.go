@@ -10,7 +10,7 @@ import (
 )
 
 func (d Dump) fqdn(row *projections.Row[projections.OpenedKey, projections.OpenedValue], out *varvev1.DumpResponse) {
-	if d.Only != nil && d.Only.ID != row.Key.Endpoint {
+	if !d.KeepsID(row.Key.Endpoint) {
 		return
 	}
 	var classes []uint64

@@ -10,12 +10,13 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/projections"
 	"github.com/varve-net/varve/server/internal/convert"
+	"github.com/varve-net/varve/server/internal/states"
 )
 
 // Dump converts rows of a node's tables to messages.
 type Dump struct {
 	*projections.Legend
-	Only *fsm.Endpoint // only rows of this endpoint; nil: all
+	Only states.Only
 	// Ifindex returns the interface of an endpoint; nil: unknown.
 	Ifindex func(endpointID uint32) int
 }
@@ -24,7 +25,7 @@ type Dump struct {
 
 func (d Dump) endpoint(row *projections.Row[projections.EndpointKey, abi.EndpointValue], out *varvev1.DumpResponse) {
 	v := &row.Value
-	if d.Only != nil && row.Key.ID != d.Only.ID {
+	if !d.KeepsID(row.Key.ID) {
 		return
 	}
 	r := &varvev1.EndpointRow{
@@ -71,7 +72,7 @@ func (d Dump) class(row *projections.Row[abi.ClassKey, abi.ClassValue], out *var
 func (d Dump) policy(row *projections.PolicyRow, out *varvev1.DumpResponse) {
 	k, v := row.Key, row.Value
 	endpoints, direction := d.Users(k.Table)
-	if d.Only != nil && !slices.Contains(endpoints, d.Only.Ref.String()) {
+	if !d.Only.Keeps(func(e *fsm.Endpoint) bool { return slices.Contains(endpoints, e.Ref.String()) }) {
 		return
 	}
 	r := &varvev1.PolicyRow{
@@ -108,4 +109,9 @@ func (d Dump) plain(p *projections.PlainMap, row *projections.Row[string, string
 		r.Rules, r.Revisions = convert.Cause(desired.Cause)
 	}
 	out.Tables[i].Rows = append(out.Tables[i].Rows, r)
+}
+
+// KeepsID reports whether the rows of the endpoint with an id are wanted. Each node has its own ids.
+func (d Dump) KeepsID(id uint32) bool {
+	return d.Only.Keeps(func(e *fsm.Endpoint) bool { return e.Ref.String() == d.Endpoint(id) })
 }

@@ -1,11 +1,11 @@
-// Package requestlog reads the HTTP proxy's log of requests, and adds the names of endpoints on other nodes.
+// Package requestlog reads the proxies' logs of HTTP requests and DNS queries. It adds what the proxies do not know:
+// workloads, and endpoints on other nodes.
 package requestlog
 
 import (
 	"context"
 	"fmt"
 	"net/netip"
-	"strings"
 	"time"
 
 	"connectrpc.com/connect"
@@ -16,6 +16,7 @@ import (
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/fanin"
+	"github.com/varve-net/varve/internal/feature/workload"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/past"
 	"github.com/varve-net/varve/server/internal/dnsproxy"
@@ -23,7 +24,7 @@ import (
 	"github.com/varve-net/varve/server/internal/states"
 )
 
-// Reader reads the log of this node's HTTP proxy.
+// Reader reads the logs of this node's proxies.
 type Reader struct {
 	Node  string
 	Log   states.Source
@@ -49,31 +50,38 @@ func (rd *Reader) Read(ctx context.Context, q *varvev1.ReadRequestsRequest, send
 			}
 			return send(r)
 		})
-		if connect.CodeOf(err) == connect.CodeUnavailable {
-			return connect.NewError(connect.CodeUnavailable, fmt.Errorf("the DNS proxy does not answer on %s: %s", rd.Proxy.Socket, fanout.Problem(err)))
-		}
-		return err
+		return rd.proxyError(err)
 	}
-	wanted := q.Endpoint
-	if !strings.Contains(wanted, "/") {
-		wanted = "default/" + wanted
-	}
-	if e, ok := rd.Log.View().Endpoint(fsm.ParseEndpointRef(wanted)); q.Endpoint == "" || ok && e.Node == rd.Node {
+	view := rd.Log.View()
+	wanted := workload.Lookup(view, q.Endpoint)
+	if e, ok := view.Endpoint(wanted.Ref); q.Endpoint == "" || ok && !wanted.IsWorkload && e.Node == rd.Node {
 		return read(ctx, q, send)
 	}
-	own := fanin.Source[*varvev1.HTTPRequest]{Read: func(ctx context.Context, part fanin.Part, send func(*varvev1.HTTPRequest) error) error {
+	return tail(ctx, q.Last, q.Follow, send, func(ctx context.Context, part fanin.Part, send func(*varvev1.HTTPRequest) error) error {
 		all := Part(q, part)
 		all.Endpoint, all.Last = "", 0
 		return read(ctx, all, func(r *varvev1.HTTPRequest) error {
-			if r.From != wanted && r.To != wanted {
+			if !wanted.Matches(r.From) && !wanted.Matches(r.To) {
 				return nil
 			}
 			return send(r)
 		})
-	}}
-	m := fanin.Merge[*varvev1.HTTPRequest]{
-		Sources: func() []fanin.Source[*varvev1.HTTPRequest] { return []fanin.Source[*varvev1.HTTPRequest]{own} },
-		Span:    EntrySpan[*varvev1.HTTPRequest], Last: int(q.Last), Follow: q.Follow, Send: send,
+	})
+}
+
+// proxyError names the proxy if it does not answer.
+func (rd *Reader) proxyError(err error) error {
+	if connect.CodeOf(err) == connect.CodeUnavailable {
+		return connect.NewError(connect.CodeUnavailable, fmt.Errorf("the DNS proxy does not answer on %s: %s", rd.Proxy.Socket, fanout.Problem(err)))
+	}
+	return err
+}
+
+// tail sends the last entries that read gives, or all if last is 0. With follow, it then sends new ones.
+func tail[T Entry](ctx context.Context, last uint32, follow bool, send func(T) error, read func(context.Context, fanin.Part, func(T) error) error) error {
+	m := fanin.Merge[T]{
+		Sources: func() []fanin.Source[T] { return []fanin.Source[T]{{Read: read}} },
+		Span:    EntrySpan[T], Last: int(last), Follow: follow, Send: send,
 		State: func(_ string, err error) error { return err },
 		Live:  func() error { return nil },
 	}

@@ -6,20 +6,17 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"connectrpc.com/connect"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/endpoint"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/past"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/projections"
 	"github.com/varve-net/varve/server/internal/apierr"
-	"github.com/varve-net/varve/server/internal/hints"
 	"github.com/varve-net/varve/verdict"
 )
 
@@ -89,24 +86,6 @@ func (c *State) AtSuffix() string {
 		return ""
 	}
 	return fmt.Sprintf(" at revision %d", c.View.Revision())
-}
-
-// EndpointFilter returns the endpoint with this [NAMESPACE/]NAME, to which an answer is limited. If the name is "", it
-// returns nil, and there is no limit.
-func (c *State) EndpointFilter(name string) (*fsm.Endpoint, error) {
-	if name == "" {
-		return nil, nil
-	}
-	namespace, short, ok := strings.Cut(name, "/")
-	if !ok {
-		namespace, short = endpoint.DefaultNamespace, name
-	}
-	ref := fsm.EndpointRef{Namespace: namespace, Name: short}
-	e, ok := c.View.Endpoint(ref)
-	if !ok {
-		return nil, apierr.NotFound("endpoint %s does not exist%s; `varve endpoint list` shows what does%s", ref, c.AtSuffix(), hints.Endpoints(c.View, ref))
-	}
-	return e, nil
 }
 
 // Tables returns this node's tables at that moment, or nil if it had none.

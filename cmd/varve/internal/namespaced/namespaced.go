@@ -14,6 +14,7 @@ import (
 	"github.com/varve-net/varve/cmd/varve/internal/connection"
 	"github.com/varve-net/varve/cmd/varve/internal/exit"
 	"github.com/varve-net/varve/cmd/varve/internal/output"
+	"github.com/varve-net/varve/internal/feature/workload"
 	"github.com/varve-net/varve/internal/nearest"
 )
 
@@ -43,10 +44,13 @@ func Parse(cmd *cobra.Command, what, arg string) (Name, error) {
 	return Name{ns, name}, nil
 }
 
-// Qualify adds the default namespace to an endpoint's name that has none.
+// Qualify adds the default namespace to the name of an endpoint or a workload that has none.
 func Qualify(endpoint string) string {
 	if endpoint == "" || strings.Contains(endpoint, "/") {
 		return endpoint
+	}
+	if name, ok := strings.CutPrefix(endpoint, workload.Prefix); ok {
+		return workload.Prefix + Default + "/" + name
 	}
 	return Default + "/" + endpoint
 }

@@ -30,7 +30,10 @@ func (s *Service) Why(ctx context.Context, req *connect.Request[varvev1.WhyReque
 	if err != nil {
 		return nil, err
 	}
-	auditor := s.auditorFor(q, moment.Revision)
+	auditor, err := s.prepare(ctx, &q, moment.Revision)
+	if err != nil {
+		return nil, err
+	}
 	view, err := auditor.Past.View(ctx, moment.Revision)
 	if err != nil {
 		return nil, apierr.FromPast(ctx, fmt.Errorf("at: %w", err))
@@ -51,6 +54,23 @@ func (s *Service) Why(ctx context.Context, req *connect.Request[varvev1.WhyReque
 		resp.Outcome, resp.Reason, resp.Explanation, resp.Flip = audit.Denied.String(), string(verdict.ResultLockdown), text, nil
 	}
 	return connect.NewResponse(resp), nil
+}
+
+// prepare marks the workloads in a question, and returns its Auditor.
+func (s *Service) prepare(ctx context.Context, q *audit.Question, at log.Revision) (*audit.Auditor, error) {
+	asked := *q
+	auditor := s.auditorFor(asked, at)
+	view, err := auditor.Past.View(ctx, at)
+	if err != nil {
+		return nil, apierr.FromPast(ctx, fmt.Errorf("at: %w", err))
+	}
+	if err := s.States.MarkWorkloads(ctx, view, &q.From, &q.To); err != nil {
+		return nil, err
+	}
+	if *q != asked {
+		return s.auditorFor(*q, at), nil
+	}
+	return auditor, nil
 }
 
 // auditorFor returns an Auditor for one question at a revision. Between two endpoints of this cluster, it computes only
@@ -90,7 +110,10 @@ func (s *Service) Bisect(ctx context.Context, req *connect.Request[varvev1.Bisec
 	if since > at {
 		return nil, apierr.Invalid("since: revision %d is after revision %d of at", since, at)
 	}
-	auditor := s.auditorFor(q, at)
+	auditor, err := s.prepare(ctx, &q, at)
+	if err != nil {
+		return nil, err
+	}
 	flips, err := flipsOf(ctx, auditor, req.Msg, q, since, at)
 	if err != nil {
 		return nil, apierr.FromPast(ctx, err)

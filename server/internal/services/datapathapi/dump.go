@@ -96,10 +96,10 @@ func (s *Service) Dump(ctx context.Context, req *connect.Request[varvev1.DumpReq
 	return nil, apierr.Invalid("map: unknown; give MAP_ENDPOINT, MAP_IPCACHE, MAP_POLICY, MAP_CLASS, MAP_FQDN, MAP_CT or MAP_NAT, or the name of another map")
 }
 
-func (s *Service) flows(ctx context.Context, only *fsm.Endpoint) ([]*varvev1.ConntrackRow, error) {
+func (s *Service) flows(ctx context.Context, only states.Only) ([]*varvev1.ConntrackRow, error) {
 	var flows []datapath.Flow
 	err := s.Kernel.Flows(ctx, func(f datapath.Flow) error {
-		if only == nil || concerns(f, only) {
+		if concerns(f, only) {
 			flows = append(flows, f)
 		}
 		return nil
@@ -115,9 +115,11 @@ func (s *Service) flows(ctx context.Context, only *fsm.Endpoint) ([]*varvev1.Con
 	return out, nil
 }
 
-// concerns returns whether an endpoint is at one of the flow's ends.
-func concerns(f datapath.Flow, ep *fsm.Endpoint) bool {
-	return slices.ContainsFunc([]netip.Addr{f.Src.Addr(), f.Dst.Addr()}, func(a netip.Addr) bool { return a == ep.IPv4 || a == ep.IPv6 })
+// concerns returns whether a wanted endpoint is at one of the flow's ends.
+func concerns(f datapath.Flow, only states.Only) bool {
+	return only.Keeps(func(ep *fsm.Endpoint) bool {
+		return slices.ContainsFunc([]netip.Addr{f.Src.Addr(), f.Dst.Addr()}, func(a netip.Addr) bool { return a == ep.IPv4 || a == ep.IPv6 })
+	})
 }
 
 func flowRow(f datapath.Flow) *varvev1.ConntrackRow {
@@ -171,7 +173,7 @@ func (s *Service) kernelNames(ctx context.Context, d maprows.Dump) (out []*varve
 	}
 	rows, err := s.Kernel.Names(ctx)
 	for _, k := range rows {
-		if d.Only != nil && d.Only.ID != k.Endpoint {
+		if !d.KeepsID(k.Endpoint) {
 			continue
 		}
 		r := d.FQDNRow(k.Endpoint, k.Addr, k.Class, k.Expires)

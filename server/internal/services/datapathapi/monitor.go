@@ -10,6 +10,7 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/flows/explain"
+	"github.com/varve-net/varve/internal/feature/workload"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/projections"
 	"github.com/varve-net/varve/server/internal/apierr"
@@ -38,6 +39,10 @@ func (s *Service) Monitor(ctx context.Context, req *connect.Request[varvev1.Moni
 			return apierr.Invalid("types[%d]: %q; give %s, %s, %s, %s, %s, %s, %s or %s", i, t, typeDrop, typeNewFlow, typeAudited, typeRequest, typeDNS, typeClosed, typeDrift, typeOveruse)
 		}
 	}
+	var wanted []workload.Name
+	for _, name := range req.Msg.Endpoints {
+		wanted = append(wanted, workload.Lookup(s.States.Log.View(), name))
+	}
 	// Sending the header tells the client that the subscription is active.
 	if err := stream.Send(nil); err != nil {
 		return err
@@ -52,7 +57,10 @@ func (s *Service) Monitor(ctx context.Context, req *connect.Request[varvev1.Moni
 			return nil
 		}
 		out := eventProto(e)
-		if len(req.Msg.Endpoints) > 0 && !slices.ContainsFunc([]string{out.Endpoint, out.SourceName, out.DestinationName}, func(name string) bool { return slices.Contains(req.Msg.Endpoints, name) }) {
+		takesPart := func(n workload.Name) bool {
+			return n.Matches(out.Endpoint) || n.Matches(out.SourceName) || n.Matches(out.DestinationName)
+		}
+		if len(wanted) > 0 && !slices.ContainsFunc(wanted, takesPart) {
 			return nil
 		}
 		out.Facts, out.ByName = s.learned(ctx, e)

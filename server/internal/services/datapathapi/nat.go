@@ -9,16 +9,16 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/bpf/abi"
-	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/projections"
 	"github.com/varve-net/varve/server/internal/apierr"
+	"github.com/varve-net/varve/server/internal/states"
 )
 
 var hookNames = map[abi.NATHook]string{abi.NATIn: "in", abi.NATOut: "out", abi.NATFromClient: "from-container", abi.NATToClient: "to-container"}
 
-// natRows returns the sorted NAT rows. If only is not nil, it returns those that have an address of this endpoint.
-func (s *Service) natRows(ctx context.Context, only *fsm.Endpoint) (out []*varvev1.NATRow, err error) {
+// natRows returns the sorted NAT rows. If only is not nil, it returns those that have an address of these endpoints.
+func (s *Service) natRows(ctx context.Context, only states.Only) (out []*varvev1.NATRow, err error) {
 	kernel, ok := s.Kernel.(datapath.NATLister)
 	if !ok {
 		return nil, connect.NewError(connect.CodeUnimplemented, errors.New("map: this server cannot list NAT rows; ask a running agent"))
@@ -29,7 +29,7 @@ func (s *Service) natRows(ctx context.Context, only *fsm.Endpoint) (out []*varve
 	}
 	slices.SortFunc(rows, datapath.NATRow.Compare)
 	for _, r := range rows {
-		if only == nil || concerns(datapath.Flow{Src: r.Src, Dst: r.Dst}, only) || concerns(datapath.Flow{Src: r.NewSrc, Dst: r.NewDst}, only) {
+		if concerns(datapath.Flow{Src: r.Src, Dst: r.Dst}, only) || concerns(datapath.Flow{Src: r.NewSrc, Dst: r.NewDst}, only) {
 			out = append(out, &varvev1.NATRow{
 				Protocol: projections.ProtocolText(r.Protocol), Hook: hookNames[r.Hook], Source: r.Src.String(), Destination: r.Dst.String(),
 				TranslatedSource: r.NewSrc.String(), TranslatedDestination: r.NewDst.String(),

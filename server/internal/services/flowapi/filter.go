@@ -8,6 +8,8 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/flows"
+	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/feature/workload"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/server/internal/apierr"
 )
@@ -26,11 +28,11 @@ type flowFilter struct {
 
 // ends has the pods and prefixes that one end of a flow must match.
 type ends struct {
-	pods     []string
+	pods     []workload.Name // one without a name means all pods in its namespace
 	prefixes []netip.Prefix
 }
 
-func newFlowFilter(f *varvev1.FlowFilter) (flowFilter, error) {
+func newFlowFilter(view fsm.View, f *varvev1.FlowFilter) (flowFilter, error) {
 	out := flowFilter{ports: f.GetPorts(), identities: f.GetIdentities()}
 	for i, v := range f.GetVerdicts() {
 		all := []flows.Verdict{flows.Forwarded, flows.Dropped, flows.Audited}
@@ -84,8 +86,8 @@ func newFlowFilter(f *varvev1.FlowFilter) (flowFilter, error) {
 			if namespace, _, ok := strings.Cut(pod, "/"); !ok || namespace == "" {
 				return out, apierr.Invalid("filter.%spods[%d]: %q; give NAMESPACE/NAME, or NAMESPACE/ for all in it", e.name, i, pod)
 			}
+			e.to.pods = append(e.to.pods, workload.Lookup(view, pod))
 		}
-		e.to.pods = e.pods
 		for i, ip := range e.ips {
 			prefix, err := netip.ParsePrefix(ip)
 			if addr, addrErr := netip.ParseAddr(ip); addrErr == nil {
@@ -117,8 +119,8 @@ func oneOf[T comparable](list []T, v T) bool { return len(list) == 0 || slices.C
 // match returns whether one end of a flow is one of the pods (if any are given) and in one of the prefixes
 // (if any are given).
 func (e *ends) match(pod string, addr netip.Addr) bool {
-	named := func(want string) bool {
-		return want == pod || strings.HasSuffix(want, "/") && strings.HasPrefix(pod, want)
+	named := func(want workload.Name) bool {
+		return want.Matches(pod) || want.Ref.Name == "" && strings.HasPrefix(pod, want.Ref.Namespace+"/")
 	}
 	within := func(p netip.Prefix) bool { return p.Contains(addr) }
 	return (len(e.pods) == 0 || slices.ContainsFunc(e.pods, named)) && (len(e.prefixes) == 0 || slices.ContainsFunc(e.prefixes, within))

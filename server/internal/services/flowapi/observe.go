@@ -14,7 +14,6 @@ import (
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/server/internal/apierr"
 	"github.com/varve-net/varve/server/internal/convert"
-	"github.com/varve-net/varve/server/internal/dnsproxy"
 	"github.com/varve-net/varve/server/internal/exportfile"
 	"github.com/varve-net/varve/server/internal/fanout"
 	"github.com/varve-net/varve/server/internal/flownames"
@@ -45,14 +44,13 @@ type Service struct {
 	Records    *flowrecord.Records
 	AllNodes   *gather.Nodes
 	Namer      *flownames.Namer
-	Proxy      *dnsproxy.Client
 	Requests   *requestlog.Reader
 }
 
 // Observe implements FlowService.
 func (s *Service) Observe(ctx context.Context, req *connect.Request[varvev1.ObserveRequest], stream *connect.ServerStream[varvev1.ObserveResponse]) error {
 	s.AllNodes.NameNode(stream.ResponseHeader())
-	keep, err := newFlowFilter(req.Msg.Filter)
+	keep, err := newFlowFilter(s.Log.View(), req.Msg.Filter)
 	if err != nil {
 		return err
 	}

@@ -4,12 +4,10 @@ import (
 	"context"
 
 	"connectrpc.com/connect"
-	"google.golang.org/protobuf/proto"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
 	"github.com/varve-net/varve/internal/fanin"
-	"github.com/varve-net/varve/server/internal/dnsproxy"
 	"github.com/varve-net/varve/server/internal/fanout"
 	"github.com/varve-net/varve/server/internal/gather"
 	"github.com/varve-net/varve/server/internal/requestlog"
@@ -53,15 +51,9 @@ func (s *Service) ReadAllQuestions(ctx context.Context, req *connect.Request[var
 		return stream.Send(&varvev1.ReadAllQuestionsResponse{Response: &varvev1.ReadAllQuestionsResponse_Coverage{Coverage: coverage}})
 	}
 	c.Read = func(ctx context.Context, other *fanout.Node, part fanin.Part, send func(*varvev1.Question) error) error {
-		q := proto.CloneOf(req.Msg)
-		if q.Follow = part.Follow; part.AfterNS != 0 {
-			q.SinceUnixNs, q.Last = part.AfterNS+1, 0
-		}
+		q := requestlog.QueriesPart(req.Msg, part)
 		if other == nil {
-			if s.Proxy.HTTP == nil {
-				return dnsproxy.ErrNoProxy
-			}
-			other = &fanout.Node{Name: s.Node, HTTP: s.Proxy.HTTP, URL: "http://" + dnsproxy.Host}
+			return s.Requests.ReadQueries(ctx, q, func(e *varvev1.Question) error { e.Node = s.Node; return send(e) })
 		}
 		read := varvev1connect.NewFQDNServiceClient(other.HTTP, other.URL).ReadQuestions
 		return fanin.Relay(ctx, read, q, func(e *varvev1.Question) error { e.Node = other.Name; return send(e) })

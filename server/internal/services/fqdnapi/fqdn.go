@@ -7,7 +7,6 @@ import (
 
 	"connectrpc.com/connect"
 
-	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
 	"github.com/varve-net/varve/server/internal/apierr"
 	"github.com/varve-net/varve/server/internal/dnsproxy"
@@ -25,24 +24,31 @@ type Service struct {
 	Requests *requestlog.Reader
 }
 
-// Handle registers FQDNService and HTTPService. This server answers questions about the past, adds names
-// to the log of requests, and forwards all other calls to the DNS proxy.
+// Handle registers FQDNService and HTTPService. This server answers questions about the past, filters the
+// proxy's logs, and forwards all other calls to the DNS proxy.
 func (s *Service) Handle(mux *http.ServeMux, opts ...connect.HandlerOption) {
+	opts = append(opts, connect.WithIdempotency(connect.IdempotencyNoSideEffects))
 	mux.Handle(varvev1connect.FQDNServiceListNamesProcedure, connect.NewUnaryHandler(
-		varvev1connect.FQDNServiceListNamesProcedure, s.listNames, append(opts, connect.WithIdempotency(connect.IdempotencyNoSideEffects))...))
+		varvev1connect.FQDNServiceListNamesProcedure, s.listNames, opts...))
 	mux.Handle("/"+varvev1connect.FQDNServiceName+"/", s.AllNodes.NamingNode(s.Proxy.Forward()))
 	mux.Handle("/"+varvev1connect.HTTPServiceName+"/", s.Proxy.Forward())
 	mux.Handle(varvev1connect.HTTPServiceReadRequestsProcedure, s.AllNodes.NamingNode(connect.NewServerStreamHandler(
-		varvev1connect.HTTPServiceReadRequestsProcedure, s.readRequests, append(opts, connect.WithIdempotency(connect.IdempotencyNoSideEffects))...)))
+		varvev1connect.HTTPServiceReadRequestsProcedure, logHandler(s.Proxy, s.Requests.Read), opts...)))
+	mux.Handle(varvev1connect.FQDNServiceReadQuestionsProcedure, s.AllNodes.NamingNode(connect.NewServerStreamHandler(
+		varvev1connect.FQDNServiceReadQuestionsProcedure, logHandler(s.Proxy, s.Requests.ReadQueries), opts...)))
 }
 
-// readRequests implements ReadRequests of HTTPService.
-func (s *Service) readRequests(ctx context.Context, req *connect.Request[varvev1.ReadRequestsRequest], stream *connect.ServerStream[varvev1.HTTPRequest]) error {
-	if s.Proxy.HTTP == nil {
-		return dnsproxy.ErrNoProxy
+// logHandler implements the call that reads one of the proxy's logs.
+func logHandler[Q, T any](
+	proxy *dnsproxy.Client, read func(context.Context, *Q, func(*T) error) error,
+) func(context.Context, *connect.Request[Q], *connect.ServerStream[T]) error {
+	return func(ctx context.Context, req *connect.Request[Q], stream *connect.ServerStream[T]) error {
+		if proxy.HTTP == nil {
+			return dnsproxy.ErrNoProxy
+		}
+		if err := stream.Send(nil); err != nil {
+			return err
+		}
+		return apierr.FromStream(read(ctx, req.Msg, stream.Send))
 	}
-	if err := stream.Send(nil); err != nil {
-		return err
-	}
-	return apierr.FromStream(s.Requests.Read(ctx, req.Msg, stream.Send))
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"slices"
 
 	"connectrpc.com/connect"
 
@@ -36,6 +37,10 @@ func (s *Service) listNames(ctx context.Context, req *connect.Request[varvev1.Li
 	if s.Proxy.HTTP == nil {
 		return nil, dnsproxy.ErrNoProxy
 	}
+	req.Msg.Endpoint = "" // the proxy knows no workloads
+	if len(only) == 1 {
+		req.Msg.Endpoint = only[0].Ref.String()
+	}
 	resp, err := varvev1connect.NewFQDNServiceClient(s.Proxy.HTTP, "http://"+dnsproxy.Host).ListNames(ctx, connect.NewRequest(req.Msg))
 	if told, ok := errors.AsType[*connect.Error](err); ok && connect.IsWireError(err) {
 		return nil, connect.NewError(told.Code(), errors.New(told.Message()))
@@ -43,20 +48,23 @@ func (s *Service) listNames(ctx context.Context, req *connect.Request[varvev1.Li
 	if err != nil {
 		return nil, connect.NewError(connect.CodeUnavailable, fmt.Errorf("the DNS proxy does not answer on %s: %w", s.Proxy.Socket, err))
 	}
+	resp.Msg.Names = slices.DeleteFunc(resp.Msg.Names, func(n *varvev1.KnownName) bool {
+		return !only.Keeps(func(e *fsm.Endpoint) bool { return e.Ref.String() == n.Endpoint })
+	})
 	return connect.NewResponse(resp.Msg), nil
 }
 
-// endpointFilter is like [states.State.EndpointFilter], but the endpoint must be on this node.
-func (s *Service) endpointFilter(c *states.State, name string) (*fsm.Endpoint, error) {
-	e, err := c.EndpointFilter(name)
-	if e != nil && e.Node != s.Node {
-		return nil, apierr.NotFound("endpoint %s is on node %s%s; ask that node", e.Ref, e.Node, c.AtSuffix())
+// endpointFilter is like [states.State.EndpointFilter], but one of the endpoints must be on this node.
+func (s *Service) endpointFilter(c *states.State, name string) (states.Only, error) {
+	only, err := c.EndpointFilter(name)
+	if !only.Keeps(func(e *fsm.Endpoint) bool { return e.Node == s.Node }) {
+		return nil, apierr.NotFound("endpoint %s is on node %s%s; ask that node", only[0].Ref, only[0].Node, c.AtSuffix())
 	}
-	return e, err
+	return only, err
 }
 
 // pastNames lists names from the log.
-func (s *Service) pastNames(ctx context.Context, c *states.State, only *fsm.Endpoint, req *varvev1.ListNamesRequest) (*connect.Response[varvev1.ListNamesResponse], error) {
+func (s *Service) pastNames(ctx context.Context, c *states.State, only states.Only, req *varvev1.ListNamesRequest) (*connect.Response[varvev1.ListNamesResponse], error) {
 	var pattern policy.FQDNSelector
 	var addr netip.Addr
 	var err error
@@ -79,7 +87,7 @@ func (s *Service) pastNames(ctx context.Context, c *states.State, only *fsm.Endp
 	out := &varvev1.ListNamesResponse{At: c.At, AskedUnixNs: c.AskedNS}
 	for n := range c.View.Names() {
 		e, ok := c.View.Endpoint(n.Endpoint)
-		if !ok || e.Node != s.Node || only != nil && e != only || req.Pattern != "" && !pattern.Matches(n.Name) {
+		if !ok || e.Node != s.Node || only != nil && !slices.Contains(only, e) || req.Pattern != "" && !pattern.Matches(n.Name) {
 			continue
 		}
 		k := &varvev1.KnownName{Endpoint: n.Endpoint.String(), Name: n.Name, Chain: n.Chain, Addresses: convert.KnownAddresses(n, addr)}

@@ -3,11 +3,13 @@ package policyapi
 import (
 	"context"
 	"errors"
+	"strings"
 
 	"connectrpc.com/connect"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/audit"
+	"github.com/varve-net/varve/internal/feature/workload"
 	"github.com/varve-net/varve/server/internal/apierr"
 	"github.com/varve-net/varve/server/internal/convert"
 	"github.com/varve-net/varve/server/internal/hints"
@@ -22,7 +24,46 @@ func (s *Service) Verdict(ctx context.Context, req *connect.Request[varvev1.Verd
 	if err != nil {
 		return nil, err
 	}
-	q, err := s.verdictQuestion(ctx, c, req.Msg)
+	pair := workload.Pair{From: req.Msg.From, To: req.Msg.To}
+	if err := s.States.MarkWorkloads(ctx, c.View, &pair.From, &pair.To); err != nil {
+		return nil, err
+	}
+	choice, err := workload.Worst(c.View, pair, func(p workload.Pair) (*verdict.Answer, error) {
+		return s.reach(ctx, c, tables, &varvev1.VerdictRequest{From: p.From, To: p.To, Port: req.Msg.Port, Request: req.Msg.Request})
+	})
+	if errors.Is(err, verdict.ErrParty) {
+		return nil, apierr.NotFound("%v", err)
+	}
+	if err != nil {
+		return nil, err
+	}
+	a := choice.Answer
+	a.Caveat = strings.TrimSpace(choice.Note + " " + a.Caveat)
+	to := choice.To
+	if a.Service != nil && a.Service.Judged.IsValid() {
+		to = a.To.Addr.String()
+	}
+	return connect.NewResponse(&varvev1.VerdictResponse{
+		Allowed:     a.Allowed(),
+		Audited:     a.Audited(),
+		Revision:    uint64(a.Revision),
+		From:        convert.VerdictParty(c.View, choice.From, a.From),
+		To:          convert.VerdictParty(c.View, to, a.To),
+		Port:        audit.Port{Protocol: a.Protocol, Number: a.Port}.String(),
+		Egress:      convert.DirectionVerdict(a.Egress),
+		Ingress:     convert.DirectionVerdict(a.Ingress),
+		Name:        convert.NameVerdict(a, c.AskedNS),
+		At:          c.At,
+		Service:     convert.ServiceVerdict(a),
+		Reason:      string(a.Result),
+		Explanation: a.Text,
+		Caveat:      s.States.Caveat(a, c.AskedNS),
+	}), nil
+}
+
+// reach answers a request that names no workload.
+func (s *Service) reach(ctx context.Context, c *states.State, tables verdict.TablesOf, req *varvev1.VerdictRequest) (*verdict.Answer, error) {
+	q, err := s.verdictQuestion(ctx, c, req)
 	if err != nil {
 		return nil, err
 	}
@@ -33,7 +74,7 @@ func (s *Service) Verdict(ctx context.Context, req *connect.Request[varvev1.Verd
 	}
 	switch {
 	case errors.Is(err, verdict.ErrParty) && q.To.IsService() && q.From.Name == "" && !q.From.IsService():
-		return nil, apierr.NotFound("%v%s", err, hints.Party(c.View, req.Msg.To))
+		return nil, apierr.NotFound("%v%s", err, hints.Party(c.View, req.To))
 	case errors.Is(err, verdict.ErrFamily), errors.Is(err, verdict.ErrParty):
 		return nil, apierr.Invalid("%v", err)
 	case err != nil:
@@ -44,26 +85,7 @@ func (s *Service) Verdict(ctx context.Context, req *connect.Request[varvev1.Verd
 	if text := s.States.Lockdown(c.View, a, c.AskedNS); text != "" && mayBeLocked {
 		a.Result, a.Text = verdict.ResultLockdown, text
 	}
-	to := req.Msg.To
-	if a.Service != nil && a.Service.Judged.IsValid() {
-		to = a.To.Addr.String()
-	}
-	return connect.NewResponse(&varvev1.VerdictResponse{
-		Allowed:     a.Allowed(),
-		Audited:     a.Audited(),
-		Revision:    uint64(a.Revision),
-		From:        convert.VerdictParty(c.View, req.Msg.From, a.From),
-		To:          convert.VerdictParty(c.View, to, a.To),
-		Port:        audit.Port{Protocol: a.Protocol, Number: a.Port}.String(),
-		Egress:      convert.DirectionVerdict(a.Egress),
-		Ingress:     convert.DirectionVerdict(a.Ingress),
-		Name:        convert.NameVerdict(a, q.TimeNS),
-		At:          c.At,
-		Service:     convert.ServiceVerdict(a),
-		Reason:      string(a.Result),
-		Explanation: a.Text,
-		Caveat:      s.States.Caveat(a, c.AskedNS),
-	}), nil
+	return a, nil
 }
 
 // verdictQuestion converts a request.

@@ -37,8 +37,8 @@ who had it then. Moments are revisions, times or how long ago:
 // addQuestionFlags adds the flags of a question about one connection.
 func addQuestionFlags(conn *connection.Connection, cmd *cobra.Command, from, to, port *string, about *varvev1.RequestQuestion) {
 	flags := cmd.Flags()
-	flags.StringVar(from, "from", "", "client: [NAMESPACE/]NAME, node:NAME, an address or reserved:IDENTITY")
-	flags.StringVar(to, "to", "", "server: [NAMESPACE/]NAME, node:NAME, an address, reserved:IDENTITY, a DNS name, or service:[NAMESPACE/]NAME")
+	flags.StringVar(from, "from", "", "client: [NAMESPACE/]NAME of a pod or workload, node:NAME, an address or reserved:IDENTITY")
+	flags.StringVar(to, "to", "", "server: [NAMESPACE/]NAME of a pod or workload, node:NAME, an address, reserved:IDENTITY, a DNS name, or service:[NAMESPACE/]NAME")
 	flags.StringVar(port, "port", "", "server's port: 80 (TCP), 53/udp, a named port such as http, or a type such as 8/icmp")
 	for _, name := range []string{"from", "to", "port"} {
 		_ = cmd.MarkFlagRequired(name)

@@ -51,7 +51,7 @@ func bpfMap(conn *connection.Connection, out *output.Printer, m *bpfmaps.Map) *c
 		}),
 	}
 	if m.ByEndpoint {
-		list.Flags().StringVar(&req.Endpoint, "endpoint", "", "only rows of this endpoint, [NAMESPACE/]NAME")
+		list.Flags().StringVar(&req.Endpoint, "endpoint", "", "only rows of this endpoint or workload, [NAMESPACE/]NAME")
 		_ = list.RegisterFlagCompletionFunc("endpoint", complete.Flag(conn, complete.Endpoints))
 	}
 	if m.Logged {

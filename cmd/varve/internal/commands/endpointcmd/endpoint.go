@@ -19,6 +19,8 @@ import (
 	"github.com/varve-net/varve/cmd/varve/internal/human"
 	"github.com/varve-net/varve/cmd/varve/internal/namespaced"
 	"github.com/varve-net/varve/cmd/varve/internal/output"
+	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/feature/workload"
 	"github.com/varve-net/varve/internal/selector"
 )
 
@@ -75,16 +77,25 @@ func endpointGet(conn *connection.Connection, out *output.Printer) *cobra.Comman
 	var at string
 	cmd := &cobra.Command{
 		Use:               "get [NAMESPACE/]NAME",
-		Short:             "Show one endpoint",
+		Short:             "Show one endpoint, or one pod of a workload",
 		Example:           "  varve endpoint get web\n  varve endpoint get shop/cart -o json",
 		Args:              cmdline.OneArg("NAME"),
 		ValidArgsFunction: complete.First(conn, endpointNames),
 		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, args []string) error {
-			ref, err := namespaced.Parse(cmd, "endpoint", args[0])
+			name, isWorkload := strings.CutPrefix(args[0], workload.Prefix)
+			ref, err := namespaced.Parse(cmd, "endpoint", name)
 			if err != nil {
 				return err
 			}
 			resp, err := c.Endpoints.Get(cmd.Context(), connect.NewRequest(&varvev1.GetEndpointRequest{Namespace: ref.Namespace, Name: ref.Name, At: at}))
+			if connect.CodeOf(err) == connect.CodeNotFound {
+				pods := podsOf(cmd.Context(), c, ref, at, isWorkload)
+				if len(pods) == 0 {
+					return err
+				}
+				out.Warn(fmt.Sprintf("workload %s has %s; this is %s", ref, human.Plural(len(pods), "pod"), pods[0]))
+				resp, err = c.Endpoints.Get(cmd.Context(), connect.NewRequest(&varvev1.GetEndpointRequest{Namespace: ref.Namespace, Name: pods[0], At: at}))
+			}
 			if err != nil {
 				return err
 			}
@@ -92,6 +103,25 @@ func endpointGet(conn *connection.Connection, out *output.Printer) *cobra.Comman
 		}),
 	}
 	return namespaced.WithFlag(conn, out, cmdline.WithAt(out, out.WithFlag(cmd), &at), namespaced.Default)
+}
+
+// podsOf returns the names of a workload's pods; none if the agent does not list them. Scripts test with `endpoint get db`
+// whether db exists. So db-2 counts only if the user has marked db as a workload.
+func podsOf(ctx context.Context, c *api.Client, name namespaced.Name, at string, marked bool) (pods []string) {
+	resp, err := c.Endpoints.List(ctx, connect.NewRequest(&varvev1.ListEndpointsRequest{Namespace: name.Namespace, At: at}))
+	if err != nil {
+		return nil
+	}
+	belongs := workload.Generated
+	if marked {
+		belongs = workload.Has
+	}
+	for _, e := range resp.Msg.Endpoints {
+		if belongs(fsm.EndpointRef(name), fsm.EndpointRef{Namespace: e.Namespace, Name: e.Name}) {
+			pods = append(pods, e.Name)
+		}
+	}
+	return pods
 }
 
 func showEndpoint(out *output.Printer, resp *varvev1.GetEndpointResponse) {

@@ -68,7 +68,7 @@ With -o json, each event is one line of JSON.`,
 	}
 	flags := cmd.Flags()
 	flags.StringSliceVar(&req.Types, "type", nil, "only events of these types: "+strings.Join(monitorTypes, ", "))
-	flags.StringSliceVar(&req.Endpoints, "endpoint", nil, "only events of these endpoints, [NAMESPACE/]NAME")
+	flags.StringSliceVar(&req.Endpoints, "endpoint", nil, "only events of these endpoints or workloads, [NAMESPACE/]NAME")
 	_ = cmd.RegisterFlagCompletionFunc("type", cobra.FixedCompletions(monitorTypes, cobra.ShellCompDirectiveNoFileComp))
 	_ = cmd.RegisterFlagCompletionFunc("endpoint", complete.Flag(conn, complete.Endpoints))
 	return out.WithFlag(cmd)

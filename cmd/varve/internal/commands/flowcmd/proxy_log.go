@@ -31,7 +31,7 @@ func (l *proxyLog) addFlags(
 	flags := cmd.Flags()
 	flags.BoolVarP(&l.follow, "follow", "f", false, "also show new "+entries+", until interrupted")
 	addAllNodes(cmd, &l.allNodes, entries)
-	flags.StringVar(&l.endpoint, "endpoint", "", "only "+entries+" "+relation+" this endpoint, [NAMESPACE/]NAME")
+	flags.StringVar(&l.endpoint, "endpoint", "", "only "+entries+" "+relation+" this endpoint or workload, [NAMESPACE/]NAME")
 	flags.StringVar(&l.verdict, "verdict", "", "only "+entries+" with this verdict: "+strings.Join(verdicts, ", "))
 	flags.Var(cmdline.AgeFlag(out, &l.since, 0), "since", "only "+entries+" since this `time`: "+cmdline.TimeHelp)
 	flags.Uint32Var(&l.last, "last", 0, "only this many of the newest (0: all)")

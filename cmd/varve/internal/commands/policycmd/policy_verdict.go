@@ -70,8 +70,8 @@ denied if it reaches no backend, or if the DNS query for a name is refused.`,
 		}),
 	}
 	flags := cmd.Flags()
-	flags.StringVar(&req.From, "from", "", "client: [NAMESPACE/]NAME, node:NAME, an address or reserved:IDENTITY")
-	flags.StringVar(&req.To, "to", "", "server: [NAMESPACE/]NAME, node:NAME, an address, reserved:IDENTITY, a DNS name, or service:[NAMESPACE/]NAME")
+	flags.StringVar(&req.From, "from", "", "client: [NAMESPACE/]NAME of a pod or workload, node:NAME, an address or reserved:IDENTITY")
+	flags.StringVar(&req.To, "to", "", "server: [NAMESPACE/]NAME of a pod or workload, node:NAME, an address, reserved:IDENTITY, a DNS name, or service:[NAMESPACE/]NAME")
 	flags.StringVar(&req.Port, "port", "", "server's port: 80/tcp, 53/udp, 3868/sctp, or a type: 8/icmp, 128/icmpv6")
 	cmdline.AddRequestFlags(cmd, &about)
 	for _, name := range []string{"from", "to", "port"} {

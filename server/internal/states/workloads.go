@@ -1,0 +1,89 @@
+package states
+
+import (
+	"bytes"
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/feature/workload"
+	"github.com/varve-net/varve/log"
+	"github.com/varve-net/varve/server/internal/apierr"
+	"github.com/varve-net/varve/server/internal/hints"
+	"github.com/varve-net/varve/verdict"
+)
+
+// MarkWorkloads gives [workload.Prefix] to each end of a connection that names a workload in a View.
+func (r *Reader) MarkWorkloads(ctx context.Context, view fsm.View, ends ...*string) error {
+	for _, words := range ends {
+		isWorkload, err := r.namesWorkload(ctx, view, *words)
+		if err != nil {
+			return apierr.FromPast(ctx, err)
+		}
+		if isWorkload {
+			*words = workload.Prefix + *words
+		}
+	}
+	return nil
+}
+
+// namesWorkload reports whether a name without a prefix is that of a workload, which may have no pod any more.
+// People call unrelated endpoints db and db-2. So the name of a deleted endpoint keeps its meaning, unless an
+// orchestrator now runs such a workload.
+func (r *Reader) namesWorkload(ctx context.Context, view fsm.View, words string) (bool, error) {
+	_, err := verdict.ParseParty(view, words)
+	_, wasNode := view.Node(words)
+	if err == nil || wasNode || words == "" || strings.Contains(words, ":") {
+		return false, nil
+	}
+	ref, _ := workload.Parse(words)
+	pods := workload.Pods(view, ref)
+	if slices.ContainsFunc(pods, func(e *fsm.Endpoint) bool { return e.WorkloadUID != "" || workload.Generated(ref, e.Ref) }) {
+		return true, nil
+	}
+	var wasEndpoint, hadPods, wasGenerated bool
+	streams := []byte("endpoint/" + ref.Namespace + "/")
+	note := func(record log.Record) error {
+		name, ok := bytes.CutPrefix(log.PeekStream(record.Event), streams)
+		if ok && record.Outcome == log.OutcomeApplied {
+			pod := fsm.EndpointRef{Namespace: ref.Namespace, Name: string(name)}
+			wasEndpoint = wasEndpoint || pod == ref
+			hadPods = hadPods || workload.Has(ref, pod)
+			wasGenerated = wasGenerated || workload.Generated(ref, pod)
+		}
+		return nil
+	}
+	// Most questions are about recent pods, so the search goes back in growing steps.
+	last, oldest := view.Revision(), r.Past.Oldest()
+	for step := log.Revision(2048); last > oldest && !wasEndpoint && !wasGenerated; step *= 4 {
+		after := last - min(step, last-oldest)
+		if err := r.Past.Read(ctx, after+1, last, note); err != nil {
+			return false, err
+		}
+		last = after
+	}
+	return !wasEndpoint && (hadPods || len(pods) > 0), nil
+}
+
+// Only has the endpoints to which an answer is limited. If it is nil, there is no limit.
+type Only []*fsm.Endpoint
+
+// Keeps reports whether a row belongs in the answer. concerns says whether the row is about an endpoint.
+func (o Only) Keeps(concerns func(*fsm.Endpoint) bool) bool {
+	return o == nil || slices.ContainsFunc(o, concerns)
+}
+
+// EndpointFilter returns the endpoint with this [NAMESPACE/]NAME, or the pods of that workload; nil if the name is "".
+func (c *State) EndpointFilter(name string) (Only, error) {
+	if name == "" {
+		return nil, nil
+	}
+	wanted := workload.Lookup(c.View, name)
+	only := wanted.Endpoints(c.View)
+	if len(only) == 0 {
+		return nil, apierr.NotFound("endpoint %s does not exist%s; `varve endpoint list` shows what does%s",
+			wanted.Ref, c.AtSuffix(), hints.Endpoints(c.View, wanted.Ref))
+	}
+	return only, nil
+}
