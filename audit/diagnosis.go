@@ -67,6 +67,9 @@ func (a *Auditor) try(ctx context.Context, q Question, view fsm.View, flip *Flip
 	}
 	all := d.changes
 	undone = trial.WithLater(trial.Fewest(undone, func(some []*trial.Change) bool { return d.helps(trial.WithLater(some, all)) }), all)
+	if !d.helps(undone) { // exactly what the commands will do
+		return &Diagnosis{Finding: FindingUnknown, Text: "It is not known whether an undoing helps: a revert of whole objects does not."}, d.err
+	}
 	causes := trial.Fewest(undone, d.helps)
 	first, last := causes[len(causes)-1], causes[0]
 	out = &Diagnosis{Finding: FindingBroken, Text: fmt.Sprintf("Without %s, the connection works.", revisionsText(causes))}
@@ -102,6 +105,7 @@ func (d *diagnoser) describe(out *Diagnosis, causes, undone []*trial.Change) {
 			e.Roles = []string{"it has other labels or ports than the earlier endpoints of its workload"}
 			fallthrough
 		default:
+			e.Diff = changedLines(causes, revision)
 			out.Causes = append(out.Causes, e)
 		}
 	}

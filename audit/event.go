@@ -34,6 +34,8 @@ type Event struct {
 	Text     string // what the event says, in one line
 	// Roles say what the event has to do with the answer.
 	Roles []string
+	// Diff has the lines that the event has changed, as a unified diff. Only the causes and the FlipEvent of a [Why] have it.
+	Diff string
 }
 
 // Event fetches a record.

@@ -112,6 +112,9 @@ func (a *Auditor) Why(ctx context.Context, q Question, at log.Revision) (*Why, e
 			return nil, err
 		}
 		out.FlipEvent.Roles, out.HeldFrom = []string{fmt.Sprintf("changes it from %s to %s", flip.Before, flip.After)}, flip.Revision
+		if out.FlipEvent.Diff, err = a.flipLines(ctx, out, view); err != nil {
+			return nil, err
+		}
 		if flip.Blamed != 0 {
 			out.FlipEvent.Roles = []string{"breaks it"}
 			if slices.ContainsFunc(out.Diagnosis.Causes, func(e Event) bool { return e.Revision == flip.Revision }) {

@@ -2,10 +2,10 @@
 // A deleted service counts too, while clients still dial it.
 import { computed, effect, signal } from "@preact/signals";
 import { whyNoBackend, type Answer, type EmptyService, type LogEvent } from "./api";
-import { Command } from "./buttons";
 import { timeline, traffic } from "./data";
 import { deed } from "./events";
 import { full, when } from "./text";
+import { Remedy } from "./undo";
 
 /** mostAsked is about how many services the page asks the log: those that changed last. */
 const mostAsked = 8;
@@ -63,7 +63,7 @@ export const ServiceCards = () => (
         <span class="chip broken">✕ {isDeleted(s) ? "Deleted" : "No backend"}</span>
         <strong>Nobody can reach service {s.name}</strong>
         <small>{since(s)}</small>
-        {revertOf(s) && <Command text={revertOf(s)} />}
+        {revertOf(s) && <Remedy commands={[revertOf(s)]} />}
       </div>
     ))}
   </>

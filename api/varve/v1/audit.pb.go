@@ -1983,7 +1983,7 @@ func (x *AuditCount) GetCount() uint64 {
 
 type WhyRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	From          string                 `protobuf:"bytes,1,opt,name=from,proto3" json:"from,omitempty"` // NAMESPACE/NAME, NAME, node:NAME, an address or reserved:IDENTITY
+	From          string                 `protobuf:"bytes,1,opt,name=from,proto3" json:"from,omitempty"` // [workload:][NAMESPACE/]NAME of a pod or workload, node:NAME, an address or reserved:IDENTITY
 	To            string                 `protobuf:"bytes,2,opt,name=to,proto3" json:"to,omitempty"`     // the same, a DNS name, or service:[NAMESPACE/]NAME
 	Port          string                 `protobuf:"bytes,3,opt,name=port,proto3" json:"port,omitempty"` // "80", "53/udp", "http", "8/icmp"
 	At            string                 `protobuf:"bytes,4,opt,name=at,proto3" json:"at,omitempty"`
@@ -2733,7 +2733,9 @@ type AuditEvent struct {
 	Owner      string                 `protobuf:"bytes,11,opt,name=owner,proto3" json:"owner,omitempty"` // only in a timeline: AuditStateTable.owner of what the event is about
 	// What proves the actor of a change in Kubernetes: "user" if the API server has authenticated it, "field-manager" if
 	// the client has chosen the name, "unknown" if nothing does. Empty for other events.
-	AuthorKind    string `protobuf:"bytes,12,opt,name=author_kind,json=authorKind,proto3" json:"author_kind,omitempty"`
+	AuthorKind string `protobuf:"bytes,12,opt,name=author_kind,json=authorKind,proto3" json:"author_kind,omitempty"`
+	// The lines that the event has changed, as a unified diff of YAML. Only the causes and flip.event of a WhyResponse have it.
+	Diff          string `protobuf:"bytes,13,opt,name=diff,proto3" json:"diff,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2852,6 +2854,13 @@ func (x *AuditEvent) GetAuthorKind() string {
 	return ""
 }
 
+func (x *AuditEvent) GetDiff() string {
+	if x != nil {
+		return x.Diff
+	}
+	return ""
+}
+
 type AuditFlip struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Revision uint64                 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"` // revision of the event, or the one in force when addresses expired
@@ -2870,8 +2879,8 @@ type AuditFlip struct {
 	// Set if the event that last changed the outcome is not its cause: an address has closed, a health check has failed, a
 	// pod was replaced, or that change has been undone. Then event is the cause.
 	Trigger *AuditEvent `protobuf:"bytes,10,opt,name=trigger,proto3" json:"trigger,omitempty"`
-	// The command that undoes event, if it is of a kind that can be undone. With a diagnosis, it undoes all causes. The command
-	// fails if their objects have changed since.
+	// The command that repairs the connection by itself, as a trial has shown. Only the last flip of a connection that is
+	// denied at the moment of the question can have one. The command fails if its objects have changed since.
 	Revert        string `protobuf:"bytes,11,opt,name=revert,proto3" json:"revert,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3578,7 +3587,7 @@ const file_api_varve_v1_audit_proto_rawDesc = "" +
 	" \x01(\bR\x06byName\x12.\n" +
 	"\x05facts\x18\v \x03(\v2\x18.varve.v1.LearnedAddressR\x05facts\x12\x1a\n" +
 	"\brequests\x18\f \x01(\tR\brequests\x12\x1b\n" +
-	"\tpassed_by\x18\r \x03(\tR\bpassedBy\"\xb1\x02\n" +
+	"\tpassed_by\x18\r \x03(\tR\bpassedBy\"\xc5\x02\n" +
 	"\n" +
 	"AuditEvent\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x12\n" +
@@ -3595,7 +3604,8 @@ const file_api_varve_v1_audit_proto_rawDesc = "" +
 	" \x03(\tR\x05roles\x12\x14\n" +
 	"\x05owner\x18\v \x01(\tR\x05owner\x12\x1f\n" +
 	"\vauthor_kind\x18\f \x01(\tR\n" +
-	"authorKind\"\xfe\x02\n" +
+	"authorKind\x12\x12\n" +
+	"\x04diff\x18\r \x01(\tR\x04diff\"\xfe\x02\n" +
 	"\tAuditFlip\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x16\n" +
 	"\x06before\x18\x02 \x01(\tR\x06before\x12\x14\n" +

@@ -13,7 +13,7 @@ import (
 // the fields that the log has.
 func OfObject(o *eventpb.Object) string {
 	var value any
-	switch v := o.Value.(type) {
+	switch v := o.GetValue().(type) {
 	case *eventpb.Object_Namespace:
 		value = object{"apiVersion": "v1", "kind": "Namespace", "metadata": object{"name": v.Namespace.Name, "labels": v.Namespace.Labels}}
 	case *eventpb.Object_Policy:

@@ -42,14 +42,6 @@ func WhyNot(kind log.Kind) string {
 	return "it changes no object"
 }
 
-// Command returns the command that reverts an applied event, or "" if none can.
-func Command(kind log.Kind, revision log.Revision) string {
-	if WhyNot(kind) != "" {
-		return ""
-	}
-	return fmt.Sprint("varve log revert ", revision)
-}
-
 // Revert is what undoes a group of events.
 type Revert struct {
 	// Before is the state before the group, and Last the group's last revision.

@@ -174,7 +174,7 @@ func TestRevertEveryEvent(t *testing.T) {
 	for _, record := range h.Records {
 		at, kind := record.Revision, log.PeekKind(record.Event)
 		r, err := undo.NewRevert(t.Context(), h, h.Views[at], undo.Request{Revisions: []log.Revision{at}})
-		if record.Reason != "" || undo.Command(kind, at) == "" {
+		if record.Reason != "" || undo.WhyNot(kind) != "" {
 			if !errors.Is(err, undo.ErrRefused) {
 				t.Fatalf("revision %d, %s: %v", at, kind, err)
 			}

@@ -3,6 +3,7 @@ package convert
 import (
 	"cmp"
 	"fmt"
+	"slices"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/audit"
@@ -53,7 +54,7 @@ func Why(view fsm.View, w *audit.Why) *varvev1.WhyResponse {
 	return out
 }
 
-// addDiagnosis adds what undoing has shown. It replaces the command of the flip, which nobody has tried.
+// addDiagnosis adds what undoing has shown.
 func addDiagnosis(out *varvev1.WhyResponse, w *audit.Why) {
 	d := w.Diagnosis
 	out.Diagnosis = &varvev1.AuditDiagnosis{
@@ -71,12 +72,19 @@ func addDiagnosis(out *varvev1.WhyResponse, w *audit.Why) {
 	if f == nil {
 		return
 	}
-	if f.Revert = ""; d.Finding == audit.FindingBroken {
-		f.Revert = d.Revert
-	}
+	f.Revert = Revert(d)
 	if outages.BeganEarlier(w) {
 		f.Revision, f.TimeUnixNs, f.Before, f.ReasonBefore = f.Event.Revision, outages.BeganNS(w), audit.Allowed.String(), audit.Allowed.String()
 	}
+}
+
+// Revert returns the command that repairs a broken connection by itself; "" if there is none. d may be nil.
+func Revert(d *audit.Diagnosis) string {
+	needsMore := func(e audit.Event) bool { return undo.WhyNot(e.Kind) != "" }
+	if d == nil || d.Finding != audit.FindingBroken || len(d.Relabel) > 0 || slices.ContainsFunc(d.Causes, needsMore) {
+		return ""
+	}
+	return d.Revert
 }
 
 // Events converts several events to the API's messages.
@@ -132,7 +140,7 @@ func Event(e *audit.Event) *varvev1.AuditEvent {
 	if e == nil {
 		return nil
 	}
-	out := &varvev1.AuditEvent{Revision: uint64(e.Revision), Kept: e.Kept, Roles: e.Roles}
+	out := &varvev1.AuditEvent{Revision: uint64(e.Revision), Kept: e.Kept, Roles: e.Roles, Diff: e.Diff}
 	if e.Kept {
 		out.TimeUnixNs, out.Kind, out.Stream, out.Actor, out.Node = e.TimeNS, e.Kind.String(), e.Stream, e.Actor, e.Node
 		out.Rejected, out.Text, out.AuthorKind = e.Rejected, e.Text, author.Kind(e.Actor)
@@ -155,9 +163,6 @@ func Flip(f *audit.Flip, e, trigger *audit.Event) *varvev1.AuditFlip {
 	}
 	out := &varvev1.AuditFlip{Revision: uint64(f.Revision), TimeUnixNs: f.TimeNS, Before: f.Before.String(), After: f.After.String(), Event: Event(e)}
 	out.ReasonBefore, out.Reason, out.Explanation, out.Trigger = reasonWord(f.Before, f.ReasonBefore), reasonWord(f.After, f.Reason), f.Text, Event(trigger)
-	if e != nil && e.Kept {
-		out.Revert = undo.Command(e.Kind, e.Revision)
-	}
 	for _, x := range f.Expired {
 		out.Expired = append(out.Expired, learnedProto(x, string(verdict.Expired)))
 	}

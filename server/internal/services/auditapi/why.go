@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"connectrpc.com/connect"
@@ -129,7 +130,27 @@ func (s *Service) Bisect(ctx context.Context, req *connect.Request[varvev1.Bisec
 		}
 		resp.Flips = append(resp.Flips, convert.Flip(&f, cause, trigger))
 	}
+	if err := addRevert(ctx, auditor, resp, q); err != nil {
+		return nil, apierr.FromPast(ctx, err)
+	}
 	return connect.NewResponse(resp), nil
+}
+
+// addRevert gives the last flip its command, if the connection is still denied, and the flip's event is a cause of that.
+func addRevert(ctx context.Context, auditor *audit.Auditor, resp *varvev1.BisectResponse, q audit.Question) error {
+	if resp.Outcome != audit.Denied.String() || len(resp.Flips) == 0 {
+		return nil
+	}
+	q.SinceNS = 0
+	why, err := auditor.Why(ctx, q, log.Revision(resp.At))
+	if err != nil || why.Diagnosis == nil {
+		return err
+	}
+	last := resp.Flips[len(resp.Flips)-1]
+	if slices.ContainsFunc(why.Diagnosis.Causes, func(e audit.Event) bool { return uint64(e.Revision) == last.Event.Revision }) {
+		last.Revert = convert.Revert(why.Diagnosis)
+	}
+	return nil
 }
 
 // addResult adds the result at the end of a search to the response.

@@ -220,7 +220,11 @@ func (s *Service) addOutages(ctx context.Context, out *varvev1.ExplainTrafficRes
 	}
 	earlier, err := s.Outages.Earlier(ctx, f, outages.BeganNS(why))
 	for _, e := range earlier {
-		out.Earlier = append(out.Earlier, convert.Why(span.View, e).Flip)
+		flip := convert.Why(span.View, e).Flip
+		if flip != nil {
+			flip.Revert = "" // that outage is over
+		}
+		out.Earlier = append(out.Earlier, flip)
 	}
 	return why, err
 }

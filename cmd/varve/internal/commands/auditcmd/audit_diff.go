@@ -184,16 +184,24 @@ func (p *diffPrinter) flushTable() {
 // printDiff prints a unified diff in colours.
 func (p *diffPrinter) printDiff(diff string) {
 	for i, line := range strings.Split(strings.TrimSuffix(diff, "\n"), "\n") {
-		switch line = human.Printable(line); {
-		case i < 2:
-			line = p.out.Colors.Strong.Sprint(line)
-		case strings.HasPrefix(line, "+"):
-			line = p.out.Colors.Good.Sprint(line)
-		case strings.HasPrefix(line, "-"):
-			line = p.out.Colors.Bad.Sprint(line)
+		if i < 2 {
+			fmt.Fprintln(p.out.Stdout, p.out.Colors.Strong.Sprint(human.Printable(line)))
+		} else {
+			fmt.Fprintln(p.out.Stdout, diffLine(p.out, line))
 		}
-		fmt.Fprintln(p.out.Stdout, line)
 	}
+}
+
+// diffLine returns a line of a unified diff in its colour.
+func diffLine(out *output.Printer, line string) string {
+	line = human.Printable(line)
+	switch {
+	case strings.HasPrefix(line, "+"):
+		return out.Colors.Good.Sprint(line)
+	case strings.HasPrefix(line, "-"):
+		return out.Colors.Bad.Sprint(line)
+	}
+	return line
 }
 
 func revisionOrDash(revision uint64) string {

@@ -34,15 +34,20 @@ func auditWhy(conn *connection.Connection, out *output.Printer) *cobra.Command {
 		Use:   "why --from PARTY --to PARTY --port PORT",
 		Short: "Show whether a connection was allowed, and whose change decided it",
 		Long: `
-Tell whether a connection was allowed, at any revision. The answer has the verdict of
-both directions, the rules that decided, the events that led to these rules and to the
-identities of both ends, and the event that last changed the outcome. For a denied
-connection, varve undoes earlier changes in a copy of the state. It names those without
-which the connection would work, and the commands that undo them. Addresses that
---from learned from DNS count until they expire. With --method, --path, --host, --header
-or --server-name, the question is about a request on the connection; with --dns-name,
-about a DNS query. The exit code is 1 if the connection was denied, or one
+Tell whether a connection was allowed, at any revision. The answer begins with the verdict,
+the change that caused it, its author and the changed lines. The rules of both directions
+and the events behind them follow. The exit code is 1 if the connection was denied, or one
 end did not exist.
+
+For a denied connection, varve undoes earlier changes in a copy of the state. It prints an
+undo command only if that has repaired the connection, and the connection still fails.
+
+A Deployment or another workload stands for all its pods, and gets the worst of their
+verdicts. Write workload:NAME if an endpoint has the same name.
+
+Addresses that --from learned from DNS count until they expire. With --method, --path,
+--host, --header or --server-name, the question is about a request on the connection; with
+--dns-name, about a DNS query.
 
 --to is whatever the client dials: an endpoint, a node, a DNS name, or a service by its
 name, by one of its addresses or at a NodePort. The reason need not be a policy: it may
@@ -70,7 +75,13 @@ cluster has followed.`,
 					return fmt.Errorf("--other %s: %w", other, err)
 				}
 			}
-			if err := out.Print(resp.Msg, func() { showWhy(out, resp.Msg) }); err != nil {
+			show := func() {
+				showWhy(out, resp.Msg, checkRemedy(cmd.Context(), c, &req, resp.Msg))
+				for _, o := range resp.Msg.Others {
+					showOther(out, o, req.At != "")
+				}
+			}
+			if err := out.Print(resp.Msg, show); err != nil {
 				return err
 			}
 			for _, o := range resp.Msg.Others {
@@ -134,89 +145,29 @@ func queryOtherCluster(ctx context.Context, out *output.Printer, own *varvev1.Wh
 }
 
 // showOther prints what the log of the other cluster says about the connection.
-func showOther(out *output.Printer, o *varvev1.ClusterWhy) {
+func showOther(out *output.Printer, o *varvev1.ClusterWhy, isPast bool) {
 	heading(out, fmt.Sprintf("The log of cluster %s says, at revision %d, chain value %x", o.Cluster.Name, o.Why.Revision, o.Chain[:min(len(o.Chain), 6)]))
 	if o.Proven {
 		fmt.Fprintf(out.Stdout, "%s: this cluster was told the same chain value for revision %d, %x\n", out.Colors.Good.Sprint("proven"), o.Cluster.Revision, o.Cluster.Chain[:min(len(o.Cluster.Chain), 6)])
 	} else {
 		fmt.Fprintf(out.Stdout, "%s: this cluster was told another chain value for revision %d, so this is another log, or somebody changed it\n", out.Colors.Bad.Sprint("not proven"), o.Cluster.Revision)
 	}
-	showWhy(out, o.Why)
+	r := remedy{cluster: o.Cluster.Name}
+	if isPast {
+		r.withheld = "For a command that repairs it, ask without --at."
+	}
+	showWhy(out, o.Why, r)
 }
 
-func showWhy(out *output.Printer, w *varvev1.WhyResponse) {
-	defer func() {
-		for _, o := range w.Others {
-			showOther(out, o)
-		}
-	}()
-	defer func() {
-		if len(w.Notes) > 0 {
-			heading(out, "Notes in the hour before")
-			showNotes(out, w.Notes)
-		}
-	}()
-	fmt.Fprintf(out.Stdout, "%s  %s -> %s, port %s, at %s\n\n", render.Outcome(out, w.Outcome), partyText(out, w.From), partyText(out, w.To), w.Port, out.RevisionAt(w.Revision, w.TimeUnixNs))
-	render.ShowExplanation(out, w.Reason, w.Explanation, w.Caveat)
+// showWhy prints the answer, and then the tables on which it rests.
+func showWhy(out *output.Printer, w *varvev1.WhyResponse, r remedy) {
+	showAnswer(out, w, r)
+	fmt.Fprintln(out.Stdout)
 	showSides(out, w)
 	showEvents(out, w.Events)
-	if w.Reason == string(verdict.ResultLockdown) {
-		return // the log has no cause for it
-	}
-	fmt.Fprintln(out.Stdout)
-	showFlip(out, w)
-	showDiagnosis(out, w)
-}
-
-func showFlip(out *output.Printer, w *varvev1.WhyResponse) {
-	f := w.Flip
-	if f == nil {
-		fmt.Fprintf(out.Stdout, "It has been so since the oldest record kept (revision %d).\n", w.HeldFrom)
-		return
-	}
-	before, after := flipWords(out, f)
-	switch {
-	case isExpiry(f):
-		fmt.Fprintf(out.Stdout, "Last changed from %s to %s at %s, by no event: the address learned at revision %d expired\n",
-			before, after, human.UTC(f.TimeUnixNs), f.Event.GetRevision())
-		return
-	case f.Trigger != nil:
-		fmt.Fprintf(out.Stdout, "The trigger, but not the cause, was %s\n", eventSentence(out, f.Trigger))
-	case len(f.Expired) > 0:
-		fmt.Fprintf(out.Stdout, "The trigger, but not the cause, was the end of a TTL at %s.\n", human.UTC(f.TimeUnixNs))
-	}
-	fmt.Fprintf(out.Stdout, "Last changed from %s to %s by %s\n", before, after, eventSentence(out, f.Event))
-	if f.Revert != "" && w.Diagnosis == nil {
-		fmt.Fprintln(out.Stdout, "To undo that change:", f.Revert)
-	}
-}
-
-func eventSentence(out *output.Printer, e *varvev1.AuditEvent) string {
-	cells := eventCells(out, e)
-	return fmt.Sprintf("revision %s, %s, by %s: %s", cells[0], cells[1], cells[2], cells[3])
-}
-
-// showDiagnosis prints what would repair a denied connection.
-func showDiagnosis(out *output.Printer, w *varvev1.WhyResponse) {
-	d := w.Diagnosis
-	if d == nil {
-		return
-	}
-	fmt.Fprintln(out.Stdout, d.Text)
-	for _, e := range d.Causes {
-		if len(d.Causes) > 1 || e.Revision != w.Flip.GetEvent().GetRevision() || len(e.Roles) > 0 {
-			fmt.Fprintln(out.Stdout, "  "+strings.Join(append([]string{eventSentence(out, e)}, e.Roles...), "; "))
-		}
-	}
-	what := "that change"
-	if len(d.Causes) > 1 {
-		what = "these changes"
-	}
-	for _, command := range d.Commands {
-		fmt.Fprintf(out.Stdout, "To undo %s: %s\n", what, command)
-	}
-	for _, e := range d.AlsoUndone {
-		fmt.Fprintf(out.Stdout, "That also undoes %s\n", eventSentence(out, e))
+	if len(w.Notes) > 0 {
+		heading(out, "Notes in the hour before")
+		showNotes(out, w.Notes)
 	}
 }
 

@@ -1,0 +1,155 @@
+package auditcmd
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"connectrpc.com/connect"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/varve-net/varve/api"
+	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/cmd/varve/internal/human"
+	"github.com/varve-net/varve/cmd/varve/internal/output"
+	"github.com/varve-net/varve/cmd/varve/internal/render"
+	"github.com/varve-net/varve/verdict"
+)
+
+// maxDiffLines limits the lines of one change, so that the remedy stays on the screen.
+const maxDiffLines = 24
+
+// remedy says how the commands of a diagnosis are offered.
+type remedy struct {
+	cluster  string // where they must run, if that is another cluster
+	withheld string // if set, it is printed instead of them
+}
+
+// checkRemedy withholds the commands of an answer about the past, unless the same ones repair the connection now.
+func checkRemedy(ctx context.Context, c *api.Client, req *varvev1.WhyRequest, then *varvev1.WhyResponse) remedy {
+	commands := then.Diagnosis.GetCommands()
+	if req.At == "" || len(commands) == 0 {
+		return remedy{}
+	}
+	present := proto.CloneOf(req)
+	present.At = ""
+	now, err := c.Audit.Why(ctx, connect.NewRequest(present))
+	switch {
+	case err != nil:
+		return remedy{withheld: "No undo command is offered, since the question has no answer now. Ask without --at to see why."}
+	case now.Msg.Outcome == "allowed":
+		return remedy{withheld: fmt.Sprintf("Nothing needs undoing: the connection is allowed now, at revision %d.", now.Msg.Revision)}
+	case !slices.Equal(now.Msg.Diagnosis.GetCommands(), commands):
+		return remedy{withheld: "It is denied now too, but more has changed. For the remedy, ask without --at."}
+	}
+	return remedy{}
+}
+
+// showAnswer prints verdict, cause, author, changed lines and remedy, as one paragraph.
+func showAnswer(out *output.Printer, w *varvev1.WhyResponse, r remedy) {
+	fmt.Fprintf(out.Stdout, "%s  %s -> %s, port %s, at %s\n",
+		render.Outcome(out, w.Outcome), partyText(out, w.From), partyText(out, w.To), w.Port, out.RevisionAt(w.Revision, w.TimeUnixNs))
+	for _, text := range []string{w.Explanation, w.Caveat} {
+		if text != "" {
+			fmt.Fprintln(out.Stdout, human.Printable(text))
+		}
+	}
+	if w.Reason == string(verdict.ResultLockdown) {
+		return // the log has no cause for it
+	}
+	showFlip(out, w)
+	if w.Diagnosis != nil {
+		showCauses(out, w)
+		showRemedy(out, w.Diagnosis, r)
+	}
+}
+
+func showFlip(out *output.Printer, w *varvev1.WhyResponse) {
+	f := w.Flip
+	if f == nil {
+		fmt.Fprintf(out.Stdout, "It has been so since the oldest record kept (revision %d).\n", w.HeldFrom)
+		return
+	}
+	before, after := flipWords(out, f)
+	if isExpiry(f) {
+		fmt.Fprintf(out.Stdout, "Last changed from %s to %s at %s, by no event: the address learned at revision %d expired\n",
+			before, after, human.UTC(f.TimeUnixNs), f.Event.GetRevision())
+		return
+	}
+	fmt.Fprintf(out.Stdout, "Last changed from %s to %s by %s\n", before, after, eventSentence(out, f.Event))
+	showChangedLines(out, f.Event)
+	switch {
+	case f.Trigger != nil:
+		fmt.Fprintf(out.Stdout, "The trigger, but not the cause, was %s\n", eventSentence(out, f.Trigger))
+	case len(f.Expired) > 0:
+		fmt.Fprintf(out.Stdout, "The trigger, but not the cause, was the end of a TTL at %s.\n", human.UTC(f.TimeUnixNs))
+	}
+}
+
+func eventSentence(out *output.Printer, e *varvev1.AuditEvent) string {
+	cells := eventCells(out, e)
+	return fmt.Sprintf("revision %s, %s, by %s: %s", cells[0], cells[1], cells[2], cells[3])
+}
+
+// showCauses prints what the trial has found, and the causes that the flip has not shown.
+func showCauses(out *output.Printer, w *varvev1.WhyResponse) {
+	d := w.Diagnosis
+	fmt.Fprintln(out.Stdout, d.Text)
+	for _, e := range d.Causes {
+		shown := e.Revision == w.Flip.GetEvent().GetRevision()
+		if !shown || len(d.Causes) > 1 || len(e.Roles) > 0 {
+			fmt.Fprintln(out.Stdout, "  "+strings.Join(append([]string{eventSentence(out, e)}, e.Roles...), "; "))
+		}
+		if !shown {
+			showChangedLines(out, e)
+		}
+	}
+}
+
+func showRemedy(out *output.Printer, d *varvev1.AuditDiagnosis, r remedy) {
+	if r.withheld != "" && len(d.Commands) > 0 {
+		fmt.Fprintln(out.Stdout, r.withheld)
+		return
+	}
+	what := "that change"
+	if len(d.Causes) > 1 {
+		what = "these changes"
+	}
+	if r.cluster != "" {
+		what += " in cluster " + r.cluster
+	}
+	for _, command := range d.Commands {
+		fmt.Fprintf(out.Stdout, "To undo %s: %s\n", what, command)
+	}
+	for _, e := range d.AlsoUndone {
+		fmt.Fprintf(out.Stdout, "That also undoes %s\n", eventSentence(out, e))
+	}
+}
+
+// showChangedLines prints the diff of an event without its headers. It names only objects that the event does not.
+func showChangedLines(out *output.Printer, e *varvev1.AuditEvent) {
+	var lines []string
+	all := strings.Split(e.Diff, "\n")
+	for i := 0; i < len(all)-1; i++ { // the diff ends with a line break
+		name, isHeader := strings.CutPrefix(all[i], "--- ")
+		switch {
+		case isHeader:
+			i += 2 // the other name, and the numbers of the first lines
+			if name != e.Stream {
+				lines = append(lines, human.Printable(name)+":")
+			}
+		case strings.HasPrefix(all[i], "@@"):
+			lines = append(lines, " ...")
+		default:
+			lines = append(lines, diffLine(out, all[i]))
+		}
+	}
+	if len(lines) > maxDiffLines+1 {
+		more := fmt.Sprintf("... and %d more lines: varve audit diff %d %d", len(lines)-maxDiffLines, e.Revision-1, e.Revision)
+		lines = append(lines[:maxDiffLines], more)
+	}
+	for _, line := range lines {
+		fmt.Fprintln(out.Stdout, "    "+line)
+	}
+}
