@@ -87,8 +87,12 @@ reached, or something broke, 4 an answer about the cluster lacks some node.`, `
   varve agent
   varve endpoint add web --netns web --labels app=web
   varve policy apply -f web.yaml
-  varve monitor --type drop
-  varve status --verify`)
+  varve status --verify
+
+  varve log append event.json
+  varve audit why --from web --to db --port 5432
+  varve log follow --server 192.0.2.1 /srv/audit
+  varve snapshot restore --at -10m`)
 	root.SilenceErrors, root.SilenceUsage = true, true
 	root.SetIn(a.stdin)
 	root.Version = version.String()
@@ -117,6 +121,7 @@ reached, or something broke, 4 an answer about the cluster lacks some node.`, `
 // lines around the help texts.
 func (a *app) prepareCommand(cmd *cobra.Command) {
 	cmd.Long, cmd.Example = strings.TrimSpace(cmd.Long), strings.Trim(cmd.Example, "\n")
+	addSynonyms(cmd)
 	if run := cmd.RunE; run != nil {
 		cmd.RunE = func(c *cobra.Command, args []string) error {
 			a.running = true

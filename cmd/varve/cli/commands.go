@@ -1,6 +1,8 @@
 package cli
 
 import (
+	"slices"
+
 	"github.com/spf13/cobra"
 
 	"github.com/varve-net/varve/cmd/varve/internal/commands/accesscmd"
@@ -30,6 +32,11 @@ func addCommands(root *cobra.Command, conn *connection.Connection, out *output.P
 			root.AddCommand(c)
 		}
 	}
+	section("uses", "The four uses of the log (append, audit, follow, restore):",
+		logcmd.Log(conn, out),
+		auditcmd.Audit(conn, out),
+		logcmd.Snapshot(conn, out),
+	)
 	section("run", "Run:",
 		m.agent, m.dnsProxy, m.demo, m.doctor, m.cni, m.cleanup,
 		statuscmd.Status(conn, out),
@@ -56,9 +63,6 @@ func addCommands(root *cobra.Command, conn *connection.Connection, out *output.P
 		flowcmd.Observe(conn, out),
 		flowcmd.FQDN(conn, out),
 		flowcmd.HTTP(conn, out),
-		logcmd.Log(conn, out),
-		logcmd.Snapshot(conn, out),
-		auditcmd.Audit(conn, out),
 		uicmd.UI(conn, out),
 		statuscmd.Bugtool(conn, out, m.writeFindings),
 		statuscmd.Monitoring(out),
@@ -72,4 +76,15 @@ func addCommands(root *cobra.Command, conn *connection.Connection, out *output.P
 	)
 	root.SetHelpCommandGroupID("other")
 	root.SetCompletionCommandGroupID("other")
+}
+
+// synonyms are names of commands that mean the same. A command with one of them gets the others as aliases.
+var synonyms = [][]string{{"delete", "remove", "rm"}, {"get", "show"}, {"list", "ls"}}
+
+func addSynonyms(cmd *cobra.Command) {
+	for _, names := range synonyms {
+		if i := slices.Index(names, cmd.Name()); i >= 0 {
+			cmd.Aliases = slices.Concat(names[:i], names[i+1:])
+		}
+	}
 }

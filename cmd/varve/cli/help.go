@@ -29,7 +29,7 @@ func printHelp(cmd *cobra.Command) {
 // printUsage prints the syntax, examples, subcommands and flags of a command.
 func printUsage(cmd *cobra.Command) error {
 	// This comes first, since only then does UseLine know of the inherited flags.
-	local, inherited := cmd.LocalFlags(), cmd.InheritedFlags()
+	local, inherited := flagSections(cmd), cmd.InheritedFlags()
 	var sections []string
 	add := func(title, body string) {
 		if body != "" {
@@ -54,7 +54,9 @@ func printUsage(cmd *cobra.Command) error {
 		add(g.Title, commandList(cmd, g.ID))
 	}
 	add("Available Commands:", commandList(cmd, ""))
-	add("Flags:", local.FlagUsagesWrapped(output.WidthOf(os.Stdout)))
+	for _, section := range local {
+		add(section.title+":", section.flags.FlagUsagesWrapped(output.WidthOf(os.Stdout)))
+	}
 	add("Global Flags:", inherited.FlagUsagesWrapped(output.WidthOf(os.Stdout)))
 	if isGroup {
 		sections = append(sections, fmt.Sprintf(`Use "%s [command] --help" for more information about a command.`, cmd.CommandPath()))

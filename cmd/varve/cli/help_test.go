@@ -32,3 +32,25 @@ func TestFill(t *testing.T) {
 		t.Errorf("%q, want %q", got, want)
 	}
 }
+
+func TestVerbsThatMeanTheSame(t *testing.T) {
+	other := map[string]string{"delete": "remove", "remove": "delete", "get": "show", "show": "get"}
+	everyCommand(newApp(os.Stdin, io.Discard, io.Discard).root(), func(cmd *cobra.Command) {
+		alias, ok := other[cmd.Name()]
+		if !ok {
+			return
+		}
+		if found, _, err := cmd.Parent().Find([]string{alias}); found != cmd {
+			t.Errorf("%s has no alias %s: %v", cmd.CommandPath(), alias, err)
+		}
+	})
+}
+
+func TestAgentHelpBeginsWithCommonFlags(t *testing.T) {
+	help := varve(t, nil, "", "agent", "--help").stdout
+	_, flags, _ := strings.Cut(help, "\nCommon flags:\n")
+	common, others, _ := strings.Cut(flags, "\n\n")
+	if !strings.Contains(common, "--join ") || strings.Contains(common, "--bpf-") || !strings.Contains(others, "\nEncryption:\n") {
+		t.Error(help)
+	}
+}

@@ -49,7 +49,18 @@ func TestReferenceOfAgentFlags(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	testpage.Check(t, "../../../docs/reference/agent-flags.md", flagTable(agent.LocalFlags()))
+	var page strings.Builder
+	for _, section := range flagSections(agent) {
+		table := flagTable(section.flags)
+		switch {
+		case table == "":
+		case section.title == noHeading:
+			t.Errorf("add these flags to agentHeadings:\n%s", table)
+		default:
+			fmt.Fprintf(&page, "## %s\n\n%s", section.title, table)
+		}
+	}
+	testpage.Check(t, "../../../docs/reference/agent-flags.md", page.String())
 }
 
 // helpOf returns the syntax, the description and the examples of a command.

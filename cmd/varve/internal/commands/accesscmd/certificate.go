@@ -121,10 +121,9 @@ restorer may do that as well. A delegate reads everything, and changes only what
 func certificateList(conn *connection.Connection, out *output.Printer) *cobra.Command {
 	var req varvev1.ListCertificatesRequest
 	cmd := &cobra.Command{
-		Use:     "list",
-		Aliases: []string{"ls"},
-		Short:   "List the valid certificates of people and programs",
-		Args:    cmdline.NoArgs,
+		Use:   "list",
+		Short: "List the valid certificates of people and programs",
+		Args:  cmdline.NoArgs,
 		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
 			return calls.AndPrint(out, cmd, calls.AboutMoment(c.Certificates.List), &req, func(r *varvev1.ListCertificatesResponse) {
 				out.PrintMoment(r.At)

@@ -59,10 +59,9 @@ join until it expires or is revoked, so treat it like a password.`,
 func tokenList(conn *connection.Connection, out *output.Printer) *cobra.Command {
 	var req varvev1.ListTokensRequest
 	cmd := &cobra.Command{
-		Use:     "list",
-		Aliases: []string{"ls"},
-		Short:   "List the valid join tokens",
-		Args:    cmdline.NoArgs,
+		Use:   "list",
+		Short: "List the valid join tokens",
+		Args:  cmdline.NoArgs,
 		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
 			return calls.AndPrint(out, cmd, calls.AboutMoment(c.Cluster.ListTokens), &req, func(r *varvev1.ListTokensResponse) {
 				out.PrintMoment(r.At)

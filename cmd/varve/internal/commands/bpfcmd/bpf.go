@@ -38,10 +38,9 @@ func bpfMap(conn *connection.Connection, out *output.Printer, m *bpfmaps.Map) *c
 	cmd := cmdline.Group(m.Name, m.Short, "", "  varve bpf "+m.Name+" list")
 	req := m.Request()
 	list := &cobra.Command{
-		Use:     "list",
-		Aliases: []string{"ls"},
-		Short:   "List the rows of the map",
-		Args:    cmdline.NoArgs,
+		Use:   "list",
+		Short: "List the rows of the map",
+		Args:  cmdline.NoArgs,
 		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
 			req.Endpoint = namespaced.Qualify(req.Endpoint)
 			return calls.AndPrint(out, cmd, c.Datapath.Dump, req, func(r *varvev1.DumpResponse) {
@@ -71,10 +70,9 @@ func printComputedAt(out *output.Printer, at *varvev1.Moment) {
 func bpfMetrics(conn *connection.Connection, out *output.Printer) *cobra.Command {
 	cmd := cmdline.Group("metrics", "Packets and bytes by reason and direction", "", "  varve bpf metrics list")
 	cmd.AddCommand(out.WithFlag(&cobra.Command{
-		Use:     "list",
-		Aliases: []string{"ls"},
-		Short:   "List the counters",
-		Args:    cmdline.NoArgs,
+		Use:   "list",
+		Short: "List the counters",
+		Args:  cmdline.NoArgs,
 		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
 			return calls.AndPrint(out, cmd, c.Datapath.Counters, &varvev1.CountersRequest{}, func(r *varvev1.CountersResponse) {
 				g := output.NewGrid("REASON", "DIRECTION", "PACKETS", "BYTES")

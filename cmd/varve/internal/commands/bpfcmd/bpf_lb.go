@@ -21,10 +21,9 @@ func bpfLB(conn *connection.Connection, out *output.Printer) *cobra.Command {
 	cmd := cmdline.Group("lb", "Service VIPs, with their backends", "", "  varve bpf lb list")
 	var at string
 	list := &cobra.Command{
-		Use:     "list",
-		Aliases: []string{"ls"},
-		Short:   "List the service VIPs with their backends",
-		Args:    cmdline.NoArgs,
+		Use:   "list",
+		Short: "List the service VIPs with their backends",
+		Args:  cmdline.NoArgs,
 		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
 			all := &varvev1.DumpResponse{}
 			for _, m := range []*projections.PlainMap{projections.FrontendMap, projections.BackendMap} {

@@ -31,7 +31,6 @@ func nodeList(conn *connection.Connection, out *output.Printer) *cobra.Command {
 	var req varvev1.ListNodesRequest
 	cmd := &cobra.Command{
 		Use:     "list",
-		Aliases: []string{"ls"},
 		Short:   "List the nodes",
 		Example: "  varve node list\n  varve node list --at -1d",
 		Args:    cmdline.NoArgs,

@@ -69,10 +69,9 @@ func infoOf(c *contexts.File, name string) contextInfo {
 
 func contextList(out *output.Printer) *cobra.Command {
 	return out.WithFlag(&cobra.Command{
-		Use:     "list",
-		Aliases: []string{"ls"},
-		Short:   "List the contexts",
-		Args:    cmdline.NoArgs,
+		Use:   "list",
+		Short: "List the contexts",
+		Args:  cmdline.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
 			all, err := contexts.Load()
 			if err != nil {
@@ -222,7 +221,6 @@ func newRemote(conn *connection.Connection, stdin io.Reader, name, file string) 
 func contextDelete(out *output.Printer) *cobra.Command {
 	return &cobra.Command{
 		Use:               "delete NAME",
-		Aliases:           []string{"rm"},
 		Short:             "Delete a context and its credential",
 		Long:              "Delete a context and its credential. The certificate stays valid until `varve certificate revoke`.",
 		Args:              cmdline.OneArg("NAME"),

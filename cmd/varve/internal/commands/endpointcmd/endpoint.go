@@ -43,7 +43,6 @@ func endpointList(conn *connection.Connection, out *output.Printer) *cobra.Comma
 	var at, labels string
 	cmd := &cobra.Command{
 		Use:     "list",
-		Aliases: []string{"ls"},
 		Short:   "List the endpoints",
 		Example: "  varve endpoint list\n  varve endpoint list -n shop -l app=web -o yaml\n  varve endpoint list --at 2026-03-01T03:00:00Z",
 		Args:    cmdline.NoArgs,

@@ -237,7 +237,6 @@ func endpointDelete(conn *connection.Connection, out *output.Printer) *cobra.Com
 	var ignore bool
 	cmd := &cobra.Command{
 		Use:               "delete [NAMESPACE/]NAME...",
-		Aliases:           []string{"rm"},
 		Short:             "Disconnect endpoints and leave nothing behind",
 		Long:              "Disconnect endpoints and leave nothing behind.",
 		Example:           "  varve endpoint delete web\n  varve endpoint delete shop/cart shop/db",

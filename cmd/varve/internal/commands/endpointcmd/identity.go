@@ -24,7 +24,6 @@ func identityList(conn *connection.Connection, out *output.Printer) *cobra.Comma
 	var req varvev1.ListIdentitiesRequest
 	cmd := &cobra.Command{
 		Use:     "list",
-		Aliases: []string{"ls"},
 		Short:   "List the identities",
 		Long:    "List the identities. Endpoints with equal labels have the same identity, on every node.",
 		Example: "  varve identity list\n  varve identity list --reserved",

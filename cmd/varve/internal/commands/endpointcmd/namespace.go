@@ -62,10 +62,9 @@ identities of its endpoints change with them.`,
 func namespaceList(conn *connection.Connection, out *output.Printer) *cobra.Command {
 	var req varvev1.ListNamespacesRequest
 	return cmdline.WithAt(out, out.WithFlag(&cobra.Command{
-		Use:     "list",
-		Aliases: []string{"ls"},
-		Short:   "List the namespaces",
-		Args:    cmdline.NoArgs,
+		Use:   "list",
+		Short: "List the namespaces",
+		Args:  cmdline.NoArgs,
 		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
 			return calls.AndPrint(out, cmd, c.Namespaces.List, &req, func(r *varvev1.ListNamespacesResponse) {
 				out.PrintMoment(r.At)

@@ -31,9 +31,8 @@ func FQDN(conn *connection.Connection, out *output.Printer) *cobra.Command {
 func fqdnCacheList(conn *connection.Connection, out *output.Printer) *cobra.Command {
 	var req varvev1.ListNamesRequest
 	cmd := &cobra.Command{
-		Use:     "list [[NAMESPACE/]ENDPOINT]",
-		Aliases: []string{"ls"},
-		Short:   "List the DNS names that endpoints looked up, with their addresses",
+		Use:   "list [[NAMESPACE/]ENDPOINT]",
+		Short: "List the DNS names that endpoints looked up, with their addresses",
 		Long: `
 List the DNS names that endpoints of this node have asked for, with the addresses in the
 responses. OPEN says whether a rule allows the endpoint to connect to them. That holds for

@@ -53,7 +53,6 @@ func policyList(conn *connection.Connection, out *output.Printer) *cobra.Command
 	var at string
 	cmd := &cobra.Command{
 		Use:     "list",
-		Aliases: []string{"ls"},
 		Short:   "List the policies",
 		Example: "  varve policy list\n  varve policy list -n shop -o json",
 		Args:    cmdline.NoArgs,
@@ -149,7 +148,6 @@ func policyDelete(conn *connection.Connection, out *output.Printer) *cobra.Comma
 	var ignore bool
 	cmd := &cobra.Command{
 		Use:               "delete POLICY... | -f FILE",
-		Aliases:           []string{"rm"},
 		Short:             "Delete policies",
 		Long:              strings.TrimSpace("Delete policies by name, or those that a manifest names.\n" + policyref.Help),
 		Example:           "  varve policy delete cnp/default/web\n  varve policy delete -f web.yaml",

@@ -129,7 +129,6 @@ func serviceList(conn *connection.Connection, out *output.Printer) *cobra.Comman
 	var at string
 	cmd := &cobra.Command{
 		Use:     "list",
-		Aliases: []string{"ls"},
 		Short:   "List the services",
 		Example: "  varve service list\n  varve service list -n shop --at 09:00",
 		Args:    cmdline.NoArgs,
@@ -286,7 +285,6 @@ func serviceDelete(conn *connection.Connection, out *output.Printer) *cobra.Comm
 	var ignore bool
 	cmd := &cobra.Command{
 		Use:               "delete [NAMESPACE/]NAME...",
-		Aliases:           []string{"rm"},
 		Short:             "Delete services with their lists of backends",
 		Example:           "  varve service delete web",
 		Args:              cobra.MinimumNArgs(1),

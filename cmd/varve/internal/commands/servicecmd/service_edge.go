@@ -40,7 +40,6 @@ func edgeList(conn *connection.Connection, out *output.Printer) *cobra.Command {
 	var at string
 	cmd := &cobra.Command{
 		Use:     "list",
-		Aliases: []string{"ls"},
 		Short:   "List LB-IPAM pools, L2 announcement policies and BGP objects",
 		Example: "  varve service edge list\n  varve service edge list --at 03:00 -o yaml",
 		Args:    cmdline.NoArgs,
@@ -78,9 +77,8 @@ func edgeDelete(conn *connection.Connection, out *output.Printer) *cobra.Command
 	var expected uint64
 	var ignore bool
 	cmd := &cobra.Command{
-		Use:     "delete KIND/NAME...",
-		Aliases: []string{"rm"},
-		Short:   "Delete LB-IPAM pools, L2 announcement policies or BGP objects",
+		Use:   "delete KIND/NAME...",
+		Short: "Delete LB-IPAM pools, L2 announcement policies or BGP objects",
 		Long: `
 Delete objects by the names that "varve service edge list" shows. Services lose the
 VIPs of a deleted pool.`,
