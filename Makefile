@@ -58,6 +58,7 @@ help: ## List the targets
 
 .PHONY: build
 build: deps-go ## Build the static binaries ./varve, ./varve-cni and ./varve-bgp
+	@[[ -e varve ]] || echo 'Building varve. The first build downloads Go modules, and takes several minutes.'
 	$(FAST) $(GO) build -ldflags '-s -w -X $(MODULE)/internal/version.version=$(VERSION)' -o . ./cmd/varve ./cmd/varve-cni ./cmd/varve-bgp
 
 IMAGE ?= localhost/varve:dev
@@ -88,8 +89,13 @@ $(SYFT)/syft:
 	hack/program.sh $(@D) syft $(SYFT_VERSION) github.com/anchore/syft/cmd/syft
 
 .PHONY: demo
-demo: deps-demo build ## Show what varve does, with real packets (needs root)
-	./varve demo
+demo: deps-demo ## Show the four uses of the log, with real packets (needs root)
+	@$(MAKE) -s --no-print-directory build
+	@./varve demo
+
+.PHONY: self-test
+self-test: deps-demo build ## Check policy, DNS names and a crash under traffic on this kernel (needs root)
+	./varve demo --self-test
 
 .PHONY: demo-cluster
 demo-cluster: deps-demo build ## Show how five machines form a cluster, lose their leader, and move an address (needs root)

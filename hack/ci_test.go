@@ -43,7 +43,7 @@ exit 2
 `
 
 func TestStepsOfCI(t *testing.T) {
-	const gate = "check-format check-modules check-api check-generated check-ui check-darwin demo lint test"
+	const gate = "check-format check-modules check-api check-generated check-ui check-darwin demo self-test lint test"
 	for _, tt := range []struct {
 		command, made, ends string
 		passes              bool

@@ -35,25 +35,30 @@ type agent struct {
 func (s *run) socket() string  { return filepath.Join(s.dir, "varve.sock") }
 func (s *run) logFile() string { return filepath.Join(s.dir, "agent.log") }
 
-// configFile is an empty file, so that the agent does not read this machine's settings. For the same reason
-// its environment has no settings.
 func (s *run) configFile() string { return filepath.Join(s.dir, "agent.yaml") }
+
+// configure writes the agent's settings, and more lines of YAML. The agent reads none of this machine's settings.
+func (s *run) configure(more string) error {
+	const format = `node-name: demo
+state-dir: %q
+socket: %q
+bpf-root: %q
+node-ip: [%q, %q]
+ipv4-range: %q
+ipv6-range: %q
+`
+	text := fmt.Sprintf(format, filepath.Join(s.dir, "state"), s.socket(), filepath.Join(s.dir, "bpf"),
+		nodeAddr[v4].Addr(), nodeAddr[v6].Addr(), podRange[v4], podRange[v6])
+	return os.WriteFile(s.configFile(), []byte(text+more), 0o600)
+}
 
 // agentArgs returns the agent's arguments. They are the same for the restart: everything else comes from the
 // log.
-func (s *run) agentArgs() []string {
-	return []string{
-		"agent",
-		"--config", s.configFile(),
-		"--state-dir", filepath.Join(s.dir, "state"),
-		"--socket", s.socket(),
-		"--bpf-root", filepath.Join(s.dir, "bpf"),
-		"--node-name", "demo",
-		"--node-ip", nodeAddr[v4].Addr().String(),
-		"--node-ip", nodeAddr[v6].Addr().String(),
-		"--ipv4-range", podRange[v4].String(),
-		"--ipv6-range", podRange[v6].String(),
-	}
+func (s *run) agentArgs() []string { return []string{"agent", "--config", s.configFile()} }
+
+// withoutSettings returns the environment without varve's variables.
+func withoutSettings() []string {
+	return slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "VARVE_") })
 }
 
 // startAgent starts the agent, and waits until it answers and policy is in force.
@@ -65,7 +70,7 @@ func (s *run) startAgent(ctx context.Context) (*varvev1.StatusResponse, error) {
 	defer logFile.Close()
 	cmd := exec.Command(s.self, s.agentArgs()...)
 	cmd.Stdout, cmd.Stderr = logFile, logFile
-	cmd.Env = slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "VARVE_") })
+	cmd.Env = withoutSettings()
 	// The agent gets its own process group, so that Ctrl-C ends only the demo, which then stops the agent.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	// A new process is in the network namespace of the thread that started it.

@@ -26,6 +26,8 @@ type Options struct {
 	Cluster bool
 	// Mesh shows two connected clusters.
 	Mesh bool
+	// SelfTest checks one machine in detail, instead of showing the uses of the log.
+	SelfTest bool
 	// Keep leaves the agent running, with its namespaces and files.
 	Keep bool
 }
@@ -61,7 +63,10 @@ func Run(ctx context.Context, o Options) (code int) {
 		fmt.Fprintln(o.Out, "varve demo:", err)
 		return exitSetup
 	}
-	showNode := s.showNode
+	showNode := s.showStory
+	if o.SelfTest {
+		showNode = s.showNode
+	}
 	if o.Cluster {
 		showNode = s.showCluster
 	}
@@ -75,17 +80,21 @@ func Run(ctx context.Context, o Options) (code int) {
 	return s.close(err)
 }
 
-// showNode runs the steps in order. An error ends the demo. After a failed check it continues.
-func (s *run) showNode(ctx context.Context) (err error) {
+// showNode is the self-test.
+func (s *run) showNode(ctx context.Context) error {
+	s.out.printf("%s  %s\n", s.out.paint(bold, "varve demo"), s.out.paint(faint, "real packets and policies, and the agent gets killed"))
+	return s.play(ctx, s.stepConnect, s.stepOpen, s.stepPolicies, s.stepEnforced, s.stepLiveChange,
+		s.stepKill, s.stepRestart, s.stepAfterRestart, s.stepNames)
+}
+
+// play runs the steps in order. An error ends the demo. After a failed check it continues.
+func (s *run) play(ctx context.Context, steps ...func(context.Context) error) (err error) {
 	defer func() {
 		if r := recover(); r != nil {
 			err = fmt.Errorf("panic: %v\n%s", r, debug.Stack())
 		}
 	}()
-	s.out.printf("%s  %s\n", s.out.paint(bold, "varve demo"), s.out.paint(faint, "real packets and policies, and the agent gets killed"))
-	for _, step := range []func(context.Context) error{
-		s.stepConnect, s.stepOpen, s.stepPolicies, s.stepEnforced, s.stepLiveChange, s.stepKill, s.stepRestart, s.stepAfterRestart, s.stepNames,
-	} {
+	for _, step := range steps {
 		if err := step(ctx); err != nil {
 			return err
 		}
@@ -103,7 +112,11 @@ func (s *run) close(err error) int {
 	} else {
 		s.stepCleanUp(err)
 	}
-	s.out.printf("\n")
+	if s.out.compact {
+		s.out.printf(" ")
+	} else {
+		s.out.printf("\n")
+	}
 	failures := s.failed()
 	switch {
 	case err == nil && len(failures) == 0:

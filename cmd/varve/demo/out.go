@@ -19,6 +19,8 @@ type printer struct {
 	colour bool
 	began  time.Time
 	n      int // number of sections so far
+	// compact leaves out the times of the sections, and most empty lines.
+	compact bool
 }
 
 func newPrinter(w io.Writer, noColour bool) *printer {
@@ -41,6 +43,7 @@ const (
 	red    = "31"
 	green  = "32"
 	yellow = "33"
+	cyan   = "36"
 )
 
 func (p *printer) paint(style, s string) string {
@@ -60,6 +63,10 @@ func (p *printer) section(title string) {
 	p.n++
 	at := fmt.Sprintf("%5.1fs", time.Since(p.began).Seconds())
 	head := fmt.Sprintf("%d  %s", p.n, title)
+	if p.compact {
+		p.printf("\n%s\n", p.paint(bold, head))
+		return
+	}
 	p.printf("\n%s%s%s\n\n", p.paint(bold, head), strings.Repeat(" ", max(1, 92-utf8.RuneCountInString(head))), p.paint(faint, at))
 }
 

@@ -63,17 +63,24 @@ func newRun(o Options) (*run, error) {
 			return nil, fmt.Errorf("path of this program: %w", err)
 		}
 	}
+	temp, err := filepath.Abs(os.TempDir()) // commands run in another directory
+	if err == nil && strings.Contains(self, "/") {
+		self, err = filepath.Abs(self)
+	}
+	if err != nil {
+		return nil, err
+	}
 	random := make([]byte, 3)
 	rand.Read(random) // never fails (crypto/rand)
 	id := "varvedemo" + hex.EncodeToString(random)
-	dir, err := os.MkdirTemp("", id+"-")
+	dir, err := os.MkdirTemp(temp, id+"-")
 	if err != nil {
 		return nil, fmt.Errorf("temporary directory: %w", err)
 	}
 	s := &run{opts: o, out: newPrinter(o.Out, o.NoColor), self: self, id: id, dir: dir, actors: map[string]*actor{}}
 	s.atEnd("files in "+dir, func() error { return os.RemoveAll(dir) })
 	s.atEnd("mounts below "+dir, func() error { return unmountBelow(dir) })
-	if err := os.WriteFile(s.configFile(), nil, 0o600); err != nil {
+	if err := s.configure(""); err != nil {
 		return nil, errors.Join(err, s.undoAll())
 	}
 	return s, nil

@@ -27,17 +27,21 @@ func (s *run) describeKept() {
 	}
 }
 
-// stepCleanUp removes everything that the demo made, and checks that nothing is left. If the demo did not
+// stepCleanUp removes everything that the demo made, and checks that nothing is left. If the self-test did not
 // fail before (err is nil), it also checks that deleting endpoints leaves nothing on the node.
 func (s *run) stepCleanUp(err error) {
 	whole := err == nil
-	s.out.section("Cleaning up")
-	if whole && s.node != nil {
+	if s.out.compact {
+		s.out.printf("\n")
+	} else {
+		s.out.section("Cleaning up")
+	}
+	if whole && s.opts.SelfTest && s.node != nil {
 		s.deleteEndpoints()
 	}
 	if s.agent != nil {
 		err := s.agent.stop()
-		if whole {
+		if whole && (s.opts.SelfTest || err != nil) {
 			s.check(err == nil, "the agent stopped after SIGTERM%s", errSuffix(err))
 		}
 	}

@@ -129,7 +129,7 @@ func (s *run) serveNames(ns *netns.NS) error {
 	server := &dns.Server{PacketConn: pc, Handler: dns.HandlerFunc(func(w dns.ResponseWriter, m *dns.Msg) {
 		r := new(dns.Msg).SetReply(m)
 		if a, ok := knownNames[strings.ToLower(m.Question[0].Name)]; ok {
-			r.Answer = []dns.RR{&dns.A{Hdr: dns.RR_Header{Name: m.Question[0].Name, Rrtype: dns.TypeA, Class: dns.ClassINET, Ttl: 60}, A: a.AsSlice()}}
+			r.Answer = []dns.RR{&dns.A{Hdr: dns.RR_Header{Name: m.Question[0].Name, Rrtype: dns.TypeA, Class: dns.ClassINET, Ttl: 3600}, A: a.AsSlice()}}
 		}
 		_ = w.WriteMsg(r)
 	})}
@@ -144,33 +144,39 @@ func (s *run) serveNames(ns *netns.NS) error {
 
 // lookUp looks up a name from the client's container, and checks the code of the answer.
 func (s *run) lookUp(ctx context.Context, name string, want int) error {
-	ctx, cancel := context.WithTimeout(ctx, 2*dnsLimit)
-	defer cancel()
-	client := s.actors[dnsClient].ns
-	c, err := client.DialUDP(ctx, netip.AddrPortFrom(s.actors[dnsServer].addr[v4], 53))
+	began := time.Now()
+	m, err := s.query(ctx, name)
 	if err != nil {
-		return fmt.Errorf("look-up of %s: %w", name, err)
+		s.check(false, "look-up of %s: %v", name, err)
+		return ctx.Err()
+	}
+	s.check(m.Rcode == want, "look-up of %s: %s, in %s", name, addressOrCode(m), ms(time.Since(began)))
+	return nil
+}
+
+// query sends one DNS query from the client's container, and returns the response.
+func (s *run) query(ctx context.Context, name string) (*dns.Msg, error) {
+	c, err := s.actors[dnsClient].ns.DialUDP(ctx, netip.AddrPortFrom(s.actors[dnsServer].addr[v4], 53))
+	if err != nil {
+		return nil, err
 	}
 	defer c.Close()
 	conn := &dns.Conn{Conn: c}
 	_ = c.SetDeadline(time.Now().Add(dnsLimit))
-	began := time.Now()
 	if err := conn.WriteMsg(new(dns.Msg).SetQuestion(name, dns.TypeA)); err != nil {
-		return fmt.Errorf("look-up of %s: %w", name, err)
+		return nil, err
 	}
-	m, err := conn.ReadMsg()
-	if err != nil {
-		s.check(false, "look-up of %s: %v", name, err)
-		return nil
-	}
-	answer := dns.RcodeToString[m.Rcode]
+	return conn.ReadMsg()
+}
+
+// addressOrCode returns the first address of a response, or its code if it has none.
+func addressOrCode(m *dns.Msg) string {
 	if len(m.Answer) > 0 {
 		if a, ok := m.Answer[0].(*dns.A); ok {
-			answer = a.A.String()
+			return a.A.String()
 		}
 	}
-	s.check(m.Rcode == want, "look-up of %s: %s, in %s", name, answer, ms(time.Since(began)))
-	return nil
+	return dns.RcodeToString[m.Rcode]
 }
 
 // reaches connects from the client's container to port 443 of an address. It returns an error if that fails.

@@ -23,10 +23,13 @@ func Demo(out *output.Printer) *cobra.Command {
 		Use:   "demo",
 		Short: "Show what varve does, with real packets (needs root)",
 		Long: `
-Run an agent of its own, connect workloads with real servers, apply policies, kill the
-agent while traffic runs, and start it again. An agent that already runs is not touched,
+Show the four uses of the log with real commands and packets. A program appends a change
+that breaks a connection, an audit finds it, a follower copies the log, and a snapshot is
+restored. In between, a replay rebuilds the BPF maps of a killed agent.
+
+The demo has its own agent and network namespaces. An agent that already runs is not touched,
 and nothing is left behind. The exit code is 0 only if everything worked as claimed.`,
-		Example: "  varve demo\n  varve demo cluster\n  varve demo clustermesh",
+		Example: "  varve demo\n  varve demo --self-test\n  varve demo cluster\n  varve demo clustermesh",
 		Args:    cmdline.NoArgs,
 		RunE:    run,
 	}
@@ -56,5 +59,6 @@ workloads apart, and when one loses its power the other continues to serve.`,
 		},
 	})
 	cmd.Flags().BoolVar(&opts.Keep, "keep", false, "do not clean up, so that you can look at the agent, its namespaces and files")
+	cmd.Flags().BoolVar(&opts.SelfTest, "self-test", false, "instead, check policy, DNS names and a crash under traffic in detail")
 	return cmd
 }
