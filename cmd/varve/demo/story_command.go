@@ -54,9 +54,22 @@ func (t *story) show(ctx context.Context, line string) (string, error) {
 
 func (t *story) prompt(line string) { t.out.printf("   %s\n", t.out.paint(cyan, "$ "+line)) }
 
+// quoteWidth keeps a line of output, with its indent, within 110 columns.
+const quoteWidth = 105
+
+// quote prints the output of a command. It breaks a long line after a comma.
 func (t *story) quote(output string) {
 	for line := range strings.Lines(output) {
-		t.out.printf("     %s\n", strings.TrimSuffix(line, "\n"))
+		line = strings.TrimSuffix(line, "\n")
+		for len(line) > quoteWidth {
+			end := strings.LastIndex(line[:quoteWidth], ", ") + 1
+			if end == 0 {
+				break
+			}
+			t.out.printf("     %s\n", line[:end])
+			line = " " + line[end:]
+		}
+		t.out.printf("     %s\n", line)
 	}
 }
 
