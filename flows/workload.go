@@ -16,17 +16,22 @@ func Workload(pod string) string {
 		return pod
 	}
 	last, rest := name[cut+1:], name[:cut]
+	random := len(last) == 5 && looksGenerated(last)
+	cut = strings.LastIndexByte(rest, '-')
 	switch {
-	case digits(last):
-	case len(last) == 5 && looksGenerated(last):
-		// The suffix is the hash of a ReplicaSet, or the time of a CronJob.
-		if cut := strings.LastIndexByte(rest, '-'); cut > 0 && (len(rest)-cut-1 >= 8 && looksGenerated(rest[cut+1:]) || len(rest)-cut-1 == 8 && digits(rest[cut+1:])) {
-			rest = rest[:cut]
-		}
+	case random && cut > 0 && isHashOrTime(rest[cut+1:]):
+		rest = rest[:cut]
+	case random, digits(last):
 	default:
 		return pod
 	}
 	return pod[:slash+1] + rest
+}
+
+// isHashOrTime reports whether a string may be the hash of a ReplicaSet, or the time of a CronJob. The hash has one of ten
+// characters for each decimal digit of a 32-bit number, so a few are short.
+func isHashOrTime(s string) bool {
+	return len(s) >= 8 && looksGenerated(s) || len(s) >= 6 && strings.Trim(s, "456789bcdf") == "" || len(s) == 8 && digits(s)
 }
 
 func digits(s string) bool { return s != "" && strings.Trim(s, "0123456789") == "" }
