@@ -37,7 +37,7 @@ func TestTheQuickTour(t *testing.T) {
 	cmd := exec.Command("unshare", "--mount", "sh", "-c", "mount -t tmpfs tour /run/netns && exec bash -s")
 	cmd.Dir = s.dir
 	// The last line prints what the tour has left behind.
-	cmd.Stdin = strings.NewReader(fmt.Sprintf("%s{\n%s} >why\n{\n%s} 2>removal\nip netns list; ls -A $TMPDIR; jobs -r; declare -F varve || true\n",
+	cmd.Stdin = strings.NewReader(fmt.Sprintf("%s{\n%s} >why\n{\n%s} &>removal\nip netns list; ls -A $TMPDIR; jobs -r; declare -F varve || true\n",
 		text[at[2]:at[3]], text[at[6]:at[7]], text[at[8]:at[9]]))
 	cmd.Env = append(os.Environ(), "NO_COLOR=1", "TZ=UTC", "PATH="+filepath.Dir(s.binary)+":"+os.Getenv("PATH"), "TMPDIR="+temporary,
 		"VARVE_SOCKET="+s.socket(), "VARVE_STATE_DIR="+filepath.Join(s.dir, "state"), "VARVE_BPF_ROOT="+filepath.Join(s.dir, "bpf"))
@@ -72,7 +72,7 @@ func TestTheQuickTour(t *testing.T) {
 	if answer == nil {
 		t.Fatal("README.md does not show the answer of `audit why`")
 	}
-	hold(t, readme, front[:answer[2]]+eventsRE.ReplaceAllString(why, "...\n")+front[answer[3]:])
+	hold(t, readme, front[:answer[2]]+tablesRE.ReplaceAllString(why, "...\n")+front[answer[3]:])
 	hold(t, tour, string(text[:at[4]])+once(string(got))+string(text[at[5]:]))
 	if t.Failed() {
 		t.Log(s.run("cat removal"))
@@ -82,8 +82,8 @@ func TestTheQuickTour(t *testing.T) {
 var (
 	// answerRE finds the tour's answer on the first screen of the README.
 	answerRE = regexp.MustCompile("(?s)```console\n\\$ varve audit why[^\n]*\n(.*?)```")
-	// eventsRE finds the table of events, which is too wide for it.
-	eventsRE = regexp.MustCompile(`\nREVISION(.+\n)+\n`)
+	// tablesRE finds the tables below it, which are too wide for the README.
+	tablesRE = regexp.MustCompile(`(?s)\nDIRECTION.*`)
 )
 
 // once leaves out lines that repeat. On a busy machine curl tries for seconds until the server listens, and each second
