@@ -3,7 +3,6 @@ package ipam
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -83,9 +82,9 @@ func (n Ranges) request(ipv6 bool) *eventpb.Event {
 	return rangeRequest(&eventpb.NodeRangeAdded{Name: n.Author.Node, Ipv6: ipv6})
 }
 
-// rangeRequest returns an event with a request id. Without one it would need a session, which a worker may not open.
+// rangeRequest returns the event that adds a range.
 func rangeRequest(added *eventpb.NodeRangeAdded) *eventpb.Event {
-	return &eventpb.Event{RequestId: rand.Text(), Payload: &eventpb.Event_NodeRangeAdded{NodeRangeAdded: added}}
+	return &eventpb.Event{Payload: &eventpb.Event_NodeRangeAdded{NodeRangeAdded: added}}
 }
 
 // Status returns the part that says whether one more container can get its addresses. Its check never fails, since the

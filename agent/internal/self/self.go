@@ -3,6 +3,7 @@ package self
 
 import (
 	"context"
+	"crypto/rand"
 	"time"
 
 	"github.com/varve-net/varve/cluster"
@@ -44,8 +45,9 @@ func (a Author) AsAdmin(ctx context.Context, e *eventpb.Event) (log.Result, erro
 	return log.AppendOne(ctx, a.Log, a.OfAdmin(e))
 }
 
-// OfNode gives an event the actor and origin of [Author.AsNode], for a caller that waits as long as the log does.
+// OfNode gives an event the id, actor and origin of [Author.AsNode], for a caller that waits as long as the log does.
 func (a Author) OfNode(e *eventpb.Event) *eventpb.Event {
+	e.RequestId = rand.Text() // without one the event would need a session, which a worker may not open
 	e.Actor = &eventpb.Actor{Role: eventpb.Role_ROLE_NODE, Name: "agent:" + a.Node}
 	e.Origin = &eventpb.Origin{Cluster: a.Cluster, Node: a.Node, ServerId: a.ServerID}
 	return e
