@@ -161,3 +161,12 @@ func TestStatusTellsOfTheFlowRecord(t *testing.T) {
 		t.Errorf("%v", f)
 	}
 }
+
+func TestUntilBeforeTheRecord(t *testing.T) {
+	k := newKit(t)
+	k.observe(t)
+	_, err := receive(t, k, &varvev1.ObserveRequest{Until: "-1h"})
+	if !strings.Contains(fmt.Sprint(err), "until: the flow record begins later") {
+		t.Errorf("got %v", err)
+	}
+}

@@ -126,6 +126,9 @@ func (rs *Records) Span(since, until string, end int64) (from, to int64, err err
 	}
 	if to, err = ParseTime("until", until, now, cmp.Or(end, now.UnixNano())); err == nil && from > to {
 		err = rs.errEmptyPeriod(until)
+		if since == "" && until != "" {
+			err = apierr.Invalid("until: the flow record begins later, at %s", time.Unix(0, from).UTC().Format(time.RFC3339))
+		}
 	}
 	return from, to, err
 }
