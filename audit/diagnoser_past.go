@@ -151,7 +151,7 @@ func (d *diagnoser) predecessor(view fsm.View, e *fsm.Endpoint) (found string) {
 	}
 	best := -1
 	for old := range view.EndpointsIn(e.Ref.Namespace) {
-		related := flows.Workload(old.Ref.String()) == flows.Workload(e.Ref.String())
+		related := trial.Lineage(old.Ref) == trial.Lineage(e.Ref)
 		if still, lives := d.whole.Endpoint(old.Ref); lives && trial.Numbered(e.Ref) && still.Identity != e.Identity {
 			related = false // another member, with another role
 		}

@@ -1,6 +1,7 @@
 package audit
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -90,10 +91,11 @@ func (a *Auditor) try(ctx context.Context, q Question, view fsm.View, flip *Flip
 			" But an undoing may open more than a new rule would."
 	}
 	d.describe(out, causes, undone)
+	d.addCommands(out, undone)
 	return out, d.err
 }
 
-// describe adds events and commands.
+// describe adds the events.
 func (d *diagnoser) describe(out *Diagnosis, causes, undone []*trial.Change) {
 	out.Names = slices.Sorted(maps.Keys(d.names))
 	needed := revisionsOf(causes)
@@ -109,11 +111,29 @@ func (d *diagnoser) describe(out *Diagnosis, causes, undone []*trial.Change) {
 			out.Causes = append(out.Causes, e)
 		}
 	}
-	out.Revert = d.revertCommand(slices.DeleteFunc(slices.Clone(undone), func(c *trial.Change) bool { return c.Pod != nil }))
+}
+
+// addCommands adds the commands that undo some changes, unless they would not repair all that was asked about.
+func (d *diagnoser) addCommands(out *Diagnosis, undone []*trial.Change) {
+	refusal, err := trial.Refusal(d.whole, undone)
+	d.err = cmp.Or(d.err, err)
+	if refusal != "" {
+		out.Text += fmt.Sprintf(" But the log would refuse the revert: %s.", refusal)
+		return
+	}
+	ofWorkloads := d.q.workloads.HasWorkload()
+	if ofWorkloads {
+		d.addPods()
+	}
 	state := d.undo(undone)
 	if state == nil {
 		return
 	}
+	if ofWorkloads && !d.works(state, d.q.between(d.q.workloads), d.keep) {
+		out.Text += " Other pods of the workload would then fail. For a command that repairs one pod, ask about that pod."
+		return
+	}
+	out.Revert = d.revertCommand(slices.DeleteFunc(slices.Clone(undone), func(c *trial.Change) bool { return c.Pod != nil }))
 	var notes []string
 	out.Relabel, notes = state.EndpointCommands()
 	out.Text = strings.Join(append([]string{out.Text}, notes...), " ")

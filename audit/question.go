@@ -38,7 +38,8 @@ type Question struct {
 	// IPVersion is as in [verdict.Question].
 	IPVersion uint8
 
-	supposed *[]verdict.LearnedAddress // addresses that count as learned at every revision; a pointer keeps Question comparable
+	workloads workload.Pair             // what was asked, if From and To are pods that stand for workloads
+	supposed  *[]verdict.LearnedAddress // addresses that count as learned at every revision; a pointer keeps Question comparable
 }
 
 // Port is a port of the destination.

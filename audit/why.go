@@ -77,11 +77,15 @@ func (a *Auditor) Why(ctx context.Context, q Question, at log.Revision) (*Why, e
 			return why, err
 		}
 	}
-	flip, err := searcher{a, q}.last(ctx, at)
-	if err != nil {
-		return nil, err
-	}
 	chain, answer, err := a.trace(ctx, q, at)
+	search := searcher{a, q}
+	if err == nil && answer.Allowed() && q.workloads.HasWorkload() { // it works since the last of all pods does
+		search.q = q.between(q.workloads)
+	}
+	flip, searchErr := search.last(ctx, at)
+	if searchErr != nil {
+		return nil, searchErr
+	}
 	if errors.Is(err, ErrAbsent) {
 		return nil, a.absent(ctx, err, at, flip)
 	}

@@ -40,6 +40,7 @@ func (a *Auditor) whyOfPods(ctx context.Context, q Question, view fsm.View) (*Wh
 	if err != nil {
 		return nil, err
 	}
+	q.workloads = q.pair()
 	why, err := a.Why(ctx, q.between(choice.Pair), view.Revision())
 	if err != nil {
 		return nil, err
@@ -76,4 +77,17 @@ func (p partyFinder) findPods(ctx context.Context, words string) error {
 			p.addEndpoint(pod)
 		}
 	})
+}
+
+// addPods adds all pods of the question's workloads to the state in which changes are undone.
+func (d *diagnoser) addPods() {
+	d.keep.workloads = nil // an end that was given as a pod stays alone
+	for _, words := range []string{d.q.workloads.From, d.q.workloads.To} {
+		if ref, ok := workload.Parse(words); ok {
+			for _, e := range workload.Pods(d.whole, ref) {
+				d.keep.addEndpoint(e.Ref)
+			}
+		}
+	}
+	d.now = d.keep.excerpt(d.whole).View()
 }

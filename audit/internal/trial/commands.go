@@ -17,7 +17,7 @@ func (s *State) EndpointCommands() (commands, notes []string) {
 			continue
 		}
 		if now.ServiceAccount != e.ServiceAccount || !slices.Equal(now.NamedPorts, e.NamedPorts) {
-			notes = append(notes, fmt.Sprintf("%s must get its earlier ports and service account; no command of varve does that.", e.Ref))
+			notes = append(notes, fmt.Sprintf("%s must get its earlier ports and service account: create it again with these.", e.Ref))
 		}
 		local := now.AuditMode != e.AuditMode
 		if local {

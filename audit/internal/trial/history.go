@@ -118,7 +118,7 @@ func (h *History) podChange(was fsm.View, ref fsm.EndpointRef) *PodChange {
 	}
 	c := &PodChange{Ref: ref, After: after, Before: before, Inherited: rollout}
 	for other := range was.EndpointsIn(ref.Namespace) {
-		if rollout && flows.Workload(other.Ref.String()) == flows.Workload(ref.String()) {
+		if rollout && Lineage(other.Ref) == Lineage(ref) {
 			c.Replaces = append(c.Replaces, other.Ref)
 		}
 	}
@@ -140,12 +140,12 @@ func (h *History) meet(e *fsm.Endpoint) (now, before *eventpb.EndpointUpdated) {
 		})
 	}
 	name := e.Ref.String()
-	workload := flows.Workload(name)
-	key := fmt.Sprint(workload, now.Labels, e.ServiceAccount, e.NamedPorts)
+	workload, lineage := flows.Workload(name), Lineage(e.Ref)
+	key := fmt.Sprint(lineage, now.Labels, e.ServiceAccount, e.NamedPorts)
 	if before = h.last[name]; before == nil && !h.known[key] {
-		before = h.last[workload]
+		before = h.last[lineage]
 	}
-	h.last[name], h.last[workload], h.known[key] = now, now, true
+	h.last[name], h.last[lineage], h.known[key] = now, now, true
 	if _, ok := h.Seen[workload]; !ok {
 		h.Seen[workload] = e.Created
 	}

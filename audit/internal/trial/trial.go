@@ -45,6 +45,16 @@ func Numbered(ref fsm.EndpointRef) bool {
 	return strings.Trim(strings.TrimPrefix(ref.String(), flows.Workload(ref.String())), "-0123456789") == ""
 }
 
+// Lineage is the same for pods that may replace each other. A DaemonSet's pod replaces none of a Deployment or a
+// StatefulSet. Neither does web-https, which only looks like one.
+func Lineage(ref fsm.EndpointRef) string {
+	workload := flows.Workload(ref.String())
+	if len(ref.String()) == len(workload+"-xxxxx") {
+		return workload + "-*"
+	}
+	return workload
+}
+
 // State is an excerpt in which changes can be undone.
 type State struct {
 	state *fsm.State
@@ -89,9 +99,9 @@ func (s *State) Undo(c *Change) error {
 
 // undoPod changes the endpoint, and those that may have inherited the change.
 func (s *State) undoPod(view fsm.View, c *Change) error {
-	workload := flows.Workload(c.Pod.Ref.String())
+	lineage := Lineage(c.Pod.Ref)
 	for e := range view.EndpointsIn(c.Pod.Ref.Namespace) {
-		if e.Ref != c.Pod.Ref && (!c.Pod.Inherited || e.Created < c.Revision || flows.Workload(e.Ref.String()) != workload) {
+		if e.Ref != c.Pod.Ref && (!c.Pod.Inherited || e.Created < c.Revision || Lineage(e.Ref) != lineage) {
 			continue
 		}
 		now := Traits(e)
@@ -152,13 +162,17 @@ func (s *State) restore(objects []*eventpb.Object) error {
 
 func (s *State) fold(role eventpb.Role, node string, e *eventpb.Event) (err error) {
 	view := s.View()
-	e.Actor, e.Origin = &eventpb.Actor{Role: role}, &eventpb.Origin{Cluster: view.Cluster(), Node: node}
 	r := log.Record{Revision: view.Revision() + 1, TimeNS: view.TimeNS(), Outcome: log.OutcomeApplied}
-	if e.Stream, err = log.StreamOf(e); err != nil {
-		return err
-	}
-	if r.Event, err = log.Marshal(e); err != nil {
+	if r.Event, err = encode(view, role, node, e); err != nil {
 		return err
 	}
 	return s.state.Fold(&r)
+}
+
+func encode(view fsm.View, role eventpb.Role, node string, e *eventpb.Event) (event []byte, err error) {
+	e.Actor, e.Origin = &eventpb.Actor{Role: role}, &eventpb.Origin{Cluster: view.Cluster(), Node: node}
+	if e.Stream, err = log.StreamOf(e); err != nil {
+		return nil, err
+	}
+	return log.Marshal(e)
 }

@@ -56,6 +56,17 @@ func (s *story) allow(policy, app string, ports ...int) {
 	s.add(eventpb.Role_ROLE_ADMIN, "alpha", testevent.Policies(s.t, fmt.Sprintf(manifest, policy, app, strings.Join(list, ", ")))...)
 }
 
+// serve sets a Service for the pods of db. All have the same cluster IP.
+func (s *story) serve(name string) {
+	const manifest = `{apiVersion: v1, kind: Service, metadata: {name: %s},
+  spec: {clusterIP: 10.96.0.31, selector: {app: db}, ports: [{port: 80}]}}`
+	parsed, err := service.Parse("test", fmt.Appendf(nil, manifest, name))
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	s.add(eventpb.Role_ROLE_ADMIN, "alpha", &eventpb.Event{Payload: &eventpb.Event_ServiceSet{ServiceSet: parsed.Services[0]}})
+}
+
 // want runs a command. Its output must have the texts in this order, and none of those that begin with "!". The number of
 // spaces does not matter.
 func (s *story) want(command string, code int, texts ...string) {
@@ -103,11 +114,7 @@ func TestWhyBeginsWithTheAnswer(t *testing.T) {
 func TestUndoIsOfferedOnlyForWhatFails(t *testing.T) {
 	t.Parallel()
 	s := newStory(t)
-	parsed, err := service.Parse("test", []byte(`{apiVersion: v1, kind: Service, metadata: {name: db}, spec: {selector: {app: db}, ports: [{port: 80}]}}`))
-	if err != nil {
-		t.Fatal(err)
-	}
-	s.add(eventpb.Role_ROLE_ADMIN, "alpha", &eventpb.Event{Payload: &eventpb.Event_ServiceSet{ServiceSet: parsed.Services[0]}})
+	s.serve("db")
 	for _, command := range []string{"audit why", "audit why -o json", "audit bisect -o json"} {
 		s.want(command+" --port 80 --to service:db --from "+oldWeb, 0, "sets service", "!log revert")
 	}
@@ -170,4 +177,41 @@ func TestTheNameOfAnEndpointKeepsItsMeaning(t *testing.T) {
 	// A pod always reaches itself, which says nothing about its workload.
 	s.start("db-1", "db")
 	s.want("policy verdict --from workload:db --to workload:db --port 80", 1, "db-1", "db-0", "All have the same result.")
+}
+
+func TestNoUndoThatTheLogWouldRefuse(t *testing.T) {
+	t.Parallel()
+	s := newStory(t)
+	s.serve("db")
+	deleted := &eventpb.ServiceDeleted{Ref: &eventpb.ServiceRef{Namespace: "default", Name: "db"}}
+	s.add(eventpb.Role_ROLE_ADMIN, "alpha", &eventpb.Event{Payload: &eventpb.Event_ServiceDeleted{ServiceDeleted: deleted}})
+	const why = "audit why --from web --to service:db --port 80"
+	s.want(why, 1, "varve log revert 6")
+	s.serve("other")
+	s.want(why, 1, "by revision 6", "default/other has its address 10.96.0.31", "!log revert")
+}
+
+func TestUndoRepairsTheWholeWorkload(t *testing.T) {
+	t.Parallel()
+	s := newStory(t)
+	const second = "web-5b8f6c9-zzzzz"
+	s.start(newWeb, "typo")
+	s.start(second, "typo")
+	s.want("audit why"+betweenWorkloads, 1, "label default/"+newWeb+" app=web", "label default/"+second+" app=web", "!Other pods")
+
+	// The old policy would shut out the new pods.
+	s.allow("db", "typo", 80)
+	s.want("audit why"+betweenWorkloads, 1, "Other pods of the workload would then fail", "!log revert")
+	s.want("audit why"+betweenPods, 1, "varve log revert 7")
+
+	s.stop(oldWeb)
+	s.want("audit why"+betweenWorkloads, 0, "from denied to allowed by revision 8")
+}
+
+func TestAWordIsNoRollout(t *testing.T) {
+	t.Parallel()
+	s := newStory(t)
+	s.start("web-https", "other") // as the random suffix of a DaemonSet's pod might be
+	s.want("audit why"+betweenWorkloads, 0, "!web-https")
+	s.want("audit why --from web-https --to db --port 80", 1, "not known to have worked", "!endpoint label")
 }

@@ -52,12 +52,17 @@ func Generated(workload, pod fsm.EndpointRef) bool {
 	return suffix.MatchString(rest) || wasCut && cutSuffix.MatchString(rest)
 }
 
-// Pods returns the endpoints of a workload, the newest first.
+// Pods returns the endpoints of a workload, the newest first. Beside the pods of a Deployment web, web-https is not one.
 func Pods(view fsm.View, workload fsm.EndpointRef) (pods []*fsm.Endpoint) {
 	for e := range view.EndpointsIn(workload.Namespace) {
 		if Has(workload, e.Ref) {
 			pods = append(pods, e)
 		}
+	}
+	suffixLength := func(e *fsm.Endpoint) int { return len(e.Ref.Name) - len(workload.Name) }
+	const short = len("-xxxxx")
+	if slices.ContainsFunc(pods, func(e *fsm.Endpoint) bool { return suffixLength(e) > short }) {
+		pods = slices.DeleteFunc(pods, func(e *fsm.Endpoint) bool { return suffixLength(e) == short })
 	}
 	slices.SortStableFunc(pods, func(a, b *fsm.Endpoint) int { return cmp.Compare(b.Created, a.Created) })
 	return pods

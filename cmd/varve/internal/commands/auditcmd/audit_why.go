@@ -41,6 +41,7 @@ end did not exist.
 
 For a denied connection, varve undoes earlier changes in a copy of the state. It prints an
 undo command only if that has repaired the connection, and the connection still fails.
+The commands in JSON are those for the moment of --at.
 
 A Deployment or another workload stands for all its pods, and gets the worst of their
 verdicts. Write workload:NAME if an endpoint has the same name.

@@ -108,7 +108,10 @@ func showCauses(out *output.Printer, w *varvev1.WhyResponse) {
 }
 
 func showRemedy(out *output.Printer, d *varvev1.AuditDiagnosis, r remedy) {
-	if r.withheld != "" && len(d.Commands) > 0 {
+	if len(d.Commands) == 0 {
+		return
+	}
+	if r.withheld != "" {
 		fmt.Fprintln(out.Stdout, r.withheld)
 		return
 	}
