@@ -39,7 +39,7 @@ func scenarios(release string) map[string]scenario {
 	return all
 }
 
-// record writes the archives of a release. It does not replace an archive that exists.
+// record writes the archives of a release, and the formats of the last one. It does not replace an archive that exists.
 func record(t *testing.T, release string) {
 	if !slices.Contains(testbin.Releases(), release) {
 		t.Fatalf("-record: %s is not in testbin.Releases; add it there first", release)
@@ -82,6 +82,9 @@ func record(t *testing.T, release string) {
 			w.must(os.MkdirAll(filepath.Dir(archive), 0o755))
 			w.pack(archive, append(files, answersFile))
 		})
+	}
+	if release == lastRelease() {
+		t.Run("record formats", recordFormats)
 	}
 }
 

@@ -1,0 +1,232 @@
+package releases
+
+import (
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/varve-net/varve/internal/netns"
+	"github.com/varve-net/varve/internal/testkit/testbin"
+)
+
+const rule = `Until an upgrade is finished, the last release must be able to take over again. So do one of these:
+  - Write the new format only if view.Corrected says so. A new correction waits for "varve cluster upgrade finish".
+  - Write a new file beside the old ones. The release must ignore it, and today's code must notice when it is stale.
+Then add what remains to "harmless" in formats_test.go, with the reason. Never edit formats.txt.`
+
+// harmless has the differences from the last release that do not keep it from taking over, each with the reason.
+var harmless = map[string]string{
+	"unknown file: upgrade.json":   "the release never opens it",
+	"internal/owned: word upgrade": "the name of upgrade.json",
+}
+
+// store is a kind of file.
+type store struct {
+	name string
+	// path matches a path in a state directory, in a backup or in the world's directory.
+	path string
+	// read reports the traits of a file.
+	read func(*reader, []byte)
+	// goType is the folder and the name of the type that is stored as JSON.
+	goType string
+	// rare says that the scenario need not write such a file.
+	rare bool
+}
+
+const logObject = `archive/varve-archive-1/\d{20}(-\w+){4}/\d{20}(-\w+){5}`
+
+var stores = []store{
+	{name: "wal", path: `log/wal/\d{20}\.wal`, read: (*reader).wal},
+	{name: "raft.db", path: `log/raft\.db`, read: (*reader).bolt},
+	{name: "snapshot", path: `log/snapshots/[\d-]+/state\.bin`, read: (*reader).snapshot},
+	{name: "snapshot meta", path: `log/snapshots/[\d-]+/meta\.json`, read: (*reader).json},
+	{name: "snapshot sum", path: `log/snapshots/[\d-]+/meta\.json\.sha256`, read: text(`\w{64}  meta\.json\n`)},
+	{name: "history", path: `log/history/\d{20}\.history`, read: (*reader).history},
+	{name: "checkpoint", path: `log/history/\d{20}\.checkpoint`, read: compressed((*reader).snapshot)},
+	{name: "anchors", path: `log/history/anchors`, read: records(44)},
+	{name: "floor", path: `log/history/floor`, read: records(12)},
+	{name: "original", path: `log/original`, read: text(`\d+`)},
+	{name: "lock", path: `log/LOCK|(facts|dns/journal)/lock|dns/starting\.lock`, read: text(`(\d+\n)?`)},
+	{name: "joined", path: `joined`, read: text(``)},
+	{name: "follows", path: `follows`, read: text(``)},
+	{name: "bounded", path: `log/history/bounded`, read: text(``)},
+	{name: "older", path: `log/older`, read: text(``), rare: true},
+	{name: "backup mark", path: `made-by-varve-log-backup`, read: text(``)},
+	{name: "facts", path: `facts/\d{20}\.journal`, read: (*reader).journal},
+	{name: "dns journal", path: `dns/journal/\d{20}\.journal`, read: (*reader).journal},
+	{name: "dns rules", path: `dns/rules`, read: (*reader).rules, goType: "dns/link.Rules"},
+	{name: "dns log", path: `dns/log/dns\.jsonl`, read: (*reader).json, goType: "dns.Entry"},
+	{name: "request log", path: `dns/requests/dns\.jsonl`, read: (*reader).json, goType: "dns.Entry"},
+	{name: "flows", path: `flows/\d{20}\.flows`, read: (*reader).flows},
+	{name: "heads", path: `heads(-of-others)?`, read: (*reader).heads},
+	{name: "digests", path: `tables-[01]\.digests`, read: records(64)},
+	{name: "keys", path: `(keys/)?(authority\.pem|node\.pem|signing\.key)`, read: (*reader).pem},
+	{name: "identity", path: `identity\.json`, read: (*reader).json, goType: "cluster.identityJSON"},
+	{name: "host", path: `host\.json`, read: (*reader).json, goType: "dataplane.hostRecord"},
+	{name: "pins", path: `pins\.json`, read: (*reader).json, goType: "internal/model/pins.record"},
+	{name: "voters", path: `voters\.json`, read: (*reader).json, goType: "cluster/member.Peer"},
+	{name: "vocabularies", path: `vocabularies\.json`, read: text(`\{("[^"]+":"(\w+( [\d-]+)*(\\n)?)+",?)*\}\n`)},
+	{name: "copy", path: `log/copy\.json`, read: (*reader).json, goType: "internal/feature/epoch.Copy"},
+	{name: "epoch", path: `epoch\.json`, read: (*reader).json, goType: "internal/feature/epoch.File", rare: true},
+	{name: "owner", path: `owner\.json`, read: (*reader).json, goType: "internal/feature/epoch.Owner", rare: true},
+	{name: "gaps", path: `gaps\.json`, read: (*reader).json, goType: "agent/internal/reconcile.gap", rare: true},
+	{name: "jetstream", path: `jetstream\.json`, read: (*reader).json, goType: "agent/internal/jetstream.memory", rare: true},
+	{name: "archive alive", path: `archive/varve-archive-1/alive`, read: (*reader).json, goType: "internal/feature/archive.alive"},
+	{name: "archive log", path: logObject + `\.records`, read: compressed((*reader).archived), goType: "internal/feature/archive.header"},
+	{name: "archive checkpoint", path: logObject + `\.checkpoint`, read: compressed((*reader).snapshot)},
+	{name: "archive flows", path: `archive/varve-flows-1/\w+/\d{20}(-\w+){4}\.flows`, read: compressed((*reader).flows)},
+	{name: "saved snapshot", path: snapshotFile, read: (*reader).history},
+	{name: "export", path: exportFile, read: (*reader).history},
+}
+
+// proofs are traits that show that the scenario has filled a store, and has not only created its files.
+var proofs = []string{
+	"wal: proto varve.event.v1.Event.policy_set",
+	`history: block "vblk" kind 1`,
+	"facts: proto varve.event.v1.Event.endpoint_created",
+	"dns journal: proto varve.event.v1.Event.dns_observed",
+	"flows: proto varve.flow.v1.Flow.reason",
+	"flows: proto varve.flow.v1.Request.method",
+	"flows: proto varve.flow.v1.Request.query_type",
+	"archive flows: proto varve.flow.v1.Flow.request",
+}
+
+// traits is a set of facts about formats, such as "wal: batch version 1" or "identity: key node".
+type traits map[string]bool
+
+// Today's agents run on the data of the last release. Their files may have only traits that the release knows.
+func TestUnfinishedUpgradeKeepsFormats(t *testing.T) {
+	t.Parallel()
+	known := readLines(t, formatsPath(lastRelease()))
+	protobuf := readLines(t, filepath.Join("../../hack/apicheck/releases", lastRelease(), "protobuf.txt"))
+	got := formatsOf(t, today, "../..")
+	var wrong []string
+	for trait := range got {
+		_, detail, _ := strings.Cut(trait, ": ")
+		declared := strings.Replace(trait, ": key ", ": declared key ", 1)
+		if !known[trait] && !known[declared] && !protobuf[detail] {
+			wrong = append(wrong, trait)
+		}
+	}
+	for trait := range known {
+		if strings.Contains(trait, ": declared key ") && !got[trait] {
+			wrong = append(wrong, trait+" is gone")
+		}
+	}
+	wrong = slices.DeleteFunc(wrong, func(trait string) bool { return harmless[trait] != "" })
+	if len(wrong) > 0 {
+		slices.Sort(wrong)
+		t.Errorf("the stored formats differ from those of release %s:\n  %s\n%s", lastRelease(), strings.Join(wrong, "\n  "), rule)
+	}
+}
+
+func formatsPath(release string) string { return filepath.Join("testdata", release, "formats.txt") }
+
+// readLines returns the lines of a file, each up to its first tab.
+func readLines(t *testing.T, path string) map[string]bool {
+	content, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatalf("%v; testdata/README.md says how to add a release", err)
+	}
+	all := map[string]bool{}
+	for line := range strings.Lines(string(content)) {
+		first, _, _ := strings.Cut(strings.TrimSpace(line), "\t")
+		all[first] = true
+	}
+	return all
+}
+
+// recordFormats writes the traits of the last release. Those of protobuf are in the baseline of `make check-api`.
+func recordFormats(t *testing.T) {
+	source := t.TempDir()
+	if err := testbin.ExtractCommit("", lastRelease(), source); err != nil {
+		t.Fatal(err)
+	}
+	var lines strings.Builder
+	for _, trait := range slices.Sorted(maps.Keys(formatsOf(t, testbin.Release(t, lastRelease()), source))) {
+		if strings.HasPrefix(trait, "unknown file: ") || strings.Contains(trait, ": unreadable") {
+			t.Errorf(`%s; describe the format in "stores"`, trait)
+		}
+		if !strings.Contains(trait, ": proto ") {
+			lines.WriteString(trait + "\n")
+		}
+	}
+	if t.Failed() {
+		return
+	}
+	if err := os.WriteFile(formatsPath(lastRelease()), []byte(lines.String()), 0o644); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// formatsOf lets a binary write to every store. It returns the traits of the changed files, and of the binary's source.
+func formatsOf(t *testing.T, binary, source string) traits {
+	w := openOneVoter(t)
+	before := w.storedFiles()
+	s := startWriters(w, binary)
+	s.write("first")
+	s.end("unshipped", (*testbin.Process).Stop)
+	netns.KillUsersOf(s.node.Dir) // the DNS proxy
+	changed := w.storedFiles()
+	maps.DeleteFunc(changed, func(path, content string) bool {
+		old, existed := before[path]
+		return existed && old == content
+	})
+
+	found := traits{}
+	root := regexp.MustCompile(`^(\w+/state|backup)/`)
+	for _, kind := range stores {
+		r := &reader{world: w, store: kind.name, found: found}
+		r.note("path %s", kind.path)
+		if kind.goType != "" {
+			r.goType(source, kind.goType)
+		}
+		pattern := regexp.MustCompile(`^(` + kind.path + `)$`)
+		written := false
+		for path, content := range changed {
+			if pattern.MatchString(root.ReplaceAllString(path, "")) {
+				r.file(kind.read, []byte(content))
+				delete(changed, path)
+				written = true
+			}
+		}
+		if !written && !kind.rare {
+			t.Errorf("store %q (%s) was not written: the release misses it, or the scenario proves too little", kind.name, kind.path)
+		}
+	}
+	for path := range changed {
+		name := regexp.MustCompile(`[\da-f-]{16,}`).ReplaceAllString(root.ReplaceAllString(path, ""), "N")
+		found["unknown file: "+name] = true
+	}
+	for _, proof := range proofs {
+		if !found[proof] {
+			t.Errorf("no file has %q: the release misses it, or the scenario proves too little", proof)
+		}
+	}
+	r := &reader{world: w, store: "internal/owned", found: found}
+	r.ownedNames(source)
+	return found
+}
+
+// storedFiles returns the content of all stored files, by their paths in the world's directory.
+func (w *world) storedFiles() map[string]string {
+	all := map[string]string{}
+	for _, pattern := range []string{"*/state", archiveDir, backupDir, snapshotFile, exportFile} {
+		for _, root := range w.glob(pattern) {
+			w.must(filepath.WalkDir(root, func(path string, e fs.DirEntry, err error) error {
+				if err != nil || !e.Type().IsRegular() || strings.HasSuffix(path, ".new") {
+					return err
+				}
+				content, err := os.ReadFile(path)
+				all[strings.TrimPrefix(path, w.dir+"/")] = string(content)
+				return err
+			}))
+		}
+	}
+	return all
+}
