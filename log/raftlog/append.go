@@ -128,6 +128,7 @@ func (l *Log) request(ctx context.Context, events []*eventpb.Event, forwarded bo
 	}
 	r := newRequest(ctx)
 	r.forwarded = forwarded
+	r.needsAdmit = c.Admit != nil && !l.canCommit()
 	now := c.Clock()
 	for i, e := range events {
 		if e == nil {
@@ -136,7 +137,7 @@ func (l *Log) request(ctx context.Context, events []*eventpb.Event, forwarded bo
 		if !forwarded || e.TimeUnixNs > now || e.TimeUnixNs < now-int64(ClockTolerance) {
 			e.TimeUnixNs = now
 		}
-		if c.Admit != nil && l.canCommit() {
+		if c.Admit != nil && !r.needsAdmit {
 			if err := c.Admit(e); err != nil {
 				return nil, fmt.Errorf("event %d of the group: %w", i, err)
 			}

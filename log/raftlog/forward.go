@@ -17,11 +17,11 @@ const forwardTimeout = 10 * time.Second
 func (l *Log) route(batch []*request) []*request {
 	leads := l.canCommit()
 	if l.config.Forward == nil || leads && l.forwarding.idle() {
-		return batch
+		return l.admitLate(batch)
 	}
 	batch = l.forwardOwn(batch)
 	if leads {
-		return batch
+		return l.admitLate(batch)
 	}
 	for _, r := range batch { // Raft would reject them too, but not while it installs a snapshot
 		r.answer <- answer{err: log.ErrNotLeader}

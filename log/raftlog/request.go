@@ -20,6 +20,8 @@ type request struct {
 	// not at all.
 	forwarded bool
 	queued    time.Time // since when it waits for Config.Forward
+	// needsAdmit is set if Config.Admit has not seen the events, because this server was not the leader.
+	needsAdmit bool
 
 	buffer []byte // the encoded events one after the other
 }
