@@ -214,6 +214,11 @@ type Config struct {
 	GroupsFile     string
 	GroupsInterval time.Duration
 
+	// UpgradeFinishAfter is the time from the last node's upgrade until this node, as the leader, finishes the
+	// upgrade. 0: seven days; negative: never. An upgrade to the version UpgradeFinish does not wait for that time.
+	UpgradeFinishAfter time.Duration
+	UpgradeFinish      string
+
 	// AdoptBehind is as in endpoint.Config.
 	AdoptBehind string
 	// With ManageExisting, the node adopts containers that other networks have connected.

@@ -78,6 +78,7 @@ func (n node) clusterParts(e *enforcer, c *membership) []part.Part {
 		n.backendChecks(e, c),
 		n.followGroups(c),
 		n.addressOwners(e, c),
+		n.followUpgrade(c),
 		part.If(n.votes, part.Task((&logtime.Mender{
 			Author: n.author(n.log), History: n.past, Now: time.Now, Logger: n.Logger,
 			Trusted: func() bool { return c.leads() && n.log.CheckClock() == nil },

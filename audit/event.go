@@ -213,6 +213,8 @@ func describe(e *eventpb.Event, kind log.Kind) string {
 		return movesText(p.AddressesMoved)
 	case *eventpb.Event_ClusterConfigured:
 		return "configures the cluster: endpoints get addresses " + poolsText(p.ClusterConfigured)
+	case *eventpb.Event_UpgradeFinished:
+		return "finishes the upgrade to " + p.UpgradeFinished.Version
 	case *eventpb.Event_CorrectionsEnabled:
 		return fmt.Sprintf("switches the cluster to the corrected rules %v", fsm.CorrectionsIn(p.CorrectionsEnabled.Corrections))
 	case *eventpb.Event_NodeRangeAdded:

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/view/upgrade"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 )
@@ -60,6 +61,9 @@ func (f *Facts) Append(ctx context.Context, actor string, e *eventpb.Event) (log
 		return 0, err
 	}
 	e.Stream = stream
+	if err := upgrade.Admit(f.View(), e); err != nil { // the previous release must also be able to read the journal
+		return 0, fmt.Errorf("%s: %w", stream, err)
+	}
 	rev, late, err := f.appendOrEnqueue(ctx, e)
 	if late == nil {
 		return rev, err

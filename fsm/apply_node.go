@@ -28,10 +28,17 @@ func (s *State) nodeJoined(c *change, j *eventpb.NodeJoined) error {
 	if name, taken := tree(s.servers).Get(n.ServerID); taken && name != n.Name {
 		return fmt.Errorf("node %s: server_id: server %s is already in the cluster as node %s; remove that node first", n.Name, n.ServerID, name)
 	}
+	upgrade := s.upgrade
+	if founds && len(j.Vocabulary) > 0 {
+		if upgrade, err = newUpgrade(j.Version, j.Vocabulary, c.rev); err != nil {
+			return err
+		}
+	}
 	if err := s.setNode(c, n, j.FromPools); err != nil {
 		return err
 	}
 	if founds {
+		s.upgrade = upgrade
 		s.enable(c, CorrectionsIn(j.Corrections))
 	}
 	return nil

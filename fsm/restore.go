@@ -55,7 +55,8 @@ func newLoader(h *eventpb.SnapshotHeader) (*loader, error) {
 	}
 	s.followerEpoch = h.Epoch
 	s.revision, s.timeNS, s.nextIdentity = log.Revision(h.Revision), h.TimeUnixNs, h.NextIdentity
-	return l, errors.Join(l.corrections(h.Corrections), l.recovery(h.Recovery), l.setBacks(h.SetBacks), l.rotation(h.Rotation), l.forgotten(h.Forgotten))
+	return l, errors.Join(l.corrections(h.Corrections), l.recovery(h.Recovery), l.setBacks(h.SetBacks), l.rotation(h.Rotation), l.forgotten(h.Forgotten),
+		l.upgrade(h.Upgrade))
 }
 
 func hashOf(b []byte) (h log.Hash, ok bool) {

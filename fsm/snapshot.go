@@ -56,6 +56,7 @@ func (v View) WriteSnapshot(w io.Writer) error {
 		SetBacks:     t.setBacksPB(),
 		Rotation:     t.rotation.pb(),
 		Forgotten:    t.forgotten.pb(),
+		Upgrade:      t.upgrade.pb(),
 	})
 	for _, table := range tableList {
 		if table.records != nil {

@@ -128,6 +128,9 @@ func (s *State) ApplyDecoded(d *Decoded) (log.Record, log.Result, error) {
 		if rejection = s.checkForgotten(e); rejection == nil {
 			rejection = s.apply(&c)
 		}
+		if errors.Is(rejection, errTooOld) {
+			return log.Record{}, log.Result{}, fmt.Errorf("revision %d: %w", c.rev, rejection)
+		}
 	}
 
 	record := log.Record{
@@ -337,6 +340,8 @@ func (s *State) apply(c *change) error {
 		return s.timeSetBack(c, p.TimeSetBack)
 	case *eventpb.Event_CaRotated:
 		return s.caRotated(c, p.CaRotated)
+	case *eventpb.Event_UpgradeFinished:
+		return s.upgradeFinished(c, p.UpgradeFinished)
 	case *eventpb.Event_CaRetired:
 		return s.caRetired(c, p.CaRetired)
 	default:

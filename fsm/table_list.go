@@ -628,6 +628,21 @@ var tableList = []*Table{
 			return &eventpb.SnapshotForgotten{Revision: uint64(t.forgotten.revision)}
 		},
 	}),
+	withOneRow(Table{
+		Name:     "finished upgrades",
+		Kind:     "upgrade",
+		Owner:    OwnerReported,
+		Events:   []log.Kind{log.KindUpgradeFinished},
+		signedAs: "settings",
+	}, oneRow{
+		digestName: "upgrade",
+		canon:      func(t *tables) []byte { return t.upgrade.canon() },
+		row: func(t *tables) Row {
+			return Row{Name: "cluster", Stream: "cluster/upgrade", Revision: t.upgrade.Revision}
+		},
+		text:    func(t *tables) string { return "all features of version " + t.upgrade.Version },
+		message: func(t *tables) proto.Message { return t.upgrade.pb() },
+	}),
 }
 
 // indexList has the indexes of the state.

@@ -129,6 +129,9 @@ func simpleRows(t *testing.T, v fsm.View) map[string]string {
 	if header.Rotation != nil {
 		add(header.Rotation, "ca cluster")
 	}
+	if header.Upgrade != nil {
+		add(header.Upgrade, "upgrade cluster")
+	}
 	if header.Recovery != nil {
 		add(header.Recovery, "recovery cluster")
 	}

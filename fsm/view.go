@@ -25,6 +25,7 @@ type tables struct {
 	correctedAt   correctedAt
 	recovery      Recovery
 	rotation      Rotation
+	upgrade       Upgrade
 	setBacks      []SetBack  // never written in place
 	forgotten     *forgotten // nil until a stream of notes is forgotten
 
@@ -333,6 +334,9 @@ func (t *tables) streamRevision(stream string) log.Revision {
 		}
 		if rest == "ca" {
 			return t.rotation.revision()
+		}
+		if rest == "upgrade" {
+			return t.upgrade.Revision
 		}
 		if rest == "time" {
 			return t.lastSetBack()

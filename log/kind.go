@@ -56,6 +56,7 @@ const (
 	KindNodeRangeAdded    Kind = 97
 
 	KindCorrectionsEnabled Kind = 98
+	KindUpgradeFinished    Kind = 99
 
 	KindSnapshotStaged    Kind = 104
 	KindSnapshotRestored  Kind = 105
@@ -279,6 +280,10 @@ var kinds = [...]kindInfo{
 	{
 		KindCorrectionsEnabled, "corrections-enabled", eventpb.Role_ROLE_ADMIN,
 		func(*eventpb.Event) (streamName, error) { return newStreamName("cluster", "corrections") }, nil,
+	},
+	{
+		KindUpgradeFinished, "upgrade-finished", eventpb.Role_ROLE_ADMIN,
+		func(*eventpb.Event) (streamName, error) { return newStreamName("cluster", "upgrade") }, nil,
 	},
 	{
 		KindSnapshotStaged, "snapshot-staged", eventpb.Role_ROLE_RESTORER,
@@ -513,6 +518,8 @@ func KindOf(e *eventpb.Event) (Kind, error) {
 		k, empty = KindClusterRecovered, p.ClusterRecovered == nil
 	case *eventpb.Event_CorrectionsEnabled:
 		k, empty = KindCorrectionsEnabled, p.CorrectionsEnabled == nil
+	case *eventpb.Event_UpgradeFinished:
+		k, empty = KindUpgradeFinished, p.UpgradeFinished == nil
 	case *eventpb.Event_NodeRangeAdded:
 		k, empty = KindNodeRangeAdded, p.NodeRangeAdded == nil
 	case *eventpb.Event_CredentialIssued:

@@ -320,6 +320,7 @@ func newServices(c Config, p *shared, handlerFor func(*access.Peer) http.Handler
 	}
 	s.export = &meshapi.Exporter{Log: c.Log, Past: c.Past, Members: p.members, Logger: c.Logger}
 	s.cluster = &clusterapi.Service{
+		Version:    c.Info.Version,
 		Cluster:    c.Cluster,
 		Node:       c.Node,
 		Archive:    c.Archive,

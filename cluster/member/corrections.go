@@ -2,21 +2,20 @@ package member
 
 import (
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/log"
+	"github.com/varve-net/varve/internal/view/upgrade"
 	"github.com/varve-net/varve/log/eventpb"
 )
 
 // NextCorrections returns the event that enables those missing corrections that every node
-// knows; nil if there are none. The caller must be the leader, and set actor and origin.
+// and the previous release know; nil if there are none. The caller must be the leader, and set actor and origin.
 //
 // Nobody can undo the event. So unlike [Vocabularies.Admit], this does not judge a node by its
 // version: it waits until each node has reported what it can read.
 func (rs *Vocabularies) NextCorrections(view fsm.View) *eventpb.Event {
 	missing := view.MissingCorrections()
 	e := &eventpb.Event{Payload: &eventpb.Event_CorrectionsEnabled{CorrectionsEnabled: &eventpb.CorrectionsEnabled{Corrections: missing}}}
-	own := log.CurrentVocabulary()
-	ownID := own.ID()
-	own.Trim(e)
+	ownID := ownVocabularyID()
+	upgrade.Trim(view, e)
 
 	rs.mu.Lock()
 	defer rs.mu.Unlock()

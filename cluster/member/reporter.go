@@ -73,9 +73,10 @@ type Reporter struct {
 
 	failing        atomic.Pointer[failing]
 	refusal        atomic.Pointer[string] // see Refusal
-	receivingHeads atomic.Bool            // see hear
-	disk           offload.Queue          // see write
-	sendVocabulary bool                   // the leader has asked which events this node can read
+	upgradeEndsNS  atomic.Int64
+	receivingHeads atomic.Bool   // see hear
+	disk           offload.Queue // see write
+	sendVocabulary bool          // the leader has asked which events this node can read
 }
 
 // failing says since when no leader has accepted a report, and why.
@@ -93,6 +94,9 @@ func (d *Reporter) Err() error {
 	}
 	return fmt.Errorf("no leader has heard of this node for %s: %w", time.Since(f.since).Round(time.Second), f.err)
 }
+
+// UpgradeEndsNS returns upgrade_ends_unix_ns of the leader's last answer.
+func (d *Reporter) UpgradeEndsNS() int64 { return d.upgradeEndsNS.Load() }
 
 // Run sends the results of current to the leader, until ctx ends. The error is ErrNewRole or ErrRemoved.
 func (d *Reporter) Run(ctx context.Context, current func() Report) error {
@@ -165,6 +169,7 @@ func (d *Reporter) report(ctx context.Context, current func() Report) error {
 		d.OnLeaderRevision(log.Revision(answer.Revision))
 	}
 	d.refusal.Store(&answer.Refusal)
+	d.upgradeEndsNS.Store(answer.UpgradeEndsUnixNs)
 	d.sendVocabulary = answer.WantVocabulary
 	d.Clock.compareWith(time.Unix(0, answer.TimeUnixNs), asked)
 	if err := d.write(func() error { return d.saveCertificate(key, answer.Certificate, answer.Issuers) }); err != nil {

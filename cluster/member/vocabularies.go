@@ -17,6 +17,7 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/durable"
+	"github.com/varve-net/varve/internal/view/upgrade"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/log/raftlog"
@@ -84,12 +85,21 @@ type olderNode struct {
 	reads   log.Vocabulary
 }
 
-// Admit returns an error if some node of the cluster cannot read an event. If a node describes itself, Admit
-// only removes the new fields. The node sends them again when all nodes are upgraded.
+// Admit returns an error if some node of the cluster cannot read an event, or the previous release during an unfinished
+// upgrade. If a node describes itself, Admit only removes the new fields. The node sends them again after the upgrade.
 func (rs *Vocabularies) Admit(e *eventpb.Event) error {
+	view, _ := rs.state.View() // a log takes no events before it is open
+	if err := upgrade.Admit(view, e); err != nil {
+		return err
+	}
+	finishes := e.GetUpgradeFinished() != nil
 	older := rs.older.Load()
-	if older == nil { // not checked yet since this node became the leader
+	if older == nil || finishes { // nil: not checked yet since this node became the leader
 		older = rs.findOlder()
+	}
+	if finishes && len(*older) > 0 {
+		return fmt.Errorf("%w: node %s last reported from another version than the leader has; upgrade that node first, and try again",
+			log.ErrInvalid, (*older)[0].node)
 	}
 	if joined := e.GetNodeJoined(); len(*older) > 0 && rs.replacesEnforcement(joined) {
 		// Keep the mode in the event, or the event would switch it off. Older nodes have already stopped at the event that set it.

@@ -720,6 +720,7 @@ type Event struct {
 	//	*Event_ClusterConfigured
 	//	*Event_NodeRangeAdded
 	//	*Event_CorrectionsEnabled
+	//	*Event_UpgradeFinished
 	//	*Event_SnapshotStaged
 	//	*Event_SnapshotRestored
 	//	*Event_SnapshotAbandoned
@@ -1187,6 +1188,15 @@ func (x *Event) GetCorrectionsEnabled() *CorrectionsEnabled {
 	return nil
 }
 
+func (x *Event) GetUpgradeFinished() *UpgradeFinished {
+	if x != nil {
+		if x, ok := x.Payload.(*Event_UpgradeFinished); ok {
+			return x.UpgradeFinished
+		}
+	}
+	return nil
+}
+
 func (x *Event) GetSnapshotStaged() *SnapshotStaged {
 	if x != nil {
 		if x, ok := x.Payload.(*Event_SnapshotStaged); ok {
@@ -1460,6 +1470,10 @@ type Event_CorrectionsEnabled struct {
 	CorrectionsEnabled *CorrectionsEnabled `protobuf:"bytes,98,opt,name=corrections_enabled,json=correctionsEnabled,proto3,oneof"`
 }
 
+type Event_UpgradeFinished struct {
+	UpgradeFinished *UpgradeFinished `protobuf:"bytes,99,opt,name=upgrade_finished,json=upgradeFinished,proto3,oneof"`
+}
+
 type Event_SnapshotStaged struct {
 	SnapshotStaged *SnapshotStaged `protobuf:"bytes,104,opt,name=snapshot_staged,json=snapshotStaged,proto3,oneof"`
 }
@@ -1587,6 +1601,8 @@ func (*Event_ClusterConfigured) isEvent_Payload() {}
 func (*Event_NodeRangeAdded) isEvent_Payload() {}
 
 func (*Event_CorrectionsEnabled) isEvent_Payload() {}
+
+func (*Event_UpgradeFinished) isEvent_Payload() {}
 
 func (*Event_SnapshotStaged) isEvent_Payload() {}
 
@@ -4169,7 +4185,10 @@ type NodeJoined struct {
 	// part in direct server return, also not for its own backends.
 	LbMode string `protobuf:"bytes,20,opt,name=lb_mode,json=lbMode,proto3" json:"lb_mode,omitempty"`
 	// Routers in the node's networks. Pools do not give out their addresses.
-	Gateways      [][]byte `protobuf:"bytes,21,rep,name=gateways,proto3" json:"gateways,omitempty"`
+	Gateways [][]byte `protobuf:"bytes,21,rep,name=gateways,proto3" json:"gateways,omitempty"`
+	// The fields with which a new cluster starts, as in UpgradeFinished. They count only if the
+	// log has no node yet.
+	Vocabulary    []string `protobuf:"bytes,22,rep,name=vocabulary,proto3" json:"vocabulary,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4347,6 +4366,13 @@ func (x *NodeJoined) GetLbMode() string {
 func (x *NodeJoined) GetGateways() [][]byte {
 	if x != nil {
 		return x.Gateways
+	}
+	return nil
+}
+
+func (x *NodeJoined) GetVocabulary() []string {
+	if x != nil {
+		return x.Vocabulary
 	}
 	return nil
 }
@@ -7503,6 +7529,62 @@ func (x *ClusterConfigured) GetServiceIpv6Cidr() string {
 	return ""
 }
 
+// UpgradeFinished ends the time in which the previous release can take over again. From this
+// revision on, the cluster may use all that the new version knows.
+type UpgradeFinished struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Version string                 `protobuf:"bytes,1,opt,name=version,proto3" json:"version,omitempty"` // of varve; every node has it
+	// The fields of this file that the version knows and release 560ccace does not, such as
+	// "Event.upgrade_finished". A node that lacks one stops.
+	Vocabulary    []string `protobuf:"bytes,2,rep,name=vocabulary,proto3" json:"vocabulary,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UpgradeFinished) Reset() {
+	*x = UpgradeFinished{}
+	mi := &file_log_eventpb_event_proto_msgTypes[78]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UpgradeFinished) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UpgradeFinished) ProtoMessage() {}
+
+func (x *UpgradeFinished) ProtoReflect() protoreflect.Message {
+	mi := &file_log_eventpb_event_proto_msgTypes[78]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UpgradeFinished.ProtoReflect.Descriptor instead.
+func (*UpgradeFinished) Descriptor() ([]byte, []int) {
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{78}
+}
+
+func (x *UpgradeFinished) GetVersion() string {
+	if x != nil {
+		return x.Version
+	}
+	return ""
+}
+
+func (x *UpgradeFinished) GetVocabulary() []string {
+	if x != nil {
+		return x.Vocabulary
+	}
+	return nil
+}
+
 // CorrectionsEnabled switches the cluster to corrected rules, from this revision on, and
 // repairs what the old rules have left in the state. It cannot be undone.
 type CorrectionsEnabled struct {
@@ -7516,7 +7598,7 @@ type CorrectionsEnabled struct {
 
 func (x *CorrectionsEnabled) Reset() {
 	*x = CorrectionsEnabled{}
-	mi := &file_log_eventpb_event_proto_msgTypes[78]
+	mi := &file_log_eventpb_event_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7528,7 +7610,7 @@ func (x *CorrectionsEnabled) String() string {
 func (*CorrectionsEnabled) ProtoMessage() {}
 
 func (x *CorrectionsEnabled) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[78]
+	mi := &file_log_eventpb_event_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7541,7 +7623,7 @@ func (x *CorrectionsEnabled) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CorrectionsEnabled.ProtoReflect.Descriptor instead.
 func (*CorrectionsEnabled) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{78}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *CorrectionsEnabled) GetCorrections() *Corrections {
@@ -7589,7 +7671,7 @@ type Corrections struct {
 
 func (x *Corrections) Reset() {
 	*x = Corrections{}
-	mi := &file_log_eventpb_event_proto_msgTypes[79]
+	mi := &file_log_eventpb_event_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7601,7 +7683,7 @@ func (x *Corrections) String() string {
 func (*Corrections) ProtoMessage() {}
 
 func (x *Corrections) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[79]
+	mi := &file_log_eventpb_event_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7614,7 +7696,7 @@ func (x *Corrections) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Corrections.ProtoReflect.Descriptor instead.
 func (*Corrections) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{79}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *Corrections) GetSelectedBackends() bool {
@@ -7698,7 +7780,7 @@ type Pool struct {
 
 func (x *Pool) Reset() {
 	*x = Pool{}
-	mi := &file_log_eventpb_event_proto_msgTypes[80]
+	mi := &file_log_eventpb_event_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7710,7 +7792,7 @@ func (x *Pool) String() string {
 func (*Pool) ProtoMessage() {}
 
 func (x *Pool) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[80]
+	mi := &file_log_eventpb_event_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7723,7 +7805,7 @@ func (x *Pool) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Pool.ProtoReflect.Descriptor instead.
 func (*Pool) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{80}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *Pool) GetCidr() string {
@@ -7753,7 +7835,7 @@ type NodeRangeAdded struct {
 
 func (x *NodeRangeAdded) Reset() {
 	*x = NodeRangeAdded{}
-	mi := &file_log_eventpb_event_proto_msgTypes[81]
+	mi := &file_log_eventpb_event_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7765,7 +7847,7 @@ func (x *NodeRangeAdded) String() string {
 func (*NodeRangeAdded) ProtoMessage() {}
 
 func (x *NodeRangeAdded) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[81]
+	mi := &file_log_eventpb_event_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7778,7 +7860,7 @@ func (x *NodeRangeAdded) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeRangeAdded.ProtoReflect.Descriptor instead.
 func (*NodeRangeAdded) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{81}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *NodeRangeAdded) GetName() string {
@@ -7822,7 +7904,7 @@ type SnapshotStaged struct {
 
 func (x *SnapshotStaged) Reset() {
 	*x = SnapshotStaged{}
-	mi := &file_log_eventpb_event_proto_msgTypes[82]
+	mi := &file_log_eventpb_event_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7834,7 +7916,7 @@ func (x *SnapshotStaged) String() string {
 func (*SnapshotStaged) ProtoMessage() {}
 
 func (x *SnapshotStaged) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[82]
+	mi := &file_log_eventpb_event_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7847,7 +7929,7 @@ func (x *SnapshotStaged) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotStaged.ProtoReflect.Descriptor instead.
 func (*SnapshotStaged) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{82}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *SnapshotStaged) GetRestore() string {
@@ -7911,7 +7993,7 @@ type ObjectsRestored struct {
 
 func (x *ObjectsRestored) Reset() {
 	*x = ObjectsRestored{}
-	mi := &file_log_eventpb_event_proto_msgTypes[83]
+	mi := &file_log_eventpb_event_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7923,7 +8005,7 @@ func (x *ObjectsRestored) String() string {
 func (*ObjectsRestored) ProtoMessage() {}
 
 func (x *ObjectsRestored) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[83]
+	mi := &file_log_eventpb_event_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7936,7 +8018,7 @@ func (x *ObjectsRestored) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ObjectsRestored.ProtoReflect.Descriptor instead.
 func (*ObjectsRestored) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{83}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *ObjectsRestored) GetRestore() string {
@@ -8021,7 +8103,7 @@ type Object struct {
 
 func (x *Object) Reset() {
 	*x = Object{}
-	mi := &file_log_eventpb_event_proto_msgTypes[84]
+	mi := &file_log_eventpb_event_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8033,7 +8115,7 @@ func (x *Object) String() string {
 func (*Object) ProtoMessage() {}
 
 func (x *Object) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[84]
+	mi := &file_log_eventpb_event_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8046,7 +8128,7 @@ func (x *Object) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Object.ProtoReflect.Descriptor instead.
 func (*Object) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{84}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *Object) GetKind() string {
@@ -8241,7 +8323,7 @@ type ServiceObject struct {
 
 func (x *ServiceObject) Reset() {
 	*x = ServiceObject{}
-	mi := &file_log_eventpb_event_proto_msgTypes[85]
+	mi := &file_log_eventpb_event_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8253,7 +8335,7 @@ func (x *ServiceObject) String() string {
 func (*ServiceObject) ProtoMessage() {}
 
 func (x *ServiceObject) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[85]
+	mi := &file_log_eventpb_event_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8266,7 +8348,7 @@ func (x *ServiceObject) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceObject.ProtoReflect.Descriptor instead.
 func (*ServiceObject) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{85}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *ServiceObject) GetSet() *ServiceSet {
@@ -8300,7 +8382,7 @@ type SnapshotRestored struct {
 
 func (x *SnapshotRestored) Reset() {
 	*x = SnapshotRestored{}
-	mi := &file_log_eventpb_event_proto_msgTypes[86]
+	mi := &file_log_eventpb_event_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8312,7 +8394,7 @@ func (x *SnapshotRestored) String() string {
 func (*SnapshotRestored) ProtoMessage() {}
 
 func (x *SnapshotRestored) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[86]
+	mi := &file_log_eventpb_event_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8325,7 +8407,7 @@ func (x *SnapshotRestored) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotRestored.ProtoReflect.Descriptor instead.
 func (*SnapshotRestored) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{86}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *SnapshotRestored) GetRestore() string {
@@ -8369,7 +8451,7 @@ type SnapshotSource struct {
 
 func (x *SnapshotSource) Reset() {
 	*x = SnapshotSource{}
-	mi := &file_log_eventpb_event_proto_msgTypes[87]
+	mi := &file_log_eventpb_event_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8381,7 +8463,7 @@ func (x *SnapshotSource) String() string {
 func (*SnapshotSource) ProtoMessage() {}
 
 func (x *SnapshotSource) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[87]
+	mi := &file_log_eventpb_event_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8394,7 +8476,7 @@ func (x *SnapshotSource) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotSource.ProtoReflect.Descriptor instead.
 func (*SnapshotSource) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{87}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *SnapshotSource) GetRevision() uint64 {
@@ -8436,7 +8518,7 @@ type SnapshotAbandoned struct {
 
 func (x *SnapshotAbandoned) Reset() {
 	*x = SnapshotAbandoned{}
-	mi := &file_log_eventpb_event_proto_msgTypes[88]
+	mi := &file_log_eventpb_event_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8448,7 +8530,7 @@ func (x *SnapshotAbandoned) String() string {
 func (*SnapshotAbandoned) ProtoMessage() {}
 
 func (x *SnapshotAbandoned) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[88]
+	mi := &file_log_eventpb_event_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8461,7 +8543,7 @@ func (x *SnapshotAbandoned) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotAbandoned.ProtoReflect.Descriptor instead.
 func (*SnapshotAbandoned) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{88}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *SnapshotAbandoned) GetRestore() string {
@@ -8495,7 +8577,7 @@ type BackupRestored struct {
 
 func (x *BackupRestored) Reset() {
 	*x = BackupRestored{}
-	mi := &file_log_eventpb_event_proto_msgTypes[89]
+	mi := &file_log_eventpb_event_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8507,7 +8589,7 @@ func (x *BackupRestored) String() string {
 func (*BackupRestored) ProtoMessage() {}
 
 func (x *BackupRestored) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[89]
+	mi := &file_log_eventpb_event_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8520,7 +8602,7 @@ func (x *BackupRestored) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupRestored.ProtoReflect.Descriptor instead.
 func (*BackupRestored) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{89}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *BackupRestored) GetNode() string {
@@ -8575,7 +8657,7 @@ type ClusterRecovered struct {
 
 func (x *ClusterRecovered) Reset() {
 	*x = ClusterRecovered{}
-	mi := &file_log_eventpb_event_proto_msgTypes[90]
+	mi := &file_log_eventpb_event_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8587,7 +8669,7 @@ func (x *ClusterRecovered) String() string {
 func (*ClusterRecovered) ProtoMessage() {}
 
 func (x *ClusterRecovered) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[90]
+	mi := &file_log_eventpb_event_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8600,7 +8682,7 @@ func (x *ClusterRecovered) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterRecovered.ProtoReflect.Descriptor instead.
 func (*ClusterRecovered) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{90}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *ClusterRecovered) GetEpoch() uint64 {
@@ -8671,7 +8753,7 @@ type Head struct {
 
 func (x *Head) Reset() {
 	*x = Head{}
-	mi := &file_log_eventpb_event_proto_msgTypes[91]
+	mi := &file_log_eventpb_event_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8683,7 +8765,7 @@ func (x *Head) String() string {
 func (*Head) ProtoMessage() {}
 
 func (x *Head) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[91]
+	mi := &file_log_eventpb_event_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8696,7 +8778,7 @@ func (x *Head) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Head.ProtoReflect.Descriptor instead.
 func (*Head) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{91}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *Head) GetCluster() string {
@@ -8780,7 +8862,7 @@ type SignedHead struct {
 
 func (x *SignedHead) Reset() {
 	*x = SignedHead{}
-	mi := &file_log_eventpb_event_proto_msgTypes[92]
+	mi := &file_log_eventpb_event_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8792,7 +8874,7 @@ func (x *SignedHead) String() string {
 func (*SignedHead) ProtoMessage() {}
 
 func (x *SignedHead) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[92]
+	mi := &file_log_eventpb_event_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8805,7 +8887,7 @@ func (x *SignedHead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignedHead.ProtoReflect.Descriptor instead.
 func (*SignedHead) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{92}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *SignedHead) GetHead() []byte {
@@ -8835,7 +8917,7 @@ type SessionOpened struct {
 
 func (x *SessionOpened) Reset() {
 	*x = SessionOpened{}
-	mi := &file_log_eventpb_event_proto_msgTypes[93]
+	mi := &file_log_eventpb_event_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8847,7 +8929,7 @@ func (x *SessionOpened) String() string {
 func (*SessionOpened) ProtoMessage() {}
 
 func (x *SessionOpened) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[93]
+	mi := &file_log_eventpb_event_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8860,7 +8942,7 @@ func (x *SessionOpened) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionOpened.ProtoReflect.Descriptor instead.
 func (*SessionOpened) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{93}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *SessionOpened) GetClient() string {
@@ -8893,7 +8975,7 @@ type CredentialIssued struct {
 
 func (x *CredentialIssued) Reset() {
 	*x = CredentialIssued{}
-	mi := &file_log_eventpb_event_proto_msgTypes[94]
+	mi := &file_log_eventpb_event_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8905,7 +8987,7 @@ func (x *CredentialIssued) String() string {
 func (*CredentialIssued) ProtoMessage() {}
 
 func (x *CredentialIssued) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[94]
+	mi := &file_log_eventpb_event_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8918,7 +9000,7 @@ func (x *CredentialIssued) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CredentialIssued.ProtoReflect.Descriptor instead.
 func (*CredentialIssued) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{94}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *CredentialIssued) GetId() string {
@@ -8994,7 +9076,7 @@ type CredentialRevoked struct {
 
 func (x *CredentialRevoked) Reset() {
 	*x = CredentialRevoked{}
-	mi := &file_log_eventpb_event_proto_msgTypes[95]
+	mi := &file_log_eventpb_event_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9006,7 +9088,7 @@ func (x *CredentialRevoked) String() string {
 func (*CredentialRevoked) ProtoMessage() {}
 
 func (x *CredentialRevoked) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[95]
+	mi := &file_log_eventpb_event_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9019,7 +9101,7 @@ func (x *CredentialRevoked) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CredentialRevoked.ProtoReflect.Descriptor instead.
 func (*CredentialRevoked) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{95}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *CredentialRevoked) GetId() string {
@@ -9041,7 +9123,7 @@ type CaRotated struct {
 
 func (x *CaRotated) Reset() {
 	*x = CaRotated{}
-	mi := &file_log_eventpb_event_proto_msgTypes[96]
+	mi := &file_log_eventpb_event_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9053,7 +9135,7 @@ func (x *CaRotated) String() string {
 func (*CaRotated) ProtoMessage() {}
 
 func (x *CaRotated) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[96]
+	mi := &file_log_eventpb_event_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9066,7 +9148,7 @@ func (x *CaRotated) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CaRotated.ProtoReflect.Descriptor instead.
 func (*CaRotated) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{96}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *CaRotated) GetOldCertificate() []byte {
@@ -9094,7 +9176,7 @@ type CaRetired struct {
 
 func (x *CaRetired) Reset() {
 	*x = CaRetired{}
-	mi := &file_log_eventpb_event_proto_msgTypes[97]
+	mi := &file_log_eventpb_event_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9106,7 +9188,7 @@ func (x *CaRetired) String() string {
 func (*CaRetired) ProtoMessage() {}
 
 func (x *CaRetired) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[97]
+	mi := &file_log_eventpb_event_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9119,7 +9201,7 @@ func (x *CaRetired) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CaRetired.ProtoReflect.Descriptor instead.
 func (*CaRetired) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{97}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *CaRetired) GetRotation() uint64 {
@@ -9148,7 +9230,7 @@ type TimeSetBack struct {
 
 func (x *TimeSetBack) Reset() {
 	*x = TimeSetBack{}
-	mi := &file_log_eventpb_event_proto_msgTypes[98]
+	mi := &file_log_eventpb_event_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9160,7 +9242,7 @@ func (x *TimeSetBack) String() string {
 func (*TimeSetBack) ProtoMessage() {}
 
 func (x *TimeSetBack) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[98]
+	mi := &file_log_eventpb_event_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9173,7 +9255,7 @@ func (x *TimeSetBack) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TimeSetBack.ProtoReflect.Descriptor instead.
 func (*TimeSetBack) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{98}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *TimeSetBack) GetFirst() uint64 {
@@ -9204,7 +9286,7 @@ type Note struct {
 
 func (x *Note) Reset() {
 	*x = Note{}
-	mi := &file_log_eventpb_event_proto_msgTypes[99]
+	mi := &file_log_eventpb_event_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9216,7 +9298,7 @@ func (x *Note) String() string {
 func (*Note) ProtoMessage() {}
 
 func (x *Note) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[99]
+	mi := &file_log_eventpb_event_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9229,7 +9311,7 @@ func (x *Note) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Note.ProtoReflect.Descriptor instead.
 func (*Note) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{99}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *Note) GetStream() string {
@@ -9263,13 +9345,14 @@ type SnapshotHeader struct {
 	SetBacks      []*SnapshotSetBack     `protobuf:"bytes,16,rep,name=set_backs,json=setBacks,proto3" json:"set_backs,omitempty"` // the oldest first
 	Rotation      *SnapshotRotation      `protobuf:"bytes,17,opt,name=rotation,proto3" json:"rotation,omitempty"`
 	Forgotten     *SnapshotForgotten     `protobuf:"bytes,18,opt,name=forgotten,proto3" json:"forgotten,omitempty"`
+	Upgrade       *SnapshotUpgrade       `protobuf:"bytes,19,opt,name=upgrade,proto3" json:"upgrade,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SnapshotHeader) Reset() {
 	*x = SnapshotHeader{}
-	mi := &file_log_eventpb_event_proto_msgTypes[100]
+	mi := &file_log_eventpb_event_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9281,7 +9364,7 @@ func (x *SnapshotHeader) String() string {
 func (*SnapshotHeader) ProtoMessage() {}
 
 func (x *SnapshotHeader) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[100]
+	mi := &file_log_eventpb_event_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9294,7 +9377,7 @@ func (x *SnapshotHeader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotHeader.ProtoReflect.Descriptor instead.
 func (*SnapshotHeader) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{100}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *SnapshotHeader) GetFormat() uint32 {
@@ -9388,6 +9471,65 @@ func (x *SnapshotHeader) GetForgotten() *SnapshotForgotten {
 	return nil
 }
 
+func (x *SnapshotHeader) GetUpgrade() *SnapshotUpgrade {
+	if x != nil {
+		return x.Upgrade
+	}
+	return nil
+}
+
+type SnapshotUpgrade struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Finished      *UpgradeFinished       `protobuf:"bytes,1,opt,name=finished,proto3" json:"finished,omitempty"`
+	Revision      uint64                 `protobuf:"varint,2,opt,name=revision,proto3" json:"revision,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SnapshotUpgrade) Reset() {
+	*x = SnapshotUpgrade{}
+	mi := &file_log_eventpb_event_proto_msgTypes[102]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SnapshotUpgrade) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SnapshotUpgrade) ProtoMessage() {}
+
+func (x *SnapshotUpgrade) ProtoReflect() protoreflect.Message {
+	mi := &file_log_eventpb_event_proto_msgTypes[102]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SnapshotUpgrade.ProtoReflect.Descriptor instead.
+func (*SnapshotUpgrade) Descriptor() ([]byte, []int) {
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{102}
+}
+
+func (x *SnapshotUpgrade) GetFinished() *UpgradeFinished {
+	if x != nil {
+		return x.Finished
+	}
+	return nil
+}
+
+func (x *SnapshotUpgrade) GetRevision() uint64 {
+	if x != nil {
+		return x.Revision
+	}
+	return 0
+}
+
 // SnapshotForgotten has the streams of notes that the state has forgotten.
 type SnapshotForgotten struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -9399,7 +9541,7 @@ type SnapshotForgotten struct {
 
 func (x *SnapshotForgotten) Reset() {
 	*x = SnapshotForgotten{}
-	mi := &file_log_eventpb_event_proto_msgTypes[101]
+	mi := &file_log_eventpb_event_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9411,7 +9553,7 @@ func (x *SnapshotForgotten) String() string {
 func (*SnapshotForgotten) ProtoMessage() {}
 
 func (x *SnapshotForgotten) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[101]
+	mi := &file_log_eventpb_event_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9424,7 +9566,7 @@ func (x *SnapshotForgotten) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotForgotten.ProtoReflect.Descriptor instead.
 func (*SnapshotForgotten) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{101}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *SnapshotForgotten) GetRevision() uint64 {
@@ -9453,7 +9595,7 @@ type SnapshotRotation struct {
 
 func (x *SnapshotRotation) Reset() {
 	*x = SnapshotRotation{}
-	mi := &file_log_eventpb_event_proto_msgTypes[102]
+	mi := &file_log_eventpb_event_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9465,7 +9607,7 @@ func (x *SnapshotRotation) String() string {
 func (*SnapshotRotation) ProtoMessage() {}
 
 func (x *SnapshotRotation) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[102]
+	mi := &file_log_eventpb_event_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9478,7 +9620,7 @@ func (x *SnapshotRotation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotRotation.ProtoReflect.Descriptor instead.
 func (*SnapshotRotation) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{102}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *SnapshotRotation) GetRotated() *CaRotated {
@@ -9513,7 +9655,7 @@ type SnapshotRecovery struct {
 
 func (x *SnapshotRecovery) Reset() {
 	*x = SnapshotRecovery{}
-	mi := &file_log_eventpb_event_proto_msgTypes[103]
+	mi := &file_log_eventpb_event_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9525,7 +9667,7 @@ func (x *SnapshotRecovery) String() string {
 func (*SnapshotRecovery) ProtoMessage() {}
 
 func (x *SnapshotRecovery) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[103]
+	mi := &file_log_eventpb_event_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9538,7 +9680,7 @@ func (x *SnapshotRecovery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotRecovery.ProtoReflect.Descriptor instead.
 func (*SnapshotRecovery) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{103}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *SnapshotRecovery) GetEpoch() uint64 {
@@ -9569,7 +9711,7 @@ type SnapshotSetBack struct {
 
 func (x *SnapshotSetBack) Reset() {
 	*x = SnapshotSetBack{}
-	mi := &file_log_eventpb_event_proto_msgTypes[104]
+	mi := &file_log_eventpb_event_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9581,7 +9723,7 @@ func (x *SnapshotSetBack) String() string {
 func (*SnapshotSetBack) ProtoMessage() {}
 
 func (x *SnapshotSetBack) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[104]
+	mi := &file_log_eventpb_event_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9594,7 +9736,7 @@ func (x *SnapshotSetBack) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotSetBack.ProtoReflect.Descriptor instead.
 func (*SnapshotSetBack) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{104}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *SnapshotSetBack) GetRevision() uint64 {
@@ -9635,7 +9777,7 @@ type SnapshotCorrection struct {
 
 func (x *SnapshotCorrection) Reset() {
 	*x = SnapshotCorrection{}
-	mi := &file_log_eventpb_event_proto_msgTypes[105]
+	mi := &file_log_eventpb_event_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9647,7 +9789,7 @@ func (x *SnapshotCorrection) String() string {
 func (*SnapshotCorrection) ProtoMessage() {}
 
 func (x *SnapshotCorrection) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[105]
+	mi := &file_log_eventpb_event_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9660,7 +9802,7 @@ func (x *SnapshotCorrection) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotCorrection.ProtoReflect.Descriptor instead.
 func (*SnapshotCorrection) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{105}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *SnapshotCorrection) GetNumber() uint32 {
@@ -9712,7 +9854,7 @@ type SnapshotRecord struct {
 
 func (x *SnapshotRecord) Reset() {
 	*x = SnapshotRecord{}
-	mi := &file_log_eventpb_event_proto_msgTypes[106]
+	mi := &file_log_eventpb_event_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9724,7 +9866,7 @@ func (x *SnapshotRecord) String() string {
 func (*SnapshotRecord) ProtoMessage() {}
 
 func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[106]
+	mi := &file_log_eventpb_event_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9737,7 +9879,7 @@ func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotRecord.ProtoReflect.Descriptor instead.
 func (*SnapshotRecord) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{106}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *SnapshotRecord) GetRecord() isSnapshotRecord_Record {
@@ -10121,7 +10263,7 @@ type SnapshotNamespace struct {
 
 func (x *SnapshotNamespace) Reset() {
 	*x = SnapshotNamespace{}
-	mi := &file_log_eventpb_event_proto_msgTypes[107]
+	mi := &file_log_eventpb_event_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10133,7 +10275,7 @@ func (x *SnapshotNamespace) String() string {
 func (*SnapshotNamespace) ProtoMessage() {}
 
 func (x *SnapshotNamespace) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[107]
+	mi := &file_log_eventpb_event_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10146,7 +10288,7 @@ func (x *SnapshotNamespace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotNamespace.ProtoReflect.Descriptor instead.
 func (*SnapshotNamespace) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{107}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *SnapshotNamespace) GetSet() *NamespaceSet {
@@ -10181,7 +10323,7 @@ type SnapshotNode struct {
 
 func (x *SnapshotNode) Reset() {
 	*x = SnapshotNode{}
-	mi := &file_log_eventpb_event_proto_msgTypes[108]
+	mi := &file_log_eventpb_event_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10193,7 +10335,7 @@ func (x *SnapshotNode) String() string {
 func (*SnapshotNode) ProtoMessage() {}
 
 func (x *SnapshotNode) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[108]
+	mi := &file_log_eventpb_event_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10206,7 +10348,7 @@ func (x *SnapshotNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotNode.ProtoReflect.Descriptor instead.
 func (*SnapshotNode) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{108}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *SnapshotNode) GetJoined() *NodeJoined {
@@ -10289,7 +10431,7 @@ type SnapshotNodeKey struct {
 
 func (x *SnapshotNodeKey) Reset() {
 	*x = SnapshotNodeKey{}
-	mi := &file_log_eventpb_event_proto_msgTypes[109]
+	mi := &file_log_eventpb_event_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10301,7 +10443,7 @@ func (x *SnapshotNodeKey) String() string {
 func (*SnapshotNodeKey) ProtoMessage() {}
 
 func (x *SnapshotNodeKey) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[109]
+	mi := &file_log_eventpb_event_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10314,7 +10456,7 @@ func (x *SnapshotNodeKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotNodeKey.ProtoReflect.Descriptor instead.
 func (*SnapshotNodeKey) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{109}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *SnapshotNodeKey) GetKey() []byte {
@@ -10344,7 +10486,7 @@ type SnapshotIdentity struct {
 
 func (x *SnapshotIdentity) Reset() {
 	*x = SnapshotIdentity{}
-	mi := &file_log_eventpb_event_proto_msgTypes[110]
+	mi := &file_log_eventpb_event_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10356,7 +10498,7 @@ func (x *SnapshotIdentity) String() string {
 func (*SnapshotIdentity) ProtoMessage() {}
 
 func (x *SnapshotIdentity) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[110]
+	mi := &file_log_eventpb_event_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10369,7 +10511,7 @@ func (x *SnapshotIdentity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotIdentity.ProtoReflect.Descriptor instead.
 func (*SnapshotIdentity) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{110}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *SnapshotIdentity) GetId() uint32 {
@@ -10422,7 +10564,7 @@ type SnapshotEndpoint struct {
 
 func (x *SnapshotEndpoint) Reset() {
 	*x = SnapshotEndpoint{}
-	mi := &file_log_eventpb_event_proto_msgTypes[111]
+	mi := &file_log_eventpb_event_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10434,7 +10576,7 @@ func (x *SnapshotEndpoint) String() string {
 func (*SnapshotEndpoint) ProtoMessage() {}
 
 func (x *SnapshotEndpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[111]
+	mi := &file_log_eventpb_event_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10447,7 +10589,7 @@ func (x *SnapshotEndpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotEndpoint.ProtoReflect.Descriptor instead.
 func (*SnapshotEndpoint) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{111}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *SnapshotEndpoint) GetCreated() *EndpointCreated {
@@ -10513,7 +10655,7 @@ type SnapshotName struct {
 
 func (x *SnapshotName) Reset() {
 	*x = SnapshotName{}
-	mi := &file_log_eventpb_event_proto_msgTypes[112]
+	mi := &file_log_eventpb_event_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10525,7 +10667,7 @@ func (x *SnapshotName) String() string {
 func (*SnapshotName) ProtoMessage() {}
 
 func (x *SnapshotName) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[112]
+	mi := &file_log_eventpb_event_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10538,7 +10680,7 @@ func (x *SnapshotName) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotName.ProtoReflect.Descriptor instead.
 func (*SnapshotName) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{112}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *SnapshotName) GetRef() *EndpointRef {
@@ -10587,7 +10729,7 @@ type SnapshotNameAddress struct {
 
 func (x *SnapshotNameAddress) Reset() {
 	*x = SnapshotNameAddress{}
-	mi := &file_log_eventpb_event_proto_msgTypes[113]
+	mi := &file_log_eventpb_event_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10599,7 +10741,7 @@ func (x *SnapshotNameAddress) String() string {
 func (*SnapshotNameAddress) ProtoMessage() {}
 
 func (x *SnapshotNameAddress) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[113]
+	mi := &file_log_eventpb_event_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10612,7 +10754,7 @@ func (x *SnapshotNameAddress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotNameAddress.ProtoReflect.Descriptor instead.
 func (*SnapshotNameAddress) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{113}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *SnapshotNameAddress) GetAddress() []byte {
@@ -10647,7 +10789,7 @@ type SnapshotPolicy struct {
 
 func (x *SnapshotPolicy) Reset() {
 	*x = SnapshotPolicy{}
-	mi := &file_log_eventpb_event_proto_msgTypes[114]
+	mi := &file_log_eventpb_event_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10659,7 +10801,7 @@ func (x *SnapshotPolicy) String() string {
 func (*SnapshotPolicy) ProtoMessage() {}
 
 func (x *SnapshotPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[114]
+	mi := &file_log_eventpb_event_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10672,7 +10814,7 @@ func (x *SnapshotPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotPolicy.ProtoReflect.Descriptor instead.
 func (*SnapshotPolicy) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{114}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *SnapshotPolicy) GetSet() *PolicySet {
@@ -10709,7 +10851,7 @@ type SnapshotRequest struct {
 
 func (x *SnapshotRequest) Reset() {
 	*x = SnapshotRequest{}
-	mi := &file_log_eventpb_event_proto_msgTypes[115]
+	mi := &file_log_eventpb_event_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10721,7 +10863,7 @@ func (x *SnapshotRequest) String() string {
 func (*SnapshotRequest) ProtoMessage() {}
 
 func (x *SnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[115]
+	mi := &file_log_eventpb_event_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10734,7 +10876,7 @@ func (x *SnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotRequest.ProtoReflect.Descriptor instead.
 func (*SnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{115}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *SnapshotRequest) GetId() string {
@@ -10785,7 +10927,7 @@ type SnapshotSession struct {
 
 func (x *SnapshotSession) Reset() {
 	*x = SnapshotSession{}
-	mi := &file_log_eventpb_event_proto_msgTypes[116]
+	mi := &file_log_eventpb_event_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10797,7 +10939,7 @@ func (x *SnapshotSession) String() string {
 func (*SnapshotSession) ProtoMessage() {}
 
 func (x *SnapshotSession) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[116]
+	mi := &file_log_eventpb_event_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10810,7 +10952,7 @@ func (x *SnapshotSession) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotSession.ProtoReflect.Descriptor instead.
 func (*SnapshotSession) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{116}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *SnapshotSession) GetId() uint64 {
@@ -10852,7 +10994,7 @@ type SnapshotAnswer struct {
 
 func (x *SnapshotAnswer) Reset() {
 	*x = SnapshotAnswer{}
-	mi := &file_log_eventpb_event_proto_msgTypes[117]
+	mi := &file_log_eventpb_event_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10864,7 +11006,7 @@ func (x *SnapshotAnswer) String() string {
 func (*SnapshotAnswer) ProtoMessage() {}
 
 func (x *SnapshotAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[117]
+	mi := &file_log_eventpb_event_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10877,7 +11019,7 @@ func (x *SnapshotAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotAnswer.ProtoReflect.Descriptor instead.
 func (*SnapshotAnswer) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{117}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *SnapshotAnswer) GetSeq() uint64 {
@@ -10913,7 +11055,7 @@ type SnapshotNote struct {
 
 func (x *SnapshotNote) Reset() {
 	*x = SnapshotNote{}
-	mi := &file_log_eventpb_event_proto_msgTypes[118]
+	mi := &file_log_eventpb_event_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10925,7 +11067,7 @@ func (x *SnapshotNote) String() string {
 func (*SnapshotNote) ProtoMessage() {}
 
 func (x *SnapshotNote) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[118]
+	mi := &file_log_eventpb_event_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10938,7 +11080,7 @@ func (x *SnapshotNote) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotNote.ProtoReflect.Descriptor instead.
 func (*SnapshotNote) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{118}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *SnapshotNote) GetStream() string {
@@ -10975,7 +11117,7 @@ type SnapshotPart struct {
 
 func (x *SnapshotPart) Reset() {
 	*x = SnapshotPart{}
-	mi := &file_log_eventpb_event_proto_msgTypes[119]
+	mi := &file_log_eventpb_event_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10987,7 +11129,7 @@ func (x *SnapshotPart) String() string {
 func (*SnapshotPart) ProtoMessage() {}
 
 func (x *SnapshotPart) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[119]
+	mi := &file_log_eventpb_event_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11000,7 +11142,7 @@ func (x *SnapshotPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotPart.ProtoReflect.Descriptor instead.
 func (*SnapshotPart) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{119}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *SnapshotPart) GetStaged() *SnapshotStaged {
@@ -11044,7 +11186,7 @@ type SnapshotRewind struct {
 
 func (x *SnapshotRewind) Reset() {
 	*x = SnapshotRewind{}
-	mi := &file_log_eventpb_event_proto_msgTypes[120]
+	mi := &file_log_eventpb_event_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11056,7 +11198,7 @@ func (x *SnapshotRewind) String() string {
 func (*SnapshotRewind) ProtoMessage() {}
 
 func (x *SnapshotRewind) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[120]
+	mi := &file_log_eventpb_event_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11069,7 +11211,7 @@ func (x *SnapshotRewind) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotRewind.ProtoReflect.Descriptor instead.
 func (*SnapshotRewind) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{120}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *SnapshotRewind) GetRevision() uint64 {
@@ -11110,7 +11252,7 @@ type SnapshotCredential struct {
 
 func (x *SnapshotCredential) Reset() {
 	*x = SnapshotCredential{}
-	mi := &file_log_eventpb_event_proto_msgTypes[121]
+	mi := &file_log_eventpb_event_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11122,7 +11264,7 @@ func (x *SnapshotCredential) String() string {
 func (*SnapshotCredential) ProtoMessage() {}
 
 func (x *SnapshotCredential) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[121]
+	mi := &file_log_eventpb_event_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11135,7 +11277,7 @@ func (x *SnapshotCredential) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotCredential.ProtoReflect.Descriptor instead.
 func (*SnapshotCredential) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{121}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *SnapshotCredential) GetIssued() *CredentialIssued {
@@ -11162,7 +11304,7 @@ type SnapshotWorkload struct {
 
 func (x *SnapshotWorkload) Reset() {
 	*x = SnapshotWorkload{}
-	mi := &file_log_eventpb_event_proto_msgTypes[122]
+	mi := &file_log_eventpb_event_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11174,7 +11316,7 @@ func (x *SnapshotWorkload) String() string {
 func (*SnapshotWorkload) ProtoMessage() {}
 
 func (x *SnapshotWorkload) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[122]
+	mi := &file_log_eventpb_event_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11187,7 +11329,7 @@ func (x *SnapshotWorkload) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotWorkload.ProtoReflect.Descriptor instead.
 func (*SnapshotWorkload) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{122}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *SnapshotWorkload) GetSet() *WorkloadSet {
@@ -11214,7 +11356,7 @@ type SnapshotSettings struct {
 
 func (x *SnapshotSettings) Reset() {
 	*x = SnapshotSettings{}
-	mi := &file_log_eventpb_event_proto_msgTypes[123]
+	mi := &file_log_eventpb_event_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11226,7 +11368,7 @@ func (x *SnapshotSettings) String() string {
 func (*SnapshotSettings) ProtoMessage() {}
 
 func (x *SnapshotSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[123]
+	mi := &file_log_eventpb_event_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11239,7 +11381,7 @@ func (x *SnapshotSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotSettings.ProtoReflect.Descriptor instead.
 func (*SnapshotSettings) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{123}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *SnapshotSettings) GetConfigured() *ClusterConfigured {
@@ -11268,7 +11410,7 @@ type SnapshotService struct {
 
 func (x *SnapshotService) Reset() {
 	*x = SnapshotService{}
-	mi := &file_log_eventpb_event_proto_msgTypes[124]
+	mi := &file_log_eventpb_event_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11280,7 +11422,7 @@ func (x *SnapshotService) String() string {
 func (*SnapshotService) ProtoMessage() {}
 
 func (x *SnapshotService) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[124]
+	mi := &file_log_eventpb_event_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11293,7 +11435,7 @@ func (x *SnapshotService) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotService.ProtoReflect.Descriptor instead.
 func (*SnapshotService) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{124}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *SnapshotService) GetSet() *ServiceSet {
@@ -11337,7 +11479,7 @@ type SnapshotBackends struct {
 
 func (x *SnapshotBackends) Reset() {
 	*x = SnapshotBackends{}
-	mi := &file_log_eventpb_event_proto_msgTypes[125]
+	mi := &file_log_eventpb_event_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11349,7 +11491,7 @@ func (x *SnapshotBackends) String() string {
 func (*SnapshotBackends) ProtoMessage() {}
 
 func (x *SnapshotBackends) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[125]
+	mi := &file_log_eventpb_event_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11362,7 +11504,7 @@ func (x *SnapshotBackends) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotBackends.ProtoReflect.Descriptor instead.
 func (*SnapshotBackends) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{125}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *SnapshotBackends) GetRef() *BackendsRef {
@@ -11410,7 +11552,7 @@ type SnapshotBackend struct {
 
 func (x *SnapshotBackend) Reset() {
 	*x = SnapshotBackend{}
-	mi := &file_log_eventpb_event_proto_msgTypes[126]
+	mi := &file_log_eventpb_event_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11422,7 +11564,7 @@ func (x *SnapshotBackend) String() string {
 func (*SnapshotBackend) ProtoMessage() {}
 
 func (x *SnapshotBackend) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[126]
+	mi := &file_log_eventpb_event_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11435,7 +11577,7 @@ func (x *SnapshotBackend) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotBackend.ProtoReflect.Descriptor instead.
 func (*SnapshotBackend) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{126}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *SnapshotBackend) GetRef() *BackendsRef {
@@ -11509,7 +11651,7 @@ type SnapshotRemoteEndpoint struct {
 
 func (x *SnapshotRemoteEndpoint) Reset() {
 	*x = SnapshotRemoteEndpoint{}
-	mi := &file_log_eventpb_event_proto_msgTypes[127]
+	mi := &file_log_eventpb_event_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11521,7 +11663,7 @@ func (x *SnapshotRemoteEndpoint) String() string {
 func (*SnapshotRemoteEndpoint) ProtoMessage() {}
 
 func (x *SnapshotRemoteEndpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[127]
+	mi := &file_log_eventpb_event_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11534,7 +11676,7 @@ func (x *SnapshotRemoteEndpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotRemoteEndpoint.ProtoReflect.Descriptor instead.
 func (*SnapshotRemoteEndpoint) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{127}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *SnapshotRemoteEndpoint) GetEndpoint() *RemoteEndpoint {
@@ -11586,7 +11728,7 @@ type SnapshotCluster struct {
 
 func (x *SnapshotCluster) Reset() {
 	*x = SnapshotCluster{}
-	mi := &file_log_eventpb_event_proto_msgTypes[128]
+	mi := &file_log_eventpb_event_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11598,7 +11740,7 @@ func (x *SnapshotCluster) String() string {
 func (*SnapshotCluster) ProtoMessage() {}
 
 func (x *SnapshotCluster) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[128]
+	mi := &file_log_eventpb_event_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11611,7 +11753,7 @@ func (x *SnapshotCluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotCluster.ProtoReflect.Descriptor instead.
 func (*SnapshotCluster) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{128}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *SnapshotCluster) GetConnected() *ClusterConnected {
@@ -11667,7 +11809,7 @@ type SnapshotExport struct {
 
 func (x *SnapshotExport) Reset() {
 	*x = SnapshotExport{}
-	mi := &file_log_eventpb_event_proto_msgTypes[129]
+	mi := &file_log_eventpb_event_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11679,7 +11821,7 @@ func (x *SnapshotExport) String() string {
 func (*SnapshotExport) ProtoMessage() {}
 
 func (x *SnapshotExport) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[129]
+	mi := &file_log_eventpb_event_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11692,7 +11834,7 @@ func (x *SnapshotExport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotExport.ProtoReflect.Descriptor instead.
 func (*SnapshotExport) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{129}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *SnapshotExport) GetExport() *ServiceExport {
@@ -11735,7 +11877,7 @@ type ArchiveHeader struct {
 
 func (x *ArchiveHeader) Reset() {
 	*x = ArchiveHeader{}
-	mi := &file_log_eventpb_event_proto_msgTypes[130]
+	mi := &file_log_eventpb_event_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11747,7 +11889,7 @@ func (x *ArchiveHeader) String() string {
 func (*ArchiveHeader) ProtoMessage() {}
 
 func (x *ArchiveHeader) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[130]
+	mi := &file_log_eventpb_event_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11760,7 +11902,7 @@ func (x *ArchiveHeader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ArchiveHeader.ProtoReflect.Descriptor instead.
 func (*ArchiveHeader) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{130}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *ArchiveHeader) GetCluster() string {
@@ -11829,7 +11971,7 @@ type SnapshotGroup struct {
 
 func (x *SnapshotGroup) Reset() {
 	*x = SnapshotGroup{}
-	mi := &file_log_eventpb_event_proto_msgTypes[131]
+	mi := &file_log_eventpb_event_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11841,7 +11983,7 @@ func (x *SnapshotGroup) String() string {
 func (*SnapshotGroup) ProtoMessage() {}
 
 func (x *SnapshotGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[131]
+	mi := &file_log_eventpb_event_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11854,7 +11996,7 @@ func (x *SnapshotGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotGroup.ProtoReflect.Descriptor instead.
 func (*SnapshotGroup) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{131}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *SnapshotGroup) GetGroup() *GroupChanged {
@@ -11881,7 +12023,7 @@ type EdgeRef struct {
 
 func (x *EdgeRef) Reset() {
 	*x = EdgeRef{}
-	mi := &file_log_eventpb_event_proto_msgTypes[132]
+	mi := &file_log_eventpb_event_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11893,7 +12035,7 @@ func (x *EdgeRef) String() string {
 func (*EdgeRef) ProtoMessage() {}
 
 func (x *EdgeRef) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[132]
+	mi := &file_log_eventpb_event_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11906,7 +12048,7 @@ func (x *EdgeRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EdgeRef.ProtoReflect.Descriptor instead.
 func (*EdgeRef) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{132}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *EdgeRef) GetKind() EdgeKind {
@@ -11944,7 +12086,7 @@ type EdgeSet struct {
 
 func (x *EdgeSet) Reset() {
 	*x = EdgeSet{}
-	mi := &file_log_eventpb_event_proto_msgTypes[133]
+	mi := &file_log_eventpb_event_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11956,7 +12098,7 @@ func (x *EdgeSet) String() string {
 func (*EdgeSet) ProtoMessage() {}
 
 func (x *EdgeSet) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[133]
+	mi := &file_log_eventpb_event_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11969,7 +12111,7 @@ func (x *EdgeSet) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EdgeSet.ProtoReflect.Descriptor instead.
 func (*EdgeSet) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{133}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *EdgeSet) GetRef() *EdgeRef {
@@ -12045,7 +12187,7 @@ type EdgeDeleted struct {
 
 func (x *EdgeDeleted) Reset() {
 	*x = EdgeDeleted{}
-	mi := &file_log_eventpb_event_proto_msgTypes[134]
+	mi := &file_log_eventpb_event_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12057,7 +12199,7 @@ func (x *EdgeDeleted) String() string {
 func (*EdgeDeleted) ProtoMessage() {}
 
 func (x *EdgeDeleted) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[134]
+	mi := &file_log_eventpb_event_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12070,7 +12212,7 @@ func (x *EdgeDeleted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EdgeDeleted.ProtoReflect.Descriptor instead.
 func (*EdgeDeleted) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{134}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *EdgeDeleted) GetRef() *EdgeRef {
@@ -12092,7 +12234,7 @@ type AddressPool struct {
 
 func (x *AddressPool) Reset() {
 	*x = AddressPool{}
-	mi := &file_log_eventpb_event_proto_msgTypes[135]
+	mi := &file_log_eventpb_event_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12104,7 +12246,7 @@ func (x *AddressPool) String() string {
 func (*AddressPool) ProtoMessage() {}
 
 func (x *AddressPool) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[135]
+	mi := &file_log_eventpb_event_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12117,7 +12259,7 @@ func (x *AddressPool) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddressPool.ProtoReflect.Descriptor instead.
 func (*AddressPool) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{135}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{137}
 }
 
 func (x *AddressPool) GetBlocks() []*AddressBlock {
@@ -12160,7 +12302,7 @@ type AddressBlock struct {
 
 func (x *AddressBlock) Reset() {
 	*x = AddressBlock{}
-	mi := &file_log_eventpb_event_proto_msgTypes[136]
+	mi := &file_log_eventpb_event_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12172,7 +12314,7 @@ func (x *AddressBlock) String() string {
 func (*AddressBlock) ProtoMessage() {}
 
 func (x *AddressBlock) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[136]
+	mi := &file_log_eventpb_event_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12185,7 +12327,7 @@ func (x *AddressBlock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddressBlock.ProtoReflect.Descriptor instead.
 func (*AddressBlock) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{136}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{138}
 }
 
 func (x *AddressBlock) GetCidr() string {
@@ -12222,7 +12364,7 @@ type L2Policy struct {
 
 func (x *L2Policy) Reset() {
 	*x = L2Policy{}
-	mi := &file_log_eventpb_event_proto_msgTypes[137]
+	mi := &file_log_eventpb_event_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12234,7 +12376,7 @@ func (x *L2Policy) String() string {
 func (*L2Policy) ProtoMessage() {}
 
 func (x *L2Policy) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[137]
+	mi := &file_log_eventpb_event_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12247,7 +12389,7 @@ func (x *L2Policy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use L2Policy.ProtoReflect.Descriptor instead.
 func (*L2Policy) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{137}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{139}
 }
 
 func (x *L2Policy) GetServiceSelector() *Selector {
@@ -12295,7 +12437,7 @@ type BgpCluster struct {
 
 func (x *BgpCluster) Reset() {
 	*x = BgpCluster{}
-	mi := &file_log_eventpb_event_proto_msgTypes[138]
+	mi := &file_log_eventpb_event_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12307,7 +12449,7 @@ func (x *BgpCluster) String() string {
 func (*BgpCluster) ProtoMessage() {}
 
 func (x *BgpCluster) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[138]
+	mi := &file_log_eventpb_event_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12320,7 +12462,7 @@ func (x *BgpCluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BgpCluster.ProtoReflect.Descriptor instead.
 func (*BgpCluster) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{138}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{140}
 }
 
 func (x *BgpCluster) GetNodeSelector() *Selector {
@@ -12349,7 +12491,7 @@ type BgpInstance struct {
 
 func (x *BgpInstance) Reset() {
 	*x = BgpInstance{}
-	mi := &file_log_eventpb_event_proto_msgTypes[139]
+	mi := &file_log_eventpb_event_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12361,7 +12503,7 @@ func (x *BgpInstance) String() string {
 func (*BgpInstance) ProtoMessage() {}
 
 func (x *BgpInstance) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[139]
+	mi := &file_log_eventpb_event_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12374,7 +12516,7 @@ func (x *BgpInstance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BgpInstance.ProtoReflect.Descriptor instead.
 func (*BgpInstance) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{139}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{141}
 }
 
 func (x *BgpInstance) GetName() string {
@@ -12419,7 +12561,7 @@ type BgpPeer struct {
 
 func (x *BgpPeer) Reset() {
 	*x = BgpPeer{}
-	mi := &file_log_eventpb_event_proto_msgTypes[140]
+	mi := &file_log_eventpb_event_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12431,7 +12573,7 @@ func (x *BgpPeer) String() string {
 func (*BgpPeer) ProtoMessage() {}
 
 func (x *BgpPeer) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[140]
+	mi := &file_log_eventpb_event_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12444,7 +12586,7 @@ func (x *BgpPeer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BgpPeer.ProtoReflect.Descriptor instead.
 func (*BgpPeer) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{140}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{142}
 }
 
 func (x *BgpPeer) GetName() string {
@@ -12501,7 +12643,7 @@ type BgpPeerConfig struct {
 
 func (x *BgpPeerConfig) Reset() {
 	*x = BgpPeerConfig{}
-	mi := &file_log_eventpb_event_proto_msgTypes[141]
+	mi := &file_log_eventpb_event_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12513,7 +12655,7 @@ func (x *BgpPeerConfig) String() string {
 func (*BgpPeerConfig) ProtoMessage() {}
 
 func (x *BgpPeerConfig) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[141]
+	mi := &file_log_eventpb_event_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12526,7 +12668,7 @@ func (x *BgpPeerConfig) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BgpPeerConfig.ProtoReflect.Descriptor instead.
 func (*BgpPeerConfig) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{141}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{143}
 }
 
 func (x *BgpPeerConfig) GetHoldSeconds() uint32 {
@@ -12609,7 +12751,7 @@ type BgpFamily struct {
 
 func (x *BgpFamily) Reset() {
 	*x = BgpFamily{}
-	mi := &file_log_eventpb_event_proto_msgTypes[142]
+	mi := &file_log_eventpb_event_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12621,7 +12763,7 @@ func (x *BgpFamily) String() string {
 func (*BgpFamily) ProtoMessage() {}
 
 func (x *BgpFamily) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[142]
+	mi := &file_log_eventpb_event_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12634,7 +12776,7 @@ func (x *BgpFamily) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BgpFamily.ProtoReflect.Descriptor instead.
 func (*BgpFamily) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{142}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{144}
 }
 
 func (x *BgpFamily) GetIpv6() bool {
@@ -12662,7 +12804,7 @@ type Bfd struct {
 
 func (x *Bfd) Reset() {
 	*x = Bfd{}
-	mi := &file_log_eventpb_event_proto_msgTypes[143]
+	mi := &file_log_eventpb_event_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12674,7 +12816,7 @@ func (x *Bfd) String() string {
 func (*Bfd) ProtoMessage() {}
 
 func (x *Bfd) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[143]
+	mi := &file_log_eventpb_event_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12687,7 +12829,7 @@ func (x *Bfd) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bfd.ProtoReflect.Descriptor instead.
 func (*Bfd) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{143}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{145}
 }
 
 func (x *Bfd) GetTransmitMs() uint32 {
@@ -12720,7 +12862,7 @@ type BgpAdvertisements struct {
 
 func (x *BgpAdvertisements) Reset() {
 	*x = BgpAdvertisements{}
-	mi := &file_log_eventpb_event_proto_msgTypes[144]
+	mi := &file_log_eventpb_event_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12732,7 +12874,7 @@ func (x *BgpAdvertisements) String() string {
 func (*BgpAdvertisements) ProtoMessage() {}
 
 func (x *BgpAdvertisements) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[144]
+	mi := &file_log_eventpb_event_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12745,7 +12887,7 @@ func (x *BgpAdvertisements) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BgpAdvertisements.ProtoReflect.Descriptor instead.
 func (*BgpAdvertisements) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{144}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{146}
 }
 
 func (x *BgpAdvertisements) GetItems() []*BgpAdvertisement {
@@ -12775,7 +12917,7 @@ type BgpAdvertisement struct {
 
 func (x *BgpAdvertisement) Reset() {
 	*x = BgpAdvertisement{}
-	mi := &file_log_eventpb_event_proto_msgTypes[145]
+	mi := &file_log_eventpb_event_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12787,7 +12929,7 @@ func (x *BgpAdvertisement) String() string {
 func (*BgpAdvertisement) ProtoMessage() {}
 
 func (x *BgpAdvertisement) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[145]
+	mi := &file_log_eventpb_event_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12800,7 +12942,7 @@ func (x *BgpAdvertisement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BgpAdvertisement.ProtoReflect.Descriptor instead.
 func (*BgpAdvertisement) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{145}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{147}
 }
 
 func (x *BgpAdvertisement) GetPodCidr() bool {
@@ -12882,7 +13024,7 @@ type BgpCommunity struct {
 
 func (x *BgpCommunity) Reset() {
 	*x = BgpCommunity{}
-	mi := &file_log_eventpb_event_proto_msgTypes[146]
+	mi := &file_log_eventpb_event_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12894,7 +13036,7 @@ func (x *BgpCommunity) String() string {
 func (*BgpCommunity) ProtoMessage() {}
 
 func (x *BgpCommunity) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[146]
+	mi := &file_log_eventpb_event_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12907,7 +13049,7 @@ func (x *BgpCommunity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BgpCommunity.ProtoReflect.Descriptor instead.
 func (*BgpCommunity) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{146}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{148}
 }
 
 func (x *BgpCommunity) GetValue() uint32 {
@@ -12928,7 +13070,7 @@ type BgpLargeCommunity struct {
 
 func (x *BgpLargeCommunity) Reset() {
 	*x = BgpLargeCommunity{}
-	mi := &file_log_eventpb_event_proto_msgTypes[147]
+	mi := &file_log_eventpb_event_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12940,7 +13082,7 @@ func (x *BgpLargeCommunity) String() string {
 func (*BgpLargeCommunity) ProtoMessage() {}
 
 func (x *BgpLargeCommunity) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[147]
+	mi := &file_log_eventpb_event_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12953,7 +13095,7 @@ func (x *BgpLargeCommunity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BgpLargeCommunity.ProtoReflect.Descriptor instead.
 func (*BgpLargeCommunity) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{147}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{149}
 }
 
 func (x *BgpLargeCommunity) GetAsn() uint32 {
@@ -12986,7 +13128,7 @@ type BgpOverride struct {
 
 func (x *BgpOverride) Reset() {
 	*x = BgpOverride{}
-	mi := &file_log_eventpb_event_proto_msgTypes[148]
+	mi := &file_log_eventpb_event_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12998,7 +13140,7 @@ func (x *BgpOverride) String() string {
 func (*BgpOverride) ProtoMessage() {}
 
 func (x *BgpOverride) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[148]
+	mi := &file_log_eventpb_event_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13011,7 +13153,7 @@ func (x *BgpOverride) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BgpOverride.ProtoReflect.Descriptor instead.
 func (*BgpOverride) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{148}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{150}
 }
 
 func (x *BgpOverride) GetInstances() []*BgpInstanceOverride {
@@ -13035,7 +13177,7 @@ type BgpInstanceOverride struct {
 
 func (x *BgpInstanceOverride) Reset() {
 	*x = BgpInstanceOverride{}
-	mi := &file_log_eventpb_event_proto_msgTypes[149]
+	mi := &file_log_eventpb_event_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13047,7 +13189,7 @@ func (x *BgpInstanceOverride) String() string {
 func (*BgpInstanceOverride) ProtoMessage() {}
 
 func (x *BgpInstanceOverride) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[149]
+	mi := &file_log_eventpb_event_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13060,7 +13202,7 @@ func (x *BgpInstanceOverride) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BgpInstanceOverride.ProtoReflect.Descriptor instead.
 func (*BgpInstanceOverride) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{149}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{151}
 }
 
 func (x *BgpInstanceOverride) GetName() string {
@@ -13109,7 +13251,7 @@ type BgpPeerOverride struct {
 
 func (x *BgpPeerOverride) Reset() {
 	*x = BgpPeerOverride{}
-	mi := &file_log_eventpb_event_proto_msgTypes[150]
+	mi := &file_log_eventpb_event_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13121,7 +13263,7 @@ func (x *BgpPeerOverride) String() string {
 func (*BgpPeerOverride) ProtoMessage() {}
 
 func (x *BgpPeerOverride) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[150]
+	mi := &file_log_eventpb_event_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13134,7 +13276,7 @@ func (x *BgpPeerOverride) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BgpPeerOverride.ProtoReflect.Descriptor instead.
 func (*BgpPeerOverride) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{150}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{152}
 }
 
 func (x *BgpPeerOverride) GetName() string {
@@ -13169,7 +13311,7 @@ type AddressesMoved struct {
 
 func (x *AddressesMoved) Reset() {
 	*x = AddressesMoved{}
-	mi := &file_log_eventpb_event_proto_msgTypes[151]
+	mi := &file_log_eventpb_event_proto_msgTypes[153]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13181,7 +13323,7 @@ func (x *AddressesMoved) String() string {
 func (*AddressesMoved) ProtoMessage() {}
 
 func (x *AddressesMoved) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[151]
+	mi := &file_log_eventpb_event_proto_msgTypes[153]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13194,7 +13336,7 @@ func (x *AddressesMoved) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddressesMoved.ProtoReflect.Descriptor instead.
 func (*AddressesMoved) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{151}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{153}
 }
 
 func (x *AddressesMoved) GetMoves() []*AddressMove {
@@ -13215,7 +13357,7 @@ type AddressMove struct {
 
 func (x *AddressMove) Reset() {
 	*x = AddressMove{}
-	mi := &file_log_eventpb_event_proto_msgTypes[152]
+	mi := &file_log_eventpb_event_proto_msgTypes[154]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13227,7 +13369,7 @@ func (x *AddressMove) String() string {
 func (*AddressMove) ProtoMessage() {}
 
 func (x *AddressMove) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[152]
+	mi := &file_log_eventpb_event_proto_msgTypes[154]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13240,7 +13382,7 @@ func (x *AddressMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddressMove.ProtoReflect.Descriptor instead.
 func (*AddressMove) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{152}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{154}
 }
 
 func (x *AddressMove) GetAddresses() [][]byte {
@@ -13278,7 +13420,7 @@ type Allocation struct {
 
 func (x *Allocation) Reset() {
 	*x = Allocation{}
-	mi := &file_log_eventpb_event_proto_msgTypes[153]
+	mi := &file_log_eventpb_event_proto_msgTypes[155]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13290,7 +13432,7 @@ func (x *Allocation) String() string {
 func (*Allocation) ProtoMessage() {}
 
 func (x *Allocation) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[153]
+	mi := &file_log_eventpb_event_proto_msgTypes[155]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13303,7 +13445,7 @@ func (x *Allocation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Allocation.ProtoReflect.Descriptor instead.
 func (*Allocation) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{153}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{155}
 }
 
 func (x *Allocation) GetReported() [][]byte {
@@ -13353,7 +13495,7 @@ type AllocatedAddress struct {
 
 func (x *AllocatedAddress) Reset() {
 	*x = AllocatedAddress{}
-	mi := &file_log_eventpb_event_proto_msgTypes[154]
+	mi := &file_log_eventpb_event_proto_msgTypes[156]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13365,7 +13507,7 @@ func (x *AllocatedAddress) String() string {
 func (*AllocatedAddress) ProtoMessage() {}
 
 func (x *AllocatedAddress) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[154]
+	mi := &file_log_eventpb_event_proto_msgTypes[156]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13378,7 +13520,7 @@ func (x *AllocatedAddress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AllocatedAddress.ProtoReflect.Descriptor instead.
 func (*AllocatedAddress) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{154}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{156}
 }
 
 func (x *AllocatedAddress) GetAddress() []byte {
@@ -13420,7 +13562,7 @@ type SnapshotEdge struct {
 
 func (x *SnapshotEdge) Reset() {
 	*x = SnapshotEdge{}
-	mi := &file_log_eventpb_event_proto_msgTypes[155]
+	mi := &file_log_eventpb_event_proto_msgTypes[157]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13432,7 +13574,7 @@ func (x *SnapshotEdge) String() string {
 func (*SnapshotEdge) ProtoMessage() {}
 
 func (x *SnapshotEdge) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[155]
+	mi := &file_log_eventpb_event_proto_msgTypes[157]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13445,7 +13587,7 @@ func (x *SnapshotEdge) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotEdge.ProtoReflect.Descriptor instead.
 func (*SnapshotEdge) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{155}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{157}
 }
 
 func (x *SnapshotEdge) GetSet() *EdgeSet {
@@ -13479,7 +13621,7 @@ type SnapshotCondition struct {
 
 func (x *SnapshotCondition) Reset() {
 	*x = SnapshotCondition{}
-	mi := &file_log_eventpb_event_proto_msgTypes[156]
+	mi := &file_log_eventpb_event_proto_msgTypes[158]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13491,7 +13633,7 @@ func (x *SnapshotCondition) String() string {
 func (*SnapshotCondition) ProtoMessage() {}
 
 func (x *SnapshotCondition) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[156]
+	mi := &file_log_eventpb_event_proto_msgTypes[158]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13504,7 +13646,7 @@ func (x *SnapshotCondition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotCondition.ProtoReflect.Descriptor instead.
 func (*SnapshotCondition) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{156}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{158}
 }
 
 func (x *SnapshotCondition) GetAssessed() *NodeAssessed {
@@ -13535,7 +13677,7 @@ type SnapshotAnnouncer struct {
 
 func (x *SnapshotAnnouncer) Reset() {
 	*x = SnapshotAnnouncer{}
-	mi := &file_log_eventpb_event_proto_msgTypes[157]
+	mi := &file_log_eventpb_event_proto_msgTypes[159]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13547,7 +13689,7 @@ func (x *SnapshotAnnouncer) String() string {
 func (*SnapshotAnnouncer) ProtoMessage() {}
 
 func (x *SnapshotAnnouncer) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[157]
+	mi := &file_log_eventpb_event_proto_msgTypes[159]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13560,7 +13702,7 @@ func (x *SnapshotAnnouncer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotAnnouncer.ProtoReflect.Descriptor instead.
 func (*SnapshotAnnouncer) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{157}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{159}
 }
 
 func (x *SnapshotAnnouncer) GetAddress() []byte {
@@ -13609,7 +13751,7 @@ var File_log_eventpb_event_proto protoreflect.FileDescriptor
 
 const file_log_eventpb_event_proto_rawDesc = "" +
 	"\n" +
-	"\x17log/eventpb/event.proto\x12\x0evarve.event.v1\"\xf9\x1f\n" +
+	"\x17log/eventpb/event.proto\x12\x0evarve.event.v1\"\xc7 \n" +
 	"\x05Event\x12 \n" +
 	"\ftime_unix_ns\x18\x01 \x01(\x03R\n" +
 	"timeUnixNs\x12+\n" +
@@ -13667,7 +13809,8 @@ const file_log_eventpb_event_proto_rawDesc = "" +
 	"\x0faddresses_moved\x18R \x01(\v2\x1e.varve.event.v1.AddressesMovedH\x00R\x0eaddressesMoved\x12R\n" +
 	"\x12cluster_configured\x18` \x01(\v2!.varve.event.v1.ClusterConfiguredH\x00R\x11clusterConfigured\x12J\n" +
 	"\x10node_range_added\x18a \x01(\v2\x1e.varve.event.v1.NodeRangeAddedH\x00R\x0enodeRangeAdded\x12U\n" +
-	"\x13corrections_enabled\x18b \x01(\v2\".varve.event.v1.CorrectionsEnabledH\x00R\x12correctionsEnabled\x12I\n" +
+	"\x13corrections_enabled\x18b \x01(\v2\".varve.event.v1.CorrectionsEnabledH\x00R\x12correctionsEnabled\x12L\n" +
+	"\x10upgrade_finished\x18c \x01(\v2\x1f.varve.event.v1.UpgradeFinishedH\x00R\x0fupgradeFinished\x12I\n" +
 	"\x0fsnapshot_staged\x18h \x01(\v2\x1e.varve.event.v1.SnapshotStagedH\x00R\x0esnapshotStaged\x12O\n" +
 	"\x11snapshot_restored\x18i \x01(\v2 .varve.event.v1.SnapshotRestoredH\x00R\x10snapshotRestored\x12R\n" +
 	"\x12snapshot_abandoned\x18j \x01(\v2!.varve.event.v1.SnapshotAbandonedH\x00R\x11snapshotAbandoned\x12I\n" +
@@ -13909,7 +14052,7 @@ const file_log_eventpb_event_proto_rawDesc = "" +
 	"\tNamedPort\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
 	"\bprotocol\x18\x02 \x01(\rR\bprotocol\x12\x12\n" +
-	"\x04port\x18\x03 \x01(\rR\x04port\"\x94\x06\n" +
+	"\x04port\x18\x03 \x01(\rR\x04port\"\xb4\x06\n" +
 	"\n" +
 	"NodeJoined\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1c\n" +
@@ -13934,7 +14077,10 @@ const file_log_eventpb_event_proto_rawDesc = "" +
 	"\vcorrections\x18\x12 \x01(\v2\x1b.varve.event.v1.CorrectionsR\vcorrections\x12#\n" +
 	"\renable_policy\x18\x13 \x01(\tR\fenablePolicy\x12\x17\n" +
 	"\alb_mode\x18\x14 \x01(\tR\x06lbMode\x12\x1a\n" +
-	"\bgateways\x18\x15 \x03(\fR\bgateways\x1a9\n" +
+	"\bgateways\x18\x15 \x03(\fR\bgateways\x12\x1e\n" +
+	"\n" +
+	"vocabulary\x18\x16 \x03(\tR\n" +
+	"vocabulary\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xb9\x01\n" +
@@ -14207,7 +14353,12 @@ const file_log_eventpb_event_proto_rawDesc = "" +
 	"\tipv4_pool\x18\x01 \x01(\v2\x14.varve.event.v1.PoolR\bipv4Pool\x121\n" +
 	"\tipv6_pool\x18\x02 \x01(\v2\x14.varve.event.v1.PoolR\bipv6Pool\x12*\n" +
 	"\x11service_ipv4_cidr\x18\x10 \x01(\tR\x0fserviceIpv4Cidr\x12*\n" +
-	"\x11service_ipv6_cidr\x18\x11 \x01(\tR\x0fserviceIpv6Cidr\"v\n" +
+	"\x11service_ipv6_cidr\x18\x11 \x01(\tR\x0fserviceIpv6Cidr\"K\n" +
+	"\x0fUpgradeFinished\x12\x18\n" +
+	"\aversion\x18\x01 \x01(\tR\aversion\x12\x1e\n" +
+	"\n" +
+	"vocabulary\x18\x02 \x03(\tR\n" +
+	"vocabulary\"v\n" +
 	"\x12CorrectionsEnabled\x12=\n" +
 	"\vcorrections\x18\x01 \x01(\v2\x1b.varve.event.v1.CorrectionsR\vcorrections\x12!\n" +
 	"\funless_wider\x18\x02 \x01(\bR\vunlessWider\"\xcd\x03\n" +
@@ -14341,7 +14492,7 @@ const file_log_eventpb_event_proto_rawDesc = "" +
 	"\rfirst_unix_ns\x18\x02 \x01(\x03R\vfirstUnixNs\"2\n" +
 	"\x04Note\x12\x16\n" +
 	"\x06stream\x18\x01 \x01(\tR\x06stream\x12\x12\n" +
-	"\x04json\x18\x02 \x01(\tR\x04json\"\xaa\x04\n" +
+	"\x04json\x18\x02 \x01(\tR\x04json\"\xe5\x04\n" +
 	"\x0eSnapshotHeader\x12\x16\n" +
 	"\x06format\x18\x01 \x01(\rR\x06format\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12\x14\n" +
@@ -14357,7 +14508,11 @@ const file_log_eventpb_event_proto_rawDesc = "" +
 	" \x01(\v2 .varve.event.v1.SnapshotRecoveryR\brecovery\x12<\n" +
 	"\tset_backs\x18\x10 \x03(\v2\x1f.varve.event.v1.SnapshotSetBackR\bsetBacks\x12<\n" +
 	"\brotation\x18\x11 \x01(\v2 .varve.event.v1.SnapshotRotationR\brotation\x12?\n" +
-	"\tforgotten\x18\x12 \x01(\v2!.varve.event.v1.SnapshotForgottenR\tforgotten\"G\n" +
+	"\tforgotten\x18\x12 \x01(\v2!.varve.event.v1.SnapshotForgottenR\tforgotten\x129\n" +
+	"\aupgrade\x18\x13 \x01(\v2\x1f.varve.event.v1.SnapshotUpgradeR\aupgrade\"j\n" +
+	"\x0fSnapshotUpgrade\x12;\n" +
+	"\bfinished\x18\x01 \x01(\v2\x1f.varve.event.v1.UpgradeFinishedR\bfinished\x12\x1a\n" +
+	"\brevision\x18\x02 \x01(\x04R\brevision\"G\n" +
 	"\x11SnapshotForgotten\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x16\n" +
 	"\x06filter\x18\x02 \x01(\fR\x06filter\"\x8e\x01\n" +
@@ -14766,7 +14921,7 @@ func file_log_eventpb_event_proto_rawDescGZIP() []byte {
 }
 
 var file_log_eventpb_event_proto_enumTypes = make([]protoimpl.EnumInfo, 11)
-var file_log_eventpb_event_proto_msgTypes = make([]protoimpl.MessageInfo, 169)
+var file_log_eventpb_event_proto_msgTypes = make([]protoimpl.MessageInfo, 171)
 var file_log_eventpb_event_proto_goTypes = []any{
 	(Role)(0),                      // 0: varve.event.v1.Role
 	(PolicyKind)(0),                // 1: varve.event.v1.PolicyKind
@@ -14857,97 +15012,99 @@ var file_log_eventpb_event_proto_goTypes = []any{
 	(*KeysRotated)(nil),            // 86: varve.event.v1.KeysRotated
 	(*Encryption)(nil),             // 87: varve.event.v1.Encryption
 	(*ClusterConfigured)(nil),      // 88: varve.event.v1.ClusterConfigured
-	(*CorrectionsEnabled)(nil),     // 89: varve.event.v1.CorrectionsEnabled
-	(*Corrections)(nil),            // 90: varve.event.v1.Corrections
-	(*Pool)(nil),                   // 91: varve.event.v1.Pool
-	(*NodeRangeAdded)(nil),         // 92: varve.event.v1.NodeRangeAdded
-	(*SnapshotStaged)(nil),         // 93: varve.event.v1.SnapshotStaged
-	(*ObjectsRestored)(nil),        // 94: varve.event.v1.ObjectsRestored
-	(*Object)(nil),                 // 95: varve.event.v1.Object
-	(*ServiceObject)(nil),          // 96: varve.event.v1.ServiceObject
-	(*SnapshotRestored)(nil),       // 97: varve.event.v1.SnapshotRestored
-	(*SnapshotSource)(nil),         // 98: varve.event.v1.SnapshotSource
-	(*SnapshotAbandoned)(nil),      // 99: varve.event.v1.SnapshotAbandoned
-	(*BackupRestored)(nil),         // 100: varve.event.v1.BackupRestored
-	(*ClusterRecovered)(nil),       // 101: varve.event.v1.ClusterRecovered
-	(*Head)(nil),                   // 102: varve.event.v1.Head
-	(*SignedHead)(nil),             // 103: varve.event.v1.SignedHead
-	(*SessionOpened)(nil),          // 104: varve.event.v1.SessionOpened
-	(*CredentialIssued)(nil),       // 105: varve.event.v1.CredentialIssued
-	(*CredentialRevoked)(nil),      // 106: varve.event.v1.CredentialRevoked
-	(*CaRotated)(nil),              // 107: varve.event.v1.CaRotated
-	(*CaRetired)(nil),              // 108: varve.event.v1.CaRetired
-	(*TimeSetBack)(nil),            // 109: varve.event.v1.TimeSetBack
-	(*Note)(nil),                   // 110: varve.event.v1.Note
-	(*SnapshotHeader)(nil),         // 111: varve.event.v1.SnapshotHeader
-	(*SnapshotForgotten)(nil),      // 112: varve.event.v1.SnapshotForgotten
-	(*SnapshotRotation)(nil),       // 113: varve.event.v1.SnapshotRotation
-	(*SnapshotRecovery)(nil),       // 114: varve.event.v1.SnapshotRecovery
-	(*SnapshotSetBack)(nil),        // 115: varve.event.v1.SnapshotSetBack
-	(*SnapshotCorrection)(nil),     // 116: varve.event.v1.SnapshotCorrection
-	(*SnapshotRecord)(nil),         // 117: varve.event.v1.SnapshotRecord
-	(*SnapshotNamespace)(nil),      // 118: varve.event.v1.SnapshotNamespace
-	(*SnapshotNode)(nil),           // 119: varve.event.v1.SnapshotNode
-	(*SnapshotNodeKey)(nil),        // 120: varve.event.v1.SnapshotNodeKey
-	(*SnapshotIdentity)(nil),       // 121: varve.event.v1.SnapshotIdentity
-	(*SnapshotEndpoint)(nil),       // 122: varve.event.v1.SnapshotEndpoint
-	(*SnapshotName)(nil),           // 123: varve.event.v1.SnapshotName
-	(*SnapshotNameAddress)(nil),    // 124: varve.event.v1.SnapshotNameAddress
-	(*SnapshotPolicy)(nil),         // 125: varve.event.v1.SnapshotPolicy
-	(*SnapshotRequest)(nil),        // 126: varve.event.v1.SnapshotRequest
-	(*SnapshotSession)(nil),        // 127: varve.event.v1.SnapshotSession
-	(*SnapshotAnswer)(nil),         // 128: varve.event.v1.SnapshotAnswer
-	(*SnapshotNote)(nil),           // 129: varve.event.v1.SnapshotNote
-	(*SnapshotPart)(nil),           // 130: varve.event.v1.SnapshotPart
-	(*SnapshotRewind)(nil),         // 131: varve.event.v1.SnapshotRewind
-	(*SnapshotCredential)(nil),     // 132: varve.event.v1.SnapshotCredential
-	(*SnapshotWorkload)(nil),       // 133: varve.event.v1.SnapshotWorkload
-	(*SnapshotSettings)(nil),       // 134: varve.event.v1.SnapshotSettings
-	(*SnapshotService)(nil),        // 135: varve.event.v1.SnapshotService
-	(*SnapshotBackends)(nil),       // 136: varve.event.v1.SnapshotBackends
-	(*SnapshotBackend)(nil),        // 137: varve.event.v1.SnapshotBackend
-	(*SnapshotRemoteEndpoint)(nil), // 138: varve.event.v1.SnapshotRemoteEndpoint
-	(*SnapshotCluster)(nil),        // 139: varve.event.v1.SnapshotCluster
-	(*SnapshotExport)(nil),         // 140: varve.event.v1.SnapshotExport
-	(*ArchiveHeader)(nil),          // 141: varve.event.v1.ArchiveHeader
-	(*SnapshotGroup)(nil),          // 142: varve.event.v1.SnapshotGroup
-	(*EdgeRef)(nil),                // 143: varve.event.v1.EdgeRef
-	(*EdgeSet)(nil),                // 144: varve.event.v1.EdgeSet
-	(*EdgeDeleted)(nil),            // 145: varve.event.v1.EdgeDeleted
-	(*AddressPool)(nil),            // 146: varve.event.v1.AddressPool
-	(*AddressBlock)(nil),           // 147: varve.event.v1.AddressBlock
-	(*L2Policy)(nil),               // 148: varve.event.v1.L2Policy
-	(*BgpCluster)(nil),             // 149: varve.event.v1.BgpCluster
-	(*BgpInstance)(nil),            // 150: varve.event.v1.BgpInstance
-	(*BgpPeer)(nil),                // 151: varve.event.v1.BgpPeer
-	(*BgpPeerConfig)(nil),          // 152: varve.event.v1.BgpPeerConfig
-	(*BgpFamily)(nil),              // 153: varve.event.v1.BgpFamily
-	(*Bfd)(nil),                    // 154: varve.event.v1.Bfd
-	(*BgpAdvertisements)(nil),      // 155: varve.event.v1.BgpAdvertisements
-	(*BgpAdvertisement)(nil),       // 156: varve.event.v1.BgpAdvertisement
-	(*BgpCommunity)(nil),           // 157: varve.event.v1.BgpCommunity
-	(*BgpLargeCommunity)(nil),      // 158: varve.event.v1.BgpLargeCommunity
-	(*BgpOverride)(nil),            // 159: varve.event.v1.BgpOverride
-	(*BgpInstanceOverride)(nil),    // 160: varve.event.v1.BgpInstanceOverride
-	(*BgpPeerOverride)(nil),        // 161: varve.event.v1.BgpPeerOverride
-	(*AddressesMoved)(nil),         // 162: varve.event.v1.AddressesMoved
-	(*AddressMove)(nil),            // 163: varve.event.v1.AddressMove
-	(*Allocation)(nil),             // 164: varve.event.v1.Allocation
-	(*AllocatedAddress)(nil),       // 165: varve.event.v1.AllocatedAddress
-	(*SnapshotEdge)(nil),           // 166: varve.event.v1.SnapshotEdge
-	(*SnapshotCondition)(nil),      // 167: varve.event.v1.SnapshotCondition
-	(*SnapshotAnnouncer)(nil),      // 168: varve.event.v1.SnapshotAnnouncer
-	nil,                            // 169: varve.event.v1.NamespaceSet.LabelsEntry
-	nil,                            // 170: varve.event.v1.EndpointCreated.LabelsEntry
-	nil,                            // 171: varve.event.v1.EndpointUpdated.LabelsEntry
-	nil,                            // 172: varve.event.v1.WorkloadSet.LabelsEntry
-	nil,                            // 173: varve.event.v1.NodeJoined.LabelsEntry
-	nil,                            // 174: varve.event.v1.NodeLabelled.LabelsEntry
-	nil,                            // 175: varve.event.v1.ServiceSet.LabelsEntry
-	nil,                            // 176: varve.event.v1.ServiceSet.AnnotationsEntry
-	nil,                            // 177: varve.event.v1.ServiceSet.SelectorEntry
-	nil,                            // 178: varve.event.v1.SnapshotNode.OrchestratorLabelsEntry
-	nil,                            // 179: varve.event.v1.EdgeSet.LabelsEntry
+	(*UpgradeFinished)(nil),        // 89: varve.event.v1.UpgradeFinished
+	(*CorrectionsEnabled)(nil),     // 90: varve.event.v1.CorrectionsEnabled
+	(*Corrections)(nil),            // 91: varve.event.v1.Corrections
+	(*Pool)(nil),                   // 92: varve.event.v1.Pool
+	(*NodeRangeAdded)(nil),         // 93: varve.event.v1.NodeRangeAdded
+	(*SnapshotStaged)(nil),         // 94: varve.event.v1.SnapshotStaged
+	(*ObjectsRestored)(nil),        // 95: varve.event.v1.ObjectsRestored
+	(*Object)(nil),                 // 96: varve.event.v1.Object
+	(*ServiceObject)(nil),          // 97: varve.event.v1.ServiceObject
+	(*SnapshotRestored)(nil),       // 98: varve.event.v1.SnapshotRestored
+	(*SnapshotSource)(nil),         // 99: varve.event.v1.SnapshotSource
+	(*SnapshotAbandoned)(nil),      // 100: varve.event.v1.SnapshotAbandoned
+	(*BackupRestored)(nil),         // 101: varve.event.v1.BackupRestored
+	(*ClusterRecovered)(nil),       // 102: varve.event.v1.ClusterRecovered
+	(*Head)(nil),                   // 103: varve.event.v1.Head
+	(*SignedHead)(nil),             // 104: varve.event.v1.SignedHead
+	(*SessionOpened)(nil),          // 105: varve.event.v1.SessionOpened
+	(*CredentialIssued)(nil),       // 106: varve.event.v1.CredentialIssued
+	(*CredentialRevoked)(nil),      // 107: varve.event.v1.CredentialRevoked
+	(*CaRotated)(nil),              // 108: varve.event.v1.CaRotated
+	(*CaRetired)(nil),              // 109: varve.event.v1.CaRetired
+	(*TimeSetBack)(nil),            // 110: varve.event.v1.TimeSetBack
+	(*Note)(nil),                   // 111: varve.event.v1.Note
+	(*SnapshotHeader)(nil),         // 112: varve.event.v1.SnapshotHeader
+	(*SnapshotUpgrade)(nil),        // 113: varve.event.v1.SnapshotUpgrade
+	(*SnapshotForgotten)(nil),      // 114: varve.event.v1.SnapshotForgotten
+	(*SnapshotRotation)(nil),       // 115: varve.event.v1.SnapshotRotation
+	(*SnapshotRecovery)(nil),       // 116: varve.event.v1.SnapshotRecovery
+	(*SnapshotSetBack)(nil),        // 117: varve.event.v1.SnapshotSetBack
+	(*SnapshotCorrection)(nil),     // 118: varve.event.v1.SnapshotCorrection
+	(*SnapshotRecord)(nil),         // 119: varve.event.v1.SnapshotRecord
+	(*SnapshotNamespace)(nil),      // 120: varve.event.v1.SnapshotNamespace
+	(*SnapshotNode)(nil),           // 121: varve.event.v1.SnapshotNode
+	(*SnapshotNodeKey)(nil),        // 122: varve.event.v1.SnapshotNodeKey
+	(*SnapshotIdentity)(nil),       // 123: varve.event.v1.SnapshotIdentity
+	(*SnapshotEndpoint)(nil),       // 124: varve.event.v1.SnapshotEndpoint
+	(*SnapshotName)(nil),           // 125: varve.event.v1.SnapshotName
+	(*SnapshotNameAddress)(nil),    // 126: varve.event.v1.SnapshotNameAddress
+	(*SnapshotPolicy)(nil),         // 127: varve.event.v1.SnapshotPolicy
+	(*SnapshotRequest)(nil),        // 128: varve.event.v1.SnapshotRequest
+	(*SnapshotSession)(nil),        // 129: varve.event.v1.SnapshotSession
+	(*SnapshotAnswer)(nil),         // 130: varve.event.v1.SnapshotAnswer
+	(*SnapshotNote)(nil),           // 131: varve.event.v1.SnapshotNote
+	(*SnapshotPart)(nil),           // 132: varve.event.v1.SnapshotPart
+	(*SnapshotRewind)(nil),         // 133: varve.event.v1.SnapshotRewind
+	(*SnapshotCredential)(nil),     // 134: varve.event.v1.SnapshotCredential
+	(*SnapshotWorkload)(nil),       // 135: varve.event.v1.SnapshotWorkload
+	(*SnapshotSettings)(nil),       // 136: varve.event.v1.SnapshotSettings
+	(*SnapshotService)(nil),        // 137: varve.event.v1.SnapshotService
+	(*SnapshotBackends)(nil),       // 138: varve.event.v1.SnapshotBackends
+	(*SnapshotBackend)(nil),        // 139: varve.event.v1.SnapshotBackend
+	(*SnapshotRemoteEndpoint)(nil), // 140: varve.event.v1.SnapshotRemoteEndpoint
+	(*SnapshotCluster)(nil),        // 141: varve.event.v1.SnapshotCluster
+	(*SnapshotExport)(nil),         // 142: varve.event.v1.SnapshotExport
+	(*ArchiveHeader)(nil),          // 143: varve.event.v1.ArchiveHeader
+	(*SnapshotGroup)(nil),          // 144: varve.event.v1.SnapshotGroup
+	(*EdgeRef)(nil),                // 145: varve.event.v1.EdgeRef
+	(*EdgeSet)(nil),                // 146: varve.event.v1.EdgeSet
+	(*EdgeDeleted)(nil),            // 147: varve.event.v1.EdgeDeleted
+	(*AddressPool)(nil),            // 148: varve.event.v1.AddressPool
+	(*AddressBlock)(nil),           // 149: varve.event.v1.AddressBlock
+	(*L2Policy)(nil),               // 150: varve.event.v1.L2Policy
+	(*BgpCluster)(nil),             // 151: varve.event.v1.BgpCluster
+	(*BgpInstance)(nil),            // 152: varve.event.v1.BgpInstance
+	(*BgpPeer)(nil),                // 153: varve.event.v1.BgpPeer
+	(*BgpPeerConfig)(nil),          // 154: varve.event.v1.BgpPeerConfig
+	(*BgpFamily)(nil),              // 155: varve.event.v1.BgpFamily
+	(*Bfd)(nil),                    // 156: varve.event.v1.Bfd
+	(*BgpAdvertisements)(nil),      // 157: varve.event.v1.BgpAdvertisements
+	(*BgpAdvertisement)(nil),       // 158: varve.event.v1.BgpAdvertisement
+	(*BgpCommunity)(nil),           // 159: varve.event.v1.BgpCommunity
+	(*BgpLargeCommunity)(nil),      // 160: varve.event.v1.BgpLargeCommunity
+	(*BgpOverride)(nil),            // 161: varve.event.v1.BgpOverride
+	(*BgpInstanceOverride)(nil),    // 162: varve.event.v1.BgpInstanceOverride
+	(*BgpPeerOverride)(nil),        // 163: varve.event.v1.BgpPeerOverride
+	(*AddressesMoved)(nil),         // 164: varve.event.v1.AddressesMoved
+	(*AddressMove)(nil),            // 165: varve.event.v1.AddressMove
+	(*Allocation)(nil),             // 166: varve.event.v1.Allocation
+	(*AllocatedAddress)(nil),       // 167: varve.event.v1.AllocatedAddress
+	(*SnapshotEdge)(nil),           // 168: varve.event.v1.SnapshotEdge
+	(*SnapshotCondition)(nil),      // 169: varve.event.v1.SnapshotCondition
+	(*SnapshotAnnouncer)(nil),      // 170: varve.event.v1.SnapshotAnnouncer
+	nil,                            // 171: varve.event.v1.NamespaceSet.LabelsEntry
+	nil,                            // 172: varve.event.v1.EndpointCreated.LabelsEntry
+	nil,                            // 173: varve.event.v1.EndpointUpdated.LabelsEntry
+	nil,                            // 174: varve.event.v1.WorkloadSet.LabelsEntry
+	nil,                            // 175: varve.event.v1.NodeJoined.LabelsEntry
+	nil,                            // 176: varve.event.v1.NodeLabelled.LabelsEntry
+	nil,                            // 177: varve.event.v1.ServiceSet.LabelsEntry
+	nil,                            // 178: varve.event.v1.ServiceSet.AnnotationsEntry
+	nil,                            // 179: varve.event.v1.ServiceSet.SelectorEntry
+	nil,                            // 180: varve.event.v1.SnapshotNode.OrchestratorLabelsEntry
+	nil,                            // 181: varve.event.v1.EdgeSet.LabelsEntry
 }
 var file_log_eventpb_event_proto_depIdxs = []int32{
 	12,  // 0: varve.event.v1.Event.actor:type_name -> varve.event.v1.Actor
@@ -14984,236 +15141,239 @@ var file_log_eventpb_event_proto_depIdxs = []int32{
 	86,  // 31: varve.event.v1.Event.keys_rotated:type_name -> varve.event.v1.KeysRotated
 	78,  // 32: varve.event.v1.Event.group_changed:type_name -> varve.event.v1.GroupChanged
 	80,  // 33: varve.event.v1.Event.group_forgotten:type_name -> varve.event.v1.GroupForgotten
-	144, // 34: varve.event.v1.Event.edge_set:type_name -> varve.event.v1.EdgeSet
-	145, // 35: varve.event.v1.Event.edge_deleted:type_name -> varve.event.v1.EdgeDeleted
-	162, // 36: varve.event.v1.Event.addresses_moved:type_name -> varve.event.v1.AddressesMoved
+	146, // 34: varve.event.v1.Event.edge_set:type_name -> varve.event.v1.EdgeSet
+	147, // 35: varve.event.v1.Event.edge_deleted:type_name -> varve.event.v1.EdgeDeleted
+	164, // 36: varve.event.v1.Event.addresses_moved:type_name -> varve.event.v1.AddressesMoved
 	88,  // 37: varve.event.v1.Event.cluster_configured:type_name -> varve.event.v1.ClusterConfigured
-	92,  // 38: varve.event.v1.Event.node_range_added:type_name -> varve.event.v1.NodeRangeAdded
-	89,  // 39: varve.event.v1.Event.corrections_enabled:type_name -> varve.event.v1.CorrectionsEnabled
-	93,  // 40: varve.event.v1.Event.snapshot_staged:type_name -> varve.event.v1.SnapshotStaged
-	97,  // 41: varve.event.v1.Event.snapshot_restored:type_name -> varve.event.v1.SnapshotRestored
-	99,  // 42: varve.event.v1.Event.snapshot_abandoned:type_name -> varve.event.v1.SnapshotAbandoned
-	100, // 43: varve.event.v1.Event.backup_restored:type_name -> varve.event.v1.BackupRestored
-	101, // 44: varve.event.v1.Event.cluster_recovered:type_name -> varve.event.v1.ClusterRecovered
-	94,  // 45: varve.event.v1.Event.objects_restored:type_name -> varve.event.v1.ObjectsRestored
-	104, // 46: varve.event.v1.Event.session_opened:type_name -> varve.event.v1.SessionOpened
-	110, // 47: varve.event.v1.Event.note:type_name -> varve.event.v1.Note
-	105, // 48: varve.event.v1.Event.credential_issued:type_name -> varve.event.v1.CredentialIssued
-	106, // 49: varve.event.v1.Event.credential_revoked:type_name -> varve.event.v1.CredentialRevoked
-	109, // 50: varve.event.v1.Event.time_set_back:type_name -> varve.event.v1.TimeSetBack
-	107, // 51: varve.event.v1.Event.ca_rotated:type_name -> varve.event.v1.CaRotated
-	108, // 52: varve.event.v1.Event.ca_retired:type_name -> varve.event.v1.CaRetired
-	0,   // 53: varve.event.v1.Actor.role:type_name -> varve.event.v1.Role
-	13,  // 54: varve.event.v1.Actor.scope:type_name -> varve.event.v1.Scope
-	1,   // 55: varve.event.v1.PolicyRef.kind:type_name -> varve.event.v1.PolicyKind
-	15,  // 56: varve.event.v1.PolicySet.ref:type_name -> varve.event.v1.PolicyRef
-	19,  // 57: varve.event.v1.PolicySet.specs:type_name -> varve.event.v1.PolicySpec
-	17,  // 58: varve.event.v1.PolicySet.cidr_group:type_name -> varve.event.v1.CidrGroup
-	27,  // 59: varve.event.v1.CidrGroup.labels:type_name -> varve.event.v1.GroupLabel
-	15,  // 60: varve.event.v1.PolicyDeleted.ref:type_name -> varve.event.v1.PolicyRef
-	34,  // 61: varve.event.v1.PolicySpec.subject:type_name -> varve.event.v1.Selector
-	20,  // 62: varve.event.v1.PolicySpec.ingress:type_name -> varve.event.v1.Rule
-	20,  // 63: varve.event.v1.PolicySpec.egress:type_name -> varve.event.v1.Rule
-	20,  // 64: varve.event.v1.PolicySpec.ingress_deny:type_name -> varve.event.v1.Rule
-	20,  // 65: varve.event.v1.PolicySpec.egress_deny:type_name -> varve.event.v1.Rule
-	2,   // 66: varve.event.v1.PolicySpec.tier:type_name -> varve.event.v1.Tier
-	21,  // 67: varve.event.v1.Rule.peers:type_name -> varve.event.v1.Peer
-	29,  // 68: varve.event.v1.Rule.ports:type_name -> varve.event.v1.Port
-	8,   // 69: varve.event.v1.Rule.action:type_name -> varve.event.v1.Rule.Action
-	34,  // 70: varve.event.v1.Peer.endpoints:type_name -> varve.event.v1.Selector
-	28,  // 71: varve.event.v1.Peer.cidr:type_name -> varve.event.v1.Cidr
-	24,  // 72: varve.event.v1.Peer.fqdn:type_name -> varve.event.v1.FqdnSelector
-	25,  // 73: varve.event.v1.Peer.aws_group:type_name -> varve.event.v1.AwsGroup
-	23,  // 74: varve.event.v1.Peer.service:type_name -> varve.event.v1.ServicePeer
-	26,  // 75: varve.event.v1.Peer.file_group:type_name -> varve.event.v1.FileGroup
-	22,  // 76: varve.event.v1.Peer.cidr_group:type_name -> varve.event.v1.CidrGroupPeer
-	34,  // 77: varve.event.v1.Peer.nodes:type_name -> varve.event.v1.Selector
-	34,  // 78: varve.event.v1.CidrGroupPeer.labels:type_name -> varve.event.v1.Selector
-	34,  // 79: varve.event.v1.ServicePeer.labels:type_name -> varve.event.v1.Selector
-	27,  // 80: varve.event.v1.AwsGroup.labels:type_name -> varve.event.v1.GroupLabel
-	30,  // 81: varve.event.v1.Port.dns:type_name -> varve.event.v1.DnsRules
-	31,  // 82: varve.event.v1.Port.http:type_name -> varve.event.v1.HttpRules
-	24,  // 83: varve.event.v1.DnsRules.names:type_name -> varve.event.v1.FqdnSelector
-	32,  // 84: varve.event.v1.HttpRules.rules:type_name -> varve.event.v1.HttpRule
-	33,  // 85: varve.event.v1.HttpRule.headers:type_name -> varve.event.v1.HttpHeader
-	9,   // 86: varve.event.v1.HttpHeader.mismatch:type_name -> varve.event.v1.HttpHeader.Mismatch
-	35,  // 87: varve.event.v1.Selector.requirements:type_name -> varve.event.v1.Requirement
-	10,  // 88: varve.event.v1.Requirement.operator:type_name -> varve.event.v1.Requirement.Operator
-	169, // 89: varve.event.v1.NamespaceSet.labels:type_name -> varve.event.v1.NamespaceSet.LabelsEntry
-	38,  // 90: varve.event.v1.EndpointCreated.ref:type_name -> varve.event.v1.EndpointRef
-	170, // 91: varve.event.v1.EndpointCreated.labels:type_name -> varve.event.v1.EndpointCreated.LabelsEntry
-	44,  // 92: varve.event.v1.EndpointCreated.named_ports:type_name -> varve.event.v1.NamedPort
-	3,   // 93: varve.event.v1.EndpointCreated.sock_ops:type_name -> varve.event.v1.SockOps
-	38,  // 94: varve.event.v1.EndpointUpdated.ref:type_name -> varve.event.v1.EndpointRef
-	171, // 95: varve.event.v1.EndpointUpdated.labels:type_name -> varve.event.v1.EndpointUpdated.LabelsEntry
-	44,  // 96: varve.event.v1.EndpointUpdated.named_ports:type_name -> varve.event.v1.NamedPort
-	3,   // 97: varve.event.v1.EndpointUpdated.sock_ops:type_name -> varve.event.v1.SockOps
-	38,  // 98: varve.event.v1.EndpointDeleted.ref:type_name -> varve.event.v1.EndpointRef
-	38,  // 99: varve.event.v1.WorkloadSet.ref:type_name -> varve.event.v1.EndpointRef
-	172, // 100: varve.event.v1.WorkloadSet.labels:type_name -> varve.event.v1.WorkloadSet.LabelsEntry
-	44,  // 101: varve.event.v1.WorkloadSet.named_ports:type_name -> varve.event.v1.NamedPort
-	38,  // 102: varve.event.v1.WorkloadDeleted.ref:type_name -> varve.event.v1.EndpointRef
-	173, // 103: varve.event.v1.NodeJoined.labels:type_name -> varve.event.v1.NodeJoined.LabelsEntry
-	90,  // 104: varve.event.v1.NodeJoined.corrections:type_name -> varve.event.v1.Corrections
-	174, // 105: varve.event.v1.NodeLabelled.labels:type_name -> varve.event.v1.NodeLabelled.LabelsEntry
-	50,  // 106: varve.event.v1.ServiceSet.ref:type_name -> varve.event.v1.ServiceRef
-	4,   // 107: varve.event.v1.ServiceSet.type:type_name -> varve.event.v1.ServiceType
-	175, // 108: varve.event.v1.ServiceSet.labels:type_name -> varve.event.v1.ServiceSet.LabelsEntry
-	176, // 109: varve.event.v1.ServiceSet.annotations:type_name -> varve.event.v1.ServiceSet.AnnotationsEntry
-	52,  // 110: varve.event.v1.ServiceSet.ports:type_name -> varve.event.v1.ServicePort
-	5,   // 111: varve.event.v1.ServiceSet.traffic_distribution:type_name -> varve.event.v1.TrafficDistribution
-	177, // 112: varve.event.v1.ServiceSet.selector:type_name -> varve.event.v1.ServiceSet.SelectorEntry
-	53,  // 113: varve.event.v1.ServiceSet.health_check:type_name -> varve.event.v1.HealthCheck
-	50,  // 114: varve.event.v1.ServiceDeleted.ref:type_name -> varve.event.v1.ServiceRef
-	54,  // 115: varve.event.v1.BackendsChanged.ref:type_name -> varve.event.v1.BackendsRef
-	57,  // 116: varve.event.v1.BackendsChanged.ports:type_name -> varve.event.v1.BackendPorts
-	59,  // 117: varve.event.v1.BackendsChanged.changed:type_name -> varve.event.v1.Backend
-	58,  // 118: varve.event.v1.BackendPorts.ports:type_name -> varve.event.v1.BackendPort
-	54,  // 119: varve.event.v1.BackendsDeleted.ref:type_name -> varve.event.v1.BackendsRef
-	50,  // 120: varve.event.v1.BackendsChecked.service:type_name -> varve.event.v1.ServiceRef
-	63,  // 121: varve.event.v1.DnsChanged.endpoints:type_name -> varve.event.v1.DnsNames
-	38,  // 122: varve.event.v1.DnsNames.ref:type_name -> varve.event.v1.EndpointRef
-	64,  // 123: varve.event.v1.DnsNames.names:type_name -> varve.event.v1.DnsName
-	38,  // 124: varve.event.v1.DnsObserved.ref:type_name -> varve.event.v1.EndpointRef
-	66,  // 125: varve.event.v1.DnsObserved.addresses:type_name -> varve.event.v1.DnsAddress
-	38,  // 126: varve.event.v1.DnsCollected.ref:type_name -> varve.event.v1.EndpointRef
-	75,  // 127: varve.event.v1.ClusterChanged.nodes:type_name -> varve.event.v1.RemoteNode
-	76,  // 128: varve.event.v1.ClusterChanged.identities:type_name -> varve.event.v1.LabelSet
-	77,  // 129: varve.event.v1.ClusterChanged.endpoints:type_name -> varve.event.v1.RemoteEndpoint
-	38,  // 130: varve.event.v1.ClusterChanged.endpoints_removed:type_name -> varve.event.v1.EndpointRef
-	56,  // 131: varve.event.v1.ClusterChanged.backends:type_name -> varve.event.v1.BackendsChanged
-	54,  // 132: varve.event.v1.ClusterChanged.backends_removed:type_name -> varve.event.v1.BackendsRef
-	73,  // 133: varve.event.v1.ClusterChanged.exports:type_name -> varve.event.v1.ServiceExport
-	50,  // 134: varve.event.v1.ClusterChanged.exports_removed:type_name -> varve.event.v1.ServiceRef
-	50,  // 135: varve.event.v1.ServiceExported.ref:type_name -> varve.event.v1.ServiceRef
-	50,  // 136: varve.event.v1.ServiceUnexported.ref:type_name -> varve.event.v1.ServiceRef
-	51,  // 137: varve.event.v1.ServiceExport.service:type_name -> varve.event.v1.ServiceSet
-	87,  // 138: varve.event.v1.RemoteNode.encryption:type_name -> varve.event.v1.Encryption
-	38,  // 139: varve.event.v1.RemoteEndpoint.ref:type_name -> varve.event.v1.EndpointRef
-	44,  // 140: varve.event.v1.RemoteEndpoint.named_ports:type_name -> varve.event.v1.NamedPort
-	21,  // 141: varve.event.v1.GroupChanged.group:type_name -> varve.event.v1.Peer
-	79,  // 142: varve.event.v1.GroupChanged.members:type_name -> varve.event.v1.GroupMember
-	84,  // 143: varve.event.v1.NodeEncrypted.keys:type_name -> varve.event.v1.EncryptionKey
-	85,  // 144: varve.event.v1.NodeEncrypted.clusters:type_name -> varve.event.v1.ClusterReady
-	82,  // 145: varve.event.v1.NodeEncrypted.scope:type_name -> varve.event.v1.EncryptionScope
-	83,  // 146: varve.event.v1.EncryptionScope.exempt:type_name -> varve.event.v1.ExemptPort
-	84,  // 147: varve.event.v1.Encryption.keys:type_name -> varve.event.v1.EncryptionKey
-	85,  // 148: varve.event.v1.Encryption.clusters:type_name -> varve.event.v1.ClusterReady
-	82,  // 149: varve.event.v1.Encryption.scope:type_name -> varve.event.v1.EncryptionScope
-	91,  // 150: varve.event.v1.ClusterConfigured.ipv4_pool:type_name -> varve.event.v1.Pool
-	91,  // 151: varve.event.v1.ClusterConfigured.ipv6_pool:type_name -> varve.event.v1.Pool
-	90,  // 152: varve.event.v1.CorrectionsEnabled.corrections:type_name -> varve.event.v1.Corrections
-	36,  // 153: varve.event.v1.SnapshotStaged.namespaces:type_name -> varve.event.v1.NamespaceSet
-	16,  // 154: varve.event.v1.SnapshotStaged.policies:type_name -> varve.event.v1.PolicySet
-	95,  // 155: varve.event.v1.SnapshotStaged.objects:type_name -> varve.event.v1.Object
-	95,  // 156: varve.event.v1.ObjectsRestored.objects:type_name -> varve.event.v1.Object
-	98,  // 157: varve.event.v1.ObjectsRestored.source:type_name -> varve.event.v1.SnapshotSource
-	36,  // 158: varve.event.v1.Object.namespace:type_name -> varve.event.v1.NamespaceSet
-	16,  // 159: varve.event.v1.Object.policy:type_name -> varve.event.v1.PolicySet
-	96,  // 160: varve.event.v1.Object.service:type_name -> varve.event.v1.ServiceObject
-	56,  // 161: varve.event.v1.Object.backends:type_name -> varve.event.v1.BackendsChanged
-	71,  // 162: varve.event.v1.Object.export:type_name -> varve.event.v1.ServiceExported
-	144, // 163: varve.event.v1.Object.edge:type_name -> varve.event.v1.EdgeSet
-	88,  // 164: varve.event.v1.Object.settings:type_name -> varve.event.v1.ClusterConfigured
-	48,  // 165: varve.event.v1.Object.node_labels:type_name -> varve.event.v1.NodeLabelled
-	68,  // 166: varve.event.v1.Object.cluster:type_name -> varve.event.v1.ClusterConnected
-	51,  // 167: varve.event.v1.ServiceObject.set:type_name -> varve.event.v1.ServiceSet
-	164, // 168: varve.event.v1.ServiceObject.allocation:type_name -> varve.event.v1.Allocation
-	98,  // 169: varve.event.v1.SnapshotRestored.source:type_name -> varve.event.v1.SnapshotSource
-	6,   // 170: varve.event.v1.CredentialIssued.kind:type_name -> varve.event.v1.CredentialKind
-	0,   // 171: varve.event.v1.CredentialIssued.role:type_name -> varve.event.v1.Role
-	13,  // 172: varve.event.v1.CredentialIssued.scope:type_name -> varve.event.v1.Scope
-	116, // 173: varve.event.v1.SnapshotHeader.corrections:type_name -> varve.event.v1.SnapshotCorrection
-	114, // 174: varve.event.v1.SnapshotHeader.recovery:type_name -> varve.event.v1.SnapshotRecovery
-	115, // 175: varve.event.v1.SnapshotHeader.set_backs:type_name -> varve.event.v1.SnapshotSetBack
-	113, // 176: varve.event.v1.SnapshotHeader.rotation:type_name -> varve.event.v1.SnapshotRotation
-	112, // 177: varve.event.v1.SnapshotHeader.forgotten:type_name -> varve.event.v1.SnapshotForgotten
-	107, // 178: varve.event.v1.SnapshotRotation.rotated:type_name -> varve.event.v1.CaRotated
-	118, // 179: varve.event.v1.SnapshotRecord.namespace:type_name -> varve.event.v1.SnapshotNamespace
-	119, // 180: varve.event.v1.SnapshotRecord.node:type_name -> varve.event.v1.SnapshotNode
-	121, // 181: varve.event.v1.SnapshotRecord.identity:type_name -> varve.event.v1.SnapshotIdentity
-	122, // 182: varve.event.v1.SnapshotRecord.endpoint:type_name -> varve.event.v1.SnapshotEndpoint
-	125, // 183: varve.event.v1.SnapshotRecord.policy:type_name -> varve.event.v1.SnapshotPolicy
-	126, // 184: varve.event.v1.SnapshotRecord.request:type_name -> varve.event.v1.SnapshotRequest
-	123, // 185: varve.event.v1.SnapshotRecord.name:type_name -> varve.event.v1.SnapshotName
-	130, // 186: varve.event.v1.SnapshotRecord.part:type_name -> varve.event.v1.SnapshotPart
-	127, // 187: varve.event.v1.SnapshotRecord.session:type_name -> varve.event.v1.SnapshotSession
-	129, // 188: varve.event.v1.SnapshotRecord.note:type_name -> varve.event.v1.SnapshotNote
-	131, // 189: varve.event.v1.SnapshotRecord.rewind:type_name -> varve.event.v1.SnapshotRewind
-	132, // 190: varve.event.v1.SnapshotRecord.credential:type_name -> varve.event.v1.SnapshotCredential
-	134, // 191: varve.event.v1.SnapshotRecord.settings:type_name -> varve.event.v1.SnapshotSettings
-	135, // 192: varve.event.v1.SnapshotRecord.service:type_name -> varve.event.v1.SnapshotService
-	136, // 193: varve.event.v1.SnapshotRecord.backends:type_name -> varve.event.v1.SnapshotBackends
-	137, // 194: varve.event.v1.SnapshotRecord.backend:type_name -> varve.event.v1.SnapshotBackend
-	133, // 195: varve.event.v1.SnapshotRecord.workload:type_name -> varve.event.v1.SnapshotWorkload
-	138, // 196: varve.event.v1.SnapshotRecord.remote_endpoint:type_name -> varve.event.v1.SnapshotRemoteEndpoint
-	139, // 197: varve.event.v1.SnapshotRecord.cluster:type_name -> varve.event.v1.SnapshotCluster
-	140, // 198: varve.event.v1.SnapshotRecord.export:type_name -> varve.event.v1.SnapshotExport
-	142, // 199: varve.event.v1.SnapshotRecord.group:type_name -> varve.event.v1.SnapshotGroup
-	166, // 200: varve.event.v1.SnapshotRecord.edge:type_name -> varve.event.v1.SnapshotEdge
-	168, // 201: varve.event.v1.SnapshotRecord.announcer:type_name -> varve.event.v1.SnapshotAnnouncer
-	167, // 202: varve.event.v1.SnapshotRecord.condition:type_name -> varve.event.v1.SnapshotCondition
-	36,  // 203: varve.event.v1.SnapshotNamespace.set:type_name -> varve.event.v1.NamespaceSet
-	45,  // 204: varve.event.v1.SnapshotNode.joined:type_name -> varve.event.v1.NodeJoined
-	120, // 205: varve.event.v1.SnapshotNode.keys:type_name -> varve.event.v1.SnapshotNodeKey
-	178, // 206: varve.event.v1.SnapshotNode.orchestrator_labels:type_name -> varve.event.v1.SnapshotNode.OrchestratorLabelsEntry
-	87,  // 207: varve.event.v1.SnapshotNode.encryption:type_name -> varve.event.v1.Encryption
-	39,  // 208: varve.event.v1.SnapshotEndpoint.created:type_name -> varve.event.v1.EndpointCreated
-	38,  // 209: varve.event.v1.SnapshotName.ref:type_name -> varve.event.v1.EndpointRef
-	124, // 210: varve.event.v1.SnapshotName.addresses:type_name -> varve.event.v1.SnapshotNameAddress
-	16,  // 211: varve.event.v1.SnapshotPolicy.set:type_name -> varve.event.v1.PolicySet
-	128, // 212: varve.event.v1.SnapshotSession.answers:type_name -> varve.event.v1.SnapshotAnswer
-	93,  // 213: varve.event.v1.SnapshotPart.staged:type_name -> varve.event.v1.SnapshotStaged
-	105, // 214: varve.event.v1.SnapshotCredential.issued:type_name -> varve.event.v1.CredentialIssued
-	42,  // 215: varve.event.v1.SnapshotWorkload.set:type_name -> varve.event.v1.WorkloadSet
-	88,  // 216: varve.event.v1.SnapshotSettings.configured:type_name -> varve.event.v1.ClusterConfigured
-	51,  // 217: varve.event.v1.SnapshotService.set:type_name -> varve.event.v1.ServiceSet
-	164, // 218: varve.event.v1.SnapshotService.allocation:type_name -> varve.event.v1.Allocation
-	54,  // 219: varve.event.v1.SnapshotBackends.ref:type_name -> varve.event.v1.BackendsRef
-	57,  // 220: varve.event.v1.SnapshotBackends.ports:type_name -> varve.event.v1.BackendPorts
-	54,  // 221: varve.event.v1.SnapshotBackend.ref:type_name -> varve.event.v1.BackendsRef
-	59,  // 222: varve.event.v1.SnapshotBackend.backend:type_name -> varve.event.v1.Backend
-	57,  // 223: varve.event.v1.SnapshotBackend.ports:type_name -> varve.event.v1.BackendPorts
-	77,  // 224: varve.event.v1.SnapshotRemoteEndpoint.endpoint:type_name -> varve.event.v1.RemoteEndpoint
-	68,  // 225: varve.event.v1.SnapshotCluster.connected:type_name -> varve.event.v1.ClusterConnected
-	73,  // 226: varve.event.v1.SnapshotExport.export:type_name -> varve.event.v1.ServiceExport
-	78,  // 227: varve.event.v1.SnapshotGroup.group:type_name -> varve.event.v1.GroupChanged
-	7,   // 228: varve.event.v1.EdgeRef.kind:type_name -> varve.event.v1.EdgeKind
-	143, // 229: varve.event.v1.EdgeSet.ref:type_name -> varve.event.v1.EdgeRef
-	179, // 230: varve.event.v1.EdgeSet.labels:type_name -> varve.event.v1.EdgeSet.LabelsEntry
-	146, // 231: varve.event.v1.EdgeSet.pool:type_name -> varve.event.v1.AddressPool
-	148, // 232: varve.event.v1.EdgeSet.l2_policy:type_name -> varve.event.v1.L2Policy
-	149, // 233: varve.event.v1.EdgeSet.bgp_cluster:type_name -> varve.event.v1.BgpCluster
-	152, // 234: varve.event.v1.EdgeSet.bgp_peer_config:type_name -> varve.event.v1.BgpPeerConfig
-	155, // 235: varve.event.v1.EdgeSet.bgp_advertisements:type_name -> varve.event.v1.BgpAdvertisements
-	159, // 236: varve.event.v1.EdgeSet.bgp_override:type_name -> varve.event.v1.BgpOverride
-	143, // 237: varve.event.v1.EdgeDeleted.ref:type_name -> varve.event.v1.EdgeRef
-	147, // 238: varve.event.v1.AddressPool.blocks:type_name -> varve.event.v1.AddressBlock
-	34,  // 239: varve.event.v1.AddressPool.service_selector:type_name -> varve.event.v1.Selector
-	34,  // 240: varve.event.v1.L2Policy.service_selector:type_name -> varve.event.v1.Selector
-	34,  // 241: varve.event.v1.L2Policy.node_selector:type_name -> varve.event.v1.Selector
-	34,  // 242: varve.event.v1.BgpCluster.node_selector:type_name -> varve.event.v1.Selector
-	150, // 243: varve.event.v1.BgpCluster.instances:type_name -> varve.event.v1.BgpInstance
-	151, // 244: varve.event.v1.BgpInstance.peers:type_name -> varve.event.v1.BgpPeer
-	153, // 245: varve.event.v1.BgpPeerConfig.families:type_name -> varve.event.v1.BgpFamily
-	154, // 246: varve.event.v1.BgpPeerConfig.bfd:type_name -> varve.event.v1.Bfd
-	34,  // 247: varve.event.v1.BgpFamily.advertisements:type_name -> varve.event.v1.Selector
-	156, // 248: varve.event.v1.BgpAdvertisements.items:type_name -> varve.event.v1.BgpAdvertisement
-	34,  // 249: varve.event.v1.BgpAdvertisement.selector:type_name -> varve.event.v1.Selector
-	157, // 250: varve.event.v1.BgpAdvertisement.communities:type_name -> varve.event.v1.BgpCommunity
-	158, // 251: varve.event.v1.BgpAdvertisement.large_communities:type_name -> varve.event.v1.BgpLargeCommunity
-	160, // 252: varve.event.v1.BgpOverride.instances:type_name -> varve.event.v1.BgpInstanceOverride
-	161, // 253: varve.event.v1.BgpInstanceOverride.peers:type_name -> varve.event.v1.BgpPeerOverride
-	163, // 254: varve.event.v1.AddressesMoved.moves:type_name -> varve.event.v1.AddressMove
-	165, // 255: varve.event.v1.Allocation.pooled:type_name -> varve.event.v1.AllocatedAddress
-	165, // 256: varve.event.v1.Allocation.released:type_name -> varve.event.v1.AllocatedAddress
-	144, // 257: varve.event.v1.SnapshotEdge.set:type_name -> varve.event.v1.EdgeSet
-	49,  // 258: varve.event.v1.SnapshotCondition.assessed:type_name -> varve.event.v1.NodeAssessed
-	259, // [259:259] is the sub-list for method output_type
-	259, // [259:259] is the sub-list for method input_type
-	259, // [259:259] is the sub-list for extension type_name
-	259, // [259:259] is the sub-list for extension extendee
-	0,   // [0:259] is the sub-list for field type_name
+	93,  // 38: varve.event.v1.Event.node_range_added:type_name -> varve.event.v1.NodeRangeAdded
+	90,  // 39: varve.event.v1.Event.corrections_enabled:type_name -> varve.event.v1.CorrectionsEnabled
+	89,  // 40: varve.event.v1.Event.upgrade_finished:type_name -> varve.event.v1.UpgradeFinished
+	94,  // 41: varve.event.v1.Event.snapshot_staged:type_name -> varve.event.v1.SnapshotStaged
+	98,  // 42: varve.event.v1.Event.snapshot_restored:type_name -> varve.event.v1.SnapshotRestored
+	100, // 43: varve.event.v1.Event.snapshot_abandoned:type_name -> varve.event.v1.SnapshotAbandoned
+	101, // 44: varve.event.v1.Event.backup_restored:type_name -> varve.event.v1.BackupRestored
+	102, // 45: varve.event.v1.Event.cluster_recovered:type_name -> varve.event.v1.ClusterRecovered
+	95,  // 46: varve.event.v1.Event.objects_restored:type_name -> varve.event.v1.ObjectsRestored
+	105, // 47: varve.event.v1.Event.session_opened:type_name -> varve.event.v1.SessionOpened
+	111, // 48: varve.event.v1.Event.note:type_name -> varve.event.v1.Note
+	106, // 49: varve.event.v1.Event.credential_issued:type_name -> varve.event.v1.CredentialIssued
+	107, // 50: varve.event.v1.Event.credential_revoked:type_name -> varve.event.v1.CredentialRevoked
+	110, // 51: varve.event.v1.Event.time_set_back:type_name -> varve.event.v1.TimeSetBack
+	108, // 52: varve.event.v1.Event.ca_rotated:type_name -> varve.event.v1.CaRotated
+	109, // 53: varve.event.v1.Event.ca_retired:type_name -> varve.event.v1.CaRetired
+	0,   // 54: varve.event.v1.Actor.role:type_name -> varve.event.v1.Role
+	13,  // 55: varve.event.v1.Actor.scope:type_name -> varve.event.v1.Scope
+	1,   // 56: varve.event.v1.PolicyRef.kind:type_name -> varve.event.v1.PolicyKind
+	15,  // 57: varve.event.v1.PolicySet.ref:type_name -> varve.event.v1.PolicyRef
+	19,  // 58: varve.event.v1.PolicySet.specs:type_name -> varve.event.v1.PolicySpec
+	17,  // 59: varve.event.v1.PolicySet.cidr_group:type_name -> varve.event.v1.CidrGroup
+	27,  // 60: varve.event.v1.CidrGroup.labels:type_name -> varve.event.v1.GroupLabel
+	15,  // 61: varve.event.v1.PolicyDeleted.ref:type_name -> varve.event.v1.PolicyRef
+	34,  // 62: varve.event.v1.PolicySpec.subject:type_name -> varve.event.v1.Selector
+	20,  // 63: varve.event.v1.PolicySpec.ingress:type_name -> varve.event.v1.Rule
+	20,  // 64: varve.event.v1.PolicySpec.egress:type_name -> varve.event.v1.Rule
+	20,  // 65: varve.event.v1.PolicySpec.ingress_deny:type_name -> varve.event.v1.Rule
+	20,  // 66: varve.event.v1.PolicySpec.egress_deny:type_name -> varve.event.v1.Rule
+	2,   // 67: varve.event.v1.PolicySpec.tier:type_name -> varve.event.v1.Tier
+	21,  // 68: varve.event.v1.Rule.peers:type_name -> varve.event.v1.Peer
+	29,  // 69: varve.event.v1.Rule.ports:type_name -> varve.event.v1.Port
+	8,   // 70: varve.event.v1.Rule.action:type_name -> varve.event.v1.Rule.Action
+	34,  // 71: varve.event.v1.Peer.endpoints:type_name -> varve.event.v1.Selector
+	28,  // 72: varve.event.v1.Peer.cidr:type_name -> varve.event.v1.Cidr
+	24,  // 73: varve.event.v1.Peer.fqdn:type_name -> varve.event.v1.FqdnSelector
+	25,  // 74: varve.event.v1.Peer.aws_group:type_name -> varve.event.v1.AwsGroup
+	23,  // 75: varve.event.v1.Peer.service:type_name -> varve.event.v1.ServicePeer
+	26,  // 76: varve.event.v1.Peer.file_group:type_name -> varve.event.v1.FileGroup
+	22,  // 77: varve.event.v1.Peer.cidr_group:type_name -> varve.event.v1.CidrGroupPeer
+	34,  // 78: varve.event.v1.Peer.nodes:type_name -> varve.event.v1.Selector
+	34,  // 79: varve.event.v1.CidrGroupPeer.labels:type_name -> varve.event.v1.Selector
+	34,  // 80: varve.event.v1.ServicePeer.labels:type_name -> varve.event.v1.Selector
+	27,  // 81: varve.event.v1.AwsGroup.labels:type_name -> varve.event.v1.GroupLabel
+	30,  // 82: varve.event.v1.Port.dns:type_name -> varve.event.v1.DnsRules
+	31,  // 83: varve.event.v1.Port.http:type_name -> varve.event.v1.HttpRules
+	24,  // 84: varve.event.v1.DnsRules.names:type_name -> varve.event.v1.FqdnSelector
+	32,  // 85: varve.event.v1.HttpRules.rules:type_name -> varve.event.v1.HttpRule
+	33,  // 86: varve.event.v1.HttpRule.headers:type_name -> varve.event.v1.HttpHeader
+	9,   // 87: varve.event.v1.HttpHeader.mismatch:type_name -> varve.event.v1.HttpHeader.Mismatch
+	35,  // 88: varve.event.v1.Selector.requirements:type_name -> varve.event.v1.Requirement
+	10,  // 89: varve.event.v1.Requirement.operator:type_name -> varve.event.v1.Requirement.Operator
+	171, // 90: varve.event.v1.NamespaceSet.labels:type_name -> varve.event.v1.NamespaceSet.LabelsEntry
+	38,  // 91: varve.event.v1.EndpointCreated.ref:type_name -> varve.event.v1.EndpointRef
+	172, // 92: varve.event.v1.EndpointCreated.labels:type_name -> varve.event.v1.EndpointCreated.LabelsEntry
+	44,  // 93: varve.event.v1.EndpointCreated.named_ports:type_name -> varve.event.v1.NamedPort
+	3,   // 94: varve.event.v1.EndpointCreated.sock_ops:type_name -> varve.event.v1.SockOps
+	38,  // 95: varve.event.v1.EndpointUpdated.ref:type_name -> varve.event.v1.EndpointRef
+	173, // 96: varve.event.v1.EndpointUpdated.labels:type_name -> varve.event.v1.EndpointUpdated.LabelsEntry
+	44,  // 97: varve.event.v1.EndpointUpdated.named_ports:type_name -> varve.event.v1.NamedPort
+	3,   // 98: varve.event.v1.EndpointUpdated.sock_ops:type_name -> varve.event.v1.SockOps
+	38,  // 99: varve.event.v1.EndpointDeleted.ref:type_name -> varve.event.v1.EndpointRef
+	38,  // 100: varve.event.v1.WorkloadSet.ref:type_name -> varve.event.v1.EndpointRef
+	174, // 101: varve.event.v1.WorkloadSet.labels:type_name -> varve.event.v1.WorkloadSet.LabelsEntry
+	44,  // 102: varve.event.v1.WorkloadSet.named_ports:type_name -> varve.event.v1.NamedPort
+	38,  // 103: varve.event.v1.WorkloadDeleted.ref:type_name -> varve.event.v1.EndpointRef
+	175, // 104: varve.event.v1.NodeJoined.labels:type_name -> varve.event.v1.NodeJoined.LabelsEntry
+	91,  // 105: varve.event.v1.NodeJoined.corrections:type_name -> varve.event.v1.Corrections
+	176, // 106: varve.event.v1.NodeLabelled.labels:type_name -> varve.event.v1.NodeLabelled.LabelsEntry
+	50,  // 107: varve.event.v1.ServiceSet.ref:type_name -> varve.event.v1.ServiceRef
+	4,   // 108: varve.event.v1.ServiceSet.type:type_name -> varve.event.v1.ServiceType
+	177, // 109: varve.event.v1.ServiceSet.labels:type_name -> varve.event.v1.ServiceSet.LabelsEntry
+	178, // 110: varve.event.v1.ServiceSet.annotations:type_name -> varve.event.v1.ServiceSet.AnnotationsEntry
+	52,  // 111: varve.event.v1.ServiceSet.ports:type_name -> varve.event.v1.ServicePort
+	5,   // 112: varve.event.v1.ServiceSet.traffic_distribution:type_name -> varve.event.v1.TrafficDistribution
+	179, // 113: varve.event.v1.ServiceSet.selector:type_name -> varve.event.v1.ServiceSet.SelectorEntry
+	53,  // 114: varve.event.v1.ServiceSet.health_check:type_name -> varve.event.v1.HealthCheck
+	50,  // 115: varve.event.v1.ServiceDeleted.ref:type_name -> varve.event.v1.ServiceRef
+	54,  // 116: varve.event.v1.BackendsChanged.ref:type_name -> varve.event.v1.BackendsRef
+	57,  // 117: varve.event.v1.BackendsChanged.ports:type_name -> varve.event.v1.BackendPorts
+	59,  // 118: varve.event.v1.BackendsChanged.changed:type_name -> varve.event.v1.Backend
+	58,  // 119: varve.event.v1.BackendPorts.ports:type_name -> varve.event.v1.BackendPort
+	54,  // 120: varve.event.v1.BackendsDeleted.ref:type_name -> varve.event.v1.BackendsRef
+	50,  // 121: varve.event.v1.BackendsChecked.service:type_name -> varve.event.v1.ServiceRef
+	63,  // 122: varve.event.v1.DnsChanged.endpoints:type_name -> varve.event.v1.DnsNames
+	38,  // 123: varve.event.v1.DnsNames.ref:type_name -> varve.event.v1.EndpointRef
+	64,  // 124: varve.event.v1.DnsNames.names:type_name -> varve.event.v1.DnsName
+	38,  // 125: varve.event.v1.DnsObserved.ref:type_name -> varve.event.v1.EndpointRef
+	66,  // 126: varve.event.v1.DnsObserved.addresses:type_name -> varve.event.v1.DnsAddress
+	38,  // 127: varve.event.v1.DnsCollected.ref:type_name -> varve.event.v1.EndpointRef
+	75,  // 128: varve.event.v1.ClusterChanged.nodes:type_name -> varve.event.v1.RemoteNode
+	76,  // 129: varve.event.v1.ClusterChanged.identities:type_name -> varve.event.v1.LabelSet
+	77,  // 130: varve.event.v1.ClusterChanged.endpoints:type_name -> varve.event.v1.RemoteEndpoint
+	38,  // 131: varve.event.v1.ClusterChanged.endpoints_removed:type_name -> varve.event.v1.EndpointRef
+	56,  // 132: varve.event.v1.ClusterChanged.backends:type_name -> varve.event.v1.BackendsChanged
+	54,  // 133: varve.event.v1.ClusterChanged.backends_removed:type_name -> varve.event.v1.BackendsRef
+	73,  // 134: varve.event.v1.ClusterChanged.exports:type_name -> varve.event.v1.ServiceExport
+	50,  // 135: varve.event.v1.ClusterChanged.exports_removed:type_name -> varve.event.v1.ServiceRef
+	50,  // 136: varve.event.v1.ServiceExported.ref:type_name -> varve.event.v1.ServiceRef
+	50,  // 137: varve.event.v1.ServiceUnexported.ref:type_name -> varve.event.v1.ServiceRef
+	51,  // 138: varve.event.v1.ServiceExport.service:type_name -> varve.event.v1.ServiceSet
+	87,  // 139: varve.event.v1.RemoteNode.encryption:type_name -> varve.event.v1.Encryption
+	38,  // 140: varve.event.v1.RemoteEndpoint.ref:type_name -> varve.event.v1.EndpointRef
+	44,  // 141: varve.event.v1.RemoteEndpoint.named_ports:type_name -> varve.event.v1.NamedPort
+	21,  // 142: varve.event.v1.GroupChanged.group:type_name -> varve.event.v1.Peer
+	79,  // 143: varve.event.v1.GroupChanged.members:type_name -> varve.event.v1.GroupMember
+	84,  // 144: varve.event.v1.NodeEncrypted.keys:type_name -> varve.event.v1.EncryptionKey
+	85,  // 145: varve.event.v1.NodeEncrypted.clusters:type_name -> varve.event.v1.ClusterReady
+	82,  // 146: varve.event.v1.NodeEncrypted.scope:type_name -> varve.event.v1.EncryptionScope
+	83,  // 147: varve.event.v1.EncryptionScope.exempt:type_name -> varve.event.v1.ExemptPort
+	84,  // 148: varve.event.v1.Encryption.keys:type_name -> varve.event.v1.EncryptionKey
+	85,  // 149: varve.event.v1.Encryption.clusters:type_name -> varve.event.v1.ClusterReady
+	82,  // 150: varve.event.v1.Encryption.scope:type_name -> varve.event.v1.EncryptionScope
+	92,  // 151: varve.event.v1.ClusterConfigured.ipv4_pool:type_name -> varve.event.v1.Pool
+	92,  // 152: varve.event.v1.ClusterConfigured.ipv6_pool:type_name -> varve.event.v1.Pool
+	91,  // 153: varve.event.v1.CorrectionsEnabled.corrections:type_name -> varve.event.v1.Corrections
+	36,  // 154: varve.event.v1.SnapshotStaged.namespaces:type_name -> varve.event.v1.NamespaceSet
+	16,  // 155: varve.event.v1.SnapshotStaged.policies:type_name -> varve.event.v1.PolicySet
+	96,  // 156: varve.event.v1.SnapshotStaged.objects:type_name -> varve.event.v1.Object
+	96,  // 157: varve.event.v1.ObjectsRestored.objects:type_name -> varve.event.v1.Object
+	99,  // 158: varve.event.v1.ObjectsRestored.source:type_name -> varve.event.v1.SnapshotSource
+	36,  // 159: varve.event.v1.Object.namespace:type_name -> varve.event.v1.NamespaceSet
+	16,  // 160: varve.event.v1.Object.policy:type_name -> varve.event.v1.PolicySet
+	97,  // 161: varve.event.v1.Object.service:type_name -> varve.event.v1.ServiceObject
+	56,  // 162: varve.event.v1.Object.backends:type_name -> varve.event.v1.BackendsChanged
+	71,  // 163: varve.event.v1.Object.export:type_name -> varve.event.v1.ServiceExported
+	146, // 164: varve.event.v1.Object.edge:type_name -> varve.event.v1.EdgeSet
+	88,  // 165: varve.event.v1.Object.settings:type_name -> varve.event.v1.ClusterConfigured
+	48,  // 166: varve.event.v1.Object.node_labels:type_name -> varve.event.v1.NodeLabelled
+	68,  // 167: varve.event.v1.Object.cluster:type_name -> varve.event.v1.ClusterConnected
+	51,  // 168: varve.event.v1.ServiceObject.set:type_name -> varve.event.v1.ServiceSet
+	166, // 169: varve.event.v1.ServiceObject.allocation:type_name -> varve.event.v1.Allocation
+	99,  // 170: varve.event.v1.SnapshotRestored.source:type_name -> varve.event.v1.SnapshotSource
+	6,   // 171: varve.event.v1.CredentialIssued.kind:type_name -> varve.event.v1.CredentialKind
+	0,   // 172: varve.event.v1.CredentialIssued.role:type_name -> varve.event.v1.Role
+	13,  // 173: varve.event.v1.CredentialIssued.scope:type_name -> varve.event.v1.Scope
+	118, // 174: varve.event.v1.SnapshotHeader.corrections:type_name -> varve.event.v1.SnapshotCorrection
+	116, // 175: varve.event.v1.SnapshotHeader.recovery:type_name -> varve.event.v1.SnapshotRecovery
+	117, // 176: varve.event.v1.SnapshotHeader.set_backs:type_name -> varve.event.v1.SnapshotSetBack
+	115, // 177: varve.event.v1.SnapshotHeader.rotation:type_name -> varve.event.v1.SnapshotRotation
+	114, // 178: varve.event.v1.SnapshotHeader.forgotten:type_name -> varve.event.v1.SnapshotForgotten
+	113, // 179: varve.event.v1.SnapshotHeader.upgrade:type_name -> varve.event.v1.SnapshotUpgrade
+	89,  // 180: varve.event.v1.SnapshotUpgrade.finished:type_name -> varve.event.v1.UpgradeFinished
+	108, // 181: varve.event.v1.SnapshotRotation.rotated:type_name -> varve.event.v1.CaRotated
+	120, // 182: varve.event.v1.SnapshotRecord.namespace:type_name -> varve.event.v1.SnapshotNamespace
+	121, // 183: varve.event.v1.SnapshotRecord.node:type_name -> varve.event.v1.SnapshotNode
+	123, // 184: varve.event.v1.SnapshotRecord.identity:type_name -> varve.event.v1.SnapshotIdentity
+	124, // 185: varve.event.v1.SnapshotRecord.endpoint:type_name -> varve.event.v1.SnapshotEndpoint
+	127, // 186: varve.event.v1.SnapshotRecord.policy:type_name -> varve.event.v1.SnapshotPolicy
+	128, // 187: varve.event.v1.SnapshotRecord.request:type_name -> varve.event.v1.SnapshotRequest
+	125, // 188: varve.event.v1.SnapshotRecord.name:type_name -> varve.event.v1.SnapshotName
+	132, // 189: varve.event.v1.SnapshotRecord.part:type_name -> varve.event.v1.SnapshotPart
+	129, // 190: varve.event.v1.SnapshotRecord.session:type_name -> varve.event.v1.SnapshotSession
+	131, // 191: varve.event.v1.SnapshotRecord.note:type_name -> varve.event.v1.SnapshotNote
+	133, // 192: varve.event.v1.SnapshotRecord.rewind:type_name -> varve.event.v1.SnapshotRewind
+	134, // 193: varve.event.v1.SnapshotRecord.credential:type_name -> varve.event.v1.SnapshotCredential
+	136, // 194: varve.event.v1.SnapshotRecord.settings:type_name -> varve.event.v1.SnapshotSettings
+	137, // 195: varve.event.v1.SnapshotRecord.service:type_name -> varve.event.v1.SnapshotService
+	138, // 196: varve.event.v1.SnapshotRecord.backends:type_name -> varve.event.v1.SnapshotBackends
+	139, // 197: varve.event.v1.SnapshotRecord.backend:type_name -> varve.event.v1.SnapshotBackend
+	135, // 198: varve.event.v1.SnapshotRecord.workload:type_name -> varve.event.v1.SnapshotWorkload
+	140, // 199: varve.event.v1.SnapshotRecord.remote_endpoint:type_name -> varve.event.v1.SnapshotRemoteEndpoint
+	141, // 200: varve.event.v1.SnapshotRecord.cluster:type_name -> varve.event.v1.SnapshotCluster
+	142, // 201: varve.event.v1.SnapshotRecord.export:type_name -> varve.event.v1.SnapshotExport
+	144, // 202: varve.event.v1.SnapshotRecord.group:type_name -> varve.event.v1.SnapshotGroup
+	168, // 203: varve.event.v1.SnapshotRecord.edge:type_name -> varve.event.v1.SnapshotEdge
+	170, // 204: varve.event.v1.SnapshotRecord.announcer:type_name -> varve.event.v1.SnapshotAnnouncer
+	169, // 205: varve.event.v1.SnapshotRecord.condition:type_name -> varve.event.v1.SnapshotCondition
+	36,  // 206: varve.event.v1.SnapshotNamespace.set:type_name -> varve.event.v1.NamespaceSet
+	45,  // 207: varve.event.v1.SnapshotNode.joined:type_name -> varve.event.v1.NodeJoined
+	122, // 208: varve.event.v1.SnapshotNode.keys:type_name -> varve.event.v1.SnapshotNodeKey
+	180, // 209: varve.event.v1.SnapshotNode.orchestrator_labels:type_name -> varve.event.v1.SnapshotNode.OrchestratorLabelsEntry
+	87,  // 210: varve.event.v1.SnapshotNode.encryption:type_name -> varve.event.v1.Encryption
+	39,  // 211: varve.event.v1.SnapshotEndpoint.created:type_name -> varve.event.v1.EndpointCreated
+	38,  // 212: varve.event.v1.SnapshotName.ref:type_name -> varve.event.v1.EndpointRef
+	126, // 213: varve.event.v1.SnapshotName.addresses:type_name -> varve.event.v1.SnapshotNameAddress
+	16,  // 214: varve.event.v1.SnapshotPolicy.set:type_name -> varve.event.v1.PolicySet
+	130, // 215: varve.event.v1.SnapshotSession.answers:type_name -> varve.event.v1.SnapshotAnswer
+	94,  // 216: varve.event.v1.SnapshotPart.staged:type_name -> varve.event.v1.SnapshotStaged
+	106, // 217: varve.event.v1.SnapshotCredential.issued:type_name -> varve.event.v1.CredentialIssued
+	42,  // 218: varve.event.v1.SnapshotWorkload.set:type_name -> varve.event.v1.WorkloadSet
+	88,  // 219: varve.event.v1.SnapshotSettings.configured:type_name -> varve.event.v1.ClusterConfigured
+	51,  // 220: varve.event.v1.SnapshotService.set:type_name -> varve.event.v1.ServiceSet
+	166, // 221: varve.event.v1.SnapshotService.allocation:type_name -> varve.event.v1.Allocation
+	54,  // 222: varve.event.v1.SnapshotBackends.ref:type_name -> varve.event.v1.BackendsRef
+	57,  // 223: varve.event.v1.SnapshotBackends.ports:type_name -> varve.event.v1.BackendPorts
+	54,  // 224: varve.event.v1.SnapshotBackend.ref:type_name -> varve.event.v1.BackendsRef
+	59,  // 225: varve.event.v1.SnapshotBackend.backend:type_name -> varve.event.v1.Backend
+	57,  // 226: varve.event.v1.SnapshotBackend.ports:type_name -> varve.event.v1.BackendPorts
+	77,  // 227: varve.event.v1.SnapshotRemoteEndpoint.endpoint:type_name -> varve.event.v1.RemoteEndpoint
+	68,  // 228: varve.event.v1.SnapshotCluster.connected:type_name -> varve.event.v1.ClusterConnected
+	73,  // 229: varve.event.v1.SnapshotExport.export:type_name -> varve.event.v1.ServiceExport
+	78,  // 230: varve.event.v1.SnapshotGroup.group:type_name -> varve.event.v1.GroupChanged
+	7,   // 231: varve.event.v1.EdgeRef.kind:type_name -> varve.event.v1.EdgeKind
+	145, // 232: varve.event.v1.EdgeSet.ref:type_name -> varve.event.v1.EdgeRef
+	181, // 233: varve.event.v1.EdgeSet.labels:type_name -> varve.event.v1.EdgeSet.LabelsEntry
+	148, // 234: varve.event.v1.EdgeSet.pool:type_name -> varve.event.v1.AddressPool
+	150, // 235: varve.event.v1.EdgeSet.l2_policy:type_name -> varve.event.v1.L2Policy
+	151, // 236: varve.event.v1.EdgeSet.bgp_cluster:type_name -> varve.event.v1.BgpCluster
+	154, // 237: varve.event.v1.EdgeSet.bgp_peer_config:type_name -> varve.event.v1.BgpPeerConfig
+	157, // 238: varve.event.v1.EdgeSet.bgp_advertisements:type_name -> varve.event.v1.BgpAdvertisements
+	161, // 239: varve.event.v1.EdgeSet.bgp_override:type_name -> varve.event.v1.BgpOverride
+	145, // 240: varve.event.v1.EdgeDeleted.ref:type_name -> varve.event.v1.EdgeRef
+	149, // 241: varve.event.v1.AddressPool.blocks:type_name -> varve.event.v1.AddressBlock
+	34,  // 242: varve.event.v1.AddressPool.service_selector:type_name -> varve.event.v1.Selector
+	34,  // 243: varve.event.v1.L2Policy.service_selector:type_name -> varve.event.v1.Selector
+	34,  // 244: varve.event.v1.L2Policy.node_selector:type_name -> varve.event.v1.Selector
+	34,  // 245: varve.event.v1.BgpCluster.node_selector:type_name -> varve.event.v1.Selector
+	152, // 246: varve.event.v1.BgpCluster.instances:type_name -> varve.event.v1.BgpInstance
+	153, // 247: varve.event.v1.BgpInstance.peers:type_name -> varve.event.v1.BgpPeer
+	155, // 248: varve.event.v1.BgpPeerConfig.families:type_name -> varve.event.v1.BgpFamily
+	156, // 249: varve.event.v1.BgpPeerConfig.bfd:type_name -> varve.event.v1.Bfd
+	34,  // 250: varve.event.v1.BgpFamily.advertisements:type_name -> varve.event.v1.Selector
+	158, // 251: varve.event.v1.BgpAdvertisements.items:type_name -> varve.event.v1.BgpAdvertisement
+	34,  // 252: varve.event.v1.BgpAdvertisement.selector:type_name -> varve.event.v1.Selector
+	159, // 253: varve.event.v1.BgpAdvertisement.communities:type_name -> varve.event.v1.BgpCommunity
+	160, // 254: varve.event.v1.BgpAdvertisement.large_communities:type_name -> varve.event.v1.BgpLargeCommunity
+	162, // 255: varve.event.v1.BgpOverride.instances:type_name -> varve.event.v1.BgpInstanceOverride
+	163, // 256: varve.event.v1.BgpInstanceOverride.peers:type_name -> varve.event.v1.BgpPeerOverride
+	165, // 257: varve.event.v1.AddressesMoved.moves:type_name -> varve.event.v1.AddressMove
+	167, // 258: varve.event.v1.Allocation.pooled:type_name -> varve.event.v1.AllocatedAddress
+	167, // 259: varve.event.v1.Allocation.released:type_name -> varve.event.v1.AllocatedAddress
+	146, // 260: varve.event.v1.SnapshotEdge.set:type_name -> varve.event.v1.EdgeSet
+	49,  // 261: varve.event.v1.SnapshotCondition.assessed:type_name -> varve.event.v1.NodeAssessed
+	262, // [262:262] is the sub-list for method output_type
+	262, // [262:262] is the sub-list for method input_type
+	262, // [262:262] is the sub-list for extension type_name
+	262, // [262:262] is the sub-list for extension extendee
+	0,   // [0:262] is the sub-list for field type_name
 }
 
 func init() { file_log_eventpb_event_proto_init() }
@@ -15260,6 +15420,7 @@ func file_log_eventpb_event_proto_init() {
 		(*Event_ClusterConfigured)(nil),
 		(*Event_NodeRangeAdded)(nil),
 		(*Event_CorrectionsEnabled)(nil),
+		(*Event_UpgradeFinished)(nil),
 		(*Event_SnapshotStaged)(nil),
 		(*Event_SnapshotRestored)(nil),
 		(*Event_SnapshotAbandoned)(nil),
@@ -15286,7 +15447,7 @@ func file_log_eventpb_event_proto_init() {
 		(*Peer_Nodes)(nil),
 		(*Peer_Network)(nil),
 	}
-	file_log_eventpb_event_proto_msgTypes[84].OneofWrappers = []any{
+	file_log_eventpb_event_proto_msgTypes[85].OneofWrappers = []any{
 		(*Object_Namespace)(nil),
 		(*Object_Policy)(nil),
 		(*Object_Service)(nil),
@@ -15297,7 +15458,7 @@ func file_log_eventpb_event_proto_init() {
 		(*Object_NodeLabels)(nil),
 		(*Object_Cluster)(nil),
 	}
-	file_log_eventpb_event_proto_msgTypes[106].OneofWrappers = []any{
+	file_log_eventpb_event_proto_msgTypes[108].OneofWrappers = []any{
 		(*SnapshotRecord_Namespace)(nil),
 		(*SnapshotRecord_Node)(nil),
 		(*SnapshotRecord_Identity)(nil),
@@ -15323,14 +15484,14 @@ func file_log_eventpb_event_proto_init() {
 		(*SnapshotRecord_Announcer)(nil),
 		(*SnapshotRecord_Condition)(nil),
 	}
-	file_log_eventpb_event_proto_msgTypes[145].OneofWrappers = []any{}
+	file_log_eventpb_event_proto_msgTypes[147].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_log_eventpb_event_proto_rawDesc), len(file_log_eventpb_event_proto_rawDesc)),
 			NumEnums:      11,
-			NumMessages:   169,
+			NumMessages:   171,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -60,6 +60,7 @@ var calls = []call{
 	{"cluster corrections enable", "l7-without-isolation", leader},
 	{"cluster rotate-ca", "", voter},
 	{"cluster retire-ca", "", leader},
+	{"cluster upgrade finish", "", leader},
 	{"encrypt rotate", "", leader},
 	{"clustermesh invite", "", voter},
 	{"clustermesh connect", "-f DESCRIPTION --as other", voter},

@@ -20,6 +20,7 @@ import (
 	"github.com/varve-net/varve/endpoint"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/timing"
+	"github.com/varve-net/varve/internal/view/upgrade"
 	"github.com/varve-net/varve/log/eventpb"
 )
 
@@ -69,9 +70,9 @@ func Announce(ctx context.Context, c Config) (*Announcer, error) {
 // Run implements [part.Part].
 func (n *Announcer) Run(ctx context.Context) error {
 	changed := make(chan struct{}, 1)
-	tasks := []func(context.Context){n.announceNative, func(ctx context.Context) { n.watchAddresses(ctx, changed) }}
+	tasks := []func(context.Context){n.announceNative, n.announceAgain, func(ctx context.Context) { n.watchAddresses(ctx, changed) }}
 	if n.Port != 0 {
-		tasks = append(tasks, n.announceAgain, n.announceEnforcement)
+		tasks = append(tasks, n.announceEnforcement)
 	}
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return hostnet.Watch(ctx, endpoint.HostPrefix, changed) })
@@ -122,6 +123,7 @@ func (n *Announcer) announceWith(ctx context.Context, nextKey bool) error {
 	}
 	if _, known := view.Node(n.Node); !known { // this node founds the cluster
 		joined.Corrections = view.MissingCorrections()
+		joined.Vocabulary = upgrade.Vocabulary()
 	}
 	if n.BeforeAppend != nil {
 		n.BeforeAppend(ctx)
@@ -156,7 +158,7 @@ const (
 )
 
 // announceAgain appends the description of this node again, if the log lacks a part of it. The leader leaves out
-// fields that some node cannot read yet.
+// fields that some node cannot read yet, and describe those that wait for the finish of an upgrade.
 func (n *Announcer) announceAgain(ctx context.Context) {
 	for pause := announceSoon; timing.Sleep(ctx, pause); {
 		lacks := func() bool {
@@ -218,6 +220,7 @@ func (n *Announcer) describe(view fsm.View) (*eventpb.NodeJoined, error) {
 	for _, a := range own.tunnel {
 		joined.TunnelAddresses = append(joined.TunnelAddresses, a.AsSlice())
 	}
+	upgrade.Trim(view, joined)
 	return joined, nil
 }
 

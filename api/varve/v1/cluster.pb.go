@@ -23,6 +23,249 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+type UpgradeRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UpgradeRequest) Reset() {
+	*x = UpgradeRequest{}
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[0]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UpgradeRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UpgradeRequest) ProtoMessage() {}
+
+func (x *UpgradeRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[0]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UpgradeRequest.ProtoReflect.Descriptor instead.
+func (*UpgradeRequest) Descriptor() ([]byte, []int) {
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{0}
+}
+
+type UpgradeResponse struct {
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	Unfinished bool                   `protobuf:"varint,1,opt,name=unfinished,proto3" json:"unfinished,omitempty"`
+	Version    string                 `protobuf:"bytes,2,opt,name=version,proto3" json:"version,omitempty"` // of the node that answers
+	// The revision that finished the last upgrade, or created the cluster; 0: there is none.
+	FinishedRevision uint64 `protobuf:"varint,3,opt,name=finished_revision,json=finishedRevision,proto3" json:"finished_revision,omitempty"`
+	// The other fields are set only while an upgrade is unfinished.
+	Previous      string            `protobuf:"bytes,4,opt,name=previous,proto3" json:"previous,omitempty"`                                                                                                          // the release that can take over again
+	OtherVersions map[string]string `protobuf:"bytes,5,rep,name=other_versions,json=otherVersions,proto3" json:"other_versions,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // of the nodes that do not have version, by name
+	// When the leader finishes the upgrade. 0 with other_versions, with manual, or if no leader has said it.
+	EndsUnixNs         int64    `protobuf:"varint,6,opt,name=ends_unix_ns,json=endsUnixNs,proto3" json:"ends_unix_ns,omitempty"`
+	Manual             bool     `protobuf:"varint,7,opt,name=manual,proto3" json:"manual,omitempty"`                                                  // the leader does not finish it by itself
+	WaitingFeatures    []string `protobuf:"bytes,8,rep,name=waiting_features,json=waitingFeatures,proto3" json:"waiting_features,omitempty"`          // fields of events that are refused, such as "PolicySpec.tier"
+	WaitingCorrections []string `protobuf:"bytes,9,rep,name=waiting_corrections,json=waitingCorrections,proto3" json:"waiting_corrections,omitempty"` // their names
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
+}
+
+func (x *UpgradeResponse) Reset() {
+	*x = UpgradeResponse{}
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UpgradeResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UpgradeResponse) ProtoMessage() {}
+
+func (x *UpgradeResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UpgradeResponse.ProtoReflect.Descriptor instead.
+func (*UpgradeResponse) Descriptor() ([]byte, []int) {
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *UpgradeResponse) GetUnfinished() bool {
+	if x != nil {
+		return x.Unfinished
+	}
+	return false
+}
+
+func (x *UpgradeResponse) GetVersion() string {
+	if x != nil {
+		return x.Version
+	}
+	return ""
+}
+
+func (x *UpgradeResponse) GetFinishedRevision() uint64 {
+	if x != nil {
+		return x.FinishedRevision
+	}
+	return 0
+}
+
+func (x *UpgradeResponse) GetPrevious() string {
+	if x != nil {
+		return x.Previous
+	}
+	return ""
+}
+
+func (x *UpgradeResponse) GetOtherVersions() map[string]string {
+	if x != nil {
+		return x.OtherVersions
+	}
+	return nil
+}
+
+func (x *UpgradeResponse) GetEndsUnixNs() int64 {
+	if x != nil {
+		return x.EndsUnixNs
+	}
+	return 0
+}
+
+func (x *UpgradeResponse) GetManual() bool {
+	if x != nil {
+		return x.Manual
+	}
+	return false
+}
+
+func (x *UpgradeResponse) GetWaitingFeatures() []string {
+	if x != nil {
+		return x.WaitingFeatures
+	}
+	return nil
+}
+
+func (x *UpgradeResponse) GetWaitingCorrections() []string {
+	if x != nil {
+		return x.WaitingCorrections
+	}
+	return nil
+}
+
+type FinishUpgradeRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FinishUpgradeRequest) Reset() {
+	*x = FinishUpgradeRequest{}
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FinishUpgradeRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FinishUpgradeRequest) ProtoMessage() {}
+
+func (x *FinishUpgradeRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FinishUpgradeRequest.ProtoReflect.Descriptor instead.
+func (*FinishUpgradeRequest) Descriptor() ([]byte, []int) {
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{2}
+}
+
+type FinishUpgradeResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Version       string                 `protobuf:"bytes,1,opt,name=version,proto3" json:"version,omitempty"`
+	Revision      uint64                 `protobuf:"varint,2,opt,name=revision,proto3" json:"revision,omitempty"` // as UpgradeResponse.finished_revision
+	Changed       bool                   `protobuf:"varint,3,opt,name=changed,proto3" json:"changed,omitempty"`   // false: no upgrade was unfinished
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FinishUpgradeResponse) Reset() {
+	*x = FinishUpgradeResponse{}
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FinishUpgradeResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FinishUpgradeResponse) ProtoMessage() {}
+
+func (x *FinishUpgradeResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FinishUpgradeResponse.ProtoReflect.Descriptor instead.
+func (*FinishUpgradeResponse) Descriptor() ([]byte, []int) {
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *FinishUpgradeResponse) GetVersion() string {
+	if x != nil {
+		return x.Version
+	}
+	return ""
+}
+
+func (x *FinishUpgradeResponse) GetRevision() uint64 {
+	if x != nil {
+		return x.Revision
+	}
+	return 0
+}
+
+func (x *FinishUpgradeResponse) GetChanged() bool {
+	if x != nil {
+		return x.Changed
+	}
+	return false
+}
+
 type RotateCARequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Force         bool                   `protobuf:"varint,1,opt,name=force,proto3" json:"force,omitempty"` // replace the new CA of a rotation that is under way
@@ -32,7 +275,7 @@ type RotateCARequest struct {
 
 func (x *RotateCARequest) Reset() {
 	*x = RotateCARequest{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[0]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -44,7 +287,7 @@ func (x *RotateCARequest) String() string {
 func (*RotateCARequest) ProtoMessage() {}
 
 func (x *RotateCARequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[0]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -57,7 +300,7 @@ func (x *RotateCARequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateCARequest.ProtoReflect.Descriptor instead.
 func (*RotateCARequest) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{0}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *RotateCARequest) GetForce() bool {
@@ -76,7 +319,7 @@ type RotateCAResponse struct {
 
 func (x *RotateCAResponse) Reset() {
 	*x = RotateCAResponse{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[1]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -88,7 +331,7 @@ func (x *RotateCAResponse) String() string {
 func (*RotateCAResponse) ProtoMessage() {}
 
 func (x *RotateCAResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[1]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -101,7 +344,7 @@ func (x *RotateCAResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateCAResponse.ProtoReflect.Descriptor instead.
 func (*RotateCAResponse) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{1}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *RotateCAResponse) GetRevision() uint64 {
@@ -120,7 +363,7 @@ type RetireCARequest struct {
 
 func (x *RetireCARequest) Reset() {
 	*x = RetireCARequest{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[2]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -132,7 +375,7 @@ func (x *RetireCARequest) String() string {
 func (*RetireCARequest) ProtoMessage() {}
 
 func (x *RetireCARequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[2]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -145,7 +388,7 @@ func (x *RetireCARequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetireCARequest.ProtoReflect.Descriptor instead.
 func (*RetireCARequest) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{2}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *RetireCARequest) GetForce() bool {
@@ -165,7 +408,7 @@ type RetireCAResponse struct {
 
 func (x *RetireCAResponse) Reset() {
 	*x = RetireCAResponse{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[3]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -177,7 +420,7 @@ func (x *RetireCAResponse) String() string {
 func (*RetireCAResponse) ProtoMessage() {}
 
 func (x *RetireCAResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[3]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -190,7 +433,7 @@ func (x *RetireCAResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetireCAResponse.ProtoReflect.Descriptor instead.
 func (*RetireCAResponse) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{3}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *RetireCAResponse) GetRevision() uint64 {
@@ -220,7 +463,7 @@ type CARotation struct {
 
 func (x *CARotation) Reset() {
 	*x = CARotation{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[4]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -232,7 +475,7 @@ func (x *CARotation) String() string {
 func (*CARotation) ProtoMessage() {}
 
 func (x *CARotation) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[4]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -245,7 +488,7 @@ func (x *CARotation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CARotation.ProtoReflect.Descriptor instead.
 func (*CARotation) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{4}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *CARotation) GetRevision() uint64 {
@@ -277,7 +520,7 @@ type HandOverRequest struct {
 
 func (x *HandOverRequest) Reset() {
 	*x = HandOverRequest{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[5]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -289,7 +532,7 @@ func (x *HandOverRequest) String() string {
 func (*HandOverRequest) ProtoMessage() {}
 
 func (x *HandOverRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[5]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -302,7 +545,7 @@ func (x *HandOverRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HandOverRequest.ProtoReflect.Descriptor instead.
 func (*HandOverRequest) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{5}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{9}
 }
 
 type HandOverResponse struct {
@@ -316,7 +559,7 @@ type HandOverResponse struct {
 
 func (x *HandOverResponse) Reset() {
 	*x = HandOverResponse{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[6]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -328,7 +571,7 @@ func (x *HandOverResponse) String() string {
 func (*HandOverResponse) ProtoMessage() {}
 
 func (x *HandOverResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[6]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -341,7 +584,7 @@ func (x *HandOverResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HandOverResponse.ProtoReflect.Descriptor instead.
 func (*HandOverResponse) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{6}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *HandOverResponse) GetNode() string {
@@ -374,7 +617,7 @@ type SpreadAddressesRequest struct {
 
 func (x *SpreadAddressesRequest) Reset() {
 	*x = SpreadAddressesRequest{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[7]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -386,7 +629,7 @@ func (x *SpreadAddressesRequest) String() string {
 func (*SpreadAddressesRequest) ProtoMessage() {}
 
 func (x *SpreadAddressesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[7]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -399,7 +642,7 @@ func (x *SpreadAddressesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SpreadAddressesRequest.ProtoReflect.Descriptor instead.
 func (*SpreadAddressesRequest) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{7}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *SpreadAddressesRequest) GetDryRun() bool {
@@ -419,7 +662,7 @@ type SpreadAddressesResponse struct {
 
 func (x *SpreadAddressesResponse) Reset() {
 	*x = SpreadAddressesResponse{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[8]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -431,7 +674,7 @@ func (x *SpreadAddressesResponse) String() string {
 func (*SpreadAddressesResponse) ProtoMessage() {}
 
 func (x *SpreadAddressesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[8]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -444,7 +687,7 @@ func (x *SpreadAddressesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SpreadAddressesResponse.ProtoReflect.Descriptor instead.
 func (*SpreadAddressesResponse) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{8}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *SpreadAddressesResponse) GetMoves() []*SpreadMove {
@@ -472,7 +715,7 @@ type SpreadMove struct {
 
 func (x *SpreadMove) Reset() {
 	*x = SpreadMove{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[9]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -484,7 +727,7 @@ func (x *SpreadMove) String() string {
 func (*SpreadMove) ProtoMessage() {}
 
 func (x *SpreadMove) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[9]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -497,7 +740,7 @@ func (x *SpreadMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SpreadMove.ProtoReflect.Descriptor instead.
 func (*SpreadMove) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{9}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *SpreadMove) GetAddress() string {
@@ -530,7 +773,7 @@ type ClusterStatusRequest struct {
 
 func (x *ClusterStatusRequest) Reset() {
 	*x = ClusterStatusRequest{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[10]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -542,7 +785,7 @@ func (x *ClusterStatusRequest) String() string {
 func (*ClusterStatusRequest) ProtoMessage() {}
 
 func (x *ClusterStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[10]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -555,7 +798,7 @@ func (x *ClusterStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterStatusRequest.ProtoReflect.Descriptor instead.
 func (*ClusterStatusRequest) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{10}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ClusterStatusRequest) GetAt() string {
@@ -586,7 +829,7 @@ type ClusterStatusResponse struct {
 
 func (x *ClusterStatusResponse) Reset() {
 	*x = ClusterStatusResponse{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[11]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -598,7 +841,7 @@ func (x *ClusterStatusResponse) String() string {
 func (*ClusterStatusResponse) ProtoMessage() {}
 
 func (x *ClusterStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[11]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -611,7 +854,7 @@ func (x *ClusterStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterStatusResponse.ProtoReflect.Descriptor instead.
 func (*ClusterStatusResponse) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{11}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ClusterStatusResponse) GetCluster() string {
@@ -708,7 +951,7 @@ type AddressPool struct {
 
 func (x *AddressPool) Reset() {
 	*x = AddressPool{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[12]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -720,7 +963,7 @@ func (x *AddressPool) String() string {
 func (*AddressPool) ProtoMessage() {}
 
 func (x *AddressPool) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[12]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -733,7 +976,7 @@ func (x *AddressPool) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddressPool.ProtoReflect.Descriptor instead.
 func (*AddressPool) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{12}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *AddressPool) GetCidr() string {
@@ -773,7 +1016,7 @@ type ClusterNode struct {
 
 func (x *ClusterNode) Reset() {
 	*x = ClusterNode{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[13]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -785,7 +1028,7 @@ func (x *ClusterNode) String() string {
 func (*ClusterNode) ProtoMessage() {}
 
 func (x *ClusterNode) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[13]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -798,7 +1041,7 @@ func (x *ClusterNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterNode.ProtoReflect.Descriptor instead.
 func (*ClusterNode) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{13}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ClusterNode) GetName() string {
@@ -896,7 +1139,7 @@ type CreateTokenRequest struct {
 
 func (x *CreateTokenRequest) Reset() {
 	*x = CreateTokenRequest{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[14]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -908,7 +1151,7 @@ func (x *CreateTokenRequest) String() string {
 func (*CreateTokenRequest) ProtoMessage() {}
 
 func (x *CreateTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[14]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -921,7 +1164,7 @@ func (x *CreateTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTokenRequest.ProtoReflect.Descriptor instead.
 func (*CreateTokenRequest) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{14}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *CreateTokenRequest) GetLifetimeNs() int64 {
@@ -950,7 +1193,7 @@ type CreateTokenResponse struct {
 
 func (x *CreateTokenResponse) Reset() {
 	*x = CreateTokenResponse{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[15]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -962,7 +1205,7 @@ func (x *CreateTokenResponse) String() string {
 func (*CreateTokenResponse) ProtoMessage() {}
 
 func (x *CreateTokenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[15]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -975,7 +1218,7 @@ func (x *CreateTokenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTokenResponse.ProtoReflect.Descriptor instead.
 func (*CreateTokenResponse) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{15}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *CreateTokenResponse) GetToken() string {
@@ -1015,7 +1258,7 @@ type ListTokensRequest struct {
 
 func (x *ListTokensRequest) Reset() {
 	*x = ListTokensRequest{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[16]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1027,7 +1270,7 @@ func (x *ListTokensRequest) String() string {
 func (*ListTokensRequest) ProtoMessage() {}
 
 func (x *ListTokensRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[16]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1040,7 +1283,7 @@ func (x *ListTokensRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTokensRequest.ProtoReflect.Descriptor instead.
 func (*ListTokensRequest) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{16}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ListTokensRequest) GetAt() string {
@@ -1060,7 +1303,7 @@ type ListTokensResponse struct {
 
 func (x *ListTokensResponse) Reset() {
 	*x = ListTokensResponse{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[17]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1072,7 +1315,7 @@ func (x *ListTokensResponse) String() string {
 func (*ListTokensResponse) ProtoMessage() {}
 
 func (x *ListTokensResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[17]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1085,7 +1328,7 @@ func (x *ListTokensResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTokensResponse.ProtoReflect.Descriptor instead.
 func (*ListTokensResponse) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{17}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ListTokensResponse) GetTokens() []*JoinToken {
@@ -1115,7 +1358,7 @@ type JoinToken struct {
 
 func (x *JoinToken) Reset() {
 	*x = JoinToken{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[18]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1127,7 +1370,7 @@ func (x *JoinToken) String() string {
 func (*JoinToken) ProtoMessage() {}
 
 func (x *JoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[18]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1140,7 +1383,7 @@ func (x *JoinToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinToken.ProtoReflect.Descriptor instead.
 func (*JoinToken) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{18}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *JoinToken) GetId() string {
@@ -1180,7 +1423,7 @@ type RevokeTokenRequest struct {
 
 func (x *RevokeTokenRequest) Reset() {
 	*x = RevokeTokenRequest{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[19]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1192,7 +1435,7 @@ func (x *RevokeTokenRequest) String() string {
 func (*RevokeTokenRequest) ProtoMessage() {}
 
 func (x *RevokeTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[19]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1205,7 +1448,7 @@ func (x *RevokeTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeTokenRequest.ProtoReflect.Descriptor instead.
 func (*RevokeTokenRequest) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{19}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *RevokeTokenRequest) GetId() string {
@@ -1224,7 +1467,7 @@ type RevokeTokenResponse struct {
 
 func (x *RevokeTokenResponse) Reset() {
 	*x = RevokeTokenResponse{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[20]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1236,7 +1479,7 @@ func (x *RevokeTokenResponse) String() string {
 func (*RevokeTokenResponse) ProtoMessage() {}
 
 func (x *RevokeTokenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[20]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1249,7 +1492,7 @@ func (x *RevokeTokenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeTokenResponse.ProtoReflect.Descriptor instead.
 func (*RevokeTokenResponse) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{20}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *RevokeTokenResponse) GetRevision() uint64 {
@@ -1268,7 +1511,7 @@ type RemoveNodeRequest struct {
 
 func (x *RemoveNodeRequest) Reset() {
 	*x = RemoveNodeRequest{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[21]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1280,7 +1523,7 @@ func (x *RemoveNodeRequest) String() string {
 func (*RemoveNodeRequest) ProtoMessage() {}
 
 func (x *RemoveNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[21]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1293,7 +1536,7 @@ func (x *RemoveNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNodeRequest.ProtoReflect.Descriptor instead.
 func (*RemoveNodeRequest) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{21}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *RemoveNodeRequest) GetName() string {
@@ -1312,7 +1555,7 @@ type RemoveNodeResponse struct {
 
 func (x *RemoveNodeResponse) Reset() {
 	*x = RemoveNodeResponse{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[22]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1324,7 +1567,7 @@ func (x *RemoveNodeResponse) String() string {
 func (*RemoveNodeResponse) ProtoMessage() {}
 
 func (x *RemoveNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[22]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1337,7 +1580,7 @@ func (x *RemoveNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNodeResponse.ProtoReflect.Descriptor instead.
 func (*RemoveNodeResponse) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{22}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *RemoveNodeResponse) GetRevision() uint64 {
@@ -1358,7 +1601,7 @@ type AddNodeRangeRequest struct {
 
 func (x *AddNodeRangeRequest) Reset() {
 	*x = AddNodeRangeRequest{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[23]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1370,7 +1613,7 @@ func (x *AddNodeRangeRequest) String() string {
 func (*AddNodeRangeRequest) ProtoMessage() {}
 
 func (x *AddNodeRangeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[23]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1383,7 +1626,7 @@ func (x *AddNodeRangeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNodeRangeRequest.ProtoReflect.Descriptor instead.
 func (*AddNodeRangeRequest) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{23}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *AddNodeRangeRequest) GetName() string {
@@ -1417,7 +1660,7 @@ type AddNodeRangeResponse struct {
 
 func (x *AddNodeRangeResponse) Reset() {
 	*x = AddNodeRangeResponse{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[24]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1429,7 +1672,7 @@ func (x *AddNodeRangeResponse) String() string {
 func (*AddNodeRangeResponse) ProtoMessage() {}
 
 func (x *AddNodeRangeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[24]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1442,7 +1685,7 @@ func (x *AddNodeRangeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNodeRangeResponse.ProtoReflect.Descriptor instead.
 func (*AddNodeRangeResponse) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{24}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *AddNodeRangeResponse) GetRevision() uint64 {
@@ -1467,7 +1710,7 @@ type CompareRequest struct {
 
 func (x *CompareRequest) Reset() {
 	*x = CompareRequest{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[25]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1479,7 +1722,7 @@ func (x *CompareRequest) String() string {
 func (*CompareRequest) ProtoMessage() {}
 
 func (x *CompareRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[25]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1492,7 +1735,7 @@ func (x *CompareRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompareRequest.ProtoReflect.Descriptor instead.
 func (*CompareRequest) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{25}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{29}
 }
 
 type CompareResponse struct {
@@ -1505,7 +1748,7 @@ type CompareResponse struct {
 
 func (x *CompareResponse) Reset() {
 	*x = CompareResponse{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[26]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1517,7 +1760,7 @@ func (x *CompareResponse) String() string {
 func (*CompareResponse) ProtoMessage() {}
 
 func (x *CompareResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[26]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1530,7 +1773,7 @@ func (x *CompareResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompareResponse.ProtoReflect.Descriptor instead.
 func (*CompareResponse) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{26}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *CompareResponse) GetNode() string {
@@ -1563,7 +1806,7 @@ type ComparedNode struct {
 
 func (x *ComparedNode) Reset() {
 	*x = ComparedNode{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[27]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1575,7 +1818,7 @@ func (x *ComparedNode) String() string {
 func (*ComparedNode) ProtoMessage() {}
 
 func (x *ComparedNode) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[27]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1588,7 +1831,7 @@ func (x *ComparedNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ComparedNode.ProtoReflect.Descriptor instead.
 func (*ComparedNode) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{27}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ComparedNode) GetName() string {
@@ -1661,7 +1904,7 @@ type JoinRequest struct {
 
 func (x *JoinRequest) Reset() {
 	*x = JoinRequest{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[28]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1673,7 +1916,7 @@ func (x *JoinRequest) String() string {
 func (*JoinRequest) ProtoMessage() {}
 
 func (x *JoinRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[28]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1686,7 +1929,7 @@ func (x *JoinRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinRequest.ProtoReflect.Descriptor instead.
 func (*JoinRequest) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{28}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *JoinRequest) GetToken() string {
@@ -1810,7 +2053,7 @@ type JoinResponse struct {
 
 func (x *JoinResponse) Reset() {
 	*x = JoinResponse{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[29]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1822,7 +2065,7 @@ func (x *JoinResponse) String() string {
 func (*JoinResponse) ProtoMessage() {}
 
 func (x *JoinResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[29]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1835,7 +2078,7 @@ func (x *JoinResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinResponse.ProtoReflect.Descriptor instead.
 func (*JoinResponse) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{29}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *JoinResponse) GetCluster() string {
@@ -1892,7 +2135,7 @@ type Peer struct {
 
 func (x *Peer) Reset() {
 	*x = Peer{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[30]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1904,7 +2147,7 @@ func (x *Peer) String() string {
 func (*Peer) ProtoMessage() {}
 
 func (x *Peer) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[30]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1917,7 +2160,7 @@ func (x *Peer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Peer.ProtoReflect.Descriptor instead.
 func (*Peer) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{30}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Peer) GetId() string {
@@ -1952,7 +2195,7 @@ type NotInLog struct {
 
 func (x *NotInLog) Reset() {
 	*x = NotInLog{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[31]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1964,7 +2207,7 @@ func (x *NotInLog) String() string {
 func (*NotInLog) ProtoMessage() {}
 
 func (x *NotInLog) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[31]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1977,7 +2220,7 @@ func (x *NotInLog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NotInLog.ProtoReflect.Descriptor instead.
 func (*NotInLog) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{31}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *NotInLog) GetRevision() uint64 {
@@ -1996,7 +2239,7 @@ type ShareCARequest struct {
 
 func (x *ShareCARequest) Reset() {
 	*x = ShareCARequest{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[32]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2008,7 +2251,7 @@ func (x *ShareCARequest) String() string {
 func (*ShareCARequest) ProtoMessage() {}
 
 func (x *ShareCARequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[32]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2021,7 +2264,7 @@ func (x *ShareCARequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareCARequest.ProtoReflect.Descriptor instead.
 func (*ShareCARequest) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{32}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ShareCARequest) GetAuthority() []byte {
@@ -2039,7 +2282,7 @@ type ShareCAResponse struct {
 
 func (x *ShareCAResponse) Reset() {
 	*x = ShareCAResponse{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[33]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2051,7 +2294,7 @@ func (x *ShareCAResponse) String() string {
 func (*ShareCAResponse) ProtoMessage() {}
 
 func (x *ShareCAResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[33]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2064,7 +2307,7 @@ func (x *ShareCAResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareCAResponse.ProtoReflect.Descriptor instead.
 func (*ShareCAResponse) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{33}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{37}
 }
 
 type AnnouncingRequest struct {
@@ -2080,7 +2323,7 @@ type AnnouncingRequest struct {
 
 func (x *AnnouncingRequest) Reset() {
 	*x = AnnouncingRequest{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[34]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2092,7 +2335,7 @@ func (x *AnnouncingRequest) String() string {
 func (*AnnouncingRequest) ProtoMessage() {}
 
 func (x *AnnouncingRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[34]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2105,7 +2348,7 @@ func (x *AnnouncingRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AnnouncingRequest.ProtoReflect.Descriptor instead.
 func (*AnnouncingRequest) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{34}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *AnnouncingRequest) GetRevision() uint64 {
@@ -2151,7 +2394,7 @@ type AnnouncingResponse struct {
 
 func (x *AnnouncingResponse) Reset() {
 	*x = AnnouncingResponse{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[35]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2163,7 +2406,7 @@ func (x *AnnouncingResponse) String() string {
 func (*AnnouncingResponse) ProtoMessage() {}
 
 func (x *AnnouncingResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[35]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2176,7 +2419,7 @@ func (x *AnnouncingResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AnnouncingResponse.ProtoReflect.Descriptor instead.
 func (*AnnouncingResponse) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{35}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *AnnouncingResponse) GetInForce() uint64 {
@@ -2236,7 +2479,7 @@ type PlanSpreadRequest struct {
 
 func (x *PlanSpreadRequest) Reset() {
 	*x = PlanSpreadRequest{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[36]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2248,7 +2491,7 @@ func (x *PlanSpreadRequest) String() string {
 func (*PlanSpreadRequest) ProtoMessage() {}
 
 func (x *PlanSpreadRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[36]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2261,7 +2504,7 @@ func (x *PlanSpreadRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanSpreadRequest.ProtoReflect.Descriptor instead.
 func (*PlanSpreadRequest) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{36}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{40}
 }
 
 type PlanSpreadResponse struct {
@@ -2275,7 +2518,7 @@ type PlanSpreadResponse struct {
 
 func (x *PlanSpreadResponse) Reset() {
 	*x = PlanSpreadResponse{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[37]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2287,7 +2530,7 @@ func (x *PlanSpreadResponse) String() string {
 func (*PlanSpreadResponse) ProtoMessage() {}
 
 func (x *PlanSpreadResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[37]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2300,7 +2543,7 @@ func (x *PlanSpreadResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanSpreadResponse.ProtoReflect.Descriptor instead.
 func (*PlanSpreadResponse) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{37}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *PlanSpreadResponse) GetMoves() []*SpreadMove {
@@ -2333,7 +2576,7 @@ type ProbeMachineRequest struct {
 
 func (x *ProbeMachineRequest) Reset() {
 	*x = ProbeMachineRequest{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[38]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2345,7 +2588,7 @@ func (x *ProbeMachineRequest) String() string {
 func (*ProbeMachineRequest) ProtoMessage() {}
 
 func (x *ProbeMachineRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[38]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2358,7 +2601,7 @@ func (x *ProbeMachineRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProbeMachineRequest.ProtoReflect.Descriptor instead.
 func (*ProbeMachineRequest) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{38}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *ProbeMachineRequest) GetNode() string {
@@ -2377,7 +2620,7 @@ type ProbeMachineResponse struct {
 
 func (x *ProbeMachineResponse) Reset() {
 	*x = ProbeMachineResponse{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[39]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2389,7 +2632,7 @@ func (x *ProbeMachineResponse) String() string {
 func (*ProbeMachineResponse) ProtoMessage() {}
 
 func (x *ProbeMachineResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[39]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2402,7 +2645,7 @@ func (x *ProbeMachineResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProbeMachineResponse.ProtoReflect.Descriptor instead.
 func (*ProbeMachineResponse) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{39}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *ProbeMachineResponse) GetAnswers() bool {
@@ -2422,7 +2665,7 @@ type CommitRequest struct {
 
 func (x *CommitRequest) Reset() {
 	*x = CommitRequest{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[40]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2434,7 +2677,7 @@ func (x *CommitRequest) String() string {
 func (*CommitRequest) ProtoMessage() {}
 
 func (x *CommitRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[40]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2447,7 +2690,7 @@ func (x *CommitRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommitRequest.ProtoReflect.Descriptor instead.
 func (*CommitRequest) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{40}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *CommitRequest) GetEvents() [][]byte {
@@ -2474,7 +2717,7 @@ type CommitResponse struct {
 
 func (x *CommitResponse) Reset() {
 	*x = CommitResponse{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[41]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2486,7 +2729,7 @@ func (x *CommitResponse) String() string {
 func (*CommitResponse) ProtoMessage() {}
 
 func (x *CommitResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[41]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2499,7 +2742,7 @@ func (x *CommitResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommitResponse.ProtoReflect.Descriptor instead.
 func (*CommitResponse) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{41}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *CommitResponse) GetResults() []*AppendResult {
@@ -2542,7 +2785,7 @@ type ReportRequest struct {
 
 func (x *ReportRequest) Reset() {
 	*x = ReportRequest{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[42]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2554,7 +2797,7 @@ func (x *ReportRequest) String() string {
 func (*ReportRequest) ProtoMessage() {}
 
 func (x *ReportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[42]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2567,7 +2810,7 @@ func (x *ReportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportRequest.ProtoReflect.Descriptor instead.
 func (*ReportRequest) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{42}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *ReportRequest) GetRevision() uint64 {
@@ -2660,13 +2903,15 @@ type ReportResponse struct {
 	Revision       uint64                 `protobuf:"varint,9,opt,name=revision,proto3" json:"revision,omitempty"`                                   // the leader's newest revision; a worker leaves a voter that stays behind it
 	Refusal        string                 `protobuf:"bytes,10,opt,name=refusal,proto3" json:"refusal,omitempty"`                                     // why the leader can append nothing; empty: it can
 	Issuers        []byte                 `protobuf:"bytes,11,opt,name=issuers,proto3" json:"issuers,omitempty"`                                     // with certificate: as authority in JoinResponse
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// When the leader finishes the upgrade. 0: it does not know; -1: never by itself.
+	UpgradeEndsUnixNs int64 `protobuf:"varint,12,opt,name=upgrade_ends_unix_ns,json=upgradeEndsUnixNs,proto3" json:"upgrade_ends_unix_ns,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *ReportResponse) Reset() {
 	*x = ReportResponse{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[43]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2678,7 +2923,7 @@ func (x *ReportResponse) String() string {
 func (*ReportResponse) ProtoMessage() {}
 
 func (x *ReportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[43]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2691,7 +2936,7 @@ func (x *ReportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportResponse.ProtoReflect.Descriptor instead.
 func (*ReportResponse) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{43}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *ReportResponse) GetTimeUnixNs() int64 {
@@ -2771,6 +3016,13 @@ func (x *ReportResponse) GetIssuers() []byte {
 	return nil
 }
 
+func (x *ReportResponse) GetUpgradeEndsUnixNs() int64 {
+	if x != nil {
+		return x.UpgradeEndsUnixNs
+	}
+	return 0
+}
+
 // Stalled is a detail of the error of a leader that cannot commit.
 type Stalled struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2781,7 +3033,7 @@ type Stalled struct {
 
 func (x *Stalled) Reset() {
 	*x = Stalled{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[44]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2793,7 +3045,7 @@ func (x *Stalled) String() string {
 func (*Stalled) ProtoMessage() {}
 
 func (x *Stalled) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[44]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2806,7 +3058,7 @@ func (x *Stalled) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Stalled.ProtoReflect.Descriptor instead.
 func (*Stalled) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{44}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *Stalled) GetReason() string {
@@ -2825,7 +3077,7 @@ type InForceRequest struct {
 
 func (x *InForceRequest) Reset() {
 	*x = InForceRequest{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[45]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2837,7 +3089,7 @@ func (x *InForceRequest) String() string {
 func (*InForceRequest) ProtoMessage() {}
 
 func (x *InForceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[45]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2850,7 +3102,7 @@ func (x *InForceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InForceRequest.ProtoReflect.Descriptor instead.
 func (*InForceRequest) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{45}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *InForceRequest) GetRevision() uint64 {
@@ -2868,7 +3120,7 @@ type InForceResponse struct {
 
 func (x *InForceResponse) Reset() {
 	*x = InForceResponse{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[46]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2880,7 +3132,7 @@ func (x *InForceResponse) String() string {
 func (*InForceResponse) ProtoMessage() {}
 
 func (x *InForceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[46]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2893,7 +3145,7 @@ func (x *InForceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InForceResponse.ProtoReflect.Descriptor instead.
 func (*InForceResponse) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{46}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{50}
 }
 
 type StateAtRequest struct {
@@ -2906,7 +3158,7 @@ type StateAtRequest struct {
 
 func (x *StateAtRequest) Reset() {
 	*x = StateAtRequest{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[47]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2918,7 +3170,7 @@ func (x *StateAtRequest) String() string {
 func (*StateAtRequest) ProtoMessage() {}
 
 func (x *StateAtRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[47]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2931,7 +3183,7 @@ func (x *StateAtRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StateAtRequest.ProtoReflect.Descriptor instead.
 func (*StateAtRequest) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{47}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *StateAtRequest) GetRevision() uint64 {
@@ -2960,7 +3212,7 @@ type StateAtResponse struct {
 
 func (x *StateAtResponse) Reset() {
 	*x = StateAtResponse{}
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[48]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2972,7 +3224,7 @@ func (x *StateAtResponse) String() string {
 func (*StateAtResponse) ProtoMessage() {}
 
 func (x *StateAtResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_cluster_proto_msgTypes[48]
+	mi := &file_api_varve_v1_cluster_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2985,7 +3237,7 @@ func (x *StateAtResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StateAtResponse.ProtoReflect.Descriptor instead.
 func (*StateAtResponse) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{48}
+	return file_api_varve_v1_cluster_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *StateAtResponse) GetRevision() uint64 {
@@ -3020,7 +3272,29 @@ var File_api_varve_v1_cluster_proto protoreflect.FileDescriptor
 
 const file_api_varve_v1_cluster_proto_rawDesc = "" +
 	"\n" +
-	"\x1aapi/varve/v1/cluster.proto\x12\bvarve.v1\x1a\x1fapi/varve/v1/flow_archive.proto\x1a\x16api/varve/v1/log.proto\x1a\x19api/varve/v1/moment.proto\"'\n" +
+	"\x1aapi/varve/v1/cluster.proto\x12\bvarve.v1\x1a\x1fapi/varve/v1/flow_archive.proto\x1a\x16api/varve/v1/log.proto\x1a\x19api/varve/v1/moment.proto\"\x10\n" +
+	"\x0eUpgradeRequest\"\xc1\x03\n" +
+	"\x0fUpgradeResponse\x12\x1e\n" +
+	"\n" +
+	"unfinished\x18\x01 \x01(\bR\n" +
+	"unfinished\x12\x18\n" +
+	"\aversion\x18\x02 \x01(\tR\aversion\x12+\n" +
+	"\x11finished_revision\x18\x03 \x01(\x04R\x10finishedRevision\x12\x1a\n" +
+	"\bprevious\x18\x04 \x01(\tR\bprevious\x12S\n" +
+	"\x0eother_versions\x18\x05 \x03(\v2,.varve.v1.UpgradeResponse.OtherVersionsEntryR\rotherVersions\x12 \n" +
+	"\fends_unix_ns\x18\x06 \x01(\x03R\n" +
+	"endsUnixNs\x12\x16\n" +
+	"\x06manual\x18\a \x01(\bR\x06manual\x12)\n" +
+	"\x10waiting_features\x18\b \x03(\tR\x0fwaitingFeatures\x12/\n" +
+	"\x13waiting_corrections\x18\t \x03(\tR\x12waitingCorrections\x1a@\n" +
+	"\x12OtherVersionsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x16\n" +
+	"\x14FinishUpgradeRequest\"g\n" +
+	"\x15FinishUpgradeResponse\x12\x18\n" +
+	"\aversion\x18\x01 \x01(\tR\aversion\x12\x1a\n" +
+	"\brevision\x18\x02 \x01(\x04R\brevision\x12\x18\n" +
+	"\achanged\x18\x03 \x01(\bR\achanged\"'\n" +
 	"\x0fRotateCARequest\x12\x14\n" +
 	"\x05force\x18\x01 \x01(\bR\x05force\".\n" +
 	"\x10RotateCAResponse\x12\x1a\n" +
@@ -3219,7 +3493,7 @@ const file_api_varve_v1_cluster_proto_rawDesc = "" +
 	" \x01(\tR\fvocabularyId\x12\x1e\n" +
 	"\n" +
 	"vocabulary\x18\v \x01(\tR\n" +
-	"vocabulary\"\xd3\x02\n" +
+	"vocabulary\"\x84\x03\n" +
 	"\x0eReportResponse\x12 \n" +
 	"\ftime_unix_ns\x18\x01 \x01(\x03R\n" +
 	"timeUnixNs\x12$\n" +
@@ -3233,7 +3507,8 @@ const file_api_varve_v1_cluster_proto_rawDesc = "" +
 	"\brevision\x18\t \x01(\x04R\brevision\x12\x18\n" +
 	"\arefusal\x18\n" +
 	" \x01(\tR\arefusal\x12\x18\n" +
-	"\aissuers\x18\v \x01(\fR\aissuers\"!\n" +
+	"\aissuers\x18\v \x01(\fR\aissuers\x12/\n" +
+	"\x14upgrade_ends_unix_ns\x18\f \x01(\x03R\x11upgradeEndsUnixNs\"!\n" +
 	"\aStalled\x12\x16\n" +
 	"\x06reason\x18\x01 \x01(\tR\x06reason\",\n" +
 	"\x0eInForceRequest\x12\x1a\n" +
@@ -3249,7 +3524,7 @@ const file_api_varve_v1_cluster_proto_rawDesc = "" +
 	"\x0efirst_revision\x18\x04 \x01(\x04R\rfirstRevision\x1a9\n" +
 	"\vTablesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x012\xc4\x06\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x012\xdb\a\n" +
 	"\x0eClusterService\x12N\n" +
 	"\x06Status\x12\x1e.varve.v1.ClusterStatusRequest\x1a\x1f.varve.v1.ClusterStatusResponse\"\x03\x90\x02\x01\x12J\n" +
 	"\vCreateToken\x12\x1c.varve.v1.CreateTokenRequest\x1a\x1d.varve.v1.CreateTokenResponse\x12L\n" +
@@ -3263,6 +3538,8 @@ const file_api_varve_v1_cluster_proto_rawDesc = "" +
 	"\x0fSpreadAddresses\x12 .varve.v1.SpreadAddressesRequest\x1a!.varve.v1.SpreadAddressesResponse\x12A\n" +
 	"\bRotateCA\x12\x19.varve.v1.RotateCARequest\x1a\x1a.varve.v1.RotateCAResponse\x12A\n" +
 	"\bRetireCA\x12\x19.varve.v1.RetireCARequest\x1a\x1a.varve.v1.RetireCAResponse\x12C\n" +
+	"\aUpgrade\x12\x18.varve.v1.UpgradeRequest\x1a\x19.varve.v1.UpgradeResponse\"\x03\x90\x02\x01\x12P\n" +
+	"\rFinishUpgrade\x12\x1e.varve.v1.FinishUpgradeRequest\x1a\x1f.varve.v1.FinishUpgradeResponse\x12C\n" +
 	"\aCompare\x12\x18.varve.v1.CompareRequest\x1a\x19.varve.v1.CompareResponse\"\x03\x90\x02\x012D\n" +
 	"\vJoinService\x125\n" +
 	"\x04Join\x12\x15.varve.v1.JoinRequest\x1a\x16.varve.v1.JoinResponse2\xc9\x06\n" +
@@ -3293,136 +3570,146 @@ func file_api_varve_v1_cluster_proto_rawDescGZIP() []byte {
 	return file_api_varve_v1_cluster_proto_rawDescData
 }
 
-var file_api_varve_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 52)
+var file_api_varve_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 57)
 var file_api_varve_v1_cluster_proto_goTypes = []any{
-	(*RotateCARequest)(nil),           // 0: varve.v1.RotateCARequest
-	(*RotateCAResponse)(nil),          // 1: varve.v1.RotateCAResponse
-	(*RetireCARequest)(nil),           // 2: varve.v1.RetireCARequest
-	(*RetireCAResponse)(nil),          // 3: varve.v1.RetireCAResponse
-	(*CARotation)(nil),                // 4: varve.v1.CARotation
-	(*HandOverRequest)(nil),           // 5: varve.v1.HandOverRequest
-	(*HandOverResponse)(nil),          // 6: varve.v1.HandOverResponse
-	(*SpreadAddressesRequest)(nil),    // 7: varve.v1.SpreadAddressesRequest
-	(*SpreadAddressesResponse)(nil),   // 8: varve.v1.SpreadAddressesResponse
-	(*SpreadMove)(nil),                // 9: varve.v1.SpreadMove
-	(*ClusterStatusRequest)(nil),      // 10: varve.v1.ClusterStatusRequest
-	(*ClusterStatusResponse)(nil),     // 11: varve.v1.ClusterStatusResponse
-	(*AddressPool)(nil),               // 12: varve.v1.AddressPool
-	(*ClusterNode)(nil),               // 13: varve.v1.ClusterNode
-	(*CreateTokenRequest)(nil),        // 14: varve.v1.CreateTokenRequest
-	(*CreateTokenResponse)(nil),       // 15: varve.v1.CreateTokenResponse
-	(*ListTokensRequest)(nil),         // 16: varve.v1.ListTokensRequest
-	(*ListTokensResponse)(nil),        // 17: varve.v1.ListTokensResponse
-	(*JoinToken)(nil),                 // 18: varve.v1.JoinToken
-	(*RevokeTokenRequest)(nil),        // 19: varve.v1.RevokeTokenRequest
-	(*RevokeTokenResponse)(nil),       // 20: varve.v1.RevokeTokenResponse
-	(*RemoveNodeRequest)(nil),         // 21: varve.v1.RemoveNodeRequest
-	(*RemoveNodeResponse)(nil),        // 22: varve.v1.RemoveNodeResponse
-	(*AddNodeRangeRequest)(nil),       // 23: varve.v1.AddNodeRangeRequest
-	(*AddNodeRangeResponse)(nil),      // 24: varve.v1.AddNodeRangeResponse
-	(*CompareRequest)(nil),            // 25: varve.v1.CompareRequest
-	(*CompareResponse)(nil),           // 26: varve.v1.CompareResponse
-	(*ComparedNode)(nil),              // 27: varve.v1.ComparedNode
-	(*JoinRequest)(nil),               // 28: varve.v1.JoinRequest
-	(*JoinResponse)(nil),              // 29: varve.v1.JoinResponse
-	(*Peer)(nil),                      // 30: varve.v1.Peer
-	(*NotInLog)(nil),                  // 31: varve.v1.NotInLog
-	(*ShareCARequest)(nil),            // 32: varve.v1.ShareCARequest
-	(*ShareCAResponse)(nil),           // 33: varve.v1.ShareCAResponse
-	(*AnnouncingRequest)(nil),         // 34: varve.v1.AnnouncingRequest
-	(*AnnouncingResponse)(nil),        // 35: varve.v1.AnnouncingResponse
-	(*PlanSpreadRequest)(nil),         // 36: varve.v1.PlanSpreadRequest
-	(*PlanSpreadResponse)(nil),        // 37: varve.v1.PlanSpreadResponse
-	(*ProbeMachineRequest)(nil),       // 38: varve.v1.ProbeMachineRequest
-	(*ProbeMachineResponse)(nil),      // 39: varve.v1.ProbeMachineResponse
-	(*CommitRequest)(nil),             // 40: varve.v1.CommitRequest
-	(*CommitResponse)(nil),            // 41: varve.v1.CommitResponse
-	(*ReportRequest)(nil),             // 42: varve.v1.ReportRequest
-	(*ReportResponse)(nil),            // 43: varve.v1.ReportResponse
-	(*Stalled)(nil),                   // 44: varve.v1.Stalled
-	(*InForceRequest)(nil),            // 45: varve.v1.InForceRequest
-	(*InForceResponse)(nil),           // 46: varve.v1.InForceResponse
-	(*StateAtRequest)(nil),            // 47: varve.v1.StateAtRequest
-	(*StateAtResponse)(nil),           // 48: varve.v1.StateAtResponse
-	nil,                               // 49: varve.v1.AnnouncingResponse.UnableEntry
-	nil,                               // 50: varve.v1.AnnouncingResponse.KernelsEntry
-	nil,                               // 51: varve.v1.StateAtResponse.TablesEntry
-	(*Moment)(nil),                    // 52: varve.v1.Moment
-	(*AppendResult)(nil),              // 53: varve.v1.AppendResult
-	(*ArchiveFlowsRequest)(nil),       // 54: varve.v1.ArchiveFlowsRequest
-	(*ListArchivedFlowsRequest)(nil),  // 55: varve.v1.ListArchivedFlowsRequest
-	(*GetArchivedFlowsRequest)(nil),   // 56: varve.v1.GetArchivedFlowsRequest
-	(*ArchiveFlowsResponse)(nil),      // 57: varve.v1.ArchiveFlowsResponse
-	(*ListArchivedFlowsResponse)(nil), // 58: varve.v1.ListArchivedFlowsResponse
-	(*GetArchivedFlowsResponse)(nil),  // 59: varve.v1.GetArchivedFlowsResponse
+	(*UpgradeRequest)(nil),            // 0: varve.v1.UpgradeRequest
+	(*UpgradeResponse)(nil),           // 1: varve.v1.UpgradeResponse
+	(*FinishUpgradeRequest)(nil),      // 2: varve.v1.FinishUpgradeRequest
+	(*FinishUpgradeResponse)(nil),     // 3: varve.v1.FinishUpgradeResponse
+	(*RotateCARequest)(nil),           // 4: varve.v1.RotateCARequest
+	(*RotateCAResponse)(nil),          // 5: varve.v1.RotateCAResponse
+	(*RetireCARequest)(nil),           // 6: varve.v1.RetireCARequest
+	(*RetireCAResponse)(nil),          // 7: varve.v1.RetireCAResponse
+	(*CARotation)(nil),                // 8: varve.v1.CARotation
+	(*HandOverRequest)(nil),           // 9: varve.v1.HandOverRequest
+	(*HandOverResponse)(nil),          // 10: varve.v1.HandOverResponse
+	(*SpreadAddressesRequest)(nil),    // 11: varve.v1.SpreadAddressesRequest
+	(*SpreadAddressesResponse)(nil),   // 12: varve.v1.SpreadAddressesResponse
+	(*SpreadMove)(nil),                // 13: varve.v1.SpreadMove
+	(*ClusterStatusRequest)(nil),      // 14: varve.v1.ClusterStatusRequest
+	(*ClusterStatusResponse)(nil),     // 15: varve.v1.ClusterStatusResponse
+	(*AddressPool)(nil),               // 16: varve.v1.AddressPool
+	(*ClusterNode)(nil),               // 17: varve.v1.ClusterNode
+	(*CreateTokenRequest)(nil),        // 18: varve.v1.CreateTokenRequest
+	(*CreateTokenResponse)(nil),       // 19: varve.v1.CreateTokenResponse
+	(*ListTokensRequest)(nil),         // 20: varve.v1.ListTokensRequest
+	(*ListTokensResponse)(nil),        // 21: varve.v1.ListTokensResponse
+	(*JoinToken)(nil),                 // 22: varve.v1.JoinToken
+	(*RevokeTokenRequest)(nil),        // 23: varve.v1.RevokeTokenRequest
+	(*RevokeTokenResponse)(nil),       // 24: varve.v1.RevokeTokenResponse
+	(*RemoveNodeRequest)(nil),         // 25: varve.v1.RemoveNodeRequest
+	(*RemoveNodeResponse)(nil),        // 26: varve.v1.RemoveNodeResponse
+	(*AddNodeRangeRequest)(nil),       // 27: varve.v1.AddNodeRangeRequest
+	(*AddNodeRangeResponse)(nil),      // 28: varve.v1.AddNodeRangeResponse
+	(*CompareRequest)(nil),            // 29: varve.v1.CompareRequest
+	(*CompareResponse)(nil),           // 30: varve.v1.CompareResponse
+	(*ComparedNode)(nil),              // 31: varve.v1.ComparedNode
+	(*JoinRequest)(nil),               // 32: varve.v1.JoinRequest
+	(*JoinResponse)(nil),              // 33: varve.v1.JoinResponse
+	(*Peer)(nil),                      // 34: varve.v1.Peer
+	(*NotInLog)(nil),                  // 35: varve.v1.NotInLog
+	(*ShareCARequest)(nil),            // 36: varve.v1.ShareCARequest
+	(*ShareCAResponse)(nil),           // 37: varve.v1.ShareCAResponse
+	(*AnnouncingRequest)(nil),         // 38: varve.v1.AnnouncingRequest
+	(*AnnouncingResponse)(nil),        // 39: varve.v1.AnnouncingResponse
+	(*PlanSpreadRequest)(nil),         // 40: varve.v1.PlanSpreadRequest
+	(*PlanSpreadResponse)(nil),        // 41: varve.v1.PlanSpreadResponse
+	(*ProbeMachineRequest)(nil),       // 42: varve.v1.ProbeMachineRequest
+	(*ProbeMachineResponse)(nil),      // 43: varve.v1.ProbeMachineResponse
+	(*CommitRequest)(nil),             // 44: varve.v1.CommitRequest
+	(*CommitResponse)(nil),            // 45: varve.v1.CommitResponse
+	(*ReportRequest)(nil),             // 46: varve.v1.ReportRequest
+	(*ReportResponse)(nil),            // 47: varve.v1.ReportResponse
+	(*Stalled)(nil),                   // 48: varve.v1.Stalled
+	(*InForceRequest)(nil),            // 49: varve.v1.InForceRequest
+	(*InForceResponse)(nil),           // 50: varve.v1.InForceResponse
+	(*StateAtRequest)(nil),            // 51: varve.v1.StateAtRequest
+	(*StateAtResponse)(nil),           // 52: varve.v1.StateAtResponse
+	nil,                               // 53: varve.v1.UpgradeResponse.OtherVersionsEntry
+	nil,                               // 54: varve.v1.AnnouncingResponse.UnableEntry
+	nil,                               // 55: varve.v1.AnnouncingResponse.KernelsEntry
+	nil,                               // 56: varve.v1.StateAtResponse.TablesEntry
+	(*Moment)(nil),                    // 57: varve.v1.Moment
+	(*AppendResult)(nil),              // 58: varve.v1.AppendResult
+	(*ArchiveFlowsRequest)(nil),       // 59: varve.v1.ArchiveFlowsRequest
+	(*ListArchivedFlowsRequest)(nil),  // 60: varve.v1.ListArchivedFlowsRequest
+	(*GetArchivedFlowsRequest)(nil),   // 61: varve.v1.GetArchivedFlowsRequest
+	(*ArchiveFlowsResponse)(nil),      // 62: varve.v1.ArchiveFlowsResponse
+	(*ListArchivedFlowsResponse)(nil), // 63: varve.v1.ListArchivedFlowsResponse
+	(*GetArchivedFlowsResponse)(nil),  // 64: varve.v1.GetArchivedFlowsResponse
 }
 var file_api_varve_v1_cluster_proto_depIdxs = []int32{
-	9,  // 0: varve.v1.SpreadAddressesResponse.moves:type_name -> varve.v1.SpreadMove
-	13, // 1: varve.v1.ClusterStatusResponse.nodes:type_name -> varve.v1.ClusterNode
-	12, // 2: varve.v1.ClusterStatusResponse.pools:type_name -> varve.v1.AddressPool
-	52, // 3: varve.v1.ClusterStatusResponse.at:type_name -> varve.v1.Moment
-	4,  // 4: varve.v1.ClusterStatusResponse.ca_rotation:type_name -> varve.v1.CARotation
-	18, // 5: varve.v1.ListTokensResponse.tokens:type_name -> varve.v1.JoinToken
-	52, // 6: varve.v1.ListTokensResponse.at:type_name -> varve.v1.Moment
-	27, // 7: varve.v1.CompareResponse.nodes:type_name -> varve.v1.ComparedNode
-	30, // 8: varve.v1.JoinResponse.peers:type_name -> varve.v1.Peer
-	49, // 9: varve.v1.AnnouncingResponse.unable:type_name -> varve.v1.AnnouncingResponse.UnableEntry
-	50, // 10: varve.v1.AnnouncingResponse.kernels:type_name -> varve.v1.AnnouncingResponse.KernelsEntry
-	9,  // 11: varve.v1.PlanSpreadResponse.moves:type_name -> varve.v1.SpreadMove
-	53, // 12: varve.v1.CommitResponse.results:type_name -> varve.v1.AppendResult
-	30, // 13: varve.v1.ReportResponse.peers:type_name -> varve.v1.Peer
-	51, // 14: varve.v1.StateAtResponse.tables:type_name -> varve.v1.StateAtResponse.TablesEntry
-	10, // 15: varve.v1.ClusterService.Status:input_type -> varve.v1.ClusterStatusRequest
-	14, // 16: varve.v1.ClusterService.CreateToken:input_type -> varve.v1.CreateTokenRequest
-	16, // 17: varve.v1.ClusterService.ListTokens:input_type -> varve.v1.ListTokensRequest
-	19, // 18: varve.v1.ClusterService.RevokeToken:input_type -> varve.v1.RevokeTokenRequest
-	21, // 19: varve.v1.ClusterService.RemoveNode:input_type -> varve.v1.RemoveNodeRequest
-	23, // 20: varve.v1.ClusterService.AddNodeRange:input_type -> varve.v1.AddNodeRangeRequest
-	5,  // 21: varve.v1.ClusterService.HandOver:input_type -> varve.v1.HandOverRequest
-	7,  // 22: varve.v1.ClusterService.SpreadAddresses:input_type -> varve.v1.SpreadAddressesRequest
-	0,  // 23: varve.v1.ClusterService.RotateCA:input_type -> varve.v1.RotateCARequest
-	2,  // 24: varve.v1.ClusterService.RetireCA:input_type -> varve.v1.RetireCARequest
-	25, // 25: varve.v1.ClusterService.Compare:input_type -> varve.v1.CompareRequest
-	28, // 26: varve.v1.JoinService.Join:input_type -> varve.v1.JoinRequest
-	40, // 27: varve.v1.PeerService.Commit:input_type -> varve.v1.CommitRequest
-	42, // 28: varve.v1.PeerService.Report:input_type -> varve.v1.ReportRequest
-	45, // 29: varve.v1.PeerService.InForce:input_type -> varve.v1.InForceRequest
-	47, // 30: varve.v1.PeerService.StateAt:input_type -> varve.v1.StateAtRequest
-	54, // 31: varve.v1.PeerService.ArchiveFlows:input_type -> varve.v1.ArchiveFlowsRequest
-	55, // 32: varve.v1.PeerService.ListArchivedFlows:input_type -> varve.v1.ListArchivedFlowsRequest
-	56, // 33: varve.v1.PeerService.GetArchivedFlows:input_type -> varve.v1.GetArchivedFlowsRequest
-	34, // 34: varve.v1.PeerService.Announcing:input_type -> varve.v1.AnnouncingRequest
-	38, // 35: varve.v1.PeerService.ProbeMachine:input_type -> varve.v1.ProbeMachineRequest
-	36, // 36: varve.v1.PeerService.PlanSpread:input_type -> varve.v1.PlanSpreadRequest
-	32, // 37: varve.v1.PeerService.ShareCA:input_type -> varve.v1.ShareCARequest
-	11, // 38: varve.v1.ClusterService.Status:output_type -> varve.v1.ClusterStatusResponse
-	15, // 39: varve.v1.ClusterService.CreateToken:output_type -> varve.v1.CreateTokenResponse
-	17, // 40: varve.v1.ClusterService.ListTokens:output_type -> varve.v1.ListTokensResponse
-	20, // 41: varve.v1.ClusterService.RevokeToken:output_type -> varve.v1.RevokeTokenResponse
-	22, // 42: varve.v1.ClusterService.RemoveNode:output_type -> varve.v1.RemoveNodeResponse
-	24, // 43: varve.v1.ClusterService.AddNodeRange:output_type -> varve.v1.AddNodeRangeResponse
-	6,  // 44: varve.v1.ClusterService.HandOver:output_type -> varve.v1.HandOverResponse
-	8,  // 45: varve.v1.ClusterService.SpreadAddresses:output_type -> varve.v1.SpreadAddressesResponse
-	1,  // 46: varve.v1.ClusterService.RotateCA:output_type -> varve.v1.RotateCAResponse
-	3,  // 47: varve.v1.ClusterService.RetireCA:output_type -> varve.v1.RetireCAResponse
-	26, // 48: varve.v1.ClusterService.Compare:output_type -> varve.v1.CompareResponse
-	29, // 49: varve.v1.JoinService.Join:output_type -> varve.v1.JoinResponse
-	41, // 50: varve.v1.PeerService.Commit:output_type -> varve.v1.CommitResponse
-	43, // 51: varve.v1.PeerService.Report:output_type -> varve.v1.ReportResponse
-	46, // 52: varve.v1.PeerService.InForce:output_type -> varve.v1.InForceResponse
-	48, // 53: varve.v1.PeerService.StateAt:output_type -> varve.v1.StateAtResponse
-	57, // 54: varve.v1.PeerService.ArchiveFlows:output_type -> varve.v1.ArchiveFlowsResponse
-	58, // 55: varve.v1.PeerService.ListArchivedFlows:output_type -> varve.v1.ListArchivedFlowsResponse
-	59, // 56: varve.v1.PeerService.GetArchivedFlows:output_type -> varve.v1.GetArchivedFlowsResponse
-	35, // 57: varve.v1.PeerService.Announcing:output_type -> varve.v1.AnnouncingResponse
-	39, // 58: varve.v1.PeerService.ProbeMachine:output_type -> varve.v1.ProbeMachineResponse
-	37, // 59: varve.v1.PeerService.PlanSpread:output_type -> varve.v1.PlanSpreadResponse
-	33, // 60: varve.v1.PeerService.ShareCA:output_type -> varve.v1.ShareCAResponse
-	38, // [38:61] is the sub-list for method output_type
-	15, // [15:38] is the sub-list for method input_type
-	15, // [15:15] is the sub-list for extension type_name
-	15, // [15:15] is the sub-list for extension extendee
-	0,  // [0:15] is the sub-list for field type_name
+	53, // 0: varve.v1.UpgradeResponse.other_versions:type_name -> varve.v1.UpgradeResponse.OtherVersionsEntry
+	13, // 1: varve.v1.SpreadAddressesResponse.moves:type_name -> varve.v1.SpreadMove
+	17, // 2: varve.v1.ClusterStatusResponse.nodes:type_name -> varve.v1.ClusterNode
+	16, // 3: varve.v1.ClusterStatusResponse.pools:type_name -> varve.v1.AddressPool
+	57, // 4: varve.v1.ClusterStatusResponse.at:type_name -> varve.v1.Moment
+	8,  // 5: varve.v1.ClusterStatusResponse.ca_rotation:type_name -> varve.v1.CARotation
+	22, // 6: varve.v1.ListTokensResponse.tokens:type_name -> varve.v1.JoinToken
+	57, // 7: varve.v1.ListTokensResponse.at:type_name -> varve.v1.Moment
+	31, // 8: varve.v1.CompareResponse.nodes:type_name -> varve.v1.ComparedNode
+	34, // 9: varve.v1.JoinResponse.peers:type_name -> varve.v1.Peer
+	54, // 10: varve.v1.AnnouncingResponse.unable:type_name -> varve.v1.AnnouncingResponse.UnableEntry
+	55, // 11: varve.v1.AnnouncingResponse.kernels:type_name -> varve.v1.AnnouncingResponse.KernelsEntry
+	13, // 12: varve.v1.PlanSpreadResponse.moves:type_name -> varve.v1.SpreadMove
+	58, // 13: varve.v1.CommitResponse.results:type_name -> varve.v1.AppendResult
+	34, // 14: varve.v1.ReportResponse.peers:type_name -> varve.v1.Peer
+	56, // 15: varve.v1.StateAtResponse.tables:type_name -> varve.v1.StateAtResponse.TablesEntry
+	14, // 16: varve.v1.ClusterService.Status:input_type -> varve.v1.ClusterStatusRequest
+	18, // 17: varve.v1.ClusterService.CreateToken:input_type -> varve.v1.CreateTokenRequest
+	20, // 18: varve.v1.ClusterService.ListTokens:input_type -> varve.v1.ListTokensRequest
+	23, // 19: varve.v1.ClusterService.RevokeToken:input_type -> varve.v1.RevokeTokenRequest
+	25, // 20: varve.v1.ClusterService.RemoveNode:input_type -> varve.v1.RemoveNodeRequest
+	27, // 21: varve.v1.ClusterService.AddNodeRange:input_type -> varve.v1.AddNodeRangeRequest
+	9,  // 22: varve.v1.ClusterService.HandOver:input_type -> varve.v1.HandOverRequest
+	11, // 23: varve.v1.ClusterService.SpreadAddresses:input_type -> varve.v1.SpreadAddressesRequest
+	4,  // 24: varve.v1.ClusterService.RotateCA:input_type -> varve.v1.RotateCARequest
+	6,  // 25: varve.v1.ClusterService.RetireCA:input_type -> varve.v1.RetireCARequest
+	0,  // 26: varve.v1.ClusterService.Upgrade:input_type -> varve.v1.UpgradeRequest
+	2,  // 27: varve.v1.ClusterService.FinishUpgrade:input_type -> varve.v1.FinishUpgradeRequest
+	29, // 28: varve.v1.ClusterService.Compare:input_type -> varve.v1.CompareRequest
+	32, // 29: varve.v1.JoinService.Join:input_type -> varve.v1.JoinRequest
+	44, // 30: varve.v1.PeerService.Commit:input_type -> varve.v1.CommitRequest
+	46, // 31: varve.v1.PeerService.Report:input_type -> varve.v1.ReportRequest
+	49, // 32: varve.v1.PeerService.InForce:input_type -> varve.v1.InForceRequest
+	51, // 33: varve.v1.PeerService.StateAt:input_type -> varve.v1.StateAtRequest
+	59, // 34: varve.v1.PeerService.ArchiveFlows:input_type -> varve.v1.ArchiveFlowsRequest
+	60, // 35: varve.v1.PeerService.ListArchivedFlows:input_type -> varve.v1.ListArchivedFlowsRequest
+	61, // 36: varve.v1.PeerService.GetArchivedFlows:input_type -> varve.v1.GetArchivedFlowsRequest
+	38, // 37: varve.v1.PeerService.Announcing:input_type -> varve.v1.AnnouncingRequest
+	42, // 38: varve.v1.PeerService.ProbeMachine:input_type -> varve.v1.ProbeMachineRequest
+	40, // 39: varve.v1.PeerService.PlanSpread:input_type -> varve.v1.PlanSpreadRequest
+	36, // 40: varve.v1.PeerService.ShareCA:input_type -> varve.v1.ShareCARequest
+	15, // 41: varve.v1.ClusterService.Status:output_type -> varve.v1.ClusterStatusResponse
+	19, // 42: varve.v1.ClusterService.CreateToken:output_type -> varve.v1.CreateTokenResponse
+	21, // 43: varve.v1.ClusterService.ListTokens:output_type -> varve.v1.ListTokensResponse
+	24, // 44: varve.v1.ClusterService.RevokeToken:output_type -> varve.v1.RevokeTokenResponse
+	26, // 45: varve.v1.ClusterService.RemoveNode:output_type -> varve.v1.RemoveNodeResponse
+	28, // 46: varve.v1.ClusterService.AddNodeRange:output_type -> varve.v1.AddNodeRangeResponse
+	10, // 47: varve.v1.ClusterService.HandOver:output_type -> varve.v1.HandOverResponse
+	12, // 48: varve.v1.ClusterService.SpreadAddresses:output_type -> varve.v1.SpreadAddressesResponse
+	5,  // 49: varve.v1.ClusterService.RotateCA:output_type -> varve.v1.RotateCAResponse
+	7,  // 50: varve.v1.ClusterService.RetireCA:output_type -> varve.v1.RetireCAResponse
+	1,  // 51: varve.v1.ClusterService.Upgrade:output_type -> varve.v1.UpgradeResponse
+	3,  // 52: varve.v1.ClusterService.FinishUpgrade:output_type -> varve.v1.FinishUpgradeResponse
+	30, // 53: varve.v1.ClusterService.Compare:output_type -> varve.v1.CompareResponse
+	33, // 54: varve.v1.JoinService.Join:output_type -> varve.v1.JoinResponse
+	45, // 55: varve.v1.PeerService.Commit:output_type -> varve.v1.CommitResponse
+	47, // 56: varve.v1.PeerService.Report:output_type -> varve.v1.ReportResponse
+	50, // 57: varve.v1.PeerService.InForce:output_type -> varve.v1.InForceResponse
+	52, // 58: varve.v1.PeerService.StateAt:output_type -> varve.v1.StateAtResponse
+	62, // 59: varve.v1.PeerService.ArchiveFlows:output_type -> varve.v1.ArchiveFlowsResponse
+	63, // 60: varve.v1.PeerService.ListArchivedFlows:output_type -> varve.v1.ListArchivedFlowsResponse
+	64, // 61: varve.v1.PeerService.GetArchivedFlows:output_type -> varve.v1.GetArchivedFlowsResponse
+	39, // 62: varve.v1.PeerService.Announcing:output_type -> varve.v1.AnnouncingResponse
+	43, // 63: varve.v1.PeerService.ProbeMachine:output_type -> varve.v1.ProbeMachineResponse
+	41, // 64: varve.v1.PeerService.PlanSpread:output_type -> varve.v1.PlanSpreadResponse
+	37, // 65: varve.v1.PeerService.ShareCA:output_type -> varve.v1.ShareCAResponse
+	41, // [41:66] is the sub-list for method output_type
+	16, // [16:41] is the sub-list for method input_type
+	16, // [16:16] is the sub-list for extension type_name
+	16, // [16:16] is the sub-list for extension extendee
+	0,  // [0:16] is the sub-list for field type_name
 }
 
 func init() { file_api_varve_v1_cluster_proto_init() }
@@ -3439,7 +3726,7 @@ func file_api_varve_v1_cluster_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_api_varve_v1_cluster_proto_rawDesc), len(file_api_varve_v1_cluster_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   52,
+			NumMessages:   57,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

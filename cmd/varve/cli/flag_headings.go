@@ -11,7 +11,7 @@ import (
 // agentHeadings sorts the flags of `varve agent` for help and reference. A flag stands at the first pattern that matches it.
 var agentHeadings = []struct{ title, patterns string }{
 	{"Common flags", "config state-dir socket node-name cluster-name join token cni kubernetes log-level help"},
-	{"Cluster and Raft", "cluster-address reset voter* zone node-labels node-report-interval node-silent-after leader-timeout"},
+	{"Cluster and Raft", "cluster-address reset voter* zone node-labels node-report-interval node-silent-after leader-timeout upgrade-*"},
 	{"Access and web UI", "*group ui-*"},
 	{"Addresses", "enable-ipv? ipam ipv?-range cluster-pool-* node-ip"},
 	{"Routing and masquerading", "routing-mode auto-direct-node-routes tunnel-port mtu *-masquerade *-native-routing-cidr *ip-masq-* open-host-firewall"},

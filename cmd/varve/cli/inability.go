@@ -31,12 +31,17 @@ var inabilities = []inability{
 		commands: "certificate create, certificate revoke, token create, token revoke, encrypt rotate, namespace apply, cluster rotate-ca, cluster retire-ca, " +
 			"cluster corrections enable, clustermesh connect, clustermesh disconnect, clustermesh export, clustermesh invite, node add-range, node hand-over, node remove, " +
 			"endpoint add, endpoint adopt, endpoint config, endpoint delete, endpoint label, endpoint release, policy apply, policy delete, " +
-			"service apply, service delete, service export, service spread, service edge delete, log append, log append note, log confirm-backup, log revert",
+			"service apply, service delete, service export, service spread, service edge delete, log append, log append note, log confirm-backup, log revert, " +
+			"cluster upgrade finish",
 	},
 	{
 		noAt:     actsHere,
 		noLog:    actsHere,
 		commands: "agent, dns-proxy, cni, cleanup, doctor, demo, demo cluster, demo clustermesh, cluster recover, kubernetes",
+	},
+	{
+		noAt:     "this command compares the cluster with the running agent; `varve node list --at` shows earlier versions",
+		commands: "cluster upgrade",
 	},
 	{
 		noAt:     "this command does not read the state; leave the flag out",

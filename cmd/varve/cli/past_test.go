@@ -99,6 +99,8 @@ var logCases = map[string]logCase{
 	"namespace apply":        {args: "new", refuses: readOnly},
 	"namespace list":         {shows: "shop"},
 	"cluster rotate-ca":      {refuses: readOnly},
+	"cluster upgrade":        {refuses: "only a running agent"},
+	"cluster upgrade finish": {refuses: readOnly},
 	"cluster retire-ca":      {refuses: readOnly},
 	"node add-range":         {args: "bravo", refuses: readOnly},
 	"service spread":         {refuses: readOnly},

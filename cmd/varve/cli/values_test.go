@@ -145,10 +145,12 @@ func TestValuesInTheConfiguration(t *testing.T) {
 		}
 	}
 	for text, want := range map[string]string{
-		"history-max-bytes: 10gb": `history-max-bytes: "10gb" is no size; write `,
-		"tofqdns-min-ttl: 1.5s":   `tofqdns-min-ttl: "1.5s" has a fraction`,
-		"groups-interval: -1d":    `groups-interval: -24h0m0s; give `,
-		"groups-file: '-'":        `groups-file: "-" is standard input`,
+		"history-max-bytes: 10gb":   `history-max-bytes: "10gb" is no size; write `,
+		"tofqdns-min-ttl: 1.5s":     `tofqdns-min-ttl: "1.5s" has a fraction`,
+		"upgrade-finish-after: -1d": `upgrade-finish-after: -24h0m0s; give `,
+		"upgrade-finish: true":      `upgrade-finish: true; give `,
+		"groups-interval: -1d":      `groups-interval: -24h0m0s; give `,
+		"groups-file: '-'":          `groups-file: "-" is standard input`,
 	} {
 		_, got := runAgentWith(t, "--config", writeConfig(t, text))
 		if got.code != exit.Usage || !strings.Contains(got.stderr, want) {

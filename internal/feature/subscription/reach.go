@@ -45,6 +45,7 @@ var causes = []cause{
 	{"endpoint", []log.Kind{log.KindEndpointUpdated}, []change{selected}},
 	{"endpoint", []log.Kind{log.KindWorkloadSet}, []change{changes(ownStream, log.KindEndpointUpdated, log.KindEndpointDeleted), selected, names}},
 	{"node", []log.Kind{log.KindNodeJoined}, []change{changes("cluster/corrections", log.KindCorrectionsEnabled)}},
+	{"node", []log.Kind{log.KindNodeJoined}, []change{changes("cluster/upgrade", log.KindUpgradeFinished)}},
 	{"node", []log.Kind{log.KindNodeJoined, log.KindNodeUpdated}, []change{anyBackends, remoteRows}},
 	{"node", []log.Kind{log.KindNodeJoined, log.KindNodeUpdated, log.KindNodeLeft}, []change{allocations, l2Owners}}, // an address becomes free
 	{"node", []log.Kind{log.KindNodeLabelled}, []change{changes(ownStream, log.KindNodeUpdated)}},

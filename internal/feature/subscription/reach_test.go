@@ -24,6 +24,7 @@ var followedAs = map[string][3]string{
 	"rewind":         {"backup-restored"},
 	"credential":     {"credential-issued", "credential-issued", "credential-revoked"},
 	"settings":       {"cluster-configured", "cluster-configured"},
+	"upgrade":        {"upgrade-finished", "upgrade-finished"},
 	"corrections":    {"corrections-enabled", "corrections-enabled"},
 	"service":        {"service-set", "service-set", "service-deleted"},
 	"backend-list":   {"backends-changed", "backends-changed", "backends-deleted"},

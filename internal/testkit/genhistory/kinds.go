@@ -114,7 +114,7 @@ func (w *world) steps() []func() {
 			w.observeName, w.collectName, w.disconnect, w.checkRemote, w.forgetGroup,
 			w.encrypt, w.rotateKeys, w.configure, w.enableCorrections, w.revoke,
 			w.restore, w.restoreObjects, w.abandonRestore, w.restoreBackup, w.recoverCluster, w.openSession, w.note, w.setTimeBack,
-			w.rotateCA,
+			w.rotateCA, w.finishUpgrade,
 		},
 	)
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/view/undo"
+	"github.com/varve-net/varve/internal/view/upgrade"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
 )
@@ -79,6 +80,8 @@ func (w *world) enableCorrections() {
 		Corrections: fsm.View{}.MissingCorrections(),
 	}}})
 }
+
+func (w *world) finishUpgrade() { w.admin(upgrade.Finish(w.view(), "v2")) }
 
 // stage appends the parts of a restore of an earlier state. It returns the event that would put them in force.
 func (w *world) stage() *eventpb.Event {

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/view/upgrade"
 	"github.com/varve-net/varve/log/eventpb"
 )
 
@@ -32,6 +33,7 @@ func (w *world) join(i int) {
 	joined.LbMode = []string{"dsr", "", "hybrid", "none"}[(i+len(joined.Labels["role"])+int(joined.Zone[0]))%4]
 	if w.oneIn(2) {
 		joined.Corrections = fsm.View{}.MissingCorrections()
+		joined.Vocabulary = upgrade.Vocabulary()
 	}
 	w.fact(Nodes[i], &eventpb.Event{Payload: &eventpb.Event_NodeJoined{NodeJoined: joined}})
 }

@@ -36,7 +36,7 @@ type Writer struct {
 	Past      *past.Past
 	Projector Projector
 
-	rotates bool // a step of a rotation of the CA has been checked
+	checked bool // see AppendChecked
 }
 
 // MaxRequestIDBytes is the longest idempotency key, as in event.proto.
@@ -72,8 +72,11 @@ func (wr *Writer) EventOf(actor access.Actor, e *eventpb.Event) (*eventpb.Event,
 	if e.GetCredentialIssued().GetRole() == eventpb.Role_ROLE_RESTORER && !actor.MayRestore {
 		return nil, connect.NewError(connect.CodePermissionDenied, errNoRestorer)
 	}
-	if (e.GetCaRotated() != nil || e.GetCaRetired() != nil) && !wr.rotates {
+	if (e.GetCaRotated() != nil || e.GetCaRetired() != nil) && !wr.checked {
 		return nil, apierr.Invalid("payload: only `varve cluster rotate-ca` and `varve cluster retire-ca` append this event")
+	}
+	if e.GetUpgradeFinished() != nil && !wr.checked {
+		return nil, apierr.Invalid("payload: only `varve cluster upgrade finish` appends this event")
 	}
 	return e, checkCondition(e)
 }
@@ -107,11 +110,11 @@ func (wr *Writer) AppendAs(ctx context.Context, actor access.Actor, group ...*ev
 	return results, nil
 }
 
-// AppendRotation is like Append, for a step of a rotation of the CA that the caller has checked.
-func (wr *Writer) AppendRotation(ctx context.Context, e *eventpb.Event) (log.Result, error) {
-	checked := *wr
-	checked.rotates = true
-	return checked.Append(ctx, e)
+// AppendChecked is like Append, for an event that only its own call may append, after its checks.
+func (wr *Writer) AppendChecked(ctx context.Context, e *eventpb.Event) (log.Result, error) {
+	allowed := *wr
+	allowed.checked = true
+	return allowed.Append(ctx, e)
 }
 
 // NewestOf returns the highest revision in results.

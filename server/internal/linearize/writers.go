@@ -32,6 +32,7 @@ var Writers = map[string]decider{
 	varvev1connect.ClusterServiceRevokeTokenProcedure:     afterCatchUp,
 	varvev1connect.ClusterServiceRemoveNodeProcedure:      afterCatchUp,
 	varvev1connect.ClusterServiceSpreadAddressesProcedure: afterCatchUp,
+	varvev1connect.ClusterServiceFinishUpgradeProcedure:   afterCatchUp,
 	varvev1connect.ClusterServiceRetireCAProcedure:        afterCatchUp,
 	varvev1connect.ClusterMeshServiceDisconnectProcedure:  afterCatchUp,
 	varvev1connect.ClusterMeshServiceExportProcedure:      afterCatchUp,

@@ -47,6 +47,8 @@ type Node struct {
 	// Address is this node's address for other nodes, "HOST:PORT"; empty: they cannot reach it.
 	Address string
 	Owners  AddressOwners // nil: this node announces no addresses
+	// UpgradeEndsNS returns when the leader finishes an upgrade, as in ReportResponse. It may be nil.
+	UpgradeEndsNS func() int64
 }
 
 // Leader returns the id of the leader, if it is known, and whether it is this node.

@@ -65,6 +65,11 @@ const (
 	ClusterServiceRotateCAProcedure = "/varve.v1.ClusterService/RotateCA"
 	// ClusterServiceRetireCAProcedure is the fully-qualified name of the ClusterService's RetireCA RPC.
 	ClusterServiceRetireCAProcedure = "/varve.v1.ClusterService/RetireCA"
+	// ClusterServiceUpgradeProcedure is the fully-qualified name of the ClusterService's Upgrade RPC.
+	ClusterServiceUpgradeProcedure = "/varve.v1.ClusterService/Upgrade"
+	// ClusterServiceFinishUpgradeProcedure is the fully-qualified name of the ClusterService's
+	// FinishUpgrade RPC.
+	ClusterServiceFinishUpgradeProcedure = "/varve.v1.ClusterService/FinishUpgrade"
 	// ClusterServiceCompareProcedure is the fully-qualified name of the ClusterService's Compare RPC.
 	ClusterServiceCompareProcedure = "/varve.v1.ClusterService/Compare"
 	// JoinServiceJoinProcedure is the fully-qualified name of the JoinService's Join RPC.
@@ -118,6 +123,10 @@ type ClusterServiceClient interface {
 	RotateCA(context.Context, *connect.Request[v1.RotateCARequest]) (*connect.Response[v1.RotateCAResponse], error)
 	// RetireCA ends a rotation. Afterwards nodes accept nothing that the old CA has signed.
 	RetireCA(context.Context, *connect.Request[v1.RetireCARequest]) (*connect.Response[v1.RetireCAResponse], error)
+	// Upgrade says whether the previous release can take over again, and until when.
+	Upgrade(context.Context, *connect.Request[v1.UpgradeRequest]) (*connect.Response[v1.UpgradeResponse], error)
+	// FinishUpgrade ends that time. It does nothing if no upgrade is unfinished.
+	FinishUpgrade(context.Context, *connect.Request[v1.FinishUpgradeRequest]) (*connect.Response[v1.FinishUpgradeResponse], error)
 	// Compare compares the log and state of all nodes with those of the node that answers.
 	Compare(context.Context, *connect.Request[v1.CompareRequest]) (*connect.Response[v1.CompareResponse], error)
 }
@@ -195,6 +204,19 @@ func NewClusterServiceClient(httpClient connect.HTTPClient, baseURL string, opts
 			connect.WithSchema(clusterServiceMethods.ByName("RetireCA")),
 			connect.WithClientOptions(opts...),
 		),
+		upgrade: connect.NewClient[v1.UpgradeRequest, v1.UpgradeResponse](
+			httpClient,
+			baseURL+ClusterServiceUpgradeProcedure,
+			connect.WithSchema(clusterServiceMethods.ByName("Upgrade")),
+			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+			connect.WithClientOptions(opts...),
+		),
+		finishUpgrade: connect.NewClient[v1.FinishUpgradeRequest, v1.FinishUpgradeResponse](
+			httpClient,
+			baseURL+ClusterServiceFinishUpgradeProcedure,
+			connect.WithSchema(clusterServiceMethods.ByName("FinishUpgrade")),
+			connect.WithClientOptions(opts...),
+		),
 		compare: connect.NewClient[v1.CompareRequest, v1.CompareResponse](
 			httpClient,
 			baseURL+ClusterServiceCompareProcedure,
@@ -217,6 +239,8 @@ type clusterServiceClient struct {
 	spreadAddresses *connect.Client[v1.SpreadAddressesRequest, v1.SpreadAddressesResponse]
 	rotateCA        *connect.Client[v1.RotateCARequest, v1.RotateCAResponse]
 	retireCA        *connect.Client[v1.RetireCARequest, v1.RetireCAResponse]
+	upgrade         *connect.Client[v1.UpgradeRequest, v1.UpgradeResponse]
+	finishUpgrade   *connect.Client[v1.FinishUpgradeRequest, v1.FinishUpgradeResponse]
 	compare         *connect.Client[v1.CompareRequest, v1.CompareResponse]
 }
 
@@ -270,6 +294,16 @@ func (c *clusterServiceClient) RetireCA(ctx context.Context, req *connect.Reques
 	return c.retireCA.CallUnary(ctx, req)
 }
 
+// Upgrade calls varve.v1.ClusterService.Upgrade.
+func (c *clusterServiceClient) Upgrade(ctx context.Context, req *connect.Request[v1.UpgradeRequest]) (*connect.Response[v1.UpgradeResponse], error) {
+	return c.upgrade.CallUnary(ctx, req)
+}
+
+// FinishUpgrade calls varve.v1.ClusterService.FinishUpgrade.
+func (c *clusterServiceClient) FinishUpgrade(ctx context.Context, req *connect.Request[v1.FinishUpgradeRequest]) (*connect.Response[v1.FinishUpgradeResponse], error) {
+	return c.finishUpgrade.CallUnary(ctx, req)
+}
+
 // Compare calls varve.v1.ClusterService.Compare.
 func (c *clusterServiceClient) Compare(ctx context.Context, req *connect.Request[v1.CompareRequest]) (*connect.Response[v1.CompareResponse], error) {
 	return c.compare.CallUnary(ctx, req)
@@ -296,6 +330,10 @@ type ClusterServiceHandler interface {
 	RotateCA(context.Context, *connect.Request[v1.RotateCARequest]) (*connect.Response[v1.RotateCAResponse], error)
 	// RetireCA ends a rotation. Afterwards nodes accept nothing that the old CA has signed.
 	RetireCA(context.Context, *connect.Request[v1.RetireCARequest]) (*connect.Response[v1.RetireCAResponse], error)
+	// Upgrade says whether the previous release can take over again, and until when.
+	Upgrade(context.Context, *connect.Request[v1.UpgradeRequest]) (*connect.Response[v1.UpgradeResponse], error)
+	// FinishUpgrade ends that time. It does nothing if no upgrade is unfinished.
+	FinishUpgrade(context.Context, *connect.Request[v1.FinishUpgradeRequest]) (*connect.Response[v1.FinishUpgradeResponse], error)
 	// Compare compares the log and state of all nodes with those of the node that answers.
 	Compare(context.Context, *connect.Request[v1.CompareRequest]) (*connect.Response[v1.CompareResponse], error)
 }
@@ -369,6 +407,19 @@ func NewClusterServiceHandler(svc ClusterServiceHandler, opts ...connect.Handler
 		connect.WithSchema(clusterServiceMethods.ByName("RetireCA")),
 		connect.WithHandlerOptions(opts...),
 	)
+	clusterServiceUpgradeHandler := connect.NewUnaryHandler(
+		ClusterServiceUpgradeProcedure,
+		svc.Upgrade,
+		connect.WithSchema(clusterServiceMethods.ByName("Upgrade")),
+		connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+		connect.WithHandlerOptions(opts...),
+	)
+	clusterServiceFinishUpgradeHandler := connect.NewUnaryHandler(
+		ClusterServiceFinishUpgradeProcedure,
+		svc.FinishUpgrade,
+		connect.WithSchema(clusterServiceMethods.ByName("FinishUpgrade")),
+		connect.WithHandlerOptions(opts...),
+	)
 	clusterServiceCompareHandler := connect.NewUnaryHandler(
 		ClusterServiceCompareProcedure,
 		svc.Compare,
@@ -398,6 +449,10 @@ func NewClusterServiceHandler(svc ClusterServiceHandler, opts ...connect.Handler
 			clusterServiceRotateCAHandler.ServeHTTP(w, r)
 		case ClusterServiceRetireCAProcedure:
 			clusterServiceRetireCAHandler.ServeHTTP(w, r)
+		case ClusterServiceUpgradeProcedure:
+			clusterServiceUpgradeHandler.ServeHTTP(w, r)
+		case ClusterServiceFinishUpgradeProcedure:
+			clusterServiceFinishUpgradeHandler.ServeHTTP(w, r)
 		case ClusterServiceCompareProcedure:
 			clusterServiceCompareHandler.ServeHTTP(w, r)
 		default:
@@ -447,6 +502,14 @@ func (UnimplementedClusterServiceHandler) RotateCA(context.Context, *connect.Req
 
 func (UnimplementedClusterServiceHandler) RetireCA(context.Context, *connect.Request[v1.RetireCARequest]) (*connect.Response[v1.RetireCAResponse], error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("varve.v1.ClusterService.RetireCA is not implemented"))
+}
+
+func (UnimplementedClusterServiceHandler) Upgrade(context.Context, *connect.Request[v1.UpgradeRequest]) (*connect.Response[v1.UpgradeResponse], error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("varve.v1.ClusterService.Upgrade is not implemented"))
+}
+
+func (UnimplementedClusterServiceHandler) FinishUpgrade(context.Context, *connect.Request[v1.FinishUpgradeRequest]) (*connect.Response[v1.FinishUpgradeResponse], error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("varve.v1.ClusterService.FinishUpgrade is not implemented"))
 }
 
 func (UnimplementedClusterServiceHandler) Compare(context.Context, *connect.Request[v1.CompareRequest]) (*connect.Response[v1.CompareResponse], error) {

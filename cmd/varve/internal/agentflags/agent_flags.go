@@ -39,6 +39,8 @@ type Agent struct {
 	routing string
 	mode    string
 
+	finishAfter time.Duration
+
 	lifetimes map[string]*time.Duration // by the name of the flag, without lifetimePrefix
 
 	ipsec      bool
@@ -287,7 +289,7 @@ const cidrMatchPods = "pods"
 // Fill checks the settings and puts them into cfg. Its errors name the setting.
 func (f *Agent) Fill(cfg *agent.Config, stderr io.Writer) (err error) {
 	for _, part := range []func(*agent.Config) error{
-		f.checkFiles, checkIntervals, f.fillNode, f.fillRouting, f.fillServices, f.fillSizes, f.fillContainers, f.fillEdge,
+		f.checkFiles, checkIntervals, f.fillNode, f.fillRouting, f.fillServices, f.fillSizes, f.fillContainers, f.fillEdge, f.fillUpgrade,
 	} {
 		if err := part(cfg); err != nil {
 			return err
@@ -497,6 +499,7 @@ func (f *Agent) AddAll(cmd *cobra.Command, cfg *agent.Config, df *Proxy, proxy *
 	f.lifetimeFlags(cmd)
 	f.recordFlags(cmd, cfg)
 	f.containerFlags(cmd, cfg)
+	f.upgradeFlags(cmd, cfg)
 	f.reportFlags(cmd, cfg, df, proxy)
 }
 

@@ -31,7 +31,8 @@ import (
 type Service struct {
 	Cluster    string
 	Node       string
-	Archive    bool // the server answers from an archive
+	Version    string // of this binary
+	Archive    bool   // the server answers from an archive
 	Log        states.Source
 	Past       *past.Past
 	Authority  *trust.Authority        // nil: this node does not vote

@@ -103,7 +103,7 @@ func (s *Service) awaitRenewals(ctx context.Context) (*varvev1.ClusterStatusResp
 
 // appendRotation appends a step of a rotation, and waits until this node's files have followed it.
 func (s *Service) appendRotation(ctx context.Context, e *eventpb.Event) (revision uint64, err error) {
-	r, err := s.Writer.AppendRotation(ctx, e)
+	r, err := s.Writer.AppendChecked(ctx, e)
 	if err == nil {
 		err = s.Members.Await(ctx, r.Revision)
 	}

@@ -150,6 +150,9 @@ func (s *Service) Report(ctx context.Context, req *connect.Request[varvev1.Repor
 	if err := m.Coordinator.CheckQuorum(); err != nil {
 		out.Refusal = err.Error()
 	}
+	if m.UpgradeEndsNS != nil {
+		out.UpgradeEndsUnixNs = m.UpgradeEndsNS()
+	}
 	out.WantVocabulary = m.Coordinator.Vocabularies.Learn(req.Msg.VocabularyId, req.Msg.Vocabulary)
 	if vote && !r.Voter {
 		if out.Authority, err = m.Admitter.Authority.Encode(); err != nil {

@@ -23,6 +23,7 @@ import (
 // Cluster returns `varve cluster`. recovery is its command `recover`, which needs Linux.
 func Cluster(conn *connection.Connection, out *output.Printer, recovery *cobra.Command) *cobra.Command {
 	cmd := cmdline.Group("cluster", "Show the cluster's health, recover it, and rotate its CA", "", "  varve cluster status")
+	cmd.AddCommand(clusterUpgrade(conn, out))
 	cmd.AddCommand(clusterStatus(conn, out), clusterPools(conn, out), clusterCorrections(conn, out), recovery, clusterRotateCA(conn, out), clusterRetireCA(conn, out))
 	return cmd
 }

@@ -27,9 +27,10 @@ func clusterCorrections(conn *connection.Connection, out *output.Printer) *cobra
 		Long: `
 Show the corrected rules that this version knows, and the revision since which each
 one holds. A new cluster has all of them. An upgraded cluster enables a correction by
-itself when every node runs a version that knows it; "varve node list" shows the
-versions. A correction with which the cluster's policies would allow more waits for
-"varve cluster corrections enable". Earlier revisions keep the old rule.`,
+itself when every node runs a version that knows it. "varve cluster upgrade" shows those
+that also wait for the finish of the upgrade. A correction with which the cluster's
+policies would allow more waits for "varve cluster corrections enable". Earlier
+revisions keep the old rule.`,
 		Example: "  varve cluster corrections\n  varve cluster corrections --at -1d",
 		Args:    cmdline.NoArgs,
 		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {

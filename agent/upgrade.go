@@ -1,0 +1,54 @@
+package agent
+
+import (
+	"context"
+	"os"
+	"time"
+
+	"github.com/varve-net/varve/agent/internal/part"
+	"github.com/varve-net/varve/agent/internal/upgrades"
+	"github.com/varve-net/varve/internal/view/upgrade"
+)
+
+// followUpgrade returns the part that finishes an upgrade, and lets the API ask for it. Its check never fails, so that
+// a rollout continues.
+func (n node) followUpgrade(c *membership) part.Part {
+	finisher := &upgrades.Finisher{
+		Author:    n.author(n.log),
+		History:   n.past,
+		StateDir:  n.StateDir,
+		Version:   n.Version,
+		After:     n.UpgradeFinishAfter,
+		AtVersion: n.UpgradeFinish,
+		Trusted:   func() bool { return c.leads() && n.log.CheckClock() == nil },
+		Now:       time.Now,
+		Logger:    n.Logger,
+	}
+	c.UpgradeEndsNS = func() int64 {
+		if c.leads() {
+			return finisher.EndsNS()
+		}
+		return c.reporter.UpgradeEndsNS()
+	}
+	check := func(context.Context) (string, error) {
+		view := n.log.View()
+		status := upgrade.Of(view, n.Version)
+		text := upgrades.Describe(status, c.UpgradeEndsNS(), n.UpgradeFinish)
+		if view.FinishedUpgrade().Revision == 0 && n.hasUpgradeFlags() {
+			text += "; but " + status.Previous + " refuses the flags and keys upgrade-finish*: give them as environment variables"
+		}
+		return text, nil
+	}
+	if !n.votes {
+		return part.Status("upgrade", check)
+	}
+	return part.Task(finisher.Run, part.Check{Name: "upgrade", Run: check})
+}
+
+// hasUpgradeFlags reports whether a setting for upgrades is a flag or in the configuration file, where it would stay
+// after a rollback. Helm puts the previous flags back.
+func (n node) hasUpgradeFlags() bool {
+	after := n.UpgradeFinishAfter != 0 && os.Getenv("VARVE_UPGRADE_FINISH_AFTER") == ""
+	version := n.UpgradeFinish != "" && os.Getenv("VARVE_UPGRADE_FINISH") == ""
+	return (after || version) && n.Orchestrator == nil
+}
