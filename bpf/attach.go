@@ -253,7 +253,7 @@ func pinsIn(layout string) ([]hookPin, error) {
 	for _, e := range entries {
 		p, err := parsePin(filepath.Join(dir, e.Name()))
 		if err != nil {
-			return nil, fmt.Errorf("links: %w", err)
+			continue // it is from a later release, and RetireMaps removes it
 		}
 		held, err := openPin(p.path)
 		if err != nil {

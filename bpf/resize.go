@@ -88,8 +88,8 @@ func (o *Objects) ReplaceMaps(ctx context.Context) error {
 	return nil
 }
 
-// RetireMaps frees the maps that ReplaceMaps has replaced, also in an earlier process. Call it
-// when all programs are replaced.
+// RetireMaps frees the maps that ReplaceMaps has replaced, also in an earlier process. It also removes
+// the maps and links of a later release. Call it when all programs are replaced.
 func (o *Objects) RetireMaps(ctx context.Context) error {
 	pins, err := os.ReadDir(o.mapPin(""))
 	if err != nil {
@@ -102,7 +102,7 @@ func (o *Objects) RetireMaps(ctx context.Context) error {
 			}
 		}
 	}
-	return nil
+	return o.removeUnknownPins()
 }
 
 func (o *Objects) retire(ctx context.Context, name, pin string) error {

@@ -440,9 +440,18 @@ func (d *Dataplane) Clean() error { return d.syncer.Clean() }
 // Resizes reports whether TakeOver will change the size of a map.
 func (d *Dataplane) Resizes() bool { return d.objs.Resizes() }
 
-// RetireMaps frees the old maps after TakeOver has changed the size of a map. The caller must first
-// replace all old programs, including those for services and for the tunnel.
-func (d *Dataplane) RetireMaps(ctx context.Context) error { return d.objs.RetireMaps(ctx) }
+// RetireMaps frees the old maps after TakeOver has changed the size of a map, and removes the pins of a later release.
+// The caller must first replace all old programs, including those for services and for the tunnel.
+func (d *Dataplane) RetireMaps(ctx context.Context) error {
+	d.pins.Lock()
+	defer d.pins.Unlock()
+	if _, err := d.known.Restore(); err != nil { // Close would detach a link that has lost its pin
+		return err
+	}
+	d.known.Close() // otherwise the next repair would restore the removed pins
+	err := d.objs.RetireMaps(ctx)
+	return errors.Join(err, d.notePins())
+}
 
 // ReadAhead is Syncer.ReadAhead.
 func (d *Dataplane) ReadAhead(ctx context.Context) { d.syncer.ReadAhead(ctx) }

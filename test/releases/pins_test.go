@@ -1,0 +1,164 @@
+package releases
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/varve-net/varve/internal/model/pins"
+	"github.com/varve-net/varve/internal/testkit/testbin"
+	"github.com/varve-net/varve/internal/testkit/testns"
+	"github.com/varve-net/varve/internal/timing"
+)
+
+// connectionMaps are the maps that the later release of this test has changed.
+var connectionMaps = []string{"ct4", "ct6", "ct4_overflow", "ct6_overflow", "nat", "nat_assured", "origins", "tcp_numbers"}
+
+const webPolicy = `
+apiVersion: cilium.io/v2
+kind: CiliumNetworkPolicy
+metadata: {name: web, namespace: shop}
+spec:
+  endpointSelector: {matchLabels: {app: web}}
+  ingress: [{fromEndpoints: [{matchLabels: {app: friend}}]}, {fromEntities: [world]}]
+`
+
+// An agent takes over from a later release that has changed maps as ADR 124 says. That release's proxy still runs.
+func TestPinsOfALaterRelease(t *testing.T) {
+	t.Parallel()
+	t.Run(fifthRelease, func(t *testing.T) {
+		takeOverChangedPins(t, testbin.Release(t, fifthRelease))
+	})
+	t.Run("today", func(t *testing.T) {
+		r := takeOverChangedPins(t, today)
+		left, err := filepath.Glob(r.pin("maps/*_later"))
+		r.must(err)
+		if len(left) > 0 {
+			t.Fatalf("maps of the later release are still pinned: %v", left)
+		}
+		r.eventually("pins.json without the later maps", func(context.Context) error {
+			text, err := os.ReadFile(r.pinRecord())
+			if strings.Contains(string(text), "_later") {
+				return fmt.Errorf("it has %s", text)
+			}
+			return err
+		})
+	})
+}
+
+func takeOverChangedPins(t *testing.T, binary string) *resolver {
+	r, _ := newResolver(t, today, "external")
+	web := r.run(r.node, "web")
+	friend := r.run(r.node, "friend")
+	stranger := r.run(r.node, "stranger")
+	r.apply(r.node, "service", nodePortService)
+	r.apply(r.node, "policy", webPolicy)
+	open, err := friend.DialTCP(t.Context(), port80(web.ipv4))
+	r.must(err)
+	defer open.Close()
+	r.must(testns.RoundTrip(open, "before", patience))
+	stopAllowed := r.sendDatagrams(friend, web, 5000)
+	stopDenied := r.sendDatagrams(stranger, web, 5001)
+
+	r.node.Agent.Stop()
+	r.renameMaps(connectionMaps)
+	r.start(r.node, binary, "--dns-proxy=external")
+
+	r.must(testns.RoundTrip(open, "after", patience)) // it has no NAT, and the client sends first
+	r.reaches(friend, port80(web.ipv6))
+	r.reaches(friend, netip.MustParseAddrPort("10.96.0.10:80"))
+	r.reaches(&container{NS: r.server.NS}, netip.AddrPortFrom(r.node.Addr, 30080))
+	r.blocked(stranger, port80(web.ipv4))
+	r.resolve("after.good.test")
+	r.logged("after.good.test")
+	r.healthy()
+	sent, received := stopAllowed()
+	if received != sent {
+		t.Errorf("%d of %d allowed datagrams have arrived", received, sent)
+	}
+	sent, received = stopDenied()
+	if received > 0 || sent == 0 {
+		t.Errorf("%d of %d denied datagrams have arrived", received, sent)
+	}
+
+	r.apply(r.node, "policy", strings.Replace(webPolicy, "friend", "stranger", 1))
+	r.reaches(stranger, port80(web.ipv4))
+	if testns.RoundTrip(open, "revoked", silence) == nil {
+		t.Error("a connection continues although a new policy denies it")
+	}
+	return r
+}
+
+func (r *resolver) pin(name string) string { return filepath.Join(r.node.Dir, "bpf", "v1", name) }
+
+func (r *resolver) pinRecord() string { return filepath.Join(r.node.State(), "pins.json") }
+
+// renameMaps leaves what a later release would: the running programs use maps with unknown names, and the old names are gone.
+func (r *resolver) renameMaps(names []string) {
+	r.Helper()
+	text, err := os.ReadFile(r.pinRecord())
+	r.must(err)
+	var place pins.Place
+	r.must(json.Unmarshal(text, &place))
+	ids, err := pins.Read(r.pinRecord(), place)
+	r.must(err)
+	for _, name := range names {
+		old := "maps/" + name
+		r.must(os.Rename(r.pin(old), r.pin(old+"_later")))
+		ids[old+"_later"] = ids[old]
+		delete(ids, old)
+	}
+	r.must(pins.Write(r.pinRecord(), place, ids))
+}
+
+// sendDatagrams sends over IPv4 and IPv6 each millisecond. It counts at the receiver, so a dropped reply hides nothing.
+func (w *world) sendDatagrams(from, to *container, port uint16) (stop func() (sent, received int)) {
+	w.Helper()
+	var sender, receiver *net.UDPConn
+	w.must(from.Do(func() (err error) {
+		sender, err = net.ListenUDP("udp", nil)
+		return err
+	}))
+	w.Cleanup(func() { sender.Close() })
+	w.must(to.Do(func() (err error) {
+		receiver, err = net.ListenUDP("udp", &net.UDPAddr{Port: int(port)})
+		return err
+	}))
+	w.Cleanup(func() { receiver.Close() })
+
+	var sent, received int
+	receive := func(wait time.Duration) {
+		for received < sent && receiver.SetReadDeadline(time.Now().Add(wait)) == nil {
+			if _, err := receiver.Read(make([]byte, 1)); err != nil {
+				return
+			}
+			received++
+		}
+	}
+	ctx, cancel := context.WithCancel(w.Context())
+	var sending sync.WaitGroup
+	sending.Go(func() {
+		for range timing.Every(ctx, time.Millisecond) {
+			for _, addr := range []netip.Addr{to.ipv4, to.ipv6} {
+				if _, err := sender.WriteToUDPAddrPort([]byte{0}, netip.AddrPortFrom(addr, port)); err == nil {
+					sent++
+				}
+			}
+			receive(time.Millisecond)
+		}
+	})
+	return func() (int, int) {
+		cancel()
+		sending.Wait()
+		receive(silence)
+		return sent, received
+	}
+}
