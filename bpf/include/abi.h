@@ -2,7 +2,7 @@
 /*
  * Layout of all keys and values that user space and the programs share. bpf/abi contains
  * the same types in Go, and a test compares the two through BTF. If a layout changes here,
- * increase Layout in bpf/abi, which is part of the path of the pins.
+ * the map needs a new name: see "Changing a BPF map" in CONTRIBUTING.md.
  *
  * Ids of 64 bits (table, scope, class, peer of a CIDR, row) are hashes of their content,
  * which package projections computes. So equal content has the same id on every node and
