@@ -167,12 +167,13 @@ func recordFormats(t *testing.T) {
 // formatsOf lets a binary write to every store. It returns the traits of the changed files, and of the binary's source.
 func formatsOf(t *testing.T, binary, source string) traits {
 	w := openOneVoter(t)
-	before := w.storedFiles()
+	stored := []string{"*/state", archiveDir, backupDir, snapshotFile, exportFile}
+	before := w.files(stored...)
 	s := startWriters(w, binary)
 	s.write("first")
 	s.end("unshipped", (*testbin.Process).Stop)
 	netns.KillUsersOf(s.node.Dir) // the DNS proxy
-	changed := w.storedFiles()
+	changed := w.files(stored...)
 	maps.DeleteFunc(changed, func(path, content string) bool {
 		old, existed := before[path]
 		return existed && old == content
@@ -213,10 +214,10 @@ func formatsOf(t *testing.T, binary, source string) traits {
 	return found
 }
 
-// storedFiles returns the content of all stored files, by their paths in the world's directory.
-func (w *world) storedFiles() map[string]string {
+// files returns the content of all files below some patterns, by their paths in the world's directory.
+func (w *world) files(patterns ...string) map[string]string {
 	all := map[string]string{}
-	for _, pattern := range []string{"*/state", archiveDir, backupDir, snapshotFile, exportFile} {
+	for _, pattern := range patterns {
 		for _, root := range w.glob(pattern) {
 			w.must(filepath.WalkDir(root, func(path string, e fs.DirEntry, err error) error {
 				if err != nil || !e.Type().IsRegular() || strings.HasSuffix(path, ".new") {

@@ -25,6 +25,7 @@ func TestRollbackKeepsStoredData(t *testing.T) {
 			s.restart(today)
 			saved := s.write("upgraded")
 			s.awaitFile("n1/state/flows/*", "/upgraded")
+			s.awaitFile("n1/state/flows/*", "upgraded.good.test")
 			ofAgents, ofFiles := rollbackQuestions(saved)
 			answers := s.answers(today, ofAgents)
 			s.end("unshipped", end)
