@@ -16,13 +16,20 @@ const goldenDir = "testdata/golden/"
 
 // goldenLogs are in testdata. Each has the events of the previous one and some more. To add
 // one, add its name here, write its events in laterEvents, and run the tests with -update.
-var goldenLogs = []string{"v1", "v2", "v3", "v4", "v5", "v6", "v7", "v8", "v9", "v10", "v11", "v12", "v13", "v14"}
+var goldenLogs = []string{"v1", "v2", "v3", "v4", "v5", "v6", "v7", "v8", "v9", "v10", "v11", "v12", "v13", "v14", "v15"}
 
 var updateGolden = flag.Bool("update", false, "write the last golden log again; only for one that no release has")
 
-// laterEvents returns the events that v14 has and v13 has not: a whole rotation of the CA, and the start of another.
-func laterEvents(v View) []*eventpb.Event {
-	return []*eventpb.Event{rotateCA("first", "second"), retireCA(v.Revision() + 1), rotateCA("second", "third")}
+// laterEvents returns the events that v15 has and v14 has not: the upgrade of all nodes, and its finish.
+func laterEvents(v View) (events []*eventpb.Event) {
+	for n := range v.Nodes() {
+		if !n.Left {
+			e := joinServer(n.Name, n.ServerID, true, nil)
+			e.GetNodeJoined().Version = "v2"
+			events = append(events, e)
+		}
+	}
+	return append(events, finishAt("v2", knownField))
 }
 
 // Old logs and snapshots must always give the same state. If this test needs other files,

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/varve-net/varve/internal/testkit/testcluster"
 	"github.com/varve-net/varve/internal/testkit/testns"
 	"github.com/varve-net/varve/internal/timing"
 )
@@ -27,12 +28,14 @@ type upgradeLoad struct {
 	flows    map[string]*atomic.Int64 // how many packets each flow has sent, by its name
 }
 
-func (w *testCluster) startLoad() *upgradeLoad {
+func (w *testCluster) startLoad() *upgradeLoad { return w.startLoadAt(w.nodes) }
+
+func (w *testCluster) startLoadAt(nodes []*testcluster.Machine) *upgradeLoad {
 	ctx, cancel := context.WithCancel(w.Context())
 	l := &upgradeLoad{w: w, ctx: ctx, flows: map[string]*atomic.Int64{}}
 	l.stop = func() { cancel(); l.running.Wait() }
 	w.Cleanup(l.stop)
-	for _, m := range w.nodes {
+	for _, m := range nodes {
 		c := &counter{stream: "test/" + m.Name, rest: loadPace}
 		l.counters = append(l.counters, c)
 		l.running.Go(func() { c.run(ctx, w.TB.(*testing.T), m) })

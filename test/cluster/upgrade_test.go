@@ -31,6 +31,7 @@ func TestUpgrade(t *testing.T) {
 		upgrade(t, *olderBinary)
 		return
 	}
+	rollbacks(t)
 	for _, release := range testbin.Releases()[1:] { // the first has no clusters
 		t.Run(release, func(t *testing.T) {
 			t.Parallel()
@@ -83,6 +84,8 @@ func upgrade(t *testing.T, older string) {
 	step(w.nodes[3], "")
 	w.corrected(w.nodes[1], known...)
 	step(w.nodes[0], "")
+	w.corrected(w.nodes[3], fsm.Corrections()[:fsm.CorrectionPoolsAroundNodes]...) // those of 560ccace need no finish
+	w.outputMatches(w.nodes[0], "is finished", "cluster", "upgrade", "finish")
 	w.corrected(w.nodes[3], fsm.Corrections()...)
 	load.finish()
 	w.equal()
@@ -166,19 +169,25 @@ func TestUpgradeRefusesNewEvents(t *testing.T) {
 	w.together()
 
 	// Now nobody can go back. Who tries must not get another state than the others.
-	last.Agent.Stop()
-	last.Binary = older
-	if err := last.Restart(); err != nil {
-		t.Fatal(err)
+	w.wantTooOld(older, last)
+	w.restartWith("", last)
+	load.finish()
+}
+
+// wantTooOld restarts a node with a binary that must stop at the log.
+func (w *testCluster) wantTooOld(older string, m *testcluster.Machine) {
+	w.Helper()
+	m.Agent.Stop()
+	m.Binary = older
+	if err := m.Restart(); err != nil {
+		w.Fatal(err)
 	}
 	w.eventually("the older version says what is wrong", func(context.Context) error {
-		if said := last.Agent.Log(); !strings.Contains(said, "upgrade needed") {
+		if said := m.Agent.Log(); !strings.Contains(said, "upgrade needed") {
 			return fmt.Errorf("it says %s", said)
 		}
 		return nil
 	})
-	w.restartWith("", last)
-	load.finish()
 }
 
 // A cluster is upgraded while a node of the older version is off, so that it cannot say what it can read. The

@@ -45,8 +45,21 @@ func BuildSpeaker(dir string) (string, error) {
 // BuildOlder builds a binary like that of an older version, which does not know a field of events.
 func BuildOlder(t testing.TB, version, newField string) string {
 	t.Helper()
+	return buildVersion(t, version, "log.newer="+newField)
+}
+
+// BuildNewer builds a binary like that of a later release, in which a field such as "Event.note" is new.
+func BuildNewer(t testing.TB, version, newField string) string {
+	t.Helper()
+	return buildVersion(t, version, "internal/view/upgrade.alsoNew="+newField)
+}
+
+// buildVersion links a binary with a version, and sets one more variable.
+func buildVersion(t testing.TB, version, assignment string) string {
+	t.Helper()
 	binary := filepath.Join(t.TempDir(), "varve")
-	if err := link("varve", "varve-"+version, fmt.Sprintf("-X %s/internal/version.version=%s -X %[1]s/log.newer=%[3]s", module, version, newField), binary); err != nil {
+	ldflags := fmt.Sprintf("-X %s/internal/version.version=%s -X %[1]s/%[3]s", module, version, assignment)
+	if err := link("varve", "varve-"+version, ldflags, binary); err != nil {
 		t.Fatal(err)
 	}
 	return binary

@@ -1,0 +1,165 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+	"time"
+
+	"connectrpc.com/connect"
+
+	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/testkit/testbin"
+	"github.com/varve-net/varve/internal/testkit/testcluster"
+)
+
+// versions are the binaries of an upgrade. In the newer one, services are a new feature.
+type versions struct {
+	olderName    string
+	older, newer string
+}
+
+func lastRelease() string { return testbin.Releases()[len(testbin.Releases())-1] }
+
+// rollbacks are the subtests of TestUpgrade in which all nodes go back. Beside the last release there is a build that
+// really lacks the new feature, and that records its vocabulary.
+func rollbacks(t *testing.T) {
+	t.Helper()
+	for name, nodes := range map[string]int{"one node": 1, "three and a worker": 4} {
+		for _, older := range []string{lastRelease(), "v0.9.0"} {
+			t.Run("back to "+older+" with "+name, func(t *testing.T) {
+				t.Parallel()
+				v := versions{olderName: older, newer: testbin.BuildNewer(t, "v9.0.0", "Event.service_set")}
+				if older == lastRelease() {
+					v.older = testbin.Release(t, older)
+				} else {
+					v.older = testbin.BuildOlder(t, older, "varve.event.v1.Event.service_set")
+				}
+				rollback(t, v, nodes)
+			})
+		}
+	}
+}
+
+// rollback goes old, new, old, new, and finishes the upgrade, under traffic and appends.
+func rollback(t *testing.T, v versions, nodes int) {
+	t.Helper()
+	w := newTestCluster(t)
+	for i := range nodes {
+		m := w.machine(fmt.Sprintf("n%d", i+1))
+		m.Binary = v.older
+		args := []string{"--snapshot-threshold=100", "--checkpoint-events=100", fmt.Sprint("--voter=", i < 3)}
+		if i > 0 {
+			args = append(args, w.invitation()...)
+		}
+		w.start(m, args...)
+	}
+	w.voters(min(nodes, 3))
+	first, last := w.nodes[0], w.nodes[nodes-1]
+	server := w.run(last, "server", "--labels", "app=server")
+	client := w.run(first, "client", "--labels", "app=client")
+	stranger := w.run(first, "stranger")
+	w.policy(first, "server", `{"endpointSelector": {"matchLabels": {"app": "server"}},
+		"ingress": [{"fromEndpoints": [{"matchLabels": {"app": "client"}}]}]}`)
+	w.equal()
+	w.speaks("before the upgrade", client.NS, server.addrs...)
+	file := filepath.Join(t.TempDir(), "service.yaml")
+	if err := os.WriteFile(file, []byte(service), 0o600); err != nil {
+		t.Fatal(err)
+	}
+
+	load := w.startLoadAt(w.nodes[:min(nodes, 3)]) // a worker takes no notes
+	for _, a := range server.addrs {
+		load.allowed(client, a)
+		load.denied(stranger, a)
+	}
+	roll := func(binary string, machines ...*testcluster.Machine) {
+		for _, m := range machines {
+			w.restartWith(binary, m)
+			w.together()
+			load.goesOn()
+		}
+	}
+	upgradeAll := func() {
+		roll(v.newer, w.nodes[:nodes-1]...)
+		if nodes > 1 {
+			w.outputMatches(first, `do not have version v9.0.0: n4 \(`+v.olderName, "cluster", "upgrade", "finish")
+		}
+		began := time.Now()
+		roll(v.newer, last)
+		w.wantWayBack(v.olderName, began, time.Now())
+		for _, m := range w.nodes[:min(nodes, 3)] {
+			w.outputMatches(m, "cannot read Event.service_set; run `varve cluster upgrade finish`", "service", "apply", "-f", file)
+		}
+	}
+
+	upgradeAll()
+	late := w.run(last, "late", "--labels", "app=late")
+	w.policy(first, "late", `{"endpointSelector": {"matchLabels": {"app": "late"}},
+		"ingress": [{"fromEndpoints": [{"matchLabels": {"app": "client"}}]}]}`)
+	w.together()
+	w.speaks("to a container from after the upgrade", client.NS, late.addrs...)
+	load.allowed(client, late.addrs[0])
+	load.denied(stranger, late.addrs[0])
+	roll(v.older, w.nodes...)
+	upgradeAll()
+
+	w.outputMatches(first, "the upgrade to v9.0.0 is finished", "cluster", "upgrade", "finish")
+	w.varve(first, "service", "apply", "-f", file)
+	w.outputMatches(first, "no upgrade is under way", "cluster", "upgrade", "finish")
+	w.together()
+	for _, m := range slices.Compact([]*testcluster.Machine{first, last}) {
+		w.wantTooOld(v.older, m)
+		load.goesOn()
+		roll(v.newer, m)
+	}
+	load.finish()
+}
+
+// wantWayBack waits until all nodes say that the cluster can go back, until a week after a time between two others.
+func (w *testCluster) wantWayBack(previous string, earliest, latest time.Time) {
+	w.Helper()
+	for _, m := range w.nodes {
+		var ends time.Time
+		w.eventually("the way back at "+m.Name, func(ctx context.Context) error {
+			r, err := m.Client.Cluster.Upgrade(ctx, connect.NewRequest(&varvev1.UpgradeRequest{}))
+			if err != nil {
+				return err
+			}
+			ends = time.Unix(0, r.Msg.EndsUnixNs).UTC()
+			upgraded := ends.AddDate(0, 0, -7)
+			if r.Msg.Previous != previous || upgraded.Before(earliest) || upgraded.After(latest) {
+				return fmt.Errorf("it says %v", r.Msg)
+			}
+			return nil
+		})
+		for _, command := range [][]string{{"status"}, {"cluster", "upgrade"}} {
+			w.outputMatches(m, "(?s)go back to:? +"+previous+".*"+ends.Format(time.RFC3339)+".*Event.service_set", command...)
+		}
+	}
+}
+
+// The leader finishes an upgrade when its time is over. Only a new correction waits for that.
+func TestUpgradeEndsByItself(t *testing.T) {
+	t.Parallel()
+	w := newTestCluster(t)
+	m := w.machine("n1")
+	m.Binary = testbin.Release(t, "1d09b2af") // it knows no correction
+	w.start(m)
+
+	m.Agent.Stop()
+	m.Binary = testbin.BuildNewer(t, "v9.0.1", "Corrections.service_addresses")
+	w.start(m, "--upgrade-finish-after=0")
+	w.outputMatches(m, "(?s)Until: +you run .*corrections: +service-addresses", "cluster", "upgrade")
+	w.corrected(m, slices.DeleteFunc(fsm.Corrections(), func(x fsm.Correction) bool { return x == fsm.CorrectionServiceAddresses })...)
+
+	m.Agent.Stop()
+	w.start(m, "--upgrade-finish-after=5s")
+	w.corrected(m, fsm.Corrections()...)
+	w.outputMatches(m, "upgrade-finished", "log", "read")
+	w.outputMatches(m, "no upgrade is under way", "cluster", "upgrade")
+}
