@@ -11,9 +11,9 @@ import (
 	"net/netip"
 )
 
-// Layout is the version of all layouts in this package. It is part of the path of the pins,
-// so programs with another layout never open these maps.
-const Layout = 1 //apicheck:varies it grows when a layout changes
+// Layout is part of the path of the pins. A release refuses pins with another number, so a map
+// whose layout changes gets a new name instead (ADR 124).
+const Layout = 1 //apicheck:varies no release has promised its value
 
 // Reserved identities have the same numbers as in Cilium.
 const (
