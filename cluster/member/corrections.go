@@ -3,6 +3,7 @@ package member
 import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/view/upgrade"
+	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 )
 
@@ -15,6 +16,7 @@ func (rs *Vocabularies) NextCorrections(view fsm.View) *eventpb.Event {
 	missing := view.MissingCorrections()
 	e := &eventpb.Event{Payload: &eventpb.Event_CorrectionsEnabled{CorrectionsEnabled: &eventpb.CorrectionsEnabled{Corrections: missing}}}
 	ownID := ownVocabularyID()
+	log.CurrentVocabulary().Trim(e)
 	upgrade.Trim(view, e)
 
 	rs.mu.Lock()

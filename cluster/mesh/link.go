@@ -24,6 +24,7 @@ import (
 	"github.com/varve-net/varve/cluster/trust"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/timing"
+	"github.com/varve-net/varve/internal/view/upgrade"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 )
@@ -58,6 +59,9 @@ func (l *link) run(ctx context.Context) {
 		err := l.follow(ctx)
 		if ctx.Err() != nil {
 			return
+		}
+		if errors.Is(err, errUpgraded) {
+			continue
 		}
 		text := problem(err)
 		l.set(func(s *Status) { s.State, s.Problems = StateUnreachable, []string{text} })
@@ -136,6 +140,9 @@ func (l *link) append(ctx context.Context, e *eventpb.Event) error {
 	return err
 }
 
+// errUpgraded ends a connection, so that the next one brings the fields that have waited for the finish of an upgrade.
+var errUpgraded = errors.New("this cluster has finished an upgrade")
+
 // follow receives the cluster's changes until the connection ends.
 func (l *link) follow(ctx context.Context) error {
 	ctx, cancel := context.WithCancelCause(ctx)
@@ -168,8 +175,14 @@ func (l *link) follow(ctx context.Context) error {
 		return cmp.Or(context.Cause(ctx), err)
 	}
 	defer stream.Close()
+	began := l.Log.View().FinishedUpgrade().Revision
 	for stream.Receive() {
 		deaf.Stop() // handling a large message may take longer than idleTimeout
+		view := l.Log.View()
+		if view.FinishedUpgrade().Revision != began {
+			return errUpgraded
+		}
+		upgrade.Trim(view, stream.Msg().Changed) // as the previous release would, with knownFields
 		if err := f.handle(ctx, stream.Msg()); err != nil {
 			return err
 		}

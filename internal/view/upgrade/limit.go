@@ -34,8 +34,9 @@ func Admit(view fsm.View, e *eventpb.Event) error {
 
 // Trim removes the fields that the previous release cannot read.
 func Trim(view fsm.View, m log.Message) {
-	if !isNew(view) {
-		limitAt(view).allowed.Trim(m)
+	l := limitAt(view)
+	if len(l.waiting) > 0 && !isNew(view) {
+		l.allowed.Trim(m)
 	}
 }
 
