@@ -37,20 +37,27 @@ func (c *Client) lister(resource schema.GroupVersionResource) *cache.ListWatch {
 // definitionRetry is how often to check whether the API server already serves a new definition.
 const definitionRetry = 100 * time.Millisecond
 
+// basicDefinitions returns the CRDs that [Client.installDefinitions] installs.
+func basicDefinitions() []*unstructured.Unstructured {
+	ciliums := schema.GroupVersion{Group: "cilium.io", Version: "v2"}
+	return []*unstructured.Unstructured{
+		definition(ciliums.WithResource("ciliumnetworkpolicies"), "Namespaced",
+			"CiliumNetworkPolicy", "ciliumnetworkpolicy", "cnp", "ciliumnp"),
+		definition(ciliums.WithResource("ciliumclusterwidenetworkpolicies"), "Cluster",
+			"CiliumClusterwideNetworkPolicy", "ciliumclusterwidenetworkpolicy", "ccnp"),
+		definition(ciliums.WithResource("ciliumcidrgroups"), "Cluster", "CiliumCIDRGroup", "ciliumcidrgroup", "ccg"),
+		definition(exportsResource, "Namespaced", "ServiceExport", "serviceexport", "svcex", "svcexport"),
+		definition(importsResource, "Namespaced", "ServiceImport", "serviceimport", "svcim", "svcimport"),
+	}
+}
+
 // installDefinitions installs the definitions (CRDs) of Cilium's policies and of exported services. It does
 // not change existing definitions, which may be Cilium's own: varve checks every policy itself. It returns
 // the kinds of policies, with the versions that the API server serves.
 func (c *Client) installDefinitions(ctx context.Context) ([]policyKind, error) {
 	kinds := slices.Clone(policyKinds)
 	definitions := c.objects.Resource(definitionsResource)
-	ciliums := schema.GroupVersion{Group: "cilium.io", Version: "v2"}
-	for _, d := range []*unstructured.Unstructured{
-		definition(ciliums.WithResource("ciliumnetworkpolicies"), "Namespaced", "CiliumNetworkPolicy", "ciliumnetworkpolicy", "cnp", "ciliumnp"),
-		definition(ciliums.WithResource("ciliumclusterwidenetworkpolicies"), "Cluster", "CiliumClusterwideNetworkPolicy", "ciliumclusterwidenetworkpolicy", "ccnp"),
-		definition(ciliums.WithResource("ciliumcidrgroups"), "Cluster", "CiliumCIDRGroup", "ciliumcidrgroup", "ccg"),
-		definition(exportsResource, "Namespaced", "ServiceExport", "serviceexport", "svcex", "svcexport"),
-		definition(importsResource, "Namespaced", "ServiceImport", "serviceimport", "svcim", "svcimport"),
-	} {
+	for _, d := range basicDefinitions() {
 		there, err := definitions.Get(ctx, d.GetName(), metav1.GetOptions{})
 		if errors.IsNotFound(err) {
 			there, err = definitions.Create(ctx, d, metav1.CreateOptions{})
@@ -79,12 +86,15 @@ func (c *Client) installDefinitions(ctx context.Context) ([]policyKind, error) {
 }
 
 // served returns the wanted version of a definition if the API server serves it, and otherwise the first
-// served one. An older Cilium may have installed a definition without the wanted version.
+// served one. An older Cilium or a newer varve may have installed a definition without the wanted version.
 func served(definition *unstructured.Unstructured, wanted string) string {
 	versions, _, _ := unstructured.NestedSlice(definition.Object, "spec", "versions") // a missing field is fine
 	first := ""
 	for _, v := range versions {
 		v, _ := v.(map[string]any)
+		if v["served"] == false {
+			continue
+		}
 		name, _ := v["name"].(string)
 		if name == wanted {
 			return wanted
