@@ -174,11 +174,14 @@ func TestSwitchesTakeOnlyWhatCameFromKubernetes(t *testing.T) {
 	}
 }
 
-// olderNodes refuses pools as a leader does while some node cannot read them.
-type olderNodes struct{ Log }
+// olderNodes refuses the events that contain a text, as a leader does while some node cannot read them.
+type olderNodes struct {
+	Log
+	unreadable string
+}
 
 func (l olderNodes) Append(ctx context.Context, events ...*eventpb.Event) ([]log.Result, error) {
-	if slices.ContainsFunc(events, func(e *eventpb.Event) bool { return e.GetEdgeSet() != nil }) {
+	if slices.ContainsFunc(events, func(e *eventpb.Event) bool { return strings.Contains(e.String(), l.unreadable) }) {
 		return nil, fmt.Errorf("%w: node n2 cannot read it", log.ErrInvalid)
 	}
 	return l.Log.Append(ctx, events...)
@@ -187,11 +190,11 @@ func (l olderNodes) Append(ctx context.Context, events ...*eventpb.Event) ([]log
 func TestAPoolWaitsForAnUpgradeAndStopsNothing(t *testing.T) {
 	t.Parallel()
 	s := newEdgeStation(t, EdgeConfig{Pools: true})
-	s.Log = olderNodes{s.log}
+	s.Log = olderNodes{s.log, "edge_set"}
 	s.list("services")
 	s.list(poolsName, poolObject(t, "lan", 1, "198.51.100.0/29"))
 	s.list(podsName, pod("web", "u1", nil))
-	s.wantFinding("lan", "not in force: this version waits until all nodes can read it")
+	s.wantFinding("lan", "not in force: this version waits until the upgrade is finished")
 	s.Log = s.log
 	s.release(time.Now().Add(time.Hour))
 	if s.settle(); s.pools() != "lan" || s.workload("web") == nil {

@@ -40,7 +40,7 @@ var problems = []struct {
 	{problemReduced, "policies in force only in part", reasonReduced},
 	{problemInvalid, "invalid policies", reasonInvalid},
 	{problemTooLarge, "policies that do not fit", reasonTooLarge},
-	{problemWaiting, "policies that wait for an upgrade", reasonWaiting},
+	{problemWaiting, "objects that wait for an upgrade", reasonWaiting},
 	{problemRefused, "other invalid objects", reasonInvalid},
 	{problemIgnored, "ignored objects", "Ignored"},
 	{problemNoAddress, "load balancers without an address", "NoAddress"},

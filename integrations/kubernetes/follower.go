@@ -75,7 +75,7 @@ type Follower struct {
 	outer   map[string]outerNode // by name; nil until the Nodes are listed
 	outerAt time.Time            // when outer was computed
 
-	held map[string]heldPolicy // by heldKey
+	held map[string]heldChange // by heldKey
 
 	noted map[string]rangesNote // by node
 
@@ -285,13 +285,13 @@ func (f *Follower) append(ctx context.Context, changes []change, epoch uint64) e
 		return nil
 	}
 	results, err := f.Log.Append(ctx, events...)
-	unreadable := isUnreadable(err) && slices.ContainsFunc(changes, mayBeUnreadable)
+	unreadable := isUnreadable(err) && slices.ContainsFunc(changes, mayBeHeld)
 	switch tooLarge, half := errors.Is(err, log.ErrTooLarge), len(changes)/2; {
 	case tooLarge && half == 0:
 		f.refused(changes[0], err.Error())
 		return nil
 	case unreadable && half == 0:
-		f.hold(changes[0], reasonWaiting, fmt.Errorf("this version waits until all nodes can read it: %w", err))
+		f.hold(changes[0], reasonWaiting, fmt.Errorf("this version waits until the upgrade is finished: %w", err))
 		return nil
 	case tooLarge, unreadable:
 		return errors.Join(f.append(ctx, changes[:half], epoch), f.append(ctx, changes[half:], epoch))
@@ -424,7 +424,7 @@ func (f *Follower) pods() kind {
 				}}}
 			case w == nil:
 				return nil
-			case (!ok || old.UID != w.event.GetWorkloadSet().Uid) && f.fence != nil && f.fence.holds(w):
+			case (!ok || old.UID != w.event.GetWorkloadSet().Uid) && (f.holdsNamespace(namespace) || f.fence != nil && f.fence.holds(w)):
 				return deferred
 			}
 			if e := f.withSelectedLabels(f.withBlockLabels(w)); !ok || !old.Matches(e.GetWorkloadSet()) {

@@ -8,27 +8,58 @@ import (
 
 	"connectrpc.com/connect"
 	"google.golang.org/protobuf/proto"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/client-go/tools/cache"
 
 	"github.com/varve-net/varve/log"
+	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
 )
 
-// heldPolicy is a valid policy, pool, or object of L2 or BGP that cannot enter the log now. The follower goes on with other objects, and tries it
-// again later.
-type heldPolicy struct {
+// heldChange is a valid object that cannot enter the log now. The follower continues with other objects, and tries it again later.
+type heldChange struct {
 	change
 	reason, why string // as in its condition
 	until       time.Time
 }
 
-// heldFor is how long a policy is held, for each reason. To check its size may take as long as to compute all tables.
+// heldFor is how long an object is held, for each reason. To check a policy's size may take as long as to compute all tables.
 var heldFor = map[string]time.Duration{reasonWaiting: 5 * time.Second, reasonTooLarge: time.Minute}
 
 func heldKey(c change) string { return c.source.name + "/" + c.name }
 
-func mayBeUnreadable(c change) bool { return c.GetPolicySet() != nil || c.GetEdgeSet() != nil }
+// mayBeHeld reports whether a change is a version of an object. Later events rely on all other changes, such as deletions.
+func mayBeHeld(c change) bool { return c.want != nil }
 
-// isUnreadable reports whether the log refuses events because a node is too old for them. A leader on another node
+// plainKinds are the kinds whose objects get a reportTarget only when they are held, by the name of their source.
+var plainKinds = map[string]corev1.ObjectReference{
+	namespacesResource.Resource: {APIVersion: "v1", Kind: "Namespace"},
+	podsName:                    {APIVersion: "v1", Kind: "Pod"},
+	nodesName:                   {APIVersion: "v1", Kind: "Node"},
+	slicesResource.Resource:     {APIVersion: slicesResource.GroupVersion().String(), Kind: "EndpointSlice"},
+	exportsResource.Resource:    {APIVersion: exportsResource.GroupVersion().String(), Kind: "ServiceExport"},
+}
+
+// target returns where to report that a change is held.
+func (c change) target() *reportTarget {
+	c.source.mu.Lock()
+	defer c.source.mu.Unlock()
+	if c.want.object == nil {
+		ref := plainKinds[c.source.name]
+		ref.Namespace, ref.Name, _ = cache.SplitMetaNamespaceKey(c.name) // nameOf has made the name
+		ref.UID = c.want.uid
+		c.want.object = &reportTarget{ref: ref}
+	}
+	return c.want.object
+}
+
+// holdsNamespace reports whether a namespace is held. Its new pods must wait, since policies select by its labels.
+func (f *Follower) holdsNamespace(name string) bool {
+	_, held := f.held[namespacesResource.Resource+"/"+name]
+	return held
+}
+
+// isUnreadable reports whether the log refuses events until an upgrade is finished. A leader on another node
 // says so with the code InvalidArgument, or with Internal if it is too old itself.
 func isUnreadable(err error) bool {
 	code := connect.CodeOf(err)
@@ -36,20 +67,20 @@ func isUnreadable(err error) bool {
 		connect.IsWireError(err) && !errors.Is(err, log.ErrUncertain) && (code == connect.CodeInvalidArgument || code == connect.CodeInternal)
 }
 
-// hold keeps a policy out of the log for a while, and says why in its status.
+// hold keeps an object out of the log for a while, and says why in its status.
 func (f *Follower) hold(c change, reason string, why error) {
 	if f.held == nil {
-		f.held = map[string]heldPolicy{}
+		f.held = map[string]heldChange{}
 	}
-	if c.want.object.reportHeld(reason, why.Error()) {
+	if c.target().reportHeld(reason, why.Error()) {
 		f.Logger.Warn("an object of Kubernetes cannot enter the log now", "kind", c.source.name, "name", c.name, "error", why)
 	}
-	f.held[heldKey(c)] = heldPolicy{c, reason, why.Error(), time.Now().Add(heldFor[reason])}
+	f.held[heldKey(c)] = heldChange{c, reason, why.Error(), time.Now().Add(heldFor[reason])}
 }
 
-// release makes the held policies whose time is over be compared with the log again.
+// release makes the held objects whose time is over be compared with the log again.
 func (f *Follower) release(now time.Time) {
-	maps.DeleteFunc(f.held, func(_ string, h heldPolicy) bool {
+	maps.DeleteFunc(f.held, func(_ string, h heldChange) bool {
 		if now.Before(h.until) {
 			return false
 		}
@@ -58,12 +89,13 @@ func (f *Follower) release(now time.Time) {
 	})
 }
 
-// admitted returns the changes without the policies that are held, or that would not fit.
+// admitted returns the changes without the objects that are held, and the policies that would not fit.
 func (f *Follower) admitted(changes []change) []change {
 	changes = slices.DeleteFunc(changes, func(c change) bool {
 		h, held := f.held[heldKey(c)]
-		if held = held && c.want != nil && proto.Equal(h.GetPolicySet(), c.GetPolicySet()) && proto.Equal(h.GetEdgeSet(), c.GetEdgeSet()); held {
-			c.want.object.reportHeld(h.reason, h.why)
+		held = held && mayBeHeld(c) && proto.Equal(&eventpb.Event{Payload: h.Payload}, &eventpb.Event{Payload: c.Payload})
+		if held {
+			c.target().reportHeld(h.reason, h.why)
 		}
 		return held
 	})

@@ -146,7 +146,7 @@ func (o *reportTarget) report() {
 	}
 }
 
-// reportHeld says why a valid policy is not in the log. It returns false if it has said the same before.
+// reportHeld says why a valid object is not in the log. It returns false if it has said the same before.
 func (o *reportTarget) reportHeld(reason, why string) (isNew bool) {
 	p, before := problemWaiting, o.finding.Load()
 	if reason == reasonTooLarge {

@@ -184,7 +184,7 @@ func TestPoliciesWithTiersFollowAnAPIServer(t *testing.T) {
 	if inLog("late") != nil || inLog("huge") != nil || inLog("floor").Revision != floor {
 		t.Errorf("the log should have got only the policy small:\n%s", events(t, stored, floor))
 	}
-	const want = "policies that do not fit: ClusterNetworkPolicy huge; policies that wait for an upgrade: ClusterNetworkPolicy late; " +
+	const want = "policies that do not fit: ClusterNetworkPolicy huge; objects that wait for an upgrade: ClusterNetworkPolicy late; " +
 		"kinds that cannot be listed: baselineadminnetworkpolicies"
 	s.await("the findings", func() bool { data, err := c.published(ctx); return err == nil && data[keySummary] == want })
 	l.older.Store(false)
