@@ -10,10 +10,12 @@ import (
 	"debug/elf"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
+	"time"
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"github.com/google/go-containerregistry/pkg/v1/empty"
@@ -93,7 +95,10 @@ func filesOf(binary string) ([]byte, error) {
 		if errors.Is(err, fs.ErrNotExist) {
 			continue // the agent then installs itself as the plugin, or says that it has no BGP speaker
 		}
-		errs = append(errs, err, w.WriteHeader(&tar.Header{Name: file[0], Mode: 0o755, Size: int64(len(data))}))
+		// Agents replace the node's CNI plugin only if its size or time differs, and two releases often have the same size.
+		// So the time follows from the content. It is before 2005.
+		modified := time.Unix(int64(crc32.ChecksumIEEE(data)>>2), 0)
+		errs = append(errs, err, w.WriteHeader(&tar.Header{Name: file[0], Mode: 0o755, Size: int64(len(data)), ModTime: modified}))
 		_, err = w.Write(data)
 		errs = append(errs, err)
 	}
