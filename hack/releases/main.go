@@ -3,6 +3,7 @@
 package main
 
 import (
+	"flag"
 	"fmt"
 	"os"
 
@@ -10,7 +11,13 @@ import (
 )
 
 func main() {
-	for _, commit := range testbin.Releases() {
+	last := flag.Bool("last", false, "build only the last release")
+	flag.Parse()
+	releases := testbin.Releases()
+	if *last {
+		releases = releases[len(releases)-1:]
+	}
+	for _, commit := range releases {
 		binary, err := testbin.BuildRelease(commit)
 		if err != nil {
 			fmt.Fprintln(os.Stderr, err)
