@@ -74,6 +74,8 @@ dnsProxy.terminationGracePeriodSeconds: {minimum: 3, pattern: "^([3-9]|[1-9][0-9
 dnsProxy.resources: &resources {additionalProperties: false, properties: {requests: {}, limits: {}, claims: {}}}
 bgpControlPlane.resources: *resources
 
+upgrade.finishAfter: {type: [string, integer], if: {not: {const: "0"}}, then: *duration, minimum: 0, maximum: 0}
+upgrade.finish: {type: [string, integer, boolean]} # the templates refuse a boolean, and name the remedy
 history.maxAge: *duration
 history.maxBytes: {<<: *size, minimum: -1}
 archive.url: {pattern: "^(/.*|s3://.+)?$"}

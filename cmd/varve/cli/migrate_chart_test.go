@@ -27,6 +27,7 @@ func TestChartAcceptsWhatMigratePrints(t *testing.T) {
 		}
 	}
 	delete(choices, "extraVolumeMounts") // it needs extraVolumes, which only Kubernetes checks
+	delete(choices, "upgrade.finish")    // Cilium has no such value, and only the templates check it
 	random := rand.New(rand.NewPCG(1, 1))
 	for range 12 {
 		set := byPath{}

@@ -263,6 +263,9 @@ operator:
   unmanagedPodWatcher:
     restart: true # lets varve restart pods of the cluster's DNS that another CNI has connected
 
+upgrade: # `helm rollback` works until an upgrade is finished; see docs/operations/upgrade.md
+  finishAfter: 7d # finish this long after the last node's upgrade; 0: never by itself
+  finish: "" # finish as soon as all nodes run exactly this version, as `varve version` prints it
 uninstall: # what `helm uninstall` does on each node
   cleanup: true # remove interfaces, eBPF programs, rules and the CNI plugin, so that another CNI can take over
   deleteHistory: false # also delete /var/lib/varve, with the log

@@ -167,6 +167,8 @@ agent
   "manage-existing-containers" "manageExistingContainers"
   "open-host-firewall" "openHostFirewall"
   "sockops-enable" "sockops.enabled"
+  "upgrade-finish" "upgrade.finish"
+  "upgrade-finish-after" "upgrade.finishAfter"
   "voters" "cluster.voters"
 )) }}
 {{- include "varve.logFlags" . }}

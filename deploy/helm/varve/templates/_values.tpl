@@ -62,5 +62,8 @@ from files/defaults.json. Lists and mappings do not: null removes them, so a new
   {{- if and .Values.global (not (contains "/charts/" .Template.BasePath)) }}
     {{- $errors = append $errors "global: the chart reads nothing there; leave it out" }}
   {{- end }}
+  {{- if has .Values.upgrade.finish (list "true" "false") }}
+    {{- $errors = append $errors "upgrade.finish takes a version; set the new one that `varve cluster upgrade` shows, or leave it out" }}
+  {{- end }}
   {{- with $errors }}{{ fail (join "\n" (prepend . "wrong values:")) }}{{ end }}
 {{- end }}

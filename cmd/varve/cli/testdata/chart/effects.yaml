@@ -77,6 +77,8 @@
     dnsProxy.maxSurge: [3, "maxSurge: 3"]
     dnsProxy.terminationGracePeriodSeconds: [300, --linger=298s]
     dnsProxy.resources: [{limits: {memory: 77Mi}}, 77Mi]
+    upgrade.finishAfter: [0, --upgrade-finish-after=0]
+    upgrade.finish: [1.2.0, --upgrade-finish=1.2.0]
     history.maxAge: [720h, --history-max-age=720h]
     history.maxBytes: [21474836480, --history-max-bytes=21474836480]
     archive.url: [/mnt/archive, --archive=/mnt/archive]

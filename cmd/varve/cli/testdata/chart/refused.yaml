@@ -1,6 +1,7 @@
 # Helm must refuse each set of values, and name each value in it that is not under `with`.
 - set: # by the schema
     encryption.type: wireguard
+    upgrade.finishAfter: 7
     tunnelProtocol: geneve
     hostFirewall.enabled: false
     k8sClusterNetworkPolicy.enabled: false
@@ -50,6 +51,7 @@
     logOptions.level: warn
     uninstall.deleteHistory: true
     dnsProxy.minTtl: 1
+    upgrade.finish: true
     global: {encryption: {enabled: true}}
 - with: {encryption.enabled: true}
   set: {routingMode: native, bpf.datapathMode: ipvlan}
