@@ -80,7 +80,7 @@ func (w *worker) open(ctx context.Context) (err error) {
 	empty := fsm.New(l.config.Cluster).View()
 	l.view.Store(&empty)
 	if err := w.publishLastState(ctx); err != nil {
-		if ctx.Err() != nil {
+		if ctx.Err() != nil || errors.Is(err, log.ErrUpgradeNeeded) {
 			return err
 		}
 		l.config.Logger.Warn("cannot read the last state from the history; taking it from a voter", "error", err)
