@@ -214,7 +214,7 @@ type Config struct {
 	GroupsFile     string
 	GroupsInterval time.Duration
 
-	// UpgradeFinishAfter is the time from the last node's upgrade until this node, as the leader, finishes the
+	// UpgradeFinishAfter is the time from the last node's upgrade until the leader may finish the
 	// upgrade. 0: seven days; negative: never. An upgrade to the version UpgradeFinish does not wait for that time.
 	UpgradeFinishAfter time.Duration
 	UpgradeFinish      string

@@ -260,6 +260,7 @@ func (n node) report(health map[string]error, prober *reach.Prober) member.Repor
 	view := n.log.View()
 	r := member.Report{
 		Revision: view.Revision(), Chain: view.Chain(), Digest: view.Digest(), First: n.log.First(), Time: time.Now(), Voter: n.votes,
+		UpgradeWait: n.upgradeWait(),
 	}
 	health[member.CheckAppends] = n.checkDisk() // the check in health may be older, and also fails for faults of other nodes
 	if health[reach.CheckName] != nil {         // the leader knows by itself which nodes are dead

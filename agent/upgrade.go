@@ -7,6 +7,7 @@ import (
 
 	"github.com/varve-net/varve/agent/internal/part"
 	"github.com/varve-net/varve/agent/internal/upgrades"
+	"github.com/varve-net/varve/cluster/member"
 	"github.com/varve-net/varve/internal/view/upgrade"
 )
 
@@ -14,15 +15,17 @@ import (
 // a rollout continues.
 func (n node) followUpgrade(c *membership) part.Part {
 	finisher := &upgrades.Finisher{
-		Author:    n.author(n.log),
-		History:   n.past,
-		StateDir:  n.StateDir,
-		Version:   n.Version,
-		After:     n.UpgradeFinishAfter,
-		AtVersion: n.UpgradeFinish,
-		Trusted:   func() bool { return c.leads() && n.log.CheckClock() == nil },
-		Now:       time.Now,
-		Logger:    n.Logger,
+		Author:   n.author(n.log),
+		History:  n.past,
+		StateDir: n.StateDir,
+		Version:  n.Version,
+		Nodes: func() []member.State {
+			nodes, _ := c.Coordinator.States(member.Report{UpgradeWait: n.upgradeWait()}) // it fails if another node leads
+			return nodes
+		},
+		CheckClock: n.log.CheckClock,
+		Now:        time.Now,
+		Logger:     n.Logger,
 	}
 	c.UpgradeEndsNS = func() int64 {
 		if c.leads() {
@@ -33,7 +36,7 @@ func (n node) followUpgrade(c *membership) part.Part {
 	check := func(context.Context) (string, error) {
 		view := n.log.View()
 		status := upgrade.Of(view, n.Version)
-		text := upgrades.Describe(status, c.UpgradeEndsNS(), n.UpgradeFinish)
+		text := upgrades.Describe(status, c.UpgradeEndsNS(), time.Now(), n.UpgradeFinish)
 		if view.FinishedUpgrade().Revision == 0 && n.hasUpgradeFlags() {
 			text += "; but " + status.Previous + " refuses the flags and keys upgrade-finish*: give them as environment variables"
 		}
@@ -43,6 +46,10 @@ func (n node) followUpgrade(c *membership) part.Part {
 		return part.Status("upgrade", check)
 	}
 	return part.Task(finisher.Run, part.Check{Name: "upgrade", Run: check})
+}
+
+func (n node) upgradeWait() time.Duration {
+	return upgrades.Wait(n.UpgradeFinishAfter, n.UpgradeFinish, n.Version)
 }
 
 // hasUpgradeFlags reports whether a setting for upgrades is a flag or in the configuration file, where it would stay

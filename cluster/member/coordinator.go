@@ -31,6 +31,8 @@ type Report struct {
 	Voter    bool      // it replicates the log with Raft, or is ready to
 	// Vocabulary is the id of the set of events that it can read.
 	Vocabulary string
+	// UpgradeWait is how long its settings keep an upgrade unfinished.
+	UpgradeWait time.Duration
 }
 
 // receivedReport is a report with the time when it arrived.

@@ -21,6 +21,7 @@ import (
 	"github.com/varve-net/varve/cluster/port"
 	"github.com/varve-net/varve/cluster/trust"
 	"github.com/varve-net/varve/internal/timing"
+	"github.com/varve-net/varve/internal/view/upgrade"
 )
 
 // joinTimeout is how long joining may take. The cluster may have to elect a leader, and to wait for
@@ -149,7 +150,7 @@ func sendJoin(ctx context.Context, address string, token trust.Token, a JoinRequ
 	r, err := varvev1connect.NewJoinServiceClient(port.Client(c), "https://join").Join(ctx, connect.NewRequest(&varvev1.JoinRequest{
 		Token: a.Token, Node: a.Node, PublicKey: a.PublicKey, PeerAddress: a.PeerAddress, EndpointCidrs: a.Ranges,
 		Version: a.Version, Zone: a.Zone, Worker: a.Worker, TimeUnixNs: time.Now().UnixNano(), Cluster: a.Cluster, AskVoters: voters, NodeToken: a.NodeToken,
-		ServerId: a.ServerID, Revision: uint64(a.Revision), Chain: a.Chain[:],
+		ServerId: a.ServerID, Revision: uint64(a.Revision), Chain: a.Chain[:], Vocabulary: upgrade.Vocabulary(),
 	}))
 	if err != nil {
 		return nil, err

@@ -2,10 +2,12 @@ package cluster
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -114,10 +116,34 @@ func rollback(t *testing.T, v versions, nodes int) {
 	w.together()
 	for _, m := range slices.Compact([]*testcluster.Machine{first, last}) {
 		w.wantTooOld(v.older, m)
+		if v.olderName != "560ccace" && strings.Contains(m.Agent.Log(), "taking it from a voter") {
+			t.Errorf("%s does not stop at its own history", m.Name)
+		}
 		load.goesOn()
 		roll(v.newer, m)
 	}
 	load.finish()
+
+	if v.olderName == lastRelease() {
+		w.wantJoinRefused(v.older)
+	}
+}
+
+// wantJoinRefused starts a new machine with a binary that cannot read the log.
+func (w *testCluster) wantJoinRefused(older string) {
+	w.Helper()
+	m := w.machine("too-old")
+	m.Binary = older
+	if err := m.Start(w.invitation()...); err != nil {
+		w.Fatal(err)
+	}
+	w.eventually("the join is refused", func(context.Context) error {
+		if !strings.Contains(m.Agent.Log(), "install v9.0.0 on this machine") {
+			return errors.New(m.Agent.Log())
+		}
+		return nil
+	})
+	w.outputMatches(w.nodes[0], "no upgrade is under way", "cluster", "upgrade")
 }
 
 // wantWayBack waits until all nodes say that the cluster can go back, until a week after a time between two others.
@@ -143,23 +169,33 @@ func (w *testCluster) wantWayBack(previous string, earliest, latest time.Time) {
 	}
 }
 
-// The leader finishes an upgrade when its time is over. Only a new correction waits for that.
+// The leader finishes an upgrade when the time of every node is over. Only a new correction waits for that.
 func TestUpgradeEndsByItself(t *testing.T) {
 	t.Parallel()
 	w := newTestCluster(t)
-	m := w.machine("n1")
-	m.Binary = testbin.Release(t, "1d09b2af") // it knows no correction
-	w.start(m)
+	n1, n2 := w.machine("n1"), w.machine("n2")
+	n1.Binary = testbin.Release(t, "1d09b2af") // it knows no correction
+	n2.Binary = n1.Binary
+	w.start(n1)
+	w.start(n2, w.invitation()...)
 
-	m.Agent.Stop()
-	m.Binary = testbin.BuildNewer(t, "v9.0.1", "Corrections.service_addresses")
-	w.start(m, "--upgrade-finish-after=0")
-	w.outputMatches(m, "(?s)Until: +you run .*corrections: +service-addresses", "cluster", "upgrade")
-	w.corrected(m, slices.DeleteFunc(fsm.Corrections(), func(x fsm.Correction) bool { return x == fsm.CorrectionServiceAddresses })...)
+	newer := testbin.BuildNewer(t, "v9.0.1", "Corrections.service_addresses")
+	restart := func(m *testcluster.Machine, setting string) {
+		m.Agent.Stop()
+		m.Binary = newer
+		w.start(m, setting)
+	}
+	restart(n1, "--upgrade-finish=v9.0.1")
+	restart(n2, "--upgrade-finish-after=0")
+	for _, m := range w.nodes {
+		w.outputMatches(m, "(?s)Until: +you run .*corrections: +service-addresses", "cluster", "upgrade")
+	}
+	w.outputMatches(n2, "give them as environment variables", "status")
+	released := fsm.Corrections()[:fsm.CorrectionPoolsAroundNodes]
+	w.corrected(n1, slices.DeleteFunc(released, func(x fsm.Correction) bool { return x == fsm.CorrectionServiceAddresses })...)
 
-	m.Agent.Stop()
-	w.start(m, "--upgrade-finish-after=5s")
-	w.corrected(m, fsm.Corrections()...)
-	w.outputMatches(m, "upgrade-finished", "log", "read")
-	w.outputMatches(m, "no upgrade is under way", "cluster", "upgrade")
+	restart(n2, "--upgrade-finish-after=5s")
+	w.corrected(n2, fsm.Corrections()...)
+	w.outputMatches(n2, "upgrade-finished", "log", "read")
+	w.outputMatches(n2, "no upgrade is under way", "cluster", "upgrade")
 }

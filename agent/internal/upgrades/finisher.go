@@ -7,12 +7,14 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math"
 	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
 
 	"github.com/varve-net/varve/agent/internal/self"
+	"github.com/varve-net/varve/cluster/member"
 	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/internal/view/upgrade"
 )
@@ -23,21 +25,19 @@ type Finisher struct {
 	History  History
 	StateDir string
 	Version  string // of this binary
-	// After is the time from the last node's upgrade to the finish. 0: the default; negative: never.
-	After time.Duration
-	// AtVersion, if it is Version, makes that time zero.
-	AtVersion string
-	// Trusted reports whether this node is the leader, and its clock agrees with those of most voters.
-	Trusted func() bool
-	Now     func() time.Time
-	Logger  *slog.Logger
+	// Nodes returns the last reports of all nodes; nil if this node is not the leader.
+	Nodes func() []member.State
+	// CheckClock fails if this node's clock differs from those of most voters.
+	CheckClock func() error
+	Now        func() time.Time
+	Logger     *slog.Logger
 
 	mark        mark
 	markChecked bool // its chain value was compared with the log
 	endsNS      atomic.Int64
 }
 
-// EndsNS returns the end of the upgrade by the settings of this node.
+// EndsNS returns the end of the upgrade, if this node is the leader.
 func (f *Finisher) EndsNS() int64 { return f.endsNS.Load() }
 
 // Run works until ctx ends.
@@ -57,13 +57,18 @@ func (f *Finisher) round(ctx context.Context) error {
 	view := f.Author.Log.View()
 	status := upgrade.Of(view, f.Version)
 	if !status.Unfinished || len(status.OtherVersions) > 0 {
-		f.endsNS.Store(f.endAfter(0))
+		f.endsNS.Store(upgrade.EndUnknown)
 		return f.dropMark(view)
 	}
 	markErr := f.advanceMark(ctx, view)
-	ends := f.endAfter(view.LatestNS(f.mark.Upgraded, f.mark.UpgradedNS))
+	nodes := f.Nodes()
+	ends := endOf(nodes, view.LatestNS(f.mark.Upgraded, f.mark.UpgradedNS))
 	f.endsNS.Store(ends)
-	if ends <= 0 || f.Now().UnixNano() < ends || !f.Trusted() {
+	// A node that does not report may be going back just now.
+	absent := func(n member.State) bool {
+		return n.ServerID != "" && (n.Silent() || n.Heard.Before(time.Unix(0, ends)))
+	}
+	if ends <= 0 || f.Now().UnixNano() < ends || slices.ContainsFunc(nodes, absent) || f.CheckClock() != nil {
 		return markErr
 	}
 	r, err := f.Author.AsAdmin(ctx, upgrade.Finish(view, f.Version))
@@ -73,22 +78,41 @@ func (f *Finisher) round(ctx context.Context) error {
 	return errors.Join(markErr, err)
 }
 
-// endAfter returns the end of an upgrade whose last node was upgraded at a time; 0: not yet.
-func (f *Finisher) endAfter(upgradedNS int64) int64 {
-	ends := upgradedNS + int64(cmp.Or(f.After, upgrade.DefaultFinishAfter))
+// forever is the longest result of [Wait].
+const forever = time.Duration(math.MaxInt64)
+
+// Wait returns how long the settings of a node keep its upgrade to a version unfinished. after and atVersion are
+// UpgradeFinishAfter and UpgradeFinish of agent.Config.
+func Wait(after time.Duration, atVersion, version string) time.Duration {
 	switch {
-	case f.AtVersion != "" && f.AtVersion == f.Version:
-		return upgradedNS
-	case ends < upgradedNS: // also for a time beyond the year 2262
-		return upgrade.EndManual
-	case upgradedNS == 0:
-		return upgrade.EndUnknown
+	case atVersion != "" && atVersion == version:
+		return 0
+	case after < 0:
+		return forever
 	}
-	return ends
+	return cmp.Or(after, upgrade.DefaultFinishAfter)
 }
 
-// Describe returns the line of `varve status`. atVersion is as in [Finisher].
-func Describe(s upgrade.Status, endsNS int64, atVersion string) string {
+// endOf returns the end of an upgrade whose last node was upgraded at a time. The longest wait counts, so that the end
+// does not depend on who leads.
+func endOf(nodes []member.State, upgradedNS int64) int64 {
+	if nodes == nil || upgradedNS == 0 {
+		return upgrade.EndUnknown
+	}
+	var wait time.Duration
+	for _, n := range nodes {
+		if !n.Worker {
+			wait = max(wait, n.UpgradeWait)
+		}
+	}
+	if wait >= forever-time.Duration(upgradedNS) {
+		return upgrade.EndManual
+	}
+	return upgradedNS + int64(wait)
+}
+
+// Describe returns the line of `varve status`. atVersion is as in [Wait].
+func Describe(s upgrade.Status, endsNS int64, now time.Time, atVersion string) string {
 	if !s.Unfinished {
 		return "none is under way"
 	}
@@ -100,6 +124,8 @@ func Describe(s upgrade.Status, endsNS int64, atVersion string) string {
 		text += " until you run `varve cluster upgrade finish`"
 	case endsNS == upgrade.EndUnknown:
 		text += "; no leader has said yet until when"
+	case endsNS <= now.UnixNano():
+		text += " only until all nodes report to the leader, because the time is over"
 	default:
 		text += " until " + time.Unix(0, endsNS).UTC().Format(time.RFC3339) + ", or until `varve cluster upgrade finish`"
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/varve-net/varve/agent/internal/self"
 	"github.com/varve-net/varve/cluster"
+	"github.com/varve-net/varve/cluster/member"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/testkit/testevent"
 	"github.com/varve-net/varve/internal/view/upgrade"
@@ -30,6 +31,8 @@ type voter struct {
 	today    int64 // days since 1970
 	follows  bool  // it is not the leader
 	dir      string
+	waits    map[string]time.Duration // by node, if not the default
+	silent   string                   // a node that does not report
 	finisher *Finisher
 }
 
@@ -46,15 +49,39 @@ func newVoter(t *testing.T) *voter {
 
 func (v *voter) restart() {
 	v.finisher = &Finisher{
-		Author:   self.Author{Identity: cluster.Identity{Cluster: "c", Node: "n1"}, Log: v},
-		History:  v,
-		StateDir: v.dir,
-		Version:  "v2",
-		Trusted:  func() bool { return !v.follows },
-		Now:      func() time.Time { return time.Unix(0, v.today*int64(day)) },
-		Logger:   slog.New(slog.DiscardHandler),
+		Author:     self.Author{Identity: cluster.Identity{Cluster: "c", Node: "n1"}, Log: v},
+		History:    v,
+		StateDir:   v.dir,
+		Version:    "v2",
+		Nodes:      v.nodes,
+		CheckClock: func() error { return nil },
+		Now:        func() time.Time { return time.Unix(0, v.today*int64(day)) },
+		Logger:     slog.New(slog.DiscardHandler),
 	}
 	v.finisher.loadMark()
+}
+
+func (v *voter) setAll(after time.Duration, atVersion string) {
+	wait := Wait(after, atVersion, "v2")
+	v.waits = map[string]time.Duration{"n1": wait, "n2": wait}
+}
+
+func (v *voter) nodes() (all []member.State) {
+	if v.follows {
+		return nil
+	}
+	for n := range v.View().Nodes() {
+		wait, given := v.waits[n.Name]
+		if !given {
+			wait = Wait(0, "", "v2")
+		}
+		state := member.State{Node: n, Report: member.Report{UpgradeWait: wait}}
+		if n.Name != v.silent {
+			state.Heard = time.Now().Add(time.Hour) // so a slow test makes no node silent
+		}
+		all = append(all, state)
+	}
+	return all
 }
 
 func (v *voter) add(role eventpb.Role, node string, e *eventpb.Event) log.Result {
@@ -134,12 +161,19 @@ func TestTheDayOfTheFinish(t *testing.T) {
 		"a node joins":            {func(v *voter) { v.join(12, "n3", "v2") }, 17},
 		"a node describes itself": {func(v *voter) { v.join(12, "n2", "v2") }, 17},
 		"a node goes back":        {func(v *voter) { v.join(12, "n2", "v1") }, never},
-		"another setting":         {func(v *voter) { v.finisher.After = 2 * day }, 12},
-		"never by itself":         {func(v *voter) { v.finisher.After = -1 }, never},
-		"the longest setting":     {func(v *voter) { v.finisher.After = math.MaxInt64 }, never},
-		"at this version":         {func(v *voter) { v.finisher.AtVersion = "v2" }, 10},
-		"at the last version":     {func(v *voter) { v.finisher.AtVersion = "v1" }, 17},
+		"another setting":         {func(v *voter) { v.setAll(2*day, "") }, 12},
+		"never by itself":         {func(v *voter) { v.setAll(-1, "") }, never},
+		"the longest setting":     {func(v *voter) { v.setAll(math.MaxInt64-1, "") }, never},
+		"at this version":         {func(v *voter) { v.setAll(0, "v2") }, 10},
+		"at the last version":     {func(v *voter) { v.setAll(0, "v1") }, 17},
 		"no leader":               {func(v *voter) { v.follows = true }, never},
+		"a node is silent":        {func(v *voter) { v.silent = "n2" }, never},
+		"one node waits longer":   {func(v *voter) { v.waits = map[string]time.Duration{"n2": 9 * day} }, 19},
+		"a backup is restored": {func(v *voter) {
+			v.today = 30
+			recovered := &eventpb.ClusterRecovered{Epoch: 1, Node: "n1", Revision: 4, Known: 4}
+			v.add(eventpb.Role_ROLE_ADMIN, "n1", &eventpb.Event{Payload: &eventpb.Event_ClusterRecovered{ClusterRecovered: recovered}})
+		}, 37},
 		"back and forth unseen": {func(v *voter) {
 			v.join(11, "n2", "v1")
 			v.join(30, "n2", "v2")
@@ -208,10 +242,11 @@ func TestDescribe(t *testing.T) {
 	s := upgrade.Status{Version: "v2", Unfinished: true, Previous: "v1", Features: []string{"A.b"}, Corrections: []string{"c"}}
 	for ends, until := range map[int64]string{
 		int64(day):         " until 1970-01-02T00:00:00Z, or until `varve cluster upgrade finish`",
+		1:                  " only until all nodes report to the leader, because the time is over",
 		upgrade.EndManual:  " until you run `varve cluster upgrade finish`",
 		upgrade.EndUnknown: "; no leader has said yet until when",
 	} {
-		got := Describe(s, ends, "")
+		got := Describe(s, ends, time.Unix(1, 0), "")
 		want := "not finished: you can go back to v1" + until + "; waiting: A.b, c"
 		if got != want {
 			t.Errorf("got  %s\nwant %s", got, want)

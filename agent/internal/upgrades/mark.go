@@ -63,7 +63,7 @@ func (f *Finisher) advanceMark(ctx context.Context, view fsm.View) error {
 	if !f.markFits(ctx, view) {
 		f.mark = mark{Version: f.Version}
 	}
-	var changed log.Revision
+	changed := view.Recovery().Revision
 	for n := range view.Nodes() {
 		changed = max(changed, n.Revision)
 	}
@@ -97,7 +97,8 @@ func (f *Finisher) markFits(ctx context.Context, view fsm.View) bool {
 	return errors.Is(err, log.ErrCompacted) || chain.String() == f.mark.Chain
 }
 
-// readUpgrades moves the mark to the last record up to a revision that left no node with another version.
+// readUpgrades moves the mark to the last record up to a revision that left no node with another version. A new epoch
+// moves it too: who restores a backup from before the finish may want to go back.
 func (f *Finisher) readUpgrades(ctx context.Context, finished, last log.Revision) error {
 	from := max(f.mark.Read, finished, f.History.Oldest())
 	if from >= last {
@@ -113,7 +114,8 @@ func (f *Finisher) readUpgrades(ctx context.Context, finished, last log.Revision
 	}
 	return f.History.Read(ctx, from+1, last, func(r log.Record) error {
 		kind := log.PeekKind(r.Event)
-		if r.Outcome != log.OutcomeApplied || kind != log.KindNodeJoined && kind != log.KindNodeLeft {
+		relevant := kind == log.KindNodeJoined || kind == log.KindNodeLeft || kind == log.KindClusterRecovered
+		if r.Outcome != log.OutcomeApplied || !relevant {
 			return nil
 		}
 		e, err := log.Unmarshal(r.Event)
@@ -122,14 +124,15 @@ func (f *Finisher) readUpgrades(ctx context.Context, finished, last log.Revision
 		}
 		before := len(others)
 		switch joined := e.GetNodeJoined(); {
-		case joined == nil:
+		case kind == log.KindClusterRecovered:
+		case kind == log.KindNodeLeft:
 			delete(others, e.GetNodeLeft().GetName())
 		case joined.Version == f.Version:
 			delete(others, joined.Name)
 		default:
 			others[joined.Name] = joined.Version
 		}
-		if len(others) < before {
+		if len(others) < before || kind == log.KindClusterRecovered {
 			f.mark.Upgraded = r.Revision
 			f.mark.UpgradedNS = r.TimeNS
 		}

@@ -1895,9 +1895,10 @@ type JoinRequest struct {
 	NodeToken string `protobuf:"bytes,12,opt,name=node_token,json=nodeToken,proto3" json:"node_token,omitempty"`
 	// Set by a node that comes from an older epoch of the cluster, with node_token. If the log has the node with
 	// this id, it keeps its place, and only gets a certificate of the new authority.
-	ServerId      string `protobuf:"bytes,13,opt,name=server_id,json=serverId,proto3" json:"server_id,omitempty"`
-	Revision      uint64 `protobuf:"varint,14,opt,name=revision,proto3" json:"revision,omitempty"` // the last one of that node's log
-	Chain         []byte `protobuf:"bytes,15,opt,name=chain,proto3" json:"chain,omitempty"`        // at revision
+	ServerId      string   `protobuf:"bytes,13,opt,name=server_id,json=serverId,proto3" json:"server_id,omitempty"`
+	Revision      uint64   `protobuf:"varint,14,opt,name=revision,proto3" json:"revision,omitempty"`    // the last one of that node's log
+	Chain         []byte   `protobuf:"bytes,15,opt,name=chain,proto3" json:"chain,omitempty"`           // at revision
+	Vocabulary    []string `protobuf:"bytes,16,rep,name=vocabulary,proto3" json:"vocabulary,omitempty"` // of the machine's version, as in the event UpgradeFinished
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2033,6 +2034,13 @@ func (x *JoinRequest) GetRevision() uint64 {
 func (x *JoinRequest) GetChain() []byte {
 	if x != nil {
 		return x.Chain
+	}
+	return nil
+}
+
+func (x *JoinRequest) GetVocabulary() []string {
+	if x != nil {
+		return x.Vocabulary
 	}
 	return nil
 }
@@ -2777,8 +2785,10 @@ type ReportRequest struct {
 	Head string `protobuf:"bytes,9,opt,name=head,proto3" json:"head,omitempty"`
 	// Which events the node understands (log.Vocabulary): always the id, and the whole list only if the leader
 	// asked for it. Empty if the node runs an old version that does not report it.
-	VocabularyId  string `protobuf:"bytes,10,opt,name=vocabulary_id,json=vocabularyId,proto3" json:"vocabulary_id,omitempty"`
-	Vocabulary    string `protobuf:"bytes,11,opt,name=vocabulary,proto3" json:"vocabulary,omitempty"`
+	VocabularyId string `protobuf:"bytes,10,opt,name=vocabulary_id,json=vocabularyId,proto3" json:"vocabulary_id,omitempty"`
+	Vocabulary   string `protobuf:"bytes,11,opt,name=vocabulary,proto3" json:"vocabulary,omitempty"`
+	// How long its settings keep an upgrade unfinished, from the last node's upgrade. The largest value is "for ever".
+	UpgradeWaitNs int64 `protobuf:"varint,12,opt,name=upgrade_wait_ns,json=upgradeWaitNs,proto3" json:"upgrade_wait_ns,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2888,6 +2898,13 @@ func (x *ReportRequest) GetVocabulary() string {
 		return x.Vocabulary
 	}
 	return ""
+}
+
+func (x *ReportRequest) GetUpgradeWaitNs() int64 {
+	if x != nil {
+		return x.UpgradeWaitNs
+	}
+	return 0
 }
 
 type ReportResponse struct {
@@ -3404,7 +3421,7 @@ const file_api_varve_v1_cluster_proto_rawDesc = "" +
 	"\x05chain\x18\x03 \x01(\fR\x05chain\x12#\n" +
 	"\rdiffers_since\x18\x04 \x01(\x04R\fdiffersSince\x12\x16\n" +
 	"\x06tables\x18\x05 \x03(\tR\x06tables\x12\x18\n" +
-	"\aproblem\x18\x06 \x01(\tR\aproblem\"\xaf\x03\n" +
+	"\aproblem\x18\x06 \x01(\tR\aproblem\"\xcf\x03\n" +
 	"\vJoinRequest\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\tR\x05token\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12\x1d\n" +
@@ -3425,7 +3442,10 @@ const file_api_varve_v1_cluster_proto_rawDesc = "" +
 	"node_token\x18\f \x01(\tR\tnodeToken\x12\x1b\n" +
 	"\tserver_id\x18\r \x01(\tR\bserverId\x12\x1a\n" +
 	"\brevision\x18\x0e \x01(\x04R\brevision\x12\x14\n" +
-	"\x05chain\x18\x0f \x01(\fR\x05chain\"\xbe\x01\n" +
+	"\x05chain\x18\x0f \x01(\fR\x05chain\x12\x1e\n" +
+	"\n" +
+	"vocabulary\x18\x10 \x03(\tR\n" +
+	"vocabulary\"\xbe\x01\n" +
 	"\fJoinResponse\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12 \n" +
 	"\vcertificate\x18\x02 \x01(\fR\vcertificate\x12\x1c\n" +
@@ -3476,7 +3496,7 @@ const file_api_varve_v1_cluster_proto_rawDesc = "" +
 	"\x04each\x18\x02 \x01(\bR\x04each\"V\n" +
 	"\x0eCommitResponse\x120\n" +
 	"\aresults\x18\x01 \x03(\v2\x16.varve.v1.AppendResultR\aresults\x12\x12\n" +
-	"\x04head\x18\x02 \x01(\x04R\x04head\"\xd7\x02\n" +
+	"\x04head\x18\x02 \x01(\x04R\x04head\"\xff\x02\n" +
 	"\rReportRequest\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12%\n" +
 	"\x0efirst_revision\x18\x02 \x01(\x04R\rfirstRevision\x12\x1a\n" +
@@ -3493,7 +3513,8 @@ const file_api_varve_v1_cluster_proto_rawDesc = "" +
 	" \x01(\tR\fvocabularyId\x12\x1e\n" +
 	"\n" +
 	"vocabulary\x18\v \x01(\tR\n" +
-	"vocabulary\"\x84\x03\n" +
+	"vocabulary\x12&\n" +
+	"\x0fupgrade_wait_ns\x18\f \x01(\x03R\rupgradeWaitNs\"\x84\x03\n" +
 	"\x0eReportResponse\x12 \n" +
 	"\ftime_unix_ns\x18\x01 \x01(\x03R\n" +
 	"timeUnixNs\x12$\n" +

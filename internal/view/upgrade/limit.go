@@ -32,6 +32,18 @@ func Admit(view fsm.View, e *eventpb.Event) error {
 		"after which you cannot go back", log.ErrInvalid, previous(view), field)
 }
 
+// AdmitNode returns an error if a machine that wants to join would stop at the log. vocabulary is its [Vocabulary].
+func AdmitNode(view fsm.View, version string, vocabulary []string) error {
+	finished := view.FinishedUpgrade()
+	for _, field := range finished.Vocabulary {
+		if !slices.Contains(vocabulary, field) {
+			return fmt.Errorf("version: %.80q cannot read the log of this cluster; install %s on this machine: %w",
+				version, finished.Version, log.ErrUpgradeNeeded)
+		}
+	}
+	return nil
+}
+
 // Trim removes the fields that the previous release cannot read.
 func Trim(view fsm.View, m log.Message) {
 	l := limitAt(view)

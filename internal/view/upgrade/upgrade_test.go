@@ -108,6 +108,13 @@ func TestANewClusterHasAllFeatures(t *testing.T) {
 	}
 	testevent.Writer{T: t, Cluster: "c", State: state}.Node("n1", first)
 	wantStatus(t, state.View(), Status{Version: "v2"})
+
+	if err := AdmitNode(state.View(), "v1", Vocabulary()[1:]); !errors.Is(err, log.ErrUpgradeNeeded) {
+		t.Errorf("an older machine joins: %v", err)
+	}
+	if err := AdmitNode(state.View(), "v3", append(Vocabulary(), "Event.later")); err != nil {
+		t.Errorf("a newer machine joins: %v", err)
+	}
 }
 
 // BenchmarkAdmit compares what an unfinished upgrade adds to an append with the encoding of the event.

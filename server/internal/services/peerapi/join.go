@@ -16,6 +16,7 @@ import (
 	"github.com/varve-net/varve/cluster/trust"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/feature/serving/access"
+	"github.com/varve-net/varve/internal/view/upgrade"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/raftlog"
 	"github.com/varve-net/varve/past"
@@ -45,6 +46,9 @@ func (s *Joiner) Join(ctx context.Context, req *connect.Request[varvev1.JoinRequ
 	}
 	if err != nil {
 		return nil, connect.NewError(connect.CodePermissionDenied, err)
+	}
+	if err := upgrade.AdmitNode(s.Log.View(), r.Version, r.Vocabulary); err != nil {
+		return nil, connect.NewError(connect.CodeFailedPrecondition, err)
 	}
 	out := &varvev1.JoinResponse{Cluster: s.Cluster}
 	out.Authority, _ = m.Authorities()

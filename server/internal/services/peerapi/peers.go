@@ -134,6 +134,7 @@ func (s *Service) Report(ctx context.Context, req *connect.Request[varvev1.Repor
 	r := member.Report{
 		Revision: log.Revision(req.Msg.Revision), First: log.Revision(req.Msg.FirstRevision), Problems: convert.Problems(req.Msg.Problems),
 		Time: time.Unix(0, req.Msg.TimeUnixNs), Voter: req.Msg.Voter, Vocabulary: req.Msg.VocabularyId,
+		UpgradeWait: time.Duration(req.Msg.UpgradeWaitNs),
 	}
 	copy(r.Chain[:], req.Msg.Chain)
 	copy(r.Digest[:], req.Msg.StateDigest)

@@ -26,8 +26,8 @@ Show whether an upgrade is finished. Until then, the previous release can take o
 again on any node, and loses no event. Features and corrections that it cannot read
 wait. This command changes nothing.
 
-The leader finishes an upgrade seven days after the last node's upgrade, unless its
-agent has --upgrade-finish-after.`,
+The leader finishes an upgrade seven days after the last node's upgrade, once all
+nodes report to it. The agents' setting upgrade-finish-after changes that time.`,
 		Example: "  varve cluster upgrade\n  varve cluster upgrade -o json",
 		Args:    cmdline.NoArgs,
 		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
@@ -65,6 +65,8 @@ func upgradeEnd(r *varvev1.UpgradeResponse) string {
 		return "open; the time begins when all nodes have the new version"
 	case r.EndsUnixNs == 0:
 		return "unknown; no leader has said it yet"
+	case r.EndsUnixNs <= time.Now().UnixNano():
+		return "all nodes report to the leader, because the time is over; `varve cluster status` shows the silent ones"
 	}
 	return time.Unix(0, r.EndsUnixNs).UTC().Format(time.RFC3339) + ", or until you run `varve cluster upgrade finish`"
 }
