@@ -55,7 +55,10 @@ func TestPinsOfALaterRelease(t *testing.T) {
 }
 
 func takeOverChangedPins(t *testing.T, binary string) *resolver {
-	r, _ := newResolver(t, today, "external")
+	r, proxy := newResolver(t, binary, "external")
+	r.start(r.node, today, "--dns-proxy=external")
+	proxy.Stop()
+	r.startProxy(today)
 	web := r.run(r.node, "web")
 	friend := r.run(r.node, "friend")
 	stranger := r.run(r.node, "stranger")
