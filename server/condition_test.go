@@ -17,7 +17,7 @@ import (
 // Of two events that expect the same revision, only the first may be applied.
 func TestAConditionHoldsOrIsRefused(t *testing.T) {
 	stays := map[log.Kind]log.Revision{}
-	for seed := range uint64(5) {
+	for seed := range uint64(12) { // an event that changes nothing is rare
 		h, err := genhistory.EveryKind(seed, 400)
 		if err != nil {
 			t.Fatal(err)
