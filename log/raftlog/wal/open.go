@@ -32,20 +32,10 @@ func open(dir string, logger *slog.Logger, sizes sizes) (_ *Store, err error) {
 	if err := removeNew(dir); err != nil {
 		return nil, err
 	}
-	numbers, err := list(dir)
-	if err != nil {
+	if err := s.openSegments(); err != nil {
 		return nil, err
 	}
-	for i, number := range numbers {
-		path := filepath.Join(dir, durable.Name(number, suffix))
-		if i > 0 && number != numbers[i-1]+1 {
-			return nil, corruptf(filepath.Join(dir, durable.Name(numbers[i-1]+1, suffix)), "the file is missing, but %s exists", filepath.Base(path))
-		}
-		if err := s.openSegment(path, number, i == len(numbers)-1); err != nil {
-			return nil, err
-		}
-	}
-	if len(numbers) == 0 {
+	if len(s.segments) == 0 {
 		first, err := makeSegment(dir, 1, sizes.first)
 		if err != nil {
 			return nil, err
@@ -57,6 +47,38 @@ func open(dir string, logger *slog.Logger, sizes sizes) (_ *Store, err error) {
 	}
 	s.prepare()
 	return s, nil
+}
+
+var errReadOnly = errors.New("the Raft log was opened read-only")
+
+// OpenReadOnly opens a store that exists, and changes no file. Nobody may write to it meanwhile.
+func OpenReadOnly(dir string) (*Store, error) {
+	s := &Store{dir: dir, writeErr: errReadOnly}
+	err := s.openSegments()
+	if err == nil && len(s.segments) == 0 {
+		err = corruptf(dir, "it has no segment")
+	}
+	if err != nil {
+		return nil, errors.Join(err, s.closeFiles())
+	}
+	return s, nil
+}
+
+func (s *Store) openSegments() error {
+	numbers, err := list(s.dir)
+	if err != nil {
+		return err
+	}
+	for i, number := range numbers {
+		path := filepath.Join(s.dir, durable.Name(number, suffix))
+		if i > 0 && number != numbers[i-1]+1 {
+			return corruptf(filepath.Join(s.dir, durable.Name(numbers[i-1]+1, suffix)), "the file is missing, but %s exists", filepath.Base(path))
+		}
+		if err := s.openSegment(path, number, i == len(numbers)-1); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // list returns the numbers of the segments in a directory, sorted.
@@ -77,7 +99,11 @@ func list(dir string) ([]uint64, error) {
 
 // openSegment reads a whole segment.
 func (s *Store) openSegment(path string, number uint64, last bool) error {
-	f, err := os.OpenFile(path, os.O_RDWR, 0)
+	mode := os.O_RDWR
+	if s.writeErr != nil {
+		mode = os.O_RDONLY
+	}
+	f, err := os.OpenFile(path, mode, 0)
 	if err != nil {
 		return err
 	}
@@ -147,6 +173,9 @@ func (s *Store) openEnd(seg *segment, rest []byte, last bool, problem string) er
 	}
 	if _, at := seg.format.Find(rest, func(whole []byte) bool { _, ok := contentOf(whole); return ok }); at >= 0 {
 		return corruptf(seg.path, "offset %d, entry %d: %s, and there is a valid frame at offset %d, so this is not an incomplete write", seg.end, next, problem, seg.end+int64(at))
+	}
+	if s.writeErr != nil {
+		return nil
 	}
 	if _, err := seg.file.WriteAt(make([]byte, used), seg.end); err != nil {
 		return err
