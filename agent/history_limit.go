@@ -48,6 +48,6 @@ func keepOldHistory(cfg *Config, h *history.History, limit int64) (int64, error)
 	if err != nil || bounded {
 		return limit, err
 	}
-	cfg.Logger.Info("an older version began this history, so it has no limit; set --history-max-bytes to limit it", "suggested", limit)
+	cfg.Logger.Info("an older version began this history, or its file `bounded` is lost, so it has no limit; set --history-max-bytes to limit it", "suggested", limit)
 	return 0, nil
 }

@@ -8,8 +8,6 @@ import (
 	"os"
 	"path/filepath"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/varve-net/varve/internal/system"
 )
 
@@ -45,7 +43,7 @@ func overwrite(path string, write func(io.Writer) error) error {
 		return err
 	}
 	// A full disk must show before the old content is touched. Some file systems cannot reserve space.
-	if err := system.Reserve(f, size); errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT) {
+	if err := system.Reserve(f, size); IsFull(err) {
 		return errors.Join(&os.PathError{Op: "write", Path: path, Err: err}, f.Close())
 	}
 	_, err = io.Copy(f, io.NewSectionReader(staged, 0, size))

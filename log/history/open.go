@@ -83,6 +83,9 @@ func (h *History) sealLarge() error {
 		return nil
 	}
 	_, err := h.createSegment(last.next, h.chain)
+	if durable.IsFull(err) {
+		return nil // the next Append does it
+	}
 	return err
 }
 
@@ -278,11 +281,13 @@ func (h *History) openPrevious(first log.Revision) error {
 	}
 	before := h.segments[n-1]
 	h.segments = h.segments[:n-1]
-	if err := h.openLast(&segment{path: before.path}, before.first); err != nil {
+	h.removeLost([]Lost{{First: before.first, Last: first - 1}}) // openLast decides again
+	reopened := &segment{path: before.path}
+	if err := h.openLast(reopened, before.first); err != nil {
 		return err
 	}
 	if last := h.lastLocked(); last+1 != first {
-		h.addLostEnd(before.corrupt(h.segments[n-1].end, last+1, fmt.Sprintf("segment ends before revision %d, but the next one begins at %d", last+1, first)))
+		h.addLostEnd(before.corrupt(reopened.end, last+1, fmt.Sprintf("segment ends before revision %d, but the next one begins at %d", last+1, first)))
 	}
 	return nil
 }

@@ -10,7 +10,7 @@ import (
 	"slices"
 	"sync"
 
-	"golang.org/x/sys/unix"
+	"github.com/varve-net/varve/internal/durable"
 )
 
 // Errors.
@@ -288,7 +288,7 @@ func (j *Journal) undo(places []position, err error) {
 
 // wrapNoSpace recognizes errors that mean a lack of space.
 func wrapNoSpace(err error) error {
-	if errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT) {
+	if durable.IsFull(err) {
 		return fmt.Errorf("%w: %w", ErrFull, err)
 	}
 	return err

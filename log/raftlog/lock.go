@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/varve-net/varve/internal/durable"
 	"github.com/varve-net/varve/internal/filelock"
 )
 
@@ -49,7 +50,7 @@ func lock(dir string) (*os.File, error) {
 	if err == nil {
 		_, err = f.WriteAt([]byte(strconv.Itoa(os.Getpid())+"\n"), 0)
 	}
-	if err != nil {
+	if err != nil && !durable.IsFull(err) { // only the message above needs the process id
 		return nil, errors.Join(fmt.Errorf("lock %s: %w", f.Name(), err), f.Close())
 	}
 	return f, nil

@@ -1,6 +1,7 @@
 package raftlog
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"errors"
 	"fmt"
@@ -18,6 +19,7 @@ import (
 const (
 	metaFile     = "meta.json" // the name that Raft uses
 	checksumFile = metaFile + ".sha256"
+	probeFile    = "permTest" // Raft tests with it that it can write
 )
 
 // newestSnapshot gives Raft access only to the newest snapshot. If Raft silently used an
@@ -29,8 +31,14 @@ type newestSnapshot struct {
 }
 
 func openSnapshots(c *Config, stop func(error)) (newestSnapshot, error) {
+	dir := filepath.Join(c.Dir, snapshotsDir)
 	all, err := raft.NewFileSnapshotStoreWithLogger(c.Dir, 2, c.Raft.Logger)
-	return newestSnapshot{all, filepath.Join(c.Dir, snapshotsDir), stop}, err
+	// Raft has created and removed probeFile. If it exists, the next start needs no free inode for that.
+	cause := cmp.Or(os.MkdirAll(dir, 0o750), os.WriteFile(filepath.Join(dir, probeFile), nil, 0o600))
+	if err != nil {
+		err = cmp.Or(cause, err) // Raft's error does not wrap the errno
+	}
+	return newestSnapshot{all, dir, stop}, err
 }
 
 func (s newestSnapshot) List() ([]*raft.SnapshotMeta, error) {

@@ -57,7 +57,7 @@ func TestReleaseStopsAfterTheFinish(t *testing.T) {
 
 // snapshots returns the paths of the snapshots and checkpoints of all nodes.
 func (w *world) snapshots() []string {
-	return slices.Concat(w.glob("*/state/log/snapshots/*"), w.glob("*/state/log/history/*.checkpoint"))
+	return slices.Concat(w.glob("*/state/log/snapshots/[0-9]*"), w.glob("*/state/log/history/*.checkpoint"))
 }
 
 // tryRelease starts a release on each machine, and then today's binary. A worker stops only after it has asked a voter.

@@ -21,9 +21,10 @@ Then add what remains to "harmless" in formats_test.go, with the reason. Never e
 
 // harmless has the differences from the last release that do not keep it from taking over, each with the reason.
 var harmless = map[string]string{
-	"unknown file: upgrade.json":     "the release never opens it",
-	"internal/owned: word upgrade":   "the name of upgrade.json",
-	"internal/owned: word jetstream": "the release writes jetstream.json too",
+	"unknown file: upgrade.json":           "the release never opens it",
+	"unknown file: log/snapshots/permTest": "the release creates and removes it at each start",
+	"internal/owned: word upgrade":         "the name of upgrade.json",
+	"internal/owned: word jetstream":       "the release writes jetstream.json too",
 }
 
 // store is a kind of file.

@@ -10,6 +10,7 @@ import (
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/dns/linkrpc"
 	"github.com/varve-net/varve/dns/process"
+	"github.com/varve-net/varve/internal/durable"
 )
 
 // CheckFollowsMaps returns an error if a proxy runs that may keep the old maps after a change of their
@@ -36,7 +37,7 @@ func TakeOver(ctx context.Context, kernel *dataplane.Dataplane, stateDir, socket
 		done, err := process.LockStartup(ctx, Dir(stateDir)) // so that no proxy starts between the check and the change
 		if err == nil {
 			defer done()
-		} else if !errors.Is(err, unix.ENOSPC) { // with a full disk, no proxy can start either
+		} else if !durable.IsFull(err) { // with a full disk, no proxy can start either
 			return err
 		}
 		if err := CheckFollowsMaps(ctx, socket); err != nil {
