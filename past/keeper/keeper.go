@@ -206,7 +206,36 @@ func (k *Keeper) check(ctx context.Context) (bool, error) {
 	for _, l := range h.Lost() {
 		k.Logger.Error("a part of the history is lost; the rest can still be read", "first", l.First, "last", l.Last, "error", l.Err)
 	}
-	return true, nil
+	return true, k.renewCheckpoints(ctx)
+}
+
+// renewCheckpoints computes the checkpoints again whose files cannot be read to their end.
+func (k *Keeper) renewCheckpoints(ctx context.Context) error {
+	for _, at := range k.Log.History().Checkpoints() {
+		if ctx.Err() != nil || k.hasWholeCheckpoint(at) {
+			continue
+		}
+		view, err := k.Past.ViewOnce(ctx, at)
+		if err != nil {
+			k.Logger.Error("a checkpoint is damaged, and cannot be computed from the history", "revision", at, "error", err)
+			continue
+		}
+		if err := k.write(view); err != nil {
+			return err
+		}
+		k.Logger.Warn("a checkpoint was damaged, and is written again", "revision", at)
+	}
+	return ctx.Err()
+}
+
+func (k *Keeper) hasWholeCheckpoint(at log.Revision) bool {
+	r, err := k.Log.History().OpenCheckpoint(at)
+	if err != nil {
+		return false
+	}
+	defer r.Close()
+	size, err := io.Copy(io.Discard, r)
+	return err == nil && size > 0
 }
 
 // bridgeLoss writes a checkpoint after the last lost record, because no replay can cross the

@@ -390,3 +390,30 @@ func TestRetentionWaitsAfterAJump(t *testing.T) {
 		t.Errorf("the records before revision %d are deleted", first)
 	}
 }
+
+// Retention must not rely on such a file either: no replay could start after the deletion.
+func TestCutCheckpointsAreWrittenAgain(t *testing.T) {
+	b := newBench(t)
+	k := b.keeper(func(*Config) {})
+	for at, size := range map[int]int64{100: 50, 200: 50, 300: 0} {
+		if err := errors.Join(k.write(b.views[at]), os.Truncate(filepath.Join(b.dir, fmt.Sprintf("%020d.checkpoint", at)), size)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := k.drop(t.Context(), 101); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := k.check(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	for _, at := range []log.Revision{100, 200, 300} {
+		r, err := b.h.OpenCheckpoint(at)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if state, err := fsm.ReadSnapshot(r); err != nil || state.View().Digest() != b.views[at].Digest() {
+			t.Errorf("checkpoint %d is wrong: %v", at, err)
+		}
+		r.Close()
+	}
+}

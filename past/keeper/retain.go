@@ -93,7 +93,7 @@ func (k *Keeper) keepFrom(ctx context.Context, segments []history.Segment, maxBy
 // drop deletes all records before a revision.
 func (k *Keeper) drop(ctx context.Context, first log.Revision) error {
 	h := k.Log.History()
-	if k.lastCheckpoint(first-1) != first-1 || first-1 < h.First() {
+	if !k.hasWholeCheckpoint(first-1) || first-1 < h.First() {
 		view, err := k.Past.ViewOnce(ctx, first-1)
 		if err != nil {
 			return err
