@@ -139,8 +139,8 @@ func (w *window) block(b *block) error {
 	if b.toNS < w.fromNS || b.fromNS > w.toNS {
 		return nil
 	}
-	// One block begins where the last one ended, unless nothing was recorded in between.
-	if b.fromNS > w.seenTo && (b.gap || w.damage != "" || w.seenTo == w.fromNS) {
+	// One block begins where the last one ended, unless nothing was recorded in between, or a file is lost.
+	if b.fromNS > w.seenTo {
 		if err := w.gap(Gap{FromNS: w.seenTo, ToNS: b.fromNS, Damaged: w.damage}); err != nil {
 			return err
 		}

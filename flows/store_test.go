@@ -558,3 +558,23 @@ func TestRequestFilter(t *testing.T) {
 		t.Error("an invalid regular expression is accepted")
 	}
 }
+
+func TestLostSegmentIsAGap(t *testing.T) {
+	dir, c := t.TempDir(), &clock{100 * second}
+	s := openStore(t, dir, c, nil)
+	for n := range 3 {
+		s.Observe(s.flow(n), 0)
+		s.pass(time.Second)
+		s.write(false)
+		s.file.Close()
+		s.file = nil // the next block begins a segment
+	}
+	if err := os.Remove(s.segments[1].path); err != nil {
+		t.Fatal(err)
+	}
+	openStore(t, dir, c, nil).expect(100*second, 103*second, `
+default/p0 1m40s-1m40s x1
+gap 1m41s-1m42s lost 0 overflowed 0
+default/p2 1m42s-1m42s x1
+`)
+}
