@@ -111,7 +111,7 @@ func OpenLog(dir string, max int64) (*Log, error) {
 }
 
 func (l *Log) open() error {
-	f, err := os.OpenFile(filepath.Join(l.dir, logFile), os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600)
+	f, err := os.OpenFile(filepath.Join(l.dir, logFile), os.O_CREATE|os.O_RDWR|os.O_APPEND, 0o600)
 	if err != nil {
 		return fmt.Errorf("log of questions: %w", err)
 	}
@@ -123,7 +123,18 @@ func (l *Log) open() error {
 	if l.size == 0 {
 		l.inNewer = usage{}
 	}
+	l.endCutLine()
 	return nil
+}
+
+// endCutLine ends a line that a crash has cut short. Else readers would skip the next entry with it.
+func (l *Log) endCutLine() {
+	var last [1]byte
+	if _, err := l.file.ReadAt(last[:], l.size-1); err != nil || last[0] == '\n' {
+		return
+	}
+	written, _ := l.file.WriteString("\n") // the proxy must also start with a full disk
+	l.size += int64(written)
 }
 
 // add adds a finished question.
