@@ -33,6 +33,7 @@ type Facts struct {
 
 	mu       sync.Mutex  // held while a fact gets its number
 	lastSeq  uint64      // the highest number in use
+	reserved bool        // reserveNumbers has succeeded
 	shipping atomic.Bool // Ship is running
 	queue    *queue      // nil: each Append waits for the log
 }
@@ -76,6 +77,9 @@ func (f *Facts) Append(ctx context.Context, actor string, e *eventpb.Event) (log
 func (f *Facts) appendOrEnqueue(ctx context.Context, e *eventpb.Event) (rev log.Revision, late *queuedFact, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	if err := f.reserveNumbers(); err != nil {
+		return 0, nil, err
+	}
 	f.assignSeq(e)
 	if f.queue == nil {
 		rev, err = f.appendToLog(ctx, e)

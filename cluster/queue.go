@@ -91,18 +91,38 @@ func OpenFacts(config FactsConfig, dir string, logger *slog.Logger) (*Facts, err
 		f.lastSeq = max(f.lastSeq, e.JournalSeq)
 		return nil
 	})
-	// The last process may have ended while it was sending a fact, and its number is not known. So each
-	// process starts above all numbers of earlier ones.
-	var began uint64
+	f.queue = q
 	if err == nil {
-		began, err = j.Append([]byte{})
+		err = f.reserveNumbers()
 	}
-	if err != nil {
+	if err != nil && !errors.Is(err, log.ErrNoSpace) { // each Append tries it again
 		return nil, errors.Join(fmt.Errorf("events that wait for the log: %s: %w", dir, err), j.Close())
 	}
-	f.lastSeq = max(f.lastSeq, began<<32)
-	f.queue = q
 	return f, nil
+}
+
+// reserveNumbers gives this process numbers above those of all earlier ones, once. The last process may have ended while
+// it was sending a fact, and that number is not known. The upper half of a number is that of a record in the journal.
+func (f *Facts) reserveNumbers() (err error) {
+	q := f.queue
+	if q == nil || f.reserved {
+		return nil
+	}
+	n, known := f.View().Node(f.Node)
+	if known && n.JournalSeq>>32 > q.journal.Last() && q.empty() {
+		q.logger.Warn("the journal of events that wait for the log is older than the log; if events were waiting in it, add their endpoints again")
+		err = q.journal.Reset(n.JournalSeq >> 32)
+	}
+	var began uint64
+	if err == nil {
+		began, err = q.journal.Append([]byte{})
+	}
+	if errors.Is(err, journal.ErrFull) {
+		return fmt.Errorf("%w; free some space: %w", err, log.ErrNoSpace)
+	}
+	f.lastSeq = max(f.lastSeq, began<<32)
+	f.reserved = err == nil
+	return err
 }
 
 // Close closes the directory. The facts in it stay.

@@ -362,3 +362,21 @@ func TestNewKeyWhileTheLogIsSlow(t *testing.T) {
 		}
 	})
 }
+
+// Else the log would take the next fact for a repeat of one that the last process was sending.
+func TestNumbersRiseAfterALostJournal(t *testing.T) {
+	dir, empty := t.TempDir(), t.TempDir()
+	synctest.Test(t, func(t *testing.T) {
+		l := newUnreliable(t)
+		first, next := endpointEvent("a", 1, "web"), endpointEvent("b", 1, "web")
+		p := start(t, l, dir)
+		p.must(t, first)
+		p.kill(t)
+		p = start(t, l, empty)
+		defer p.kill(t)
+		p.must(t, next)
+		if next.JournalSeq>>32 <= first.JournalSeq>>32 {
+			t.Errorf("number %#x follows %#x", next.JournalSeq, first.JournalSeq)
+		}
+	})
+}
