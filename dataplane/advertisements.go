@@ -68,7 +68,7 @@ func (d *Dataplane) claimForwarding(s NodeSpec) error {
 	if !s.Gateway6.IsValid() || d.beforeForwarding.Load() != nil {
 		return nil
 	}
-	r, err := readRecord(d.config.HostRecord)
+	r, err := d.loadRecord()
 	if err != nil {
 		return err
 	}

@@ -62,7 +62,7 @@ func explainCongestionControl(flag, algorithm string, err error) error {
 
 // resetCongestionControl gives the node its earlier algorithm back, unless somebody has chosen another since.
 func (d *Dataplane) resetCongestionControl() error {
-	r, err := readRecord(d.config.HostRecord)
+	r, err := d.loadRecord()
 	i := slices.IndexFunc(r.Sysctls, func(o oldSysctl) bool { return o.File == congestionControl })
 	if err != nil || i < 0 {
 		return err

@@ -78,9 +78,10 @@ type Dataplane struct {
 	rules   *netfilter.Rules
 	mounted bool // whether Open has mounted a bpffs
 
-	recording offload.Queue // writes to config.HostRecord
-	lock      *os.File      // locks the directory of the pins
-	head      *ebpf.Map
+	recording     offload.Queue          // writes to config.HostRecord
+	unsavedRecord atomic.Pointer[[]byte] // the content of config.HostRecord while the disk has no room for it
+	lock          *os.File               // locks the directory of the pins
+	head          *ebpf.Map
 
 	beforeForwarding atomic.Pointer[beforeForwarding] // nil: the host forwards IPv6 by itself, or not at all
 

@@ -109,6 +109,7 @@ func (d *Dataplane) CheckShared(ctx context.Context, s NodeSpec) ([]Drift, error
 	if err := d.keepAdvertisements(s); err != nil {
 		out = append(out, Drift{Kind: DriftSysctl, Object: "net.ipv6.conf.*.accept_ra", What: "is 1, want 2", Err: err})
 	}
+	d.retryRecord()
 	congestion, err := d.congestionDrift()
 	if out = append(out, congestion...); err != nil {
 		return out, err

@@ -105,7 +105,7 @@ func (d *Dataplane) removeOldRanges(s NodeSpec) error {
 	if d.config.HostRecord == "" {
 		return nil
 	}
-	record, err := readRecord(d.config.HostRecord)
+	record, err := d.loadRecord()
 	if err != nil {
 		return err
 	}

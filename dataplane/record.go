@@ -52,13 +52,27 @@ func readRecord(path string) (r hostRecord, err error) {
 	return r, nil
 }
 
+// loadRecord returns the newest record, also if it is not saved yet. It replaces a damaged file.
+func (d *Dataplane) loadRecord() (r hostRecord, err error) {
+	if text := d.unsavedRecord.Load(); text != nil {
+		err = json.Unmarshal(*text, &r)
+		return r, err
+	}
+	r, err = readRecord(d.config.HostRecord)
+	if _, ofDisk := errors.AsType[*fs.PathError](err); err == nil || ofDisk {
+		return r, err
+	}
+	d.log.Warn("a damaged file is replaced; `varve cleanup` will not undo earlier changes of sysctls and routes", "error", err)
+	return hostRecord{}, d.writeRecord(hostRecord{})
+}
+
 // recordHostChanges records what SetupNode is about to change, if there is a file for that.
 func (d *Dataplane) recordHostChanges(s NodeSpec, settings []sysctl) error {
 	path := d.config.HostRecord
 	if path == "" {
 		return nil
 	}
-	r, err := readRecord(path)
+	r, err := d.loadRecord()
 	if err != nil {
 		return err
 	}
@@ -101,16 +115,48 @@ func (d *Dataplane) writeRecord(r hostRecord) error {
 	if _, age := d.recording.Backlog(); age >= recordTimeout {
 		return errDiskHangs
 	}
+	text, err := json.Marshal(r)
+	if err != nil {
+		return err
+	}
 	done := make(chan error, 1)
-	d.recording.Do(0, func() {
-		done <- durable.Replace(d.config.HostRecord, 0o600, func(w io.Writer) error { return json.NewEncoder(w).Encode(r) })
-	})
+	d.recording.Do(0, func() { done <- d.saveRecord(text) })
 	select {
 	case err := <-done:
 		return err
 	case <-time.After(recordTimeout):
 		return errDiskHangs
 	}
+}
+
+// saveRecord is a job of d.recording. If the disk is full, it leaves the record to retryRecord.
+func (d *Dataplane) saveRecord(text []byte) error {
+	err := durable.Replace(d.config.HostRecord, 0o600, func(w io.Writer) error {
+		_, err := fmt.Fprintf(w, "%s\n", text)
+		return err
+	})
+	if err == nil {
+		d.unsavedRecord.Store(nil)
+	}
+	if !durable.IsFull(err) {
+		return err
+	}
+	if d.unsavedRecord.Swap(&text) == nil {
+		d.log.Warn("the record of the changes on this host is saved when the disk has space", "error", err)
+	}
+	return nil
+}
+
+// retryRecord saves a record for which the disk had no room.
+func (d *Dataplane) retryRecord() {
+	if d.unsavedRecord.Load() == nil || d.recording.Stalled() {
+		return
+	}
+	d.recording.Do(0, func() {
+		if text := d.unsavedRecord.Load(); text != nil {
+			_ = d.saveRecord(*text) // the next call tries again
+		}
+	})
 }
 
 func add[T comparable](to *[]T, item T) bool {

@@ -2,6 +2,8 @@ package dataplane
 
 import (
 	"errors"
+	"log/slog"
+	"os"
 	"path/filepath"
 	"testing"
 	"testing/synctest"
@@ -33,4 +35,31 @@ func TestRecordWaitsForASlowDisk(t *testing.T) {
 			t.Errorf("the disk answers again: %v", err)
 		}
 	})
+}
+
+func TestRecordOutlastsDamageAndAFullDisk(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "host.json")
+	d := &Dataplane{config: Config{HostRecord: path}, log: slog.New(slog.DiscardHandler)}
+	for _, content := range []string{"", `{"gateways":["10.`} {
+		if err := os.WriteFile(path, []byte(content), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := d.loadRecord(); err != nil {
+			t.Errorf("%q: %v", content, err)
+		}
+	}
+	if err := os.Symlink("/dev/full", path+".new"); err != nil { // the failed write removes the link
+		t.Fatal(err)
+	}
+	if err := d.writeRecord(hostRecord{Sysctls: []oldSysctl{{File: forwarding6}}}); err != nil {
+		t.Fatal(err)
+	}
+	if got, err := d.loadRecord(); err != nil || !got.has(forwarding6) {
+		t.Errorf("with a full disk, the record has %+v: %v", got, err)
+	}
+	d.retryRecord()
+	d.recording.Flush(t.Context())
+	if got, err := readRecord(path); err != nil || !got.has(forwarding6) {
+		t.Errorf("with space, the file has %+v: %v", got, err)
+	}
 }
