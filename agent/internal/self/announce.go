@@ -3,6 +3,7 @@ package self
 import (
 	"bytes"
 	"context"
+	"errors"
 	"maps"
 	"net/netip"
 	"slices"
@@ -19,8 +20,10 @@ import (
 	"github.com/varve-net/varve/cluster/member"
 	"github.com/varve-net/varve/endpoint"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/durable"
 	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/internal/view/upgrade"
+	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 )
 
@@ -143,6 +146,9 @@ func (n *Announcer) announceAtStart(ctx context.Context) error {
 		if self, ok := In(n.Log.View(), n.Identity); err != nil && ok && self.Left {
 			return member.ErrRemoved // with a token, the machine then joins again
 		}
+		if lacksSpace(err) && n.hasRecordedRanges() {
+			return nil // watchAddresses tries again
+		}
 		if err == nil || !timing.Sleep(ctx, part.Retry) {
 			return err
 		}
@@ -150,6 +156,15 @@ func (n *Announcer) announceAtStart(ctx context.Context) error {
 			return err
 		}
 	}
+}
+
+func lacksSpace(err error) bool { return errors.Is(err, log.ErrNoSpace) || durable.IsFull(err) }
+
+// hasRecordedRanges reports whether the log has given this node the ranges that it uses.
+func (n *Announcer) hasRecordedRanges() bool {
+	recorded, ok := In(n.Log.View(), n.Identity)
+	has := func(r netip.Prefix) bool { return !r.IsValid() || slices.Contains(recorded.EndpointCIDRs, r) }
+	return ok && has(n.IPv4Range) && has(n.IPv6Range)
 }
 
 const (

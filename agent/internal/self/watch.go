@@ -61,7 +61,7 @@ func (n *Announcer) watchAddresses(ctx context.Context, changed <-chan struct{})
 			} else if ctx.Err() == nil {
 				n.Logger.Warn("the host's addresses could not be recorded; it is tried again at the next change", "error", err)
 			}
-			if n.lacksAddress(joined.GetPeerAddress()) || n.gateways.lingers() {
+			if n.lacksAddress(joined.GetPeerAddress()) || n.gateways.lingers() || lacksSpace(err) {
 				retry = time.After(addressRetry)
 			}
 		}

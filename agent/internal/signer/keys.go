@@ -61,6 +61,9 @@ func (s *Keys) AddPublicKey(view fsm.View, joined *eventpb.NodeJoined, nextKey b
 		joined.Key = known
 		return false
 	}
+	if !nextKey && s.key == nil && known != nil && s.hasOtherVoters(view) {
+		return false // a new key needs a quorum, which a start must not wait for
+	}
 	next, err := cluster.NextKey(s.dir)
 	if err != nil {
 		s.logger.Warn("this node has no key for signing heads of the log", "error", err)
@@ -71,6 +74,16 @@ func (s *Keys) AddPublicKey(view fsm.View, joined *eventpb.NodeJoined, nextKey b
 		joined.KeySignature = ed25519.Sign(s.key, log.KeyStatement(s.cluster, s.node, joined.Key))
 	}
 	return !bytes.Equal(joined.Key, known)
+}
+
+// hasOtherVoters reports whether another node may have a vote.
+func (s *Keys) hasOtherVoters(view fsm.View) bool {
+	for n := range view.Nodes() {
+		if n.Name != s.node && !n.Left && !n.Worker {
+			return true
+		}
+	}
+	return false
 }
 
 // PromoteNextKey starts to use the next key if the log has it.

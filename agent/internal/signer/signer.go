@@ -119,10 +119,10 @@ func (s *Signer) keep(ctx context.Context, after log.Revision) log.Revision {
 	return h.Revision
 }
 
-// renew makes a new key if the one in use is too old.
+// renew makes a new key if the one in use is too old, or its file is lost.
 func (s *Signer) renew(ctx context.Context) {
 	_, since, err := cluster.LoadKey(s.dir)
-	if err != nil || time.Since(since) < keyLife {
+	if err == nil && time.Since(since) < keyLife {
 		return
 	}
 	if _, err = cluster.NextKey(s.dir); err == nil {
