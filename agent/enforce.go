@@ -2,6 +2,7 @@ package agent
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"time"
 
@@ -71,7 +72,7 @@ func (n node) enforce(ctx context.Context, h host, j journal) (*enforcer, error)
 	if err := e.endpoints.Adopt(ctx); err != nil {
 		return nil, err
 	}
-	if e.written, err = e.loop.Round(ctx); err != nil && e.loop.Stalled() {
+	if e.written, err = e.loop.Round(ctx); err != nil && e.loop.Stalled() && !errors.Is(err, reconcile.ErrRulesUnsaved) {
 		if larger := e.grower.Needed(); len(larger) > 0 {
 			return nil, larger
 		}

@@ -13,6 +13,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/varve-net/varve/fsm"
@@ -25,6 +26,9 @@ import (
 
 // maxGaps is how many gaps a node remembers.
 const maxGaps = 256
+
+// lostRecord is the reason of a gap that stands for all those of a damaged file.
+const lostRecord = "its file gaps.json was damaged"
 
 // gap is a time in which the kernel did not have the tables of the log.
 type gap struct {
@@ -43,6 +47,7 @@ type Gaps struct {
 	node, path string
 	logger     *slog.Logger
 	writes     offload.Queue
+	unsaved    atomic.Bool // the last write has failed
 
 	mu    sync.Mutex
 	all   []gap        // the oldest first
@@ -58,7 +63,7 @@ func OpenGaps(stateDir, node string, logger *slog.Logger) *Gaps {
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		logger.Error("audits no longer know when this node did not enforce the log", "file", g.path, "error", err)
-		g.all = nil
+		g.all = []gap{{Reason: lostRecord}}
 	}
 	return g
 }
@@ -73,25 +78,41 @@ func (g *Gaps) record(revision log.Revision, failure error, now time.Time) {
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
+	if g.update(revision, next, failure != nil) || g.unsaved.Swap(false) {
+		g.save()
+	}
+}
+
+// update ends the last gap, and begins next if the round has failed. It reports whether it has changed a gap.
+func (g *Gaps) update(revision log.Revision, next gap, failed bool) bool {
 	last, tried := len(g.all)-1, g.tried
 	g.tried = revision
 	lasts := last >= 0 && g.all[last].Ended.IsZero()
-	if !lasts && failure == nil || lasts && failure != nil && slices.Equal(g.all[last].Locked, next.Locked) {
-		return
+	if lasts && g.all[last].Reason == lostRecord {
+		g.all[last].Through, g.all[last].Ended = revision, next.Began
+		lasts = false
+	} else if !lasts && !failed || lasts && failed && slices.Equal(g.all[last].Locked, next.Locked) {
+		return false
 	}
 	if tried > 0 {
 		next.From = min(tried+1, revision) // one round takes many events
 	}
 	if lasts {
-		g.all[last].Through, g.all[last].Ended = max(g.all[last].From, tried, revision-1), now
+		g.all[last].Through, g.all[last].Ended = max(g.all[last].From, tried, revision-1), next.Began
 	}
-	if failure != nil {
+	if failed {
 		g.all = append(g.all[max(0, len(g.all)+1-maxGaps):], next)
 	}
+	return true
+}
+
+// save writes the file. The caller holds g.mu.
+func (g *Gaps) save() {
 	all := slices.Clone(g.all)
 	g.writes.Do(1, func() {
 		if err := durable.Replace(g.path, 0o640, func(w io.Writer) error { return json.NewEncoder(w).Encode(all) }); err != nil {
-			g.logger.Warn("after a restart, audits will not know that a revision was not in force", "revision", revision, "error", err)
+			g.unsaved.Store(true)
+			g.logger.Warn("the record of revisions that were not in force is not saved; it is tried again with the next event", "error", err)
 		}
 	})
 }
@@ -118,6 +139,8 @@ func (g *Gaps) Caveat(a *verdict.Answer, askedNS int64) string {
 		switch {
 		case len(locked) > 0:
 			sentences = append(sentences, fmt.Sprintf("Lockdown %s: node %s denied all %s, whatever the policy says (%s).", each.when(), g.node, sidesText(locked), each.Reason))
+		case each.Reason == lostRecord && involved:
+			sentences = append(sentences, fmt.Sprintf("Node %s does not know whether this was in force: %s.", g.node, lostRecord))
 		case len(each.Locked) == 0 && involved:
 			sentences = append(sentences, fmt.Sprintf("This was not in force on node %s %s: it kept older tables (%s).", g.node, each.when(), each.Reason))
 		}
@@ -147,4 +170,11 @@ func (g gap) when() string {
 }
 
 // Close writes what is waiting.
-func (g *Gaps) Close() error { return g.writes.Flush(context.Background()) }
+func (g *Gaps) Close() error {
+	g.mu.Lock()
+	if g.unsaved.Swap(false) {
+		g.save()
+	}
+	g.mu.Unlock()
+	return g.writes.Flush(context.Background())
+}

@@ -51,10 +51,14 @@ func TestOrderOfARound(t *testing.T) {
 		"rules not saved": {steps{notSaved: ErrRulesUnsaved}, "rules kernel parts", 1},
 	} {
 		s := &c.steps
-		_, err := New(Config{
+		loop := New(Config{
 			Node: testlog.Node, Log: l, Kernel: s, Rules: s, Parts: s, Interfaces: func(fsm.View) map[uint32]int { return nil },
 			Observe: func(metrics.Round) {}, Record: func(inforce.Record) { s.calls = append(s.calls, "digest") }, Logger: slog.New(slog.DiscardHandler),
-		}).Round(t.Context())
+		})
+		_, err := loop.Round(t.Context())
+		if view, _ := loop.InForce(); c.head > 0 && (loop.Current() == nil || view.Revision() != c.head) {
+			t.Errorf("%s: revision %d is not in force", name, c.head)
+		}
 		if got := strings.Join(s.calls, " "); got != c.calls || s.head != c.head || !errors.Is(err, cmp.Or(s.refused, s.notSaved)) {
 			t.Errorf("%s: %q, head %d, %v; want %q, head %d", name, got, s.head, err, c.calls, c.head)
 		}

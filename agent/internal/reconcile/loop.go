@@ -162,6 +162,9 @@ func (p *Loop) setResult(view fsm.View, w written, err error) error {
 	} else {
 		p.err = fmt.Errorf("revision %d: %w", view.Revision(), err)
 	}
+	if p.current == nil && errors.Is(err, ErrRulesUnsaved) { // the kernel has these tables, so the agent can start
+		p.current, p.view = w.tables, view
+	}
 	close(p.changed)
 	p.changed = make(chan struct{})
 	return p.err
