@@ -99,6 +99,7 @@ type Machine struct {
 
 	cluster *Cluster
 	number  int
+	mac     []byte   // of the uplink
 	args    []string // arguments of the last start
 }
 
@@ -116,15 +117,41 @@ func (c *Cluster) Add(name string) (*Machine, error) {
 		return nil, err
 	}
 	c.machines = append(c.machines, m)
-	hub, err := os.Open(c.hub.Path())
+	return m, m.connect()
+}
+
+// Reboot kills the machine's processes, and gives it a new network namespace without pins. Its files and addresses
+// stay. It does not start the agent.
+func (m *Machine) Reboot() error {
+	m.Agent.Kill()
+	err := m.cluster.hub.Do(func() error {
+		return netlinkDo(func(h *netlink.Handle) error {
+			return h.LinkDel(&netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: m.Port()}})
+		})
+	})
+	if err := errors.Join(err, m.end()); err != nil {
+		return fmt.Errorf("machine %s: %w", m.Name, err)
+	}
+	ns, err := netns.New(m.NS.Name())
 	if err != nil {
-		return nil, err
+		return err
+	}
+	m.NS = ns
+	return m.connect()
+}
+
+// connect gives a new namespace its uplink, and the machine its client.
+func (m *Machine) connect() error {
+	hub, err := os.Open(m.cluster.hub.Path())
+	if err != nil {
+		return err
 	}
 	defer hub.Close()
 	err = m.NS.Do(func() error {
 		return netlinkDo(func(h *netlink.Handle) error {
 			attrs := netlink.NewLinkAttrs()
 			attrs.Name = Uplink
+			attrs.HardwareAddr = m.mac
 			if err := h.LinkAdd(&netlink.Veth{LinkAttrs: attrs, PeerName: m.Port(), PeerNamespace: netlink.NsFd(int(hub.Fd()))}); err != nil {
 				return err
 			}
@@ -132,6 +159,7 @@ func (c *Cluster) Add(name string) (*Machine, error) {
 			if err != nil {
 				return err
 			}
+			m.mac = link.Attrs().HardwareAddr
 			loopback, err := h.LinkByName("lo")
 			if err != nil {
 				return err
@@ -148,9 +176,9 @@ func (c *Cluster) Add(name string) (*Machine, error) {
 		m.Client, err = api.New(m.Socket())
 	}
 	if err != nil {
-		return nil, fmt.Errorf("machine %s: %w", name, err)
+		return fmt.Errorf("machine %s: %w", m.Name, err)
 	}
-	return m, nil
+	return nil
 }
 
 // Uplink is the name of the interface with which a machine is connected.
