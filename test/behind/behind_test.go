@@ -60,6 +60,7 @@ func TestWritesAtANodeThatIsBehind(t *testing.T) {
 	w.values["NEW-REVISION"] = fmt.Sprint(w.status(current).Revision)
 
 	var running sync.WaitGroup
+	w.wantCopiesMarked(current, false)
 	for i, m := range []*testcluster.Machine{deposed, worker} {
 		own := strings.NewReplacer("OWN", "own-"+m.Name, "NETNS", w.netns("own-"+m.Name).Path(), "CONNECTED", w.connected(m, i).Path())
 		for _, c := range calls {
@@ -67,6 +68,7 @@ func TestWritesAtANodeThatIsBehind(t *testing.T) {
 				running.Go(func() { w.check(m, m == worker, c, own) })
 			}
 		}
+		running.Go(func() { w.wantCopiesMarked(m, true) })
 		running.Go(func() {
 			for _, c := range calls {
 				if c.needs == nothing {
@@ -93,6 +95,21 @@ func TestWritesAtANodeThatIsBehind(t *testing.T) {
 			w.varve(m, "policy delete old --request-id by-"+m.Name)
 		}
 	}
+}
+
+// wantCopiesMarked checks that a backup and a snapshot succeed, and say whether they may be old.
+func (w *world) wantCopiesMarked(m *testcluster.Machine, old bool) {
+	var running sync.WaitGroup
+	for _, command := range []string{"log backup -o json", "snapshot save -o json -f"} {
+		running.Go(func() {
+			out, err := m.Varve(w.Context(), append(w.words(command), filepath.Join(w.TempDir(), "copy"))...)
+			warns := strings.Contains(out, "may be old")
+			if err != nil || warns != old || !strings.Contains(out, fmt.Sprintf(`"mayBeOld": %t`, old)) {
+				w.Errorf("%s: varve %s: %v; want mayBeOld %t: %s", m.Name, command, err, old, out)
+			}
+		})
+	}
+	running.Wait()
 }
 
 // check makes a call at a node that is cut off.

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/varve-net/varve/cmd/varve/internal/exit"
 	"github.com/varve-net/varve/log/raftlog"
 )
 
@@ -53,4 +54,27 @@ func TestBackupOfAHistoryWithoutRecords(t *testing.T) {
 	from.grow(1)
 	from.dropAll()
 	says("choose an empty directory", "log", "backup", "--log", from.path, to)
+}
+
+func TestBackupStaysWithinItsLimits(t *testing.T) {
+	from := &stateDir{t: t, path: filepath.Join(t.TempDir(), "node")}
+	to := filepath.Join(t.TempDir(), "backup")
+	for _, run := range []struct {
+		events        int
+		flag          string
+		code          int
+		says, records string
+	}{
+		{60, "--max-bytes=1MiB", exit.Yes, `"mayBeOld": false`, "1 to 60"},
+		{1, "--max-bytes=1MiB", exit.Yes, `"revision": "61"`, "1 to 61"},
+		{1, "--min-free=1000000TiB", exit.Failure, "is unchanged", "1 to 61"},
+		{0, "--max-bytes=-1", exit.Usage, "must not be negative", "1 to 61"},
+		{1, "--max-bytes=8KiB", exit.Yes, `"revision": "63"`, "61 to 63"},
+		{1, "--max-bytes=1", exit.Yes, `"revision": "64"`, "intact"},
+		{1, "--min-free=1", exit.Yes, `"revision": "65"`, "65 to 65"},
+	} {
+		from.grow(run.events)
+		says(t, run.code, run.says, "", "log", "backup", "--log", from.path, to, run.flag, "-o", "json")
+		says(t, exit.Yes, run.records, "", "log", "verify", "--log", to)
+	}
 }

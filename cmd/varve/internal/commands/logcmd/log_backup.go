@@ -36,15 +36,15 @@ import (
 const backupMark = "made-by-varve-log-backup"
 
 func logBackup(conn *connection.Connection, out *output.Printer) *cobra.Command {
-	var from uint64
-	var withKeys bool
+	b := backup{out: out}
 	cmd := &cobra.Command{
 		Use:   "backup DIR",
 		Short: "Copy a running agent's log to a state directory that starts",
 		Long: `
 Copy the log of a running agent, with its history and newest state, to the directory
 DIR. Appends continue meanwhile. The next backup to the same directory copies only new
-records. Records that the agent has deleted since then stay in the backup.
+records. Records that the agent has deleted since then stay in the backup, up to
+--max-bytes. A node without a leader makes a backup too, and warns that it may be old.
 
 To restore, start an agent with a copy of DIR as its --state-dir. Commands that read the
 state or the events answer from DIR with --log. DIR has no flows. It always holds a
@@ -56,13 +56,19 @@ Whoever can read these keys controls the cluster. A run without the flag removes
 		Example: "  varve log backup /backup/varve\n  varve log verify --log /backup/varve",
 		Args:    cmdline.OneArg("DIR"),
 		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, args []string) error {
-			b := backup{out: out, agent: c, dir: filepath.Clean(args[0]), from: from, withKeys: withKeys}
+			if b.maxBytes < 0 || b.minFree < 0 {
+				return exit.Usagef("--max-bytes, --min-free: must not be negative; give a size such as 2GiB, or 0 for no limit")
+			}
+			b.agent = c
+			b.dir = filepath.Clean(args[0])
 			return b.run(cmd.Context())
 		}),
 	}
-	cmd.Flags().Uint64Var(&from, "from", 0, "first revision of a new backup (0: the oldest kept)")
-	cmd.Flags().BoolVar(&withKeys, "with-keys", false, "also copy the keys of this voter and of the CA; only for those who may restore")
-	return cmd
+	cmd.Flags().Uint64Var(&b.from, "from", 0, "first revision of a new backup (0: the oldest kept)")
+	cmd.Flags().BoolVar(&b.withKeys, "with-keys", false, "also copy the keys of this voter and of the CA; only for those who may restore")
+	cmd.Flags().Var(cmdline.Size(&b.maxBytes, 0), "max-bytes", "delete the backup's oldest records above about this size, such as 2GiB (0: never)")
+	cmd.Flags().Var(cmdline.Size(&b.minFree, 0), "min-free", "fail, and keep the old backup, if the disk would have less free space than this")
+	return out.WithFlag(cmd)
 }
 
 // backup is one run of `varve log backup`. It builds the new backup in the directory work, from hard links to the
@@ -73,6 +79,10 @@ type backup struct {
 	dir, work string
 	from      uint64
 	withKeys  bool
+	maxBytes  int64 // of the history; 0: no limit
+	minFree   int64 // bytes that must stay free on the disk
+
+	downloaded int64 // bytes so far
 }
 
 func (b *backup) run(ctx context.Context) (err error) {
@@ -90,6 +100,7 @@ func (b *backup) run(ctx context.Context) (err error) {
 	}
 	b.work = filepath.Join(partial, "backup")
 	defer func() { err = errors.Join(err, b.removeWork(), os.Remove(partial), lock.Close()) }()
+	mayBeOld := catchUpWithLeader(ctx, b.agent)
 	have, chain, err := b.last(ctx)
 	if err != nil {
 		return err
@@ -136,14 +147,24 @@ func (b *backup) run(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
+	if err := shrink(ctx, b.history(b.work), b.maxBytes); err != nil {
+		return fmt.Errorf("--max-bytes: %w", err)
+	}
+	if err := b.checkSpace(0); err != nil {
+		return err
+	}
 	if err := errors.Join(copied.Save(b.work), os.WriteFile(filepath.Join(b.work, backupMark), nil, 0o640)); err != nil {
 		return err
 	}
 	if err := publish(); err != nil {
 		return err
 	}
-	fmt.Fprintf(b.out.Stdout, "%s %s: revision %d of cluster %s, node %s; %s new\n",
+	text := fmt.Sprintf("%s %s: revision %d of cluster %s, node %s; %s new\n",
 		b.dir, b.out.Colors.Good.Sprint("is a backup"), head, identity.Cluster, identity.Node, human.Plural(int(head-have), "event"))
+	result := saved{Path: b.dir, MayBeOld: mayBeOld, Cluster: identity.Cluster, Node: identity.Node, Revision: head}
+	if err := result.print(b.out, "backup", text); err != nil {
+		return err
+	}
 	if who := epoch.LockedOut(view, identity.Node); who != "" && !b.withKeys {
 		fmt.Fprintf(b.out.Stderr, "the backup has no keys (see --with-keys), so if the cluster continues from it, %s\n", who)
 	}
@@ -213,7 +234,7 @@ func (b *backup) state(ctx context.Context) (*past.Source, error) {
 		if err != nil {
 			return err
 		}
-		return calls.WriteStream(w, stream)
+		return calls.WriteStream(sparingWriter{b, w}, stream)
 	})
 	if err != nil {
 		return nil, err
@@ -237,7 +258,7 @@ func (b *backup) records(ctx context.Context, have, head log.Revision) (string, 
 		if err != nil {
 			return err
 		}
-		return calls.WriteStream(w, stream)
+		return calls.WriteStream(sparingWriter{b, w}, stream)
 	})
 	switch code := connect.CodeOf(err); {
 	case code == connect.CodeDataLoss:

@@ -6,6 +6,7 @@ import (
 	"connectrpc.com/connect"
 	"github.com/spf13/cobra"
 
+	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/cmd/varve/internal/calls"
 	"github.com/varve-net/varve/cmd/varve/internal/cmdline"
@@ -50,7 +51,16 @@ verified, but the state cannot be computed from such a file.`,
 			if file == "" && format == exportProto && output.IsTerminal(out.Stdout) {
 				return exit.Usagef("-f: the format proto cannot be shown in a terminal; name a file")
 			}
-			return out.WriteFile(file, func(w io.Writer) error { return export(conn, cmd, req, format, w) })
+			c, err := conn.Dial(cmd.Context())
+			if err != nil {
+				return err
+			}
+			result := saved{Path: file, MayBeOld: catchUpWithLeader(cmd.Context(), c)}
+			err = out.WriteFile(file, func(w io.Writer) error { return export(c, cmd, req, format, w) })
+			if err != nil {
+				return err
+			}
+			return result.print(out, "export", "")
 		},
 	}
 	cmd.Flags().StringVarP(&file, "file", "f", "", "file to write (default standard output)")
@@ -60,11 +70,7 @@ verified, but the state cannot be computed from such a file.`,
 	return cmd
 }
 
-func export(conn *connection.Connection, cmd *cobra.Command, req *varvev1.ReadRequest, format string, w io.Writer) error {
-	c, err := conn.Dial(cmd.Context())
-	if err != nil {
-		return err
-	}
+func export(c *api.Client, cmd *cobra.Command, req *varvev1.ReadRequest, format string, w io.Writer) error {
 	if format == exportJSON {
 		return readLog(cmd.Context(), c, req, func(r *varvev1.Record) error {
 			doc, err := pbjson.MarshalWhole(r)

@@ -27,6 +27,7 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/feature/epoch"
 	"github.com/varve-net/varve/internal/feature/stateapi"
+	"github.com/varve-net/varve/internal/input"
 	"github.com/varve-net/varve/internal/owned"
 	"github.com/varve-net/varve/internal/view/undo"
 	"github.com/varve-net/varve/log/raftlog"
@@ -60,17 +61,25 @@ func snapshotSave(conn *connection.Connection, out *output.Printer) *cobra.Comma
 			if file == "" && output.IsTerminal(out.Stdout) {
 				return exit.Usagef("-f: a snapshot cannot be shown in a terminal; name a file")
 			}
-			return out.WriteFile(file, func(w io.Writer) error {
+			if out.Format != output.Table && (file == "" || file == input.StdinPath) {
+				return exit.Usagef("-o: the snapshot itself goes to standard output; name a file with -f")
+			}
+			result := saved{Path: file, MayBeOld: catchUpWithLeader(cmd.Context(), c)}
+			err := out.WriteFile(file, func(w io.Writer) error {
 				stream, err := c.Snapshots.Save(cmd.Context(), connect.NewRequest(&req))
 				if err != nil {
 					return err
 				}
 				return calls.WriteStream(w, stream)
 			})
+			if err != nil {
+				return err
+			}
+			return result.print(out, "snapshot", "")
 		}),
 	}
 	cmd.Flags().StringVarP(&file, "file", "f", "", "file to write (default standard output)")
-	return cmdline.WithAt(out, cmd, &req.At)
+	return cmdline.WithAt(out, out.WithFlag(cmd), &req.At)
 }
 
 func snapshotInspect(out *output.Printer) *cobra.Command {
