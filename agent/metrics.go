@@ -51,7 +51,7 @@ func openMetrics(cfg Config, parts *part.Set) (*metrics.Metrics, error) {
 // sources returns the parts of a running agent that a scrape reads.
 func (n node) sources(e *enforcer, o *observers, c *membership, api *server.Server) metrics.Sources {
 	s := metrics.Sources{
-		Node: n.Node, Log: n.log, Datapath: e.kernel, Unready: e.endpoints.Unready, Overuses: o.shares.List,
+		Node: n.Node, Voter: n.votes, Log: n.log, Datapath: e.kernel, Unready: e.endpoints.Unready, Overuses: o.shares.List,
 		Health: api.Health, AboutOthers: []string{reach.CheckName, self.CheckEnforcement}, HistoryMaxBytes: n.historyLimit, Reach: o.reach.Counts,
 		Local: []string{"health", "projection", "border", "host", "dns", "proxies", join.CheckOwner},
 		Announced: func() (int, int) {

@@ -14,6 +14,7 @@ func TestReferenceOfMetrics(t *testing.T) {
 	k.attach()
 	k.mustAppend(joined())
 	k.mustAppend(pool("203.0.113.0/30"))
+	k.mustAppend(certificate("old", time.Now().Add(time.Hour)))
 	k.round(dataplane.Stats{}, nil)
 	k.Bootstrapped("overall", time.Second)
 	families, err := k.registry.Gather()

@@ -92,7 +92,7 @@ func newKit(t *testing.T) *kit {
 
 func (k *kit) attach() {
 	k.Ready(Sources{
-		Node: testNode, Log: k.log, Datapath: k.kernel,
+		Node: testNode, Voter: true, Log: k.log, Datapath: k.kernel,
 		InForce:         func() log.Revision { return log.Revision(k.inForce.Load()) },
 		Unready:         func() map[fsm.EndpointRef]string { return k.unready },
 		Health:          func() map[string]error { return map[string]error{"projection": k.health, "log": nil} },

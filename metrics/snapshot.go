@@ -44,6 +44,8 @@ type Sources struct {
 	Node     string
 	Log      Log
 	Datapath Datapath
+	// Voter adds the series of users' certificates, which are too many to repeat on every node.
+	Voter bool
 	// InForce is the revision of the tables in force.
 	InForce func() log.Revision
 	// Unready returns the state of each local endpoint that is not ready, as a value of the label
@@ -174,7 +176,7 @@ func (scrapeCollector) Describe(ch chan<- *prometheus.Desc) {
 		descForwardCount, descForwardBytes, descEventsLost, descRevision, descChain, descLag, descHistoryBytes, descHistoryMax, descHealth, descHistoryFirst, descHistoryLost, descClockBehind,
 		descFlowBytes, descFlowEvents, descFlowMissing, descFlowOldest, descOveruse, descArchiveBehind, descJetStreamBehind, descFindings,
 		descBGPSession, descBGPBFD, descBGPAdvertised, descBGPReceived,
-		descPoolAvailable, descPoolUsed, descUnsatisfied,
+		descPoolAvailable, descPoolUsed, descUnsatisfied, descCertificateExpiry,
 	} {
 		ch <- d
 	}
@@ -246,6 +248,9 @@ func (s scrapeCollector) Collect(ch chan<- prometheus.Metric) {
 	gauge(descOwned, float64(own))
 	gauge(descOwnerless, float64(ownerless))
 	collectPools(view, gauge)
+	if src.Voter {
+		collectCertificates(view, time.Now(), gauge)
+	}
 	if src.Reach != nil {
 		for kind, counts := range src.Reach() {
 			for i, status := range []string{"reachable", "unreachable", "unknown"} {

@@ -43,7 +43,7 @@ spec:
     metadata:
       labels: {app.kubernetes.io/name: varve-monitoring}
       annotations:
-        varve.net/configuration: "b180e00ca612f976"
+        varve.net/configuration: "be5104d28fdfe843"
     spec:
       serviceAccountName: prometheus
       nodeSelector: {kubernetes.io/os: linux}
@@ -385,6 +385,14 @@ data:
                 summary: "{{ $labels.instance }} has no BGP session with {{ $labels.neighbor }}"
                 description: "That router sends this node no traffic for services or containers."
                 runbook_url: https://github.com/varve-net/varve/blob/main/docs/alerts.md#varvebgpsessiondown
+            - alert: VarveUserCertificateExpiring
+              expr: max by (job, name, role) (varve_user_certificate_expiration_timestamp_seconds) - time() < 7 * 86400
+              for: 1d
+              labels: {severity: warning}
+              annotations:
+                summary: "The certificate of {{ $labels.name }} expires in {{ $value | humanizeDuration }}"
+                description: "Renew it with `varve certificate renew`, or revoke it."
+                runbook_url: https://github.com/varve-net/varve/blob/main/docs/alerts.md#varveusercertificateexpiring
             - alert: VarveHistoryNearlyFull
               expr: varve_log_history_bytes > 0.8 * (varve_log_history_max_bytes > 0)
               for: 15m

@@ -167,6 +167,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has no BGP session with {{ $labels.neighbor }}"
           description: "That router sends this node no traffic for services or containers."
+      - alert: VarveUserCertificateExpiring
+        expr: max by (job, name, role) (varve_user_certificate_expiration_timestamp_seconds) - time() < 7 * 86400
+        for: 1d
+        labels: {severity: warning}
+        annotations:
+          summary: "The certificate of {{ $labels.name }} expires in {{ $value | humanizeDuration }}"
+          description: "Renew it with `varve certificate renew`, or revoke it."
       - alert: VarveHistoryNearlyFull
         expr: varve_log_history_bytes > 0.8 * (varve_log_history_max_bytes > 0)
         for: 15m

@@ -52,6 +52,7 @@ var calls = []call{
 	{"token create", "", voter},
 	{"token revoke", "NEW-TOKEN", leader},
 	{"certificate create", "other -o -", voter},
+	{"certificate renew", "old -o -", leader},
 	{"certificate revoke", "new", leader},
 	{"node remove", "new", leader},
 	{"node add-range", "n1", leader},

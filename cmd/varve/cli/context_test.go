@@ -11,6 +11,7 @@ import (
 
 	"connectrpc.com/connect"
 	"github.com/google/go-cmp/cmp"
+	"google.golang.org/protobuf/proto"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	v1c "github.com/varve-net/varve/api/varve/v1/varvev1connect"
@@ -169,5 +170,32 @@ func TestCertificates(t *testing.T) {
 	asked := last[*varvev1.CreateCertificateRequest](t, f)
 	if asked.LifetimeNs != int64(48*time.Hour) || asked.Role != eventpb.Role_ROLE_READER {
 		t.Errorf("asked for %v", asked)
+	}
+}
+
+func TestRenewalKeepsRightsAndLifetime(t *testing.T) {
+	f := startFakeAgent(t)
+	scope := &eventpb.Scope{Namespaces: []string{"shop"}}
+	f.on(v1c.CertificateServiceListProcedure, &varvev1.ListCertificatesResponse{Certificates: []*varvev1.Certificate{
+		{Id: "a1", Name: "anna", Role: eventpb.Role_ROLE_READER, Revision: 5},
+		{Id: "a2", Name: "anna", Role: eventpb.Role_ROLE_ADMIN, Revision: 6},
+		{Id: "c1", Name: "ci", Role: eventpb.Role_ROLE_DELEGATE, Scope: scope, Revision: 7},
+		{Id: "c2", Name: "ci", Role: eventpb.Role_ROLE_DELEGATE, Scope: scope, Revision: 8, ExpiresUnixNs: at.Add(time.Hour).UnixNano()},
+		{Id: "p1", Name: "../path", Role: eventpb.Role_ROLE_READER, Revision: 9},
+	}})
+	f.on(v1c.LogServiceReadProcedure, &varvev1.Record{Revision: 8, TimeUnixNs: at.Add(time.Second).UnixNano()})
+	f.fail(v1c.CertificateServiceCreateProcedure, connect.CodeFailedPrecondition, "no vote")
+	says(t, exit.Usage, "give the id of one: a1, a2", "", "certificate", "renew", "anna", "--socket", f.socket)
+	says(t, exit.Usage, "name the file to write", "", "certificate", "renew", "p1", "--socket", f.socket)
+	for _, lifetime := range []time.Duration{time.Hour, 0} {
+		says(t, exit.No, "no vote", "", "certificate", "renew", "ci", "--socket", f.socket)
+		got := last[*varvev1.CreateCertificateRequest](t, f)
+		want := &varvev1.CreateCertificateRequest{
+			Name: "ci", Role: eventpb.Role_ROLE_DELEGATE, Scope: scope, LifetimeNs: int64(lifetime), PublicKey: got.PublicKey,
+		}
+		if !proto.Equal(got, want) {
+			t.Errorf("asked for %v, want %v", got, want)
+		}
+		f.fail(v1c.LogServiceReadProcedure, connect.CodeOutOfRange, "deleted")
 	}
 }

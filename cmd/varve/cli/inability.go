@@ -28,7 +28,7 @@ const (
 var inabilities = []inability{
 	{
 		noAt: "this command changes the cluster, and the past cannot change; leave the flag out",
-		commands: "certificate create, certificate revoke, token create, token revoke, encrypt rotate, namespace apply, cluster rotate-ca, cluster retire-ca, " +
+		commands: "certificate create, certificate renew, certificate revoke, token create, token revoke, encrypt rotate, namespace apply, cluster rotate-ca, cluster retire-ca, " +
 			"cluster corrections enable, clustermesh connect, clustermesh disconnect, clustermesh export, clustermesh invite, node add-range, node hand-over, node remove, " +
 			"endpoint add, endpoint adopt, endpoint config, endpoint delete, endpoint label, endpoint release, policy apply, policy delete, " +
 			"service apply, service delete, service export, service spread, service edge delete, log append, log append note, log confirm-backup, log revert, " +

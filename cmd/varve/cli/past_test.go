@@ -60,6 +60,7 @@ var logCases = map[string]logCase{
 	"bpf tunnels list":       {shows: "10.0.1.0/24"},
 	"certificate create":     {args: "ben -o NEW", refuses: readOnly},
 	"certificate list":       {shows: "anna"},
+	"certificate renew":      {args: "anna -o NEW", refuses: readOnly},
 	"certificate revoke":     {args: "anna", refuses: readOnly},
 	"cluster corrections":    {args: "-o json", shows: "since"},
 	"cluster pools":          {shows: "10.244.0.0/14"},

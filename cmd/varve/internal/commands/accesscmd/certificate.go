@@ -2,7 +2,9 @@
 package accesscmd
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -33,7 +35,7 @@ func Certificate(conn *connection.Connection, out *output.Printer) *cobra.Comman
   varve certificate create grafana --role reader --expires 365d
   varve certificate revoke anna`)
 	cmd.Aliases = []string{"certificates", "cert"}
-	cmd.AddCommand(certificateCreate(conn, out), certificateList(conn, out), certificateRevoke(conn, out))
+	cmd.AddCommand(certificateCreate(conn, out), certificateList(conn, out), certificateRenew(conn, out), certificateRevoke(conn, out))
 	return cmd
 }
 
@@ -81,32 +83,8 @@ restorer may do that as well. A delegate reads everything, and changes only what
 			if role != "delegate" && limited {
 				return exit.Usagef("--policies-in and --notes-in make a delegate's certificate; leave out --role %s", role)
 			}
-			key, err := trust.NewKey()
-			if err != nil {
-				return err
-			}
-			resp, err := c.Certificates.Create(cmd.Context(), connect.NewRequest(&varvev1.CreateCertificateRequest{
-				Name: args[0], Role: roles[role], LifetimeNs: int64(lifetime), PublicKey: key.Public(), Scope: scope,
-			}))
-			if err != nil {
-				return err
-			}
-			bundle, err := key.Bundle(resp.Msg.Der, resp.Msg.Authority)
-			if err != nil {
-				return err
-			}
-			if target == "-" {
-				_, err := out.Stdout.Write(bundle)
-				return err
-			}
-			if target == "" {
-				target = args[0] + ".pem"
-			}
-			if err := trust.Save(target, bundle); err != nil {
-				return err
-			}
-			fmt.Fprintf(out.Stdout, "with %s, %s can log in as %s until %s\n", target, args[0], role, out.Time(resp.Msg.Certificate.ExpiresUnixNs))
-			return nil
+			req := &varvev1.CreateCertificateRequest{Name: args[0], Role: roles[role], LifetimeNs: int64(lifetime), Scope: scope}
+			return issue(cmd.Context(), c, out, req, target, trust.Save)
 		}),
 	}
 	flags := cmd.Flags()
@@ -116,6 +94,43 @@ restorer may do that as well. A delegate reads everything, and changes only what
 	flags.Var(cmdline.Lifetime(&lifetime, 30*24*time.Hour), "expires", "how long the certificate is valid, such as 12h or 365d")
 	flags.StringVarP(&target, "out", "o", "", "file to write, or - for standard output (default NAME.pem)")
 	return cmd
+}
+
+// issue gets a certificate for a new key, and writes the credential to the file target: "" is NAME.pem, and "-" is
+// standard output. It revokes a certificate that it cannot write, since that would count as a renewal for the alert.
+func issue(ctx context.Context, c *api.Client, out *output.Printer, req *varvev1.CreateCertificateRequest,
+	target string, save func(path string, bundle []byte) error,
+) error {
+	key, err := trust.NewKey()
+	if err != nil {
+		return err
+	}
+	req.PublicKey = key.Public()
+	resp, err := c.Certificates.Create(ctx, connect.NewRequest(req))
+	if err != nil {
+		return err
+	}
+	bundle, err := key.Bundle(resp.Msg.Der, resp.Msg.Authority)
+	if err != nil {
+		return err
+	}
+	issued := resp.Msg.Certificate
+	target = cmp.Or(target, req.Name+".pem")
+	if target == "-" {
+		_, err = out.Stdout.Write(bundle)
+	} else {
+		err = save(target, bundle)
+	}
+	if err != nil && !errors.Is(err, errOwnerLost) {
+		if _, err := c.Certificates.Revoke(ctx, connect.NewRequest(&varvev1.RevokeCertificateRequest{Id: issued.Id})); err != nil {
+			out.Warn(fmt.Sprintf("nobody has the key of certificate %s; revoke it: %v", issued.Id, err))
+		}
+	}
+	if err != nil || target == "-" {
+		return err
+	}
+	fmt.Fprintf(out.Stdout, "with %s, %s can log in as %s until %s\n", target, req.Name, roleName(req.Role), out.Time(issued.ExpiresUnixNs))
+	return nil
 }
 
 func certificateList(conn *connection.Connection, out *output.Printer) *cobra.Command {
@@ -149,10 +164,14 @@ func certificateRevoke(conn *connection.Connection, out *output.Printer) *cobra.
 		Args:              cmdline.OneArg("ID or NAME"),
 		ValidArgsFunction: complete.First(conn, certificateNames),
 		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, args []string) error {
-			id, err := certificateID(cmd.Context(), c, args[0])
+			found, err := findCertificates(cmd.Context(), c, args[0])
 			if err != nil {
 				return err
 			}
+			if len(found) > 1 {
+				return ambiguousName(args[0], found)
+			}
+			id := found[0].Id
 			return calls.AndPrint(out, cmd, c.Certificates.Revoke, &varvev1.RevokeCertificateRequest{Id: id}, func(r *varvev1.RevokeCertificateResponse) {
 				printRevoked(out, "certificate", id, r.Revision)
 			})
@@ -165,31 +184,34 @@ func printRevoked(out *output.Printer, kind, id string, revision uint64) {
 	fmt.Fprintf(out.Stdout, "%s %s %s at revision %d\n", kind, id, out.Colors.Good.Sprint("revoked"), revision)
 }
 
-// certificateID returns the id of a certificate, given the id itself or the name of its owner. An owner with
-// several certificates is an error.
-func certificateID(ctx context.Context, c *api.Client, name string) (string, error) {
+// findCertificates returns the certificate with an id, or all of the owner with that name. None is an error.
+func findCertificates(ctx context.Context, c *api.Client, name string) (found []*varvev1.Certificate, _ error) {
 	resp, err := c.Certificates.List(ctx, calls.BeforeChange(&varvev1.ListCertificatesRequest{}))
 	if err != nil {
-		return "", err
+		return nil, err
 	}
-	var ids, known []string
+	var known []string
 	for _, x := range resp.Msg.Certificates {
 		known = append(known, x.Id, x.Name)
 		if x.Id == name {
-			return x.Id, nil
+			return []*varvev1.Certificate{x}, nil
 		}
 		if x.Name == name {
-			ids = append(ids, x.Id)
+			found = append(found, x)
 		}
 	}
-	switch len(ids) {
-	case 0:
-		return "", exit.Nof("certificate %q: does not exist; `varve certificate list` shows the valid ones%s", name, nearest.Hint(name, slices.Values(known)))
-	case 1:
-		return ids[0], nil
-	default:
-		return "", exit.Usagef("%q has %d certificates; give the id of one: %s", name, len(ids), strings.Join(ids, ", "))
+	if len(found) == 0 {
+		return nil, exit.Nof("certificate %q: does not exist; `varve certificate list` shows the valid ones%s", name, nearest.Hint(name, slices.Values(known)))
 	}
+	return found, nil
+}
+
+func ambiguousName(name string, found []*varvev1.Certificate) error {
+	var ids []string
+	for _, x := range found {
+		ids = append(ids, x.Id)
+	}
+	return exit.Usagef("%q has %d certificates; give the id of one: %s", name, len(ids), strings.Join(ids, ", "))
 }
 
 func certificateNames(ctx context.Context, c *api.Client, _ *cobra.Command) ([]string, error) {

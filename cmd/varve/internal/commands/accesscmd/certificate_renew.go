@@ -1,0 +1,129 @@
+package accesscmd
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"connectrpc.com/connect"
+	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/varve-net/varve/api"
+	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/cmd/varve/internal/calls"
+	"github.com/varve-net/varve/cmd/varve/internal/cmdline"
+	"github.com/varve-net/varve/cmd/varve/internal/complete"
+	"github.com/varve-net/varve/cmd/varve/internal/connection"
+	"github.com/varve-net/varve/cmd/varve/internal/exit"
+	"github.com/varve-net/varve/cmd/varve/internal/output"
+	"github.com/varve-net/varve/internal/durable"
+)
+
+func certificateRenew(conn *connection.Connection, out *output.Printer) *cobra.Command {
+	var target string
+	var lifetime time.Duration
+	cmd := &cobra.Command{
+		Use:   "renew ID|NAME",
+		Short: "Issue the successor of a certificate before it expires",
+		Long: `
+Write a credential with a new key, and with the name, role and scope of a valid
+certificate. Only admins may renew. The old certificate stays valid until it expires or
+is revoked. An existing file keeps its owner and mode. Running commands that use the
+file change to the new credential by themselves.`,
+		Example: `  varve certificate renew anna
+  varve certificate renew grafana --expires 90d -o /etc/grafana/varve.pem`,
+		Args:              cmdline.OneArg("ID or NAME"),
+		ValidArgsFunction: complete.First(conn, certificateNames),
+		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, args []string) error {
+			ctx := cmd.Context()
+			old, err := certificateToRenew(ctx, c, args[0])
+			if err != nil {
+				return err
+			}
+			if target == "" && strings.Contains(old.Name, "/") { // somebody else may have chosen the name
+				return exit.Usagef("-o: the name %q is a path; name the file to write", old.Name)
+			}
+			if lifetime == 0 {
+				lifetime, err = lifetimeOf(ctx, c, old)
+				if err != nil {
+					return err
+				}
+			}
+			req := &varvev1.CreateCertificateRequest{Name: old.Name, Role: old.Role, Scope: old.Scope, LifetimeNs: int64(lifetime)}
+			if err := issue(ctx, c, out, req, target, replaceCredential); err != nil {
+				return err
+			}
+			fmt.Fprintf(out.Stderr, "the old certificate is valid until %s; `varve certificate revoke %s` ends it now\n",
+				out.Time(old.ExpiresUnixNs), old.Id)
+			return nil
+		}),
+	}
+	cmd.Flags().Var(cmdline.Lifetime(&lifetime, 0), "expires",
+		"how long the certificate is valid (default as long as the old one, or 30d if the history has deleted its event)")
+	cmd.Flags().Lookup("expires").DefValue = "0" // keeps "0d" out of the help
+	cmd.Flags().StringVarP(&target, "out", "o", "", "file to write, or - for standard output (default NAME.pem)")
+	return cmd
+}
+
+// certificateToRenew returns the certificate with an id, or the newest of an owner whose certificates have equal rights.
+func certificateToRenew(ctx context.Context, c *api.Client, name string) (*varvev1.Certificate, error) {
+	found, err := findCertificates(ctx, c, name)
+	if err != nil {
+		return nil, err
+	}
+	newest := slices.MaxFunc(found, func(a, b *varvev1.Certificate) int { return cmp.Compare(a.Revision, b.Revision) })
+	for _, other := range found {
+		if other.Role != newest.Role || !proto.Equal(other.Scope, newest.Scope) {
+			return nil, ambiguousName(name, found)
+		}
+	}
+	return newest, nil
+}
+
+// lifetimeOf returns for how long a certificate was issued, in whole minutes. It returns 0, which stands for the
+// server's default, if the history has deleted that event.
+func lifetimeOf(ctx context.Context, c *api.Client, x *varvev1.Certificate) (lifetime time.Duration, _ error) {
+	stream, err := c.Log.Read(ctx, connect.NewRequest(&varvev1.ReadRequest{First: x.Revision, Last: x.Revision}))
+	if err == nil {
+		err = calls.Receive(ctx, stream, false, func(r *varvev1.Record) error {
+			lifetime = max(time.Minute, time.Duration(x.ExpiresUnixNs-r.TimeUnixNs).Round(time.Minute))
+			return nil
+		})
+	}
+	if err != nil && connect.CodeOf(err) != connect.CodeOutOfRange {
+		return 0, fmt.Errorf("certificate %s: its lifetime is unknown; give --expires: %w", x.Id, err)
+	}
+	return lifetime, nil
+}
+
+// replaceCredential writes a credential so that the program which has read the old file can also read the new one.
+func replaceCredential(path string, bundle []byte) error {
+	old, missing := os.Stat(path)
+	err := durable.ReplaceShared(path, func(w io.Writer) error {
+		_, err := w.Write(bundle)
+		return err
+	})
+	if err != nil || missing != nil || !old.Mode().IsRegular() {
+		return err
+	}
+	owner := old.Sys().(*syscall.Stat_t)
+	err = os.Chown(path, int(owner.Uid), int(owner.Gid))
+	if err == nil {
+		err = os.Chmod(path, old.Mode().Perm())
+	}
+	if err != nil {
+		return fmt.Errorf("%w: %w", errOwnerLost, err)
+	}
+	return nil
+}
+
+// errOwnerLost is returned if a file has the new credential, but not its old owner or mode.
+var errOwnerLost = errors.New("the new credential is saved, but only you can read it; set its owner and mode")
