@@ -45,6 +45,13 @@ func (n node) openServer(ctx context.Context, listener net.Listener, e *enforcer
 	if o.archivedFlows != nil {
 		cfg.ArchivedFlows, cfg.ArchivedFrom = o.archivedFlows.Store, o.archivedFlows.ArchivedFrom
 	}
+	credentials := credentialFiles{n.credentials.Err}
+	if o.feed != nil {
+		credentials = append(credentials, o.feed.CredentialsErr)
+	}
+	if o.archive != nil {
+		credentials = append(credentials, o.archive.Archive.CredentialsErr)
+	}
 	if n.UI != nil {
 		p, err := page.Open(ctx, page.Config{
 			Address: n.UI.Address, Listen: n.listen, CertFile: n.UI.CertFile, KeyFile: n.UI.KeyFile, Own: n.credentials.Server().GetCertificate, Logger: n.Logger,
@@ -54,7 +61,9 @@ func (n node) openServer(ctx context.Context, listener net.Listener, e *enforcer
 		}
 		n.parts.Add(p)
 		cfg.Page = p.Link
+		credentials = append(credentials, p.CredentialsErr)
 	}
+	cfg.Checks = append(cfg.Checks, server.Check{Name: "credentials", Run: credentials.check})
 	api := server.New(cfg)
 	n.parts.Add(part.Func(api.Serve), part.Task(api.WatchHealth))
 	n.met.Bootstrapped(phaseOverall, time.Since(n.began))

@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"net/netip"
 	"path/filepath"
@@ -174,7 +175,7 @@ func (n node) followGroups(c *membership) part.Part {
 		if limited := aws.Limited(); limited != nil {
 			text += ", but " + limited.Error()
 		}
-		return text, err
+		return text, cmp.Or(aws.CredentialsErr(), err)
 	}
 	if !n.votes {
 		return part.Status("groups", check)

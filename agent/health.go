@@ -2,6 +2,7 @@ package agent
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -51,6 +52,22 @@ func (n node) checkDisk() error {
 		return fmt.Errorf("%s%w", member.CannotStore, err)
 	}
 	return fmt.Errorf("appends are refused: %w", err)
+}
+
+// credentialFiles has a function for each user of such files. It returns why the newest files are not in use, or nil.
+type credentialFiles []func() error
+
+func (files credentialFiles) check(context.Context) (string, error) {
+	var problems []string
+	for _, problem := range files {
+		if err := problem(); err != nil {
+			problems = append(problems, err.Error())
+		}
+	}
+	if len(problems) > 0 {
+		return "", errors.New(strings.Join(problems, "; "))
+	}
+	return "no changed file was refused", nil
 }
 
 // otherClusters checks that all connected clusters answer.

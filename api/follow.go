@@ -130,6 +130,7 @@ func (f *follower) attempt(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	shown := from.client.transport.certificate()
 	f.servers = append(slices.DeleteFunc(f.servers, func(c *Client) bool { return c == from.client }), from.client)
 	if f.OnConnect != nil {
 		f.OnConnect(from.client, from.name)
@@ -146,6 +147,8 @@ func (f *follower) attempt(ctx context.Context) error {
 		return err
 	}
 	switch code := connect.CodeOf(err); {
+	case code == connect.CodeUnauthenticated && !shown.Equal(from.client.transport.certificate()):
+		return errors.New("the previous certificate has ended; the next connection uses the new one")
 	case code == connect.CodeFailedPrecondition && from.epoch > f.at.Epoch:
 		return cannotContinue(ErrNewEpoch, err)
 	case code == connect.CodeFailedPrecondition:

@@ -45,10 +45,12 @@ func HostPort(address string) (string, error) {
 func remoteTransports(c *trust.Credentials) *transports {
 	protocols := new(http.Protocols)
 	protocols.SetHTTP2(true)
-	return &transports{
-		unary:   &http.Transport{DialTLSContext: tlsDialer(c, "http/1.1"), MaxIdleConnsPerHost: maxIdle, DisableCompression: true},
-		streams: &http.Transport{DialTLSContext: tlsDialer(c, "h2"), Protocols: protocols, DisableCompression: true},
-	}
+	return &transports{credentials: c, newPool: func() pool {
+		return pool{
+			unary:   &http.Transport{DialTLSContext: tlsDialer(c, "http/1.1"), MaxIdleConnsPerHost: maxIdle, DisableCompression: true},
+			streams: &http.Transport{DialTLSContext: tlsDialer(c, "h2"), Protocols: protocols, DisableCompression: true},
+		}
+	}}
 }
 
 func tlsDialer(c *trust.Credentials, protocol string) func(context.Context, string, string) (net.Conn, error) {

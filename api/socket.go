@@ -2,13 +2,16 @@ package api
 
 import (
 	"context"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"net"
 	"net/http"
 	"os"
+	"sync"
 	"time"
 
+	"github.com/varve-net/varve/cluster/trust"
 	"github.com/varve-net/varve/internal/socket"
 )
 
@@ -42,6 +45,16 @@ func (e *DialError) Unwrap() error { return e.Err }
 // transports sends calls over the socket without TLS. Calls with one message in each direction use HTTP/1.1,
 // which takes a quarter less time than an HTTP/2 stream. All others, and gRPC, share one HTTP/2 connection.
 type transports struct {
+	credentials *trust.Credentials // nil for a unix socket
+	newPool     func() pool
+
+	mu    sync.Mutex
+	pools []pool            // new calls use the last one; streams may still run in the others
+	shown *x509.Certificate // of the last pool
+}
+
+// pool has the connections that were made with one certificate.
+type pool struct {
 	unary, streams *http.Transport
 }
 
@@ -51,10 +64,34 @@ const maxIdle = 256
 func newTransports(dial func(context.Context, string, string) (net.Conn, error)) *transports {
 	protocols := new(http.Protocols)
 	protocols.SetUnencryptedHTTP2(true)
-	return &transports{
-		unary:   &http.Transport{DialContext: dial, MaxIdleConnsPerHost: maxIdle, DisableCompression: true},
-		streams: &http.Transport{DialContext: dial, Protocols: protocols, DisableCompression: true},
+	return &transports{newPool: func() pool {
+		return pool{
+			unary:   &http.Transport{DialContext: dial, MaxIdleConnsPerHost: maxIdle, DisableCompression: true},
+			streams: &http.Transport{DialContext: dial, Protocols: protocols, DisableCompression: true},
+		}
+	}}
+}
+
+// certificate returns the certificate for new calls, or nil.
+func (t *transports) certificate() *x509.Certificate {
+	if t.credentials == nil {
+		return nil
 	}
+	return t.credentials.Certificate()
+}
+
+// current returns the pool for a new call. A renewed certificate gets a new pool, since the server checks each call
+// against the certificate of its connection.
+func (t *transports) current() pool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	certificate := t.certificate()
+	if len(t.pools) == 0 || !certificate.Equal(t.shown) {
+		closeIdleIn(t.pools)
+		t.pools = append(t.pools, t.newPool())
+		t.shown = certificate
+	}
+	return t.pools[len(t.pools)-1]
 }
 
 // RoundTrip implements http.RoundTripper.
@@ -65,15 +102,23 @@ func (t *transports) RoundTrip(r *http.Request) (*http.Response, error) {
 	}
 	switch r.Header.Get("Content-Type") {
 	case "application/proto", "application/json":
-		return t.unary.RoundTrip(r)
+		return t.current().unary.RoundTrip(r)
 	default:
-		return t.streams.RoundTrip(r)
+		return t.current().streams.RoundTrip(r)
 	}
 }
 
 func (t *transports) closeIdle() {
-	t.unary.CloseIdleConnections()
-	t.streams.CloseIdleConnections()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	closeIdleIn(t.pools)
+}
+
+func closeIdleIn(pools []pool) {
+	for _, p := range pools {
+		p.unary.CloseIdleConnections()
+		p.streams.CloseIdleConnections()
+	}
 }
 
 // dialer returns a dial function that always connects to the socket.

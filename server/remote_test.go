@@ -6,6 +6,7 @@ import (
 	"io"
 	"log/slog"
 	"net/http"
+	"path/filepath"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -288,5 +289,39 @@ func TestWorkerSendsPeopleToVoters(t *testing.T) {
 	// A client on the unix socket has no certificate, so it cannot call a voter automatically.
 	if err := label(worker.Client, "sales"); connect.CodeOf(err) != connect.CodeFailedPrecondition || !strings.Contains(err.Error(), "varve --server 127.0.0.1:1") {
 		t.Error(err)
+	}
+}
+
+func TestClientContinuesWithARenewedCertificate(t *testing.T) {
+	k := newRemoteKit(t, newAuthority(t))
+	oldID, old := k.person(t, "anna", eventpb.Role_ROLE_READER)
+	newID, renewed := k.person(t, "anna", eventpb.Role_ROLE_READER)
+	path := filepath.Join(t.TempDir(), "anna.pem")
+	if err := trust.Save(path, old); err != nil {
+		t.Fatal(err)
+	}
+	credentials, err := trust.Open(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	c, err := api.New(k.address, api.WithCredentials(credentials), api.WithoutSession())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	revoke := func(id string) error {
+		_, err := k.Certificates.Revoke(t.Context(), connect.NewRequest(&varvev1.RevokeCertificateRequest{Id: id}))
+		return err
+	}
+	// When Follow connects again, the new certificate ends too. That refusal is final.
+	options := api.FollowOptions{OnRetry: func(error) error { return revoke(newID) }}
+	err = api.Follow(t.Context(), []*api.Client{c}, options, func(r *varvev1.Record) error {
+		if r.Revision > 1 {
+			return nil
+		}
+		return errors.Join(list(c), trust.Save(path, renewed), revoke(oldID), list(c))
+	})
+	if connect.CodeOf(err) != connect.CodeUnauthenticated || !strings.Contains(err.Error(), newID) {
+		t.Errorf("Follow ended with %v; want a refusal of %s", err, newID)
 	}
 }

@@ -8,10 +8,10 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"slices"
-	"sync"
+
+	"github.com/varve-net/varve/internal/reload"
 )
 
 // Key is a private key without a certificate. It never leaves the machine.
@@ -60,22 +60,34 @@ func (k *Key) Bundle(certificate, authority []byte) ([]byte, error) {
 // Credentials are a key, its certificate, and the certificate of the cluster's authority. With them, a node
 // or a user proves who it is, and checks the others. They are safe for concurrent use.
 type Credentials struct {
-	path string // empty: they never change
-
-	mu     sync.Mutex
-	file   fs.FileInfo // file from which the identity was read
-	loaded *identity
+	loaded *identity                // if they never change
+	file   *reload.Value[*identity] // otherwise
 }
 
 // Open reads credentials from a file, and reads it again whenever it was replaced. To renew them, write a new
 // Bundle with Save; the next connection uses it. If the new file cannot be read, the old credentials stay in
-// use.
-func Open(path string) (*Credentials, error) {
-	c := &Credentials{path: path}
-	if err := c.reload(); err != nil {
+// use, and Err says why.
+func Open(path string) (*Credentials, error) { return OpenWith(path, os.ReadFile, nil) }
+
+// OpenWith is like Open, for a file of another format: read returns the Bundle in it. report is called once for each
+// reason why a changed file cannot be used. It may be nil, and must not use the credentials.
+func OpenWith(path string, read func(path string) ([]byte, error), report func(error)) (*Credentials, error) {
+	load := func() (*identity, error) {
+		bundle, err := read(path)
+		if err != nil {
+			return nil, err
+		}
+		loaded, err := parseIdentity(bundle)
+		if err != nil {
+			return nil, fmt.Errorf("%s: %w", path, err)
+		}
+		return loaded, nil
+	}
+	file := &reload.Value[*identity]{Paths: []string{path}, Load: load, Report: report}
+	if _, err := file.Get(); err != nil {
 		return nil, err
 	}
-	return c, nil
+	return &Credentials{file: file}, nil
 }
 
 // Parse takes credentials from the text of a Bundle.
@@ -104,34 +116,20 @@ func (c *Credentials) Certificate() *x509.Certificate { return c.current().certi
 // Authority returns the authority's certificate in DER; during a rotation, that of the old CA.
 func (c *Credentials) Authority() []byte { return c.current().authorities[0].Raw }
 
-func (c *Credentials) current() *identity {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.path != "" {
-		_ = c.reload() // on an error, the old credentials stay in use
-	}
-	return c.loaded
-}
-
-// reload reads the file if it has changed.
-func (c *Credentials) reload() error {
-	info, err := os.Stat(c.path)
-	if err != nil {
-		return err
-	}
-	if c.file != nil && os.SameFile(info, c.file) && info.ModTime().Equal(c.file.ModTime()) && info.Size() == c.file.Size() {
+// Err returns an error while the file cannot be used, so that older credentials are in use.
+func (c *Credentials) Err() error {
+	if c.file == nil {
 		return nil
 	}
-	b, err := os.ReadFile(c.path)
-	if err != nil {
-		return err
+	return c.file.Err()
+}
+
+func (c *Credentials) current() *identity {
+	if c.file == nil {
+		return c.loaded
 	}
-	loaded, err := parseIdentity(b)
-	if err != nil {
-		return fmt.Errorf("%s: %w", c.path, err)
-	}
-	c.file, c.loaded = info, loaded
-	return nil
+	loaded, _ := c.file.Get() // it has succeeded in OpenWith, so it cannot fail
+	return loaded
 }
 
 // identity is the content of a credentials file.

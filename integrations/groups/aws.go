@@ -22,10 +22,9 @@ import (
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/aws/retry"
 	v4 "github.com/aws/aws-sdk-go-v2/aws/signer/v4"
-	awshttp "github.com/aws/aws-sdk-go-v2/aws/transport/http"
-	"github.com/aws/aws-sdk-go-v2/config"
 	"github.com/aws/smithy-go"
 
+	"github.com/varve-net/varve/internal/awsconfig"
 	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/policy"
 )
@@ -36,14 +35,23 @@ type AWS struct {
 	// Every is how often to ask again.
 	Every time.Duration
 
-	sdk     *aws.Config           // nil until the configuration is loaded
-	limited atomic.Pointer[error] // see Limited
+	config  atomic.Pointer[awsconfig.Config] // nil until the configuration is loaded
+	limited atomic.Pointer[error]            // see Limited
 }
 
 var _ Provider = (*AWS)(nil)
 
 // Interval implements Provider.
 func (a *AWS) Interval() time.Duration { return a.Every }
+
+// CredentialsErr returns an error while the files of the SDK are bad, so that older credentials are in use.
+func (a *AWS) CredentialsErr() error {
+	config := a.config.Load()
+	if config == nil {
+		return nil
+	}
+	return config.Err()
+}
 
 const (
 	apiVersion = "2016-11-15"
@@ -55,19 +63,19 @@ const (
 // Machines implements Provider: the addresses of every interface of the instances, private and public. A security
 // group also has the interfaces of other things, such as databases, unless [AWS.Limited] says otherwise.
 func (a *AWS) Machines(ctx context.Context, g *policy.Group) (map[netip.Addr]string, error) {
-	if a.sdk == nil {
-		// The SDK leaves the HTTP client to its own service clients, unless AWS_CA_BUNDLE is set.
-		sdk, err := config.LoadDefaultConfig(ctx, config.WithHTTPClient(awshttp.NewBuildableClient()))
+	if a.config.Load() == nil {
+		config, err := awsconfig.Load(ctx)
 		if err != nil {
 			return nil, err
 		}
-		a.sdk = &sdk
+		a.config.Store(config)
 	}
-	region := cmp.Or(g.Region, a.sdk.Region)
+	sdk := &a.config.Load().SDK
+	region := cmp.Or(g.Region, sdk.Region)
 	if region == "" {
 		return nil, errors.New("the AWS region is missing: add it to the group, or set AWS_REGION for the agent")
 	}
-	c := client{a.sdk, region}
+	c := client{sdk, region}
 	var filters []filter
 	for _, l := range g.Labels {
 		filters = append(filters, filter{"tag:" + l.Key, []string{l.Value}})

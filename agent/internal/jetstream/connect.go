@@ -4,30 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"net"
 	"net/url"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 
 	"github.com/nats-io/nats.go"
 )
-
-// The files that a folder of credentials may have.
-const (
-	fileUser     = "user"
-	filePassword = "password"
-	fileToken    = "token"
-	fileCreds    = "nats.creds"
-	fileNkey     = "nkey"
-	fileCA       = "ca.crt"
-	fileCert     = "tls.crt"
-	fileKey      = "tls.key"
-)
-
-var credentialFiles = []string{fileUser, filePassword, fileToken, fileCreds, fileNkey, fileCA, fileCert, fileKey}
 
 // CheckURLs checks a list of servers. The error never has a password.
 func CheckURLs(list string) error {
@@ -41,49 +24,6 @@ func CheckURLs(list string) error {
 		}
 	}
 	return nil
-}
-
-// credentials returns the options for the files in dir. It reads them for each connection, so they may change.
-func credentials(dir string) (options []nats.Option, err error) {
-	if dir == "" {
-		return nil, nil
-	}
-	found := map[string]string{}
-	for _, name := range credentialFiles {
-		content, err := os.ReadFile(filepath.Join(dir, name))
-		if err == nil {
-			found[name] = strings.TrimRight(string(content), "\r\n")
-		} else if !errors.Is(err, fs.ErrNotExist) {
-			return nil, err
-		}
-	}
-	has := func(name string) bool { _, ok := found[name]; return ok }
-	switch {
-	case len(found) == 0:
-		return nil, fmt.Errorf("%s has none of the files %s", dir, strings.Join(credentialFiles, ", "))
-	case has(fileUser) != has(filePassword):
-		return nil, fmt.Errorf("%s has only one of the files %s and %s; give both", dir, fileUser, filePassword)
-	case has(fileCert) != has(fileKey):
-		return nil, fmt.Errorf("%s has only one of the files %s and %s; give both", dir, fileCert, fileKey)
-	}
-	options = []nats.Option{nats.UserInfo(found[fileUser], found[filePassword]), nats.Token(found[fileToken])}
-	if has(fileCreds) {
-		options = append(options, nats.UserCredentials(filepath.Join(dir, fileCreds)))
-	}
-	if has(fileNkey) {
-		option, err := nats.NkeyOptionFromSeed(filepath.Join(dir, fileNkey))
-		if err != nil {
-			return nil, fmt.Errorf("%s: %w", filepath.Join(dir, fileNkey), err)
-		}
-		options = append(options, option)
-	}
-	if has(fileCA) {
-		options = append(options, nats.RootCAs(filepath.Join(dir, fileCA)))
-	}
-	if has(fileCert) {
-		options = append(options, nats.ClientCert(filepath.Join(dir, fileCert), filepath.Join(dir, fileKey)))
-	}
-	return options, nil
 }
 
 // dialer makes connections that close when its context ends. So a server that hangs does not delay the agent's stop.
@@ -106,12 +46,12 @@ func (d *dialer) Dial(network, address string) (net.Conn, error) {
 // connect opens a connection, which ends with ctx. It never reconnects: after a failure, the feed must first ask
 // the stream what has arrived.
 func (f *Feed) connect(ctx context.Context) (*nats.Conn, error) {
-	options, err := credentials(f.Credentials)
+	options, err := f.options.Get()
 	if err != nil {
 		return nil, fmt.Errorf("credentials: %w", err)
 	}
 	d := &dialer{ctx: ctx}
-	conn, err := nats.Connect(f.URLs, append(options,
+	conn, err := nats.Connect(f.URLs, append(slices.Clip(options),
 		nats.Name("varve "+f.Node), nats.NoReconnect(), nats.SetCustomDialer(d), nats.SkipHostLookup(),
 		nats.Timeout(answerTimeout), nats.FlusherTimeout(answerTimeout),
 		nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {}), // request reads LastError

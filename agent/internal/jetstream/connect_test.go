@@ -106,7 +106,7 @@ func TestCredentials(t *testing.T) {
 			must(t, err)
 			o.Port, o.StoreDir, o.AuthTimeout = -1, t.TempDir(), 60
 			s := serve(t, o)
-			options, err := credentials(c.right.writeTo(t, t.TempDir()))
+			options, err := followCredentials(c.right.writeTo(t, t.TempDir())).Get()
 			must(t, err)
 			b := &broker{t: t, servers: []*server.Server{s}}
 			b.connect(s.ClientURL(), options...)
@@ -122,6 +122,24 @@ func TestCredentials(t *testing.T) {
 			c.right.writeTo(t, dir)
 			n.catchesUp()
 			n.stop()
+
+			for file, content := range c.right {
+				cut := content[:len(content)/2]
+				if file == fileUser || file == filePassword || file == fileToken {
+					cut = "" // half a password is a password
+				}
+				files{file: cut}.writeTo(t, dir)
+				reported := n.CredentialsErr()
+				if reported == nil || !strings.Contains(reported.Error(), filepath.Join(dir, file)) {
+					t.Errorf("half of %s is reported as: %v", file, reported)
+				}
+				fmt.Fprint(&said, reported)
+				conn, err := n.connect(t.Context())
+				must(t, err)
+				conn.Close()
+				c.right.writeTo(t, dir)
+				must(t, n.CredentialsErr())
+			}
 			for _, secret := range []string{"hunter", seed, otherSeed, "eyJ"} {
 				if text := fmt.Sprint(&said, failure); strings.Contains(text, secret) {
 					t.Errorf("log or check have a secret: %s", text)

@@ -11,8 +11,11 @@ import (
 	"sync"
 	"time"
 
+	"github.com/nats-io/nats.go"
+
 	"github.com/varve-net/varve/agent/internal/part"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/reload"
 	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/past"
@@ -63,6 +66,7 @@ type Config struct {
 // Feed is the part that sends the log to JetStream. It only reads committed records, so no append waits for it.
 type Feed struct {
 	Config
+	options *reload.Value[[]nats.Option] // from the folder Credentials
 
 	// Only Run uses these.
 	memory, saved memory
@@ -82,7 +86,7 @@ var (
 // New returns a Feed. It does not connect yet.
 func New(c Config) *Feed {
 	c.Subject, c.Interval = cmp.Or(c.Subject, defaultSubject(c.Cluster)), cmp.Or(c.Interval, defaultInterval)
-	return &Feed{Config: c, batch: 1}
+	return &Feed{Config: c, batch: 1, options: followCredentials(c.Credentials)}
 }
 
 // Run implements [part.Part]. It tries again after every error, so it returns only when ctx ends.

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/agent/internal/part"
+	"github.com/varve-net/varve/internal/reload"
 	"github.com/varve-net/varve/server"
 	"github.com/varve-net/varve/ui"
 )
@@ -31,6 +32,7 @@ type Server struct {
 	scheme   string
 	page     *ui.Server
 	logger   *slog.Logger
+	keyPair  reload.Value[*tls.Certificate] // unused without CertFile
 }
 
 // Open opens the port.
@@ -40,16 +42,17 @@ func Open(ctx context.Context, c Config) (*Server, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w: ui-serve-addr: %w", part.ErrConfig, err)
 	}
-	scheme := "http"
+	s := &Server{listener: l, scheme: "http", page: ui.New(l.Addr().String(), secure), logger: c.Logger}
 	if secure {
-		certificate, err := c.certificate()
+		certificate, err := s.certificate(c)
 		if err != nil {
 			l.Close()
 			return nil, err
 		}
-		scheme, l = "https", tls.NewListener(l, &tls.Config{MinVersion: tls.VersionTLS12, GetCertificate: certificate, NextProtos: []string{"http/1.1"}})
+		s.scheme = "https"
+		s.listener = tls.NewListener(l, &tls.Config{MinVersion: tls.VersionTLS12, GetCertificate: certificate, NextProtos: []string{"http/1.1"}})
 	}
-	return &Server{l, scheme, ui.New(l.Addr().String(), secure), c.Logger}, nil
+	return s, nil
 }
 
 // Run implements [part.Part].
@@ -67,18 +70,18 @@ func (s *Server) Link(api http.Handler, allowChanges bool) string {
 	return s.scheme + "://" + s.listener.Addr().String() + s.page.Link(ui.Rights{API: api, Changes: allowChanges})
 }
 
-// certificate returns the page's certificate. Its files are read again at each connection, since they may
-// have been renewed.
-func (c Config) certificate() (func(*tls.ClientHelloInfo) (*tls.Certificate, error), error) {
-	if c.CertFile != "" {
-		load := func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
-			pair, err := tls.LoadX509KeyPair(c.CertFile, c.KeyFile)
-			return &pair, err
-		}
-		if _, err := load(nil); err != nil {
-			return nil, fmt.Errorf("%w: ui-tls-cert-file: %w", part.ErrConfig, err)
-		}
-		return load, nil
+// CredentialsErr returns an error while the certificate's files are bad, so that an older certificate is in use.
+func (s *Server) CredentialsErr() error { return s.keyPair.Err() }
+
+// certificate returns the source of the page's certificate.
+func (s *Server) certificate(c Config) (func(*tls.ClientHelloInfo) (*tls.Certificate, error), error) {
+	if c.CertFile == "" {
+		return c.Own, nil
 	}
-	return c.Own, nil
+	s.keyPair.Paths = []string{c.CertFile, c.KeyFile}
+	s.keyPair.Load = func() (*tls.Certificate, error) { return reload.ReadKeyPair(c.CertFile, c.KeyFile) }
+	if _, err := s.keyPair.Get(); err != nil {
+		return nil, fmt.Errorf("%w: ui-tls-cert-file: %w", part.ErrConfig, err)
+	}
+	return func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return s.keyPair.Get() }, nil
 }

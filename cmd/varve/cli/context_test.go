@@ -199,3 +199,26 @@ func TestRenewalKeepsRightsAndLifetime(t *testing.T) {
 		f.fail(v1c.LogServiceReadProcedure, connect.CodeOutOfRange, "deleted")
 	}
 }
+
+func TestOpenContextFollowsItsFile(t *testing.T) {
+	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
+	authority, err := trust.NewAuthority()
+	if err != nil {
+		t.Fatal(err)
+	}
+	add := func(id string) {
+		says(t, exit.Yes, "added", string(bundle(t, authority, id)), "context", "add", "prod", "--server", "127.0.0.1", "--credential", "-")
+	}
+	add("old")
+	warnings := 0
+	_, credentials, err := contexts.Open("prod", "", func(error) { warnings++ })
+	if err != nil {
+		t.Fatal(err)
+	}
+	says(t, exit.Yes, "deleted", "", "context", "delete", "prod")
+	without := credentials.ID()
+	add("new")
+	if without != "old" || credentials.ID() != "new" || warnings != 1 {
+		t.Errorf("certificate %s, then %s, with %d warnings; want old, new and 1", without, credentials.ID(), warnings)
+	}
+}

@@ -15,10 +15,10 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	v4 "github.com/aws/aws-sdk-go-v2/aws/signer/v4"
-	"github.com/aws/aws-sdk-go-v2/config"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
-	"github.com/aws/smithy-go/logging"
 	smithyhttp "github.com/aws/smithy-go/transport/http"
+
+	"github.com/varve-net/varve/internal/awsconfig"
 )
 
 // Values of the parameter addressing, which says where a request has the name of the bucket.
@@ -40,18 +40,32 @@ type bucket struct {
 // connection is a client that reaches the bucket, and the prefix of the archive's folders there.
 type connection struct {
 	*s3.Client
-	base string
+	base   string
+	config *awsconfig.Config
+}
+
+// CredentialsErr returns an error while the files of the AWS SDK are bad, so that older credentials are in use.
+func (a *Archive) CredentialsErr() error {
+	s, ok := a.store.(*s3Store)
+	if !ok {
+		return nil
+	}
+	c := s.connection.Load()
+	if c == nil {
+		return nil
+	}
+	return c.config.Err()
 }
 
 func (s *bucket) connect(ctx context.Context) (*connection, error) {
 	if c := s.connection.Load(); c != nil {
 		return c, nil
 	}
-	sdk, err := config.LoadDefaultConfig(ctx, config.WithLogger(logging.Nop{}))
+	config, err := awsconfig.Load(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("%w; correct the AWS settings in the environment or in ~/.aws", err)
 	}
-	c := s3.NewFromConfig(sdk, func(o *s3.Options) {
+	c := s3.NewFromConfig(config.SDK, func(o *s3.Options) {
 		// Many servers do not know the newer checksums. Content-MD5 and the CRC in the key protect the data.
 		o.RequestChecksumCalculation = aws.RequestChecksumCalculationWhenRequired
 		o.ResponseChecksumValidation = aws.ResponseChecksumValidationWhenRequired
@@ -80,7 +94,7 @@ func (s *bucket) connect(ctx context.Context) (*connection, error) {
 	if err != nil {
 		return nil, err
 	}
-	s.connection.CompareAndSwap(nil, &connection{c, base})
+	s.connection.CompareAndSwap(nil, &connection{c, base, config})
 	return s.connection.Load(), nil
 }
 

@@ -146,15 +146,7 @@ func (c *Connection) target() (address string, credentials *trust.Credentials, e
 			return "", nil, nil
 		}
 	}
-	saved, err := contexts.Saved(name, server)
-	if err != nil || saved == nil {
-		return "", nil, err
-	}
-	if server == "" {
-		server = saved.Server
-	}
-	credentials, err = saved.Credentials()
-	return server, credentials, err
+	return contexts.Open(name, server, func(err error) { c.out.Warn(err.Error()) })
 }
 
 // DialServers returns a client for each of the servers, which are separated by commas. The caller must close them.

@@ -2,6 +2,7 @@
 package contexts
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -108,31 +109,55 @@ func (c *File) Get(name string) (*Remote, error) {
 	return nil, exit.Usagef("context %q: does not exist; there are %s; `varve context add` makes one%s", name, strings.Join(names, ", "), nearest.Hint(name, slices.Values(names)))
 }
 
-// Saved returns the context with this name, or the current one. It returns nil for the agent of this
-// machine, and also if a server was named and the environment has a credential, since no context is needed
-// then.
-func Saved(name, server string) (*Remote, error) {
-	if file := os.Getenv(CredentialEnv); server != "" && file != "" {
-		b, err := input.ReadFile(file)
+// Open returns the server and the credentials of the context with this name, or of the current one. A server that is
+// given replaces that of the context, and needs none if the environment has a credential. The credentials are nil for
+// the agent of this machine. They follow their file; warn gets the reason if a changed file cannot be used.
+func Open(name, server string, warn func(error)) (string, *trust.Credentials, error) {
+	file := os.Getenv(CredentialEnv)
+	if server != "" && file != "" {
+		credentials, err := trust.OpenWith(file, input.ReadFile, warn)
 		if err != nil {
-			return nil, exit.Usagef("%s: %w", CredentialEnv, err)
+			return "", nil, exit.Usagef("%s: %w", CredentialEnv, err)
 		}
-		return &Remote{Server: server, Credential: string(b)}, nil
+		return server, credentials, nil
 	}
+	all, err := Load()
+	if err != nil {
+		return "", nil, err
+	}
+	name = cmp.Or(name, all.Current, Local)
+	if name == Local && server != "" {
+		return "", nil, exit.Usagef("--server: a credential is missing; name a --context, or a file in $%s; `varve certificate create` on a node makes one", CredentialEnv)
+	}
+	if name == Local {
+		return "", nil, nil
+	}
+	saved, err := all.Get(name)
+	if err != nil {
+		return "", nil, err
+	}
+	path, err := contextsPath()
+	if err != nil {
+		return "", nil, err
+	}
+	credentials, err := trust.OpenWith(path, func(string) ([]byte, error) { return readCredential(name) }, warn)
+	if err != nil {
+		return "", nil, exit.Usagef("the credential for %s: %w", saved.Server, err)
+	}
+	return cmp.Or(server, saved.Server), credentials, nil
+}
+
+// readCredential returns the credential that a context has now.
+func readCredential(name string) ([]byte, error) {
 	all, err := Load()
 	if err != nil {
 		return nil, err
 	}
-	if name == "" {
-		name = all.Current
+	saved, err := all.Get(name)
+	if err != nil {
+		return nil, err
 	}
-	if name != "" && name != Local {
-		return all.Get(name)
-	}
-	if server != "" {
-		return nil, exit.Usagef("--server: a credential is missing; name a --context, or a file in $%s; `varve certificate create` on a node makes one", CredentialEnv)
-	}
-	return nil, nil
+	return []byte(saved.Credential), nil
 }
 
 // Credentials parses the credential.
