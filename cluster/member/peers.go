@@ -57,6 +57,7 @@ type Peers struct {
 
 	mu            sync.Mutex
 	voters        []Peer
+	moved         Peer   // the node that DialLog has last reached, if that was not at its recorded address
 	leader        string // id of the leader, if it is known
 	named         string // see NamedLeader
 	namedAt       time.Time
@@ -100,8 +101,29 @@ func OpenPeers(stateDir, self string, dial Dial, state *raftlog.Latest) (*Peers,
 	return peers, nil
 }
 
-// Close closes unused connections.
-func (p *Peers) Close() { p.transport.CloseIdleConnections() }
+// Close closes unused connections. If the log last came from a voter at another address than the recorded one, Close
+// stores that address. A log that differs from the voter's never gets the event with it.
+func (p *Peers) Close() {
+	p.transport.CloseIdleConnections()
+	p.mu.Lock()
+	moved := p.moved
+	p.mu.Unlock()
+	if moved.ID == "" {
+		return
+	}
+	others := slices.DeleteFunc(p.Voters(), func(v Peer) bool { return v.ID == moved.ID })
+	_ = p.Update(append(others, moved), "") // after an error or a kill, the leader calls this node again
+}
+
+// noteSource notes at which address DialLog has reached a node.
+func (p *Peers) noteSource(v Peer, address string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.moved = Peer{}
+	if address != v.Address {
+		p.moved = Peer{ID: v.ID, Name: v.Name, Address: address}
+	}
+}
 
 // connect connects to a voter for a protocol of package port.
 func (p *Peers) connect(ctx context.Context, protocol, id string) (*tls.Conn, error) {
@@ -125,6 +147,7 @@ func (p *Peers) DialLog(ctx context.Context) (net.Conn, error) {
 		}
 		c, err := p.dial(ctx, v.Address, port.Log, v.ID)
 		if err == nil {
+			p.noteSource(v, c.RemoteAddr().String())
 			return c, nil
 		}
 		errs = append(errs, fmt.Errorf("node %s: %w", v.Name, err))

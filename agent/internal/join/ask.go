@@ -58,7 +58,8 @@ func ask(ctx context.Context, stateDir string, voters []member.Peer, view fsm.Vi
 			a, ok := askNode(ctx, credentials, p.Address, view)
 			mu.Lock()
 			defer mu.Unlock()
-			if ok {
+			// A node that has moved is asked at two addresses, and another machine may have the old one.
+			if ok && (answers[p.Name].status == nil || a.status.GetServerId() == p.ID) {
 				answers[p.Name] = a
 			}
 		})

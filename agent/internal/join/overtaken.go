@@ -44,7 +44,8 @@ func (n Config) setDivergedLogAside(endpoints [][]byte) error {
 	if err != nil {
 		return err
 	}
-	f.SetAside, f.Endpoints = true, endpoints
+	f.SetAside = true
+	f.Endpoints = append(f.Endpoints, endpoints...) // the node may have ended before it restored those of an earlier log
 	if err := f.Save(n.StateDir); err != nil {
 		return err
 	}
