@@ -16,6 +16,7 @@ import (
 	"github.com/varve-net/varve/agent/internal/reach"
 	"github.com/varve-net/varve/agent/internal/reconnect"
 	"github.com/varve-net/varve/agent/internal/signer"
+	"github.com/varve-net/varve/agent/internal/twin"
 	"github.com/varve-net/varve/cluster"
 	"github.com/varve-net/varve/cluster/member"
 	"github.com/varve-net/varve/cluster/mesh"
@@ -45,6 +46,14 @@ func (c *membership) leads() bool {
 	}
 	_, leads := c.Coordinator.Leads()
 	return leads
+}
+
+// isolated reports whether no leader accepts this node, or whether it leads and no node reports to it.
+func (c *membership) isolated() bool {
+	if c.leads() {
+		return len(c.Coordinator.Missing()) >= len(c.Peers.Others())
+	}
+	return c.reporter.Err() != nil
 }
 
 // leaderToken is for [join.Member].
@@ -81,6 +90,9 @@ func (n node) serveOthers(c *membership, api *server.Server) error {
 			}
 			return err
 		}),
+		part.Func(func(ctx context.Context) error {
+			return n.guard.Watch(ctx, n.peers.Voters, c.isolated)
+		}),
 		part.Func(func(ctx context.Context) error { return api.ServeJoins(ctx, n.port.Listener(port.Join)) }),
 		part.Func(func(ctx context.Context) error { return api.ServeRemote(ctx, n.port.Listener(port.API)) }),
 		part.Func(func(ctx context.Context) error { return api.ServeNATS(ctx, n.port.Listener(port.NATS)) }),
@@ -97,6 +109,7 @@ func (n node) serveAsVoter(c *membership) error {
 	n.parts.Go(c.Coordinator.Run)
 	n.parts.Go(func(ctx context.Context) { c.Coordinator.StepDownIfUnreachable(ctx, n.peers) })
 	n.parts.Go(func(ctx context.Context) { reconnect.CallMissing(ctx, n.port, n.log.View, c.Coordinator.Missing) })
+	n.parts.Go(func(ctx context.Context) { n.guard.CallVoters(ctx, n.peers.Voters) })
 	n.parts.Go(c.Mesh.Run)
 	n.parts.Go(c.Rotator.Share)
 	n.parts.Go(func(ctx context.Context) { n.peers.FollowLeader(ctx, n.log) })
@@ -161,7 +174,7 @@ func (n node) openMembership(e *enforcer, o *observers) (*membership, error) {
 	}
 	c.LeaderLost = watch.Err
 	n.parts.Go(watch.Run)
-	n.parts.Add(part.Status("ca", c.Rotator.Check))
+	n.parts.Add(part.Status("ca", c.Rotator.Check), part.Status(twin.CheckName, n.guard.Check))
 	return c, nil
 }
 

@@ -12,6 +12,7 @@ import (
 	"syscall"
 
 	"github.com/varve-net/varve/agent/internal/self"
+	"github.com/varve-net/varve/agent/internal/twin"
 	"github.com/varve-net/varve/cluster/member"
 	"github.com/varve-net/varve/cluster/port"
 	"github.com/varve-net/varve/cluster/trust"
@@ -25,6 +26,7 @@ const ClusterAddressOff = "off"
 type network struct {
 	credentials *trust.Credentials
 	port        *port.Port // nil: no other node can reach this one
+	guard       *twin.Guard
 	peers       *member.Peers
 	latest      raftlog.Latest // the log's state, for the parts that the log needs
 }
@@ -35,7 +37,8 @@ func (m machine) openNetwork(ctx context.Context) (_ *network, err error) {
 	if n.credentials, err = m.ownCredentials(); err != nil {
 		return nil, err
 	}
-	if n.port, err = m.openPort(ctx, n.credentials); err != nil {
+	n.guard = twin.NewGuard(twin.Config{Identity: m.id, StateDir: m.StateDir, Credentials: n.credentials, View: n.latest.View})
+	if n.port, err = m.openPort(ctx, n.guard); err != nil {
 		return nil, err
 	}
 	dial := func(context.Context, string, string, string) (*tls.Conn, error) {
@@ -53,7 +56,7 @@ func (m machine) openNetwork(ctx context.Context) (_ *network, err error) {
 }
 
 // openPort returns nil if the node runs without a port.
-func (m machine) openPort(ctx context.Context, credentials *trust.Credentials) (*port.Port, error) {
+func (m machine) openPort(ctx context.Context, guard *twin.Guard) (*port.Port, error) {
 	alone := member.Alone(m.StateDir, m.id.ServerID)
 	if m.ClusterAddress == ClusterAddressOff {
 		if !alone {
@@ -61,7 +64,7 @@ func (m machine) openPort(ctx context.Context, credentials *trust.Credentials) (
 		}
 		return nil, nil
 	}
-	p, err := port.ListenWith(ctx, m.listen, m.ClusterAddress, credentials, m.Logger)
+	p, err := port.ListenGuarded(ctx, m.listen, m.ClusterAddress, guard.Credentials, guard, m.Logger)
 	switch {
 	case errors.Is(err, syscall.EADDRINUSE) && m.portOptional && alone:
 		m.Logger.Warn("no other machine can join: another process uses the port; choose one with --cluster-address", "port", trust.Port)

@@ -26,7 +26,9 @@ func (p *Port) Dial(ctx context.Context, address, protocol, id string) (*tls.Con
 }
 
 func (p *Port) dialAt(ctx context.Context, address, protocol, id string) (*tls.Conn, error) {
-	raw, secure, err := dial(ctx, address, protocol, p.credentials.Client(id))
+	config := p.credentials.Client(id)
+	p.guard.Introduce(config, id, address)
+	raw, secure, err := dial(ctx, address, protocol, config)
 	if err != nil {
 		return nil, err
 	}
@@ -71,7 +73,7 @@ func dial(ctx context.Context, address, protocol string, config *tls.Config) (*c
 		return nil, nil, err
 	}
 	raw := newConn(tcp)
-	config.NextProtos = []string{protocol}
+	config.NextProtos = append([]string{protocol}, config.NextProtos...)
 	secure := tls.Client(greeting.Skip(raw), config)
 	if err := secure.HandshakeContext(ctx); err != nil {
 		raw.Close()

@@ -13,6 +13,8 @@ type conn struct {
 	end  func()
 	// shown are the certificates of a peer of this cluster; nil for others. It is set before peers.add.
 	shown []*x509.Certificate
+	// offered are the ALPN names of a client.
+	offered []string
 }
 
 func newConn(tcp net.Conn) *conn {

@@ -55,7 +55,9 @@ type Port struct {
 	peers       peers
 	sightings   sightings
 	foreign     atomic.Pointer[func([]*x509.Certificate) error]
-	closed      chan struct{}
+	guard       guard
+	open        context.Context // ends when the port closes
+	end         context.CancelFunc
 	accepting   sync.WaitGroup
 }
 
@@ -67,6 +69,13 @@ func Listen(ctx context.Context, address string, credentials *trust.Credentials,
 
 // ListenWith is [Listen] with the caller's options for the socket.
 func ListenWith(ctx context.Context, config net.ListenConfig, address string, credentials *trust.Credentials, logger *slog.Logger) (*Port, error) {
+	return ListenGuarded(ctx, config, address, credentials, noGuard{}, logger)
+}
+
+// ListenGuarded is [ListenWith] for the agent, whose guard refuses clones of other nodes.
+func ListenGuarded(
+	ctx context.Context, config net.ListenConfig, address string, credentials *trust.Credentials, g guard, logger *slog.Logger,
+) (*Port, error) {
 	config.KeepAliveConfig = keepAlive
 	l, err := config.Listen(ctx, "tcp", address)
 	if err != nil {
@@ -74,8 +83,9 @@ func ListenWith(ctx context.Context, config net.ListenConfig, address string, cr
 	}
 	p := &Port{
 		listener: l, credentials: credentials, logger: logger,
-		protocols: map[string]*listener{}, closed: make(chan struct{}),
+		protocols: map[string]*listener{}, guard: g,
 	}
+	p.open, p.end = context.WithCancel(context.Background())
 	for _, name := range []string{Raft, Log, API, Join, Mesh, NATS} {
 		p.protocols[name] = newListener(l.Addr())
 	}
@@ -127,7 +137,7 @@ func (p *Port) trusts(c *conn) bool { return c.shown == nil || p.credentials.Che
 
 // Close closes the port and all its connections.
 func (p *Port) Close() error {
-	close(p.closed)
+	p.end()
 	err := p.listener.Close()
 	for _, l := range p.protocols {
 		l.Close()
@@ -152,7 +162,7 @@ func (p *Port) accept() {
 			p.logger.Warn("a connection could not be accepted", "error", err, "again in", pause)
 			select {
 			case <-time.After(pause):
-			case <-p.closed:
+			case <-p.open.Done():
 			}
 			continue
 		}
@@ -180,7 +190,7 @@ func (p *Port) handshake(c *conn) {
 		c.Close()
 		return
 	}
-	secure := tls.Server(plain, p.config())
+	secure := tls.Server(plain, p.config(c))
 	if err := secure.Handshake(); err != nil {
 		p.logger.Debug("a connection was refused", "from", c.RemoteAddr(), "error", err)
 		c.Close()
@@ -193,17 +203,20 @@ func (p *Port) handshake(c *conn) {
 		return
 	}
 	id, err := trust.IDOf(state.PeerCertificates[0])
-	if state.NegotiatedProtocol != Mesh {
+	admitted := err == nil
+	if admitted && state.NegotiatedProtocol != Mesh {
 		c.shown = state.PeerCertificates
+		p.anonymous.remove(c) // the guard may take longer than a stranger gets
+		admitted = p.admit(secure, id, c.offered)
 	}
-	if err != nil || !p.peers.add(id, c) || !p.trusts(c) {
+	if !admitted || !p.peers.add(id, c) || !p.trusts(c) {
 		c.Close()
 		return
 	}
 	p.anonymous.remove(c)
 	p.sightings.connected(id, c.RemoteAddr())
 	protocol, err := route(secure, greeted)
-	if err != nil {
+	if err != nil || p.protocols[protocol] == nil { // the guard may have chosen the protocol
 		c.Close()
 		return
 	}
@@ -212,10 +225,16 @@ func (p *Port) handshake(c *conn) {
 
 // config returns the TLS configuration for a client. All protocols except Join need a certificate. That of a node
 // may have expired (ADR 23); the API checks those of other clients for each call.
-func (p *Port) config() *tls.Config {
+func (p *Port) config(c *conn) *tls.Config {
 	known := p.credentials.Server()
 	known.NextProtos = withCertificate
 	known.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
+		c.offered = hello.SupportedProtos
+		if protocol := p.guard.Choose(hello); protocol != "" {
+			guarded := p.credentials.Server()
+			guarded.NextProtos = []string{protocol}
+			return guarded, nil
+		}
 		if check := p.foreign.Load(); check != nil && slices.Equal(hello.SupportedProtos, []string{Mesh}) {
 			other := p.credentials.Server()
 			other.NextProtos = []string{Mesh}

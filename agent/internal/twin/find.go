@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/varve-net/varve/cluster"
@@ -31,13 +32,13 @@ const (
 
 // memory is what a process knows about its node. It is never stored, because a clone would have it too.
 type memory struct {
-	instance string // random; it tells this agent from others with the same keys
+	instance string      // random; it tells this agent from others with the same keys
+	outlived atomic.Bool // see Outlived
 
 	mu        sync.Mutex
 	former    string    // the recorded address, if the machine did not have it at its start
 	duplicate string    // the address of the machine for which this one waits
 	seen      time.Time // when that machine last answered
-	outlived  bool      // this machine has waited until the other was gone, so its state directory is an old copy
 }
 
 // memories has a *memory for each state directory and server id. They outlast restarts of the agent's parts.
@@ -65,7 +66,7 @@ func (m *memory) note(found string, now time.Time, patience time.Duration) strin
 		m.seen = now
 	case m.duplicate != "" && now.Sub(m.seen) >= patience:
 		m.duplicate = ""
-		m.outlived = true
+		m.outlived.Store(true)
 	}
 	return m.duplicate
 }
@@ -104,6 +105,12 @@ func Find(ctx context.Context, stateDir string, id cluster.Identity, view fsm.Vi
 		patience = onlyVoterGoneAfter
 	}
 	return m.note(s.find(ctx, cmp.Or(known, self.PeerAddress)), time.Now(), patience)
+}
+
+// Outlived reports whether [Find] has waited until the other machine was gone, and the node has not started since. The
+// state directory is then an old copy: a voter lacks the votes and events of the other machine.
+func Outlived(stateDir string, id cluster.Identity) bool {
+	return memoryOf(stateDir, id).outlived.Load()
 }
 
 // storedVoters returns the other voters. If their file cannot be read, the nodes of the log must do.
