@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
+	"errors"
 	"net"
 	"net/netip"
 	"path/filepath"
@@ -26,6 +27,8 @@ const (
 	goneAfter = 30 * time.Second
 	// onlyVoterGoneAfter also outlasts a reboot, because the cluster loses the events that the clone lacks.
 	onlyVoterGoneAfter = 3 * time.Minute
+	// busyTimeout is how long a machine may take to answer if its kernel accepts connections.
+	busyTimeout = 10 * time.Second
 	// maxAsked is how many other nodes a machine asks for its duplicate.
 	maxAsked = 5
 )
@@ -72,7 +75,7 @@ func (m *memory) note(found string, now time.Time, patience time.Duration) strin
 }
 
 // Find returns the address at which another machine runs as this node, or "". view is the stored state of the stopped
-// node. Find asks at the recorded address, and asks other nodes, for up to three seconds. The other machine learns of
+// node. Find asks at the recorded address, and asks other nodes, which can take some seconds. The other machine learns of
 // this one. Find writes nothing. The node's port must stay closed while the result is not empty.
 //
 // Once this process has seen a duplicate, Find returns it until it has been silent for longer than a restart takes.
@@ -154,7 +157,10 @@ func (s search) find(ctx context.Context, address string) string {
 // probe reports whether another agent runs as this node at an address.
 func (s search) probe(ctx context.Context, address string) (uptime time.Duration, ok bool) {
 	r, err := call(ctx, clientConfig(s.credentials, s.id), address, query{Instance: s.instance}, probeTimeout)
-	return r.Uptime, err == nil && r.Instance != s.instance
+	if errors.Is(err, errSlow) {
+		r, err = call(ctx, clientConfig(s.credentials, s.id), address, query{Instance: s.instance}, busyTimeout)
+	}
+	return r.Uptime, occupantOf(r, err, s.instance) == otherAgent
 }
 
 // opinion is the response of another node. Its Revision is 0 if there is none.

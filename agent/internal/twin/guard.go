@@ -41,18 +41,11 @@ type Guard struct {
 	began  time.Time
 	voters []member.Peer // the other voters at the start
 
-	admitted sync.Map // the last admission of each node, by server id
+	admissions sync.Map // an *admission for each node, by server id
 
 	duplicates calls // machines with the id of this node
 	strangers  calls // nodes of another cluster that call this node by its name
 	namesakes  calls // nodes of other clusters that answer in place of ours
-}
-
-// admission is a machine that may act as a node while the log has the recorded address for that node.
-type admission struct {
-	instance string
-	from     netip.Addr
-	recorded string
 }
 
 // NewGuard returns the Guard for a port that opens now.
@@ -97,25 +90,12 @@ func (g *Guard) Admit(ctx context.Context, c *tls.Conn, id string, offered []str
 	if !known { // the protocol's server refuses it, and says why
 		return true, false
 	}
-	next := admission{instance: instance, from: from, recorded: node.Address}
-	if last, _ := g.admitted.Load(id); last == next {
-		return true, false
-	}
-	if g.runsElsewhere(ctx, id, next, query{}) {
-		return false, false
-	}
-	v, _ := g.admitted.Swap(id, next)
-	last, had := v.(admission)
-	return true, had && last.instance != instance && last.from != from
-}
-
-// runsElsewhere reports whether another agent than the caller answers at the recorded address. That agent gets q.
-func (g *Guard) runsElsewhere(ctx context.Context, id string, caller admission, q query) bool {
-	if caller.recorded == "" || hostOf(caller.recorded) == caller.from {
-		return false
-	}
-	r, err := call(ctx, clientConfig(g.Credentials, id), caller.recorded, q, probeTimeout)
-	return err == nil && r.Instance != caller.instance
+	v, _ := g.admissions.LoadOrStore(id, new(admission))
+	a, _ := v.(*admission)
+	return a.admit(caller{instance: instance, from: from, recorded: node.Address}, func() occupant {
+		r, err := call(ctx, clientConfig(g.Credentials, id), node.Address, query{}, probeTimeout)
+		return occupantOf(r, err, instance)
+	})
 }
 
 // serve answers one query. After an error the caller gets no response.
@@ -132,7 +112,7 @@ func (g *Guard) respond(ctx context.Context, q query, id string, from netip.Addr
 	if !open || q.Instance == "" || q.Instance == r.Instance {
 		return r
 	}
-	caller, isNode := view.NodeByServer(id)
+	node, isNode := view.NodeByServer(id)
 	switch {
 	case !isNode:
 	case id == g.ServerID:
@@ -141,10 +121,14 @@ func (g *Guard) respond(ctx context.Context, q query, id string, from netip.Addr
 		g.duplicates.add(q.From.WithZone("").String(), time.Now())
 	default:
 		r.Epoch = view.Recovery().Epoch
-		r.Revision = caller.Revision
+		r.Revision = node.Revision
+		if hostOf(node.PeerAddress) == from {
+			break
+		}
 		q.From = from
-		if g.runsElsewhere(ctx, id, admission{instance: q.Instance, from: from, recorded: caller.PeerAddress}, q) {
-			r.Duplicate = caller.PeerAddress
+		there, err := call(ctx, clientConfig(g.Credentials, id), node.PeerAddress, q, probeTimeout)
+		if occupantOf(there, err, q.Instance) == otherAgent {
+			r.Duplicate = node.PeerAddress
 		}
 	}
 	return r

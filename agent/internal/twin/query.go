@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/tls"
 	"encoding/json"
+	"errors"
 	"io"
 	"net"
 	"net/netip"
@@ -24,6 +25,9 @@ const (
 	// relayTimeout is how long a node may take to probe for another one.
 	relayTimeout = 2 * probeTimeout
 )
+
+// errSlow says that a server has accepted the connection, but has not answered in time.
+var errSlow = errors.New("the server does not answer")
 
 type query struct {
 	// Instance is that of the agent that looks for its duplicate. If it is empty, the caller wants only the callee's.
@@ -59,6 +63,11 @@ func call(ctx context.Context, config *tls.Config, address string, q query, time
 		return r, err
 	}
 	defer tcp.Close()
+	defer func() {
+		if err != nil && ctx.Err() != nil {
+			err = errSlow
+		}
+	}()
 	defer context.AfterFunc(ctx, func() { tcp.Close() })()
 	secure := tls.Client(greeting.Skip(tcp), config)
 	if err := secure.HandshakeContext(ctx); err != nil {
@@ -72,6 +81,19 @@ func call(ctx context.Context, config *tls.Config, address string, q query, time
 	}
 	err = receive(secure, &r)
 	return r, err
+}
+
+// occupantOf interprets the result of a call for the agent with an instance.
+func occupantOf(r response, err error, instance string) occupant {
+	switch {
+	case errors.Is(err, errSlow):
+		return unclear
+	case err != nil:
+		return nobody
+	case r.Instance == instance:
+		return sameAgent
+	}
+	return otherAgent
 }
 
 func receive(from io.Reader, message any) error {

@@ -111,7 +111,10 @@ func TestPortRefusesACloneWhileTheOriginalRuns(t *testing.T) {
 		t.Errorf("the original, from its second address: %v", err)
 	}
 	original.stop()
-	if err := s.connect(clone, leader.address, "1"); err != nil {
+	if s.connect(clone, leader.address, "1") == nil {
+		t.Error("the clone is admitted while the original may only restart")
+	}
+	if err := s.connect(clone, s.boot("voter", "3").address, "3"); err != nil {
 		t.Errorf("the node has moved: %v", err)
 	}
 }
