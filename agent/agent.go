@@ -21,7 +21,10 @@ import (
 // Run runs an agent until ctx ends or a part of it fails. Programs, maps and links stay pinned, so traffic
 // and policy go on after it.
 func Run(ctx context.Context, cfg Config) error {
-	p := process{portOptional: cfg.portIsOptional()}
+	p := process{portOptional: cfg.portIsOptional(), named: cfg.Node != "", waits: func() {}}
+	if cfg.Waits != nil {
+		p.waits = sync.OnceFunc(cfg.Waits)
+	}
 	if err := cfg.normalize(); err != nil {
 		return err
 	}
@@ -40,6 +43,11 @@ func Run(ctx context.Context, cfg Config) error {
 		err := run(parts, cfg, p, restart)
 		p.change, _ = errors.AsType[*heal.Change](context.Cause(parts))
 		restart(nil)
+		p.newRole = errors.Is(err, member.ErrNewRole)
+		if p.needsSpace = cfg.hasRun() && join.DiskCaused(cfg.StateDir, err); p.needsSpace && ctx.Err() == nil {
+			cfg.Logger.Error("the agent cannot write to its state directory, and waits for the disk", "error", err)
+			continue
+		}
 		if errors.Is(err, member.ErrRemoved) { // the node's own log may not say so
 			err = errors.Join(err, l2.Silence(cfg.BPFRoot), dismiss.Speaker(link.FolderOf(cfg.Socket)))
 		}
@@ -62,11 +70,14 @@ func Run(ctx context.Context, cfg Config) error {
 
 // process has what stays while the parts of an agent start again.
 type process struct {
-	socket       *apiSocket
-	ready        func() // reports that the node enforces policy and answers calls
-	portOptional bool   // see Config.portIsOptional
-	mapSizes     map[string]uint32
-	fixedRanges  []netip.Prefix // those of the settings, not of the orchestrator
-	removed      bool           // the cluster has removed this node
-	change       *heal.Change   // the epoch that the node enters; nil: it stays in its own
+	socket              *apiSocket
+	ready               func() // reports that the node enforces policy and answers calls
+	portOptional        bool   // see Config.portIsOptional
+	waits               func() // see Config.Waits
+	named               bool   // a setting has given the node's name
+	newRole, needsSpace bool   // see join.Config
+	mapSizes            map[string]uint32
+	fixedRanges         []netip.Prefix // those of the settings, not of the orchestrator
+	removed             bool           // the cluster has removed this node
+	change              *heal.Change   // the epoch that the node enters; nil: it stays in its own
 }

@@ -76,9 +76,10 @@ type Config struct {
 
 	// Cluster is the cluster's name; empty: the name in the state directory, or DefaultCluster for a new one.
 	Cluster string
-	Node    string
+	// Node is the node's name; empty: the stored one, or the hostname for a new node.
+	Node string
 
-	// Join is the address of a node in the cluster that this machine should join, with Token. A machine that
+	// Join has addresses, separated by commas, of nodes in the cluster that this machine should join, with Token. A machine that
 	// has joined needs no Token, and looks at Join only for a voter that has got another address. If the machine was a cluster of its own and has endpoints, Reset disconnects
 	// them and moves the old log to another folder.
 	Join, Token string
@@ -235,6 +236,8 @@ type Config struct {
 	Logger  *slog.Logger
 	// Ready, if set, is closed when the node enforces policy and the API answers.
 	Ready chan<- struct{}
+	// Waits, if set, is called once if the start needs the network or an operator. Stored policies are in force by then.
+	Waits func()
 }
 
 // UI is an address for browsers. On the loopback address the page uses HTTP, on all others HTTPS. The
@@ -391,7 +394,7 @@ func (c *Config) check() error {
 	refuse(!c.EnableIPv4 && !c.EnableIPv6, "enable-ipv4, enable-ipv6: both are off; endpoints need one")
 	refuse(c.IPv4Range.IsValid() && (!c.IPv4Range.Addr().Is4() || c.IPv4Range.Bits() > 30), "ipv4-range: %s; give an IPv4 prefix, at most /30", c.IPv4Range)
 	refuse(c.IPv6Range.IsValid() && (c.IPv6Range.Addr().Is4() || c.IPv6Range.Bits() > 126), "ipv6-range: %s; give an IPv6 prefix, at most /126", c.IPv6Range)
-	refuse(c.Join == "" && c.Token != "" || c.Join != "" && c.Token == "" && !c.hasRun(), "join, token: give both or none; `varve token create` on a node of the cluster prints both")
+	refuse(c.Join == "" && c.Token != "" || c.Join != "" && c.Token == "" && !c.hasRun() && !join.IsShared(c.Join, c.ClusterAddress), "join, token: give both or none; `varve token create` on a node of the cluster prints both")
 	if c.ClusterAddress != ClusterAddressOff {
 		if _, _, err := net.SplitHostPort(c.ClusterAddress); err != nil {
 			errs = append(errs, fmt.Errorf("cluster-address: %q; give a port such as %s, an address with one, or %s", c.ClusterAddress, DefaultClusterAddress, ClusterAddressOff))

@@ -3,7 +3,6 @@ package agent
 import (
 	"context"
 	"errors"
-	"io/fs"
 	"net"
 	"net/netip"
 
@@ -13,47 +12,38 @@ import (
 	"github.com/varve-net/varve/agent/internal/self"
 	"github.com/varve-net/varve/cluster"
 	"github.com/varve-net/varve/cluster/member"
-	"github.com/varve-net/varve/dataplane"
-	"github.com/varve-net/varve/internal/feature/bgp/link"
 	"github.com/varve-net/varve/internal/feature/epoch"
 	"github.com/varve-net/varve/log/raftlog"
 )
 
 // join finds out which node of which cluster this machine is.
-func (s start) join(ctx context.Context, cfg Config) (m machine, err error) {
-	own, err := cluster.LoadIdentity(cfg.StateDir)
-	if errors.Is(err, fs.ErrNotExist) {
-		own, err = cluster.Identity{}, nil
-	}
-	if err != nil {
-		return m, err
-	}
-	kernel := dataplane.Config{PinDir: cfg.BPFRoot, HostRecord: HostRecord(cfg.StateDir)}
+func (s start) join(ctx context.Context, cfg Config, j join.Config, stored *join.Stored) (m machine, err error) {
 	if s.change != nil && s.change.Former {
-		former := join.Config{StateDir: cfg.StateDir, DNSSocket: cfg.DNSSocket, Speaker: link.FolderOf(cfg.Socket), Kernel: kernel, Logger: cfg.Logger}
-		if err := former.LeaveFormerCluster(ctx, own); err != nil {
+		if err := j.LeaveFormerCluster(ctx, stored.ID); err != nil {
 			return m, err
 		}
-		own, s.change = cluster.Identity{}, nil
+		stored, s.change, j.Change = j.Read(ctx), nil, nil
+	}
+	if cfg.Orchestrator != nil && stored.Known && !s.named {
+		cfg.Node = stored.ID.Node
 	}
 	m = machine{Config: cfg, start: s, id: cluster.Identity{Cluster: cfg.Cluster, Node: cfg.Node}, chooser: new(hostnet.Chooser)}
 	if cfg.Orchestrator != nil {
-		if m.Config, m.description, err = s.askOrchestrator(ctx, cfg, own.Node == "" || s.removed); err != nil {
+		if m.Config, m.description, err = s.askOrchestrator(ctx, cfg, !stored.Known || s.removed); err != nil {
 			return m, err
 		}
 	}
-	m.id, err = join.Identity(ctx, join.Config{
-		StateDir: m.StateDir, DNSSocket: m.DNSSocket, Kernel: kernel,
-		Cluster: m.Cluster, Node: m.Node, Join: m.Join, Token: m.Token, Reset: m.Reset, Archive: m.Archive,
-		NoPort: m.ClusterAddress == ClusterAddressOff, Worker: m.Worker,
-		Orchestrated: m.Orchestrator != nil, Registry: m.registry(), Invitation: (*join.Invitation)(m.invitation),
-		Removed: s.removed, Change: s.change, Request: func() member.JoinRequest { return m.joinRequest(m.finder()) },
-		Speaker: link.FolderOf(m.Socket), FindMissing: m.findMissing, AwaitOperator: m.awaitOperator, OnWait: s.met.NotReady, Logger: m.Logger,
-	}, own)
-	if err != nil {
+	j.Node, j.Worker, j.Registry, j.Invitation = m.Node, m.Worker, m.registry(), (*join.Invitation)(m.invitation)
+	j.Request = func() member.JoinRequest { return m.joinRequest(m.finder()) }
+	j.AwaitOperator, j.OnWait = m.awaitOperator, s.met.NotReady
+	m.id, m.decision, err = join.Identity(ctx, j, stored)
+	if err = errors.Join(err, j.Release()); err != nil {
 		return m, err
 	}
-	m.Cluster, m.votes = m.id.Cluster, member.Votes(m.StateDir)
+	if m.Node != m.id.Node {
+		m.Logger.Info("the hostname has changed, and the node keeps its stored name", "hostname", m.Node, "node", m.id.Node)
+	}
+	m.Cluster, m.Node, m.votes = m.id.Cluster, m.id.Node, member.Votes(m.StateDir)
 	if m.Config, err = withOldDefaults(m.Config); err != nil {
 		return m, err
 	}

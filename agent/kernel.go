@@ -21,15 +21,21 @@ import (
 	"github.com/varve-net/varve/endpoint"
 )
 
+func (c *Config) kernelConfig(mapSizes map[string]uint32) dataplane.Config {
+	return dataplane.Config{
+		PinDir: c.BPFRoot, MapSizes: mapSizes, EnableIPv4: c.EnableIPv4, EnableIPv6: c.EnableIPv6, Encrypted: c.Encryption != nil, Master: c.IPVLANMaster,
+		BBR: c.BBR, BBRHostOnly: c.BBRHostOnly,
+		NewFlowEvents: true, MaglevPlaces: c.MaglevPlaces, Lifetimes: c.Lifetimes, HostRecord: HostRecord(c.StateDir), Logger: c.Logger,
+	}
+}
+
 // loadKernel starts to load the datapath. The result waits for it.
 func (m machine) loadKernel() func() (*dataplane.Dataplane, error) {
 	loaded := inBackground(func() (*dataplane.Dataplane, error) {
 		defer gc.MapsLoaded()
-		return dataplane.Load(dataplane.Config{
-			PinDir: m.BPFRoot, MapSizes: m.mapSizes, EnableIPv4: m.EnableIPv4, EnableIPv6: m.EnableIPv6, Encrypted: m.Encryption != nil, Master: m.IPVLANMaster,
-			BBR: m.BBR, BBRHostOnly: m.BBRHostOnly,
-			NewFlowEvents: true, MaglevPlaces: m.MaglevPlaces, Lifetimes: m.Lifetimes, Owner: m.id.ServerID, HostRecord: HostRecord(m.StateDir), Logger: m.Logger,
-		})
+		c := m.kernelConfig(m.mapSizes)
+		c.Owner = m.id.ServerID
+		return dataplane.Load(c)
 	})
 	m.parts.OnClose(func() error {
 		if kernel, err := loaded(); err == nil { // else openKernel has returned the error

@@ -2,12 +2,15 @@ package agent
 
 import (
 	"context"
+	"errors"
 	"iter"
 	"path/filepath"
 	"time"
 
 	"github.com/hashicorp/raft"
 
+	"github.com/varve-net/varve/agent/internal/boot"
+	"github.com/varve-net/varve/agent/internal/join"
 	"github.com/varve-net/varve/agent/internal/part"
 	"github.com/varve-net/varve/cluster/member"
 	"github.com/varve-net/varve/cluster/port"
@@ -90,6 +93,10 @@ func (m machine) replicate(ctx context.Context, network *network, c raftlog.Conf
 	if !m.votes {
 		source = stream.NewSource(stream.Config{Dial: network.peers.DialLog, Own: &network.latest, Logger: m.Logger})
 		m.parts.OnClose(func() error { source.Close(); return nil })
+		if m.decision.Step == boot.Fetch {
+			m.Logger.Warn(m.decision.Reason)
+			defer join.Config{AwaitOperator: m.awaitOperator, Logger: m.Logger}.AnswerWith(ctx, errors.New(m.decision.Reason), 0)()
+		}
 		l, err = raftlog.Follow(ctx, c, source)
 		return l, source, err
 	}

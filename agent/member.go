@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/varve-net/varve/agent/internal/join"
 	"github.com/varve-net/varve/agent/internal/owners"
 	"github.com/varve-net/varve/agent/internal/part"
 	"github.com/varve-net/varve/agent/internal/reach"
@@ -77,7 +78,11 @@ func (n node) serveOthers(c *membership, api *server.Server) error {
 		return nil
 	}
 	n.parts.Go(func(ctx context.Context) { c.Rotator.Run(ctx, n.log.Changed, n.port.DropUntrusted) })
-	for _, address := range []func() string{func() string { return n.Join }, n.peers.MovedLeader} {
+	places := []func() string{n.peers.MovedLeader}
+	for _, address := range join.Addresses(n.Join) {
+		places = append(places, func() string { return address })
+	}
+	for _, address := range places {
 		n.parts.Go(func(ctx context.Context) { reconnect.Locate(ctx, n.port, address, c.reporter.Err, n.Logger) })
 	}
 	n.parts.Go(func(ctx context.Context) { member.DropRemoved(ctx, n.log, n.port.Drop) })

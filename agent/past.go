@@ -1,7 +1,6 @@
 package agent
 
 import (
-	"cmp"
 	"context"
 
 	"golang.org/x/sync/errgroup"
@@ -14,7 +13,6 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/feature/epoch"
 	"github.com/varve-net/varve/log"
-	"github.com/varve-net/varve/log/raftlog"
 	"github.com/varve-net/varve/past"
 	"github.com/varve-net/varve/server"
 )
@@ -33,9 +31,6 @@ type trustedReplica struct {
 
 // checkPast waits until the log can be trusted, and then lets the node vote.
 func (m machine) checkPast(ctx context.Context, r *replica) (t trustedReplica, err error) {
-	if err := m.markReleasedBackup(r.log); err != nil {
-		return t, err
-	}
 	t = trustedReplica{replica: r, stateChecked: m.compareState(ctx, r)}
 	if t.witnesses, err = signer.OpenWitnesses(m.StateDir, m.WitnessFile); err != nil {
 		return t, err
@@ -76,22 +71,12 @@ func (m machine) beginDueEpoch(ctx context.Context, config backup.Config) error 
 }
 
 // findMissing is for [join.Config].
-func (m machine) findMissing(ctx context.Context, id cluster.Identity, p *past.Past, view fsm.View) (backup.Missing, error) {
-	witnesses, err := signer.OpenWitnesses(m.StateDir, m.WitnessFile)
+func (c Config) findMissing(ctx context.Context, id cluster.Identity, p *past.Past, view fsm.View) (backup.Missing, error) {
+	witnesses, err := signer.OpenWitnesses(c.StateDir, c.WitnessFile)
 	if err != nil {
 		return backup.Missing{}, err
 	}
-	return backup.FindMissing(ctx, backup.Config{Identity: id, BPFRoot: m.BPFRoot, Past: p, Witnesses: witnesses}, view)
-}
-
-// markReleasedBackup notices the log of a release's backup in the state directory of one of several voters. Such a log
-// has no mark, but its Raft has one member without an address. The error makes the parts start again.
-func (m machine) markReleasedBackup(l *raftlog.Log) error {
-	if members := l.Members(); len(members) != 1 || members[0].Address != m.id.ServerID || member.Alone(m.StateDir, m.id.ServerID) {
-		return nil
-	}
-	copied := epoch.Copy{Revision: l.View().Revision()}
-	return cmp.Or(copied.Save(m.StateDir), member.ErrNewRole)
+	return backup.FindMissing(ctx, backup.Config{Identity: id, BPFRoot: c.BPFRoot, Past: p, Witnesses: witnesses}, view)
 }
 
 // compareState starts [backup.CheckState], which runs while the datapath is loaded. A node that does not vote computes
@@ -117,6 +102,7 @@ func (m machine) awaitOperator(ctx context.Context, why error, head, newest log.
 	if err != nil {
 		return "", err
 	}
+	m.waits()
 	by, err := server.AwaitBackup(ctx, server.Config{
 		Listener: listener, Group: m.Group, ReaderGroup: m.ReaderGroup, RestoreGroup: m.RestoreGroup, Logger: m.Logger,
 	}, why, head, newest)

@@ -24,7 +24,7 @@ func (m machine) readOwnRecord(ctx context.Context, network *network, r trustedR
 	if err != nil {
 		return none, err
 	}
-	if m.Join != "" && m.Token == "" && !hasOtherNodes(view, m.Node) {
+	if m.Join != "" && m.Token == "" && !join.IsShared(m.Join, m.ClusterAddress) && !hasOtherNodes(view, m.Node) {
 		return none, fmt.Errorf("%w: join: this machine is a cluster of its own, so it needs --token; `varve token create` on a node of the other cluster prints one", ErrConfig)
 	}
 	n := node{m, network, r, watcher}

@@ -32,8 +32,9 @@ func mapSizes(cfg *Config) map[string]uint32 {
 
 // hasRun reports whether the state directory belongs to a node already.
 func (c *Config) hasRun() bool {
-	_, err := os.Stat(filepath.Join(c.StateDir, cluster.IdentityFile))
-	return err == nil
+	_, identity := os.Stat(filepath.Join(c.StateDir, cluster.IdentityFile))
+	_, history := os.Stat(filepath.Join(c.StateDir, "log", "history"))
+	return identity == nil || history == nil
 }
 
 // listenOptions returns the options for all addresses in the settings. A node that has run before starts before the

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/varve-net/varve/agent/internal/boot"
 	"github.com/varve-net/varve/agent/internal/gc"
 	"github.com/varve-net/varve/agent/internal/heal"
 	"github.com/varve-net/varve/agent/internal/hostnet"
@@ -23,10 +24,14 @@ func run(ctx context.Context, cfg Config, p process, restart func(error)) (err e
 	s := start{process: p, parts: new(part.Set), began: time.Now(), listen: cfg.listenOptions()}
 	defer func() { err = errors.Join(err, s.parts.Close()) }()
 	s.parts.Go(gc.Start())
+	settings, stored, err := s.enforceStored(ctx, cfg)
+	if err != nil {
+		return err
+	}
 	if s.met, err = openMetrics(cfg, s.parts); err != nil {
 		return err
 	}
-	m, err := s.join(ctx, cfg)
+	m, err := s.join(ctx, cfg, settings, stored)
 	if err != nil {
 		return err
 	}
@@ -103,10 +108,11 @@ type machine struct {
 	Config
 	start
 	description
-	id      cluster.Identity
-	votes   bool // this node replicates the log with Raft; if false, it follows the voters
-	epoch   epoch.File
-	chooser *hostnet.Chooser
+	id       cluster.Identity
+	votes    bool // this node replicates the log with Raft; if false, it follows the voters
+	epoch    epoch.File
+	decision boot.Decision
+	chooser  *hostnet.Chooser
 }
 
 // node is a machine that has its log. Its Config is complete.

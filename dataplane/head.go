@@ -33,26 +33,33 @@ type Head struct {
 // ReadHead returns the newest revision that the kernel enforced for an owner
 // (Config.Owner). It returns the zero Head if none is known, for example after a reboot.
 func ReadHead(pinDir, owner string) (Head, error) {
-	m, err := ebpf.LoadPinnedMap(filepath.Join(pinDir, headPin), &ebpf.LoadPinOptions{ReadOnly: true})
-	if errors.Is(err, fs.ErrNotExist) {
-		return Head{}, nil
+	b, err := readHead(pinDir)
+	if b == nil || [32]byte(b[48:headSize]) != ownerBytes(owner) {
+		return Head{}, err
 	}
-	if err != nil {
-		return Head{}, fmt.Errorf("pinned map %s: %w", headPin, err)
-	}
-	defer m.Close()
-	b, err := m.LookupBytes(uint32(0))
-	if err != nil {
-		return Head{}, fmt.Errorf("pinned map %s: %w", headPin, err)
-	}
+	return Head{Revision: log.Revision(binary.LittleEndian.Uint64(b)), TimeNS: int64(binary.LittleEndian.Uint64(b[8:])), Chain: log.Hash(b[16:48])}, nil
+}
+
+// readHead returns the value of the map; nil: it is missing, or has the layout of another version.
+func readHead(pinDir string) ([]byte, error) {
+	b, err := lookupPinned(pinDir, headPin, uint32(0))
 	if len(b) != headSize {
-		return Head{}, nil // of a version with another layout
+		return nil, err
 	}
-	h := Head{Revision: log.Revision(binary.LittleEndian.Uint64(b)), TimeNS: int64(binary.LittleEndian.Uint64(b[8:])), Chain: log.Hash(b[16:48])}
-	if [32]byte(b[48:headSize]) != ownerBytes(owner) {
-		return Head{}, nil
+	return b, nil
+}
+
+// lookupPinned returns nil if the map or the key is missing.
+func lookupPinned(pinDir, name string, key any) (value []byte, _ error) {
+	m, err := ebpf.LoadPinnedMap(filepath.Join(pinDir, name), &ebpf.LoadPinOptions{ReadOnly: true})
+	if err == nil {
+		defer m.Close()
+		value, err = m.LookupBytes(key)
 	}
-	return h, nil
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("pinned map %s: %w", name, err)
+	}
+	return value, nil
 }
 
 func ownerBytes(owner string) (b [32]byte) {

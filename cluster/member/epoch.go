@@ -98,8 +98,8 @@ func catchUp(stateDir string, f epoch.File) error {
 	}
 	err := errors.Join(
 		setVotes(stateDir, false),
-		writeVoters(filepath.Join(stateDir, VotersFile), voters),
-		os.WriteFile(filepath.Join(stateDir, joinedFile), nil, 0o640),
+		WriteVoters(filepath.Join(stateDir, VotersFile), voters),
+		os.WriteFile(filepath.Join(stateDir, JoinedFile), nil, 0o640),
 	)
 	if err == nil {
 		err = epoch.EndCopyAndFollow(stateDir)

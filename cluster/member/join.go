@@ -166,8 +166,8 @@ func (j *Joined) Save(stateDir string) error {
 	}
 	err := errors.Join(
 		setVotes(stateDir, false),
-		writeVoters(filepath.Join(stateDir, VotersFile), j.voters),
-		os.WriteFile(filepath.Join(stateDir, joinedFile), nil, 0o640),
+		WriteVoters(filepath.Join(stateDir, VotersFile), j.voters),
+		os.WriteFile(filepath.Join(stateDir, JoinedFile), nil, 0o640),
 	)
 	if err == nil { // a voter of an older epoch must never have these
 		err = trust.Save(filepath.Join(stateDir, CredentialsFile), j.credentials)

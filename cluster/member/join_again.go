@@ -68,7 +68,7 @@ func DropUnfinishedJoin(stateDir string) error {
 	if !has(JoinSeedFile) || has(cluster.IdentityFile) || has("log") {
 		return nil
 	}
-	return removeFiles(stateDir, CredentialsFile, VotersFile, workerFile, joinedFile)
+	return removeFiles(stateDir, CredentialsFile, VotersFile, WorkerFile, JoinedFile)
 }
 
 // removeFiles removes those of the files that exist.

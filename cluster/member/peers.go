@@ -73,7 +73,7 @@ const VotersFile = "voters.json"
 
 // OpenPeers reads the list of voters in a state directory. self is the id of this node.
 func OpenPeers(stateDir, self string, dial Dial, state *raftlog.Latest) (*Peers, error) {
-	voters, err := readVoters(stateDir)
+	voters, err := ReadVoters(stateDir)
 	if err != nil {
 		return nil, err
 	}
@@ -300,7 +300,7 @@ func (p *Peers) save() error {
 	if slices.Equal(voters, p.saved) {
 		return nil
 	}
-	if err := writeVoters(p.path, voters); err != nil {
+	if err := WriteVoters(p.path, voters); err != nil {
 		return err
 	}
 	p.saved = voters
@@ -349,7 +349,8 @@ func (p *Peers) nextLeader() <-chan struct{} {
 	return p.leaderChanged
 }
 
-func readVoters(stateDir string) (voters []Peer, err error) {
+// ReadVoters reads [VotersFile], which may be missing.
+func ReadVoters(stateDir string) (voters []Peer, err error) {
 	path := filepath.Join(stateDir, VotersFile)
 	b, err := os.ReadFile(path)
 	if err == nil {
@@ -363,11 +364,12 @@ func readVoters(stateDir string) (voters []Peer, err error) {
 
 // Alone returns whether the list in a state directory has no server other than id.
 func Alone(stateDir, id string) bool {
-	voters, err := readVoters(stateDir)
+	voters, err := ReadVoters(stateDir)
 	return err == nil && !slices.ContainsFunc(voters, func(v Peer) bool { return v.ID != id })
 }
 
-func writeVoters(path string, voters []Peer) error {
+// WriteVoters replaces the [VotersFile] at a path.
+func WriteVoters(path string, voters []Peer) error {
 	return durable.Replace(path, 0o640, func(w io.Writer) error {
 		e := json.NewEncoder(w)
 		e.SetIndent("", "  ")

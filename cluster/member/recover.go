@@ -40,7 +40,7 @@ func OpenSurvivor(stateDir string) (*Survivor, error) {
 	if err != nil {
 		return nil, err
 	}
-	voters, err := readVoters(stateDir)
+	voters, err := ReadVoters(stateDir)
 	if err != nil {
 		return nil, err
 	}
@@ -122,9 +122,9 @@ func (s *Survivor) saveAsOnlyVoter(address string, lost bool) error {
 			return err
 		}
 	}
-	err := writeVoters(path(VotersFile), []Peer{{ID: s.ServerID, Name: s.Node, Address: address}})
+	err := WriteVoters(path(VotersFile), []Peer{{ID: s.ServerID, Name: s.Node, Address: address}})
 	if err == nil && (lost || s.copied == nil) { // so that the agent ignores --join in a unit file, which names the lost cluster
-		err = os.WriteFile(path(joinedFile), nil, 0o640)
+		err = os.WriteFile(path(JoinedFile), nil, 0o640)
 	}
 	if err != nil {
 		return err

@@ -28,26 +28,26 @@ var ErrNewRole = errors.New("this node has another role now")
 const (
 	AuthorityFile   = "authority.pem" // only voters have it
 	CredentialsFile = "node.pem"
-	workerFile      = "follows" // exists if the node follows the log instead of replicating it
-	joinedFile      = "joined"  // exists if the node has joined its cluster, instead of starting it
+	WorkerFile      = "follows" // exists if the node follows the log instead of replicating it
+	JoinedFile      = "joined"  // exists if the node has joined its cluster, instead of starting it
 )
 
 // Votes returns whether the node of a state directory replicates the log with Raft.
 func Votes(stateDir string) bool {
-	_, err := os.Stat(filepath.Join(stateDir, workerFile))
+	_, err := os.Stat(filepath.Join(stateDir, WorkerFile))
 	return errors.Is(err, fs.ErrNotExist)
 }
 
 // MayJoin returns whether a machine may join another cluster: it has started its own, and is still the only
 // node. A machine that has joined a cluster stays there, even if the other nodes are gone.
 func MayJoin(stateDir, id string) bool {
-	_, err := os.Stat(filepath.Join(stateDir, joinedFile))
+	_, err := os.Stat(filepath.Join(stateDir, JoinedFile))
 	return errors.Is(err, fs.ErrNotExist) && Alone(stateDir, id)
 }
 
 // setVotes changes the role for the next start of the agent's parts.
 func setVotes(stateDir string, votes bool) error {
-	path := filepath.Join(stateDir, workerFile)
+	path := filepath.Join(stateDir, WorkerFile)
 	if !votes {
 		return os.WriteFile(path, nil, 0o640)
 	}

@@ -90,7 +90,7 @@ func TestReportsDoNotWaitForTheDisk(t *testing.T) {
 			testwait.True(t, "reports while the disk hangs", func() bool { return leader.reports.Load() >= 3 })
 			thaw()
 			testwait.True(t, "the voters and the new certificate on the disk", func() bool {
-				voters, _ := readVoters(d.StateDir)
+				voters, _ := ReadVoters(d.StateDir)
 				key, err := d.renewalKey()
 				return len(voters) == 3 && key == nil && err == nil
 			})

@@ -24,7 +24,7 @@ const (
 	proxy   = `dns/(rules|failure|seed|starting\.lock|journal` + journal + `|(log|requests)/(dns(\.1|\.next)?\.jsonl)?)?`
 	backup  = `identity\.json|made-by-varve-log-backup|keys/((authority|node)\.pem|signing\.key)?|log(\.new)?/` + log
 	state   = backup + `|` + proxy + `|facts` + journal + `|flows/(` + number + `\.flows)?|tables-[01]\.digests|heads(-of-others)?|` +
-		`(epoch|gaps|host|jetstream|owner|pins|upgrade|voters|vocabularies)\.json|(authority|node)\.pem|signing\.key(\.next)?|archive-in-use|follows|joined|join\.seed|port-opened|defaults-of-0b9c3835`
+		`(epoch|gaps|host|jetstream|owner|pins|upgrade|voters|vocabularies)\.json|(authority|node)\.pem|signing\.key(\.next)?|archive-in-use|create|follows|joined|join\.seed|port-opened|defaults-of-0b9c3835`
 )
 
 // The kinds of directories.
@@ -41,6 +41,9 @@ var (
 
 // layout also accepts the suffix of a file that package durable is still writing.
 func layout(paths string) Layout { return Layout{regexp.MustCompile(`^(` + paths + `)(\.new)?$`)} }
+
+// Has reports whether varve writes the file with this relative path.
+func (l Layout) Has(path string) bool { return l.paths.MatchString(path) }
 
 // split returns the paths in dir, relative to it. own has a folder before its content. others does not have the
 // content of its folders. A missing directory is empty. Links in it are not followed, and varve writes none.

@@ -255,7 +255,7 @@ func (l *Log) checkContinuity(index uint64) error {
 	if err := s.GetLog(last, &entry); err != nil {
 		return err
 	}
-	term, err := l.files.stable.GetUint64([]byte("CurrentTerm"))
+	term, err := l.files.stable.GetUint64([]byte(keyTerm))
 	if err != nil {
 		return err
 	}

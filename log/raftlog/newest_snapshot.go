@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
 
 	"github.com/hashicorp/raft"
 
@@ -97,7 +98,7 @@ func (s checksumSink) Close() error {
 }
 
 // verifyMetaChecksum accepts a snapshot without a checksum: an older version wrote it, or a crash
-// came first.
+// came first. A checksum that was cut short must agree as far as it goes.
 func verifyMetaChecksum(dir string) error {
 	want, err := os.ReadFile(filepath.Join(dir, checksumFile))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -107,7 +108,7 @@ func verifyMetaChecksum(dir string) error {
 		return err
 	}
 	got, err := metaChecksum(dir)
-	if err == nil && got != string(want) {
+	if err == nil && !strings.HasPrefix(got, string(want)) {
 		err = &log.CorruptError{What: fmt.Sprintf("%s does not match %s; restore the directory from a copy", filepath.Join(dir, metaFile), checksumFile)}
 	}
 	return err

@@ -73,7 +73,7 @@ func becomeOnlyMember(config Config) (err error) {
 	if err := l.checkContinuity(newest.Index); err != nil {
 		return err
 	}
-	entries, stable, termKey := l.files.entries, l.files.stable, []byte("CurrentTerm")
+	entries, stable, termKey := l.files.entries, l.files.stable, []byte(keyTerm)
 	last, err := entries.LastIndex()
 	if err != nil {
 		return err

@@ -39,8 +39,8 @@ type store struct {
 	running atomic.Bool
 }
 
-// keyVote is the key under which Raft stores the term of its last vote.
-const keyVote = "LastVoteTerm"
+// The keys under which Raft stores its term, and the term of its last vote.
+const keyTerm, keyVote = "CurrentTerm", "LastVoteTerm"
 
 var errAbstains = errors.New("this server does not vote until it knows that its log is not an old copy")
 

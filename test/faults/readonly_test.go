@@ -67,8 +67,8 @@ func (d *disk) repair() {
 	d.mount()
 }
 
-// The disk becomes read-only while an agent runs. The next append must fail, and the agent must end with an
-// error that names the file and the reason. Policies must stay in force. After the repair, all acknowledged
+// The disk becomes read-only while an agent runs. The next append must fail, and the status must name
+// the disk. Policies must stay in force. After the repair, all acknowledged
 // events must be there.
 func TestDiskGoesReadOnly(t *testing.T) {
 	t.Parallel()
@@ -85,13 +85,17 @@ func TestDiskGoesReadOnly(t *testing.T) {
 	} else if ctx.Err() != nil {
 		t.Errorf("no answer: %v\n%s", err, a.log())
 	}
-	n.refused(a, "read-only file system", filepath.Join(n.state, "log"))
-	tr.goesOn("disk read only, agent gone")
-	n.refused(n.launch(), "read-only file system", n.state)
-	tr.goesOn("a second start refused")
+	n.waits(n.state + " is on a read-only file system")
+	tr.goesOn("disk read-only")
+	a.kill()
+	a = n.launch()
+	n.waits(n.state + " is on a read-only file system")
+	tr.goesOn("a second start")
 
 	d.repair()
-	n.start()
+	if !n.up(a) {
+		t.Fatalf("the agent has ended:\n%s", a.log())
+	}
 	if err := n.holds(acked); err != nil {
 		t.Errorf("on the repaired disk: %v", err)
 	}

@@ -16,6 +16,7 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/internal/testkit/testns"
+	"github.com/varve-net/varve/internal/testkit/testwait"
 )
 
 // guard is the test's policy, which allows only one client.
@@ -180,6 +181,15 @@ func (n *node) remount(flags uintptr) {
 	}
 }
 
+// waits returns when the agent says why it does not start.
+func (n *node) waits(words string) {
+	n.t.Helper()
+	testwait.True(n.t, "the status says "+words, func() bool {
+		_, err := n.client.Agent.Status(n.t.Context(), connect.NewRequest(&varvev1.StatusRequest{}))
+		return err != nil && strings.Contains(err.Error(), words)
+	})
+}
+
 func TestReadOnlyDiskAtStart(t *testing.T) {
 	t.Parallel()
 	n := newNode(t)
@@ -188,9 +198,12 @@ func TestReadOnlyDiskAtStart(t *testing.T) {
 	acked := n.appendMany("before", 5)
 	n.stop(a)
 	n.remount(unix.MS_RDONLY)
-	n.refused(n.launch(), "read-only file system", n.state)
+	a = n.launch()
+	n.waits(n.state + " is on a read-only file system")
 	n.remount(0)
-	n.start()
+	if !n.up(a) {
+		t.Fatalf("the agent has ended:\n%s", a.log())
+	}
 	if err := n.holds(acked); err != nil {
 		t.Error(err)
 	}

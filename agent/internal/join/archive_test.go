@@ -3,13 +3,10 @@ package join
 import (
 	"context"
 	"errors"
-	"log/slog"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/varve-net/varve/agent/internal/backup"
-	"github.com/varve-net/varve/cluster"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/feature/archive"
 	"github.com/varve-net/varve/internal/testkit/testwait"
@@ -40,10 +37,8 @@ func TestOneFirstNodeContinuesTheArchive(t *testing.T) {
 			writeArchive(t, releasedCopy(t, "n1", "n2", "n3"), dir)
 			start := func(node string) (c Config, says chan string, confirm chan struct{}, ended chan error) {
 				says, confirm, ended = make(chan string, 100), make(chan struct{}), make(chan error, 1)
-				c = Config{StateDir: t.TempDir(), Node: node, Archive: dir, OnWait: func(string) {}, Logger: slog.New(slog.DiscardHandler)}
-				c.FindMissing = func(context.Context, cluster.Identity, *past.Past, fsm.View) (backup.Missing, error) {
-					return backup.Missing{}, nil
-				}
+				c = machine(t, node)
+				c.Archive = dir
 				c.AwaitOperator = func(ctx context.Context, why error, _, known log.Revision) (string, error) {
 					says <- why.Error()
 					confirmed := confirm
@@ -58,7 +53,7 @@ func TestOneFirstNodeContinuesTheArchive(t *testing.T) {
 					}
 				}
 				go func() {
-					_, err := Identity(t.Context(), c, cluster.Identity{})
+					_, err := identity(t, c)
 					ended <- err
 				}()
 				return c, says, confirm, ended

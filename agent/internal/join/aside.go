@@ -5,6 +5,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -25,32 +26,48 @@ func newAsideFolder(stateDir string) (string, error) {
 	return name, err
 }
 
-// setLogAside moves the log to a new folder, and returns that.
-func setLogAside(stateDir string) (string, error) {
+// setAside moves those of the files and folders that exist to a new folder, in this order, and returns that.
+func setAside(stateDir string, names ...string) (string, error) {
 	aside, err := newAsideFolder(stateDir)
 	if err != nil {
 		return "", err
 	}
-	return aside, os.Rename(filepath.Join(stateDir, "log"), filepath.Join(aside, "log"))
+	for _, name := range names {
+		to := filepath.Join(aside, name)
+		if err := os.MkdirAll(filepath.Dir(to), 0o750); err != nil {
+			return aside, err
+		}
+		if err := os.Rename(filepath.Join(stateDir, name), to); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return aside, err
+		}
+	}
+	return aside, nil
 }
 
-// moveAside moves everything in a directory into a folder inside it. It moves the identity first. So after a
+// setLogAside moves the log to a new folder, and returns that.
+func setLogAside(stateDir string) (string, error) { return setAside(stateDir, "log") }
+
+// moveAside moves everything in a directory to a new folder inside it. It moves the identity first. So after a
 // crash there is never an identity without its log. It moves the log last, which shows that the work is not done.
-func moveAside(dir, to string) error {
+func moveAside(dir string) (string, error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
-		return err
+		return "", err
 	}
 	names := []string{cluster.IdentityFile}
 	for _, e := range entries {
-		if e.Name() != cluster.IdentityFile && e.Name() != "log" && e.Name() != member.JoinSeedFile && !strings.HasPrefix(e.Name(), asidePrefix) {
+		if !slices.Contains([]string{"log", member.JoinSeedFile, createFile}, e.Name()) && !strings.HasPrefix(e.Name(), asidePrefix) {
 			names = append(names, e.Name())
 		}
 	}
-	for _, name := range append(names, "log") {
-		if err := os.Rename(filepath.Join(dir, name), filepath.Join(to, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return err
-		}
-	}
-	return nil
+	return setAside(dir, append(names, "log")...)
+}
+
+// wasMovedAside reports whether the machine has given up the identity of a server.
+func wasMovedAside(stateDir, server string) bool {
+	entries, _ := os.ReadDir(stateDir) // the caller has read files in it
+	return slices.ContainsFunc(entries, func(e fs.DirEntry) bool {
+		id, _ := cluster.LoadIdentity(filepath.Join(stateDir, e.Name()))
+		return strings.HasPrefix(e.Name(), asidePrefix) && id.ServerID == server
+	})
 }

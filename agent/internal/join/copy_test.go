@@ -31,12 +31,26 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// releasedCopy makes a copy of node n1 as a release did: without a mark and without keys. It has one certificate.
-func releasedCopy(t *testing.T, nodes ...string) Config {
-	c := Config{StateDir: t.TempDir(), Node: "n1", OnWait: func(string) {}, Logger: slog.New(slog.DiscardHandler)}
+// machine has an empty state directory and an empty kernel. If it has to wait, its start fails with the reason.
+func machine(t *testing.T, hostname string) Config {
+	c := Config{StateDir: t.TempDir(), Node: hostname, OnWait: func(string) {}, OnNetwork: func() {}, Logger: slog.New(slog.DiscardHandler)}
+	c.Kernel.PinDir = filepath.Join(c.StateDir, "no-pins")
+	c.Enforce = func(context.Context, *Stored) error { return nil }
+	c.AwaitOperator = func(_ context.Context, why error, _, _ log.Revision) (string, error) { return "", why }
 	c.FindMissing = func(context.Context, cluster.Identity, *past.Past, fsm.View) (backup.Missing, error) {
 		return backup.Missing{}, nil
 	}
+	return c
+}
+
+func identity(t *testing.T, c Config) (cluster.Identity, error) {
+	id, _, err := Identity(t.Context(), c, c.Read(t.Context()))
+	return id, err
+}
+
+// releasedCopy makes a copy of node n1 as a release did: without a mark and without keys. It has one certificate.
+func releasedCopy(t *testing.T, nodes ...string) Config {
+	c := machine(t, "n1")
 	id := cluster.Identity{Cluster: "c1", Node: "n1", ServerID: "id-n1"}
 	must(t, cluster.WriteIdentity(c.StateDir, id))
 	l, err := raftlog.Open(t.Context(), raftlog.Config{Dir: filepath.Join(c.StateDir, "log"), Cluster: "c1", Raft: cluster.RaftConfig(id)})
@@ -103,9 +117,7 @@ func TestEachCopyBeginsOneEpoch(t *testing.T) {
 				return "operator", nil
 			}
 			for range 2 { // the second start changes nothing
-				own, err := cluster.LoadIdentity(c.StateDir)
-				must(t, err)
-				if id, err := Identity(t.Context(), c, own); err != nil || id.ServerID != "id-n1" {
+				if id, err := identity(t, c); err != nil || id.ServerID != "id-n1" {
 					t.Fatalf("%+v, %v", id, err)
 				}
 			}
@@ -127,9 +139,7 @@ func TestEachCopyBeginsOneEpoch(t *testing.T) {
 
 func TestACopyLeavesTheArchiveToARunningCluster(t *testing.T) {
 	c := releasedCopy(t, "n1")
-	own, err := cluster.LoadIdentity(c.StateDir)
-	must(t, err)
-	_, err = Identity(t.Context(), c, own)
+	_, err := identity(t, c)
 	must(t, err)
 	must(t, c.readLog(t.Context(), func(p *past.Past, view fsm.View) error {
 		for node, stateDir := range map[string]string{"n1": c.StateDir, "joined-later": t.TempDir()} {
@@ -183,9 +193,7 @@ func leavesTheArchive(t *testing.T, c Config, waiting *archive.Writer) {
 // Another voter of the new epoch may lead before the copy's node has waited long enough.
 func TestACopySharesTheArchiveWithItsOwnCluster(t *testing.T) {
 	c := releasedCopy(t, "n1")
-	own, err := cluster.LoadIdentity(c.StateDir)
-	must(t, err)
-	_, err = Identity(t.Context(), c, own)
+	_, err := identity(t, c)
 	must(t, err)
 	a, err := archive.Open(t.TempDir())
 	must(t, err)

@@ -10,48 +10,46 @@ import (
 	"github.com/varve-net/varve/internal/feature/epoch"
 )
 
-// enterEpoch gives the node its place in an epoch, and returns its identity. own is zero if it has none. Without a
-// change that the parts have ended with, it waits until the machine can join a cluster or begin one.
-func (n Config) enterEpoch(ctx context.Context, own cluster.Identity) (cluster.Identity, error) {
-	c := n.Change
+// askOrchestrator waits until the orchestrator names a cluster to join, or proves that no machine has the log.
+func (s *start) askOrchestrator(ctx context.Context) error {
+	h := &heal.Healer{
+		Registry: s.Registry, Node: s.Node, Request: s.Request, OnWait: s.OnWait, Logger: s.Logger,
+		Self: func() (epoch.Self, int, bool) { return epoch.Self{MayVote: !s.Worker}, 0, true },
+	}
+	c := h.Run(ctx)
 	if c == nil {
-		if c = n.awaitChange(ctx); c == nil {
-			return own, ctx.Err()
+		return ctx.Err()
+	}
+	if c.Joined != nil {
+		return s.enter(ctx, c)
+	}
+	if !s.Known || !s.Voter || s.NoState || s.Removed {
+		if err := s.giveUp(ctx, s.ID, func() error { return nil }); err != nil {
+			return err
 		}
 	}
-	return n.enter(ctx, own, c)
-}
-
-// awaitChange waits until a machine without a log can join a cluster or begin one. It returns nil when ctx ends.
-func (n Config) awaitChange(ctx context.Context) *heal.Change {
-	h := &heal.Healer{
-		Registry: n.Registry, Node: n.Node, Request: n.Request, OnWait: n.OnWait, Logger: n.Logger,
-		Self: func() (epoch.Self, int, bool) { return epoch.Self{MayVote: !n.Worker}, 0, true },
-	}
-	return h.Run(ctx)
+	s.gone, s.lowest, s.Removed, s.wasNode = true, c.Epoch, false, false
+	return errDecideAgain
 }
 
 // enter gives the node its place in the epoch of a change.
-func (n Config) enter(ctx context.Context, own cluster.Identity, c *heal.Change) (cluster.Identity, error) {
+func (s *start) enter(ctx context.Context, c *heal.Change) error {
 	switch {
-	case c.Joined != nil && c.Joined.Kept:
-		return own, n.keepPlace(c)
-	case c.Joined == nil && n.Change != nil:
-		return own, epoch.File{Epoch: c.Epoch, Begin: c.Begin, Survives: true}.Save(n.StateDir)
+	case c.Joined == nil:
+		return epoch.File{Epoch: c.Epoch, Begin: c.Begin, Survives: true}.Save(s.StateDir)
+	case c.Joined.Kept:
+		return s.keepPlace(c)
 	}
-	if err := n.giveUp(ctx, own, func() error { return nil }); err != nil {
-		return own, err
+	if err := s.giveUp(ctx, s.ID, func() error { return nil }); err != nil {
+		return err
 	}
-	if c.Joined == nil {
-		return n.found(ctx, c.Epoch)
-	}
-	n.Logger.Info("joined the cluster", "cluster", c.Joined.Cluster, "node", c.Joined.Node, "epoch", c.Epoch)
+	s.Logger.Info("joined the cluster", "cluster", c.Joined.Cluster, "node", c.Joined.Node, "epoch", c.Epoch)
 	if c.Epoch > 0 {
-		if err := (epoch.File{Epoch: c.Epoch}).Save(n.StateDir); err != nil {
-			return own, err
+		if err := (epoch.File{Epoch: c.Epoch}).Save(s.StateDir); err != nil {
+			return err
 		}
 	}
-	return c.Joined.Identity, c.Joined.Save(n.StateDir)
+	return c.Joined.Save(s.StateDir)
 }
 
 // keepPlace moves the node into an epoch whose log knows it. Its containers stay connected.

@@ -3,58 +3,89 @@ package join
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
+	"net"
 	"os"
-	"path/filepath"
-	"strings"
 
-	"github.com/varve-net/varve/agent/internal/part"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/varve-net/varve/agent/internal/boot"
 	"github.com/varve-net/varve/cluster"
 	"github.com/varve-net/varve/cluster/member"
 	"github.com/varve-net/varve/internal/feature/epoch"
 	"github.com/varve-net/varve/log/raftlog"
 )
 
-// found gives a machine without a log the identity of a cluster's first node. lowest is the lowest epoch that the
-// cluster may have. If the archive has a log, the cluster continues it.
-func (n Config) found(ctx context.Context, lowest uint64) (cluster.Identity, error) {
-	if err := member.DropUnfinishedJoin(n.StateDir); err != nil {
-		return cluster.Identity{}, err
+// createFile exists from `varve cluster create` until the agent has done that.
+const createFile = "create"
+
+// AllowCreate lets the agent of a machine that is no node yet create a cluster, whatever its setting `join` is.
+func AllowCreate(ctx context.Context, n Config) error {
+	s := n.Read(ctx)
+	switch {
+	case s.err != nil:
+		return s.err
+	case s.Known:
+		return fmt.Errorf("this machine is node %s of cluster %s already", s.ID.Node, s.ID.Cluster)
 	}
-	if n.Archive != "" {
-		newest, err := n.awaitArchive(ctx)
-		if err != nil {
-			return cluster.Identity{}, err
-		}
-		if newest.State != nil {
-			return n.continueArchive(ctx, newest, lowest)
-		}
+	if d := boot.Decide(&boot.Evidence{Directory: s.Directory}); d.Step != boot.Create {
+		return errors.New(d.Reason)
 	}
-	if err := refuseNestedCopy(n.StateDir); err != nil {
-		return cluster.Identity{}, err
+	var dialing errgroup.Group
+	for _, address := range Addresses(n.Join) {
+		dialing.Go(func() error {
+			c, err := (&net.Dialer{Timeout: joinTakes}).DialContext(ctx, "tcp", address)
+			if err != nil {
+				return ctx.Err() // an agent that waits has no port
+			}
+			defer c.Close()
+			return fmt.Errorf("a node runs at %s, so the cluster exists; set `token` to one that `varve token create` prints there", address)
+		})
 	}
-	if lowest > 0 {
-		begin := epoch.File{Epoch: lowest, Begin: &epoch.Recovery{Reason: "no machine with the log was left", Alone: true}}
-		if err := begin.Save(n.StateDir); err != nil {
-			return cluster.Identity{}, err
-		}
+	if err := dialing.Wait(); err != nil {
+		return err
 	}
-	return cluster.LoadOrCreateIdentity(n.StateDir, cmp.Or(n.Cluster, DefaultCluster), n.Node)
+	if err := os.MkdirAll(n.StateDir, 0o750); err != nil {
+		return err
+	}
+	return os.WriteFile(s.path(createFile), nil, 0o640)
 }
 
-// refuseNestedCopy returns an error if a folder in a new state directory has a log. `cp -a COPY DIR` makes such a folder
-// if DIR exists. A new cluster has no policies, so it would allow all that the copy denies.
-func refuseNestedCopy(stateDir string) error {
-	entries, _ := os.ReadDir(stateDir) // it may not exist yet
-	for _, e := range entries {
-		nested := filepath.Join(stateDir, e.Name())
-		if _, err := os.Stat(filepath.Join(nested, "log", "history")); err == nil && !strings.HasPrefix(e.Name(), asidePrefix) {
-			return fmt.Errorf("%w: state-dir: %s has no log, but its folder %s has one; to restore that, move the folder's content up into %[2]s; "+
-				"to start a new cluster without policies, move the folder away", part.ErrConfig, stateDir, nested)
+// create gives the machine the identity of a cluster's first node.
+func (s *start) create() error {
+	if err := s.becomeFirst(); err != nil {
+		return err
+	}
+	if s.lowest > 0 {
+		begin := epoch.File{Epoch: s.lowest, Begin: &epoch.Recovery{Reason: "no machine with the log was left", Alone: true}}
+		if err := begin.Save(s.StateDir); err != nil {
+			return err
 		}
 	}
-	return nil
+	_, err := cluster.LoadOrCreateIdentity(s.StateDir, cmp.Or(s.Cluster, DefaultCluster), s.Node)
+	return err
+}
+
+// becomeFirst puts away what the machine has of other clusters. `varve cluster create` counts only once, and the
+// node then ignores a token in its settings.
+func (s *start) becomeFirst() error {
+	if err := member.DropUnfinishedJoin(s.StateDir); err != nil {
+		return err
+	}
+	if s.hasRun() || s.has("log", cluster.IdentityFile, member.CredentialsFile) {
+		aside, err := moveAside(s.StateDir)
+		if err != nil {
+			return err
+		}
+		s.Logger.Warn("a log without an identity was moved to another folder", "to", aside)
+	}
+	if !s.has(createFile) {
+		return nil
+	}
+	s.Token = ""
+	return os.Rename(s.path(createFile), s.path(member.JoinedFile))
 }
 
 // RecordEpoch appends the event with which this node begins an epoch, if the state directory says that it is due.

@@ -3,7 +3,6 @@
 package join
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -38,12 +37,12 @@ type Config struct {
 	Speaker link.Folder
 	// Kernel says where the machine's old endpoints are.
 	Kernel dataplane.Config
-	// Cluster may be empty.
+	// Cluster may be empty. Unless a setting has Named it, Node is only the name for a new node.
 	Cluster, Node string
-	// Join, Token, Reset and Archive are as in the agent's settings.
-	Join, Token string
-	Reset       bool
-	Archive     string
+	Named         bool
+	// The next two lines are as in the agent's settings.
+	Join, Token, ClusterAddress, Archive string
+	Reset                                bool
 	// NoPort says that the node has no port for others, and Worker that it never votes.
 	NoPort, Worker bool
 	// Orchestrated says that the machine has an orchestrator. That may give it a Registry or an Invitation.
@@ -53,6 +52,13 @@ type Config struct {
 	// Removed says that the cluster has removed this node. Change is the epoch that it enters; nil: it stays in its own.
 	Removed bool
 	Change  *heal.Change
+	// NewRole says that the leader has just given the node another role, and NeedsSpace that a write has failed.
+	NewRole, NeedsSpace bool
+	// Thorough reads the whole log, also if the kernel has its tables.
+	Thorough bool
+	// Enforce puts stored policies into the kernel. After Release, it no longer holds the pins.
+	Enforce func(context.Context, *Stored) error
+	Release func() error
 	// Request describes this machine for a cluster.
 	Request func() member.JoinRequest
 	// FindMissing compares the log of a stopped node with what the kernel and the witnesses remember.
@@ -61,10 +67,9 @@ type Config struct {
 	AwaitOperator func(ctx context.Context, why error, head, newest log.Revision) (by string, err error)
 	// OnWait gets what the machine waits for.
 	OnWait func(string)
-	Logger *slog.Logger
-
-	// quiet is shared by the steps of one attempt of [Identity].
-	quiet *quiet
+	// OnNetwork is called before the node needs other machines, so that the boot goes on.
+	OnNetwork func()
+	Logger    *slog.Logger
 }
 
 // Invitation is the agent's type of the same name.
@@ -74,103 +79,102 @@ type Invitation struct {
 	Token     string
 }
 
-// Identity returns the node's identity: own, which is the one in the state directory, or else a new one, by joining a
-// cluster or starting one. own is zero if the machine has none.
-func Identity(ctx context.Context, n Config, own cluster.Identity) (cluster.Identity, error) {
-	for {
-		n.quiet = new(quiet)
-		id, err := n.identity(ctx, own)
-		if !errors.Is(err, errReadAgain) {
-			return id, err
-		}
-		aside, err := newAsideFolder(n.StateDir)
-		if err == nil {
-			err = moveAside(n.StateDir, aside)
-		}
-		if err != nil {
-			return id, err
-		}
-		n.Logger.Warn("another node may have continued the archive, so this one reads it again; its copy was moved to another folder", "to", aside)
-		own = cluster.Identity{}
-	}
-}
+// rejoinTimeout limits how long flags that were left in a unit file can delay a start.
+const rejoinTimeout = 20 * time.Second
 
-func (n Config) identity(ctx context.Context, own cluster.Identity) (id cluster.Identity, err error) {
-	isNew := own == cluster.Identity{}
-	id, isCopy := own, false
-	if !isNew && n.Change == nil && !n.Removed && n.Invitation == nil {
-		if id, isCopy, err = n.resume(ctx, own); err == nil && !isCopy {
-			err = n.resumeDirectory(ctx)
-		}
-		if err != nil {
-			return id, err
-		}
+// join makes this machine a new node. It gives up its identity only when the cluster has accepted it.
+func (s *start) join(ctx context.Context) error {
+	s.OnWait("the node is joining a cluster")
+	if s.NoPort {
+		return fmt.Errorf("%w: cluster-address: is off, but a node needs one to join a cluster", part.ErrConfig)
 	}
-	switch {
-	case isCopy:
-	case n.Change != nil, n.Registry != nil && (isNew || n.Removed):
-		id, err = n.enterEpoch(ctx, own)
-	case n.Invitation != nil, n.Token != "" && (isNew || n.Removed || member.MayJoin(n.StateDir, own.ServerID)):
-		n.OnWait("the node is joining a cluster")
-		id, err = n.join(ctx, own)
-	case !isNew && n.lockedOut(own):
-		id, err = n.joinNewCA(ctx, own)
-	case isNew:
-		id, err = n.found(ctx, 0)
+	request, asking := s.Request(), ctx
+	if s.Known && !s.Named && (s.Joined || s.Copy || len(s.others) > 0) && !s.Reset {
+		request.Node = s.ID.Node
 	}
-	if err == nil && !isCopy { // the node may have taken a copy from the archive
-		id, _, err = n.resume(ctx, id)
-	}
-	if err == nil {
-		err = member.BeginEpoch(ctx, n.StateDir, n.Logger)
-	}
-	if err == nil && n.Registry != nil {
-		err = n.noteOwner(ctx, isCopy || id != own)
-	}
-	if err == nil && (n.Cluster != "" && n.Cluster != id.Cluster || n.Node != id.Node) {
-		_, err = cluster.LoadOrCreateIdentity(n.StateDir, cmp.Or(n.Cluster, id.Cluster), n.Node) // it explains the difference
-	}
-	return id, err
-}
-
-// join makes this machine a node of another cluster. own is its identity until now, if it has one. The
-// machine gives it up only when the new cluster has accepted it.
-func (n Config) join(ctx context.Context, own cluster.Identity) (none cluster.Identity, err error) {
-	if n.NoPort {
-		return none, fmt.Errorf("%w: cluster-address: is off, but a node needs one to join a cluster", part.ErrConfig)
+	if len(s.others) > 0 && !s.Removed && !s.Copy {
+		var cancel context.CancelFunc
+		asking, cancel = context.WithTimeout(ctx, rejoinTimeout)
+		defer cancel()
 	}
 	var joined *member.Joined
-	if err := n.giveUp(ctx, own, func() (err error) {
-		if own.Node != "" && !n.Reset {
-			if err := n.mayLeave(ctx, own); err != nil {
-				return err
-			}
+	err := s.giveUp(ctx, s.ID, func() (err error) {
+		if err = s.mayLeave(ctx); err == nil {
+			joined, err = s.joinAny(asking, request)
 		}
-		slow := time.AfterFunc(joinTakes, func() {
-			n.Logger.Info("no answer yet; if this machine lost its disk, the cluster waits until the old one has been silent, by default for 30 seconds", "node", n.Node)
-		})
-		defer slow.Stop()
-		joined, err = n.joinAny(ctx, n.Request())
-		return err
-	}); err != nil {
-		return none, err
+		return s.noteRefusal(err)
+	})
+	if err == nil {
+		err = joined.Save(s.StateDir)
 	}
-	if err := joined.Save(n.StateDir); err != nil {
-		return none, err
+	if err == nil {
+		s.Logger.Info("joined the cluster", "cluster", joined.Cluster, "node", joined.Node)
 	}
-	n.Logger.Info("joined the cluster", "cluster", joined.Cluster, "node", joined.Node)
-	return joined.Identity, nil
+	return err
 }
 
-// joinAny joins the cluster at the address of --join, or at the first address of the invitation that accepts
-// the machine.
-func (n Config) joinAny(ctx context.Context, a member.JoinRequest) (*member.Joined, error) {
-	if n.Invitation == nil {
-		return member.Join(ctx, n.Join, a)
+// noteRefusal makes evidence of an error.
+func (s *start) noteRefusal(err error) error {
+	if err == nil {
+		return nil
 	}
-	a.Token, a.NodeToken = n.Invitation.Authority, n.Invitation.Token
-	errs := []error{errors.New("no node of the cluster accepts this machine")}
-	for _, address := range n.Invitation.Addresses {
+	if s.Known {
+		s.Logger.Warn("the node cannot join with its token, and keeps its log", "error", err)
+	}
+	s.refused, s.refusedAt = err, time.Now()
+	return errDecideAgain
+}
+
+// rejoin uses the machine's token. The node keeps its place in the cluster and its containers, unless it was told to reset.
+func (s *start) rejoin(ctx context.Context) error {
+	s.OnWait("the node asks its cluster for a new certificate")
+	self, known := s.View.Node(s.ID.Node)
+	if s.Reset || !known || self.Left || self.ServerID == "" {
+		return s.join(ctx)
+	}
+	request := s.Request()
+	request.Node, request.ServerID, request.Revision, request.Chain = self.Name, self.ServerID, s.View.Revision(), s.View.Chain()
+	joined, err := s.joinAny(ctx, request)
+	switch {
+	case err != nil:
+		return s.noteRefusal(err)
+	case !joined.Kept: // the leader has an older version, and has replaced the node
+		err = s.giveUp(ctx, s.ID, func() error { return nil })
+	case joined.Diverged:
+		err = s.setDivergedLogAside(heal.SaveEndpoints(s.View, self.Name))
+	}
+	if err == nil { // the copy's CA may be retired; a node that gets a vote also gets the current one
+		err = os.RemoveAll(s.path(member.AuthorityFile))
+	}
+	if err == nil {
+		err = joined.Save(s.StateDir)
+	}
+	if err != nil {
+		return err
+	}
+	s.Logger.Warn("the cluster has accepted the token; the node catches up", "revision", s.Revision)
+	return epoch.EndCopyAndFollow(s.StateDir)
+}
+
+// joinAny joins at the first address of --join, or of the invitation, that accepts the machine.
+func (s *start) joinAny(ctx context.Context, a member.JoinRequest) (*member.Joined, error) {
+	s.OnNetwork()
+	slow := time.AfterFunc(joinTakes, func() {
+		s.Logger.Info("no answer yet; if this machine lost its disk, the cluster waits until the old one has been silent, by default for 30 seconds", "node", a.Node)
+	})
+	defer slow.Stop()
+	if s.waitedFor != nil { // the socket is open
+		defer s.AnswerWith(ctx, s.waitedFor, 1)()
+	}
+	addresses := Addresses(s.Join)
+	if i := s.Invitation; i != nil {
+		addresses, a.Token, a.NodeToken = i.Addresses, i.Authority, i.Token
+	}
+	var errs []error
+	if len(addresses) != 1 {
+		errs = append(errs, errors.New("no node of the cluster accepts this machine"))
+	}
+	for _, address := range addresses {
 		joined, err := member.Join(ctx, address, a)
 		if err == nil {
 			return joined, nil
@@ -185,6 +189,9 @@ func (n Config) giveUp(ctx context.Context, own cluster.Identity, first func() e
 	var left []dataplane.Leftover
 	if own.Node != "" {
 		// This fails if the machine's own agent still runs. So it comes before the cluster records a new node.
+		if err := n.Release(); err != nil {
+			return err
+		}
 		var release func() error
 		if left, release, err = dataplane.Leftovers(ctx, n.Kernel, endpoint.HostPrefix); err != nil {
 			return err
@@ -226,24 +233,25 @@ func (n Config) leave(ctx context.Context, own cluster.Identity, left []dataplan
 			}
 		}()
 	}
-	aside, err := newAsideFolder(n.StateDir)
+	aside, err := moveAside(n.StateDir)
 	if err != nil {
 		return err
 	}
 	n.Logger.Warn("the machine's old log was moved to another folder", "cluster", own.Cluster, "to", aside)
-	return errors.Join(moveAside(n.StateDir, aside), process.Dismiss(filepath.Join(aside, process.StateDir)))
+	return process.Dismiss(filepath.Join(aside, process.StateDir))
 }
 
 // mayLeave returns an error if the old log has endpoints on this machine, because the new log would not have
 // them.
-func (n Config) mayLeave(ctx context.Context, own cluster.Identity) error {
-	return n.readLog(ctx, func(_ *past.Past, view fsm.View) error {
-		for e := range view.Endpoints() {
-			if e.Node == own.Node {
-				return fmt.Errorf("%w: join: this machine has endpoints, such as %s, in its log of cluster %q; the new cluster would not know them; "+
-					"delete them first, or start with --reset, which disconnects them and moves the old log to another folder", part.ErrConfig, e.Ref, own.Cluster)
-			}
-		}
+func (s *start) mayLeave(ctx context.Context) error {
+	if !s.Known || s.Reset {
 		return nil
-	})
+	}
+	for e := range s.state(ctx).Endpoints() {
+		if e.Node == s.ID.Node {
+			return fmt.Errorf("%w: join: this machine has endpoints, such as %s, in its log of cluster %q; the new cluster would not know them; "+
+				"delete them first, or start with --reset, which disconnects them and moves the old log to another folder", part.ErrConfig, e.Ref, s.ID.Cluster)
+		}
+	}
+	return s.err
 }

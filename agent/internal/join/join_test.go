@@ -1,7 +1,7 @@
 package join
 
 import (
-	"log/slog"
+	"errors"
 	"os"
 	"path/filepath"
 	"testing"
@@ -10,16 +10,17 @@ import (
 )
 
 func TestAMachineKeepsItsIdentity(t *testing.T) {
-	c := Config{StateDir: t.TempDir(), Node: "n1", Logger: slog.New(slog.DiscardHandler)}
-	first, err := Identity(t.Context(), c, cluster.Identity{})
+	c := machine(t, "n1")
+	first, err := identity(t, c)
 	if first.Cluster != DefaultCluster || first.ServerID == "" || err != nil {
 		t.Fatalf("%+v, %v", first, err)
 	}
-	if again, err := Identity(t.Context(), c, first); again != first || err != nil {
-		t.Errorf("at the next start: %+v, %v", again, err)
-	}
 	c.Node = "n2"
-	if _, err := Identity(t.Context(), c, first); err == nil {
+	if again, err := identity(t, c); again != first || err != nil {
+		t.Errorf("with another hostname: %+v, %v", again, err)
+	}
+	c.Named = true
+	if _, err := identity(t, c); !errors.Is(err, cluster.ErrOtherNode) {
 		t.Error("the node has changed its name")
 	}
 }
@@ -41,11 +42,11 @@ func TestLogsThatAreSetAsideInOneSecondAreAllKept(t *testing.T) {
 
 func TestABackupInAFolderOfTheStateDirectoryStartsNoNewCluster(t *testing.T) {
 	for folder, starts := range map[string]bool{"backup": false, asidePrefix + "20260101T000000": true} {
-		c := Config{StateDir: t.TempDir(), Node: "n1", Logger: slog.New(slog.DiscardHandler)}
+		c := machine(t, "n1")
 		if err := os.MkdirAll(filepath.Join(c.StateDir, folder, "log", "history"), 0o700); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := Identity(t.Context(), c, cluster.Identity{}); (err == nil) != starts {
+		if _, err := identity(t, c); (err == nil) != starts {
 			t.Errorf("with a log in %s: %v", folder, err)
 		}
 	}

@@ -43,7 +43,7 @@ func (n Config) noteOwner(ctx context.Context, anew bool) error {
 }
 
 // LeaveFormerCluster disconnects the containers of a log that belongs to another cluster of the orchestrator, and sets
-// the log aside. It uses StateDir, DNSSocket, Speaker, Kernel and Logger.
+// the log aside. It uses StateDir, DNSSocket, Speaker, Kernel, Release and Logger.
 func (n Config) LeaveFormerCluster(ctx context.Context, own cluster.Identity) error {
 	n.Logger.Warn("this node's log belongs to a former Kubernetes cluster, so the node joins anew")
 	return n.giveUp(ctx, own, func() error { return nil })

@@ -5,14 +5,11 @@ package reconnect
 import (
 	"context"
 	"log/slog"
-	"net"
-	"strings"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
 	"github.com/varve-net/varve/cluster/port"
-	"github.com/varve-net/varve/cluster/trust"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/timing"
 )
@@ -50,16 +47,13 @@ func CallMissing(ctx context.Context, p *port.Port, view func() fsm.View, missin
 }
 
 // Locate looks for a node of the cluster at the result of address whenever cutOff returns an error, until ctx ends. The
-// result is "HOST", "HOST:PORT", or empty if there is no place to look.
+// result is "HOST:PORT", or empty if there is no place to look.
 func Locate(ctx context.Context, p *port.Port, address func() string, cutOff func() error, logger *slog.Logger) {
 	for warned := false; timing.Sleep(ctx, interval); {
 		at := address()
 		if at == "" || cutOff() == nil {
 			warned = false
 			continue
-		}
-		if _, _, err := net.SplitHostPort(at); err != nil {
-			at = net.JoinHostPort(strings.Trim(at, "[]"), trust.Port)
 		}
 		if err := p.Locate(ctx, at); err != nil && !warned && ctx.Err() == nil {
 			warned = true

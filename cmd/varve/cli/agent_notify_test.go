@@ -12,13 +12,9 @@ import (
 )
 
 func TestSystemdIsToldWhenPolicyHolds(t *testing.T) {
-	for name, tt := range map[string]struct {
-		args  []string
-		early bool
-	}{
-		"a node":                       {},
-		"a machine that has to join":   {args: []string{"--join", "192.0.2.1", "--token", "abc"}, early: true},
-		"a first node with an archive": {args: []string{"--archive", "s3://audit/prod"}, early: true},
+	for name, report := range map[string]func(agent.Config){
+		"a node that is ready":          func(c agent.Config) { close(c.Ready) },
+		"a node that needs the network": func(c agent.Config) { c.Waits() },
 	} {
 		t.Run(name, func(t *testing.T) {
 			path := filepath.Join(t.TempDir(), "n")
@@ -37,16 +33,14 @@ func TestSystemdIsToldWhenPolicyHolds(t *testing.T) {
 			var got string
 			defer func(run func(context.Context, agent.Config) error) { runAgent = run }(runAgent)
 			runAgent = func(_ context.Context, c agent.Config) error {
-				if !tt.early {
-					if said := read(100 * time.Millisecond); said != "" {
-						t.Errorf("systemd got %q before the agent was ready", said)
-					}
-					close(c.Ready)
+				if said := read(100 * time.Millisecond); said != "" {
+					t.Errorf("systemd got %q before the agent was ready", said)
 				}
+				report(c)
 				got = read(time.Minute)
 				return nil
 			}
-			result := varve(t, nil, "", append([]string{"agent", "--config", os.DevNull, "--state-dir", t.TempDir()}, tt.args...)...)
+			result := varve(t, nil, "", "agent", "--config", os.DevNull, "--state-dir", t.TempDir())
 			if got != "READY=1" {
 				t.Errorf("systemd got %q, want READY=1: %+v", got, result)
 			}

@@ -42,7 +42,7 @@ func addCommands(root *cobra.Command, conn *connection.Connection, out *output.P
 		statuscmd.Status(conn, out),
 	)
 	section("cluster", "Many machines:",
-		clustercmd.Cluster(conn, out, m.recover),
+		clustercmd.Cluster(conn, out, m.create, m.recover),
 		clustercmd.Node(conn, out),
 		clustercmd.Encrypt(conn, out),
 		meshcmd.ClusterMesh(conn, out),

@@ -14,8 +14,8 @@ import (
 // machine has all parts of the command line that need the kernel of a node.
 type machine struct {
 	agent, dnsProxy, demo, doctor, cni, cleanup, kubernetes *cobra.Command
-	// recover is `cluster recover`.
-	recover *cobra.Command
+	// create and recover are below `cluster`.
+	create, recover *cobra.Command
 	// newKernelEngine makes the engine "bpf" of `policy test`.
 	newKernelEngine func() (policytest.Engine, error)
 	// writeFindings writes what the doctor finds, for `bugtool`. It is nil if there is no doctor.
@@ -33,6 +33,7 @@ func withoutLinux(*output.Printer, string) machine {
 		doctor:     needsLinux("doctor", "Diagnose what keeps varve from working on this machine"),
 		cni:        needsLinux("cni", "Run as the CNI plugin of a container runtime"),
 		cleanup:    needsLinux("cleanup", "Remove everything that varve has put on this machine"),
+		create:     needsLinux("create", "Make this machine the first node of a new cluster"),
 		recover:    needsLinux("recover", "Recover the cluster from this node when quorum is lost for good"),
 		kubernetes: kubernetes,
 		newKernelEngine: func() (policytest.Engine, error) {

@@ -25,6 +25,7 @@ func thisMachine(out *output.Printer, agentConfig string) machine {
 		cni:        agentcmd.CNI(),
 		cleanup:    agentcmd.Cleanup(out, agentConfig),
 		kubernetes: agentcmd.Kubernetes(out),
+		create:     agentcmd.Create(out, agentConfig),
 		recover:    agentcmd.Recover(out, agentConfig),
 
 		newKernelEngine: agentcmd.NewKernelEngine,

@@ -79,6 +79,18 @@ type Report struct {
 	OK       bool      `json:"ok"`     // no finding is a fault
 	Checks   []string  `json:"checks"` // the names of the checks that ran
 	Findings []Finding `json:"findings"`
+	Start    *Start    `json:"start,omitempty"`
+}
+
+// Start says how an agent would start.
+type Start struct {
+	// Action is "create", "continue", "join", "catch up", "recover" or "wait".
+	Action string `json:"action"`
+	Reason string `json:"reason"`
+	// Rebuilds are the lost files that the agent would replace first.
+	Rebuilds []string `json:"rebuilds,omitempty"`
+	// Blocked says that the node cannot start before the reason is gone.
+	Blocked bool `json:"blocked"`
 }
 
 // Run runs all checks. A check that cannot look gives a warning.

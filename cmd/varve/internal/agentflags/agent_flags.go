@@ -112,8 +112,8 @@ func (f *Agent) pathFlags(cmd *cobra.Command, cfg *agent.Config, file string) {
 func (f *Agent) clusterFlags(cmd *cobra.Command, cfg *agent.Config) {
 	flags := cmd.Flags()
 	flags.StringVar(&cfg.Cluster, "cluster-name", "", "name of the cluster (default \"default\" for a new one)")
-	flags.StringVar(&cfg.Node, "node-name", "", "name of this node (default the hostname)")
-	flags.StringVar(&cfg.Join, "join", "", "address of a node whose cluster this machine joins, with --token; a machine that has joined needs no token, and looks there if its voters have new addresses")
+	flags.StringVar(&cfg.Node, "node-name", "", "name of this node (default the stored name, or the hostname)")
+	flags.Var(joinFlag{&cfg.Join}, "join", "addresses of nodes whose cluster this machine joins, with --token; all hosts may have the same list, see \"varve cluster create\". A node looks there if its voters have moved")
 	flags.StringVar(&cfg.Token, "token", "", "with --join: the join token that \"varve token create\" printed")
 	flags.BoolVar(&cfg.Reset, "reset", false, "join even if this machine has its own log with endpoints: disconnect them, and move the log away")
 	flags.StringVar(&cfg.ClusterAddress, "cluster-address", agent.DefaultClusterAddress, "[ADDRESS]:PORT where other nodes and remote clients reach this node; \"off\": they cannot")

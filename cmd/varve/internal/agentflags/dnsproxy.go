@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/varve-net/varve/agent"
+	"github.com/varve-net/varve/cluster"
 	"github.com/varve-net/varve/cmd/varve/internal/cmdline"
 	"github.com/varve-net/varve/cmd/varve/internal/settings"
 	"github.com/varve-net/varve/dns"
@@ -42,7 +43,7 @@ func (f *Proxy) AddAll(cmd *cobra.Command, cfg *process.Config, file string) {
 	flags.StringVar(&cfg.Socket, "dns-socket", agent.DefaultDNS, "unix socket where the proxy answers the agent")
 	flags.StringVar(&cfg.PinDir, "bpf-root", agent.DefaultBPFRoot, "directory of the BPF pins")
 	flags.StringVar(&cfg.Cluster, "cluster-name", agent.DefaultCluster, "name of the cluster")
-	flags.StringVar(&cfg.Node, "node-name", "", "name of this node (default the hostname)")
+	flags.StringVar(&cfg.Node, "node-name", "", "name of this node (default the stored name, or the hostname)")
 	f.fqdnFlags(cmd, &cfg.Config)
 	flags.StringVar(&cfg.PrometheusServeAddr, dnsMetricsFlag, "", "TCP address of the proxy's /metrics and /healthz, without authentication (empty: none)")
 	flags.Var(cmdline.Duration(&cfg.Linger, 0), "linger",
@@ -128,6 +129,9 @@ func (f *Proxy) Fill(cfg *process.Config, stderr io.Writer) error {
 		return errors.New("state-dir: empty")
 	}
 	cfg.StateDir = filepath.Join(f.stateDir, process.StateDir)
+	if stored, err := cluster.LoadIdentity(f.stateDir); cfg.Node == "" && err == nil {
+		cfg.Node = stored.Node
+	}
 	if cfg.Node == "" {
 		host, err := os.Hostname()
 		if err != nil {

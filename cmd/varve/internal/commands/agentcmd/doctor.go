@@ -8,14 +8,12 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
 
 	"github.com/varve-net/varve/agent"
 	"github.com/varve-net/varve/bpf"
 	"github.com/varve-net/varve/cmd/varve/internal/cmdline"
 	"github.com/varve-net/varve/cmd/varve/internal/exit"
 	"github.com/varve-net/varve/cmd/varve/internal/output"
-	"github.com/varve-net/varve/cmd/varve/internal/settings"
 	"github.com/varve-net/varve/internal/feature/hostcheck"
 )
 
@@ -30,25 +28,23 @@ clock, ports, routes, firewalls, CNI files and network managers. Each finding sa
 breaks, and how to fix it. The command changes nothing. The exit code is 1 if a finding is
 a fault; warnings do not count.
 
+It also prints how the agent would start, and why: create, continue, join, catch up,
+recover or wait.
+
 Run it as root, before or after the installation. It takes all settings of 'varve agent':
 flags, environment and configuration file. If an agent runs, it takes that one's.`,
 		Example: "  varve doctor\n  varve doctor --cni --enable-ipsec\n  varve doctor -o json",
 		Args:    cmdline.NoArgs,
 	}
 	given := addAgentSettings(configFile, cmd)
-	cmd.Flags().VisitAll(func(f *pflag.Flag) { f.Hidden = f.Name != settings.FileFlag && f.Name != "socket" }) // `varve agent --help` lists them
+	given.hide()
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		for _, flag := range []string{"server", "context"} {
-			if cmd.Flags().Changed(flag) {
-				return exit.Usagef("--%s: the doctor looks only at the machine on which it runs; run it on that node", flag)
-			}
-		}
-		needs, err := machineNeeds(cmd.Context(), configFile, given)
+		needs, err := given.ofThisMachine(cmd, configFile, "the doctor looks only at")
 		if err != nil {
-			return &exit.Error{Code: exit.Usage, Err: err}
+			return err
 		}
 		needs.LoadPrograms = func() error { return tryPrograms(&given.cfg) }
-		report := hostcheck.Run(cmd.Context(), needs)
+		report := diagnose(cmd.Context(), given, needs)
 		if out.Format == output.Table {
 			showFindings(out, report)
 		} else if doc, err := json.Marshal(report); err != nil {
@@ -76,7 +72,22 @@ func WriteFindings(ctx context.Context, configFile string, socket string, w io.W
 	}
 	encoder := json.NewEncoder(w)
 	encoder.SetIndent("", "  ")
-	return encoder.Encode(hostcheck.Run(ctx, needs))
+	return encoder.Encode(diagnose(ctx, given, needs))
+}
+
+// diagnose checks the machine, and adds how its agent would start.
+func diagnose(ctx context.Context, given *agentSettings, needs hostcheck.Config) hostcheck.Report {
+	report := hostcheck.Run(ctx, needs)
+	start, err := given.cfg.PlanStart(ctx)
+	if err == nil {
+		report.Start = &start
+		return report
+	}
+	report.Findings = append(report.Findings, hostcheck.Finding{
+		Check: "state", Severity: hostcheck.Warning, Problem: "the state directory cannot be read: " + err.Error(),
+		Breaks: "the agent may not start", Remedy: "sudo varve doctor",
+	})
+	return report
 }
 
 // tryPrograms loads the programs that the settings need, with maps of their own, and releases them.
@@ -118,6 +129,13 @@ func showFindings(out *output.Printer, r hostcheck.Report) {
 		found[f.Check] = true
 		// No table, which would break the lines of a command.
 		fmt.Fprintf(out.Stdout, "%s %s: %s\n  breaks: %s\n  remedy: %s\n\n", severity, f.Check, f.Problem, f.Breaks, f.Remedy)
+	}
+	if s := r.Start; s != nil {
+		fmt.Fprintf(out.Stdout, "start: %s\n  reason: %s\n", s.Action, s.Reason)
+		if len(s.Rebuilds) > 0 {
+			fmt.Fprintf(out.Stdout, "  rebuilds: %s\n", strings.Join(s.Rebuilds, ", "))
+		}
+		fmt.Fprintln(out.Stdout)
 	}
 	var good []string
 	for _, check := range r.Checks {

@@ -21,6 +21,7 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/cmd/varve/internal/agentflags"
 	"github.com/varve-net/varve/cmd/varve/internal/calls"
+	"github.com/varve-net/varve/cmd/varve/internal/exit"
 	"github.com/varve-net/varve/cmd/varve/internal/settings"
 	"github.com/varve-net/varve/dns"
 	"github.com/varve-net/varve/internal/feature/hostcheck"
@@ -41,6 +42,24 @@ func addAgentSettings(configFile string, cmd *cobra.Command) *agentSettings {
 	s.flags.AddAll(cmd, &s.cfg, new(agentflags.Proxy), new(dns.Config), configFile)
 	s.set.AddFlagSet(cmd.Flags()) // without the flags that the command adds later
 	return s
+}
+
+// hide leaves the list of settings to `varve agent --help`.
+func (s *agentSettings) hide() {
+	s.set.VisitAll(func(f *pflag.Flag) { f.Hidden = f.Name != settings.FileFlag && f.Name != "socket" })
+}
+
+// ofThisMachine is machineNeeds for a command that refuses to work on another machine.
+func (s *agentSettings) ofThisMachine(cmd *cobra.Command, configFile, only string) (needs hostcheck.Config, err error) {
+	for _, flag := range []string{"server", "context"} {
+		if cmd.Flags().Changed(flag) {
+			return needs, exit.Usagef("--%s: %s the machine on which it runs; run it on that node", flag, only)
+		}
+	}
+	if needs, err = machineNeeds(cmd.Context(), configFile, s); err != nil {
+		return needs, &exit.Error{Code: exit.Usage, Err: err}
+	}
+	return needs, nil
 }
 
 // machineNeeds completes the settings, and returns what they need of the machine. The order is: the command's flags,

@@ -20,11 +20,11 @@ import (
 	"github.com/varve-net/varve/cmd/varve/internal/render"
 )
 
-// Cluster returns `varve cluster`. recovery is its command `recover`, which needs Linux.
-func Cluster(conn *connection.Connection, out *output.Printer, recovery *cobra.Command) *cobra.Command {
+// Cluster returns `varve cluster`. create and recovery are its commands that need Linux.
+func Cluster(conn *connection.Connection, out *output.Printer, create, recovery *cobra.Command) *cobra.Command {
 	cmd := cmdline.Group("cluster", "Show the cluster's health, recover it, and rotate its CA", "", "  varve cluster status")
 	cmd.AddCommand(clusterUpgrade(conn, out))
-	cmd.AddCommand(clusterStatus(conn, out), clusterPools(conn, out), clusterCorrections(conn, out), recovery, clusterRotateCA(conn, out), clusterRetireCA(conn, out))
+	cmd.AddCommand(clusterStatus(conn, out), clusterPools(conn, out), clusterCorrections(conn, out), create, recovery, clusterRotateCA(conn, out), clusterRetireCA(conn, out))
 	return cmd
 }
 

@@ -1,0 +1,313 @@
+// Package boot decides how a node starts (ADR 125). It reads and writes nothing: package join collects the evidence,
+// and acts.
+package boot
+
+import (
+	"fmt"
+	"strings"
+)
+
+// Evidence is all that decides how a node starts. An empty text means that there is no such finding.
+type Evidence struct {
+	Settings
+	Directory
+	Cluster
+}
+
+// Settings is what the operator has asked for.
+type Settings struct {
+	// Token says that the machine has a join token, and OwnCA that it names the CA of the stored node.
+	Token, OwnCA, Reset bool
+	// Shared says that the settings are those of all hosts, so they do not tell which one is the first.
+	Shared bool
+	// Create is set by `varve cluster create`, and Confirmed by `varve log confirm-backup`.
+	Create, Confirmed bool
+	// Registry says that an orchestrator knows which machines have the log, and Invited that one has named a cluster.
+	Registry, Invited bool
+	// Archive says that there is one, and that it may have a log.
+	Archive bool
+	// OtherName says which name in the settings differs from the stored one.
+	OtherName string
+}
+
+// Directory describes the state directory as it is once its lost files are rebuilt.
+type Directory struct {
+	Path string
+	// Unwritable says why nothing can be stored, and what to do.
+	Unwritable string
+	// Known says that it is known whose directory this is. If not, Older says what shows an earlier cluster, and what to do.
+	Known bool
+	Older string
+	// Nested is a folder in it that has a log.
+	Nested string
+	// NoState says that the node has had a log, of which nothing can be read. Revision is the last one otherwise.
+	NoState  bool
+	Revision uint64
+	// Joined says that the node stays in its cluster, also as the only voter. Others may lead without it.
+	Voter, Joined bool
+	Others        []string
+	// Decided says that an earlier start has stored its decision, and was interrupted.
+	Decided bool
+	// Copy is a backup or the like, from which no node has continued (ADR 93). Copied is a copy of a whole directory.
+	Copy, Copied bool
+	// LostRaft says which of Raft's files cannot be read. OnlyTerm says that all entries are left.
+	LostRaft string
+	OnlyTerm bool
+	// Certificate and CAKey say that the node has these.
+	Certificate, CAKey bool
+	// Missing says who remembers revisions that the log lacks.
+	Missing string
+	// Consequence says whose access changes if the node continues alone.
+	Consequence string
+}
+
+// Cluster is what other machines have said.
+type Cluster struct {
+	// Leader says that a leader has proved a quorum without this node.
+	Leader bool
+	// Running are other voters that answer, and OtherCA the nodes that show a certificate of another CA.
+	Running, OtherCA []string
+	// Twin is the address of another machine that runs as this node.
+	Twin string
+	// Removed says that the running node was told of its removal. RemovedBy is a node that tells the stopped one.
+	Removed   bool
+	RemovedBy string
+	// Refused says why the machine could not join with its token.
+	Refused string
+	// Changed says that the orchestrator has given the node a place in an epoch.
+	Changed bool
+	// Gone says that the orchestrator has proved that no other machine has the log.
+	Gone bool
+	// Overtaken says that a leader may have written to the archive since the node took its copy there.
+	Overtaken bool
+}
+
+// Step is what a node does next.
+type Step int
+
+// The steps. After the first five, the node decides again.
+const (
+	Wait            Step = iota
+	AwaitOperator        // wait, but an operator may confirm that the node continues alone
+	AskOrchestrator      // whether to join or to begin
+	ReadArchive
+	DropCopy // of the archive
+	Refuse   // the agent ends
+	Create
+	Continue
+	Doubt // open the log, but do not vote until the missing events have come, or an operator confirms
+	Join
+	Rejoin // get a new certificate, and stay the same node
+	Enter  // the epoch of the orchestrator
+	Fetch  // the state of the voters
+	CatchUp
+	RenewTerm
+	EpochDue // continue as a voter, and the cluster begins an epoch
+	Recover
+)
+
+// Action returns the word with which users know a step.
+func (s Step) Action() string {
+	switch s {
+	case Create:
+		return "create"
+	case Continue, RenewTerm, EpochDue:
+		return "continue"
+	case Join, Enter:
+		return "join"
+	case Rejoin, Fetch, CatchUp:
+		return "catch up"
+	case Recover:
+		return "recover"
+	default:
+		return "wait"
+	}
+}
+
+// Decision is a step with its reason. If somebody has to act, the reason says how.
+type Decision struct {
+	Step   Step
+	Reason string
+}
+
+func (s Step) because(format string, args ...any) Decision {
+	return Decision{s, fmt.Sprintf(format, args...)}
+}
+
+const tokenLine = "start the agent with the line that `varve token create` prints on a node of the cluster"
+
+// Decide says how a node starts.
+func Decide(e *Evidence) Decision {
+	switch {
+	case e.Unwritable != "" && (e.Known || e.Older != ""):
+		return Wait.because("%s", e.Unwritable)
+	case e.Changed:
+		return Enter.because("Kubernetes has named another epoch of the cluster")
+	case !e.Known || e.Removed:
+		return e.newNode()
+	case e.leaves() && e.Refused == "":
+		return Join.because("the machine has a token, and is a cluster of its own or was told to reset")
+	case e.leaves() && !e.OwnCA && len(e.Others) == 0:
+		return e.refused()
+	case e.OtherName != "":
+		return Refuse.because("%s", e.OtherName)
+	case e.Twin != "":
+		return Wait.because("this machine is a duplicate: its node still runs on another machine, at %s. Stop its agent there, or this one. "+
+			"To make this machine a new node, give it an empty state directory and another name", e.Twin)
+	case e.Decided:
+		return Continue.because("an earlier start has decided, and was interrupted")
+	case !e.Voter:
+		return e.worker()
+	case e.Unfit() != "":
+		return e.unfitVoter()
+	case e.Copied && e.Leader:
+		return CatchUp.because("the state directory was copied, and its cluster still runs")
+	case e.Copied:
+		return EpochDue.because("the state directory was copied, so the cluster begins an epoch")
+	}
+	return e.asItWas()
+}
+
+// leaves reports whether a node uses its token to become a new node. Other tokens were only left in the settings.
+func (e *Evidence) leaves() bool {
+	if !e.Token || e.Copy || e.Shared && e.OwnCA {
+		return false
+	}
+	if len(e.Others) > 0 {
+		return e.Reset && !e.OwnCA // its cluster has got a new CA in a recovery
+	}
+	return !e.Joined
+}
+
+func (e *Evidence) refused() Decision {
+	if e.Shared {
+		return Wait.because("the machine cannot join its cluster yet, and tries again: %s", e.Refused)
+	}
+	return Refuse.because("%s", e.Refused)
+}
+
+func (e *Evidence) newNode() Decision {
+	first := e.Gone || e.Create && !e.Removed && !e.Registry
+	switch {
+	case first:
+	case e.Registry:
+		return AskOrchestrator.because("the machine is no node yet; Kubernetes knows whether it joins a cluster or begins one")
+	case e.Refused != "":
+		return e.refused()
+	case e.Token || e.Invited:
+		return Join.because("the machine is no node yet, and has a token")
+	case e.Removed:
+		return Wait.because("the cluster has removed this node; %s", tokenLine)
+	case e.Shared:
+		return Wait.because("this machine is no node yet, and has no policies. If its cluster exists, set `token` to one that `varve token create` prints there, " +
+			"and restart the agent. For a new cluster, run `varve cluster create` on one host only")
+	}
+	switch {
+	case e.Archive:
+		return ReadArchive.because("the machine has no state, so it continues the log of the archive, or creates a cluster if there is none")
+	case e.Nested != "": // `cp -a COPY DIR` makes such a folder if DIR exists
+		return Refuse.because("state-dir: %s has no log, but its folder %s has one; to restore that, move the folder's content up into %[1]s; "+
+			"to start a new cluster without policies, move the folder away", e.Path, e.Nested)
+	case e.Older != "" && !e.Gone: // with an orchestrator, the policies come again
+		return Wait.because("no state can be read, and a new cluster would allow everything. Restore a backup, or %s. %s", tokenLine, e.Older)
+	}
+	return Create.because("nothing shows an earlier cluster")
+}
+
+func (e *Evidence) worker() Decision {
+	const lost = "the node's certificate, node.pem, is lost"
+	switch {
+	case e.Certificate && e.NoState:
+		return Fetch.because("no state can be read in %s, so the node takes that of its voters", e.Path)
+	case e.Certificate:
+		return e.asItWas()
+	case e.Registry:
+		return AskOrchestrator.because(lost)
+	case e.Token && e.Refused == "":
+		return Rejoin.because(lost)
+	}
+	return Wait.because("%s; %s, and the node keeps its containers%s", lost, tokenLine, e.refusal())
+}
+
+func (e *Evidence) asItWas() Decision {
+	if e.Missing != "" {
+		return Doubt.because("the log is not the newest of this node: %s. The node waits for these events, or for `varve log confirm-backup`", e.Missing)
+	}
+	return Continue.because("the state directory has the node's log")
+}
+
+// Unfit says why a voter must not start Raft with its files, or returns "".
+func (d *Directory) Unfit() string {
+	switch {
+	case d.Copy:
+		return fmt.Sprintf("the state directory %s is a copy that ends at revision %d", d.Path, d.Revision)
+	case d.LostRaft != "":
+		return "a file of Raft is lost (" + d.LostRaft + ")"
+	case !d.CAKey && (d.Certificate || len(d.Others) > 0): // the only voter without both makes a new CA
+		return "the key of the cluster's CA, authority.pem, is lost"
+	}
+	return ""
+}
+
+// unfitVoter lets the node catch up if its cluster has a leader. It leads only if no other voter is left.
+func (e *Evidence) unfitVoter() Decision {
+	why := e.Unfit()
+	alone := len(e.Others)+len(e.OtherCA) == 0 && e.Missing == "" && e.Refused == "" && (e.Copy || e.CAKey)
+	switch {
+	case e.Registry && !e.Gone && e.Copy:
+		return AskOrchestrator.because("%s", why)
+	case e.Token && !e.Gone && e.Refused == "" && (!e.Certificate || e.Copy && (e.Reset || !e.CAKey) || len(e.OtherCA) > 0):
+		return Rejoin.because("%s, and the machine has a token", why)
+	case e.Leader:
+		return CatchUp.because("%s, and its cluster still runs", why)
+	case e.Gone && !e.NoState:
+		return Recover.because("%s, and no other machine has the log", why)
+	case e.Overtaken:
+		return DropCopy.because("another node may have continued the archive")
+	case alone && e.OnlyTerm && !e.Copy && !e.Copied && e.RemovedBy == "":
+		return RenewTerm.because("%s, but the node is the only voter, and has all entries", why)
+	case e.Registry:
+		return AskOrchestrator.because("%s", why)
+	case e.RemovedBy != "":
+		return Wait.because("%s, and the node waits: node %s says that the cluster has removed this node. To join it again, add --reset and %s", why, e.RemovedBy, tokenLine)
+	case e.NoState:
+		return Wait.because("no state can be read: %s. The node catches up as soon as other voters have a leader. If there are none, stop the agent, "+
+			"move %s away, and restore a backup%s", why, e.Path, e.refusal())
+	case alone || e.Confirmed:
+		return Recover.because("%s, and no other voter is left", why)
+	}
+	return AwaitOperator.because("%s, and the node waits: %s. What the kernel enforces stays in force. "+
+		"If no other voter is left, confirm that on one node only: varve log confirm-backup %d", why, strings.Join(e.obstacles(), ". "), e.Revision)
+}
+
+// obstacles says why an unfit voter may not lead alone, and what to do.
+func (e *Evidence) obstacles() (all []string) {
+	add := func(format string, findings ...string) {
+		if list := strings.Join(findings, ", "); list != "" {
+			all = append(all, fmt.Sprintf(format, list))
+		}
+	}
+	const rejoin = tokenLine + "; the node then catches up, and keeps its containers"
+	add("it is not the newest of this node: %s", e.Missing)
+	switch {
+	case len(e.OtherCA) > 0:
+		add("these nodes run with another CA than the copy has: %s. If their cluster has rotated its CA, "+rejoin, e.OtherCA...)
+	case len(e.Others) == 0 && !e.CAKey && !e.Copy:
+		add("put keys/authority.pem of a backup into %s, and it continues", e.Path)
+	case !e.Certificate:
+		add("its cluster may continue with other voters: %s. The copy has no keys to ask them. If the cluster still runs, "+rejoin, e.Others...)
+	default:
+		add("its cluster may continue with other voters: %s. If the cluster still runs, this node catches up as soon as it has a leader", e.Others...)
+	}
+	add("The node could not join with its token: %s", e.Refused)
+	add("These voters run without a leader, and `varve cluster recover` on one of them would lose less: %s", e.Running...)
+	add("If this node continues alone, %s", e.Consequence)
+	return all
+}
+
+func (e *Evidence) refusal() string {
+	if e.Refused == "" {
+		return ""
+	}
+	return ". The node could not join with its token: " + e.Refused
+}

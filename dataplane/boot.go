@@ -1,0 +1,50 @@
+package dataplane
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+
+	"github.com/varve-net/varve/bpf/abi"
+)
+
+// Pinned reports what earlier agents have left in the kernel: the tables of a complete start, and a policy for the node
+// itself. Pins that cannot be read count as none; [Load] reports them.
+func Pinned(pinDir string) (tables, hostPolicy bool) {
+	head, _ := readHead(pinDir)
+	host, _ := lookupPinned(pinDir, "endpoints", &abi.EndpointKey{Ifindex: HostIndex})
+	return head != nil && binary.LittleEndian.Uint64(head) != 0, host != nil
+}
+
+// LoadForHost is [Load] and TakeOver for a caller that enforces only the policy of the node itself. It writes no file, and
+// changes no setting of the host. It returns nil if containers use the maps, since the caller would remove their rows.
+func LoadForHost(ctx context.Context, c Config, hostPrefix string) (*Dataplane, error) {
+	d, err := Load(c)
+	if err != nil {
+		return nil, err
+	}
+	d.config.HostRecord = ""
+	d.firewall.node = NodeSpec{HostPrefix: hostPrefix, LeaveHostFirewall: true} // for the rules that keep new interfaces closed
+	used, err := d.hasContainers(ctx)
+	if err == nil && !used {
+		err = d.TakeOver()
+	}
+	if err != nil || used {
+		return nil, errors.Join(err, d.Close())
+	}
+	return d, nil
+}
+
+// hasContainers reports whether programs judge the packets of a container.
+func (d *Dataplane) hasContainers(ctx context.Context) (has bool, err error) {
+	if d.config.Master != "" { // the programs of slaves have no pins
+		slaves, err := d.ListInterfaces(ctx)
+		return len(slaves) > 0, err
+	}
+	err = d.node.do(func() error {
+		attached, err := d.objs.Attached()
+		has = len(attached) > 0
+		return err
+	})
+	return has, err
+}

@@ -1,0 +1,220 @@
+package raftlog
+
+import (
+	"cmp"
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"hash/crc64"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/hashicorp/raft"
+	"go.etcd.io/bbolt"
+	berrors "go.etcd.io/bbolt/errors"
+
+	"github.com/varve-net/varve/internal/durable"
+	"github.com/varve-net/varve/log"
+	"github.com/varve-net/varve/log/raftlog/wal"
+)
+
+// Stopped describes the files of a log that is not open.
+type Stopped struct {
+	// HasRaft is false if the directory has none of Raft's files, as that of a worker.
+	HasRaft bool
+	// Voters are those of the newest configuration that can be read.
+	Voters []Member
+	// LostTerm says why Raft's term and vote cannot be read, and LostEntries the same for its entries and its snapshot.
+	LostTerm, LostEntries error
+
+	dir      string
+	snapshot raft.SnapshotMeta
+	lastTerm uint64 // of the entries
+	// committed is the last entry that is known to be committed. A leader proposes an entry when its last one is.
+	committed uint64
+}
+
+// Inspect checks Raft's files in a directory, and changes nothing. Damage is no error. The error may be ErrInUse.
+func Inspect(dir string) (*Stopped, error) {
+	s := &Stopped{dir: dir}
+	if err := checkUnused(dir); err != nil {
+		return s, err
+	}
+	lostSnapshot := s.checkSnapshot()
+	last, lostEntries := s.checkEntries()
+	term, inBolt, lostTerm := readTerm(dir)
+	if errors.Is(lostTerm, fs.ErrNotExist) && last <= 1 && s.snapshot.Index == 0 && lostSnapshot == nil && !errors.Is(lostEntries, log.ErrCorrupt) {
+		return &Stopped{dir: dir}, nil // see bootstrap
+	}
+	if inBolt && errors.Is(lostEntries, fs.ErrNotExist) { // see moveEntries
+		lostEntries = nil
+	}
+	if lostTerm == nil && term < s.lastTerm {
+		lostTerm = damaged(filepath.Join(dir, stableFile), fmt.Errorf("it has term %d, but an entry has term %d", term, s.lastTerm))
+	}
+	s.HasRaft, s.LostTerm, s.LostEntries = true, lostTerm, cmp.Or(lostSnapshot, lostEntries)
+	for _, err := range []error{lostSnapshot, lostEntries, lostTerm} {
+		if err != nil && !errors.Is(err, log.ErrCorrupt) && !errors.Is(err, fs.ErrNotExist) {
+			return s, err
+		}
+	}
+	return s, nil
+}
+
+// damaged describes a file whose content is wrong. Errors of the file system stay what they are.
+func damaged(path string, err error) error {
+	if _, ofFile := errors.AsType[*fs.PathError](err); ofFile || err == nil {
+		return err
+	}
+	return &log.CorruptError{What: fmt.Sprintf("%s: %v", path, err)}
+}
+
+// readTerm reads raft.db. inBolt says that it has entries.
+func readTerm(dir string) (term uint64, inBolt bool, err error) {
+	path := filepath.Join(dir, stableFile)
+	info, err := os.Stat(path)
+	if err != nil {
+		return 0, false, err
+	}
+	if info.Size() == 0 { // bbolt would take it for a new one
+		return 0, false, damaged(path, errors.New("it is empty"))
+	}
+	read := func(tx *bbolt.Tx) error {
+		if tx.Size() > info.Size() {
+			return errors.New("it is cut short")
+		}
+		if b := tx.Bucket([]byte("conf")).Get([]byte(keyTerm)); b != nil {
+			term = binary.BigEndian.Uint64(b)
+		}
+		first, _ := tx.Bucket([]byte("logs")).Cursor().First()
+		inBolt = first != nil
+		return nil
+	}
+	err = (&Log{config: Config{Dir: dir}}).recoverPanics(func() error {
+		db, err := bbolt.Open(path, 0, &bbolt.Options{ReadOnly: true, Timeout: lockTimeout})
+		if errors.Is(err, berrors.ErrTimeout) {
+			return ErrInUse
+		}
+		if err != nil {
+			return damaged(path, err)
+		}
+		defer db.Close()
+		return damaged(path, db.View(read))
+	})
+	return term, inBolt, err
+}
+
+func (s *Stopped) statePath() string {
+	return filepath.Join(s.dir, snapshotsDir, s.snapshot.ID, "state.bin")
+}
+
+// checkSnapshot finds the snapshot with which Raft would start. Raft's own store writes when it opens. It skips a
+// snapshot without a readable description, and checkEntries then finds the gap.
+func (s *Stopped) checkSnapshot() error {
+	folders, _ := os.ReadDir(filepath.Join(s.dir, snapshotsDir)) // it may be missing
+	var sum []byte
+	for _, f := range folders {
+		var meta struct {
+			raft.SnapshotMeta
+			CRC []byte
+		}
+		b, err := os.ReadFile(filepath.Join(s.dir, snapshotsDir, f.Name(), metaFile))
+		if err != nil && f.IsDir() && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+		if json.Unmarshal(b, &meta) == nil && meta.ID == f.Name() && meta.Index >= s.snapshot.Index {
+			s.snapshot, sum = meta.SnapshotMeta, meta.CRC
+		}
+	}
+	if s.snapshot.Index == 0 {
+		return nil
+	}
+	if err := verifyMetaChecksum(filepath.Dir(s.statePath())); err != nil {
+		return err
+	}
+	s.setVoters(s.snapshot.Configuration)
+	f, err := os.Open(s.statePath())
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	hash := crc64.New(crc64.MakeTable(crc64.ECMA))
+	if _, err = io.Copy(hash, f); err == nil && !slices.Equal(hash.Sum(nil), sum) {
+		err = errors.New("its checksum is wrong")
+	}
+	return damaged(f.Name(), err)
+}
+
+func (s *Stopped) setVoters(c raft.Configuration) {
+	s.Voters = nil
+	for _, server := range c.Servers {
+		if server.Suffrage == raft.Voter {
+			s.Voters = append(s.Voters, Member{ID: string(server.ID), Address: string(server.Address), Voter: true})
+		}
+	}
+}
+
+// checkEntries returns the index of the last entry.
+func (s *Stopped) checkEntries() (last uint64, err error) {
+	s.lastTerm, s.committed = s.snapshot.Term, s.snapshot.Index
+	var commandTerm uint64
+	err = s.readEntries(func(e *raft.Log) error {
+		last, s.lastTerm = e.Index, e.Term
+		switch {
+		case e.Type == raft.LogConfiguration:
+			s.setVoters(raft.DecodeConfiguration(e.Data))
+		case e.Type == raft.LogCommand && e.Term == commandTerm:
+			s.committed = e.Index - 1
+		case e.Type == raft.LogCommand:
+			commandTerm = e.Term
+		}
+		return nil
+	})
+	return last, err
+}
+
+// readEntries calls read with each entry after the snapshot.
+func (s *Stopped) readEntries(read func(*raft.Log) error) error {
+	dir := filepath.Join(s.dir, walDir)
+	entries, err := wal.OpenReadOnly(dir)
+	if err != nil {
+		return err
+	}
+	defer entries.Close()
+	last, err := entries.LastIndex()
+	for index := s.snapshot.Index + 1; index <= last && err == nil; index++ {
+		var e raft.Log
+		if err = entries.GetLog(index, &e); errors.Is(err, raft.ErrLogNotFound) {
+			return damaged(dir, fmt.Errorf("neither it nor a readable snapshot has entry %d", index))
+		}
+		if err == nil {
+			err = read(&e)
+		}
+	}
+	return err
+}
+
+// RenewTerm replaces raft.db with one whose term is above that of all entries. That is safe only for a server that
+// leads alone from now on: any other could vote twice in a term.
+func (s *Stopped) RenewTerm() error {
+	path := filepath.Join(s.dir, stableFile)
+	if err := os.RemoveAll(path + tmpSuffix); err != nil {
+		return err
+	}
+	stable, err := openBolt(path + tmpSuffix)
+	if err != nil {
+		return err
+	}
+	err = stable.SetUint64([]byte(keyTerm), s.lastTerm+1)
+	if err = errors.Join(err, stable.Close()); err != nil {
+		return err
+	}
+	if err := os.Rename(path+tmpSuffix, path); err != nil {
+		return err
+	}
+	return durable.SyncDir(s.dir)
+}
