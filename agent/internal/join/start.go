@@ -131,6 +131,8 @@ func (s *start) evidence(ctx context.Context) *boot.Evidence {
 		return e
 	}
 	e.Twin = twin.Find(ctx, s.StateDir, s.ID, s.View)
+	s.Copied = s.Copied || twin.Outlived(s.StateDir, s.ID)
+	e.Copied = s.Copied
 	if !s.Voter || s.Decided || s.Unfit() == "" && !s.Copied {
 		return e
 	}
