@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -100,6 +102,9 @@ func (s *site) checkStatus(ctx context.Context, accepted ...string) error {
 
 // checkVotes returns an error unless the node's cluster has all its nodes and voters.
 func (s *site) checkVotes(ctx context.Context) error {
+	if _, err := os.Stat(filepath.Join(s.node.State(), "follows")); err == nil && s.role != worker {
+		return errors.New("the node only follows the log") // the leader may still count it as a voter
+	}
 	status, err := s.node.Client.Cluster.Status(ctx, connect.NewRequest(&varvev1.ClusterStatusRequest{}))
 	if err != nil {
 		return err
