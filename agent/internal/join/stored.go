@@ -1,11 +1,9 @@
 package join
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -150,80 +148,6 @@ func (s *Stored) state(ctx context.Context) fsm.View {
 	return s.View
 }
 
-func (s *Stored) readKeys() {
-	if !s.has(member.CredentialsFile, member.AuthorityFile) {
-		s.keys = epoch.KeysDir
-	}
-	certificate, key := filepath.Join(s.keys, member.CredentialsFile), filepath.Join(s.keys, member.AuthorityFile)
-	var err error
-	s.credentials, err = trust.Open(s.path(certificate))
-	if s.Certificate = err == nil; s.lost(certificate, err) {
-		s.discard(certificate)
-	}
-	_, err = trust.Load(s.path(key))
-	if s.CAKey = err == nil; s.lost(key, err) {
-		s.discard(key)
-	}
-}
-
-// repairKeys lets a voter issue its own certificate, and a node that nobody else trusts make a new CA.
-func (s *Stored) repairKeys(ctx context.Context) {
-	switch {
-	case !s.Voter || s.Decided || s.Copy || s.busy:
-	case s.CAKey && !s.Certificate && s.state(ctx).Revision() > 0:
-		s.Certificate = true
-		s.rebuild(member.CredentialsFile, func() error { return member.NewCluster(s.Path, s.ID.ServerID, hostOf(s.View, s.ID)) })
-	case !s.CAKey && s.Certificate && len(s.others) == 0 && epoch.LockedOut(s.state(ctx), s.ID.Node) == "" && !s.NoState:
-		s.Certificate = false
-		s.discard(member.CredentialsFile)
-	}
-}
-
-// readIdentity takes a lost identity from the log's record of the server that the certificate or Raft names.
-func (s *Stored) readIdentity(ctx context.Context, n Config) {
-	var err error
-	s.ID, err = cluster.LoadIdentity(s.Path)
-	if s.Known = err == nil; s.Known {
-		return
-	}
-	lost := s.lost(cluster.IdentityFile, err)
-	a, err := past.OpenArchive(ctx, s.Path, n.Logger)
-	if err != nil {
-		return // findOlder sees a damaged history
-	}
-	defer a.History.Close()
-	s.ID.Cluster = a.Cluster
-	if s.Certificate {
-		s.ID.ServerID = s.credentials.ID()
-	} else if len(s.raft.Voters) == 1 {
-		s.ID.ServerID = s.raft.Voters[0].ID
-	}
-	self, ok := s.state(ctx).NodeByServer(s.ID.ServerID)
-	if !ok || !lost || wasMovedAside(s.Path, s.ID.ServerID) {
-		s.ID = cluster.Identity{}
-		return
-	}
-	s.ID.Node, s.Known = self.Name, true
-	s.rebuild(cluster.IdentityFile, func() error { return cluster.WriteIdentity(s.Path, s.ID) })
-}
-
-// findOlder looks for signs that a machine without an identity was a node.
-func (s *Stored) findOlder(hostPolicy bool) {
-	joining := s.has(member.JoinSeedFile)
-	switch {
-	case s.hasRun(), s.has(cluster.IdentityFile, "log/history", "log/raft.db", "history"), !joining && s.has(member.CredentialsFile, member.VotersFile):
-		s.Older = fmt.Sprintf("%s has files of a node, but no readable %s; for a new cluster, move that directory away", s.Path, cluster.IdentityFile)
-	case hostPolicy:
-		s.Older = "The kernel still enforces policies for this host; is the disk of the state directory mounted? For a new cluster, stop the agent and run `varve cleanup`"
-	}
-	entries, _ := os.ReadDir(s.Path) // it may not exist yet
-	for _, e := range entries {
-		if s.has(filepath.Join(e.Name(), "log", "history")) && !strings.HasPrefix(e.Name(), asidePrefix) {
-			s.Nested = s.path(e.Name())
-		}
-	}
-}
-
 func (s *Stored) readMarks(ctx context.Context) {
 	var err error
 	if s.epoch, err = epoch.Load(s.Path); s.lost("epoch.json", err) {
@@ -239,74 +163,6 @@ func (s *Stored) readMarks(ctx context.Context) {
 	s.Decided = s.epoch.Begin != nil || s.epoch.Follow != nil
 	s.Copied = epoch.WasCopied(s.Path)
 	s.Joined = s.has(member.JoinedFile)
-}
-
-// readVoters finds the nodes that may lead without this one, and whether this one still has what a voter needs.
-func (s *Stored) readVoters(ctx context.Context, promoted bool) {
-	voters, err := member.ReadVoters(s.Path)
-	damaged := s.lost(member.VotersFile, err)
-	onlyMember := len(s.raft.Voters) == 1 && s.raft.Voters[0].ID == s.ID.ServerID
-	if s.copied == nil && (damaged || len(voters) == 0 && !onlyMember) {
-		if voters = s.possibleVoters(ctx); len(voters) > 0 || damaged {
-			s.rebuild(member.VotersFile, func() error { return member.WriteVoters(s.path(member.VotersFile), voters) })
-		}
-	}
-	s.addOthers(voters)
-	own := slices.IndexFunc(voters, func(v member.Peer) bool { return v.ID == s.ID.ServerID })
-	if own >= 0 && voters[own].Address != "" && !isOwnHost(voters[own].Address) {
-		s.state(ctx) // the machine may be a clone
-	}
-	switch lost := cmp.Or(s.raft.LostEntries, s.raft.LostTerm); {
-	case !s.Voter || s.Decided || s.busy:
-	case lost != nil:
-		s.state(ctx)
-		s.LostRaft, s.OnlyTerm = lost.Error(), s.raft.LostEntries == nil
-	case s.copied != nil:
-	case onlyMember && s.raft.Voters[0].Address == s.ID.ServerID && len(s.others) > 0:
-		s.copied = new(epoch.Copy) // the log of a release's backup has no mark, but a member without an address
-	case s.raft.HasRaft || promoted:
-	case len(s.others) > 0 && own < 0: // it was a worker, or about to get a vote; if the leader still wants that, it says so again
-		s.Voter = false
-		s.rebuild(member.WorkerFile, func() error { return os.WriteFile(s.path(member.WorkerFile), nil, 0o640) })
-	case len(s.others) > 0 || s.hasRun():
-		s.LostRaft = s.path("log") + " has none of them"
-	}
-	if s.LostRaft != "" && s.copied == nil { // the list in the file may be a moment behind
-		if all := s.possibleVoters(ctx); s.OnlyTerm || len(all) >= 2 {
-			s.addOthers(all)
-		}
-	}
-}
-
-// possibleVoters returns the voters that Raft names. Without its entries, these are all other nodes that may vote.
-func (s *Stored) possibleVoters(ctx context.Context) (all []member.Peer) {
-	view := s.state(ctx)
-	if s.Voter && len(s.raft.Voters) > 0 && s.raft.LostEntries == nil {
-		for _, m := range s.raft.Voters {
-			v := member.Peer{ID: m.ID, Name: m.ID}
-			if node, ok := view.NodeByServer(m.ID); ok {
-				v.Name, v.Address = node.Name, node.PeerAddress
-			}
-			all = append(all, v)
-		}
-		return all
-	}
-	return s.votersOf(new(epoch.Copy))
-}
-
-func (s *Stored) votersOf(c *epoch.Copy) (all []member.Peer) {
-	for _, v := range c.OtherVoters(s.View, s.ID.Node) {
-		all = append(all, member.Peer{ID: v.ID, Name: v.Name, Address: v.Address})
-	}
-	return all
-}
-
-func (s *Stored) addOthers(voters []member.Peer) {
-	for _, v := range voters {
-		if v.ID != s.ID.ServerID && !slices.ContainsFunc(s.others, func(p member.Peer) bool { return p.ID == v.ID }) {
-			s.others = append(s.others, v)
-		}
-	}
 }
 
 // readCopy completes the description of a copy (ADR 93).

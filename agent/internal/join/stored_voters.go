@@ -1,0 +1,79 @@
+package join
+
+import (
+	"cmp"
+	"context"
+	"os"
+	"slices"
+
+	"github.com/varve-net/varve/cluster/member"
+	"github.com/varve-net/varve/internal/feature/epoch"
+)
+
+// readVoters finds the nodes that may lead without this one, and whether this one still has what a voter needs.
+func (s *Stored) readVoters(ctx context.Context, promoted bool) {
+	voters, err := member.ReadVoters(s.Path)
+	damaged := s.lost(member.VotersFile, err)
+	onlyMember := len(s.raft.Voters) == 1 && s.raft.Voters[0].ID == s.ID.ServerID
+	if s.copied == nil && (damaged || len(voters) == 0 && !onlyMember) {
+		if voters = s.possibleVoters(ctx); len(voters) > 0 || damaged {
+			s.rebuild(member.VotersFile, func() error { return member.WriteVoters(s.path(member.VotersFile), voters) })
+		}
+	}
+	s.addOthers(voters)
+	own := slices.IndexFunc(voters, func(v member.Peer) bool { return v.ID == s.ID.ServerID })
+	if own >= 0 && voters[own].Address != "" && !isOwnHost(voters[own].Address) {
+		s.state(ctx) // the machine may be a clone
+	}
+	switch lost := cmp.Or(s.raft.LostEntries, s.raft.LostTerm); {
+	case !s.Voter || s.Decided || s.busy:
+	case lost != nil:
+		s.state(ctx)
+		s.LostRaft, s.OnlyTerm = lost.Error(), s.raft.LostEntries == nil
+	case s.copied != nil:
+	case onlyMember && s.raft.Voters[0].Address == s.ID.ServerID && len(s.others) > 0:
+		s.copied = new(epoch.Copy) // the log of a release's backup has no mark, but a member without an address
+	case s.raft.HasRaft || promoted:
+	case len(s.others) > 0 && own < 0: // it was a worker, or about to get a vote; if the leader still wants that, it says so again
+		s.Voter = false
+		s.rebuild(member.WorkerFile, func() error { return os.WriteFile(s.path(member.WorkerFile), nil, 0o640) })
+	case len(s.others) > 0 || s.hasRun():
+		s.LostRaft = s.path("log") + " has none of them"
+	}
+	if s.LostRaft != "" && s.copied == nil { // the list in the file may be a moment behind
+		if all := s.possibleVoters(ctx); s.OnlyTerm || len(all) >= 2 {
+			s.addOthers(all)
+		}
+	}
+}
+
+// possibleVoters returns the voters that Raft names. Without its entries, these are all other nodes that may vote.
+func (s *Stored) possibleVoters(ctx context.Context) (all []member.Peer) {
+	view := s.state(ctx)
+	if s.Voter && len(s.raft.Voters) > 0 && s.raft.LostEntries == nil {
+		for _, m := range s.raft.Voters {
+			v := member.Peer{ID: m.ID, Name: m.ID}
+			if node, ok := view.NodeByServer(m.ID); ok {
+				v.Name, v.Address = node.Name, node.PeerAddress
+			}
+			all = append(all, v)
+		}
+		return all
+	}
+	return s.votersOf(new(epoch.Copy))
+}
+
+func (s *Stored) votersOf(c *epoch.Copy) (all []member.Peer) {
+	for _, v := range c.OtherVoters(s.View, s.ID.Node) {
+		all = append(all, member.Peer{ID: v.ID, Name: v.Name, Address: v.Address})
+	}
+	return all
+}
+
+func (s *Stored) addOthers(voters []member.Peer) {
+	for _, v := range voters {
+		if v.ID != s.ID.ServerID && !slices.ContainsFunc(s.others, func(p member.Peer) bool { return p.ID == v.ID }) {
+			s.others = append(s.others, v)
+		}
+	}
+}

@@ -1,0 +1,56 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/varve-net/varve/internal/testkit/testcluster"
+)
+
+// All hosts have one list of addresses. Only a command creates their cluster, also after the first one is reinstalled.
+func TestOneConfigurationForAllHosts(t *testing.T) {
+	t.Parallel()
+	w := newTestCluster(t)
+	n1, n2, n3 := w.machine("n1"), w.machine("n2"), w.machine("n3")
+	w.Settings += fmt.Sprintf("join: [%s, %s, %s]\n", n1.Addr, n2.Addr, n3.Addr)
+	says := func(m *testcluster.Machine, words string, args ...string) {
+		t.Helper()
+		w.eventually(m.Name+" says "+words, func(ctx context.Context) error {
+			if said, _ := m.Varve(ctx, append(args, "--socket", m.Socket())...); !strings.Contains(said, words) {
+				return errors.New(said)
+			}
+			return nil
+		})
+	}
+	for _, m := range w.nodes {
+		if err := m.Start(); err != nil {
+			t.Fatal(err)
+		}
+		says(m, "run `varve cluster create`", "status")
+	}
+	says(n1, "start: wait", "doctor")
+	w.varve(n1, "cluster", "create")
+	token := w.invitation()[2:]
+	says(n1, "is node n1 of cluster", "cluster", "create")
+	says(n2, "so the cluster exists", "cluster", "create")
+	for _, m := range w.nodes {
+		m.Agent.Stop()
+		w.start(m, token...)
+	}
+	w.voters(3)
+	w.apply(n1, "web")
+
+	if err := errors.Join(n1.Reboot(), os.RemoveAll(n1.State()), n1.Start()); err != nil {
+		t.Fatal(err)
+	}
+	says(n1, "is no node yet", "status")
+	says(n1, "so the cluster exists", "cluster", "create")
+	n1.Agent.Stop()
+	w.start(n1, strings.Fields(w.varve(n2, "token", "create"))[4:]...)
+	w.voters(3)
+	w.equal()
+}
