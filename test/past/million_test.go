@@ -16,12 +16,14 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/varve-net/varve/audit"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/testkit/genhistory"
 	"github.com/varve-net/varve/internal/testkit/testseed"
+	"github.com/varve-net/varve/internal/view/undo"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/past"
@@ -37,6 +39,8 @@ const samples = 12
 
 // walk has the results of a replay of all events.
 type walk struct {
+	groupBegan log.Revision // of the last atomic group
+
 	head    log.Revision
 	digests map[log.Revision]log.Hash          // digests of the state at the samples
 	lines   map[log.Revision]map[string]string // the model's text of the state
@@ -132,7 +136,7 @@ func walkAll(t *testing.T, archive *past.Archive, m genhistory.Mix, questions []
 	}
 	next, stop := iter.Pull2(m.From(0))
 	defer stop()
-	last := log.Revision(0)
+	last, group := log.Revision(0), undo.Group{}
 	err := archive.History.Read(t.Context(), 1, w.head, func(r log.Record) error {
 		e, err := eventOf(&r, next)
 		if err != nil {
@@ -147,9 +151,12 @@ func walkAll(t *testing.T, archive *past.Archive, m genhistory.Mix, questions []
 		if err := simple.apply(r.Revision, e); err != nil {
 			return err
 		}
+		if now := undo.GroupOf(&r); !now.Same(group) {
+			group, w.groupBegan = now, r.Revision
+		}
 		for i, q := range questions {
 			if now := simple.outcome(q); now != outcomes[i] {
-				w.flips[i] = append(w.flips[i], audit.Flip{Revision: r.Revision, TimeNS: r.TimeNS, Before: outcomes[i], After: now})
+				w.addFlip(i, audit.Flip{Revision: r.Revision, TimeNS: r.TimeNS, Before: outcomes[i], After: now})
 				outcomes[i] = now
 			}
 		}
@@ -213,6 +220,18 @@ func (w *walk) checkStates(t *testing.T, archive *past.Archive) {
 		a, b := all[w.random.IntN(len(all))], all[w.random.IntN(len(all))]
 		w.checkDiff(t, views[min(a, b)], views[max(a, b)])
 	}
+}
+
+// addFlip notes a flip of a question. An atomic group has at most one.
+func (w *walk) addFlip(question int, f audit.Flip) {
+	all := w.flips[question]
+	if n := len(all) - 1; n >= 0 && all[n].Revision >= w.groupBegan {
+		f.Before, all = all[n].Before, all[:n]
+	}
+	if f.Before != f.After {
+		all = append(all, f)
+	}
+	w.flips[question] = all
 }
 
 func spread(all []time.Duration) string {
@@ -315,7 +334,7 @@ func (w *walk) checkWhy(t *testing.T, a *audit.Auditor, q audit.Question, at log
 		}
 	case err != nil:
 		t.Errorf("%+v at %d: %v", q, at, err)
-	case why.Outcome != outcome || !cmp.Equal(why.Flip, last):
+	case why.Outcome != outcome || !cmp.Equal(why.Flip, last, cmpopts.IgnoreFields(audit.Flip{}, "Blamed")): // a search blames nothing
 		t.Errorf("%+v at %d: %s since %+v, want %s since %+v", q, at, why.Outcome, why.Flip, outcome, last)
 	}
 }
