@@ -61,7 +61,7 @@ func (c Config) PlanStart(ctx context.Context) (hostcheck.Start, error) {
 	j := c.startSettings(c.Node != "")
 	j.Thorough, j.Registry = true, c.registry()
 	d, rebuilt, err := join.Plan(ctx, j)
-	blocked := d.Step == boot.Wait || d.Step == boot.AwaitOperator || d.Step == boot.Refuse
+	blocked := d.Step == boot.Wait && c.hasRun() || d.Step == boot.AwaitOperator || d.Step == boot.Refuse
 	return hostcheck.Start{Action: d.Step.Action(), Reason: d.Reason, Rebuilds: rebuilt, Blocked: blocked}, err
 }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/varve-net/varve/cluster"
 	"github.com/varve-net/varve/cluster/member"
 	"github.com/varve-net/varve/internal/feature/epoch"
+	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/raftlog"
 )
 
@@ -39,6 +40,9 @@ func (s start) join(ctx context.Context, cfg Config, j join.Config, stored *join
 	m.id, m.decision, err = join.Identity(ctx, j, stored)
 	if err = errors.Join(err, j.Release()); err != nil {
 		return m, err
+	}
+	if m.id == stored.ID && s.change == nil {
+		m.enforced = log.Revision(stored.Enforced)
 	}
 	if m.Node != m.id.Node {
 		m.Logger.Info("the hostname has changed, and the node keeps its stored name", "hostname", m.Node, "node", m.id.Node)

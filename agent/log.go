@@ -2,7 +2,6 @@ package agent
 
 import (
 	"context"
-	"errors"
 	"iter"
 	"path/filepath"
 	"time"
@@ -10,7 +9,6 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/varve-net/varve/agent/internal/boot"
-	"github.com/varve-net/varve/agent/internal/join"
 	"github.com/varve-net/varve/agent/internal/part"
 	"github.com/varve-net/varve/cluster/member"
 	"github.com/varve-net/varve/cluster/port"
@@ -94,8 +92,7 @@ func (m machine) replicate(ctx context.Context, network *network, c raftlog.Conf
 		source = stream.NewSource(stream.Config{Dial: network.peers.DialLog, Own: &network.latest, Logger: m.Logger})
 		m.parts.OnClose(func() error { source.Close(); return nil })
 		if m.decision.Step == boot.Fetch {
-			m.Logger.Warn(m.decision.Reason)
-			defer join.Config{AwaitOperator: m.awaitOperator, Logger: m.Logger}.AnswerWith(ctx, errors.New(m.decision.Reason), 0)()
+			defer m.answerMeanwhile(ctx, m.decision.Reason)()
 		}
 		l, err = raftlog.Follow(ctx, c, source)
 		return l, source, err

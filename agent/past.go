@@ -2,16 +2,20 @@ package agent
 
 import (
 	"context"
+	"errors"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
 	"github.com/varve-net/varve/agent/internal/backup"
+	"github.com/varve-net/varve/agent/internal/boot"
 	"github.com/varve-net/varve/agent/internal/join"
 	"github.com/varve-net/varve/agent/internal/signer"
 	"github.com/varve-net/varve/cluster"
 	"github.com/varve-net/varve/cluster/member"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/feature/epoch"
+	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/past"
 	"github.com/varve-net/varve/server"
@@ -47,11 +51,43 @@ func (m machine) checkPast(ctx context.Context, r *replica) (t trustedReplica, e
 		m.Logger.Warn("the agent will not notice a copy of this state directory", "error", err)
 	}
 	if t.backup == nil { // else its confirmation begins the epoch
+		if err := m.awaitEnforced(ctx, r); err != nil {
+			return t, err
+		}
 		if err := m.beginDueEpoch(ctx, config); err != nil {
 			return t, err
 		}
 	}
 	return t, join.RecordEpoch(ctx, m.StateDir, m.id, r.log, m.Logger)
+}
+
+// awaitEnforced waits for the events that were in force before the boot, unless the cluster has lost them too.
+func (m machine) awaitEnforced(ctx context.Context, r *replica) error {
+	first := r.log.View()
+	if first.Revision() >= m.enforced || member.Alone(m.StateDir, m.id.ServerID) {
+		return nil
+	}
+	defer m.answerMeanwhile(ctx, boot.Behind(m.StateDir, uint64(first.Revision()), uint64(m.enforced)))()
+	for range timing.Every(ctx, time.Second/10) {
+		view, newest := r.log.View(), m.enforced
+		if r.source != nil && r.source.Health().Head.Revision > 0 {
+			newest = min(newest, r.source.Health().Head.Revision)
+		}
+		if view.Revision() >= newest || view.Recovery().Epoch > first.Recovery().Epoch || r.log.Err() != nil {
+			return r.log.Err()
+		}
+		if err := r.log.CheckSpace(); err != nil && m.votes { // Raft takes no entries
+			return err
+		}
+	}
+	return ctx.Err()
+}
+
+// answerMeanwhile says why the node is unavailable, until the result is called.
+func (m machine) answerMeanwhile(ctx context.Context, reason string) (stop func()) {
+	m.Logger.Warn("the node waits for its voters", "reason", reason)
+	m.met.NotReady(reason)
+	return join.Config{AwaitOperator: m.awaitOperator, Logger: m.Logger}.AnswerWith(ctx, errors.New(reason), 0)
 }
 
 // beginDueEpoch calls [backup.BeginDueEpoch]. One of several voters starts meanwhile, because it may have no quorum.

@@ -15,6 +15,7 @@ import (
 	"github.com/varve-net/varve/agent/internal/part"
 	"github.com/varve-net/varve/cluster"
 	"github.com/varve-net/varve/internal/feature/epoch"
+	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/metrics"
 )
 
@@ -112,6 +113,7 @@ type machine struct {
 	votes    bool // this node replicates the log with Raft; if false, it follows the voters
 	epoch    epoch.File
 	decision boot.Decision
+	enforced log.Revision // see [boot.Directory.Enforced]
 	chooser  *hostnet.Chooser
 }
 

@@ -6,13 +6,14 @@ import (
 	"errors"
 
 	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/internal/model/pins"
 )
 
 // Pinned reports what earlier agents have left in the kernel: the tables of a complete start, and a policy for the node
 // itself. Pins that cannot be read count as none; [Load] reports them.
 func Pinned(pinDir string) (tables, hostPolicy bool) {
 	head, _ := readHead(pinDir)
-	host, _ := lookupPinned(pinDir, "endpoints", &abi.EndpointKey{Ifindex: HostIndex})
+	host, _ := lookupPinned(pins.MapPath(pinDir, "endpoints"), &abi.EndpointKey{Ifindex: HostIndex})
 	return head != nil && binary.LittleEndian.Uint64(head) != 0, host != nil
 }
 

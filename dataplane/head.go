@@ -42,7 +42,7 @@ func ReadHead(pinDir, owner string) (Head, error) {
 
 // readHead returns the value of the map; nil: it is missing, or has the layout of another version.
 func readHead(pinDir string) ([]byte, error) {
-	b, err := lookupPinned(pinDir, headPin, uint32(0))
+	b, err := lookupPinned(filepath.Join(pinDir, headPin), uint32(0))
 	if len(b) != headSize {
 		return nil, err
 	}
@@ -50,14 +50,14 @@ func readHead(pinDir string) ([]byte, error) {
 }
 
 // lookupPinned returns nil if the map or the key is missing.
-func lookupPinned(pinDir, name string, key any) (value []byte, _ error) {
-	m, err := ebpf.LoadPinnedMap(filepath.Join(pinDir, name), &ebpf.LoadPinOptions{ReadOnly: true})
+func lookupPinned(path string, key any) (value []byte, _ error) {
+	m, err := ebpf.LoadPinnedMap(path, &ebpf.LoadPinOptions{ReadOnly: true})
 	if err == nil {
 		defer m.Close()
 		value, err = m.LookupBytes(key)
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("pinned map %s: %w", name, err)
+		return nil, fmt.Errorf("pinned map %s: %w", filepath.Base(path), err)
 	}
 	return value, nil
 }

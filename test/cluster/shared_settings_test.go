@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -53,4 +54,20 @@ func TestOneConfigurationForAllHosts(t *testing.T) {
 	w.start(n1, strings.Fields(w.varve(n2, "token", "create"))[4:]...)
 	w.voters(3)
 	w.equal()
+}
+
+// The backup knows no other voter, but the list does.
+func TestABackupFromBeforeTheClusterGrew(t *testing.T) {
+	t.Parallel()
+	w := found(t)
+	n1, backup := w.nodes[0], filepath.Join(t.TempDir(), "backup")
+	w.varve(n1, "log", "backup", "--with-keys", backup)
+	n2, n3 := w.join("n2"), w.join("n3")
+	w.voters(3)
+	w.apply(n1, "web")
+	w.noError(n1.Reboot(), os.RemoveAll(n1.State()), os.Rename(backup, n1.State()))
+	w.start(n1, fmt.Sprintf("--join=%s,%s,%s", n1.Addr, n2.Addr, n3.Addr))
+	w.voters(3)
+	w.equal()
+	w.epochIs(0)
 }

@@ -149,6 +149,9 @@ func Check(ctx context.Context, n Config) (*Confirmed, error) {
 		if newestOf(found) <= head || member.Alone(n.StateDir, n.ServerID) {
 			return n.awaitOperator(ctx, found, reasons)
 		}
+		if err := n.Log.CheckSpace(); err != nil && member.Votes(n.StateDir) { // Raft takes no entries, so the node waits for its disk
+			return nil, err
+		}
 		// This can happen without a backup: a worker whose disk is full enforces events that it cannot store.
 		n.OnWait("the node waits for events that it had before")
 		behind, stop := context.WithCancel(ctx)

@@ -43,6 +43,8 @@ type Directory struct {
 	// NoState says that the node has had a log, of which nothing can be read. Revision is the last one otherwise.
 	NoState  bool
 	Revision uint64
+	// Enforced is the revision that was in force before the boot, if other nodes can send it again.
+	Enforced uint64
 	// Joined says that the node stays in its cluster, also as the only voter. Others may lead without it.
 	Voter, Joined bool
 	Others        []string
@@ -99,7 +101,7 @@ const (
 	Join
 	Rejoin // get a new certificate, and stay the same node
 	Enter  // the epoch of the orchestrator
-	Fetch  // the state of the voters
+	Fetch  // what the node has lost from the voters
 	CatchUp
 	RenewTerm
 	EpochDue // continue as a voter, and the cluster begins an epoch
@@ -233,7 +235,16 @@ func (e *Evidence) asItWas() Decision {
 	if e.Missing != "" {
 		return Doubt.because("the log is not the newest of this node: %s. The node waits for these events, or for `varve log confirm-backup`", e.Missing)
 	}
+	if e.Revision < e.Enforced {
+		return Fetch.because("%s", Behind(e.Path, e.Revision, e.Enforced))
+	}
 	return Continue.because("the state directory has the node's log")
+}
+
+// Behind is the reason of a node that has lost the end of its history.
+func Behind(dir string, has, had uint64) string {
+	return fmt.Sprintf("no state can be read after revision %d, but revision %d was in force. Older policies hold until a voter has sent the lost events. "+
+		"To start without them, delete %s/tables-*.digests, and restart the agent", has, had, dir)
 }
 
 // Unfit says why a voter must not start Raft with its files, or returns "".

@@ -53,7 +53,7 @@ var (
 		{func(e *Evidence) { e.Changed = true }, func(e *Evidence) { e.Removed = true }},
 		{func(e *Evidence) { e.OtherName = "other name" }},
 		{func(e *Evidence) { e.Twin = "192.0.2.1" }},
-		{func(e *Evidence) { e.Decided = true }},
+		{func(e *Evidence) { e.Decided = true }, func(e *Evidence) { e.Enforced = 1 }},
 		{func(e *Evidence) { e.Create = true }},
 		{func(e *Evidence) { e.Invited = true }},
 		{func(e *Evidence) { e.Archive = true }},
@@ -81,7 +81,7 @@ func combine(e *Evidence, findings []finding, visit func(*Evidence)) {
 func broken(e *Evidence, d Decision) string {
 	is := func(steps ...Step) bool { return slices.Contains(steps, d.Step) }
 	alone := is(Recover, RenewTerm)
-	votes := e.Voter && !e.Decided && is(Continue, Doubt, EpochDue)
+	votes := e.Voter && !e.Decided && is(Continue, Doubt, Fetch, EpochDue)
 	switch {
 	case d.Reason == "":
 		return "each decision has a reason"

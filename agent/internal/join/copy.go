@@ -69,7 +69,7 @@ func (s *start) recover(ctx context.Context) error {
 		r.Lost = append(r.Lost, p.ID)
 	}
 	switch {
-	case s.Consequence == "":
+	case s.Consequence == "", s.CAKey && !s.Copy:
 	case s.CAKey:
 		s.Logger.Warn("the copy has keys, so the cluster keeps its CA", "consequence", s.Consequence)
 	case !s.Orchestrated:

@@ -60,6 +60,7 @@ func Plan(ctx context.Context, n Config) (d boot.Decision, rebuilt []string, err
 			rebuilt = append(rebuilt, r.file)
 		}
 	}
+	s.NeedsSpace = len(rebuilt) > 0
 	return boot.Decide(s.evidence(ctx)), rebuilt, s.err
 }
 
@@ -102,7 +103,7 @@ func (s *start) repair(ctx context.Context) error {
 	}
 	for _, r := range s.repairs {
 		if r.file != "" {
-			s.Logger.Warn("a file of the state directory is lost or damaged, and is replaced", "file", r.file)
+			s.Logger.Warn("a file of the state directory is lost or damaged; the node rebuilds it if it can", "file", r.file)
 		}
 		if err := r.write(); err != nil {
 			return err
@@ -138,8 +139,11 @@ func (s *start) evidence(ctx context.Context) *boot.Evidence {
 	}
 	s.OnNetwork()
 	s.OnWait("the node asks whether its cluster still runs")
-	s.answers = ask(ctx, s.path(s.keys), s.others, s.View)
+	s.answers = ask(ctx, s.path(s.keys), slices.Concat(s.others, s.listed), s.View)
 	e.Leader, e.Overtaken = s.livingVoters() != nil, s.overtaken(ctx)
+	if known := s.known(); !s.Copy && e.Missing == "" && known > s.View.Revision() { // nobody has chosen to go back
+		e.Missing = fmt.Sprintf("another node has revision %d", known)
+	}
 	for _, name := range slices.Sorted(maps.Keys(s.answers)) {
 		switch a := s.answers[name]; {
 		case a.otherCA:

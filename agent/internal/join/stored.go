@@ -21,6 +21,7 @@ import (
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/raftlog"
 	"github.com/varve-net/varve/past"
+	"github.com/varve-net/varve/past/inforce"
 )
 
 // Stored is what a stopped node has on its disk.
@@ -42,6 +43,7 @@ type Stored struct {
 	keys        string // the folder of the credentials
 	credentials *trust.Credentials
 	others      []member.Peer
+	listed      []member.Peer // hosts of the setting `join` that a copy does not know
 	epoch       epoch.File
 	copied      *epoch.Copy // nil: the log is no copy
 	missing     backup.Missing
@@ -76,6 +78,8 @@ func (n Config) Read(ctx context.Context) *Stored {
 	if s.Voter && (s.Unfit() != "" || s.Copied) || !s.Certificate || n.Thorough {
 		s.weigh(ctx, n)
 	}
+	s.readEnforced()
+	s.addListed(n)
 	for _, p := range s.others {
 		s.Others = append(s.Others, p.Name)
 	}
@@ -163,6 +167,16 @@ func (s *Stored) readMarks(ctx context.Context) {
 	s.Decided = s.epoch.Begin != nil || s.epoch.Follow != nil
 	s.Copied = epoch.WasCopied(s.Path)
 	s.Joined = s.has(member.JoinedFile)
+}
+
+// readEnforced notices a lost end of the history after a boot. The witnesses may be minutes behind.
+func (s *Stored) readEnforced() {
+	if !s.Booted || s.busy || len(s.others) == 0 || s.Copy || s.Copied || s.epoch.SetAside || s.epoch.Due > 0 {
+		return
+	}
+	if all, _ := inforce.Read(s.Path); len(all) > 0 { // the agent reports damage when it opens these files
+		s.Enforced = uint64(all[len(all)-1].Revision)
+	}
 }
 
 // readCopy completes the description of a copy (ADR 93).

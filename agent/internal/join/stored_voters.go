@@ -77,3 +77,20 @@ func (s *Stored) addOthers(voters []member.Peer) {
 		}
 	}
 }
+
+// addListed adds the hosts of the setting `join`. The cluster may have grown since the copy was made.
+func (s *Stored) addListed(n Config) {
+	if !s.Copy && !s.Copied {
+		return
+	}
+	unknown := slices.DeleteFunc(Addresses(n.Join), func(address string) bool { return IsShared(address, n.ClusterAddress) })
+	for node := range s.View.Nodes() {
+		unknown = slices.DeleteFunc(unknown, func(address string) bool { return !node.Left && address == node.PeerAddress })
+	}
+	for _, address := range unknown {
+		s.listed = append(s.listed, member.Peer{Name: address, Address: address})
+	}
+	if s.Copy && IsShared(n.Join, n.ClusterAddress) {
+		s.Others = append(s.Others, unknown...)
+	}
+}

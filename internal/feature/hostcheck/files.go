@@ -27,7 +27,7 @@ func fileSystem(path string) (fs unix.Statfs_t, dir string, err error) {
 func readOnly(path, dir, setting, breaks string) Finding {
 	return Finding{
 		Severity: Fault, Problem: path + " is on a read-only file system", Breaks: breaks,
-		Remedy: fmt.Sprintf("choose another folder with --%s, or: mount -o remount,rw $(findmnt -no TARGET -T %s)", setting, dir),
+		Remedy: fmt.Sprintf("before the first start, choose another folder with --%s; or: mount -o remount,rw $(findmnt -no TARGET -T %s)", setting, dir),
 	}
 }
 
@@ -61,7 +61,7 @@ func (c Config) checkState() ([]Finding, error) {
 	if err != nil {
 		return nil, err
 	}
-	f := Finding{Severity: Fault, Breaks: "the node cannot store events", Remedy: "delete files there, or choose another --state-dir; to see the use: df -h " + dir}
+	f := Finding{Severity: Fault, Breaks: "the node cannot store events", Remedy: "delete files there, or copy the directory to another disk and set --state-dir; to see the use: df -h " + dir}
 	switch free := fs.Bavail * uint64(fs.Frsize); {
 	case fs.Flags&unix.ST_RDONLY != 0:
 		f = readOnly(c.StateDir, dir, "state-dir", f.Breaks)

@@ -102,9 +102,12 @@ func idOf(object any) (uint32, error) {
 	return 0, nil
 }
 
+// MapPath returns where a map of the programs is pinned.
+func MapPath(pinDir, name string) string { return filepath.Join(layout(pinDir), folders[0], name) }
+
 // MapID returns the id of the map that is pinned under a name.
 func MapID(pinDir, name string) (uint32, error) {
-	m, err := ebpf.LoadPinnedMap(filepath.Join(layout(pinDir), folders[0], name), nil)
+	m, err := ebpf.LoadPinnedMap(MapPath(pinDir, name), nil)
 	if err != nil {
 		return 0, fmt.Errorf("pinned map %s: %w", name, err)
 	}
@@ -225,7 +228,7 @@ func (h *Holder) Close() {
 
 // Clear removes all rows of the hash map that is pinned under a name, if there is one.
 func Clear(pinDir, name string) error {
-	m, err := ebpf.LoadPinnedMap(filepath.Join(layout(pinDir), folders[0], name), nil)
+	m, err := ebpf.LoadPinnedMap(MapPath(pinDir, name), nil)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	} else if err != nil {

@@ -29,7 +29,7 @@ breaks, and how to fix it. The command changes nothing. The exit code is 1 if a 
 a fault; warnings do not count.
 
 It also prints how the agent would start, and why: create, continue, join, catch up,
-recover or wait.
+recover or wait. A node that cannot start by itself counts as a fault.
 
 Run it as root, before or after the installation. It takes all settings of 'varve agent':
 flags, environment and configuration file. If an agent runs, it takes that one's.`,
@@ -80,7 +80,7 @@ func diagnose(ctx context.Context, given *agentSettings, needs hostcheck.Config)
 	report := hostcheck.Run(ctx, needs)
 	start, err := given.cfg.PlanStart(ctx)
 	if err == nil {
-		report.Start = &start
+		report.Start, report.OK = &start, report.OK && !start.Blocked
 		return report
 	}
 	report.Findings = append(report.Findings, hostcheck.Finding{
