@@ -71,9 +71,15 @@ func Identity(ctx context.Context, n Config, stored *Stored) (id cluster.Identit
 		if err := s.repair(ctx); err != nil {
 			return id, d, err
 		}
-		d = boot.Decide(s.evidence(ctx))
+		e := s.evidence(ctx)
+		d = boot.Decide(e)
 		if err := ctx.Err(); err != nil { // then silence is no evidence
 			return id, d, err
+		}
+		if e.Twin != "" && s.Voter && !s.Copy && !s.Copied { // it lacks the votes and events of the other machine
+			if err := epoch.MarkCopied(n.StateDir); err != nil {
+				return id, d, err
+			}
 		}
 		n.Logger.Info("how this node starts", "action", d.Step.Action(), "reason", d.Reason)
 		err = s.do(ctx, d)
@@ -132,8 +138,6 @@ func (s *start) evidence(ctx context.Context) *boot.Evidence {
 		return e
 	}
 	e.Twin = twin.Find(ctx, s.StateDir, s.ID, s.View)
-	s.Copied = s.Copied || twin.Outlived(s.StateDir, s.ID)
-	e.Copied = s.Copied
 	if !s.Voter || s.Decided || s.Unfit() == "" && !s.Copied {
 		return e
 	}

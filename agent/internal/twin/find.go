@@ -13,7 +13,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/varve-net/varve/cluster"
@@ -35,8 +34,7 @@ const (
 
 // memory is what a process knows about its node. It is never stored, because a clone would have it too.
 type memory struct {
-	instance string      // random; it tells this agent from others with the same keys
-	outlived atomic.Bool // see Outlived
+	instance string // random; it tells this agent from others with the same keys
 
 	mu        sync.Mutex
 	former    string    // the recorded address, if the machine did not have it at its start
@@ -69,7 +67,6 @@ func (m *memory) note(found string, now time.Time, patience time.Duration) strin
 		m.seen = now
 	case m.duplicate != "" && now.Sub(m.seen) >= patience:
 		m.duplicate = ""
-		m.outlived.Store(true)
 	}
 	return m.duplicate
 }
@@ -108,12 +105,6 @@ func Find(ctx context.Context, stateDir string, id cluster.Identity, view fsm.Vi
 		patience = onlyVoterGoneAfter
 	}
 	return m.note(s.find(ctx, cmp.Or(known, self.PeerAddress)), time.Now(), patience)
-}
-
-// Outlived reports whether [Find] has waited until the other machine was gone, and the node has not started since. The
-// state directory is then an old copy: a voter lacks the votes and events of the other machine.
-func Outlived(stateDir string, id cluster.Identity) bool {
-	return memoryOf(stateDir, id).outlived.Load()
 }
 
 // storedVoters returns the other voters. If their file cannot be read, the nodes of the log must do.

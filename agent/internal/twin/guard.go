@@ -51,7 +51,6 @@ type Guard struct {
 // NewGuard returns the Guard for a port that opens now.
 func NewGuard(c Config) *Guard {
 	m := memoryOf(c.StateDir, c.Identity)
-	m.outlived.Store(false)
 	return &Guard{Config: c, memory: m, began: time.Now(), voters: storedVoters(c.StateDir)}
 }
 

@@ -123,22 +123,22 @@ func TestFindWaitsUntilTheOriginalIsGone(t *testing.T) {
 	s := newSite(t)
 	original := s.boot("a", "2")
 	clone := s.boot("a", "2")
-	want := func(m machine, address string, outlived bool) {
+	want := func(m machine, address string) {
 		t.Helper()
 		got := Find(t.Context(), m.StateDir, m.Identity, s.log.View())
-		if got != address || Outlived(m.StateDir, m.Identity) != outlived {
-			t.Errorf("found %q; want %q, and outlived=%t", got, address, outlived)
+		if got != address {
+			t.Errorf("found %q; want %q", got, address)
 		}
 	}
-	want(original, "", false)
+	want(original, "")
 	s.wantProblem(original, time.Now(), "")
-	want(clone, original.address, false)
+	want(clone, original.address)
 	s.wantProblem(original, time.Now(), "the machine at 127.0.0.1 is a duplicate of node a")
 	s.wantProblem(original, time.Now().Add(2*forgetAfter), "")
 	original.stop()
-	want(clone, original.address, false)
+	want(clone, original.address)
 	clone.memory.seen = time.Now().Add(-onlyVoterGoneAfter)
-	want(clone, "", true)
+	want(clone, "")
 	want(s.boot("a", "2"), "", false)
 }
 

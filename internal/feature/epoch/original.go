@@ -26,7 +26,18 @@ func birthTimes(path string) (recorded, actual int64) {
 // kernel may begin or stop to report birth times.
 func WasCopied(stateDir string) bool {
 	recorded, actual := birthTimes(originalPath(stateDir))
-	return recorded != 0 && actual != 0 && recorded != actual
+	return recorded == neverBorn || recorded != 0 && actual != 0 && recorded != actual
+}
+
+// neverBorn is a birth time that no file has.
+const neverBorn = 1
+
+// MarkCopied makes [WasCopied] true for a disk image, which keeps its birth times.
+func MarkCopied(stateDir string) error {
+	return durable.Replace(originalPath(stateDir), 0o640, func(w io.Writer) error {
+		_, err := fmt.Fprint(w, neverBorn)
+		return err
+	})
 }
 
 // MarkOriginal says that a node runs with these files of its log.
