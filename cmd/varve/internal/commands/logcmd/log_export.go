@@ -55,12 +55,10 @@ verified, but the state cannot be computed from such a file.`,
 			if err != nil {
 				return err
 			}
-			result := saved{Path: file, MayBeOld: catchUpWithLeader(cmd.Context(), c)}
-			err = out.WriteFile(file, func(w io.Writer) error { return export(c, cmd, req, format, w) })
-			if err != nil {
-				return err
+			if catchUpWithLeader(cmd.Context(), c) {
+				warnMayBeOld(out, "export")
 			}
-			return result.print(out, "export", "")
+			return out.WriteFile(file, func(w io.Writer) error { return export(c, cmd, req, format, w) })
 		},
 	}
 	cmd.Flags().StringVarP(&file, "file", "f", "", "file to write (default standard output)")

@@ -36,8 +36,7 @@ func catchUpWithLeader(ctx context.Context, c *api.Client) (mayBeOld bool) {
 // print writes the text, or the result in the format that the user has chosen. what names the kind of copy.
 func (s saved) print(out *output.Printer, what, text string) error {
 	if s.MayBeOld {
-		out.Warn("this " + what + " may be old: the node could not catch up with a leader; " +
-			"see `varve cluster status`, and repeat the command at a node that has one")
+		warnMayBeOld(out, what)
 	}
 	if out.Format == output.Table {
 		fmt.Fprint(out.Stdout, text)
@@ -48,4 +47,9 @@ func (s saved) print(out *output.Printer, what, text string) error {
 		return err
 	}
 	return out.PrintJSON(doc)
+}
+
+func warnMayBeOld(out *output.Printer, what string) {
+	out.Warn("this " + what + " may be old: the node could not catch up with a leader; " +
+		"see `varve cluster status`, and repeat the command at a node that has one")
 }
