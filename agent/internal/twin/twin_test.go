@@ -139,7 +139,7 @@ func TestFindWaitsUntilTheOriginalIsGone(t *testing.T) {
 	want(clone, original.address)
 	clone.memory.seen = time.Now().Add(-onlyVoterGoneAfter)
 	want(clone, "")
-	want(s.boot("a", "2"), "", false)
+	want(s.boot("a", "2"), "")
 }
 
 func TestRunningCloneGivesWay(t *testing.T) {
