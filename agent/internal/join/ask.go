@@ -3,7 +3,6 @@ package join
 import (
 	"context"
 	"errors"
-	"maps"
 	"path/filepath"
 	"slices"
 	"sync"
@@ -66,11 +65,6 @@ func ask(ctx context.Context, stateDir string, voters []member.Peer, view fsm.Vi
 	}
 	asking.Wait()
 	return answers
-}
-
-// withOtherCA returns the names of the nodes that have shown a certificate of another CA.
-func withOtherCA(answers map[string]answer) []string {
-	return slices.DeleteFunc(slices.Sorted(maps.Keys(answers)), func(name string) bool { return !answers[name].otherCA })
 }
 
 func askNode(ctx context.Context, credentials *trust.Credentials, address string, view fsm.View) (a answer, ok bool) {

@@ -16,7 +16,7 @@ import (
 
 // catchUp stores that the node follows the living voters, which [member.BeginEpoch] then arranges.
 func (s *start) catchUp(reason string) error {
-	s.Logger.Warn(reason+"; the node catches up, and nothing is lost. Stop no other voter until `varve cluster status` shows all votes again", "revision", s.Revision)
+	s.Logger.Warn("the node catches up, and nothing is lost. Stop no other voter until `varve cluster status` shows all votes again", "reason", reason, "revision", s.Revision)
 	return epoch.File{Epoch: max(s.epoch.Epoch, s.View.Recovery().Epoch), Follow: s.livingVoters()}.Save(s.StateDir)
 }
 

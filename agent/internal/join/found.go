@@ -33,9 +33,9 @@ func AllowCreate(ctx context.Context, n Config) error {
 	if d := boot.Decide(&boot.Evidence{Directory: s.Directory}); d.Step != boot.Create {
 		return errors.New(d.Reason)
 	}
-	var dialing errgroup.Group
+	var calls errgroup.Group
 	for _, address := range Addresses(n.Join) {
-		dialing.Go(func() error {
+		calls.Go(func() error {
 			c, err := (&net.Dialer{Timeout: joinTakes}).DialContext(ctx, "tcp", address)
 			if err != nil {
 				return ctx.Err() // an agent that waits has no port
@@ -44,7 +44,7 @@ func AllowCreate(ctx context.Context, n Config) error {
 			return fmt.Errorf("a node runs at %s, so the cluster exists; set `token` to one that `varve token create` prints there", address)
 		})
 	}
-	if err := dialing.Wait(); err != nil {
+	if err := calls.Wait(); err != nil {
 		return err
 	}
 	if err := os.MkdirAll(n.StateDir, 0o750); err != nil {
