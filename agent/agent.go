@@ -44,7 +44,8 @@ func Run(ctx context.Context, cfg Config) error {
 		p.change, _ = errors.AsType[*heal.Change](context.Cause(parts))
 		restart(nil)
 		p.newRole = errors.Is(err, member.ErrNewRole)
-		if p.needsSpace = cfg.hasRun() && join.DiskCaused(cfg.StateDir, err); p.needsSpace && ctx.Err() == nil {
+		p.needsSpace = cfg.hasRun() && join.DiskCaused(cfg.StateDir, err)
+		if p.needsSpace && ctx.Err() == nil {
 			cfg.Logger.Error("the agent cannot write to its state directory, and waits for the disk", "error", err)
 			continue
 		}

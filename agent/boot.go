@@ -37,7 +37,10 @@ func (s start) enforceStored(ctx context.Context, cfg Config) (join.Config, *joi
 	}
 	s.parts.OnClose(firewall.Close)
 	j := cfg.startSettings(s.named)
-	j.Removed, j.Change, j.NewRole, j.NeedsSpace = s.removed, s.change, s.newRole, s.needsSpace
+	j.Removed = s.removed
+	j.Change = s.change
+	j.NewRole = s.newRole
+	j.NeedsSpace = s.needsSpace
 	j.Thorough = s.newRole // a machine that gives way to its duplicate needs the state
 	j.Release, j.OnNetwork = firewall.Close, s.waits
 	j.Enforce = func(ctx context.Context, stored *join.Stored) error {

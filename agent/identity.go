@@ -34,7 +34,10 @@ func (s start) join(ctx context.Context, cfg Config, j join.Config, stored *join
 			return m, err
 		}
 	}
-	j.Node, j.Worker, j.Registry, j.Invitation = m.Node, m.Worker, m.registry(), (*join.Invitation)(m.invitation)
+	j.Node = m.Node
+	j.Worker = m.Worker
+	j.Registry = m.registry()
+	j.Invitation = (*join.Invitation)(m.invitation)
 	j.Request = func() member.JoinRequest { return m.joinRequest(m.finder()) }
 	j.AwaitOperator, j.OnWait = m.awaitOperator, s.met.NotReady
 	m.id, m.decision, err = join.Identity(ctx, j, stored)

@@ -46,7 +46,8 @@ func (n Config) AnswerWith(ctx context.Context, why error, head log.Revision) (s
 // takeArchive copies the log of the archive, if it has one.
 func (s *start) takeArchive(ctx context.Context) error {
 	newest, err := s.awaitArchive(ctx)
-	if s.emptyArchive = newest.State == nil; !s.emptyArchive {
+	s.emptyArchive = newest.State == nil
+	if !s.emptyArchive {
 		err = s.continueArchive(ctx, newest)
 	}
 	return cmp.Or(err, errDecideAgain)

@@ -28,7 +28,10 @@ func (s *start) askOrchestrator(ctx context.Context) error {
 			return err
 		}
 	}
-	s.gone, s.lowest, s.Removed, s.wasNode = true, c.Epoch, false, false
+	s.gone = true
+	s.lowest = c.Epoch
+	s.Removed = false
+	s.wasNode = false
 	return errDecideAgain
 }
 

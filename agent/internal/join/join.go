@@ -133,7 +133,10 @@ func (s *start) rejoin(ctx context.Context) error {
 		return s.join(ctx)
 	}
 	request := s.Request()
-	request.Node, request.ServerID, request.Revision, request.Chain = self.Name, self.ServerID, s.View.Revision(), s.View.Chain()
+	request.Node = self.Name
+	request.ServerID = self.ServerID
+	request.Revision = s.View.Revision()
+	request.Chain = s.View.Chain()
 	joined, err := s.joinAny(ctx, request)
 	switch {
 	case err != nil:

@@ -132,7 +132,8 @@ func (s *Stored) readLogFiles() {
 	s.Voter = member.Votes(s.Path)
 	var err error
 	s.raft, err = raftlog.Inspect(dir)
-	if s.busy = errors.Is(err, raftlog.ErrInUse); !s.busy { // else the log reports it when it opens
+	s.busy = errors.Is(err, raftlog.ErrInUse)
+	if !s.busy { // else the log reports it when it opens
 		s.err = err
 	}
 }
@@ -206,7 +207,8 @@ func (s *Stored) readCopy(ctx context.Context) {
 // weigh finds out what is lost if the node continues alone.
 func (s *Stored) weigh(ctx context.Context, n Config) {
 	view := s.state(ctx)
-	if s.Consequence = epoch.ValidAgain(view); !s.CAKey {
+	s.Consequence = epoch.ValidAgain(view)
+	if !s.CAKey {
 		s.Consequence = epoch.LockedOut(view, s.ID.Node)
 	}
 	a, err := past.OpenArchive(ctx, s.Path, n.Logger)
