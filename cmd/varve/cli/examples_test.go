@@ -106,8 +106,8 @@ func (s *sandbox) checkFlags(flags []string) error {
 	}
 	err := errors.New("no command has this flag")
 	everyCommand(s.root, func(cmd *cobra.Command) {
-		// The doctor has the agent's flags, but does not run in the sandbox.
-		if err != nil && cmd.Flag(name) != nil && cmd.Name() != "doctor" {
+		// These two have the agent's flags, but do not run in the sandbox.
+		if err != nil && cmd.Flag(name) != nil && cmd.Name() != "doctor" && commandName(cmd) != "cluster create" {
 			err = s.check(call{Args: append(strings.Fields(cmd.CommandPath())[1:], flags...)}, true)
 		}
 	})
