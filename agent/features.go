@@ -66,6 +66,7 @@ func (n node) hostParts(e *enforcer) []part.Part {
 		n.proxyProbes(e),
 		n.installer(),
 		n.watchMachine(),
+		n.apiServerProbes(),
 		shares.Collect(k),
 		e.nat,
 		wallclock.New(logger),

@@ -14,6 +14,7 @@ import (
 	"github.com/varve-net/varve/agent/internal/reconcile"
 	"github.com/varve-net/varve/agent/internal/self"
 	"github.com/varve-net/varve/dataplane"
+	"github.com/varve-net/varve/internal/feature/apiroute"
 	"github.com/varve-net/varve/internal/version"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/raftlog"
@@ -52,7 +53,7 @@ func openMetrics(cfg Config, parts *part.Set) (*metrics.Metrics, error) {
 func (n node) sources(e *enforcer, o *observers, c *membership, api *server.Server) metrics.Sources {
 	s := metrics.Sources{
 		Node: n.Node, Voter: n.votes, Log: n.log, Datapath: e.kernel, Unready: e.endpoints.Unready, Overuses: o.shares.List,
-		Health: api.Health, AboutOthers: []string{reach.CheckName, self.CheckEnforcement}, HistoryMaxBytes: n.historyLimit, Reach: o.reach.Counts,
+		Health: api.Health, AboutOthers: []string{reach.CheckName, self.CheckEnforcement, apiroute.CheckName}, HistoryMaxBytes: n.historyLimit, Reach: o.reach.Counts,
 		Local: []string{"health", "projection", "border", "host", "dns", "proxies", join.CheckOwner},
 		Announced: func() (int, int) {
 			_, own, ownerless := c.owners.Count()

@@ -43,7 +43,7 @@ spec:
     metadata:
       labels: {app.kubernetes.io/name: varve-monitoring}
       annotations:
-        varve.net/configuration: "be5104d28fdfe843"
+        varve.net/configuration: "6c60add402be60ae"
     spec:
       serviceAccountName: prometheus
       nodeSelector: {kubernetes.io/os: linux}
@@ -205,7 +205,7 @@ data:
                 description: "Existing containers and policies still work. But new containers are not connected, and changes of policies are not in force there."
                 runbook_url: https://github.com/varve-net/varve/blob/main/docs/alerts.md#varveagentdown
             - alert: VarveCheckFailing
-              expr: varve_health{check!="nodes"} == 0
+              expr: varve_health{check!="nodes",check!="apiserver"} == 0
               for: 5m
               labels: {severity: warning}
               annotations:
@@ -220,6 +220,14 @@ data:
                 summary: "{{ $value }} nodes cannot reach the containers of another node"
                 description: "`varve status` names the node and the likely cause."
                 runbook_url: https://github.com/varve-net/varve/blob/main/docs/alerts.md#varvenodesunreachable
+            - alert: VarveAPIServerUnreachable
+              expr: varve_health{check="apiserver"} == 0
+              for: 2m
+              labels: {severity: critical}
+              annotations:
+                summary: "The agent at {{ $labels.instance }} cannot reach the Kubernetes API server"
+                description: "Services and policies may be stale. `varve status` on the node names each address that it tries."
+                runbook_url: https://github.com/varve-net/varve/blob/main/docs/alerts.md#varveapiserverunreachable
             - alert: VarvePolicyNotInForce
               expr: varve_log_apply_lag > 0 and varve_log_revision == varve_log_revision offset 1m
               for: 2m

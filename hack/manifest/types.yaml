@@ -9,6 +9,7 @@ imagePullSecrets: {items: {type: object, required: [name], properties: {name: {t
 # The word "auto" asks Cilium's chart to look the address up.
 k8sServiceHost: {not: {const: auto}}
 k8sServicePort: &port {minimum: 1, maximum: 65535}
+k8s.apiServerURLs: {pattern: '^\s*((https://)?([-\w.$()]+|\[[\w:.$()]+\])(:[0-9]+)?/?([\s,]+|$))*$'}
 cluster.name: {type: [string, integer], pattern: "^[-0-9A-Za-z_.]*$"}
 cluster.voters: {enum: [3, 5]}
 

@@ -69,7 +69,12 @@ func inCluster() (*Client, error) {
 	if err != nil {
 		return nil, fmt.Errorf("kubernetes: %w", err)
 	}
-	dialWithoutServices(config)
+	router, err := podRouter()
+	if err != nil {
+		return nil, fmt.Errorf("kubernetes: %w", err)
+	}
+	config.Transport = router
+	config.TLSClientConfig = rest.TLSClientConfig{} // the router verifies the server
 	return NewClient(config, string(namespace))
 }
 

@@ -61,7 +61,7 @@ func (s *source) newReflector() *cache.Reflector {
 		}
 		return s.convertPage(page)
 	}
-	r := cache.NewReflectorWithOptions(&pages, s.objectType, s, cache.ReflectorOptions{Name: s.name})
+	r := cache.NewReflectorWithOptions(&pages, s.objectType, s, reflectorOptions(s.name))
 	r.WatchListPageSize = pageSize // by default only the first list has pages
 	return r
 }

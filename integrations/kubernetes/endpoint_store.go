@@ -101,7 +101,7 @@ func (s *endpointStore) watch(ctx context.Context, c *Client) {
 		_, err := lister.ListWithContext(ctx, metav1.ListOptions{Limit: 1})
 		switch {
 		case err == nil:
-			err = cache.NewReflectorWithOptions(lister, nil, s, cache.ReflectorOptions{Name: endpointsResource.Resource}).ListAndWatchWithContext(ctx)
+			err = cache.NewReflectorWithOptions(lister, nil, s, reflectorOptions(endpointsResource.Resource)).ListAndWatchWithContext(ctx)
 			s.change(func() { err, watchErr = errors.Join(err, watchErr), nil })
 			if pause = retryAfter; err != nil && !apierrors.IsNotFound(err) {
 				pause = failedRetry // a list of all objects is expensive

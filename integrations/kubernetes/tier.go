@@ -2,8 +2,10 @@ package kubernetes
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
+	"net/url"
 	"time"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -82,6 +84,9 @@ func (s *source) watch(ctx context.Context, logger *slog.Logger) {
 			err = fmt.Errorf("varve may not follow this kind; install the chart or manifest of this version: %w", err)
 			s.forbidden.Store(&err)
 			s.wake() // other kinds no longer wait for this one
+		}
+		if _, unreachable := errors.AsType[*url.Error](err); unreachable {
+			pause = retryAfter // Services may be waiting for this kind
 		}
 		if logged != err.Error() {
 			logged = err.Error()

@@ -10,7 +10,7 @@ groups:
           summary: "No agent answers at {{ $labels.instance }}"
           description: "Existing containers and policies still work. But new containers are not connected, and changes of policies are not in force there."
       - alert: VarveCheckFailing
-        expr: varve_health{check!="nodes"} == 0
+        expr: varve_health{check!="nodes",check!="apiserver"} == 0
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -23,6 +23,13 @@ groups:
         annotations:
           summary: "{{ $value }} nodes cannot reach the containers of another node"
           description: "`varve status` names the node and the likely cause."
+      - alert: VarveAPIServerUnreachable
+        expr: varve_health{check="apiserver"} == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "The agent at {{ $labels.instance }} cannot reach the Kubernetes API server"
+          description: "Services and policies may be stale. `varve status` on the node names each address that it tries."
       - alert: VarvePolicyNotInForce
         expr: varve_log_apply_lag > 0 and varve_log_revision == varve_log_revision offset 1m
         for: 2m

@@ -179,6 +179,7 @@ var flagsWithoutValue = map[string][]string{
 	"the pod's mounts fix the path":   {"config", "state-dir", "socket", "bpf-root", "cni-conf-dir", "cni-bin-dir", "ip-masq-agent-config-path"},
 	"the image has no groups":         {"group", "reader-group", "restore-group"},
 	"Kubernetes says it for the node": {"node-name", "join", "token", "reset", "voter", "zone", "node-ip", "node-labels", "kube-apiserver", "ipv4-range", "ipv6-range"},
+	"a variable has it, for all pods": {"k8s-api-server-urls"},
 	"Secrets have the passwords":      {"bgp-passwords-dir"},
 	"nodes expect the usual port":     {"cluster-address"},
 	"another flag does the same":      {"bpf-ct-max", "flannel-manage-existing-containers"},

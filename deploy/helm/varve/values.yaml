@@ -13,6 +13,8 @@ imagePullSecrets: [] # such as [{name: registry}]
 # An address or a DNS name of the API server that works without Services. It is needed if no kube-proxy runs.
 k8sServiceHost: ""
 k8sServicePort: 443
+k8s:
+  apiServerURLs: "" # several addresses, tried before k8sServiceHost: "https://192.0.2.1:6443 https://192.0.2.2:6443"
 k8sClientRateLimit: # for each API group. Announcements make no requests, so there is no need to raise it
   qps: 0 # 0: 50, and no limit for writing the VIPs of Services
   burst: 0 # 0: 100

@@ -100,6 +100,7 @@ settings:
   ipam: ipam.mode
   ipv4-native-routing-cidr: ipv4NativeRoutingCIDR
   ipv6-native-routing-cidr: ipv6NativeRoutingCIDR
+  k8s-api-server-urls: k8s.apiServerURLs
   k8s-client-burst: k8sClientRateLimit.burst
   k8s-client-qps: k8sClientRateLimit.qps
   kube-proxy-replacement: kubeProxyReplacement
@@ -235,7 +236,7 @@ rules:
 - {values: [datapathPlugins], settings: [enable-datapath-plugins], feature: varve's datapath has no plugins}
 - {values: [extraArgs], lacks: "it must be a list of flags"}
 - {values: [k8s.serviceProxyName], settings: [k8s-service-proxy-name], lacks: varve has no name as a proxy of Services}
-- {values: [k8s.apiServerURLs, k8sServiceHostRef.name, kubeConfigPath], settings: [k8s-api-server-urls, k8s-kubeconfig-path], lacks: set k8sServiceHost and k8sServicePort}
+- {values: [k8sServiceHostRef.name, kubeConfigPath], settings: [k8s-kubeconfig-path], lacks: set k8sServiceHost and k8sServicePort}
 - {values: [cni.customConf, cni.configMap, cni.readCniConf], settings: [custom-cni-conf, read-cni-conf], lacks: "varve writes its own configuration; see cni.install and cni.chainingMode"}
 - {values: [k8sNetworkPolicy.enabled], settings: [enable-k8s-networkpolicy], fine: ["true"], usedBy: [NetworkPolicy], lacks: NetworkPolicies are always enforced}
 - {values: [enableNonDefaultDenyPolicies], settings: [enable-non-default-deny-policies], fine: ["true"], usedBy: [enableDefaultDeny], lacks: enableDefaultDeny of a policy always counts}

@@ -6,6 +6,7 @@ import (
 	"context"
 
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/feature/apiroute"
 	"github.com/varve-net/varve/internal/feature/epoch"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/policy"
@@ -16,6 +17,7 @@ type Complete interface {
 	PasswordSource
 	Replacer
 	Drainer
+	Routed
 	StuckReporter
 	RegistrySource
 	PolicyLister
@@ -37,6 +39,12 @@ type Replacer interface {
 type Drainer interface {
 	// Leaving reports whether a node is about to be removed, so that load balancers should stop using it.
 	Leaving(ctx context.Context, node string) (bool, error)
+}
+
+// Routed is an orchestrator with several addresses.
+type Routed interface {
+	// Router returns what chooses among them, or nil.
+	Router() *apiroute.Router
 }
 
 // StuckReporter is an orchestrator that can show its users that the log takes no changes.

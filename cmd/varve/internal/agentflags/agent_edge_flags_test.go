@@ -14,8 +14,9 @@ import (
 func TestEdgeFlagsAreChecked(t *testing.T) {
 	t.Parallel()
 	for args, want := range map[string]string{
-		"--enable-lb-ipam=false":           "enable-lb-ipam: it works only with --kubernetes",
-		"--kubernetes --k8s-client-qps=-1": "give positive numbers",
+		"--enable-lb-ipam=false":                                "enable-lb-ipam: it works only with --kubernetes",
+		"--kubernetes --k8s-api-server-urls=http://api.example": "is no URL of an API server",
+		"--kubernetes --k8s-client-qps=-1":                      "give positive numbers",
 	} {
 		var f Agent
 		var cfg agent.Config

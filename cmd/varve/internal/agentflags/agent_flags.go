@@ -312,6 +312,8 @@ func (f *Agent) Fill(cfg *agent.Config, stderr io.Writer) (err error) {
 	}
 	client, err := kubernetes.InCluster(cfg.Logger)
 	if err == nil {
+		client.Router().Prefer(f.edge.apiHosts)
+		client.Router().Remember(cfg.StateDir)
 		client, err = client.Limited(f.edge.qps, f.edge.burst)
 	}
 	cfg.Orchestrator = kubernetesAgent{client, cfg.Logger, f.cidrMatch == cidrMatchPods, f.cni, f.edge.EdgeConfig, f.Given("kube-apiserver"), f.recordUsers, !f.noEndpointCRD}

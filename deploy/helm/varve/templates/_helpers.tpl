@@ -54,6 +54,11 @@ imagePullSecrets:
 - name: KUBERNETES_SERVICE_PORT
   value: "{{ .Values.k8sServicePort }}"
 {{- end }}
+{{- with .Values.k8s.apiServerURLs }}
+{{- if $.Values.k8sServiceHost }}{{ "\n" }}{{ end -}}
+- name: VARVE_K8S_API_SERVER_URLS
+  value: {{ regexReplaceAll "\\s+" (trim .) " " | quote }}
+{{- end }}
 {{- end }}
 
 {{- /* The usual profiles forbid to write below /sys/fs/bpf. */}}

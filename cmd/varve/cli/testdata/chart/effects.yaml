@@ -8,6 +8,7 @@
     imagePullSecrets: [[{name: pull}], "- name: pull"]
     k8sServiceHost: [api.example, api.example]
     k8sServicePort: ["6443", '"6443"']
+    k8s.apiServerURLs: ["https://192.0.2.1:6443 https://[2001:db8::1]", "https://192.0.2.1:6443 https://[2001:db8::1]"]
     k8sClientRateLimit.qps: [32, --k8s-client-qps=32]
     k8sClientRateLimit.burst: [64, --k8s-client-burst=64]
     enableLBIPAM: [false, --enable-lb-ipam=false]
