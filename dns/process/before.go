@@ -68,7 +68,7 @@ func findOldProxy(ctx context.Context, cfg *Config) (*oldProxy, error) {
 		return nil, nil
 	}
 	b := &oldProxy{proxy: linkrpc.NewClient(cfg.Socket), pid: pid, logger: cfg.Logger}
-	wait, cancel := context.WithTimeout(ctx, oldProxyTimeout)
+	wait, cancel := child.WithPatience(ctx, pid, oldProxyTimeout)
 	defer cancel()
 	s, err := b.proxy.Status(wait)
 	switch {
@@ -105,7 +105,7 @@ func (b *oldProxy) takeOver(ctx context.Context) error {
 
 // answers returns false if the running proxy hangs. Another error can mean that it has just released its socket.
 func (b *oldProxy) answers(ctx context.Context) bool {
-	wait, cancel := context.WithTimeout(ctx, oldProxyTimeout*2/3)
+	wait, cancel := child.WithPatience(ctx, b.pid, oldProxyTimeout*2/3)
 	defer cancel()
 	_, err := b.proxy.Status(wait)
 	return err == nil || wait.Err() == nil

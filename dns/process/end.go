@@ -21,7 +21,9 @@ type Instance struct {
 
 // Find returns the proxy that answers at a unix socket; false if there is none.
 func Find(ctx context.Context, path string) (Instance, bool) {
-	ctx, cancel := context.WithTimeout(ctx, oldProxyTimeout)
+	// The id in the status is from the proxy's own namespace. Here it could belong to any other process.
+	pid, _ := child.ListenerOf(path)
+	ctx, cancel := child.WithPatience(ctx, pid, oldProxyTimeout)
 	defer cancel()
 	c := linkrpc.NewClient(path)
 	defer c.Close()
@@ -29,8 +31,6 @@ func Find(ctx context.Context, path string) (Instance, bool) {
 	if err != nil {
 		return Instance{}, false
 	}
-	// The id in the status is from the proxy's own namespace. Here it could belong to any other process.
-	pid, _ := child.ListenerOf(path)
 	return Instance{Cluster: s.Cluster, Node: s.Node, PID: pid}, true
 }
 

@@ -55,7 +55,8 @@ func (d *dnsChild) run(ctx context.Context) {
 
 // runningPID returns the process id of a running proxy of this node and version that knows all calls, or 0.
 func (d *dnsChild) runningPID(ctx context.Context) int {
-	wait, cancel := context.WithTimeout(ctx, time.Second)
+	pid, _ := child.ListenerOf(d.socket)
+	wait, cancel := child.WithPatience(ctx, pid, time.Second)
 	defer cancel()
 	s, err := d.proxy.Status(wait)
 	if err != nil || s.Cluster != d.cluster || s.Node != d.node || s.Version != d.version || !s.FollowsMaps || s.PID <= 0 {
