@@ -17,6 +17,9 @@ const (
 	maxProbeBytes = 1 << 20
 )
 
+// errRetired ends a dial of a retired route. Callers would take context.Canceled for the end of their own context.
+var errRetired = errors.New("no answer; the next request uses another connection")
+
 // route has the connections to one address.
 type route struct {
 	target
@@ -32,6 +35,9 @@ func newRoute(config Config, to target) (*route, error) {
 		defer cancel()
 		defer context.AfterFunc(inUse, cancel)()
 		opened, err := config.Dial(ctx, network, address)
+		if err != nil && inUse.Err() != nil {
+			return nil, errRetired
+		}
 		if err != nil {
 			return nil, err
 		}

@@ -44,7 +44,8 @@ func (r *Router) startSearch() <-chan struct{} {
 	return r.searching
 }
 
-func (r *Router) finishSearch(a answer) {
+// finishSearch retires routes under the lock, so that a request that fails by this finds the new route when it is repeated.
+func (r *Router) finishSearch(a answer, tried []*route) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.err == nil {
@@ -52,15 +53,20 @@ func (r *Router) finishSearch(a answer) {
 	}
 	r.err = a.err
 	r.current = a.route
+	for _, other := range tried {
+		if other != a.route {
+			other.retire()
+		}
+	}
 	r.seen = newestFirst(a.servers, r.seen)
 	close(r.searching)
 	r.searching = nil
 }
 
-// search returns the first route that answers, and retires all others. current may be nil. If it answers in time,
+// search returns the first route that answers, and all that it has tried. current may be nil. If it answers in time,
 // nothing else is tried. Otherwise its address gets a new route too, since only the connection may be dead.
 // If none answers, the result has an error, and current or the first target: that server may only be slow.
-func (r *Router) search(current *route, targets []target) answer {
+func (r *Router) search(current *route, targets []target) (answer, []*route) {
 	var probes sync.WaitGroup
 	defer probes.Wait()
 	ctx, cancel := context.WithTimeout(context.Background(), searchTimeout)
@@ -87,22 +93,22 @@ func (r *Router) search(current *route, targets []target) answer {
 			}
 			to, err := newRoute(r.config, targets[0])
 			if err != nil {
-				return choose(routes, answer{route: current, err: err})
+				return answer{route: current, err: err}, routes
 			}
 			targets = targets[1:]
 			start(to, stagger)
 		case a := <-answers:
 			if a.err == nil {
-				return choose(routes, a)
+				return a, routes
 			}
 			failures[a.route] = a.err
 			next.Reset(0)
 		}
 	}
 	if len(routes) == 0 { // the process was suspended
-		return answer{err: ctx.Err()}
+		return answer{err: ctx.Err()}, nil
 	}
-	return choose(routes, answer{route: routes[0], err: summarise(routes, failures)})
+	return answer{route: routes[0], err: summarise(routes, failures)}, routes
 }
 
 // keepProbing repeats a probe, since a server may start while the search waits for a silent address.
@@ -117,16 +123,6 @@ func keepProbing(ctx context.Context, to *route, answers chan<- answer) {
 		case <-ctx.Done():
 		}
 	}
-}
-
-// choose retires all routes but that of a, and returns a.
-func choose(routes []*route, a answer) answer {
-	for _, other := range routes {
-		if other != a.route {
-			other.retire()
-		}
-	}
-	return a
 }
 
 // summarise returns an error of one line that names each address once.
