@@ -116,6 +116,9 @@ func findRewind(now fsm.View, revision log.Revision, timeNS int64) *fsm.Rewind {
 		if begun := now.Recovery().Revision; begun > 0 { // a worker records what it has lost only after the epoch has begun
 			first = min(first, begun)
 		}
+		if now.Recovery().Epoch > 1 && r.Revision < now.Recovery().Revision { // the state has forgotten where r's epoch began
+			first = 0
+		}
 		if timeNS <= r.TimeNS && revision <= r.Known && (revision >= first || r.Known < r.Revision) {
 			return r
 		}

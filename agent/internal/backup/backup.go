@@ -74,10 +74,10 @@ func knownHeads(cfg Config) (out [][]knownHead, err error) {
 // findConflicts returns the remembered revisions that contradict the log, unless a confirmed backup explains the
 // difference. A chain value covers all earlier events. So for each witness, the search ends at the newest
 // revision that agrees with the log.
-func findConflicts(ctx context.Context, p *past.Past, now fsm.View, known [][]knownHead) (out []knownHead, reasons []string, err error) {
+func (n Config) findConflicts(ctx context.Context, now fsm.View, known [][]knownHead) (out []knownHead, reasons []string, err error) {
 	for _, memories := range known {
 		for _, m := range memories {
-			err := p.CheckChain(ctx, now, m.revision, m.chain, m.timeNS)
+			err := n.Past.CheckChain(ctx, now, m.revision, m.chain, m.timeNS)
 			other, contradicts := errors.AsType[*past.DivergedError](err)
 			switch {
 			case ctx.Err() != nil:
@@ -87,6 +87,8 @@ func findConflicts(ctx context.Context, p *past.Past, now fsm.View, known [][]kn
 			case contradicts:
 				out = append(out, m)
 				reasons = append(reasons, fmt.Sprintf("%s: %s", m.who, other.What))
+			case n.SetAside && errors.Is(err, log.ErrCompacted): // the node fetches these records later, and they may differ
+				out = append(out, m)
 			}
 			break // the log agrees, or no longer has this revision
 		}
@@ -108,7 +110,7 @@ func FindMissing(ctx context.Context, n Config, view fsm.View) (Missing, error) 
 	if err != nil {
 		return Missing{}, err
 	}
-	found, reasons, err := findConflicts(ctx, n.Past, view, known)
+	found, reasons, err := n.findConflicts(ctx, view, known)
 	return Missing{Newest: newestOf(found), Reasons: reasons, Witnesses: describe(found)}, err
 }
 
@@ -139,7 +141,7 @@ func Check(ctx context.Context, n Config) (*Confirmed, error) {
 	}
 	for {
 		head, _ := n.Log.Head()
-		found, reasons, err := findConflicts(ctx, n.Past, n.Log.View(), known)
+		found, reasons, err := n.findConflicts(ctx, n.Log.View(), known)
 		if err != nil || len(found) == 0 {
 			return nil, err
 		}
@@ -186,9 +188,18 @@ func (n Config) awaitOperator(ctx context.Context, found []knownHead, reasons []
 	n.Logger.Error("the agent waits for an operator", "error", why)
 	n.OnWait("the state directory is older than the log was; an operator has to confirm that it is a restored backup")
 	newest := newestOf(found)
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	go func() { // the log stops if the voters have begun another epoch
+		select {
+		case <-n.Log.Done():
+			stop()
+		case <-ctx.Done():
+		}
+	}()
 	by, err := n.AwaitOperator(ctx, why, head, newest)
 	if err != nil {
-		return nil, err
+		return nil, cmp.Or(n.Log.Err(), err)
 	}
 	n.Logger.Warn("an operator has confirmed that the state directory is a restored backup", "by", by, "revision", head, "known", newest)
 	return &Confirmed{n, by, found}, nil
@@ -216,7 +227,7 @@ func (c *Confirmed) Record(ctx context.Context, facts *cluster.Facts) error {
 			return fmt.Errorf("the restored backup is not recorded: %w", err)
 		}
 		n.Logger.Warn("the restored backup is recorded when most voters run; confirm the backups of the others", "error", err)
-		if conflicts, _, err = findConflicts(ctx, n.Past, n.Log.View(), known); err != nil {
+		if conflicts, _, err = n.findConflicts(ctx, n.Log.View(), known); err != nil {
 			return err
 		}
 	}
