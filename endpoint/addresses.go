@@ -75,7 +75,7 @@ func listed(ranges []netip.Prefix) string { return strings.Trim(fmt.Sprint(range
 func (a *addresses) takeFrom(r netip.Prefix, used map[netip.Addr]bool) (netip.Addr, bool) {
 	addr, ok := a.last[r]
 	if !ok {
-		addr = Gateway(r)
+		addr = a.newestIn(r)
 	}
 	broadcast := broadcastAddr(r)
 	for range min(maxProbes, sizeOf(r)) {
@@ -90,6 +90,19 @@ func (a *addresses) takeFrom(r netip.Prefix, used map[netip.Addr]bool) (netip.Ad
 		return addr, true
 	}
 	return netip.Addr{}, false
+}
+
+// newestIn returns where the searches of earlier processes probably stopped: at the newest pod in r, or at the gateway.
+func (a *addresses) newestIn(r netip.Prefix) netip.Addr {
+	newest, id := Gateway(r), uint32(0)
+	for _, ep := range a.local.Of(a.view()) {
+		for _, addr := range [...]netip.Addr{ep.IPv4, ep.IPv6} {
+			if r.Contains(addr) && ep.ID > id && ep.WorkloadUID != "" { // users may have chosen the other addresses
+				newest, id = addr, ep.ID
+			}
+		}
+	}
+	return newest
 }
 
 // claim reserves an address that a user chose.

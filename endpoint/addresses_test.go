@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/testkit/testevent"
+	"github.com/varve-net/varve/log/eventpb"
 )
 
 func emptyView() fsm.View { return fsm.New("test").View() }
@@ -76,5 +78,17 @@ func TestClaim(t *testing.T) {
 		case tt.want != "" && (err == nil || !strings.Contains(err.Error(), tt.want)):
 			t.Errorf("%s: got %v, want an error about %q", tt.addr, err, tt.want)
 		}
+	}
+}
+
+// Nodes without the log still know the earlier pod of an address.
+func TestAddressesRestOverARestart(t *testing.T) {
+	s := fsm.New("test")
+	pod := func(e *eventpb.EndpointCreated) { e.WorkloadUid = e.Ref.Name }
+	w := testevent.Writer{T: t, Cluster: "test", State: s}
+	w.Node("n1", testevent.Node("n1"), testevent.Endpoint("n1", "old", 90, pod), testevent.Endpoint("n1", "new", 40, pod))
+	r := netip.MustParsePrefix("10.0.0.0/24")
+	if got, err := newAddresses(s.View, "n1", r).take(r); got != netip.MustParseAddr("10.0.0.41") {
+		t.Errorf("got %s, %v", got, err)
 	}
 }

@@ -41,6 +41,9 @@ func (s *State) endpointCreated(c *change) error {
 		}
 	}
 	need := s.needOf(e.Ref.Namespace, e, s.applyWorkload(c, e.Ref, e.WorkloadUID))
+	if err := s.refuseReuseInDraft(e, need); err != nil {
+		return fmt.Errorf("endpoint %s: %w", e.Ref, err)
+	}
 	id, err := s.exchangeIdentity(c, old.Identity, need)
 	if err != nil {
 		return fmt.Errorf("endpoint %s: %w", e.Ref, err)

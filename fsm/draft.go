@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/varve-net/varve/log/eventpb"
 )
@@ -19,11 +20,15 @@ type Draft struct{ s *State }
 
 // Draft returns a Draft that equals the View. It takes the same short time for a state of
 // any size, and several goroutines may call it at once.
-func (v View) Draft() *Draft {
-	s := resume(v)
-	s.journal = v.tables().journal
-	s.drafting, s.recorded = true, v.tables()
-	return &Draft{s}
+func (v View) Draft() *Draft { return &Draft{v.draftOf(v.log())} }
+
+// draftOf returns a draft that begins with tables of v.
+func (v View) draftOf(t *tables) *State {
+	s := resumeTables(t)
+	s.journal = t.journal
+	s.drafted = slices.Clip(s.drafted)
+	s.drafting, s.recorded = true, v.log()
+	return s
 }
 
 // Apply adds a fact. With an error nothing has changed: it is ErrNeedsLog, or the reason
@@ -72,4 +77,20 @@ func (s *State) refuseInDraft(what string) error {
 		return nil
 	}
 	return fmt.Errorf("%s: %w", what, ErrNeedsLog)
+}
+
+// refuseReuseInDraft returns ErrNeedsLog if the log still gives an address of e to another identity. Other nodes would
+// apply that identity's rules to e.
+func (s *State) refuseReuseInDraft(e *Endpoint, need *identityNeed) error {
+	if !s.drafting {
+		return nil
+	}
+	id, _ := s.identityOf(need)
+	for _, a := range e.claimed() {
+		old, taken := View{s.recorded}.EndpointAt(a)
+		if taken && old.Identity != id {
+			return s.refuseInDraft(fmt.Sprintf("address %s, which other nodes know as %s", a, old.Ref))
+		}
+	}
+	return nil
 }

@@ -23,10 +23,12 @@ func Resume(v View) *State {
 var freezeMu sync.Mutex
 
 // resume is Resume without the remembered requests.
-func resume(v View) *State {
-	s := New(v.Cluster())
+func resume(v View) *State { return resumeTables(v.log()) }
+
+func resumeTables(t *tables) *State {
+	s := New(t.cluster)
 	freezeMu.Lock()
-	s.tables = *v.log().freeze()
+	s.tables = *t.freeze()
 	freezeMu.Unlock()
 	s.journal = newJournal()
 	s.rebuildStaged()
