@@ -239,6 +239,7 @@ test-kube: deps-kube build ## Start a Kubernetes cluster on this machine, and te
 	test/kube/run
 	test/kube/cattle
 	test/kube/control-plane
+	test/kube/leaderless
 	test/kube/rollback
 	test/kube/sockmap
 	test/kube/switches

@@ -29,7 +29,7 @@ func (n node) openServer(ctx context.Context, listener net.Listener, e *enforcer
 	}
 	cfg := server.Config{
 		Listener: listener, Group: n.Group, ReaderGroup: n.ReaderGroup, RestoreGroup: n.RestoreGroup, Cluster: n.Cluster, Node: n.Node, Info: info,
-		Log: logWithFacts{n.log, e.facts}, Past: n.past, Projector: e.loop, Endpoints: e.endpoints, InForce: e.digests.All, NotInForce: e.gaps.Caveat,
+		Log: logWithFacts{n.log, e.facts}, Past: n.past, Projector: e.loop, Endpoints: e.endpoints, InForce: e.digests.All, NotInForce: n.notInForce(e, c),
 		LockedDown: e.gaps.LockedDown,
 		Kernel:     watchedKernel{e.kernel, n.met}, Firewalls: e.kernel.FirewallStatus,
 		Monitor: o.events, Signer: o.heads, Flows: o.flows, Drift: o.drift.Report, Overuses: o.shares.List, Reach: o.reach.Report,

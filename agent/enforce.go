@@ -8,6 +8,7 @@ import (
 
 	"github.com/varve-net/varve/agent/internal/bgp"
 	"github.com/varve-net/varve/agent/internal/dnsclient"
+	"github.com/varve-net/varve/agent/internal/fallback"
 	"github.com/varve-net/varve/agent/internal/l2"
 	"github.com/varve-net/varve/agent/internal/nat"
 	"github.com/varve-net/varve/agent/internal/part"
@@ -25,6 +26,8 @@ type enforcer struct {
 	host
 	journal
 	dns       *dnsclient.Client // nil: there is no DNS proxy
+	state     logWithOverlay
+	fallback  *fallback.Fallback // may be nil
 	bgp       *bgp.BGP
 	digests   *reconcile.Digests
 	gaps      *reconcile.Gaps
@@ -84,7 +87,7 @@ func (n node) enforce(ctx context.Context, h host, j journal) (*enforcer, error)
 }
 
 func (n node) newEnforcer(h host, j journal) (e *enforcer, err error) {
-	e = &enforcer{host: h, journal: j}
+	e = &enforcer{host: h, journal: j, state: n.openOverlay(j)}
 	var rules reconcile.Rules
 	if n.DNSProxy != DNSProxyOff {
 		if e.dns, err = dnsclient.New(dnsclient.Config{
@@ -105,7 +108,7 @@ func (n node) newEnforcer(h host, j journal) (e *enforcer, err error) {
 	n.parts.OnClose(e.gaps.Close)
 	bindings := endpoint.NewBindings(n.Node)
 	e.loop = reconcile.New(reconcile.Config{
-		Node: n.Node, Log: logWithFacts{n.log, j.facts}, Kernel: h.kernel, Interfaces: bindings.Of, Rules: rules, Parts: n.parts,
+		Node: n.Node, Log: e.state, Kernel: h.kernel, Interfaces: bindings.Of, Rules: rules, Parts: n.parts,
 		Observe: n.met.ObserveRound, Record: e.digests.Record, Gaps: e.gaps, Logger: n.Logger,
 		Room: reconcile.Room{
 			Capacities: h.kernel.Capacities, KernelTables: h.kernel.KernelTables,
@@ -124,7 +127,7 @@ func (n node) newEnforcer(h host, j journal) (e *enforcer, err error) {
 		c.MAC = h.kernel.MasterMAC // all slaves have the MAC of their master
 	}
 	if n.Orchestrator != nil {
-		c.Workloads = n.workloads()
+		c.Workloads = n.workloads(e)
 	}
 	e.endpoints = endpoint.New(c)
 	return e, nil

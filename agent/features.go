@@ -44,7 +44,7 @@ func (n node) hostParts(e *enforcer) []part.Part {
 		Node: n.Node, Spec: n.Services, LBMode: n.LBMode, Kernel: k, View: n.log.View, State: e.facts.State, Tables: e.loop.Current, Attached: e.l2.Wake, Logger: logger,
 	})
 	e.bgp = n.newBGP(balancer.Err)
-	e.ports = &health.Ports{Node: n.Node, Log: n.log, Logger: logger, Healthy: func() bool { return e.loop.Current() != nil }}
+	e.ports = &health.Ports{Node: n.Node, Log: e.state, Logger: logger, Healthy: func() bool { return e.loop.Current() != nil }}
 	e.nat = &nat.Collector{Kernel: k}
 	return []part.Part{
 		encryption.New(n.encryptionConfig(k)),
@@ -78,6 +78,7 @@ func (n node) clusterParts(e *enforcer, c *membership) []part.Part {
 	e.l2.LeaderErr = c.reporter.Err
 	return []part.Part{
 		n.backendChecks(e, c),
+		n.backendFallback(e, c),
 		n.followGroups(c),
 		n.addressOwners(e, c),
 		n.followUpgrade(c),

@@ -193,9 +193,17 @@ func (n node) followOrchestrator(e *enforcer, c *membership, api *server.Server)
 }
 
 // workloads returns what finds out whether a container of the orchestrator may start.
-func (n node) workloads() *workloads.Source {
+func (n node) workloads(e *enforcer) *workloads.Source {
 	s := &workloads.Source{Log: n.log, Cluster: n.Cluster, Ask: n.Orchestrator.Workload, Logger: n.Logger}
 	s.Policies, _ = n.Orchestrator.(orchestrator.PolicyLister)
+	if o, ok := n.Orchestrator.(orchestrator.LabelFilter); ok {
+		s.Filter = func(view fsm.View, w *eventpb.WorkloadSet) *eventpb.WorkloadSet {
+			if e.fallback.Needed() { // a label such as pod-template-hash would need a new identity
+				return o.FilterLabels(view, w)
+			}
+			return w
+		}
+	}
 	if n.watcher != nil {
 		s.Membership = n.watcher
 	}

@@ -20,7 +20,8 @@ import (
 //	a pod comes:     it enters the log with the labels that policies there need (withSelectedLabels)
 //	a policy goes:   it leaves the log, then the pods lose the labels           (findSelected)
 //
-// A node that asks the API server about a pod takes all these labels, until the pod is in the log.
+// A node that asks the API server about a pod takes all these labels, until the pod is in the log. But only the log
+// can make an identity. So during a fallback the node leaves them out too, and labelPods appends such a pod.
 
 // selectedLabel is a label of pods that matters to a selector.
 type selectedLabel struct {
@@ -106,14 +107,30 @@ func (l selectedLabels) of(pod *eventpb.WorkloadSet) (labels map[string]string) 
 
 // withSelectedLabels returns the event for a pod without the labels that are left out of identities.
 func (f *Follower) withSelectedLabels(e *eventpb.Event) *eventpb.Event {
-	pod := e.GetWorkloadSet()
+	return &eventpb.Event{Payload: &eventpb.Event_WorkloadSet{WorkloadSet: f.selected.filter(e.GetWorkloadSet())}}
+}
+
+// FilterLabels returns a pod without the labels that no policy of a View needs. It is for varve's agent.
+func (*Client) FilterLabels(view fsm.View, pod *eventpb.WorkloadSet) *eventpb.WorkloadSet {
+	return selectedIn(view).filter(pod)
+}
+
+func (l selectedLabels) filter(pod *eventpb.WorkloadSet) *eventpb.WorkloadSet {
 	labels := maps.Clone(pod.Labels)
 	maps.DeleteFunc(labels, func(key, value string) bool {
-		return isSelectable(key) && !f.selected.has(pod.Ref.Namespace, key, value)
+		return isSelectable(key) && !l.has(pod.Ref.Namespace, key, value)
 	})
-	return &eventpb.Event{Payload: &eventpb.Event_WorkloadSet{WorkloadSet: &eventpb.WorkloadSet{
-		Ref: pod.Ref, Uid: pod.Uid, Labels: labels, ServiceAccount: pod.ServiceAccount, NamedPorts: pod.NamedPorts, Node: pod.Node,
-	}}}
+	return &eventpb.WorkloadSet{Ref: pod.Ref, Uid: pod.Uid, Labels: labels, ServiceAccount: pod.ServiceAccount, NamedPorts: pod.NamedPorts, Node: pod.Node}
+}
+
+// selectedIn returns the labels that the policies of a View need.
+func selectedIn(view fsm.View) selectedLabels {
+	l := selectedLabels{}
+	for p := range view.Policies() {
+		l.addPolicy(p.Set)
+		l.addServices(p.Policy)
+	}
+	return l
 }
 
 // selectedFor is how long f.selected is used if the follower changes no policy. Services change it too, and so
@@ -126,11 +143,7 @@ func (f *Follower) findSelected(pods *source) {
 	if f.blocksCurrent && time.Since(f.selectedAt) < selectedFor {
 		return
 	}
-	before, now := f.selected, selectedLabels{}
-	for p := range f.Log.View().Policies() {
-		now.addPolicy(p.Set)
-		now.addServices(p.Policy)
-	}
+	before, now := f.selected, selectedIn(f.Log.View())
 	for _, h := range f.held { // otherwise each attempt would give the pods their labels, and take them away
 		now.addPolicy(h.GetPolicySet())
 	}
@@ -177,7 +190,14 @@ func (f *Follower) labelPods(ctx context.Context, changes []change, sources []*s
 		pod := w.event.GetWorkloadSet()
 		more := needed.of(pod)
 		old, ok := view.Workload(fsm.EndpointRef{Namespace: pod.Ref.Namespace, Name: pod.Ref.Name})
-		if len(more) == 0 || !ok || old.UID != pod.Uid {
+		if len(more) == 0 {
+			return
+		}
+		if !ok || old.UID != pod.Uid {
+			if len(w.addresses) > 0 { // it runs already, so it need not wait for older policies
+				labelled = append(labelled, change{Event: f.withBlockLabels(w), source: pods, name: name})
+				pods.dirty[name] = true
+			}
 			return
 		}
 		set := old.Event()

@@ -164,3 +164,24 @@ func TestAServiceOfOneMemberAsPeer(t *testing.T) {
 		t.Errorf("the pods have the labels %v and %v", first, second)
 	}
 }
+
+// During a fallback a pod starts with the identity of its workload. A later policy must find its own labels.
+func TestAPodThatStartedWithoutTheLog(t *testing.T) {
+	t.Parallel()
+	s := newStation(t)
+	s.list(podsName, statefulPod(0))
+	started := statefulPod(1)
+	started.Status.PodIPs = []corev1.PodIP{{IP: "10.9.0.5"}}
+	if got := s.Client.FilterLabels(s.log.View(), workloadOf(started)).Labels; !maps.Equal(got, s.workload("db-0").Labels) {
+		t.Errorf("it needs a new identity for %v", got)
+	}
+	policies := s.sources["ciliumnetworkpolicies"]
+	selects := ciliumPolicy(t, "p", `endpointSelector: {matchLabels: {`+podName+`: db-1}}, ingress: [{}]`)
+	err := errors.Join(s.sources[podsName].Add(started), policies.Replace([]any{selects}, ""))
+	if err = errors.Join(err, s.labelPods(t.Context(), policies.take(batch), []*source{s.sources[podsName]}, 1)); err != nil {
+		t.Fatal(err)
+	}
+	if w := s.workload("db-1"); w == nil || w.Labels[podName] != "db-1" {
+		t.Errorf("before its policy, the pod is %+v", w)
+	}
+}

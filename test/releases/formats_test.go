@@ -24,6 +24,7 @@ var harmless = map[string]string{
 	"unknown file: upgrade.json":           "the release never opens it",
 	"unknown file: log/snapshots/permTest": "the release creates and removes it at each start",
 	"internal/owned: word apiservers":      "the release never opens apiservers.json",
+	"internal/owned: word fallback":        "the release never opens fallback.json, which expires when the log moves on",
 	"internal/owned: word create":          "the file exists only before a machine becomes a node",
 	"internal/owned: word upgrade":         "the name of upgrade.json",
 	"internal/owned: word jetstream":       "the release writes jetstream.json too",

@@ -48,7 +48,9 @@ type Source struct {
 	// Membership is nil if the orchestrator cannot tell. Otherwise the log may also have begun anew, and no workload is
 	// known until it has the orchestrator's policies.
 	Membership Membership
-	Logger     *slog.Logger
+	// Filter, if not nil, may change an answer of Ask.
+	Filter func(fsm.View, *eventpb.WorkloadSet) *eventpb.WorkloadSet
+	Logger *slog.Logger
 
 	mu   sync.Mutex // held during a list, which all workloads share
 	last list
@@ -135,6 +137,9 @@ func (w *wait) look(view fsm.View) (*eventpb.WorkloadSet, error) {
 		if err := w.list.lacks(view, w.ref.Namespace); err != nil {
 			return nil, fmt.Errorf("it would start without its policies: %w; `varve status` says whether the log takes changes", err)
 		}
+	}
+	if w.Filter != nil {
+		return w.Filter(view, w.asked), nil
 	}
 	return w.asked, nil
 }

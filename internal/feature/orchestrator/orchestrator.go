@@ -9,6 +9,7 @@ import (
 	"github.com/varve-net/varve/internal/feature/apiroute"
 	"github.com/varve-net/varve/internal/feature/epoch"
 	"github.com/varve-net/varve/log"
+	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
 )
 
@@ -21,6 +22,8 @@ type Complete interface {
 	StuckReporter
 	RegistrySource
 	PolicyLister
+	BackendSource
+	LabelFilter
 }
 
 // PasswordSource is an orchestrator that stores secrets.
@@ -63,6 +66,21 @@ type RegistrySource interface {
 type PolicyLister interface {
 	// Policies lists them. The result says what a View lacks of them for a new workload in a namespace, or returns nil.
 	Policies(ctx context.Context, cluster string) (lacks func(view fsm.View, namespace string) error, err error)
+}
+
+// BackendSource is an orchestrator from which a node can take the backends of services without the log.
+type BackendSource interface {
+	// Heartbeat returns a text that changes every five seconds while some node follows the orchestrator.
+	Heartbeat(ctx context.Context) (string, error)
+	// WatchBackends watches until stop is called. lacking returns the whole lists that differ from a View, always in the
+	// same order, or false until it knows them.
+	WatchBackends(ctx context.Context, view func() fsm.View, changed func()) (lacking func(fsm.View) ([]*eventpb.BackendsChanged, bool), stop func())
+}
+
+// LabelFilter is an orchestrator that leaves some labels out of identities.
+type LabelFilter interface {
+	// FilterLabels returns a workload with the labels that it would have in a View.
+	FilterLabels(view fsm.View, w *eventpb.WorkloadSet) *eventpb.WorkloadSet
 }
 
 // FollowConfig is what an orchestrator needs to append its changes.

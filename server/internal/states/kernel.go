@@ -1,20 +1,37 @@
 package states
 
 import (
+	"context"
 	"fmt"
 	"strings"
 
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/feature/fallbacknote"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/verdict"
 )
 
-// Caveat returns the caveat of an answer, with what this node's kernel did otherwise at that time.
-func (r *Reader) Caveat(a *verdict.Answer, askedNS int64) string {
+// Caveat returns the caveat of an answer, with what kernels did otherwise at that time.
+func (r *Reader) Caveat(ctx context.Context, a *verdict.Answer, askedNS int64) string {
+	noted := fallbacknote.Caveat(ctx, r.Past, r.Log.View, a, askedNS)
+	caveat := strings.TrimSpace(noted + " " + a.Caveat)
 	if r.NotInForce == nil {
-		return a.Caveat
+		return caveat
 	}
-	return strings.TrimSpace(r.NotInForce(a, askedNS) + " " + a.Caveat)
+	return strings.TrimSpace(r.NotInForce(a, askedNS) + " " + caveat)
+}
+
+// WithBackends is [Reader.At], but the current state has the backends that this node uses, also if the log lacks them.
+func (r *Reader) WithBackends(ctx context.Context, at string) (*State, error) {
+	c, err := r.At(ctx, at)
+	if err != nil || !c.IsCurrent() {
+		return c, err
+	}
+	inForce, _ := r.Projector.InForce()
+	if inForce.IsDraft() && inForce.Revision() >= c.View.Revision() {
+		c.View = inForce
+	}
+	return c, nil
 }
 
 // Lockdown returns a sentence if a lockdown on this node dropped the connection at that time, else "". For a service,

@@ -27,6 +27,7 @@ type Source interface{ View() fsm.View }
 type Projector interface {
 	Wait(ctx context.Context, revision log.Revision) error
 	Current() *projections.Tables
+	InForce() (fsm.View, *projections.Tables)
 	Hold(ctx context.Context, fn func(fsm.View, *projections.Tables) error) error
 }
 

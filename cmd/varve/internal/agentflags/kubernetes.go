@@ -5,8 +5,10 @@ import (
 	"log/slog"
 
 	"github.com/varve-net/varve/agent"
+	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/integrations/kubernetes"
 	"github.com/varve-net/varve/internal/feature/orchestrator"
+	"github.com/varve-net/varve/log/eventpb"
 )
 
 // kubernetesAgent connects the agent to Kubernetes.
@@ -54,6 +56,11 @@ func (k kubernetesAgent) Follow(ctx context.Context, f agent.FollowConfig) {
 // ReportStuck shows in Kubernetes while the log takes no changes, until ctx ends.
 func (k kubernetesAgent) ReportStuck(ctx context.Context, f agent.FollowConfig, stuck func() error) {
 	k.follower(f).ReportStuck(ctx, stuck)
+}
+
+// WatchBackends implements [orchestrator.BackendSource].
+func (k kubernetesAgent) WatchBackends(ctx context.Context, view func() fsm.View, changed func()) (func(fsm.View) ([]*eventpb.BackendsChanged, bool), func()) {
+	return k.follower(agent.FollowConfig{}).WatchBackends(ctx, view, changed)
 }
 
 // BGPPassword returns the password of BGP sessions in a Secret.

@@ -49,7 +49,7 @@ func (s *Service) Why(ctx context.Context, req *connect.Request[varvev1.WhyReque
 		return nil, apierr.FromPast(ctx, err)
 	}
 	resp := convert.Why(view, why)
-	resp.Caveat = s.States.Caveat(why.Answer, moment.AskedNS)
+	resp.Caveat = s.States.Caveat(ctx, why.Answer, moment.AskedNS)
 	if text := s.States.Lockdown(view, why.Answer, moment.AskedNS); text != "" && why.Answer.Allowed() {
 		// The flip is about what the log allows, and would name a wrong cause.
 		resp.Outcome, resp.Reason, resp.Explanation, resp.Flip = audit.Denied.String(), string(verdict.ResultLockdown), text, nil

@@ -57,7 +57,7 @@ func (s *Service) Verdict(ctx context.Context, req *connect.Request[varvev1.Verd
 		Service:     convert.ServiceVerdict(a),
 		Reason:      string(a.Result),
 		Explanation: a.Text,
-		Caveat:      s.States.Caveat(a, c.AskedNS),
+		Caveat:      s.States.Caveat(ctx, a, c.AskedNS),
 	}), nil
 }
 

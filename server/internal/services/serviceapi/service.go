@@ -84,7 +84,7 @@ func (s *Service) Apply(ctx context.Context, req *connect.Request[varvev1.ApplyS
 
 // List implements ServiceService.
 func (s *Service) List(ctx context.Context, req *connect.Request[varvev1.ListServicesRequest]) (*connect.Response[varvev1.ListServicesResponse], error) {
-	c, err := s.States.At(ctx, req.Msg.At)
+	c, err := s.States.WithBackends(ctx, req.Msg.At)
 	if err != nil {
 		return nil, err
 	}
@@ -101,7 +101,7 @@ func (s *Service) List(ctx context.Context, req *connect.Request[varvev1.ListSer
 
 // Get implements ServiceService.
 func (s *Service) Get(ctx context.Context, req *connect.Request[varvev1.GetServiceRequest]) (*connect.Response[varvev1.GetServiceResponse], error) {
-	c, err := s.States.At(ctx, req.Msg.At)
+	c, err := s.States.WithBackends(ctx, req.Msg.At)
 	if err != nil {
 		return nil, err
 	}
