@@ -38,6 +38,9 @@ struct {
 
 const volatile __u8 can_explain = 0; /* the kernel supports bpf_set_retval */
 
+/* The agent's socket that leaves a service to kube-proxy. internal/feature/apiroute sets it. */
+#define MARK_UNTRANSLATED (MARK_PROBE | 1)
+
 #define PROCEED 1
 #define REFUSE 0
 
@@ -238,6 +241,8 @@ static __noinline int translate(struct bpf_sock_addr *ctx, struct peer *p, bool 
 		return PROCEED;
 	netns = bpf_get_netns_cookie(ctx);
 	if ((cfg->flags & SERVICES_HOST_SOCKETS) && netns != cfg->netns)
+		return PROCEED;
+	if (netns == cfg->netns && sk->mark == MARK_UNTRANSLATED)
 		return PROCEED;
 	__builtin_memcpy(key.addr, p->addr.b, 16);
 	/* Through another node's port, this node would get the address and the rights of that one.

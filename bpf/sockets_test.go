@@ -6,6 +6,7 @@ import (
 	"io"
 	"net"
 	"net/netip"
+	"syscall"
 	"testing"
 	"time"
 
@@ -13,6 +14,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/internal/feature/apiroute"
+	"github.com/varve-net/varve/internal/system"
 	"github.com/varve-net/varve/internal/testkit/testns"
 )
 
@@ -22,6 +25,8 @@ type serviceWorld struct {
 	o      *Objects
 	ns     *testns.NS
 	cgroup *testns.Cgroup
+	// control is for the sockets of dial. It may be nil.
+	control func(network, address string, c syscall.RawConn) error
 }
 
 const wait = 20 * time.Second
@@ -102,7 +107,7 @@ func putService(t *testing.T, o *Objects, scope abi.ServiceScope, protocol uint8
 func (w *serviceWorld) dial(network, to string) (conn net.Conn, err error) {
 	err = w.cgroup.Do(func() error {
 		return w.ns.Do(func() error {
-			conn, err = (&net.Dialer{Timeout: wait}).Dial(network, to)
+			conn, err = (&net.Dialer{Timeout: wait, Control: w.control}).Dial(network, to)
 			return err
 		})
 	})
@@ -217,6 +222,29 @@ func TestServicesWithoutBackendsRefuse(t *testing.T) {
 		conn, err := w.dial("tcp4", netip.AddrPortFrom(service4, port).String())
 		if !errors.Is(err, want) {
 			t.Errorf("port %d: %v, want %v", port, err, want)
+		}
+		if err == nil {
+			w.check(conn.Close())
+		}
+	}
+}
+
+// The agent reaches the API server through kube-proxy's rules, whatever varve's row says.
+func TestAMarkedSocketIsNotTranslated(t *testing.T) {
+	w := newServiceWorld(t)
+	server, err := w.ns.EchoTCP(netip.MustParseAddrPort("127.0.0.1:0"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer server.Close()
+	w.serve(unix.IPPROTO_TCP, 7, server.Addr(), abi.FrontendValue{})
+	for mark, want := range map[int]error{0: unix.ECONNREFUSED, apiroute.MarkUntranslated: nil} {
+		w.control = func(_, _ string, c syscall.RawConn) error {
+			return c.Control(func(fd uintptr) { w.check(system.SetMark(int(fd), mark)) })
+		}
+		conn, err := w.dial("tcp4", server.Addr().String())
+		if !errors.Is(err, want) {
+			t.Errorf("mark %#x: %v, want %v", mark, err, want)
 		}
 		if err == nil {
 			w.check(conn.Close())

@@ -14,6 +14,8 @@ import (
 
 	"github.com/miekg/dns"
 	"k8s.io/client-go/rest"
+
+	"github.com/varve-net/varve/internal/feature/apiroute"
 )
 
 const (
@@ -44,6 +46,7 @@ func dialWithoutServices(config *rest.Config) {
 	r := &resolver{others: nodeServers}
 	const clientGoDefault = 30 * time.Second
 	dialer := &net.Dialer{Timeout: clientGoDefault, KeepAlive: clientGoDefault, Resolver: &net.Resolver{PreferGo: true, Dial: r.dial}}
+	dialer.ControlContext = apiroute.Control
 	config.Dial = dialer.DialContext
 }
 

@@ -53,3 +53,6 @@ func Peer(*net.UnixConn) (*Process, error) { return nil, errors.ErrUnsupported }
 
 // Login returns "", which means unknown.
 func Login(*net.UnixConn, *Process) string { return "" }
+
+// SetMark is not supported.
+func SetMark(_, _ int) error { return errors.ErrUnsupported }

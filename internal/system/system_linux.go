@@ -105,3 +105,6 @@ func Login(c *net.UnixConn, cred *Process) string {
 	}
 	return ",login=" + uid
 }
+
+// SetMark sets the firewall mark of a socket.
+func SetMark(fd, mark int) error { return unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_MARK, mark) }

@@ -22,8 +22,9 @@ const (
 
 // target is an address at which the API server may answer.
 type target struct {
-	host       string // with the port
-	serverName string // for TLS; empty: the host
+	host         string // with the port
+	serverName   string // for TLS; empty: the host
+	untranslated bool   // see [Control]
 }
 
 // ParseURLs returns host and port of each URL in a list that is separated by spaces or commas.
@@ -67,6 +68,9 @@ func (r *Router) targets() (all []target) {
 	}
 	for _, server := range r.seen {
 		all = append(all, target{host: server.String(), serverName: serviceName})
+	}
+	if _, err := netip.ParseAddrPort(r.config.Host); err == nil { // it may be the ClusterIP
+		all = append(all, target{host: r.config.Host, untranslated: true})
 	}
 	return all
 }

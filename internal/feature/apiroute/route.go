@@ -34,7 +34,7 @@ func newRoute(config Config, to target) (*route, error) {
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
 		defer context.AfterFunc(inUse, cancel)()
-		opened, err := config.Dial(ctx, network, address)
+		opened, err := config.Dial(context.WithValue(ctx, untranslatedKey{}, to.untranslated), network, address)
 		if err != nil && inUse.Err() != nil {
 			return nil, errRetired
 		}

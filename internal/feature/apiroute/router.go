@@ -14,7 +14,7 @@ import (
 type Config struct {
 	// Host is the host and port in the pod's environment.
 	Host string
-	// Dial opens a TCP connection.
+	// Dial opens a TCP connection. Its dialer should use [Control].
 	Dial DialFunc
 	// Transport returns a new transport that connects with dial, and adds credentials to requests that have none. It must
 	// verify the server's certificate for serverName, or for the request's host if serverName is empty.

@@ -196,3 +196,17 @@ func TestCheckFailsWhileNoAddressAnswers(t *testing.T) {
 		}
 	})
 }
+
+func TestKubeProxyKnowsANewAddress(t *testing.T) {
+	const clusterIP = "10.96.0.1:443"
+	inNetwork(t, func(t *testing.T, n *fakeNetwork, r *Router) {
+		r.config.Host = clusterIP
+		r.config.Dial = func(ctx context.Context, network, address string) (net.Conn, error) {
+			if ctx.Value(untranslatedKey{}) == true && address == clusterIP {
+				address = podHost
+			}
+			return n.dial(ctx, network, address)
+		}
+		wantWatchAt(t, r, clusterIP)
+	})
+}
