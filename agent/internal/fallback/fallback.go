@@ -33,6 +33,8 @@ const (
 	blindTime = 15 * time.Second
 	// leastRest is the shortest pause between two comparisons.
 	leastRest = 50 * time.Millisecond
+	// noteRetry is the pause after a note has failed. A leader of an older release refuses those of workers.
+	noteRetry = 30 * time.Second
 	// callTimeout limits a call to the orchestrator or the log.
 	callTimeout = 3 * time.Second
 )
@@ -60,7 +62,8 @@ type Fallback struct {
 	heart   heart
 	watches atomic.Bool
 	// unwritten says that the last Resync has failed.
-	unwritten bool
+	unwritten  bool
+	noteFailed time.Time
 }
 
 // New returns a fallback that does not watch yet.
@@ -163,7 +166,7 @@ func (f *Fallback) record(ctx context.Context) {
 		f.put(ctx, nil, nil, nil)
 	}
 	period := f.Overlay.load().Period
-	if period.Began.IsZero() {
+	if period.Began.IsZero() || time.Since(f.noteFailed) < noteRetry {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
@@ -173,6 +176,7 @@ func (f *Fallback) record(ctx context.Context) {
 		_, err = f.Append(ctx, note)
 	}
 	if err != nil {
+		f.noteFailed = time.Now()
 		f.Logger.Warn("the log does not have the note of a fallback yet; it is tried again", "error", err)
 		return
 	}

@@ -48,16 +48,17 @@ func (p Period) With(service fsm.ServiceRef) Period {
 	return p
 }
 
-func streamOf(node string) string {
+// Stream returns the stream of a node's notes, without "note/".
+func Stream(node string) string {
 	stream := streams + node
 	return stream[:min(len(stream), log.MaxNoteStreamBytes)]
 }
 
 // Event returns the note that a node appends after view.
 func (p Period) Event(view fsm.View, node string) (*eventpb.Event, error) {
-	p.Previous = view.StreamRevision("note/" + streamOf(node))
+	p.Previous = view.StreamRevision("note/" + Stream(node))
 	text, err := json.Marshal(p)
-	return &eventpb.Event{Payload: &eventpb.Event_Note{Note: &eventpb.Note{Stream: streamOf(node), Json: string(text)}}}, err
+	return &eventpb.Event{Payload: &eventpb.Event_Note{Note: &eventpb.Note{Stream: Stream(node), Json: string(text)}}}, err
 }
 
 // Chooses reports whether a node may choose the backend for the connection of an answer. A client from outside may
@@ -76,19 +77,23 @@ func Chooses(node string, a *verdict.Answer) bool {
 
 // Caveat returns a sentence if this period of a node concerns an answer for a time, else "".
 func (p Period) Caveat(node string, a *verdict.Answer, askedNS int64) string {
-	asked := time.Unix(0, askedNS)
-	lasts := p.Ended.IsZero()
-	if !Chooses(node, a) || asked.Before(p.Began) || !lasts && asked.After(p.Ended) {
+	if !Chooses(node, a) || !p.covers(askedNS) || !p.More && !slices.Contains(p.Services, a.Service.Ref.String()) {
 		return ""
 	}
-	if !p.More && !slices.Contains(p.Services, a.Service.Ref.String()) {
-		return ""
+	return fmt.Sprintf("%s, node %s took the backends of service %s from Kubernetes itself. The log does not know which they were.", p.when(), node, a.Service.Ref)
+}
+
+func (p Period) covers(ns int64) bool {
+	at := time.Unix(0, ns)
+	return !at.Before(p.Began) && (p.Ended.IsZero() || !at.After(p.Ended))
+}
+
+func (p Period) when() string {
+	began := p.Began.UTC().Format(time.RFC3339)
+	if p.Ended.IsZero() {
+		return "Since " + began
 	}
-	when := "Since " + p.Began.UTC().Format(time.RFC3339)
-	if !lasts {
-		when = "From " + p.Began.UTC().Format(time.RFC3339) + " to " + p.Ended.UTC().Format(time.RFC3339)
-	}
-	return fmt.Sprintf("%s, node %s took the backends of service %s from Kubernetes itself. The log does not know which they were.", when, node, a.Service.Ref)
+	return "From " + began + " to " + p.Ended.UTC().Format(time.RFC3339)
 }
 
 // Records reads the log.
@@ -101,18 +106,34 @@ func Caveat(ctx context.Context, records Records, newest func() fsm.View, a *ver
 	if a.Service == nil {
 		return ""
 	}
-	for n := range newest().Notes() {
+	chooses := func(node string) bool { return Chooses(node, a) }
+	return search(ctx, records, newest(), a.Revision, chooses, func(p Period, node string) string { return p.Caveat(node, a, askedNS) })
+}
+
+// UnknownPods returns a sentence if the log may have lacked pods at a revision and a time, else "".
+func UnknownPods(ctx context.Context, records Records, newest fsm.View, at log.Revision, askedNS int64) string {
+	return search(ctx, records, newest, at, func(string) bool { return true }, func(p Period, node string) string {
+		if !p.covers(askedNS) {
+			return ""
+		}
+		return fmt.Sprintf("%s, node %s ran without the log, which does not know the pods that started in that time.", p.when(), node)
+	})
+}
+
+// search returns the first text for the notes that some nodes have appended after a revision.
+func search(ctx context.Context, records Records, newest fsm.View, after log.Revision, nodes func(string) bool, text func(Period, string) string) string {
+	for n := range newest.Notes() {
 		node, ok := strings.CutPrefix(n.Stream, streams)
-		if !ok || !Chooses(node, a) {
+		if !ok || !nodes(node) {
 			continue
 		}
-		for at := n.Revision; at > a.Revision; {
+		for at := n.Revision; at > after; {
 			p, err := read(ctx, records, at, node)
 			if err != nil {
-				return fmt.Sprintf("The log does not know whether node %s had these backends: revision %d: %v.", node, at, err)
+				return fmt.Sprintf("The log does not know whether node %s followed it: revision %d: %v.", node, at, err)
 			}
-			if text := p.Caveat(node, a, askedNS); text != "" {
-				return text
+			if found := text(p, node); found != "" {
+				return found
 			}
 			at = p.Previous
 		}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/feature/fallbacknote"
+	"github.com/varve-net/varve/past"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/verdict"
 )
@@ -19,6 +20,15 @@ func (r *Reader) Caveat(ctx context.Context, a *verdict.Answer, askedNS int64) s
 		return caveat
 	}
 	return strings.TrimSpace(r.NotInForce(a, askedNS) + " " + caveat)
+}
+
+// DoubtAbsence completes the error that a party did not exist, if the log may have lacked pods at that moment.
+func (r *Reader) DoubtAbsence(ctx context.Context, absent error, at past.Moment) error {
+	doubt := fallbacknote.UnknownPods(ctx, r.Past, r.Log.View(), at.Revision, at.AskedNS)
+	if doubt == "" {
+		return absent
+	}
+	return fmt.Errorf("%w. %s", absent, doubt)
 }
 
 // WithBackends is [Reader.At], but the current state has the backends that this node uses, also if the log lacks them.

@@ -10,6 +10,7 @@ import (
 	"slices"
 
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/feature/fallbacknote"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 )
@@ -42,7 +43,7 @@ func (g *Guard) Permit(ctx context.Context, view fsm.View, n *fsm.Node, event []
 }
 
 // checkWorkerEvent checks an event of a node that never votes. Such a node may append only events about itself, and
-// may ask for an address range from the pool. It may not report that it has left, because it could then join
+// may note its fallbacks, and ask for an address range from the pool. It may not report that it has left, because it could then join
 // again as a voter.
 func checkWorkerEvent(view fsm.View, n *fsm.Node, event []byte) error {
 	e, err := log.Unmarshal(event)
@@ -55,7 +56,8 @@ func checkWorkerEvent(view fsm.View, n *fsm.Node, event []byte) error {
 	}
 	server := cmp.Or(e.GetOrigin().GetServerId(), n.ServerID)
 	asks := e.GetNodeRangeAdded() != nil && e.GetNodeRangeAdded().EndpointCidr == ""
-	if !kind.IsNodeFact() && !asks || kind == log.KindNodeLeft || e.GetActor().GetRole() != eventpb.Role_ROLE_NODE || e.GetOrigin().GetNode() != n.Name || server != n.ServerID {
+	notes := e.GetNote().GetStream() == fallbacknote.Stream(n.Name)
+	if !kind.IsNodeFact() && !asks && !notes || kind == log.KindNodeLeft || e.GetActor().GetRole() != eventpb.Role_ROLE_NODE || e.GetOrigin().GetNode() != n.Name || server != n.ServerID {
 		return fmt.Errorf("%w: node %s never votes, so it may change only facts about itself; call a voter with your own certificate (varve certificate create)", log.ErrForbidden, n.Name)
 	}
 	if err := checkOwnership(view, n, e); err != nil {

@@ -31,6 +31,8 @@ func TestWorkersStateOwnFactsAlone(t *testing.T) {
 		"that it left, to vote later":   {&eventpb.Event{Payload: &eventpb.Event_NodeLeft{NodeLeft: &eventpb.NodeLeft{Name: "w"}}}, node, "w", "sw", false},
 		"that it needs more addresses":  {&eventpb.Event{Payload: &eventpb.Event_NodeRangeAdded{NodeRangeAdded: &eventpb.NodeRangeAdded{Name: "w"}}}, node, "w", "sw", true},
 		"which addresses it gets":       {&eventpb.Event{Payload: &eventpb.Event_NodeRangeAdded{NodeRangeAdded: &eventpb.NodeRangeAdded{Name: "w", EndpointCidr: "10.0.0.0/8"}}}, node, "w", "sw", false},
+		"its fallback":                  {&eventpb.Event{Payload: &eventpb.Event_Note{Note: &eventpb.Note{Stream: "kubernetes/fallback/w", Json: "1"}}}, node, "w", "sw", true},
+		"another node's fallback":       {&eventpb.Event{Payload: &eventpb.Event_Note{Note: &eventpb.Note{Stream: "kubernetes/fallback/v", Json: "1"}}}, node, "w", "sw", false},
 		"a note":                        {&eventpb.Event{Payload: &eventpb.Event_Note{Note: &eventpb.Note{Stream: "a", Json: "1"}}}, node, "w", "sw", false},
 		"a policy, as an admin":         {&eventpb.Event{Payload: &eventpb.Event_PolicyDeleted{PolicyDeleted: new(eventpb.PolicyDeleted)}}, admin, "w", "sw", false},
 		"that a node left, as an admin": {&eventpb.Event{Payload: &eventpb.Event_NodeLeft{NodeLeft: &eventpb.NodeLeft{Name: "n1"}}}, admin, "w", "sw", false},

@@ -45,6 +45,9 @@ func (s *Service) Why(ctx context.Context, req *connect.Request[varvev1.WhyReque
 		whole, _ := s.Past.View(ctx, moment.Revision) // without it there is no hint
 		err = fmt.Errorf("%w%s", err, hints.Party(whole, q.From, q.To))
 	}
+	if errors.Is(err, audit.ErrAbsent) {
+		err = s.States.DoubtAbsence(ctx, err, moment)
+	}
 	if err != nil {
 		return nil, apierr.FromPast(ctx, err)
 	}
