@@ -185,6 +185,25 @@ func TestNewEpochAndRejoinWithoutLeaks(t *testing.T) {
 	k.equal()
 }
 
+// The only voter loses its disk. The worker, which restarts meanwhile, hands its log over and gets no vote.
+func TestTheControlPlaneTakesAWorkersLog(t *testing.T) {
+	t.Parallel()
+	k := newKubeCluster(t)
+	voter := k.addNode("n1", `{"node-role.kubernetes.io/control-plane": ""}`)
+	worker := k.addNode("n2", "{}")
+	k.varve(voter, "log", "append", "note", "--stream", "saved", "--json", "{}")
+	k.equal()
+	voter.Agent.Kill()
+	worker.Agent.Kill()
+	k.check(errors.Join(os.RemoveAll(voter.State()), worker.Restart(), voter.Restart()))
+	k.ready(voter)
+	k.outputMatches(worker, "epoch 1 since", "status", "-o", "json")
+	k.equal()
+	k.outputMatches(voter, "saved", "log", "read", "--kind", "note")
+	k.outputMatches(worker, "never votes", "status", "-o", "json")
+	k.varve(voter, "log", "verify")
+}
+
 // In Kubernetes, no copy needs a token or an operator.
 func TestCopiesInKubernetes(t *testing.T) {
 	t.Parallel()

@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/varve-net/varve/agent/internal/handover"
 	"github.com/varve-net/varve/cluster/member"
 	"github.com/varve-net/varve/cluster/trust"
 	"github.com/varve-net/varve/internal/feature/epoch"
@@ -35,6 +36,8 @@ type Change struct {
 	// Joined is the answer of the epoch's leader. If it is nil, this node begins the epoch, for the reason in Begin.
 	Joined *member.Joined
 	Begin  *epoch.Recovery
+	// Inherited is the log with which a machine that has none begins the epoch, or nil. The caller must close it.
+	Inherited *handover.Log
 	// Endpoints is for [epoch.File.Endpoints], if the node's log has events that the epoch lacks.
 	Endpoints [][]byte
 	// Former says that the log belongs to another cluster of the orchestrator. The other fields are not set then.
@@ -52,6 +55,10 @@ func (c *Change) Error() string {
 type Healer struct {
 	Registry epoch.Registry
 	Node     string
+	StateDir string
+	// Key is for a handover. A machine without a log receives one at Listen, which others reach at Address.
+	Key             handover.Key
+	Listen, Address string
 	// Self describes the node, and counts the nodes of its cluster. ok is false while it does not know enough.
 	Self func() (self epoch.Self, nodes int, ok bool)
 	// Request returns the node's request to join, without the tokens.
@@ -122,7 +129,9 @@ func (h *Healer) Outdated() error {
 
 // Run returns when the node has to enter an epoch, or with nil when ctx ends.
 func (h *Healer) Run(ctx context.Context) *Change {
-	w := &epoch.Watcher{Registry: h.Registry, Node: h.Node, Pin: pin}
+	w := &epoch.Watcher{Registry: h.Registry, Node: h.Node, Pin: pin, Key: h.Key.Pin(), Address: h.Address}
+	var received *handover.Log
+	defer func() { received.Close() }()
 	said, accepted := "", time.Now()
 	for pause := time.Duration(0); timing.Sleep(ctx, pause); {
 		self, nodes, ok := h.Self()
@@ -138,7 +147,18 @@ func (h *Healer) Run(ctx context.Context) *Change {
 		}
 		switch d.Action {
 		case epoch.Begin:
-			return &Change{Epoch: d.Record.Epoch, Begin: d.Recovery()}
+			c := &Change{Epoch: d.Record.Epoch, Begin: d.Recovery()}
+			if d.Inherits {
+				c.Inherited = received
+				received = nil
+			}
+			return c
+		case epoch.Send:
+			err = h.send(ctx, d.Receivers)
+		case epoch.Receive:
+			received.Close()
+			received, err = h.receive(ctx, d)
+			w.Received(d, err == nil)
 		case epoch.Join:
 			h.noteOutdated(d, nil)
 			var joined *member.Joined

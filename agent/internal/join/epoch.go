@@ -5,6 +5,7 @@ import (
 	"errors"
 	"log/slog"
 
+	"github.com/varve-net/varve/agent/internal/handover"
 	"github.com/varve-net/varve/agent/internal/heal"
 	"github.com/varve-net/varve/cluster"
 	"github.com/varve-net/varve/internal/feature/epoch"
@@ -12,7 +13,12 @@ import (
 
 // askOrchestrator waits until the orchestrator names a cluster to join, or proves that no machine has the log.
 func (s *start) askOrchestrator(ctx context.Context) error {
+	key, err := handover.NewKey()
+	if err != nil {
+		return err
+	}
 	h := &heal.Healer{
+		StateDir: s.StateDir, Key: key, Listen: s.ClusterAddress, Address: s.Request().PeerAddress,
 		Registry: s.Registry, Node: s.Node, Request: s.Request, OnWait: s.OnWait, Logger: s.Logger,
 		Self: func() (epoch.Self, int, bool) { return epoch.Self{MayVote: !s.Worker}, 0, true },
 	}
@@ -22,6 +28,10 @@ func (s *start) askOrchestrator(ctx context.Context) error {
 	}
 	if c.Joined != nil {
 		return s.enter(ctx, c)
+	}
+	if c.Inherited != nil {
+		defer c.Inherited.Close()
+		return s.inherit(ctx, c.Inherited, c.Epoch)
 	}
 	if !s.Known || !s.Voter || s.NoState || s.Removed {
 		if err := s.giveUp(ctx, s.ID, func() error { return nil }); err != nil {

@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/varve-net/varve/agent/internal/handover"
 	"github.com/varve-net/varve/agent/internal/heal"
 	"github.com/varve-net/varve/agent/internal/part"
 	"github.com/varve-net/varve/agent/internal/self"
@@ -73,7 +74,12 @@ func Watch(ctx context.Context, cfg WatchConfig) (*Watcher, error) {
 		return nil, err
 	}
 	known := epoch.Self{ID: n.ServerID, Authority: authority, Epoch: n.Epoch, MayVote: n.MayVote, Votes: n.Votes}
+	key, err := handover.NewKey()
+	if err != nil {
+		return nil, err
+	}
 	n.healer = &heal.Healer{
+		StateDir: n.StateDir, Key: key,
 		Registry: n.Registry, Node: n.Node, Retire: n.retire, Belongs: n.belongs, OnWait: func(string) {}, Logger: n.Logger,
 		Self: func() (epoch.Self, int, bool) { return n.describeForEpoch(known) },
 		Request: func() member.JoinRequest {

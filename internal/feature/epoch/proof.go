@@ -50,8 +50,8 @@ func (w *Watcher) find(ctx context.Context, controlPlane bool, match func(*Machi
 	return "", nil
 }
 
-// isVouched reports whether a record's authority is that of the control plane. Every node can write the record, so
-// otherwise any node could make all others follow it. Without nodes on the control plane, every node may vote anyway.
+// isVouched reports whether a record's authority is that of the control plane. With the chart of an older release,
+// any node can write the record. Without nodes on the control plane, every node may vote anyway.
 func (w *Watcher) isVouched(ctx context.Context, r Record) (bool, error) {
 	vouched := true
 	for m, err := range w.Registry.Machines(ctx, true) {
@@ -68,7 +68,7 @@ func (w *Watcher) isVouched(ctx context.Context, r Record) (bool, error) {
 	return vouched, nil
 }
 
-// trustedServers returns the server ids of the control plane, and of the voters that it knows. Every node can write an
+// trustedServers returns the server ids of the control plane, and of the voters that it knows. Any node may have written an
 // address into the record. A worker that got the proof of a control plane node could join as a voter with it.
 // The result is nil if the control plane has no log.
 func (w *Watcher) trustedServers(ctx context.Context) (ids []string, _ error) {

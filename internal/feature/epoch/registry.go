@@ -73,7 +73,7 @@ type Machine struct {
 	Addresses []netip.Addr
 	Mark      *Mark // nil: it has not said anything, as with a release
 	Ran       bool  // varve has run there, of any version
-	// ControlPlane says that the machine belongs to the orchestrator's control plane.
+	// ControlPlane says that the machine belongs to the orchestrator's control plane, or was selected to vote like it.
 	ControlPlane bool
 }
 
@@ -87,6 +87,9 @@ type Mark struct {
 	Leaderless bool `json:"leaderless,omitempty"`
 	// Voters has the server ids of the voters that it knows, with spaces between them. Only the control plane sets it.
 	Voters string `json:"voters,omitempty"`
+	// Offer and Request are set only during a handover. Older releases ignore them, and replace them in their own mark.
+	Offer   Offer   `json:"offer,omitzero"`
+	Request Request `json:"request,omitzero"`
 }
 
 // hasLog reports whether a machine may have a log of any epoch.

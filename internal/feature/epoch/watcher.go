@@ -53,6 +53,8 @@ const (
 	Begin        // begin the epoch of Record, which this node has won
 	// Retire tells a voter that the orchestrator no longer knows it, so that it should give its vote away.
 	Retire
+	Send    // hand the log over to Receivers
+	Receive // take the log of Peer, and call [Watcher.Received]
 )
 
 // Decision is the result of [Watcher.Step].
@@ -66,6 +68,15 @@ type Decision struct {
 	Outdated bool
 	// Waits says what the node waits for, for people; empty: nothing.
 	Waits string
+
+	Receivers []Peer // with Send
+	Peer      Peer   // with Receive
+	Offers    int    // with Receive: how many workers offer their logs
+	Inherits  bool   // with Begin: the node continues the log that it has received
+
+	offer   Offer   // for the next mark
+	request Request // for the next mark
+	chosen  Offer   // that of Peer
 }
 
 // Watcher keeps one node in the current epoch. It is not safe for concurrent use.
@@ -77,7 +88,10 @@ type Watcher struct {
 	Node     string
 	// Pin returns the authority that a token names, or "" if the token is not valid.
 	Pin func(token string) string
+	// Key names this machine's key for a handover. Address is where it can receive a log.
+	Key, Address string
 
+	handover     handover
 	marked       *Mark // as stored
 	controlPlane bool  // this machine belongs to the control plane
 	claim        Claim // the last one that was seen
@@ -109,6 +123,8 @@ func (w *Watcher) Step(ctx context.Context, self Self, now time.Time) (d Decisio
 		return Decision{}, err
 	}
 	d.Lost = gone
+	w.handover.offer = d.offer
+	w.handover.request = d.request
 	return d, nil
 }
 
@@ -122,6 +138,8 @@ func (w *Watcher) mark(ctx context.Context, self Self, lost bool) error {
 		w.controlPlane = m != nil && m.ControlPlane
 	}
 	mark := Mark{ID: self.ID, Authority: self.Authority, Lost: lost, Leaderless: self.Votes && !self.HasLeader}
+	mark.Offer = w.handover.offer
+	mark.Request = w.handover.request
 	if w.controlPlane {
 		ids := make([]string, len(self.Voters))
 		for i, v := range self.Voters {
@@ -222,6 +240,12 @@ func (w *Watcher) enter(ctx context.Context, self Self, r Record, now time.Time)
 	if err == nil && vouched && !works {
 		keeper, err = w.keeper(ctx, r)
 	}
+	beginning := r.Token == "" && keeper != ""
+	if err == nil && self.ID == "" && self.MayVote && !works && !beginning {
+		if d, ok, err := w.inherit(ctx, r, now); ok || err != nil {
+			return d, err
+		}
+	}
 	switch {
 	case err != nil:
 		return Decision{}, err
@@ -253,7 +277,7 @@ func (w *Watcher) found(ctx context.Context, self Self, r Record) (Decision, err
 	case keeper != "":
 		return Decision{Waits: waitsFor(keeper)}, nil
 	case !self.MayVote:
-		return Decision{Waits: "a node of the control plane has to start the cluster, since this node does not vote"}, nil
+		return Decision{Waits: "a node of the control plane has to start the cluster, or one with the label for voters, since this node does not vote"}, nil
 	}
 	next := Record{Founder: w.Node, Version: r.Version}
 	if r.Version != "" {
@@ -264,9 +288,9 @@ func (w *Watcher) found(ctx context.Context, self Self, r Record) (Decision, err
 
 // bid lets the node with the best log begin the next epoch.
 func (w *Watcher) bid(ctx context.Context, self Self, r Record, now time.Time) (Decision, error) {
-	if !self.MayVote { // the others would not follow, see isVouched
-		if keeper, err := w.find(ctx, true, (*Machine).hasLog); err != nil || keeper != "" {
-			return Decision{Waits: waitsFor(keeper)}, err
+	if !self.MayVote || !self.Votes {
+		if d, ok, err := w.offer(ctx, self, r); ok || err != nil {
+			return d, err
 		}
 	}
 	own, waited := Claim{Node: w.Node, Epoch: self.Epoch, MayVote: self.MayVote, Revision: self.Revision}, now.Sub(w.claimSeen)

@@ -36,6 +36,7 @@ type simNode struct {
 	Self
 	watcher   *Watcher
 	off, busy bool
+	received  log.Revision
 }
 
 var names = []string{"a", "b", "c", "d", "e"}
@@ -94,6 +95,7 @@ func (r registry) Machines(_ context.Context, controlPlane bool) iter.Seq2[*Mach
 			return
 		}
 		for _, name := range slices.Sorted(maps.Keys(r.machines)) {
+			r.machines[name].ControlPlane = r.control && name < "c"
 			if (!controlPlane || r.control && name < "c") && !yield(r.machines[name], nil) {
 				return
 			}
@@ -113,7 +115,7 @@ func (r registry) SetMark(_ context.Context, m Mark) error {
 }
 
 func (w *world) newWatcher(name string) *Watcher {
-	return &Watcher{Registry: registry{w, name}, Node: name, Pin: func(token string) string { return token }}
+	return &Watcher{Registry: registry{w, name}, Node: name, Key: name, Pin: func(token string) string { return token }}
 }
 
 // leader returns the leader of an authority, or "" without a quorum.
@@ -152,7 +154,17 @@ func (w *world) step(name string) {
 	}
 	before := n.Epoch
 	switch {
+	case d.Action == Receive:
+		from := w.nodes[d.Peer.Name]
+		arrives := from != nil && !from.off && from.ID != ""
+		if arrives {
+			n.received = from.Revision
+		}
+		n.watcher.Received(d, arrives)
 	case d.Action == Begin:
+		if d.Inherits {
+			n.Revision = n.received
+		}
 		w.begin(name, n, d.Record.Epoch)
 	case d.Action == Join && w.leader(d.Record.Token) != "" && (d.Servers == nil || slices.Contains(d.Servers, w.nodes[w.leader(d.Record.Token)].ID)):
 		if n.ID == "" {
@@ -238,6 +250,16 @@ func (w *world) elect(authority string) {
 	w.voters[authority] = voters
 }
 
+// run lets a minute pass.
+func (w *world) run() {
+	for range 60 {
+		for _, name := range names {
+			w.step(name)
+		}
+		w.now = w.now.Add(time.Second)
+	}
+}
+
 // settle ends all faults, and expects one cluster of all nodes.
 func (w *world) settle() {
 	w.calm = true
@@ -249,12 +271,7 @@ func (w *world) settle() {
 	if w.nodes["a"] == nil {
 		w.add("a")
 	}
-	for range 60 {
-		for _, name := range names {
-			w.step(name)
-		}
-		w.now = w.now.Add(time.Second)
-	}
+	w.run()
 	for name, n := range w.nodes {
 		if n.Authority != w.record.Token || !n.HasLeader {
 			for name, n := range w.nodes {
@@ -351,7 +368,7 @@ func TestTheRecordCannotNameAWorkerAsVoter(t *testing.T) {
 	})
 }
 
-// A worker has begun the epoch, since the whole control plane was lost.
+// A worker has begun the epoch, since no machine of the control plane was left.
 func TestTheControlPlaneVouchesForAVoterOutsideOfIt(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
@@ -362,12 +379,49 @@ func TestTheControlPlaneVouchesForAVoterOutsideOfIt(t *testing.T) {
 		w.add("a")
 		w.add("c")
 		w.settle()
-		w.add("a")
+		delete(w.machines, "a")
+		delete(w.nodes, "a")
+		w.deleted = true
+		w.run()
 		w.settle()
 		w.add("b")
 		w.settle()
 		if leader := w.leader(w.record.Token); leader != "c" {
 			t.Fatalf("the leader is %q, want the worker", leader)
 		}
+	})
+}
+
+func TestAWorkerGivesItsLogAndGetsNoVote(t *testing.T) {
+	t.Parallel()
+	rapid.Check(t, func(t *rapid.T) {
+		w := &world{
+			T: t, machines: map[string]*Machine{}, nodes: map[string]*simNode{}, voters: map[string][]Voter{}, begun: map[uint64]string{},
+			control: true, now: time.Unix(1e9, 0),
+		}
+		workers := rapid.Permutation(names[2:]).Draw(t, "workers")
+		for _, name := range workers {
+			w.add(name)
+		}
+		w.settle()
+		for i, name := range workers {
+			w.nodes[name].Revision = log.Revision(i + 1)
+		}
+		// This worker offers a log while all is well, and never sends it.
+		w.nodes[workers[2]].off = true
+		w.machines[workers[2]].Mark.Offer = Offer{Key: "key", Revision: 1000}
+		w.add("b")
+		w.run()
+		if w.record.Epoch != 0 || !w.nodes["b"].HasLeader {
+			t.Fatalf("an offer has kept a new node from its cluster: %+v", w.record)
+		}
+		w.add("a") // both lose their disks
+		w.add("b")
+		w.run()
+		founder := w.nodes[w.record.Founder]
+		if !founder.MayVote || founder.Revision != 2 || w.record.Epoch != 1 {
+			t.Fatalf("%+v begins at revision %d, want epoch 1 of the control plane at revision 2", w.record, founder.Revision)
+		}
+		w.settle()
 	})
 }
