@@ -240,6 +240,7 @@ test-kube: deps-kube build ## Start a Kubernetes cluster on this machine, and te
 	test/kube/cattle
 	test/kube/control-plane
 	test/kube/leaderless
+	test/kube/voters
 	test/kube/rollback
 	test/kube/sockmap
 	test/kube/switches

@@ -91,7 +91,7 @@ func (n node) clusterParts(e *enforcer, c *membership) []part.Part {
 			return "no other node has signed a different past", c.Heads.Err()
 		}),
 		part.Status("clustermesh", func(context.Context) (string, error) { return otherClusters(n.log.View()) }),
-		part.If(n.Worker && n.Orchestrator != nil, join.WorkerStatus(n.Node, n.log.View)),
+		part.If(n.Worker && n.Orchestrator != nil, join.WorkerStatus(n.Node, n.voterLabel(), n.log.View)),
 		part.If(!n.votes, part.Status("voters", func(context.Context) (string, error) { return followerHealth(n.source.Health()) })),
 	}
 }

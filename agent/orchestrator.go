@@ -136,6 +136,13 @@ func (n node) review(ctx context.Context, token string) (node string, votes bool
 	return node, m.Votes, err
 }
 
+func (c *Config) voterLabel() orchestrator.VoterLabel {
+	if o, ok := c.Orchestrator.(orchestrator.VoterSelector); ok {
+		return o.VoterLabel()
+	}
+	return ""
+}
+
 // orchestratorTimeout is how long a node that is already in the log waits for the orchestrator at its start.
 const orchestratorTimeout = 5 * time.Second
 

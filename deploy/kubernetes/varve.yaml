@@ -7,6 +7,7 @@ metadata:
   name: varve
   namespace: kube-system
 ---
+# The ValidatingAdmissionPolicy varve-voters leaves most writes of these roles to the nodes that may vote.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -127,6 +128,10 @@ metadata:
   namespace: kube-system
 rules:
 - apiGroups: [""]
+  resources: [serviceaccounts]
+  resourceNames: [varve-voter]
+  verbs: [get, patch]
+- apiGroups: [""]
   resources: [configmaps]
   resourceNames: [varve-findings]
   verbs: [get, patch]
@@ -196,6 +201,11 @@ spec:
       apiVersions: ["*"]
       operations: [CREATE, UPDATE, DELETE]
       resources: [nodes, nodes/status, services/status, secrets, pods, leases, customresourcedefinitions]
+    - apiGroups: [""]
+      apiVersions: ["*"]
+      operations: [CREATE, UPDATE]
+      resources: [serviceaccounts, serviceaccounts/token]
+      resourceNames: [varve-voter]
   matchConditions:
   - name: varve
     expression: request.userInfo.username == 'system:serviceaccount:kube-system:varve'
@@ -206,7 +216,20 @@ spec:
     expression: dyn(object)
   - name: old
     expression: dyn(oldObject)
+  - name: token
+    expression: request.kind.kind == 'TokenRequest'
   validations:
+  - message: varve may write only with a token that is bound to a node
+    expression: request.userInfo.?extra[?'authentication.kubernetes.io/node-name'][?0].orValue('') != ''
+  - message: a token of varve-voter may last one hour at most
+    expression: "!variables.token || variables.new.spec.expirationSeconds <= 3600"
+  - message: varve may change only the annotation varve.net/may-vote of varve-voter
+    expression: >-
+      variables.kind != 'serviceaccounts' || variables.token ||
+      ['secrets', 'imagePullSecrets', 'automountServiceAccountToken'].all(k, variables.new[?k] == variables.old[?k]) &&
+      ['labels', 'ownerReferences', 'finalizers'].all(k, variables.new.metadata[?k] == variables.old.metadata[?k]) &&
+      [variables.new, variables.old].all(n, n.metadata.?annotations.orValue({}).all(k,
+        k == 'varve.net/may-vote' || variables.new.metadata.?annotations[?k] == variables.old.metadata.?annotations[?k]))
   - message: a node may change only its own Node
     expression: >-
       variables.kind != 'nodes' || request.name in request.userInfo.?extra[?'authentication.kubernetes.io/node-name'].orValue([])

@@ -12,6 +12,7 @@ k8sServicePort: &port {minimum: 1, maximum: 65535}
 k8s.apiServerURLs: {pattern: '^\s*((https://)?([-\w.$()]+|\[[\w:.$()]+\])(:[0-9]+)?/?([\s,]+|$))*$'}
 cluster.name: {type: [string, integer], pattern: "^[-0-9A-Za-z_.]*$"}
 cluster.voters: {enum: [3, 5]}
+cluster.voterLabel: {pattern: '^(([a-z0-9][-a-z0-9.]*/)?[0-9A-Za-z]([-\w.]*[0-9A-Za-z])?(=[-\w.]*)?)?$'}
 
 ipam.mode: {enum: [kubernetes, cluster-pool]}
 ipam.operator.clusterPoolIPv4PodCIDRList: {minItems: 1, maxItems: 1, items: {type: string, pattern: "^[0-9]+(\\.[0-9]+){3}/[0-9]+$"}}

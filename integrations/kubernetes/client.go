@@ -25,6 +25,8 @@ import (
 	"k8s.io/client-go/dynamic"
 	"k8s.io/client-go/rest"
 	"k8s.io/klog/v2"
+
+	"github.com/varve-net/varve/internal/feature/orchestrator"
 )
 
 var scheme = func() *runtime.Scheme {
@@ -48,6 +50,8 @@ type Client struct {
 	// namespace is the namespace in which varve runs.
 	namespace string
 	findings  *knownFindings
+
+	voterLabel orchestrator.VoterLabel
 }
 
 // InCluster makes the Client for a program that runs in a pod. From then on, Kubernetes' libraries also use

@@ -41,6 +41,7 @@ func (f roundTripFunc) RoundTrip(r *http.Request) (*http.Response, error) { retu
 func (s *edgeCluster) accountClient() *Client {
 	config := s.config()
 	config.Impersonate.UserName = "system:serviceaccount:kube-system:varve"
+	config.Impersonate.Extra = map[string][]string{"authentication.kubernetes.io/node-name": {testlog.Node}}
 	config.Wrap(func(next http.RoundTripper) http.RoundTripper {
 		return roundTripFunc(func(r *http.Request) (*http.Response, error) {
 			if strings.HasSuffix(r.URL.Path, "/status") {

@@ -71,6 +71,7 @@ func (s *endpointCluster) check(err error) {
 func (s *endpointCluster) as(account string) *Client {
 	config := s.config()
 	config.Impersonate.UserName = "system:serviceaccount:kube-system:" + account
+	config.Impersonate.Extra = map[string][]string{"authentication.kubernetes.io/node-name": {testlog.Node}}
 	config.Wrap(func(next http.RoundTripper) http.RoundTripper {
 		return roundTripFunc(func(r *http.Request) (*http.Response, error) {
 			if r.Method != http.MethodGet && strings.Contains(r.URL.Path, "/default/ciliumendpoints") {

@@ -93,6 +93,9 @@ type Follower struct {
 
 // Run follows Kubernetes while no other node does, until ctx ends.
 func (f *Follower) Run(ctx context.Context) {
+	var listing sync.WaitGroup
+	defer listing.Wait()
+	listing.Go(func() { f.keepVotersListed(ctx) })
 	e := elector{Client: f.Client, name: followerLease, gone: f.hasLeft}
 	e.whileLeading(ctx, f.Node, f.Logger, func(ctx context.Context) {
 		f.Logger.Info("this node follows Kubernetes for the cluster")

@@ -19,6 +19,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/feature/orchestrator"
 	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/log/eventpb"
 )
@@ -35,7 +36,7 @@ const (
 )
 
 const (
-	controlPlaneLabel = "node-role.kubernetes.io/control-plane"
+	controlPlaneLabel = orchestrator.ControlPlaneLabel
 	// NodeTokenPath is the file in the pod with the token that is bound to its node. Audience is the token's
 	// audience.
 	NodeTokenPath = "/var/run/secrets/varve.net/token"
@@ -48,8 +49,8 @@ const (
 type Node struct {
 	Ranges []netip.Prefix // address ranges for its pods
 	Zone   string
-	// Votes tells whether the node may vote: it belongs to the control plane, or no node does, for example
-	// because a cloud hides the control plane.
+	// Votes tells whether the node may vote: it belongs to the control plane, or has the label of [Client.SelectVoters].
+	// Without that setting, all nodes may vote if a cloud hides the control plane.
 	Votes bool
 	// APIServer tells whether the API server runs on the node.
 	APIServer bool
@@ -79,7 +80,7 @@ func (c *Client) Node(ctx context.Context, name string, ranged bool, logger *slo
 		}
 	}
 	_, control := n.Labels[controlPlaneLabel]
-	out := Node{Zone: n.Labels[corev1.LabelTopologyZone], Votes: control, APIServer: control, Addresses: internalAddresses(&n)}
+	out := Node{Zone: n.Labels[corev1.LabelTopologyZone], Votes: c.voterLabel.Selects(n.Labels), APIServer: control, Addresses: internalAddresses(&n)}
 	for _, text := range n.Spec.PodCIDRs {
 		r, err := netip.ParsePrefix(text)
 		if err != nil {
@@ -87,7 +88,7 @@ func (c *Client) Node(ctx context.Context, name string, ranged bool, logger *slo
 		}
 		out.Ranges = append(out.Ranges, r)
 	}
-	if !control {
+	if !control && c.voterLabel == "" {
 		var others corev1.NodeList
 		if err := c.core.Get().Resource("nodes").Param("labelSelector", controlPlaneLabel).Param("limit", "1").Do(ctx).Into(&others); err != nil {
 			return Node{}, fmt.Errorf("nodes: %w", err)

@@ -52,7 +52,7 @@ func (f *Follower) nodes() kind {
 			if maps.Equal(n.OrchestratorLabels, w.event.GetNodeLabelled().Labels) {
 				return f.noteRanges(view, n, w.ranges)
 			}
-			if isPromoted(view, n, w.event.GetNodeLabelled().Labels) {
+			if f.isPromoted(view, n, w.event.GetNodeLabelled().Labels) {
 				return &eventpb.Event{Payload: &eventpb.Event_NodeLeft{NodeLeft: &eventpb.NodeLeft{Name: name}}}
 			}
 			return payload(w)
@@ -60,11 +60,11 @@ func (f *Follower) nodes() kind {
 	}
 }
 
-// isPromoted reports whether a worker without endpoints gets the label of the control plane. kubeadm sets that label
+// isPromoted reports whether a worker without endpoints gets a label that lets it vote. kubeadm sets its label
 // after the node has started its pods. Only a new member may vote, so the node is removed, and its agent joins again.
-func isPromoted(view fsm.View, n *fsm.Node, labels map[string]string) bool {
-	_, had := n.OrchestratorLabels[controlPlaneLabel]
-	if _, has := labels[controlPlaneLabel]; !has || had || !n.Worker || len(n.OrchestratorLabels) == 0 {
+func (f *Follower) isPromoted(view fsm.View, n *fsm.Node, labels map[string]string) bool {
+	label := f.Client.voterLabel
+	if !label.Selects(labels) || label.Selects(n.OrchestratorLabels) || !n.Worker || len(n.OrchestratorLabels) == 0 {
 		return false
 	}
 	for e := range view.Endpoints() {

@@ -90,7 +90,21 @@ func addressesOfVoters(voters []epoch.Voter) (all []string) {
 	return all
 }
 
+// Swap also writes the list of the nodes that may vote, if no voter can: in a new cluster, and after all are gone.
 func (r registry) Swap(ctx context.Context, record epoch.Record) error {
+	founds := record.Version == "" && record.Token == ""
+	if !founds {
+		if err := r.swap(ctx, record); !apierrors.IsForbidden(err) {
+			return err
+		}
+	}
+	if err := r.listVoters(ctx, keepNamed); err != nil {
+		return err
+	}
+	return r.swap(ctx, record)
+}
+
+func (r registry) swap(ctx context.Context, record epoch.Record) error {
 	text, err := json.Marshal(record)
 	if err != nil {
 		return err
@@ -117,34 +131,35 @@ func (r registry) Machine(ctx context.Context, name string) (*epoch.Machine, err
 	} else if err != nil { // also a 404 of a proxy, which proves nothing
 		return nil, classify("node "+name, err)
 	}
-	return machineOf(&n), nil
+	return r.describe(&n), nil
 }
 
 func (r registry) Machines(ctx context.Context, controlPlane bool) iter.Seq2[*epoch.Machine, error] {
 	return func(yield func(*epoch.Machine, error) bool) {
-		for next, more := "", true; more; more = next != "" {
-			request := r.core.Get().Resource("nodes").Param("limit", nodesInPage).Param("continue", next)
-			if controlPlane {
-				request.Param("labelSelector", controlPlaneLabel)
-			}
-			var page corev1.NodeList
-			if err := request.Do(ctx).Into(&page); err != nil {
-				yield(nil, classify("nodes", err))
+		selectors := []string{""}
+		if controlPlane {
+			selectors = r.voterSelectors()
+		}
+		for n, err := range r.listNodes(ctx, fromQuorum, selectors...) {
+			if err != nil {
+				yield(nil, err)
 				return
 			}
-			for i := range page.Items {
-				if !yield(machineOf(&page.Items[i]), nil) {
-					return
-				}
+			if !yield(r.describe(n), nil) {
+				return
 			}
-			next = page.Continue
 		}
 	}
 }
 
+func (r registry) describe(n *corev1.Node) *epoch.Machine {
+	m := machineOf(n)
+	m.ControlPlane = r.voterLabel.Selects(n.Labels)
+	return m
+}
+
 func machineOf(n *corev1.Node) *epoch.Machine {
 	m := &epoch.Machine{Name: n.Name, Addresses: internalAddresses(n)}
-	_, m.ControlPlane = n.Labels[controlPlaneLabel]
 	m.Ran = slices.ContainsFunc(n.Status.Conditions, func(c corev1.NodeCondition) bool { return c.Reason == reasonUp })
 	if mark := new(epoch.Mark); json.Unmarshal([]byte(n.Annotations[markAnnotation]), mark) == nil {
 		m.Mark = mark

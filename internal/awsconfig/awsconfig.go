@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/http"
 	"os"
+	"sync/atomic"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	awshttp "github.com/aws/aws-sdk-go-v2/aws/transport/http"
@@ -22,8 +23,20 @@ type Config struct {
 	newest *reload.Value[aws.Config]
 }
 
+var prepare atomic.Pointer[func(context.Context) error]
+
+// BeforeLoad sets a function that completes the environment before each Load. Like the environment, it belongs to the
+// whole process. While it fails, Load fails, since the SDK would take the machine's role.
+func BeforeLoad(fn func(context.Context) error) { prepare.Store(&fn) }
+
 // Load finds the settings like all programs with the SDK. The result outlives ctx.
 func Load(ctx context.Context) (*Config, error) {
+	fn := prepare.Load()
+	if fn != nil {
+		if err := (*fn)(ctx); err != nil {
+			return nil, err
+		}
+	}
 	ctx = context.WithoutCancel(ctx)
 	keys := cmp.Or(os.Getenv("AWS_SHARED_CREDENTIALS_FILE"), config.DefaultSharedCredentialsFilename())
 	settings := cmp.Or(os.Getenv("AWS_CONFIG_FILE"), config.DefaultSharedConfigFilename())

@@ -6,19 +6,21 @@ import (
 
 	"github.com/varve-net/varve/agent/internal/part"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/feature/orchestrator"
 )
 
-const controlPlaneLabel = "node-role.kubernetes.io/control-plane"
-
-// WorkerStatus returns the check of a node that never votes. It fails if the node has become part of Kubernetes' control plane.
-func WorkerStatus(node string, view func() fsm.View) part.Part {
+// WorkerStatus returns the check of a node that never votes. It fails if the node has got a label that lets it vote.
+func WorkerStatus(node string, label orchestrator.VoterLabel, view func() fsm.View) part.Part {
+	const remedy = "drain it and run `kubectl varve node remove %s`, and it joins again by itself"
 	return part.Status("role", func(context.Context) (string, error) {
-		if n, ok := view().Node(node); ok && !n.KubeAPIServer {
-			if _, has := n.OrchestratorLabels[controlPlaneLabel]; has {
-				return "", fmt.Errorf("this node belongs to the control plane, but has joined as a worker: it cannot vote, and policies do not take it for kube-apiserver; "+
-					"drain it and run `kubectl varve node remove %s`, and it joins again by itself", node)
-			}
+		n, ok := view().Node(node)
+		if !ok || n.KubeAPIServer || !label.Selects(n.OrchestratorLabels) {
+			return "a worker, which never votes", nil
 		}
-		return "a worker, which never votes", nil
+		if _, control := n.OrchestratorLabels[orchestrator.ControlPlaneLabel]; !control {
+			return "", fmt.Errorf("this node has the label %s, but has joined as a worker, so it cannot vote; "+remedy, label, node)
+		}
+		return "", fmt.Errorf("this node belongs to the control plane, but has joined as a worker: "+
+			"it cannot vote, and policies do not take it for kube-apiserver; "+remedy, node)
 	})
 }

@@ -180,7 +180,7 @@ var flagsWithoutValue = map[string][]string{
 	"the image has no groups":         {"group", "reader-group", "restore-group"},
 	"Kubernetes says it for the node": {"node-name", "join", "token", "reset", "voter", "zone", "node-ip", "node-labels", "kube-apiserver", "ipv4-range", "ipv6-range"},
 	"a variable has it, for all pods": {"k8s-api-server-urls"},
-	"Secrets have the passwords":      {"bgp-passwords-dir"},
+	"Secrets have the passwords":      {"bgp-passwords-dir", "jetstream-credentials"},
 	"nodes expect the usual port":     {"cluster-address"},
 	"another flag does the same":      {"bpf-ct-max", "flannel-manage-existing-containers"},
 	"it has no effect":                {"bpf-ct-timeout-service-tcp-grace"},
@@ -240,7 +240,7 @@ func TestChartStartsWithoutTheArchive(t *testing.T) {
 		// These parents would hide the container's files. An empty folder would look like a new archive, so none is made.
 		"/archive":         {"path: /archive type: Directory -", "mountPath: /archive "},
 		"/var/lib/archive": {"path: /var/lib/archive type: Directory -", "mountPath: /var/lib/archive "},
-		"s3://audit/prod":  {"name: bucket optional: true"},
+		"s3://audit/prod":  {"--k8s-aws-secret=bucket"},
 	} {
 		output := mustRender(t, chartDir, valuesFile(byPath{"archive.url": url, "archive.secretName": "bucket"}))
 		checkPod(t, output)
@@ -248,6 +248,17 @@ func TestChartStartsWithoutTheArchive(t *testing.T) {
 			if !strings.Contains(strings.Join(strings.Fields(output), " "), text) {
 				t.Errorf("archive.url=%s: the pod lacks %q", url, text)
 			}
+		}
+	}
+}
+
+// A kubelet may read each Secret that one of its pods names.
+func TestChartPodsDoNotNameTheVotersSecrets(t *testing.T) {
+	t.Parallel()
+	output := mustRender(t, chartDir, valuesFile(byPath{"archive.secretName": "hidden", "jetstream.url": "nats://nats", "jetstream.secretName": "hidden"}))
+	for line := range strings.Lines(output) {
+		if strings.Contains(line, "hidden") && !strings.Contains(line, "-secret=") && !strings.Contains(line, "resourceNames:") {
+			t.Errorf("the chart has %s", line)
 		}
 	}
 }

@@ -22,6 +22,7 @@ k8sClientRateLimit: # for each API group. Announcements make no requests, so the
 cluster:
   name: default
   voters: 3 # number of Raft voters, if there are enough nodes: 3 or 5
+  voterLabel: "" # KEY or KEY=VALUE of the Nodes that may vote besides the control plane. Set it if no Node has the control-plane label, or all nodes get a voter's rights
 
 # IPAM and routing; see docs/networking/addresses.md and docs/networking/routing.md
 
@@ -160,7 +161,7 @@ history: # of the log, on each node
   recordUsers: false # name the user, not the field manager, who changes a policy, Service or namespace; see docs/operations/kubernetes.md
 archive: # a copy of the log that outlives all nodes; see docs/log/archive.md
   url: "" # s3://BUCKET/PREFIX[?addressing=auto|virtual|path], or the path of a folder that all nodes have mounted
-  secretName: "" # a Secret whose keys become the agent's environment: AWS_REGION, AWS_ACCESS_KEY_ID, AWS_ENDPOINT_URL, ...
+  secretName: "" # a Secret with the voters' variables for AWS: AWS_REGION, AWS_ACCESS_KEY_ID, AWS_ENDPOINT_URL, ...
   claimName: "" # for a folder: a ReadWriteMany claim to mount at url, instead of the nodes' folder; agents cannot start without it
   interval: 10s # how often new events are copied; at most 10s
   flowsMaxAge: 720h # how long summaries of flows are kept; 0s: no flows are archived

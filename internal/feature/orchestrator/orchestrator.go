@@ -19,6 +19,7 @@ type Complete interface {
 	Replacer
 	Drainer
 	Routed
+	VoterSelector
 	StuckReporter
 	RegistrySource
 	PolicyLister

@@ -64,6 +64,7 @@ type Agent struct {
 	noEndpointCRD        bool   // value of --disable-endpoint-crd
 	cidrMatch            string // value of --policy-cidr-match-mode
 	edge                 edgeFlags
+	voters               voterFlags
 	cniInstall           cni.Installer
 	UI                   agent.UI
 
@@ -246,6 +247,7 @@ func (f *Agent) containerFlags(cmd *cobra.Command, cfg *agent.Config) {
 	flags.BoolVar(&f.noEndpointCRD, "disable-endpoint-crd", true, "with --kubernetes: false keeps a CiliumEndpoint for each pod; needs the RBAC rules of the Helm value disableEndpointCRD=false")
 	flags.StringVar(&f.cidrMatch, "policy-cidr-match-mode", "", "with --kubernetes: what an ipBlock of a NetworkPolicy matches besides hosts outside the cluster: pods (default nothing)")
 	f.edge.add(cmd)
+	f.voters.add(cmd)
 	cmdline.AddChoiceFlag(cmd, &f.ipam, "ipam", ipamPool, "where this node's pod CIDR comes from: cluster-pool, or kubernetes (spec.podCIDRs of its Node)", ipamPool, ipamKubernetes)
 	flags.BoolVar(&f.cni, "cni", false, "install the CNI plugin and its configuration, so that this machine's container runtimes use varve")
 	flags.StringVar(&f.cniInstall.ConfDir, "cni-conf-dir", cni.DefaultConfDir, "directory where runtimes look for CNI configurations")
@@ -316,8 +318,23 @@ func (f *Agent) Fill(cfg *agent.Config, stderr io.Writer) (err error) {
 		client.Router().Remember(cfg.StateDir)
 		client, err = client.Limited(f.edge.qps, f.edge.burst)
 	}
-	cfg.Orchestrator = kubernetesAgent{client, cfg.Logger, f.cidrMatch == cidrMatchPods, f.cni, f.edge.EdgeConfig, f.Given("kube-apiserver"), f.recordUsers, !f.noEndpointCRD}
-	return err
+	if err != nil {
+		return err
+	}
+	client.SelectVoters(f.voters.label)
+	cfg.Orchestrator = kubernetesAgent{
+		Client:          client,
+		logger:          cfg.Logger,
+		blocksMatchPods: f.cidrMatch == cidrMatchPods,
+		isCNI:           f.cni,
+		edge:            f.edge.EdgeConfig,
+		apiServerGiven:  f.Given("kube-apiserver"),
+		recordUsers:     f.recordUsers,
+		writeEndpoints:  !f.noEndpointCRD,
+		voterLabel:      f.voters.label,
+		secrets:         f.voters.secrets(client, cfg),
+	}
+	return nil
 }
 
 // Defaulted returns which settings the user has not given. Who chooses how to masquerade asks for masquerading.
@@ -485,7 +502,7 @@ func (f *Agent) fillContainers(cfg *agent.Config) error {
 	if f.cidrMatch != "" && (f.cidrMatch != cidrMatchPods || !f.kube) {
 		return fmt.Errorf("policy-cidr-match-mode: %q; give nothing, or with --kubernetes %s", f.cidrMatch, cidrMatchPods)
 	}
-	return nil
+	return f.voters.check(f.kube)
 }
 
 // AddAll adds all flags of the agent. file is the default configuration file.

@@ -3,8 +3,10 @@ package agentflags
 import (
 	"context"
 	"log/slog"
+	"sync"
 
 	"github.com/varve-net/varve/agent"
+	"github.com/varve-net/varve/cmd/varve/internal/votersecrets"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/integrations/kubernetes"
 	"github.com/varve-net/varve/internal/feature/orchestrator"
@@ -22,6 +24,8 @@ type kubernetesAgent struct {
 	apiServerGiven bool
 	recordUsers    bool
 	writeEndpoints bool
+	voterLabel     string
+	secrets        *votersecrets.Secrets
 }
 
 var (
@@ -37,6 +41,11 @@ func (k kubernetesAgent) Machine(ctx context.Context, node string, ranged bool) 
 	return agent.Machine(n), err
 }
 
+// VoterLabel returns the label of the nodes that may vote besides the control plane.
+func (k kubernetesAgent) VoterLabel() orchestrator.VoterLabel {
+	return orchestrator.VoterLabel(k.voterLabel)
+}
+
 // Invitation returns how this node joins the cluster, or nil if it should start the cluster.
 func (k kubernetesAgent) Invitation(ctx context.Context, node string, votes bool) (*agent.Invitation, error) {
 	i, err := k.Client.Invitation(ctx, node, votes, k.logger)
@@ -50,6 +59,9 @@ func (k kubernetesAgent) Ready(ctx context.Context, node string) error {
 
 // Follow copies pods, namespaces, services and policies of Kubernetes into the log, until ctx ends.
 func (k kubernetesAgent) Follow(ctx context.Context, f agent.FollowConfig) {
+	var fetching sync.WaitGroup
+	defer fetching.Wait()
+	fetching.Go(func() { k.secrets.Run(ctx, k.logger) }) // each voter calls Follow, and no other node
 	k.follower(f).Run(ctx)
 }
 

@@ -103,9 +103,6 @@ agent
 {{- with .Values.jetstream.subject }}
 --jetstream-subject={{ . }}
 {{- end }}
-{{- if .Values.jetstream.secretName }}
---jetstream-credentials=/etc/jetstream
-{{- end }}
 --policy-audit-mode={{ .Values.policyAuditMode }}
 --prometheus-serve-addr={{ if not .Values.prometheus.enabled }}127.0.0.1{{ end }}:{{ .Values.prometheus.port }}
 {{- range $name, $entries := .Values.bpf.mapMax }}{{ with $entries }}
@@ -161,8 +158,11 @@ agent
   "history-max-age" "history.maxAge"
   "history-max-bytes" "history.maxBytes"
   "ipvlan-master-device" "ipvlan.masterDevice"
+  "k8s-aws-secret" "archive.secretName"
   "k8s-client-burst" "k8sClientRateLimit.burst"
   "k8s-client-qps" "k8sClientRateLimit.qps"
+  "k8s-jetstream-secret" "jetstream.secretName"
+  "k8s-voter-label" "cluster.voterLabel"
   "kube-proxy-replacement-healthz-bind-address" "kubeProxyReplacementHealthzBindAddr"
   "manage-existing-containers" "manageExistingContainers"
   "open-host-firewall" "openHostFirewall"

@@ -79,12 +79,9 @@ empty if the parent would hide files of the container.
     secretName: {{ .Values.encryption.ipsec.secretName }}
     defaultMode: 0400
 {{- end }}
-{{- if .Values.jetstream.secretName }}
-- name: jetstream
-  secret:
-    secretName: {{ .Values.jetstream.secretName }}
-    defaultMode: 0400
-    optional: true # without it the check jetstream fails, but pods get their network
+{{- if or .Values.archive.secretName .Values.jetstream.secretName }}
+- name: voter-secrets # a voter fetches them itself; every kubelet could read a Secret that the pod names
+  emptyDir: {medium: Memory}
 {{- end }}
 {{- if .Values.clustermesh.secretName }}
 - name: clustermesh
@@ -191,10 +188,9 @@ empty if the parent would hide files of the container.
   mountPath: {{ .Values.archive.url }}
   {{- end }}
 {{- end }}
-{{- if .Values.jetstream.secretName }}
-- name: jetstream
-  mountPath: /etc/jetstream
-  readOnly: true
+{{- if or .Values.archive.secretName .Values.jetstream.secretName }}
+- name: voter-secrets
+  mountPath: /var/run/secrets/varve-voter
 {{- end }}
 {{- if .Values.clustermesh.secretName }}
 - name: clustermesh

@@ -73,12 +73,6 @@ spec:
               fieldPath: status.hostIP
         {{- end }}
         {{- with .Values.extraEnv }}{{ toYaml . | nindent 8 }}{{ end }}
-        {{- if .Values.archive.secretName }}
-        envFrom:
-        - secretRef:
-            name: {{ .Values.archive.secretName }}
-            optional: true # without it the check archive fails, but pods get their network
-        {{- end }}
         startupProbe:
           httpGet: {host: 127.0.0.1, port: {{ .Values.prometheus.port }}, path: /livez}
           periodSeconds: {{ .Values.startupProbe.periodSeconds }}

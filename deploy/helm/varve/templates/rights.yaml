@@ -7,6 +7,7 @@ metadata:
   namespace: {{ $namespace }}
   {{- include "varve.metadata" (list $ (dict "annotations" .Values.serviceAccounts.cilium.annotations)) }}
 ---
+# The ValidatingAdmissionPolicy varve-voters leaves most writes of these roles to the nodes that may vote.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -148,6 +149,16 @@ metadata:
   namespace: {{ $namespace }}
   {{- include "varve.metadata" (list $) }}
 rules:
+- apiGroups: [""]
+  resources: [serviceaccounts]
+  resourceNames: [varve-voter]
+  verbs: [get, patch]
+{{- if or .Values.archive.secretName .Values.jetstream.secretName }}
+- apiGroups: [""]
+  resources: [serviceaccounts/token]
+  resourceNames: [varve-voter]
+  verbs: [create]
+{{- end }}
 - apiGroups: [""]
   resources: [configmaps]
   resourceNames: [varve-findings]
