@@ -69,22 +69,22 @@ func (n node) notInForce(e *enforcer, c *membership) func(*verdict.Answer, int64
 		return e.gaps.Caveat
 	}
 	return func(a *verdict.Answer, askedNS int64) string {
-		backends := cmp.Or(e.state.overlay.Caveat(a, askedNS), n.otherFallback(e, c, a))
+		backends := cmp.Or(e.state.overlay.Period().Caveat(n.Node, a, askedNS), n.otherFallback(e, c, a, askedNS))
 		return strings.TrimSpace(e.gaps.Caveat(a, askedNS) + " " + backends)
 	}
 }
 
-// otherFallback returns a caveat if the node that chooses the backend cannot write its note now.
-func (n node) otherFallback(e *enforcer, c *membership, a *verdict.Answer) string {
+// otherFallback returns a caveat if another node of the connection cannot write its note now.
+func (n node) otherFallback(e *enforcer, c *membership, a *verdict.Answer, askedNS int64) string {
 	var missing []string
 	if n.votes {
 		missing = c.Coordinator.Missing()
 	}
-	cutOff := e.fallback.Needed()
+	cutOff := e.state.overlay.Period().Covers(askedNS)
 	for other := range n.log.View().Nodes() {
 		unheard := cutOff || slices.Contains(missing, other.Name)
-		if unheard && other.Name != n.Node && !other.Left && fallbacknote.Chooses(other.Name, a) {
-			return fmt.Sprintf("This node does not know yet whether node %s took the backends from Kubernetes itself. Ask that node.", other.Name)
+		if unheard && other.Name != n.Node && !other.Left && fallbacknote.Involves(other.Name, a) {
+			return fmt.Sprintf("This node does not know yet whether node %s followed the log then. Ask that node.", other.Name)
 		}
 	}
 	return ""

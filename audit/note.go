@@ -4,9 +4,11 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/feature/fallbacknote"
 	"github.com/varve-net/varve/log"
 )
 
@@ -22,7 +24,7 @@ const (
 func (a *Auditor) Notes(ctx context.Context, view fsm.View, sinceNS int64) ([]Event, error) {
 	var found []log.Revision
 	for n := range view.Notes() {
-		if n.TimeNS >= sinceNS {
+		if n.TimeNS >= sinceNS && !strings.HasPrefix(n.Stream, fallbacknote.Streams) { // one for each node would hide the users' notes
 			found = append(found, n.Revision)
 		}
 	}

@@ -27,6 +27,8 @@ const (
 	beginAfter = 3 * time.Second
 	perNode    = 20 * time.Millisecond
 	maxSpread  = 4 * time.Second
+	// unnoticed is how long a failure may last before the node notices it.
+	unnoticed = 2 * listenEvery
 	// catchUpTime is how long a log that works again may differ. The follower delays some deletions by a minute.
 	catchUpTime = 90 * time.Second
 	// blindTime replaces it while the orchestrator does not answer this node.
@@ -81,12 +83,13 @@ func (f *Fallback) Run(ctx context.Context) error {
 	for range timing.Ticks(ctx, time.Second) {
 		why := f.reason()
 		switch {
-		case len(f.Overlay.load().Lists) > 0:
+		case f.Overlay.lasts():
 			f.watch(ctx, errors.New("the agent has restarted during a fallback"))
 		case why == nil:
 			well = time.Now()
 			f.record(ctx)
 		case time.Since(well) >= patience && f.Unconfirmed() == nil:
+			f.Overlay.begin(well.Add(-unnoticed), why)
 			f.watch(ctx, why)
 		}
 	}
@@ -119,16 +122,19 @@ func (f *Fallback) watch(ctx context.Context, why error) {
 		lists, listed := lacking(view)
 		if listed && f.Unconfirmed() == nil {
 			usable, gone := owners.check(ctx, view, lists)
-			f.put(ctx, usable, gone, why)
+			f.put(ctx, usable, gone)
 		}
 		caughtUp := listed && len(lists) == 0 && len(f.Overlay.load().Gone) == 0
 		if f.reason() != nil {
 			needed = time.Now()
 		} else if caughtUp || time.Since(needed) > f.timeToCatchUp() {
-			f.put(ctx, nil, nil, why)
+			f.put(ctx, nil, nil)
+			f.Overlay.end()
+			f.Overlay.save(0)
 			f.Logger.Info("the backends of services follow the log again", "caught_up", caughtUp)
 			return
 		}
+		f.Overlay.save(view.Revision())
 		rest := min(4*time.Since(began), time.Second)
 		timing.Sleep(ctx, max(rest, leastRest))
 		select {
@@ -148,8 +154,8 @@ func (f *Fallback) timeToCatchUp() time.Duration {
 }
 
 // put brings an overlay into force.
-func (f *Fallback) put(ctx context.Context, lists []*eventpb.BackendsChanged, gone []endpoint, why error) {
-	changed := f.Overlay.set(lists, gone, why)
+func (f *Fallback) put(ctx context.Context, lists []*eventpb.BackendsChanged, gone []endpoint) {
+	changed := f.Overlay.set(lists, gone)
 	if changed || f.unwritten {
 		err := f.Resync(ctx)
 		if err != nil && !f.unwritten && ctx.Err() == nil {
@@ -157,15 +163,14 @@ func (f *Fallback) put(ctx context.Context, lists []*eventpb.BackendsChanged, go
 		}
 		f.unwritten = err != nil
 	}
-	f.Overlay.save(f.View().Revision())
 }
 
 // record appends the note of a period that has ended.
 func (f *Fallback) record(ctx context.Context) {
 	if f.unwritten {
-		f.put(ctx, nil, nil, nil)
+		f.put(ctx, nil, nil)
 	}
-	period := f.Overlay.load().Period
+	period := f.Overlay.Period()
 	if period.Began.IsZero() || time.Since(f.noteFailed) < noteRetry {
 		return
 	}

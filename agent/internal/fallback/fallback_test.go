@@ -8,8 +8,10 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/feature/fallbacknote"
 	"github.com/varve-net/varve/internal/testkit/testevent"
 	"github.com/varve-net/varve/log/eventpb"
+	"github.com/varve-net/varve/verdict"
 )
 
 func TestGoodHealthCostsNoWatch(t *testing.T) {
@@ -30,6 +32,7 @@ func TestBackendsFollowUntilTheLogHasCaughtUp(t *testing.T) {
 		for _, fail := range []func(){func() { w.logErr = errDown }, func() { w.noFollower = true }} {
 			w.after(1, func() { w.commit(slice("web", 130)) })
 			between = append(between, w.audit())
+			w.after(30, func() {})
 			w.after(25, func() { fail(); w.slice = slice("second", 131) })
 			w.reaches(131)
 			w.after(300, func() { w.slice = slice("third", 132) })
@@ -54,6 +57,25 @@ func TestBackendsFollowUntilTheLogHasCaughtUp(t *testing.T) {
 	})
 }
 
+// A node that is cut off enforces older policies, also if no backend changes.
+func TestAuditsDoubtAllThatPassesTheNode(t *testing.T) {
+	inWorld(t, func(w *world) {
+		view, now := w.view(), time.Now().UnixNano()
+		w.after(10, func() { w.logErr = errDown })
+		w.after(10, func() { w.logErr = nil })
+		for pod, want := range map[string]bool{"client": true, "db": false} {
+			e, _ := view.Endpoint(fsm.EndpointRef{Namespace: "default", Name: pod})
+			a := &verdict.Answer{Question: verdict.Question{To: verdict.Party{Endpoint: e}}, Revision: view.Revision()}
+			if got := fallbacknote.Caveat(w.Context(), w, w.view, a, now); (got != "") != want {
+				w.Errorf("to %s: %q", pod, got)
+			}
+		}
+		if fallbacknote.UnknownPods(w.Context(), w, w.view(), view.Revision(), now) == "" {
+			w.Error("the log claims to know all pods")
+		}
+	})
+}
+
 func TestARestartKeepsTheBackends(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.after(10, func() { w.logErr, w.slice = errDown, slice("second", 131) })
@@ -64,7 +86,7 @@ func TestARestartKeepsTheBackends(t *testing.T) {
 		w.reaches(131)
 		w.after(300, func() {})
 		w.reaches(131)
-		if w.fallback.Overlay.Caveat(w.ask(w.view()), time.Now().UnixNano()) == "" {
+		if w.fallback.Overlay.Period().Caveat("n1", w.ask(w.view()), time.Now().UnixNano()) == "" {
 			w.Error("the node's own audit has no caveat")
 		}
 
@@ -72,7 +94,7 @@ func TestARestartKeepsTheBackends(t *testing.T) {
 		w.commit(slice("third", 132))
 		w.start()
 		w.reaches(132)
-		if w.after(2, func() { w.logErr = nil }); during() == "" {
+		if w.after(20, func() { w.logErr = nil }); during() == "" {
 			w.Error("the note is lost")
 		}
 	})

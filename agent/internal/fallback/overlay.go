@@ -22,7 +22,6 @@ import (
 	"github.com/varve-net/varve/internal/offload"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
-	"github.com/varve-net/varve/verdict"
 )
 
 // content is an immutable version of an overlay.
@@ -67,8 +66,8 @@ func OpenOverlay(stateDir, node string, view fsm.View, logger *slog.Logger) *Ove
 		file.Period = fallbacknote.Period{Began: time.Unix(0, 0), Ended: time.Now(), Reason: "fallback.json was damaged", More: true}
 	}
 	o.now.Store(&file.content)
-	if view.Revision() > file.Revision || len(file.Lists) == 0 {
-		o.set(nil, nil, nil)
+	if view.Revision() > file.Revision {
+		o.set(nil, nil)
 	}
 	return o
 }
@@ -97,21 +96,37 @@ func (o *Overlay) on(view fsm.View) (fsm.View, error) {
 
 func (c *content) empty() bool { return len(c.Lists)+len(c.Gone) == 0 }
 
+// begin opens a period, or continues the one that has no note yet.
+func (o *Overlay) begin(since time.Time, why error) {
+	next := *o.load()
+	if next.Period.Began.IsZero() {
+		next.Period = fallbacknote.Period{Began: since, Reason: fmt.Sprintf("%.1000v", why)}
+	}
+	next.Period.Ended = time.Time{}
+	o.now.Store(&next)
+}
+
+// end closes the period.
+func (o *Overlay) end() {
+	next := *o.load()
+	next.Period.Ended = time.Now()
+	o.now.Store(&next)
+}
+
+// lasts reports whether a period is open.
+func (o *Overlay) lasts() bool {
+	p := o.Period()
+	return !p.Began.IsZero() && p.Ended.IsZero()
+}
+
 // set replaces the content, and reports whether that has changed it.
-func (o *Overlay) set(lists []*eventpb.BackendsChanged, gone []endpoint, why error) bool {
+func (o *Overlay) set(lists []*eventpb.BackendsChanged, gone []endpoint) bool {
 	old := o.load()
 	same := func(a, b *eventpb.BackendsChanged) bool { return proto.Equal(a, b) }
 	if slices.EqualFunc(old.Lists, lists, same) && slices.Equal(old.Gone, gone) {
 		return false
 	}
 	next := &content{Lists: lists, Gone: gone, Period: old.Period}
-	if next.Period.Began.IsZero() {
-		next.Period = fallbacknote.Period{Began: time.Now(), Reason: fmt.Sprintf("%.1000v", why)}
-	}
-	next.Period.Ended = time.Time{}
-	if next.empty() {
-		next.Period.Ended = time.Now()
-	}
 	for _, l := range lists {
 		next.Period = next.Period.With(fsm.ServiceRef{Namespace: l.Ref.Namespace, Name: l.Service})
 	}
@@ -143,10 +158,8 @@ func (o *Overlay) write(file stored) error {
 	return durable.Replace(o.path, 0o640, func(w io.Writer) error { return json.NewEncoder(w).Encode(file) })
 }
 
-// Caveat is [fallbacknote.Period.Caveat] for the period that the log does not have yet.
-func (o *Overlay) Caveat(a *verdict.Answer, askedNS int64) string {
-	return o.load().Period.Caveat(o.node, a, askedNS)
-}
+// Period returns the period whose note the log does not have yet, or the zero value.
+func (o *Overlay) Period() fallbacknote.Period { return o.load().Period }
 
 // Close writes what is waiting.
 func (o *Overlay) Close() error { return o.writes.Flush(context.Background()) }

@@ -17,18 +17,18 @@ import (
 )
 
 const (
-	// streams is followed by the name of a node.
-	streams = "kubernetes/fallback/"
+	// Streams is followed by the name of a node.
+	Streams = "kubernetes/fallback/"
 	// maxServices keeps a note below [log.MaxNoteBytes].
 	maxServices = 256
 )
 
-// Period is a time in which a node had other backends than its log.
+// Period is a time in which a node did not rely on its log. It may begin a little earlier than the failure.
 type Period struct {
 	Began  time.Time `json:"began"`
 	Ended  time.Time `json:"ended,omitzero"`
 	Reason string    `json:"reason"`
-	// Services are sorted. More says that there were too many to list.
+	// Services had other backends than in the log, and are sorted. More says that there were too many to list.
 	Services []string `json:"services"`
 	More     bool     `json:"more,omitempty"`
 	// Previous is the node's note before this one.
@@ -50,7 +50,7 @@ func (p Period) With(service fsm.ServiceRef) Period {
 
 // Stream returns the stream of a node's notes, without "note/".
 func Stream(node string) string {
-	stream := streams + node
+	stream := Streams + node
 	return stream[:min(len(stream), log.MaxNoteStreamBytes)]
 }
 
@@ -61,31 +61,42 @@ func (p Period) Event(view fsm.View, node string) (*eventpb.Event, error) {
 	return &eventpb.Event{Payload: &eventpb.Event_Note{Note: &eventpb.Note{Stream: Stream(node), Json: string(text)}}}, err
 }
 
-// Chooses reports whether a node may choose the backend for the connection of an answer. A client from outside may
-// enter at any node.
-func Chooses(node string, a *verdict.Answer) bool {
+// Involves reports whether the connection of an answer may pass a node. A client from outside may enter at any node.
+func Involves(node string, a *verdict.Answer) bool {
+	client := nodeOf(a.From)
+	endsThere := func(to *verdict.Answer) bool { return nodeOf(to.To) == node }
+	return client == node || endsThere(a) || a.Service != nil && (client == "" || slices.ContainsFunc(a.Service.Backends, endsThere))
+}
+
+func nodeOf(p verdict.Party) string {
 	switch {
-	case a.Service == nil:
-		return false
-	case a.From.Endpoint != nil:
-		return a.From.Endpoint.Node == node
-	case a.From.Node != nil:
-		return a.From.Node.Name == node
+	case p.Endpoint != nil:
+		return p.Endpoint.Node
+	case p.Node != nil:
+		return p.Node.Name
 	}
-	return true
+	return ""
 }
 
 // Caveat returns a sentence if this period of a node concerns an answer for a time, else "".
 func (p Period) Caveat(node string, a *verdict.Answer, askedNS int64) string {
-	if !Chooses(node, a) || !p.covers(askedNS) || !p.More && !slices.Contains(p.Services, a.Service.Ref.String()) {
+	if !Involves(node, a) || !p.Covers(askedNS) {
 		return ""
 	}
-	return fmt.Sprintf("%s, node %s took the backends of service %s from Kubernetes itself. The log does not know which they were.", p.when(), node, a.Service.Ref)
+	if a.Service != nil && slices.Contains(p.Services, a.Service.Ref.String()) {
+		return fmt.Sprintf("%s, node %s took the backends of service %s from Kubernetes itself. The log does not know which they were.", p.when(), node, a.Service.Ref)
+	}
+	return p.doubt(node)
 }
 
-func (p Period) covers(ns int64) bool {
+func (p Period) doubt(node string) string {
+	return fmt.Sprintf("%s, node %s could not rely on the log. The log does not know the pods, policies and backends that were in force there.", p.when(), node)
+}
+
+// Covers reports whether a time is in the period. The zero Period has none.
+func (p Period) Covers(ns int64) bool {
 	at := time.Unix(0, ns)
-	return !at.Before(p.Began) && (p.Ended.IsZero() || !at.After(p.Ended))
+	return !p.Began.IsZero() && !at.Before(p.Began) && (p.Ended.IsZero() || !at.After(p.Ended))
 }
 
 func (p Period) when() string {
@@ -103,27 +114,32 @@ type Records interface {
 
 // Caveat returns the first caveat for an answer among the notes up to the newest state, which may be costly.
 func Caveat(ctx context.Context, records Records, newest func() fsm.View, a *verdict.Answer, askedNS int64) string {
-	if a.Service == nil {
+	isPod := func(p verdict.Party) bool { return p.Endpoint != nil && p.Endpoint.WorkloadUID != "" }
+	if a.Service == nil && a.From.Node == nil && a.To.Node == nil && !isPod(a.From) && !isPod(a.To) {
 		return ""
 	}
-	chooses := func(node string) bool { return Chooses(node, a) }
-	return search(ctx, records, newest(), a.Revision, chooses, func(p Period, node string) string { return p.Caveat(node, a, askedNS) })
+	text := func(p Period, node string) string { return p.Caveat(node, a, askedNS) }
+	client := nodeOf(a.From) // it chooses the backend, so its note says most
+	if found := search(ctx, records, newest(), a.Revision, func(node string) bool { return node == client }, text); found != "" {
+		return found
+	}
+	return search(ctx, records, newest(), a.Revision, func(node string) bool { return node != client && Involves(node, a) }, text)
 }
 
 // UnknownPods returns a sentence if the log may have lacked pods at a revision and a time, else "".
 func UnknownPods(ctx context.Context, records Records, newest fsm.View, at log.Revision, askedNS int64) string {
 	return search(ctx, records, newest, at, func(string) bool { return true }, func(p Period, node string) string {
-		if !p.covers(askedNS) {
+		if !p.Covers(askedNS) {
 			return ""
 		}
-		return fmt.Sprintf("%s, node %s ran without the log, which does not know the pods that started in that time.", p.when(), node)
+		return p.doubt(node)
 	})
 }
 
 // search returns the first text for the notes that some nodes have appended after a revision.
 func search(ctx context.Context, records Records, newest fsm.View, after log.Revision, nodes func(string) bool, text func(Period, string) string) string {
 	for n := range newest.Notes() {
-		node, ok := strings.CutPrefix(n.Stream, streams)
+		node, ok := strings.CutPrefix(n.Stream, Streams)
 		if !ok || !nodes(node) {
 			continue
 		}

@@ -25,6 +25,10 @@ func (r *Reader) Caveat(ctx context.Context, a *verdict.Answer, askedNS int64) s
 // DoubtAbsence completes the error that a party did not exist, if the log may have lacked pods at that moment.
 func (r *Reader) DoubtAbsence(ctx context.Context, absent error, at past.Moment) error {
 	doubt := fallbacknote.UnknownPods(ctx, r.Past, r.Log.View(), at.Revision, at.AskedNS)
+	if doubt == "" && r.NotInForce != nil { // the log may not have this node's note yet
+		here := verdict.Question{From: verdict.Party{Node: &fsm.Node{Name: r.Node}}}
+		doubt = r.NotInForce(&verdict.Answer{Question: here, Revision: at.Revision}, at.AskedNS)
+	}
 	if doubt == "" {
 		return absent
 	}
