@@ -172,10 +172,10 @@ func (w *world) WatchBackends(context.Context, func() fsm.View, func()) (func(fs
 }
 
 // after makes a change, and lets some seconds pass.
-func (w *world) after(seconds time.Duration, change func()) {
+func (w *world) after(seconds int, change func()) {
 	locked(w, func() bool { change(); return true })
 	_ = w.round(w.Context())
-	time.Sleep(seconds * time.Second)
+	time.Sleep(time.Duration(seconds) * time.Second)
 	synctest.Wait()
 }
 

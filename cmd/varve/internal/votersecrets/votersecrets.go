@@ -11,6 +11,8 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -77,7 +79,8 @@ func (s *Secrets) setVariables(ctx context.Context) error {
 		s.set = map[string]bool{}
 	}
 	for name, value := range data {
-		if _, has := os.LookupEnv(name); has && !s.set[name] {
+		has := slices.ContainsFunc(os.Environ(), func(entry string) bool { return strings.HasPrefix(entry, name+"=") })
+		if has && !s.set[name] {
 			continue
 		}
 		if err := os.Setenv(name, string(value)); err != nil {
