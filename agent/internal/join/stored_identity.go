@@ -21,11 +21,13 @@ func (s *Stored) readKeys() {
 	certificate, key := filepath.Join(s.keys, member.CredentialsFile), filepath.Join(s.keys, member.AuthorityFile)
 	var err error
 	s.credentials, err = trust.Open(s.path(certificate))
-	if s.Certificate = err == nil; s.lost(certificate, err) {
+	s.Certificate = err == nil
+	if s.lost(certificate, err) {
 		s.discard(certificate)
 	}
 	_, err = trust.Load(s.path(key))
-	if s.CAKey = err == nil; s.lost(key, err) {
+	s.CAKey = err == nil
+	if s.lost(key, err) {
 		s.discard(key)
 	}
 }
@@ -47,7 +49,8 @@ func (s *Stored) repairKeys(ctx context.Context) {
 func (s *Stored) readIdentity(ctx context.Context, n Config) {
 	var err error
 	s.ID, err = cluster.LoadIdentity(s.Path)
-	if s.Known = err == nil; s.Known {
+	s.Known = err == nil
+	if s.Known {
 		return
 	}
 	lost := s.lost(cluster.IdentityFile, err)

@@ -16,7 +16,8 @@ func (s *Stored) readVoters(ctx context.Context, promoted bool) {
 	damaged := s.lost(member.VotersFile, err)
 	onlyMember := len(s.raft.Voters) == 1 && s.raft.Voters[0].ID == s.ID.ServerID
 	if s.copied == nil && (damaged || len(voters) == 0 && !onlyMember) {
-		if voters = s.possibleVoters(ctx); len(voters) > 0 || damaged {
+		voters = s.possibleVoters(ctx)
+		if len(voters) > 0 || damaged {
 			s.rebuild(member.VotersFile, func() error { return member.WriteVoters(s.path(member.VotersFile), voters) })
 		}
 	}
