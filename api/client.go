@@ -44,6 +44,7 @@ type Client struct {
 	Traffic    varvev1connect.TrafficServiceClient
 	WhatIf     varvev1connect.WhatIfServiceClient
 	BGP        varvev1connect.BGPServiceClient
+	Tables     varvev1connect.TableServiceClient
 	// Certificates makes and revokes certificates for calls over TCP.
 	Certificates varvev1connect.CertificateServiceClient
 
@@ -132,6 +133,7 @@ func New(address string, opts ...Option) (*Client, error) {
 		HTTP:         varvev1connect.NewHTTPServiceClient(h, url, c...),
 		Traffic:      varvev1connect.NewTrafficServiceClient(h, url, c...),
 		WhatIf:       varvev1connect.NewWhatIfServiceClient(h, url, c...),
+		Tables:       varvev1connect.NewTableServiceClient(h, url, c...),
 		BGP:          varvev1connect.NewBGPServiceClient(h, url, c...),
 		Certificates: varvev1connect.NewCertificateServiceClient(h, url, c...),
 		address:      at.address,
