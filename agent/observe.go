@@ -19,6 +19,7 @@ import (
 	"github.com/varve-net/varve/dns/link"
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/internal/feature/archive"
+	"github.com/varve-net/varve/internal/feature/flowcontext"
 	"github.com/varve-net/varve/log/eventpb"
 )
 
@@ -88,7 +89,9 @@ func (n node) openFlows(kernel *dataplane.Dataplane, recorded chan<- struct{}) (
 	}
 	store, err := flows.Open(flows.Config{
 		Dir: filepath.Join(n.StateDir, "flows"), MaxBytes: n.FlowStoreMaxBytes, MaxAge: n.FlowStoreMaxAge, Logger: n.Logger,
-		Lost: func() (uint64, error) { _, lost, err := kernel.Counters(); return lost, err },
+		Lost:     func() (uint64, error) { _, lost, err := kernel.Counters(); return lost, err },
+		Changed:  flowarchive.PolicyChanged(n.past.Log),
+		AddNames: func(all []flows.Flow) { flowcontext.AddNames(context.Background(), n.past, n.Node, all) },
 	})
 	if err != nil {
 		return nil, err

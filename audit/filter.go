@@ -9,9 +9,7 @@ import (
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/log"
-	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
-	"github.com/varve-net/varve/verdict"
 )
 
 // recordFilter skips the records that cannot change the answer to a question in some span of revisions. It lists what
@@ -235,31 +233,4 @@ func (f *recordFilter) selects(view fsm.View, ref policy.Ref) bool {
 		}
 	}
 	return false
-}
-
-// opening is an address that an endpoint learned, as an event reports it.
-type opening struct {
-	endpoint string // namespace/name
-	learned  verdict.LearnedAddress
-}
-
-// openings returns all learned addresses of an event.
-func openings(e *eventpb.Event, revision log.Revision) (out []opening) {
-	add := func(ref *eventpb.EndpointRef, name string, chain []string, addr []byte, expires int64) {
-		if a, ok := netip.AddrFromSlice(addr); ok {
-			out = append(out, opening{ref.GetNamespace() + "/" + ref.GetName(), verdict.LearnedAddress{Name: name, Addr: a, Chain: chain, ExpiresNS: expires, Revision: revision}})
-		}
-	}
-	o := e.GetDnsObserved()
-	for _, x := range o.GetAddresses() {
-		add(o.GetRef(), o.GetName(), o.GetChain(), x.GetAddress(), x.GetExpiresUnixNs())
-	}
-	for _, x := range e.GetDnsChanged().GetEndpoints() {
-		for _, n := range x.GetNames() {
-			for _, a := range n.GetOpened() {
-				add(x.GetRef(), n.GetName(), n.GetChain(), a, fsm.UntilClosed)
-			}
-		}
-	}
-	return out
 }

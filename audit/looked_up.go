@@ -11,6 +11,7 @@ import (
 
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/feature/flowcontext"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/verdict"
 )
@@ -100,10 +101,10 @@ func newNameFinder(q Question, now, earlier fsm.View, each func(log.Revision, lo
 	if f.term = f.to.Addr.AsSlice(); f.to.Name != "" {
 		f.term = []byte(strings.TrimSuffix(f.to.Name, "."))
 	}
-	var all []opening
+	var all []flowcontext.Opening
 	for n := range earlier.Names() {
 		for _, a := range n.Addresses {
-			all = append(all, opening{n.Endpoint.String(), verdict.LearnedAddress{Name: n.Name, Addr: a.Addr, Chain: n.Chain}})
+			all = append(all, flowcontext.Opening{Endpoint: n.Endpoint.String(), Learned: verdict.LearnedAddress{Name: n.Name, Addr: a.Addr, Chain: n.Chain}})
 		}
 	}
 	f.note(earlier.Revision(), all)
@@ -115,15 +116,15 @@ func (f *nameFinder) add(r *log.Record) error {
 		return nil
 	}
 	e, err := log.Unmarshal(r.Event)
-	f.note(r.Revision, openings(e, r.Revision))
+	f.note(r.Revision, flowcontext.Openings(e, r.Revision))
 	return err
 }
 
-func (f *nameFinder) note(at log.Revision, all []opening) {
+func (f *nameFinder) note(at log.Revision, all []flowcontext.Opening) {
 	newer := lookedUp{}
 	for _, o := range all {
-		a := o.learned
-		if flows.Workload(o.endpoint) != f.workload {
+		a := o.Learned
+		if flows.Workload(o.Endpoint) != f.workload {
 			continue
 		}
 		if a.Name == f.to.Name || a.Addr == f.to.Addr {

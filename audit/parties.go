@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/feature/flowcontext"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/verdict"
@@ -144,9 +145,9 @@ func (p partyFinder) findLearned(ctx context.Context) error {
 		}
 	}
 	return p.each(ctx, dnsStreams, p.namesAsBytes(), func(e *eventpb.Event) {
-		for _, o := range openings(e, 0) {
-			if slices.Contains(p.names, o.learned.Name) {
-				p.addrs[o.learned.Addr] = true
+		for _, o := range flowcontext.Openings(e, 0) {
+			if slices.Contains(p.names, o.Learned.Name) {
+				p.addrs[o.Learned.Addr] = true
 			}
 		}
 	})

@@ -11,6 +11,7 @@ import (
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/feature/flowcontext"
 	"github.com/varve-net/varve/internal/model/isolation"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/policy"
@@ -468,15 +469,11 @@ func (r *replayRun) keepSenders(ctx context.Context, keep *recordFilter, first f
 	return nil
 }
 
-// workloadLabels are the labels that name an endpoint's workload. The first one that the
-// endpoint has counts.
-var workloadLabels = []string{"app.kubernetes.io/name", "k8s-app", "app"}
-
 // workload returns the workload of a party, e.g. "shop/app=web". For an address without
 // a workload, it is the node or the world.
 func (w *replayState) workload(p verdict.Party) string {
 	if p.Endpoint != nil {
-		for _, key := range workloadLabels {
+		for _, key := range flowcontext.WorkloadLabels {
 			if v := p.Endpoint.Labels[key]; v != "" {
 				return p.Endpoint.Ref.Namespace + "/" + key[strings.LastIndex(key, "/")+1:] + "=" + v
 			}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/feature/flowcontext"
 	"github.com/varve-net/varve/internal/model/isolation"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/policy"
@@ -19,8 +20,7 @@ import (
 const (
 	// dnsLookBack is how long before the period the record is searched for the queries behind learned addresses.
 	dnsLookBack = time.Hour
-	// logDelay is how much later than the kernel the log may get an address, while an agent runs.
-	logDelay = time.Minute
+	logDelay    = flowcontext.LogDelay
 	// usualLogDelay is the longest delay for an endpoint that keeps to its share of the log.
 	usualLogDelay = 11 * time.Second
 	// maxProxyCalls limits for how many addresses the proxy is asked.
@@ -154,13 +154,13 @@ func (r *replayRun) readLearned(ctx context.Context, keep *recordFilter, start l
 		if err != nil {
 			return err
 		}
-		for _, o := range openings(e, rec.Revision) {
-			if c := r.dns.clients[o.endpoint]; c != nil && c.names[o.learned.Name] != nil {
-				c.names[o.learned.Name].logged = true
+		for _, o := range flowcontext.Openings(e, rec.Revision) {
+			if c := r.dns.clients[o.Endpoint]; c != nil && c.names[o.Learned.Name] != nil {
+				c.names[o.Learned.Name].logged = true
 			}
-			key := learnedKey{o.endpoint, o.learned.Addr}
+			key := learnedKey{o.Endpoint, o.Learned.Addr}
 			if known, ok := r.dns.late[key]; ok {
-				r.dns.late[key] = append(known, lateAddress{o.learned, rec.TimeNS})
+				r.dns.late[key] = append(known, lateAddress{o.Learned, rec.TimeNS})
 			}
 		}
 		return nil

@@ -2,9 +2,11 @@ package flows
 
 import (
 	"fmt"
-	"math"
 	"net/netip"
+	"slices"
+	"sync"
 
+	"github.com/klauspost/compress/zstd"
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
@@ -20,7 +22,38 @@ type block struct {
 	gap              bool // nothing was recorded just before it
 	lost, overflowed uint64
 	flows            []Flow
+	ending           ending
+	lostTotal        uint64
+
+	summed bool    // it belongs to a summary of format 2
+	coarse bool    // it lacks something of its details that a verdict can depend on
+	pieces []piece // its details
+
+	// encoded is set until [block.load] has decoded the flows. encodedFlows is their number, unless they are packed.
+	encoded      []byte
+	encodedFlows int
 }
+
+// ending says what happened after a block. The numbers are stored in files.
+type ending uint32
+
+const (
+	endingUnknown ending = iota
+	endingRunning
+	endingStopped
+)
+
+// piece is a range of bytes in the segment with a name.
+type piece struct{ segment, from, to int64 }
+
+var (
+	compressor = sync.OnceValues(func() (*zstd.Encoder, error) {
+		return zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(1<<18))
+	})
+	decompressor = sync.OnceValues(func() (*zstd.Decoder, error) {
+		return zstd.NewReader(nil, zstd.WithDecoderMaxMemory(maxBody), zstd.WithDecoderConcurrency(1))
+	})
+)
 
 // dictionary collects distinct values in a list and refers to them by index + 1.
 type dictionary[T comparable] struct {
@@ -45,10 +78,33 @@ func (d *dictionary[T]) add(v T) uint32 {
 }
 
 func (b *block) encode() ([]byte, error) {
+	pb := b.flowsProto()
+	if b.summed {
+		z, err := compressor()
+		if err != nil {
+			return nil, err
+		}
+		raw, err := proto.Marshal(pb)
+		if err != nil {
+			return nil, err
+		}
+		pb = &flowpb.Block{Packed: z.EncodeAll(raw, nil), Coarse: b.coarse, Summed: true}
+	}
+	for _, p := range b.pieces {
+		pb.Pieces = append(pb.Pieces, &flowpb.Piece{Segment: p.segment, From: p.from, To: p.to})
+	}
+	pb.FromUnixNs, pb.ToUnixNs = b.fromNS, b.toNS
+	pb.Gap, pb.Ending = b.gap, uint32(b.ending)
+	pb.Lost, pb.LostTotal = b.lost, b.lostTotal
+	pb.Overflowed = b.overflowed
+	return proto.Marshal(pb)
+}
+
+// flowsProto returns a message with only the flows of the block.
+func (b *block) flowsProto() *flowpb.Block {
 	var strings dictionary[string]
 	var addrs dictionary[netip.Addr]
-	pb := &flowpb.Block{FromUnixNs: b.fromNS, ToUnixNs: b.toNS, Gap: b.gap, Lost: b.lost, Overflowed: b.overflowed}
-	pb.Flows = make([]*flowpb.Flow, 0, len(b.flows))
+	pb := &flowpb.Block{Flows: make([]*flowpb.Flow, 0, len(b.flows))}
 	for i := range b.flows {
 		f := &b.flows[i]
 		out := &flowpb.Flow{
@@ -58,6 +114,12 @@ func (b *block) encode() ([]byte, error) {
 			Protocol: uint32(f.Protocol), Port: uint32(f.Port), Verdict: uint32(f.Verdict), Reason: uint32(f.Reason), Direction: uint32(f.Direction),
 			Row: f.Row, FirstNs: uint64(max(0, f.FirstNS-b.fromNS)), LastNs: uint64(max(0, f.LastNS-b.fromNS)), Count: f.Count,
 			FirstRevision: uint64(f.FirstRevision), MoreRevisions: uint64(f.LastRevision - f.FirstRevision), Untracked: f.Untracked,
+			Context: f.Context, Varies: uint32(f.Spread.Varies),
+			SourceBits: uint32(f.Spread.SrcBits), DestinationBits: uint32(f.Spread.DstBits),
+			FirstPort: uint32(f.Spread.FirstPort), LastPort: uint32(f.Spread.LastPort),
+		}
+		for _, name := range f.DstNames {
+			out.DnsNames = append(out.DnsNames, strings.add(name))
 		}
 		for _, r := range f.Rules {
 			out.Rules = append(out.Rules, strings.add(r))
@@ -75,34 +137,102 @@ func (b *block) encode() ([]byte, error) {
 	for _, a := range addrs.all {
 		pb.Addresses = append(pb.Addresses, a.AsSlice())
 	}
-	return proto.Marshal(pb)
+	return pb
 }
 
 // decodeBlock reads the output of encode. It checks everything, because a file may be
 // damaged.
 func decodeBlock(raw []byte) (*block, error) {
-	pb := new(flowpb.Block)
-	if err := proto.Unmarshal(raw, pb); err != nil {
+	b, err := decodeHead(raw)
+	if err != nil {
 		return nil, err
 	}
+	return b, b.load()
+}
+
+// decodeHead reads all of a block but its flows, which is much faster. The block refers to raw until it is loaded.
+func decodeHead(raw []byte) (*block, error) {
+	const fieldStrings, fieldAddresses, fieldFlows, fieldPacked = 6, 7, 8, 11
+	var head []byte
+	flows := 0
+	for rest := raw; len(rest) > 0; {
+		field, _, size := protowire.ConsumeField(rest)
+		if size < 0 {
+			return nil, protowire.ParseError(size)
+		}
+		if field == fieldFlows {
+			flows++
+		} else if field != fieldStrings && field != fieldAddresses && field != fieldPacked {
+			head = append(head, rest[:size]...)
+		}
+		rest = rest[size:]
+	}
+	pb := new(flowpb.Block)
+	if err := proto.Unmarshal(head, pb); err != nil {
+		return nil, err
+	}
+	b := &block{
+		fromNS: pb.FromUnixNs, toNS: pb.ToUnixNs, gap: pb.Gap, ending: ending(pb.Ending),
+		lost: pb.Lost, lostTotal: pb.LostTotal, overflowed: pb.Overflowed,
+		summed: pb.Summed, coarse: pb.Coarse, encoded: raw, encodedFlows: flows,
+	}
+	for _, p := range pb.Pieces {
+		b.pieces = append(b.pieces, piece{p.Segment, p.From, p.To})
+	}
+	return b, nil
+}
+
+// load decodes the flows, unless the block has them. The error is a [problemError].
+func (b *block) load() error {
+	if b.encoded == nil {
+		return nil
+	}
+	pb, err := unpack(b.encoded)
+	if err == nil {
+		err = b.setFlows(pb)
+	}
+	if err != nil {
+		return &problemError{what: err.Error()}
+	}
+	return nil
+}
+
+// unpack returns the message that has the flows of an encoded block.
+func unpack(raw []byte) (*flowpb.Block, error) {
+	pb := new(flowpb.Block)
+	if err := proto.Unmarshal(raw, pb); err != nil || !pb.Summed {
+		return pb, err
+	}
+	z, err := decompressor()
+	if err != nil {
+		return nil, err
+	}
+	if raw, err = z.DecodeAll(pb.Packed, nil); err != nil {
+		return nil, err
+	}
+	return pb, proto.Unmarshal(raw, pb)
+}
+
+func (b *block) setFlows(pb *flowpb.Block) error {
 	addrs := make([]netip.Addr, len(pb.Addresses)+1)
 	for i, a := range pb.Addresses {
 		var ok bool
 		if addrs[i+1], ok = netip.AddrFromSlice(a); !ok {
-			return nil, fmt.Errorf("address %d has %d bytes", i, len(a))
+			return fmt.Errorf("address %d has %d bytes", i, len(a))
 		}
 	}
 	texts := append([]string{""}, pb.Strings...)
-	b := &block{fromNS: pb.FromUnixNs, toNS: pb.ToUnixNs, gap: pb.Gap, lost: pb.Lost, overflowed: pb.Overflowed, flows: make([]Flow, len(pb.Flows))}
+	b.flows = make([]Flow, len(pb.Flows))
 	for i, f := range pb.Flows {
 		r := f.Request
-		for _, index := range append([]uint32{f.SourceName, f.DestinationName, r.GetProtocol(), r.GetMethod(), r.GetPath(), r.GetHost(), r.GetRule(), r.GetProblem()}, f.Rules...) {
+		indexes := []uint32{f.SourceName, f.DestinationName, r.GetProtocol(), r.GetMethod(), r.GetPath(), r.GetHost(), r.GetRule(), r.GetProblem()}
+		for _, index := range slices.Concat(indexes, f.Rules, f.DnsNames) {
 			if int(index) >= len(texts) {
-				return nil, fmt.Errorf("flow %d: string %d of %d", i, index, len(pb.Strings))
+				return fmt.Errorf("flow %d: string %d of %d", i, index, len(pb.Strings))
 			}
 		}
 		if int(f.Source) >= len(addrs) || int(f.Destination) >= len(addrs) {
-			return nil, fmt.Errorf("flow %d: address %d or %d of %d", i, f.Source, f.Destination, len(pb.Addresses))
+			return fmt.Errorf("flow %d: address %d or %d of %d", i, f.Source, f.Destination, len(pb.Addresses))
 		}
 		b.flows[i] = Flow{
 			Key: Key{
@@ -118,33 +248,18 @@ func decodeBlock(raw []byte) (*block, error) {
 			LatencyNS: int64(r.GetLatencyNs()),
 			FirstNS:   b.fromNS + int64(f.FirstNs), LastNS: b.fromNS + int64(f.LastNs), Count: f.Count,
 			FirstRevision: log.Revision(f.FirstRevision), LastRevision: log.Revision(f.FirstRevision + f.MoreRevisions),
+			Context: f.Context,
+			Spread:  Spread{Varies(f.Varies), uint8(f.SourceBits), uint8(f.DestinationBits), uint16(f.FirstPort), uint16(f.LastPort)},
+		}
+		for _, index := range f.DnsNames {
+			b.flows[i].DstNames = append(b.flows[i].DstNames, texts[index])
 		}
 		for _, index := range f.Rules {
 			b.flows[i].Rules = append(b.flows[i].Rules, texts[index])
 		}
 	}
-	return b, nil
-}
-
-// blockSpan reads the period of a block without decoding the rest. It returns zeros for
-// invalid data, which decodeBlock then reports.
-func blockSpan(raw []byte) (fromNS, toNS int64) {
-	for range 2 {
-		num, typ, n := protowire.ConsumeTag(raw)
-		if n < 0 || num > 2 || typ != protowire.VarintType {
-			return math.MinInt64, math.MaxInt64
-		}
-		v, m := protowire.ConsumeVarint(raw[n:])
-		if m < 0 {
-			return math.MinInt64, math.MaxInt64
-		}
-		if raw = raw[n+m:]; num == 1 {
-			fromNS = int64(v)
-		} else {
-			toNS = int64(v)
-		}
-	}
-	return fromNS, toNS
+	b.encoded, b.encodedFlows = nil, 0
+	return nil
 }
 
 // A segment file consists of a header and frames:
@@ -154,9 +269,11 @@ func blockSpan(raw []byte) (fromNS, toNS int64) {
 //
 // Numbers are little-endian.
 const (
-	magic      = "VARVEFLW"
-	version    = 1
-	headerSize = 16
+	magic = "VARVEFLW"
+	// version is that of details, and summaryVersion that of files with summed blocks.
+	version        = 1
+	summaryVersion = 2
+	headerSize     = 16
 	// maxBody limits the length that a damaged frame can claim. Real blocks are limited by
 	// memory.
 	maxBody = 64 << 20
@@ -164,12 +281,20 @@ const (
 
 func appendHeader(b []byte) []byte { return frame.AppendFileHeader(b, magic, version, nil) }
 
+// headerFor returns the header of a file, which may have summed blocks or not.
+func headerFor(summed bool) []byte {
+	if summed {
+		return frame.AppendFileHeader(nil, magic, summaryVersion, nil)
+	}
+	return appendHeader(nil)
+}
+
 // checkHeader returns an error for an invalid header.
 func checkHeader(b []byte) error {
 	switch v, _, problem := frame.ParseFileHeader(b, magic, headerSize); {
 	case problem != "":
 		return fmt.Errorf("not a flow segment: %s", problem)
-	case v != version:
+	case v != version && v != summaryVersion:
 		return fmt.Errorf("format %d: %w", v, log.ErrUpgradeNeeded)
 	}
 	return nil

@@ -28,7 +28,7 @@ func (w *Writer) Write(fromNS, toNS int64, seen []Flow) error {
 func (w *Writer) write(b *block) error {
 	var out []byte
 	if !w.begun {
-		out, w.begun = appendHeader(out), true
+		out, w.begun = headerFor(b.summed), true
 	}
 	body, err := b.encode()
 	if err != nil {
@@ -50,7 +50,7 @@ func (s *Store) Export(ctx context.Context, fromNS, toNS int64, to io.Writer) er
 	}
 	for i := range all.segments {
 		seg := &all.segments[i]
-		if seg.toNS < fromNS || seg.fromNS > toNS {
+		if !seg.overlaps(fromNS, toNS) || seg.scanned && seg.toNS == 0 {
 			continue
 		}
 		err := seg.readSpan(seg.end, fromNS, toNS, func(b *block, _ int64) error { return write(b) })

@@ -3,9 +3,11 @@
 // events of the ring buffer in memory. Every few seconds it appends the counts to segment
 // files, whose size and age are limited.
 //
-//	ring buffer --Observe--> counts in memory --every 5 s--> block --> segment file
-//	                              |
-//	                              +--> followers, at once
+//	ring buffer --Observe--> counts in memory --every 5 s--> block --> segment file (the details)
+//	                              |                                         |  every minute
+//	                              +--> followers, at once                   +--> summary file
+//
+// A [Summary] is far smaller than its details, and is kept for longer (ADR 130).
 //
 // If the process is killed, the counts in memory are lost, at most 5 s. A crash of the
 // machine also loses data that the kernel had not written to disk. The record lists such
@@ -14,6 +16,7 @@ package flows
 
 import (
 	"net/netip"
+	"time"
 
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/log"
@@ -74,7 +77,17 @@ type Flow struct {
 	LatencyNS int64
 	// FirstRevision and LastRevision are the log revisions in force at FirstNS and LastNS.
 	FirstRevision, LastRevision log.Revision
+	// DstNames are the DNS names by which the client knew Dst, if that is no endpoint. They are sorted.
+	DstNames []string
+	// Context is a hash of the state that a verdict can depend on; 0: it is not known. A summary joins the flows of a
+	// workload's pods only if their contexts are equal.
+	Context uint32
+	// Spread is set in a row of a summary that joins different keys. Key is then that of the row's first flow.
+	Spread Spread
 }
+
+// MaxPause is how long before a period readers look for a clean stop; see [Gap.Stopped].
+const MaxPause = 10 * time.Minute
 
 // Gap is a period for which the record is incomplete.
 type Gap struct {
@@ -83,4 +96,7 @@ type Gap struct {
 	// many distinct flows. If both are 0, nothing was recorded in this period.
 	Lost, Overflowed uint64
 	Damaged          string // describes the damage, if a file is damaged
+	// Stopped says that recording had stopped cleanly, so nothing that was recorded is lost. Records of older
+	// releases say so of every restart.
+	Stopped bool
 }

@@ -58,7 +58,8 @@ func listing(t *testing.T, dir string) string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return b.String()
+	laterFields := strings.NewReplacer(fmt.Sprintf(" DstNames:[] Context:0 Spread:%+v", Spread{}), "", " Stopped:false", "", " Stopped:true", "")
+	return laterFields.Replace(b.String())
 }
 
 func writeAll(t *testing.T, dir string) {

@@ -8,7 +8,7 @@ import (
 	"slices"
 )
 
-// Read calls flow for each flow that was seen in a period, and gap for each part of the
+// Read reads the details. It calls flow for each flow that was seen in a period, and gap for each part of the
 // period for which the record is incomplete. Both are sorted by time, and gap may be nil. A
 // flow that was seen in several blocks comes once for each block. FromNS and toNS are
 // nanoseconds since the Unix epoch, both inclusive. Read also returns the counts in memory.
@@ -64,8 +64,10 @@ func (s *Store) Follow(ctx context.Context, fromNS int64, flow func(*Flow) error
 
 // snapshot is a copy of the store's metadata, so that reading does not block the store.
 type snapshot struct {
-	segments []segment
-	pending  *block // the counts in memory; nil for a read-only store
+	segments  []segment
+	summaries []segment
+	summed    piece  // the newest details that the summaries have
+	pending   *block // the counts in memory; nil for a read-only store
 }
 
 func (s *Store) snapshot() snapshot {
@@ -75,14 +77,17 @@ func (s *Store) snapshot() snapshot {
 }
 
 func (s *Store) snapshotLocked() snapshot {
-	var out snapshot
+	out := snapshot{summed: s.summaries.summedUpTo()}
+	for _, seg := range s.summaries.segments {
+		out.summaries = append(out.summaries, *seg)
+	}
 	for _, seg := range s.segments {
 		out.segments = append(out.segments, *seg)
 	}
 	if s.readOnly {
 		return out
 	}
-	out.pending = &block{fromNS: s.fromNS, toNS: s.now().UnixNano(), gap: s.gap, overflowed: s.overflowed}
+	out.pending = &block{fromNS: s.fromNS, toNS: s.now().UnixNano(), gap: s.gap, overflowed: s.overflowed, ending: endingRunning}
 	for _, f := range s.counts {
 		out.pending.fromNS = min(out.pending.fromNS, f.FirstNS)
 		out.pending.flows = append(out.pending.flows, *f)
@@ -92,38 +97,60 @@ func (s *Store) snapshotLocked() snapshot {
 }
 
 func (s *Store) read(ctx context.Context, snap snapshot, fromNS, toNS int64, flow func(*Flow) error, gap func(Gap) error) error {
-	if gap == nil {
-		gap = func(Gap) error { return nil }
+	w := newWindow(fromNS, toNS, flow, gap)
+	return w.finish(ctx, snap, piece{}, fromNS)
+}
+
+// finish reports the details after a piece, the counts in memory, and the last gap. It reads no file that ends before sinceNS.
+func (w *window) finish(ctx context.Context, snap snapshot, after piece, sinceNS int64) error {
+	err := eachBlock(ctx, snap.segments, after, sinceNS, w.toNS, &w.damage, func(b *block, _ piece) error { return w.block(b) })
+	if err == nil && snap.pending != nil {
+		err = w.block(snap.pending)
 	}
-	w := window{fromNS: fromNS, toNS: toNS, seenTo: fromNS, flow: flow, gap: gap}
-	for i := range snap.segments {
-		seg := &snap.segments[i]
-		if seg.toNS != 0 && seg.toNS < fromNS || seg.fromNS > toNS {
+	if err != nil {
+		return err
+	}
+	return w.end()
+}
+
+// eachBlock calls fn for the blocks after a piece, with their places, and does not load them. It skips the files
+// outside a period. It describes a damaged file in damage, and continues with the next one.
+func eachBlock(ctx context.Context, all []segment, after piece, fromNS, toNS int64, damage *string, fn func(*block, piece) error) error {
+	for i := range all {
+		seg := &all[i]
+		if seg.name < after.segment || !seg.overlaps(fromNS, toNS) {
 			continue
 		}
-		err := seg.readSpan(seg.end, fromNS, toNS, func(b *block, _ int64) error {
+		at := piece{segment: seg.name, to: headerSize}
+		if seg.name == after.segment {
+			at.to = max(at.to, after.to)
+		}
+		err := seg.heads(at.to, seg.end, func(b *block, end int64) error {
 			if err := ctx.Err(); err != nil {
 				return err
 			}
-			return w.block(b)
+			at.from, at.to = at.to, end
+			return fn(b, at)
 		})
 		if problem, ok := errors.AsType[*problemError](err); ok {
-			w.damage, err = seg.path+": "+problem.Error(), nil
+			*damage, err = seg.path+": "+problem.Error(), nil
 		}
 		if seg.damage != "" {
-			w.damage = seg.path + ": " + seg.damage
+			*damage = seg.path + ": " + seg.damage
 		}
 		// The file may have been deleted in the meantime.
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
 	}
-	if snap.pending != nil {
-		if err := w.block(snap.pending); err != nil {
-			return err
-		}
+	return nil
+}
+
+func newWindow(fromNS, toNS int64, flow func(*Flow) error, gap func(Gap) error) *window {
+	if gap == nil {
+		gap = func(Gap) error { return nil }
 	}
-	return w.end()
+	return &window{fromNS: fromNS, toNS: toNS, seenTo: fromNS, flow: flow, gap: gap}
 }
 
 // window reads blocks in their order and reports the flows and gaps of a period.
@@ -131,17 +158,27 @@ type window struct {
 	fromNS, toNS int64
 	seenTo       int64 // everything before it has been reported
 	damage       string
+	previous     *ending // of the last block; nil: there was none
 	flow         func(*Flow) error
 	gap          func(Gap) error
 }
 
 func (w *window) block(b *block) error {
-	if b.toNS < w.fromNS || b.fromNS > w.toNS {
+	if b.fromNS > w.toNS {
 		return nil
+	}
+	stopped := w.stopped() || b.gap && w.damage == "" && w.previous != nil && *w.previous == endingUnknown
+	w.previous = new(b.ending)
+	if b.toNS < w.fromNS {
+		w.damage = ""
+		return nil
+	}
+	if err := b.load(); err != nil {
+		return err
 	}
 	// One block begins where the last one ended, unless nothing was recorded in between, or a file is lost.
 	if b.fromNS > w.seenTo {
-		if err := w.gap(Gap{FromNS: w.seenTo, ToNS: b.fromNS, Damaged: w.damage}); err != nil {
+		if err := w.gap(Gap{FromNS: w.seenTo, ToNS: b.fromNS, Damaged: w.damage, Stopped: stopped}); err != nil {
 			return err
 		}
 		w.damage = ""
@@ -164,10 +201,15 @@ func (w *window) block(b *block) error {
 	return nil
 }
 
+// stopped reports whether recording has stopped cleanly after the last block.
+func (w *window) stopped() bool {
+	return w.damage == "" && w.previous != nil && *w.previous == endingStopped
+}
+
 // end reports a gap if the blocks end before the period does. A read-only record seems to end where its damage begins.
 func (w *window) end() error {
 	if w.seenTo < w.toNS || w.seenTo == w.toNS && w.damage != "" {
-		return w.gap(Gap{FromNS: w.seenTo, ToNS: w.toNS, Damaged: w.damage})
+		return w.gap(Gap{FromNS: w.seenTo, ToNS: w.toNS, Damaged: w.damage, Stopped: w.stopped()})
 	}
 	return nil
 }

@@ -31,6 +31,10 @@ func (k *Key) owner() owner {
 // oldest flows of the owner that has more than half of all flows. If there is no such owner, it deletes the oldest
 // segment. It holds no lock while it reads and writes files, so that Observe is not blocked.
 func (s *Store) expire(now int64) error {
+	return errors.Join(s.expireSummaries(now), s.expireDetails(now))
+}
+
+func (s *Store) expireDetails(now int64) error {
 	before := len(s.segments)
 	defer func() {
 		if len(s.segments) < before {
@@ -40,9 +44,10 @@ func (s *Store) expire(now int64) error {
 	for len(s.segments) > 1 {
 		oldest := s.segments[0]
 		old := oldest.toNS < now-int64(s.MaxAge)
-		if !old && s.size() <= s.MaxBytes {
+		if !old && s.size()+s.summaries.size() <= s.MaxBytes {
 			return nil
 		}
+		s.sumUpBeyond(oldest)
 		if !old {
 			if trimmed, err := s.trim(); trimmed || err != nil {
 				if err != nil {
@@ -57,13 +62,6 @@ func (s *Store) expire(now int64) error {
 		s.replace(0, 1)
 	}
 	return nil
-}
-
-func (s *Store) size() (sum int64) {
-	for _, seg := range s.segments {
-		sum += seg.end
-	}
-	return sum
 }
 
 func remove(seg *segment) error {
@@ -105,11 +103,12 @@ func (s *Store) trim() (bool, error) {
 	if at < 0 || at == len(s.segments)-1 {
 		return false, nil
 	}
+	s.sumUpBeyond(s.segments[at])
 	from := at
 	if from > 0 && s.segments[from-1].end < s.MaxBytes/segmentParts/2 {
 		from--
 	}
-	next := &segment{name: s.segments[at].name + 1}
+	next := &segment{name: s.segments[at].name + 1, scanned: true}
 	if next.name == s.segments[at+1].name { // the clock was set back; delete the oldest segment instead
 		return false, nil
 	}

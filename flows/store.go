@@ -7,7 +7,8 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
-	"path/filepath"
+	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -18,7 +19,17 @@ import (
 const (
 	DefaultMaxBytes = 256 << 20
 	DefaultMaxAge   = 7 * 24 * time.Hour
+	// DefaultSummaryAge has room for a monthly job.
+	DefaultSummaryAge = 35 * 24 * time.Hour
 )
+
+// SummaryAge returns how long summaries stay in a record with a MaxAge. Who sets less than the default wants old flows gone.
+func SummaryAge(maxAge time.Duration) time.Duration {
+	if maxAge < DefaultMaxAge {
+		return maxAge
+	}
+	return max(maxAge, DefaultSummaryAge)
+}
 
 // Times at which blocks are written.
 const (
@@ -50,6 +61,13 @@ type Config struct {
 	Lost   func() (uint64, error)
 	Logger *slog.Logger
 
+	// Changed switches summaries on. It is asked only about flows without a Context.
+	Changed PolicyChanged
+	// AddNames adds the DstNames that the log got only after some flows. It may be nil.
+	AddNames func([]Flow)
+	// SummaryEvery is the time between two summaries; 0: a minute.
+	SummaryEvery time.Duration
+
 	now        func() time.Time
 	writeEvery time.Duration
 }
@@ -58,11 +76,16 @@ type Config struct {
 type Store struct {
 	Config
 	ageNow func() time.Time // the time from which MaxAge counts back; only for the writer
+	load   func()           // reads all files, once; see prepareLoad
+	summer summer           // only for the writer
 
 	mu         sync.Mutex
-	segments   []*segment // sorted by age; the last one is written to. Only Run changes them
-	file       *os.File   // the file of the last segment
-	counts     map[Key]*Flow
+	series     // the details
+	summaries  series
+	loaded     bool     // the trend has all blocks
+	early      []*block // those that were written before that
+	sawDNS     bool     // a DNS query was observed
+	counts     map[countKey]*Flow
 	held       map[int]int // number of distinct flows in counts, by holder
 	requests   requestShares
 	fromNS     int64 // beginning of the current block
@@ -77,6 +100,15 @@ type Store struct {
 	readOnly   bool // opened by OpenReadOnly
 }
 
+// countKey is equal for the events that are counted together.
+type countKey struct {
+	Key
+	context uint32
+	names   string
+}
+
+func (f *Flow) countKey() countKey { return countKey{f.Key, f.Context, strings.Join(f.DstNames, " ")} }
+
 type follower struct {
 	flows  chan Flow
 	missed uint64 // guarded by Store.mu
@@ -87,6 +119,7 @@ type follower struct {
 func Open(cfg Config) (*Store, error) {
 	cfg.MaxBytes, cfg.MaxAge = cmp.Or(cfg.MaxBytes, DefaultMaxBytes), cmp.Or(cfg.MaxAge, DefaultMaxAge)
 	cfg.writeEvery = cmp.Or(cfg.writeEvery, writeEvery)
+	cfg.SummaryEvery = cmp.Or(cfg.SummaryEvery, time.Minute)
 	system := cfg.now == nil
 	if system {
 		cfg.now = time.Now
@@ -94,7 +127,7 @@ func Open(cfg Config) (*Store, error) {
 	if cfg.Lost == nil {
 		cfg.Lost = func() (uint64, error) { return 0, nil }
 	}
-	s := &Store{Config: cfg, counts: map[Key]*Flow{}, held: map[int]int{}, gap: true, followers: map[*follower]struct{}{}, trend: newTrend()}
+	s := &Store{Config: cfg, counts: map[countKey]*Flow{}, held: map[int]int{}, gap: true, followers: map[*follower]struct{}{}, trend: newTrend()}
 	if err := s.open(); err != nil {
 		return nil, fmt.Errorf("flow store %s: %w", cfg.Dir, err)
 	}
@@ -109,20 +142,22 @@ func Open(cfg Config) (*Store, error) {
 // Only Read, Stats, Now and Close may be called. It changes nothing in the directory.
 func OpenReadOnly(dir string) (*Store, error) {
 	s := &Store{Config: Config{Dir: dir}, readOnly: true, trend: newTrend()}
-	var err error
-	if s.segments, err = scanDir(dir, s.trend.note); err != nil {
+	if err := s.list(); err != nil {
 		return nil, fmt.Errorf("flow store %s: %w", dir, err)
 	}
-	end := s.Stats().ToNS
+	s.prepareLoad()
+	stats := s.Stats()
+	end := max(stats.ToNS, stats.SummaryToNS)
 	s.now = func() time.Time { return time.Unix(0, end) }
 	return s, nil
 }
 
 // Damage names each damaged file of the record, and what is wrong with it.
 func (s *Store) Damage() (all []string) {
+	s.load()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for _, seg := range s.segments {
+	for _, seg := range slices.Concat(s.segments, s.summaries.segments) {
 		if seg.damage != "" {
 			all = append(all, seg.path+": "+seg.damage)
 		}
@@ -138,44 +173,30 @@ func (s *Store) open() error {
 	if err := os.MkdirAll(s.Dir, 0o750); err != nil {
 		return err
 	}
-	var err error
-	if s.segments, err = scanDir(s.Dir, s.trend.note); err != nil {
+	if err := s.list(); err != nil {
 		return err
 	}
-	if n := len(s.segments); n > 0 {
-		if err := s.resume(s.segments[n-1]); err != nil {
+	// After a crash of the machine, summaries may have flows that the details have lost. Their place stays unused.
+	last, summed := s.newest(), s.summaries.summedUpTo()
+	s.minName = summed.segment + 1
+	if err := errors.Join(s.resume(s.Logger), s.summaries.resume(s.Logger)); err != nil {
+		return errors.Join(err, s.Close())
+	}
+	if last.name < summed.segment || last.name == summed.segment && last.end < summed.to {
+		if err := s.finish(); err != nil {
 			return err
 		}
 	}
 	s.fromNS = s.now().UnixNano()
-	if s.lostBefore, err = s.Lost(); err != nil {
-		return err
-	}
-	return nil
-}
-
-// resume continues the last segment, unless it is damaged.
-func (s *Store) resume(last *segment) error {
-	if last.damage != "" {
-		s.Logger.Warn("a flow segment is damaged; the part before the damage stays readable", "segment", last.path, "problem", last.damage)
-		return nil // the next block begins a new segment
-	}
-	f, err := os.OpenFile(last.path, os.O_RDWR, 0)
+	lost, err := s.Lost()
 	if err != nil {
-		return err
+		return errors.Join(err, s.Close())
 	}
-	if last.torn {
-		s.Logger.Info("cut off the torn end of a flow segment", "segment", last.path, "offset", last.end)
-		if last.end < headerSize {
-			_, err = f.WriteAt(appendHeader(nil), 0)
-			last.end = headerSize
-		}
-		if err = errors.Join(err, f.Truncate(last.end)); err != nil {
-			return errors.Join(err, f.Close())
-		}
-		last.torn = false
+	s.lostBefore = lost
+	if last.last.ending != endingUnknown { // the kernel also counts while no agent runs
+		s.lostBefore = min(lost, last.last.lostTotal)
 	}
-	s.file = f
+	s.prepareLoad()
 	return nil
 }
 
@@ -193,7 +214,9 @@ func (s *Store) Observe(f Flow, holder int) {
 			to.missed += f.Count
 		}
 	}
-	have, ok := s.counts[f.Key]
+	s.sawDNS = s.sawDNS || f.Request.IsDNS()
+	key := f.countKey()
+	have, ok := s.counts[key]
 	switch {
 	case ok:
 		have.LastNS, have.LastRevision = max(have.LastNS, f.LastNS), max(have.LastRevision, f.LastRevision)
@@ -204,7 +227,7 @@ func (s *Store) Observe(f Flow, holder int) {
 		s.overflowed += f.Count
 	default:
 		f := f
-		s.counts[f.Key] = &f
+		s.counts[key] = &f
 		s.held[holder]++
 	}
 }
@@ -218,6 +241,7 @@ func (s *Store) Overflow(events uint64) {
 
 // Run writes blocks until ctx ends. Then it writes the last one.
 func (s *Store) Run(ctx context.Context) {
+	go s.load() // Close waits for it
 	t := time.NewTicker(s.writeEvery)
 	defer t.Stop()
 	for {
@@ -236,8 +260,12 @@ func (s *Store) Run(ctx context.Context) {
 func (s *Store) write(must bool) {
 	s.mu.Lock()
 	err := s.writeLocked(must)
+	loaded := s.loaded
 	s.mu.Unlock()
-	err = errors.Join(err, s.expire(s.ageNow().UnixNano())) // also if the disk is full
+	err = errors.Join(err, s.sumUp(must))
+	if loaded {
+		err = errors.Join(err, s.expire(s.ageNow().UnixNano())) // also if the disk is full
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if err != nil {
@@ -262,6 +290,10 @@ func (s *Store) writeLocked(must bool) error {
 		lost = s.lostBefore
 	}
 	b := &block{fromNS: s.fromNS, toNS: max(now, s.fromNS), gap: s.gap, overflowed: s.overflowed, flows: make([]Flow, 0, len(s.counts))}
+	b.lostTotal, b.ending = lost, endingRunning
+	if must {
+		b.ending = endingStopped
+	}
 	if lost > s.lostBefore {
 		b.lost = lost - s.lostBefore
 	}
@@ -275,7 +307,7 @@ func (s *Store) writeLocked(must bool) error {
 	sortByAge(b.flows)
 	// Flows that cannot be written are lost, because memory is limited and a full disk may
 	// stay full. The next block that can be written records the gap.
-	s.counts, s.held, s.requests = map[Key]*Flow{}, map[int]int{}, requestShares{}
+	s.counts, s.held, s.requests = map[countKey]*Flow{}, map[int]int{}, requestShares{}
 	if err := s.append(b); err != nil {
 		for i := range b.flows {
 			s.overflowed += b.flows[i].Count
@@ -289,13 +321,13 @@ func (s *Store) writeLocked(must bool) error {
 // Close ends recording. Run must have returned.
 func (s *Store) Close() error {
 	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.closed || s.file == nil {
-		s.closed = true
-		return nil
-	}
 	s.closed = true
-	return errors.Join(s.file.Sync(), s.file.Close())
+	err := errors.Join(s.close(), s.summaries.close())
+	s.mu.Unlock()
+	if s.load != nil {
+		s.load() // it ends at once
+	}
+	return err
 }
 
 // Stats describes the state of the store.
@@ -308,9 +340,12 @@ type Stats struct {
 	Lost, Overflowed uint64 // events that are missing in the record
 	Observed         uint64 // events since Open
 	Err              error  // why the last block could not be written
+	// SummaryFromNS and SummaryToNS are the period of the summaries. Of the other fields, only Bytes includes them.
+	SummaryFromNS, SummaryToNS int64
 }
 
-// Stats returns the size and the period of the store, and its errors.
+// Stats returns the size and the period of the store, and its errors. Shortly after a large record was opened, the
+// counts lack its older files.
 func (s *Store) Stats() Stats {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -325,6 +360,11 @@ func (s *Store) Stats() Stats {
 		st.Overflowed += seg.overflowed
 		st.Flows += seg.flows
 	}
+	for _, seg := range s.summaries.segments {
+		st.Bytes += seg.end
+		st.SummaryFromNS = cmp.Or(st.SummaryFromNS, seg.fromNS)
+		st.SummaryToNS = max(st.SummaryToNS, seg.toNS)
+	}
 	for _, f := range s.counts {
 		if st.FromNS == 0 || f.FirstNS < st.FromNS {
 			st.FromNS = f.FirstNS
@@ -334,55 +374,18 @@ func (s *Store) Stats() Stats {
 	return st
 }
 
-// append writes a block to the last segment, or to a new one.
+// append writes a block of details.
 func (s *Store) append(b *block) error {
-	body, err := b.encode()
-	if err != nil {
+	// A segment also ends when it covers a part of the maximum age, so that old segments can be deleted.
+	last := s.newest()
+	aged := last.fromNS != 0 && b.toNS-last.fromNS > int64(s.MaxAge)/segmentParts
+	if err := s.add(&s.Config, b, aged); err != nil {
 		return err
 	}
-	if len(body) > maxBody {
-		return fmt.Errorf("a block of %d bytes", len(body))
+	if s.loaded {
+		s.trend.note(b)
+	} else {
+		s.early = append(s.early, b)
 	}
-	frame := appendFrame(nil, body)
-	if s.file != nil {
-		last := s.segments[len(s.segments)-1]
-		// Also finish a segment when it covers a part of the maximum age, so that old
-		// segments can be deleted.
-		if last.end+int64(len(frame)) > s.MaxBytes/segmentParts || last.fromNS != 0 && b.toNS-last.fromNS > int64(s.MaxAge)/segmentParts {
-			if err := s.file.Close(); err != nil {
-				return err
-			}
-			s.file = nil
-		}
-	}
-	if s.file == nil {
-		if err := s.begin(b.fromNS); err != nil {
-			return err
-		}
-	}
-	last := s.segments[len(s.segments)-1]
-	if _, err := s.file.WriteAt(frame, last.end); err != nil {
-		return errors.Join(err, s.file.Truncate(last.end))
-	}
-	last.end += int64(len(frame))
-	last.note(b)
-	s.trend.note(b)
-	return nil
-}
-
-func (s *Store) begin(fromNS int64) error {
-	if n := len(s.segments); n > 0 {
-		fromNS = max(fromNS, s.segments[n-1].name+1)
-	}
-	seg := &segment{path: filepath.Join(s.Dir, segmentName(fromNS)), name: fromNS, end: headerSize}
-	f, err := os.OpenFile(seg.path, os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o640)
-	if err != nil {
-		return err
-	}
-	if _, err := f.WriteAt(appendHeader(nil), 0); err != nil {
-		return errors.Join(err, f.Close(), os.Remove(seg.path))
-	}
-	s.file = f
-	s.segments = append(s.segments, seg)
 	return nil
 }

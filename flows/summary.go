@@ -26,10 +26,14 @@ type PolicyChanged func(after, upTo log.Revision) bool
 
 // Summary is a period of a record in which equal flows are one, unless a policy has changed between them or nothing was
 // recorded for a while. So a replay can judge each flow at its first revision. The zero Summary is empty.
+//
+// That is all for format 1, which [Store.Summarise] makes. Format 2, from [Store.Summaries], keeps hours apart. It also
+// joins the pods of a workload, and floods of addresses, ports, paths and names: see [Spread].
 type Summary struct {
-	blocks []*block    // one for each time of recording
-	newest map[Key]int // the newest flow with each key, as an index in the last block
+	blocks []*block       // one for each time of recording
+	newest map[rowKey]int // the newest flow with each key, as an index in the last block
 	flows  int
+	added  int // bytes of the flows that the last block has got since it was fitted
 }
 
 // Span returns the period. Both times are 0 if the summary is empty.
@@ -53,22 +57,73 @@ func (s *Summary) Append(later *Summary, changed PolicyChanged) {
 	}
 }
 
+// hourOf returns the number of the hour in which a block begins.
+func hourOf(b *block) int64 { return b.fromNS / int64(time.Hour) }
+
 func (s *Summary) add(b *block, changed PolicyChanged) {
-	if _, toNS := s.Span(); s.newest == nil || b.fromNS > toNS {
-		s.blocks, s.newest = append(s.blocks, &block{fromNS: b.fromNS, gap: true}), map[Key]int{}
+	into := s.blockFor(b)
+	into.fromNS, into.toNS = min(into.fromNS, b.fromNS), max(into.toNS, b.toNS)
+	into.lost, into.overflowed = into.lost+b.lost, into.overflowed+b.overflowed
+	into.ending, into.coarse = b.ending, into.coarse || b.coarse
+	for _, p := range b.pieces {
+		n := len(into.pieces)
+		if n > 0 && into.pieces[n-1].segment == p.segment && into.pieces[n-1].to == p.from {
+			into.pieces[n-1].to = p.to
+		} else {
+			into.pieces = append(into.pieces, p)
+		}
 	}
-	into := s.blocks[len(s.blocks)-1]
-	into.toNS, into.lost, into.overflowed = max(into.toNS, b.toNS), into.lost+b.lost, into.overflowed+b.overflowed
-	for _, f := range b.flows {
-		if i, ok := s.newest[f.Key]; ok {
-			if have := &into.flows[i]; f.FirstRevision <= have.FirstRevision || !changed(have.FirstRevision, f.FirstRevision) {
-				have.LastNS, have.LastRevision = max(have.LastNS, f.LastNS), max(have.LastRevision, f.LastRevision)
-				have.Count, have.LatencyNS = have.Count+f.Count, have.LatencyNS+f.LatencyNS
+	for i := range b.flows {
+		f := &b.flows[i]
+		key := f.rowKey()
+		if at, ok := s.newest[key]; ok {
+			have := &into.flows[at]
+			if f.Context != 0 || f.FirstRevision <= have.FirstRevision || !changed(have.FirstRevision, f.FirstRevision) {
+				have.join(f)
 				continue
 			}
 		}
-		s.newest[f.Key], into.flows = len(into.flows), append(into.flows, f)
+		s.newest[key] = len(into.flows)
+		into.flows = append(into.flows, *f)
 		s.flows++
+		s.added += f.size()
+		if into.summed && s.added > maxBlockBytes {
+			s.fitLast()
+		}
+	}
+}
+
+// blockFor returns the block that takes the flows of another one.
+func (s *Summary) blockFor(b *block) *block {
+	if s.newest != nil {
+		last := s.blocks[len(s.blocks)-1]
+		if b.fromNS <= last.toNS && b.summed == last.summed && (!b.summed || hourOf(b) == hourOf(last)) {
+			return last
+		}
+		s.fitLast()
+	}
+	next := &block{fromNS: b.fromNS, gap: b.gap || !b.summed, summed: b.summed}
+	s.blocks = append(s.blocks, next)
+	s.newest = map[rowKey]int{}
+	return next
+}
+
+// fitLast makes the last block as coarse as it must be.
+func (s *Summary) fitLast() {
+	if s.added == 0 {
+		return
+	}
+	s.added = 0
+	last := s.blocks[len(s.blocks)-1]
+	if !last.summed {
+		return
+	}
+	s.flows -= len(last.flows)
+	last.fit()
+	s.flows += len(last.flows)
+	s.newest = make(map[rowKey]int, len(last.flows))
+	for i := range last.flows {
+		s.newest[last.flows[i].rowKey()] = i
 	}
 }
 
@@ -114,12 +169,17 @@ func (s *Summary) shrink(limit int) {
 
 // Encode returns the summary as a file of a record. It first shrinks the summary to its limits.
 func (s *Summary) Encode() ([]byte, error) {
+	s.fitLast()
 	for limit := MaxSummaryFlows; ; limit = s.flows / 2 {
 		if s.flows > limit {
 			s.shrink(limit)
 		}
 		var file bytes.Buffer
 		w := NewWriter(&file)
+		if slices.ContainsFunc(s.blocks, func(b *block) bool { return b.summed }) {
+			file.Write(headerFor(true))
+			w.begun = true
+		}
 		for _, b := range s.blocks {
 			sorted := *b
 			sorted.flows = slices.Clone(b.flows)
@@ -158,6 +218,9 @@ func ParseSummary(file []byte) (*Summary, error) {
 		if _, toNS := s.Span(); b.fromNS < toNS || b.toNS < b.fromNS {
 			return nil, errors.New("its times do not ascend")
 		}
+		if s.flows > 2*MaxSummaryFlows {
+			return nil, errors.New("it has too many flows")
+		}
 		s.blocks, s.flows, rest = append(s.blocks, b), s.flows+len(b.flows), rest[len(whole):]
 	}
 	return s, nil
@@ -165,7 +228,7 @@ func ParseSummary(file []byte) (*Summary, error) {
 
 var errSummaryFull = errors.New("the summary is full")
 
-// Summarise sums up what was written to the files after a time, which is 0 or the end of the previous summary. So each
+// Summarise sums up in format 1 what was written to the files after a time, which is 0 or the end of the previous summary. So each
 // flow gets into one summary. It stops after a full hour of the clock, or when the summary is full; more says so.
 func (s *Store) Summarise(ctx context.Context, afterNS int64, changed PolicyChanged) (sum *Summary, more bool, err error) {
 	snap := s.snapshot()
@@ -178,12 +241,15 @@ func (s *Store) Summarise(ctx context.Context, afterNS int64, changed PolicyChan
 		if fromNS, _ := sum.Span(); fromNS != 0 && (b.fromNS/int64(time.Hour) > fromNS/int64(time.Hour) || sum.flows+len(b.flows) > MaxSummaryFlows) {
 			return errSummaryFull
 		}
+		for i := range b.flows {
+			b.flows[i].Context, b.flows[i].DstNames = 0, nil
+		}
 		sum.add(b, changed)
 		afterNS = b.toNS
 		return ctx.Err()
 	}
 	for i := range snap.segments {
-		if seg := &snap.segments[i]; err == nil && seg.toNS > afterNS {
+		if seg := &snap.segments[i]; err == nil && seg.overlaps(afterNS+1, math.MaxInt64) {
 			err = seg.readSpan(seg.end, afterNS, math.MaxInt64, add)
 			if _, damaged := errors.AsType[*problemError](err); damaged {
 				err = nil // the summary has a gap there
@@ -202,10 +268,7 @@ func (s *Store) Summarise(ctx context.Context, afterNS int64, changed PolicyChan
 // ReadSummaries is like [Store.Read], for summaries that follow each other. One that comes with an error that wraps
 // log.ErrCorrupt is a gap; any other error ends the reading.
 func ReadSummaries(all iter.Seq2[*Summary, error], fromNS, toNS int64, flow func(*Flow) error, gap func(Gap) error) error {
-	if gap == nil {
-		gap = func(Gap) error { return nil }
-	}
-	w := window{fromNS: fromNS, toNS: toNS, seenTo: fromNS, flow: flow, gap: gap}
+	w := newWindow(fromNS, toNS, flow, gap)
 	for s, err := range all {
 		if errors.Is(err, log.ErrCorrupt) {
 			w.damage = err.Error()

@@ -204,6 +204,7 @@ func (s *Store) Slots(fromNS, toNS int64, n int) []Slot {
 	if fromNS >= toNS || n == 0 {
 		return out
 	}
+	s.load()
 	s.trend.mu.Lock()
 	defer s.trend.mu.Unlock()
 	for at, slot := range s.trend.slots {
@@ -222,6 +223,7 @@ func (s *Store) Slots(fromNS, toNS int64, n int) []Slot {
 // Outages calls fn for each outage that overlaps a period, in any order. The last seconds may
 // be missing.
 func (s *Store) Outages(fromNS, toNS int64, fn func(Link, Outage)) {
+	s.load()
 	s.trend.mu.Lock()
 	defer s.trend.mu.Unlock()
 	report := func(l Link, outages []Outage) {

@@ -146,6 +146,7 @@ func (s *Store) Broken(f *Flow) bool {
 	if f.Verdict != Dropped {
 		return false
 	}
+	s.load()
 	s.trend.mu.Lock()
 	defer s.trend.mu.Unlock()
 	var outages []Outage

@@ -73,7 +73,7 @@ func TestOutageEndsWhenItsPodsWork(t *testing.T) {
 		"another pod works":            {[]step{{Dropped, 1, 2}, {Forwarded, 2, 3}, {Dropped, 1, 4}}, []bool{false}},
 		"only the client's side works": {[]step{{Dropped, 1, 2}, {Forwarded, 1, 3}, {Dropped, 1, 3}, {Dropped, 1, 4}}, []bool{false}},
 	} {
-		s := &Store{trend: newTrend()}
+		s := &Store{trend: newTrend(), load: func() {}}
 		for i, step := range c.steps {
 			at := int64(i+1) * int64(time.Second)
 			key := Key{Src: netip.AddrFrom4([4]byte{10, 0, 0, step.pod}), SrcName: "shop/web", DstName: "shop/db", Verdict: step.verdict}

@@ -38,9 +38,16 @@ type Block struct {
 	Lost       uint64 `protobuf:"varint,4,opt,name=lost,proto3" json:"lost,omitempty"`
 	Overflowed uint64 `protobuf:"varint,5,opt,name=overflowed,proto3" json:"overflowed,omitempty"`
 	// Flows refer to a string or an address by its index + 1. 0 means none.
-	Strings       []string `protobuf:"bytes,6,rep,name=strings,proto3" json:"strings,omitempty"`
-	Addresses     [][]byte `protobuf:"bytes,7,rep,name=addresses,proto3" json:"addresses,omitempty"` // 4 or 16 bytes each
-	Flows         []*Flow  `protobuf:"bytes,8,rep,name=flows,proto3" json:"flows,omitempty"`
+	Strings   []string `protobuf:"bytes,6,rep,name=strings,proto3" json:"strings,omitempty"`
+	Addresses [][]byte `protobuf:"bytes,7,rep,name=addresses,proto3" json:"addresses,omitempty"` // 4 or 16 bytes each
+	Flows     []*Flow  `protobuf:"bytes,8,rep,name=flows,proto3" json:"flows,omitempty"`
+	Ending    uint32   `protobuf:"varint,9,opt,name=ending,proto3" json:"ending,omitempty"`                         // 1: recording went on after this block; 2: it stopped cleanly; 0: not known
+	LostTotal uint64   `protobuf:"varint,10,opt,name=lost_total,json=lostTotal,proto3" json:"lost_total,omitempty"` // the kernel's count of lost events at the end of the period
+	// The rest is only in summaries of format 2.
+	Packed        []byte   `protobuf:"bytes,11,opt,name=packed,proto3" json:"packed,omitempty"`  // a Block with strings, addresses and flows, compressed with zstd
+	Pieces        []*Piece `protobuf:"bytes,12,rep,name=pieces,proto3" json:"pieces,omitempty"`  // the details that it sums up; only on their node
+	Coarse        bool     `protobuf:"varint,13,opt,name=coarse,proto3" json:"coarse,omitempty"` // it lacks something of the details that a verdict can depend on
+	Summed        bool     `protobuf:"varint,14,opt,name=summed,proto3" json:"summed,omitempty"` // always true
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -131,6 +138,109 @@ func (x *Block) GetFlows() []*Flow {
 	return nil
 }
 
+func (x *Block) GetEnding() uint32 {
+	if x != nil {
+		return x.Ending
+	}
+	return 0
+}
+
+func (x *Block) GetLostTotal() uint64 {
+	if x != nil {
+		return x.LostTotal
+	}
+	return 0
+}
+
+func (x *Block) GetPacked() []byte {
+	if x != nil {
+		return x.Packed
+	}
+	return nil
+}
+
+func (x *Block) GetPieces() []*Piece {
+	if x != nil {
+		return x.Pieces
+	}
+	return nil
+}
+
+func (x *Block) GetCoarse() bool {
+	if x != nil {
+		return x.Coarse
+	}
+	return false
+}
+
+func (x *Block) GetSummed() bool {
+	if x != nil {
+		return x.Summed
+	}
+	return false
+}
+
+// Piece is a range of bytes in a segment.
+type Piece struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Segment       int64                  `protobuf:"varint,1,opt,name=segment,proto3" json:"segment,omitempty"` // the number in its name
+	From          int64                  `protobuf:"varint,2,opt,name=from,proto3" json:"from,omitempty"`
+	To            int64                  `protobuf:"varint,3,opt,name=to,proto3" json:"to,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Piece) Reset() {
+	*x = Piece{}
+	mi := &file_flows_flowpb_flow_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Piece) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Piece) ProtoMessage() {}
+
+func (x *Piece) ProtoReflect() protoreflect.Message {
+	mi := &file_flows_flowpb_flow_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Piece.ProtoReflect.Descriptor instead.
+func (*Piece) Descriptor() ([]byte, []int) {
+	return file_flows_flowpb_flow_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *Piece) GetSegment() int64 {
+	if x != nil {
+		return x.Segment
+	}
+	return 0
+}
+
+func (x *Piece) GetFrom() int64 {
+	if x != nil {
+		return x.From
+	}
+	return 0
+}
+
+func (x *Piece) GetTo() int64 {
+	if x != nil {
+		return x.To
+	}
+	return 0
+}
+
 type Flow struct {
 	state               protoimpl.MessageState `protogen:"open.v1"`
 	Source              uint32                 `protobuf:"varint,1,opt,name=source,proto3" json:"source,omitempty"` // index of an address
@@ -153,13 +263,21 @@ type Flow struct {
 	MoreRevisions       uint64                 `protobuf:"varint,18,opt,name=more_revisions,json=moreRevisions,proto3" json:"more_revisions,omitempty"` // how many revisions came into force after that, until the flow was last seen
 	Request             *Request               `protobuf:"bytes,19,opt,name=request,proto3" json:"request,omitempty"`                                   // only if a proxy judged the request; not set for a flow of packets
 	Untracked           bool                   `protobuf:"varint,20,opt,name=untracked,proto3" json:"untracked,omitempty"`                              // flows.Key.Untracked
-	unknownFields       protoimpl.UnknownFields
-	sizeCache           protoimpl.SizeCache
+	Context             uint32                 `protobuf:"fixed32,21,opt,name=context,proto3" json:"context,omitempty"`                                 // flows.Flow.Context
+	DnsNames            []uint32               `protobuf:"varint,22,rep,packed,name=dns_names,json=dnsNames,proto3" json:"dns_names,omitempty"`         // flows.Flow.DstNames; indexes of strings
+	// The fields of flows.Spread; only in summaries of format 2.
+	Varies          uint32 `protobuf:"varint,23,opt,name=varies,proto3" json:"varies,omitempty"`
+	SourceBits      uint32 `protobuf:"varint,24,opt,name=source_bits,json=sourceBits,proto3" json:"source_bits,omitempty"`
+	DestinationBits uint32 `protobuf:"varint,25,opt,name=destination_bits,json=destinationBits,proto3" json:"destination_bits,omitempty"`
+	FirstPort       uint32 `protobuf:"varint,26,opt,name=first_port,json=firstPort,proto3" json:"first_port,omitempty"`
+	LastPort        uint32 `protobuf:"varint,27,opt,name=last_port,json=lastPort,proto3" json:"last_port,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *Flow) Reset() {
 	*x = Flow{}
-	mi := &file_flows_flowpb_flow_proto_msgTypes[1]
+	mi := &file_flows_flowpb_flow_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -171,7 +289,7 @@ func (x *Flow) String() string {
 func (*Flow) ProtoMessage() {}
 
 func (x *Flow) ProtoReflect() protoreflect.Message {
-	mi := &file_flows_flowpb_flow_proto_msgTypes[1]
+	mi := &file_flows_flowpb_flow_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -184,7 +302,7 @@ func (x *Flow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Flow.ProtoReflect.Descriptor instead.
 func (*Flow) Descriptor() ([]byte, []int) {
-	return file_flows_flowpb_flow_proto_rawDescGZIP(), []int{1}
+	return file_flows_flowpb_flow_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *Flow) GetSource() uint32 {
@@ -327,6 +445,55 @@ func (x *Flow) GetUntracked() bool {
 	return false
 }
 
+func (x *Flow) GetContext() uint32 {
+	if x != nil {
+		return x.Context
+	}
+	return 0
+}
+
+func (x *Flow) GetDnsNames() []uint32 {
+	if x != nil {
+		return x.DnsNames
+	}
+	return nil
+}
+
+func (x *Flow) GetVaries() uint32 {
+	if x != nil {
+		return x.Varies
+	}
+	return 0
+}
+
+func (x *Flow) GetSourceBits() uint32 {
+	if x != nil {
+		return x.SourceBits
+	}
+	return 0
+}
+
+func (x *Flow) GetDestinationBits() uint32 {
+	if x != nil {
+		return x.DestinationBits
+	}
+	return 0
+}
+
+func (x *Flow) GetFirstPort() uint32 {
+	if x != nil {
+		return x.FirstPort
+	}
+	return 0
+}
+
+func (x *Flow) GetLastPort() uint32 {
+	if x != nil {
+		return x.LastPort
+	}
+	return 0
+}
+
 // Request is an HTTP request, the start of a TLS connection, or a DNS question. All fields except status,
 // latency_ns, query_type, rcode and query_string are indexes of strings.
 type Request struct {
@@ -348,7 +515,7 @@ type Request struct {
 
 func (x *Request) Reset() {
 	*x = Request{}
-	mi := &file_flows_flowpb_flow_proto_msgTypes[2]
+	mi := &file_flows_flowpb_flow_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -360,7 +527,7 @@ func (x *Request) String() string {
 func (*Request) ProtoMessage() {}
 
 func (x *Request) ProtoReflect() protoreflect.Message {
-	mi := &file_flows_flowpb_flow_proto_msgTypes[2]
+	mi := &file_flows_flowpb_flow_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -373,7 +540,7 @@ func (x *Request) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Request.ProtoReflect.Descriptor instead.
 func (*Request) Descriptor() ([]byte, []int) {
-	return file_flows_flowpb_flow_proto_rawDescGZIP(), []int{2}
+	return file_flows_flowpb_flow_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *Request) GetProtocol() uint32 {
@@ -457,7 +624,7 @@ var File_flows_flowpb_flow_proto protoreflect.FileDescriptor
 
 const file_flows_flowpb_flow_proto_rawDesc = "" +
 	"\n" +
-	"\x17flows/flowpb/flow.proto\x12\rvarve.flow.v1\"\xf0\x01\n" +
+	"\x17flows/flowpb/flow.proto\x12\rvarve.flow.v1\"\x9d\x03\n" +
 	"\x05Block\x12 \n" +
 	"\ffrom_unix_ns\x18\x01 \x01(\x03R\n" +
 	"fromUnixNs\x12\x1c\n" +
@@ -470,7 +637,19 @@ const file_flows_flowpb_flow_proto_rawDesc = "" +
 	"overflowed\x12\x18\n" +
 	"\astrings\x18\x06 \x03(\tR\astrings\x12\x1c\n" +
 	"\taddresses\x18\a \x03(\fR\taddresses\x12)\n" +
-	"\x05flows\x18\b \x03(\v2\x13.varve.flow.v1.FlowR\x05flows\"\xf8\x04\n" +
+	"\x05flows\x18\b \x03(\v2\x13.varve.flow.v1.FlowR\x05flows\x12\x16\n" +
+	"\x06ending\x18\t \x01(\rR\x06ending\x12\x1d\n" +
+	"\n" +
+	"lost_total\x18\n" +
+	" \x01(\x04R\tlostTotal\x12\x16\n" +
+	"\x06packed\x18\v \x01(\fR\x06packed\x12,\n" +
+	"\x06pieces\x18\f \x03(\v2\x14.varve.flow.v1.PieceR\x06pieces\x12\x16\n" +
+	"\x06coarse\x18\r \x01(\bR\x06coarse\x12\x16\n" +
+	"\x06summed\x18\x0e \x01(\bR\x06summed\"E\n" +
+	"\x05Piece\x12\x18\n" +
+	"\asegment\x18\x01 \x01(\x03R\asegment\x12\x12\n" +
+	"\x04from\x18\x02 \x01(\x03R\x04from\x12\x0e\n" +
+	"\x02to\x18\x03 \x01(\x03R\x02to\"\xcf\x06\n" +
 	"\x04Flow\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\rR\x06source\x12 \n" +
 	"\vdestination\x18\x02 \x01(\rR\vdestination\x12\x1f\n" +
@@ -493,7 +672,16 @@ const file_flows_flowpb_flow_proto_rawDesc = "" +
 	"\x0efirst_revision\x18\x11 \x01(\x04R\rfirstRevision\x12%\n" +
 	"\x0emore_revisions\x18\x12 \x01(\x04R\rmoreRevisions\x120\n" +
 	"\arequest\x18\x13 \x01(\v2\x16.varve.flow.v1.RequestR\arequest\x12\x1c\n" +
-	"\tuntracked\x18\x14 \x01(\bR\tuntracked\"\xa2\x02\n" +
+	"\tuntracked\x18\x14 \x01(\bR\tuntracked\x12\x18\n" +
+	"\acontext\x18\x15 \x01(\aR\acontext\x12\x1b\n" +
+	"\tdns_names\x18\x16 \x03(\rR\bdnsNames\x12\x16\n" +
+	"\x06varies\x18\x17 \x01(\rR\x06varies\x12\x1f\n" +
+	"\vsource_bits\x18\x18 \x01(\rR\n" +
+	"sourceBits\x12)\n" +
+	"\x10destination_bits\x18\x19 \x01(\rR\x0fdestinationBits\x12\x1d\n" +
+	"\n" +
+	"first_port\x18\x1a \x01(\rR\tfirstPort\x12\x1b\n" +
+	"\tlast_port\x18\x1b \x01(\rR\blastPort\"\xa2\x02\n" +
 	"\aRequest\x12\x1a\n" +
 	"\bprotocol\x18\x01 \x01(\rR\bprotocol\x12\x16\n" +
 	"\x06method\x18\x02 \x01(\rR\x06method\x12\x12\n" +
@@ -522,20 +710,22 @@ func file_flows_flowpb_flow_proto_rawDescGZIP() []byte {
 	return file_flows_flowpb_flow_proto_rawDescData
 }
 
-var file_flows_flowpb_flow_proto_msgTypes = make([]protoimpl.MessageInfo, 3)
+var file_flows_flowpb_flow_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
 var file_flows_flowpb_flow_proto_goTypes = []any{
 	(*Block)(nil),   // 0: varve.flow.v1.Block
-	(*Flow)(nil),    // 1: varve.flow.v1.Flow
-	(*Request)(nil), // 2: varve.flow.v1.Request
+	(*Piece)(nil),   // 1: varve.flow.v1.Piece
+	(*Flow)(nil),    // 2: varve.flow.v1.Flow
+	(*Request)(nil), // 3: varve.flow.v1.Request
 }
 var file_flows_flowpb_flow_proto_depIdxs = []int32{
-	1, // 0: varve.flow.v1.Block.flows:type_name -> varve.flow.v1.Flow
-	2, // 1: varve.flow.v1.Flow.request:type_name -> varve.flow.v1.Request
-	2, // [2:2] is the sub-list for method output_type
-	2, // [2:2] is the sub-list for method input_type
-	2, // [2:2] is the sub-list for extension type_name
-	2, // [2:2] is the sub-list for extension extendee
-	0, // [0:2] is the sub-list for field type_name
+	2, // 0: varve.flow.v1.Block.flows:type_name -> varve.flow.v1.Flow
+	1, // 1: varve.flow.v1.Block.pieces:type_name -> varve.flow.v1.Piece
+	3, // 2: varve.flow.v1.Flow.request:type_name -> varve.flow.v1.Request
+	3, // [3:3] is the sub-list for method output_type
+	3, // [3:3] is the sub-list for method input_type
+	3, // [3:3] is the sub-list for extension type_name
+	3, // [3:3] is the sub-list for extension extendee
+	0, // [0:3] is the sub-list for field type_name
 }
 
 func init() { file_flows_flowpb_flow_proto_init() }
@@ -549,7 +739,7 @@ func file_flows_flowpb_flow_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_flows_flowpb_flow_proto_rawDesc), len(file_flows_flowpb_flow_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   3,
+			NumMessages:   4,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

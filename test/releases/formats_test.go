@@ -21,6 +21,7 @@ Then add what remains to "harmless" in formats_test.go, with the reason. Never e
 
 // harmless has the differences from the last release that do not keep it from taking over, each with the reason.
 var harmless = map[string]string{
+	"internal/owned: word summary":         "the release never opens summaries, and each one names its details",
 	"unknown file: upgrade.json":           "the release never opens it",
 	"unknown file: log/snapshots/permTest": "the release creates and removes it at each start",
 	"internal/owned: word apiservers":      "the release never opens apiservers.json",

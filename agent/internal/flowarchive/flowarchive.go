@@ -45,20 +45,20 @@ func New(c Config) *Part {
 	p := &Part{cfg: c, Store: voters{c.Peers}}
 	if c.Writer != nil {
 		p.folder = c.Writer.Archive.Flows()
-		p.folder.MaxAge, p.folder.Changed, p.folder.Admit = c.MaxAge, policyChanged(c.Log), c.Writer.Admitted
+		p.folder.MaxAge, p.folder.Changed, p.folder.Admit = c.MaxAge, PolicyChanged(c.Log), c.Writer.Admitted
 		p.Store = p.folder
 	}
 	if c.Record != nil {
 		p.sender = &archive.FlowSender{
-			Store: p.Store, Node: c.Node, Record: c.Record, Recorded: c.Recorded, Changed: policyChanged(c.Log), Nodes: p.members,
+			Store: p.Store, Node: c.Node, Record: c.Record, Recorded: c.Recorded, Changed: PolicyChanged(c.Log), Nodes: p.members,
 			Interval: c.Interval, MaxAge: c.MaxAge, Logger: c.Logger,
 		}
 	}
 	return p
 }
 
-// policyChanged looks for changes in a log. What it cannot read may have one.
-func policyChanged(l traffic.Records) flows.PolicyChanged {
+// PolicyChanged looks for changes in a log. What it cannot read may have one.
+func PolicyChanged(l traffic.Records) flows.PolicyChanged {
 	changes := &traffic.Changes{Log: l}
 	return func(after, upTo log.Revision) bool {
 		found, err := changes.Between(context.Background(), after+1, upTo)

@@ -15,6 +15,7 @@ import (
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/flows/explain"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/feature/flowcontext"
 	"github.com/varve-net/varve/projections"
 )
 
@@ -43,6 +44,7 @@ type Events struct {
 	monitor
 	cfg       Config
 	explainer *explain.Explainer
+	contexts  *flowcontext.Tracker
 	late      late
 	probes    probes
 	counter   atomic.Pointer[func(*explain.Event, flows.Flow)]
@@ -54,6 +56,7 @@ func New(c Config) *Events {
 		monitor:   monitor{listeners: map[*listener]struct{}{}},
 		cfg:       c,
 		explainer: explain.New(c.Node, c.InForce),
+		contexts:  flowcontext.New(c.Node),
 		probes:    probes{newest: c.Newest},
 	}
 }
@@ -101,11 +104,16 @@ func (x *Events) dispatch(e *explain.Event, holder int) {
 // count passes a flow to the record and to the metrics.
 func (x *Events) count(e *explain.Event, f *flows.Flow, holder int) {
 	if x.cfg.Recorded != nil {
-		x.cfg.Recorded.Observe(*f, holder)
+		x.record(e, f, holder)
 	}
 	if count := x.counter.Load(); count != nil {
 		(*count)(e, *f)
 	}
+}
+
+func (x *Events) record(e *explain.Event, f *flows.Flow, holder int) {
+	x.contexts.Describe(f, e.View, e.Source.Endpoint, e.Dest.Endpoint)
+	x.cfg.Recorded.Observe(*f, holder)
 }
 
 // counts reports whether anybody takes flows.

@@ -93,7 +93,7 @@ func (r *requests) request(e *l7.Entry) {
 		r.dispatch(&kept, holderOf(&kept))
 	} else if r.cfg.Recorded != nil && !r.probes.has(explained) {
 		if f, ok := explained.Flow(); ok {
-			r.cfg.Recorded.Observe(f, holderOf(explained))
+			r.record(explained, &f, holderOf(explained))
 		}
 	}
 }
