@@ -3563,7 +3563,7 @@ const file_api_varve_v1_cluster_proto_rawDesc = "" +
 	"\rFinishUpgrade\x12\x1e.varve.v1.FinishUpgradeRequest\x1a\x1f.varve.v1.FinishUpgradeResponse\x12C\n" +
 	"\aCompare\x12\x18.varve.v1.CompareRequest\x1a\x19.varve.v1.CompareResponse\"\x03\x90\x02\x012D\n" +
 	"\vJoinService\x125\n" +
-	"\x04Join\x12\x15.varve.v1.JoinRequest\x1a\x16.varve.v1.JoinResponse2\xc9\x06\n" +
+	"\x04Join\x12\x15.varve.v1.JoinRequest\x1a\x16.varve.v1.JoinResponse2\x9b\a\n" +
 	"\vPeerService\x12;\n" +
 	"\x06Commit\x12\x17.varve.v1.CommitRequest\x1a\x18.varve.v1.CommitResponse\x12;\n" +
 	"\x06Report\x12\x17.varve.v1.ReportRequest\x1a\x18.varve.v1.ReportResponse\x12C\n" +
@@ -3571,7 +3571,8 @@ const file_api_varve_v1_cluster_proto_rawDesc = "" +
 	"\aStateAt\x12\x18.varve.v1.StateAtRequest\x1a\x19.varve.v1.StateAtResponse\"\x03\x90\x02\x01\x12M\n" +
 	"\fArchiveFlows\x12\x1d.varve.v1.ArchiveFlowsRequest\x1a\x1e.varve.v1.ArchiveFlowsResponse\x12a\n" +
 	"\x11ListArchivedFlows\x12\".varve.v1.ListArchivedFlowsRequest\x1a#.varve.v1.ListArchivedFlowsResponse\"\x03\x90\x02\x01\x12^\n" +
-	"\x10GetArchivedFlows\x12!.varve.v1.GetArchivedFlowsRequest\x1a\".varve.v1.GetArchivedFlowsResponse\"\x03\x90\x02\x01\x12G\n" +
+	"\x10GetArchivedFlows\x12!.varve.v1.GetArchivedFlowsRequest\x1a\".varve.v1.GetArchivedFlowsResponse\"\x03\x90\x02\x01\x12P\n" +
+	"\rSendLastFlows\x12\x1e.varve.v1.SendLastFlowsRequest\x1a\x1f.varve.v1.SendLastFlowsResponse\x12G\n" +
 	"\n" +
 	"Announcing\x12\x1b.varve.v1.AnnouncingRequest\x1a\x1c.varve.v1.AnnouncingResponse\x12M\n" +
 	"\fProbeMachine\x12\x1d.varve.v1.ProbeMachineRequest\x1a\x1e.varve.v1.ProbeMachineResponse\x12L\n" +
@@ -3655,9 +3656,11 @@ var file_api_varve_v1_cluster_proto_goTypes = []any{
 	(*ArchiveFlowsRequest)(nil),       // 59: varve.v1.ArchiveFlowsRequest
 	(*ListArchivedFlowsRequest)(nil),  // 60: varve.v1.ListArchivedFlowsRequest
 	(*GetArchivedFlowsRequest)(nil),   // 61: varve.v1.GetArchivedFlowsRequest
-	(*ArchiveFlowsResponse)(nil),      // 62: varve.v1.ArchiveFlowsResponse
-	(*ListArchivedFlowsResponse)(nil), // 63: varve.v1.ListArchivedFlowsResponse
-	(*GetArchivedFlowsResponse)(nil),  // 64: varve.v1.GetArchivedFlowsResponse
+	(*SendLastFlowsRequest)(nil),      // 62: varve.v1.SendLastFlowsRequest
+	(*ArchiveFlowsResponse)(nil),      // 63: varve.v1.ArchiveFlowsResponse
+	(*ListArchivedFlowsResponse)(nil), // 64: varve.v1.ListArchivedFlowsResponse
+	(*GetArchivedFlowsResponse)(nil),  // 65: varve.v1.GetArchivedFlowsResponse
+	(*SendLastFlowsResponse)(nil),     // 66: varve.v1.SendLastFlowsResponse
 }
 var file_api_varve_v1_cluster_proto_depIdxs = []int32{
 	53, // 0: varve.v1.UpgradeResponse.other_versions:type_name -> varve.v1.UpgradeResponse.OtherVersionsEntry
@@ -3697,37 +3700,39 @@ var file_api_varve_v1_cluster_proto_depIdxs = []int32{
 	59, // 34: varve.v1.PeerService.ArchiveFlows:input_type -> varve.v1.ArchiveFlowsRequest
 	60, // 35: varve.v1.PeerService.ListArchivedFlows:input_type -> varve.v1.ListArchivedFlowsRequest
 	61, // 36: varve.v1.PeerService.GetArchivedFlows:input_type -> varve.v1.GetArchivedFlowsRequest
-	38, // 37: varve.v1.PeerService.Announcing:input_type -> varve.v1.AnnouncingRequest
-	42, // 38: varve.v1.PeerService.ProbeMachine:input_type -> varve.v1.ProbeMachineRequest
-	40, // 39: varve.v1.PeerService.PlanSpread:input_type -> varve.v1.PlanSpreadRequest
-	36, // 40: varve.v1.PeerService.ShareCA:input_type -> varve.v1.ShareCARequest
-	15, // 41: varve.v1.ClusterService.Status:output_type -> varve.v1.ClusterStatusResponse
-	19, // 42: varve.v1.ClusterService.CreateToken:output_type -> varve.v1.CreateTokenResponse
-	21, // 43: varve.v1.ClusterService.ListTokens:output_type -> varve.v1.ListTokensResponse
-	24, // 44: varve.v1.ClusterService.RevokeToken:output_type -> varve.v1.RevokeTokenResponse
-	26, // 45: varve.v1.ClusterService.RemoveNode:output_type -> varve.v1.RemoveNodeResponse
-	28, // 46: varve.v1.ClusterService.AddNodeRange:output_type -> varve.v1.AddNodeRangeResponse
-	10, // 47: varve.v1.ClusterService.HandOver:output_type -> varve.v1.HandOverResponse
-	12, // 48: varve.v1.ClusterService.SpreadAddresses:output_type -> varve.v1.SpreadAddressesResponse
-	5,  // 49: varve.v1.ClusterService.RotateCA:output_type -> varve.v1.RotateCAResponse
-	7,  // 50: varve.v1.ClusterService.RetireCA:output_type -> varve.v1.RetireCAResponse
-	1,  // 51: varve.v1.ClusterService.Upgrade:output_type -> varve.v1.UpgradeResponse
-	3,  // 52: varve.v1.ClusterService.FinishUpgrade:output_type -> varve.v1.FinishUpgradeResponse
-	30, // 53: varve.v1.ClusterService.Compare:output_type -> varve.v1.CompareResponse
-	33, // 54: varve.v1.JoinService.Join:output_type -> varve.v1.JoinResponse
-	45, // 55: varve.v1.PeerService.Commit:output_type -> varve.v1.CommitResponse
-	47, // 56: varve.v1.PeerService.Report:output_type -> varve.v1.ReportResponse
-	50, // 57: varve.v1.PeerService.InForce:output_type -> varve.v1.InForceResponse
-	52, // 58: varve.v1.PeerService.StateAt:output_type -> varve.v1.StateAtResponse
-	62, // 59: varve.v1.PeerService.ArchiveFlows:output_type -> varve.v1.ArchiveFlowsResponse
-	63, // 60: varve.v1.PeerService.ListArchivedFlows:output_type -> varve.v1.ListArchivedFlowsResponse
-	64, // 61: varve.v1.PeerService.GetArchivedFlows:output_type -> varve.v1.GetArchivedFlowsResponse
-	39, // 62: varve.v1.PeerService.Announcing:output_type -> varve.v1.AnnouncingResponse
-	43, // 63: varve.v1.PeerService.ProbeMachine:output_type -> varve.v1.ProbeMachineResponse
-	41, // 64: varve.v1.PeerService.PlanSpread:output_type -> varve.v1.PlanSpreadResponse
-	37, // 65: varve.v1.PeerService.ShareCA:output_type -> varve.v1.ShareCAResponse
-	41, // [41:66] is the sub-list for method output_type
-	16, // [16:41] is the sub-list for method input_type
+	62, // 37: varve.v1.PeerService.SendLastFlows:input_type -> varve.v1.SendLastFlowsRequest
+	38, // 38: varve.v1.PeerService.Announcing:input_type -> varve.v1.AnnouncingRequest
+	42, // 39: varve.v1.PeerService.ProbeMachine:input_type -> varve.v1.ProbeMachineRequest
+	40, // 40: varve.v1.PeerService.PlanSpread:input_type -> varve.v1.PlanSpreadRequest
+	36, // 41: varve.v1.PeerService.ShareCA:input_type -> varve.v1.ShareCARequest
+	15, // 42: varve.v1.ClusterService.Status:output_type -> varve.v1.ClusterStatusResponse
+	19, // 43: varve.v1.ClusterService.CreateToken:output_type -> varve.v1.CreateTokenResponse
+	21, // 44: varve.v1.ClusterService.ListTokens:output_type -> varve.v1.ListTokensResponse
+	24, // 45: varve.v1.ClusterService.RevokeToken:output_type -> varve.v1.RevokeTokenResponse
+	26, // 46: varve.v1.ClusterService.RemoveNode:output_type -> varve.v1.RemoveNodeResponse
+	28, // 47: varve.v1.ClusterService.AddNodeRange:output_type -> varve.v1.AddNodeRangeResponse
+	10, // 48: varve.v1.ClusterService.HandOver:output_type -> varve.v1.HandOverResponse
+	12, // 49: varve.v1.ClusterService.SpreadAddresses:output_type -> varve.v1.SpreadAddressesResponse
+	5,  // 50: varve.v1.ClusterService.RotateCA:output_type -> varve.v1.RotateCAResponse
+	7,  // 51: varve.v1.ClusterService.RetireCA:output_type -> varve.v1.RetireCAResponse
+	1,  // 52: varve.v1.ClusterService.Upgrade:output_type -> varve.v1.UpgradeResponse
+	3,  // 53: varve.v1.ClusterService.FinishUpgrade:output_type -> varve.v1.FinishUpgradeResponse
+	30, // 54: varve.v1.ClusterService.Compare:output_type -> varve.v1.CompareResponse
+	33, // 55: varve.v1.JoinService.Join:output_type -> varve.v1.JoinResponse
+	45, // 56: varve.v1.PeerService.Commit:output_type -> varve.v1.CommitResponse
+	47, // 57: varve.v1.PeerService.Report:output_type -> varve.v1.ReportResponse
+	50, // 58: varve.v1.PeerService.InForce:output_type -> varve.v1.InForceResponse
+	52, // 59: varve.v1.PeerService.StateAt:output_type -> varve.v1.StateAtResponse
+	63, // 60: varve.v1.PeerService.ArchiveFlows:output_type -> varve.v1.ArchiveFlowsResponse
+	64, // 61: varve.v1.PeerService.ListArchivedFlows:output_type -> varve.v1.ListArchivedFlowsResponse
+	65, // 62: varve.v1.PeerService.GetArchivedFlows:output_type -> varve.v1.GetArchivedFlowsResponse
+	66, // 63: varve.v1.PeerService.SendLastFlows:output_type -> varve.v1.SendLastFlowsResponse
+	39, // 64: varve.v1.PeerService.Announcing:output_type -> varve.v1.AnnouncingResponse
+	43, // 65: varve.v1.PeerService.ProbeMachine:output_type -> varve.v1.ProbeMachineResponse
+	41, // 66: varve.v1.PeerService.PlanSpread:output_type -> varve.v1.PlanSpreadResponse
+	37, // 67: varve.v1.PeerService.ShareCA:output_type -> varve.v1.ShareCAResponse
+	42, // [42:68] is the sub-list for method output_type
+	16, // [16:42] is the sub-list for method input_type
 	16, // [16:16] is the sub-list for extension type_name
 	16, // [16:16] is the sub-list for extension extendee
 	0,  // [0:16] is the sub-list for field type_name

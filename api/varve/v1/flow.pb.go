@@ -724,7 +724,11 @@ type Flow struct {
 	Dns *FlowQuestion `protobuf:"bytes,18,opt,name=dns,proto3" json:"dns,omitempty"`
 	// Policy has dropped later packets of a TCP or SCTP connection that has no conntrack entry. They may be replies, and
 	// then destination is the client.
-	Untracked     bool `protobuf:"varint,19,opt,name=untracked,proto3" json:"untracked,omitempty"`
+	Untracked bool `protobuf:"varint,19,opt,name=untracked,proto3" json:"untracked,omitempty"`
+	// What differs among the flows of a summary's row: "source", "destination", "port", "path", "host" or "names".
+	// A path or a host that differs has "*" in the place of the difference. Empty: all fields are true of each flow.
+	Varies        []string `protobuf:"bytes,20,rep,name=varies,proto3" json:"varies,omitempty"`
+	LastPort      uint32   `protobuf:"varint,21,opt,name=last_port,json=lastPort,proto3" json:"last_port,omitempty"` // if the port varies: the highest one, and port is the lowest
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -892,6 +896,20 @@ func (x *Flow) GetUntracked() bool {
 	return false
 }
 
+func (x *Flow) GetVaries() []string {
+	if x != nil {
+		return x.Varies
+	}
+	return nil
+}
+
+func (x *Flow) GetLastPort() uint32 {
+	if x != nil {
+		return x.LastPort
+	}
+	return 0
+}
+
 // FlowQuestion is a DNS question with its result. Show it as "dns A api.example.com: NXDOMAIN".
 type FlowQuestion struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -979,11 +997,14 @@ func (x *FlowQuestion) GetLatencyNs() int64 {
 }
 
 type FlowParty struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Address       string                 `protobuf:"bytes,1,opt,name=address,proto3" json:"address,omitempty"`
-	Pod           string                 `protobuf:"bytes,2,opt,name=pod,proto3" json:"pod,omitempty"` // "namespace/name" of the endpoint that had the address at that time
-	Identity      uint32                 `protobuf:"varint,3,opt,name=identity,proto3" json:"identity,omitempty"`
-	MapName       string                 `protobuf:"bytes,4,opt,name=map_name,json=mapName,proto3" json:"map_name,omitempty"` // its name in TrafficService.Map; only with FlowFilter.map
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Address  string                 `protobuf:"bytes,1,opt,name=address,proto3" json:"address,omitempty"`
+	Pod      string                 `protobuf:"bytes,2,opt,name=pod,proto3" json:"pod,omitempty"` // "namespace/name" of the endpoint that had the address at that time
+	Identity uint32                 `protobuf:"varint,3,opt,name=identity,proto3" json:"identity,omitempty"`
+	MapName  string                 `protobuf:"bytes,4,opt,name=map_name,json=mapName,proto3" json:"map_name,omitempty"` // its name in TrafficService.Map; only with FlowFilter.map
+	// If this end varies, address and pod are empty, and one of these is set.
+	Workload      string `protobuf:"bytes,5,opt,name=workload,proto3" json:"workload,omitempty"` // "namespace/name" of the pods' workload
+	Cidr          string `protobuf:"bytes,6,opt,name=cidr,proto3" json:"cidr,omitempty"`         // contains all addresses
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1046,6 +1067,20 @@ func (x *FlowParty) GetMapName() string {
 	return ""
 }
 
+func (x *FlowParty) GetWorkload() string {
+	if x != nil {
+		return x.Workload
+	}
+	return ""
+}
+
+func (x *FlowParty) GetCidr() string {
+	if x != nil {
+		return x.Cidr
+	}
+	return ""
+}
+
 // FlowGap is a time for which the record is incomplete. If lost, overflowed and damaged are not set, no agent
 // was running.
 type FlowGap struct {
@@ -1056,6 +1091,8 @@ type FlowGap struct {
 	Overflowed    uint64                 `protobuf:"varint,4,opt,name=overflowed,proto3" json:"overflowed,omitempty"` // events left out because there were too many different flows, or because the reader was too slow
 	Damaged       string                 `protobuf:"bytes,5,opt,name=damaged,proto3" json:"damaged,omitempty"`        // problem of a damaged file of the record
 	Node          string                 `protobuf:"bytes,6,opt,name=node,proto3" json:"node,omitempty"`              // only with all_nodes, outside a Coverage
+	Stopped       bool                   `protobuf:"varint,7,opt,name=stopped,proto3" json:"stopped,omitempty"`       // the agent had stopped cleanly, so nothing that it had recorded is lost
+	Gone          bool                   `protobuf:"varint,8,opt,name=gone,proto3" json:"gone,omitempty"`             // this gap is a reason for Coverage.flows_gone
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1132,6 +1169,20 @@ func (x *FlowGap) GetNode() string {
 	return ""
 }
 
+func (x *FlowGap) GetStopped() bool {
+	if x != nil {
+		return x.Stopped
+	}
+	return false
+}
+
+func (x *FlowGap) GetGone() bool {
+	if x != nil {
+		return x.Gone
+	}
+	return false
+}
+
 // Coverage says on which flow records an answer about the cluster rests.
 type Coverage struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
@@ -1139,7 +1190,9 @@ type Coverage struct {
 	ToUnixNs   int64                  `protobuf:"varint,2,opt,name=to_unix_ns,json=toUnixNs,proto3" json:"to_unix_ns,omitempty"`
 	Nodes      []*NodeCoverage        `protobuf:"bytes,3,rep,name=nodes,proto3" json:"nodes,omitempty"` // sorted by name
 	// Some node has given no answer. Then the answer may lack what only that node has seen.
-	Incomplete    bool `protobuf:"varint,4,opt,name=incomplete,proto3" json:"incomplete,omitempty"`
+	Incomplete bool `protobuf:"varint,4,opt,name=incomplete,proto3" json:"incomplete,omitempty"`
+	// The period has flows that no record has any more. Only replays, suggestions and unused rules set it.
+	FlowsGone     bool `protobuf:"varint,5,opt,name=flows_gone,json=flowsGone,proto3" json:"flows_gone,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1202,16 +1255,26 @@ func (x *Coverage) GetIncomplete() bool {
 	return false
 }
 
+func (x *Coverage) GetFlowsGone() bool {
+	if x != nil {
+		return x.FlowsGone
+	}
+	return false
+}
+
 // NodeCoverage is one node's part of a Coverage.
 type NodeCoverage struct {
-	state              protoimpl.MessageState `protogen:"open.v1"`
-	Node               string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
-	Problem            string                 `protobuf:"bytes,2,opt,name=problem,proto3" json:"problem,omitempty"`                                                      // why the node has given no answer; empty: it has, or it has left the cluster
-	Archived           bool                   `protobuf:"varint,3,opt,name=archived,proto3" json:"archived,omitempty"`                                                   // its flows come from the archive
-	RecordedFromUnixNs int64                  `protobuf:"varint,4,opt,name=recorded_from_unix_ns,json=recordedFromUnixNs,proto3" json:"recorded_from_unix_ns,omitempty"` // when its record begins; 0: it has none
-	Gaps               []*FlowGap             `protobuf:"bytes,5,rep,name=gaps,proto3" json:"gaps,omitempty"`                                                            // what is missing in its record during the period
-	unknownFields      protoimpl.UnknownFields
-	sizeCache          protoimpl.SizeCache
+	state                protoimpl.MessageState `protogen:"open.v1"`
+	Node                 string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
+	Problem              string                 `protobuf:"bytes,2,opt,name=problem,proto3" json:"problem,omitempty"`                                                            // why the node has given no answer; empty: it has, or it has left the cluster
+	Archived             bool                   `protobuf:"varint,3,opt,name=archived,proto3" json:"archived,omitempty"`                                                         // its flows come from the archive, or from the voters' copies
+	RecordedFromUnixNs   int64                  `protobuf:"varint,4,opt,name=recorded_from_unix_ns,json=recordedFromUnixNs,proto3" json:"recorded_from_unix_ns,omitempty"`       // when its record begins; 0: it has none
+	Gaps                 []*FlowGap             `protobuf:"bytes,5,rep,name=gaps,proto3" json:"gaps,omitempty"`                                                                  // what is missing in its record during the period
+	SummariesUntilUnixNs int64                  `protobuf:"varint,6,opt,name=summaries_until_unix_ns,json=summariesUntilUnixNs,proto3" json:"summaries_until_unix_ns,omitempty"` // before this time only summaries exist; 0: the period has all details
+	Copied               bool                   `protobuf:"varint,7,opt,name=copied,proto3" json:"copied,omitempty"`                                                             // with archived: its flows come from the voters' copies
+	ReportsStops         bool                   `protobuf:"varint,8,opt,name=reports_stops,json=reportsStops,proto3" json:"reports_stops,omitempty"`                             // its agent is new enough to set FlowGap.stopped
+	unknownFields        protoimpl.UnknownFields
+	sizeCache            protoimpl.SizeCache
 }
 
 func (x *NodeCoverage) Reset() {
@@ -1279,6 +1342,88 @@ func (x *NodeCoverage) GetGaps() []*FlowGap {
 	return nil
 }
 
+func (x *NodeCoverage) GetSummariesUntilUnixNs() int64 {
+	if x != nil {
+		return x.SummariesUntilUnixNs
+	}
+	return 0
+}
+
+func (x *NodeCoverage) GetCopied() bool {
+	if x != nil {
+		return x.Copied
+	}
+	return false
+}
+
+func (x *NodeCoverage) GetReportsStops() bool {
+	if x != nil {
+		return x.ReportsStops
+	}
+	return false
+}
+
+// FlowProgress says how far the nodes have read their records.
+type FlowProgress struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	NodesDone     uint32                 `protobuf:"varint,1,opt,name=nodes_done,json=nodesDone,proto3" json:"nodes_done,omitempty"`
+	Nodes         uint32                 `protobuf:"varint,2,opt,name=nodes,proto3" json:"nodes,omitempty"`
+	FlowsRead     uint64                 `protobuf:"varint,3,opt,name=flows_read,json=flowsRead,proto3" json:"flows_read,omitempty"` // by the node that was asked
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FlowProgress) Reset() {
+	*x = FlowProgress{}
+	mi := &file_api_varve_v1_flow_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FlowProgress) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FlowProgress) ProtoMessage() {}
+
+func (x *FlowProgress) ProtoReflect() protoreflect.Message {
+	mi := &file_api_varve_v1_flow_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FlowProgress.ProtoReflect.Descriptor instead.
+func (*FlowProgress) Descriptor() ([]byte, []int) {
+	return file_api_varve_v1_flow_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *FlowProgress) GetNodesDone() uint32 {
+	if x != nil {
+		return x.NodesDone
+	}
+	return 0
+}
+
+func (x *FlowProgress) GetNodes() uint32 {
+	if x != nil {
+		return x.Nodes
+	}
+	return 0
+}
+
+func (x *FlowProgress) GetFlowsRead() uint64 {
+	if x != nil {
+		return x.FlowsRead
+	}
+	return 0
+}
+
 var File_api_varve_v1_flow_proto protoreflect.FileDescriptor
 
 const file_api_varve_v1_flow_proto_rawDesc = "" +
@@ -1341,7 +1486,7 @@ const file_api_varve_v1_flow_proto_rawDesc = "" +
 	"\x03gap\x18\x02 \x01(\v2\x11.varve.v1.FlowGapH\x00R\x03gap\x120\n" +
 	"\bcoverage\x18\x03 \x01(\v2\x12.varve.v1.CoverageH\x00R\bcoverageB\n" +
 	"\n" +
-	"\bresponse\"\xec\x04\n" +
+	"\bresponse\"\xa1\x05\n" +
 	"\x04Flow\x12\"\n" +
 	"\rfirst_unix_ns\x18\x01 \x01(\x03R\vfirstUnixNs\x12 \n" +
 	"\flast_unix_ns\x18\x02 \x01(\x03R\n" +
@@ -1364,7 +1509,9 @@ const file_api_varve_v1_flow_proto_rawDesc = "" +
 	"\bservices\x18\x10 \x03(\tR\bservices\x12/\n" +
 	"\arequest\x18\x11 \x01(\v2\x15.varve.v1.HTTPRequestR\arequest\x12(\n" +
 	"\x03dns\x18\x12 \x01(\v2\x16.varve.v1.FlowQuestionR\x03dns\x12\x1c\n" +
-	"\tuntracked\x18\x13 \x01(\bR\tuntracked\"\x99\x01\n" +
+	"\tuntracked\x18\x13 \x01(\bR\tuntracked\x12\x16\n" +
+	"\x06varies\x18\x14 \x03(\tR\x06varies\x12\x1b\n" +
+	"\tlast_port\x18\x15 \x01(\rR\blastPort\"\x99\x01\n" +
 	"\fFlowQuestion\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\tR\x04type\x12\x14\n" +
@@ -1372,12 +1519,14 @@ const file_api_varve_v1_flow_proto_rawDesc = "" +
 	"\x04rule\x18\x04 \x01(\tR\x04rule\x12\x18\n" +
 	"\aproblem\x18\x05 \x01(\tR\aproblem\x12\x1d\n" +
 	"\n" +
-	"latency_ns\x18\x06 \x01(\x03R\tlatencyNs\"n\n" +
+	"latency_ns\x18\x06 \x01(\x03R\tlatencyNs\"\x9e\x01\n" +
 	"\tFlowParty\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x10\n" +
 	"\x03pod\x18\x02 \x01(\tR\x03pod\x12\x1a\n" +
 	"\bidentity\x18\x03 \x01(\rR\bidentity\x12\x19\n" +
-	"\bmap_name\x18\x04 \x01(\tR\amapName\"\xab\x01\n" +
+	"\bmap_name\x18\x04 \x01(\tR\amapName\x12\x1a\n" +
+	"\bworkload\x18\x05 \x01(\tR\bworkload\x12\x12\n" +
+	"\x04cidr\x18\x06 \x01(\tR\x04cidr\"\xd9\x01\n" +
 	"\aFlowGap\x12 \n" +
 	"\ffrom_unix_ns\x18\x01 \x01(\x03R\n" +
 	"fromUnixNs\x12\x1c\n" +
@@ -1388,7 +1537,9 @@ const file_api_varve_v1_flow_proto_rawDesc = "" +
 	"overflowed\x18\x04 \x01(\x04R\n" +
 	"overflowed\x12\x18\n" +
 	"\adamaged\x18\x05 \x01(\tR\adamaged\x12\x12\n" +
-	"\x04node\x18\x06 \x01(\tR\x04node\"\x98\x01\n" +
+	"\x04node\x18\x06 \x01(\tR\x04node\x12\x18\n" +
+	"\astopped\x18\a \x01(\bR\astopped\x12\x12\n" +
+	"\x04gone\x18\b \x01(\bR\x04gone\"\xb7\x01\n" +
 	"\bCoverage\x12 \n" +
 	"\ffrom_unix_ns\x18\x01 \x01(\x03R\n" +
 	"fromUnixNs\x12\x1c\n" +
@@ -1397,13 +1548,24 @@ const file_api_varve_v1_flow_proto_rawDesc = "" +
 	"\x05nodes\x18\x03 \x03(\v2\x16.varve.v1.NodeCoverageR\x05nodes\x12\x1e\n" +
 	"\n" +
 	"incomplete\x18\x04 \x01(\bR\n" +
-	"incomplete\"\xb2\x01\n" +
+	"incomplete\x12\x1d\n" +
+	"\n" +
+	"flows_gone\x18\x05 \x01(\bR\tflowsGone\"\xa6\x02\n" +
 	"\fNodeCoverage\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x18\n" +
 	"\aproblem\x18\x02 \x01(\tR\aproblem\x12\x1a\n" +
 	"\barchived\x18\x03 \x01(\bR\barchived\x121\n" +
 	"\x15recorded_from_unix_ns\x18\x04 \x01(\x03R\x12recordedFromUnixNs\x12%\n" +
-	"\x04gaps\x18\x05 \x03(\v2\x11.varve.v1.FlowGapR\x04gaps2\xd5\x02\n" +
+	"\x04gaps\x18\x05 \x03(\v2\x11.varve.v1.FlowGapR\x04gaps\x125\n" +
+	"\x17summaries_until_unix_ns\x18\x06 \x01(\x03R\x14summariesUntilUnixNs\x12\x16\n" +
+	"\x06copied\x18\a \x01(\bR\x06copied\x12#\n" +
+	"\rreports_stops\x18\b \x01(\bR\freportsStops\"b\n" +
+	"\fFlowProgress\x12\x1d\n" +
+	"\n" +
+	"nodes_done\x18\x01 \x01(\rR\tnodesDone\x12\x14\n" +
+	"\x05nodes\x18\x02 \x01(\rR\x05nodes\x12\x1d\n" +
+	"\n" +
+	"flows_read\x18\x03 \x01(\x04R\tflowsRead2\xd5\x02\n" +
 	"\vFlowService\x12E\n" +
 	"\aObserve\x12\x18.varve.v1.ObserveRequest\x1a\x19.varve.v1.ObserveResponse\"\x03\x90\x02\x010\x01\x12D\n" +
 	"\x06Export\x12\x1c.varve.v1.ExportFlowsRequest\x1a\x15.varve.v1.ExportChunk\"\x03\x90\x02\x010\x01\x12Z\n" +
@@ -1422,7 +1584,7 @@ func file_api_varve_v1_flow_proto_rawDescGZIP() []byte {
 	return file_api_varve_v1_flow_proto_rawDescData
 }
 
-var file_api_varve_v1_flow_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
+var file_api_varve_v1_flow_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
 var file_api_varve_v1_flow_proto_goTypes = []any{
 	(*ReadAllRequestsResponse)(nil),  // 0: varve.v1.ReadAllRequestsResponse
 	(*ReadAllQuestionsResponse)(nil), // 1: varve.v1.ReadAllQuestionsResponse
@@ -1437,16 +1599,17 @@ var file_api_varve_v1_flow_proto_goTypes = []any{
 	(*FlowGap)(nil),                  // 10: varve.v1.FlowGap
 	(*Coverage)(nil),                 // 11: varve.v1.Coverage
 	(*NodeCoverage)(nil),             // 12: varve.v1.NodeCoverage
-	(*HTTPRequest)(nil),              // 13: varve.v1.HTTPRequest
-	(*Question)(nil),                 // 14: varve.v1.Question
-	(*ReadRequestsRequest)(nil),      // 15: varve.v1.ReadRequestsRequest
-	(*ReadQuestionsRequest)(nil),     // 16: varve.v1.ReadQuestionsRequest
-	(*ExportChunk)(nil),              // 17: varve.v1.ExportChunk
+	(*FlowProgress)(nil),             // 13: varve.v1.FlowProgress
+	(*HTTPRequest)(nil),              // 14: varve.v1.HTTPRequest
+	(*Question)(nil),                 // 15: varve.v1.Question
+	(*ReadRequestsRequest)(nil),      // 16: varve.v1.ReadRequestsRequest
+	(*ReadQuestionsRequest)(nil),     // 17: varve.v1.ReadQuestionsRequest
+	(*ExportChunk)(nil),              // 18: varve.v1.ExportChunk
 }
 var file_api_varve_v1_flow_proto_depIdxs = []int32{
-	13, // 0: varve.v1.ReadAllRequestsResponse.request:type_name -> varve.v1.HTTPRequest
+	14, // 0: varve.v1.ReadAllRequestsResponse.request:type_name -> varve.v1.HTTPRequest
 	11, // 1: varve.v1.ReadAllRequestsResponse.coverage:type_name -> varve.v1.Coverage
-	14, // 2: varve.v1.ReadAllQuestionsResponse.question:type_name -> varve.v1.Question
+	15, // 2: varve.v1.ReadAllQuestionsResponse.question:type_name -> varve.v1.Question
 	11, // 3: varve.v1.ReadAllQuestionsResponse.coverage:type_name -> varve.v1.Coverage
 	4,  // 4: varve.v1.ObserveRequest.filter:type_name -> varve.v1.FlowFilter
 	5,  // 5: varve.v1.FlowFilter.map:type_name -> varve.v1.MapFilter
@@ -1455,16 +1618,16 @@ var file_api_varve_v1_flow_proto_depIdxs = []int32{
 	11, // 8: varve.v1.ObserveResponse.coverage:type_name -> varve.v1.Coverage
 	9,  // 9: varve.v1.Flow.source:type_name -> varve.v1.FlowParty
 	9,  // 10: varve.v1.Flow.destination:type_name -> varve.v1.FlowParty
-	13, // 11: varve.v1.Flow.request:type_name -> varve.v1.HTTPRequest
+	14, // 11: varve.v1.Flow.request:type_name -> varve.v1.HTTPRequest
 	8,  // 12: varve.v1.Flow.dns:type_name -> varve.v1.FlowQuestion
 	12, // 13: varve.v1.Coverage.nodes:type_name -> varve.v1.NodeCoverage
 	10, // 14: varve.v1.NodeCoverage.gaps:type_name -> varve.v1.FlowGap
 	3,  // 15: varve.v1.FlowService.Observe:input_type -> varve.v1.ObserveRequest
 	2,  // 16: varve.v1.FlowService.Export:input_type -> varve.v1.ExportFlowsRequest
-	15, // 17: varve.v1.FlowService.ReadAllRequests:input_type -> varve.v1.ReadRequestsRequest
-	16, // 18: varve.v1.FlowService.ReadAllQuestions:input_type -> varve.v1.ReadQuestionsRequest
+	16, // 17: varve.v1.FlowService.ReadAllRequests:input_type -> varve.v1.ReadRequestsRequest
+	17, // 18: varve.v1.FlowService.ReadAllQuestions:input_type -> varve.v1.ReadQuestionsRequest
 	6,  // 19: varve.v1.FlowService.Observe:output_type -> varve.v1.ObserveResponse
-	17, // 20: varve.v1.FlowService.Export:output_type -> varve.v1.ExportChunk
+	18, // 20: varve.v1.FlowService.Export:output_type -> varve.v1.ExportChunk
 	0,  // 21: varve.v1.FlowService.ReadAllRequests:output_type -> varve.v1.ReadAllRequestsResponse
 	1,  // 22: varve.v1.FlowService.ReadAllQuestions:output_type -> varve.v1.ReadAllQuestionsResponse
 	19, // [19:23] is the sub-list for method output_type
@@ -1501,7 +1664,7 @@ func file_api_varve_v1_flow_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_api_varve_v1_flow_proto_rawDesc), len(file_api_varve_v1_flow_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   13,
+			NumMessages:   14,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -26,7 +26,10 @@ const (
 type ArchiveFlowsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// An encoded summary. It is ignored if it is empty, or begins before the end of what the archive has.
-	Summary       []byte `protobuf:"bytes,1,opt,name=summary,proto3" json:"summary,omitempty"`
+	Summary []byte `protobuf:"bytes,1,opt,name=summary,proto3" json:"summary,omitempty"`
+	Copies  bool   `protobuf:"varint,2,opt,name=copies,proto3" json:"copies,omitempty"` // the call is about the voter's own copies, which it keeps if there is no archive for flows
+	// With copies: the end of the caller's previous summary. A voter that cannot get that one ignores this one.
+	AfterUnixNs   int64 `protobuf:"varint,3,opt,name=after_unix_ns,json=afterUnixNs,proto3" json:"after_unix_ns,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -66,6 +69,20 @@ func (x *ArchiveFlowsRequest) GetSummary() []byte {
 		return x.Summary
 	}
 	return nil
+}
+
+func (x *ArchiveFlowsRequest) GetCopies() bool {
+	if x != nil {
+		return x.Copies
+	}
+	return false
+}
+
+func (x *ArchiveFlowsRequest) GetAfterUnixNs() int64 {
+	if x != nil {
+		return x.AfterUnixNs
+	}
+	return 0
 }
 
 type ArchiveFlowsResponse struct {
@@ -122,7 +139,8 @@ func (x *ArchiveFlowsResponse) GetEndUnixNs() int64 {
 
 type ListArchivedFlowsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Node          string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
+	Node          string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`      // with copies it may be empty: then the names in the answer are those of nodes
+	Copies        bool                   `protobuf:"varint,2,opt,name=copies,proto3" json:"copies,omitempty"` // as in ArchiveFlowsRequest
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -162,6 +180,13 @@ func (x *ListArchivedFlowsRequest) GetNode() string {
 		return x.Node
 	}
 	return ""
+}
+
+func (x *ListArchivedFlowsRequest) GetCopies() bool {
+	if x != nil {
+		return x.Copies
+	}
+	return false
 }
 
 type ListArchivedFlowsResponse struct {
@@ -212,6 +237,7 @@ type GetArchivedFlowsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Node          string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
 	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	Copies        bool                   `protobuf:"varint,3,opt,name=copies,proto3" json:"copies,omitempty"` // as in ArchiveFlowsRequest
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -260,6 +286,13 @@ func (x *GetArchivedFlowsRequest) GetName() string {
 	return ""
 }
 
+func (x *GetArchivedFlowsRequest) GetCopies() bool {
+	if x != nil {
+		return x.Copies
+	}
+	return false
+}
+
 type GetArchivedFlowsResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Data          []byte                 `protobuf:"bytes,1,opt,name=data,proto3" json:"data,omitempty"`
@@ -304,29 +337,107 @@ func (x *GetArchivedFlowsResponse) GetData() []byte {
 	return nil
 }
 
+type SendLastFlowsRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SendLastFlowsRequest) Reset() {
+	*x = SendLastFlowsRequest{}
+	mi := &file_api_varve_v1_flow_archive_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SendLastFlowsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SendLastFlowsRequest) ProtoMessage() {}
+
+func (x *SendLastFlowsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_api_varve_v1_flow_archive_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SendLastFlowsRequest.ProtoReflect.Descriptor instead.
+func (*SendLastFlowsRequest) Descriptor() ([]byte, []int) {
+	return file_api_varve_v1_flow_archive_proto_rawDescGZIP(), []int{6}
+}
+
+type SendLastFlowsResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SendLastFlowsResponse) Reset() {
+	*x = SendLastFlowsResponse{}
+	mi := &file_api_varve_v1_flow_archive_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SendLastFlowsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SendLastFlowsResponse) ProtoMessage() {}
+
+func (x *SendLastFlowsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_api_varve_v1_flow_archive_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SendLastFlowsResponse.ProtoReflect.Descriptor instead.
+func (*SendLastFlowsResponse) Descriptor() ([]byte, []int) {
+	return file_api_varve_v1_flow_archive_proto_rawDescGZIP(), []int{7}
+}
+
 var File_api_varve_v1_flow_archive_proto protoreflect.FileDescriptor
 
 const file_api_varve_v1_flow_archive_proto_rawDesc = "" +
 	"\n" +
-	"\x1fapi/varve/v1/flow_archive.proto\x12\bvarve.v1\"/\n" +
+	"\x1fapi/varve/v1/flow_archive.proto\x12\bvarve.v1\"k\n" +
 	"\x13ArchiveFlowsRequest\x12\x18\n" +
-	"\asummary\x18\x01 \x01(\fR\asummary\"Z\n" +
+	"\asummary\x18\x01 \x01(\fR\asummary\x12\x16\n" +
+	"\x06copies\x18\x02 \x01(\bR\x06copies\x12\"\n" +
+	"\rafter_unix_ns\x18\x03 \x01(\x03R\vafterUnixNs\"Z\n" +
 	"\x14ArchiveFlowsResponse\x12\"\n" +
 	"\rbegin_unix_ns\x18\x01 \x01(\x03R\vbeginUnixNs\x12\x1e\n" +
-	"\vend_unix_ns\x18\x02 \x01(\x03R\tendUnixNs\".\n" +
+	"\vend_unix_ns\x18\x02 \x01(\x03R\tendUnixNs\"F\n" +
 	"\x18ListArchivedFlowsRequest\x12\x12\n" +
-	"\x04node\x18\x01 \x01(\tR\x04node\"\x9b\x01\n" +
+	"\x04node\x18\x01 \x01(\tR\x04node\x12\x16\n" +
+	"\x06copies\x18\x02 \x01(\bR\x06copies\"\x9b\x01\n" +
 	"\x19ListArchivedFlowsResponse\x12D\n" +
 	"\x05sizes\x18\x01 \x03(\v2..varve.v1.ListArchivedFlowsResponse.SizesEntryR\x05sizes\x1a8\n" +
 	"\n" +
 	"SizesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"A\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"Y\n" +
 	"\x17GetArchivedFlowsRequest\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x12\n" +
-	"\x04name\x18\x02 \x01(\tR\x04name\".\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12\x16\n" +
+	"\x06copies\x18\x03 \x01(\bR\x06copies\".\n" +
 	"\x18GetArchivedFlowsResponse\x12\x12\n" +
-	"\x04data\x18\x01 \x01(\fR\x04dataB1Z/github.com/varve-net/varve/api/varve/v1;varvev1b\x06proto3"
+	"\x04data\x18\x01 \x01(\fR\x04data\"\x16\n" +
+	"\x14SendLastFlowsRequest\"\x17\n" +
+	"\x15SendLastFlowsResponseB1Z/github.com/varve-net/varve/api/varve/v1;varvev1b\x06proto3"
 
 var (
 	file_api_varve_v1_flow_archive_proto_rawDescOnce sync.Once
@@ -340,7 +451,7 @@ func file_api_varve_v1_flow_archive_proto_rawDescGZIP() []byte {
 	return file_api_varve_v1_flow_archive_proto_rawDescData
 }
 
-var file_api_varve_v1_flow_archive_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
+var file_api_varve_v1_flow_archive_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
 var file_api_varve_v1_flow_archive_proto_goTypes = []any{
 	(*ArchiveFlowsRequest)(nil),       // 0: varve.v1.ArchiveFlowsRequest
 	(*ArchiveFlowsResponse)(nil),      // 1: varve.v1.ArchiveFlowsResponse
@@ -348,10 +459,12 @@ var file_api_varve_v1_flow_archive_proto_goTypes = []any{
 	(*ListArchivedFlowsResponse)(nil), // 3: varve.v1.ListArchivedFlowsResponse
 	(*GetArchivedFlowsRequest)(nil),   // 4: varve.v1.GetArchivedFlowsRequest
 	(*GetArchivedFlowsResponse)(nil),  // 5: varve.v1.GetArchivedFlowsResponse
-	nil,                               // 6: varve.v1.ListArchivedFlowsResponse.SizesEntry
+	(*SendLastFlowsRequest)(nil),      // 6: varve.v1.SendLastFlowsRequest
+	(*SendLastFlowsResponse)(nil),     // 7: varve.v1.SendLastFlowsResponse
+	nil,                               // 8: varve.v1.ListArchivedFlowsResponse.SizesEntry
 }
 var file_api_varve_v1_flow_archive_proto_depIdxs = []int32{
-	6, // 0: varve.v1.ListArchivedFlowsResponse.sizes:type_name -> varve.v1.ListArchivedFlowsResponse.SizesEntry
+	8, // 0: varve.v1.ListArchivedFlowsResponse.sizes:type_name -> varve.v1.ListArchivedFlowsResponse.SizesEntry
 	1, // [1:1] is the sub-list for method output_type
 	1, // [1:1] is the sub-list for method input_type
 	1, // [1:1] is the sub-list for extension type_name
@@ -370,7 +483,7 @@ func file_api_varve_v1_flow_archive_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_api_varve_v1_flow_archive_proto_rawDesc), len(file_api_varve_v1_flow_archive_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   7,
+			NumMessages:   9,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

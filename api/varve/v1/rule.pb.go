@@ -76,6 +76,58 @@ func (x *UnusedRulesRequest) GetNamespace() string {
 	return ""
 }
 
+type UnusedUpdate struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Progress      *FlowProgress          `protobuf:"bytes,1,opt,name=progress,proto3" json:"progress,omitempty"`
+	Result        *UnusedRulesResponse   `protobuf:"bytes,2,opt,name=result,proto3" json:"result,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UnusedUpdate) Reset() {
+	*x = UnusedUpdate{}
+	mi := &file_api_varve_v1_rule_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UnusedUpdate) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UnusedUpdate) ProtoMessage() {}
+
+func (x *UnusedUpdate) ProtoReflect() protoreflect.Message {
+	mi := &file_api_varve_v1_rule_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UnusedUpdate.ProtoReflect.Descriptor instead.
+func (*UnusedUpdate) Descriptor() ([]byte, []int) {
+	return file_api_varve_v1_rule_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *UnusedUpdate) GetProgress() *FlowProgress {
+	if x != nil {
+		return x.Progress
+	}
+	return nil
+}
+
+func (x *UnusedUpdate) GetResult() *UnusedRulesResponse {
+	if x != nil {
+		return x.Result
+	}
+	return nil
+}
+
 type UnusedRulesResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Rules         []*UnusedRule          `protobuf:"bytes,1,rep,name=rules,proto3" json:"rules,omitempty"` // in the order of policies
@@ -88,7 +140,7 @@ type UnusedRulesResponse struct {
 
 func (x *UnusedRulesResponse) Reset() {
 	*x = UnusedRulesResponse{}
-	mi := &file_api_varve_v1_rule_proto_msgTypes[1]
+	mi := &file_api_varve_v1_rule_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -100,7 +152,7 @@ func (x *UnusedRulesResponse) String() string {
 func (*UnusedRulesResponse) ProtoMessage() {}
 
 func (x *UnusedRulesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_rule_proto_msgTypes[1]
+	mi := &file_api_varve_v1_rule_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -113,7 +165,7 @@ func (x *UnusedRulesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnusedRulesResponse.ProtoReflect.Descriptor instead.
 func (*UnusedRulesResponse) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_rule_proto_rawDescGZIP(), []int{1}
+	return file_api_varve_v1_rule_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *UnusedRulesResponse) GetRules() []*UnusedRule {
@@ -161,7 +213,7 @@ type UnusedRule struct {
 
 func (x *UnusedRule) Reset() {
 	*x = UnusedRule{}
-	mi := &file_api_varve_v1_rule_proto_msgTypes[2]
+	mi := &file_api_varve_v1_rule_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -173,7 +225,7 @@ func (x *UnusedRule) String() string {
 func (*UnusedRule) ProtoMessage() {}
 
 func (x *UnusedRule) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_rule_proto_msgTypes[2]
+	mi := &file_api_varve_v1_rule_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -186,7 +238,7 @@ func (x *UnusedRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnusedRule.ProtoReflect.Descriptor instead.
 func (*UnusedRule) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_rule_proto_rawDescGZIP(), []int{2}
+	return file_api_varve_v1_rule_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *UnusedRule) GetRule() string {
@@ -255,7 +307,7 @@ type RuleUsesRequest struct {
 
 func (x *RuleUsesRequest) Reset() {
 	*x = RuleUsesRequest{}
-	mi := &file_api_varve_v1_rule_proto_msgTypes[3]
+	mi := &file_api_varve_v1_rule_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -267,7 +319,7 @@ func (x *RuleUsesRequest) String() string {
 func (*RuleUsesRequest) ProtoMessage() {}
 
 func (x *RuleUsesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_rule_proto_msgTypes[3]
+	mi := &file_api_varve_v1_rule_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -280,7 +332,7 @@ func (x *RuleUsesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RuleUsesRequest.ProtoReflect.Descriptor instead.
 func (*RuleUsesRequest) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_rule_proto_rawDescGZIP(), []int{3}
+	return file_api_varve_v1_rule_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *RuleUsesRequest) GetFromUnixNs() int64 {
@@ -308,7 +360,7 @@ type RuleUses struct {
 
 func (x *RuleUses) Reset() {
 	*x = RuleUses{}
-	mi := &file_api_varve_v1_rule_proto_msgTypes[4]
+	mi := &file_api_varve_v1_rule_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -320,7 +372,7 @@ func (x *RuleUses) String() string {
 func (*RuleUses) ProtoMessage() {}
 
 func (x *RuleUses) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_rule_proto_msgTypes[4]
+	mi := &file_api_varve_v1_rule_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -333,7 +385,7 @@ func (x *RuleUses) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RuleUses.ProtoReflect.Descriptor instead.
 func (*RuleUses) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_rule_proto_rawDescGZIP(), []int{4}
+	return file_api_varve_v1_rule_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *RuleUses) GetCoverage() *NodeCoverage {
@@ -369,7 +421,7 @@ type RuleUse struct {
 
 func (x *RuleUse) Reset() {
 	*x = RuleUse{}
-	mi := &file_api_varve_v1_rule_proto_msgTypes[5]
+	mi := &file_api_varve_v1_rule_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -381,7 +433,7 @@ func (x *RuleUse) String() string {
 func (*RuleUse) ProtoMessage() {}
 
 func (x *RuleUse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_rule_proto_msgTypes[5]
+	mi := &file_api_varve_v1_rule_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -394,7 +446,7 @@ func (x *RuleUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RuleUse.ProtoReflect.Descriptor instead.
 func (*RuleUse) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_rule_proto_rawDescGZIP(), []int{5}
+	return file_api_varve_v1_rule_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *RuleUse) GetLastUnixNs() int64 {
@@ -425,7 +477,10 @@ const file_api_varve_v1_rule_proto_rawDesc = "" +
 	"\x17api/varve/v1/rule.proto\x12\bvarve.v1\x1a\x17api/varve/v1/flow.proto\x1a\x17log/eventpb/event.proto\"H\n" +
 	"\x12UnusedRulesRequest\x12\x14\n" +
 	"\x05since\x18\x01 \x01(\tR\x05since\x12\x1c\n" +
-	"\tnamespace\x18\x02 \x01(\tR\tnamespace\"\xa9\x01\n" +
+	"\tnamespace\x18\x02 \x01(\tR\tnamespace\"y\n" +
+	"\fUnusedUpdate\x122\n" +
+	"\bprogress\x18\x01 \x01(\v2\x16.varve.v1.FlowProgressR\bprogress\x125\n" +
+	"\x06result\x18\x02 \x01(\v2\x1d.varve.v1.UnusedRulesResponseR\x06result\"\xa9\x01\n" +
 	"\x13UnusedRulesResponse\x12*\n" +
 	"\x05rules\x18\x01 \x03(\v2\x14.varve.v1.UnusedRuleR\x05rules\x12.\n" +
 	"\bcoverage\x18\x02 \x01(\v2\x12.varve.v1.CoverageR\bcoverage\x12\x1a\n" +
@@ -459,9 +514,10 @@ const file_api_varve_v1_rule_proto_rawDesc = "" +
 	"lastUnixNs\x12\"\n" +
 	"\rwould_unix_ns\x18\x02 \x01(\x03R\vwouldUnixNs\x12 \n" +
 	"\fport_unix_ns\x18\x03 \x01(\x03R\n" +
-	"portUnixNs2\x95\x01\n" +
+	"portUnixNs2\xe8\x01\n" +
 	"\vRuleService\x12J\n" +
-	"\x06Unused\x12\x1c.varve.v1.UnusedRulesRequest\x1a\x1d.varve.v1.UnusedRulesResponse\"\x03\x90\x02\x01\x12:\n" +
+	"\x06Unused\x12\x1c.varve.v1.UnusedRulesRequest\x1a\x1d.varve.v1.UnusedRulesResponse\"\x03\x90\x02\x01\x12Q\n" +
+	"\x12UnusedWithProgress\x12\x1c.varve.v1.UnusedRulesRequest\x1a\x16.varve.v1.UnusedUpdate\"\x03\x90\x02\x010\x01\x12:\n" +
 	"\x04Uses\x12\x19.varve.v1.RuleUsesRequest\x1a\x12.varve.v1.RuleUses\"\x03\x90\x02\x01B1Z/github.com/varve-net/varve/api/varve/v1;varvev1b\x06proto3"
 
 var (
@@ -476,35 +532,41 @@ func file_api_varve_v1_rule_proto_rawDescGZIP() []byte {
 	return file_api_varve_v1_rule_proto_rawDescData
 }
 
-var file_api_varve_v1_rule_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
+var file_api_varve_v1_rule_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
 var file_api_varve_v1_rule_proto_goTypes = []any{
 	(*UnusedRulesRequest)(nil),  // 0: varve.v1.UnusedRulesRequest
-	(*UnusedRulesResponse)(nil), // 1: varve.v1.UnusedRulesResponse
-	(*UnusedRule)(nil),          // 2: varve.v1.UnusedRule
-	(*RuleUsesRequest)(nil),     // 3: varve.v1.RuleUsesRequest
-	(*RuleUses)(nil),            // 4: varve.v1.RuleUses
-	(*RuleUse)(nil),             // 5: varve.v1.RuleUse
-	nil,                         // 6: varve.v1.RuleUses.RulesEntry
-	(*Coverage)(nil),            // 7: varve.v1.Coverage
-	(*eventpb.PolicyRef)(nil),   // 8: varve.event.v1.PolicyRef
-	(*NodeCoverage)(nil),        // 9: varve.v1.NodeCoverage
+	(*UnusedUpdate)(nil),        // 1: varve.v1.UnusedUpdate
+	(*UnusedRulesResponse)(nil), // 2: varve.v1.UnusedRulesResponse
+	(*UnusedRule)(nil),          // 3: varve.v1.UnusedRule
+	(*RuleUsesRequest)(nil),     // 4: varve.v1.RuleUsesRequest
+	(*RuleUses)(nil),            // 5: varve.v1.RuleUses
+	(*RuleUse)(nil),             // 6: varve.v1.RuleUse
+	nil,                         // 7: varve.v1.RuleUses.RulesEntry
+	(*FlowProgress)(nil),        // 8: varve.v1.FlowProgress
+	(*Coverage)(nil),            // 9: varve.v1.Coverage
+	(*eventpb.PolicyRef)(nil),   // 10: varve.event.v1.PolicyRef
+	(*NodeCoverage)(nil),        // 11: varve.v1.NodeCoverage
 }
 var file_api_varve_v1_rule_proto_depIdxs = []int32{
-	2, // 0: varve.v1.UnusedRulesResponse.rules:type_name -> varve.v1.UnusedRule
-	7, // 1: varve.v1.UnusedRulesResponse.coverage:type_name -> varve.v1.Coverage
-	8, // 2: varve.v1.UnusedRule.policy:type_name -> varve.event.v1.PolicyRef
-	9, // 3: varve.v1.RuleUses.coverage:type_name -> varve.v1.NodeCoverage
-	6, // 4: varve.v1.RuleUses.rules:type_name -> varve.v1.RuleUses.RulesEntry
-	5, // 5: varve.v1.RuleUses.RulesEntry.value:type_name -> varve.v1.RuleUse
-	0, // 6: varve.v1.RuleService.Unused:input_type -> varve.v1.UnusedRulesRequest
-	3, // 7: varve.v1.RuleService.Uses:input_type -> varve.v1.RuleUsesRequest
-	1, // 8: varve.v1.RuleService.Unused:output_type -> varve.v1.UnusedRulesResponse
-	4, // 9: varve.v1.RuleService.Uses:output_type -> varve.v1.RuleUses
-	8, // [8:10] is the sub-list for method output_type
-	6, // [6:8] is the sub-list for method input_type
-	6, // [6:6] is the sub-list for extension type_name
-	6, // [6:6] is the sub-list for extension extendee
-	0, // [0:6] is the sub-list for field type_name
+	8,  // 0: varve.v1.UnusedUpdate.progress:type_name -> varve.v1.FlowProgress
+	2,  // 1: varve.v1.UnusedUpdate.result:type_name -> varve.v1.UnusedRulesResponse
+	3,  // 2: varve.v1.UnusedRulesResponse.rules:type_name -> varve.v1.UnusedRule
+	9,  // 3: varve.v1.UnusedRulesResponse.coverage:type_name -> varve.v1.Coverage
+	10, // 4: varve.v1.UnusedRule.policy:type_name -> varve.event.v1.PolicyRef
+	11, // 5: varve.v1.RuleUses.coverage:type_name -> varve.v1.NodeCoverage
+	7,  // 6: varve.v1.RuleUses.rules:type_name -> varve.v1.RuleUses.RulesEntry
+	6,  // 7: varve.v1.RuleUses.RulesEntry.value:type_name -> varve.v1.RuleUse
+	0,  // 8: varve.v1.RuleService.Unused:input_type -> varve.v1.UnusedRulesRequest
+	0,  // 9: varve.v1.RuleService.UnusedWithProgress:input_type -> varve.v1.UnusedRulesRequest
+	4,  // 10: varve.v1.RuleService.Uses:input_type -> varve.v1.RuleUsesRequest
+	2,  // 11: varve.v1.RuleService.Unused:output_type -> varve.v1.UnusedRulesResponse
+	1,  // 12: varve.v1.RuleService.UnusedWithProgress:output_type -> varve.v1.UnusedUpdate
+	5,  // 13: varve.v1.RuleService.Uses:output_type -> varve.v1.RuleUses
+	11, // [11:14] is the sub-list for method output_type
+	8,  // [8:11] is the sub-list for method input_type
+	8,  // [8:8] is the sub-list for extension type_name
+	8,  // [8:8] is the sub-list for extension extendee
+	0,  // [0:8] is the sub-list for field type_name
 }
 
 func init() { file_api_varve_v1_rule_proto_init() }
@@ -519,7 +581,7 @@ func file_api_varve_v1_rule_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_api_varve_v1_rule_proto_rawDesc), len(file_api_varve_v1_rule_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   7,
+			NumMessages:   8,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

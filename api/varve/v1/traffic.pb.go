@@ -655,7 +655,7 @@ type TrafficMapResponse struct {
 	Lines         []*TrafficLine         `protobuf:"bytes,5,rep,name=lines,proto3" json:"lines,omitempty"`
 	Silent        []*SilentNode          `protobuf:"bytes,6,rep,name=silent,proto3" json:"silent,omitempty"`
 	EmptyServices []*EmptyService        `protobuf:"bytes,7,rep,name=empty_services,json=emptyServices,proto3" json:"empty_services,omitempty"` // the one that changed last first; not set with this_node
-	// Some counts include packets from outside the period, since an archive has summed up their flows over a longer time.
+	// Some counts include packets from outside the period, since a summary has summed up their flows over a longer time.
 	CountsLongerTime bool `protobuf:"varint,8,opt,name=counts_longer_time,json=countsLongerTime,proto3" json:"counts_longer_time,omitempty"`
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache

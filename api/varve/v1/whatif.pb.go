@@ -502,6 +502,58 @@ func (x *SuggestRequest) GetThisNode() bool {
 	return false
 }
 
+type SuggestUpdate struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Progress      *FlowProgress          `protobuf:"bytes,1,opt,name=progress,proto3" json:"progress,omitempty"`
+	Result        *SuggestResponse       `protobuf:"bytes,2,opt,name=result,proto3" json:"result,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SuggestUpdate) Reset() {
+	*x = SuggestUpdate{}
+	mi := &file_api_varve_v1_whatif_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SuggestUpdate) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SuggestUpdate) ProtoMessage() {}
+
+func (x *SuggestUpdate) ProtoReflect() protoreflect.Message {
+	mi := &file_api_varve_v1_whatif_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SuggestUpdate.ProtoReflect.Descriptor instead.
+func (*SuggestUpdate) Descriptor() ([]byte, []int) {
+	return file_api_varve_v1_whatif_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *SuggestUpdate) GetProgress() *FlowProgress {
+	if x != nil {
+		return x.Progress
+	}
+	return nil
+}
+
+func (x *SuggestUpdate) GetResult() *SuggestResponse {
+	if x != nil {
+		return x.Result
+	}
+	return nil
+}
+
 type SuggestResponse struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Manifest string                 `protobuf:"bytes,1,opt,name=manifest,proto3" json:"manifest,omitempty"` // YAML, one document for each policy
@@ -514,7 +566,7 @@ type SuggestResponse struct {
 
 func (x *SuggestResponse) Reset() {
 	*x = SuggestResponse{}
-	mi := &file_api_varve_v1_whatif_proto_msgTypes[7]
+	mi := &file_api_varve_v1_whatif_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -526,7 +578,7 @@ func (x *SuggestResponse) String() string {
 func (*SuggestResponse) ProtoMessage() {}
 
 func (x *SuggestResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_whatif_proto_msgTypes[7]
+	mi := &file_api_varve_v1_whatif_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -539,7 +591,7 @@ func (x *SuggestResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SuggestResponse.ProtoReflect.Descriptor instead.
 func (*SuggestResponse) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_whatif_proto_rawDescGZIP(), []int{7}
+	return file_api_varve_v1_whatif_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *SuggestResponse) GetManifest() string {
@@ -573,7 +625,7 @@ type SuggestNodeRequest struct {
 
 func (x *SuggestNodeRequest) Reset() {
 	*x = SuggestNodeRequest{}
-	mi := &file_api_varve_v1_whatif_proto_msgTypes[8]
+	mi := &file_api_varve_v1_whatif_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -585,7 +637,7 @@ func (x *SuggestNodeRequest) String() string {
 func (*SuggestNodeRequest) ProtoMessage() {}
 
 func (x *SuggestNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_whatif_proto_msgTypes[8]
+	mi := &file_api_varve_v1_whatif_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -598,7 +650,7 @@ func (x *SuggestNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SuggestNodeRequest.ProtoReflect.Descriptor instead.
 func (*SuggestNodeRequest) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_whatif_proto_rawDescGZIP(), []int{8}
+	return file_api_varve_v1_whatif_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *SuggestNodeRequest) GetPeriod() *FlowPeriod {
@@ -626,7 +678,7 @@ type SuggestNodeResponse struct {
 
 func (x *SuggestNodeResponse) Reset() {
 	*x = SuggestNodeResponse{}
-	mi := &file_api_varve_v1_whatif_proto_msgTypes[9]
+	mi := &file_api_varve_v1_whatif_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -638,7 +690,7 @@ func (x *SuggestNodeResponse) String() string {
 func (*SuggestNodeResponse) ProtoMessage() {}
 
 func (x *SuggestNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_whatif_proto_msgTypes[9]
+	mi := &file_api_varve_v1_whatif_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -651,7 +703,7 @@ func (x *SuggestNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SuggestNodeResponse.ProtoReflect.Descriptor instead.
 func (*SuggestNodeResponse) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_whatif_proto_rawDescGZIP(), []int{9}
+	return file_api_varve_v1_whatif_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *SuggestNodeResponse) GetCoverage() *NodeCoverage {
@@ -689,7 +741,7 @@ type SeenParty struct {
 
 func (x *SeenParty) Reset() {
 	*x = SeenParty{}
-	mi := &file_api_varve_v1_whatif_proto_msgTypes[10]
+	mi := &file_api_varve_v1_whatif_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -701,7 +753,7 @@ func (x *SeenParty) String() string {
 func (*SeenParty) ProtoMessage() {}
 
 func (x *SeenParty) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_whatif_proto_msgTypes[10]
+	mi := &file_api_varve_v1_whatif_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -714,7 +766,7 @@ func (x *SeenParty) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SeenParty.ProtoReflect.Descriptor instead.
 func (*SeenParty) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_whatif_proto_rawDescGZIP(), []int{10}
+	return file_api_varve_v1_whatif_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *SeenParty) GetNamespace() string {
@@ -772,7 +824,7 @@ type SeenConnection struct {
 
 func (x *SeenConnection) Reset() {
 	*x = SeenConnection{}
-	mi := &file_api_varve_v1_whatif_proto_msgTypes[11]
+	mi := &file_api_varve_v1_whatif_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -784,7 +836,7 @@ func (x *SeenConnection) String() string {
 func (*SeenConnection) ProtoMessage() {}
 
 func (x *SeenConnection) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_whatif_proto_msgTypes[11]
+	mi := &file_api_varve_v1_whatif_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -797,7 +849,7 @@ func (x *SeenConnection) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SeenConnection.ProtoReflect.Descriptor instead.
 func (*SeenConnection) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_whatif_proto_rawDescGZIP(), []int{11}
+	return file_api_varve_v1_whatif_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *SeenConnection) GetFrom() uint32 {
@@ -915,7 +967,10 @@ const file_api_varve_v1_whatif_proto_rawDesc = "" +
 	"\x05since\x18\x01 \x01(\tR\x05since\x12\x14\n" +
 	"\x05until\x18\x02 \x01(\tR\x05until\x12\x1c\n" +
 	"\tnamespace\x18\x03 \x01(\tR\tnamespace\x12\x1b\n" +
-	"\tthis_node\x18\x04 \x01(\bR\bthisNode\"y\n" +
+	"\tthis_node\x18\x04 \x01(\bR\bthisNode\"v\n" +
+	"\rSuggestUpdate\x122\n" +
+	"\bprogress\x18\x01 \x01(\v2\x16.varve.v1.FlowProgressR\bprogress\x121\n" +
+	"\x06result\x18\x02 \x01(\v2\x19.varve.v1.SuggestResponseR\x06result\"y\n" +
 	"\x0fSuggestResponse\x12\x1a\n" +
 	"\bmanifest\x18\x01 \x01(\tR\bmanifest\x12.\n" +
 	"\bcoverage\x18\x02 \x01(\v2\x12.varve.v1.CoverageR\bcoverage\x12\x1a\n" +
@@ -948,12 +1003,13 @@ const file_api_varve_v1_whatif_proto_rawDesc = "" +
 	"\tdns_rules\x18\b \x03(\tR\bdnsRules\x12'\n" +
 	"\x0fegress_requests\x18\t \x01(\tR\x0eegressRequests\x12)\n" +
 	"\x10ingress_requests\x18\n" +
-	" \x01(\tR\x0fingressRequests2\xba\x02\n" +
+	" \x01(\tR\x0fingressRequests2\x8b\x03\n" +
 	"\rWhatIfService\x12E\n" +
 	"\x06Replay\x12\x1c.varve.v1.AuditReplayRequest\x1a\x16.varve.v1.ReplayUpdate\"\x03\x90\x02\x010\x01\x12L\n" +
 	"\n" +
 	"ReplayNode\x12\x1b.varve.v1.ReplayNodeRequest\x1a\x1a.varve.v1.ReplayNodeUpdate\"\x03\x90\x02\x010\x01\x12C\n" +
 	"\aSuggest\x12\x18.varve.v1.SuggestRequest\x1a\x19.varve.v1.SuggestResponse\"\x03\x90\x02\x01\x12O\n" +
+	"\x13SuggestWithProgress\x12\x18.varve.v1.SuggestRequest\x1a\x17.varve.v1.SuggestUpdate\"\x03\x90\x02\x010\x01\x12O\n" +
 	"\vSuggestNode\x12\x1c.varve.v1.SuggestNodeRequest\x1a\x1d.varve.v1.SuggestNodeResponse\"\x03\x90\x02\x01B1Z/github.com/varve-net/varve/api/varve/v1;varvev1b\x06proto3"
 
 var (
@@ -968,7 +1024,7 @@ func file_api_varve_v1_whatif_proto_rawDescGZIP() []byte {
 	return file_api_varve_v1_whatif_proto_rawDescData
 }
 
-var file_api_varve_v1_whatif_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
+var file_api_varve_v1_whatif_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
 var file_api_varve_v1_whatif_proto_goTypes = []any{
 	(*FlowPeriod)(nil),          // 0: varve.v1.FlowPeriod
 	(*ReplayUpdate)(nil),        // 1: varve.v1.ReplayUpdate
@@ -977,45 +1033,51 @@ var file_api_varve_v1_whatif_proto_goTypes = []any{
 	(*ReplayNodeResult)(nil),    // 4: varve.v1.ReplayNodeResult
 	(*ReplayShare)(nil),         // 5: varve.v1.ReplayShare
 	(*SuggestRequest)(nil),      // 6: varve.v1.SuggestRequest
-	(*SuggestResponse)(nil),     // 7: varve.v1.SuggestResponse
-	(*SuggestNodeRequest)(nil),  // 8: varve.v1.SuggestNodeRequest
-	(*SuggestNodeResponse)(nil), // 9: varve.v1.SuggestNodeResponse
-	(*SeenParty)(nil),           // 10: varve.v1.SeenParty
-	(*SeenConnection)(nil),      // 11: varve.v1.SeenConnection
-	nil,                         // 12: varve.v1.SeenParty.LabelsEntry
-	(*AuditReplayResponse)(nil), // 13: varve.v1.AuditReplayResponse
-	(*AuditReplayRequest)(nil),  // 14: varve.v1.AuditReplayRequest
-	(*NodeCoverage)(nil),        // 15: varve.v1.NodeCoverage
-	(*AuditReplayGroup)(nil),    // 16: varve.v1.AuditReplayGroup
-	(*Coverage)(nil),            // 17: varve.v1.Coverage
+	(*SuggestUpdate)(nil),       // 7: varve.v1.SuggestUpdate
+	(*SuggestResponse)(nil),     // 8: varve.v1.SuggestResponse
+	(*SuggestNodeRequest)(nil),  // 9: varve.v1.SuggestNodeRequest
+	(*SuggestNodeResponse)(nil), // 10: varve.v1.SuggestNodeResponse
+	(*SeenParty)(nil),           // 11: varve.v1.SeenParty
+	(*SeenConnection)(nil),      // 12: varve.v1.SeenConnection
+	nil,                         // 13: varve.v1.SeenParty.LabelsEntry
+	(*AuditReplayResponse)(nil), // 14: varve.v1.AuditReplayResponse
+	(*AuditReplayRequest)(nil),  // 15: varve.v1.AuditReplayRequest
+	(*NodeCoverage)(nil),        // 16: varve.v1.NodeCoverage
+	(*AuditReplayGroup)(nil),    // 17: varve.v1.AuditReplayGroup
+	(*FlowProgress)(nil),        // 18: varve.v1.FlowProgress
+	(*Coverage)(nil),            // 19: varve.v1.Coverage
 }
 var file_api_varve_v1_whatif_proto_depIdxs = []int32{
-	13, // 0: varve.v1.ReplayUpdate.result:type_name -> varve.v1.AuditReplayResponse
-	14, // 1: varve.v1.ReplayNodeRequest.change:type_name -> varve.v1.AuditReplayRequest
+	14, // 0: varve.v1.ReplayUpdate.result:type_name -> varve.v1.AuditReplayResponse
+	15, // 1: varve.v1.ReplayNodeRequest.change:type_name -> varve.v1.AuditReplayRequest
 	0,  // 2: varve.v1.ReplayNodeRequest.period:type_name -> varve.v1.FlowPeriod
 	4,  // 3: varve.v1.ReplayNodeUpdate.result:type_name -> varve.v1.ReplayNodeResult
-	15, // 4: varve.v1.ReplayNodeResult.coverage:type_name -> varve.v1.NodeCoverage
+	16, // 4: varve.v1.ReplayNodeResult.coverage:type_name -> varve.v1.NodeCoverage
 	5,  // 5: varve.v1.ReplayNodeResult.shares:type_name -> varve.v1.ReplayShare
-	16, // 6: varve.v1.ReplayShare.groups:type_name -> varve.v1.AuditReplayGroup
-	17, // 7: varve.v1.SuggestResponse.coverage:type_name -> varve.v1.Coverage
-	0,  // 8: varve.v1.SuggestNodeRequest.period:type_name -> varve.v1.FlowPeriod
-	15, // 9: varve.v1.SuggestNodeResponse.coverage:type_name -> varve.v1.NodeCoverage
-	10, // 10: varve.v1.SuggestNodeResponse.parties:type_name -> varve.v1.SeenParty
-	11, // 11: varve.v1.SuggestNodeResponse.connections:type_name -> varve.v1.SeenConnection
-	12, // 12: varve.v1.SeenParty.labels:type_name -> varve.v1.SeenParty.LabelsEntry
-	14, // 13: varve.v1.WhatIfService.Replay:input_type -> varve.v1.AuditReplayRequest
-	2,  // 14: varve.v1.WhatIfService.ReplayNode:input_type -> varve.v1.ReplayNodeRequest
-	6,  // 15: varve.v1.WhatIfService.Suggest:input_type -> varve.v1.SuggestRequest
-	8,  // 16: varve.v1.WhatIfService.SuggestNode:input_type -> varve.v1.SuggestNodeRequest
-	1,  // 17: varve.v1.WhatIfService.Replay:output_type -> varve.v1.ReplayUpdate
-	3,  // 18: varve.v1.WhatIfService.ReplayNode:output_type -> varve.v1.ReplayNodeUpdate
-	7,  // 19: varve.v1.WhatIfService.Suggest:output_type -> varve.v1.SuggestResponse
-	9,  // 20: varve.v1.WhatIfService.SuggestNode:output_type -> varve.v1.SuggestNodeResponse
-	17, // [17:21] is the sub-list for method output_type
-	13, // [13:17] is the sub-list for method input_type
-	13, // [13:13] is the sub-list for extension type_name
-	13, // [13:13] is the sub-list for extension extendee
-	0,  // [0:13] is the sub-list for field type_name
+	17, // 6: varve.v1.ReplayShare.groups:type_name -> varve.v1.AuditReplayGroup
+	18, // 7: varve.v1.SuggestUpdate.progress:type_name -> varve.v1.FlowProgress
+	8,  // 8: varve.v1.SuggestUpdate.result:type_name -> varve.v1.SuggestResponse
+	19, // 9: varve.v1.SuggestResponse.coverage:type_name -> varve.v1.Coverage
+	0,  // 10: varve.v1.SuggestNodeRequest.period:type_name -> varve.v1.FlowPeriod
+	16, // 11: varve.v1.SuggestNodeResponse.coverage:type_name -> varve.v1.NodeCoverage
+	11, // 12: varve.v1.SuggestNodeResponse.parties:type_name -> varve.v1.SeenParty
+	12, // 13: varve.v1.SuggestNodeResponse.connections:type_name -> varve.v1.SeenConnection
+	13, // 14: varve.v1.SeenParty.labels:type_name -> varve.v1.SeenParty.LabelsEntry
+	15, // 15: varve.v1.WhatIfService.Replay:input_type -> varve.v1.AuditReplayRequest
+	2,  // 16: varve.v1.WhatIfService.ReplayNode:input_type -> varve.v1.ReplayNodeRequest
+	6,  // 17: varve.v1.WhatIfService.Suggest:input_type -> varve.v1.SuggestRequest
+	6,  // 18: varve.v1.WhatIfService.SuggestWithProgress:input_type -> varve.v1.SuggestRequest
+	9,  // 19: varve.v1.WhatIfService.SuggestNode:input_type -> varve.v1.SuggestNodeRequest
+	1,  // 20: varve.v1.WhatIfService.Replay:output_type -> varve.v1.ReplayUpdate
+	3,  // 21: varve.v1.WhatIfService.ReplayNode:output_type -> varve.v1.ReplayNodeUpdate
+	8,  // 22: varve.v1.WhatIfService.Suggest:output_type -> varve.v1.SuggestResponse
+	7,  // 23: varve.v1.WhatIfService.SuggestWithProgress:output_type -> varve.v1.SuggestUpdate
+	10, // 24: varve.v1.WhatIfService.SuggestNode:output_type -> varve.v1.SuggestNodeResponse
+	20, // [20:25] is the sub-list for method output_type
+	15, // [15:20] is the sub-list for method input_type
+	15, // [15:15] is the sub-list for extension type_name
+	15, // [15:15] is the sub-list for extension extendee
+	0,  // [0:15] is the sub-list for field type_name
 }
 
 func init() { file_api_varve_v1_whatif_proto_init() }
@@ -1031,7 +1093,7 @@ func file_api_varve_v1_whatif_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_api_varve_v1_whatif_proto_rawDesc), len(file_api_varve_v1_whatif_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   13,
+			NumMessages:   14,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

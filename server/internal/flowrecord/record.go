@@ -74,7 +74,12 @@ type Record struct {
 	source       audit.Recording
 	// Coverage says when the record begins. After a Read it also has the gaps.
 	Coverage *varvev1.NodeCoverage
+	// Progress, if set, is told now and then how many more flows were read.
+	Progress func(flows int)
 }
+
+// progressFlows is the number of flows between two calls of [Record.Progress].
+const progressFlows = 1000
 
 var _ audit.Recording = (*Record)(nil)
 
@@ -96,7 +101,15 @@ func (rs *Records) Own(period *varvev1.FlowPeriod) (*Record, error) {
 // Read implements [audit.Recording], and notes the gaps in the coverage. gap may be nil.
 func (r *Record) Read(ctx context.Context, fromNS, toNS int64, flow func(*flows.Flow) error, gap func(flows.Gap) error) error {
 	r.Coverage.Gaps = nil
-	return r.source.Read(ctx, fromNS, toNS, flow, func(g flows.Gap) error {
+	read := 0
+	counting := func(f *flows.Flow) error {
+		read++
+		if read%progressFlows == 0 && r.Progress != nil {
+			r.Progress(progressFlows)
+		}
+		return flow(f)
+	}
+	return r.source.Read(ctx, fromNS, toNS, counting, func(g flows.Gap) error {
 		r.Coverage.Gaps = append(r.Coverage.Gaps, convert.Gap(g))
 		if gap == nil {
 			return nil

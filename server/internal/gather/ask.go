@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"maps"
-	"runtime"
 	"slices"
 	"sync"
 
@@ -50,19 +49,28 @@ type Question[T Answer] struct {
 	Take func(node string, answer T)
 	// Progress, if set, is told how many nodes have answered or failed. It never runs beside Take.
 	Progress func(done, all int)
+	// Show, if set, gets the progress now and then, one call at a time.
+	Show func(*varvev1.FlowProgress)
 }
 
 // Ask puts a question to all nodes, side by side, and says what their answers cover. A node may work as long as
 // it needs, if it answers probes. One that fails makes the coverage incomplete. For it, and for nodes that have left,
 // this node reads the archive. The error is that of ctx, or this node's own if it is the only source of flows.
 func Ask[T Answer](ctx context.Context, s *Nodes, q Question[T]) (*varvev1.Coverage, error) {
-	reading := make(chan struct{}, runtime.GOMAXPROCS(0)) // limits the records that this process holds in memory
+	progress := &meter{show: q.Show}
+	reading := make(chan struct{}, flowrecord.MaxQuestions) // other questions must not wait for all records of this one
 	read := func(record *flowrecord.Record, err error) (none T, _ error) {
 		if err != nil {
 			return none, err
 		}
 		reading <- struct{}{}
 		defer func() { <-reading }()
+		done, err := flowrecord.AwaitTurn(ctx)
+		if err != nil {
+			return none, err
+		}
+		defer done()
+		record.Progress = func(flows int) { progress.add(0, flows) }
 		return q.Local(ctx, record)
 	}
 	asks, former := map[string]func() (T, error){}, map[string]int64{}
@@ -91,6 +99,8 @@ func Ask[T Answer](ctx context.Context, s *Nodes, q Question[T]) (*varvev1.Cover
 	}
 
 	out := &varvev1.Coverage{FromUnixNs: q.Period.GetFromUnixNs(), ToUnixNs: cmp.Or(q.Period.GetToUnixNs(), s.Records.Now().UnixNano())}
+	progress.nodes = len(asks)
+	progress.add(0, 0)
 	var mu sync.Mutex
 	var done int
 	var running errgroup.Group
@@ -119,6 +129,7 @@ func Ask[T Answer](ctx context.Context, s *Nodes, q Question[T]) (*varvev1.Cover
 					covered.Problem, out.Incomplete = fanout.Problem(err), true
 				}
 			}
+			progress.add(1, 0)
 			if q.Progress != nil {
 				q.Progress(done, len(asks))
 			}

@@ -91,6 +91,9 @@ const (
 	// PeerServiceGetArchivedFlowsProcedure is the fully-qualified name of the PeerService's
 	// GetArchivedFlows RPC.
 	PeerServiceGetArchivedFlowsProcedure = "/varve.v1.PeerService/GetArchivedFlows"
+	// PeerServiceSendLastFlowsProcedure is the fully-qualified name of the PeerService's SendLastFlows
+	// RPC.
+	PeerServiceSendLastFlowsProcedure = "/varve.v1.PeerService/SendLastFlows"
 	// PeerServiceAnnouncingProcedure is the fully-qualified name of the PeerService's Announcing RPC.
 	PeerServiceAnnouncingProcedure = "/varve.v1.PeerService/Announcing"
 	// PeerServiceProbeMachineProcedure is the fully-qualified name of the PeerService's ProbeMachine
@@ -601,6 +604,8 @@ type PeerServiceClient interface {
 	// ListArchivedFlows and GetArchivedFlows let a worker read the flows in the archive through a voter.
 	ListArchivedFlows(context.Context, *connect.Request[v1.ListArchivedFlowsRequest]) (*connect.Response[v1.ListArchivedFlowsResponse], error)
 	GetArchivedFlows(context.Context, *connect.Request[v1.GetArchivedFlowsRequest]) (*connect.Response[v1.GetArchivedFlowsResponse], error)
+	// SendLastFlows makes a node that is about to be removed send its newest flows to the archive or the voters.
+	SendLastFlows(context.Context, *connect.Request[v1.SendLastFlowsRequest]) (*connect.Response[v1.SendLastFlowsResponse], error)
 	// Announcing lets the leader ask whether a node can own addresses of services.
 	Announcing(context.Context, *connect.Request[v1.AnnouncingRequest]) (*connect.Response[v1.AnnouncingResponse], error)
 	// ProbeMachine lets the leader ask whether another node's machine answers this node.
@@ -668,6 +673,12 @@ func NewPeerServiceClient(httpClient connect.HTTPClient, baseURL string, opts ..
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
+		sendLastFlows: connect.NewClient[v1.SendLastFlowsRequest, v1.SendLastFlowsResponse](
+			httpClient,
+			baseURL+PeerServiceSendLastFlowsProcedure,
+			connect.WithSchema(peerServiceMethods.ByName("SendLastFlows")),
+			connect.WithClientOptions(opts...),
+		),
 		announcing: connect.NewClient[v1.AnnouncingRequest, v1.AnnouncingResponse](
 			httpClient,
 			baseURL+PeerServiceAnnouncingProcedure,
@@ -705,6 +716,7 @@ type peerServiceClient struct {
 	archiveFlows      *connect.Client[v1.ArchiveFlowsRequest, v1.ArchiveFlowsResponse]
 	listArchivedFlows *connect.Client[v1.ListArchivedFlowsRequest, v1.ListArchivedFlowsResponse]
 	getArchivedFlows  *connect.Client[v1.GetArchivedFlowsRequest, v1.GetArchivedFlowsResponse]
+	sendLastFlows     *connect.Client[v1.SendLastFlowsRequest, v1.SendLastFlowsResponse]
 	announcing        *connect.Client[v1.AnnouncingRequest, v1.AnnouncingResponse]
 	probeMachine      *connect.Client[v1.ProbeMachineRequest, v1.ProbeMachineResponse]
 	planSpread        *connect.Client[v1.PlanSpreadRequest, v1.PlanSpreadResponse]
@@ -746,6 +758,11 @@ func (c *peerServiceClient) GetArchivedFlows(ctx context.Context, req *connect.R
 	return c.getArchivedFlows.CallUnary(ctx, req)
 }
 
+// SendLastFlows calls varve.v1.PeerService.SendLastFlows.
+func (c *peerServiceClient) SendLastFlows(ctx context.Context, req *connect.Request[v1.SendLastFlowsRequest]) (*connect.Response[v1.SendLastFlowsResponse], error) {
+	return c.sendLastFlows.CallUnary(ctx, req)
+}
+
 // Announcing calls varve.v1.PeerService.Announcing.
 func (c *peerServiceClient) Announcing(ctx context.Context, req *connect.Request[v1.AnnouncingRequest]) (*connect.Response[v1.AnnouncingResponse], error) {
 	return c.announcing.CallUnary(ctx, req)
@@ -781,6 +798,8 @@ type PeerServiceHandler interface {
 	// ListArchivedFlows and GetArchivedFlows let a worker read the flows in the archive through a voter.
 	ListArchivedFlows(context.Context, *connect.Request[v1.ListArchivedFlowsRequest]) (*connect.Response[v1.ListArchivedFlowsResponse], error)
 	GetArchivedFlows(context.Context, *connect.Request[v1.GetArchivedFlowsRequest]) (*connect.Response[v1.GetArchivedFlowsResponse], error)
+	// SendLastFlows makes a node that is about to be removed send its newest flows to the archive or the voters.
+	SendLastFlows(context.Context, *connect.Request[v1.SendLastFlowsRequest]) (*connect.Response[v1.SendLastFlowsResponse], error)
 	// Announcing lets the leader ask whether a node can own addresses of services.
 	Announcing(context.Context, *connect.Request[v1.AnnouncingRequest]) (*connect.Response[v1.AnnouncingResponse], error)
 	// ProbeMachine lets the leader ask whether another node's machine answers this node.
@@ -844,6 +863,12 @@ func NewPeerServiceHandler(svc PeerServiceHandler, opts ...connect.HandlerOption
 		connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 		connect.WithHandlerOptions(opts...),
 	)
+	peerServiceSendLastFlowsHandler := connect.NewUnaryHandler(
+		PeerServiceSendLastFlowsProcedure,
+		svc.SendLastFlows,
+		connect.WithSchema(peerServiceMethods.ByName("SendLastFlows")),
+		connect.WithHandlerOptions(opts...),
+	)
 	peerServiceAnnouncingHandler := connect.NewUnaryHandler(
 		PeerServiceAnnouncingProcedure,
 		svc.Announcing,
@@ -885,6 +910,8 @@ func NewPeerServiceHandler(svc PeerServiceHandler, opts ...connect.HandlerOption
 			peerServiceListArchivedFlowsHandler.ServeHTTP(w, r)
 		case PeerServiceGetArchivedFlowsProcedure:
 			peerServiceGetArchivedFlowsHandler.ServeHTTP(w, r)
+		case PeerServiceSendLastFlowsProcedure:
+			peerServiceSendLastFlowsHandler.ServeHTTP(w, r)
 		case PeerServiceAnnouncingProcedure:
 			peerServiceAnnouncingHandler.ServeHTTP(w, r)
 		case PeerServiceProbeMachineProcedure:
@@ -928,6 +955,10 @@ func (UnimplementedPeerServiceHandler) ListArchivedFlows(context.Context, *conne
 
 func (UnimplementedPeerServiceHandler) GetArchivedFlows(context.Context, *connect.Request[v1.GetArchivedFlowsRequest]) (*connect.Response[v1.GetArchivedFlowsResponse], error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("varve.v1.PeerService.GetArchivedFlows is not implemented"))
+}
+
+func (UnimplementedPeerServiceHandler) SendLastFlows(context.Context, *connect.Request[v1.SendLastFlowsRequest]) (*connect.Response[v1.SendLastFlowsResponse], error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("varve.v1.PeerService.SendLastFlows is not implemented"))
 }
 
 func (UnimplementedPeerServiceHandler) Announcing(context.Context, *connect.Request[v1.AnnouncingRequest]) (*connect.Response[v1.AnnouncingResponse], error) {

@@ -37,6 +37,9 @@ const (
 const (
 	// RuleServiceUnusedProcedure is the fully-qualified name of the RuleService's Unused RPC.
 	RuleServiceUnusedProcedure = "/varve.v1.RuleService/Unused"
+	// RuleServiceUnusedWithProgressProcedure is the fully-qualified name of the RuleService's
+	// UnusedWithProgress RPC.
+	RuleServiceUnusedWithProgressProcedure = "/varve.v1.RuleService/UnusedWithProgress"
 	// RuleServiceUsesProcedure is the fully-qualified name of the RuleService's Uses RPC.
 	RuleServiceUsesProcedure = "/varve.v1.RuleService/Uses"
 )
@@ -45,6 +48,8 @@ const (
 type RuleServiceClient interface {
 	// Unused lists the rules that no connection of any node has used, that others shadow, or that select nobody.
 	Unused(context.Context, *connect.Request[v1.UnusedRulesRequest]) (*connect.Response[v1.UnusedRulesResponse], error)
+	// UnusedWithProgress is Unused with progress. The last message has the result.
+	UnusedWithProgress(context.Context, *connect.Request[v1.UnusedRulesRequest]) (*connect.ServerStreamForClient[v1.UnusedUpdate], error)
 	// Uses is one node's part of Unused.
 	Uses(context.Context, *connect.Request[v1.RuleUsesRequest]) (*connect.Response[v1.RuleUses], error)
 }
@@ -67,6 +72,13 @@ func NewRuleServiceClient(httpClient connect.HTTPClient, baseURL string, opts ..
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
+		unusedWithProgress: connect.NewClient[v1.UnusedRulesRequest, v1.UnusedUpdate](
+			httpClient,
+			baseURL+RuleServiceUnusedWithProgressProcedure,
+			connect.WithSchema(ruleServiceMethods.ByName("UnusedWithProgress")),
+			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+			connect.WithClientOptions(opts...),
+		),
 		uses: connect.NewClient[v1.RuleUsesRequest, v1.RuleUses](
 			httpClient,
 			baseURL+RuleServiceUsesProcedure,
@@ -79,13 +91,19 @@ func NewRuleServiceClient(httpClient connect.HTTPClient, baseURL string, opts ..
 
 // ruleServiceClient implements RuleServiceClient.
 type ruleServiceClient struct {
-	unused *connect.Client[v1.UnusedRulesRequest, v1.UnusedRulesResponse]
-	uses   *connect.Client[v1.RuleUsesRequest, v1.RuleUses]
+	unused             *connect.Client[v1.UnusedRulesRequest, v1.UnusedRulesResponse]
+	unusedWithProgress *connect.Client[v1.UnusedRulesRequest, v1.UnusedUpdate]
+	uses               *connect.Client[v1.RuleUsesRequest, v1.RuleUses]
 }
 
 // Unused calls varve.v1.RuleService.Unused.
 func (c *ruleServiceClient) Unused(ctx context.Context, req *connect.Request[v1.UnusedRulesRequest]) (*connect.Response[v1.UnusedRulesResponse], error) {
 	return c.unused.CallUnary(ctx, req)
+}
+
+// UnusedWithProgress calls varve.v1.RuleService.UnusedWithProgress.
+func (c *ruleServiceClient) UnusedWithProgress(ctx context.Context, req *connect.Request[v1.UnusedRulesRequest]) (*connect.ServerStreamForClient[v1.UnusedUpdate], error) {
+	return c.unusedWithProgress.CallServerStream(ctx, req)
 }
 
 // Uses calls varve.v1.RuleService.Uses.
@@ -97,6 +115,8 @@ func (c *ruleServiceClient) Uses(ctx context.Context, req *connect.Request[v1.Ru
 type RuleServiceHandler interface {
 	// Unused lists the rules that no connection of any node has used, that others shadow, or that select nobody.
 	Unused(context.Context, *connect.Request[v1.UnusedRulesRequest]) (*connect.Response[v1.UnusedRulesResponse], error)
+	// UnusedWithProgress is Unused with progress. The last message has the result.
+	UnusedWithProgress(context.Context, *connect.Request[v1.UnusedRulesRequest], *connect.ServerStream[v1.UnusedUpdate]) error
 	// Uses is one node's part of Unused.
 	Uses(context.Context, *connect.Request[v1.RuleUsesRequest]) (*connect.Response[v1.RuleUses], error)
 }
@@ -115,6 +135,13 @@ func NewRuleServiceHandler(svc RuleServiceHandler, opts ...connect.HandlerOption
 		connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 		connect.WithHandlerOptions(opts...),
 	)
+	ruleServiceUnusedWithProgressHandler := connect.NewServerStreamHandler(
+		RuleServiceUnusedWithProgressProcedure,
+		svc.UnusedWithProgress,
+		connect.WithSchema(ruleServiceMethods.ByName("UnusedWithProgress")),
+		connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+		connect.WithHandlerOptions(opts...),
+	)
 	ruleServiceUsesHandler := connect.NewUnaryHandler(
 		RuleServiceUsesProcedure,
 		svc.Uses,
@@ -126,6 +153,8 @@ func NewRuleServiceHandler(svc RuleServiceHandler, opts ...connect.HandlerOption
 		switch r.URL.Path {
 		case RuleServiceUnusedProcedure:
 			ruleServiceUnusedHandler.ServeHTTP(w, r)
+		case RuleServiceUnusedWithProgressProcedure:
+			ruleServiceUnusedWithProgressHandler.ServeHTTP(w, r)
 		case RuleServiceUsesProcedure:
 			ruleServiceUsesHandler.ServeHTTP(w, r)
 		default:
@@ -139,6 +168,10 @@ type UnimplementedRuleServiceHandler struct{}
 
 func (UnimplementedRuleServiceHandler) Unused(context.Context, *connect.Request[v1.UnusedRulesRequest]) (*connect.Response[v1.UnusedRulesResponse], error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("varve.v1.RuleService.Unused is not implemented"))
+}
+
+func (UnimplementedRuleServiceHandler) UnusedWithProgress(context.Context, *connect.Request[v1.UnusedRulesRequest], *connect.ServerStream[v1.UnusedUpdate]) error {
+	return connect.NewError(connect.CodeUnimplemented, errors.New("varve.v1.RuleService.UnusedWithProgress is not implemented"))
 }
 
 func (UnimplementedRuleServiceHandler) Uses(context.Context, *connect.Request[v1.RuleUsesRequest]) (*connect.Response[v1.RuleUses], error) {

@@ -42,6 +42,9 @@ const (
 	WhatIfServiceReplayNodeProcedure = "/varve.v1.WhatIfService/ReplayNode"
 	// WhatIfServiceSuggestProcedure is the fully-qualified name of the WhatIfService's Suggest RPC.
 	WhatIfServiceSuggestProcedure = "/varve.v1.WhatIfService/Suggest"
+	// WhatIfServiceSuggestWithProgressProcedure is the fully-qualified name of the WhatIfService's
+	// SuggestWithProgress RPC.
+	WhatIfServiceSuggestWithProgressProcedure = "/varve.v1.WhatIfService/SuggestWithProgress"
 	// WhatIfServiceSuggestNodeProcedure is the fully-qualified name of the WhatIfService's SuggestNode
 	// RPC.
 	WhatIfServiceSuggestNodeProcedure = "/varve.v1.WhatIfService/SuggestNode"
@@ -55,6 +58,8 @@ type WhatIfServiceClient interface {
 	ReplayNode(context.Context, *connect.Request[v1.ReplayNodeRequest]) (*connect.ServerStreamForClient[v1.ReplayNodeUpdate], error)
 	// Suggest returns policies that allow the recorded connections, and nothing else.
 	Suggest(context.Context, *connect.Request[v1.SuggestRequest]) (*connect.Response[v1.SuggestResponse], error)
+	// SuggestWithProgress is Suggest with progress. The last message has the result.
+	SuggestWithProgress(context.Context, *connect.Request[v1.SuggestRequest]) (*connect.ServerStreamForClient[v1.SuggestUpdate], error)
 	// SuggestNode is one node's part of Suggest: each kind of connection once.
 	SuggestNode(context.Context, *connect.Request[v1.SuggestNodeRequest]) (*connect.Response[v1.SuggestNodeResponse], error)
 }
@@ -91,6 +96,13 @@ func NewWhatIfServiceClient(httpClient connect.HTTPClient, baseURL string, opts 
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
+		suggestWithProgress: connect.NewClient[v1.SuggestRequest, v1.SuggestUpdate](
+			httpClient,
+			baseURL+WhatIfServiceSuggestWithProgressProcedure,
+			connect.WithSchema(whatIfServiceMethods.ByName("SuggestWithProgress")),
+			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+			connect.WithClientOptions(opts...),
+		),
 		suggestNode: connect.NewClient[v1.SuggestNodeRequest, v1.SuggestNodeResponse](
 			httpClient,
 			baseURL+WhatIfServiceSuggestNodeProcedure,
@@ -103,10 +115,11 @@ func NewWhatIfServiceClient(httpClient connect.HTTPClient, baseURL string, opts 
 
 // whatIfServiceClient implements WhatIfServiceClient.
 type whatIfServiceClient struct {
-	replay      *connect.Client[v1.AuditReplayRequest, v1.ReplayUpdate]
-	replayNode  *connect.Client[v1.ReplayNodeRequest, v1.ReplayNodeUpdate]
-	suggest     *connect.Client[v1.SuggestRequest, v1.SuggestResponse]
-	suggestNode *connect.Client[v1.SuggestNodeRequest, v1.SuggestNodeResponse]
+	replay              *connect.Client[v1.AuditReplayRequest, v1.ReplayUpdate]
+	replayNode          *connect.Client[v1.ReplayNodeRequest, v1.ReplayNodeUpdate]
+	suggest             *connect.Client[v1.SuggestRequest, v1.SuggestResponse]
+	suggestWithProgress *connect.Client[v1.SuggestRequest, v1.SuggestUpdate]
+	suggestNode         *connect.Client[v1.SuggestNodeRequest, v1.SuggestNodeResponse]
 }
 
 // Replay calls varve.v1.WhatIfService.Replay.
@@ -124,6 +137,11 @@ func (c *whatIfServiceClient) Suggest(ctx context.Context, req *connect.Request[
 	return c.suggest.CallUnary(ctx, req)
 }
 
+// SuggestWithProgress calls varve.v1.WhatIfService.SuggestWithProgress.
+func (c *whatIfServiceClient) SuggestWithProgress(ctx context.Context, req *connect.Request[v1.SuggestRequest]) (*connect.ServerStreamForClient[v1.SuggestUpdate], error) {
+	return c.suggestWithProgress.CallServerStream(ctx, req)
+}
+
 // SuggestNode calls varve.v1.WhatIfService.SuggestNode.
 func (c *whatIfServiceClient) SuggestNode(ctx context.Context, req *connect.Request[v1.SuggestNodeRequest]) (*connect.Response[v1.SuggestNodeResponse], error) {
 	return c.suggestNode.CallUnary(ctx, req)
@@ -137,6 +155,8 @@ type WhatIfServiceHandler interface {
 	ReplayNode(context.Context, *connect.Request[v1.ReplayNodeRequest], *connect.ServerStream[v1.ReplayNodeUpdate]) error
 	// Suggest returns policies that allow the recorded connections, and nothing else.
 	Suggest(context.Context, *connect.Request[v1.SuggestRequest]) (*connect.Response[v1.SuggestResponse], error)
+	// SuggestWithProgress is Suggest with progress. The last message has the result.
+	SuggestWithProgress(context.Context, *connect.Request[v1.SuggestRequest], *connect.ServerStream[v1.SuggestUpdate]) error
 	// SuggestNode is one node's part of Suggest: each kind of connection once.
 	SuggestNode(context.Context, *connect.Request[v1.SuggestNodeRequest]) (*connect.Response[v1.SuggestNodeResponse], error)
 }
@@ -169,6 +189,13 @@ func NewWhatIfServiceHandler(svc WhatIfServiceHandler, opts ...connect.HandlerOp
 		connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 		connect.WithHandlerOptions(opts...),
 	)
+	whatIfServiceSuggestWithProgressHandler := connect.NewServerStreamHandler(
+		WhatIfServiceSuggestWithProgressProcedure,
+		svc.SuggestWithProgress,
+		connect.WithSchema(whatIfServiceMethods.ByName("SuggestWithProgress")),
+		connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+		connect.WithHandlerOptions(opts...),
+	)
 	whatIfServiceSuggestNodeHandler := connect.NewUnaryHandler(
 		WhatIfServiceSuggestNodeProcedure,
 		svc.SuggestNode,
@@ -184,6 +211,8 @@ func NewWhatIfServiceHandler(svc WhatIfServiceHandler, opts ...connect.HandlerOp
 			whatIfServiceReplayNodeHandler.ServeHTTP(w, r)
 		case WhatIfServiceSuggestProcedure:
 			whatIfServiceSuggestHandler.ServeHTTP(w, r)
+		case WhatIfServiceSuggestWithProgressProcedure:
+			whatIfServiceSuggestWithProgressHandler.ServeHTTP(w, r)
 		case WhatIfServiceSuggestNodeProcedure:
 			whatIfServiceSuggestNodeHandler.ServeHTTP(w, r)
 		default:
@@ -205,6 +234,10 @@ func (UnimplementedWhatIfServiceHandler) ReplayNode(context.Context, *connect.Re
 
 func (UnimplementedWhatIfServiceHandler) Suggest(context.Context, *connect.Request[v1.SuggestRequest]) (*connect.Response[v1.SuggestResponse], error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("varve.v1.WhatIfService.Suggest is not implemented"))
+}
+
+func (UnimplementedWhatIfServiceHandler) SuggestWithProgress(context.Context, *connect.Request[v1.SuggestRequest], *connect.ServerStream[v1.SuggestUpdate]) error {
+	return connect.NewError(connect.CodeUnimplemented, errors.New("varve.v1.WhatIfService.SuggestWithProgress is not implemented"))
 }
 
 func (UnimplementedWhatIfServiceHandler) SuggestNode(context.Context, *connect.Request[v1.SuggestNodeRequest]) (*connect.Response[v1.SuggestNodeResponse], error) {

@@ -67,3 +67,18 @@ func (s *Service) GetArchivedFlows(ctx context.Context, req *connect.Request[var
 	}
 	return connect.NewResponse(&varvev1.GetArchivedFlowsResponse{Data: data}), nil
 }
+
+// SendLastFlows implements PeerService.
+func (s *Service) SendLastFlows(
+	ctx context.Context, _ *connect.Request[varvev1.SendLastFlowsRequest],
+) (*connect.Response[varvev1.SendLastFlowsResponse], error) {
+	if _, ok := s.Log.View().NodeByServer(access.ActorFrom(ctx).ID); !ok {
+		return nil, errNoNode
+	}
+	if s.LastFlows != nil {
+		if err := s.LastFlows(ctx); err != nil {
+			return nil, connect.NewError(connect.CodeUnavailable, err)
+		}
+	}
+	return connect.NewResponse(new(varvev1.SendLastFlowsResponse)), nil
+}

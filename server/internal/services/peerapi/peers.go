@@ -46,8 +46,9 @@ type Service struct {
 	Log           Log
 	Past          *past.Past
 	Projector     Projector
-	ArchivedFlows archive.FlowStore // nil: the cluster has no archive for flows
-	Authority     *trust.Authority  // nil: this node does not vote
+	ArchivedFlows archive.FlowStore           // nil: the cluster has no archive for flows
+	LastFlows     func(context.Context) error // sends them; may be nil
+	Authority     *trust.Authority            // nil: this node does not vote
 	Members       *membership.Node
 	Workloads     endpoint.Workloads // nil without an orchestrator
 	States        *states.Reader

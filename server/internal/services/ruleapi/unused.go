@@ -47,6 +47,25 @@ const lookBack = 30 * 24 * time.Hour
 
 // Unused implements RuleService.
 func (s *Service) Unused(ctx context.Context, req *connect.Request[varvev1.UnusedRulesRequest]) (*connect.Response[varvev1.UnusedRulesResponse], error) {
+	return s.unused(ctx, req, nil)
+}
+
+// UnusedWithProgress implements RuleService.
+func (s *Service) UnusedWithProgress(
+	ctx context.Context, req *connect.Request[varvev1.UnusedRulesRequest], stream *connect.ServerStream[varvev1.UnusedUpdate],
+) error {
+	result, err := s.unused(ctx, req, func(p *varvev1.FlowProgress) {
+		_ = stream.Send(&varvev1.UnusedUpdate{Progress: p}) // if the client is gone, ctx ends
+	})
+	if err != nil {
+		return err
+	}
+	return stream.Send(&varvev1.UnusedUpdate{Result: result.Msg})
+}
+
+func (s *Service) unused(
+	ctx context.Context, req *connect.Request[varvev1.UnusedRulesRequest], show func(*varvev1.FlowProgress),
+) (*connect.Response[varvev1.UnusedRulesResponse], error) {
 	namespace := req.Msg.Namespace
 	if err := policy.CheckNamespace(namespace); namespace != "" && err != nil {
 		return nil, apierr.Invalid("%v", err)
@@ -78,6 +97,7 @@ func (s *Service) Unused(ctx context.Context, req *connect.Request[varvev1.Unuse
 			}
 			return resp.Msg, nil
 		},
+		Show: show,
 		Take: func(_ string, answer *varvev1.RuleUses) {
 			uses = cmp.Or(uses, new(varvev1.RuleUses))
 			unused.Add(uses, answer)
@@ -120,6 +140,11 @@ func (s *Service) Uses(ctx context.Context, req *connect.Request[varvev1.RuleUse
 	if newest := s.Past.Newest(); revision > newest || revision < s.Past.Oldest() {
 		return nil, apierr.FailedPrecondition("revision %d: is not in the log of node %s, which ends at %d; `varve node list` shows how far each node is", revision, s.Node, newest)
 	}
+	done, err := flowrecord.AwaitTurn(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer done()
 	history, err := s.ruleHistory(ctx, req.Msg)
 	if err != nil {
 		return nil, err

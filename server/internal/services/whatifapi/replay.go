@@ -77,6 +77,11 @@ func (s *Service) ReplayNode(ctx context.Context, req *connect.Request[varvev1.R
 	if err != nil {
 		return err
 	}
+	done, err := flowrecord.AwaitTurn(ctx)
+	if err != nil {
+		return err
+	}
+	defer done()
 	var sent time.Time
 	result, err := s.replayRecord(ctx, record, what, req.Msg.Change.GetOnlyChange(), false, func(judged, found int) {
 		if time.Since(sent) >= progressPause {

@@ -15,6 +15,25 @@ import (
 
 // Suggest implements WhatIfService.
 func (s *Service) Suggest(ctx context.Context, req *connect.Request[varvev1.SuggestRequest]) (*connect.Response[varvev1.SuggestResponse], error) {
+	return s.suggest(ctx, req, nil)
+}
+
+// SuggestWithProgress implements WhatIfService.
+func (s *Service) SuggestWithProgress(
+	ctx context.Context, req *connect.Request[varvev1.SuggestRequest], stream *connect.ServerStream[varvev1.SuggestUpdate],
+) error {
+	result, err := s.suggest(ctx, req, func(p *varvev1.FlowProgress) {
+		_ = stream.Send(&varvev1.SuggestUpdate{Progress: p}) // if the client is gone, ctx ends
+	})
+	if err != nil {
+		return err
+	}
+	return stream.Send(&varvev1.SuggestUpdate{Result: result.Msg})
+}
+
+func (s *Service) suggest(
+	ctx context.Context, req *connect.Request[varvev1.SuggestRequest], show func(*varvev1.FlowProgress),
+) (*connect.Response[varvev1.SuggestResponse], error) {
 	period, err := s.Records.Period(req.Msg.Since, req.Msg.Until)
 	if err != nil {
 		return nil, err
@@ -33,6 +52,7 @@ func (s *Service) Suggest(ctx context.Context, req *connect.Request[varvev1.Sugg
 			}
 			return r.Msg, nil
 		},
+		Show: show,
 		Take: func(_ string, answer *varvev1.SuggestNodeResponse) { all.Add(answer) },
 	})
 	if err != nil {
@@ -52,6 +72,11 @@ func (s *Service) SuggestNode(ctx context.Context, req *connect.Request[varvev1.
 	if err != nil {
 		return nil, err
 	}
+	done, err := flowrecord.AwaitTurn(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer done()
 	out, err := s.connectionsIn(ctx, record, req.Msg.Namespace)
 	if err != nil {
 		return nil, err

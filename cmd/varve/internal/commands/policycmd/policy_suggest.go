@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"strings"
 
-	"connectrpc.com/connect"
 	"github.com/spf13/cobra"
 	"go.yaml.in/yaml/v3"
 
@@ -43,7 +42,7 @@ lack connections.`,
 		Args: cmdline.NoArgs,
 		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
 			req.Namespace, _ = cmd.Flags().GetString("namespace")
-			r, err := c.WhatIf.Suggest(cmd.Context(), connect.NewRequest(req))
+			r, err := askWithProgress(cmd.Context(), out, req, c.WhatIf.SuggestWithProgress, c.WhatIf.Suggest)
 			if err != nil {
 				return err
 			}

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"strings"
 
-	"connectrpc.com/connect"
 	"github.com/spf13/cobra"
 
 	"github.com/varve-net/varve/api"
@@ -40,7 +39,8 @@ agent is needed.`),
 		Args: cmdline.NoArgs,
 		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
 			namespace, _ := cmd.Flags().GetString("namespace")
-			resp, err := c.Rules.Unused(cmd.Context(), connect.NewRequest(&varvev1.UnusedRulesRequest{Since: since, Namespace: namespace}))
+			req := &varvev1.UnusedRulesRequest{Since: since, Namespace: namespace}
+			resp, err := askWithProgress(cmd.Context(), out, req, c.Rules.UnusedWithProgress, c.Rules.Unused)
 			if err != nil {
 				return err
 			}

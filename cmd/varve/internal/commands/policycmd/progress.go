@@ -1,0 +1,50 @@
+package policycmd
+
+import (
+	"cmp"
+	"context"
+	"errors"
+
+	"connectrpc.com/connect"
+
+	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/cmd/varve/internal/human"
+	"github.com/varve-net/varve/cmd/varve/internal/output"
+)
+
+// update is a message U of a stream that ends with a result R.
+type update[U, R any] interface {
+	*U
+	GetProgress() *varvev1.FlowProgress
+	GetResult() *R
+}
+
+// askWithProgress asks a question about flows, and draws a progress bar meanwhile. An older agent knows only the plain call.
+func askWithProgress[Q, R, U any, P update[U, R]](
+	ctx context.Context, out *output.Printer, req *Q,
+	streaming func(context.Context, *connect.Request[Q]) (*connect.ServerStreamForClient[U], error),
+	plain func(context.Context, *connect.Request[Q]) (*connect.Response[R], error),
+) (*connect.Response[R], error) {
+	stream, err := streaming(ctx, connect.NewRequest(req))
+	if err != nil {
+		return nil, err
+	}
+	defer stream.Close()
+	bar := out.NewBar("")
+	defer bar.Clear()
+	for stream.Receive() {
+		u := P(stream.Msg())
+		if u.GetResult() != nil {
+			return connect.NewResponse(u.GetResult()), nil
+		}
+		progress := u.GetProgress()
+		bar.What = "nodes, " + human.Plural(int(progress.GetFlowsRead()), "flow") + " read here"
+		bar.Set(int(progress.GetNodesDone()), int(progress.GetNodes()))
+	}
+	// An agent takes an unknown call for one that writes, which a reader may not make.
+	code := connect.CodeOf(stream.Err())
+	if code == connect.CodeUnimplemented || code == connect.CodePermissionDenied {
+		return plain(ctx, connect.NewRequest(req))
+	}
+	return nil, cmp.Or(stream.Err(), errors.New("the agent's answer has ended without a result"))
+}
