@@ -1,6 +1,7 @@
 package raftlog
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"iter"
@@ -133,23 +134,21 @@ func (c Config) withDefaults() (Config, error) {
 	case c.MaxBatchBytes < 0 || c.MaxBatchBytes > log.MaxBatchBytes:
 		return c, fmt.Errorf("MaxBatchBytes: %d; must be from 1 to %d", c.MaxBatchBytes, log.MaxBatchBytes)
 	}
-	setDefault(&c.SnapshotThreshold, defaultSnapshotThreshold)
-	setDefault(&c.SnapshotBytes, defaultSnapshotBytes)
+	c.SnapshotThreshold = cmp.Or(c.SnapshotThreshold, defaultSnapshotThreshold)
+	c.SnapshotBytes = cmp.Or(c.SnapshotBytes, defaultSnapshotBytes)
 	if c.Transport != nil {
-		setDefault(&c.TrailingLogs, sharedTrailingLogs)
+		c.TrailingLogs = cmp.Or(c.TrailingLogs, sharedTrailingLogs)
 	}
-	setDefault(&c.TrailingLogs, defaultTrailingLogs)
-	setDefault(&c.Linger, defaultLinger)
-	setDefault(&c.MaxBatchEvents, defaultMaxBatchEvents)
-	setDefault(&c.MaxBatchBytes, log.MaxBatchBytes)
-	setDefault(&c.ReserveBytes, durable.ReserveBytes)
+	c.TrailingLogs = cmp.Or(c.TrailingLogs, defaultTrailingLogs)
+	c.Linger = cmp.Or(c.Linger, defaultLinger)
+	c.MaxBatchEvents = cmp.Or(c.MaxBatchEvents, defaultMaxBatchEvents)
+	c.MaxBatchBytes = cmp.Or(c.MaxBatchBytes, log.MaxBatchBytes)
+	c.ReserveBytes = cmp.Or(c.ReserveBytes, durable.ReserveBytes)
 	if c.NoTrailingLogs {
 		c.TrailingLogs = 0
 	}
-	setDefault(&c.Latest, new(Latest))
-	if c.Logger == nil {
-		c.Logger = slog.New(slog.DiscardHandler)
-	}
+	c.Latest = cmp.Or(c.Latest, new(Latest))
+	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	if c.Clock == nil {
 		c.Clock = func() int64 { return time.Now().UnixNano() }
 	}
@@ -170,11 +169,4 @@ func (c Config) withDefaults() (Config, error) {
 		return c, fmt.Errorf("Raft: %w", err)
 	}
 	return c, nil
-}
-
-func setDefault[T comparable](field *T, value T) {
-	var zero T
-	if *field == zero {
-		*field = value
-	}
 }

@@ -16,7 +16,7 @@ type feed struct {
 	bytes   int          // size of their events
 	head    log.Revision
 	chain   log.Hash
-	changed chan struct{} // closed when head changes; nil if nobody waits
+	changed signal // wakes when head changes, while mu is held
 }
 
 // Limits of a feed; the first one that is reached counts. An event keeps the memory of its
@@ -32,7 +32,7 @@ func (f *feed) reset(head log.Revision, chain log.Hash) {
 	defer f.mu.Unlock()
 	f.ring, f.held, f.bytes = nil, 0, 0
 	f.head, f.chain = head, chain
-	f.wake()
+	f.changed.wake()
 }
 
 // publish adds records after the head. It keeps their events.
@@ -59,7 +59,7 @@ func (f *feed) publish(records []log.Record) {
 	}
 	last := &records[len(records)-1]
 	f.head, f.chain = last.Revision, last.Chain
-	f.wake()
+	f.changed.wake()
 }
 
 func (f *feed) at(revision log.Revision) *log.Record { return &f.ring[revision%feedRecords] }
@@ -70,13 +70,6 @@ func (f *feed) forget(oldest log.Revision) {
 	f.bytes -= len(r.Event)
 	f.held--
 	*r = log.Record{}
-}
-
-func (f *feed) wake() {
-	if f.changed != nil {
-		close(f.changed)
-		f.changed = nil
-	}
 }
 
 // last returns the head and its chain value.
@@ -90,14 +83,7 @@ func (f *feed) last() (log.Revision, log.Hash) {
 func (f *feed) next() <-chan struct{} {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.nextLocked()
-}
-
-func (f *feed) nextLocked() <-chan struct{} {
-	if f.changed == nil {
-		f.changed = make(chan struct{})
-	}
-	return f.changed
+	return f.changed.next()
 }
 
 // from copies records from a revision on into buf, as many as fit. If there are none, there
@@ -108,7 +94,7 @@ func (f *feed) from(revision log.Revision, buf []log.Record) (n int, head log.Re
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if revision > f.head {
-		return 0, f.head, f.nextLocked()
+		return 0, f.head, f.changed.next()
 	}
 	behind := f.head - revision // distance from the head; 0 is the head itself
 	if behind >= log.Revision(f.held) {
@@ -125,13 +111,10 @@ func (f *feed) from(revision log.Revision, buf []log.Record) (n int, head log.Re
 // has ended.
 func (f *feed) wait(ctx context.Context, revision log.Revision, stopped <-chan struct{}) (reached bool) {
 	for {
-		f.mu.Lock()
-		if f.head >= revision {
-			f.mu.Unlock()
+		_, head, changed := f.from(revision, nil)
+		if head >= revision {
 			return true
 		}
-		changed := f.nextLocked()
-		f.mu.Unlock()
 		select {
 		case <-changed:
 		case <-ctx.Done():

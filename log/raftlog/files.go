@@ -134,10 +134,7 @@ func (l *Log) bootstrap(path string, snapshots raft.SnapshotStore) (err error) {
 	if made = (files{}); err != nil {
 		return err
 	}
-	if err := os.Rename(dir+tmpSuffix, dir); err != nil {
-		return err
-	}
-	if err := durable.SyncDir(c.Dir); err != nil {
+	if err := giveFinalName(dir); err != nil {
 		return err
 	}
 	if err := os.Rename(path+tmpSuffix, path); err != nil {
@@ -145,6 +142,33 @@ func (l *Log) bootstrap(path string, snapshots raft.SnapshotStore) (err error) {
 	}
 	// Make the directory's own name in its parent durable, and every name in it.
 	return errors.Join(durable.SyncDir(filepath.Dir(c.Dir)), durable.SyncDir(c.Dir))
+}
+
+// giveFinalName durably renames the file or folder that was made with tmpSuffix.
+func giveFinalName(path string) error {
+	if err := os.Rename(path+tmpSuffix, path); err != nil {
+		return err
+	}
+	return durable.SyncDir(filepath.Dir(path))
+}
+
+// removeRaftFiles removes the files that only a voter has.
+func removeRaftFiles(dir string) error {
+	for _, name := range []string{snapshotsDir, walDir, stableFile} {
+		if err := os.RemoveAll(filepath.Join(dir, name)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// indexRange returns zeros if there are no entries.
+func indexRange(s raft.LogStore) (first, last uint64, err error) {
+	first, err = s.FirstIndex()
+	if err == nil {
+		last, err = s.LastIndex()
+	}
+	return first, last, err
 }
 
 // removeUnused removes a folder of entries that contains no event yet.
@@ -171,11 +195,7 @@ func (l *Log) removeUnused(dir string) error {
 // folder gets its name when it has all of them.
 func (l *Log) moveEntries() error {
 	bolt, dir := l.files.stable, filepath.Join(l.config.Dir, walDir)
-	first, err := bolt.FirstIndex()
-	if err != nil {
-		return err
-	}
-	last, err := bolt.LastIndex()
+	first, last, err := indexRange(bolt)
 	if err != nil {
 		return err
 	}
@@ -188,10 +208,7 @@ func (l *Log) moveEntries() error {
 		if err := l.copyEntries(bolt, dir+tmpSuffix, first, last); err != nil {
 			return err
 		}
-		if err := os.Rename(dir+tmpSuffix, dir); err != nil {
-			return err
-		}
-		if err := durable.SyncDir(l.config.Dir); err != nil {
+		if err := giveFinalName(dir); err != nil {
 			return err
 		}
 	case err != nil || last == 0:
@@ -233,11 +250,7 @@ func (l *Log) copyEntries(bolt *raftboltdb.BoltStore, dir string, first, last ui
 // 0: there is none.
 func (l *Log) checkContinuity(index uint64) error {
 	s, dir := l.files.entries, filepath.Join(l.config.Dir, walDir)
-	first, err := s.FirstIndex()
-	if err != nil {
-		return err
-	}
-	last, err := s.LastIndex()
+	first, last, err := indexRange(s)
 	if err != nil {
 		return err
 	}
@@ -270,6 +283,6 @@ func (l *Log) checkContinuity(index uint64) error {
 // hasVoted reports whether this server was ever a voter. The founder of a cluster is one
 // from the start.
 func (l *Log) hasVoted() bool {
-	term, err := l.files.stable.GetUint64([]byte("LastVoteTerm"))
+	term, err := l.files.stable.GetUint64([]byte(keyVote))
 	return err == nil && term > 0
 }

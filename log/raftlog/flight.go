@@ -79,7 +79,13 @@ func (l *Log) answerEntry(e *entry, results []log.Result, err error) {
 		l.config.Observe(Commit{Took: time.Since(e.began), Events: events, Results: results, Err: err})
 		l.observeMu.Unlock()
 	}
-	for _, r := range e.batch {
+	answerAll(e.batch, results, err)
+	close(e.answered)
+}
+
+// answerAll gives each request the error or, if that is nil, the results of its events.
+func answerAll(batch []*request, results []log.Result, err error) {
+	for _, r := range batch {
 		if err != nil {
 			r.answer <- answer{err: err}
 			continue
@@ -88,7 +94,6 @@ func (l *Log) answerEntry(e *entry, results []log.Result, err error) {
 		r.answer <- answer{results: results[:n:n]}
 		results = results[n:]
 	}
-	close(e.answered)
 }
 
 // propose turns requests into Raft entries until the queue is closed. Only one entry at a

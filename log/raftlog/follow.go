@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
-	"path/filepath"
 	"slices"
 	"time"
 
@@ -34,19 +32,15 @@ func Follow(ctx context.Context, config Config, source Source) (*Log, error) {
 	if config.Sources == nil {
 		config.Sources = slices.Values([]Source{source})
 	}
-	config, err := config.withDefaults()
-	if err != nil {
-		return nil, fmt.Errorf("log: %w", err)
-	}
-	l := newLog(config)
-	w := &worker{log: l, source: source, checkpointDue: make(chan fsm.View, 1)}
-	if err := w.open(ctx); err != nil {
-		l.stop(err)
-		return nil, fmt.Errorf("log %s: %w", config.Dir, errors.Join(wrapDiskError(err), l.release()))
-	}
-	config.Latest.log.Store(l)
-	w.start()
-	return l, nil
+	return openWith(config, func(l *Log) error {
+		w := &worker{log: l, source: source, checkpointDue: make(chan fsm.View, 1)}
+		if err := w.open(ctx); err != nil {
+			return err
+		}
+		l.config.Latest.log.Store(l)
+		w.start()
+		return nil
+	})
 }
 
 // worker updates a Log from a Source.
@@ -72,10 +66,8 @@ func (w *worker) open(ctx context.Context) (err error) {
 	if err := l.openHistory(); err != nil {
 		return err
 	}
-	for _, name := range []string{snapshotsDir, walDir, stableFile} {
-		if err := os.RemoveAll(filepath.Join(l.config.Dir, name)); err != nil {
-			return err
-		}
+	if err := removeRaftFiles(l.config.Dir); err != nil {
+		return err
 	}
 	empty := fsm.New(l.config.Cluster).View()
 	l.view.Store(&empty)
@@ -129,12 +121,7 @@ var errOtherCluster = errors.New("the voters belong to another cluster")
 // fetchState installs the newest state of the source. It is needed if there is no state
 // here, or if the source no longer has the next records.
 func (w *worker) fetchState(ctx context.Context) error {
-	r, err := w.source.Snapshot(ctx)
-	if err != nil {
-		return err
-	}
-	defer r.Close()
-	state, err := fsm.ReadSnapshot(r)
+	state, err := readState(w.source.Snapshot(ctx))
 	if err != nil {
 		return err
 	}
@@ -208,8 +195,6 @@ func (l *Log) forwardOrReject() {
 		if !ok {
 			return
 		}
-		for _, r := range l.route(batch) {
-			r.answer <- answer{err: log.ErrNotLeader}
-		}
+		answerAll(l.route(batch), nil, log.ErrNotLeader)
 	}
 }

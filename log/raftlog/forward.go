@@ -23,9 +23,7 @@ func (l *Log) route(batch []*request) []*request {
 	if leads {
 		return l.admitLate(batch)
 	}
-	for _, r := range batch { // Raft would reject them too, but not while it installs a snapshot
-		r.answer <- answer{err: log.ErrNotLeader}
-	}
+	answerAll(batch, nil, log.ErrNotLeader) // Raft would reject them too, but not while it installs a snapshot
 	return nil
 }
 
@@ -48,12 +46,7 @@ func (l *Log) forwardOwn(batch []*request) []*request {
 
 // forwardAll commits requests with Forward, in order, until the log stops.
 func (l *Log) forwardAll() {
-	ctx, cancel := context.WithCancel(context.Background())
-	defer cancel()
-	l.background.Go(func() {
-		<-l.stopped
-		cancel()
-	})
+	ctx := l.untilStopped()
 	for {
 		batch, ok := l.forwarding.take()
 		if !ok {
@@ -113,9 +106,7 @@ func (l *Log) forward(all context.Context, each bool, batch []*request) {
 		return
 	}
 	if err != nil {
-		for _, r := range batch {
-			r.answer <- answer{err: err}
-		}
+		answerAll(batch, nil, err)
 		return
 	}
 	go func() {
@@ -124,10 +115,6 @@ func (l *Log) forward(all context.Context, each bool, batch []*request) {
 			head = max(head, r.Head)
 		}
 		l.awaitApplied(head)
-		for _, r := range batch {
-			n := len(r.events)
-			r.answer <- answer{results: results[:n:n]}
-			results = results[n:]
-		}
+		answerAll(batch, results, nil)
 	}()
 }

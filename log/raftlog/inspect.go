@@ -17,7 +17,6 @@ import (
 	"go.etcd.io/bbolt"
 	berrors "go.etcd.io/bbolt/errors"
 
-	"github.com/varve-net/varve/internal/durable"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/raftlog/wal"
 )
@@ -150,12 +149,7 @@ func (s *Stopped) checkSnapshot() error {
 }
 
 func (s *Stopped) setVoters(c raft.Configuration) {
-	s.Voters = nil
-	for _, server := range c.Servers {
-		if server.Suffrage == raft.Voter {
-			s.Voters = append(s.Voters, Member{ID: string(server.ID), Address: string(server.Address), Voter: true})
-		}
-	}
+	s.Voters = slices.DeleteFunc(membersOf(c), func(m Member) bool { return !m.Voter })
 }
 
 // checkEntries returns the index of the last entry.
@@ -213,8 +207,5 @@ func (s *Stopped) RenewTerm() error {
 	if err = errors.Join(err, stable.Close()); err != nil {
 		return err
 	}
-	if err := os.Rename(path+tmpSuffix, path); err != nil {
-		return err
-	}
-	return durable.SyncDir(s.dir)
+	return giveFinalName(path)
 }

@@ -78,11 +78,7 @@ func (s *Stopped) replayEntries(ctx context.Context, cluster string) (committed,
 	m := machine{state: fsm.New(cluster)}
 	committed = m.state.View()
 	if s.snapshot.Index > 0 {
-		f, err := os.Open(s.statePath())
-		if err == nil {
-			defer f.Close()
-			m.state, err = fsm.ReadSnapshot(f)
-		}
+		m.state, err = readState(os.Open(s.statePath()))
 		if err != nil {
 			return committed, committed, err
 		}

@@ -26,9 +26,12 @@ func (l *Log) Members() []Member {
 	if l.currentRaft() == nil {
 		return nil
 	}
-	servers := l.currentRaft().GetConfiguration().Configuration().Servers
-	members := make([]Member, 0, len(servers))
-	for _, s := range servers {
+	return membersOf(l.currentRaft().GetConfiguration().Configuration())
+}
+
+func membersOf(c raft.Configuration) []Member {
+	members := make([]Member, 0, len(c.Servers))
+	for _, s := range c.Servers {
 		members = append(members, Member{ID: string(s.ID), Address: string(s.Address), Voter: s.Suffrage == raft.Voter})
 	}
 	return members

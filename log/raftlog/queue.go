@@ -49,9 +49,7 @@ func (q *queue) close(err error) {
 		return
 	}
 	q.closeErr = err
-	for _, r := range q.waiting {
-		r.answer <- answer{err: err}
-	}
+	answerAll(q.waiting, nil, err)
 	q.waiting = nil
 	timing.Wake(q.wake)
 }

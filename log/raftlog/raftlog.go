@@ -16,6 +16,7 @@
 package raftlog
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -100,18 +101,28 @@ var (
 // belong together. Damage to the history alone is not an error: the state comes from Raft's
 // files, and only the damaged records cannot be read (history.Lost).
 func Open(ctx context.Context, config Config) (*Log, error) {
+	return openWith(config, func(l *Log) error {
+		if err := l.open(ctx); err != nil {
+			return err
+		}
+		l.config.Latest.log.Store(l)
+		if config.Sources != nil {
+			l.background.Go(l.backfillLoop)
+		}
+		return nil
+	})
+}
+
+// openWith makes a Log and calls open. If that fails, it closes everything that was opened.
+func openWith(config Config, open func(*Log) error) (*Log, error) {
 	config, err := config.withDefaults()
 	if err != nil {
 		return nil, fmt.Errorf("log: %w", err)
 	}
 	l := newLog(config)
-	if err := l.open(ctx); err != nil {
+	if err := open(l); err != nil {
 		l.stop(err)
 		return nil, fmt.Errorf("log %s: %w", config.Dir, errors.Join(wrapDiskError(err), l.release()))
-	}
-	config.Latest.log.Store(l)
-	if config.Sources != nil {
-		l.background.Go(l.backfillLoop)
 	}
 	return l, nil
 }
@@ -239,10 +250,7 @@ func (l *Log) startRaft() error {
 	l.store.running.Store(false)
 	r, err := raft.NewRaft(l.config.Raft, l.machine, l.store, l.store, l.snapshots, l.transport)
 	if err != nil {
-		if cause := l.Err(); cause != nil {
-			return cause
-		}
-		return err
+		return cmp.Or(l.Err(), err)
 	}
 	l.store.running.Store(true)
 	r.RegisterObserver(raft.NewObserver(l.elections, false, func(o *raft.Observation) bool {
@@ -273,10 +281,7 @@ func (l *Log) await(ctx context.Context, f raft.Future) error {
 	}
 	select {
 	case err := <-answered:
-		if cause := l.Err(); cause != nil {
-			return cause
-		}
-		return wrapRaftError(err)
+		return cmp.Or(l.Err(), wrapRaftError(err))
 	case <-l.stopped:
 		return l.Err()
 	case <-ctx.Done():

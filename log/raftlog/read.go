@@ -1,6 +1,7 @@
 package raftlog
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -33,10 +34,7 @@ func (l *Log) Wait(ctx context.Context, revision log.Revision) error {
 	if l.feed.wait(ctx, revision, l.stopped) {
 		return nil
 	}
-	if err := ctx.Err(); err != nil {
-		return fmt.Errorf("wait for revision %d: %w", revision, err)
-	}
-	return fmt.Errorf("wait for revision %d: %w", revision, l.Err())
+	return fmt.Errorf("wait for revision %d: %w", revision, cmp.Or(ctx.Err(), l.Err()))
 }
 
 // Read implements log.Reader. It ends at the head.

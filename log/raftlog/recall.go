@@ -3,6 +3,7 @@ package raftlog
 import (
 	"context"
 	"errors"
+	"io"
 	"slices"
 
 	"github.com/varve-net/varve/fsm"
@@ -43,17 +44,22 @@ func (l *Log) nearestState(from fsm.View) *fsm.State {
 		if at <= from.Revision() {
 			break
 		}
-		r, err := l.history.OpenCheckpoint(at)
+		state, err := readState(l.history.OpenCheckpoint(at))
 		if err == nil {
-			var state *fsm.State
-			state, err = fsm.ReadSnapshot(r)
-			if err = errors.Join(err, r.Close()); err == nil {
-				return state
-			}
+			return state
 		}
 		l.config.Logger.Warn("a checkpoint is not used", "revision", at, "error", err)
 	}
 	return fsm.Resume(from)
+}
+
+// readState takes the results of a call that opens a snapshot. It reads the snapshot, and closes it.
+func readState(r io.ReadCloser, err error) (*fsm.State, error) {
+	if err != nil {
+		return nil, err
+	}
+	defer r.Close()
+	return fsm.ReadSnapshot(r)
 }
 
 // publish publishes a view and the records that led to it, unless readers already have a later

@@ -74,16 +74,12 @@ func becomeOnlyMember(config Config) (err error) {
 		return err
 	}
 	entries, stable, termKey := l.files.entries, l.files.stable, []byte(keyTerm)
-	last, err := entries.LastIndex()
+	first, last, err := indexRange(entries)
 	if err != nil {
 		return err
 	}
 	if last <= newest.Index { // the snapshot contains all entries
-		first, err := entries.FirstIndex()
-		if err == nil && last > 0 {
-			err = entries.DeleteRange(first, last)
-		}
-		if err != nil {
+		if err := entries.DeleteRange(first, last); err != nil {
 			return err
 		}
 		last = newest.Index
@@ -103,28 +99,19 @@ func becomeOnlyMember(config Config) (err error) {
 // recoverWorker gives a follower a Raft log of its own, which continues from the follower's
 // state.
 func recoverWorker(ctx context.Context, config Config) (*Log, error) {
-	// Keep no trailing entries. A server that joins later must install the snapshot, because the entries alone do not
-	// give the state.
-	config.NoTrailingLogs = true
-	config, err := config.withDefaults()
-	if err != nil {
-		return nil, fmt.Errorf("log: %w", err)
-	}
-	l := newLog(config)
-	if l.seed, err = lastState(ctx, config); err == nil {
-		err = l.open(ctx)
-	}
-	if err == nil {
-		err = l.checkpoint(l.View())
-	}
-	if err == nil {
-		err = l.Snapshot(ctx)
-	}
-	if err != nil {
-		l.stop(err)
-		return nil, fmt.Errorf("log %s: %w", config.Dir, errors.Join(wrapDiskError(err), l.release()))
-	}
-	return l, nil
+	config.NoTrailingLogs = true // see seed
+	return openWith(config, func(l *Log) (err error) {
+		if l.seed, err = lastState(ctx, l.config); err != nil {
+			return err
+		}
+		if err := l.open(ctx); err != nil {
+			return err
+		}
+		if err := l.checkpoint(l.View()); err != nil {
+			return err
+		}
+		return l.Snapshot(ctx)
+	})
 }
 
 // lastState returns the state that a follower had in force. It removes the Raft files of an
@@ -138,10 +125,8 @@ func lastState(ctx context.Context, config Config) (state *fsm.State, err error)
 		return nil, errors.Join(err, l.release())
 	}
 	defer func() { err = errors.Join(err, l.history.Close(), l.lock.Close()) }()
-	for _, name := range []string{snapshotsDir, walDir, stableFile} {
-		if err := os.RemoveAll(filepath.Join(config.Dir, name)); err != nil {
-			return nil, err
-		}
+	if err := removeRaftFiles(config.Dir); err != nil {
+		return nil, err
 	}
 	last, _ := l.history.Last()
 	if last == 0 {

@@ -9,7 +9,6 @@ import (
 	"path/filepath"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/durable"
 	"github.com/varve-net/varve/internal/owned"
 )
 
@@ -32,7 +31,7 @@ func Seed(ctx context.Context, config Config, state *fsm.State, fill func(dir st
 		return fmt.Errorf("log %s: the state belongs to cluster %q, but the log to %q", config.Dir, view.Cluster(), config.Cluster)
 	}
 	target := config.Dir
-	config.Dir = filepath.Clean(config.Dir) + ".new"
+	config.Dir = filepath.Clean(config.Dir) + tmpSuffix
 	if others, err := owned.Log.Others(config.Dir); err != nil {
 		return err
 	} else if len(others) > 0 {
@@ -54,25 +53,19 @@ func Seed(ctx context.Context, config Config, state *fsm.State, fill func(dir st
 	if err := os.Remove(target); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	if err := os.Rename(config.Dir, target); err != nil {
-		return err
-	}
-	return durable.SyncDir(filepath.Dir(target))
+	return giveFinalName(filepath.Clean(target))
 }
 
 func seed(ctx context.Context, config Config, state *fsm.State, view fsm.View) error {
 	// Keep no trailing entries. A server that joins later must install the snapshot, because the entries alone do not
 	// give the state.
 	config.NoTrailingLogs = true
-	config, err := config.withDefaults()
+	l, err := openWith(config, func(l *Log) error {
+		l.seed = state
+		return l.open(ctx)
+	})
 	if err != nil {
-		return fmt.Errorf("log: %w", err)
-	}
-	l := newLog(config)
-	l.seed = state
-	if err := l.open(ctx); err != nil {
-		l.stop(err)
-		return fmt.Errorf("log %s: %w", config.Dir, errors.Join(wrapDiskError(err), l.release()))
+		return err
 	}
 	written := make(chan error, 1) // both files encode the whole state
 	go func() { written <- l.history.WriteCheckpoint(view.Revision(), view.WriteSnapshot) }()

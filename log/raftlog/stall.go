@@ -66,9 +66,7 @@ func (l *Log) answerStalled(e *entry, reason string, own error) {
 	if len(l.flight.entries) == 0 || l.flight.entries[0] != e {
 		return
 	}
-	for _, r := range e.batch {
-		r.answer <- answer{err: StalledError{", but this change may still take effect later: " + reason}}
-	}
+	answerAll(e.batch, nil, StalledError{", but this change may still take effect later: " + reason})
 	e.batch = nil
 	var refusal error = StalledError{": " + reason}
 	if errors.Is(own, log.ErrNoSpace) {
@@ -78,9 +76,7 @@ func (l *Log) answerStalled(e *entry, reason string, own error) {
 		if l.hasSuccessor() { // it may lead by now
 			batch = l.route(batch)
 		}
-		for _, r := range batch {
-			r.answer <- answer{err: refusal}
-		}
+		answerAll(batch, nil, refusal)
 	}
 }
 

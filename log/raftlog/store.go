@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	"golang.org/x/sys/unix"
 
+	"github.com/varve-net/varve/internal/durable"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/raftlog/wal"
 )
@@ -164,12 +164,7 @@ func (s *store) DeleteRange(low, high uint64) error {
 // Set makes a value of Raft durable.
 func (s *store) Set(key, value []byte) error {
 	defer s.timeWrite()()
-	err := s.StableStore.Set(key, value)
-	if err != nil {
-		err = fmt.Errorf("store Raft's %s: %w", key, wrapDiskError(err))
-		s.fatal(err)
-	}
-	return err
+	return s.checkStored(key, s.StableStore.Set(key, value))
 }
 
 // SetUint64 makes a number of Raft durable, for example its term.
@@ -178,7 +173,10 @@ func (s *store) SetUint64(key []byte, value uint64) error {
 		return errAbstains // Raft gives no vote that it cannot store, not even to itself
 	}
 	defer s.timeWrite()()
-	err := s.StableStore.SetUint64(key, value)
+	return s.checkStored(key, s.StableStore.SetUint64(key, value))
+}
+
+func (s *store) checkStored(key []byte, err error) error {
 	if err != nil {
 		err = fmt.Errorf("store Raft's %s: %w", key, wrapDiskError(err))
 		s.fatal(err)
@@ -197,7 +195,7 @@ func (s *store) fatal(err error) {
 
 // wrapDiskError adds the errors of package log, which callers know, to those of the disk.
 func wrapDiskError(err error) error {
-	if (errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT)) && !errors.Is(err, log.ErrNoSpace) {
+	if durable.IsFull(err) && !errors.Is(err, log.ErrNoSpace) {
 		return fmt.Errorf("%w: %w", log.ErrNoSpace, err)
 	}
 	return err
