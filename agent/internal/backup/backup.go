@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"strings"
 	"time"
 
@@ -59,9 +60,7 @@ func knownHeads(cfg Config) (out [][]knownHead, err error) {
 	}
 	for who, w := range cfg.Witnesses {
 		var known []knownHead
-		heads := w.Heads()
-		for i := range heads {
-			h := heads[len(heads)-1-i]
+		for _, h := range slices.Backward(w.Heads()) {
 			if h.Cluster == cfg.Cluster && h.Node == cfg.Node {
 				known = append(known, knownHead{who, h.Revision, h.Chain, h.SignedNS})
 			}
@@ -257,12 +256,7 @@ func BeginDueEpoch(ctx context.Context, n Config, due uint64) error {
 			return err
 		}
 	}
-	f, err := epoch.Load(n.StateDir)
-	if err != nil {
-		return err
-	}
-	f.Due = 0
-	return f.Save(n.StateDir)
+	return epoch.Update(n.StateDir, func(f *epoch.File) { f.Due = 0 })
 }
 
 // record appends the event that begins an epoch, unless the log has reached that epoch.

@@ -18,7 +18,6 @@ import (
 	"github.com/varve-net/varve/internal/feature/epoch"
 	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/log"
-	"github.com/varve-net/varve/log/raftlog"
 	"github.com/varve-net/varve/policy"
 )
 
@@ -140,15 +139,11 @@ func (s *start) awaitEndOfCluster(ctx context.Context, a *archive.Archive) error
 // after a crash the next start does all of it again.
 func (s *start) continueArchive(ctx context.Context, from archive.Newest) error {
 	view := from.State.View()
-	id := cluster.Identity{Cluster: view.Cluster(), Node: s.Node, ServerID: cluster.NewServerID()}
 	if err := policy.CheckName(s.Node); err != nil {
 		return fmt.Errorf("%w: node-name: %w", part.ErrConfig, err)
 	}
-	if err := s.becomeFirst(); err != nil {
-		return err
-	}
-	config := raftlog.Config{Dir: s.path("log"), Cluster: id.Cluster, Raft: cluster.RaftConfig(id), Logger: s.Logger}
-	if err := raftlog.Seed(ctx, config, from.State, nil); err != nil {
+	id, err := s.seedLog(ctx, from.State, nil)
+	if err != nil {
 		return err
 	}
 	copied := epoch.Copy{Revision: view.Revision(), Archive: true, Proved: s.Orchestrated, Epoch: max(s.lowest, from.Epoch+1), Known: from.Known}

@@ -16,19 +16,13 @@ import (
 // asidePrefix is how names of folders with old logs begin.
 const asidePrefix = "before-joining-"
 
-// newAsideFolder makes an empty folder for an old log.
-func newAsideFolder(stateDir string) (string, error) {
-	name := filepath.Join(stateDir, asidePrefix+time.Now().UTC().Format("20060102T150405"))
-	err := os.Mkdir(name, 0o750)
-	if errors.Is(err, fs.ErrExist) {
-		return os.MkdirTemp(stateDir, filepath.Base(name)+"_")
-	}
-	return name, err
-}
-
 // setAside moves those of the files and folders that exist to a new folder, in this order, and returns that.
 func setAside(stateDir string, names ...string) (string, error) {
-	aside, err := newAsideFolder(stateDir)
+	aside := filepath.Join(stateDir, asidePrefix+time.Now().UTC().Format("20060102T150405"))
+	err := os.Mkdir(aside, 0o750)
+	if errors.Is(err, fs.ErrExist) {
+		aside, err = os.MkdirTemp(stateDir, filepath.Base(aside)+"_")
+	}
 	if err != nil {
 		return "", err
 	}
@@ -43,9 +37,6 @@ func setAside(stateDir string, names ...string) (string, error) {
 	}
 	return aside, nil
 }
-
-// setLogAside moves the log to a new folder, and returns that.
-func setLogAside(stateDir string) (string, error) { return setAside(stateDir, "log") }
 
 // moveAside moves everything in a directory to a new folder inside it. It moves the identity first. So after a
 // crash there is never an identity without its log. It moves the log last, which shows that the work is not done.

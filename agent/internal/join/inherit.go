@@ -16,20 +16,26 @@ func (s *start) inherit(ctx context.Context, from *handover.Log, number uint64) 
 	if err := s.giveUp(ctx, s.ID, func() error { return nil }); err != nil {
 		return err
 	}
-	if err := s.becomeFirst(); err != nil {
-		return err
-	}
 	view := from.State.View()
-	id := cluster.Identity{Cluster: view.Cluster(), Node: s.Node, ServerID: cluster.NewServerID()}
 	begin := &epoch.Recovery{Reason: "no node that may vote had the log, and it continues that of the worker " + from.From, Lost: mayVote(view)}
-	config := raftlog.Config{Dir: s.path("log"), Cluster: id.Cluster, Raft: cluster.RaftConfig(id), Logger: s.Logger}
-	if err := raftlog.Seed(ctx, config, from.State, func(dir string) error { return from.WriteHistory(dir, s.Logger) }); err != nil {
+	id, err := s.seedLog(ctx, from.State, func(dir string) error { return from.WriteHistory(dir, s.Logger) })
+	if err != nil {
 		return err
 	}
 	if err := (epoch.File{Epoch: number, Begin: begin, Survives: true}).Save(s.StateDir); err != nil {
 		return err
 	}
 	return cluster.WriteIdentity(s.StateDir, id)
+}
+
+// seedLog calls [raftlog.Seed] for a cluster's first node. The caller must store the identity.
+func (s *start) seedLog(ctx context.Context, state *fsm.State, fill func(dir string) error) (cluster.Identity, error) {
+	id := cluster.Identity{Cluster: state.View().Cluster(), Node: s.Node, ServerID: cluster.NewServerID()}
+	if err := s.becomeFirst(); err != nil {
+		return id, err
+	}
+	config := raftlog.Config{Dir: s.path("log"), Cluster: id.Cluster, Raft: cluster.RaftConfig(id), Logger: s.Logger}
+	return id, raftlog.Seed(ctx, config, state, fill)
 }
 
 // mayVote returns the server ids of the nodes that may vote. A worker could have put itself among them.

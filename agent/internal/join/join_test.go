@@ -31,7 +31,7 @@ func TestLogsThatAreSetAsideInOneSecondAreAllKept(t *testing.T) {
 		if err := os.MkdirAll(filepath.Join(dir, "log", "history"), 0o700); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := setLogAside(dir); err != nil {
+		if _, err := setAside(dir, "log"); err != nil {
 			t.Fatal(err)
 		}
 	}

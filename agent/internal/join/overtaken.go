@@ -40,16 +40,14 @@ func (n Config) LeaveOldEpoch(ctx context.Context) (left bool, err error) {
 
 // setDivergedLogAside moves away a log with events that a new epoch lacks. endpoints are the node's own in that log.
 func (n Config) setDivergedLogAside(endpoints [][]byte) error {
-	f, err := epoch.Load(n.StateDir)
+	err := epoch.Update(n.StateDir, func(f *epoch.File) {
+		f.SetAside = true
+		f.Endpoints = append(f.Endpoints, endpoints...) // the node may have ended before it restored those of an earlier log
+	})
 	if err != nil {
 		return err
 	}
-	f.SetAside = true
-	f.Endpoints = append(f.Endpoints, endpoints...) // the node may have ended before it restored those of an earlier log
-	if err := f.Save(n.StateDir); err != nil {
-		return err
-	}
-	aside, err := setLogAside(n.StateDir)
+	aside, err := setAside(n.StateDir, "log")
 	if err == nil {
 		n.Logger.Warn("this node's log has events that the new epoch lacks, and was moved to another folder", "to", aside)
 	}
@@ -58,11 +56,8 @@ func (n Config) setDivergedLogAside(endpoints [][]byte) error {
 
 // noteEpoch stores that the node has entered an epoch.
 func (n Config) noteEpoch(entered uint64) error {
-	f, err := epoch.Load(n.StateDir)
-	if err != nil {
-		return err
-	}
-	n.Logger.Info("this node has entered a new epoch of its cluster", "epoch", entered)
-	f.Epoch = entered
-	return f.Save(n.StateDir)
+	return epoch.Update(n.StateDir, func(f *epoch.File) {
+		n.Logger.Info("this node has entered a new epoch of its cluster", "epoch", entered)
+		f.Epoch = entered
+	})
 }

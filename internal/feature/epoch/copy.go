@@ -1,10 +1,8 @@
 package epoch
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -13,6 +11,7 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/durable"
+	"github.com/varve-net/varve/internal/phrase"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 )
@@ -51,26 +50,22 @@ func exists(path ...string) bool {
 // have no file. They have a history, but none of the files that an agent writes beside it.
 func LoadCopy(stateDir string) (*Copy, error) {
 	c := new(Copy)
-	b, err := os.ReadFile(copyPath(stateDir))
-	if errors.Is(err, fs.ErrNotExist) {
+	found, err := readJSON(copyPath(stateDir), c, "restore the file from the copy")
+	if err != nil {
+		return nil, err
+	}
+	if !found {
 		ran := slices.ContainsFunc([]string{"node.pem", "voters.json", "facts", "tables-0.digests"}, func(name string) bool { return exists(stateDir, name) })
 		if ran || !exists(stateDir, "log", "history") && !exists(stateDir, "history") {
 			return nil, nil
 		}
-		return c, nil
-	}
-	if err == nil {
-		err = json.Unmarshal(b, c)
-	}
-	if err != nil {
-		return nil, fmt.Errorf("%s: %w; restore the file from the copy", copyPath(stateDir), err)
 	}
 	return c, nil
 }
 
 // Save returns when the file is durable.
 func (c *Copy) Save(stateDir string) error {
-	return durable.Replace(copyPath(stateDir), 0o640, func(w io.Writer) error { return json.NewEncoder(w).Encode(c) })
+	return writeJSON(copyPath(stateDir), c)
 }
 
 // EndCopy says that a node continues the log of a state directory.
@@ -167,7 +162,7 @@ func LockedOut(view fsm.View, node string) string {
 	}
 	add := func(what string, names []string) {
 		if len(names) > 0 {
-			all = append(all, what+": "+list(names))
+			all = append(all, what+": "+phrase.List(names, maxNames))
 		}
 	}
 	add("these nodes must join again, with a new token and --reset", nodes)
@@ -191,14 +186,8 @@ func ValidAgain(view fsm.View) string {
 		return ""
 	}
 	slices.Sort(names)
-	return "credentials that were revoked after the copy are valid again, so check these and revoke them again: " + list(names)
+	return "credentials that were revoked after the copy are valid again, so check these and revoke them again: " + phrase.List(names, maxNames)
 }
 
-// list joins the first names, and counts the others.
-func list(names []string) string {
-	const most = 10
-	if len(names) > most {
-		return fmt.Sprintf("%s, and %d more", strings.Join(names[:most], ", "), len(names)-most)
-	}
-	return strings.Join(names, ", ")
-}
+// maxNames is how many names a message lists.
+const maxNames = 10

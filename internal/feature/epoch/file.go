@@ -38,15 +38,18 @@ type File struct {
 
 // Load reads the file of a state directory, or returns the zero value if there is none.
 func Load(stateDir string) (f File, err error) {
-	path := filepath.Join(stateDir, fileName)
-	b, err := os.ReadFile(path)
-	if err == nil {
-		err = json.Unmarshal(b, &f)
+	_, err = readJSON(filepath.Join(stateDir, fileName), &f, "restore the file from a copy")
+	return f, err
+}
+
+// Update loads the file of a state directory, calls change, and saves it.
+func Update(stateDir string, change func(*File)) error {
+	f, err := Load(stateDir)
+	if err != nil {
+		return err
 	}
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return f, fmt.Errorf("%s: %w; restore the file from a copy", path, err)
-	}
-	return f, nil
+	change(&f)
+	return f.Save(stateDir)
 }
 
 // Save returns when the file is durable.
@@ -54,5 +57,21 @@ func (f File) Save(stateDir string) error {
 	if err := os.MkdirAll(stateDir, 0o750); err != nil {
 		return err
 	}
-	return durable.Replace(filepath.Join(stateDir, fileName), 0o640, func(w io.Writer) error { return json.NewEncoder(w).Encode(f) })
+	return writeJSON(filepath.Join(stateDir, fileName), f)
+}
+
+// readJSON decodes a file, if it exists. Its error ends with the remedy.
+func readJSON(path string, into any, remedy string) (found bool, _ error) {
+	b, err := os.ReadFile(path)
+	if err == nil {
+		err = json.Unmarshal(b, into)
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return false, fmt.Errorf("%s: %w; %s", path, err, remedy)
+	}
+	return err == nil, nil
+}
+
+func writeJSON(path string, value any) error {
+	return durable.Replace(path, 0o640, func(w io.Writer) error { return json.NewEncoder(w).Encode(value) })
 }

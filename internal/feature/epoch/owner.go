@@ -2,16 +2,8 @@ package epoch
 
 import (
 	"context"
-	"encoding/json"
-	"errors"
-	"fmt"
-	"io"
-	"io/fs"
-	"os"
 	"path/filepath"
 	"time"
-
-	"github.com/varve-net/varve/internal/durable"
 )
 
 const ownerFile = "owner.json"
@@ -34,23 +26,13 @@ type OwnerRegistry interface {
 
 // LoadOwner reads the owner of a state directory. found is false if only a release has used the directory.
 func LoadOwner(stateDir string) (o Owner, found bool, err error) {
-	path := filepath.Join(stateDir, ownerFile)
-	b, err := os.ReadFile(path)
-	if errors.Is(err, fs.ErrNotExist) {
-		return o, false, nil
-	}
-	if err == nil {
-		err = json.Unmarshal(b, &o)
-	}
-	if err != nil {
-		return o, false, fmt.Errorf("%s: %w; delete the file, and the agent writes it again", path, err)
-	}
-	return o, true, nil
+	found, err = readJSON(filepath.Join(stateDir, ownerFile), &o, "delete the file, and the agent writes it again")
+	return o, found, err
 }
 
 // Save returns when the file is durable.
 func (o Owner) Save(stateDir string) error {
-	return durable.Replace(filepath.Join(stateDir, ownerFile), 0o640, func(w io.Writer) error { return json.NewEncoder(w).Encode(o) })
+	return writeJSON(filepath.Join(stateDir, ownerFile), o)
 }
 
 // Check returns the registry's cluster, and whether a log with this owner belongs to it. isOwn says whether a token
