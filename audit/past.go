@@ -71,6 +71,8 @@ type Auditor struct {
 
 	span        log.Revision // for tests, instead of firstSpan
 	plainReplay bool         // for tests: a replay takes no short cuts
+	// partBytes replaces maxPartBytes, for tests.
+	partBytes int
 
 	frontends atomic.Pointer[frontendIndex]
 }

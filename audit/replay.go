@@ -30,10 +30,8 @@ type Recording interface {
 	Read(ctx context.Context, fromNS, toNS int64, flow func(*flows.Flow) error, gap func(flows.Gap) error) error
 }
 
-// ErrTooMany: there are more distinct flows than one replay can judge.
+// ErrTooMany is not returned: a replay judges a large record in parts.
 var ErrTooMany = errors.New("more than five million distinct flows on one node; choose a shorter time")
-
-const maxDistinct = 5_000_000
 
 // Replay says which recorded flows would have had another verdict under a PolicyOverride.
 type Replay struct {
@@ -121,9 +119,11 @@ type replayRun struct {
 	dns            dnsRecord
 	rules          requestRules
 	// lasting are unchanged flows that were seen again at later revisions.
-	lasting []*flowCount
-	now     present
-	out     NodeReplay
+	lasting    []*flowCount
+	judged     int  // flows of the earlier parts
+	unfinished bool // more parts follow
+	now        present
+	out        NodeReplay
 	distinctFlows
 	shares map[ShareKey]*Share
 	groups map[groupKey]*ReplayGroup
@@ -137,6 +137,11 @@ func (r *replayRun) run(ctx context.Context, toNS int64) error {
 	view, err := r.Past.View(ctx, start)
 	if err != nil {
 		return err
+	}
+	for _, c := range r.dns.clients {
+		for _, server := range c.servers {
+			r.parties.of(server.end)
+		}
 	}
 	keep := newRecordFilter(r.endpoints())
 	if err := r.keepSenders(ctx, keep, view, last); err != nil {
@@ -320,6 +325,7 @@ type replayState struct {
 	// asBase says that the other policies have no effect on a direction, and neither have those that they replace.
 	asBase   [2]bool
 	override PolicyOverride
+	podCIDRs *bool // see hasPodCIDRs; nil: not known
 }
 
 type foundParty struct {
@@ -341,6 +347,7 @@ func (w *replayState) refresh() {
 	case w.base != nil:
 		if w.base.refresh(); w.from != w.base.view {
 			if w.base.view.MayDiffer(w.from, fsm.ChangePolicy) {
+				w.podCIDRs = nil
 				w.asBase = [2]bool{!w.override.concerns(w.base.view, policy.Egress), !w.override.concerns(w.base.view, policy.Ingress)}
 			}
 			w.from, w.view = w.base.view, w.simulation.View(w.base.view)
@@ -350,6 +357,9 @@ func (w *replayState) refresh() {
 		was := w.view
 		w.view, w.fresh, w.last = w.state.View(), true, [2]foundParty{}
 		w.verdicts.Follow(w.view)
+		if w.view.MayDiffer(was, fsm.ChangePolicy) {
+			w.podCIDRs = nil
+		}
 		changes, known := w.view.ChangesSince(was)
 		if !known {
 			w.endpoints, w.numbers = nil, map[fsm.EndpointRef][]uint32{}
@@ -414,6 +424,13 @@ func (w *replayState) party(end flowEnd) (verdict.Party, bool) {
 		return verdict.Party{Addr: addr}, true
 	}
 	e, ok := w.endpoint(end)
+	if ok && end.moved {
+		e = new(*e)
+		e.IPv4, e.IPv6 = addr, netip.Addr{}
+		if addr.Is6() {
+			e.IPv4, e.IPv6 = e.IPv6, e.IPv4
+		}
+	}
 	if ok && w.present { // the endpoint may have been started again
 		addr = addressLike(e, addr)
 	}

@@ -3,6 +3,7 @@ package audit
 import (
 	"context"
 	"iter"
+	"maps"
 	"net/netip"
 	"slices"
 	"strings"
@@ -35,7 +36,28 @@ type dnsRecord struct {
 	ports   []uint16              // at which DNS servers are expected
 	clients map[string]*dnsClient // by "namespace/name"
 	// late are the addresses that the log got after the first flow. It has keys only for the destinations of flows.
-	late map[learnedKey][]lateAddress
+	late  map[learnedKey][]lateAddress
+	added int // names since the last call of forget
+}
+
+const (
+	// dnsNameBytes is the memory of a dnsName.
+	dnsNameBytes = 300
+	// maxCarried limits the names and addresses that a client takes from one part of a record to the next.
+	maxCarried = 1000
+)
+
+// forget makes room between two parts of a record. It keeps what was asked since a time.
+func (d *dnsRecord) forget(sinceNS int64) {
+	clear(d.late)
+	d.added = 0
+	maps.DeleteFunc(d.clients, func(_ string, c *dnsClient) bool { return c.lastNS < sinceNS })
+	for _, c := range d.clients {
+		maps.DeleteFunc(c.names, func(_ string, n *dnsName) bool { return n.lastNS < sinceNS || len(c.names) > maxCarried })
+		if len(c.used) > maxCarried {
+			clear(c.used)
+		}
+	}
 }
 
 // dnsClient is an endpoint that sends DNS queries.
@@ -45,11 +67,12 @@ type dnsClient struct {
 	// unseen says that it has sent queries that only the other policies would have given to the proxy.
 	unseen bool
 	// used are the addresses to which the other policies have allowed a connection because of a name.
-	used map[netip.Addr]bool
+	used   map[netip.Addr]bool
+	lastNS int64 // of its last query
 }
 
 type dnsServer struct {
-	end      uint32 // in parties
+	end      flowEnd
 	protocol uint8
 	port     uint16
 }
@@ -59,6 +82,7 @@ type dnsName struct {
 	servers []dnsServer
 	// firstNS is the time of the first query that may have got IPv4 or IPv6 addresses; 0: there was none.
 	firstNS [2]int64
+	lastNS  int64
 	logged  bool // the log has an address for the name
 }
 
@@ -117,7 +141,8 @@ func (r *replayRun) noteDNS(f *flows.Flow) {
 	if f.SrcName == "" || f.Verdict == flows.Dropped || !f.Request.IsDNS() && !slices.Contains(r.dns.ports, f.Port) {
 		return
 	}
-	c, server := r.dns.client(f.SrcName), dnsServer{r.parties.of(flowEnd{addr: f.Dst, name: f.DstName, identity: f.DstIdentity}), f.Protocol, f.Port}
+	c, server := r.dns.client(f.SrcName), dnsServer{flowEnd{addr: f.Dst, name: f.DstName, identity: f.DstIdentity}, f.Protocol, f.Port}
+	c.lastNS = max(c.lastNS, f.LastNS)
 	c.servers = appendOnce(c.servers, server)
 	version := slices.Index([]uint16{typeA, typeAAAA}, f.Request.QueryType)
 	if version < 0 || f.Request.RCode != 0 {
@@ -128,7 +153,9 @@ func (r *replayRun) noteDNS(f *flows.Flow) {
 	if n == nil {
 		n = new(dnsName)
 		c.names[name] = n
+		r.dns.added++
 	}
+	n.lastNS = max(n.lastNS, f.LastNS)
 	if n.servers = appendOnce(n.servers, server); n.firstNS[version] == 0 || f.FirstNS < n.firstNS[version] {
 		n.firstNS[version] = f.FirstNS
 	}
@@ -137,7 +164,9 @@ func (r *replayRun) noteDNS(f *flows.Flow) {
 // readLearned collects the addresses that endpoints learned after a revision, for the destinations of the flows. The
 // kernel knows an address before the log does, and much earlier if no agent ran.
 func (r *replayRun) readLearned(ctx context.Context, keep *recordFilter, start log.Revision) error {
+	var lastNS int64
 	for i := range r.flows {
+		lastNS = max(lastNS, r.flows[i].firstNS)
 		if src, dst := r.ends(&r.flows[i]); src.name != "" && dst.name == "" {
 			r.dns.late[learnedKey{src.name, dst.addr}] = nil
 		}
@@ -159,7 +188,12 @@ func (r *replayRun) readLearned(ctx context.Context, keep *recordFilter, start l
 				c.names[o.Learned.Name].logged = true
 			}
 			key := learnedKey{o.Endpoint, o.Learned.Addr}
-			if known, ok := r.dns.late[key]; ok {
+			known, wanted := r.dns.late[key]
+			if len(known) > 0 { // of the events after all flows, only the first counts
+				last := known[len(known)-1]
+				wanted = last.loggedNS-lastNS <= int64(logDelay) || last.Revision == rec.Revision
+			}
+			if wanted {
 				r.dns.late[key] = append(known, lateAddress{o.Learned, rec.TimeNS})
 			}
 		}
@@ -211,7 +245,7 @@ func (r *replayRun) learnedAfter(f *flowCount) (soon, later []verdict.LearnedAdd
 // askServer returns the verdicts on a query of a flow's client; with an empty name, on its connection.
 func (r *replayRun) askServer(w *replayState, f *flowCount, server dnsServer, name string) (s sides, passes bool, err error) {
 	q := verdict.Question{Protocol: server.protocol, Port: server.port, TimeNS: f.firstNS, DNSName: name}
-	s, ok, err := w.ask(&q, r.parties.all[f.src], r.parties.all[server.end])
+	s, ok, err := w.ask(&q, r.parties.all[f.src], server.end)
 	return s, ok && s.outcome() == Allowed, err
 }
 

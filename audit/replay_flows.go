@@ -16,6 +16,16 @@ type distinctFlows struct {
 	flows    []flowCount // after compact, sorted by revision
 	parties  numbered[flowEnd]
 	requests numbered[flows.Request]
+	texts    int // bytes in requests
+}
+
+// maxPartBytes limits the memory of the flows that are judged together.
+const maxPartBytes = 24 << 20
+
+// size estimates the memory that judging the flows needs.
+func (d *distinctFlows) size() int {
+	const flowBytes, partyBytes, requestBytes = 100, 300, 400
+	return len(d.flows)*flowBytes + len(d.parties.all)*partyBytes + len(d.requests.all)*requestBytes + d.texts
 }
 
 // flowEnd is an address, with the endpoint that had it.
@@ -23,6 +33,7 @@ type flowEnd struct {
 	addr     netip.Addr
 	name     string
 	identity uint32
+	moved    bool   // it stands for another pod of its workload, which has addr
 	number   uint32 // its index in parties, plus one; only [distinctFlows.ends] sets it
 }
 
@@ -36,6 +47,9 @@ type distinct struct {
 	allowed  bool
 	atServer bool // recorded at the ingress
 	revoked  bool // packets of a connection that a policy has cut; they may be replies
+	steady   bool // no policy has changed between its revisions
+	named    bool // the client knew the destination by a DNS name
+	spread   flows.Spread
 }
 
 type flowCount struct {
@@ -75,7 +89,7 @@ func (d *distinctFlows) ends(f *flowCount) (src, dst flowEnd) {
 }
 
 // compact sorts the flows and adds up equal ones.
-func (d *distinctFlows) compact() error {
+func (d *distinctFlows) compact() {
 	rest := func(f *flowCount) uint64 {
 		n := uint64(f.request)<<32 | uint64(f.port)<<16 | uint64(f.protocol)<<8
 		if f.revoked {
@@ -105,13 +119,10 @@ func (d *distinctFlows) compact() error {
 		same.events, same.firstNS, same.lastNS = same.events+f.events, min(same.firstNS, f.firstNS), max(same.lastNS, f.lastNS)
 		same.lastRevision = max(same.lastRevision, f.lastRevision)
 	}
-	if d.flows = out; len(out) > maxDistinct {
-		return ErrTooMany
-	}
-	return nil
+	d.flows = out
 }
 
-// gather reads the flow record.
+// gather reads the flow record. It judges all parts but the last.
 func (r *replayRun) gather(ctx context.Context, record Recording, fromNS, toNS int64) error {
 	if fromNS > int64(dnsLookBack) {
 		note := func(f *flows.Flow) error { r.noteDNS(f); return nil }
@@ -119,12 +130,20 @@ func (r *replayRun) gather(ctx context.Context, record Recording, fromNS, toNS i
 			return err
 		}
 	}
-	compactAt := 1 << 20
+	limit := cmp.Or(r.partBytes, maxPartBytes)
 	err := record.Read(ctx, fromNS, toNS, func(f *flows.Flow) error {
 		if f.Verdict == flows.Dropped && !f.Reason.ByPolicy() || !f.Src.IsValid() || !f.Dst.IsValid() {
 			r.out.Skipped += f.Count
 			r.share(ShareKey{}).Events += f.Count
 			return nil
+		}
+		if r.size()+r.dns.added*dnsNameBytes >= limit {
+			r.compact()
+			if r.size()+r.dns.added*dnsNameBytes >= limit/2 {
+				if err := r.judgePart(ctx, f.FirstNS, toNS); err != nil {
+					return err
+				}
+			}
 		}
 		if r.noteDNS(f); r.connection != nil && f.Request.Protocol != "" {
 			return nil
@@ -133,6 +152,7 @@ func (r *replayRun) gather(ctx context.Context, record Recording, fromNS, toNS i
 		if request.Method != "" {
 			request.Rule, request.Query = f.Request.Rule, f.Request.Query
 		}
+		requests := len(r.requests.all)
 		r.flows = append(r.flows, flowCount{
 			distinct: distinct{
 				revision: f.FirstRevision,
@@ -144,14 +164,14 @@ func (r *replayRun) gather(ctx context.Context, record Recording, fromNS, toNS i
 				allowed:  f.Verdict != flows.Dropped,
 				atServer: f.Direction == abi.Ingress && !r.nodeOnly,
 				revoked:  f.Reason == abi.PolicyRevoked,
+				steady:   f.Context != 0,
+				named:    len(f.DstNames) > 0,
+				spread:   f.Spread,
 			},
 			events: f.Count, firstNS: f.FirstNS, lastNS: f.LastNS, lastRevision: max(f.FirstRevision, f.LastRevision),
 		})
-		if len(r.flows) >= compactAt {
-			if err := r.compact(); err != nil {
-				return err
-			}
-			compactAt = max(compactAt, 2*len(r.flows))
+		if len(r.requests.all) > requests {
+			r.texts += len(request.Method) + len(request.Path) + len(request.Host)
 		}
 		if len(r.flows)%progressStep == 0 {
 			return r.report(ctx, 0, len(r.flows))
@@ -164,5 +184,22 @@ func (r *replayRun) gather(ctx context.Context, record Recording, fromNS, toNS i
 	if err != nil {
 		return err
 	}
-	return r.compact()
+	r.compact()
+	return nil
+}
+
+// judgePart judges the flows so far, and forgets them. The next flow was seen at nextNS.
+func (r *replayRun) judgePart(ctx context.Context, nextNS, toNS int64) error {
+	all := r.flows
+	r.unfinished = true
+	if err := r.run(ctx, toNS); err != nil {
+		return err
+	}
+	r.unfinished = false
+	r.judged += len(all)
+	r.distinctFlows = distinctFlows{flows: all[:0]}
+	r.lasting, r.now = nil, present{}
+	r.real, r.supposed = nil, nil
+	r.dns.forget(nextNS - int64(dnsLookBack))
+	return nil
 }

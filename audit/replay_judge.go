@@ -25,6 +25,7 @@ const (
 	missingNodeTraffic    = "connections of the node"
 	missingAudit          = "verdict without audit mode"
 	missingEvents         = "events that were lost"
+	missingRoom           = "room for more groups"
 	missingClient         = "address of the client"
 )
 
@@ -159,7 +160,7 @@ func (r *replayRun) compareSides(f *flowCount, q *verdict.Question, was, is side
 	}
 	out := finding{was: was.outcome(), is: is.outcome(), by: is, unexplained: !explained}
 	if explained {
-		r.doubtAudited(&out, q, was)
+		r.doubtAudited(f, &out, q, was)
 		return out
 	}
 	// The kernel had another revision than the record says. That matters only if the change is about this flow.
@@ -173,9 +174,9 @@ func (r *replayRun) compareSides(f *flowCount, q *verdict.Question, was, is side
 }
 
 // doubtAudited makes a flow undecided if the changed policies would deny it once an endpoint or a node leaves audit mode.
-func (r *replayRun) doubtAudited(x *finding, q *verdict.Question, was sides) {
+func (r *replayRun) doubtAudited(f *flowCount, x *finding, q *verdict.Question, was sides) {
 	for d, side := range x.by {
-		if x.was == Allowed && x.is == Allowed && r.isAudited(q, d, side) && (!was[d].Audited || (sides{side}).mention(r.changed)) {
+		if x.was == Allowed && x.is == Allowed && r.isAudited(f, q, d, side) && (!was[d].Audited || (sides{side}).mention(r.changed)) {
 			enforced := *side
 			enforced.Allowed, x.by[d] = false, &enforced
 			x.undecided(missingAudit)
@@ -184,11 +185,14 @@ func (r *replayRun) doubtAudited(x *finding, q *verdict.Question, was sides) {
 }
 
 // isAudited reports whether the verdict of a direction is audited, and its subject is still in audit mode.
-func (r *replayRun) isAudited(q *verdict.Question, direction int, side *verdict.Side) bool {
+func (r *replayRun) isAudited(f *flowCount, q *verdict.Question, direction int, side *verdict.Side) bool {
 	if side == nil || !side.Audited || r.nodeOnly {
 		return false
 	}
 	subject := [2]verdict.Party{q.From, q.To}[direction]
+	if r.joinedPods(f)&variesAt[direction] != 0 && slices.ContainsFunc(r.siblings(subject.String()), r.now.isAudited) {
+		return true
+	}
 	if subject.Endpoint != nil {
 		if e, ok := r.now.view.Endpoint(subject.Endpoint.Ref); ok {
 			subject.Endpoint = e
@@ -236,7 +240,7 @@ func (r *replayRun) compareConnection(f *flowCount, supposed *verdict.Question, 
 	}
 	var missing []string
 	for d, rules := range after {
-		if rules == nil || refusing[d].Allowed && !r.isAudited(supposed, d, refusing[d]) || sameRules(rules, before[d]) {
+		if rules == nil || refusing[d].Allowed && !r.isAudited(f, supposed, d, refusing[d]) || sameRules(rules, before[d]) {
 			continue
 		}
 		if len(rules.ServerNames) > 0 {

@@ -62,6 +62,9 @@ type NodeQuestion struct {
 	Progress func(judged, found int)
 }
 
+// maxGroups limits the groups of one node. A scan makes one for each port.
+const maxGroups = 100_000
+
 // progressStep is the number of flows between two reports of progress.
 const progressStep = 1 << 13
 
@@ -125,7 +128,7 @@ func (r *replayRun) replay(ctx context.Context, record Recording, fromNS, toNS i
 
 func (r *replayRun) report(ctx context.Context, judged, found int) error {
 	if r.progress != nil {
-		r.progress(judged, found)
+		r.progress(r.judged+judged, r.judged+found)
 	}
 	return ctx.Err()
 }
@@ -257,6 +260,9 @@ func (r *replayRun) judge(f *flowCount) error {
 		return nil
 	}
 	found, err := r.compare(f, &q, was)
+	if err == nil {
+		err = r.doubtRow(f, &q, &found, r.evaluate)
+	}
 	if err != nil {
 		return err
 	}
@@ -268,10 +274,21 @@ func (r *replayRun) judge(f *flowCount) error {
 	switch {
 	case found.differs():
 		r.addFinding(f, &q, &found, "")
-	case f.lastRevision > f.revision && !found.unexplained:
+	case f.lastRevision > f.revision && !found.unexplained && !f.steady:
 		r.lasting = append(r.lasting, f)
 	}
 	return nil
+}
+
+// evaluate compares the verdicts of both states on a flow.
+func (r *replayRun) evaluate(f *flowCount) (*verdict.Question, finding, error) {
+	q := new(verdict.Question)
+	was, ok, err := r.askReal(f, q)
+	if !ok {
+		return q, finding{unexplained: true}, err
+	}
+	found, err := r.compare(f, q, was)
+	return q, found, err
 }
 
 // judgeLasting judges the flows again that were also seen after a policy changed at a revision. The record has only
@@ -282,12 +299,7 @@ func (r *replayRun) judgeLasting(at log.Revision) error {
 		if f.lastRevision < at {
 			continue
 		}
-		var q verdict.Question
-		var found finding
-		was, ok, err := r.askReal(f, &q)
-		if ok {
-			found, err = r.compare(f, &q, was)
-		}
+		q, found, err := r.evaluate(f)
 		if err != nil {
 			return err
 		}
@@ -296,7 +308,7 @@ func (r *replayRun) judgeLasting(at log.Revision) error {
 			continue
 		}
 		found.undecided(append(found.missing, missingTimes)...)
-		r.addFinding(f, &q, &found, "")
+		r.addFinding(f, q, &found, "")
 	}
 	r.lasting = kept
 	return nil
@@ -306,11 +318,24 @@ func (r *replayRun) shareOf(f *flowCount, q *verdict.Question) ShareKey {
 	if r.nodeOnly {
 		return ShareKey{}
 	}
-	return ShareKey{r.real.nodeOf(q.From), r.real.nodeOf(q.To), f.atServer}
+	nodes := [2]string{r.real.nodeOf(q.From), r.real.nodeOf(q.To)}
+	for d, node := range nodes {
+		if r.joinedPods(f)&variesAt[d] != 0 && node != r.node {
+			nodes[d] = SeveralNodes
+		}
+	}
+	return ShareKey{nodes[0], nodes[1], f.atServer}
 }
 
 func (r *replayRun) addFinding(f *flowCount, q *verdict.Question, found *finding, prefix string) {
 	key := groupKey{share: r.shareOf(f, q), from: r.real.workload(q.From), to: r.real.workload(q.To), reason: prefix + found.by.reason()}
+	src, dst := r.ends(f)
+	if f.spread.Varies&flows.VariesSrc != 0 && key.from == src.name { // no label names its workload
+		key.from = flows.Workload(src.name)
+	}
+	if f.spread.Varies&flows.VariesDst != 0 && key.to == dst.name {
+		key.to = flows.Workload(dst.name)
+	}
 	r.addToGroup(key, f, found)
 }
 
@@ -387,6 +412,11 @@ func (r *replayRun) addToGroup(key groupKey, f *flowCount, found *finding) {
 	src, dst := r.ends(f)
 	key.protocol, key.port, key.was, key.is, key.missing = f.protocol, f.port, found.was, found.is, strings.Join(found.missing, ",")
 	g, ok := r.groups[key]
+	if !ok && len(r.groups) >= maxGroups {
+		f.reported = true
+		r.addUnknownFlows(missingRoom, "").Events += f.events
+		return
+	}
 	if !ok {
 		g = &ReplayGroup{From: key.from, To: key.to, Protocol: f.protocol, Port: f.port, Was: key.was, Is: key.is, Reason: key.reason, FirstNS: f.firstNS}
 		g.First = flows.Key{Src: src.addr, Dst: dst.addr, SrcName: src.name, DstName: dst.name, Protocol: f.protocol, Port: f.port}

@@ -37,6 +37,7 @@ type present struct {
 	changedFor map[string]log.Revision
 	// policiesSince is the revision since which the newest policies are in force; 0 without [NodeQuestion.OnlyChange].
 	policiesSince log.Revision
+	workloads     map[string][]sibling // see [replayRun.siblings]
 }
 
 func (p *present) notePolicies(keep *recordFilter) {
@@ -114,12 +115,19 @@ func (r *replayRun) judgePresent(ctx context.Context, all []flowCount, keep *rec
 	for i := range all {
 		f := &all[i]
 		src, dst := r.ends(f)
-		if !f.reported && r.mayCut(f) && f.revision < max(r.now.policiesSince, r.now.changed, r.now.changedFor[src.name], r.now.changedFor[dst.name]) {
+		if f.reported || !r.mayCut(f) {
+			continue
+		}
+		diverged := r.joinedPods(f) != 0 && len(r.podsNow(f, 0))*len(r.podsNow(f, 1)) > 1
+		if diverged || f.revision < max(r.now.policiesSince, r.now.changed, r.now.changedFor[src.name], r.now.changedFor[dst.name]) {
 			again = append(again, f)
 		}
 	}
 	again = append(again, r.unrecorded(all, toNS)...)
-	checks := healthChecks(view, r.node)
+	var checks []healthCheck
+	if !r.unfinished {
+		checks = healthChecks(view, r.node)
+	}
 	if len(again)+len(checks) == 0 {
 		return nil
 	}
@@ -164,7 +172,7 @@ func (r *replayRun) withoutUnchanged(ctx context.Context, all []*flowCount) []*f
 		if uses[f.dst] < uses[f.src] {
 			rarer = f.dst
 		}
-		if !f.onlyOpen && r.requests.all[f.request].Protocol == "" && (f.allowed || !r.now.supersedes(f)) {
+		if !f.onlyOpen && f.spread.Varies == 0 && r.requests.all[f.request].Protocol == "" && (f.allowed || !r.now.supersedes(f)) {
 			byParty[rarer] = append(byParty[rarer], entry{f.distinct, i})
 		}
 	}
@@ -212,6 +220,10 @@ func (r *replayRun) unrecorded(recorded []flowCount, nowNS int64) (out []*flowCo
 		if src, dst := r.ends(f); f.allowed {
 			delete(missing, connection{src.addr, dst.addr, f.protocol, f.port})
 		}
+	}
+	if r.unfinished { // a later part may have the others
+		r.open = slices.DeleteFunc(slices.Clone(r.open), func(k flows.Key) bool { return !missing[connection{k.Src, k.Dst, k.Protocol, k.Port}] })
+		return nil
 	}
 	for _, k := range r.open {
 		if c := (connection{k.Src, k.Dst, k.Protocol, k.Port}); missing[c] {
@@ -286,25 +298,9 @@ func (r *replayRun) judgeNow(f *flowCount) error {
 		r.doubtClient(f)
 		return nil
 	}
-	var names []string
-	if r.parties.all[f.dst].name == "" {
-		names = r.now.names[[2]uint32{f.src, f.dst}]
-	}
-	q, found, err := r.compareNow(f, names)
+	q, found, err := r.evaluateRowNow(f)
 	if err != nil {
 		return err
-	}
-	if egress := found.by[policy.Egress]; found.was == Denied && egress != nil && egress.ByName && f.allowed && len(names) == 0 && q.From.Endpoint != nil {
-		// The client has got a rule with toFQDNs since. It may know the address by any of these names.
-		for _, name := range r.dnsRulesOf(r.real, q.From.Endpoint, "").opened {
-			if q, found, err = r.compareNow(f, []string{name}); err != nil {
-				return err
-			}
-			if found.differs() {
-				found.undecided(append(found.missing, missingDNSResponses)...)
-				break
-			}
-		}
 	}
 	switch {
 	case found.differs() && f.onlyOpen:
@@ -315,6 +311,31 @@ func (r *replayRun) judgeNow(f *flowCount) error {
 		r.addFinding(f, q, &found, ifAppliedNow)
 	}
 	return nil
+}
+
+// evaluateNow compares the verdicts of both newest states on a flow.
+func (r *replayRun) evaluateNow(f *flowCount) (*verdict.Question, finding, error) {
+	var names []string
+	if r.parties.all[f.dst].name == "" {
+		names = r.now.names[[2]uint32{f.src, f.dst}]
+	}
+	q, found, err := r.compareNow(f, names)
+	if err != nil {
+		return q, found, err
+	}
+	if egress := found.by[policy.Egress]; found.was == Denied && egress != nil && egress.ByName && f.allowed && len(names) == 0 && q.From.Endpoint != nil {
+		// The client has got a rule with toFQDNs since. It may know the address by any of these names.
+		for _, name := range r.dnsRulesOf(r.real, q.From.Endpoint, "").opened {
+			if q, found, err = r.compareNow(f, []string{name}); err != nil {
+				return q, found, err
+			}
+			if found.differs() {
+				found.undecided(append(found.missing, missingDNSResponses)...)
+				break
+			}
+		}
+	}
+	return q, found, nil
 }
 
 // doubtClient makes an open connection without a known client undecided, if the ingress rules of its server change.

@@ -145,12 +145,17 @@ func Sum(parts []*varvev1.ReplayNodeResult) *varvev1.AuditReplayResponse {
 		change
 	}
 	out := new(varvev1.AuditReplayResponse)
+	// A summary does not know the other node. Then all clients are compared with all servers.
+	oneRoute := len(parts) > 1 && slices.ContainsFunc(parts, hasSeveralNodes)
 	var totals ordered[route, ends]
 	var changes ordered[changeOnRoute, ends]
 	for _, p := range parts {
 		out.Skipped, out.Unexplained, out.TooOld = out.Skipped+p.Skipped, out.Unexplained+p.Unexplained, out.TooOld+p.TooOld
 		for _, s := range p.Shares {
 			r := route{s.ClientNode, s.ServerNode}
+			if oneRoute && r.client != r.server && r.client != "" && r.server != "" {
+				r = route{audit.SeveralNodes, audit.SeveralNodes}
+			}
 			totals.get(r).add(s.AtServer, s.Flows, s.Events)
 			for _, g := range s.Groups {
 				changes.get(changeOnRoute{r, changeOf(g)}).add(s.AtServer, g.Flows, g.Events, g)
@@ -170,6 +175,12 @@ func Sum(parts []*varvev1.ReplayNodeResult) *varvev1.AuditReplayResponse {
 		out.DifferingFlows, out.DifferingEvents = out.DifferingFlows+g.Flows, out.DifferingEvents+g.Events
 	}
 	return out
+}
+
+func hasSeveralNodes(p *varvev1.ReplayNodeResult) bool {
+	return slices.ContainsFunc(p.Shares, func(s *varvev1.ReplayShare) bool {
+		return s.ClientNode == audit.SeveralNodes || s.ServerNode == audit.SeveralNodes
+	})
 }
 
 func changeOf(g *varvev1.AuditReplayGroup) change {

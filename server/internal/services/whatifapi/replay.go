@@ -154,7 +154,7 @@ func (s *Service) replayRecord(ctx context.Context, record *flowrecord.Record, w
 	q.Override, q.OnlyChange, q.Alone, q.Progress = what, onlyChange, alone, progress
 	r, err := s.Auditor.ReplayNode(ctx, q)
 	if err != nil {
-		return nil, replayError(ctx, err)
+		return nil, apierr.FromPast(ctx, err)
 	}
 	names, err := s.Namer.Names(ctx, record.Node, record.FromNS, s.Log.View())
 	if err != nil {
@@ -182,13 +182,6 @@ func (s *Service) nodeQuestion(ctx context.Context, record *flowrecord.Record) (
 		}
 	}
 	return q, nil
-}
-
-func replayError(ctx context.Context, err error) error {
-	if errors.Is(err, audit.ErrTooMany) {
-		return connect.NewError(connect.CodeOutOfRange, fmt.Errorf("since: %w", err))
-	}
-	return apierr.FromPast(ctx, err)
 }
 
 // replayAt asks another node for its part.

@@ -7,6 +7,7 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
+	"github.com/varve-net/varve/server/internal/apierr"
 	"github.com/varve-net/varve/server/internal/fanout"
 	"github.com/varve-net/varve/server/internal/flowrecord"
 	"github.com/varve-net/varve/server/internal/gather"
@@ -92,7 +93,7 @@ func (s *Service) connectionsIn(ctx context.Context, record *flowrecord.Record, 
 	}
 	out, err := seen.Connections(ctx, s.Auditor, q, s.Log.View(), namespace)
 	if err != nil {
-		return nil, replayError(ctx, err)
+		return nil, apierr.FromPast(ctx, err)
 	}
 	out.Coverage = record.Coverage
 	return out, nil
