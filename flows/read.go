@@ -17,7 +17,7 @@ func (s *Store) Read(ctx context.Context, fromNS, toNS int64, flow func(*Flow) e
 	return s.read(ctx, s.snapshot(), fromNS, toNS, flow, gap)
 }
 
-// Follow first reads all flows since a time, like Read. Then it calls live once. After that
+// Follow first reads all flows since a time, and summaries before the details. Then it calls live once. After that
 // it calls flow for each event, with a Count of 1, until ctx ends or a function fails. If
 // the reader is too slow, a Gap says how many events it missed.
 func (s *Store) Follow(ctx context.Context, fromNS int64, flow func(*Flow) error, gap func(Gap) error, live func() error) error {
@@ -35,7 +35,13 @@ func (s *Store) Follow(ctx context.Context, fromNS int64, flow func(*Flow) error
 		delete(s.followers, to)
 		s.mu.Unlock()
 	}()
-	if err := s.read(ctx, segments, fromNS, toNS, flow, gap); err != nil {
+	var err error
+	if len(segments.segments) > 0 && fromNS >= segments.segments[0].fromNS {
+		err = s.read(ctx, segments, fromNS, toNS, flow, gap)
+	} else {
+		err = newWindow(fromNS, toNS, flow, gap).readAll(ctx, segments, false)
+	}
+	if err != nil {
 		return err
 	}
 	if err := live(); err != nil {

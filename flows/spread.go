@@ -66,6 +66,16 @@ func (f *Flow) PathPattern() string {
 	return f.Request.Path
 }
 
+// RequestPattern returns the request, with a star for what varies in its path and its host.
+func (f *Flow) RequestPattern() Request {
+	r := f.Request
+	r.Path = f.PathPattern()
+	if f.Spread.Varies&VariesHost != 0 {
+		r.Host = "*"
+	}
+	return r
+}
+
 func replaceIDs(path, by string) string {
 	segments := strings.Split(path, "/")
 	for i, s := range segments {

@@ -75,9 +75,10 @@ type Config struct {
 // Store is a node's flow record. It is safe for concurrent use.
 type Store struct {
 	Config
-	ageNow func() time.Time // the time from which MaxAge counts back; only for the writer
-	load   func()           // reads all files, once; see prepareLoad
-	summer summer           // only for the writer
+	ageNow func() time.Time   // the time from which MaxAge counts back; only for the writer
+	load   func()             // reads all files, once; see prepareLoad
+	flush  chan chan struct{} // Run writes, and closes the channel that it got
+	summer summer             // only for the writer
 
 	mu         sync.Mutex
 	series     // the details
@@ -128,6 +129,7 @@ func Open(cfg Config) (*Store, error) {
 		cfg.Lost = func() (uint64, error) { return 0, nil }
 	}
 	s := &Store{Config: cfg, counts: map[countKey]*Flow{}, held: map[int]int{}, gap: true, followers: map[*follower]struct{}{}, trend: newTrend()}
+	s.flush = make(chan chan struct{})
 	if err := s.open(); err != nil {
 		return nil, fmt.Errorf("flow store %s: %w", cfg.Dir, err)
 	}
@@ -251,7 +253,22 @@ func (s *Store) Run(ctx context.Context) {
 			return
 		case <-t.C:
 			s.write(false)
+		case done := <-s.flush:
+			s.write(true)
+			close(done)
 		}
+	}
+}
+
+// PrepareStop writes details and summaries as if recording stopped now, but it continues. Run must be running.
+func (s *Store) PrepareStop(ctx context.Context) error {
+	done := make(chan struct{})
+	select {
+	case s.flush <- done:
+		<-done
+		return s.Stats().Err
+	case <-ctx.Done():
+		return ctx.Err()
 	}
 }
 

@@ -257,6 +257,9 @@ func (s *Store) Summarise(ctx context.Context, afterNS int64, changed PolicyChan
 		}
 	}
 	if b := snap.pending; err == nil && b != nil && len(b.flows) == 0 && b.overflowed == 0 {
+		if !b.gap && len(snap.segments) > 0 {
+			b.ending = snap.segments[len(snap.segments)-1].last.ending // the store may have stopped
+		}
 		err = add(b, 0) // an idle record is written only rarely, but it is complete until now
 	}
 	if errors.Is(err, errSummaryFull) {
