@@ -42,8 +42,10 @@ func (n node) openServer(ctx context.Context, listener net.Listener, e *enforcer
 	if o.names != nil {
 		cfg.Names = o.names
 	}
-	if o.archivedFlows != nil {
-		cfg.ArchivedFlows, cfg.ArchivedFrom = o.archivedFlows.Store, o.archivedFlows.ArchivedFrom
+	cfg.ArchivedFlows, cfg.ArchivedFrom = o.archivedFlows.Store, o.archivedFlows.ArchivedFrom
+	cfg.SendLastFlows = o.archivedFlows.SendLast
+	if !n.archivesFlows() {
+		cfg.StatusOnly = append(cfg.StatusOnly, server.Check{Name: "copies", Run: o.archivedFlows.CopiesStatus})
 	}
 	credentials := credentialFiles{n.credentials.Err}
 	if o.feed != nil {

@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"path/filepath"
 
@@ -33,7 +34,7 @@ type observers struct {
 	drift   *drift.Watcher
 	heads   *signer.Signer
 	archive *archive.Writer // nil: there is none, or this node does not vote
-	// archivedFlows is nil if no flows are archived.
+	// archivedFlows has the flows in the archive, or else the voters' copies.
 	archivedFlows *flowarchive.Part
 	feed          *jetstream.Feed // nil: there is none, or this node does not vote
 }
@@ -89,9 +90,10 @@ func (n node) openFlows(kernel *dataplane.Dataplane, recorded chan<- struct{}) (
 	}
 	store, err := flows.Open(flows.Config{
 		Dir: filepath.Join(n.StateDir, "flows"), MaxBytes: n.FlowStoreMaxBytes, MaxAge: n.FlowStoreMaxAge, Logger: n.Logger,
-		Lost:     func() (uint64, error) { _, lost, err := kernel.Counters(); return lost, err },
-		Changed:  flowarchive.PolicyChanged(n.past.Log),
-		AddNames: func(all []flows.Flow) { flowcontext.AddNames(context.Background(), n.past, n.Node, all) },
+		Lost:         func() (uint64, error) { _, lost, err := kernel.Counters(); return lost, err },
+		SummaryEvery: archive.SummaryEvery(n.ArchiveInterval),
+		Changed:      flowarchive.PolicyChanged(n.past.Log),
+		AddNames:     func(all []flows.Flow) { flowcontext.AddNames(context.Background(), n.past, n.Node, all) },
 	})
 	if err != nil {
 		return nil, err
@@ -107,6 +109,7 @@ const checkArchive = "archive"
 // openArchive adds the parts with which a voter copies the log to the archive while it leads, and each node its flows.
 func (n node) openArchive(o *observers, recorded <-chan struct{}) error {
 	if n.Archive == "" {
+		n.keepFlows(o, recorded)
 		return nil
 	}
 	check := func(context.Context) (string, error) {
@@ -131,14 +134,36 @@ func (n node) openArchive(o *observers, recorded <-chan struct{}) error {
 			}
 		})
 	}
-	if n.ArchiveFlowsMaxAge > 0 {
-		o.archivedFlows = flowarchive.New(flowarchive.Config{
-			Node: n.Node, Record: o.flows, Recorded: recorded, Writer: o.archive, Peers: n.peers, View: n.log.View, Log: n.past.Log,
-			Interval: n.ArchiveInterval, MaxAge: n.ArchiveFlowsMaxAge, Logger: n.Logger,
-		})
+	n.keepFlows(o, recorded)
+	if n.archivesFlows() {
 		check = o.archivedFlows.After(check)
-		n.parts.Add(o.archivedFlows)
 	}
 	n.parts.Add(part.Status(checkArchive, check))
 	return nil
+}
+
+func (n node) archivesFlows() bool { return n.Archive != "" && n.ArchiveFlowsMaxAge > 0 }
+
+// keepFlows adds the part that lets summaries of flows outlive their node.
+func (n node) keepFlows(o *observers, recorded <-chan struct{}) {
+	maxAge := flows.SummaryAge(cmp.Or(n.FlowStoreMaxAge, flows.DefaultMaxAge))
+	if n.archivesFlows() {
+		maxAge = archive.FlowsAge(n.ArchiveFlowsMaxAge)
+	}
+	o.archivedFlows = flowarchive.New(flowarchive.Config{
+		Node:      n.Node,
+		StateDir:  n.StateDir,
+		Votes:     n.votes,
+		ToArchive: n.archivesFlows(),
+		Record:    o.flows,
+		Recorded:  recorded,
+		Writer:    o.archive,
+		Peers:     n.peers,
+		View:      n.log.View,
+		Log:       n.past.Log,
+		Interval:  cmp.Or(n.ArchiveInterval, archive.DefaultInterval),
+		MaxAge:    maxAge,
+		Logger:    n.Logger,
+	})
+	n.parts.Add(o.archivedFlows)
 }

@@ -73,10 +73,12 @@ type Config struct {
 	Archive bool
 	Flows   *flows.Store       // nil: flows are not recorded
 	Drift   func() DriftReport // nil: the kernel is not checked for changes
-	// ArchivedFlows has the flows in the cluster's archive; nil if there is none. ArchivedFrom returns when those with this
+	// ArchivedFlows has the flows in the cluster's archive, or else the voters' copies; it may be nil. ArchivedFrom returns when those with this
 	// node's name begin, or 0.
 	ArchivedFlows archive.FlowStore
 	ArchivedFrom  func() int64
+	// SendLastFlows sends all flows until now to ArchivedFlows. It may be nil.
+	SendLastFlows func(context.Context) error
 	// Firewalls returns the firewalls of other programs to which varve has added rules for containers' packets,
 	// or why such packets cannot leave the node. It is nil if that is not checked.
 	Firewalls func() (admitted []string, err error)

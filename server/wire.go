@@ -343,6 +343,7 @@ func newServices(c Config, p *shared, handlerFor func(*access.Peer) http.Handler
 		Past:          c.Past,
 		Projector:     c.Projector,
 		ArchivedFlows: c.ArchivedFlows,
+		LastFlows:     c.SendLastFlows,
 		Authority:     c.Authority,
 		Members:       p.members,
 		Workloads:     c.Workloads,

@@ -20,10 +20,27 @@ type Edge struct {
 	From, To Party
 	Protocol uint8
 	Port     uint16
+	// LastPort is not 0 if a summary has joined ports from Port up to it.
+	LastPort uint16
 }
 
-// PortText returns the port in the syntax of `varve audit why`: "5432/tcp".
-func (w Edge) PortText() string { return PortText(w.Protocol, w.Port) }
+// portsOf returns the edge of a flow without its parties.
+func portsOf(f *flows.Flow) Edge {
+	first, _ := f.Ports()
+	return Edge{Protocol: f.Protocol, Port: first, LastPort: f.Spread.LastPort}
+}
+
+func (w Edge) hasPortsOf(f *flows.Flow) bool {
+	return portsOf(f) == Edge{Protocol: w.Protocol, Port: w.Port, LastPort: w.LastPort}
+}
+
+// PortText returns the port in the syntax of `varve audit why`: "5432/tcp". A range is "1-1024/tcp".
+func (w Edge) PortText() string {
+	if w.LastPort != 0 {
+		return fmt.Sprintf("%d-%s", w.Port, PortText(w.Protocol, w.LastPort))
+	}
+	return PortText(w.Protocol, w.Port)
+}
 
 // PortText returns a port in the syntax of the commands.
 func PortText(protocol uint8, port uint16) string {
@@ -52,19 +69,23 @@ const countSlack = int64(10 * time.Second)
 // and counts on the node of its source. A dropped flow is in only one of the records.
 func Map(ctx context.Context, record *flows.Store, names *Names, view fsm.View, fromNS, toNS int64) (map[Edge]*EdgeStats, error) {
 	lines := map[Edge]*EdgeStats{}
-	ways := map[flows.Key]*EdgeStats{} // avoids resolving the same names for each block
+	type row struct {
+		flows.Key
+		flows.Spread
+	}
+	ways := map[row]*EdgeStats{} // avoids resolving the same names for each block
 	refused := map[flows.Link][]*EdgeStats{}
-	err := record.Read(ctx, fromNS, toNS, func(f *flows.Flow) error {
+	err := record.ReadFinest(ctx, fromNS, toNS, func(f *flows.Flow) error {
 		if f.Request.Protocol != "" && f.Verdict != flows.Dropped {
 			return nil // its connection is counted already
 		}
-		key := f.Key
+		key := row{f.Key, f.Spread}
 		key.Row, key.Request = 0, flows.Request{}
 		line, known := ways[key]
 		if !known || f.DstName == "" { // an address may get another name
 			if f.Verdict == flows.Dropped || !onOtherNode(view, f.SrcName, names.node) {
-				way := Edge{Protocol: f.Protocol, Port: f.Port}
-				way.From, way.To = names.At(f.LastNS).Ends(&f.Key)
+				way := portsOf(f)
+				way.From, way.To = names.RowEnds(f)
 				if line = lines[way]; line == nil {
 					line = new(EdgeStats)
 					lines[way] = line
@@ -117,7 +138,7 @@ func (l *EdgeStats) add(f *flows.Flow) {
 			l.SinceNS = f.FirstNS
 		}
 		l.Refused += f.Count
-		l.Reason, l.Side, l.Request = f.Reason, f.Direction, f.Request
+		l.Reason, l.Side, l.Request = f.Reason, f.Direction, f.RequestPattern()
 	case flows.Audited:
 		l.Audited += f.Count
 		l.Allowed += f.Count
@@ -141,8 +162,8 @@ func onOtherNode(view fsm.View, pod, node string) bool {
 func Sample(ctx context.Context, record *flows.Store, names *Names, way Edge, fromNS, toNS int64) (found *flows.Flow, err error) {
 	const allowed, untracked, refused, broken = 0, 1, 2, 3
 	best := allowed
-	err = record.Read(ctx, fromNS, toNS, func(f *flows.Flow) error {
-		if f.Request.Protocol != "" && f.Verdict != flows.Dropped || f.Protocol != way.Protocol || f.Port != way.Port {
+	err = record.ReadFinest(ctx, fromNS, toNS, func(f *flows.Flow) error {
+		if f.Request.Protocol != "" && f.Verdict != flows.Dropped || !way.hasPortsOf(f) {
 			return nil
 		}
 		if !names.joins(f, way) {
@@ -177,14 +198,14 @@ func Requests(ctx context.Context, record *flows.Store, names *Names, way Edge, 
 		flows.Verdict
 	}
 	kinds, count := map[kind]*flows.Flow{}, map[flows.Verdict]int{}
-	err := record.Read(ctx, fromNS, toNS, func(f *flows.Flow) error {
-		if f.Request.Protocol == "" || f.Protocol != way.Protocol || f.Port != way.Port {
+	err := record.ReadFinest(ctx, fromNS, toNS, func(f *flows.Flow) error {
+		if f.Request.Protocol == "" || !way.hasPortsOf(f) {
 			return nil
 		}
 		if !names.joins(f, way) {
 			return nil
 		}
-		key := kind{f.Request, f.Verdict}
+		key := kind{f.RequestPattern(), f.Verdict}
 		key.Query = 0 // it is not shown
 		sum := kinds[key]
 		if sum == nil {
@@ -199,6 +220,7 @@ func Requests(ctx context.Context, record *flows.Store, names *Names, way Edge, 
 		sum.LatencyNS += f.LatencyNS
 		if f.LastNS > sum.LastNS { // the sum has the pods and the revision of its newest flow
 			sum.Key, sum.LastNS, sum.LastRevision = f.Key, f.LastNS, f.LastRevision
+			sum.Spread = f.Spread
 		}
 		return nil
 	}, nil)
@@ -217,6 +239,6 @@ func Requests(ctx context.Context, record *flows.Store, names *Names, way Edge, 
 // joins reports whether a flow is between the ends of a way. The timeline does not know the address of a caller that
 // is no workload, so the name that it gives such a caller matches too.
 func (n *Names) joins(f *flows.Flow, way Edge) bool {
-	from, to := n.At(f.LastNS).Ends(&f.Key)
+	from, to := n.RowEnds(f)
 	return to.Name == way.To.Name && (from.Name == way.From.Name || f.SrcName == "" && way.From.Name != "world" && n.outside(f.SrcIdentity).Name == way.From.Name)
 }

@@ -95,6 +95,21 @@ func (n *Names) Ends(k *flows.Key) (from, to Party) {
 	return n.outside(l.Caller), to
 }
 
+// RowEnds returns the parties of a flow at its time. A row of a summary does not get the name of one of its addresses.
+func (n *Names) RowEnds(f *flows.Flow) (from, to Party) {
+	from, to = n.At(f.LastNS).Ends(&f.Key)
+	if f.SrcName == "" && f.Spread.Varies&flows.VariesSrc != 0 {
+		from = n.outside(f.SrcIdentity)
+	}
+	if f.DstName != "" || f.Spread.Varies&(flows.VariesDst|flows.VariesNames) == 0 {
+		return from, to
+	}
+	if len(f.DstNames) > 0 && f.Spread.Varies&flows.VariesNames == 0 {
+		return from, Party{strings.TrimSuffix(f.DstNames[0], "."), Name}
+	}
+	return from, n.outside(f.DstIdentity)
+}
+
 // LinkEnds returns the parties of a link. The addresses of callers from outside are not
 // known, so they are all "world".
 func (n *Names) LinkEnds(l flows.Link) (from, to Party) {

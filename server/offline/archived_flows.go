@@ -74,8 +74,11 @@ func (a *archivedNodes) others(ctx context.Context, own server.Config) func() []
 
 func (a *archivedNodes) serve(ctx context.Context, n *standIn, name string, c server.Config) {
 	end := time.Unix(0, 0)
-	if known, ok := c.Log.View().Node(name); ok && !known.Left && c.Flows != nil {
-		end = c.Flows.Now()
+	if known, ok := c.Log.View().Node(name); ok && !known.Left {
+		end = c.Past.Now()
+		if c.Flows != nil {
+			end = c.Flows.Now()
+		}
 	}
 	c.Flows, n.err = a.open(ctx, name, end)
 	if close(n.ready); n.err != nil {

@@ -97,6 +97,9 @@ func Serve(ctx context.Context, c Config) (*Server, error) {
 	}
 	if nodes != nil {
 		own.OtherNodes = nodes.others(serving, own)
+		own.ArchivedFlows = c.ArchivedFlows
+	} else if info.ServerID != "" { // a state directory
+		own.ArchivedFlows = clusterarchive.CopiesIn(c.Path)
 	}
 	server := server.New(own)
 	go func() { s.served <- server.Serve(serving) }()

@@ -69,6 +69,7 @@ var stores = []store{
 	{name: "dns log", path: `dns/log/dns\.jsonl`, read: (*reader).json, goType: "dns.Entry"},
 	{name: "request log", path: `dns/requests/dns\.jsonl`, read: (*reader).json, goType: "dns.Entry"},
 	{name: "flows", path: `flows/\d{20}\.flows`, read: (*reader).flows},
+	{name: "flow copies", path: `flow-copies/\w+/\d{20}(-\w+){4}\.flows`, read: func(*reader, []byte) {}, rare: true}, // the release never opens them
 	{name: "heads", path: `heads(-of-others)?`, read: (*reader).heads},
 	{name: "digests", path: `tables-[01]\.digests`, read: records(64)},
 	{name: "keys", path: `(keys/)?(authority\.pem|node\.pem|signing\.key)`, read: (*reader).pem},

@@ -51,7 +51,8 @@ export interface Coverage {
   from: number;
   to: number;
   incomplete: boolean;
-  nodes: { node: string; archived: boolean; begins: number; gaps: { from: number; to: number }[] }[]; // those that have answered
+  gone: string[]; // the nodes that lack flows of the period for good
+  nodes: { node: string; archived: boolean; copied: boolean; summariesUntil: number; begins: number; gaps: { from: number; to: number }[] }[]; // those that have answered
   silent: Silent[];
 }
 
@@ -108,7 +109,7 @@ export interface Traffic {
   ways: Way[];
   silent: Silent[];
   emptyServices: EmptyService[];
-  countsLongerTime: boolean; // an archive has summed up flows that reach out of the period
+  countsLongerTime: boolean; // a summary has summed up flows that reach out of the period
 }
 
 /** EmptyService is a service without a ready backend, or a deleted one that clients still dial. */
@@ -380,20 +381,28 @@ function coverage(c: Json): Coverage {
     from: ms(c.fromUnixNs),
     to: ms(c.toUnixNs),
     incomplete: c.incomplete ?? false,
-    nodes: list(c.nodes).filter((n) => !n.problem).map((n) => ({ node: n.node, archived: n.archived ?? false, begins: ms(n.recordedFromUnixNs), gaps: gaps(n) })),
+    gone: list(c.nodes).filter((n) => list(n.gaps).some((g) => g.gone)).map((n) => n.node),
+    nodes: list(c.nodes).filter((n) => !n.problem).map((n) => ({
+      node: n.node,
+      archived: n.archived ?? false,
+      copied: n.copied ?? false,
+      summariesUntil: ms(n.summariesUntilUnixNs),
+      begins: ms(n.recordedFromUnixNs),
+      gaps: gaps(n),
+    })),
     silent: list(c.nodes).filter((n) => n.problem).map((n) => ({ node: n.node, reason: n.problem })),
   };
 }
 
 function flow(f: Json): Flow {
-  const end = (p: Json, named: typeof asClient): FlowEnd => ({ party: named(p?.mapName), pod: p?.pod ?? "", address: p?.address ?? "" });
+  const end = (p: Json, named: typeof asClient): FlowEnd => ({ party: named(p?.mapName), pod: p?.pod ?? "", address: p?.address || p?.cidr || (p?.workload ? "several pods" : "") });
   const r = f.request || f.dns ? request(f) : null;
   return {
     time: ms(f.lastUnixNs),
     node: f.node ?? "",
     from: end(f.source, asClient),
     to: end(f.destination, asServer),
-    port: `${num(f.port)}/${f.protocol}`.toLowerCase(),
+    port: `${num(f.port)}${f.lastPort ? `-${f.lastPort}` : ""}/${f.protocol}`.toLowerCase(),
     verdict: String(f.verdict).toLowerCase(),
     direction: f.direction ?? "",
     reason: (f.dropReason ?? "") + (f.untracked ? " (no conntrack entry)" : ""),

@@ -15,6 +15,11 @@ export function SilentNodes({ nodes }: { nodes: Silent[] }) {
   );
 }
 
+export function GoneFlows({ nodes }: { nodes: string[] }) {
+  if (!nodes.length) return null;
+  return <p class="note" role="status">Some flows of <b>{names(nodes)}</b> in this time are gone, so they were not tested.</p>;
+}
+
 /** Covered names the nodes that have answered, the period, and what their records lack. */
 export function Covered({ by }: { by: Coverage }) {
   const late = by.nodes.filter((n) => n.begins > by.from + 1000);
@@ -22,12 +27,14 @@ export function Covered({ by }: { by: Coverage }) {
   // The time before a record begins is also reported as a gap.
   const gaps = by.nodes.flatMap((n) => n.gaps.filter((g) => n.begins > 0 && g.to > n.begins + 1000).map((g) => ({ ...g, node: n.node })));
   const longest = gaps.sort((a, b) => b.to - b.from - (a.to - a.from))[0];
+  const summed = by.nodes.filter((n) => n.summariesUntil > by.from);
   const all = by.nodes.length + by.silent.length;
   return (
     <p class="covered">
       Covers {by.silent.length > 0 && `${by.nodes.length} of `}{all} {all === 1 ? "node" : "nodes"}
-      {by.nodes.length > 0 && ` (${names(by.nodes.map((n) => n.node + (n.archived ? " from the archive" : "")))})`} from {when(by.from)} to {when(by.to)}.
+      {by.nodes.length > 0 && ` (${names(by.nodes.map((n) => n.node + (n.copied ? " from a copy" : n.archived ? " from the archive" : "")))})`} from {when(by.from)} to {when(by.to)}.
       {late.length > 0 && ` The record of ${names(late.map((n) => n.node))} begins only at ${when(Math.max(...late.map((n) => n.begins)))}.`}
+      {summed.length > 0 && ` Of ${names(summed.map((n) => n.node))} only summaries exist, at most until ${when(Math.max(...summed.map((n) => n.summariesUntil)))}.`}
       {empty.length > 0 && ` Nothing is recorded on ${names(empty.map((n) => n.node))}.`}
       {longest && ` ${gaps.length === 1 ? "The record has a gap:" : `The records have ${gaps.length} gaps; the longest is`} ${long(longest.to - longest.from)} on ${longest.node}, from ${when(longest.from)}.`}
     </p>

@@ -304,7 +304,7 @@ function Because({ e, way }: { e: Explanation; way: Way }) {
         </>
       )}
       <h2>Ask the same in a shell</h2>
-      <Command text={`varve audit why --from ${e.from} --to ${e.to} --port ${way.port}${flags ? ` ${flags}` : ""}${e.revision ? ` --at ${e.revision}` : ""}`} />
+      <Command text={`varve audit why --from ${e.from} --to ${e.to} --port ${way.port.replace(/-\d+/, "")}${flags ? ` ${flags}` : ""}${e.revision ? ` --at ${e.revision}` : ""}`} />
     </>
   );
 }

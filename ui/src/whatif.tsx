@@ -2,7 +2,7 @@ import { signal } from "@preact/signals";
 import { useEffect, useState } from "preact/hooks";
 import { apply, replay, type Change, type Group, type Verdicts } from "./api";
 import { Close, Command } from "./buttons";
-import { Covered, SilentNodes } from "./coverage";
+import { Covered, GoneFlows, SilentNodes } from "./coverage";
 import { moment, picture, supposed } from "./data";
 import { nothing, show, view } from "./state";
 import { span } from "./timeline";
@@ -86,8 +86,10 @@ export function WhatIf() {
 
 const refused = (v: Verdicts) => v.groups.filter((g) => g.is !== "allowed");
 
+const incomplete = (v: Verdicts) => v.coverage.incomplete || v.coverage.gone.length > 0;
+
 /** certain tells whether the test has decided each flow of each node. */
-const certain = (v: Verdicts) => !v.coverage.incomplete && v.undecided.length === 0 && v.unexplained === 0;
+const certain = (v: Verdicts) => !incomplete(v) && v.undecided.length === 0 && v.unexplained === 0;
 
 function Result({ v }: { v: Verdicts }) {
   const [falls, passes] = [refused(v), v.groups.filter((g) => g.is === "allowed")];
@@ -100,12 +102,12 @@ function Result({ v }: { v: Verdicts }) {
           {passes.length > 0 && <span class="chip pass">✓ {full(passes.length)} newly allowed</span>}
         </p>
       )}
-      {v.coverage.incomplete && <><h2 class="bad">Incomplete: more may change than is shown</h2><SilentNodes nodes={v.coverage.silent} /></>}
+      {incomplete(v) && <><h2 class="bad">Incomplete: more may change than is shown</h2><SilentNodes nodes={v.coverage.silent} /><GoneFlows nodes={v.coverage.gone} /></>}
       <Groups title="Would be refused" groups={falls} bad />
       <Groups title="Undecided: the record cannot tell" groups={v.undecided} bad />
       <Groups title="Would pass" groups={passes} />
       {v.events === 0 && certain(v) && <><h2>Nothing to test</h2><p>No flows were recorded in this time.</p></>}
-      {v.events > 0 && !v.coverage.incomplete && v.groups.length + v.undecided.length === 0 && (
+      {v.events > 0 && !incomplete(v) && v.groups.length + v.undecided.length === 0 && (
         certain(v) ? <><h2>No verdict would change</h2><p>All recorded flows would have the same verdicts.</p></> : <h2>The tested flows keep their verdicts, but some were left out</h2>
       )}
       {certain(v) && passes.length > 0 && falls.length === 0 && <p class="good">✓ All allowed flows would still be allowed.</p>}

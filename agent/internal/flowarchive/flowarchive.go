@@ -1,4 +1,4 @@
-// Package flowarchive keeps summaries of a node's flows in the cluster's archive (docs/log/archive.md).
+// Package flowarchive keeps summaries of a node's flows in the cluster's archive (ADR 80), or else on the voters (ADR 131).
 package flowarchive
 
 import (
@@ -17,7 +17,11 @@ import (
 
 // Config says whose flows are archived, and how the node reaches the archive.
 type Config struct {
-	Node string
+	Node     string
+	StateDir string
+	Votes    bool
+	// ToArchive says that the cluster has an archive for flows.
+	ToArchive bool
 	// Record is nil if the node records no flows. Recorded is closed when it has written its last ones.
 	Record   *flows.Store
 	Recorded <-chan struct{}
@@ -36,14 +40,21 @@ type Part struct {
 	Store archive.FlowStore
 
 	cfg    Config
-	folder *archive.FlowFolder // nil on a worker
+	folder *archive.FlowFolder // nil on a worker, and without an archive
+	keeper *keeper
 	sender *archive.FlowSender // nil without a record
 }
 
 // New returns the part.
 func New(c Config) *Part {
 	p := &Part{cfg: c, Store: voters{c.Peers}}
-	if c.Writer != nil {
+	p.keeper = newKeeper(&p.cfg)
+	switch {
+	case !c.ToArchive && c.Votes:
+		p.Store = &archive.VoterFlows{Holders: p.keeper.holders, Own: p.keeper.copies}
+	case !c.ToArchive:
+		p.Store = &archive.VoterFlows{Holders: p.keeper.others}
+	case c.Writer != nil:
 		p.folder = c.Writer.Archive.Flows()
 		p.folder.MaxAge, p.folder.Changed, p.folder.Admit = c.MaxAge, PolicyChanged(c.Log), c.Writer.Admitted
 		p.Store = p.folder
@@ -52,6 +63,7 @@ func New(c Config) *Part {
 		p.sender = &archive.FlowSender{
 			Store: p.Store, Node: c.Node, Record: c.Record, Recorded: c.Recorded, Changed: PolicyChanged(c.Log), Nodes: p.members,
 			Interval: c.Interval, MaxAge: c.MaxAge, Logger: c.Logger,
+			OldFormat: func() bool { return c.ToArchive && c.View().FinishedUpgrade().Revision == 0 },
 		}
 	}
 	return p
@@ -78,6 +90,10 @@ func (p *Part) members() (count int) {
 // Run sends this node's flows. The leader also deletes and merges those of nodes that send nothing.
 func (p *Part) Run(ctx context.Context) error {
 	var running sync.WaitGroup
+	running.Go(func() { p.keeper.tidy(ctx) })
+	if p.keeper.fetches() {
+		running.Go(func() { p.keeper.fetch(ctx) })
+	}
 	if p.sender != nil {
 		running.Go(func() { p.sender.Run(ctx) })
 	}
@@ -96,6 +112,33 @@ func (p *Part) ArchivedFrom() int64 {
 		return 0
 	}
 	return p.sender.ArchivedFrom()
+}
+
+// SendLast sends all flows until now, because the node is about to be removed.
+func (p *Part) SendLast(ctx context.Context) error {
+	if p.sender == nil {
+		return nil
+	}
+	if err := p.cfg.Record.PrepareStop(ctx); err != nil {
+		return err
+	}
+	return p.sender.SendAll(ctx)
+}
+
+// CopiesStatus says how far the voters have this node's flows. It never fails: the node still has them, and other checks
+// report silent voters and full disks.
+func (p *Part) CopiesStatus(ctx context.Context) (text string, err error) {
+	text = "this node records no flows"
+	if p.sender != nil {
+		text, err = p.sender.Check(ctx)
+	}
+	if err != nil {
+		text = err.Error()
+	}
+	if p.keeper.fetching.Load() {
+		text += "; this voter is still fetching the copies of other voters"
+	}
+	return text, nil
 }
 
 // After returns a check that first asks another one, and then says how far this node's flows are archived.

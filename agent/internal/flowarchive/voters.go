@@ -24,10 +24,11 @@ type voters struct{ peers *member.Peers }
 
 var _ archive.FlowStore = voters{}
 
+// peerMethod is a call between nodes.
+type peerMethod[Q, A any] = func(varvev1connect.PeerServiceClient, context.Context, *connect.Request[Q]) (*connect.Response[A], error)
+
 // ask tries the voters in a random order, which spreads the work among them.
-func ask[Q, A any](
-	ctx context.Context, v voters, method func(varvev1connect.PeerServiceClient, context.Context, *connect.Request[Q]) (*connect.Response[A], error), request *Q,
-) (*A, error) {
+func ask[Q, A any](ctx context.Context, v voters, method peerMethod[Q, A], request *Q) (*A, error) {
 	all, failed := v.peers.Voters(), errors.New("this node knows no voter")
 	for _, i := range rand.Perm(len(all)) {
 		limited, cancel := context.WithTimeout(ctx, callTimeout)

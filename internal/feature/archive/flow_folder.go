@@ -18,15 +18,25 @@ import (
 )
 
 const (
-	// DefaultFlowsMaxAge is how long archived flows are kept.
+	// DefaultFlowsMaxAge is the default of --archive-flows-max-age; see [FlowsAge].
 	DefaultFlowsMaxAge = 30 * day
 	// maxNodeBytes limits the archived flows of one node. The oldest ones are deleted first.
 	maxNodeBytes = 256 << 20
+	// maxDayBytes limits the objects of a day that become one. zstd makes flows less than 8 times smaller.
+	maxDayBytes = flows.MaxSummaryBytes / 8
 	// maxAhead is how far a summary may reach into the future. Later ones would have to wait for its end.
 	maxAhead = 10 * time.Minute
 	// sweepEvery is how often the leader tidies the folders of all nodes, also of those that send nothing.
 	sweepEvery = time.Hour
 )
+
+// FlowsAge returns how long an archive keeps flows. With the default setting, it keeps them as long as a node does.
+func FlowsAge(setting time.Duration) time.Duration {
+	if setting == DefaultFlowsMaxAge {
+		return flows.DefaultSummaryAge
+	}
+	return setting
+}
 
 // FlowFolder is the part of an archive that has the flows. It is safe for concurrent use, also by several voters.
 // Readers set no field.
@@ -100,7 +110,7 @@ func (f *FlowFolder) listForAdd(ctx context.Context, node string) (used, unused 
 	last, known := f.ends[node]
 	f.mu.Unlock()
 	if known && f.remover.deniedSince(f.now().Add(-keptFor)) {
-		entries, err := f.log.beside(flowRoot+"/"+node).store.list(ctx, fmt.Sprintf("%020d", last.newestNS))
+		entries, err := f.log.beside(f.objects.root+"/"+node).store.list(ctx, fmt.Sprintf("%020d", last.newestNS))
 		if err != nil {
 			return nil, nil, span, false, f.objects.explain("list", node, err)
 		}
@@ -222,8 +232,7 @@ func flowsToMerge(objects []flowObject, now time.Time) []flowObject {
 		for _, o := range group {
 			count, size = count+o.flows, size+o.size
 		}
-		const compression = 8 // more than zstd reaches with flows
-		if len(group) > 1 && group[0].in(day) < now.UnixNano()/int64(day)-2 && count <= flows.MaxSummaryFlows && size*compression <= flows.MaxSummaryBytes {
+		if len(group) > 1 && group[0].in(day) < now.UnixNano()/int64(day)-2 && count <= flows.MaxSummaryFlows && size <= maxDayBytes {
 			return group
 		}
 	}
@@ -262,15 +271,19 @@ func (f *FlowFolder) Sweep(ctx context.Context) error {
 	}
 	nodes, err := f.Nodes(ctx)
 	for _, node := range nodes {
-		used, unused, failed := listFlows(ctx, f, node)
-		if failed == nil {
-			failed = f.tidy(ctx, node, used, unused)
-		}
-		if failed != nil {
+		if failed := f.sweepNode(ctx, node); failed != nil {
 			err = failed
 		}
 	}
 	return err
+}
+
+func (f *FlowFolder) sweepNode(ctx context.Context, node string) error {
+	used, unused, err := listFlows(ctx, f, node)
+	if err != nil {
+		return err
+	}
+	return f.tidy(ctx, node, used, unused)
 }
 
 // SweepWhile calls [FlowFolder.Sweep] every hour if this node leads, until ctx ends. failed gets the errors.

@@ -98,7 +98,7 @@ type damagedFlowsError struct {
 }
 
 func (e *damagedFlowsError) Error() string {
-	return fmt.Sprintf("%s/%s/%s in the archive is damaged: %v", flowRoot, e.node, e.object.name(), e.problem)
+	return fmt.Sprintf("the summary %s/%s is damaged: %v", e.node, e.object.name(), e.problem)
 }
 
 func (e *damagedFlowsError) Unwrap() error { return log.ErrCorrupt }

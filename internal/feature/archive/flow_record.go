@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -40,7 +41,8 @@ func (r *FlowRecord) Before(ns int64) *FlowRecord {
 
 // Read is like [flows.Store.Read]. A flow that was seen before and after an end of the period counts as a whole.
 func (r *FlowRecord) Read(ctx context.Context, fromNS, toNS int64, flow func(*flows.Flow) error, gap func(flows.Gap) error) error {
-	return flows.ReadSummaries(r.summaries(ctx, fromNS, toNS), fromNS, toNS, flow, gap)
+	sinceNS := max(fromNS, 0) - int64(flows.MaxPause) // the summary before a gap says whether the agent had stopped
+	return flows.ReadSummaries(r.summaries(ctx, sinceNS, toNS), fromNS, toNS, flow, gap)
 }
 
 // Save writes the record into a new directory, which [flows.OpenReadOnly] can open. Its readers report a damaged object.
@@ -70,8 +72,8 @@ func (r *FlowRecord) Save(ctx context.Context, dir string) error {
 // relistings is how often a reader lists again because a writer has merged the objects that it wanted.
 const relistings = 3
 
-// summaries yields those that overlap a period. It fetches one day at a time: no merge joins two days, so after a merge
-// it can begin the day again.
+// summaries yields those that overlap a period. It fetches one batch at a time: no merge joins two batches, so after a
+// merge it can begin the batch again.
 func (r *FlowRecord) summaries(ctx context.Context, fromNS, toNS int64) iter.Seq2[*flows.Summary, error] {
 	return func(yield func(*flows.Summary, error) bool) {
 		objects, doneNS, endNS := r.objects, int64(0), r.Span().ToNS
@@ -82,8 +84,8 @@ func (r *FlowRecord) summaries(ctx context.Context, fromNS, toNS int64) iter.Seq
 			if len(objects) == 0 {
 				return
 			}
-			today := groupBy(objects, day)[0]
-			data, err := fetchFlows(ctx, r.store, r.node, today)
+			batch := nextBatch(objects)
+			data, err := fetchFlows(ctx, r.store, r.node, batch)
 			if errors.Is(err, fs.ErrNotExist) && tries < relistings {
 				tries++
 				if objects, _, err = listFlows(ctx, r.store, r.node); err == nil {
@@ -94,15 +96,28 @@ func (r *FlowRecord) summaries(ctx context.Context, fromNS, toNS int64) iter.Seq
 				yield(nil, err)
 				return
 			}
-			for i, o := range today {
+			for i, o := range batch {
 				summary, err := o.decode(r.node, data[i])
 				if !yield(summary, err) || err != nil && !errors.Is(err, log.ErrCorrupt) {
 					return
 				}
 			}
-			doneNS, tries = spanOf(today).ToNS, 0
+			doneNS, tries = spanOf(batch).ToNS, 0
 		}
 	}
+}
+
+// nextBatch returns the objects of the first day, or of the first hour if that day is too large to be merged.
+func nextBatch(objects []flowObject) []flowObject {
+	first := groupBy(objects, day)[0]
+	var size int64
+	for _, o := range first {
+		size += o.size
+	}
+	if size > 2*maxDayBytes {
+		return groupBy(first, time.Hour)[0]
+	}
+	return first
 }
 
 // fetchAtOnce is how many objects of a node are fetched at the same time.

@@ -192,7 +192,7 @@ func TestLastFlowsOfTwoMachinesWithOneName(t *testing.T) {
 	stopped, stop := context.WithCancel(t.Context())
 	stop()
 	for _, revision := range []log.Revision{1, 100} {
-		record, err := flows.Open(flows.Config{Dir: t.TempDir(), Logger: slog.New(slog.DiscardHandler)})
+		record, err := flows.Open(flows.Config{Dir: t.TempDir(), Changed: k.Changed, Logger: slog.New(slog.DiscardHandler)})
 		must(t, err)
 		now, recorded := time.Now().UnixNano(), make(chan struct{})
 		record.Observe(flows.Flow{Count: 2, FirstNS: now, LastNS: now, FirstRevision: revision, LastRevision: revision}, 0)

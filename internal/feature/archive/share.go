@@ -19,6 +19,9 @@ type share struct {
 
 // check returns an error if the folder is missing, or if it has no log and may be a bare mount point.
 func (s *share) check(dir string) error {
+	if s == nil { // the folder is in a state directory
+		return nil
+	}
 	info, err := os.Stat(dir)
 	if err != nil {
 		return fmt.Errorf("%w; create or mount the folder", err)

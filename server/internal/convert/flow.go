@@ -1,6 +1,8 @@
 package convert
 
 import (
+	"net/netip"
+
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/flows"
@@ -31,12 +33,44 @@ func Flow(node string, f *flows.Flow) *varvev1.Flow {
 	if f.Verdict != flows.Forwarded {
 		out.DropReason, out.Untracked = f.Reason.String(), f.Untracked
 	}
+	addSpread(out, f)
+	request := f.RequestPattern()
 	if latencyNS := f.LatencyNS / int64(max(1, f.Count)); f.Request.IsDNS() {
-		out.Dns = DNSQuery(&f.Request, latencyNS)
+		out.Dns = DNSQuery(&request, latencyNS)
 	} else if f.Request.Protocol != "" {
-		out.Request = Request(&f.Request, latencyNS)
+		out.Request = Request(&request, latencyNS)
 	}
 	return out
+}
+
+// addSpread replaces the example of a summary's row with what is true of all its flows.
+func addSpread(out *varvev1.Flow, f *flows.Flow) {
+	varies := func(what flows.Varies, name string) bool {
+		if f.Spread.Varies&what == 0 {
+			return false
+		}
+		out.Varies = append(out.Varies, name)
+		return true
+	}
+	if varies(flows.VariesSrc, "source") {
+		out.Source = severalParties(out.Source, f.SrcRange())
+	}
+	if varies(flows.VariesDst, "destination") {
+		out.Destination = severalParties(out.Destination, f.DstRange())
+	}
+	if varies(flows.VariesPort, "port") {
+		out.Port, out.LastPort = uint32(f.Spread.FirstPort), uint32(f.Spread.LastPort)
+	}
+	varies(flows.VariesPath|flows.VariesPathIDs, "path")
+	varies(flows.VariesHost, "host")
+	varies(flows.VariesNames, "names")
+}
+
+func severalParties(example *varvev1.FlowParty, addresses netip.Prefix) *varvev1.FlowParty {
+	if example.Pod != "" {
+		return &varvev1.FlowParty{Workload: flows.Workload(example.Pod), Identity: example.Identity}
+	}
+	return &varvev1.FlowParty{Cidr: addresses.String(), Identity: example.Identity}
 }
 
 // Request converts an HTTP request. latencyNS is the average.
@@ -48,7 +82,7 @@ func Request(r *flows.Request, latencyNS int64) *varvev1.HTTPRequest {
 
 // Gap converts a gap of the record to the API's message.
 func Gap(g flows.Gap) *varvev1.FlowGap {
-	return &varvev1.FlowGap{FromUnixNs: g.FromNS, ToUnixNs: g.ToNS, Lost: g.Lost, Overflowed: g.Overflowed, Damaged: g.Damaged}
+	return &varvev1.FlowGap{FromUnixNs: g.FromNS, ToUnixNs: g.ToNS, Lost: g.Lost, Overflowed: g.Overflowed, Damaged: g.Damaged, Stopped: g.Stopped}
 }
 
 // Refusal returns nil for a flow of packets.

@@ -3,6 +3,7 @@ package flownames
 import (
 	"cmp"
 	"context"
+	"net/netip"
 	"strings"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
@@ -40,13 +41,13 @@ func (m *Filter) Match(f *flows.Flow) (from, to string, ok bool) {
 	if m == nil {
 		return "", "", true
 	}
-	source, destination := m.names.At(f.LastNS).Ends(&f.Key)
+	source, destination := m.names.RowEnds(f)
 	from, to = source.Name, destination.Name
 	ok = isParty(from, m.want.From) && isParty(to, m.want.To) && (isParty(from, m.want.Party) || isParty(to, m.want.Party)) &&
 		hasPart(m.want.Node, func() string { return m.node }) &&
-		hasPart(m.want.Source, func() string { return cmp.Or(f.SrcName, from) + " " + f.Src.String() }) &&
-		hasPart(m.want.Destination, func() string { return cmp.Or(f.DstName, to) + " " + f.Dst.String() }) &&
-		hasPart(m.want.Text, func() string {
+		hasEnd(m.want.Source, cmp.Or(f.SrcName, from), f.SrcRange(), f.Spread.Varies&flows.VariesSrc != 0) &&
+		hasEnd(m.want.Destination, cmp.Or(f.DstName, to), f.DstRange(), f.Spread.Varies&flows.VariesDst != 0) &&
+		(f.Spread.Varies&(flows.VariesPath|flows.VariesPathIDs|flows.VariesHost) != 0 || hasPart(m.want.Text, func() string {
 			text := f.Request.String() + " " + f.Request.Method + " " + f.Request.Path // the table shows no host
 			if f.Verdict != flows.Forwarded {
 				text += " " + f.Reason.String()
@@ -55,8 +56,17 @@ func (m *Filter) Match(f *flows.Flow) (from, to string, ok bool) {
 				text += " (no conntrack entry)"
 			}
 			return text
-		})
+		}))
 	return from, to, ok
+}
+
+// hasEnd is [hasPart] for an end of a flow. One that varies also matches each pod and address that it may have.
+func hasEnd(part, name string, addresses netip.Prefix, varies bool) bool {
+	if !varies {
+		return hasPart(part, func() string { return name + " " + addresses.Addr().String() })
+	}
+	addr, _ := netip.ParseAddr(strings.TrimSpace(part)) // no CIDR contains an invalid one
+	return addresses.Contains(addr) || hasPart(flows.Workload(part), func() string { return name + " " + addresses.String() })
 }
 
 // isParty reports whether want is empty, the name, or its namespace with a slash.

@@ -29,10 +29,13 @@ func (rs *Records) Archived(ctx context.Context, node string, untilNS int64, per
 		FromNS:   cmp.Or(period.GetFromUnixNs(), span.FromNS),
 		ToNS:     min(cmp.Or(period.GetToUnixNs(), rs.Now().UnixNano()), max(untilNS, span.ToNS)),
 		source:   archived,
-		Coverage: &varvev1.NodeCoverage{Node: node, RecordedFromUnixNs: span.FromNS, Archived: span.FromNS != 0},
+		Coverage: &varvev1.NodeCoverage{Node: node, RecordedFromUnixNs: span.FromNS, Archived: span.FromNS != 0, ReportsStops: true},
 	}
+	r.Coverage.Copied = r.Coverage.Archived && archive.AreCopies(rs.ArchivedFlows)
+	r.Coverage.SummariesUntilUnixNs = min(span.ToNS, r.ToNS)
 	if r.FromNS == 0 && rs.Flows != nil {
-		r.FromNS = rs.Flows.Stats().FromNS
+		beginsNS, _ := rs.Begins()
+		r.FromNS = max(beginsNS, rs.Now().Add(-flows.DefaultSummaryAge).UnixNano()) // older copies have expired
 	}
 	if r.FromNS == 0 || r.FromNS > r.ToNS {
 		return nil, ErrBeforePeriod
@@ -42,11 +45,16 @@ func (rs *Records) Archived(ctx context.Context, node string, untilNS int64, per
 
 // ownFlows is this node's flow record, and before it what only the archive has under the node's name: flows that the
 // record has deleted, and those of an earlier machine.
-type ownFlows struct{ *Records }
+type ownFlows struct {
+	*Records
+	finest bool // read details wherever they exist
+}
 
 // Begins returns when the node's record begins, and when it does together with the archive's part. An empty record begins now.
 func (rs *Records) Begins() (recordNS, allNS int64) {
-	recordNS = cmp.Or(rs.Flows.Stats().FromNS, rs.Flows.Now().UnixNano())
+	stats := rs.Flows.Stats()
+	recordNS = cmp.Or(stats.FromNS, rs.Flows.Now().UnixNano())
+	recordNS = min(recordNS, cmp.Or(stats.SummaryFromNS, recordNS))
 	if rs.ArchivedFrom == nil {
 		return recordNS, recordNS
 	}
@@ -61,13 +69,14 @@ func (s ownFlows) Read(ctx context.Context, fromNS, toNS int64, flow func(*flows
 			return err
 		}
 		older := archived.Before(recordNS)
-		endNS := older.Span().ToNS
-		if fromNS <= endNS {
-			if err := older.Read(ctx, fromNS, min(toNS, endNS), flow, gap); err != nil || toNS <= endNS {
-				return err
-			}
-			fromNS = endNS + 1
+		endNS := max(older.Span().ToNS, recordNS-1) // only the archive knows how an earlier machine has stopped
+		if err := older.Read(ctx, fromNS, min(toNS, endNS), flow, gap); err != nil || toNS <= endNS {
+			return err
 		}
+		fromNS = endNS + 1
 	}
-	return s.Flows.Read(ctx, fromNS, toNS, flow, gap)
+	if s.finest {
+		return s.Flows.ReadFinest(ctx, fromNS, toNS, flow, gap)
+	}
+	return s.Flows.ReadFast(ctx, fromNS, toNS, flow, gap)
 }

@@ -25,7 +25,7 @@ type Records struct {
 	OfClusterArchive bool // all flows come from a cluster's archive
 	Past             *past.Past
 	Flows            *flows.Store      // nil: flows are not recorded
-	ArchivedFlows    archive.FlowStore // nil: the cluster has no archive for flows
+	ArchivedFlows    archive.FlowStore // the archive, or the voters' copies; may be nil
 	ArchivedFrom     func() int64      // when the archived flows with this node's name begin, or 0
 }
 
@@ -83,19 +83,32 @@ const progressFlows = 1000
 
 var _ audit.Recording = (*Record)(nil)
 
-// Own returns a period of this node's flow record.
-func (rs *Records) Own(period *varvev1.FlowPeriod) (*Record, error) {
+// Own returns a period of this node's flow record. It reads summaries where that is faster.
+func (rs *Records) Own(period *varvev1.FlowPeriod) (*Record, error) { return rs.own(period, false) }
+
+// OwnFinest is like [Records.Own], but reads summaries only where the details are gone.
+func (rs *Records) OwnFinest(period *varvev1.FlowPeriod) (*Record, error) {
+	return rs.own(period, true)
+}
+
+func (rs *Records) own(period *varvev1.FlowPeriod, finest bool) (*Record, error) {
 	if rs.Flows == nil {
 		return nil, rs.ErrNoFlows()
 	}
 	_, begins := rs.Begins()
-	return &Record{
+	r := &Record{
 		Node:     rs.Node,
 		FromNS:   cmp.Or(period.GetFromUnixNs(), begins),
 		ToNS:     cmp.Or(period.GetToUnixNs(), rs.Flows.Now().UnixNano()),
-		source:   ownFlows{rs},
-		Coverage: &varvev1.NodeCoverage{Node: rs.Node, RecordedFromUnixNs: begins},
-	}, nil
+		source:   ownFlows{rs, finest},
+		Coverage: &varvev1.NodeCoverage{Node: rs.Node, RecordedFromUnixNs: begins, ReportsStops: true},
+	}
+	stats := rs.Flows.Stats()
+	detailsNS := cmp.Or(stats.FromNS, stats.SummaryToNS)
+	if max(begins, r.FromNS) < detailsNS {
+		r.Coverage.SummariesUntilUnixNs = min(detailsNS, r.ToNS)
+	}
+	return r, nil
 }
 
 // Read implements [audit.Recording], and notes the gaps in the coverage. gap may be nil.
@@ -140,7 +153,7 @@ func (rs *Records) Span(since, until string, end int64) (from, to int64, err err
 	if to, err = ParseTime("until", until, now, cmp.Or(end, now.UnixNano())); err == nil && from > to {
 		err = rs.errEmptyPeriod(until)
 		if since == "" && until != "" {
-			err = apierr.Invalid("until: the flow record begins later, at %s", time.Unix(0, from).UTC().Format(time.RFC3339))
+			err = apierr.Invalid("until: the flow record begins later, at %s; give since to read older summaries", time.Unix(0, from).UTC().Format(time.RFC3339))
 		}
 	}
 	return from, to, err

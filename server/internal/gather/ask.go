@@ -26,6 +26,8 @@ type Nodes struct {
 	Members    *membership.Node // nil for an archive
 	OtherNodes fanout.Nodes
 	Records    *flowrecord.Records
+
+	activities activities
 }
 
 // maxAsked is how many nodes are asked at the same time.
@@ -57,6 +59,7 @@ type Question[T Answer] struct {
 // it needs, if it answers probes. One that fails makes the coverage incomplete. For it, and for nodes that have left,
 // this node reads the archive. The error is that of ctx, or this node's own if it is the only source of flows.
 func Ask[T Answer](ctx context.Context, s *Nodes, q Question[T]) (*varvev1.Coverage, error) {
+	askedNS := s.Records.Now().UnixNano()
 	progress := &meter{show: q.Show}
 	reading := make(chan struct{}, flowrecord.MaxQuestions) // other questions must not wait for all records of this one
 	read := func(record *flowrecord.Record, err error) (none T, _ error) {
@@ -98,7 +101,7 @@ func Ask[T Answer](ctx context.Context, s *Nodes, q Question[T]) (*varvev1.Cover
 		}
 	}
 
-	out := &varvev1.Coverage{FromUnixNs: q.Period.GetFromUnixNs(), ToUnixNs: cmp.Or(q.Period.GetToUnixNs(), s.Records.Now().UnixNano())}
+	out := &varvev1.Coverage{FromUnixNs: q.Period.GetFromUnixNs(), ToUnixNs: cmp.Or(q.Period.GetToUnixNs(), askedNS)}
 	progress.nodes = len(asks)
 	progress.add(0, 0)
 	var mu sync.Mutex
@@ -121,7 +124,8 @@ func Ask[T Answer](ctx context.Context, s *Nodes, q Question[T]) (*varvev1.Cover
 			defer mu.Unlock()
 			covered := &varvev1.NodeCoverage{Node: name}
 			if c := answer.GetCoverage(); c != nil {
-				covered.RecordedFromUnixNs, covered.Gaps, covered.Archived = c.RecordedFromUnixNs, c.Gaps, c.Archived || s.Records.OfClusterArchive
+				CopyCoverage(covered, c)
+				covered.Archived = c.Archived || s.Records.OfClusterArchive && c.RecordedFromUnixNs != 0
 				q.Take(name, answer)
 			}
 			if done++; !errors.Is(err, flowrecord.ErrBeforePeriod) {
@@ -149,7 +153,14 @@ func Ask[T Answer](ctx context.Context, s *Nodes, q Question[T]) (*varvev1.Cover
 			out.FromUnixNs = min(out.FromUnixNs, cmp.Or(n.RecordedFromUnixNs, out.ToUnixNs))
 		}
 	}
-	return out, nil
+	return out, apierr.FromStream(s.markGone(ctx, out, askedNS, former))
+}
+
+// CopyCoverage copies what a record says about itself.
+func CopyCoverage(to, from *varvev1.NodeCoverage) {
+	to.RecordedFromUnixNs, to.SummariesUntilUnixNs = from.RecordedFromUnixNs, from.SummariesUntilUnixNs
+	to.Archived, to.Copied = from.Archived, from.Copied
+	to.Gaps, to.ReportsStops = from.Gaps, from.ReportsStops
 }
 
 // Names returns the names of the cluster's nodes. It first tries to catch up with the leader, since a log that
@@ -179,11 +190,8 @@ func (s *Nodes) errUnreachable() error {
 // Former returns the nodes that have left the cluster but may have flows in a period, and when they left.
 func (s *Nodes) Former(ctx context.Context, period *varvev1.FlowPeriod) map[string]int64 {
 	former := map[string]int64{}
-	if s.Records.Archive { // there, all nodes with flows are OtherNodes
-		return former
-	}
 	for n := range s.Log.View().Nodes() {
-		if !n.Left {
+		if !n.Left || n.Name == s.Node {
 			continue
 		}
 		// If the history has lost the event, its oldest one is the latest possible time.

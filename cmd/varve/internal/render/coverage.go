@@ -2,6 +2,7 @@ package render
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -12,26 +13,65 @@ import (
 
 // CoverageLines says, without colours, which nodes and which period an answer covers, and what it lacks.
 func CoverageLines(out *output.Printer, c *varvev1.Coverage) []string {
-	var covered, silent, gaps []string
+	var covered, silent, gaps, gone []string
+	var goneUntilNS int64
 	for _, n := range c.GetNodes() {
 		if n.Problem != "" {
 			silent = append(silent, fmt.Sprintf("INCOMPLETE: node %s does not answer: %s", n.Node, n.Problem))
 		}
 		switch {
+		case n.Copied:
+			covered = append(covered, n.Node+" (copy)")
 		case n.Archived:
 			covered = append(covered, n.Node+" (archive)")
-		case n.Problem == "":
+		case n.Problem == "" && (n.RecordedFromUnixNs != 0 || !slices.ContainsFunc(n.Gaps, (*varvev1.FlowGap).GetGone)):
 			covered = append(covered, n.Node)
 		}
 		for _, g := range n.Gaps {
-			lacks := human.Duration(time.Duration(g.ToUnixNs-g.FromUnixNs)) + " without a record"
-			if lost := g.Lost + g.Overflowed; lost > 0 {
-				lacks = human.Plural(int(lost), "event") + " missing"
+			if g.Gone {
+				gone = append(gone, gapLine(out, n.Node, g)+"; these flows are gone")
+				goneUntilNS = max(goneUntilNS, g.ToUnixNs)
+			} else {
+				gaps = append(gaps, gapLine(out, n.Node, g))
 			}
-			gaps = append(gaps, strings.TrimSpace(fmt.Sprintf("Gap on %s, %s to %s: %s %s", n.Node, out.Time(g.FromUnixNs), out.Time(g.ToUnixNs), lacks, g.Damaged)))
 		}
 	}
 	lines := []string{fmt.Sprintf("Covers %s (%s), from %s to %s",
 		human.Plural(len(covered), "node"), strings.Join(human.FirstOf(covered, "more"), ", "), out.Time(c.GetFromUnixNs()), out.Time(c.GetToUnixNs()))}
-	return append(append(lines, human.FirstOf(gaps, "more gaps; -o json lists them")...), human.FirstOf(silent, "more nodes do not answer")...)
+	lines = append(lines, summariesLine(out, c)...)
+	lines = append(lines, human.FirstOf(append(gone, gaps...), "more gaps; -o json lists them")...)
+	if c.GetFlowsGone() {
+		line := "INCOMPLETE: flows of this period are gone"
+		since := time.Unix(0, goneUntilNS).Add(time.Second).Truncate(time.Second)
+		if since.UnixNano() < c.ToUnixNs {
+			line += "; none are with --since " + since.UTC().Format(time.RFC3339)
+		}
+		lines = append(lines, line)
+	}
+	return append(lines, human.FirstOf(silent, "more nodes do not answer")...)
+}
+
+func gapLine(out *output.Printer, node string, g *varvev1.FlowGap) string {
+	lacks := human.Duration(time.Duration(g.ToUnixNs-g.FromUnixNs)) + " without a record"
+	if lost := g.Lost + g.Overflowed; lost > 0 {
+		lacks = human.Plural(int(lost), "event") + " missing"
+	}
+	if g.Stopped {
+		lacks += " after the agent stopped"
+	}
+	return strings.TrimSpace(fmt.Sprintf("Gap on %s, %s to %s: %s %s", node, out.Time(g.FromUnixNs), out.Time(g.ToUnixNs), lacks, g.Damaged))
+}
+
+// summariesLine says up to when nodes have only summaries, if any has.
+func summariesLine(out *output.Printer, c *varvev1.Coverage) []string {
+	var nodes []string
+	for _, n := range c.GetNodes() {
+		if n.SummariesUntilUnixNs > c.FromUnixNs {
+			nodes = append(nodes, n.Node+" until "+out.Time(n.SummariesUntilUnixNs))
+		}
+	}
+	if nodes == nil {
+		return nil
+	}
+	return []string{"Only summaries exist of " + strings.Join(human.FirstOf(nodes, "more"), ", ")}
 }

@@ -21,6 +21,7 @@ import (
 	"github.com/varve-net/varve/server/internal/apierr"
 	"github.com/varve-net/varve/server/internal/changes"
 	"github.com/varve-net/varve/server/internal/credential"
+	"github.com/varve-net/varve/server/internal/fanout"
 	"github.com/varve-net/varve/server/internal/hints"
 	"github.com/varve-net/varve/server/internal/linearize"
 	"github.com/varve-net/varve/server/internal/membership"
@@ -264,11 +265,20 @@ func (s *Service) RemoveNode(ctx context.Context, req *connect.Request[varvev1.R
 	if voters := s.Members.Peers.Voters(); len(voters) == 1 && voters[0].ID == n.ServerID {
 		return nil, apierr.FailedPrecondition("node %q is the only voter; let machines join until there are three voters, then remove it", req.Msg.Name)
 	}
+	s.saveLastFlows(ctx, n.ServerID)
 	r, err := s.Writer.Append(ctx, &eventpb.Event{Payload: &eventpb.Event_NodeLeft{NodeLeft: &eventpb.NodeLeft{Name: req.Msg.Name}}})
 	if err != nil {
 		return nil, err
 	}
 	return connect.NewResponse(&varvev1.RemoveNodeResponse{Revision: uint64(r.Revision)}), nil
+}
+
+// saveLastFlows asks a node for its newest flows, since nobody accepts them after its removal. It may be dead or
+// hostile, so a failure stops nothing: later answers report the gap.
+func (s *Service) saveLastFlows(ctx context.Context, serverID string) {
+	ctx, cancel := context.WithTimeout(ctx, fanout.ReachTimeout)
+	defer cancel()
+	_, _ = s.Members.Peers.Node(serverID).SendLastFlows(ctx, connect.NewRequest(new(varvev1.SendLastFlowsRequest)))
 }
 
 // AddNodeRange implements ClusterService.

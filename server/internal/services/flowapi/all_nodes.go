@@ -48,7 +48,7 @@ func (s *Service) observeAll(ctx context.Context, req *varvev1.ObserveRequest, k
 	a.SendCoverage = func(c *varvev1.Coverage) error {
 		return send(&varvev1.ObserveResponse{Response: &varvev1.ObserveResponse_Coverage{Coverage: c}})
 	}
-	if fanout.AsksAll(ctx) {
+	if fanout.AsksAll(ctx) && !s.Records.OfClusterArchive { // there, all nodes with flows are OtherNodes
 		for node, leftNS := range s.AllNodes.Former(ctx, a.Period) {
 			a.Ended = append(a.Ended, fanin.Source[*varvev1.ObserveResponse]{
 				Name: node, EndNS: leftNS,
@@ -74,7 +74,7 @@ func (a *allFlows) readNode(ctx context.Context, other *fanout.Node, part fanin.
 	if isPast {
 		// With all_nodes, a node that is asked by another one adds its own coverage. An older agent sends only gaps.
 		req = &varvev1.ObserveRequest{Filter: a.filter, Since: stampIfSet(a.Period.FromUnixNs), Until: stampIfSet(a.Period.ToUnixNs), Last: uint64(a.Last), AllNodes: true}
-		a.Note(node, func(n *varvev1.NodeCoverage) { n.Gaps, n.Archived = nil, false })
+		a.Note(node, func(n *varvev1.NodeCoverage) { gather.CopyCoverage(n, new(varvev1.NodeCoverage)) })
 	}
 	sent := false
 	take := func(r *varvev1.ObserveResponse) error {
@@ -82,7 +82,7 @@ func (a *allFlows) readNode(ctx context.Context, other *fanout.Node, part fanin.
 		case r.GetCoverage() != nil:
 			for _, told := range r.GetCoverage().Nodes {
 				if told.Node == node {
-					a.Note(node, func(n *varvev1.NodeCoverage) { n.RecordedFromUnixNs, n.Gaps = told.RecordedFromUnixNs, told.Gaps })
+					a.Note(node, func(n *varvev1.NodeCoverage) { gather.CopyCoverage(n, told) })
 				}
 			}
 			return nil
@@ -97,7 +97,7 @@ func (a *allFlows) readNode(ctx context.Context, other *fanout.Node, part fanin.
 	}
 	switch {
 	case other == nil && isPast:
-		record, err := s.Records.Own(a.Period)
+		record, err := s.Records.OwnFinest(a.Period)
 		if err != nil {
 			return err
 		}
@@ -145,9 +145,7 @@ func (a *allFlows) readRecord(ctx context.Context, r *flowrecord.Record, send se
 			return err
 		}
 		if from == r.FromNS || len(out.kept) == a.Last {
-			a.Note(r.Node, func(n *varvev1.NodeCoverage) {
-				n.RecordedFromUnixNs, n.Gaps, n.Archived = r.Coverage.RecordedFromUnixNs, r.Coverage.Gaps, r.Coverage.Archived
-			})
+			a.Note(r.Node, func(n *varvev1.NodeCoverage) { gather.CopyCoverage(n, r.Coverage) })
 			return out.flush()
 		}
 	}

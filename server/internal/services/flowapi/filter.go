@@ -22,6 +22,7 @@ type flowFilter struct {
 	ports, identities []uint32
 	protocols         []uint8
 	requests          *flows.RequestFilter // nil: all flows
+	anyPath           *flows.RequestFilter // requests without the paths
 	kinds             []string             // of requests; a flow matches if it has one of these or of the protocols
 	questions         flows.QuestionFilter // nil: all flows
 }
@@ -71,6 +72,7 @@ func newFlowFilter(view fsm.View, f *varvev1.FlowFilter) (flowFilter, error) {
 		if out.requests, err = flows.NewRequestFilter(f.GetHttpMethods(), f.GetHttpPaths(), f.GetHttpStatuses()); err != nil {
 			return out, apierr.Invalid("filter: HTTP %v", err)
 		}
+		out.anyPath, _ = flows.NewRequestFilter(f.GetHttpMethods(), nil, f.GetHttpStatuses()) // these terms were valid above
 	}
 	for i, p := range f.GetPorts() {
 		if p > 65535 {
@@ -102,15 +104,36 @@ func newFlowFilter(view fsm.View, f *varvev1.FlowFilter) (flowFilter, error) {
 	return out, nil
 }
 
+// match also keeps a row of a summary that may have a matching flow.
 func (f *flowFilter) match(flow *flows.Flow) bool {
-	return oneOf(f.verdicts, flow.Verdict) && oneOf(f.ports, uint32(flow.Port)) &&
+	varies := flow.Spread.Varies
+	src := end{flow.SrcName, flow.SrcRange(), varies&flows.VariesSrc != 0}
+	dst := end{flow.DstName, flow.DstRange(), varies&flows.VariesDst != 0}
+	anyName := varies&flows.VariesHost != 0 && flow.Request.IsDNS()
+	requests := f.requests
+	if varies&(flows.VariesPath|flows.VariesPathIDs) != 0 {
+		requests = f.anyPath
+	}
+	return oneOf(f.verdicts, flow.Verdict) && f.matchPort(flow) &&
 		(len(f.protocols)+len(f.kinds) == 0 || slices.Contains(f.protocols, flow.Protocol) || slices.Contains(f.kinds, flow.Request.Kind())) &&
-		(f.questions == nil || f.questions.Match(&flow.Request)) &&
+		(f.questions == nil || anyName || f.questions.Match(&flow.Request)) &&
 		(len(f.reasons) == 0 || flow.Verdict == flows.Dropped && oneOf(f.reasons, flow.Reason)) &&
-		(f.requests == nil || f.requests.Match(&flow.Request)) &&
+		(requests == nil || requests.Match(&flow.Request)) &&
 		(oneOf(f.identities, flow.SrcIdentity) || oneOf(f.identities, flow.DstIdentity)) &&
-		f.from.match(flow.SrcName, flow.Src) && f.to.match(flow.DstName, flow.Dst) &&
-		(f.any.match(flow.SrcName, flow.Src) || f.any.match(flow.DstName, flow.Dst))
+		f.from.match(src) && f.to.match(dst) &&
+		(f.any.match(src) || f.any.match(dst))
+}
+
+func (f *flowFilter) matchPort(flow *flows.Flow) bool {
+	first, last := flow.Ports()
+	return len(f.ports) == 0 || slices.ContainsFunc(f.ports, func(p uint32) bool { return uint32(first) <= p && p <= uint32(last) })
+}
+
+// end is the source or the destination of a flow.
+type end struct {
+	pod       string
+	addresses netip.Prefix
+	varies    bool // pod stands for all of its workload
 }
 
 // oneOf returns whether v is in a list, or the list is empty.
@@ -118,10 +141,11 @@ func oneOf[T comparable](list []T, v T) bool { return len(list) == 0 || slices.C
 
 // match returns whether one end of a flow is one of the pods (if any are given) and in one of the prefixes
 // (if any are given).
-func (e *ends) match(pod string, addr netip.Addr) bool {
+func (e *ends) match(have end) bool {
 	named := func(want workload.Name) bool {
-		return want.Matches(pod) || want.Ref.Name == "" && strings.HasPrefix(pod, want.Ref.Namespace+"/")
+		sibling := have.varies && flows.Workload(want.Ref.String()) == flows.Workload(have.pod)
+		return sibling || want.Matches(have.pod) || want.Ref.Name == "" && strings.HasPrefix(have.pod, want.Ref.Namespace+"/")
 	}
-	within := func(p netip.Prefix) bool { return p.Contains(addr) }
+	within := func(p netip.Prefix) bool { return p.Overlaps(have.addresses) }
 	return (len(e.pods) == 0 || slices.ContainsFunc(e.pods, named)) && (len(e.prefixes) == 0 || slices.ContainsFunc(e.prefixes, within))
 }

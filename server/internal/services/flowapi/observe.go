@@ -82,7 +82,11 @@ func (s *Service) observeOwn(ctx context.Context, req *varvev1.ObserveRequest, k
 	if req.Follow {
 		return apierr.FromStream(s.Flows.Follow(ctx, from, out.flow, out.gap, out.flush))
 	}
-	if err = s.Flows.Read(ctx, from, min(to, s.Flows.Now().UnixNano()), out.flow, out.gap); err == nil {
+	read := s.Flows.ReadFinest
+	if req.Since == "" {
+		read = s.Flows.Read
+	}
+	if err = read(ctx, from, min(to, s.Flows.Now().UnixNano()), out.flow, out.gap); err == nil {
 		err = out.flush()
 	}
 	return apierr.FromStream(err)
@@ -127,8 +131,10 @@ func (o *flowSender) flow(f *flows.Flow) error {
 	}
 	told := convert.Flow(o.node, f)
 	told.Source.MapName, told.Destination.MapName = from, to
-	for _, of := range o.view().ServicesAt(f.Dst, f.Port, f.Protocol) {
-		told.Services = append(told.Services, of.String())
+	if f.Spread.Varies&(flows.VariesDst|flows.VariesPort) == 0 {
+		for _, of := range o.view().ServicesAt(f.Dst, f.Port, f.Protocol) {
+			told.Services = append(told.Services, of.String())
+		}
 	}
 	r := &varvev1.ObserveResponse{Response: &varvev1.ObserveResponse_Flow{Flow: told}}
 	switch {

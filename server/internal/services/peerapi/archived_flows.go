@@ -13,11 +13,18 @@ import (
 	"github.com/varve-net/varve/server/internal/apierr"
 )
 
-// flowArchiveFor returns the archive for a call of another node, and the name of that node.
-func (s *Service) flowArchiveFor(ctx context.Context) (archive.FlowStore, string, error) {
+// flowArchiveFor returns the archive or this voter's copies for a call of another node, and the name of that node.
+func (s *Service) flowArchiveFor(ctx context.Context, copies bool) (archive.FlowStore, string, error) {
 	from, ok := s.Log.View().NodeByServer(access.ActorFrom(ctx).ID)
 	if !ok {
 		return nil, "", errNoNode
+	}
+	if copies {
+		voters, ok := s.ArchivedFlows.(*archive.VoterFlows)
+		if !ok || voters.Own == nil {
+			return nil, "", apierr.FailedPrecondition("node %s keeps no copies of flows: it has an archive, or does not vote", s.Node)
+		}
+		return voters.Own, from.Name, nil
 	}
 	store, direct := s.ArchivedFlows.(*archive.FlowFolder)
 	if !direct {
@@ -28,11 +35,16 @@ func (s *Service) flowArchiveFor(ctx context.Context) (archive.FlowStore, string
 
 // ArchiveFlows implements PeerService. A node can add only to its own flows.
 func (s *Service) ArchiveFlows(ctx context.Context, req *connect.Request[varvev1.ArchiveFlowsRequest]) (*connect.Response[varvev1.ArchiveFlowsResponse], error) {
-	store, node, err := s.flowArchiveFor(ctx)
+	store, node, err := s.flowArchiveFor(ctx, req.Msg.Copies)
 	if err != nil {
 		return nil, err
 	}
-	span, err := store.Add(ctx, node, req.Msg.Summary)
+	var span archive.FlowSpan
+	if copies, ok := store.(archive.CopyHolder); ok {
+		span, err = copies.AddAfter(ctx, node, req.Msg.AfterUnixNs, req.Msg.Summary)
+	} else {
+		span, err = store.Add(ctx, node, req.Msg.Summary)
+	}
 	if err != nil {
 		return nil, connect.NewError(connect.CodeUnavailable, err)
 	}
@@ -41,20 +53,34 @@ func (s *Service) ArchiveFlows(ctx context.Context, req *connect.Request[varvev1
 
 // ListArchivedFlows implements PeerService.
 func (s *Service) ListArchivedFlows(ctx context.Context, req *connect.Request[varvev1.ListArchivedFlowsRequest]) (*connect.Response[varvev1.ListArchivedFlowsResponse], error) {
-	store, _, err := s.flowArchiveFor(ctx)
+	store, _, err := s.flowArchiveFor(ctx, req.Msg.Copies)
 	if err != nil {
 		return nil, err
 	}
-	sizes, err := store.List(ctx, req.Msg.Node)
+	sizes, err := listFlows(ctx, store, req.Msg.Node)
 	if err != nil {
 		return nil, connect.NewError(connect.CodeUnavailable, err)
 	}
 	return connect.NewResponse(&varvev1.ListArchivedFlowsResponse{Sizes: sizes}), nil
 }
 
+// listFlows lists the objects of a node. Without a node, it lists the nodes of a voter's copies.
+func listFlows(ctx context.Context, store archive.FlowStore, node string) (map[string]int64, error) {
+	copies, ok := store.(archive.CopyHolder)
+	if !ok || node != "" {
+		return store.List(ctx, node)
+	}
+	nodes, err := copies.Nodes(ctx)
+	names := map[string]int64{}
+	for _, name := range nodes {
+		names[name] = 0
+	}
+	return names, err
+}
+
 // GetArchivedFlows implements PeerService.
 func (s *Service) GetArchivedFlows(ctx context.Context, req *connect.Request[varvev1.GetArchivedFlowsRequest]) (*connect.Response[varvev1.GetArchivedFlowsResponse], error) {
-	store, _, err := s.flowArchiveFor(ctx)
+	store, _, err := s.flowArchiveFor(ctx, req.Msg.Copies)
 	if err != nil {
 		return nil, err
 	}

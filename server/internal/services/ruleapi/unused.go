@@ -119,6 +119,9 @@ func (s *Service) unused(
 		if r.Kind == unused.Idle && coverage.Incomplete {
 			r.Cautions = append(r.Cautions, "a node that does not answer may use it")
 		}
+		if r.Kind == unused.Idle && coverage.FlowsGone {
+			r.Cautions = append(r.Cautions, "flows that are gone may have used it")
+		}
 	}
 	return connect.NewResponse(&varvev1.UnusedRulesResponse{
 		Rules: rules, Coverage: coverage, Warnings: s.unusedWarnings(history, uses, coverage), Revision: ask.Revision,

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 
 	"connectrpc.com/connect"
@@ -31,7 +32,7 @@ func (s *Service) Explain(ctx context.Context, req *connect.Request[varvev1.Expl
 	if s.Flows == nil {
 		return nil, s.Records.ErrNoFlows()
 	}
-	port, err := audit.ParsePort(req.Msg.Port)
+	way, err := parsePorts(req.Msg.Port)
 	if err != nil {
 		return nil, apierr.Invalid("port: %v", err)
 	}
@@ -39,7 +40,7 @@ func (s *Service) Explain(ctx context.Context, req *connect.Request[varvev1.Expl
 	if err != nil {
 		return nil, err
 	}
-	way := traffic.Edge{From: traffic.Party{Name: req.Msg.From}, To: traffic.Party{Name: req.Msg.To}, Protocol: port.Protocol, Port: port.Number}
+	way.From.Name, way.To.Name = req.Msg.From, req.Msg.To
 	found, err := s.explainLine(ctx, way, req.Msg.RefusalText, span)
 	if err != nil {
 		return nil, apierr.FromStream(err)
@@ -74,6 +75,18 @@ func (s *Service) Explain(ctx context.Context, req *connect.Request[varvev1.Expl
 	return connect.NewResponse(found), nil
 }
 
+// parsePorts reads what [traffic.Edge.PortText] writes.
+func parsePorts(text string) (traffic.Edge, error) {
+	before, after, isRange := strings.Cut(text, "-")
+	first, err := strconv.ParseUint(before, 10, 16)
+	if isRange && err == nil {
+		last, err := audit.ParsePort(after)
+		return traffic.Edge{Protocol: last.Protocol, Port: uint16(first), LastPort: last.Number}, err
+	}
+	port, err := audit.ParsePort(text)
+	return traffic.Edge{Protocol: port.Protocol, Port: port.Number}, err
+}
+
 // explainLine explains a line with the flows of this node. It returns nil if there are none.
 func (s *Service) explainLine(ctx context.Context, way traffic.Edge, refusalText string, span *outages.Span) (*varvev1.ExplainTrafficResponse, error) {
 	flow, err := traffic.Sample(ctx, s.Flows, span.Names, way, span.FromNS, span.ToNS)
@@ -85,7 +98,7 @@ func (s *Service) explainLine(ctx context.Context, way traffic.Edge, refusalText
 		return nil, err
 	}
 	if i := slices.IndexFunc(requests, func(r *flows.Flow) bool {
-		return r.Verdict == flows.Dropped && outages.RefusalText(&r.Request) == refusalText
+		return r.Verdict == flows.Dropped && outages.RefusalText(new(r.RequestPattern())) == refusalText
 	}); i >= 0 {
 		flow = requests[i]
 	}
@@ -106,8 +119,25 @@ func (s *Service) explainLine(ctx context.Context, way traffic.Edge, refusalText
 	return out, nil
 }
 
+// explainExample explains the first flow of a summary's row, at its own time: its pods may be gone at the row's end.
+func (s *Service) explainExample(ctx context.Context, row *flows.Flow, span *outages.Span) (*varvev1.ExplainTrafficResponse, error) {
+	first := *row
+	first.LastNS, first.LastRevision = row.FirstNS, row.FirstRevision
+	first.Spread = flows.Spread{}
+	out, err := s.explainAt(ctx, &first, span)
+	if err == nil {
+		note := fmt.Sprintf("Only a summary of these flows is left. This explains the first one, from %s to %s on port %s.",
+			out.From, out.To, traffic.PortText(row.Protocol, row.Port))
+		out.Enforcement = strings.TrimSpace(note + " " + out.Enforcement)
+	}
+	return out, err
+}
+
 // explainAt explains a flow. For a dropped one it also says what has become of its outage at the end of a span.
 func (s *Service) explainAt(ctx context.Context, f *flows.Flow, span *outages.Span) (*varvev1.ExplainTrafficResponse, error) {
+	if f.Spread.Varies != 0 {
+		return s.explainExample(ctx, f, span)
+	}
 	q := outages.QuestionOf(f)
 	out := &varvev1.ExplainTrafficResponse{From: q.From, To: q.To, SeenUnixNs: f.LastNS, Node: s.Node, Refusal: convert.Refusal(&f.Request)}
 	why, problem := s.Outages.Judge(ctx, f)

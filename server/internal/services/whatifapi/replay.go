@@ -108,7 +108,7 @@ func (s *Service) ReplayCluster(ctx context.Context, req *varvev1.AuditReplayReq
 	}
 	begins := period.FromUnixNs
 	if begins == 0 && s.Flows != nil {
-		begins = s.Flows.Stats().FromNS
+		begins, _ = s.Records.Begins()
 	}
 	if err := s.checkDeletable(ctx, what, begins); err != nil {
 		return nil, err
@@ -137,6 +137,7 @@ func (s *Service) ReplayCluster(ctx context.Context, req *varvev1.AuditReplayReq
 	}
 	out := shares.Sum(inOrder)
 	out.UndecidedGroups = append(out.UndecidedGroups, shares.Unjudged(req, s.Log.View())...)
+	out.UndecidedGroups = append(out.UndecidedGroups, shares.Gone(covered)...)
 	out.Node, out.Coverage, out.FromUnixNs, out.ToUnixNs = s.Node, covered, covered.FromUnixNs, covered.ToUnixNs
 	for _, n := range covered.Nodes {
 		out.Gaps = append(out.Gaps, n.Gaps...)

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"connectrpc.com/connect"
@@ -41,7 +42,8 @@ shows gaps in the records. Nothing is changed.
 A flow is undecided if the record lacks something that the policies would look at, such
 as the requests on a port that had no HTTP rule. The effect of a changed Service or
 Namespace in the manifest is undecided too. The exit code is 1 if any verdict differs,
-4 if none does but something is undecided, and 4 if a node does not answer.
+4 if none does but something is undecided or flows of the period are gone, and 4 if a
+node does not answer.
 
 With --log no agent is needed. Give a state directory; or an exported log, and with
 --log-flows a copy of a state directory's folder "flows".
@@ -91,12 +93,10 @@ With --log no agent is needed. Give a state directory; or an exported log, and w
 			if err := out.Print(result, func() { showReplay(out, result) }); err != nil {
 				return err
 			}
-			if result.DifferingFlows > 0 {
-				err = exit.ErrNo
-			} else if len(result.UndecidedGroups) > 0 {
+			if len(result.UndecidedGroups) > 0 {
 				err = &exit.Error{Code: exit.Incomplete}
 			}
-			return exit.IfIncomplete(result.Coverage, err)
+			return exit.OfReplay(result, err)
 		}),
 	}
 	fileargs.WithTree(cmd)
@@ -136,6 +136,8 @@ func showReplay(out *output.Printer, r *varvev1.AuditReplayResponse) {
 	switch {
 	case len(r.Groups) == 0 && r.Coverage.GetIncomplete():
 		fmt.Fprintln(out.Stdout, out.Colors.Bad.Sprint("The answer is incomplete.")+" The nodes that answered have found no difference; the others may have one.")
+	case len(r.Groups) == 0 && r.Coverage.GetFlowsGone():
+		fmt.Fprintln(out.Stdout, out.Colors.Bad.Sprint("The answer is incomplete.")+" Some flows of this period are gone, and they may change.")
 	case len(r.Groups) == 0 && len(r.UndecidedGroups) > 0:
 		fmt.Fprintln(out.Stdout, out.Colors.Bad.Sprint("The answer is undecided.")+" No flow is known to change, but some may.")
 	case len(r.Groups) == 0:
@@ -172,7 +174,7 @@ func showUndecided(out *output.Printer, r *varvev1.AuditReplayResponse) {
 	for _, x := range r.UndecidedGroups {
 		if object, ok := strings.CutPrefix(strings.Join(x.Missing, ", "), "effect of "); ok {
 			objects = append(objects, object)
-		} else {
+		} else if !slices.Contains(x.Missing, "flows that are gone") { // the coverage has those
 			groups = append(groups, x)
 		}
 	}

@@ -2,7 +2,10 @@
 package flowcmd
 
 import (
+	"cmp"
 	"fmt"
+	"net"
+	"slices"
 	"strings"
 	"time"
 
@@ -41,7 +44,10 @@ how often and when. Equal flows within five seconds are one line. Without --sinc
 only flows if their number is limited. "varve monitor" shows every event as it happens.
 
 With --all-nodes each line begins with its node, and the nodes that have left are read
-from the archive. Standard error says what is covered.
+from the archive or the voters' copies. Standard error says what is covered.
+
+If --since reaches before the details, a line may sum up several pods, addresses, ports
+or paths. It says what varies, and a filter selects it if one of its flows may match.
 
 With --log no agent is needed. Give a cluster's archive or a state directory; or with
 --log-flows a copy of its folder "flows". A time such as "5m" then counts back from the
@@ -151,15 +157,21 @@ func flowLine(out *output.Printer, f *varvev1.Flow) string {
 	case "AUDIT":
 		verdict = out.Colors.Warn
 	}
-	to, protocol := f.Destination.Address, f.Protocol
+	to, protocol := cmp.Or(f.Destination.Address, f.Destination.Cidr), f.Protocol
+	ports := fmt.Sprint(f.Port)
+	if f.LastPort != 0 {
+		ports += fmt.Sprint("-", f.LastPort)
+	}
 	switch {
+	case hasPorts(f.Protocol) && (f.LastPort != 0 || slices.Contains(f.Varies, "destination")):
+		to = net.JoinHostPort(cmp.Or(to, "*"), ports)
 	case hasPorts(f.Protocol):
 		to = endpointText(out, "", f.Destination.Address, f.Port, f.Protocol)
 	case strings.HasPrefix(f.Protocol, "ICMP"):
-		protocol += fmt.Sprintf(" type %d", f.Port)
+		protocol += " type " + ports
 	}
 	line := fmt.Sprintf("%s %s %-8s %s -> %s ", out.Time(f.FirstUnixNs), verdict.Sprintf("%-9s", f.Verdict), flowCount(f),
-		flowPartyText(out, f.Source, f.Source.Address), flowPartyText(out, f.Destination, to))
+		flowPartyText(out, f.Source, cmp.Or(f.Source.Address, f.Source.Cidr)), flowPartyText(out, f.Destination, to))
 	if f.Request != nil {
 		line += requestText(out, f.Request)
 	} else if f.Dns != nil {
@@ -173,6 +185,9 @@ func flowLine(out *output.Printer, f *varvev1.Flow) string {
 	if len(f.Rules) > 0 {
 		line += out.Colors.Dim.Sprint(" by ") + strings.Join(f.Rules, ", ")
 	}
+	if len(f.Varies) > 0 {
+		line += out.Colors.Dim.Sprintf(" (summary; varies: %s)", strings.Join(f.Varies, ", "))
+	}
 	return line + untrackedText(out, f.Untracked)
 }
 
@@ -185,6 +200,9 @@ func untrackedText(out *output.Printer, untracked bool) string {
 }
 
 func flowPartyText(out *output.Printer, p *varvev1.FlowParty, where string) string {
+	if p.Workload != "" {
+		return out.Colors.Strong.Sprint(p.Workload) + " " + cmp.Or(where, "*")
+	}
 	if p.Pod == "" {
 		return human.OrDash(where)
 	}

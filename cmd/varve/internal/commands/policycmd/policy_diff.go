@@ -60,7 +60,7 @@ connections would have been cut. With --at, they are laid over the cluster of th
 and no flows are tested.
 
 Exit codes: 0 nothing changes, 1 something does or may, 2 the input is invalid, 3 the cluster
-cannot be asked, 4 the flows of some node are missing.`,
+cannot be asked, 4 a node does not answer, or flows are gone and no other flow would change.`,
 		Example: `
   varve policy diff old.yaml new.yaml
   varve policy diff main HEAD -o markdown
@@ -105,7 +105,7 @@ cannot be asked, 4 the flows of some node are missing.`,
 			if report.differs() {
 				err = exit.ErrNo
 			}
-			return exit.IfIncomplete(report.replay.GetCoverage(), err)
+			return exit.OfReplay(report.replay, err)
 		},
 	}
 	flags := cmd.Flags()

@@ -111,7 +111,7 @@ func diffMarkdown(out *output.Printer, r *diffReport, limits diffLimits) string 
 	}
 	const remedy = "To see all, run the same command with `-o wide` in place of `-o markdown`."
 	head := "### Network policy\n\n"
-	if r.replay.GetCoverage().GetIncomplete() {
+	if r.lacksFlows() {
 		head += "**Incomplete:** the flows of some nodes are missing.\n\n"
 	}
 	switch {

@@ -32,6 +32,10 @@ func (r *diffReport) differs() bool {
 		slices.ContainsFunc(r.others, (*diffReport).differs)
 }
 
+func (r *diffReport) lacksFlows() bool {
+	return r.replay.GetCoverage().GetIncomplete() || r.replay.GetCoverage().GetFlowsGone()
+}
+
 // changeOf says what happens to a party itself; "" if nothing does.
 func changeOf(p policydiff.Party) string {
 	switch was, is := p.Forms[policydiff.Old], p.Forms[policydiff.New]; {
@@ -208,7 +212,7 @@ func diffFooter(out *output.Printer, r *diffReport, maxNames int) (lines []strin
 
 // headline is the first line of a report without tables.
 func (r *diffReport) headline() string {
-	if r.replay.GetCoverage().GetIncomplete() {
+	if r.lacksFlows() {
 		return "The manifests open and close no connection, but the flows of some nodes are missing."
 	}
 	return "No connection opens or closes."

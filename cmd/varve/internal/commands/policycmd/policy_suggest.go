@@ -33,8 +33,8 @@ policies before you apply them, and test them with "varve audit replay" on other
 With --log and a state directory no agent is needed.
 
 Standard error says which nodes and period are covered, and which selectors may match more
-than one workload. The exit code is 4 if a node does not answer: then the policies may
-lack connections.`,
+than one workload. The exit code is 4 if a node does not answer, or if flows of the period
+are gone: then the policies may lack connections.`,
 		Example: `
   varve policy suggest --since 24h -n shop > seen.yaml
   varve audit replay seen.yaml --since 7d

@@ -30,8 +30,8 @@ List the rules of the cluster's policies that can go:
   selects-nobody  its policy or its peers have matched nobody in the period
 
 Read the cautions and warnings before you remove a rule. Nothing is changed. The
-exit code is 1 if a rule is listed, and 4 if a node does not answer. With --log no
-agent is needed.`),
+exit code is 1 if a rule is listed, and 4 if a node does not answer or flows of the
+period are gone. With --log no agent is needed.`),
 		Example: `
   varve policy unused
   varve policy unused --since 24h -n shop
@@ -80,7 +80,7 @@ func showUnused(out *output.Printer, r *varvev1.UnusedRulesResponse) {
 	switch {
 	case len(r.Rules) > 0:
 		out.PrintGrid(g, "")
-	case r.Coverage.GetIncomplete():
+	case r.Coverage.GetIncomplete(), r.Coverage.GetFlowsGone():
 		fmt.Fprintln(out.Stdout, "No unused rule was found, but the answer is incomplete.")
 	default:
 		fmt.Fprintln(out.Stdout, out.Colors.Good.Sprint("No rule is unused."))
