@@ -16,6 +16,8 @@ SYFT_VERSION := 1.44.0
 HELM_VERSION := 3.19.0
 TRAEFIK_VERSION := 3.7.1
 PROMETHEUS_VERSION := 2.34.0
+DUCKDB_VERSION := 1.5.1
+TRINO_VERSION := 434
 GATEWAY_API_VERSION := 1.5.1
 # golangci-lint checks the files that were added after this commit.
 LINT_SINCE := 1d09b2af
@@ -105,12 +107,14 @@ demo-cluster: deps-demo build ## Show how five machines form a cluster, lose the
 demo-clustermesh: deps-demo build ## Show how two clusters share a service, and one fails (needs root)
 	./varve demo clustermesh
 
-# The programs of Kubernetes are installed with micromamba, which not every machine has.
+# The programs of Kubernetes and the SQL engines are installed with micromamba, which not every machine has.
 MICROMAMBA := $(shell command -v micromamba)
 GRPCURL := $(BIN)/grpcurl-$(GRPCURL_VERSION)/bin
 RCLONE := $(BIN)/rclone-$(RCLONE_VERSION)/bin
 TRAEFIK := $(BIN)/traefik-$(TRAEFIK_VERSION)/bin
 PROMETHEUS := $(BIN)/prometheus-$(PROMETHEUS_VERSION)/bin
+DUCKDB := $(BIN)/duckdb-$(DUCKDB_VERSION)/bin
+TRINO := $(BIN)/trino-$(TRINO_VERSION)/bin
 
 # $(call go_test,SUITE) runs only the suite gate or long of the tests below test/; $(go_test) runs all.
 # Tests that call go themselves never get the race detector.
@@ -119,7 +123,7 @@ go_test = RAPID_SEED=$(SEED) $(FAST) $(GO) test -json -vet=off -count=1 -timeout
   -exec 'env -u GOGC CGO_ENABLED=0 $(if $(1),"$(CURDIR)/hack/suite.sh" $(1) "$(CURDIR)/test/gate.txt")'
 # testreport also fails for skipped tests.
 TEST_REPORT = $(GO) run ./hack/testreport -repeat 'make $@$(if $(filter-out 1,$(SEED)), SEED=$(SEED))'
-TEST_ENV = PATH=$(GRPCURL):$(RCLONE):$(TRAEFIK):$(PROMETHEUS):$(HELM):$$PATH VARVE_TEST_BINARY=$(BIN)/test/varve
+TEST_ENV = PATH=$(GRPCURL):$(RCLONE):$(TRAEFIK):$(PROMETHEUS):$(HELM):$(DUCKDB):$$PATH:$(TRINO) VARVE_TEST_BINARY=$(BIN)/test/varve
 TEST_TAGS := $(if $(MICROMAMBA),-tags apiserver)
 GATE_PACKAGES = $(sort $(shell awk '/^ *[a-z]/ {print "./test/" $$1}' test/gate.txt))
 # Slow packages whose tests only compute. They wait for no clock, so they can use the CPU time that agents leave over.
@@ -129,10 +133,13 @@ LONG_PACKAGES := $(if $(filter ./...,$(PKG)),./test/cluster ./test/...,$(PKG))
 
 # The gate opens the data of the releases, but needs none of their binaries.
 test: GATE_ONLY := $(filter ./...,$(PKG)$(if $(value RUN),-run))
+# Trino is a large download, and only a long test needs it.
+test: WITHOUT_TRINO = $(GATE_ONLY)
+test-race: WITHOUT_TRINO := 1
 
 .PHONY: test
 test: deps-test vet test-programs ## Run the gate's tests: all outside test/, and those in test/gate.txt (needs root); PKG=./test/dns RUN=regexp runs any others
-	@$(if $(MICROMAMBA),,echo 'The tests against a Kubernetes API server do not run, since micromamba is missing.')
+	@$(if $(MICROMAMBA),,echo 'The tests against a Kubernetes API server or an SQL engine do not run, since micromamba is missing.')
 ifeq ($(PKG)$(value RUN),./...)
 	@# The packages below test/ start agents. hack/suite.sh runs them one at a time, and CPU_PACKAGES run beside them.
 	@# The pipe between the two carries nothing. Unlike &, it lets Ctrl-C end both.
@@ -167,6 +174,7 @@ test-programs: deps-go
 	if grep -qE '/cmd/varve/cli|/hack/manifest|/integrations/kubernetes' <<<"$$packages"; then $(MAKE) -s $(HELM)/helm; fi; \
 	if grep -qE '/test/(bgp|matrix)' <<<"$$packages"; then $(FAST) $(GO) build -buildvcs=false -ldflags -w -o $(BIN)/test/varve-bgp ./cmd/varve-bgp; fi; \
 	if grep -q /test/cluster <<<"$$packages"; then $(if $(GATE_ONLY),true,$(if $(MICROMAMBA),$(MAKE) -s $(PROMETHEUS)/prometheus,true)); fi; \
+	if grep -q /test/sql <<<"$$packages"; then $(if $(MICROMAMBA),$(MAKE) -s $(DUCKDB)/duckdb $(if $(WITHOUT_TRINO),,$(TRINO)/trino-server),true); fi; \
 	if grep -q /test/docs <<<"$$packages"; then $(MAKE) -s $(GRPCURL)/grpcurl $(BIN)/natsjs/node_modules; fi; \
 	if grep -q /test/http <<<"$$packages"; then $(FAST) $(GO) -C test/http/h2spec tool -n h2spec >/dev/null; fi
 
@@ -186,6 +194,12 @@ $(TRAEFIK)/traefik:
 # Debian's build cannot discover targets in Kubernetes.
 $(PROMETHEUS)/prometheus:
 	timeout 600 micromamba create -y -q -p $(dir $(@D)) -c conda-forge prometheus=$(PROMETHEUS_VERSION) >/dev/null
+
+$(DUCKDB)/duckdb:
+	timeout 600 micromamba create -y -q -p $(dir $(@D)) -c conda-forge duckdb-cli=$(DUCKDB_VERSION) >/dev/null
+
+$(TRINO)/trino-server:
+	timeout 1800 micromamba create -y -q -p $(dir $(@D)) -c conda-forge trino-server=$(TRINO_VERSION) >/dev/null
 
 # The CRDs that Traefik needs.
 $(dir $(TRAEFIK))gateway-api: | $(TRAEFIK)/traefik

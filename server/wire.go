@@ -39,6 +39,7 @@ import (
 	"github.com/varve-net/varve/server/internal/services/ruleapi"
 	"github.com/varve-net/varve/server/internal/services/serviceapi"
 	"github.com/varve-net/varve/server/internal/services/snapshotapi"
+	"github.com/varve-net/varve/server/internal/services/tableapi"
 	"github.com/varve-net/varve/server/internal/services/trafficapi"
 	"github.com/varve-net/varve/server/internal/services/whatifapi"
 	"github.com/varve-net/varve/server/internal/states"
@@ -154,6 +155,7 @@ type services struct {
 	audit       *auditapi.Service
 	bgp         *bgpapi.Service
 	traffic     *trafficapi.Service
+	table       *tableapi.Service
 	mesh        *meshapi.Service
 	export      *meshapi.Exporter
 	cluster     *clusterapi.Service
@@ -304,6 +306,7 @@ func newServices(c Config, p *shared, handlerFor func(*access.Peer) http.Handler
 		Namer:      p.namer,
 		Outages:    &outages.Finder{Flows: c.Flows, Auditor: p.auditor, States: p.states},
 	}
+	s.table = &tableapi.Service{Cluster: c.Cluster, States: p.states, Records: p.records, AllNodes: p.allNodes}
 	s.mesh = &meshapi.Service{
 		Cluster:    c.Cluster,
 		Node:       c.Node,

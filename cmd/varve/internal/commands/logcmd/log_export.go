@@ -13,13 +13,15 @@ import (
 	"github.com/varve-net/varve/cmd/varve/internal/connection"
 	"github.com/varve-net/varve/cmd/varve/internal/exit"
 	"github.com/varve-net/varve/cmd/varve/internal/output"
+	"github.com/varve-net/varve/internal/input"
 	"github.com/varve-net/varve/internal/pbjson"
 )
 
 // Formats of an export.
 const (
-	exportProto = "proto"
-	exportJSON  = "json"
+	exportProto   = "proto"
+	exportJSON    = "json"
+	exportParquet = "parquet"
 )
 
 func logExport(conn *connection.Connection, out *output.Printer) *cobra.Command {
@@ -27,19 +29,25 @@ func logExport(conn *connection.Connection, out *output.Printer) *cobra.Command 
 	var file, format string
 	cmd := &cobra.Command{
 		Use:   "export",
-		Short: "Write records to a file that can be verified anywhere",
+		Short: "Write records to a verifiable file, or to tables for SQL",
 		Long: `
 Write records to a file. The format proto has the stored events, compressed, and the
 state before the first one: with --log FILE, varve can verify, read and audit it without
 an agent. The format json has one line of JSON for each record.
 
 With a filter, the file has only the hashes of the other records. The chain can still be
-verified, but the state cannot be computed from such a file.`,
+verified, but the state cannot be computed from such a file.
+
+The format parquet writes three tables for SQL engines into a folder: events, the hourly
+flows of all nodes, and their coverage. They replace this cluster's earlier export in that
+folder. Filters apply only to events. The exit code is 4 if flows are missing.
+docs/log/sql.md has the columns and queries.`,
 		Example: `
   varve log export -f all.varve
   varve log export -f march.varve --since 2026-03-01 --until 2026-04-01
   varve log verify --log march.varve
-  varve log export --format json --kind policy-set | jq .event.actor.name`,
+  varve log export --format json --kind policy-set | jq .event.actor.name
+  varve log export --format parquet -f tables`,
 		Args: cmdline.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if req.Last != 0 && req.First > req.Last {
@@ -51,6 +59,10 @@ verified, but the state cannot be computed from such a file.`,
 			if file == "" && format == exportProto && output.IsTerminal(out.Stdout) {
 				return exit.Usagef("-f: the format proto cannot be shown in a terminal; name a file")
 			}
+			if format == exportParquet && (file == "" || file == input.StdinPath) {
+				return exit.Usagef("-f: the format parquet has several files; name a folder")
+			}
+			conn.WithFlows = format == exportParquet
 			c, err := conn.Dial(cmd.Context())
 			if err != nil {
 				return err
@@ -58,11 +70,14 @@ verified, but the state cannot be computed from such a file.`,
 			if catchUpWithLeader(cmd.Context(), c) {
 				warnMayBeOld(out, "export")
 			}
+			if format == exportParquet {
+				return exportTables(cmd.Context(), c, out, req, file)
+			}
 			return out.WriteFile(file, func(w io.Writer) error { return export(c, cmd, req, format, w) })
 		},
 	}
-	cmd.Flags().StringVarP(&file, "file", "f", "", "file to write (default standard output)")
-	cmdline.AddChoiceFlag(cmd, &format, "format", exportProto, "format: proto, json", exportProto, exportJSON)
+	cmd.Flags().StringVarP(&file, "file", "f", "", "file to write, or folder for parquet (default standard output)")
+	cmdline.AddChoiceFlag(cmd, &format, "format", exportProto, "format: proto, json, parquet", exportProto, exportJSON, exportParquet)
 	withSpan(out, cmd, req)
 	withFilter(cmd, req.Filter)
 	return cmd
