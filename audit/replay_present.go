@@ -38,6 +38,7 @@ type present struct {
 	// policiesSince is the revision since which the newest policies are in force; 0 without [NodeQuestion.OnlyChange].
 	policiesSince log.Revision
 	workloads     map[string][]sibling // see [replayRun.siblings]
+	identities    map[string]uint32    // of the recorded pods; 0: several
 }
 
 func (p *present) notePolicies(keep *recordFilter) {

@@ -35,7 +35,8 @@ var variesAt = [2]flows.Varies{flows.VariesSrc, flows.VariesDst}
 // sibling is a pod of the newest state.
 type sibling struct {
 	*fsm.Endpoint
-	kind podKind
+	kind     podKind
+	numbered bool // as in a StatefulSet, which gives a new pod the name of an old one
 }
 
 // podKind is equal for pods that no policy can tell apart.
@@ -48,13 +49,20 @@ type podKind struct {
 func (r *replayRun) siblings(pod string) []sibling {
 	if r.now.workloads == nil {
 		r.now.workloads = map[string][]sibling{}
+		r.now.identities = map[string]uint32{}
 		for _, p := range r.parties.all {
+			if other, ok := r.now.identities[p.name]; ok && other != p.identity {
+				p.identity = 0
+			}
+			r.now.identities[p.name] = p.identity
 			r.now.workloads[flows.Workload(p.name)] = nil
 		}
 		for e := range r.now.view.AllEndpoints() {
 			name := flows.Workload(e.Ref.String())
 			if pods, wanted := r.now.workloads[name]; wanted {
-				r.now.workloads[name] = append(pods, sibling{e, podKind{e.Identity, flowcontext.Traits(r.now.view, e), e.Node == r.node}})
+				kind := podKind{e.Identity, flowcontext.Traits(r.now.view, e), e.Node == r.node}
+				numbered := strings.HasSuffix(strings.TrimRight(e.Ref.Name, "0123456789"), "-")
+				r.now.workloads[name] = append(pods, sibling{e, kind, numbered})
 			}
 		}
 	}
@@ -63,8 +71,8 @@ func (r *replayRun) siblings(pod string) []sibling {
 
 // mayBeIn reports whether the pod may have been one of those of a row, whose example was another endpoint.
 func (s sibling) mayBeIn(f *flowCount, identity uint32, example *fsm.Endpoint, node string) bool {
-	if s.Created > f.revision && strings.HasSuffix(strings.TrimRight(s.Ref.Name, "0123456789"), "-") {
-		return true // a StatefulSet gives a new pod the name of an old one
+	if s.Created > f.revision && s.numbered {
+		return true
 	}
 	since := max(f.revision, s.Created)
 	switch {
@@ -74,6 +82,19 @@ func (s sibling) mayBeIn(f *flowCount, identity uint32, example *fsm.Endpoint, n
 		return s.IdentityRevision > since
 	}
 	return s.Revision > since || slices.Equal(s.NamedPorts, example.NamedPorts)
+}
+
+// alike reports whether two endpoints would get the same verdicts now.
+func (p *present) alike(a, b *fsm.Endpoint) bool {
+	if a.Node != b.Node {
+		x, hasX := p.view.Node(a.Node)
+		y, hasY := p.view.Node(b.Node)
+		if !hasX || !hasY || x.AuditMode != y.AuditMode || x.Enforcement != y.Enforcement {
+			return false
+		}
+	}
+	return a.AuditMode == b.AuditMode && a.ServiceAccount == b.ServiceAccount &&
+		maps.Equal(a.Labels, b.Labels) && slices.Equal(a.NamedPorts, b.NamedPorts)
 }
 
 // formerSuffix makes the name of a pod as it was. No real pod has it.
@@ -91,20 +112,20 @@ func (r *replayRun) podsNow(f *flowCount, direction int) []uint32 {
 	if was.Endpoint == nil {
 		return out
 	}
+	is, exists := r.now.view.Endpoint(was.Ref)
+	siblings := r.siblings(end.name)
+	unchanged := exists && r.now.alike(is, was.Endpoint) || !exists && r.now.identities[end.name] != 0
 	// Two of each kind, since the first may be the pod at the other end.
 	taken := map[podKind]int{}
-	for _, s := range r.siblings(end.name) {
-		if (s.Ref == was.Ref || s.mayBeIn(f, end.identity, was.Endpoint, r.node)) && taken[s.kind] < 2 {
+	for _, s := range siblings {
+		if s.mayBeIn(f, end.identity, was.Endpoint, r.node) && taken[s.kind] < 2 {
 			taken[s.kind]++
-			out = append(out, r.parties.of(flowEnd{addr: end.addr, name: s.Ref.String(), identity: end.identity}))
+			if !unchanged || !r.now.alike(s.Endpoint, was.Endpoint) {
+				out = append(out, r.parties.of(flowEnd{addr: end.addr, name: s.Ref.String(), identity: end.identity}))
+			}
 		}
 	}
-	is, ok := r.now.view.Endpoint(was.Ref)
-	if ok && is.Node == was.Node && is.AuditMode == was.AuditMode && is.ServiceAccount == was.ServiceAccount &&
-		maps.Equal(is.Labels, was.Labels) && slices.Equal(is.NamedPorts, was.NamedPorts) {
-		if len(taken) <= 1 {
-			return out[:1]
-		}
+	if unchanged {
 		return out
 	}
 	// Pods that are gone count as they were recorded.

@@ -44,7 +44,7 @@ func (w *window) readAll(ctx context.Context, snap snapshot, fast bool) error {
 		}
 		err := eachBlock(ctx, snap.segments, piece{}, w.seenTo, untilNS, &damage, func(b *block, at piece) error {
 			summed := at.segment < snap.summed.segment || at.segment == snap.summed.segment && at.to <= snap.summed.to
-			if b.toNS > untilNS || !summed {
+			if b.toNS > untilNS || b.fromNS > w.toNS || !summed {
 				return errFilled
 			}
 			if b.toNS <= w.seenTo {
