@@ -30,7 +30,11 @@ type node struct {
 	adopted     map[netip.Addr]uint32 // identities; flows from before the adoption have only an address
 	parties     map[end]uint32
 	connections map[connection]*varvev1.SeenConnection
+	lacks       *varvev1.FlowGap // the connections that the answer leaves out
 }
+
+// maxConnections limits the kinds of connections in a node's answer. Each client outside is a kind.
+const maxConnections = 50_000
 
 // end is a party. Only one field is set, but a name comes with its address, and so does
 // the host at an address that each node has.
@@ -47,12 +51,13 @@ type connection struct {
 	requests [2]string
 }
 
-// Connections returns each kind of connection in a node's record once, without a coverage. view is the newest. With a
-// namespace, it returns only the connections with an end in it.
+// Connections returns each kind of connection in a node's record once. view is the newest. With a
+// namespace, it returns only the connections with an end in it. The coverage has only a gap for those that it cannot list.
 func Connections(ctx context.Context, a *audit.Auditor, q audit.NodeQuestion, view fsm.View, namespace string) (*varvev1.SuggestNodeResponse, error) {
 	n := &node{
 		answer:      new(varvev1.SuggestNodeResponse),
 		view:        view,
+		lacks:       &varvev1.FlowGap{FromUnixNs: q.FromNS, ToUnixNs: q.ToNS},
 		adopted:     map[netip.Addr]uint32{},
 		parties:     map[end]uint32{},
 		connections: map[connection]*varvev1.SeenConnection{},
@@ -63,14 +68,31 @@ func Connections(ctx context.Context, a *audit.Auditor, q audit.NodeQuestion, vi
 		}
 	}
 	delete(n.adopted, netip.Addr{})
-	q.Record, q.Open = usefulFlows{q.Record, namespace}, usefulOpen(q.Open, view, q.Node, namespace)
-	return n.answer, a.Connections(ctx, q, n.add)
+	q.Record, q.Open = usefulFlows{q.Record, namespace, n.lacks}, usefulOpen(q.Open, view, q.Node, namespace)
+	err := a.Connections(ctx, q, n.add)
+	if n.lacks.Overflowed > 0 {
+		n.answer.Coverage = &varvev1.NodeCoverage{Gaps: []*varvev1.FlowGap{n.lacks}}
+	}
+	return n.answer, err
 }
 
 // usefulFlows is a record without the flows that cannot add to a suggestion.
 type usefulFlows struct {
 	record    audit.Recording
 	namespace string
+	lacks     *varvev1.FlowGap
+}
+
+// needsSeveralRules reports whether the rule for the example of a summary's row may not allow all its connections.
+func needsSeveralRules(f *flows.Flow) bool {
+	named := flows.VariesPort | flows.VariesNames
+	if f.SrcName == "" {
+		named |= flows.VariesSrc
+	}
+	if f.DstName == "" && len(f.DstNames) == 0 {
+		named |= flows.VariesDst
+	}
+	return f.Spread.Varies&named != 0 && (f.Verdict != flows.Dropped || f.SrcName != "")
 }
 
 // Read implements [audit.Recording].
@@ -91,6 +113,9 @@ func (u usefulFlows) Read(ctx context.Context, fromNS, toNS int64, flow func(*fl
 				return err
 			}
 		}
+		if needsSeveralRules(f) && toNS == u.lacks.ToUnixNs { // not while the time before the period is read
+			u.lacks.Overflowed += f.Count - 1
+		}
 		// A request stands for its connection, which may be older than the period.
 		c := *f
 		c.Request = flows.Request{}
@@ -104,6 +129,9 @@ func (u usefulFlows) Read(ctx context.Context, fromNS, toNS int64, flow func(*fl
 		if had[kind] {
 			return nil
 		}
+		if len(had) == maxConnections {
+			clear(had)
+		}
 		had[kind] = true
 		return flow(&c)
 	}, gap)
@@ -112,6 +140,10 @@ func (u usefulFlows) Read(ctx context.Context, fromNS, toNS int64, flow func(*fl
 func (n *node) add(c *audit.Connection) {
 	if c.DNSRules != nil && len(c.DNSRules) == 0 {
 		return // the proxy has refused each query
+	}
+	if len(n.connections) >= maxConnections && (c.SrcLabels == nil || c.DstLabels == nil) || len(n.connections) >= 2*maxConnections {
+		n.lacks.Overflowed++
+		return
 	}
 	key := connection{from: n.party(c.SrcLabels, c.SrcIdentity, c.Src, ""), protocol: c.Protocol, port: c.Port, dns: strings.Join(c.DNSRules, " ")}
 	for d, rules := range c.Requests {

@@ -18,7 +18,7 @@ import (
 )
 
 // maxRemembered limits how many distinct flows a Judge remembers.
-const maxRemembered = 200_000
+const maxRemembered = 50_000
 
 // Judge finds the rules that the connections of a node have used. It is not safe for concurrent use.
 type Judge struct {
@@ -71,8 +71,9 @@ func (j *Judge) Recorded(f *flows.Flow) error {
 		key.Request = flows.Request{} // a DNS rule is used as a whole
 	}
 	all, err := j.credits(key, false)
-	if all == nil && err == nil {
+	if (all == nil || f.Spread.Varies&flows.VariesNames != 0) && err == nil {
 		// Then the recorded names are the best that is known.
+		all = slices.Clip(all)
 		for _, rule := range f.Rules {
 			all = append(all, &j.use(rule).LastUnixNs)
 		}

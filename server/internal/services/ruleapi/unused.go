@@ -226,7 +226,7 @@ func (s *Service) unusedWarnings(history *unused.History, uses *varvev1.RuleUses
 		warnings = append(warnings, "the log is shorter than the period; workloads that ended before it begins are unknown")
 	}
 	if n := uses.GetUnjudged(); n > 0 {
-		warnings = append(warnings, fmt.Sprintf("%d events are about endpoints that the log does not have; they count only for the rules that the record names", n))
+		warnings = append(warnings, fmt.Sprintf("%d events are about endpoints that the log does not have, or DNS names that a summary has joined; they count only for the rules that the record names", n))
 	}
 	switch {
 	case uses == nil:

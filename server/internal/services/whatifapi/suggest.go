@@ -95,6 +95,7 @@ func (s *Service) connectionsIn(ctx context.Context, record *flowrecord.Record, 
 	if err != nil {
 		return nil, apierr.FromPast(ctx, err)
 	}
+	record.Coverage.Gaps = append(record.Coverage.Gaps, out.Coverage.GetGaps()...)
 	out.Coverage = record.Coverage
 	return out, nil
 }
