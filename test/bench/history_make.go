@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"iter"
 	"log/slog"
 	"os"
 	"time"
@@ -52,13 +53,18 @@ const (
 // makeHistory appends generated events as an agent does, in batches, while a keeper packs them in the background. It
 // calls each of visits with the state at its revision.
 func makeHistory(ctx context.Context, h *history.History, m genhistory.Mix, visits map[log.Revision]func(fsm.View)) (*madeHistory, error) {
+	return writeHistory(ctx, h, m, m.All(), visits)
+}
+
+// writeHistory is makeHistory for given events. m has their cluster and their number.
+func writeHistory(ctx context.Context, h *history.History, m genhistory.Mix, events iter.Seq2[[]byte, error], visits map[log.Revision]func(fsm.View)) (*madeHistory, error) {
 	r := &madeHistory{state: fsm.New(m.Cluster)}
 	log0 := keptLog{&kept{History: h}}
 	k := keeper.New(keeper.Config{
 		Log: log0, Past: past.New(past.Config{Log: past.HistoryLog{History: h}, Cluster: m.Cluster, Checkpoints: h}), Logger: slog.New(slog.DiscardHandler),
 	})
 	var batch []log.Record
-	for event, err := range m.All() {
+	for event, err := range events {
 		if err != nil {
 			return nil, err
 		}

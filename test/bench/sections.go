@@ -138,6 +138,7 @@ var sections = []section{
 	historySection,
 	auditSection,
 	whatIfSection,
+	weekSection,
 	{
 		name: "policy-diff", run: runPolicyDiff,
 		tables: []table{{metric: "s", title: "time, s"}},

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"time"
@@ -49,24 +50,48 @@ func (p *plan) bothBinaries() ([2]varveBinary, error) {
 const ownRow = "varve"
 
 // cost is what a process has taken, from its start to its end.
-type cost struct{ wall, processor time.Duration }
+type cost struct {
+	wall, processor time.Duration
+	peakBytes       int64 // resident
+}
+
+// runWatched runs a command, and returns its highest resident memory. The figure of wait4 would include that of this process.
+func runWatched(cmd *exec.Cmd) (peakBytes int64, err error) {
+	if err := cmd.Start(); err != nil {
+		return 0, err
+	}
+	done := make(chan error)
+	go func() { done <- cmd.Wait() }()
+	for {
+		select {
+		case err := <-done:
+			return peakBytes, err
+		case <-time.After(10 * time.Millisecond):
+		}
+		status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", cmd.Process.Pid)) // it may just have ended
+		_, rest, _ := bytes.Cut(status, []byte("VmHWM:"))
+		var kiB int64
+		_, _ = fmt.Sscan(string(rest), &kiB)
+		peakBytes = max(peakBytes, kiB<<10)
+	}
+}
 
 // answer runs a command in a new process, and decodes what it prints. The exit code 1 may come with an answer, such as
 // "denied".
 func (b varveBinary) answer(ctx context.Context, dir string, into proto.Message, args ...string) (cost, error) {
 	cmd := exec.CommandContext(ctx, b.path, append(args, "--log", dir, "-o", "json")...)
-	var stderr bytes.Buffer
-	cmd.Stderr = &stderr
+	var stdout, stderr bytes.Buffer
+	cmd.Stdout, cmd.Stderr = &stdout, &stderr
 	began := time.Now()
-	out, err := cmd.Output()
+	peakBytes, err := runWatched(cmd)
 	took := time.Since(began)
 	if exit, ok := errors.AsType[*exec.ExitError](err); err == nil || ok && exit.ExitCode() == 1 {
-		err = protojson.Unmarshal(out, into)
+		err = protojson.Unmarshal(stdout.Bytes(), into)
 	}
 	if err != nil {
 		return cost{}, fmt.Errorf("%s %v: %w: %s", b.row, args, err, stderr.String())
 	}
-	return cost{took, cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()}, nil
+	return cost{took, cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime(), peakBytes}, nil
 }
 
 // sameAnswers returns an error unless both binaries have given the same answer.
