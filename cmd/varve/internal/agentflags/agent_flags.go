@@ -218,7 +218,7 @@ func (f *Agent) recordFlags(cmd *cobra.Command, cfg *agent.Config) {
 	flags.Var(cmdline.Size(&cfg.FlowStoreMaxBytes, flows.DefaultMaxBytes), "flow-store-max-bytes",
 		"largest `size` of the flow record that varve observe reads, in bytes or such as 500MiB (0: record no flows)")
 	flags.Var(cmdline.Duration(&cfg.FlowStoreMaxAge, flows.DefaultMaxAge), "flow-store-max-age",
-		"how long recorded flows are kept")
+		"how long the details of flows are kept; summaries stay for at least 35 days, unless this is below 7 days")
 	flags.StringArrayVar(&cfg.HubbleMetrics, "hubble-metrics", nil, "Hubble flow metrics, separated by spaces or repeated: drop, flow, dns, httpV2, tcp, icmp or port-distribution, with options as in drop:labelsContext=source_namespace (default none)")
 	flags.Uint64Var(&cfg.CheckpointEvents, "checkpoint-events", agent.DefaultCheckpointEvents, "events between two checkpoints of the history, from which the past is replayed")
 	flags.StringVar(&cfg.Archive, "archive", "", "keep a copy of the log at s3://BUCKET/PREFIX[?addressing=virtual|path] or in a folder that all nodes share; a cluster that starts from nothing continues it")
