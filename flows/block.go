@@ -44,7 +44,10 @@ const (
 )
 
 // piece is a range of bytes in the segment with a name.
-type piece struct{ segment, from, to int64 }
+type piece struct {
+	segment, from, to int64
+	endNS             int64 // of its last block; only [series.summedUpTo] sets it
+}
 
 var (
 	compressor = sync.OnceValues(func() (*zstd.Encoder, error) {
@@ -177,7 +180,7 @@ func decodeHead(raw []byte) (*block, error) {
 		summed: pb.Summed, coarse: pb.Coarse, encoded: raw, encodedFlows: flows,
 	}
 	for _, p := range pb.Pieces {
-		b.pieces = append(b.pieces, piece{p.Segment, p.From, p.To})
+		b.pieces = append(b.pieces, piece{segment: p.Segment, from: p.From, to: p.To})
 	}
 	return b, nil
 }
@@ -209,6 +212,13 @@ func unpack(raw []byte) (*flowpb.Block, error) {
 	}
 	if raw, err = z.DecodeAll(pb.Packed, nil); err != nil {
 		return nil, err
+	}
+	inner, err := decodeHead(raw)
+	if err != nil {
+		return nil, err
+	}
+	if inner.encodedFlows > MaxSummaryFlows { // few bytes from another node must not fill the memory
+		return nil, fmt.Errorf("a summary has %d rows", inner.encodedFlows)
 	}
 	return pb, proto.Unmarshal(raw, pb)
 }

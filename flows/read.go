@@ -122,6 +122,8 @@ func (w *window) finish(ctx context.Context, snap snapshot, after piece, sinceNS
 // eachBlock calls fn for the blocks after a piece, with their places, and does not load them. It skips the files
 // outside a period. It describes a damaged file in damage, and continues with the next one.
 func eachBlock(ctx context.Context, all []segment, after piece, fromNS, toNS int64, damage *string, fn func(*block, piece) error) error {
+	// If an older release has trimmed the file of the piece, its blocks are in a later one.
+	renamed := after.endNS != 0 && !slices.ContainsFunc(all, func(seg segment) bool { return seg.name == after.segment })
 	for i := range all {
 		seg := &all[i]
 		if seg.name < after.segment || !seg.overlaps(fromNS, toNS) {
@@ -136,6 +138,9 @@ func eachBlock(ctx context.Context, all []segment, after piece, fromNS, toNS int
 				return err
 			}
 			at.from, at.to = at.to, end
+			if renamed && b.toNS <= after.endNS {
+				return nil
+			}
 			return fn(b, at)
 		})
 		if problem, ok := errors.AsType[*problemError](err); ok {

@@ -38,7 +38,9 @@ func (s *series) size() (sum int64) {
 func (s *series) summedUpTo() piece {
 	for _, seg := range slices.Backward(s.segments) {
 		if len(seg.last.pieces) > 0 {
-			return seg.last.pieces[len(seg.last.pieces)-1]
+			last := seg.last.pieces[len(seg.last.pieces)-1]
+			last.endNS = seg.last.toNS
+			return last
 		}
 	}
 	return piece{}

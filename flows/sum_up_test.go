@@ -111,6 +111,25 @@ func TestSummariesAndDetailsHaveEachFlowOnce(t *testing.T) {
 	}
 }
 
+// An older release ignores the summaries. It may trim the file in which they end, and that gives it another name.
+func TestSummariesContinueInARenamedFile(t *testing.T) {
+	t.Parallel()
+	dir, c := t.TempDir(), &clock{hour}
+	var s *testStore
+	for run, change := range []func(*Config){summing(0), nil, summing(0)} {
+		s = openStore(t, dir, c, change)
+		s.Observe(s.call("web", 1), 0)
+		s.pass(time.Minute)
+		s.write(true)
+		if run == 1 {
+			s.must(os.Rename(s.newest().path, filepath.Join(dir, segmentName(hour+1))))
+		}
+	}
+	if got, gaps := s.totals(hour, true); got["shop/web"] != 3 || gaps != nil {
+		t.Errorf("%v, %v", got, gaps)
+	}
+}
+
 func TestSummariesStayForTheirAge(t *testing.T) {
 	t.Parallel()
 	for maxAge, days := range map[time.Duration]uint64{DefaultMaxAge: 35, 48 * time.Hour: 2} {
