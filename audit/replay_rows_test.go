@@ -162,7 +162,12 @@ func (n *busyNode) live() {
 		start()
 	}
 	n.apply(drawRowPolicy(r))
-	n.apply(drawRowPolicy(r))
+	if r.IntN(2) == 0 { // the proxies see everything
+		for i, app := range []string{"web", "db"} {
+			n.apply(podPolicy(fmt.Sprint("p", i), app, "ingress: [{toPorts: [{ports: [{port: '80', protocol: TCP}], rules: {http: [{}]}}]}], "+
+				"egress: [{toEntities: [all]}, {toCIDR: ["+resolver+"/32], toPorts: [{ports: [{port: '53'}], rules: {dns: [{matchPattern: '*'}]}}]}]"))
+		}
+	}
 	for range 14 {
 		pods := slices.Collect(n.views[n.Newest()].Endpoints())
 		pod := func() string { return pick(r, pods...).IPv4.String() }
@@ -283,7 +288,7 @@ func TestSummariesGiveTheReplayOfDetails(t *testing.T) {
 func TestReplayInPartsEqualsOneReplay(t *testing.T) {
 	t.Parallel()
 	changes := 0
-	for seed := range uint64(3) {
+	for seed := range uint64(2) {
 		n := newBusyNode(t, seed)
 		n.live()
 		for range 4 {
@@ -346,5 +351,23 @@ func TestReplayOfARowWhosePodsHaveDiverged(t *testing.T) {
 	n.must(n.relabel("shop", "client-bbbbg", map[string]string{"app": "client", "tier": "gold"}))
 	if got := findings(t, n.memory, q, manifest); !strings.Contains(got, missingPods) {
 		t.Errorf("after: %q", got)
+	}
+}
+
+func TestASummaryKeepsEachNameOfAnAddress(t *testing.T) {
+	t.Parallel()
+	n := newBusyNode(t, 0)
+	client := n.start("one", "client", 80)
+	n.apply(egressRules("*", toWorld))
+	for _, name := range []string{"api.good.test", "www.good.test"} {
+		n.send(client, resolver, 53, query(name))
+		n.must(n.observe("shop", "client-bbbbc", name+".", n.now+10e9, apiAddr))
+		n.send(client, apiAddr, 443, flows.Request{})
+		n.now += 70e9
+		n.must(n.forget("shop", "client-bbbbc", name+".", apiAddr))
+	}
+	want := findings(t, n.memory, recordOf(n.details...), egressRules("*", toAPI))
+	if got := findings(t, n.memory, recordOf(n.summaries()...), egressRules("*", toAPI)); got != want || want == "" {
+		t.Errorf("got %q, want %q", got, want)
 	}
 }

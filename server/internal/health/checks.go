@@ -175,5 +175,9 @@ func (ch *Checker) checkFlows(context.Context) (string, error) {
 	if st.FromNS == 0 {
 		return "nothing recorded yet", nil
 	}
-	return fmt.Sprintf("recorded since %s", time.Unix(0, st.FromNS).UTC().Format(time.RFC3339)), nil
+	text := "recorded since " + time.Unix(0, st.FromNS).UTC().Format(time.RFC3339)
+	if st.SummaryFromNS != 0 && st.SummaryFromNS < st.FromNS {
+		text += "; summaries since " + time.Unix(0, st.SummaryFromNS).UTC().Format(time.RFC3339)
+	}
+	return text, nil
 }
