@@ -29,6 +29,8 @@ type Source[T any] struct {
 	Read func(ctx context.Context, part Part, send func(T) error) error
 	// EndNS is set for the sources in [Merge.Ended]: no entry is newer.
 	EndNS int64
+	// BeginNS, if set, says that no entry is older. The source is read, and needs memory, only from then on.
+	BeginNS int64
 }
 
 // Merge describes one stream. Send, State and Live are never called at the same time, and their errors end the stream.
@@ -133,7 +135,7 @@ func (m *Merge[T]) byTime(ctx context.Context, feeds []*feed[T], send func(T) er
 	var running sync.WaitGroup
 	defer running.Wait()
 	defer stop()
-	for _, f := range feeds {
+	start := func(f *feed[T]) {
 		f.entries = make(chan T, readAhead)
 		running.Go(func() {
 			defer close(f.entries)
@@ -148,6 +150,10 @@ func (m *Merge[T]) byTime(ctx context.Context, feeds []*feed[T], send func(T) er
 		})
 	}
 	var waiting []*feed[T] // sorted by their next entry, the oldest last
+	enqueue := func(f *feed[T]) {
+		at, _ := slices.BinarySearchFunc(waiting, f.nextNS, func(other *feed[T], ns int64) int { return cmp.Compare(ns, other.nextNS) })
+		waiting = slices.Insert(waiting, at, f)
+	}
 	advance := func(f *feed[T]) error {
 		var more bool
 		if f.next, more = <-f.entries; !more {
@@ -159,19 +165,28 @@ func (m *Merge[T]) byTime(ctx context.Context, feeds []*feed[T], send func(T) er
 		var lastNS int64
 		f.nextNS, lastNS = m.Span(f.next)
 		f.seenNS = max(f.seenNS, lastNS)
-		at, _ := slices.BinarySearchFunc(waiting, f.nextNS, func(other *feed[T], ns int64) int { return cmp.Compare(ns, other.nextNS) })
-		waiting = slices.Insert(waiting, at, f)
+		enqueue(f)
 		return nil
 	}
 	for _, f := range feeds {
-		if err := advance(f); err != nil {
+		if f.BeginNS == 0 {
+			start(f)
+		}
+	}
+	for _, f := range feeds {
+		if f.entries == nil {
+			f.nextNS = f.BeginNS
+			enqueue(f)
+		} else if err := advance(f); err != nil {
 			return err
 		}
 	}
 	for len(waiting) > 0 {
 		oldest := waiting[len(waiting)-1]
 		waiting = waiting[:len(waiting)-1]
-		if err := send(oldest.next); err != nil {
+		if oldest.entries == nil {
+			start(oldest)
+		} else if err := send(oldest.next); err != nil {
 			return err
 		}
 		if err := advance(oldest); err != nil {

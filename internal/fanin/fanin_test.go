@@ -79,3 +79,15 @@ func TestFollowNamesEachChangeOnce(t *testing.T) {
 		}
 	})
 }
+
+func TestASourceIsNotReadBeforeItBegins(t *testing.T) {
+	var notes []string
+	m := noting(&notes, func() []Source[int64] { return []Source[int64]{fixed("a", nil, 2, 4, 8)} })
+	m.Ended = []Source[int64]{{Name: "gone", BeginNS: 5, Read: func(_ context.Context, _ Part, send func(int64) error) error {
+		notes = append(notes, "read")
+		return send(6)
+	}}}
+	if err := m.Run(t.Context()); err != nil || fmt.Sprint(notes) != "[2 4 read 6 8 live]" {
+		t.Errorf("got %v, %v", notes, err)
+	}
+}

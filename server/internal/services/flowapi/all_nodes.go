@@ -7,6 +7,8 @@ import (
 	"math"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
 	"github.com/varve-net/varve/internal/fanin"
@@ -61,7 +63,29 @@ func (s *Service) observeAll(ctx context.Context, req *varvev1.ObserveRequest, k
 	if err := send(nil); err != nil {
 		return err
 	}
+	if a.Last == 0 {
+		a.findBeginnings(ctx)
+	}
 	return a.Run(ctx, s.AllNodes)
+}
+
+// listAtOnce is how many folders of former nodes are listed at the same time.
+const listAtOnce = 64
+
+// findBeginnings tells the merge when the flows of each former node begin. Then only nodes that ran together are in memory together.
+func (a *allFlows) findBeginnings(ctx context.Context) {
+	var listing errgroup.Group
+	listing.SetLimit(listAtOnce)
+	for i, source := range a.Ended {
+		listing.Go(func() error {
+			record, err := a.service.Records.Archived(ctx, source.Name, source.EndNS, a.Period)
+			if err == nil {
+				a.Ended[i].BeginNS = record.Coverage.RecordedFromUnixNs
+			}
+			return err
+		})
+	}
+	_ = listing.Wait() // reading reports it
 }
 
 // readNode sends the flows of a member. The gaps of its past go into the coverage, and later ones to the client.
