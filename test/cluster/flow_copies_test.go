@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/varve-net/varve/internal/testkit/testbin"
 	"github.com/varve-net/varve/internal/testkit/testcluster"
 )
 
@@ -126,4 +127,43 @@ func TestFlowCopiesOutliveAllVoters(t *testing.T) {
 	if c := w.replays(w.nodes[0], closed, 1, all...); c.FlowsGone {
 		t.Errorf("the coverage is %v", c)
 	}
+}
+
+// A voter of the last release without copies refuses them. That harms nobody, and its clients see what is gone.
+func TestFlowCopiesDuringAnUpgrade(t *testing.T) {
+	t.Parallel()
+	w := newTestCluster(t)
+	old := testbin.Release(t, "560ccace")
+	n1 := w.machine("n1")
+	n1.Binary = old
+	w.start(n1)
+	n2, n3 := w.join("n2", "--voter=false", "--archive-interval=200ms"), w.join("n3", "--voter=false")
+	w.talks(n1, "a")
+	w.talks(n2, "b")
+	w.talks(n3, "c")
+	harmless := w.whatIf("nobody", closeNobody) + " --since 7d"
+	wantExit := func(want int, varve string, m *testcluster.Machine, command string) {
+		t.Helper()
+		cmd := exec.Command(varve, append(strings.Fields(command), "--socket", m.Socket())...)
+		if out, _ := cmd.CombinedOutput(); cmd.ProcessState.ExitCode() != want {
+			t.Errorf("%s exits with %d, want %d:\n%s", command, cmd.ProcessState.ExitCode(), want, out)
+		}
+	}
+	w.prints(n2, "status", "voter n1 keeps no copies")
+	w.replays(n2, harmless, 0)
+	wantExit(0, binary, n1, "policy suggest") // that agent reports no progress
+
+	w.removes(n1, n3)
+	w.equal()
+	if c := w.replays(n2, harmless, 4); !c.FlowsGone || c.Incomplete {
+		t.Errorf("without a copy the coverage is %v", c)
+	}
+	wantExit(4, old, n2, "audit replay "+harmless)
+
+	n1.Agent.Stop()
+	n1.Binary = binary
+	w.start(n1)
+	w.prints(n2, "status", "copied to the voters up to")
+	w.removes(n1, n2)
+	w.replays(n1, w.whatIf("all", closeAll), 1, "a adb denied 1", "b bdb denied 1")
 }

@@ -29,6 +29,9 @@ var harmless = map[string]string{
 	"internal/owned: word create":          "the file exists only before a machine becomes a node",
 	"internal/owned: word upgrade":         "the name of upgrade.json",
 	"internal/owned: word jetstream":       "the release writes jetstream.json too",
+
+	"internal/owned: word flow-copies": "the release never opens the copies, and a voter fetches what it has missed",
+	"flow copies: path " + flowCopy:    "the same",
 }
 
 // store is a kind of file.
@@ -43,6 +46,8 @@ type store struct {
 	// rare says that the scenario need not write such a file.
 	rare bool
 }
+
+const flowCopy = `flow-copies/\w+/\d{20}(-\w+){4}\.flows`
 
 const logObject = `archive/varve-archive-1/\d{20}(-\w+){4}/\d{20}(-\w+){5}`
 
@@ -69,7 +74,7 @@ var stores = []store{
 	{name: "dns log", path: `dns/log/dns\.jsonl`, read: (*reader).json, goType: "dns.Entry"},
 	{name: "request log", path: `dns/requests/dns\.jsonl`, read: (*reader).json, goType: "dns.Entry"},
 	{name: "flows", path: `flows/\d{20}\.flows`, read: (*reader).flows},
-	{name: "flow copies", path: `flow-copies/\w+/\d{20}(-\w+){4}\.flows`, read: func(*reader, []byte) {}, rare: true}, // the release never opens them
+	{name: "flow copies", path: flowCopy, read: func(*reader, []byte) {}, rare: true},
 	{name: "heads", path: `heads(-of-others)?`, read: (*reader).heads},
 	{name: "digests", path: `tables-[01]\.digests`, read: records(64)},
 	{name: "keys", path: `(keys/)?(authority\.pem|node\.pem|signing\.key)`, read: (*reader).pem},

@@ -160,7 +160,7 @@ function Bars({ t, marks, w, h, left, x, at, from, end }: BarsProps) {
           <rect class="unknown" x={left} y={top} width={Math.max(0, x(Math.min(end, t.recorded)) - left)} height={base - top + deep + 3} />
           {x(t.recorded) - left > 90 && (
             <text x={(left + x(Math.min(end, t.recorded))) / 2} y={(top + base) / 2 + 8} text-anchor="middle">
-              not recorded
+              no details
             </text>
           )}
         </>

@@ -44,7 +44,7 @@ func CoverageLines(out *output.Printer, c *varvev1.Coverage) []string {
 		line := "INCOMPLETE: flows of this period are gone"
 		since := time.Unix(0, goneUntilNS).Add(time.Second).Truncate(time.Second)
 		if since.UnixNano() < c.ToUnixNs {
-			line += "; none are with --since " + since.UTC().Format(time.RFC3339)
+			line += "; to leave them out, give --since " + since.UTC().Format(time.RFC3339)
 		}
 		lines = append(lines, line)
 	}
