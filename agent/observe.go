@@ -86,6 +86,9 @@ func (n node) observe(e *enforcer) (_ *observers, err error) {
 // openFlows opens the node's flow record. It returns nil if the record is off. Else it closes recorded after the last flows are written.
 func (n node) openFlows(kernel *dataplane.Dataplane, recorded chan<- struct{}) (*flows.Store, error) {
 	if n.FlowStoreMaxBytes == 0 {
+		if err := flows.NoteUnrecorded(filepath.Join(n.StateDir, "flows")); err != nil {
+			n.Logger.Warn("the old flow record will take this time for a stop of the agent", "error", err)
+		}
 		return nil, nil
 	}
 	store, err := flows.Open(flows.Config{

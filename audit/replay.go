@@ -56,6 +56,7 @@ type ReplayGroup struct {
 	From, To string // workloads, or what else the addresses belong to
 	Protocol uint8
 	Port     uint16
+	LastPort uint16 // if not 0, a summary has joined some ports from Port to this one
 	Was, Is  Outcome
 	Reason   string // what decides under the PolicyOverride
 	Flows    uint64 // distinct
@@ -94,6 +95,7 @@ type groupKey struct {
 	from, to string
 	protocol uint8
 	port     uint16
+	lastPort uint16
 	was, is  Outcome
 	reason   string
 	missing  string

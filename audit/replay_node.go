@@ -411,6 +411,9 @@ func (r *replayRun) checkNodeTraffic() {
 func (r *replayRun) addToGroup(key groupKey, f *flowCount, found *finding) {
 	src, dst := r.ends(f)
 	key.protocol, key.port, key.was, key.is, key.missing = f.protocol, f.port, found.was, found.is, strings.Join(found.missing, ",")
+	if f.spread.Varies&flows.VariesPort != 0 {
+		key.port, key.lastPort = f.spread.FirstPort, f.spread.LastPort
+	}
 	g, ok := r.groups[key]
 	if !ok && len(r.groups) >= maxGroups {
 		f.reported = true
@@ -418,7 +421,7 @@ func (r *replayRun) addToGroup(key groupKey, f *flowCount, found *finding) {
 		return
 	}
 	if !ok {
-		g = &ReplayGroup{From: key.from, To: key.to, Protocol: f.protocol, Port: f.port, Was: key.was, Is: key.is, Reason: key.reason, FirstNS: f.firstNS}
+		g = &ReplayGroup{From: key.from, To: key.to, Protocol: f.protocol, Port: key.port, LastPort: key.lastPort, Was: key.was, Is: key.is, Reason: key.reason, FirstNS: f.firstNS}
 		g.First = flows.Key{Src: src.addr, Dst: dst.addr, SrcName: src.name, DstName: dst.name, Protocol: f.protocol, Port: f.port}
 		for _, missing := range found.missing {
 			g.Missing = appendOnce(g.Missing, missing)

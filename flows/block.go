@@ -24,6 +24,7 @@ type block struct {
 	flows            []Flow
 	ending           ending
 	lostTotal        uint64
+	resumesNS        int64 // see [flowpb.Block]
 
 	summed bool    // it belongs to a summary of format 2
 	coarse bool    // it lacks something of its details that a verdict can depend on
@@ -99,7 +100,7 @@ func (b *block) encode() ([]byte, error) {
 	pb.FromUnixNs, pb.ToUnixNs = b.fromNS, b.toNS
 	pb.Gap, pb.Ending = b.gap, uint32(b.ending)
 	pb.Lost, pb.LostTotal = b.lost, b.lostTotal
-	pb.Overflowed = b.overflowed
+	pb.Overflowed, pb.ResumesUnixNs = b.overflowed, b.resumesNS
 	return proto.Marshal(pb)
 }
 
@@ -175,7 +176,7 @@ func decodeHead(raw []byte) (*block, error) {
 		return nil, err
 	}
 	b := &block{
-		fromNS: pb.FromUnixNs, toNS: pb.ToUnixNs, gap: pb.Gap, ending: ending(pb.Ending),
+		fromNS: pb.FromUnixNs, toNS: pb.ToUnixNs, gap: pb.Gap, ending: ending(pb.Ending), resumesNS: pb.ResumesUnixNs,
 		lost: pb.Lost, lostTotal: pb.LostTotal, overflowed: pb.Overflowed,
 		summed: pb.Summed, coarse: pb.Coarse, encoded: raw, encodedFlows: flows,
 	}

@@ -93,7 +93,7 @@ func (s *Store) snapshotLocked() snapshot {
 	if s.readOnly {
 		return out
 	}
-	out.pending = &block{fromNS: s.fromNS, toNS: s.now().UnixNano(), gap: s.gap, overflowed: s.overflowed, ending: endingRunning}
+	out.pending = &block{fromNS: s.fromNS, toNS: s.now().UnixNano(), gap: s.gap, overflowed: s.overflowed, ending: endingRunning, resumesNS: s.resumesNS}
 	for _, f := range s.counts {
 		out.pending.fromNS = min(out.pending.fromNS, f.FirstNS)
 		out.pending.flows = append(out.pending.flows, *f)
@@ -169,7 +169,7 @@ type window struct {
 	fromNS, toNS int64
 	seenTo       int64 // everything before it has been reported
 	damage       string
-	previous     *ending // of the last block; nil: there was none
+	previous     *block // the last one, without its flows; nil: there was none
 	flow         func(*Flow) error
 	gap          func(Gap) error
 }
@@ -178,8 +178,8 @@ func (w *window) block(b *block) error {
 	if b.fromNS > w.toNS {
 		return nil
 	}
-	stopped := w.stopped() || b.gap && w.damage == "" && w.previous != nil && *w.previous == endingUnknown
-	w.previous = new(b.ending)
+	stopped := w.restartsWith(b)
+	w.previous = &block{toNS: b.toNS, ending: b.ending}
 	if b.toNS < w.fromNS {
 		w.damage = ""
 		return nil
@@ -214,7 +214,18 @@ func (w *window) block(b *block) error {
 
 // stopped reports whether recording has stopped cleanly after the last block.
 func (w *window) stopped() bool {
-	return w.damage == "" && w.previous != nil && *w.previous == endingStopped
+	return w.damage == "" && w.previous != nil && w.previous.ending == endingStopped
+}
+
+// restartsWith reports whether nothing but a clean stop lies between the last block and the next one.
+func (w *window) restartsWith(next *block) bool {
+	switch {
+	case !next.gap || w.damage != "" || w.previous == nil:
+		return false
+	case w.previous.ending == endingUnknown:
+		return true
+	}
+	return w.stopped() && (next.ending == endingUnknown || next.resumesNS != 0 && next.resumesNS <= w.previous.toNS)
 }
 
 // end reports a gap if the blocks end before the period does. A read-only record seems to end where its damage begins.

@@ -3,6 +3,7 @@ package flows
 import (
 	"errors"
 	"fmt"
+	"io/fs"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -134,4 +135,30 @@ func (s *series) close() error {
 		return nil
 	}
 	return errors.Join(s.file.Sync(), s.finish())
+}
+
+// cleanStop returns the value of block.resumesNS for the next block.
+func (s *series) cleanStop() int64 {
+	last := s.newest()
+	switch {
+	case len(s.segments) == 0:
+		return 1 // another machine may have had the node's name
+	case last.torn || last.damage != "" || last.last.ending != endingStopped:
+		return 0
+	}
+	return last.last.toNS
+}
+
+// NoteUnrecorded notes in a record that its agent runs without recording, so that this does not pass for a clean stop.
+// The note is an empty segment. It does nothing if there is no record.
+func NoteUnrecorded(dir string) error {
+	segments, err := listDir(dir, suffix)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	s := series{suffix: suffix, segments: segments}
+	if s.newest().toNS == 0 {
+		return nil
+	}
+	return errors.Join(s.begin(dir, &block{fromNS: s.newest().toNS}), s.close())
 }

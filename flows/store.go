@@ -91,6 +91,7 @@ type Store struct {
 	requests   requestShares
 	fromNS     int64 // beginning of the current block
 	gap        bool  // nothing was recorded just before the current block
+	resumesNS  int64 // of the current block
 	overflowed uint64
 	lostBefore uint64
 	followers  map[*follower]struct{}
@@ -180,6 +181,10 @@ func (s *Store) open() error {
 	}
 	// After a crash of the machine, summaries may have flows that the details have lost. Their place stays unused.
 	last, summed := s.newest(), s.summaries.summedUpTo()
+	s.resumesNS = s.cleanStop()
+	if len(s.segments) == 0 {
+		s.resumesNS = s.summaries.cleanStop()
+	}
 	s.minName = summed.segment + 1
 	if err := errors.Join(s.resume(s.Logger), s.summaries.resume(s.Logger)); err != nil {
 		return errors.Join(err, s.Close())
@@ -244,6 +249,10 @@ func (s *Store) Overflow(events uint64) {
 // Run writes blocks until ctx ends. Then it writes the last one.
 func (s *Store) Run(ctx context.Context) {
 	go s.load() // Close waits for it
+	var soon <-chan time.Time
+	if s.Changed != nil { // until the first block, the record and its copies seem to have stopped
+		soon = time.After(time.Second)
+	}
 	t := time.NewTicker(s.writeEvery)
 	defer t.Stop()
 	for {
@@ -251,6 +260,8 @@ func (s *Store) Run(ctx context.Context) {
 		case <-ctx.Done():
 			s.write(true)
 			return
+		case <-soon:
+			s.write(false)
 		case <-t.C:
 			s.write(false)
 		case done := <-s.flush:
@@ -307,6 +318,7 @@ func (s *Store) writeLocked(must bool) error {
 		lost = s.lostBefore
 	}
 	b := &block{fromNS: s.fromNS, toNS: max(now, s.fromNS), gap: s.gap, overflowed: s.overflowed, flows: make([]Flow, 0, len(s.counts))}
+	b.resumesNS = s.resumesNS
 	b.lostTotal, b.ending = lost, endingRunning
 	if must {
 		b.ending = endingStopped
@@ -314,7 +326,8 @@ func (s *Store) writeLocked(must bool) error {
 	if lost > s.lostBefore {
 		b.lost = lost - s.lostBefore
 	}
-	if len(s.counts) == 0 && b.lost == 0 && b.overflowed == 0 && !must && now-s.fromNS < int64(idleEvery) {
+	first := s.gap && (s.resumesNS > 1 || s.Changed != nil) // it ends a clean stop
+	if len(s.counts) == 0 && b.lost == 0 && b.overflowed == 0 && !must && !first && now-s.fromNS < int64(idleEvery) {
 		return nil
 	}
 	for _, f := range s.counts {
@@ -332,6 +345,7 @@ func (s *Store) writeLocked(must bool) error {
 		return err
 	}
 	s.fromNS, s.gap, s.overflowed, s.lostBefore = b.toNS, false, 0, lost
+	s.resumesNS = 0
 	return nil
 }
 

@@ -70,7 +70,7 @@ func (s *Store) sumUp(stops bool) error {
 		}
 		size += at.to - at.from
 		age := now.Sub(time.Unix(0, b.toNS))
-		return !waits || age.Abs() >= nameDelay || !slices.ContainsFunc(b.flows, leavesCluster)
+		return !waits || b.gap || age.Abs() >= nameDelay || !slices.ContainsFunc(b.flows, leavesCluster)
 	})
 	if size <= sumAtOnce && err == nil {
 		s.summer.last = now

@@ -255,3 +255,35 @@ func TestALargeRecordIsLoadedLater(t *testing.T) {
 		t.Errorf("after: %d, %+v", got, next.Stats())
 	}
 }
+
+// A clean stop explains only the time until the next start.
+func TestAStopDoesNotHideALaterLoss(t *testing.T) {
+	t.Parallel()
+	for name, lose := range map[string]func(*testStore){
+		"an idle agent is killed": func(s *testStore) { s.write(false) },
+		"recording is off":        func(s *testStore) { s.must(NoteUnrecorded(s.Dir)) },
+		"a file is lost": func(s *testStore) {
+			s.must(s.finish())
+			s.write(true)
+			s.must(s.finish())
+			s.pass(time.Second)
+			next := openStore(t, s.Dir, s.clock, nil)
+			s.must(next.finish())
+			next.write(true)
+			s.must(os.Remove(s.newest().path))
+		},
+	} {
+		dir, c := t.TempDir(), &clock{hour}
+		var s *testStore
+		for _, run := range []func(*testStore){func(s *testStore) { s.write(true) }, lose, func(s *testStore) { s.write(true) }} {
+			c.ns += second
+			s = openStore(t, dir, c, nil)
+			s.pass(5 * time.Second)
+			run(s)
+		}
+		_, gaps := s.totals(hour+second, false)
+		if !slices.ContainsFunc(gaps, func(g Gap) bool { return !g.Stopped }) {
+			t.Errorf("%s: %+v", name, gaps)
+		}
+	}
+}

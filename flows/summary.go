@@ -102,7 +102,7 @@ func (s *Summary) blockFor(b *block) *block {
 		}
 		s.fitLast()
 	}
-	next := &block{fromNS: b.fromNS, gap: b.gap || !b.summed, summed: b.summed}
+	next := &block{fromNS: b.fromNS, gap: b.gap || !b.summed, summed: b.summed, resumesNS: b.resumesNS}
 	s.blocks = append(s.blocks, next)
 	s.newest = map[rowKey]int{}
 	return next

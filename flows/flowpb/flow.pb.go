@@ -43,6 +43,8 @@ type Block struct {
 	Flows     []*Flow  `protobuf:"bytes,8,rep,name=flows,proto3" json:"flows,omitempty"`
 	Ending    uint32   `protobuf:"varint,9,opt,name=ending,proto3" json:"ending,omitempty"`                         // 1: recording went on after this block; 2: it stopped cleanly; 0: not known
 	LostTotal uint64   `protobuf:"varint,10,opt,name=lost_total,json=lostTotal,proto3" json:"lost_total,omitempty"` // the kernel's count of lost events at the end of the period
+	// With gap: the end of the block at which recording had stopped cleanly. 0: it had not. 1: the record was empty.
+	ResumesUnixNs int64 `protobuf:"varint,15,opt,name=resumes_unix_ns,json=resumesUnixNs,proto3" json:"resumes_unix_ns,omitempty"`
 	// The rest is only in summaries of format 2.
 	Packed        []byte   `protobuf:"bytes,11,opt,name=packed,proto3" json:"packed,omitempty"`  // a Block with strings, addresses and flows, compressed with zstd
 	Pieces        []*Piece `protobuf:"bytes,12,rep,name=pieces,proto3" json:"pieces,omitempty"`  // the details that it sums up; only on their node
@@ -148,6 +150,13 @@ func (x *Block) GetEnding() uint32 {
 func (x *Block) GetLostTotal() uint64 {
 	if x != nil {
 		return x.LostTotal
+	}
+	return 0
+}
+
+func (x *Block) GetResumesUnixNs() int64 {
+	if x != nil {
+		return x.ResumesUnixNs
 	}
 	return 0
 }
@@ -624,7 +633,7 @@ var File_flows_flowpb_flow_proto protoreflect.FileDescriptor
 
 const file_flows_flowpb_flow_proto_rawDesc = "" +
 	"\n" +
-	"\x17flows/flowpb/flow.proto\x12\rvarve.flow.v1\"\x9d\x03\n" +
+	"\x17flows/flowpb/flow.proto\x12\rvarve.flow.v1\"\xc5\x03\n" +
 	"\x05Block\x12 \n" +
 	"\ffrom_unix_ns\x18\x01 \x01(\x03R\n" +
 	"fromUnixNs\x12\x1c\n" +
@@ -641,7 +650,8 @@ const file_flows_flowpb_flow_proto_rawDesc = "" +
 	"\x06ending\x18\t \x01(\rR\x06ending\x12\x1d\n" +
 	"\n" +
 	"lost_total\x18\n" +
-	" \x01(\x04R\tlostTotal\x12\x16\n" +
+	" \x01(\x04R\tlostTotal\x12&\n" +
+	"\x0fresumes_unix_ns\x18\x0f \x01(\x03R\rresumesUnixNs\x12\x16\n" +
 	"\x06packed\x18\v \x01(\fR\x06packed\x12,\n" +
 	"\x06pieces\x18\f \x03(\v2\x14.varve.flow.v1.PieceR\x06pieces\x12\x16\n" +
 	"\x06coarse\x18\r \x01(\bR\x06coarse\x12\x16\n" +

@@ -30,9 +30,20 @@ var harmless = map[string]string{
 	"internal/owned: word upgrade":         "the name of upgrade.json",
 	"internal/owned: word jetstream":       "the release writes jetstream.json too",
 
+	"unknown file: flows/N.summary":                            "the release never opens summaries",
+	"flows: proto varve.flow.v1.Block.ending":                  skipped,
+	"flows: proto varve.flow.v1.Block.lost_total":              skipped,
+	"flows: proto varve.flow.v1.Block.resumes_unix_ns":         skipped,
+	"flows: proto varve.flow.v1.Flow.context":                  skipped,
+	"flows: proto varve.flow.v1.Flow.dns_names":                skipped,
+	"archive flows: proto varve.flow.v1.Block.ending":          skipped,
+	"archive flows: proto varve.flow.v1.Block.resumes_unix_ns": skipped,
+
 	"internal/owned: word flow-copies": "the release never opens the copies, and a voter fetches what it has missed",
 	"flow copies: path " + flowCopy:    "the same",
 }
+
+const skipped = "the release skips the field, and a block without it counts as one of the release"
 
 // store is a kind of file.
 type store struct {

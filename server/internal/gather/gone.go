@@ -21,6 +21,8 @@ type doubt struct {
 	start, end moment
 	// hostEnd is the last moment at which a policy for the node itself counts.
 	hostEnd moment
+	// onlyNew says that only a new endpoint counts. It proves that the agent ran again after the end of its copy.
+	onlyNew bool
 }
 
 // markGone decides which gaps hide flows (ADR 131). askedNS is when the question began, and former has the nodes that
@@ -28,6 +30,12 @@ type doubt struct {
 func (s *Nodes) markGone(ctx context.Context, c *varvev1.Coverage, askedNS int64, former map[string]int64) error {
 	var doubts []doubt
 	var moments []moment
+	add := func(d doubt) {
+		if d.start.ns <= d.end.ns {
+			doubts = append(doubts, d)
+			moments = append(moments, d.start, d.end, d.hostEnd)
+		}
+	}
 	for _, n := range c.Nodes {
 		_, left := former[n.Node]
 		for _, g := range n.Gaps {
@@ -38,9 +46,10 @@ func (s *Nodes) markGone(ctx context.Context, c *varvev1.Coverage, askedNS int64
 				continue
 			}
 			d := doubtAbout(n, g)
-			if d.start.ns <= d.end.ns {
-				doubts = append(doubts, d)
-				moments = append(moments, d.start, d.end, d.hostEnd)
+			add(d)
+			if left && g.Stopped && g.FromUnixNs >= n.SummariesUntilUnixNs {
+				d.start.ns, d.onlyNew = g.FromUnixNs, true
+				add(d)
 			}
 		}
 	}
@@ -48,8 +57,8 @@ func (s *Nodes) markGone(ctx context.Context, c *varvev1.Coverage, askedNS int64
 	for _, d := range doubts {
 		start := at[d.start] // if the log lacks it, all endpoints that the node ever had count
 		end, known := at[d.end]
-		hadEndpoints := start.hasEndpoints || end.created != start.created
-		d.gap.Gone = !known || hadEndpoints || start.hostPolicy || at[d.hostEnd].hostPolicy
+		hadTraffic := start.hasEndpoints || start.hostPolicy || at[d.hostEnd].hostPolicy
+		d.gap.Gone = d.gap.Gone || !known || end.created != start.created || hadTraffic && !d.onlyNew
 		c.FlowsGone = c.FlowsGone || d.gap.Gone
 	}
 	return ctx.Err()

@@ -90,6 +90,8 @@ func TestWhichGapsHideFlows(t *testing.T) {
 		"crash with a host policy":        {from: 410, to: 411, gone: true},
 		"first start with a host policy":  {from: 0, to: 501, second: true, first: true},
 		"deleted with a host policy":      {from: 0, to: 550, second: true, first: true, gone: true},
+		"removed after a stop":            {from: 210, to: 215, left: true, stopped: true},
+		"ran again after its last copy":   {from: 198, to: 205, left: true, stopped: true, gone: true},
 		"the future":                      {from: now, to: now + 60},
 		"not yet in the archive":          {from: now - 1, to: now, fromFiles: true},
 		"long missing in the archive":     {from: now - 60, to: now, fromFiles: true, gone: true},

@@ -57,7 +57,7 @@ func Connections(ctx context.Context, a *audit.Auditor, q audit.NodeQuestion, vi
 	n := &node{
 		answer:      new(varvev1.SuggestNodeResponse),
 		view:        view,
-		lacks:       &varvev1.FlowGap{FromUnixNs: q.FromNS, ToUnixNs: q.ToNS},
+		lacks:       &varvev1.FlowGap{FromUnixNs: q.ToNS, ToUnixNs: q.FromNS},
 		adopted:     map[netip.Addr]uint32{},
 		parties:     map[end]uint32{},
 		connections: map[connection]*varvev1.SeenConnection{},
@@ -68,8 +68,11 @@ func Connections(ctx context.Context, a *audit.Auditor, q audit.NodeQuestion, vi
 		}
 	}
 	delete(n.adopted, netip.Addr{})
-	q.Record, q.Open = usefulFlows{q.Record, namespace, n.lacks}, usefulOpen(q.Open, view, q.Node, namespace)
+	q.Record, q.Open = usefulFlows{q.Record, namespace, n.lacks, q.FromNS}, usefulOpen(q.Open, view, q.Node, namespace)
 	err := a.Connections(ctx, q, n.add)
+	if len(n.connections) >= maxConnections {
+		n.lacks.FromUnixNs, n.lacks.ToUnixNs = q.FromNS, q.ToNS
+	}
 	if n.lacks.Overflowed > 0 {
 		n.answer.Coverage = &varvev1.NodeCoverage{Gaps: []*varvev1.FlowGap{n.lacks}}
 	}
@@ -81,6 +84,7 @@ type usefulFlows struct {
 	record    audit.Recording
 	namespace string
 	lacks     *varvev1.FlowGap
+	fromNS    int64 // of the period; DNS queries are also read before it
 }
 
 // needsSeveralRules reports whether the rule for the example of a summary's row may not allow all its connections.
@@ -113,7 +117,9 @@ func (u usefulFlows) Read(ctx context.Context, fromNS, toNS int64, flow func(*fl
 				return err
 			}
 		}
-		if needsSeveralRules(f) && toNS == u.lacks.ToUnixNs { // not while the time before the period is read
+		if needsSeveralRules(f) && fromNS >= u.fromNS {
+			u.lacks.FromUnixNs = max(fromNS, min(u.lacks.FromUnixNs, f.FirstNS))
+			u.lacks.ToUnixNs = min(toNS, max(u.lacks.ToUnixNs, f.LastNS))
 			u.lacks.Overflowed += f.Count - 1
 		}
 		// A request stands for its connection, which may be older than the period.

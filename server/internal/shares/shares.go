@@ -7,6 +7,7 @@ package shares
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -52,6 +53,9 @@ func groupProto(g *audit.ReplayGroup, names *traffic.Names) *varvev1.AuditReplay
 	if g.Flows > 0 {
 		from, to := names.At(g.LastNS).Ends(&g.First)
 		out.Port, out.MapFrom, out.MapTo = audit.Port{Protocol: g.Protocol, Number: g.Port}.String(), from.Name, to.Name
+	}
+	if g.LastPort != 0 {
+		out.Port = strings.Replace(out.Port, fmt.Sprint(g.Port, "/"), fmt.Sprint(g.Port, "-", g.LastPort, "/"), 1)
 	}
 	return out
 }
