@@ -151,7 +151,7 @@ func (n node) archivesFlows() bool { return n.Archive != "" && n.ArchiveFlowsMax
 func (n node) keepFlows(o *observers, recorded <-chan struct{}) {
 	maxAge := flows.SummaryAge(cmp.Or(n.FlowStoreMaxAge, flows.DefaultMaxAge))
 	if n.archivesFlows() {
-		maxAge = archive.FlowsAge(n.ArchiveFlowsMaxAge)
+		maxAge = n.ArchiveFlowsMaxAge
 	}
 	o.archivedFlows = flowarchive.New(flowarchive.Config{
 		Node:      n.Node,

@@ -164,7 +164,7 @@ archive: # a copy of the log that outlives all nodes; see docs/log/archive.md
   secretName: "" # a Secret with the voters' variables for AWS: AWS_REGION, AWS_ACCESS_KEY_ID, AWS_ENDPOINT_URL, ...
   claimName: "" # for a folder: a ReadWriteMany claim to mount at url, instead of the nodes' folder; agents cannot start without it
   interval: 10s # how often new events are copied; at most 10s
-  flowsMaxAge: 720h # how long summaries of flows are kept; the default stands for 35 days; 0s: no flows are archived
+  flowsMaxAge: 720h # how long summaries of flows are kept; 0s: no flows are archived
 jetstream: # send each event to a stream of your NATS JetStream; see docs/log/jetstream.md
   url: "" # nats://HOST:4222 or tls://HOST:4222; separate several with commas
   secretName: "" # a Secret with some of the keys user, password, token, nats.creds, nkey, ca.crt, tls.crt and tls.key

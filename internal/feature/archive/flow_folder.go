@@ -18,7 +18,7 @@ import (
 )
 
 const (
-	// DefaultFlowsMaxAge is the default of --archive-flows-max-age; see [FlowsAge].
+	// DefaultFlowsMaxAge is how long archived flows are kept.
 	DefaultFlowsMaxAge = 30 * day
 	// maxNodeBytes limits the archived flows of one node. The oldest ones are deleted first.
 	maxNodeBytes = 256 << 20
@@ -29,14 +29,6 @@ const (
 	// sweepEvery is how often the leader tidies the folders of all nodes, also of those that send nothing.
 	sweepEvery = time.Hour
 )
-
-// FlowsAge returns how long an archive keeps flows. With the default setting, it keeps them as long as a node does.
-func FlowsAge(setting time.Duration) time.Duration {
-	if setting == DefaultFlowsMaxAge {
-		return flows.DefaultSummaryAge
-	}
-	return setting
-}
 
 // FlowFolder is the part of an archive that has the flows. It is safe for concurrent use, also by several voters.
 // Readers set no field.

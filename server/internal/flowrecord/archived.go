@@ -32,7 +32,9 @@ func (rs *Records) Archived(ctx context.Context, node string, untilNS int64, per
 		Coverage: &varvev1.NodeCoverage{Node: node, RecordedFromUnixNs: span.FromNS, Archived: span.FromNS != 0, ReportsStops: true},
 	}
 	r.Coverage.Copied = r.Coverage.Archived && archive.AreCopies(rs.ArchivedFlows)
-	r.Coverage.SummariesUntilUnixNs = min(span.ToNS, r.ToNS)
+	if span.FromNS < r.ToNS {
+		r.Coverage.SummariesUntilUnixNs = min(span.ToNS, r.ToNS)
+	}
 	if r.FromNS == 0 && rs.Flows != nil {
 		beginsNS, _ := rs.Begins()
 		r.FromNS = max(beginsNS, rs.Now().Add(-flows.DefaultSummaryAge).UnixNano()) // older copies have expired

@@ -165,7 +165,7 @@ func flowStore(out *output.Printer, f *varvev1.FlowStoreStatus) string {
 		text = fmt.Sprintf("recorded for %s, %s", human.Duration(time.Duration(f.ToUnixNs-f.FromUnixNs)), size)
 	}
 	if n := f.Lost + f.Overflowed; n > 0 {
-		text += out.Colors.Warn.Sprintf(", %s missing", human.Plural(int(n), "event"))
+		text += out.Colors.Warn.Sprintf(", %s missing in the details", human.Plural(int(n), "event"))
 	}
 	if f.Error != "" {
 		text += "; " + out.Colors.Bad.Sprint("not recording: "+f.Error)
