@@ -51,6 +51,8 @@ type Config struct {
 	ArchiveInterval time.Duration
 	// ArchiveFlowsMaxAge is how long Archive keeps summaries of flows; 0: it gets none.
 	ArchiveFlowsMaxAge time.Duration
+	// ArchiveParquet makes the leader keep events and flows in Archive also as Parquet tables.
+	ArchiveParquet bool
 	// JetStream has the URLs of NATS servers to which the leader sends each event, separated by commas; empty: none.
 	JetStream string
 	// JetStreamCredentials is a folder with the files for authentication and TLS at those servers; empty: none.
@@ -436,6 +438,7 @@ func (c *Config) check() error {
 		err := archive.Check(c.Archive)
 		refuse(err != nil, "archive: %w", err)
 	}
+	refuse(c.ArchiveParquet && c.Archive == "", "archive-parquet: it has no effect; also give archive, such as s3://BUCKET/PREFIX")
 	refuse(c.ArchiveFlowsMaxAge < 0, "archive-flows-max-age: %s; give a time such as 720h, or 0 to archive no flows", c.ArchiveFlowsMaxAge)
 	refuse(c.ArchiveInterval < 100*time.Millisecond || c.ArchiveInterval > archive.DefaultInterval, "archive-interval: %s; give 100ms to %s", c.ArchiveInterval, archive.DefaultInterval)
 	if c.PrometheusServeAddr != "" {

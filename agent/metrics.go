@@ -72,7 +72,7 @@ func (n node) sources(e *enforcer, o *observers, c *membership, api *server.Serv
 		s.ArchiveBehind = o.archive.Behind
 	}
 	if n.Archive != "" {
-		s.AboutOthers = append(s.AboutOthers, checkArchive)
+		s.AboutOthers = append(s.AboutOthers, checkArchive, checkParquet)
 	}
 	if o.feed != nil {
 		s.JetStreamBehind, s.AboutOthers = o.feed.Behind, append(s.AboutOthers, jetstream.CheckName)

@@ -109,6 +109,9 @@ func (n node) openFlows(kernel *dataplane.Dataplane, recorded chan<- struct{}) (
 // checkArchive is the name of the archive's check.
 const checkArchive = "archive"
 
+// checkParquet is the name of the check of the archive's Parquet tables.
+const checkParquet = "parquet"
+
 // openArchive adds the parts with which a voter copies the log to the archive while it leads, and each node its flows.
 func (n node) openArchive(o *observers, recorded <-chan struct{}) error {
 	if n.Archive == "" {
@@ -142,6 +145,11 @@ func (n node) openArchive(o *observers, recorded <-chan struct{}) error {
 		check = o.archivedFlows.After(check)
 	}
 	n.parts.Add(part.Status(checkArchive, check))
+	if n.ArchiveParquet && n.votes {
+		tables := archive.NewTableWriter(o.archive, o.archivedFlows.Folder())
+		n.parts.Go(tables.Run)
+		n.parts.Add(part.Status(checkParquet, tables.Check))
+	}
 	return nil
 }
 

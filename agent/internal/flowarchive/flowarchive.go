@@ -106,6 +106,9 @@ func (p *Part) Run(ctx context.Context) error {
 	return nil
 }
 
+// Folder returns the flows in the archive. It is nil on a worker, and if the archive gets no flows.
+func (p *Part) Folder() *archive.FlowFolder { return p.folder }
+
 // ArchivedFrom returns when the archived flows with this node's name begin, or 0.
 func (p *Part) ArchivedFrom() int64 {
 	if p.sender == nil {

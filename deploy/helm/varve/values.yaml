@@ -165,6 +165,7 @@ archive: # a copy of the log that outlives all nodes; see docs/log/archive.md
   claimName: "" # for a folder: a ReadWriteMany claim to mount at url, instead of the nodes' folder; agents cannot start without it
   interval: 10s # how often new events are copied; at most 10s
   flowsMaxAge: 720h # how long summaries of flows are kept; 0s: no flows are archived
+  parquet: false # also keep events and flows as Parquet tables, for SQL engines
 jetstream: # send each event to a stream of your NATS JetStream; see docs/log/jetstream.md
   url: "" # nats://HOST:4222 or tls://HOST:4222; separate several with commas
   secretName: "" # a Secret with some of the keys user, password, token, nats.creds, nkey, ca.crt, tls.crt and tls.key

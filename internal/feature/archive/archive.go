@@ -41,6 +41,8 @@ type store interface {
 	get(ctx context.Context, key string) ([]byte, error)
 	// put and remove return a deniedError if the store does not allow the change.
 	put(ctx context.Context, key string, data []byte) error
+	// putNew is like put, but fails if the object exists. Some servers cannot tell.
+	putNew(ctx context.Context, key string, data []byte) error
 	// remove also succeeds if there is no such object.
 	remove(ctx context.Context, key string) error
 }

@@ -25,4 +25,9 @@
 // nanoseconds, the number of flows, the size and the CRC32C. The content is a file of package flows, compressed with zstd.
 //
 //	varve-flows-1/NODE/FROM-TO-FLOWS-SIZE-CRC.flows
+//
+// A [TableWriter] converts both to Parquet (docs/adr/0132-a-plan-comes-before-its-tables.md).
+//
+//	varve-batches-1/BATCH.plan, BATCH.done
+//	varve-tables-1/TABLE/cluster=NAME/day=DATE/varve-batch-BATCH-PART-N.parquet
 package archive

@@ -44,6 +44,7 @@ type FlowFolder struct {
 	log     *Archive // with root
 	now     func() time.Time
 	remover remover
+	tables  *TableWriter // nil: there are no Parquet tables
 
 	mu   sync.Mutex
 	ends map[string]flowEnds // by node
@@ -195,7 +196,7 @@ func (f *FlowFolder) tidy(ctx context.Context, node string, used, unused []flowO
 			return err
 		}
 	}
-	if parts := flowsToMerge(used[keep:], f.now()); parts != nil && !f.remover.deniedSince(f.now().Add(-keptFor)) {
+	if parts := f.tables.mergeable(node, used[keep:], f.now()); parts != nil && !f.remover.deniedSince(f.now().Add(-keptFor)) {
 		return f.merge(ctx, node, parts)
 	}
 	return nil

@@ -96,7 +96,9 @@ func (f folder) get(ctx context.Context, key string) ([]byte, error) {
 
 func (f folder) put(ctx context.Context, key string, data []byte) error {
 	_, err := in(ctx, f, func() (any, error) {
-		for _, dir := range []string{f.path(""), filepath.Dir(f.path(key))} {
+		dir := f.dir // it must exist: it may be on a share that is not mounted
+		for name := range strings.SplitSeq(filepath.Join(f.root, filepath.Dir(key)), "/") {
+			dir = filepath.Join(dir, name)
 			err := os.Mkdir(dir, 0o750)
 			if err == nil {
 				err = durable.SyncDir(filepath.Dir(dir))

@@ -90,26 +90,27 @@ func (s *s3Store) put(ctx context.Context, key string, data []byte) error {
 	if err != nil {
 		return err
 	}
-	sum := md5.Sum(data)
-	send := func(conditional bool) error {
-		request := &s3.PutObjectInput{
-			Bucket: &s.name, Key: new(s.prefix(c) + key), Body: bytes.NewReader(data), ContentMD5: new(base64.StdEncoding.EncodeToString(sum[:])),
-		}
-		if conditional {
-			request.IfNoneMatch = new("*")
-		}
-		_, err := c.PutObject(ctx, request)
-		return err
-	}
 	// A bucket policy forbids overwrites by denying each PUT without If-None-Match. Other servers refuse that header.
 	conditional := s.conditional.Load()
-	if err = send(conditional); !conditional && errorCode(err) == "AccessDenied" {
-		if again := send(true); again == nil || errorCode(again) == "PreconditionFailed" {
+	if err = s.send(ctx, c, key, data, conditional); !conditional && errorCode(err) == "AccessDenied" {
+		if again := s.send(ctx, c, key, data, true); again == nil || errorCode(again) == "PreconditionFailed" {
 			s.conditional.Store(true)
 			err = again
 		}
 	}
 	return writeError(err)
+}
+
+func (s *s3Store) send(ctx context.Context, c *connection, key string, data []byte, conditional bool) error {
+	sum := md5.Sum(data)
+	request := &s3.PutObjectInput{
+		Bucket: &s.name, Key: new(s.prefix(c) + key), Body: bytes.NewReader(data), ContentMD5: new(base64.StdEncoding.EncodeToString(sum[:])),
+	}
+	if conditional {
+		request.IfNoneMatch = new("*")
+	}
+	_, err := c.PutObject(ctx, request)
+	return err
 }
 
 func errorCode(err error) string {

@@ -175,3 +175,29 @@ func TestRoundsStayCheapWithoutMerges(t *testing.T) {
 		t.Errorf("a start takes %d requests", gets)
 	}
 }
+
+func TestTablesInProtectedBuckets(t *testing.T) {
+	useEndpoint(t)
+	for name, rules := range protectedBuckets {
+		t.Run(name, func(t *testing.T) {
+			newTableKit(t, onMock(t, "s3://audit/prod", &tests3.Mock{Bucket: "audit", Rules: rules}, false)).lateNode()
+		})
+	}
+}
+
+// The server ignores If-None-Match, so the slower leader replaces the other's plan by one with fewer rows.
+func TestTablesAgreeOnAReplacedPlan(t *testing.T) {
+	useEndpoint(t)
+	k := newTableKit(t, onMock(t, "s3://audit/prod", &tests3.Mock{Bucket: "audit", Rules: tests3.Rules{Google: true}}, false))
+	fast := k.leader(nil)
+	slow := k.leader(func(string) error {
+		k.clock = k.clock.Add(time.Second)
+		k.send(fast, "n1", 0, 20)
+		return fast.round(t.Context())
+	})
+	must(t, slow.round(t.Context()))
+	must(t, k.work(fast))
+	k.nextHour()
+	must(t, k.work(k.leader(nil)))
+	k.wantEachRowOnce()
+}

@@ -226,6 +226,7 @@ func (f *Agent) recordFlags(cmd *cobra.Command, cfg *agent.Config) {
 		"how often the leader copies new events to the archive")
 	flags.Var(cmdline.Duration(&cfg.ArchiveFlowsMaxAge, archive.DefaultFlowsMaxAge), "archive-flows-max-age",
 		"how long the archive keeps summaries of each node's flows; 0: the voters keep them instead")
+	flags.BoolVar(&cfg.ArchiveParquet, "archive-parquet", false, "also keep events and flows in the archive as Parquet tables, for SQL engines")
 	flags.StringVar(&cfg.JetStream, "jetstream", "", "send each event to a JetStream stream at these NATS servers: nats://HOST:PORT or tls://HOST:PORT, separated by commas")
 	flags.StringVar(&cfg.JetStreamCredentials, "jetstream-credentials", "", "with --jetstream: folder with credentials for the NATS servers: user and password, token, nats.creds or nkey; ca.crt, tls.crt and tls.key")
 	flags.StringVar(&cfg.JetStreamSubject, "jetstream-subject", "", "with --jetstream: NATS subject of the events, to which their kind is added (default varve.CLUSTER)")

@@ -27,7 +27,7 @@
     cni.chainingMode: none
     flannel.masterDevice: ""
 - {values: [ipMasqAgent.config], needs: {ipMasqAgent.enabled: true}}
-- {values: [archive.interval, archive.flowsMaxAge], needs: {archive.url: ...}}
+- {values: [archive.interval, archive.flowsMaxAge, archive.parquet], needs: {archive.url: ...}}
 - {values: [archive.claimName], needs: {archive.url: /...}}
 - {values: [jetstream.secretName, jetstream.subject], needs: {jetstream.url: ...}}
 - {values: [hubble.record], needs: {hubble.enabled: true}}

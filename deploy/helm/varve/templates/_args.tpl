@@ -127,6 +127,7 @@ agent
 {{- include "varve.changedFlags" (list . (dict
   "archive-flows-max-age" "archive.flowsMaxAge"
   "archive-interval" "archive.interval"
+  "archive-parquet" "archive.parquet"
   "bgp-secrets-namespace" "bgpControlPlane.secretsNamespace.name"
   "bpf-ct-global-any-max" "bpf.ctAnyMax"
   "bpf-ct-global-tcp-max" "bpf.ctTcpMax"

@@ -88,6 +88,7 @@
     archive.claimName: [shared, "claimName: shared"]
     archive.interval: [1s, --archive-interval=1s]
     archive.flowsMaxAge: [24h, --archive-flows-max-age=24h]
+    archive.parquet: [true, --archive-parquet=true]
     jetstream.url: ["nats://a:4222,nats://b:4222", "--jetstream=nats://a:4222,nats://b:4222"]
     jetstream.secretName: [nats-user, --k8s-jetstream-secret=nats-user]
     jetstream.subject: [audit.prod, --jetstream-subject=audit.prod]
