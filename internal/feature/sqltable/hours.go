@@ -29,7 +29,9 @@ type hourKey struct {
 // Add adds a flow. Flows should come in the order of time.
 func (h *Hours) Add(f *flows.Flow) error {
 	row := flowRow(h.Node, f)
-	if h.bytes > maxHourBytes || len(h.rows) > 0 && row.Hour > h.rows[0].Hour {
+	// Small hours are emitted together, since each message of the API is a whole file.
+	isNewHour := len(h.rows) > 0 && row.Hour > h.rows[len(h.rows)-1].Hour
+	if h.bytes > maxHourBytes || isNewHour && h.bytes > maxHourBytes/2 {
 		if err := h.Flush(); err != nil {
 			return err
 		}

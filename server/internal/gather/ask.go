@@ -42,6 +42,8 @@ type Answer interface {
 type Question[T Answer] struct {
 	Period   *varvev1.FlowPeriod // from [flowrecord.Records.Period]
 	ThisNode bool                // ask no other node
+	// Streams says that Local holds little memory, but waits for the client. So it takes no turn from other questions.
+	Streams bool
 	// Local answers from a record that this process reads. The answer must have the record's coverage, and is
 	// nil after an error.
 	Local func(context.Context, *flowrecord.Record) (T, error)
@@ -68,6 +70,9 @@ func Ask[T Answer](ctx context.Context, s *Nodes, q Question[T]) (*varvev1.Cover
 		}
 		reading <- struct{}{}
 		defer func() { <-reading }()
+		if q.Streams {
+			return q.Local(ctx, record)
+		}
 		done, err := flowrecord.AwaitTurn(ctx)
 		if err != nil {
 			return none, err

@@ -34,11 +34,12 @@ func (s *Service) ReadFlowRows(ctx context.Context, req *connect.Request[varvev1
 	end := &varvev1.FlowRows{Cluster: s.Cluster, Periods: map[string]*varvev1.FlowPeriod{}}
 	r := newRelay(period, stream.Send)
 	end.Coverage, err = gather.Ask(ctx, s.AllNodes, gather.Question[*varvev1.NodeFlowRows]{
-		Period: period,
-		Local:  r.local,
-		Remote: r.remote,
-		Show:   r.progress,
-		Take:   func(node string, answer *varvev1.NodeFlowRows) { end.Periods[node] = answer.Period },
+		Period:  period,
+		Streams: true,
+		Local:   r.local,
+		Remote:  r.remote,
+		Show:    r.progress,
+		Take:    func(node string, answer *varvev1.NodeFlowRows) { end.Periods[node] = answer.Period },
 	})
 	if connect.CodeOf(err) == connect.CodeFailedPrecondition && s.Records.Flows == nil {
 		end.Coverage, err = s.withoutRecord(ctx, period, apierr.As(err).Message())
@@ -77,11 +78,6 @@ func (s *Service) ReadNodeFlowRows(ctx context.Context, req *connect.Request[var
 	if err != nil {
 		return err
 	}
-	done, err := flowrecord.AwaitTurn(ctx)
-	if err != nil {
-		return err
-	}
-	defer done()
 	end, err := sendRows(ctx, record, func(file []byte) error { return stream.Send(&varvev1.NodeFlowRows{Parquet: file}) })
 	if err != nil {
 		return apierr.FromStream(err)
