@@ -51,6 +51,7 @@ func TestS3(t *testing.T) {
 		t.Setenv(name, value)
 	}
 	t.Setenv("AWS_MAX_ATTEMPTS", "2")
+	newTableKit(t, open(t, "s3://"+tests3.Bucket+"/tables")).lateNode()
 	set := func(f func(http.ResponseWriter, *http.Request) bool) { fault.Store(&f) }
 	refuse := func(method string, status int, code string, times int64) {
 		var left atomic.Int64
