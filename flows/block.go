@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"unicode/utf8"
 
 	"github.com/klauspost/compress/zstd"
 	"google.golang.org/protobuf/encoding/protowire"
@@ -137,7 +138,12 @@ func (b *block) flowsProto() *flowpb.Block {
 		}
 		pb.Flows = append(pb.Flows, out)
 	}
-	pb.Strings = strings.all
+	for _, text := range strings.all {
+		if !utf8.ValidString(text) { // protobuf would refuse the whole block
+			text = string([]rune(text))
+		}
+		pb.Strings = append(pb.Strings, text)
+	}
 	for _, a := range addrs.all {
 		pb.Addresses = append(pb.Addresses, a.AsSlice())
 	}

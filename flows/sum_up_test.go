@@ -287,3 +287,16 @@ func TestAStopDoesNotHideALaterLoss(t *testing.T) {
 		}
 	}
 }
+
+func TestInvalidTextCostsNoBlock(t *testing.T) {
+	t.Parallel()
+	s := openStore(t, t.TempDir(), &clock{hour}, summing(0))
+	f := s.call("web", 1)
+	f.Request = Request{Protocol: "http/1.1", Path: "/\xff"}
+	s.Observe(f, 0)
+	s.pass(time.Minute)
+	s.write(false)
+	if got, gaps := s.totals(hour, true); got["shop/web"] != 1 || gaps != nil {
+		t.Errorf("%v, %v", got, gaps)
+	}
+}
