@@ -120,13 +120,15 @@ func (w *window) finish(ctx context.Context, snap snapshot, after piece, sinceNS
 }
 
 // eachBlock calls fn for the blocks after a piece, with their places, and does not load them. It skips the files
-// outside a period. It describes a damaged file in damage, and continues with the next one.
+// outside a period, but for the next one, which says why the period may end in a gap.
+// It describes a damaged file in damage, and continues with the next one.
 func eachBlock(ctx context.Context, all []segment, after piece, fromNS, toNS int64, damage *string, fn func(*block, piece) error) error {
 	// If an older release has trimmed the file of the piece, its blocks are in a later one.
 	renamed := after.endNS != 0 && !slices.ContainsFunc(all, func(seg segment) bool { return seg.name == after.segment })
 	for i := range all {
 		seg := &all[i]
-		if seg.name < after.segment || !seg.overlaps(fromNS, toNS) {
+		next := i > 0 && all[i-1].fromNS <= toNS && seg.fromNS > toNS
+		if seg.name < after.segment || !seg.overlaps(fromNS, toNS) && !next {
 			continue
 		}
 		at := piece{segment: seg.name, to: headerSize}
@@ -143,10 +145,14 @@ func eachBlock(ctx context.Context, all []segment, after piece, fromNS, toNS int
 			}
 			return fn(b, at)
 		})
-		if problem, ok := errors.AsType[*problemError](err); ok {
+		problem, damaged := errors.AsType[*problemError](err)
+		if damaged && next {
+			continue
+		}
+		if damaged {
 			*damage, err = seg.path+": "+problem.Error(), nil
 		}
-		if seg.damage != "" {
+		if seg.damage != "" && !next {
 			*damage = seg.path + ": " + seg.damage
 		}
 		// The file may have been deleted in the meantime.
@@ -170,14 +176,19 @@ type window struct {
 	seenTo       int64 // everything before it has been reported
 	damage       string
 	previous     *block // the last one, without its flows; nil: there was none
+	endsStopped  *bool  // what the block after the period says of the last gap; nil: there was none
 	flow         func(*Flow) error
 	gap          func(Gap) error
 }
 
 func (w *window) block(b *block) error {
 	if b.fromNS > w.toNS {
+		if w.endsStopped == nil {
+			w.endsStopped = new(w.restartsWith(b))
+		}
 		return nil
 	}
+	w.endsStopped = nil
 	stopped := w.restartsWith(b)
 	w.previous = &block{toNS: b.toNS, ending: b.ending}
 	if b.toNS < w.fromNS {
@@ -231,7 +242,11 @@ func (w *window) restartsWith(next *block) bool {
 // end reports a gap if the blocks end before the period does. A read-only record seems to end where its damage begins.
 func (w *window) end() error {
 	if w.seenTo < w.toNS || w.seenTo == w.toNS && w.damage != "" {
-		return w.gap(Gap{FromNS: w.seenTo, ToNS: w.toNS, Damaged: w.damage, Stopped: w.stopped()})
+		stopped := w.stopped()
+		if w.endsStopped != nil {
+			stopped = *w.endsStopped
+		}
+		return w.gap(Gap{FromNS: w.seenTo, ToNS: w.toNS, Damaged: w.damage, Stopped: stopped})
 	}
 	return nil
 }

@@ -285,6 +285,10 @@ func TestAStopDoesNotHideALaterLoss(t *testing.T) {
 		if !slices.ContainsFunc(gaps, func(g Gap) bool { return !g.Stopped }) {
 			t.Errorf("%s: %+v", name, gaps)
 		}
+		c.ns = hour + 12*second + 1
+		if _, gaps := s.totals(hour+second, false); gaps[len(gaps)-1].Stopped {
+			t.Errorf("%s, in a period that ends in the gap: %+v", name, gaps)
+		}
 	}
 }
 
