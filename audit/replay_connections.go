@@ -113,7 +113,8 @@ func (r *replayRun) describe(f *flowCount, withNames bool) error {
 		for _, server := range servers {
 			c.DstNames = appendOnce(c.DstNames, l.Name)
 			query := *f
-			query.dst, query.protocol, query.port, query.atServer = r.parties.of(server.end), server.protocol, server.port, false
+			query.dst, query.atServer = r.parties.of(server.end), false
+			query.protocol, query.port = server.protocol, server.port
 			if err := r.describe(&query, false); err != nil {
 				return err
 			}

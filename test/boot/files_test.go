@@ -63,7 +63,7 @@ func cutInHalf(path string) error {
 	return os.Truncate(path, int64(len(strings.TrimRight(string(content), "\x00"))/2))
 }
 
-var number = regexp.MustCompile(`\d{20}|\d+-\d+-\d+`)
+var number = regexp.MustCompile(`\d{20}(-\w+){4}|\d{20}|\d+-\d+-\d+`)
 
 // pathsByKind returns the files in a directory, the oldest of each kind first.
 func pathsByKind(t *testing.T, dir string) map[string][]string {
@@ -105,7 +105,7 @@ func (s *site) listFiles(t *testing.T) (files []file) {
 
 // awaitFile appends events until the node has a file.
 func (s *site) awaitFile(t *testing.T, f file) {
-	if f.kind == "heads" || f.kind == "flows/N.flows" {
+	if f.kind == "heads" || strings.HasPrefix(f.kind, "flows/") {
 		return // an agent writes them when it stops
 	}
 	s.await(t, f.kind, func(ctx context.Context) error {

@@ -85,6 +85,7 @@ func (w *world) wantUpgradeNeeded(m *testcluster.Machine, where, old string, fol
 	after := w.files(folders...)
 	all := maps.Clone(before)
 	maps.Copy(all, after)
+	delete(all, "n1/state/log/snapshots/permTest") // an empty file, with which Raft tests that it can write
 	for path := range all {
 		was, existed := before[path]
 		is, exists := after[path]
