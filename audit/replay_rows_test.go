@@ -226,7 +226,7 @@ type rowsOutcome struct {
 	undecided map[string][]string
 }
 
-func (n *busyNode) replay(a Auditor, all []flows.Flow, what PolicyOverride) rowsOutcome {
+func (n *busyNode) replay(a *Auditor, all []flows.Flow, what PolicyOverride) rowsOutcome {
 	a.Past = n
 	got, err := a.ReplayNode(n.t.Context(), NodeQuestion{Record: &recording{flows: all}, ToNS: n.now, Node: "one", Override: what})
 	if err != nil {
@@ -264,7 +264,7 @@ func TestSummariesGiveTheReplayOfDetails(t *testing.T) {
 		for range 12 {
 			manifest := drawRowPolicy(n.random)
 			what := PolicyOverride{Set: parse(t, manifest)}
-			want, got := n.replay(Auditor{}, n.details, what), n.replay(Auditor{}, rows, what)
+			want, got := n.replay(&Auditor{}, n.details, what), n.replay(&Auditor{}, rows, what)
 			for pair, missing := range got.undecided {
 				delete(want.changes, pair)
 				delete(got.changes, pair)
@@ -293,7 +293,7 @@ func TestReplayInPartsEqualsOneReplay(t *testing.T) {
 		n.live()
 		for range 4 {
 			what := PolicyOverride{Set: parse(t, drawRowPolicy(n.random))}
-			want, got := n.replay(Auditor{}, n.details, what), n.replay(Auditor{partBytes: 40_000}, n.details, what)
+			want, got := n.replay(&Auditor{}, n.details, what), n.replay(&Auditor{partBytes: 40_000}, n.details, what)
 			changes += len(want.changes)
 			if diff := cmp.Diff(want.changes, got.changes); diff != "" || got.events != want.events {
 				t.Errorf("seed %d, %d of %d events:\n%s", seed, got.events, want.events, diff)
