@@ -155,12 +155,16 @@ func OpenReadOnly(dir string) (*Store, error) {
 	return s, nil
 }
 
-// Damage names each damaged file of the record, and what is wrong with it.
+// Damage names each damaged file of the record, and what is wrong with it. It verifies checksums, and decodes no flows.
 func (s *Store) Damage() (all []string) {
-	s.load()
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for _, seg := range slices.Concat(s.segments, s.summaries.segments) {
+	snap := s.snapshot()
+	for _, seg := range slices.Concat(snap.segments, snap.summaries) {
+		if !seg.scanned {
+			err := seg.scan(false, nil)
+			if err != nil && !errors.Is(err, os.ErrNotExist) {
+				seg.damage = err.Error()
+			}
+		}
 		if seg.damage != "" {
 			all = append(all, seg.path+": "+seg.damage)
 		}

@@ -248,6 +248,9 @@ func TestALargeRecordIsLoadedLater(t *testing.T) {
 	}
 	next := openStore(t, dir, c, summing(4*scanAtOnce))
 	round(next)
+	if damage := next.Damage(); damage != nil {
+		t.Error(damage)
+	}
 	if got, gaps := next.totals(hour, false); next.segments[0].scanned || got["shop/web"] != 41_000 || gaps != nil || next.Stats().FromNS != hour {
 		t.Errorf("before: %v, %v, %+v", got, gaps, next.Stats())
 	}

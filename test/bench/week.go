@@ -160,10 +160,10 @@ func (w *week) sumUp(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	damage := store.Damage() // it waits until the record is loaded
+	store.Slots(0, 1, 1) // it waits until the record is loaded
 	stopped, stop := context.WithCancel(ctx)
 	stop()
-	for damage == nil && store.Stats().Err == nil && store.Stats().SummaryToNS < w.end.UnixNano() {
+	for store.Stats().Err == nil && store.Stats().SummaryToNS < w.end.UnixNano() {
 		store.Run(stopped)
 	}
 	files, err := os.ReadDir(store.Dir)
