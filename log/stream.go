@@ -119,22 +119,6 @@ func clusterPolicyStream(prefix string, ref *eventpb.PolicyRef) (streamName, err
 	return newStreamName(prefix, ref.GetName())
 }
 
-func endpointStream(ref *eventpb.EndpointRef) (streamName, error) {
-	return newStreamName("endpoint", ref.GetNamespace(), ref.GetName())
-}
-
-func serviceStream(ref *eventpb.ServiceRef) (streamName, error) {
-	return newStreamName("service", ref.GetNamespace(), ref.GetName())
-}
-
-func backendsStream(ref *eventpb.BackendsRef) (streamName, error) {
-	return newStreamName("backends", ref.GetNamespace(), ref.GetName())
-}
-
-func exportStream(ref *eventpb.ServiceRef) (streamName, error) {
-	return newStreamName("export", ref.GetNamespace(), ref.GetName())
-}
-
 // EdgeKindName returns the name of a kind in streams and commands, or "" for an unknown kind.
 func EdgeKindName(k eventpb.EdgeKind) string {
 	names := [...]string{"", "pool", "l2", "bgp-cluster", "bgp-peer", "bgp-advertisement", "bgp-override"}
@@ -150,10 +134,6 @@ func edgeStream(ref *eventpb.EdgeRef) (streamName, error) {
 		return streamName{}, fmt.Errorf("%w: ref.kind: %v is no known kind of object", ErrInvalid, ref.GetKind())
 	}
 	return newStreamName("edge", kind, ref.GetName())
-}
-
-func dnsStream(ref *eventpb.EndpointRef) (streamName, error) {
-	return newStreamName("dns", ref.GetNamespace(), ref.GetName())
 }
 
 func newStreamName(prefix string, parts ...string) (streamName, error) {

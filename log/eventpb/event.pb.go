@@ -678,7 +678,15 @@ type Event struct {
 	// The field number says what the event is about: 16-31 policies and namespaces, 32-39
 	// endpoints, 40-47 nodes, 48-55 services, 56-63 DNS, 64-71 other clusters, 72-75
 	// encryption, 76-79 groups, 80-87 the edge, 96-103 configuration, 104-111 snapshots,
-	// 112-119 clients.
+	// 112-119 clients. Keep the fields sorted by number.
+	//
+	// `make generate` writes log/kind.pb.go from the comment after each field:
+	//
+	//	role    who may append the event; "any" means admins and nodes
+	//	stream  the name of its stream, or a function of package log that returns it
+	//	owner   the node that the payload names, which must be the event's origin
+	//
+	// {ref.name} stands for that field of the payload, and {} for the payload.
 	//
 	// Types that are valid to be assigned to Payload:
 	//
@@ -1319,211 +1327,211 @@ type isEvent_Payload interface {
 }
 
 type Event_PolicySet struct {
-	PolicySet *PolicySet `protobuf:"bytes,16,opt,name=policy_set,json=policySet,proto3,oneof"`
+	PolicySet *PolicySet `protobuf:"bytes,16,opt,name=policy_set,json=policySet,proto3,oneof"` // role=admin stream=policyStream({ref})
 }
 
 type Event_PolicyDeleted struct {
-	PolicyDeleted *PolicyDeleted `protobuf:"bytes,17,opt,name=policy_deleted,json=policyDeleted,proto3,oneof"`
+	PolicyDeleted *PolicyDeleted `protobuf:"bytes,17,opt,name=policy_deleted,json=policyDeleted,proto3,oneof"` // role=admin stream=policyStream({ref})
 }
 
 type Event_NamespaceSet struct {
-	NamespaceSet *NamespaceSet `protobuf:"bytes,20,opt,name=namespace_set,json=namespaceSet,proto3,oneof"`
+	NamespaceSet *NamespaceSet `protobuf:"bytes,20,opt,name=namespace_set,json=namespaceSet,proto3,oneof"` // role=admin stream=namespace/{name}
 }
 
 type Event_NamespaceDeleted struct {
-	NamespaceDeleted *NamespaceDeleted `protobuf:"bytes,21,opt,name=namespace_deleted,json=namespaceDeleted,proto3,oneof"`
+	NamespaceDeleted *NamespaceDeleted `protobuf:"bytes,21,opt,name=namespace_deleted,json=namespaceDeleted,proto3,oneof"` // role=admin stream=namespace/{name}
 }
 
 type Event_EndpointCreated struct {
-	EndpointCreated *EndpointCreated `protobuf:"bytes,32,opt,name=endpoint_created,json=endpointCreated,proto3,oneof"`
+	EndpointCreated *EndpointCreated `protobuf:"bytes,32,opt,name=endpoint_created,json=endpointCreated,proto3,oneof"` // role=node stream=endpoint/{ref.namespace}/{ref.name} owner={node}
 }
 
 type Event_EndpointUpdated struct {
-	EndpointUpdated *EndpointUpdated `protobuf:"bytes,33,opt,name=endpoint_updated,json=endpointUpdated,proto3,oneof"`
+	EndpointUpdated *EndpointUpdated `protobuf:"bytes,33,opt,name=endpoint_updated,json=endpointUpdated,proto3,oneof"` // role=node stream=endpoint/{ref.namespace}/{ref.name}
 }
 
 type Event_EndpointDeleted struct {
-	EndpointDeleted *EndpointDeleted `protobuf:"bytes,34,opt,name=endpoint_deleted,json=endpointDeleted,proto3,oneof"`
+	EndpointDeleted *EndpointDeleted `protobuf:"bytes,34,opt,name=endpoint_deleted,json=endpointDeleted,proto3,oneof"` // role=node stream=endpoint/{ref.namespace}/{ref.name}
 }
 
 type Event_WorkloadSet struct {
-	WorkloadSet *WorkloadSet `protobuf:"bytes,35,opt,name=workload_set,json=workloadSet,proto3,oneof"`
+	WorkloadSet *WorkloadSet `protobuf:"bytes,35,opt,name=workload_set,json=workloadSet,proto3,oneof"` // role=admin stream=endpoint/{ref.namespace}/{ref.name}
 }
 
 type Event_WorkloadDeleted struct {
-	WorkloadDeleted *WorkloadDeleted `protobuf:"bytes,36,opt,name=workload_deleted,json=workloadDeleted,proto3,oneof"`
+	WorkloadDeleted *WorkloadDeleted `protobuf:"bytes,36,opt,name=workload_deleted,json=workloadDeleted,proto3,oneof"` // role=admin stream=endpoint/{ref.namespace}/{ref.name}
 }
 
 type Event_NodeJoined struct {
-	NodeJoined *NodeJoined `protobuf:"bytes,40,opt,name=node_joined,json=nodeJoined,proto3,oneof"`
+	NodeJoined *NodeJoined `protobuf:"bytes,40,opt,name=node_joined,json=nodeJoined,proto3,oneof"` // role=node stream=node/{name} owner={name}
 }
 
 type Event_NodeUpdated struct {
-	NodeUpdated *NodeUpdated `protobuf:"bytes,41,opt,name=node_updated,json=nodeUpdated,proto3,oneof"`
+	NodeUpdated *NodeUpdated `protobuf:"bytes,41,opt,name=node_updated,json=nodeUpdated,proto3,oneof"` // role=node stream=node/{name} owner={name}
 }
 
 type Event_NodeLeft struct {
-	NodeLeft *NodeLeft `protobuf:"bytes,42,opt,name=node_left,json=nodeLeft,proto3,oneof"`
+	NodeLeft *NodeLeft `protobuf:"bytes,42,opt,name=node_left,json=nodeLeft,proto3,oneof"` // role=any stream=node/{name} owner={name}
 }
 
 type Event_NodeLabelled struct {
-	NodeLabelled *NodeLabelled `protobuf:"bytes,43,opt,name=node_labelled,json=nodeLabelled,proto3,oneof"`
+	NodeLabelled *NodeLabelled `protobuf:"bytes,43,opt,name=node_labelled,json=nodeLabelled,proto3,oneof"` // role=admin stream=node/{name}
 }
 
 type Event_NodeAssessed struct {
-	NodeAssessed *NodeAssessed `protobuf:"bytes,44,opt,name=node_assessed,json=nodeAssessed,proto3,oneof"`
+	NodeAssessed *NodeAssessed `protobuf:"bytes,44,opt,name=node_assessed,json=nodeAssessed,proto3,oneof"` // role=admin stream=condition/{name}
 }
 
 type Event_ServiceSet struct {
-	ServiceSet *ServiceSet `protobuf:"bytes,48,opt,name=service_set,json=serviceSet,proto3,oneof"`
+	ServiceSet *ServiceSet `protobuf:"bytes,48,opt,name=service_set,json=serviceSet,proto3,oneof"` // role=admin stream=service/{ref.namespace}/{ref.name}
 }
 
 type Event_ServiceDeleted struct {
-	ServiceDeleted *ServiceDeleted `protobuf:"bytes,49,opt,name=service_deleted,json=serviceDeleted,proto3,oneof"`
+	ServiceDeleted *ServiceDeleted `protobuf:"bytes,49,opt,name=service_deleted,json=serviceDeleted,proto3,oneof"` // role=admin stream=service/{ref.namespace}/{ref.name}
 }
 
 type Event_BackendsChanged struct {
-	BackendsChanged *BackendsChanged `protobuf:"bytes,50,opt,name=backends_changed,json=backendsChanged,proto3,oneof"`
+	BackendsChanged *BackendsChanged `protobuf:"bytes,50,opt,name=backends_changed,json=backendsChanged,proto3,oneof"` // role=admin stream=backends/{ref.namespace}/{ref.name}
 }
 
 type Event_BackendsDeleted struct {
-	BackendsDeleted *BackendsDeleted `protobuf:"bytes,51,opt,name=backends_deleted,json=backendsDeleted,proto3,oneof"`
+	BackendsDeleted *BackendsDeleted `protobuf:"bytes,51,opt,name=backends_deleted,json=backendsDeleted,proto3,oneof"` // role=admin stream=backends/{ref.namespace}/{ref.name}
 }
 
 type Event_BackendsChecked struct {
-	BackendsChecked *BackendsChecked `protobuf:"bytes,52,opt,name=backends_checked,json=backendsChecked,proto3,oneof"`
+	BackendsChecked *BackendsChecked `protobuf:"bytes,52,opt,name=backends_checked,json=backendsChecked,proto3,oneof"` // role=node stream=checks/{node} owner={node}
 }
 
 type Event_DnsObserved struct {
-	DnsObserved *DnsObserved `protobuf:"bytes,56,opt,name=dns_observed,json=dnsObserved,proto3,oneof"`
+	DnsObserved *DnsObserved `protobuf:"bytes,56,opt,name=dns_observed,json=dnsObserved,proto3,oneof"` // role=node stream=dns/{ref.namespace}/{ref.name} owner={node}
 }
 
 type Event_DnsCollected struct {
-	DnsCollected *DnsCollected `protobuf:"bytes,57,opt,name=dns_collected,json=dnsCollected,proto3,oneof"`
+	DnsCollected *DnsCollected `protobuf:"bytes,57,opt,name=dns_collected,json=dnsCollected,proto3,oneof"` // role=node stream=dns/{ref.namespace}/{ref.name} owner={node}
 }
 
 type Event_DnsChanged struct {
-	DnsChanged *DnsChanged `protobuf:"bytes,58,opt,name=dns_changed,json=dnsChanged,proto3,oneof"`
+	DnsChanged *DnsChanged `protobuf:"bytes,58,opt,name=dns_changed,json=dnsChanged,proto3,oneof"` // role=node stream=dns/{node} owner={node}
 }
 
 type Event_ClusterConnected struct {
-	ClusterConnected *ClusterConnected `protobuf:"bytes,64,opt,name=cluster_connected,json=clusterConnected,proto3,oneof"`
+	ClusterConnected *ClusterConnected `protobuf:"bytes,64,opt,name=cluster_connected,json=clusterConnected,proto3,oneof"` // role=admin stream=clustermesh/{name}
 }
 
 type Event_ClusterDisconnected struct {
-	ClusterDisconnected *ClusterDisconnected `protobuf:"bytes,65,opt,name=cluster_disconnected,json=clusterDisconnected,proto3,oneof"`
+	ClusterDisconnected *ClusterDisconnected `protobuf:"bytes,65,opt,name=cluster_disconnected,json=clusterDisconnected,proto3,oneof"` // role=admin stream=clustermesh/{name}
 }
 
 type Event_ClusterChanged struct {
-	ClusterChanged *ClusterChanged `protobuf:"bytes,66,opt,name=cluster_changed,json=clusterChanged,proto3,oneof"`
+	ClusterChanged *ClusterChanged `protobuf:"bytes,66,opt,name=cluster_changed,json=clusterChanged,proto3,oneof"` // role=admin stream=clustermesh/{name}
 }
 
 type Event_ClusterChecked struct {
-	ClusterChecked *ClusterChecked `protobuf:"bytes,67,opt,name=cluster_checked,json=clusterChecked,proto3,oneof"`
+	ClusterChecked *ClusterChecked `protobuf:"bytes,67,opt,name=cluster_checked,json=clusterChecked,proto3,oneof"` // role=admin stream=clustermesh/{name}
 }
 
 type Event_ServiceExported struct {
-	ServiceExported *ServiceExported `protobuf:"bytes,68,opt,name=service_exported,json=serviceExported,proto3,oneof"`
+	ServiceExported *ServiceExported `protobuf:"bytes,68,opt,name=service_exported,json=serviceExported,proto3,oneof"` // role=admin stream=export/{ref.namespace}/{ref.name}
 }
 
 type Event_ServiceUnexported struct {
-	ServiceUnexported *ServiceUnexported `protobuf:"bytes,69,opt,name=service_unexported,json=serviceUnexported,proto3,oneof"`
+	ServiceUnexported *ServiceUnexported `protobuf:"bytes,69,opt,name=service_unexported,json=serviceUnexported,proto3,oneof"` // role=admin stream=export/{ref.namespace}/{ref.name}
 }
 
 type Event_NodeEncrypted struct {
-	NodeEncrypted *NodeEncrypted `protobuf:"bytes,72,opt,name=node_encrypted,json=nodeEncrypted,proto3,oneof"`
+	NodeEncrypted *NodeEncrypted `protobuf:"bytes,72,opt,name=node_encrypted,json=nodeEncrypted,proto3,oneof"` // role=node stream=encryption/{name} owner={name}
 }
 
 type Event_KeysRotated struct {
-	KeysRotated *KeysRotated `protobuf:"bytes,73,opt,name=keys_rotated,json=keysRotated,proto3,oneof"`
+	KeysRotated *KeysRotated `protobuf:"bytes,73,opt,name=keys_rotated,json=keysRotated,proto3,oneof"` // role=admin stream=cluster/keys
 }
 
 type Event_GroupChanged struct {
-	GroupChanged *GroupChanged `protobuf:"bytes,76,opt,name=group_changed,json=groupChanged,proto3,oneof"`
+	GroupChanged *GroupChanged `protobuf:"bytes,76,opt,name=group_changed,json=groupChanged,proto3,oneof"` // role=admin stream=group/{id}
 }
 
 type Event_GroupForgotten struct {
-	GroupForgotten *GroupForgotten `protobuf:"bytes,77,opt,name=group_forgotten,json=groupForgotten,proto3,oneof"`
+	GroupForgotten *GroupForgotten `protobuf:"bytes,77,opt,name=group_forgotten,json=groupForgotten,proto3,oneof"` // role=admin stream=group/{id}
 }
 
 type Event_EdgeSet struct {
-	EdgeSet *EdgeSet `protobuf:"bytes,80,opt,name=edge_set,json=edgeSet,proto3,oneof"`
+	EdgeSet *EdgeSet `protobuf:"bytes,80,opt,name=edge_set,json=edgeSet,proto3,oneof"` // role=admin stream=edgeStream({ref})
 }
 
 type Event_EdgeDeleted struct {
-	EdgeDeleted *EdgeDeleted `protobuf:"bytes,81,opt,name=edge_deleted,json=edgeDeleted,proto3,oneof"`
+	EdgeDeleted *EdgeDeleted `protobuf:"bytes,81,opt,name=edge_deleted,json=edgeDeleted,proto3,oneof"` // role=admin stream=edgeStream({ref})
 }
 
 type Event_AddressesMoved struct {
-	AddressesMoved *AddressesMoved `protobuf:"bytes,82,opt,name=addresses_moved,json=addressesMoved,proto3,oneof"`
+	AddressesMoved *AddressesMoved `protobuf:"bytes,82,opt,name=addresses_moved,json=addressesMoved,proto3,oneof"` // role=admin stream=cluster/addresses
 }
 
 type Event_ClusterConfigured struct {
-	ClusterConfigured *ClusterConfigured `protobuf:"bytes,96,opt,name=cluster_configured,json=clusterConfigured,proto3,oneof"`
+	ClusterConfigured *ClusterConfigured `protobuf:"bytes,96,opt,name=cluster_configured,json=clusterConfigured,proto3,oneof"` // role=admin stream=cluster/settings
 }
 
 type Event_NodeRangeAdded struct {
-	NodeRangeAdded *NodeRangeAdded `protobuf:"bytes,97,opt,name=node_range_added,json=nodeRangeAdded,proto3,oneof"`
+	NodeRangeAdded *NodeRangeAdded `protobuf:"bytes,97,opt,name=node_range_added,json=nodeRangeAdded,proto3,oneof"` // role=any stream=node/{name} owner={name}
 }
 
 type Event_CorrectionsEnabled struct {
-	CorrectionsEnabled *CorrectionsEnabled `protobuf:"bytes,98,opt,name=corrections_enabled,json=correctionsEnabled,proto3,oneof"`
+	CorrectionsEnabled *CorrectionsEnabled `protobuf:"bytes,98,opt,name=corrections_enabled,json=correctionsEnabled,proto3,oneof"` // role=admin stream=cluster/corrections
 }
 
 type Event_UpgradeFinished struct {
-	UpgradeFinished *UpgradeFinished `protobuf:"bytes,99,opt,name=upgrade_finished,json=upgradeFinished,proto3,oneof"`
+	UpgradeFinished *UpgradeFinished `protobuf:"bytes,99,opt,name=upgrade_finished,json=upgradeFinished,proto3,oneof"` // role=admin stream=cluster/upgrade
 }
 
 type Event_SnapshotStaged struct {
-	SnapshotStaged *SnapshotStaged `protobuf:"bytes,104,opt,name=snapshot_staged,json=snapshotStaged,proto3,oneof"`
+	SnapshotStaged *SnapshotStaged `protobuf:"bytes,104,opt,name=snapshot_staged,json=snapshotStaged,proto3,oneof"` // role=restorer stream=restore/{restore}
 }
 
 type Event_SnapshotRestored struct {
-	SnapshotRestored *SnapshotRestored `protobuf:"bytes,105,opt,name=snapshot_restored,json=snapshotRestored,proto3,oneof"`
+	SnapshotRestored *SnapshotRestored `protobuf:"bytes,105,opt,name=snapshot_restored,json=snapshotRestored,proto3,oneof"` // role=restorer stream=restore/{restore}
 }
 
 type Event_SnapshotAbandoned struct {
-	SnapshotAbandoned *SnapshotAbandoned `protobuf:"bytes,106,opt,name=snapshot_abandoned,json=snapshotAbandoned,proto3,oneof"`
+	SnapshotAbandoned *SnapshotAbandoned `protobuf:"bytes,106,opt,name=snapshot_abandoned,json=snapshotAbandoned,proto3,oneof"` // role=restorer stream=restore/{restore}
 }
 
 type Event_BackupRestored struct {
-	BackupRestored *BackupRestored `protobuf:"bytes,107,opt,name=backup_restored,json=backupRestored,proto3,oneof"`
+	BackupRestored *BackupRestored `protobuf:"bytes,107,opt,name=backup_restored,json=backupRestored,proto3,oneof"` // role=node stream=backup/{node} owner={node}
 }
 
 type Event_ClusterRecovered struct {
-	ClusterRecovered *ClusterRecovered `protobuf:"bytes,108,opt,name=cluster_recovered,json=clusterRecovered,proto3,oneof"`
+	ClusterRecovered *ClusterRecovered `protobuf:"bytes,108,opt,name=cluster_recovered,json=clusterRecovered,proto3,oneof"` // role=admin stream=cluster/recovery
 }
 
 type Event_ObjectsRestored struct {
-	ObjectsRestored *ObjectsRestored `protobuf:"bytes,110,opt,name=objects_restored,json=objectsRestored,proto3,oneof"`
+	ObjectsRestored *ObjectsRestored `protobuf:"bytes,110,opt,name=objects_restored,json=objectsRestored,proto3,oneof"` // role=restorer stream=restore/{restore}
 }
 
 type Event_SessionOpened struct {
-	SessionOpened *SessionOpened `protobuf:"bytes,112,opt,name=session_opened,json=sessionOpened,proto3,oneof"`
+	SessionOpened *SessionOpened `protobuf:"bytes,112,opt,name=session_opened,json=sessionOpened,proto3,oneof"` // role=any stream=sessionStream({})
 }
 
 type Event_Note struct {
-	Note *Note `protobuf:"bytes,113,opt,name=note,proto3,oneof"`
+	Note *Note `protobuf:"bytes,113,opt,name=note,proto3,oneof"` // role=any stream=noteStream({})
 }
 
 type Event_CredentialIssued struct {
-	CredentialIssued *CredentialIssued `protobuf:"bytes,114,opt,name=credential_issued,json=credentialIssued,proto3,oneof"`
+	CredentialIssued *CredentialIssued `protobuf:"bytes,114,opt,name=credential_issued,json=credentialIssued,proto3,oneof"` // role=admin stream=credentialStream({id})
 }
 
 type Event_CredentialRevoked struct {
-	CredentialRevoked *CredentialRevoked `protobuf:"bytes,115,opt,name=credential_revoked,json=credentialRevoked,proto3,oneof"`
+	CredentialRevoked *CredentialRevoked `protobuf:"bytes,115,opt,name=credential_revoked,json=credentialRevoked,proto3,oneof"` // role=admin stream=credentialStream({id})
 }
 
 type Event_TimeSetBack struct {
-	TimeSetBack *TimeSetBack `protobuf:"bytes,116,opt,name=time_set_back,json=timeSetBack,proto3,oneof"`
+	TimeSetBack *TimeSetBack `protobuf:"bytes,116,opt,name=time_set_back,json=timeSetBack,proto3,oneof"` // role=admin stream=cluster/time
 }
 
 type Event_CaRotated struct {
-	CaRotated *CaRotated `protobuf:"bytes,117,opt,name=ca_rotated,json=caRotated,proto3,oneof"`
+	CaRotated *CaRotated `protobuf:"bytes,117,opt,name=ca_rotated,json=caRotated,proto3,oneof"` // role=admin stream=cluster/ca
 }
 
 type Event_CaRetired struct {
-	CaRetired *CaRetired `protobuf:"bytes,118,opt,name=ca_retired,json=caRetired,proto3,oneof"`
+	CaRetired *CaRetired `protobuf:"bytes,118,opt,name=ca_retired,json=caRetired,proto3,oneof"` // role=admin stream=cluster/ca
 }
 
 func (*Event_PolicySet) isEvent_Payload() {}
