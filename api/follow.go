@@ -71,7 +71,8 @@ func Follow(ctx context.Context, servers []*Client, o FollowOptions, fn func(*va
 		return errors.New("follow: no servers; give at least one")
 	}
 	f := &follower{FollowOptions: o, at: o.From, servers: slices.Clone(servers), fn: fn}
-	for pause := minFollowPause; ; pause = min(2*pause, maxFollowPause) {
+	backoff := timing.Backoff{First: minFollowPause, Max: maxFollowPause}
+	for {
 		began := time.Now()
 		err := f.attempt(ctx)
 		if end, ok := errors.AsType[finalError](err); ok {
@@ -89,9 +90,9 @@ func Follow(ctx context.Context, servers []*Client, o FollowOptions, fn func(*va
 			}
 		}
 		if time.Since(began) > followSilence {
-			pause = minFollowPause
+			backoff.Reset()
 		}
-		if !timing.Sleep(ctx, pause) {
+		if !backoff.Sleep(ctx) {
 			return ctx.Err()
 		}
 	}

@@ -195,7 +195,7 @@ func retrying[T any](ctx context.Context, fn func(attempt int) (T, error)) (T, e
 // backoff decides whether to retry a call, and pauses between the attempts.
 type backoff struct {
 	since time.Time
-	pause time.Duration
+	pause timing.Backoff
 }
 
 // wait waits before the next attempt. It returns false if the caller must not retry: the agent has answered with
@@ -205,16 +205,13 @@ func (p *backoff) wait(ctx context.Context, err error) bool {
 		return false
 	}
 	if p.since.IsZero() {
-		p.since, p.pause = time.Now(), retryPause
+		p.since = time.Now()
+		p.pause = timing.Backoff{First: retryPause, Max: maxRetryPause}
 	}
 	if time.Since(p.since) > retryFor {
 		return false
 	}
-	if !timing.Sleep(ctx, p.pause) {
-		return false
-	}
-	p.pause = min(2*p.pause, maxRetryPause)
-	return true
+	return p.pause.Sleep(ctx)
 }
 
 // isRetryable returns whether a call ended without an answer, or because the agent or the log is not available at

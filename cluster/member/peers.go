@@ -26,6 +26,7 @@ import (
 	"github.com/varve-net/varve/cluster/port"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/durable"
+	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/raftlog"
 )
@@ -405,7 +406,9 @@ const (
 // ErrRemoved if another node has seen that this node was removed.
 func (p *Peers) askLeader(ctx context.Context, fn func(id string) error) (lost bool, err error) {
 	answers := map[string]error{}
-	for pause := askPause; ; pause = min(2*pause, maxAskPause) {
+	backoff := timing.Backoff{First: askPause, Max: maxAskPause}
+	for {
+		pause := backoff.Next()
 		named := p.nextLeader()
 		for _, id := range p.candidates() {
 			err := fn(id)

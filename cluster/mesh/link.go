@@ -54,21 +54,24 @@ func (l *link) run(ctx context.Context) {
 	var watching sync.WaitGroup
 	defer watching.Wait()
 	watching.Go(func() { l.watch(ctx) })
-	for pause := retryAfter; ; pause = min(2*pause, maxRetry) {
+	backoff := timing.Backoff{First: retryAfter, Max: maxRetry}
+	for {
 		began := time.Now()
 		err := l.follow(ctx)
 		if ctx.Err() != nil {
 			return
 		}
 		if errors.Is(err, errUpgraded) {
+			backoff.Next() // the attempt counts, but no pause follows it
 			continue
 		}
 		text := problem(err)
 		l.set(func(s *Status) { s.State, s.Problems = StateUnreachable, []string{text} })
 		l.Logger.Warn("another cluster cannot be followed at the moment; it is tried again", "cluster", l.to.Name, "error", text)
 		if time.Since(began) > maxRetry {
-			pause = retryAfter
+			backoff.Reset()
 		}
+		pause := backoff.Next()
 		if !timing.Sleep(ctx, pause/2+rand.N(pause)) {
 			return
 		}

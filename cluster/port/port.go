@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/cluster/trust"
+	"github.com/varve-net/varve/internal/timing"
 )
 
 // Default is the default port number.
@@ -150,7 +151,7 @@ func (p *Port) Close() error {
 
 // accept runs until the port closes.
 func (p *Port) accept() {
-	pause := time.Duration(0)
+	backoff := timing.Backoff{First: 5 * time.Millisecond, Max: time.Second}
 	for {
 		raw, err := p.listener.Accept()
 		switch {
@@ -158,15 +159,12 @@ func (p *Port) accept() {
 			return
 		case err != nil:
 			// Usually there are no free file descriptors; wait until others are closed.
-			pause = min(max(2*pause, 5*time.Millisecond), time.Second)
+			pause := backoff.Next()
 			p.logger.Warn("a connection could not be accepted", "error", err, "again in", pause)
-			select {
-			case <-time.After(pause):
-			case <-p.open.Done():
-			}
+			timing.Sleep(p.open, pause)
 			continue
 		}
-		pause = 0
+		backoff.Reset()
 		from := prefixOf(raw.RemoteAddr(), 128) // a whole address, because nodes may share a /64 and must not block each other
 		if ok, begins := p.handshakes.allow(from, time.Now()); !ok {
 			if begins {

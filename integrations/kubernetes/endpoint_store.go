@@ -97,22 +97,25 @@ func (s *endpointStore) watch(ctx context.Context, c *Client) {
 		s.change(func() { watchErr, s.err = err, err })
 		return w, err
 	}
-	for pause := definitionRetry; timing.Sleep(ctx, pause); {
+	backoff := timing.Backoff{First: definitionRetry, Max: failedRetry}
+	for pause := backoff.Next(); timing.Sleep(ctx, pause); {
 		_, err := lister.ListWithContext(ctx, metav1.ListOptions{Limit: 1})
 		switch {
 		case err == nil:
 			err = cache.NewReflectorWithOptions(lister, nil, s, reflectorOptions(endpointsResource.Resource)).ListAndWatchWithContext(ctx)
 			s.change(func() { err, watchErr = errors.Join(err, watchErr), nil })
-			if pause = retryAfter; err != nil && !apierrors.IsNotFound(err) {
-				pause = failedRetry // a list of all objects is expensive
+			backoff = timing.Backoff{First: retryAfter, Max: failedRetry}
+			if err != nil && !apierrors.IsNotFound(err) {
+				backoff.First = failedRetry // a list of all objects is expensive
 			}
+			pause = backoff.Next()
 		case apierrors.IsNotFound(err):
 			if _, err = c.objects.Resource(definitionsResource).Create(ctx, endpointDefinition(), metav1.CreateOptions{}); apierrors.IsAlreadyExists(err) {
 				err = fmt.Errorf("their CRD does not serve %s; %s", endpointsResource.Version, replaceDefinition)
 			}
 		}
 		if err != nil {
-			pause = min(2*pause, failedRetry)
+			pause = backoff.Next()
 		}
 		s.change(func() { s.objects, s.err = nil, err })
 	}

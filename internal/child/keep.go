@@ -42,7 +42,8 @@ type Keeper struct {
 
 // Run makes sure that a process runs, until ctx ends. The process then stays.
 func (k Keeper) Run(ctx context.Context) {
-	for pause := shortestPause; ctx.Err() == nil; pause = min(2*pause, longestPause) {
+	backoff := timing.Backoff{First: shortestPause, Max: longestPause}
+	for ctx.Err() == nil {
 		began := time.Now()
 		var err error
 		if pid := k.Running(ctx); pid > 0 {
@@ -54,9 +55,9 @@ func (k Keeper) Run(ctx context.Context) {
 			k.Ended(err)
 		}
 		if time.Since(began) > longestPause {
-			pause = shortestPause
+			backoff.Reset()
 		}
-		timing.Sleep(ctx, pause)
+		backoff.Sleep(ctx)
 	}
 }
 

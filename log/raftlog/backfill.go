@@ -13,6 +13,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/history"
 )
@@ -40,14 +41,15 @@ type backfiller struct {
 // backfillLoop fetches what the history lacks, now and each time that records are missing again.
 func (l *Log) backfillLoop() {
 	ctx := l.untilStopped()
-	for pause := minBackfillPause; ; {
+	backoff := timing.Backoff{First: minBackfillPause, Max: maxBackfillPause}
+	for {
 		due, wait := l.backfill.due.next(), backfillEvery
 		_, err := l.backfillFrom(ctx, l.config.Sources)
 		if err == nil {
-			pause = minBackfillPause
+			backoff.Reset()
 		} else if ctx.Err() == nil && len(l.history.Awaited()) > 0 {
 			l.config.Logger.Info("missing records could not be fetched yet; will try again", "error", err)
-			wait, pause = pause, min(2*pause, maxBackfillPause)
+			wait = backoff.Next()
 		}
 		select {
 		case <-due:

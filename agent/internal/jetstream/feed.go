@@ -99,17 +99,18 @@ func (f *Feed) Run(ctx context.Context) error {
 	var watcher sync.WaitGroup
 	defer watcher.Wait()
 	watcher.Go(func() { f.watchLag(ctx) })
-	for pause := f.pause(); ; pause = min(2*pause, f.Interval) {
+	backoff := timing.Backoff{First: f.pause(), Max: f.Interval}
+	for {
 		err := f.session(ctx)
 		if ctx.Err() != nil {
 			return nil
 		}
 		if f.current().err == nil {
-			pause = f.pause()
+			backoff.Reset()
 		}
 		f.report(err)
 		f.save()
-		timing.Sleep(ctx, pause)
+		backoff.Sleep(ctx)
 	}
 }
 

@@ -59,7 +59,8 @@ func (n *Announcer) announceEnforcement(ctx context.Context) {
 		return
 	}
 	var seen []string
-	var waited, pause time.Duration
+	var left time.Duration // until the next attempt
+	backoff := timing.Backoff{First: 2 * time.Second, Max: time.Hour}
 	for timing.Sleep(ctx, time.Second) {
 		view := n.Facts.State()
 		err := n.enforcementErr(view)
@@ -68,12 +69,13 @@ func (n *Announcer) announceEnforcement(ctx context.Context) {
 		}
 		if now := versionsIn(view); !slices.Equal(now, seen) {
 			n.Logger.Error("the enforcement mode waits for an upgrade", "error", err)
-			seen, waited, pause = now, 0, time.Second
+			seen, left = now, 0
+			backoff.Reset()
 		}
-		if waited += time.Second; waited < pause {
+		if left -= time.Second; left > 0 {
 			continue
 		}
-		waited, pause = 0, min(2*pause, time.Hour)
+		left = backoff.Next()
 		if err := n.Announce(ctx); err != nil && ctx.Err() == nil {
 			n.Logger.Warn("the enforcement mode could not be recorded; trying again", "error", err)
 		}
