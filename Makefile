@@ -171,7 +171,7 @@ test-programs: deps-go
 	if grep -qE '/test/(cluster|releases)' <<<"$$packages"; then $(if $(GATE_ONLY),true,$(FAST) $(GO) run ./hack/releases); fi; \
 	if grep -qE '/test/cluster|/internal/feature/archive' <<<"$$packages"; then $(MAKE) -s $(RCLONE)/rclone; fi; \
 	if grep -q /test/cluster <<<"$$packages"; then $(if $(GATE_ONLY),true,$(if $(MICROMAMBA),$(MAKE) -s $(dir $(TRAEFIK))gateway-api,true)); fi; \
-	if grep -qE '/cmd/varve/cli|/hack/manifest|/integrations/kubernetes' <<<"$$packages"; then $(MAKE) -s $(HELM)/helm; fi; \
+	if grep -qE '/cmd/varve/cli|/cmd/varve/internal/manifest|/integrations/kubernetes' <<<"$$packages"; then $(MAKE) -s $(HELM)/helm; fi; \
 	if grep -qE '/test/(bgp|matrix)' <<<"$$packages"; then $(FAST) $(GO) build -buildvcs=false -ldflags -w -o $(BIN)/test/varve-bgp ./cmd/varve-bgp; fi; \
 	if grep -q /test/cluster <<<"$$packages"; then $(if $(GATE_ONLY),true,$(if $(MICROMAMBA),$(MAKE) -s $(PROMETHEUS)/prometheus,true)); fi; \
 	if grep -q /test/sql <<<"$$packages"; then $(if $(MICROMAMBA),$(MAKE) -s $(DUCKDB)/duckdb $(if $(WITHOUT_TRINO),,$(TRINO)/trino-server),true); fi; \
@@ -218,7 +218,7 @@ test-unit: deps-go ## Run the tests that need neither root nor the kernel; PKG c
 check: check-format check-modules vet check-api $(HELM)/helm ## Find slips before a commit: format, go.mod, vet, the API, archtest and golden files
 	$(FAST) $(GO) test -vet=off -count=1 ./hack/internal/archtest
 	PATH=$(HELM):$$PATH $(FAST) $(GO) test -vet=off -count=1 -run '^Test(Golden|Manifest|Reference|Transcripts)' \
-	  ./agent/internal/flowmetrics ./cmd/varve/cli ./dns ./fsm ./hack/manifest ./hack/monitoring ./l7 ./log ./log/raftlog ./metrics ./policy ./projections
+	  ./agent/internal/flowmetrics ./cmd/varve/cli ./dns ./fsm ./cmd/varve/internal/manifest ./hack/monitoring ./l7 ./log ./log/raftlog ./metrics ./policy ./projections
 
 .PHONY: check-darwin
 check-darwin: deps-go ## Check that varve compiles for macOS, where it has the commands that need no kernel
@@ -305,14 +305,14 @@ check-ui: ui ## Check that the committed web page was built from the current sou
 	if [[ -n $$changed ]]; then printf 'ui/dist differs from its sources; run "make ui" and commit:\n%s\n' "$$changed" >&2; exit 1; fi
 
 .PHONY: manifest
-manifest: deps-go $(HELM)/helm ## Write the schema of the Helm chart, deploy/kubernetes/varve.yaml from the chart, and monitoring.yaml
-	PATH=$(HELM):$$PATH $(GO) run ./hack/manifest
+manifest: deps-go $(HELM)/helm ## Write values, schema and flags of the Helm chart from the settings, deploy/kubernetes/varve.yaml from the chart, and monitoring.yaml
+	PATH=$(HELM):$$PATH WRITE_MANIFEST=1 $(FAST) $(GO) test -vet=off -count=1 -run '^TestManifest' ./cmd/varve/internal/manifest
 	$(GO) run ./hack/monitoring
 
 .PHONY: reference
 reference: deps-go ## Write the generated pages in docs/reference from the code
 	WRITE_REFERENCE=1 $(FAST) $(GO) test -vet=off -count=1 -p 1 -run '^TestReference' \
-	  ./agent/internal/flowmetrics ./cmd/varve/cli ./dns ./hack/manifest ./l7 ./log ./metrics
+	  ./agent/internal/flowmetrics ./cmd/varve/cli ./dns ./cmd/varve/internal/manifest ./l7 ./log ./metrics
 
 .PHONY: generate
 generate: proto bpf ## Regenerate protobuf code and BPF objects

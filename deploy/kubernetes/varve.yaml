@@ -341,17 +341,17 @@ spec:
         - --dns-proxy=external
         - --dns-socket=/run/varve/proxy/dns.sock
         - --cluster-name=default
-        - --ipam=kubernetes
         - --enable-ipv4=true
+        - --ipam=kubernetes
         - --enable-ipv4-masquerade=true
         - --enable-ipv6-masquerade=true
+        - --policy-audit-mode=false
+        - --kube-proxy-replacement=true
+        - --bpf-lb-sock-hostns-only=false
         - --cni=true
         - --cni-exclusive=true
         - --cni-version=1.0.0
-        - --kube-proxy-replacement=true
-        - --bpf-lb-sock-hostns-only=false
         - --cgroup-root=/host/cgroup
-        - --policy-audit-mode=false
         - --prometheus-serve-addr=127.0.0.1:9962
         env:
         - name: VARVE_NODE_NAME

@@ -146,17 +146,19 @@ func TestSeriesAreLimited(t *testing.T) {
 // The agent and the chart accept the same settings, and the agent names the remedy.
 func TestSettings(t *testing.T) {
 	t.Parallel()
-	text, err := os.ReadFile("../../../hack/manifest/types.yaml")
+	text, err := os.ReadFile("../../../deploy/helm/varve/values.schema.json")
 	if err != nil {
 		t.Fatal(err)
 	}
-	var types struct {
-		Metrics struct{ Items struct{ Pattern string } } `yaml:"hubble.metrics.enabled"`
+	type schema struct {
+		Properties map[string]schema
+		Items      struct{ Pattern string }
 	}
-	if err := yaml.Unmarshal(text, &types); err != nil {
+	var values schema
+	if err := yaml.Unmarshal(text, &values); err != nil {
 		t.Fatal(err)
 	}
-	chart := regexp.MustCompile(types.Metrics.Items.Pattern)
+	chart := regexp.MustCompile(values.Properties["hubble"].Properties["metrics"].Properties["enabled"].Items.Pattern)
 	remedies := map[string]string{
 		"dns:query;ignoreAAAA": "", "flow:labelsContext=" + strings.Join(labelNames(), ","): "",
 		"tcp:sourceContext=pod": "", "icmp": "", "port-distribution": "", "kafka": "give some of drop,", "http": "give httpV2", "drop,flow": "separated by spaces", "httpV2:exemplars=true": "leave it out",

@@ -174,28 +174,23 @@ func checkAgentArgs(t *testing.T, c chartContainer) {
 	}
 }
 
-// flagsWithoutValue are the flags that the chart has no value for.
-var flagsWithoutValue = map[string][]string{
-	"the pod's mounts fix the path":   {"config", "state-dir", "socket", "bpf-root", "cni-conf-dir", "cni-bin-dir", "ip-masq-agent-config-path"},
-	"the image has no groups":         {"group", "reader-group", "restore-group"},
-	"Kubernetes says it for the node": {"node-name", "join", "token", "reset", "voter", "zone", "node-ip", "node-labels", "kube-apiserver", "ipv4-range", "ipv6-range"},
-	"a variable has it, for all pods": {"k8s-api-server-urls"},
-	"Secrets have the passwords":      {"bgp-passwords-dir", "jetstream-credentials"},
-	"nodes expect the usual port":     {"cluster-address"},
-	"another flag does the same":      {"bpf-ct-max", "flannel-manage-existing-containers"},
-	"it has no effect":                {"bpf-ct-timeout-service-tcp-grace"},
-	"only tests need it":              {"raft-trailing-logs"},
-	"the agent refuses it":            {"tofqdns-max-deferred-connection-deletes", "tofqdns-pre-cache"},
-}
-
 func TestChartDoesWhatItsValuesSay(t *testing.T) {
 	t.Parallel()
 	untested := readYAML[byPath](t, chartDir+"/files/defaults.json")
-	var flags []string
-	for _, c := range readYAML[[]struct {
+	cases := readYAML[[]struct {
 		With byPath
 		Set  map[string][2]any
-	}](t, "testdata/chart/effects.yaml") {
+	}](t, "testdata/chart/effects.yaml")
+	var flags []string // that the chart gives, or that have a reason why not
+	for _, s := range agentflags.Settings() {
+		if s.Example != nil {
+			cases[0].Set[s.Path] = [2]any{s.Example, fmt.Sprintf("--%s=%v", s.Flag.Name, s.Example)}
+		}
+		if s.NoValue != "" {
+			flags = append(flags, s.Flag.Name)
+		}
+	}
+	for _, c := range cases {
 		set := byPath{}
 		for path, pair := range c.Set {
 			set[path] = pair[0]
@@ -222,12 +217,11 @@ func TestChartDoesWhatItsValuesSay(t *testing.T) {
 		}
 	}
 	if len(untested) > 0 {
-		t.Errorf("testdata/chart has no case for %v", slices.Sorted(maps.Keys(untested)))
+		t.Errorf("%v have neither an example in agentflags nor a case in testdata/chart", slices.Sorted(maps.Keys(untested)))
 	}
-	flags = append(flags, slices.Concat(slices.Collect(maps.Values(flagsWithoutValue))...)...)
 	for _, name := range slices.Concat(settings.Names(agentflags.Set("")), settings.Names(proxyFlags())) {
 		if !slices.Contains(flags, name) {
-			t.Errorf("no value gives --%s; add one to the chart, or a reason to flagsWithoutValue", name)
+			t.Errorf("no value gives --%s; add helm or noValue to its entry in agentflags", name)
 		}
 	}
 }

@@ -51,14 +51,7 @@ func TestReferenceOfAgentFlags(t *testing.T) {
 	}
 	var page strings.Builder
 	for _, section := range flagSections(agent) {
-		table := flagTable(section.flags)
-		switch {
-		case table == "":
-		case section.title == noHeading:
-			t.Errorf("add these flags to agentHeadings:\n%s", table)
-		default:
-			fmt.Fprintf(&page, "## %s\n\n%s", section.title, table)
-		}
+		fmt.Fprintf(&page, "## %s\n\n%s", section.title, flagTable(section.flags))
 	}
 	testpage.Check(t, "../../../docs/reference/agent-flags.md", page.String())
 }

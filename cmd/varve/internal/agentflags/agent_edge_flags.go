@@ -4,10 +4,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/spf13/cobra"
-
 	"github.com/varve-net/varve/agent"
-	"github.com/varve-net/varve/cmd/varve/internal/cmdline"
 	"github.com/varve-net/varve/integrations/kubernetes"
 	"github.com/varve-net/varve/internal/feature/apiroute"
 )
@@ -25,20 +22,6 @@ type edgeFlags struct {
 	qps, burst  int
 	apiURLs     []string
 	apiHosts    []string // of apiURLs
-}
-
-func (e *edgeFlags) add(cmd *cobra.Command) {
-	flags := cmd.Flags()
-	flags.BoolVar(&e.Pools, "enable-lb-ipam", true, "with --kubernetes: LB-IPAM gives Services of type LoadBalancer their VIPs from CiliumLoadBalancerIPPools, if there are any")
-	cmdline.AddChoiceFlag(cmd, &e.defaultIPAM, "default-lb-service-ipam", lbIPAMPools,
-		"with --kubernetes: who serves load balancers without a loadBalancerClass: lbipam (the pools), or none (another controller)", lbIPAMPools, lbIPAMNone)
-	flags.BoolVar(&e.L2, "enable-l2-announcements", false, "with --kubernetes: announce VIPs by ARP and NDP, as CiliumL2AnnouncementPolicies say")
-	flags.BoolVar(&e.BGP, "enable-bgp-control-plane", false, "with --kubernetes: watch CiliumBGPClusterConfigs and the other BGP CRDs")
-	flags.StringVar(&e.SecretsNamespace, "bgp-secrets-namespace", "kube-system", "with --kubernetes: namespace of the Secrets with the BGP passwords")
-	flags.StringSliceVar(&e.apiURLs, "k8s-api-server-urls", nil,
-		"with --kubernetes: URLs of the API server, separated by commas or spaces; they are tried before the pod's own address for it")
-	flags.IntVar(&e.qps, "k8s-client-qps", 0, "with --kubernetes: most requests a second to each API group (0: 50, and no limit for writing the addresses of Services)")
-	flags.IntVar(&e.burst, "k8s-client-burst", 0, "with --kubernetes: requests that may come at once, before --k8s-client-qps applies (0: 100)")
 }
 
 func (f *Agent) fillEdge(*agent.Config) error {

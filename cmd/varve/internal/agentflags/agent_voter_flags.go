@@ -5,8 +5,6 @@ import (
 	"fmt"
 	"regexp"
 
-	"github.com/spf13/cobra"
-
 	"github.com/varve-net/varve/agent"
 	"github.com/varve-net/varve/cmd/varve/internal/votersecrets"
 	"github.com/varve-net/varve/integrations/kubernetes"
@@ -16,8 +14,8 @@ import (
 // voterSecretsDir is where the chart mounts a folder in memory.
 const voterSecretsDir = "/var/run/secrets/varve-voter"
 
-// labelPattern is also in hack/manifest/types.yaml.
-const labelPattern = `^([a-z0-9][-a-z0-9.]*/)?[0-9A-Za-z]([-\w.]*[0-9A-Za-z])?(=[-\w.]*)?$`
+// labelSyntax matches KEY or KEY=VALUE.
+const labelSyntax = `([a-z0-9][-a-z0-9.]*/)?[0-9A-Za-z]([-\w.]*[0-9A-Za-z])?(=[-\w.]*)?`
 
 // voterFlags say which nodes of Kubernetes may vote, and which Secrets only these read.
 type voterFlags struct {
@@ -26,19 +24,11 @@ type voterFlags struct {
 	jetStreamSecret string
 }
 
-func (v *voterFlags) add(cmd *cobra.Command) {
-	flags := cmd.Flags()
-	flags.StringVar(&v.label, "k8s-voter-label", "",
-		"with --kubernetes: label of the Nodes that may vote besides the control plane, KEY or KEY=VALUE (default all Nodes, if none has the control-plane label)")
-	flags.StringVar(&v.awsSecret, "k8s-aws-secret", "", "with --kubernetes: Secret with the AWS_* variables for the archive and for groups; only voters read it")
-	flags.StringVar(&v.jetStreamSecret, "k8s-jetstream-secret", "", "with --kubernetes: Secret with the files of --jetstream-credentials; only voters read it")
-}
-
 func (v *voterFlags) check(kube bool) error {
 	if !kube && *v != (voterFlags{}) {
 		return errors.New("k8s-voter-label, k8s-aws-secret, k8s-jetstream-secret: work only with --kubernetes")
 	}
-	if v.label != "" && !regexp.MustCompile(labelPattern).MatchString(v.label) {
+	if v.label != "" && !regexp.MustCompile("^"+labelSyntax+"$").MatchString(v.label) {
 		return fmt.Errorf("k8s-voter-label: %q; give one label, KEY or KEY=VALUE", v.label)
 	}
 	return nil

@@ -44,7 +44,9 @@ func (f *Proxy) AddAll(cmd *cobra.Command, cfg *process.Config, file string) {
 	flags.StringVar(&cfg.PinDir, "bpf-root", agent.DefaultBPFRoot, "directory of the BPF pins")
 	flags.StringVar(&cfg.Cluster, "cluster-name", agent.DefaultCluster, "name of the cluster")
 	flags.StringVar(&cfg.Node, "node-name", "", "name of this node (default the stored name, or the hostname)")
-	f.fqdnFlags(cmd, &cfg.Config)
+	shared := &list{cmd: cmd}
+	f.addFQDN(shared, &cfg.Config)
+	addQueryLog(shared, &cfg.Config)
 	flags.StringVar(&cfg.PrometheusServeAddr, dnsMetricsFlag, "", "TCP address of the proxy's /metrics and /healthz, without authentication (empty: none)")
 	flags.Var(cmdline.Duration(&cfg.Linger, 0), "linger",
 		"for a DaemonSet: stand by after a handover, and serve open connections for this long after SIGTERM (0: end at once)")
@@ -56,28 +58,6 @@ func (f *Proxy) AddAll(cmd *cobra.Command, cfg *process.Config, file string) {
 }
 
 const dnsLogFlag = "dns-log-max-bytes"
-
-// fqdnFlags adds the flags that the agent passes on to the proxy. Those that Cilium also has keep their names.
-func (f *Proxy) fqdnFlags(cmd *cobra.Command, cfg *dns.Config) {
-	flags := cmd.Flags()
-	flags.Uint16Var(&cfg.Port, "tofqdns-proxy-port", 0, "port of the DNS proxy, not visible to containers (0: a free one)")
-	flags.Var(cmdline.Seconds(&f.minTTL), "tofqdns-min-ttl",
-		"shortest `duration` that an address from a DNS response stays allowed, in seconds or such as 1h, even if its TTL is shorter")
-	flags.IntVar(&cfg.MaxAddresses, "tofqdns-endpoint-max-ip-per-hostname", dns.DefaultMaxAddresses, "how many addresses to keep for one DNS name of one endpoint, not counting those in use")
-	flags.IntVar(&cfg.MaxEndpointAddresses, "tofqdns-endpoint-max-ip-total", dns.DefaultEndpointMax, "how many addresses to keep for all DNS names of one endpoint, not counting those in use")
-	cmdline.AddChoiceFlag(cmd, &f.reject, "tofqdns-dns-reject-response-code", "refused", "response code for a DNS query that no rule allows: refused, nameError", "refused", "nameError")
-	flags.Var(cmdline.Duration(&cfg.MaxDelay, dns.DefaultMaxDelay), "tofqdns-proxy-response-max-delay",
-		"how long a DNS response may wait until its addresses are allowed; after that the client gets SERVFAIL")
-	flags.Var(cmdline.Duration(&cfg.IdleGrace, 0), "tofqdns-idle-connection-grace-period",
-		"how long an address from a DNS response stays allowed after its TTL and the end of its last connection")
-	flags.BoolVar(&cfg.Compress, "tofqdns-enable-dns-compression", true, "compress DNS responses that are too long for the client, before truncating them")
-	flags.Var(cmdline.Size(&cfg.LogBytes, dns.DefaultLogBytes), dnsLogFlag,
-		"largest `size` of the DNS query log, in bytes or such as 500MiB")
-	for _, r := range refusedFlags {
-		flags.Var(refusedFlag(r), r.name, "refused: "+r.reason)
-		_ = flags.MarkHidden(r.name)
-	}
-}
 
 // Args returns the arguments for the DNS proxy that the agent starts: those of the agent's settings that
 // are for the proxy.

@@ -4,11 +4,8 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/spf13/cobra"
-
 	"github.com/varve-net/varve/agent"
 	"github.com/varve-net/varve/bpf/abi"
-	"github.com/varve-net/varve/cmd/varve/internal/cmdline"
 )
 
 const (
@@ -17,21 +14,22 @@ const (
 	maxLifetime = 365 * 24 * time.Hour
 )
 
-// lifetimeFlags adds the flags for the lifetimes of flows. Their names and defaults are Cilium's.
-func (f *Agent) lifetimeFlags(cmd *cobra.Command) {
+// addLifetimes adds the flags for the lifetimes of flows. Their names and defaults are Cilium's.
+func (f *Agent) addLifetimes(l *list) {
 	f.lifetimes = map[string]*time.Duration{}
-	add := func(name string, seconds uint32, usage string) {
+	lifetime := func(name string, seconds uint32, usage string) *Setting {
 		f.lifetimes[name] = new(time.Duration)
-		cmd.Flags().Var(cmdline.Duration(f.lifetimes[name], time.Duration(seconds)*time.Second), lifetimePrefix+name, usage)
+		return add(l, f.lifetimes[name], lifetimePrefix+name, time.Duration(seconds)*time.Second, usage)
 	}
 	c := abi.DefaultConfig([6]byte{})
-	add("regular-tcp", c.TCPEstablishedSeconds, "how long conntrack and NAT keep an idle TCP or SCTP connection")
-	add("regular-tcp-syn", c.TCPSynSeconds, "how long conntrack and NAT keep a connection whose handshake is not complete")
-	add("regular-tcp-fin", c.TCPClosingSeconds, "how long conntrack keeps a closed connection, and NAT reserves its port")
-	add("regular-any", c.OtherSeconds, "how long conntrack and NAT keep an idle flow that is neither TCP nor SCTP, such as UDP")
-	add("service-tcp", c.TCPEstablishedSeconds, "for compatibility with Cilium: if it is given and longer than --bpf-ct-timeout-regular-tcp, it replaces that for all connections")
-	add("service-any", c.OtherSeconds, "for compatibility with Cilium: if it is given and longer than --bpf-ct-timeout-regular-any, it replaces that for all flows")
-	add("service-tcp-grace", c.TCPSynSeconds, "for compatibility with Cilium: it has no effect, because each new connection gets its backend chosen again")
+	lifetime("regular-tcp", c.TCPEstablishedSeconds, "how long conntrack and NAT keep an idle TCP or SCTP connection").extraConfig(isLifetime)
+	lifetime("regular-tcp-syn", c.TCPSynSeconds, "how long conntrack and NAT keep a connection whose handshake is not complete").extraConfig(isLifetime)
+	lifetime("regular-tcp-fin", c.TCPClosingSeconds, "how long conntrack keeps a closed connection, and NAT reserves its port").extraConfig(isLifetime)
+	lifetime("regular-any", c.OtherSeconds, "how long conntrack and NAT keep an idle flow that is neither TCP nor SCTP, such as UDP").extraConfig(isLifetime)
+	lifetime("service-tcp", c.TCPEstablishedSeconds, "for compatibility with Cilium: if it is given and longer than --bpf-ct-timeout-regular-tcp, it replaces that for all connections").extraConfig(isLifetime)
+	lifetime("service-any", c.OtherSeconds, "for compatibility with Cilium: if it is given and longer than --bpf-ct-timeout-regular-any, it replaces that for all flows").extraConfig(isLifetime)
+	lifetime("service-tcp-grace", c.TCPSynSeconds, "for compatibility with Cilium: it has no effect, because each new connection gets its backend chosen again").
+		noValue("it has no effect")
 }
 
 // fillLifetimes puts the given lifetimes into cfg. It logs each flag for services that does not do what it does in Cilium.

@@ -20,6 +20,9 @@ import (
 // FileFlag is the flag for the file with settings. VARVE_CONFIG can name the file, too.
 const FileFlag = "config"
 
+// Heading is the annotation of a flag that names its section of the help.
+const Heading = "heading"
+
 const envPrefix = "VARVE_"
 
 // EnvName returns the environment variable for a setting: VARVE_STATE_DIR for state-dir.

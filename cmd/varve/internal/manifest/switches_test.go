@@ -1,4 +1,4 @@
-package main
+package manifest
 
 import (
 	"os"
@@ -13,7 +13,7 @@ var checkLine = regexp.MustCompile(`(?m)^\s*(?:PATIENCE=\d+ )?check ([\w.,]+) `)
 
 // A correct argument does not prove that a value works: the agent's pod has other namespaces, mounts and rights than a bare agent.
 func TestEveryValueActsInTheCluster(t *testing.T) {
-	const kube = "../../test/kube/"
+	const kube = repository + "test/kube/"
 	read := func(path string) string {
 		text, err := os.ReadFile(path)
 		if err != nil {
@@ -21,7 +21,7 @@ func TestEveryValueActsInTheCluster(t *testing.T) {
 		}
 		return string(text)
 	}
-	_, values, err := describe([]byte(read("../../" + chart + "/values.yaml")))
+	_, values, err := describe(chartValues())
 	if err != nil {
 		t.Fatal(err)
 	}

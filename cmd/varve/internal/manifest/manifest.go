@@ -1,10 +1,11 @@
-// Command manifest writes the files that follow from the Helm chart: its schema, its defaults by path, and
+// Package manifest generates the files of the Helm chart that follow from package agentflags, and
 // deploy/kubernetes/varve.yaml for users without Helm. It needs the program helm.
-package main
+//
+// `make manifest` runs it through its test: `go install ./cmd/...` would install a program here.
+package manifest
 
 import (
 	"bytes"
-	"encoding/json"
 	"fmt"
 	"os"
 	"os/exec"
@@ -20,30 +21,22 @@ const (
 `
 )
 
-func main() {
-	if err := generate(".", func(path string, text []byte) error { return os.WriteFile(path, text, 0o644) }); err != nil {
-		fmt.Fprintln(os.Stderr, "manifest:", err)
-		os.Exit(1)
-	}
-}
-
 // generate calls write for each file of the repository at root. Helm reads the earlier files to make the last one.
 func generate(root string, write func(path string, text []byte) error) error {
 	dir := filepath.Join(root, chart)
-	values, err := os.ReadFile(filepath.Join(dir, "values.yaml"))
-	if err != nil {
-		return err
-	}
+	values := chartValues()
 	schema, defaults, err := describe(values)
 	if err != nil {
 		return err
 	}
-	for name, content := range map[string]object{"values.schema.json": schema, "files/defaults.json": defaults} {
-		text, err := json.MarshalIndent(content, "", " ")
-		if err == nil {
-			err = write(filepath.Join(dir, name), append(text, '\n'))
-		}
-		if err != nil {
+	for name, text := range map[string]string{
+		"values.yaml":          valuesFile(values),
+		"values.schema.json":   jsonFile(schema),
+		"files/defaults.json":  jsonFile(defaults),
+		"files/needs.yaml":     needsFile(values),
+		"templates/_flags.tpl": flagsTemplate(values),
+	} {
+		if err := write(filepath.Join(dir, name), []byte(text)); err != nil {
 			return err
 		}
 	}

@@ -1,6 +1,6 @@
 //go:build !unit
 
-package main
+package manifest
 
 import (
 	"fmt"
@@ -75,7 +75,7 @@ func TestTheLastReleaseCanTakeOverTheObjects(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	current, err := os.ReadFile("../../" + path)
+	current, err := os.ReadFile(repository + path)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -90,7 +90,7 @@ func TestTheLastReleaseCanTakeOverTheObjects(t *testing.T) {
 // A rollback would delete a CRD that the chart has added, with all its objects. Agents install the CRDs.
 func TestARollbackDeletesNoCRDAndRunsNoHook(t *testing.T) {
 	forbidden := regexp.MustCompile(`kind: CustomResourceDefinition|(pre|post)-rollback`)
-	templates, _ := filepath.Glob("../../" + chart + "/templates/*")
+	templates, _ := filepath.Glob(repository + chart + "/templates/*")
 	if len(templates) == 0 {
 		t.Fatal("the chart has no templates")
 	}
