@@ -5,21 +5,21 @@
  * The two programs on the host side of every veth pair, or on each IPVLAN slave (sender.h):
  * judge_packet() is where they start. README.md shows the path of a packet.
  */
-#include "client.h"
-#include "conntrack.h"
-#include "deliver.h"
-#include "direct_device.h"
-#include "event.h"
-#include "flow.h"
-#include "held.h"
-#include "ipcache.h"
-#include "neighbour.h"
-#include "parse.h"
-#include "policy.h"
-#include "proxy.h"
-#include "sender.h"
-#include "tunnel.h"
-#include "tunnel_out.h"
+#include "nat/client.h"
+#include "track/conntrack.h"
+#include "container/deliver.h"
+#include "tunnel/direct_device.h"
+#include "report/event.h"
+#include "container/flow.h"
+#include "parse/held.h"
+#include "track/ipcache.h"
+#include "container/neighbour.h"
+#include "parse/parse.h"
+#include "policy/policy.h"
+#include "policy/proxy.h"
+#include "peer/sender.h"
+#include "tunnel/tunnel_in.h"
+#include "tunnel/tunnel_out.h"
 
 /*
  * Checks that own may send p, or is the receiver of p. It returns 0 or the reason to drop.

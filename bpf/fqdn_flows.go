@@ -12,7 +12,7 @@ import (
 	"github.com/varve-net/varve/bpf/abi"
 )
 
-// flowState is enum flow_state of include/fqdn.h, which explains this file.
+// flowState is enum flow_state of include/track/fqdn.h, which explains this file.
 type flowState int
 
 const (

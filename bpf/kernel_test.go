@@ -13,10 +13,10 @@ import (
 
 // In an emulated machine, the test binary runs without its source folder.
 //
-//go:embed include/kernel.h
+//go:embed include/kernel/kernel.h
 var header []byte
 
-// TestKernelInterface compares include/kernel.h with the BTF of the running kernel: the
+// TestKernelInterface compares include/kernel/kernel.h with the BTF of the running kernel: the
 // numbers of helpers, constants, and the offset and size of each field that a program may
 // read.
 func TestKernelInterface(t *testing.T) {

@@ -8,8 +8,8 @@
  * no other packets for a container's address. The program belongs to the proxy's process,
  * and is removed with it.
  */
-#include "abi_origin.h"
-#include "packet.h"
+#include "maps/abi_origin.h"
+#include "packet/packet.h"
 
 struct {
 	__uint(type, BPF_MAP_TYPE_HASH);

@@ -11,7 +11,7 @@ import (
 	"github.com/varve-net/varve/internal/model/datapath"
 )
 
-// asking is struct asking in include/direct.h.
+// asking is struct asking in include/tunnel/direct.h.
 type asking struct{ AtMS, Tries uint32 }
 
 // A node asks the others for a connection that it does not know, within limits. If nobody claims it, it is reset.

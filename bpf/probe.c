@@ -6,11 +6,11 @@
  * with the functions that the programs at containers use. It judges nothing, and causes no
  * flow, event or count.
  */
-#include "event.h"
-#include "parse.h"
+#include "report/event.h"
+#include "parse/parse.h"
 
 #define count(index, bytes) /* probes are no traffic */
-#include "proxy.h"
+#include "policy/proxy.h"
 
 #define DNS_PORT 53
 

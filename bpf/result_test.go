@@ -9,7 +9,7 @@ import (
 )
 
 // TestStepsReturnResults: a function that can drop or redirect a packet must return enum result. The compiler tells
-// that type from the others in include/result.h, but not from an int. Functions that are always inlined are not checked.
+// that type from the others in include/packet/result.h, but not from an int. Functions that are always inlined are not checked.
 func TestStepsReturnResults(t *testing.T) {
 	t.Parallel()
 	steps := 0

@@ -12,7 +12,7 @@ import (
 	"github.com/varve-net/varve/internal/model/datapath"
 )
 
-// holderProbes is HOLDER_PROBES of include/share.h.
+// holderProbes is HOLDER_PROBES of include/track/share.h.
 const holderProbes = 8
 
 // lruRoom returns how many entries of an LRU map can be used before it evicts one.
@@ -113,7 +113,7 @@ func share(m MapUse, own uint32) (uses, limit int) {
 	return uses, max(m.Room-m.Used+uses, 0) / 2
 }
 
-// holderSlot does the same as holder_get() of include/share.h. If the holder has no place,
+// holderSlot does the same as holder_get() of include/track/share.h. If the holder has no place,
 // it takes a free one.
 func holderSlot(s *abi.Shares, id abi.HolderID) int {
 	place := 0

@@ -7,8 +7,8 @@
  * translated. The programs are attached to a cgroup. They also handle IPv4 addresses in the
  * form ::ffff:a.b.c.d.
  */
-#include "sender.h"
-#include "service.h"
+#include "peer/sender.h"
+#include "nat/service.h"
 
 /*
  * The services that each socket uses. A row is removed with its socket, and never evicted.

@@ -7,10 +7,10 @@
  * sees the data that is sent, and either delivers it to the receiver at once or lets it go
  * through the network stack. README.md describes the conditions.
  */
-#include "abi_sockops.h"
-#include "imports.h"
-#include "kernel_fields.h"
-#include "policy.h"
+#include "maps/abi_sockops.h"
+#include "socket/imports.h"
+#include "kernel/kernel_fields.h"
+#include "policy/policy.h"
 
 struct {
 	__uint(type, BPF_MAP_TYPE_HASH);

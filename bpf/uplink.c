@@ -10,16 +10,16 @@
  * uplink_in and uplink_out need an Ethernet header. link_in and link_out work on any link, and
  * leave the delivery of packets to the host's network stack, unless it would misroute them.
  */
-#include "balancer.h"
-#include "bridge.h"
-#include "early.h"
-#include "event.h"
-#include "host.h"
-#include "l2.h"
-#include "native.h"
-#include "parse.h"
-#include "seal.h"
-#include "unserved.h"
+#include "uplink/balancer.h"
+#include "uplink/bridge.h"
+#include "parse/early.h"
+#include "report/event.h"
+#include "policy/host.h"
+#include "uplink/l2.h"
+#include "tunnel/native.h"
+#include "parse/parse.h"
+#include "tunnel/seal.h"
+#include "uplink/unserved.h"
 
 static __always_inline enum parsed parse_ethernet(struct __sk_buff *skb, struct packet *p)
 {

@@ -60,7 +60,7 @@ func (u *Uplinks) Close() { u.collection.Close() }
 func (u *Uplinks) Maglev() *ebpf.Map { return u.collection.Maps["maglev"] }
 
 // Members returns the map with the addresses of all backends of each set: struct members in
-// include/direct_search.h. It disappears with u and the programs.
+// include/tunnel/direct_search.h. It disappears with u and the programs.
 func (u *Uplinks) Members() *ebpf.Map { return u.collection.Maps["members"] }
 
 // Masquerade returns two maps. ranges says for each range whether it is masqueraded:

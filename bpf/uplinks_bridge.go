@@ -7,7 +7,7 @@ import (
 	"github.com/vishvananda/netlink"
 )
 
-// noteBridge tells the programs whether an interface is a bridge, or is stacked on one. See include/bridge.h.
+// noteBridge tells the programs whether an interface is a bridge, or is stacked on one. See include/uplink/bridge.h.
 func (u *Uplinks) noteBridge(ifindex int) error {
 	l, err := netlink.LinkByIndex(ifindex)
 	for err == nil && (l.Type() == "vlan" || l.Type() == "macvlan") && l.Attrs().NetNsID < 0 {

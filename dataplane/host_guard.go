@@ -86,7 +86,7 @@ func (d *Dataplane) attachedOutside() (out []int, err error) {
 	return slices.Compact(out), err
 }
 
-// mayDeny reports whether a side of the node has rules that are in force. judge_host in bpf/include/host.h decides in
+// mayDeny reports whether a side of the node has rules that are in force. judge_host in bpf/include/policy/host.h decides in
 // the same way about a packet that it cannot read.
 func mayDeny(ref abi.PolicyRef) bool {
 	return ref.Flags&abi.PolicyAudit == 0 && (ref.Flags&abi.PolicyEnforced != 0 || ref.ClassLens|ref.BaseLens|ref.AnyLens != 0)

@@ -7,7 +7,7 @@ import (
 	"slices"
 )
 
-// maxMembers is how many backends of a set a node asks for a connection: MEMBERS_MOST in bpf/include/direct_search.h.
+// maxMembers is how many backends of a set a node asks for a connection: MEMBERS_MOST in bpf/include/tunnel/direct_search.h.
 const maxMembers = 511
 
 // membersRow returns the value of a set in the map members. The backends that Maglev cannot find come first.

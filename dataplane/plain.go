@@ -112,7 +112,7 @@ func plainMapsOf(o *bpf.Objects) (out []Map[string, string]) {
 	for _, p := range projections.PlainMaps() {
 		m, ok := all[p.Name()]
 		if !ok {
-			panic("map " + p.Name() + " is described, but not in bpf/include/maps.h, or no program uses it")
+			panic("map " + p.Name() + " is described, but not in bpf/include/maps/maps.h, or no program uses it")
 		}
 		if key, value := p.Sizes(); key != int(m.KeySize()) || value != int(m.ValueSize()) {
 			panic(fmt.Sprintf("map %s: keys and values have %d and %d bytes in C, %d and %d in Go", p.Name(), m.KeySize(), m.ValueSize(), key, value))

@@ -58,7 +58,7 @@ type serviceState struct {
 	serviceLinks []int
 	// nativeLinks are the interfaces to endpoints of other nodes without the tunnel.
 	nativeLinks []int
-	// addressedLinks have an address. In a cluster, packets that leave there need a hint (bpf/include/hint.h).
+	// addressedLinks have an address. In a cluster, packets that leave there need a hint (bpf/include/packet/hint.h).
 	addressedLinks []int
 	nodesCheckedAt time.Time
 	// hostPolicy says that policies for the node itself apply, at all interfaces.

@@ -188,7 +188,7 @@ func (w *writer) updateSlots(c *change) (sets map[string]string, err error) {
 }
 
 // passesOver reports whether UDP conversations leave a backend of a tier, if the lowest tier of its set is best. It
-// agrees with keeps_datagrams in bpf/include/service.h.
+// agrees with keeps_datagrams in bpf/include/nat/service.h.
 func passesOver(tier, best uint8) bool { return tier >= abi.TierSilent && tier > best }
 
 // notePassedOver records the backends of some sets that connected UDP sockets must leave.

@@ -13,7 +13,7 @@ import (
 )
 
 // classify finds out by its files whether a process could call splice(2), for a process whose memory
-// bpf/include/imports.h could not read. size is the size of its program file. It cannot if the
+// bpf/include/socket/imports.h could not read. size is the size of its program file. It cannot if the
 // process is linked dynamically, and neither its program nor a library imports splice. It is abi.ProgramUnknown if the
 // process has ended, runs another program now, or is hidden from the agent, as in a pod.
 func classify(pid int, size int64) abi.ProgramKind {

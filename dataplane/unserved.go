@@ -15,7 +15,7 @@ import (
 	"github.com/varve-net/varve/dataplane/internal/tracked"
 )
 
-// unservedState is what this run has written for bpf/include/unserved.h.
+// unservedState is what this run has written for bpf/include/uplink/unserved.h.
 type unservedState struct {
 	addrs map[abi.Addr]uint8
 	flows int

@@ -10,7 +10,7 @@ import (
 	"github.com/varve-net/varve/bpf/abi"
 )
 
-// The programs keep an expired address open while the endpoint has a connection to it (bpf/include/fqdn.h). They
+// The programs keep an expired address open while the endpoint has a connection to it (bpf/include/track/fqdn.h). They
 // know only a few connections to each address. The collector finds the others.
 
 // isOpen returns whether the endpoint may open a new connection to an address of a name. The caller holds k.mu.

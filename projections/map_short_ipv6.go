@@ -39,7 +39,7 @@ func shortIPv6Rows(v fsm.View, node string, c fsm.Change) (rows []Row[shortAddr,
 	return rows
 }
 
-// shorten does the same as shorten() in bpf/include/direct.h. Addresses in one /32 never have the same result.
+// shorten does the same as shorten() in bpf/include/tunnel/direct.h. Addresses in one /32 never have the same result.
 func shorten(a netip.Addr) shortAddr {
 	b := a.As16()
 	le.PutUint32(b[4:], le.Uint32(b[4:])+le.Uint32(b[:])*0x9E3779B1)

@@ -50,7 +50,7 @@ func nodeAt(view fsm.View, a netip.Addr, own *fsm.Node) (found *fsm.Node) {
 	return found
 }
 
-// frontendAt finds the frontend at an address, as frontend_find() in bpf/include/service.h does. node has the address;
+// frontendAt finds the frontend at an address, as frontend_find() in bpf/include/nat/service.h does. node has the address;
 // it may be nil.
 func (r resolver) frontendAt(addr netip.Addr, q Question, node *fsm.Node) (*fsm.Service, fsm.Frontend, bool) {
 	x, _, ok := r.view.ServiceAt(addr, q.Port, q.Protocol)

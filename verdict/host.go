@@ -45,7 +45,7 @@ func hasAddress(n *fsm.Node, a netip.Addr) bool {
 }
 
 // isAlwaysOpen reports whether no policy of a node can close a connection with other, as is_always_open() in
-// bpf/include/host.h does.
+// bpf/include/policy/host.h does.
 func isAlwaysOpen(view fsm.View, node string, other Party, q Question) bool {
 	switch q.Protocol {
 	case policy.ProtoUDP:
@@ -79,7 +79,7 @@ func isAlwaysOpen(view fsm.View, node string, other Party, q Question) bool {
 
 // byLinkRange returns the answer of a node's policy for the range that contains the IPv6 link-local address of another
 // node, if the default denies that node and a rule names the range. Otherwise it returns got. judge_host() in
-// bpf/include/host.h does the same.
+// bpf/include/policy/host.h does the same.
 func byLinkRange(t *projections.Tables, asked projections.Question, addr netip.Addr, got projections.Answer) (projections.Answer, error) {
 	isNode := policy.EntityRemoteNode.MatchesIdentity(uint32(asked.Peer)) && asked.Peer&abi.PeerCIDR == 0
 	deniedByDefault := got.Default && got.Ref.Flags&abi.PolicyEnforced != 0

@@ -15,7 +15,7 @@ func isPing(q Question) bool {
 	return q.Protocol == policy.ProtoICMP && q.Port == 8 || q.Protocol == policy.ProtoICMPv6 && q.Port == 128
 }
 
-// ping answers for an echo request to an address that is no node's, as may_ping() in bpf/include/ping.h does. The answer
+// ping answers for an echo request to an address that is no node's, as may_ping() in bpf/include/uplink/ping.h does. The answer
 // is nil unless some node announces the address.
 func (r resolver) ping(q Question, c client) (a *Answer, err error) {
 	for _, x := range r.view.ServicesWithAddress(q.To.Addr) {

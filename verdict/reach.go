@@ -311,7 +311,7 @@ func (r resolver) masquerade(a *Answer) (own *fsm.Node, source Party) {
 }
 
 // isNamed reports whether the node that a container dials knows it as itself, as after send_named() in
-// bpf/include/named.h. If that node knows only that it is some container, isNamed changes source.
+// bpf/include/tunnel/named.h. If that node knows only that it is some container, isNamed changes source.
 func (r resolver) isNamed(a *Answer, own *fsm.Node, source *Party) bool {
 	other := nodeAt(r.view, a.To.Addr, nil)
 	if !r.view.Corrected(fsm.CorrectionExactPeers) || len(own.TunnelAddresses) == 0 || len(other.TunnelAddresses) == 0 ||

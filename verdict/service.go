@@ -99,7 +99,7 @@ func (r resolver) unbalanced(q Question, x *fsm.Service, port *eventpb.ServicePo
 	return r.backends(q, x, r.clientOf(q.From), chosen)
 }
 
-// service answers for frontends of a service, in the order of open_service() in bpf/include/balancer.h. If the client
+// service answers for frontends of a service, in the order of open_service() in bpf/include/uplink/balancer.h. If the client
 // may arrive at several frontends or nodes, it gets the backends of all those that have some: load balancers and
 // clients avoid the others.
 func (r resolver) service(q Question, x *fsm.Service, c client, frontends []fsm.Frontend) (*Answer, error) {

@@ -1,5 +1,5 @@
 // Package abi defines the keys and values of all BPF maps, with the layout that the kernel
-// uses. bpf/include/abi.h contains the same types in C and explains their fields. A test in
+// uses. bpf/include/maps/abi.h contains the same types in C and explains their fields. A test in
 // package bpf compares the two through BTF.
 //
 // Fields with several bytes are in host order, unless their name ends in BE.
@@ -117,7 +117,7 @@ func ClassOf(base, hash uint64) uint64 {
 }
 
 // BaseClass returns the class of a peer without a row in the class map. It depends only on
-// the peer's number. The function base_class in bpf/include/policy.h does the same, but
+// the peer's number. The function base_class in bpf/include/policy/policy.h does the same, but
 // takes the address family of a CIDR peer from the packet. IdentityWorld never occurs as a
 // peer's number, because addresses in the world have the number of their family.
 func BaseClass(peer uint64) uint64 {
@@ -196,7 +196,7 @@ func (a Addr) Masked(bits uint32) Addr {
 // IsZero reports whether a is not set.
 func (a Addr) IsZero() bool { return a == Addr{} }
 
-// GenerationSlot returns the index of the generation counter for a. bpf/include/conntrack.h
+// GenerationSlot returns the index of the generation counter for a. bpf/include/track/conntrack.h
 // contains the same computation.
 func (a Addr) GenerationSlot() uint32 {
 	var h uint32

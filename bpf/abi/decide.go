@@ -58,7 +58,7 @@ func (r *PolicyRef) NameClass(names, peer uint64) uint64 {
 
 // Decide decides who may reach whom. Outside of the BPF programs, this is the only place
 // that does so. Its result is that of decide() and decide_by_name() in
-// bpf/include/policy.h, and a test in package bpf compares them. known returns the DNS name
+// bpf/include/policy/policy.h, and a test in package bpf compares them. known returns the DNS name
 // classes with which the endpoint knows the peer's address. Decide calls it only if they
 // matter.
 func Decide(rows Rows, ref *PolicyRef, q Question, known func() []uint64) Decision {
@@ -103,7 +103,7 @@ func (d *Decision) namesMatter(flags uint32) bool {
 }
 
 // Outcome applies the flags of a direction to the decision, like audit() in
-// bpf/include/policy.h. why is the reason to drop the packet, or Forwarded. If audited is
+// bpf/include/policy/policy.h. why is the reason to drop the packet, or Forwarded. If audited is
 // true, the packet passes because of audit mode. row is the row that decided; nil: the
 // default did.
 func (d *Decision) Outcome(flags uint32) (why Reason, audited bool, row *PolicyRow) {

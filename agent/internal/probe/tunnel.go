@@ -23,7 +23,7 @@ func OpenTunnel(gateway4, gateway6 netip.Addr) (*echo.Socket, error) {
 }
 
 // BlockedNodes tells the BPF programs which nodes the tunnel does not reach, so that containers can still connect to
-// them (bpf/include/named.h). It is not safe for concurrent use.
+// them (bpf/include/tunnel/named.h). It is not safe for concurrent use.
 type BlockedNodes struct {
 	Kernel dataplane.Map[abi.Addr, uint8]
 

@@ -10,7 +10,7 @@ type Entry struct {
 	Pings map[abi.Addr]PingAddress
 }
 
-// PingAddress is struct ping_address in bpf/include/service_ips.h.
+// PingAddress is struct ping_address in bpf/include/nat/service_ips.h.
 type PingAddress struct {
 	Routed uint32       // 1: a BGP advertisement covers the address, so not only its owner answers
 	Ports  [15]PingPort // one of each service with the address
@@ -23,7 +23,7 @@ type PingPort struct {
 	_        uint8
 }
 
-// Members is struct members in bpf/include/direct.h.
+// Members is struct members in bpf/include/tunnel/direct.h.
 type Members struct {
 	Count uint64
 	_     uint64

@@ -2,7 +2,7 @@ package datapath
 
 import "github.com/varve-net/varve/bpf/abi"
 
-// Seal is struct seal in bpf/include/seals.h.
+// Seal is struct seal in bpf/include/peer/seals.h.
 type Seal struct {
 	End    abi.Addr
 	Exempt [16]PingPort

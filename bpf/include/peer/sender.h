@@ -1,0 +1,214 @@
+/* SPDX-License-Identifier: (GPL-2.0-only OR BSD-2-Clause) */
+/*
+ * This file finds out who sent a packet that enters a container. The source address can be
+ * wrong: a host outside can write any address, and the host's network stack may have
+ * translated it (masquerade). The interface through which the packet entered the node
+ * cannot be forged.
+ */
+#pragma once
+
+#include "maps/abi_origin.h"
+#include "track/ipcache.h"
+#include "peer/overlay.h"
+#include "packet/packet.h"
+
+#define LOOPBACK 1 /* number of this interface in every network namespace */
+
+/*
+ * Containers have IPVLAN slaves of an interface to the outside, in layer 3 mode, and no
+ * veth pairs. Then the hooks are in the containers' namespaces. There, packets cannot
+ * bypass another container's hook, and no proxy listens. Only packets from outside have a
+ * mark, which uplink_in() sets.
+ */
+const volatile bool slaves = false;
+
+/*
+ * Reports whether an adopted endpoint sent the packet. If it went through a bridge to the
+ * host's network stack, the incoming interface seems to be the bridge.
+ */
+static __always_inline bool from_adopted(const struct __sk_buff *skb)
+{
+	return (skb->mark & MARK_MASK) == MARK_ADOPTED;
+}
+
+/*
+ * Reports whether the packet entered the node through an interface that belongs to no
+ * container. Packets of the host itself have no incoming interface, or the loopback.
+ */
+static __always_inline bool from_outside(const struct __sk_buff *skb)
+{
+	__u32 in = skb->ingress_ifindex;
+
+	if (slaves)
+		return skb->mark & MARK_MASK;
+	return in && in != LOOPBACK && !from_adopted(skb) && !endpoint_find(in);
+}
+
+/*
+ * Reports whether the packet entered the node from outside, and is not known to come from
+ * another node. Known packets come from the device of the tunnel, or have the mark of a
+ * program that checked the sender.
+ */
+static __always_inline bool from_stranger(const struct __sk_buff *skb)
+{
+	const struct overlay *o = overlay_get();
+	__u32 mark = skb->mark & MARK_MASK;
+
+	return from_outside(skb) && mark != MARK_STRAIGHT && mark != MARK_BY_HOST &&
+	       !(o && skb->ingress_ifindex == o->ifindex);
+}
+
+/*
+ * Reports whether an address belongs to another node's containers. Only nodes may use it.
+ */
+static __noinline bool is_elsewhere(const union addr *a)
+{
+	const struct tunnel *t = overlay_get() ? tunnel_find(a) : 0;
+
+	return t && !t->flags;
+}
+
+/* Reports whether an address belongs to another node of this cluster. */
+static __noinline bool is_other_node(const union addr *a)
+{
+	__u32 ifindex;
+	__u64 peer = ipcache_peer(a, 0, &ifindex);
+
+	return is_remote_node(peer) && ((__u32)peer == ID_REMOTE_NODE || tunnel_find(a));
+}
+
+/* Reports whether e has this address. */
+static __always_inline bool owns(const struct endpoint_value *e, const union addr *addr,
+				 __be16 ethertype)
+{
+	const union addr *ipv6 = (const union addr *)e->ipv6;
+
+	if (ethertype == bpf_htons(ETHERTYPE_IPV4))
+		return e->ipv4 && addr->w[3] == e->ipv4;
+	return (ipv6->d[0] | ipv6->d[1]) && addr_equal(addr, ipv6);
+}
+
+/* backward says that p goes to the client. */
+static __always_inline struct origin_key origin_key_of(const struct packet *p, bool backward)
+{
+	struct origin_key key = { .protocol = p->protocol };
+
+	__builtin_memcpy(key.src, backward ? &p->dst : &p->src, 16);
+	__builtin_memcpy(key.dst, backward ? &p->src : &p->dst, 16);
+	key.src_port = backward ? p->dst_port : p->src_port;
+	key.dst_port = backward ? p->src_port : p->dst_port;
+	return key;
+}
+
+/*
+ * Returns the row that introduce() has written for the connection of p, or NULL. Only the first
+ * packet of a connection says who has sent it. If the connection goes to the proxy, its other
+ * packets are judged too, by this row.
+ */
+static __noinline const struct origin_value *introduction(const struct packet *p)
+{
+	struct origin_key key __attribute__((aligned(8)));
+
+	if (p->protocol != PROTO_TCP || (p->flags & PKT_OPENS))
+		return 0;
+	key = origin_key_of(p, false);
+	return bpf_map_lookup_elem(&origins, &key);
+}
+
+/* Returns the identity of the container that another node has named. skb has MARK_NAMED. */
+static __always_inline __u32 named_identity(const struct __sk_buff *skb)
+{
+	return skb->tc_index ?: ID_UNMANAGED;
+}
+
+/*
+ * Reports whether an address is 169.254.7.127 or fd16:9254:7127:1337:ffff:ffff:ffff:ffff. Istio's
+ * ambient mode gives this source to the node's own connections to pods, such as the kubelet's
+ * probes, and lets them bypass its proxy.
+ */
+static __always_inline bool is_ambient_probe(const union addr *a)
+{
+	if (is_mapped(a))
+		return a->w[3] == bpf_htonl(0xa9fe077f);
+	return a->w[0] == bpf_htonl(0xfd169254) && a->w[1] == bpf_htonl(0x71271337) &&
+	       a->d[1] == ~0ULL;
+}
+
+#define SENDER_AS_ADDRESS 0	  /* the source address is right */
+#define SENDER_CHANGED 0xffffffff /* a row was replaced meanwhile: call again */
+#define SENDER_NODE 15		  /* another node, whose source address was checked */
+#define SENDER_CLIENT 14 /* a client outside, whose address that node has replaced with its own */
+
+/*
+ * Returns the identity of the sender of p. It is ID_WORLD for a packet from outside, and
+ * SENDER_NODE or SENDER_CLIENT for one from another node. If a container's address was
+ * translated, it is the identity of that container. Otherwise it is SENDER_AS_ADDRESS. A
+ * container that reaches itself through the host counts as the host, which has translated
+ * its address for that. The host itself sends packets to adopted endpoints from the address
+ * of their bridge, which other nodes may also have.
+ */
+static __noinline __u32 find_sender(const struct __sk_buff *skb, const struct packet *p)
+{
+	__u32 in = skb->ingress_ifindex, identity;
+	const struct endpoint_value *from;
+
+	if (slaves && p->direction == DIR_INGRESS) {
+		if ((skb->mark & MARK_MASK) == MARK_BY_HOST)
+			return SENDER_NODE;
+		return from_outside(skb) ? ID_WORLD : SENDER_AS_ADDRESS;
+	}
+	if (p->direction == DIR_INGRESS && !in && (skb->mark & MARK_MASK) != MARK_FROM_PROXY) {
+		/* A forwarded packet has no incoming interface either, if the host has fragmented
+		 * it. */
+		if (is_ambient_probe(&p->src))
+			return skb->sk ? ID_HOST : ID_WORLD;
+		from = endpoint_find(p->ifindex);
+		return from && (from->flags & ENDPOINT_ADOPTED) ? ID_HOST : SENDER_AS_ADDRESS;
+	}
+	if (p->direction == DIR_EGRESS || !in || in == LOOPBACK || in == p->ifindex)
+		return SENDER_AS_ADDRESS;
+	from = endpoint_find(in);
+	if (!from && from_adopted(skb)) {
+		ipcache_peer(&p->src, p->ethertype, &in);
+		return in ? SENDER_AS_ADDRESS :
+			    ID_WORLD; /* otherwise the host has translated the address */
+	}
+	if (!from) {
+		const struct overlay *o = overlay_get();
+		__u32 mark = skb->mark & MARK_MASK;
+		const struct origin_value *first;
+
+		if (!o)
+			return ID_WORLD;
+		if (mark == MARK_NAMED)
+			return named_identity(skb);
+		if (in == o->ifindex && mark == MARK_CLIENT)
+			return SENDER_CLIENT;
+		first = introduction(p);
+		identity = first ? first->identity : 0;
+		if (identity > ID_WORLD)
+			return identity;
+		if (in != o->ifindex && mark != MARK_STRAIGHT && mark != MARK_BY_HOST)
+			return ID_WORLD;
+		return identity == ID_WORLD ? SENDER_CLIENT : SENDER_NODE;
+	}
+	identity = owns(from, &p->src, p->ethertype) ? SENDER_AS_ADDRESS : from->identity;
+	return endpoint_is(from, in) ? identity : SENDER_CHANGED;
+}
+
+/* Returns the peer for an address in the world about which nothing is known. */
+static __noinline __u64 world_peer(__be16 ethertype)
+{
+	struct ipcache_lpm_key all = {};
+	bool ipv4 = ethertype == bpf_htons(ETHERTYPE_IPV4);
+	struct ipcache_value *v;
+
+	if (ipv4) {
+		all.prefixlen = 96;
+		all.addr[10] = all.addr[11] = 0xff;
+	}
+	v = bpf_map_lookup_elem(&ipcache_lpm, &all);
+	if (v)
+		return v->peer;
+	return ipv4 ? ID_WORLD_IPV4 : ID_WORLD_IPV6;
+}

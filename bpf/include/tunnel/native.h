@@ -1,0 +1,295 @@
+/* SPDX-License-Identifier: (GPL-2.0-only OR BSD-2-Clause) */
+/*
+ * Packets from other nodes' containers that do not pass the tunnel's device. They arrive at
+ * the interfaces to the outside, directly or in a frame that the programs read. The source
+ * MAC address shows who sent a packet. It must be that of the next hop to the node to which
+ * the source address belongs: the node itself or, in another segment, a router.
+ */
+#pragma once
+
+#include "tunnel/tunnel.h"
+
+/* Reports whether skb came from the next hop to a machine. */
+static __always_inline bool came_from(struct __sk_buff *skb, const union addr *machine)
+{
+	const struct hop *hop = hop_to(skb, machine);
+	struct ethernet *eth = packet_start(skb);
+
+	return hop && !hop->err && (void *)(eth + 1) <= packet_end(skb) &&
+	       mac_equal(eth->src, hop->dmac);
+}
+
+static __noinline bool came_from_node(struct __sk_buff *skb, const struct tunnel *t)
+{
+	union addr machine = machine_at(t->ipv4);
+
+	if (!t->ipv4)
+		__builtin_memcpy(machine.b, t->ipv6, 16);
+	return came_from(skb, &machine);
+}
+
+/*
+ * Does the work of enter_natively() for a packet that is not the next one of a flow. parsed is
+ * the result of the parser, and ct the entry of p, if any. Global, so verified only once.
+ */
+__noinline enum result enter_first(struct __sk_buff *skb, struct packet *p, enum parsed parsed,
+				   struct ct_value *ct)
+{
+	const struct config *cfg = config_get();
+	const struct endpoint_value *to;
+	const struct tunnel *from, *here;
+	__u32 ifindex;
+
+	if (!p || !cfg)
+		return DROP_UNREACHABLE;
+	from = tunnel_find(&p->src);
+	if (!from || (from->flags & TUNNEL_HERE))
+		return TC_ACT_UNSPEC;
+	if (from->flags & TUNNEL_NODE) {
+		here = tunnel_find(&p->dst);
+		if (!here || here->flags != TUNNEL_HERE)
+			return TC_ACT_UNSPEC; /* a packet between the nodes themselves */
+	}
+	if (!came_from_node(skb, from))
+		return drop_at_tunnel(skb, p, REASON_TUNNEL_SOURCE);
+	ipcache_peer(&p->dst, p->ethertype, &ifindex);
+	if (slaves || !ifindex || parsed == PARSED_RARE ||
+	    (ct && !ct->side[(ct_src_side(p) ^ 1) & 1].ifindex)) {
+		set_mark(skb, MARK_BY_HOST);
+		return TC_ACT_UNSPEC;
+	}
+	to = endpoint_find(ifindex);
+	return to ? send_to_container(skb, cfg, to, ifindex, MARK_STRAIGHT) :
+		    drop_unparsed(skb, REASON_NO_ENDPOINT, DIR_INGRESS);
+}
+
+/*
+ * Delivers a packet for a container on this node: directly into the container if it belongs
+ * to a flow, or else to the hook before it. It returns TC_ACT_UNSPEC for all other packets,
+ * and for those that the host's network stack must handle. It overwrites p. Global, so
+ * verified only once.
+ *
+ * For the next packet of a flow it calls no other function of ours. On processors whose returns
+ * the kernel must protect against speculation, a call costs as much as the work in it.
+ */
+__noinline enum result enter_natively(struct __sk_buff *skb, struct packet *p)
+{
+	const struct config *cfg = config_get();
+	const struct overlay *o = overlay_get();
+	struct ct_value *ct = 0;
+	enum parsed parsed;
+	__u32 src;
+
+	if (!p || !cfg || !o || !(o->native & NATIVE_TAKES))
+		return TC_ACT_UNSPEC;
+	parsed = parse_plain_at(skb, p, 0);
+	if (is_refused(parsed) || (p->protocol == PROTO_UDP && p->dst_port == o->port))
+		return TC_ACT_UNSPEC;
+	src = ct_src_side(p);
+	if (parsed == PARSED_FLOW)
+		ct = ct_find_any(p, src);
+	if (ct && !slaves) {
+		union addr machine = machine_at(side_node(&ct->side[src & 1]));
+
+		if (ct->side[(src ^ 1) & 1].ifindex && is_established(p, ct, src, &machine) &&
+		    came_from(skb, &machine))
+			return enter_flow(skb, p, cfg, ct, src);
+	}
+	return enter_first(skb, p, parsed, ct);
+}
+
+/* Reports whether f is a frame of the tunnel that can be read here. */
+static __always_inline bool is_frame(const struct frame *f, __be16 port)
+{
+	__be32 own = framing_get().ipv4; /* a stranger could send to 0 */
+
+	return own && f->ip.dst == own && f->eth.type == bpf_htons(ETHERTYPE_IPV4) &&
+	       f->ip.version_ihl == 0x45 && f->ip.protocol == PROTO_UDP &&
+	       !(f->ip.fragment & bpf_htons(0x3fff)) && f->ports.dst == port;
+}
+
+/*
+ * Does the same as parse_plain() for the packet in a frame. Global, so verified only once.
+ */
+__noinline enum parsed parse_framed(struct __sk_buff *skb, struct packet *p)
+{
+	return p ? parse_plain_at(skb, p, FRAME_MORE) : refused(REASON_MALFORMED);
+}
+
+const volatile bool reads_decrypted = false; /* see LoadUplinks */
+
+/* Reports whether the kernel has decrypted skb, which another node has encrypted. */
+static __noinline bool is_decrypted(struct __sk_buff *skb, __u32 reqid)
+{
+	struct bpf_xfrm_state state;
+
+	return reads_decrypted && !bpf_skb_get_xfrm_state(skb, 0, &state, sizeof(state), 0) &&
+	       state.reqid == reqid;
+}
+
+/* Removes the frame around p. If it fails, skb is as it was. */
+static __always_inline long unframe(struct __sk_buff *skb, const struct packet *p)
+{
+	bool ipv6 = p->ethertype == bpf_htons(ETHERTYPE_IPV6);
+	__u64 flags = BPF_F_ADJ_ROOM_NO_CSUM_RESET | (ipv6 ? ADJ_ROOM_DECAP_L3_IPV6 : 0);
+
+	if (skb->gso_size) {
+		const struct ipv4 *ip = packet_start(skb) + sizeof(struct frame);
+		__u32 length;
+
+		if ((void *)(ip + 1) > packet_end(skb) || p->protocol != PROTO_TCP)
+			return -1;
+		length = ipv6 ? IPV6_LEN + bpf_ntohs(((const struct ipv6 *)ip)->length) :
+				bpf_ntohs(ip->length);
+		if (sizeof(struct frame) + length != skb->len)
+			return -1; /* not one long packet, but several frames in a row */
+		flags |= BPF_F_ADJ_ROOM_FIXED_GSO | ADJ_ROOM_DECAP_L4_UDP;
+	}
+	return bpf_skb_adjust_room(skb, -(__s32)FRAME_MORE, BPF_ADJ_ROOM_MAC, flags);
+}
+
+/* Reports whether a frame with VNI_DIRECT is for the backend of a row. */
+static __always_inline bool names_backend(const struct frame *f, const struct nat_value *v)
+{
+	struct short_addr want = shorten((const union addr *)v->addr);
+	const struct short_addr *told = (const void *)&f->inner;
+
+	return f->vni == direct_vni(v) && told->w[0] == want.w[0] && told->w[1] == want.w[1] &&
+	       told->w[2] == want.w[2];
+}
+
+/*
+ * Returns the entry that p's flow has after a row has changed its destination, if p can enter that
+ * container at once.
+ */
+static __noinline struct ct_value *translated_flow(const struct packet *p,
+						   const struct nat_value *v)
+{
+	struct packet to = *p;
+	struct ct_value *ct;
+	__u32 src;
+
+	__builtin_memcpy(to.dst.b, v->addr, 16);
+	to.dst_port = v->port;
+	src = ct_src_side(&to);
+	ct = flow_of(&to, src);
+	return ct && side_is_served(&ct->side[src & 1]) && ct->side[(src ^ 1) & 1].ifindex &&
+			       !follows_device(&ct->side[src & 1]) && is_live(&to, ct, src) ?
+		       ct :
+		       0;
+}
+
+/*
+ * Delivers the next packet of a connection with direct server return into its container. It returns
+ * TC_ACT_UNSPEC for all other frames: the device handles them. Global, so verified only once.
+ */
+__noinline enum result enter_framed_direct(struct __sk_buff *skb, struct packet *p)
+{
+	union addr machine;
+	const struct config *cfg = config_get();
+	const struct frame *f;
+	struct ethernet *eth;
+	struct nat_value *v;
+	struct ct_value *ct;
+
+	if (!p || !cfg || parse_framed(skb, p) != PARSED_FLOW || (p->flags & PKT_OPENS))
+		return TC_ACT_UNSPEC;
+	v = nat_find(p, NAT_IN);
+	f = packet_start(skb);
+	if (!v || !v->set || v->source || (v->tcp & NAT_BOTH) || (void *)(f + 1) > packet_end(skb))
+		return TC_ACT_UNSPEC;
+	if (p->protocol == PROTO_UDP && !names_backend(f, v))
+		return TC_ACT_UNSPEC;
+	machine = machine_at(f->ip.src);
+	ct = translated_flow(p, v);
+	if (!ct || !is_direct_machine(&machine) ||
+	    (!framing_get().encrypted && !came_from(skb, &machine)) || unframe(skb, p))
+		return TC_ACT_UNSPEC;
+	bpf_csum_level(skb, BPF_CSUM_LEVEL_DEC);
+	eth = packet_start(skb);
+	if ((void *)(eth + 1) > packet_end(skb))
+		return drop_unparsed(skb, REASON_MALFORMED, DIR_INGRESS);
+	eth->type = p->ethertype;
+	if (nat_apply(skb, p, v, NAT_IN))
+		return drop_unparsed(skb, REASON_MALFORMED, DIR_INGRESS);
+	return enter_container(skb, p, cfg, ct, ct_src_side(p));
+}
+
+/*
+ * Reads a frame of the tunnel, and delivers its packet into the container that has its
+ * flow, or to the hook before it. It returns TC_ACT_UNSPEC for frames that the device must
+ * handle, RESULT_CONTINUE if skb is no frame, and RESULT_TO_BACKEND for one of direct server
+ * return. Global, so verified only once.
+ */
+__noinline enum result enter_framed(struct __sk_buff *skb)
+{
+	struct packet p = { .direction = DIR_INGRESS, .ifindex = skb->ifindex };
+	struct frame *f = header(skb, sizeof(*f));
+	const struct config *cfg = config_get();
+	const struct overlay *o = overlay_get();
+	const struct endpoint_value *to = 0;
+	struct ethernet *eth;
+	union addr machine;
+	struct ct_value *ct;
+	__u32 src, ifindex, encrypted;
+	bool congested;
+
+	if (!f || !cfg || !o || !is_frame(f, o->port))
+		return RESULT_CONTINUE;
+	encrypted = framing_get().encrypted;
+	if (encrypted && !is_decrypted(skb, encrypted))
+		return TC_ACT_UNSPEC; /* the host's network stack knows whether it had to be */
+	machine = machine_at(f->ip.src);
+	congested = (f->ip.tos & ECN_MASK) == ECN_CE; /* the device tells the receiver */
+	if (f->checksum || f->vxlan != FRAME_VXLAN)
+		return TC_ACT_UNSPEC;
+	if ((bpf_ntohl(f->vni) >> 8 & VNI_KIND) == VNI_DIRECT && !congested)
+		return RESULT_TO_BACKEND;
+	if (f->vni || !mac_equal(f->inner.dst, OVERLAY_MAC) || tells_origin(&f->inner) ||
+	    *(const __be16 *)f->inner.src == ORIGIN_POD || parse_framed(skb, &p) != PARSED_FLOW)
+		return TC_ACT_UNSPEC;
+	src = ct_src_side(&p);
+	ct = flow_of(&p, src);
+	if (ct && congested)
+		remember_device(&ct->side[src & 1]);
+	if (congested || (ct && (!ct->side[(src ^ 1) & 1].ifindex || ct_answers(ct->flags, src) ||
+				 follows_device(&ct->side[src & 1]))))
+		return TC_ACT_UNSPEC;
+	if (!ct || !is_established(&p, ct, src, &machine)) {
+		ipcache_peer(&p.dst, p.ethertype, &ifindex);
+		to = ifindex ? endpoint_find(ifindex) : 0;
+		if (!to || check_machine(&p, &machine))
+			return TC_ACT_UNSPEC;
+	}
+	if (!encrypted && !came_from(skb, &machine)) /* a key proves it, too */
+		return TC_ACT_UNSPEC;
+	if (unframe(skb, &p))
+		return TC_ACT_UNSPEC;
+	bpf_csum_level(skb, BPF_CSUM_LEVEL_DEC);
+	eth = packet_start(skb);
+	if ((void *)(eth + 1) > packet_end(skb))
+		return drop_unparsed(skb, REASON_MALFORMED, DIR_INGRESS);
+	eth->type = p.ethertype;
+	if (!to)
+		return enter_container(skb, &p, cfg, ct, src);
+	return send_to_container(skb, cfg, to, ifindex, MARK_STRAIGHT);
+}
+
+/*
+ * Remembers that the host's network stack has sent a packet from a container here to one on
+ * another node, without the tunnel. So the replies go through the stack too.
+ */
+static __noinline void remember_native(struct __sk_buff *skb)
+{
+	struct packet p = { .direction = DIR_EGRESS, .ifindex = skb->ifindex };
+	const struct config *cfg = config_get();
+	const struct overlay *o = overlay_get();
+	const struct tunnel *t;
+
+	if (!skb->ingress_ifindex || !cfg || !o || !(o->native & NATIVE_SENDS) ||
+	    parse_plain(skb, &p) != PARSED_FLOW)
+		return;
+	t = tunnel_find(&p.dst);
+	if (t && !t->flags)
+		remember_translated(&p, cfg, false);
+}

@@ -1,0 +1,226 @@
+/* SPDX-License-Identifier: (GPL-2.0-only OR BSD-2-Clause) */
+/*
+ * Services for clients on other machines: enter() translates the packets that arrive at an
+ * interface to the outside, and leave() those that leave there. nat.h describes the rows.
+ */
+#pragma once
+
+#include "report/event.h"
+#include "nat/maglev.h"
+#include "uplink/masquerade.h"
+#include "nat/nat_open.h"
+#include "tunnel/native.h"
+#include "nat/refusal.h"
+#include "tunnel/relay.h"
+#include "nat/reply_route.h"
+
+#define BACKEND_TRIES 4
+
+/* Reports whether a client may use a frontend that is restricted to some ranges. */
+static __noinline bool in_ranges(__u64 set, const struct packet *p)
+{
+	struct source_range_key key = { .prefixlen = 8 * (sizeof(key.set) + sizeof(key.addr)) };
+
+	__builtin_memcpy(key.set, &set, sizeof(key.set));
+	__builtin_memcpy(key.addr, p->src.b, 16);
+	return bpf_map_lookup_elem(&source_ranges, &key);
+}
+
+/*
+ * Handles the first packet from a client to a service. f is NULL if the packet belongs to a
+ * connection whose backend no longer exists. It returns RESULT_TO_NODE for direct server return.
+ * Global, so verified only once.
+ */
+__noinline enum result open_service(struct __sk_buff *skb, struct packet *p,
+				    const struct frontend_value *f)
+{
+	const struct config *cfg = config_get();
+	struct nat_plan plan = { .hook = NAT_IN };
+	struct nat_value *v;
+
+	if (!cfg || !p)
+		return DROP_UNREACHABLE;
+	plan.set = f ? f->set : NAT_NOBODY;
+	if (f && (f->flags & FRONTEND_RANGES) && !in_ranges(plan.set, p))
+		return refuse_packet(skb, p, REASON_SOURCE_RANGE);
+	plan.expires = now_seconds() + nat_lifetime(cfg, p->protocol, 0);
+	for (int i = 0; i < BACKEND_TRIES; i++) {
+		plan.backend.port = 0;
+		if (f && !i)
+			maglev_find(p, f, &plan.backend);
+		if (!f || !choose(f, p->protocol, &p->src, &plan.backend)) {
+			if (f && (f->flags & FRONTEND_ELSEWHERE))
+				return refuse_packet(skb, p, REASON_NO_BACKEND);
+			if (!refusing_host(p, &plan.backend))
+				return TC_ACT_UNSPEC; /* the host refuses */
+			plan.set = NAT_NOBODY;
+		}
+		if (f && (f->flags & FRONTEND_DIRECT) && !(plan.backend.flags & BACKEND_HERE) &&
+		    open_direct(p, &plan))
+			return RESULT_TO_NODE;
+		if (!nat_answers(skb, p, &plan))
+			continue;
+		if (!(plan.backend.flags & BACKEND_HERE) && !nat_towards(skb, p, &plan))
+			continue;
+		if (!nat_backend(p, &plan))
+			break;
+		v = nat_find(p, NAT_IN);
+		if (!v || nat_apply(skb, p, v, NAT_IN))
+			return refuse_packet(skb, p, REASON_MALFORMED);
+		return TC_ACT_UNSPEC;
+	}
+	return refuse_packet(skb, p, REASON_NAT_FULL);
+}
+
+/*
+ * Passes a translated packet to the host's network stack. Some packets from containers of
+ * other nodes to nodes keep their source address. The mark says that such a packet came
+ * from the right node.
+ */
+static __noinline enum result leave_to_stack(struct __sk_buff *skb, const struct packet *p)
+{
+	const struct tunnel *t = tunnel_find(&p->src);
+
+	if (t && !t->flags && came_from_node(skb, t))
+		set_mark(skb, MARK_BY_HOST);
+	return TC_ACT_UNSPEC;
+}
+
+/*
+ * Delivers a translated packet into the container that is its backend, or to the hook
+ * before it, without the host's network stack. The replies do not use the stack either. But
+ * if a flow began in the stack, it continues there, because the stack tracks connections.
+ * The stack also checks whether the source may come from this interface.
+ */
+__noinline enum result serve(struct __sk_buff *skb, const struct packet *p, __u32 ifindex)
+{
+	const struct endpoint_value *to = endpoint_find(ifindex);
+	const struct config *cfg = config_get();
+	__u32 src, mtu = 0;
+	struct ct_value *ct;
+
+	if (!p)
+		return DROP_UNREACHABLE;
+	src = ct_src_side(p);
+	ct = flow_of(p, src);
+	if (slaves || p->link || !cfg || !to || framing_get().encrypted)
+		return TC_ACT_UNSPEC;
+	if (to->flags & ENDPOINT_ADOPTED)
+		return leave_to_stack(skb, p);
+	if (ct && !ct_expired(ct, now_seconds()) && !ct_opens_anew(ct, p, src)) {
+		if (!side_is_served(&ct->side[src & 1]))
+			return leave_to_stack(skb, p);
+		if (is_live(p, ct, src) && !(p->flags & PKT_RELATED))
+			return enter_container(skb, p, cfg, ct, src);
+	}
+	/* Netfilter reassembles a datagram, so the stack needs all of its fragments, or none. */
+	if ((is_routed_back(skb, p) ? is_outside_fragment(p) : !service_routes_back(skb, p)) ||
+	    bpf_check_mtu(skb, ifindex, &mtu, 0, 0))
+		return leave_to_stack(skb, p); /* if it is too long, the stack tells the sender */
+	return send_to_container(skb, cfg, to, ifindex, MARK_SERVED);
+}
+
+/*
+ * Sends a translated packet to its backend. If the backend is on another node, it uses the
+ * tunnel, even if there is another route. Only the tunnel can say that the client, whose
+ * address is replaced by that of this node, is outside the cluster. If the backend is that node
+ * itself, only the packets that its policy judges need the tunnel. request is false for replies.
+ */
+static __noinline enum result send_on(struct __sk_buff *skb, const struct packet *p, bool request)
+{
+	const struct overlay *o = overlay_get();
+	const struct tunnel *t;
+	__u32 ifindex;
+
+	ipcache_peer(&p->dst, p->ethertype, &ifindex);
+	if (ifindex)
+		return serve(skb, p, ifindex);
+	if (!o || !request)
+		return TC_ACT_UNSPEC;
+	if (routed_node(&p->dst))
+		set_mark(skb, MARK_BY_TUNNEL); /* the host's route is that of another network */
+	if (!(o->native & NATIVE_SENDS) && !nat_may_open(p))
+		return TC_ACT_UNSPEC;
+	t = tunnel_find(&p->dst);
+	if (t && (t->flags ? t->flags == TUNNEL_NODE && nat_may_open(p) : o->native & NATIVE_SENDS))
+		set_mark(skb, MARK_BY_TUNNEL);
+	return TC_ACT_UNSPEC;
+}
+
+/*
+ * Handles a packet from outside that can open a flow, but is not for a service. It returns
+ * RESULT_CONTINUE if p is unchanged.
+ */
+static __always_inline enum result enter_directly(struct __sk_buff *skb, struct packet *p)
+{
+	int added = nat_keep_apart(skb, p, NAT_IN);
+	struct nat_value *v;
+
+	if (!added)
+		return RESULT_CONTINUE;
+	v = added > 0 ? nat_find(p, NAT_IN) : 0;
+	return v && !nat_apply(skb, p, v, NAT_IN) ? TC_ACT_UNSPEC :
+						    refuse_packet(skb, p, REASON_NAT_FULL);
+}
+
+/* Translates a packet from outside. It returns RESULT_CONTINUE if it is not for a service. */
+static __noinline enum result enter(struct __sk_buff *skb, struct packet *p)
+{
+	const struct service_config *cfg = service_config_get();
+	struct frontend_key key = { .port = p->dst_port, .protocol = p->protocol };
+	struct nat_value *v = nat_find(p, NAT_IN);
+	const struct frontend_value *f;
+	enum result result;
+
+	if (v && v->source >= NAT_DIRECT) {
+		result = v->source == NAT_DIRECT ? follow_direct(skb, p, v) :
+						   follow_relay(skb, p, v);
+		if (result == RESULT_TO_NODE)
+			result = send_direct(skb, p, v);
+		if (result != RESULT_CONTINUE)
+			return result;
+	} else if (v && nat_goes_on(p, v)) {
+		if (nat_apply(skb, p, v, NAT_IN))
+			return refuse_packet(skb, p, REASON_MALFORMED);
+		/* A flow of enter_directly() must pass the host's firewall, like any other. */
+		return !v->set && (v->tcp & NAT_BOTH) ? TC_ACT_UNSPEC : send_on(skb, p, v->set);
+	}
+	/* Nobody outside has the address of a container here. With nftables, a rule drops these. */
+	if (masquerade_says(&p->src) == MASQUERADE_FROM)
+		return refuse_packet(skb, p, REASON_SPOOFED_ADDRESS);
+	if (!cfg || is_icmp(p) || (p->flags & PKT_RELATED))
+		return RESULT_CONTINUE;
+	if (!nat_may_open(p)) /* the connection may belong to kube-proxy */
+		return v ? open_service(skb, p, 0) : RESULT_CONTINUE;
+	key.scope = SCOPE_OUTSIDE;
+	__builtin_memcpy(key.addr, p->dst.b, 16);
+	f = frontend_find(&key, cfg, false);
+	if (!f)
+		return enter_directly(skb, p);
+	result = open_service(skb, p, f);
+	if (result == RESULT_TO_NODE)
+		return send_direct(skb, p, nat_find(p, NAT_IN));
+	return result == TC_ACT_UNSPEC ? send_on(skb, p, true) : result;
+}
+
+static __noinline enum result leave(struct __sk_buff *skb, struct packet *p)
+{
+	struct nat_value *v = nat_find(p, NAT_OUT);
+	union addr backend;
+
+	if (!v) {
+		int added = open_outside(p);
+
+		if (added <= 0)
+			added = nat_make_way(skb, p) ?: added;
+		if (added < 0)
+			return refuse_leaving(skb, p);
+		v = added ? nat_find(p, NAT_OUT) : 0;
+	}
+	if (!v)
+		return TC_ACT_UNSPEC;
+	backend = p->src;
+	if (nat_apply(skb, p, v, NAT_OUT))
+		return refuse_packet(skb, p, REASON_MALFORMED);
+	return v->tcp & NAT_ANSWERS ? route_reply(skb, p, &backend) : TC_ACT_UNSPEC;
+}

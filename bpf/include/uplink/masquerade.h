@@ -1,0 +1,160 @@
+/* SPDX-License-Identifier: (GPL-2.0-only OR BSD-2-Clause) */
+/* Gives the flows of containers to the outside the node's address. */
+#pragma once
+
+#include "report/event.h"
+#include "nat/nat_ports.h"
+#include "tunnel/tunnel.h"
+
+/*
+ * Addresses that are masqueraded, and destinations for which they are not: MASQUERADE_*.
+ * Both maps are removed with the programs.
+ */
+struct {
+	__uint(type, BPF_MAP_TYPE_LPM_TRIE);
+	__uint(max_entries, 16384);
+	__uint(map_flags, BPF_F_NO_PREALLOC);
+	__type(key, struct ipcache_lpm_key);
+	__type(value, __u32);
+} masquerade SEC(".maps");
+
+/* The key is the interface number. */
+struct {
+	__uint(type, BPF_MAP_TYPE_HASH);
+	__uint(max_entries, 1024);
+	__uint(map_flags, BPF_F_NO_PREALLOC);
+	__type(key, __u32);
+	__type(value, struct uplink_source);
+} uplink_sources SEC(".maps");
+
+/* For each container, the time until which the connections that it has opened use up its rate. */
+struct {
+	__uint(type, BPF_MAP_TYPE_LRU_HASH);
+	__uint(max_entries, 16384);
+	__uint(key_size, 16);
+	__type(value, __u64);
+} opening SEC(".maps");
+
+const volatile __u64 opening_ns = 0; /* how long a connection uses it up */
+
+static __noinline __u32 masquerade_says(const union addr *a)
+{
+	struct ipcache_lpm_key key = { .prefixlen = 128 };
+	const __u32 *v;
+
+	__builtin_memcpy(key.addr, a->b, sizeof(key.addr));
+	v = bpf_map_lookup_elem(&masquerade, &key);
+	return v ? *v : 0;
+}
+
+/* Reports whether p belongs to a flow that a container here has opened to the outside. */
+static __noinline bool leaves_cluster(const struct packet *p)
+{
+	const struct ct_value *ct;
+	__u32 src = ct_src_side(p);
+
+	if (masquerade_says(&p->src) != MASQUERADE_FROM || masquerade_says(&p->dst))
+		return false;
+	ct = flow_of(p, src);
+	if (!ct || ct_expired(ct, now_seconds()))
+		return nat_may_open(p); /* from a proxy, in the name of the container */
+	return src == (ct->flags & CT_ORIGIN);
+}
+
+/*
+ * Reports whether a container has not opened too many connections lately. Otherwise it could
+ * push those of others out of the map `nat`. nftables has the same limit.
+ */
+static __noinline bool may_open_outside(const struct packet *p)
+{
+	__u64 now = bpf_ktime_get_coarse_ns(), end = now;
+	union addr key = p->src;
+	__u64 *until = bpf_map_lookup_elem(&opening, key.b);
+
+	if (until && *until > now)
+		end = *until;
+	if (end - now > OPENED_AT_ONCE * opening_ns)
+		return false;
+	end += opening_ns;
+	if (until)
+		*until = end;
+	else
+		bpf_map_update_elem(&opening, key.b, &end, BPF_ANY);
+	return true;
+}
+
+/*
+ * Adds rows that change nothing, if p leaves from a node port of UDP or with direct server return.
+ * Without them, its replies would count as requests for the service. The host's sockets get such
+ * ports if ip_local_port_range is wide. It reports whether it has added them.
+ */
+static __noinline bool keep_from_service(const struct packet *p, const struct service_config *cfg,
+					 __u32 expires)
+{
+	struct frontend_key front = { .port = p->src_port,
+				      .protocol = p->protocol,
+				      .scope = SCOPE_OUTSIDE };
+	struct nat_key key = { .src_port = p->dst_port,
+			       .dst_port = p->src_port,
+			       .protocol = p->protocol,
+			       .hook = NAT_IN };
+	struct nat_value back = { .expires = expires, .port = p->src_port };
+	const struct frontend_value *f;
+
+	__builtin_memcpy(front.addr, p->src.b, 16);
+	f = frontend_find(&front, cfg, false);
+	if (!f || (p->protocol != PROTO_UDP && !(f->flags & FRONTEND_DIRECT)))
+		return false;
+	__builtin_memcpy(key.src, p->dst.b, 16);
+	__builtin_memcpy(key.dst, p->src.b, 16);
+	__builtin_memcpy(back.addr, p->src.b, 16);
+	return nat_claim(&key, &back, false) && nat_source(p, &p->src, p->src_port, expires);
+}
+
+/*
+ * Adds the rows for a flow that leaves the node, if its source must change. If the node
+ * itself uses a port from the range for translated sources, that flow also gets rows, so
+ * that no other flow gets its replies. It returns 1 if it has added rows, 0 if none are needed, and
+ * -1 if no port is free or a container opens too many. Global, so verified only once.
+ */
+__noinline int open_outside(const struct packet *p)
+{
+	const struct service_config *cfg = service_config_get();
+	const struct config *lifetimes = config_get();
+	const struct uplink_source *source;
+	const union addr *node;
+	__u32 ifindex;
+	bool own, kept = false;
+
+	if (!p || !cfg || !lifetimes || (p->flags & (PKT_RELATED | PKT_NO_NEW)))
+		return 0;
+	ifindex = p->ifindex;
+	source = bpf_map_lookup_elem(&uplink_sources, &ifindex);
+	if (!source)
+		return 0;
+	node = (const union addr *)(p->ethertype == bpf_htons(ETHERTYPE_IPV4) ? source->ipv4 :
+										source->ipv6);
+	own = addr_equal(&p->src, node);
+	if (nat_may_open(p) && is_node_port(cfg, p->src_port))
+		kept = keep_from_service(p, cfg,
+					 now_seconds() + nat_lifetime(lifetimes, p->protocol, 0));
+	if (!(node->d[0] | node->d[1]) ||
+	    (own ? !nat_is_port(cfg, p->src_port) : !leaves_cluster(p)))
+		return kept;
+	if (!own && !may_open_outside(p))
+		return -1;
+	return nat_masquerade(p, node, now_seconds() + nat_lifetime(lifetimes, p->protocol, 0),
+			      !own) ?
+		       1 :
+		       -1;
+}
+
+static __noinline enum result refuse_leaving(struct __sk_buff *skb, const struct packet *p)
+{
+	struct trace t = { .direction = DIR_EGRESS };
+	__u32 ifindex;
+
+	t.src_peer = ipcache_peer(&p->src, p->ethertype, &ifindex);
+	t.dst_peer = ipcache_peer(&p->dst, p->ethertype, &ifindex);
+	return drop(skb, p, &t, REASON_NAT_FULL);
+}
