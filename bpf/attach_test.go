@@ -26,14 +26,14 @@ func do(t *testing.T, ns *testns.NS, fn func() error) {
 
 // eachWay runs a test for each way of attaching that the kernel supports. All other tests
 // of this package use the better one.
-func eachWay(t *testing.T, test func(t *testing.T, w *world)) {
+func eachWay(t *testing.T, test func(t *testing.T, w *testbed)) {
 	t.Helper()
 	for name, clsact := range map[string]bool{"clsact": true, "TCX": false} {
 		t.Run(name, func(t *testing.T) {
 			if !clsact {
 				testns.NeedTCX(t)
 			}
-			w := newWorld(t, smallSizes())
+			w := newTestbed(t, smallSizes())
 			w.o.clsact = clsact
 			test(t, w)
 		})
@@ -41,7 +41,7 @@ func eachWay(t *testing.T, test func(t *testing.T, w *world)) {
 }
 
 // attachedProgram returns the program on a hook, and its TCX link; 0: it is a filter.
-func attachedProgram(t *testing.T, w *world, ifindex int, h hook) (id link.ID, prog ebpf.ProgramID) {
+func attachedProgram(t *testing.T, w *testbed, ifindex int, h hook) (id link.ID, prog ebpf.ProgramID) {
 	t.Helper()
 	held, err := openPin(w.o.linkPin(ifindex, h))
 	if err != nil {
@@ -82,7 +82,7 @@ func programID(t *testing.T, p *ebpf.Program) ebpf.ProgramID {
 
 func TestAttach(t *testing.T) { eachWay(t, testAttach) }
 
-func testAttach(t *testing.T, w *world) {
+func testAttach(t *testing.T, w *testbed) {
 	ifindex := int(w.a.ifindex)
 	want := func(attached ...int) {
 		t.Helper()
@@ -184,7 +184,7 @@ func testAttach(t *testing.T, w *world) {
 // TestDetachGone: the interface was removed, but its links are still pinned.
 func TestDetachGone(t *testing.T) { eachWay(t, testDetachGone) }
 
-func testDetachGone(t *testing.T, w *world) {
+func testDetachGone(t *testing.T, w *testbed) {
 	do(t, w.ns, func() error {
 		l, err := netlink.LinkByIndex(int(w.a.ifindex))
 		return errors.Join(err, w.o.Attach(int(w.a.ifindex)), netlink.LinkDel(l))
@@ -272,7 +272,7 @@ func TestMountBPFFS(t *testing.T) {
 // TestRemoveAll removes the directories of layouts and nothing else.
 func TestRemoveAll(t *testing.T) { eachWay(t, testRemoveAll) }
 
-func testRemoveAll(t *testing.T, w *world) {
+func testRemoveAll(t *testing.T, w *testbed) {
 	do(t, w.ns, func() error { return w.o.Attach(int(w.a.ifindex)) })
 	dir := filepath.Dir(w.o.dir)
 	other := filepath.Join(dir, "various")
@@ -298,7 +298,7 @@ func testRemoveAll(t *testing.T, w *world) {
 }
 
 // programs counts the programs on a hook, with TCX and with filters.
-func programs(t *testing.T, w *world, ifindex int, h hook) (n int) {
+func programs(t *testing.T, w *testbed, ifindex int, h hook) (n int) {
 	t.Helper()
 	do(t, w.ns, func() error {
 		if testns.HasTCX(t) {
@@ -322,7 +322,7 @@ func programs(t *testing.T, w *world, ifindex int, h hook) (n int) {
 // TestTakeOverFilters: filters are used until a binary that supports TCX starts. In the
 // other direction, an existing link stays.
 func TestTakeOverFilters(t *testing.T) {
-	w := newWorld(t, smallSizes())
+	w := newTestbed(t, smallSizes())
 	ifindex := int(w.a.ifindex)
 	both := []hook{hookFrom, hookTo}
 	w.o.clsact = true
@@ -353,7 +353,7 @@ func TestTakeOverFilters(t *testing.T) {
 
 // TestPinLeftByACrash: the next Attach removes it, whatever it is.
 func TestPinLeftByACrash(t *testing.T) {
-	eachWay(t, func(t *testing.T, w *world) {
+	eachWay(t, func(t *testing.T, w *testbed) {
 		ifindex := int(w.a.ifindex)
 		next := filepath.Join(w.o.dir, "next", filepath.Base(w.o.linkPin(ifindex, hookFrom)))
 		if err := os.MkdirAll(filepath.Dir(next), 0o700); err != nil {
@@ -380,7 +380,7 @@ func TestPinLeftByACrash(t *testing.T) {
 // TestForeignFilter: a foreign filter in our place stays, and one in another place does not
 // matter.
 func TestForeignFilter(t *testing.T) {
-	w := newWorld(t, smallSizes())
+	w := newTestbed(t, smallSizes())
 	ifindex := int(w.a.ifindex)
 	w.o.clsact = true
 	do(t, w.ns, func() error { return w.o.Attach(ifindex) })

@@ -8,7 +8,7 @@ import (
 
 // audit sets the table for one direction of p, like policy, with more flags for the
 // direction. The rows in audited (numbers from 1) get the flag for audit mode.
-func (w *world) audit(p *pod, d abi.Direction, flags uint32, rows []row, audited ...uint64) {
+func (w *testbed) audit(p *pod, d abi.Direction, flags uint32, rows []row, audited ...uint64) {
 	w.t.Helper()
 	w.policy(p, d, false, rows...)
 	ref := &p.value.Egress
@@ -48,7 +48,7 @@ func TestAudit(t *testing.T) {
 	const port = 80
 	pods := func(v abi.Verdict) row { return row{abi.ClassPod, tcp, port, 16, v} }
 	any := func(v abi.Verdict) row { return row{abi.ClassAny, tcp, 0, 0, v} }
-	w := newWorld(t, smallSizes())
+	w := newTestbed(t, smallSizes())
 	families(t, func(t *testing.T, v family) {
 		f := v.out(w.a, v.of(w.b), tcp, 40000, port, syn)
 		for _, tt := range []struct {
@@ -113,7 +113,7 @@ func TestAudit(t *testing.T) {
 // TestAuditEnds: when audit mode ends, a flow that passed because of it is judged again.
 // Until then, it is reported again after each change.
 func TestAuditEnds(t *testing.T) {
-	w := newWorld(t, smallSizes())
+	w := newTestbed(t, smallSizes())
 	families(t, func(t *testing.T, v family) {
 		w.forget()
 		w.policy(&w.b, abi.Ingress, false)
@@ -131,7 +131,7 @@ func TestAuditEnds(t *testing.T) {
 // TestAuditBothEnds: if audit mode lets a packet pass in the first direction, that is
 // reported, and the second direction can still drop it.
 func TestAuditBothEnds(t *testing.T) {
-	w := newWorld(t, smallSizes())
+	w := newTestbed(t, smallSizes())
 	families(t, func(t *testing.T, v family) {
 		f := v.out(w.a, v.of(w.b), tcp, 40000, 80, syn)
 		for _, ingress := range []struct {

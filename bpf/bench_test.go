@@ -20,7 +20,7 @@ func BenchmarkPacket(b *testing.B) {
 	const n = 100_000
 	sizes := smallSizes()
 	sizes["ipcache"], sizes["ct4"], sizes["ct6"] = 131072, 262144, 131072
-	w := newWorld(b, sizes)
+	w := newTestbed(b, sizes)
 	fill(b, w, n)
 	// The packet keeps the changes of the previous run. So a's MAC address is the one that
 	// delivery writes as the source.
@@ -71,7 +71,7 @@ func BenchmarkPacket(b *testing.B) {
 }
 
 // fill adds n addresses to the ipcache and n flows to ct4.
-func fill(b *testing.B, w *world, n int) {
+func fill(b *testing.B, w *testbed, n int) {
 	b.Helper()
 	keys, values := make([]abi.IPCacheKey, n), make([]abi.IPCacheValue, n)
 	flows, states := make([]abi.CT4Key, n), make([]abi.CTValue, n)
@@ -94,7 +94,7 @@ func fill(b *testing.B, w *world, n int) {
 // BenchmarkFragment measures a fragment. It sends datagrams of three fragments, each packet
 // by itself, and uses the kernel's statistics of the programs.
 func BenchmarkFragment(b *testing.B) {
-	w := newWorld(b, smallSizes())
+	w := newTestbed(b, smallSizes())
 	stats, err := ebpf.EnableStats(uint32(unix.BPF_STATS_RUN_TIME))
 	if err != nil {
 		b.Fatal(err)
@@ -130,7 +130,7 @@ func BenchmarkFragment(b *testing.B) {
 func BenchmarkOpen(b *testing.B) {
 	sizes := smallSizes()
 	sizes["ipcache"], sizes["ct4"], sizes["events"] = 131072, 262144, 1<<20
-	w := newWorld(b, sizes)
+	w := newTestbed(b, sizes)
 	fill(b, w, 100_000)
 	w.enforce(&w.a, abi.Egress, row{abi.ClassPod, udp, 80, 15, abi.VerdictAllow})
 	w.enforce(&w.b, abi.Ingress, row{abi.ClassPod, udp, 80, 15, abi.VerdictAllow})

@@ -13,7 +13,7 @@ import (
 )
 
 // lifetime returns the remaining seconds of the only flow.
-func (w *world) lifetime() int64 {
+func (w *testbed) lifetime() int64 {
 	w.t.Helper()
 	var now unix.Timespec
 	if err := unix.ClockGettime(unix.CLOCK_MONOTONIC, &now); err != nil {
@@ -23,7 +23,7 @@ func (w *world) lifetime() int64 {
 }
 
 func TestLifetimes(t *testing.T) {
-	w := newWorld(t, smallSizes())
+	w := newTestbed(t, smallSizes())
 	w.config(func(c *abi.Config) {
 		c.TCPEstablishedSeconds, c.TCPSynSeconds, c.TCPClosingSeconds, c.OtherSeconds = 4000, 300, 100, 200
 	})
@@ -70,7 +70,7 @@ func TestLifetimes(t *testing.T) {
 // TestReplyNeedsNoRule: the reply in an allowed flow passes, even if the replying side may
 // not open flows itself. Without the flow, it does not pass.
 func TestReplyNeedsNoRule(t *testing.T) {
-	w := newWorld(t, smallSizes())
+	w := newTestbed(t, smallSizes())
 	families(t, func(t *testing.T, v family) {
 		w.forget()
 		w.enforce(&w.a, abi.Egress, allow(abi.ClassPod, tcp, 80))
@@ -90,7 +90,7 @@ func TestReplyNeedsNoRule(t *testing.T) {
 // TestOpeningFromTheOtherSide: only an opening packet shows who opens a flow. An existing
 // flow does not allow the other side to open one with the same ports.
 func TestOpeningFromTheOtherSide(t *testing.T) {
-	w := newWorld(t, smallSizes())
+	w := newTestbed(t, smallSizes())
 	families(t, func(t *testing.T, v family) {
 		for _, proto := range []uint8{tcp, sctp} {
 			w.forget()
@@ -114,7 +114,7 @@ func TestOpeningFromTheOtherSide(t *testing.T) {
 
 // TestRevocation changes the policy of a live flow, and checks both sides.
 func TestRevocation(t *testing.T) {
-	w := newWorld(t, smallSizes())
+	w := newTestbed(t, smallSizes())
 	families(t, func(t *testing.T, v family) {
 		for _, bumped := range []netip.Addr{v.of(w.a), v.of(w.b)} {
 			w.forget()
@@ -180,7 +180,7 @@ func TestRevocation(t *testing.T) {
 
 // TestRevocationThroughHost does the same for a flow whose other side is not local.
 func TestRevocationThroughHost(t *testing.T) {
-	w := newWorld(t, smallSizes())
+	w := newTestbed(t, smallSizes())
 	families(t, func(t *testing.T, v family) {
 		w.forget()
 		w.enforce(&w.a, abi.Ingress, allow(v.world, udp, 53))
@@ -199,7 +199,7 @@ func TestRevocationThroughHost(t *testing.T) {
 
 // TestMovedEndpoint: another container has the address now.
 func TestMovedEndpoint(t *testing.T) {
-	w := newWorld(t, smallSizes())
+	w := newTestbed(t, smallSizes())
 	families(t, func(t *testing.T, v family) {
 		w.forget()
 		request, reply := v.out(w.a, v.of(w.b), udp, 1, 53, 0), v.out(w.b, v.of(w.a), udp, 53, 1, 0)
@@ -224,7 +224,7 @@ func TestMovedEndpoint(t *testing.T) {
 // TestGenerationSlots compares the slot in Go with that of the programs, for addresses in
 // many slots. Flows must always notice a new generation.
 func TestGenerationSlots(t *testing.T) {
-	w := newWorld(t, smallSizes())
+	w := newTestbed(t, smallSizes())
 	rnd := rand.New(rand.NewPCG(1, 2))
 	for range 50 {
 		var b6 [16]byte
@@ -252,7 +252,7 @@ func TestGenerationSlots(t *testing.T) {
 
 // TestConntrackFull loads the same programs with a table that cannot evict old flows.
 func TestConntrackFull(t *testing.T) {
-	w := newWorld(t, smallSizes())
+	w := newTestbed(t, smallSizes())
 	spec, err := loadEndpoint()
 	if err != nil {
 		t.Fatal(err)

@@ -9,7 +9,7 @@ import (
 )
 
 func TestDeprecatedGuard(t *testing.T) {
-	w := newWorld(t, smallSizes())
+	w := newTestbed(t, smallSizes())
 	g, ifindex := NewGuard(w.o), int(w.a.ifindex)
 	defer g.Close()
 	wantSound := func(want bool) {

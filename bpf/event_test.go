@@ -9,7 +9,7 @@ import (
 // An event says whether its packet opens a connection, or continues one.
 func TestEventBits(t *testing.T) {
 	const opens, continues = 1 << 8, 1 << 9
-	w := newWorld(t, smallSizes())
+	w := newTestbed(t, smallSizes())
 	families(t, func(t *testing.T, v family) {
 		w.forget()
 		w.policy(&w.a, abi.Egress, false)

@@ -22,7 +22,7 @@ const (
 
 // TestIPv4Options: packets with options pass, except for source routes.
 func TestIPv4Options(t *testing.T) {
-	w := newWorld(t, smallSizes())
+	w := newTestbed(t, smallSizes())
 	w.enforce(&w.b, abi.Ingress, allow(abi.ClassPod, tcp, 80), allow(abi.ClassPod, udp, 80), allow(abi.ClassPod, sctp, 80), allow(abi.ClassPod, icmp4, 8))
 	const accept = abi.Forwarded
 	for _, tt := range []struct {
@@ -75,7 +75,7 @@ func ext(next uint8, rest ...byte) []byte {
 }
 
 func TestExtensionHeaders(t *testing.T) {
-	w := newWorld(t, smallSizes())
+	w := newTestbed(t, smallSizes())
 	w.enforce(&w.b, abi.Ingress, allow(abi.ClassPod, tcp, 80), allow(abi.ClassPod, udp, 80), allow(abi.ClassPod, sctp, 80), allow(abi.ClassPod, icmp6, 128))
 	const accept = abi.Forwarded
 	const L4 = 255 // a placeholder for the protocol
@@ -143,7 +143,7 @@ func TestExtensionHeaders(t *testing.T) {
 // TestCitedOptions: an ICMP error belongs to its flow even if the packet that it quotes has
 // options or extension headers, or is a first fragment.
 func TestCitedOptions(t *testing.T) {
-	w := newWorld(t, smallSizes())
+	w := newTestbed(t, smallSizes())
 	families(t, func(t *testing.T, v family) {
 		type test struct {
 			next    uint8

@@ -11,7 +11,7 @@ import (
 // An expired address stays open for an endpoint while it has a connection to it. The programs and [Lookup.Held] agree.
 func TestConnectionHoldsAnAddress(t *testing.T) {
 	const api = abi.PeerCIDR | 0x11
-	w := newWorld(t, smallSizes())
+	w := newTestbed(t, smallSizes())
 	families(t, func(t *testing.T, v family) {
 		var now unix.Timespec
 		if err := unix.ClockGettime(unix.CLOCK_MONOTONIC, &now); err != nil {

@@ -11,7 +11,7 @@ import (
 
 // learned adds an address with classes that expire after the given time. Like the proxy, it
 // does not increase a generation.
-func (w *world) learned(p pod, a netip.Addr, seconds int, classes ...uint64) {
+func (w *testbed) learned(p pod, a netip.Addr, seconds int, classes ...uint64) {
 	w.t.Helper()
 	var now unix.Timespec
 	if err := unix.ClockGettime(unix.CLOCK_MONOTONIC, &now); err != nil {
@@ -27,7 +27,7 @@ func (w *world) learned(p pod, a netip.Addr, seconds int, classes ...uint64) {
 }
 
 // byName gives p an egress policy whose rows apply to classes of DNS names.
-func (w *world) byName(p *pod, rows ...row) {
+func (w *testbed) byName(p *pod, rows ...row) {
 	w.t.Helper()
 	w.enforce(p, abi.Egress, rows...)
 	p.value.Egress.Flags |= abi.PolicyFQDN
@@ -38,7 +38,7 @@ func (w *world) byName(p *pod, rows ...row) {
 // expires and on the ports of the rules for its name.
 func TestLearned(t *testing.T) {
 	const api, other = abi.PeerCIDR | 0x11, abi.PeerCIDR | 0x22 // any two classes of the class map
-	w := newWorld(t, smallSizes())
+	w := newTestbed(t, smallSizes())
 	families(t, func(t *testing.T, v family) {
 		defer w.forget()
 		try := func(p pod, dst netip.Addr, port uint16) result {
@@ -81,7 +81,7 @@ func TestLearned(t *testing.T) {
 // TestLearnedExpires: when a name expires, flows go on. One that has no answer yet allows no new one.
 func TestLearnedExpires(t *testing.T) {
 	const api = abi.PeerCIDR | 0x11
-	w := newWorld(t, smallSizes())
+	w := newTestbed(t, smallSizes())
 	families(t, func(t *testing.T, v family) {
 		w.forget()
 		w.byName(&w.a, allow(api, tcp, 443))

@@ -57,7 +57,7 @@ func (f frame) fragment(id uint16, offset int, more bool, data []byte) frame {
 
 // TestFragments: every fragment of an allowed packet passes, and none of a denied one.
 func TestFragments(t *testing.T) {
-	w := newWorld(t, smallSizes())
+	w := newTestbed(t, smallSizes())
 	families(t, func(t *testing.T, v family) {
 		for i, proto := range []uint8{tcp, udp, sctp, v.icmp} {
 			w.forget()
@@ -105,7 +105,7 @@ func TestFragments(t *testing.T) {
 
 // TestFragmentsWithoutFlow: for packets that open no flow, every fragment is judged.
 func TestFragmentsWithoutFlow(t *testing.T) {
-	w := newWorld(t, smallSizes())
+	w := newTestbed(t, smallSizes())
 	families(t, func(t *testing.T, v family) {
 		f := v.out(w.a, v.of(w.b), v.icmp, 0, 0, 0)
 		f.icmpType, f.payload = 160, make([]byte, 400)
@@ -122,7 +122,7 @@ func TestFragmentsWithoutFlow(t *testing.T) {
 
 // TestFragmentOfOpening: only the first fragment of a SYN opens a flow.
 func TestFragmentOfOpening(t *testing.T) {
-	w := newWorld(t, smallSizes())
+	w := newTestbed(t, smallSizes())
 	families(t, func(t *testing.T, v family) {
 		w.forget()
 		f := v.out(w.a, v.of(w.b), tcp, 40000, 80, syn)
@@ -140,7 +140,7 @@ func TestFragmentOfOpening(t *testing.T) {
 // TestFragmentAttacks: fragments that cut, overwrite or hide a transport header are
 // dropped.
 func TestFragmentAttacks(t *testing.T) {
-	w := newWorld(t, smallSizes())
+	w := newTestbed(t, smallSizes())
 	families(t, func(t *testing.T, v family) {
 		for i, tt := range []struct {
 			proto uint8
@@ -203,7 +203,7 @@ func TestFragmentHeld(t *testing.T) {
 		}
 	}
 	families(t, func(t *testing.T, v family) {
-		w := newWorld(t, smallSizes())
+		w := newTestbed(t, smallSizes())
 		f := v.out(w.a, v.of(w.b), udp, 1, 2, 0)
 		f.payload = make([]byte, 400)
 		parts := f.split(500, 0, 128, 256)

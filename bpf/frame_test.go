@@ -16,7 +16,7 @@ import (
 // TestFrames: the programs open a frame of another node. But if nodes encrypt, they leave
 // one in clear text to the host's network stack, which may have to drop it.
 func TestFrames(t *testing.T) {
-	w := newWorld(t, smallSizes())
+	w := newTestbed(t, smallSizes())
 	at, in, _ := w.uplink()
 	node, far := netip.MustParseAddr("192.0.2.2"), mac{2, 0, 0, 0, 0, 0xf}
 	do(t, w.ns, func() error {

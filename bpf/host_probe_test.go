@@ -10,7 +10,7 @@ import (
 // A node's policy lets probes pass, from and to the gateway of a node in another cluster. It judges all other packets
 // of that range.
 func TestProbesOfOtherClusters(t *testing.T) {
-	w := newWorld(t, smallSizes())
+	w := newTestbed(t, smallSizes())
 	at, in, out := w.uplink()
 	host := pod{ifindex: 1, value: abi.EndpointValue{Identity: abi.IdentityHost}}
 	families(t, func(t *testing.T, v family) {

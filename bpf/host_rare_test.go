@@ -10,7 +10,7 @@ import (
 // TestUnreadablePacketsAtTheNode: a packet that the programs cannot read does not pass a rule that would deny it.
 // What the node needs to stay reachable passes without a rule.
 func TestUnreadablePacketsAtTheNode(t *testing.T) {
-	w := newWorld(t, smallSizes())
+	w := newTestbed(t, smallSizes())
 	at, in, _ := w.uplink()
 	families(t, func(t *testing.T, v family) {
 		host := pod{ifindex: 1, value: abi.EndpointValue{Identity: abi.IdentityHost}}

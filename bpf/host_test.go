@@ -15,7 +15,7 @@ import (
 const handedOn = math.MaxUint32
 
 // uplink returns an interface to the outside, with its programs.
-func (w *world) uplink() (at pod, in, out *ebpf.Program) {
+func (w *testbed) uplink() (at pod, in, out *ebpf.Program) {
 	w.t.Helper()
 	uplinks, err := w.o.LoadUplinks(0, true)
 	if err != nil {
@@ -37,7 +37,7 @@ func (w *world) uplink() (at pod, in, out *ebpf.Program) {
 
 // serve makes a service reachable from outside at one port of this node, with a backend on
 // another node. The next port, at the address of the load balancer, has no backend.
-func (w *world) serve(v family, balancer netip.Addr) {
+func (w *testbed) serve(v family, balancer netip.Addr) {
 	w.t.Helper()
 	if err := w.o.SetServiceConfig(abi.ServiceConfig{
 		Flags: abi.ServicesPackets, NodePortMin: 30000, NodePortMax: 32767, NATPortMin: 50000, NATPortMax: 60000,
@@ -60,7 +60,7 @@ func (w *world) serve(v family, balancer netip.Addr) {
 // It does not judge existing connections, forwarded packets, and packets that the cluster
 // needs.
 func TestPolicyOfTheNode(t *testing.T) {
-	w := newWorld(t, smallSizes())
+	w := newTestbed(t, smallSizes())
 	at, in, out := w.uplink()
 	if err := w.o.SetKeptOpen(abi.KeptOpen{ClusterBE: portBE(4747), TunnelBE: portBE(8472)}); err != nil {
 		t.Fatal(err)
@@ -117,7 +117,7 @@ type skbMark struct {
 // goes through the tunnel, even if packets of containers do not need it. Only the tunnel
 // can transmit that the client is outside.
 func TestClientsGoByTheTunnel(t *testing.T) {
-	w := newWorld(t, smallSizes())
+	w := newTestbed(t, smallSizes())
 	at, in, _ := w.uplink()
 	families(t, func(t *testing.T, v family) {
 		w.serve(v, v.cidr)

@@ -13,7 +13,7 @@ func (v family) echo(f frame, kind uint8, id uint16) frame {
 }
 
 func TestEcho(t *testing.T) {
-	w := newWorld(t, smallSizes())
+	w := newTestbed(t, smallSizes())
 	families(t, func(t *testing.T, v family) {
 		w.forget()
 		ping := allow(abi.ClassAny, v.icmp, uint16(v.request))
@@ -46,7 +46,7 @@ func TestEcho(t *testing.T) {
 
 // TestOtherICMP: messages that are neither echo nor error have no flow.
 func TestOtherICMP(t *testing.T) {
-	w := newWorld(t, smallSizes())
+	w := newTestbed(t, smallSizes())
 	families(t, func(t *testing.T, v family) {
 		const kind = 160 // unassigned in both
 		f := v.echo(v.out(w.a, v.of(w.b), 0, 0, 0, 0), kind, 0)
@@ -64,7 +64,7 @@ func TestOtherICMP(t *testing.T) {
 // TestICMPErrors: an error passes if it is about a live flow, and if its sender can be the
 // source of such an error.
 func TestICMPErrors(t *testing.T) {
-	w := newWorld(t, smallSizes())
+	w := newTestbed(t, smallSizes())
 	families(t, func(t *testing.T, v family) {
 		kinds, router := []uint8{3, 11, 12}, netip.MustParseAddr("192.0.2.1")
 		if v.icmp == icmp6 {

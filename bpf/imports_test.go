@@ -21,7 +21,7 @@ func (n *fastNode) kindsOf(t *testing.T, name string, args ...string) (kinds []a
 	if out, err := n.pods[0].Output(t.Context(), name, args...); err != nil {
 		t.Fatalf("%s: %v: %s", name, err, out)
 	}
-	for _, key := range keys[abi.ProgramKey](n.world, n.s.Programs()) {
+	for _, key := range keys[abi.ProgramKey](n.testbed, n.s.Programs()) {
 		var value abi.ProgramValue
 		if err := n.s.Programs().LookupAndDelete(key, &value); err != nil {
 			t.Fatal(err)

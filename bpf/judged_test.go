@@ -11,7 +11,7 @@ import (
 // TestNewFlowsAreJudged: each new flow is judged by the rows of that moment, even if no
 // generation has increased yet.
 func TestNewFlowsAreJudged(t *testing.T) {
-	w := newWorld(t, smallSizes())
+	w := newTestbed(t, smallSizes())
 	w.unraised = true
 	families(t, func(t *testing.T, v family) {
 		w.enforce(&w.b, abi.Ingress, allow(abi.ClassPod, tcp, 80))
@@ -24,7 +24,7 @@ func TestNewFlowsAreJudged(t *testing.T) {
 // TestPortsUsedAgain: the next connection between the same ports is allowed and recorded like
 // the first one. It is judged by itself, from whichever end it is opened.
 func TestPortsUsedAgain(t *testing.T) {
-	w := newWorld(t, smallSizes())
+	w := newTestbed(t, smallSizes())
 	w.config(func(c *abi.Config) { c.NewFlowEvents = true })
 	families(t, func(t *testing.T, v family) {
 		w.forget()
@@ -57,13 +57,13 @@ func TestPortsUsedAgain(t *testing.T) {
 func TestFlowsFollowTheModel(t *testing.T) {
 	sizes := smallSizes()
 	sizes["policy"] = 1 << 16 // room for all tables that ever existed in the test
-	w := newWorld(t, sizes)
+	w := newTestbed(t, sizes)
 	families(t, func(t *testing.T, v family) {
 		rapid.Check(t, func(rt *rapid.T) { w.flowAfterFlow(rt, v) })
 	})
 }
 
-func (w *world) flowAfterFlow(rt *rapid.T, v family) {
+func (w *testbed) flowAfterFlow(rt *rapid.T, v family) {
 	tables := map[abi.Direction][]row{}
 	change := func(rt *rapid.T, d abi.Direction, p *pod) {
 		var rows []row

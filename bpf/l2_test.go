@@ -21,14 +21,14 @@ var (
 
 // announcer is a node that an L2 policy selects, with one interface in the set 9.
 type announcer struct {
-	*world
+	*testbed
 	at       pod
 	in       *ebpf.Program
 	settings abi.L2Config
 }
 
 func newAnnouncer(t *testing.T) *announcer {
-	n := &announcer{world: newWorld(t, smallSizes())}
+	n := &announcer{testbed: newTestbed(t, smallSizes())}
 	n.at, n.in, _ = n.uplink()
 	n.serve(family{remote: remote4, host: host4}, cidr4)
 	n.serve(family{remote: remote6, host: host6}, cidr6)

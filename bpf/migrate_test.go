@@ -268,10 +268,10 @@ func TestMigrate(t *testing.T) {
 			}
 			for _, ifindex := range indexes {
 				for h, prog := range map[hook]*ebpf.Program{hookFrom: next.FromContainer, hookTo: next.ToContainer} {
-					if got := programs(t, n.world, ifindex, h); got != 1 {
+					if got := programs(t, n.testbed, ifindex, h); got != 1 {
 						t.Errorf("interface %d %s: %d programs, want 1", ifindex, h.suffix, got)
 					}
-					if _, got := attachedProgram(t, n.world, ifindex, h); got != programID(t, prog) {
+					if _, got := attachedProgram(t, n.testbed, ifindex, h); got != programID(t, prog) {
 						t.Errorf("interface %d %s: program %d, want %d", ifindex, h.suffix, got, programID(t, prog))
 					}
 				}
@@ -355,7 +355,7 @@ func TestHandoverWall(t *testing.T) {
 		t.Error("a denied packet passed after the handover")
 	}
 	for h, prog := range map[hook]*ebpf.Program{hookFrom: n.o.FromContainer, hookTo: n.o.ToContainer} {
-		if got := programs(t, n.world, n.b.index(), h); got != 1 {
+		if got := programs(t, n.testbed, n.b.index(), h); got != 1 {
 			t.Errorf("%s: %d programs, want %s alone", h.suffix, got, prog)
 		}
 	}

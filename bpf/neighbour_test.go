@@ -12,7 +12,7 @@ import (
 var broadcast = mac{255, 255, 255, 255, 255, 255}
 
 func TestARP(t *testing.T) {
-	w := newWorld(t, smallSizes())
+	w := newTestbed(t, smallSizes())
 	a, b, zero := w.a.v4, w.b.v4, netip.MustParseAddr("0.0.0.0")
 	ask := func(raw []byte) frame {
 		return frame{srcMAC: w.a.mac, dstMAC: broadcast, etherType: etherARP, raw: raw}
@@ -60,7 +60,7 @@ func TestARP(t *testing.T) {
 }
 
 func TestNeighbourDiscovery(t *testing.T) {
-	w := newWorld(t, smallSizes())
+	w := newTestbed(t, smallSizes())
 	a, b := w.a.v6, w.b.v6
 	multicast := netip.MustParseAddr("ff02::1:ff00:2")
 	ask := func(src, dst, target netip.Addr, option mac) frame {

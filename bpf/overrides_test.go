@@ -13,7 +13,7 @@ import (
 // of the peer in their key, and replace its row.
 func TestDecideWithOverrides(t *testing.T) {
 	names := []uint64{abi.ClassOf(abi.ClassAny, 0x1100), abi.ClassOf(abi.ClassAny, 0x2200), abi.ClassOf(abi.ClassAny, 0x3300)}
-	w := newWorld(t, smallSizes())
+	w := newTestbed(t, smallSizes())
 	families(t, func(t *testing.T, v family) {
 		rapid.Check(t, func(rt *rapid.T) {
 			maps := Lookup{Objects: w.o}

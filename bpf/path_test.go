@@ -36,7 +36,7 @@ func (v family) in(src netip.Addr, p pod, proto uint8, srcPort, dstPort uint16, 
 
 // TestLocalDelivery: packets go from pod to pod and back, without the host's network stack.
 func TestLocalDelivery(t *testing.T) {
-	w := newWorld(t, smallSizes())
+	w := newTestbed(t, smallSizes())
 	families(t, func(t *testing.T, v family) {
 		for _, proto := range []uint8{tcp, udp, sctp} {
 			w.forget()
@@ -72,7 +72,7 @@ func TestLocalDelivery(t *testing.T) {
 // TestHostStack: packets from and to addresses that are not local use the host's network
 // stack.
 func TestHostStack(t *testing.T) {
-	w := newWorld(t, smallSizes())
+	w := newTestbed(t, smallSizes())
 	families(t, func(t *testing.T, v family) {
 		for _, peer := range []netip.Addr{v.remote, v.outside, v.cidr, v.host} {
 			w.forget()
@@ -100,7 +100,7 @@ func TestHostStack(t *testing.T) {
 // example to the address of a service, the replies go through it too. So their addresses
 // are translated back.
 func TestThroughHost(t *testing.T) {
-	w := newWorld(t, smallSizes())
+	w := newTestbed(t, smallSizes())
 	families(t, func(t *testing.T, v family) {
 		w.forget()
 		w.to(w.b, v.in(v.of(w.a), w.b, tcp, 40000, 80, syn)).accepted(t, passed, abi.Ingress)
@@ -112,7 +112,7 @@ func TestThroughHost(t *testing.T) {
 
 // TestDropReasons sends forbidden packets, for every reason without its own test.
 func TestDropReasons(t *testing.T) {
-	w := newWorld(t, smallSizes())
+	w := newTestbed(t, smallSizes())
 	v4 := frame{srcMAC: w.a.mac, dstMAC: gateway, src: w.a.v4, dst: w.b.v4, proto: udp, srcPort: 1, dstPort: 2}
 	v6 := frame{srcMAC: w.a.mac, dstMAC: gateway, src: w.a.v6, dst: w.b.v6, proto: udp, srcPort: 1, dstPort: 2}
 	in4 := frame{srcMAC: gateway, dstMAC: w.a.mac, src: remote4, dst: w.a.v4, proto: udp, srcPort: 1, dstPort: 2}
@@ -209,7 +209,7 @@ func TestDropReasons(t *testing.T) {
 
 // TestSpoofOnEstablished: other senders cannot use an existing flow.
 func TestSpoofOnEstablished(t *testing.T) {
-	w := newWorld(t, smallSizes())
+	w := newTestbed(t, smallSizes())
 	families(t, func(t *testing.T, v family) {
 		w.forget()
 		f := v.out(w.a, v.of(w.b), udp, 1000, 53, 0)
@@ -225,7 +225,7 @@ func TestSpoofOnEstablished(t *testing.T) {
 
 // TestZeroConfig: a new config map lets no packet pass.
 func TestZeroConfig(t *testing.T) {
-	w := newWorld(t, smallSizes())
+	w := newTestbed(t, smallSizes())
 	w.put(w.o.Config, uint32(0), abi.Config{})
 	f := frame{srcMAC: w.a.mac, dstMAC: gateway, src: w.a.v4, dst: w.b.v4, proto: udp}
 	w.from(w.a, f).refused(t, abi.DisabledFamily, abi.Egress)
@@ -236,7 +236,7 @@ func TestZeroConfig(t *testing.T) {
 
 // TestEvents checks the events of a drop and of a new flow.
 func TestEvents(t *testing.T) {
-	w := newWorld(t, smallSizes())
+	w := newTestbed(t, smallSizes())
 	w.config(func(c *abi.Config) { c.NewFlowEvents = true })
 	families(t, func(t *testing.T, v family) {
 		w.forget()
@@ -282,7 +282,7 @@ func TestEvents(t *testing.T) {
 func TestLostEvents(t *testing.T) {
 	sizes := smallSizes()
 	sizes["events"] = 4096
-	w := newWorld(t, sizes)
+	w := newTestbed(t, sizes)
 	if err := w.ring.Close(); err != nil {
 		t.Fatal(err)
 	}

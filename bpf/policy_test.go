@@ -12,7 +12,7 @@ import (
 
 // TestClasses checks the class of each kind of peer, in both directions.
 func TestClasses(t *testing.T) {
-	w := newWorld(t, smallSizes())
+	w := newTestbed(t, smallSizes())
 	families(t, func(t *testing.T, v family) {
 		for _, tt := range []struct {
 			name    string
@@ -64,7 +64,7 @@ func TestClasses(t *testing.T) {
 
 // TestBothEnds checks the two policies of a flow between pods on this node.
 func TestBothEnds(t *testing.T) {
-	w := newWorld(t, smallSizes())
+	w := newTestbed(t, smallSizes())
 	families(t, func(t *testing.T, v family) {
 		f := v.out(w.a, v.of(w.b), tcp, 40000, 80, syn)
 		http := allow(abi.ClassPod, tcp, 80)
@@ -105,13 +105,13 @@ func TestBothEnds(t *testing.T) {
 // TestToTheHostsLoopback: only the host can reach its loopback addresses, whatever policy
 // says.
 func TestToTheHostsLoopback(t *testing.T) {
-	w, v := newWorld(t, smallSizes()), family{of: func(p pod) netip.Addr { return p.v4 }}
+	w, v := newTestbed(t, smallSizes()), family{of: func(p pod) netip.Addr { return p.v4 }}
 	w.from(w.a, v.out(w.a, netip.MustParseAddr("127.0.0.1"), tcp, 40000, 80, syn)).refused(t, abi.Malformed, abi.Egress)
 }
 
 // TestToItself: no policy applies between a pod and itself.
 func TestToItself(t *testing.T) {
-	w := newWorld(t, smallSizes())
+	w := newTestbed(t, smallSizes())
 	families(t, func(t *testing.T, v family) {
 		w.enforce(&w.a, abi.Egress)
 		w.enforce(&w.a, abi.Ingress)
@@ -124,7 +124,7 @@ func TestToItself(t *testing.T) {
 // peers, in both directions, with DNS names and in audit mode.
 func TestDecide(t *testing.T) {
 	const named = abi.PeerCIDR | 0x11 // a class for DNS names
-	w := newWorld(t, smallSizes())
+	w := newTestbed(t, smallSizes())
 	port := rapid.OneOf(rapid.Uint16Range(76, 84), rapid.SampledFrom([]uint16{0, 1 << 15, 1<<15 | 80, 65535}))
 	families(t, func(t *testing.T, v family) {
 		rapid.Check(t, func(rt *rapid.T) {

@@ -13,7 +13,7 @@ import (
 
 // asks gives a an egress policy that allows only port 53 of pods, the host and the world,
 // and only through the proxy.
-func (w *world) asks() {
+func (w *testbed) asks() {
 	w.t.Helper()
 	var rows []row
 	for _, class := range []uint64{abi.ClassPod, uint64(abi.IdentityHost), uint64(abi.IdentityWorldIPv4), uint64(abi.IdentityWorldIPv6)} {
@@ -170,7 +170,7 @@ func TestWireProxyAway(t *testing.T) {
 // directly to the container, and packets of the container do not reach it through the
 // host's network stack.
 func TestAroundProxy(t *testing.T) {
-	w := newWorld(t, smallSizes())
+	w := newTestbed(t, smallSizes())
 	w.asks()
 	families(t, func(t *testing.T, v family) {
 		// The host's network stack may change the source address, and the packet is judged

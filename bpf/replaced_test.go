@@ -15,7 +15,7 @@ import (
 // be denied.
 func TestReplacedRowIsNotAnothers(t *testing.T) {
 	const packets = 300_000
-	w := newWorld(t, smallSizes())
+	w := newTestbed(t, smallSizes())
 	// All prefix lengths are searched, which takes long, and only then the default deny is
 	// read.
 	var rows []row

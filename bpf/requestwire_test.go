@@ -17,7 +17,7 @@ import (
 )
 
 // l7 sets rows for one direction of a pod that send connections to the proxy for requests.
-func (w *world) l7(p *pod, direction abi.Direction, rows ...row) {
+func (w *testbed) l7(p *pod, direction abi.Direction, rows ...row) {
 	w.t.Helper()
 	w.enforce(p, direction, rows...)
 	ref := &p.value.Egress

@@ -14,7 +14,7 @@ import (
 // what a machine needs to get its keys is exempt.
 func TestSeal(t *testing.T) {
 	const tunnelled = uint32(netlink.TC_ACT_REDIRECT)
-	w := newWorld(t, smallSizes())
+	w := newTestbed(t, smallSizes())
 	w.o.seals = true
 	at, in, out := w.uplink()
 	if err := w.o.SetOverlay(abi.Overlay{Ifindex: w.b.ifindex, PortBE: portBE(8472), EnableIPv4: true}); err != nil {

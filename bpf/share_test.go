@@ -10,7 +10,7 @@ import (
 )
 
 // flood lets a container open n flows from different ports. It does not check each of them.
-func (w *world) flood(t *testing.T, v family, p pod, n int) {
+func (w *testbed) flood(t *testing.T, v family, p pod, n int) {
 	t.Helper()
 	f := v.out(p, v.outside, udp, 0, 7, 0)
 	for i := range n {
@@ -26,7 +26,7 @@ func (w *world) flood(t *testing.T, v family, p pod, n int) {
 // those of others.
 func TestFlowShare(t *testing.T) {
 	families(t, func(t *testing.T, v family) {
-		w := newWorld(t, smallSizes())
+		w := newTestbed(t, smallSizes())
 		w.enforce(&w.a, abi.Ingress)
 		w.enforce(&w.b, abi.Ingress, allow(v.world, udp, 53))
 		// Its reply passes only because of its entry.
@@ -70,7 +70,7 @@ func TestFlowShare(t *testing.T) {
 
 // TestRecount: a recount corrects the number of flows of each holder.
 func TestRecount(t *testing.T) {
-	w := newWorld(t, smallSizes())
+	w := newTestbed(t, smallSizes())
 	v := family{outside: outside4, of: func(p pod) netip.Addr { return p.v4 }}
 	w.flood(t, v, w.a, 10)
 	for _, k := range keys[abi.CT4Key](w, w.o.CT4)[:4] {
@@ -94,7 +94,7 @@ func TestRecount(t *testing.T) {
 // TestEventShare: a container that fills the ring buffer leaves room for the events of
 // others.
 func TestEventShare(t *testing.T) {
-	w := newWorld(t, smallSizes())
+	w := newTestbed(t, smallSizes())
 	w.enforce(&w.a, abi.Egress)
 	w.enforce(&w.b, abi.Egress)
 	f := frame{srcMAC: w.a.mac, dstMAC: gateway, src: w.a.v4, dst: outside4, proto: udp, dstPort: 7}
@@ -117,7 +117,7 @@ func TestEventShare(t *testing.T) {
 
 // burst sends frames from a container, and counts those that pass. The shares of fragments grow again with time, so it
 // enters the namespace only once: on a busy machine, that takes milliseconds.
-func (w *world) burst(p pod, frames []frame) (passes int) {
+func (w *testbed) burst(p pod, frames []frame) (passes int) {
 	w.t.Helper()
 	err := w.ns.Do(func() error {
 		if err := onOneCPU(); err != nil {
@@ -145,7 +145,7 @@ func (w *world) burst(p pod, frames []frame) (passes int) {
 func TestFragmentShare(t *testing.T) {
 	sizes := smallSizes()
 	sizes["fragments"] = 512
-	w := newWorld(t, sizes)
+	w := newTestbed(t, sizes)
 	fragments := func(p pod, id uint16) []frame {
 		f := frame{srcMAC: p.mac, dstMAC: gateway, src: p.v4, dst: outside4, proto: udp, srcPort: 1, dstPort: 2, payload: make([]byte, 400)}
 		return f.split(id, 0, 128)
@@ -167,7 +167,7 @@ func TestFragmentShare(t *testing.T) {
 // in one place. A container that sends many of them leaves room there for the others.
 func TestPartialShare(t *testing.T) {
 	families(t, func(t *testing.T, v family) {
-		w := newWorld(t, smallSizes())
+		w := newTestbed(t, smallSizes())
 		id := uint16(0)
 		// send makes n datagrams for each pattern. Each has three fragments, and the pattern lists those to send.
 		send := func(p pod, n int, patterns ...[]int) (passes int) {
@@ -214,7 +214,7 @@ func TestPartialShare(t *testing.T) {
 // TestSamePort: both sides of a UDP conversation use the same port, and each may send
 // because of its own rule. If one rule is removed, the other side can still send.
 func TestSamePort(t *testing.T) {
-	w := newWorld(t, smallSizes())
+	w := newTestbed(t, smallSizes())
 	families(t, func(t *testing.T, v family) {
 		for _, first := range []bool{false, true} { // whether the side without a rule sends first
 			w.forget()

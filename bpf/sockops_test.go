@@ -111,7 +111,7 @@ func (n *fastNode) paths(t *testing.T) [abi.PathMax]abi.CounterValue {
 func (n *fastNode) judge(t *testing.T, kind abi.ProgramKind) {
 	t.Helper()
 	m := n.s.Programs()
-	for _, k := range keys[abi.ProgramKey](n.world, m) {
+	for _, k := range keys[abi.ProgramKey](n.testbed, m) {
 		n.put(m, k, abi.ProgramValue{Kind: kind})
 	}
 }
@@ -217,7 +217,7 @@ func TestSockOpsMany(t *testing.T) {
 			}
 			// Pretend that there were many. The moment may pass before the next one opens, so try again.
 			for began := time.Now(); ; {
-				for _, key := range keys[[48]byte](n.world, counts) {
+				for _, key := range keys[[48]byte](n.testbed, counts) {
 					var opened struct{ Moment, Count uint32 }
 					if err := counts.Lookup(key, &opened); err != nil {
 						t.Fatal(err)
@@ -355,7 +355,7 @@ func TestSockOpsFormerOwner(t *testing.T) {
 		client, server := n.connect(t, "tcp4", n.b.v4, n.pods[1])
 		speak(t, client, server)
 		for _, c := range []net.Conn{client, server} {
-			for _, key := range keys[abi.CT4Key](n.world, n.o.CT4) {
+			for _, key := range keys[abi.CT4Key](n.testbed, n.o.CT4) {
 				var flow abi.CTValue
 				if err := n.o.CT4.Lookup(key, &flow); err != nil {
 					t.Fatal(err)

@@ -43,7 +43,7 @@ func TestSockOpsWakes(t *testing.T) {
 				}
 				return n.pods[1].Do(fn)
 			}))
-			return len(keys[uint64](n.world, n.s.collection.Maps["behind"]))
+			return len(keys[uint64](n.testbed, n.s.collection.Maps["behind"]))
 		}
 		read := func() {
 			t.Helper()

@@ -9,7 +9,7 @@ import (
 // TestSequenceNumbers runs segments through a flow whose client has sent up to 1,000, and whose
 // server up to 5,000. Only the last one may end it.
 func TestSequenceNumbers(t *testing.T) {
-	w := newWorld(t, smallSizes())
+	w := newTestbed(t, smallSizes())
 	const client, server, far = false, true, 1 << 30
 	type segment struct {
 		reply     bool
@@ -85,7 +85,7 @@ func TestSequenceNumbers(t *testing.T) {
 
 // A SYN from the server's side is judged for itself. It replaces the flow only if the client accepts it.
 func TestStraySynFromTheServer(t *testing.T) {
-	w := newWorld(t, smallSizes())
+	w := newTestbed(t, smallSizes())
 	families(t, func(t *testing.T, v family) {
 		w.forget()
 		run := func(from, to pod, flags uint8, seq, acks uint32) result {

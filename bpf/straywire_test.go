@@ -119,12 +119,12 @@ func (w *tcpWay) lasts(t *testing.T, when string, want bool) {
 		err = unix.ClockGettime(unix.CLOCK_MONOTONIC, &now)
 		var ends []uint32
 		var ct abi.CTValue
-		for _, k := range keys[abi.CT4Key](w.world, w.o.CT4) {
+		for _, k := range keys[abi.CT4Key](w.testbed, w.o.CT4) {
 			if slices.Contains(k.PortBE[:], port) && w.o.CT4.Lookup(k, &ct) == nil {
 				ends = append(ends, ct.ExpiresSeconds)
 			}
 		}
-		for _, k := range keys[abi.CT6Key](w.world, w.o.CT6) {
+		for _, k := range keys[abi.CT6Key](w.testbed, w.o.CT6) {
 			if slices.Contains(k.PortBE[:], port) && w.o.CT6.Lookup(k, &ct) == nil {
 				ends = append(ends, ct.ExpiresSeconds)
 			}
@@ -195,7 +195,7 @@ func (w *tcpWay) replaceBackend(t *testing.T, scope abi.ServiceScope, flags uint
 	next := netip.AddrPortFrom(old.Addr(), old.Port()+1)
 	w.listen(t, next)
 	w.serve(t, scope, tcp, w.to.Addr(), w.to.Port(), flags, next)
-	for _, k := range keys[abi.BackendKey](w.world, w.o.Maps()["backends"]) {
+	for _, k := range keys[abi.BackendKey](w.testbed, w.o.Maps()["backends"]) {
 		if k.PortBE == portBE(old.Port()) {
 			w.put(w.o.Maps()["backends"], k, abi.BackendValue{Tier: abi.TierKept, Flags: flags})
 		}

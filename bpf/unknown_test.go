@@ -21,7 +21,7 @@ type skbOrigin struct {
 // TestClientOfUnknownAddress: a client whose address was lost might be in a range that rules keep out.
 func TestClientOfUnknownAddress(t *testing.T) {
 	const tunnel, uplink, markClient = 900, 901, 0x300
-	w := newWorld(t, smallSizes())
+	w := newTestbed(t, smallSizes())
 	if err := w.o.SetOverlay(abi.Overlay{Ifindex: tunnel}); err != nil {
 		t.Fatal(err)
 	}

@@ -11,7 +11,7 @@ import (
 
 // A packet for the address of a service never goes on unchanged, unless the host translates its connection.
 func TestUnservedAddresses(t *testing.T) {
-	w := newWorld(t, smallSizes())
+	w := newTestbed(t, smallSizes())
 	at, _, _ := w.uplink()
 	uplinks, err := w.o.LoadUplinks(0, false)
 	if err != nil {
@@ -32,7 +32,7 @@ func TestUnservedAddresses(t *testing.T) {
 		w.put(flows, abi.NATKey{Src: abi.AddrFrom(v.outside), Dst: abi.AddrFrom(v.cidr), SrcPortBE: portBE(9), DstPortBE: portBE(81), Protocol: tcp}, true)
 		putService(t, w.o, abi.ScopeOutside, sctp, netip.AddrPortFrom(v.cidr, 82), abi.FrontendValue{Set: 82}, 0)
 		for _, in := range []*ebpf.Program{uplinks.collection.Programs["uplink_in"], uplinks.collection.Programs["link_in"]} {
-			n := &announcer{world: w, at: at, in: in}
+			n := &announcer{testbed: w, at: at, in: in}
 			lost, probe := to(v.cidr, tcp, ack, 1, 81), to(v.cidr, tcp, syn, 2, 81)
 			for name, f := range map[string]frame{"lost connection": lost, "SYN": probe, "UDP": to(v.cidr, udp, 0, 3, 81), "no backend": to(v.cidr, tcp, syn, 4, 30081)} {
 				n.expect(name, f, handedOn, refused(f))

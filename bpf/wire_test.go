@@ -23,7 +23,7 @@ import (
 
 // node is a host namespace with two pods behind veth pairs, with attached programs.
 type node struct {
-	*world
+	*testbed
 	pods [2]*testns.NS
 }
 
@@ -40,7 +40,7 @@ func newNodeWith(t *testing.T, sizes map[string]uint32) *node {
 	t.Helper()
 	all := smallSizes()
 	maps.Copy(all, sizes)
-	n := &node{world: newWorld(t, all)}
+	n := &node{testbed: newTestbed(t, all)}
 	n.live = true
 	for i, p := range []*pod{&n.a, &n.b} {
 		name := []string{"a", "b"}[i]

@@ -59,9 +59,9 @@ func cidrPeer(a netip.Addr) uint64 {
 	return abi.PeerCIDR | 7
 }
 
-// world contains loaded programs, two local pods a and b, and the addresses above in the
+// testbed contains loaded programs, two local pods a and b, and the addresses above in the
 // ipcache. At first, no policy applies.
-type world struct {
+type testbed struct {
 	live  bool // the pods' kernels can send packets by themselves
 	t     testing.TB
 	o     *Objects
@@ -110,9 +110,9 @@ func load(t testing.TB, sizes map[string]uint32) *Objects {
 	return o
 }
 
-func newWorld(t testing.TB, sizes map[string]uint32) *world {
+func newTestbed(t testing.TB, sizes map[string]uint32) *testbed {
 	t.Helper()
-	w := &world{t: t, o: load(t, sizes), ns: newNS(t, "host")}
+	w := &testbed{t: t, o: load(t, sizes), ns: newNS(t, "host")}
 	var indexes [2]uint32
 	err := w.ns.Do(func() error {
 		for i, name := range []string{"a", "b"} {
@@ -158,7 +158,7 @@ func newWorld(t testing.TB, sizes map[string]uint32) *world {
 	return w
 }
 
-func (w *world) pod(ifindex, id, identity uint32, ports uint64, v4, v6 string, m mac) pod {
+func (w *testbed) pod(ifindex, id, identity uint32, ports uint64, v4, v6 string, m mac) pod {
 	p := pod{ifindex: ifindex, mac: m, v4: netip.MustParseAddr(v4), v6: netip.MustParseAddr(v6)}
 	p.value = abi.EndpointValue{ID: id, Identity: identity, IPv4: p.v4.As4(), IPv6: p.v6.As16(), MAC: m}
 	w.put(w.o.Endpoints, abi.EndpointKey{Ifindex: ifindex}, p.value)
@@ -169,7 +169,7 @@ func (w *world) pod(ifindex, id, identity uint32, ports uint64, v4, v6 string, m
 }
 
 // put writes a row, and then bumps the generations, unless w.unraised is set.
-func (w *world) put(m *ebpf.Map, key, value any) {
+func (w *testbed) put(m *ebpf.Map, key, value any) {
 	w.t.Helper()
 	if err := m.Put(key, value); err != nil {
 		w.t.Fatalf("%s: %v", m, err)
@@ -179,7 +179,7 @@ func (w *world) put(m *ebpf.Map, key, value any) {
 	}
 }
 
-func (w *world) config(edit func(*abi.Config)) {
+func (w *testbed) config(edit func(*abi.Config)) {
 	w.t.Helper()
 	c := abi.DefaultConfig(gateway)
 	edit(&c)
@@ -202,9 +202,9 @@ func allow(class uint64, proto uint8, port uint16) row {
 }
 
 // enforce gives one direction of p a new table with these rows, and with default deny.
-func (w *world) enforce(p *pod, d abi.Direction, rows ...row) { w.policy(p, d, true, rows...) }
+func (w *testbed) enforce(p *pod, d abi.Direction, rows ...row) { w.policy(p, d, true, rows...) }
 
-func (w *world) policy(p *pod, d abi.Direction, enforced bool, rows ...row) {
+func (w *testbed) policy(p *pod, d abi.Direction, enforced bool, rows ...row) {
 	w.t.Helper()
 	w.table++
 	ref := abi.PolicyRef{Table: w.table, Scope: 1000 + w.table}
@@ -235,7 +235,7 @@ func (w *world) policy(p *pod, d abi.Direction, enforced bool, rows ...row) {
 }
 
 // class adds a peer to a class in p's current scope.
-func (w *world) class(p *pod, d abi.Direction, peer, class uint64) {
+func (w *testbed) class(p *pod, d abi.Direction, peer, class uint64) {
 	w.t.Helper()
 	ref := p.value.Ingress
 	if d == abi.Egress {
@@ -253,12 +253,12 @@ type result struct {
 }
 
 // from runs f through the program from_container of p, and to through to_container.
-func (w *world) from(p pod, f frame) result {
+func (w *testbed) from(p pod, f frame) result {
 	w.t.Helper()
 	return w.run(w.o.FromContainer, p, f)
 }
 
-func (w *world) to(p pod, f frame) result { w.t.Helper(); return w.run(w.o.ToContainer, p, f) }
+func (w *testbed) to(p pod, f frame) result { w.t.Helper(); return w.run(w.o.ToContainer, p, f) }
 
 // skbContext is the beginning of struct __sk_buff, up to ifindex. The kernel accepts a part
 // of the struct.
@@ -268,7 +268,7 @@ type skbContext struct {
 	_       [37]uint32
 }
 
-func (w *world) run(prog *ebpf.Program, p pod, f frame) result {
+func (w *testbed) run(prog *ebpf.Program, p pod, f frame) result {
 	w.t.Helper()
 	before := w.counters()
 	r := result{out: make([]byte, 2048), counters: make(map[string]uint64)}
@@ -286,7 +286,7 @@ func (w *world) run(prog *ebpf.Program, p pod, f frame) result {
 }
 
 // events returns the events that were not read yet.
-func (w *world) events() (events []abi.Event) {
+func (w *testbed) events() (events []abi.Event) {
 	w.t.Helper()
 	for w.ring.AvailableBytes() > 0 {
 		record, err := w.ring.Read()
@@ -302,7 +302,7 @@ func (w *world) events() (events []abi.Event) {
 }
 
 // send does the same as run, but does not collect the effects.
-func (w *world) send(prog *ebpf.Program, p pod, f frame, out []byte) (verdict uint32, _ []byte) {
+func (w *testbed) send(prog *ebpf.Program, p pod, f frame, out []byte) (verdict uint32, _ []byte) {
 	w.t.Helper()
 	in := f.bytes()
 	opts := &ebpf.RunOptions{Data: in, DataOut: out, Context: skbContext{Ifindex: p.ifindex}}
@@ -334,7 +334,7 @@ func onOneCPU() error {
 	}
 }
 
-func (w *world) counters() map[string]uint64 {
+func (w *testbed) counters() map[string]uint64 {
 	w.t.Helper()
 	counters, lost, err := w.o.ReadCounters()
 	if err != nil {
@@ -357,7 +357,7 @@ func counterName(r abi.Reason, d abi.Direction) string {
 
 // forget removes all conntrack entries. If a holder has many flows, new ones go to the
 // overflow maps, and only a collector would notice that it has fewer now.
-func (w *world) forget() {
+func (w *testbed) forget() {
 	w.t.Helper()
 	empty[abi.CT4Key](w, w.o.CT4)
 	empty[abi.CT6Key](w, w.o.CT6)
@@ -365,7 +365,7 @@ func (w *world) forget() {
 	empty[abi.CT6Key](w, w.o.CT6Overflow)
 }
 
-func empty[K any](w *world, m *ebpf.Map) {
+func empty[K any](w *testbed, m *ebpf.Map) {
 	// If the kernel moves rows during an iteration, some may be missing.
 	for all := keys[K](w, m); len(all) > 0; all = keys[K](w, m) {
 		for _, k := range all {
@@ -376,7 +376,7 @@ func empty[K any](w *world, m *ebpf.Map) {
 	}
 }
 
-func keys[K any](w *world, m *ebpf.Map) (ks []K) {
+func keys[K any](w *testbed, m *ebpf.Map) (ks []K) {
 	w.t.Helper()
 	var k K
 	v := make([]byte, m.ValueSize())
@@ -391,7 +391,7 @@ func keys[K any](w *world, m *ebpf.Map) (ks []K) {
 }
 
 // flow returns the only conntrack entry.
-func (w *world) flow() abi.CTValue {
+func (w *testbed) flow() abi.CTValue {
 	w.t.Helper()
 	var flows []abi.CTValue
 	for _, m := range []*ebpf.Map{w.o.CT4, w.o.CT6} {
@@ -413,13 +413,13 @@ func (w *world) flow() abi.CTValue {
 }
 
 // flows returns the number of conntrack entries.
-func (w *world) flows() int {
+func (w *testbed) flows() int {
 	w.t.Helper()
 	return len(keys[abi.CT4Key](w, w.o.CT4)) + len(keys[abi.CT6Key](w, w.o.CT6))
 }
 
 // editFlow changes the only conntrack entry.
-func (w *world) editFlow(edit func(*abi.CTValue)) {
+func (w *testbed) editFlow(edit func(*abi.CTValue)) {
 	w.t.Helper()
 	v := w.flow()
 	edit(&v)
