@@ -13,7 +13,7 @@ import (
 func TestDriftOfAdoptedInterface(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
-	w := newWorld(t, nil)
+	w := newNode(t, nil)
 	w.start([]rule{{pod: "a", direction: abi.Ingress, peer: "any"}}, "a")
 	other := newNS(t, "other")
 	w.wire(other, "theirs", netip.MustParsePrefix("198.51.100.0/24"))

@@ -10,7 +10,7 @@ import (
 )
 
 // sizes returns the packet sizes of an interface: GSO and GRO, for IPv6 and IPv4.
-func (w *world) sizes(ns *testns.NS, name string) (got [4]uint32) {
+func (w *testNode) sizes(ns *testns.NS, name string) (got [4]uint32) {
 	w.t.Helper()
 	w.check(ns.Do(func() error {
 		l, err := netlink.LinkByName(name)
@@ -26,7 +26,8 @@ func (w *world) sizes(ns *testns.NS, name string) (got [4]uint32) {
 // BIG TCP is enabled on both sides if requested, and disabled again if not.
 func TestBigTCP(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, nil)
+	const legacyPacket, bigPacket = 65536, 196608
+	w := newNode(t, nil)
 	p := w.spec("a")
 	hasIPv4 := w.sizes(w.node, "lo")[2] != 0 // since Linux 6.3
 	if err := w.CheckBigTCP(true); errors.Is(err, ErrNoBigTCP) == hasIPv4 {

@@ -6,6 +6,7 @@ import (
 	"errors"
 
 	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/dataplane/internal/firewall"
 	"github.com/varve-net/varve/internal/model/pins"
 )
 
@@ -24,8 +25,8 @@ func LoadForHost(ctx context.Context, c Config, hostPrefix string) (*Dataplane, 
 	if err != nil {
 		return nil, err
 	}
-	d.config.HostRecord = ""
-	d.firewall.node = NodeSpec{HostPrefix: hostPrefix, LeaveHostFirewall: true} // for the rules that keep new interfaces closed
+	d.node.HostRecord = ""
+	d.firewall = firewall.New(d.node, NodeSpec{HostPrefix: hostPrefix, LeaveHostFirewall: true}) // for the rules that keep new interfaces closed
 	used, err := d.hasContainers(ctx)
 	if err == nil && !used {
 		err = d.TakeOver()
@@ -42,10 +43,6 @@ func (d *Dataplane) hasContainers(ctx context.Context) (has bool, err error) {
 		slaves, err := d.ListInterfaces(ctx)
 		return len(slaves) > 0, err
 	}
-	err = d.node.do(func() error {
-		attached, err := d.objs.Attached()
-		has = len(attached) > 0
-		return err
-	})
-	return has, err
+	attached, err := d.node.Attached()
+	return len(attached) > 0, err
 }

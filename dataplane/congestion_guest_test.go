@@ -13,12 +13,15 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/varve-net/varve/dataplane/internal/netspace"
 	"github.com/varve-net/varve/internal/testkit/testns"
 )
 
+const congestionControl = "ipv4/tcp_congestion_control"
+
 // This test needs a kernel with the module tcp_bbr, whose default is CUBIC.
 func TestBBR(t *testing.T) {
-	w := newWorld(t, nil)
+	w := newNode(t, nil)
 	restart := func(on, hostOnly bool) error {
 		w.check(w.Close())
 		w.config.BBR, w.config.BBRHostOnly = on, hostOnly
@@ -28,7 +31,7 @@ func TestBBR(t *testing.T) {
 	has := func(ns *testns.NS, want string) {
 		t.Helper()
 		var got string
-		if w.check(ns.Do(func() error { got = readSysctl(congestionControl); return nil })); got != want {
+		if w.check(ns.Do(func() error { got = netspace.ReadSysctl(congestionControl); return nil })); got != want {
 			t.Errorf("%s has %s, want %s", ns.Name(), got, want)
 		}
 	}
@@ -42,8 +45,8 @@ func TestBBR(t *testing.T) {
 		measuresBandwidth(w, a.ns, to)
 	}
 
-	w.check(w.node.Do(sysctl{congestionControl, "reno"}.set))
-	w.check(a.ns.Do(sysctl{congestionControl, "reno"}.set))
+	w.check(w.node.Do(netspace.Want(congestionControl, "reno").Set))
+	w.check(a.ns.Do(netspace.Want(congestionControl, "reno").Set))
 	drift, err := w.CheckShared(t.Context(), gateways)
 	if err != nil || !slices.ContainsFunc(drift, func(d Drift) bool { return d.Object == "net.ipv4.tcp_congestion_control" && d.Err == nil }) {
 		t.Errorf("drift %v, %v", drift, err)
@@ -55,7 +58,7 @@ func TestBBR(t *testing.T) {
 
 	w.check(restart(true, true))
 	c := w.spec("c")
-	w.check(c.ns.Do(bbr.set)) // as it would inherit from a real node
+	w.check(c.ns.Do(netspace.Want(congestionControl, "bbr").Set)) // as it would inherit from a real node
 	_, err = w.EnsureInterface(t.Context(), c.spec)
 	w.check(err)
 	has(c.ns, "cubic")
@@ -75,14 +78,10 @@ func TestBBR(t *testing.T) {
 	}
 	w.check(release())
 	has(w.node, "cubic")
-
-	if err := explainCongestionControl("enable-bbr", "none", sysctl{congestionControl, "none"}.set()); err == nil || !strings.Contains(err.Error(), "module tcp_none") {
-		t.Errorf("without the module: %v", err)
-	}
 }
 
 // measuresBandwidth checks that BBR runs for a connection, and has an estimate of its bandwidth.
-func measuresBandwidth(w *world, from *testns.NS, to netip.Addr) {
+func measuresBandwidth(w *testNode, from *testns.NS, to netip.Addr) {
 	w.t.Helper()
 	conn, err := from.DialTCP(w.t.Context(), netip.AddrPortFrom(to, 80))
 	w.check(err)

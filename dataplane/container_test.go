@@ -9,7 +9,7 @@ import (
 
 func TestConnectedNamespacesAreLeftAlone(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, nil)
+	w := newNode(t, nil)
 	ctx := context.Background()
 	w.start(nil, "a")
 	routes := func() string {
@@ -45,7 +45,7 @@ func TestConnectedNamespacesAreLeftAlone(t *testing.T) {
 // route.
 func TestActivateKeepsAnothersDefaultRoute(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, nil)
+	w := newNode(t, nil)
 	ctx := context.Background()
 	w.add("a")
 	spec := w.spec("second").spec

@@ -1,18 +1,25 @@
 // Package dataplane makes the kernel match the desired tables. It writes the BPF maps in an
 // order that never lets a forbidden packet pass (Syncer), creates and removes the
 // containers' interfaces, and reads the events of the programs.
+//
+// Each subject is a package below internal, and [Dataplane] forwards to it:
+//
+//   - iface: containers' interfaces; uplink: the interfaces to other machines
+//   - overlay: the tunnel and the routes to other nodes; xfrm: IPsec
+//   - conntrack: connections and NAT; sockmap: data from socket to socket
+//   - hostnet: the host's addresses, routes and sysctls; firewall: its rules of netfilter
+//
+// They share the node's namespace and programs (kernel). They reach Linux through netspace, bpfmap and sockdiag.
 package dataplane
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
 	"maps"
-	"net/netip"
 	"os"
-	"path/filepath"
-	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -20,9 +27,16 @@ import (
 
 	"github.com/varve-net/varve/bpf"
 	"github.com/varve-net/varve/bpf/abi"
-	"github.com/varve-net/varve/dataplane/netfilter"
+	"github.com/varve-net/varve/dataplane/internal/conntrack"
+	"github.com/varve-net/varve/dataplane/internal/firewall"
+	"github.com/varve-net/varve/dataplane/internal/hostnet"
+	"github.com/varve-net/varve/dataplane/internal/iface"
+	"github.com/varve-net/varve/dataplane/internal/kernel"
+	"github.com/varve-net/varve/dataplane/internal/netspace"
+	"github.com/varve-net/varve/dataplane/internal/overlay"
+	"github.com/varve-net/varve/dataplane/internal/sockmap"
+	"github.com/varve-net/varve/dataplane/internal/uplink"
 	"github.com/varve-net/varve/internal/model/datapath"
-	"github.com/varve-net/varve/internal/offload"
 	"github.com/varve-net/varve/projections"
 )
 
@@ -68,58 +82,32 @@ type Config struct {
 	Logger     *slog.Logger // nil: log nothing
 }
 
-// Dataplane is the datapath of one node. Except for Close, it is safe for
-// concurrent use.
+// Dataplane is the datapath of one node. It loads the programs, and passes each call on to the part below internal/ that
+// has the subject. Except for Close, it is safe for concurrent use.
 type Dataplane struct {
 	config  Config
-	log     *slog.Logger
-	objs    *bpf.Objects
-	node    *namespace
-	rules   *netfilter.Rules
-	mounted bool // whether Open has mounted a bpffs
+	node    *kernel.Node
+	objs    *bpf.Objects // node.Objs
+	mounted bool         // whether Load has mounted a bpffs
+	lock    *os.File     // locks the directory of the pins
+	head    *ebpf.Map
 
-	recording     offload.Queue          // writes to config.HostRecord
-	unsavedRecord atomic.Pointer[[]byte] // the content of config.HostRecord while the disk has no room for it
-	lock          *os.File               // locks the directory of the pins
-	head          *ebpf.Map
+	host       *hostnet.Host
+	firewall   *firewall.Firewall
+	interfaces *iface.Set
+	uplinks    *uplink.Set
+	tunnel     *overlay.Tunnel
+	flows      *conntrack.Table
+	sockmap    *sockmap.Accelerator
+	services   serviceState // node.Pins guards it
 
-	beforeForwarding atomic.Pointer[beforeForwarding] // nil: the host forwards IPv6 by itself, or not at all
-
-	mode    nodeMode // makes the interfaces of containers
-	adopted *adoptedInterfaces
-
-	maps   Maps
-	syncer *Syncer
-
-	settings  abi.Config // the settings that were written last
-	guard     *bpf.Guard
-	rows      *rowChecker
-	driftPass int // counts the calls of SuspectInterfaces
-	// overlayAttached: the programs of this process are attached to the device of the
-	// tunnel.
-	overlayAttached bool
-	// noDirectRoutes: the host has no route from routeDirectly. noTunnelRule: it has no
-	// rule from routeMarked.
-	noDirectRoutes, noTunnelRule bool
-	// hostChanges counts the changes of the host that Watch has seen. routed describes the last comparison of the routes to
-	// other nodes.
-	hostChanges    hostChangeCounter
-	lastRouteCheck routeCheck
-	knownWays      knownWays
-	// configuredOverlay is the index of the tunnel device that this agent has configured; 0: none.
-	configuredOverlay int
+	maps     Maps
+	syncer   *Syncer
+	rows     *rowChecker
+	settings abi.Config // the settings that were written last
 
 	mu   sync.Mutex
 	bind map[uint32]int // the interfaces of the last Sync
-
-	firewall firewall
-
-	// pins must be held to create, list or remove pinned links. A listing fails if one of
-	// them disappears meanwhile.
-	pins     sync.Mutex
-	known    knownPins
-	services serviceState
-	accel    sockOps
 
 	eventsBusy   sync.Mutex
 	eventHandler atomic.Pointer[func(Event) error] // the current function of Events
@@ -138,33 +126,65 @@ func Load(c Config) (*Dataplane, error) {
 	if !c.EnableIPv4 && !c.EnableIPv6 {
 		return nil, errors.New("dataplane: IPv4 and IPv6 are both disabled; enable one")
 	}
-	d := &Dataplane{config: c, log: c.Logger}
-	if d.log == nil {
-		d.log = slog.New(slog.DiscardHandler)
-	}
+	d := &Dataplane{config: c, settings: abi.DefaultConfig(c.GatewayMAC)}
+	d.settings.EnableIPv4, d.settings.EnableIPv6 = c.EnableIPv4, c.EnableIPv6
+	d.settings.NewFlowEvents = c.NewFlowEvents
+	c.Lifetimes.Apply(&d.settings)
 	if err := d.load(); err != nil {
 		return nil, errors.Join(fmt.Errorf("dataplane: %w", err), d.Close())
 	}
 	return d, nil
 }
 
-func (d *Dataplane) load() (err error) {
-	if d.node, err = openNamespace(d.config.Netns); err != nil {
+// wire makes the parts.
+func (d *Dataplane) wire(ns *netspace.Namespace) {
+	c := d.config
+	d.node = &kernel.Node{
+		Namespace: ns, Owner: kernel.OwnerOf(c.PinDir, c.GatewayMAC), PinDir: c.PinDir, HostRecord: c.HostRecord,
+		Log: cmp.Or(c.Logger, slog.New(slog.DiscardHandler)),
+	}
+	d.host = hostnet.New(d.node, c.host())
+	d.firewall = firewall.New(d.node, NodeSpec{})
+	d.flows = conntrack.New(d.node, d.settings, d.report)
+	d.sockmap = sockmap.New(d.node)
+	d.uplinks = uplink.New(d.node, uplink.Config{
+		MaglevPlaces: cmp.Or(c.MaglevPlaces, directPlaces),
+		Encrypted:    c.Encrypted,
+		Loaded: func(u *bpf.Uplinks) error {
+			return d.syncer.useMaglev(NewBytesMap("maglev", u.Maglev()), NewBytesMap("members", u.Members()), c.MaglevPlaces)
+		},
+	})
+	d.tunnel = overlay.New(d.node, d.uplinks)
+	interfaces := iface.Config{
+		Master: c.Master, Flows: d.flows, Uplinks: d.uplinks,
+		PutEndpoint: func(k abi.EndpointKey, v abi.EndpointValue) error { return d.syncer.putEndpoint(k, v) },
+		PutAddress:  func(k abi.IPCacheKey, v abi.IPCacheValue) error { return d.syncer.putAddress(k, v) },
+	}
+	if c.BBR {
+		interfaces.Congestion = c.host().ContainerCongestionControl()
+	}
+	d.interfaces = iface.New(d.node, interfaces)
+}
+
+func (c Config) host() hostnet.Config { return hostnet.Config{BBR: c.BBR, BBRHostOnly: c.BBRHostOnly} }
+
+func (d *Dataplane) load() error {
+	ns, err := netspace.Open(d.config.Netns)
+	if err != nil {
 		return err
 	}
-	d.rules = netfilter.New(d.node.file)
+	d.wire(ns)
 	if d.mounted, err = bpf.MountBPFFS(d.config.PinDir); err != nil {
 		return err
 	}
 	if d.lock, err = lockPins(d.config.PinDir); err != nil {
 		return err
 	}
-	if err := d.restorePins(); err != nil {
+	if err := d.node.RestorePins(); err != nil {
 		return err
 	}
-	mode, slaves := d.chooseMode()
-	d.mode, d.adopted = mode, &adoptedInterfaces{d: d}
-	d.objs, err = bpf.Load(bpf.Options{PinDir: d.config.PinDir, MapSizes: d.config.MapSizes, Slaves: slaves, Encrypted: d.config.Encrypted})
+	d.objs, err = bpf.Load(bpf.Options{PinDir: d.config.PinDir, MapSizes: d.config.MapSizes, Slaves: d.config.Master != "", Encrypted: d.config.Encrypted})
+	d.node.Objs = d.objs
 	return err
 }
 
@@ -191,32 +211,25 @@ func (d *Dataplane) takeOver() (err error) {
 	}
 	d.maps = MapsOf(d.objs)
 	d.syncer = NewSyncer(d.maps)
-	if d.syncer.vacated, err = openVacated(NewKernelMap[abi.Addr, uint32]("vacated", d.objs.Maps()["vacated"]), d.endFlows, d.log); err != nil {
+	if d.syncer.vacated, err = openVacated(NewKernelMap[abi.Addr, uint32]("vacated", d.objs.Maps()["vacated"]), d.flows.End, d.node.Log); err != nil {
 		return err
 	}
-	settings := abi.DefaultConfig(d.config.GatewayMAC)
-	settings.EnableIPv4, settings.EnableIPv6 = d.config.EnableIPv4, d.config.EnableIPv6
-	settings.NewFlowEvents, settings.IPVS = d.config.NewFlowEvents, d.hasIPVS()
-	d.config.Lifetimes.Apply(&settings)
-	if err := d.objs.SetConfig(settings); err != nil {
+	d.settings.IPVS = d.hasIPVS()
+	if err := d.objs.SetConfig(d.settings); err != nil {
 		return err
 	}
-	d.settings = settings
-	d.guard = bpf.NewGuard(d.objs)
+	d.node.Guard = bpf.NewGuard(d.objs)
 	d.rows = newRowChecker(d.syncer)
 	if err := d.replacePrograms(); err != nil {
 		return err
 	}
-	return d.notePins()
+	return d.node.NotePins()
 }
 
 // claim marks the pins as those of our log, after links of missing interfaces have been
 // removed.
 func (d *Dataplane) claim() error {
-	if err := d.node.do(func() error {
-		_, err := d.objs.PruneLinks()
-		return err
-	}); err != nil {
+	if err := d.node.Do(d.node.PruneLinks); err != nil {
 		return err
 	}
 	connected, err := d.ListInterfaces(context.Background())
@@ -226,12 +239,12 @@ func (d *Dataplane) claim() error {
 	if err := claimPins(d.config.PinDir, d.config.Owner, connected); err != nil {
 		return err
 	}
-	return d.mode.claim(context.Background())
+	return d.interfaces.Claim(context.Background())
 }
 
 // replacePrograms attaches the programs of this binary to the interfaces of an earlier run.
 func (d *Dataplane) replacePrograms() error {
-	return d.node.do(func() error {
+	return d.node.Do(func() error {
 		gone, err := d.objs.PruneLinks()
 		if err != nil {
 			return err
@@ -241,11 +254,11 @@ func (d *Dataplane) replacePrograms() error {
 			return err
 		}
 		for _, ifindex := range attached {
-			if err := d.guard.Attach(ifindex); err != nil {
+			if err := d.node.Guard.Attach(ifindex); err != nil {
 				return err
 			}
 		}
-		d.log.Info("datapath loaded", "interfaces", len(attached), "stale_links", len(gone), "mounted_bpffs", d.mounted)
+		d.node.Log.Info("datapath loaded", "interfaces", len(attached), "stale_links", len(gone), "mounted_bpffs", d.mounted)
 		return nil
 	})
 }
@@ -253,159 +266,36 @@ func (d *Dataplane) replacePrograms() error {
 // Close releases the resources of this process. Pinned objects stay, so traffic and policy
 // continue.
 func (d *Dataplane) Close() error {
+	if d.isClosed() {
+		return nil
+	}
 	var errs []error
 	if d.syncer != nil {
 		d.syncer.vacated.close()
 	}
-	if d.guard != nil {
-		errs = append(errs, d.guard.Close())
-		d.guard = nil
+	if d.node.Guard != nil {
+		errs = append(errs, d.node.Guard.Close())
 	}
 	d.services.close()
-	d.accel.close()
-	d.known.Close()
+	d.uplinks.Close()
+	d.sockmap.Close()
+	d.node.Held.Close()
 	if d.objs != nil {
 		errs = append(errs, d.objs.Close())
-		d.objs = nil
 	}
 	if d.head != nil {
 		errs = append(errs, d.head.Close())
-		d.head = nil
 	}
-	if d.node != nil {
-		errs = append(errs, d.node.close())
-		d.node = nil
-	}
+	errs = append(errs, d.node.Close())
 	if d.lock != nil {
 		errs = append(errs, d.lock.Close())
-		d.lock = nil
 	}
+	d.node.Namespace = nil
+	d.objs, d.node.Objs = nil, nil
 	return errors.Join(errs...)
 }
 
-// SetupNode adds the gateway addresses to the loopback, makes the node a router, and lets
-// it deliver packets to the DNS proxy. It can be repeated. If firewall rules cannot be
-// added, that is no error, but FirewallStatus reports it.
-func (d *Dataplane) SetupNode(ctx context.Context, s NodeSpec) error {
-	if err := errors.Join(d.removeOldRanges(s), d.restoreNode(ctx, s), d.setCongestionControl()); err != nil {
-		return err
-	}
-	if s.HostPrefix != "" {
-		if err := d.GuardNewInterfaces(); err != nil { // so that the new rules keep the guard of an earlier run
-			d.log.Error("new interfaces may be open although a policy selects this node", "error", err)
-		}
-		changed, err := d.ensureRules(s)
-		if len(changed) > 0 {
-			d.log.Info("added firewall rules", "added", changed)
-		}
-		if errors.Is(err, netfilter.ErrNoMasquerade) {
-			d.log.Warn("containers do not reach addresses outside the node yet", "error", err)
-		} else if err != nil {
-			d.log.Error("containers may not reach addresses outside the node", "error", err)
-		}
-	}
-	if _, err := d.mode.setupNode(ctx, s); err != nil {
-		return err
-	}
-	if s.DNSProxy {
-		return d.refreshDevices(ctx)
-	}
-	return nil
-}
-
-func (d *Dataplane) restoreNode(ctx context.Context, s NodeSpec) error {
-	settings, err := nodeSysctls(ctx, d.node, s)
-	if err == nil {
-		err = d.claimForwarding(s)
-	}
-	if err == nil {
-		err = d.keepAdvertisements(s)
-	}
-	if err == nil {
-		err = d.recordHostChanges(s, settings)
-	}
-	if err != nil {
-		return err
-	}
-	return setupNode(ctx, d.node, s, settings)
-}
-
-// firewall holds everything that decides the firewall rules.
-type firewall struct {
-	sync.Mutex
-	node NodeSpec // from the last ensureRules
-	// untranslated has the destination ranges that need no masquerading, by the name of the caller of Untranslated.
-	untranslated map[string][]netip.Prefix
-	// bpfRanges is the map with the address ranges that the programs masquerade; nil before they are loaded. on says
-	// that the programs masquerade. unable is the reason why they cannot.
-	bpfRanges  Map[abi.IPCacheLPMKey, uint32]
-	bpfEnabled bool
-	guard      netfilter.Guard // from the last guardNewInterfaces
-}
-
-// ensureRules adds the firewall rules that the node needs and that are missing.
-func (d *Dataplane) ensureRules(s NodeSpec) (changed []string, err error) {
-	d.firewall.Lock()
-	defer d.firewall.Unlock()
-	d.firewall.node = s
-	return d.applyRules()
-}
-
-// Untranslated sets destination ranges that are not masqueraded, in addition to those of SetupNode. Each caller has its
-// own list, under the name by.
-func (d *Dataplane) Untranslated(by string, ranges []netip.Prefix) error {
-	f := &d.firewall
-	f.Lock()
-	defer f.Unlock()
-	if slices.Equal(ranges, f.untranslated[by]) {
-		return nil
-	}
-	if f.untranslated == nil {
-		f.untranslated = map[string][]netip.Prefix{}
-	}
-	f.untranslated[by] = slices.Clone(ranges)
-	if f.node.HostPrefix == "" {
-		return nil // SetupNode comes later and adds them
-	}
-	_, err := d.applyRules()
-	return err
-}
-
-// rulesOf returns the firewall rules that a node needs. The caller must hold d.firewall.
-func (d *Dataplane) rulesOf(s NodeSpec) netfilter.Config {
-	c := netfilter.Config{Table: tableOf(d.config.PinDir), Interfaces: s.HostPrefix, Tunnel: OverlayDevice, Ranges: s.Ranges, ClusterPort: s.ClusterPort, Encrypted: s.Encrypted}
-	c.LeaveOthers, c.Guard = s.LeaveHostFirewall, d.firewall.guard
-	for _, m := range s.Masquerade {
-		m.Except = slices.Clone(m.Except)
-		for _, by := range slices.Sorted(maps.Keys(d.firewall.untranslated)) {
-			for _, r := range d.firewall.untranslated[by] {
-				if r.Addr().Is4() == m.From[0].Addr().Is4() && !slices.Contains(m.Except, r) {
-					m.Except = append(m.Except, r)
-				}
-			}
-		}
-		c.Masquerade = append(c.Masquerade, m)
-	}
-	return c
-}
-
-// tableOf returns the name of the nftables table for an agent with these pins. Two agents
-// in one network namespace have different tables.
-func tableOf(pinDir string) string {
-	if pinDir = filepath.Clean(pinDir); pinDir != "/sys/fs/bpf/varve" {
-		return fmt.Sprintf("varve-%08x", ownerOf(Config{PinDir: pinDir}).group)
-	}
-	return "varve"
-}
-
-// FirewallStatus returns the chains of other firewalls in which our rules let packets of containers pass. The error says why
-// such packets may not leave the node.
-func (d *Dataplane) FirewallStatus() (admitted []string, err error) { return d.rules.Report() }
-
-// EmptyChains is netfilter.Rules.EmptyChains in the node's namespace.
-func (d *Dataplane) EmptyChains() (idle []string, others int, err error) {
-	return d.rules.EmptyChains()
-}
+func (d *Dataplane) isClosed() bool { return d.node == nil || d.node.Namespace == nil }
 
 // Sync makes the maps match desired; see Syncer.Sync.
 func (d *Dataplane) Sync(ctx context.Context, desired *projections.Tables, bind map[uint32]int) (Stats, error) {
@@ -444,14 +334,14 @@ func (d *Dataplane) Resizes() bool { return d.objs.Resizes() }
 // RetireMaps frees the old maps after TakeOver has changed the size of a map, and removes the pins of a later release.
 // The caller must first replace all old programs, including those for services and for the tunnel.
 func (d *Dataplane) RetireMaps(ctx context.Context) error {
-	d.pins.Lock()
-	defer d.pins.Unlock()
-	if _, err := d.known.Restore(); err != nil { // Close would detach a link that has lost its pin
+	d.node.Pins.Lock()
+	defer d.node.Pins.Unlock()
+	if _, err := d.node.Held.Restore(); err != nil { // Close would detach a link that has lost its pin
 		return err
 	}
-	d.known.Close() // otherwise the next repair would restore the removed pins
+	d.node.Held.Close() // otherwise the next repair would restore the removed pins
 	err := d.objs.RetireMaps(ctx)
-	return errors.Join(err, d.notePins())
+	return errors.Join(err, d.node.NotePins())
 }
 
 // ReadAhead is Syncer.ReadAhead.

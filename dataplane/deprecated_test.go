@@ -11,7 +11,7 @@ import (
 
 func TestDeprecatedOpenTeardownAndDestroy(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, nil)
+	w := newNode(t, nil)
 	w.start(everything("a", "b"), "a", "b")
 	a, b := w.pods["a"], w.pods["b"]
 	w.serve(b.ns, 80, b.ips()...)

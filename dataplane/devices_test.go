@@ -6,6 +6,9 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/varve-net/varve/dataplane/internal/netspace"
+	"github.com/varve-net/varve/dataplane/internal/uplink"
 )
 
 func TestPatternsOfDevices(t *testing.T) {
@@ -16,19 +19,19 @@ func TestPatternsOfDevices(t *testing.T) {
 		ip address add 192.0.2.1/24 dev eth0; ip address add 198.51.100.1/24 dev br0`); err != nil {
 		t.Fatal(err)
 	}
-	ns, err := openNamespace(node.Path())
+	ns, err := netspace.Open(node.Path())
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _ = ns.close() })
+	t.Cleanup(func() { _ = ns.Close() })
 	for entries, want := range map[string]string{
 		"": "br0 eth0", "eth+": "eth0 eth1", "eth2 wan": "eth2 wan", "eth": "", "en+ br+": "br0 wan",
 		"!eth1 eth+": "eth0", "eth+ !eth1": "eth0 eth1", "!br+": "eth0", "!peer+ +": "br0 eth0 eth1 wan",
 	} {
-		found, err := (&Dataplane{node: ns}).findUplinks(ServiceSpec{Devices: strings.Fields(entries)})
+		found, err := uplink.Find(ns, strings.Fields(entries), nil, "")
 		var names []string
 		for _, u := range found {
-			names = append(names, u.name)
+			names = append(names, u.Name)
 		}
 		slices.Sort(names)
 		if diff := cmp.Diff(want, strings.Join(names, " ")); diff != "" || err != nil {

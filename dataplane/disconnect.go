@@ -1,17 +1,17 @@
 package dataplane
 
 import (
-	"encoding/binary"
 	"errors"
-	"fmt"
 	"maps"
+	"net/netip"
 	"slices"
 	"unsafe"
 
-	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
 	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/dataplane/internal/netspace"
+	"github.com/varve-net/varve/dataplane/internal/sockdiag"
 )
 
 // release records the backends whose rows were removed from the map of backends.
@@ -94,115 +94,42 @@ func (d *Dataplane) Disconnect(gone []abi.BackendKey, paths []string) error {
 		return err
 	}
 	defer services.close()
-	errs := []error{d.node.do(func() error { return disconnect(gone, services) })}
+	errs := []error{d.node.Do(func() error { return disconnect(gone, services) })}
 	for _, path := range paths {
-		ns, err := openNamespace(path)
-		if errors.Is(err, ErrNoNamespace) {
-			continue // the container has ended, and its sockets with it
+		err := netspace.Visit(path, func() error { return disconnect(gone, services) })
+		if !errors.Is(err, ErrNoNamespace) { // else the container has ended, and its sockets with it
+			errs = append(errs, err)
 		}
-		if err == nil {
-			err = errors.Join(ns.do(func() error { return disconnect(gone, services) }), ns.close())
-		}
-		errs = append(errs, err)
 	}
 	return errors.Join(errs...)
-}
-
-// From include/uapi/linux/sock_diag.h and inet_diag.h.
-const (
-	sockDiagByFamily = 20
-	sockDestroy      = 21
-	diagIDBytes      = 48 // struct inet_diag_sockid
-	diagMessageIDAt  = 4
-)
-
-// States of connected sockets. For TCP these are all states except listening, closed and
-// time-wait, and for UDP only sockets with a peer.
-const (
-	connectedTCP = 1<<1 | 1<<2 | 1<<3 | 1<<4 | 1<<5 | 1<<8 | 1<<9 | 1<<11
-	connectedUDP = 1 << 1
-)
-
-// diagRequest is struct inet_diag_req_v2.
-type diagRequest struct {
-	family, protocol uint8
-	states           uint32
-	id               [diagIDBytes]byte
-}
-
-// Len implements nl.NetlinkRequestData.
-func (r *diagRequest) Len() int { return 8 + diagIDBytes }
-
-// Serialize implements nl.NetlinkRequestData.
-func (r *diagRequest) Serialize() []byte {
-	b := binary.NativeEndian.AppendUint32([]byte{r.family, r.protocol, 0, 0}, r.states)
-	return append(b, r.id[:]...)
 }
 
 // disconnect does the work of Disconnect in the calling thread's network namespace.
 func disconnect(gone []abi.BackendKey, services *socketServices) error {
 	var errs []error
-	for _, protocol := range []uint8{unix.IPPROTO_TCP, unix.IPPROTO_UDP} {
+	for protocol, states := range map[uint8]uint32{unix.IPPROTO_TCP: sockdiag.Connected, unix.IPPROTO_UDP: sockdiag.Established} {
 		if !slices.ContainsFunc(gone, func(b abi.BackendKey) bool { return b.Protocol == protocol }) {
 			continue
 		}
-		errs = append(errs, eachConnected(protocol, func(socket diagRequest) error {
-			peer := peerOf(socket.id, socket.family, protocol)
-			if !slices.Contains(gone, peer) {
-				return nil
-			}
-			if protocol == unix.IPPROTO_UDP {
-				if lost, err := services.hasLost(socket.id, peer); !lost {
-					return err
-				}
-			}
-			return socket.destroy()
-		}))
-	}
-	return errors.Join(errs...)
-}
-
-// eachConnected calls fn for each connected socket in the calling thread's network namespace, also after an error.
-func eachConnected(protocol uint8, fn func(socket diagRequest) error) error {
-	var errs []error
-	states := uint32(connectedTCP)
-	if protocol == unix.IPPROTO_UDP {
-		states = connectedUDP
-	}
-	for _, family := range []uint8{unix.AF_INET, unix.AF_INET6} {
-		list := nl.NewNetlinkRequest(sockDiagByFamily, unix.NLM_F_DUMP)
-		list.AddData(&diagRequest{family: family, protocol: protocol, states: states})
-		sockets, err := list.Execute(unix.NETLINK_INET_DIAG, 0)
-		if err != nil {
-			errs = append(errs, fmt.Errorf("list sockets of protocol %d: %w", protocol, err))
-			continue
-		}
+		sockets, err := sockdiag.List(protocol, states)
+		errs = append(errs, err)
 		for _, s := range sockets {
-			if len(s) >= diagMessageIDAt+diagIDBytes {
-				errs = append(errs, fn(diagRequest{family, protocol, states, [diagIDBytes]byte(s[diagMessageIDAt:])}))
+			lost := slices.Contains(gone, peerOf(s))
+			if lost && protocol == unix.IPPROTO_UDP {
+				lost, err = services.hasLost(s)
+				errs = append(errs, err)
+			}
+			if lost {
+				errs = append(errs, s.Destroy())
 			}
 		}
 	}
 	return errors.Join(errs...)
-}
-
-// destroy closes the socket that r names.
-func (r *diagRequest) destroy() error {
-	end := nl.NewNetlinkRequest(sockDestroy, unix.NLM_F_ACK)
-	end.AddData(r)
-	if _, err := end.Execute(unix.NETLINK_INET_DIAG, 0); err != nil && !errors.Is(err, unix.ENOENT) {
-		return fmt.Errorf("end a socket of protocol %d: %w", r.protocol, err)
-	}
-	return nil
 }
 
 // peerOf returns the address and port to which a socket is connected, as a backend without a set.
-func peerOf(id [diagIDBytes]byte, family, protocol uint8) abi.BackendKey {
-	const portAt, addrAt = 2, 20
-	peer := abi.Addr(id[addrAt : addrAt+16])
-	if family == unix.AF_INET {
-		peer = allIPv4.Addr
-		copy(peer[12:], id[addrAt:])
-	}
-	return abi.BackendKey{Addr: peer, PortBE: [2]byte(id[portAt:]), Protocol: protocol}
+func peerOf(s sockdiag.Socket) abi.BackendKey {
+	return abi.BackendKey{Addr: abi.AddrFrom(s.Remote.Addr()), PortBE: portBE(s.Remote), Protocol: s.Protocol}
 }
+
+func portBE(a netip.AddrPort) [2]byte { return [2]byte{byte(a.Port() >> 8), byte(a.Port())} }

@@ -2,18 +2,9 @@ package dataplane
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"net"
-	"net/netip"
-	"os"
-	"path/filepath"
-	"slices"
-	"strings"
 
-	"github.com/vishvananda/netlink"
-	"golang.org/x/sys/unix"
-
+	"github.com/varve-net/varve/dataplane/internal/hostnet"
 	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/projections"
 )
@@ -59,17 +50,17 @@ func (d *Dataplane) CheckRows(ctx context.Context, t *projections.Tables) ([]Dif
 // CheckShared checks and repairs everything that belongs to no endpoint: the pins,
 // the settings of the programs, the gateway addresses and forwarding.
 func (d *Dataplane) CheckShared(ctx context.Context, s NodeSpec) ([]Drift, error) {
-	d.pins.Lock()
+	d.node.Pins.Lock()
 	out, unpinned := d.pinDrift()
-	uplinks, err := d.uplinkDrift()
-	d.pins.Unlock()
+	uplinks, err := d.uplinks.Repair()
+	d.node.Pins.Unlock()
 	if unpinned != nil {
 		out = append(out, Drift{Kind: DriftPin, Object: d.config.PinDir, What: "may lack pins", Err: unpinned})
 	}
 	if out = append(out, uplinks...); err != nil {
 		return out, err
 	}
-	missing, err := d.mode.setupNode(ctx, s)
+	missing, err := d.interfaces.SetupNode(ctx, hostnet.Gateways(s), s.Ranges)
 	if out = append(out, missing...); err != nil {
 		return out, err
 	}
@@ -87,18 +78,16 @@ func (d *Dataplane) CheckShared(ctx context.Context, s NodeSpec) ([]Drift, error
 		return out, err
 	}
 	if s.DNSProxy {
-		if err := d.refreshDevices(ctx); err != nil {
+		if err := d.interfaces.RefreshDevices(ctx); err != nil {
 			return out, err
 		}
-		for _, family := range proxyFamilies(s) {
-			rules, err := d.node.ensureRules(ctx, family, "rule for the DNS proxy", proxyRules(family)...)
-			if out = append(out, rules...); err != nil {
-				return out, err
-			}
+		rules, err := d.host.RepairProxyRules(ctx, s)
+		if out = append(out, rules...); err != nil {
+			return out, err
 		}
 	}
 	if s.HostPrefix != "" {
-		changed, err := d.ensureRules(s)
+		changed, err := d.firewall.Ensure(s)
 		for _, c := range changed {
 			out = append(out, Drift{Kind: DriftFirewall, Object: c, What: "had lost rules that containers need"})
 		}
@@ -106,105 +95,14 @@ func (d *Dataplane) CheckShared(ctx context.Context, s NodeSpec) ([]Drift, error
 			out = append(out, Drift{Kind: DriftFirewall, Object: "rules", What: "are not all in place", Err: err})
 		}
 	}
-	if err := d.keepAdvertisements(s); err != nil {
-		out = append(out, Drift{Kind: DriftSysctl, Object: "net.ipv6.conf.*.accept_ra", What: "is 1, want 2", Err: err})
-	}
-	d.retryRecord()
-	congestion, err := d.congestionDrift()
-	if out = append(out, congestion...); err != nil {
-		return out, err
-	}
-	node, err := d.nodeDrift(ctx, s)
-	if err != nil || len(node) == 0 {
-		return out, err
-	}
-	err = d.restoreNode(ctx, s)
-	for i := range node {
-		node[i].Err = err
-	}
-	return append(out, node...), nil
+	host, err := d.host.Repair(ctx, s)
+	return append(out, host...), err
 }
 
-func (d *Dataplane) nodeDrift(ctx context.Context, s NodeSpec) ([]Drift, error) {
-	var out []Drift
-	lo, err := d.node.link("lo")
-	if err != nil || lo == nil {
-		return nil, errors.Join(err, errors.New("node: no loopback"))
-	}
-	if lo.Attrs().Flags&net.FlagUp == 0 {
-		out = append(out, Drift{Kind: DriftInterface, Object: "interface lo", What: "is down"})
-	}
-	addrs, err := dump(ctx, func() ([]netlink.Addr, error) { return d.node.handle.AddrList(lo, netlink.FAMILY_ALL) })
-	if err != nil {
-		return nil, fmt.Errorf("node: addresses: %w", err)
-	}
-	have := make(map[netip.Addr]bool)
-	for _, a := range addrs {
-		if ip, ok := netip.AddrFromSlice(a.IP); ok {
-			have[ip.Unmap()] = true
-		}
-	}
-	for _, g := range s.gateways() {
-		if !have[g] {
-			out = append(out, Drift{Kind: DriftAddress, Object: "gateway " + g.String(), What: "is not on the loopback"})
-		}
-	}
-	if len(s.Ranges) > 0 {
-		routes, err := d.node.routes(ctx, netlink.FAMILY_ALL, &netlink.Route{Type: unix.RTN_UNREACHABLE}, netlink.RT_FILTER_TYPE)
-		if err != nil {
-			return nil, fmt.Errorf("node: routes: %w", err)
-		}
-		for _, r := range s.Ranges {
-			if !slices.ContainsFunc(routes, func(have netlink.Route) bool { return isRange(have, r) }) {
-				out = append(out, Drift{Kind: DriftRoute, Object: "range " + r.String(), What: "has no route that makes free addresses unreachable"})
-			}
-		}
-	}
-	settings, err := uplinkForwarding(ctx, d.node, s)
-	if err != nil {
-		return out, err
-	}
-	if s.Gateway4.IsValid() {
-		settings = append(settings, sysctl{"ipv4/ip_forward", "1"})
-	}
-	if s.Gateway6.IsValid() {
-		settings = append(settings, sysctl{"ipv6/conf/all/forwarding", "1"})
-	}
-	if s.DNSProxy {
-		proxy, err := proxyDrift(ctx, d.node, lo, s)
-		if out = append(out, proxy...); err != nil {
-			return out, err
-		}
-	}
-	sysctls, err := d.node.sysctlDrift(settings)
-	return append(out, sysctls...), err
-}
-
-func isRange(have netlink.Route, r netip.Prefix) bool {
-	want := unreachable(r)
-	return have.Dst != nil && have.Dst.String() == want.Dst.String() && have.Priority == want.Priority
-}
-
-// sysctlDrift compares settings with their values. It reads them all on one thread.
-func (n *namespace) sysctlDrift(settings []sysctl) (out []Drift, err error) {
-	if len(settings) == 0 {
-		return nil, nil
-	}
-	err = n.do(func() error {
-		for _, s := range settings {
-			now, err := os.ReadFile(filepath.Join("/proc/sys/net", s.file))
-			if value := strings.TrimSpace(string(now)); err == nil && value != s.value {
-				out = append(out, Drift{
-					Kind: DriftSysctl, Object: "net." + strings.ReplaceAll(s.file, "/", "."), What: fmt.Sprintf("is %s, want %s", value, s.value),
-				})
-			}
-		}
-		return nil
-	})
-	return out, err
-}
-
-func addrOf(ip net.IP) netip.Addr {
-	a, _ := netip.AddrFromSlice(ip)
-	return a.Unmap()
+// Watch calls changed whenever the node loses an interface, an address, a route or a
+// neighbour, and when an interface, forwarding or rp_filter changes. It returns nil when ctx ends. It returns an
+// error if it cannot follow the kernel's messages any more, for example because there were
+// too many at once. Only one call may run at a time.
+func (d *Dataplane) Watch(ctx context.Context, changed func()) error {
+	return d.node.Watch(ctx, changed)
 }

@@ -23,10 +23,10 @@ import (
 	"github.com/varve-net/varve/projections"
 )
 
-// driftWorld is a node on which a may talk to b. For c, a deny overrides the allow for
+// driftingNode is a node on which a may talk to b. For c, a deny overrides the allow for
 // everyone.
-type driftWorld struct {
-	*world
+type driftingNode struct {
+	*testNode
 	want  *projections.Tables
 	trips atomic.Int64
 }
@@ -36,8 +36,8 @@ var driftNode = NodeSpec{
 	Ranges: []netip.Prefix{netip.MustParsePrefix("10.77.1.0/24"), netip.MustParsePrefix("fd77::1:0/112")},
 }
 
-func newDriftWorld(t *testing.T) *driftWorld {
-	w := &driftWorld{world: newWorld(t, nil)}
+func newDriftingNode(t *testing.T) *driftingNode {
+	w := &driftingNode{testNode: newNode(t, nil)}
 	rules := []rule{{pod: "b", direction: abi.Ingress, peer: "any"}, {pod: "b", direction: abi.Ingress, peer: "c", deny: true}}
 	w.check(w.SetupNode(t.Context(), driftNode))
 	w.start(rules, "a", "b", "c")
@@ -48,7 +48,7 @@ func newDriftWorld(t *testing.T) *driftWorld {
 
 // disturb changes something on the node while a talks to b and c tries to. Then it checks
 // and repairs until a check finds nothing. It returns all findings.
-func (w *driftWorld) disturb(t *testing.T, damage func()) []Drift {
+func (w *driftingNode) disturb(t *testing.T, damage func()) []Drift {
 	t.Helper()
 	done := make(chan struct{})
 	g, ctx := errgroup.WithContext(t.Context())
@@ -85,7 +85,7 @@ func (w *driftWorld) disturb(t *testing.T, damage func()) []Drift {
 }
 
 // await waits for some more round trips. Some of them must be on new flows.
-func (w *driftWorld) await(ctx context.Context, n int64) {
+func (w *driftingNode) await(ctx context.Context, n int64) {
 	w.t.Helper()
 	for was := w.trips.Load(); w.trips.Load() < was+n && ctx.Err() == nil; {
 		if err := w.pods["a"].ns.ExchangeUDP(netip.AddrPortFrom(w.pods["b"].spec.IPv4, 80), patience); err != nil {
@@ -95,7 +95,7 @@ func (w *driftWorld) await(ctx context.Context, n int64) {
 }
 
 // refused sends packets from c to b until done is closed. There must be no reply.
-func (w *driftWorld) refused(ctx context.Context, ip netip.Addr, done <-chan struct{}) error {
+func (w *driftingNode) refused(ctx context.Context, ip netip.Addr, done <-chan struct{}) error {
 	for {
 		select {
 		case <-done:
@@ -111,7 +111,7 @@ func (w *driftWorld) refused(ctx context.Context, ip netip.Addr, done <-chan str
 }
 
 // pass runs all checks and repairs.
-func (w *driftWorld) pass(t *testing.T) []Drift {
+func (w *driftingNode) pass(t *testing.T) []Drift {
 	t.Helper()
 	ctx := t.Context()
 	out, err := w.CheckShared(ctx, driftNode)
@@ -143,12 +143,12 @@ func (w *driftWorld) pass(t *testing.T) []Drift {
 	return out
 }
 
-func (w *driftWorld) layout() string {
+func (w *driftingNode) layout() string {
 	return filepath.Join(w.config.PinDir, "v"+strconv.Itoa(abi.Layout))
 }
 
 // pinned opens a map by its pin, as any other process can.
-func (w *driftWorld) pinned(t *testing.T, name string) *ebpf.Map {
+func (w *driftingNode) pinned(t *testing.T, name string) *ebpf.Map {
 	t.Helper()
 	m, err := ebpf.LoadPinnedMap(filepath.Join(w.layout(), "maps", name), nil)
 	if err != nil {
@@ -158,11 +158,11 @@ func (w *driftWorld) pinned(t *testing.T, name string) *ebpf.Map {
 	return m
 }
 
-func (w *driftWorld) linkPin(pod, suffix string) string {
+func (w *driftingNode) linkPin(pod, suffix string) string {
 	return filepath.Join(w.layout(), "links", strconv.Itoa(w.bind[w.pods[pod].id])+"-"+suffix)
 }
 
-func (w *driftWorld) link(t *testing.T, pod, suffix string) link.Link {
+func (w *driftingNode) link(t *testing.T, pod, suffix string) link.Link {
 	t.Helper()
 	l, err := link.LoadPinnedLink(w.linkPin(pod, suffix), nil)
 	if err != nil {
@@ -172,7 +172,7 @@ func (w *driftWorld) link(t *testing.T, pod, suffix string) link.Link {
 	return l
 }
 
-func (w *driftWorld) ip(args ...string) {
+func (w *driftingNode) ip(args ...string) {
 	w.t.Helper()
 	if out, err := w.node.Output(w.t.Context(), "ip", args...); err != nil {
 		w.t.Fatalf("ip %v: %v: %s", args, err, out)
@@ -210,7 +210,7 @@ func foreign(t *testing.T, verdict int32) *ebpf.Program {
 }
 
 // ahead attaches a program before all others on a pod's host side.
-func (w *driftWorld) ahead(t *testing.T, pod string, p *ebpf.Program, hooks ...ebpf.AttachType) {
+func (w *driftingNode) ahead(t *testing.T, pod string, p *ebpf.Program, hooks ...ebpf.AttachType) {
 	t.Helper()
 	err := w.node.Do(func() error {
 		for _, at := range hooks {
@@ -240,7 +240,7 @@ type damage struct {
 }
 
 // hookDamages returns the damages for the way in which this kernel attaches programs.
-func (w *driftWorld) hookDamages(t *testing.T) []damage {
+func (w *driftingNode) hookDamages(t *testing.T) []damage {
 	if !testns.HasTCX(t) {
 		return []damage{
 			{"egress filter removed", func(t *testing.T) {
@@ -268,7 +268,7 @@ func (w *driftWorld) hookDamages(t *testing.T) []damage {
 }
 
 // withFilter calls fn with the filter of a pod's egress hook.
-func (w *driftWorld) withFilter(t *testing.T, pod string, fn func(*netlink.Handle, netlink.Filter) error) {
+func (w *driftingNode) withFilter(t *testing.T, pod string, fn func(*netlink.Handle, netlink.Filter) error) {
 	t.Helper()
 	w.check(w.node.Do(func() error {
 		nl, err := netlink.NewHandle(unix.NETLINK_ROUTE)
@@ -288,7 +288,7 @@ func (w *driftWorld) withFilter(t *testing.T, pod string, fn func(*netlink.Handl
 // firstFilterTaken: clsact has only one first place, and we cannot take it from another
 // program. So the drift is reported as long as the other program has it, and repaired after
 // that.
-func (w *driftWorld) firstFilterTaken(t *testing.T) {
+func (w *driftingNode) firstFilterTaken(t *testing.T) {
 	t.Helper()
 	w.withFilter(t, "b", func(nl *netlink.Handle, f netlink.Filter) error {
 		filter := f.(*netlink.BpfFilter)

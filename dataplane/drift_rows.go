@@ -10,6 +10,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/dataplane/internal/bpfmap"
+	"github.com/varve-net/varve/dataplane/internal/kernel"
 	"github.com/varve-net/varve/projections"
 )
 
@@ -18,7 +20,7 @@ import (
 const (
 	sweepRows     = 8192
 	mostSweepRows = 32768
-	sweepPasses   = 5
+	sweepPasses   = kernel.SweepPasses
 	// mostPrefixRows replaces mostSweepRows for the ipcache, which has every address of the cluster. So the cost of a
 	// pass does not grow with the cluster.
 	mostPrefixRows = sweepRows
@@ -102,7 +104,7 @@ func (m *KernelMap[K, V]) scan(cursor *scanCursor, fn func([]K, []V)) (end bool,
 	}
 	n, err := cursor.read(m.m)
 	if end, err = cursor.after(m.name, err); err == nil {
-		fn(withoutUnreachable(cursor.keys.([]K)[:n], cursor.values.([]V)[:n]))
+		fn(bpfmap.WithoutUnreachable(cursor.keys.([]K)[:n], cursor.values.([]V)[:n]))
 	}
 	return end, err
 }
@@ -110,7 +112,7 @@ func (m *KernelMap[K, V]) scan(cursor *scanCursor, fn func([]K, []V)) (end bool,
 // sizeFor returns the maximum size of the next batch.
 func (c *scanCursor) sizeFor(m *ebpf.Map) int {
 	if c.size == 0 {
-		c.size = min(batchRows, max(int(m.MaxEntries()), 1))
+		c.size = min(bpfmap.BatchRows, max(int(m.MaxEntries()), 1))
 	}
 	return c.size
 }

@@ -14,13 +14,14 @@ import (
 	"github.com/cilium/ebpf"
 
 	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/dataplane/internal/overlay"
 	"github.com/varve-net/varve/internal/testkit/testns"
 	"github.com/varve-net/varve/internal/timing"
 )
 
 func TestDriftIsFoundAndRepairedUnderTraffic(t *testing.T) {
 	t.Parallel()
-	w := newDriftWorld(t)
+	w := newDriftingNode(t)
 	if found := w.pass(t); len(found) != 0 {
 		t.Fatalf("found without any drift: %v", found)
 	}
@@ -120,7 +121,7 @@ func TestDriftIsFoundAndRepairedUnderTraffic(t *testing.T) {
 
 func TestOursIsFirstAgainAfterOthersAreBeforeIt(t *testing.T) {
 	t.Parallel()
-	w := newDriftWorld(t)
+	w := newDriftingNode(t)
 	if !testns.HasTCX(t) {
 		w.firstFilterTaken(t)
 		return
@@ -159,7 +160,7 @@ func TestOursIsFirstAgainAfterOthersAreBeforeIt(t *testing.T) {
 
 func TestDeletedDenyIsBack(t *testing.T) {
 	t.Parallel()
-	w := newDriftWorld(t)
+	w := newDriftingNode(t)
 	for _, damage := range []func(){
 		func() {
 			k, _ := row(t, w.Maps().Policy, func(_ abi.PolicyKey, v abi.PolicyValue) bool { return v.Verdict == abi.VerdictDeny })
@@ -194,7 +195,7 @@ func TestDeletedDenyIsBack(t *testing.T) {
 
 func TestInterfaceDownComesUp(t *testing.T) {
 	t.Parallel()
-	w := newDriftWorld(t)
+	w := newDriftingNode(t)
 	b := w.pods["b"]
 	w.ip("link", "set", b.spec.HostName, "down")
 	found := w.pass(t)
@@ -211,7 +212,7 @@ func TestInterfaceDownComesUp(t *testing.T) {
 
 func TestInterfaceGoneIsTold(t *testing.T) {
 	t.Parallel()
-	w := newDriftWorld(t)
+	w := newDriftingNode(t)
 	b := w.pods["b"]
 	news := make(chan struct{}, 1)
 	ctx, stop := context.WithCancel(t.Context())
@@ -254,7 +255,7 @@ func TestInterfaceGoneIsTold(t *testing.T) {
 
 func TestEveryRowIsComparedWithinTheBound(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, map[string]uint32{"classes": 200_000})
+	w := newNode(t, map[string]uint32{"classes": 200_000})
 	w.add("a")
 	w.apply(rule{pod: "a", direction: abi.Ingress, peer: "any"})
 	const rows = 100_000
@@ -302,7 +303,7 @@ func TestEveryRowIsComparedWithinTheBound(t *testing.T) {
 // The ipcache is compared by sums. The Syncer's own writes must not look like drift, and must not hide it.
 func TestSumsFindEveryChangedPrefix(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, nil)
+	w := newNode(t, nil)
 	w.add("a")
 	w.apply(rule{pod: "a", direction: abi.Ingress, peer: "any"})
 	key := func(i int) abi.IPCacheKey {
@@ -359,13 +360,13 @@ func TestSumsFindEveryChangedPrefix(t *testing.T) {
 
 func TestRoutesToNodesAreReadOnlyAfterNews(t *testing.T) {
 	t.Parallel()
-	w := &driftWorld{world: newWorld(t, nil)}
+	w := &driftingNode{testNode: newNode(t, nil)}
 	w.wire(newNS(t, "outside"), "uplink", outsideNet)
 	o := Overlay{
 		Port: 8472, Addresses: []netip.Addr{outsideNet.Addr().Next()}, Gateway4: gateways.Gateway4,
 		Ranges: []netip.Prefix{netip.MustParsePrefix("10.78.0.0/24")},
 	}
-	ctx, stop := context.WithTimeout(t.Context(), routeCheckInterval/2)
+	ctx, stop := context.WithTimeout(t.Context(), overlay.RouteCheckInterval/2)
 	watched := make(chan error, 1)
 	go func() { watched <- w.Watch(ctx, func() {}) }()
 	defer func() { stop(); w.check(<-watched) }()
@@ -373,9 +374,9 @@ func TestRoutesToNodesAreReadOnlyAfterNews(t *testing.T) {
 	until := func(what string, done func(found []Drift, read bool) bool) {
 		t.Helper()
 		for range timing.Every(ctx, time.Millisecond) {
-			before := w.lastRouteCheck.at
+			before := w.tunnel.RoutesComparedAt()
 			found, _, err := w.EnsureOverlay(ctx, o)
-			if w.check(err); done(found, w.lastRouteCheck.at != before) {
+			if w.check(err); done(found, w.tunnel.RoutesComparedAt() != before) {
 				return
 			}
 		}
@@ -401,13 +402,13 @@ func TestRoutesToNodesAreReadOnlyAfterNews(t *testing.T) {
 // Watch may get the kernel's message only after the next check.
 func TestATunnelThatWasDownGetsItsRoutesAtOnce(t *testing.T) {
 	t.Parallel()
-	w := &driftWorld{world: newWorld(t, nil)}
+	w := &driftingNode{testNode: newNode(t, nil)}
 	w.wire(newNS(t, "outside"), "uplink", outsideNet)
 	o := Overlay{
 		Port: 8472, Addresses: []netip.Addr{outsideNet.Addr().Next()}, Gateway4: gateways.Gateway4,
 		Ranges: []netip.Prefix{netip.MustParsePrefix("10.78.0.0/24")},
 	}
-	w.hostChanges.watching.Store(true)
+	w.Dataplane.node.Changes.Watching.Store(true)
 	_, _, err := w.EnsureOverlay(t.Context(), o)
 	w.check(err)
 	w.ip("link", "set", OverlayDevice, "down")

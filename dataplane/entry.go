@@ -3,7 +3,7 @@ package dataplane
 import (
 	"errors"
 
-	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/dataplane/internal/bpfmap"
 	"github.com/varve-net/varve/internal/model/datapath"
 )
 
@@ -14,9 +14,9 @@ func (d *Dataplane) SetEntry(e datapath.Entry) error {
 	if e.Nodes.Count > 0 {
 		nodes[0] = e.Nodes
 	}
-	d.pins.Lock()
-	defer d.pins.Unlock()
-	_, err := syncMap(NewKernelMap[uint64, datapath.Members]("entry_nodes", d.objs.Maps()["entry_nodes"]), nodes)
-	_, failed := syncMap(NewKernelMap[abi.Addr, datapath.PingAddress]("ping_addresses", d.objs.Maps()["ping_addresses"]), e.Pings)
+	d.node.Pins.Lock()
+	defer d.node.Pins.Unlock()
+	_, err := bpfmap.Sync("entry_nodes", d.objs.Maps()["entry_nodes"], nodes)
+	_, failed := bpfmap.Sync("ping_addresses", d.objs.Maps()["ping_addresses"], e.Pings)
 	return errors.Join(err, failed)
 }

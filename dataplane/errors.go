@@ -3,6 +3,7 @@ package dataplane
 import (
 	"errors"
 
+	"github.com/varve-net/varve/dataplane/internal/iface"
 	"github.com/varve-net/varve/internal/model/datapath"
 )
 
@@ -19,21 +20,21 @@ var (
 	// ErrNoNamespace: the container's network namespace does not exist.
 	ErrNoNamespace = datapath.ErrNoNamespace
 	// ErrForeignInterface: an interface of that name exists, but was not made here.
-	ErrForeignInterface = errors.New("interface exists, and varve did not make it")
+	ErrForeignInterface = iface.ErrForeignInterface
 	// ErrNotContainer: the network namespace is that of the node, or is already connected
 	// to another network. We must not replace its default route.
-	ErrNotContainer = errors.New("network namespace does not belong to an unconnected container")
+	ErrNotContainer = iface.ErrNotContainer
 	// ErrNoInterface: an expected interface does not exist.
 	ErrNoInterface = datapath.ErrNoInterface
 	// ErrNotAdoptable: policy cannot be applied to this kind of interface.
-	ErrNotAdoptable = errors.New("interface cannot be adopted")
+	ErrNotAdoptable = iface.ErrNotAdoptable
 	// ErrByIPVLAN: an IPVLAN slave does not support the requested setting.
-	ErrByIPVLAN = errors.New("not possible with IPVLAN")
+	ErrByIPVLAN = iface.ErrByIPVLAN
 	// ErrOtherMode: the node's containers are connected in another mode than the configured
 	// one.
-	ErrOtherMode = errors.New("datapath-mode differs from that of the connected containers")
+	ErrOtherMode = iface.ErrOtherMode
 	// ErrNoBigTCP: the kernel does not support BIG TCP for the requested family.
-	ErrNoBigTCP = errors.New("this kernel has no BIG TCP for IPv4, which needs Linux 6.3")
+	ErrNoBigTCP = iface.ErrNoBigTCP
 	// ErrEventsBusy: the ring buffer allows only one reader, and another one is reading.
 	ErrEventsBusy = errors.New("another reader is reading the events")
 )
@@ -43,3 +44,7 @@ type FullError = datapath.FullError
 
 // SizeFlag returns the agent's setting for the size of a map.
 func SizeFlag(name string) string { return datapath.SizeFlag(name) }
+
+// NetnsID identifies the current namespace at path, as "device:inode". All paths of a
+// namespace give the same id. The error is ErrNoNamespace if there is none.
+func NetnsID(path string) (string, error) { return datapath.NetnsID(path) }

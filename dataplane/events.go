@@ -58,7 +58,7 @@ func (d *Dataplane) Events(ctx context.Context, fn func(Event) error) error {
 		if err != nil {
 			return err
 		}
-		if !d.adopted.isReversedFlow(&e) {
+		if !d.interfaces.IsReversedFlow(&e) {
 			if err := fn(e); err != nil {
 				return err
 			}
@@ -72,6 +72,13 @@ func (d *Dataplane) Events(ctx context.Context, fn func(Event) error) error {
 			return nil
 		case <-pause.C:
 		}
+	}
+}
+
+// report gives an event that no program has sent to the current reader of Events.
+func (d *Dataplane) report(e Event) {
+	if fn := d.eventHandler.Load(); fn != nil {
+		_ = (*fn)(e)
 	}
 }
 

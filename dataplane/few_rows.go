@@ -45,10 +45,3 @@ func (c *scanCursor) lookUpAgain(m *ebpf.Map) bool {
 
 // rewind lets the next read begin at the start of the map.
 func (c *scanCursor) rewind() { c.at, c.midway = ebpf.MapBatchCursor{}, false }
-
-// countedEmpty reports whether the kernel says that a map has no rows. It sums a counter of each CPU, so it can
-// be wrong for a moment while rows come and go. Use it only for work that is repeated.
-func countedEmpty(m *ebpf.Map) bool {
-	rows, ok := rowcount.Of(m)
-	return ok && rows == 0
-}

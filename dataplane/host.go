@@ -5,9 +5,9 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/cilium/ebpf"
-
 	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/dataplane/internal/uplink"
+	"github.com/varve-net/varve/dataplane/netfilter"
 	"github.com/varve-net/varve/internal/model/datapath"
 )
 
@@ -28,12 +28,11 @@ func (d *Dataplane) SetAlwaysOpenPorts(cluster, tunnel uint16) error {
 // to other machines, whatever s.Devices is. It leaves programs that are attached already. Call it again when the node's
 // addresses or interfaces may have changed.
 func (d *Dataplane) AttachHostPolicy(s ServiceSpec) error {
-	d.pins.Lock()
-	defer d.pins.Unlock()
-	devices, err := d.findUplinks(s)
+	d.node.Pins.Lock()
+	defer d.node.Pins.Unlock()
+	devices, err := uplink.Find(d.node.Namespace, s.Devices, s.Addresses, s.HostPrefix)
 	if err == nil {
-		d.services.serviceLinks, d.services.containerPrefix, d.services.hostPolicy = indexes(devices), s.HostPrefix, true
-		err = d.attachUplinks(true)
+		err = d.uplinks.AttachForHostPolicy(devices, s.HostPrefix)
 	}
 	if err = errors.Join(err, d.guardNewInterfaces()); err != nil {
 		return fmt.Errorf("policy of the node: %w", err)
@@ -41,12 +40,23 @@ func (d *Dataplane) AttachHostPolicy(s ServiceSpec) error {
 	return nil
 }
 
-// hasHostPolicy reports whether there is a policy for the node itself.
-func (d *Dataplane) hasHostPolicy() (bool, error) {
-	var v abi.EndpointValue
-	err := d.objs.Endpoints.Lookup(&abi.EndpointKey{Ifindex: HostIndex}, &v)
-	if errors.Is(err, ebpf.ErrKeyNotExist) {
-		return false, nil
+// GuardNewInterfaces makes the firewall rules refuse the node's own new connections at interfaces without programs,
+// in the directions in which its policy has rules. Call it when that policy has changed. On a kernel without nftables
+// it changes nothing.
+func (d *Dataplane) GuardNewInterfaces() error {
+	d.node.Pins.Lock()
+	defer d.node.Pins.Unlock()
+	return d.guardNewInterfaces()
+}
+
+// guardNewInterfaces is GuardNewInterfaces for a caller that holds the lock of the pins.
+func (d *Dataplane) guardNewInterfaces() error {
+	guard, err := d.uplinks.Guard()
+	if err == nil {
+		err = d.firewall.SetGuard(guard)
 	}
-	return err == nil, err
+	if err != nil && !errors.Is(err, netfilter.ErrNoMasquerade) {
+		return fmt.Errorf("rules for new interfaces: %w", err)
+	}
+	return nil
 }

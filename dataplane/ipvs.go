@@ -3,7 +3,7 @@ package dataplane
 // hasIPVS reports whether kube-proxy gives the host the addresses of all services. Then the programs cannot ask the
 // kernel whether an address belongs to the host.
 func (d *Dataplane) hasIPVS() bool {
-	l, err := d.node.link("kube-ipvs0")
+	l, err := d.node.Link("kube-ipvs0")
 	return err == nil && l != nil
 }
 

@@ -2,7 +2,6 @@ package dataplane
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"time"
 
@@ -11,12 +10,9 @@ import (
 
 	"github.com/varve-net/varve/bpf"
 	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/dataplane/internal/bpfmap"
 	"github.com/varve-net/varve/projections"
 )
-
-// batchRows is the number of rows that one system call reads or writes. It is large enough
-// that the fixed cost does not matter, and small enough that the buffers stay in the cache.
-const batchRows = 4096
 
 // KernelMap is a BPF hash or LPM map. Its keys and values have the layout of K and V.
 type KernelMap[K, V comparable] struct {
@@ -37,75 +33,16 @@ func (m *KernelMap[K, V]) MaxEntries() int { return int(m.m.MaxEntries()) }
 
 // Rows implements Map.
 func (m *KernelMap[K, V]) Rows(ctx context.Context) (map[K]V, error) {
-	rows := make(map[K]V)
-	err := eachBatch(ctx, m.m, func(keys []K, values []V) error {
-		keys, values = withoutUnreachable(keys, values)
-		for i, k := range keys {
-			rows[k] = values[i]
-		}
-		return nil
-	})
-	if err != nil {
-		return nil, fmt.Errorf("map %s: %w", m.name, err)
-	}
-	return rows, nil
-}
-
-// eachBatch calls fn for all rows of a map, in batches. fn must not keep the slices. If a
-// row is added or removed meanwhile, fn may get it or not. A nil map has no rows.
-func eachBatch[K, V any](ctx context.Context, m *ebpf.Map, fn func([]K, []V) error) error {
-	if m == nil {
-		return nil
-	}
-	size := min(batchRows, max(int(m.MaxEntries()), 1))
-	for {
-		again, err := batches(ctx, m, size, fn)
-		if !again {
-			return err
-		}
-		size *= 2 // a hash bucket has more rows than a batch
-	}
-}
-
-func batches[K, V any](ctx context.Context, m *ebpf.Map, size int, fn func([]K, []V) error) (again bool, err error) {
-	keys, values := make([]K, size), make([]V, size)
-	var cursor ebpf.MapBatchCursor
-	for {
-		if err := ctx.Err(); err != nil {
-			return false, err
-		}
-		n, err := m.BatchLookup(&cursor, keys, values, nil)
-		end := errors.Is(err, ebpf.ErrKeyNotExist)
-		switch {
-		case errors.Is(err, unix.ENOSPC):
-			return true, nil
-		case err != nil && !end:
-			return false, fmt.Errorf("batch lookup: %w", err)
-		}
-		if err := fn(keys[:n], values[:n]); err != nil || end {
-			return false, err
-		}
-	}
+	return bpfmap.Rows[K, V](ctx, m.name, m.m)
 }
 
 // Put implements Map.
 func (m *KernelMap[K, V]) Put(keys []K, values []V) (int, error) {
-	done := 0
-	for done < len(keys) {
-		end := min(done+batchRows, len(keys))
-		n, err := m.m.BatchUpdate(keys[done:end], values[done:end], &ebpf.BatchOptions{ElemFlags: uint64(ebpf.UpdateAny)})
-		done += n
-		if err != nil {
-			return done, putError(m.name, err)
-		}
-	}
-	return done, nil
+	return bpfmap.Put(m.name, m.m, keys, values)
 }
 
 // Delete implements Map.
-func (m *KernelMap[K, V]) Delete(keys []K) error {
-	return deleteBatches(m.name, keys, func(batch []K) (int, error) { return m.m.BatchDelete(batch, nil) })
-}
+func (m *KernelMap[K, V]) Delete(keys []K) error { return bpfmap.Delete(m.name, m.m, keys) }
 
 // MapsOf returns the maps of loaded objects.
 func MapsOf(o *bpf.Objects) Maps {

@@ -6,12 +6,14 @@ import (
 	"fmt"
 	"maps"
 	"net/netip"
-	"slices"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
 	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/dataplane/internal/bpfmap"
+	"github.com/varve-net/varve/dataplane/internal/netspace"
+	"github.com/varve-net/varve/internal/netdump"
 )
 
 // L2 is what the kernel needs to answer ARP and NDP for the rows of projections.L2AddressMap (ADR 87). All of it stays
@@ -32,16 +34,15 @@ type L2Link struct {
 
 // Links returns the interfaces on which the node can answer. serving is false until there is a service.
 func (k L2) Links() (links []L2Link, serving bool, err error) {
-	k.d.pins.Lock()
-	x := &k.d.services
-	attached := slices.DeleteFunc(slices.Clone(x.serviceLinks), func(i int) bool { return x.devices[i] != ethernetPrograms })
+	k.d.node.Pins.Lock()
+	attached := k.d.uplinks.EthernetLinks()
 	serving, err = k.d.Serves()
-	k.d.pins.Unlock()
+	k.d.node.Pins.Unlock()
 	if err != nil || !serving {
 		return nil, false, err
 	}
 	for _, ifindex := range attached {
-		l, err := k.d.node.handle.LinkByIndex(ifindex)
+		l, err := k.d.node.Handle.LinkByIndex(ifindex)
 		if errors.As(err, new(netlink.LinkNotFoundError)) {
 			continue
 		} else if err != nil {
@@ -81,9 +82,9 @@ func (k L2) Set(s L2Spec) (changed []Drift, err error) {
 			changed = append(changed, Drift{Kind: DriftRow, Object: name, What: "had other rows than the agent wrote", Err: failed})
 		}
 	}
-	wrote, failed := syncMap(l2Map[uint64, abi.L2Secret](k, "l2_secrets"), s.Secrets)
+	wrote, failed := bpfmap.Sync("l2_secrets", k.d.objs.Maps()["l2_secrets"], s.Secrets)
 	note("l2_secrets", wrote, failed)
-	wrote, failed = syncMap(l2Map[abi.L2LinkKey, abi.L2Link](k, "l2_links"), s.Links)
+	wrote, failed = bpfmap.Sync("l2_links", k.d.objs.Maps()["l2_links"], s.Links)
 	note("l2_links", wrote, failed)
 	had, failed := k.Config()
 	if wrote = failed == nil && had != s.Config; wrote {
@@ -119,21 +120,21 @@ func (h groupHolder) entry() *netlink.Neigh {
 	return &netlink.Neigh{LinkIndex: h.ifindex, Family: netlink.FAMILY_V6, Flags: netlink.NTF_PROXY, IP: h.addr.AsSlice()}
 }
 
-func (h groupHolder) remove(node *namespace) error {
-	if err := node.handle.NeighDel(h.entry()); err != nil && !errors.Is(err, unix.ENOENT) && !errors.Is(err, unix.ENODEV) {
+func (h groupHolder) remove(node *netspace.Namespace) error {
+	if err := node.Handle.NeighDel(h.entry()); err != nil && !errors.Is(err, unix.ENOENT) && !errors.Is(err, unix.ENODEV) {
 		return fmt.Errorf("proxy neighbour %s of interface %d: %w", h.addr, h.ifindex, err)
 	}
 	return nil
 }
 
-func findGroupHolders(ctx context.Context, node *namespace) (map[groupHolder]bool, error) {
-	all, err := dump(ctx, func() ([]netlink.Neigh, error) { return node.handle.NeighProxyList(0, netlink.FAMILY_V6) })
+func findGroupHolders(ctx context.Context, node *netspace.Namespace) (map[groupHolder]bool, error) {
+	all, err := netdump.Whole(ctx, func() ([]netlink.Neigh, error) { return node.Handle.NeighProxyList(0, netlink.FAMILY_V6) })
 	if err != nil {
 		return nil, fmt.Errorf("proxy neighbours: %w", err)
 	}
 	found := map[groupHolder]bool{}
 	for _, n := range all {
-		if a := addrOf(n.IP); groupHolders.Contains(a) {
+		if a := netspace.AddrOf(n.IP); groupHolders.Contains(a) {
 			found[groupHolder{n.LinkIndex, a}] = true
 		}
 	}
@@ -143,7 +144,7 @@ func findGroupHolders(ctx context.Context, node *namespace) (map[groupHolder]boo
 // Listen makes interfaces members of the solicited-node multicast groups of exactly these IPv6 addresses, so that
 // network cards and switches pass the questions for them. It returns the interfaces that lacked a group.
 func (k L2) Listen(ctx context.Context, want map[L2Link][]netip.Addr) (joined []Drift, err error) {
-	had, err := findGroupHolders(ctx, k.d.node)
+	had, err := findGroupHolders(ctx, k.d.node.Namespace)
 	if err != nil {
 		return nil, err
 	}
@@ -156,7 +157,7 @@ func (k L2) Listen(ctx context.Context, want map[L2Link][]netip.Addr) (joined []
 			copy(holder[13:], a.AsSlice()[13:])
 			h := groupHolder{int(link.Index), netip.AddrFrom16(holder)}
 			if delete(unused, h); !had[h] && failed == nil {
-				had[h], missing, failed = true, missing+1, k.d.node.handle.NeighSet(h.entry())
+				had[h], missing, failed = true, missing+1, k.d.node.Handle.NeighSet(h.entry())
 			}
 		}
 		if failed != nil {
@@ -167,17 +168,17 @@ func (k L2) Listen(ctx context.Context, want map[L2Link][]netip.Addr) (joined []
 		}
 	}
 	for h := range unused {
-		err = errors.Join(err, h.remove(k.d.node))
+		err = errors.Join(err, h.remove(k.d.node.Namespace))
 	}
 	return joined, err
 }
 
-func leftGroups(ctx context.Context, node *namespace) ([]Leftover, error) {
+func leftGroups(ctx context.Context, node *netspace.Namespace) ([]Leftover, error) {
 	holders, err := findGroupHolders(ctx, node)
 	if len(holders) == 0 {
 		return nil, err
 	}
-	return []Leftover{{"neighbours", "proxy entries in " + groupHolders.String(), "remove", func() (err error) {
+	return []Leftover{{Kind: "neighbours", Name: "proxy entries in " + groupHolders.String(), What: "remove", Remove: func() (err error) {
 		for h := range holders {
 			err = errors.Join(err, h.remove(node))
 		}

@@ -15,11 +15,16 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/dataplane/internal/hostnet"
+	"github.com/varve-net/varve/dataplane/internal/iface"
+	"github.com/varve-net/varve/dataplane/internal/kernel"
+	"github.com/varve-net/varve/dataplane/internal/netspace"
+	"github.com/varve-net/varve/internal/netdump"
 	"github.com/varve-net/varve/internal/testkit/testns"
 )
 
 // picture returns everything that we have made in a namespace, and our pins.
-func (w *world) picture() string {
+func (w *testNode) picture() string {
 	w.t.Helper()
 	var out strings.Builder
 	for _, args := range [][]string{
@@ -37,7 +42,7 @@ func (w *world) picture() string {
 
 func TestRemoveLeavesNothing(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, nil)
+	w := newNode(t, nil)
 	ctx := context.Background()
 	empty := w.picture()
 	w.start(everything("a", "b"), "a", "b")
@@ -71,7 +76,7 @@ func TestRemoveLeavesNothing(t *testing.T) {
 
 func TestRemoveAfterTheNamespace(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, nil)
+	w := newNode(t, nil)
 	empty := w.picture()
 	w.start(everything("a"), "a")
 	a := w.pods["a"]
@@ -91,7 +96,7 @@ func TestRemoveAfterTheNamespace(t *testing.T) {
 
 func TestNothingLeavesBeforeActivate(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, nil)
+	w := newNode(t, nil)
 	w.add("a")
 	a := w.pods["a"]
 	state := func() string {
@@ -102,11 +107,8 @@ func TestNothingLeavesBeforeActivate(t *testing.T) {
 	if s := state(); strings.Contains(s, ",UP") || strings.Contains(s, "<UP") {
 		t.Errorf("container side is up: %s", s)
 	}
-	var attached []int
-	w.check(w.Dataplane.node.do(func() (err error) {
-		attached, err = w.objs.Attached()
-		return err
-	}))
+	attached, err := w.Dataplane.node.Attached()
+	w.check(err)
 	if len(attached) != 1 || attached[0] != w.bind[a.id] {
 		t.Errorf("programs on %v, want %d", attached, w.bind[a.id])
 	}
@@ -124,8 +126,8 @@ func TestNothingLeavesBeforeActivate(t *testing.T) {
 	if s := state(); !strings.Contains(s, ",UP") {
 		t.Errorf("container side is down: %s", s)
 	}
-	w.serve(w.node, 80, gateways.gateways()...)
-	for _, g := range gateways.gateways() {
+	w.serve(w.node, 80, hostnet.Gateways(gateways)...)
+	for _, g := range hostnet.Gateways(gateways) {
 		if got := reach(a.ns, g, 80, allBack); got != allBack {
 			t.Errorf("to %s: %+v", g, got)
 		}
@@ -136,25 +138,25 @@ func TestNothingLeavesBeforeActivate(t *testing.T) {
 // exists.
 func TestHalfMadeInterfaces(t *testing.T) {
 	t.Parallel()
-	for name, ruin := range map[string]func(w *world, p *pod){
-		"only the pair": func(w *world, p *pod) {
+	for name, ruin := range map[string]func(w *testNode, p *pod){
+		"only the pair": func(w *testNode, p *pod) {
 			pod := w.openNS(p.ns)
-			defer pod.close()
-			_, err := createPair(w.Dataplane.node, pod, ownerOf(w.Dataplane.config), p.spec)
+			defer pod.Close()
+			_, err := iface.CreatePair(w.Dataplane.node.Namespace, pod, w.Dataplane.node.Owner, p.spec)
 			w.check(err)
 		},
-		"container side elsewhere": func(w *world, p *pod) {
+		"container side elsewhere": func(w *testNode, p *pod) {
 			pod := w.openNS(newNS(w.t, "elsewhere"))
-			defer pod.close()
-			_, err := createPair(w.Dataplane.node, pod, ownerOf(w.Dataplane.config), p.spec)
+			defer pod.Close()
+			_, err := iface.CreatePair(w.Dataplane.node.Namespace, pod, w.Dataplane.node.Owner, p.spec)
 			w.check(err)
 		},
-		"no programs": func(w *world, p *pod) {
+		"no programs": func(w *testNode, p *pod) {
 			ifindex, err := w.EnsureInterface(context.Background(), p.spec)
 			w.check(err)
-			w.check(w.Dataplane.node.do(func() error { return w.objs.Detach(ifindex) }))
+			w.check(w.Dataplane.node.Do(func() error { return w.objs.Detach(ifindex) }))
 		},
-		"no routes, other MAC and address": func(w *world, p *pod) {
+		"no routes, other MAC and address": func(w *testNode, p *pod) {
 			other := p.spec
 			other.MAC[4]++
 			other.IPv4, other.IPv6 = other.IPv4.Next(), other.IPv6.Next()
@@ -163,20 +165,20 @@ func TestHalfMadeInterfaces(t *testing.T) {
 			_, err = w.node.Output(context.Background(), "ip", "route", "flush", "dev", p.spec.HostName)
 			w.check(err)
 		},
-		"container side removed": func(w *world, p *pod) {
+		"container side removed": func(w *testNode, p *pod) {
 			_, err := w.EnsureInterface(context.Background(), p.spec)
 			w.check(err)
 			_, err = p.ns.Output(context.Background(), "ip", "link", "del", "eth0")
 			w.check(err)
 		},
-		"complete": func(w *world, p *pod) {
+		"complete": func(w *testNode, p *pod) {
 			_, err := w.EnsureInterface(context.Background(), p.spec)
 			w.check(err)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			w := newWorld(t, nil)
+			w := newNode(t, nil)
 			p := w.spec("a")
 			ruin(w, p)
 			ifindex, err := w.EnsureInterface(context.Background(), p.spec)
@@ -202,22 +204,22 @@ func TestHalfMadeInterfaces(t *testing.T) {
 	}
 }
 
-func (w *world) openNS(n *testns.NS) *namespace {
+func (w *testNode) openNS(n *testns.NS) *netspace.Namespace {
 	w.t.Helper()
-	ns, err := openNamespace(n.Path())
+	ns, err := netspace.Open(n.Path())
 	w.check(err)
 	return ns
 }
 
 // hostRoutes returns the routes through the host side, except for those that the kernel
 // made.
-func (w *world) hostRoutes(p *pod) []netlink.Route {
+func (w *testNode) hostRoutes(p *pod) []netlink.Route {
 	w.t.Helper()
 	node := w.openNS(w.node)
-	defer node.close()
-	l, err := node.link(p.spec.HostName)
+	defer node.Close()
+	l, err := node.Link(p.spec.HostName)
 	w.check(err)
-	routes, err := dump(context.Background(), func() ([]netlink.Route, error) { return node.handle.RouteList(l, netlink.FAMILY_ALL) })
+	routes, err := netdump.Whole(context.Background(), func() ([]netlink.Route, error) { return node.Handle.RouteList(l, netlink.FAMILY_ALL) })
 	w.check(err)
 	return routes
 }
@@ -226,14 +228,14 @@ func (w *world) hostRoutes(p *pod) []netlink.Route {
 // owner.
 func TestListInterfacesHasWhatHasNoPrograms(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, nil)
+	w := newNode(t, nil)
 	w.add("whole")
 	half, other := w.spec("half"), w.spec("other")
-	us := ownerOf(w.Dataplane.config)
-	for p, by := range map[*pod]owner{half: us, other: {gatewayMAC: us.gatewayMAC, group: us.group + 1}} {
+	us := w.Dataplane.node.Owner
+	for p, by := range map[*pod]kernel.Owner{half: us, other: {GatewayMAC: us.GatewayMAC, Group: us.Group + 1}} {
 		ns := w.openNS(p.ns)
-		defer ns.close()
-		_, err := createPair(w.Dataplane.node, ns, by, p.spec)
+		defer ns.Close()
+		_, err := iface.CreatePair(w.Dataplane.node.Namespace, ns, by, p.spec)
 		w.check(err)
 	}
 	want := []string{w.pods["whole"].spec.HostName, half.spec.HostName}
@@ -252,7 +254,7 @@ func TestListInterfacesHasWhatHasNoPrograms(t *testing.T) {
 
 func TestForeignInterfacesAreLeftAlone(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, nil)
+	w := newNode(t, nil)
 	ctx := context.Background()
 	a, b := w.spec("a"), w.spec("b")
 	for _, args := range [][]string{
@@ -283,7 +285,7 @@ func TestForeignInterfacesAreLeftAlone(t *testing.T) {
 
 func TestOneFamily(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, nil)
+	w := newNode(t, nil)
 	p := w.spec("a")
 	v4 := p.spec.IPv4
 	p.spec.IPv6 = netip.Addr{}
@@ -294,26 +296,6 @@ func TestOneFamily(t *testing.T) {
 	w.check(err)
 	if strings.Contains(s, "inet6") || !strings.Contains(s, v4.String()+"/32") {
 		t.Errorf("addresses of interface %d: %s", ifindex, s)
-	}
-}
-
-func TestBadInterfaceSpecs(t *testing.T) {
-	good := InterfaceSpec{HostName: "vv0", MAC: [6]byte{2}, IPv4: netip.MustParseAddr("10.0.0.2"), Gateway4: netip.MustParseAddr("10.0.0.1")}
-	for want, spoil := range map[string]func(*InterfaceSpec){
-		"HostName":      func(s *InterfaceSpec) { s.HostName = "a-name-that-is-too-long" },
-		"ContainerName": func(s *InterfaceSpec) { s.ContainerName = "a-name-that-is-too-long" },
-		"unicast":       func(s *InterfaceSpec) { s.MAC = [6]byte{1} },
-		"no gateway":    func(s *InterfaceSpec) { s.Gateway4 = netip.Addr{} },
-		"wrong family":  func(s *InterfaceSpec) { s.IPv6, s.Gateway6 = s.IPv4, s.Gateway4 },
-	} {
-		s := good
-		spoil(&s)
-		if _, err := withDefaults(s); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("error %v, want %q in it", err, want)
-		}
-	}
-	if s, err := withDefaults(good); err != nil || s.ContainerName != "eth0" {
-		t.Errorf("a good spec gave %+v, %v", s, err)
 	}
 }
 
@@ -331,14 +313,14 @@ func TestNetnsID(t *testing.T) {
 	if err := os.WriteFile(file, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := openNamespace(file); !errors.Is(err, ErrNoNamespace) {
+	if _, err := netspace.Open(file); !errors.Is(err, ErrNoNamespace) {
 		t.Errorf("open of a file: %v, want ErrNoNamespace", err)
 	}
 }
 
 func TestManyAtOnce(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, nil)
+	w := newNode(t, nil)
 	empty := w.picture()
 	var pods []*pod
 	for _, name := range []string{"a", "b", "c", "d", "e", "f", "g", "h"} {
@@ -365,7 +347,7 @@ func TestManyAtOnce(t *testing.T) {
 
 func TestLeadsElsewhere(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, nil)
+	w := newNode(t, nil)
 	w.start(everything("a", "b"), "a", "b")
 	a := w.pods["a"].spec
 	ifindex, err := w.AdoptInterface(t.Context(), a.HostName)

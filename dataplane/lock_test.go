@@ -9,7 +9,7 @@ import (
 
 func TestOneProcessHasThePins(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, nil)
+	w := newNode(t, nil)
 	w.start(everything("a"), "a")
 	before := w.picture()
 	d, err := open(w.config)

@@ -34,7 +34,7 @@ func TestMapsFitWhatTheChartRequests(t *testing.T) {
 		t.Fatal(err)
 	}
 	var bytes uint64
-	for name, m := range newWorld(t, nil).objs.Maps() {
+	for name, m := range newNode(t, nil).objs.Maps() {
 		info, err := m.Info()
 		if err != nil {
 			t.Fatalf("map %s: %v", name, err)

@@ -7,14 +7,15 @@ import (
 	"testing"
 
 	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/dataplane/internal/firewall"
 )
 
 func TestMasqueradeHasTheHostsSource(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, nil)
+	w := newNode(t, nil)
 	w.wire(newNS(t, "outside"), "uplink", outsideNet)
 	w.wire(newNS(t, "backup"), "backup", netip.MustParsePrefix("172.16.0.0/24"))
-	w.firewall.node = gateways
+	w.firewall = firewall.New(w.Dataplane.node, gateways)
 	for _, step := range []struct{ name, commands, link, ipv4, ipv6 string }{
 		{"one prefix", `address add 2001:db8:100::2/64 dev uplink nodad
 			route add default via 192.0.2.2
@@ -39,10 +40,10 @@ func TestMasqueradeHasTheHostsSource(t *testing.T) {
 			t.Fatalf("%s: %v: %s", step.name, err, out)
 		}
 		w.check(w.ServeServices(ServiceSpec{Masquerade: true}))
-		link, err := w.Dataplane.node.link(step.link)
+		link, err := w.Dataplane.node.Link(step.link)
 		w.check(err)
 		var got abi.UplinkSource
-		_, sources := w.services.uplinks.Masquerade()
+		_, sources := w.uplinks.Programs().Masquerade()
 		w.check(sources.Lookup(uint32(link.Attrs().Index), &got))
 		if ipv4, ipv6 := net.IP(got.IPv4[:]).String(), net.IP(got.IPv6[:]).String(); ipv4 != step.ipv4 || ipv6 != step.ipv6 {
 			t.Errorf("%s: the sources are %s and %s, want %s and %s", step.name, ipv4, ipv6, step.ipv4, step.ipv6)

@@ -7,7 +7,7 @@ import (
 
 // Whether the node gets its slave depends on the kernel. If it does not, the error must name the remedy.
 func TestMissingModuleForSlavesIsNamed(t *testing.T) {
-	w := newWorld(t, nil)
+	w := newNode(t, nil)
 	w.check(w.Close())
 	w.config.Master = "uplink"
 	w.wire(newNS(t, "outside"), w.config.Master, outsideNet)

@@ -12,19 +12,19 @@ func (d *Dataplane) migrate(ctx context.Context) error {
 	if !d.objs.Migrating() {
 		return nil
 	}
-	d.pins.Lock()
-	defer d.pins.Unlock()
-	return d.node.do(func() error {
+	d.node.Pins.Lock()
+	defer d.node.Pins.Unlock()
+	return d.node.Do(func() error {
 		taken, err := d.objs.Migrate(ctx)
 		if err != nil {
 			return fmt.Errorf("upgrade of the datapath: %w", err)
 		}
 		for _, ifindex := range taken {
-			if err := d.guard.Attach(ifindex); err != nil {
+			if err := d.node.Guard.Attach(ifindex); err != nil {
 				return fmt.Errorf("upgrade of the datapath: %w", err)
 			}
 		}
-		d.log.Info("datapath upgraded", "interfaces", len(taken))
+		d.node.Log.Info("datapath upgraded", "interfaces", len(taken))
 		return nil
 	})
 }

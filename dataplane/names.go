@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/dataplane/internal/bpfmap"
 	"github.com/varve-net/varve/internal/model/datapath"
 )
 
@@ -49,8 +50,8 @@ func (d *Dataplane) Names(ctx context.Context) ([]NameRow, error) {
 // EachName calls fn for the rows of the map `fqdn`, in batches. Rows that are written
 // meanwhile may be missing. fn must not keep the slices.
 func EachName(ctx context.Context, m *ebpf.Map, fn func([]abi.FQDNKey, []abi.FQDNValue) error) error {
-	if m == nil || countedEmpty(m) {
+	if m == nil || bpfmap.CountedEmpty(m) {
 		return nil
 	}
-	return eachBatch(ctx, m, fn)
+	return bpfmap.EachBatch(ctx, m, fn)
 }

@@ -9,7 +9,7 @@ import (
 // with an ICMP error that quotes the decrypted frame. Only the programs keep that error off the network.
 func TestANodeThatEncryptsIsReadyBeforeItsFirstPeer(t *testing.T) {
 	t.Parallel()
-	w := &driftWorld{world: newWorld(t, nil)}
+	w := &driftingNode{testNode: newNode(t, nil)}
 	w.wire(newNS(t, "outside"), "uplink", outsideNet)
 	o := Overlay{Port: 8472, Addresses: []netip.Addr{outsideNet.Addr().Next()}, Gateway4: gateways.Gateway4, Encrypted: true}
 
@@ -17,7 +17,9 @@ func TestANodeThatEncryptsIsReadyBeforeItsFirstPeer(t *testing.T) {
 	if _, _, err := w.EnsureOverlay(t.Context(), o); err == nil {
 		t.Error("no error, although another device has the port")
 	}
-	if len(w.services.devices) == 0 {
+	var attached []int
+	w.check(w.node.Do(func() (err error) { attached, err = w.objs.AttachedUplinks(); return err }))
+	if len(attached) == 0 {
 		t.Error("without the tunnel, no interface has programs")
 	}
 

@@ -9,9 +9,9 @@ import (
 	"slices"
 
 	"github.com/cilium/ebpf"
-	"golang.org/x/sys/unix"
 
 	"github.com/varve-net/varve/bpf"
+	"github.com/varve-net/varve/dataplane/internal/bpfmap"
 	"github.com/varve-net/varve/projections"
 )
 
@@ -74,11 +74,11 @@ func (m *BytesMap) scan(cursor *scanCursor, fn func(keys, values []string)) (end
 func (m *BytesMap) Put(keys, values []string) (int, error) {
 	done := 0
 	for done < len(keys) {
-		end := min(done+batchRows, len(keys))
+		end := min(done+bpfmap.BatchRows, len(keys))
 		n, err := m.m.BatchUpdate(arraysOf(m.keys, keys[done:end]), arraysOf(m.values, values[done:end]), &ebpf.BatchOptions{ElemFlags: uint64(ebpf.UpdateAny)})
 		done += n
 		if err != nil {
-			return done, putError(m.name, err)
+			return done, bpfmap.PutError(m.name, err)
 		}
 	}
 	return done, nil
@@ -86,7 +86,7 @@ func (m *BytesMap) Put(keys, values []string) (int, error) {
 
 // Delete implements Map.
 func (m *BytesMap) Delete(keys []string) error {
-	return deleteBatches(m.name, keys, func(batch []string) (int, error) { return m.m.BatchDelete(arraysOf(m.keys, batch), nil) })
+	return bpfmap.DeleteBatches(m.name, keys, func(batch []string) (int, error) { return m.m.BatchDelete(arraysOf(m.keys, batch), nil) })
 }
 
 func stringsOf(arrays reflect.Value, n int) []string {
@@ -199,29 +199,6 @@ func fitPlain(m Maps, have *rows, c *change) error {
 		errs = append(errs, fitCount(p.Name(), p.MaxEntries(), len(have.plain[i])+c.plain[i].Added))
 	}
 	return errors.Join(errs...)
-}
-
-// putError recognizes a full map: a hash returns E2BIG, a trie ENOSPC.
-func putError(name string, err error) error {
-	if errors.Is(err, unix.E2BIG) || errors.Is(err, unix.ENOSPC) {
-		return fmt.Errorf("map %s: %w: %w", name, ErrMapFull, err)
-	}
-	return fmt.Errorf("map %s: update: %w", name, err)
-}
-
-// deleteBatches deletes keys. Missing keys are no error.
-func deleteBatches[K any](name string, keys []K, batchDelete func([]K) (int, error)) error {
-	for len(keys) > 0 {
-		n, err := batchDelete(keys[:min(batchRows, len(keys))])
-		switch {
-		case errors.Is(err, ebpf.ErrKeyNotExist):
-			n++ // the batch stopped at a missing row
-		case err != nil:
-			return fmt.Errorf("map %s: delete: %w", name, err)
-		}
-		keys = keys[min(n, len(keys)):]
-	}
-	return nil
 }
 
 var (

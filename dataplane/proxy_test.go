@@ -7,12 +7,13 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/dataplane/internal/hostnet"
 )
 
 // The rule and the route for the proxy are added once. If somebody removes them, that is
 // noticed, and they are added again.
 func TestProxyRoutingDrift(t *testing.T) {
-	w := newWorld(t, nil)
+	w := newNode(t, nil)
 	spec := gateways
 	spec.DNSProxy = true
 	for range 2 {
@@ -40,7 +41,7 @@ func TestProxyRoutingDrift(t *testing.T) {
 	}
 	check()
 	do(func() error {
-		return w.Dataplane.node.rules(netlink.FAMILY_V4).Remove(t.Context(), proxyRules(netlink.FAMILY_V4)...)
+		return w.Dataplane.node.Rules(netlink.FAMILY_V4).Remove(t.Context(), hostnet.ProxyRules(netlink.FAMILY_V4)...)
 	})
 	check("rule for the DNS proxy")
 	check()
@@ -49,7 +50,7 @@ func TestProxyRoutingDrift(t *testing.T) {
 		if err != nil {
 			return err
 		}
-		return netlink.RouteDel(proxyRoute(lo, netlink.FAMILY_V6))
+		return netlink.RouteDel(hostnet.ProxyRoute(lo, netlink.FAMILY_V6))
 	})
 	check("route to the DNS proxy")
 	check()

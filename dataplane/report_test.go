@@ -11,11 +11,12 @@ import (
 	"github.com/cilium/ebpf"
 
 	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/dataplane/internal/conntrack"
 )
 
 func TestEventsFlowsAndCounters(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, nil)
+	w := newNode(t, nil)
 	w.start([]rule{{pod: "b", direction: abi.Ingress, peer: "a", protocol: 17, port: 80}}, "a", "b")
 	a, b := w.pods["a"], w.pods["b"]
 	w.serve(b.ns, 80, b.ips()...)
@@ -90,13 +91,13 @@ func TestEventsFlowsAndCounters(t *testing.T) {
 
 func TestCollectFlowsRemovesExpiredOnesOnly(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, nil)
-	now, err := bootSeconds()
+	w := newNode(t, nil)
+	now, err := conntrack.BootSeconds()
 	w.check(err)
 	for i := range 100 {
 		v := abi.CTValue{ExpiresSeconds: now + 3600}
 		if i%4 == 0 {
-			v.ExpiresSeconds = now - collectGrace - 1
+			v.ExpiresSeconds = now - conntrack.CollectGrace - 1
 		}
 		k4 := abi.CT4Key{Addr: [2][4]byte{{10, 0, 0, byte(i)}, {10, 1, 0, 0}}, Protocol: 6}
 		w.check(w.objs.CT4.Put(&k4, &v))
@@ -123,8 +124,8 @@ func TestCollectFlowsRemovesExpiredOnesOnly(t *testing.T) {
 // again. The maps also report how full they are.
 func TestCollectFlowsTakesBack(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, map[string]uint32{"ct4": 1024})
-	now, err := bootSeconds()
+	w := newNode(t, map[string]uint32{"ct4": 1024})
+	now, err := conntrack.BootSeconds()
 	w.check(err)
 	room := w.MapUses()[0].Room
 	put := func(m *ebpf.Map, from, to int, flags uint32) {
@@ -154,7 +155,7 @@ func TestCollectFlowsTakesBack(t *testing.T) {
 
 func TestAFullMapKeepsTheOldPolicy(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, map[string]uint32{"policy": 4})
+	w := newNode(t, map[string]uint32{"policy": 4})
 	closed := []rule{{pod: "b", direction: abi.Ingress}}
 	w.start(closed, "a", "b")
 	a, b := w.pods["a"], w.pods["b"]
@@ -183,7 +184,7 @@ func TestAFullMapKeepsTheOldPolicy(t *testing.T) {
 
 func TestVerifySaysWhatDiffers(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, nil)
+	w := newNode(t, nil)
 	w.start([]rule{{pod: "b", direction: abi.Ingress, peer: "a", protocol: 6, port: 443}}, "a", "b")
 	desired := w.tables(rule{pod: "b", direction: abi.Ingress, peer: "a", protocol: 6, port: 443})
 	a := abi.AddrFrom(w.pods["a"].spec.IPv4)

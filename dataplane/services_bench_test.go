@@ -29,7 +29,7 @@ func BenchmarkServices(b *testing.B) {
 	// maps that another agent has left in the right state.
 	b.Run("10000 with 10 backends", func(b *testing.B) {
 		g := cluster(b, 10000, 10, false)
-		w := newWorld(b, nil)
+		w := newNode(b, nil)
 		for b.Loop() {
 			for _, metric := range []string{"anew-ms", "again-ms"} {
 				began := time.Now()
@@ -58,7 +58,7 @@ func BenchmarkServices(b *testing.B) {
 	// From the event to the last write.
 	oneOfMany := func(b *testing.B, maglev bool) {
 		g := cluster(b, 1, 10000, maglev)
-		w := newWorld(b, nil)
+		w := newNode(b, nil)
 		if maglev {
 			const places = 65521
 			x, err := w.objs.LoadUplinks(places, false)

@@ -40,5 +40,5 @@ func (d *Dataplane) Refusals() (all []Refusal) {
 
 // EnforceConntrackShares calls netfilter.Rules.EnforceShares in the node's namespace.
 func (d *Dataplane) EnforceConntrackShares() ([]netfilter.Overuse, error) {
-	return d.rules.EnforceShares()
+	return d.firewall.Rules.EnforceShares()
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/varve-net/varve/bpf/abi"
 )
 
-// With IPVLAN, which some kernels do not have, policy works as with veth pairs. newWorld
+// With IPVLAN, which some kernels do not have, policy works as with veth pairs. newNode
 // recognizes the mode by the name of the test.
 func TestIPVLAN(t *testing.T) {
 	t.Run("Traffic", TestTraffic)
@@ -32,7 +32,7 @@ func TestIPVLANChanges(t *testing.T) {
 // A packet from outside is recognized whatever its source address is, and it can only come
 // through the master. If a container removes its programs, they are attached again.
 func outsideOfSlaves(t *testing.T) {
-	w := newWorld(t, nil)
+	w := newNode(t, nil)
 	w.start([]rule{{pod: "b", direction: abi.Ingress, peer: "a"}}, "a", "b")
 	a, b := w.pods["a"], w.pods["b"]
 	server := outsideNet.Addr().Next().Next()
@@ -116,7 +116,7 @@ func outsideOfSlaves(t *testing.T) {
 // A new agent finds the slaves, and does not connect containers in another mode beside
 // them. All interface numbers are different, although each namespace assigns its own.
 func slavesOutliveAgents(t *testing.T) {
-	w := newWorld(t, nil)
+	w := newNode(t, nil)
 	w.start(nil, "a")
 	a, b := w.pods["a"], w.spec("b")
 	next := w.bind[a.id] + 1
@@ -172,7 +172,7 @@ func slavesOutliveAgents(t *testing.T) {
 	w.check(w.Close())
 	w.config = other
 	w.open()
-	if l, err := w.Dataplane.node.link(NodeSlave); err != nil || l != nil {
+	if l, err := w.Dataplane.node.Link(NodeSlave); err != nil || l != nil {
 		t.Errorf("the node's own slave exists without IPVLAN: %v, %v", l, err)
 	}
 }

@@ -1,7 +1,6 @@
 package dataplane
 
 import (
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -10,6 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/dataplane/internal/sockdiag"
 )
 
 // socketServices finds the service through which a UDP socket was connected. The programs in bpf/socket.c record that.
@@ -36,13 +36,11 @@ func (s *socketServices) close() {
 }
 
 // translation returns what a socket was connected to. The error is ebpf.ErrKeyNotExist if the programs do not know it.
-func (s *socketServices) translation(id [diagIDBytes]byte) (through abi.Translation, err error) {
-	const cookieAt = 40 // two words, the lower one first
-	cookie := uint64(binary.NativeEndian.Uint32(id[cookieAt:])) | uint64(binary.NativeEndian.Uint32(id[cookieAt+4:]))<<32
+func (s *socketServices) translation(socket sockdiag.Socket) (through abi.Translation, err error) {
 	if s.peers == nil {
 		return through, ebpf.ErrKeyNotExist
 	}
-	err = s.peers.Lookup(&cookie, &through)
+	err = s.peers.Lookup(socket.Cookie(), &through)
 	return through, err
 }
 
@@ -59,8 +57,9 @@ func (s *socketServices) frontend(a abi.Addr, port [2]byte, nodePort bool) (f ab
 }
 
 // hasMissed reports whether a socket is connected to the address of a service that has backends, and not to one of them.
-func (s *socketServices) hasMissed(id [diagIDBytes]byte, peer abi.BackendKey) (bool, error) {
-	if through, err := s.translation(id); err == nil && through.Used != 0 {
+func (s *socketServices) hasMissed(socket sockdiag.Socket) (bool, error) {
+	peer := peerOf(socket)
+	if through, err := s.translation(socket); err == nil && through.Used != 0 {
 		return false, nil
 	}
 	own := peer.Addr.Addr().IsLoopback() || s.nodeAddresses.Lookup(&peer.Addr, new(abi.NodeAddress)) == nil
@@ -76,8 +75,9 @@ func (s *socketServices) hasMissed(id [diagIDBytes]byte, peer abi.BackendKey) (b
 
 // hasLost reports whether a socket was connected to its peer through a service that no longer uses this backend. If
 // the programs know nothing of the socket, it reports whether the peer is gone.
-func (s *socketServices) hasLost(id [diagIDBytes]byte, peer abi.BackendKey) (bool, error) {
-	through, err := s.translation(id)
+func (s *socketServices) hasLost(socket sockdiag.Socket) (bool, error) {
+	peer := peerOf(socket)
+	through, err := s.translation(socket)
 	switch {
 	case errors.Is(err, ebpf.ErrKeyNotExist):
 		if _, known := s.gone[peer]; !known {

@@ -1,10 +1,8 @@
 package dataplane
 
 import (
-	"fmt"
 	"net/netip"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"testing"
 
@@ -15,7 +13,7 @@ import (
 // TestAccelerate: containers are accelerated while they are selected and after their
 // programs were checked.
 func TestAccelerate(t *testing.T) {
-	w := newWorld(t, nil)
+	w := newNode(t, nil)
 	w.start(everything("a", "b"), "a", "b")
 	a, b := w.pods["a"], w.pods["b"]
 	cgroup, err := testns.NewCgroup()
@@ -64,45 +62,4 @@ func TestAccelerate(t *testing.T) {
 	if _, err := os.Stat(pin); !os.IsNotExist(err) {
 		t.Errorf("no container is selected, but the program is still attached: %v", err)
 	}
-}
-
-func TestMaySplice(t *testing.T) {
-	sizeOf := func(pid int) int64 {
-		t.Helper()
-		f, err := os.Stat(fmt.Sprintf("/proc/%d/exe", pid))
-		if err != nil {
-			t.Fatal(err)
-		}
-		return f.Size()
-	}
-	if classify(os.Getpid(), sizeOf(os.Getpid())) != abi.ProgramSplices {
-		t.Error("this test is a Go program, but was recognized as one that cannot call splice")
-	}
-	if classify(0, 0) != abi.ProgramUnknown {
-		t.Error("a missing process was recognized as one that cannot call splice")
-	}
-	shell := exec.CommandContext(t.Context(), "bash", "-c", "echo; read line")
-	in, err := shell.StdinPipe()
-	if err != nil {
-		t.Fatal(err)
-	}
-	out, err := shell.StdoutPipe()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := shell.Start(); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := out.Read(make([]byte, 1)); err != nil { // it has loaded its libraries
-		t.Fatal(err)
-	}
-	size := sizeOf(shell.Process.Pid)
-	if classify(shell.Process.Pid, size) != abi.ProgramReads {
-		t.Error("bash was recognized as a program that can call splice")
-	}
-	if classify(shell.Process.Pid, size+1) != abi.ProgramUnknown {
-		t.Error("another program was recognized as one that cannot call splice")
-	}
-	in.Close()
-	_ = shell.Wait()
 }

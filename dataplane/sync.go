@@ -284,3 +284,14 @@ func (s *Syncer) done(c *change, desired *projections.Tables, bind map[uint32]in
 		s.recordFull(c, desired, bind)
 	}
 }
+
+// putAddress writes the row of an address that will be removed soon, as [Syncer.putEndpoint] does.
+func (s *Syncer) putAddress(k abi.IPCacheKey, v abi.IPCacheValue) error {
+	return s.withRows(func(have *rows) error {
+		if _, err := s.maps.IPCache.Put([]abi.IPCacheKey{k}, []abi.IPCacheValue{v}); err != nil {
+			return err
+		}
+		have.prefixes.set(prefix{PrefixLen: fullLength, Addr: k.Addr}, v)
+		return nil
+	})
+}

@@ -14,12 +14,13 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/dataplane/internal/hostnet"
 	"github.com/varve-net/varve/internal/testkit/testns"
 )
 
 func TestTraffic(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, nil)
+	w := newNode(t, nil)
 	w.start([]rule{
 		{pod: "b", direction: abi.Ingress, peer: "a"},
 		{pod: "b", direction: abi.Ingress, peer: "host"},
@@ -29,7 +30,7 @@ func TestTraffic(t *testing.T) {
 	for _, p := range w.pods {
 		w.serve(p.ns, 80, p.ips()...)
 	}
-	w.serve(w.node, 80, gateways.gateways()...)
+	w.serve(w.node, 80, hostnet.Gateways(gateways)...)
 	for _, c := range []struct {
 		from, to string
 		want     reached
@@ -46,7 +47,7 @@ func TestTraffic(t *testing.T) {
 		{"a", "node", allBack},
 		{"c", "node", allBack},
 	} {
-		from, to := w.node, gateways.gateways()
+		from, to := w.node, hostnet.Gateways(gateways)
 		if p, ok := w.pods[c.from]; ok {
 			from = p.ns
 		}
@@ -66,7 +67,7 @@ func TestTraffic(t *testing.T) {
 
 func TestRevokedAtTheNextPacket(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, nil)
+	w := newNode(t, nil)
 	w.start([]rule{{pod: "b", direction: abi.Ingress, peer: "a"}}, "a", "b")
 	w.serve(w.pods["b"].ns, 80, w.pods["b"].ips()...)
 	for _, ip := range w.pods["b"].ips() {
@@ -88,7 +89,7 @@ var undisturbed = flag.Int("undisturbed.changes", 500, "changes that TestAllowed
 
 func TestAllowedStaysUndisturbed(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, nil)
+	w := newNode(t, nil)
 	changes := [][]rule{
 		{{pod: "b", direction: abi.Ingress, peer: "a"}, {pod: "b", direction: abi.Ingress, peer: "c"}},
 		{{pod: "b", direction: abi.Ingress, peer: "a"}},
@@ -143,7 +144,7 @@ func dialers(ns *testns.NS) map[string]func(context.Context, netip.AddrPort) (ne
 
 func TestRestartUnderTrafficLosesNothing(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, nil)
+	w := newNode(t, nil)
 	rules := []rule{{pod: "b", direction: abi.Ingress, peer: "a"}}
 	w.start(rules, "a", "b")
 	w.serve(w.pods["b"].ns, 80, w.pods["b"].ips()...)

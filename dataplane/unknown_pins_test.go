@@ -15,7 +15,7 @@ import (
 // The pins of a later release go away, and no repair restores them. Those of the proxy and of features that are off stay.
 func TestUnknownPinsAreRemoved(t *testing.T) {
 	testns.NeedTCX(t)
-	w := newWorld(t, nil)
+	w := newNode(t, nil)
 	w.add("a")
 	dir := filepath.Join(w.config.PinDir, "v1")
 	w.check(os.Mkdir(filepath.Join(dir, "sockets"), 0o700))

@@ -12,6 +12,9 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/dataplane/internal/bpfmap"
+	"github.com/varve-net/varve/dataplane/internal/netspace"
+	"github.com/varve-net/varve/dataplane/internal/sockdiag"
 	"github.com/varve-net/varve/dataplane/internal/tracked"
 )
 
@@ -32,7 +35,7 @@ const (
 // refuses packets from outside for them that it cannot serve. Call it after [Dataplane.ServeServices], when the addresses
 // change, and every few seconds, but not concurrently.
 func (d *Dataplane) SetServiceAddresses(addrs map[netip.Addr]bool) error {
-	own, err := dump(context.Background(), func() ([]netlink.Addr, error) { return d.node.handle.AddrList(nil, netlink.FAMILY_ALL) })
+	own, err := d.node.Addrs(context.Background(), nil, netlink.FAMILY_ALL)
 	if err != nil {
 		return fmt.Errorf("addresses: %w", err)
 	}
@@ -44,14 +47,14 @@ func (d *Dataplane) SetServiceAddresses(addrs map[netip.Addr]bool) error {
 	}
 	for _, a := range own {
 		if a.IP.IsGlobalUnicast() {
-			want[abi.AddrFrom(addrOf(a.IP))] = addressOwn
+			want[abi.AddrFrom(netspace.AddrOf(a.IP))] = addressOwn
 		} else {
-			delete(want, abi.AddrFrom(addrOf(a.IP)))
+			delete(want, abi.AddrFrom(netspace.AddrOf(a.IP)))
 		}
 	}
-	d.pins.Lock()
+	d.node.Pins.Lock()
 	had := d.services.unserved
-	d.pins.Unlock()
+	d.node.Pins.Unlock()
 	if had.flows == 0 && maps.Equal(had.addrs, want) {
 		return nil
 	}
@@ -70,14 +73,14 @@ func (d *Dataplane) SetServiceAddresses(addrs map[netip.Addr]bool) error {
 		}
 		return !service || k.Protocol == unix.IPPROTO_UDP // the programs take over UDP flows
 	})
-	d.pins.Lock()
-	defer d.pins.Unlock()
-	if d.services.uplinks == nil {
+	d.node.Pins.Lock()
+	defer d.node.Pins.Unlock()
+	if d.uplinks.Programs() == nil {
 		return nil
 	}
 	ips, kept := d.objs.Maps()["service_ips"], d.objs.Maps()["host_flows"]
-	if _, err = syncMap(NewKernelMap[abi.NATKey, bool]("host_flows", kept), flows); err == nil { // first, or they would be reset
-		_, err = syncMap(NewKernelMap[abi.Addr, uint8]("service_ips", ips), want)
+	if _, err = bpfmap.Sync("host_flows", kept, flows); err == nil { // first, or they would be reset
+		_, err = bpfmap.Sync("service_ips", ips, want)
 	}
 	if err == nil {
 		d.services.unserved = unservedState{want, len(flows)}
@@ -90,7 +93,7 @@ func (d *Dataplane) SetServiceAddresses(addrs map[netip.Addr]bool) error {
 func (d *Dataplane) forgetStaleAddresses() error {
 	serves, err := d.Serves()
 	if err == nil && !serves {
-		_, err = syncMap(NewKernelMap[abi.Addr, uint8]("service_ips", d.objs.Maps()["service_ips"]), nil)
+		_, err = bpfmap.Sync("service_ips", d.objs.Maps()["service_ips"], map[abi.Addr]uint8{})
 	}
 	return err
 }
@@ -98,11 +101,10 @@ func (d *Dataplane) forgetStaleAddresses() error {
 // hostFlows returns the flows whose destination the host's connection tracking translates, as it does for kube-proxy.
 func (d *Dataplane) hostFlows() (map[abi.NATKey]bool, error) {
 	flows := map[abi.NATKey]bool{}
-	err := d.node.do(func() error {
+	err := d.node.Do(func() error {
 		return tracked.EachTranslated(func(protocol uint8, from, to netip.AddrPort) {
 			k := abi.NATKey{Src: abi.AddrFrom(from.Addr()), Dst: abi.AddrFrom(to.Addr()), Protocol: protocol}
-			binary.BigEndian.PutUint16(k.SrcPortBE[:], from.Port())
-			binary.BigEndian.PutUint16(k.DstPortBE[:], to.Port())
+			k.SrcPortBE, k.DstPortBE = portBE(from), portBE(to)
 			flows[k] = true
 		})
 	})
@@ -112,9 +114,9 @@ func (d *Dataplane) hostFlows() (map[abi.NATKey]bool, error) {
 // DisconnectEarlySockets closes the node's own UDP sockets that were connected to the address of a service before the
 // service existed, once it has a backend. Nothing translates their packets, so their clients must connect again.
 func (d *Dataplane) DisconnectEarlySockets() error {
-	d.pins.Lock()
+	d.node.Pins.Lock()
 	attached := d.services.cgroup != ""
-	d.pins.Unlock()
+	d.node.Pins.Unlock()
 	if !attached {
 		return nil
 	}
@@ -123,15 +125,17 @@ func (d *Dataplane) DisconnectEarlySockets() error {
 		return err
 	}
 	defer services.close()
-	var early []diagRequest
-	err = d.node.do(func() error {
-		return eachConnected(unix.IPPROTO_UDP, func(socket diagRequest) error {
-			missed, err := services.hasMissed(socket.id, peerOf(socket.id, socket.family, socket.protocol))
+	var early []sockdiag.Socket
+	err = d.node.Do(func() error {
+		sockets, err := sockdiag.List(unix.IPPROTO_UDP, sockdiag.Established)
+		for _, s := range sockets {
+			missed, failed := services.hasMissed(s)
+			err = errors.Join(err, failed)
 			if missed {
-				early = append(early, socket)
+				early = append(early, s)
 			}
-			return err
-		})
+		}
+		return err
 	})
 	if len(early) == 0 {
 		return err
@@ -145,11 +149,11 @@ func (d *Dataplane) DisconnectEarlySockets() error {
 		k.Src = abi.Addr{}
 		served[k] = true
 	}
-	return errors.Join(err, d.node.do(func() (err error) {
+	return errors.Join(err, d.node.Do(func() (err error) {
 		for _, s := range early {
-			peer := peerOf(s.id, s.family, s.protocol)
-			if !served[abi.NATKey{Dst: peer.Addr, SrcPortBE: [2]byte(s.id[:]), DstPortBE: peer.PortBE, Protocol: s.protocol}] {
-				err = errors.Join(err, s.destroy())
+			peer := peerOf(s)
+			if !served[abi.NATKey{Dst: peer.Addr, SrcPortBE: portBE(s.Local), DstPortBE: peer.PortBE, Protocol: s.Protocol}] {
+				err = errors.Join(err, s.Destroy())
 			}
 		}
 		return err

@@ -41,7 +41,7 @@ type vacated struct {
 type addrSet map[abi.Addr]bool
 
 // lastOwners has the flags of the last endpoint of each address.
-type lastOwners map[abi.Addr]uint32
+type lastOwners = map[abi.Addr]uint32
 
 // After the background has ended flows, it pauses restFactor times as long as that took, and at least leastRest.
 const (

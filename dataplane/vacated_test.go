@@ -116,7 +116,7 @@ func TestFlowsOfADeletedEndpointEndByThemselves(t *testing.T) {
 }
 
 func TestEndFlowsLeavesOnlyOtherAddresses(t *testing.T) {
-	w := newWorld(t, nil)
+	w := newNode(t, nil)
 	gone, stays, far := netip.MustParseAddr("10.77.1.1"), netip.MustParseAddr("10.77.1.2"), netip.MustParseAddr("203.0.113.1")
 	all, other := w.objs.Maps(), abi.AddrFrom(far)
 	for i, addr := range []netip.Addr{gone, stays} {
@@ -138,7 +138,7 @@ func TestEndFlowsLeavesOnlyOtherAddresses(t *testing.T) {
 			}),
 		))
 	}
-	w.check(w.endFlows(lastOwners{abi.AddrFrom(gone): 2}))
+	w.check(w.flows.End(lastOwners{abi.AddrFrom(gone): 2}))
 	for name, want := range map[string]int{"ct4": 1, "ct4_overflow": 1, "nat": 2, "affinity": 2, "origins": 1} {
 		var key, value []byte
 		left := 0

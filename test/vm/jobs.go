@@ -44,7 +44,7 @@ var jobs = []job{
 	},
 	{
 		pkg:   "dataplane",
-		quick: "TestTraffic|TestRestartUnderTraffic|TestIPVLAN$|TestProbeOfRedirect",
+		quick: "TestTraffic|TestRestartUnderTraffic|TestIPVLAN$",
 		guest: "TestIPVLAN|TestBBR",
 		left: []left{
 			{"TestEveryPrefixOfTheWrites|TestACrashAnywhere|TestDeltasKeepTheOrder|TestADelta", "uses maps in memory, not in the kernel"},
@@ -54,6 +54,9 @@ var jobs = []job{
 		files:    []string{"deploy/helm/varve/values.yaml"},
 		commands: []string{"ss", "sh", "bash"},
 	},
+	{pkg: "dataplane/internal/hostnet"},
+	{pkg: "dataplane/internal/sockmap", commands: []string{"bash"}},
+	{pkg: "dataplane/internal/xfrm", quick: "TestProbeOfRedirect"},
 	{
 		pkg: "dataplane/internal/sockprobe", quick: "TestThisKernel",
 	},

@@ -13,6 +13,7 @@ import (
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
+	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/internal/netdump"
 )
 
@@ -194,4 +195,18 @@ func (t Table) delete(rules []netlink.Rule) error {
 		}
 	}
 	return nil
+}
+
+// SkipSourceCheck returns rules that keep checks of source addresses out of varve's tables. These look up the way
+// back with the packet's mark, would find varve's route, and drop the packet. For IPv4 the kernel does so with
+// src_valid_mark, and takes the interface to which the packet is routed as the incoming one. For IPv6 firewalld does
+// so with the expression fib, which takes the loopback.
+func SkipSourceCheck(family int, mark uint32, routedTo string) []Rule {
+	if family != netlink.FAMILY_V4 {
+		routedTo = "lo"
+	}
+	return []Rule{
+		{Step: Last, Mark: mark, Mask: abi.MarkMask | mark},
+		{Step: Skip, Mark: mark, Mask: abi.MarkMask | mark, From: routedTo},
+	}
 }

@@ -1,0 +1,61 @@
+package dataplane
+
+import (
+	"context"
+
+	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/dataplane/internal/overlay"
+	"github.com/varve-net/varve/dataplane/internal/xfrm"
+	"github.com/varve-net/varve/internal/model/datapath"
+)
+
+// OverlayDevice is the name of the VXLAN device to other nodes.
+const OverlayDevice = datapath.OverlayDevice
+
+// Overlay describes this node's end of the tunnel.
+type Overlay = overlay.Spec
+
+// DirectNode is a node that receives packets of endpoints without the tunnel.
+type DirectNode = overlay.DirectNode
+
+// EnsureOverlay sets up the tunnel, or removes it if there are no ranges. With encryption it stays,
+// so that it is ready before another node sends a frame. It returns what
+// it has changed. mtu is the size of a packet that fits into the tunnel; 0: there is no
+// tunnel. When it returns, the routes are in place. They are removed with their ranges.
+// While Watch runs, it reads the routes only after the kernel has announced a change.
+func (d *Dataplane) EnsureOverlay(ctx context.Context, o Overlay) (changed []Drift, mtu int, err error) {
+	return d.tunnel.Ensure(ctx, o)
+}
+
+// AttachAtNewAddresses attaches the programs to interfaces that have an address but no programs, if this run or an
+// earlier one has set up the tunnel. Call it before other nodes learn that address. Else clients that the host forwards
+// there get no hint, and pass for the node.
+func (d *Dataplane) AttachAtNewAddresses(ctx context.Context) error {
+	return d.uplinks.AttachAtNewAddresses(ctx)
+}
+
+// Routed returns the map that has an address of the node for each routed container.
+func (d *Dataplane) Routed() Map[abi.IPCacheLPMKey, abi.Addr] {
+	return NewKernelMap[abi.IPCacheLPMKey, abi.Addr]("routed", d.objs.Maps()["routed"])
+}
+
+// Seals returns the map that says which packets between nodes may not be in clear text.
+func (d *Dataplane) Seals() Map[abi.IPCacheLPMKey, datapath.Seal] {
+	return NewKernelMap[abi.IPCacheLPMKey, datapath.Seal]("seals", d.objs.Maps()["seals"])
+}
+
+// Blocked returns the map with the addresses of nodes that the tunnel does not reach.
+func (d *Dataplane) Blocked() Map[abi.Addr, uint8] {
+	return NewKernelMap[abi.Addr, uint8]("blocked", d.objs.Maps()["blocked"])
+}
+
+// Encryption says which packets between nodes are encrypted.
+type Encryption = xfrm.Config
+
+// Encrypter manages the kernel's IPsec between nodes. Only one caller may use it at a time.
+type Encrypter = xfrm.Encrypter
+
+// Encrypter opens the kernel's IPsec. The caller must close it. Its states and policies stay.
+func (d *Dataplane) Encrypter(e Encryption) (*Encrypter, error) {
+	return xfrm.Open(d.node.Namespace, e)
+}

@@ -1,0 +1,256 @@
+package overlay
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net"
+	"net/netip"
+	"slices"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+
+	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/dataplane/internal/iprule"
+	"github.com/varve-net/varve/dataplane/internal/kernel"
+	"github.com/varve-net/varve/dataplane/internal/netspace"
+	"github.com/varve-net/varve/internal/model/datapath"
+)
+
+// nativeRouteProtocol is the protocol (ip-route(8)) of our routes to other nodes of this segment.
+// It marks them as varve's.
+const nativeRouteProtocol = 'v'
+
+// overlayHop is the next hop of every route into the tunnel. So the host needs only one
+// neighbour entry there, and not one for each container in the cluster. No host has these
+// addresses.
+var overlayHop = map[bool]net.IP{true: net.IPv4(169, 254, 86, 86).To4(), false: net.ParseIP("fe80::7661:7276")}
+
+// routeOverlay adds and removes routes through the device, so that they match the ranges.
+func (t *Tunnel) routeOverlay(ctx context.Context, l netlink.Link, o Spec) (changed []datapath.Drift, err error) {
+	index := l.Attrs().Index
+	have, err := t.node.Routes(ctx, netlink.FAMILY_ALL, &netlink.Route{LinkIndex: index}, netlink.RT_FILTER_OIF)
+	if err != nil {
+		return nil, fmt.Errorf("routes between nodes: %w", err)
+	}
+	missing := make(map[netip.Prefix]netip.Addr)
+	for _, r := range o.Ranges {
+		source := o.Gateway4
+		if r.Addr().Is6() {
+			source = o.Gateway6
+		}
+		if source.IsValid() {
+			missing[r.Masked()] = source
+		}
+	}
+	note := func(r netip.Prefix, what string) {
+		changed = append(changed, datapath.Drift{Kind: datapath.DriftRoute, Object: "range " + r.String(), What: what})
+	}
+	for _, r := range have {
+		if r.Dst == nil || r.Type != unix.RTN_UNICAST || r.Protocol != unix.RTPROT_STATIC {
+			continue
+		}
+		to := netspace.PrefixOf(r.Dst)
+		if source, ok := missing[to]; ok && netspace.AddrOf(r.Src) == source && r.Gw.Equal(overlayHop[to.Addr().Is4()]) {
+			delete(missing, to)
+		} else if !ok {
+			if err := t.node.Handle.RouteDel(&r); err != nil && !errors.Is(err, unix.ESRCH) {
+				return changed, fmt.Errorf("range %s: remove route: %w", to, err)
+			}
+			note(to, "had a route, but belongs to no other node")
+		}
+	}
+	for to, source := range missing {
+		r := &netlink.Route{
+			LinkIndex: index, Dst: netspace.IPNet(to),
+			Gw: overlayHop[to.Addr().Is4()], Flags: int(netlink.FLAG_ONLINK), Src: source.AsSlice(), Protocol: unix.RTPROT_STATIC,
+		}
+		if err := t.node.Handle.RouteReplace(r); err != nil {
+			return changed, fmt.Errorf("range %s: route through %s: %w", to, datapath.OverlayDevice, err)
+		}
+		note(to, "had no route")
+	}
+	return changed, nil
+}
+
+// hop is a neighbour on an interface.
+type hop struct {
+	link int
+	via  netip.Addr
+}
+
+// routeDirectly corrects the routes to the nodes of this segment. It also makes the kernel
+// keep their MAC addresses up to date, because the programs use them to recognize the
+// sender. Ranges of other nodes go through the tunnel: it adds them to o.Ranges. If compare
+// is false, it only adds these ranges, and does not look at the kernel's routes.
+func (t *Tunnel) routeDirectly(ctx context.Context, o *Spec, u underlay, compare bool) (changed []datapath.Drift, err error) {
+	if len(o.Direct) == 0 && t.noDirectRoutes {
+		return nil, nil
+	}
+	want := map[netip.Prefix]hop{}
+	o.Ranges = slices.Clone(o.Ranges)
+	for _, n := range o.Direct {
+		for _, r := range n.Ranges {
+			i := slices.IndexFunc(n.Addresses, func(a netip.Addr) bool { return a.Is4() == r.Addr().Is4() && u.linkTo(a) != 0 })
+			if i < 0 {
+				o.Ranges = append(o.Ranges, r)
+				continue
+			}
+			if compare {
+				want[r.Masked()] = hop{u.linkTo(n.Addresses[i]), n.Addresses[i]}
+			}
+		}
+	}
+	if !compare {
+		return nil, nil
+	}
+	hops := map[hop]bool{}
+	for _, h := range want {
+		hops[h] = true
+	}
+	note := func(r netip.Prefix, what string) {
+		changed = append(changed, datapath.Drift{Kind: datapath.DriftRoute, Object: "range " + r.String(), What: what})
+	}
+	have, err := listNativeRoutes(ctx, t.node.Namespace)
+	if err != nil {
+		return nil, err
+	}
+	t.noDirectRoutes = len(have)+len(want) == 0
+	for i := range have {
+		r := &have[i]
+		to := netspace.PrefixOf(r.Dst)
+		if h, ok := want[to]; ok && h.link == r.LinkIndex && h.via == netspace.AddrOf(r.Gw) {
+			delete(want, to)
+		} else if !ok && !slices.Contains(o.Ranges, to) { // otherwise the route of the tunnel replaces it
+			if err := removeNativeRoute(t.node.Namespace, r); err != nil {
+				return changed, fmt.Errorf("range %s: remove route: %w", to, err)
+			}
+			note(to, "had a route, but belongs to no other node of this segment")
+		}
+	}
+	if err := t.keepNeighbours(ctx, hops); err != nil {
+		return changed, err
+	}
+	for to, h := range want {
+		r := &netlink.Route{
+			LinkIndex: h.link, Dst: netspace.IPNet(to),
+			Gw: h.via.AsSlice(), Protocol: nativeRouteProtocol,
+		}
+		if err := t.node.Handle.RouteReplace(r); err != nil {
+			return changed, fmt.Errorf("range %s: route through %s: %w", to, h.via, err)
+		}
+		note(to, "had no route")
+	}
+	return changed, nil
+}
+
+// removeNativeRoute removes a route of routeDirectly. The kernel then no longer updates the
+// MAC address of its next hop. If another route needs that, the next repair enables it
+// again.
+func removeNativeRoute(node *netspace.Namespace, r *netlink.Route) error {
+	if err := node.Handle.RouteDel(r); err != nil && !errors.Is(err, unix.ESRCH) {
+		return err
+	}
+	err := node.Handle.NeighDel(&netlink.Neigh{LinkIndex: r.LinkIndex, IP: r.Gw})
+	if errors.Is(err, unix.ENOENT) {
+		return nil
+	}
+	return err
+}
+
+// listNativeRoutes returns the routes that routeDirectly has made.
+func listNativeRoutes(ctx context.Context, node *netspace.Namespace) ([]netlink.Route, error) {
+	all, err := node.Routes(ctx, netlink.FAMILY_ALL, &netlink.Route{Protocol: nativeRouteProtocol}, netlink.RT_FILTER_PROTOCOL)
+	if err != nil {
+		return nil, fmt.Errorf("routes between nodes: %w", err)
+	}
+	return slices.DeleteFunc(all, func(r netlink.Route) bool { return r.Dst == nil }), nil
+}
+
+// keepNeighbours makes the kernel find the MAC addresses of neighbours, and update them
+// before they expire, even while no agent runs.
+func (t *Tunnel) keepNeighbours(ctx context.Context, hops map[hop]bool) error {
+	if len(hops) == 0 {
+		return nil
+	}
+	missing := maps.Clone(hops)
+	for _, family := range []int{netlink.FAMILY_V4, netlink.FAMILY_V6} {
+		all, err := t.node.Neighbours(ctx, 0, family)
+		if err != nil {
+			return fmt.Errorf("neighbours: %w", err)
+		}
+		for _, n := range all {
+			if n.FlagsExt&netlink.NTF_EXT_MANAGED != 0 || n.State&netlink.NUD_PERMANENT != 0 {
+				delete(missing, hop{n.LinkIndex, netspace.AddrOf(n.IP)})
+			}
+		}
+	}
+	var errs []error
+	for h := range missing {
+		err := t.node.Handle.NeighSet(&netlink.Neigh{LinkIndex: h.link, IP: h.via.AsSlice(), Flags: netlink.NTF_EXT_LEARNED, FlagsExt: netlink.NTF_EXT_MANAGED})
+		if err != nil {
+			errs = append(errs, fmt.Errorf("neighbour %s: %w", h.via, err))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// routeMarked adds the rules and the route for packets whose mark asks for the tunnel. If device is nil, there is no
+// tunnel, and it removes the rules. The route disappears with the device.
+func (t *Tunnel) routeMarked(ctx context.Context, device netlink.Link, o Spec) (changed []datapath.Drift, err error) {
+	if device == nil && t.noTunnelRule {
+		return nil, nil
+	}
+	for family, gateway := range map[int]netip.Addr{netlink.FAMILY_V4: o.Gateway4, netlink.FAMILY_V6: o.Gateway6} {
+		if !gateway.IsValid() {
+			continue // the kernel may not support this family
+		}
+		if device == nil {
+			if err := t.node.Rules(family).Remove(ctx, Rules(family)...); err != nil {
+				return changed, err
+			}
+			continue
+		}
+		rules, err := t.node.EnsureRules(ctx, family, "rule for the tunnel", Rules(family)...)
+		if changed = append(changed, rules...); err != nil {
+			return changed, err
+		}
+		route := &netlink.Route{
+			LinkIndex: device.Attrs().Index, Table: abi.TunnelTable,
+			Dst: &net.IPNet{IP: make(net.IP, gateway.BitLen()/8), Mask: net.CIDRMask(0, gateway.BitLen())},
+			Gw:  overlayHop[gateway.Is4()], Flags: int(netlink.FLAG_ONLINK), Protocol: unix.RTPROT_STATIC,
+		}
+		there, err := t.node.Routes(ctx, family, &netlink.Route{Table: route.Table, LinkIndex: route.LinkIndex}, netlink.RT_FILTER_TABLE|netlink.RT_FILTER_OIF)
+		if err == nil && len(there) == 0 {
+			changed = append(changed, datapath.Drift{Kind: datapath.DriftRoute, Object: "route through the tunnel", What: "was not there"})
+			err = t.node.Handle.RouteReplace(route)
+		}
+		if err != nil {
+			return changed, fmt.Errorf("route through the tunnel: %w", err)
+		}
+	}
+	t.noTunnelRule = device == nil
+	return changed, nil
+}
+
+// Rules send packets with the tunnel's mark through the tunnel, whatever other routes there are. They do
+// the same for answers of the proxy to clients that came through the tunnel with a node's address.
+func Rules(family int) []iprule.Rule {
+	return append(iprule.SkipSourceCheck(family, abi.MarkByTunnel, datapath.OverlayDevice),
+		iprule.Rule{Step: iprule.Lookup, Mark: abi.MarkByTunnel, Mask: abi.MarkMask, Table: abi.TunnelTable},
+		iprule.Rule{Step: iprule.Lookup, Mark: abi.MarkFromProxy | abi.MarkTunnelled, Mask: abi.MarkMask | abi.MarkTunnelled, Table: abi.TunnelTable})
+}
+
+// LeftRoutes finds the routes to other nodes of this segment.
+func LeftRoutes(ctx context.Context, node *netspace.Namespace) (found []kernel.Leftover, err error) {
+	routes, err := listNativeRoutes(ctx, node)
+	for _, r := range routes {
+		found = append(found, kernel.Leftover{
+			Kind: "route", Name: fmt.Sprintf("%s via %s", r.Dst, r.Gw), What: "remove: containers can no longer reach that node",
+			Remove: func() error { return removeNativeRoute(node, &r) },
+		})
+	}
+	return found, err
+}

@@ -1,0 +1,226 @@
+// Package overlay connects this node with the others: by the VXLAN device, or by routes within a segment.
+package overlay
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"reflect"
+	"time"
+
+	"github.com/vishvananda/netlink"
+
+	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/dataplane/internal/kernel"
+	"github.com/varve-net/varve/dataplane/internal/uplink"
+	"github.com/varve-net/varve/dataplane/internal/xfrm"
+	"github.com/varve-net/varve/internal/model/datapath"
+)
+
+// Tunnel is this node's end of the network between nodes. Only one call may run at a time.
+type Tunnel struct {
+	node    *kernel.Node
+	uplinks *uplink.Set
+
+	attached   bool // the programs of this process are attached to the device
+	configured int  // the index of the device that this agent has configured; 0: none
+	// noDirectRoutes: the host has no route from routeDirectly. noTunnelRule: it has no
+	// rule from routeMarked.
+	noDirectRoutes, noTunnelRule bool
+	lastRouteCheck               routeCheck
+	knownWays                    knownWays
+}
+
+// New returns the tunnel of a node. It changes nothing yet.
+func New(node *kernel.Node, uplinks *uplink.Set) *Tunnel {
+	return &Tunnel{node: node, uplinks: uplinks}
+}
+
+// RoutesComparedAt returns when Ensure has last compared the routes to other nodes.
+func (t *Tunnel) RoutesComparedAt() time.Time { return t.lastRouteCheck.at }
+
+// Spec describes this node's end of the tunnel.
+type Spec struct {
+	Port uint16 // UDP port
+	// Addresses are those at which this node receives packets of the tunnel, at most one
+	// for each family.
+	Addresses []netip.Addr
+	// Peers are the addresses at which other nodes receive them. The routes to these decide the MTU.
+	Peers []netip.Addr
+	// Ranges are the ranges of other nodes' endpoints.
+	Ranges []netip.Prefix
+	// Native says that this node sends packets without the tunnel to the nodes of Direct, and to addresses outside of
+	// Ranges. It also accepts such packets. Takes says that it accepts them even if Native is false.
+	Native, AcceptNative bool
+	// Direct are nodes that accept packets without the tunnel. If they are in this node's
+	// segment, there is a route to their ranges. Otherwise their packets go through the
+	// tunnel.
+	Direct []DirectNode
+	// Encrypted: packets in the tunnel need room for ESP.
+	Encrypted bool
+	// ReplaceOthers says that varve takes the place of the machine's container network, so it may remove that
+	// network's VXLAN device from Port.
+	ReplaceOthers bool
+	// Endpoints are ranges, besides the node's own, within which source addresses are not
+	// translated.
+	Endpoints []netip.Prefix
+	// Gateways are the source addresses for packets of the host itself. Without a gateway,
+	// there is no route to the ranges of its family.
+	Gateway4, Gateway6 netip.Addr
+}
+
+// DirectNode is a node that receives packets of endpoints without the tunnel.
+type DirectNode struct {
+	Addresses []netip.Addr // where it receives them, at most one address for each family
+	Ranges    []netip.Prefix
+}
+
+// RouteCheckInterval is how often the routes to other nodes are compared if the kernel announces no
+// change.
+const RouteCheckInterval = time.Minute
+
+// routeCheck says when the routes to other nodes were compared, and with what. A large
+// cluster has ten thousand of them, which are too many to read at each check for drift.
+type routeCheck struct {
+	overlay     Spec
+	underlay    underlay
+	changeCount uint64 // netspace.Changes.Count before the comparison
+	at          time.Time
+}
+
+// stillValid reports whether the last comparison c is still valid now, so that no new one is needed.
+func (c *routeCheck) stillValid(now *routeCheck) bool {
+	return c.changeCount == now.changeCount && now.at.Sub(c.at) < RouteCheckInterval && reflect.DeepEqual(c.overlay, now.overlay) && reflect.DeepEqual(c.underlay, now.underlay)
+}
+
+// Ensure makes the device, its programs and the routes to other nodes match o. It returns what it has changed, and the
+// MTU between endpoints.
+func (t *Tunnel) Ensure(ctx context.Context, o Spec) (changed []datapath.Drift, mtu int, err error) {
+	device, err := t.node.Link(datapath.OverlayDevice)
+	if err != nil {
+		return nil, 0, err
+	}
+	if len(o.Ranges)+len(o.Direct) == 0 && !o.Native && !o.Encrypted || len(o.Addresses) == 0 {
+		return nil, 0, t.removeOverlay(ctx, device, o)
+	}
+	note := func(kind datapath.DriftKind, object, what string) {
+		changed = append(changed, datapath.Drift{Kind: kind, Object: object, What: what})
+	}
+	between, err := t.findUnderlay(ctx, &o)
+	if err != nil {
+		return nil, 0, err
+	}
+	if mtu = between.tunnelMTU; o.Encrypted {
+		mtu = max(xfrm.MTU(mtu), 1280)
+	}
+	now := routeCheck{overlay: o, underlay: between, changeCount: t.node.Changes.Count.Load(), at: time.Now()}
+	compare := device == nil || !t.node.Changes.Watching.Load() || !t.lastRouteCheck.stillValid(&now)
+	if compare {
+		t.lastRouteCheck = routeCheck{}
+	}
+	direct, err := t.routeDirectly(ctx, &o, between, compare)
+	changed = append(changed, direct...)
+	if err != nil {
+		return changed, 0, err
+	}
+	// The programs come first: with encryption they drop what has no tunnel.
+	if err := t.uplinks.AttachBetweenNodes(between.links, between.addressed); err != nil {
+		return changed, mtu, err
+	}
+	object := "interface " + datapath.OverlayDevice
+	if device != nil && !t.isOverlay(device, o) {
+		note(datapath.DriftInterface, object, "was a different device")
+		if err := t.node.Handle.LinkDel(device); err != nil {
+			return changed, mtu, fmt.Errorf("%s: replace: %w", object, err)
+		}
+		device = nil
+	}
+	if device == nil {
+		if len(changed) == len(direct) {
+			note(datapath.DriftInterface, object, "was missing")
+		}
+		if device, err = t.makeOverlay(o, mtu); err != nil {
+			return changed, mtu, err
+		}
+	}
+	if t.configured != device.Attrs().Index {
+		if err := t.configureOverlay(device, o); err != nil {
+			return changed, mtu, err
+		}
+		t.configured = device.Attrs().Index
+	}
+	// udev gives each new interface the host's settings, some time after it has appeared.
+	settings, err := t.node.SysctlDrift(t.overlaySysctls(o))
+	if err == nil && len(settings) > 0 {
+		changed, err = append(changed, settings...), t.configureOverlay(device, o)
+	}
+	if err != nil {
+		return changed, mtu, err
+	}
+	if device.Attrs().MTU != mtu {
+		note(datapath.DriftInterface, object, fmt.Sprintf("had MTU %d, want %d", device.Attrs().MTU, mtu))
+		if err := t.node.Handle.LinkSetMTU(device, mtu); err != nil {
+			return changed, mtu, fmt.Errorf("%s: MTU %d: %w", object, mtu, err)
+		}
+	}
+	if what, err := t.attachOverlay(device, o); err != nil {
+		return changed, mtu, fmt.Errorf("%s: %w", object, err)
+	} else if what != "" {
+		note(datapath.DriftLink, object, what)
+	}
+	if device.Attrs().Flags&net.FlagUp == 0 {
+		compare = true // its routes went with it, and the kernel's message may not have arrived yet
+		if err := t.claimPort(o, func() error { return t.node.Handle.LinkSetUp(device) }); err != nil {
+			return changed, mtu, fmt.Errorf("%s: up: %w", object, err)
+		}
+	}
+	if err := t.addressOverlay(device, o.Gateway4); err != nil {
+		return changed, mtu, err
+	}
+	if compare || len(changed) > 0 { // a repaired device may have lost its routes
+		routes, err := t.routeOverlay(ctx, device, o)
+		if changed = append(changed, routes...); err != nil {
+			t.lastRouteCheck = routeCheck{}
+			return changed, mtu, err
+		}
+	}
+	if compare {
+		t.lastRouteCheck = now
+	}
+	marked, err := t.routeMarked(ctx, device, o)
+	if err != nil {
+		t.lastRouteCheck = routeCheck{}
+	}
+	if len(o.Ranges) == 0 {
+		mtu = between.mtu
+	}
+	// Without its address the node still has the tunnel, so that no packet takes the default route when the network comes up.
+	return append(changed, marked...), mtu, errors.Join(err, between.missing)
+}
+
+// removeOverlay removes the tunnel. Before that, it makes sure that no packets are sent
+// there any more.
+func (t *Tunnel) removeOverlay(ctx context.Context, device netlink.Link, o Spec) error {
+	t.lastRouteCheck = routeCheck{}
+	if _, err := t.routeDirectly(ctx, &Spec{}, underlay{}, true); err != nil {
+		return err
+	}
+	if _, err := t.routeMarked(ctx, nil, Spec{Gateway4: o.Gateway4, Gateway6: o.Gateway6}); err != nil {
+		return err
+	}
+	if have, err := t.node.Objs.GetOverlay(); err != nil || have != (abi.Overlay{}) {
+		if err := errors.Join(err, t.node.Objs.SetOverlay(abi.Overlay{})); err != nil {
+			return err
+		}
+		t.node.Objs.BumpAllGenerations()
+	}
+	if device == nil || !t.node.Owner.MadeOverlay(device) {
+		return nil
+	}
+	if err := t.node.RemoveLink(device); err != nil {
+		return err
+	}
+	return t.node.ReleaseDeadLinks()
+}
