@@ -2,17 +2,8 @@
 import { computed, effect, signal } from "@preact/signals";
 import { explain, outsideServers, type Break, type Explanation, type Flip, type LogEvent, type Way } from "./api";
 import { corrections, moment, picture, timeline, traffic } from "./data";
-import type { Line } from "./model";
+import type { Cause, Line } from "./model";
 import { losses } from "./services";
-
-/** Cause is what the log says about a refused connection. */
-export type Cause =
-  | { is: "event"; event: LogEvent; time: number } // this event changed it from allowed to denied
-  | { is: "expiry"; name: string; time: number } // the address of a DNS name expired
-  | { is: "new"; event: LogEvent } // it has been denied since this event created one of its ends
-  | { is: "unknown"; reason: string }
-  | { is: "asking" }
-  | { is: "unasked" };
 
 /** A question can need a search through the log, and a call to each node. So a large outage must not cause one for each line. */
 const most = { lines: 32, breaks: 16, atOnce: 2, repeats: 4, kept: 500 };

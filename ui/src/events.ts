@@ -1,6 +1,6 @@
 // Short texts for the events of the log.
 import type { Flip, LogEvent } from "./api";
-import type { Cause } from "./causes";
+import type { Cause } from "./model";
 import { when, who } from "./text";
 
 /** topicOf returns the kind of object that an event changes: "policy", "service". */

@@ -1,5 +1,5 @@
 // The data of the map: spots for workloads and others, and one line between two spots for all ports.
-import type { Party, Traffic, Way } from "./api";
+import type { LogEvent, Party, Traffic, Way } from "./api";
 
 export type Standing = "ok" | "over" | "refused" | "broken";
 
@@ -20,6 +20,15 @@ export interface Line {
   since: number;
   common: boolean; // DNS, a ping of a node, or a line to a spot to which most others also connect
 }
+
+/** Cause is what the log says about a refused connection. */
+export type Cause =
+  | { is: "event"; event: LogEvent; time: number } // this event changed it from allowed to denied
+  | { is: "expiry"; name: string; time: number } // the address of a DNS name expired
+  | { is: "new"; event: LogEvent } // it has been denied since this event created one of its ends
+  | { is: "unknown"; reason: string }
+  | { is: "asking" }
+  | { is: "unasked" };
 
 export interface Scene {
   spots: Spot[];

@@ -1,13 +1,13 @@
 import { useEffect, useState } from "preact/hooks";
 import { explain, type Explanation, type Request, type Source, type Way } from "./api";
 import { Close, Command, Copy } from "./buttons";
-import { cases, causeIn, causeOf, causesIn, explained, explanationOf, refuser, undecided, type Cause } from "./causes";
+import { cases, causeIn, causeOf, causesIn, explained, explanationOf, refuser, undecided } from "./causes";
 import { Changes } from "./changes";
 import { Code, difference, type CodeLine } from "./code";
 import { Covered, SilentNodes } from "./coverage";
 import { coverage, moment, now, picture, seconds, selected, timeline, traffic } from "./data";
 import { beginning, deed, ending } from "./events";
-import { standingOf, type Line, type Spot } from "./model";
+import { standingOf, type Cause, type Line, type Spot } from "./model";
 import { ServiceCards, ServiceRows } from "./services";
 import { nothing, show, view, write } from "./state";
 import { move } from "./timeline";
