@@ -166,6 +166,16 @@ type services struct {
 
 func newServices(c Config, p *shared, handlerFor func(*access.Peer) http.Handler) *services {
 	s := new(services)
+	s.wireLog(c, p)
+	s.wirePolicies(c, p)
+	s.wireWorkloads(c, p)
+	s.wireFlows(c, p)
+	s.wireAgent(c, p, handlerFor)
+	s.wireCluster(c, p)
+	return s
+}
+
+func (s *services) wireLog(c Config, p *shared) {
 	s.log = &logapi.Service{
 		Cluster:       c.Cluster,
 		Node:          c.Node,
@@ -183,6 +193,21 @@ func newServices(c Config, p *shared, handlerFor func(*access.Peer) http.Handler
 		Files:         p.files,
 		Logger:        c.Logger,
 	}
+	s.snapshot = &snapshotapi.Service{
+		Cluster:   c.Cluster,
+		Log:       c.Log,
+		Past:      c.Past,
+		Workloads: c.Workloads,
+		States:    p.states,
+		Writer:    p.writer,
+		Guard:     p.guard,
+		Preflight: p.preflight,
+		Files:     p.files,
+		Logger:    c.Logger,
+	}
+}
+
+func (s *services) wirePolicies(c Config, p *shared) {
 	s.policy = &policyapi.Service{
 		Cluster:    c.Cluster,
 		Node:       c.Node,
@@ -207,65 +232,6 @@ func newServices(c Config, p *shared, handlerFor func(*access.Peer) http.Handler
 		Records:  p.records,
 		AllNodes: p.allNodes,
 	}
-	s.endpoint = &endpointapi.Service{
-		Node:      c.Node,
-		Log:       c.Log,
-		Projector: c.Projector,
-		Endpoints: c.Endpoints,
-		States:    p.states,
-		Guard:     p.guard,
-	}
-	s.namespace = &endpointapi.Namespaces{States: p.states, Writer: p.writer}
-	s.identity = &endpointapi.Identities{States: p.states}
-	s.snapshot = &snapshotapi.Service{
-		Cluster:   c.Cluster,
-		Log:       c.Log,
-		Past:      c.Past,
-		Workloads: c.Workloads,
-		States:    p.states,
-		Writer:    p.writer,
-		Guard:     p.guard,
-		Preflight: p.preflight,
-		Files:     p.files,
-		Logger:    c.Logger,
-	}
-	s.service = &serviceapi.Service{Log: c.Log, States: p.states, Writer: p.writer}
-	s.certificate = &certificateapi.Service{Authority: c.Authority, States: p.states, Writer: p.writer, Issuer: p.issuer}
-	s.agent = &agentapi.Service{
-		Node:       c.Node,
-		Info:       c.Info,
-		Log:        c.Log,
-		Projector:  c.Projector,
-		Kernel:     c.Kernel,
-		Names:      c.Names,
-		Flows:      c.Flows,
-		OtherNodes: c.OtherNodes,
-		Drift:      c.Drift,
-		StatusOnly: c.StatusOnly,
-		Reached:    c.Reach,
-		Page:       c.Page,
-		HandlerFor: handlerFor,
-		Access:     p.access,
-		Local:      p.local,
-		States:     p.states,
-		Checker:    p.checker,
-	}
-	s.datapath = &datapathapi.Service{Node: c.Node, Kernel: c.Kernel, Events: c.Monitor, States: p.states, Proxy: p.proxy}
-	s.flow = &flowapi.Service{
-		Cluster:    c.Cluster,
-		Node:       c.Node,
-		Version:    c.Info.Version,
-		Started:    time.Unix(0, c.Info.StartedUnixNS),
-		Archive:    c.Archive,
-		Log:        c.Log,
-		Flows:      c.Flows,
-		OtherNodes: c.OtherNodes,
-		Records:    p.records,
-		AllNodes:   p.allNodes,
-		Namer:      p.namer,
-		Requests:   p.requests,
-	}
-	s.fqdn = &fqdnapi.Service{Node: c.Node, States: p.states, AllNodes: p.allNodes, Proxy: p.proxy, Requests: p.requests}
 	s.whatIf = &whatifapi.Service{
 		Cluster:  c.Cluster,
 		Node:     c.Node,
@@ -291,7 +257,38 @@ func newServices(c Config, p *shared, handlerFor func(*access.Peer) http.Handler
 		States:        p.states,
 		Witnesses:     p.witnesses,
 	}
-	s.bgp = &bgpapi.Service{Node: c.Node, Speaker: c.Speaker, States: p.states}
+}
+
+func (s *services) wireWorkloads(c Config, p *shared) {
+	s.endpoint = &endpointapi.Service{
+		Node:      c.Node,
+		Log:       c.Log,
+		Projector: c.Projector,
+		Endpoints: c.Endpoints,
+		States:    p.states,
+		Guard:     p.guard,
+	}
+	s.namespace = &endpointapi.Namespaces{States: p.states, Writer: p.writer}
+	s.identity = &endpointapi.Identities{States: p.states}
+	s.service = &serviceapi.Service{Log: c.Log, States: p.states, Writer: p.writer}
+}
+
+func (s *services) wireFlows(c Config, p *shared) {
+	s.flow = &flowapi.Service{
+		Cluster:    c.Cluster,
+		Node:       c.Node,
+		Version:    c.Info.Version,
+		Started:    time.Unix(0, c.Info.StartedUnixNS),
+		Archive:    c.Archive,
+		Log:        c.Log,
+		Flows:      c.Flows,
+		OtherNodes: c.OtherNodes,
+		Records:    p.records,
+		AllNodes:   p.allNodes,
+		Namer:      p.namer,
+		Requests:   p.requests,
+	}
+	s.fqdn = &fqdnapi.Service{Node: c.Node, States: p.states, AllNodes: p.allNodes, Proxy: p.proxy, Requests: p.requests}
 	s.traffic = &trafficapi.Service{
 		Node:       c.Node,
 		Log:        c.Log,
@@ -307,6 +304,34 @@ func newServices(c Config, p *shared, handlerFor func(*access.Peer) http.Handler
 		Outages:    &outages.Finder{Flows: c.Flows, Auditor: p.auditor, States: p.states},
 	}
 	s.table = &tableapi.Service{Cluster: c.Cluster, States: p.states, Records: p.records, AllNodes: p.allNodes}
+}
+
+func (s *services) wireAgent(c Config, p *shared, handlerFor func(*access.Peer) http.Handler) {
+	s.agent = &agentapi.Service{
+		Node:       c.Node,
+		Info:       c.Info,
+		Log:        c.Log,
+		Projector:  c.Projector,
+		Kernel:     c.Kernel,
+		Names:      c.Names,
+		Flows:      c.Flows,
+		OtherNodes: c.OtherNodes,
+		Drift:      c.Drift,
+		StatusOnly: c.StatusOnly,
+		Reached:    c.Reach,
+		Page:       c.Page,
+		HandlerFor: handlerFor,
+		Access:     p.access,
+		Local:      p.local,
+		States:     p.states,
+		Checker:    p.checker,
+	}
+	s.datapath = &datapathapi.Service{Node: c.Node, Kernel: c.Kernel, Events: c.Monitor, States: p.states, Proxy: p.proxy}
+	s.bgp = &bgpapi.Service{Node: c.Node, Speaker: c.Speaker, States: p.states}
+}
+
+func (s *services) wireCluster(c Config, p *shared) {
+	s.certificate = &certificateapi.Service{Authority: c.Authority, States: p.states, Writer: p.writer, Issuer: p.issuer}
 	s.mesh = &meshapi.Service{
 		Cluster:    c.Cluster,
 		Node:       c.Node,
@@ -354,5 +379,4 @@ func newServices(c Config, p *shared, handlerFor func(*access.Peer) http.Handler
 		Workers:       &workers.Guard{NodeRanges: c.NodeRanges},
 	}
 	s.join = &peerapi.Joiner{Cluster: c.Cluster, Node: c.Node, Log: c.Log, Past: c.Past, Members: p.members, Logger: c.Logger}
-	return s
 }
