@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/testkit/memlog"
 	"github.com/varve-net/varve/internal/view/undo"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
@@ -22,7 +23,7 @@ func fromWeb(app, port string) string {
 }
 
 func (m *memory) Record(_ context.Context, at log.Revision) (log.Record, error) {
-	return m.records[at-1], nil
+	return m.Records[at-1], nil
 }
 
 // together gives the events of fn one time, as those of an atomic group have.
@@ -46,7 +47,7 @@ func (m *memory) run(t *testing.T, d *Diagnosis) {
 				req.Only = strings.Split(word, ",")
 			}
 		}
-		now := m.state.View()
+		now := m.Log.View()
 		r, err := undo.NewRevert(t.Context(), m, now, req)
 		if err != nil {
 			t.Fatalf("%s: %v", d.Revert, err)
@@ -55,7 +56,7 @@ func (m *memory) run(t *testing.T, d *Diagnosis) {
 	}
 	for _, command := range d.Relabel {
 		args := strings.Fields(command)[3:]
-		e, _ := m.state.View().Endpoint(fsm.ParseEndpointRef(args[0]))
+		e, _ := m.Log.View().Endpoint(fsm.ParseEndpointRef(args[0]))
 		labels := map[string]string{}
 		for key, value := range e.Labels {
 			if !slices.Contains(args, key+"-") {
@@ -179,21 +180,8 @@ func TestAConnectionThatNeverWorked(t *testing.T) {
 	if why := expectCauses(t, m, "stranger db-2 80", FindingNeverWorked, isolates); why.FlipEvent.Revision != created {
 		t.Errorf("the flip blames %+v, want revision %d", why.FlipEvent, created)
 	}
-	m.first = isolates
+	m.DropUpTo(isolates)
 	expectCauses(t, m, "stranger db-2 80", FindingUnknown)
-}
-
-// damaged cannot read the records up to a revision.
-type damaged struct {
-	*memory
-	until log.Revision
-}
-
-func (d damaged) Read(ctx context.Context, first, last log.Revision, fn func(log.Record) error) error {
-	if first <= d.until {
-		return log.ErrCorrupt
-	}
-	return d.memory.Read(ctx, first, last, fn)
 }
 
 func TestDamageEndsOnlyTheTrial(t *testing.T) {
@@ -203,7 +191,8 @@ func TestDamageEndsOnlyTheTrial(t *testing.T) {
 	m.must(m.namespace("other", nil))
 	m.must(m.namespace("more", nil))
 	created := m.must(m.pod("one", "default", "stranger", 9, map[string]string{"app": "stranger"}))
-	d, err := (&Auditor{Past: damaged{m, created - 3}, span: 1}).diagnose(t.Context(), dialled(t, "stranger db-2 80"), m.state.View(), nil)
+	m.Fault = memlog.Lacks(1, created-3)
+	d, err := (&Auditor{Past: m, span: 1}).diagnose(t.Context(), dialled(t, "stranger db-2 80"), m.Log.View(), nil)
 	if err != nil || d.Finding != FindingUnknown || !strings.Contains(d.Text, log.ErrCorrupt.Error()) {
 		t.Errorf("got %+v, %v", d, err)
 	}
@@ -360,7 +349,7 @@ func TestAResponseForASearchDomain(t *testing.T) {
 	m.apply(webEgress("egress: [{toFQDNs: [{matchName: a.example.com}]}, " + toDNS + "]"))
 	m.must(m.observe("default", "web", "a.example.com.", m.now+100e9, "203.0.113.1"))
 	m.must(m.forget("default", "web", "a.example.com.", "203.0.113.1"))
-	web, _ := m.state.View().Endpoint(fsm.EndpointRef{Namespace: "default", Name: "web"})
+	web, _ := m.Log.View().Endpoint(fsm.EndpointRef{Namespace: "default", Name: "web"})
 	m.must(m.fact("one", &eventpb.Event{Payload: &eventpb.Event_DnsObserved{DnsObserved: &eventpb.DnsObserved{
 		Node: "one", Ref: &eventpb.EndpointRef{Namespace: "default", Name: "web"}, Incarnation: web.Incarnation,
 		Name: "a.example.com.default.svc.cluster.local.", Chain: []string{"a.example.com."},

@@ -16,7 +16,7 @@ import (
 func TestDiffState(t *testing.T) {
 	m := incident(t)
 	var b strings.Builder
-	if err := DiffState(m.views[4], m.views[10], func(c StateChange) error {
+	if err := DiffState(m.Views[4], m.Views[10], func(c StateChange) error {
 		fmt.Fprintf(&b, "%d %s %s: %s -> %s\n", c.Revision, c.Kind, c.Name, c.Was, c.Is)
 		return nil
 	}); err != nil {
@@ -65,9 +65,9 @@ func TestDiffIsComplete(t *testing.T) {
 		return out
 	}
 	for range 60 {
-		from, to := r.IntN(len(m.views)), r.IntN(len(m.views))
-		have := rows(m.views[from])
-		if err := DiffState(m.views[from], m.views[to], func(c StateChange) error {
+		from, to := r.IntN(len(m.Views)), r.IntN(len(m.Views))
+		have := rows(m.Views[from])
+		if err := DiffState(m.Views[from], m.Views[to], func(c StateChange) error {
 			key := c.Kind + " " + c.Name
 			if have[key] != c.Was {
 				t.Errorf("%s was %q, not %q", key, have[key], c.Was)
@@ -79,7 +79,7 @@ func TestDiffIsComplete(t *testing.T) {
 		}); err != nil {
 			t.Fatal(err)
 		}
-		if diff := cmp.Diff(rows(m.views[to]), have); diff != "" {
+		if diff := cmp.Diff(rows(m.Views[to]), have); diff != "" {
 			t.Fatalf("from %d to %d (-want +got):\n%s", from, to, diff)
 		}
 		diffTables(t, m, from, to)
@@ -89,7 +89,7 @@ func TestDiffIsComplete(t *testing.T) {
 func diffTables(t *testing.T, m *memory, from, to int) {
 	t.Helper()
 	build := func(at int) *projections.Tables {
-		tables, err := projections.Build(m.views[at], "one")
+		tables, err := projections.Build(m.Views[at], "one")
 		if err != nil {
 			return &projections.Tables{}
 		}

@@ -227,7 +227,7 @@ func TestEveryKindOfEventAndDestination(t *testing.T) {
 		}
 		r := rand.New(rand.NewPCG(seed, 2))
 		whole := newWholeStates(t, h.Views)
-		a := &Auditor{Past: &memory{t: t, views: h.Views, records: h.Records}, span: 8}
+		a := &Auditor{Past: memoryOf(t, h), span: 8}
 		all := destinations(h)
 		for _, kind := range slices.Sorted(maps.Keys(all)) {
 			for _, from := range []string{pick(r, genhistory.Pods...), pick(r, genhistory.Pods[:2]...), pick(r, genhistory.Outside...), pick(r, "node:n1", "n3", genhistory.RemotePods[0], "reserved:world")} {
@@ -265,7 +265,7 @@ func TestEveryKindOfEventAndRequests(t *testing.T) {
 		if !ok {
 			continue
 		}
-		a := &Auditor{Past: &memory{t: t, views: h.Views, records: h.Records}, span: 8}
+		a := &Auditor{Past: memoryOf(t, h), span: 8}
 		for _, q.Request = range []*policy.HTTPRequest{nil, {Method: "PATCH", Path: "/other", Header: func(string) []string { return nil }}} {
 			compareWithWholeStates(t.Context(), t, fmt.Sprintf("seed %d, %+v", seed, q), a, whole, q, whole.flips(q, seen), rand.New(rand.NewPCG(seed, 2)))
 		}

@@ -19,7 +19,7 @@ import (
 // simpleOutcome answers a question at a View in the simplest way: with all tables of all nodes.
 func simpleOutcome(t *testing.T, m *memory, q Question, at log.Revision, timeNS int64) Outcome {
 	t.Helper()
-	view := m.views[at]
+	view := m.Views[at]
 	resolved, err := q.resolve(view)
 	if errors.Is(err, ErrAbsent) {
 		return Absent
@@ -57,8 +57,8 @@ func walk(t *testing.T, m *memory, q Question) (flips []Flip, seen [3]int) {
 		seen[before]++
 	}
 	for rev := log.Revision(1); rev <= m.Newest(); rev++ {
-		at := m.views[rev].TimeNS()
-		if last := m.views[rev-1].TimeNS(); rev > 1 && m.learns(q, rev-1) {
+		at := m.Views[rev].TimeNS()
+		if last := m.Views[rev-1].TimeNS(); rev > 1 && m.learns(q, rev-1) {
 			for now := last + tick; now < at; now += tick {
 				judge(Flip{Revision: rev - 1, TimeNS: now})
 			}
@@ -76,7 +76,7 @@ func equalFlips(t *testing.T, what string, m *memory, want, got []Flip) {
 		t.Fatalf("%s (-walk +search):\n%s", what, diff)
 	}
 	for _, f := range got {
-		if byRecord := m.views[f.Revision].TimeNS() == f.TimeNS; byRecord != (f.Expired == nil) {
+		if byRecord := m.Views[f.Revision].TimeNS() == f.TimeNS; byRecord != (f.Expired == nil) {
 			t.Fatalf("%s: %+v", what, f)
 		}
 		for _, x := range f.Expired {
@@ -140,13 +140,13 @@ func TestSearchEqualsWalk(t *testing.T) {
 			for _, f := range found {
 				expired += len(f.Expired)
 			}
-			m.first = log.Revision(r.IntN(100))
+			m.DropUpTo(log.Revision(r.IntN(100)))
 			for range 8 {
-				at := m.first + log.Revision(r.IntN(int(m.Newest()-m.first)+1))
+				at := m.Oldest() + log.Revision(r.IntN(int(m.Newest()-m.Oldest())+1))
 				checkNext(t, a, m, q, at, m.Newest(), walk)
 				checkLast(t, a, m, q, at, walk)
 			}
-			m.first = 0
+			m.DropUpTo(0)
 		}
 	}
 	for o, n := range kinds {
@@ -161,7 +161,7 @@ func TestSearchEqualsWalk(t *testing.T) {
 
 func checkNext(t *testing.T, a *Auditor, m *memory, q Question, after, until log.Revision, walk []Flip) {
 	t.Helper()
-	q.SinceNS = m.views[after].TimeNS() + tick
+	q.SinceNS = m.Views[after].TimeNS() + tick
 	var want []Flip
 	for _, f := range walk {
 		if f.TimeNS > q.SinceNS || f.Revision > after {
@@ -178,10 +178,10 @@ func checkNext(t *testing.T, a *Auditor, m *memory, q Question, after, until log
 
 func checkLast(t *testing.T, a *Auditor, m *memory, q Question, at log.Revision, walk []Flip) {
 	t.Helper()
-	q.TimeNS = m.views[at].TimeNS() + tick
+	q.TimeNS = m.Views[at].TimeNS() + tick
 	var want []Flip
 	for i, f := range walk {
-		if f.TimeNS <= q.TimeNS && f.TimeNS > m.views[m.first].TimeNS() {
+		if f.TimeNS <= q.TimeNS && f.TimeNS > m.Views[m.Oldest()].TimeNS() {
 			want = walk[i : i+1]
 		}
 	}

@@ -10,6 +10,8 @@ import (
 	"testing"
 
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/testkit/genhistory"
+	"github.com/varve-net/varve/internal/testkit/memlog"
 	"github.com/varve-net/varve/internal/testkit/testevent"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
@@ -19,35 +21,31 @@ import (
 
 const testCluster = "test"
 
-// memory is a simple Past that keeps every View. Tests compare answers with it. As after a
-// retention, the records up to first are removed.
+// memory is a simple Past that keeps every View. Tests compare answers with it.
 type memory struct {
-	t       testing.TB
-	state   *fsm.State
-	views   []fsm.View // by revision
-	records []log.Record
-	first   log.Revision
-	reads   int
-	now     int64
-	seq     uint64
+	*memlog.Log
+	t   testing.TB
+	now int64
+	seq uint64
 }
 
-func newMemory(t testing.TB) *memory {
-	s := fsm.New(testCluster)
-	return &memory{t: t, state: s, views: []fsm.View{s.View()}}
+func newMemory(t testing.TB) *memory { return &memory{Log: memlog.New(t, testCluster), t: t} }
+
+func memoryOf(t testing.TB, h *genhistory.History) *memory {
+	return &memory{Log: memlog.Of(t, h.Records, h.Views), t: t}
 }
 
-func (m *memory) Oldest() log.Revision { return m.first }
-func (m *memory) Newest() log.Revision { return log.Revision(len(m.records)) }
+func (m *memory) Oldest() log.Revision { return m.First() - 1 }
+func (m *memory) Newest() log.Revision { return log.Revision(len(m.Records)) }
 
 // Near returns every tenth revision.
-func (m *memory) Near(at log.Revision) log.Revision { return max(m.first, at-at%10) }
+func (m *memory) Near(at log.Revision) log.Revision { return max(m.Oldest(), at-at%10) }
 
 func (m *memory) View(_ context.Context, at log.Revision) (fsm.View, error) {
-	if at < m.first || at > m.Newest() {
+	if at < m.Oldest() || at > m.Newest() {
 		return fsm.View{}, fmt.Errorf("revision %d: %w", at, log.ErrCompacted)
 	}
-	return m.views[at], nil
+	return m.Views[at], nil
 }
 
 func (m *memory) Tables(ctx context.Context, at log.Revision, node string) (*projections.Tables, error) {
@@ -58,33 +56,12 @@ func (m *memory) Tables(ctx context.Context, at log.Revision, node string) (*pro
 	return projections.Build(v, node)
 }
 
-func (m *memory) Read(_ context.Context, first, last log.Revision, fn func(log.Record) error) error {
-	if first <= m.first {
-		return fmt.Errorf("revision %d: %w", first, log.ErrCompacted)
-	}
-	var buf []byte
-	for _, r := range m.records[first-1 : last] {
-		m.reads++
-		buf = append(buf[:0], r.Event...)
-		r.Event = buf
-		if err := fn(r); err != nil {
-			return err
-		}
-		clear(buf)
-	}
-	return nil
-}
-
 // append applies an event to the state. If the event is valid, it gets the next revision.
 func (m *memory) append(role eventpb.Role, node string, e *eventpb.Event) log.Result {
 	m.t.Helper()
 	m.now += 1e9
 	e.TimeUnixNs, e.Actor = m.now, &eventpb.Actor{Role: role, Name: "unix:uid=1000,gid=1000,pid=1"}
-	r, result := testevent.Writer{T: m.t, Cluster: testCluster, State: m.state}.Try(role, node, e)
-	if r.Revision != 0 {
-		m.records = append(m.records, r)
-		m.views = append(m.views, m.state.View())
-	}
+	_, result := m.Try(role, node, e)
 	return result
 }
 
@@ -116,7 +93,7 @@ func (m *memory) pod(node, namespace, name string, addr byte, labels map[string]
 }
 
 func (m *memory) relabel(namespace, name string, labels map[string]string) log.Result {
-	e, ok := m.state.View().Endpoint(fsm.EndpointRef{Namespace: namespace, Name: name})
+	e, ok := m.Log.View().Endpoint(fsm.EndpointRef{Namespace: namespace, Name: name})
 	if !ok {
 		return log.Result{}
 	}
@@ -126,7 +103,7 @@ func (m *memory) relabel(namespace, name string, labels map[string]string) log.R
 }
 
 func (m *memory) remove(namespace, name string) log.Result {
-	e, ok := m.state.View().Endpoint(fsm.EndpointRef{Namespace: namespace, Name: name})
+	e, ok := m.Log.View().Endpoint(fsm.EndpointRef{Namespace: namespace, Name: name})
 	if !ok {
 		return log.Result{}
 	}
@@ -137,7 +114,7 @@ func (m *memory) remove(namespace, name string) log.Result {
 
 // observe records that an endpoint learned addresses.
 func (m *memory) observe(namespace, name, asked string, expiresNS int64, addrs ...string) log.Result {
-	e, ok := m.state.View().Endpoint(fsm.EndpointRef{Namespace: namespace, Name: name})
+	e, ok := m.Log.View().Endpoint(fsm.EndpointRef{Namespace: namespace, Name: name})
 	if !ok {
 		return log.Result{}
 	}
@@ -150,7 +127,7 @@ func (m *memory) observe(namespace, name, asked string, expiresNS int64, addrs .
 
 // forget removes addresses that an endpoint has learned.
 func (m *memory) forget(namespace, name, asked string, addrs ...string) log.Result {
-	e, ok := m.state.View().Endpoint(fsm.EndpointRef{Namespace: namespace, Name: name})
+	e, ok := m.Log.View().Endpoint(fsm.EndpointRef{Namespace: namespace, Name: name})
 	if !ok {
 		return log.Result{}
 	}
@@ -161,7 +138,7 @@ func (m *memory) forget(namespace, name, asked string, addrs ...string) log.Resu
 
 // fact appends an event from a node's DNS proxy.
 func (m *memory) fact(node string, e *eventpb.Event) log.Result {
-	n, ok := m.state.View().Node(node)
+	n, ok := m.Log.View().Node(node)
 	if !ok {
 		return log.Result{}
 	}
@@ -185,7 +162,7 @@ func addressList(addrs []string) (out [][]byte) {
 // learns reports whether anyone had learned the address or the name of a question by a
 // revision. Then the outcome may change with time.
 func (m *memory) learns(q Question, at log.Revision) bool {
-	for n := range m.views[at].Names() {
+	for n := range m.Views[at].Names() {
 		if strings.TrimSuffix(n.Name, ".") == q.To {
 			return true
 		}
@@ -246,7 +223,7 @@ func (m *memory) churn(r *rand.Rand) {
 	node := func() string { return pick(r, "one", "two") }
 	switch r.IntN(15) {
 	case 14:
-		m.restore(m.views[r.IntN(len(m.views))])
+		m.restore(m.Views[r.IntN(len(m.Views))])
 	case 0:
 		m.join(node(), byte(1+r.IntN(4)))
 	case 1:

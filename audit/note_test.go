@@ -36,7 +36,7 @@ func TestWhyShowsNotesBeforeTheChange(t *testing.T) {
 	if len(w.Notes) != 1 || w.Notes[0].Revision != deployed || w.Notes[0].Text != `notes deploy/shop: "2.1"` {
 		t.Errorf("notes %+v, want that of revision %d", w.Notes, deployed)
 	}
-	all, err := (&Auditor{Past: m}).Notes(t.Context(), m.views[m.Newest()], 0)
+	all, err := (&Auditor{Past: m}).Notes(t.Context(), m.Views[m.Newest()], 0)
 	if err != nil || !slices.IsSortedFunc(all, func(a, b Event) int { return int(a.Revision) - int(b.Revision) }) || len(all) != 2 {
 		t.Errorf("at the end: %+v, %v; want the newest of both streams", all, err)
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/testkit/genhistory"
+	"github.com/varve-net/varve/internal/testkit/memlog"
 	"github.com/varve-net/varve/internal/testkit/testevent"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
@@ -84,7 +85,7 @@ func TestReplayOfEveryKindOfChange(t *testing.T) {
 			} else {
 				what.Set, kind = []*policy.Policy{p}, p.Ref.Kind
 			}
-			other, m := applied(t, h.Records[:at], what), &memory{t: t, views: h.Views[:at+1], records: h.Records[:at]}
+			other, m := applied(t, h.Records[:at], what), &memory{Log: memlog.Of(t, h.Records[:at], h.Views[:at+1]), t: t}
 			addrs := slices.Clone(genhistory.Outside)
 			for e := range view.Endpoints() {
 				addrs = append(addrs, e.IPv4.String())

@@ -78,7 +78,7 @@ func TestCachedVerdictsEqualPlainOnes(t *testing.T) {
 		m.join("one", 1)
 		for range 150 {
 			m.churnAll(r)
-			view := m.views[m.Newest()]
+			view := m.Views[m.Newest()]
 			cache.Follow(view)
 			for range 8 {
 				q := drawQuestion(t, r, view)
@@ -123,15 +123,15 @@ func TestReplayNodeEqualsAPlainReplay(t *testing.T) {
 		}
 		record, want := &recording{}, map[string]uint64{}
 		for range 12 {
-			at := log.Revision(1 + r.IntN(len(m.records)))
+			at := log.Revision(1 + r.IntN(len(m.Records)))
 			other := supposed(t, m, at, what)
 			for range 25 {
-				q := drawQuestion(t, r, m.views[at])
-				q.Request, q.TimeNS = nil, m.views[at].TimeNS()
+				q := drawQuestion(t, r, m.Views[at])
+				q.Request, q.TimeNS = nil, m.Views[at].TimeNS()
 				if q.From.Addr == q.To.Addr || q.To.Endpoint == nil && q.To.Addr.As4()[0] != 10 {
 					continue // a replay also uses DNS answers that the log got later
 				}
-				was, is := askPlainly(t, m.views[at], q), askPlainly(t, other, q)
+				was, is := askPlainly(t, m.Views[at], q), askPlainly(t, other, q)
 				for d, side := range []verdict.Side{was.Egress, was.Ingress} {
 					f := m.flow(at, q.From.Addr.String(), q.To.Addr.String(), q.Port, side.Allowed)
 					f.Direction = abi.Direction(d)

@@ -54,7 +54,7 @@ func TestReplayAndReachAgreeOnWhoDialsANode(t *testing.T) {
 func TestReplayOfAClientBehindANodesAddress(t *testing.T) {
 	t.Parallel()
 	m := tunnelled(t, true)
-	client, _ := m.state.View().Endpoint(fsm.EndpointRef{Namespace: "shop", Name: "client"})
+	client, _ := m.Log.View().Endpoint(fsm.EndpointRef{Namespace: "shop", Name: "client"})
 	peers := map[uint32]string{
 		abi.IdentityWorldIPv4: "fromEntities: [world]", abi.IdentityUnmanaged: "fromEntities: [unmanaged]",
 		abi.IdentityRemoteNode: "fromEntities: [remote-node]", client.Identity: fromClient,

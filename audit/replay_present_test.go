@@ -85,11 +85,11 @@ func TestReplayFindsWhatIsCutNow(t *testing.T) {
 			Set:    parse(t, drawPolicy(r, "default")+"\n---\n"+drawPolicy(r, "shop")),
 			Delete: []policy.Ref{{Kind: policy.KindCiliumClusterwideNetworkPolicy, Name: "c1"}},
 		}
-		head, other := m.views[m.Newest()], supposed(t, m, m.Newest(), what)
+		head, other := m.Views[m.Newest()], supposed(t, m, m.Newest(), what)
 		for range 60 {
 			at := m.Newest() - log.Revision(r.IntN(25))
-			q := drawQuestion(t, r, m.views[at])
-			if q.Request = nil; q.From.Addr == q.To.Addr || q.To.Addr.As4()[0] != 10 || !askPlainly(t, m.views[at], q).Allowed() {
+			q := drawQuestion(t, r, m.Views[at])
+			if q.Request = nil; q.From.Addr == q.To.Addr || q.To.Addr.As4()[0] != 10 || !askPlainly(t, m.Views[at], q).Allowed() {
 				continue
 			}
 			f := m.flow(at, q.From.Addr.String(), q.To.Addr.String(), q.Port, true)

@@ -58,7 +58,7 @@ func (n *busyNode) start(node, app string, port uint32) string {
 
 // send records a connection, and its request if a proxy sees that.
 func (n *busyNode) send(src, dst string, port uint16, request flows.Request) {
-	view := n.views[n.Newest()]
+	view := n.Views[n.Newest()]
 	n.verdicts.Follow(view)
 	f := n.flow(n.Newest(), src, dst, port, true)
 	q := verdict.Question{Protocol: 6, Port: port, TimeNS: n.now}
@@ -169,7 +169,7 @@ func (n *busyNode) live() {
 		}
 	}
 	for range 14 {
-		pods := slices.Collect(n.views[n.Newest()].Endpoints())
+		pods := slices.Collect(n.Views[n.Newest()].Endpoints())
 		pod := func() string { return pick(r, pods...).IPv4.String() }
 		for range 60 {
 			n.send(pod(), pod(), pick[uint16](r, 80, 8080), get(pick(r, "/a", "/b")))

@@ -19,8 +19,8 @@ import (
 func drawRecord(m *memory, r *rand.Rand) *recording {
 	record := new(recording)
 	for range 120 {
-		at := 60 + log.Revision(r.IntN(len(m.records)-60))
-		view, addrs := m.views[at], slices.Concat(genhistory.Outside, genhistory.NameAddresses)
+		at := 60 + log.Revision(r.IntN(len(m.Records)-60))
+		view, addrs := m.Views[at], slices.Concat(genhistory.Outside, genhistory.NameAddresses)
 		for e := range view.Endpoints() {
 			addrs = append(addrs, e.IPv4.String(), e.IPv4.String())
 		}
@@ -46,7 +46,7 @@ func TestReplayEqualsOneWithoutShortCuts(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		r, m := rand.New(rand.NewPCG(seed, 9)), &memory{t: t, views: h.Views, records: h.Records}
+		r, m := rand.New(rand.NewPCG(seed, 9)), memoryOf(t, h)
 		q := NodeQuestion{Record: drawRecord(m, r), ToNS: 1 << 62, Node: "n1"}
 		for range 8 {
 			q.Override = PolicyOverride{}

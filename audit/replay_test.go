@@ -45,7 +45,7 @@ func (r *recording) Read(_ context.Context, fromNS, toNS int64, flow func(*flows
 
 // flow is a flow that the datapath of node one reports at a revision.
 func (m *memory) flow(at log.Revision, src, dst string, port uint16, allowed bool) flows.Flow {
-	view := m.views[at]
+	view := m.Views[at]
 	f := flows.Flow{
 		Key: flows.Key{
 			Src: netip.MustParseAddr(src), Dst: netip.MustParseAddr(dst), Protocol: 6, Port: port, Verdict: flows.Forwarded,
@@ -93,11 +93,12 @@ func supposed(t *testing.T, m *memory, at log.Revision, what PolicyOverride) fsm
 		changed = append(changed, p.Ref)
 	}
 	other := newMemory(t)
-	for _, r := range m.records[:at] {
+	other.Views = nil
+	for _, r := range m.Records[:at] {
 		if ref, err := policy.ParseStream(string(log.PeekStream(r.Event))); err == nil && slices.Contains(changed, ref) {
 			continue
 		}
-		if _, _, err := other.state.Apply(r.Event); err != nil {
+		if _, _, err := other.Apply(r.Event); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -107,7 +108,7 @@ func supposed(t *testing.T, m *memory, at log.Revision, what PolicyOverride) fsm
 	for _, p := range what.Set {
 		other.must(other.append(eventpb.Role_ROLE_ADMIN, "one", &eventpb.Event{Payload: &eventpb.Event_PolicySet{PolicySet: p.Set}}))
 	}
-	return other.state.View()
+	return other.Log.View()
 }
 
 func parse(t *testing.T, manifest string) []*policy.Policy {
@@ -137,7 +138,7 @@ func TestReplayEqualsASimpleImplementation(t *testing.T) {
 		record := &recording{}
 		want := map[string]uint64{}
 		for range 120 {
-			at := log.Revision(1 + r.IntN(len(m.records)))
+			at := log.Revision(1 + r.IntN(len(m.Records)))
 			addr := func() string {
 				return pick(r, "10.0.0.3", "10.0.0.4", "10.0.0.5", "10.0.0.6", "10.0.0.7", "10.0.0.1", "192.0.2.9", "198.51.100.1")
 			}
@@ -146,7 +147,7 @@ func TestReplayEqualsASimpleImplementation(t *testing.T) {
 				continue
 			}
 			f := m.flow(at, src, dst, pick[uint16](r, 80, 8080), true)
-			if !onNode(t, m.views[at], &f) {
+			if !onNode(t, m.Views[at], &f) {
 				f = m.flow(at, src, dst, f.Port, false)
 			}
 			record.flows = append(record.flows, f)
@@ -192,7 +193,7 @@ func TestReplayTellsWhatItLacks(t *testing.T) {
 		gaps:  []flows.Gap{{FromNS: 1, ToNS: 2}, {FromNS: 5, ToNS: 9, Lost: 3}},
 	}
 	record.flows[1].Count = 10
-	m.first = 3
+	m.DropUpTo(3)
 	got, err := (&Auditor{Past: m}).ReplayFlows(t.Context(), record, "one", 0, 1<<62, PolicyOverride{
 		Set: parse(t, "apiVersion: cilium.io/v2\nkind: CiliumNetworkPolicy\nmetadata: {name: lockdown, namespace: shop}\nspec: {endpointSelector: {}, ingressDeny: [{fromEntities: [all]}]}"),
 	})

@@ -299,6 +299,6 @@ func TestReplayOfWhatIsNotInTheRecord(t *testing.T) {
 	m.apply(fmt.Sprintf(nodes, "all"))
 	check(recordOf(), fmt.Sprintf(nodes, "cluster"), "")
 
-	m.first = m.Newest()
+	m.DropUpTo(m.Newest())
 	check(recordOf(joined), closed, "80 ? state at that time")
 }

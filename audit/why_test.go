@@ -177,7 +177,7 @@ func TestWhyOfWhoIsGone(t *testing.T) {
 // After a retention, an answer names removed events by their revision only.
 func TestWhyAfterRetention(t *testing.T) {
 	m := incident(t)
-	m.first = 5
+	m.DropUpTo(5)
 	w, err := why(t, m, "shop/web", "shop/db", "8080", 6)
 	if err != nil {
 		t.Fatal(err)

@@ -73,7 +73,7 @@ func writeAll(t *testing.T, dir string) {
 			t.Fatal(err)
 		}
 		for i := 0; i < events; i += 10 {
-			if err := h.Append(f.records[i : i+10]); err != nil {
+			if err := h.Append(f.Records[i : i+10]); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -116,7 +116,7 @@ func writeAll(t *testing.T, dir string) {
 				t.Fatal(err)
 			}
 		}
-		for _, r := range f.records[from:to] {
+		for _, r := range f.Records[from:to] {
 			if err := e.Add(r, keep(r)); err != nil {
 				t.Fatal(err)
 			}

@@ -13,12 +13,13 @@ import (
 	"github.com/varve-net/varve/audit"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/testkit/genhistory"
+	"github.com/varve-net/varve/internal/testkit/memlog"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 )
 
-func (f *fake) past(cluster string) *Past {
-	return New(Config{Log: f, Cluster: cluster, Checkpoints: f})
+func pastOf(f *memlog.Log) *Past {
+	return New(Config{Log: notRunning{f}, Cluster: f.Cluster, Checkpoints: f})
 }
 
 // whyText returns all of an answer, or its error.
@@ -37,9 +38,9 @@ func whyText(t *testing.T, p audit.Past, at log.Revision, from, to string) strin
 }
 
 // askNarrow compares the answer of a Narrow with that of a whole Past. It reports whether a partial state has given it.
-func askNarrow(t *testing.T, f *fake, whole *Past, at log.Revision, from, to string) bool {
+func askNarrow(t *testing.T, f *memlog.Log, whole *Past, at log.Revision, from, to string) bool {
 	t.Helper()
-	n := f.past(whole.Cluster).Narrow(at, fsm.ParseEndpointRef(from), fsm.ParseEndpointRef(to))
+	n := pastOf(f).Narrow(at, fsm.ParseEndpointRef(from), fsm.ParseEndpointRef(to))
 	if got, want := whyText(t, n, at, from, to), whyText(t, whole, at, from, to); got != want {
 		t.Fatalf("%s to %s at %d:\ngot  %s\nwant %s", from, to, at, got, want)
 	}
@@ -47,15 +48,15 @@ func askNarrow(t *testing.T, f *fake, whole *Past, at log.Revision, from, to str
 	return partial
 }
 
-func everyKind(t *testing.T, seed uint64, checkpointEvery int) (*fake, []fsm.View) {
+func everyKind(t *testing.T, seed uint64, checkpointEvery int) (*memlog.Log, []fsm.View) {
 	t.Helper()
 	h, err := genhistory.EveryKind(seed, 400)
 	if err != nil {
 		t.Fatal(err)
 	}
-	f := &fake{records: h.Records, checkpoints: map[log.Revision][]byte{}}
+	f := memlog.Of(t, h.Records, h.Views)
 	for at := checkpointEvery; at < len(h.Views); at += checkpointEvery {
-		f.checkpoint(t, h.Views[at])
+		f.Checkpoint(h.Views[at])
 	}
 	return f, h.Views
 }
@@ -66,10 +67,10 @@ func TestNarrowAnswersAsTheWholeStateForEveryKindOfEvent(t *testing.T) {
 	partial := 0
 	for seed := range uint64(seeds) {
 		f, _ := everyKind(t, seed, 25)
-		r, whole := rand.New(rand.NewPCG(seed, 1)), f.past(genhistory.Cluster)
+		r, whole := rand.New(rand.NewPCG(seed, 1)), pastOf(f)
 		for range questions {
 			from, to := genhistory.Pods[r.IntN(len(genhistory.Pods))], genhistory.Pods[r.IntN(len(genhistory.Pods))]
-			if askNarrow(t, f, whole, log.Revision(1+r.IntN(len(f.records))), from, to) {
+			if askNarrow(t, f, whole, log.Revision(1+r.IntN(len(f.Records))), from, to) {
 				partial++
 			}
 		}
@@ -80,28 +81,28 @@ func TestNarrowAnswersAsTheWholeStateForEveryKindOfEvent(t *testing.T) {
 }
 
 // churning returns a history in which identities are freed, and their labels come again.
-func churning(t *testing.T, seed uint64, events, checkpointEvery int) *fake {
+func churning(t *testing.T, seed uint64, events, checkpointEvery int) *memlog.Log {
 	t.Helper()
 	m := genhistory.Mix{Seed: seed, Cluster: "bench", Events: events, Nodes: 3, Namespaces: 12, Endpoints: 120, Apps: 300, Policies: 120, Names: 20}
-	s, f := fsm.New(m.Cluster), &fake{checkpoints: map[log.Revision][]byte{}}
+	f := memlog.New(t, m.Cluster)
+	f.Views = nil
 	for e, err := range m.From(0) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		e.TimeUnixNs += int64(len(f.records)) * int64(time.Second)
-		if len(f.records)%50 != 0 { // requests are most of a checkpoint
+		e.TimeUnixNs += int64(len(f.Records)) * int64(time.Second)
+		if len(f.Records)%50 != 0 { // requests are most of a checkpoint
 			e.RequestId = ""
 		}
 		event, err := log.Marshal(e)
 		if err != nil {
 			t.Fatal(err)
 		}
-		r, _, err := s.Apply(event)
-		if err != nil {
+		if _, _, err := f.Apply(event); err != nil {
 			t.Fatal(err)
 		}
-		if f.records = append(f.records, r); len(f.records)%checkpointEvery == 0 {
-			f.checkpoint(t, s.View())
+		if len(f.Records)%checkpointEvery == 0 {
+			f.Checkpoint(f.View())
 		}
 	}
 	return f
@@ -111,7 +112,7 @@ func TestNarrowAnswersAsTheWholeStateWhileIdentitiesChange(t *testing.T) {
 	t.Parallel()
 	const questions = 8
 	f, r, partial := churning(t, 1, 24_000, 6000), rand.New(rand.NewPCG(1, 1)), 0
-	whole := f.past("bench")
+	whole := pastOf(f)
 	pod := func(i int) string { return fmt.Sprintf("team-%d/web-%d", i%12, i) }
 	for i := range questions {
 		if askNarrow(t, f, whole, log.Revision(3000*i+1+r.IntN(3000)), pod(r.IntN(120)), pod(r.IntN(120))) {
@@ -131,7 +132,7 @@ func TestNarrowAnswersAsTheWholeStateWhileIdentitiesChange(t *testing.T) {
 		}
 		return slices.Sorted(slices.Values(out))
 	}
-	n := f.past("bench").Narrow(0, ref)
+	n := pastOf(f).Narrow(0, ref)
 	for at := log.Revision(17_000); at < 18_000; at += 37 {
 		if v, err := n.partial(t.Context(), at); err != nil || !slices.Equal(lives(v), lives(whole.must(t, at))) {
 			t.Fatalf("revision %d: the identities differ, or %v", at, err)
@@ -144,7 +145,7 @@ func TestNarrowChecksTheDigestOfAllRows(t *testing.T) {
 	t.Parallel()
 	const at, from, to = 1900, "team-0/web-0", "team-0/web-12"
 	f := churning(t, 2, 2000, 1000)
-	whole := f.past("bench")
+	whole := pastOf(f)
 	whyText(t, whole, at, from, to)
 	if !askNarrow(t, f, whole, at, from, to) {
 		t.Fatal("the answer did not come from a partial state")
@@ -156,8 +157,8 @@ func TestNarrowChecksTheDigestOfAllRows(t *testing.T) {
 		"name":     func(r *eventpb.SnapshotRecord) *uint64 { return &orNew(r.GetName()).Revision },
 		"request":  func(r *eventpb.SnapshotRecord) *uint64 { return &orNew(r.GetRequest()).Revision },
 	} {
-		for checkpoint, real := range f.checkpoints {
-			f.checkpoints[checkpoint] = rewritten(t, real, nil, func(r *eventpb.SnapshotRecord) {
+		for checkpoint, real := range f.Snapshots {
+			f.Snapshots[checkpoint] = rewritten(t, real, nil, func(r *eventpb.SnapshotRecord) {
 				if revision := edit(r); *revision > 1 && !bytes.Contains([]byte(r.String()), []byte("team-0")) {
 					*revision--
 				}
@@ -165,7 +166,7 @@ func TestNarrowChecksTheDigestOfAllRows(t *testing.T) {
 			if askNarrow(t, f, whole, at, from, to) {
 				t.Errorf("checkpoint %d was used with a forged %s", checkpoint, name)
 			}
-			f.checkpoints[checkpoint] = real
+			f.Snapshots[checkpoint] = real
 		}
 	}
 }
@@ -181,14 +182,15 @@ func orNew[T any](p *T) *T {
 func TestNarrowFindsForgedRecords(t *testing.T) {
 	t.Parallel()
 	f := churning(t, 2, 2000, 1000)
-	own := 1000 + slices.IndexFunc(f.records[1000:], func(r log.Record) bool { return bytes.HasPrefix(log.PeekStream(r.Event), []byte("policy/cnp/team-0/")) })
+	own := 1000 + slices.IndexFunc(f.Records[1000:], func(r log.Record) bool { return bytes.HasPrefix(log.PeekStream(r.Event), []byte("policy/cnp/team-0/")) })
+	genuine := f.Records
 	for _, forge := range []func(r []log.Record){
 		func(r []log.Record) { r[own].Outcome = log.OutcomeRejected },
 		func(r []log.Record) { r[1899].TimeNS++ },
 	} {
-		forged := &fake{records: slices.Clone(f.records), checkpoints: f.checkpoints}
-		forge(forged.records)
-		if _, err := forged.past("bench").Narrow(1900, fsm.ParseEndpointRef("team-0/web-0")).View(t.Context(), 1900); !errors.Is(err, log.ErrCorrupt) {
+		f.Records = slices.Clone(genuine)
+		forge(f.Records)
+		if _, err := pastOf(f).Narrow(1900, fsm.ParseEndpointRef("team-0/web-0")).View(t.Context(), 1900); !errors.Is(err, log.ErrCorrupt) {
 			t.Errorf("got %v, want ErrCorrupt", err)
 		}
 	}

@@ -2,102 +2,32 @@ package past
 
 import (
 	"bytes"
-	"cmp"
-	"context"
 	"errors"
 	"fmt"
-	"io"
-	"maps"
-	"slices"
-	"sync"
 	"testing"
 	"time"
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/testkit/genhistory"
+	"github.com/varve-net/varve/internal/testkit/memlog"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/projections"
 )
 
-// fake is a log in memory with checkpoints at some revisions.
-type fake struct {
-	records     []log.Record
-	checkpoints map[log.Revision][]byte
-	mu          sync.Mutex
-	read        int // number of records read
-}
-
-func (f *fake) Head() (log.Revision, log.Hash) {
-	if len(f.records) == 0 {
-		return 0, log.Hash{}
-	}
-	r := f.records[len(f.records)-1]
-	return r.Revision, r.Chain
-}
-func (f *fake) First() log.Revision {
-	if len(f.records) == 0 {
-		return 1
-	}
-	return f.records[0].Revision
-}
-func (f *fake) Read(ctx context.Context, first, last log.Revision, fn func(log.Record) error) error {
-	if first < f.First() {
-		return log.ErrCompacted
-	}
-	start, _ := slices.BinarySearchFunc(f.records, first, func(r log.Record, at log.Revision) int { return cmp.Compare(r.Revision, at) })
-	for _, r := range f.records[start:] {
-		if r.Revision > last {
-			break
-		}
-		f.mu.Lock()
-		f.read++
-		f.mu.Unlock()
-		if err := fn(r); err != nil {
-			return err
-		}
-	}
-	return ctx.Err()
-}
-func (f *fake) Checkpoints() []log.Revision {
-	return slices.Sorted(maps.Keys(f.checkpoints))
-}
-func (f *fake) OpenCheckpoint(at log.Revision) (io.ReadCloser, error) {
-	return io.NopCloser(bytes.NewReader(f.checkpoints[at])), nil
-}
+// notRunning hides the View of a log, from which a Past would conclude that an agent runs.
+type notRunning struct{ Log }
 
 // small makes a history and keeps the View of every revision.
-func small(t testing.TB, events int) (*fake, []fsm.View) {
+func small(t testing.TB, events int) (*memlog.Log, []fsm.View) {
 	t.Helper()
 	return drawn(t, genhistory.Mix{Seed: 7, Cluster: "bench", Events: events, Nodes: 3, Namespaces: 4, Endpoints: 60, Apps: 5, Policies: 20})
 }
 
 // drawn makes a history in memory from a mix of events, and keeps every View.
-func drawn(t testing.TB, m genhistory.Mix) (*fake, []fsm.View) {
+func drawn(t testing.TB, m genhistory.Mix) (*memlog.Log, []fsm.View) {
 	t.Helper()
-	s := fsm.New(m.Cluster)
-	f := &fake{checkpoints: map[log.Revision][]byte{}}
-	views := []fsm.View{s.View()}
-	for event, err := range m.All() {
-		if err != nil {
-			t.Fatal(err)
-		}
-		r, _, err := s.Apply(event)
-		if err != nil {
-			t.Fatal(err)
-		}
-		f.records = append(f.records, r)
-		views = append(views, s.View())
-	}
-	return f, views
-}
-
-func (f *fake) checkpoint(t testing.TB, v fsm.View) {
-	t.Helper()
-	var b bytes.Buffer
-	if err := v.WriteSnapshot(&b); err != nil {
-		t.Fatal(err)
-	}
-	f.checkpoints[v.Revision()] = b.Bytes()
+	f := memlog.New(t, m.Cluster).Fill(m.All())
+	return f, f.Views
 }
 
 func same(t *testing.T, p *Past, at log.Revision, want fsm.View) {
@@ -116,11 +46,11 @@ func same(t *testing.T, p *Past, at log.Revision, want fsm.View) {
 func TestView(t *testing.T) {
 	f, views := small(t, 1200)
 	for _, checkpoints := range [][]int{nil, {1}, {0, 400, 401, 1000, 1200}} {
-		f.checkpoints = map[log.Revision][]byte{}
+		f.Snapshots = map[log.Revision][]byte{}
 		for _, at := range checkpoints {
-			f.checkpoint(t, views[at])
+			f.Checkpoint(views[at])
 		}
-		p := New(Config{Log: f, Cluster: "bench", Checkpoints: f})
+		p := pastOf(f)
 		for i := range 150 {
 			at := (i*i*7919 + i*31) % len(views)
 			same(t, p, log.Revision(at), views[at])
@@ -129,7 +59,7 @@ func TestView(t *testing.T) {
 			same(t, p, log.Revision(at), views[at])
 		}
 	}
-	if _, err := New(Config{Log: f, Cluster: "bench"}).View(t.Context(), 1201); !errors.Is(err, ErrFuture) {
+	if _, err := New(Config{Log: notRunning{f}, Cluster: "bench"}).View(t.Context(), 1201); !errors.Is(err, ErrFuture) {
 		t.Errorf("after the head: %v", err)
 	}
 }
@@ -138,13 +68,13 @@ func TestView(t *testing.T) {
 // or later.
 func TestNeighboursAreNear(t *testing.T) {
 	f, views := small(t, 3000)
-	p := New(Config{Log: f, Cluster: "bench"})
+	p := New(Config{Log: notRunning{f}, Cluster: "bench"})
 	same(t, p, 2000, views[2000])
 	for _, at := range []int{2001, 1999, 1990, 2100} {
-		f.read = 0
+		f.RecordsRead.Store(0)
 		same(t, p, log.Revision(at), views[at])
-		if f.read > 150 {
-			t.Errorf("revision %d: %d records were read", at, f.read)
+		if f.RecordsRead.Load() > 150 {
+			t.Errorf("revision %d: %d records were read", at, f.RecordsRead.Load())
 		}
 	}
 }
@@ -154,21 +84,21 @@ func TestNeighboursAreNear(t *testing.T) {
 func TestNeighboursBeyondACheckpointAreNear(t *testing.T) {
 	f, views := small(t, 3000)
 	for _, at := range []int{1000, 2000} {
-		f.checkpoint(t, views[at])
+		f.Checkpoint(views[at])
 	}
-	p := New(Config{Log: f, Cluster: "bench", Checkpoints: f})
+	p := pastOf(f)
 	same(t, p, 2100, views[2100])
-	f.read = 0
+	f.RecordsRead.Store(0)
 	for _, at := range []int{2099, 1999, 1950, 1700} {
 		same(t, p, log.Revision(at), views[at])
 	}
-	if f.read > 1000 {
-		t.Errorf("%d records were read", f.read)
+	if f.RecordsRead.Load() > 1000 {
+		t.Errorf("%d records were read", f.RecordsRead.Load())
 	}
-	f.read = 0
-	same(t, New(Config{Log: f, Cluster: "bench", Checkpoints: f}), 2000, views[2000])
-	if f.read > 1 {
-		t.Errorf("%d records were read for the state of a checkpoint", f.read)
+	f.RecordsRead.Store(0)
+	same(t, pastOf(f), 2000, views[2000])
+	if f.RecordsRead.Load() > 1 {
+		t.Errorf("%d records were read for the state of a checkpoint", f.RecordsRead.Load())
 	}
 }
 
@@ -176,28 +106,20 @@ func TestNeighboursBeyondACheckpointAreNear(t *testing.T) {
 // answer is still right.
 func TestBadCheckpoints(t *testing.T) {
 	f, views := small(t, 600)
-	f.checkpoint(t, views[300])
-	good := f.checkpoints[300]
+	f.Checkpoint(views[300])
+	good := f.Snapshots[300]
 	other := genhistory.Mix{Seed: 8, Cluster: "bench", Events: 300, Nodes: 3, Namespaces: 4, Endpoints: 60, Apps: 5, Policies: 20}
-	s := fsm.New("bench")
-	for event := range other.All() {
-		if _, _, err := s.Apply(event); err != nil {
-			t.Fatal(err)
-		}
-	}
-	var foreign bytes.Buffer
-	if err := s.View().WriteSnapshot(&foreign); err != nil {
-		t.Fatal(err)
-	}
+	foreign, otherViews := drawn(t, other)
+	foreign.Checkpoint(otherViews[300])
 	flipped := bytes.Clone(good)
 	flipped[len(flipped)/2] ^= 4
-	for name, bad := range map[string][]byte{"flipped": flipped, "cut": good[:len(good)-9], "foreign": foreign.Bytes(), "empty": {}} {
+	for name, bad := range map[string][]byte{"flipped": flipped, "cut": good[:len(good)-9], "foreign": foreign.Snapshots[300], "empty": {}} {
 		t.Run(name, func(t *testing.T) {
-			f.checkpoints = map[log.Revision][]byte{300: bad}
-			f.checkpoint(t, views[100])
-			same(t, New(Config{Log: f, Cluster: "bench", Checkpoints: f}), 450, views[450])
-			f.checkpoints[400] = good
-			same(t, New(Config{Log: f, Cluster: "bench", Checkpoints: f}), 450, views[450])
+			f.Snapshots = map[log.Revision][]byte{300: bad}
+			f.Checkpoint(views[100])
+			same(t, pastOf(f), 450, views[450])
+			f.Snapshots[400] = good
+			same(t, pastOf(f), 450, views[450])
 		})
 	}
 }
@@ -206,12 +128,12 @@ func TestBadCheckpoints(t *testing.T) {
 // ones are refused.
 func TestCompacted(t *testing.T) {
 	f, views := small(t, 600)
-	f.records = f.records[300:]
-	p := New(Config{Log: f, Cluster: "bench", Checkpoints: f})
+	f.DropUpTo(300)
+	p := pastOf(f)
 	if _, err := p.View(t.Context(), 400); !errors.Is(err, log.ErrCompacted) {
 		t.Errorf("without a checkpoint: %v", err)
 	}
-	f.checkpoint(t, views[300])
+	f.Checkpoint(views[300])
 	same(t, p, 300, views[300])
 	same(t, p, 400, views[400])
 	if _, err := p.View(t.Context(), 299); !errors.Is(err, log.ErrCompacted) {
@@ -229,10 +151,10 @@ func TestCompacted(t *testing.T) {
 // changed since the one before.
 func TestGoingOn(t *testing.T) {
 	f, views := small(t, 3000)
-	f.checkpoint(t, views[1500])
-	p := New(Config{Log: f, Cluster: "bench", Checkpoints: f})
+	f.Checkpoint(views[1500])
+	p := pastOf(f)
 	last := p.must(t, 1000)
-	f.read = 0
+	f.RecordsRead.Store(0)
 	for _, at := range []log.Revision{1001, 1040, 2000, 3000} {
 		same(t, p, at, views[at])
 		v := p.must(t, at)
@@ -241,8 +163,8 @@ func TestGoingOn(t *testing.T) {
 		}
 		last = v
 	}
-	if f.read != 2000 {
-		t.Errorf("%d records were read, want 2000", f.read)
+	if f.RecordsRead.Load() != 2000 {
+		t.Errorf("%d records were read, want 2000", f.RecordsRead.Load())
 	}
 }
 
@@ -257,9 +179,9 @@ func (p *Past) must(t *testing.T, at log.Revision) fsm.View {
 
 func TestDamagedRecord(t *testing.T) {
 	f, views := small(t, 600)
-	f.checkpoint(t, views[300])
-	f.records[200].Chain[3] ^= 1
-	p := New(Config{Log: f, Cluster: "bench", Checkpoints: f})
+	f.Checkpoint(views[300])
+	f.Records[200].Chain[3] ^= 1
+	p := pastOf(f)
 	same(t, p, 450, views[450])
 	same(t, p, 200, views[200])
 	var corrupt *log.CorruptError
@@ -267,14 +189,14 @@ func TestDamagedRecord(t *testing.T) {
 		t.Errorf("over the damaged record: %v", err)
 	}
 	// From the known state, the replay would be as short, but it meets the damage.
-	p = New(Config{Log: f, Cluster: "bench", Checkpoints: f})
+	p = pastOf(f)
 	same(t, p, 200, views[200])
 	same(t, p, 310, views[310])
 }
 
 func TestTables(t *testing.T) {
 	f, views := small(t, 900)
-	p := New(Config{Log: f, Cluster: "bench"})
+	p := New(Config{Log: notRunning{f}, Cluster: "bench"})
 	for i := range 60 {
 		at := log.Revision(100 + (i*i*331)%800)
 		node := genhistory.Node(i % 3)
@@ -298,7 +220,7 @@ func TestTables(t *testing.T) {
 func TestResolve(t *testing.T) {
 	f, views := small(t, 300)
 	now := time.Unix(0, views[300].TimeNS()).Add(time.Hour)
-	p := New(Config{Log: f, Cluster: "bench", Now: func() time.Time { return now }})
+	p := New(Config{Log: notRunning{f}, Cluster: "bench", Now: func() time.Time { return now }})
 	utc := func(ns int64) string { return time.Unix(0, ns).UTC().Format(time.RFC3339Nano) }
 	for text, want := range map[string]log.Revision{
 		"0": 0, "17": 17, "300": 300, "now": 300, " 17 ": 17,
@@ -334,10 +256,10 @@ func TestResolve(t *testing.T) {
 // Retention deletes the records after a state that an earlier question has left in memory.
 func TestStatesInMemoryOutliveTheirRecords(t *testing.T) {
 	f, views := small(t, 100)
-	p := New(Config{Log: f, Cluster: views[1].Cluster(), Checkpoints: f})
+	p := pastOf(f)
 	same(t, p, 10, views[10])
-	f.checkpoint(t, views[50])
-	f.records = f.records[50:]
+	f.Checkpoint(views[50])
+	f.DropUpTo(50)
 	same(t, p, 60, views[60])
 	same(t, p, 50, views[50])
 }

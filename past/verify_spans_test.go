@@ -10,7 +10,6 @@ import (
 	"testing"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/testkit/genhistory"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 )
@@ -63,10 +62,10 @@ func onCores(fn func(cores int)) {
 func TestVerifyGivesOneResultOnAnyNumberOfCores(t *testing.T) {
 	f, views := everyKind(t, 1, 50)
 	last := views[len(views)-1]
-	want := Verified{First: 1, Last: last.Revision(), Chain: last.Chain(), Digest: last.Digest(), Checkpoints: len(f.checkpoints)}
+	want := Verified{First: 1, Last: last.Revision(), Chain: last.Chain(), Digest: last.Digest(), Checkpoints: len(f.Snapshots)}
 	verify := func(cores int) {
-		p := f.past(genhistory.Cluster)
-		if n := len(p.stretches(0, want.Last)); n < min(cores, len(f.checkpoints)) {
+		p := pastOf(f)
+		if n := len(p.stretches(0, want.Last)); n < min(cores, len(f.Snapshots)) {
 			t.Errorf("%d cores have %d stretches", cores, n)
 		}
 		if got, err := p.Verify(t.Context(), storedWith{}, want.Last); got != want || err != nil {
@@ -80,8 +79,8 @@ func TestVerifyGivesOneResultOnAnyNumberOfCores(t *testing.T) {
 	onCores(verify)
 
 	reworded := 0
-	for at, real := range f.checkpoints { // as if another version had written them
-		f.checkpoints[at] = rewritten(t, real, nil, func(r *eventpb.SnapshotRecord) {
+	for at, real := range f.Snapshots { // as if another version had written them
+		f.Snapshots[at] = rewritten(t, real, nil, func(r *eventpb.SnapshotRecord) {
 			if r.GetRequest().GetReason() != "" {
 				r.GetRequest().Reason, reworded = "other words", reworded+1
 			}
@@ -97,12 +96,12 @@ func TestVerifyFindsTheFirstForgedCheckpointThatIsConsistent(t *testing.T) {
 	const events, every = 400, 100
 	f, other := churning(t, 1, 300+events, every), churning(t, 2, 300+events, every)
 	for at := log.Revision(300 + events); at > 300; at -= every { // the later ones stay forged, and agree with each other
-		f.checkpoints[at] = rewritten(t, other.checkpoints[at], func(h *eventpb.SnapshotHeader) { h.Chain = f.records[at-1].Chain[:] }, nil)
-		if _, err := fsm.ReadSnapshot(bytes.NewReader(f.checkpoints[at])); err != nil {
+		f.Snapshots[at] = rewritten(t, other.Snapshots[at], func(h *eventpb.SnapshotHeader) { h.Chain = f.Records[at-1].Chain[:] }, nil)
+		if _, err := fsm.ReadSnapshot(bytes.NewReader(f.Snapshots[at])); err != nil {
 			t.Fatal(err)
 		}
 		onCores(func(cores int) {
-			got, err := f.past("bench").Verify(t.Context(), storedWith{}, 300+events)
+			got, err := pastOf(f).Verify(t.Context(), storedWith{}, 300+events)
 			if bad, ok := errors.AsType[*log.CorruptError](err); !ok || bad.Revision != at || got.Checkpoints != int(at/every)-1 {
 				t.Errorf("%d cores, checkpoint %d: got %+v, %v", cores, at, got, err)
 			}

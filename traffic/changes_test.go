@@ -2,35 +2,15 @@ package traffic
 
 import (
 	"bytes"
-	"context"
 	"math/rand/v2"
 	"slices"
 	"testing"
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/testkit/genhistory"
+	"github.com/varve-net/varve/internal/testkit/memlog"
 	"github.com/varve-net/varve/log"
 )
-
-// keptRecords is a log that has the revisions from first to head.
-type keptRecords struct {
-	all         []log.Record
-	first, head log.Revision
-}
-
-func (k *keptRecords) First() log.Revision { return k.first }
-
-func (k *keptRecords) Read(_ context.Context, first, last log.Revision, fn func(log.Record) error) error {
-	if first < k.first {
-		return log.ErrCompacted
-	}
-	for r := first; r <= min(last, k.head); r++ {
-		if err := fn(k.all[r-1]); err != nil {
-			return err
-		}
-	}
-	return nil
-}
 
 // The log grows and loses its oldest records, and a range may reach beyond both of its ends.
 func TestChangesFindsEveryAppliedEvent(t *testing.T) {
@@ -38,14 +18,15 @@ func TestChangesFindsEveryAppliedEvent(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	l := &keptRecords{all: h.Records, first: 1}
+	l := memlog.New(t, genhistory.Cluster)
 	changes, random := &Changes{Log: l}, rand.New(rand.NewPCG(1, 1))
-	for l.head = 1; int(l.head) <= len(h.Records); l.head++ {
-		l.first = max(1, l.head/40*20)
-		first := log.Revision(random.IntN(int(l.head) + 10))
-		last := first + log.Revision(random.IntN(int(l.head)+10))
+	for head := 1; head <= len(h.Records); head++ {
+		l.Records = h.Records[:head]
+		l.DropUpTo(log.Revision(max(1, head/40*20) - 1))
+		first := log.Revision(random.IntN(head + 10))
+		last := first + log.Revision(random.IntN(head+10))
 		var all, policies, got []log.Revision
-		for _, r := range h.Records[l.first-1 : l.head] {
+		for _, r := range l.Records[l.First()-1:] {
 			if r.Outcome != log.OutcomeApplied || r.Revision < first || r.Revision > last {
 				continue
 			}

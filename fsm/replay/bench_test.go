@@ -7,29 +7,16 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/testkit/genhistory"
 )
 
 // BenchmarkReplay replays 100,000 typical events from memory.
 func BenchmarkReplay(b *testing.B) {
 	const events = 100_000
-	m := genhistory.Standard(events)
-	s := fsm.New(m.Cluster)
-	var all kept
-	for event, err := range m.All() {
-		if err != nil {
-			b.Fatal(err)
-		}
-		r, _, err := s.Apply(event)
-		if err != nil {
-			b.Fatal(err)
-		}
-		all = append(all, r)
-	}
+	all := records(b, events)
 	b.ReportAllocs()
 	before := cpu(b)
 	for b.Loop() {
-		if err := Run(b.Context(), all, events, fsm.New(m.Cluster)); err != nil {
+		if err := Run(b.Context(), all, events, fsm.New(all.Cluster)); err != nil {
 			b.Fatal(err)
 		}
 	}

@@ -7,13 +7,14 @@ import (
 	"io"
 	"log/slog"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/hashicorp/raft"
 
-	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/testkit/memlog"
 	"github.com/varve-net/varve/internal/testkit/testwait"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/history"
@@ -21,49 +22,33 @@ import (
 
 // peer is a voter that has the records of a puppet.
 type peer struct {
-	Source
-	leader  *puppet
+	noState
+	*memlog.Log
 	lacks   [2]log.Revision // from and to
 	deleted log.Revision    // its retention has deleted the records up to here
 	down    atomic.Bool
 }
 
 func (p *peer) Oldest(context.Context) (io.ReadCloser, error) {
-	return written(p.leader.state(uint64(p.deleted) + 1)), nil
+	return written(p.Views[p.deleted]), nil
 }
 
-func (p *peer) Read(_ context.Context, first, last log.Revision, fn func(log.Record) error) error {
-	for _, r := range p.leader.records()[first-1 : last] {
-		switch {
-		case p.down.Load():
+// copyFrom gives the peer the records of all entries, and returns it.
+func (p *peer) copyFrom(leader *puppet) *peer {
+	p.Log = memlog.New(leader.t, testCluster).Fill(func(yield func([]byte, error) bool) {
+		for _, e := range leader.log[1:] {
+			events, _, err := log.DecodeBatch(e.Data)
+			yield(events[0], err)
+		}
+	})
+	p.DropUpTo(p.deleted)
+	p.Fault = func(at log.Revision) error {
+		if p.down.Load() {
 			return errNobody
-		case r.Revision <= p.deleted:
-			return log.ErrCompacted
-		case r.Revision >= p.lacks[0] && r.Revision <= p.lacks[1]:
-			return &log.CorruptError{Revision: r.Revision, What: "the peer lacks it too"}
 		}
-		if err := fn(r); err != nil {
-			return err
-		}
+		return memlog.Lacks(p.lacks[0], p.lacks[1])(at)
 	}
-	return nil
-}
-
-// records returns the records of all entries.
-func (p *puppet) records() (all []log.Record) {
-	s := fsm.New(testCluster)
-	for _, e := range p.log[1:] {
-		events, _, err := log.DecodeBatch(e.Data)
-		if err != nil {
-			panic(err)
-		}
-		r, _, err := s.Apply(events[0])
-		if err != nil {
-			panic(err)
-		}
-		all = append(all, r)
-	}
-	return all
+	return p
 }
 
 // errorCounter counts the messages of the level Error.
@@ -105,7 +90,7 @@ func (p *puppet) restartWith(peers ...*peer) {
 	closeLog(p.t, p.to.log)
 	var sources []Source
 	for _, s := range peers {
-		s.leader, sources = p, append(sources, s)
+		sources = append(sources, s.copyFrom(p))
 	}
 	if len(sources) > 0 {
 		p.to.config.Sources = slices.Values(sources)
@@ -180,7 +165,7 @@ func TestAVoterFillsTheGapOfASnapshot(t *testing.T) {
 func TestAGapWaitsForTheListOfVoters(t *testing.T) {
 	t.Parallel()
 	p, errs := voterWith(t, 10)
-	source := &peer{leader: p}
+	source := new(peer).copyFrom(p)
 	var known atomic.Bool
 	closeLog(t, p.to.log)
 	p.to.config.Sources = func(yield func(Source) bool) { _ = known.Load() && yield(source) }
@@ -264,7 +249,8 @@ func TestALeaderThatSendsASnapshotLogsNoError(t *testing.T) {
 	l := newLogger(errs.logger())
 	l.Error("failed to get log", "index", 7, "error", raft.ErrLogNotFound)
 	l.Error("failed to get log", "index", 7, "error", io.ErrUnexpectedEOF)
-	if errs.Load() != 1 {
-		t.Errorf("%d errors, want only the second", errs.Load())
+	last, _ := errs.last.Load().(string)
+	if errs.Load() != 1 || !strings.Contains(last, io.ErrUnexpectedEOF.Error()) {
+		t.Errorf("%d errors, want only the second; the last: %s", errs.Load(), last)
 	}
 }

@@ -56,16 +56,19 @@ func (d direct) Follow(ctx context.Context, fn func([]log.Record) error) error {
 }
 
 // nobody is the Source of a worker that reaches no voter.
-type nobody struct{}
+type nobody struct{ noState }
+
+// noState has the methods of a Source that give no records.
+type noState struct{}
 
 var errNobody = errors.New("no voter can be reached")
 
-func (nobody) Snapshot(context.Context) (io.ReadCloser, error) { return nil, errNobody }
-func (nobody) Oldest(context.Context) (io.ReadCloser, error)   { return nil, errNobody }
+func (noState) Snapshot(context.Context) (io.ReadCloser, error) { return nil, errNobody }
+func (noState) Oldest(context.Context) (io.ReadCloser, error)   { return nil, errNobody }
 func (nobody) Read(context.Context, log.Revision, log.Revision, func(log.Record) error) error {
 	return errNobody
 }
-func (nobody) Follow(ctx context.Context, _ func([]log.Record) error) error {
+func (noState) Follow(ctx context.Context, _ func([]log.Record) error) error {
 	<-ctx.Done()
 	return ctx.Err()
 }

@@ -18,6 +18,7 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/testkit/genhistory"
+	"github.com/varve-net/varve/internal/testkit/memlog"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/history"
 	"github.com/varve-net/varve/past"
@@ -46,23 +47,11 @@ func newBench(t *testing.T) *bench {
 	b := &bench{dir: t.TempDir()}
 	b.open(t)
 	m := genhistory.Mix{Seed: 5, Cluster: "bench", Events: events, Nodes: 3, Namespaces: 4, Endpoints: 60, Apps: 5, Policies: 20}
-	s := fsm.New(m.Cluster)
-	b.views = []fsm.View{s.View()}
-	var batch []log.Record
-	for event, err := range m.All() {
-		if err != nil {
+	l := memlog.New(t, m.Cluster).Fill(m.All())
+	b.views = l.Views
+	for batch := range slices.Chunk(l.Records, 20) {
+		if err := b.h.Append(batch); err != nil {
 			t.Fatal(err)
-		}
-		r, _, err := s.Apply(event)
-		if err != nil {
-			t.Fatal(err)
-		}
-		b.views = append(b.views, s.View())
-		if batch = append(batch, r); len(batch) == 20 {
-			if err := b.h.Append(batch); err != nil {
-				t.Fatal(err)
-			}
-			batch = nil
 		}
 	}
 	return b

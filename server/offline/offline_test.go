@@ -17,7 +17,7 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/testkit/genhistory"
-	"github.com/varve-net/varve/log"
+	"github.com/varve-net/varve/internal/testkit/memlog"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/log/history"
 	"github.com/varve-net/varve/server/offline"
@@ -35,28 +35,17 @@ func directory(t *testing.T) (string, []fsm.View) {
 		t.Fatal(err)
 	}
 	m := genhistory.Mix{Seed: 3, Cluster: "bench", Events: events, Nodes: 3, Namespaces: 4, Endpoints: 60, Apps: 5, Policies: 20}
-	s := fsm.New(m.Cluster)
-	views := []fsm.View{s.View()}
-	for event, err := range m.All() {
-		if err != nil {
-			t.Fatal(err)
-		}
-		r, _, err := s.Apply(event)
-		if err == nil {
-			err = h.Append([]log.Record{r})
-		}
-		if err != nil {
-			t.Fatal(err)
-		}
-		views = append(views, s.View())
+	l := memlog.New(t, m.Cluster).Fill(m.All())
+	if err := h.Append(l.Records); err != nil {
+		t.Fatal(err)
 	}
-	if err := h.WriteCheckpoint(500, views[500].WriteSnapshot); err != nil {
+	if err := h.WriteCheckpoint(500, l.Views[500].WriteSnapshot); err != nil {
 		t.Fatal(err)
 	}
 	if err := h.Close(); err != nil {
 		t.Fatal(err)
 	}
-	return dir, views
+	return dir, l.Views
 }
 
 func serve(t *testing.T, path string) *api.Client {

@@ -177,7 +177,7 @@ func TestRetentionOvertakesTheFeed(t *testing.T) {
 	n.catchesUp()
 	n.stop()
 
-	l.dropBefore(11) // no record is left, and nothing is lost
+	l.DropUpTo(10) // no record is left, and nothing is lost
 	n = start(t, l, url, true)
 	n.catchesUp()
 	n.stop()
@@ -188,7 +188,7 @@ func TestRetentionOvertakesTheFeed(t *testing.T) {
 	n.stop()
 
 	l.add(15)
-	l.dropBefore(21)
+	l.DropUpTo(20)
 	var fetched atomic.Bool
 	n = start(t, l, url, true, func(c *Config) { c.Fetching = func() bool { return !fetched.Load() } })
 	n.says(true, "still fetching")

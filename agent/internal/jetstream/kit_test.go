@@ -23,9 +23,8 @@ import (
 	js "github.com/nats-io/nats.go/jetstream"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/pbjson"
-	"github.com/varve-net/varve/internal/testkit/testevent"
+	"github.com/varve-net/varve/internal/testkit/memlog"
 	"github.com/varve-net/varve/internal/testkit/testleak"
 	"github.com/varve-net/varve/internal/testkit/testwait"
 	"github.com/varve-net/varve/log"
@@ -42,35 +41,16 @@ func must(t testing.TB, err error) {
 	}
 }
 
-// memoryLog is a log in memory, with the real state.
-type memoryLog struct {
-	t       *testing.T
-	cluster string
-
-	mu      sync.Mutex
-	state   *fsm.State
-	records []log.Record
-	first   log.Revision
-	changed chan struct{}
-}
+// memoryLog is a log of notes.
+type memoryLog struct{ *memlog.Log }
 
 func newLog(t *testing.T, cluster string, notes int) *memoryLog {
-	l := &memoryLog{t: t, cluster: cluster, state: fsm.New(cluster), first: 1, changed: make(chan struct{})}
+	l := &memoryLog{memlog.New(t, cluster)}
 	l.add(notes)
 	return l
 }
 
-func (l *memoryLog) append(e *eventpb.Event) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	r, result := testevent.Writer{T: l.t, Cluster: l.cluster, State: l.state}.Try(eventpb.Role_ROLE_ADMIN, "n1", e)
-	if result.Outcome != log.OutcomeApplied {
-		l.t.Fatal(result.Reason)
-	}
-	l.records = append(l.records, r)
-	close(l.changed)
-	l.changed = make(chan struct{})
-}
+func (l *memoryLog) append(e *eventpb.Event) { l.Must(eventpb.Role_ROLE_ADMIN, "n1", e) }
 
 func note(json string) *eventpb.Event {
 	return &eventpb.Event{TimeUnixNs: time.Now().UnixNano(), Payload: &eventpb.Event_Note{Note: &eventpb.Note{Stream: "test", Json: json}}}
@@ -85,65 +65,18 @@ func (l *memoryLog) add(n int) {
 	}
 }
 
-// copyTo returns a log with the records up to a revision.
-func (l *memoryLog) copyTo(revision log.Revision) *memoryLog {
-	c := newLog(l.t, l.cluster, 0)
-	for _, r := range l.records[:revision] {
-		again, _, err := c.state.Apply(r.Event)
-		must(l.t, err)
-		c.records = append(c.records, again)
-	}
-	return c
-}
-
 // restore returns the log of a backup of a revision, in a new epoch.
 func (l *memoryLog) restore(revision log.Revision, epoch uint64) *memoryLog {
-	c := l.copyTo(revision)
+	c := &memoryLog{l.UpTo(revision)}
 	c.append(&eventpb.Event{TimeUnixNs: time.Now().UnixNano(), Payload: &eventpb.Event_ClusterRecovered{
 		ClusterRecovered: &eventpb.ClusterRecovered{Epoch: epoch, Node: "n1", Revision: uint64(revision)},
 	}})
 	return c
 }
 
-func (l *memoryLog) dropBefore(first log.Revision)  { l.mu.Lock(); defer l.mu.Unlock(); l.first = first }
-func (l *memoryLog) First() log.Revision            { l.mu.Lock(); defer l.mu.Unlock(); return l.first }
-func (l *memoryLog) View() fsm.View                 { l.mu.Lock(); defer l.mu.Unlock(); return l.state.View() }
-func (l *memoryLog) Changed() <-chan struct{}       { l.mu.Lock(); defer l.mu.Unlock(); return l.changed }
-func (l *memoryLog) Head() (log.Revision, log.Hash) { v := l.View(); return v.Revision(), v.Chain() }
-
-func (l *memoryLog) Wait(ctx context.Context, revision log.Revision) error {
-	for changed := l.Changed(); l.View().Revision() < revision; changed = l.Changed() {
-		select {
-		case <-changed:
-		case <-ctx.Done():
-			return ctx.Err()
-		}
-	}
-	return nil
-}
-
-func (l *memoryLog) Read(_ context.Context, first, last log.Revision, fn func(log.Record) error) error {
-	l.mu.Lock()
-	records, kept := l.records, l.first
-	l.mu.Unlock()
-	if first < kept {
-		return log.ErrCompacted
-	}
-	for _, r := range records[first-1 : last] {
-		if err := fn(r); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-func (l *memoryLog) ReadRecent(ctx context.Context, first, last log.Revision, fn func(log.Record) error) error {
-	return l.Read(ctx, first, last, fn)
-}
-
 // lines returns what [broker.read] must show for the revisions from first to last.
 func (l *memoryLog) lines(epoch uint64, first, last log.Revision) (lines []string) {
-	for _, r := range l.records[first-1 : last] {
+	for _, r := range l.Records[first-1 : last] {
 		lines = append(lines, fmt.Sprintf("%s %d %d %s", log.PeekKind(r.Event), epoch, r.Revision, r.Chain))
 	}
 	return lines
@@ -163,7 +96,7 @@ func start(t *testing.T, l *memoryLog, urls string, leads bool, changes ...func(
 	n := &node{t: t}
 	n.leads.Store(leads)
 	c := Config{
-		URLs: urls, Cluster: l.cluster, Node: "n1", File: filepath.Join(t.TempDir(), "position"), Log: l, Past: past.New(past.Config{Log: l}),
+		URLs: urls, Cluster: l.Cluster, Node: "n1", File: filepath.Join(t.TempDir(), "position"), Log: l, Past: past.New(past.Config{Log: l}),
 		Leads: n.leads.Load, Fetching: func() bool { return false }, Interval: 200 * time.Millisecond, Logger: slog.New(slog.DiscardHandler),
 	}
 	for _, change := range changes {

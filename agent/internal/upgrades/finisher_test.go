@@ -11,23 +11,20 @@ import (
 	"github.com/varve-net/varve/agent/internal/self"
 	"github.com/varve-net/varve/cluster"
 	"github.com/varve-net/varve/cluster/member"
-	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/testkit/memlog"
 	"github.com/varve-net/varve/internal/testkit/testevent"
 	"github.com/varve-net/varve/internal/view/upgrade"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
+	"github.com/varve-net/varve/past"
 )
 
 const day = 24 * time.Hour
 
 // voter is a log in memory with a calendar, and its Finisher.
 type voter struct {
-	log.Appender
+	*memlog.Log
 	t        *testing.T
-	state    *fsm.State
-	views    []fsm.View   // by revision
-	records  []log.Record // by revision
-	oldest   log.Revision
 	today    int64 // days since 1970
 	follows  bool  // it is not the leader
 	dir      string
@@ -39,8 +36,7 @@ type voter struct {
 // newVoter returns a cluster whose nodes n1 and n2 have had v1 since day 1. Its Finisher is of v2.
 func newVoter(t *testing.T) *voter {
 	t.Helper()
-	v := &voter{t: t, state: fsm.New("c"), dir: t.TempDir(), records: make([]log.Record, 1)}
-	v.views = append(v.views, v.state.View())
+	v := &voter{Log: memlog.New(t, "c"), t: t, dir: t.TempDir()}
 	v.join(1, "n1", "v1")
 	v.join(1, "n2", "v1")
 	v.restart()
@@ -50,7 +46,7 @@ func newVoter(t *testing.T) *voter {
 func (v *voter) restart() {
 	v.finisher = &Finisher{
 		Author:     self.Author{Identity: cluster.Identity{Cluster: "c", Node: "n1"}, Log: v},
-		History:    v,
+		History:    past.New(past.Config{Log: v.Log, Cluster: "c", Checkpoints: v.Log}),
 		StateDir:   v.dir,
 		Version:    "v2",
 		Nodes:      v.nodes,
@@ -86,13 +82,8 @@ func (v *voter) nodes() (all []member.State) {
 
 func (v *voter) add(role eventpb.Role, node string, e *eventpb.Event) log.Result {
 	e.TimeUnixNs = v.today * int64(day)
-	record, result := testevent.Writer{T: v.t, Cluster: "c", State: v.state}.Try(role, node, e)
-	if result.Outcome != log.OutcomeApplied {
-		v.t.Fatal(result)
-	}
-	v.records = append(v.records, record)
-	v.views = append(v.views, v.state.View())
-	return result
+	v.Must(role, node, e)
+	return log.Result{Outcome: log.OutcomeApplied, Revision: v.View().Revision()}
 }
 
 func (v *voter) join(today int64, name, version string) {
@@ -108,36 +99,13 @@ func (v *voter) upgradeAll(today int64) {
 	v.join(today, "n2", "v2")
 }
 
-func (v *voter) deleteHistory()       { v.oldest = v.View().Revision() }
-func (v *voter) View() fsm.View       { return v.state.View() }
-func (v *voter) Oldest() log.Revision { return v.oldest }
+func (v *voter) deleteHistory() {
+	v.Checkpoint(v.View())
+	v.DropUpTo(v.View().Revision())
+}
 
 func (v *voter) Append(_ context.Context, events ...*eventpb.Event) ([]log.Result, error) {
 	return []log.Result{v.add(eventpb.Role_ROLE_ADMIN, "n1", events[0])}, nil
-}
-
-func (v *voter) ViewOnce(_ context.Context, at log.Revision) (fsm.View, error) {
-	if at < v.oldest {
-		return fsm.View{}, log.ErrCompacted
-	}
-	return v.views[at], nil
-}
-
-func (v *voter) ChainAt(ctx context.Context, at log.Revision) (log.Hash, error) {
-	view, err := v.ViewOnce(ctx, at)
-	return view.Chain(), err
-}
-
-func (v *voter) Read(_ context.Context, first, last log.Revision, fn func(log.Record) error) error {
-	if first <= v.oldest {
-		return log.ErrCompacted
-	}
-	for _, r := range v.records[first : last+1] {
-		if err := fn(r); err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 // finishesOn runs a round, and reports whether the upgrade is finished then.

@@ -15,6 +15,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/varve-net/varve/internal/testkit/memlog"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 )
@@ -44,7 +45,7 @@ func TestLeadersGoOnAndMerge(t *testing.T) {
 	for i := range 60 {
 		if n.grow(2); i == 40 {
 			n.dropUpTo(30)
-			n.checkpoints = append(n.checkpoints, n.View().Revision())
+			n.Checkpoint(n.View())
 		}
 		n.mustWrite(a)
 	}
@@ -238,14 +239,14 @@ func TestDamage(t *testing.T) {
 			says(t, err, "revision 4", filepath.Join(dir, root), "restore")
 
 			// Readers get what comes before, and what follows a checkpoint.
-			n.checkpoints = []log.Revision{8}
+			n.Checkpoint(n.Views[8])
 			w := n.writer(a)
 			b, _ := parseBranch(filepath.Base(filepath.Dir(files(t, dir, kindRecords)[0])))
 			must(t, w.writeCheckpoint(t.Context(), b, 8))
 			c, p := download(t, a)
 			says(t, c.Damage, "revision 4")
 			for _, at := range []log.Revision{3, 9} {
-				if v, err := p.ViewOnce(t.Context(), at); err != nil || v.Digest() != n.views[at].Digest() {
+				if v, err := p.ViewOnce(t.Context(), at); err != nil || v.Digest() != n.Views[at].Digest() {
 					t.Errorf("revision %d: %v", at, err)
 				}
 			}
@@ -266,7 +267,8 @@ func TestDamageAtTheEnd(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	a, n := open(t, dir), newNode(t)
-	n.grow(2).checkpoints = []log.Revision{2}
+	n.grow(2)
+	n.Checkpoint(n.Views[2])
 	n.mustWrite(a).grow(3).mustWrite(a)
 	flipBit(t, files(t, dir, kindCheckpoint)[0])
 	last := files(t, dir, kindRecords)[1]
@@ -307,18 +309,19 @@ func TestRetentionWasFaster(t *testing.T) {
 func TestNodeHasLostARecord(t *testing.T) {
 	t.Parallel()
 	a, n := open(t, t.TempDir()), newNode(t).grow(9)
-	n.lost, n.checkpoints = 4, []log.Revision{7}
+	n.Fault = memlog.Lacks(4, 4)
+	n.Checkpoint(n.Views[7])
 	n.mustWrite(a).mustWrite(a).grow(1).mustWrite(a)
 	c, _ := download(t, a)
 	says(t, c.Damage, "revisions 4 to 7")
-	n.lost = 0
+	n.Fault = nil
 	n.mustWrite(a).isIn(a)
 }
 
 func TestLongHistoryTakesSeveralRounds(t *testing.T) {
 	t.Parallel()
 	a, n := open(t, t.TempDir()), newNode(t).grow(3)
-	n.records[1].Reason = strings.Repeat("x", fullObject)
+	n.Records[1].Reason = strings.Repeat("x", fullObject)
 	w := n.writer(a)
 	for _, want := range []log.Revision{2, 4} {
 		if more, err := w.Round(t.Context(), true); err != nil || w.Copied() != want || more != (want < 4) {

@@ -5,16 +5,14 @@ import (
 	"crypto/ed25519"
 	"crypto/rand"
 	"fmt"
-	"io"
 	"log/slog"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/testkit/memlog"
 	"github.com/varve-net/varve/internal/testkit/testevent"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
@@ -24,18 +22,14 @@ import (
 
 // node has a log in memory.
 type node struct {
-	t           *testing.T
-	key         ed25519.PrivateKey
-	records     []log.Record // all, also those before oldest
-	views       []fsm.View   // by revision
-	oldest      log.Revision // retention has deleted the records up to this one
-	lost        log.Revision // this record cannot be read; 0: none
-	checkpoints []log.Revision
+	*memlog.Log
+	t   *testing.T
+	key ed25519.PrivateKey
 }
 
 func emptyNode(t *testing.T) *node {
 	_, key, _ := ed25519.GenerateKey(nil)
-	return &node{t: t, key: key, views: []fsm.View{fsm.New("test").View()}}
+	return &node{Log: memlog.New(t, "test"), t: t, key: key}
 }
 
 func newNode(t *testing.T) *node { return emptyNode(t).join() }
@@ -46,13 +40,8 @@ func (n *node) join() *node {
 
 func (n *node) append(role eventpb.Role, e *eventpb.Event) *node {
 	n.t.Helper()
-	state := fsm.Resume(n.View())
 	e.TimeUnixNs = time.Now().UnixNano()
-	r, result := testevent.Writer{T: n.t, Cluster: "test", State: state}.Try(role, "n1", e)
-	if result.Outcome != log.OutcomeApplied {
-		n.t.Fatal(result)
-	}
-	n.records, n.views = append(n.records, r), append(n.views, state.View())
+	n.Must(role, "n1", e)
 	return n
 }
 
@@ -72,37 +61,13 @@ func (n *node) recover(epoch uint64) *node {
 
 // upTo returns another node, which has the log up to a revision.
 func (n *node) upTo(revision log.Revision) *node {
-	return &node{t: n.t, key: n.key, records: slices.Clone(n.records[:revision]), views: slices.Clone(n.views[:revision+1])}
+	return &node{Log: n.UpTo(revision), t: n.t, key: n.key}
 }
 
 func (n *node) dropUpTo(revision log.Revision) {
-	n.oldest, n.checkpoints = revision, []log.Revision{revision}
-}
-
-func (n *node) View() fsm.View                 { return n.views[len(n.views)-1] }
-func (n *node) Head() (log.Revision, log.Hash) { return n.View().Revision(), n.View().Chain() }
-func (n *node) First() log.Revision            { return n.oldest + 1 }
-func (n *node) Checkpoints() []log.Revision    { return slices.Clone(n.checkpoints) }
-
-func (n *node) OpenCheckpoint(at log.Revision) (io.ReadCloser, error) {
-	var b strings.Builder
-	err := n.views[at].WriteSnapshot(&b)
-	return io.NopCloser(strings.NewReader(b.String())), err
-}
-
-func (n *node) Read(_ context.Context, first, last log.Revision, fn func(log.Record) error) error {
-	if first <= n.oldest {
-		return log.ErrCompacted
-	}
-	for _, r := range n.records[first-1 : min(last, n.View().Revision())] {
-		if r.Revision == n.lost {
-			return &log.CorruptError{Revision: n.lost}
-		}
-		if err := fn(r); err != nil {
-			return err
-		}
-	}
-	return nil
+	clear(n.Snapshots)
+	n.Checkpoint(n.Views[revision])
+	n.DropUpTo(revision)
 }
 
 func (n *node) writer(a *Archive) *Writer {
@@ -164,7 +129,7 @@ func (n *node) isIn(a *Archive) *Copy {
 	}
 	asked := openReader(t, a).Past()
 	for at := range n.View().Revision() + 1 {
-		if v, err := asked.ViewOnce(t.Context(), at); err != nil || v.Chain() != n.views[at].Chain() {
+		if v, err := asked.ViewOnce(t.Context(), at); err != nil || v.Chain() != n.Views[at].Chain() {
 			t.Fatalf("a reader gets another state at revision %d: %v", at, err)
 		}
 	}

@@ -47,7 +47,7 @@ func TestReaderFetchesWhatTheQuestionNeeds(t *testing.T) {
 			return nil
 		})).Past()
 		for range 2 {
-			if v, err := p.View(t.Context(), at); err != nil || v.Digest() != n.views[at].Digest() {
+			if v, err := p.View(t.Context(), at); err != nil || v.Digest() != n.Views[at].Digest() {
 				t.Fatalf("revision %d: %v", at, err)
 			}
 		}
@@ -67,14 +67,14 @@ func TestReaderChecksTheChain(t *testing.T) {
 		must(t, errors.Join(os.Remove(own), os.Rename(other, filepath.Join(filepath.Dir(own), filepath.Base(other)))))
 	}
 	swap(kindCheckpoint, 0)
-	if v, err := openReader(t, open(t, dir)).Past().View(t.Context(), 55); err != nil || v.Digest() != n.views[55].Digest() {
+	if v, err := openReader(t, open(t, dir)).Past().View(t.Context(), 55); err != nil || v.Digest() != n.Views[55].Digest() {
 		t.Errorf("the checkpoint of another log is used: %v", err)
 	}
 	swap(kindRecords, 2)
 	p := openReader(t, open(t, dir)).Past()
 	_, err := p.Record(t.Context(), 25)
 	says(t, err, "belongs to another log than revision 20")
-	if r, err := openReader(t, open(t, dir)).Past().Record(t.Context(), 35); err != nil || r.Chain != n.views[35].Chain() {
+	if r, err := openReader(t, open(t, dir)).Past().Record(t.Context(), 35); err != nil || r.Chain != n.Views[35].Chain() {
 		t.Errorf("the object after it is blamed: %v", err)
 	}
 	flipBit(t, files(t, dir, kindRecords)[6])

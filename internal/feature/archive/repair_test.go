@@ -93,7 +93,7 @@ func TestPartsOutliveADamagedMerge(t *testing.T) {
 	for range mergeCount {
 		n.grow(1).mustWrite(a)
 	}
-	n.checkpoints = []log.Revision{n.View().Revision()}
+	n.Checkpoint(n.View())
 	n.mustWrite(a).dropUpTo(n.View().Revision() - 1)
 	flipBit(t, files(t, dir, kindRecords)[1])
 	n.mustWrite(a)

@@ -46,7 +46,7 @@ func (k *tableKit) minute(n int) time.Time { return k.begin.Add(time.Duration(n)
 
 func (k *tableKit) archive(n *node) {
 	k.n = n.mustWrite(k.a)
-	for _, r := range n.records {
+	for _, r := range n.Records {
 		k.chains[r.Chain.String()] = 1
 	}
 }

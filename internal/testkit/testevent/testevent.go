@@ -79,13 +79,14 @@ func (w Writer) Try(role eventpb.Role, node string, e *eventpb.Event) (log.Recor
 
 // Node applies events in the name of a node. They must succeed.
 func (w Writer) Node(node string, events ...*eventpb.Event) {
-	w.must(eventpb.Role_ROLE_NODE, node, events)
+	w.Must(eventpb.Role_ROLE_NODE, node, events...)
 }
 
 // Admin applies events in the name of an administrator. They must succeed.
-func (w Writer) Admin(events ...*eventpb.Event) { w.must(eventpb.Role_ROLE_ADMIN, "", events) }
+func (w Writer) Admin(events ...*eventpb.Event) { w.Must(eventpb.Role_ROLE_ADMIN, "", events...) }
 
-func (w Writer) must(role eventpb.Role, node string, events []*eventpb.Event) {
+// Must applies events with a role, at a node. They must succeed.
+func (w Writer) Must(role eventpb.Role, node string, events ...*eventpb.Event) {
 	for _, e := range events {
 		if _, result := w.Try(role, node, e); result.Outcome != log.OutcomeApplied {
 			w.T.Fatal(e.Stream, ": ", result)

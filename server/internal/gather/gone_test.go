@@ -1,14 +1,12 @@
 package gather
 
 import (
-	"context"
 	"testing"
 	"time"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/testkit/memlog"
 	"github.com/varve-net/varve/internal/testkit/testevent"
-	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/past"
 	"github.com/varve-net/varve/server/internal/flowrecord"
@@ -16,55 +14,21 @@ import (
 
 func minute(n int) int64 { return time.Date(2026, 3, 1, 0, n, 0, 0, time.UTC).UnixNano() }
 
-// timedLog is a log in memory whose time the test sets.
-type timedLog struct {
-	state   *fsm.State
-	records []log.Record
-	minute  int
-	reads   int
-}
-
-func (l *timedLog) Apply(event []byte) (log.Record, log.Result, error) {
-	e, _ := log.Unmarshal(event)
-	e.TimeUnixNs = minute(l.minute)
-	event, _ = log.Marshal(e)
-	record, result, err := l.state.Apply(event)
-	l.records = append(l.records, record)
-	return record, result, err
-}
-
-func (l *timedLog) First() log.Revision { return 1 }
-
-func (l *timedLog) Head() (log.Revision, log.Hash) {
-	last := l.records[len(l.records)-1]
-	return last.Revision, last.Chain
-}
-
-func (l *timedLog) Read(_ context.Context, first, last log.Revision, fn func(log.Record) error) error {
-	l.reads++
-	for _, r := range l.records[first-1 : last] {
-		if err := fn(r); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
 // In this log n1 joins at minute 100, and has an endpoint from 200 to 300. From 400 on a policy selects all nodes. n2 joins at 500.
-func newTimedLog(t *testing.T) *timedLog {
-	l := &timedLog{state: fsm.New("default"), minute: 100}
-	w := testevent.Writer{T: t, Cluster: "default", State: l}
-	w.Node("n1", testevent.Node("n1"))
-	l.minute = 200
-	w.Node("n1", testevent.Endpoint("n1", "web", 1))
-	l.minute = 300
+func newTimedLog(t *testing.T) *memlog.Log {
+	l := memlog.New(t, "default")
+	l.NowNS = minute(100)
+	l.Node("n1", testevent.Node("n1"))
+	l.NowNS = minute(200)
+	l.Node("n1", testevent.Endpoint("n1", "web", 1))
+	l.NowNS = minute(300)
 	deleted := &eventpb.EndpointDeleted{Ref: &eventpb.EndpointRef{Namespace: "default", Name: "web"}, Incarnation: 1}
-	w.Node("n1", &eventpb.Event{Payload: &eventpb.Event_EndpointDeleted{EndpointDeleted: deleted}})
-	l.minute = 400
-	w.Admin(testevent.Policies(t, `{apiVersion: cilium.io/v2, kind: CiliumClusterwideNetworkPolicy, metadata: {name: hosts},
+	l.Node("n1", &eventpb.Event{Payload: &eventpb.Event_EndpointDeleted{EndpointDeleted: deleted}})
+	l.NowNS = minute(400)
+	l.Admin(testevent.Policies(t, `{apiVersion: cilium.io/v2, kind: CiliumClusterwideNetworkPolicy, metadata: {name: hosts},
 		spec: {nodeSelector: {}, ingress: [{fromEntities: [all]}]}}`)...)
-	l.minute = 500
-	w.Node("n2", testevent.Node("n2"))
+	l.NowNS = minute(500)
+	l.Node("n2", testevent.Node("n2"))
 	return l
 }
 
@@ -99,7 +63,8 @@ func TestWhichGapsHideFlows(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			l := newTimedLog(t)
-			p := past.New(past.Config{Log: l, Cluster: "default", Now: func() time.Time { return time.Unix(0, minute(now)) }})
+			stored := struct{ past.Log }{l} // without a View, so the Past must read all that it needs
+			p := past.New(past.Config{Log: stored, Cluster: "default", Now: func() time.Time { return time.Unix(0, minute(now)) }})
 			s := &Nodes{Records: &flowrecord.Records{Past: p, Archive: c.fromFiles}}
 			gap := &varvev1.FlowGap{FromUnixNs: minute(c.from), ToUnixNs: minute(c.to), Lost: c.lost, Stopped: c.stopped}
 			node := &varvev1.NodeCoverage{Node: "n1", RecordedFromUnixNs: minute(100), ReportsStops: !c.old, Gaps: []*varvev1.FlowGap{gap}}
@@ -114,15 +79,15 @@ func TestWhichGapsHideFlows(t *testing.T) {
 				former[node.Node] = gap.ToUnixNs
 			}
 			for range 2 {
-				l.reads = 0
+				l.RecordsRead.Store(0)
 				covered := &varvev1.Coverage{ToUnixNs: gap.ToUnixNs, Nodes: []*varvev1.NodeCoverage{node}}
 				err := s.markGone(t.Context(), covered, minute(now), former)
 				if err != nil || gap.Gone != c.gone || covered.FlowsGone != c.gone {
 					t.Errorf("got %v, %v; want gone: %t", covered, err, c.gone)
 				}
 			}
-			if c.to < 500 && l.reads > 0 {
-				t.Errorf("the second question has read the log %d times", l.reads)
+			if c.to < 500 && l.RecordsRead.Load() > 0 {
+				t.Errorf("the second question has read %d records", l.RecordsRead.Load())
 			}
 		})
 	}

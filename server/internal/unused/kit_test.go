@@ -11,6 +11,7 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/testkit/memlog"
 	"github.com/varve-net/varve/internal/testkit/testevent"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
@@ -20,50 +21,23 @@ import (
 
 // cluster is a log in memory, with the node n1. The time is set by the test.
 type cluster struct {
-	testevent.Writer
-	state   *fsm.State
-	records []log.Record
-	views   []fsm.View // by revision
-	nowNS   int64
-	addrs   map[string]netip.Addr
+	*memlog.Log
+	addrs map[string]netip.Addr
 }
 
-func newCluster(t interface{ Fatal(...any) }) *cluster {
-	c := &cluster{state: fsm.New("default"), nowNS: 1, addrs: map[string]netip.Addr{}}
-	c.Writer, c.views = testevent.Writer{T: t, Cluster: "default", State: c}, []fsm.View{c.state.View()}
+func newCluster(t memlog.T) *cluster {
+	c := &cluster{Log: memlog.New(t, "default"), addrs: map[string]netip.Addr{}}
+	c.NowNS = 1
 	c.Node("n1", testevent.Node("n1", func(n *eventpb.NodeJoined) { n.Addresses = [][]byte{{192, 168, 0, 1}} }))
 	return c
 }
 
-func (c *cluster) Apply(event []byte) (log.Record, log.Result, error) {
-	e, err := log.Unmarshal(event)
-	if err != nil {
-		return log.Record{}, log.Result{}, err
-	}
-	e.TimeUnixNs = c.nowNS
-	if event, err = log.Marshal(e); err != nil {
-		return log.Record{}, log.Result{}, err
-	}
-	record, result, err := c.state.Apply(event)
-	c.records, c.views = append(c.records, record), append(c.views, c.state.View())
-	return record, result, err
-}
-
 func (c *cluster) Oldest() log.Revision { return 0 }
-func (c *cluster) Newest() log.Revision { return log.Revision(len(c.records)) }
-
-func (c *cluster) Read(_ context.Context, first, last log.Revision, fn func(log.Record) error) error {
-	for _, r := range c.records[first-1 : last] {
-		if err := fn(r); err != nil {
-			return err
-		}
-	}
-	return nil
-}
+func (c *cluster) Newest() log.Revision { return log.Revision(len(c.Records)) }
 
 func (c *cluster) Walk(_ context.Context, revisions []log.Revision, fn func(fsm.View) error) error {
 	for _, at := range revisions {
-		if err := fn(c.views[at]); err != nil {
+		if err := fn(c.Views[at]); err != nil {
 			return err
 		}
 	}
@@ -156,4 +130,4 @@ func expect(t *testing.T, found []*varvev1.UnusedRule, want ...string) {
 	}
 }
 
-func (c *cluster) View(_ context.Context, at log.Revision) (fsm.View, error) { return c.views[at], nil }
+func (c *cluster) View(_ context.Context, at log.Revision) (fsm.View, error) { return c.Views[at], nil }

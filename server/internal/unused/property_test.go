@@ -14,6 +14,7 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/testkit/gencluster"
 	"github.com/varve-net/varve/internal/testkit/genpolicy"
+	"github.com/varve-net/varve/internal/testkit/memlog"
 	"github.com/varve-net/varve/internal/testkit/testevent"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
@@ -25,7 +26,7 @@ import (
 // without returns a View without some rules. As in a manifest, a spec isolates a direction only while it has a rule
 // for it, unless the finding has warned of that.
 func without(c *cluster, gone ...*varvev1.UnusedRule) fsm.View {
-	v := c.state.View()
+	v := c.Log.View()
 	var refs []fsm.EndpointRef
 	for e := range v.Endpoints() {
 		refs = append(refs, e.Ref)
@@ -117,7 +118,7 @@ func TestListedRulesCanGo(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
 		c, all := randomCluster(t)
-		before := answers(t, c.state.View(), all)
+		before := answers(t, c.Log.View(), all)
 		var recorded []*flows.Flow
 		for _, i := range rapid.SliceOfN(rapid.IntRange(0, len(all)-1), 20, 20).Draw(t, "recorded") {
 			if i = i * 7919 % len(all); before[i].Allowed() && !before[i].Audited() { // rapid prefers small numbers
@@ -154,7 +155,7 @@ func BenchmarkFind(b *testing.B) {
 	if err != nil {
 		b.Fatal(err)
 	}
-	c := &cluster{Writer: testevent.Writer{T: b}, views: []fsm.View{g.State.View()}}
+	c := &cluster{Log: memlog.Of(b, nil, []fsm.View{g.State.View()})}
 	for b.Loop() {
 		h := c.history()
 		h.View = g.State.View()

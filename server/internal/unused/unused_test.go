@@ -59,7 +59,7 @@ func TestRulesThatMovedOrAreYoung(t *testing.T) {
 	c.policy(t, "db", "db", "ingress: ["+from("web", 80)+", "+from("web", 81)+"]")
 	f := c.flow("web", "db", 80, 150)
 	f.Rules = []string{"cnp/default/db ingress[0]"}
-	c.nowNS = 200
+	c.NowNS = 200
 	ref := policy.Ref{Kind: policy.KindCiliumNetworkPolicy, Namespace: "default", Name: "db"}
 	c.Admin(&eventpb.Event{Payload: &eventpb.Event_PolicyDeleted{PolicyDeleted: &eventpb.PolicyDeleted{Ref: ref.PB()}}})
 	c.policy(t, "db", "db", "ingress: ["+from("job", 80)+", "+from("web", 81)+", "+from("web", 80)+"]")
@@ -103,9 +103,9 @@ func TestWorkloadsThatAreGone(t *testing.T) {
 	c := shop(t)
 	c.policy(t, "db", "db", "ingress: [{}, "+from("web", 80)+", "+from("cron", 80)+", "+from("cron", 81)+"]")
 	c.policy(t, "web", "web", "ingress: [{}]")
-	c.nowNS = 60
+	c.NowNS = 60
 	c.stop("web")
-	c.nowNS = 200
+	c.NowNS = 200
 	c.run("cron")
 	c.stop("cron")
 	expect(t, c.find([]*flows.Flow{c.flow("web", "db", 80, 50), c.flow("cron", "db", 80, 200)}),
@@ -128,7 +128,7 @@ func TestRulesAboutNames(t *testing.T) {
 	c := shop(t)
 	c.policy(t, "web", "web", `egress: [{toPorts: [{ports: [{port: "53", protocol: UDP}], rules: {dns: [{matchPattern: "*"}]}}]},
 		{toFQDNs: [{matchPattern: "*.a.io"}]}, {toFQDNs: [{matchName: www.a.io}]}, {toFQDNs: [{matchName: b.io}]}, {toCIDR: [192.0.2.0/24]}]`)
-	c.nowNS = 200
+	c.NowNS = 200
 	c.Node("n1", &eventpb.Event{Payload: &eventpb.Event_DnsObserved{DnsObserved: &eventpb.DnsObserved{
 		Ref: &eventpb.EndpointRef{Namespace: "default", Name: "web"}, Incarnation: 1, Node: "n1", Name: "api.a.io.",
 		Addresses: []*eventpb.DnsAddress{{Address: []byte{198, 51, 100, 1}, ExpiresUnixNs: 1000}},
