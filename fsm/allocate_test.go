@@ -226,6 +226,33 @@ func TestAllocationIsNoChangeOfTheService(t *testing.T) {
 	}
 }
 
+func TestARegainedAddressReleasesOnlyItsSubstitute(t *testing.T) {
+	f := newFold(t)
+	f.ok(setPool("six", "2001:db8:113::5/128"), setPool("lan", "203.0.113.1"), balanced("a", dualStack))
+	f.ok(after(0, setPool("lan", "203.0.113.2")), balanced("a", dualStack, has("203.0.113.2", "2001:db8:113::5")))
+	regained := f.ok(after(5, setPool("new", "203.0.113.1")))
+	x, _ := f.View().Service(ServiceRef{"default", "a"})
+	want := []AllocatedAddress{{Addr: netip.MustParseAddr("203.0.113.2"), Revision: regained}}
+	if !slices.Equal(x.Allocation.Released, want) {
+		t.Errorf("released %v, want %v", x.Allocation.Released, want)
+	}
+}
+
+func TestARestoredServiceKeepsTheRevisionOfItsAddress(t *testing.T) {
+	f := newFold(t)
+	given := f.ok(setPool("lan", "203.0.113.1"), balanced("a"))
+	old := f.View().Object("service", "service/default/a")
+	f.ok(balanced("a", onPort(81)))
+	old.Replaces = ObjectDigest(f.View().Object(old.Kind, old.Stream))
+	source := &eventpb.SnapshotSource{Chain: make([]byte, 32), Digest: make([]byte, 32)}
+	restored := &eventpb.ObjectsRestored{Restore: "r", Source: source, Objects: []*eventpb.Object{old}}
+	f.ok(restorer(ObjectEvents(restored, 1<<20)[0]))
+	x, _ := f.View().Service(ServiceRef{"default", "a"})
+	if got := x.Allocation.Pooled[0].Revision; got != given {
+		t.Errorf("the address is of revision %d, want %d", got, given)
+	}
+}
+
 func TestPoolsMustNotOverlap(t *testing.T) {
 	f := newFold(t)
 	f.ok(join("n1", []string{"192.0.2.1"}), joinServer("n2", "s2", true, nil), setPool("lan", "203.0.113.0/28"))

@@ -164,6 +164,13 @@ func TestNamesChange(t *testing.T) {
 	if r := f.do(changed("n1", 5, "a.io.", "-203.0.113.2", seq(9))); r.Outcome != log.OutcomeRepeat {
 		t.Errorf("a sequence number that was used before: %+v", r)
 	}
+	// Only an event that opens an address replaces the chain of aliases.
+	aliased := changed("n1", 5, "a.io.", "+203.0.113.3")
+	aliased.GetDnsChanged().Endpoints[0].Names[0].Chain = []string{"cdn.io."}
+	f.ok(aliased, changed("n1", 5, "a.io.", "-203.0.113.9"))
+	if n, _ := f.View().NameOf(web, "a.io."); !cmp.Equal(n.Chain, []string{"cdn.io."}) {
+		t.Errorf("the chain is %q, want that of the last response", n.Chain)
+	}
 	// An address that opens and closes in one event leaves nothing. A name is deleted with
 	// its last address.
 	f.ok(changed("n1", 5, "b.io.", "+203.0.113.7 -203.0.113.7"), changed("n1", 5, "a.io.", "-203.0.113.2 -203.0.113.3"))
