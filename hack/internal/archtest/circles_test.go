@@ -1,0 +1,74 @@
+package archtest
+
+import (
+	"io/fs"
+	"maps"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// Go refuses import circles by itself. C and TypeScript allow them, and then the order of the files matters.
+func TestFilesFormNoCircle(t *testing.T) {
+	t.Parallel()
+	files := checkoutFiles(t)
+	for _, language := range []struct {
+		root    string // an import is relative to its file, or to this folder
+		sources string
+		imports string
+	}{
+		{"ui/src", `^ui/src/.*\.tsx?$`, `(?:from|import)[ (]"(\.[^"]+)"`},
+		{"bpf/include", `^bpf/.*\.h$`, `(?m)^#\s*include "([^"]+)"`},
+	} {
+		sources, imports := regexp.MustCompile(language.sources), regexp.MustCompile(language.imports)
+		graph := map[string][]string{}
+		for _, name := range files {
+			if !sources.MatchString(name) {
+				continue
+			}
+			text, err := fs.ReadFile(checkout, name)
+			if err != nil {
+				t.Fatal(err)
+			}
+			for _, match := range imports.FindAllStringSubmatch(string(text), -1) {
+				near := path.Join(path.Dir(name), match[1])
+				choices := []string{near, near + ".ts", near + ".tsx", path.Join(language.root, match[1])}
+				i := slices.IndexFunc(choices, func(file string) bool { return slices.Contains(files, file) })
+				if i < 0 {
+					t.Fatalf("%s: imports %s, which does not exist", name, match[1])
+				}
+				graph[name] = append(graph[name], choices[i])
+			}
+		}
+		if len(graph) == 0 {
+			t.Errorf("%s: no import was found, so the test proves nothing", language.root)
+		}
+		if circle := findCircle(graph); circle != nil {
+			t.Errorf("%s: move what these files share into another file", strings.Join(circle, " -> "))
+		}
+	}
+}
+
+// findCircle returns the files of one circle, with the first one again at the end; or nil.
+func findCircle(graph map[string][]string) []string {
+	cleared := map[string]bool{}
+	var search func(via, next []string) []string
+	search = func(via, next []string) []string {
+		for _, file := range next {
+			if i := slices.Index(via, file); i >= 0 {
+				return append(via[i:], file)
+			}
+			if cleared[file] {
+				continue
+			}
+			if circle := search(append(via, file), graph[file]); circle != nil {
+				return circle
+			}
+			cleared[file] = true
+		}
+		return nil
+	}
+	return search(nil, slices.Sorted(maps.Keys(graph)))
+}
