@@ -1,56 +1,22 @@
 package groups
 
 import (
-	"context"
 	"errors"
 	"log/slog"
 	"net/netip"
 	"os"
 	"path/filepath"
-	"sync"
 	"testing"
 	"time"
 
-	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/log"
+	"github.com/varve-net/varve/internal/testkit/memlog"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
 )
 
-// book is a log that exists only in memory.
-type book struct {
-	mu sync.Mutex
-	*fsm.State
-	changes int
-}
-
-func (b *book) View() fsm.View {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.State.View()
-}
-
-func (b *book) Append(_ context.Context, events ...*eventpb.Event) (out []log.Result, err error) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	for _, e := range events {
-		text, err := log.Marshal(e)
-		if err != nil {
-			return nil, err
-		}
-		_, result, err := b.Apply(text)
-		if err != nil {
-			return nil, err
-		}
-		out = append(out, result)
-		b.changes++
-	}
-	return out, nil
-}
-
 // The log must have a group's members from its file. If the file cannot be read, the last members must stay.
 func TestFollowerKeepsTheLastAnswer(t *testing.T) {
-	b := &book{State: fsm.New("default")}
+	b := memlog.New(t, "default")
 	file := filepath.Join(t.TempDir(), "groups.yaml")
 	write := func(text string) {
 		t.Helper()
@@ -72,15 +38,15 @@ func TestFollowerKeepsTheLastAnswer(t *testing.T) {
 	}
 	look := func(what, machine, addr string, failing bool, changes int) {
 		t.Helper()
-		before := b.changes
+		before := len(b.Records)
 		f.refreshDue(t.Context(), map[string]time.Time{})
 		got, ok := b.View().Group(g.ID())
 		if !ok {
 			t.Fatalf("%s: the group is not in the log", what)
 		}
 		m, _ := got.Member(netip.MustParseAddr(addr))
-		if m.Machine != machine || (got.Failure != "") != failing || b.changes-before != changes {
-			t.Errorf("%s: %+v after %d changes, want %q at %s, failing: %v, after %d", what, got, b.changes-before, machine, addr, failing, changes)
+		if m.Machine != machine || (got.Failure != "") != failing || len(b.Records)-before != changes {
+			t.Errorf("%s: %+v after %d changes, want %q at %s, failing: %v, after %d", what, got, len(b.Records)-before, machine, addr, failing, changes)
 		}
 	}
 	look("no file", "", "192.0.2.1", true, 1)
@@ -104,7 +70,7 @@ func TestFollowerKeepsTheLastAnswer(t *testing.T) {
 }
 
 func TestLargeChangesAreSeveralEvents(t *testing.T) {
-	b := &book{State: fsm.New("default")}
+	b := memlog.New(t, "default")
 	now, a := map[netip.Addr]string{}, netip.MustParseAddr("10.0.0.1")
 	for range maxMembers + 1 {
 		now[a] = "i-1"

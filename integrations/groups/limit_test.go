@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/testkit/memlog"
 	"github.com/varve-net/varve/policy"
 )
 
@@ -29,7 +29,7 @@ func (s series) Machines(context.Context, *policy.Group) (map[netip.Addr]string,
 }
 
 func TestAFullGroup(t *testing.T) {
-	b, g := &book{State: fsm.New("default")}, &policy.Group{File: "full"}
+	b, g := memlog.New(t, "default"), &policy.Group{File: "full"}
 	high, low := netip.MustParseAddr("100.65.0.1"), netip.MustParseAddr("100.64.0.1")
 	for _, step := range []struct {
 		answer  series

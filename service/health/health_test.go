@@ -15,64 +15,19 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/log"
+	"github.com/varve-net/varve/internal/testkit/memlog"
+	"github.com/varve-net/varve/internal/testkit/testevent"
 	"github.com/varve-net/varve/log/eventpb"
 )
-
-// testLog is a log that tests append to.
-type testLog struct {
-	mu      sync.Mutex
-	state   *fsm.State
-	view    fsm.View
-	changed chan struct{}
-}
-
-func newTestLog() *testLog { return &testLog{state: fsm.New("test"), changed: make(chan struct{})} }
-
-func (l *testLog) View() fsm.View {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.view
-}
-
-func (l *testLog) Changed() <-chan struct{} {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.changed
-}
-
-func (l *testLog) apply(t *testing.T, role eventpb.Role, e *eventpb.Event) {
-	t.Helper()
-	e.Actor = &eventpb.Actor{Role: role}
-	if e.Origin == nil {
-		e.Origin = &eventpb.Origin{Cluster: "test", Node: "n1"}
-	}
-	var err error
-	if e.Stream, err = log.StreamOf(e); err != nil {
-		t.Fatal(err)
-	}
-	b, err := log.Marshal(e)
-	if err != nil {
-		t.Fatal(err)
-	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if _, r, err := l.state.Apply(b); err != nil || r.Outcome != log.OutcomeApplied {
-		t.Fatalf("%v: %+v, %v", e, r, err)
-	}
-	l.view = l.state.View()
-	close(l.changed)
-	l.changed = make(chan struct{})
-}
 
 var web = fsm.ServiceRef{Namespace: "default", Name: "web"}
 
 // twoBackends returns a log with a service that has two backends on node n1: 10.0.0.1 and
 // 10.0.0.2, port 8080.
-func twoBackends(t *testing.T) *testLog {
-	l := newTestLog()
-	l.apply(t, eventpb.Role_ROLE_NODE, &eventpb.Event{Payload: &eventpb.Event_NodeJoined{NodeJoined: &eventpb.NodeJoined{Name: "n1"}}})
-	l.apply(t, eventpb.Role_ROLE_ADMIN, &eventpb.Event{Payload: &eventpb.Event_ServiceSet{ServiceSet: &eventpb.ServiceSet{
+func twoBackends(t *testing.T) *memlog.Log {
+	l := memlog.New(t, "test")
+	l.Node("n1", testevent.Node("n1"))
+	l.Admin(&eventpb.Event{Payload: &eventpb.Event_ServiceSet{ServiceSet: &eventpb.ServiceSet{
 		Ref: &eventpb.ServiceRef{Namespace: "default", Name: "web"}, Type: eventpb.ServiceType_LOAD_BALANCER,
 		Ports:       []*eventpb.ServicePort{{Protocol: 6, Port: 80}},
 		HealthCheck: &eventpb.HealthCheck{IntervalMs: 1000, UnhealthyThreshold: 3},
@@ -84,7 +39,7 @@ func twoBackends(t *testing.T) *testLog {
 	for _, a := range []string{"10.0.0.1", "10.0.0.2"} {
 		changed.Changed = append(changed.Changed, &eventpb.Backend{Address: netip.MustParseAddr(a).AsSlice(), Ready: true, Serving: true, Node: "n1"})
 	}
-	l.apply(t, eventpb.Role_ROLE_ADMIN, &eventpb.Event{Payload: &eventpb.Event_BackendsChanged{BackendsChanged: changed}})
+	l.Admin(&eventpb.Event{Payload: &eventpb.Event_BackendsChanged{BackendsChanged: changed}})
 	return l
 }
 
@@ -102,7 +57,7 @@ func TestCheckerReportsChanges(t *testing.T) {
 			Node: "n1", Log: l, Logger: slog.New(slog.DiscardHandler),
 			Append: func(_ context.Context, e *eventpb.Event) error {
 				events++
-				l.apply(t, eventpb.Role_ROLE_NODE, e)
+				l.Node("n1", e)
 				return nil
 			},
 			Probe: func(_ context.Context, target Target) error {
@@ -143,15 +98,14 @@ func TestCheckerReportsChanges(t *testing.T) {
 // If a node is missing, the leader checks its backends until the node is back.
 func TestCheckerReplacesMissingNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l, leader := twoBackends(t), &eventpb.Origin{Cluster: "test", Node: "n2"}
-		l.apply(t, eventpb.Role_ROLE_NODE, &eventpb.Event{Origin: leader, Payload: &eventpb.Event_NodeJoined{NodeJoined: &eventpb.NodeJoined{Name: "n2"}}})
+		l := twoBackends(t)
+		l.Node("n2", testevent.Node("n2"))
 		var missing atomic.Bool
 		var probed atomic.Int64
 		c := Checker{
 			Node: "n2", Log: l, Logger: slog.New(slog.DiscardHandler),
 			Append: func(_ context.Context, e *eventpb.Event) error {
-				e.Origin = leader
-				l.apply(t, eventpb.Role_ROLE_NODE, e)
+				l.Node("n2", e)
 				return nil
 			},
 			Probe: func(_ context.Context, target Target) error {

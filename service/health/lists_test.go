@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/testkit/testevent"
 	"github.com/varve-net/varve/log/eventpb"
 )
 
@@ -33,14 +34,11 @@ func TestAddressInTwoLists(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				l := twoBackends(t)
-				l.apply(t, eventpb.Role_ROLE_NODE, &eventpb.Event{
-					Origin:  &eventpb.Origin{Cluster: "test", Node: "n2"},
-					Payload: &eventpb.Event_NodeJoined{NodeJoined: &eventpb.NodeJoined{Name: "n2"}},
-				})
-				l.apply(t, eventpb.Role_ROLE_ADMIN, &eventpb.Event{Payload: &eventpb.Event_CorrectionsEnabled{
+				l.Node("n2", testevent.Node("n2"))
+				l.Admin(&eventpb.Event{Payload: &eventpb.Event_CorrectionsEnabled{
 					CorrectionsEnabled: &eventpb.CorrectionsEnabled{Corrections: fsm.View{}.MissingCorrections()},
 				}})
-				l.apply(t, eventpb.Role_ROLE_ADMIN, &eventpb.Event{Payload: &eventpb.Event_BackendsChanged{BackendsChanged: &eventpb.BackendsChanged{
+				l.Admin(&eventpb.Event{Payload: &eventpb.Event_BackendsChanged{BackendsChanged: &eventpb.BackendsChanged{
 					Ref:     &eventpb.BackendsRef{Namespace: "default", Name: "web-2"},
 					Service: "web",
 					Ports:   &eventpb.BackendPorts{Ports: []*eventpb.BackendPort{{Name: second.portName, Protocol: 6, Port: second.port}}},
@@ -58,8 +56,7 @@ func TestAddressInTwoLists(t *testing.T) {
 						if events.Add(1) > 10 {
 							return errors.New("too many events")
 						}
-						e.Origin = &eventpb.Origin{Cluster: "test", Node: node}
-						l.apply(t, eventpb.Role_ROLE_NODE, e)
+						l.Node(node, e)
 						return nil
 					}
 					c.Probe = func(_ context.Context, target Target) error {

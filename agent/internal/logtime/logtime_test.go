@@ -9,34 +9,18 @@ import (
 
 	"github.com/varve-net/varve/agent/internal/self"
 	"github.com/varve-net/varve/cluster"
-	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/testkit/memlog"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 )
 
-// memoryLog gives each event the time now.
-type memoryLog struct {
-	*fsm.State
-	now     time.Time
-	records []log.Record
-	last    *eventpb.Event
-}
-
-func (l *memoryLog) Append(_ context.Context, events ...*eventpb.Event) ([]log.Result, error) {
-	l.last, events[0].TimeUnixNs = events[0], l.now.UnixNano()
-	b, err := log.Marshal(l.last)
-	if err != nil {
-		return nil, err
-	}
-	record, result, err := l.Apply(b)
-	l.records = append(l.records, record)
-	return []log.Result{result}, err
-}
+// memoryLog is the History of a Mender.
+type memoryLog struct{ *memlog.Log }
 
 func (*memoryLog) Oldest() log.Revision { return 0 }
 
 func (l *memoryLog) Record(_ context.Context, at log.Revision) (log.Record, error) {
-	return l.records[at-1], nil
+	return l.Records[at-1], nil
 }
 
 func TestMender(t *testing.T) {
@@ -55,23 +39,27 @@ func TestMender(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				l := &memoryLog{State: fsm.New("c")}
+				l := &memoryLog{memlog.New(t, "c")}
 				m := &Mender{
 					Author: self.Author{Identity: cluster.Identity{Cluster: "c", Node: "n1"}, Log: l}, History: l,
-					Trusted: func() bool { return tc.trusted }, Now: func() time.Time { return l.now }, Logger: slog.New(slog.DiscardHandler),
+					Trusted: func() bool { return tc.trusted }, Now: func() time.Time { return time.Unix(0, l.NowNS) }, Logger: slog.New(slog.DiscardHandler),
 				}
 				for _, ahead := range tc.ahead {
-					l.now = right.Add(ahead)
+					l.NowNS = right.Add(ahead).UnixNano()
 					if _, err := m.Author.AsAdmin(t.Context(), &eventpb.Event{Payload: &eventpb.Event_Note{Note: &eventpb.Note{Stream: "a", Json: "1"}}}); err != nil {
 						t.Fatal(err)
 					}
 				}
-				l.now = tc.clock
+				l.NowNS = tc.clock.UnixNano()
 				run := func(length time.Duration) *eventpb.TimeSetBack {
 					ctx, cancel := context.WithTimeout(t.Context(), length)
 					defer cancel()
 					m.Run(ctx)
-					return l.last.GetTimeSetBack()
+					last, err := log.Unmarshal(l.Records[len(l.Records)-1].Event)
+					if err != nil {
+						t.Fatal(err)
+					}
+					return last.GetTimeSetBack()
 				}
 				if tc.after == 0 {
 					if got := run(2 * maxWait); got != nil {

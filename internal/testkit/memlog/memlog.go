@@ -16,6 +16,7 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/testkit/testevent"
 	"github.com/varve-net/varve/log"
+	"github.com/varve-net/varve/log/eventpb"
 )
 
 // Log is a log in memory. Its Writer appends events. Other goroutines may read while the test
@@ -83,6 +84,22 @@ func (l *Log) Apply(event []byte) (log.Record, log.Result, error) {
 	close(l.changed)
 	l.changed = make(chan struct{})
 	return record, result, err
+}
+
+// Append is that of log.Appender, but it applies the events one by one, not as a group.
+func (l *Log) Append(_ context.Context, events ...*eventpb.Event) (results []log.Result, err error) {
+	for _, e := range events {
+		event, err := log.Marshal(e)
+		if err != nil {
+			return nil, err
+		}
+		_, result, err := l.Apply(event)
+		if err != nil {
+			return nil, err
+		}
+		results = append(results, result)
+	}
+	return results, nil
 }
 
 // Fill applies encoded events, such as those of a genhistory.Mix, and returns l.
