@@ -312,7 +312,7 @@ func TestEndpointRowDoesNotDependOnPeers(t *testing.T) {
 // on the node do not matter.
 func TestBuildDependsOnlyOnItsInput(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		w := drawWorld(t)
+		w := drawCluster(t)
 		a, err := build(w.input, "one")
 		if err != nil {
 			t.Fatal(err)

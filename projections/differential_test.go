@@ -29,13 +29,13 @@ func drawPolicies(t *rapid.T) []*fsm.Policy {
 	return out
 }
 
-type world struct {
+type drawnCluster struct {
 	input   input
 	parties []reference.Party // endpoints first
 }
 
-func drawWorld(t *rapid.T) world {
-	w := world{input: input{cluster: "default", revision: 7, policies: drawPolicies(t)}}
+func drawCluster(t *rapid.T) drawnCluster {
+	w := drawnCluster{input: input{cluster: "default", revision: 7, policies: drawPolicies(t)}}
 	identities := make(map[uint32]*fsm.Identity)
 	byLabels := make(map[string]*fsm.Identity)
 	for i := range rapid.IntRange(1, 5).Draw(t, "endpoints") {
@@ -102,7 +102,7 @@ func number(p reference.Party, tables *Tables) uint64 {
 
 func TestTablesAgreeWithReference(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		w := drawWorld(t)
+		w := drawCluster(t)
 		tables, err := build(w.input, "one")
 		if err != nil {
 			t.Fatal(err)
@@ -163,7 +163,7 @@ func describe(policies []*fsm.Policy) string {
 // BuildEndpoint gives an endpoint the same verdicts, rows and classes as Build.
 func TestBuildEndpointIsPartOfBuild(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		w := drawWorld(t)
+		w := drawCluster(t)
 		whole, err := build(w.input, "one")
 		if err != nil {
 			t.Fatal(err)

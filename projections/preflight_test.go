@@ -13,7 +13,7 @@ import (
 // a cheaper upper bound, that bound must be at least as high.
 func TestPreflightIsTheUnionOfBothTables(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		w := drawWorld(t)
+		w := drawCluster(t)
 		current, err := build(w.input, "one")
 		if err != nil {
 			t.Fatal(err)

@@ -24,7 +24,7 @@ func isAtLeast(bound, need Need) bool {
 func TestTheRoughNeedIsAnUpperBound(t *testing.T) {
 	bounded := 0
 	rapid.Check(t, func(t *rapid.T) {
-		w := drawWorld(t)
+		w := drawCluster(t)
 		current, err := build(w.input, "one")
 		if err != nil {
 			t.Fatal(err)

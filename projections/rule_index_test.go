@@ -33,7 +33,7 @@ func TestARowLooksAtFewPorts(t *testing.T) {
 
 func TestPortsNearLeavesOutNoPortThatAllows(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		w := drawWorld(t)
+		w := drawCluster(t)
 		b := &builder{
 			selected: map[uint32][]selection{},
 			env:      env{policies: w.input.policies}, ids: newIDs("default"), node: "one", names: map[uint64]string{}, tableIdentity: map[uint64]uint32{},

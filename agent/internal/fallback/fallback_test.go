@@ -15,7 +15,7 @@ import (
 )
 
 func TestGoodHealthCostsNoWatch(t *testing.T) {
-	inWorld(t, func(w *world) {
+	simulate(t, func(w *simulation) {
 		w.after(2, func() { w.logErr = errDown }) // an election
 		w.after(60, func() { w.logErr = nil })
 		w.after(60, func() { w.apiErr = errDown })
@@ -27,7 +27,7 @@ func TestGoodHealthCostsNoWatch(t *testing.T) {
 }
 
 func TestBackendsFollowUntilTheLogHasCaughtUp(t *testing.T) {
-	inWorld(t, func(w *world) {
+	simulate(t, func(w *simulation) {
 		var during, between []func() string
 		for _, fail := range []func(){func() { w.logErr = errDown }, func() { w.noFollower = true }} {
 			w.after(1, func() { w.commit(slice("web", 130)) })
@@ -59,7 +59,7 @@ func TestBackendsFollowUntilTheLogHasCaughtUp(t *testing.T) {
 
 // A node that is cut off enforces older policies, also if no backend changes.
 func TestAuditsDoubtAllThatPassesTheNode(t *testing.T) {
-	inWorld(t, func(w *world) {
+	simulate(t, func(w *simulation) {
 		view, now := w.view(), time.Now().UnixNano()
 		w.after(10, func() { w.logErr = errDown })
 		w.after(10, func() { w.logErr = nil })
@@ -77,7 +77,7 @@ func TestAuditsDoubtAllThatPassesTheNode(t *testing.T) {
 }
 
 func TestARestartKeepsTheBackends(t *testing.T) {
-	inWorld(t, func(w *world) {
+	simulate(t, func(w *simulation) {
 		w.after(10, func() { w.logErr, w.slice = errDown, slice("second", 131) })
 		during := w.audit()
 		w.stop()
@@ -101,7 +101,7 @@ func TestARestartKeepsTheBackends(t *testing.T) {
 }
 
 func TestADamagedFileMakesAuditsDoubt(t *testing.T) {
-	inWorld(t, func(w *world) {
+	simulate(t, func(w *simulation) {
 		before := w.audit()
 		w.stop()
 		if err := os.WriteFile(w.fallback.Overlay.path, []byte(`{"lists": [`), 0o600); err != nil {
@@ -115,7 +115,7 @@ func TestADamagedFileMakesAuditsDoubt(t *testing.T) {
 }
 
 func TestTheLogReplacesAWatchThatIsDead(t *testing.T) {
-	inWorld(t, func(w *world) {
+	simulate(t, func(w *simulation) {
 		w.after(10, func() { w.logErr, w.slice = errDown, slice("second", 131) })
 		w.after(20, func() { w.logErr, w.apiErr = nil, errDown; w.commit(slice("third", 132)) })
 		w.reaches(132)
@@ -123,7 +123,7 @@ func TestTheLogReplacesAWatchThatIsDead(t *testing.T) {
 }
 
 func TestANewBackendRevivesItsNode(t *testing.T) {
-	inWorld(t, func(w *world) {
+	simulate(t, func(w *simulation) {
 		dead := &eventpb.Event{Payload: &eventpb.Event_NodeAssessed{NodeAssessed: &eventpb.NodeAssessed{Name: "n2", Dead: true}}}
 		w.after(10, func() { w.log.Admin(dead); w.logErr = errDown })
 		w.reaches(0)
@@ -153,7 +153,7 @@ func TestNothingDeniedPasses(t *testing.T) {
 		"a user's wrong list":        {onlyDB, 140, 0, "db"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inWorld(t, func(w *world) {
+			simulate(t, func(w *simulation) {
 				w.after(10, func() {
 					if c.rules != "" {
 						w.log.Admin(testevent.Policies(w.T, "apiVersion: cilium.io/v2\nkind: CiliumNetworkPolicy\nmetadata: {name: p}\nspec: {endpointSelector: {}, "+c.rules+"}")...)

@@ -32,7 +32,7 @@ func TestToWhichClusterALogBelongs(t *testing.T) {
 		dir := t.TempDir()
 		err := c.stored.Save(dir)
 		stored, found, loadErr := LoadOwner(dir)
-		r := owned{registry{world: &world{calm: true, record: Record{Token: c.token}}}, Owner{"new", created}}
+		r := owned{registry{simCluster: &simCluster{calm: true, record: Record{Token: c.token}}}, Owner{"new", created}}
 		_, belongs, checkErr := stored.Check(t.Context(), r, func(token string) bool { return token == "own" })
 		if err = errors.Join(err, loadErr, checkErr); err != nil || !found || belongs != c.want {
 			t.Errorf("%s: belongs %t, found %t, %v", name, belongs, found, err)
@@ -53,7 +53,7 @@ func TestAnotherLogOfTheSameEpoch(t *testing.T) {
 		"its voters are gone":      {"other", []Voter{{Name: "a", ID: "a0"}}, false},
 		"a rotation of the CA":     {"other", own, false},
 	} {
-		w := &world{calm: true, control: true, record: Record{Token: "other", Voters: c.voters}, machines: map[string]*Machine{
+		w := &simCluster{calm: true, control: true, record: Record{Token: "other", Voters: c.voters}, machines: map[string]*Machine{
 			"a": {Name: "a", Mark: &Mark{ID: "a1", Authority: c.authority}}, "b": {Name: "b"},
 		}}
 		watcher := Watcher{Registry: registry{w, "b"}, Node: "b", Pin: func(token string) string { return token }}

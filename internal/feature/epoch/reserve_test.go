@@ -21,7 +21,7 @@ func TestReserve(t *testing.T) {
 			"another log has a newer epoch":   {Record{Token: "other", Epoch: 1}, 0, 0},
 			"another node is about to set up": {Record{Epoch: 1, Founder: "b"}, 0, 0},
 		} {
-			w := &world{T: t, calm: true, record: tc.record}
+			w := &simCluster{T: t, calm: true, record: tc.record}
 			w.record.Version = "first"
 			f, err := Reserve(t.Context(), registry{w, "a"}, File{Due: 1}, func(token string) bool { return token == "own" })
 			if err != nil || f.Epoch != tc.epoch || f.Due != tc.due || w.record.Reserved != tc.due {
@@ -34,7 +34,7 @@ func TestReserve(t *testing.T) {
 func TestNoOtherLogGetsAReservedEpoch(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
-		w := &world{T: t, machines: map[string]*Machine{}, nodes: map[string]*simNode{}, voters: map[string][]Voter{}, begun: map[uint64]string{}, now: time.Unix(1e9, 0)}
+		w := &simCluster{T: t, machines: map[string]*Machine{}, nodes: map[string]*simNode{}, voters: map[string][]Voter{}, begun: map[uint64]string{}, now: time.Unix(1e9, 0)}
 		for _, name := range names[:rapid.IntRange(1, len(names)).Draw(t, "nodes")] {
 			w.add(name)
 		}

@@ -16,8 +16,8 @@ import (
 	"github.com/varve-net/varve/log"
 )
 
-// world is a cluster under an orchestrator. Between any two calls of a node to the registry, anything can happen.
-type world struct {
+// simCluster is a cluster under an orchestrator. Between any two calls of a node to the registry, anything can happen.
+type simCluster struct {
 	*rapid.T
 	record   Record
 	machines map[string]*Machine // those that the orchestrator knows
@@ -41,9 +41,9 @@ type simNode struct {
 
 var names = []string{"a", "b", "c", "d", "e"}
 
-// registry is the world as one node sees it.
+// registry is the cluster as one node sees it.
 type registry struct {
-	*world
+	*simCluster
 	name string
 }
 
@@ -114,12 +114,12 @@ func (r registry) SetMark(_ context.Context, m Mark) error {
 	return nil
 }
 
-func (w *world) newWatcher(name string) *Watcher {
+func (w *simCluster) newWatcher(name string) *Watcher {
 	return &Watcher{Registry: registry{w, name}, Node: name, Key: name, Pin: func(token string) string { return token }}
 }
 
 // leader returns the leader of an authority, or "" without a quorum.
-func (w *world) leader(authority string) string {
+func (w *simCluster) leader(authority string) string {
 	var running []string
 	for _, v := range w.voters[authority] {
 		if n := w.nodes[v.Name]; n != nil && !n.off && n.ID == v.ID && n.Authority == authority {
@@ -132,7 +132,7 @@ func (w *world) leader(authority string) string {
 	return running[0]
 }
 
-func (w *world) step(name string) {
+func (w *simCluster) step(name string) {
 	n := w.nodes[name]
 	if n == nil || n.off || n.busy {
 		return
@@ -179,7 +179,7 @@ func (w *world) step(name string) {
 	}
 }
 
-func (w *world) begin(name string, n *simNode, epoch uint64) {
+func (w *simCluster) begin(name string, n *simNode, epoch uint64) {
 	if other, twice := w.begun[epoch]; twice {
 		w.Fatalf("%s begins epoch %d, which has the log of %s", name, epoch, other)
 	}
@@ -194,7 +194,7 @@ func (w *world) begin(name string, n *simNode, epoch uint64) {
 	w.begun[epoch], w.voters[n.Authority], n.watcher = n.Authority, n.Voters, w.newWatcher(name)
 }
 
-func (w *world) add(name string) {
+func (w *simCluster) add(name string) {
 	w.deleted = w.deleted || w.nodes[name] != nil
 	w.nodes[name] = &simNode{Self: Self{MayVote: !w.control || name < "c"}, watcher: w.newWatcher(name)}
 	if w.machines[name] == nil {
@@ -203,7 +203,7 @@ func (w *world) add(name string) {
 }
 
 // anything does one thing that can happen in a cluster.
-func (w *world) anything() {
+func (w *simCluster) anything() {
 	name := rapid.SampledFrom(names).Draw(w.T, "node")
 	n := w.nodes[name]
 	switch what := rapid.IntRange(0, 29).Draw(w.T, "what"); {
@@ -232,7 +232,7 @@ func (w *world) anything() {
 }
 
 // elect gives the votes to some of the running nodes.
-func (w *world) elect(authority string) {
+func (w *simCluster) elect(authority string) {
 	var voters []Voter
 	for _, name := range rapid.Permutation(names).Draw(w.T, "voters") {
 		if n := w.nodes[name]; n != nil && !n.off && n.MayVote && n.Authority == authority && len(voters) < 3 {
@@ -251,7 +251,7 @@ func (w *world) elect(authority string) {
 }
 
 // run lets a minute pass.
-func (w *world) run() {
+func (w *simCluster) run() {
 	for range 60 {
 		for _, name := range names {
 			w.step(name)
@@ -261,7 +261,7 @@ func (w *world) run() {
 }
 
 // settle ends all faults, and expects one cluster of all nodes.
-func (w *world) settle() {
+func (w *simCluster) settle() {
 	w.calm = true
 	for name, n := range w.nodes {
 		if n.off = false; w.machines[name] == nil {
@@ -287,7 +287,7 @@ func TestEachEpochHasOneLogAndNoNodeGoesBack(t *testing.T) {
 	epochs := 0
 	rapid.Check(t, func(t *rapid.T) {
 		for range 10 {
-			w := &world{
+			w := &simCluster{
 				T: t, machines: map[string]*Machine{}, nodes: map[string]*simNode{}, voters: map[string][]Voter{}, begun: map[uint64]string{},
 				control: rapid.Bool().Draw(t, "control plane"), now: time.Unix(1e9, 0),
 			}
@@ -306,7 +306,7 @@ func TestEachEpochHasOneLogAndNoNodeGoesBack(t *testing.T) {
 func TestTheLongestLogGoesOn(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
-		w := &world{T: t, machines: map[string]*Machine{}, nodes: map[string]*simNode{}, voters: map[string][]Voter{}, begun: map[uint64]string{}, now: time.Unix(1e9, 0)}
+		w := &simCluster{T: t, machines: map[string]*Machine{}, nodes: map[string]*simNode{}, voters: map[string][]Voter{}, begun: map[uint64]string{}, now: time.Unix(1e9, 0)}
 		for _, name := range names {
 			w.add(name)
 		}
@@ -336,7 +336,7 @@ func TestTheLeaderPublishesARotatedCA(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		voters := []Voter{{Name: "a", ID: "1"}}
 		for id, want := range map[string]string{"1": "new", "of another cluster": "old"} {
-			w := &world{T: t, calm: true, machines: map[string]*Machine{"a": {Name: "a"}}, record: Record{Token: "old", Voters: []Voter{{Name: "a", ID: id}}}}
+			w := &simCluster{T: t, calm: true, machines: map[string]*Machine{"a": {Name: "a"}}, record: Record{Token: "old", Voters: []Voter{{Name: "a", ID: id}}}}
 			leader := Self{ID: "1", Authority: "new", Token: "new", Voters: voters, Votes: true, HasLeader: true}
 			if _, err := w.newWatcher("a").Step(t.Context(), leader, w.now); w.record.Token != want {
 				t.Fatalf("with the voter %s, the record has the token %s: %v", id, w.record.Token, err)
@@ -349,7 +349,7 @@ func TestTheLeaderPublishesARotatedCA(t *testing.T) {
 func TestTheRecordCannotNameAWorkerAsVoter(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
-		w := &world{
+		w := &simCluster{
 			T: t, machines: map[string]*Machine{}, nodes: map[string]*simNode{}, voters: map[string][]Voter{}, begun: map[uint64]string{},
 			control: true, now: time.Unix(1e9, 0),
 		}
@@ -372,7 +372,7 @@ func TestTheRecordCannotNameAWorkerAsVoter(t *testing.T) {
 func TestTheControlPlaneVouchesForAVoterOutsideOfIt(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
-		w := &world{
+		w := &simCluster{
 			T: t, machines: map[string]*Machine{}, nodes: map[string]*simNode{}, voters: map[string][]Voter{}, begun: map[uint64]string{},
 			control: true, now: time.Unix(1e9, 0),
 		}
@@ -395,7 +395,7 @@ func TestTheControlPlaneVouchesForAVoterOutsideOfIt(t *testing.T) {
 func TestAWorkerGivesItsLogAndGetsNoVote(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
-		w := &world{
+		w := &simCluster{
 			T: t, machines: map[string]*Machine{}, nodes: map[string]*simNode{}, voters: map[string][]Voter{}, begun: map[uint64]string{},
 			control: true, now: time.Unix(1e9, 0),
 		}

@@ -61,19 +61,19 @@ func whole(t *testing.T, text string) *policy.Policy {
 	return policies[0]
 }
 
-// world has pods, and the connections that are tried between all of them and some other peers.
-type world struct {
+// probeSet has pods, and the connections that are tried between all of them and some other peers.
+type probeSet struct {
 	pods  []*eventpb.Event
 	ports []string
 }
 
-var small = world{
+var small = probeSet{
 	pods:  []*eventpb.Event{testevent.Endpoint("n1", "me", 1), testevent.Endpoint("n1", "a", 2), testevent.Endpoint("n1", "b", 3)},
 	ports: []string{"22/tcp", "53/udp", "80/tcp", "80/udp", "443/tcp", "8/icmp"},
 }
 
 // open returns the connections and requests that pass under a policy.
-func (w world) open(t *testing.T, p *policy.Policy) map[string]bool {
+func (w probeSet) open(t *testing.T, p *policy.Policy) map[string]bool {
 	t.Helper()
 	state := fsm.New("default")
 	writer := testevent.Writer{T: t, Cluster: "default", State: state}
@@ -317,9 +317,9 @@ func strip(v any, denies bool) {
 
 var lacking = regexp.MustCompile(`^(kafka|l7|l7proto|listener|\w+TLS|secret|mismatch|authentication|\w+Requires|role|HTTP|cidrGroupRef)$`)
 
-// worldOf has a pod for each selector of a policy, and tries each of its ports.
-func worldOf(p *policy.Policy) world {
-	w := world{ports: []string{"1/tcp"}}
+// probesOf has a pod for each selector of a policy, and tries each of its ports.
+func probesOf(p *policy.Policy) probeSet {
+	w := probeSet{ports: []string{"1/tcp"}}
 	seen := map[string]bool{}
 	add := func(s *policy.Selector) {
 		if s == nil || seen[s.String()] {
@@ -392,7 +392,7 @@ func TestCorpus(t *testing.T) {
 					t.Errorf("%s: spec %d isolates %s in %v", file, i, got.Subject, got.DefaultDeny)
 				}
 			}
-			w := worldOf(bound[0])
+			w := probesOf(bound[0])
 			if wider := onlyIn(w.open(t, r.Policy), w.open(t, bound[0])); len(wider) > 0 {
 				t.Errorf("%s: wider: %q", file, wider)
 			}

@@ -42,7 +42,7 @@ type History struct {
 // number of records. It may have some hundreds more, until every kind has come. The events have different authors, and
 // a few are rejected. The history changes when an event kind is added, so tests must not rely on single events.
 func EveryKind(seed uint64, records int) (*History, error) {
-	w := &world{
+	w := &kindsWriter{
 		rand:    rand.New(rand.NewPCG(seed, 1)),
 		state:   fsm.New(Cluster),
 		missing: log.Kinds(),
@@ -51,7 +51,7 @@ func EveryKind(seed uint64, records int) (*History, error) {
 	w.found()
 	for round := 0; w.err == nil && (len(w.Records) < records || len(w.missing) > 0); round++ {
 		if round > records+100 {
-			return nil, fmt.Errorf("no event of these kinds was applied: %v; add a step for each to world.steps", w.missing)
+			return nil, fmt.Errorf("no event of these kinds was applied: %v; add a step for each to kindsWriter.steps", w.missing)
 		}
 		steps := w.steps()
 		w.rand.Shuffle(len(steps), func(i, j int) { steps[i], steps[j] = steps[j], steps[i] })
@@ -64,8 +64,8 @@ func EveryKind(seed uint64, records int) (*History, error) {
 	return &w.History, w.err
 }
 
-// world makes one history.
-type world struct {
+// kindsWriter makes one history.
+type kindsWriter struct {
 	History
 	rand    *rand.Rand
 	state   *fsm.State
@@ -74,7 +74,7 @@ type world struct {
 }
 
 // found creates a cluster in which there is something to break.
-func (w *world) found() {
+func (w *kindsWriter) found() {
 	for i := range Nodes {
 		w.join(i)
 	}
@@ -92,7 +92,7 @@ func (w *world) found() {
 }
 
 // steps returns the steps of one round. Those that create are more than those that delete.
-func (w *world) steps() []func() {
+func (w *kindsWriter) steps() []func() {
 	return slices.Concat(
 		slices.Repeat([]func(){w.setPolicy}, 10),
 		slices.Repeat([]func(){
@@ -119,13 +119,13 @@ func (w *world) steps() []func() {
 	)
 }
 
-func (w *world) view() fsm.View { return w.Views[len(w.Views)-1] }
+func (w *kindsWriter) view() fsm.View { return w.Views[len(w.Views)-1] }
 
 // oneIn is true once in n calls.
-func (w *world) oneIn(n int) bool { return w.rand.IntN(n) == 0 }
+func (w *kindsWriter) oneIn(n int) bool { return w.rand.IntN(n) == 0 }
 
 // pick returns one of the values, or the zero value if there is none.
-func pick[T any](w *world, from ...T) (v T) {
+func pick[T any](w *kindsWriter, from ...T) (v T) {
 	if len(from) == 0 {
 		return v
 	}
@@ -135,12 +135,12 @@ func pick[T any](w *world, from ...T) (v T) {
 func ip(text string) []byte { return netip.MustParseAddr(text).AsSlice() }
 
 // admin appends an event by one of several people.
-func (w *world) admin(e *eventpb.Event) {
+func (w *kindsWriter) admin(e *eventpb.Event) {
 	w.add(e, eventpb.Role_ROLE_ADMIN, "token:"+pick(w, "anna", "ben", "chen", "dara"), Nodes[0])
 }
 
 // fact appends an event that a node states, with the next number of its journal.
-func (w *world) fact(node string, e *eventpb.Event) {
+func (w *kindsWriter) fact(node string, e *eventpb.Event) {
 	e.JournalSeq = 1
 	if n, ok := w.view().Node(node); ok {
 		e.JournalSeq += n.JournalSeq
@@ -152,7 +152,7 @@ func (w *world) fact(node string, e *eventpb.Event) {
 }
 
 // add appends an event. The state may reject it.
-func (w *world) add(e *eventpb.Event, role eventpb.Role, actor, node string) {
+func (w *kindsWriter) add(e *eventpb.Event, role eventpb.Role, actor, node string) {
 	if w.err != nil {
 		return
 	}
@@ -170,7 +170,7 @@ func (w *world) add(e *eventpb.Event, role eventpb.Role, actor, node string) {
 	}
 }
 
-func (w *world) apply(e *eventpb.Event) error {
+func (w *kindsWriter) apply(e *eventpb.Event) error {
 	kind, err := log.KindOf(e)
 	if err != nil {
 		return err
@@ -194,7 +194,7 @@ func (w *world) apply(e *eventpb.Event) error {
 }
 
 // failed records an error, and reports whether there is one.
-func (w *world) failed(err error) bool {
+func (w *kindsWriter) failed(err error) bool {
 	if w.err == nil {
 		w.err = err
 	}

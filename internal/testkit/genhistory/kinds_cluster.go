@@ -16,7 +16,7 @@ import (
 
 const remote = "west"
 
-func (w *world) connect() {
+func (w *kindsWriter) connect() {
 	w.admin(&eventpb.Event{Payload: &eventpb.Event_ClusterConnected{ClusterConnected: &eventpb.ClusterConnected{
 		Name:       remote,
 		OwnName:    remote,
@@ -27,16 +27,16 @@ func (w *world) connect() {
 	}}})
 }
 
-func (w *world) disconnect() {
+func (w *kindsWriter) disconnect() {
 	w.admin(&eventpb.Event{Payload: &eventpb.Event_ClusterDisconnected{ClusterDisconnected: &eventpb.ClusterDisconnected{Name: remote}}})
 }
 
-func (w *world) checkRemote() {
+func (w *kindsWriter) checkRemote() {
 	w.admin(&eventpb.Event{Payload: &eventpb.Event_ClusterChecked{ClusterChecked: &eventpb.ClusterChecked{Name: remote, Silent: w.oneIn(2)}}})
 }
 
 // reportRemote reports the other cluster's node and one of its pods, which is a backend of shop/web.
-func (w *world) reportRemote() {
+func (w *kindsWriter) reportRemote() {
 	i := w.rand.IntN(len(RemotePods))
 	name, address := fsm.ParseEndpointRef(RemotePods[i]).Name, []byte{10, 8, 0, byte(10 + i)}
 	labels := new(eventpb.LabelSet)
@@ -69,22 +69,22 @@ func (w *world) reportRemote() {
 	w.add(&eventpb.Event{Payload: &eventpb.Event_ClusterChanged{ClusterChanged: report}}, eventpb.Role_ROLE_ADMIN, "leader:"+Nodes[0], Nodes[0])
 }
 
-func (w *world) configure() {
+func (w *kindsWriter) configure() {
 	w.admin(&eventpb.Event{Payload: &eventpb.Event_ClusterConfigured{ClusterConfigured: &eventpb.ClusterConfigured{
 		ServiceIpv4Cidr: pick(w, "10.96.0.0/16", "10.96.0.0/20"),
 	}}})
 }
 
-func (w *world) enableCorrections() {
+func (w *kindsWriter) enableCorrections() {
 	w.admin(&eventpb.Event{Payload: &eventpb.Event_CorrectionsEnabled{CorrectionsEnabled: &eventpb.CorrectionsEnabled{
 		Corrections: fsm.View{}.MissingCorrections(),
 	}}})
 }
 
-func (w *world) finishUpgrade() { w.admin(upgrade.Finish(w.view(), "v2")) }
+func (w *kindsWriter) finishUpgrade() { w.admin(upgrade.Finish(w.view(), "v2")) }
 
 // stage appends the parts of a restore of an earlier state. It returns the event that would put them in force.
-func (w *world) stage() *eventpb.Event {
+func (w *kindsWriter) stage() *eventpb.Event {
 	events := pick(w, w.Views[max(1, len(w.Views)-40):]...).RestoreEvents(fmt.Sprintf("%032x", len(w.Views)), 2000)
 	for _, e := range events[:len(events)-1] {
 		w.restorer(e)
@@ -92,14 +92,14 @@ func (w *world) stage() *eventpb.Event {
 	return events[len(events)-1]
 }
 
-func (w *world) restorer(e *eventpb.Event) {
+func (w *kindsWriter) restorer(e *eventpb.Event) {
 	w.add(e, eventpb.Role_ROLE_RESTORER, "token:rosa", Nodes[0])
 }
 
-func (w *world) restore() { w.restorer(w.stage()) }
+func (w *kindsWriter) restore() { w.restorer(w.stage()) }
 
 // restoreObjects restores all objects of an earlier state, in parts or in one event.
-func (w *world) restoreObjects() {
+func (w *kindsWriter) restoreObjects() {
 	source := pick(w, w.Views[max(1, len(w.Views)-40):]...)
 	plan := undo.NewPlan(w.view(), undo.Changes(w.view(), source), undo.Options{})
 	for _, e := range fsm.ObjectEvents(plan.Event(fmt.Sprintf("%032x", len(w.Views)), source), pick(w, 2000, 100_000)) {
@@ -107,20 +107,20 @@ func (w *world) restoreObjects() {
 	}
 }
 
-func (w *world) abandonRestore() {
+func (w *kindsWriter) abandonRestore() {
 	w.restorer(&eventpb.Event{Payload: &eventpb.Event_SnapshotAbandoned{SnapshotAbandoned: &eventpb.SnapshotAbandoned{
 		Restore: w.stage().GetSnapshotRestored().Restore, Reason: "interrupted",
 	}}})
 }
 
-func (w *world) restoreBackup() {
+func (w *kindsWriter) restoreBackup() {
 	at, chain := uint64(w.view().Revision()), w.view().Chain()
 	w.fact(Nodes[0], &eventpb.Event{Payload: &eventpb.Event_BackupRestored{BackupRestored: &eventpb.BackupRestored{
 		Node: Nodes[0], Revision: at, Chain: chain[:], Known: at + 2,
 	}}})
 }
 
-func (w *world) recoverCluster() {
+func (w *kindsWriter) recoverCluster() {
 	at := uint64(w.view().Revision())
 	w.admin(&eventpb.Event{Payload: &eventpb.Event_ClusterRecovered{ClusterRecovered: &eventpb.ClusterRecovered{
 		Epoch: w.view().Recovery().Epoch + 1, Node: Nodes[0], Revision: at, Known: at + pick[uint64](w, 0, 3),
@@ -128,14 +128,14 @@ func (w *world) recoverCluster() {
 }
 
 // setTimeBack says that the last record was one nanosecond ahead.
-func (w *world) setTimeBack() {
+func (w *kindsWriter) setTimeBack() {
 	w.admin(&eventpb.Event{Payload: &eventpb.Event_TimeSetBack{TimeSetBack: &eventpb.TimeSetBack{
 		First: uint64(w.view().Revision()), FirstUnixNs: w.view().TimeNS(),
 	}}})
 }
 
 // rotateCA takes the next step of a rotation.
-func (w *world) rotateCA() {
+func (w *kindsWriter) rotateCA() {
 	last := w.view().Rotation()
 	if last.UnderWay() {
 		w.admin(&eventpb.Event{Payload: &eventpb.Event_CaRetired{CaRetired: &eventpb.CaRetired{Rotation: uint64(last.Began)}}})
@@ -146,7 +146,7 @@ func (w *world) rotateCA() {
 	}}})
 }
 
-func (w *world) issue() {
+func (w *kindsWriter) issue() {
 	w.admin(&eventpb.Event{Payload: &eventpb.Event_CredentialIssued{CredentialIssued: &eventpb.CredentialIssued{
 		Id:            pick(w, "t1", "t2", "t3"),
 		Kind:          eventpb.CredentialKind_TOKEN,
@@ -157,20 +157,20 @@ func (w *world) issue() {
 	}}})
 }
 
-func (w *world) revoke() {
+func (w *kindsWriter) revoke() {
 	if c := pick(w, slices.Collect(w.view().Credentials())...); c != nil {
 		w.admin(&eventpb.Event{Payload: &eventpb.Event_CredentialRevoked{CredentialRevoked: &eventpb.CredentialRevoked{Id: c.ID}}})
 	}
 }
 
-func (w *world) noteEvent() *eventpb.Event {
+func (w *kindsWriter) noteEvent() *eventpb.Event {
 	return &eventpb.Event{Payload: &eventpb.Event_Note{Note: &eventpb.Note{Stream: pick(w, "deploy/shop", "deploy/ops"), Json: `{"version":2}`}}}
 }
 
-func (w *world) note() { w.admin(w.noteEvent()) }
+func (w *kindsWriter) note() { w.admin(w.noteEvent()) }
 
 // openSession opens a session, and appends a note in it.
-func (w *world) openSession() {
+func (w *kindsWriter) openSession() {
 	const owner = "token:ci"
 	w.add(&eventpb.Event{Payload: &eventpb.Event_SessionOpened{SessionOpened: &eventpb.SessionOpened{Client: "ci"}}}, eventpb.Role_ROLE_ADMIN, owner, Nodes[0])
 	e := w.noteEvent()

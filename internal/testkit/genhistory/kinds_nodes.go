@@ -19,7 +19,7 @@ func nodeCIDRs(i int) []string {
 	return []string{fmt.Sprintf("10.244.%d.0/24", i+1), fmt.Sprintf("fd00:10:244:%d::/64", i+1)}
 }
 
-func (w *world) join(i int) {
+func (w *kindsWriter) join(i int) {
 	joined := &eventpb.NodeJoined{
 		Name:            Nodes[i],
 		Addresses:       [][]byte{nodeAddress(i)},
@@ -38,7 +38,7 @@ func (w *world) join(i int) {
 	w.fact(Nodes[i], &eventpb.Event{Payload: &eventpb.Event_NodeJoined{NodeJoined: joined}})
 }
 
-func (w *world) updateNode() {
+func (w *kindsWriter) updateNode() {
 	i := w.rand.IntN(len(Nodes))
 	w.fact(Nodes[i], &eventpb.Event{Payload: &eventpb.Event_NodeUpdated{NodeUpdated: &eventpb.NodeUpdated{
 		Name:            Nodes[i],
@@ -50,25 +50,25 @@ func (w *world) updateNode() {
 }
 
 // leave removes the last node, with its pods.
-func (w *world) leave() {
+func (w *kindsWriter) leave() {
 	w.admin(&eventpb.Event{Payload: &eventpb.Event_NodeLeft{NodeLeft: &eventpb.NodeLeft{Name: Nodes[len(Nodes)-1]}}})
 }
 
-func (w *world) labelNode() {
+func (w *kindsWriter) labelNode() {
 	w.admin(&eventpb.Event{Payload: &eventpb.Event_NodeLabelled{NodeLabelled: &eventpb.NodeLabelled{
 		Name:   pick(w, Nodes...),
 		Labels: pick(w, map[string]string{"role": "edge"}, map[string]string{"role": "worker"}, nil),
 	}}})
 }
 
-func (w *world) addRange() {
+func (w *kindsWriter) addRange() {
 	w.admin(&eventpb.Event{Payload: &eventpb.Event_NodeRangeAdded{NodeRangeAdded: &eventpb.NodeRangeAdded{
 		Name:         pick(w, Nodes...),
 		EndpointCidr: fmt.Sprintf("10.244.%d.0/24", 100+w.rand.IntN(100)),
 	}}})
 }
 
-func (w *world) encrypt() {
+func (w *kindsWriter) encrypt() {
 	node := pick(w, Nodes...)
 	key := &eventpb.EncryptionKey{Id: 1, Check: bytes.Repeat([]byte{1}, 8), Nonce: bytes.Repeat([]byte{byte(len(w.Views))}, 16)}
 	said := &eventpb.NodeEncrypted{Name: node, Ready: uint64(w.view().Revision()), Keys: []*eventpb.EncryptionKey{key}}
@@ -79,7 +79,7 @@ func (w *world) encrypt() {
 	w.fact(node, &eventpb.Event{Payload: &eventpb.Event_NodeEncrypted{NodeEncrypted: said}})
 }
 
-func (w *world) rotateKeys() {
+func (w *kindsWriter) rotateKeys() {
 	w.admin(&eventpb.Event{Payload: &eventpb.Event_KeysRotated{KeysRotated: &eventpb.KeysRotated{Now: w.oneIn(2)}}})
 }
 
@@ -88,7 +88,7 @@ func podRef(r fsm.EndpointRef) *eventpb.EndpointRef {
 }
 
 // podLabels returns labels for a pod. Usually its app is the first part of its name.
-func (w *world) podLabels(name string) map[string]string {
+func (w *kindsWriter) podLabels(name string) map[string]string {
 	app, _, _ := strings.Cut(name, "-")
 	if w.oneIn(5) {
 		app = pick(w, apps...)
@@ -96,12 +96,12 @@ func (w *world) podLabels(name string) map[string]string {
 	return map[string]string{"app": app, "version": pick(w, "v1", "v2")}
 }
 
-func (w *world) namedPorts() []*eventpb.NamedPort {
+func (w *kindsWriter) namedPorts() []*eventpb.NamedPort {
 	return []*eventpb.NamedPort{{Name: "http", Protocol: 6, Port: pick[uint32](w, 80, 80, 8080)}}
 }
 
 // createPod creates or replaces a pod. Sometimes it gets another node, or an address that other pods have had.
-func (w *world) createPod(i int) {
+func (w *kindsWriter) createPod(i int) {
 	ref, node, host := fsm.ParseEndpointRef(Pods[i]), i%len(Nodes), 10+i
 	if e, ok := w.view().Endpoint(ref); ok {
 		node = slices.Index(Nodes, e.Node)
@@ -124,13 +124,13 @@ func (w *world) createPod(i int) {
 }
 
 // withPod calls do with a pod that exists, if there is one.
-func (w *world) withPod(do func(*fsm.Endpoint)) {
+func (w *kindsWriter) withPod(do func(*fsm.Endpoint)) {
 	if e := pick(w, slices.Collect(w.view().Endpoints())...); e != nil {
 		do(e)
 	}
 }
 
-func (w *world) updatePod() {
+func (w *kindsWriter) updatePod() {
 	w.withPod(func(e *fsm.Endpoint) {
 		w.fact(e.Node, &eventpb.Event{Payload: &eventpb.Event_EndpointUpdated{EndpointUpdated: &eventpb.EndpointUpdated{
 			Ref:             podRef(e.Ref),
@@ -143,7 +143,7 @@ func (w *world) updatePod() {
 	})
 }
 
-func (w *world) deletePod() {
+func (w *kindsWriter) deletePod() {
 	w.withPod(func(e *fsm.Endpoint) {
 		w.fact(e.Node, &eventpb.Event{Payload: &eventpb.Event_EndpointDeleted{EndpointDeleted: &eventpb.EndpointDeleted{
 			Ref: podRef(e.Ref), Incarnation: e.Incarnation,
@@ -151,7 +151,7 @@ func (w *world) deletePod() {
 	})
 }
 
-func (w *world) setWorkload() {
+func (w *kindsWriter) setWorkload() {
 	ref := fsm.ParseEndpointRef(pick(w, Pods...))
 	w.admin(&eventpb.Event{Epoch: w.view().Epoch() + pick[uint64](w, 0, 1), Payload: &eventpb.Event_WorkloadSet{WorkloadSet: &eventpb.WorkloadSet{
 		Ref:        podRef(ref),
@@ -162,21 +162,21 @@ func (w *world) setWorkload() {
 	}}})
 }
 
-func (w *world) deleteWorkload() {
+func (w *kindsWriter) deleteWorkload() {
 	if x := pick(w, slices.Collect(w.view().Workloads())...); x != nil {
 		w.admin(&eventpb.Event{Payload: &eventpb.Event_WorkloadDeleted{WorkloadDeleted: &eventpb.WorkloadDeleted{Ref: podRef(x.Ref), Uid: x.UID}}})
 	}
 }
 
 // withName calls do with an address that a pod has got for a name, if there is one.
-func (w *world) withName(do func(e *fsm.Endpoint, name string, address []byte)) {
+func (w *kindsWriter) withName(do func(e *fsm.Endpoint, name string, address []byte)) {
 	if n := pick(w, slices.Collect(w.view().Names())...); n != nil {
 		e, _ := w.view().Endpoint(n.Endpoint)
 		do(e, n.Name, pick(w, n.Addresses...).Addr.AsSlice())
 	}
 }
 
-func (w *world) changeNames() {
+func (w *kindsWriter) changeNames() {
 	change := func(e *fsm.Endpoint, n *eventpb.DnsName) {
 		w.fact(e.Node, &eventpb.Event{Payload: &eventpb.Event_DnsChanged{DnsChanged: &eventpb.DnsChanged{
 			Node:      e.Node,
@@ -193,7 +193,7 @@ func (w *world) changeNames() {
 	})
 }
 
-func (w *world) observeName() {
+func (w *kindsWriter) observeName() {
 	w.withPod(func(e *fsm.Endpoint) {
 		w.fact(e.Node, &eventpb.Event{Payload: &eventpb.Event_DnsObserved{DnsObserved: &eventpb.DnsObserved{
 			Node:        e.Node,
@@ -205,7 +205,7 @@ func (w *world) observeName() {
 	})
 }
 
-func (w *world) collectName() {
+func (w *kindsWriter) collectName() {
 	w.withName(func(e *fsm.Endpoint, name string, address []byte) {
 		w.fact(e.Node, &eventpb.Event{Payload: &eventpb.Event_DnsCollected{DnsCollected: &eventpb.DnsCollected{
 			Node: e.Node, Ref: podRef(e.Ref), Incarnation: e.Incarnation, Name: name, Addresses: [][]byte{address},

@@ -93,7 +93,7 @@ var choices = map[string][]string{
 }
 
 // expand replaces each $WORD by one of its choices.
-func (w *world) expand(text string) string {
+func (w *kindsWriter) expand(text string) string {
 	before, after, found := strings.Cut(text, "$")
 	if !found {
 		return text
@@ -102,7 +102,7 @@ func (w *world) expand(text string) string {
 	return before + w.expand(pick(w, choices[after[:len(after)-len(rest)]]...)+rest)
 }
 
-func (w *world) applyPolicy(manifest string) {
+func (w *kindsWriter) applyPolicy(manifest string) {
 	manifest = w.expand(manifest)
 	parsed, _, err := policy.Parse(manifest, []byte(manifest), policy.Options{Cluster: Cluster})
 	if !w.failed(err) {
@@ -111,24 +111,24 @@ func (w *world) applyPolicy(manifest string) {
 }
 
 // setPolicy sets a policy. With many of them nearly all would be denied, so it may delete one first.
-func (w *world) setPolicy() {
+func (w *kindsWriter) setPolicy() {
 	if len(slices.Collect(w.view().Policies())) > 5 {
 		w.deletePolicy()
 	}
 	w.applyPolicy(pick(w, policyManifests...))
 }
 
-func (w *world) setCIDRGroup() {
+func (w *kindsWriter) setCIDRGroup() {
 	w.applyPolicy("{apiVersion: cilium.io/v2, kind: CiliumCIDRGroup, metadata: {name: offices}, spec: {externalCIDRs: [$CIDR]}}")
 }
 
-func (w *world) deletePolicy() {
+func (w *kindsWriter) deletePolicy() {
 	if p := pick(w, slices.Collect(w.view().Policies())...); p != nil {
 		w.admin(&eventpb.Event{Payload: &eventpb.Event_PolicyDeleted{PolicyDeleted: &eventpb.PolicyDeleted{Ref: p.Set.Ref}}})
 	}
 }
 
-func (w *world) setNamespace() {
+func (w *kindsWriter) setNamespace() {
 	w.admin(&eventpb.Event{Payload: &eventpb.Event_NamespaceSet{NamespaceSet: &eventpb.NamespaceSet{
 		Name:   pick(w, "shop", "ops"),
 		Labels: map[string]string{"team": pick(w, "red", "blue")},
@@ -136,13 +136,13 @@ func (w *world) setNamespace() {
 }
 
 // deleteNamespace creates and deletes a namespace. One with pods cannot be deleted.
-func (w *world) deleteNamespace() {
+func (w *kindsWriter) deleteNamespace() {
 	w.admin(&eventpb.Event{Payload: &eventpb.Event_NamespaceSet{NamespaceSet: &eventpb.NamespaceSet{Name: "empty"}}})
 	w.admin(&eventpb.Event{Payload: &eventpb.Event_NamespaceDeleted{NamespaceDeleted: &eventpb.NamespaceDeleted{Name: "empty"}}})
 }
 
 // changeGroup changes the members of a group, if possible of one that a policy uses.
-func (w *world) changeGroup() {
+func (w *kindsWriter) changeGroup() {
 	wanted := w.view().WantedGroups()
 	g := wanted[pick(w, slices.Sorted(maps.Keys(wanted))...)]
 	if g == nil {
@@ -157,7 +157,7 @@ func (w *world) changeGroup() {
 	}}})
 }
 
-func (w *world) forgetGroup() {
+func (w *kindsWriter) forgetGroup() {
 	if g := pick(w, slices.Collect(w.view().Groups())...); g != nil {
 		w.admin(&eventpb.Event{Payload: &eventpb.Event_GroupForgotten{GroupForgotten: &eventpb.GroupForgotten{Id: g.ID}}})
 	}

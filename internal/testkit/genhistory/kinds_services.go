@@ -17,7 +17,7 @@ func serviceRef(r fsm.ServiceRef) *eventpb.ServiceRef {
 }
 
 // setService sets a service. The first two select pods, and the others have listed backends.
-func (w *world) setService(i int) {
+func (w *kindsWriter) setService(i int) {
 	ref := fsm.ParseEndpointRef(Services[i])
 	spec, annotations := "", "service.cilium.io/global: \"$BOOL\""
 	port := "name: http, port: " + pick(w, "80", "80", "80", "443")
@@ -50,7 +50,7 @@ func (w *world) setService(i int) {
 	}
 }
 
-func (w *world) parse(manifest string) service.Manifests {
+func (w *kindsWriter) parse(manifest string) service.Manifests {
 	manifest = w.expand(manifest)
 	read, err := service.Parse(manifest, []byte(manifest))
 	w.failed(err)
@@ -58,19 +58,19 @@ func (w *world) parse(manifest string) service.Manifests {
 }
 
 // withService calls do with a service that exists, if there is one.
-func (w *world) withService(do func(*fsm.Service)) {
+func (w *kindsWriter) withService(do func(*fsm.Service)) {
 	if x := pick(w, slices.Collect(w.view().Services())...); x != nil {
 		do(x)
 	}
 }
 
-func (w *world) deleteService() {
+func (w *kindsWriter) deleteService() {
 	w.withService(func(x *fsm.Service) {
 		w.admin(&eventpb.Event{Payload: &eventpb.Event_ServiceDeleted{ServiceDeleted: &eventpb.ServiceDeleted{Ref: serviceRef(x.Ref)}}})
 	})
 }
 
-func (w *world) export() {
+func (w *kindsWriter) export() {
 	w.withService(func(x *fsm.Service) {
 		w.admin(&eventpb.Event{Payload: &eventpb.Event_ServiceExported{ServiceExported: &eventpb.ServiceExported{
 			Ref: serviceRef(x.Ref), SinceUnixNs: w.view().TimeNS(),
@@ -78,18 +78,18 @@ func (w *world) export() {
 	})
 }
 
-func (w *world) unexport() {
+func (w *kindsWriter) unexport() {
 	if x := pick(w, slices.Collect(w.view().Exports())...); x != nil {
 		w.admin(&eventpb.Event{Payload: &eventpb.Event_ServiceUnexported{ServiceUnexported: &eventpb.ServiceUnexported{Ref: serviceRef(x.Ref)}}})
 	}
 }
 
-func (w *world) backendPorts() *eventpb.BackendPorts {
+func (w *kindsWriter) backendPorts() *eventpb.BackendPorts {
 	return &eventpb.BackendPorts{Ports: []*eventpb.BackendPort{{Name: "http", Protocol: 6, Port: pick[uint32](w, 80, 80, 80, 8080)}}}
 }
 
 // changeBackends lists a pod or an outside machine as a backend.
-func (w *world) changeBackends() {
+func (w *kindsWriter) changeBackends() {
 	ref := fsm.ParseEndpointRef(pick(w, Services[2], Services[2], Services[3], Services[0]))
 	b := &eventpb.Backend{Address: ip(pick(w, Outside...)), Ready: !w.oneIn(4)}
 	b.Serving, b.Terminating = b.Ready || w.oneIn(2), !b.Ready && w.oneIn(2)
@@ -105,7 +105,7 @@ func (w *world) changeBackends() {
 	}}})
 }
 
-func (w *world) deleteBackends() {
+func (w *kindsWriter) deleteBackends() {
 	listed := slices.DeleteFunc(slices.Collect(w.view().BackendLists()), func(l *fsm.BackendList) bool { return l.Ref.Selected() || l.Cluster() != "" })
 	if l := pick(w, listed...); l != nil {
 		w.admin(&eventpb.Event{Payload: &eventpb.Event_BackendsDeleted{BackendsDeleted: &eventpb.BackendsDeleted{
@@ -115,7 +115,7 @@ func (w *world) deleteBackends() {
 }
 
 // checkBackends reports that all backends of a list with a health check have failed, or that they have recovered.
-func (w *world) checkBackends() {
+func (w *kindsWriter) checkBackends() {
 	checked := slices.DeleteFunc(slices.Collect(w.view().BackendLists()), func(l *fsm.BackendList) bool {
 		x, ok := w.view().Service(l.ServiceRef())
 		return !ok || x.Set.HealthCheck == nil || l.Cluster() != ""
@@ -155,13 +155,13 @@ var edgeManifests = map[eventpb.EdgeKind]string{
 	eventpb.EdgeKind_BGP_OVERRIDE: `CiliumBGPNodeConfigOverride, metadata: {name: n1}, spec: {bgpInstances: [{name: i, localPort: 1$NUMBER}]}`,
 }
 
-func (w *world) setEdge(kind eventpb.EdgeKind) {
+func (w *kindsWriter) setEdge(kind eventpb.EdgeKind) {
 	for _, set := range w.parse("{apiVersion: cilium.io/v2alpha1, kind: " + edgeManifests[kind] + "}").Edge {
 		w.admin(&eventpb.Event{Payload: &eventpb.Event_EdgeSet{EdgeSet: set}})
 	}
 }
 
-func (w *world) deleteEdge() {
+func (w *kindsWriter) deleteEdge() {
 	var objects []*fsm.EdgeObject
 	for kind := range len(eventpb.EdgeKind_name) - 1 {
 		objects = slices.AppendSeq(objects, w.view().EdgeObjects(eventpb.EdgeKind(kind+1)))
@@ -172,7 +172,7 @@ func (w *world) deleteEdge() {
 }
 
 // moveAddress gives an address of a service to a node, or to nobody.
-func (w *world) moveAddress() {
+func (w *kindsWriter) moveAddress() {
 	var exposed []netip.Addr
 	for x := range w.view().Services() {
 		exposed = slices.Concat(exposed, x.LoadBalancerIPs, x.ExternalIPs)
@@ -185,7 +185,7 @@ func (w *world) moveAddress() {
 }
 
 // assessNode lets the leader find something wrong with a node, or nothing.
-func (w *world) assessNode() {
+func (w *kindsWriter) assessNode() {
 	found := pick(w, &eventpb.NodeAssessed{}, &eventpb.NodeAssessed{}, &eventpb.NodeAssessed{Dead: true},
 		&eventpb.NodeAssessed{Leaving: true, NoSession: true, Stale: []string{"203.0.113.0/24"}, StaleReason: "a backend is gone"})
 	found.Name = pick(w, "n1", "n2")

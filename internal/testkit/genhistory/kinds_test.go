@@ -28,7 +28,7 @@ func TestEveryKindIsApplied(t *testing.T) {
 		}
 		for i := range kinds.Fields().Len() {
 			if name := string(kinds.Fields().Get(i).Name()); !applied[name] {
-				t.Errorf("seed %d: no %s was applied; add a step to world.steps", seed, name)
+				t.Errorf("seed %d: no %s was applied; add a step to kindsWriter.steps", seed, name)
 			}
 		}
 		if len(h.Records) < int(seed)*20 || len(h.Views) != len(h.Records)+1 || rejected > len(h.Records)/6 || len(authors) < 8 {

@@ -25,8 +25,8 @@ var (
 	errDown = errors.New("down")
 )
 
-// world is a log and an orchestrator, seen from n1 with its pod client. The backends of web are on n2.
-type world struct {
+// simulation is a log and an orchestrator, seen from n1 with its pod client. The backends of web are on n2.
+type simulation struct {
 	*testing.T
 	dir      string
 	fallback *Fallback
@@ -45,10 +45,10 @@ type world struct {
 	inForce        fsm.View
 }
 
-func inWorld(t *testing.T, test func(*world)) {
+func simulate(t *testing.T, test func(*simulation)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		w := &world{T: t, dir: t.TempDir(), state: fsm.New("test"), notes: map[log.Revision]log.Record{}, slice: slice("web", 130)}
+		w := &simulation{T: t, dir: t.TempDir(), state: fsm.New("test"), notes: map[log.Revision]log.Record{}, slice: slice("web", 130)}
 		w.log = testevent.Writer{T: t, Cluster: "test", State: w.state}
 		w.log.Admin(&eventpb.Event{Payload: &eventpb.Event_CorrectionsEnabled{CorrectionsEnabled: &eventpb.CorrectionsEnabled{Corrections: w.state.View().MissingCorrections()}}})
 		for i, cidr := range []string{"10.0.0.0/25", "10.0.0.128/26"} {
@@ -82,19 +82,19 @@ func slice(pod string, last byte) *eventpb.BackendsChanged {
 	}
 }
 
-func (w *world) commit(list *eventpb.BackendsChanged) {
+func (w *simulation) commit(list *eventpb.BackendsChanged) {
 	w.log.Admin(&eventpb.Event{Payload: &eventpb.Event_BackendsChanged{BackendsChanged: list}})
 }
 
-func locked[T any](w *world, get func() T) T {
+func locked[T any](w *simulation, get func() T) T {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return get()
 }
 
-func (w *world) view() fsm.View { return locked(w, w.state.View) }
+func (w *simulation) view() fsm.View { return locked(w, w.state.View) }
 
-func (w *world) start() {
+func (w *simulation) start() {
 	logger := slog.New(slog.DiscardHandler)
 	w.projection = projections.New("n1")
 	w.fallback = New(Config{
@@ -120,7 +120,7 @@ func (w *world) start() {
 }
 
 // round is one of the loop. Its incremental tables must equal those from scratch.
-func (w *world) round(context.Context) error {
+func (w *simulation) round(context.Context) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.inForce = w.fallback.Overlay.On(w.state.View())
@@ -132,7 +132,7 @@ func (w *world) round(context.Context) error {
 	return err
 }
 
-func (w *world) append(_ context.Context, e *eventpb.Event) (log.Result, error) {
+func (w *simulation) append(_ context.Context, e *eventpb.Event) (log.Result, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	record, result := w.log.Try(eventpb.Role_ROLE_NODE, "n1", e)
@@ -140,11 +140,11 @@ func (w *world) append(_ context.Context, e *eventpb.Event) (log.Result, error) 
 	return result, nil
 }
 
-func (w *world) Record(_ context.Context, at log.Revision) (log.Record, error) {
+func (w *simulation) Record(_ context.Context, at log.Revision) (log.Record, error) {
 	return locked(w, func() log.Record { return w.notes[at] }), nil
 }
 
-func (w *world) Heartbeat(context.Context) (string, error) {
+func (w *simulation) Heartbeat(context.Context) (string, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if !w.noFollower && w.apiErr == nil {
@@ -153,7 +153,7 @@ func (w *world) Heartbeat(context.Context) (string, error) {
 	return fmt.Sprint(w.beats), w.apiErr
 }
 
-func (w *world) WatchBackends(context.Context, func() fsm.View, func()) (func(fsm.View) ([]*eventpb.BackendsChanged, bool), func()) {
+func (w *simulation) WatchBackends(context.Context, func() fsm.View, func()) (func(fsm.View) ([]*eventpb.BackendsChanged, bool), func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.watches++
@@ -172,7 +172,7 @@ func (w *world) WatchBackends(context.Context, func() fsm.View, func()) (func(fs
 }
 
 // after makes a change, and lets some seconds pass.
-func (w *world) after(seconds int, change func()) {
+func (w *simulation) after(seconds int, change func()) {
 	locked(w, func() bool { change(); return true })
 	_ = w.round(w.Context())
 	time.Sleep(time.Duration(seconds) * time.Second)
@@ -180,7 +180,7 @@ func (w *world) after(seconds int, change func()) {
 }
 
 // ask answers for the client at a state.
-func (w *world) ask(view fsm.View) *verdict.Answer {
+func (w *simulation) ask(view fsm.View) *verdict.Answer {
 	w.Helper()
 	client, _ := view.Endpoint(fsm.EndpointRef{Namespace: "default", Name: "client"})
 	q := verdict.Question{From: verdict.Party{Endpoint: client}, To: verdict.Party{Service: web}, Protocol: 6, Port: 80}
@@ -192,7 +192,7 @@ func (w *world) ask(view fsm.View) *verdict.Answer {
 }
 
 // reaches checks that the client gets to 10.0.0.last; 0: nowhere.
-func (w *world) reaches(last byte) {
+func (w *simulation) reaches(last byte) {
 	w.Helper()
 	var got byte
 	a := w.ask(locked(w, func() fsm.View { return w.inForce }))
@@ -205,7 +205,7 @@ func (w *world) reaches(last byte) {
 }
 
 // audit returns a function that gives the log's caveat for this moment.
-func (w *world) audit() func() string {
+func (w *simulation) audit() func() string {
 	a, now := w.ask(w.view()), time.Now().UnixNano()
 	return func() string { return fallbacknote.Caveat(w.Context(), w, w.view, a, now) }
 }
