@@ -1,5 +1,5 @@
 // Package testcluster is [lan] for tests. It adds other ways to connect the machines, and faults: lost packets,
-// full disks, wrong clocks, expired certificates.
+// full disks, wrong clocks, expired certificates. [Kit] is what a test starts with.
 package testcluster
 
 import (
