@@ -13,8 +13,6 @@ import (
 	"sync"
 	"testing"
 
-	"connectrpc.com/connect"
-
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/cluster/trust"
 	"github.com/varve-net/varve/internal/testkit/testbin"
@@ -30,7 +28,7 @@ func TestMain(m *testing.M) { os.Exit(testbin.Main(m, &binary)) }
 // The leader and a worker are cut off, and the other two voters change the cluster. Neither of the two may then report
 // a success or a "no" that only its own copy of the log has decided.
 func TestWritesAtANodeThatIsBehind(t *testing.T) {
-	w, nodes := newWorld(t)
+	w, nodes := newStaleCluster(t)
 	worker, status := nodes["n4"], w.status(nodes["n1"])
 	deposed := nodes[status.Leader]
 	delete(nodes, "n4")
@@ -41,20 +39,20 @@ func TestWritesAtANodeThatIsBehind(t *testing.T) {
 	}
 
 	w.create(current, "old")
-	w.varve(current, "endpoint add db --labels app=db --netns "+w.netns("db").Path())
+	w.VarveLine(current, "endpoint add db --labels app=db --netns "+w.NewNS("db").Path())
 	w.values["SNAPSHOT"] = filepath.Join(t.TempDir(), "snapshot")
-	w.varve(current, "snapshot save -f SNAPSHOT")
+	w.Varve(current, w.words("snapshot save -f SNAPSHOT")...)
 	for _, m := range []*testcluster.Machine{deposed, worker} {
-		w.varve(m, "policy list --linearizable")
+		w.VarveLine(m, "policy list --linearizable")
 	}
 	for _, m := range []*testcluster.Machine{deposed, worker} {
-		w.must(errors.Join(m.Lose(testcluster.In), m.Lose(testcluster.Out)))
+		w.Must(m.Lose(testcluster.In), m.Lose(testcluster.Out))
 	}
-	if out := w.varve(current, "policy apply OLD-POLICY"); !strings.Contains(out, "unchanged") { // it waits for the election
+	if out := w.Varve(current, w.words("policy apply OLD-POLICY")...); !strings.Contains(out, "unchanged") { // it waits for the election
 		t.Errorf("during the election: %s", out)
 	}
 	for _, command := range []string{"policy delete old", "service export old --withdraw", "service delete old", "service edge delete pool/old", "endpoint delete old"} {
-		w.varve(current, command)
+		w.Varve(current, w.words(command)...)
 	}
 	w.create(current, "new")
 	w.values["NEW-REVISION"] = fmt.Sprint(w.status(current).Revision)
@@ -62,7 +60,7 @@ func TestWritesAtANodeThatIsBehind(t *testing.T) {
 	var running sync.WaitGroup
 	w.wantCopiesMarked(current, false)
 	for i, m := range []*testcluster.Machine{deposed, worker} {
-		own := strings.NewReplacer("OWN", "own-"+m.Name, "NETNS", w.netns("own-"+m.Name).Path(), "CONNECTED", w.connected(m, i).Path())
+		own := strings.NewReplacer("OWN", "own-"+m.Name, "NETNS", w.NewNS("own-"+m.Name).Path(), "CONNECTED", w.connected(m, i).Path())
 		for _, c := range calls {
 			if c.needs != nothing {
 				running.Go(func() { w.check(m, m == worker, c, own) })
@@ -80,7 +78,7 @@ func TestWritesAtANodeThatIsBehind(t *testing.T) {
 	running.Wait()
 
 	for _, m := range []*testcluster.Machine{deposed, worker} {
-		w.must(m.LoseNone())
+		w.Must(m.LoseNone())
 	}
 	for _, m := range []*testcluster.Machine{deposed, worker} {
 		var out string
@@ -92,13 +90,13 @@ func TestWritesAtANodeThatIsBehind(t *testing.T) {
 			t.Errorf("%s is back: %s", m.Name, out)
 		}
 		for range 2 { // a retry gets the first answer
-			w.varve(m, "policy delete old --request-id by-"+m.Name)
+			w.VarveLine(m, "policy delete old --request-id by-"+m.Name)
 		}
 	}
 }
 
 // wantCopiesMarked checks that a backup and a snapshot succeed, and say whether they may be old.
-func (w *world) wantCopiesMarked(m *testcluster.Machine, old bool) {
+func (w *staleCluster) wantCopiesMarked(m *testcluster.Machine, old bool) {
 	var running sync.WaitGroup
 	for _, command := range []string{"log backup -o json", "snapshot save -o json -f"} {
 		running.Go(func() {
@@ -113,7 +111,7 @@ func (w *world) wantCopiesMarked(m *testcluster.Machine, old bool) {
 }
 
 // check makes a call at a node that is cut off.
-func (w *world) check(m *testcluster.Machine, isWorker bool, c call, own *strings.Replacer) {
+func (w *staleCluster) check(m *testcluster.Machine, isWorker bool, c call, own *strings.Replacer) {
 	code, says := 3, "leader"
 	switch {
 	case c.needs == nothing:
@@ -135,38 +133,31 @@ func (w *world) check(m *testcluster.Machine, isWorker bool, c call, own *string
 	}
 }
 
-// world is a cluster with the files and ids that calls name.
-type world struct {
-	*testing.T
+// staleCluster is a cluster with the files and ids that calls name.
+type staleCluster struct {
+	*testcluster.Kit
 	values map[string]string
 }
 
-// newWorld starts three voters, and the worker n4.
-func newWorld(t *testing.T) (*world, map[string]*testcluster.Machine) {
+// newStaleCluster starts three voters, and the worker n4.
+func newStaleCluster(t *testing.T) (*staleCluster, map[string]*testcluster.Machine) {
 	t.Helper()
-	w, nodes := &world{t, map[string]string{}}, map[string]*testcluster.Machine{}
-	c, err := testcluster.New(binary, t.TempDir(), "b")
-	w.must(err)
-	c.Settings = testcluster.BusyMachine
-	t.Cleanup(func() { w.must(c.Close()) })
+	w := &staleCluster{testcluster.NewKitOf(t, binary), map[string]string{}}
+	w.Settings = testcluster.BusyMachine
+	nodes := map[string]*testcluster.Machine{}
 	var join []string
 	for _, name := range []string{"n1", "n2", "n3", "n4"} {
-		m, err := c.Add(name)
-		w.must(err)
-		w.must(m.Start(join...))
-		ctx, cancel := context.WithTimeout(t.Context(), testwait.Patience)
-		_, err = m.Ready(ctx)
-		cancel()
-		w.must(err)
+		m := w.AddMachine(name)
+		w.Start(m, join...)
 		if nodes[name] = m; join == nil {
-			join = strings.Fields(w.varve(m, "token create"))[2:]
+			join = w.Invitation(m)
 		}
-		testwait.Until(t, "the voters", func(ctx context.Context) error {
-			r, err := m.Client.Cluster.Status(ctx, connect.NewRequest(&varvev1.ClusterStatusRequest{}))
+		w.Eventually("the voters", func(ctx context.Context) error {
+			s, err := m.ClusterStatus(ctx)
 			if err != nil {
 				return err // a node closes its connections when it gets a vote
 			}
-			if s := r.Msg; s.Partial || len(s.Problems) > 0 || len(nodes) >= 3 && s.Voters != 3 {
+			if s.Partial || len(s.Problems) > 0 || len(nodes) >= 3 && s.Voters != 3 {
 				return fmt.Errorf("%v", s)
 			}
 			return nil
@@ -176,15 +167,8 @@ func newWorld(t *testing.T) (*world, map[string]*testcluster.Machine) {
 	return w, nodes
 }
 
-func (w *world) must(err error) {
-	w.Helper()
-	if err != nil {
-		w.Fatal(err)
-	}
-}
-
 // words splits a command line, and puts in the values.
-func (w *world) words(line string) []string {
+func (w *staleCluster) words(line string) []string {
 	words := strings.Fields(line)
 	for i, word := range words {
 		if value, ok := w.values[word]; ok {
@@ -194,50 +178,29 @@ func (w *world) words(line string) []string {
 	return words
 }
 
-func (w *world) varve(m *testcluster.Machine, line string) string {
+func (w *staleCluster) status(m *testcluster.Machine) *varvev1.ClusterStatusResponse {
 	w.Helper()
-	out, err := m.Varve(w.Context(), w.words(line)...)
-	w.must(err)
-	return out
+	s, err := m.ClusterStatus(w.Context())
+	w.Must(err)
+	return s
 }
 
-func (w *world) status(m *testcluster.Machine) *varvev1.ClusterStatusResponse {
+func (w *staleCluster) file(name, text string) {
 	w.Helper()
-	r, err := m.Client.Cluster.Status(w.Context(), connect.NewRequest(&varvev1.ClusterStatusRequest{}))
-	w.must(err)
-	return r.Msg
-}
-
-func (w *world) file(name, text string) {
-	w.Helper()
-	w.values[name] = filepath.Join(w.TempDir(), "file.yaml")
-	w.must(os.WriteFile(w.values[name], []byte(text), 0o600))
-}
-
-func (w *world) netns(name string) *testns.NS {
-	w.Helper()
-	ns, err := testns.New("b-" + name)
-	w.must(err)
-	w.Cleanup(func() { w.must(ns.Close()) })
-	return ns
+	w.values[name] = w.File("file.yaml", text)
 }
 
 // connected returns a container that another network has connected to a machine.
-func (w *world) connected(m *testcluster.Machine, number int) *testns.NS {
+func (w *staleCluster) connected(m *testcluster.Machine, number int) *testns.NS {
 	w.Helper()
-	ns := w.netns("other-" + m.Name)
-	ip := func(in *testns.NS, line string) {
-		_, err := in.Output(w.Context(), "ip", strings.Fields(line)...)
-		w.must(err)
-	}
-	ip(m.NS, "link add other up type veth peer name eth0 netns "+ns.Path())
-	ip(ns, fmt.Sprintf("address add 172.17.%d.2/24 dev eth0", number))
-	ip(ns, "link set eth0 up")
+	ns := w.NewNS("other-" + m.Name)
+	w.IP(m.NS, "link add other up type veth peer name eth0 netns "+ns.Path())
+	w.IP(ns, fmt.Sprintf("address add 172.17.%d.2/24 dev eth0", number), "link set eth0 up")
 	return ns
 }
 
 // create makes an object of each kind with a name, and the values for them.
-func (w *world) create(m *testcluster.Machine, name string) {
+func (w *staleCluster) create(m *testcluster.Machine, name string) {
 	w.Helper()
 	upper, number := strings.ToUpper(name), map[string]int{"old": 1, "new": 2}[name]
 	w.file(upper+"-POLICY", fmt.Sprintf(`{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: %s}, spec: {podSelector: {}}}`, name))
@@ -245,17 +208,17 @@ func (w *world) create(m *testcluster.Machine, name string) {
 ---
 {apiVersion: cilium.io/v2, kind: CiliumLoadBalancerIPPool, metadata: {name: %[1]s}, spec: {blocks: [{cidr: 203.0.113.%[2]d/32}]}}`, name, number))
 	other, err := trust.NewAuthority()
-	w.must(err)
+	w.Must(err)
 	description, err := json.Marshal(map[string]any{"name": name, "authority": other.Certificate(), "ranges": []string{fmt.Sprintf("10.%d.0.0/16", number)}, "addresses": []string{"127.0.0.1:1"}})
-	w.must(err)
+	w.Must(err)
 	w.file("DESCRIPTION", string(description))
 	var token struct{ ID string }
-	w.must(json.Unmarshal([]byte(w.varve(m, "token create -o json")), &token))
+	w.VarveJSON(m, &token, "token", "create")
 	w.values[upper+"-TOKEN"] = token.ID
 	for _, command := range []string{
-		"endpoint add " + name + " --labels app=web --netns " + w.netns(name).Path(), "policy apply " + upper + "-POLICY", "service apply " + upper + "-SERVICE",
+		"endpoint add " + name + " --labels app=web --netns " + w.NewNS(name).Path(), "policy apply " + upper + "-POLICY", "service apply " + upper + "-SERVICE",
 		"service export " + name, "certificate create " + name + " -o -", "clustermesh connect -f DESCRIPTION", "namespace apply " + name,
 	} {
-		w.varve(m, command)
+		w.Varve(m, w.words(command)...)
 	}
 }

@@ -22,7 +22,7 @@ const (
 	ownRefusal
 )
 
-// call is a call of a command at a node that is behind. Words in capitals stand for the values in world.values.
+// call is a call of a command at a node that is behind. Words in capitals stand for the values in staleCluster.values.
 type call struct {
 	command, args string
 	needs         need

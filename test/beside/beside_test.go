@@ -3,18 +3,15 @@
 package beside
 
 import (
-	"context"
 	"fmt"
 	"net"
 	"net/netip"
-	"os"
 	"path/filepath"
 	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
 
-	"github.com/varve-net/varve/internal/testkit/testbin"
 	"github.com/varve-net/varve/internal/testkit/testcluster"
 	"github.com/varve-net/varve/internal/testkit/testns"
 )
@@ -29,79 +26,32 @@ const (
 // host is a machine that has a bridge with containers, like those of Docker and podman. Outside is another
 // machine, which sees the containers with the host's address.
 type host struct {
-	*testing.T
-	*testcluster.Machine
-	world *testcluster.Machine
+	*testcluster.Kit
+	node, world *testcluster.Machine
 }
 
 func newHost(t *testing.T) *host {
 	t.Helper()
-	binary, err := testbin.Build(t.TempDir())
-	if err != nil {
-		t.Fatal(err)
-	}
-	c, err := testcluster.New(binary, t.TempDir(), "beside")
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := c.Close(); err != nil {
-			t.Error(err)
-		}
-	})
-	h := &host{T: t}
-	if h.Machine, err = c.Add("n1"); err != nil {
-		t.Fatal(err)
-	}
-	if h.world, err = c.Add("world"); err != nil {
-		t.Fatal(err)
-	}
-	h.run("ip", "link", "add", "br0", "type", "bridge")
-	h.run("ip", "address", "add", "172.17.0.1/16", "dev", "br0")
-	h.run("ip", "link", "set", "br0", "up")
-	h.run("nft", "add table ip others; add chain ip others out { type nat hook postrouting priority srcnat; }; "+
+	h := &host{Kit: testcluster.NewKit(t)}
+	h.node, h.world = h.AddMachine("n1"), h.AddMachine("world")
+	h.Exec(h.node.NS, "ip", "link", "add", "br0", "type", "bridge")
+	h.Exec(h.node.NS, "ip", "address", "add", "172.17.0.1/16", "dev", "br0")
+	h.Exec(h.node.NS, "ip", "link", "set", "br0", "up")
+	h.Exec(h.node.NS, "nft", "add table ip others; add chain ip others out { type nat hook postrouting priority srcnat; }; "+
 		"add rule ip others out ip saddr 172.17.0.0/16 oifname != br0 masquerade")
 	return h
 }
 
-func (h *host) run(name string, args ...string) string {
-	h.Helper()
-	out, err := h.NS.Output(h.Context(), name, args...)
-	if err != nil {
-		h.Fatalf("%s %s: %v: %s", name, strings.Join(args, " "), err, out)
-	}
-	return out
-}
-
-func (h *host) varve(args ...string) string {
-	h.Helper()
-	out, err := h.Varve(h.Context(), args...)
-	if err != nil {
-		h.Fatal(err)
-	}
-	return out
-}
-
 func (h *host) start(args ...string) {
 	h.Helper()
-	if err := h.Start(append([]string{"--cluster-address", "off"}, args...)...); err != nil {
-		h.Fatal(err)
-	}
-	ctx, cancel := context.WithTimeout(h.Context(), patience)
-	defer cancel()
-	if _, err := h.Ready(ctx); err != nil {
-		h.Fatal(err)
-	}
+	h.Start(h.node, append([]string{"--cluster-address", "off"}, args...)...)
 }
 
 func (h *host) policy(name, spec string) {
 	h.Helper()
-	file := filepath.Join(h.TempDir(), name+".json")
 	text := fmt.Sprintf(`{"apiVersion": "cilium.io/v2", "kind": "CiliumNetworkPolicy", "metadata": {"name": %q}, "spec": %s}`, name, spec)
-	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
-		h.Fatal(err)
-	}
-	h.varve("policy", "apply", "-f", file)
+	file := h.File(name+".json", text)
+	h.Varve(h.node, "policy", "apply", "-f", file)
 }
 
 // container is a container on the bridge. It answers on port 80 over TCP and UDP.
@@ -113,41 +63,23 @@ type container struct {
 
 func (h *host) container(name, addr string) *container {
 	h.Helper()
-	ns, err := testns.New("beside-" + name)
-	if err != nil {
-		h.Fatal(err)
-	}
-	h.Cleanup(func() { _ = ns.Close() })
+	ns := h.NewNS("beside-" + name)
 	c := &container{ns, name, netip.MustParseAddr(addr)}
-	h.run("ip", "link", "add", "veth"+name, "type", "veth", "peer", "name", "eth0", "netns", ns.Path())
-	h.run("ip", "link", "set", "veth"+name, "master", "br0", "up")
+	h.Exec(h.node.NS, "ip", "link", "add", "veth"+name, "type", "veth", "peer", "name", "eth0", "netns", ns.Path())
+	h.Exec(h.node.NS, "ip", "link", "set", "veth"+name, "master", "br0", "up")
 	for _, command := range []string{"ip address add " + addr + "/16 dev eth0", "ip link set lo up", "ip link set eth0 up", "ip route add default via 172.17.0.1"} {
 		words := strings.Fields(command)
 		if out, err := ns.Output(h.Context(), words[0], words[1:]...); err != nil {
 			h.Fatalf("%s: %v: %s", command, err, out)
 		}
 	}
-	h.serve(ns, c.addr)
+	h.Echo(ns, 80, c.addr)
 	return c
-}
-
-func (h *host) serve(ns *testns.NS, addr netip.Addr) {
-	h.Helper()
-	at := netip.AddrPortFrom(addr, 80)
-	tcp, err := ns.EchoTCP(at)
-	if err != nil {
-		h.Fatal(err)
-	}
-	udp, err := ns.EchoUDP(at)
-	if err != nil {
-		h.Fatal(err)
-	}
-	h.Cleanup(func() { _, _ = tcp.Close(), udp.Close() })
 }
 
 func (h *host) adopt(c *container, args ...string) {
 	h.Helper()
-	h.varve(append([]string{"endpoint", "adopt", c.name, "--netns", c.Path(), "--labels", "app=" + c.name}, args...)...)
+	h.Varve(h.node, append([]string{"endpoint", "adopt", c.name, "--netns", c.Path(), "--labels", "app=" + c.name}, args...)...)
 }
 
 // reaches waits until a connection works (want is true), or until it fails.
@@ -159,7 +91,7 @@ func (h *host) reaches(what string, from *testns.NS, to netip.Addr, want bool) {
 			return
 		}
 	}
-	h.Errorf("%s: %v, want an answer: %v\n%s\n%s", what, err, want, h.varve("endpoint", "list"), h.Agent.Log())
+	h.Errorf("%s: %v, want an answer: %v\n%s\n%s", what, err, want, h.Varve(h.node, "endpoint", "list"), h.node.Agent.Log())
 }
 
 // talk sends datagrams until stop is called, and counts those without an answer. It waits long for each
@@ -199,7 +131,7 @@ func (h *host) talk(what string, from *testns.NS, to netip.Addr) (stop func()) {
 		for seen := rounds.Load(); rounds.Load() < seen+3; time.Sleep(time.Millisecond) {
 			select {
 			case err := <-ended:
-				h.Fatalf("%s: %v\n%s\n%s\n%s", what, err, h.varve("endpoint", "list"), h.varve("observe", "--verdict", "DROPPED"), h.Agent.Log())
+				h.Fatalf("%s: %v\n%s\n%s\n%s", what, err, h.Varve(h.node, "endpoint", "list"), h.Varve(h.node, "observe", "--verdict", "DROPPED"), h.node.Agent.Log())
 			default:
 			}
 		}
@@ -226,7 +158,7 @@ func TestAdoptBehindBridge(t *testing.T) {
 	t.Parallel()
 	h := newHost(t)
 	web, client, other := h.container("web", "172.17.0.2"), h.container("client", "172.17.0.3"), h.container("other", "172.17.0.4")
-	h.serve(h.world.NS, h.world.Addr)
+	h.Echo(h.world.NS, 80, h.world.Addr)
 	h.start("--dns-proxy", "off")
 	h.policy("web", allowClient)
 	h.policy("client", onlyWeb)
@@ -237,10 +169,10 @@ func TestAdoptBehindBridge(t *testing.T) {
 	h.adopt(web, "--policy-audit-mode")
 	h.reaches("everybody, in audit mode", other.NS, web.addr, true)
 	h.adopt(client)
-	h.varve("endpoint", "config", "web", "PolicyAuditMode=Disabled")
+	h.Varve(h.node, "endpoint", "config", "web", "PolicyAuditMode=Disabled")
 	h.reaches("a container that is not adopted", other.NS, web.addr, false)
 	h.reaches("client", client.NS, web.addr, true)
-	h.reaches("the host", h.NS, client.addr, true)
+	h.reaches("the host", h.node.NS, client.addr, true)
 	h.adopt(other)
 	h.reaches("an adopted one that may not", other.NS, web.addr, false)
 	h.reaches("web to client", web.NS, client.addr, false)
@@ -250,15 +182,15 @@ func TestAdoptBehindBridge(t *testing.T) {
 
 	// A restarted agent finds them.
 	among = h.talk("client to web, again", client.NS, web.addr)
-	h.Agent.Stop()
+	h.node.Agent.Stop()
 	h.start("--dns-proxy", "off")
 	h.reaches("an adopted one that may not, after a restart", other.NS, web.addr, false)
 	among()
 
 	// After its release, a container counts as an unknown address, which the policies of others may deny.
-	h.varve("endpoint", "config", "web", "PolicyAuditMode=Enabled")
+	h.Varve(h.node, "endpoint", "config", "web", "PolicyAuditMode=Enabled")
 	among = h.talk("other to web, which is released", other.NS, web.addr)
-	if got := h.varve("endpoint", "release", "web"); !strings.Contains(got, "released") {
+	if got := h.Varve(h.node, "endpoint", "release", "web"); !strings.Contains(got, "released") {
 		t.Errorf("release says %q", got)
 	}
 	among()
@@ -276,15 +208,15 @@ func TestAdoptBehindBridge(t *testing.T) {
 // cleanup removes varve from the machine.
 func (h *host) cleanup() {
 	h.Helper()
-	h.Agent.Stop()
-	h.varve("cleanup", "--yes", "--config", filepath.Join(h.Dir, "agent.yaml"), "--state-dir", h.State(), "--bpf-root", filepath.Join(h.Dir, "bpf"),
-		"--dns-socket", filepath.Join(h.Dir, "dns.sock"), "--cni-conf-dir", h.Dir, "--cni-bin-dir", h.Dir)
+	h.node.Agent.Stop()
+	h.Varve(h.node, "cleanup", "--yes", "--config", filepath.Join(h.node.Dir, "agent.yaml"), "--state-dir", h.node.State(), "--bpf-root", filepath.Join(h.node.Dir, "bpf"),
+		"--dns-socket", filepath.Join(h.node.Dir, "dns.sock"), "--cni-conf-dir", h.node.Dir, "--cni-bin-dir", h.node.Dir)
 }
 
 // look returns the settings of the bridge and its ports, without the state "tentative" of IPv6 addresses,
 // which changes by itself.
 func (h *host) look() string {
 	h.Helper()
-	all := h.run("ip", "address", "show", "type", "veth") + h.run("ip", "address", "show", "br0") + h.run("ip", "route", "show", "dev", "br0")
+	all := h.Exec(h.node.NS, "ip", "address", "show", "type", "veth") + h.Exec(h.node.NS, "ip", "address", "show", "br0") + h.Exec(h.node.NS, "ip", "route", "show", "dev", "br0")
 	return strings.ReplaceAll(all, " tentative", "")
 }

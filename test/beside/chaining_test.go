@@ -12,8 +12,6 @@ import (
 
 	"github.com/containernetworking/cni/libcni"
 	current "github.com/containernetworking/cni/pkg/types/100"
-
-	"github.com/varve-net/varve/internal/testkit/testns"
 )
 
 // packaged is the folder where Debian installs the standard CNI plugins.
@@ -24,19 +22,15 @@ const packaged = "/usr/lib/cni"
 func TestChaining(t *testing.T) {
 	t.Parallel()
 	h := newHost(t)
-	conf, plugins := filepath.Join(h.Dir, "net.d"), filepath.Join(h.Dir, "cni")
-	if err := os.Mkdir(conf, 0o755); err != nil {
-		t.Fatal(err)
-	}
+	conf, plugins := filepath.Join(h.node.Dir, "net.d"), filepath.Join(h.node.Dir, "cni")
+	h.Must(os.Mkdir(conf, 0o755))
 	h.start("--dns-proxy", "off", "--cni-chaining-mode", "generic-veth", "--cni-conf-dir", conf, "--cni-bin-dir", plugins)
 	h.policy("web", allowClient)
 	for i, plugin := range []string{`"type": "bridge", "bridge": "cni0", "isGateway": true`, `"type": "ptp"`} {
 		subnet := fmt.Sprintf("10.88.%d.0/24", i)
 		text := fmt.Sprintf(`{"cniVersion": "1.0.0", "name": "net%d", "plugins": [{%s, "ipam": {"type": "host-local", "dataDir": %q, "subnet": %q, "routes": [{"dst": "0.0.0.0/0"}]}}]}`,
-			i, plugin, filepath.Join(h.Dir, "ipam"), subnet)
-		if err := os.WriteFile(filepath.Join(conf, "10-other.conflist"), []byte(text), 0o600); err != nil {
-			t.Fatal(err)
-		}
+			i, plugin, filepath.Join(h.node.Dir, "ipam"), subnet)
+		h.Must(os.WriteFile(filepath.Join(conf, "10-other.conflist"), []byte(text), 0o600))
 		h.chained(fmt.Sprint("net", i), conf, plugins)
 	}
 }
@@ -48,26 +42,20 @@ func (h *host) chained(network, conf, plugins string) {
 	for end := time.Now().Add(patience); list == nil || list.Name != network; time.Sleep(10 * time.Millisecond) {
 		list, _ = libcni.ConfListFromFile(filepath.Join(conf, "05-varve.conflist"))
 		if time.Now().After(end) {
-			h.Fatalf("there is no configuration of %s with varve:\n%s", network, h.Agent.Log())
+			h.Fatalf("there is no configuration of %s with varve:\n%s", network, h.node.Agent.Log())
 		}
 	}
-	runtime := libcni.NewCNIConfigWithCacheDir([]string{plugins, packaged}, filepath.Join(h.Dir, "cache"), nil)
+	runtime := libcni.NewCNIConfigWithCacheDir([]string{plugins, packaged}, filepath.Join(h.node.Dir, "cache"), nil)
 	var confs []*libcni.RuntimeConf
 	connect := func(name string) *container {
-		ns, err := testns.New("beside-" + network + name)
-		if err != nil {
-			h.Fatal(err)
-		}
-		h.Cleanup(func() { _ = ns.Close() })
+		ns := h.NewNS("beside-" + network + name)
 		c := &libcni.RuntimeConf{ContainerID: network + name, NetNS: ns.Path(), IfName: "eth0", Args: [][2]string{{"IgnoreUnknown", "1"}, {"K8S_POD_NAMESPACE", "default"}, {"K8S_POD_NAME", name}}}
 		confs = append(confs, c)
 		list, err := libcni.ConfListFromBytes([]byte(strings.Replace(string(list.Bytes), `"type": "varve-cni"`, `"type": "varve-cni", "args": {"cni": {"labels": [{"key": "app", "value": "`+name+`"}]}}`, 1)))
-		if err != nil {
-			h.Fatal(err)
-		}
+		h.Must(err)
 		var result *current.Result
 		// Plugins work in the network namespace of the process that starts them.
-		err = h.NS.Do(func() error {
+		err = h.node.NS.Do(func() error {
 			told, err := runtime.AddNetworkList(context.Background(), list, c)
 			if err == nil {
 				result, err = current.NewResultFromResult(told)
@@ -75,28 +63,28 @@ func (h *host) chained(network, conf, plugins string) {
 			return err
 		})
 		if err != nil || len(result.IPs) != 1 {
-			h.Fatalf("ADD %s to %s: %v, %v\n%s", name, network, result, err, h.Agent.Log())
+			h.Fatalf("ADD %s to %s: %v, %v\n%s", name, network, result, err, h.node.Agent.Log())
 		}
 		addr, _ := netip.AddrFromSlice(result.IPs[0].Address.IP)
 		out := &container{ns, name, addr.Unmap()}
-		h.serve(ns, out.addr)
+		h.Echo(ns, 80, out.addr)
 		return out
 	}
 	web, client, other := connect("web"), connect("client"), connect("other")
 	h.reaches(network+": client", client.NS, web.addr, true)
 	h.reaches(network+": other", other.NS, web.addr, false)
-	h.reaches(network+": the host", h.NS, web.addr, true)
-	h.varve("endpoint", "release", "client")
+	h.reaches(network+": the host", h.node.NS, web.addr, true)
+	h.Varve(h.node, "endpoint", "release", "client")
 	for _, c := range confs {
 		// CRI-O calls CHECK after each ADD. That must also work for a container without policy.
-		if err := h.NS.Do(func() error { return runtime.CheckNetworkList(context.Background(), list, c) }); err != nil {
+		if err := h.node.NS.Do(func() error { return runtime.CheckNetworkList(context.Background(), list, c) }); err != nil {
 			h.Errorf("CHECK %s: %v", c.ContainerID, err)
 		}
-		if err := h.NS.Do(func() error { return runtime.DelNetworkList(context.Background(), list, c) }); err != nil {
+		if err := h.node.NS.Do(func() error { return runtime.DelNetworkList(context.Background(), list, c) }); err != nil {
 			h.Errorf("DEL %s: %v", c.ContainerID, err)
 		}
 	}
-	if left := h.varve("endpoint", "list"); !strings.Contains(left, "no endpoints") {
+	if left := h.Varve(h.node, "endpoint", "list"); !strings.Contains(left, "no endpoints") {
 		h.Errorf("%s: after DEL there is\n%s", network, left)
 	}
 }

@@ -1,11 +1,11 @@
 package beside
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net/netip"
 	"os"
-	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
@@ -24,23 +24,21 @@ func TestProxiesHaveNoOpenPort(t *testing.T) {
 	adopted := h.container("adopted", "172.17.0.2")
 	h.adopt(adopted)
 	own, err := testns.New("beside-own")
-	if err != nil {
-		t.Fatal(err)
-	}
+	h.Must(err)
 	defer own.Close()
-	h.varve("endpoint", "add", "own", "--netns", own.Path())
+	h.Varve(h.node, "endpoint", "add", "own", "--netns", own.Path())
 	ipv6 := netip.MustParseAddr("2001:db8::1")
-	h.run("ip", "address", "add", "2001:db8::1/64", "dev", "eth0", "nodad")
+	h.Exec(h.node.NS, "ip", "address", "add", "2001:db8::1/64", "dev", "eth0", "nodad")
 	if _, err := h.world.NS.Output(t.Context(), "ip", "address", "add", "2001:db8::2/64", "dev", "eth0", "nodad"); err != nil {
 		t.Fatal(err)
 	}
-	h.serve(h.NS, h.Addr)
-	h.serve(h.NS, ipv6)
+	h.Echo(h.node.NS, 80, h.node.Addr)
+	h.Echo(h.node.NS, 80, ipv6)
 
 	// The proxy for requests has one port, the DNS proxy two. Only their sockets have a mark.
 	ports := map[uint16]bool{}
-	h.eventually("the proxies listen", func() error {
-		out := h.run("ss", "--no-header", "--listening", "--numeric", "--tcp", "--udp", "--extended")
+	h.Eventually("the proxies listen", func(context.Context) error {
+		out := h.Exec(h.node.NS, "ss", "--no-header", "--listening", "--numeric", "--tcp", "--udp", "--extended")
 		for line := range strings.Lines(out) {
 			if strings.Contains(line, "fwmark:") {
 				at, err := netip.ParseAddrPort(strings.Fields(line)[4])
@@ -55,8 +53,8 @@ func TestProxiesHaveNoOpenPort(t *testing.T) {
 		}
 		return nil
 	})
-	both := []netip.Addr{h.Addr, ipv6}
-	for from, addrs := range map[*testns.NS][]netip.Addr{own: both, adopted.NS: both[:1], h.world.NS: both, h.NS: both} {
+	both := []netip.Addr{h.node.Addr, ipv6}
+	for from, addrs := range map[*testns.NS][]netip.Addr{own: both, adopted.NS: both[:1], h.world.NS: both, h.node.NS: both} {
 		for _, a := range addrs {
 			h.reaches("an open port", from, a, true)
 			for port := range ports {
@@ -98,15 +96,12 @@ func TestNodePolicyBehindBridge(t *testing.T) {
 	adopted, stranger := h.container("adopted", "172.17.0.2"), h.container("stranger", "172.17.0.3")
 	h.adopt(adopted)
 	bridge := netip.MustParseAddr("172.17.0.1")
-	h.serve(h.NS, bridge)
-	file := filepath.Join(t.TempDir(), "closed.json")
-	if err := os.WriteFile(file, []byte(`{"apiVersion": "cilium.io/v2", "kind": "CiliumClusterwideNetworkPolicy", "metadata": {"name": "closed"},
-		"spec": {"nodeSelector": {}, "ingress": [{"fromEntities": ["remote-node"]}], "egress": [{"toEntities": ["remote-node"]}]}}`), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	h.varve("policy", "apply", "--wait", file)
+	h.Echo(h.node.NS, 80, bridge)
+	file := h.File("closed.json", `{"apiVersion": "cilium.io/v2", "kind": "CiliumClusterwideNetworkPolicy", "metadata": {"name": "closed"},
+		"spec": {"nodeSelector": {}, "ingress": [{"fromEntities": ["remote-node"]}], "egress": [{"toEntities": ["remote-node"]}]}}`)
+	h.Varve(h.node, "policy", "apply", "--wait", file)
 	h.reaches("a container that is not adopted", stranger.NS, bridge, false)
-	h.varve("policy", "verdict", "--from", "adopted", "--to", bridge.String(), "--port", "80")
+	h.Varve(h.node, "policy", "verdict", "--from", "adopted", "--to", bridge.String(), "--port", "80")
 	h.reaches("to the node", adopted.NS, bridge, true)
-	h.reaches("from the node", h.NS, adopted.addr, true)
+	h.reaches("from the node", h.node.NS, adopted.addr, true)
 }

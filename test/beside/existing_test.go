@@ -1,6 +1,7 @@
 package beside
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -21,11 +22,11 @@ esac
 // have the same name. It must release containers that are removed.
 func TestExistingContainers(t *testing.T) {
 	h := newHost(t)
-	h.run("ip", "link", "add", "br1", "type", "bridge")
-	h.run("ip", "link", "set", "br1", "up")
+	h.Exec(h.node.NS, "ip", "link", "add", "br1", "type", "bridge")
+	h.Exec(h.node.NS, "ip", "link", "set", "br1", "up")
 	web, twin := h.container("web", "172.17.0.2"), h.container("twin", "172.17.0.3")
-	h.run("ip", "link", "add", "second", "type", "veth", "peer", "name", "eth1", "netns", web.Path())
-	h.run("ip", "link", "set", "second", "master", "br1", "up")
+	h.Exec(h.node.NS, "ip", "link", "add", "second", "type", "veth", "peer", "name", "eth1", "netns", web.Path())
+	h.Exec(h.node.NS, "ip", "link", "set", "second", "master", "br1", "up")
 	for _, command := range []string{"ip address add 172.18.0.2/16 dev eth1", "ip link set eth1 up"} {
 		if out, err := web.Output(t.Context(), "sh", "-c", command); err != nil {
 			t.Fatalf("%s: %v: %s", command, err, out)
@@ -34,17 +35,13 @@ func TestExistingContainers(t *testing.T) {
 	var all []string
 	for _, c := range []*container{web, twin} {
 		process := c.Command(t.Context(), "sleep", "1000")
-		if err := process.Start(); err != nil {
-			t.Fatal(err)
-		}
+		h.Must(process.Start())
 		t.Cleanup(func() { _, _ = process.Process.Kill(), process.Wait() })
 		all = append(all, fmt.Sprintf(`{"Name": "/web", "State": {"Pid": %d}, "Config": {"Labels": {"app": "web"}}}`, process.Process.Pid))
 	}
 	dir := t.TempDir()
 	for name, text := range map[string]string{"docker": docker, "containers.json": "[" + strings.Join(all, ",") + "]"} {
-		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o700); err != nil {
-			t.Fatal(err)
-		}
+		h.Must(os.WriteFile(filepath.Join(dir, name), []byte(text), 0o700))
 	}
 	path := os.Getenv("PATH")
 	t.Setenv("PATH", dir) // hides the container runtimes of this machine
@@ -53,9 +50,9 @@ func TestExistingContainers(t *testing.T) {
 
 	list := func(what string, want ...string) {
 		t.Helper()
-		h.eventually(what, func() error {
+		h.Eventually(what, func(context.Context) error {
 			var err error
-			out := h.varve("endpoint", "list")
+			out := h.Varve(h.node, "endpoint", "list")
 			for _, w := range want {
 				if !strings.Contains(strings.Join(strings.Fields(out), " "), w) {
 					err = errors.Join(err, fmt.Errorf("no %q", w))
@@ -73,6 +70,6 @@ func TestExistingContainers(t *testing.T) {
 	list("all interfaces", "default web ", "default web.eth1 ", "default web-n1 ")
 	h.policy("web", `{"endpointSelector": {"matchLabels": {"app": "web"}}, "ingress": [{}]}`)
 	h.reaches("one container the other", twin.NS, web.addr, false)
-	h.run("ip", "link", "delete", "second")
+	h.Exec(h.node.NS, "ip", "link", "delete", "second")
 	list("a network that was disconnected", "default web ", "default web-n1 ")
 }

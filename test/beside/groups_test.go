@@ -1,13 +1,9 @@
 package beside
 
 import (
-	"errors"
-	"fmt"
-	"net"
 	"net/http"
 	"os"
 	"path/filepath"
-	"strings"
 	"testing"
 
 	"github.com/varve-net/varve/internal/testkit/testec2"
@@ -18,12 +14,9 @@ import (
 func TestGroups(t *testing.T) {
 	h := newHost(t)
 	client, db := h.container("client", "172.17.0.3"), h.world.Addr.String()
-	h.serve(h.world.NS, h.world.Addr)
+	h.Echo(h.world.NS, 80, h.world.Addr)
 
-	var l net.Listener
-	if err := h.NS.Do(func() (err error) { l, err = net.Listen("tcp", "127.0.0.1:0"); return err }); err != nil {
-		t.Fatal(err)
-	}
+	l := h.Listen(h.node.NS, "tcp", "127.0.0.1:0")
 	ec2 := new(testec2.Server)
 	server := &http.Server{Handler: ec2}
 	go func() { _ = server.Serve(l) }()
@@ -38,20 +31,20 @@ func TestGroups(t *testing.T) {
 	ec2.Set(machines...)
 	ec2.Refuse("", "RequestLimitExceeded")
 
-	file := filepath.Join(h.Dir, "groups.yaml")
+	file := filepath.Join(h.node.Dir, "groups.yaml")
 	h.start("--dns-proxy", "off", "--groups-interval", "200ms", "--groups-file", file)
 	h.adopt(client)
 	h.policy("client", `{"endpointSelector": {"matchLabels": {"app": "client"}}, "egress": [{"toGroups": [{"aws": {"labels": {"Name": "db"}}}]}]}`)
 	h.reaches("a machine on the second page", client.NS, h.world.Addr, true)
-	h.says("i-3 (db), which is in group", "audit", "why", "--from", "client", "--to", db, "--port", "80")
+	h.Prints(h.node, "audit why --from client --to "+db+" --port 80", "i-3 (db), which is in group")
 
 	ec2.Fail("UnauthorizedOperation")
-	h.says("no new answer, so the last one is used for", "status")
+	h.Prints(h.node, "status", "no new answer, so the last one is used for")
 	h.reaches("a machine of the last answer", client.NS, h.world.Addr, true)
 	ec2.Set(machines[:2]...)
 	ec2.Fail("")
 	h.reaches("a machine that has left", client.NS, h.world.Addr, false)
-	h.says("192.0.2.202", "audit", "why", "--from", "client", "--to", "192.0.2.202", "--port", "80")
+	h.Prints(h.node, "audit why --from client --to 192.0.2.202 --port 80", "192.0.2.202")
 
 	database := testec2.Machine{ID: "eni-1", Name: "RDS", Private: db, Groups: []string{"sg-1"}}
 	ec2.Set(database)
@@ -59,26 +52,12 @@ func TestGroups(t *testing.T) {
 	h.reaches("a database in a security group", client.NS, h.world.Addr, true)
 	ec2.Deny("DescribeNetworkInterfaces")
 	ec2.Set(database, testec2.Machine{ID: "i-5", Name: "new", Private: "192.0.2.205", Groups: []string{"sg-1"}})
-	h.says("allow ec2:DescribeNetworkInterfaces", "status")
-	h.says("i-5 (new), which is in group", "audit", "why", "--from", "client", "--to", "192.0.2.205", "--port", "80")
-	h.says("eni-1 (RDS), which is in group", "audit", "why", "--from", "client", "--to", db, "--port", "80")
+	h.Prints(h.node, "status", "allow ec2:DescribeNetworkInterfaces")
+	h.Prints(h.node, "audit why --from client --to 192.0.2.205 --port 80", "i-5 (new), which is in group")
+	h.Prints(h.node, "audit why --from client --to "+db+" --port 80", "eni-1 (RDS), which is in group")
 
-	if err := os.WriteFile(file, []byte("databases: {old: ["+db+"]}"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	h.Must(os.WriteFile(file, []byte("databases: {old: ["+db+"]}"), 0o600))
 	h.policy("client", `{"endpointSelector": {"matchLabels": {"app": "client"}}, "egress": [{"toGroups": [{"file": {"name": "databases"}}]}]}`)
 	h.reaches("a machine of the file", client.NS, h.world.Addr, true)
-	h.says("belongs to machine old", "audit", "why", "--from", "client", "--to", db, "--port", "80")
-}
-
-// says waits until a command prints a text. It ignores the exit code.
-func (h *host) says(text string, command ...string) {
-	h.Helper()
-	h.eventually("varve "+strings.Join(command, " "), func() error {
-		out, err := h.Varve(h.Context(), command...)
-		if strings.Contains(out, text) {
-			return nil
-		}
-		return errors.Join(err, fmt.Errorf("says %q, want %q", out, text))
-	})
+	h.Prints(h.node, "audit why --from client --to "+db+" --port 80", "belongs to machine old")
 }

@@ -19,7 +19,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/varve-net/varve/internal/testkit/testns"
-	"github.com/varve-net/varve/internal/testkit/testwait"
 )
 
 const hbonePort = 15008
@@ -64,16 +63,9 @@ func withIstio(t *testing.T, ambient bool, flags string, fn func(*istio)) {
 	m := &istio{host: newHost(t), ambient: ambient, members: map[netip.Addr]bool{}}
 	m.start(strings.Fields(flags + " --dns-proxy off --enable-ipv6 --ipv4-range 10.244.0.0/24 --ipv6-range fd00:10:244::/64 --cgroup-root " + cgroup.Path())...)
 	if ambient {
-		m.load(m.NS, "ambient-node.nft")
+		m.load(m.node.NS, "ambient-node.nft")
 	}
-	m.check(cgroup.Do(func() error { fn(m); return nil }))
-}
-
-func (m *istio) check(err error) {
-	m.Helper()
-	if err != nil {
-		m.Fatal(err)
-	}
+	m.Must(cgroup.Do(func() error { fn(m); return nil }))
 }
 
 func (m *istio) in(ns *testns.NS, commands ...string) {
@@ -94,11 +86,9 @@ func (m *istio) load(ns *testns.NS, rules string) {
 // pod adds a pod outside of the mesh. Its addresses end with n.
 func (m *istio) pod(name string, n int) *meshPod {
 	m.Helper()
-	ns, err := testns.New("istio-" + name)
-	m.check(err)
-	m.Cleanup(func() { _ = ns.Close() })
+	ns := m.NewNS("istio-" + name)
 	p := &meshPod{NS: ns, addrs: [2]netip.Addr{netip.MustParseAddr(fmt.Sprint("10.244.0.", n)), netip.MustParseAddr(fmt.Sprint("fd00:10:244::", n))}}
-	m.varve("endpoint", "add", name, "--netns", ns.Path(), "--labels", "app="+name, "--address", fmt.Sprintf("%s,%s", p.addrs[0], p.addrs[1]))
+	m.Varve(m.node, "endpoint", "add", name, "--netns", ns.Path(), "--labels", "app="+name, "--address", fmt.Sprintf("%s,%s", p.addrs[0], p.addrs[1]))
 	for _, port := range []int{80, 81} {
 		m.accept(ns, port, func(c *net.TCPConn) {
 			p.sources.Store(netip.MustParseAddrPort(c.RemoteAddr().String()).Addr(), true)
@@ -116,7 +106,7 @@ func relay(to io.Writer, from io.Reader) {
 func (m *istio) accept(ns *testns.NS, port int, serve func(*net.TCPConn)) {
 	m.Helper()
 	var l *net.TCPListener
-	m.check(ns.Do(func() (err error) {
+	m.Must(ns.Do(func() (err error) {
 		l, err = net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv6unspecified, Port: port})
 		return err
 	}))
@@ -194,7 +184,7 @@ func (m *istio) forward(p *meshPod, c net.Conn, from net.IP, to netip.AddrPort, 
 func (m *istio) service(backend, client *meshPod) {
 	m.Helper()
 	file := filepath.Join(m.TempDir(), "service.yaml")
-	m.check(os.WriteFile(file, fmt.Appendf(nil, `
+	m.Must(os.WriteFile(file, fmt.Appendf(nil, `
 apiVersion: v1
 kind: Service
 metadata: {name: web}
@@ -207,8 +197,8 @@ addressType: IPv4
 ports: [{name: tcp, port: 80}]
 endpoints: [{addresses: [%s]}]
 `, serviceAddress.Addr(), backend.addrs[0]), 0o600))
-	m.varve("service", "apply", "-f", file)
-	testwait.Until(m.T, "the Service answers", func(context.Context) error { return client.ExchangeTCP(serviceAddress, soon) })
+	m.Varve(m.node, "service", "apply", "-f", file)
+	m.Eventually("the Service answers", func(context.Context) error { return client.ExchangeTCP(serviceAddress, soon) })
 }
 
 // allow replaces the ingress rules of the pod web.
@@ -225,6 +215,6 @@ func (m *istio) answers(what string, from *testns.NS, to netip.AddrPort, want bo
 		wait = patience / 8
 	}
 	if err := from.ExchangeTCP(to, wait); (err == nil) != want {
-		m.Errorf("%s: %v, want an answer: %v\n%s", what, err, want, m.varve("observe", "--verdict", "DROPPED"))
+		m.Errorf("%s: %v, want an answer: %v\n%s", what, err, want, m.Varve(m.node, "observe", "--verdict", "DROPPED"))
 	}
 }

@@ -53,7 +53,7 @@ func testIstio(m *istio, sockOps bool) {
 	web, client, other, plain := m.pod("web", 2), m.pod("client", 3), m.pod("other", 4), m.pod("plain", 5)
 	if sockOps { // the substitutes are in Go
 		for _, name := range []string{"web", "client", "other", "plain"} {
-			m.varve("endpoint", "config", name, "SockOps=Always")
+			m.Varve(m.node, "endpoint", "config", name, "SockOps=Always")
 		}
 	}
 	m.service(web, plain)
@@ -66,9 +66,9 @@ func testIstio(m *istio, sockOps bool) {
 	if got := web.proxied.Load(); got != 2 {
 		m.Errorf("%d of 2 connections have passed the server's proxy", got)
 	}
-	m.serve(m.world.NS, m.world.Addr) // it has no route to pods
+	m.Echo(m.world.NS, 80, m.world.Addr) // it has no route to pods
 	m.answers("the world, masqueraded", client.NS, netip.AddrPortFrom(m.world.Addr, 80), true)
-	if status, _ := m.Varve(m.Context(), "status"); sockOps && (!strings.Contains(status, "from socket to socket: ") || strings.Contains(status, "from socket to socket: 0 B")) {
+	if status, _ := m.node.Varve(m.Context(), "status"); sockOps && (!strings.Contains(status, "from socket to socket: ") || strings.Contains(status, "from socket to socket: 0 B")) {
 		m.Errorf("no data went from socket to socket:\n%s", status)
 	}
 
@@ -93,15 +93,15 @@ func testAmbientProbes(m *istio, web *meshPod) {
 	for family, addr := range web.addrs {
 		to := netip.AddrPortFrom(addr, 80)
 		m.allow(fromClient(81))
-		m.answers("a probe", m.NS, to, true)
+		m.answers("a probe", m.node.NS, to, true)
 		if m.Failed() {
 			return
 		}
-		c, err := m.NS.DialTCP(m.Context(), to)
-		m.check(err)
+		c, err := m.node.NS.DialTCP(m.Context(), to)
+		m.Must(err)
 		m.allow(fromClient(80))
-		m.check(testns.RoundTrip(c, "after a change of policy", patience))
-		m.check(c.Close())
+		m.Must(testns.RoundTrip(c, "after a change of policy", patience))
+		m.Must(c.Close())
 		if _, ok := web.sources.Load(probeSources[family]); !ok {
 			m.Errorf("the server has seen no connection from %s", probeSources[family])
 		}
@@ -113,11 +113,11 @@ func TestIstioProbeSourceIsTheNodes(t *testing.T) {
 	withIstio(t, true, "", func(m *istio) {
 		web, other := m.pod("web", 2), m.pod("other", 3)
 		m.allow(`{"fromEntities": ["all"]}`)
-		m.in(m.NS, "sysctl -w net.ipv4.conf.all.rp_filter=0 net.ipv4.conf."+lan.Uplink+".rp_filter=0", "ip address add 2001:db8::1/64 nodad dev "+lan.Uplink)
+		m.in(m.node.NS, "sysctl -w net.ipv4.conf.all.rp_filter=0 net.ipv4.conf."+lan.Uplink+".rp_filter=0", "ip address add 2001:db8::1/64 nodad dev "+lan.Uplink)
 		m.in(m.world.NS, "ip address add 2001:db8::2/64 nodad dev "+lan.Uplink,
-			"ip route add 10.244.0.0/24 via "+m.Addr.String(), "ip route add fd00:10:244::/64 via 2001:db8::1")
+			"ip route add 10.244.0.0/24 via "+m.node.Addr.String(), "ip route add fd00:10:244::/64 via 2001:db8::1")
 		var server net.PacketConn
-		m.check(web.Do(func() (err error) {
+		m.Must(web.Do(func() (err error) {
 			server, err = net.ListenUDP("udp", &net.UDPAddr{IP: net.IPv6unspecified, Port: 80})
 			return err
 		}))
@@ -130,7 +130,7 @@ func TestIstioProbeSourceIsTheNodes(t *testing.T) {
 			}{{m.world.NS, source.Prev()}, {other.NS, other.addrs[family]}} {
 				m.in(from.ns, fmt.Sprint("ip address add dev lo nodad ", source), fmt.Sprint("ip address add dev lo nodad ", source.Prev()))
 				send := func(addr netip.Addr) {
-					m.check(from.ns.Do(func() error {
+					m.Must(from.ns.Do(func() error {
 						c, err := net.DialUDP("udp", &net.UDPAddr{IP: addr.AsSlice()}, to)
 						if err != nil {
 							return err
@@ -143,7 +143,7 @@ func TestIstioProbeSourceIsTheNodes(t *testing.T) {
 				testwait.Until(t, "the allowed datagram arrives", func(context.Context) error {
 					send(source)
 					send(from.allowed)
-					m.check(server.SetReadDeadline(time.Now().Add(soon)))
+					m.Must(server.SetReadDeadline(time.Now().Add(soon)))
 					for text := make([]byte, 64); ; {
 						n, _, err := server.ReadFrom(text)
 						if string(text[:n]) == source.String() {
@@ -164,15 +164,15 @@ func TestStatusNamesTheWrongCgroup(t *testing.T) {
 	withIstio(t, false, "--sockops-enable", func(m *istio) {
 		web, client := m.pod("web", 2), m.pod("client", 3)
 		m.service(web, client)
-		if status := m.varve("status"); strings.Contains(status, "not in the cgroup") {
+		if status := m.Varve(m.node, "status"); strings.Contains(status, "not in the cgroup") {
 			t.Errorf("the cgroup is right, but status says:\n%s", status)
 		}
 		empty, err := testns.NewCgroup()
-		m.check(err)
-		defer func() { m.check(empty.Close()) }()
-		m.Agent.Stop()
+		m.Must(err)
+		defer func() { m.Must(empty.Close()) }()
+		m.node.Agent.Stop()
 		m.start("--sockops-enable", "--dns-proxy", "off", "--enable-ipv6", "--cgroup-root", empty.Path())
-		status, err := m.Varve(m.Context(), "status")
+		status, err := m.node.Varve(m.Context(), "status")
 		said := fmt.Sprint(status, err)
 		if err == nil || !strings.Contains(said, "socket to socket: the containers' processes are not in the cgroup") || !strings.Contains(said, "--bpf-lb-sock cannot act") {
 			t.Errorf("the cgroup is wrong, but status says:\n%s", said)

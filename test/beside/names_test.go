@@ -31,13 +31,9 @@ func TestNamesBehindBridge(t *testing.T) {
 	t.Parallel()
 	h := newHost(t)
 	client, server := h.container("client", "172.17.0.3"), h.container("server", "172.17.0.4")
-	h.serve(h.world.NS, h.world.Addr)
-	for ns, addr := range map[*testns.NS]netip.Addr{h.world.NS: h.world.Addr, server.NS: server.addr, h.NS: netip.MustParseAddr("172.17.0.1")} {
-		stop, err := testdns.Serve(ns, addr, testdns.HasAddress(h.world.Addr))
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(stop)
+	h.Echo(h.world.NS, 80, h.world.Addr)
+	for ns, addr := range map[*testns.NS]netip.Addr{h.world.NS: h.world.Addr, server.NS: server.addr, h.node.NS: netip.MustParseAddr("172.17.0.1")} {
+		h.ServeDNS(ns, addr, testdns.HasAddress(h.world.Addr))
 	}
 	h.start()
 	h.adopt(client)
@@ -45,7 +41,7 @@ func TestNamesBehindBridge(t *testing.T) {
 	h.reaches("an address that nobody has asked for", client.NS, h.world.Addr, false)
 	for where, at := range map[string]netip.Addr{"outside": h.world.Addr, "a container of the bridge": server.addr, "the host": netip.MustParseAddr("172.17.0.1")} {
 		for _, network := range []string{"udp", "tcp"} {
-			h.eventually("a server "+where+", over "+network, func() error {
+			h.Eventually("a server "+where+", over "+network, func(context.Context) error {
 				answer, err := testdns.Ask(client.NS, network, at, "www.example.")
 				if err == nil && (answer.Rcode != dns.RcodeSuccess || len(answer.Answer) != 1) {
 					err = fmt.Errorf("answer %s", answer)
@@ -61,7 +57,7 @@ func TestNamesBehindBridge(t *testing.T) {
 
 	// The proxy sends its questions from the container's address, which the host must translate. The kernel
 	// would not do that if it took the question for a reply in a connection that an answer had opened.
-	err := h.NS.Do(func() error {
+	err := h.node.NS.Do(func() error {
 		tracked, err := netlink.ConntrackTableList(netlink.ConntrackTable, unix.AF_INET)
 		for _, c := range tracked {
 			if c.Forward.DstIP.Equal(client.addr.AsSlice()) && c.Forward.SrcPort == 53 {
@@ -75,17 +71,6 @@ func TestNamesBehindBridge(t *testing.T) {
 	}
 }
 
-func (h *host) eventually(what string, try func() error) {
-	h.Helper()
-	var err error
-	for end := time.Now().Add(patience); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
-		if err = try(); err == nil {
-			return
-		}
-	}
-	h.Fatalf("%s: %v\n%s", what, err, h.Agent.Log())
-}
-
 // HTTP rules must also work on another network's bridge, for clients and for servers. No request may fail
 // when a container is released, or when varve is removed.
 func TestRequestsBehindBridge(t *testing.T) {
@@ -96,10 +81,7 @@ func TestRequestsBehindBridge(t *testing.T) {
 		time.Sleep(20 * time.Millisecond) // so that at any moment a request is still without its response
 		fmt.Fprint(w, r.RemoteAddr)
 	})}
-	var l net.Listener
-	if err := web.Do(func() (err error) { l, err = net.Listen("tcp", "172.17.0.2:8080"); return err }); err != nil {
-		t.Fatal(err)
-	}
+	l := h.Listen(web.NS, "tcp", "172.17.0.2:8080")
 	go func() { _ = server.Serve(l) }()
 	t.Cleanup(func() { _ = server.Close() })
 	h.start()
@@ -112,7 +94,7 @@ func TestRequestsBehindBridge(t *testing.T) {
 			"client": `{"endpointSelector": {"matchLabels": {"app": "client"}}, "egress": [{"toEndpoints": [{"matchLabels": {"app": "web"}}], ` + rule + `}]}`,
 		}[name])
 		for path, want := range map[string]int{"/allowed": http.StatusOK, "/other": http.StatusForbidden} {
-			h.eventually("rules at "+name+": "+path, func() error {
+			h.Eventually("rules at "+name+": "+path, func(context.Context) error {
 				got, from, err := get(client.NS, "http://172.17.0.2:8080"+path)
 				if err == nil && got != want {
 					err = fmt.Errorf("status %d, want %d", got, want)
@@ -125,7 +107,7 @@ func TestRequestsBehindBridge(t *testing.T) {
 		}
 		stop := h.ask(client.NS, "http://172.17.0.2:8080/allowed")
 		if name == "web" {
-			h.varve("endpoint", "release", name)
+			h.Varve(h.node, "endpoint", "release", name)
 			stop()
 			h.adopt(web)
 			continue
@@ -165,7 +147,7 @@ func (h *host) ask(from *testns.NS, url string) (stop func()) {
 	}
 	more := func() {
 		seen := answered.Load()
-		h.eventually("more answers", func() error {
+		h.Eventually("more answers", func(context.Context) error {
 			if answered.Load() < seen+20 && !h.Failed() {
 				return errors.New("there are none")
 			}

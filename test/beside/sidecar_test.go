@@ -34,17 +34,13 @@ var meshes = map[string]mesh{
 func (m *mesh) join(h *host, pod *testns.NS) {
 	h.Helper()
 	rules, err := filepath.Abs(filepath.Join("testdata", m.rules))
-	if err != nil {
-		h.Fatal(err)
-	}
+	h.Must(err)
 	if out, err := pod.Output(h.Context(), "nft", "-f", rules); err != nil {
 		h.Fatalf("%v: %s", err, out)
 	}
 	for _, port := range []uint16{m.in, m.out} {
 		var l *net.TCPListener
-		if err := pod.Do(func() (err error) { l, err = net.ListenTCP("tcp4", &net.TCPAddr{Port: int(port)}); return err }); err != nil {
-			h.Fatal(err)
-		}
+		h.Must(pod.Do(func() (err error) { l, err = net.ListenTCP("tcp4", &net.TCPAddr{Port: int(port)}); return err }))
 		h.Cleanup(func() { l.Close() })
 		go func() {
 			for {
@@ -118,12 +114,8 @@ func testSidecars(t *testing.T, m *mesh) {
 	h.start("--dns-proxy", "off")
 	pods := map[string]*container{}
 	for _, name := range []string{"web", "client", "other"} {
-		ns, err := testns.New("beside-pod-" + name)
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() { _ = ns.Close() })
-		words := strings.Fields(strings.ReplaceAll(h.varve("endpoint", "add", name, "--netns", ns.Path(), "--labels", "app="+name), ",", ""))
+		ns := h.NewNS("beside-pod-" + name)
+		words := strings.Fields(strings.ReplaceAll(h.Varve(h.node, "endpoint", "add", name, "--netns", ns.Path(), "--labels", "app="+name), ",", ""))
 		pods[name] = &container{ns, name, netip.MustParseAddr(words[3])}
 		m.join(h, ns)
 	}

@@ -21,15 +21,15 @@ import (
 	"github.com/varve-net/varve/internal/testkit/testleak"
 )
 
-func (w *world) installSpeaker() string {
-	path, err := testbin.BuildSpeaker(w.dir)
-	w.check(err)
+func (w *routedCluster) installSpeaker() string {
+	path, err := testbin.BuildSpeaker(filepath.Dir(w.Binary))
+	w.Must(err)
 	return path
 }
 
-func (w *world) wantNoSpeaker(m *testcluster.Machine) {
+func (w *routedCluster) wantNoSpeaker(m *testcluster.Machine) {
 	w.Helper()
-	w.eventually(m.Name+" has no speaker", func(ctx context.Context) error {
+	w.Eventually(m.Name+" has no speaker", func(ctx context.Context) error {
 		if s, err := link.NewClient(link.FolderOf(m.Socket())).Status(ctx); err == nil {
 			return fmt.Errorf("process %d answers", s.PID)
 		}
@@ -48,7 +48,7 @@ func sameSessions(a, b *varvev1.ListBGPPeersResponse) bool {
 
 func TestThreeNodesAreNextHops(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, 3)
+	w := newRoutedCluster(t, 3)
 	n1, n2, n3 := w.nodes[0], w.nodes[1], w.nodes[2]
 	w.installSpeaker()
 	w.write("secret", password+"\n")
@@ -89,13 +89,13 @@ func TestThreeNodesAreNextHops(t *testing.T) {
 	t.Log("a route of the policy Local follows the backends")
 	w.server(n3, "local-2", "local", 10)
 	w.wantRoutes(2, "n2", "n3")
-	w.varve(n2, "endpoint", "delete", "local", "--ignore-not-found")
+	w.untilDone(n2, "endpoint", "delete", "local", "--ignore-not-found")
 	w.wantRoutes(2, "n3")
 	w.wantAnswers("10.99.0.2:80")
 
 	t.Log("an address that leaves the pool is withdrawn, and the log remembers it")
 	status, err := n1.Ready(t.Context())
-	w.check(err)
+	w.Must(err)
 	w.apply(pool(2))
 	w.frr.wantRoute("10.99.0.1/32")
 	w.bird.wantRoute("10.99.0.1/32")
@@ -112,7 +112,7 @@ func TestThreeNodesAreNextHops(t *testing.T) {
 	n3.Agent.Kill()
 	w.wantAnswers("10.99.0.1:80", "[fd99::2]:80")
 	for _, m := range w.nodes {
-		w.check(m.Restart())
+		w.Must(m.Restart())
 	}
 	if after := w.established(n1, 0); !sameSessions(before, after) || len(lost()) > 0 {
 		t.Errorf("before: %v\nafter: %v\nlost routes: %v", before, after, lost())
@@ -126,7 +126,7 @@ func TestThreeNodesAreNextHops(t *testing.T) {
 	for _, m := range []*testcluster.Machine{n1, n2} {
 		restarted[m.Name] = testleak.Agent(t, m.Agent.PID(), m.Socket())
 	}
-	w.varve(n1, "node", "remove", "n3")
+	w.untilDone(n1, "node", "remove", "n3")
 	w.wantRoutes(1, "n1", "n2")
 	w.wantRoutes(2)
 
@@ -139,14 +139,14 @@ func TestThreeNodesAreNextHops(t *testing.T) {
 	w.wantOutput(w.bird.showBFD, "2001:db8::2 eth0 Up")
 	w.established(n2, 0)
 	w.wantRoutes(1, "n1", "n2")
-	w.check(n2.Plug(false))
+	w.Must(n2.Plug(false))
 	w.wantRoutes(1, "n1")
 	w.wantAnswers("10.99.0.1:80")
 }
 
 func TestLifeOfASpeaker(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, 1, "--enable-bpf-masquerade", "--prometheus-serve-addr=127.0.0.1:9962")
+	w := newRoutedCluster(t, 1, "--enable-bpf-masquerade", "--prometheus-serve-addr=127.0.0.1:9962")
 	n1 := w.nodes[0]
 	w.frr.startFRR()
 	w.bird.startBIRD()
@@ -177,11 +177,11 @@ func TestLifeOfASpeaker(t *testing.T) {
 	t.Log("a session keeps a password that cannot be read, also over the agent's restart")
 	before := w.established(n1, 0)
 	lostAtFRR, lostAtBIRD := w.frr.watchDeletions(), w.bird.watchDeletions()
-	w.check(os.Remove(filepath.Join(w.dir, "secret")))
+	w.Must(os.Remove(filepath.Join(w.Dir, "secret")))
 	if n1.Agent.Kill(); strings.Contains(n1.Agent.Log(), password) {
 		t.Error("the password was logged")
 	}
-	w.check(n1.Restart())
+	w.Must(n1.Restart())
 	w.wantSays(n1, "bgp peers", "sessions that have one keep it")
 	w.write("secret", password)
 	if after := w.established(n1, 0); !sameSessions(before, after) {
@@ -189,19 +189,19 @@ func TestLifeOfASpeaker(t *testing.T) {
 	}
 
 	t.Log("routers keep the routes while the speaker restarts, after a crash and for an upgrade")
-	w.eventually("the speaker has saved its password", func(context.Context) error {
+	w.Eventually("the speaker has saved its password", func(context.Context) error {
 		if saved, _ := os.ReadFile(link.FolderOf(n1.Socket()).Saved()); !strings.Contains(string(saved), password) {
 			return errors.New("not yet")
 		}
 		return nil
 	})
-	w.check(unix.Kill(int(before.SpeakerPid), unix.SIGKILL))
+	w.Must(unix.Kill(int(before.SpeakerPid), unix.SIGKILL))
 	second := w.established(n1, before.SpeakerPid)
 	w.wantSays(n1, "status", "routes sent: 8")
-	w.check(durable.Copy(program, program+".next", 0o755))
-	w.check(os.Rename(program+".next", program))
+	w.Must(durable.Copy(program, program+".next", 0o755))
+	w.Must(os.Rename(program+".next", program))
 	n1.Agent.Stop()
-	w.check(n1.Restart())
+	w.Must(n1.Restart())
 	w.established(n1, second.SpeakerPid)
 	w.apply(service("later", 3, "Cluster")) // it comes after the End-of-RIB
 	w.wantRoutes(3, "n1")
@@ -211,7 +211,7 @@ func TestLifeOfASpeaker(t *testing.T) {
 
 	t.Log("what somebody else tells the speaker is undone")
 	_, err := link.NewClient(link.FolderOf(n1.Socket())).Update(t.Context(), link.Update{Whole: true})
-	w.check(err)
+	w.Must(err)
 	w.wantSays(n1, "status", "it had other sessions or routes")
 	w.established(n1, 0)
 	w.wantRoutes(1, "n1")
@@ -233,13 +233,13 @@ func TestLifeOfASpeaker(t *testing.T) {
 	w.wantSays(n1, "policy apply -f "+policy("53"), "also apply to the BGP sessions")
 	w.apply(w.peering(""))
 	w.wantSays(n1, "bgp peers", "let the policies for this node allow TCP port 179")
-	w.varve(n1, "policy", "apply", "-f", policy("179"))
+	w.untilDone(n1, "policy", "apply", "-f", policy("179"))
 	w.established(n1, 0)
 	w.frr.wantRoute("10.244.1.0/24", "n1")
 	w.bird.wantRoute("10.244.1.0/24", "n1")
 
 	t.Log("the speaker goes with the last peer, and with the cleanup")
-	w.varve(n1, "service", "edge", "delete", "CiliumBGPClusterConfig/all", "--ignore-not-found")
+	w.untilDone(n1, "service", "edge", "delete", "CiliumBGPClusterConfig/all", "--ignore-not-found")
 	w.frr.wantRoute("10.244.1.0/24")
 	w.bird.wantRoute("10.244.1.0/24")
 	w.wantNoSpeaker(n1)
@@ -247,7 +247,7 @@ func TestLifeOfASpeaker(t *testing.T) {
 	w.frr.wantRoute("10.244.1.0/24", "n1")
 	w.bird.wantRoute("10.244.1.0/24", "n1")
 	n1.Agent.Stop()
-	w.varve(n1, "cleanup", "--yes", "--config", filepath.Join(n1.Dir, "agent.yaml"), "--state-dir", n1.State(), "--bpf-root", filepath.Join(n1.Dir, "bpf"),
+	w.untilDone(n1, "cleanup", "--yes", "--config", filepath.Join(n1.Dir, "agent.yaml"), "--state-dir", n1.State(), "--bpf-root", filepath.Join(n1.Dir, "bpf"),
 		"--socket", n1.Socket(), "--cni-conf-dir", n1.Dir, "--cni-bin-dir", n1.Dir)
 	w.frr.wantRoute("10.244.1.0/24")
 	w.bird.wantRoute("10.244.1.0/24")
@@ -256,12 +256,12 @@ func TestLifeOfASpeaker(t *testing.T) {
 
 func TestSpeakerAsInAPod(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, 1, "--bgp-speaker=external")
+	w := newRoutedCluster(t, 1, "--bgp-speaker=external")
 	n1, program := w.nodes[0], w.installSpeaker()
 	folder := link.FolderOf(n1.Socket())
 	start := func() *netns.Process {
 		p, err := netns.Start(n1.NS, program, "-pod", "-dir", string(folder))
-		w.check(err)
+		w.Must(err)
 		t.Cleanup(p.Kill)
 		return p
 	}
@@ -277,13 +277,13 @@ func TestSpeakerAsInAPod(t *testing.T) {
 	speaker.Stop()
 	w.bird.wantPaths("10.99.0.1/32", "via 192.0.2.1")
 	speaker = start()
-	w.eventually("the speaker has sent its routes", func(ctx context.Context) error {
+	w.Eventually("the speaker has sent its routes", func(ctx context.Context) error {
 		if sent, err := link.NewClient(folder).Sent(ctx); len(sent) != 2 {
 			return fmt.Errorf("%v, %v", sent, err)
 		}
 		return nil
 	})
-	w.check(n1.Restart())
+	w.Must(n1.Restart())
 	w.apply(service("later", 2, "Cluster")) // it comes after the End-of-RIB
 	w.bird.wantRoute("10.99.0.2/32", "n1")
 	if len(lost()) > 0 {
@@ -291,7 +291,7 @@ func TestSpeakerAsInAPod(t *testing.T) {
 	}
 
 	t.Log("a shutdown withdraws in spite of graceful restart")
-	w.check(folder.SetLeaving(true))
+	w.Must(folder.SetLeaving(true))
 	speaker.Stop()
 	w.bird.wantRoute("10.99.0.1/32")
 }

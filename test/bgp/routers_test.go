@@ -20,7 +20,7 @@ import (
 // router is a machine with FRR or BIRD, and a client behind it.
 type router struct {
 	*testcluster.Machine
-	w      *world
+	w      *routedCluster
 	client *netns.NS
 	dir    string
 	// show asks the router about its paths to a prefix.
@@ -30,14 +30,14 @@ type router struct {
 }
 
 // newRouter makes a router whose client is in the networks 198.51.N.0/24 and 2001:db8:N::/64.
-func (w *world) newRouter(name string, n int) *router {
-	r := &router{Machine: w.machine(name), w: w, client: w.space(name + "-client")}
+func (w *routedCluster) newRouter(name string, n int) *router {
+	r := &router{Machine: w.machine(name), w: w, client: w.NewNS(name + "-client")}
 	var err error
 	r.dir, err = os.MkdirTemp("", "varve-"+name) // FRR's own user must get there
-	w.check(err)
+	w.Must(err)
 	w.Cleanup(func() { os.RemoveAll(r.dir) })
-	w.check(os.Chmod(r.dir, 0o777))
-	w.check(r.Forward())
+	w.Must(os.Chmod(r.dir, 0o777))
+	w.Must(r.Forward())
 	// It hashes addresses and ports. With policy 1 it would take the hash of the client's socket, which changes at each timeout.
 	w.sh(r.NS, `ip link add inside type veth peer name eth0 netns %s; ip link set inside up
 		ip addr add 198.51.%d.1/24 dev inside; ip addr add 2001:db8:%[2]d::1/64 dev inside nodad
@@ -55,7 +55,7 @@ func (w *world) newRouter(name string, n int) *router {
 func (r *router) daemon(args ...string) {
 	const script = `mount -t tmpfs none /run; mount -t tmpfs none /var/tmp; exec "$@"`
 	p, err := netns.Start(r.NS, "unshare", append([]string{"--mount", "sh", "-ec", script, "sh"}, args...)...)
-	r.w.check(err)
+	r.w.Must(err)
 	r.w.Cleanup(func() {
 		if p.Kill(); r.w.Failed() {
 			r.w.Logf("%s:\n%s", args[0], p.Log())
@@ -87,11 +87,11 @@ func (r *router) startFRR() {
 		case "bgpd":
 			text = config + families
 		}
-		r.w.check(os.WriteFile(r.file(daemon+".conf"), []byte(text), 0o644))
+		r.w.Must(os.WriteFile(r.file(daemon+".conf"), []byte(text), 0o644))
 		r.daemon(append([]string{
 			"/usr/lib/frr/" + daemon, "-f", r.file(daemon + ".conf"), "-i", r.file(daemon + ".pid"), "-z", r.file("zserv"), "--vty_socket", r.dir, "-P", "0",
 		}, more...)...)
-		r.w.eventually(daemon+" runs", func(context.Context) error { _, err := os.Stat(r.file(daemon + ".vty")); return err })
+		r.w.Eventually(daemon+" runs", func(context.Context) error { _, err := os.Stat(r.file(daemon + ".vty")); return err })
 	}
 	ask := func(ctx context.Context, daemon, command string) (string, error) {
 		return r.NS.Output(ctx, "vtysh", "--config_dir", r.dir, "--vty_socket", r.dir, "-d", daemon, "-c", command)
@@ -101,7 +101,7 @@ func (r *router) startFRR() {
 		return ask(ctx, "bgpd", "show bgp "+family+" unicast "+prefix)
 	}
 	r.showBFD = func(ctx context.Context) (string, error) { return ask(ctx, "bfdd", "show bfd peers brief") }
-	r.w.check(os.WriteFile(r.file("vtysh.conf"), nil, 0o644))
+	r.w.Must(os.WriteFile(r.file("vtysh.conf"), nil, 0o644))
 }
 
 // startBIRD starts BIRD in the nodes' own AS, with IPv6 sessions that have both families.
@@ -119,9 +119,9 @@ func (r *router) startBIRD() {
 	for _, m := range r.w.nodes {
 		config += fmt.Sprintf("protocol bgp %s from node { neighbor %s as 65001; }\n", m.Name, addr6(m))
 	}
-	r.w.check(os.WriteFile(r.file("bird.conf"), []byte(config), 0o644))
+	r.w.Must(os.WriteFile(r.file("bird.conf"), []byte(config), 0o644))
 	r.daemon("bird", "-f", "-c", r.file("bird.conf"), "-s", r.file("bird.sock"))
-	r.w.eventually("BIRD runs", func(context.Context) error { _, err := os.Stat(r.file("bird.sock")); return err })
+	r.w.Eventually("BIRD runs", func(context.Context) error { _, err := os.Stat(r.file("bird.sock")); return err })
 	r.show = func(ctx context.Context, prefix string) (string, error) {
 		return r.NS.Output(ctx, "birdc", "-s", r.file("bird.sock"), "show route "+prefix+" all")
 	}
@@ -148,7 +148,7 @@ func (r *router) nextHops(prefix string) (names []string, err error) {
 // wantRoute waits until a prefix has exactly these next hops.
 func (r *router) wantRoute(prefix string, nodes ...string) {
 	r.w.Helper()
-	r.w.eventually(fmt.Sprintf("%s sends %s through %v", r.Name, prefix, nodes), func(context.Context) error {
+	r.w.Eventually(fmt.Sprintf("%s sends %s through %v", r.Name, prefix, nodes), func(context.Context) error {
 		got, err := r.nextHops(prefix)
 		if err == nil && !slices.Equal(got, nodes) {
 			err = fmt.Errorf("the next hops are %v", got)
@@ -176,7 +176,7 @@ func (r *router) wantAnswers(to string) {
 // watchDeletions returns a function that returns the routes that the router's kernel has lost since.
 func (r *router) watchDeletions() func() []string {
 	updates, done := make(chan netlink.RouteUpdate, 1024), make(chan struct{})
-	r.w.check(r.NS.Do(func() error { return netlink.RouteSubscribe(updates, done) }))
+	r.w.Must(r.NS.Do(func() error { return netlink.RouteSubscribe(updates, done) }))
 	r.w.Cleanup(func() { close(done) })
 	var mu sync.Mutex
 	var lost []string

@@ -9,21 +9,21 @@ import (
 )
 
 // patientPeering is peering with timers that are far longer than the test waits.
-func (w *world) patientPeering() string {
+func (w *routedCluster) patientPeering() string {
 	return strings.ReplaceAll(w.peering(""), "connectRetryTimeSeconds: 2", "connectRetryTimeSeconds: 3600, keepAliveTimeSeconds: 600")
 }
 
 // reconfigureBIRD replaces a text in BIRD's configuration.
 func (r *router) reconfigureBIRD(old, next string) {
 	config, err := os.ReadFile(r.file("bird.conf"))
-	r.w.check(err)
-	r.w.check(os.WriteFile(r.file("bird.conf"), []byte(strings.ReplaceAll(string(config), old, next)), 0o644))
+	r.w.Must(err)
+	r.w.Must(os.WriteFile(r.file("bird.conf"), []byte(strings.ReplaceAll(string(config), old, next)), 0o644))
 	r.w.sh(r.NS, "birdc -s %s configure", r.file("bird.sock"))
 }
 
 func TestSessionsDoNotWaitForTheirTimers(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, 1)
+	w := newRoutedCluster(t, 1)
 	n1 := w.nodes[0]
 	w.installSpeaker()
 	w.write("secret", password)
@@ -39,11 +39,11 @@ func TestSessionsDoNotWaitForTheirTimers(t *testing.T) {
 
 	t.Log("a router ends the session while the link is down")
 	lost := w.frr.watchDeletions()
-	w.check(n1.Plug(false))
+	w.Must(n1.Plug(false))
 	w.sh(w.bird.NS, "ss -K sport = :179; birdc -s %s restart n1", w.bird.file("bird.sock"))
 	w.bird.wantRoute("10.99.0.1/32")
 	w.sh(n1.NS, "ping -c 3 -W 1 %s || true", w.bird.Addr)
-	w.check(n1.Plug(true))
+	w.Must(n1.Plug(true))
 	w.bird.wantRoute("10.99.0.1/32", "n1")
 
 	t.Log("the node gets another address")
@@ -56,7 +56,7 @@ func TestSessionsDoNotWaitForTheirTimers(t *testing.T) {
 }
 
 // counter returns a function that prints a counter of a router's kernel, unless it is zero.
-func (w *world) counter(r *router, name string) func(context.Context) (string, error) {
+func (w *routedCluster) counter(r *router, name string) func(context.Context) (string, error) {
 	return func(ctx context.Context) (string, error) {
 		return r.NS.Output(ctx, "sh", "-c", "NSTAT_HISTORY=/dev/null nstat -as "+name)
 	}

@@ -11,11 +11,11 @@ import (
 
 // late makes a change that the agent of a node sees some time after the others.
 func (w *week) late(n int, change func()) {
-	w.check(w.node(n).Pause(true))
+	w.Must(w.node(n).Pause(true))
 	resumed := make(chan error, 1)
 	time.AfterFunc(500*time.Millisecond, func() { resumed <- w.node(n).Pause(false) })
 	change()
-	w.check(<-resumed)
+	w.Must(<-resumed)
 }
 
 // In each step, a node that did not announce a VIP takes the place of the only one that did.
@@ -30,16 +30,16 @@ func TestRoutersKeepARouteWhileAVIPMoves(t *testing.T) {
 		}},
 		{name: "the worker is excluded instead", cluster: "1", local: "2", do: func(w *week) { w.label(fitness.LabelExclude, 2); w.label("plain", 1) }},
 		{name: "a node hands over", cluster: "2", local: "2", do: func(w *week) {
-			w.varve(w.node(1), "node", "hand-over")
+			w.untilDone(w.node(1), "node", "hand-over")
 			sent, err := link.NewClient(link.FolderOf(w.node(1).Socket())).Sent(w.Context())
-			if w.check(err); len(sent) > 0 {
+			if w.Must(err); len(sent) > 0 {
 				w.Errorf("after the hand-over, the speaker sends %v", sent)
 			}
 		}},
 	} {
 		t.Run(e.name, func(t *testing.T) {
-			defer func() { w.T = w.keep }()
-			w.T = t
+			defer func() { w.TB = w.keep }()
+			w.TB = t
 			w.run(e, true)
 		})
 	}

@@ -9,7 +9,7 @@ import (
 
 func TestValuesReachTheRouters(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, 1)
+	w := newRoutedCluster(t, 1)
 	n1 := w.nodes[0]
 	w.installSpeaker()
 	w.write("secret", password)
@@ -27,8 +27,8 @@ func TestValuesReachTheRouters(t *testing.T) {
 	w.bird.wantPaths("10.244.1.0/24", "BGP.local_pref: 100")
 
 	t.Log("the bugtool has sessions and routes, and no password")
-	archive := filepath.Join(w.dir, "bugtool.tar.gz")
-	w.varve(n1, "bugtool", "-f", archive)
+	archive := filepath.Join(w.Dir, "bugtool.tar.gz")
+	w.untilDone(n1, "bugtool", "-f", archive)
 	unpack := func(ctx context.Context, pattern string) (string, error) {
 		return n1.NS.Output(ctx, "tar", "-xzOf", archive, "--wildcards", pattern)
 	}

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"net"
 	"net/netip"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -47,9 +48,9 @@ func (x target) String() string {
 
 func (x target) port() netip.AddrPort { return netip.AddrPortFrom(x.addr, 80) }
 
-// week is a world with four nodes, and a service for each traffic policy and each kind of announcement.
+// week is a cluster with four nodes, and a service for each traffic policy and each kind of announcement.
 type week struct {
-	*world
+	*routedCluster
 	keep    *testing.T // the whole test
 	targets []target
 	// backends says for each node whose container is a backend whether that is ready, or terminates.
@@ -71,8 +72,8 @@ func addressesOf(kind, policy string) []string {
 
 // newWeek starts the first node, with a backend.
 func newWeek(t *testing.T) *week {
-	w := &week{world: newMachines(t, 4), keep: t, backends: map[int]bool{}, down: map[int]bool{2: true, 3: true, 4: true}}
-	w.cluster.Settings += "node-silent-after: 2s\n"
+	w := &week{routedCluster: newMachines(t, 4), keep: t, backends: map[int]bool{}, down: map[int]bool{2: true, 3: true, 4: true}}
+	w.Settings += "node-silent-after: 2s\n"
 	neighbour := w.machine("neighbour")
 	for _, policy := range []string{anyNode, ownNode} {
 		for i := range 2 {
@@ -82,8 +83,8 @@ func newWeek(t *testing.T) *week {
 			}
 		}
 	}
-	_, err := testbin.BuildSpeaker(w.dir)
-	w.check(err)
+	_, err := testbin.BuildSpeaker(filepath.Dir(w.Binary))
+	w.Must(err)
 	w.write("secret", password)
 	w.frr.startFRR()
 	w.bird.startBIRD()
@@ -109,8 +110,8 @@ func (w *week) node(n int) *testcluster.Machine { return w.nodes[n-1] }
 func (w *week) join(n int) {
 	w.start(n-1, n == 4)
 	delete(w.down, n)
-	defer func(step *testing.T) { w.T = step }(w.T)
-	w.T = w.keep // the container outlives the event
+	defer func(step testing.TB) { w.TB = step }(w.TB)
+	w.TB = w.keep // the container outlives the event
 	w.server(w.node(n), fmt.Sprint("web", n), "web", 10)
 }
 
@@ -125,7 +126,7 @@ func (w *week) up() *testcluster.Machine {
 
 func (w *week) change(manifests ...string) {
 	w.Helper()
-	w.varve(w.up(), "service", "apply", "-f", w.write("manifest.yaml", strings.Join(manifests, "\n---\n")))
+	w.untilDone(w.up(), "service", "apply", "-f", w.write("manifest.yaml", strings.Join(manifests, "\n---\n")))
 }
 
 // pools returns a pool with the nodes' own network, and one behind the routers.
@@ -164,7 +165,7 @@ func (w *week) label(key string, nodes ...int) {
 	for _, n := range nodes {
 		e := &eventpb.Event{Payload: &eventpb.Event_NodeLabelled{NodeLabelled: &eventpb.NodeLabelled{Name: w.node(n).Name, Labels: map[string]string{key: ""}}}}
 		_, err := w.up().Client.Log.Append(w.Context(), connect.NewRequest(&varvev1.AppendRequest{Events: []*eventpb.Event{e}}))
-		w.check(err)
+		w.Must(err)
 	}
 }
 
@@ -174,7 +175,7 @@ func (w *week) give(n int) {
 		"serviceSelector: {matchLabels: {io.kubernetes.service.name: l2-cluster}}"), "name: lan", "name: one", 1),
 		w.l2Policy("serviceSelector: {matchLabels: {io.kubernetes.service.name: l2-local}}"))
 	for _, a := range addressesOf("l2", anyNode) {
-		w.eventually("the owner of "+a, func(ctx context.Context) error {
+		w.Eventually("the owner of "+a, func(ctx context.Context) error {
 			owner, _, err := w.announcers(ctx, a)
 			if err == nil && owner.GetNode() != w.node(n).Name {
 				err = fmt.Errorf("%v", owner)
@@ -183,7 +184,7 @@ func (w *week) give(n int) {
 		})
 	}
 	w.change(w.l2Policy(""))
-	w.varve(w.up(), "service", "edge", "delete", "--ignore-not-found", "l2/one")
+	w.untilDone(w.up(), "service", "edge", "delete", "--ignore-not-found", "l2/one")
 }
 
 // announcers returns what `varve service get` says about an address.
@@ -207,12 +208,12 @@ func (w *week) announcers(ctx context.Context, address string) (owner *varvev1.A
 
 func (w *week) status(want string, ok func(*varvev1.ClusterStatusResponse) bool) (s *varvev1.ClusterStatusResponse) {
 	w.Helper()
-	w.eventually(want, func(ctx context.Context) error {
-		r, err := w.up().Client.Cluster.Status(ctx, connect.NewRequest(&varvev1.ClusterStatusRequest{}))
+	w.Eventually(want, func(ctx context.Context) error {
+		r, err := w.up().ClusterStatus(ctx)
 		if err != nil {
 			return err
 		}
-		if s = r.Msg; !ok(s) {
+		if s = r; !ok(s) {
 			return fmt.Errorf("%v", s)
 		}
 		return nil
@@ -226,12 +227,12 @@ func (w *week) leader() int {
 
 func (w *week) plug(n int, in bool) {
 	w.down[n] = !in
-	w.check(w.node(n).Plug(in))
+	w.Must(w.node(n).Plug(in))
 }
 
 func (w *week) restart(n int) {
-	w.check(w.node(n).Restart())
-	w.ready(w.node(n))
+	w.Must(w.node(n).Restart())
+	w.Ready(w.node(n))
 	delete(w.down, n)
 }
 
@@ -246,7 +247,7 @@ func (w *week) settle(x target, digits string, quorum bool) {
 	if x.router != nil {
 		x.router.wantRoute(netip.PrefixFrom(x.addr, x.addr.BitLen()).String(), nodes...)
 	}
-	w.eventually(fmt.Sprintf("%s is announced by %v", x, nodes), func(ctx context.Context) error {
+	w.Eventually(fmt.Sprintf("%s is announced by %v", x, nodes), func(ctx context.Context) error {
 		owner, byBGP, err := w.announcers(ctx, x.addr.String())
 		switch {
 		case err != nil:
@@ -276,7 +277,7 @@ func (w *week) answersAlone(ctx context.Context, x target, n int) error {
 // spared waits until the log says which machines are dead.
 func (w *week) spared(dead []int) {
 	w.Helper()
-	w.eventually(fmt.Sprintf("only the backends on %v are dead", dead), func(ctx context.Context) error {
+	w.Eventually(fmt.Sprintf("only the backends on %v are dead", dead), func(ctx context.Context) error {
 		r, err := w.up().Client.Services.Get(ctx, connect.NewRequest(&varvev1.GetServiceRequest{Address: addressesOf("bgp", anyNode)[0]}))
 		if err != nil {
 			return err

@@ -73,8 +73,8 @@ func TestOrdinaryWeek(t *testing.T) {
 	w := newWeek(t)
 	for i, e := range events {
 		if !t.Run(e.name, func(t *testing.T) {
-			defer func() { w.T = w.keep }()
-			w.T = t
+			defer func() { w.TB = w.keep }()
+			w.TB = t
 			w.run(e, i > 0)
 		}) {
 			return
@@ -102,8 +102,8 @@ func (w *week) run(e event, underLoad bool) {
 		w.settle(x, nodes, !e.noQuorum)
 	}
 	w.spared(e.dead)
-	w.check(end())
-	w.check(w.clients(w.targets)())
+	w.Must(end())
+	w.Must(w.clients(w.targets)())
 	for _, x := range w.targets {
 		if err := x.client.Ping(x.addr, patience); err != nil {
 			w.Errorf("ping to %s: %v", x, err)
@@ -119,7 +119,7 @@ func (w *week) owners() (text string) {
 	for _, x := range w.targets {
 		if x.router == nil {
 			owner, _, err := w.announcers(w.Context(), x.addr.String())
-			w.check(err)
+			w.Must(err)
 			text += fmt.Sprintln(x.addr, owner.GetNode(), owner.GetRevision(), owner.GetReason())
 		}
 	}
@@ -146,7 +146,7 @@ func grow(w *week) {
 }
 
 func spread(w *week) {
-	if out := w.varve(w.node(3), "service", "spread"); !strings.Contains(out, "moved at revision") {
+	if out := w.untilDone(w.node(3), "service", "spread"); !strings.Contains(out, "moved at revision") {
 		w.Fatalf("service spread:\n%s", out)
 	}
 	if owners := w.owners(); strings.Count(owners, " n2 ") != 1 {
@@ -177,7 +177,7 @@ func giveToLeader(w *week) {
 }
 
 func shutDown(w *week) {
-	w.varve(w.node(w.led), "node", "hand-over")
+	w.untilDone(w.node(w.led), "node", "hand-over")
 	w.down[w.led] = true
 	w.node(w.led).Agent.Stop()
 }
@@ -185,19 +185,19 @@ func shutDown(w *week) {
 func leaderHangs(w *week) {
 	old := w.leader()
 	w.down[old] = true
-	w.check(w.node(old).Pause(true))
+	w.Must(w.node(old).Pause(true))
 	w.status("another leader", func(s *varvev1.ClusterStatusResponse) bool {
 		return s.Leader != "" && s.Leader != w.node(old).Name && !s.Partial
 	})
-	w.check(w.node(old).Pause(false))
+	w.Must(w.node(old).Pause(false))
 	delete(w.down, old)
-	w.ready(w.node(old))
+	w.Ready(w.node(old))
 }
 
 func noQuorum(w *week) {
 	for _, still := range []bool{true, false} {
-		w.check(w.node(1).Pause(still))
-		w.check(w.node(2).Pause(still))
+		w.Must(w.node(1).Pause(still))
+		w.Must(w.node(2).Pause(still))
 		time.Sleep(observed)
 	}
 }

@@ -28,7 +28,7 @@ func TestMain(m *testing.M) { os.Exit(testbin.Main(m, &binary)) }
 func TestEachBreakIsBlamedOnItsAuthor(t *testing.T) {
 	t.Parallel()
 	r := rand.New(rand.NewPCG(testseed.Get(t), 0))
-	w := newWorld(t)
+	w := newSharedCluster(t)
 	all := w.breaks(r)
 	r.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
 	for _, b := range all {
@@ -36,7 +36,7 @@ func TestEachBreakIsBlamedOnItsAuthor(t *testing.T) {
 	}
 }
 
-func (w *world) try(b breakage, r *rand.Rand) {
+func (w *sharedCluster) try(b breakage, r *rand.Rand) {
 	authors := r.Perm(len(users))
 	culprit, others := users[authors[0]], []string{users[authors[1]], users[authors[2]]}
 	noise := func() {
@@ -53,7 +53,7 @@ func (w *world) try(b breakage, r *rand.Rand) {
 		// An address that closes before the change is nobody's fault. A connection keeps it open beyond its TTL.
 		conn, err := w.web.DialTCP(ctx, netip.AddrPortFrom(w.outside.Addr, 8080))
 		if err == nil {
-			release = func() { w.must(conn.Close()) }
+			release = func() { w.Must(conn.Close()) }
 		}
 		return err
 	})
@@ -85,7 +85,7 @@ func (w *world) try(b breakage, r *rand.Rand) {
 	}
 }
 
-func (w *world) checkBlame(q *varvev1.WhyRequest, reason string, revision uint64, culprit string) {
+func (w *sharedCluster) checkBlame(q *varvev1.WhyRequest, reason string, revision uint64, culprit string) {
 	for source, why := range map[string]*varvev1.WhyResponse{"the CLI": w.whyByCLI(q), "the web UI": w.whyByUI(q), "the export": w.whyByExport(q)} {
 		if event := why.Flip.GetEvent(); event.GetRevision() != revision || !strings.Contains(event.GetActor(), culprit) {
 			w.Errorf("%v: %s blames %v; want revision %d by %s", q, source, event, revision, culprit)

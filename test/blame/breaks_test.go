@@ -94,7 +94,7 @@ func allHarmless(r *rand.Rand) []change {
 }
 
 // breaks returns one change for each reason. Where a client has several ways to dial, r chooses one.
-func (w *world) breaks(r *rand.Rand) []breakage {
+func (w *sharedCluster) breaks(r *rand.Rand) []breakage {
 	outside := w.outside.Addr.String()
 	get := func(from *testns.NS, client, to string, more ...string) dial {
 		at := netip.MustParseAddrPort(to)

@@ -12,7 +12,6 @@ import (
 	"testing"
 	"time"
 
-	"connectrpc.com/connect"
 	"github.com/miekg/dns"
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
@@ -31,7 +30,7 @@ type path struct {
 	breaks         []change
 }
 
-func (w *world) paths() []path {
+func (w *sharedCluster) paths() []path {
 	deny := func(name, rule string) change {
 		return apply(policies, `{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: NAME}, spec: {endpointSelector: {matchLabels: {app: web}},
   egressDeny: [RULE]}}`, "NAME", name, "RULE", rule)
@@ -65,21 +64,21 @@ func (w *world) paths() []path {
 func TestThePrintedRevertRepairs(t *testing.T) {
 	t.Parallel()
 	r := rand.New(rand.NewPCG(testseed.Get(t), 1))
-	w := newWorld(t)
-	w.varve("endpoint", "delete", "web")
+	w := newSharedCluster(t)
+	w.Varve(w.n1, "endpoint", "delete", "web")
 	client := w.replaceClient("", r)
 	for _, p := range w.paths() {
 		for _, count := range []int{1, 2} {
 			t.Run(fmt.Sprintf("%s, %d", p.name, count), func(t *testing.T) {
-				outer := w.T
-				w.T = t
-				defer func() { w.T = outer }()
+				outer := w.TB
+				w.TB = t
+				defer func() { w.TB = outer }()
 				testwait.Until(w, "the connection before the changes", p.try)
 				causes := w.breakPath(p, count, r)
 				w.awaitExpiry(client)
-				w.T = outer // the pod outlives this subtest
+				w.TB = outer // the pod outlives this subtest
 				client = w.replaceClient(client, r)
-				w.T = t
+				w.TB = t
 				w.expectFailure(p)
 				why := w.whyByCLI(&varvev1.WhyRequest{From: client, To: p.to, Port: p.port})
 				if got := causesOf(why); !slices.Equal(got, causes) || why.Flip.GetEvent().GetRevision() != causes[0] || len(why.Diagnosis.Commands) != 1 {
@@ -94,11 +93,11 @@ func TestThePrintedRevertRepairs(t *testing.T) {
 					var partly varvev1.RestoreSnapshotResponse
 					w.ask(&partly, "", append(slices.DeleteFunc(slices.Clone(command), func(s string) bool { return s == fmt.Sprint(left) }), "--socket", w.n1.Socket())...)
 					w.expectFailure(p)
-					w.varve("log", "revert", fmt.Sprint(partly.Revision))
+					w.Varve(w.n1, "log", "revert", fmt.Sprint(partly.Revision))
 				}
 				// These reverts are later changes of the same objects.
 				why = w.whyByCLI(&varvev1.WhyRequest{From: client, To: p.to, Port: p.port})
-				w.varve(strings.Fields(why.Diagnosis.GetCommands()[0])[1:]...)
+				w.Varve(w.n1, strings.Fields(why.Diagnosis.GetCommands()[0])[1:]...)
 				testwait.Until(w, "the connection after "+why.Diagnosis.Commands[0], p.try)
 			})
 		}
@@ -113,7 +112,7 @@ func causesOf(why *varvev1.WhyResponse) (out []uint64) {
 }
 
 // breakPath makes some of the breaks, among harmless changes. It returns their revisions.
-func (w *world) breakPath(p path, count int, r *rand.Rand) (revisions []uint64) {
+func (w *sharedCluster) breakPath(p path, count int, r *rand.Rand) (revisions []uint64) {
 	for _, i := range r.Perm(len(p.breaks))[:count] {
 		w.as(users[0], harmless(r))
 		revisions = append(revisions, w.as(users[1], p.breaks[i]))
@@ -123,7 +122,7 @@ func (w *world) breakPath(p path, count int, r *rand.Rand) (revisions []uint64) 
 }
 
 // awaitExpiry waits until the proxy has closed all addresses of the client.
-func (w *world) awaitExpiry(client string) {
+func (w *sharedCluster) awaitExpiry(client string) {
 	testwait.Until(w, "the end of the TTL", func(context.Context) error {
 		var state varvev1.AuditAtResponse
 		w.ask(&state, "", "--socket", w.n1.Socket(), "audit", "at", "now")
@@ -135,30 +134,30 @@ func (w *world) awaitExpiry(client string) {
 }
 
 // replaceClient deletes a pod, unless old is "", and gives its workload another one.
-func (w *world) replaceClient(old string, r *rand.Rand) string {
+func (w *sharedCluster) replaceClient(old string, r *rand.Rand) string {
 	if old != "" {
-		w.varve("endpoint", "delete", old)
+		w.Varve(w.n1, "endpoint", "delete", old)
 	}
 	name := []byte("client-7d9f8b6c5d-")
 	for range 5 {
 		name = append(name, "bcdfghjklm"[r.IntN(10)])
 	}
-	w.web, _ = w.addLabelled(w.n1, string(name), map[string]string{"app": "web"})
+	w.web, _ = w.ConnectByAPI(w.n1, string(name), map[string]string{"app": "web"})
 	return string(name)
 }
 
 // expectFailure waits until all nodes enforce the log. Then no connection may work.
-func (w *world) expectFailure(p path) {
+func (w *sharedCluster) expectFailure(p path) {
 	w.Helper()
 	testwait.Until(w, "the last change in force", func(ctx context.Context) error {
 		var newest uint64
 		for _, n := range []*testcluster.Machine{w.n1, w.n2} {
-			s, err := n.Client.Agent.Status(ctx, connect.NewRequest(&varvev1.StatusRequest{}))
+			s, err := n.Status(ctx)
 			if err != nil {
 				return err
 			}
-			if newest = max(newest, s.Msg.Revision); s.Msg.AppliedRevision < newest {
-				return fmt.Errorf("%s is at revision %d of %d", n.Name, s.Msg.AppliedRevision, newest)
+			if newest = max(newest, s.Revision); s.AppliedRevision < newest {
+				return fmt.Errorf("%s is at revision %d of %d", n.Name, s.AppliedRevision, newest)
 			}
 		}
 		return nil
@@ -172,7 +171,7 @@ func (w *world) expectFailure(p path) {
 
 // awaitExplanation waits until the web UI names only true causes for a refused line of the client. A refused DNS query
 // hides the causes that the connection would meet.
-func (w *world) awaitExplanation(p path, causes []uint64) {
+func (w *sharedCluster) awaitExplanation(p path, causes []uint64) {
 	testwait.Until(w, "an explanation in the web UI", func(ctx context.Context) error {
 		refusal := p.try(ctx)
 		var lines varvev1.TrafficMapResponse
@@ -204,16 +203,16 @@ func (w *world) awaitExplanation(p path, causes []uint64) {
 	})
 }
 
-func (w *world) call(method string, req, into proto.Message) {
+func (w *sharedCluster) call(method string, req, into proto.Message) {
 	w.Helper()
 	body, err := protojson.Marshal(req)
-	w.must(err)
-	w.must(protojson.Unmarshal(w.browse(http.MethodPost, "http://"+w.page.Host+"/api/varve.v1.TrafficService/"+method, body), into))
+	w.Must(err)
+	w.Must(protojson.Unmarshal(w.browse(http.MethodPost, "http://"+w.page.Host+"/api/varve.v1.TrafficService/"+method, body), into))
 }
 
 func TestAHarmlessChangeReplaysCleanly(t *testing.T) {
 	t.Parallel()
-	w, since := newWorld(t), time.Now()
+	w, since := newSharedCluster(t), time.Now()
 	r := rand.New(rand.NewPCG(testseed.Get(t), 2))
 	for _, p := range w.paths() {
 		testwait.Until(w, p.name, p.try)

@@ -85,17 +85,17 @@ func (s *site) wantStatusNames(t *testing.T, word string) {
 
 // checkStatus returns the failed checks of the node, except those with an accepted text.
 func (s *site) checkStatus(ctx context.Context, accepted ...string) error {
-	status, err := s.node.Client.Agent.Status(ctx, connect.NewRequest(&varvev1.StatusRequest{}))
+	status, err := s.node.Status(ctx)
 	if err != nil {
 		return err
 	}
-	for _, c := range status.Msg.Checks {
+	for _, c := range status.Checks {
 		if !c.Ok && !slices.ContainsFunc(accepted, func(text string) bool { return strings.Contains(c.Message, text) }) {
 			err = errors.Join(err, fmt.Errorf("%s: %s", c.Name, c.Message))
 		}
 	}
-	if status.Msg.AppliedRevision < status.Msg.Revision {
-		err = errors.Join(err, fmt.Errorf("revision %d is not in force", status.Msg.Revision))
+	if status.AppliedRevision < status.Revision {
+		err = errors.Join(err, fmt.Errorf("revision %d is not in force", status.Revision))
 	}
 	return err
 }
@@ -105,12 +105,12 @@ func (s *site) checkVotes(ctx context.Context) error {
 	if _, err := os.Stat(filepath.Join(s.node.State(), "follows")); err == nil && s.role != worker {
 		return errors.New("the node only follows the log") // the leader may still count it as a voter
 	}
-	status, err := s.node.Client.Cluster.Status(ctx, connect.NewRequest(&varvev1.ClusterStatusRequest{}))
+	status, err := s.node.ClusterStatus(ctx)
 	if err != nil {
 		return err
 	}
 	var voters, heard int
-	for _, n := range status.Msg.Nodes {
+	for _, n := range status.Nodes {
 		if n.Role == "leader" || n.Role == "voter" {
 			voters++
 		}
@@ -119,7 +119,7 @@ func (s *site) checkVotes(ctx context.Context) error {
 		}
 	}
 	if voters != s.voters || heard != s.voters+s.workers {
-		return fmt.Errorf("the nodes are %v", status.Msg.Nodes)
+		return fmt.Errorf("the nodes are %v", status.Nodes)
 	}
 	return nil
 }

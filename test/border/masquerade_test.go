@@ -1,6 +1,7 @@
 package border
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -23,13 +24,13 @@ var byBPF = []string{"--enable-bpf-masquerade"}
 
 // masquerades waits until only one of the two, BPF or nftables, masquerades.
 func (s *stage) masquerades(byBPF bool) {
-	s.t.Helper()
-	s.eventually("who masquerades has changed", func() error {
-		status, err := s.varve("status", "--verbose")
+	s.Helper()
+	s.Eventually("who masquerades has changed", func(context.Context) error {
+		status, err := s.node.Varve(s.Context(), "status", "--verbose")
 		if err != nil {
 			return err
 		}
-		rules := s.run(s.host, "nft list ruleset")
+		rules := s.Sh(s.host, "nft list ruleset")
 		if strings.Contains(rules, "masquerade") == byBPF || strings.Contains(status, "by BPF") != byBPF {
 			return fmt.Errorf("by BPF: want %v\n%s\n%s", byBPF, status, rules)
 		}
@@ -44,23 +45,17 @@ func TestMasqueradeByBPF(t *testing.T) {
 	t.Parallel()
 	s := newStage(t)
 	// Use the smallest possible range of ports.
-	s.run(s.host, "echo 1024 64511 > /proc/sys/net/ipv4/ip_local_port_range")
-	s.run(s.outside, "ip addr add 192.0.2.7/32 dev lo; ip route add 10.244.0.0/24 via 198.51.100.1")
+	s.Sh(s.host, "echo 1024 64511 > /proc/sys/net/ipv4/ip_local_port_range")
+	s.Sh(s.outside, "ip addr add 192.0.2.7/32 dev lo; ip route add 10.244.0.0/24 via 198.51.100.1")
 	s.whoami(s.outside)
 	echo, err := s.outside.EchoUDPEverywhere(7)
-	if err != nil {
-		t.Fatal(err)
-	}
+	s.Must(err)
 	defer echo.Close()
 	tcp, err := s.outside.EchoTCP(netip.MustParseAddrPort("[::]:7"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	s.Must(err)
 	defer tcp.Close()
-	file := filepath.Join(s.dir, "masq")
-	if err := os.WriteFile(file, []byte("nonMasqueradeCIDRs: [192.0.2.0/24]"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	file := filepath.Join(s.Dir, "masq")
+	s.Must(os.WriteFile(file, []byte("nonMasqueradeCIDRs: [192.0.2.0/24]"), 0o600))
 	// The status is not healthy until the flows of the greedy container have expired.
 	args := []string{"--bpf-lb-sock=false", "--bpf-ct-timeout-regular-any=20s", "--enable-ip-masq-agent", "--ip-masq-agent-config-path", file}
 	s.start(append(args, byBPF...)...)
@@ -83,9 +78,7 @@ func TestMasqueradeByBPF(t *testing.T) {
 		}
 		for port, want := range map[uint16]error{7: nil, 9: unix.ECONNREFUSED} {
 			c, err := one.DialUDP(t.Context(), netip.AddrPortFrom(addr, port))
-			if err != nil {
-				t.Fatal(err)
-			}
+			s.Must(err)
 			if err := testns.RoundTrip(c, strings.Repeat("in fragments", 400), limit); !errors.Is(err, want) {
 				t.Errorf("a datagram to port %d of %s: %v, want %v", port, site, err, want)
 			}
@@ -105,9 +98,7 @@ func TestMasqueradeByBPF(t *testing.T) {
 			}
 			return err
 		})
-		if err != nil {
-			t.Fatal(err)
-		}
+		s.Must(err)
 	}
 	alive := func(when string) {
 		t.Helper()
@@ -121,24 +112,20 @@ func TestMasqueradeByBPF(t *testing.T) {
 
 	// Only a container that wants more ports than its share may be refused.
 	first, err := two.DialUDP(t.Context(), at)
-	if err != nil {
-		t.Fatal(err)
-	}
+	s.Must(err)
 	defer first.Close()
 	if err := testns.RoundTrip(first, "varve", limit); err != nil {
 		t.Error(err)
 	}
 	for range 1100 {
 		c, err := two.DialUDP(t.Context(), at)
-		if err != nil {
-			t.Fatal(err)
-		}
+		s.Must(err)
 		defer c.Close()
 		if _, err := io.WriteString(c, "x"); err != nil && !errors.Is(err, unix.ENOBUFS) && !errors.Is(err, unix.EPERM) {
 			t.Fatal(err)
 		}
 	}
-	if metrics := s.must("bpf", "metrics", "list"); !strings.Contains(metrics, "no free port") {
+	if metrics := s.Varve(s.node, "bpf", "metrics", "list"); !strings.Contains(metrics, "no free port") {
 		t.Errorf("nobody was refused a port:\n%s", metrics)
 	}
 	if err := testns.RoundTrip(first, "varve", limit); err != nil {
@@ -146,9 +133,7 @@ func TestMasqueradeByBPF(t *testing.T) {
 	}
 	for range 20 {
 		c, err := one.DialUDP(t.Context(), at)
-		if err != nil {
-			t.Fatal(err)
-		}
+		s.Must(err)
 		defer c.Close()
 		if err := testns.RoundTrip(c, "varve", limit); err != nil {
 			t.Fatalf("another container, while one has taken all that it can get: %v", err)
@@ -173,13 +158,11 @@ func TestMasqueradeByBPF(t *testing.T) {
 		}
 	})
 	for _, more := range [][]string{nil, byBPF} {
-		s.stop()
+		s.node.Agent.Stop()
 		s.start(append(args, more...)...)
 		s.masquerades(more != nil)
 		c, err := one.DialTCP(t.Context(), at)
-		if err != nil {
-			t.Fatal(err)
-		}
+		s.Must(err)
 		defer c.Close()
 		held = append(held, c)
 		alive("after a restart")

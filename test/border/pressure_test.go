@@ -1,6 +1,7 @@
 package border
 
 import (
+	"context"
 	"fmt"
 	"net"
 	"net/netip"
@@ -16,11 +17,9 @@ import (
 
 // natRows returns the NAT rows of the container "one" for a protocol.
 func (s *stage) natRows(protocol string) []*varvev1.NATRow {
-	s.t.Helper()
+	s.Helper()
 	var dump varvev1.DumpResponse
-	if err := protojson.Unmarshal([]byte(s.must("bpf", "nat", "list", "--endpoint", "one", "-o", "json")), &dump); err != nil {
-		s.t.Fatal(err)
-	}
+	s.Must(protojson.Unmarshal([]byte(s.Varve(s.node, "bpf", "nat", "list", "--endpoint", "one", "-o", "json")), &dump))
 	return slices.DeleteFunc(dump.Nat, func(r *varvev1.NATRow) bool { return r.Protocol != protocol })
 }
 
@@ -28,11 +27,9 @@ func (s *stage) natRows(protocol string) []*varvev1.NATRow {
 func TestNATLifetimesAndPressure(t *testing.T) {
 	t.Parallel()
 	s := newStage(t)
-	s.run(s.host, "echo 1024 64511 > /proc/sys/net/ipv4/ip_local_port_range") // a container may use 512 ports
+	s.Sh(s.host, "echo 1024 64511 > /proc/sys/net/ipv4/ip_local_port_range") // a container may use 512 ports
 	echo, err := s.outside.EchoTCP(netip.MustParseAddrPort("[::]:7"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	s.Must(err)
 	defer echo.Close()
 	s.start("--bpf-lb-sock=false", "--enable-bpf-masquerade", "--bpf-ct-timeout-regular-any=5s")
 	one, at := s.add("one", "10.244.0.9"), netip.AddrPortFrom(netip.MustParseAddr(site4), 7)
@@ -40,9 +37,7 @@ func TestNATLifetimesAndPressure(t *testing.T) {
 	send := func() {
 		t.Helper()
 		c, err := one.DialUDP(t.Context(), at)
-		if err != nil {
-			t.Fatal(err)
-		}
+		s.Must(err)
 		t.Cleanup(func() { _ = c.Close() })
 		if _, err := c.Write([]byte("x")); err != nil {
 			t.Fatal(err)
@@ -55,19 +50,16 @@ func TestNATLifetimesAndPressure(t *testing.T) {
 		return nil
 	}
 	var held net.Conn
-	if held, err = one.DialTCP(t.Context(), at); err != nil {
-		t.Fatal(err)
-	}
+	held, err = one.DialTCP(t.Context(), at)
+	s.Must(err)
 	defer held.Close()
-	s.eventually("a flow has rows", func() error { send(); return hasUDPRows(true) })
-	s.eventually("expired rows are removed", func() error { return hasUDPRows(false) })
+	s.Eventually("a flow has rows", func(context.Context) error { send(); return hasUDPRows(true) })
+	s.Eventually("expired rows are removed", func(context.Context) error { return hasUDPRows(false) })
 
-	s.stop()
+	s.node.Agent.Stop()
 	s.start("--bpf-lb-sock=false", "--enable-bpf-masquerade", "--bpf-ct-timeout-regular-any=1h", "--bpf-ct-timeout-regular-tcp=10h")
-	s.eventually("the open connection has the new lifetime", func() error {
-		if err := testns.RoundTrip(held, "varve", limit); err != nil {
-			t.Fatal(err)
-		}
+	s.Eventually("the open connection has the new lifetime", func(context.Context) error {
+		s.Must(testns.RoundTrip(held, "varve", limit))
 		if rows := s.natRows("TCP"); len(rows) != 2 || min(rows[0].ExpiresSeconds, rows[1].ExpiresSeconds) < 9*3600 {
 			return fmt.Errorf("rows: %v", rows)
 		}
@@ -77,8 +69,8 @@ func TestNATLifetimesAndPressure(t *testing.T) {
 	for range 420 {
 		send()
 	}
-	s.eventually("the status names the destination", func() error {
-		if out, err := s.varve("status"); err == nil || !strings.Contains(out+err.Error(), "203.0.113.7:7/UDP") {
+	s.Eventually("the status names the destination", func(context.Context) error {
+		if out, err := s.node.Varve(s.Context(), "status"); err == nil || !strings.Contains(out+err.Error(), "203.0.113.7:7/UDP") {
 			return fmt.Errorf("status: %s", out)
 		}
 		return nil

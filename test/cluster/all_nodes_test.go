@@ -3,8 +3,6 @@ package cluster
 import (
 	"context"
 	"fmt"
-	"os"
-	"path/filepath"
 	"regexp"
 	"testing"
 
@@ -29,17 +27,15 @@ func TestFlowsOutliveTheirNode(t *testing.T) {
 	flags := []string{"--archive", archive, "--archive-interval", "200ms"}
 	w, varve := withS3(t)
 	n1 := w.machine("n1")
-	w.start(n1, flags...)
+	w.Start(n1, flags...)
 	flags = append(flags, "--voter=false")
 	w1 := w.join("w1", flags...)
 	follower, err := netns.Start(n1.NS, binary, "observe", "--all-nodes", "--follow", "--socket", n1.Socket())
-	if err != nil {
-		t.Fatal(err)
-	}
+	w.Must(err)
 	defer follower.Kill()
 	matches := func(pattern string, output func(context.Context) string) {
 		t.Helper()
-		w.eventually(pattern, func(ctx context.Context) error {
+		w.Eventually(pattern, func(ctx context.Context) error {
 			if out := output(ctx); !regexp.MustCompile("(?ms)" + pattern).MatchString(out) {
 				return fmt.Errorf("the output is:\n%s", out)
 			}
@@ -75,11 +71,8 @@ func TestFlowsOutliveTheirNode(t *testing.T) {
 	shows(w2, `\A(n1|w1) [^\n]*\nCovers 3 nodes.*exit 0`, at(w2, "observe", "--all-nodes", "--last", "1", "--port", "5432")...)
 	shows(w1, `flows are archived up to`, at(w1, "status")...)
 
-	manifest := filepath.Join(t.TempDir(), "db.yaml")
-	if err := os.WriteFile(manifest, []byte(onlyGET), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	w.varve(n1, "policy", "apply", manifest)
+	manifest := w.File("db.yaml", onlyGET)
+	w.Varve(n1, "policy", "apply", manifest)
 	const request = `default/web -> default/db http/1.1 POST db/orders: 403`
 	matches(`^w1 [^\n]*`+request, func(ctx context.Context) string {
 		_, _ = web.Output(ctx, "bash", "-c", fmt.Sprintf(`exec 3<>/dev/tcp/%s/80; printf 'POST /orders HTTP/1.1\r\nHost: db\r\n\r\n' >&3; read -t 5 -u 3`, db.addrs[0]))
@@ -87,7 +80,7 @@ func TestFlowsOutliveTheirNode(t *testing.T) {
 		return out
 	})
 	shows(w1, `POST db/orders`, at(w1, "observe", "--from-pod", "web")...)
-	w.varve(n1, "endpoint", "delete", "web")
+	w.Varve(n1, "endpoint", "delete", "web")
 	w.equal()
 	shows(w1, request, at(w1, "http", "log", "--endpoint", "web", "--last", "1")...)
 
@@ -95,11 +88,11 @@ func TestFlowsOutliveTheirNode(t *testing.T) {
 	followed(`INCOMPLETE: node w1 does not answer`)
 	shows(n1, flow+`.*w1 \(archive\).*INCOMPLETE: node w1.*exit 4`, at(n1, "observe", "--all-nodes")...)
 	shows(n1, `INCOMPLETE: node w1.*exit 4`, at(n1, "http", "log", "--all-nodes")...)
-	w.start(w1, flags...)
+	w.Start(w1, flags...)
 	followed(`Node w1 answers again`)
 	shows(n1, `Covers 3 nodes.*exit 0`, at(n1, "fqdn", "log", "--all-nodes")...)
 	w1.Agent.Kill()
-	w.varve(n1, "node", "remove", "w1")
+	w.Varve(n1, "node", "remove", "w1")
 	followed(`Node w1 has left`)
 
 	shows(w2, flow+`.*w1 \(archive\).*exit 0`, at(w2, "observe", "--all-nodes", "--since", "1h")...)

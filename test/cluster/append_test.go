@@ -27,9 +27,7 @@ func TestAppendAtAWorker(t *testing.T) {
 	w := found(t)
 	worker := w.join("n2")
 	c, err := api.New(worker.Socket())
-	if err != nil {
-		t.Fatal(err)
-	}
+	w.Must(err)
 	defer c.Close()
 	for n := range 10 {
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
@@ -52,9 +50,7 @@ func TestAppendThroughTheLeadersDeath(t *testing.T) {
 	}
 	leader := w.node(w.voters(3).Leader)
 	c, err := api.New(w.nodes[3].Socket())
-	if err != nil {
-		t.Fatal(err)
-	}
+	w.Must(err)
 	defer c.Close()
 	const before, after = 200, 200
 	longest := time.Duration(0)
@@ -74,9 +70,7 @@ func TestAppendThroughTheLeadersDeath(t *testing.T) {
 	t.Logf("the longest append took %s", longest)
 	w.equal()
 	stream, err := w.living()[0].Client.Log.Read(t.Context(), connect.NewRequest(&varvev1.ReadRequest{Filter: &varvev1.Filter{StreamPrefixes: []string{"note/test/count"}}}))
-	if err != nil {
-		t.Fatal(err)
-	}
+	w.Must(err)
 	defer stream.Close()
 	n := 0
 	for ; stream.Receive(); n++ {
@@ -100,21 +94,17 @@ func TestLinearizableReads(t *testing.T) {
 	for _, name := range []string{"n1", "n2", "n3"} {
 		m := w.node(name)
 		if name != s.Leader {
-			if err := m.Lose(testcluster.In); err != nil {
-				t.Fatal(err)
-			}
+			w.Must(m.Lose(testcluster.In))
 		}
 		w.apply(w.node(s.Leader), "before-"+name)
 		if name != s.Leader {
 			if _, err := m.Varve(t.Context(), "policy", "list", "--linearizable"); err == nil || !strings.Contains(err.Error(), "the leader does not answer") {
 				t.Errorf("%s answers while it is cut off: %v", name, err)
 			}
-			if err := m.LoseNone(); err != nil {
-				t.Fatal(err)
-			}
+			w.Must(m.LoseNone())
 		}
 		var out string
-		w.eventually("an answer of "+name, func(ctx context.Context) (err error) {
+		w.Eventually("an answer of "+name, func(ctx context.Context) (err error) {
 			out, err = m.Varve(ctx, "policy", "list", "--linearizable")
 			return err
 		})

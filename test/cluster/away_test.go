@@ -26,7 +26,7 @@ func firstAnswer[T any](stream *connect.ServerStreamForClient[T], err error) err
 func (w *testCluster) appendNotes(m *testcluster.Machine, count int) {
 	w.Helper()
 	for n := range count {
-		w.eventually("an append at "+m.Name, func(ctx context.Context) error {
+		w.Eventually("an append at "+m.Name, func(ctx context.Context) error {
 			_, err := m.Client.Log.Append(ctx, connect.NewRequest(noteIn("filler", n)))
 			return err
 		})
@@ -38,7 +38,7 @@ func TestVotersThatWereAwayHaveTheWholeHistory(t *testing.T) {
 	t.Parallel()
 	w := newTestCluster(t)
 	w.Settings += "snapshot-threshold: 16\nraft-trailing-logs: 4\n"
-	w.start(w.machine("n1"))
+	w.Start(w.machine("n1"))
 	w.join("n2")
 	w.join("n3")
 	w.join("w1", "--voter=false")
@@ -46,10 +46,7 @@ func TestVotersThatWereAwayHaveTheWholeHistory(t *testing.T) {
 		w.voters(3)
 		away.Agent.Stop()
 		w.appendNotes(w.living()[0], 200)
-		if err := away.Restart(); err != nil {
-			t.Fatal(err)
-		}
-		w.ready(away)
+		w.Restart(away)
 		w.equal()
 		w.wholeHistory(away)
 		said := away.Agent.Log()
@@ -76,15 +73,11 @@ func TestANodeThatIsBehindKnowsNoOtherLog(t *testing.T) {
 	w := found(t)
 	leader, behind := w.nodes[0], w.join("w1", "--voter=false")
 	w.equal()
-	if err := behind.Plug(false); err != nil {
-		t.Fatal(err)
-	}
+	w.Must(behind.Plug(false))
 	w.appendNotes(leader, 3)
 	seen := w.records(leader, &varvev1.ReadRequest{Tail: 1})[0]
 	head, err := leader.Client.Log.Head(t.Context(), connect.NewRequest(&varvev1.HeadRequest{}))
-	if err != nil {
-		t.Fatal(err)
-	}
+	w.Must(err)
 	logs := behind.Client.Log
 	read := func(req *varvev1.ReadRequest) func(context.Context) error {
 		return func(ctx context.Context) error { return firstAnswer(logs.Read(ctx, connect.NewRequest(req))) }
@@ -112,10 +105,8 @@ func TestANodeThatIsBehindKnowsNoOtherLog(t *testing.T) {
 			t.Errorf("%s: %v, want unavailable", name, err)
 		}
 	}
-	if err := behind.Plug(true); err != nil {
-		t.Fatal(err)
-	}
+	w.Must(behind.Plug(true))
 	for name, call := range calls {
-		w.eventually(name, call)
+		w.Eventually(name, call)
 	}
 }

@@ -40,10 +40,7 @@ func failover(b *testing.B, end func(*testcluster.Machine)) {
 		b.Logf("%s %s ended; an append at %s took %s", time.Now().Format(time.StampMilli), leader.Name, other.Name, longest.Round(time.Millisecond))
 		took = append(took, longest)
 		<-leader.Agent.Ended
-		if err := leader.Restart(); err != nil {
-			b.Fatal(err)
-		}
-		w.ready(leader)
+		w.Restart(leader)
 	}
 	report(b, took)
 }

@@ -62,7 +62,7 @@ func TestCasesOverThreeNodes(t *testing.T) {
 			args = append(w.invitation(), args...)
 		}
 		m := w.machine(fmt.Sprint("n", i+1))
-		w.start(m, args...)
+		w.Start(m, args...)
 		nodes[netip.MustParsePrefix(v4)], nodes[netip.MustParsePrefix(v6)] = m, m
 	}
 	w.equal()

@@ -11,18 +11,16 @@ func TestCleanupRemovesOnlyItsOwn(t *testing.T) {
 	t.Parallel()
 	w := found(t, "--snapshot-threshold", "1")
 	n2 := w.machine("n2")
-	w.start(n2)
+	w.Start(n2)
 	n2.Agent.Kill()
-	w.start(n2, w.invitation("--worker")...) // which moves its old log aside
+	w.Start(n2, w.invitation("--worker")...) // which moves its old log aside
 	w.apply(w.nodes[0], "web")
 	for _, m := range w.nodes {
 		m.Agent.Kill()
 		pins := filepath.Join(m.Dir, "bpf")
 		others := filepath.Join(pins, "another-program")
-		if err := os.Mkdir(others, 0o700); err != nil {
-			t.Fatal(err)
-		}
-		said := w.varve(m, "cleanup", "--yes", "--delete-state", "--config", filepath.Join(m.Dir, "agent.yaml"), "--state-dir", m.State(), "--bpf-root", pins,
+		w.Must(os.Mkdir(others, 0o700))
+		said := w.Varve(m, "cleanup", "--yes", "--delete-state", "--config", filepath.Join(m.Dir, "agent.yaml"), "--state-dir", m.State(), "--bpf-root", pins,
 			"--cni-conf-dir", t.TempDir(), "--cni-bin-dir", t.TempDir())
 		if _, err := os.Stat(m.State()); err == nil {
 			t.Errorf("%s still has its state directory:\n%s", m.Name, said)

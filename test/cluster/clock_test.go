@@ -16,9 +16,7 @@ import (
 func (w *testCluster) setClocks(ahead time.Duration) {
 	w.Helper()
 	for _, m := range w.nodes {
-		if err := m.SetClock(ahead); err != nil {
-			w.Fatal(err)
-		}
+		w.Must(m.SetClock(ahead))
 	}
 	for _, m := range w.nodes {
 		w.certificateValid(m, ahead)
@@ -27,7 +25,7 @@ func (w *testCluster) setClocks(ahead time.Duration) {
 
 func (w *testCluster) certificateValid(m *testcluster.Machine, ahead time.Duration) {
 	w.Helper()
-	w.eventually("a valid certificate for "+m.Name, func(context.Context) error {
+	w.Eventually("a valid certificate for "+m.Name, func(context.Context) error {
 		c, err := trust.Open(m.Credentials())
 		if err != nil {
 			return err
@@ -49,7 +47,7 @@ func TestWrongClocksArePutRight(t *testing.T) {
 	n1, n2 := w.nodes[0], w.join("n2")
 	w.join("n3")
 	w.voters(3)
-	w.varve(n1, "certificate", "create", "anna", "--role", "reader", "-o", n1.Dir+"/anna.pem")
+	w.Varve(n1, "certificate", "create", "anna", "--role", "reader", "-o", n1.Dir+"/anna.pem")
 	w.setClocks(time.Hour - time.Since(time.Unix(0, 0)))
 	w.apply(n2, "behind")
 	between := time.Now().Format(time.RFC3339Nano)
@@ -60,9 +58,7 @@ func TestWrongClocksArePutRight(t *testing.T) {
 		m.Agent.Stop()
 	}
 	for _, m := range w.nodes {
-		if err := m.Restart(); err != nil {
-			t.Fatal(err)
-		}
+		w.Must(m.Restart())
 	}
 	w.voters(3) // without problems, so no clock is behind the log's time
 	for _, m := range w.nodes {
@@ -71,15 +67,15 @@ func TestWrongClocksArePutRight(t *testing.T) {
 	w.invitation()
 	w.apply(n2, "corrected")
 	w.equal()
-	if list := w.varve(n1, "certificate", "list"); !strings.Contains(list, "anna") {
+	if list := w.Varve(n1, "certificate", "list"); !strings.Contains(list, "anna") {
 		t.Errorf("a certificate that has not expired is gone:\n%s", list)
 	}
-	w.varve(n1, "policy", "get", "corrected", "--at", "-0s")
+	w.Varve(n1, "policy", "get", "corrected", "--at", "-0s")
 	for _, source := range [][]string{nil, {"--log", n1.State()}} {
 		_, err := n1.Varve(t.Context(), append([]string{"policy", "list", "--at", between}, source...)...)
 		if err == nil || !strings.Contains(err.Error(), "a clock was wrong") {
 			t.Errorf("%v: a time in doubt gives %v", source, err)
 		}
 	}
-	w.varve(n1, "log", "verify")
+	w.Varve(n1, "log", "verify")
 }

@@ -8,16 +8,12 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"testing"
 	"time"
-
-	"connectrpc.com/connect"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/internal/testkit/testbin"
 	"github.com/varve-net/varve/internal/testkit/testcluster"
-	"github.com/varve-net/varve/internal/testkit/testwait"
 )
 
 // patience is how long to wait for something that must happen, on a busy machine.
@@ -30,17 +26,16 @@ var settings = testcluster.BusyMachine
 
 func TestMain(m *testing.M) { os.Exit(testbin.Main(m, &binary)) }
 
-// testCluster is the cluster of a test.
+// testCluster is a cluster with a list of its nodes.
 type testCluster struct {
-	testing.TB
-	*testcluster.Cluster
+	*testcluster.Kit
 	nodes []*testcluster.Machine
 }
 
 func found(t testing.TB, args ...string) *testCluster {
 	t.Helper()
 	w := newTestCluster(t)
-	w.start(w.machine("n1"), args...)
+	w.Start(w.machine("n1"), args...)
 	return w
 }
 
@@ -53,103 +48,41 @@ func newTestCluster(t testing.TB) *testCluster {
 // newClusterOf is newTestCluster with another program as varve.
 func newClusterOf(t testing.TB, binary string) *testCluster {
 	t.Helper()
-	c, err := testcluster.New(binary, t.TempDir(), "t")
-	if err != nil {
-		t.Fatal(err)
-	}
+	w := &testCluster{Kit: testcluster.NewKitOf(t, binary)}
 	if _, isTest := t.(*testing.T); isTest {
-		c.Settings = settings
+		w.Settings = settings
 	}
-	w := &testCluster{TB: t, Cluster: c}
-	t.Cleanup(func() {
-		if t.Failed() {
-			for _, m := range w.nodes {
-				if m.Agent != nil {
-					t.Logf("the agent of %s:\n%s", m.Name, m.Agent.Log())
-				}
-			}
-		}
-		if err := c.Close(); err != nil {
-			t.Error(err)
-		}
-	})
 	return w
 }
 
+// machine adds a machine to the nodes.
 func (w *testCluster) machine(name string) *testcluster.Machine {
 	w.Helper()
-	m, err := w.Add(name)
-	if err != nil {
-		w.Fatal(err)
-	}
+	m := w.AddMachine(name)
 	w.nodes = append(w.nodes, m)
 	return m
-}
-
-func (w *testCluster) start(m *testcluster.Machine, args ...string) {
-	w.Helper()
-	if err := m.Start(args...); err != nil {
-		w.Fatal(err)
-	}
-	w.ready(m)
-}
-
-func (w *testCluster) ready(m *testcluster.Machine) {
-	w.Helper()
-	ctx, cancel := context.WithTimeout(w.Context(), patience)
-	defer cancel()
-	if _, err := m.Ready(ctx); err != nil {
-		w.Fatal(err)
-	}
 }
 
 // join adds a machine. It joins with the exact command that `varve token create` prints.
 func (w *testCluster) join(name string, more ...string) *testcluster.Machine {
 	w.Helper()
 	m := w.machine(name)
-	w.start(m, append(w.invitation(), more...)...)
+	w.Start(m, append(w.invitation(), more...)...)
 	return m
 }
 
 // invitation returns the arguments in that command, after "varve agent".
 func (w *testCluster) invitation(more ...string) []string {
 	w.Helper()
-	line := w.varve(w.nodes[0], append([]string{"token", "create"}, more...)...)
-	words := strings.Fields(line)
-	if len(words) != 6 || strings.Join(words[:2], " ") != "varve agent" {
-		w.Fatalf("token create printed %q", line)
-	}
-	return words[2:]
-}
-
-func (w *testCluster) varve(m *testcluster.Machine, args ...string) string {
-	w.Helper()
-	out, err := m.Varve(w.Context(), args...)
-	if err != nil {
-		w.Fatal(err)
-	}
-	return out
-}
-
-func (w *testCluster) eventually(what string, check func(context.Context) error) {
-	w.Helper()
-	testwait.Within(w, patience, what, check)
-}
-
-func (w *testCluster) status(ctx context.Context, m *testcluster.Machine) (*varvev1.ClusterStatusResponse, error) {
-	r, err := m.Client.Cluster.Status(ctx, connect.NewRequest(&varvev1.ClusterStatusRequest{}))
-	if err != nil {
-		return nil, err
-	}
-	return r.Msg, nil
+	return w.Invitation(w.nodes[0], more...)
 }
 
 // voters waits until this many nodes vote, and there are no problems.
 func (w *testCluster) voters(want int) *varvev1.ClusterStatusResponse {
 	w.Helper()
 	var s *varvev1.ClusterStatusResponse
-	w.eventually(fmt.Sprintf("%d voters", want), func(ctx context.Context) (err error) {
-		if s, err = w.status(ctx, w.living()[0]); err != nil {
+	w.Eventually(fmt.Sprintf("%d voters", want), func(ctx context.Context) (err error) {
+		if s, err = w.living()[0].ClusterStatus(ctx); err != nil {
 			return err
 		}
 		if int(s.Voters) != want || len(s.Problems) > 0 || s.Partial {
@@ -184,14 +117,14 @@ func (w *testCluster) node(name string) *testcluster.Machine {
 // equal waits until all nodes have the same log and state, and it is in force.
 func (w *testCluster) equal() {
 	w.Helper()
-	w.eventually("equal nodes", func(ctx context.Context) error {
+	w.Eventually("equal nodes", func(ctx context.Context) error {
 		var first *varvev1.StatusResponse
 		for _, m := range w.living() {
-			r, err := m.Client.Agent.Status(ctx, connect.NewRequest(&varvev1.StatusRequest{}))
+			r, err := m.Status(ctx)
 			if err != nil {
 				return err
 			}
-			s := r.Msg
+			s := r
 			if first == nil {
 				first = s
 			}
@@ -216,10 +149,8 @@ spec:
 func (w *testCluster) apply(m *testcluster.Machine, name string) {
 	w.Helper()
 	file := filepath.Join(m.Dir, name+".yaml")
-	if err := os.WriteFile(file, fmt.Appendf(nil, policy, name), 0o600); err != nil {
-		w.Fatal(err)
-	}
-	w.varve(m, "policy", "apply", "-f", file)
+	w.Must(os.WriteFile(file, fmt.Appendf(nil, policy, name), 0o600))
+	w.Varve(m, "policy", "apply", "-f", file)
 }
 
 // A cluster grows from one machine to five. Each must join with the printed command, and three must vote.
@@ -241,10 +172,7 @@ func TestFromOneToFive(t *testing.T) {
 	leader.Agent.Kill()
 	w.apply(w.living()[0], "after-the-leader-died")
 	w.equal()
-	if err := leader.Restart(); err != nil {
-		t.Fatal(err)
-	}
-	w.ready(leader)
+	w.Restart(leader)
 	w.voters(3)
 	w.equal()
 

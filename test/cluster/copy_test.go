@@ -7,7 +7,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -19,23 +18,8 @@ import (
 func (w *testCluster) restore(m *testcluster.Machine, from string, args ...string) {
 	w.Helper()
 	m.Agent.Kill()
-	w.varve(m, "cleanup", "--yes", "--state-dir", m.State(), "--bpf-root", filepath.Join(m.Dir, "bpf"))
-	if err := errors.Join(os.RemoveAll(m.State()), exec.Command("cp", "-a", from, m.State()).Run(), m.Start(args...)); err != nil {
-		w.Fatal(err)
-	}
-}
-
-// outputMatches waits until the output of a command matches, and returns the groups.
-func (w *testCluster) outputMatches(m *testcluster.Machine, pattern string, args ...string) (groups []string) {
-	w.Helper()
-	w.eventually(pattern+" at "+m.Name, func(ctx context.Context) error {
-		out, err := m.Varve(ctx, args...)
-		if groups = regexp.MustCompile(pattern).FindStringSubmatch(fmt.Sprint(out, err)); groups == nil {
-			return fmt.Errorf("%s %v\n%s", out, err, m.Agent.Log())
-		}
-		return nil
-	})
-	return groups
+	w.Varve(m, "cleanup", "--yes", "--state-dir", m.State(), "--bpf-root", filepath.Join(m.Dir, "bpf"))
+	w.Must(os.RemoveAll(m.State()), exec.Command("cp", "-a", from, m.State()).Run(), m.Start(args...))
 }
 
 // move copies the state directory of a node, as to a new disk. Its agent is stopped meanwhile.
@@ -43,16 +27,14 @@ func (w *testCluster) move(m *testcluster.Machine) {
 	w.Helper()
 	m.Agent.Stop()
 	old := filepath.Join(w.TempDir(), "old")
-	if err := errors.Join(os.Rename(m.State(), old), exec.Command("cp", "-a", old, m.State()).Run(), m.Restart()); err != nil {
-		w.Fatal(err)
-	}
-	w.ready(m)
+	w.Must(os.Rename(m.State(), old), exec.Command("cp", "-a", old, m.State()).Run(), m.Restart())
+	w.Ready(m)
 }
 
 // epochIs waits until all nodes have the same log, which has begun so many epochs.
 func (w *testCluster) epochIs(want int) {
 	w.Helper()
-	w.eventually(fmt.Sprint("epoch ", want), func(ctx context.Context) error {
+	w.Eventually(fmt.Sprint("epoch ", want), func(ctx context.Context) error {
 		out, err := w.nodes[0].Varve(ctx, "log", "read", "--kind", "cluster-recovered")
 		if err == nil && strings.Count(out, "cluster-recovered")-strings.Count(out, "rejected:") != want {
 			err = errors.New(out)
@@ -69,11 +51,11 @@ func TestCopyOfAnOnlyVoterAndOfStateDirectories(t *testing.T) {
 	w := newTestCluster(t)
 	w.Settings += "node-silent-after: 1500ms\n"
 	n1 := w.machine("n1")
-	w.start(n1)
+	w.Start(n1)
 	n2 := w.join("n2")
 	w.run(n1, "stays")
 	backup := filepath.Join(t.TempDir(), "backup")
-	w.varve(n1, "log", "backup", backup)
+	w.Varve(n1, "log", "backup", backup)
 
 	w.apply(n1, "alone")
 	w.move(n1)
@@ -82,31 +64,31 @@ func TestCopyOfAnOnlyVoterAndOfStateDirectories(t *testing.T) {
 		t.Error(err)
 	}
 	n1.Agent.Stop()
-	w.start(n1)
+	w.Start(n1)
 	n3 := w.join("n3")
 	w.voters(3)
 	w.epochIs(1)
 
 	// The backup was made when n1 was the only voter. It has no keys to ask who votes now.
 	w.restore(n1, backup)
-	w.outputMatches(n1, "other voters: n2.*varve token create", "status")
+	w.PrintsMatch(n1, "other voters: n2.*varve token create", "status")
 	n1.Agent.Stop()
-	w.start(n1, strings.Fields(w.varve(n2, "token", "create"))[2:]...)
+	w.Start(n1, w.Invitation(n2)...)
 	votes := func(m *testcluster.Machine) {
-		w.eventually("the vote of "+m.Name, func(context.Context) error { return logged(m, "votes=true") })
+		w.Eventually("the vote of "+m.Name, func(context.Context) error { return logged(m, "votes=true") })
 		w.voters(3)
 	}
 	votes(n1)
 	w.epochIs(1)
 
 	// The keys of this backup are of a CA that the cluster has retired since.
-	w.varve(n1, "log", "backup", "--with-keys", backup)
-	w.varve(n2, "cluster", "rotate-ca")
-	w.varve(n2, "cluster", "retire-ca", "--force")
+	w.Varve(n1, "log", "backup", "--with-keys", backup)
+	w.Varve(n2, "cluster", "rotate-ca")
+	w.Varve(n2, "cluster", "retire-ca", "--force")
 	w.restore(n1, backup)
-	w.outputMatches(n1, "another CA than the copy has: n2, n3.*varve token create", "status")
+	w.PrintsMatch(n1, "another CA than the copy has: n2, n3.*varve token create", "status")
 	n1.Agent.Stop()
-	w.start(n1, strings.Fields(w.varve(n2, "token", "create"))[2:]...)
+	w.Start(n1, w.Invitation(n2)...)
 	votes(n1)
 	w.epochIs(1)
 
@@ -117,12 +99,12 @@ func TestCopyOfAnOnlyVoterAndOfStateDirectories(t *testing.T) {
 	others := slices.DeleteFunc([]*testcluster.Machine{n1, n2, n3}, func(m *testcluster.Machine) bool { return m.Name == leader })
 	others[0].Agent.Stop()
 	w.move(others[1])
-	w.outputMatches(others[1], "cluster-recovered(?s:.*)cluster-recovered", "log", "read", "--kind", "cluster-recovered")
+	w.PrintsMatch(others[1], "cluster-recovered(?s:.*)cluster-recovered", "log", "read", "--kind", "cluster-recovered")
 	w.move(others[0])
 	votes(others[0])
 	w.epochIs(2)
 	for _, m := range w.nodes {
-		w.outputMatches(m, "(?s)alone.*three", "policy", "list")
+		w.PrintsMatch(m, "(?s)alone.*three", "policy", "list")
 	}
-	w.varve(n1, "endpoint", "get", "stays")
+	w.Varve(n1, "endpoint", "get", "stays")
 }

@@ -29,7 +29,7 @@ func corrections(ctx context.Context, m *testcluster.Machine, args ...string) ([
 // corrected waits until a machine has exactly these corrections.
 func (w *testCluster) corrected(m *testcluster.Machine, want ...fsm.Correction) {
 	w.Helper()
-	w.eventually(fmt.Sprint(m.Name, " has the corrections ", want), func(ctx context.Context) error {
+	w.Eventually(fmt.Sprint(m.Name, " has the corrections ", want), func(ctx context.Context) error {
 		got, err := corrections(ctx, m)
 		if err == nil && !slices.Equal(got, want) {
 			err = fmt.Errorf("it has %v", got)
@@ -46,8 +46,8 @@ func TestCorrectionsWaitForEveryNode(t *testing.T) {
 	w := newTestCluster(t)
 	n1, n2 := w.machine("n1"), w.machine("n2")
 	n1.Binary, n2.Binary = none, none
-	w.start(n1)
-	w.start(n2, w.invitation()...)
+	w.Start(n1)
+	w.Start(n2, w.invitation()...)
 
 	w.restartWith("", n1)
 	w.equal()

@@ -3,8 +3,6 @@ package cluster
 import (
 	"context"
 	"fmt"
-	"os"
-	"path/filepath"
 	"strings"
 	"sync"
 	"testing"
@@ -16,10 +14,8 @@ import (
 func (w *testCluster) withOwnDisk(name string, args ...string) *testcluster.Machine {
 	w.Helper()
 	m := w.machine(name)
-	if err := m.OwnDisk(w.Context()); err != nil {
-		w.Fatal(err)
-	}
-	w.start(m, args...)
+	w.Must(m.OwnDisk(w.Context()))
+	w.Start(m, args...)
 	return m
 }
 
@@ -57,34 +53,30 @@ func TestPolicyDoesNotWaitForTheDisk(t *testing.T) {
 			w.serveHTTP(api)
 			w.speaks("without a policy", client.NS, api.addrs...)
 
-			if err := c.disk(sick, true); err != nil {
-				t.Fatal(err)
-			}
+			w.Must(c.disk(sick, true))
 			heal := sync.OnceValue(func() error { return c.disk(sick, false) })
 			defer heal()
-			w.eventually("an append", func(ctx context.Context) error { // a leader must be replaced first
+			w.Eventually("an append", func(ctx context.Context) error { // a leader must be replaced first
 				_, err := admin.Varve(ctx, "namespace", "apply", "first")
 				return err
 			})
 			w.policy(admin, "api", `{"endpointSelector": {"matchLabels": {"app": "api"}}, "ingress": [{"fromEntities": ["host"]}]}`)
-			w.eventually("a policy that denies", func(context.Context) error { return refused(client.NS, api.addrs...) })
+			w.Eventually("a policy that denies", func(context.Context) error { return refused(client.NS, api.addrs...) })
 			w.policy(admin, "api", `{"endpointSelector": {"matchLabels": {"app": "api"}}, "ingress": `+onlyPublic+`}`)
 			w.reachesOnlyPublic("rules for requests", client, api)
-			w.varve(admin, "policy", "delete", "api")
+			w.Varve(admin, "policy", "delete", "api")
 			w.speaks("after the policy", client.NS, api.addrs...)
 
-			if err := heal(); err != nil {
-				t.Fatal(err)
-			}
+			w.Must(heal())
 			w.equal()
-			w.eventually("the whole history", func(ctx context.Context) error {
+			w.Eventually("the whole history", func(ctx context.Context) error {
 				out, err := sick.Varve(ctx, "log", "read", "--log", sick.State())
 				if err == nil && !strings.Contains(out, "policy-deleted") {
 					err = fmt.Errorf("the history has only:\n%s", out)
 				}
 				return err
 			})
-			w.varve(sick, "log", "verify")
+			w.Varve(sick, "log", "verify")
 		})
 	}
 }
@@ -94,16 +86,11 @@ func TestApplyNamesNodesThatAreBehind(t *testing.T) {
 	t.Parallel()
 	w := found(t)
 	n2 := w.machine("n2")
-	w.start(n2, w.invitation("--worker")...)
-	if err := n2.Pause(true); err != nil {
-		t.Fatal(err)
-	}
+	w.Start(n2, w.invitation("--worker")...)
+	w.Must(n2.Pause(true))
 	defer n2.Pause(false)
-	file := filepath.Join(t.TempDir(), "web.yaml")
-	if err := os.WriteFile(file, fmt.Appendf(nil, policy, "web"), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	if out := w.varve(w.nodes[0], "policy", "apply", file); !strings.Contains(out, "node n2: may not enforce it yet") {
+	file := w.File("web.yaml", fmt.Sprintf(policy, "web"))
+	if out := w.Varve(w.nodes[0], "policy", "apply", file); !strings.Contains(out, "node n2: may not enforce it yet") {
 		t.Errorf("policy apply printed %q", out)
 	}
 }

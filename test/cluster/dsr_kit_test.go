@@ -8,10 +8,7 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
-	"os"
-	"path/filepath"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/varve-net/varve/internal/testkit/testcluster"
@@ -49,25 +46,19 @@ func newSite(w *testCluster, flags func(*testcluster.Machine) []string) *site {
 	w.Helper()
 	s := &site{testCluster: w}
 	machines := []*testcluster.Machine{w.machine("n1"), w.machine("n2"), w.machine("n3")}
-	var err error
-	if s.router, err = w.Add("router"); err == nil {
-		s.client, err = testns.New("t-client")
-	}
-	if err = errors.Join(err, s.router.Forward()); err != nil {
-		w.Fatal(err)
-	}
-	w.Cleanup(func() { _ = s.client.Close() })
-	s.ip(s.router.NS, "address add 2001:db8::4/64 dev eth0 nodad", "link add out up type veth peer name eth0 netns "+s.client.Path(),
+	s.router, s.client = w.AddMachine("router"), w.NewNS("client")
+	w.Must(s.router.Forward())
+	s.IP(s.router.NS, "address add 2001:db8::4/64 dev eth0 nodad", "link add out up type veth peer name eth0 netns "+s.client.Path(),
 		"address add 198.51.100.1/24 dev out", "address add 2001:db8:c::1/64 dev out nodad")
-	s.ip(s.client, "link set eth0 up", "address add 198.51.100.2/24 dev eth0", "address add 2001:db8:c::2/64 dev eth0 nodad",
+	s.IP(s.client, "link set eth0 up", "address add 198.51.100.2/24 dev eth0", "address add 2001:db8:c::2/64 dev eth0 nodad",
 		"route add default via 198.51.100.1", "route add default via 2001:db8:c::1")
 	for i, m := range machines {
-		s.ip(m.NS, fmt.Sprintf("address add %s/64 dev eth0 nodad", lanAddrs(m)[1]), "route add default via 192.0.2.4", "route add default via 2001:db8::4")
+		s.IP(m.NS, fmt.Sprintf("address add %s/64 dev eth0 nodad", lanAddrs(m)[1]), "route add default via 192.0.2.4", "route add default via 2001:db8::4")
 		args := append(flags(m), byPackets) // the client is in the agents' cgroup
 		if i > 0 {
 			args = append(args, w.invitation()...)
 		}
-		w.start(m, args...)
+		w.Start(m, args...)
 	}
 	s.enterAt(machines[0])
 	return s
@@ -77,20 +68,11 @@ func everywhere(flags ...string) func(*testcluster.Machine) []string {
 	return func(*testcluster.Machine) []string { return slices.Clone(flags) }
 }
 
-func (s *site) ip(ns *testns.NS, commands ...string) {
-	s.Helper()
-	for _, c := range commands {
-		if _, err := ns.Output(s.Context(), "ip", strings.Fields(c)...); err != nil {
-			s.Fatal(err)
-		}
-	}
-}
-
 // enterAt makes the router send the packets for services to a node.
 func (s *site) enterAt(m *testcluster.Machine) {
 	s.Helper()
 	for i, a := range siteAddrs {
-		s.ip(s.router.NS, fmt.Sprintf("route replace %s via %s", a, lanAddrs(m)[i]))
+		s.IP(s.router.NS, fmt.Sprintf("route replace %s via %s", a, lanAddrs(m)[i]))
 	}
 }
 
@@ -109,14 +91,12 @@ func (s *site) tellWho(ns *testns.NS, addrs ...netip.Addr) {
 		var tcp net.Listener
 		var udp *net.UDPConn
 		at := netip.AddrPortFrom(a, whoPort)
-		if err := ns.Do(func() (err error) {
+		s.Must(ns.Do(func() (err error) {
 			if tcp, err = net.ListenTCP("tcp", net.TCPAddrFromAddrPort(at)); err == nil {
 				udp, err = net.ListenUDP("udp", net.UDPAddrFromAddrPort(at))
 			}
 			return err
-		}); err != nil {
-			s.Fatal(err)
-		}
+		}))
 		web := &http.Server{ReadHeaderTimeout: patience, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			_, _ = fmt.Fprint(w, netip.MustParseAddrPort(r.RemoteAddr).Addr())
 		})}
@@ -150,11 +130,8 @@ func (s *site) publish(annotations string, hosts ...netip.Addr) {
 	}
 	text := fmt.Sprintf("{apiVersion: v1, kind: Service, metadata: {name: site, annotations: {%s}}, spec: {type: NodePort, ipFamilyPolicy: RequireDualStack, "+
 		"%sexternalIPs: [%s, '%s'], ports: [%s]}}\n%s", annotations, selector, siteAddrs[0], siteAddrs[1], fmt.Sprintf(ports, ", nodePort: 30080", ", nodePort: 30880"), lists)
-	file := filepath.Join(s.TempDir(), "site.yaml")
-	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
-		s.Fatal(err)
-	}
-	s.varve(s.nodes[0], "service", "apply", "-f", file)
+	file := s.File("site.yaml", text)
+	s.Varve(s.nodes[0], "service", "apply", "-f", file)
 	s.equal()
 }
 
@@ -201,7 +178,7 @@ func (s *site) sees(when string, tcp, udp bool, port uint16, addrs ...netip.Addr
 		at := netip.AddrPortFrom(a, port)
 		check := func(protocol string, own bool, who func(context.Context) (string, error)) {
 			s.Helper()
-			s.eventually(fmt.Sprintf("%s: %s to %s", when, protocol, at), func(ctx context.Context) error {
+			s.Eventually(fmt.Sprintf("%s: %s to %s", when, protocol, at), func(ctx context.Context) error {
 				got, err := who(ctx)
 				if err == nil && (got == siteClient[i].String()) != own {
 					err = fmt.Errorf("the backend sees %s", got)
@@ -218,7 +195,7 @@ func (s *site) sees(when string, tcp, udp bool, port uint16, addrs ...netip.Addr
 // sendsMuch exchanges much data over TCP, once. The client forgets the MTUs that it has learnt.
 func (s *site) sendsMuch(when string, port uint16, addrs ...netip.Addr) {
 	s.Helper()
-	s.ip(s.client, "-4 route flush cache", "-6 route flush cache")
+	s.IP(s.client, "-4 route flush cache", "-6 route flush cache")
 	for _, a := range addrs {
 		if err := sendBack(s.Context(), s.client.DialTCP, netip.AddrPortFrom(a, port), 200_000); err != nil {
 			s.Errorf("%s: much data to %s: %v", when, a, err)
@@ -231,9 +208,7 @@ func (s *site) connect(each int) (conns []net.Conn) {
 	s.Helper()
 	for i := range each * len(siteAddrs) {
 		conn, err := s.client.DialTCP(s.Context(), netip.AddrPortFrom(siteAddrs[i%2], 80))
-		if err != nil {
-			s.Fatal(err)
-		}
+		s.Must(err)
 		s.Cleanup(func() { _ = conn.Close() })
 		conns = append(conns, conn)
 	}
@@ -254,7 +229,7 @@ func (s *site) goOn(when string, conns []net.Conn) {
 func (s *site) narrowWayBack(m *testcluster.Machine) {
 	s.Helper()
 	for i, family := range []string{"-4 ", "-6 "} {
-		s.ip(s.router.NS, fmt.Sprintf("route add %s dev out mtu lock 1300", siteClient[i]), family+"rule add iif lo table 7",
+		s.IP(s.router.NS, fmt.Sprintf("route add %s dev out mtu lock 1300", siteClient[i]), family+"rule add iif lo table 7",
 			fmt.Sprintf("route add %s via %s table 7", siteAddrs[i], lanAddrs(m)[i]))
 	}
 }
@@ -281,9 +256,7 @@ func (s *site) returnsDirectly(connections int) {
 		s.sendsMuch("with a small MTU on the way back", 80, siteAddrs...)
 	}
 
-	if err := n1.Plug(false); err != nil {
-		s.Fatal(err)
-	}
+	s.Must(n1.Plug(false))
 	s.enterAt(n2)
 	s.goOn("after the death of the entry node", conns)
 }

@@ -39,9 +39,7 @@ func TestDirectServerReturnWithRules(t *testing.T) {
 	s := newSite(newTestCluster(t), everywhere(dsr, native))
 	n1, n2, n3 := s.nodes[0], s.nodes[1], s.nodes[2]
 	for _, ns := range []*testns.NS{n1.NS, n2.NS, n3.NS, s.router.NS, s.client} {
-		if _, err := ns.Output(t.Context(), "ethtool", "-K", "eth0", "tx", "off", "rx", "off", "tso", "off", "gso", "off"); err != nil {
-			t.Fatal(err)
-		}
+		s.Exec(ns, "ethtool", "-K", "eth0", "tx", "off", "rx", "off", "tso", "off", "gso", "off")
 	}
 	s.backend(n2, "b2")
 	s.publish("")
@@ -51,7 +49,7 @@ func TestDirectServerReturnWithRules(t *testing.T) {
 	answers := func(path, want string) {
 		t.Helper()
 		for i, a := range siteAddrs {
-			s.eventually(path+" at "+a.String(), func(ctx context.Context) error {
+			s.Eventually(path+" at "+a.String(), func(ctx context.Context) error {
 				got, err := s.get(ctx, netip.AddrPortFrom(a, whoPort), path)
 				if err == nil && got != want && (want != "" || got != siteClient[i].String()) {
 					err = fmt.Errorf("the answer is %q", got)
@@ -73,9 +71,9 @@ func TestDirectServerReturnWithRules(t *testing.T) {
 		}
 	}
 
-	s.serve(n3.NS, lanAddrs(n3)...)
+	s.Echo(n3.NS, 80, lanAddrs(n3)...)
 	s.tellWho(n3.NS, lanAddrs(n3)...)
-	s.varve(n1, "service", "delete", "site")
+	s.Varve(n1, "service", "delete", "site")
 	s.publish("", lanAddrs(n3)...)
 	s.sees("a node is the backend", true, true, whoPort, siteAddrs...)
 	s.sendsMuch("a node is the backend", 80, siteAddrs...)
@@ -93,7 +91,7 @@ func TestDirectServerReturnChanges(t *testing.T) {
 	restart := func(m *testcluster.Machine, flags ...string) {
 		t.Helper()
 		m.Agent.Stop()
-		s.start(m, append(flags, byPackets)...)
+		s.Start(m, append(flags, byPackets)...)
 		s.equal()
 	}
 	s.backend(n2, "b0")
@@ -124,7 +122,7 @@ func TestDirectServerReturnChanges(t *testing.T) {
 	s.goOn("at a node whose Maglev table gives other backends", conns)
 
 	for i := range 4 {
-		s.varve(n2, "endpoint", "delete", fmt.Sprint("b", i))
+		s.Varve(n2, "endpoint", "delete", fmt.Sprint("b", i))
 	}
 	s.backend(n2, "b5")
 	s.equal()
@@ -137,7 +135,7 @@ func TestDirectServerReturnChanges(t *testing.T) {
 	}
 
 	s.enterAt(n1)
-	s.varve(n1, "endpoint", "delete", "b4")
+	s.Varve(n1, "endpoint", "delete", "b4")
 	restart(n2, "--kube-proxy-replacement=false")
 	s.sees("the backends' node takes no part", false, false, whoPort, siteAddrs...)
 }
@@ -152,16 +150,14 @@ func TestDirectServerReturnFindsBackends(t *testing.T) {
 	s.publish("", old.addrs...)
 	s.sees("at first", true, true, whoPort, siteAddrs...)
 	for i, a := range siteAddrs {
-		s.ip(n2.NS, fmt.Sprintf("route add %s via %s mtu lock 1300", siteClient[i], lanAddrs(s.router)[i]))
+		s.IP(n2.NS, fmt.Sprintf("route add %s via %s mtu lock 1300", siteClient[i], lanAddrs(s.router)[i]))
 		second := lanAddrs(n1)[i].Next().Next().Next().Next() // it differs from the first one only in its last byte
-		s.ip(n1.NS, fmt.Sprintf("address add %s dev eth0", second))
+		s.IP(n1.NS, fmt.Sprintf("address add %s dev eth0", second))
 		var conn *net.UDPConn
-		if err := s.client.Do(func() (err error) { conn, err = net.ListenUDP("udp", nil); return err }); err != nil {
-			t.Fatal(err)
-		}
+		s.Must(s.client.Do(func() (err error) { conn, err = net.ListenUDP("udp", nil); return err }))
 		defer conn.Close()
 		for _, to := range []netip.AddrPort{netip.AddrPortFrom(a, 80), netip.AddrPortFrom(lanAddrs(n1)[i], 30080), netip.AddrPortFrom(second, 30080)} {
-			s.eventually("a long datagram to "+to.String(), func(context.Context) error {
+			s.Eventually("a long datagram to "+to.String(), func(context.Context) error {
 				buf := make([]byte, 4000)
 				_, err := conn.WriteToUDPAddrPort(buf, to)
 				if err = errors.Join(err, conn.SetReadDeadline(time.Now().Add(2*time.Second))); err != nil {
@@ -174,29 +170,24 @@ func TestDirectServerReturnFindsBackends(t *testing.T) {
 				return err
 			})
 		}
-		s.ip(n2.NS, fmt.Sprint("route delete ", siteClient[i]))
+		s.IP(n2.NS, fmt.Sprint("route delete ", siteClient[i]))
 	}
-	s.ip(old.NS, "-4 route flush cache", "-6 route flush cache")
+	s.IP(old.NS, "-4 route flush cache", "-6 route flush cache")
 
 	var late net.Listener
-	if err := old.Do(func() (err error) { late, err = net.ListenTCP("tcp", &net.TCPAddr{Port: 81}); return err }); err != nil {
-		t.Fatal(err)
-	}
+	s.Must(old.Do(func() (err error) { late, err = net.ListenTCP("tcp", &net.TCPAddr{Port: 81}); return err }))
 	defer late.Close()
 	conns := s.connect(1)
 	half, err := s.client.DialTCP(t.Context(), netip.AddrPortFrom(siteAddrs[0], 81))
-	if err != nil {
-		t.Fatal(err)
-	}
+	s.Must(err)
 	defer half.Close()
 	server, err := late.Accept()
-	if err = errors.Join(err, half.(*net.TCPConn).CloseWrite()); err != nil {
-		t.Fatal(err)
-	}
+	err = errors.Join(err, half.(*net.TCPConn).CloseWrite())
+	s.Must(err)
 	defer server.Close()
 	s.terminating = old.addrs
 	s.publish("", s.run(n1, "new").addrs...)
-	s.eventually("the row of the half-closed connection expires", func(ctx context.Context) error {
+	s.Eventually("the row of the half-closed connection expires", func(ctx context.Context) error {
 		rows, err := n1.Varve(ctx, "bpf", "nat", "list")
 		if err == nil && strings.Contains(rows, half.LocalAddr().String()) {
 			err = errors.New("it is still there")

@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -18,28 +17,20 @@ import (
 	"github.com/varve-net/varve/internal/testkit/testwait"
 )
 
-func (w *testCluster) noError(errs ...error) {
-	w.Helper()
-	if err := errors.Join(errs...); err != nil {
-		w.Fatal(err)
-	}
-}
-
 // clone returns a new machine with an image of a running node's disk. It is not among the cluster's nodes.
 func (w *testCluster) clone(m *testcluster.Machine) *testcluster.Machine {
 	w.Helper()
-	c, err := w.Add("c" + m.Name)
-	w.noError(err)
+	c := w.AddMachine("c" + m.Name)
 	c.Name = m.Name
-	w.noError(m.Pause(true), exec.Command("cp", "-a", m.State(), c.State()).Run(), m.Pause(false))
-	w.noError(epoch.MarkOriginal(c.State())) // an image keeps the birth times of files
+	w.Must(m.Pause(true), exec.Command("cp", "-a", m.State(), c.State()).Run(), m.Pause(false))
+	w.Must(epoch.MarkOriginal(c.State())) // an image keeps the birth times of files
 	return c
 }
 
 // wantFailure waits until `varve status` fails with a text.
 func (w *testCluster) wantFailure(m *testcluster.Machine, pattern string) {
 	w.Helper()
-	w.eventually(pattern+" at "+m.Addr.String(), func(ctx context.Context) error {
+	w.Eventually(pattern+" at "+m.Addr.String(), func(ctx context.Context) error {
 		out, err := m.Varve(ctx, "status")
 		if err == nil || !regexp.MustCompile(pattern).MatchString(out) {
 			return fmt.Errorf("%s\n%s", out, m.Agent.Log())
@@ -58,7 +49,7 @@ func (w *testCluster) wantRefused(refused, stays *testcluster.Machine) {
 // wantNoTrace checks that the log has never had the address of a machine.
 func (w *testCluster) wantNoTrace(m *testcluster.Machine) {
 	w.Helper()
-	out := w.varve(w.nodes[0], "log", "read", "--kind", "node-joined", "-o", "json")
+	out := w.Varve(w.nodes[0], "log", "read", "--kind", "node-joined", "-o", "json")
 	if strings.Contains(out, m.Addr.String()+":") || !strings.Contains(out, w.nodes[0].Addr.String()+":") {
 		w.Fatalf("want the address %s, and not %s:\n%s", w.nodes[0].Addr, m.Addr, out)
 	}
@@ -73,7 +64,7 @@ func (w *testCluster) handOver(original, clone *testcluster.Machine) {
 		_, err := clone.Varve(ctx, "namespace", "apply", "continued")
 		return err
 	})
-	w.outputMatches(w.nodes[0], clone.Addr.String()+":", "log", "read", "--kind", "node-joined", "-o", "json")
+	w.PrintsMatch(w.nodes[0], clone.Addr.String()+":", "log", "read", "--kind", "node-joined", "-o", "json")
 	w.equal()
 }
 
@@ -81,19 +72,19 @@ func (w *testCluster) handOver(original, clone *testcluster.Machine) {
 func TestCloneOfAWorker(t *testing.T) {
 	t.Parallel()
 	w := newTestCluster(t)
-	w.start(w.machine("n1"))
+	w.Start(w.machine("n1"))
 	original := w.join("n2")
 	clone := w.clone(original)
-	w.noError(clone.Lose(testcluster.Out, original), clone.Start())
+	w.Must(clone.Lose(testcluster.Out, original), clone.Start())
 	w.wantRefused(clone, original)
 
 	original.Agent.Stop()
-	w.start(original)
+	w.Start(original)
 	w.wantRefused(clone, original)
 	w.wantNoTrace(clone)
 
 	w.handOver(original, clone)
-	w.noError(original.Restart())
+	w.Must(original.Restart())
 	w.wantRefused(original, clone)
 }
 
@@ -101,21 +92,21 @@ func TestCloneOfAWorker(t *testing.T) {
 func TestCloneOfAVoter(t *testing.T) {
 	t.Parallel()
 	w := newTestCluster(t)
-	w.start(w.machine("n1"))
+	w.Start(w.machine("n1"))
 	w.join("n2")
 	original := w.join("n3")
 	w.voters(3)
 	clone := w.clone(original)
-	w.noError(clone.Lose(testcluster.Out))
-	w.start(clone)
-	w.noError(clone.LoseNone())
+	w.Must(clone.Lose(testcluster.Out))
+	w.Start(clone)
+	w.Must(clone.LoseNone())
 	w.wantRefused(clone, original)
 	w.apply(original, "later")
 	w.equal()
 	w.wantNoTrace(clone)
 
 	w.handOver(original, clone)
-	w.eventually("a new vote, since the old ones are lost", func(context.Context) error { return logged(clone, "votes=true") })
+	w.Eventually("a new vote, since the old ones are lost", func(context.Context) error { return logged(clone, "votes=true") })
 	w.voters(3)
 }
 
@@ -123,10 +114,10 @@ func TestCloneOfTheOnlyVoter(t *testing.T) {
 	t.Parallel()
 	w := newTestCluster(t)
 	original := w.machine("n1")
-	w.start(original)
+	w.Start(original)
 	worker := w.join("n2")
 	clone := w.clone(original)
-	w.noError(clone.Start())
+	w.Must(clone.Start())
 	w.wantRefused(clone, original)
 	w.apply(worker, "later")
 	w.equal()
@@ -134,7 +125,7 @@ func TestCloneOfTheOnlyVoter(t *testing.T) {
 
 	w.handOver(original, clone)
 	w.epochIs(1)
-	w.noError(original.Restart())
+	w.Must(original.Restart())
 	w.wantRefused(original, clone)
 }
 
@@ -145,14 +136,14 @@ func TestFirstNodeIsInstalledAgain(t *testing.T) {
 			t.Parallel()
 			w := newTestCluster(t)
 			first := w.machine("n1")
-			w.start(first)
+			w.Start(first)
 			w.join("n2")
 			if voters == 3 {
 				w.join("n3")
 			}
 			w.voters(voters)
 			w.restore(first, t.TempDir())
-			w.ready(first)
+			w.Ready(first)
 			w.apply(first, "kept")
 			w.wantFailure(first, "another cluster keep calling this node by its name n1")
 			for _, m := range w.nodes[1:] {
@@ -161,11 +152,11 @@ func TestFirstNodeIsInstalledAgain(t *testing.T) {
 			for _, m := range w.nodes[1:] {
 				m.Agent.Kill()
 			}
-			w.eventually("a healthy node", func(ctx context.Context) error {
+			w.Eventually("a healthy node", func(ctx context.Context) error {
 				_, err := first.Varve(ctx, "status")
 				return err
 			})
-			w.outputMatches(first, "kept", "policy", "list")
+			w.PrintsMatch(first, "kept", "policy", "list")
 		})
 	}
 }
@@ -174,34 +165,33 @@ func TestFirstNodeIsInstalledAgain(t *testing.T) {
 func TestWorkerFollowsARestoreAtAnotherAddress(t *testing.T) {
 	t.Parallel()
 	w := newTestCluster(t)
-	w.start(w.machine("n1"))
+	w.Start(w.machine("n1"))
 	worker := w.join("n2")
 	for i, killAt := range []string{"", "was moved to another folder", "took the state from a voter"} {
 		lost := w.nodes[0]
-		restored, err := w.Add(fmt.Sprint("r", i))
-		w.noError(err)
+		restored := w.AddMachine(fmt.Sprint("r", i))
 		restored.Name = lost.Name
 		backup := filepath.Join(t.TempDir(), "backup")
-		w.varve(lost, "log", "backup", "--with-keys", backup)
+		w.Varve(lost, "log", "backup", "--with-keys", backup)
 		pod := w.run(worker, fmt.Sprint("late", i))
 		for j := range 5 * i { // the worker's log is first shorter than the restored one, and then longer
-			w.varve(lost, "namespace", "apply", fmt.Sprint("lost", j))
+			w.Varve(lost, "namespace", "apply", fmt.Sprint("lost", j))
 		}
 		w.equal()
 		worker.Agent.Kill()
 		lost.Agent.Kill()
 
-		w.noError(os.Rename(backup, restored.State()))
+		w.Must(os.Rename(backup, restored.State()))
 		w.nodes[0] = restored
-		w.start(restored)
-		w.noError(worker.Restart())
+		w.Start(restored)
+		w.Must(worker.Restart())
 		if killAt != "" {
-			w.eventually(killAt, func(context.Context) error { return logged(worker, killAt) })
+			w.Eventually(killAt, func(context.Context) error { return logged(worker, killAt) })
 			worker.Agent.Kill()
-			w.noError(worker.Restart())
+			w.Must(worker.Restart())
 		}
-		w.outputMatches(restored, pod.name, "endpoint", "list")
-		w.ready(worker)
+		w.PrintsMatch(restored, pod.name, "endpoint", "list")
+		w.Ready(worker)
 		w.epochIs(i + 1)
 	}
 }

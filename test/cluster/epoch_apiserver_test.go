@@ -5,7 +5,6 @@ package cluster
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"net/http"
 	"net/netip"
@@ -51,9 +50,9 @@ func newKubeCluster(t *testing.T) *kubeCluster {
 	err := os.WriteFile(script, fmt.Appendf(nil, asPod, binary, apiPort), 0o700)
 	syscall.ForkLock.RUnlock()
 	k := &kubeCluster{testCluster: newClusterOf(t, script)}
-	k.check(err)
+	k.Must(err)
 	k.api, err = k.Add("api")
-	k.check(err)
+	k.Must(err)
 	k.setUp()
 	return k
 }
@@ -65,10 +64,10 @@ func (k *kubeCluster) setUp() {
 		p.Kill()
 	}
 	k.plane = testkube.ControlPlane{Dir: k.TempDir(), Address: netip.AddrPortFrom(k.api.Addr, apiPort), EtcdPort: 2379, EtcdPeerPort: 2380}
-	k.check(k.plane.WriteFiles())
+	k.Must(k.plane.WriteFiles())
 	k.daemon("etcd", k.plane.EtcdArgs()...)
 	server := k.daemon("kube-apiserver", append(k.plane.APIServerArgs(), "--advertise-address="+k.api.Addr.String())...)
-	k.eventually("an API server that is ready", func(ctx context.Context) error {
+	k.Eventually("an API server that is ready", func(ctx context.Context) error {
 		for _, path := range []string{"/readyz", "/api/v1/namespaces/kube-system"} {
 			if _, err := k.request(ctx, http.MethodGet, path, ""); err != nil {
 				return fmt.Errorf("%w\n%s", err, server.Log())
@@ -79,20 +78,13 @@ func (k *kubeCluster) setUp() {
 	k.call(http.MethodPost, "/api/v1/namespaces/kube-system/serviceaccounts", `{"metadata": {"name": "varve"}}`)
 }
 
-func (k *kubeCluster) check(err error) {
-	k.Helper()
-	if err != nil {
-		k.Fatal(err)
-	}
-}
-
 // daemon runs a program of Kubernetes until the test ends.
 func (k *kubeCluster) daemon(name string, args ...string) *netns.Process {
 	k.Helper()
 	program, err := testkube.Program(name)
-	k.check(err)
+	k.Must(err)
 	p, err := netns.Start(k.api.NS, program, args...)
-	k.check(err)
+	k.Must(err)
 	k.Cleanup(p.Kill)
 	k.programs = append(k.programs, p)
 	return p
@@ -107,7 +99,7 @@ func (k *kubeCluster) request(ctx context.Context, method, path, body string) (s
 func (k *kubeCluster) call(method, path, body string) string {
 	k.Helper()
 	out, err := k.request(k.Context(), method, path, body)
-	k.check(err)
+	k.Must(err)
 	return out
 }
 
@@ -116,7 +108,7 @@ func (k *kubeCluster) addNode(name, labels string) *testcluster.Machine {
 	k.Helper()
 	m := k.machine(name)
 	k.register(m, labels)
-	k.start(m, podFlags...)
+	k.Start(m, podFlags...)
 	return m
 }
 
@@ -127,17 +119,17 @@ func (k *kubeCluster) register(m *testcluster.Machine, labels string) {
 	k.call(http.MethodPost, "/api/v1/nodes", fmt.Sprintf(
 		`{"metadata": {"name": %q, "labels": %s}, "status": {"addresses": [{"type": "InternalIP", "address": "%s"}]}}`, name, labels, m.Addr))
 	var proof struct{ Status struct{ Token string } }
-	k.check(json.Unmarshal([]byte(k.call(http.MethodPost, "/api/v1/namespaces/kube-system/serviceaccounts/varve/token", fmt.Sprintf(
+	k.Must(json.Unmarshal([]byte(k.call(http.MethodPost, "/api/v1/namespaces/kube-system/serviceaccounts/varve/token", fmt.Sprintf(
 		`{"spec": {"audiences": [%q], "boundObjectRef": {"apiVersion": "v1", "kind": "Node", "name": %q}}}`, kubernetes.Audience, name))), &proof))
 	authority, err := os.ReadFile(k.plane.Certificate())
-	k.check(err)
+	k.Must(err)
 	const account = "/var/run/secrets/kubernetes.io/serviceaccount/"
 	for path, text := range map[string]string{
 		account + "token": testkube.Token, account + "ca.crt": string(authority), account + "namespace": "kube-system",
 		kubernetes.NodeTokenPath: proof.Status.Token,
 	} {
 		path = filepath.Join(m.Dir, strings.TrimPrefix(path, "/var"))
-		k.check(errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, []byte(text), 0o600)))
+		k.Must(os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, []byte(text), 0o600))
 	}
 }
 
@@ -162,7 +154,7 @@ func TestNewEpochAndRejoinWithoutLeaks(t *testing.T) {
 	voter.Agent.Kill()
 	k.call(http.MethodDelete, "/api/v1/nodes/n1", "")
 	var leader, worker *testcluster.Machine
-	k.eventually("a worker in the new epoch", func(context.Context) error {
+	k.Eventually("a worker in the new epoch", func(context.Context) error {
 		const entered = "has entered a new epoch"
 		if leader, worker = n2, n3; logged(n2, entered) == nil {
 			leader, worker = n3, n2
@@ -174,8 +166,8 @@ func TestNewEpochAndRejoinWithoutLeaks(t *testing.T) {
 	k.equal()
 
 	restarted := k.watchForLeaks(worker)
-	k.varve(leader, "node", "remove", worker.Name)
-	k.eventually(worker.Name+" has joined again", func(context.Context) error {
+	k.Varve(leader, "node", "remove", worker.Name)
+	k.Eventually(worker.Name+" has joined again", func(context.Context) error {
 		if joins := strings.Count(worker.Agent.Log(), "joined the cluster"); joins != 2 {
 			return fmt.Errorf("it has joined %d times", joins)
 		}
@@ -191,17 +183,17 @@ func TestTheControlPlaneTakesAWorkersLog(t *testing.T) {
 	k := newKubeCluster(t)
 	voter := k.addNode("n1", `{"node-role.kubernetes.io/control-plane": ""}`)
 	worker := k.addNode("n2", "{}")
-	k.varve(voter, "log", "append", "note", "--stream", "saved", "--json", "{}")
+	k.Varve(voter, "log", "append", "note", "--stream", "saved", "--json", "{}")
 	k.equal()
 	voter.Agent.Kill()
 	worker.Agent.Kill()
-	k.check(errors.Join(os.RemoveAll(voter.State()), worker.Restart(), voter.Restart()))
-	k.ready(voter)
-	k.outputMatches(worker, "epoch 1 since", "status", "-o", "json")
+	k.Must(os.RemoveAll(voter.State()), worker.Restart(), voter.Restart())
+	k.Ready(voter)
+	k.PrintsMatch(worker, "epoch 1 since", "status", "-o", "json")
 	k.equal()
-	k.outputMatches(voter, "saved", "log", "read", "--kind", "note")
-	k.outputMatches(worker, "never votes", "status", "-o", "json")
-	k.varve(voter, "log", "verify")
+	k.PrintsMatch(voter, "saved", "log", "read", "--kind", "note")
+	k.PrintsMatch(worker, "never votes", "status", "-o", "json")
+	k.Varve(voter, "log", "verify")
 }
 
 // In Kubernetes, no copy needs a token or an operator.
@@ -210,39 +202,39 @@ func TestCopiesInKubernetes(t *testing.T) {
 	k := newKubeCluster(t)
 	k.Settings += "node-silent-after: 1500ms\n"
 	leader, worker := k.addNode("n1", `{"node-role.kubernetes.io/control-plane": ""}`), k.addNode("n2", "{}")
-	k.varve(leader, "log", "append", "note", "--stream", "saved", "--json", "{}")
+	k.Varve(leader, "log", "append", "note", "--stream", "saved", "--json", "{}")
 	k.equal()
 	ofLeader, ofWorker := filepath.Join(k.TempDir(), "backup"), filepath.Join(k.TempDir(), "backup")
-	k.varve(leader, "log", "backup", "--with-keys", ofLeader)
-	k.varve(worker, "log", "backup", ofWorker)
+	k.Varve(leader, "log", "backup", "--with-keys", ofLeader)
+	k.Varve(worker, "log", "backup", ofWorker)
 
 	k.restore(worker, ofWorker, podFlags...)
-	k.ready(worker)
+	k.Ready(worker)
 	k.epochIs(0)
 
 	// The voter goes back to the same copy of its directory twice. The worker gives up the lost events each time.
 	leader.Agent.Stop()
 	directory := filepath.Join(k.TempDir(), "directory")
-	k.check(errors.Join(exec.CommandContext(t.Context(), "cp", "-a", leader.State(), directory).Run(), leader.Restart()))
-	k.ready(leader)
+	k.Must(exec.CommandContext(t.Context(), "cp", "-a", leader.State(), directory).Run(), leader.Restart())
+	k.Ready(leader)
 	for _, epoch := range []string{"1", "2"} {
-		k.varve(leader, "log", "append", "note", "--stream", "lost", "--json", "{}")
+		k.Varve(leader, "log", "append", "note", "--stream", "lost", "--json", "{}")
 		k.equal()
 		k.restore(leader, directory, podFlags...)
-		k.ready(leader)
-		k.outputMatches(worker, "epoch "+epoch+" since", "status", "-o", "json")
+		k.Ready(leader)
+		k.PrintsMatch(worker, "epoch "+epoch+" since", "status", "-o", "json")
 		k.equal()
 	}
 
 	worker.Agent.Kill()
 	k.nodes = k.nodes[:1]
 	k.restore(leader, ofLeader, podFlags...)
-	k.eventually("a copy that waits for the other log", func(context.Context) error { return logged(leader, "node "+worker.Name+" has to start the cluster") })
+	k.Eventually("a copy that waits for the other log", func(context.Context) error { return logged(leader, "node "+worker.Name+" has to start the cluster") })
 	k.call(http.MethodDelete, "/api/v1/nodes/"+worker.Name, "")
-	k.ready(leader)
+	k.Ready(leader)
 	k.epochIs(1)
-	k.outputMatches(leader, "epoch 3 since", "status", "-o", "json")
-	k.outputMatches(leader, "saved", "log", "read", "--kind", "note")
+	k.PrintsMatch(leader, "epoch 3 since", "status", "-o", "json")
+	k.PrintsMatch(leader, "saved", "log", "read", "--kind", "note")
 }
 
 // Kubernetes is set up anew, and the machines keep their disks. The worker has run only a release, which did not store
@@ -252,20 +244,20 @@ func TestMachinesOfAFormerKubernetes(t *testing.T) {
 	const controlPlane = `{"node-role.kubernetes.io/control-plane": ""}`
 	k := newKubeCluster(t)
 	voter, worker := k.addNode("n1", controlPlane), k.addNode("n2", "{}")
-	k.varve(voter, "log", "append", "note", "--stream", "former", "--json", "{}")
+	k.Varve(voter, "log", "append", "note", "--stream", "former", "--json", "{}")
 	k.equal()
 	asRelease := func() {
 		worker.Agent.Kill()
-		k.check(os.Remove(filepath.Join(worker.State(), "owner.json")))
+		k.Must(os.Remove(filepath.Join(worker.State(), "owner.json")))
 	}
 	setAside := func(m *testcluster.Machine) []string {
 		folders, err := filepath.Glob(filepath.Join(m.State(), "before-joining-*", "log"))
-		k.check(err)
+		k.Must(err)
 		return folders
 	}
 	asRelease()
-	k.check(worker.Restart())
-	k.eventually("a worker that knows its cluster", func(context.Context) error {
+	k.Must(worker.Restart())
+	k.Eventually("a worker that knows its cluster", func(context.Context) error {
 		if text, err := os.ReadFile(filepath.Join(worker.State(), "owner.json")); !strings.Contains(string(text), "uid") {
 			return fmt.Errorf("%q, %w", text, err)
 		}
@@ -280,11 +272,11 @@ func TestMachinesOfAFormerKubernetes(t *testing.T) {
 	k.setUp()
 	k.register(voter, controlPlane)
 	k.register(worker, "{}")
-	k.check(errors.Join(worker.Restart(), voter.Restart()))
+	k.Must(worker.Restart(), voter.Restart())
 	for _, m := range k.nodes {
-		k.eventually(m.Name+" has left its old log", func(context.Context) error { return logged(m, "old log was moved") })
-		k.ready(m)
-		if folders := setAside(m); len(folders) != 1 || strings.Contains(k.varve(m, "log", "read", "--kind", "note"), "former") {
+		k.Eventually(m.Name+" has left its old log", func(context.Context) error { return logged(m, "old log was moved") })
+		k.Ready(m)
+		if folders := setAside(m); len(folders) != 1 || strings.Contains(k.Varve(m, "log", "read", "--kind", "note"), "former") {
 			t.Errorf("%s goes on with the former log; it has set aside %v", m.Name, folders)
 		}
 	}
@@ -292,12 +284,12 @@ func TestMachinesOfAFormerKubernetes(t *testing.T) {
 
 	// The agents confirm a policy to the node that follows Kubernetes.
 	const policies = "/apis/cilium.io/v2/ciliumclusterwidenetworkpolicies"
-	k.eventually("a policy", func(ctx context.Context) error {
+	k.Eventually("a policy", func(ctx context.Context) error {
 		_, err := k.request(ctx, http.MethodPost, policies, `{"apiVersion": "cilium.io/v2", "kind": "CiliumClusterwideNetworkPolicy",
 			"metadata": {"name": "shut"}, "spec": {"endpointSelector": {}, "ingressDeny": [{"fromEntities": ["all"]}]}}`)
 		return err
 	})
-	k.eventually("a policy that all nodes enforce", func(ctx context.Context) error {
+	k.Eventually("a policy that all nodes enforce", func(ctx context.Context) error {
 		if text, err := k.request(ctx, http.MethodGet, policies+"/shut", ""); !strings.Contains(text, "all nodes enforce generation 1\"") {
 			return fmt.Errorf("%s, %w", text, err)
 		}

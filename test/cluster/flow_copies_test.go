@@ -23,7 +23,7 @@ func (w *testCluster) talks(m *testcluster.Machine, client string) {
 // removes removes a node, and ends its agent.
 func (w *testCluster) removes(by, m *testcluster.Machine) {
 	w.Helper()
-	w.varve(by, "node", "remove", m.Name)
+	w.Varve(by, "node", "remove", m.Name)
 	m.Agent.Kill()
 	w.nodes = slices.DeleteFunc(w.nodes, func(other *testcluster.Machine) bool { return other == m })
 }
@@ -32,7 +32,7 @@ func (w *testCluster) removes(by, m *testcluster.Machine) {
 func (w *testCluster) copied(m *testcluster.Machine) {
 	w.Helper()
 	now := time.Now().UTC().Format(time.RFC3339)
-	w.eventually("the voters have the flows of "+m.Name, func(context.Context) error {
+	w.Eventually("the voters have the flows of "+m.Name, func(context.Context) error {
 		out, _ := w.exitOf(m, "status")
 		_, rest, _ := strings.Cut(out, "copied to the voters up to ")
 		if len(rest) < len(now) || rest[:len(now)] <= now {
@@ -78,10 +78,10 @@ func TestFlowCopiesOutliveTheirNode(t *testing.T) {
 		t.Errorf("after a kill the coverage is %v", c)
 	}
 	w.replays(n1, harmless+" --since "+time.Now().UTC().Format(time.RFC3339Nano), 0)
-	w.prints(n1, "observe --all-nodes --since 1h --port 80", "default/cdb")
+	w.Prints(n1, "observe --all-nodes --since 1h --port 80", "default/cdb")
 
 	n1.Agent.Stop() // so its files reach beyond the removal
-	w.start(n1)
+	w.Start(n1)
 	for _, source := range []string{"--socket=" + n1.Socket(), "--log=" + n1.State()} {
 		for _, command := range []string{"audit replay " + harmless, "policy diff /dev/null " + harmless, "policy suggest", "policy unused"} {
 			cmd := exec.Command(binary, append(strings.Fields(command), source)...)
@@ -116,7 +116,7 @@ func TestFlowCopiesOutliveAllVoters(t *testing.T) {
 		}
 		w.removes(next, m)
 		w.voters(3)
-		w.eventually(next.Name+" has all copies", func(context.Context) error {
+		w.Eventually(next.Name+" has all copies", func(context.Context) error {
 			out, _ := w.exitOf(next, "status")
 			if !strings.Contains(out, "copied to the voters") || strings.Contains(out, "still fetching") {
 				return errors.New(out)
@@ -136,7 +136,7 @@ func TestFlowCopiesDuringAnUpgrade(t *testing.T) {
 	old := testbin.Release(t, "560ccace")
 	n1 := w.machine("n1")
 	n1.Binary = old
-	w.start(n1)
+	w.Start(n1)
 	n2, n3 := w.join("n2", "--voter=false", "--archive-interval=200ms"), w.join("n3", "--voter=false")
 	w.talks(n1, "a")
 	w.talks(n2, "b")
@@ -149,7 +149,7 @@ func TestFlowCopiesDuringAnUpgrade(t *testing.T) {
 			t.Errorf("%s exits with %d, want %d:\n%s", command, cmd.ProcessState.ExitCode(), want, out)
 		}
 	}
-	w.prints(n2, "status", "voter n1 keeps no copies")
+	w.Prints(n2, "status", "voter n1 keeps no copies")
 	w.replays(n2, harmless, 0)
 	wantExit(0, binary, n1, "policy suggest") // that agent reports no progress
 
@@ -162,8 +162,8 @@ func TestFlowCopiesDuringAnUpgrade(t *testing.T) {
 
 	n1.Agent.Stop()
 	n1.Binary = binary
-	w.start(n1)
-	w.prints(n2, "status", "copied to the voters up to")
+	w.Start(n1)
+	w.Prints(n2, "status", "copied to the voters up to")
 	w.removes(n1, n2)
 	w.replays(n1, w.whatIf("all", closeAll), 1, "a adb denied 1", "b bdb denied 1")
 }

@@ -40,9 +40,7 @@ func (w *testCluster) follow(from api.Position, filter *varvev1.Filter) *goReade
 	var servers []*api.Client
 	for _, m := range w.nodes {
 		c, err := api.New(m.Socket())
-		if err != nil {
-			w.Fatal(err)
-		}
+		w.Must(err)
 		w.Cleanup(c.Close)
 		servers = append(servers, c)
 	}
@@ -75,7 +73,7 @@ func (r *goReader) now() *goReader {
 
 func (w *testCluster) reaches(r *goReader, revision uint64) {
 	w.Helper()
-	w.eventually(fmt.Sprint("a reader at revision ", revision), func(context.Context) error {
+	w.Eventually(fmt.Sprint("a reader at revision ", revision), func(context.Context) error {
 		if now := r.now(); now.at.Revision < revision {
 			return errors.Join(fmt.Errorf("it is at %d on %s", now.at.Revision, now.node), now.err)
 		}
@@ -95,13 +93,9 @@ func (w *testCluster) endsWith(r *goReader, want error) {
 func (w *testCluster) curl(m *testcluster.Machine, after *varvev1.Record) *netns.Process {
 	w.Helper()
 	body, err := pbjson.Marshal(&varvev1.SubscribeRequest{After: after.GetRevision(), AfterChain: after.GetChain()})
-	if err != nil {
-		w.Fatal(err)
-	}
+	w.Must(err)
 	p, err := netns.Start(m.NS, "curl", "-sN", "--unix-socket", m.Socket(), "-H", "Content-Type:application/json", "-d", string(body), "http://varve/varve.v1.LogService/Subscribe")
-	if err != nil {
-		w.Fatal(err)
-	}
+	w.Must(err)
 	w.Cleanup(p.Kill)
 	return p
 }
@@ -121,7 +115,7 @@ func curled(p *netns.Process) (records []*varvev1.Record, rest string) {
 // curlSays waits until curl has printed a text.
 func (w *testCluster) curlSays(p *netns.Process, text string) {
 	w.Helper()
-	w.eventually("curl prints "+text, func(context.Context) error {
+	w.Eventually("curl prints "+text, func(context.Context) error {
 		if !strings.Contains(p.Log(), text) {
 			_, rest := curled(p)
 			return fmt.Errorf("besides records it has printed %q", rest)
@@ -134,22 +128,18 @@ func (w *testCluster) curlSays(p *netns.Process, text string) {
 func (w *testCluster) records(m *testcluster.Machine, req *varvev1.ReadRequest) (all []*varvev1.Record) {
 	w.Helper()
 	stream, err := m.Client.Log.Read(w.Context(), connect.NewRequest(req))
-	if err != nil {
-		w.Fatal(err)
-	}
+	w.Must(err)
 	for stream.Receive() {
 		all = append(all, stream.Msg())
 	}
-	if err := errors.Join(stream.Err(), stream.Close()); err != nil {
-		w.Fatal(err)
-	}
+	w.Must(stream.Err(), stream.Close())
 	return all
 }
 
 // applyAgain applies a policy as soon as there is a leader, and returns the node's revision after that.
 func (w *testCluster) applyAgain(m *testcluster.Machine, name string) uint64 {
 	w.Helper()
-	w.eventually("the policy "+name, func(ctx context.Context) error {
+	w.Eventually("the policy "+name, func(ctx context.Context) error {
 		_, err := m.Client.Policies.Apply(ctx, connect.NewRequest(&varvev1.ApplyPolicyRequest{Manifest: fmt.Sprintf(policy, name)}))
 		return err
 	})
@@ -162,7 +152,7 @@ func TestReadersGetTheLog(t *testing.T) {
 	t.Parallel()
 	w := newTestCluster(t)
 	w.Settings += "node-silent-after: 6s\nhistory-max-bytes: 262144\ncheckpoint-events: 256\nsnapshot-threshold: 16\n"
-	w.start(w.machine("n1"))
+	w.Start(w.machine("n1"))
 	w.join("n2")
 	w.join("n3")
 	worker := w.join("w1", "--voter=false")
@@ -182,18 +172,13 @@ func TestReadersGetTheLog(t *testing.T) {
 	for _, p := range curls {
 		w.curlSays(p, "default/elected")
 	}
-	if err := leader.Restart(); err != nil {
-		t.Fatal(err)
-	}
-	w.ready(leader)
+	w.Restart(leader)
 	w.voters(3)
 
 	// A voter and a worker that are cut off say so. Readers of Go leave them.
 	w.equal()
 	plug := func(in bool) {
-		if err := errors.Join(voter.Plug(in), worker.Plug(in)); err != nil {
-			t.Fatal(err)
-		}
+		w.Must(voter.Plug(in), worker.Plug(in))
 	}
 	plug(false)
 	stranded := w.follow(api.Position{}, nil)
@@ -239,16 +224,14 @@ func TestReadersGetTheLog(t *testing.T) {
 			req.Events = append(req.Events, &eventpb.Event{RequestId: fmt.Sprint(round, "-", i), Payload: &eventpb.Event_NamespaceSet{NamespaceSet: set}})
 		}
 		answer, err := leader.Client.Log.Append(t.Context(), connect.NewRequest(req))
-		if err != nil {
-			t.Fatal(err)
-		}
+		w.Must(err)
 		head = answer.Msg.Head
 		w.reaches(all, head)
 	}
 	w.reaches(filtered, head)
 	filtered.stop()
 	for _, m := range w.nodes {
-		w.eventually("retention on "+m.Name, func(ctx context.Context) error {
+		w.Eventually("retention on "+m.Name, func(ctx context.Context) error {
 			stream, err := m.Client.Log.Read(ctx, connect.NewRequest(&varvev1.ReadRequest{First: last.Revision + 1, Last: last.Revision + 1}))
 			if err != nil {
 				return err
@@ -265,7 +248,7 @@ func TestReadersGetTheLog(t *testing.T) {
 
 	// The cluster continues from a backup, which lacks a policy that the readers have.
 	backup := filepath.Join(t.TempDir(), "backup")
-	w.varve(leader, "log", "backup", "--with-keys", backup)
+	w.Varve(leader, "log", "backup", "--with-keys", backup)
 	head = w.applyAgain(leader, "lost")
 	w.reaches(all, head)
 	w.reaches(filtered, head)
@@ -277,7 +260,7 @@ func TestReadersGetTheLog(t *testing.T) {
 		m.Agent.Kill()
 	}
 	w.restore(leader, backup)
-	w.varve(leader, "log", "confirm-backup", w.outputMatches(leader, `confirm-backup (\d+)`, "status")[1])
+	w.Varve(leader, "log", "confirm-backup", w.PrintsMatch(leader, `confirm-backup (\d+)`, "status")[1])
 	w.endsWith(all, api.ErrNewEpoch)
 	w.endsWith(filtered, api.ErrNewEpoch)
 	w.curlSays(w.curl(leader, lost[0]), "the cluster has begun epoch 1")

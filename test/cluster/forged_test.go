@@ -45,13 +45,8 @@ func TestOthersNoticeAForgedVoter(t *testing.T) {
 		forge.Entries(forged.State(), blame), forge.History(t.Context(), forged.State(), blame),
 		os.Remove(filepath.Join(forged.State(), cluster.HeadsFile)), unix.Unmount(filepath.Join(forged.Dir, "bpf"), unix.MNT_DETACH),
 	)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := forged.Restart(); err != nil {
-		t.Fatal(err)
-	}
-	w.ready(forged)
+	w.Must(err)
+	w.Restart(forged)
 	w.accused(forged, "its past differs from that of node "+s.Leader)
 	w.differs(w.node(s.Leader), fmt.Sprintf("has other events, since revision %d", w.revisionOf("policy/cnp/default/guard")))
 }
@@ -73,10 +68,8 @@ func TestOthersNoticeAForgedState(t *testing.T) {
 	if err == nil {
 		err = worker.Restart()
 	}
-	if err != nil {
-		t.Fatal(err)
-	}
-	w.ready(worker)
+	w.Must(err)
+	w.Ready(worker)
 	w.accused(worker, "its state differs from that of node n1")
 	w.differs(w.nodes[0], "has the same events, but another state", "in the tables of policies")
 }
@@ -84,8 +77,8 @@ func TestOthersNoticeAForgedState(t *testing.T) {
 // accused waits until the cluster's status says what is wrong with a node.
 func (w *testCluster) accused(m *testcluster.Machine, of string) {
 	w.Helper()
-	w.eventually("the cluster says who differs", func(ctx context.Context) error {
-		s, err := w.status(ctx, w.nodes[0])
+	w.Eventually("the cluster says who differs", func(ctx context.Context) error {
+		s, err := w.nodes[0].ClusterStatus(ctx)
 		if err == nil && !slices.ContainsFunc(s.Problems, func(p string) bool { return strings.HasPrefix(p, "node "+m.Name+": ") && strings.Contains(p, of) }) {
 			err = fmt.Errorf("problems %q, want %q", s.Problems, of)
 		}
@@ -108,9 +101,7 @@ func (w *testCluster) differs(at *testcluster.Machine, says ...string) {
 func (w *testCluster) revisionOf(stream string) uint64 {
 	w.Helper()
 	records, err := w.nodes[0].Client.Log.Read(w.Context(), connect.NewRequest(&varvev1.ReadRequest{Filter: &varvev1.Filter{StreamPrefixes: []string{stream}}}))
-	if err != nil {
-		w.Fatal(err)
-	}
+	w.Must(err)
 	defer records.Close()
 	if !records.Receive() {
 		w.Fatalf("stream %s has no event: %v", stream, records.Err())

@@ -33,9 +33,7 @@ func TestMapsGrow(t *testing.T) {
 	var open []net.Conn
 	for _, to := range append(b.addrs, far.addrs...) {
 		c, err := a.DialUDP(t.Context(), netip.AddrPortFrom(to, 80))
-		if err != nil {
-			t.Fatal(err)
-		}
+		w.Must(err)
 		defer c.Close()
 		open = append(open, c)
 	}
@@ -57,14 +55,12 @@ func TestMapsGrow(t *testing.T) {
 	}()
 
 	n1.Agent.Stop()
-	if err := n1.Start("--bpf-map-max", "ipcache=2"); err != nil {
-		t.Fatal(err)
-	}
+	w.Must(n1.Start("--bpf-map-max", "ipcache=2"))
 	<-n1.Agent.Ended
 	if want := "map ipcache with 2 entries: the rows in use do not fit"; !strings.Contains(n1.Agent.Log(), want) {
 		t.Errorf("the agent ends without saying %q", want)
 	}
-	w.start(n1, "--bpf-ct-max", "8192", "--bpf-map-max", "fqdn=1000,events=2097152")
+	w.Start(n1, "--bpf-ct-max", "8192", "--bpf-map-max", "fqdn=1000,events=2097152")
 	if got := w.capacity(n1, "ipcache"); got != smallRows {
 		t.Fatalf("without a setting, ipcache has %d entries instead of the %d that it had", got, smallRows)
 	}
@@ -104,14 +100,12 @@ func TestOldProxyHoldsBackGrowth(t *testing.T) {
 	}
 
 	n2.Agent.Stop()
-	if err := n2.Start("--dns-proxy", "external", "--bpf-map-max", "ipcache=1000"); err != nil {
-		t.Fatal(err)
-	}
-	w.eventually("a new size is refused", func(context.Context) error { return logged(n2, "a map must get another size, but the DNS proxy") })
+	w.Must(n2.Start("--dns-proxy", "external", "--bpf-map-max", "ipcache=1000"))
+	w.Eventually("a new size is refused", func(context.Context) error { return logged(n2, "a map must get another size, but the DNS proxy") })
 	<-n2.Agent.Ended
 
 	stopProxy()
-	w.start(n2, "--dns-proxy", "external")
+	w.Start(n2, "--dns-proxy", "external")
 	if got := w.capacity(n2, "ipcache"); got <= smallRows {
 		t.Errorf("without the old proxy, ipcache still has %d entries", got)
 	}
@@ -136,14 +130,12 @@ func (w *testCluster) restartWithOldProxy(m *testcluster.Machine) (stopProxy fun
 	w.Helper()
 	m.Agent.Stop()
 	l, err := net.Listen("unix", filepath.Join(m.Dir, "dns.sock"))
-	if err != nil {
-		w.Fatal(err)
-	}
+	w.Must(err)
 	_, handler := varvev1connect.NewDNSProxyServiceHandler(oldProxy{})
 	proxy := &httptest.Server{Listener: l, Config: &http.Server{Handler: handler, ReadHeaderTimeout: patience}}
 	proxy.Start()
 	w.Cleanup(proxy.Close)
-	w.start(m, "--dns-proxy", "external")
+	w.Start(m, "--dns-proxy", "external")
 	return proxy.Close
 }
 
@@ -154,7 +146,7 @@ func (w *testCluster) overfill(m, other *testcluster.Machine) {
 	for i := range smallRows / 2 {
 		w.run(other, fmt.Sprint("more", i))
 	}
-	w.eventually("the status names the proxy", func(ctx context.Context) error {
+	w.Eventually("the status names the proxy", func(ctx context.Context) error {
 		out, _ := m.Varve(ctx, "status", "-o", "json") // fails, because checks fail
 		if !strings.Contains(out, "ipcache must grow, but the DNS proxy (process 42) is too old") {
 			return errors.New(out)
@@ -174,11 +166,9 @@ func logged(m *testcluster.Machine, want string) error {
 // capacity returns how many rows a map of a node can have.
 func (w *testCluster) capacity(m *testcluster.Machine, name string) uint64 {
 	w.Helper()
-	s, err := m.Client.Agent.Status(w.Context(), connect.NewRequest(&varvev1.StatusRequest{}))
-	if err != nil {
-		w.Fatal(err)
-	}
-	for _, table := range s.Msg.Tables {
+	s, err := m.Status(w.Context())
+	w.Must(err)
+	for _, table := range s.Tables {
 		if table.Name == name {
 			return table.Capacity
 		}

@@ -54,7 +54,7 @@ func (e *edge) forward(offset uint16, to []netip.Addr) {
 		rules += fmt.Sprintf("; add rule inet kube pre %s daddr %s meta l4proto { tcp, udp } th dport %d dnat to %s",
 			[]string{"ip", "ip6"}[i], n2Addrs[i], echoPort+offset, netip.AddrPortFrom(addr, echoPort))
 	}
-	e.nft(e.n2.NS, rules)
+	e.Exec(e.n2.NS, "nft", rules)
 }
 
 func (e *edge) nodeRules(rules string) {
@@ -67,19 +67,17 @@ func TestNodePolicyOnSecondLink(t *testing.T) {
 	t.Parallel()
 	e := newEdge(t)
 	bad, second := e.run(e.n2, "bad"), parseAddrs("198.19.0.1", "2001:db8:19::1")
-	e.ip(e.n1.NS, "link add eth1 up type veth peer name eth1 netns "+e.n2.NS.Path(), "address add 198.19.0.1/24 dev eth1", "address add 2001:db8:19::1/64 dev eth1 nodad")
-	e.ip(e.n2.NS, "link set eth1 up", "address add 198.19.0.2/24 dev eth1", "address add 2001:db8:19::2/64 dev eth1 nodad")
+	e.IP(e.n1.NS, "link add eth1 up type veth peer name eth1 netns "+e.n2.NS.Path(), "address add 198.19.0.1/24 dev eth1", "address add 2001:db8:19::1/64 dev eth1 nodad")
+	e.IP(e.n2.NS, "link set eth1 up", "address add 198.19.0.2/24 dev eth1", "address add 2001:db8:19::2/64 dev eth1 nodad")
 	e.knows(second[1])
 	e.knows(second[1].Next())
-	e.serve(e.n1.NS, second...)
+	e.Echo(e.n1.NS, 80, second...)
 	e.forward(7000, second)
 	e.tellsApart(e.nodeRules, way{"node", e.n2.NS, second, 0}, way{"container", bad.NS, second, 0}, way{"outside", e.far, n2Addrs, 7000})
 
 	e.nodeRules(nodesAndWorld)
 	for _, ttl := range []int{2, 15, 255} {
-		if _, err := bad.NS.Output(t.Context(), "sysctl", fmt.Sprint("net.ipv4.ip_default_ttl=", ttl), fmt.Sprint("net.ipv6.conf.eth0.hop_limit=", ttl)); err != nil {
-			t.Fatal(err)
-		}
+		e.Exec(bad.NS, "sysctl", fmt.Sprint("net.ipv4.ip_default_ttl=", ttl), fmt.Sprint("net.ipv6.conf.eth0.hop_limit=", ttl))
 		e.never(fmt.Sprint("a container with the TTL ", ttl), bad.NS, second, 0)
 	}
 }
@@ -91,11 +89,11 @@ func TestSendersWhileTheTunnelIsBlocked(t *testing.T) {
 	e.routes(e.n2, e.n1, true)
 	bad := e.run(e.n2, "bad")
 	for _, m := range e.nodes {
-		e.nft(e.Switch(), fmt.Sprintf("table netdev fault { chain %s { type filter hook egress device %s priority 0; udp dport 8472 drop; }; }", m.Name, m.Port()))
+		e.Exec(e.Switch(), "nft", fmt.Sprintf("table netdev fault { chain %s { type filter hook egress device %s priority 0; udp dport 8472 drop; }; }", m.Name, m.Port()))
 	}
 	e.checkSays(e.n1, "nodes", false, "the tunnel to node n2 is blocked")
 	e.checkSays(e.n2, "nodes", false, "the tunnel to node n1 is blocked")
-	e.serve(e.n1.NS, n1Addrs...)
+	e.Echo(e.n1.NS, 80, n1Addrs...)
 	e.forward(7000, e.web.addrs)
 	e.forward(7100, n1Addrs)
 	e.tellsApart(e.rules, way{"node", e.n2.NS, e.web.addrs, 0}, way{"container", bad.NS, n2Addrs, 7000}, way{"outside", e.far, n2Addrs, 7000})
@@ -107,17 +105,13 @@ func TestSendersThroughAnotherNetwork(t *testing.T) {
 	t.Parallel()
 	e := newEdge(t)
 	adopt := func(m *testcluster.Machine, own, other int, name string) (*testns.NS, []netip.Addr) {
-		ns, err := testns.New("t-adopted-" + name)
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() { _ = ns.Close() })
+		ns := e.NewNS("t-adopted-" + name)
 		f := fmt.Sprintf
-		e.ip(m.NS, "link add cni0 up type bridge", f("address add 10.5.%d.1/24 dev cni0", own),
+		e.IP(m.NS, "link add cni0 up type bridge", f("address add 10.5.%d.1/24 dev cni0", own),
 			f("link add other.1 up type vxlan id 1 dstport 4789 local 192.0.2.%d remote 192.0.2.%d", own, other),
 			f("address add 10.5.%d.0/32 dev other.1", own), f("route add 10.5.%d.0/24 via 10.5.%[1]d.0 dev other.1 onlink", other),
 			"link add port type veth peer name eth0 netns "+ns.Path(), "link set port master cni0 up")
-		e.ip(ns, "link set eth0 up", f("address add 10.5.%d.2/24 dev eth0", own), f("route add default via 10.5.%d.1", own))
+		e.IP(ns, "link set eth0 up", f("address add 10.5.%d.2/24 dev eth0", own), f("route add default via 10.5.%d.1", own))
 		request := &varvev1.AddEndpointRequest{Name: "adopted-" + name, Labels: map[string]string{"app": name}, Netns: ns.Path(), Adopt: true, Routed: true}
 		if _, err := m.Client.Endpoints.Add(t.Context(), connect.NewRequest(request)); err != nil {
 			t.Fatal(err)
@@ -125,20 +119,20 @@ func TestSendersThroughAnotherNetwork(t *testing.T) {
 		e.knows(netip.MustParseAddr(f("10.5.%d.0", own)))
 		return ns, parseAddrs(f("10.5.%d.2", own))
 	}
-	e.varve(e.n1, "service", "delete", "web")
+	e.Varve(e.n1, "service", "delete", "web")
 	for _, m := range e.nodes {
 		m.Agent.Kill()
-		e.start(m, "--kube-proxy-replacement=false")
+		e.Start(m, "--kube-proxy-replacement=false")
 	}
 	web, addrs := adopt(e.n1, 1, 2, "web")
 	bad, _ := adopt(e.n2, 2, 1, "bad")
-	e.serve(web, addrs...)
+	e.Echo(web, 80, addrs...)
 	e.forward(7000, addrs)
 	node := way{"node", e.n2.NS, addrs, 0}
 	e.tellsApart(e.rules, node, way{"container", bad, n2Addrs[:1], 7000}, way{"outside", e.far, n2Addrs[:1], 7000})
 
-	e.nft(e.n1.NS, "table ip port { chain pre { type nat hook prerouting priority dstnat; meta l4proto { tcp, udp } th dport 7280 dnat to 10.5.1.2:80; }; }")
-	e.nft(e.n2.NS, "table ip other { chain post { type nat hook postrouting priority srcnat; ip daddr 10.5.1.1 masquerade; }; }")
+	e.Exec(e.n1.NS, "nft", "table ip port { chain pre { type nat hook prerouting priority dstnat; meta l4proto { tcp, udp } th dport 7280 dnat to 10.5.1.2:80; }; }")
+	e.Exec(e.n2.NS, "nft", "table ip other { chain post { type nat hook postrouting priority srcnat; ip daddr 10.5.1.1 masquerade; }; }")
 	hostPort := way{"a host port at the bridge's address", bad, parseAddrs("10.5.1.1"), 7200}
 	e.rules(wholeCluster)
 	e.each("all containers", []way{hostPort}, echoPort, answers)
@@ -150,9 +144,9 @@ func TestSendersThroughAnotherNetwork(t *testing.T) {
 func TestSendersAtNewAddress(t *testing.T) {
 	t.Parallel()
 	addr, forwarded := netip.MustParseAddr("198.19.0.2"), netip.AddrPortFrom(n2Addrs[0], echoPort+7000)
-	start := func(e *edge) { e.start(e.n2, "--kube-proxy-replacement=false", "--drift-interval=1h") }
+	start := func(e *edge) { e.Start(e.n2, "--kube-proxy-replacement=false", "--drift-interval=1h") }
 	add := func(e *edge) {
-		e.ip(e.n2.NS, "address add 198.19.0.2/24 dev eth1", fmt.Sprintf("route add %s via 198.19.0.1", e.web.addrs[0]))
+		e.IP(e.n2.NS, "address add 198.19.0.2/24 dev eth1", fmt.Sprintf("route add %s via 198.19.0.1", e.web.addrs[0]))
 	}
 	for name, change := range map[string]func(e *edge, outside []way){
 		"running": func(e *edge, _ []way) { add(e) },
@@ -168,7 +162,7 @@ func TestSendersAtNewAddress(t *testing.T) {
 		},
 		// The node has nothing new to report, as when the interface of a VPN is made again.
 		"known": func(e *edge, outside []way) {
-			e.ip(e.n2.NS, "address add 198.19.0.2/32 dev eth0")
+			e.IP(e.n2.NS, "address add 198.19.0.2/32 dev eth0")
 			e.knows(addr)
 			add(e)
 			e.each("the agent has seen the address", outside, echoPort, staysSilent)
@@ -176,9 +170,9 @@ func TestSendersAtNewAddress(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			e := newEdge(t)
-			e.varve(e.n1, "service", "delete", "web")
-			e.ip(e.n1.NS, "link add eth1 up type veth peer name eth1 netns "+e.n2.NS.Path(), "address add 198.19.0.1/24 dev eth1")
-			e.ip(e.n2.NS, "link set eth1 addrgenmode none", "link set eth1 up") // a link-local address would be reported too
+			e.Varve(e.n1, "service", "delete", "web")
+			e.IP(e.n1.NS, "link add eth1 up type veth peer name eth1 netns "+e.n2.NS.Path(), "address add 198.19.0.1/24 dev eth1")
+			e.IP(e.n2.NS, "link set eth1 addrgenmode none", "link set eth1 up") // a link-local address would be reported too
 			web := e.web.addrs[:1]
 			node, outside := []way{{"node", e.n2.NS, web, 0}}, []way{{"outside", e.far, n2Addrs[:1], 7000}}
 			e.forward(7000, web)

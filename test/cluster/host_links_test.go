@@ -8,7 +8,6 @@ import (
 	"net"
 	"net/netip"
 	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -36,11 +35,11 @@ func TestLinkWithoutEthernet(t *testing.T) {
 	w.nodePort("far", 30081)
 	w.policyForNodes("closed", onlyCluster)
 
-	client := w.outsider("client")
+	client := w.NewNS("client")
 	node, other := parseAddrs("198.51.100.1", "2001:db8:1::1"), parseAddrs("198.51.100.2", "2001:db8:1::2")
 	w.tun(n1.NS, node, client, other)
-	w.serve(n1.NS, node...)
-	w.serve(client, other...)
+	w.Echo(n1.NS, 80, node...)
+	w.Echo(client, 80, other...)
 	for i, a := range node {
 		w.answersAt(client, netip.AddrPortFrom(a, 30080), 3000) // in fragments
 		w.answersAt(client, netip.AddrPortFrom(a, 30081), 100)
@@ -48,7 +47,7 @@ func TestLinkWithoutEthernet(t *testing.T) {
 		w.isClosed(n1, n1.NS, a, other[i])
 	}
 	w.speaks("a container, with the node's address", near.NS, other...)
-	if out := w.varve(n1, "status", "--verbose"); !strings.Contains(out, "by BPF") {
+	if out := w.Varve(n1, "status", "--verbose"); !strings.Contains(out, "by BPF") {
 		t.Errorf("BPF does not masquerade:\n%s", out)
 	}
 
@@ -61,13 +60,13 @@ func TestLinkWithoutEthernet(t *testing.T) {
 func TestPolicyAtEveryInterface(t *testing.T) {
 	t.Parallel()
 	w := found(t, byPackets, "--devices=eth0", "--node-ip=192.0.2.1", "--enable-ipv6=false")
-	n1, client := w.nodes[0], w.outsider("client")
+	n1, client := w.nodes[0], w.NewNS("client")
 	w.policyForNodes("closed", onlyCluster)
-	w.ip(n1.NS, "link add side type veth peer name side netns "+client.Path())
+	w.IP(n1.NS, "link add side type veth peer name side netns "+client.Path())
 	node, other := parseAddrs("198.51.100.1", "2001:db8:1::1"), parseAddrs("198.51.100.2", "2001:db8:1::2")
 	w.bringUp(n1.NS, "side", node)
 	w.bringUp(client, "side", other)
-	w.serve(n1.NS, node...)
+	w.Echo(n1.NS, 80, node...)
 	for i, a := range node {
 		w.isClosed(n1, client, other[i], a)
 	}
@@ -75,7 +74,7 @@ func TestPolicyAtEveryInterface(t *testing.T) {
 	n1.Agent.Stop()
 	late := parseAddrs("198.51.100.3", "2001:db8:1::3")
 	w.bringUp(n1.NS, "side", late)
-	w.serve(n1.NS, late...)
+	w.Echo(n1.NS, 80, late...)
 	for _, a := range late {
 		if err := closed(client, a); err != nil {
 			t.Error("without an agent: ", err)
@@ -91,20 +90,20 @@ func TestPolicyAtEveryInterface(t *testing.T) {
 func TestPolicyAtUnseenInterface(t *testing.T) {
 	t.Parallel()
 	w := found(t)
-	n1, client := w.nodes[0], w.outsider("client")
+	n1, client := w.nodes[0], w.NewNS("client")
 	var node, other []netip.Addr
 	replace := func(net int) {
 		n1.Agent.Stop()
 		if node != nil {
-			w.ip(n1.NS, "link delete side")
+			w.IP(n1.NS, "link delete side")
 		}
 		node = parseAddrs(fmt.Sprintf("198.18.%d.1", net), fmt.Sprintf("2001:db8:%d::1", net))
 		other = parseAddrs(fmt.Sprintf("198.18.%d.2", net), fmt.Sprintf("2001:db8:%d::2", net))
-		w.ip(n1.NS, "link add side type veth peer name side netns "+client.Path())
+		w.IP(n1.NS, "link add side type veth peer name side netns "+client.Path())
 		w.bringUp(n1.NS, "side", node)
 		w.bringUp(client, "side", other)
-		w.serve(n1.NS, node...)
-		w.serve(client, other...)
+		w.Echo(n1.NS, 80, node...)
+		w.Echo(client, 80, other...)
 	}
 
 	w.policyForNodes("closed", onlyCluster)
@@ -122,10 +121,10 @@ func TestPolicyAtUnseenInterface(t *testing.T) {
 
 	replace(3)
 	for _, a := range other {
-		w.eventually("the direction that has no rule", func(context.Context) error { return n1.NS.ExchangeTCP(netip.AddrPortFrom(a, 80), 2*time.Second) })
+		w.Eventually("the direction that has no rule", func(context.Context) error { return n1.NS.ExchangeTCP(netip.AddrPortFrom(a, 80), 2*time.Second) })
 	}
 	w.restartWith(n1.Binary, n1)
-	w.varve(n1, "policy", "delete", "ccnp/closed")
+	w.Varve(n1, "policy", "delete", "ccnp/closed")
 	w.equal()
 	replace(4)
 	w.speaks("without a policy", client, node...)
@@ -137,10 +136,7 @@ func TestPolicyForRarePackets(t *testing.T) {
 	t.Parallel()
 	w := found(t)
 	n1, n2 := w.nodes[0], w.join("n2")
-	client, err := w.Add("client")
-	if err != nil {
-		t.Fatal(err)
-	}
+	client := w.AddMachine("client")
 	pod, here := w.run(n2, "pod"), w.run(n1, "here")
 	gateway := netip.PrefixFrom(here.addrs[0], 24).Masked().Addr().Next()
 	sends := map[string]func() error{
@@ -153,7 +149,7 @@ func TestPolicyForRarePackets(t *testing.T) {
 	}
 	w.policyForNodes("nodes", `{"nodeSelector": {}, "ingress": [{"fromEntities": ["world", "cluster"]}]}`)
 	for name, send := range sends {
-		w.eventually(name+", which is allowed", func(context.Context) error { return send() })
+		w.Eventually(name+", which is allowed", func(context.Context) error { return send() })
 	}
 	w.policyForNodes("nodes", `{"nodeSelector": {}, "ingress": [{"fromEntities": ["remote-node"]}]}`)
 	for name, send := range sends {
@@ -162,7 +158,7 @@ func TestPolicyForRarePackets(t *testing.T) {
 		}
 	}
 	// No policy closes the port for other nodes, and the verdict must say so.
-	w.varve(n1, "policy", "verdict", "--from", client.Addr.String(), "--to", n1.Addr.String(), "--port", "4747")
+	w.Varve(n1, "policy", "verdict", "--from", client.Addr.String(), "--to", n1.Addr.String(), "--port", "4747")
 }
 
 // An address that moves must get the policy and the node ports of its new node, also if the old one is dead.
@@ -170,27 +166,24 @@ func TestAddressMovesBetweenNodes(t *testing.T) {
 	t.Parallel()
 	w := found(t, byPackets, "--node-labels=role=edge")
 	n1, n2 := w.nodes[0], w.join("n2", byPackets)
-	client, err := w.Add("client")
-	if err != nil {
-		t.Fatal(err)
-	}
+	client := w.AddMachine("client")
 	web := w.run(n1, "web")
 	w.nodePort("web", 30080)
 	w.policy(n1, "web", `{"endpointSelector": {}, "egress": [{"toEntities": ["host"]}]}`)
 	w.policyForNodes("closed", `{"nodeSelector": {"matchLabels": {"role": "edge"}}, "ingress": [{"fromEntities": ["cluster"]}]}`)
 	moving := netip.MustParseAddr("192.0.2.200")
-	w.ip(n2.NS, "address add 192.0.2.200/32 dev eth0")
-	w.eventually("n2 has the address in the log", func(context.Context) error {
-		if out := w.varve(n1, "node", "list", "-o", "json"); !strings.Contains(out, moving.String()) {
+	w.IP(n2.NS, "address add 192.0.2.200/32 dev eth0")
+	w.Eventually("n2 has the address in the log", func(context.Context) error {
+		if out := w.Varve(n1, "node", "list", "-o", "json"); !strings.Contains(out, moving.String()) {
 			return errors.New(out)
 		}
 		return nil
 	})
 
 	n2.Agent.Kill()
-	w.ip(n2.NS, "address del 192.0.2.200/32 dev eth0")
-	w.ip(n1.NS, "address add 192.0.2.200/32 dev eth0")
-	w.serve(n1.NS, moving)
+	w.IP(n2.NS, "address del 192.0.2.200/32 dev eth0")
+	w.IP(n1.NS, "address add 192.0.2.200/32 dev eth0")
+	w.Echo(n1.NS, 80, moving)
 	w.isClosed(n1, client.NS, client.Addr, moving)
 	w.answersAt(client.NS, netip.AddrPortFrom(moving, 30080), 100)
 	w.speaks("a container, for which the address is the host", web.NS, moving)
@@ -204,8 +197,8 @@ func TestAddressOfEveryNode(t *testing.T) {
 	cache, bridge := netip.MustParseAddr("169.254.20.10"), netip.MustParseAddr("172.17.0.1")
 	var pods []*container
 	for _, m := range w.nodes {
-		w.ip(m.NS, "link add cache type bridge", "address add 169.254.20.10/32 dev cache", "address add 172.17.0.1/32 dev cache")
-		w.serve(m.NS, cache, bridge)
+		w.IP(m.NS, "link add cache type bridge", "address add 169.254.20.10/32 dev cache", "address add 172.17.0.1/32 dev cache")
+		w.Echo(m.NS, 80, cache, bridge)
 		pods = append(pods, w.run(m, "on-"+m.Name))
 	}
 	for _, c := range []struct {
@@ -221,7 +214,7 @@ func TestAddressOfEveryNode(t *testing.T) {
 		w.policy(w.nodes[0], "pods", `{"endpointSelector": {}, `+c.rules+`}`)
 		for _, pod := range pods {
 			for _, a := range c.to {
-				w.eventually(fmt.Sprintf("%s to %s with %s", pod.name, a, c.rules), func(ctx context.Context) error {
+				w.Eventually(fmt.Sprintf("%s to %s with %s", pod.name, a, c.rules), func(ctx context.Context) error {
 					if err := verdictIs(ctx, pod.node, pod.name, a, c.allowed); err != nil {
 						return err
 					}
@@ -235,30 +228,10 @@ func TestAddressOfEveryNode(t *testing.T) {
 	}
 }
 
-// outsider returns a machine without interfaces.
-func (w *testCluster) outsider(name string) *testns.NS {
-	w.Helper()
-	ns, err := testns.New("t-" + name)
-	if err != nil {
-		w.Fatal(err)
-	}
-	w.Cleanup(func() { _ = ns.Close() })
-	return ns
-}
-
-func (w *testCluster) ip(ns *testns.NS, commands ...string) {
-	w.Helper()
-	for _, c := range commands {
-		if _, err := ns.Output(w.Context(), "ip", strings.Fields(c)...); err != nil {
-			w.Fatal(err)
-		}
-	}
-}
-
 // bringUp gives an interface an IPv4 and an IPv6 address.
 func (w *testCluster) bringUp(ns *testns.NS, name string, addrs []netip.Addr) {
 	w.Helper()
-	w.ip(ns, fmt.Sprintf("address add %s/24 dev %s", addrs[0], name), fmt.Sprintf("address add %s/64 dev %s nodad", addrs[1], name), "link set up "+name)
+	w.IP(ns, fmt.Sprintf("address add %s/24 dev %s", addrs[0], name), fmt.Sprintf("address add %s/64 dev %s nodad", addrs[1], name), "link set up "+name)
 }
 
 // tun connects two machines by interfaces without an Ethernet header.
@@ -266,7 +239,7 @@ func (w *testCluster) tun(a *testns.NS, ofA []netip.Addr, b *testns.NS, ofB []ne
 	w.Helper()
 	var ends []*os.File
 	for _, ns := range []*testns.NS{a, b} {
-		if err := ns.Do(func() error {
+		w.Must(ns.Do(func() error {
 			request, err := unix.NewIfreq("tun0")
 			if err != nil {
 				return err
@@ -281,9 +254,7 @@ func (w *testCluster) tun(a *testns.NS, ofA []netip.Addr, b *testns.NS, ofB []ne
 			w.Cleanup(func() { _ = end.Close() })
 			ends = append(ends, end)
 			return err
-		}); err != nil {
-			w.Fatal(err)
-		}
+		}))
 	}
 	w.bringUp(a, "tun0", ofA)
 	w.bringUp(b, "tun0", ofB)
@@ -296,19 +267,16 @@ func (w *testCluster) tun(a *testns.NS, ofA []netip.Addr, b *testns.NS, ofB []ne
 // nodePort makes port 80 of a container a node port, for TCP and UDP in both families.
 func (w *testCluster) nodePort(app string, port int) {
 	w.Helper()
-	file := filepath.Join(w.TempDir(), "service.yaml")
 	text := fmt.Sprintf(`{apiVersion: v1, kind: Service, metadata: {name: %[1]s}, spec: {type: NodePort, ipFamilyPolicy: RequireDualStack, selector: {app: %[1]s},
 		ports: [{name: tcp, port: 80, nodePort: %[2]d}, {name: udp, protocol: UDP, port: 80, nodePort: %[2]d}]}}`, app, port)
-	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
-		w.Fatal(err)
-	}
-	w.varve(w.nodes[0], "service", "apply", "-f", file)
+	file := w.File("service.yaml", text)
+	w.Varve(w.nodes[0], "service", "apply", "-f", file)
 }
 
 // answersAt waits until an echo server answers over TCP, and to a datagram of this size.
 func (w *testCluster) answersAt(from *testns.NS, at netip.AddrPort, size int) {
 	w.Helper()
-	w.eventually(from.Name()+" at "+at.String(), func(context.Context) error {
+	w.Eventually(from.Name()+" at "+at.String(), func(context.Context) error {
 		c, err := from.DialUDP(w.Context(), at)
 		if err != nil {
 			return err
@@ -321,7 +289,7 @@ func (w *testCluster) answersAt(from *testns.NS, at netip.AddrPort, size int) {
 // isClosed waits until neither packets nor the verdict of a node let one address reach another.
 func (w *testCluster) isClosed(m *testcluster.Machine, ns *testns.NS, from, to netip.Addr) {
 	w.Helper()
-	w.eventually(fmt.Sprintf("%s may not reach %s", from, to), func(ctx context.Context) error {
+	w.Eventually(fmt.Sprintf("%s may not reach %s", from, to), func(ctx context.Context) error {
 		return errors.Join(closed(ns, to), verdictIs(ctx, m, from.String(), to, false))
 	})
 }

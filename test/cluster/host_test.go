@@ -4,8 +4,6 @@ import (
 	"context"
 	"fmt"
 	"net/netip"
-	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -19,29 +17,22 @@ func TestPoliciesForNodes(t *testing.T) {
 	t.Parallel()
 	w := found(t, "--node-labels=role=edge")
 	n1, n2 := w.nodes[0], w.join("n2")
-	w.serve(n1.NS, n1.Addr)
-	w.serve(n2.NS, n2.Addr)
-	client, err := w.Add("client")
-	if err != nil {
-		t.Fatal(err)
-	}
-	w.serve(client.NS, client.Addr)
+	w.Echo(n1.NS, 80, n1.Addr)
+	w.Echo(n2.NS, 80, n2.Addr)
+	client := w.AddMachine("client")
+	w.Echo(client.NS, 80, client.Addr)
 	at := netip.AddrPortFrom(n1.Addr, 80)
 	session, err := client.NS.DialTCP(t.Context(), at)
-	if err != nil {
-		t.Fatal(err)
-	}
+	w.Must(err)
 	defer session.Close()
-	if err := testns.RoundTrip(session, "before", 5*time.Second); err != nil {
-		t.Fatal(err)
-	}
+	w.Must(testns.RoundTrip(session, "before", 5*time.Second))
 
 	out := w.policyForNodes("closed", `{"nodeSelector": {"matchLabels": {"role": "edge"}}, "ingress": [{"fromEntities": ["remote-node"]}], "egress": [{"toEntities": ["cluster"]}]}`)
 	if !strings.Contains(out, "stays open on nodes: existing connections") {
 		t.Errorf("policy apply does not say what stays open: %q", out)
 	}
-	w.eventually("a client, which may not", func(context.Context) error { return closed(client.NS, n1.Addr) })
-	w.eventually("the way out, which is closed", func(context.Context) error { return closed(n1.NS, client.Addr) })
+	w.Eventually("a client, which may not", func(context.Context) error { return closed(client.NS, n1.Addr) })
+	w.Eventually("the way out, which is closed", func(context.Context) error { return closed(n1.NS, client.Addr) })
 	if err := testns.RoundTrip(session, "a connection that exists", 5*time.Second); err != nil {
 		t.Error(err)
 	}
@@ -54,11 +45,11 @@ func TestPoliciesForNodes(t *testing.T) {
 	w.policyForNodes("closed", fmt.Sprintf(`{"nodeSelector": {}, "ingress": [{"fromCIDR": ["%s/32"]}]}`, client.Addr))
 	w.speaks("the client, which may now", client.NS, n1.Addr)
 	w.speaks("the way out, which is open", n1.NS, client.Addr)
-	w.eventually("another node, which may not", func(context.Context) error { return refused(n2.NS, n1.Addr) })
+	w.Eventually("another node, which may not", func(context.Context) error { return refused(n2.NS, n1.Addr) })
 	if err := n2.NS.Ping(n1.Addr, 5*time.Second); err != nil {
 		t.Error("nodes do not find out whom they reach: ", err)
 	}
-	w.varve(n1, "policy", "delete", "ccnp/closed")
+	w.Varve(n1, "policy", "delete", "ccnp/closed")
 	w.speaks("without a policy", n2.NS, n1.Addr)
 }
 
@@ -75,10 +66,7 @@ func closed(from *testns.NS, addr netip.Addr) error {
 
 func (w *testCluster) policyForNodes(name, spec string) string {
 	w.Helper()
-	file := filepath.Join(w.TempDir(), name+".json")
 	text := fmt.Sprintf(`{"apiVersion": "cilium.io/v2", "kind": "CiliumClusterwideNetworkPolicy", "metadata": {"name": %q}, "spec": %s}`, name, spec)
-	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
-		w.Fatal(err)
-	}
-	return w.varve(w.nodes[0], "policy", "apply", "--wait", file)
+	file := w.File(name+".json", text)
+	return w.Varve(w.nodes[0], "policy", "apply", "--wait", file)
 }

@@ -35,7 +35,7 @@ func TestIngressController(t *testing.T) {
 	}
 	k := newKubeCluster(t)
 	page, err := os.ReadFile("../../docs/load-balancing/ingress.md")
-	k.check(err)
+	k.Must(err)
 	blocks := func(kind string) (texts []string) {
 		for _, m := range regexp.MustCompile("(?s)```"+kind+"\n(.*?)```").FindAllStringSubmatch(string(page), -1) {
 			texts = append(texts, m[1])
@@ -46,10 +46,9 @@ func TestIngressController(t *testing.T) {
 	n1, n2 := k.machine("n1"), k.machine("n2")
 	for _, m := range []*testcluster.Machine{n1, n2} {
 		k.register(m, fmt.Sprintf(`{"node-role.kubernetes.io/control-plane": "", "name": %q}`, m.Name))
-		k.start(m, append([]string{"--enable-l2-announcements"}, podFlags...)...)
+		k.Start(m, append([]string{"--enable-l2-announcements"}, podFlags...)...)
 	}
-	client, err := k.Add("client")
-	k.check(err)
+	client := k.AddMachine("client")
 	traefik, traefikAddr := k.runBackend(n1, "traefik", "traefik", 8000)
 	web, webAddr := k.runBackend(n2, "shop", "web", 8080)
 	k.showPeers(web)
@@ -63,7 +62,7 @@ func TestIngressController(t *testing.T) {
 		flags = append(flags, provider+".endpoint="+k.plane.URL(), provider+".token="+testkube.Token, provider+".certauthfilepath="+k.plane.Certificate())
 	}
 	p, err := netns.StartWithEnv(traefik, []string{"NO_PROXY=*", "KUBECONFIG=", "KUBERNETES_SERVICE_HOST="}, program, flags...)
-	k.check(err)
+	k.Must(err)
 	t.Cleanup(func() {
 		if p.Kill(); t.Failed() {
 			t.Logf("Traefik:\n%s", p.Log())
@@ -76,7 +75,7 @@ func TestIngressController(t *testing.T) {
 	forwards := func(from netip.Addr) {
 		t.Helper()
 		for _, host := range []string{"ingress.example", "gateway.example"} {
-			k.eventually(fmt.Sprint(host, " is asked by ", from), func(ctx context.Context) error {
+			k.Eventually(fmt.Sprint(host, " is asked by ", from), func(ctx context.Context) error {
 				if got, err := get(ctx, host); err != nil || got != fmt.Sprint(traefikAddr, " for ", from) {
 					return errors.Join(err, errors.New(got))
 				}
@@ -85,7 +84,7 @@ func TestIngressController(t *testing.T) {
 		}
 	}
 	forwards(client.Addr)
-	k.eventually("the VIP in each status", func(context.Context) error {
+	k.Eventually("the VIP in each status", func(context.Context) error {
 		if got := k.kubectl("get", "-n", "shop", "ingress,gateway"); strings.Count(got, "192.0.2.100") != 2 {
 			return errors.New(got)
 		}
@@ -98,7 +97,7 @@ func TestIngressController(t *testing.T) {
 
 	policies := blocks("yaml")[2]
 	k.applyToKubernetes(strings.Replace(policies, "fromEntities: [world]", "fromCIDR: [198.51.100.0/24]", 1))
-	k.eventually("a client that is refused", func(ctx context.Context) error {
+	k.Eventually("a client that is refused", func(ctx context.Context) error {
 		if _, err := get(ctx, "ingress.example"); err == nil {
 			return errors.New("it gets an answer")
 		}
@@ -120,26 +119,25 @@ func dialBriefly(ctx context.Context, from *testns.NS, to netip.AddrPort) (net.C
 func (k *kubeCluster) kubectl(args ...string) string {
 	k.Helper()
 	program, err := testkube.Program("kubectl")
-	k.check(err)
+	k.Must(err)
 	out, err := k.api.NS.Output(k.Context(), "env", append([]string{"NO_PROXY=*", program, "--kubeconfig=" + os.DevNull, "--cache-dir=" + k.TempDir(),
 		"--server=" + k.plane.URL(), "--token=" + testkube.Token, "--certificate-authority=" + k.plane.Certificate()}, args...)...)
-	k.check(err)
+	k.Must(err)
 	return out
 }
 
 func (k *kubeCluster) applyToKubernetes(manifests ...string) {
 	k.Helper()
-	file := filepath.Join(k.TempDir(), "manifests.yaml")
-	k.check(os.WriteFile(file, []byte("---\n"+strings.Join(manifests, "\n---\n")), 0o600))
+	file := k.File("manifests.yaml", "---\n"+strings.Join(manifests, "\n---\n"))
 	k.kubectl("apply", "-f", file)
 }
 
 // runBackend makes a namespace with a pod, and the EndpointSlice that a controller would make for the Service of the pod's name.
 func (k *kubeCluster) runBackend(m *testcluster.Machine, namespace, name string, port int) (*testns.NS, netip.Addr) {
 	k.Helper()
-	ns := k.outsider(name)
+	ns := k.NewNS(name)
 	p, err := netns.Start(ns, "sleep", "infinity")
-	k.check(err)
+	k.Must(err)
 	k.Cleanup(p.Kill)
 	k.applyToKubernetes(fmt.Sprintf(`{apiVersion: v1, kind: Namespace, metadata: {name: %s}}`, namespace), fmt.Sprintf(
 		`{apiVersion: v1, kind: Pod, metadata: {namespace: %s, name: %s, labels: {app.kubernetes.io/name: %[2]s}}, spec: {nodeName: %s, containers: [{name: a, image: a}]}}`,
@@ -148,7 +146,7 @@ func (k *kubeCluster) runBackend(m *testcluster.Machine, namespace, name string,
 		Namespace: namespace, Name: name, Netns: fmt.Sprintf("/proc/%d/ns/net", p.PID()),
 		Attachment: &varvev1.Attachment{Network: "varve", ContainerId: name, Interface: "eth0"},
 	}))
-	k.check(err)
+	k.Must(err)
 	addr := netip.MustParseAddr(r.Msg.GetEndpoint().GetIpv4())
 	k.applyToKubernetes(fmt.Sprintf(`{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {namespace: %s, name: %s, labels: {kubernetes.io/service-name: %[2]s}},
   addressType: IPv4, ports: [{name: web, port: %d}], endpoints: [{addresses: [%s], nodeName: %s, conditions: {ready: true, serving: true}}]}`, namespace, name, port, addr, m.Name))
@@ -158,14 +156,8 @@ func (k *kubeCluster) runBackend(m *testcluster.Machine, namespace, name string,
 // showPeers answers each request at port 8080 with its peer and the header X-Forwarded-For.
 func (k *kubeCluster) showPeers(ns *testns.NS) {
 	k.Helper()
-	var l net.Listener
-	k.check(ns.Do(func() (err error) {
-		l, err = new(net.ListenConfig).Listen(k.Context(), "tcp4", ":8080")
-		return err
-	}))
-	server := &http.Server{ReadHeaderTimeout: patience, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	l := k.Listen(ns, "tcp4", ":8080")
+	k.Serve(l, func(w http.ResponseWriter, r *http.Request) {
 		fmt.Fprint(w, netip.MustParseAddrPort(r.RemoteAddr).Addr(), " for ", r.Header.Get("X-Forwarded-For"))
-	})}
-	go func() { _ = server.Serve(l) }()
-	k.Cleanup(func() { _ = server.Close() })
+	})
 }

@@ -29,13 +29,13 @@ func TestIPsecByCertificates(t *testing.T) {
 	w := newTestCluster(t)
 	n1, n2 := w.machine("n1"), w.machine("n2")
 	e := w.eavesdrop(n1)
-	w.start(n1, w.keyFile(n1, 1)...)
-	w.start(n2, append(w.invitation(), w.keyFile(n2, 1)...)...)
+	w.Start(n1, w.keyFile(n1, 1)...)
+	w.Start(n2, append(w.invitation(), w.keyFile(n2, 1)...)...)
 	a, b := w.run(n1, "a"), w.run(n2, "b")
-	w.serve(n2.NS, n2.Addr)
+	w.Echo(n2.NS, 80, n2.Addr)
 	w.explainLosses(a.NS, b.NS, n1.NS, n2.NS)
 	w.speaks("a to b", a.NS, b.addrs...)
-	w.eventually("encryption", func(context.Context) error { return e.NewKeys(nil) })
+	w.Eventually("encryption", func(context.Context) error { return e.NewKeys(nil) })
 	e.Forbid(anything)
 	w.speaks("a container to another node", a.NS, n2.Addr)
 	w.exchangesLong(a.NS, netip.AddrPortFrom(n2.Addr, 80))
@@ -47,16 +47,16 @@ func TestIPsecByCertificates(t *testing.T) {
 	w.newKeys(e, "the change to certificates", func() {
 		for _, m := range w.nodes {
 			m.Agent.Kill()
-			w.start(m, append([]string{"--encrypt-node", "--encrypt-node-exempt-ports=22"}, byCertificates...)...)
+			w.Start(m, append([]string{"--encrypt-node", "--encrypt-node-exempt-ports=22"}, byCertificates...)...)
 		}
 	})
 	e.Forbid(open)
 	w.says("the new keys", n1, []string{"encrypt", "status"}, "certificate   certificate")
 	w.says("what is exempt", n2, []string{"encrypt", "status"}, "ports 22/TCP, 4747/TCP of n2, n1")
-	w.newKeys(e, "a rotation", func() { w.varve(n2, "encrypt", "rotate") })
+	w.newKeys(e, "a rotation", func() { w.Varve(n2, "encrypt", "rotate") })
 	w.newKeys(e, "a new CA", func() {
-		w.varve(n1, "cluster", "rotate-ca")
-		w.eventually("both nodes have signed a key with it", func(context.Context) error {
+		w.Varve(n1, "cluster", "rotate-ca")
+		w.Eventually("both nodes have signed a key with it", func(context.Context) error {
 			for _, m := range w.nodes {
 				c, err := trust.Open(m.Credentials())
 				if err != nil {
@@ -70,23 +70,21 @@ func TestIPsecByCertificates(t *testing.T) {
 			return nil
 		})
 	})
-	w.newKeys(e, "the end of the old CA", func() { w.varve(n1, "cluster", "retire-ca", "--force") }) // the token has the old one
+	w.newKeys(e, "the end of the old CA", func() { w.Varve(n1, "cluster", "retire-ca", "--force") }) // the token has the old one
 	t.Logf("%d exchanges of containers and %d of nodes", containers(), nodes())
 	if now := w.droppedByIPsec(); now != before {
 		t.Errorf("the kernel's IPsec has dropped packets; before:\n%snow:\n%s", before, now)
 	}
 	w.keysStayInMemory(n1)
 
-	if err := os.Remove(keysInUse(n2)); err != nil {
-		t.Fatal(err)
-	}
+	w.Must(os.Remove(keysInUse(n2)))
 	w.boots(n2, b, a.addrs[0])
 	w.speaks("after a boot", a.NS, b.addrs[0], n2.Addr)
 	w.heard(e, "through all changes")
 
 	n2.Agent.Kill()
-	w.varve(n1, "node", "remove", "n2")
-	w.eventually("the keys of the removed node are gone", func(context.Context) error {
+	w.Varve(n1, "node", "remove", "n2")
+	w.Eventually("the keys of the removed node are gone", func(context.Context) error {
 		if have := w.aeads(n1); len(have) > 0 {
 			return fmt.Errorf("%d states", len(have))
 		}
@@ -101,7 +99,7 @@ func TestIPsecByCertificates(t *testing.T) {
 func (w *testCluster) keysStayInMemory(m *testcluster.Machine) {
 	w.Helper()
 	var private []string
-	w.eventually("the key of the file is forgotten", func(context.Context) error {
+	w.Eventually("the key of the file is forgotten", func(context.Context) error {
 		text, err := os.ReadFile(keysInUse(m))
 		private = nil
 		for line := range strings.Lines(string(text)) {

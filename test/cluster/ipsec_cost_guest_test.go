@@ -25,23 +25,19 @@ const most = 1.1
 func TestIPsecCost(t *testing.T) {
 	w := newTestCluster(t)
 	n1, n2 := w.machine("n1"), w.machine("n2")
-	if err := n1.Cable(t.Context(), n2); err != nil {
-		t.Fatal(err)
-	}
-	w.start(n1, append(w.keyFile(n1, 1), "--dns-proxy=child")...) // as usual, because its routing rules cost something
-	w.start(n2, append(append(w.invitation(), w.keyFile(n2, 1)...), "--dns-proxy=child")...)
+	w.Must(n1.Cable(t.Context(), n2))
+	w.Start(n1, append(w.keyFile(n1, 1), "--dns-proxy=child")...) // as usual, because its routing rules cost something
+	w.Start(n2, append(append(w.invitation(), w.keyFile(n2, 1)...), "--dns-proxy=child")...)
 	a, b := w.run(n1, "a"), w.run(n2, "b")
 	w.speaks("a to b", a.NS, b.addrs[0])
-	w.varve(n1, "encrypt", "status")
+	w.Varve(n1, "encrypt", "status")
 	for _, m := range w.nodes {
 		m.Agent.Kill()
 	}
 	from, to := w.routers()
 	ours, theirs := w.oneWay(a.NS, b.NS, b.addrs[0]), w.oneWay(from, to, routed[3])
 	counted, err := os.ReadFile("/proc/cmdline")
-	if err != nil {
-		t.Fatal(err)
-	}
+	w.Must(err)
 	for _, size := range []int{64, 1300} {
 		mine, other := ours(size), theirs(size)
 		ratio := float64(mine) / float64(other)
@@ -64,9 +60,7 @@ func (w *testCluster) oneWay(from, to *testns.NS, addr netip.Addr) func(size int
 			}
 			return errors.Join(use(fd, at), unix.SetsockoptTimeval(fd, unix.SOL_SOCKET, unix.SO_RCVTIMEO, &unix.Timeval{Sec: 60}))
 		})
-		if err != nil {
-			w.Fatal(err)
-		}
+		w.Must(err)
 		w.Cleanup(func() { _ = unix.Close(fd) })
 		return fd
 	}
@@ -98,18 +92,12 @@ func (w *testCluster) routers() (client, server *testns.NS) {
 	w.Helper()
 	var all []*testns.NS
 	for _, name := range []string{"client", "left", "right", "server"} {
-		ns, err := testns.New("t-" + name)
-		if err != nil {
-			w.Fatal(err)
-		}
-		w.Cleanup(func() { _ = ns.Close() })
+		ns := w.NewNS("t-" + name)
 		all = append(all, ns)
 	}
 	ip := func(ns *testns.NS, args string) {
 		w.Helper()
-		if _, err := ns.Output(w.Context(), "ip", strings.Fields(args)...); err != nil {
-			w.Fatal(err)
-		}
+		w.Exec(ns, "ip", strings.Fields(args)...)
 	}
 	client, server = all[0], all[3]
 	ip(all[1], "link add wan type veth peer name wan netns "+all[2].Path())
@@ -125,9 +113,7 @@ func (w *testCluster) routers() (client, server *testns.NS) {
 		ip(end, "address add "+lan+".2/24 dev eth0")
 		ip(end, "link set eth0 up")
 		ip(end, "route add default via "+lan+".1")
-		if err := router.Do(func() error { return os.WriteFile("/proc/sys/net/ipv4/ip_forward", []byte("1"), 0o644) }); err != nil {
-			w.Fatal(err)
-		}
+		w.Must(router.Do(func() error { return os.WriteFile("/proc/sys/net/ipv4/ip_forward", []byte("1"), 0o644) }))
 		for j, spi := range []string{"0x101", "0x102"} {
 			ip(router, "xfrm state add src "+routed[1+j].String()+" dst "+routed[2-j].String()+" proto esp spi "+spi+
 				" mode tunnel replay-window 1024 flag esn aead rfc4106(gcm(aes)) 0x"+fileKeys[1+j]+" 128")

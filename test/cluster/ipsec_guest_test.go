@@ -58,13 +58,9 @@ func (w *testCluster) keyFile(m *testcluster.Machine, ids ...int) (flags []strin
 func (w *testCluster) keyText(m *testcluster.Machine, text string) (flags []string) {
 	w.Helper()
 	version, err := os.MkdirTemp(m.Dir, "secret-")
-	if err != nil {
-		w.Fatal(err)
-	}
+	w.Must(err)
 	data := filepath.Join(m.Dir, "secret")
-	if err := errors.Join(os.WriteFile(filepath.Join(version, "keys"), []byte(text), 0o400), os.Symlink(version, data+".new"), os.Rename(data+".new", data)); err != nil {
-		w.Fatal(err)
-	}
+	w.Must(os.WriteFile(filepath.Join(version, "keys"), []byte(text), 0o400), os.Symlink(version, data+".new"), os.Rename(data+".new", data))
 	return []string{"--enable-ipsec", "--ipsec-key-file", filepath.Join(data, "keys"), "--dns-proxy=off", "--flow-store-max-bytes=0"} // emulated machines are slow
 }
 
@@ -83,13 +79,9 @@ func (w *testCluster) load(from *testns.NS, addrs ...netip.Addr) (stop func() in
 	for _, a := range addrs {
 		at := netip.AddrPortFrom(a, 80)
 		tcp, err := from.DialTCP(ctx, at)
-		if err != nil {
-			w.Fatal(err)
-		}
+		w.Must(err)
 		udp, err := from.DialUDP(ctx, at)
-		if err != nil {
-			w.Fatal(err)
-		}
+		w.Must(err)
 		w.Cleanup(func() { _, _ = tcp.Close(), udp.Close() })
 		for kind, exchange := range map[string]func() error{
 			"TCP":  func() error { return testns.RoundTrip(tcp, strings.Repeat(secret, 200), lost) }, // of several packets
@@ -144,10 +136,7 @@ func burst(c net.Conn) error {
 func (w *testCluster) droppedByIPsec() (out string) {
 	w.Helper()
 	for _, m := range w.nodes {
-		text, err := m.NS.Output(w.Context(), "cat", "/proc/net/xfrm_stat")
-		if err != nil {
-			w.Fatal(err)
-		}
+		text := w.Exec(m.NS, "cat", "/proc/net/xfrm_stat")
 		for line := range strings.Lines(text) {
 			if words := strings.Fields(line); len(words) == 2 && words[1] != "0" {
 				out += fmt.Sprintf("%s: %s %s\n", m.Name, words[0], words[1])
@@ -173,9 +162,7 @@ func (w *testCluster) explainLosses(spaces ...*testns.NS) {
 func (w *testCluster) eavesdrop(m *testcluster.Machine) *testcluster.Eavesdropper {
 	w.Helper()
 	e, stop, err := m.Eavesdrop(secret)
-	if err != nil {
-		w.Fatal(err)
-	}
+	w.Must(err)
 	w.Cleanup(func() {
 		if err := stop(); err != nil {
 			w.Error(err)
@@ -204,17 +191,14 @@ func (w *testCluster) newKeys(e *testcluster.Eavesdropper, what string, do func(
 	w.Helper()
 	before, began := e.Associations(), time.Now()
 	do()
-	w.eventually(what, func(context.Context) error { return e.NewKeys(before) })
+	w.Eventually(what, func(context.Context) error { return e.NewKeys(before) })
 	w.Logf("%s: both nodes send with new keys after %s", what, time.Since(began).Round(time.Millisecond))
 }
 
 // aeads are the keys that the kernel of a node has, by SPI.
 func (w *testCluster) aeads(m *testcluster.Machine) map[string]string {
 	w.Helper()
-	text, err := m.NS.Output(w.Context(), "ip", "xfrm", "state")
-	if err != nil {
-		w.Fatal(err)
-	}
+	text := w.Exec(m.NS, "ip", "xfrm", "state")
 	out := map[string]string{}
 	for _, x := range regexp.MustCompile(`(?s)spi (0x\w+) .*?aead \S+ (0x\w+) `).FindAllStringSubmatch(text, -1) {
 		out[x[1]] = x[2]
@@ -228,21 +212,21 @@ func TestIPsecBriefly(t *testing.T) {
 	w := newTestCluster(t)
 	n1, n2 := w.machine("n1"), w.machine("n2")
 	e := w.eavesdrop(n1)
-	w.start(n1, w.keyFile(n1, 1)...)
-	w.start(n2, append(w.invitation(), w.keyFile(n2, 1)...)...)
+	w.Start(n1, w.keyFile(n1, 1)...)
+	w.Start(n2, append(w.invitation(), w.keyFile(n2, 1)...)...)
 	a, b := w.run(n1, "a"), w.run(n2, "b")
 	w.explainLosses(a.NS, b.NS, n1.NS, n2.NS)
 	w.speaks("a to b", a.NS, b.addrs...)
-	w.eventually("encryption", func(context.Context) error { return e.NewKeys(nil) })
+	w.Eventually("encryption", func(context.Context) error { return e.NewKeys(nil) })
 	e.Forbid(anything)
 
 	stop := w.load(a.NS, b.addrs...)
-	w.newKeys(e, "a rotation", func() { w.varve(n1, "encrypt", "rotate") })
+	w.newKeys(e, "a rotation", func() { w.Varve(n1, "encrypt", "rotate") })
 	if stop() == 0 {
 		t.Error("no packet came back during the rotation")
 	}
 	w.policy(n1, "nobody", `{"endpointSelector": {"matchLabels": {"app": "b"}}, "ingress": [{"fromEndpoints": [{"matchLabels": {"app": "c"}}]}]}`)
-	w.eventually("a, which may not", func(context.Context) error { return refused(a.NS, b.addrs...) })
+	w.Eventually("a, which may not", func(context.Context) error { return refused(a.NS, b.addrs...) })
 	if err := e.Learned(); err != nil {
 		t.Error(err)
 	}
@@ -254,27 +238,24 @@ func TestIPsec(t *testing.T) {
 	w := newTestCluster(t)
 	n1 := w.machine("n1")
 	e := w.eavesdrop(n1)
-	w.start(n1, w.keyFile(n1, 1)...)
+	w.Start(n1, w.keyFile(n1, 1)...)
 	n2 := w.machine("n2")
-	w.start(n2, append(w.invitation(), w.keyFile(n2, 1)...)...)
+	w.Start(n2, append(w.invitation(), w.keyFile(n2, 1)...)...)
 	a, b := w.run(n1, "a"), w.run(n2, "b")
 	w.explainLosses(a.NS, b.NS, n1.NS, n2.NS)
 	w.speaks("a to b", a.NS, b.addrs...)
-	w.eventually("encryption", func(context.Context) error { return e.NewKeys(nil) })
+	w.Eventually("encryption", func(context.Context) error { return e.NewKeys(nil) })
 	e.Forbid(anything)
-	w.varve(n1, "encrypt", "status") // or it fails
+	w.Varve(n1, "encrypt", "status") // or it fails
 
 	before, used := w.droppedByIPsec(), map[string]string{}
 	stop := w.load(a.NS, b.addrs...)
 	for i := range 10 {
 		w.newKeys(e, fmt.Sprint("rotation ", i+1), func() {
-			w.varve(n1, "encrypt", "rotate")
+			w.Varve(n1, "encrypt", "rotate")
 			if killed := map[int]*testcluster.Machine{3: n2, 6: n1}[i]; killed != nil {
 				killed.Agent.Kill()
-				if err := killed.Restart(); err != nil {
-					t.Fatal(err)
-				}
-				w.ready(killed)
+				w.Restart(killed)
 			}
 		})
 		for spi, key := range w.aeads(n1) {
@@ -288,7 +269,7 @@ func TestIPsec(t *testing.T) {
 	if now := w.droppedByIPsec(); now != before {
 		t.Errorf("the kernel's IPsec has dropped packets; before:\n%snow:\n%s", before, now)
 	}
-	w.eventually("the old keys are gone", func(context.Context) error {
+	w.Eventually("the old keys are gone", func(context.Context) error {
 		if have := w.aeads(n1); len(have) != 2 {
 			return fmt.Errorf("%d states", len(have))
 		}
@@ -308,11 +289,11 @@ func TestIPsec(t *testing.T) {
 	w.flushed(n2, "state")
 	w.speaks("after the kernel has lost its states", a.NS, b.addrs...)
 	w.newKeys(e, "an end of all keys", func() {
-		w.varve(n2, "encrypt", "rotate", "--now")
+		w.Varve(n2, "encrypt", "rotate", "--now")
 		w.speaks("with new keys", a.NS, b.addrs...)
 	})
 	w.keyFile(n2, 2)
-	w.varve(n1, "encrypt", "rotate", "--now")
+	w.Varve(n1, "encrypt", "rotate", "--now")
 	w.says("another key file", n1, []string{"encrypt", "status"}, "the key file of n2 has key 2, that of n1 has key 1")
 	if err := a.Ping(b.addrs[0], silence); err == nil {
 		t.Error("packets arrive though the nodes have no key in common")
@@ -347,19 +328,19 @@ func betweenClusters(t *testing.T, flags func(*testCluster, *testcluster.Machine
 	west, east := w.machine("west"), w.machine("east")
 	e := w.eavesdrop(west)
 	for i, m := range w.nodes {
-		w.start(m, append(flags(w, m), "--clustermesh-config", filepath.Join(m.Dir, "clustermesh"),
+		w.Start(m, append(flags(w, m), "--clustermesh-config", filepath.Join(m.Dir, "clustermesh"),
 			"--cluster-pool-ipv4-cidr", fmt.Sprintf("10.%d.0.0/16", i+1), "--cluster-pool-ipv6-cidr", fmt.Sprintf("fd00:%d::/48", i+1))...)
 	}
 	a, b := w.run(west, "a"), w.run(east, "b")
-	invitation := strings.Fields(w.varve(east, "clustermesh", "invite", "--as", "west"))
-	w.varve(west, append(invitation[1:], "--as", "east")...)
+	invitation := strings.Fields(w.Varve(east, "clustermesh", "invite", "--as", "west"))
+	w.Varve(west, append(invitation[1:], "--as", "east")...)
 	w.speaks("a to b", a.NS, b.addrs...)
-	w.eventually("encryption", func(context.Context) error { return e.NewKeys(nil) })
+	w.Eventually("encryption", func(context.Context) error { return e.NewKeys(nil) })
 	e.Forbid(exempt)
 	before, stop := w.droppedByIPsec(), w.load(a.NS, b.addrs...)
 	for _, m := range w.nodes {
-		w.newKeys(e, "a rotation in "+m.Name, func() { w.varve(m, "encrypt", "rotate") })
-		w.varve(m, "encrypt", "status") // or it fails
+		w.newKeys(e, "a rotation in "+m.Name, func() { w.Varve(m, "encrypt", "rotate") })
+		w.Varve(m, "encrypt", "status") // or it fails
 	}
 	t.Logf("%d exchanges during both rotations", stop())
 	if now := w.droppedByIPsec(); now != before {
@@ -376,14 +357,10 @@ func (w *testCluster) boots(m *testcluster.Machine, from *container, to netip.Ad
 	w.Helper()
 	m.Agent.Kill()
 	for _, gone := range []string{"xfrm state flush", "xfrm policy flush", "link delete varve-vxlan"} {
-		if _, err := m.NS.Output(w.Context(), "ip", strings.Fields(gone)...); err != nil {
-			w.Fatal(err)
-		}
+		w.Exec(m.NS, "ip", strings.Fields(gone)...)
 	}
 	c, err := from.DialUDP(w.Context(), netip.AddrPortFrom(to, 80))
-	if err != nil {
-		w.Fatal(err)
-	}
+	w.Must(err)
 	ctx, stop := context.WithCancel(w.Context())
 	var sending sync.WaitGroup
 	sending.Go(func() {
@@ -393,28 +370,24 @@ func (w *testCluster) boots(m *testcluster.Machine, from *container, to netip.Ad
 	})
 	err = m.Restart()
 	if err == nil {
-		w.ready(m)
+		w.Ready(m)
 	}
 	stop()
 	sending.Wait()
-	if err := errors.Join(err, c.Close()); err != nil {
-		w.Fatal(err)
-	}
+	w.Must(err, c.Close())
 }
 
 // flushed removes what the kernel of a node has of IPsec, and waits until its agent tells that.
 func (w *testCluster) flushed(m *testcluster.Machine, what string) {
 	w.Helper()
-	if _, err := m.NS.Output(w.Context(), "ip", "xfrm", what, "flush"); err != nil {
-		w.Fatal(err)
-	}
+	w.Exec(m.NS, "ip", "xfrm", what, "flush")
 	w.says("drift", m, []string{"status"}, map[string]string{"state": "the state of key", "policy": "the policy was missing"}[what])
 }
 
 // says waits until a command prints something, whether it fails or not.
 func (w *testCluster) says(what string, m *testcluster.Machine, args []string, want string) {
 	w.Helper()
-	w.eventually(what, func(ctx context.Context) error {
+	w.Eventually(what, func(ctx context.Context) error {
 		if out, err := m.Varve(ctx, args...); !strings.Contains(out, want) {
 			timing.Sleep(ctx, time.Second) // a command needs much processor time, and waiting none
 			return fmt.Errorf("%w: want %q in:\n%s", errors.Join(errors.New("it does not say so"), err), want, out)
@@ -431,20 +404,15 @@ func (w *testCluster) searchKeys(keys []string, nodes ...*testcluster.Machine) {
 	for _, m := range nodes {
 		patterns = append(patterns, m.State()+"/*/*")
 		archive := filepath.Join(m.Dir, "bugtool.tar.gz")
-		w.varve(m, "bugtool", "-f", archive)
+		w.Varve(m, "bugtool", "-f", archive)
 		f, err := os.Open(archive)
-		if err != nil {
-			w.Fatal(err)
-		}
+		w.Must(err)
 		z, err := gzip.NewReader(f)
-		if err != nil {
-			w.Fatal(err)
-		}
-		if places["the archive of "+m.Name], err = io.ReadAll(z); err != nil {
-			w.Fatal(err)
-		}
+		w.Must(err)
+		places["the archive of "+m.Name], err = io.ReadAll(z)
+		w.Must(err)
 		_ = f.Close()
-		places["the export of "+m.Name] = []byte(w.varve(m, "log", "export", "--format", "json"))
+		places["the export of "+m.Name] = []byte(w.Varve(m, "log", "export", "--format", "json"))
 		places["the output of "+m.Name] = []byte(m.Agent.Log())
 	}
 	for _, pattern := range patterns {
@@ -458,9 +426,7 @@ func (w *testCluster) searchKeys(keys []string, nodes ...*testcluster.Machine) {
 	}
 	for _, key := range keys {
 		raw, err := hex.DecodeString(key)
-		if err != nil {
-			w.Fatal(err)
-		}
+		w.Must(err)
 		for where, text := range places {
 			for _, form := range []string{key[:16], strings.ToUpper(key[:16]), string(raw[:8]), base64.StdEncoding.EncodeToString(raw)[:10]} {
 				if bytes.Contains(text, []byte(form)) {
@@ -477,24 +443,20 @@ func TestIPsecOfNodes(t *testing.T) {
 	w := newTestCluster(t)
 	n1, n2 := w.machine("n1"), w.machine("n2")
 	for _, m := range w.nodes {
-		if err := m.OnlyIPv6(t.Context()); err != nil {
-			t.Fatal(err)
-		}
+		w.Must(m.OnlyIPv6(t.Context()))
 	}
 	e := w.eavesdrop(n1)
-	w.serve(n2.NS, n2.Addr)
+	w.Echo(n2.NS, 80, n2.Addr)
 	earlier, err := n1.NS.DialTCP(t.Context(), netip.AddrPortFrom(n2.Addr, 80)) // its segments are too long for the tunnel
-	if err != nil {
-		t.Fatal(err)
-	}
+	w.Must(err)
 	strict := []string{native, "--encrypt-node", "--enable-encryption-strict-mode", "--prometheus-serve-addr", metricsAt}
-	w.start(n1, append(strict, w.keyFile(n1, 1)...)...)
-	w.start(n2, append(append(w.invitation(), strict...), w.keyFile(n2, 1)...)...)
+	w.Start(n1, append(strict, w.keyFile(n1, 1)...)...)
+	w.Start(n2, append(append(w.invitation(), strict...), w.keyFile(n2, 1)...)...)
 	a, b := w.run(n1, "a"), w.run(n2, "b")
 	w.explainLosses(a.NS, b.NS, n1.NS, n2.NS)
 	w.speaks("a to b", a.NS, b.addrs...)
 	w.speaks("n1 to n2", n1.NS, n2.Addr)
-	w.eventually("encryption", func(context.Context) error { return e.NewKeys(nil) })
+	w.Eventually("encryption", func(context.Context) error { return e.NewKeys(nil) })
 	e.Forbid(open)
 	before := w.droppedByIPsec()
 	w.exchangesOn(earlier)
@@ -505,7 +467,7 @@ func TestIPsecOfNodes(t *testing.T) {
 	}
 	containers, nodes := w.load(a.NS, b.addrs...), w.load(n1.NS, n2.Addr)
 	for i := range 4 {
-		w.newKeys(e, fmt.Sprint("rotation ", i+1), func() { w.varve(n2, "encrypt", "rotate") })
+		w.newKeys(e, fmt.Sprint("rotation ", i+1), func() { w.Varve(n2, "encrypt", "rotate") })
 	}
 	t.Logf("%d exchanges of containers and %d of nodes during four rotations", containers(), nodes())
 	if now := w.droppedByIPsec(); now != before {
@@ -519,18 +481,16 @@ func TestIPsecOfNodes(t *testing.T) {
 	}
 
 	w.policy(n1, "nobody", `{"endpointSelector": {"matchLabels": {"app": "b"}}, "ingress": [{"fromEndpoints": [{"matchLabels": {"app": "c"}}]}]}`)
-	w.eventually("a, which may not", func(context.Context) error { return refused(a.NS, b.addrs...) })
-	w.varve(n1, "policy", "delete", "nobody")
+	w.Eventually("a, which may not", func(context.Context) error { return refused(a.NS, b.addrs...) })
+	w.Varve(n1, "policy", "delete", "nobody")
 	w.speaks("a, which may again", a.NS, b.addrs...)
 
 	stranger, err := w.Add("stranger")
 	if err == nil {
 		err = stranger.OnlyIPv6(t.Context())
 	}
-	if err != nil {
-		t.Fatal(err)
-	}
-	w.eventually("what comes in clear text is dropped", func(context.Context) error {
+	w.Must(err)
+	w.Eventually("what comes in clear text is dropped", func(context.Context) error {
 		if err := sendForged(stranger.NS, n1.Addr, b.addrs[0], a.addrs[0]); err != nil {
 			return err
 		}

@@ -28,9 +28,7 @@ func (w *testCluster) shout(ns *testns.NS, from netip.Addr, to ...netip.Addr) {
 			_, _ = c.WriteToUDPAddrPort([]byte(secret), netip.AddrPortFrom(a, 81)) // the kernel may refuse to send it
 			return c.Close()
 		})
-		if err != nil {
-			w.Fatal(err)
-		}
+		w.Must(err)
 	}
 }
 
@@ -38,13 +36,9 @@ func (w *testCluster) shout(ns *testns.NS, from netip.Addr, to ...netip.Addr) {
 func (w *testCluster) exchangesLong(from *testns.NS, at netip.AddrPort) {
 	w.Helper()
 	tcp, err := from.DialTCP(w.Context(), at)
-	if err != nil {
-		w.Fatal(err)
-	}
+	w.Must(err)
 	udp, err := from.DialUDP(w.Context(), at)
-	if err != nil {
-		w.Fatal(err)
-	}
+	w.Must(err)
 	for _, c := range []net.Conn{tcp, udp} {
 		w.exchangesOn(c)
 	}
@@ -96,13 +90,13 @@ func TestIPsecCoversNodes(t *testing.T) {
 	flags := func(m *testcluster.Machine) []string {
 		return append(w.keyFile(m, 1), "--encrypt-node", "--enable-encryption-strict-mode", "--bpf-lb-sock=false", "--cluster-address", m.Addr.String()+":4747")
 	}
-	w.start(n1, flags(n1)...)
-	w.start(n2, append(w.invitation(), flags(n2)...)...)
+	w.Start(n1, flags(n1)...)
+	w.Start(n2, append(w.invitation(), flags(n2)...)...)
 	a, b := w.run(n1, "a"), w.run(n2, "b")
-	w.serve(n2.NS, own[n2]...)
+	w.Echo(n2.NS, 80, own[n2]...)
 	w.explainLosses(a.NS, b.NS, n1.NS, n2.NS)
 	w.nodePort("b", 30080)
-	w.ip(n1.NS, "route replace default via "+n2.Addr.String()) // what has no route of its own shows in the network
+	w.IP(n1.NS, "route replace default via "+n2.Addr.String()) // what has no route of its own shows in the network
 	w.speaks("a to b", a.NS, b.addrs...)
 	e.Forbid(open)
 
@@ -129,12 +123,12 @@ func TestIPsecCoversNodes(t *testing.T) {
 	_ = e.Overheard() // the forged packets
 
 	n2.Agent.Kill()
-	w.ip(n2.NS, "xfrm policy flush")
+	w.IP(n2.NS, "xfrm policy flush")
 	for _, from := range []*testns.NS{n2.NS, b.NS} {
 		w.shout(from, netip.Addr{}, append(a.addrs, own[n1]...)...)
 	}
 	w.heard(e, "while n2 has no policies of IPsec")
-	w.varve(n1, "encrypt", "rotate", "--now")
+	w.Varve(n1, "encrypt", "rotate", "--now")
 	w.checkSays(n1, "encryption", false, "nothing is sent to n2")
 	for _, from := range []*testns.NS{n1.NS, a.NS} {
 		w.shout(from, netip.Addr{}, append(b.addrs, own[n2]...)...)
@@ -144,7 +138,7 @@ func TestIPsecCoversNodes(t *testing.T) {
 		t.Errorf("the audit does not know of the drops: %s", out)
 	}
 
-	w.varve(n1, "node", "remove", "n2")
+	w.Varve(n1, "node", "remove", "n2")
 	w.checkSays(n1, "encryption", true, "IPsec to 0 addresses of other nodes; packets for")
 	for _, from := range []*testns.NS{n1.NS, a.NS} {
 		w.shout(from, netip.Addr{}, append(b.addrs, own[n2]...)...)
@@ -169,14 +163,12 @@ func (w *testCluster) forges(as, to *testcluster.Machine) {
 			return err
 		})
 	}
-	if err != nil {
-		w.Fatal(err)
-	}
+	w.Must(err)
 	defer in.Close()
-	w.varve(to, "policy", "delete", "nodes")
-	w.ip(stranger.NS, "address add "+as.Addr.String()+"/32 dev lo")
+	w.Varve(to, "policy", "delete", "nodes")
+	w.IP(stranger.NS, "address add "+as.Addr.String()+"/32 dev lo")
 	// The stranger's own datagram follows the forged one, and shows that the way is open.
-	w.eventually("a datagram of the stranger", func(context.Context) error {
+	w.Eventually("a datagram of the stranger", func(context.Context) error {
 		w.shout(stranger.NS, as.Addr, to.Addr)
 		w.shout(stranger.NS, stranger.Addr, to.Addr)
 		_ = in.SetReadDeadline(time.Now().Add(time.Second))
@@ -188,5 +180,5 @@ func (w *testCluster) forges(as, to *testcluster.Machine) {
 			w.Errorf("%s has accepted clear text from %s", to.Name, from)
 		}
 	})
-	w.ip(stranger.NS, "address delete "+as.Addr.String()+"/32 dev lo")
+	w.IP(stranger.NS, "address delete "+as.Addr.String()+"/32 dev lo")
 }

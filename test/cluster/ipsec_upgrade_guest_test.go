@@ -19,14 +19,14 @@ func TestIPsecUpgrade(t *testing.T) {
 	flags := func(m *testcluster.Machine) []string {
 		return append(w.keyFile(m, 1), "--encrypt-node", "--enable-encryption-strict-mode")
 	}
-	w.start(n1, flags(n1)...)
-	w.start(n2, append(w.invitation(), flags(n2)...)...)
+	w.Start(n1, flags(n1)...)
+	w.Start(n2, append(w.invitation(), flags(n2)...)...)
 	a, b := w.run(n1, "a"), w.run(n2, "b")
 	w.explainLosses(a.NS, b.NS, n1.NS, n2.NS)
-	w.serve(n1.NS, n1.Addr)
-	w.serve(n2.NS, n2.Addr)
+	w.Echo(n1.NS, 80, n1.Addr)
+	w.Echo(n2.NS, 80, n2.Addr)
 	w.speaks("a to b", a.NS, b.addrs...)
-	w.eventually("encryption", func(context.Context) error { return e.NewKeys(nil) })
+	w.Eventually("encryption", func(context.Context) error { return e.NewKeys(nil) })
 	e.Forbid(anything)
 
 	stop := w.load(a.NS, b.addrs...)

@@ -1,8 +1,6 @@
 package cluster
 
 import (
-	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 
@@ -16,19 +14,16 @@ func TestKeysBesideAnOlderNode(t *testing.T) {
 	w := newTestCluster(t)
 	n1 := w.machine("n1")
 	n1.Binary = testbin.Release(t, "8f5b229b")
-	w.start(n1)
-	keys := filepath.Join(t.TempDir(), "keys")
-	if err := os.WriteFile(keys, []byte("1 rfc4106(gcm(aes)) "+strings.Repeat("5a", 20)+" 128\n"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	w.Start(n1)
+	keys := w.File("keys", "1 rfc4106(gcm(aes)) "+strings.Repeat("5a", 20)+" 128\n")
 	n2 := w.join("n2", "--enable-ipsec", "--encrypt-node", "--ipsec-key-file", keys)
-	w.prints(n1, "log tail", "node-encrypted")
+	w.Prints(n1, "log tail", "node-encrypted")
 	a, b := w.run(n1, "a"), w.run(n2, "b")
-	w.serve(n1.NS, n1.Addr)
+	w.Echo(n1.NS, 80, n1.Addr)
 	w.speaks("in clear text", b.NS, append(a.addrs, n1.Addr)...)
 	w.equal()
 
 	w.restartWith("", n1)
-	w.prints(n1, "log export --format json", `"scope"`, `"exempt"`)
+	w.Prints(n1, "log export --format json", `"scope"`, `"exempt"`)
 	w.equal()
 }

@@ -7,5 +7,5 @@ func TestAWorkerAnnouncesItsKeys(t *testing.T) {
 	t.Parallel()
 	w := found(t)
 	w.join("w1", "--voter=false", "--enable-ipsec", "--ipsec-key-source=certificates")
-	w.prints(w.nodes[0], "log tail", "encryption/w1")
+	w.Prints(w.nodes[0], "log tail", "encryption/w1")
 }

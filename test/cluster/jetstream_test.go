@@ -93,31 +93,24 @@ func TestJetStreamGetsTheLog(t *testing.T) {
 	t.Parallel()
 	const token = "hunter2"
 	w := newTestCluster(t)
-	host, err := w.Add("nats")
-	if err != nil {
-		t.Fatal(err)
-	}
+	host := w.AddMachine("nats")
 	address := netip.AddrPortFrom(host.Addr, 4222).String()
 	var listener net.Listener // at first the kernel takes its connections, and nobody answers
-	if err := host.NS.Do(func() (err error) {
+	w.Must(host.NS.Do(func() (err error) {
 		listener, err = new(net.ListenConfig).Listen(t.Context(), "tcp", address)
 		return err
-	}); err != nil {
-		t.Fatal(err)
-	}
+	}))
 	defer listener.Close()
 	credentials := t.TempDir()
-	if err := os.WriteFile(filepath.Join(credentials, "token"), []byte(token), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	w.Must(os.WriteFile(filepath.Join(credentials, "token"), []byte(token), 0o600))
 	metrics := netip.MustParseAddrPort("127.0.0.1:9962")
 	flags := []string{"--jetstream", "nats://" + address, "--jetstream-credentials", credentials, "--prometheus-serve-addr", metrics.String()}
 	n1 := w.machine("n1")
-	w.start(n1, flags...)
+	w.Start(n1, flags...)
 	n2, n3 := w.join("n2", flags...), w.join("n3", flags...)
 	w.apply(n2, "while-it-hangs")
 	w.checkSays(n1, "jetstream", false, address)
-	w.eventually("a lag in the metrics", func(ctx context.Context) error {
+	w.Eventually("a lag in the metrics", func(ctx context.Context) error {
 		out, err := fetchPage(ctx, n1, metrics, "/metrics")
 		if !strings.Contains(out, "\nvarve_jetstream_behind_seconds ") || strings.Contains(out, "\nvarve_jetstream_behind_seconds 0\n") {
 			return fmt.Errorf("the metric is missing or 0: %v", err)
@@ -130,7 +123,7 @@ func TestJetStreamGetsTheLog(t *testing.T) {
 	// got waits until the stream ends with the records of m, and returns the messages before them.
 	got := func(m *testcluster.Machine, first func(messages []string) uint64) (before []string) {
 		t.Helper()
-		w.eventually("the log in the stream", func(ctx context.Context) error {
+		w.Eventually("the log in the stream", func(ctx context.Context) error {
 			info, err := stream.Info(ctx)
 			if err != nil {
 				return err
@@ -179,7 +172,7 @@ func TestJetStreamGetsTheLog(t *testing.T) {
 	t.Log("the leader dies")
 	leader := w.node(w.voters(3).Leader)
 	rest := slices.DeleteFunc([]*testcluster.Machine{n1, n2, n3}, func(m *testcluster.Machine) bool { return m == leader })
-	w.eventually("the leader stores the other voters", func(context.Context) error {
+	w.Eventually("the leader stores the other voters", func(context.Context) error {
 		id, err := cluster.LoadIdentity(leader.State())
 		if err == nil && member.Alone(leader.State(), id.ServerID) {
 			err = errors.New("it is alone")
@@ -195,26 +188,26 @@ func TestJetStreamGetsTheLog(t *testing.T) {
 	rest[0].Agent.Kill()
 	rest[1].Agent.Kill()
 	w.recover(leader)
-	w.start(leader, flags...)
+	w.Start(leader, flags...)
 	afterNotice(leader, "rewind")
 
 	t.Log("retention waits for the feed, but not for ever")
 	leader.Agent.Stop()
-	w.start(leader, "--jetstream", "nats://"+address, "--history-max-bytes", "1") // without the token
+	w.Start(leader, "--jetstream", "nats://"+address, "--history-max-bytes", "1") // without the token
 	for range 4 {                                                                 // enough for a few segments
 		note := &eventpb.Event{Payload: &eventpb.Event_Note{Note: &eventpb.Note{Stream: "filler", Json: `"` + strings.Repeat("x", 60_000) + `"`}}}
 		if _, err := leader.Client.Log.Append(t.Context(), connect.NewRequest(&varvev1.AppendRequest{Events: []*eventpb.Event{note}})); err != nil {
 			t.Fatal(err)
 		}
 	}
-	w.eventually("a deletion", func(context.Context) error {
+	w.Eventually("a deletion", func(context.Context) error {
 		if said := leader.Agent.Log(); !strings.Contains(said, "twice its size limit") || !strings.Contains(said, "retention deleted") {
 			return fmt.Errorf("the agent says:\n%s", said)
 		}
 		return nil
 	})
 	leader.Agent.Stop()
-	w.start(leader, flags...)
+	w.Start(leader, flags...)
 	afterNotice(leader, "gap")
 	w.checkSays(leader, "jetstream", true, "retention deleted the revisions")
 }

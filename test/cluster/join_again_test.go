@@ -18,21 +18,17 @@ func TestJoinAgain(t *testing.T) {
 	n2, other := w.machine("n2"), w.machine("other")
 	for _, name := range []string{member.JoinSeedFile, member.CredentialsFile, member.VotersFile, cluster.IdentityFile} {
 		obstacle := filepath.Join(n2.State(), name+durable.Unfinished)
-		if err := os.MkdirAll(obstacle, 0o750); err != nil {
-			t.Fatal(err)
-		}
+		w.Must(os.MkdirAll(obstacle, 0o750))
 		w.refused(n2, obstacle, line...)
-		if err := os.Remove(obstacle); err != nil {
-			t.Fatal(err)
-		}
+		w.Must(os.Remove(obstacle))
 	}
 	w.refused(other, "another machine", append([]string{"--node-name", "n2"}, line...)...)
 
 	// Without the line, the machine is a cluster of its own. It can still finish the join.
-	w.start(n2)
-	w.varve(n2, "namespace", "apply", "alone")
+	w.Start(n2)
+	w.Varve(n2, "namespace", "apply", "alone")
 	n2.Agent.Kill()
-	w.start(n2, line...)
+	w.Start(n2, line...)
 	w.apply(n2, "web")
 	w.equal()
 	if _, err := os.Stat(filepath.Join(n2.State(), member.JoinSeedFile)); err == nil {

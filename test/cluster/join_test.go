@@ -20,9 +20,7 @@ import (
 // refused starts an agent that must end with an error.
 func (w *testCluster) refused(m *testcluster.Machine, why string, args ...string) {
 	w.Helper()
-	if err := m.Start(args...); err != nil {
-		w.Fatal(err)
-	}
+	w.Must(m.Start(args...))
 	w.ends(m, why)
 }
 
@@ -46,14 +44,14 @@ func TestCallsWaitWhileANodeGetsItsVote(t *testing.T) {
 	n2 := w.join("n2")
 	restarted := w.watchForLeaks(n2)
 	w.join("n3")
-	w.eventually("a vote", func(ctx context.Context) error {
-		w.varve(n2, "endpoint", "list")
-		if s, err := w.status(ctx, w.nodes[0]); err != nil || s.Voters != 3 {
+	w.Eventually("a vote", func(ctx context.Context) error {
+		w.Varve(n2, "endpoint", "list")
+		if s, err := w.nodes[0].ClusterStatus(ctx); err != nil || s.Voters != 3 {
 			return fmt.Errorf("the cluster has %d voters, %v", s.GetVoters(), err)
 		}
 		return nil
 	})
-	w.varve(n2, "endpoint", "list")
+	w.Varve(n2, "endpoint", "list")
 	restarted()
 }
 
@@ -64,7 +62,7 @@ func TestRemove(t *testing.T) {
 	w := foundWithoutGC(t)
 	invitation := w.invitation()
 	for i := range 3 {
-		w.start(w.machine(fmt.Sprintf("n%d", i+2)), invitation...)
+		w.Start(w.machine(fmt.Sprintf("n%d", i+2)), invitation...)
 	}
 	s := w.voters(3)
 	leader := w.node(s.Leader)
@@ -73,12 +71,12 @@ func TestRemove(t *testing.T) {
 		if m == leader {
 			continue
 		}
-		w.ready(m) // a new voter starts again, and would end with another message meanwhile
+		w.Ready(m) // a new voter starts again, and would end with another message meanwhile
 		credentials := m.Credentials()
 		if err := w.dial(leader, credentials, port.Log); err != nil {
 			t.Errorf("%s cannot have the log: %v", n.Name, err)
 		}
-		w.varve(leader, "node", "remove", n.Name)
+		w.Varve(leader, "node", "remove", n.Name)
 		for _, protocol := range []string{port.Log, port.Raft} {
 			if err := w.dial(leader, credentials, protocol); err == nil {
 				t.Errorf("%s was removed, and can still connect for %s", n.Name, protocol)
@@ -92,7 +90,7 @@ func TestRemove(t *testing.T) {
 	if other == leader {
 		other = w.living()[1]
 	}
-	w.varve(other, "node", "remove", leader.Name)
+	w.Varve(other, "node", "remove", leader.Name)
 	w.apply(other, "without-the-leader")
 	w.ends(leader, "was removed")
 	w.voters(3)
@@ -105,16 +103,12 @@ func TestRemove(t *testing.T) {
 	worker := w.node(s.Nodes[slices.IndexFunc(s.Nodes, func(n *varvev1.ClusterNode) bool { return n.Role == "worker" })].Name)
 	leader = w.node(s.Leader)
 	worker.Agent.Stop()
-	w.varve(leader, "node", "remove", worker.Name)
-	if err := worker.Plug(false); err != nil {
-		t.Fatal(err)
-	}
-	w.start(worker, strings.Fields(w.varve(leader, "token", "create"))[2:]...)
+	w.Varve(leader, "node", "remove", worker.Name)
+	w.Must(worker.Plug(false))
+	w.Start(worker, w.Invitation(leader)...)
 	restarted := w.watchForLeaks(worker)
-	if err := worker.Plug(true); err != nil {
-		t.Fatal(err)
-	}
-	w.eventually(worker.Name+" has joined again", func(context.Context) error { return logged(worker, "joined the cluster") })
+	w.Must(worker.Plug(true))
+	w.Eventually(worker.Name+" has joined again", func(context.Context) error { return logged(worker, "joined the cluster") })
 	restarted()
 	w.equal()
 }
@@ -123,14 +117,14 @@ func TestRemove(t *testing.T) {
 // answers before that, as the node that it was.
 func (w *testCluster) rejoin(m, inviter *testcluster.Machine) {
 	w.Helper()
-	w.start(m, strings.Fields(w.varve(inviter, "token", "create"))[2:]...)
-	w.eventually(m.Name+" has joined again", func(context.Context) error {
+	w.Start(m, w.Invitation(inviter)...)
+	w.Eventually(m.Name+" has joined again", func(context.Context) error {
 		if log := m.Agent.Log(); !strings.Contains(log, "joined the cluster") {
 			return fmt.Errorf("its agent says:\n%s", log)
 		}
 		return nil
 	})
-	w.ready(m)
+	w.Ready(m)
 	w.voters(3)
 }
 
@@ -139,9 +133,7 @@ func (w *testCluster) rejoin(m, inviter *testcluster.Machine) {
 func (w *testCluster) dial(to *testcluster.Machine, credentials, protocol string) error {
 	w.Helper()
 	c, err := trust.Open(credentials)
-	if err != nil {
-		w.Fatal(err)
-	}
+	w.Must(err)
 	return to.NS.Do(func() error {
 		ctx, cancel := context.WithTimeout(w.Context(), patience)
 		defer cancel()
@@ -174,15 +166,13 @@ func TestVotersSpreadOverZones(t *testing.T) {
 	// The others cannot connect to n4 at first. With a vote, it would only make the quorum harder to reach.
 	n4 := w.machine("n4")
 	inbound := func(rules string) {
-		if _, err := n4.NS.Output(t.Context(), "nft", rules); err != nil {
-			t.Fatal(err)
-		}
+		w.Exec(n4.NS, "nft", rules)
 	}
 	inbound("add table inet closed; add chain inet closed in { type filter hook input priority 0; }; add rule inet closed in tcp dport 4747 drop")
-	w.start(n4, append(w.invitation(), "--zone", "c")...)
+	w.Start(n4, append(w.invitation(), "--zone", "c")...)
 	reports := map[int64]bool{}
-	w.eventually("four reports of a learner, between which the leader could promote it", func(ctx context.Context) error {
-		s, err := w.status(ctx, w.nodes[0])
+	w.Eventually("four reports of a learner, between which the leader could promote it", func(ctx context.Context) error {
+		s, err := w.nodes[0].ClusterStatus(ctx)
 		for _, n := range s.GetNodes() {
 			if n.Name == "n4" && n.Role == "voter" {
 				t.Fatal("a node votes that the leader cannot reach")
@@ -199,8 +189,8 @@ func TestVotersSpreadOverZones(t *testing.T) {
 	restarted := map[string]func(){"n1 worker": w.watchForLeaks(w.node("n1")), "n2 worker": w.watchForLeaks(w.node("n2"))}
 	inbound("delete table inet closed")
 	var workers []string
-	w.eventually("a voter in each zone", func(ctx context.Context) error {
-		s, err := w.status(ctx, w.nodes[0])
+	w.Eventually("a voter in each zone", func(ctx context.Context) error {
+		s, err := w.nodes[0].ClusterStatus(ctx)
 		if err != nil {
 			return err
 		}
@@ -227,17 +217,17 @@ func TestNamesAfterAMachineChangedItsCluster(t *testing.T) {
 	t.Parallel()
 	w := found(t)
 	m := w.machine("n2")
-	w.start(m)
-	w.varve(m, "status", "--wait")
+	w.Start(m)
+	w.Varve(m, "status", "--wait")
 	own := m.Agent
 
 	w.refused(m, "another agent", w.invitation()...)
-	if nodes := w.varve(w.nodes[0], "node", "list"); strings.Contains(nodes, "n2") {
+	if nodes := w.Varve(w.nodes[0], "node", "list"); strings.Contains(nodes, "n2") {
 		t.Errorf("the cluster has a node whose agent could not start:\n%s", nodes)
 	}
 
 	own.Stop()
-	w.start(m, w.invitation()...)
+	w.Start(m, w.invitation()...)
 	w.resolves(m, w.nodes[0])
 }
 
@@ -247,27 +237,25 @@ func TestJoinWithOwnLog(t *testing.T) {
 	t.Parallel()
 	w := found(t)
 	m := w.machine("n2")
-	w.start(m)
+	w.Start(m)
 	w.apply(m, "own")
 	container, err := testns.New("t-container")
-	if err != nil {
-		t.Fatal(err)
-	}
+	w.Must(err)
 	defer container.Close()
-	w.varve(m, "endpoint", "add", "web", "--netns", container.Path())
+	w.Varve(m, "endpoint", "add", "web", "--netns", container.Path())
 	m.Agent.Stop()
 
 	w.refused(m, "this machine has endpoints, such as default/web", w.invitation()...)
 	revoked := w.invitation()
-	w.varve(w.nodes[0], "token", "revoke", revoked[3][:8])
+	w.Varve(w.nodes[0], "token", "revoke", revoked[3][:8])
 	w.refused(m, "the token is not known", append(revoked, "--reset")...)
-	w.start(m)
-	if got := w.varve(m, "policy", "list"); !strings.Contains(got, "own") {
+	w.Start(m)
+	if got := w.Varve(m, "policy", "list"); !strings.Contains(got, "own") {
 		t.Errorf("a machine that was not let in has lost its policies: %s", got)
 	}
 	m.Agent.Stop()
 	for range 2 { // the flags stay in the systemd unit, but must have an effect only once
-		w.start(m, append(w.invitation(), "--reset")...)
+		w.Start(m, append(w.invitation(), "--reset")...)
 		w.equal()
 		m.Agent.Stop()
 	}

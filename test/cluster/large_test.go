@@ -27,7 +27,6 @@ import (
 	"github.com/varve-net/varve/cluster/port"
 	"github.com/varve-net/varve/cluster/trust"
 	"github.com/varve-net/varve/internal/testkit/testcluster"
-	"github.com/varve-net/varve/internal/testkit/testns"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/log/raftlog"
@@ -53,28 +52,19 @@ func BenchmarkLargeCluster(b *testing.B) {
 	w := newTestCluster(b)
 	founder := w.machine("n1")
 	began := time.Now()
-	if err := writeLarge(b.Context(), founder.State()); err != nil {
-		b.Fatal(err)
-	}
+	w.Must(writeLarge(b.Context(), founder.State()))
 	b.Logf("the log was written in %s", time.Since(began).Round(time.Millisecond))
-	w.start(founder)
+	w.Start(founder)
 	began = time.Now()
 	worker := w.join("w1", "--voter=false")
 	b.ReportMetric(time.Since(began).Seconds(), "s/join")
 	w.equal()
-	pod, err := testns.New("t-pod")
-	if err != nil {
-		b.Fatal(err)
-	}
-	b.Cleanup(func() { _ = pod.Close() })
+	pod := w.NewNS("t-pod")
 	for range b.N {
 		worker.Agent.Stop()
 		<-worker.Agent.Ended
 		began := time.Now()
-		if err := worker.Restart(); err != nil {
-			b.Fatal(err)
-		}
-		w.ready(worker)
+		w.Restart(worker)
 		b.ReportMetric(time.Since(began).Seconds(), "s/start")
 
 		pid := worker.Agent.Cmd.Process.Pid
@@ -88,15 +78,14 @@ func BenchmarkLargeCluster(b *testing.B) {
 		var costs []time.Duration
 		for i := range 400 {
 			costs = append(costs, cost(func() {
+				var err error
 				if i%2 == 0 {
 					add := &varvev1.AddEndpointRequest{Name: "pod", Netns: pod.Path(), Labels: map[string]string{"app": fmt.Sprint("app", i%7)}}
 					_, err = founder.Client.Endpoints.Add(b.Context(), connect.NewRequest(add))
 				} else {
 					_, err = founder.Client.Endpoints.Delete(b.Context(), connect.NewRequest(&varvev1.DeleteEndpointRequest{Name: "pod"}))
 				}
-				if err != nil {
-					b.Fatal(err)
-				}
+				w.Must(err)
 				time.Sleep(15 * time.Millisecond) // until the worker has it in force
 			}))
 		}
@@ -226,15 +215,11 @@ func (w *testCluster) churn(leader *testcluster.Machine) {
 			}
 			err := setSender(e, eventpb.Role_ROLE_NODE, pod.Node)
 			encoded, merr := log.Marshal(e)
-			if err := errors.Join(err, merr); err != nil {
-				w.Fatal(err)
-			}
+			w.Must(err, merr)
 			request.Events = append(request.Events, encoded)
 		}
 		r, err := peer.Commit(w.Context(), connect.NewRequest(request))
-		if err != nil {
-			w.Fatal(err)
-		}
+		w.Must(err)
 		for _, x := range r.Msg.Results {
 			if log.Outcome(x.Outcome) != log.OutcomeApplied {
 				w.Fatalf("revision %d: %s", x.Revision, x.Reason)
@@ -247,17 +232,13 @@ func (w *testCluster) churn(leader *testcluster.Machine) {
 // asVoter returns a client that calls a voter with the voter's own certificate. It may append events of any node.
 func (w *testCluster) asVoter(m *testcluster.Machine) varvev1connect.PeerServiceClient {
 	credentials, err := trust.Open(m.Credentials())
-	if err != nil {
-		w.Fatal(err)
-	}
+	w.Must(err)
 	var c net.Conn
 	err = m.NS.Do(func() (err error) {
 		c, err = new(net.Dialer).DialContext(w.Context(), "tcp", net.JoinHostPort(m.Addr.String(), port.Default))
 		return err
 	})
-	if err != nil {
-		w.Fatal(err)
-	}
+	w.Must(err)
 	w.Cleanup(func() { c.Close() })
 	dial := func(context.Context, string, string) (net.Conn, error) {
 		return tls.Client(c, credentials.Client(credentials.ID())), nil

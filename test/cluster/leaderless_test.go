@@ -19,16 +19,8 @@ import (
 // connect adds an endpoint with a new network namespace on a node.
 func (w *testCluster) connect(m *testcluster.Machine, name, app string) *pod {
 	w.Helper()
-	ns, err := testns.New("t-" + name)
-	if err != nil {
-		w.Fatal(err)
-	}
-	w.Cleanup(func() { ns.Close() })
-	r, err := m.Client.Endpoints.Add(w.Context(), connect.NewRequest(&varvev1.AddEndpointRequest{Name: name, Netns: ns.Path(), Labels: map[string]string{"app": app}}))
-	if err != nil {
-		w.Fatalf("endpoint %s at %s: %v", name, m.Name, err)
-	}
-	return &pod{ns, netip.AddrPortFrom(netip.MustParseAddr(r.Msg.Endpoint.Ipv4), 80)}
+	ns, addr := w.ConnectByAPI(m, name, map[string]string{"app": app})
+	return &pod{ns, netip.AddrPortFrom(addr, 80)}
 }
 
 // pod is an endpoint with its network namespace.
@@ -43,7 +35,7 @@ type pod struct {
 func TestWithoutAQuorum(t *testing.T) {
 	w := newTestCluster(t)
 	w.Settings = "" // with the default timers, the leader must notice within a second
-	w.start(w.machine("n1"))
+	w.Start(w.machine("n1"))
 	for i := range 3 {
 		w.join(fmt.Sprintf("n%d", i+2))
 	}
@@ -61,19 +53,13 @@ func TestWithoutAQuorum(t *testing.T) {
 	for _, m := range []*testcluster.Machine{voter, worker} {
 		w.withoutAQuorum(m, "first", clients[m], others[m])
 		m.Agent.Kill()
-		if err := m.Restart(); err != nil {
-			t.Fatal(err)
-		}
-		w.ready(m)
+		w.Restart(m)
 		w.withoutAQuorum(m, "second", clients[m], others[m])
 	}
 	for _, m := range w.nodes[1:3] {
-		if err := m.Restart(); err != nil {
-			t.Fatal(err)
-		}
-		w.ready(m)
+		w.Restart(m)
 	}
-	w.eventually("all endpoints", func(ctx context.Context) error {
+	w.Eventually("all endpoints", func(ctx context.Context) error {
 		for _, m := range w.nodes {
 			r, err := m.Client.Endpoints.List(ctx, connect.NewRequest(&varvev1.ListEndpointsRequest{}))
 			if err != nil {
@@ -89,9 +75,7 @@ func TestWithoutAQuorum(t *testing.T) {
 	w.verified()
 	created := map[string]int{}
 	stream, err := voter.Client.Log.Read(t.Context(), connect.NewRequest(&varvev1.ReadRequest{Filter: &varvev1.Filter{StreamPrefixes: []string{"endpoint/"}}}))
-	if err != nil {
-		t.Fatal(err)
-	}
+	w.Must(err)
 	defer stream.Close()
 	for stream.Receive() {
 		if c := stream.Msg().Event.GetEndpointCreated(); c != nil {
@@ -114,9 +98,7 @@ func (w *testCluster) withoutAQuorum(m *testcluster.Machine, name string, client
 	w.Helper()
 	web := w.connect(m, name+"-"+m.Name, "web")
 	echo, err := web.EchoTCP(web.web)
-	if err != nil {
-		w.Fatal(err)
-	}
+	w.Must(err)
 	defer echo.Close()
 	if err := client.ExchangeTCP(web.web, patience); err != nil {
 		w.Errorf("%s: policy allows it: %v", m.Name, err)
@@ -124,17 +106,15 @@ func (w *testCluster) withoutAQuorum(m *testcluster.Machine, name string, client
 	if err := other.ExchangeTCP(web.web, time.Second); err == nil {
 		w.Errorf("%s: policy denies it", m.Name)
 	}
-	status, err := w.status(w.Context(), m)
-	if err != nil {
-		w.Fatal(err)
-	}
+	status, err := m.ClusterStatus(w.Context())
+	w.Must(err)
 	if !slices.ContainsFunc(status.Problems, func(p string) bool { return strings.Contains(p, "nothing can be appended") }) {
 		w.Errorf("%s does not say that nothing can be appended: %q", m.Name, status.Problems)
 	}
-	w.eventually("a status that says it", func(ctx context.Context) error {
-		s, err := m.Client.Agent.Status(ctx, connect.NewRequest(&varvev1.StatusRequest{}))
-		if err == nil && !slices.ContainsFunc(s.Msg.Checks, func(c *varvev1.Check) bool { return !c.Ok && strings.Contains(c.Message, "nothing can be appended") }) {
-			err = fmt.Errorf("%v", s.Msg.Checks)
+	w.Eventually("a status that says it", func(ctx context.Context) error {
+		s, err := m.Status(ctx)
+		if err == nil && !slices.ContainsFunc(s.Checks, func(c *varvev1.Check) bool { return !c.Ok && strings.Contains(c.Message, "nothing can be appended") }) {
+			err = fmt.Errorf("%v", s.Checks)
 		}
 		return err
 	})

@@ -14,7 +14,7 @@ func foundWithoutGC(t *testing.T, args ...string) *testCluster {
 	t.Helper()
 	w := newTestCluster(t)
 	w.Env = []string{testleak.NoGC}
-	w.start(w.machine("n1"), args...)
+	w.Start(w.machine("n1"), args...)
 	return w
 }
 
@@ -33,7 +33,7 @@ func TestPartsStartAgainWithoutLeaks(t *testing.T) {
 	archive := w.TempDir()
 	for _, m := range w.nodes { // a map grows only if no setting gives its size
 		m.Agent.Stop()
-		w.start(m, "--archive", archive, "--archive-interval", "1s", "--hubble-metrics", "drop flow", "--enable-bpf-masquerade",
+		w.Start(m, "--archive", archive, "--archive-interval", "1s", "--hubble-metrics", "drop flow", "--enable-bpf-masquerade",
 			"--prometheus-serve-addr", "127.0.0.1:9962", "--ui-serve-addr", "127.0.0.1:9963", "--clusterset-dns", "127.0.0.1:9953",
 			"--kube-proxy-replacement-healthz-bind-address", "127.0.0.1:10256")
 	}

@@ -32,7 +32,7 @@ func TestLockdown(t *testing.T) {
 	}
 	w.speaks("the other direction", big.NS, client.addrs...)
 	w.checkSays(n1, "projection", false, "lockdown", "ingress of default/web")
-	w.prints(n1, "policy verdict --from client --to web --port 80", "Lockdown since")
+	w.Prints(n1, "policy verdict --from client --to web --port 80", "Lockdown since")
 	// The policy allows port 82.
 	deniedByLockdown := func(at ...string) {
 		t.Helper()
@@ -52,7 +52,7 @@ func TestLockdown(t *testing.T) {
 	w.policy(n1, "other", `{"endpointSelector": {"matchLabels": {"app": "other"}}, "ingress": [{"fromEndpoints": [{"matchLabels": {"app": "late"}}]}]}`)
 	w.isolated(client, other)
 	n1.Agent.Stop()
-	w.start(n1, small...)
+	w.Start(n1, small...)
 	late := w.run(n1, "late")
 	w.speaks("a new container", late.NS, other.addrs...)
 	w.isolated(late, big)
@@ -61,18 +61,18 @@ func TestLockdown(t *testing.T) {
 	}
 
 	n1.Agent.Stop()
-	w.start(n1)
+	w.Start(n1)
 	w.speaks("with a larger map", late.NS, big.addrs...)
 	w.checkSays(n1, "projection", true)
-	w.prints(n1, "audit why --from client --to web --port 80 --at "+revision[1], "Lockdown from", "denied all ingress of default/web")
+	w.Prints(n1, "audit why --from client --to web --port 80 --at "+revision[1], "Lockdown from", "denied all ingress of default/web")
 	deniedByLockdown("--at", revision[1])
-	w.varve(n1, strings.Fields("audit why --from client --to web --port 82")...)
+	w.Varve(n1, strings.Fields("audit why --from client --to web --port 82")...)
 	for _, question := range []string{"--to web", "--to other --at " + revision[1]} {
 		if out, _ := w.exitOf(n1, strings.Fields("audit why --from client --port 80 "+question)...); strings.Contains(out, "Lockdown") || !strings.Contains(out, "default/client") {
 			t.Errorf("audit why %s: %s", question, out)
 		}
 	}
-	w.varve(n1, "audit", "verify")
+	w.Varve(n1, "audit", "verify")
 }
 
 // explainsLockdown tries a connection, and checks that the web UI names the lockdown as the cause of its drop.

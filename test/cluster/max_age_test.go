@@ -23,7 +23,7 @@ func TestHistoryWithoutRecords(t *testing.T) {
 	n1 := w.machine("n1")
 	empty := func(m *testcluster.Machine) {
 		t.Helper()
-		w.eventually("no records on "+m.Name, func(context.Context) error {
+		w.Eventually("no records on "+m.Name, func(context.Context) error {
 			if left := w.records(m, &varvev1.ReadRequest{}); len(left) > 0 {
 				return fmt.Errorf("%d are left", len(left))
 			}
@@ -32,11 +32,11 @@ func TestHistoryWithoutRecords(t *testing.T) {
 	}
 	has := func(place, policy string) {
 		t.Helper()
-		w.eventually("policy "+policy+" in "+place, func(ctx context.Context) error {
+		w.Eventually("policy "+policy+" in "+place, func(ctx context.Context) error {
 			_, err := n1.Varve(ctx, "--log", place, "policy", "get", policy)
 			return err
 		})
-		w.varve(n1, "log", "verify", "--log", place)
+		w.Varve(n1, "log", "verify", "--log", place)
 	}
 	follow := func(policy string, args ...string) {
 		t.Helper()
@@ -48,7 +48,7 @@ func TestHistoryWithoutRecords(t *testing.T) {
 		has(followed, policy)
 	}
 
-	w.start(n1)
+	w.Start(n1)
 	w.apply(n1, "first")
 	empty(n1)
 	now := time.Now().Format(time.RFC3339Nano)
@@ -56,7 +56,7 @@ func TestHistoryWithoutRecords(t *testing.T) {
 		"status", "log verify", "audit verify", "log head", "policy get first --at " + now, "log read --since " + now,
 		"log export -f " + file, "log backup " + backup, "log backup " + backup,
 	} {
-		w.varve(n1, strings.Fields(command)...)
+		w.Varve(n1, strings.Fields(command)...)
 	}
 	has(file, "first")
 	has(backup, "first")
@@ -64,13 +64,13 @@ func TestHistoryWithoutRecords(t *testing.T) {
 	// An archive that is set up now gets the state. From then on it gets each record before that is deleted.
 	n1.Agent.Stop()
 	flags := []string{"--archive", archive, "--archive-interval", "5s"}
-	w.start(n1, flags...)
+	w.Start(n1, flags...)
 	has(archive, "first")
 	empty(n1)
 	follow("first")
 	w.apply(n1, "second")
 	empty(n1)
-	if out := w.varve(n1, "log", "read", "--log", archive); !strings.Contains(out, "second") {
+	if out := w.Varve(n1, "log", "read", "--log", archive); !strings.Contains(out, "second") {
 		t.Errorf("the archive lacks a deleted record:\n%s", out)
 	}
 	follow("second", "--archive", archive)
@@ -81,18 +81,15 @@ func TestHistoryWithoutRecords(t *testing.T) {
 	invitation := append(w.invitation(), flags...)
 	empty(n1)
 	n2 := w.machine("n2")
-	w.start(n2, invitation...)
+	w.Start(n2, invitation...)
 	w.join("n3", flags...)
 	worker := w.join("w1", "--voter=false")
 	w.voters(3)
 	for _, m := range []*testcluster.Machine{n2, worker} {
 		empty(m)
 		m.Agent.Kill()
-		if err := m.Restart(); err != nil {
-			t.Fatal(err)
-		}
-		w.ready(m)
-		w.varve(m, "log", "verify")
+		w.Restart(m)
+		w.Varve(m, "log", "verify")
 	}
 	w.apply(n2, "third")
 	w.equal()

@@ -42,27 +42,26 @@ type monitored struct {
 func (k *monitored) run(name string, args ...string) string {
 	k.Helper()
 	program, err := testkube.Program(name)
-	k.check(err)
+	k.Must(err)
 	if name == "kubectl" {
 		args = append(args, "--kubeconfig=/dev/null", "--server="+k.plane.URL(), "--token="+testkube.Token,
 			"--certificate-authority="+k.plane.Certificate(), "--cache-dir="+k.plane.Dir, "--warnings-as-errors")
 	}
-	out, err := k.api.NS.Output(k.Context(), "env", append([]string{"-i", program}, args...)...)
-	k.check(err)
+	out := k.Exec(k.api.NS, "env", append([]string{"-i", program}, args...)...)
 	return out
 }
 
 func (k *monitored) create(path string, object any) {
 	k.Helper()
 	text, err := json.Marshal(object)
-	k.check(err)
+	k.Must(err)
 	k.call(http.MethodPost, "/api/v1/namespaces/"+path, string(text))
 }
 
 func (k *monitored) files(configMap string) map[string]string {
 	k.Helper()
 	var m corev1.ConfigMap
-	k.check(json.Unmarshal([]byte(k.call(http.MethodGet, "/api/v1/namespaces/varve-monitoring/configmaps/"+configMap, "")), &m))
+	k.Must(json.Unmarshal([]byte(k.call(http.MethodGet, "/api/v1/namespaces/varve-monitoring/configmaps/"+configMap, "")), &m))
 	return m.Data
 }
 
@@ -70,13 +69,13 @@ func (k *monitored) files(configMap string) map[string]string {
 func (k *monitored) startPrometheus() {
 	k.Helper()
 	var d appsv1.Deployment
-	k.check(json.Unmarshal([]byte(k.run("kubectl", "get", "deployment/monitoring", monitoringNamespace, "-o=json")), &d))
+	k.Must(json.Unmarshal([]byte(k.run("kubectl", "get", "deployment/monitoring", monitoringNamespace, "-o=json")), &d))
 	pod := corev1.Pod{ObjectMeta: d.Spec.Template.ObjectMeta, Spec: d.Spec.Template.Spec}
 	pod.Name = "monitoring"
 	k.create("varve-monitoring/pods", pod)
 
 	authority, err := os.ReadFile(k.plane.Certificate())
-	k.check(err)
+	k.Must(err)
 	volumes := map[string]map[string]string{
 		"prometheus": k.files("prometheus"),
 		"token":      {"ca.crt": string(authority), "token": strings.TrimSpace(k.run("kubectl", "create", "token", "prometheus", monitoringNamespace))},
@@ -85,17 +84,17 @@ func (k *monitored) startPrometheus() {
 	user := int(*c.SecurityContext.RunAsUser)
 	for _, mount := range c.VolumeMounts {
 		dir := filepath.Join(root, mount.MountPath)
-		k.check(os.MkdirAll(dir, 0o755))
-		k.check(os.Chown(dir, user, user))
+		k.Must(os.MkdirAll(dir, 0o755))
+		k.Must(os.Chown(dir, user, user))
 		for name, text := range volumes[mount.Name] {
-			k.check(os.WriteFile(filepath.Join(dir, name), []byte(text), 0o644))
+			k.Must(os.WriteFile(filepath.Join(dir, name), []byte(text), 0o644))
 		}
 	}
 	k.prometheus, err = netns.Start(k.api.NS, "unshare", append([]string{
 		"--mount", "sh", "-ec", asPrometheus, root, "setpriv", fmt.Sprint("--reuid=", user), fmt.Sprint("--regid=", user), "--clear-groups",
 		"env", "-i", "KUBERNETES_SERVICE_HOST=" + k.api.Addr.String(), fmt.Sprint("KUBERNETES_SERVICE_PORT=", apiPort), "/etc/program",
 	}, c.Args...)...)
-	k.check(err)
+	k.Must(err)
 	k.Cleanup(k.prometheus.Kill)
 }
 
@@ -103,10 +102,10 @@ func (k *monitored) startPrometheus() {
 func (k *monitored) install(m *testcluster.Machine, values ...string) {
 	k.Helper()
 	text := k.run("helm", append([]string{"template", "varve", "../../deploy/helm/varve", "--namespace=kube-system", "--kube-version=1.34.0"}, values...)...)
-	k.start(m, slices.Concat(podFlags, regexp.MustCompile(`--(dns-)?prometheus-serve-addr=[0-9.:]+`).FindAllString(text, -1))...)
+	k.Start(m, slices.Concat(podFlags, regexp.MustCompile(`--(dns-)?prometheus-serve-addr=[0-9.:]+`).FindAllString(text, -1))...)
 	for document := range strings.SplitSeq(text, "\n---\n") {
 		var d appsv1.DaemonSet
-		k.check(yaml.Unmarshal([]byte(document), &d))
+		k.Must(yaml.Unmarshal([]byte(document), &d))
 		if d.Kind != "DaemonSet" || d.Name == "varve-cleanup" {
 			continue
 		}
@@ -138,7 +137,7 @@ func (k *monitored) query(ctx context.Context, query string, needsResult bool) e
 
 func (k *monitored) awaitResult(query string) {
 	k.Helper()
-	k.eventually("a result", func(ctx context.Context) error {
+	k.Eventually("a result", func(ctx context.Context) error {
 		if err := k.query(ctx, query, true); err != nil {
 			targets, _ := k.ask(ctx, "targets?state=active") // only for the message
 			return fmt.Errorf("%w\n%s\n%s", err, targets, k.prometheus.Log())
@@ -181,11 +180,11 @@ func TestMonitoringManifest(t *testing.T) {
 				Targets []struct{ Expr string }
 			}
 		}
-		k.check(json.Unmarshal([]byte(text), &d))
+		k.Must(json.Unmarshal([]byte(text), &d))
 		for _, p := range d.Panels {
 			for _, q := range p.Targets {
 				missing = slices.DeleteFunc(missing, func(title string) bool { return title == p.Title })
-				k.eventually(name+", "+p.Title, func(ctx context.Context) error {
+				k.Eventually(name+", "+p.Title, func(ctx context.Context) error {
 					return k.query(ctx, strings.ReplaceAll(q.Expr, "$instance", ".*"), slices.Contains(withData, p.Title))
 				})
 			}
@@ -195,7 +194,7 @@ func TestMonitoringManifest(t *testing.T) {
 		t.Errorf("no dashboard has the panels %q", missing)
 	}
 	alerts := strings.Count(fmt.Sprint(k.files("prometheus")), "- alert:")
-	k.eventually("all rules evaluated", func(ctx context.Context) error {
+	k.Eventually("all rules evaluated", func(ctx context.Context) error {
 		out, err := k.ask(ctx, "rules")
 		if n := strings.Count(out, `"health":"ok"`); err == nil && (n != alerts || n < 2) {
 			err = fmt.Errorf("%d of %d: %s", n, alerts, out)

@@ -37,15 +37,12 @@ func TestNativeRouting(t *testing.T) {
 	w.speaks("a node to a container of another", n2.NS, a.addrs...)
 	w.policy(n3, "only-a", `{"endpointSelector": {"matchLabels": {"app": "b"}}, "ingress": [{"fromEndpoints": [{"matchLabels": {"app": "a"}}]}]}`)
 	w.speaks("a, which may", a.NS, b.addrs...)
-	w.eventually("c, which may not", func(context.Context) error { return refused(c.NS, b.addrs...) })
-	w.eventually("a node, which may not", func(context.Context) error { return refused(n1.NS, b.addrs...) })
+	w.Eventually("c, which may not", func(context.Context) error { return refused(c.NS, b.addrs...) })
+	w.Eventually("a node, which may not", func(context.Context) error { return refused(n1.NS, b.addrs...) })
 	w.policy(n3, "remote-nodes", `{"endpointSelector": {"matchLabels": {"app": "a"}}, "ingress": [{"fromEntities": ["remote-node"]}]}`)
 	w.speaks("another node, which may", n2.NS, a.addrs...)
 
-	stranger, err := w.Add("stranger")
-	if err != nil {
-		t.Fatal(err)
-	}
+	stranger := w.AddMachine("stranger")
 	for name, from := range map[string]*testcluster.Machine{"a stranger": stranger, "another node": n3} {
 		t.Log(name)
 		w.dropped(n1, "source of another node", func() error { return sendAs(from.NS, netip.AddrPortFrom(b.addrs[0], 0), a.addrs[0], n1.Addr) })
@@ -59,7 +56,7 @@ func TestNativeRouting(t *testing.T) {
 			mode = "native"
 		}
 		m.Agent.Stop()
-		w.start(m, "--routing-mode="+mode)
+		w.Start(m, "--routing-mode="+mode)
 	}
 	w.routes(n1, n2, false)
 	w.routes(n2, n1, false)
@@ -77,10 +74,7 @@ func TestStrangerAfterClient(t *testing.T) {
 	a, b := w.run(n1, "a"), w.run(n2, "b")
 	w.routes(n1, n2, true)
 	w.speaks("a to b", a.NS, b.addrs...)
-	stranger, err := w.Add("stranger")
-	if err != nil {
-		t.Fatal(err)
-	}
+	stranger := w.AddMachine("stranger")
 	connect := func() error {
 		d := net.Dialer{Timeout: 500 * time.Millisecond, LocalAddr: &net.TCPAddr{IP: a.addrs[0].AsSlice()}}
 		conn, err := d.Dial("tcp", netip.AddrPortFrom(b.addrs[0], 80).String())
@@ -112,9 +106,7 @@ func TestPortsUsedAgain(t *testing.T) {
 			w.speaks("a to b", a.NS, b.addrs...)
 			once := func() error { return connectFrom(a.NS, 50123, netip.AddrPortFrom(b.addrs[0], 80)) }
 			for range 3 {
-				if err := once(); err != nil {
-					t.Fatal(err)
-				}
+				w.Must(once())
 			}
 			allow := `{"endpointSelector": {"matchLabels": {"app": "b"}}, "ingress": [{"fromEndpoints": [{"matchLabels": {"app": %q}}]}]}`
 			w.policy(n2, "only", fmt.Sprintf(allow, "nobody"))
@@ -125,7 +117,7 @@ func TestPortsUsedAgain(t *testing.T) {
 			if err := once(); err != nil {
 				t.Errorf("after the policy allowed it again: %v", err)
 			}
-			w.eventually("the flow record of the server's node", func(ctx context.Context) error {
+			w.Eventually("the flow record of the server's node", func(ctx context.Context) error {
 				out, err := n2.Varve(ctx, "observe", "--protocol", "tcp", "--from-pod", "a", "--verdict", "FORWARDED", "-o", "json")
 				var connections uint64
 				for line := range strings.Lines(out) {
@@ -161,7 +153,7 @@ func connectFrom(from *testns.NS, port int, to netip.AddrPort) error {
 // routes waits until a node has routes to another node's ranges, directly or through the tunnel.
 func (w *testCluster) routes(from, to *testcluster.Machine, directly bool) {
 	w.Helper()
-	w.eventually(from.Name+" to "+to.Name, func(ctx context.Context) error {
+	w.Eventually(from.Name+" to "+to.Name, func(ctx context.Context) error {
 		out, err := from.NS.Output(ctx, "ip", "route")
 		if has := strings.Contains(out, "via "+to.Addr.String()+" "); err == nil && has != directly {
 			err = fmt.Errorf("directly: %v, want %v:\n%s", has, directly, out)

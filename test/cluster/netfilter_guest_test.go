@@ -7,7 +7,6 @@ import (
 	"errors"
 	"net"
 	"net/netip"
-	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -36,33 +35,26 @@ func TestWithoutNetfilter(t *testing.T) {
 	w.speaks("a to b", a.NS, b.addrs...)
 	w.speaks("a to c, of another node", a.NS, c.addrs...)
 	w.speaks("the node to its container", n1.NS, a.addrs...)
-	client, err := w.Add("client")
-	if err != nil {
-		t.Fatal(err)
-	}
-	w.serve(client.NS, client.Addr)
+	client := w.AddMachine("client")
+	w.Echo(client.NS, 80, client.Addr)
 	w.speaks("a to the outside, by the address of its node", a.NS, client.Addr)
 	gateway := netip.PrefixFrom(a.addrs[0], 24).Masked().Addr().Next()
 	w.dropped(n1, "spoofed address", func() error { return sendAs(client.NS, netip.AddrPortFrom(a.addrs[0], 0), gateway, n1.Addr) })
 	w.dropped(n1, "no free port for translation", func() error { return a.NS.Do(func() error { return openMany(client.Addr) }) })
 	w.speaks("another container, while one opens too many connections", b.NS, client.Addr)
 
-	file := filepath.Join(t.TempDir(), "service.yaml")
-	err = os.WriteFile(file, []byte(`{apiVersion: v1, kind: Service, metadata: {name: c}, spec: {type: NodePort, selector: {app: c}, ports: [
-		{name: tcp, port: 80, nodePort: 30080}, {name: udp, protocol: UDP, port: 80, nodePort: 30080}]}}`), 0o600)
-	if err != nil {
-		t.Fatal(err)
-	}
-	w.varve(n1, "service", "apply", "-f", file)
-	w.eventually("a client to the port of the node", func(context.Context) error {
+	file := w.File("service.yaml", `{apiVersion: v1, kind: Service, metadata: {name: c}, spec: {type: NodePort, selector: {app: c}, ports: [
+		{name: tcp, port: 80, nodePort: 30080}, {name: udp, protocol: UDP, port: 80, nodePort: 30080}]}}`)
+	w.Varve(n1, "service", "apply", "-f", file)
+	w.Eventually("a client to the port of the node", func(context.Context) error {
 		at := netip.AddrPortFrom(n1.Addr, 30080)
 		return errors.Join(client.NS.ExchangeTCP(at, time.Second), client.NS.ExchangeUDP(at, time.Second))
 	})
 	w.policy(n1, "only-a", `{"endpointSelector": {"matchLabels": {"app": "b"}}, "ingress": [{"fromEndpoints": [{"matchLabels": {"app": "a"}}]}]}`)
 	w.speaks("a, which may", a.NS, b.addrs...)
-	w.eventually("c, which may not", func(context.Context) error { return refused(c.NS, b.addrs[0]) })
+	w.Eventually("c, which may not", func(context.Context) error { return refused(c.NS, b.addrs[0]) })
 
-	w.eventually("nothing is amiss", func(ctx context.Context) error {
+	w.Eventually("nothing is amiss", func(ctx context.Context) error {
 		out, err := n1.Varve(ctx, "status", "--verbose")
 		if err == nil && !strings.Contains(out, "no packet passes netfilter") {
 			err = errors.New(out)

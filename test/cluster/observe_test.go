@@ -10,16 +10,16 @@ func TestNewestFlowsNameTheirGaps(t *testing.T) {
 	t.Parallel()
 	w := found(t)
 	n1 := w.nodes[0]
-	if out := w.varve(n1, "observe"); out != "" {
+	if out := w.Varve(n1, "observe"); out != "" {
 		t.Errorf("a new record has %s", out)
 	}
 	client, web, late := w.run(n1, "client"), w.run(n1, "web"), w.run(n1, "late")
 	w.speaks("before the gap", client.NS, web.addrs...)
-	w.prints(n1, "observe --to-pod web", "FORWARDED")
+	w.Prints(n1, "observe --to-pod web", "FORWARDED")
 	n1.Agent.Stop()
-	w.start(n1)
+	w.Start(n1)
 	w.speaks("after the gap", client.NS, late.addrs...)
-	w.prints(n1, "observe --to-pod late", "FORWARDED")
+	w.Prints(n1, "observe --to-pod late", "FORWARDED")
 	for command, want := range map[string]int{
 		"observe":                               1,
 		"observe --verdict DROPPED":             1,

@@ -10,8 +10,6 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
-	"os"
-	"path/filepath"
 	"strconv"
 	"strings"
 	"testing"
@@ -39,41 +37,12 @@ type container struct {
 // run connects a container on a node, with an echo server on port 80.
 func (w *testCluster) run(m *testcluster.Machine, name string, args ...string) *container {
 	w.Helper()
-	ns, err := testns.New("t-" + name)
-	if err != nil {
-		w.Fatal(err)
+	c := w.Connect(m, name, name, args...)
+	if !c.IPv4.Is4() || !c.IPv6.Is6() {
+		w.Fatalf("%s has the addresses %v, want one of each family", name, c.Addrs())
 	}
-	w.Cleanup(func() { _ = ns.Close() })
-	w.varve(m, append([]string{"endpoint", "add", name, "--netns", ns.Path(), "--labels", "app=" + name}, args...)...)
-	c := &container{NS: ns, node: m, name: name}
-	var got struct {
-		Endpoint struct{ IPv4, IPv6 netip.Addr }
-	}
-	if err := json.Unmarshal([]byte(w.varve(m, "endpoint", "get", name, "-o", "json")), &got); err != nil {
-		w.Fatal(err)
-	}
-	c.addrs = []netip.Addr{got.Endpoint.IPv4, got.Endpoint.IPv6}
-	if !c.addrs[0].Is4() || !c.addrs[1].Is6() {
-		w.Fatalf("%s has the addresses %v, want one of each family", name, c.addrs)
-	}
-	w.serve(ns, c.addrs...)
-	return c
-}
-
-func (w *testCluster) serve(ns *testns.NS, addrs ...netip.Addr) {
-	w.Helper()
-	for _, a := range addrs {
-		tcp, err := ns.EchoTCP(netip.AddrPortFrom(a, 80))
-		if err != nil {
-			w.Fatal(err)
-		}
-		w.Cleanup(func() { _ = tcp.Close() })
-		udp, err := ns.EchoUDP(netip.AddrPortFrom(a, 80))
-		if err != nil {
-			w.Fatal(err)
-		}
-		w.Cleanup(func() { _ = udp.Close() })
-	}
+	w.Echo(c.NS, 80, c.Addrs()...)
+	return &container{NS: c.NS, node: m, name: name, addrs: c.Addrs()}
 }
 
 // speak exchanges packets over TCP, UDP and ICMP with each address.
@@ -92,7 +61,7 @@ func speak(from *testns.NS, timeout time.Duration, addrs ...netip.Addr) error {
 
 func (w *testCluster) speaks(what string, from *testns.NS, addrs ...netip.Addr) {
 	w.Helper()
-	w.eventually(what, func(context.Context) error { return speak(from, 2*time.Second, addrs...) })
+	w.Eventually(what, func(context.Context) error { return speak(from, 2*time.Second, addrs...) })
 }
 
 // Containers on different nodes must be able to connect like on a single node.
@@ -108,19 +77,19 @@ func TestBetweenNodes(t *testing.T) {
 			w.speaks(from.name+" to "+to.name, from.NS, to.addrs...)
 		}
 	}
-	w.serve(n2.NS, n2.Addr)
+	w.Echo(n2.NS, 80, n2.Addr)
 	w.speaks("a container to another node", a.NS, n2.Addr)
 	w.speaks("a node to a container of another", n2.NS, a.addrs...)
 
 	w.policy(n3, "only-a", `{"endpointSelector": {"matchLabels": {"app": "b"}}, "ingress": [{"fromEndpoints": [{"matchLabels": {"app": "a"}}]}]}`)
 	w.speaks("a, which may", a.NS, b.addrs...)
-	w.eventually("c, which may not", func(context.Context) error { return refused(c.NS, b.addrs...) })
+	w.Eventually("c, which may not", func(context.Context) error { return refused(c.NS, b.addrs...) })
 	w.speaks("the way back", b.NS, c.addrs...)
 	w.policy(n3, "remote-nodes", `{"endpointSelector": {"matchLabels": {"app": "c"}}, "ingress": [{"fromEntities": ["remote-node"]}]}`)
 	w.speaks("another node, which may", n1.NS, c.addrs...)
-	w.eventually("its container, which may not", func(context.Context) error { return refused(a.NS, c.addrs...) })
+	w.Eventually("its container, which may not", func(context.Context) error { return refused(a.NS, c.addrs...) })
 
-	w.eventually("the MTU of a container that runs", func(ctx context.Context) error {
+	w.Eventually("the MTU of a container that runs", func(ctx context.Context) error {
 		link, err := a.Output(ctx, "ip", "link", "show", "eth0")
 		if err == nil && !strings.Contains(link, "mtu 1450") {
 			err = fmt.Errorf("its interface is %q", link)
@@ -128,9 +97,7 @@ func TestBetweenNodes(t *testing.T) {
 		return err
 	})
 	w.pastTheDevice(a, b)
-	if _, err := n1.NS.Output(t.Context(), "ip", "link", "delete", "varve-vxlan"); err != nil {
-		t.Fatal(err)
-	}
+	w.Exec(n1.NS, "ip", "link", "delete", "varve-vxlan")
 	w.speaks("after somebody has deleted the device", a.NS, b.addrs...)
 
 	for _, m := range w.nodes {
@@ -160,9 +127,7 @@ func (w *testCluster) pastTheDevice(from, to *container) {
 	}
 	const exchanges = 200
 	c, err := from.DialTCP(w.Context(), netip.AddrPortFrom(to.addrs[0], 80))
-	if err != nil {
-		w.Fatal(err)
-	}
+	w.Must(err)
 	defer c.Close()
 	before := received()
 	for range exchanges {
@@ -191,26 +156,19 @@ func serviceOfAnotherNode(t *testing.T, mode string) {
 	w := found(t, packets, mode)
 	n1, n2 := w.nodes[0], w.join("n2", packets, mode)
 	web, a := w.run(n2, "web"), w.run(n1, "a")
-	client, err := w.Add("client")
-	if err != nil {
-		t.Fatal(err)
-	}
-	file := filepath.Join(t.TempDir(), "service.yaml")
-	err = os.WriteFile(file, []byte(`{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {type: NodePort, selector: {app: web}, ports: [
-		{name: tcp, port: 80, nodePort: 30080}, {name: udp, protocol: UDP, port: 80, nodePort: 30080}]}}`), 0o600)
-	if err != nil {
-		t.Fatal(err)
-	}
-	w.varve(n1, "service", "apply", "-f", file)
+	client := w.AddMachine("client")
+	file := w.File("service.yaml", `{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {type: NodePort, selector: {app: web}, ports: [
+		{name: tcp, port: 80, nodePort: 30080}, {name: udp, protocol: UDP, port: 80, nodePort: 30080}]}}`)
+	w.Varve(n1, "service", "apply", "-f", file)
 	var got struct {
 		Service struct{ Addresses []netip.Addr }
 	}
-	if err := json.Unmarshal([]byte(w.varve(n2, "service", "get", "web", "-o", "json")), &got); err != nil || len(got.Service.Addresses) == 0 {
+	if err := json.Unmarshal([]byte(w.Varve(n2, "service", "get", "web", "-o", "json")), &got); err != nil || len(got.Service.Addresses) == 0 {
 		t.Fatalf("the service has the addresses %v, %v", got.Service.Addresses, err)
 	}
 	reaches := func(from *testns.NS, addr netip.Addr, port uint16) {
 		at := netip.AddrPortFrom(addr, port)
-		w.eventually(from.Name()+" at "+at.String(), func(context.Context) error {
+		w.Eventually(from.Name()+" at "+at.String(), func(context.Context) error {
 			return errors.Join(from.ExchangeTCP(at, time.Second), from.ExchangeUDP(at, time.Second))
 		})
 	}
@@ -225,7 +183,7 @@ func serviceOfAnotherNode(t *testing.T, mode string) {
 
 	// On n2, the client has the address of n1, the same as n1 itself.
 	w.policy(n1, "web", `{"endpointSelector": {"matchLabels": {"app": "web"}}, "ingress": [{"fromEntities": ["remote-node", "cluster"]}]}`)
-	w.eventually("the client is not taken for n1", func(context.Context) error {
+	w.Eventually("the client is not taken for n1", func(context.Context) error {
 		if err := client.NS.ExchangeTCP(netip.AddrPortFrom(n1.Addr, 30080), silence); err == nil {
 			return errors.New("it is")
 		}
@@ -246,10 +204,7 @@ func TestForgedTunnel(t *testing.T) {
 	a, b, c := w.run(n1, "a"), w.run(n2, "b"), w.run(n3, "c")
 	w.equal()
 	w.speaks("the containers", b.NS, a.addrs...)
-	stranger, err := w.Add("stranger")
-	if err != nil {
-		t.Fatal(err)
-	}
+	stranger := w.AddMachine("stranger")
 	w.dropped(n1, "not from a node", func() error { return sendForged(stranger.NS, n1.Addr, b.addrs[0], a.addrs[0]) })
 	w.dropped(n1, "source of another node", func() error { return sendForged(n2.NS, n1.Addr, c.addrs[0], a.addrs[0]) })
 	w.dropped(n1, "source of another node", func() error { return sendForged(n2.NS, n1.Addr, n3.Addr, a.addrs[0]) })
@@ -258,13 +213,9 @@ func TestForgedTunnel(t *testing.T) {
 
 	// A container that answers the clients of a service must not be able to forge packets either. This server
 	// sends back the packet that it gets.
-	file := filepath.Join(t.TempDir(), "service.yaml")
-	err = os.WriteFile(file, []byte(`{apiVersion: v1, kind: Service, metadata: {name: b}, spec: {type: NodePort, selector: {app: b}, ports: [
-		{protocol: UDP, port: 80, nodePort: 30080}]}}`), 0o600)
-	if err != nil {
-		t.Fatal(err)
-	}
-	w.varve(n1, "service", "apply", "-f", file)
+	file := w.File("service.yaml", `{apiVersion: v1, kind: Service, metadata: {name: b}, spec: {type: NodePort, selector: {app: b}, ports: [
+		{protocol: UDP, port: 80, nodePort: 30080}]}}`)
+	w.Varve(n1, "service", "apply", "-f", file)
 	w.dropped(n2, "forged tunnel", func() error {
 		return a.Do(func() error {
 			conn, err := net.DialUDP("udp", &net.UDPAddr{Port: 8472}, net.UDPAddrFromAddrPort(netip.AddrPortFrom(n2.Addr, 30080)))
@@ -282,9 +233,7 @@ func TestForgedTunnel(t *testing.T) {
 		return sendAs(stranger.NS, netip.AddrPortFrom(b.addrs[0], 0), a.addrs[0], n1.Addr)
 	})
 	talk, err := b.DialUDP(t.Context(), netip.AddrPortFrom(a.addrs[0], 80))
-	if err != nil {
-		t.Fatal(err)
-	}
+	w.Must(err)
 	defer talk.Close()
 	w.dropped(n1, "spoofed address", func() error {
 		if _, err := talk.Write([]byte("hello")); err != nil {
@@ -293,7 +242,7 @@ func TestForgedTunnel(t *testing.T) {
 		return sendAs(stranger.NS, netip.MustParseAddrPort(talk.LocalAddr().String()), a.addrs[0], n1.Addr)
 	})
 
-	w.varve(n1, "node", "remove", n3.Name)
+	w.Varve(n1, "node", "remove", n3.Name)
 	w.dropped(n1, "not from a node", func() error { return sendForged(n3.NS, n1.Addr, c.addrs[0], a.addrs[0]) })
 	if routes, err := n1.NS.Output(t.Context(), "ip", "route", "show", "dev", "varve-vxlan"); err != nil || strings.Count(routes, "\n") != 1 {
 		t.Errorf("n1 has routes to other nodes than n2: %q, %v", routes, err)
@@ -305,7 +254,7 @@ func TestForgedTunnel(t *testing.T) {
 func (w *testCluster) dropped(m *testcluster.Machine, reason string, send func() error) {
 	w.Helper()
 	count := func() (n int) {
-		for line := range strings.Lines(w.varve(m, "bpf", "metrics", "list")) {
+		for line := range strings.Lines(w.Varve(m, "bpf", "metrics", "list")) {
 			if rest, ok := strings.CutPrefix(line, reason); ok {
 				more, _ := strconv.Atoi(strings.Fields(rest)[1])
 				n += more
@@ -314,7 +263,7 @@ func (w *testCluster) dropped(m *testcluster.Machine, reason string, send func()
 		return n
 	}
 	before := count()
-	w.eventually(m.Name+" drops: "+reason, func(context.Context) error {
+	w.Eventually(m.Name+" drops: "+reason, func(context.Context) error {
 		if err := send(); err != nil {
 			return err
 		}
@@ -359,12 +308,7 @@ func refused(from *testns.NS, addrs ...netip.Addr) error {
 
 func (w *testCluster) policy(m *testcluster.Machine, name, spec string) {
 	w.Helper()
-	file := filepath.Join(w.TempDir(), name+".json")
-	text := fmt.Sprintf(`{"apiVersion": "cilium.io/v2", "kind": "CiliumNetworkPolicy", "metadata": {"name": %q}, "spec": %s}`, name, spec)
-	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
-		w.Fatal(err)
-	}
-	if out := w.varve(m, "policy", "apply", "-f", file); !strings.Contains(out, name) {
+	if out := w.Varve(m, "policy", "apply", "-f", w.whatIf(name, spec)); !strings.Contains(out, name) {
 		w.Fatalf("policy apply printed %q", out)
 	}
 }
@@ -410,8 +354,8 @@ func (w *testCluster) resolves(n1, n2 *testcluster.Machine) {
 		at := netip.AddrPortFrom(addr, 53)
 		for network, dial := range map[string]func(context.Context, netip.AddrPort) (net.Conn, error){"UDP": a.DialUDP, "TCP": a.DialTCP} {
 			// The server answers that no name exists. The proxy refuses names that no rule allows.
-			w.eventually("a name that may be asked for, by "+network+" at "+at.String(), func(context.Context) error { return ask(at, dial, "www.example.", dns.RcodeNameError) })
-			w.eventually("another name, by "+network+" at "+at.String(), func(context.Context) error { return ask(at, dial, "www.test.", dns.RcodeRefused) })
+			w.Eventually("a name that may be asked for, by "+network+" at "+at.String(), func(context.Context) error { return ask(at, dial, "www.example.", dns.RcodeNameError) })
+			w.Eventually("another name, by "+network+" at "+at.String(), func(context.Context) error { return ask(at, dial, "www.test.", dns.RcodeRefused) })
 		}
 	}
 }
@@ -446,17 +390,7 @@ const onlyPublic = `[{"toPorts": [{"ports": [{"port": "8080", "protocol": "TCP"}
 // serveHTTP answers all requests to port 8080 of a container.
 func (w *testCluster) serveHTTP(api *container) {
 	w.Helper()
-	var l net.Listener
-	err := api.Do(func() (err error) {
-		l, err = net.Listen("tcp", ":8080")
-		return err
-	})
-	if err != nil {
-		w.Fatal(err)
-	}
-	server := &http.Server{Handler: http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})}
-	go func() { _ = server.Serve(l) }()
-	w.Cleanup(func() { _ = server.Close() })
+	w.Serve(w.Listen(api.NS, "tcp", ":8080"), func(http.ResponseWriter, *http.Request) {})
 }
 
 // reachesOnlyPublic waits until the rules onlyPublic are in force between two containers.
@@ -484,7 +418,7 @@ func (w *testCluster) reachesOnlyPublic(what string, from, api *container) {
 	}
 	for _, addr := range api.addrs {
 		at := netip.AddrPortFrom(addr, 8080)
-		w.eventually(what+", at "+at.String(), func(context.Context) error {
+		w.Eventually(what+", at "+at.String(), func(context.Context) error {
 			return errors.Join(ask(at, "/public", 200), ask(at, "/secret", 403))
 		})
 	}

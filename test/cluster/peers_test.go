@@ -66,15 +66,13 @@ func (e *edge) translate(node *testns.NS, addrs []netip.Addr, offset uint16, mas
 	if masquerade {
 		rules += "; add rule inet more post ct status dnat masquerade"
 	}
-	if _, err := node.Output(e.Context(), "nft", rules); err != nil {
-		e.Fatal(err)
-	}
+	e.Exec(node, "nft", rules)
 }
 
 // knows waits until both nodes take an address for a node's.
 func (e *edge) knows(addr netip.Addr) {
 	e.Helper()
-	e.eventually("the log has "+addr.String(), func(ctx context.Context) error {
+	e.Eventually("the log has "+addr.String(), func(ctx context.Context) error {
 		return e.printed(ctx, "bpf ipcache list", netip.PrefixFrom(addr, addr.BitLen()).String())
 	})
 	e.equal()
@@ -92,7 +90,7 @@ func (e *edge) never(what string, from *testns.NS, addrs []netip.Addr, offset ui
 
 func (e *edge) secondAddress(bad *container) {
 	second := parseAddrs("192.0.2.101", "2001:db8::101")
-	e.ip(e.n1.NS, "address add 192.0.2.101/24 dev eth0", "address add 2001:db8::101/64 dev eth0 nodad preferred_lft 0")
+	e.IP(e.n1.NS, "address add 192.0.2.101/24 dev eth0", "address add 2001:db8::101/64 dev eth0 nodad preferred_lft 0")
 	e.translate(e.n1.NS, second, toHostPort, false)
 	e.knows(second[1])
 	node, other := []way{{"node", e.n2.NS, second, toHostPort}}, []way{{"container", e.other.NS, second, toHostPort}}
@@ -109,8 +107,8 @@ func (e *edge) secondAddress(bad *container) {
 // On a link that the tunnel does not use, a node cannot name its containers.
 func (e *edge) secondLink(bad *container) {
 	second := parseAddrs("198.19.0.1")
-	e.ip(e.n1.NS, "link add eth1 up type veth peer name eth1 netns "+e.n2.NS.Path(), "address add 198.19.0.1/24 dev eth1")
-	e.ip(e.n2.NS, "link set eth1 up", "address add 198.19.0.2/24 dev eth1")
+	e.IP(e.n1.NS, "link add eth1 up type veth peer name eth1 netns "+e.n2.NS.Path(), "address add 198.19.0.1/24 dev eth1")
+	e.IP(e.n2.NS, "link set eth1 up", "address add 198.19.0.2/24 dev eth1")
 	e.translate(e.n1.NS, second, toHostPort, false)
 	e.knows(second[0])
 	e.knows(second[0].Next())
@@ -143,8 +141,8 @@ func (e *edge) forwardedByFirewall(bad *container) {
 }
 
 func (e *edge) nodeKnowsContainers(bad *container) {
-	e.serve(e.n1.NS, n1Addrs...)
-	defer e.varve(e.n1, "policy", "delete", "ccnp/nodes")
+	e.Echo(e.n1.NS, 80, n1Addrs...)
+	defer e.Varve(e.n1, "policy", "delete", "ccnp/nodes")
 	for _, rules := range []string{denyBad, `"ingress": [{"fromEntities": ["remote-node"]}, {"fromEndpoints": [{"matchLabels": {"app": "other"}}]}]`} {
 		e.policyForNodes("nodes", `{"nodeSelector": {}, `+rules+`}`)
 		e.each(rules, []way{{"container", e.other.NS, n1Addrs, 0}, {"node", e.n2.NS, n1Addrs, 0}}, echoPort, answers)
@@ -157,20 +155,17 @@ func (e *edge) nodeKnowsContainers(bad *container) {
 
 // VRRP for IPv6 is sent from a link-local address.
 func (e *edge) linkLocal(*container) {
-	stranger, err := e.Add("stranger")
-	if err != nil {
-		e.Fatal(err)
-	}
-	e.ip(e.n2.NS, "-6 address flush dev eth0 scope link", "address add fe80::2/64 dev eth0 nodad")
-	e.ip(stranger.NS, "-6 address flush dev eth0 scope link", "address add fe80::9/64 dev eth0 nodad")
+	stranger := e.AddMachine("stranger")
+	e.IP(e.n2.NS, "-6 address flush dev eth0 scope link", "address add fe80::2/64 dev eth0 nodad")
+	e.IP(stranger.NS, "-6 address flush dev eth0 scope link", "address add fe80::9/64 dev eth0 nodad")
 	e.knows(netip.MustParseAddr("fe80::2"))
-	defer e.varve(e.n1, "policy", "delete", "ccnp/nodes")
+	defer e.Varve(e.n1, "policy", "delete", "ccnp/nodes")
 	for rule, want := range map[string][2]bool{
 		`"fromEntities": ["cluster"]`: {true, false}, `"fromEntities": ["world"]`: {false, true}, `"fromCIDR": ["fe80::/10"]`: {true, true},
 	} {
 		e.policyForNodes("nodes", `{"nodeSelector": {}, "ingress": [{`+rule+`}]}`)
 		for i, from := range []*testns.NS{e.n2.NS, stranger.NS} {
-			e.eventually(fmt.Sprintf("%s from %s", rule, from.Name()), func(ctx context.Context) error {
+			e.Eventually(fmt.Sprintf("%s from %s", rule, from.Name()), func(ctx context.Context) error {
 				if err := advertises(ctx, from, e.n1.NS); (err == nil) != want[i] {
 					return errors.Join(fmt.Errorf("want arrival: %t", want[i]), err)
 				}
@@ -197,15 +192,15 @@ func advertises(ctx context.Context, from, to *testns.NS) error {
 
 func (e *edge) manyAddresses(bad *container) {
 	for i := range 400 {
-		e.ip(e.n1.NS, fmt.Sprintf("address add 198.18.%d.%d/32 dev lo", i/200, i%200+1))
+		e.IP(e.n1.NS, fmt.Sprintf("address add 198.18.%d.%d/32 dev lo", i/200, i%200+1))
 	}
-	e.ip(e.n1.NS, "address add 2001:db8:5::1/128 dev lo nodad")
+	e.IP(e.n1.NS, "address add 2001:db8:5::1/128 dev lo nodad")
 	last, late := parseAddrs("198.18.1.200", "2001:db8:5::1"), parseAddrs("198.18.9.9", "2001:db8:9::9")
-	e.serve(e.n1.NS, last...)
-	e.serve(e.far, farAddrs...)
+	e.Echo(e.n1.NS, 80, last...)
+	e.Echo(e.far, 80, farAddrs...)
 	e.knows(last[1])
 	e.each("without a policy", []way{{"here", e.near.NS, last, 0}}, echoPort, answers)
-	e.ip(e.n2.NS, "route add 198.18.0.0/16 via 192.0.2.1", "route add 2001:db8:5::1 via 2001:db8::1")
+	e.IP(e.n2.NS, "route add 198.18.0.0/16 via 192.0.2.1", "route add 2001:db8:5::1 via 2001:db8::1")
 	e.each("without a policy", []way{{"elsewhere", bad.NS, last, 0}}, echoPort, answers)
 
 	e.policy(e.n1, "web", `{"endpointSelector": {}, "egress": [{"toEntities": ["world"]}, {"toCIDR": ["0.0.0.0/0", "::/0"]}]}`)
@@ -219,8 +214,8 @@ func (e *edge) manyAddresses(bad *container) {
 	}
 
 	e.n1.Agent.Kill()
-	e.ip(e.n1.NS, "address add 198.18.9.9/32 dev lo", "address add 2001:db8:9::9/128 dev lo nodad")
-	e.serve(e.n1.NS, late...)
+	e.IP(e.n1.NS, "address add 198.18.9.9/32 dev lo", "address add 2001:db8:9::9/128 dev lo nodad")
+	e.Echo(e.n1.NS, 80, late...)
 	e.each("the host itself", []way{{"loopback", e.n1.NS, late, 0}}, echoPort, answers)
 	e.never("an address that the log lacks", e.near.NS, late, 0)
 }
@@ -231,16 +226,14 @@ func TestNewEndpointInheritsNoFlow(t *testing.T) {
 	t.Parallel()
 	w := found(t)
 	n1, n2 := w.nodes[0], w.machine("n2")
-	w.start(n2, w.invitation("--worker")...)
+	w.Start(n2, w.invitation("--worker")...)
 	near, far := w.run(n1, "near"), w.run(n2, "far")
 	w.policy(n1, "senders", `{"endpointSelector": {"matchExpressions": [{"key": "app", "operator": "NotIn", "values": ["asker"]}]}, "egress": [{}]}`)
 	listen := func(ns *testns.NS, port int) (c net.PacketConn) {
-		if err := ns.Do(func() (err error) {
+		w.Must(ns.Do(func() (err error) {
 			c, err = new(net.ListenConfig).ListenPacket(t.Context(), "udp", fmt.Sprint(":", port))
 			return err
-		}); err != nil {
-			t.Fatal(err)
-		}
+		}))
 		t.Cleanup(func() { _ = c.Close() })
 		return c
 	}
@@ -258,7 +251,7 @@ func TestNewEndpointInheritsNoFlow(t *testing.T) {
 		w.equal()
 		for c, sender := range senders {
 			for i, addr := range c.addrs {
-				w.eventually("an answer of "+c.name, func(context.Context) error {
+				w.Eventually("an answer of "+c.name, func(context.Context) error {
 					return errors.Join(sends(socket, sender, addr, 7000), sends(sender, socket, asker.addrs[i], 5060))
 				})
 			}
@@ -266,11 +259,11 @@ func TestNewEndpointInheritsNoFlow(t *testing.T) {
 		if dead {
 			n2.Agent.Kill()
 		}
-		w.varve(n1, "endpoint", "delete", "asker")
+		w.Varve(n1, "endpoint", "delete", "asker")
 		asker = w.run(n1, "asker", "--address", fmt.Sprintf("%s,%s", asker.addrs[0], asker.addrs[1]))
 		socket = listen(asker.NS, 5060)
 		if dead {
-			w.start(n2)
+			w.Start(n2)
 		}
 		w.equal()
 		for c, sender := range senders {
@@ -288,7 +281,7 @@ func TestUnknownContainerMightBeDenied(t *testing.T) {
 	t.Parallel()
 	w := found(t)
 	n1, n2 := w.nodes[0], w.machine("n2")
-	w.start(n2, w.invitation("--worker")...)
+	w.Start(n2, w.invitation("--worker")...)
 	web, open := w.run(n2, "web"), w.run(n2, "open")
 	w.policy(n1, "web", `{"endpointSelector": {"matchLabels": {"app": "web"}}, `+denyBad+`}`)
 	known := w.run(n1, "known")
@@ -307,7 +300,7 @@ func TestUnknownDestinationMightBeDenied(t *testing.T) {
 	t.Parallel()
 	w := found(t)
 	n1, n2 := w.nodes[0], w.machine("n2")
-	w.start(n2, w.invitation("--worker")...)
+	w.Start(n2, w.invitation("--worker")...)
 	client, open := w.run(n2, "client"), w.run(n2, "open")
 	w.policy(n1, "client", `{"endpointSelector": {"matchLabels": {"app": "client"}}, "egress": [{"toEntities": ["all"]}],
 		"egressDeny": [{"toEndpoints": [{"matchLabels": {"app": "bad"}}]}]}`)

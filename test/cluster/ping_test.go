@@ -17,7 +17,7 @@ func (s *site) pings(when string, from *testns.NS, answered bool, addrs ...netip
 	s.Helper()
 	for _, a := range addrs {
 		for _, size := range []string{"56", "4000"} {
-			s.eventually(fmt.Sprintf("%s: a ping of %s bytes to %s", when, size, a), func(ctx context.Context) error {
+			s.Eventually(fmt.Sprintf("%s: a ping of %s bytes to %s", when, size, a), func(ctx context.Context) error {
 				_, err := from.Output(ctx, "ping", "-c1", "-W0.5", "-s", size, a.String())
 				if answered {
 					return err
@@ -40,7 +40,7 @@ func TestAnnouncedAddressesAnswerPings(t *testing.T) {
 	other := s.nodes[slices.IndexFunc(s.nodes, func(m *testcluster.Machine) bool { return m != owner })]
 	s.pings("from another node", other.NS, true, lanService[0])
 	s.pings("from a container there", s.run(other, "c").NS, true, lanService[0])
-	s.varve(owner, "node", "hand-over")
+	s.Varve(owner, "node", "hand-over")
 	s.ownerOf(lanService[0], owner)
 	s.pings("after a move", s.client, true, lanService...)
 

@@ -29,8 +29,6 @@ func TestPodWaitsForAnOlderPolicy(t *testing.T) {
 		}
 		restarted <- err
 	}()
-	if err := refused(k.runPod(worker, "third").NS, first.addrs...); err != nil {
-		t.Fatal(err)
-	}
-	k.check(<-restarted)
+	k.Must(refused(k.runPod(worker, "third").NS, first.addrs...))
+	k.Must(<-restarted)
 }

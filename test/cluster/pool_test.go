@@ -10,7 +10,7 @@ func TestPools(t *testing.T) {
 	t.Parallel()
 	w := found(t, "--cluster-pool-ipv4-cidr", "172.20.0.0/14", "--cluster-pool-ipv4-mask-size", "20")
 	w.join("n2")
-	list := w.varve(w.nodes[0], "node", "list")
+	list := w.Varve(w.nodes[0], "node", "list")
 	for _, want := range []string{"172.20.0.0/20", "172.20.16.0/20", "fd00:10:244:1::/64"} {
 		if !strings.Contains(list, want) {
 			t.Errorf("no range %s in\n%s", want, list)

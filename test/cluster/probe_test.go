@@ -12,25 +12,21 @@ import (
 	"testing"
 	"time"
 
-	"connectrpc.com/connect"
-
-	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/dns/linkrpc"
 	"github.com/varve-net/varve/internal/testkit/testcluster"
-	"github.com/varve-net/varve/internal/testkit/testns"
 	"github.com/varve-net/varve/internal/timing"
 )
 
 // checkSays waits until a check of `varve status` passes or fails with all the texts.
 func (w *testCluster) checkSays(m *testcluster.Machine, name string, ok bool, texts ...string) {
 	w.Helper()
-	w.eventually(fmt.Sprintf("the check %s of %s says %q", name, m.Name, texts), func(ctx context.Context) error {
-		s, err := m.Client.Agent.Status(ctx, connect.NewRequest(&varvev1.StatusRequest{}))
+	w.Eventually(fmt.Sprintf("the check %s of %s says %q", name, m.Name, texts), func(ctx context.Context) error {
+		s, err := m.Status(ctx)
 		if err != nil {
 			return err
 		}
 		err = fmt.Errorf("there is no check %s", name)
-		for _, c := range s.Msg.Checks {
+		for _, c := range s.Checks {
 			if c.Name != name {
 				continue
 			}
@@ -46,13 +42,6 @@ func (w *testCluster) checkSays(m *testcluster.Machine, name string, ok bool, te
 		}
 		return err
 	})
-}
-
-func (w *testCluster) nft(ns *testns.NS, commands string) {
-	w.Helper()
-	if _, err := ns.Output(w.Context(), "nft", commands); err != nil {
-		w.Fatal(err)
-	}
 }
 
 // fetchPage returns the agent's answer for a path at its address for metrics.
@@ -85,15 +74,15 @@ func TestStatusFindsDeadWayToNode(t *testing.T) {
 			metrics := netip.MustParseAddrPort("127.0.0.1:9962")
 			w := found(t, "--prometheus-serve-addr", metrics.String())
 			n1, n2 := w.nodes[0], w.machine("n2")
-			w.start(n2, w.invitation("--worker")...)
+			w.Start(n2, w.invitation("--worker")...)
 			w.checkSays(n1, "nodes", true, "1 of 1 other nodes answer")
-			w.nft(w.Switch(), fmt.Sprintf("table netdev fault { chain c { type filter hook egress device %s priority 0; %s drop; }; }", n2.Port(), c.drop))
+			w.Exec(w.Switch(), "nft", fmt.Sprintf("table netdev fault { chain c { type filter hook egress device %s priority 0; %s drop; }; }", n2.Port(), c.drop))
 			w.checkSays(n1, "nodes", false, "node n2", c.says)
 			if out, err := n1.Varve(t.Context(), "status"); err == nil {
 				t.Errorf("status succeeds:\n%s", out)
 			}
-			w.eventually("the cluster knows", func(ctx context.Context) error {
-				s, err := w.status(ctx, n1)
+			w.Eventually("the cluster knows", func(ctx context.Context) error {
+				s, err := n1.ClusterStatus(ctx)
 				if err != nil {
 					return err
 				}
@@ -104,7 +93,7 @@ func TestStatusFindsDeadWayToNode(t *testing.T) {
 				return nil
 			})
 			for _, page := range []struct{ path, want string }{{"/metrics", `varve_health{check="nodes"} 0`}, {"/healthz", "200 OK"}} {
-				w.eventually(page.path+" says "+page.want, func(ctx context.Context) error {
+				w.Eventually(page.path+" says "+page.want, func(ctx context.Context) error {
 					if answer, err := fetchPage(ctx, n1, metrics, page.path); !strings.Contains(answer, page.want) {
 						timing.Sleep(ctx, time.Second/2)
 						return fmt.Errorf("%q, %w", answer, err)
@@ -112,8 +101,8 @@ func TestStatusFindsDeadWayToNode(t *testing.T) {
 					return nil
 				})
 			}
-			w.nft(w.Switch(), "delete table netdev fault")
-			w.varve(n1, "status", "--wait=2m")
+			w.Exec(w.Switch(), "nft", "delete table netdev fault")
+			w.Varve(n1, "status", "--wait=2m")
 		})
 	}
 }
@@ -126,16 +115,16 @@ func TestStatusFindsBlockedTunnelOfNativeNodes(t *testing.T) {
 	n1, n2 := w.nodes[0], w.join("n2", native)
 	a := w.run(n1, "a")
 	w.checkSays(n1, "nodes", true, "1 of 1 other nodes answer")
-	w.nft(w.Switch(), fmt.Sprintf("table netdev fault { chain c { type filter hook egress device %s priority 0; udp dport 8472 drop; }; }", n2.Port()))
+	w.Exec(w.Switch(), "nft", fmt.Sprintf("table netdev fault { chain c { type filter hook egress device %s priority 0; udp dport 8472 drop; }; }", n2.Port()))
 	w.checkSays(n1, "nodes", false, "the tunnel to node n2 is blocked")
-	w.eventually("the container reaches the other node", func(ctx context.Context) error {
+	w.Eventually("the container reaches the other node", func(ctx context.Context) error {
 		c, err := a.NS.DialTCP(ctx, netip.AddrPortFrom(n2.Addr, 4747))
 		if err != nil {
 			return err
 		}
 		return c.Close()
 	})
-	w.nft(w.Switch(), "delete table netdev fault")
+	w.Exec(w.Switch(), "nft", "delete table netdev fault")
 	w.checkSays(n1, "nodes", true, "1 of 1 other nodes answer")
 }
 
@@ -147,9 +136,7 @@ func withProxies(t *testing.T, sysctls ...string) (*testCluster, *testcluster.Ma
 	w := found(t)
 	n1 := w.nodes[0]
 	for _, setting := range sysctls {
-		if _, err := n1.NS.Output(w.Context(), "sysctl", setting); err != nil {
-			t.Fatal(err)
-		}
+		w.Exec(n1.NS, "sysctl", setting)
 	}
 	w.run(n1, "a")
 	w.checkSays(n1, "proxies", true, "no rule needs a proxy")
@@ -168,8 +155,8 @@ func TestStatusFindsDeadProxy(t *testing.T) {
 	t.Parallel()
 	firewall := func(rule string) func(*testCluster, *testcluster.Machine) func() {
 		return func(w *testCluster, m *testcluster.Machine) func() {
-			w.nft(m.NS, "table inet fault { chain input { type filter hook input priority 0; "+rule+"; }; }")
-			return func() { w.nft(m.NS, "delete table inet fault") }
+			w.Exec(m.NS, "nft", "table inet fault { chain input { type filter hook input priority 0; "+rule+"; }; }")
+			return func() { w.Exec(m.NS, "nft", "delete table inet fault") }
 		}
 	}
 	for _, c := range []struct {
@@ -182,9 +169,7 @@ func TestStatusFindsDeadProxy(t *testing.T) {
 		{"loopback", firewall("iifname lo meta mark & 0xf00 == 0x200 drop"), []string{"HTTP proxy (IPv4: packets from other nodes", "at the loopback"}},
 		{"routing", func(w *testCluster, m *testcluster.Machine) func() {
 			rule := func(verb string) {
-				if _, err := m.NS.Output(w.Context(), "ip", "rule", verb, "priority", "1", "fwmark", "0x200/0xf00", "blackhole"); err != nil {
-					w.Fatal(err)
-				}
+				w.Exec(m.NS, "ip", "rule", verb, "priority", "1", "fwmark", "0x200/0xf00", "blackhole")
 			}
 			rule("add")
 			return func() { rule("delete") }
@@ -209,9 +194,7 @@ func stopProxy(w *testCluster, m *testcluster.Machine) (resume func()) {
 	if err != nil || s.PID <= 0 {
 		w.Fatalf("the proxy's process is %d: %v", s.PID, err)
 	}
-	if err := syscall.Kill(s.PID, syscall.SIGSTOP); err != nil {
-		w.Fatal(err)
-	}
+	w.Must(syscall.Kill(s.PID, syscall.SIGSTOP))
 	return func() {
 		if err := syscall.Kill(s.PID, syscall.SIGCONT); err != nil {
 			w.Error(err)
@@ -223,10 +206,10 @@ func stopProxy(w *testCluster, m *testcluster.Machine) (resume func()) {
 func TestProbesLeaveNoTrace(t *testing.T) {
 	t.Parallel()
 	w, n1 := withProxies(t)
-	if out := w.varve(n1, "status", "--verify", "--wait=2m"); !strings.Contains(out, "nothing changed by others") {
+	if out := w.Varve(n1, "status", "--verify", "--wait=2m"); !strings.Contains(out, "nothing changed by others") {
 		t.Errorf("there is drift:\n%s", out)
 	}
-	seen := w.varve(n1, "observe") + w.varve(n1, "endpoint", "list")
+	seen := w.Varve(n1, "observe") + w.Varve(n1, "endpoint", "list")
 	err := filepath.WalkDir(filepath.Join(n1.State(), "dns"), func(path string, e os.DirEntry, err error) error {
 		if err == nil && e.Type().IsRegular() {
 			text, _ := os.ReadFile(path) // the proxy may have removed it
@@ -234,16 +217,14 @@ func TestProbesLeaveNoTrace(t *testing.T) {
 		}
 		return err
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	w.Must(err)
 	for _, trace := range []string{"probe", ".255:", "ffff:ffff"} {
 		if strings.Contains(seen, trace) {
 			t.Errorf("%q shows up in:\n%s", trace, seen)
 		}
 	}
-	w.varve(n1, "policy", "delete", "proxies")
-	w.eventually("the interface is gone", func(ctx context.Context) error {
+	w.Varve(n1, "policy", "delete", "proxies")
+	w.Eventually("the interface is gone", func(ctx context.Context) error {
 		if out, err := n1.NS.Output(ctx, "ip", "link"); err != nil || strings.Contains(out, "vvprobe") {
 			timing.Sleep(ctx, time.Second/2)
 			return fmt.Errorf("%s: %w", out, err)

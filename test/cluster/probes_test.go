@@ -28,11 +28,9 @@ func TestProbesAreNoTraffic(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "service.yaml")
 	service := `{apiVersion: v1, kind: Service, metadata: {name: web, annotations: {service.varve.net/health-check: tcp, service.varve.net/health-check-interval: 1s}},
 		spec: {ipFamilyPolicy: RequireDualStack, selector: {app: web}, ports: [{port: 8080}]}}`
-	if err := os.WriteFile(file, []byte(service), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	w.varve(n1, "service", "apply", "-f", file)
-	w.eventually("the probes have reached web", func(ctx context.Context) error {
+	w.Must(os.WriteFile(file, []byte(service), 0o600))
+	w.Varve(n1, "service", "apply", "-f", file)
+	w.Eventually("the probes have reached web", func(ctx context.Context) error {
 		r, err := n1.Client.Agent.Reach(ctx, connect.NewRequest(new(varvev1.ReachRequest)))
 		if err != nil {
 			return err
@@ -45,15 +43,15 @@ func TestProbesAreNoTraffic(t *testing.T) {
 		return fmt.Errorf("%d health checks, and these pings: %v", checked.Load(), r.Msg)
 	})
 	w.connects(forger, web) // its event comes after those of the probes
-	w.prints(n2, "observe", "80")
-	if out := w.varve(n1, "policy", "suggest"); strings.Contains(out, "icmps") || strings.Contains(out, "8080") || strings.Contains(out, "Entities") {
-		t.Errorf("probes are in the suggestion:\n%s\n%s", out, w.varve(n2, "observe"))
+	w.Prints(n2, "observe", "80")
+	if out := w.Varve(n1, "policy", "suggest"); strings.Contains(out, "icmps") || strings.Contains(out, "8080") || strings.Contains(out, "Entities") {
+		t.Errorf("probes are in the suggestion:\n%s\n%s", out, w.Varve(n2, "observe"))
 	}
 	exact := w.whatIf("web", `{"endpointSelector": {"matchLabels": {"app": "web"}}, "ingress": [{"fromEndpoints": [{}], "toPorts": [{"ports": [{"port": "80"}]}]}]}`)
 	w.replays(n1, exact, 0)
 
 	at := netip.AddrPortFrom(web.addrs[0], 8080)
-	if err := forger.NS.Do(func() error {
+	w.Must(forger.NS.Do(func() error {
 		socket, err := echo.OpenProbe()
 		if err != nil {
 			return err
@@ -67,20 +65,14 @@ func TestProbesAreNoTraffic(t *testing.T) {
 			return err
 		}
 		return c.Close()
-	}); err != nil {
-		t.Fatal(err)
-	}
-	if err := n1.NS.Ping(at.Addr(), patience); err != nil {
-		t.Fatal(err)
-	}
+	}))
+	w.Must(n1.NS.Ping(at.Addr(), patience))
 	c, err := n2.NS.DialTCP(t.Context(), at)
-	if err != nil {
-		t.Fatal(err)
-	}
+	w.Must(err)
 	_ = c.Close()
 	// The server's record alone has them all.
-	w.prints(n2, "policy suggest --this-node", "- remote-node", "- host")
-	w.eventually("the forger's packets are flows", func(context.Context) error {
+	w.Prints(n2, "policy suggest --this-node", "- remote-node", "- host")
+	w.Eventually("the forger's packets are flows", func(context.Context) error {
 		out, _ := w.exitOf(n2, "audit", "replay", "--this-node", exact)
 		if strings.Count(out, "default/app=forger") != 2 {
 			return fmt.Errorf("want a ping and a connection: %s", out)
@@ -92,14 +84,7 @@ func TestProbesAreNoTraffic(t *testing.T) {
 // countConnections accepts and counts the connections to a port of a container.
 func (w *testCluster) countConnections(at *container, port int) *atomic.Int64 {
 	w.Helper()
-	var l net.Listener
-	if err := at.NS.Do(func() (err error) {
-		l, err = new(net.ListenConfig).Listen(w.Context(), "tcp", fmt.Sprint(":", port))
-		return err
-	}); err != nil {
-		w.Fatal(err)
-	}
-	w.Cleanup(func() { _ = l.Close() })
+	l := w.Listen(at.NS, "tcp", fmt.Sprint(":", port))
 	count := new(atomic.Int64)
 	go func() {
 		for c, err := l.Accept(); err == nil; c, err = l.Accept() {

@@ -4,7 +4,6 @@ package cluster
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"net/http"
 	"net/netip"
@@ -16,7 +15,6 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/internal/netns"
 	"github.com/varve-net/varve/internal/testkit/testcluster"
-	"github.com/varve-net/varve/internal/testkit/testns"
 )
 
 // podCIDRs returns ranges outside varve's own pools.
@@ -35,11 +33,9 @@ func (k *kubeCluster) registerAgain(m *testcluster.Machine, number int) {
 // runPod makes a Pod and connects it. The agent has its own mounts, so it finds the namespace only by a process.
 func (k *kubeCluster) runPod(m *testcluster.Machine, name string) *container {
 	k.Helper()
-	ns, err := testns.New("t-" + name)
-	k.check(err)
-	k.Cleanup(func() { _ = ns.Close() })
+	ns := k.NewNS("t-" + name)
 	p, err := netns.Start(ns, "sleep", "infinity")
-	k.check(err)
+	k.Must(err)
 	k.Cleanup(p.Kill)
 	k.call(http.MethodPost, "/api/v1/namespaces/kube-system/pods", fmt.Sprintf(
 		`{"metadata": {"name": %q}, "spec": {"nodeName": %q, "containers": [{"name": "a", "image": "a"}]}}`, name, m.Name))
@@ -47,26 +43,26 @@ func (k *kubeCluster) runPod(m *testcluster.Machine, name string) *container {
 		Namespace: "kube-system", Name: name, Netns: fmt.Sprintf("/proc/%d/ns/net", p.PID()),
 		Attachment: &varvev1.Attachment{Network: "varve", ContainerId: name, Interface: "eth0"},
 	}))
-	k.check(err)
+	k.Must(err)
 	var got struct {
 		Endpoint struct{ IPv4, IPv6 netip.Addr }
 	}
-	k.check(json.Unmarshal([]byte(k.varve(m, "endpoint", "get", "kube-system/"+name, "-o", "json")), &got))
+	k.VarveJSON(m, &got, "endpoint", "get", "kube-system/"+name)
 	c := &container{NS: ns, node: m, name: name, addrs: []netip.Addr{got.Endpoint.IPv4, got.Endpoint.IPv6}}
-	k.serve(ns, c.addrs...)
+	k.Echo(ns, 80, c.addrs...)
 	return c
 }
 
 // runIn waits until a node has taken a range, and connects a container.
 func (k *kubeCluster) runIn(m *testcluster.Machine, name string, number, moves int) *container {
 	k.Helper()
-	k.eventually(m.Name+" has taken its range", func(context.Context) error {
+	k.Eventually(m.Name+" has taken its range", func(context.Context) error {
 		if got := strings.Count(m.Agent.Log(), "has given this node another range"); got != moves {
 			return fmt.Errorf("it has moved %d times", got)
 		}
 		return nil
 	})
-	k.ready(m)
+	k.Ready(m)
 	c := k.runPod(m, name)
 	if want := netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 42, byte(number), 0}), 24); !want.Contains(c.addrs[0]) {
 		k.Fatalf("%s has the address %s, want one of %s", name, c.addrs[0], want)
@@ -97,8 +93,7 @@ func TestNodeGetsAnotherRange(t *testing.T) {
 	allSpeak()
 	k.checkSays(n2, "ranges", true, "10.42.2.0/24")
 	n2.Agent.Stop()
-	k.check(n2.Restart())
-	k.ready(n2)
+	k.Restart(n2)
 	allSpeak()
 	k.checkSays(n2, "drift", true, "")
 
@@ -106,11 +101,11 @@ func TestNodeGetsAnotherRange(t *testing.T) {
 	k.registerAgain(n3, 2)
 	k.checkSays(n3, "ranges", false, "node n2 still has")
 	n3.Agent.Stop()
-	k.check(n3.Restart())
+	k.Must(n3.Restart())
 	k.checkSays(n3, "ranges", false, "node n2 still has")
 	allSpeak()
-	k.varve(n2, "endpoint", "delete", "kube-system/old")
-	k.eventually("n3 has the range", func(context.Context) error { return logged(n3, "has given this node another range") })
+	k.Varve(n2, "endpoint", "delete", "kube-system/old")
+	k.Eventually("n3 has the range", func(context.Context) error { return logged(n3, "has given this node another range") })
 	k.checkSays(n3, "ranges", true, "")
 	k.speaks("to the new owner", client.NS, k.runIn(n3, "heir", 2, 1).addrs...)
 }

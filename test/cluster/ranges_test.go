@@ -29,35 +29,29 @@ func TestMoreAddresses(t *testing.T) {
 	w.speaks("the first range to the new one", local[0].NS, last.addrs...)
 	w.speaks("the new range to the first", last.NS, local[0].addrs...)
 
-	out, err := w.Add("outside")
-	if err != nil {
-		t.Fatal(err)
-	}
-	w.serve(out.NS, out.Addr)
+	out := w.AddMachine("outside")
+	w.Echo(out.NS, 80, out.Addr)
 	w.speaks("the new range to the outside", last.NS, out.Addr)
 
 	if text, err := n1.Varve(t.Context(), "node", "add-range", "n2", "10.244.0.16/29"); err == nil || !strings.Contains(text, "of node n1") {
 		t.Errorf("a range of n1 for n2: %v, %s", err, text)
 	}
-	w.varve(n2, "node", "add-range", "n1", "172.20.0.0/24")
+	w.Varve(n2, "node", "add-range", "n1", "172.20.0.0/24")
 	byHand := w.run(n1, "by-hand", "--address", "172.20.0.9")
 	w.speaks("another node to the range by hand", remote.NS, byHand.addrs...)
 	w.speaks("the range by hand to the outside", byHand.NS, out.Addr)
 
 	n1.Agent.Kill()
-	if err := n1.Restart(); err != nil {
-		t.Fatal(err)
-	}
-	w.ready(n1)
+	w.Restart(n1)
 	w.speaks("after a new start", remote.NS, last.addrs[0], byHand.addrs[0])
 	w.speaks("the outside after a new start", byHand.NS, out.Addr)
-	w.eventually("list of nodes", func(context.Context) error {
-		if list := w.varve(n2, "node", "list", "-o", "wide"); !strings.Contains(list, "10.244.0.0/29 fd00:10:244::/64 10.244.0.16/29 172.20.0.0/24") {
+	w.Eventually("list of nodes", func(context.Context) error {
+		if list := w.Varve(n2, "node", "list", "-o", "wide"); !strings.Contains(list, "10.244.0.0/29 fd00:10:244::/64 10.244.0.16/29 172.20.0.0/24") {
 			return fmt.Errorf("no added ranges in\n%s", list)
 		}
 		return nil
 	})
-	if drift := w.varve(n1, "status"); strings.Contains(drift, "range ") {
+	if drift := w.Varve(n1, "status"); strings.Contains(drift, "range ") {
 		t.Errorf("the host is not as it should be:\n%s", drift)
 	}
 }

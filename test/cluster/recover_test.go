@@ -21,7 +21,7 @@ import (
 // recover runs `varve cluster recover` on a machine whose agent does not run.
 func (w *testCluster) recover(m *testcluster.Machine) string {
 	w.Helper()
-	return w.varve(m, "cluster", "recover", "--yes", "--state-dir", m.State(), "--config", filepath.Join(m.Dir, "agent.yaml"))
+	return w.Varve(m, "cluster", "recover", "--yes", "--state-dir", m.State(), "--config", filepath.Join(m.Dir, "agent.yaml"))
 }
 
 // Only the first of two machines votes, and it is lost. The second one must continue with the log of both,
@@ -33,7 +33,7 @@ func TestRecoverFromAFollower(t *testing.T) {
 	web := w.connect(follower, "web", "web")
 	w.apply(w.nodes[0], "before")
 	w.equal()
-	if out := w.varve(w.nodes[0], "log", "verify", "--peers"); !strings.Contains(out, "the same events and state") {
+	if out := w.Varve(w.nodes[0], "log", "verify", "--peers"); !strings.Contains(out, "the same events and state") {
 		t.Errorf("the nodes differ: %s", out)
 	}
 	w.nodes[0].Agent.Kill()
@@ -41,18 +41,13 @@ func TestRecoverFromAFollower(t *testing.T) {
 	if out := w.recover(follower); !strings.Contains(out, "all other nodes must join again") {
 		t.Errorf("it does not say that the others need new certificates: %s", out)
 	}
-	if err := follower.Restart(); err != nil {
-		t.Fatal(err)
-	}
-	w.ready(follower)
-	if got := w.varve(follower, "policy", "list"); !strings.Contains(got, "before") {
+	w.Restart(follower)
+	if got := w.Varve(follower, "policy", "list"); !strings.Contains(got, "before") {
 		t.Errorf("policies are lost: %s", got)
 	}
 	client := w.connect(follower, "client", "client")
 	echo, err := web.EchoTCP(web.web)
-	if err != nil {
-		t.Fatal(err)
-	}
+	w.Must(err)
 	defer echo.Close()
 	if err := client.ExchangeTCP(web.web, patience); err != nil {
 		t.Errorf("policy allows it: %v", err)
@@ -62,7 +57,7 @@ func TestRecoverFromAFollower(t *testing.T) {
 	w.join("n3")
 	// The lost machine comes back with its old disk. It must not get access until it joins again.
 	w.nodes = append(w.nodes, dead)
-	w.start(dead, append(w.invitation(), "--reset")...)
+	w.Start(dead, append(w.invitation(), "--reset")...)
 	w.voters(3)
 	w.equal()
 }
@@ -76,7 +71,7 @@ func TestRecoverWhileWorkersAreAhead(t *testing.T) {
 	w.voters(3)
 	workers := []*testcluster.Machine{w.join("n4"), w.join("n5")}
 	w.equal()
-	w.eventually("both other voters in the files of n3", func(context.Context) error {
+	w.Eventually("both other voters in the files of n3", func(context.Context) error {
 		s, err := member.OpenSurvivor(n3.State())
 		if err == nil && len(s.Voters) != 2 {
 			err = fmt.Errorf("it knows %v", s.Voters)
@@ -91,13 +86,10 @@ func TestRecoverWhileWorkersAreAhead(t *testing.T) {
 	n1.Agent.Kill()
 	n2.Agent.Kill()
 	w.recover(n3)
-	if err := n3.Restart(); err != nil {
-		t.Fatal(err)
-	}
-	w.ready(n3)
+	w.Restart(n3)
 	w.apply(n3, "later")
 	for _, m := range workers {
-		w.outputMatches(m, "later", "policy", "list")
+		w.PrintsMatch(m, "later", "policy", "list")
 	}
 	w.nodes = append([]*testcluster.Machine{n3}, workers...)
 	w.voters(3)
@@ -112,7 +104,7 @@ func TestNodesCompare(t *testing.T) {
 	w.join("n3")
 	w.voters(3)
 	for _, m := range w.nodes {
-		w.eventually("nodes that are compared at "+m.Name, func(ctx context.Context) error {
+		w.Eventually("nodes that are compared at "+m.Name, func(ctx context.Context) error {
 			out, err := m.Varve(ctx, "log", "verify", "--peers")
 			if err != nil || strings.Count(out, "the same events and state") != 2 {
 				return fmt.Errorf("%w: %s", err, out)
@@ -126,13 +118,13 @@ func TestNodesCompare(t *testing.T) {
 	following, stop := context.WithCancel(t.Context())
 	var follower sync.WaitGroup
 	follower.Go(func() { _, _ = n1.Varve(following, "log", "follow", archive) })
-	w.eventually("a copy of the log", func(context.Context) error {
+	w.Eventually("a copy of the log", func(context.Context) error {
 		_, err := cluster.LoadIdentity(archive)
 		return err
 	})
 	stop()
 	follower.Wait()
-	w.varve(n1, "log", "verify", "--log", archive)
+	w.Varve(n1, "log", "verify", "--log", archive)
 
 	w.nodes[1].Agent.Kill()
 	w.nodes[2].Agent.Kill()
@@ -148,13 +140,8 @@ func TestExpiredCertificate(t *testing.T) {
 	m := w.join("n2")
 	m.Agent.Stop()
 	expired := time.Now()
-	if err := m.ExpireCertificate(w.nodes[0]); err != nil {
-		t.Fatal(err)
-	}
-	if err := m.Restart(); err != nil {
-		t.Fatal(err)
-	}
-	w.ready(m)
+	w.Must(m.ExpireCertificate(w.nodes[0]))
+	w.Restart(m)
 	w.apply(w.nodes[0], "after-it-came-back")
 	w.equal()
 	if c, err := trust.Open(m.Credentials()); err != nil || !c.Certificate().NotAfter.After(expired.Add(time.Hour)) {
@@ -168,23 +155,17 @@ func TestWorkerCrashesWithAFullDisk(t *testing.T) {
 	t.Parallel()
 	w := found(t)
 	n1, worker := w.nodes[0], w.machine("w1")
-	if err := worker.OwnDisk(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	w.start(worker, append(w.invitation(), "--voter=false")...)
-	if err := worker.Fill(testcluster.LowSpace); err != nil {
-		t.Fatal(err)
-	}
-	w.eventually("a full disk", func(context.Context) error { w.invitation(); return logged(worker, "cannot store records") })
+	w.Must(worker.OwnDisk(t.Context()))
+	w.Start(worker, append(w.invitation(), "--voter=false")...)
+	w.Must(worker.Fill(testcluster.LowSpace))
+	w.Eventually("a full disk", func(context.Context) error { w.invitation(); return logged(worker, "cannot store records") })
 	w.apply(n1, "unstored")
 	w.equal()
 	worker.Agent.Kill()
 	n1.Agent.Kill()
-	if err := errors.Join(worker.Free(), worker.Restart()); err != nil {
-		t.Fatal(err)
-	}
-	w.eventually("the tables do not go back", func(context.Context) error { return logged(worker, "is not the newest of this node") })
-	w.start(n1)
+	w.Must(worker.Free(), worker.Restart())
+	w.Eventually("the tables do not go back", func(context.Context) error { return logged(worker, "is not the newest of this node") })
+	w.Start(n1)
 	w.equal()
 	w.verified()
 }
@@ -195,31 +176,25 @@ func TestWorkerGrowsWithAFullDisk(t *testing.T) {
 	t.Parallel()
 	w := found(t)
 	n1, worker := w.nodes[0], w.machine("w1")
-	if err := worker.OwnDisk(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	w.start(worker, slices.Concat(w.invitation(), smallMap, []string{"--voter=false"})...)
+	w.Must(worker.OwnDisk(t.Context()))
+	w.Start(worker, slices.Concat(w.invitation(), smallMap, []string{"--voter=false"})...)
 	stopProxy := w.restartWithOldProxy(worker) // lets the test choose when the maps grow
-	if err := worker.Fill(testcluster.LowSpace); err != nil {
-		t.Fatal(err)
-	}
-	w.eventually("a full disk", func(context.Context) error { w.invitation(); return logged(worker, "cannot store records") })
+	w.Must(worker.Fill(testcluster.LowSpace))
+	w.Eventually("a full disk", func(context.Context) error { w.invitation(); return logged(worker, "cannot store records") })
 	w.apply(n1, "unstored")
 	w.equal()
 	w.overfill(worker, n1)
 	n1.Agent.Kill()
 	stopProxy()
-	w.eventually("the worker says why it waits", func(ctx context.Context) error {
+	w.Eventually("the worker says why it waits", func(ctx context.Context) error {
 		if out, _ := worker.Varve(ctx, "status"); !strings.Contains(out, "is not the newest of this node") {
 			return errors.New(out)
 		}
 		return nil
 	})
-	if err := worker.Free(); err != nil {
-		t.Fatal(err)
-	}
-	w.start(n1)
-	w.ready(worker)
+	w.Must(worker.Free())
+	w.Start(n1)
+	w.Ready(worker)
 	w.equal()
 }
 
@@ -234,9 +209,7 @@ func TestAllCertificatesExpired(t *testing.T) {
 		m.Agent.Stop()
 	}
 	for _, m := range w.nodes {
-		if err := errors.Join(m.ExpireCertificate(m), m.Restart()); err != nil {
-			t.Fatal(err)
-		}
+		w.Must(m.ExpireCertificate(m), m.Restart())
 	}
 	w.voters(3)
 	w.apply(w.nodes[1], "after-they-came-back")
@@ -252,24 +225,18 @@ func TestARolledBackVoterDoesNotVote(t *testing.T) {
 	behind.Agent.Stop()
 	rolled.Agent.Stop()
 	logDir, old := filepath.Join(rolled.State(), "log"), filepath.Join(rolled.Dir, "old")
-	if err := errors.Join(os.CopyFS(old, os.DirFS(logDir)), rolled.Restart()); err != nil {
-		t.Fatal(err)
-	}
-	w.ready(rolled)
+	w.Must(os.CopyFS(old, os.DirFS(logDir)), rolled.Restart())
+	w.Ready(rolled)
 	w.apply(n1, "acknowledged")
 	w.equal()
 	n1.Agent.Kill()
 	rolled.Agent.Kill()
-	if err := errors.Join(os.RemoveAll(logDir), os.Rename(old, logDir), rolled.Restart(), behind.Restart()); err != nil {
-		t.Fatal(err)
-	}
-	w.eventually("a refused vote", func(context.Context) error { return logged(rolled, "does not vote until") })
-	if err := n1.Restart(); err != nil {
-		t.Fatal(err)
-	}
+	w.Must(os.RemoveAll(logDir), os.Rename(old, logDir), rolled.Restart(), behind.Restart())
+	w.Eventually("a refused vote", func(context.Context) error { return logged(rolled, "does not vote until") })
+	w.Must(n1.Restart())
 	w.voters(3)
 	w.equal()
-	w.varve(behind, "policy", "get", "acknowledged")
+	w.Varve(behind, "policy", "get", "acknowledged")
 }
 
 // The change of a signing key needs a quorum, but the start of an agent must not.
@@ -283,10 +250,8 @@ func TestStartWithAPendingKey(t *testing.T) {
 	if _, err := cluster.NextKey(worker.State()); err != nil {
 		t.Fatal(err)
 	}
-	if err := worker.Restart(); err != nil {
-		t.Fatal(err)
-	}
-	w.eventually("the worker enforces", func(ctx context.Context) error { _, err := worker.Varve(ctx, "policy", "list"); return err })
+	w.Must(worker.Restart())
+	w.Eventually("the worker enforces", func(ctx context.Context) error { _, err := worker.Varve(ctx, "policy", "list"); return err })
 }
 
 // Each node must get its own range if IPv6 is turned on later, also at all voters at once.
@@ -300,12 +265,10 @@ func TestIPv6Later(t *testing.T) {
 		m.Agent.Stop()
 	}
 	for _, m := range w.nodes {
-		if err := m.Start(); err != nil {
-			t.Fatal(err)
-		}
+		w.Must(m.Start())
 	}
 	for _, m := range w.nodes {
-		w.ready(m)
+		w.Ready(m)
 	}
 	for _, n := range w.voters(3).Nodes {
 		if len(n.EndpointCidrs) != 2 {

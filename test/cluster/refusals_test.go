@@ -13,7 +13,7 @@ import (
 // the server's node may have seen the denial.
 func (w *testCluster) explainsDenial(from, api *container) {
 	w.Helper()
-	w.eventually("the page explains the denied request", func(ctx context.Context) error {
+	w.Eventually("the page explains the denied request", func(ctx context.Context) error {
 		got, err := from.node.Client.Traffic.Explain(ctx, connect.NewRequest(&varvev1.ExplainTrafficRequest{
 			From: "default/" + from.name, To: "default/" + api.name, Port: "8080/tcp", Seconds: 3600,
 		}))

@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
-	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -40,11 +38,8 @@ func exposed(at []netip.Addr, fields string, backends ...[]netip.Addr) string {
 
 func (s *site) applyText(manifests string) {
 	s.Helper()
-	file := filepath.Join(s.TempDir(), "site.yaml")
-	if err := os.WriteFile(file, []byte(manifests), 0o600); err != nil {
-		s.Fatal(err)
-	}
-	s.varve(s.living()[0], "service", "apply", "-f", file)
+	file := s.File("site.yaml", manifests)
+	s.Varve(s.living()[0], "service", "apply", "-f", file)
 	s.equal()
 }
 
@@ -53,12 +48,10 @@ func (s *site) hold(each int, addrs ...netip.Addr) (conns []net.Conn) {
 	s.Helper()
 	for _, a := range addrs {
 		at := netip.AddrPortFrom(a, 80)
-		s.eventually(at.String(), func(context.Context) error { return s.client.ExchangeTCP(at, time.Second) })
+		s.Eventually(at.String(), func(context.Context) error { return s.client.ExchangeTCP(at, time.Second) })
 		for range each {
 			conn, err := s.client.DialTCP(s.Context(), at)
-			if err != nil {
-				s.Fatal(err)
-			}
+			s.Must(err)
 			s.Cleanup(func() { _ = conn.Close() })
 			conns = append(conns, conn)
 		}
@@ -93,8 +86,8 @@ func TestConnectionsSurviveAnotherEntryNode(t *testing.T) {
 			s := newSite(newTestCluster(t), flags)
 			n1, n2, n3 := s.nodes[0], s.nodes[1], s.nodes[2]
 			b1, b2 := s.run(n1, "b1").addrs, s.run(n2, "b2").addrs
-			s.serve(n3.NS, lanAddrs(n3)...)
-			s.serve(s.router.NS, lanAddrs(s.router)...)
+			s.Echo(n3.NS, 80, lanAddrs(n3)...)
+			s.Echo(s.router.NS, 80, lanAddrs(s.router)...)
 
 			s.applyText(exposed(siteAddrs, "externalTrafficPolicy: Local, ", b1, b2))
 			conns := s.hold(3, siteAddrs...)
@@ -119,9 +112,7 @@ func TestConnectionsSurviveAnotherEntryNode(t *testing.T) {
 				s.goOn(strings.Repeat(m.Name, 10_000), conns)
 			}
 
-			if err := n1.Plug(false); err != nil {
-				t.Fatal(err)
-			}
+			s.Must(n1.Plug(false))
 			s.areReset("their node is dead", append(conns, idle...))
 		})
 	}
@@ -150,7 +141,7 @@ func TestConnectionsSurviveALostARPRequest(t *testing.T) {
 // ownerOf waits until the router sends the packets for an address to a node other than not.
 func (s *site) ownerOf(a netip.Addr, not *testcluster.Machine) (owner *testcluster.Machine) {
 	s.Helper()
-	s.eventually("an owner of "+a.String(), func(ctx context.Context) error {
+	s.Eventually("an owner of "+a.String(), func(ctx context.Context) error {
 		neighbour, err := s.router.NS.Output(ctx, "ip", "neighbour", "show", a.String())
 		for _, m := range s.nodes {
 			link, _ := m.NS.Output(ctx, "ip", "-brief", "link", "show", "eth0")
@@ -176,12 +167,12 @@ func TestConnectionsSurviveMoves(t *testing.T) {
 	for range 2 {
 		conns, idle = append(conns, s.hold(3, lanService...)...), append(idle, s.hold(3, lanService...)...)
 		owner = s.ownerOf(a, nil)
-		s.varve(owner, "node", "hand-over")
+		s.Varve(owner, "node", "hand-over")
 		owner = s.ownerOf(a, owner)
 		s.goOn("after a move to "+owner.Name, conns)
 	}
 	owner.Agent.Stop()
-	s.start(owner, byPackets)
+	s.Start(owner, byPackets)
 	s.goOn("after a restart of the owner's agent", conns)
 	for _, m := range s.nodes {
 		m.Agent.Kill()

@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -58,7 +56,7 @@ func rollback(t *testing.T, v versions, nodes int) {
 		if i > 0 {
 			args = append(args, w.invitation()...)
 		}
-		w.start(m, args...)
+		w.Start(m, args...)
 	}
 	w.voters(min(nodes, 3))
 	first, last := w.nodes[0], w.nodes[nodes-1]
@@ -69,10 +67,7 @@ func rollback(t *testing.T, v versions, nodes int) {
 		"ingress": [{"fromEndpoints": [{"matchLabels": {"app": "client"}}]}]}`)
 	w.equal()
 	w.speaks("before the upgrade", client.NS, server.addrs...)
-	file := filepath.Join(t.TempDir(), "service.yaml")
-	if err := os.WriteFile(file, []byte(service), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	file := w.File("service.yaml", service)
 
 	load := w.startLoadAt(w.nodes[:min(nodes, 3)]) // a worker takes no notes
 	for _, a := range server.addrs {
@@ -89,13 +84,13 @@ func rollback(t *testing.T, v versions, nodes int) {
 	upgradeAll := func() {
 		roll(v.newer, w.nodes[:nodes-1]...)
 		if nodes > 1 {
-			w.outputMatches(first, `do not have version v9.0.0: n4 \(`+v.olderName, "cluster", "upgrade", "finish")
+			w.PrintsMatch(first, `do not have version v9.0.0: n4 \(`+v.olderName, "cluster", "upgrade", "finish")
 		}
 		began := time.Now()
 		roll(v.newer, last)
 		w.wantWayBack(v.olderName, began, time.Now())
 		for _, m := range w.nodes[:min(nodes, 3)] {
-			w.outputMatches(m, "cannot read Event.service_set; run `varve cluster upgrade finish`", "service", "apply", "-f", file)
+			w.PrintsMatch(m, "cannot read Event.service_set; run `varve cluster upgrade finish`", "service", "apply", "-f", file)
 		}
 	}
 
@@ -110,9 +105,9 @@ func rollback(t *testing.T, v versions, nodes int) {
 	roll(v.older, w.nodes...)
 	upgradeAll()
 
-	w.outputMatches(first, "the upgrade to v9.0.0 is finished", "cluster", "upgrade", "finish")
-	w.varve(first, "service", "apply", "-f", file)
-	w.outputMatches(first, "no upgrade is under way", "cluster", "upgrade", "finish")
+	w.PrintsMatch(first, "the upgrade to v9.0.0 is finished", "cluster", "upgrade", "finish")
+	w.Varve(first, "service", "apply", "-f", file)
+	w.PrintsMatch(first, "no upgrade is under way", "cluster", "upgrade", "finish")
 	w.together()
 	for _, m := range slices.Compact([]*testcluster.Machine{first, last}) {
 		w.wantTooOld(v.older, m)
@@ -134,16 +129,14 @@ func (w *testCluster) wantJoinRefused(older string) {
 	w.Helper()
 	m := w.machine("too-old")
 	m.Binary = older
-	if err := m.Start(w.invitation()...); err != nil {
-		w.Fatal(err)
-	}
-	w.eventually("the join is refused", func(context.Context) error {
+	w.Must(m.Start(w.invitation()...))
+	w.Eventually("the join is refused", func(context.Context) error {
 		if !strings.Contains(m.Agent.Log(), "install v9.0.0 on this machine") {
 			return errors.New(m.Agent.Log())
 		}
 		return nil
 	})
-	w.outputMatches(w.nodes[0], "no upgrade is under way", "cluster", "upgrade")
+	w.PrintsMatch(w.nodes[0], "no upgrade is under way", "cluster", "upgrade")
 }
 
 // wantWayBack waits until all nodes say that the cluster can go back, until a week after a time between two others.
@@ -151,7 +144,7 @@ func (w *testCluster) wantWayBack(previous string, earliest, latest time.Time) {
 	w.Helper()
 	for _, m := range w.nodes {
 		var ends time.Time
-		w.eventually("the way back at "+m.Name, func(ctx context.Context) error {
+		w.Eventually("the way back at "+m.Name, func(ctx context.Context) error {
 			r, err := m.Client.Cluster.Upgrade(ctx, connect.NewRequest(&varvev1.UpgradeRequest{}))
 			if err != nil {
 				return err
@@ -164,7 +157,7 @@ func (w *testCluster) wantWayBack(previous string, earliest, latest time.Time) {
 			return nil
 		})
 		for _, command := range [][]string{{"status"}, {"cluster", "upgrade"}} {
-			w.outputMatches(m, "(?s)go back to:? +"+previous+".*"+ends.Format(time.RFC3339)+".*Event.service_set", command...)
+			w.PrintsMatch(m, "(?s)go back to:? +"+previous+".*"+ends.Format(time.RFC3339)+".*Event.service_set", command...)
 		}
 	}
 }
@@ -176,26 +169,26 @@ func TestUpgradeEndsByItself(t *testing.T) {
 	n1, n2 := w.machine("n1"), w.machine("n2")
 	n1.Binary = testbin.Release(t, "1d09b2af") // it knows no correction
 	n2.Binary = n1.Binary
-	w.start(n1)
-	w.start(n2, w.invitation()...)
+	w.Start(n1)
+	w.Start(n2, w.invitation()...)
 
 	newer := testbin.BuildNewer(t, "v9.0.1", "Corrections.service_addresses")
 	restart := func(m *testcluster.Machine, setting string) {
 		m.Agent.Stop()
 		m.Binary = newer
-		w.start(m, setting)
+		w.Start(m, setting)
 	}
 	restart(n1, "--upgrade-finish=v9.0.1")
 	restart(n2, "--upgrade-finish-after=0")
 	for _, m := range w.nodes {
-		w.outputMatches(m, "(?s)Until: +you run .*corrections: +service-addresses", "cluster", "upgrade")
+		w.PrintsMatch(m, "(?s)Until: +you run .*corrections: +service-addresses", "cluster", "upgrade")
 	}
-	w.outputMatches(n2, "give them as environment variables", "status")
+	w.PrintsMatch(n2, "give them as environment variables", "status")
 	released := fsm.Corrections()[:fsm.CorrectionPoolsAroundNodes]
 	w.corrected(n1, slices.DeleteFunc(released, func(x fsm.Correction) bool { return x == fsm.CorrectionServiceAddresses })...)
 
 	restart(n2, "--upgrade-finish-after=5s")
 	w.corrected(n2, fsm.Corrections()...)
-	w.outputMatches(n2, "upgrade-finished", "log", "read")
-	w.outputMatches(n2, "no upgrade is under way", "cluster", "upgrade")
+	w.PrintsMatch(n2, "upgrade-finished", "log", "read")
+	w.PrintsMatch(n2, "no upgrade is under way", "cluster", "upgrade")
 }

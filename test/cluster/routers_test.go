@@ -28,10 +28,8 @@ func TestRouters(t *testing.T) {
 		if i == 2 {
 			mtu = 1400
 		}
-		if err := m.Route(t.Context(), mtu); err != nil {
-			t.Fatal(err)
-		}
-		w.start(m, append(w.invitation(), args...)...)
+		w.Must(m.Route(t.Context(), mtu))
+		w.Start(m, append(w.invitation(), args...)...)
 		nodes = append(nodes, m)
 	}
 	all := make([]*container, len(nodes))
@@ -43,19 +41,17 @@ func TestRouters(t *testing.T) {
 		for _, from := range all {
 			for _, to := range all {
 				w.speaks(when+": "+from.name+" to "+to.name, from.NS, to.addrs...)
-				w.eventually(when+": much from "+from.name+" to "+to.name, func(ctx context.Context) error { return from.sendMuch(ctx, to) })
+				w.Eventually(when+": much from "+from.name+" to "+to.name, func(ctx context.Context) error { return from.sendMuch(ctx, to) })
 			}
 		}
 	}
 	everybody("at first")
 	for _, m := range nodes {
-		if _, err := m.NS.Output(t.Context(), "ethtool", "-K", "eth0", "tx", "off", "rx", "off", "tso", "off", "gso", "off", "gro", "off"); err != nil {
-			t.Fatal(err)
-		}
+		w.Exec(m.NS, "ethtool", "-K", "eth0", "tx", "off", "rx", "off", "tso", "off", "gso", "off", "gro", "off")
 	}
 	everybody("without offloads")
 	w.policy(n1, "only-c1", `{"endpointSelector": {"matchLabels": {"app": "c5"}}, "ingress": [{"fromEndpoints": [{"matchLabels": {"app": "c1"}}]}]}`)
-	w.eventually("c4, which may not", func(context.Context) error { return refused(all[3].NS, all[4].addrs...) })
+	w.Eventually("c4, which may not", func(context.Context) error { return refused(all[3].NS, all[4].addrs...) })
 	for _, m := range nodes {
 		m.Agent.Kill()
 	}

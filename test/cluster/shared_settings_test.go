@@ -20,7 +20,7 @@ func TestOneConfigurationForAllHosts(t *testing.T) {
 	w.Settings += fmt.Sprintf("join: [%s, %s, %s]\n", n1.Addr, n2.Addr, n3.Addr)
 	says := func(m *testcluster.Machine, words string, args ...string) {
 		t.Helper()
-		w.eventually(m.Name+" says "+words, func(ctx context.Context) error {
+		w.Eventually(m.Name+" says "+words, func(ctx context.Context) error {
 			if said, _ := m.Varve(ctx, append(args, "--socket", m.Socket())...); !strings.Contains(said, words) {
 				return errors.New(said)
 			}
@@ -28,30 +28,26 @@ func TestOneConfigurationForAllHosts(t *testing.T) {
 		})
 	}
 	for _, m := range w.nodes {
-		if err := m.Start(); err != nil {
-			t.Fatal(err)
-		}
+		w.Must(m.Start())
 		says(m, "run `varve cluster create`", "status")
 	}
 	says(n1, "start: wait", "doctor")
-	w.varve(n1, "cluster", "create")
+	w.Varve(n1, "cluster", "create")
 	token := w.invitation()[2:]
 	says(n1, "is node n1 of cluster", "cluster", "create")
 	says(n2, "so the cluster exists", "cluster", "create")
 	for _, m := range w.nodes {
 		m.Agent.Stop()
-		w.start(m, token...)
+		w.Start(m, token...)
 	}
 	w.voters(3)
 	w.apply(n1, "web")
 
-	if err := errors.Join(n1.Reboot(), os.RemoveAll(n1.State()), n1.Start()); err != nil {
-		t.Fatal(err)
-	}
+	w.Must(n1.Reboot(), os.RemoveAll(n1.State()), n1.Start())
 	says(n1, "is no node yet", "status")
 	says(n1, "so the cluster exists", "cluster", "create")
 	n1.Agent.Stop()
-	w.start(n1, strings.Fields(w.varve(n2, "token", "create"))[4:]...)
+	w.Start(n1, strings.Fields(w.Varve(n2, "token", "create"))[4:]...)
 	w.voters(3)
 	w.equal()
 }
@@ -61,12 +57,12 @@ func TestABackupFromBeforeTheClusterGrew(t *testing.T) {
 	t.Parallel()
 	w := found(t)
 	n1, backup := w.nodes[0], filepath.Join(t.TempDir(), "backup")
-	w.varve(n1, "log", "backup", "--with-keys", backup)
+	w.Varve(n1, "log", "backup", "--with-keys", backup)
 	n2, n3 := w.join("n2"), w.join("n3")
 	w.voters(3)
 	w.apply(n1, "web")
-	w.noError(n1.Reboot(), os.RemoveAll(n1.State()), os.Rename(backup, n1.State()))
-	w.start(n1, fmt.Sprintf("--join=%s,%s,%s", n1.Addr, n2.Addr, n3.Addr))
+	w.Must(n1.Reboot(), os.RemoveAll(n1.State()), os.Rename(backup, n1.State()))
+	w.Start(n1, fmt.Sprintf("--join=%s,%s,%s", n1.Addr, n2.Addr, n3.Addr))
 	w.voters(3)
 	w.equal()
 	w.epochIs(0)

@@ -16,10 +16,10 @@ import (
 
 func tableRows[T any](w *testCluster, dir, table string) (rows []T) {
 	paths, err := filepath.Glob(filepath.Join(dir, table, "cluster=*", "day=*", "*.parquet"))
-	w.noError(err)
+	w.Must(err)
 	for _, path := range paths {
 		more, err := parquet.ReadFile[T](path)
-		w.noError(err)
+		w.Must(err)
 		rows = append(rows, more...)
 	}
 	return rows
@@ -56,22 +56,22 @@ func TestTablesOfACluster(t *testing.T) {
 	flags := []string{"--archive", archive, "--archive-interval=100ms", "--archive-parquet"}
 	w := newTestCluster(t)
 	n1 := w.machine("n1")
-	w.start(n1, flags...)
+	w.Start(n1, flags...)
 	n2, n3 := w.join("n2", flags...), w.join("n3", flags...)
 	w.voters(3)
 	web, db, local := w.run(n1, "web-0"), w.run(n2, "db-0"), w.run(n2, "web-1")
 	w.apply(n1, "in-force-everywhere")
 	export := []string{"log", "export", "--format=parquet", "-f", exported}
 	connect := func(from *container, total int64) {
-		w.noError(from.ExchangeTCP(netip.AddrPortFrom(db.addrs[0], 80), time.Minute))
-		w.eventually("the archive's tables", func(context.Context) error {
+		w.Must(from.ExchangeTCP(netip.AddrPortFrom(db.addrs[0], 80), time.Minute))
+		w.Eventually("the archive's tables", func(context.Context) error {
 			return w.tablesHave(filepath.Join(archive, "varve-tables-1"), total)
 		})
 	}
 	connect(web, 1)
-	w.outputMatches(n3, "varve-tables-1 has the events up to revision", "status")
-	w.varve(n3, export...)
-	w.noError(w.tablesHave(exported, 1))
+	w.PrintsMatch(n3, "varve-tables-1 has the events up to revision", "status")
+	w.Varve(n3, export...)
+	w.Must(w.tablesHave(exported, 1))
 
 	n1.Agent.Stop()
 	connect(local, 2)
@@ -83,10 +83,10 @@ func TestTablesOfACluster(t *testing.T) {
 		t.Errorf("the coverage hides that n1 is silent: %s", rows)
 	}
 
-	w.varve(n2, "node", "remove", "n1")
+	w.Varve(n2, "node", "remove", "n1")
 	out, err = n3.Varve(t.Context(), export...)
 	if text := fmt.Sprint(out, err); !strings.Contains(text, "Covers 3 nodes") || strings.Contains(text, "does not answer") {
 		t.Errorf("an export after n1 was removed: %s", text)
 	}
-	w.noError(w.tablesHave(exported, 2))
+	w.Must(w.tablesHave(exported, 2))
 }

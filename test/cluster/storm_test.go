@@ -77,13 +77,11 @@ func TestStorm(t *testing.T) {
 	w.Settings = keepsLittle
 	for i := range *voters + *workers {
 		m, args := w.machine(fmt.Sprintf("n%d", i+1)), []string{"--voters", strconv.Itoa(*voters)}
-		if err := m.OwnDisk(t.Context()); err != nil {
-			t.Fatal(err)
-		}
+		w.Must(m.OwnDisk(t.Context()))
 		if i > 0 {
 			args = append(args, w.invitation()...)
 		}
-		w.start(m, args...)
+		w.Start(m, args...)
 	}
 	w.voters(*voters)
 	var containers []*container
@@ -123,7 +121,7 @@ func TestStorm(t *testing.T) {
 		c.check(w)
 	}
 	oneLog(t, racers)
-	w.varve(w.nodes[0], "log", "verify", "--peers")
+	w.Varve(w.nodes[0], "log", "verify", "--peers")
 	for _, c := range containers[1:] {
 		w.speaks("to "+c.name, containers[0].NS, c.addrs...)
 	}
@@ -137,16 +135,14 @@ func (w *testCluster) outlastRaft(rnd *rand.Rand) {
 	newest := func() uint64 { return w.records(w.living()[0], &varvev1.ReadRequest{Tail: 1})[0].Revision }
 	enough := newest() + 3*256
 	testwait.True(w, "more events than Raft keeps", func() bool { return newest() > enough })
-	if err := away.Restart(); err != nil {
-		w.Fatal(err)
-	}
+	w.Must(away.Restart())
 	testwait.True(w, "a snapshot at "+away.Name, func() bool { return strings.Contains(away.Agent.Log(), "the history lacks records") })
 }
 
 // wholeHistory waits until `varve log verify` finds all records at a node. Until then the node may only ask for a retry.
 func (w *testCluster) wholeHistory(m *testcluster.Machine) {
 	w.Helper()
-	w.eventually("the whole history at "+m.Name, func(ctx context.Context) error {
+	w.Eventually("the whole history at "+m.Name, func(ctx context.Context) error {
 		v, err := m.Client.Log.Verify(ctx, connect.NewRequest(&varvev1.VerifyRequest{}))
 		if connect.CodeOf(err) == connect.CodeUnavailable {
 			return err
@@ -156,7 +152,7 @@ func (w *testCluster) wholeHistory(m *testcluster.Machine) {
 		}
 		return nil
 	})
-	w.varve(m, "log", "verify")
+	w.Varve(m, "log", "verify")
 }
 
 // failAtRandom lets some machines fail for a while, all in the same way or each in its own.
@@ -176,9 +172,7 @@ func (w *testCluster) failAtRandom(rnd *rand.Rand) {
 	kind, mixed := rnd.IntN(len(faults)), rnd.IntN(2) == 0
 	for _, i := range victims {
 		m, f := w.nodes[i], faults[kind]
-		if err := f.begin(m); err != nil {
-			w.Fatal(err)
-		}
+		w.Must(f.begin(m))
 		said, ends = append(said, m.Name+" "+f.name), append(ends, func() error { return f.end(m) })
 		if strings.HasPrefix(f.name, "clock") {
 			break // only one clock may be wrong, since the time of most voters counts
@@ -190,9 +184,7 @@ func (w *testCluster) failAtRandom(rnd *rand.Rand) {
 	w.Logf("%s for %s: %s", time.Now().Format(time.StampMilli), length.Round(time.Millisecond), strings.Join(said, ", "))
 	<-time.After(length)
 	for _, i := range rnd.Perm(len(ends)) {
-		if err := ends[i](); err != nil {
-			w.Fatal(err)
-		}
+		w.Must(ends[i]())
 	}
 }
 
@@ -217,19 +209,19 @@ func (w *testCluster) together() {
 	began := time.Now()
 	head := uint64(0)
 	for _, m := range w.nodes {
-		w.eventually("an answer of "+m.Name, func(ctx context.Context) error {
-			s, err := m.Client.Agent.Status(ctx, connect.NewRequest(&varvev1.StatusRequest{}))
+		w.Eventually("an answer of "+m.Name, func(ctx context.Context) error {
+			s, err := m.Status(ctx)
 			if err == nil {
-				head = max(head, s.Msg.Revision)
+				head = max(head, s.Revision)
 			}
 			return err
 		})
 	}
 	for _, m := range w.nodes {
-		w.eventually(fmt.Sprintf("revision %d in force at %s", head+1, m.Name), func(ctx context.Context) error {
-			s, err := m.Client.Agent.Status(ctx, connect.NewRequest(&varvev1.StatusRequest{}))
-			if err == nil && s.Msg.AppliedRevision <= head {
-				err = fmt.Errorf("it is at %d", s.Msg.AppliedRevision)
+		w.Eventually(fmt.Sprintf("revision %d in force at %s", head+1, m.Name), func(ctx context.Context) error {
+			s, err := m.Status(ctx)
+			if err == nil && s.AppliedRevision <= head {
+				err = fmt.Errorf("it is at %d", s.AppliedRevision)
 			}
 			return err
 		})
@@ -242,9 +234,7 @@ func (w *testCluster) verified() {
 	w.Helper()
 	for _, m := range w.living() {
 		s, err := m.Client.Agent.Status(w.Context(), connect.NewRequest(&varvev1.StatusRequest{Verify: true}))
-		if err != nil {
-			w.Fatal(err)
-		}
+		w.Must(err)
 		for _, c := range s.Msg.Checks {
 			if c.Name == "kernel" && !c.Ok {
 				w.Errorf("%s: %s", m.Name, c.Message)
@@ -258,13 +248,13 @@ func neverBack(ctx context.Context, t *testing.T, m *testcluster.Machine) {
 	var log, force uint64
 	for tick := time.NewTicker(50*time.Millisecond + *pace); ; {
 		wait, cancel := context.WithTimeout(ctx, time.Second)
-		s, err := m.Client.Agent.Status(wait, connect.NewRequest(&varvev1.StatusRequest{}))
+		s, err := m.Status(wait)
 		cancel()
 		if err == nil {
-			if s.Msg.Revision < log || s.Msg.AppliedRevision < force {
-				t.Errorf("%s went back from revision %d (in force %d) to %d (%d)", m.Name, log, force, s.Msg.Revision, s.Msg.AppliedRevision)
+			if s.Revision < log || s.AppliedRevision < force {
+				t.Errorf("%s went back from revision %d (in force %d) to %d (%d)", m.Name, log, force, s.Revision, s.AppliedRevision)
 			}
-			log, force = s.Msg.Revision, s.Msg.AppliedRevision
+			log, force = s.Revision, s.AppliedRevision
 		}
 		select {
 		case <-tick.C:
@@ -311,9 +301,7 @@ func (c *counter) check(w *testCluster) {
 	w.Helper()
 	in := map[int]uint64{}
 	stream, err := w.nodes[0].Client.Log.Read(w.Context(), connect.NewRequest(&varvev1.ReadRequest{Filter: &varvev1.Filter{StreamPrefixes: []string{"note/" + c.stream}}}))
-	if err != nil {
-		w.Fatal(err)
-	}
+	w.Must(err)
 	defer stream.Close()
 	for stream.Receive() {
 		r := stream.Msg()
@@ -321,9 +309,7 @@ func (c *counter) check(w *testCluster) {
 			continue // test/n10 begins like test/n1
 		}
 		n, err := strconv.Atoi(r.Event.GetNote().GetJson())
-		if err != nil {
-			w.Fatal(err)
-		}
+		w.Must(err)
 		if in[n] != 0 {
 			w.Errorf("%s: append %d is there twice, at revisions %d and %d", c.stream, n, in[n], r.Revision)
 		}
@@ -332,9 +318,7 @@ func (c *counter) check(w *testCluster) {
 			w.Errorf("%s: append %d has a time that is %s ahead", c.stream, n, ahead)
 		}
 	}
-	if err := stream.Err(); err != nil {
-		w.Fatal(err)
-	}
+	w.Must(stream.Err())
 	if !slices.IsSorted(c.at) {
 		w.Errorf("%s: appends were acknowledged out of order", c.stream)
 	}

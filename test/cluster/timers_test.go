@@ -13,12 +13,12 @@ func TestShortTimers(t *testing.T) {
 	t.Parallel()
 	w := newTestCluster(t)
 	w.Settings = "node-report-interval: 250ms\nnode-silent-after: 1s\nleader-timeout: 1500ms\n"
-	w.start(w.machine("n1"))
+	w.Start(w.machine("n1"))
 	for i := range 3 {
 		w.join(fmt.Sprint("n", i+2))
 	}
 	roles := map[string]string{} // a node, by its role
-	w.eventually("three voters and a worker", func(context.Context) error {
+	w.Eventually("three voters and a worker", func(context.Context) error {
 		clear(roles)
 		for _, n := range w.voters(3).Nodes {
 			roles[n.Role] = n.Name
@@ -29,8 +29,8 @@ func TestShortTimers(t *testing.T) {
 		return nil
 	})
 	w.node(roles["voter"]).Agent.Kill()
-	w.eventually("the worker has the vote", func(ctx context.Context) error {
-		s, err := w.status(ctx, w.node(roles["leader"]))
+	w.Eventually("the worker has the vote", func(ctx context.Context) error {
+		s, err := w.node(roles["leader"]).ClusterStatus(ctx)
 		if err != nil {
 			return err
 		}

@@ -12,7 +12,6 @@ import (
 	"net/http"
 	"net/netip"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -107,37 +106,23 @@ func newEdge(t *testing.T, args ...string) *edge {
 	if err == nil {
 		err = router.Forward()
 	}
-	if err != nil {
-		t.Fatal(err)
-	}
-	if e.far, err = testns.New("t-far"); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = e.far.Close() })
-	e.ip(router.NS, "address add 2001:db8::3/64 dev eth0 nodad", "link add far up type veth peer name eth0 netns "+e.far.Path(),
+	e.Must(err)
+	e.far = e.NewNS("far")
+	e.IP(router.NS, "address add 2001:db8::3/64 dev eth0 nodad", "link add far up type veth peer name eth0 netns "+e.far.Path(),
 		"address add 203.0.113.1/32 dev far", "address add 2001:db8:1::1/128 dev far nodad",
 		"route add 203.0.113.2 dev far mtu lock 1300", "route add 2001:db8:1::2 dev far mtu lock 1300",
 		"route add 198.51.100.7 via 192.0.2.2", "route add 2001:db8:7::7 via 2001:db8::2")
-	e.ip(e.far, "link set eth0 up", "address add 203.0.113.2/24 dev eth0", "address add 2001:db8:1::2/64 dev eth0 nodad",
+	e.IP(e.far, "link set eth0 up", "address add 203.0.113.2/24 dev eth0", "address add 2001:db8:1::2/64 dev eth0 nodad",
 		"route add default via 203.0.113.1", "route add default via 2001:db8:1::1")
 	for i, m := range e.nodes {
-		e.ip(m.NS, fmt.Sprintf("address add 2001:db8::%d/64 dev eth0 nodad", i+1), "route add default via 192.0.2.3", "route add default via 2001:db8::3")
+		e.IP(m.NS, fmt.Sprintf("address add 2001:db8::%d/64 dev eth0 nodad", i+1), "route add default via 192.0.2.3", "route add default via 2001:db8::3")
 	}
-	e.start(e.n1, args...)
-	e.start(e.n2, append(e.invitation(), args...)...)
+	e.Start(e.n1, args...)
+	e.Start(e.n2, append(e.invitation(), args...)...)
 	e.web, e.near, e.other = e.run(e.n1, "web"), e.run(e.n1, "near"), e.run(e.n2, "other")
 	e.echoHTTP(e.web.NS)
 	e.publish()
 	return e
-}
-
-func (e *edge) ip(ns *testns.NS, commands ...string) {
-	e.Helper()
-	for _, command := range commands {
-		if _, err := ns.Output(e.Context(), "ip", strings.Fields(command)...); err != nil {
-			e.Fatal(err)
-		}
-	}
 }
 
 // publish makes the service, and host ports with the kind of rules that the plugin portmap writes.
@@ -155,15 +140,13 @@ func (e *edge) publish() {
 			}
 		}
 	}
-	if _, err := e.n1.NS.Output(e.Context(), "nft", rules); err != nil {
-		e.Fatal(err)
-	}
+	e.Exec(e.n1.NS, "nft", rules)
 	e.applyService(fmt.Sprintf(`{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {type: NodePort, ipFamilyPolicy: RequireDualStack,
 		externalIPs: ["%s", "%s"], selector: {app: web}, ports: [%s]}}`, balancerAddrs[0], balancerAddrs[1], strings.Join(ports, ", ")))
 	var got struct {
 		Service struct{ Addresses []netip.Addr }
 	}
-	if err := json.Unmarshal([]byte(e.varve(e.n1, "service", "get", "web", "-o", "json")), &got); err != nil || len(got.Service.Addresses) != 4 {
+	if err := json.Unmarshal([]byte(e.Varve(e.n1, "service", "get", "web", "-o", "json")), &got); err != nil || len(got.Service.Addresses) != 4 {
 		e.Fatalf("the service has the addresses %v, want two of its own and two external ones: %v", got.Service.Addresses, err)
 	}
 	e.clusterIPs = got.Service.Addresses[:2]
@@ -171,29 +154,18 @@ func (e *edge) publish() {
 
 func (e *edge) applyService(text string) {
 	e.Helper()
-	file := filepath.Join(e.TempDir(), "service.yaml")
-	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
-		e.Fatal(err)
-	}
-	e.varve(e.n1, "service", "apply", "-f", file)
+	file := e.File("service.yaml", text)
+	e.Varve(e.n1, "service", "apply", "-f", file)
 }
 
 // echoHTTP answers each request to httpPort with its body.
 func (e *edge) echoHTTP(ns *testns.NS) {
 	e.Helper()
-	var l net.Listener
-	if err := ns.Do(func() (err error) {
-		l, err = new(net.ListenConfig).Listen(e.Context(), "tcp", fmt.Sprint(":", httpPort))
-		return err
-	}); err != nil {
-		e.Fatal(err)
-	}
-	server := &http.Server{ReadHeaderTimeout: patience, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	l := e.Listen(ns, "tcp", fmt.Sprint(":", httpPort))
+	e.Serve(l, func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body) // the client notices if something is missing
 		_, _ = w.Write(body)
-	})}
-	go func() { _ = server.Serve(l) }()
-	e.Cleanup(func() { _ = server.Close() })
+	})
 }
 
 func (e *edge) fromOutside() []way {
@@ -220,7 +192,7 @@ func (e *edge) each(what string, ways []way, port uint16, check func(ctx context
 	for _, w := range ways {
 		for _, addr := range w.addrs {
 			to := netip.AddrPortFrom(addr, port+w.offset)
-			e.eventually(fmt.Sprintf("%s: %s, %s", what, w.name, to), func(ctx context.Context) error { return check(ctx, w.from, to) })
+			e.Eventually(fmt.Sprintf("%s: %s, %s", what, w.name, to), func(ctx context.Context) error { return check(ctx, w.from, to) })
 		}
 	}
 }
@@ -295,9 +267,7 @@ func (e *edge) watchWire() (stop func()) {
 			once.Do(func() { e.Errorf("a packet from %s to %s is on the wire outside the tunnel", src, dst) })
 		}
 	})
-	if err != nil {
-		e.Fatal(err)
-	}
+	e.Must(err)
 	return func() {
 		if err := end(); err != nil {
 			e.Error(err)
@@ -308,7 +278,7 @@ func (e *edge) watchWire() (stop func()) {
 // says waits until a command on n1 prints a line with all words.
 func (e *edge) says(command string, words ...string) {
 	e.Helper()
-	e.eventually(command, func(ctx context.Context) error { return e.printed(ctx, command, words...) })
+	e.Eventually(command, func(ctx context.Context) error { return e.printed(ctx, command, words...) })
 }
 
 func (e *edge) printed(ctx context.Context, command string, words ...string) error {
@@ -355,7 +325,7 @@ func (e *edge) peersStay() {
 	for _, addr := range farAddrs {
 		e.says("observe --verdict DROPPED --protocol udp", addr.String())
 	}
-	e.eventually("a denied range, with no room for its address", func(ctx context.Context) error {
+	e.Eventually("a denied range, with no room for its address", func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, silence)
 		defer cancel()
 		if sendBack(ctx, e.far.DialUDP, netip.AddrPortFrom(n2Addrs[1], echoPort+toNodePort), 4000) == nil {
@@ -367,7 +337,7 @@ func (e *edge) peersStay() {
 
 // nodeKnowsItsClients checks the same for a policy for nodes, with a backend that is a process of n1.
 func (e *edge) nodeKnowsItsClients() {
-	e.serve(e.n1.NS, n1Addrs...)
+	e.Echo(e.n1.NS, 80, n1Addrs...)
 	text := `{apiVersion: v1, kind: Service, metadata: {name: node}, spec: {type: NodePort, ipFamilyPolicy: RequireDualStack,
 		ports: [{name: tcp, port: 80, nodePort: 31080}, {name: udp, protocol: UDP, port: 80, nodePort: 31080}]}}`
 	for i, family := range []string{"IPv4", "IPv6"} {
@@ -398,7 +368,7 @@ func staysSilent(_ context.Context, from *testns.NS, to netip.AddrPort) error {
 func (e *edge) forgetMTUs() {
 	e.Helper()
 	for _, ns := range []*testns.NS{e.web.NS, e.n1.NS, e.far} {
-		e.ip(ns, "-4 route flush cache", "-6 route flush cache")
+		e.IP(ns, "-4 route flush cache", "-6 route flush cache")
 	}
 }
 
@@ -444,12 +414,10 @@ func (e *edge) refusesAnswer(ctx context.Context, from *testns.NS, to netip.Addr
 // proxy.
 func (e *edge) errorsArrive() {
 	for _, ns := range []*testns.NS{e.far, e.web.NS, e.near.NS, e.other.NS} {
-		if err := ns.Do(func() error {
+		e.Must(ns.Do(func() error {
 			return errors.Join(os.WriteFile("/proc/sys/net/ipv4/icmp_ratelimit", []byte("0"), 0o600),
 				os.WriteFile("/proc/sys/net/ipv6/icmp/ratelimit", []byte("0"), 0o600))
-		}); err != nil {
-			e.Fatal(err)
-		}
+		}))
 	}
 	long := func(ctx context.Context, from *testns.NS, to netip.AddrPort) error {
 		e.forgetMTUs()
@@ -479,7 +447,7 @@ func (e *edge) errorsArrive() {
 	e.each("a DNS server that is down", append(leaving, way{"here", e.web.NS, e.near.addrs, 0}, way{"elsewhere", e.web.NS, e.other.addrs, 0}), 53, failsAtOnce)
 
 	// An error that quotes no packet of the container or of a proxy goes nowhere.
-	e.ip(e.n2.NS, "route replace "+e.web.addrs[0].String()+" dev varve-vxlan via 169.254.86.86 onlink")
+	e.IP(e.n2.NS, "route replace "+e.web.addrs[0].String()+" dev varve-vxlan via 169.254.86.86 onlink")
 	e.dropped(e.n1, "unsolicited ICMP", func() error { return sendError(e.n2.NS, e.n2.Addr, e.web.addrs[0]) })
 }
 

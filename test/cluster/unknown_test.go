@@ -14,16 +14,14 @@ func TestAnAgentSuggestsNamesAndKnowsThePast(t *testing.T) {
 	t.Parallel()
 	w := newTestCluster(t)
 	m := w.machine("alpha")
-	w.start(m)
+	w.Start(m)
 	w.run(m, "web")
-	w.varve(m, "token", "create")
-	token := strings.Fields(w.varve(m, "token", "list"))[3]
+	w.Varve(m, "token", "create")
+	token := strings.Fields(w.Varve(m, "token", "list"))[3]
 	event := filepath.Join(t.TempDir(), "event.json")
 	const connected = `{"clusterConnected": {"name": "west", "ownName": "west", "authority": "d2VzdA==", "addresses": ["192.0.2.101:4747"], "ranges": ["10.8.0.0/16"]}}`
-	if err := os.WriteFile(event, []byte(connected), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	w.varve(m, "log", "append", event)
+	w.Must(os.WriteFile(event, []byte(connected), 0o600))
+	w.Varve(m, "log", "append", event)
 
 	for command, want := range map[string]string{
 		"endpoint delete wbe":                         "default/web",
@@ -41,7 +39,7 @@ func TestAnAgentSuggestsNamesAndKnowsThePast(t *testing.T) {
 		}
 	}
 	for command, newer := range map[string]string{"token list": token, "clustermesh status": "west", "cluster status": "alpha"} {
-		then, now := w.varve(m, strings.Fields(command+" --at 0")...), w.varve(m, strings.Fields(command+" --at now")...)
+		then, now := w.Varve(m, strings.Fields(command+" --at 0")...), w.Varve(m, strings.Fields(command+" --at now")...)
 		if strings.Contains(then, newer) || !strings.Contains(now, newer) {
 			t.Errorf("varve %s: want %s only in the second answer:\n%s\n%s", command, newer, then, now)
 		}

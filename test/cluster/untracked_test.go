@@ -36,7 +36,7 @@ func TestUntrackedReplies(t *testing.T) {
 			t.Fatal(err)
 		}
 		port := netip.MustParseAddrPort(conn.RemoteAddr().String()).Port()
-		w.prints(n1, fmt.Sprint("observe --verdict DROPPED --port ", port), "policy default deny")
+		w.Prints(n1, fmt.Sprint("observe --verdict DROPPED --port ", port), "policy default deny")
 		if got := w.explanation(db, client, port); got.Why != nil || !strings.Contains(got.Problem, remark) {
 			t.Errorf("the web UI says %q, and blames %v", got.Problem, got.Why.GetFlip().GetEvent())
 		}
@@ -46,7 +46,7 @@ func TestUntrackedReplies(t *testing.T) {
 	}
 
 	n1.Agent.Stop()
-	w.start(n1, args...)
+	w.Start(n1, args...)
 	out, _ := w.exitOf(n1, "observe", "--verdict", "DROPPED", "--protocol", "tcp", "--since", "1h")
 	for line := range strings.Lines(out) {
 		if strings.Contains(line, "DROPPED") && strings.Contains(line, remark) == strings.Contains(line, ":80 TCP") {
@@ -90,7 +90,7 @@ func acceptedFrom(t *testing.T, client, server *container, addr netip.Addr) (acc
 func (w *testCluster) explanation(from, to *container, port uint16) *varvev1.ExplainTrafficResponse {
 	w.Helper()
 	var got *connect.Response[varvev1.ExplainTrafficResponse]
-	w.eventually("the flow is recorded", func(ctx context.Context) (err error) {
+	w.Eventually("the flow is recorded", func(ctx context.Context) (err error) {
 		got, err = from.node.Client.Traffic.Explain(ctx, connect.NewRequest(&varvev1.ExplainTrafficRequest{
 			From: "default/" + from.name, To: "default/" + to.name, Port: fmt.Sprint(port, "/tcp"), Seconds: 3600,
 		}))

@@ -21,7 +21,7 @@ import (
 // listsUnused waits until `policy unused` has an exit code, and lists these rules as "KIND", or as "KIND, used".
 func (w *testCluster) listsUnused(m *testcluster.Machine, code int, want map[string]string, args ...string) (answer *varvev1.UnusedRulesResponse) {
 	w.Helper()
-	w.eventually(fmt.Sprint("policy unused ", args, " at ", m.Name), func(ctx context.Context) error {
+	w.Eventually(fmt.Sprint("policy unused ", args, " at ", m.Name), func(ctx context.Context) error {
 		out, err := m.Varve(ctx, append([]string{"policy", "unused", "-o", "json"}, args...)...)
 		if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.ExitCode() != code || !ok && (err != nil || code != 0) {
 			return fmt.Errorf("want exit code %d: %v: %s", code, err, out)
@@ -61,14 +61,12 @@ func TestUnusedRules(t *testing.T) {
 	}
 	w.policy(n1, "db", ingress(from("web", "80"), from("job", "80")))
 	at := netip.AddrPortFrom(db.addrs[0], 80)
-	w.eventually("web reaches db", func(context.Context) error { return web.ExchangeTCP(at, 2*time.Second) })
+	w.Eventually("web reaches db", func(context.Context) error { return web.ExchangeTCP(at, 2*time.Second) })
 	w.listsUnused(n1, 1, map[string]string{"db ingress[1]": "idle"})
 
 	// Only n2 sees this connection. Then the rules move.
 	open, err := job.DialTCP(t.Context(), at)
-	if err != nil {
-		t.Fatal(err)
-	}
+	w.Must(err)
 	defer open.Close()
 	w.policy(n1, "db", ingress(from("web", "81"), from("ghost", "80"), from("web", "80"), from("job", "80"), from("job", "80")))
 	want := map[string]string{"db ingress[0]": "idle", "db ingress[1]": "selects-nobody", "db ingress[4]": "shadowed, used"}

@@ -93,7 +93,7 @@ func (l *upgradeLoad) goesOn() {
 	for name, sent := range l.flows {
 		want[name] = sent.Load() + 2
 	}
-	l.w.eventually("traffic", func(context.Context) error {
+	l.w.Eventually("traffic", func(context.Context) error {
 		for name, sent := range l.flows {
 			if sent.Load() < want[name] && !l.w.Failed() {
 				return fmt.Errorf("%s has stopped", name)

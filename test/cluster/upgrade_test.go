@@ -44,7 +44,7 @@ func upgrade(t *testing.T, older string) {
 	w := olderCluster(t, older)
 	var ring []*container
 	for _, m := range w.nodes { // an upgraded node reports it in a field that older ones cannot read
-		w.ip(m.NS, "address add 169.254.20.10/32 dev lo")
+		w.IP(m.NS, "address add 169.254.20.10/32 dev lo")
 	}
 	for i, m := range w.nodes {
 		ring = append(ring, w.run(m, fmt.Sprint("c", i), "--labels", "team=ring"))
@@ -85,7 +85,7 @@ func upgrade(t *testing.T, older string) {
 	w.corrected(w.nodes[1], known...)
 	step(w.nodes[0], "")
 	w.corrected(w.nodes[3], fsm.Corrections()[:fsm.CorrectionPoolsAroundNodes]...) // those of 560ccace need no finish
-	w.outputMatches(w.nodes[0], "is finished", "cluster", "upgrade", "finish")
+	w.PrintsMatch(w.nodes[0], "is finished", "cluster", "upgrade", "finish")
 	w.corrected(w.nodes[3], fsm.Corrections()...)
 	load.finish()
 	w.equal()
@@ -107,9 +107,9 @@ func olderCluster(t *testing.T, older string) *testCluster {
 		m := w.machine(fmt.Sprintf("n%d", i+1))
 		m.Binary = older
 		if i == 0 {
-			w.start(m)
+			w.Start(m)
 		} else {
-			w.start(m, w.invitation()...)
+			w.Start(m, w.invitation()...)
 		}
 	}
 	w.voters(3)
@@ -121,10 +121,7 @@ func (w *testCluster) restartWith(binary string, m *testcluster.Machine) {
 	w.Helper()
 	m.Agent.Stop()
 	m.Binary = binary
-	if err := m.Restart(); err != nil {
-		w.Fatal(err)
-	}
-	w.ready(m)
+	w.Restart(m)
 }
 
 // A cluster is upgraded node by node while clients append on all nodes, and one node goes back to the older version
@@ -134,10 +131,7 @@ func TestUpgradeRefusesNewEvents(t *testing.T) {
 	t.Parallel()
 	older := testbin.BuildOlder(t, "v0.9.0", "varve.event.v1.Event.service_set")
 	w := olderCluster(t, older)
-	file := filepath.Join(t.TempDir(), "service.yaml")
-	if err := os.WriteFile(file, []byte(service), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	file := w.File("service.yaml", service)
 	apply := func(ctx context.Context, m *testcluster.Machine) error {
 		_, err := m.Varve(ctx, "service", "apply", "-f", file)
 		return err
@@ -154,7 +148,7 @@ func TestUpgradeRefusesNewEvents(t *testing.T) {
 		}
 	}
 	// The leader first has to hear from the node that was upgraded last.
-	w.eventually("the refusal says which node to upgrade", func(ctx context.Context) error {
+	w.Eventually("the refusal says which node to upgrade", func(ctx context.Context) error {
 		err := apply(ctx, w.nodes[2])
 		if err != nil && strings.Contains(err.Error(), "node "+last.Name+", of version v0.9.0, cannot read Event.service_set; upgrade that node first") {
 			return nil
@@ -165,7 +159,7 @@ func TestUpgradeRefusesNewEvents(t *testing.T) {
 	w.together()
 	w.restartWith("", last)
 	w.restartWith("", w.nodes[0])
-	w.eventually("services can be used", func(ctx context.Context) error { return apply(ctx, last) })
+	w.Eventually("services can be used", func(ctx context.Context) error { return apply(ctx, last) })
 	w.together()
 
 	// Now nobody can go back. Who tries must not get another state than the others.
@@ -179,10 +173,8 @@ func (w *testCluster) wantTooOld(older string, m *testcluster.Machine) {
 	w.Helper()
 	m.Agent.Stop()
 	m.Binary = older
-	if err := m.Restart(); err != nil {
-		w.Fatal(err)
-	}
-	w.eventually("the older version says what is wrong", func(context.Context) error {
+	w.Must(m.Restart())
+	w.Eventually("the older version says what is wrong", func(context.Context) error {
 		if said := m.Agent.Log(); !strings.Contains(said, "upgrade needed") {
 			return fmt.Errorf("it says %s", said)
 		}
@@ -199,24 +191,22 @@ func TestUpgradeWhileANodeIsOff(t *testing.T) {
 	w := newTestCluster(t)
 	n1, n2 := w.machine("n1"), w.machine("n2")
 	n1.Binary, n2.Binary = older, older
-	w.start(n1)
-	w.start(n2, w.invitation()...)
+	w.Start(n1)
+	w.Start(n2, w.invitation()...)
 	a, b := w.run(n1, "a"), w.run(n2, "b")
 	w.speaks("before the upgrade", a.NS, b.addrs...)
 	n2.Agent.Stop() // its kernel goes on
 
 	n1.Agent.Stop()
 	n1.Binary = ""
-	w.start(n1)
-	w.varve(n1, "node", "add-range", "n1") // the first versions did not have this event
+	w.Start(n1)
+	w.Varve(n1, "node", "add-range", "n1") // the first versions did not have this event
 
 	// Without its memory of the older version, n1 is like a new machine. A new zone makes it describe itself.
 	n1.Agent.Stop()
-	if err := os.Remove(filepath.Join(n1.State(), "vocabularies.json")); err != nil {
-		t.Fatal(err)
-	}
-	w.start(n1, "--zone", "first")
-	w.varve(n1, "status", "--wait")
+	w.Must(os.Remove(filepath.Join(n1.State(), "vocabularies.json")))
+	w.Start(n1, "--zone", "first")
+	w.Varve(n1, "status", "--wait")
 	if out, err := n1.Varve(t.Context(), "node", "add-range", "n1"); err == nil || !strings.Contains(err.Error(), "upgrade that node first") {
 		t.Errorf("an event that n2 may not know: %s, %v", out, err)
 	}

@@ -3,8 +3,6 @@ package cluster
 import (
 	"encoding/json"
 	"fmt"
-	"os"
-	"path/filepath"
 	"testing"
 )
 
@@ -17,17 +15,12 @@ func TestApplyWaitsForNodes(t *testing.T) {
 	w.voters(3) // a node does not answer while it changes its role
 	w.equal()
 	apply := func(name string) (nodes int, behind []string) {
-		file := filepath.Join(t.TempDir(), name+".yaml")
-		if err := os.WriteFile(file, fmt.Appendf(nil, policy, name), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		file := w.File(name+".yaml", fmt.Sprintf(policy, name))
 		var got struct {
 			Nodes  int
 			Behind []struct{ Node, Reason string }
 		}
-		if err := json.Unmarshal([]byte(w.varve(n2, "policy", "apply", "--wait", "-o", "json", file)), &got); err != nil {
-			t.Fatal(err)
-		}
+		w.Must(json.Unmarshal([]byte(w.Varve(n2, "policy", "apply", "--wait", "-o", "json", file)), &got))
 		for _, b := range got.Behind {
 			if b.Reason == "" {
 				t.Errorf("%s is behind for no reason", b.Node)
@@ -40,7 +33,7 @@ func TestApplyWaitsForNodes(t *testing.T) {
 		t.Errorf("in force on %d nodes, and perhaps not on %v, want 3 and none", nodes, behind)
 	}
 	for _, m := range w.nodes {
-		w.varve(m, "policy", "get", "everywhere")
+		w.Varve(m, "policy", "get", "everywhere")
 	}
 	n3.Agent.Kill()
 	if nodes, behind := apply("but-one"); nodes != 2 || len(behind) != 1 || behind[0] != "n3" {

@@ -6,9 +6,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
-	"os"
 	"os/exec"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -37,7 +35,7 @@ func (w *testCluster) exitOf(m *testcluster.Machine, args ...string) (string, in
 func (w *testCluster) replays(m *testcluster.Machine, args string, code int, want ...string) *varvev1.Coverage {
 	w.Helper()
 	r := new(varvev1.AuditReplayResponse)
-	w.eventually(fmt.Sprintf("audit replay %s on %s gives %q", args, m.Name, want), func(context.Context) error {
+	w.Eventually(fmt.Sprintf("audit replay %s on %s gives %q", args, m.Name, want), func(context.Context) error {
 		out, exit := w.exitOf(m, strings.Fields("audit replay -o json "+args)...)
 		if err := protojson.Unmarshal([]byte(out), r); err != nil {
 			return fmt.Errorf("%w: %s", err, out)
@@ -63,20 +61,14 @@ func (w *testCluster) replays(m *testcluster.Machine, args string, code int, wan
 // whatIf writes a policy to a file, and returns its path.
 func (w *testCluster) whatIf(name, spec string) string {
 	w.Helper()
-	file := filepath.Join(w.TempDir(), name+".json")
 	text := fmt.Sprintf(`{"apiVersion": "cilium.io/v2", "kind": "CiliumNetworkPolicy", "metadata": {"name": %q}, "spec": %s}`, name, spec)
-	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
-		w.Fatal(err)
-	}
-	return file
+	return w.File(name+".json", text)
 }
 
 // connects opens one TCP connection from a container to port 80 of another.
 func (w *testCluster) connects(from, to *container) {
 	w.Helper()
-	if err := from.NS.ExchangeTCP(netip.AddrPortFrom(to.addrs[0], 80), patience); err != nil {
-		w.Fatal(err)
-	}
+	w.Must(from.NS.ExchangeTCP(netip.AddrPortFrom(to.addrs[0], 80), patience))
 }
 
 const closeDB = `{"endpointSelector": {"matchLabels": {"app": "db"}}, "ingress": [{}]}`
@@ -97,13 +89,9 @@ func TestAnswersCoverTheCluster(t *testing.T) {
 		w.connects(from, db)
 	}
 	for _, to := range []*container{db, cron} {
-		if err := refused(jailed.NS, to.addrs[0]); err != nil {
-			t.Fatal(err)
-		}
+		w.Must(refused(jailed.NS, to.addrs[0]))
 	}
-	if err := refused(stranger.NS, db.addrs[0]); err != nil {
-		t.Fatal(err)
-	}
+	w.Must(refused(stranger.NS, db.addrs[0]))
 
 	closed := w.whatIf("db", closeDB)
 	for _, m := range w.nodes {
@@ -123,12 +111,12 @@ func TestAnswersCoverTheCluster(t *testing.T) {
 		strings.Contains(forDB, "stranger") || strings.Contains(forDB, "jailed") {
 		t.Errorf("policy suggest exits with %d:\n%s", code, out)
 	}
-	for line := range strings.Lines(w.varve(n1, "policy", "list")) {
+	for line := range strings.Lines(w.Varve(n1, "policy", "list")) {
 		if !strings.HasSuffix(line, " 1\n") && !strings.HasPrefix(line, "KIND") {
 			t.Errorf("policy list prints %q, want one endpoint", line)
 		}
 	}
-	w.prints(n1, "policy get db", "1 on other nodes")
+	w.Prints(n1, "policy get db", "1 on other nodes")
 	diff := func(code int, want ...string) {
 		t.Helper()
 		out, exit := w.exitOf(n1, "policy", "diff", "/dev/null", closed, "--socket", n1.Socket(), "-o", "markdown")
@@ -150,7 +138,7 @@ func TestAnswersCoverTheCluster(t *testing.T) {
 			t.Errorf("%s exits with %d:\n%s", command, code, out)
 		}
 	}
-	w.start(n2, "--flow-store-max-bytes", "0")
+	w.Start(n2, "--flow-store-max-bytes", "0")
 	if c := w.replays(n2, closed, 4, "cron db denied 1", "web db denied 3"); !strings.Contains(c.Nodes[1].Problem, "records no flows") {
 		t.Errorf("at a node without a record the coverage is %v", c)
 	}
@@ -164,12 +152,10 @@ func TestReplayJudgesOpenConnections(t *testing.T) {
 	web, db := w.run(n1, "web"), w.run(n2, "db")
 	w.equal()
 	var c net.Conn
-	if err := web.NS.Do(func() (err error) {
+	w.Must(web.NS.Do(func() (err error) {
 		c, err = new(net.Dialer).DialContext(t.Context(), "tcp", netip.AddrPortFrom(db.addrs[0], 80).String())
 		return err
-	}); err != nil {
-		t.Fatal(err)
-	}
+	}))
 	defer c.Close()
 	closed := w.whatIf("db", closeDB)
 	w.replays(n1, closed, 1, "web db denied 1")
@@ -198,7 +184,7 @@ func TestReplayReadsArchivedFlows(t *testing.T) {
 	if c := w.replays(n1, closed, 4, "web db denied 2"); !c.Nodes[1].Archived || c.Nodes[1].Problem == "" {
 		t.Errorf("with a dead node the coverage is %v", c)
 	}
-	w.varve(n1, "node", "remove", "n2")
+	w.Varve(n1, "node", "remove", "n2")
 	if c := w.replays(n1, closed, 1, "web db denied 2"); !c.Nodes[1].Archived || c.Incomplete {
 		t.Errorf("after the node has left the coverage is %v", c)
 	}

@@ -14,7 +14,7 @@ import (
 // failsWith waits until a command fails at all of the machines, and prints the words.
 func (w *testCluster) failsWith(machines []*testcluster.Machine, command string, words ...string) {
 	w.Helper()
-	w.eventually("varve "+command+" says "+strings.Join(words, ", "), func(ctx context.Context) error {
+	w.Eventually("varve "+command+" says "+strings.Join(words, ", "), func(ctx context.Context) error {
 		said := make([]string, len(machines))
 		var runs sync.WaitGroup
 		for i, m := range machines {
@@ -45,9 +45,7 @@ func TestFailuresSayWhy(t *testing.T) {
 	others := slices.DeleteFunc([]*testcluster.Machine{n1, n2, n3}, func(m *testcluster.Machine) bool { return m == leader })
 	must := func(err error) {
 		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
+		w.Must(err)
 	}
 
 	must(others[0].Fill(testcluster.LowSpace))
@@ -66,11 +64,11 @@ func TestFailuresSayWhy(t *testing.T) {
 	// A leader whose disk hangs forwards to the next one.
 	leader = w.node(w.voters(3).GetLeader())
 	must(leader.Freeze(true))
-	w.eventually("an append at the old leader", func(ctx context.Context) error {
+	w.Eventually("an append at the old leader", func(ctx context.Context) error {
 		_, err := leader.Varve(ctx, "namespace", "apply", "forwarded")
 		return err
 	})
-	w.eventually("an answer of the new leader", func(ctx context.Context) error {
+	w.Eventually("an answer of the new leader", func(ctx context.Context) error {
 		_, err := leader.Varve(ctx, "policy", "delete", "absent", "--ignore-not-found")
 		return err
 	})
@@ -88,14 +86,10 @@ func TestTheOnlyDiskHangs(t *testing.T) {
 	t.Parallel()
 	w := newTestCluster(t)
 	n1 := w.withOwnDisk("n1")
-	if err := n1.Freeze(true); err != nil {
-		t.Fatal(err)
-	}
+	w.Must(n1.Freeze(true))
 	w.failsWith(w.nodes, "namespace apply shop", "nothing can be appended", "the disk has not answered")
-	if err := n1.Freeze(false); err != nil {
-		t.Fatal(err)
-	}
-	w.eventually("an append", func(ctx context.Context) error {
+	w.Must(n1.Freeze(false))
+	w.Eventually("an append", func(ctx context.Context) error {
 		_, err := n1.Varve(ctx, "namespace", "apply", "shop")
 		return err
 	})
@@ -119,14 +113,11 @@ func TestLeaderThatNobodyCanConnectTo(t *testing.T) {
 	nft("add table inet block; add chain inet block in { type filter hook input priority -10; }; " +
 		"add rule inet block in tcp dport 4747 tcp flags & (syn|ack) == syn drop")
 	worker.Agent.Kill()
-	if err := worker.Restart(); err != nil {
-		t.Fatal(err)
-	}
-	w.ready(worker)
+	w.Restart(worker)
 
 	blamed := func(ctx context.Context) error {
 		for _, m := range w.nodes {
-			s, err := w.status(ctx, m)
+			s, err := m.ClusterStatus(ctx)
 			if err != nil {
 				return err
 			}
@@ -139,12 +130,12 @@ func TestLeaderThatNobodyCanConnectTo(t *testing.T) {
 		}
 		return nil
 	}
-	w.eventually("another leader", blamed)
+	w.Eventually("another leader", blamed)
 	for _, m := range w.nodes {
 		w.apply(m, "at-"+m.Name)
 	}
 	w.equal() // the old leader follows another voter
-	w.eventually("still another leader", blamed)
+	w.Eventually("still another leader", blamed)
 
 	nft("delete table inet block")
 	w.voters(3)

@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -30,9 +29,7 @@ func TestWorkerConnectsOnlyItsPods(t *testing.T) {
 	event, merr := log.Marshal(pod)
 	_, cerr := w.asVoter(w.nodes[0]).Commit(t.Context(), connect.NewRequest(&varvev1.CommitRequest{Events: [][]byte{event}}))
 	ns, nerr := testns.New("t-web")
-	if err := errors.Join(err, merr, cerr, nerr); err != nil {
-		t.Fatal(err)
-	}
+	w.Must(err, merr, cerr, nerr)
 	defer ns.Close()
 
 	// These labels have no identity yet, so the worker waits for the leader's answer however long it takes.
@@ -43,15 +40,13 @@ func TestWorkerConnectsOnlyItsPods(t *testing.T) {
 	}
 
 	c, err := api.New(worker.Socket())
-	if err != nil {
-		t.Fatal(err)
-	}
+	w.Must(err)
 	defer c.Close()
 	add := &varvev1.AddEndpointRequest{Namespace: "default", Name: "web", Netns: ns.Path(), WorkloadUid: "u1", Labels: map[string]string{"app": "admin"}}
 	if _, err := c.AddEndpoint(t.Context(), add); err != nil {
 		t.Fatal(err)
 	}
-	w.eventually("the pod with its own labels", func(ctx context.Context) error {
+	w.Eventually("the pod with its own labels", func(ctx context.Context) error {
 		out, err := w.nodes[0].Varve(ctx, "endpoint", "list")
 		if err == nil && (!strings.Contains(out, "app=of-the-pod") || strings.Contains(out, "app=admin")) {
 			err = fmt.Errorf("the voter lists %s", out)

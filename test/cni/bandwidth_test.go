@@ -21,11 +21,7 @@ const (
 // stream sends amount bytes from one container to another, and returns how long that took at the receiver.
 func (r *runtime) stream(from, to container, address string) time.Duration {
 	r.Helper()
-	var l net.Listener
-	err := to.space.Do(func() (err error) { l, err = net.Listen("tcp", net.JoinHostPort(address, "5001")); return err }) //nolint:noctx // closed below
-	if err != nil {
-		r.Fatal(err)
-	}
+	l := r.Listen(to.space, "tcp", net.JoinHostPort(address, "5001"))
 	defer l.Close()
 	sent := make(chan error, 1)
 	go func() {
@@ -37,9 +33,7 @@ func (r *runtime) stream(from, to container, address string) time.Duration {
 		sent <- err
 	}()
 	c, err := l.Accept()
-	if err != nil {
-		r.Fatal(err)
-	}
+	r.Must(err)
 	defer c.Close()
 	began := time.Now()
 	n, err := io.Copy(io.Discard, c)
@@ -79,9 +73,7 @@ func TestBandwidth(t *testing.T) {
 	address := limited(map[string]uint64{"ingressRate": limit, "ingressBurst": burst, "egressRate": limit, "egressBurst": burst})
 	check("both", address, true, true)
 	r.machine.Agent.Kill()
-	if err := r.machine.Restart(); err != nil {
-		t.Fatal(err)
-	}
+	r.Must(r.machine.Restart())
 	check("after a restart", address, true, true)
 	if out, err := r.machine.Varve(t.Context(), "endpoint", "get", "shop/slow"); err != nil || !strings.Contains(out, "16Mbit/s") {
 		t.Errorf("%v, %s", err, out)
@@ -91,23 +83,15 @@ func TestBandwidth(t *testing.T) {
 	limited(nil)
 	devices := func() string {
 		t.Helper()
-		out, err := slow.space.Output(t.Context(), "tc", "qdisc")
-		if err != nil {
-			t.Fatal(err)
-		}
-		links, err := slow.space.Output(t.Context(), "ip", "-o", "link")
-		if err != nil {
-			t.Fatal(err)
-		}
+		out := r.Exec(slow.space, "tc", "qdisc")
+		links := r.Exec(slow.space, "ip", "-o", "link")
 		return out + links
 	}
 	if left := devices(); strings.Contains(left, "tbf") || strings.Contains(left, "in-eth0") {
 		t.Errorf("without limits the container has\n%s", left)
 	}
 	limited(map[string]uint64{"ingressRate": limit})
-	if err := r.DelNetworkList(t.Context(), r.list, slow.RuntimeConf); err != nil {
-		t.Fatal(err)
-	}
+	r.Must(r.DelNetworkList(t.Context(), r.list, slow.RuntimeConf))
 	if left := devices(); strings.Contains(left, "eth0") {
 		t.Errorf("DEL left\n%s", left)
 	}

@@ -17,7 +17,6 @@ import (
 	"github.com/containernetworking/cni/pkg/types"
 	current "github.com/containernetworking/cni/pkg/types/100"
 
-	"github.com/varve-net/varve/internal/testkit/testbin"
 	"github.com/varve-net/varve/internal/testkit/testcluster"
 	"github.com/varve-net/varve/internal/testkit/testns"
 )
@@ -27,7 +26,7 @@ const patience = 2 * time.Minute
 
 // runtime is a container runtime on a machine with an agent.
 type runtime struct {
-	*testing.T
+	*testcluster.Kit
 	*libcni.CNIConfig
 	machine *testcluster.Machine
 	conf    string // folder with the configurations
@@ -37,39 +36,20 @@ type runtime struct {
 func newRuntime(t *testing.T, flags ...string) *runtime {
 	t.Helper()
 	dir := t.TempDir()
-	binary, err := testbin.Build(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
-	c, err := testcluster.New(binary, t.TempDir(), "cni")
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := c.Close(); err != nil {
-			t.Error(err)
-		}
-	})
-	r := &runtime{T: t, conf: filepath.Join(dir, "net.d")}
-	if r.machine, err = c.Add("n1"); err != nil {
-		t.Fatal(err)
-	}
+	r := &runtime{Kit: testcluster.NewKit(t), conf: filepath.Join(dir, "net.d")}
+	r.Patience = patience
+	r.machine = r.AddMachine("n1")
 	plugins := filepath.Join(dir, "bin")
 	other := filepath.Join(r.conf, "10-other.conflist")
-	if err := errors.Join(os.Mkdir(r.conf, 0o755), os.WriteFile(other, []byte("{}"), 0o600)); err != nil {
-		t.Fatal(err)
-	}
-	if err := r.machine.Start(append(flags, "--cni", "--cni-conf-dir", r.conf, "--cni-bin-dir", plugins, "--cni-version", "1.1.0", "--dns-proxy", "off", "--cluster-address", "off")...); err != nil {
-		t.Fatal(err)
-	}
+	r.Must(os.Mkdir(r.conf, 0o755), os.WriteFile(other, []byte("{}"), 0o600))
+	r.Must(r.machine.Start(append(flags, "--cni", "--cni-conf-dir", r.conf, "--cni-bin-dir", plugins, "--cni-version", "1.1.0", "--dns-proxy", "off", "--cluster-address", "off")...))
 	r.wait("the other network's configuration to be put aside", func() error { _, err := os.Stat(other + ".varve_bak"); return err })
 	files, err := libcni.ConfFiles(r.conf, []string{".conflist", ".conf", ".json"})
 	if err != nil || len(files) != 1 {
 		t.Fatalf("a runtime finds %v, %v", files, err)
 	}
-	if r.list, err = libcni.ConfListFromFile(files[0]); err != nil {
-		t.Fatal(err)
-	}
+	r.list, err = libcni.ConfListFromFile(files[0])
+	r.Must(err)
 	r.CNIConfig = libcni.NewCNIConfigWithCacheDir([]string{plugins}, filepath.Join(dir, "cache"), nil)
 	return r
 }
@@ -101,11 +81,7 @@ type container struct {
 
 func (r *runtime) container(id, pod string) container {
 	r.Helper()
-	ns, err := testns.New("cni-" + id)
-	if err != nil {
-		r.Fatal(err)
-	}
-	r.Cleanup(func() { _ = ns.Close() })
+	ns := r.NewNS("cni-" + id)
 	return container{&libcni.RuntimeConf{
 		ContainerID: id, NetNS: ns.Path(), IfName: "eth0", Args: [][2]string{{"IgnoreUnknown", "1"}, {"K8S_POD_NAMESPACE", "shop"}, {"K8S_POD_NAME", pod}},
 	}, ns}
@@ -147,9 +123,7 @@ func (r *runtime) code(err error) uint {
 func (r *runtime) endpoints() string {
 	r.Helper()
 	out, err := r.machine.Varve(r.Context(), "endpoint", "list")
-	if err != nil {
-		r.Fatal(err)
-	}
+	r.Must(err)
 	return out
 }
 
@@ -197,9 +171,7 @@ func TestRuntime(t *testing.T) {
 
 	for i, version := range []string{"0.3.1", "0.4.0", "1.0.0"} {
 		list, err := libcni.ConfListFromBytes([]byte(strings.Replace(string(r.list.Bytes), `"1.1.0"`, `"`+version+`"`, 1)))
-		if err != nil {
-			t.Fatal(err)
-		}
+		r.Must(err)
 		old := r.container(fmt.Sprintf("old%d", i), "old")
 		r.add(list, old)
 		if err := r.DelNetworkList(ctx, list, old.RuntimeConf); err != nil {

@@ -45,9 +45,7 @@ func (r *runtime) call(env map[string]string, cniVersion, fields string) (a answ
 func (r *runtime) parse(conf string) *libcni.NetworkConfigList {
 	r.Helper()
 	list, err := libcni.NetworkConfFromBytes([]byte(conf))
-	if err != nil {
-		r.Fatal(err)
-	}
+	r.Must(err)
 	return list
 }
 
@@ -71,7 +69,7 @@ func TestSpecification(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			r := *agent
-			r.T = t
+			r.TB = t
 			test.run(&r)
 			if err := r.GCNetworkList(t.Context(), r.list, nil); err != nil {
 				t.Fatal(err)
@@ -174,9 +172,7 @@ func testChain(r *runtime) {
 	c := r.container("chain", "chained")
 	r.must(c.space.Output(r.Context(), "ip", "link", "set", "lo", "down"))
 	told, err := r.AddNetworkList(r.Context(), list, c.RuntimeConf)
-	if err != nil {
-		r.Fatal(err)
-	}
+	r.Must(err)
 	result := told.(*current.Result)
 	var got []string
 	for _, ip := range result.IPs {
@@ -252,8 +248,6 @@ func testFull(r *runtime) {
 	if _, err := r.AddNetworkList(r.Context(), r.list, r.container("toomany", "").RuntimeConf); r.code(err) != 101 {
 		r.Errorf("ADD without a free address: %v", err)
 	}
-	if err := r.DelNetworkList(r.Context(), r.list, last.RuntimeConf); err != nil {
-		r.Fatal(err)
-	}
+	r.Must(r.DelNetworkList(r.Context(), r.list, last.RuntimeConf))
 	r.wait("STATUS to pass again", func() error { return r.GetStatusNetworkList(r.Context(), r.list) })
 }

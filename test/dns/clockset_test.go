@@ -23,9 +23,7 @@ func TestClockSetUnderTheProxy(t *testing.T) {
 	move := func(by time.Duration) {
 		t.Helper()
 		to := unix.NsecToTimespec(time.Now().Add(by).UnixNano())
-		if err := unix.ClockSettime(unix.CLOCK_REALTIME, &to); err != nil {
-			t.Fatal(err)
-		}
+		w.Must(unix.ClockSettime(unix.CLOCK_REALTIME, &to))
 		set += by
 	}
 	defer func() { move(-set) }()

@@ -20,11 +20,9 @@ import (
 
 // events collects the output of `varve monitor`, from now on.
 func (s *stage) events() (seen func(func(*varvev1.DatapathEvent) bool) error) {
-	s.t.Helper()
-	stream, err := s.client.Datapath.Monitor(s.t.Context(), connect.NewRequest(&varvev1.MonitorRequest{}))
-	if err != nil {
-		s.t.Fatal(err)
-	}
+	s.Helper()
+	stream, err := s.client.Datapath.Monitor(s.Context(), connect.NewRequest(&varvev1.MonitorRequest{}))
+	s.Must(err)
 	all := make(chan *varvev1.DatapathEvent, 1<<16)
 	go func() {
 		defer close(all)
@@ -56,11 +54,9 @@ func (s *stage) events() (seen func(func(*varvev1.DatapathEvent) bool) error) {
 
 // verdict returns the policy's verdict for a connection from the client to port 443.
 func (w *resolvers) verdict(to string) *varvev1.VerdictResponse {
-	w.t.Helper()
-	r, err := w.stage.client.Policies.Verdict(w.t.Context(), connect.NewRequest(&varvev1.VerdictRequest{From: w.client.ref, To: to, Port: "443/tcp"}))
-	if err != nil {
-		w.t.Fatal(err)
-	}
+	w.Helper()
+	r, err := w.stage.client.Policies.Verdict(w.Context(), connect.NewRequest(&varvev1.VerdictRequest{From: w.client.ref, To: to, Port: "443/tcp"}))
+	w.Must(err)
 	return r.Msg
 }
 
@@ -109,7 +105,7 @@ func TestWhatNamesOpenIsExplained(t *testing.T) {
 	}
 
 	var revision uint64
-	w.eventually("the log has it", func(ctx context.Context) error {
+	w.Eventually("the log has it", func(ctx context.Context) error {
 		v := w.verdict(to.String())
 		if len(v.Egress.Facts) == 1 && v.Egress.Facts[0].Revision > 0 {
 			revision = v.Egress.Facts[0].Revision
@@ -119,9 +115,7 @@ func TestWhatNamesOpenIsExplained(t *testing.T) {
 	})
 	for _, at := range []string{"", "now"} {
 		r, err := w.stage.client.Datapath.Dump(t.Context(), connect.NewRequest(&varvev1.DumpRequest{Map: varvev1.Map_MAP_FQDN, Endpoint: w.client.ref, At: at}))
-		if err != nil {
-			t.Fatal(err)
-		}
+		w.Must(err)
 		i := slices.IndexFunc(r.Msg.Names, func(x *varvev1.FQDNRow) bool { return x.Address == to.String() })
 		if i < 0 || (r.Msg.At != nil) != (at != "") {
 			t.Fatalf("map at %q: %v", at, r.Msg)
@@ -133,9 +127,7 @@ func TestWhatNamesOpenIsExplained(t *testing.T) {
 		}
 	}
 	p, err := w.stage.client.Audit.Provenance(t.Context(), connect.NewRequest(&varvev1.ProvenanceRequest{Map: "fqdn", Key: []string{"client", to.String()}}))
-	if err != nil {
-		t.Fatal(err)
-	}
+	w.Must(err)
 	if !slices.ContainsFunc(p.Msg.Events, func(e *varvev1.AuditEvent) bool { return e.Revision == revision && e.Kind == "dns-changed" }) || len(p.Msg.Rules) != 1 {
 		t.Errorf("provenance: %v", p.Msg)
 	}
@@ -154,10 +146,8 @@ func TestWhatNamesOpenIsExplained(t *testing.T) {
 
 	// The address closes by itself, and the log must have an event for that.
 	short := site(301)[0]
-	if err := w.opens(w.client, server, short).Close(); err != nil {
-		t.Fatal(err)
-	}
-	w.eventually("the address closes", func(context.Context) error {
+	w.Must(w.opens(w.client, server, short).Close())
+	w.Eventually("the address closes", func(context.Context) error {
 		if why = w.why(short.String(), ""); why.Outcome != "denied" || why.Flip.GetEvent().GetKind() != "dns-changed" {
 			return fmt.Errorf("%v", why)
 		}
@@ -171,21 +161,17 @@ func TestWhatNamesOpenIsExplained(t *testing.T) {
 
 // why runs `varve audit why` for a connection from the client to port 443.
 func (w *resolvers) why(to, at string) *varvev1.WhyResponse {
-	w.t.Helper()
-	r, err := w.stage.client.Audit.Why(w.t.Context(), connect.NewRequest(&varvev1.WhyRequest{From: w.client.ref, To: to, Port: "443/tcp", At: at}))
-	if err != nil {
-		w.t.Fatal(err)
-	}
+	w.Helper()
+	r, err := w.stage.client.Audit.Why(w.Context(), connect.NewRequest(&varvev1.WhyRequest{From: w.client.ref, To: to, Port: "443/tcp", At: at}))
+	w.Must(err)
 	return r.Msg
 }
 
 // disturb changes, adds and deletes rows in the map for DNS names.
 func (w *resolvers) disturb() (edited, deleted netip.Addr) {
-	w.t.Helper()
+	w.Helper()
 	maps, err := bpf.OpenPinned(filepath.Join(w.dir, "bpf"))
-	if err != nil {
-		w.t.Fatal(err)
-	}
+	w.Must(err)
 	defer maps.Close()
 	var key abi.FQDNKey
 	var value, stolen abi.FQDNValue
@@ -193,17 +179,13 @@ func (w *resolvers) disturb() (edited, deleted netip.Addr) {
 	for rows.Next(&key, &value) {
 		stolen = value
 	}
-	if err := rows.Err(); err != nil {
-		w.t.Fatal(err)
-	}
+	w.Must(rows.Err())
 	edited, deleted = site(1)[0], site(2)[0]
 	row := func(a netip.Addr) *abi.FQDNKey { return &abi.FQDNKey{Endpoint: key.Endpoint, Addr: abi.AddrFrom(a)} }
 	forever := stolen
 	forever.ExpiresSeconds[0] += 1 << 20
 	for _, err := range []error{maps.FQDN.Put(row(edited), &forever), maps.FQDN.Delete(row(deleted)), maps.FQDN.Put(row(site(9)[0]), &stolen)} {
-		if err != nil {
-			w.t.Fatal(err)
-		}
+		w.Must(err)
 	}
 	return edited, deleted
 }
@@ -220,9 +202,7 @@ func TestStrangersInTheMapOfNames(t *testing.T) {
 		w.equal()
 		edited, deleted := w.disturb()
 		st, err := w.status(t.Context(), true)
-		if err != nil {
-			t.Fatal(err)
-		}
+		w.Must(err)
 		got := map[string]string{}
 		for _, d := range st.Differences {
 			got[d.Table+" "+d.Key] = d.Kind
@@ -244,7 +224,7 @@ func TestStrangersInTheMapOfNames(t *testing.T) {
 		w.equal()
 		seen := w.events()
 		_, deleted := w.disturb()
-		w.eventually("the rows are as they were", func(ctx context.Context) error {
+		w.Eventually("the rows are as they were", func(ctx context.Context) error {
 			st, err := w.status(ctx, true)
 			if err == nil && (len(st.Differences) > 0 || st.Drift.Repaired < 3) {
 				err = fmt.Errorf("%v %v", st.Drift, st.Differences)

@@ -104,7 +104,7 @@ func TestDeaths(t *testing.T) {
 	w.startProxy()
 	ask(1, 3, 5, 6)
 	w.start()
-	w.eventually("the log has every observation", func(ctx context.Context) error {
+	w.Eventually("the log has every observation", func(ctx context.Context) error {
 		got, err := w.observed(ctx)
 		if err == nil && len(got) < 2*asked {
 			err = fmt.Errorf("%d addresses of %d", len(got), 2*asked)
@@ -115,7 +115,7 @@ func TestDeaths(t *testing.T) {
 	// If the proxy dies, the agent must start a new one, which must know everything that the old one knew.
 	pid := w.proxyPID()
 	w.killProxy()
-	w.eventually("another proxy", func(ctx context.Context) error {
+	w.Eventually("another proxy", func(ctx context.Context) error {
 		st, err := w.proxy.Status(ctx)
 		if err == nil && st.PID == pid {
 			err = fmt.Errorf("process %d answers", pid)
@@ -123,7 +123,7 @@ func TestDeaths(t *testing.T) {
 		return err
 	})
 	ask(6, 7, 8)
-	w.eventually("the log has every observation", func(ctx context.Context) error {
+	w.Eventually("the log has every observation", func(ctx context.Context) error {
 		got, err := w.observed(ctx)
 		if err == nil && len(got) != 2*asked {
 			err = fmt.Errorf("%d addresses of %d", len(got), 2*asked)
@@ -131,9 +131,7 @@ func TestDeaths(t *testing.T) {
 		return err
 	})
 	got, err := w.observed(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
+	w.Must(err)
 	for what, times := range got {
 		if times != 1 {
 			t.Errorf("%s: observed %d times", what, times)

@@ -21,8 +21,8 @@ var portRE = regexp.MustCompile(`DNS proxy listens.* port=(\d+)(?: own_port=(\d+
 
 // ports returns the ports on which the proxy listens.
 func (s *stage) ports() (ports []uint16) {
-	s.t.Helper()
-	s.eventually("the proxy tells its ports", func(context.Context) error {
+	s.Helper()
+	s.Eventually("the proxy tells its ports", func(context.Context) error {
 		m := portRE.FindStringSubmatch(s.agent.Log())
 		if m == nil {
 			return errors.New("not yet")
@@ -48,9 +48,7 @@ func TestStrangers(t *testing.T) {
 	t.Parallel()
 	w := newResolvers(t)
 	question, err := new(dns.Msg).SetQuestion("n1.domain.com.", dns.TypeA).Pack()
-	if err != nil {
-		t.Fatal(err)
-	}
+	w.Must(err)
 	silent := func(from *testns.NS, to netip.AddrPort) error {
 		ctx, cancel := context.WithTimeout(t.Context(), silence)
 		defer cancel()
@@ -114,21 +112,15 @@ func TestFlood(t *testing.T) {
 	}
 	w.resolves(w.client, outsideAddr[0], "n1.domain.com", site(1))
 	pid := w.proxyPID()
-	if err := unix.Kill(pid, unix.SIGSTOP); err != nil {
-		t.Fatal(err)
-	}
+	w.Must(unix.Kill(pid, unix.SIGSTOP))
 	running := func() { _ = unix.Kill(pid, unix.SIGCONT) }
 	defer running()
 
 	server := netip.AddrPortFrom(outsideAddr[0], 53)
 	question, err := new(dns.Msg).SetQuestion("dead.domain.com.", dns.TypeA).Pack()
-	if err != nil {
-		t.Fatal(err)
-	}
+	w.Must(err)
 	c, err := w.other.DialUDP(t.Context(), server)
-	if err != nil {
-		t.Fatal(err)
-	}
+	w.Must(err)
 	defer c.Close()
 	for range floodDatagrams {
 		_, _ = c.Write(question)
@@ -140,9 +132,7 @@ func TestFlood(t *testing.T) {
 				unix.Close(fd)
 			}
 		}()
-		if err != nil {
-			t.Fatal(err)
-		}
+		w.Must(err)
 	}
 
 	victim := newClient(w.stage, w.client)
@@ -155,34 +145,26 @@ func TestFlood(t *testing.T) {
 		dialed <- err
 	}()
 	udp, err := victim.dial("udp", server)
-	if err != nil {
-		t.Fatal(err)
-	}
+	w.Must(err)
 	defer udp.Close()
-	if err := (&dns.Conn{Conn: udp}).WriteMsg(new(dns.Msg).SetQuestion("n2.domain.com.", dns.TypeA)); err != nil {
-		t.Fatal(err)
-	}
+	w.Must((&dns.Conn{Conn: udp}).WriteMsg(new(dns.Msg).SetQuestion("n2.domain.com.", dns.TypeA)))
 	select {
 	case err := <-dialed:
-		if err != nil {
-			t.Fatal(err)
-		}
+		w.Must(err)
 		t.Logf("connected after %s", time.Since(began))
 	case <-time.After(20 * time.Second):
 		t.Fatal("one container's connections keep out those of another")
 	}
 	defer tcp.Close()
 	running()
-	if err := (&dns.Conn{Conn: tcp}).WriteMsg(new(dns.Msg).SetQuestion("n3.domain.com.", dns.TypeA)); err != nil {
-		t.Fatal(err)
-	}
+	w.Must((&dns.Conn{Conn: tcp}).WriteMsg(new(dns.Msg).SetQuestion("n3.domain.com.", dns.TypeA)))
 	for _, c := range []net.Conn{udp, tcp} {
 		_ = c.SetReadDeadline(time.Now().Add(limit / 3))
 		if r, err := (&dns.Conn{Conn: c}).ReadMsg(); err != nil || len(r.Answer) != 1 {
 			t.Errorf("the question over %s: %v, %v", c.RemoteAddr().Network(), r, err)
 		}
 	}
-	w.eventually("who flooded is named", func(ctx context.Context) error {
+	w.Eventually("who flooded is named", func(ctx context.Context) error {
 		st, err := w.proxy.Status(ctx)
 		if err != nil {
 			return err

@@ -22,7 +22,7 @@ var flowMetricsFlags = []string{
 
 // servesFlowMetrics waits until the agent serves some series, and each metric of the dashboard with the labels that it asks for.
 func (s *stage) servesFlowMetrics(series ...string) {
-	s.t.Helper()
+	s.Helper()
 	all := monitoring.Dashboards()
 	for _, row := range all[slices.IndexFunc(all, func(d monitoring.Dashboard) bool { return d.UID == "varve-flows" })].Rows {
 		for _, panel := range row.Panels {
@@ -33,7 +33,7 @@ func (s *stage) servesFlowMetrics(series ...string) {
 		}
 	}
 	client := s.browser(s.node, false)
-	s.eventually("the metrics of flows", func(context.Context) error {
+	s.Eventually("the metrics of flows", func(context.Context) error {
 		response, err := client.Get("http://127.0.0.1:9962/metrics") //nolint:noctx // the client has a time limit
 		if err != nil {
 			return err

@@ -23,8 +23,8 @@ import (
 	"github.com/varve-net/varve/dns/linkrpc"
 	"github.com/varve-net/varve/internal/netns"
 	"github.com/varve-net/varve/internal/testkit/testbin"
+	"github.com/varve-net/varve/internal/testkit/testcluster"
 	"github.com/varve-net/varve/internal/testkit/testns"
-	"github.com/varve-net/varve/internal/testkit/testwait"
 )
 
 const (
@@ -66,7 +66,7 @@ type pod struct {
 
 // stage has a node with an agent, and machines outside.
 type stage struct {
-	t             *testing.T
+	testcluster.Test
 	dir           string
 	args          []string // additional arguments of the agent
 	node, outside *testns.NS
@@ -77,25 +77,23 @@ type stage struct {
 
 func newStage(t *testing.T, args ...string) *stage {
 	t.Helper()
-	s := &stage{t: t, dir: t.TempDir(), args: args}
+	s := &stage{dir: t.TempDir(), args: args}
+	s.Test = testcluster.Test{TB: t, Patience: limit, TryLimit: 10 * time.Second}
 	t.Cleanup(func() { _ = unix.Unmount(filepath.Join(s.dir, "bpf"), unix.MNT_DETACH) })
 	t.Cleanup(func() { netns.KillUsersOf(s.dir) })
-	s.node, s.outside = s.space("node"), s.space("outside")
+	s.node, s.outside = s.NewHost("node"), s.NewHost("outside")
 	var err error
-	if s.client, err = api.New(filepath.Join(s.dir, "varve.sock")); err != nil {
-		t.Fatal(err)
-	}
+	s.client, err = api.New(filepath.Join(s.dir, "varve.sock"))
+	s.Must(err)
 	t.Cleanup(s.client.Close)
 	s.proxy = linkrpc.NewClient(filepath.Join(s.dir, "dns.sock"))
 	t.Cleanup(s.proxy.Close)
-	s.ip(s.node, fmt.Sprintf("link add uplink type veth peer name eth0 netns %s", s.outside.Path()))
+	s.IPBatch(s.node, fmt.Sprintf("link add uplink type veth peer name eth0 netns %s", s.outside.Path()))
 	err = errors.Join(s.node.Do(func() error { return testns.SkipDAD("uplink") }), s.outside.Do(func() error { return testns.SkipDAD("eth0") }))
-	if err != nil {
-		t.Fatal(err)
-	}
-	s.ip(s.node, "link set uplink up", "addr add 198.51.100.1/24 dev uplink", "addr add 2001:db8:100::1/64 dev uplink nodad",
+	s.Must(err)
+	s.IPBatch(s.node, "link set uplink up", "addr add 198.51.100.1/24 dev uplink", "addr add 2001:db8:100::1/64 dev uplink nodad",
 		"route add 203.0.112.0/20 via 198.51.100.2", "route add 2001:db8:113::/64 via 2001:db8:100::2")
-	s.ip(s.outside, "link set eth0 up", "addr add 198.51.100.2/24 dev eth0", "addr add 198.51.100.3/24 dev eth0",
+	s.IPBatch(s.outside, "link set eth0 up", "addr add 198.51.100.2/24 dev eth0", "addr add 198.51.100.3/24 dev eth0",
 		"addr add 2001:db8:100::2/64 dev eth0 nodad", "addr add 2001:db8:100::3/64 dev eth0 nodad",
 		"route add local 203.0.112.0/20 dev lo", "route add local 2001:db8:113::/64 dev lo",
 		"route add 10.244.0.0/24 via 198.51.100.1", "route add fd00:10:244::/64 via 2001:db8:100::1")
@@ -104,43 +102,13 @@ func newStage(t *testing.T, args ...string) *stage {
 	return s
 }
 
-// space makes a network namespace with its loopback interface up.
-func (s *stage) space(name string) *testns.NS {
-	s.t.Helper()
-	ns, err := testns.New(name)
-	if err != nil {
-		s.t.Fatal(err)
-	}
-	s.t.Cleanup(func() { _ = ns.Close() })
-	s.ip(ns, "link set lo up")
-	return ns
-}
-
-// ip runs ip(8) in a namespace.
-func (s *stage) ip(ns *testns.NS, commands ...string) {
-	s.t.Helper()
-	batch := filepath.Join(s.t.TempDir(), "ip")
-	if err := os.WriteFile(batch, []byte(strings.Join(commands, "\n")+"\n"), 0o600); err != nil {
-		s.t.Fatal(err)
-	}
-	if _, err := ns.Output(s.t.Context(), "ip", "-batch", batch); err != nil {
-		s.t.Fatal(err)
-	}
-}
-
 // echo starts echo servers for TCP and UDP on a port, at all addresses of a namespace.
 func (s *stage) echo(ns *testns.NS, port uint16) {
-	s.t.Helper()
-	tcp, err := ns.EchoTCP(netip.AddrPortFrom(netip.IPv6Unspecified(), port))
-	if err != nil {
-		s.t.Fatal(err)
-	}
-	s.t.Cleanup(func() { _ = tcp.Close() })
+	s.Helper()
+	s.EchoTCP(ns, port, netip.IPv6Unspecified())
 	udp, err := ns.EchoUDPEverywhere(port)
-	if err != nil {
-		s.t.Fatal(err)
-	}
-	s.t.Cleanup(func() { _ = udp.Close() })
+	s.Must(err)
+	s.Cleanup(func() { _ = udp.Close() })
 }
 
 // places are the common arguments of agent and proxy. Answers may wait long for their addresses, so that
@@ -152,15 +120,13 @@ func (s *stage) places() []string {
 
 // run starts varve in the node's namespace.
 func (s *stage) run(args ...string) *testbin.Process {
-	s.t.Helper()
+	s.Helper()
 	p, err := testbin.Start(s.node, binary, args...)
-	if err != nil {
-		s.t.Fatal(err)
-	}
-	s.t.Cleanup(func() {
+	s.Must(err)
+	s.Cleanup(func() {
 		p.Kill()
-		if log := p.Log(); s.t.Failed() || strings.Contains(log, "panic") || strings.Contains(log, "fatal error") {
-			s.t.Errorf("%s:\n%s", args[0], log)
+		if log := p.Log(); s.Failed() || strings.Contains(log, "panic") || strings.Contains(log, "fatal error") {
+			s.Errorf("%s:\n%s", args[0], log)
 		}
 	})
 	return p
@@ -168,14 +134,14 @@ func (s *stage) run(args ...string) *testbin.Process {
 
 // start starts the agent, and waits until the newest revision is in force.
 func (s *stage) start() {
-	s.t.Helper()
+	s.Helper()
 	s.launch()
 	s.inForce()
 }
 
 // launch starts the agent without waiting.
 func (s *stage) launch() {
-	s.t.Helper()
+	s.Helper()
 	args := append([]string{"agent"}, s.places()...)
 	args = append(args, "--socket", filepath.Join(s.dir, "varve.sock"), "--snapshot-threshold", "64")
 	for _, a := range nodeAddr {
@@ -186,15 +152,15 @@ func (s *stage) launch() {
 
 // startProxy starts a proxy without an agent, as systemd does.
 func (s *stage) startProxy() {
-	s.t.Helper()
+	s.Helper()
 	s.run(append([]string{"dns-proxy"}, s.places()...)...)
 	s.proxyPID()
 }
 
 // proxyPID waits until a proxy has its rules, and returns its process id.
 func (s *stage) proxyPID() (pid int) {
-	s.t.Helper()
-	s.eventually("the proxy answers", func(ctx context.Context) error {
+	s.Helper()
+	s.Eventually("the proxy answers", func(ctx context.Context) error {
 		st, err := s.proxy.Status(ctx)
 		if err == nil && st.Rules == 0 {
 			err = errors.New("it has no rules")
@@ -207,26 +173,14 @@ func (s *stage) proxyPID() (pid int) {
 
 // killProxy ends the proxy with SIGKILL.
 func (s *stage) killProxy() {
-	s.t.Helper()
+	s.Helper()
 	pid := s.proxyPID()
-	if err := unix.Kill(pid, unix.SIGKILL); err != nil {
-		s.t.Fatal(err)
-	}
-	s.eventually("the proxy is gone", func(ctx context.Context) error {
+	s.Must(unix.Kill(pid, unix.SIGKILL))
+	s.Eventually("the proxy is gone", func(ctx context.Context) error {
 		if st, err := s.proxy.Status(ctx); err == nil && st.PID == pid {
 			return fmt.Errorf("process %d answers", pid)
 		}
 		return nil
-	})
-}
-
-// eventually waits until a condition is true.
-func (s *stage) eventually(what string, try func(context.Context) error) {
-	s.t.Helper()
-	testwait.Within(s.t, limit, what, func(ctx context.Context) error {
-		ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
-		defer cancel()
-		return try(ctx)
 	})
 }
 
@@ -240,8 +194,8 @@ func (s *stage) status(ctx context.Context, verify bool) (*varvev1.StatusRespons
 
 // inForce waits until the newest revision is in force.
 func (s *stage) inForce() {
-	s.t.Helper()
-	s.eventually("the log is in force", func(ctx context.Context) error {
+	s.Helper()
+	s.Eventually("the log is in force", func(ctx context.Context) error {
 		st, err := s.status(ctx, false)
 		if err == nil && st.Revision != st.AppliedRevision {
 			err = fmt.Errorf("revision %d of %d", st.AppliedRevision, st.Revision)
@@ -252,8 +206,8 @@ func (s *stage) inForce() {
 
 // equal waits until all rows of the kernel's maps are equal to the tables computed from the log.
 func (s *stage) equal() {
-	s.t.Helper()
-	s.eventually("status --verify", func(ctx context.Context) error {
+	s.Helper()
+	s.Eventually("status --verify", func(ctx context.Context) error {
 		st, err := s.status(ctx, true)
 		if err != nil {
 			return err
@@ -267,34 +221,29 @@ func (s *stage) equal() {
 
 // add connects a pod.
 func (s *stage) add(ref, key, value string) *pod {
-	s.t.Helper()
+	s.Helper()
 	namespace, name, _ := strings.Cut(ref, "/")
-	p := &pod{NS: s.space(name), ref: ref}
-	r, err := s.client.Endpoints.Add(s.t.Context(), connect.NewRequest(&varvev1.AddEndpointRequest{
+	p := &pod{NS: s.NewHost(name), ref: ref}
+	r, err := s.client.Endpoints.Add(s.Context(), connect.NewRequest(&varvev1.AddEndpointRequest{
 		Namespace: namespace, Name: name, Labels: map[string]string{key: value}, Netns: p.Path(),
 	}))
-	if err != nil {
-		s.t.Fatal(err)
-	}
+	s.Must(err)
 	for i, a := range []string{r.Msg.Endpoint.GetIpv4(), r.Msg.Endpoint.GetIpv6()} {
 		bare, _, _ := strings.Cut(a, "/")
-		if p.addr[i], err = netip.ParseAddr(bare); err != nil {
-			s.t.Fatal(err)
-		}
+		p.addr[i], err = netip.ParseAddr(bare)
+		s.Must(err)
 	}
 	return p
 }
 
 // apply applies a policy from testdata, and waits until it is in force.
 func (s *stage) apply(file string, replace ...string) {
-	s.t.Helper()
+	s.Helper()
 	text, err := os.ReadFile(filepath.Join("testdata", file))
-	if err != nil {
-		s.t.Fatal(err)
-	}
+	s.Must(err)
 	manifest := strings.NewReplacer(replace...).Replace(string(text))
-	if _, err := s.client.Policies.Apply(s.t.Context(), connect.NewRequest(&varvev1.ApplyPolicyRequest{Manifest: manifest, Source: file})); err != nil {
-		s.t.Fatal(err)
+	if _, err := s.client.Policies.Apply(s.Context(), connect.NewRequest(&varvev1.ApplyPolicyRequest{Manifest: manifest, Source: file})); err != nil {
+		s.Fatal(err)
 	}
 	s.inForce()
 }
@@ -302,12 +251,12 @@ func (s *stage) apply(file string, replace ...string) {
 // reaches checks that the first packet to an address arrives. It uses one datagram, since TCP would send a
 // lost packet again.
 func (s *stage) reaches(p *pod, to netip.Addr) {
-	s.t.Helper()
+	s.Helper()
 	if err := p.ExchangeUDP(addrPort(to), limit); err != nil {
-		s.t.Fatalf("%s, first datagram: %v", p.ref, err)
+		s.Fatalf("%s, first datagram: %v", p.ref, err)
 	}
 	if err := p.ExchangeTCP(addrPort(to), limit); err != nil {
-		s.t.Fatalf("%s: %v", p.ref, err)
+		s.Fatalf("%s: %v", p.ref, err)
 	}
 }
 
@@ -329,10 +278,8 @@ func isTimeout(err error) bool {
 }
 
 func (s *stage) dropped(p *pod, to netip.Addr) {
-	s.t.Helper()
-	if err := closed(p, to); err != nil {
-		s.t.Fatal(err)
-	}
+	s.Helper()
+	s.Must(closed(p, to))
 }
 
 // addrPort returns the address and port of a server outside.

@@ -24,15 +24,8 @@ import (
 // pages starts a server for HTTP/1.1 and HTTP/2 without TLS. Its answers contain the client's address and the
 // path.
 func (s *stage) pages(ns *testns.NS) {
-	s.t.Helper()
-	var l net.Listener
-	err := ns.Do(func() (err error) {
-		l, err = new(net.ListenConfig).Listen(s.t.Context(), "tcp", "[::]:8080")
-		return err
-	})
-	if err != nil {
-		s.t.Fatal(err)
-	}
+	s.Helper()
+	l := s.Listen(ns, "tcp", "[::]:8080")
 	server := &http.Server{Protocols: new(http.Protocols), Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		host, _, _ := net.SplitHostPort(r.RemoteAddr)
 		fmt.Fprintf(w, "%s %s", host, r.URL.Path)
@@ -40,7 +33,7 @@ func (s *stage) pages(ns *testns.NS) {
 	server.Protocols.SetHTTP1(true)
 	server.Protocols.SetUnencryptedHTTP2(true)
 	go func() { _ = server.Serve(l) }()
-	s.t.Cleanup(func() { _ = server.Close() })
+	s.Cleanup(func() { _ = server.Close() })
 }
 
 // browser returns an HTTP client in a namespace.
@@ -54,7 +47,7 @@ func (s *stage) browser(ns *testns.NS, http2 bool) *http.Client {
 	}}
 	transport.Protocols.SetHTTP1(!http2)
 	transport.Protocols.SetUnencryptedHTTP2(http2)
-	s.t.Cleanup(transport.CloseIdleConnections)
+	s.Cleanup(transport.CloseIdleConnections)
 	return &http.Client{Transport: transport, Timeout: limit}
 }
 
@@ -126,7 +119,7 @@ func TestHTTP(t *testing.T) {
 
 // requestsGoOn sends requests while the agent is killed and restarted.
 func (s *stage) requestsGoOn(client, api *pod) {
-	s.t.Helper()
+	s.Helper()
 	s.proxyPID()
 	var served atomic.Int64
 	stop := make(chan struct{})
@@ -141,7 +134,7 @@ func (s *stage) requestsGoOn(client, api *pod) {
 				default:
 				}
 				if got, err := get(c, "GET", api.addr[i/2], "/public/x"); err != nil || !strings.HasPrefix(got, "200 ") {
-					s.t.Errorf("while the agent was away: %q, %v", got, err)
+					s.Errorf("while the agent was away: %q, %v", got, err)
 					return
 				}
 				served.Add(1)
@@ -154,8 +147,8 @@ func (s *stage) requestsGoOn(client, api *pod) {
 	}
 	more := func() {
 		from := served.Load()
-		s.eventually("requests are served", func(context.Context) error {
-			if served.Load() < from+50 && !s.t.Failed() {
+		s.Eventually("requests are served", func(context.Context) error {
+			if served.Load() < from+50 && !s.Failed() {
 				return errors.New("too few")
 			}
 			return nil
@@ -171,8 +164,8 @@ func (s *stage) requestsGoOn(client, api *pod) {
 }
 
 func (s *stage) requestsAreLogged(api *pod) {
-	s.t.Helper()
-	s.eventually("the log has the denied request", func(ctx context.Context) error {
+	s.Helper()
+	s.Eventually("the log has the denied request", func(ctx context.Context) error {
 		stream, err := s.client.HTTP.ReadRequests(ctx, connect.NewRequest(&varvev1.ReadRequestsRequest{Endpoint: api.ref, Verdict: "denied", Method: "POST"}))
 		if err != nil {
 			return err
@@ -185,18 +178,18 @@ func (s *stage) requestsAreLogged(api *pod) {
 		}
 		return errors.Join(errors.New("it does not"), stream.Err())
 	})
-	v, err := s.client.Policies.Verdict(s.t.Context(), connect.NewRequest(&varvev1.VerdictRequest{
+	v, err := s.client.Policies.Verdict(s.Context(), connect.NewRequest(&varvev1.VerdictRequest{
 		From: "client", To: "api", Port: "8080/tcp", Request: &varvev1.RequestQuestion{Method: "POST", Path: "/public/a"},
 	}))
 	if err != nil || v.Msg.Allowed || !v.Msg.Egress.Allowed || v.Msg.Ingress.Requests != "http(GET /public/.*)" {
-		s.t.Errorf("%v, %v", v, err)
+		s.Errorf("%v, %v", v, err)
 	}
 }
 
 // requestsAreRecorded checks that the flow record has the denied request and its rule.
 func (s *stage) requestsAreRecorded() {
-	s.t.Helper()
-	s.eventually("the flow record has the denied request", func(ctx context.Context) error {
+	s.Helper()
+	s.Eventually("the flow record has the denied request", func(ctx context.Context) error {
 		stream, err := s.client.Flows.Observe(ctx, connect.NewRequest(&varvev1.ObserveRequest{Filter: &varvev1.FlowFilter{
 			Verdicts: []string{"DROPPED"}, ToPods: []string{"default/api"}, HttpMethods: []string{"POST"}, HttpPaths: []string{"^/public/a$"}, HttpStatuses: []string{"403"},
 		}}))

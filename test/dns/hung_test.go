@@ -14,12 +14,10 @@ func TestStartingAgentReplacesAHungProxy(t *testing.T) {
 	w := newResolvers(t)
 	hung := w.proxyPID()
 	w.agent.Kill()
-	if err := unix.Kill(hung, unix.SIGSTOP); err != nil {
-		t.Fatal(err)
-	}
+	w.Must(unix.Kill(hung, unix.SIGSTOP))
 	defer unix.Kill(hung, unix.SIGCONT)
 	w.start()
-	w.eventually("another proxy answers", func(ctx context.Context) error {
+	w.Eventually("another proxy answers", func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()
 		s, err := w.proxy.Status(ctx)

@@ -45,9 +45,7 @@ func TestProxiesThatLinger(t *testing.T) {
 	second := start()
 	serves(second)
 	first.Stop()
-	if err := unix.Kill(second.PID(), unix.SIGTERM); err != nil { // its pod is deleted before the next one starts
-		t.Fatal(err)
-	}
+	w.Must(unix.Kill(second.PID(), unix.SIGTERM)) // its pod is deleted before the next one starts
 	serves(start())
 	victim.done()
 	w.start()

@@ -164,9 +164,7 @@ func TestLosses(t *testing.T) {
 		if c.agent == stopped {
 			w.agent.Kill()
 		}
-		if err := c.lose(); err != nil {
-			t.Fatal(err)
-		}
+		w.Must(c.lose())
 		if c.agent == stopped {
 			w.start()
 		}

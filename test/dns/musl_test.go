@@ -11,10 +11,10 @@ import (
 
 // musl builds a client that uses musl's resolver.
 func (s *stage) musl() string {
-	s.t.Helper()
-	program := filepath.Join(s.t.TempDir(), "getaddrinfo")
-	if out, err := exec.CommandContext(s.t.Context(), "musl-gcc", "-static", "-O2", "-o", program, "testdata/getaddrinfo.c").CombinedOutput(); err != nil {
-		s.t.Fatalf("musl-gcc: %v\n%s\n`hack/deps.sh dns` installs it", err, out)
+	s.Helper()
+	program := filepath.Join(s.TempDir(), "getaddrinfo")
+	if out, err := exec.CommandContext(s.Context(), "musl-gcc", "-static", "-O2", "-o", program, "testdata/getaddrinfo.c").CombinedOutput(); err != nil {
+		s.Fatalf("musl-gcc: %v\n%s\n`hack/deps.sh dns` installs it", err, out)
 	}
 	return program
 }
@@ -29,9 +29,7 @@ func TestMusl(t *testing.T) {
 	for i, server := range outsideAddr {
 		number := 330 + i
 		out, err := w.command(w.client, server, program, fmt.Sprintf("n%d.domain.com", number))
-		if err != nil {
-			t.Fatal(err)
-		}
+		w.Must(err)
 		for _, a := range site(number) {
 			if !slices.Contains(strings.Fields(out), a.String()) {
 				t.Fatalf("want %s:\n%s", a, out)

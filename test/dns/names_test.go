@@ -26,9 +26,7 @@ func TestPattern(t *testing.T) {
 	}
 	for i, to := range site(1) {
 		s.resolves(service, server.addr[i], "n1.domain.com", site(1))
-		if err := service.ExchangeTCP(addrPort(to), limit); err != nil {
-			t.Fatal(err)
-		}
+		s.Must(service.ExchangeTCP(addrPort(to), limit))
 		s.rejected(service, server.addr[i], "n2.example.org", "REFUSED")
 		s.dropped(service, site(2)[i])
 	}
@@ -37,9 +35,9 @@ func TestPattern(t *testing.T) {
 
 // namespace adds a namespace to the log.
 func (s *stage) namespace(name string) {
-	s.t.Helper()
-	if _, err := s.client.Namespaces.Apply(s.t.Context(), connect.NewRequest(&varvev1.ApplyNamespaceRequest{Name: name})); err != nil {
-		s.t.Fatal(err)
+	s.Helper()
+	if _, err := s.client.Namespaces.Apply(s.Context(), connect.NewRequest(&varvev1.ApplyNamespaceRequest{Name: name})); err != nil {
+		s.Fatal(err)
 	}
 }
 
@@ -67,7 +65,7 @@ func newResolvers(t *testing.T, args ...string) *resolvers {
 // on returns the same setup, for a subtest.
 func (w *resolvers) on(t *testing.T) *resolvers {
 	s, sub := *w.stage, *w
-	s.t, sub.stage = t, &s
+	s.TB, sub.stage = t, &s
 	return &sub
 }
 

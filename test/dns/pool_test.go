@@ -17,11 +17,11 @@ import (
 // afterTTL opens a connection to each address of short.domain.com, and returns when the TTL is over.
 // meanwhile is called before that.
 func (w *resolvers) afterTTL(meanwhile func()) (pool []net.Conn) {
-	w.t.Helper()
+	w.Helper()
 	for i, a := range site(301) {
 		w.resolves(w.other, w.kubeDNS.addr[i], "short.domain.com", site(301))
 		conn := w.opens(w.client, w.kubeDNS.addr[i], a)
-		w.t.Cleanup(func() { _ = conn.Close() })
+		w.Cleanup(func() { _ = conn.Close() })
 		pool = append(pool, conn)
 	}
 	over := time.After((shortTTL + 2) * time.Second) // the kernel's expiry is rounded up
@@ -32,13 +32,11 @@ func (w *resolvers) afterTTL(meanwhile func()) (pool []net.Conn) {
 
 // connectsAgain checks that the old connections go on, and that only their container can open new ones.
 func (w *resolvers) connectsAgain(pool []net.Conn) {
-	w.t.Helper()
+	w.Helper()
 	for i, a := range site(301) {
-		if err := testns.RoundTrip(pool[i], "still here", limit); err != nil {
-			w.t.Fatal(err)
-		}
+		w.Must(testns.RoundTrip(pool[i], "still here", limit))
 		if err := w.client.ExchangeTCP(addrPort(a), limit); err != nil {
-			w.t.Fatalf("a second connection to %s: %v", a, err)
+			w.Fatalf("a second connection to %s: %v", a, err)
 		}
 		w.dropped(w.other, a)
 	}
@@ -46,8 +44,8 @@ func (w *resolvers) connectsAgain(pool []net.Conn) {
 
 // agree waits until `policy verdict`, and `audit why` from the log, have an outcome.
 func (w *resolvers) agree(to netip.Addr, outcome string) {
-	w.t.Helper()
-	w.eventually("the answers about "+to.String(), func(context.Context) error {
+	w.Helper()
+	w.Eventually("the answers about "+to.String(), func(context.Context) error {
 		now, logged := w.verdict(to.String()), w.why(to.String(), "")
 		if now.Allowed != (outcome == "allowed") || logged.Outcome != outcome {
 			return fmt.Errorf("verdict allows it: %t, and why says %s; want %s", now.Allowed, logged.Outcome, outcome)
@@ -69,9 +67,7 @@ func TestExpiry(t *testing.T) {
 	w.connectsAgain(pool)
 	for i, a := range site(301) {
 		w.agree(a, "allowed")
-		if err := pool[i].Close(); err != nil {
-			t.Fatal(err)
-		}
+		w.Must(pool[i].Close())
 	}
 	for _, a := range site(301) {
 		w.agree(a, "denied")
@@ -88,15 +84,11 @@ func TestExpiryWithoutProcesses(t *testing.T) {
 	defer func() { _ = unix.Kill(proxy, unix.SIGCONT) }()
 	pool := w.afterTTL(func() {
 		w.agent.Kill()
-		if err := unix.Kill(proxy, unix.SIGSTOP); err != nil {
-			t.Fatal(err)
-		}
+		w.Must(unix.Kill(proxy, unix.SIGSTOP))
 	})
 	w.connectsAgain(pool)
 	for i, a := range site(301) {
-		if err := pool[i].Close(); err != nil {
-			t.Fatal(err)
-		}
+		w.Must(pool[i].Close())
 		w.closes(a)
 	}
 }
@@ -104,8 +96,8 @@ func TestExpiryWithoutProcesses(t *testing.T) {
 // closes waits until the client cannot connect to an address. It sends no datagram, whose flow would keep the
 // address open.
 func (w *resolvers) closes(a netip.Addr) {
-	w.t.Helper()
-	w.eventually("the address closes", func(context.Context) error {
+	w.Helper()
+	w.Eventually("the address closes", func(context.Context) error {
 		if err := w.client.ExchangeTCP(addrPort(a), silence); !isTimeout(err) {
 			return errors.Join(fmt.Errorf("a connection to %s is not dropped", a), err)
 		}

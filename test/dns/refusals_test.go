@@ -42,9 +42,7 @@ func TestRefusalsAreBrokenConnections(t *testing.T) {
 			t.Fatal(err)
 		}
 		conn, err := client.DialTCP(t.Context(), netip.AddrPortFrom(secure.addr[0], 8080))
-		if err != nil {
-			t.Fatal(err)
-		}
+		s.Must(err)
 		_ = tls.Client(conn, &tls.Config{ServerName: "shop.example"}).HandshakeContext(t.Context()) // the server speaks no TLS
 		_ = conn.Close()
 		s.dig(client, resolver.addr[0], "n1.domain.com", "A")
@@ -70,7 +68,7 @@ func TestRefusalsAreBrokenConnections(t *testing.T) {
 		is := func(r *varvev1.TrafficRefusal) bool {
 			return r.GetKind() == want.kind && strings.HasSuffix(r.Text, want.text)
 		}
-		s.eventually("the line to "+want.to+" is broken", func(ctx context.Context) error {
+		s.Eventually("the line to "+want.to+" is broken", func(ctx context.Context) error {
 			line, err := s.line(ctx, want.to)
 			if err == nil && (line.WorkedUntilUnixNs == 0 || !is(line.Refusal)) {
 				err = fmt.Errorf("it is %v", line)
@@ -78,17 +76,13 @@ func TestRefusalsAreBrokenConnections(t *testing.T) {
 			return err
 		})
 		timeline, err := s.client.Traffic.Timeline(t.Context(), connect.NewRequest(&varvev1.TimelineRequest{}))
-		if err != nil {
-			t.Fatal(err)
-		}
+		s.Must(err)
 		breaks := slices.DeleteFunc(timeline.Msg.Breaks, func(b *varvev1.TrafficBreak) bool { return b.To != want.to })
 		if len(breaks) != 1 || !is(breaks[0].Refusal) {
 			t.Errorf("breaks to %s: %v", want.to, breaks)
 		}
 		got, err := s.client.Traffic.Explain(t.Context(), connect.NewRequest(&varvev1.ExplainTrafficRequest{From: client.ref, To: want.to, Port: want.port}))
-		if err != nil {
-			t.Fatal(err)
-		}
+		s.Must(err)
 		e, flip := got.Msg, got.Msg.Why.GetFlip()
 		if !is(e.Refusal) || flip.GetBefore() != "allowed" || flip.Event.Actor == "" || e.Before == nil || len(e.Policies) != 1 || len(e.Policies[0].Marks) != 1 {
 			t.Fatalf("line to %s: %v", want.to, e)
@@ -133,8 +127,8 @@ func (s *stage) line(ctx context.Context, to string) (*varvev1.TrafficLine, erro
 
 // shows waits until the output of a command contains a text, whatever its exit code is.
 func (s *stage) shows(want string, args ...string) {
-	s.t.Helper()
-	s.eventually(strings.Join(args, " "), func(ctx context.Context) error {
+	s.Helper()
+	s.Eventually(strings.Join(args, " "), func(ctx context.Context) error {
 		out, _ := exec.CommandContext(ctx, binary, append(args, "--socket", filepath.Join(s.dir, "varve.sock"))...).CombinedOutput()
 		if !strings.Contains(string(out), want) {
 			return fmt.Errorf("%q is missing in:\n%s", want, out)
@@ -145,11 +139,9 @@ func (s *stage) shows(want string, args ...string) {
 
 // edited returns the path of a copy of a file in testdata, in which a text is replaced.
 func (s *stage) edited(file, text, by string) string {
-	s.t.Helper()
+	s.Helper()
 	content, err := os.ReadFile(filepath.Join("testdata", file))
-	path := filepath.Join(s.t.TempDir(), file)
-	if err := errors.Join(err, os.WriteFile(path, []byte(strings.ReplaceAll(string(content), text, by)), 0o600)); err != nil {
-		s.t.Fatal(err)
-	}
+	path := filepath.Join(s.TempDir(), file)
+	s.Must(err, os.WriteFile(path, []byte(strings.ReplaceAll(string(content), text, by)), 0o600))
 	return path
 }

@@ -88,12 +88,12 @@ func (c *client) ask(network string, server netip.Addr, name string) (*dns.Msg, 
 
 // done stops the questions, and checks that all were answered.
 func (s *steady) done() {
-	s.w.t.Helper()
+	s.w.Helper()
 	close(s.stop)
 	s.asking.Wait()
-	s.w.t.Logf("%d questions answered, the longest took %s", s.answered, s.longest)
+	s.w.Logf("%d questions answered, the longest took %s", s.answered, s.longest)
 	if len(s.unanswered) > 0 || s.answered == 0 {
-		s.w.t.Errorf("%d questions have no answer; the first: %q", len(s.unanswered), s.unanswered[:min(10, len(s.unanswered))])
+		s.w.Errorf("%d questions have no answer; the first: %q", len(s.unanswered), s.unanswered[:min(10, len(s.unanswered))])
 	}
 }
 
@@ -123,7 +123,7 @@ func TestNoQuestionLost(t *testing.T) {
 		for range max(1, together) {
 			started = append(started, w.run(append([]string{"dns-proxy"}, w.places()...)...))
 		}
-		w.eventually("the next proxy answers", func(ctx context.Context) error {
+		w.Eventually("the next proxy answers", func(ctx context.Context) error {
 			for _, p := range started {
 				if !strings.Contains(p.Log(), "DNS proxy listens") {
 					return fmt.Errorf("process %d has not taken over yet", p.PID())

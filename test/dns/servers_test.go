@@ -121,13 +121,13 @@ func answer(w dns.ResponseWriter, m *dns.Msg) {
 
 // authority starts a DNS server for the test's names at an address of a namespace, over UDP and TCP.
 func (s *stage) authority(ns *testns.NS, at netip.Addr) {
-	s.t.Helper()
+	s.Helper()
 	s.serve(ns, at, answer)
 }
 
 // serve starts a DNS server at an address of a namespace, over UDP and TCP.
 func (s *stage) serve(ns *testns.NS, at netip.Addr, answer dns.HandlerFunc) {
-	s.t.Helper()
+	s.Helper()
 	to := netip.AddrPortFrom(at, 53)
 	var pc *net.UDPConn
 	var l *net.TCPListener
@@ -142,9 +142,7 @@ func (s *stage) serve(ns *testns.NS, at netip.Addr, answer dns.HandlerFunc) {
 		l, err = net.ListenTCP("tcp", net.TCPAddrFromAddrPort(to))
 		return err
 	})
-	if err != nil {
-		s.t.Fatal(err)
-	}
+	s.Must(err)
 	for _, server := range []*dns.Server{{PacketConn: pc}, {Listener: l}} {
 		server.Handler = answer
 		up, done := make(chan struct{}), make(chan struct{})
@@ -154,7 +152,7 @@ func (s *stage) serve(ns *testns.NS, at netip.Addr, answer dns.HandlerFunc) {
 			_ = server.ActivateAndServe()
 		}()
 		<-up
-		s.t.Cleanup(func() {
+		s.Cleanup(func() {
 			_ = server.Shutdown()
 			<-done
 		})
@@ -163,18 +161,16 @@ func (s *stage) serve(ns *testns.NS, at netip.Addr, answer dns.HandlerFunc) {
 
 // program starts an installed DNS server, and waits until it answers.
 func (s *stage) program(ns *testns.NS, at netip.Addr, name string, args ...string) {
-	s.t.Helper()
+	s.Helper()
 	p, err := testbin.Start(ns, name, args...)
-	if err != nil {
-		s.t.Fatal(err)
-	}
-	s.t.Cleanup(func() {
+	s.Must(err)
+	s.Cleanup(func() {
 		p.Kill()
-		if s.t.Failed() {
-			s.t.Logf("%s:\n%s", name, p.Log())
+		if s.Failed() {
+			s.Logf("%s:\n%s", name, p.Log())
 		}
 	})
-	s.eventually(name+" answers", func(ctx context.Context) error {
+	s.Eventually(name+" answers", func(ctx context.Context) error {
 		c, err := ns.DialTCP(ctx, netip.AddrPortFrom(at, 53))
 		if err != nil {
 			return err
@@ -185,7 +181,7 @@ func (s *stage) program(ns *testns.NS, at netip.Addr, name string, args ...strin
 
 // dnsmasq starts dnsmasq, with the names of a zone.
 func (s *stage) dnsmasq(ns *testns.NS, at netip.Addr) {
-	s.t.Helper()
+	s.Helper()
 	a := site(310)
 	s.program(ns, at, "dnsmasq", "--keep-in-foreground", "--conf-file="+os.DevNull, "--no-hosts", "--no-resolv", "--user=root", "--pid-file=",
 		"--log-facility=-", fmt.Sprintf("--host-record=masq.domain.com,%s,%s,300", a[0], a[1]))
@@ -193,8 +189,8 @@ func (s *stage) dnsmasq(ns *testns.NS, at netip.Addr) {
 
 // unbound starts unbound, which asks another server.
 func (s *stage) unbound(ns *testns.NS, at addrs, upstream netip.Addr) {
-	s.t.Helper()
-	file := filepath.Join(s.t.TempDir(), "unbound.conf")
+	s.Helper()
+	file := filepath.Join(s.TempDir(), "unbound.conf")
 	text := fmt.Sprintf(`server:
   interface: %s
   interface: %s
@@ -213,26 +209,15 @@ forward-zone:
 remote-control:
   control-enable: no
 `, at[0], at[1], filepath.Dir(file), upstream)
-	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
-		s.t.Fatal(err)
-	}
+	s.Must(os.WriteFile(file, []byte(text), 0o600))
 	s.program(ns, at[0], "unbound", "-d", "-c", file)
 }
 
 // web starts a web server on port 8080 of a namespace.
 func (s *stage) web(ns *testns.NS) {
-	s.t.Helper()
-	var l net.Listener
-	err := ns.Do(func() (err error) {
-		l, err = net.Listen("tcp", ":8080")
-		return err
-	})
-	if err != nil {
-		s.t.Fatal(err)
-	}
-	server := &http.Server{ReadHeaderTimeout: limit, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	s.Helper()
+	l := s.Listen(ns, "tcp", ":8080")
+	s.Serve(l, func(w http.ResponseWriter, r *http.Request) {
 		fmt.Fprintf(w, "page of %s\n", r.Host)
-	})}
-	go func() { _ = server.Serve(l) }()
-	s.t.Cleanup(func() { _ = server.Close() })
+	})
 }

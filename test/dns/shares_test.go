@@ -56,11 +56,9 @@ func greedyAnswer(w dns.ResponseWriter, m *dns.Msg) {
 
 // greedy looks up many names at the same time, and returns the number of successful answers.
 func (s *stage) greedy(c *client, first, names int) (answered int) {
-	s.t.Helper()
+	s.Helper()
 	conn, err := c.dial("udp", netip.AddrPortFrom(outsideAddr[0], 53))
-	if err != nil {
-		s.t.Fatal(err)
-	}
+	s.Must(err)
 	defer conn.Close()
 	slots := make(chan struct{}, greedWindow)
 	done := make(chan struct{})
@@ -96,9 +94,7 @@ func (s *stage) greedy(c *client, first, names int) (answered int) {
 		if err == nil {
 			_, err = conn.Write(b)
 		}
-		if err != nil {
-			s.t.Fatal(err)
-		}
+		s.Must(err)
 	}
 	for end := time.Now().Add(5 * time.Second); len(slots) > 0 && time.Now().Before(end); {
 		<-time.After(10 * time.Millisecond)
@@ -169,7 +165,7 @@ func (v *victim) visit() {
 // during measures the victim while fn runs. All questions must be answered, and all first packets must
 // arrive. It returns the median time.
 func (v *victim) during(what string, fn func()) time.Duration {
-	v.t.Helper()
+	v.Helper()
 	v.took, v.failed = nil, nil
 	stop, done := make(chan struct{}), make(chan struct{})
 	go func() {
@@ -180,14 +176,14 @@ func (v *victim) during(what string, fn func()) time.Duration {
 	close(stop)
 	<-done
 	if len(v.failed) > 0 {
-		v.t.Errorf("%s: %d of %d failed for who did nothing, first %s", what, len(v.failed), len(v.took), v.failed[0])
+		v.Errorf("%s: %d of %d failed for who did nothing, first %s", what, len(v.failed), len(v.took), v.failed[0])
 	}
 	if len(v.took) == 0 {
 		return 0
 	}
 	slices.Sort(v.took)
 	median := v.took[len(v.took)/2]
-	v.t.Logf("%s: %d visits, median %s, longest %s", what, len(v.took), median, v.took[len(v.took)-1])
+	v.Logf("%s: %d visits, median %s, longest %s", what, len(v.took), median, v.took[len(v.took)-1])
 	return median
 }
 
@@ -211,7 +207,7 @@ func TestGreedyContainerHarmsItselfAlone(t *testing.T) {
 		began := time.Now()
 		t.Logf("%d of %d greedy questions answered in %s", s.greedy(greedy, 0, names), names, time.Since(began))
 	})
-	s.eventually("status names who has used up his share", func(ctx context.Context) error {
+	s.Eventually("status names who has used up his share", func(ctx context.Context) error {
 		st, err := s.status(ctx, false)
 		if err != nil {
 			return err
@@ -236,11 +232,9 @@ func TestGreedyContainerHarmsItselfAlone(t *testing.T) {
 
 // bytesOfNames returns the number and size of the log's events about DNS names after a revision.
 func (s *stage) bytesOfNames(after uint64) (events, size int, last uint64) {
-	s.t.Helper()
-	stream, err := s.client.Log.Read(s.t.Context(), connect.NewRequest(&varvev1.ReadRequest{First: after}))
-	if err != nil {
-		s.t.Fatal(err)
-	}
+	s.Helper()
+	stream, err := s.client.Log.Read(s.Context(), connect.NewRequest(&varvev1.ReadRequest{First: after}))
+	s.Must(err)
 	defer stream.Close()
 	for stream.Receive() {
 		r := stream.Msg()
@@ -252,9 +246,7 @@ func (s *stage) bytesOfNames(after uint64) (events, size int, last uint64) {
 			size += e.SizeVT()
 		}
 	}
-	if err := stream.Err(); err != nil {
-		s.t.Fatal(err)
-	}
+	s.Must(stream.Err())
 	return events, size, max(last, after)
 }
 
@@ -296,7 +288,7 @@ func TestBusyNameMakesNoEvents(t *testing.T) {
 		all.Wait()
 	}
 	var opened uint64
-	s.eventually("the log has the address for every pod", func(context.Context) error {
+	s.Eventually("the log has the address for every pod", func(context.Context) error {
 		ask()
 		seen, err := s.observed(t.Context())
 		if err == nil && len(seen) < busyPods {

@@ -99,8 +99,8 @@ type soak struct {
 func newSoak(t *testing.T, size soakSize) *soak {
 	t.Helper()
 	k := &soak{stage: newStage(t), soakSize: size, told: map[string]bool{}, again: map[string]int{}}
-	k.ip(k.node, "route add 198.18.0.0/15 via 198.51.100.2")
-	k.ip(k.outside, "route add local 198.18.0.0/15 dev lo")
+	k.IPBatch(k.node, "route add 198.18.0.0/15 via 198.51.100.2")
+	k.IPBatch(k.outside, "route add local 198.18.0.0/15 dev lo")
 	k.serve(k.outside, outsideAddr[0], k.answer)
 	k.apply("client.yaml")
 	for i := range size.endpoints {
@@ -121,7 +121,7 @@ type client struct {
 const clientThreads = 3
 
 func newClient(s *stage, p *pod) *client {
-	c := &client{p, make(chan func()), s.t.Context()}
+	c := &client{p, make(chan func()), s.Context()}
 	var threads sync.WaitGroup
 	for range clientThreads {
 		threads.Go(func() {
@@ -137,7 +137,7 @@ func newClient(s *stage, p *pod) *client {
 			})
 		})
 	}
-	s.t.Cleanup(threads.Wait)
+	s.Cleanup(threads.Wait)
 	return c
 }
 
@@ -218,7 +218,7 @@ func (k *soak) ask(pod int, stop <-chan struct{}) {
 		select {
 		case <-stop:
 			return
-		case <-k.t.Context().Done():
+		case <-k.Context().Done():
 			return
 		case <-t.C:
 		}
@@ -402,7 +402,7 @@ type deaths struct{ agents, proxies int }
 // the proxy, since clients try only twice: in the long test there is enough time between them, and in the
 // short test there is only one.
 func (k *soak) kill(lasts time.Duration) (n deaths) {
-	k.t.Helper()
+	k.Helper()
 	end := time.Now().Add(lasts)
 	for turn := 0; time.Now().Before(end) || n.agents == 0 || n.proxies == 0; turn++ {
 		<-time.After(k.kills)
@@ -415,7 +415,7 @@ func (k *soak) kill(lasts time.Duration) (n deaths) {
 			k.launch()
 			n.agents++
 		}
-		k.eventually("agent and proxy answer", func(ctx context.Context) error {
+		k.Eventually("agent and proxy answer", func(ctx context.Context) error {
 			_, err := k.status(ctx, false)
 			_, perr := k.proxy.Status(ctx)
 			return errors.Join(err, perr)
@@ -426,9 +426,9 @@ func (k *soak) kill(lasts time.Duration) (n deaths) {
 
 // settle waits until the log has all addresses from answers, each once, and all expired addresses are closed.
 func (k *soak) settle() {
-	k.t.Helper()
+	k.Helper()
 	var seen map[string]int
-	k.eventually("the log has every observation", func(ctx context.Context) (err error) {
+	k.Eventually("the log has every observation", func(ctx context.Context) (err error) {
 		if seen, err = k.observed(ctx); err != nil {
 			return err
 		}
@@ -450,7 +450,7 @@ func (k *soak) settle() {
 	}
 	k.factsOnce()
 	k.dropsCounted()
-	k.eventually("what has expired is collected", func(ctx context.Context) error {
+	k.Eventually("what has expired is collected", func(ctx context.Context) error {
 		names, err := k.client.FQDN.ListNames(ctx, connect.NewRequest(&varvev1.ListNamesRequest{}))
 		if err != nil {
 			return err
@@ -473,11 +473,9 @@ func (k *soak) settle() {
 
 // dropsCounted checks that the BPF programs have dropped, because of policy, exactly the packets of stray.
 func (k *soak) dropsCounted() {
-	k.t.Helper()
-	r, err := k.client.Datapath.Counters(k.t.Context(), connect.NewRequest(&varvev1.CountersRequest{}))
-	if err != nil {
-		k.t.Fatal(err)
-	}
+	k.Helper()
+	r, err := k.client.Datapath.Counters(k.Context(), connect.NewRequest(&varvev1.CountersRequest{}))
+	k.Must(err)
 	var dropped uint64
 	for _, c := range r.Msg.Counters {
 		if strings.HasPrefix(c.Reason, "policy") {
@@ -491,11 +489,9 @@ func (k *soak) dropsCounted() {
 
 // factsOnce checks that the log has no fact of the proxy twice.
 func (k *soak) factsOnce() {
-	k.t.Helper()
-	stream, err := k.client.Log.Read(k.t.Context(), connect.NewRequest(&varvev1.ReadRequest{}))
-	if err != nil {
-		k.t.Fatal(err)
-	}
+	k.Helper()
+	stream, err := k.client.Log.Read(k.Context(), connect.NewRequest(&varvev1.ReadRequest{}))
+	k.Must(err)
 	defer stream.Close()
 	facts := map[uint64]bool{}
 	for stream.Receive() {
@@ -507,23 +503,21 @@ func (k *soak) factsOnce() {
 			facts[e.JournalSeq] = true
 		}
 	}
-	if err := stream.Err(); err != nil {
-		k.t.Fatal(err)
-	}
+	k.Must(stream.Err())
 }
 
 func (k *soak) report(d deaths) {
-	k.t.Helper()
+	k.Helper()
 	slices.Sort(k.took)
 	if len(k.took) == 0 {
-		k.t.Fatal("no question was answered")
+		k.Fatal("no question was answered")
 	}
 	at := func(q float64) time.Duration {
 		return k.took[int(q*float64(len(k.took)-1))].Round(time.Microsecond)
 	}
-	k.t.Logf("%d questions answered, %.0f a second; asked once more %v, %d held back; p50 %s, p99 %s, longest %s; killed %d agents, %d proxies",
+	k.Logf("%d questions answered, %.0f a second; asked once more %v, %d held back; p50 %s, p99 %s, longest %s; killed %d agents, %d proxies",
 		k.asked, float64(k.asked)/k.lasts.Seconds(), k.again, k.held, at(0.5), at(0.99), at(1), d.agents, d.proxies)
-	k.t.Logf("%d first packets, %d sent again by TCP; %d names refused, %d packets dropped; %d observations that last", k.packets, k.resent, k.refused, k.strayed, len(k.told))
+	k.Logf("%d first packets, %d sent again by TCP; %d names refused, %d packets dropped; %d observations that last", k.packets, k.resent, k.refused, k.strayed, len(k.told))
 	if n := k.refusedUpstream.Load(); n > 0 {
 		k.wrong("%d questions that no rule allows reached the server", n)
 	}

@@ -63,7 +63,7 @@ func TestSuggestionsOutliveADeployment(t *testing.T) {
 	}
 
 	file := filepath.Join(t.TempDir(), "seen.yaml")
-	s.eventually("the suggestion has the name", func(context.Context) error {
+	s.Eventually("the suggestion has the name", func(context.Context) error {
 		out, _ := varve("policy", "suggest")
 		if !strings.Contains(out, "matchName: n1.domain.com") || strings.Contains(out, "CIDR") || strings.Contains(out, "version") {
 			return fmt.Errorf("got:\n%s", out)

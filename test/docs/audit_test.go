@@ -1,6 +1,7 @@
 package docs
 
 import (
+	"context"
 	"fmt"
 	"net/netip"
 	"os"
@@ -22,30 +23,26 @@ var incident = map[string]func(*stage){
 		s.add("web", "10.244.0.5", map[string]string{"app": "web"})
 		s.add("db", database.Addr().String(), map[string]string{"app": "db"}, &varvev1.NamedPort{Name: "postgres", Protocol: "TCP", Port: uint32(database.Port())})
 		echo, err := s.pods["db"].EchoTCP(database)
-		if err != nil {
-			s.t.Fatal(err)
-		}
-		s.t.Cleanup(func() { _ = echo.Close() })
+		s.Must(err)
+		s.Cleanup(func() { _ = echo.Close() })
 	},
 	"traffic": func(s *stage) {
 		for range 3 {
-			s.eventually("web reaches db", func() error { return s.pods["web"].ExchangeTCP(database, limit) })
+			s.Eventually("web reaches db", func(context.Context) error { return s.pods["web"].ExchangeTCP(database, limit) })
 		}
 		s.divided = s.seen("FORWARDED", 3) > 1
 	},
 	"relabel": func(s *stage) {
-		_, err := s.client.Endpoints.SetLabels(s.t.Context(), connect.NewRequest(&varvev1.SetEndpointLabelsRequest{Namespace: "shop", Name: "web", Set: map[string]string{"app": "web-v2"}}))
-		if err != nil {
-			s.t.Fatal(err)
-		}
+		_, err := s.client.Endpoints.SetLabels(s.Context(), connect.NewRequest(&varvev1.SetEndpointLabelsRequest{Namespace: "shop", Name: "web", Set: map[string]string{"app": "web-v2"}}))
+		s.Must(err)
 		if err := s.pods["web"].ExchangeTCP(database, 300*time.Millisecond); err == nil {
-			s.t.Fatal("web still reaches db")
+			s.Fatal("web still reaches db")
 		}
 		s.seen("DROPPED", 1)
 	},
 	"replace": func(s *stage) {
-		if _, err := s.client.Endpoints.Delete(s.t.Context(), connect.NewRequest(&varvev1.DeleteEndpointRequest{Namespace: "shop", Name: "web"})); err != nil {
-			s.t.Fatal(err)
+		if _, err := s.client.Endpoints.Delete(s.Context(), connect.NewRequest(&varvev1.DeleteEndpointRequest{Namespace: "shop", Name: "web"})); err != nil {
+			s.Fatal(err)
 		}
 		s.add("worker", "10.244.0.5", map[string]string{"app": "worker"})
 	},
@@ -54,9 +51,7 @@ var incident = map[string]func(*stage){
 		_ = s.agent.Process.Kill()
 		_ = s.agent.Wait()
 		// Do this now, since the next agent adds to the record.
-		if err := os.CopyFS(filepath.Join(s.dir, "flows"), os.DirFS(filepath.Join(s.dir, "state", "flows"))); err != nil {
-			s.t.Fatal(err)
-		}
+		s.Must(os.CopyFS(filepath.Join(s.dir, "flows"), os.DirFS(filepath.Join(s.dir, "state", "flows"))))
 		s.start()
 	},
 }
@@ -64,9 +59,9 @@ var incident = map[string]func(*stage){
 // seen waits until the flow record has counted this many flows with a verdict. It returns in how many blocks
 // of the record they are.
 func (s *stage) seen(verdict string, times uint64) (parts int) {
-	s.t.Helper()
-	s.eventually("flows "+verdict, func() error {
-		stream, err := s.client.Flows.Observe(s.t.Context(), connect.NewRequest(&varvev1.ObserveRequest{Filter: &varvev1.FlowFilter{Verdicts: []string{verdict}}}))
+	s.Helper()
+	s.Eventually("flows "+verdict, func(context.Context) error {
+		stream, err := s.client.Flows.Observe(s.Context(), connect.NewRequest(&varvev1.ObserveRequest{Filter: &varvev1.FlowFilter{Verdicts: []string{verdict}}}))
 		if err != nil {
 			return err
 		}
@@ -89,19 +84,17 @@ func (s *stage) seen(verdict string, times uint64) (parts int) {
 
 // written waits until the flow record is on disk, since a killed agent loses the last seconds.
 func (s *stage) written() {
-	s.t.Helper()
+	s.Helper()
 	size := func() (uint64, error) {
-		st, err := s.client.Agent.Status(s.t.Context(), connect.NewRequest(&varvev1.StatusRequest{}))
+		st, err := s.client.Agent.Status(s.Context(), connect.NewRequest(&varvev1.StatusRequest{}))
 		if err != nil {
 			return 0, err
 		}
 		return st.Msg.GetFlows().GetBytes(), nil
 	}
 	before, err := size()
-	if err != nil {
-		s.t.Fatal(err)
-	}
-	s.eventually("a block of flows is written", func() error {
+	s.Must(err)
+	s.Eventually("a block of flows is written", func(context.Context) error {
 		now, err := size()
 		if err == nil && now <= before {
 			err = fmt.Errorf("%d bytes, as before", now)

@@ -1,6 +1,7 @@
 package docs
 
 import (
+	"context"
 	"errors"
 	"os"
 	"strings"
@@ -16,7 +17,7 @@ func TestBackupAndRestore(t *testing.T) {
 	s := newStage(t)
 	state, backup := s.dir+"/state", s.dir+"/backup"
 	wantAllowed := func(pod string) {
-		s.eventually(pod+" reaches db", func() error { return s.pods[pod].ExchangeTCP(database, limit/6) })
+		s.Eventually(pod+" reaches db", func(context.Context) error { return s.pods[pod].ExchangeTCP(database, limit/6) })
 	}
 	doc := strings.NewReplacer("/var/lib/varve", state, "/backup/varve", backup).Replace(read(t, page))
 	got := s.play(doc, map[string]func(*stage){
@@ -32,13 +33,11 @@ func TestBackupAndRestore(t *testing.T) {
 		"lost": func(s *stage) {
 			s.succeeds("varve policy delete -f guard.yaml")
 			wantAllowed("stranger")
-			if err := errors.Join(s.agent.Process.Signal(os.Interrupt), s.agent.Wait(), os.RemoveAll(state)); err != nil {
-				t.Fatal(err)
-			}
+			s.Must(s.agent.Process.Signal(os.Interrupt), s.agent.Wait(), os.RemoveAll(state))
 		},
 		"start": func(s *stage) {
 			s.launch()
-			s.eventually("the agent waits", func() error {
+			s.Eventually("the agent waits", func(context.Context) error {
 				if out := s.run("varve status; echo $?"); !strings.Contains(out, "confirm-backup") {
 					return errors.New(out)
 				}
@@ -47,7 +46,7 @@ func TestBackupAndRestore(t *testing.T) {
 			wantAllowed("stranger")
 		},
 		"confirmed": func(s *stage) {
-			s.eventually("the node is healthy", func() error {
+			s.Eventually("the node is healthy", func(context.Context) error {
 				if out := s.run("varve status; echo $?"); !strings.HasSuffix(out, "\n0\n") {
 					return errors.New(out)
 				}

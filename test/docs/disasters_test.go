@@ -1,6 +1,7 @@
 package docs
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -10,7 +11,6 @@ import (
 	"testing"
 	"time"
 
-	"connectrpc.com/connect"
 	"golang.org/x/sys/unix"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
@@ -24,28 +24,20 @@ func TestDisasters(t *testing.T) {
 	t.Parallel()
 	c := newClusterStage(t)
 	first := c.start("n1")
-	join := func() []string {
-		line, err := first.Varve(t.Context(), "token", "create")
-		if err != nil {
-			t.Fatal(err)
-		}
-		return strings.Fields(line)[2:]
-	}
+	join := func() []string { return c.Invitation(first) }
 	wiped := c.start("n4", append(join(), "--voter=false")...)
 	wiped.Agent.Kill() // the cluster notices this while the others join
-	small := c.machine("n2")
-	if err := errors.Join(os.Mkdir(small.State(), 0o750), unix.Mount("tmpfs", small.State(), "tmpfs", 0, "size=256m")); err != nil {
-		t.Fatal(err)
-	}
+	small := c.AddMachine("n2")
+	c.Must(os.Mkdir(small.State(), 0o750), unix.Mount("tmpfs", small.State(), "tmpfs", 0, "size=256m"))
 	t.Cleanup(func() { _ = unix.Unmount(small.State(), unix.MNT_DETACH) })
-	c.run(small, join()...)
+	c.Start(small, join()...)
 	survivor := c.start("n3", join()...)
-	s := &stage{t: t, dir: survivor.Dir, binary: c.binary, node: survivor.NS, env: []string{"VARVE_STATE_DIR=" + survivor.State(), "VARVE_CONFIG=" + filepath.Join(survivor.Dir, "agent.yaml")}}
+	s := &stage{Test: patient(t), dir: survivor.Dir, binary: c.Binary, node: survivor.NS, env: []string{"VARVE_STATE_DIR=" + survivor.State(), "VARVE_CONFIG=" + filepath.Join(survivor.Dir, "agent.yaml")}}
 	is := func(what string, good func(*varvev1.ClusterStatusResponse) bool) {
-		s.eventually(what, func() error {
-			r, err := survivor.Client.Cluster.Status(t.Context(), connect.NewRequest(&varvev1.ClusterStatusRequest{}))
-			if err == nil && !good(r.Msg) {
-				err = errors.New(r.Msg.String())
+		s.Eventually(what, func(context.Context) error {
+			r, err := survivor.ClusterStatus(t.Context())
+			if err == nil && !good(r) {
+				err = errors.New(r.String())
 			}
 			return err
 		})
@@ -62,33 +54,25 @@ func TestDisasters(t *testing.T) {
 	got := s.play(read(t, "operations/disaster-recovery.md"), map[string]func(*stage){
 		"wiped": func(*stage) {
 			is("three vote", func(r *varvev1.ClusterStatusResponse) bool { return r.Voters == 3 })
-			if err := os.RemoveAll(wiped.State()); err != nil {
-				t.Fatal(err)
-			}
+			s.Must(os.RemoveAll(wiped.State()))
 		},
 		"back": func(*stage) {
-			c.run(wiped, append(join(), "--voter=false")...)
+			c.Start(wiped, append(join(), "--voter=false")...)
 			is("all nodes are well", func(r *varvev1.ClusterStatusResponse) bool { return r.Voters == 3 && allWell(r) })
 		},
 		"full": func(*stage) {
-			if err := fill(filler); err != nil {
-				t.Fatal(err)
-			}
+			s.Must(fill(filler))
 			is("it is told", func(r *varvev1.ClusterStatusResponse) bool {
 				return strings.Contains(fmt.Sprint(r.Problems), "free disk space")
 			})
 		},
 		"free": func(*stage) {
-			if err := os.Remove(filler); err != nil {
-				t.Fatal(err)
-			}
+			s.Must(os.Remove(filler))
 			is("all is well", allWell)
 		},
 		"expired": func(*stage) {
 			wiped.Agent.Stop()
-			if err := errors.Join(wiped.ExpireCertificate(survivor), wiped.Restart()); err != nil {
-				t.Fatal(err)
-			}
+			s.Must(wiped.ExpireCertificate(survivor), wiped.Restart())
 			began := time.Now().UnixNano()
 			is("n4 is back", func(r *varvev1.ClusterStatusResponse) bool {
 				return allWell(r) && !slices.ContainsFunc(r.Nodes, func(n *varvev1.ClusterNode) bool { return n.HeardUnixNs < began })
@@ -106,9 +90,7 @@ func TestDisasters(t *testing.T) {
 		},
 		"stop": func(*stage) { survivor.Agent.Stop() },
 		"start": func(*stage) {
-			if err := survivor.Restart(); err != nil {
-				t.Fatal(err)
-			}
+			s.Must(survivor.Restart())
 			is("the follower has come", func(r *varvev1.ClusterStatusResponse) bool {
 				return len(r.Nodes) == 2 && allWell(r)
 			})

@@ -1,6 +1,7 @@
 package docs
 
 import (
+	"context"
 	"errors"
 	"os"
 	"path/filepath"
@@ -14,9 +15,7 @@ import (
 func newExampleStage(t *testing.T) *stage {
 	t.Helper()
 	s := newStage(t)
-	if err := os.CopyFS(filepath.Join(s.dir, "examples"), os.DirFS("../../examples")); err != nil {
-		t.Fatal(err)
-	}
+	s.Must(os.CopyFS(filepath.Join(s.dir, "examples"), os.DirFS("../../examples")))
 	return s
 }
 
@@ -54,7 +53,7 @@ func TestExampleManifests(t *testing.T) {
 		{"varve service edge list", "l2"},
 		{"varve bgp routes", "192.0.2.200/32"},
 	} {
-		s.eventually(step[0]+" prints "+step[1], func() error {
+		s.Eventually(step[0]+" prints "+step[1], func(context.Context) error {
 			if got := s.run(step[0]); !strings.Contains(got, step[1]) {
 				return errors.New(got)
 			}

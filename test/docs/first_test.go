@@ -1,6 +1,7 @@
 package docs
 
 import (
+	"context"
 	"fmt"
 	"net/netip"
 	"os"
@@ -22,9 +23,9 @@ var blockRE = regexp.MustCompile("(?ms)^```(\\w*)\n(.*?)^```$")
 // firstCommands returns the commands of a page's first example, without prompts and comments. It writes the files
 // that stand before it. With "PAGE#HEADING" it begins at that heading.
 func (s *stage) firstCommands(page string) (commands []string) {
-	s.t.Helper()
+	s.Helper()
 	name, heading, _ := strings.Cut(page, "#")
-	_, text, _ := strings.Cut(read(s.t, name), "# "+heading)
+	_, text, _ := strings.Cut(read(s, name), "# "+heading)
 	for _, block := range blockRE.FindAllStringSubmatch(text, -1) {
 		lines := strings.Split(strings.TrimSpace(block[2]), "\n")
 		if block[1] == "yaml" {
@@ -37,32 +38,30 @@ func (s *stage) firstCommands(page string) (commands []string) {
 		}
 		return commands
 	}
-	s.t.Fatalf("%s has no example", page)
+	s.Fatalf("%s has no example", page)
 	return nil
 }
 
 // succeeds runs a command, which must neither fail nor warn. It returns the output.
 func (s *stage) succeeds(command string) string {
-	s.t.Helper()
+	s.Helper()
 	if strings.HasPrefix(command, "varve agent") {
-		s.t.Fatalf("%q would use the directories of this machine", command)
+		s.Fatalf("%q would use the directories of this machine", command)
 	}
 	out := s.run(command + "; echo $?")
 	if !strings.HasSuffix(out, "0\n") || strings.Contains(out, "varve: warning") {
-		s.t.Fatalf("%s:\n%s", command, out)
+		s.Fatalf("%s:\n%s", command, out)
 	}
 	return strings.TrimSpace(strings.TrimSuffix(out, "0\n"))
 }
 
 // runsOn starts a command that does not end by itself, and waits until it prints a text.
 func (s *stage) runsOn(command, text string) {
-	s.t.Helper()
+	s.Helper()
 	p, err := netns.Start(s.node, s.binary, append(strings.Fields(command)[1:], "--socket", s.socket())...)
-	if err != nil {
-		s.t.Fatal(err)
-	}
+	s.Must(err)
 	defer p.Kill()
-	s.eventually(command+" prints "+text, func() error {
+	s.Eventually(command+" prints "+text, func(context.Context) error {
 		if !strings.Contains(p.Log(), text) {
 			return fmt.Errorf("it prints %q", p.Log())
 		}
@@ -72,8 +71,8 @@ func (s *stage) runsOn(command, text string) {
 
 // container connects a container with the label app=NAME.
 func (s *stage) container(name string) *testns.NS {
-	s.t.Helper()
-	ns := s.space(name)
+	s.Helper()
+	ns := s.NewNS(name)
 	s.succeeds(fmt.Sprintf("varve endpoint add %s --netns %s --labels app=%[1]s", name, ns.Path()))
 	return ns
 }
@@ -99,10 +98,10 @@ func TestFirstExamples(t *testing.T) {
 	t.Cleanup(func() { _ = cgroup.Close() })
 	cniBin, cniConf, archive := t.TempDir(), t.TempDir(), t.TempDir()
 	c := newClusterStage(t)
-	m := c.machine("n1")
-	s := &stage{t: t, dir: m.Dir, binary: c.binary, node: m.NS, env: []string{"VARVE_CNI_BIN_DIR=" + cniBin, "VARVE_CNI_CONF_DIR=" + cniConf}}
+	m := c.AddMachine("n1")
+	s := &stage{Test: patient(t), dir: m.Dir, binary: c.Binary, node: m.NS, env: []string{"VARVE_CNI_BIN_DIR=" + cniBin, "VARVE_CNI_CONF_DIR=" + cniConf}}
 	acceleration := s.firstCommands("networking/sockmap.md")
-	c.run(m, slices.Concat(
+	c.Start(m, slices.Concat(
 		agentFlags(t, acceleration[0]),
 		agentFlags(t, s.firstCommands("operations/monitoring.md")[0]),
 		agentFlags(t, s.firstCommands("networking/cni.md")[0]),
@@ -128,7 +127,7 @@ func TestFirstExamples(t *testing.T) {
 	s.succeeds("curl -sf --noproxy '*' 127.0.0.1:9962/metrics | grep varve_health")
 	s.runsOn(s.firstCommands("operations/web-ui.md")[0], "http://127.0.0.1:")
 	s.adopts()
-	s.eventually("the CNI configuration and the archive are written", func() error {
+	s.Eventually("the CNI configuration and the archive are written", func(context.Context) error {
 		if written, _ := os.ReadDir(archive); len(written) == 0 {
 			return fmt.Errorf("%s is empty", archive)
 		}
@@ -142,20 +141,16 @@ func (s *stage) namesOpenAddresses() {
 	shipping, outside := s.container("shipping"), s.behindVeth("outside", "198.51.100")
 	server := netip.MustParseAddrPort("198.51.100.2:443")
 	stop, err := testdns.Serve(outside, server.Addr(), testdns.HasAddress(server.Addr()))
-	if err != nil {
-		s.t.Fatal(err)
-	}
+	s.Must(err)
 	defer stop()
 	echo, err := outside.EchoTCP(server)
-	if err != nil {
-		s.t.Fatal(err)
-	}
+	s.Must(err)
 	defer func() { _ = echo.Close() }()
 	for _, command := range s.firstCommands("policy/dns.md") {
 		s.succeeds(command)
 	}
 	for name, want := range map[string]int{"api.carriers.example.": dns.RcodeSuccess, "other.example.": dns.RcodeRefused} {
-		s.eventually("an answer for "+name, func() error {
+		s.Eventually("an answer for "+name, func(context.Context) error {
 			answer, err := testdns.Ask(shipping, "udp", server.Addr(), name)
 			if err == nil && answer.Rcode != want {
 				err = fmt.Errorf("it is %s", answer)
@@ -163,13 +158,13 @@ func (s *stage) namesOpenAddresses() {
 			return err
 		})
 	}
-	s.eventually("the name opens its address", func() error { return shipping.ExchangeTCP(server, limit/6) })
+	s.Eventually("the name opens its address", func(context.Context) error { return shipping.ExchangeTCP(server, limit/6) })
 }
 
 // behindVeth makes a namespace with the address NETWORK.2, whose gateway is the node.
 func (s *stage) behindVeth(name, network string) *testns.NS {
-	s.t.Helper()
-	ns := s.space(name)
+	s.Helper()
+	ns := s.NewNS(name)
 	s.succeeds(fmt.Sprintf(`ip link add %[1]s type veth peer eth0 netns %[2]s && ip address add %[3]s.1/24 dev %[1]s && ip link set %[1]s up &&
 		nsenter --net=%[2]s sh -c 'ip address add %[3]s.2/24 dev eth0 && ip link set eth0 up && ip route add default via %[3]s.1'`, name, ns.Path(), network))
 	return ns
@@ -192,15 +187,15 @@ func TestFirstExampleOfClusters(t *testing.T) {
 	t.Parallel()
 	c := newClusterStage(t)
 	var stages []*stage
-	for i, command := range (&stage{t: t}).firstCommands("networking/clustermesh.md") {
+	for i, command := range (&stage{Test: patient(t)}).firstCommands("networking/clustermesh.md") {
 		m := c.start(fmt.Sprint("n", i+1), append(agentFlags(t, command), "--bpf-lb-sock=false")...)
-		stages = append(stages, &stage{t: t, dir: m.Dir, binary: c.binary, node: m.NS})
+		stages = append(stages, &stage{Test: patient(t), dir: m.Dir, binary: c.Binary, node: m.NS})
 	}
 	west, east := stages[0], stages[1]
 	if out := east.succeeds(west.succeeds("varve clustermesh invite")); !strings.Contains(out, "there, this cluster is called east") {
 		t.Errorf("connect prints %q", out)
 	}
-	east.eventually("west is well", func() error {
+	east.Eventually("west is well", func(context.Context) error {
 		if out := east.run("varve clustermesh status"); !strings.Contains(normal(out), "west well") {
 			return fmt.Errorf("the status is %s", out)
 		}

@@ -1,6 +1,7 @@
 package docs
 
 import (
+	"context"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -24,12 +25,10 @@ func TestGoPrograms(t *testing.T) {
 
 	// The follower goes on after the agent was killed, and prints no record twice.
 	follower, err := netns.Start(s.node, s.compile("./examples/go/follow"), "192.0.2.1", filepath.Join(s.dir, "follower.pem"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	s.Must(err)
 	defer follower.Kill()
 	printed := func(text string) {
-		s.eventually("the follower prints "+text, func() error {
+		s.Eventually("the follower prints "+text, func(context.Context) error {
 			if strings.Count(follower.Log(), text) != 1 {
 				return fmt.Errorf("it prints %s", follower.Log())
 			}
@@ -37,9 +36,7 @@ func TestGoPrograms(t *testing.T) {
 		})
 	}
 	printed("snapshot-restored")
-	if err := s.agent.Process.Signal(os.Kill); err != nil {
-		t.Fatal(err)
-	}
+	s.Must(s.agent.Process.Signal(os.Kill))
 	_ = s.agent.Wait() // it reports the signal
 	s.start()
 	s.succeeds("varve endpoint delete shop/web")

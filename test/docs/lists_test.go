@@ -10,7 +10,7 @@ import (
 )
 
 // inTable reports an error unless a table of the page has the name.
-func inTable(t *testing.T, page, name string) {
+func inTable(t testing.TB, page, name string) {
 	t.Helper()
 	for line := range strings.Lines(read(t, page)) {
 		if strings.HasPrefix(line, "|") && strings.Contains(line, "`"+name+"`") {
@@ -32,22 +32,22 @@ func TestListOfDrift(t *testing.T) {
 
 // checksAreListed compares the checks of varve doctor and of the running agent with their tables.
 func (s *stage) checksAreListed() {
-	s.t.Helper()
+	s.Helper()
 	var doctor struct{ Checks []string }
 	var status struct{ Checks []struct{ Name string } }
 	for command, answer := range map[string]any{"varve doctor": &doctor, "varve status --verify": &status} {
 		out := s.run(command + " -o json 2>/dev/null")
 		if err := json.Unmarshal([]byte(out), answer); err != nil {
-			s.t.Fatalf("%s: %v\n%s", command, err, out)
+			s.Fatalf("%s: %v\n%s", command, err, out)
 		}
 	}
 	if len(doctor.Checks) == 0 || len(status.Checks) == 0 {
-		s.t.Fatalf("doctor has %d checks and status %d, want some", len(doctor.Checks), len(status.Checks))
+		s.Fatalf("doctor has %d checks and status %d, want some", len(doctor.Checks), len(status.Checks))
 	}
 	for _, name := range doctor.Checks {
-		inTable(s.t, "start/requirements.md", name)
+		inTable(s, "start/requirements.md", name)
 	}
 	for _, check := range status.Checks {
-		inTable(s.t, "operations/monitoring.md", check.Name)
+		inTable(s, "operations/monitoring.md", check.Name)
 	}
 }

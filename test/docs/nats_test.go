@@ -16,8 +16,6 @@ func TestFollowingWithNATSClients(t *testing.T) {
 	if err != nil {
 		t.Fatalf("%v; `make test` installs nats.js", err)
 	}
-	if err := os.Symlink(modules, filepath.Join(s.dir, "node_modules")); err != nil {
-		t.Fatal(err)
-	}
+	s.Must(os.Symlink(modules, filepath.Join(s.dir, "node_modules")))
 	hold(t, "log/nats.md", s.play(read(t, "log/nats.md"), map[string]func(*stage){"agent": (*stage).startReachable}))
 }

@@ -27,7 +27,7 @@ var (
 func path(name string) string { return filepath.Join("..", "..", "docs", name) }
 
 // read returns the text of a document.
-func read(t *testing.T, name string) string {
+func read(t testing.TB, name string) string {
 	t.Helper()
 	doc, err := os.ReadFile(path(name))
 	if err != nil {
@@ -53,7 +53,7 @@ func hold(t *testing.T, name, got string) {
 // play executes a document: it calls the functions for its steps, writes its files, and runs its commands. It
 // returns the document with the new output.
 func (s *stage) play(doc string, steps map[string]func(*stage)) string {
-	s.t.Helper()
+	s.Helper()
 	var out strings.Builder
 	var inside string          // the language of the block
 	var file, command []string // lines so far
@@ -62,7 +62,7 @@ func (s *stage) play(doc string, steps map[string]func(*stage)) string {
 		if m := stepRE.FindStringSubmatch(text); m != nil {
 			step, ok := steps[m[1]]
 			if !ok {
-				s.t.Fatalf("unknown step %s", m[1])
+				s.Fatalf("unknown step %s", m[1])
 			}
 			step(s)
 		}
@@ -103,14 +103,12 @@ func (s *stage) play(doc string, steps map[string]func(*stage)) string {
 
 // write writes the file in a block.
 func (s *stage) write(lines []string) {
-	s.t.Helper()
+	s.Helper()
 	m := nameRE.FindStringSubmatch(lines[0])
 	if m == nil {
-		s.t.Fatalf("a block begins with no name: %q", lines[0])
+		s.Fatalf("a block begins with no name: %q", lines[0])
 	}
-	if err := os.WriteFile(filepath.Join(s.dir, m[1]), []byte(strings.Join(lines, "\n")+"\n"), 0o600); err != nil {
-		s.t.Fatal(err)
-	}
+	s.Must(os.WriteFile(filepath.Join(s.dir, m[1]), []byte(strings.Join(lines, "\n")+"\n"), 0o600))
 }
 
 // documentSocket is the path of the agent's socket in documents.
@@ -118,13 +116,13 @@ const documentSocket = "/run/varve/varve.sock"
 
 // run runs a command of the document, and returns its output as a shell would show it.
 func (s *stage) run(line string) string {
-	s.t.Helper()
+	s.Helper()
 	line, code := strings.CutSuffix(line, "; echo $?")
 	words := strings.Fields(line)
 	if len(words) >= 3 && words[0] == "go" {
 		line = s.compile(words[2]) + " " + strings.Join(words[3:], " ")
 	}
-	ctx, cancel := context.WithTimeout(s.t.Context(), limit)
+	ctx, cancel := context.WithTimeout(s.Context(), limit)
 	defer cancel()
 	cmd := s.node.Command(ctx, "sh", "-c", strings.ReplaceAll(line, documentSocket, s.socket()))
 	cmd.Dir = s.dir
@@ -136,12 +134,12 @@ func (s *stage) run(line string) string {
 	out, err := cmd.CombinedOutput()
 	var exit *exec.ExitError
 	if err != nil && !errors.As(err, &exit) {
-		s.t.Fatalf("%s: %v", line, err)
+		s.Fatalf("%s: %v", line, err)
 	}
 	if code {
 		out = fmt.Appendf(out, "%d\n", cmd.ProcessState.ExitCode())
 	} else if cmd.ProcessState.ExitCode() > 1 && words[0] == "varve" {
-		s.t.Errorf("%s: exit code %d\n%s", line, cmd.ProcessState.ExitCode(), out)
+		s.Errorf("%s: exit code %d\n%s", line, cmd.ProcessState.ExitCode(), out)
 	}
 	if len(out) > 0 && out[len(out)-1] != '\n' {
 		out = append(out, '\n') // the next prompt begins on a new line
@@ -153,13 +151,11 @@ func (s *stage) run(line string) string {
 // returns the command that starts it. In a workspace, the packages that were compiled for the binary are used
 // again, and no source is downloaded.
 func (s *stage) compile(name string) string {
-	s.t.Helper()
+	s.Helper()
 	program := filepath.Join(filepath.Dir(s.binary), strings.TrimSuffix(filepath.Base(name), ".go"))
 	repository, err := filepath.Abs(filepath.Join("..", ".."))
-	if err != nil {
-		s.t.Fatal(err)
-	}
-	module := s.t.TempDir()
+	s.Must(err)
+	module := s.TempDir()
 	file := filepath.Join(s.dir, name)
 	if strings.HasPrefix(name, "./examples/") { // in a module of its own too, so that it cannot use internal packages
 		file, name = filepath.Join(repository, name, "main.go"), "main.go"
@@ -168,12 +164,10 @@ func (s *stage) compile(name string) string {
 	if err == nil {
 		err = os.WriteFile(filepath.Join(module, name), source, 0o600)
 	}
-	if err != nil {
-		s.t.Fatal(err)
-	}
+	s.Must(err)
 	// A workspace reads the go.mod of every dependency. A build of varve has not downloaded all of them.
 	if out, err := exec.Command("go", "mod", "graph").CombinedOutput(); err != nil {
-		s.t.Fatalf("go mod graph: %v\n%s", err, out)
+		s.Fatalf("go mod graph: %v\n%s", err, out)
 	}
 	for _, args := range [][]string{
 		{"mod", "init", "example"},
@@ -184,7 +178,7 @@ func (s *stage) compile(name string) string {
 		cmd.Dir = module
 		cmd.Env = append(os.Environ(), "CGO_ENABLED=0", "GOPROXY=off")
 		if out, err := cmd.CombinedOutput(); err != nil {
-			s.t.Fatalf("go %s: %v\n%s", strings.Join(args, " "), err, out)
+			s.Fatalf("go %s: %v\n%s", strings.Join(args, " "), err, out)
 		}
 	}
 	return program

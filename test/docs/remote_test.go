@@ -13,8 +13,6 @@ func TestCallingFromElsewhere(t *testing.T) {
 
 // startReachable starts an agent that has the address 192.0.2.1.
 func (s *stage) startReachable() {
-	if _, err := s.node.Output(s.t.Context(), "ip", "address", "add", "192.0.2.1/32", "dev", "lo"); err != nil {
-		s.t.Fatal(err)
-	}
+	s.Exec(s.node, "ip", "address", "add", "192.0.2.1/32", "dev", "lo")
 	s.start()
 }

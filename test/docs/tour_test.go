@@ -31,9 +31,7 @@ func TestTheQuickTour(t *testing.T) {
 	s.start()
 	const installed = "varve policy list; varve endpoint list; ip -brief link"
 	before, temporary := s.run(installed), t.TempDir()
-	if err := os.MkdirAll("/run/netns", 0o755); err != nil {
-		t.Fatal(err)
-	}
+	s.Must(os.MkdirAll("/run/netns", 0o755))
 	cmd := exec.Command("unshare", "--mount", "sh", "-c", "mount -t tmpfs tour /run/netns && exec bash -s")
 	cmd.Dir = s.dir
 	// The last line prints what the tour has left behind.
@@ -44,14 +42,10 @@ func TestTheQuickTour(t *testing.T) {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	// The output goes to a file, since background processes of the tour keep it open.
 	out, err := os.Create(filepath.Join(s.dir, "output"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	s.Must(err)
 	defer out.Close()
 	cmd.Stdout, cmd.Stderr = out, out
-	if err := s.node.Do(cmd.Start); err != nil {
-		t.Fatal(err)
-	}
+	s.Must(s.node.Do(cmd.Start))
 	defer func() { _ = unix.Kill(-cmd.Process.Pid, unix.SIGKILL) }()
 	if err := cmd.Wait(); err != nil {
 		t.Errorf("the tour ends with %v", err)
@@ -64,9 +58,7 @@ func TestTheQuickTour(t *testing.T) {
 		t.Errorf("the answer names neither policy nor label:\n%s", why)
 	}
 	got, err := os.ReadFile(out.Name())
-	if err != nil {
-		t.Fatal(err)
-	}
+	s.Must(err)
 	front := read(t, readme)
 	answer := answerRE.FindStringSubmatchIndex(front)
 	if answer == nil {

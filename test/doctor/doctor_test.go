@@ -31,42 +31,26 @@ func TestMain(m *testing.M) { os.Exit(testbin.Main(m, &binary)) }
 
 type machine struct {
 	*testcluster.Machine
-	t *testing.T
+	kit *testcluster.Kit
 }
 
-func newMachine(t *testing.T, id string) machine {
-	c, err := testcluster.New(binary, t.TempDir(), id)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := c.Close(); err != nil {
-			t.Error(err)
-		}
-	})
-	m, err := c.Add("n1")
-	if err != nil {
-		t.Fatal(err)
-	}
-	return machine{m, t}
+func newMachine(t *testing.T) machine {
+	k := testcluster.NewKitOf(t, binary)
+	return machine{k.AddMachine("n1"), k}
 }
 
 func (m machine) sh(script string) string {
-	m.t.Helper()
-	out, err := m.NS.Output(m.t.Context(), "sh", "-ec", script)
-	if err != nil {
-		m.t.Fatalf("%s: %v\n%s", script, err, out)
-	}
-	return out
+	m.kit.Helper()
+	return m.kit.Sh(m.NS, script)
 }
 
 // doctor returns the findings by their checks, without those that depend on the machine that runs the test.
 func (m machine) doctor(args ...string) map[string]hostcheck.Finding {
-	m.t.Helper()
-	out, err := m.Varve(m.t.Context(), append([]string{"doctor", "-o", "json"}, args...)...)
+	m.kit.Helper()
+	out, err := m.Varve(m.kit.Context(), append([]string{"doctor", "-o", "json"}, args...)...)
 	var report hostcheck.Report
 	if exit, failed := errors.AsType[*exec.ExitError](err); json.Unmarshal([]byte(out), &report) != nil || report.OK == failed || failed && exit.ExitCode() != 1 {
-		m.t.Fatalf("doctor: %v\n%s", err, out)
+		m.kit.Fatalf("doctor: %v\n%s", err, out)
 	}
 	found := map[string]hostcheck.Finding{}
 	for _, f := range report.Findings {
@@ -79,7 +63,7 @@ func (m machine) doctor(args ...string) map[string]hostcheck.Finding {
 
 func TestDoctorChangesNothing(t *testing.T) {
 	t.Parallel()
-	m := newMachine(t, "before")
+	m := newMachine(t)
 	m.sh(`nft 'table inet f { chain in { type filter hook input priority 0; udp dport 8472 drop; }; }'
 		cd ` + m.Dir + `; mkdir net.d; echo {} > net.d/01-other.conf; touch empty.yaml`)
 	state := func() string {
@@ -103,7 +87,7 @@ func TestDoctorChangesNothing(t *testing.T) {
 
 func TestRunningAgent(t *testing.T) {
 	t.Parallel()
-	m := newMachine(t, "after")
+	m := newMachine(t)
 	conf := filepath.Join(m.Dir, "net.d")
 	m.sh(`mkdir ` + conf + `; echo '{"type": "multus", "delegates": [{"type": "flannel"}]}' > ` + conf + `/00-multus.conf`)
 	err := m.Start("--cni", "--cni-conf-dir", conf, "--cni-bin-dir", m.Dir+"/bin", "--dns-proxy", "off", "--kube-proxy-replacement-healthz-bind-address", ":10256")

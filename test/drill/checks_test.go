@@ -12,8 +12,6 @@ import (
 	"strings"
 	"time"
 
-	"connectrpc.com/connect"
-
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/internal/netns"
 	"github.com/varve-net/varve/internal/testkit/testcluster"
@@ -28,13 +26,13 @@ var (
 
 // checkLeader waits until all nodes name the same leader and voters, and enforce the same log. Only a recovery may have
 // begun an epoch.
-func (w *world) checkLeader() {
+func (w *westCluster) checkLeader() {
 	w.Helper()
-	w.eventually("one leader and one log", func(ctx context.Context) error {
+	w.Eventually("one leader and one log", func(ctx context.Context) error {
 		var first *varvev1.StatusResponse
 		leaders := map[string]bool{}
 		for _, m := range append(slices.Clone(w.voters), w.worker) {
-			s, err := status(ctx, m)
+			s, err := m.Status(ctx)
 			if err != nil {
 				return err
 			}
@@ -44,14 +42,14 @@ func (w *world) checkLeader() {
 			if s.AppliedRevision != first.Revision || !bytes.Equal(s.Chain, first.Chain) || !bytes.Equal(s.StateDigest, first.StateDigest) || s.Epoch > 0 != w.recovered {
 				return fmt.Errorf("%s enforces revision %d of epoch %d, chain %x; n1 has revision %d, chain %x", m.Name, s.AppliedRevision, s.Epoch, s.Chain, first.Revision, first.Chain)
 			}
-			c, err := m.Client.Cluster.Status(ctx, connect.NewRequest(&varvev1.ClusterStatusRequest{}))
+			c, err := m.ClusterStatus(ctx)
 			if err != nil {
 				return err
 			}
-			if c.Msg.Partial || int(c.Msg.Voters) != len(w.voters) || slices.ContainsFunc(c.Msg.Problems, isFault) {
-				return fmt.Errorf("%s knows %d voters, and the problems %q", m.Name, c.Msg.Voters, c.Msg.Problems)
+			if c.Partial || int(c.Voters) != len(w.voters) || slices.ContainsFunc(c.Problems, isFault) {
+				return fmt.Errorf("%s knows %d voters, and the problems %q", m.Name, c.Voters, c.Problems)
 			}
-			leaders[c.Msg.Leader] = true
+			leaders[c.Leader] = true
 		}
 		if len(leaders) != 1 {
 			return fmt.Errorf("the leaders are %v", leaders)
@@ -61,9 +59,9 @@ func (w *world) checkLeader() {
 }
 
 // logs waits until the running agent of a machine has logged a text.
-func (w *world) logs(m *testcluster.Machine, text string) {
+func (w *westCluster) logs(m *testcluster.Machine, text string) {
 	w.Helper()
-	w.eventually(text+" at "+m.Name, func(context.Context) error {
+	w.Eventually(text+" at "+m.Name, func(context.Context) error {
 		if !strings.Contains(m.Agent.Log(), text) {
 			return errors.New("it is not in the agent's log")
 		}
@@ -72,7 +70,7 @@ func (w *world) logs(m *testcluster.Machine, text string) {
 }
 
 // votesAgain waits until a node that has started as a worker is a voter.
-func (w *world) votesAgain(m *testcluster.Machine) {
+func (w *westCluster) votesAgain(m *testcluster.Machine) {
 	w.Helper()
 	w.logs(m, "votes=true")
 	w.checkLeader()
@@ -81,14 +79,14 @@ func (w *world) votesAgain(m *testcluster.Machine) {
 // isFault leaves out that the other cluster has gone back, which a recovery rightly reports.
 func isFault(problem string) bool { return !strings.Contains(problem, "restored from a backup") }
 
-func (*world) reaches(from *container, to netip.AddrPort) error {
+func (*westCluster) reaches(from *container, to netip.AddrPort) error {
 	if err := from.ExchangeTCP(to, 2*time.Second); err != nil {
 		return fmt.Errorf("%s to %s: %w", from.Name(), to, err)
 	}
 	return nil
 }
 
-func (*world) dropped(from *container, to netip.AddrPort) error {
+func (*westCluster) dropped(from *container, to netip.AddrPort) error {
 	if from.ExchangeTCP(to, 200*time.Millisecond) == nil {
 		return fmt.Errorf("%s reaches %s", from.Name(), to)
 	}
@@ -96,14 +94,14 @@ func (*world) dropped(from *container, to netip.AddrPort) error {
 }
 
 // checkPackets waits until packets do what the objects in testdata say.
-func (w *world) checkPackets() {
+func (w *westCluster) checkPackets() {
 	w.Helper()
 	stranger := w.dropped
 	if w.changed {
 		stranger = w.reaches
 	}
 	outside := netip.AddrPortFrom(w.outside.Addr, 80)
-	w.eventually("the right packets", func(context.Context) error {
+	w.Eventually("the right packets", func(context.Context) error {
 		_, lookup := testdns.Ask(w.client.NS, "udp", w.outside.Addr, "shop.example.")
 		return errors.Join(
 			lookup, w.reaches(w.client, outside), w.dropped(w.onWorker, outside), // only the client has looked up the name
@@ -112,13 +110,13 @@ func (w *world) checkPackets() {
 			w.reaches(w.client, w.service), w.reaches(w.onWorker, w.service), w.reaches(&container{NS: w.outside.NS}, vip),
 		)
 	})
-	list := w.varve(w.n1, "service", "edge", "list")
+	list := w.Varve(w.n1, "service", "edge", "list")
 	for _, name := range edgeObjects {
 		if !strings.Contains(list, name) {
 			w.Fatalf("%s is lost:\n%s", name, list)
 		}
 	}
-	if backends := regexp.MustCompile(`10\.8\.\d+\.\d+`).FindAllString(w.varve(w.n1, "service", "get", "web"), -1); len(slices.Compact(backends)) != 1 {
+	if backends := regexp.MustCompile(`10\.8\.\d+\.\d+`).FindAllString(w.Varve(w.n1, "service", "get", "web"), -1); len(slices.Compact(backends)) != 1 {
 		w.Fatalf("the service has the backends %q, and only %s runs", backends, w.web.addr)
 	}
 }
@@ -129,20 +127,20 @@ type subscriber struct {
 	dir, credential string
 }
 
-func (w *world) certify() {
+func (w *westCluster) certify() {
 	w.credential = filepath.Join(w.TempDir(), "auditor.pem")
-	w.varve(w.n1, "certificate", "create", "auditor", "--role", "reader", "-o", w.credential)
+	w.Varve(w.n1, "certificate", "create", "auditor", "--role", "reader", "-o", w.credential)
 }
 
 // subscribe begins a new copy.
-func (w *world) subscribe() {
+func (w *westCluster) subscribe() {
 	w.dir = filepath.Join(w.TempDir(), "copy")
 	w.process = w.background(w.outside, "VARVE_CREDENTIAL="+w.credential, "log", "follow", "--server", w.n1.Addr.String(), w.dir)
 }
 
-func (w *world) subscriberSays(pattern string) {
+func (w *westCluster) subscriberSays(pattern string) {
 	w.Helper()
-	w.eventually("a subscriber that says "+pattern, func(context.Context) error {
+	w.Eventually("a subscriber that says "+pattern, func(context.Context) error {
 		if out := w.process.Log(); !regexp.MustCompile(pattern).MatchString(out) {
 			return errors.New(out)
 		}
@@ -151,7 +149,7 @@ func (w *world) subscriberSays(pattern string) {
 }
 
 // subscriberLockedOut waits until the subscriber blames the CA, and starts it again with a new certificate.
-func (w *world) subscriberLockedOut() {
+func (w *westCluster) subscriberLockedOut() {
 	w.Helper()
 	w.subscriberSays("authority|CA")
 	w.process.Stop()
@@ -161,7 +159,7 @@ func (w *world) subscriberLockedOut() {
 
 // checkSubscriber waits until the subscriber has a new note. If events that it has read are lost, it must first end
 // and name the epoch, and a new copy must work.
-func (w *world) checkSubscriber(lost bool) {
+func (w *westCluster) checkSubscriber(lost bool) {
 	w.Helper()
 	if lost {
 		w.subscriberSays(`(?s)ends at revision \d+: .*epoch \d+`)
@@ -170,8 +168,8 @@ func (w *world) checkSubscriber(lost bool) {
 	}
 	w.made++
 	stream := fmt.Sprint("drill/", w.made)
-	w.varve(w.n1, "log", "append", "note", "--stream", stream, "--json", "{}")
-	w.eventually("the note at the subscriber", func(ctx context.Context) error {
+	w.Varve(w.n1, "log", "append", "note", "--stream", stream, "--json", "{}")
+	w.Eventually("the note at the subscriber", func(ctx context.Context) error {
 		if out, _ := w.outside.Varve(ctx, "--log", w.dir, "log", "tail", "-n", "1", "--stream", "note"); !strings.Contains(out, stream) {
 			return fmt.Errorf("it has %s\n%s", out, w.process.Log())
 		}

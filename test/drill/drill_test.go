@@ -4,7 +4,6 @@ package drill
 import (
 	"cmp"
 	"context"
-	"errors"
 	"flag"
 	"fmt"
 	"os"
@@ -31,7 +30,7 @@ func TestMain(m *testing.M) { os.Exit(testbin.Main(m, &binary)) }
 
 // drill is a cluster, the manual, and the copies that were made as it says. All copies are those of n1.
 type drill struct {
-	*world
+	*westCluster
 	manual
 	// copies has the values of the placeholders for each kind of copy.
 	copies map[string]map[string]string
@@ -40,7 +39,7 @@ type drill struct {
 // One cluster goes through all cells, from the smallest loss to the largest.
 func TestDrill(t *testing.T) {
 	t.Parallel()
-	d := &drill{manual: readManual(t), world: newWorld(t)}
+	d := &drill{manual: readManual(t), westCluster: newWestCluster(t)}
 	d.makeCopies()
 	procedures := map[string]func(cell){"A": d.undo, "B": d.takeObjects, "C": d.joinAgain, "D": d.catchUp, "E": d.recoverFromAVoter, "F": d.continueAlone}
 	for _, c := range runs(d.cells, *chosen) {
@@ -103,10 +102,9 @@ func (d *drill) do(m *testcluster.Machine, kind, command string, more ...string)
 	d.Helper()
 	words := d.words(m, kind, command, more...)
 	if words[0] == "varve" {
-		return d.varve(m, words[1:]...)
+		return d.Varve(m, words[1:]...)
 	}
-	out, err := m.NS.Output(d.Context(), words[0], words[1:]...)
-	d.check(err)
+	out := d.Exec(m.NS, words[0], words[1:]...)
 	return out
 }
 
@@ -122,8 +120,7 @@ func (d *drill) steps(c cell, count int) []string {
 
 // makeCopies makes each kind of copy. Then the cluster gets a change that the copies lack.
 func (d *drill) makeCopies() {
-	heads := filepath.Join(d.TempDir(), "heads")
-	d.check(os.WriteFile(heads, []byte(d.varve(d.n1, "log", "head")), 0o600))
+	heads := d.File("heads", d.Varve(d.n1, "log", "head"))
 	revision := fmt.Sprint(d.revision())
 	d.copies = map[string]map[string]string{}
 	for kind, command := range d.makes {
@@ -137,14 +134,14 @@ func (d *drill) makeCopies() {
 		switch kind {
 		case follower:
 			p := d.background(d.n1, "VARVE_SOCKET="+d.n1.Socket(), d.words(d.n1, kind, command)[1:]...)
-			d.eventually("the follower's copy", complete)
+			d.Eventually("the follower's copy", complete)
 			p.Stop()
 		case archive: // the drill keeps the archive as it is now, while the cluster continues to write
 			if got := d.words(d.n1, kind, command, "COPY", d.archive)[2:]; !slices.Equal(got, d.flags()[:2]) {
 				d.Fatalf("the agents do not run with %q", got)
 			}
-			d.eventually("the archive", func(ctx context.Context) error {
-				d.check(os.RemoveAll(path))
+			d.Eventually("the archive", func(ctx context.Context) error {
+				d.Must(os.RemoveAll(path))
 				return cmp.Or(os.CopyFS(path, os.DirFS(d.archive)), complete(ctx))
 			})
 		case withKeys:
@@ -157,9 +154,9 @@ func (d *drill) makeCopies() {
 
 // backUpWithKeys adds the keys to a backup at a mount point. Without them, the command must say what a restore costs.
 func (d *drill) backUpWithKeys(path, command string) {
-	d.check(errors.Join(os.Mkdir(path, 0o700), unix.Mount("tmpfs", path, "tmpfs", 0, ""), os.Mkdir(filepath.Join(path, "lost+found"), 0o700)))
+	d.Must(os.Mkdir(path, 0o700), unix.Mount("tmpfs", path, "tmpfs", 0, ""), os.Mkdir(filepath.Join(path, "lost+found"), 0o700))
 	d.Cleanup(func() { _ = unix.Unmount(path, unix.MNT_DETACH) })
-	d.says(d.n1, "must join again.*n2, n3, w1; .*new certificates: auditor", "log", "backup", path)
+	d.PrintsMatch(d.n1, "must join again.*n2, n3, w1; .*new certificates: auditor", "log", "backup", path)
 	d.do(d.n1, withKeys, command)
 	if info, err := os.Stat(filepath.Join(path, "keys", "authority.pem")); err != nil || info.Mode().Perm() != 0o600 {
 		d.Errorf("the key of the CA: %v, %v", info, err)
@@ -172,8 +169,8 @@ func (d *drill) backUpWithKeys(path, command string) {
 // undo loses one policy by one change, and then objects of all kinds.
 func (d *drill) undo(c cell) {
 	steps, before := d.steps(c, 2), fmt.Sprint(d.revision())
-	deleted := d.says(d.n1, `revision (\d+)`, "policy", "delete", "web")[1]
-	d.eventually("a change for packets", func(context.Context) error { return d.reaches(d.stranger, d.web.at(80)) })
+	deleted := d.PrintsMatch(d.n1, `revision (\d+)`, "policy", "delete", "web")[1]
+	d.Eventually("a change for packets", func(context.Context) error { return d.reaches(d.stranger, d.web.at(80)) })
 	d.do(d.n1, c.copy, steps[0], "REVISION", deleted)
 	d.checkPackets()
 	d.loseObjects()
@@ -223,10 +220,10 @@ func (d *drill) catchUp(c cell) {
 		return
 	}
 	d.n1.Agent.Kill()
-	d.check(os.RemoveAll(d.n1.State()))
+	d.Must(os.RemoveAll(d.n1.State()))
 	d.makeStateDir(c.copy)
-	d.check(d.n1.Start(d.flags()...))
-	d.says(d.n1, "start the agent with the line that `varve token create` prints", "status")
+	d.Must(d.n1.Start(d.flags()...))
+	d.PrintsMatch(d.n1, "start the agent with the line that `varve token create` prints", "status")
 	d.n1.Agent.Stop()
 	d.start(d.n1, d.invitation(d.n2, d.steps(c, 1)[0])...)
 	d.votesAgain(d.n1)
@@ -263,33 +260,33 @@ func (d *drill) continueAlone(c cell) {
 	flags := d.flags()
 	if c.copy == archive {
 		own := filepath.Join(d.TempDir(), "archive") // the node writes to it, and the next cell needs it unchanged
-		d.check(os.CopyFS(own, os.DirFS(d.copies[archive]["COPY"])))
+		d.Must(os.CopyFS(own, os.DirFS(d.copies[archive]["COPY"])))
 		flags = append(flags, d.words(d.n1, c.copy, steps[0], "COPY", own)[2:]...)
 	} else {
 		d.makeStateDir(c.copy)
 	}
-	d.check(d.n1.Start(flags...))
+	d.Must(d.n1.Start(flags...))
 	consequence := "revoked after the copy are valid again.*certificate auditor"
 	if c.newCA {
 		consequence = "must join again.*w1.*need new certificates: auditor.*connected again: east"
 	}
 	confirm := strings.Replace(steps[2], "REVISION", `(\d+)`, 1)
-	revision := d.says(d.n1, "other voters: n2, n3.*"+consequence+".*"+confirm, d.words(d.n1, c.copy, steps[1])[1:]...)[1]
+	revision := d.PrintsMatch(d.n1, "other voters: n2, n3.*"+consequence+".*"+confirm, d.words(d.n1, c.copy, steps[1])[1:]...)[1]
 	d.do(d.n1, c.copy, steps[2], "REVISION", revision)
-	d.ready(d.n1)
-	d.says(d.n1, `(?s)backup-restored.*cluster-recovered`, "log", "read")
-	if credentials := d.varve(d.n1, "token", "list") + d.varve(d.n1, "certificate", "list"); strings.Contains(credentials, d.token) == c.newCA ||
+	d.Ready(d.n1)
+	d.PrintsMatch(d.n1, `(?s)backup-restored.*cluster-recovered`, "log", "read")
+	if credentials := d.Varve(d.n1, "token", "list") + d.Varve(d.n1, "certificate", "list"); strings.Contains(credentials, d.token) == c.newCA ||
 		strings.Contains(credentials, "auditor") == c.newCA {
 		d.Fatalf("new CA: %t, but the valid credentials are:\n%s", c.newCA, credentials)
 	}
 	switch {
 	case c.loss == allMachines:
-		d.start(d.worker, d.workerInvitation()...)
+		d.start(d.worker, d.Invitation(d.n1, "--worker")...)
 	case c.newCA:
 		d.logs(d.worker, "its certificate was not issued by this cluster's authority")
 		d.worker.Agent.Stop()
 		d.closeContainers(d.worker)
-		d.start(d.worker, append(d.workerInvitation(), "--reset")...)
+		d.start(d.worker, append(d.Invitation(d.n1, "--worker"), "--reset")...)
 	}
 	if c.newCA {
 		d.admitReaders()
@@ -299,9 +296,9 @@ func (d *drill) continueAlone(c cell) {
 
 // admitReaders checks that the subscriber and the other cluster were told about the new CA, and lets them in again.
 func (d *drill) admitReaders() {
-	d.says(d.east, "another cluster answers at its address", "clustermesh", "status")
-	d.varve(d.east, "clustermesh", "disconnect", "west")
-	d.varve(d.n1, "clustermesh", "disconnect", "east")
+	d.PrintsMatch(d.east, "another cluster answers at its address", "clustermesh", "status")
+	d.Varve(d.east, "clustermesh", "disconnect", "west")
+	d.Varve(d.n1, "clustermesh", "disconnect", "east")
 	d.connect()
 	d.subscriberLockedOut()
 }

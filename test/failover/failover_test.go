@@ -41,9 +41,9 @@ func TestFailover(t *testing.T) {
 		{"worker hands over, and is removed", handOverAndRemove},
 	} {
 		if !t.Run(step.name, func(t *testing.T) {
-			defer func(parent *testing.T) { s.T = parent }(s.T)
-			s.T = t
-			s.must(s.unlessStalled(func() error { return step.run(s) }))
+			defer func(parent testing.TB) { s.TB = parent }(s.TB)
+			s.TB = t
+			s.Must(s.unlessStalled(func() error { return step.run(s) }))
 		}) {
 			return
 		}
@@ -70,9 +70,9 @@ func (s *site) steady(before owners, fault func()) error {
 func idle(s *site) error {
 	before := s.even()
 	revision := func() uint64 {
-		r, err := s.up().Client.Agent.Status(s.Context(), connect.NewRequest(&varvev1.StatusRequest{}))
-		s.must(err)
-		return r.Msg.Revision
+		r, err := s.up().Status(s.Context())
+		s.Must(err)
+		return r.Revision
 	}
 	first := revision()
 	if err := s.steady(before, func() {}); err != nil {
@@ -96,27 +96,27 @@ func localFollowsBackend(s *site) error {
  spec: {type: NodePort, externalTrafficPolicy: Local, externalIPs: [` + address + `], selector: {app: local}, ports: [{port: 80}]}}`)
 	for _, m := range []machine{s.nodes[1], s.nodes[3]} {
 		pod, err := testns.New("local-" + m.Name)
-		s.must(err)
+		s.Must(err)
 		defer pod.Close()
 		echo, err := pod.EchoTCP(netip.MustParseAddrPort("0.0.0.0:80"))
-		s.must(err)
+		s.Must(err)
 		defer echo.Close()
 		s.varveAt(m, "endpoint", "add", "local-"+m.Name, "--netns", pod.Path(), "--labels", "app=local")
 		s.awaitOwner(address, m.Name, "")
-		s.eventually("an answer from "+m.Name, func(context.Context) error {
+		s.Eventually("an answer from "+m.Name, func(context.Context) error {
 			return s.client.NS.ExchangeTCP(netip.MustParseAddrPort(address+":80"), time.Second)
 		})
 		s.varveAt(m, "endpoint", "delete", "--ignore-not-found", "local-"+m.Name)
 		s.awaitOwner(address, "", "backend")
 	}
-	s.varve("service", "delete", "--ignore-not-found", "local")
-	s.varve("service", "edge", "delete", "--ignore-not-found", "l2/local")
+	s.varveAt(s.up(), "service", "delete", "--ignore-not-found", "local")
+	s.varveAt(s.up(), "service", "edge", "delete", "--ignore-not-found", "l2/local")
 	return nil
 }
 
 // awaitOwner waits until an external address has an owner, or "", for a reason that contains a text.
 func (s *site) awaitOwner(address, node, reason string) {
-	s.eventually("the owner "+node, func(ctx context.Context) error {
+	s.Eventually("the owner "+node, func(ctx context.Context) error {
 		r, err := s.up().Client.Services.Get(ctx, connect.NewRequest(&varvev1.GetServiceRequest{Address: address}))
 		if err != nil {
 			return err
@@ -131,30 +131,30 @@ func (s *site) awaitOwner(address, node, reason string) {
 // agentFails kills the worker's agent and freezes that of the leader. Both machines ignore pings, and from now on
 // a policy for all nodes allows nothing.
 func agentFails(s *site) error {
-	s.varve("policy", "apply", "-f", s.file("{apiVersion: cilium.io/v2, kind: CiliumClusterwideNetworkPolicy, metadata: {name: closed}, spec: {nodeSelector: {}, ingress: [{}], egress: [{}]}}"))
+	s.varveAt(s.up(), "policy", "apply", "-f", s.File("manifests.yaml", "{apiVersion: cilium.io/v2, kind: CiliumClusterwideNetworkPolicy, metadata: {name: closed}, spec: {nodeSelector: {}, ingress: [{}], egress: [{}]}}"))
 	before, leader, worker := s.even(), s.leader(), s.nodes[3]
 	for _, m := range []machine{leader, worker} {
-		s.sh(m, "echo 1 >/proc/sys/net/ipv4/icmp_echo_ignore_all")
-		defer s.sh(m, "echo 0 >/proc/sys/net/ipv4/icmp_echo_ignore_all")
+		s.Sh(m.NS, "echo 1 >/proc/sys/net/ipv4/icmp_echo_ignore_all")
+		defer s.Sh(m.NS, "echo 0 >/proc/sys/net/ipv4/icmp_echo_ignore_all")
 	}
 	s.down[leader], s.down[worker] = true, true
 	err := s.steady(before, func() {
 		worker.Agent.Kill()
-		s.must(leader.Pause(true))
+		s.Must(leader.Pause(true))
 		time.Sleep(observed) // for the election
 	})
 	clear(s.down)
 	// The old leader wakes up, and all its questions are overdue.
 	return errors.Join(err, s.steady(before, func() {
-		s.must(errors.Join(leader.Pause(false), worker.Restart()))
-		s.ready(worker)
+		s.Must(leader.Pause(false), worker.Restart())
+		s.Ready(worker)
 	}))
 }
 
 func leaderCannotReach(s *site) error {
 	before, worker := s.even(), s.nodes[3]
-	defer func() { s.must(worker.LoseNone()) }()
-	return s.steady(before, func() { s.must(worker.Lose(testcluster.In, s.leader())) })
+	defer func() { s.Must(worker.LoseNone()) }()
+	return s.steady(before, func() { s.Must(worker.Lose(testcluster.In, s.leader())) })
 }
 
 // dies pulls a machine's cable, and plugs it in again.
@@ -162,12 +162,12 @@ func dies(s *site, m machine) error {
 	before := s.even()
 	l := s.load(before, 100*time.Millisecond)
 	s.down[m] = true
-	s.must(m.Plug(false))
+	s.Must(m.Plug(false))
 	after := s.await("other owners", func(o owners) bool { return len(o.of(m)) == 0 })
 	s.answer(after)
 	l.stop()
 	s.Logf("the longest wait of the client: %s", l.longestWait.Round(time.Millisecond))
-	s.must(m.Plug(true))
+	s.Must(m.Plug(true))
 	clear(s.down)
 	s.even()
 
@@ -177,7 +177,7 @@ func dies(s *site, m machine) error {
 		}
 	}
 	a := before.of(m)[0]
-	if out := s.varve("service", "get", a.String(), "--at", fmt.Sprint(after[a].Revision)); !strings.Contains(out, "node "+m.Name+" does not answer") {
+	if out := s.varveAt(s.up(), "service", "get", a.String(), "--at", fmt.Sprint(after[a].Revision)); !strings.Contains(out, "node "+m.Name+" does not answer") {
 		return fmt.Errorf("varve service get --at:\n%s", out)
 	}
 	return nil
@@ -193,13 +193,13 @@ func shutsDown(s *site, m machine) error {
 	s.Logf("the agent has ended after %s", time.Since(began).Round(time.Millisecond))
 	said := m.Agent.Log()
 	l.awaitOpen(s) // those from before the move go on through this node
-	s.must(m.Plug(false))
+	s.Must(m.Plug(false))
 	time.Sleep(time.Second)
 	l.stop()
 	s.Logf("%d connections, %d failed; the longest wait of the client: %s", l.made, len(l.failed), l.longestWait.Round(time.Millisecond))
 	after := s.owners()
-	s.must(errors.Join(m.Plug(true), m.Restart()))
-	s.ready(m)
+	s.Must(m.Plug(true), m.Restart())
+	s.Ready(m)
 	clear(s.down)
 
 	for _, a := range before.of(m) {
@@ -216,9 +216,9 @@ func noQuorum(s *site) error {
 	others := slices.DeleteFunc(slices.Clone(s.nodes[:3]), func(m machine) bool { return m == leader })
 	for _, m := range others {
 		s.down[m] = true
-		s.must(m.Pause(true))
+		s.Must(m.Pause(true))
 	}
-	s.must(worker.Plug(false))
+	s.Must(worker.Plug(false))
 	var err error
 	for a, owner := range before {
 		if owner.Node != worker.Name && err == nil {
@@ -228,10 +228,10 @@ func noQuorum(s *site) error {
 	time.Sleep(observed)
 	kept := s.owners().of(worker)
 	for _, m := range others {
-		s.must(m.Pause(false))
+		s.Must(m.Pause(false))
 	}
 	s.answer(s.await("a move once there is a quorum", func(o owners) bool { return len(o.of(worker)) == 0 }))
-	s.must(worker.Plug(true))
+	s.Must(worker.Plug(true))
 	clear(s.down)
 	if len(kept) != len(before.of(worker)) {
 		return fmt.Errorf("without a quorum, the worker has kept only %v", kept)
@@ -255,17 +255,17 @@ func poolIsEdited(s *site) error {
 func linkFails(s *site) error {
 	with := s.nodes[2:]
 	for i, m := range with {
-		s.sh(m, fmt.Sprintf("ip link add eth1 type veth peer name far; ip address add 198.51.100.%d/24 dev eth1; ip link set eth1 up; ip link set far up", i+1))
+		s.Sh(m.NS, fmt.Sprintf("ip link add eth1 type veth peer name far; ip address add 198.51.100.%d/24 dev eth1; ip link set eth1 up; ip link set far up", i+1))
 	}
 	s.apply(`{apiVersion: cilium.io/v2alpha1, kind: CiliumL2AnnouncementPolicy, metadata: {name: second}, spec: {externalIPs: true, interfaces: ["^eth1$"]}}
 ---
 {apiVersion: v1, kind: Service, metadata: {name: second}, spec: {externalIPs: [198.51.100.100], ports: [{port: 80}]}}`)
 	await := func(node, reason string) { s.awaitOwner("198.51.100.100", node, reason) }
-	s.sh(with[0], "ip link set far down")
+	s.Sh(with[0].NS, "ip link set far down")
 	await(with[1].Name, "")
-	s.sh(with[1], "ip link set far down")
+	s.Sh(with[1].NS, "ip link set far down")
 	await("", "cannot announce")
-	s.sh(with[0], "ip link set far up")
+	s.Sh(with[0].NS, "ip link set far up")
 	await(with[0].Name, "")
 	return nil
 }
@@ -277,7 +277,7 @@ func handOverAndRemove(s *site) error {
 	gone := s.follower()
 	s.down[gone] = true
 	tried := false
-	s.must(s.unlessStalled(func() error {
+	s.Must(s.unlessStalled(func() error {
 		out, err := s.up().Varve(s.Context(), "node", "remove", gone.Name)
 		if tried && strings.Contains(out, "is not in the cluster") { // the try before the stall has worked
 			return nil
@@ -286,7 +286,7 @@ func handOverAndRemove(s *site) error {
 		return err
 	}))
 	after := s.await("no address at the removed node", func(o owners) bool { return len(o.of(gone)) == 0 })
-	s.must(gone.Plug(false))
+	s.Must(gone.Plug(false))
 	s.answer(after)
 	return nil
 }

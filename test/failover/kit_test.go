@@ -9,7 +9,6 @@ import (
 	"maps"
 	"net/netip"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -25,9 +24,6 @@ import (
 	"github.com/varve-net/varve/internal/timing"
 )
 
-// patience is how long to wait for something that must happen, on a busy machine.
-const patience = 2 * time.Minute
-
 // services is how many services there are. Each has an address of both families.
 const services = 4
 
@@ -39,8 +35,7 @@ type machine = *testcluster.Machine
 
 // site is a network with three voters, a worker, a client, and a server that is the backend of all services.
 type site struct {
-	*testing.T
-	*testcluster.Cluster
+	*testcluster.Kit
 	nodes          []machine
 	client, server machine
 	// down has the nodes that cannot answer calls, or cannot read the log.
@@ -48,80 +43,35 @@ type site struct {
 }
 
 func newSite(t *testing.T) *site {
-	c, err := testcluster.New(binary, t.TempDir(), "f")
-	if err != nil {
-		t.Fatal(err)
-	}
-	s := &site{T: t, Cluster: c, down: map[machine]bool{}}
-	c.Settings = "bpf-lb-sock: false\ndns-proxy: \"off\"\n"
+	s := &site{Kit: testcluster.NewKitOf(t, binary), down: map[machine]bool{}}
+	s.Settings = "bpf-lb-sock: false\ndns-proxy: \"off\"\n"
 	if !*defaults {
-		c.Settings += testcluster.BusyMachine + "node-silent-after: 1500ms\n" // so a node has settled after 4.5 s
+		s.Settings += testcluster.BusyMachine + "node-silent-after: 1500ms\n" // so a node has settled after 4.5 s
 	}
-	t.Cleanup(func() {
-		for _, m := range s.nodes {
-			if t.Failed() && m.Agent != nil {
-				t.Logf("the agent of %s:\n%s", m.Name, m.Agent.Log())
-			}
-		}
-		if err := c.Close(); err != nil {
-			t.Error(err)
-		}
-	})
 	s.client, s.server = s.add("client"), s.add("server")
-	echo, err := s.server.NS.EchoTCP(netip.AddrPortFrom(netip.IPv6Unspecified(), 8080))
-	s.must(err)
-	t.Cleanup(func() { echo.Close() })
+	s.EchoTCP(s.server.NS, 8080, netip.IPv6Unspecified())
 	for _, name := range []string{"n1", "n2", "n3", "worker"} {
 		s.nodes = append(s.nodes, s.add(name))
 	}
-	s.must(s.nodes[0].Start())
-	s.ready(s.nodes[0])
-	join := strings.Fields(s.varve("token", "create"))[2:]
-	s.must(errors.Join(s.nodes[1].Start(join...), s.nodes[2].Start(join...)))
-	s.eventually("three voters", func(ctx context.Context) error {
-		r, err := s.nodes[0].Client.Cluster.Status(ctx, connect.NewRequest(&varvev1.ClusterStatusRequest{}))
-		if err == nil && r.Msg.Voters != 3 {
-			err = fmt.Errorf("%d voters", r.Msg.Voters)
+	s.Start(s.nodes[0])
+	join := strings.Fields(s.varveAt(s.up(), "token", "create"))[2:]
+	s.Must(s.nodes[1].Start(join...), s.nodes[2].Start(join...))
+	s.Eventually("three voters", func(ctx context.Context) error {
+		r, err := s.nodes[0].ClusterStatus(ctx)
+		if err == nil && r.Voters != 3 {
+			err = fmt.Errorf("%d voters", r.Voters)
 		}
 		return err
 	})
-	s.must(s.nodes[3].Start(strings.Fields(s.varve("token", "create", "--worker"))[2:]...))
-	s.ready(s.nodes[3])
+	s.Start(s.nodes[3], strings.Fields(s.varveAt(s.up(), "token", "create", "--worker"))[2:]...)
 	return s
 }
 
 // add makes a machine with both families.
 func (s *site) add(name string) machine {
-	m, err := s.Add(name)
-	s.must(err)
-	s.sh(m, fmt.Sprintf("ip address add 2001:db8::%d/64 dev eth0 nodad", m.Addr.As4()[3]))
+	m := s.AddMachine(name)
+	s.Sh(m.NS, fmt.Sprintf("ip address add 2001:db8::%d/64 dev eth0 nodad", m.Addr.As4()[3]))
 	return m
-}
-
-func (s *site) must(err error) {
-	s.Helper()
-	if err != nil {
-		s.Fatal(err)
-	}
-}
-
-func (s *site) sh(m machine, commands string) {
-	s.Helper()
-	_, err := m.NS.Output(s.Context(), "sh", "-ec", commands)
-	s.must(err)
-}
-
-func (s *site) ready(m machine) {
-	s.Helper()
-	ctx, cancel := context.WithTimeout(s.Context(), patience)
-	defer cancel()
-	_, err := m.Ready(ctx)
-	s.must(err)
-}
-
-func (s *site) eventually(what string, check func(context.Context) error) {
-	s.Helper()
-	testwait.Within(s, patience, what, check)
 }
 
 // up returns a node that works.
@@ -134,30 +84,19 @@ func (s *site) unlessStalled(step func() error) error {
 	return repeatIfStalled(s, func() func() time.Duration { return watchStalls(s, s.TempDir()) }, step)
 }
 
-// varve runs a command, which must work.
-func (s *site) varve(args ...string) string {
-	s.Helper()
-	return s.varveAt(s.up(), args...)
-}
-
+// varveAt runs a command, which must work unless the machine stalls.
 func (s *site) varveAt(m machine, args ...string) (out string) {
 	s.Helper()
-	s.must(s.unlessStalled(func() (err error) {
+	s.Must(s.unlessStalled(func() (err error) {
 		out, err = m.Varve(s.Context(), args...)
 		return err
 	}))
 	return out
 }
 
-func (s *site) file(manifests string) string {
-	file := filepath.Join(s.TempDir(), "manifests.yaml")
-	s.must(os.WriteFile(file, []byte(manifests), 0o600))
-	return file
-}
-
 func (s *site) apply(manifests string) {
 	s.Helper()
-	s.varve("service", "apply", "-f", s.file(manifests))
+	s.varveAt(s.up(), "service", "apply", "-f", s.File("manifests.yaml", manifests))
 }
 
 // pool has addresses in the site's network, from the last byte first on.
@@ -184,12 +123,12 @@ func (s *site) announce() {
 
 func (s *site) leader() (leader machine) {
 	s.Helper()
-	s.eventually("a leader", func(ctx context.Context) error {
-		r, err := s.up().Client.Cluster.Status(ctx, connect.NewRequest(&varvev1.ClusterStatusRequest{}))
+	s.Eventually("a leader", func(ctx context.Context) error {
+		r, err := s.up().ClusterStatus(ctx)
 		if err != nil {
 			return err
 		}
-		i := slices.IndexFunc(s.nodes, func(m machine) bool { return m.Name == r.Msg.Leader })
+		i := slices.IndexFunc(s.nodes, func(m machine) bool { return m.Name == r.Leader })
 		if i < 0 {
 			return errors.New("none")
 		}
@@ -220,7 +159,7 @@ func (o owners) of(m machine) (all []netip.Addr) {
 // await waits until a working node's log has owners that pass a check.
 func (s *site) await(what string, check func(owners) bool) (now owners) {
 	s.Helper()
-	s.eventually(what, func(ctx context.Context) error {
+	s.Eventually(what, func(ctx context.Context) error {
 		r, err := s.up().Client.Services.List(ctx, connect.NewRequest(&varvev1.ListServicesRequest{}))
 		if err != nil {
 			return err
@@ -264,7 +203,7 @@ func (s *site) even() owners {
 func (s *site) answer(all owners) {
 	s.Helper()
 	for a := range all {
-		s.eventually(a.String()+" answers", func(context.Context) error {
+		s.Eventually(a.String()+" answers", func(context.Context) error {
 			return s.client.NS.ExchangeTCP(netip.AddrPortFrom(a, 80), 2*time.Second)
 		})
 	}

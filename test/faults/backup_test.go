@@ -25,22 +25,18 @@ func TestOlderStateDirectory(t *testing.T) {
 	n.appendMany("before", 3)
 	n.stop(a)
 	backup := filepath.Join(n.dir, "backup")
-	if err := os.CopyFS(backup, os.DirFS(n.state)); err != nil {
-		t.Fatal(err)
-	}
+	n.Must(os.CopyFS(backup, os.DirFS(n.state)))
 	a = n.start()
 	tr := n.traffic() // also adds a policy that denies, which the copy does not have
 	line := strings.TrimSpace(n.mustCLI("log", "head"))
 	seen, err := n.client.Agent.Status(t.Context(), connect.NewRequest(&varvev1.StatusRequest{}))
-	if err != nil {
-		t.Fatal(err)
-	}
-	a.kill()
+	n.Must(err)
+	a.Kill()
 	n.restore(backup)
 
 	a = n.launch()
 	var refusal string
-	a.eventually(t, "the agent says that it waits", func() bool {
+	n.await(a, "the agent says that it waits", func() bool {
 		_, err := n.cli("log", "tail")
 		refusal = fmt.Sprint(err)
 		return strings.Contains(refusal, "confirm-backup")
@@ -56,7 +52,7 @@ func TestOlderStateDirectory(t *testing.T) {
 	}
 	n.mustCLI("log", "confirm-backup", revision)
 	if !n.up(a) {
-		t.Fatalf("the agent ended:\n%s", a.log())
+		t.Fatalf("the agent ended:\n%s", a.Log())
 	}
 	if out := n.mustCLI("log", "read", "--kind", "backup-restored"); !strings.Contains(out, "uid=0") {
 		t.Errorf("the log does not say who confirmed:\n%s", out)
@@ -81,9 +77,7 @@ func TestOlderStateDirectory(t *testing.T) {
 
 	// After a reboot the kernel has no policies, so the backup is used without a question.
 	n.restore(backup)
-	if err := unix.Unmount(filepath.Join(n.dir, "bpf"), unix.MNT_DETACH); err != nil {
-		t.Fatal(err)
-	}
+	n.Must(unix.Unmount(filepath.Join(n.dir, "bpf"), unix.MNT_DETACH))
 	n.stop(n.start())
 }
 
@@ -96,13 +90,11 @@ func TestForgedSnapshot(t *testing.T) {
 	tr := n.traffic()
 	n.appendMany("more", 64) // causes a snapshot that has the policy
 	n.stop(a)
-	if err := forge.RaftSnapshots(n.state, func(r *eventpb.SnapshotRecord) {
+	n.Must(forge.RaftSnapshots(n.state, func(r *eventpb.SnapshotRecord) {
 		for _, s := range r.GetPolicy().GetSet().GetSpecs() {
 			s.Ingress = []*eventpb.Rule{{AnyPeer: true}}
 		}
-	}); err != nil {
-		t.Fatal(err)
-	}
+	}))
 	if out, err := output("log", "verify", "--log", n.state); !strings.Contains(out+fmt.Sprint(err), "an agent could not start") {
 		t.Errorf("log verify: %v\n%s", err, out)
 	}
@@ -113,12 +105,8 @@ func TestForgedSnapshot(t *testing.T) {
 	if _, err := output("log", "backup", "--log", n.state, anew); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.RemoveAll(filepath.Join(n.state, "log")); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.CopyFS(filepath.Join(n.state, "log"), os.DirFS(filepath.Join(anew, "log"))); err != nil {
-		t.Fatal(err)
-	}
+	n.Must(os.RemoveAll(filepath.Join(n.state, "log")))
+	n.Must(os.CopyFS(filepath.Join(n.state, "log"), os.DirFS(filepath.Join(anew, "log"))))
 	n.start()
 	tr.goesOn("with the state that the history leads to")
 }

@@ -20,61 +20,47 @@ import (
 // ahead appends an event like an agent whose clock is hours ahead. The test cannot change the agent's clock
 // without changing that of the whole machine.
 func (n *node) ahead(by time.Duration) {
-	n.t.Helper()
+	n.Helper()
 	id, err := cluster.LoadOrCreateIdentity(n.state, "default", "node")
-	if err != nil {
-		n.t.Fatal(err)
-	}
-	l, err := raftlog.Open(n.t.Context(), raftlog.Config{
+	n.Must(err)
+	l, err := raftlog.Open(n.Context(), raftlog.Config{
 		Dir: filepath.Join(n.state, "log"), Cluster: id.Cluster, Raft: cluster.RaftConfig(id),
 		Clock: func() int64 { return time.Now().Add(by).UnixNano() },
 	})
-	if err != nil {
-		n.t.Fatal(err)
-	}
-	_, err = l.Append(n.t.Context(), &eventpb.Event{
+	n.Must(err)
+	_, err = l.Append(n.Context(), &eventpb.Event{
 		Actor:  &eventpb.Actor{Role: eventpb.Role_ROLE_ADMIN, Name: "test"},
 		Origin: &eventpb.Origin{Cluster: id.Cluster, Node: "node"}, Stream: "namespace/ahead",
 		Payload: &eventpb.Event_NamespaceSet{NamespaceSet: &eventpb.NamespaceSet{Name: "ahead"}},
 	})
-	if err != nil {
-		n.t.Fatal(err)
-	}
-	if err := l.Close(n.t.Context()); err != nil {
-		n.t.Fatal(err)
-	}
+	n.Must(err)
+	n.Must(l.Close(n.Context()))
 }
 
 // check returns one of the checks in the status.
 func (n *node) check(name string) *varvev1.Check {
-	n.t.Helper()
-	resp, err := n.client.Agent.Status(n.t.Context(), connect.NewRequest(&varvev1.StatusRequest{}))
-	if err != nil {
-		n.t.Fatal(err)
-	}
+	n.Helper()
+	resp, err := n.client.Agent.Status(n.Context(), connect.NewRequest(&varvev1.StatusRequest{}))
+	n.Must(err)
 	for _, c := range resp.Msg.Checks {
 		if c.Name == name {
 			return c
 		}
 	}
-	n.t.Fatalf("status has no check %s", name)
+	n.Fatalf("status has no check %s", name)
 	return nil
 }
 
 // times returns the times of all records, in order.
 func (n *node) times() (all []int64) {
-	n.t.Helper()
-	stream, err := n.client.Log.Read(n.t.Context(), connect.NewRequest(&varvev1.ReadRequest{}))
-	if err != nil {
-		n.t.Fatal(err)
-	}
+	n.Helper()
+	stream, err := n.client.Log.Read(n.Context(), connect.NewRequest(&varvev1.ReadRequest{}))
+	n.Must(err)
 	defer stream.Close()
 	for stream.Receive() {
 		all = append(all, stream.Msg().TimeUnixNs)
 	}
-	if err := stream.Err(); err != nil {
-		n.t.Fatal(err)
-	}
+	n.Must(stream.Err())
 	return all
 }
 
@@ -96,8 +82,8 @@ func TestClockThatWentBack(t *testing.T) {
 	if err := n.holds(acked); err != nil {
 		t.Error(err)
 	}
-	if !strings.Contains(a.log(), "the clock is behind the log's time") {
-		t.Errorf("the agent's log does not say it:\n%s", a.log())
+	if !strings.Contains(a.Log(), "the clock is behind the log's time") {
+		t.Errorf("the agent's log does not say it:\n%s", a.Log())
 	}
 	testwait.True(t, "a check that is ok", func() bool { return n.check("clock").Ok })
 	if all := n.times(); time.Until(time.Unix(0, all[len(all)-1])) > 0 {

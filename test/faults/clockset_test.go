@@ -83,8 +83,8 @@ func TestClockSetUnderAnAgent(t *testing.T) {
 		tr.goesOn(step.name)
 		told := "by=" + step.by.String()
 		testwait.Until(t, step.name, func(context.Context) error {
-			if !strings.Contains(a.log(), told) {
-				return fmt.Errorf("the agent's log does not say %s:\n%s", told, a.log())
+			if !strings.Contains(a.Log(), told) {
+				return fmt.Errorf("the agent's log does not say %s:\n%s", told, a.Log())
 			}
 			if c := n.check("clock"); c.Ok == step.alarm || step.alarm && !strings.Contains(c.Message, "correct the clock") {
 				return fmt.Errorf("the check says ok=%v, %q", c.Ok, c.Message)
@@ -93,8 +93,8 @@ func TestClockSetUnderAnAgent(t *testing.T) {
 		})
 	}
 	for _, said := range []string{"the clock is behind the log's time", "the log's time was set back", "the clock is no longer behind the log's time"} {
-		if got := strings.Count(a.log(), said); got != 1 {
-			t.Errorf("the agent's log says %q %d times, want once:\n%s", said, got, a.log())
+		if got := strings.Count(a.Log(), said); got != 1 {
+			t.Errorf("the agent's log says %q %d times, want once:\n%s", said, got, a.Log())
 		}
 	}
 	all := n.times()

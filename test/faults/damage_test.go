@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/internal/testkit/testbin"
 	"github.com/varve-net/varve/internal/testkit/testseed"
 )
 
@@ -34,18 +35,14 @@ func damaged(t *testing.T) (n *node, pristine string, acked map[string]uint64) {
 
 // restore replaces the node's state directory with an undamaged copy.
 func (n *node) restore(pristine string) {
-	n.t.Helper()
-	if err := os.RemoveAll(n.state); err != nil {
-		n.t.Fatal(err)
-	}
-	if err := os.CopyFS(n.state, os.DirFS(pristine)); err != nil {
-		n.t.Fatal(err)
-	}
+	n.Helper()
+	n.Must(os.RemoveAll(n.state))
+	n.Must(os.CopyFS(n.state, os.DirFS(pristine)))
 }
 
 // reboot is like restore, but also removes everything from the kernel, as after a reboot.
 func (n *node) reboot(pristine string) {
-	n.t.Helper()
+	n.Helper()
 	_ = unix.Unmount(filepath.Join(n.dir, "bpf"), unix.MNT_DETACH) // fails if it is not mounted
 	n.restore(pristine)
 }
@@ -75,33 +72,33 @@ func files(t *testing.T, dir string) []string {
 // error that names the damage. If only the history is damaged, it must run with the right state, and report
 // what is lost.
 func (n *node) survives(what string, acked map[string]uint64) {
-	n.t.Helper()
+	n.Helper()
 	a := n.launch()
-	defer a.kill()
+	defer a.Kill()
 	if n.up(a) {
 		if err := n.holds(acked); err == nil {
 			return
 		} else if lost, tells := n.tellsLoss(a, acked); tells != nil {
-			n.t.Errorf("%s: the agent runs, but %v, and %v\n%s", what, err, tells, a.log())
+			n.Errorf("%s: the agent runs, but %v, and %v\n%s", what, err, tells, a.Log())
 		} else {
-			n.t.Logf("%s: %d of %d revisions are lost", what, lost, len(acked))
+			n.Logf("%s: %d of %d revisions are lost", what, lost, len(acked))
 		}
 		return
 	}
 	if strings.HasPrefix(what, filepath.Join("log", "history")) {
-		n.t.Errorf("%s: the agent does not run over a damaged history:\n%s", what, a.log())
+		n.Errorf("%s: the agent does not run over a damaged history:\n%s", what, a.Log())
 	}
-	if a.cmd.ProcessState.Success() || !strings.Contains(a.log(), n.state) && !strings.Contains(a.log(), "revision") {
-		n.t.Errorf("%s: the error names neither a file nor a revision:\n%s", what, a.log())
+	if a.Cmd.ProcessState.Success() || !strings.Contains(a.Log(), n.state) && !strings.Contains(a.Log(), "revision") {
+		n.Errorf("%s: the error names neither a file nor a revision:\n%s", what, a.Log())
 	}
-	n.t.Logf("%s: refused: %s", what, lastLine(a.log()))
+	n.Logf("%s: refused: %s", what, lastLine(a.Log()))
 }
 
 // tellsLoss checks an agent that has lost a part of its history, and returns the first mistake. Each
 // acknowledged event must be at its revision, or reading it must give an error with the damaged file and a
 // remedy. Status, metrics and `log verify` must report the damage. The state must include all events, and new
 // appends must work. It is possible that only events of the agent itself are lost.
-func (n *node) tellsLoss(a *agent, acked map[string]uint64) (lost int, err error) {
+func (n *node) tellsLoss(a *testbin.Process, acked map[string]uint64) (lost int, err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
 	var errs []error
@@ -135,7 +132,7 @@ func (n *node) tellsLoss(a *agent, acked map[string]uint64) (lost int, err error
 		said = said || c.Name == "history" && !c.Ok && strings.Contains(c.Message, "are lost")
 	}
 	// If all files are lost, the oldest remaining revision shows the loss.
-	if !said || !strings.Contains(a.log(), "is lost") {
+	if !said || !strings.Contains(a.Log(), "is lost") {
 		errs = append(errs, fmt.Errorf("%d revisions are lost, and status says %v", lost, status.Msg.Checks))
 	}
 	if rev, err := n.append(ctx, "after the damage"); err != nil || rev != status.Msg.Revision+1 {
@@ -159,9 +156,7 @@ func TestFlippedBits(t *testing.T) {
 			n.reboot(pristine)
 			path := filepath.Join(n.state, name)
 			b, err := os.ReadFile(path)
-			if err != nil {
-				t.Fatal(err)
-			}
+			n.Must(err)
 			// Most of a sparse file is empty and never read, so flip a bit in the data.
 			at := rnd.IntN(len(b))
 			for b[at] == 0 {
@@ -169,9 +164,7 @@ func TestFlippedBits(t *testing.T) {
 			}
 			bit := rnd.IntN(8)
 			b[at] ^= 1 << bit
-			if err := os.WriteFile(path, b, 0o600); err != nil {
-				t.Fatal(err)
-			}
+			n.Must(os.WriteFile(path, b, 0o600))
 			n.survives(fmt.Sprintf("%s, byte %d, bit %d", name, at, bit), acked)
 		}
 	}
@@ -184,18 +177,12 @@ func TestTruncatedAndMissingFiles(t *testing.T) {
 		n.reboot(pristine)
 		path := filepath.Join(n.state, name)
 		info, err := os.Stat(path)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := os.Truncate(path, info.Size()/2); err != nil {
-			t.Fatal(err)
-		}
+		n.Must(err)
+		n.Must(os.Truncate(path, info.Size()/2))
 		n.survives(name+", cut to half", acked)
 
 		n.reboot(pristine)
-		if err := os.Remove(path); err != nil {
-			t.Fatal(err)
-		}
+		n.Must(os.Remove(path))
 		n.survives(name+", missing", acked)
 	}
 }

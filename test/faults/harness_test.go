@@ -4,16 +4,13 @@
 package faults
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"flag"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -23,6 +20,7 @@ import (
 	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/internal/testkit/testbin"
+	"github.com/varve-net/varve/internal/testkit/testcluster"
 	"github.com/varve-net/varve/internal/testkit/testns"
 	"github.com/varve-net/varve/log/eventpb"
 )
@@ -41,7 +39,7 @@ func TestMain(m *testing.M) { os.Exit(testbin.Main(m, &binary)) }
 
 // node has the directories for agents, which run one after the other.
 type node struct {
-	t      *testing.T
+	testcluster.Test
 	dir    string
 	state  string
 	ns     *testns.NS
@@ -50,16 +48,12 @@ type node struct {
 
 func newNode(t *testing.T) *node {
 	t.Helper()
-	n := &node{t: t, dir: t.TempDir()}
+	n := &node{Test: testcluster.Test{TB: t, Patience: patience}, dir: t.TempDir()}
 	n.state = filepath.Join(n.dir, "state")
+	n.ns = n.NewNS("node")
 	var err error
-	if n.ns, err = testns.New("node"); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { n.ns.Close() })
-	if n.client, err = api.New(filepath.Join(n.dir, "varve.sock")); err != nil {
-		t.Fatal(err)
-	}
+	n.client, err = api.New(filepath.Join(n.dir, "varve.sock"))
+	n.Must(err)
 	t.Cleanup(n.client.Close)
 	// The agent mounts its bpffs here.
 	t.Cleanup(func() { _ = unix.Unmount(filepath.Join(n.dir, "bpf"), 0) })
@@ -68,85 +62,47 @@ func newNode(t *testing.T) *node {
 
 // tmpfs mounts a tmpfs of this size, in bytes, at the state directory.
 func (n *node) tmpfs(size int) {
-	n.t.Helper()
-	if err := os.MkdirAll(n.state, 0o750); err != nil {
-		n.t.Fatal(err)
-	}
-	if err := unix.Mount("tmpfs", n.state, "tmpfs", 0, fmt.Sprintf("size=%d", size)); err != nil {
-		n.t.Fatal(err)
-	}
+	n.Helper()
+	n.Must(os.MkdirAll(n.state, 0o750))
+	n.Must(unix.Mount("tmpfs", n.state, "tmpfs", 0, fmt.Sprintf("size=%d", size)))
 	// Unmount lazily, since after a failed test an agent may still run.
-	n.t.Cleanup(func() { _ = unix.Unmount(n.state, unix.MNT_DETACH) })
-}
-
-// agent is a running agent.
-type agent struct {
-	cmd    *exec.Cmd
-	mu     sync.Mutex
-	output bytes.Buffer
-	ended  chan struct{} // closed when the process has ended
-}
-
-// Write implements io.Writer for the process's output.
-func (a *agent) Write(b []byte) (int, error) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	return a.output.Write(b)
-}
-
-func (a *agent) log() string {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	return a.output.String()
+	n.Cleanup(func() { _ = unix.Unmount(n.state, unix.MNT_DETACH) })
 }
 
 // launch starts an agent without waiting for it. args can replace the node's directories.
-func (n *node) launch(args ...string) *agent {
-	n.t.Helper()
-	a := &agent{ended: make(chan struct{})}
-	a.cmd = exec.Command(binary, append([]string{
+func (n *node) launch(args ...string) *testbin.Process {
+	n.Helper()
+	a, err := testbin.Start(n.ns, binary, append([]string{
 		"agent", "--state-dir", n.state,
 		"--socket", filepath.Join(n.dir, "varve.sock"), "--bpf-root", filepath.Join(n.dir, "bpf"),
 		"--node-name", "node", "--snapshot-threshold", "32", "--dns-proxy", "off",
 	}, args...)...)
-	a.cmd.Stdout, a.cmd.Stderr = a, a
-	if err := n.ns.Do(a.cmd.Start); err != nil {
-		n.t.Fatal(err)
-	}
-	go func() {
-		defer close(a.ended)
-		_ = a.cmd.Wait()
-	}()
-	n.t.Cleanup(func() {
-		a.kill()
+	n.Must(err)
+	n.Cleanup(func() {
+		a.Kill()
 		for _, bad := range []string{"panic", "fatal error", "goroutine "} {
-			if strings.Contains(a.log(), bad) {
-				n.t.Errorf("the agent's output has %q:\n%s", bad, a.log())
+			if strings.Contains(a.Log(), bad) {
+				n.Errorf("the agent's output has %q:\n%s", bad, a.Log())
 			}
 		}
 	})
 	return a
 }
 
-func (a *agent) kill() {
-	_ = a.cmd.Process.Kill()
-	<-a.ended
-}
-
 // stop ends an agent with SIGTERM.
-func (n *node) stop(a *agent) {
-	n.t.Helper()
-	_ = a.cmd.Process.Signal(unix.SIGTERM)
+func (n *node) stop(a *testbin.Process) {
+	n.Helper()
+	_ = a.Cmd.Process.Signal(unix.SIGTERM)
 	select {
-	case <-a.ended:
+	case <-a.Ended:
 	case <-time.After(patience):
-		n.t.Fatalf("the agent does not stop:\n%s", a.log())
+		n.Fatalf("the agent does not stop:\n%s", a.Log())
 	}
 }
 
 // up waits until an agent answers or has ended.
-func (n *node) up(a *agent) bool {
-	n.t.Helper()
+func (n *node) up(a *testbin.Process) bool {
+	n.Helper()
 	deadline := time.Now().Add(patience)
 	for {
 		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
@@ -156,39 +112,39 @@ func (n *node) up(a *agent) bool {
 			return true
 		}
 		select {
-		case <-a.ended:
+		case <-a.Ended:
 			return false
 		case <-time.After(5 * time.Millisecond):
 		}
 		if time.Now().After(deadline) {
-			n.t.Fatalf("the agent neither answers nor ends: %v\n%s", err, a.log())
+			n.Fatalf("the agent neither answers nor ends: %v\n%s", err, a.Log())
 		}
 	}
 }
 
-func (n *node) start() *agent {
-	n.t.Helper()
+func (n *node) start() *testbin.Process {
+	n.Helper()
 	a := n.launch()
 	if !n.up(a) {
-		n.t.Fatalf("the agent ended:\n%s", a.log())
+		n.Fatalf("the agent ended:\n%s", a.Log())
 	}
 	return a
 }
 
 // refused waits until an agent has ended, and checks that its output contains all these parts.
-func (n *node) refused(a *agent, parts ...string) {
-	n.t.Helper()
+func (n *node) refused(a *testbin.Process, parts ...string) {
+	n.Helper()
 	select {
-	case <-a.ended:
+	case <-a.Ended:
 	case <-time.After(patience):
-		n.t.Fatalf("the agent runs:\n%s", a.log())
+		n.Fatalf("the agent runs:\n%s", a.Log())
 	}
-	if a.cmd.ProcessState.Success() {
-		n.t.Error("the agent ended without an error")
+	if a.Cmd.ProcessState.Success() {
+		n.Error("the agent ended without an error")
 	}
 	for _, part := range parts {
-		if !strings.Contains(a.log(), part) {
-			n.t.Errorf("the agent's output lacks %q:\n%s", part, a.log())
+		if !strings.Contains(a.Log(), part) {
+			n.Errorf("the agent's output lacks %q:\n%s", part, a.Log())
 		}
 	}
 }
@@ -207,14 +163,12 @@ func (n *node) append(ctx context.Context, id string) (uint64, error) {
 
 // appendMany appends n events, and returns the acknowledged ones.
 func (n *node) appendMany(prefix string, count int) map[string]uint64 {
-	n.t.Helper()
+	n.Helper()
 	acked := map[string]uint64{}
 	for i := range count {
 		id := fmt.Sprintf("%s-%d", prefix, i)
 		rev, err := n.append(context.Background(), id)
-		if err != nil {
-			n.t.Fatal(err)
-		}
+		n.Must(err)
 		acked[id] = rev
 	}
 	return acked

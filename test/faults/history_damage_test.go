@@ -25,27 +25,25 @@ func (n *node) packed() []log.Hash { return n.divided(true) }
 // divided changes the history of a stopped node to many small segments. If whole is true, some are
 // compressed, and there are checkpoints.
 func (n *node) divided(whole bool) []log.Hash {
-	n.t.Helper()
+	n.Helper()
 	check := func(err error) {
-		n.t.Helper()
-		if err != nil {
-			n.t.Fatal(err)
-		}
+		n.Helper()
+		n.Must(err)
 	}
 	quiet := slog.New(slog.DiscardHandler)
 	dir := filepath.Join(n.state, "log", "history")
-	old, err := past.OpenArchive(n.t.Context(), dir, quiet)
+	old, err := past.OpenArchive(n.Context(), dir, quiet)
 	check(err)
 	small, err := history.OpenSized(dir+".small", 4<<10, quiet)
 	check(err)
 	head, _ := old.History.Last()
 	digests := make([]log.Hash, head+1)
 	for at := log.Revision(0); at <= head; at++ {
-		v, err := old.View(n.t.Context(), at)
+		v, err := old.View(n.Context(), at)
 		check(err)
 		digests[at] = v.Digest()
 		if at > 0 {
-			r, err := old.Record(n.t.Context(), at)
+			r, err := old.Record(n.Context(), at)
 			check(err)
 			check(small.Append([]log.Record{r}))
 		}
@@ -80,9 +78,7 @@ func TestDamagedPackedHistory(t *testing.T) {
 		t.Fatalf("%v, %v: the test wants more files", segments, checkpoints)
 	}
 	pristine := filepath.Join(n.dir, "pristine")
-	if err := os.CopyFS(pristine, os.DirFS(n.state)); err != nil {
-		t.Fatal(err)
-	}
+	n.Must(os.CopyFS(pristine, os.DirFS(n.state)))
 	flip := func(path, _ string) error {
 		b, err := os.ReadFile(path)
 		if err == nil {
@@ -120,9 +116,9 @@ func TestDamagedPackedHistory(t *testing.T) {
 					}
 				}
 				a := n.launch()
-				defer a.kill()
+				defer a.Kill()
 				if !n.up(a) {
-					t.Fatalf("the agent does not run:\n%s", a.log())
+					t.Fatalf("the agent does not run:\n%s", a.Log())
 				}
 				answered := 0
 				for at, want := range digests {
@@ -138,7 +134,7 @@ func TestDamagedPackedHistory(t *testing.T) {
 				}
 				t.Logf("%d of %d revisions answered", answered, len(digests))
 				if answered < len(digests)/4 || what == "checkpoint" && answered < len(digests) {
-					t.Errorf("%d of %d revisions are answered\n%s", answered, len(digests), a.log())
+					t.Errorf("%d of %d revisions are answered\n%s", answered, len(digests), a.Log())
 				}
 			})
 		}

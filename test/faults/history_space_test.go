@@ -2,17 +2,19 @@ package faults
 
 import (
 	"bytes"
+	"context"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"connectrpc.com/connect"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/internal/testkit/testbin"
 )
 
 // varve runs a varve command. Errors include its output.
@@ -32,23 +34,22 @@ func output(args ...string) (string, error) {
 	return out.String(), nil
 }
 
-// eventually waits until a condition is true.
-func (a *agent) eventually(t *testing.T, what string, holds func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(patience); !holds(); time.Sleep(20 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("%s: not within %s\n%s", what, patience, a.log())
+// await waits until a condition is true. Otherwise the test ends with the agent's log.
+func (n *node) await(a *testbin.Process, what string, holds func() bool) {
+	n.Helper()
+	n.Eventually(what, func(context.Context) error {
+		if !holds() {
+			return errors.New(a.Log())
 		}
-	}
+		return nil
+	})
 }
 
 // historyFiles returns the files of the node's history with this suffix.
 func (n *node) historyFiles(ending string) []string {
-	n.t.Helper()
+	n.Helper()
 	found, err := filepath.Glob(filepath.Join(n.state, "log", "history", "*"+ending))
-	if err != nil {
-		n.t.Fatal(err)
-	}
+	n.Must(err)
 	return found
 }
 
@@ -66,9 +67,7 @@ func TestFullDiskBesideAppends(t *testing.T) {
 	segments := n.historyFiles(".history")
 	for _, s := range segments[:len(segments)-1] {
 		info, err := os.Stat(s)
-		if err != nil {
-			t.Fatal(err)
-		}
+		n.Must(err)
 		plain[s] = info.Size()
 	}
 	if len(plain) < 3 {
@@ -77,26 +76,24 @@ func TestFullDiskBesideAppends(t *testing.T) {
 	saved := map[string][]string{"export.varve": {"log", "export"}, "state.varve": {"snapshot", "save"}}
 	before := []byte("what was saved before")
 	for name := range saved {
-		if err := os.WriteFile(filepath.Join(n.state, name), before, 0o600); err != nil {
-			t.Fatal(err)
-		}
+		n.Must(os.WriteFile(filepath.Join(n.state, name), before, 0o600))
 	}
 
 	n.fill("ballast", 60*mib) // leaves less space than is reserved for appends
 	a = n.launch("--checkpoint-events", "16")
 	if !n.up(a) {
-		t.Fatalf("the agent ended:\n%s", a.log())
+		t.Fatalf("the agent ended:\n%s", a.Log())
 	}
-	a.eventually(t, "a checkpoint is refused", func() bool {
-		return strings.Contains(a.log(), "checkpoint of revision") && strings.Contains(a.log(), "free some space")
+	n.await(a, "a checkpoint is refused", func() bool {
+		return strings.Contains(a.Log(), "checkpoint of revision") && strings.Contains(a.Log(), "free some space")
 	})
-	a.kill()
+	a.Kill()
 	a = n.launch() // has few checkpoints, so that it starts to compress segments
 	if !n.up(a) {
-		t.Fatalf("the agent ended:\n%s", a.log())
+		t.Fatalf("the agent ended:\n%s", a.Log())
 	}
-	a.eventually(t, "packing is refused", func() bool {
-		return strings.Contains(a.log(), "pack the history segment of revision") && strings.Contains(a.log(), "free some space")
+	n.await(a, "packing is refused", func() bool {
+		return strings.Contains(a.Log(), "pack the history segment of revision") && strings.Contains(a.Log(), "free some space")
 	})
 	n.fill("rest", 0)
 	save := func(name string) error {
@@ -127,11 +124,9 @@ func TestFullDiskBesideAppends(t *testing.T) {
 	}
 
 	for _, name := range []string{"ballast", "rest"} {
-		if err := os.Remove(filepath.Join(n.state, name)); err != nil {
-			t.Fatal(err)
-		}
+		n.Must(os.Remove(filepath.Join(n.state, name)))
 	}
-	a.eventually(t, "packing with space again", func() bool {
+	n.await(a, "packing with space again", func() bool {
 		for s, was := range plain {
 			if info, err := os.Stat(s); err != nil || info.Size() >= was {
 				return false
@@ -148,17 +143,15 @@ func TestFullDiskBesideAppends(t *testing.T) {
 	if err := n.holds(acked); err != nil {
 		t.Errorf("once packed: %v", err)
 	}
-	a.kill()
+	a.Kill()
 	n.fill("ballast", 60*mib)
 	a = n.launch("--checkpoint-events", "16")
 	if !n.up(a) {
-		t.Fatalf("the agent ended:\n%s", a.log())
+		t.Fatalf("the agent ended:\n%s", a.Log())
 	}
-	a.eventually(t, "a checkpoint is refused once more", func() bool { return strings.Contains(a.log(), "checkpoint of revision") })
-	if err := os.Remove(filepath.Join(n.state, "ballast")); err != nil {
-		t.Fatal(err)
-	}
-	a.eventually(t, "a checkpoint with space again", func() bool { return len(n.historyFiles(".checkpoint")) > 0 })
+	n.await(a, "a checkpoint is refused once more", func() bool { return strings.Contains(a.Log(), "checkpoint of revision") })
+	n.Must(os.Remove(filepath.Join(n.state, "ballast")))
+	n.await(a, "a checkpoint with space again", func() bool { return len(n.historyFiles(".checkpoint")) > 0 })
 	for name := range saved {
 		if err := save(name); err != nil {
 			t.Errorf("with space again: %v", err)

@@ -19,48 +19,42 @@ type disk struct {
 }
 
 func (n *node) disk(size int64) *disk {
-	n.t.Helper()
+	n.Helper()
 	d := &disk{n, filepath.Join(n.dir, "disk")}
 	f, err := os.Create(d.image)
-	if err != nil {
-		n.t.Fatal(err)
-	}
-	if err := f.Truncate(size); err != nil {
-		n.t.Fatal(err)
-	}
+	n.Must(err)
+	n.Must(f.Truncate(size))
 	f.Close()
 	d.run("mkfs.ext4", "-q", "-F", d.image)
-	if err := os.MkdirAll(n.state, 0o750); err != nil {
-		n.t.Fatal(err)
-	}
+	n.Must(os.MkdirAll(n.state, 0o750))
 	d.mount()
 	// Unmount lazily, since after a failed test an agent may still run.
-	n.t.Cleanup(func() { _ = unix.Unmount(n.state, unix.MNT_DETACH) })
+	n.Cleanup(func() { _ = unix.Unmount(n.state, unix.MNT_DETACH) })
 	return d
 }
 
 func (d *disk) run(command string, args ...string) {
-	d.n.t.Helper()
+	d.n.Helper()
 	cmd := exec.Command(command, args...)
 	cmd.Env = append(os.Environ(), "PATH="+os.Getenv("PATH")+":/usr/sbin:/sbin")
 	if cmd.Err != nil { // not found with the changed PATH above
 		cmd.Path, cmd.Err = "/usr/sbin/"+command, nil
 	}
 	if out, err := cmd.CombinedOutput(); err != nil {
-		d.n.t.Fatalf("%s: %v\n%s", command, err, out)
+		d.n.Fatalf("%s: %v\n%s", command, err, out)
 	}
 }
 
-func (d *disk) mount() { d.n.t.Helper(); d.run("mount", "-o", "loop", d.image, d.n.state) }
+func (d *disk) mount() { d.n.Helper(); d.run("mount", "-o", "loop", d.image, d.n.state) }
 
 // fail makes the file system read-only while files are open. ext4 does that itself after an error of the disk
 // (errors=remount-ro).
-func (d *disk) fail() { d.n.t.Helper(); d.run("mount", "-o", "remount,abort", d.n.state) }
+func (d *disk) fail() { d.n.Helper(); d.run("mount", "-o", "remount,abort", d.n.state) }
 
 // repair mounts a copy of the image. The failed file system may still be mounted in the mount namespace of another
 // test. With the same image, mount would reuse that file system, which is read-only.
 func (d *disk) repair() {
-	d.n.t.Helper()
+	d.n.Helper()
 	d.run("umount", d.n.state)
 	d.run("cp", "--sparse=always", d.image, d.image+".repaired")
 	d.image += ".repaired"
@@ -83,18 +77,18 @@ func TestDiskGoesReadOnly(t *testing.T) {
 	if rev, err := n.append(ctx, "during"); err == nil {
 		t.Errorf("acknowledged at revision %d on a disk that takes nothing", rev)
 	} else if ctx.Err() != nil {
-		t.Errorf("no answer: %v\n%s", err, a.log())
+		t.Errorf("no answer: %v\n%s", err, a.Log())
 	}
 	n.waits(n.state + " is on a read-only file system")
 	tr.goesOn("disk read-only")
-	a.kill()
+	a.Kill()
 	a = n.launch()
 	n.waits(n.state + " is on a read-only file system")
 	tr.goesOn("a second start")
 
 	d.repair()
 	if !n.up(a) {
-		t.Fatalf("the agent has ended:\n%s", a.log())
+		t.Fatalf("the agent has ended:\n%s", a.Log())
 	}
 	if err := n.holds(acked); err != nil {
 		t.Errorf("on the repaired disk: %v", err)

@@ -26,31 +26,29 @@ func (n *node) cli(args ...string) (string, error) {
 }
 
 func (n *node) mustCLI(args ...string) string {
-	n.t.Helper()
+	n.Helper()
 	out, err := n.cli(args...)
 	if err != nil {
-		n.t.Fatalf("%v: %v", args, err)
+		n.Fatalf("%v: %v", args, err)
 	}
 	return out
 }
 
 // apply applies a policy that allows one app to connect to another. size is the length of its description.
 func (n *node) apply(name, of, from string, size int) {
-	n.t.Helper()
+	n.Helper()
 	manifest := fmt.Sprintf(`{"apiVersion":"cilium.io/v2","kind":"CiliumNetworkPolicy","metadata":{"name":%q},"spec":{"description":%q,
 		"endpointSelector":{"matchLabels":{"app":%q}},"ingress":[{"fromEndpoints":[{"matchLabels":{"app":%q}}]}]}}`,
 		name, strings.Repeat("x", size), of, from)
 	if _, err := n.client.Policies.Apply(context.Background(), connect.NewRequest(&varvev1.ApplyPolicyRequest{Manifest: manifest})); err != nil {
-		n.t.Fatal(err)
+		n.Fatal(err)
 	}
 }
 
 func (n *node) policies() string {
-	n.t.Helper()
+	n.Helper()
 	resp, err := n.client.Policies.List(context.Background(), connect.NewRequest(&varvev1.ListPoliciesRequest{}))
-	if err != nil {
-		n.t.Fatal(err)
-	}
+	n.Must(err)
 	var names []string
 	for _, p := range resp.Msg.Policies {
 		names = append(names, fmt.Sprintf("%s %s", p.Ref.Name, p.Specs[0].Ingress[0].Peers))
@@ -60,11 +58,9 @@ func (n *node) policies() string {
 
 // restored returns the records of a restore.
 func (n *node) restored() (staged, done, abandoned []uint64) {
-	n.t.Helper()
+	n.Helper()
 	stream, err := n.client.Log.Read(context.Background(), connect.NewRequest(&varvev1.ReadRequest{}))
-	if err != nil {
-		n.t.Fatal(err)
-	}
+	n.Must(err)
 	defer stream.Close()
 	for stream.Receive() {
 		r := stream.Msg()
@@ -77,9 +73,7 @@ func (n *node) restored() (staged, done, abandoned []uint64) {
 			abandoned = append(abandoned, r.Revision)
 		}
 	}
-	if err := stream.Err(); err != nil {
-		n.t.Fatal(err)
-	}
+	n.Must(stream.Err())
 	return staged, done, abandoned
 }
 
@@ -107,9 +101,7 @@ func TestRestoreUnderTraffic(t *testing.T) {
 	follow, stop := context.WithCancel(t.Context())
 	defer stop()
 	tail, err := n.client.Log.Subscribe(follow, connect.NewRequest(&varvev1.SubscribeRequest{}))
-	if err != nil {
-		t.Fatal(err)
-	}
+	n.Must(err)
 	seen := make(chan *varvev1.Record, 1024)
 	go func() {
 		defer close(seen)
@@ -144,7 +136,7 @@ func TestRestoreUnderTraffic(t *testing.T) {
 		if again := i == 5; again != (strings.TrimSpace(out) == "") {
 			t.Errorf("restore %d said %q", i, out)
 		}
-		a.eventually(t, "traffic beside the restores", func() bool {
+		n.await(a, "traffic beside the restores", func() bool {
 			return trips.Load() > before+20 && dials.Load() > int64(i) && denied.Load() > int64(i) || t.Failed()
 		})
 	}
@@ -210,9 +202,7 @@ func TestKillDuringRestore(t *testing.T) {
 		}
 		before := n.policies()
 		restore := exec.Command(binary, "snapshot", "restore", file, "--socket", filepath.Join(n.dir, "varve.sock"))
-		if err := restore.Start(); err != nil {
-			t.Fatal(err)
-		}
+		n.Must(restore.Start())
 		began := time.Now()
 		ended := make(chan error, 1)
 		go func() { ended <- restore.Wait() }()
@@ -231,12 +221,12 @@ func TestKillDuringRestore(t *testing.T) {
 		})
 		if round == 0 { // measures the time without a kill
 			if err := <-ended; err != nil {
-				t.Fatalf("%v\n%s", err, a.log())
+				t.Fatalf("%v\n%s", err, a.Log())
 			}
 			took = time.Since(began)
 		} else {
 			time.Sleep(time.Duration(rnd.Int64N(int64(took))))
-			a.kill()
+			a.Kill()
 			<-ended
 			a = n.start()
 		}
@@ -268,7 +258,7 @@ func TestRestoreRefusals(t *testing.T) {
 	n := newNode(t)
 	a := n.launch("--group", group)
 	if !n.up(a) {
-		t.Fatal(a.log())
+		t.Fatal(a.Log())
 	}
 	n.apply("p", "server", "friend", 10)
 	file := filepath.Join(n.dir, "saved.varve")
@@ -276,9 +266,7 @@ func TestRestoreRefusals(t *testing.T) {
 	n.apply("p", "server", "stranger", 10)
 	before, head := n.policies(), n.mustCLI("log", "tail", "-n", "1", "-o", "json")
 	whole, err := os.ReadFile(file)
-	if err != nil {
-		t.Fatal(err)
-	}
+	n.Must(err)
 	bad := filepath.Join(n.dir, "bad.varve")
 	for name, change := range map[string]func([]byte) []byte{
 		"cut":     func(b []byte) []byte { return b[:len(b)-7] },
@@ -286,9 +274,7 @@ func TestRestoreRefusals(t *testing.T) {
 		"newer":   func(b []byte) []byte { b[8] = 77; return b },
 		"foreign": func([]byte) []byte { return []byte("SQLite format 3\x00 and so on") },
 	} {
-		if err := os.WriteFile(bad, change(append([]byte(nil), whole...)), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		n.Must(os.WriteFile(bad, change(append([]byte(nil), whole...)), 0o600))
 		out, err := n.cli("snapshot", "restore", bad)
 		if err == nil || !strings.Contains(err.Error(), "refused, nothing was changed") {
 			t.Errorf("%s: %s, %v", name, out, err)
@@ -297,9 +283,7 @@ func TestRestoreRefusals(t *testing.T) {
 	if now := n.mustCLI("log", "tail", "-n", "1", "-o", "json"); n.policies() != before || now != head {
 		t.Errorf("something was recorded: %s, was %s", now, head)
 	}
-	if err := os.Chmod(file, 0o644); err != nil {
-		t.Fatal(err)
-	}
+	n.Must(os.Chmod(file, 0o644))
 	for _, tt := range []struct {
 		args []string
 		want string // part of the answer
@@ -320,7 +304,7 @@ func TestRestoreRefusals(t *testing.T) {
 	n.stop(a)
 	a = n.launch("--group", group, "--restore-group", group)
 	if !n.up(a) {
-		t.Fatal(a.log())
+		t.Fatal(a.Log())
 	}
 	if out, err := n.asMember("snapshot", "restore", file); err != nil || n.policies() == before {
 		t.Errorf("a member of the group of restorers: %v, %s", err, out)
@@ -334,9 +318,7 @@ const group, nobody = "nogroup", 65534
 // accessible, for any umask.
 func (n *node) asMember(args ...string) (string, error) {
 	for _, path := range []string{binary, filepath.Dir(binary), n.dir, filepath.Dir(n.dir)} {
-		if err := os.Chmod(path, 0o755); err != nil {
-			n.t.Fatal(err)
-		}
+		n.Must(os.Chmod(path, 0o755))
 	}
 	cmd := exec.Command(binary, append(args, "--socket", filepath.Join(n.dir, "varve.sock"))...)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: nobody, Gid: nobody}}

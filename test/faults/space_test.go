@@ -25,7 +25,7 @@ const guard = `{"apiVersion":"cilium.io/v2","kind":"CiliumNetworkPolicy","metada
 
 // traffic has a server, an allowed client and a denied one.
 type traffic struct {
-	t        *testing.T
+	t        testing.TB
 	server   netip.AddrPort
 	friend   *testns.NS
 	stranger *testns.NS
@@ -36,40 +36,26 @@ type traffic struct {
 const strangerTries = 300 * time.Millisecond
 
 func (n *node) traffic() *traffic {
-	n.t.Helper()
-	tr := &traffic{t: n.t}
+	n.Helper()
+	tr := &traffic{t: n.TB}
 	add := func(name string) (*testns.NS, netip.Addr) {
-		ns, err := testns.New(name)
-		if err != nil {
-			n.t.Fatal(err)
-		}
-		n.t.Cleanup(func() { ns.Close() })
+		ns := n.NewNS(name)
 		resp, err := n.client.Endpoints.Add(context.Background(), connect.NewRequest(&varvev1.AddEndpointRequest{
 			Name: name, Netns: ns.Path(), Labels: map[string]string{"app": name},
 		}))
-		if err != nil {
-			n.t.Fatal(err)
-		}
+		n.Must(err)
 		return ns, netip.MustParseAddr(resp.Msg.Endpoint.Ipv4)
 	}
 	server, addr := add("server")
 	tr.friend, _ = add("friend")
 	tr.stranger, _ = add("stranger")
 	_, err := n.client.Policies.Apply(context.Background(), connect.NewRequest(&varvev1.ApplyPolicyRequest{Manifest: guard}))
-	if err != nil {
-		n.t.Fatal(err)
-	}
-	echo, err := server.EchoTCP(netip.AddrPortFrom(addr, 7000))
-	if err != nil {
-		n.t.Fatal(err)
-	}
-	n.t.Cleanup(func() { echo.Close() })
-	tr.server = echo.Addr()
+	n.Must(err)
+	n.EchoTCP(server, 7000, addr)
+	tr.server = netip.AddrPortFrom(addr, 7000)
 	c, err := tr.friend.DialTCP(context.Background(), tr.server)
-	if err != nil {
-		n.t.Fatal(err)
-	}
-	n.t.Cleanup(func() { c.Close() })
+	n.Must(err)
+	n.Cleanup(func() { c.Close() })
 	tr.trip = func() error { return testns.RoundTrip(c, "still here", patience) }
 	return tr
 }
@@ -90,16 +76,12 @@ func (tr *traffic) goesOn(when string) {
 
 // fill fills the state directory's disk until only left bytes are free.
 func (n *node) fill(name string, left uint64) {
-	n.t.Helper()
+	n.Helper()
 	f, err := os.Create(filepath.Join(n.state, name))
-	if err != nil {
-		n.t.Fatal(err)
-	}
+	n.Must(err)
 	defer f.Close()
 	var s unix.Statfs_t
-	if err := unix.Statfs(n.state, &s); err != nil {
-		n.t.Fatal(err)
-	}
+	n.Must(unix.Statfs(n.state, &s))
 	if free := s.Bavail * uint64(s.Frsize); free > left {
 		// The agent may also write meanwhile. Then less is free.
 		for size := free - left; ; size -= min(size, uint64(s.Frsize)) {
@@ -108,7 +90,7 @@ func (n *node) fill(name string, left uint64) {
 				return
 			}
 			if err != unix.ENOSPC || size == 0 {
-				n.t.Fatalf("fallocate of %d bytes: %v", size, err)
+				n.Fatalf("fallocate of %d bytes: %v", size, err)
 			}
 		}
 	}
@@ -148,9 +130,7 @@ func TestFullDisk(t *testing.T) {
 			}
 			tr.goesOn("disk full")
 
-			if err := os.Remove(filepath.Join(n.state, "ballast")); err != nil {
-				t.Fatal(err)
-			}
+			n.Must(os.Remove(filepath.Join(n.state, "ballast")))
 			for {
 				rev, err := n.append(ctx, "after")
 				if err == nil {
@@ -158,14 +138,14 @@ func TestFullDisk(t *testing.T) {
 					break
 				}
 				if ctx.Err() != nil {
-					t.Fatalf("appends do not resume: %v\n%s", err, a.log())
+					t.Fatalf("appends do not resume: %v\n%s", err, a.Log())
 				}
 			}
 			if err := n.holds(acked); err != nil {
 				t.Errorf("with space again: %v", err)
 			}
 			tr.goesOn("space again")
-			a.kill()
+			a.Kill()
 			n.start()
 			if err := n.holds(acked); err != nil {
 				t.Errorf("after a restart: %v", err)
@@ -175,17 +155,15 @@ func TestFullDisk(t *testing.T) {
 }
 
 func (n *node) remount(flags uintptr) {
-	n.t.Helper()
-	if err := unix.Mount("tmpfs", n.state, "tmpfs", unix.MS_REMOUNT|flags, ""); err != nil {
-		n.t.Fatal(err)
-	}
+	n.Helper()
+	n.Must(unix.Mount("tmpfs", n.state, "tmpfs", unix.MS_REMOUNT|flags, ""))
 }
 
 // waits returns when the agent says why it does not start.
 func (n *node) waits(words string) {
-	n.t.Helper()
-	testwait.True(n.t, "the status says "+words, func() bool {
-		_, err := n.client.Agent.Status(n.t.Context(), connect.NewRequest(&varvev1.StatusRequest{}))
+	n.Helper()
+	testwait.True(n.TB, "the status says "+words, func() bool {
+		_, err := n.client.Agent.Status(n.Context(), connect.NewRequest(&varvev1.StatusRequest{}))
 		return err != nil && strings.Contains(err.Error(), words)
 	})
 }
@@ -202,7 +180,7 @@ func TestReadOnlyDiskAtStart(t *testing.T) {
 	n.waits(n.state + " is on a read-only file system")
 	n.remount(0)
 	if !n.up(a) {
-		t.Fatalf("the agent has ended:\n%s", a.log())
+		t.Fatalf("the agent has ended:\n%s", a.Log())
 	}
 	if err := n.holds(acked); err != nil {
 		t.Error(err)

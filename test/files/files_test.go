@@ -3,7 +3,6 @@ package files
 
 import (
 	"bytes"
-	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -62,16 +61,10 @@ func expect(t *testing.T, cmd *exec.Cmd, code int, parts ...string) string {
 // startAgent returns a function that makes commands for a new agent.
 func startAgent(t *testing.T) func(stdin string, args ...string) *exec.Cmd {
 	t.Helper()
-	c, err := testcluster.New(binary, t.TempDir(), "files")
-	must(t, err)
-	t.Cleanup(func() { c.Close() })
-	m, err := c.Add("node")
-	must(t, err)
-	must(t, m.Start("--dns-proxy=off", "--bpf-lb-sock=false"))
-	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
-	defer cancel()
-	_, err = m.Ready(ctx)
-	must(t, err)
+	k := testcluster.NewKitOf(t, binary)
+	k.Patience = 3 * time.Minute
+	m := k.AddMachine("node")
+	k.Start(m, "--dns-proxy=off", "--bpf-lb-sock=false")
 	return func(stdin string, args ...string) *exec.Cmd {
 		cmd := exec.CommandContext(t.Context(), binary, append(args, "--socket", m.Socket())...)
 		cmd.Stdin = strings.NewReader(stdin)

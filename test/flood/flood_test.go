@@ -11,8 +11,6 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -24,14 +22,11 @@ import (
 
 	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/testkit/testbin"
+	"github.com/varve-net/varve/internal/testkit/testcluster"
 	"github.com/varve-net/varve/internal/testkit/testns"
-	"github.com/varve-net/varve/internal/testkit/testwait"
 )
 
 const (
-	// patience is how long to wait for something that must happen, on a busy machine.
-	patience = time.Minute
 	// conntrackSmall is a small size for conntrack, so that a short flood fills it.
 	conntrackSmall = 16384
 	// idle is the number of idle connections for each protocol.
@@ -49,7 +44,7 @@ var (
 
 // stage has a node with an agent and four containers, and a host outside.
 type stage struct {
-	t                                *testing.T
+	*testcluster.Kit
 	client                           *api.Client
 	node, outside                    *testns.NS
 	victim, server, attacker, target *testns.NS
@@ -58,73 +53,27 @@ type stage struct {
 
 func newStage(t *testing.T) *stage {
 	t.Helper()
-	dir := t.TempDir()
-	bin, err := testbin.Build(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = unix.Unmount(filepath.Join(dir, "bpf"), unix.MNT_DETACH) })
-	s := &stage{t: t, addr: map[*testns.NS]netip.Addr{}}
-	for name, ns := range map[string]**testns.NS{
-		"node": &s.node, "outside": &s.outside, "victim": &s.victim, "server": &s.server, "attacker": &s.attacker, "target": &s.target,
-	} {
-		if *ns, err = testns.New(name); err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() { _ = (*ns).Close() })
-	}
-	s.ip(s.node, "link add uplink type veth peer name eth0 netns "+s.outside.Path(), "link set uplink up", "addr add 198.51.100.1/24 dev uplink")
-	s.ip(s.outside, "link set eth0 up", "addr add 198.51.100.2/24 dev eth0", "route add 10.244.0.0/24 via 198.51.100.1")
+	s := &stage{Kit: testcluster.NewKit(t), addr: map[*testns.NS]netip.Addr{}}
+	m := s.AddUnwired("node-1")
+	s.client, s.node, s.outside = m.Client, m.NS, s.NewHost("outside")
+	s.IP(s.node, "link add uplink type veth peer name eth0 netns "+s.outside.Path(), "link set uplink up", "addr add 198.51.100.1/24 dev uplink")
+	s.IP(s.outside, "link set eth0 up", "addr add 198.51.100.2/24 dev eth0", "route add 10.244.0.0/24 via 198.51.100.1")
 	s.addr[s.outside] = netip.MustParseAddr("198.51.100.2")
-	agent, err := testbin.Start(s.node, bin, "agent", "--config", os.DevNull, "--state-dir", filepath.Join(dir, "state"), "--bpf-root", filepath.Join(dir, "bpf"),
-		"--socket", filepath.Join(dir, "varve.sock"), "--node-name", "node-1", "--node-ip", "198.51.100.1", "--dns-proxy", "off", "--bpf-ct-max", fmt.Sprint(*conntrackMax))
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		agent.Kill()
-		if t.Failed() {
-			t.Log(agent.Log())
-		}
-	})
-	if s.client, err = api.New(filepath.Join(dir, "varve.sock")); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(s.client.Close)
-	s.eventually("the agent answers", func() error { _, err := s.checks(); return err })
-	for name, ns := range map[string]*testns.NS{"victim": s.victim, "server": s.server, "attacker": s.attacker, "target": s.target} {
-		r, err := s.client.Endpoints.Add(t.Context(), connect.NewRequest(&varvev1.AddEndpointRequest{Name: name, Netns: ns.Path(), Labels: map[string]string{"app": name}}))
-		if err != nil {
-			t.Fatal(err)
-		}
-		s.addr[ns] = netip.MustParseAddr(r.Msg.Endpoint.Ipv4)
+	s.Start(m, "--node-ip", "198.51.100.1", "--dns-proxy", "off", "--bpf-ct-max", fmt.Sprint(*conntrackMax))
+	for name, into := range map[string]**testns.NS{"victim": &s.victim, "server": &s.server, "attacker": &s.attacker, "target": &s.target} {
+		ns, addr := s.ConnectByAPI(m, name, map[string]string{"app": name})
+		*into, s.addr[ns] = ns, addr
 	}
 	// So the server's packets reach the victim only if conntrack knows the connection.
-	_, err = s.client.Policies.Apply(t.Context(), connect.NewRequest(&varvev1.ApplyPolicyRequest{Manifest: `{"apiVersion":"networking.k8s.io/v1","kind":"NetworkPolicy",
+	_, err := s.client.Policies.Apply(t.Context(), connect.NewRequest(&varvev1.ApplyPolicyRequest{Manifest: `{"apiVersion":"networking.k8s.io/v1","kind":"NetworkPolicy",
 		"metadata":{"name":"closed"},"spec":{"podSelector":{"matchLabels":{"app":"victim"}},"policyTypes":["Ingress"]}}`}))
-	if err != nil {
-		t.Fatal(err)
-	}
+	s.Must(err)
 	return s
-}
-
-func (s *stage) ip(ns *testns.NS, commands ...string) {
-	s.t.Helper()
-	for _, c := range append([]string{"link set lo up"}, commands...) {
-		if _, err := ns.Output(s.t.Context(), "ip", strings.Fields(c)...); err != nil {
-			s.t.Fatal(err)
-		}
-	}
-}
-
-func (s *stage) eventually(what string, try func() error) {
-	s.t.Helper()
-	testwait.Within(s.t, patience, what, func(context.Context) error { return try() })
 }
 
 // checks returns the checks in the status, by name.
 func (s *stage) checks() (map[string]string, error) {
-	r, err := s.client.Agent.Status(s.t.Context(), connect.NewRequest(&varvev1.StatusRequest{}))
+	r, err := s.client.Agent.Status(s.Context(), connect.NewRequest(&varvev1.StatusRequest{}))
 	if err != nil {
 		return nil, err
 	}
@@ -138,21 +87,19 @@ func (s *stage) checks() (map[string]string, error) {
 // flood sends datagrams until stop is called, all from one port or each from another one. It returns their
 // number.
 func (s *stage) flood(from *testns.NS, ports int) (sent *atomic.Int64, stop func()) {
-	s.t.Helper()
+	s.Helper()
 	return s.floodTo(from, s.target, ports)
 }
 
 // floodTo is like flood, with another destination.
 func (s *stage) floodTo(from, to *testns.NS, ports int) (sent *atomic.Int64, stop func()) {
-	s.t.Helper()
+	s.Helper()
 	var fd int
 	err := from.Do(func() (err error) {
 		fd, err = unix.Socket(unix.AF_INET, unix.SOCK_RAW|unix.SOCK_CLOEXEC, unix.IPPROTO_RAW)
 		return err
 	})
-	if err != nil {
-		s.t.Fatal(err)
-	}
+	s.Must(err)
 	src, dst := s.addr[from].As4(), s.addr[to].As4()
 	packet := make([]byte, 28) // headers of IPv4 and UDP; the kernel sets length and checksum
 	packet[0], packet[8], packet[9] = 0x45, 64, unix.IPPROTO_UDP
@@ -181,10 +128,10 @@ func (s *stage) floodTo(from, to *testns.NS, ports int) (sent *atomic.Int64, sto
 		}
 	}()
 	return sent, func() {
-		s.t.Helper()
+		s.Helper()
 		close(end)
 		if err := errors.Join(<-ended, unix.Close(fd)); err != nil {
-			s.t.Errorf("flood: %v", err)
+			s.Errorf("flood: %v", err)
 		}
 	}
 }
@@ -197,7 +144,7 @@ type pair struct {
 
 // connect opens connections, and sends one message over each.
 func (s *stage) connect() (pairs []pair) {
-	s.t.Helper()
+	s.Helper()
 	at := netip.AddrPortFrom(s.addr[s.server], port+1)
 	var tcp *net.TCPListener
 	var udp *net.UDPConn
@@ -208,38 +155,30 @@ func (s *stage) connect() (pairs []pair) {
 		udp, err = net.ListenUDP("udp", net.UDPAddrFromAddrPort(at))
 		return err
 	})
-	if err != nil {
-		s.t.Fatal(err)
-	}
-	s.t.Cleanup(func() { _, _ = tcp.Close(), udp.Close() })
+	s.Must(err)
+	s.Cleanup(func() { _, _ = tcp.Close(), udp.Close() })
 	buf := make([]byte, 8)
 	for i := range 2 * idle {
 		network := [2]string{"tcp", "udp"}[i%2]
 		dial := map[string]func() (net.Conn, error){
-			"tcp": func() (net.Conn, error) { return s.victim.DialTCP(s.t.Context(), at) },
-			"udp": func() (net.Conn, error) { return s.victim.DialUDP(s.t.Context(), at) },
+			"tcp": func() (net.Conn, error) { return s.victim.DialTCP(s.Context(), at) },
+			"udp": func() (net.Conn, error) { return s.victim.DialUDP(s.Context(), at) },
 		}[network]
 		c, err := dial()
-		if err != nil {
-			s.t.Fatal(err)
-		}
-		s.t.Cleanup(func() { _ = c.Close() })
+		s.Must(err)
+		s.Cleanup(func() { _ = c.Close() })
 		if _, err := c.Write([]byte("hello")); err != nil {
-			s.t.Fatal(err)
+			s.Fatal(err)
 		}
 		p := pair{victim: c}
 		if network == "tcp" {
 			server, err := tcp.Accept()
-			if err != nil {
-				s.t.Fatal(err)
-			}
-			s.t.Cleanup(func() { _ = server.Close() })
+			s.Must(err)
+			s.Cleanup(func() { _ = server.Close() })
 			p.push = func(m string) error { _, err := server.Write([]byte(m)); return err }
 		} else {
 			_, from, err := udp.ReadFromUDPAddrPort(buf)
-			if err != nil {
-				s.t.Fatal(err)
-			}
+			s.Must(err)
 			p.push = func(m string) error { _, err := udp.WriteToUDPAddrPort([]byte(m), from); return err }
 		}
 		pairs = append(pairs, p)
@@ -250,12 +189,10 @@ func (s *stage) connect() (pairs []pair) {
 
 // push sends a message from the server over each connection, and checks that the victim gets it.
 func (s *stage) push(pairs []pair, when string) {
-	s.t.Helper()
+	s.Helper()
 	lost := map[string]int{}
 	for _, p := range pairs {
-		if err := p.push(when); err != nil {
-			s.t.Fatal(err)
-		}
+		s.Must(p.push(when))
 	}
 	buf, deadline := make([]byte, 64), time.Now().Add(5*time.Second)
 	for _, p := range pairs {
@@ -265,24 +202,24 @@ func (s *stage) push(pairs []pair, when string) {
 		}
 	}
 	if len(lost) > 0 {
-		s.t.Errorf("%s the flood: of %d idle connections of each protocol lost: %v", when, idle, lost)
+		s.Errorf("%s the flood: of %d idle connections of each protocol lost: %v", when, idle, lost)
 	}
 }
 
 // opening measures how long the victim needs for a new connection with a question and an answer. It returns
 // the median of several, which must all succeed.
 func (s *stage) opening() time.Duration {
-	s.t.Helper()
+	s.Helper()
 	at := netip.AddrPortFrom(s.addr[s.server], port)
 	var took []time.Duration
 	for range 100 {
 		began := time.Now()
 		if err := s.victim.ExchangeTCP(at, 5*time.Second); err != nil {
-			s.t.Errorf("a new connection: %v", err)
+			s.Errorf("a new connection: %v", err)
 		}
 		took = append(took, time.Since(began))
 		if err := s.victim.ExchangeUDP(at, 5*time.Second); err != nil {
-			s.t.Errorf("a question: %v", err)
+			s.Errorf("a question: %v", err)
 		}
 	}
 	slices.Sort(took)
@@ -292,14 +229,10 @@ func (s *stage) opening() time.Duration {
 func TestAFloodHarmsNobodyElse(t *testing.T) {
 	s := newStage(t)
 	tcp, err := s.server.EchoTCP(netip.AddrPortFrom(s.addr[s.server], port))
-	if err != nil {
-		t.Fatal(err)
-	}
+	s.Must(err)
 	defer tcp.Close()
 	udp, err := s.server.EchoUDP(netip.AddrPortFrom(s.addr[s.server], port))
-	if err != nil {
-		t.Fatal(err)
-	}
+	s.Must(err)
 	defer udp.Close()
 	pairs := s.connect()
 	for _, tt := range []struct {
@@ -311,7 +244,7 @@ func TestAFloodHarmsNobodyElse(t *testing.T) {
 		{"from outside", s.outside, "default/target has used up its share of connections to it:"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			s.t = t
+			s.TB = t
 			s.push(pairs, "before")
 			// Compare with the same number of packets in a single flow, which needs the same processor time.
 			// The best of several rounds counts, since other programs also use the processor.
@@ -329,14 +262,14 @@ func TestAFloodHarmsNobodyElse(t *testing.T) {
 			}
 			s.push(pairs, "before")
 			sent, stop := s.flood(tt.from, *flows)
-			s.eventually("the flood is larger than conntrack", func() error {
+			s.Eventually("the flood is larger than conntrack", func(context.Context) error {
 				if n := sent.Load(); n < 2*int64(*flows) { // two packets for each flow
 					return fmt.Errorf("%d datagrams sent", n)
 				}
 				return nil
 			})
 			s.push(pairs, "during")
-			s.eventually("status names who it is", func() error {
+			s.Eventually("status names who it is", func(context.Context) error {
 				checks, err := s.checks()
 				if err == nil && !strings.Contains(checks["shares"], tt.blamed) {
 					err = fmt.Errorf("%q lacks %q", checks["shares"], tt.blamed)
@@ -358,9 +291,7 @@ func TestNobodyTakesTheWayOut(t *testing.T) {
 	s := newStage(t)
 	at := netip.AddrPortFrom(s.addr[s.outside], firstPort)
 	udp, err := s.outside.EchoUDP(at)
-	if err != nil {
-		t.Fatal(err)
-	}
+	s.Must(err)
 	defer udp.Close()
 	ask := func(when string) {
 		t.Helper()
@@ -376,7 +307,7 @@ func TestNobodyTakesTheWayOut(t *testing.T) {
 	}
 	ask("before")
 	sent, stop := s.floodTo(s.attacker, s.outside, portsOfOne)
-	s.eventually("the flood has taken all ports that it could", func() error {
+	s.Eventually("the flood has taken all ports that it could", func(context.Context) error {
 		if n := sent.Load(); n < 2*portsOfOne {
 			return fmt.Errorf("%d datagrams sent", n)
 		}
@@ -384,9 +315,9 @@ func TestNobodyTakesTheWayOut(t *testing.T) {
 	})
 	stop()
 	// The kernel's entries for the flood stay for some time. Packets that wait at the server do not.
-	s.eventually("the server has read all", func() error { return s.outside.ExchangeUDP(at, time.Second) })
+	s.Eventually("the server has read all", func(context.Context) error { return s.outside.ExchangeUDP(at, time.Second) })
 	ask("after the flood")
-	s.eventually("status names who it was", func() error {
+	s.Eventually("status names who it was", func(context.Context) error {
 		checks, err := s.checks()
 		if want := "default/attacker has used up its share of connections beyond this node:"; err == nil && !strings.Contains(checks["shares"], want) {
 			err = fmt.Errorf("%q lacks %q", checks["shares"], want)

@@ -15,15 +15,15 @@ import (
 
 func (s *site) dockerBridge(m *testcluster.Machine) {
 	s.Helper()
-	s.ip(m.NS, "link add docker0 up type bridge", "address add 172.17.0.1/16 dev docker0")
+	s.IPBatch(m.NS, "link add docker0 up type bridge", "address add 172.17.0.1/16 dev docker0")
 }
 
 func (s *site) dockerContainer(m *testcluster.Machine, name, address string) sitePod {
 	s.Helper()
-	c := sitePod{s.namespace(name), netip.MustParseAddr(address)}
-	s.ip(m.NS, fmt.Sprintf("link add veth-%s master docker0 up type veth peer name eth0 netns %s", name, c.Path()))
-	s.ip(c.NS, "link set eth0 up", "address add "+address+"/16 dev eth0", "route add default via 172.17.0.1")
-	s.serve(c.NS, c.addr)
+	c := sitePod{s.NewNS(name), netip.MustParseAddr(address)}
+	s.IPBatch(m.NS, fmt.Sprintf("link add veth-%s master docker0 up type veth peer name eth0 netns %s", name, c.Path()))
+	s.IPBatch(c.NS, "link set eth0 up", "address add "+address+"/16 dev eth0", "route add default via 172.17.0.1")
+	s.EchoTCP(c.NS, 80, c.addr)
 	return c
 }
 
@@ -32,17 +32,17 @@ func (s *site) dockerContainer(m *testcluster.Machine, name, address string) sit
 func TestWorkerAdoptsEqualAddresses(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
-	n1, n2 := s.machine("n1"), s.machine("n2")
+	n1, n2 := s.AddMachine("n1"), s.AddMachine("n2")
 	s.dockerBridge(n1)
 	s.dockerBridge(n2)
-	s.start(n1)
-	s.start(n2, s.invitation(n1, "--worker")...)
-	s.apply(n1, "policy", `{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: web},
+	s.Start(n1)
+	s.Start(n2, s.Invitation(n1, "--worker")...)
+	s.Apply(n1, "policy", `{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: web},
   spec: {endpointSelector: {matchLabels: {app: web}}, ingress: [{fromEntities: [host]}]}}`)
 	for _, m := range []*testcluster.Machine{n1, n2} {
 		web, other := s.dockerContainer(m, "web-"+m.Name, "172.17.0.2"), s.dockerContainer(m, "other-"+m.Name, "172.17.0.3")
 		s.reaches(other.NS, web.addr, 80)
-		s.varve(m, "endpoint", "adopt", "web-"+m.Name, "--netns", web.Path(), "--labels", "app=web")
+		s.Varve(m, "endpoint", "adopt", "web-"+m.Name, "--netns", web.Path(), "--labels", "app=web")
 		s.reaches(m.NS, web.addr, 80)
 		if other.ExchangeTCP(netip.AddrPortFrom(web.addr, 80), 300*time.Millisecond) == nil {
 			t.Errorf("%s: policy does not hold for the adopted container", m.Name)
@@ -50,14 +50,14 @@ func TestWorkerAdoptsEqualAddresses(t *testing.T) {
 	}
 
 	routed := s.dockerContainer(n2, "routed", "172.17.0.9")
-	s.varve(n2, "endpoint", "adopt", "routed", "--netns", routed.Path(), "--labels", "app=web", "--routed")
-	s.await("the routed container in the voter's log", func(ctx context.Context) error {
+	s.Varve(n2, "endpoint", "adopt", "routed", "--netns", routed.Path(), "--labels", "app=web", "--routed")
+	s.Eventually("the routed container in the voter's log", func(ctx context.Context) error {
 		_, err := n1.Varve(ctx, "endpoint", "get", "routed")
 		return err
 	})
-	wrong := s.namespace("wrong")
-	s.ip(n2.NS, "link add veth-wrong up type veth peer name eth0 netns "+wrong.Path())
-	s.ip(wrong, "link set eth0 up", "address add 10.244.0.77/24 dev eth0")
+	wrong := s.NewNS("wrong")
+	s.IPBatch(n2.NS, "link add veth-wrong up type veth peer name eth0 netns "+wrong.Path())
+	s.IPBatch(wrong, "link set eth0 up", "address add 10.244.0.77/24 dev eth0")
 	// New labels need the log, so the command gets the leader's answer.
 	out, err := n2.Varve(t.Context(), "endpoint", "adopt", "wrong", "--netns", wrong.Path(), "--labels", "app=wrong", "--routed")
 	if err == nil || !strings.Contains(out, "is in a range of node n1") {
@@ -70,7 +70,7 @@ func TestWorkerAdoptsEqualAddresses(t *testing.T) {
 func (s *site) stream(from *testns.NS, to netip.AddrPort) (stop func()) {
 	s.Helper()
 	const limit = 30 * time.Second
-	s.must(from.ExchangeUDP(to, limit))
+	s.Must(from.ExchangeUDP(to, limit))
 	end, ended := make(chan struct{}), make(chan error, 1)
 	go func() {
 		for {
@@ -100,24 +100,24 @@ func (s *site) stream(from *testns.NS, to netip.AddrPort) (stop func()) {
 func TestLettingGoLosesNoPacket(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
-	n1, world := s.machine("n1"), s.machine("world")
+	n1, world := s.AddMachine("n1"), s.AddMachine("world")
 	s.dockerBridge(n1)
 	_, err := n1.NS.Output(t.Context(), "nft", "add table ip docker; add chain ip docker out { type nat hook postrouting priority srcnat; }; "+
 		"add rule ip docker out ip saddr 172.17.0.0/16 oifname eth0 masquerade")
-	s.must(err)
+	s.Must(err)
 	web, client := s.dockerContainer(n1, "web", "172.17.0.2"), s.dockerContainer(n1, "client", "172.17.0.3")
-	s.ip(n1.NS, "link add docker1 up type bridge", "address add 172.18.0.1/16 dev docker1")
-	far := sitePod{s.namespace("far"), netip.MustParseAddr("172.18.0.2")}
-	s.ip(n1.NS, "link add veth-far master docker1 up type veth peer name eth0 netns "+far.Path())
-	s.ip(far.NS, "link set eth0 up", "address add 172.18.0.2/16 dev eth0", "route add default via 172.18.0.1")
+	s.IPBatch(n1.NS, "link add docker1 up type bridge", "address add 172.18.0.1/16 dev docker1")
+	far := sitePod{s.NewNS("far"), netip.MustParseAddr("172.18.0.2")}
+	s.IPBatch(n1.NS, "link add veth-far master docker1 up type veth peer name eth0 netns "+far.Path())
+	s.IPBatch(far.NS, "link set eth0 up", "address add 172.18.0.2/16 dev eth0", "route add default via 172.18.0.1")
 	for ns, addr := range map[*testns.NS]netip.Addr{far.NS: far.addr, web.NS: web.addr, client.NS: client.addr, world.NS: world.Addr} {
 		echo, err := ns.EchoUDP(netip.AddrPortFrom(addr, 80))
-		s.must(err)
+		s.Must(err)
 		t.Cleanup(func() { _ = echo.Close() })
 	}
-	s.start(n1)
+	s.Start(n1)
 	adopt := func(name string, c sitePod) {
-		s.varve(n1, "endpoint", "adopt", name, "--netns", c.Path(), "--labels", "app="+name)
+		s.Varve(n1, "endpoint", "adopt", name, "--netns", c.Path(), "--labels", "app="+name)
 	}
 	during := func(args ...string) {
 		var stops []func()
@@ -127,7 +127,7 @@ func TestLettingGoLosesNoPacket(t *testing.T) {
 		}{{client.NS, web.addr}, {web.NS, client.addr}, {web.NS, far.addr}, {far.NS, web.addr}, {web.NS, world.Addr}} {
 			stops = append(stops, s.stream(way.from, netip.AddrPortFrom(way.to, 80)))
 		}
-		s.varve(n1, args...)
+		s.Varve(n1, args...)
 		for _, stop := range stops {
 			stop()
 		}
@@ -144,7 +144,7 @@ func TestLettingGoLosesNoPacket(t *testing.T) {
 	}
 
 	adopt("web", web)
-	s.apply(n1, "policy", `{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: all},
+	s.Apply(n1, "policy", `{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: all},
   spec: {endpointSelector: {}, ingress: [{fromEndpoints: [{}]}, {fromEntities: [host]}]}}`)
 	n1.Agent.Stop()
 	during("cleanup", "--yes", "--config", filepath.Join(n1.Dir, "agent.yaml"), "--state-dir", n1.State(), "--bpf-root", filepath.Join(n1.Dir, "bpf"),

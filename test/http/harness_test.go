@@ -16,8 +16,8 @@ import (
 	"connectrpc.com/connect"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/feature/lan"
 	"github.com/varve-net/varve/internal/testkit/testbin"
+	"github.com/varve-net/varve/internal/testkit/testcluster"
 	"github.com/varve-net/varve/internal/testkit/testns"
 	"github.com/varve-net/varve/internal/testkit/testwait"
 )
@@ -44,7 +44,7 @@ const (
 
 // stage has a node with two containers.
 type stage struct {
-	node           *lan.Machine
+	node           *testcluster.Machine
 	client, server *testns.NS
 	addr           netip.Addr // of the server
 	dir            string     // files of the servers; nginx serves its folder "www"
@@ -73,20 +73,19 @@ func check(t *testing.T, err error) {
 
 func newStage(t *testing.T) *stage {
 	s := &stage{dir: t.TempDir()}
-	cluster, err := lan.New(binary, t.TempDir(), testns.Suffix())
-	check(t, err)
-	t.Cleanup(func() { check(t, cluster.Close()) })
-	s.node, err = cluster.Add("node")
-	check(t, err)
-	check(t, s.node.Start("--bpf-lb-sock=false"))
-	s.inForce(t)
-	s.client, _ = s.addContainer(t, "client")
-	s.server, s.addr = s.addContainer(t, "server")
+	k := testcluster.NewKitOf(t, binary)
+	k.Patience = limit
+	s.node = k.AddMachine("node")
+	k.Start(s.node, "--bpf-lb-sock=false")
+	s.client, _ = k.ConnectByAPI(s.node, "client", map[string]string{"app": "client"})
+	s.server, s.addr = k.ConnectByAPI(s.node, "server", map[string]string{"app": "server"})
+	k.IP(s.client, "link set lo up")
+	k.IP(s.server, "link set lo up")
 	manifest, err := os.ReadFile("testdata/policy.yaml")
 	check(t, err)
 	_, err = s.node.Client.Policies.Apply(t.Context(), connect.NewRequest(&varvev1.ApplyPolicyRequest{Manifest: string(manifest)}))
 	check(t, err)
-	s.inForce(t)
+	k.Ready(s.node)
 
 	s.write(t, "www/index.html", "hello")
 	s.start(t, portAny, "nginx", "-e", "stderr", "-p", s.dir, "-c", s.configure(t, "nginx.conf"))
@@ -95,29 +94,6 @@ func newStage(t *testing.T) *stage {
 		return err
 	})
 	return s
-}
-
-func (s *stage) inForce(t *testing.T) {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), limit)
-	defer cancel()
-	_, err := s.node.Ready(ctx)
-	check(t, err)
-}
-
-func (s *stage) addContainer(t *testing.T, name string) (*testns.NS, netip.Addr) {
-	t.Helper()
-	ns, err := testns.New(name)
-	check(t, err)
-	t.Cleanup(func() { check(t, ns.Close()) })
-	_, err = ns.Output(t.Context(), "ip", "link", "set", "lo", "up")
-	check(t, err)
-	r, err := s.node.Client.Endpoints.Add(t.Context(), connect.NewRequest(&varvev1.AddEndpointRequest{
-		Namespace: "default", Name: name, Labels: map[string]string{"app": name}, Netns: ns.Path(),
-	}))
-	check(t, err)
-	addr, _, _ := strings.Cut(r.Msg.Endpoint.GetIpv4(), "/")
-	return ns, netip.MustParseAddr(addr)
 }
 
 // write writes a file into the servers' folder, and returns its path.

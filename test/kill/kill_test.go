@@ -23,6 +23,7 @@ import (
 	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/internal/testkit/testbin"
+	"github.com/varve-net/varve/internal/testkit/testcluster"
 	"github.com/varve-net/varve/internal/testkit/testns"
 	"github.com/varve-net/varve/internal/testkit/testseed"
 )
@@ -57,9 +58,7 @@ func TestAcknowledgedEventsSurviveSIGKILL(t *testing.T) {
 		// The clients continue meanwhile. The status compares everything at one revision.
 		h.check(round)
 		<-time.After(time.Duration(rnd.Int64N(int64(killAfterMax))))
-		if err := a.Process.Kill(); err != nil {
-			t.Fatal(err)
-		}
+		h.Must(a.Process.Kill())
 		_ = a.Wait()
 	}
 	h.stopClients()
@@ -73,7 +72,7 @@ func TestAcknowledgedEventsSurviveSIGKILL(t *testing.T) {
 }
 
 type harness struct {
-	t      *testing.T
+	testcluster.Test
 	dir    string
 	binary string
 	node   *testns.NS
@@ -89,20 +88,15 @@ type harness struct {
 
 func newHarness(t *testing.T) *harness {
 	t.Helper()
-	h := &harness{t: t, dir: t.TempDir(), acked: map[string]uint64{}}
+	h := &harness{Test: testcluster.Test{TB: t}, dir: t.TempDir(), acked: map[string]uint64{}}
 	var err error
 	if h.binary = *varve; h.binary == "" {
-		if h.binary, err = testbin.Build(h.dir); err != nil {
-			t.Fatal(err)
-		}
+		h.binary, err = testbin.Build(h.dir)
+		h.Must(err)
 	}
-	if h.node, err = testns.New("node"); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { h.node.Close() })
-	if h.client, err = api.New(filepath.Join(h.dir, "varve.sock")); err != nil {
-		t.Fatal(err)
-	}
+	h.node = h.NewNS("node")
+	h.client, err = api.New(filepath.Join(h.dir, "varve.sock"))
+	h.Must(err)
 	t.Cleanup(h.client.Close)
 	h.ctx, h.stop = context.WithCancel(context.Background())
 	t.Cleanup(h.stopClients)
@@ -126,11 +120,9 @@ func (h *harness) stopClients() {
 
 // start starts the agent, and waits until policy is in force.
 func (h *harness) start() *exec.Cmd {
-	h.t.Helper()
+	h.Helper()
 	logFile, err := os.OpenFile(filepath.Join(h.dir, "agent.log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
-	if err != nil {
-		h.t.Fatal(err)
-	}
+	h.Must(err)
 	defer logFile.Close()
 	cmd := exec.Command(h.binary, "agent",
 		"--state-dir", filepath.Join(h.dir, "state"), "--socket", filepath.Join(h.dir, "varve.sock"),
@@ -138,10 +130,8 @@ func (h *harness) start() *exec.Cmd {
 		// The numbers are small, so that there are snapshots and compactions between kills.
 		"--snapshot-threshold", "64", "--dns-proxy", "off")
 	cmd.Stdout, cmd.Stderr = logFile, logFile
-	if err := h.node.Do(cmd.Start); err != nil {
-		h.t.Fatal(err)
-	}
-	h.t.Cleanup(func() {
+	h.Must(h.node.Do(cmd.Start))
+	h.Cleanup(func() {
 		if cmd.ProcessState == nil {
 			_ = cmd.Process.Kill()
 			_ = cmd.Wait()
@@ -157,27 +147,21 @@ func (h *harness) start() *exec.Cmd {
 		}
 		if time.Now().After(deadline) {
 			text, _ := os.ReadFile(filepath.Join(h.dir, "agent.log"))
-			h.t.Fatalf("the agent does not answer: %v\n%s", err, text[max(0, len(text)-4000):])
+			h.Fatalf("the agent does not answer: %v\n%s", err, text[max(0, len(text)-4000):])
 		}
 		<-time.After(5 * time.Millisecond)
 	}
 }
 
 func (h *harness) addEndpoints(n int) {
-	h.t.Helper()
+	h.Helper()
 	for i := range n {
-		ns, err := testns.New(fmt.Sprintf("pod%d", i))
-		if err != nil {
-			h.t.Fatal(err)
-		}
-		h.t.Cleanup(func() { ns.Close() })
+		ns := h.NewNS(fmt.Sprintf("pod%d", i))
 		h.pods = append(h.pods, ns)
-		_, err = h.client.Endpoints.Add(context.Background(), connect.NewRequest(&varvev1.AddEndpointRequest{
+		_, err := h.client.Endpoints.Add(context.Background(), connect.NewRequest(&varvev1.AddEndpointRequest{
 			Name: fmt.Sprintf("pod%d", i), Netns: ns.Path(), Labels: map[string]string{"app": fmt.Sprintf("app%d", i%2)},
 		}))
-		if err != nil {
-			h.t.Fatal(err)
-		}
+		h.Must(err)
 	}
 }
 
@@ -196,7 +180,7 @@ func (h *harness) appendPolicies(ctx context.Context, client int) {
 				break
 			}
 			if code := connect.CodeOf(err); ctx.Err() == nil && code != connect.CodeUnavailable && code != connect.CodeCanceled && !isBroken(err) {
-				h.t.Errorf("%s: %v", id, err)
+				h.Errorf("%s: %v", id, err)
 				return
 			}
 			<-time.After(2 * time.Millisecond)
@@ -232,75 +216,71 @@ func (h *harness) relabel(ctx context.Context) {
 
 // check compares a running agent's log, state, replay and kernel maps.
 func (h *harness) check(round int) {
-	h.t.Helper()
+	h.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
 	verify, err := h.client.Log.Verify(ctx, connect.NewRequest(&varvev1.VerifyRequest{}))
 	if err != nil {
-		h.t.Fatalf("round %d: verify: %v", round, err)
+		h.Fatalf("round %d: verify: %v", round, err)
 	}
 	v := verify.Msg
 	if v.Problem != "" || v.First != 1 && v.Last != 0 {
-		h.t.Fatalf("round %d: log of revisions %d to %d: bad at %d: %s", round, v.First, v.Last, v.BadRevision, v.Problem)
+		h.Fatalf("round %d: log of revisions %d to %d: bad at %d: %s", round, v.First, v.Last, v.BadRevision, v.Problem)
 	}
 	if string(v.ReplayDigest) != string(v.StateDigest) && v.Last != 0 {
-		h.t.Fatalf("round %d: replay from zero gives state %x, snapshot and tail %x", round, v.ReplayDigest, v.StateDigest)
+		h.Fatalf("round %d: replay from zero gives state %x, snapshot and tail %x", round, v.ReplayDigest, v.StateDigest)
 	}
 	status, err := h.client.Agent.Status(ctx, connect.NewRequest(&varvev1.StatusRequest{Verify: true}))
 	if err != nil {
-		h.t.Fatalf("round %d: status: %v", round, err)
+		h.Fatalf("round %d: status: %v", round, err)
 	}
 	s := status.Msg
 	for _, d := range s.Differences {
-		h.t.Errorf("round %d: %s: %s %s: want %s, have %s", round, d.Table, d.Kind, d.Key, d.Want, d.Have)
+		h.Errorf("round %d: %s: %s %s: want %s, have %s", round, d.Table, d.Kind, d.Key, d.Want, d.Have)
 	}
 	if string(s.TablesDigest) != string(s.KernelDigest) {
-		h.t.Errorf("round %d: tables have digest %x, the kernel %x", round, s.TablesDigest, s.KernelDigest)
+		h.Errorf("round %d: tables have digest %x, the kernel %x", round, s.TablesDigest, s.KernelDigest)
 	}
 	for _, c := range s.Checks {
 		if !c.Ok {
-			h.t.Errorf("round %d: %s: %s", round, c.Name, c.Message)
+			h.Errorf("round %d: %s: %s", round, c.Name, c.Message)
 		}
 	}
-	if h.t.Failed() {
-		h.t.FailNow()
+	if h.Failed() {
+		h.FailNow()
 	}
 }
 
 // checkAcknowledged checks that the log has all acknowledged events.
 func (h *harness) checkAcknowledged() {
-	h.t.Helper()
+	h.Helper()
 	stream, err := h.client.Log.Read(context.Background(), connect.NewRequest(&varvev1.ReadRequest{}))
-	if err != nil {
-		h.t.Fatal(err)
-	}
+	h.Must(err)
 	defer stream.Close()
 	found := map[string]uint64{}
 	next := uint64(1)
 	for stream.Receive() {
 		r := stream.Msg()
 		if r.Revision != next {
-			h.t.Fatalf("revision %d follows %d", r.Revision, next-1)
+			h.Fatalf("revision %d follows %d", r.Revision, next-1)
 		}
 		next++
 		if id := r.Event.GetRequestId(); id != "" {
 			if old, ok := found[id]; ok {
-				h.t.Errorf("%s was applied twice, at revisions %d and %d", id, old, r.Revision)
+				h.Errorf("%s was applied twice, at revisions %d and %d", id, old, r.Revision)
 			}
 			found[id] = r.Revision
 		}
 	}
-	if err := stream.Err(); err != nil {
-		h.t.Fatal(err)
-	}
+	h.Must(stream.Err())
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for id, rev := range h.acked {
 		switch got, ok := found[id]; {
 		case !ok:
-			h.t.Errorf("%s was acknowledged at revision %d and is lost", id, rev)
+			h.Errorf("%s was acknowledged at revision %d and is lost", id, rev)
 		case got != rev:
-			h.t.Errorf("%s was acknowledged at revision %d and is at %d", id, rev, got)
+			h.Errorf("%s was acknowledged at revision %d and is at %d", id, rev, got)
 		}
 	}
 }

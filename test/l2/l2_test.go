@@ -22,7 +22,7 @@ const nobody = "02:00:00:00:00:ff"
 
 func TestOwnerAnswersAndServes(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, "a", 2)
+	s := newSite(t, 2)
 	n1, n2 := s.nodes[0], s.nodes[1]
 	s.serve(n1)
 	for _, owner := range []machine{n2, n1} { // the backend is on another node, then on this one
@@ -35,14 +35,14 @@ func TestOwnerAnswersAndServes(t *testing.T) {
 	s.says(n1, true, "answers for 2 addresses; interfaces: eth0")
 	s.inGroups(n1, "eth0", 1)
 	s.inGroups(n2, "eth0", 0)
-	if out := s.varve(n1, "bpf", "l2_addresses", "list"); !strings.Contains(out, "192.0.2.100") || !strings.Contains(out, "2001:db8::100") {
+	if out := s.Varve(n1, "bpf", "l2_addresses", "list"); !strings.Contains(out, "192.0.2.100") || !strings.Contains(out, "2001:db8::100") {
 		t.Errorf("the map's rows:\n%s", out)
 	}
 
 	// Only the node at which a connection has begun can translate it. The time for this is short, so a busy machine
 	// may need another try.
-	s.apply("service", `{apiVersion: cilium.io/v2alpha1, kind: CiliumL2AnnouncementPolicy, metadata: {name: all-listen}, spec: {externalIPs: true}}`)
-	s.eventually("connections outlive a move", func(ctx context.Context) error {
+	s.Apply(s.nodes[0], "service", `{apiVersion: cilium.io/v2alpha1, kind: CiliumL2AnnouncementPolicy, metadata: {name: all-listen}, spec: {externalIPs: true}}`)
+	s.Eventually("connections outlive a move", func(ctx context.Context) error {
 		s.moveTo(n2)
 		s.learns(s.client, s.mac(n2, "eth0"))
 		var echoes []func() error
@@ -61,21 +61,21 @@ func TestOwnerAnswersAndServes(t *testing.T) {
 	})
 
 	s.trafficPolicy("Local")
-	s.apply("policy", `{apiVersion: cilium.io/v2, kind: CiliumClusterwideNetworkPolicy, metadata: {name: closed},
+	s.Apply(s.nodes[0], "policy", `{apiVersion: cilium.io/v2, kind: CiliumClusterwideNetworkPolicy, metadata: {name: closed},
   spec: {nodeSelector: {}, ingress: [{fromEntities: [remote-node]}], egress: [{toEntities: [remote-node]}]}}`)
 	n1.Agent.Kill()
-	s.sh(s.client, "ip neighbour flush dev eth0")
+	s.Sh(s.client.NS, "ip neighbour flush dev eth0")
 	s.answeredBy(s.client, s.mac(n1, "eth0"))
 	s.reaches(s.client)
 	s.inGroups(n1, "eth0", 1)
-	s.eventually("an ARP probe finds the address in use", func(context.Context) error {
-		if out := s.sh(s.client, "arping -D -w 2 -I eth0 192.0.2.100 || true"); len(macsIn(out)) != 1 {
+	s.Eventually("an ARP probe finds the address in use", func(context.Context) error {
+		if out := s.Sh(s.client.NS, "arping -D -w 2 -I eth0 192.0.2.100 || true"); len(macsIn(out)) != 1 {
 			return errors.New(out)
 		}
 		return nil
 	})
 	for _, a := range addresses {
-		s.eventually("another port is refused", func(context.Context) error {
+		s.Eventually("another port is refused", func(context.Context) error {
 			if err := s.client.NS.ExchangeTCP(netip.AddrPortFrom(a, 81), 2*time.Second); !errors.Is(err, unix.ECONNREFUSED) {
 				return fmt.Errorf("got %v", err)
 			}
@@ -83,7 +83,7 @@ func TestOwnerAnswersAndServes(t *testing.T) {
 		})
 	}
 
-	s.varve(n1, "cleanup", "--yes", "--cni-bin-dir", t.TempDir(), "--cni-conf-dir", t.TempDir(),
+	s.Varve(n1, "cleanup", "--yes", "--cni-bin-dir", t.TempDir(), "--cni-conf-dir", t.TempDir(),
 		"--config", filepath.Join(n1.Dir, "agent.yaml"), "--state-dir", n1.State(), "--bpf-root", filepath.Join(n1.Dir, "bpf"), "--socket", n1.Socket())
 	s.inGroups(n1, "eth0", 0)
 	s.answeredBy(s.client)
@@ -91,7 +91,7 @@ func TestOwnerAnswersAndServes(t *testing.T) {
 
 func TestInterfaces(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, "b", 1)
+	s := newSite(t, 1)
 	n := s.nodes[0]
 	s.serve(n)
 	s.moveTo(n, "^br")
@@ -101,21 +101,21 @@ func TestInterfaces(t *testing.T) {
 	// A bridge appears, and takes the place of eth0.
 	const first, second = "02:00:00:01:00:01", "02:00:00:01:00:02"
 	s.remember(s.client, nobody)
-	s.sh(n, "ip link add br0 address "+first+" type bridge; ip address add 192.0.2.2/24 dev br0; ip address add 2001:db8::2/64 dev br0 nodad;"+
+	s.Sh(n.NS, "ip link add br0 address "+first+" type bridge; ip address add 192.0.2.2/24 dev br0; ip address add 2001:db8::2/64 dev br0 nodad;"+
 		"ip link set eth0 master br0; ip link set br0 up; ip address flush dev eth0")
 	s.learns(s.client, first)
 	s.answeredBy(s.client, first)
 	s.reaches(s.client)
 
 	s.remember(s.client, nobody)
-	s.sh(n, "ip link set br0 address "+second)
+	s.Sh(n.NS, "ip link set br0 address "+second)
 	s.learns(s.client, second)
 	s.answeredBy(s.client, second)
 
-	s.must(n.Plug(false))
+	s.Must(n.Plug(false))
 	s.says(n, false, "the link of br0 is down")
 	s.remember(s.client, nobody)
-	s.must(n.Plug(true))
+	s.Must(n.Plug(true))
 	s.learns(s.client, second)
 	s.says(n, true, "answers for 2 addresses; interfaces: br0")
 
@@ -127,29 +127,29 @@ func TestInterfaces(t *testing.T) {
 		}
 		fmt.Fprintf(&manifests, "  - 2001:db8::%x\n", 0x1000+i)
 	}
-	s.apply("service", manifests.String())
+	s.Apply(s.nodes[0], "service", manifests.String())
 	s.says(n, true, "answers for 1002 addresses")
 	s.inGroups(n, "br0", 1001)
-	s.sh(n, "ip -6 neighbour del proxy 100::7661:7276:6500:100 dev br0")
+	s.Sh(n.NS, "ip -6 neighbour del proxy 100::7661:7276:6500:100 dev br0")
 	s.inGroups(n, "br0", 1001)
 
 	n.Agent.Stop()
-	s.must(n.Start("--kube-proxy-replacement=false"))
+	s.Must(n.Start("--kube-proxy-replacement=false"))
 	s.says(n, false, "varve does not serve services on this node")
 	s.inGroups(n, "br0", 0)
 }
 
 func TestOldOwnerFallsSilent(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, "c", 2)
+	s := newSite(t, 2)
 	n1, n2, cutOff := s.nodes[0], s.nodes[1], s.add("cutoff")
 	mac1, mac2 := s.mac(n1, "eth0"), s.mac(n2, "eth0")
 	connect := func(bridge string) {
 		_, err := s.Switch().Output(t.Context(), "sh", "-ec", fmt.Sprintf("ip link set %s master %s; ip link set %s master %[2]s", n2.Port(), bridge, cutOff.Port()))
-		s.must(err)
+		s.Must(err)
 	}
 	_, err := s.Switch().Output(t.Context(), "sh", "-ec", "ip link add island up type bridge")
-	s.must(err)
+	s.Must(err)
 	s.serve(n1)
 
 	// partition cuts n2 off while it is the owner, and returns when n1 has ended its announcements.
@@ -160,11 +160,11 @@ func TestOldOwnerFallsSilent(t *testing.T) {
 		connect("island")
 		meanwhile()
 		s.moveTo(n1)
-		s.eventually("n1 no longer announces", func(context.Context) error {
+		s.Eventually("n1 no longer announces", func(context.Context) error {
 			s.says(n1, true, "answers for 2 addresses")
 			s.remember(s.client, nobody)
 			time.Sleep(1500 * time.Millisecond)
-			if out := s.sh(s.client, "ip neighbour"); strings.Count(out, nobody) != len(addresses) {
+			if out := s.Sh(s.client.NS, "ip neighbour"); strings.Count(out, nobody) != len(addresses) {
 				return errors.New(out)
 			}
 			return nil
@@ -184,10 +184,10 @@ func TestOldOwnerFallsSilent(t *testing.T) {
 	s.reaches(cutOff)
 
 	t.Log("its machine starts again, and cannot read the log")
-	s.must(errors.Join(n2.Lose(testcluster.In, n1), unix.Unmount(filepath.Join(n2.Dir, "bpf"), unix.MNT_DETACH), n2.Restart()))
+	s.Must(n2.Lose(testcluster.In, n1), unix.Unmount(filepath.Join(n2.Dir, "bpf"), unix.MNT_DETACH), n2.Restart())
 	s.says(n2, false, "2 addresses moved after revision")
 	s.answeredBy(s.client, mac1)
-	s.must(n2.LoseNone())
+	s.Must(n2.LoseNone())
 
 	t.Log("the addresses come back; then the agent runs during a partition")
 	partition(func() {})

@@ -15,13 +15,8 @@ import (
 	"testing"
 	"time"
 
-	"connectrpc.com/connect"
-
-	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/internal/testkit/testbin"
 	"github.com/varve-net/varve/internal/testkit/testcluster"
-	"github.com/varve-net/varve/internal/testkit/testns"
-	"github.com/varve-net/varve/internal/testkit/testwait"
 )
 
 // patience is how long to wait for something that must happen, on a busy machine.
@@ -38,117 +33,51 @@ type machine = *testcluster.Machine
 
 // site is a network with a client and nodes. The first node is the only voter.
 type site struct {
-	*testing.T
-	*testcluster.Cluster
+	*testcluster.Kit
 	client machine
 	nodes  []machine
 }
 
-func newSite(t *testing.T, id string, nodes int) *site {
-	c, err := testcluster.New(binary, t.TempDir(), id)
-	if err != nil {
-		t.Fatal(err)
-	}
-	s := &site{T: t, Cluster: c}
-	c.Settings = testcluster.BusyMachine + "node-silent-after: 2s\nbpf-lb-sock: false\ndns-proxy: \"off\"\n"
-	t.Cleanup(func() {
-		for _, m := range s.nodes {
-			if t.Failed() && m.Agent != nil {
-				t.Logf("the agent of %s:\n%s", m.Name, m.Agent.Log())
-			}
-		}
-		if err := c.Close(); err != nil {
-			t.Error(err)
-		}
-	})
+func newSite(t *testing.T, nodes int) *site {
+	s := &site{Kit: testcluster.NewKitOf(t, binary)}
+	s.Settings = testcluster.BusyMachine + "node-silent-after: 2s\nbpf-lb-sock: false\ndns-proxy: \"off\"\n"
 	s.client = s.add("client")
 	var join []string
 	for i := range nodes {
 		m := s.add(fmt.Sprint("n", i+1))
 		s.nodes = append(s.nodes, m)
-		s.sh(m, "echo 1 > /proc/sys/net/ipv4/conf/all/rp_filter")
-		s.must(m.Start(join...))
-		s.ready(m)
-		join = strings.Fields(s.varve(s.nodes[0], "token", "create", "--worker"))[2:]
+		s.Sh(m.NS, "echo 1 > /proc/sys/net/ipv4/conf/all/rp_filter")
+		s.Start(m, join...)
+		join = s.Invitation(s.nodes[0], "--worker")
 	}
 	return s
 }
 
 // add makes a machine with both families.
 func (s *site) add(name string) machine {
-	m, err := s.Add(name)
-	s.must(err)
-	s.sh(m, fmt.Sprintf("ip link set eth0 down address 02:00:00:00:00:0%[1]d; ip link set eth0 up; ip address add 2001:db8::%[1]d/64 dev eth0 nodad", m.Addr.As4()[3]))
+	m := s.AddMachine(name)
+	s.Sh(m.NS, fmt.Sprintf("ip link set eth0 down address 02:00:00:00:00:0%[1]d; ip link set eth0 up; ip address add 2001:db8::%[1]d/64 dev eth0 nodad", m.Addr.As4()[3]))
 	return m
-}
-
-func (s *site) must(err error) {
-	s.Helper()
-	if err != nil {
-		s.Fatal(err)
-	}
-}
-
-func (s *site) sh(m machine, commands string) string {
-	s.Helper()
-	out, err := m.NS.Output(s.Context(), "sh", "-ec", commands)
-	s.must(err)
-	return out
-}
-
-func (s *site) eventually(what string, check func(context.Context) error) {
-	s.Helper()
-	began := time.Now()
-	testwait.Within(s, patience, what, check)
-	s.Logf("%5d ms: %s", time.Since(began).Milliseconds(), what)
-}
-
-func (s *site) ready(m machine) {
-	s.Helper()
-	ctx, cancel := context.WithTimeout(s.Context(), patience)
-	defer cancel()
-	_, err := m.Ready(ctx)
-	s.must(err)
-}
-
-func (s *site) varve(m machine, args ...string) string {
-	s.Helper()
-	out, err := m.Varve(s.Context(), args...)
-	s.must(err)
-	return out
-}
-
-func (s *site) apply(command, manifests string) {
-	s.Helper()
-	file := filepath.Join(s.TempDir(), "manifests.yaml")
-	s.must(os.WriteFile(file, []byte(manifests), 0o600))
-	s.varve(s.nodes[0], command, "apply", "-f", file)
 }
 
 // serve makes the service "web", whose backend is a container on a node.
 func (s *site) serve(on machine) {
 	s.Helper()
-	ns, err := testns.New("web")
-	s.must(err)
-	s.Cleanup(func() { ns.Close() })
-	s.varve(on, "endpoint", "add", "web", "--netns", ns.Path(), "--labels", "app=web")
-	echo, err := ns.EchoTCP(netip.AddrPortFrom(netip.IPv6Unspecified(), 8080))
-	s.must(err)
-	s.Cleanup(func() { echo.Close() })
-	s.apply("service", `{apiVersion: cilium.io/v2, kind: CiliumLoadBalancerIPPool, metadata: {name: lan}, spec: {blocks: [{cidr: 192.0.2.100/32}, {cidr: "2001:db8::100/128"}]}}`)
+	s.EchoTCP(s.Connect(on, "web", "web").NS, 8080, netip.IPv6Unspecified())
+	s.Apply(s.nodes[0], "service", `{apiVersion: cilium.io/v2, kind: CiliumLoadBalancerIPPool, metadata: {name: lan}, spec: {blocks: [{cidr: 192.0.2.100/32}, {cidr: "2001:db8::100/128"}]}}`)
 	s.trafficPolicy("Cluster")
 }
 
 func (s *site) trafficPolicy(policy string) {
 	s.Helper()
-	s.apply("service", `{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {type: LoadBalancer, ipFamilyPolicy: RequireDualStack,
+	s.Apply(s.nodes[0], "service", `{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {type: LoadBalancer, ipFamilyPolicy: RequireDualStack,
   externalTrafficPolicy: `+policy+`, selector: {app: web}, ports: [{port: 80, targetPort: 8080}]}}`)
 }
 
 // moveTo lets only one node announce the addresses, on the interfaces that match some patterns.
 func (s *site) moveTo(m machine, interfaces ...string) {
 	s.Helper()
-	s.apply("service", fmt.Sprintf(`{apiVersion: cilium.io/v2alpha1, kind: CiliumL2AnnouncementPolicy, metadata: {name: lan},
+	s.Apply(s.nodes[0], "service", fmt.Sprintf(`{apiVersion: cilium.io/v2alpha1, kind: CiliumL2AnnouncementPolicy, metadata: {name: lan},
   spec: {loadBalancerIPs: true, externalIPs: true, interfaces: [%s], nodeSelector: {matchLabels: {kubernetes.io/hostname: %s}}}}`, strings.Join(interfaces, ", "), m.Name))
 }
 
@@ -160,7 +89,7 @@ func macsIn(text string) []string {
 
 func (s *site) mac(m machine, device string) string {
 	s.Helper()
-	return macPattern.FindString(s.sh(m, "ip -brief link show "+device))
+	return macPattern.FindString(s.Sh(m.NS, "ip -brief link show "+device))
 }
 
 // answeredBy waits until exactly these MAC addresses answer a client's questions for both addresses.
@@ -168,9 +97,9 @@ func (s *site) answeredBy(client machine, want ...string) {
 	s.Helper()
 	slices.Sort(want)
 	file := filepath.Join(s.TempDir(), "arp")
-	s.eventually(fmt.Sprint("answers of ", want), func(context.Context) error {
+	s.Eventually(fmt.Sprint("answers of ", want), func(context.Context) error {
 		// Without -c, arping waits for further answers.
-		out := s.sh(client, fmt.Sprintf("arping -b -w 1 -I eth0 %s > %s & ndisc6 -m -n -r 1 -w 900 %s eth0 || true; wait; echo ---; cat %[2]s", addresses[0], file, addresses[1]))
+		out := s.Sh(client.NS, fmt.Sprintf("arping -b -w 1 -I eth0 %s > %s & ndisc6 -m -n -r 1 -w 900 %s eth0 || true; wait; echo ---; cat %[2]s", addresses[0], file, addresses[1]))
 		ndp, arp, _ := strings.Cut(out, "---")
 		if !slices.Equal(macsIn(ndp), want) || !slices.Equal(macsIn(arp), want) || !strings.Contains(ndp, "Soliciting") || !strings.Contains(arp, "Sent") {
 			return errors.New(out)
@@ -184,15 +113,15 @@ func (s *site) answeredBy(client machine, want ...string) {
 func (s *site) remember(client machine, mac string) {
 	s.Helper()
 	for _, a := range addresses {
-		s.sh(client, fmt.Sprintf("ip neighbour replace %s lladdr %s dev eth0 nud stale extern_learn", a, mac))
+		s.Sh(client.NS, fmt.Sprintf("ip neighbour replace %s lladdr %s dev eth0 nud stale extern_learn", a, mac))
 	}
 }
 
 // learns waits until a client's entries have a MAC address.
 func (s *site) learns(client machine, mac string) {
 	s.Helper()
-	s.eventually(client.Name+" learns "+mac, func(context.Context) error {
-		out := s.sh(client, fmt.Sprintf("ip neighbour show %s; ip neighbour show %s", addresses[0], addresses[1]))
+	s.Eventually(client.Name+" learns "+mac, func(context.Context) error {
+		out := s.Sh(client.NS, fmt.Sprintf("ip neighbour show %s; ip neighbour show %s", addresses[0], addresses[1]))
 		if strings.Count(out, mac) != len(addresses) {
 			return errors.New(out)
 		}
@@ -204,19 +133,19 @@ func (s *site) learns(client machine, mac string) {
 func (s *site) reaches(client machine) {
 	s.Helper()
 	for _, a := range addresses {
-		s.eventually(a.String()+" serves", func(context.Context) error { return client.NS.ExchangeTCP(netip.AddrPortFrom(a, 80), 2*time.Second) })
+		s.Eventually(a.String()+" serves", func(context.Context) error { return client.NS.ExchangeTCP(netip.AddrPortFrom(a, 80), 2*time.Second) })
 	}
 }
 
 // says waits until the check "l2" of a node has a result.
 func (s *site) says(m machine, ok bool, text string) {
 	s.Helper()
-	s.eventually(m.Name+" says "+text, func(ctx context.Context) error {
-		r, err := m.Client.Agent.Status(ctx, connect.NewRequest(&varvev1.StatusRequest{}))
+	s.Eventually(m.Name+" says "+text, func(ctx context.Context) error {
+		r, err := m.Status(ctx)
 		if err != nil {
 			return err
 		}
-		for _, c := range r.Msg.Checks {
+		for _, c := range r.Checks {
 			if c.Name == "l2" && (c.Ok != ok || !strings.Contains(c.Message, text)) {
 				return errors.New(c.String())
 			} else if c.Name == "l2" {
@@ -231,8 +160,8 @@ func (s *site) says(m machine, ok bool, text string) {
 // and in the filter of its card.
 func (s *site) inGroups(m machine, device string, want int) {
 	s.Helper()
-	s.eventually(fmt.Sprint(device, " is in ", want, " groups"), func(context.Context) error {
-		out := s.sh(m, "ip maddress show dev "+device)
+	s.Eventually(fmt.Sprint(device, " is in ", want, " groups"), func(context.Context) error {
+		out := s.Sh(m.NS, "ip maddress show dev "+device)
 		for _, pattern := range []string{`ff02::1:ff00:[0-9a-f]{3,4}\b`, `33:33:ff:00:(0[1-9a-f]|[1-9a-f].):`} {
 			if got := len(regexp.MustCompile(pattern).FindAllString(out, -1)); got != want {
 				return fmt.Errorf("%d times %s", got, pattern)

@@ -57,7 +57,7 @@ func (x *trial) announce(apply func()) {
 	if x.has(byBGP) {
 		way, manifest = byBGP, bgpManifest
 		// So the next trial cannot take this one's route for its own.
-		x.Cleanup(func() { x.must(testwait.Poll(x.w.Context(), func(context.Context) error { return x.routeIs(false) })) })
+		x.Cleanup(func() { x.Must(testwait.Poll(x.w.Context(), func(context.Context) error { return x.routeIs(false) })) })
 	}
 	ctx := x.limit(startLimit)
 	if !x.w.announces[way] {
@@ -66,11 +66,11 @@ func (x *trial) announce(apply func()) {
 		}
 		manifest = fmt.Sprintf(poolManifest+manifest, addrs[0], addrs[1], routerAddrs[0])
 		_, err := x.w.here.Client.Services.Apply(ctx, connect.NewRequest(&varvev1.ApplyServicesRequest{Manifest: manifest}))
-		x.must(err)
+		x.Must(err)
 		x.w.announces[way] = true
 	}
 	apply()
-	x.must(testwait.Poll(ctx, func(context.Context) error {
+	x.Must(testwait.Poll(ctx, func(context.Context) error {
 		if x.has(byBGP) {
 			return x.routeIs(true)
 		}
@@ -80,7 +80,7 @@ func (x *trial) announce(apply func()) {
 		}
 		return err
 	}))
-	x.must(x.w.settle(ctx, x.w.here))
+	x.Must(x.w.settle(ctx, x.w.here))
 }
 
 // routeIs returns an error unless the router has a route to the address of the pool, or has none.
@@ -99,19 +99,19 @@ var speaker = sync.OnceValue(func() error {
 })
 
 // startBird lets the router take routes from the node there.
-func (w *world) startBird() {
-	w.must(speaker())
+func (w *topology) startBird() {
+	w.Must(speaker())
 	dir, err := os.MkdirTemp("", "bird") // the path of a socket must be short
-	w.must(err)
-	w.Cleanup(func() { w.must(os.RemoveAll(dir)) })
+	w.Must(err)
+	w.Cleanup(func() { w.Must(os.RemoveAll(dir)) })
 	config := filepath.Join(dir, "conf")
-	w.must(os.WriteFile(config, fmt.Appendf(nil, `router id %s;
+	w.Must(os.WriteFile(config, fmt.Appendf(nil, `router id %s;
 		protocol device {}
 		protocol kernel { ipv4 { export all; }; }
 		protocol kernel { ipv6 { export all; }; }
 		protocol bgp { local as 65000; neighbor %s as 65001; passive; error wait time 1, 1;
 			ipv4 { import all; export none; }; ipv6 { import all; export none; }; }`, routerAddrs[0], w.there.addrs[0]), 0o600))
 	bird, err := testbin.Start(w.router, "bird", "-f", "-c", config, "-s", filepath.Join(dir, "socket"))
-	w.must(err)
+	w.Must(err)
 	w.Cleanup(bird.Kill)
 }

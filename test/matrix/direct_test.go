@@ -97,7 +97,7 @@ func TestDirectServerReturn(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if *only == "" { // each --bpf-lb-mode costs another world
+	if *only == "" { // each --bpf-lb-mode costs another topology
 		all = slices.DeleteFunc(all, func(c combination) bool { return c.balancerMode() != dsr && !c.has(modes[0]) })
 	}
 	chosen := slices.Concat(

@@ -41,15 +41,15 @@ func TestNoWorseThanKubeProxy(t *testing.T) {
 			t.Parallel()
 			theirs := map[value][]*longFlow{} // by event
 			t.Run("kube-proxy", func(t *testing.T) {
-				w := newWorldFor(t, ofWorld[0], "--kube-proxy-replacement=false")
-				playAll(w, startKubeProxy(w, ofWorld[0]), ofWorld, func(s *scene) { theirs[s.event()] = s.flows })
+				w := newTopologyFor(t, ofWorld[0], "--kube-proxy-replacement=false")
+				playAll(t, w, startKubeProxy(w, ofWorld[0]), ofWorld, func(s *scene) { theirs[s.event()] = s.flows })
 			})
 			for _, forwarding := range []value{snat, dsr} {
 				for i := range ofWorld {
 					ofWorld[i][forwardingDimension] = forwarding
 				}
 				t.Run("varve,"+string(forwarding), func(t *testing.T) {
-					playAll(newWorldFor(t, ofWorld[0]), varveProxy{}, ofWorld, func(s *scene) { s.compareWith(theirs[s.event()]) })
+					playAll(t, newTopologyFor(t, ofWorld[0]), varveProxy{}, ofWorld, func(s *scene) { s.compareWith(theirs[s.event()]) })
 				})
 			}
 		})
@@ -81,7 +81,7 @@ func (f *longFlow) isWorseThan(other fate) bool {
 // kubeProxy is an API server on the router, and a kube-proxy on each node.
 type kubeProxy struct {
 	testkube.ControlPlane
-	w      *world
+	w      *topology
 	client *http.Client
 }
 
@@ -92,7 +92,7 @@ const (
 
 // startKubeProxy gives kube-proxy the lifetimes that the agents have for c. The size of Linux's conntrack table
 // is the same for the whole machine, so a flood does not fill it.
-func startKubeProxy(w *world, c combination) *kubeProxy {
+func startKubeProxy(w *topology, c combination) *kubeProxy {
 	k := &kubeProxy{w: w, ControlPlane: testkube.ControlPlane{
 		Dir: w.TempDir(), Address: netip.AddrPortFrom(routerAddrs[0], 6443), EtcdPort: 2379, EtcdPeerPort: 2380,
 	}}
@@ -102,14 +102,14 @@ func startKubeProxy(w *world, c combination) *kubeProxy {
 			return place{ns: w.router}.dial(w.Context(), tcp, k.Address)
 		},
 	}}
-	w.must(k.WriteFiles())
+	w.Must(k.WriteFiles())
 	k.start(w.router, "etcd", k.EtcdArgs()...)
 	k.start(w.router, "kube-apiserver", append(k.APIServerArgs(),
 		"--advertise-address="+routerAddrs[0].String(), "--service-cluster-ip-range=10.96.0.0/16,fd00:96::/112")...)
-	testwait.Within(w, startLimit, "the API server", func(ctx context.Context) error { return k.send(ctx, http.MethodGet, "/readyz", "") })
+	w.Eventually("the API server", func(ctx context.Context) error { return k.send(ctx, http.MethodGet, "/readyz", "") })
 
 	config := filepath.Join(k.Dir, "kubeconfig")
-	w.must(os.WriteFile(config, fmt.Appendf(nil, `{clusters: [{name: c, cluster: {server: %q, certificate-authority: %q}}],
+	w.Must(os.WriteFile(config, fmt.Appendf(nil, `{clusters: [{name: c, cluster: {server: %q, certificate-authority: %q}}],
 		users: [{name: u, user: {token: %q}}], contexts: [{name: c, context: {cluster: c, user: u}}], current-context: c}`,
 		k.URL(), k.Certificate(), testkube.Token), 0o600))
 	flags := []string{"--kubeconfig=" + config, "--proxy-mode=" + *proxyMode, "--conntrack-max-per-core=0", "--oom-score-adj=0"}
@@ -125,12 +125,12 @@ func startKubeProxy(w *world, c combination) *kubeProxy {
 	return k
 }
 
-// start runs a program of Kubernetes until the world ends.
+// start runs a program of Kubernetes until the topology ends.
 func (k *kubeProxy) start(ns *testns.NS, name string, args ...string) {
 	program, err := testkube.Program(name)
-	k.w.must(err)
+	k.w.Must(err)
 	process, err := testbin.Start(ns, program, args...)
-	k.w.must(err)
+	k.w.Must(err)
 	k.w.Cleanup(func() {
 		if process.Kill(); k.w.Failed() {
 			log := process.Log()
@@ -158,12 +158,12 @@ func (k *kubeProxy) send(ctx context.Context, method, path, body string) error {
 }
 
 // put creates an object, or replaces it.
-func (k *kubeProxy) put(t interface{ must(error) }, path, manifest string) {
+func (k *kubeProxy) put(t interface{ Must(...error) }, path, manifest string) {
 	method := http.MethodPut
 	if k.send(k.w.Context(), http.MethodGet, path, "") != nil {
 		method, path = http.MethodPost, filepath.Dir(path)
 	}
-	t.must(k.send(k.w.Context(), method, path, manifest))
+	t.Must(k.send(k.w.Context(), method, path, manifest))
 }
 
 // patience is shorter than varve's, since many flows hang with kube-proxy. That cannot make the test fail.
@@ -184,10 +184,10 @@ func (k *kubeProxy) apply(s *scene) {
 }
 
 func (k *kubeProxy) remove(s *scene) {
-	s.must(k.send(k.w.Context(), http.MethodDelete, servicesPath+s.name(), ""))
+	s.Must(k.send(k.w.Context(), http.MethodDelete, servicesPath+s.name(), ""))
 	for family := range 2 {
 		name, _ := s.slice(family)
-		s.must(k.send(k.w.Context(), http.MethodDelete, slicesPath+name, ""))
+		s.Must(k.send(k.w.Context(), http.MethodDelete, slicesPath+name, ""))
 	}
 	k.awaitRules(s, func(rules string, family int) bool { return !strings.Contains(rules, clusterIPs[family].String()) })
 }

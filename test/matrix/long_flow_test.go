@@ -172,7 +172,7 @@ func (x *trial) answer(at place, port uint16, name string, arrived func()) {
 	replyTo := func(line string, from net.Addr) []byte { return fmt.Appendln(nil, strings.TrimSpace(line), name, from) }
 	ctx := x.Context()
 	datagrams, err := at.listenUDP(port)
-	x.must(err)
+	x.Must(err)
 	x.Cleanup(func() { _ = datagrams.Close() })
 	go func() {
 		for line := make([]byte, 64); ; {
@@ -185,7 +185,7 @@ func (x *trial) answer(at place, port uint16, name string, arrived func()) {
 		}
 	}()
 	listener, err := at.listenTCP(port)
-	x.must(err)
+	x.Must(err)
 	x.Cleanup(func() { _ = listener.Close() })
 	go func() {
 		for {

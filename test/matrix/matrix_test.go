@@ -9,7 +9,7 @@
 //
 // TestMeanwhile keeps flows open while their service changes. TestDirectServerReturn adds the ways of forwarding.
 //
-// A [world] has the machines of one mode and one [profile]. A [trial] runs one [combination] in it.
+// A [topology] has the machines of one mode and one [profile]. A [trial] runs one [combination] in it.
 package matrix
 
 import (
@@ -113,7 +113,7 @@ func runAll(t *testing.T, hosts profile, chosen []combination) {
 		}
 		t.Run(string(mode), func(t *testing.T) {
 			t.Parallel()
-			w := newWorld(t, mode, hosts)
+			w := newTopology(t, mode, hosts)
 			for i, c := range ofMode {
 				t.Run(c.String(), func(t *testing.T) { newTrial(t, w, c, i).run() })
 			}

@@ -29,7 +29,7 @@ func longFlows() space {
 // event returns what happens meanwhile.
 func (c combination) event() value { return c[eventDimension] }
 
-// The limits of the agents. Only a world in which time passes has the short lifetimes.
+// The limits of the agents. Only a topology in which time passes has the short lifetimes.
 const (
 	smallMap      = 2048
 	tcpLifetime   = 12 * time.Second // of an established connection
@@ -126,7 +126,7 @@ func TestMeanwhile(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if *only == "" { // each of these would cost another world
+	if *only == "" { // each of these would cost another topology
 		chosen = slices.DeleteFunc(chosen, func(c combination) bool {
 			return c.has(timePasses) && (c.has(hybrid) || !c.has(modes[:2]...)) || c.has(hybrid) && !c.has(modes[0]) || c.has(dsr) && c.has(sockmap)
 		})
@@ -134,7 +134,7 @@ func TestMeanwhile(t *testing.T) {
 	for name, ofWorld := range byWorld(chosen) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			playAll(newWorldFor(t, ofWorld[0]), varveProxy{}, ofWorld, func(s *scene) {
+			playAll(t, newTopologyFor(t, ofWorld[0]), varveProxy{}, ofWorld, func(s *scene) {
 				for _, f := range s.flows {
 					if !slices.Contains(f.allowed(), f.fate) {
 						s.Errorf("%s: %s; want %q", f, f.result(), f.allowed())
@@ -144,7 +144,7 @@ func TestMeanwhile(t *testing.T) {
 						s.Errorf("%s: %v", f, err)
 					}
 				}
-				s.must(s.w.wire.leaked())
+				s.Must(s.w.wire.leaked())
 			})
 		})
 	}
@@ -163,19 +163,19 @@ func byWorld(all []combination) map[string][]combination {
 	return groups
 }
 
-// newWorldFor makes a world of one cluster, whose agents have the settings for c and these flags.
-func newWorldFor(t *testing.T, c combination, flags ...string) *world {
-	return newWorld(t, c[0], profile{Flags: append(c.agentFlags(), flags...), Without: []value{otherCluster}})
+// newTopologyFor makes a topology of one cluster, whose agents have the settings for c and these flags.
+func newTopologyFor(t *testing.T, c combination, flags ...string) *topology {
+	return newTopology(t, c[0], profile{Flags: append(c.agentFlags(), flags...), Without: []value{otherCluster}})
 }
 
 // playAll plays a scene for each event of the combinations, and gives it to check.
-func playAll(w *world, p proxy, all []combination, check func(*scene)) {
+func playAll(t *testing.T, w *topology, p proxy, all []combination, check func(*scene)) {
 	for number, event := range longFlows()[eventDimension] {
 		ofEvent := slices.DeleteFunc(slices.Clone(all), func(c combination) bool { return !c.has(event) })
 		if len(ofEvent) == 0 {
 			continue
 		}
-		w.Run(string(event), func(t *testing.T) {
+		t.Run(string(event), func(t *testing.T) {
 			s := &scene{trial: newTrial(t, w, ofEvent[0], number), proxy: p}
 			s.play(ofEvent, number)
 			counts := map[fate]int{}

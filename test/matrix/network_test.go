@@ -12,7 +12,7 @@ import (
 	"github.com/varve-net/varve/internal/testkit/testns"
 )
 
-// The network of a world. Each node has a default route to the router.
+// The network of a topology. Each node has a default route to the router.
 //
 //	here ----+                  +---- tun0 of here
 //	there ---+-- switch -- router --- tun0 of there
@@ -52,43 +52,40 @@ func outsideRange(family int, overTun, small bool) netip.Prefix {
 }
 
 // namespace makes a network namespace whose addresses work at once.
-func (w *world) namespace(name string) *testns.NS {
+func (w *topology) namespace(name string) *testns.NS {
 	w.Helper()
-	ns, err := testns.New(string(w.mode) + "-" + name)
-	w.must(err)
-	w.Cleanup(func() { w.must(ns.Close()) })
+	ns := w.NewNS(string(w.mode) + "-" + name)
 	w.sysctl(ns, "ipv6/conf/default/accept_dad", "0")
 	return ns
 }
 
-func (w *world) sysctl(ns *testns.NS, name, value string) {
+func (w *topology) sysctl(ns *testns.NS, name, value string) {
 	w.Helper()
-	w.must(ns.Do(func() error { return os.WriteFile("/proc/sys/net/"+name, []byte(value), 0) }))
+	w.Must(ns.Do(func() error { return os.WriteFile("/proc/sys/net/"+name, []byte(value), 0) }))
 }
 
 // ip runs commands of ip(8), which are separated by semicolons.
-func (w *world) ip(ns *testns.NS, format string, args ...any) {
+func (w *topology) ip(ns *testns.NS, format string, args ...any) {
 	w.Helper()
-	w.must(runScript(ns, strings.ReplaceAll(fmt.Sprintf(format, args...), ";", "\n"), "ip", "-batch", "-"))
+	w.Must(runScript(ns, strings.ReplaceAll(fmt.Sprintf(format, args...), ";", "\n"), "ip", "-batch", "-"))
 }
 
 // addAddresses gives an interface its addresses, and sets it up.
-func (w *world) addAddresses(ns *testns.NS, link string, a dual) {
+func (w *topology) addAddresses(ns *testns.NS, link string, a dual) {
 	w.Helper()
 	w.ip(ns, "address replace %s/24 dev %s; address add %s/64 dev %[2]s nodad; link set %[2]s up; link set lo up", a[0], link, a[1])
 }
 
 // route adds a route for each family.
-func (w *world) route(ns *testns.NS, v4, v6 any, via dual) {
+func (w *topology) route(ns *testns.NS, v4, v6 any, via dual) {
 	w.Helper()
 	w.ip(ns, "route add %s via %s; route add %s via %s", v4, via[0], v6, via[1])
 }
 
 // connectOutside makes the router, the machine outside, and the tun links.
-func (w *world) connectOutside() {
-	router, err := w.machines.Add("router")
-	w.must(err)
-	w.must(router.Forward())
+func (w *topology) connectOutside() {
+	router := w.AddMachine("router")
+	w.Must(router.Forward())
 	w.router, w.outside = router.NS, w.namespace("outside")
 	w.sysctl(w.router, "ipv6/conf/default/accept_dad", "0")
 	w.sysctl(w.router, "ipv4/icmp_ratelimit", "0")
@@ -123,7 +120,7 @@ func (w *world) connectOutside() {
 const tunTable = 7
 
 // connectTun connects a node to the router, as a VPN does.
-func (w *world) connectTun(n *node) {
+func (w *topology) connectTun(n *node) {
 	ends := [2]*os.File{w.openTun(n.NS, "tun0"), w.openTun(w.router, n.Name)}
 	for i, from := range ends {
 		go func() {
@@ -145,7 +142,7 @@ func (w *world) connectTun(n *node) {
 			clients := outsideRange(family, true, small)
 			w.ip(n.NS, "route add %s dev tun0", clients)
 			if n == w.there {
-				w.must(runScript(w.router, "", "ip", flag, "rule", "add", "from", clients.String(), "table", fmt.Sprint(tunTable)))
+				w.Must(runScript(w.router, "", "ip", flag, "rule", "add", "from", clients.String(), "table", fmt.Sprint(tunTable)))
 			}
 		}
 	}
@@ -155,7 +152,7 @@ func (w *world) connectTun(n *node) {
 }
 
 // routeOverTun makes the router send to a node what clients of the tun links send to these addresses.
-func (w *world) routeOverTun(to dual, n *node) {
+func (w *topology) routeOverTun(to dual, n *node) {
 	for _, a := range to {
 		if a.IsValid() {
 			w.ip(w.router, "route add %s dev %s table %d", a, n.Name, tunTable)
@@ -163,9 +160,9 @@ func (w *world) routeOverTun(to dual, n *node) {
 	}
 }
 
-func (w *world) openTun(ns *testns.NS, name string) *os.File {
+func (w *topology) openTun(ns *testns.NS, name string) *os.File {
 	var fd int
-	w.must(ns.Do(func() error {
+	w.Must(ns.Do(func() error {
 		request, err := unix.NewIfreq(name)
 		if err != nil {
 			return err
@@ -183,16 +180,16 @@ func (w *world) openTun(ns *testns.NS, name string) *os.File {
 
 // addBridge gives a node the network of another plugin: a bridge, routes to that of the other node, and
 // masquerade, as flannel has them without a tunnel.
-func (w *world) addBridge(n, other *node) {
+func (w *topology) addBridge(n, other *node) {
 	if _, err := os.Stat("/proc/sys/net/bridge"); err != nil { // flannel needs it, and so do host ports on one bridge
-		w.must(runScript(n.NS, "", "modprobe", "br_netfilter"))
+		w.Must(runScript(n.NS, "", "modprobe", "br_netfilter"))
 	}
 	w.ip(n.NS, "link add cni0 address 02:00:00:00:00:01 type bridge")
 	w.sysctl(n.NS, "ipv6/conf/cni0/accept_dad", "0")
 	w.addAddresses(n.NS, "cni0", onBridge(n, 1))
 	theirs := onBridge(other, 0)
 	w.route(n.NS, netip.PrefixFrom(theirs[0], 24), netip.PrefixFrom(theirs[1], 64), other.addrs)
-	w.must(runScript(n.NS, `table inet plugin { chain leaving { type nat hook postrouting priority srcnat
+	w.Must(runScript(n.NS, `table inet plugin { chain leaving { type nat hook postrouting priority srcnat
 		ip saddr 10.5.0.0/16 ip daddr != 10.5.0.0/16 masquerade
 		ip6 saddr fd00:5::/32 ip6 daddr != fd00:5::/32 masquerade
 	}; }`, "nft", "-f", "-"))
@@ -203,7 +200,7 @@ func onBridge(n *node, host int) dual {
 }
 
 // plugIntoBridge connects a container as the other plugin does.
-func (w *world) plugIntoBridge(n *node, ns *testns.NS, name string, addrs dual) {
+func (w *topology) plugIntoBridge(n *node, ns *testns.NS, name string, addrs dual) {
 	w.ip(n.NS, "link add %s type veth peer name eth0 netns %s; link set %[1]s master cni0 up", name, ns.Path())
 	w.addAddresses(ns, "eth0", addrs)
 	w.route(ns, "0.0.0.0/0", "::/0", onBridge(n, 1))

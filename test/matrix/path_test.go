@@ -16,7 +16,7 @@ import (
 // pinned opens a map of a node, until the trial ends.
 func (x *trial) pinned(n *node, name string) *ebpf.Map {
 	m, err := ebpf.LoadPinnedMap(filepath.Join(n.Dir, "bpf", fmt.Sprint("v", abi.Layout), "maps", name), nil)
-	x.must(err)
+	x.Must(err)
 	x.Cleanup(func() { _ = m.Close() })
 	return m
 }
@@ -43,7 +43,7 @@ func (x *trial) watchPath(c connection) (check func() error) {
 // socketBytes returns how much data the node here has sent from socket to socket.
 func (x *trial) socketBytes() (sum uint64) {
 	var perCPU []abi.CounterValue
-	x.must(x.pinned(x.w.here, "paths").Lookup(uint32(abi.PathSocket), &perCPU))
+	x.Must(x.pinned(x.w.here, "paths").Lookup(uint32(abi.PathSocket), &perCPU))
 	for _, c := range perCPU {
 		sum += c.Bytes
 	}

@@ -11,17 +11,13 @@ import (
 	"strings"
 	"testing"
 
-	"connectrpc.com/connect"
 	"golang.org/x/sys/unix"
 	"sigs.k8s.io/yaml"
-
-	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/testkit/testwait"
 )
 
 var profileName = flag.String("profile", "", "run all chosen combinations on this host of testdata/profiles.yaml, instead of a sample on each")
 
-// profile describes the hosts of a world. The zero value is a host as the kernel makes it.
+// profile describes the hosts of a topology. The zero value is a host as the kernel makes it.
 type profile struct {
 	Source  string   // where the settings come from
 	Mode    value    // of the sample
@@ -108,7 +104,7 @@ func TestProfiles(t *testing.T) {
 }
 
 // prepareHost does what the profile has for before the agent starts.
-func (w *world) prepareHost(n *node) {
+func (w *topology) prepareHost(n *node) {
 	p := w.profile.of(n)
 	w.setUp(n, p.Before)
 	for _, f := range p.Flags {
@@ -122,45 +118,45 @@ func (w *world) prepareHost(n *node) {
 	n.flags = append(n.flags, "--cgroup-root", root)
 }
 
-func (w *world) mount(n *node, of, at string) {
+func (w *topology) mount(n *node, of, at string) {
 	source, flags := n.cgroup.Path(), uintptr(unix.MS_BIND)
 	switch of {
 	case "cgroup":
 	case "inner-cgroup":
 		source = filepath.Join(source, "inner")
-		w.must(os.Mkdir(source, 0o700))
-		w.Cleanup(func() { w.must(os.Remove(source)) })
+		w.Must(os.Mkdir(source, 0o700))
+		w.Cleanup(func() { w.Must(os.Remove(source)) })
 	default:
 		source, flags = of, 0
 	}
-	w.must(os.MkdirAll(at, 0o700))
-	w.must(unix.Mount(source, at, of, flags, ""))
-	w.Cleanup(func() { w.must(unix.Unmount(at, unix.MNT_DETACH)) })
+	w.Must(os.MkdirAll(at, 0o700))
+	w.Must(unix.Mount(source, at, of, flags, ""))
+	w.Cleanup(func() { w.Must(unix.Unmount(at, unix.MNT_DETACH)) })
 }
 
 // changeHosts does what the profile has for later, and waits until the agents have repaired what they need.
-func (w *world) changeHosts() {
+func (w *topology) changeHosts() {
 	for _, n := range w.nodes() {
 		w.setUp(n, w.profile.of(n).After)
 	}
 	checked := map[*node]int64{}
 	for range 3 { // the second check for drift that ends from now on has seen all changes
 		for _, n := range w.nodes() {
-			testwait.Within(w, startLimit, "a check for drift on "+n.Name, func(ctx context.Context) error {
-				s, err := n.Client.Agent.Status(ctx, connect.NewRequest(&varvev1.StatusRequest{}))
+			w.Eventually("a check for drift on "+n.Name, func(ctx context.Context) error {
+				s, err := n.Status(ctx)
 				if err != nil {
 					return err
 				}
-				if drift := s.Msg.GetDrift(); drift.GetCheckedUnixNs() == checked[n] || len(drift.GetOpen()) > 0 {
+				if drift := s.GetDrift(); drift.GetCheckedUnixNs() == checked[n] || len(drift.GetOpen()) > 0 {
 					return fmt.Errorf("no new check has found all in order: %v", drift)
 				}
-				checked[n] = s.Msg.GetDrift().GetCheckedUnixNs()
+				checked[n] = s.GetDrift().GetCheckedUnixNs()
 				return nil
 			})
 		}
 	}
 	for _, n := range w.nodes() {
-		testwait.Within(w, startLimit, "the status of "+n.Name, func(ctx context.Context) error {
+		w.Eventually("the status of "+n.Name, func(ctx context.Context) error {
 			_, err := n.Varve(ctx, "status")
 			return err
 		})
@@ -168,9 +164,9 @@ func (w *world) changeHosts() {
 }
 
 // setUp sets the profile's sysctls on a node, and runs commands there.
-func (w *world) setUp(n *node, commands []string) {
+func (w *topology) setUp(n *node, commands []string) {
 	sysctls := w.profile.of(n).Sysctls
-	w.must(n.NS.Do(func() error {
+	w.Must(n.NS.Do(func() error {
 		for _, name := range slices.Sorted(maps.Keys(sysctls)) {
 			files, err := filepath.Glob("/proc/sys/" + strings.ReplaceAll(name, ".", "/"))
 			if err != nil || len(files) == 0 {
@@ -188,6 +184,6 @@ func (w *world) setUp(n *node, commands []string) {
 		return nil
 	}))
 	if len(commands) > 0 {
-		w.must(runScript(n.NS, fmt.Sprintf("N=%d\n%s", n.number, strings.Join(commands, "\n")), "sh", "-e"))
+		w.Must(runScript(n.NS, fmt.Sprintf("N=%d\n%s", n.number, strings.Join(commands, "\n")), "sh", "-e"))
 	}
 }

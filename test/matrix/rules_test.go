@@ -1,7 +1,6 @@
 package matrix
 
 import (
-	"errors"
 	"fmt"
 	"net/netip"
 	"strings"
@@ -146,10 +145,10 @@ func (x *trial) applyPolicy(rules string) {
 func (x *trial) applyManifest(at *node, manifest string) {
 	ctx := x.limit(startLimit)
 	applied, err := at.Client.Policies.Apply(ctx, connect.NewRequest(&varvev1.ApplyPolicyRequest{Manifest: manifest}))
-	x.must(err)
+	x.Must(err)
 	x.Cleanup(func() {
 		_, err := at.Client.Policies.Delete(x.w.Context(), connect.NewRequest(&varvev1.DeletePolicyRequest{Ref: applied.Msg.Policies[0].Ref}))
-		x.must(errors.Join(err, x.w.settle(x.w.Context(), at)))
+		x.Must(err, x.w.settle(x.w.Context(), at))
 	})
-	x.must(x.w.settle(ctx, at))
+	x.Must(x.w.settle(ctx, at))
 }

@@ -51,9 +51,9 @@ func (s *scene) play(all []combination, number int) {
 	s.Cleanup(func() { s.proxy.remove(s) })
 	s.setBackends(backends...)
 	for _, c := range all {
-		x := newTrial(s.T, s.w, c, number)
+		x := newTrial(s.TB, s.w, c, number)
 		if c.has(outside) {
-			s.must(runScript(s.w.outside, "", "ip", "address", "replace", x.outsideAddr.String(), "dev", "lo", "nodad"))
+			s.Must(runScript(s.w.outside, "", "ip", "address", "replace", x.outsideAddr.String(), "dev", "lo", "nodad"))
 		}
 		s.flows = append(s.flows, x.openLongFlows()...)
 	}
@@ -81,7 +81,7 @@ func (s *scene) play(all []combination, number int) {
 func (s *scene) establish() {
 	<-s.limit(2*time.Second + resendEvery).Done()
 	for _, f := range s.flows {
-		s.must(f.greet())
+		s.Must(f.greet())
 	}
 }
 
@@ -93,7 +93,7 @@ func (s *scene) setBackends(backends ...*container) {
 // addServer adds a container that answers at the ports of the scene, until the scene ends.
 func (s *scene) addServer(n *node, role string, addrs dual) *container {
 	c := s.w.addContainerAt(n, fmt.Sprint(role, "-", s.port), addrs)
-	s.must(s.w.settle(s.limit(startLimit), n))
+	s.Must(s.w.settle(s.limit(startLimit), n))
 	return s.startServer(c, role)
 }
 
@@ -114,8 +114,8 @@ func (s *scene) remove(c *container) {
 	}
 	ctx := s.limit(startLimit)
 	_, err := c.node.Client.Endpoints.Delete(ctx, connect.NewRequest(&varvev1.DeleteEndpointRequest{Name: c.name}))
-	s.must(err)
-	s.must(s.w.settle(ctx, c.node))
+	s.Must(err)
+	s.Must(s.w.settle(ctx, c.node))
 }
 
 // routeTo makes a node the entry node of the load balancer's addresses.
@@ -129,7 +129,7 @@ func (s *scene) routeTo(n *node) {
 // connections that close at once.
 func (s *scene) flood() {
 	for family, domain := range []int{unix.AF_INET, unix.AF_INET6} {
-		s.must(s.w.outside.Do(func() (err error) {
+		s.Must(s.w.outside.Do(func() (err error) {
 			for i := 0; i < 3*smallMap && err == nil; i++ {
 				entry, kind := s.w.nodes()[i%2], [...]int{unix.SOCK_DGRAM, unix.SOCK_DGRAM, unix.SOCK_STREAM}[i%3]
 				err = sendShortFlow(domain, kind, netip.AddrPortFrom(entry.addrs[family], firstNodePort+s.port+1-firstPort))
@@ -204,13 +204,13 @@ func (varveProxy) apply(s *scene) {
 	_, v6 := s.slice(1)
 	ctx, manifest := s.limit(startLimit), strings.Join([]string{s.service(), v4, v6}, "\n---\n")
 	_, err := s.w.here.Client.Services.Apply(ctx, connect.NewRequest(&varvev1.ApplyServicesRequest{Manifest: manifest}))
-	s.must(err)
-	s.must(s.w.settle(ctx, s.w.here))
+	s.Must(err)
+	s.Must(s.w.settle(ctx, s.w.here))
 }
 
 func (varveProxy) remove(s *scene) {
 	ref := &eventpb.ServiceRef{Namespace: "default", Name: s.name()}
 	_, err := s.w.here.Client.Services.Delete(s.w.Context(), connect.NewRequest(&varvev1.DeleteServiceRequest{Ref: ref}))
-	s.must(err)
-	s.must(s.w.settle(s.w.Context(), s.w.here))
+	s.Must(err)
+	s.Must(s.w.settle(s.w.Context(), s.w.here))
 }

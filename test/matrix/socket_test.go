@@ -46,7 +46,7 @@ func (p place) socket(protocol value, family netip.Addr, port uint16, ready func
 	if p.cgroup == nil {
 		err = open()
 	} else {
-		syscall.ForkLock.RLock() // no process of another world may start in this cgroup
+		syscall.ForkLock.RLock() // no process of another topology may start in this cgroup
 		err = p.cgroup.Do(open)
 		syscall.ForkLock.RUnlock()
 	}

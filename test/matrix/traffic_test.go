@@ -53,7 +53,7 @@ func (x *trial) joinsFragments() bool {
 func (x *trial) serve(at place, port uint16) {
 	if x.has(udp) {
 		conn, err := at.listenUDP(port)
-		x.must(err)
+		x.Must(err)
 		x.Cleanup(func() { _ = conn.Close() })
 		go func() {
 			for message := make([]byte, 1<<16); ; {
@@ -68,7 +68,7 @@ func (x *trial) serve(at place, port uint16) {
 		return
 	}
 	listener, err := at.listenTCP(port)
-	x.must(err)
+	x.Must(err)
 	server := &httptest.Server{Listener: listener, Config: &http.Server{
 		ErrorLog: log.New(io.Discard, "", 0), // the client sees the errors
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -189,7 +189,7 @@ func (x *trial) serveDNS(at place, port uint16, addr netip.Addr) {
 	} else {
 		server.Listener, err = at.listenTCP(port)
 	}
-	x.must(err)
+	x.Must(err)
 	go func() { _ = server.ActivateAndServe() }()
 	<-started
 	x.Cleanup(func() { _ = server.Shutdown() })

@@ -14,17 +14,18 @@ import (
 	"connectrpc.com/connect"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/internal/testkit/testcluster"
 	"github.com/varve-net/varve/internal/testkit/testwait"
 )
 
 // portsPerTrial is how many ports a trial may use. Late packets and flows of other trials have other ports.
 const portsPerTrial = 3
 
-// trial runs one combination in a world. The trials of a world run one after the other.
+// trial runs one combination in a topology. The trials of a topology run one after the other.
 type trial struct {
-	*testing.T
+	testcluster.Test
 	combination
-	w *world
+	w *topology
 
 	family int    // index into a dual
 	port   uint16 // the first port of the server
@@ -39,8 +40,8 @@ type trial struct {
 	arrived sync.Map // has each arrival, with its source unless it is a DNS query
 }
 
-func newTrial(t *testing.T, w *world, c combination, number int) *trial {
-	x := &trial{T: t, combination: c, w: w, judge: w.here, port: firstPort + uint16(number%(nodePorts/portsPerTrial)*portsPerTrial)}
+func newTrial(t testing.TB, w *topology, c combination, number int) *trial {
+	x := &trial{Test: testcluster.Test{TB: t}, combination: c, w: w, judge: w.here, port: firstPort + uint16(number%(nodePorts/portsPerTrial)*portsPerTrial)}
 	if c.has(ipv6) {
 		x.family = 1
 	}
@@ -54,13 +55,6 @@ func newTrial(t *testing.T, w *world, c combination, number int) *trial {
 	x.client, x.from = x.clientPlace(), x.clientPeer(x.judge)
 	x.to, x.translated = x.serverPeer(x.judge)
 	return x
-}
-
-func (x *trial) must(err error) {
-	x.Helper()
-	if err != nil {
-		x.Fatal(err)
-	}
 }
 
 // limit returns a context that ends after this time, or with the trial.
@@ -98,7 +92,7 @@ func (x *trial) run() {
 		n.flows.forget()
 	}
 	if x.has(outside, outsideAddress, dnsRule) {
-		x.must(runScript(x.w.outside, "", "ip", "address", "add", x.outsideAddr.String(), "dev", "lo", "nodad"))
+		x.Must(runScript(x.w.outside, "", "ip", "address", "add", x.outsideAddr.String(), "dev", "lo", "nodad"))
 	}
 	if x.has(dnsRule) {
 		x.serveDNS(x.serverPlace(), x.port, x.outsideAddr)

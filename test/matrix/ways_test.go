@@ -2,7 +2,6 @@ package matrix
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net/netip"
 	"strings"
@@ -114,11 +113,11 @@ func (x *trial) publish(ports []uint16) {
 		rules += fmt.Sprintf("%s daddr %s %s dport %d dnat to %s\n", [...]string{"ip", "ip6"}[x.family],
 			x.target(port).Addr(), x.protocol(), x.target(port).Port(), netip.AddrPortFrom(x.serverPlace().addr, port))
 	}
-	x.must(runScript(x.w.here.NS, fmt.Sprintf(`table inet published {
+	x.Must(runScript(x.w.here.NS, fmt.Sprintf(`table inet published {
 		chain entering { type nat hook prerouting priority -100; %s }
 		chain own { type nat hook output priority -100; %[1]s }
 	}`, rules), "nft", "-f", "-"))
-	x.Cleanup(func() { x.must(runScript(x.w.here.NS, "delete table inet published", "nft", "-f", "-")) })
+	x.Cleanup(func() { x.Must(runScript(x.w.here.NS, "delete table inet published", "nft", "-f", "-")) })
 }
 
 // applyService makes a global service for the server in the cluster of a node, and waits until it works.
@@ -139,17 +138,17 @@ func (x *trial) applyService(n *node, ports []uint16) {
 		ref.Name, addrs[0], x.forwardingAnnotation(), clusterIPs[0], clusterIPs[1], strings.Join(list, ", "), status)
 	ctx := x.limit(startLimit)
 	_, err := n.Client.Services.Apply(ctx, connect.NewRequest(&varvev1.ApplyServicesRequest{Manifest: manifest}))
-	x.must(err)
+	x.Must(err)
 	x.Cleanup(func() {
 		_, err := n.Client.Services.Delete(x.w.Context(), connect.NewRequest(&varvev1.DeleteServiceRequest{Ref: ref}))
-		x.must(errors.Join(err, x.w.settle(x.w.Context(), n)))
+		x.Must(err, x.w.settle(x.w.Context(), n))
 	})
-	x.must(testwait.Poll(ctx, func(context.Context) error {
+	x.Must(testwait.Poll(ctx, func(context.Context) error {
 		got, err := n.Client.Services.Get(ctx, connect.NewRequest(&varvev1.GetServiceRequest{Ref: ref}))
 		if err == nil && got.Msg.Service.Usable == 0 {
 			err = fmt.Errorf("the service has no backend at %s", n.Name)
 		}
 		return err
 	}))
-	x.must(x.w.settle(ctx, n))
+	x.Must(x.w.settle(ctx, n))
 }

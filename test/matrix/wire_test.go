@@ -37,7 +37,7 @@ func newWire(mode value) *wire {
 }
 
 // watch reads at the cables of all nodes until the test ends, if the mode has a tunnel.
-func (x *wire) watch(w *world) {
+func (x *wire) watch(w *topology) {
 	if slices.Contains([]value{native, adopted, ipvlan}, x.mode) {
 		return
 	}
@@ -46,7 +46,7 @@ func (x *wire) watch(w *world) {
 	for _, c := range append(slices.Collect(maps.Values(w.clients)), w.server) {
 		x.containers[c.addrs[0]], x.containers[c.addrs[1]] = true, true
 	}
-	w.Cleanup(func() { w.must(x.leaked()) })
+	w.Cleanup(func() { w.Must(x.leaked()) })
 	for _, n := range w.nodes() {
 		x.nodes[n.addrs[0]], x.nodes[n.addrs[1]] = true, true
 		stop, err := n.Capture(func(frame []byte) {
@@ -54,8 +54,8 @@ func (x *wire) watch(w *world) {
 				x.see(frame[ethernetHeader:])
 			}
 		})
-		w.must(err)
-		w.Cleanup(func() { w.must(stop()) })
+		w.Must(err)
+		w.Cleanup(func() { w.Must(stop()) })
 	}
 }
 

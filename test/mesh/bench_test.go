@@ -23,13 +23,13 @@ const manyBackends = 10_000
 // BenchmarkOneBackendOfMany measures the time from an append in one idle cluster until the change is in the
 // kernels of all nodes in the other cluster, and its costs for each node.
 func BenchmarkOneBackendOfMany(b *testing.B) {
-	w := newWorld(b, "mb")
+	w := newMeshClusters(b)
 	west, east := w.found("west", 8), w.found("east", 9)
 	all := []*testcluster.Machine{east, w.join(east, "east2"), w.join(east, "east3")}
 	w.connect(east, west)
 	service := `{apiVersion: v1, kind: Service, metadata: {name: web, annotations: {service.cilium.io/global: "true"}}, spec: {ports: [{port: 80}]}}`
-	w.apply(west, "service", service)
-	w.apply(east, "service", service)
+	w.Apply(west, "service", service)
+	w.Apply(east, "service", service)
 	backend := func(i int, ready bool) *eventpb.Backend {
 		return &eventpb.Backend{Address: []byte{10, 8, byte(128 + i>>8), byte(i)}, Ready: ready, Serving: true}
 	}
@@ -47,14 +47,13 @@ func BenchmarkOneBackendOfMany(b *testing.B) {
 		if err != nil || len(pinned) != 1 {
 			b.Fatalf("the map is pinned at %v, %v", pinned, err)
 		}
-		if sets[i], err = ebpf.LoadPinnedMap(pinned[0], nil); err != nil {
-			b.Fatal(err)
-		}
+		sets[i], err = ebpf.LoadPinnedMap(pinned[0], nil)
+		w.Must(err)
 		defer sets[i].Close()
 	}
 	// chosen waits until the kernel of a node has this many backends for the service.
 	chosen := func(node int, want uint32) {
-		w.eventually(fmt.Sprintf("%d backends at node %d", want, node), func(ctx context.Context) error {
+		w.Eventually(fmt.Sprintf("%d backends at node %d", want, node), func(ctx context.Context) error {
 			for ctx.Err() == nil {
 				var set uint64
 				var v abi.SetValue
@@ -103,17 +102,15 @@ func BenchmarkOneBackendOfMany(b *testing.B) {
 	b.ReportMetric(0, "ns/op")
 }
 
-func (w *world) append(m *testcluster.Machine, change *eventpb.BackendsChanged) uint64 {
+func (w *meshClusters) append(m *testcluster.Machine, change *eventpb.BackendsChanged) uint64 {
 	w.Helper()
 	return w.add(m, &eventpb.Event{Payload: &eventpb.Event_BackendsChanged{BackendsChanged: change}})
 }
 
-func (w *world) add(m *testcluster.Machine, e *eventpb.Event) uint64 {
+func (w *meshClusters) add(m *testcluster.Machine, e *eventpb.Event) uint64 {
 	w.Helper()
 	r, err := m.Client.Log.Append(w.Context(), connect.NewRequest(&varvev1.AppendRequest{Events: []*eventpb.Event{e}}))
-	if err != nil {
-		w.Fatal(err)
-	}
+	w.Must(err)
 	if r.Msg.Results[0].Revision == 0 || r.Msg.Results[0].Reason != "" {
 		w.Fatalf("append: %v", r.Msg.Results[0])
 	}

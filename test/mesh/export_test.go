@@ -52,7 +52,7 @@ func ask(m *testcluster.Machine, name string) ([]string, error) {
 // the clusters, the log of each must explain its own half of the verdict.
 func TestExportedServices(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, "m4")
+	w := newMeshClusters(t)
 	west, east := w.found("west", 8), w.found("east", 9)
 	web, client := w.run(west, "web", "web"), w.run(east, "client", "client")
 	w.connect(east, west)
@@ -60,10 +60,10 @@ func TestExportedServices(t *testing.T) {
 	if got, err := ask(east, name); err != nil || got[0] != "NXDOMAIN" {
 		t.Errorf("before there is an export: %v, %v", got, err)
 	}
-	w.apply(west, "service", `{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {selector: {app: web}, ports: [{name: http, port: 8080, targetPort: 80}]}}`)
-	w.varve(west, "service", "export", "web")
+	w.Apply(west, "service", `{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {selector: {app: web}, ports: [{name: http, port: 8080, targetPort: 80}]}}`)
+	w.Varve(west, "service", "export", "web")
 	var at netip.Addr
-	w.eventually("the common name in the other cluster", func(context.Context) error {
+	w.Eventually("the common name in the other cluster", func(context.Context) error {
 		got, err := ask(east, name)
 		if err == nil && len(got) == 2 {
 			at, err = netip.ParseAddr(got[1])
@@ -72,15 +72,15 @@ func TestExportedServices(t *testing.T) {
 		}
 		return err
 	})
-	w.eventually("a service that only the other cluster has", func(context.Context) error {
+	w.Eventually("a service that only the other cluster has", func(context.Context) error {
 		return client.ExchangeTCP(netip.AddrPortFrom(at, 8080), 2*time.Second)
 	})
 
 	// If the exports differ, the older one must win, and the user of the newer one must see that.
 	w.run(east, "web", "web")
-	w.apply(east, "service", `{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {selector: {app: web}, ports: [{name: http, port: 80}]}}`)
-	w.varve(east, "service", "export", "web")
-	w.eventually("a conflict, and one backend from each cluster", func(ctx context.Context) error {
+	w.Apply(east, "service", `{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {selector: {app: web}, ports: [{name: http, port: 80}]}}`)
+	w.Varve(east, "service", "export", "web")
+	w.Eventually("a conflict, and one backend from each cluster", func(ctx context.Context) error {
 		var errs []error
 		for _, m := range []*testcluster.Machine{west, east} {
 			if out, err := m.Varve(ctx, "service", "exports"); err == nil || !strings.Contains(out, "other ports") || !strings.Contains(out, "  2  ") {
@@ -90,18 +90,18 @@ func TestExportedServices(t *testing.T) {
 		return errors.Join(errs...)
 	})
 
-	w.apply(west, "policy", `{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: nobody}, spec: {endpointSelector: {matchLabels: {app: web}}, ingress: [{}]}}`)
-	w.eventually("a policy of the other cluster", func(context.Context) error { return refused(client, web.addrs...) })
+	w.Apply(west, "policy", `{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: nobody}, spec: {endpointSelector: {matchLabels: {app: web}}, ingress: [{}]}}`)
+	w.Eventually("a policy of the other cluster", func(context.Context) error { return refused(client, web.Addrs()...) })
 	archive := filepath.Join(t.TempDir(), "west.varve")
-	w.varve(west, "log", "export", "-f", archive)
+	w.Varve(west, "log", "export", "-f", archive)
 	out, err := east.Varve(t.Context(), "audit", "why", "--from", "client", "--to", "west/default/web", "--port", "80", "--other", "west="+archive)
 	if err == nil || !strings.Contains(out, "proven: this cluster was told") || !strings.Contains(out, "isolated by cnp/default/nobody") {
 		t.Errorf("why a connection is refused in the other cluster: %v\n%s", err, out)
 	}
 
-	w.varve(west, "service", "export", "web", "--withdraw")
-	w.varve(east, "service", "export", "web", "--withdraw")
-	w.eventually("a name that nobody exports", func(context.Context) error {
+	w.Varve(west, "service", "export", "web", "--withdraw")
+	w.Varve(east, "service", "export", "web", "--withdraw")
+	w.Eventually("a name that nobody exports", func(context.Context) error {
 		got, err := ask(east, name)
 		if err == nil && got[0] != "NXDOMAIN" {
 			err = fmt.Errorf("it answers %v", got)

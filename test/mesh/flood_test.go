@@ -150,18 +150,13 @@ func harass(ctx context.Context, hostile *port.Port, m *testcluster.Machine, aut
 // cluster must be served, and the agent must not need much memory or processor time for long.
 func TestFloods(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, "m7")
-	hub, friend := w.machine("hub"), w.found("friend", 9)
+	w := newMeshClusters(t)
+	hub, friend := w.AddMachine("hub"), w.found("friend", 9)
 	// With small maps, a flood soon exceeds its share.
-	if err := hub.Start(append(flags(hub, 8), "--bpf-map-max", "ipcache=32768,backends=32768")...); err != nil {
-		t.Fatal(err)
-	}
-	w.ready(hub)
+	w.Start(hub, append(flags(hub, 8), "--bpf-map-max", "ipcache=32768,backends=32768")...)
 	w.connect(friend, hub)
 	described, err := hub.Client.Mesh.Describe(t.Context(), connect.NewRequest(&varvev1.DescribeClusterRequest{}))
-	if err != nil {
-		t.Fatal(err)
-	}
+	w.Must(err)
 	_, before, _ := cost(t, hub)
 	ctx, cancel := context.WithCancel(t.Context())
 	var running sync.WaitGroup
@@ -174,7 +169,7 @@ func TestFloods(t *testing.T) {
 		hostile = cmp.Or(hostile, p)
 	}
 	for i, f := range floods {
-		w.eventually(fmt.Sprintf("%q of cluster %d", f.problem, i), func(ctx context.Context) error {
+		w.Eventually(fmt.Sprintf("%q of cluster %d", f.problem, i), func(ctx context.Context) error {
 			s, err := hub.Client.Mesh.Status(ctx, connect.NewRequest(&varvev1.ClusterMeshStatusRequest{}))
 			if err != nil {
 				return err
@@ -193,7 +188,7 @@ func TestFloods(t *testing.T) {
 	largest, news, began := 0.0, 0, time.Now()
 	for ; news < 3 || time.Since(began) < *flood; news++ {
 		w.run(friend, fmt.Sprintf("new-%d", news), "web")
-		w.eventually("news of the honest cluster", func(ctx context.Context) error {
+		w.Eventually("news of the honest cluster", func(ctx context.Context) error {
 			s, err := hub.Client.Mesh.Status(ctx, connect.NewRequest(&varvev1.ClusterMeshStatusRequest{}))
 			if err == nil && !slices.ContainsFunc(s.Msg.Clusters, func(x *varvev1.OtherCluster) bool { return x.Name == "friend" && x.Endpoints > uint32(news) }) {
 				err = fmt.Errorf("the status is %v", s.Msg)
@@ -209,8 +204,8 @@ func TestFloods(t *testing.T) {
 		t.Errorf("the agent has %.0f MiB", largest)
 	}
 	for i := range floods {
-		w.varve(hub, "clustermesh", "disconnect", simulatedName(i))
+		w.Varve(hub, "clustermesh", "disconnect", simulatedName(i))
 	}
 	w.state(hub, "friend", "well")
-	w.ready(hub)
+	w.Ready(hub)
 }

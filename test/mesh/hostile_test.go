@@ -30,12 +30,12 @@ func (l liar) Follow(ctx context.Context, _ *connect.Request[varvev1.FollowClust
 // It must get none of them, and must be reported. Its nodes do not exist, which must be reported as a problem of the tunnel.
 func TestHostileCluster(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, "m6")
+	w := newMeshClusters(t)
 	hub := w.found("hub", 8)
 	web, client := w.run(hub, "web", "web"), w.run(hub, "client", "client")
-	w.apply(hub, "service", `{apiVersion: v1, kind: Service, metadata: {name: web, annotations: {service.cilium.io/global: "true"}}, spec: {selector: {app: web}, ports: [{port: 80}]}}`)
+	w.Apply(hub, "service", `{apiVersion: v1, kind: Service, metadata: {name: web, annotations: {service.cilium.io/global: "true"}}, spec: {selector: {app: web}, ports: [{port: 80}]}}`)
 	next := netip.AddrFrom4([4]byte{192, 0, 2, 2}) // address of the second machine
-	own := web.addrs[0].AsSlice()
+	own := web.IPv4.AsSlice()
 	labels := func(more ...string) *eventpb.LabelSet {
 		return &eventpb.LabelSet{Labels: append(more, "k8s:io.kubernetes.pod.namespace=default")}
 	}
@@ -61,7 +61,7 @@ func TestHostileCluster(t *testing.T) {
 			Changed: []*eventpb.Backend{{Address: own, Ready: true, Serving: true}, {Address: []byte{192, 0, 2, 1}, Ready: true, Serving: true}},
 		}},
 	}}))
-	w.eventually("all that it may not say to be named", func(ctx context.Context) error {
+	w.Eventually("all that it may not say to be named", func(ctx context.Context) error {
 		x, err := w.other(ctx, hub)
 		if err != nil {
 			return err
@@ -87,5 +87,5 @@ func TestHostileCluster(t *testing.T) {
 		t.Fatalf("the second machine has the address %s", second.Addr)
 	}
 	far := w.run(second, "far", "far")
-	w.eventually("a container of the machine whose address was claimed", func(context.Context) error { return reaches(client, far.addrs...) })
+	w.Eventually("a container of the machine whose address was claimed", func(context.Context) error { return reaches(client, far.Addrs()...) })
 }

@@ -107,14 +107,14 @@ func simulatedName(number int) string { return fmt.Sprintf("sim-%d", number) }
 
 // simulate starts a simulated cluster on the machine's loopback interface, and returns the file with which
 // the machine can connect to it.
-func (w *world) simulate(m *testcluster.Machine, number int, tells varvev1connect.ExportServiceHandler) *eventpb.Event {
+func (w *meshClusters) simulate(m *testcluster.Machine, number int, tells varvev1connect.ExportServiceHandler) *eventpb.Event {
 	w.Helper()
 	_, connected := w.peer(m, number, tells)
 	return connected
 }
 
 // peer is like simulate, and also returns the port of the simulated node.
-func (w *world) peer(m *testcluster.Machine, number int, tells varvev1connect.ExportServiceHandler) (*port.Port, *eventpb.Event) {
+func (w *meshClusters) peer(m *testcluster.Machine, number int, tells varvev1connect.ExportServiceHandler) (*port.Port, *eventpb.Event) {
 	w.Helper()
 	check := func(err error) {
 		if err != nil {
@@ -214,7 +214,7 @@ func cost(b testing.TB, m *testcluster.Machine) (cpu time.Duration, memory, maps
 
 // BenchmarkManyClusters measures the costs for the leader of a cluster that is connected to many large ones.
 func BenchmarkManyClusters(b *testing.B) {
-	w := newWorld(b, "mm")
+	w := newMeshClusters(b)
 	hub := w.found("hub", 8)
 	var sent atomic.Uint64
 	var all []*eventpb.Event
@@ -226,7 +226,7 @@ func BenchmarkManyClusters(b *testing.B) {
 		for _, connected := range all {
 			w.add(hub, connected)
 		}
-		w.eventually("all endpoints of all clusters", func(ctx context.Context) error {
+		w.Eventually("all endpoints of all clusters", func(ctx context.Context) error {
 			s, err := hub.Client.Mesh.Status(ctx, connect.NewRequest(&varvev1.ClusterMeshStatusRequest{}))
 			if err != nil {
 				return err

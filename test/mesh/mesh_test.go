@@ -20,8 +20,6 @@ import (
 	"github.com/varve-net/varve/internal/testkit/testbin"
 	"github.com/varve-net/varve/internal/testkit/testcluster"
 	"github.com/varve-net/varve/internal/testkit/testleak"
-	"github.com/varve-net/varve/internal/testkit/testns"
-	"github.com/varve-net/varve/internal/testkit/testwait"
 )
 
 const (
@@ -40,36 +38,22 @@ var binary string
 
 func TestMain(m *testing.M) { os.Exit(testbin.Main(m, &binary)) }
 
-// world has several clusters in one network. Most have a single node.
-type world struct {
-	testing.TB
-	*testcluster.Cluster
-	id string // prefix for the names of its network namespaces
-}
+// meshClusters has several clusters in one network. Most have a single node.
+type meshClusters struct{ *testcluster.Kit }
 
-func newWorld(t testing.TB, id string) *world {
+func newMeshClusters(t testing.TB) *meshClusters {
 	t.Helper()
-	c, err := testcluster.New(binary, t.TempDir(), id)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := c.Close(); err != nil {
-			t.Error(err)
-		}
-	})
-	return &world{t, c, id}
+	w := &meshClusters{testcluster.NewKitOf(t, binary)}
+	w.Patience = patience
+	return w
 }
 
 // found starts a cluster. Its containers get addresses from one part of 10.0.0.0/8. All clusters have the
 // name "default".
-func (w *world) found(name string, part int, more ...string) *testcluster.Machine {
+func (w *meshClusters) found(name string, part int, more ...string) *testcluster.Machine {
 	w.Helper()
-	m := w.machine(name)
-	if err := m.Start(append(flags(m, part), more...)...); err != nil {
-		w.Fatal(err)
-	}
-	w.ready(m)
+	m := w.AddMachine(name)
+	w.Start(m, append(flags(m, part), more...)...)
 	return m
 }
 
@@ -80,57 +64,19 @@ func flags(m *testcluster.Machine, part int) []string {
 	}
 }
 
-// machine adds a machine. If the test fails, the log of its last agent is printed.
-func (w *world) machine(name string) *testcluster.Machine {
-	w.Helper()
-	m, err := w.Add(name)
-	if err != nil {
-		w.Fatal(err)
-	}
-	w.Cleanup(func() {
-		if w.Failed() && m.Agent != nil {
-			w.Logf("the agent of %s:\n%s", m.Name, m.Agent.Log())
-		}
-	})
-	return m
-}
-
-func (w *world) ready(m *testcluster.Machine) {
-	w.Helper()
-	ctx, cancel := context.WithTimeout(w.Context(), patience)
-	defer cancel()
-	if _, err := m.Ready(ctx); err != nil {
-		w.Fatal(err)
-	}
-}
-
-func (w *world) varve(m *testcluster.Machine, args ...string) string {
-	w.Helper()
-	out, err := m.Varve(w.Context(), args...)
-	if err != nil {
-		w.Fatal(err)
-	}
-	return out
-}
-
-func (w *world) eventually(what string, check func(context.Context) error) {
-	w.Helper()
-	testwait.Within(w, patience, what, check)
-}
-
 // connect connects two clusters with the exact command that `varve clustermesh invite` prints.
-func (w *world) connect(from, to *testcluster.Machine) {
+func (w *meshClusters) connect(from, to *testcluster.Machine) {
 	w.Helper()
-	line := strings.Fields(w.varve(to, "clustermesh", "invite", "--as", from.Name))
-	w.varve(from, append(line[1:], "--as", to.Name)...)
+	line := strings.Fields(w.Varve(to, "clustermesh", "invite", "--as", from.Name))
+	w.Varve(from, append(line[1:], "--as", to.Name)...)
 	w.state(from, to.Name, "well")
 	w.state(to, from.Name, "well")
 }
 
 // state waits until a node reports this state for another cluster.
-func (w *world) state(m *testcluster.Machine, of, want string) {
+func (w *meshClusters) state(m *testcluster.Machine, of, want string) {
 	w.Helper()
-	w.eventually(fmt.Sprintf("%s to be %s at %s", of, want, m.Name), func(ctx context.Context) error {
+	w.Eventually(fmt.Sprintf("%s to be %s at %s", of, want, m.Name), func(ctx context.Context) error {
 		s, err := m.Client.Mesh.Status(ctx, connect.NewRequest(&varvev1.ClusterMeshStatusRequest{}))
 		if err != nil {
 			return err
@@ -146,38 +92,15 @@ func (w *world) state(m *testcluster.Machine, of, want string) {
 	})
 }
 
-// container is a container with an echo server on port 80.
-type container struct {
-	*testns.NS
-	addrs []netip.Addr
-}
-
-func (w *world) run(m *testcluster.Machine, name, app string) *container {
+// run connects a container with an echo server on port 80.
+func (w *meshClusters) run(m *testcluster.Machine, name, app string) *testcluster.Container {
 	w.Helper()
-	ns, err := testns.New(w.id + "-" + m.Name + "-" + name)
-	if err != nil {
-		w.Fatal(err)
-	}
-	w.Cleanup(func() { _ = ns.Close() })
-	w.varve(m, "endpoint", "add", name, "--netns", ns.Path(), "--labels", "app="+app)
-	var got struct {
-		Endpoint struct{ IPv4, IPv6 netip.Addr }
-	}
-	if err := json.Unmarshal([]byte(w.varve(m, "endpoint", "get", name, "-o", "json")), &got); err != nil {
-		w.Fatal(err)
-	}
-	c := &container{ns, []netip.Addr{got.Endpoint.IPv4, got.Endpoint.IPv6}}
-	for _, a := range c.addrs {
-		tcp, err := ns.EchoTCP(netip.AddrPortFrom(a, 80))
-		if err != nil {
-			w.Fatal(err)
-		}
-		w.Cleanup(func() { _ = tcp.Close() })
-	}
+	c := w.Connect(m, name, app)
+	w.EchoTCP(c.NS, 80, c.Addrs()...)
 	return c
 }
 
-func reaches(from *container, addrs ...netip.Addr) error {
+func reaches(from *testcluster.Container, addrs ...netip.Addr) error {
 	for _, a := range addrs {
 		if err := from.ExchangeTCP(netip.AddrPortFrom(a, 80), 2*time.Second); err != nil {
 			return fmt.Errorf("%s: %w", a, err)
@@ -186,7 +109,7 @@ func reaches(from *container, addrs ...netip.Addr) error {
 	return nil
 }
 
-func refused(from *container, addrs ...netip.Addr) error {
+func refused(from *testcluster.Container, addrs ...netip.Addr) error {
 	for _, a := range addrs {
 		if err := from.ExchangeTCP(netip.AddrPortFrom(a, 80), silence); err == nil {
 			return fmt.Errorf("%s answers", a)
@@ -195,21 +118,12 @@ func refused(from *container, addrs ...netip.Addr) error {
 	return nil
 }
 
-func (w *world) apply(m *testcluster.Machine, kind, text string) {
-	w.Helper()
-	file := filepath.Join(w.TempDir(), "manifest.yaml")
-	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
-		w.Fatal(err)
-	}
-	w.varve(m, kind, "apply", "-f", file)
-}
-
-func (w *world) serviceAddress(m *testcluster.Machine, name string) netip.Addr {
+func (w *meshClusters) serviceAddress(m *testcluster.Machine, name string) netip.Addr {
 	w.Helper()
 	var got struct {
 		Service struct{ Addresses []netip.Addr }
 	}
-	if err := json.Unmarshal([]byte(w.varve(m, "service", "get", name, "-o", "json")), &got); err != nil || len(got.Service.Addresses) == 0 {
+	if err := json.Unmarshal([]byte(w.Varve(m, "service", "get", name, "-o", "json")), &got); err != nil || len(got.Service.Addresses) == 0 {
 		w.Fatalf("the service has the addresses %v, %v", got.Service.Addresses, err)
 	}
 	return got.Service.Addresses[0]
@@ -219,34 +133,32 @@ func (w *world) serviceAddress(m *testcluster.Machine, name string) netip.Addr {
 // Connections to the service may fail only for the allowed time.
 func TestClustersServeEachOther(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, "m1")
+	w := newMeshClusters(t)
 	west, east := w.found("west", 8), w.found("east", 9)
 	web, client, stranger := w.run(west, "web", "web"), w.run(east, "client", "client"), w.run(east, "stranger", "stranger")
 	w.connect(east, west)
-	w.eventually("an endpoint of the other cluster", func(context.Context) error { return reaches(client, web.addrs...) })
-	w.eventually("the way back", func(context.Context) error { return reaches(web, client.addrs...) })
+	w.Eventually("an endpoint of the other cluster", func(context.Context) error { return reaches(client, web.Addrs()...) })
+	w.Eventually("the way back", func(context.Context) error { return reaches(web, client.Addrs()...) })
 
 	// Selectors without a cluster match only workloads of the policy's own cluster.
 	policy := `{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: web}, spec: {endpointSelector: {matchLabels: {app: web}}, ingress: [%s]}}`
-	w.apply(west, "policy", fmt.Sprintf(policy, `{fromEndpoints: [{matchLabels: {app: client}}]}, {fromEntities: [cluster, world]}`))
-	w.eventually("a policy about the own cluster", func(context.Context) error { return refused(client, web.addrs...) })
-	w.apply(west, "policy", fmt.Sprintf(policy, `{fromEndpoints: [{matchLabels: {app: client, io.cilium.k8s.policy.cluster: east}}]}`))
-	w.eventually("a policy about the other cluster", func(context.Context) error {
-		return errors.Join(reaches(client, web.addrs...), refused(stranger, web.addrs...))
+	w.Apply(west, "policy", fmt.Sprintf(policy, `{fromEndpoints: [{matchLabels: {app: client}}]}, {fromEntities: [cluster, world]}`))
+	w.Eventually("a policy about the own cluster", func(context.Context) error { return refused(client, web.Addrs()...) })
+	w.Apply(west, "policy", fmt.Sprintf(policy, `{fromEndpoints: [{matchLabels: {app: client, io.cilium.k8s.policy.cluster: east}}]}`))
+	w.Eventually("a policy about the other cluster", func(context.Context) error {
+		return errors.Join(reaches(client, web.Addrs()...), refused(stranger, web.Addrs()...))
 	})
 
 	service := `{apiVersion: v1, kind: Service, metadata: {name: web, annotations: {service.cilium.io/global: "true"}}, spec: {selector: {app: web}, ports: [{port: 80}]}}`
-	w.apply(west, "service", service)
-	w.apply(east, "service", service)
+	w.Apply(west, "service", service)
+	w.Apply(east, "service", service)
 	at := w.serviceAddress(east, "web")
-	w.eventually("a service whose backends are in the other cluster", func(context.Context) error { return reaches(client, at) })
+	w.Eventually("a service whose backends are in the other cluster", func(context.Context) error { return reaches(client, at) })
 	w.run(east, "web", "web")
 
-	if err := west.Plug(false); err != nil {
-		t.Fatal(err)
-	}
+	w.Must(west.Plug(false))
 	w.state(east, "west", "silent")
-	w.eventually("only the own backend", func(context.Context) error {
+	w.Eventually("only the own backend", func(context.Context) error {
 		for range 20 {
 			if err := client.ExchangeTCP(netip.AddrPortFrom(at, 80), 10*time.Second); err != nil {
 				return err
@@ -254,16 +166,14 @@ func TestClustersServeEachOther(t *testing.T) {
 		}
 		return nil
 	})
-	if err := west.Plug(true); err != nil {
-		t.Fatal(err)
-	}
+	w.Must(west.Plug(true))
 	w.state(east, "west", "well")
 	w.state(west, "east", "well")
-	w.eventually("the other cluster again", func(context.Context) error { return reaches(client, web.addrs...) })
+	w.Eventually("the other cluster again", func(context.Context) error { return reaches(client, web.Addrs()...) })
 
-	w.varve(east, "clustermesh", "disconnect", "west")
-	w.eventually("a cluster that is not connected any more", func(context.Context) error { return refused(client, web.addrs...) })
-	w.eventually("a problem with a cluster that has disconnected", func(ctx context.Context) error {
+	w.Varve(east, "clustermesh", "disconnect", "west")
+	w.Eventually("a cluster that is not connected any more", func(context.Context) error { return refused(client, web.Addrs()...) })
+	w.Eventually("a problem with a cluster that has disconnected", func(ctx context.Context) error {
 		if out, err := west.Varve(ctx, "clustermesh", "status"); err == nil {
 			return fmt.Errorf("all is well:\n%s", out)
 		}
@@ -276,36 +186,31 @@ func TestClustersServeEachOther(t *testing.T) {
 // the agent's old parts must leave nothing of the link behind.
 func TestCollidingClusters(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, "m2")
+	w := newMeshClusters(t)
 	w.Env = []string{testleak.NoGC}
 	const rows = 32 // of a map that can grow once the agent starts without this setting
 	west, east := w.found("west", 8), w.found("east", 8, "--bpf-map-max", fmt.Sprint("ipcache=", rows))
-	line := strings.Fields(w.varve(west, "clustermesh", "invite", "--as", "east"))
+	line := strings.Fields(w.Varve(west, "clustermesh", "invite", "--as", "east"))
 	out, err := east.Varve(t.Context(), append(line[1:], "--as", "west")...)
 	if err == nil || !strings.Contains(out, "10.8.0.0/16 overlaps 10.8.0.0/16 of cluster west") {
 		t.Errorf("connect printed %q, %v", out, err)
 	}
 	for _, m := range []*testcluster.Machine{west, east} {
-		if out := w.varve(m, "clustermesh", "status"); !strings.Contains(out, "no other cluster is connected") {
+		if out := w.Varve(m, "clustermesh", "status"); !strings.Contains(out, "no other cluster is connected") {
 			t.Errorf("%s has %q", m.Name, out)
 		}
 	}
 
 	old, web := w.run(east, "client", "client"), w.run(west, "web", "web")
 	east.Agent.Stop()
-	if err := east.Start(append(flags(east, 8), "--ipv4-range", "10.9.0.0/24", "--ipv6-range", "fd00:9::/64")...); err != nil {
-		t.Fatal(err)
-	}
-	w.ready(east)
-	w.varve(east, "endpoint", "delete", "client")
-	if err := old.Close(); err != nil {
-		t.Fatal(err)
-	}
-	w.varve(east, "cluster", "pools", "--ipv4-cidr", "10.9.0.0/16", "--ipv6-cidr", "fd00:9::/48")
+	w.Start(east, append(flags(east, 8), "--ipv4-range", "10.9.0.0/24", "--ipv6-range", "fd00:9::/64")...)
+	w.Varve(east, "endpoint", "delete", "client")
+	w.Must(old.Close())
+	w.Varve(east, "cluster", "pools", "--ipv4-cidr", "10.9.0.0/16", "--ipv6-cidr", "fd00:9::/48")
 	client := w.run(east, "client", "client")
 	w.connect(east, west)
-	w.eventually("containers of clusters that collided before", func(context.Context) error {
-		return errors.Join(reaches(client, web.addrs...), reaches(web, client.addrs...))
+	w.Eventually("containers of clusters that collided before", func(context.Context) error {
+		return errors.Join(reaches(client, web.Addrs()...), reaches(web, client.Addrs()...))
 	})
 
 	restarted := testleak.Agent(t, east.Agent.PID(), east.Socket())
@@ -313,19 +218,19 @@ func TestCollidingClusters(t *testing.T) {
 	for i := range rows {
 		cidrs = append(cidrs, fmt.Sprintf("10.99.%d.1/32", i))
 	}
-	w.apply(east, "policy", fmt.Sprintf(`{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: wide}, spec: {endpointSelector: {matchLabels: {app: wide}},
+	w.Apply(east, "policy", fmt.Sprintf(`{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: wide}, spec: {endpointSelector: {matchLabels: {app: wide}},
   egress: [{toCIDRSet: [{cidr: 10.99.0.0/16, except: [%s]}]}]}}`, strings.Join(cidrs, ", ")))
 	if out, err := east.Varve(t.Context(), "endpoint", "label", "client", "app=wide"); err != nil && !strings.Contains(out, "no room") { // it may end before the map grows
 		t.Fatal(err)
 	}
 	restarted()
-	w.varve(east, "policy", "delete", "wide")
+	w.Varve(east, "policy", "delete", "wide")
 	web = w.run(west, "new", "web")
-	w.eventually("a new container of the other cluster", func(context.Context) error { return reaches(client, web.addrs...) })
+	w.Eventually("a new container of the other cluster", func(context.Context) error { return reaches(client, web.Addrs()...) })
 }
 
 // other returns a node's status of the other cluster.
-func (w *world) other(ctx context.Context, m *testcluster.Machine) (*varvev1.OtherCluster, error) {
+func (w *meshClusters) other(ctx context.Context, m *testcluster.Machine) (*varvev1.OtherCluster, error) {
 	s, err := m.Client.Mesh.Status(ctx, connect.NewRequest(&varvev1.ClusterMeshStatusRequest{}))
 	if err != nil || len(s.Msg.Clusters) != 1 {
 		return nil, fmt.Errorf("%s knows %v, %w", m.Name, s, err)
@@ -337,30 +242,24 @@ func (w *world) other(ctx context.Context, m *testcluster.Machine) (*varvev1.Oth
 // a new cluster at the same address. A link that is removed must leave nothing behind.
 func TestWhatBefallsAnotherCluster(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, "m3")
+	w := newMeshClusters(t)
 	w.Env = []string{testleak.NoGC}
 	west, east := w.found("west", 8), w.found("east", 9)
 	w.connect(east, west)
-	if err := west.Lose(testcluster.Out); err != nil {
-		t.Fatal(err)
-	}
+	w.Must(west.Lose(testcluster.Out))
 	w.state(east, "west", "silent")
 	w.state(west, "east", "silent")
-	if err := west.LoseNone(); err != nil {
-		t.Fatal(err)
-	}
+	w.Must(west.LoseNone())
 	w.state(east, "west", "well")
 	w.state(west, "east", "well")
 
 	west.Agent.Stop()
 	backup := filepath.Join(t.TempDir(), "backup")
-	if err := os.CopyFS(backup, os.DirFS(west.State())); err != nil {
-		t.Fatal(err)
-	}
+	w.Must(os.CopyFS(backup, os.DirFS(west.State())))
 	w.restart(west)
 	w.run(west, "late", "late")
 	knows := func(endpoints uint32, problem string) {
-		w.eventually(fmt.Sprintf("east to know %d endpoints, and %q", endpoints, problem), func(ctx context.Context) error {
+		w.Eventually(fmt.Sprintf("east to know %d endpoints, and %q", endpoints, problem), func(ctx context.Context) error {
 			x, err := w.other(ctx, east)
 			if err == nil && (x.Endpoints != endpoints || !strings.Contains(strings.Join(x.Problems, "\n"), problem)) {
 				err = fmt.Errorf("it knows %v", x)
@@ -371,10 +270,8 @@ func TestWhatBefallsAnotherCluster(t *testing.T) {
 	knows(1, "")
 	west.Agent.Kill()
 	w.replace(west, backup)
-	if err := west.Restart(); err != nil {
-		t.Fatal(err)
-	}
-	w.eventually("the agent asks whether it is a backup", func(ctx context.Context) error {
+	w.Must(west.Restart())
+	w.Eventually("the agent asks whether it is a backup", func(ctx context.Context) error {
 		out, err := west.Varve(ctx, "log", "tail")
 		_, revision, asks := strings.Cut(out, "confirm-backup ")
 		if !asks {
@@ -383,17 +280,17 @@ func TestWhatBefallsAnotherCluster(t *testing.T) {
 		_, err = west.Varve(ctx, "log", "confirm-backup", strings.Fields(revision)[0])
 		return err
 	})
-	w.ready(west)
+	w.Ready(west)
 	knows(0, "restored from a backup")
 
 	west.Agent.Stop()
 	w.replace(west, "")
 	w.restart(west)
 	knows(0, "another cluster answers at its address")
-	w.varve(east, "clustermesh", "disconnect", "west")
+	w.Varve(east, "clustermesh", "disconnect", "west")
 	testleak.AgentTask(t, east.Agent.PID(), east.Socket(), func() {
 		w.connectByFiles(east, west)
-		w.varve(east, "clustermesh", "disconnect", "west")
+		w.Varve(east, "clustermesh", "disconnect", "west")
 	})
 }
 
@@ -401,32 +298,27 @@ func TestWhatBefallsAnotherCluster(t *testing.T) {
 func meshFolder(m *testcluster.Machine) string { return filepath.Join(m.Dir, "clustermesh") }
 
 // connectByFiles connects two clusters with files: one gets its file with a command, the other in its folder.
-func (w *world) connectByFiles(from, to *testcluster.Machine) {
+func (w *meshClusters) connectByFiles(from, to *testcluster.Machine) {
 	w.Helper()
 	file := filepath.Join(w.TempDir(), "cluster.json")
 	err := errors.Join(
-		os.WriteFile(file, []byte(w.varve(to, "clustermesh", "describe")), 0o600),
+		os.WriteFile(file, []byte(w.Varve(to, "clustermesh", "describe")), 0o600),
 		os.MkdirAll(meshFolder(to), 0o700),
-		os.WriteFile(filepath.Join(meshFolder(to), from.Name+".json"), []byte(w.varve(from, "clustermesh", "describe")), 0o600),
+		os.WriteFile(filepath.Join(meshFolder(to), from.Name+".json"), []byte(w.Varve(from, "clustermesh", "describe")), 0o600),
 	)
-	if err != nil {
-		w.Fatal(err)
-	}
-	w.varve(from, "clustermesh", "connect", "-f", file, "--as", to.Name)
+	w.Must(err)
+	w.Varve(from, "clustermesh", "connect", "-f", file, "--as", to.Name)
 	w.state(from, to.Name, "well")
 	w.state(to, from.Name, "well")
 }
 
-func (w *world) restart(m *testcluster.Machine) {
+func (w *meshClusters) restart(m *testcluster.Machine) {
 	w.Helper()
-	if err := m.Restart(); err != nil {
-		w.Fatal(err)
-	}
-	w.ready(m)
+	w.Restart(m)
 }
 
 // replace replaces the state of a machine with a copy. Without a copy, the machine starts a new cluster.
-func (w *world) replace(m *testcluster.Machine, by string) {
+func (w *meshClusters) replace(m *testcluster.Machine, by string) {
 	w.Helper()
 	err := os.RemoveAll(m.State())
 	if by == "" {
@@ -434,7 +326,5 @@ func (w *world) replace(m *testcluster.Machine, by string) {
 	} else {
 		err = errors.Join(err, os.CopyFS(m.State(), os.DirFS(by)))
 	}
-	if err != nil {
-		w.Fatal(err)
-	}
+	w.Must(err)
 }

@@ -23,29 +23,15 @@ import (
 
 var quickNode = []string{"--node-report-interval", "300ms", "--bpf-lb-sock=false"}
 
-func (w *world) joinWith(name string, token []string) *testcluster.Machine {
+func (w *meshClusters) joinWith(name string, token []string) *testcluster.Machine {
 	w.Helper()
-	m := w.machine(name)
-	if err := m.Start(slices.Concat(token, quickNode)...); err != nil {
-		w.Fatal(err)
-	}
-	w.ready(m)
+	m := w.AddMachine(name)
+	w.Start(m, slices.Concat(token, quickNode)...)
 	return m
 }
 
-// says waits until a command prints a text, whatever its exit code.
-func (w *world) says(m *testcluster.Machine, want string, args ...string) {
-	w.Helper()
-	w.eventually(fmt.Sprintf("%q from %v at %s", want, args, m.Name), func(ctx context.Context) error {
-		if out, err := m.Varve(ctx, args...); !strings.Contains(fmt.Sprint(out, err), want) {
-			return errors.Join(errors.New(out), err)
-		}
-		return nil
-	})
-}
-
 // repeat calls fn again and again, until the returned function is called. Every error fails the test.
-func (w *world) repeat(what string, fn func(ctx context.Context, i int) error) (stop func()) {
+func (w *meshClusters) repeat(what string, fn func(ctx context.Context, i int) error) (stop func()) {
 	ctx, cancel := context.WithCancel(w.Context())
 	var running sync.WaitGroup
 	running.Go(func() {
@@ -65,24 +51,22 @@ func (w *world) repeat(what string, fn func(ctx context.Context, i int) error) (
 // A cluster rotates its CA while it is in use. Its leader dies at the beginning, and returns before the end.
 func TestTheCAIsRotatedWithoutAnOutage(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, "m8")
+	w := newMeshClusters(t)
 	n1, east := w.found("n1", 8, quickNode...), w.found("east", 9)
-	token := strings.Fields(w.varve(n1, "token", "create"))[2:]
+	token := w.Invitation(n1)
 	n2, n3 := w.joinWith("n2", token), w.joinWith("n3", token)
 	worker := w.joinWith("worker", append(token, "--voter=false"))
-	w.says(n2, "3 voters, of which 1 may still fail", "cluster", "status")
+	w.Prints(n2, "cluster status", "3 voters, of which 1 may still fail")
 	w.connect(east, n1)
 	web, client := w.run(worker, "web", "web"), w.run(east, "client", "client")
-	w.eventually("an endpoint of the other cluster", func(context.Context) error { return reaches(client, web.addrs...) })
+	w.Eventually("an endpoint of the other cluster", func(context.Context) error { return reaches(client, web.Addrs()...) })
 	anna, bert := filepath.Join(t.TempDir(), "anna.pem"), filepath.Join(t.TempDir(), "bert.pem")
-	w.varve(n1, "certificate", "create", "anna", "-o", anna)
+	w.Varve(n1, "certificate", "create", "anna", "-o", anna)
 	old, err := trust.Load(filepath.Join(n1.State(), "authority.pem"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	w.Must(err)
 	callWith := func(file string) {
 		t.Helper()
-		w.eventually("a call with "+file, func(ctx context.Context) error {
+		w.Eventually("a call with "+file, func(ctx context.Context) error {
 			cmd := east.NS.Command(ctx, binary, "--server", token[1], "namespace", "list")
 			cmd.Env = append(cmd.Environ(), "VARVE_CREDENTIAL="+file)
 			if out, err := cmd.CombinedOutput(); err != nil {
@@ -93,45 +77,40 @@ func TestTheCAIsRotatedWithoutAnOutage(t *testing.T) {
 	}
 
 	subscription, err := worker.Client.Log.Subscribe(t.Context(), connect.NewRequest(&varvev1.SubscribeRequest{}))
-	if err != nil {
-		t.Fatal(err)
-	}
+	w.Must(err)
 	t.Cleanup(func() { _ = subscription.Close() })
 	stopAppends := w.repeat("an append", func(ctx context.Context, i int) error {
 		_, err := n2.Client.Namespaces.Apply(ctx, connect.NewRequest(&varvev1.ApplyNamespaceRequest{Name: "shop", Labels: map[string]string{"n": fmt.Sprint(i)}}))
 		return err
 	})
-	stopTraffic := w.repeat("a connection", func(context.Context, int) error { return reaches(client, web.addrs[0]) })
+	stopTraffic := w.repeat("a connection", func(context.Context, int) error { return reaches(client, web.IPv4) })
 
-	w.says(n2, "no rotation is under way", "cluster", "retire-ca")
+	w.Prints(n2, "cluster retire-ca", "no rotation is under way")
 	n1.Agent.Kill()
-	w.varve(n3, "cluster", "rotate-ca")
-	w.says(n3, "a rotation is under way since", "cluster", "rotate-ca")
-	w.says(worker, "a rotation is under way", "status")
-	w.says(n2, "these need the old CA: node n1, ", "cluster", "retire-ca")
-	if err := n1.Restart(); err != nil {
-		t.Fatal(err)
-	}
-	w.ready(n1)
+	w.Varve(n3, "cluster", "rotate-ca")
+	w.Prints(n3, "cluster rotate-ca", "a rotation is under way since")
+	w.Prints(worker, "status", "a rotation is under way")
+	w.Prints(n2, "cluster retire-ca", "these need the old CA: node n1, ")
+	w.Restart(n1)
 	callWith(anna)
 
 	// An old token admits a machine, and a new certificate works.
 	late := w.joinWith("late", append(token, "--voter=false"))
-	w.varve(n3, "certificate", "create", "bert", "-o", bert)
+	w.Varve(n3, "certificate", "create", "bert", "-o", bert)
 	callWith(bert)
-	w.says(n2, "certificate anna (", "cluster", "retire-ca")
-	w.varve(n2, "certificate", "revoke", "anna")
+	w.Prints(n2, "cluster retire-ca", "certificate anna (")
+	w.Varve(n2, "certificate", "revoke", "anna")
 	id := token[3][:8]
-	w.says(n2, "these need the old one: token "+id+"\n", "cluster", "status")
-	w.says(n2, "these need the old CA: token "+id+".", "cluster", "retire-ca")
-	if out := w.varve(n3, "cluster", "retire-ca", "--force"); !strings.Contains(out, "cut off: token "+id+"\n") {
+	w.Prints(n2, "cluster status", "these need the old one: token "+id+"\n")
+	w.Prints(n2, "cluster retire-ca", "these need the old CA: token "+id+".")
+	if out := w.Varve(n3, "cluster", "retire-ca", "--force"); !strings.Contains(out, "cut off: token "+id+"\n") {
 		t.Errorf("retire-ca printed %q", out)
 	}
 
 	// Nobody trusts the old CA, and no voter keeps its key.
 	callWith(bert)
 	for _, m := range []*testcluster.Machine{n1, n2, n3, worker, late} {
-		w.eventually(m.Name+" to drop the old CA", func(context.Context) error {
+		w.Eventually(m.Name+" to drop the old CA", func(context.Context) error {
 			c, err := trust.Open(m.Credentials())
 			if err == nil && trust.Includes(c.Authorities(), old.Certificate()) {
 				return errors.New("it trusts the old CA")
@@ -143,7 +122,7 @@ func TestTheCAIsRotatedWithoutAnOutage(t *testing.T) {
 			return err
 		})
 	}
-	w.eventually("east to drop the old CA", func(ctx context.Context) error {
+	w.Eventually("east to drop the old CA", func(ctx context.Context) error {
 		out, err := east.Varve(ctx, "log", "read", "-o", "json")
 		if n := len(regexp.MustCompile(`(?i)"replaces_?authority": ?"\w`).FindAllString(out, -1)); err == nil && n != 2 {
 			err = fmt.Errorf("it has followed %d steps", n)
@@ -153,16 +132,14 @@ func TestTheCAIsRotatedWithoutAnOutage(t *testing.T) {
 	w.state(east, "n1", "well")
 	w.state(n2, "east", "well")
 	second := w.run(late, "second", "web")
-	w.eventually("a new endpoint of the other cluster", func(context.Context) error { return reaches(client, second.addrs...) })
-	w.says(n2, "3 voters, of which 1 may still fail", "cluster", "status")
+	w.Eventually("a new endpoint of the other cluster", func(context.Context) error { return reaches(client, second.Addrs()...) })
+	w.Prints(n2, "cluster status", "3 voters, of which 1 may still fail")
 	stopAppends()
 	stopTraffic()
 
-	status, err := n2.Client.Agent.Status(t.Context(), connect.NewRequest(&varvev1.StatusRequest{}))
-	if err != nil {
-		t.Fatal(err)
-	}
-	for last := uint64(0); last < status.Msg.Revision; last = subscription.Msg().Revision {
+	status, err := n2.Status(t.Context())
+	w.Must(err)
+	for last := uint64(0); last < status.Revision; last = subscription.Msg().Revision {
 		if !subscription.Receive() {
 			t.Fatalf("the subscription ended after revision %d: %v", last, subscription.Err())
 		}

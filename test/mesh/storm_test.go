@@ -37,7 +37,7 @@ var (
 type side struct {
 	*testcluster.Machine
 	all              []*testcluster.Machine
-	client, stranger *container
+	client, stranger *testcluster.Container
 	web, service     netip.Addr
 	// calm is not 0 while all connections to the service must succeed, because all nodes know which clusters
 	// are silent. Each calm time has another number, so that connections that began earlier can be ignored.
@@ -104,23 +104,23 @@ func (s *side) change(ctx context.Context, part, n int) {
 }
 
 // settled waits until all nodes of a cluster have the newest revision of any node in force.
-func (w *world) settled(s *side) {
+func (w *meshClusters) settled(s *side) {
 	w.Helper()
 	head := uint64(0)
 	for _, m := range s.all {
-		w.eventually("an answer of "+m.Name, func(ctx context.Context) error {
-			r, err := m.Client.Agent.Status(ctx, connect.NewRequest(&varvev1.StatusRequest{}))
+		w.Eventually("an answer of "+m.Name, func(ctx context.Context) error {
+			r, err := m.Status(ctx)
 			if err == nil {
-				head = max(head, r.Msg.Revision)
+				head = max(head, r.Revision)
 			}
 			return err
 		})
 	}
 	for _, m := range s.all {
-		w.eventually(fmt.Sprintf("revision %d in force at %s", head, m.Name), func(ctx context.Context) error {
-			r, err := m.Client.Agent.Status(ctx, connect.NewRequest(&varvev1.StatusRequest{}))
-			if err == nil && r.Msg.AppliedRevision < head {
-				err = fmt.Errorf("it is at %d", r.Msg.AppliedRevision)
+		w.Eventually(fmt.Sprintf("revision %d in force at %s", head, m.Name), func(ctx context.Context) error {
+			r, err := m.Status(ctx)
+			if err == nil && r.AppliedRevision < head {
+				err = fmt.Errorf("it is at %d", r.AppliedRevision)
 			}
 			return err
 		})
@@ -141,10 +141,10 @@ func seen(ctx context.Context, sides []*side, from netip.Addr) (all string) {
 }
 
 // newsOf appends events on some nodes of a cluster, and waits until the other clusters have them.
-func (w *world) newsOf(s *side, nodes []*testcluster.Machine, others []*side) {
+func (w *meshClusters) newsOf(s *side, nodes []*testcluster.Machine, others []*side) {
 	w.Helper()
 	var revision uint64
-	w.eventually("an append to "+s.Name, func(ctx context.Context) error {
+	w.Eventually("an append to "+s.Name, func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 		defer cancel()
 		r, err := nodes[0].Client.Log.Append(ctx, connect.NewRequest(&varvev1.AppendRequest{Events: []*eventpb.Event{{Payload: &eventpb.Event_Note{Note: &eventpb.Note{Stream: "test/news", Json: "1"}}}}}))
@@ -154,7 +154,7 @@ func (w *world) newsOf(s *side, nodes []*testcluster.Machine, others []*side) {
 		return err
 	})
 	for _, other := range others {
-		w.eventually(fmt.Sprintf("revision %d of %s at %s", revision, s.Name, other.Name), func(ctx context.Context) error {
+		w.Eventually(fmt.Sprintf("revision %d of %s at %s", revision, s.Name, other.Name), func(ctx context.Context) error {
 			r, err := other.Client.Mesh.Status(ctx, connect.NewRequest(&varvev1.ClusterMeshStatusRequest{}))
 			if err != nil {
 				return err
@@ -176,7 +176,7 @@ func TestClustersLoseEachOther(t *testing.T) {
 	t.Parallel()
 	seed := testseed.Get(t)
 	rnd := rand.New(rand.NewPCG(seed, 1))
-	w := newWorld(t, "m5")
+	w := newMeshClusters(t)
 	names := []string{"west", "east", "north"}[:*clusters]
 	sides := make([]*side, len(names))
 	for i, name := range names {
@@ -188,13 +188,13 @@ func TestClustersLoseEachOther(t *testing.T) {
 		if *nodes > 1 {
 			w.voters(s)
 		}
-		w.apply(s.Machine, "policy", `{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: web}, spec: {endpointSelector: {matchLabels: {app: web}},
+		w.Apply(s.Machine, "policy", `{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: web}, spec: {endpointSelector: {matchLabels: {app: web}},
 			ingress: [{fromEntities: [world]}, {fromEndpoints: [{matchLabels: {app: client}, matchExpressions: [{key: io.cilium.k8s.policy.cluster, operator: In, values: [default, west, east, north]}]}]}]}}`)
 		for service, selector := range map[string]string{"web": "selector: {app: web}, ", "many": ""} {
-			w.apply(s.Machine, "service", fmt.Sprintf(`{apiVersion: v1, kind: Service, metadata: {name: %s, annotations: {service.cilium.io/global: "true"}}, spec: {%sports: [{port: 80}]}}`, service, selector))
+			w.Apply(s.Machine, "service", fmt.Sprintf(`{apiVersion: v1, kind: Service, metadata: {name: %s, annotations: {service.cilium.io/global: "true"}}, spec: {%sports: [{port: 80}]}}`, service, selector))
 		}
 		at := func(i int) *testcluster.Machine { return s.all[i%len(s.all)] }
-		s.web, s.client, s.stranger = w.run(at(0), "web", "web").addrs[0], w.run(at(1), "client", "client"), w.run(at(2), "stranger", "stranger")
+		s.web, s.client, s.stranger = w.run(at(0), "web", "web").IPv4, w.run(at(1), "client", "client"), w.run(at(2), "stranger", "stranger")
 		s.service = w.serviceAddress(s.Machine, "web")
 		sides[i] = s
 	}
@@ -207,7 +207,7 @@ func TestClustersLoseEachOther(t *testing.T) {
 	}
 	for _, s := range sides {
 		for _, other := range sides {
-			w.eventually("containers of all clusters", func(context.Context) error { return reaches(s.client, other.web) })
+			w.Eventually("containers of all clusters", func(context.Context) error { return reaches(s.client, other.web) })
 		}
 	}
 
@@ -217,7 +217,7 @@ func TestClustersLoseEachOther(t *testing.T) {
 	t.Cleanup(cancel)
 	var served, denied atomic.Uint64
 	// refused tries to connect from a container until stop is called. It must never get through.
-	refused := func(who *container, name string) (stop func()) {
+	refused := func(who *testcluster.Container, name string) (stop func()) {
 		ctx, cancel := context.WithCancel(ctx)
 		ended := make(chan struct{})
 		running.Go(func() {
@@ -240,7 +240,7 @@ func TestClustersLoseEachOther(t *testing.T) {
 				began := s.calm.Load()
 				err := s.client.ExchangeTCP(netip.AddrPortFrom(s.service, 80), 10*time.Second)
 				if err != nil && began%2 == 1 && s.calm.Load() == began {
-					t.Errorf("%s the service in %s got a connection nowhere: %v\n%s", time.Now().Format(time.StampMilli), s.Name, err, seen(t.Context(), sides, s.client.addrs[0]))
+					t.Errorf("%s the service in %s got a connection nowhere: %v\n%s", time.Now().Format(time.StampMilli), s.Name, err, seen(t.Context(), sides, s.client.IPv4))
 				}
 				served.Add(1)
 				<-time.After(*pace)
@@ -270,13 +270,9 @@ func TestClustersLoseEachOther(t *testing.T) {
 			rest := slices.Concat(victim.all[:alone], victim.all[alone+1:])
 			t.Logf("%s %s is cut off from its own cluster", time.Now().Format(time.StampMilli), victim.all[alone].Name)
 			victim.setCalm(false)
-			if err := errors.Join(victim.all[alone].Lose(testcluster.In, rest...), victim.all[alone].Lose(testcluster.Out, rest...)); err != nil {
-				t.Fatal(err)
-			}
+			w.Must(victim.all[alone].Lose(testcluster.In, rest...), victim.all[alone].Lose(testcluster.Out, rest...))
 			w.newsOf(victim, rest, others)
-			if err := victim.all[alone].LoseNone(); err != nil {
-				t.Fatal(err)
-			}
+			w.Must(victim.all[alone].LoseNone())
 		} else if *nodes > 1 && rnd.IntN(4) == 0 {
 			// When the leader's agent or all agents are dead, everything in the kernel must stay in force.
 			dead := victim.all
@@ -289,9 +285,7 @@ func TestClustersLoseEachOther(t *testing.T) {
 			}
 			serve()
 			for _, m := range dead {
-				if err := m.Restart(); err != nil {
-					t.Fatal(err)
-				}
+				w.Must(m.Restart())
 			}
 		} else {
 			cut := cuts[rnd.IntN(len(cuts))]
@@ -307,9 +301,7 @@ func TestClustersLoseEachOther(t *testing.T) {
 			for _, s := range concerned {
 				s.setCalm(false)
 			}
-			if err := cut.begin(victim, others); err != nil {
-				t.Fatal(err)
-			}
+			w.Must(cut.begin(victim, others))
 			for _, s := range others {
 				w.state(s.Machine, victim.Name, "silent")
 				if !cut.hangs {
@@ -326,12 +318,10 @@ func TestClustersLoseEachOther(t *testing.T) {
 				name := fmt.Sprintf("new%d", newcomers)
 				m := victim.all[rnd.IntN(*nodes)]
 				stop := refused(w.run(m, name, "stranger"), name+" in "+victim.Name)
-				removals = append(removals, func() { stop(); w.ready(m); w.varve(m, "endpoint", "delete", name) })
+				removals = append(removals, func() { stop(); w.Ready(m); w.Varve(m, "endpoint", "delete", name) })
 			}
 			serve()
-			if err := cut.end(victim); err != nil {
-				t.Fatal(err)
-			}
+			w.Must(cut.end(victim))
 		}
 		if last := time.Now().After(end) || t.Failed(); last || rnd.IntN(2) == 0 {
 			for _, s := range sides {
@@ -356,7 +346,7 @@ func TestClustersLoseEachOther(t *testing.T) {
 	cancel()
 	running.Wait()
 	t.Logf("%d connections to the service, %d that were refused", served.Load(), denied.Load())
-	w.eventually("clusters that know of each other what there is", func(ctx context.Context) error {
+	w.Eventually("clusters that know of each other what there is", func(ctx context.Context) error {
 		views := map[string]fsm.View{}
 		for _, s := range sides {
 			view, err := fold(ctx, s.Machine)
@@ -378,7 +368,7 @@ func TestClustersLoseEachOther(t *testing.T) {
 		return nil
 	})
 	for _, s := range sides {
-		w.eventually("nodes with one state, which is in force", func(ctx context.Context) error {
+		w.Eventually("nodes with one state, which is in force", func(ctx context.Context) error {
 			var first *varvev1.StatusResponse
 			for _, m := range s.all {
 				r, err := m.Client.Agent.Status(ctx, connect.NewRequest(&varvev1.StatusRequest{Verify: true}))
@@ -398,28 +388,25 @@ func TestClustersLoseEachOther(t *testing.T) {
 }
 
 // voters waits until the nodes of a cluster have their roles, because an agent starts again when it gets another one.
-func (w *world) voters(s *side) {
+func (w *meshClusters) voters(s *side) {
 	w.Helper()
 	want := min(3, (len(s.all)-1)|1) // an odd number
-	w.eventually(fmt.Sprintf("%d voters of %s", want, s.Name), func(ctx context.Context) error {
-		r, err := s.Client.Cluster.Status(ctx, connect.NewRequest(&varvev1.ClusterStatusRequest{}))
-		if err == nil && (int(r.Msg.Voters) != want || len(r.Msg.Problems) > 0) {
-			err = fmt.Errorf("%d voters, problems %q", r.Msg.Voters, r.Msg.Problems)
+	w.Eventually(fmt.Sprintf("%d voters of %s", want, s.Name), func(ctx context.Context) error {
+		r, err := s.ClusterStatus(ctx)
+		if err == nil && (int(r.Voters) != want || len(r.Problems) > 0) {
+			err = fmt.Errorf("%d voters, problems %q", r.Voters, r.Problems)
 		}
 		return err
 	})
 	for _, m := range s.all {
-		w.ready(m)
+		w.Ready(m)
 	}
 }
 
-func (w *world) join(to *testcluster.Machine, name string) *testcluster.Machine {
+func (w *meshClusters) join(to *testcluster.Machine, name string) *testcluster.Machine {
 	w.Helper()
-	m := w.machine(name)
-	if err := m.Start(append(strings.Fields(w.varve(to, "token", "create"))[2:], "--clustermesh-staleness", staleness.String(), "--bpf-lb-sock=false")...); err != nil {
-		w.Fatal(err)
-	}
-	w.ready(m)
+	m := w.AddMachine(name)
+	w.Start(m, append(w.Invitation(to), "--clustermesh-staleness", staleness.String(), "--bpf-lb-sock=false")...)
 	return m
 }
 

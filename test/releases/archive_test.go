@@ -60,24 +60,24 @@ func archivePath(release, name string) string {
 	return filepath.Join("testdata", release, name+".tar.gz")
 }
 
-// unpack extracts an archive into the world's directory.
-func (w *world) unpack(archive string) {
+// unpack extracts an archive into the cluster's directory.
+func (w *mixedCluster) unpack(archive string) {
 	w.Helper()
-	if out, err := exec.Command("tar", "-xzf", archive, "-C", w.dir).CombinedOutput(); err != nil {
+	if out, err := exec.Command("tar", "-xzf", archive, "-C", w.Dir).CombinedOutput(); err != nil {
 		w.Fatalf("%s: %v: %s", archive, err, out)
 	}
 }
 
 // open extracts an archive, and returns its recording.
-func (w *world) open(archive string) *recording {
+func (w *mixedCluster) open(archive string) *recording {
 	w.Helper()
 	w.unpack(archive)
-	text, err := os.ReadFile(filepath.Join(w.dir, answersFile))
-	w.must(err)
+	text, err := os.ReadFile(filepath.Join(w.Dir, answersFile))
+	w.Must(err)
 	r := new(recording)
 	decoder := json.NewDecoder(bytes.NewReader(text))
 	decoder.UseNumber()
-	w.must(decoder.Decode(r))
+	w.Must(decoder.Decode(r))
 	return r
 }
 
@@ -85,19 +85,19 @@ func (w *world) open(archive string) *recording {
 const keepFlows = "--flow-store-max-age=2000000h"
 
 // boot starts the agents on the unpacked state directories, as after a reboot of all machines.
-func (w *world) boot(binary string, r *recording) (machines []*testcluster.Machine) {
+func (w *mixedCluster) boot(binary string, r *recording) (machines []*testcluster.Machine) {
 	w.Helper()
 	for _, s := range r.Machines {
-		m := w.machine(s.Name)
+		m := w.AddMachine(s.Name)
 		m.Binary = binary
-		w.must(m.Start(slices.Concat([]string{keepFlows}, s.Flags, w.archiveFlags(r))...))
+		w.Must(m.Start(slices.Concat([]string{keepFlows}, s.Flags, w.archiveFlags(r))...))
 		if w.later != 0 {
-			w.must(m.SetClock(w.later))
+			w.Must(m.SetClock(w.later))
 		}
 		machines = append(machines, m)
 	}
 	for _, m := range machines {
-		w.ready(m)
+		w.Ready(m)
 	}
 	if !slices.Contains(r.Machines[0].Flags, "--dns-proxy=off") {
 		w.proxyAnswers(machines[0])
@@ -106,25 +106,25 @@ func (w *world) boot(binary string, r *recording) (machines []*testcluster.Machi
 }
 
 // archiveFlags returns the flags with which an agent keeps the archive of a recording, if that has one.
-func (w *world) archiveFlags(r *recording) []string {
+func (w *mixedCluster) archiveFlags(r *recording) []string {
 	if !r.Archive {
 		return nil
 	}
-	return []string{"--archive=" + filepath.Join(w.dir, archiveDir), "--archive-interval=200ms", "--archive-flows-max-age=2000000h"}
+	return []string{"--archive=" + filepath.Join(w.Dir, archiveDir), "--archive-interval=200ms", "--archive-flows-max-age=2000000h"}
 }
 
-// ask runs a question with -o json in the world's directory, in a time zone.
-func (w *world) ask(binary, zone string, q question) (a answer, stderr string) {
+// ask runs a question with -o json in the cluster's directory, in a time zone.
+func (w *mixedCluster) ask(binary, zone string, q question) (a answer, stderr string) {
 	w.Helper()
 	cmd := exec.CommandContext(w.Context(), binary, append(strings.Fields(q.Command), "-o", "json")...)
-	cmd.Dir = w.dir
+	cmd.Dir = w.Dir
 	cmd.Env = slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "VARVE_") })
-	cmd.Env = append(cmd.Env, "TZ="+zone, "VARVE_SOCKET="+filepath.Join(w.dir, q.Agent, "varve.sock"))
+	cmd.Env = append(cmd.Env, "TZ="+zone, "VARVE_SOCKET="+filepath.Join(w.Dir, q.Agent, "varve.sock"))
 	var said strings.Builder
 	cmd.Stderr = &said
 	out, err := cmd.Output()
 	if _, ended := errors.AsType[*exec.ExitError](err); !ended {
-		w.must(err)
+		w.Must(err)
 	}
 	a = answer{question: q, ExitCode: cmd.ProcessState.ExitCode()}
 	decoder := json.NewDecoder(bytes.NewReader(out))

@@ -25,9 +25,9 @@ type behaviour struct {
 
 // border is a node with a container and a firewall, and a machine outside that has routes to the container.
 type border struct {
-	*world
+	*mixedCluster
 	node, other *testcluster.Machine
-	client      *container
+	client      *testcluster.Container
 	listener    *net.TCPListener // outside, on the port that the firewall allows
 }
 
@@ -36,8 +36,8 @@ const allowedPort = 443
 var outsideIPv6 = netip.MustParseAddr("2001:db8::2")
 
 func newBorder(t *testing.T, binary string) *border {
-	b := &border{world: newWorld(t)}
-	b.node = b.machine("n1")
+	b := &border{mixedCluster: newMixedCluster(t)}
+	b.node = b.AddMachine("n1")
 	b.other = b.outside(b.node)
 	b.in(b.node.NS, "ip link set eth0 mtu 1400") // an MTU that is found would differ from the old default
 	b.in(b.node.NS, "ip address add 2001:db8::1/64 dev eth0 nodad")
@@ -45,7 +45,7 @@ func newBorder(t *testing.T, binary string) *border {
 	b.in(b.other.NS, "ip route add fd00:10:244::/64 via 2001:db8::1")
 	b.in(b.node.NS, "nft add table inet admin ; add chain inet admin forward { type filter hook forward priority 0 ; policy drop ; } ; "+
 		"add rule inet admin forward tcp dport 443 accept ; add rule inet admin forward tcp sport 443 accept")
-	b.must(b.other.NS.Do(func() (err error) {
+	b.Must(b.other.NS.Do(func() (err error) {
 		b.listener, err = net.ListenTCP("tcp", &net.TCPAddr{Port: allowedPort})
 		return err
 	}))
@@ -59,9 +59,9 @@ func newBorder(t *testing.T, binary string) *border {
 func (b *border) connect(to netip.Addr) (client, server net.Conn) {
 	b.Helper()
 	client, err := b.client.DialTCP(b.Context(), netip.AddrPortFrom(to, allowedPort))
-	b.must(err)
+	b.Must(err)
 	server, err = b.listener.Accept()
-	b.must(err)
+	b.Must(err)
 	b.Cleanup(func() { client.Close(); server.Close() })
 	return client, server
 }
@@ -82,7 +82,7 @@ func (b *border) want(when string, want behaviour) {
 		got.ListensForNodes = true
 		c.Close()
 	}
-	b.must(b.client.Do(func() error {
+	b.Must(b.client.Do(func() error {
 		link, err := net.InterfaceByName("eth0")
 		if err == nil {
 			got.MTU = link.MTU
@@ -122,7 +122,7 @@ func TestDefaultsOfTheFirstRelease(t *testing.T) {
 
 	b.start(b.node, today, "--dns-proxy=off", "--enable-ipv4-masquerade", "--open-host-firewall", "--cluster-address=:4747")
 	b.want("with settings", behaviour{MasqueradesIPv4: true, PassesFirewall: true, ListensForNodes: true, MTU: 1500})
-	b.varve(b.node, "token create")
+	b.VarveLine(b.node, "token create")
 	b.start(b.node, today, "--dns-proxy=off")
 	b.want("without the settings again", behaviour{ListensForNodes: true, MTU: 1500}) // a machine may have joined
 }

@@ -23,7 +23,7 @@ func TestReleaseStopsAfterTheFinish(t *testing.T) {
 	s := startWriters(openOneVoter(t), old)
 	const file = "n1/state/vocabularies.json"
 	var vocabularies map[string]string
-	s.must(json.Unmarshal([]byte(s.files(file)[file]), &vocabularies))
+	s.Must(json.Unmarshal([]byte(s.files(file)[file]), &vocabularies))
 	if vocabularies[lastRelease()] == log.CurrentVocabulary().String() {
 		t.Skip("no field was added since the last release, so a finish does not stop it")
 	}
@@ -34,7 +34,7 @@ func TestReleaseStopsAfterTheFinish(t *testing.T) {
 
 	s.restart(today, "--snapshot-threshold=100000", "--checkpoint-events=100000")
 	snapshots := s.snapshots()
-	s.eventually("the finish", func(ctx context.Context) error {
+	s.Eventually("the finish", func(ctx context.Context) error {
 		_, err := s.node.Varve(ctx, "cluster", "upgrade", "finish")
 		return err
 	})
@@ -51,12 +51,12 @@ func TestReleaseStopsAfterTheFinish(t *testing.T) {
 	s.tryRelease("in a snapshot", old)
 	s.logHas(s.node, "snapshot.good.test", "endpoint/shop/snapshot")
 	s.wantAnswers(today, answers)
-	s.varve(s.node, "log verify")
-	s.varve(s.worker, "log verify")
+	s.VarveLine(s.node, "log verify")
+	s.VarveLine(s.worker, "log verify")
 }
 
 // snapshots returns the paths of the snapshots and checkpoints of all nodes.
-func (w *world) snapshots() []string {
+func (w *mixedCluster) snapshots() []string {
 	return slices.Concat(w.glob("*/state/log/snapshots/[0-9]*"), w.glob("*/state/log/history/*.checkpoint"))
 }
 
@@ -70,10 +70,10 @@ func (s *writers) tryRelease(where, old string) {
 }
 
 // wantUpgradeNeeded starts a release. It must stop, and leave the data in some folders as it is.
-func (w *world) wantUpgradeNeeded(m *testcluster.Machine, where, old string, folders ...string) {
+func (w *mixedCluster) wantUpgradeNeeded(m *testcluster.Machine, where, old string, folders ...string) {
 	before := w.files(folders...)
 	m.Binary = old
-	w.must(m.Restart())
+	w.Must(m.Restart())
 	select {
 	case <-m.Agent.Ended:
 	case <-time.After(patience):

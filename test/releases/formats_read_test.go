@@ -36,9 +36,9 @@ import (
 // reader collects the traits of one store. It has its own copy of the released layouts, because today's readers
 // accept all that today's writers write. Its methods panic if a file has another layout.
 type reader struct {
-	world *world
-	store string
-	found traits
+	cluster *mixedCluster
+	store   string
+	found   traits
 }
 
 func (r *reader) note(format string, args ...any) {
@@ -160,7 +160,7 @@ func (r *reader) wal(b []byte) {
 
 func (r *reader) bolt(b []byte) {
 	r.note("bbolt version %d", u32(b[20:]))
-	path := filepath.Join(r.world.TempDir(), "raft.db")
+	path := filepath.Join(r.cluster.TempDir(), "raft.db")
 	orPanic(os.WriteFile(path, b, 0o600))
 	db, err := bbolt.Open(path, 0o600, &bbolt.Options{ReadOnly: true})
 	orPanic(err)
@@ -314,11 +314,11 @@ func (r *reader) keys(value any) {
 // inspect visits the syntax of a package, without its tests.
 func (r *reader) inspect(dir string, visit func(ast.Node)) {
 	files, err := os.ReadDir(dir)
-	r.world.must(err)
+	r.cluster.Must(err)
 	for _, f := range files {
 		if strings.HasSuffix(f.Name(), ".go") && !strings.HasSuffix(f.Name(), "_test.go") {
 			file, err := parser.ParseFile(token.NewFileSet(), filepath.Join(dir, f.Name()), nil, parser.SkipObjectResolution)
-			r.world.must(err)
+			r.cluster.Must(err)
 			for node := range ast.Preorder(file) {
 				visit(node)
 			}
@@ -336,7 +336,7 @@ func (r *reader) goType(source, goType string) {
 		}
 	})
 	if unvisited[name] == nil {
-		r.world.Fatalf(`there is no type %s; correct its name in "stores"`, goType)
+		r.cluster.Fatalf(`there is no type %s; correct its name in "stores"`, goType)
 	}
 	var visit func(ast.Node) bool
 	visit = func(node ast.Node) bool {

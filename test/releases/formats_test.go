@@ -48,7 +48,7 @@ const skipped = "the release skips the field, and a block without it counts as o
 // store is a kind of file.
 type store struct {
 	name string
-	// path matches a path in a state directory, in a backup or in the world's directory.
+	// path matches a path in a state directory, in a backup or in the cluster's directory.
 	path string
 	// read reports the traits of a file.
 	read func(*reader, []byte)
@@ -205,7 +205,7 @@ func formatsOf(t *testing.T, binary, source string) traits {
 	found := traits{}
 	root := regexp.MustCompile(`^(\w+/state|backup)/`)
 	for _, kind := range stores {
-		r := &reader{world: w, store: kind.name, found: found}
+		r := &reader{cluster: w, store: kind.name, found: found}
 		r.note("path %s", kind.path)
 		if kind.goType != "" {
 			r.goType(source, kind.goType)
@@ -232,22 +232,22 @@ func formatsOf(t *testing.T, binary, source string) traits {
 			t.Errorf("no file has %q: the release misses it, or the scenario proves too little", proof)
 		}
 	}
-	r := &reader{world: w, store: "internal/owned", found: found}
+	r := &reader{cluster: w, store: "internal/owned", found: found}
 	r.ownedNames(source)
 	return found
 }
 
-// files returns the content of all files below some patterns, by their paths in the world's directory.
-func (w *world) files(patterns ...string) map[string]string {
+// files returns the content of all files below some patterns, by their paths in the cluster's directory.
+func (w *mixedCluster) files(patterns ...string) map[string]string {
 	all := map[string]string{}
 	for _, pattern := range patterns {
 		for _, root := range w.glob(pattern) {
-			w.must(filepath.WalkDir(root, func(path string, e fs.DirEntry, err error) error {
+			w.Must(filepath.WalkDir(root, func(path string, e fs.DirEntry, err error) error {
 				if err != nil || !e.Type().IsRegular() || strings.HasSuffix(path, ".new") {
 					return err
 				}
 				content, err := os.ReadFile(path)
-				all[strings.TrimPrefix(path, w.dir+"/")] = string(content)
+				all[strings.TrimPrefix(path, w.Dir+"/")] = string(content)
 				return err
 			}))
 		}

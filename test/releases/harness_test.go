@@ -4,7 +4,6 @@ package releases
 
 import (
 	"context"
-	"encoding/json"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -16,7 +15,6 @@ import (
 	"github.com/varve-net/varve/internal/testkit/testcluster"
 	"github.com/varve-net/varve/internal/testkit/testdns"
 	"github.com/varve-net/varve/internal/testkit/testns"
-	"github.com/varve-net/varve/internal/testkit/testwait"
 )
 
 const (
@@ -39,138 +37,71 @@ var today string
 
 func TestMain(m *testing.M) { os.Exit(testbin.Main(m, &today)) }
 
-// world has machines on one switch. Their files are below dir.
-type world struct {
-	*testing.T
-	cluster *testcluster.Cluster
-	dir     string
-	later   time.Duration // how far the clocks of the agents that boot are ahead
+// mixedCluster has machines that may run different releases.
+type mixedCluster struct {
+	*testcluster.Kit
+	later time.Duration // how far the clocks of the agents that boot are ahead
 }
 
-func newWorld(t *testing.T) *world {
+func newMixedCluster(t *testing.T) *mixedCluster {
 	t.Helper()
-	dir, err := os.MkdirTemp("", "varve-") // t.TempDir is too long for the paths of sockets
-	if err != nil {
-		t.Fatal(err)
-	}
-	w := &world{T: t, dir: dir}
-	t.Cleanup(func() { w.must(os.RemoveAll(dir)) })
-	w.cluster, err = testcluster.New(today, dir, "r")
-	w.must(err)
-	w.cluster.Settings = testcluster.BusyMachine
-	t.Cleanup(func() { w.must(w.cluster.Close()) })
+	w := &mixedCluster{Kit: testcluster.NewKitOf(t, today)}
+	w.Settings = testcluster.BusyMachine
 	return w
 }
 
-func (w *world) must(err error) {
-	w.Helper()
-	if err != nil {
-		w.Fatal(err)
-	}
-}
-
-func (w *world) eventually(what string, check func(context.Context) error) {
-	w.Helper()
-	testwait.Within(w, patience, what, check)
-}
-
-// machine adds a machine. The first has the address 192.0.2.1, the second 192.0.2.2, and so on.
-func (w *world) machine(name string) *testcluster.Machine {
-	w.Helper()
-	m, err := w.cluster.Add(name)
-	w.must(err)
-	w.Cleanup(func() {
-		if w.Failed() && m.Agent != nil {
-			w.Logf("the last agent of %s:\n%s", name, m.Agent.Log())
-		}
-	})
-	return m
-}
-
 // start stops the agent of a machine if it has one, starts that of a binary, and waits until it is ready.
-func (w *world) start(m *testcluster.Machine, binary string, flags ...string) {
+func (w *mixedCluster) start(m *testcluster.Machine, binary string, flags ...string) {
 	w.Helper()
 	if m.Agent != nil {
 		m.Agent.Stop()
 	}
 	m.Binary = binary
-	w.must(m.Start(flags...))
-	w.ready(m)
-}
-
-func (w *world) ready(m *testcluster.Machine) {
-	w.Helper()
-	ctx, cancel := context.WithTimeout(w.Context(), patience)
-	defer cancel()
-	_, err := m.Ready(ctx)
-	w.must(err)
-}
-
-// varve runs a command with the binary of a machine. Spaces separate the arguments.
-func (w *world) varve(m *testcluster.Machine, command string) string {
-	w.Helper()
-	out, err := m.Varve(w.Context(), strings.Fields(command)...)
-	w.must(err)
-	return out
+	w.Start(m, flags...)
 }
 
 // apply applies a manifest with `varve KIND apply`.
-func (w *world) apply(m *testcluster.Machine, kind, manifest string) {
+func (w *mixedCluster) apply(m *testcluster.Machine, kind, manifest string) {
 	w.Helper()
 	file := filepath.Join(m.Dir, "manifest.yaml")
-	w.must(os.WriteFile(file, []byte(manifest), 0o600))
-	w.varve(m, kind+" apply -f "+file)
-	w.ready(m)
+	w.Must(os.WriteFile(file, []byte(manifest), 0o600))
+	w.VarveLine(m, kind+" apply -f "+file)
+	w.Ready(m)
 }
 
 // in runs a program in a namespace. Spaces separate the arguments.
-func (w *world) in(ns *testns.NS, command string) string {
+func (w *mixedCluster) in(ns *testns.NS, command string) string {
 	w.Helper()
 	words := strings.Fields(command)
-	out, err := ns.Output(w.Context(), words[0], words[1:]...)
-	w.must(err)
+	out := w.Exec(ns, words[0], words[1:]...)
 	return out
 }
 
-// container is a network namespace that a node has connected.
-type container struct {
-	*testns.NS
-	ipv4, ipv6 netip.Addr
-}
-
 // run connects a container in the namespace shop. It has the label app=NAME, and an echo server on port 80 (http).
-func (w *world) run(m *testcluster.Machine, name string) *container {
+func (w *mixedCluster) run(m *testcluster.Machine, name string) *testcluster.Container {
 	w.Helper()
-	ns, err := testns.New(name)
-	w.must(err)
-	w.Cleanup(func() { w.must(ns.Close()) })
-	w.varve(m, "endpoint add shop/"+name+" --netns "+ns.Path()+" --labels app="+name+" --port http=80/tcp")
-	var got struct {
-		Endpoint struct{ IPv4, IPv6 netip.Addr }
-	}
-	w.must(json.Unmarshal([]byte(w.varve(m, "endpoint get shop/"+name+" -o json")), &got))
-	c := &container{ns, got.Endpoint.IPv4, got.Endpoint.IPv6}
-	w.echo(ns, port80(c.ipv4), port80(c.ipv6))
+	c := w.Connect(m, "shop/"+name, name, "--port", "http=80/tcp")
+	w.EchoTCP(c.NS, 80, c.Addrs()...)
 	return c
 }
 
 func port80(a netip.Addr) netip.AddrPort { return netip.AddrPortFrom(a, 80) }
 
-func (w *world) echo(ns *testns.NS, addrs ...netip.AddrPort) {
+func (w *mixedCluster) echo(ns *testns.NS, addrs ...netip.AddrPort) {
 	w.Helper()
 	for _, at := range addrs {
 		server, err := ns.EchoTCP(at)
-		w.must(err)
+		w.Must(err)
 		w.Cleanup(func() { server.Close() })
 	}
 }
 
-func (w *world) reaches(from *container, to netip.AddrPort) {
+func (w *mixedCluster) reaches(from *testcluster.Container, to netip.AddrPort) {
 	w.Helper()
-	w.eventually(from.Name()+" to "+to.String(), func(context.Context) error { return from.ExchangeTCP(to, 2*time.Second) })
+	w.Eventually(from.Name()+" to "+to.String(), func(context.Context) error { return from.ExchangeTCP(to, 2*time.Second) })
 }
 
-func (w *world) blocked(from *container, to netip.AddrPort) {
+func (w *mixedCluster) blocked(from *testcluster.Container, to netip.AddrPort) {
 	w.Helper()
 	if from.ExchangeTCP(to, silence) == nil {
 		w.Errorf("%s reaches %s", from.Name(), to)
@@ -196,14 +127,12 @@ var site = netip.MustParseAddr("192.0.2.100")
 
 // outside adds a machine without an agent, which has a route to the containers of a node. It has a DNS server, and
 // an echo server at site.
-func (w *world) outside(node *testcluster.Machine) *testcluster.Machine {
+func (w *mixedCluster) outside(node *testcluster.Machine) *testcluster.Machine {
 	w.Helper()
-	m := w.machine("outside")
+	m := w.AddMachine("outside")
 	w.in(m.NS, "ip route add 10.244.0.0/24 via "+node.Addr.String())
 	w.in(m.NS, "ip address add "+site.String()+"/24 dev eth0")
 	w.echo(m.NS, port80(site))
-	stop, err := testdns.Serve(m.NS, m.Addr, testdns.HasAddress(site))
-	w.must(err)
-	w.Cleanup(stop)
+	w.ServeDNS(m.NS, m.Addr, testdns.HasAddress(site))
 	return m
 }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/varve-net/varve/internal/model/pins"
 	"github.com/varve-net/varve/internal/testkit/testbin"
+	"github.com/varve-net/varve/internal/testkit/testcluster"
 	"github.com/varve-net/varve/internal/testkit/testns"
 	"github.com/varve-net/varve/internal/timing"
 )
@@ -40,11 +41,11 @@ func TestPinsOfALaterRelease(t *testing.T) {
 	t.Run("today", func(t *testing.T) {
 		r := takeOverChangedPins(t, today)
 		left, err := filepath.Glob(r.pin("maps/*_later"))
-		r.must(err)
+		r.Must(err)
 		if len(left) > 0 {
 			t.Fatalf("maps of the later release are still pinned: %v", left)
 		}
-		r.eventually("pins.json without the later maps", func(context.Context) error {
+		r.Eventually("pins.json without the later maps", func(context.Context) error {
 			text, err := os.ReadFile(r.pinRecord())
 			if strings.Contains(string(text), "_later") {
 				return fmt.Errorf("it has %s", text)
@@ -64,10 +65,10 @@ func takeOverChangedPins(t *testing.T, binary string) *resolver {
 	stranger := r.run(r.node, "stranger")
 	r.apply(r.node, "service", nodePortService)
 	r.apply(r.node, "policy", webPolicy)
-	open, err := friend.DialTCP(t.Context(), port80(web.ipv4))
-	r.must(err)
+	open, err := friend.DialTCP(t.Context(), port80(web.IPv4))
+	r.Must(err)
 	defer open.Close()
-	r.must(testns.RoundTrip(open, "before", patience))
+	r.Must(testns.RoundTrip(open, "before", patience))
 	stopAllowed := r.sendDatagrams(friend, web, 5000)
 	stopDenied := r.sendDatagrams(stranger, web, 5001)
 
@@ -75,11 +76,11 @@ func takeOverChangedPins(t *testing.T, binary string) *resolver {
 	r.renameMaps(connectionMaps)
 	r.start(r.node, binary, "--dns-proxy=external")
 
-	r.must(testns.RoundTrip(open, "after", patience)) // it has no NAT, and the client sends first
-	r.reaches(friend, port80(web.ipv6))
+	r.Must(testns.RoundTrip(open, "after", patience)) // it has no NAT, and the client sends first
+	r.reaches(friend, port80(web.IPv6))
 	r.reaches(friend, netip.MustParseAddrPort("10.96.0.10:80"))
-	r.reaches(&container{NS: r.server.NS}, netip.AddrPortFrom(r.node.Addr, 30080))
-	r.blocked(stranger, port80(web.ipv4))
+	r.reaches(&testcluster.Container{NS: r.server.NS}, netip.AddrPortFrom(r.node.Addr, 30080))
+	r.blocked(stranger, port80(web.IPv4))
 	r.resolve("after.good.test")
 	r.logged("after.good.test")
 	r.healthy()
@@ -93,7 +94,7 @@ func takeOverChangedPins(t *testing.T, binary string) *resolver {
 	}
 
 	r.apply(r.node, "policy", strings.Replace(webPolicy, "friend", "stranger", 1))
-	r.reaches(stranger, port80(web.ipv4))
+	r.reaches(stranger, port80(web.IPv4))
 	if testns.RoundTrip(open, "revoked", silence) == nil {
 		t.Error("a connection continues although a new policy denies it")
 	}
@@ -108,30 +109,30 @@ func (r *resolver) pinRecord() string { return filepath.Join(r.node.State(), "pi
 func (r *resolver) renameMaps(names []string) {
 	r.Helper()
 	text, err := os.ReadFile(r.pinRecord())
-	r.must(err)
+	r.Must(err)
 	var place pins.Place
-	r.must(json.Unmarshal(text, &place))
+	r.Must(json.Unmarshal(text, &place))
 	ids, err := pins.Read(r.pinRecord(), place)
-	r.must(err)
+	r.Must(err)
 	for _, name := range names {
 		old := "maps/" + name
-		r.must(os.Rename(r.pin(old), r.pin(old+"_later")))
+		r.Must(os.Rename(r.pin(old), r.pin(old+"_later")))
 		ids[old+"_later"] = ids[old]
 		delete(ids, old)
 	}
-	r.must(pins.Write(r.pinRecord(), place, ids))
+	r.Must(pins.Write(r.pinRecord(), place, ids))
 }
 
 // sendDatagrams sends over IPv4 and IPv6 each millisecond. It counts at the receiver, so a dropped reply hides nothing.
-func (w *world) sendDatagrams(from, to *container, port uint16) (stop func() (sent, received int)) {
+func (w *mixedCluster) sendDatagrams(from, to *testcluster.Container, port uint16) (stop func() (sent, received int)) {
 	w.Helper()
 	var sender, receiver *net.UDPConn
-	w.must(from.Do(func() (err error) {
+	w.Must(from.Do(func() (err error) {
 		sender, err = net.ListenUDP("udp", nil)
 		return err
 	}))
 	w.Cleanup(func() { sender.Close() })
-	w.must(to.Do(func() (err error) {
+	w.Must(to.Do(func() (err error) {
 		receiver, err = net.ListenUDP("udp", &net.UDPAddr{Port: int(port)})
 		return err
 	}))
@@ -150,7 +151,7 @@ func (w *world) sendDatagrams(from, to *container, port uint16) (stop func() (se
 	var sending sync.WaitGroup
 	sending.Go(func() {
 		for range timing.Every(ctx, time.Millisecond) {
-			for _, addr := range []netip.Addr{to.ipv4, to.ipv6} {
+			for _, addr := range []netip.Addr{to.IPv4, to.IPv6} {
 				if _, err := sender.WriteToUDPAddrPort([]byte{0}, netip.AddrPortFrom(addr, port)); err == nil {
 					sent++
 				}

@@ -16,16 +16,16 @@ import (
 
 // resolver is a node with a container that has DNS rules.
 type resolver struct {
-	*world
+	*mixedCluster
 	node, server *testcluster.Machine
-	client       *container
+	client       *testcluster.Container
 }
 
 // newResolver starts the agent of a binary. With the setting external it also starts the binary's proxy, and
 // returns it.
 func newResolver(t *testing.T, binary, dnsProxy string) (r *resolver, proxy *testbin.Process) {
-	r = &resolver{world: newWorld(t)}
-	r.node = r.machine("n1")
+	r = &resolver{mixedCluster: newMixedCluster(t)}
+	r.node = r.AddMachine("n1")
 	r.server = r.outside(r.node)
 	r.start(r.node, binary, "--dns-proxy", dnsProxy)
 	if dnsProxy == "external" {
@@ -43,16 +43,16 @@ func (r *resolver) startProxy(binary string) *testbin.Process {
 	in := func(name string) string { return filepath.Join(r.node.Dir, name) }
 	proxy, err := testbin.Start(r.node.NS, binary, "dns-proxy", "--config", in("agent.yaml"), "--state-dir", r.node.State(),
 		"--bpf-root", in("bpf"), "--dns-socket", in("dns.sock"), "--node-name", r.node.Name)
-	r.must(err)
+	r.Must(err)
 	r.Cleanup(proxy.Kill)
 	r.proxyAnswers(r.node)
 	return proxy
 }
 
 // proxyAnswers waits until the DNS proxy of a machine answers calls.
-func (w *world) proxyAnswers(m *testcluster.Machine) {
+func (w *mixedCluster) proxyAnswers(m *testcluster.Machine) {
 	w.Helper()
-	w.eventually("the proxy's start", func(ctx context.Context) error {
+	w.Eventually("the proxy's start", func(ctx context.Context) error {
 		_, err := m.Varve(ctx, "fqdn", "cache", "list")
 		return err
 	})
@@ -61,7 +61,7 @@ func (w *world) proxyAnswers(m *testcluster.Machine) {
 // resolve lets the container ask for a name, and connect to its address.
 func (r *resolver) resolve(name string) {
 	r.Helper()
-	r.eventually("an answer for "+name, func(context.Context) error {
+	r.Eventually("an answer for "+name, func(context.Context) error {
 		answer, err := testdns.Ask(r.client.NS, "tcp", r.server.Addr, name+".")
 		if err == nil && len(answer.Answer) == 0 {
 			err = fmt.Errorf("got %v", answer)
@@ -74,8 +74,8 @@ func (r *resolver) resolve(name string) {
 // logged waits until the log has a name.
 func (r *resolver) logged(name string) {
 	r.Helper()
-	r.eventually(name+" in the log", func(context.Context) error {
-		if out := r.varve(r.node, "log read -o json"); !strings.Contains(out, name) {
+	r.Eventually(name+" in the log", func(context.Context) error {
+		if out := r.VarveLine(r.node, "log read -o json"); !strings.Contains(out, name) {
 			return fmt.Errorf("the log has:\n%s", out)
 		}
 		return nil
@@ -84,7 +84,7 @@ func (r *resolver) logged(name string) {
 
 func (r *resolver) healthy() {
 	r.Helper()
-	r.eventually("a good status", func(ctx context.Context) error {
+	r.Eventually("a good status", func(ctx context.Context) error {
 		_, err := r.node.Varve(ctx, "status")
 		return err
 	})
@@ -97,7 +97,7 @@ func TestExternalProxyOfTheFirstRelease(t *testing.T) {
 	r, proxy := newResolver(t, testbin.Release(t, firstRelease), "external")
 	r.start(r.node, today, "--dns-proxy=external")
 	r.resolve("meanwhile.good.test")
-	r.eventually("a status that names the process", func(ctx context.Context) error {
+	r.Eventually("a status that names the process", func(ctx context.Context) error {
 		out, err := r.node.Varve(ctx, "status")
 		if err == nil || !strings.Contains(strings.Join(strings.Fields(out), " "), fmt.Sprintf("restart the DNS proxy (process %d)", proxy.PID())) {
 			return fmt.Errorf("it says %v:\n%s", err, out)
@@ -110,7 +110,7 @@ func TestExternalProxyOfTheFirstRelease(t *testing.T) {
 	r.healthy()
 	r.logged("meanwhile.good.test")
 	for _, command := range []string{"fqdn cache list", "fqdn log"} {
-		if out := r.varve(r.node, command); !strings.Contains(out, "before.good.test") || !strings.Contains(out, "meanwhile.good.test") {
+		if out := r.VarveLine(r.node, command); !strings.Contains(out, "before.good.test") || !strings.Contains(out, "meanwhile.good.test") {
 			t.Errorf("%s lacks a name:\n%s", command, out)
 		}
 	}
@@ -137,7 +137,7 @@ func externalProxyGoesOn(t *testing.T, older string) {
 
 	r.apply(r.node, "policy", `{"apiVersion": "cilium.io/v2", "kind": "CiliumNetworkPolicy", "metadata": {"name": "requests", "namespace": "shop"},
 		"spec": {"endpointSelector": {}, "ingress": [{"toPorts": [{"ports": [{"port": "80", "protocol": "TCP"}], "rules": {"http": [{"path": "/"}]}}]}]}}`)
-	r.eventually("probes pass the older proxies", func(ctx context.Context) error {
+	r.Eventually("probes pass the older proxies", func(ctx context.Context) error {
 		out, err := r.node.Varve(ctx, "status", "-o", "json")
 		if err == nil && !strings.Contains(out, "probes pass the DNS proxy and the HTTP proxy") {
 			timing.Sleep(ctx, time.Second) // a command needs much processor time

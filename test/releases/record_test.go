@@ -17,9 +17,9 @@ import (
 
 var recordFlag = flag.String("record", "", "write testdata for this commit with its real binary, before it is tested")
 
-// scenario makes a release write data, in the directory of a world. It returns the machines, and the questions to
+// scenario makes a release write data, in the directory of a cluster. It returns the machines, and the questions to
 // ask about the data. The agents may still run.
-type scenario func(w *world, release, binary string) (*recording, []question)
+type scenario func(w *mixedCluster, release, binary string) (*recording, []question)
 
 // scenarios returns the scenarios that a release can play, by the name of their archive.
 func scenarios(release string) map[string]scenario {
@@ -60,9 +60,9 @@ func record(t *testing.T, release string) {
 			continue
 		}
 		t.Run("record "+name, func(t *testing.T) {
-			w := newWorld(t)
+			w := newMixedCluster(t)
 			r, questions := play(w, release, binary)
-			w.must(w.cluster.Close())
+			w.Must(w.Close())
 			files := append([]string{snapshotFile, exportFile}, r.Inputs...)
 			for _, m := range r.Machines {
 				files = append(files, filepath.Join(m.Name, "state"))
@@ -70,16 +70,16 @@ func record(t *testing.T, release string) {
 			if r.Archive {
 				files = append(files, archiveDir)
 			}
-			data := filepath.Join(w.dir, "data.tar.gz")
+			data := filepath.Join(w.Dir, "data.tar.gz")
 			w.pack(data, files)
 			r.Answers = answersOf(t, binary, data, r, questions)
 			if t.Failed() {
 				return
 			}
 			text, err := json.MarshalIndent(r, "", " ")
-			w.must(err)
-			w.must(os.WriteFile(filepath.Join(w.dir, answersFile), text, 0o600))
-			w.must(os.MkdirAll(filepath.Dir(archive), 0o755))
+			w.Must(err)
+			w.Must(os.WriteFile(filepath.Join(w.Dir, answersFile), text, 0o600))
+			w.Must(os.MkdirAll(filepath.Dir(archive), 0o755))
 			w.pack(archive, append(files, answersFile))
 		})
 	}
@@ -88,10 +88,10 @@ func record(t *testing.T, release string) {
 	}
 }
 
-// pack writes files of the world's directory into an archive.
-func (w *world) pack(archive string, files []string) {
+// pack writes files of the cluster's directory into an archive.
+func (w *mixedCluster) pack(archive string, files []string) {
 	w.Helper()
-	args := append([]string{"--numeric-owner", "--sort=name", "-czf", archive, "-C", w.dir}, files...)
+	args := append([]string{"--numeric-owner", "--sort=name", "-czf", archive, "-C", w.Dir}, files...)
 	if out, err := exec.Command("tar", args...).CombinedOutput(); err != nil {
 		w.Fatalf("%s: %v: %s", archive, err, out)
 	}
@@ -99,7 +99,7 @@ func (w *world) pack(archive string, files []string) {
 
 // answersOf opens a copy of the data with the release, in the same way as the tests open it with today's binary.
 func answersOf(t *testing.T, binary, data string, r *recording, questions []question) (answers []answer) {
-	w := newWorld(t)
+	w := newMixedCluster(t)
 	w.unpack(data)
 	ask := func(ofAgents bool) {
 		for _, q := range questions {

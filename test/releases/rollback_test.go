@@ -40,13 +40,13 @@ func TestRollbackKeepsStoredData(t *testing.T) {
 			s.logHas(s.node, "unshipped.good.test", "endpoint/shop/unshipped")
 			s.proxyAnswers(s.node)
 			for _, command := range []string{"observe", "fqdn log", "fqdn cache list"} {
-				out := s.varve(s.node, command)
+				out := s.VarveLine(s.node, command)
 				if !strings.Contains(out, "before.good.test") || !strings.Contains(out, "upgraded.good.test") {
 					t.Errorf("%s lacks a name:\n%s", command, out)
 				}
 			}
-			s.wantStartFromBackup(old, answers[0])
-			s.varve(s.node, "snapshot restore "+filepath.Join(s.dir, snapshotFile))
+			s.wantStartFromBackup(t, old, answers[0])
+			s.VarveLine(s.node, "snapshot restore "+filepath.Join(s.Dir, snapshotFile))
 			s.write("back")
 			s.healthy()
 			continued := s.glob("archive/varve-archive-1/0*")
@@ -57,7 +57,7 @@ func TestRollbackKeepsStoredData(t *testing.T) {
 			s.restart(today)
 			s.wantAnswers(today, answers)
 			s.write("again")
-			s.varve(s.node, "audit verify")
+			s.VarveLine(s.node, "audit verify")
 		})
 	}
 }
@@ -93,7 +93,7 @@ func (s *writers) restart(binary string, flags ...string) {
 }
 
 // answers asks questions, which must succeed.
-func (w *world) answers(binary string, questions []question) (all []answer) {
+func (w *mixedCluster) answers(binary string, questions []question) (all []answer) {
 	w.Helper()
 	for _, q := range questions {
 		a, said := w.ask(binary, "UTC", q)
@@ -106,7 +106,7 @@ func (w *world) answers(binary string, questions []question) (all []answer) {
 }
 
 // wantAnswers compares the answers of a binary with today's, which may have more fields.
-func (w *world) wantAnswers(binary string, todays []answer) {
+func (w *mixedCluster) wantAnswers(binary string, todays []answer) {
 	w.Helper()
 	for _, a := range todays {
 		other := w.answers(binary, []question{a.question})[0]
@@ -117,12 +117,12 @@ func (w *world) wantAnswers(binary string, todays []answer) {
 	}
 }
 
-// wantStartFromBackup starts an agent on a copy of the backup, in another world.
-func (w *world) wantStartFromBackup(binary string, want answer) {
-	w.Run("backup", func(t *testing.T) {
-		other := newWorld(t)
-		m := other.machine("n1")
-		other.must(os.CopyFS(m.State(), os.DirFS(filepath.Join(w.dir, backupDir))))
+// wantStartFromBackup starts an agent on a copy of the backup, in another cluster.
+func (w *mixedCluster) wantStartFromBackup(t *testing.T, binary string, want answer) {
+	t.Run("backup", func(t *testing.T) {
+		other := newMixedCluster(t)
+		m := other.AddMachine("n1")
+		other.Must(os.CopyFS(m.State(), os.DirFS(filepath.Join(w.Dir, backupDir))))
 		other.start(m, binary, "--dns-proxy=off", "--bpf-lb-sock=false")
 		other.wantAnswers(binary, []answer{want})
 	})

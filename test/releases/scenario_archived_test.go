@@ -88,25 +88,25 @@ spec: {bgpInstances: [{name: main, routerID: 192.0.2.22}]}
 
 // playArchived is the life of a voter and a worker that keep an archive. They have policies in tiers, and services with
 // addresses from a pool, which are announced by ARP and for a while by BGP.
-func playArchived(w *world, _, binary string) (*recording, []question) {
+func playArchived(w *mixedCluster, _, binary string) (*recording, []question) {
 	r := &recording{Archive: true}
-	w.must(os.Mkdir(filepath.Join(w.dir, archiveDir), 0o700))
+	w.Must(os.Mkdir(filepath.Join(w.Dir, archiveDir), 0o700))
 	start := func(name string, flags ...string) *testcluster.Machine {
 		always := []string{"--dns-proxy=off", "--bpf-lb-sock=false"}
 		r.Machines = append(r.Machines, storedMachine{name, always})
-		m := w.machine(name)
+		m := w.AddMachine(name)
 		w.start(m, binary, slices.Concat(always, smallFiles, w.archiveFlags(r), flags)...)
 		return m
 	}
 	n1 := start("n1")
-	n2 := start("n2", append(strings.Fields(w.varve(n1, "token create"))[2:], "--voter=false")...)
+	n2 := start("n2", append(strings.Fields(w.VarveLine(n1, "token create"))[2:], "--voter=false")...)
 
-	w.varve(n1, "namespace apply shop --labels team=sales")
+	w.VarveLine(n1, "namespace apply shop --labels team=sales")
 	web, stranger, db := w.run(n1, "web"), w.run(n1, "stranger"), w.run(n2, "db")
 	w.apply(n1, "policy", shopPolicies+"---"+tierPolicies)
 	w.apply(n1, "service", poolAndServices)
-	w.eventually("an owner of the address", func(context.Context) error {
-		if out := w.varve(n1, "log read -o json"); !strings.Contains(out, "addressesMoved") {
+	w.Eventually("an owner of the address", func(context.Context) error {
+		if out := w.VarveLine(n1, "log read -o json"); !strings.Contains(out, "addressesMoved") {
 			return fmt.Errorf("the log has:\n%s", out)
 		}
 		return nil
@@ -114,11 +114,11 @@ func playArchived(w *world, _, binary string) (*recording, []question) {
 	w.apply(n1, "service", fmt.Sprintf(bgpObjects, "{}"))
 	announced := w.revision(n1)
 	w.apply(n1, "service", fmt.Sprintf(bgpObjects, "{matchLabels: {rack: none}}")) // the tests have no router
-	w.reaches(web, port80(db.ipv4))
-	w.blocked(stranger, port80(db.ipv4))
+	w.reaches(web, port80(db.IPv4))
+	w.blocked(stranger, port80(db.IPv4))
 	w.observed(n2, "DROPPED")
 	saved := w.saveSnapshot(n1)
-	w.varve(n1, "service delete shop/db")
+	w.VarveLine(n1, "service delete shop/db")
 	w.notes(n1)
 	last := w.finish(n1)
 	w.archived(n1, fmt.Sprint("audit at ", last))
@@ -151,10 +151,10 @@ func playArchived(w *world, _, binary string) (*recording, []question) {
 }
 
 // archived waits until a command succeeds with the cluster's archive, and verifies the archive.
-func (w *world) archived(m *testcluster.Machine, command string) {
+func (w *mixedCluster) archived(m *testcluster.Machine, command string) {
 	w.Helper()
 	for _, command := range []string{command, "log verify"} {
-		w.eventually(command+" with the archive", func(ctx context.Context) error {
+		w.Eventually(command+" with the archive", func(ctx context.Context) error {
 			if a, said := w.ask(m.Binary, "UTC", question{Command: command + " --log " + archiveDir}); a.ExitCode != 0 {
 				return fmt.Errorf("exit code %d: %v %s", a.ExitCode, a.Output, said)
 			}
@@ -172,16 +172,16 @@ func TestStartFromAnArchive(t *testing.T) {
 		}
 		t.Run(release, func(t *testing.T) {
 			t.Parallel()
-			w := newWorld(t)
+			w := newMixedCluster(t)
 			r := w.open(archivePath(release, "archived"))
-			m := w.machine("n3")
+			m := w.AddMachine("n3")
 			w.start(m, today, append(w.archiveFlags(r), r.Machines[0].Flags...)...)
-			if out := w.varve(m, "service get 192.0.2.200"); !strings.Contains(out, "shop/web") {
+			if out := w.VarveLine(m, "service get 192.0.2.200"); !strings.Contains(out, "shop/web") {
 				t.Errorf("shop/web has lost its address:\n%s", out)
 			}
 			web, stranger, db := w.run(m, "web"), w.run(m, "stranger"), w.run(m, "db")
-			w.reaches(web, port80(db.ipv4))
-			w.blocked(stranger, port80(db.ipv4))
+			w.reaches(web, port80(db.IPv4))
+			w.blocked(stranger, port80(db.IPv4))
 			w.archived(m, "endpoint get shop/db --log-node n3")
 			w.compare(r, func(a *answer) bool {
 				return strings.HasPrefix(a.Command, "audit at") && strings.HasSuffix(a.Command, archiveDir)

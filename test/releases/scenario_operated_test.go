@@ -58,17 +58,17 @@ spec:
 
 // playOperated is the life of a cluster whose operators delegate, revert and restore changes, and rotate the CA. Its worker
 // has IPsec keys from its certificate, and dies. Only the voter is stored.
-func playOperated(w *world, _, binary string) (*recording, []question) {
+func playOperated(w *mixedCluster, _, binary string) (*recording, []question) {
 	flags := []string{"--dns-proxy=off", "--bpf-lb-sock=false", "--bpf-lb-mode=hybrid", "--bpf-ct-timeout-regular-tcp=2s"}
 	r := &recording{Archive: true, LostPeer: true, Machines: []storedMachine{{"n1", flags}}}
-	w.must(os.Mkdir(filepath.Join(w.dir, archiveDir), 0o700))
-	n1, n2 := w.machine("n1"), w.machine("n2")
+	w.Must(os.Mkdir(filepath.Join(w.Dir, archiveDir), 0o700))
+	n1, n2 := w.AddMachine("n1"), w.AddMachine("n2")
 	w.in(n1.NS, "ip route replace default via 192.0.2.3")
 	w.start(n1, binary, slices.Concat(flags, smallFiles, w.archiveFlags(r))...)
 	w.rotateBesideACluster(n1, binary, flags)
 	// Only one node encrypts, so the kernel needs no ESP.
 	worker := []string{"--enable-ipsec", "--ipsec-key-source=certificates", "--encrypt-node"}
-	w.start(n2, binary, slices.Concat(flags, worker, strings.Fields(w.varve(n1, "token create"))[2:])...)
+	w.start(n2, binary, slices.Concat(flags, worker, strings.Fields(w.VarveLine(n1, "token create"))[2:])...)
 	w.logHas(n1, `"publicKey"`, `"exempt"`, `"gateways"`, `"lbMode"`)
 
 	web, db := w.run(n1, "web"), w.run(n1, "db")
@@ -79,18 +79,18 @@ func playOperated(w *world, _, binary string) (*recording, []question) {
 	good := w.revision(n1)
 	w.dropUntracked(n1, web, db)
 
-	deleted := strings.Fields(w.varve(n1, "policy delete cnp/shop/guard"))
+	deleted := strings.Fields(w.VarveLine(n1, "policy delete cnp/shop/guard"))
 	broken := deleted[len(deleted)-1]
-	w.varve(n1, "log revert "+broken)
-	w.varve(n1, "service delete shop/far")
-	w.varve(n1, "service edge delete CiliumLoadBalancerIPPool/lan")
-	w.varve(n1, fmt.Sprint("snapshot restore --all --at ", good))
+	w.VarveLine(n1, "log revert "+broken)
+	w.VarveLine(n1, "service delete shop/far")
+	w.VarveLine(n1, "service edge delete CiliumLoadBalancerIPPool/lan")
+	w.VarveLine(n1, fmt.Sprint("snapshot restore --all --at ", good))
 
 	n2.Agent.Kill()
-	w.must(n2.Plug(false))
+	w.Must(n2.Plug(false))
 	w.logHas(n1, `"dead":true`, `"reverts"`, "ROLE_DELEGATE")
 	saved := w.saveSnapshot(n1)
-	w.varve(n1, "node remove n2")
+	w.VarveLine(n1, "node remove n2")
 	w.notes(n1)
 	last := w.finish(n1)
 	w.archived(n1, fmt.Sprint("audit at ", last))
@@ -120,10 +120,10 @@ func playOperated(w *world, _, binary string) (*recording, []question) {
 }
 
 // logHas waits until the JSON of the log has each text, apart from spaces.
-func (w *world) logHas(m *testcluster.Machine, texts ...string) {
+func (w *mixedCluster) logHas(m *testcluster.Machine, texts ...string) {
 	w.Helper()
-	w.eventually("the events at "+m.Name, func(context.Context) error {
-		events := strings.ReplaceAll(w.varve(m, "log export --format json"), " ", "")
+	w.Eventually("the events at "+m.Name, func(context.Context) error {
+		events := strings.ReplaceAll(w.VarveLine(m, "log export --format json"), " ", "")
 		for _, text := range texts {
 			if !strings.Contains(events, text) {
 				return fmt.Errorf("none has %s", text)
@@ -134,46 +134,42 @@ func (w *world) logHas(m *testcluster.Machine, texts ...string) {
 }
 
 // rotateBesideACluster connects another cluster while that rotates its CA. Then m's cluster replaces its own CA.
-func (w *world) rotateBesideACluster(m *testcluster.Machine, binary string, flags []string) {
+func (w *mixedCluster) rotateBesideACluster(m *testcluster.Machine, binary string, flags []string) {
 	w.Helper()
-	e1 := w.machine("e1")
+	e1 := w.AddMachine("e1")
 	east := []string{"--cluster-name=east", "--cluster-pool-ipv4-cidr=10.9.0.0/16", "--cluster-pool-ipv6-cidr=fd00:9::/48"}
 	w.start(e1, binary, slices.Concat(flags, east)...)
-	w.varve(e1, strings.TrimPrefix(w.varve(m, "clustermesh invite"), "varve "))
+	w.VarveLine(e1, strings.TrimPrefix(w.VarveLine(m, "clustermesh invite"), "varve "))
 	w.connected(m)
-	w.varve(e1, "cluster rotate-ca")
+	w.VarveLine(e1, "cluster rotate-ca")
 	w.logHas(m, `"replacesAuthority"`)
-	w.varve(m, "clustermesh disconnect east")
+	w.VarveLine(m, "clustermesh disconnect east")
 	e1.Agent.Stop()
-	w.varve(m, "cluster rotate-ca")
-	w.varve(m, "cluster retire-ca --force")
+	w.VarveLine(m, "cluster rotate-ca")
+	w.VarveLine(m, "cluster retire-ca --force")
 }
 
 // applyAsDelegate applies policies with a certificate for the namespace shop.
-func (w *world) applyAsDelegate(m *testcluster.Machine, manifest string) {
+func (w *mixedCluster) applyAsDelegate(m *testcluster.Machine, manifest string) {
 	w.Helper()
-	credential, file := filepath.Join(w.dir, "ci.pem"), filepath.Join(w.dir, "delegated.yaml")
-	w.must(os.WriteFile(file, []byte(manifest), 0o600))
-	w.varve(m, "certificate create shop-ci --policies-in shop --notes-in deploy/shop -o "+credential)
+	credential, file := filepath.Join(w.Dir, "ci.pem"), filepath.Join(w.Dir, "delegated.yaml")
+	w.Must(os.WriteFile(file, []byte(manifest), 0o600))
+	w.VarveLine(m, "certificate create shop-ci --policies-in shop --notes-in deploy/shop -o "+credential)
 	w.in(m.NS, fmt.Sprintf("env VARVE_CREDENTIAL=%s %s --server %s policy apply %s", credential, m.Binary, m.Addr, file))
 }
 
 // dropUntracked lets a server send on a connection that conntrack has forgotten. A policy must isolate the client.
-func (w *world) dropUntracked(m *testcluster.Machine, client, server *container) {
+func (w *mixedCluster) dropUntracked(m *testcluster.Machine, client, server *testcluster.Container) {
 	w.Helper()
-	at := netip.AddrPortFrom(server.ipv4, 81)
-	var l net.Listener
-	w.must(server.Do(func() (err error) {
-		l, err = net.Listen("tcp", at.String())
-		return err
-	}))
+	at := netip.AddrPortFrom(server.IPv4, 81)
+	l := w.Listen(server.NS, "tcp", at.String())
 	defer l.Close()
 	dialled, err := client.DialTCP(w.Context(), at)
-	w.must(err)
+	w.Must(err)
 	defer dialled.Close()
-	w.must(dialled.(*net.TCPConn).SetKeepAlive(false))
+	w.Must(dialled.(*net.TCPConn).SetKeepAlive(false))
 	accepted, err := l.Accept()
-	w.must(err)
+	w.Must(err)
 	defer accepted.Close()
 	w.observed(m, "no conntrack entry") // the server's first keepalive, after 15 seconds
 }

@@ -2,7 +2,6 @@ package releases
 
 import (
 	"fmt"
-	"net"
 	"net/http"
 	"net/netip"
 	"os"
@@ -10,6 +9,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/varve-net/varve/internal/testkit/testcluster"
 )
 
 // requestsPolicy lets all clients get the paths of shop/api that match an expression.
@@ -21,8 +22,8 @@ func requestsPolicy(paths string) string {
 
 // playRequests records HTTP requests with and without a query string. A replay with a rule that allows no query string
 // tells them apart.
-func playRequests(w *world, _, binary string) (*recording, []question) {
-	n1 := w.machine("n1")
+func playRequests(w *mixedCluster, _, binary string) (*recording, []question) {
+	n1 := w.AddMachine("n1")
 	flags := []string{"--bpf-lb-sock=false"}
 	w.start(n1, binary, slices.Concat(flags, smallFiles)...)
 	api := w.serveHTTP(w.run(n1, "api"))
@@ -31,7 +32,7 @@ func playRequests(w *world, _, binary string) (*recording, []question) {
 	w.apply(n1, "policy", requestsPolicy("/items.*"))
 	began := time.Now().UTC().Format(time.RFC3339Nano)
 	for _, r := range []struct {
-		from         *container
+		from         *testcluster.Container
 		path, status string
 	}{{plain, "/items", "200"}, {asking, "/items?page=2", "200"}, {asking, "/admin?user=1", "403"}} {
 		if got := w.in(r.from.NS, fmt.Sprintf("curl -s --noproxy * -o /dev/null -w %%{http_code} http://%s%s", api, r.path)); got != r.status {
@@ -45,7 +46,7 @@ func playRequests(w *world, _, binary string) (*recording, []question) {
 	n1.Agent.Stop()
 
 	const exact = "exact.yaml"
-	w.must(os.WriteFile(filepath.Join(w.dir, exact), []byte(requestsPolicy("/items")), 0o600))
+	w.Must(os.WriteFile(filepath.Join(w.Dir, exact), []byte(requestsPolicy("/items")), 0o600))
 	fill := strings.NewReplacer("SAVED", fmt.Sprint(saved), "LAST", fmt.Sprint(last), "BEGAN", began,
 		"END", time.Now().UTC().Format(time.RFC3339Nano)).Replace
 	return &recording{Machines: []storedMachine{{"n1", flags}}, Inputs: []string{exact}}, slices.Concat(
@@ -59,16 +60,10 @@ func playRequests(w *world, _, binary string) (*recording, []question) {
 }
 
 // serveHTTP answers all requests to port 8080 of a container.
-func (w *world) serveHTTP(c *container) netip.AddrPort {
+func (w *mixedCluster) serveHTTP(c *testcluster.Container) netip.AddrPort {
 	w.Helper()
-	at := netip.AddrPortFrom(c.ipv4, 8080)
-	var l net.Listener
-	w.must(c.Do(func() (err error) {
-		l, err = net.Listen("tcp", at.String())
-		return err
-	}))
-	server := &http.Server{Handler: http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}), ReadHeaderTimeout: patience}
-	go func() { _ = server.Serve(l) }()
-	w.Cleanup(func() { w.must(server.Close()) })
+	at := netip.AddrPortFrom(c.IPv4, 8080)
+	l := w.Listen(c.NS, "tcp", at.String())
+	w.Serve(l, func(http.ResponseWriter, *http.Request) {})
 	return at
 }

@@ -13,7 +13,6 @@ import (
 
 	"github.com/varve-net/varve/internal/testkit/testbin"
 	"github.com/varve-net/varve/internal/testkit/testcluster"
-	"github.com/varve-net/varve/internal/testkit/testns"
 )
 
 const backupDir = "./backup"
@@ -28,17 +27,17 @@ type writers struct {
 	*resolver
 	worker                  *testcluster.Machine
 	voterFlags, workerFlags []string
-	browser                 *container
+	browser                 *testcluster.Container
 	api                     netip.AddrPort
 }
 
-// openOneVoter returns a world with the data of a scenario of the last release that has stored only one machine.
-func openOneVoter(t *testing.T) *world {
+// openOneVoter returns a cluster with the data of a scenario of the last release that has stored only one machine.
+func openOneVoter(t *testing.T) *mixedCluster {
 	for _, name := range slices.Sorted(maps.Keys(scenarios(lastRelease()))) {
-		w := newWorld(t)
+		w := newMixedCluster(t)
 		r := w.open(archivePath(lastRelease(), name))
 		if len(r.Machines) == 1 {
-			w.must(os.MkdirAll(filepath.Join(w.dir, archiveDir), 0o700))
+			w.Must(os.MkdirAll(filepath.Join(w.Dir, archiveDir), 0o700))
 			return w
 		}
 	}
@@ -46,16 +45,16 @@ func openOneVoter(t *testing.T) *world {
 	return nil
 }
 
-// startWriters starts both agents in a world of openOneVoter.
-func startWriters(w *world, binary string) *writers {
-	s := &writers{resolver: &resolver{world: w, node: w.machine("n1")}}
+// startWriters starts both agents in a cluster of openOneVoter.
+func startWriters(w *mixedCluster, binary string) *writers {
+	s := &writers{resolver: &resolver{mixedCluster: w, node: w.AddMachine("n1")}}
 	s.server = w.outside(s.node)
-	s.worker = w.machine("worker")
+	s.worker = w.AddMachine("worker")
 	s.voterFlags = slices.Concat(smallFiles, w.archiveFlags(&recording{Archive: true}), []string{keepFlows, "--bpf-lb-sock=false"})
 	s.workerFlags = slices.Concat(s.voterFlags, []string{"--voter=false", "--dns-proxy=off"})
 	w.start(s.node, binary, s.voterFlags...)
 	w.deleteEndpoints(s.node)
-	join := strings.Fields(w.varve(s.node, "token create"))[2:]
+	join := strings.Fields(w.VarveLine(s.node, "token create"))[2:]
 	w.start(s.worker, binary, slices.Concat(s.workerFlags, join)...)
 	s.client = w.run(s.node, "client")
 	s.browser = w.run(s.node, "browser")
@@ -77,10 +76,10 @@ func (s *writers) write(round string) uint64 {
 	s.takeSnapshots()
 	s.observed(s.node, round+".good.test")
 	s.observed(s.node, "/"+round)
-	s.varve(s.node, "log head")
+	s.VarveLine(s.node, "log head")
 	saved := s.saveSnapshot(s.node)
-	s.varve(s.node, "log export -f "+filepath.Join(s.dir, exportFile))
-	s.varve(s.node, "log backup --with-keys "+filepath.Join(s.dir, backupDir))
+	s.VarveLine(s.node, "log export -f "+filepath.Join(s.Dir, exportFile))
+	s.VarveLine(s.node, "log backup --with-keys "+filepath.Join(s.Dir, backupDir))
 	s.archived(s.node, fmt.Sprint("audit at ", saved))
 	return saved
 }
@@ -95,7 +94,7 @@ func (s *writers) takeSnapshots() {
 	s.notes(s.node)
 	s.awaitFile("n1/state/log/history/"+filepath.Base(slices.Max(segments)), "vblk")
 	for pattern, old := range before {
-		s.eventually("a new file "+pattern, func(context.Context) error {
+		s.Eventually("a new file "+pattern, func(context.Context) error {
 			if slices.Equal(s.glob(pattern), old) {
 				return fmt.Errorf("there are only %q", old)
 			}
@@ -109,24 +108,22 @@ func (s *writers) end(name string, end func(*testbin.Process)) {
 	end(s.node.Agent)
 	s.resolve(name + ".good.test")
 	s.awaitFile("n1/state/dns/journal/*", name)
-	ns, err := testns.New(name)
-	s.must(err)
-	s.Cleanup(func() { s.must(ns.Close()) })
+	ns := s.NewNS(name)
 	// The labels are those of another endpoint, since a new identity needs the leader.
-	s.varve(s.worker, "endpoint add shop/"+name+" --labels app=browser --port http=80/tcp --netns "+ns.Path())
+	s.VarveLine(s.worker, "endpoint add shop/"+name+" --labels app=browser --port http=80/tcp --netns "+ns.Path())
 	end(s.worker.Agent)
 }
 
-func (w *world) glob(pattern string) []string {
-	found, err := filepath.Glob(filepath.Join(w.dir, pattern))
-	w.must(err)
+func (w *mixedCluster) glob(pattern string) []string {
+	found, err := filepath.Glob(filepath.Join(w.Dir, pattern))
+	w.Must(err)
 	return found
 }
 
 // awaitFile waits until one of the files that match a pattern has a text.
-func (w *world) awaitFile(pattern, text string) {
+func (w *mixedCluster) awaitFile(pattern, text string) {
 	w.Helper()
-	w.eventually(text+" in "+pattern, func(context.Context) error {
+	w.Eventually(text+" in "+pattern, func(context.Context) error {
 		for _, path := range w.glob(pattern) {
 			content, _ := os.ReadFile(path) // the file may have been replaced
 			if strings.Contains(string(content), text) {

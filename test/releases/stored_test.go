@@ -23,13 +23,13 @@ func TestStoredData(t *testing.T) {
 		record(t, *recordFlag)
 	}
 	t.Parallel()
-	checks := map[string]func(*world, *recording){"files": checkFiles, "agents": checkAgents, "snapshot": checkSnapshot, "export": checkExport}
+	checks := map[string]func(*mixedCluster, *recording){"files": checkFiles, "agents": checkAgents, "snapshot": checkSnapshot, "export": checkExport}
 	for _, release := range testbin.Releases() {
 		for name := range scenarios(release) {
 			for way, check := range checks {
 				t.Run(release+"/"+name+"/"+way, func(t *testing.T) {
 					t.Parallel()
-					w := newWorld(t)
+					w := newMixedCluster(t)
 					check(w, w.open(archivePath(release, name)))
 				})
 			}
@@ -45,7 +45,7 @@ func TestStoredDataYearsLater(t *testing.T) {
 		for name := range scenarios(release) {
 			t.Run(release+"/"+name, func(t *testing.T) {
 				t.Parallel()
-				w := newWorld(t)
+				w := newMixedCluster(t)
 				w.later = 3 * 365 * 24 * time.Hour
 				checkAgents(w, w.open(archivePath(release, name)))
 			})
@@ -67,12 +67,12 @@ func TestEveryReleaseIsListed(t *testing.T) {
 }
 
 // checkFiles asks the questions that need no agent.
-func checkFiles(w *world, r *recording) {
+func checkFiles(w *mixedCluster, r *recording) {
 	w.compare(r, func(a *answer) bool { return a.Agent == "" })
 }
 
 // checkAgents starts agents on the state directories. They must answer as before, and work.
-func checkAgents(w *world, r *recording) {
+func checkAgents(w *mixedCluster, r *recording) {
 	machines := w.boot(today, r)
 	n1 := machines[0]
 	connected := slices.ContainsFunc(r.Machines, func(m storedMachine) bool { return m.Name == "e1" })
@@ -83,82 +83,82 @@ func checkAgents(w *world, r *recording) {
 
 	for _, m := range machines {
 		w.deleteEndpoints(m)
-		w.eventually("a good status of "+m.Name, func(context.Context) error {
+		w.Eventually("a good status of "+m.Name, func(context.Context) error {
 			_, err := m.Varve(w.Context(), "status", "--verify")
 			return err
 		})
 	}
 	// Each scenario deletes this policy after it has saved the snapshot.
-	w.varve(n1, "snapshot restore "+filepath.Join(w.dir, snapshotFile))
-	w.varve(n1, "policy get cnp/shop/guard")
+	w.VarveLine(n1, "snapshot restore "+filepath.Join(w.Dir, snapshotFile))
+	w.VarveLine(n1, "policy get cnp/shop/guard")
 	if connected {
 		w.checkTraffic(machines[3], machines[4])
 	}
-	w.varve(n1, "log verify")
+	w.VarveLine(n1, "log verify")
 	if r.Archive {
 		w.archived(n1, "policy get cnp/shop/guard")
 	}
 }
 
 // deleteEndpoints deletes the stored endpoints of a node, whose containers no longer exist.
-func (w *world) deleteEndpoints(m *testcluster.Machine) {
+func (w *mixedCluster) deleteEndpoints(m *testcluster.Machine) {
 	w.Helper()
 	var list struct {
 		Endpoints []struct{ Namespace, Name, Node string }
 	}
-	w.must(json.Unmarshal([]byte(w.varve(m, "endpoint list -o json")), &list))
+	w.Must(json.Unmarshal([]byte(w.VarveLine(m, "endpoint list -o json")), &list))
 	for _, e := range list.Endpoints {
 		if e.Node == m.Name {
-			w.varve(m, "endpoint delete "+e.Namespace+"/"+e.Name)
+			w.VarveLine(m, "endpoint delete "+e.Namespace+"/"+e.Name)
 		}
 	}
 }
 
 // checkTraffic connects new containers on a node of each cluster. The stored policies must hold between them.
-func (w *world) checkTraffic(west, east *testcluster.Machine) {
+func (w *mixedCluster) checkTraffic(west, east *testcluster.Machine) {
 	w.connected(east)
 	db, client, stranger := w.run(west, "db"), w.run(east, "client"), w.run(east, "stranger")
-	w.reaches(client, port80(db.ipv4))
-	w.blocked(stranger, port80(db.ipv4))
+	w.reaches(client, port80(db.IPv4))
+	w.blocked(stranger, port80(db.IPv4))
 }
 
 // checkSnapshot makes a state directory from the snapshot.
-func checkSnapshot(w *world, r *recording) {
-	w.checkMadeBy(r, "snapshot restore --unverified "+filepath.Join(w.dir, snapshotFile)+" --state-dir")
+func checkSnapshot(w *mixedCluster, r *recording) {
+	w.checkMadeBy(r, "snapshot restore --unverified "+filepath.Join(w.Dir, snapshotFile)+" --state-dir")
 }
 
 // A node that is restored under a new name joins the nodes of the snapshot, and gets ranges that none of them has.
 func TestRestoreUnderAnotherName(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	old, file := w.machine("n1"), filepath.Join(w.dir, "saved.varve")
+	w := newMixedCluster(t)
+	old, file := w.AddMachine("n1"), filepath.Join(w.Dir, "saved.varve")
 	flags := []string{"--dns-proxy=off", "--bpf-lb-sock=false"}
 	w.start(old, today, flags...)
-	w.varve(old, "snapshot save -f "+file)
+	w.VarveLine(old, "snapshot save -f "+file)
 	old.Agent.Stop()
 
-	m := w.machine("n2")
-	w.must(os.RemoveAll(m.State()))
-	w.varve(old, "snapshot restore --unverified "+file+" --node-name n2 --state-dir "+m.State())
+	m := w.AddMachine("n2")
+	w.Must(os.RemoveAll(m.State()))
+	w.VarveLine(old, "snapshot restore --unverified "+file+" --node-name n2 --state-dir "+m.State())
 	w.start(m, today, flags...)
-	w.varve(m, "node remove n1")
+	w.VarveLine(m, "node remove n1")
 	w.start(m, today, flags...)
-	w.reaches(w.run(m, "client"), port80(w.run(m, "db").ipv4))
+	w.reaches(w.run(m, "client"), port80(w.run(m, "db").IPv4))
 }
 
 // checkExport makes a state directory from the export.
-func checkExport(w *world, r *recording) {
-	w.checkMadeBy(r, "log backup --log "+filepath.Join(w.dir, exportFile)+" --log-node n1")
+func checkExport(w *mixedCluster, r *recording) {
+	w.checkMadeBy(r, "log backup --log "+filepath.Join(w.Dir, exportFile)+" --log-node n1")
 }
 
 // checkMadeBy starts an agent on the directory that a command makes. The agent must know the state that the release had
 // at the revision of the snapshot, and accept changes.
-func (w *world) checkMadeBy(r *recording, command string) {
-	m := w.machine("n1")
-	w.must(os.RemoveAll(m.State()))
-	w.varve(m, command+" "+m.State())
+func (w *mixedCluster) checkMadeBy(r *recording, command string) {
+	m := w.AddMachine("n1")
+	w.Must(os.RemoveAll(m.State()))
+	w.VarveLine(m, command+" "+m.State())
 	m.Binary = today
-	w.must(m.Start("--dns-proxy=off", "--bpf-lb-sock=false"))
+	w.Must(m.Start("--dns-proxy=off", "--bpf-lb-sock=false"))
 	hasPeers := len(r.Machines) > 1 || r.LostPeer
 	testwait.Until(w, "the agent, or its question whether the other voters are gone", func(ctx context.Context) error {
 		out, err := m.Varve(ctx, "log", "tail")
@@ -167,18 +167,18 @@ func (w *world) checkMadeBy(r *recording, command string) {
 		}
 		return err
 	})
-	w.ready(m)
+	w.Ready(m)
 	if rules := w.in(m.NS, "nft list ruleset"); !strings.Contains(rules, "masquerade") {
 		w.Errorf("a new node must have today's defaults, but does not masquerade:\n%s", rules)
 	}
 	// The first of these questions is about the revision of the snapshot.
 	want := r.Answers[slices.IndexFunc(r.Answers, func(a answer) bool { return a.Agent == "n1" && strings.HasPrefix(a.Command, "audit at") })]
 	w.compare(&recording{Answers: []answer{want}}, func(*answer) bool { return true })
-	w.varve(m, "namespace apply new")
+	w.VarveLine(m, "namespace apply new")
 }
 
 // compare asks today's binary some questions of a recording, in another time zone than that of the recording.
-func (w *world) compare(r *recording, selected func(*answer) bool) {
+func (w *mixedCluster) compare(r *recording, selected func(*answer) bool) {
 	w.Helper()
 	asked := 0
 	for _, want := range r.Answers {

@@ -74,13 +74,11 @@ var metrics = []string{"--prometheus-serve-addr=:9962", "--dns-prometheus-serve-
 
 // liveCluster is a cluster whose workloads connect to each other again and again.
 type liveCluster struct {
-	*testing.T
-	*testcluster.Cluster
-	binary string
-	nodes  map[string]*testcluster.Machine
-	homes  map[string]*testns.NS // network namespaces of the workloads
-	addrs  map[string]netip.Addr
-	talks  sync.WaitGroup
+	*testcluster.Kit
+	nodes map[string]*testcluster.Machine
+	homes map[string]*testns.NS // network namespaces of the workloads
+	addrs map[string]netip.Addr
+	talks sync.WaitGroup
 	// observed has the flows of a Hubble client that started before n2 joined.
 	observed *observation
 }
@@ -97,31 +95,19 @@ var (
 
 func openTown(t *testing.T, binary string) *liveCluster {
 	t.Helper()
-	c, err := testcluster.New(binary, t.TempDir(), "see")
-	if err != nil {
-		t.Fatal(err)
+	w := &liveCluster{
+		Kit:   testcluster.NewKitOf(t, binary),
+		nodes: map[string]*testcluster.Machine{},
+		homes: map[string]*testns.NS{},
+		addrs: map[string]netip.Addr{},
 	}
-	c.Settings = testcluster.BusyMachine
-	w := &liveCluster{T: t, Cluster: c, binary: binary, nodes: map[string]*testcluster.Machine{}, homes: map[string]*testns.NS{}, addrs: map[string]netip.Addr{}}
-	t.Cleanup(func() {
-		for name, m := range w.nodes {
-			if t.Failed() && m.Agent != nil {
-				t.Logf("the agent of %s:\n%s", name, m.Agent.Log())
-			}
-		}
-		for _, home := range w.homes {
-			w.must(home.Close())
-		}
-		w.must(c.Close())
-	})
-	w.outside(c.Spaces()[0])
+	w.Patience = patience
+	w.Settings = testcluster.BusyMachine
+	w.outside(w.Switch())
 	n1 := w.machine("n1")
-	w.must(n1.Start(append(metrics, "--cluster-name", "ams", "--ui-serve-addr", n1.Addr.String()+":12000")...))
-	w.ready("n1")
+	w.Start(n1, append(metrics, "--cluster-name", "ams", "--ui-serve-addr", n1.Addr.String()+":12000")...)
 	w.observed = w.observe(w.nodes["n1"].Socket())
-	line := strings.Fields(w.varve("token", "create"))
-	w.must(w.machine("n2").Start(append(metrics, line[2:]...)...))
-	w.ready("n2")
+	w.Start(w.machine("n2"), append(metrics, w.Invitation(n1)...)...)
 	for _, policy := range []string{"names", "db", "pci-zone"} {
 		w.apply(policy)
 	}
@@ -129,64 +115,31 @@ func openTown(t *testing.T, binary string) *liveCluster {
 	return w
 }
 
-func (w *liveCluster) must(err error) {
-	w.Helper()
-	if err != nil {
-		w.Error(err)
-	}
-}
-
 func (w *liveCluster) machine(name string) *testcluster.Machine {
 	w.Helper()
-	m, err := w.Add(name)
-	if err != nil {
-		w.Fatal(err)
-	}
+	m := w.AddMachine(name)
 	w.nodes[name] = m
 	return m
 }
 
-func (w *liveCluster) ready(name string) {
-	w.Helper()
-	ctx, cancel := context.WithTimeout(w.Context(), patience)
-	defer cancel()
-	if _, err := w.nodes[name].Ready(ctx); err != nil {
-		w.Fatal(err)
-	}
-}
-
-// varve runs a command on the first node.
-func (w *liveCluster) varve(args ...string) string {
-	w.Helper()
-	out, err := w.nodes["n1"].Varve(w.Context(), args...)
-	if err != nil {
-		w.Fatal(err)
-	}
-	return out
-}
-
 func (w *liveCluster) apply(policy string) {
 	w.Helper()
-	w.varve("policy", "apply", "-f", "testdata/"+policy+".yaml")
+	w.Varve(w.nodes["n1"], "policy", "apply", "-f", "testdata/"+policy+".yaml")
 }
 
 // outside starts a DNS server and other servers outside of the cluster.
 func (w *liveCluster) outside(hub *testns.NS) {
 	w.Helper()
-	if out, err := hub.Output(w.Context(), "sh", "-c", "ip link set lo up; for a in 200 201 202 203; do ip address add 192.0.2.$a/24 dev switch; done"); err != nil {
-		w.Fatal(out, err)
-	}
+	w.Exec(hub, "sh", "-c", "ip link set lo up; for a in 200 201 202 203; do ip address add 192.0.2.$a/24 dev switch; done")
 	for _, addr := range others {
-		w.serves(hub, netip.AddrPortFrom(addr, 443))
+		w.EchoTCP(hub, 443, addr)
 	}
 	var conn net.PacketConn
 	err := hub.Do(func() (err error) {
 		conn, err = net.ListenPacket("udp", netip.AddrPortFrom(resolver, 53).String()) //nolint:noctx // only binds a socket
 		return err
 	})
-	if err != nil {
-		w.Fatal(err)
-	}
+	w.Must(err)
 	server := &dns.Server{PacketConn: conn, Handler: dns.HandlerFunc(func(to dns.ResponseWriter, q *dns.Msg) {
 		answer := new(dns.Msg).SetReply(q)
 		if addr, ok := others[q.Question[0].Name]; ok && q.Question[0].Qtype == dns.TypeA {
@@ -198,15 +151,6 @@ func (w *liveCluster) outside(hub *testns.NS) {
 	w.Cleanup(func() { _ = server.Shutdown() })
 }
 
-func (w *liveCluster) serves(ns *testns.NS, at netip.AddrPort) {
-	w.Helper()
-	server, err := ns.EchoTCP(at)
-	if err != nil {
-		w.Fatal(err)
-	}
-	w.Cleanup(func() { _ = server.Close() })
-}
-
 // settle connects all workloads, and starts their connections.
 func (w *liveCluster) settle() {
 	w.Helper()
@@ -216,10 +160,7 @@ func (w *liveCluster) settle() {
 	for line := range strings.Lines(strings.TrimSpace(plan + teams(*more))) {
 		words := strings.Fields(line)
 		node, name := words[0], words[1]
-		home, err := testns.New(filepath.Base(name))
-		if err != nil {
-			w.Fatal(err)
-		}
+		home := w.NewNS(filepath.Base(name))
 		w.homes[name] = home
 		_, short, _ := strings.Cut(name, "/")
 		labels := "app=" + short
@@ -229,10 +170,7 @@ func (w *liveCluster) settle() {
 		if out, err := w.nodes[node].Varve(w.Context(), "endpoint", "add", name, "--netns", home.Path(), "--labels", labels); err != nil {
 			w.Fatal(out, err)
 		}
-		addrs, err := home.Output(w.Context(), "ip", "-4", "-o", "address", "show", "dev", "eth0")
-		if err != nil {
-			w.Fatal(err)
-		}
+		addrs := w.Exec(home, "ip", "-4", "-o", "address", "show", "dev", "eth0")
 		w.addrs[name] = netip.MustParsePrefix(strings.Fields(addrs)[3]).Addr()
 		for _, to := range words[2:] {
 			to, port, _ := strings.Cut(to, ":")
@@ -243,7 +181,8 @@ func (w *liveCluster) settle() {
 	for service := range ports {
 		name, port, _ := strings.Cut(service, ":")
 		if home := w.homes[name]; home != nil {
-			w.serves(home, netip.MustParseAddrPort(w.addrs[name].String()+":"+port))
+			at := netip.MustParseAddrPort(w.addrs[name].String() + ":" + port)
+			w.EchoTCP(home, at.Port(), at.Addr())
 		}
 	}
 	ctx, stop := context.WithCancel(context.Background())

@@ -85,13 +85,13 @@ func TestWhileAgentsDie(t *testing.T) {
 	b.photographs("incomplete")
 	b.run(`location.hash = ""`)
 	b.sees("n2 does not answer")
-	w.must(w.nodes["n2"].Restart())
+	w.Must(w.nodes["n2"].Restart())
 	b.waits(`!document.body.innerText.includes("does not answer")`, "to hear of n2 again")
 	w.observed.waits("more of n2", func(r *observer.GetFlowsResponse) bool { return r.NodeName == "ams/n2" && r.GetFlow() != nil })
 
 	w.nodes["n1"].Agent.Kill()
 	b.sees("the agent does not answer")
-	w.must(w.nodes["n1"].Restart())
+	w.Must(w.nodes["n1"].Restart())
 	b.waits(`!document.body.innerText.includes("does not answer")`, "to go on by itself")
 
 	b.clicks(".card", "shop/db") // from there, a user with the right can repair it
@@ -108,10 +108,10 @@ func TestWhileAgentsDie(t *testing.T) {
 func (w *liveCluster) servedByANode() {
 	w.Helper()
 	credential := filepath.Join(w.TempDir(), "anna.pem")
-	w.varve("certificate", "create", "anna", "--role", "reader", "-o", credential)
+	w.Varve(w.nodes["n1"], "certificate", "create", "anna", "--role", "reader", "-o", credential)
 	n1, away := w.nodes["n1"], w.nodes["n2"].NS
 	link := func(args ...string) (string, error) {
-		return away.Output(w.Context(), "env", append([]string{"VARVE_CREDENTIAL=" + credential, w.binary, "--server", n1.Addr.String(), "ui", "link"}, args...)...)
+		return away.Output(w.Context(), "env", append([]string{"VARVE_CREDENTIAL=" + credential, w.Binary, "--server", n1.Addr.String(), "ui", "link"}, args...)...)
 	}
 	if out, err := link("--allow-changes"); err == nil || !strings.Contains(out, "you may only read") {
 		w.Errorf("a reader asked for a page that applies policies, and got: %s", out)
@@ -121,9 +121,7 @@ func (w *liveCluster) servedByANode() {
 		w.Fatal(url, err)
 	}
 	jar, err := cookiejar.New(nil)
-	if err != nil {
-		w.Fatal(err)
-	}
+	w.Must(err)
 	browser := &http.Client{Jar: jar, Transport: &http.Transport{
 		TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, // like users who ignore the browser's warning
 		DialContext: func(ctx context.Context, _, address string) (net.Conn, error) {
@@ -135,14 +133,10 @@ func (w *liveCluster) servedByANode() {
 	expect := func(what string, want int, method, url string) {
 		w.Helper()
 		req, err := http.NewRequestWithContext(w.Context(), method, url, strings.NewReader("{}"))
-		if err != nil {
-			w.Fatal(err)
-		}
+		w.Must(err)
 		req.Header.Set("Content-Type", "application/json")
 		answer, err := browser.Do(req)
-		if err != nil {
-			w.Fatal(err)
-		}
+		w.Must(err)
 		defer answer.Body.Close()
 		if body, _ := io.ReadAll(answer.Body); answer.StatusCode != want {
 			w.Errorf("%s: %d, want %d: %s", what, answer.StatusCode, want, body)
@@ -153,7 +147,7 @@ func (w *liveCluster) servedByANode() {
 	expect("the page", http.StatusOK, "GET", page)
 	expect("the map", http.StatusOK, "POST", page+"api/varve.v1.TrafficService/Map")
 	expect("a change", http.StatusForbidden, "POST", page+"api/varve.v1.PolicyService/Apply")
-	w.varve("certificate", "revoke", "anna")
+	w.Varve(w.nodes["n1"], "certificate", "revoke", "anna")
 	expect("the map, after the certificate was revoked", http.StatusUnauthorized, "POST", page+"api/varve.v1.TrafficService/Map")
 }
 
@@ -161,19 +155,15 @@ func (w *liveCluster) servedByANode() {
 func (w *liveCluster) page() string {
 	w.Helper()
 	ctx, stop := context.WithCancel(context.Background())
-	cmd := exec.CommandContext(ctx, w.binary, "--socket", w.nodes["n1"].Socket(), "ui", "--listen", "127.0.0.1:0", "--allow-changes")
+	cmd := exec.CommandContext(ctx, w.Binary, "--socket", w.nodes["n1"].Socket(), "ui", "--listen", "127.0.0.1:0", "--allow-changes")
 	out, err := cmd.StdoutPipe()
 	if err == nil {
 		err = cmd.Start()
 	}
-	if err != nil {
-		w.Fatal(err)
-	}
+	w.Must(err)
 	w.Cleanup(func() { stop(); _ = cmd.Wait() })
 	link, err := bufio.NewReader(out).ReadString('\n')
-	if err != nil {
-		w.Fatal(err)
-	}
+	w.Must(err)
 	return strings.TrimSpace(link)
 }
 
@@ -181,11 +171,9 @@ func (w *liveCluster) page() string {
 func (w *liveCluster) gitops(policy string) {
 	w.Helper()
 	credential := filepath.Join(w.TempDir(), "gitops.pem")
-	w.varve("certificate", "create", "gitops", "-o", credential)
+	w.Varve(w.nodes["n1"], "certificate", "create", "gitops", "-o", credential)
 	n1 := w.nodes["n1"]
-	if out, err := n1.NS.Output(w.Context(), "env", "VARVE_CREDENTIAL="+credential, w.binary, "--server", n1.Addr.String(), "policy", "apply", "-f", "testdata/"+policy+".yaml"); err != nil {
-		w.Fatal(out, err)
-	}
+	w.Exec(n1.NS, "env", "VARVE_CREDENTIAL="+credential, w.Binary, "--server", n1.Addr.String(), "policy", "apply", "-f", "testdata/"+policy+".yaml")
 }
 
 // observation has the flows that `hubble observe --follow` receives.
@@ -204,9 +192,7 @@ func (w *liveCluster) observe(socket string) *observation {
 	}}}
 	ctx, stop := context.WithCancel(context.Background())
 	stream, err := observerconnect.NewObserverClient(client, "http://agent", connect.WithGRPC()).GetFlows(ctx, connect.NewRequest(&observer.GetFlowsRequest{Follow: true}))
-	if err != nil {
-		w.Fatal(err)
-	}
+	w.Must(err)
 	o := &observation{liveCluster: w}
 	var reading sync.WaitGroup
 	reading.Go(func() {

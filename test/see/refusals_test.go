@@ -6,7 +6,6 @@ import (
 	"net/http"
 	"net/netip"
 	"os"
-	"path/filepath"
 	"strings"
 	"time"
 )
@@ -40,10 +39,9 @@ func (w *liveCluster) showsRefusals(b *browser) {
 func (w *liveCluster) applyChanged(policy, old, changed string) {
 	w.Helper()
 	text, err := os.ReadFile("testdata/" + policy + ".yaml")
-	w.must(err)
-	file := filepath.Join(w.TempDir(), "policy.yaml")
-	w.must(os.WriteFile(file, []byte(strings.Replace(string(text), old, changed, 1)), 0o600))
-	w.varve("policy", "apply", "-f", file)
+	w.Must(err)
+	file := w.File("policy.yaml", strings.Replace(string(text), old, changed, 1))
+	w.Varve(w.nodes["n1"], "policy", "apply", "-f", file)
 }
 
 // fetchesLogo lets shop/frontend send a request to shop/images, until the test ends.
@@ -55,9 +53,7 @@ func (w *liveCluster) fetchesLogo() {
 		listener, err = net.Listen("tcp", at.String())
 		return err
 	})
-	if err != nil {
-		w.Fatal(err)
-	}
+	w.Must(err)
 	server := &http.Server{Handler: http.NotFoundHandler()}
 	go server.Serve(listener)
 	w.Cleanup(func() { server.Close() })

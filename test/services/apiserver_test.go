@@ -1,6 +1,7 @@
 package services
 
 import (
+	"context"
 	"fmt"
 	"net"
 	"net/netip"
@@ -39,27 +40,23 @@ func apiServerOutside(t *testing.T, flag string) {
 	n := newNode(t, flag)
 	client := n.server("client", "client", "10.244.0.9")
 	echo, err := n.outside.EchoTCP(netip.MustParseAddrPort(backend))
-	if err != nil {
-		t.Fatal(err)
-	}
+	n.Must(err)
 	t.Cleanup(func() { _ = echo.Close() })
-	n.run(n.outside, "ip route add 10.244.0.0/16 via 198.51.100.1")
+	n.Sh(n.outside, "ip route add 10.244.0.0/16 via 198.51.100.1")
 	if strings.Contains(flag, "kube-proxy") {
-		n.run(n.host, `nft 'add table ip kube-proxy; add chain ip kube-proxy in { type nat hook prerouting priority -100; }
+		n.Sh(n.host, `nft 'add table ip kube-proxy; add chain ip kube-proxy in { type nat hook prerouting priority -100; }
 			add rule ip kube-proxy in ip daddr 10.96.0.1 tcp dport 443 dnat to `+backend+`'`)
 	}
 	rules := func(text string) {
-		path := filepath.Join(n.dir, "policy.yaml")
+		path := filepath.Join(n.machine.Dir, "policy.yaml")
 		manifest := "{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: api}, spec: {endpointSelector: {}, " + text + "}}"
-		if err := os.WriteFile(path, []byte(manifest), 0o600); err != nil {
-			t.Fatal(err)
-		}
-		n.must("policy", "apply", path)
+		n.Must(os.WriteFile(path, []byte(manifest), 0o600))
+		n.Varve(n.machine, "policy", "apply", path)
 	}
 	passes := func(what string, want bool) {
 		t.Helper()
 		for to, from := range map[string]*testns.NS{backend: client, service: client, webhook: n.outside} {
-			n.eventually(what+", to "+to, func() error {
+			n.Eventually(what+", to "+to, func(context.Context) error {
 				err := n.cgroup.Do(func() error {
 					return from.Do(func() error {
 						c, err := (&net.Dialer{Timeout: 300 * time.Millisecond}).DialContext(t.Context(), "tcp4", to)
@@ -78,8 +75,8 @@ func apiServerOutside(t *testing.T, flag string) {
 	}
 	says := func(text, command string) {
 		t.Helper()
-		n.eventually(command, func() error {
-			if out, err := n.varve(strings.Fields(command)...); !strings.Contains(out, text) {
+		n.Eventually(command, func(context.Context) error {
+			if out, err := n.machine.Varve(n.Context(), strings.Fields(command)...); !strings.Contains(out, text) {
 				return fmt.Errorf("says %q (%w), want %q", out, err, text)
 			}
 			return nil
@@ -89,7 +86,7 @@ func apiServerOutside(t *testing.T, flag string) {
 	rules(`ingress: [{fromEntities: [kube-apiserver]}], egress: [{toEntities: [kube-apiserver], toPorts: [{ports: [{port: "6443"}]}]}]`)
 	n.apply(fmt.Sprintf(apiService, "198.51.100.2"))
 	passes("allowed", true)
-	n.must("policy", "verdict", "--from", "client", "--to", "10.96.0.1", "--port", "443/tcp")
+	n.Varve(n.machine, "policy", "verdict", "--from", "client", "--to", "10.96.0.1", "--port", "443/tcp")
 	says("belongs to the entity kube-apiserver", "audit why --from client --to 198.51.100.2 --port 6443")
 	says("by cnp/default/api egress[0]", "observe")
 
@@ -97,6 +94,6 @@ func apiServerOutside(t *testing.T, flag string) {
 		ingressDeny: [{fromEntities: [kube-apiserver]}], egressDeny: [{toEntities: [kube-apiserver]}]`)
 	passes("denied", false)
 	n.apply(fmt.Sprintf(apiService, "198.51.100.3"))
-	n.eventually("a former backend", func() error { return n.ask(client, backend) })
-	n.must("status", "--verify")
+	n.Eventually("a former backend", func(context.Context) error { return n.ask(client, backend) })
+	n.Varve(n.machine, "status", "--verify")
 }

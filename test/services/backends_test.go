@@ -1,6 +1,7 @@
 package services
 
 import (
+	"context"
 	"fmt"
 	"net"
 	"strings"
@@ -10,17 +11,15 @@ import (
 
 // connectUDP returns a UDP socket of the client that is connected to an address.
 func (c *cast) connectUDP(to string) (conn net.Conn) {
-	c.t.Helper()
+	c.Helper()
 	err := c.cgroup.Do(func() error {
 		return c.client.Do(func() (err error) {
-			conn, err = new(net.Dialer).DialContext(c.t.Context(), "udp4", to)
+			conn, err = new(net.Dialer).DialContext(c.Context(), "udp4", to)
 			return err
 		})
 	})
-	if err != nil {
-		c.t.Fatal(err)
-	}
-	c.t.Cleanup(func() { _ = conn.Close() })
+	c.Must(err)
+	c.Cleanup(func() { _ = conn.Close() })
 	return conn
 }
 
@@ -46,8 +45,8 @@ func TestConnectedUDPFollowsTheService(t *testing.T) { //nolint:paralleltest // 
 		c.apply(fmt.Sprintf("{apiVersion: v1, kind: Service, metadata: {name: %s}, spec: {type: NodePort, clusterIP: 10.96.0.%d, selector: {is: %s}, "+
 			"ports: [{port: 80, targetPort: 8080, nodePort: 300%[2]d, protocol: UDP}]}}", name, number, selected))
 	}
-	c.must("endpoint", "label", "b1", "is=b1")
-	c.must("endpoint", "label", "b2", "is=b2")
+	c.Varve(c.machine, "endpoint", "label", "b1", "is=b1")
+	c.Varve(c.machine, "endpoint", "label", "b2", "is=b2")
 	selecting("moves", 80, "b1")
 	selecting("stays", 81, "b2")
 	selecting("shares", 82, "b1")
@@ -66,7 +65,7 @@ func TestConnectedUDPFollowsTheService(t *testing.T) { //nolint:paralleltest // 
 	disconnected := func(conns []net.Conn) {
 		t.Helper()
 		for _, conn := range conns {
-			c.eventually(fmt.Sprint("an error at ", conn.RemoteAddr()), func() error {
+			c.Eventually(fmt.Sprint("an error at ", conn.RemoteAddr()), func(context.Context) error {
 				if _, err := conn.Write([]byte("who")); err == nil {
 					return fmt.Errorf("%s is still connected", conn.RemoteAddr())
 				}
@@ -81,10 +80,10 @@ func TestConnectedUDPFollowsTheService(t *testing.T) { //nolint:paralleltest // 
 		t.Error(err)
 	}
 	allAnswered(shared, "b1")
-	c.must("service", "delete", "shares")
+	c.Varve(c.machine, "service", "delete", "shares")
 	disconnected(shared)
 	allAnswered(kept, "b2")
-	c.must("service", "delete", "moves", "stays")
+	c.Varve(c.machine, "service", "delete", "moves", "stays")
 	disconnected(kept)
 	allAnswered(direct, "b1")
 }
@@ -95,18 +94,16 @@ func TestBackendWithoutInterface(t *testing.T) { //nolint:paralleltest // it mov
 	c.apply("{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {clusterIP: 10.96.0.80, selector: {app: backend}, ports: [{port: 80, targetPort: 8080}]}}")
 	without := func(want int) {
 		t.Helper()
-		c.eventually(fmt.Sprint(want, " backends without an interface"), func() error {
-			if out := c.must("service", "get", "web"); strings.Count(out, "no interface") != 2*want { // each has two addresses
+		c.Eventually(fmt.Sprint(want, " backends without an interface"), func(context.Context) error {
+			if out := c.Varve(c.machine, "service", "get", "web"); strings.Count(out, "no interface") != 2*want { // each has two addresses
 				return fmt.Errorf("the service is:\n%s", out)
 			}
 			return nil
 		})
 	}
-	if err := c.add("b4", "backend", "10.244.0.14").Close(); err != nil {
-		t.Fatal(err)
-	}
+	c.Must(c.add("b4", "backend", "10.244.0.14").Close())
 	without(1)
-	if rows := c.must("bpf", "backends", "list"); strings.Contains(rows, "10.244.0.14") {
+	if rows := c.Varve(c.machine, "bpf", "backends", "list"); strings.Contains(rows, "10.244.0.14") {
 		t.Errorf("the kernel still has the backend:\n%s", rows)
 	}
 	c.answer(c.client, "10.96.0.80:80", "b1", "b2", "b3")

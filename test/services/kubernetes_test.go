@@ -35,20 +35,20 @@ func newCast(t *testing.T, args ...string) *cast {
 		name := fmt.Sprintf("b%d", i)
 		c.tells(c.add(name, "backend", fmt.Sprintf("10.244.0.1%d", i)), name)
 	}
-	c.run(c.outside, "ip route add 203.0.113.0/24 via 198.51.100.1")
+	c.Sh(c.outside, "ip route add 203.0.113.0/24 via 198.51.100.1")
 	return c
 }
 
 // tells starts servers in a container, on TCP ports 8080 and 8081 and UDP port 8080.
 func (c *cast) tells(ns *testns.NS, name string) {
-	c.t.Helper()
+	c.Helper()
 	err := ns.Do(func() error {
 		for _, port := range []string{":8080", ":8081"} {
 			l, err := net.Listen("tcp4", port)
 			if err != nil {
 				return err
 			}
-			c.t.Cleanup(func() { _ = l.Close() })
+			c.Cleanup(func() { _ = l.Close() })
 			go func() {
 				for {
 					conn, err := l.Accept()
@@ -64,7 +64,7 @@ func (c *cast) tells(ns *testns.NS, name string) {
 		if err != nil {
 			return err
 		}
-		c.t.Cleanup(func() { _ = u.Close() })
+		c.Cleanup(func() { _ = u.Close() })
 		go func() {
 			buf := make([]byte, 16)
 			for {
@@ -77,9 +77,7 @@ func (c *cast) tells(ns *testns.NS, name string) {
 		}()
 		return nil
 	})
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	c.Must(err)
 }
 
 // backendAt connects to an address, and returns which backend answers: "b1:8080 10.244.0.9".
@@ -107,8 +105,8 @@ func (c *cast) backendAt(from *testns.NS, to string, timeout time.Duration) (ans
 
 // answer waits until exactly these backends answer.
 func (c *cast) answer(from *testns.NS, to string, want ...string) {
-	c.t.Helper()
-	c.eventually(fmt.Sprintf("%s at %s", want, to), func() error {
+	c.Helper()
+	c.Eventually(fmt.Sprintf("%s at %s", want, to), func(context.Context) error {
 		var got []string
 		for range 8 * len(want) {
 			a, err := c.backendAt(from, to, limit)
@@ -128,17 +126,17 @@ func (c *cast) answer(from *testns.NS, to string, want ...string) {
 
 // nobody checks that nobody answers, and returns the client's error.
 func (c *cast) nobody(from *testns.NS, to string) error {
-	c.t.Helper()
+	c.Helper()
 	a, err := c.backendAt(from, to, silence)
 	if err == nil {
-		c.t.Errorf("%s answers at %s, want nobody", a, to)
+		c.Errorf("%s answers at %s, want nobody", a, to)
 	}
 	return err
 }
 
 // service applies a Service, and an EndpointSlice with some endpoints.
 func (c *cast) service(metadata, spec string, endpoints ...string) {
-	c.t.Helper()
+	c.Helper()
 	text := "{apiVersion: v1, kind: Service, metadata: {" + metadata + "}, " + spec + "}"
 	if len(endpoints) > 0 {
 		text += "\n---\n{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {name: slice, labels: {kubernetes.io/service-name: web}}, addressType: IPv4, " +
@@ -169,9 +167,9 @@ func TestAsKubernetesExpects(t *testing.T) {
 	const plain = "spec: {clusterIP: 10.96.0.80, " + ports + "}"
 	run := func(name string, fn func()) {
 		t.Run(name, func(t *testing.T) {
-			before := c.node.t
-			c.node.t = t
-			defer func() { c.node.t = before }()
+			before := c.TB
+			c.TB = t
+			defer func() { c.TB = before }()
 			fn()
 		})
 	}
@@ -190,26 +188,24 @@ func TestAsKubernetesExpects(t *testing.T) {
 		c.service(name, "spec: {clusterIP: 10.96.0.80, ports: [{name: a, port: 80}, {name: b, port: 81}, {name: u, port: 80, protocol: UDP}]}", all[0])
 		for to, port := range map[string]string{vip: "b1:8080", "10.96.0.80:81": "b1:8081"} {
 			if a, err := c.backendAt(c.client, to, limit); err != nil || !strings.HasPrefix(a, port) {
-				c.t.Errorf("%s: %s %v, want %s", to, a, err, port)
+				c.Errorf("%s: %s %v, want %s", to, a, err, port)
 			}
 		}
 		if a, err := c.datagram(nil); err != nil || a != "b1" {
-			c.t.Errorf("UDP: %s %v, want b1", a, err)
+			c.Errorf("UDP: %s %v, want b1", a, err)
 		}
 	})
 	run("affinity", func() {
 		c.service(name, "spec: {clusterIP: 10.96.0.80, sessionAffinity: ClientIP, "+ports+"}", all...)
 		first, err := c.backendAt(c.client, vip, limit)
-		if err != nil {
-			c.t.Fatal(err)
-		}
+		c.Must(err)
 		for range 20 {
 			if a, err := c.backendAt(c.client, vip, limit); err != nil || a != first {
-				c.t.Fatalf("%s %v, want %s as before", a, err, first)
+				c.Fatalf("%s %v, want %s as before", a, err, first)
 			}
 		}
 		c.service(name, "spec: {clusterIP: 10.96.0.80, sessionAffinity: ClientIP, sessionAffinityConfig: {clientIP: {timeoutSeconds: 1}}, "+ports+"}", all...)
-		c.eventually("another answers once the time is over", func() error {
+		c.Eventually("another answers once the time is over", func(context.Context) error {
 			time.Sleep(2500 * time.Millisecond) // the kernel counts whole seconds
 			if a, err := c.backendAt(c.client, vip, limit); err != nil || a == first {
 				return fmt.Errorf("%s %w", a, err)
@@ -226,7 +222,7 @@ func TestAsKubernetesExpects(t *testing.T) {
 		c.answer(c.client, vip, "b2")
 		c.service(name, plain, endpoint(3, on("node-1")+ended))
 		if err := c.nobody(c.client, vip); !errors.Is(err, unix.ECONNREFUSED) {
-			c.t.Errorf("only an endpoint that has ended: %v, want refused", err)
+			c.Errorf("only an endpoint that has ended: %v, want refused", err)
 		}
 	})
 	run("publishNotReadyAddresses", func() {
@@ -262,7 +258,7 @@ func TestAsKubernetesExpects(t *testing.T) {
 		for _, to := range []string{"198.51.100.1:30080", "203.0.113.80:80"} {
 			c.answer(c.outside, to, "b1")
 			if a, err := c.backendAt(c.outside, to, limit); err != nil || a != "b1:8080 198.51.100.2" {
-				c.t.Errorf("%s: %q %v, want b1, which sees the client's address", to, a, err)
+				c.Errorf("%s: %q %v, want b1, which sees the client's address", to, a, err)
 			}
 		}
 		c.health(http.StatusOK, `"localEndpoints":1`)
@@ -281,7 +277,7 @@ func TestAsKubernetesExpects(t *testing.T) {
 		c.service(name, balancer(""), endpoint(1, ended))
 		for _, to := range []string{"198.51.100.1:30080", "203.0.113.80:80"} {
 			if err := c.nobody(c.outside, to); !errors.Is(err, unix.ECONNREFUSED) {
-				c.t.Errorf("%s without endpoints: %v, want refused", to, err)
+				c.Errorf("%s without endpoints: %v, want refused", to, err)
 			}
 		}
 	})
@@ -309,13 +305,13 @@ func TestAsKubernetesExpects(t *testing.T) {
 		defer socket.Close()
 		for i, want := range []string{"b1", "b2"} {
 			c.service(name, udp, all[i])
-			c.eventually(want+" answers", func() error {
+			c.Eventually(want+" answers", func(context.Context) error {
 				if a, err := c.datagram(socket); err != nil || a != want {
 					return fmt.Errorf("%s %w", a, err)
 				}
 				return nil
 			})
-			c.must("endpoint", "delete", want) // the client's socket must still work, since it is not connected
+			c.Varve(c.machine, "endpoint", "delete", want) // the client's socket must still work, since it is not connected
 		}
 	})
 }
@@ -341,14 +337,12 @@ func TestMaglev(t *testing.T) {
 				answers = append(answers, string(text))
 				return errors.Join(err, conn.(*net.TCPConn).SetLinger(0)) // the port is free at once
 			})
-			if err != nil {
-				t.Fatal(err)
-			}
+			c.Must(err)
 		}
 		return answers
 	}
 	first := round()
-	c.agent.Kill()
+	c.machine.Agent.Kill()
 	c.start()
 	if again := round(); !slices.Equal(again, first) {
 		t.Errorf("after a restart of the agent others answer:\n%s\n%s", first, again)
@@ -368,16 +362,14 @@ func TestMaglev(t *testing.T) {
 
 // socket returns a UDP socket of the client that is not connected.
 func (c *cast) socket() (conn *net.UDPConn) {
-	c.t.Helper()
+	c.Helper()
 	err := c.cgroup.Do(func() error {
 		return c.client.Do(func() (err error) {
 			conn, err = net.ListenUDP("udp4", nil)
 			return err
 		})
 	})
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	c.Must(err)
 	return conn
 }
 
@@ -403,11 +395,11 @@ func (c *cast) datagram(socket *net.UDPConn) (string, error) {
 
 // health waits until the service's health check port gives this answer.
 func (c *cast) health(status int, text string) {
-	c.t.Helper()
+	c.Helper()
 	client := http.Client{Timeout: limit, Transport: &http.Transport{DisableKeepAlives: true, DialContext: func(ctx context.Context, _, to string) (net.Conn, error) {
 		return c.outside.DialTCP(ctx, netip.MustParseAddrPort(to))
 	}}}
-	c.eventually("the health check node port", func() error {
+	c.Eventually("the health check node port", func(context.Context) error {
 		answer, err := client.Get("http://198.51.100.1:32000/")
 		if err != nil {
 			return err

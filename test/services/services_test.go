@@ -19,9 +19,8 @@ import (
 	"github.com/cilium/ebpf"
 	"golang.org/x/sys/unix"
 
-	"github.com/varve-net/varve/internal/testkit/testbin"
+	"github.com/varve-net/varve/internal/testkit/testcluster"
 	"github.com/varve-net/varve/internal/testkit/testns"
-	"github.com/varve-net/varve/internal/testkit/testwait"
 )
 
 // limit is how long to wait for something that must happen, on a busy machine.
@@ -31,120 +30,51 @@ func TestMain(m *testing.M) { os.Exit(testns.Main(m, "services")) }
 
 // node has a host with an agent and containers, and a client on another machine.
 type node struct {
-	t             *testing.T
-	dir, binary   string
+	*testcluster.Kit
+	machine       *testcluster.Machine
 	host, outside *testns.NS
 	cgroup        *testns.Cgroup
-	agent         *testbin.Process
 	args          []string // additional arguments of the agent
 }
 
 func newNode(t *testing.T, args ...string) *node {
 	t.Helper()
-	n := &node{t: t, dir: t.TempDir(), args: args}
-	var err error
-	if n.binary, err = testbin.Build(n.dir); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = unix.Unmount(filepath.Join(n.dir, "bpf"), unix.MNT_DETACH) })
-	if n.cgroup, err = testns.NewCgroup(); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = n.cgroup.Close() })
-	n.host, n.outside = n.space("host"), n.space("outside")
-	n.run(n.host, "ip link add uplink type veth peer name eth0 netns "+n.outside.Path()+"; ip link set uplink up; ip addr add 198.51.100.1/24 dev uplink; ip route add default via 198.51.100.2")
-	n.run(n.outside, "ip link set eth0 up; ip addr add 198.51.100.2/24 dev eth0")
+	cgroup := testcluster.Test{TB: t}.NewCgroup()
+	n := &node{Kit: testcluster.NewKit(t), cgroup: cgroup, args: args}
+	n.Patience = limit
+	n.machine = n.AddUnwired("node-1")
+	n.host, n.outside = n.machine.NS, n.NewHost("outside")
+	n.Sh(n.host, "ip link add uplink type veth peer name eth0 netns "+n.outside.Path()+"; ip link set uplink up; ip addr add 198.51.100.1/24 dev uplink; ip route add default via 198.51.100.2")
+	n.Sh(n.outside, "ip link set eth0 up; ip addr add 198.51.100.2/24 dev eth0")
 	n.start()
-	t.Cleanup(func() {
-		n.stop()
-		if t.Failed() {
-			t.Logf("agent:\n%s", n.agent.Log())
-		}
-	})
 	return n
 }
 
-func (n *node) space(name string) *testns.NS {
-	n.t.Helper()
-	ns, err := testns.New(name)
-	if err != nil {
-		n.t.Fatal(err)
-	}
-	n.t.Cleanup(func() { _ = ns.Close() })
-	n.run(ns, "ip link set lo up")
-	return ns
-}
-
-func (n *node) run(ns *testns.NS, commands string) {
-	n.t.Helper()
-	if _, err := ns.Output(context.Background(), "sh", "-ec", commands); err != nil {
-		n.t.Fatal(err)
-	}
-}
-
 func (n *node) start() {
-	n.t.Helper()
-	var err error
-	n.agent, err = testbin.Start(n.host, n.binary, append([]string{"agent", "--node-name", "node-1", "--config", os.DevNull, "--state-dir", filepath.Join(n.dir, "state"),
-		"--bpf-root", filepath.Join(n.dir, "bpf"), "--socket", n.socket(), "--cgroup-root", n.cgroup.Path(), "--dns-proxy", "off"}, n.args...)...)
-	if err != nil {
-		n.t.Fatal(err)
-	}
-	n.eventually("the agent answers", func() error { _, err := n.varve("status"); return err })
-}
-
-func (n *node) stop() {
-	_ = n.agent.Cmd.Process.Signal(unix.SIGTERM)
-	<-n.agent.Ended
-}
-
-func (n *node) socket() string { return filepath.Join(n.dir, "varve.sock") }
-
-func (n *node) varve(args ...string) (string, error) {
-	return n.host.Output(context.Background(), n.binary, append(args, "--socket", n.socket())...)
-}
-
-func (n *node) must(args ...string) string {
-	n.t.Helper()
-	out, err := n.varve(args...)
-	if err != nil {
-		n.t.Fatal(err)
-	}
-	return out
-}
-
-func (n *node) eventually(what string, try func() error) {
-	n.t.Helper()
-	testwait.Within(n.t, limit, what, func(context.Context) error { return try() })
+	n.Helper()
+	n.Must(n.machine.Start(append([]string{"--cgroup-root", n.cgroup.Path(), "--dns-proxy", "off"}, n.args...)...))
+	n.Healthy(n.machine)
 }
 
 // apply applies a manifest.
 func (n *node) apply(manifest string) {
-	n.t.Helper()
-	path := filepath.Join(n.dir, "service.yaml")
-	if err := os.WriteFile(path, []byte(manifest), 0o600); err != nil {
-		n.t.Fatal(err)
-	}
-	n.must("service", "apply", "-f", path)
+	n.Helper()
+	n.Apply(n.machine, "service", manifest)
 }
 
 // add connects a container.
 func (n *node) add(name, app, addr string) *testns.NS {
-	n.t.Helper()
-	ns := n.space(name)
-	n.must("endpoint", "add", name, "--netns", ns.Path(), "--labels", "app="+app, "--address", addr)
+	n.Helper()
+	ns := n.NewHost(name)
+	n.Varve(n.machine, "endpoint", "add", name, "--netns", ns.Path(), "--labels", "app="+app, "--address", addr)
 	return ns
 }
 
 // server connects a container with an echo server on port 8080.
 func (n *node) server(name, app, addr string) *testns.NS {
-	n.t.Helper()
+	n.Helper()
 	ns := n.add(name, app, addr)
-	echo, err := ns.EchoTCP(netip.AddrPortFrom(netip.IPv4Unspecified(), 8080))
-	if err != nil {
-		n.t.Fatal(err)
-	}
-	n.t.Cleanup(func() { _ = echo.Close() })
+	n.EchoTCP(ns, 8080, netip.IPv4Unspecified())
 	return ns
 }
 
@@ -205,13 +135,13 @@ func TestWhoReachesAService(t *testing.T) {
 	if err := n.outside.ExchangeTCP(netip.MustParseAddrPort("198.51.100.1:30080"), limit); err != nil {
 		t.Errorf("another machine: %v", err)
 	}
-	if out := n.must("observe", "--last", "1"); !strings.Contains(out, "of service default/web") {
+	if out := n.Varve(n.machine, "observe", "--last", "1"); !strings.Contains(out, "of service default/web") {
 		t.Errorf("observe does not name the service: %s", out)
 	}
 	if peer, err := n.peerOfMapped(client, netip.MustParseAddrPort("10.96.0.80:80")); err != nil || peer != "[::ffff:10.96.0.80]:80" {
 		t.Errorf("a socket of IPv6 that connects to the service is connected to %s %v", peer, err)
 	}
-	if out := n.must("bpf", "lb", "list"); !strings.Contains(out, "10.96.0.80:80/tcp") || !strings.Contains(out, "10.244.0.10:8080/tcp ready") {
+	if out := n.Varve(n.machine, "bpf", "lb", "list"); !strings.Contains(out, "10.96.0.80:80/tcp") || !strings.Contains(out, "10.244.0.10:8080/tcp ready") {
 		t.Errorf("bpf lb list lacks the service or its backend:\n%s", out)
 	}
 }
@@ -247,14 +177,10 @@ func TestConnectionsEndWithTheirBackend(t *testing.T) {
 	n.apply(web)
 	n.server("web", "web", "10.244.0.10")
 	inside, err := n.dial(client, "10.96.0.80:80")
-	if err != nil {
-		t.Fatal(err)
-	}
+	n.Must(err)
 	defer inside.Close()
 	outside, err := n.outside.DialTCP(t.Context(), netip.MustParseAddrPort("198.51.100.1:30080"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	n.Must(err)
 	defer outside.Close()
 	alive := func(when string) {
 		t.Helper()
@@ -263,19 +189,19 @@ func TestConnectionsEndWithTheirBackend(t *testing.T) {
 		}
 	}
 	alive("at first")
-	n.must("endpoint", "label", "web", "app=old")
-	n.eventually("the service refuses", func() error {
+	n.Varve(n.machine, "endpoint", "label", "web", "app=old")
+	n.Eventually("the service refuses", func(context.Context) error {
 		if err := n.ask(client, "10.96.0.80:80"); !errors.Is(err, unix.ECONNREFUSED) {
 			return fmt.Errorf("%w, want refused", err)
 		}
 		return nil
 	})
 	alive("after the backend has left the service")
-	n.agent.Kill()
+	n.machine.Agent.Kill()
 	n.start()
 	alive("after the agent has begun anew")
-	n.must("endpoint", "delete", "web")
-	n.eventually("the connection from inside is aborted", func() error {
+	n.Varve(n.machine, "endpoint", "delete", "web")
+	n.Eventually("the connection from inside is aborted", func(context.Context) error {
 		if err := testns.RoundTrip(inside, "varve", time.Second); !errors.Is(err, unix.ECONNABORTED) {
 			return fmt.Errorf("%w, want aborted", err)
 		}
@@ -292,23 +218,19 @@ func TestOthersChangeWhereConnectionsGo(t *testing.T) {
 	n := newNode(t)
 	n.apply(web)
 	n.server("web", "web", "10.244.0.10")
-	pins, err := filepath.Glob(filepath.Join(n.dir, "bpf", "v*", "maps", "slots"))
+	pins, err := filepath.Glob(filepath.Join(n.machine.Dir, "bpf", "v*", "maps", "slots"))
 	if err != nil || len(pins) != 1 {
 		t.Fatal(pins, err)
 	}
 	slots, err := ebpf.LoadPinnedMap(pins[0], nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	n.Must(err)
 	defer slots.Close()
 	var key, value []byte
 	if !slots.Iterate().Next(&key, &value) {
 		t.Fatal("a service with a backend has no slot")
 	}
-	if err := slots.Delete(key); err != nil {
-		t.Fatal(err)
-	}
-	n.eventually("the slot is there again", func() error { return slots.Lookup(key, &value) })
+	n.Must(slots.Delete(key))
+	n.Eventually("the slot is there again", func(context.Context) error { return slots.Lookup(key, &value) })
 }
 
 // TestRollingUpdate replaces all backends, and restarts the agent meanwhile, while clients in a container or
@@ -352,9 +274,7 @@ endpoints:
 		}
 	}
 	held, err := connect()
-	if err != nil {
-		t.Fatal(err)
-	}
+	n.Must(err)
 	defer held.Close()
 
 	var wg sync.WaitGroup
@@ -384,7 +304,7 @@ endpoints:
 		t.Helper()
 		for i := range done {
 			from := done[i].Load()
-			n.eventually("requests go on", func() error {
+			n.Eventually("requests go on", func(context.Context) error {
 				if t.Failed() || done[i].Load() < from+3 {
 					return errors.New("they do not")
 				}
@@ -397,13 +317,13 @@ endpoints:
 		n.server(fmt.Sprintf("web-%d", i+1), "web", fmt.Sprintf("10.244.0.%d", 11+i))
 		slice(ends(i), ready(i+1))
 		if i == 1 {
-			n.agent.Kill()
+			n.machine.Agent.Kill()
 			requests()
 			n.start()
 		}
 		requests() // waits until the earlier requests have ended
 		slice(ready(i + 1))
-		n.must("endpoint", "delete", fmt.Sprintf("web-%d", i))
+		n.Varve(n.machine, "endpoint", "delete", fmt.Sprintf("web-%d", i))
 	}
 	requests()
 	close(stop)
@@ -420,7 +340,7 @@ func TestFromKubeProxy(t *testing.T) {
 	client := n.add("client", "client", "10.244.0.9")
 	n.server("web", "web", "10.244.0.10")
 	n.apply(web)
-	n.run(n.host, `nft -f - <<'E'
+	n.Sh(n.host, `nft -f - <<'E'
 table ip kube-proxy {
 	chain services { ip daddr 10.96.0.80 tcp dport 80 dnat to 10.244.0.10:8080; fib daddr type local tcp dport 30080 dnat to 10.244.0.10:8080; }
 	chain prerouting { type nat hook prerouting priority -100; jump services; }
@@ -431,13 +351,9 @@ E`)
 	connect := func() {
 		t.Helper()
 		inside, err := n.dial(client, "10.96.0.80:80")
-		if err != nil {
-			t.Fatal(err)
-		}
+		n.Must(err)
 		outside, err := n.outside.DialTCP(t.Context(), netip.MustParseAddrPort("198.51.100.1:30080"))
-		if err != nil {
-			t.Fatal(err)
-		}
+		n.Must(err)
 		conns = append(conns, inside, outside)
 	}
 	defer func() {
@@ -455,18 +371,18 @@ E`)
 	}
 	connect()
 	alive("by the other proxy")
-	n.stop()
+	n.machine.Agent.Stop()
 	n.args = nil
 	n.start()
-	n.eventually("varve serves", func() error {
-		if out := n.must("status"); !strings.Contains(out, "all clients reach them") {
+	n.Eventually("varve serves", func(context.Context) error {
+		if out := n.Varve(n.machine, "status"); !strings.Contains(out, "all clients reach them") {
 			return errors.New(out)
 		}
 		return nil
 	})
 	connect()
 	alive("beside the other proxy")
-	n.run(n.host, "nft delete table ip kube-proxy")
+	n.Sh(n.host, "nft delete table ip kube-proxy")
 	connect()
 	alive("without the other proxy")
 }

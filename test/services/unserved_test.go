@@ -1,6 +1,7 @@
 package services
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net"
@@ -16,9 +17,9 @@ import (
 
 // refused waits until a client outside gets the errors of a closed port.
 func (n *node) refused(to string) {
-	n.t.Helper()
+	n.Helper()
 	for _, exchange := range []func(netip.AddrPort, time.Duration) error{n.outside.ExchangeTCP, n.outside.ExchangeUDP} {
-		n.eventually(to+" refuses", func() error {
+		n.Eventually(to+" refuses", func(context.Context) error {
 			if err := exchange(netip.MustParseAddrPort(to), time.Second); !errors.Is(err, unix.ECONNREFUSED) {
 				return fmt.Errorf("%w, want refused", err)
 			}
@@ -32,30 +33,26 @@ func (n *node) refused(to string) {
 func TestUnservedPacketsAreRefused(t *testing.T) { //nolint:paralleltest // like all tests with a node
 	c := newCast(t, "--kube-proxy-replacement=false")
 	c.server("web", "web", "10.244.0.10")
-	machine := c.space("machine")
-	c.run(c.host, "ip link add lan up type veth peer name eth0 netns "+machine.Path()+"; ip addr add 192.0.2.1/24 dev lan")
-	c.run(machine, "ip link set eth0 up; ip addr add 192.0.2.2/24 dev eth0; ip route add default via 192.0.2.1")
-	c.run(c.outside, "ip route add 192.0.2.0/24 via 198.51.100.1; ip route add 10.96.0.0/16 via 198.51.100.1")
+	machine := c.NewHost("machine")
+	c.Sh(c.host, "ip link add lan up type veth peer name eth0 netns "+machine.Path()+"; ip addr add 192.0.2.1/24 dev lan")
+	c.Sh(machine, "ip link set eth0 up; ip addr add 192.0.2.2/24 dev eth0; ip route add default via 192.0.2.1")
+	c.Sh(c.outside, "ip route add 192.0.2.0/24 via 198.51.100.1; ip route add 10.96.0.0/16 via 198.51.100.1")
 	for _, ns := range []*testns.NS{machine, c.host} {
 		echo, err := ns.EchoTCP(netip.MustParseAddrPort("0.0.0.0:22"))
-		if err != nil {
-			t.Fatal(err)
-		}
+		c.Must(err)
 		defer echo.Close()
 	}
 	c.apply("{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {clusterIP: 10.96.0.80, selector: {app: web}, " +
 		"externalIPs: [203.0.113.7, 192.0.2.2, 198.51.100.1], ports: [{port: 80, targetPort: 8080}]}}")
-	c.run(c.host, "nft 'table ip kube-proxy { chain c { type nat hook prerouting priority -100; ip daddr 203.0.113.7 tcp dport 80 dnat to 10.244.0.10:8080; }; }'")
+	c.Sh(c.host, "nft 'table ip kube-proxy { chain c { type nat hook prerouting priority -100; ip daddr 203.0.113.7 tcp dport 80 dnat to 10.244.0.10:8080; }; }'")
 	connect := func() net.Conn {
 		conn, err := c.outside.DialTCP(t.Context(), netip.MustParseAddrPort("203.0.113.7:80"))
-		if err != nil {
-			t.Fatal(err)
-		}
+		c.Must(err)
 		t.Cleanup(func() { _ = conn.Close() })
 		return conn
 	}
 	old := connect()
-	c.stop()
+	c.machine.Agent.Stop()
 	c.args = nil
 	c.start()
 	c.refused("203.0.113.7:81")
@@ -81,7 +78,7 @@ func TestUDPFindsAServingBackend(t *testing.T) { //nolint:paralleltest // it mov
 	}
 	reaches := func(what string, conn net.Conn, backend string) {
 		t.Helper()
-		c.eventually(what+" reaches "+backend, func() error {
+		c.Eventually(what+" reaches "+backend, func(context.Context) error {
 			buf := make([]byte, 16)
 			_ = conn.SetReadDeadline(time.Now().Add(time.Second))
 			if conn.RemoteAddr() == nil {
@@ -97,7 +94,7 @@ func TestUDPFindsAServingBackend(t *testing.T) { //nolint:paralleltest // it mov
 	}
 	disconnected := func(what string, conn net.Conn) {
 		t.Helper()
-		c.eventually(what+" gets an error", func() error {
+		c.Eventually(what+" gets an error", func(context.Context) error {
 			if _, err := conn.Write([]byte("who")); !errors.Is(err, unix.ECONNABORTED) && !errors.Is(err, unix.EDESTADDRREQ) {
 				return fmt.Errorf("it is still connected: %w", err)
 			}
@@ -105,13 +102,11 @@ func TestUDPFindsAServingBackend(t *testing.T) { //nolint:paralleltest // it mov
 		})
 	}
 	var unconnected, ofNode net.Conn
-	if err := c.cgroup.Do(func() error {
+	c.Must(c.cgroup.Do(func() error {
 		return errors.Join(
 			c.client.Do(func() (err error) { unconnected, err = net.ListenUDP("udp4", nil); return err }),
 			c.host.Do(func() (err error) { ofNode, err = new(net.Dialer).DialContext(t.Context(), "udp4", at); return err }))
-	}); err != nil {
-		t.Fatal(err)
-	}
+	}))
 	defer unconnected.Close()
 	defer ofNode.Close()
 	early := c.connectUDP(at)

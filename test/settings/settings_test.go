@@ -12,7 +12,6 @@ import (
 
 	"github.com/varve-net/varve/internal/testkit/testbin"
 	"github.com/varve-net/varve/internal/testkit/testcluster"
-	"github.com/varve-net/varve/internal/testkit/testwait"
 )
 
 // patience is how long a step may take on a busy machine.
@@ -25,7 +24,7 @@ func TestMain(m *testing.M) { os.Exit(testbin.Main(m, &binary)) }
 // host is a machine with an agent.
 type host struct {
 	*testcluster.Machine
-	t *testing.T
+	kit *testcluster.Kit
 }
 
 func must(t *testing.T, err error) {
@@ -37,51 +36,36 @@ func must(t *testing.T, err error) {
 
 // newHosts returns two machines on a switch.
 func newHosts(t *testing.T) (first, second host) {
-	c, err := testcluster.New(binary, t.TempDir(), "settings")
-	must(t, err)
-	t.Cleanup(func() { must(t, c.Close()) })
-	c.Settings = "bpf-lb-sock: false\n"
-	first.t, second.t = t, t
-	first.Machine, err = c.Add("first")
-	must(t, err)
-	second.Machine, err = c.Add("second")
-	must(t, err)
-	return first, second
+	k := testcluster.NewKitOf(t, binary)
+	k.Patience = patience
+	k.Settings = "bpf-lb-sock: false\n"
+	return host{k.AddMachine("first"), k}, host{k.AddMachine("second"), k}
 }
 
 func (h host) sh(script string) string {
-	h.t.Helper()
-	out, err := h.NS.Output(h.t.Context(), "sh", "-ec", script)
-	must(h.t, err)
-	return out
-}
-
-func (h host) varve(args ...string) string {
-	h.t.Helper()
-	out, err := h.Varve(h.t.Context(), args...)
-	must(h.t, err)
-	return out
+	h.kit.Helper()
+	return h.kit.Sh(h.NS, script)
 }
 
 // start starts the agent, and returns an error if it ends instead of getting ready.
 func (h host) start(args ...string) error {
-	ctx, cancel := context.WithTimeout(h.t.Context(), patience)
+	ctx, cancel := context.WithTimeout(h.kit.Context(), patience)
 	defer cancel()
-	must(h.t, h.Start(args...))
+	h.kit.Must(h.Start(args...))
 	_, err := h.Ready(ctx)
 	return err
 }
 
 // join starts the agent as a node of another host's cluster.
 func (h host) join(other host) {
-	h.t.Helper()
-	must(h.t, h.start(strings.Fields(other.varve("token", "create"))[2:]...))
+	h.kit.Helper()
+	h.kit.Start(h.Machine, h.kit.Invitation(other.Machine)...)
 }
 
 // await waits until a script succeeds.
 func (h host) await(script string) {
-	h.t.Helper()
-	testwait.Within(h.t, patience, script, func(ctx context.Context) error {
+	h.kit.Helper()
+	h.kit.Eventually(script, func(ctx context.Context) error {
 		_, err := h.NS.Output(ctx, "sh", "-ec", script)
 		return err
 	})
@@ -89,8 +73,8 @@ func (h host) await(script string) {
 
 // awaitFailure waits until `varve status` fails and says this.
 func (h host) awaitFailure(want string) {
-	h.t.Helper()
-	testwait.Within(h.t, patience, "a status with "+want, func(ctx context.Context) error {
+	h.kit.Helper()
+	h.kit.Eventually("a status with "+want, func(ctx context.Context) error {
 		if out, err := h.Varve(ctx, "status"); err == nil || !strings.Contains(out+err.Error(), want) {
 			return fmt.Errorf("the status is:\n%s", out)
 		}

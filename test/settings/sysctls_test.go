@@ -14,7 +14,7 @@ import (
 // sysctls returns all readable settings of the host's network.
 func (h host) sysctls() map[string]string {
 	all := map[string]string{}
-	must(h.t, h.NS.Do(func() error {
+	h.kit.Must(h.NS.Do(func() error {
 		return filepath.WalkDir("/proc/sys/net", func(file string, _ fs.DirEntry, err error) error {
 			if value, unreadable := os.ReadFile(file); unreadable == nil {
 				all[strings.ReplaceAll(strings.TrimPrefix(file, "/proc/sys/"), "/", ".")] = string(value)

@@ -10,7 +10,6 @@ import (
 
 	"github.com/varve-net/varve/internal/netns"
 	"github.com/varve-net/varve/internal/testkit/testdns"
-	"github.com/varve-net/varve/internal/testkit/testwait"
 )
 
 // tiered returns a ClusterNetworkPolicy for the containers of one app.
@@ -49,7 +48,7 @@ var guard = tiered("guard", "Admin", "db", `ingress:
 // An administrator uses all that tiers offer, step by step.
 func TestTiers(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newTwoNodes(t)
 	web, db := w.container(w.n1, "web"), w.container(w.n2, "db")
 	admin(w, web, db)
 	baseline(w, web, db)
@@ -59,20 +58,20 @@ func TestTiers(t *testing.T) {
 }
 
 // admin: the Admin tier comes before the team's policies, and the tools say so.
-func admin(w *world, web, db party) {
+func admin(w *twoNodes, web, db party) {
 	before := w.apply(team)
 	w.passes(web, db, 80, "np/default/team")
 	w.drops(web, db, 81, "cnp/default/never")
-	w.says(w.n2, "audit replay --since 1h "+w.file(guard), `Admin Deny "closed"`, `Admin Accept "open"`)
+	w.Prints(w.n2, "audit replay --since 1h "+w.file(guard), `Admin Deny "closed"`, `Admin Accept "open"`)
 
 	open, err := web.ns.DialTCP(w.Context(), netip.AddrPortFrom(db.addr, 80))
-	w.must(err)
+	w.Must(err)
 	defer open.Close()
 	w.apply(strings.Replace(guard, "{name: guard}", "{name: guard, annotations: {policy.varve.net/audit-mode: Enabled}}", 1))
-	w.must(netns.RoundTrip(open, "in audit mode", patience))
-	w.must(web.ns.ExchangeTCP(netip.AddrPortFrom(db.addr, 80), patience))
-	w.says(w.n1, "policy verdict"+question(web, db, 80), "audited  ", `Admin Deny "closed"`)
-	w.says(w.n2, "observe --verdict AUDIT --last 20", "clnp/guard")
+	w.Must(netns.RoundTrip(open, "in audit mode", patience))
+	w.Must(web.ns.ExchangeTCP(netip.AddrPortFrom(db.addr, 80), patience))
+	w.Prints(w.n1, "policy verdict"+question(web, db, 80), "audited  ", `Admin Deny "closed"`)
+	w.Prints(w.n2, "observe --verdict AUDIT --last 20", "clnp/guard")
 
 	enforced := w.apply(guard)
 	if netns.RoundTrip(open, "enforced", silence) == nil {
@@ -82,27 +81,27 @@ func admin(w *world, web, db party) {
 	w.passes(web, db, 81, `clnp/guard ingress[1] (Admin Accept "open")`)
 	w.passes(web, db, 82, `clnp/guard ingress[2] (Admin Pass "theirs")`, "np/default/team")
 	w.drops(web, db, 83, `Admin Pass "theirs"`, "default deny")
-	w.says(w.n1, fmt.Sprint("policy verdict", question(web, db, 80), " --at ", before), "allowed  ", "np/default/team")
-	w.says(w.n1, "audit why"+question(web, db, 80), `Admin Deny "closed"`, fmt.Sprint("from allowed to denied by revision ", enforced))
-	w.says(w.n1, "audit why"+question(web, db, 82), `Admin Pass "theirs"`, "np/default/team")
-	w.says(w.n1, "audit why"+question(web, db, 83), `Admin Pass "theirs"`, "default deny")
-	w.says(w.n2, "observe --verdict DROPPED --last 20", `Admin Deny "closed"`)
+	w.Prints(w.n1, fmt.Sprint("policy verdict", question(web, db, 80), " --at ", before), "allowed  ", "np/default/team")
+	w.Prints(w.n1, "audit why"+question(web, db, 80), `Admin Deny "closed"`, fmt.Sprint("from allowed to denied by revision ", enforced))
+	w.Prints(w.n1, "audit why"+question(web, db, 82), `Admin Pass "theirs"`, "np/default/team")
+	w.Prints(w.n1, "audit why"+question(web, db, 83), `Admin Pass "theirs"`, "default deny")
+	w.Prints(w.n2, "observe --verdict DROPPED --last 20", `Admin Deny "closed"`)
 }
 
 // baseline: the Baseline tier decides only for containers that no other policy isolates.
-func baseline(w *world, web, db party) {
+func baseline(w *twoNodes, web, db party) {
 	const closed = "ingress: [{action: Deny, from: [{namespaces: {}}]}]"
 	w.passes(db, web, 80)
 	w.apply(tiered("last-web", "Baseline", "web", closed), tiered("last-db", "Baseline", "db", closed))
 	w.drops(db, web, 80, "clnp/last-web ingress[0] (Baseline Deny)")
 	w.passes(web, db, 82, "np/default/team")
-	w.varve(w.n1, "policy delete clnp/last-web")
+	w.VarveLine(w.n1, "policy delete clnp/last-web")
 	w.settle()
 	w.passes(db, web, 80)
 }
 
 // addresses: networks match containers and nodes, and nodes are selected by their labels.
-func addresses(w *world, web, db party) {
+func addresses(w *twoNodes, web, db party) {
 	n1, n2 := w.machine(w.n1), w.machine(w.n2)
 	w.apply(tiered("ranges", "Admin", "web", fmt.Sprintf(`egress:
   - {action: Deny, to: [{networks: [%s/32, 192.0.2.0/24]}], protocols: [{tcp: {destinationPort: {number: 82}}}]}
@@ -125,13 +124,11 @@ func addresses(w *world, web, db party) {
 }
 
 // names: a list of allowed DNS names comes before a Deny of all addresses.
-func names(w *world, web party) {
+func names(w *twoNodes, web party) {
 	outside := w.machine(w.outside)
-	stop, err := testdns.Serve(outside.ns, outside.addr, testdns.HasAddress(outside.addr))
-	w.must(err)
-	w.Cleanup(stop)
+	w.ServeDNS(outside.ns, outside.addr, testdns.HasAddress(outside.addr))
 	ask := func(name string) {
-		testwait.Within(w, patience, "an answer for "+name, func(context.Context) error {
+		w.Eventually("an answer for "+name, func(context.Context) error {
 			answer, err := testdns.Ask(web.ns, "udp", outside.addr, name)
 			if err == nil && len(answer.Answer) == 0 {
 				return fmt.Errorf("no address in %v", answer)
@@ -146,37 +143,37 @@ func names(w *world, web party) {
   - {name: rest, action: Deny, to: [{networks: [0.0.0.0/0]}]}`))
 	ask("example.org.")
 	w.drops(web, outside, 80, `Admin Deny "rest"`)
-	w.says(w.n1, "audit why"+question(web, outside, 80), `Admin Deny "rest"`)
+	w.Prints(w.n1, "audit why"+question(web, outside, 80), `Admin Deny "rest"`)
 	ask("a.b.example.com.")
 	w.passes(web, outside, 80, `Admin Accept "list"`)
 	w.drops(web, outside, 81, `Admin Deny "rest"`)
-	w.says(w.n1, "policy verdict --from web --to a.b.example.com --port 80/tcp", "allowed  ", `Admin Accept "list"`)
-	w.says(w.n1, "policy verdict --from web --to example.com --port 80/tcp", "denied  ", `Admin Deny "rest"`)
-	w.says(w.n1, "audit why"+question(web, outside, 80), `Admin Accept "list"`, "a.b.example.com")
-	w.says(w.n1, "observe --to-ip "+outside.name+" --last 20", `Admin Accept "list"`, `Admin Deny "rest"`)
-	w.says(w.n1, "audit replay --since 1h "+w.file(tiered("ranges", "Admin", "web", `egress: [{action: Deny, to: [{networks: [0.0.0.0/0]}]}]`)), "clnp/ranges")
+	w.Prints(w.n1, "policy verdict --from web --to a.b.example.com --port 80/tcp", "allowed  ", `Admin Accept "list"`)
+	w.Prints(w.n1, "policy verdict --from web --to example.com --port 80/tcp", "denied  ", `Admin Deny "rest"`)
+	w.Prints(w.n1, "audit why"+question(web, outside, 80), `Admin Accept "list"`, "a.b.example.com")
+	w.Prints(w.n1, "observe --to-ip "+outside.name+" --last 20", `Admin Accept "list"`, `Admin Deny "rest"`)
+	w.Prints(w.n1, "audit replay --since 1h "+w.file(tiered("ranges", "Admin", "web", `egress: [{action: Deny, to: [{networks: [0.0.0.0/0]}]}]`)), "clnp/ranges")
 	w.verify()
-	w.varve(w.n1, "policy delete clnp/ranges")
+	w.VarveLine(w.n1, "policy delete clnp/ranges")
 	w.settle()
 	w.passes(web, outside, 81)
 }
 
 // recovery: tiers survive a restart, and come back with a snapshot.
-func recovery(w *world, web, db party) {
+func recovery(w *twoNodes, web, db party) {
 	snapshot := filepath.Join(w.TempDir(), "before.varve")
-	w.varve(w.n1, "snapshot save -f "+snapshot)
+	w.VarveLine(w.n1, "snapshot save -f "+snapshot)
 	w.n2.Agent.Kill()
-	w.must(w.n2.Restart())
+	w.Must(w.n2.Restart())
 	w.settle()
 	w.passes(web, db, 81, `Admin Accept "open"`)
 	w.drops(web, db, 80, `Admin Deny "closed"`)
 
-	w.varve(w.n1, "policy delete clnp/guard")
+	w.VarveLine(w.n1, "policy delete clnp/guard")
 	w.settle()
 	w.passes(web, db, 80, "np/default/team")
 	w.drops(web, db, 81, "cnp/default/never")
 
-	w.varve(w.n1, "snapshot restore "+snapshot)
+	w.VarveLine(w.n1, "snapshot restore "+snapshot)
 	w.settle()
 	w.drops(web, db, 80, `Admin Deny "closed"`)
 	w.passes(web, db, 81, `Admin Accept "open"`)

@@ -21,16 +21,15 @@ import (
 	"github.com/varve-net/varve/internal/testkit/testwait"
 )
 
-// startLimit is how long a step may take while a world is made, on a busy or an emulated machine.
+// startLimit is how long a step may take while a topology is made, on a busy or an emulated machine.
 const startLimit = 10 * time.Minute
 
-// world has two connected clusters in one mode, and a machine outside. It knows nothing of combinations.
-type world struct {
-	*testing.T
-	mode     value
-	profile  profile
-	machines *testcluster.Cluster
-	wire     *wire
+// topology has two connected clusters in one mode, and a machine outside. It knows nothing of combinations.
+type topology struct {
+	*testcluster.Kit
+	mode    value
+	profile profile
+	wire    *wire
 
 	here, there *node // the nodes of the cluster "home"
 	far         *node // the only node of the cluster "far"
@@ -61,33 +60,22 @@ type container struct {
 }
 
 // nodes returns the nodes that have an agent.
-func (w *world) nodes() []*node {
+func (w *topology) nodes() []*node {
 	if slices.Contains(w.profile.Without, otherCluster) {
 		return []*node{w.here, w.there}
 	}
 	return []*node{w.here, w.there, w.far}
 }
 
-func (w *world) must(err error) {
-	w.Helper()
-	if err != nil {
-		w.Fatal(err)
-	}
-}
-
-func newWorld(t *testing.T, mode value, hosts profile) *world {
-	w := &world{T: t, mode: mode, profile: hosts, wire: newWire(mode), clients: map[*node]*container{}, announces: map[value]bool{}}
+func newTopology(t *testing.T, mode value, hosts profile) *topology {
 	var cgroups [3]*testns.Cgroup // made first, since they can be removed only after the agents have ended
-	var err error
 	for i := range cgroups {
-		cgroups[i], err = testns.NewCgroup()
-		w.must(err)
-		w.Cleanup(func() { w.must(cgroups[i].Close()) })
+		cgroups[i] = testcluster.Test{TB: t}.NewCgroup()
 	}
-	w.machines, err = testcluster.New(binary, t.TempDir(), string(mode))
-	w.must(err)
-	w.Cleanup(func() { w.must(w.machines.Close()) })
-	w.machines.Settings = testcluster.BusyMachine + "tofqdns-proxy-response-max-delay: 5s\n" // a busy machine must not cause SERVFAIL
+	w := &topology{mode: mode, profile: hosts, wire: newWire(mode), clients: map[*node]*container{}, announces: map[value]bool{}}
+	w.Kit = testcluster.NewKitOf(t, binary)
+	w.Patience = startLimit
+	w.Settings = testcluster.BusyMachine + "tofqdns-proxy-response-max-delay: 5s\n" // a busy machine must not cause SERVFAIL
 	w.here, w.there, w.far = w.addNode("here", "home", 1, cgroups[0]), w.addNode("there", "home", 2, cgroups[1]), w.addNode("far", "far", 3, cgroups[2])
 	w.connectOutside()
 	if mode == adopted {
@@ -99,10 +87,10 @@ func newWorld(t *testing.T, mode value, hosts profile) *world {
 	}
 
 	w.start(w.here, "--cluster-name=home", "--cluster-pool-ipv4-cidr=10.8.0.0/16", "--cluster-pool-ipv6-cidr=fd00:8::/48")
-	w.start(w.there, strings.Fields(w.varve(w.here, "token", "create"))[2:]...)
+	w.start(w.there, w.Invitation(w.here.Machine)...)
 	if slices.Contains(w.nodes(), w.far) {
 		w.start(w.far, "--cluster-name=far", "--cluster-pool-ipv4-cidr=10.9.0.0/16", "--cluster-pool-ipv6-cidr=fd00:9::/48")
-		w.varve(w.far, strings.Fields(w.varve(w.here, "clustermesh", "invite"))[1:]...)
+		w.Varve(w.far.Machine, strings.Fields(w.Varve(w.here.Machine, "clustermesh", "invite"))[1:]...)
 	}
 	w.server = w.addContainer(w.here, "server")
 	for _, n := range w.nodes() {
@@ -125,19 +113,13 @@ func newWorld(t *testing.T, mode value, hosts profile) *world {
 	return w
 }
 
-func (w *world) addNode(name, cluster string, number int, cgroup *testns.Cgroup) *node {
-	m, err := w.machines.Add(name)
-	w.must(err)
-	w.Cleanup(func() {
-		if w.Failed() && m.Agent != nil {
-			w.Logf("the agent of %s:\n%s", name, m.Agent.Log())
-		}
-	})
+func (w *topology) addNode(name, cluster string, number int, cgroup *testns.Cgroup) *node {
+	m := w.AddMachine(name)
 	return &node{Machine: m, number: number, cluster: cluster, addrs: onSwitch(number), tunAddrs: onTun(number), cgroup: cgroup}
 }
 
-// modeFlags returns the settings that put an agent into the world's mode.
-func (w *world) modeFlags(n *node) []string {
+// modeFlags returns the settings that put an agent into the topology's mode.
+func (w *topology) modeFlags(n *node) []string {
 	switch w.mode {
 	case native:
 		return []string{"--routing-mode=native"}
@@ -147,7 +129,7 @@ func (w *world) modeFlags(n *node) []string {
 		return []string{"--sockops-enable"}
 	case ipsec:
 		keys := filepath.Join(n.Dir, "keys")
-		w.must(os.WriteFile(keys, []byte("1 rfc4106(gcm(aes)) "+strings.Repeat("5a", 20)+" 128\n"), 0o600))
+		w.Must(os.WriteFile(keys, []byte("1 rfc4106(gcm(aes)) "+strings.Repeat("5a", 20)+" 128\n"), 0o600))
 		return []string{"--enable-ipsec", "--enable-encryption-strict-mode", "--ipsec-key-file", keys}
 	case ipsecNodes:
 		return []string{"--enable-ipsec", "--enable-encryption-strict-mode", "--encrypt-node", "--ipsec-key-source=certificates"}
@@ -161,30 +143,20 @@ func (w *world) modeFlags(n *node) []string {
 }
 
 // start starts the agent of a node, in the node's cgroup.
-func (w *world) start(n *node, flags ...string) {
+func (w *topology) start(n *node, flags ...string) {
 	flags = append(append(flags, n.flags...), "--node-labels", "name="+n.Name)
-	w.must(n.Start(append(flags, w.modeFlags(n)...)...))
-	w.must(os.WriteFile(filepath.Join(n.cgroup.Path(), "cgroup.procs"), []byte(strconv.Itoa(n.Agent.PID())), 0))
-	ctx, cancel := context.WithTimeout(w.Context(), startLimit)
-	defer cancel()
-	_, err := n.Ready(ctx)
-	w.must(err)
+	w.Must(n.Start(append(flags, w.modeFlags(n)...)...))
+	w.Must(os.WriteFile(filepath.Join(n.cgroup.Path(), "cgroup.procs"), []byte(strconv.Itoa(n.Agent.PID())), 0))
+	w.Ready(n.Machine)
 	w.Logf("the agent of %s is ready", n.Name)
 }
 
-func (w *world) varve(n *node, args ...string) string {
-	w.Helper()
-	out, err := n.Varve(w.Context(), args...)
-	w.must(err)
-	return out
-}
-
-func (w *world) addContainer(n *node, name string) *container {
+func (w *topology) addContainer(n *node, name string) *container {
 	return w.addContainerAt(n, name, dual{})
 }
 
 // addContainerAt adds a container with these addresses. If they are zero, it gets free ones.
-func (w *world) addContainerAt(n *node, name string, addrs dual) *container {
+func (w *topology) addContainerAt(n *node, name string, addrs dual) *container {
 	c := &container{ns: w.namespace(name), node: n, name: name}
 	request := &varvev1.AddEndpointRequest{Name: name, Labels: map[string]string{"app": name}, Netns: c.ns.Path()}
 	if w.mode == adopted && n != w.far {
@@ -198,34 +170,34 @@ func (w *world) addContainerAt(n *node, name string, addrs dual) *container {
 		request.Addresses = []string{addrs[0].String(), addrs[1].String()}
 	}
 	added, err := n.Client.Endpoints.Add(w.Context(), connect.NewRequest(request))
-	w.must(err)
+	w.Must(err)
 	c.addrs[0], c.identity = netip.MustParseAddr(added.Msg.Endpoint.Ipv4), added.Msg.Endpoint.Identity
 	if !slices.Contains(w.profile.of(n).Without, ipv6) {
 		c.addrs[1] = netip.MustParseAddr(added.Msg.Endpoint.Ipv6)
 	}
 	if w.mode == sockmap { // by default, programs in Go get no data from socket to socket
-		w.varve(n, "endpoint", "config", name, "SockOps=Always")
+		w.Varve(n.Machine, "endpoint", "config", name, "SockOps=Always")
 	}
 	return c
 }
 
 // awaitConnections waits until the nodes know each other, and the proxies run.
-func (w *world) awaitConnections() {
+func (w *topology) awaitConnections() {
 	for _, a := range w.server.addrs {
 		if !a.IsValid() {
 			continue
 		}
 		echo, err := w.server.ns.EchoTCP(netip.AddrPortFrom(a, 7))
-		w.must(err)
+		w.Must(err)
 		for n, c := range w.clients {
 			if n != w.far || w.mode != adopted {
-				testwait.Within(w, startLimit, c.name+" to the server", func(context.Context) error { return c.ns.ExchangeTCP(echo.Addr(), time.Second) })
+				w.Eventually(c.name+" to the server", func(context.Context) error { return c.ns.ExchangeTCP(echo.Addr(), time.Second) })
 			}
 		}
-		w.must(echo.Close())
+		w.Must(echo.Close())
 	}
 	for _, n := range w.nodes() {
-		testwait.Within(w, startLimit, "the proxy of "+n.Name, func(ctx context.Context) error {
+		w.Eventually("the proxy of "+n.Name, func(ctx context.Context) error {
 			if w.mode == ipvlan {
 				return nil
 			}
@@ -236,8 +208,8 @@ func (w *world) awaitConnections() {
 }
 
 // settle waits until everything that a node has appended is in force on all nodes of its cluster.
-func (w *world) settle(ctx context.Context, changed *node) error {
-	newest, err := changed.Client.Agent.Status(ctx, connect.NewRequest(&varvev1.StatusRequest{}))
+func (w *topology) settle(ctx context.Context, changed *node) error {
+	newest, err := changed.Status(ctx)
 	if err != nil {
 		return err
 	}
@@ -246,9 +218,9 @@ func (w *world) settle(ctx context.Context, changed *node) error {
 			continue
 		}
 		err = errors.Join(err, testwait.Poll(ctx, func(context.Context) error {
-			s, err := n.Client.Agent.Status(ctx, connect.NewRequest(&varvev1.StatusRequest{}))
-			if err == nil && s.Msg.AppliedRevision < newest.Msg.Revision {
-				err = fmt.Errorf("%s has revision %d in force, want %d", n.Name, s.Msg.AppliedRevision, newest.Msg.Revision)
+			s, err := n.Status(ctx)
+			if err == nil && s.AppliedRevision < newest.Revision {
+				err = fmt.Errorf("%s has revision %d in force, want %d", n.Name, s.AppliedRevision, newest.Revision)
 			}
 			return err
 		}))
