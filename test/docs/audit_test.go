@@ -12,6 +12,7 @@ import (
 	"connectrpc.com/connect"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/internal/testkit/testwait"
 )
 
 var database = netip.MustParseAddrPort("10.244.0.6:5432")
@@ -53,6 +54,9 @@ var incident = map[string]func(*stage){
 		// Do this now, since the next agent adds to the record.
 		s.Must(os.CopyFS(filepath.Join(s.dir, "flows"), os.DirFS(filepath.Join(s.dir, "state", "flows"))))
 		s.start()
+		// A replay suggests --since only if a whole second begins between the gap and the command.
+		next := time.Now().Truncate(time.Second).Add(time.Second)
+		testwait.True(s, "the next second", func() bool { return time.Now().After(next) })
 	},
 }
 
