@@ -86,7 +86,7 @@ func Put[K, V any](name string, m *ebpf.Map, keys []K, values []V) (int, error) 
 	return done, nil
 }
 
-// PutError recognizes a full map: a hash returns E2BIG, a trie ENOSPC.
+// PutError recognises a full map: a hash returns E2BIG, a trie ENOSPC.
 func PutError(name string, err error) error {
 	if errors.Is(err, unix.E2BIG) || errors.Is(err, unix.ENOSPC) {
 		return fmt.Errorf("map %s: %w: %w", name, datapath.ErrMapFull, err)

@@ -139,7 +139,8 @@ func (t *Table) importFlow(s datapath.InterfaceSpec, ifindex int, c connection, 
 	for i, e := range ends {
 		binary.BigEndian.PutUint16(ports[i][:], e.Port())
 	}
-	m, key := t.node.Objs.CT4, any(nil)
+	m := t.node.Objs.CT4
+	var key any
 	if c.local.Addr().Is4() {
 		key = abi.CT4Key{Addr: [2][4]byte{ends[0].Addr().As4(), ends[1].Addr().As4()}, PortBE: ports, Protocol: c.protocol}
 	} else {

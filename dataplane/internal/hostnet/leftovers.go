@@ -21,7 +21,7 @@ import (
 	"github.com/varve-net/varve/internal/netdump"
 )
 
-// LeftRoutes finds the agent's routing rules and routes, which it recognizes by their form,
+// LeftRoutes finds the agent's routing rules and routes, which it recognises by their form,
 // and the gateway addresses, which are in the record. others returns further rules of a family.
 func LeftRoutes(ctx context.Context, node *netspace.Namespace, record Record, others func(family int) []iprule.Rule) (found []kernel.Leftover, err error) {
 	lo, err := node.Link("lo")

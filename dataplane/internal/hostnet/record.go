@@ -17,7 +17,7 @@ import (
 	"github.com/varve-net/varve/internal/durable"
 )
 
-// Record contains changes of the host that nobody could recognize later. It is written
+// Record contains changes of the host that nobody could recognise later. It is written
 // before a change, and Leftovers reads it.
 type Record struct {
 	Gateways []netip.Addr     `json:"gateways"`

@@ -22,7 +22,7 @@ import (
 
 // ipvlanSlaves is the mode in which containers get IPVLAN slaves of Config.Master, in layer
 // 3 mode. Then the programs are in the containers' namespaces, on filters of the slaves. The
-// agent recognizes its slaves by their group and by their alias, which is the HostName of
+// agent recognises its slaves by their group and by their alias, which is the HostName of
 // the endpoint. master.go has what this mode needs on the node.
 type ipvlanSlaves struct {
 	*Set
@@ -143,7 +143,7 @@ func (x *ipvlanSlaves) ensure(ctx context.Context, s datapath.InterfaceSpec) (in
 
 // makeSlave creates the slave in the node's namespace and moves it, down, into the
 // container's. So its interface number comes from the node and is not used again soon. The
-// programs recognize endpoints by this number, whatever namespace they are in.
+// programs recognise endpoints by this number, whatever namespace they are in.
 func (x *ipvlanSlaves) makeSlave(ctx context.Context, pod *netspace.Namespace, s datapath.InterfaceSpec) (netlink.Link, error) {
 	const tries = 64
 	by := x.node.Owner

@@ -1,5 +1,5 @@
 // Package kernel has what the parts of the dataplane share: the node's namespace, its programs, their pins, and the
-// marks by which an agent recognizes its interfaces.
+// marks by which an agent recognises its interfaces.
 package kernel
 
 import (

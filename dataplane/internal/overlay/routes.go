@@ -82,7 +82,7 @@ type hop struct {
 }
 
 // routeDirectly corrects the routes to the nodes of this segment. It also makes the kernel
-// keep their MAC addresses up to date, because the programs use them to recognize the
+// keep their MAC addresses up to date, because the programs use them to recognise the
 // sender. Ranges of other nodes go through the tunnel: it adds them to o.Ranges. If compare
 // is false, it only adds these ranges, and does not look at the kernel's routes.
 func (t *Tunnel) routeDirectly(ctx context.Context, o *Spec, u underlay, compare bool) (changed []datapath.Drift, err error) {

@@ -19,10 +19,10 @@ func TestMaySplice(t *testing.T) {
 		return f.Size()
 	}
 	if classify(os.Getpid(), sizeOf(os.Getpid())) != abi.ProgramSplices {
-		t.Error("this test is a Go program, but was recognized as one that cannot call splice")
+		t.Error("this test is a Go program, but was recognised as one that cannot call splice")
 	}
 	if classify(0, 0) != abi.ProgramUnknown {
-		t.Error("a missing process was recognized as one that cannot call splice")
+		t.Error("a missing process was recognised as one that cannot call splice")
 	}
 	shell := exec.CommandContext(t.Context(), "bash", "-c", "echo; read line")
 	in, err := shell.StdinPipe()
@@ -41,10 +41,10 @@ func TestMaySplice(t *testing.T) {
 	}
 	size := sizeOf(shell.Process.Pid)
 	if classify(shell.Process.Pid, size) != abi.ProgramReads {
-		t.Error("bash was recognized as a program that can call splice")
+		t.Error("bash was recognised as a program that can call splice")
 	}
 	if classify(shell.Process.Pid, size+1) != abi.ProgramUnknown {
-		t.Error("another program was recognized as one that cannot call splice")
+		t.Error("another program was recognised as one that cannot call splice")
 	}
 	in.Close()
 	_ = shell.Wait()
