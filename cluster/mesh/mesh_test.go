@@ -19,6 +19,7 @@ import (
 	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
 	"github.com/varve-net/varve/cluster/trust"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/testkit/testwait"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 )
@@ -129,15 +130,6 @@ func node(t *testing.T) *trust.Credentials {
 	return c
 }
 
-func eventually(t *testing.T, what string, holds func() bool) {
-	t.Helper()
-	for began := time.Now(); !holds(); time.Sleep(time.Millisecond) {
-		if time.Since(began) > time.Minute {
-			t.Fatal(what)
-		}
-	}
-}
-
 // A leader follows another cluster over TLS, and records when it becomes silent and when it answers again.
 func TestFollow(t *testing.T) {
 	own, other := node(t), node(t)
@@ -190,23 +182,23 @@ func TestFollow(t *testing.T) {
 			return ok && x.Silent == want
 		}
 	}
-	eventually(t, "the endpoint of the other cluster is not known", known("p"))
+	testwait.True(t, "the endpoint of the other cluster", known("p"))
 	west.mute <- true
-	eventually(t, "nobody notes that the other cluster is silent", silent(true))
+	testwait.True(t, "a note that the other cluster is silent", silent(true))
 	west.do(func(f fold) { f.run("w1", 1, "q", 1, 6, "a") })
 	if !known("p")() {
 		t.Error("what a silent cluster said is forgotten")
 	}
 	west.mute <- false
-	eventually(t, "nobody notes that it is heard again", silent(false))
-	eventually(t, "what it says now is not known", known("q"))
+	testwait.True(t, "a note that it is heard again", silent(false))
+	testwait.True(t, "what it says now", known("q"))
 	if s, ok := m.Status("west"); !ok || len(s.Problems) > 0 {
 		t.Errorf("the status is %+v", s)
 	}
 	// The connection hangs, and neither end gets an error.
 	west.mute <- true
 	west.do(func(f fold) { f.run("w1", 1, "r", 1, 7, "a") })
-	eventually(t, "a connection that is half open is not replaced", known("r"))
+	testwait.True(t, "the replacement of a half-open connection", known("r"))
 }
 
 // A cluster that sends too much takes no room from clusters that have only an equal part.
