@@ -116,11 +116,11 @@ PROMETHEUS := $(BIN)/prometheus-$(PROMETHEUS_VERSION)/bin
 DUCKDB := $(BIN)/duckdb-$(DUCKDB_VERSION)/bin
 TRINO := $(BIN)/trino-$(TRINO_VERSION)/bin
 
-# $(call go_test,SUITE) runs only the suite gate or long of the tests below test/; $(go_test) runs all.
+# $(call go_test,SUITE,VARIABLES) runs only the suite gate or long; $(go_test) runs all.
 # Tests that call go themselves never get the race detector.
 go_test = RAPID_SEED=$(SEED) $(FAST) $(GO) test -json -vet=off -count=1 -timeout $(TEST_TIMEOUT) -p $(TEST_PACKAGES) -parallel $(TEST_PARALLEL) \
   $(if $(FAILFAST),-failfast) $(if $(value RUN),-run '$(value RUN)') \
-  -exec 'env -u GOGC CGO_ENABLED=0 $(if $(1),"$(CURDIR)/hack/suite.sh" $(1) "$(CURDIR)/test/gate.txt")'
+  -exec 'env -u GOGC CGO_ENABLED=0 $(2) $(if $(1),"$(CURDIR)/hack/suite.sh" $(1) "$(CURDIR)/test")'
 # testreport also fails for skipped tests.
 TEST_REPORT = $(GO) run ./hack/testreport -repeat 'make $@$(if $(filter-out 1,$(SEED)), SEED=$(SEED))'
 TEST_ENV = PATH=$(GRPCURL):$(RCLONE):$(TRAEFIK):$(PROMETHEUS):$(HELM):$(DUCKDB):$$PATH:$(TRINO) VARVE_TEST_BINARY=$(BIN)/test/varve
@@ -129,7 +129,7 @@ GATE_PACKAGES = $(sort $(shell awk '/^ *[a-z]/ {print "./test/" $$1}' test/gate.
 # Slow packages whose tests only compute. They wait for no clock, so they can use the CPU time that agents leave over.
 CPU_PACKAGES := $(addprefix $(MODULE)/,audit fsm policy/policytest projections cmd/varve/internal/policydiff hack/internal/archtest hack/internal/purity)
 # The slowest package starts first, so that it does not run alone at the end.
-LONG_PACKAGES := $(if $(filter ./...,$(PKG)),./test/cluster ./test/...,$(PKG))
+LONG_PACKAGES := $(if $(filter ./...,$(PKG)),./test/cluster ./test/... $(sort $(shell awk '/^[a-z]/ {print "./" $$1}' test/long.txt)),$(PKG))
 
 # The gate opens the data of the releases, but needs none of their binaries.
 test: GATE_ONLY := $(filter ./...,$(PKG)$(if $(value RUN),-run))
@@ -138,23 +138,23 @@ test: WITHOUT_TRINO = $(GATE_ONLY)
 test-race: WITHOUT_TRINO := 1
 
 .PHONY: test
-test: deps-test vet test-programs ## Run the gate's tests: all outside test/, and those in test/gate.txt (needs root); PKG=./test/dns RUN=regexp runs any others
+test: deps-test vet test-programs ## Run the gate's tests, which test/gate.txt and test/long.txt choose (needs root); PKG=./test/dns RUN=regexp runs any others
 	@$(if $(MICROMAMBA),,echo 'The tests against a Kubernetes API server or an SQL engine do not run, since micromamba is missing.')
 ifeq ($(PKG)$(value RUN),./...)
-	@# The packages below test/ start agents. hack/suite.sh runs them one at a time, and CPU_PACKAGES run beside them.
-	@# The pipe between the two carries nothing. Unlike &, it lets Ctrl-C end both.
+	@# The packages below test/ start agents. hack/suite.sh runs them one at a time, and the others run beside them, at lower priorities.
+	@# The pipes between the three carry nothing. Unlike &, they let Ctrl-C end all.
 	@packages=$$($(GO) list $(TEST_TAGS) ./... | grep -v -e '^$(MODULE)/test/' $(CPU_PACKAGES:%=-e '^%$$')); code=0; { \
-	  $(TEST_ENV) $(go_test) $(TEST_TAGS) $$packages || $(if $(FAILFAST),exit,code=1); \
-	  $(TEST_ENV) nice -n 19 env $(go_test) -exec 'env $(FAST)' $(TEST_TAGS) $(CPU_PACKAGES) >$(BIN)/test/cpu.json | \
+	  $(TEST_ENV) nice -n 3 env $(call go_test,gate) $(TEST_TAGS) $$packages >$(BIN)/test/unit.json | \
+	    $(TEST_ENV) nice -n 19 env $(call go_test,gate,$(FAST)) $(TEST_TAGS) $(CPU_PACKAGES) >$(BIN)/test/cpu.json | \
 	    $(TEST_ENV) $(call go_test,gate) -p 2 $(TEST_TAGS) $(GATE_PACKAGES) || code=1; \
-	  cat $(BIN)/test/cpu.json && exit $$code; \
+	  cat $(BIN)/test/unit.json $(BIN)/test/cpu.json && exit $$code; \
 	} | $(TEST_REPORT)
 else
 	@$(TEST_ENV) $(go_test) $(TEST_TAGS) $(PKG) | $(TEST_REPORT)
 endif
 
 .PHONY: test-long
-test-long: deps-test test-programs ## Run the tests below test/ that are not in the gate (needs root); PKG and RUN choose some
+test-long: deps-test test-programs ## Run the tests that are not in the gate (needs root); PKG and RUN choose some
 	@$(TEST_ENV) $(call go_test,long) $(TEST_TAGS) $(LONG_PACKAGES) | $(TEST_REPORT)
 
 .PHONY: test-race

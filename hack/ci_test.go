@@ -1,6 +1,7 @@
 package hack
 
 import (
+	"path"
 	"regexp"
 	"strings"
 	"testing"
@@ -8,20 +9,21 @@ import (
 
 func TestEachTestIsInOneSuite(t *testing.T) {
 	r := newRepository(t)
-	for _, folder := range []string{"a", "b"} {
+	for _, folder := range []string{"test/a", "test/b", "c", "d"} {
 		source := "package p\n\nimport \"testing\"\n"
 		for _, name := range []string{"One", "OneMore", "Two"} {
-			source += "\nfunc Test" + name + `(t *testing.T) { t.Run("case", func(*testing.T) { println("ran:` + folder + name + `") }) }` + "\n"
+			source += "\nfunc Test" + name + `(t *testing.T) { t.Run("case", func(*testing.T) { println("ran:` + path.Base(folder) + name + `") }) }` + "\n"
 		}
-		r.write("test/"+folder+"/p_test.go", source)
+		r.write(folder+"/p_test.go", source)
 	}
 	command := func(suite string) string {
-		return `go test -v -vet=off -exec "$HACK/suite.sh ` + suite + ` $PWD/test/gate.txt" ./test/...`
+		return `go test -v -vet=off -exec "$HACK/suite.sh ` + suite + ` $PWD/test" ./...`
 	}
 	r.write("test/gate.txt", "# a TestOneMore\na TestOne\n\na TestTwo\n")
+	r.write("test/long.txt", "# d TestOne\nc TestOne\n")
 	for suite, want := range map[string]string{
-		"gate": "ran:aOne ran:aTwo",
-		"long": "ran:aOneMore ran:bOne ran:bOneMore ran:bTwo",
+		"gate": "ran:cOneMore ran:cTwo ran:dOne ran:dOneMore ran:dTwo ran:aOne ran:aTwo",
+		"long": "ran:cOne ran:aOneMore ran:bOne ran:bOneMore ran:bTwo",
 	} {
 		ran := regexp.MustCompile(`ran:\w+`).FindAllString(r.must(command(suite)), -1)
 		if got := strings.Join(ran, " "); got != want {
@@ -89,11 +91,12 @@ func TestGateRunsEachPackageOnce(t *testing.T) {
 	r := newRepository(t)
 	r.write("bin/go", fakeGo)
 	r.write("test/gate.txt", "dns TestOne\n")
+	r.write("test/long.txt", "")
 	for _, fails := range []string{"", "audit", "audit/below", "test/dns"} {
 		// The make that started this test has put its own variables into the environment.
 		out, err := r.run("env -i PATH=$PWD/bin:$PATH FAILS=" + fails + " make -f $HACK/../Makefile -o deps-test -o vet -o test-programs test BIN=$PWD")
 		ran := strings.Join(regexp.MustCompile(`ran:\S+`).FindAllString(out, -1), " ")
-		if (err == nil) != (fails == "") || ran != "ran:audit/below ran:test/dns ran:audit" {
+		if (err == nil) != (fails == "") || ran != "ran:test/dns ran:audit/below ran:audit" {
 			t.Errorf("with a failure in %q: %v\n%s", fails, err, out)
 		}
 	}

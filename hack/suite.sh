@@ -1,12 +1,19 @@
 #!/usr/bin/env bash
-# Splits the tests below test/ into two suites: the gate has those in test/gate.txt, and the long suite has all others.
+# Splits the tests into two suites. Below test/, the gate has only those in test/gate.txt. Elsewhere, it has all but
+# those in test/long.txt. The long suite has the rest.
 # go test starts this script in the folder of a package, and the script starts the test binary.
 #
-#   go test -exec 'hack/suite.sh gate|long /PATH/test/gate.txt' ./test/...
+#   go test -exec 'hack/suite.sh gate|long /PATH/test' ./...
 set -euo pipefail
-suite=$1 list=$2
-shift 2
-folder=$(realpath --relative-to "$(dirname "$list")" .)
+suite=$1 tests=$2 binary=$3
+shift 3
+folder=$(realpath --relative-to "$tests" .)
+listed=gate
+if [[ $folder == ../* ]]; then
+	folder=${folder#../}
+	listed=long
+fi
+list=$tests/$listed.txt
 names=$(awk -v folder="$folder" '$1 == folder { for (i = 2; i <= NF; i++) print $i }' "$list")
 for name in $names; do
 	if ! grep -q "^func $name(" ./*_test.go; then
@@ -15,8 +22,10 @@ for name in $names; do
 	fi
 done
 pattern="^(${names//$'\n'/|})\$"
-if [[ $suite == gate ]]; then
+if [[ $suite != "$listed" ]]; then
+	exec "$binary" "-test.skip=$pattern" "$@"
+elif [[ $suite == gate ]]; then
 	# One package runs at a time, so that no agent starves. Meanwhile go test can link the next one.
-	exec flock --close "$list" "$@" "-test.run=$pattern"
+	exec flock --close "$list" "$binary" "-test.run=$pattern" "$@"
 fi
-exec "$@" "-test.skip=$pattern"
+exec "$binary" "-test.run=$pattern" "$@"
