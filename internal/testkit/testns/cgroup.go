@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -17,6 +18,10 @@ import (
 type Cgroup struct {
 	mount string
 	dir   string
+
+	mu    sync.Mutex
+	calls int    // of Do, that have not ended
+	home  string // where the process was before them
 }
 
 // NewCgroup makes a cgroup below the root of the hierarchy.
@@ -39,16 +44,38 @@ func NewCgroup() (_ *Cgroup, err error) {
 func (c *Cgroup) Path() string { return c.dir }
 
 // Do calls fn while this process is in the cgroup. Processes and sockets that fn creates stay in the cgroup.
+// If calls overlap, the process leaves when the last one ends.
 func (c *Cgroup) Do(fn func() error) (err error) {
-	home, err := homeCgroup()
-	if err != nil {
+	if err := c.join(); err != nil {
 		return err
 	}
-	if err := enter(c.dir); err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, enter(filepath.Join(c.mount, home))) }()
+	defer func() { err = errors.Join(err, c.leave()) }()
 	return fn()
+}
+
+func (c *Cgroup) join() (err error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.calls == 0 {
+		if c.home, err = homeCgroup(); err != nil {
+			return err
+		}
+		if err := enter(c.dir); err != nil {
+			return err
+		}
+	}
+	c.calls++
+	return nil
+}
+
+func (c *Cgroup) leave() error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.calls--
+	if c.calls > 0 {
+		return nil
+	}
+	return enter(filepath.Join(c.mount, c.home))
 }
 
 func enter(dir string) error {
