@@ -90,7 +90,7 @@ var stores = []store{
 	{name: "digests", path: `tables-[01]\.digests`, read: records(64)},
 	{name: "keys", path: `(keys/)?(authority\.pem|node\.pem|signing\.key)`, read: (*reader).pem},
 	{name: "identity", path: `identity\.json`, read: (*reader).json, goType: "cluster.identityJSON"},
-	{name: "host", path: `host\.json`, read: (*reader).json, goType: "dataplane.hostRecord"},
+	{name: "host", path: `host\.json`, read: (*reader).json, goType: "dataplane/internal/hostnet.Record"},
 	{name: "pins", path: `pins\.json`, read: (*reader).json, goType: "internal/model/pins.record"},
 	{name: "voters", path: `voters\.json`, read: (*reader).json, goType: "cluster/member.Peer"},
 	{name: "vocabularies", path: `vocabularies\.json`, read: text(`\{("[^"]+":"(\w+( [\d-]+)*(\\n)?)+",?)*\}\n`)},
