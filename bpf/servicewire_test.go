@@ -43,12 +43,19 @@ func echoes(t *testing.T, ns *testns.NS, at netip.Addr) netip.AddrPort {
 	return udp.Addr()
 }
 
+func noOffload(t *testing.T, ns *testns.NS, link string) {
+	t.Helper()
+	if err := testns.NoOffload(ns, link); err != nil {
+		t.Fatal(err)
+	}
+}
+
 // bothWays runs fn twice: once with checksums that are computed by the sender, and once
 // with checksum offload. A wrong checksum is noticed only in the first case.
 func bothWays(t *testing.T, interfaces map[string]*testns.NS, fn func(t *testing.T)) {
 	t.Run("offload", fn)
 	for name, ns := range interfaces {
-		do(t, ns, func() error { return offloadOff(name) })
+		noOffload(t, ns, name)
 	}
 	t.Run("no offload", fn)
 }

@@ -12,7 +12,6 @@ import (
 	"path/filepath"
 	"testing"
 	"time"
-	"unsafe"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
@@ -128,28 +127,6 @@ func podSide(name string, p pod) error {
 	return nil
 }
 
-// offloadOff makes the interface compute transport checksums in software, so that a wrong
-// checksum is not corrected by accident (SIOCETHTOOL, ETHTOOL_STXCSUM).
-func offloadOff(name string) error {
-	fd, err := unix.Socket(unix.AF_INET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
-	if err != nil {
-		return err
-	}
-	defer unix.Close(fd)
-	value := struct{ cmd, data uint32 }{0x17, 0}
-	request := struct {
-		name [unix.IFNAMSIZ]byte
-		data unsafe.Pointer
-		_    [16]byte
-	}{data: unsafe.Pointer(&value)}
-	copy(request.name[:unix.IFNAMSIZ-1], name)
-	_, _, errno := unix.Syscall(unix.SYS_IOCTL, uintptr(fd), unix.SIOCETHTOOL, uintptr(unsafe.Pointer(&request)))
-	if errno != 0 {
-		return fmt.Errorf("checksum offload of %s: %w", name, errno)
-	}
-	return nil
-}
-
 const (
 	patience = 2 * time.Minute        // for answers that must come
 	silence  = 200 * time.Millisecond // for answers that must not come
@@ -254,8 +231,8 @@ func TestWire(t *testing.T) {
 	n := newNode(t)
 	for _, offload := range []bool{true, false} {
 		if !offload {
-			do(t, n.pods[0], func() error { return offloadOff("a-pod") })
-			do(t, n.pods[1], func() error { return offloadOff("b-pod") })
+			noOffload(t, n.pods[0], "a-pod")
+			noOffload(t, n.pods[1], "b-pod")
 			n.forget()
 		}
 		families(t, func(t *testing.T, v family) {

@@ -38,11 +38,12 @@ func (w *routedCluster) newRouter(name string, n int) *router {
 	w.Cleanup(func() { os.RemoveAll(r.dir) })
 	w.Must(os.Chmod(r.dir, 0o777))
 	w.Must(r.Forward())
+	w.Wire(r.NS, "inside", r.client, "eth0")
 	// It hashes addresses and ports. With policy 1 it would take the hash of the client's socket, which changes at each timeout.
-	w.sh(r.NS, `ip link add inside type veth peer name eth0 netns %s; ip link set inside up
-		ip addr add 198.51.%d.1/24 dev inside; ip addr add 2001:db8:%[2]d::1/64 dev inside nodad
+	w.sh(r.NS, `ip link set inside up
+		ip addr add 198.51.%d.1/24 dev inside; ip addr add 2001:db8:%[1]d::1/64 dev inside nodad
 		cd /proc/sys/net; echo 1 >ipv6/conf/all/forwarding
-		for v in 4 6; do echo 3 >ipv$v/fib_multipath_hash_policy; echo 0x37 >ipv$v/fib_multipath_hash_fields; done`, r.client.Path(), n)
+		for v in 4 6; do echo 3 >ipv$v/fib_multipath_hash_policy; echo 0x37 >ipv$v/fib_multipath_hash_fields; done`, n)
 	w.sh(r.client, `ip link set eth0 up; ip addr add 198.51.%d.2/24 dev eth0; ip addr add 2001:db8:%[1]d::2/64 dev eth0 nodad
 		ip route add default via 198.51.%[1]d.1; ip route add default via 2001:db8:%[1]d::1`, n)
 	for _, m := range w.nodes {

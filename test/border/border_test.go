@@ -48,7 +48,7 @@ func newStage(t *testing.T) *stage {
 	_, err := bpf.MountBPFFS(filepath.Join(s.node.Dir, "bpf"))
 	s.Must(err)
 	s.host, s.outside = s.node.NS, s.NewHost("outside")
-	s.Sh(s.host, "ip link add uplink type veth peer name eth0 netns "+s.outside.Path())
+	s.Wire(s.host, "uplink", s.outside, "eth0")
 	s.Must(s.host.Do(func() error { return testns.SkipDAD("uplink") }), s.outside.Do(func() error { return testns.SkipDAD("eth0") }))
 	s.Sh(s.host, "ip link set uplink up; ip addr add 198.51.100.1/24 dev uplink; ip addr add 2001:db8:100::1/64 dev uplink nodad; "+
 		"ip route add default via 198.51.100.2; ip route add default via 2001:db8:100::2")

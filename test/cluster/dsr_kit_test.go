@@ -48,7 +48,8 @@ func newSite(w *testCluster, flags func(*testcluster.Machine) []string) *site {
 	machines := []*testcluster.Machine{w.machine("n1"), w.machine("n2"), w.machine("n3")}
 	s.router, s.client = w.AddMachine("router"), w.NewNS("client")
 	w.Must(s.router.Forward())
-	s.IP(s.router.NS, "address add 2001:db8::4/64 dev eth0 nodad", "link add out up type veth peer name eth0 netns "+s.client.Path(),
+	s.Wire(s.router.NS, "out", s.client, "eth0")
+	s.IP(s.router.NS, "address add 2001:db8::4/64 dev eth0 nodad", "link set out up",
 		"address add 198.51.100.1/24 dev out", "address add 2001:db8:c::1/64 dev out nodad")
 	s.IP(s.client, "link set eth0 up", "address add 198.51.100.2/24 dev eth0", "address add 2001:db8:c::2/64 dev eth0 nodad",
 		"route add default via 198.51.100.1", "route add default via 2001:db8:c::1")

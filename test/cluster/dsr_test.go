@@ -33,18 +33,15 @@ func TestDirectServerReturn(t *testing.T) {
 	}
 }
 
-// The kernel computes all checksums, and makes no long packets. Policy and the proxy know the client.
+// Policy and the proxy know the client.
 func TestDirectServerReturnWithRules(t *testing.T) {
 	t.Parallel()
 	s := newSite(newTestCluster(t), everywhere(dsr, native))
 	n1, n2, n3 := s.nodes[0], s.nodes[1], s.nodes[2]
-	for _, ns := range []*testns.NS{n1.NS, n2.NS, n3.NS, s.router.NS, s.client} {
-		s.Exec(ns, "ethtool", "-K", "eth0", "tx", "off", "rx", "off", "tso", "off", "gso", "off")
-	}
 	s.backend(n2, "b2")
 	s.publish("")
-	s.sees("without offloads", true, true, whoPort, siteAddrs...)
-	s.sendsMuch("without offloads", 80, siteAddrs...)
+	s.sees("without rules", true, true, whoPort, siteAddrs...)
+	s.sendsMuch("without rules", 80, siteAddrs...)
 
 	answers := func(path, want string) {
 		t.Helper()

@@ -67,7 +67,8 @@ func TestNodePolicyOnSecondLink(t *testing.T) {
 	t.Parallel()
 	e := newEdge(t)
 	bad, second := e.run(e.n2, "bad"), parseAddrs("198.19.0.1", "2001:db8:19::1")
-	e.IP(e.n1.NS, "link add eth1 up type veth peer name eth1 netns "+e.n2.NS.Path(), "address add 198.19.0.1/24 dev eth1", "address add 2001:db8:19::1/64 dev eth1 nodad")
+	e.Wire(e.n1.NS, "eth1", e.n2.NS, "eth1")
+	e.IP(e.n1.NS, "link set eth1 up", "address add 198.19.0.1/24 dev eth1", "address add 2001:db8:19::1/64 dev eth1 nodad")
 	e.IP(e.n2.NS, "link set eth1 up", "address add 198.19.0.2/24 dev eth1", "address add 2001:db8:19::2/64 dev eth1 nodad")
 	e.knows(second[1])
 	e.knows(second[1].Next())
@@ -171,7 +172,8 @@ func TestSendersAtNewAddress(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			e := newEdge(t)
 			e.Varve(e.n1, "service", "delete", "web")
-			e.IP(e.n1.NS, "link add eth1 up type veth peer name eth1 netns "+e.n2.NS.Path(), "address add 198.19.0.1/24 dev eth1")
+			e.Wire(e.n1.NS, "eth1", e.n2.NS, "eth1")
+			e.IP(e.n1.NS, "link set eth1 up", "address add 198.19.0.1/24 dev eth1")
 			e.IP(e.n2.NS, "link set eth1 addrgenmode none", "link set eth1 up") // a link-local address would be reported too
 			web := e.web.addrs[:1]
 			node, outside := []way{{"node", e.n2.NS, web, 0}}, []way{{"outside", e.far, n2Addrs[:1], 7000}}

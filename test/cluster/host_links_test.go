@@ -62,7 +62,7 @@ func TestPolicyAtEveryInterface(t *testing.T) {
 	w := found(t, byPackets, "--devices=eth0", "--node-ip=192.0.2.1", "--enable-ipv6=false")
 	n1, client := w.nodes[0], w.NewNS("client")
 	w.policyForNodes("closed", onlyCluster)
-	w.IP(n1.NS, "link add side type veth peer name side netns "+client.Path())
+	w.Wire(n1.NS, "side", client, "side")
 	node, other := parseAddrs("198.51.100.1", "2001:db8:1::1"), parseAddrs("198.51.100.2", "2001:db8:1::2")
 	w.bringUp(n1.NS, "side", node)
 	w.bringUp(client, "side", other)
@@ -99,7 +99,7 @@ func TestPolicyAtUnseenInterface(t *testing.T) {
 		}
 		node = parseAddrs(fmt.Sprintf("198.18.%d.1", net), fmt.Sprintf("2001:db8:%d::1", net))
 		other = parseAddrs(fmt.Sprintf("198.18.%d.2", net), fmt.Sprintf("2001:db8:%d::2", net))
-		w.IP(n1.NS, "link add side type veth peer name side netns "+client.Path())
+		w.Wire(n1.NS, "side", client, "side")
 		w.bringUp(n1.NS, "side", node)
 		w.bringUp(client, "side", other)
 		w.Echo(n1.NS, 80, node...)

@@ -107,7 +107,8 @@ func (e *edge) secondAddress(bad *container) {
 // On a link that the tunnel does not use, a node cannot name its containers.
 func (e *edge) secondLink(bad *container) {
 	second := parseAddrs("198.19.0.1")
-	e.IP(e.n1.NS, "link add eth1 up type veth peer name eth1 netns "+e.n2.NS.Path(), "address add 198.19.0.1/24 dev eth1")
+	e.Wire(e.n1.NS, "eth1", e.n2.NS, "eth1")
+	e.IP(e.n1.NS, "link set eth1 up", "address add 198.19.0.1/24 dev eth1")
 	e.IP(e.n2.NS, "link set eth1 up", "address add 198.19.0.2/24 dev eth1")
 	e.translate(e.n1.NS, second, toHostPort, false)
 	e.knows(second[0])

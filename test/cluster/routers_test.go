@@ -47,9 +47,9 @@ func TestRouters(t *testing.T) {
 	}
 	everybody("at first")
 	for _, m := range nodes {
-		w.Exec(m.NS, "ethtool", "-K", "eth0", "tx", "off", "rx", "off", "tso", "off", "gso", "off", "gro", "off")
+		w.Exec(m.NS, "ethtool", "-K", "eth0", "tx", "on", "tso", "on")
 	}
-	everybody("without offloads")
+	everybody("with offloads")
 	w.policy(n1, "only-c1", `{"endpointSelector": {"matchLabels": {"app": "c5"}}, "ingress": [{"fromEndpoints": [{"matchLabels": {"app": "c1"}}]}]}`)
 	w.Eventually("c4, which may not", func(context.Context) error { return refused(all[3].NS, all[4].addrs...) })
 	for _, m := range nodes {

@@ -108,7 +108,8 @@ func newEdge(t *testing.T, args ...string) *edge {
 	}
 	e.Must(err)
 	e.far = e.NewNS("far")
-	e.IP(router.NS, "address add 2001:db8::3/64 dev eth0 nodad", "link add far up type veth peer name eth0 netns "+e.far.Path(),
+	e.Wire(router.NS, "far", e.far, "eth0")
+	e.IP(router.NS, "address add 2001:db8::3/64 dev eth0 nodad", "link set far up",
 		"address add 203.0.113.1/32 dev far", "address add 2001:db8:1::1/128 dev far nodad",
 		"route add 203.0.113.2 dev far mtu lock 1300", "route add 2001:db8:1::2 dev far mtu lock 1300",
 		"route add 198.51.100.7 via 192.0.2.2", "route add 2001:db8:7::7 via 2001:db8::2")

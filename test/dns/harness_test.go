@@ -88,7 +88,7 @@ func newStage(t *testing.T, args ...string) *stage {
 	t.Cleanup(s.client.Close)
 	s.proxy = linkrpc.NewClient(filepath.Join(s.dir, "dns.sock"))
 	t.Cleanup(s.proxy.Close)
-	s.IPBatch(s.node, fmt.Sprintf("link add uplink type veth peer name eth0 netns %s", s.outside.Path()))
+	s.Wire(s.node, "uplink", s.outside, "eth0")
 	err = errors.Join(s.node.Do(func() error { return testns.SkipDAD("uplink") }), s.outside.Do(func() error { return testns.SkipDAD("eth0") }))
 	s.Must(err)
 	s.IPBatch(s.node, "link set uplink up", "addr add 198.51.100.1/24 dev uplink", "addr add 2001:db8:100::1/64 dev uplink nodad",

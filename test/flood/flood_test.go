@@ -56,7 +56,8 @@ func newStage(t *testing.T) *stage {
 	s := &stage{Kit: testcluster.NewKit(t), addr: map[*testns.NS]netip.Addr{}}
 	m := s.AddUnwired("node-1")
 	s.client, s.node, s.outside = m.Client, m.NS, s.NewHost("outside")
-	s.IP(s.node, "link add uplink type veth peer name eth0 netns "+s.outside.Path(), "link set uplink up", "addr add 198.51.100.1/24 dev uplink")
+	s.Wire(s.node, "uplink", s.outside, "eth0")
+	s.IP(s.node, "link set uplink up", "addr add 198.51.100.1/24 dev uplink")
 	s.IP(s.outside, "link set eth0 up", "addr add 198.51.100.2/24 dev eth0", "route add 10.244.0.0/24 via 198.51.100.1")
 	s.addr[s.outside] = netip.MustParseAddr("198.51.100.2")
 	s.Start(m, "--node-ip", "198.51.100.1", "--dns-proxy", "off", "--bpf-ct-max", fmt.Sprint(*conntrackMax))

@@ -19,7 +19,8 @@ func TestPatternOfDevices(t *testing.T) {
 	s.serve(n1)
 	s.moveTo(n1)
 	for _, n := range []string{"1", "9"} {
-		s.Sh(n1.NS, "ip link add lan"+n+" up type veth peer name lan"+n+" netns "+s.client.NS.Path()+"; ip address add 198.18."+n+".1/24 dev lan"+n)
+		s.Wire(n1.NS, "lan"+n, s.client.NS, "lan"+n)
+		s.Sh(n1.NS, "ip link set lan"+n+" up; ip address add 198.18."+n+".1/24 dev lan"+n)
 		s.Sh(s.client.NS, "ip link set lan"+n+" up; ip address add 198.18."+n+".2/24 dev lan"+n)
 	}
 	s.Sh(s.client.NS, "ip route add 192.0.2.100 via 198.18.1.1")

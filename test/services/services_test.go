@@ -44,7 +44,8 @@ func newNode(t *testing.T, args ...string) *node {
 	n.Patience = limit
 	n.machine = n.AddUnwired("node-1")
 	n.host, n.outside = n.machine.NS, n.NewHost("outside")
-	n.Sh(n.host, "ip link add uplink type veth peer name eth0 netns "+n.outside.Path()+"; ip link set uplink up; ip addr add 198.51.100.1/24 dev uplink; ip route add default via 198.51.100.2")
+	n.Wire(n.host, "uplink", n.outside, "eth0")
+	n.Sh(n.host, "ip link set uplink up; ip addr add 198.51.100.1/24 dev uplink; ip route add default via 198.51.100.2")
 	n.Sh(n.outside, "ip link set eth0 up; ip addr add 198.51.100.2/24 dev eth0")
 	n.start()
 	return n

@@ -34,7 +34,8 @@ func TestUnservedPacketsAreRefused(t *testing.T) { //nolint:paralleltest // like
 	c := newCast(t, "--kube-proxy-replacement=false")
 	c.server("web", "web", "10.244.0.10")
 	machine := c.NewHost("machine")
-	c.Sh(c.host, "ip link add lan up type veth peer name eth0 netns "+machine.Path()+"; ip addr add 192.0.2.1/24 dev lan")
+	c.Wire(c.host, "lan", machine, "eth0")
+	c.Sh(c.host, "ip link set lan up; ip addr add 192.0.2.1/24 dev lan")
 	c.Sh(machine, "ip link set eth0 up; ip addr add 192.0.2.2/24 dev eth0; ip route add default via 192.0.2.1")
 	c.Sh(c.outside, "ip route add 192.0.2.0/24 via 198.51.100.1; ip route add 10.96.0.0/16 via 198.51.100.1")
 	for _, ns := range []*testns.NS{machine, c.host} {

@@ -17,6 +17,7 @@ type Cluster struct {
 	*lan.Cluster
 
 	machines []*Machine
+	wires    bool // see [Kit]
 }
 
 // Machine is a machine on which an agent can run, and which can have faults.
@@ -46,7 +47,7 @@ func (c *Cluster) Add(name string) (*Machine, error) {
 	}
 	m := &Machine{Machine: plain, cluster: c, number: len(c.machines) + 1}
 	c.machines = append(c.machines, m)
-	return m, nil
+	return m, m.wire()
 }
 
 // Close ends all agents, and removes all namespaces and disks.

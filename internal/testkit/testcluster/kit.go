@@ -10,7 +10,8 @@ import (
 	"github.com/varve-net/varve/internal/testkit/testbin"
 )
 
-// Kit is the cluster of a test. A suite embeds it, and adds its own topology.
+// Kit is the cluster of a test. A suite embeds it, and adds its own topology. Its links behave like wires: see
+// [testns.LikeNIC].
 type Kit struct {
 	Test
 	*Cluster
@@ -38,6 +39,7 @@ func NewKitOf(t testing.TB, binary string) *Kit {
 	k.closeAtEnd(func() error { return os.RemoveAll(k.Dir) })
 	k.Cluster, err = New(binary, k.Dir, "t")
 	k.Must(err)
+	k.wires = true
 	k.closeAtEnd(k.Close)
 	t.Cleanup(func() {
 		for _, m := range k.machines {

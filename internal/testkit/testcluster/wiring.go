@@ -12,7 +12,30 @@ import (
 	"github.com/varve-net/varve/internal/testkit/testns"
 )
 
-// Cable connects two machines directly, without the switch. Their agents must not run yet.
+// wire makes the link to the switch behave like a wire. A switch has no GRO.
+func (m *Machine) wire() error {
+	if !m.cluster.wires {
+		return nil
+	}
+	return errors.Join(testns.LikeNIC(m.NS, lan.Uplink), testns.NoOffload(m.cluster.Switch(), m.Port()))
+}
+
+// Reboot is [lan.Machine.Reboot] for a machine at a wire.
+func (m *Machine) Reboot() error {
+	if err := m.Machine.Reboot(); err != nil {
+		return err
+	}
+	return m.wire()
+}
+
+// Wire connects two namespaces by a link that behaves like a wire. Both ends are down.
+func (t Test) Wire(a *testns.NS, aLink string, b *testns.NS, bLink string) {
+	t.Helper()
+	t.IP(a, "link add "+aLink+" type veth peer name "+bLink+" netns "+b.Path())
+	t.Must(testns.LikeNIC(a, aLink), testns.LikeNIC(b, bLink))
+}
+
+// Cable connects two machines by a plain veth pair, for a benchmark. Their agents must not run yet.
 func (m *Machine) Cable(ctx context.Context, to *Machine) error {
 	ends := []*Machine{m, to}
 	for _, end := range ends {
