@@ -241,7 +241,7 @@ test-vm: deps-vm ## Run the kernel tests on Debian's 6.1 and 6.12 in emulated ma
 	@$(GO) run ./test/vm $(VM) | $(GO) run ./hack/testreport -old-kernels
 
 .PHONY: test-guest
-test-guest: ## Run the tests that only an emulated machine can run, on Debian's 6.12: IPsec, IPVLAN, and those that set the clock
+test-guest: ## Run the tests that only an emulated machine can run, on Debian's 6.12: IPsec, IPVLAN, bonds, VLANs, and those that set the clock
 	$(MAKE) test-vm VM='-guest -icount -kernels=trixie $(VM)'
 
 .PHONY: test-ipsec

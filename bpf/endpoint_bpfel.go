@@ -271,6 +271,7 @@ type endpointHeldValue struct {
 type endpointHop struct {
 	_       structs.HostLayout
 	To      endpointAddr
+	Detail  uint32
 	Jiffy   uint32
 	Err     int32
 	Ifindex uint32
@@ -279,6 +280,23 @@ type endpointHop struct {
 	Dmac    [6]uint8
 	Smac    [6]uint8
 	Second  uint16
+	Next    struct {
+		_        structs.HostLayout
+		NhFamily uint32
+		Ipv6Nh   [4]uint32
+	}
+	Flow struct {
+		_     structs.HostLayout
+		From  endpointAddr
+		Ports struct {
+			_   structs.HostLayout
+			Src uint16
+			Dst uint16
+		}
+		Flowinfo uint32
+		Protocol uint8
+		_        [7]byte
+	}
 }
 
 type endpointIpcacheKey struct {

@@ -186,7 +186,7 @@ func TestMapTypes(t *testing.T) {
 		"fragments":     {reflect.TypeFor[abi.FragmentKey]().Size(), reflect.TypeFor[abi.FragmentValue]().Size()},
 		"held":          {4, reflect.TypeFor[abi.HeldValue]().Size()},
 		"clock":         {4, reflect.TypeFor[abi.Clock]().Size()},
-		"hops":          {4, 48},  // used only by the programs
+		"hops":          {4, 104}, // used only by the programs
 		"tcp_numbers":   {4, 256}, // used only by the programs
 		"events":        {0, 0},
 		"shares":        {4, reflect.TypeFor[abi.Shares]().Size()},

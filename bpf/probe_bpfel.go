@@ -220,6 +220,7 @@ type probeHeldValue struct {
 type probeHop struct {
 	_       structs.HostLayout
 	To      probeAddr
+	Detail  uint32
 	Jiffy   uint32
 	Err     int32
 	Ifindex uint32
@@ -228,6 +229,23 @@ type probeHop struct {
 	Dmac    [6]uint8
 	Smac    [6]uint8
 	Second  uint16
+	Next    struct {
+		_        structs.HostLayout
+		NhFamily uint32
+		Ipv6Nh   [4]uint32
+	}
+	Flow struct {
+		_     structs.HostLayout
+		From  probeAddr
+		Ports struct {
+			_   structs.HostLayout
+			Src uint16
+			Dst uint16
+		}
+		Flowinfo uint32
+		Protocol uint8
+		_        [7]byte
+	}
 }
 
 type probeIpcacheKey struct {

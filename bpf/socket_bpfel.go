@@ -265,6 +265,7 @@ type socketHeldValue struct {
 type socketHop struct {
 	_       structs.HostLayout
 	To      socketAddr
+	Detail  uint32
 	Jiffy   uint32
 	Err     int32
 	Ifindex uint32
@@ -273,6 +274,23 @@ type socketHop struct {
 	Dmac    [6]uint8
 	Smac    [6]uint8
 	Second  uint16
+	Next    struct {
+		_        structs.HostLayout
+		NhFamily uint32
+		Ipv6Nh   [4]uint32
+	}
+	Flow struct {
+		_     structs.HostLayout
+		From  socketAddr
+		Ports struct {
+			_   structs.HostLayout
+			Src uint16
+			Dst uint16
+		}
+		Flowinfo uint32
+		Protocol uint8
+		_        [7]byte
+	}
 }
 
 type socketIpcacheKey struct {

@@ -249,6 +249,7 @@ type sockopsHeldValue struct {
 type sockopsHop struct {
 	_       structs.HostLayout
 	To      sockopsAddr
+	Detail  uint32
 	Jiffy   uint32
 	Err     int32
 	Ifindex uint32
@@ -257,6 +258,23 @@ type sockopsHop struct {
 	Dmac    [6]uint8
 	Smac    [6]uint8
 	Second  uint16
+	Next    struct {
+		_        structs.HostLayout
+		NhFamily uint32
+		Ipv6Nh   [4]uint32
+	}
+	Flow struct {
+		_     structs.HostLayout
+		From  sockopsAddr
+		Ports struct {
+			_   structs.HostLayout
+			Src uint16
+			Dst uint16
+		}
+		Flowinfo uint32
+		Protocol uint8
+		_        [7]byte
+	}
 }
 
 type sockopsIpcacheKey struct {

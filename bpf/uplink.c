@@ -292,13 +292,12 @@ static __always_inline bool may_translate(struct __sk_buff *skb, struct packet *
 
 /*
  * Marks a packet that another node has sent to a container without the tunnel. There is no MAC
- * address that shows its sender, so it must come through the interface that leads to that node.
+ * address that shows its sender, so it must come through an interface that leads to that node.
  */
 static __noinline void mark_native(struct __sk_buff *skb, const struct packet *p)
 {
 	const struct overlay *o = overlay_get();
 	const struct tunnel *t;
-	const struct hop *hop;
 	union addr machine;
 
 	if (!o || !(o->native & NATIVE_TAKES) || ip_offset(p) == ETH_LEN)
@@ -309,8 +308,7 @@ static __noinline void mark_native(struct __sk_buff *skb, const struct packet *p
 	machine = machine_at(t->ipv4);
 	if (!t->ipv4)
 		__builtin_memcpy(machine.b, t->ipv6, 16);
-	hop = hop_to(skb, &machine);
-	if (hop && (!hop->err || hop->err == HOP_UNKNOWN) && hop->ifindex == skb->ifindex)
+	if (hop_back(skb, &machine, TRIES_MANY, false))
 		set_mark(skb, MARK_BY_HOST);
 }
 

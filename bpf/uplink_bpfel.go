@@ -271,6 +271,7 @@ type uplinkHeldValue struct {
 type uplinkHop struct {
 	_       structs.HostLayout
 	To      uplinkAddr
+	Detail  uint32
 	Jiffy   uint32
 	Err     int32
 	Ifindex uint32
@@ -279,6 +280,23 @@ type uplinkHop struct {
 	Dmac    [6]uint8
 	Smac    [6]uint8
 	Second  uint16
+	Next    struct {
+		_        structs.HostLayout
+		NhFamily uint32
+		Ipv6Nh   [4]uint32
+	}
+	Flow struct {
+		_     structs.HostLayout
+		From  uplinkAddr
+		Ports struct {
+			_   structs.HostLayout
+			Src uint16
+			Dst uint16
+		}
+		Flowinfo uint32
+		Protocol uint8
+		_        [7]byte
+	}
 }
 
 type uplinkIpcacheKey struct {

@@ -81,7 +81,11 @@ func (c *container) sendMuch(ctx context.Context, to *container) error {
 
 // sendBack sends data to an echo server, and reads at the same time, since the server answers at once.
 func sendBack(ctx context.Context, dial func(context.Context, netip.AddrPort) (net.Conn, error), at netip.AddrPort, size int) error {
-	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	return sendBackWithin(ctx, 5*time.Second, dial, at, size)
+}
+
+func sendBackWithin(ctx context.Context, limit time.Duration, dial func(context.Context, netip.AddrPort) (net.Conn, error), at netip.AddrPort, size int) error {
+	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	conn, err := dial(ctx, at)
 	if err != nil {

@@ -114,7 +114,7 @@ func parse(args []string, stderr io.Writer) (config, error) {
 	suites := fs.String("kernels", "bookworm,trixie", "Debian releases with the kernels to test")
 	packages := fs.String("packages", "", "directories of the packages to test; empty: all in test/vm/jobs.go")
 	quick := fs.Bool("quick", false, "run fewer tests, which still load all BPF programs and use all paths of packets")
-	guest := fs.Bool("guest", false, "run only the tests that cannot run on the host: IPsec, IPVLAN, and those that set the clock")
+	guest := fs.Bool("guest", false, "run only the tests that cannot run on the host: IPsec, IPVLAN, bonds, VLANs, and those that set the clock")
 	fs.StringVar(&c.cache, "cache", "", "folder for unpacked kernels; empty: varve/vm in the user's cache directory. Remove it to get newer kernels")
 	fs.StringVar(&c.run, "run", "", "run only matching tests")
 	fs.StringVar(&c.skip, "skip", "", "skip matching tests")

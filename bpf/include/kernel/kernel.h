@@ -135,10 +135,12 @@ struct bpf_xfrm_state {
 /* A question to the host's routing tables, and the answer. */
 struct bpf_fib_lookup {
 	__u8 family;
-	__u8 unused_1[5];
-	__u16 tot_len; /* question: the length of the packet; answer: the MTU of the route */
-	__u32 ifindex; /* question: the incoming interface; answer: the outgoing one */
-	__u32 unused_12;
+	__u8 l4_protocol;
+	__be16 sport;
+	__be16 dport;
+	__u16 tot_len;	    /* question: the length of the packet; answer: the MTU of the route */
+	__u32 ifindex;	    /* question: the incoming interface; answer: the outgoing one */
+	__be32 flowinfo;    /* only for IPv6 */
 	__be32 ipv6_src[4]; /* an IPv4 address is the first word */
 	__be32 ipv6_dst[4];
 	__u32 unused_48;

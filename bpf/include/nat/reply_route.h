@@ -10,7 +10,7 @@
 
 #define ROUTED_BITS 8
 
-/* The last jiffy in which a pair of addresses was on the right way, and the pair's hash. */
+/* The last jiffy in which a flow was on the right way, and the flow's hash. */
 struct {
 	__uint(type, BPF_MAP_TYPE_PERCPU_ARRAY);
 	__uint(max_entries, 1 << ROUTED_BITS);
@@ -41,7 +41,7 @@ static __noinline __u32 other_way(struct __sk_buff *skb, const struct packet *p,
 {
 	bool routed = (skb->mark & MARK_MASK) != MARK_UNROUTED;
 	struct bpf_fib_lookup way;
-	long err = route_from(skb, &p->src, &p->dst, &way);
+	long err = route_from(skb, p, &p->src, true, &way);
 	__u32 ifindex = way.ifindex;
 
 	if (!has_route(err) || (routed && !err && is_on_way(skb, p, &way)))
@@ -52,7 +52,7 @@ static __noinline __u32 other_way(struct __sk_buff *skb, const struct packet *p,
 	if (err) /* in this case, bpf_fib_lookup does not return the MTU */
 		bpf_check_mtu(skb, ifindex, mtu, 0, 0);
 	/* If the source makes no difference, a mark or a VRF has chosen the way. */
-	if (routed && has_route(route_from(skb, backend, &p->dst, &way)) &&
+	if (routed && has_route(route_from(skb, p, backend, true, &way)) &&
 	    way.ifindex == ifindex &&
 	    !((way.ipv6_dst[0] ^ next->ipv6_nh[0]) | (way.ipv6_dst[1] ^ next->ipv6_nh[1]) |
 	      (way.ipv6_dst[2] ^ next->ipv6_nh[2]) | (way.ipv6_dst[3] ^ next->ipv6_nh[3])))
@@ -74,8 +74,8 @@ __noinline enum result route_reply(struct __sk_buff *skb, const struct packet *p
 
 	if (!p || !backend || !can_send_by(p))
 		return TC_ACT_UNSPEC;
-	hash = (p->src.w[0] ^ p->src.w[1] ^ p->src.w[2] ^ p->src.w[3] ^ p->ifindex) * 0x9E3779B1U;
-	hash = (hash ^ p->dst.w[0] ^ p->dst.w[1] ^ p->dst.w[2] ^ p->dst.w[3]) * 0x9E3779B1U;
+	hash = (addr_mix(&p->src) ^ p->src_port ^ (__u32)p->dst_port << 16) * GOLDEN;
+	hash = (hash ^ addr_mix(&p->dst) ^ p->ifindex) * GOLDEN;
 	slot = hash >> (32 - ROUTED_BITS);
 	now = bpf_jiffies64() << 32 | hash;
 	right = bpf_map_lookup_elem(&right_ways, &slot);

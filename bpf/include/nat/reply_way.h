@@ -8,13 +8,20 @@
 #include "peer/sender.h"
 
 /*
- * Searches a route as for a packet of the host itself. It returns the result of bpf_fib_lookup.
- * Afterwards, the destination in way is the next hop.
+ * Searches a route to the client of p, a reply or a request, as for a packet of the host itself. It
+ * returns the result of bpf_fib_lookup. Afterwards, the destination in way is the next hop.
  */
-static __noinline long route_from(struct __sk_buff *skb, const union addr *from,
-				  const union addr *to, struct bpf_fib_lookup *way)
+static __noinline long route_from(struct __sk_buff *skb, const struct packet *p,
+				  const union addr *from, bool reply, struct bpf_fib_lookup *way)
 {
+	const union addr *to = reply ? &p->dst : &p->src;
+
 	*way = (struct bpf_fib_lookup){ .family = AF_INET, .ifindex = LOOPBACK, .tot_len = 1 };
+	if (reply) {
+		way->l4_protocol = p->protocol;
+		way->sport = p->src_port;
+		way->dport = p->dst_port;
+	}
 	way->ipv6_src[0] = from->w[3];
 	way->ipv6_dst[0] = to->w[3];
 	if (!is_mapped(from)) {
@@ -25,19 +32,11 @@ static __noinline long route_from(struct __sk_buff *skb, const union addr *from,
 	return bpf_fib_lookup(skb, way, sizeof(*way), 0);
 }
 
-/* Reports whether bpf_fib_lookup has found a route. */
-static __always_inline bool has_route(long err)
-{
-	return !err || err == HOP_UNKNOWN;
-}
-
-/* Reports whether the host would reply to the sender of p through the interface from which it came.
+/* Reports whether the host may reply to the sender of p through the interface from which it came.
  */
 static __noinline bool is_routed_back(struct __sk_buff *skb, const struct packet *p)
 {
-	const struct hop *hop = hop_to(skb, &p->src);
-
-	return hop && has_route(hop->err) && hop->ifindex == skb->ifindex;
+	return hop_back(skb, &p->src, TRIES_FEW, false);
 }
 
 /* Reports whether send_by() can send p. The kernel replaces only an Ethernet header. */
@@ -87,7 +86,7 @@ __noinline bool service_routes_back(struct __sk_buff *skb, const struct packet *
 	const union addr *service = p ? service_of(p, true) : 0;
 	struct bpf_fib_lookup way;
 
-	return service && has_route(route_from(skb, service, &p->src, &way)) &&
+	return service && has_route(route_from(skb, p, service, false, &way)) &&
 	       way.ifindex == skb->ifindex;
 }
 
@@ -107,7 +106,7 @@ __noinline enum result send_unrouted(struct __sk_buff *skb, const struct packet 
 		return TC_ACT_OK;
 	hop = hop_to(skb, &p->dst);
 	service = hop && !has_route(hop->err) ? service_of(p, false) : 0;
-	if (!service || !has_route(route_from(skb, service, &p->dst, &way)))
+	if (!service || !has_route(route_from(skb, p, service, true, &way)))
 		return TC_ACT_OK;
 	next.nh_family = way.family;
 	__builtin_memcpy(next.ipv6_nh, way.ipv6_dst, 16);

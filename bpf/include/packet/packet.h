@@ -246,6 +246,11 @@ static __always_inline bool is_icmp(const struct packet *p)
 	return p->protocol == PROTO_ICMP || p->protocol == PROTO_ICMPV6;
 }
 
+static __always_inline struct ports ports_of(const struct packet *p)
+{
+	return (struct ports){ p->src_port, p->dst_port };
+}
+
 static __always_inline __be16 echo_request(const struct packet *p)
 {
 	return p->ethertype == bpf_htons(ETHERTYPE_IPV4) ? bpf_htons(ICMP_ECHO_REQUEST) :

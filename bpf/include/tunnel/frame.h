@@ -17,6 +17,7 @@
 #include "peer/hop.h"
 #include "peer/overlay.h"
 #include "nat/reply_way.h"
+#include "nat/too_long.h"
 
 #define FRAME_VXLAN bpf_htonl(0x08000000) /* the header contains a VNI */
 #define ECN_MASK 3
@@ -85,6 +86,28 @@ static __always_inline bool follows_device(const struct ct_side *far)
 }
 
 /*
+ * Reports whether p can be sent to a hop without the host's network stack, if it or each of its
+ * segments gets more bytes.
+ */
+static __always_inline bool hop_fits(const struct hop *hop, struct __sk_buff *skb,
+				     const struct packet *p, __u32 more)
+{
+	return has_route(hop->err) &&
+	       (skb->gso_size ? wire_length(skb, p) : skb->len - ETH_LEN) + more <= hop->mtu;
+}
+
+/*
+ * Returns the ports of p's frame. The source port depends on the flow, so that hosts and routers
+ * can distribute flows over several paths.
+ */
+static __always_inline struct ports frame_ports(const struct packet *p, __be16 port)
+{
+	__u32 hash = (p->src.w[3] ^ p->dst.w[3] ^ p->src_port ^ (__u32)p->dst_port << 16) * GOLDEN;
+
+	return (struct ports){ bpf_htons(0xc000 | hash >> 18), port };
+}
+
+/*
  * Sends an allowed packet to a node in a frame. It returns RESULT_CONTINUE if the device must.
  * direct is the row of a flow with direct server return, or NULL.
  */
@@ -94,16 +117,17 @@ static __noinline enum result frame_send(struct __sk_buff *skb, const struct pac
 	const __u64 room = BPF_F_ADJ_ROOM_ENCAP_L3_IPV4 | BPF_F_ADJ_ROOM_ENCAP_L4_UDP |
 			   BPF_F_ADJ_ROOM_ENCAP_L2_ETH | ADJ_ROOM_ENCAP_L2(ETH_LEN) |
 			   BPF_F_ADJ_ROOM_FIXED_GSO | BPF_F_ADJ_ROOM_NO_CSUM_RESET;
-	__u32 length = skb->len - ETH_LEN + FRAME_MORE, hash;
+	__u32 length = skb->len - ETH_LEN + FRAME_MORE;
 	struct framing framing = framing_get();
-	union addr machine = machine_at(node);
+	union addr own = machine_at(framing.ipv4), machine = machine_at(node);
+	struct ports ports = frame_ports(p, port);
 	struct frame *f;
 	struct hop *hop;
 
 	if (!framing.ipv4 || framing.encrypted || !node || length > 0xffff)
 		return RESULT_CONTINUE;
-	hop = hop_to(skb, &machine);
-	if (!hop || !hop_fits(hop, skb, FRAME_MORE))
+	hop = hop_for(skb, &own, &machine, PROTO_UDP, ports);
+	if (!hop || !hop_fits(hop, skb, p, FRAME_MORE))
 		return RESULT_CONTINUE;
 	if (bpf_skb_adjust_room(skb, FRAME_MORE, BPF_ADJ_ROOM_MAC, room))
 		return RESULT_CONTINUE;
@@ -123,13 +147,7 @@ static __noinline enum result frame_send(struct __sk_buff *skb, const struct pac
 	f->ip.checksum =
 		fold((__u64)framing.ipv4 + node + f->ip.length + f->ip.id +
 		     (f->ip.version_ihl | f->ip.tos << 8) + (f->ip.ttl | f->ip.protocol << 8));
-	/*
-	 * The source port depends on the flow, so that the network can distribute flows over
-	 * several paths.
-	 */
-	hash = (p->src.w[3] ^ p->dst.w[3] ^ p->src_port ^ (__u32)p->dst_port << 16) * 0x9E3779B1U;
-	f->ports.src = bpf_htons(0xc000 | hash >> 18);
-	f->ports.dst = port;
+	f->ports = ports;
 	f->length = bpf_htons(length - IPV4_LEN);
 	f->checksum = 0;
 	f->vxlan = FRAME_VXLAN;
@@ -178,10 +196,11 @@ static __always_inline enum result send_to_node(struct __sk_buff *skb, const str
 
 	if (!o)
 		return TC_ACT_OK; /* the host's network stack may have a route */
-	hop = o->native & NATIVE_SENDS ? hop_to(skb, &p->dst) : 0;
+	hop = o->native & NATIVE_SENDS ? hop_for(skb, &p->src, &p->dst, p->protocol, ports_of(p)) :
+					 0;
 	if (!hop || hop->ifindex == o->ifindex)
 		return send_by_tunnel(skb, p, o, node);
-	if (!hop_fits(hop, skb, 0))
+	if (!hop_fits(hop, skb, p, 0))
 		return TC_ACT_OK; /* the host's network stack sends it */
 	set_mark(skb, MARK_STRAIGHT);
 	return send_to_hop(skb, hop);
@@ -205,13 +224,14 @@ static __always_inline bool is_fragment(const struct __sk_buff *skb, const struc
  */
 static __noinline enum result send_to_client(struct __sk_buff *skb, const struct packet *p)
 {
-	struct hop *hop = hop_to(skb, &p->dst);
+	const union addr any = {}; /* route_reply() asks again with the service's address */
+	struct hop *hop = hop_for(skb, &any, &p->dst, p->protocol, ports_of(p));
 
 	set_mark(skb, MARK_SERVED);
 	if (hop && !has_route(hop->err))
 		return send_unrouted(skb, p);
 	if (is_fragment(skb, p)) /* if one is too long, netfilter waits for the others too */
 		return TC_ACT_OK;
-	return hop && !framing_get().encrypted && hop_fits(hop, skb, 0) ? send_to_hop(skb, hop) :
-									  TC_ACT_OK;
+	return hop && !framing_get().encrypted && hop_fits(hop, skb, p, 0) ? send_to_hop(skb, hop) :
+									     TC_ACT_OK;
 }

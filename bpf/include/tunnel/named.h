@@ -111,7 +111,7 @@ static __noinline bool is_adjacent(struct __sk_buff *skb, const struct packet *p
 	union addr to = t->ipv4 ? machine_at(t->ipv4) : tunnel_end(t, p);
 	const struct hop *hop = hop_to(skb, &to);
 	__be32 node = to.w[3];
-	__u8 mac[6] __attribute__((aligned(2)));
+	__u8 mac[6] __attribute__((aligned(4)));
 
 	if (!hop || hop->err || hop->via != node || hop->ifindex != skb->ifindex ||
 	    bpf_skb_load_bytes(skb, in ? sizeof(mac) : 0, mac, sizeof(mac)) ||

@@ -2,22 +2,12 @@
 /*
  * Packets from other nodes' containers that do not pass the tunnel's device. They arrive at
  * the interfaces to the outside, directly or in a frame that the programs read. The source
- * MAC address shows who sent a packet. It must be that of the next hop to the node to which
+ * MAC address shows who sent a packet. It must be that of a next hop to the node to which
  * the source address belongs: the node itself or, in another segment, a router.
  */
 #pragma once
 
 #include "tunnel/tunnel.h"
-
-/* Reports whether skb came from the next hop to a machine. */
-static __always_inline bool came_from(struct __sk_buff *skb, const union addr *machine)
-{
-	const struct hop *hop = hop_to(skb, machine);
-	struct ethernet *eth = packet_start(skb);
-
-	return hop && !hop->err && (void *)(eth + 1) <= packet_end(skb) &&
-	       mac_equal(eth->src, hop->dmac);
-}
 
 static __noinline bool came_from_node(struct __sk_buff *skb, const struct tunnel *t)
 {
@@ -25,7 +15,7 @@ static __noinline bool came_from_node(struct __sk_buff *skb, const struct tunnel
 
 	if (!t->ipv4)
 		__builtin_memcpy(machine.b, t->ipv6, 16);
-	return came_from(skb, &machine);
+	return hop_back(skb, &machine, TRIES_MANY, true);
 }
 
 /*
@@ -92,7 +82,7 @@ __noinline enum result enter_natively(struct __sk_buff *skb, struct packet *p)
 		union addr machine = machine_at(side_node(&ct->side[src & 1]));
 
 		if (ct->side[(src ^ 1) & 1].ifindex && is_established(p, ct, src, &machine) &&
-		    came_from(skb, &machine))
+		    hop_back(skb, &machine, TRIES_MANY, true))
 			return enter_flow(skb, p, cfg, ct, src);
 	}
 	return enter_first(skb, p, parsed, ct);
@@ -203,7 +193,8 @@ __noinline enum result enter_framed_direct(struct __sk_buff *skb, struct packet 
 	machine = machine_at(f->ip.src);
 	ct = translated_flow(p, v);
 	if (!ct || !is_direct_machine(&machine) ||
-	    (!framing_get().encrypted && !came_from(skb, &machine)) || unframe(skb, p))
+	    (!framing_get().encrypted && !hop_back(skb, &machine, TRIES_FEW, true)) ||
+	    unframe(skb, p))
 		return TC_ACT_UNSPEC;
 	bpf_csum_level(skb, BPF_CSUM_LEVEL_DEC);
 	eth = packet_start(skb);
@@ -261,7 +252,7 @@ __noinline enum result enter_framed(struct __sk_buff *skb)
 		if (!to || check_machine(&p, &machine))
 			return TC_ACT_UNSPEC;
 	}
-	if (!encrypted && !came_from(skb, &machine)) /* a key proves it, too */
+	if (!encrypted && !hop_back(skb, &machine, TRIES_FEW, true)) /* a key proves it, too */
 		return TC_ACT_UNSPEC;
 	if (unframe(skb, &p))
 		return TC_ACT_UNSPEC;

@@ -28,22 +28,19 @@ static __noinline const struct frontend_value *service_at(const struct packet *p
 static __noinline bool leads_nowhere(struct __sk_buff *skb, const struct packet *p)
 {
 	const struct hop *hop = hop_to(skb, &p->dst);
-	const struct ethernet *eth = packet_start(skb);
 	__u32 ifindex;
 	__be32 via;
 
 	if (!hop)
 		return false;
-	if (hop->err && hop->err != HOP_UNKNOWN)
+	if (!has_route(hop->err))
 		return hop->err > 0 && hop->err <= HOP_PROHIBITED;
-	if (!hop->err && ip_offset(p) == ETH_LEN && (void *)(eth + 1) <= packet_end(skb) &&
-	    mac_equal(eth->src, hop->dmac))
-		return true;
 	ifindex = hop->ifindex;
 	via = hop->via;
+	if (ip_offset(p) == ETH_LEN && hop_back(skb, &p->dst, TRIES_FEW, true))
+		return true;
 	hop = hop_to(skb, &p->src);
-	return hop && (!hop->err || hop->err == HOP_UNKNOWN) && hop->ifindex == ifindex &&
-	       hop->via == via;
+	return hop && has_route(hop->err) && hop->ifindex == ifindex && hop->via == via;
 }
 
 /* Reports whether p is here only because of a service. Global, so verified only once. */

@@ -1,0 +1,61 @@
+//go:build guest
+
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"net/netip"
+	"os"
+	"testing"
+	"time"
+
+	"github.com/varve-net/varve/internal/feature/lan"
+)
+
+// n1 has its address on a bond, and n2 on a VLAN. The kernel blinds the constants of all programs, which makes them
+// longer. Containers and services must work with and without the tunnel, also after a link of the bond has failed.
+func TestBondAndVLANWithHardenedJIT(t *testing.T) {
+	w := newTestCluster(t)
+	const harden = "/proc/sys/net/core/bpf_jit_harden"
+	before, err := os.ReadFile(harden)
+	w.Must(err, os.WriteFile(harden, []byte("2"), 0))
+	t.Cleanup(func() { w.Must(os.WriteFile(harden, before, 0)) })
+
+	n1, n2, client := w.machine("n1"), w.machine("n2"), w.AddMachine("client")
+	w.Wire(n1.NS, "eth1", w.Switch(), "spare")
+	w.IPBatch(w.Switch(), "link set spare up master "+lan.Bridge, "link set "+n2.Port()+" nomaster",
+		"link add tagged link "+n2.Port()+" type vlan id 7", "link set tagged up master "+lan.Bridge)
+	w.IPBatch(n1.NS, "link add top type bond mode active-backup miimon 100", "link set eth0 down", "link set eth0 master top", "link set eth1 master top")
+	w.IPBatch(n2.NS, "link add top link eth0 type vlan id 7")
+	for _, m := range w.nodes {
+		w.IPBatch(m.NS, "address flush dev eth0", fmt.Sprintf("address add %s/24 dev top", m.Addr), "link set top up")
+	}
+	w.Start(n1, "--bpf-lb-sock=false")
+	w.Start(n2, append(w.invitation(), "--bpf-lb-sock=false")...)
+	a, b, denied := w.run(n1, "a"), w.run(n2, "b"), w.run(n1, "denied")
+	w.Apply(n1, "service", `{apiVersion: v1, kind: Service, metadata: {name: b}, spec: {type: NodePort, selector: {app: b}, ports: [{port: 80, nodePort: 30080}]}}`)
+	w.policy(n1, "b", `{"endpointSelector": {"matchLabels": {"app": "b"}}, "ingress": [{"fromEndpoints": [{"matchLabels": {"app": "a"}}]}, {"fromEntities": ["world"]}]}`)
+
+	works := func(when string) {
+		t.Helper()
+		for _, m := range w.nodes {
+			to := netip.AddrPortFrom(m.Addr, 30080)
+			w.Eventually(when+": to "+to.String(), func(ctx context.Context) error {
+				return sendBackWithin(ctx, time.Minute, client.NS.DialTCP, to, 1_000_000)
+			})
+		}
+		w.Eventually(when+": between containers", func(ctx context.Context) error { return a.sendMuch(ctx, b) })
+		w.Eventually(when+": a denied container", func(context.Context) error { return refused(denied.NS, b.addrs...) })
+	}
+	works("with the tunnel")
+	for _, m := range w.nodes {
+		m.Agent.Stop()
+		w.Start(m, "--bpf-lb-sock=false", native)
+	}
+	w.routes(n1, n2, true)
+	w.routes(n2, n1, true)
+	works("with native routing")
+	w.Must(n1.Plug(false))
+	works("over the bond's other link")
+}
