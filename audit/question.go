@@ -10,6 +10,7 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/feature/workload"
+	"github.com/varve-net/varve/internal/model/portless"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/projections"
@@ -44,7 +45,9 @@ type Question struct {
 
 // Port is a port of the destination.
 type Port struct {
-	Name     string // of a named port; the destination decides its Number
+	// Name is that of a named port; the destination decides its Number. With a protocol without ports, it is the
+	// protocol's name, and a port of that name comes first.
+	Name     string
 	Protocol uint8  // IP protocol number; with a named port, 0 means any
 	Number   uint16 // the type for ICMP and ICMPv6
 }
@@ -58,6 +61,9 @@ func ParsePort(s string) (Port, error) {
 	}
 	number, err := port(s)
 	if err == nil {
+		if portless.Is(number.Protocol) && !given {
+			number.Name = strings.ToLower(name)
+		}
 		return number, nil
 	}
 	p := Port{Name: strings.ToLower(name)}
@@ -81,6 +87,9 @@ func port(s string) (Port, error) {
 
 // String returns the port in the syntax of ParsePort.
 func (p Port) String() string {
+	if portless.Is(p.Protocol) {
+		return portless.Text(p.Protocol)
+	}
 	name := p.Name
 	if name == "" {
 		name = fmt.Sprint(p.Number)
@@ -135,6 +144,13 @@ func (q Question) resolve(view fsm.View) (verdict.Question, error) {
 		out.ExtraLearned = slices.Clip(*q.supposed)
 	}
 	if q.Port.Name == "" {
+		return out, nil
+	}
+	if portless.Is(q.Port.Protocol) {
+		q.Port.Protocol = 0
+		if named, err := q.resolve(view); err == nil {
+			return named, nil
+		}
 		return out, nil
 	}
 	if x, ok := view.Service(out.To.Service); ok {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/model/portless"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/projections"
@@ -180,7 +181,7 @@ func (w *replayState) ask(q *verdict.Question, src, dst flowEnd) (s sides, ok bo
 	}
 	for d := range s {
 		verdicts := w.verdicts
-		if w.asBase[d] {
+		if w.asBase[d] && !portless.Is(q.Protocol) { // a policy closes these in both directions
 			verdicts = w.base.verdicts
 		}
 		if s[d], err = verdicts.Side(policy.Direction(d), q); errors.Is(err, verdict.ErrFamily) {

@@ -289,6 +289,10 @@ func (c *causeTracer) side(name string, d abi.Direction, s verdict.Side, subject
 		c.add(r.Revision, "%s: rule %s decides", name, r.RuleRef)
 	}
 	for _, i := range s.Isolated {
+		if s.Reason == verdict.ProtocolClosed {
+			c.add(i.Revision, "%s: policy %s selects %s, which closes protocols without ports", name, i.Policy, subject)
+			continue
+		}
 		c.add(i.Revision, "%s: policy %s isolates %s, and no rule allows the peer", name, i.Policy, subject)
 	}
 	if s.Row != nil {

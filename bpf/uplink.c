@@ -231,7 +231,7 @@ SEC("tc") enum result uplink_in(struct __sk_buff *skb)
 		if (result != RESULT_CONTINUE)
 			return result;
 	}
-	if (!has_flow(&p, parsed)) {
+	if (!has_flow(&p, parsed) || is_portless(p.protocol)) {
 		result = l2_config_get() ? l2_enter(skb, &p) : RESULT_CONTINUE;
 		if (result == RESULT_CONTINUE)
 			result = serves() ? drop_stranded(skb, &p) : TC_ACT_UNSPEC;
@@ -336,7 +336,7 @@ SEC("tc") enum result link_in(struct __sk_buff *skb)
 	mark_native(skb, &p);
 	if (nat_may_open(&p))
 		note_unnamed(skb, &p);
-	if (may_translate(skb, &p, parsed))
+	if (!is_portless(p.protocol) && may_translate(skb, &p, parsed))
 		return enter_served(skb, &p);
 	if (serves() && bpf_map_lookup_elem(&uplink_sources, &p.ifindex))
 		result = drop_stranded(skb, &p);

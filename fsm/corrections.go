@@ -31,6 +31,7 @@ const (
 	CorrectionServiceLimits
 	CorrectionDirectServerReturn
 	CorrectionPoolsAroundNodes
+	CorrectionOtherProtocols
 
 	correctionsEnd
 )
@@ -47,6 +48,7 @@ var correctionRules = [correctionsEnd]string{
 	CorrectionServiceLimits:      "annotations limit where a service is served and to whom, and source ranges cover external IPs",
 	CorrectionDirectServerReturn: "the mode of a node and the annotation of a service can ask for direct server return",
 	CorrectionPoolsAroundNodes:   "a pool may contain the addresses of nodes and their gateways, and leaves them out; a service keeps an address that it had first",
+	CorrectionOtherProtocols:     "protocols without ports, such as GRE, ESP and VRRP, pass for endpoints that no policy selects",
 }
 
 // repair corrects what the old rule has left in the state.

@@ -139,5 +139,11 @@ func ProtocolName(p uint8) string {
 	case ProtoSCTP:
 		return "SCTP"
 	}
+	if name, ok := portlessNames[p]; ok {
+		return name
+	}
 	return fmt.Sprint(p)
 }
+
+// portlessNames has the names of common protocols without ports.
+var portlessNames = map[uint8]string{2: "IGMP", 4: "IPIP", 41: "IPV6", 47: "GRE", 50: "ESP", 51: "AH", 89: "OSPF", 112: "VRRP"}

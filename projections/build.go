@@ -112,6 +112,7 @@ func build(f input, node string) (*Tables, error) {
 		tableIdentity: make(map[uint64]uint32),
 	}
 	b.env.l7NeedsIsolation = f.l7NeedsIsolation || f.view.Corrected(fsm.CorrectionL7WithoutIsolation)
+	b.env.otherProtocols = f.view.Corrected(fsm.CorrectionOtherProtocols)
 	for _, e := range f.endpoints {
 		id, ok := f.identity(e.Identity)
 		if !ok {
@@ -204,8 +205,9 @@ type endpoint struct {
 // subject is one direction of all endpoints for which the same rules apply.
 type subject struct {
 	table     *table
-	enforced  bool // a connection is denied if no row allows it
-	audited   bool // the same, but only by policies in audit mode
+	selected  uint16 // as in the ruleSet
+	enforced  bool   // a connection is denied if no row allows it
+	audited   bool   // the same, but only by policies in audit mode
 	revisions []log.Revision
 }
 
@@ -244,7 +246,7 @@ func (b *builder) subject(d policy.Direction, id *fsm.Identity, ports []fsm.Name
 		b.tableIdentity[t.id] = id.ID
 		b.names[t.id] = tableName(d, id)
 	}
-	s := &subject{table: t, enforced: rs.enforced, audited: rs.audited, revisions: rs.revisions}
+	s := &subject{table: t, enforced: rs.enforced, audited: rs.audited, selected: rs.selected, revisions: rs.revisions}
 	b.subjects[key] = s
 	return s
 }

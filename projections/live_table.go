@@ -102,6 +102,7 @@ func (x *live) reconcileSubject(s *liveSubject, policies func(func(*fsm.Policy) 
 		x.dirtyLocals[l] = struct{}{}
 	}
 	s.enforced, s.audited, s.revisions = rs.enforced, rs.audited, rs.revisions
+	s.selected = rs.selected
 	if s.table != nil && s.table.id == t.id {
 		if known, ok := x.tables[t.id]; ok && !slices.EqualFunc(known.rules, t.rules, func(a, b *rule) bool { return a.revision == b.revision }) {
 			known.rules, known.causesStale = t.rules, true

@@ -50,6 +50,7 @@ type env struct {
 	enforcement       enforcement
 	marker            marker
 	l7NeedsIsolation  bool // fsm.CorrectionL7WithoutIsolation holds
+	otherProtocols    bool // fsm.CorrectionOtherProtocols holds
 }
 
 // entityBases returns the base classes that an entity covers. The entity must not be "all".

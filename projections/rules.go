@@ -3,6 +3,7 @@ package projections
 import (
 	"slices"
 
+	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/model/isolation"
 	"github.com/varve-net/varve/log"
@@ -55,6 +56,8 @@ type ruleSet struct {
 	audited   bool // the same, for a policy in audit mode
 	tiered    bool // some rule is in the Admin or Baseline tier
 	items     map[string]item
+	// selected has abi.EndpointSelected and abi.EndpointAuditSelected, which are the same in both directions.
+	selected  uint16
 	revisions []log.Revision // of the policies that select the subject, ascending
 }
 
@@ -95,6 +98,7 @@ func (e env) rulesOf(d policy.Direction, selected []selection, ports []fsm.Named
 		p, spec := x.policy, &x.policy.Policy.Specs[x.spec]
 		s.revisions = append(s.revisions, p.Revision)
 		s.enforced = s.enforced || spec.DefaultDeny[d] && !spec.Audit
+		s.selected |= selectedFlag(spec)
 		s.audited = s.audited || spec.DefaultDeny[d] && spec.Audit
 		for j := range spec.Rules {
 			if r := &spec.Rules[j]; r.Section.Direction() == d {
@@ -120,6 +124,14 @@ func (e env) rulesOf(d policy.Direction, selected []selection, ports []fsm.Named
 		})
 	}
 	return s
+}
+
+// selectedFlag returns the flag of the endpoints that a spec selects.
+func selectedFlag(spec *policy.Spec) uint16 {
+	if spec.Audit {
+		return abi.EndpointAuditSelected
+	}
+	return abi.EndpointSelected
 }
 
 func (e env) rule(s *ruleSet, r *policy.Rule, ref RuleRef, revision log.Revision, ports []fsm.NamedPort) *rule {

@@ -84,6 +84,7 @@ func (t *Tables) WorldPeer(ipv6 bool) uint64 {
 
 // Verdict decides in the same way as the BPF programs for the first packet of a flow. There is one difference: the
 // programs always let an endpoint reach itself. The error is ErrUnknownEndpoint if the endpoint is not on this node.
+// For a container, no row decides about a protocol without ports: ask package verdict.
 func (t *Tables) Verdict(q Question) (Answer, error) {
 	ep, ok := t.Endpoints.Get(EndpointKey{ID: q.Endpoint})
 	if !ok {

@@ -109,7 +109,7 @@ func TestObserveRefuses(t *testing.T) {
 		"since: is after until":  {Since: "1h", Until: "2h"},
 		"filter.verdicts[0]: ":   {Filter: &varvev1.FlowFilter{Verdicts: []string{"MAYBE"}}},
 		"filter.drop_reasons[1]": {Filter: &varvev1.FlowFilter{DropReasons: []string{"fragment", "bad luck"}}},
-		"filter.protocols[0]: ":  {Filter: &varvev1.FlowFilter{Protocols: []string{"gre"}}},
+		"filter.protocols[0]: ":  {Filter: &varvev1.FlowFilter{Protocols: []string{"quic"}}},
 		"filter.ports[0]: ":      {Filter: &varvev1.FlowFilter{Ports: []uint32{65536}}},
 		"filter.from_pods[0]: ":  {Filter: &varvev1.FlowFilter{FromPods: []string{"web"}}},
 		"filter.to_ips[0]: ":     {Filter: &varvev1.FlowFilter{ToIps: []string{"10.0.0"}}},

@@ -12,6 +12,7 @@ import (
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/model/portless"
 	"github.com/varve-net/varve/policy"
 )
 
@@ -44,6 +45,9 @@ func (w Edge) PortText() string {
 
 // PortText returns a port in the syntax of the commands.
 func PortText(protocol uint8, port uint16) string {
+	if portless.Is(protocol) {
+		return portless.Text(protocol)
+	}
 	return fmt.Sprintf("%d/%s", port, strings.ToLower(policy.ProtocolName(protocol)))
 }
 

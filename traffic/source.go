@@ -69,6 +69,9 @@ func Deciding(view fsm.View, a *verdict.Answer) []*Source {
 			}
 			all.markRule(view, r.RuleRef, Mark{Allows: !r.Section.Denies(), Text: fmt.Sprintf("This %s %s.", verb, other)})
 		}
+		if side.Reason == verdict.ProtocolClosed {
+			all.markSelecting(view, side.Isolated, subject)
+		}
 		if side.Reason != verdict.DefaultDeny {
 			continue
 		}
@@ -91,6 +94,16 @@ func Deciding(view fsm.View, a *verdict.Answer) []*Source {
 }
 
 type sources struct{ list []*Source }
+
+// markSelecting marks the specs that close protocols without ports for a subject.
+func (s *sources) markSelecting(view fsm.View, specs []verdict.Isolation, subject verdict.Party) {
+	text := fmt.Sprintf("This selects %s, and no rule can allow a protocol without ports.", subject)
+	for _, i := range specs {
+		if source := s.get(view, i.Policy); source != nil {
+			source.mark(specPath(view, i.Policy, i.Spec), Mark{Text: text})
+		}
+	}
+}
 
 func (s *sources) get(view fsm.View, ref policy.Ref) *Source {
 	if i := slices.IndexFunc(s.list, func(s *Source) bool { return s.Ref == ref }); i >= 0 {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/model/portless"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/projections"
 )
@@ -128,6 +129,8 @@ func (c *Cache) side(d policy.Direction, q *Question) (*Side, error) {
 		return &sideItself, nil
 	case e.Cluster() != "":
 		return &sideElsewhere, nil
+	case subject.Endpoint != nil && portless.Is(q.Protocol):
+		return new(portlessSide(c.view, d, e, other, other.Addr, q.Protocol)), nil
 	}
 	pair, peer, err := c.pairs.OfDirection(d, e, other.Endpoint, other.Addr)
 	if err != nil {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/model/portless"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/projections"
 )
@@ -48,6 +49,11 @@ func hasAddress(n *fsm.Node, a netip.Addr) bool {
 // bpf/include/policy/host.h does.
 func isAlwaysOpen(view fsm.View, node string, other Party, q Question) bool {
 	switch q.Protocol {
+	case portless.IGMP:
+		return true
+	case portless.ESP:
+		n, ok := view.Node(node)
+		return ok && n.Encryption != nil && other.Endpoint == nil && isOtherNode(view, other, other.Addr)
 	case policy.ProtoUDP:
 		dhcp := []uint16{67, 68, 546, 547}
 		return q.Port == cmp.Or(q.TunnelPort, defaultTunnelPort) || slices.Contains(dhcp, q.Port)

@@ -94,7 +94,7 @@ func missesPort(r *policy.Rule, protocol uint8, port uint16) []policy.Miss {
 	for _, p := range r.Ports {
 		names = append(names, p.String())
 	}
-	return miss("uses port %d/%s, not %s", port, policy.ProtocolName(protocol), strings.Join(slices.Compact(names), " or "))
+	return miss("uses port %s, not %s", portText(port, protocol), strings.Join(slices.Compact(names), " or "))
 }
 
 func miss(format string, args ...any) []policy.Miss {

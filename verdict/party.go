@@ -9,6 +9,7 @@ import (
 
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/model/portless"
 	"github.com/varve-net/varve/policy"
 )
 
@@ -199,8 +200,11 @@ func addressOfNode(n *fsm.Node, v6 bool) (gateway netip.Addr) {
 }
 
 // ParsePort parses "NUMBER/PROTOCOL", such as "80/tcp". For ICMP and ICMPv6, the number is
-// a type.
+// a type. A protocol without ports is a name such as "gre", or a number such as "47/ip"; its port is 0.
 func ParsePort(s string) (protocol uint8, port uint16, err error) {
+	if protocol, ok := portless.Parse(s); ok {
+		return protocol, 0, nil
+	}
 	digits, name, _ := strings.Cut(s, "/")
 	for _, p := range protocols {
 		if strings.EqualFold(name, policy.ProtocolName(p)) {
@@ -213,7 +217,8 @@ func ParsePort(s string) (protocol uint8, port uint16, err error) {
 	}
 	n, err := strconv.ParseUint(digits, 10, 16)
 	if protocol == 0 || err != nil || n < least || n > most {
-		return 0, 0, fmt.Errorf("port %q: give NUMBER/PROTOCOL: 1 to 65535 of tcp, udp or sctp, or a type of icmp or icmpv6", s)
+		return 0, 0, fmt.Errorf("port %q: give NUMBER/PROTOCOL: 1 to 65535 of tcp, udp or sctp, or a type of icmp or icmpv6; "+
+			"or a protocol without ports, such as gre or 47/ip", s)
 	}
 	return protocol, uint16(n), nil
 }

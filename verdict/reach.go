@@ -8,6 +8,7 @@ import (
 
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/model/portless"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/projections"
@@ -261,6 +262,7 @@ func (r resolver) policy(q Question) (*Answer, error) {
 	if err != nil {
 		return nil, err
 	}
+	r.assumePortless(a)
 	own, source := r.sender(a)
 	if own == nil {
 		return r.betweenNodes(a.concludePolicy()), nil
@@ -404,7 +406,7 @@ func (r resolver) noService(q Question) (*Answer, error) {
 }
 
 func hasPorts(protocol uint8) bool {
-	return protocol != policy.ProtoICMP && protocol != policy.ProtoICMPv6
+	return protocol != policy.ProtoICMP && protocol != policy.ProtoICMPv6 && !portless.Is(protocol)
 }
 
 // unspecified returns the address of node ports in the family of a.

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/varve-net/varve/internal/model/portless"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/policy"
 )
@@ -57,6 +58,8 @@ const (
 	ResultNotAnnounced Result = "not-announced"
 	// ResultNotEncrypted: the nodes of two containers have no keys for each other, and send nothing in clear text.
 	ResultNotEncrypted Result = "not-encrypted"
+	// ResultProtocol: a protocol without ports cannot pass between the two ends, whatever the policies are.
+	ResultProtocol Result = "protocol"
 	// ResultLockdown: the policy of an endpoint does not fit into the BPF maps, so its node denies all in that direction.
 	// The log does not know that, so only the API of that node has this result.
 	ResultLockdown Result = "lockdown"
@@ -124,6 +127,8 @@ func (a *Answer) concludePolicy() *Answer {
 			return a.conclude(ResultRequestRefused, "%s refuses the request: %s opens the port only for %s.", whose, ruleNames(d.Rules), d.Requests)
 		case !d.Allowed && d.Reason == ByDNSName:
 			return a.conclude(ResultDNSRefused, "%s refuses the DNS query: %s allows only %s.", whose, ruleNames(d.Rules), d.Names)
+		case !d.Allowed && d.Reason.closesProtocol():
+			return a.conclude(ResultProtocol, "The %s of %s drops %s: %s.", d.name, d.subject, portText(a.Port, a.Protocol), d.Reason)
 		case !d.Allowed:
 			return a.conclude(ResultPolicy, "%s denies it: %s.", whose, d.denial())
 		case d.Audited && a.Result != ResultSomeRequests:
@@ -149,6 +154,9 @@ func (s *Side) denial() string {
 	if len(names) == 0 {
 		return string(s.Reason)
 	}
+	if s.Reason == ProtocolClosed {
+		return "it is selected by " + strings.Join(names, ", ") + ", and no rule can allow a protocol without ports"
+	}
 	return "it is isolated by " + strings.Join(names, ", ") + ", and no rule allows the connection"
 }
 
@@ -162,5 +170,8 @@ func ruleNames(rules []Rule) string {
 
 // portText returns a port as people write it: "80/TCP".
 func portText(port uint16, protocol uint8) string {
+	if portless.Is(protocol) {
+		return strings.ToUpper(portless.Text(protocol))
+	}
 	return fmt.Sprintf("%d/%s", port, policy.ProtocolName(protocol))
 }

@@ -17,6 +17,7 @@ import (
 
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/model/portless"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/projections"
@@ -35,7 +36,7 @@ var (
 type Question struct {
 	From, To Party
 	Protocol uint8  // IP protocol number
-	Port     uint16 // of the destination; the type for ICMP and ICMPv6
+	Port     uint16 // of the destination; the type for ICMP and ICMPv6; 0 for a protocol without ports
 	// TimeNS is the time of the connection, in Unix time, because learned addresses expire.
 	// 0 means the time of the View.
 	TimeNS int64
@@ -150,7 +151,7 @@ type Side struct {
 	Rules []Rule
 	// PassedBy are the rules with the action Pass that have handed the connection to the next tier, in order.
 	PassedBy []Rule
-	// Isolated are the specs that isolate the subject. It is set for DefaultDeny.
+	// Isolated are the specs that isolate the subject. It is set for DefaultDeny and ProtocolClosed.
 	Isolated []Isolation
 	// Row is the policy row that decided; nil if none did. Its Cause has every event from
 	// which it follows.
@@ -251,6 +252,9 @@ func side(view fsm.View, tables TablesOf, d policy.Direction, subject, other Par
 	if e.Cluster() != "" {
 		return Side{Allowed: true, Reason: Elsewhere}, nil
 	}
+	if subject.Endpoint != nil && portless.Is(q.Protocol) {
+		return portlessSide(view, d, e, other, addr, q.Protocol), nil
+	}
 	t, err := tables(e)
 	if err != nil {
 		return Side{}, err
@@ -283,6 +287,10 @@ func (by decider) decide(e *fsm.Endpoint, asked projections.Question, other Part
 	}
 	if err != nil {
 		return Side{}, fmt.Errorf("%s of %s: %w", d, e.Ref, err)
+	}
+	hasRules := got.Table != 0 || got.Ref.Flags&abi.PolicyEnforced != 0
+	if hasRules && addr.Is6() && portless.IsRefusedHeader(q.Protocol) { // only a node gets here with these
+		return Side{Allowed: got.AuditMode, Audited: got.AuditMode, Reason: ProtocolHeader}, nil
 	}
 	s := Side{ByName: got.ByName}
 	if got.ByName && addr.IsValid() {

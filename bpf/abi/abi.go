@@ -256,6 +256,13 @@ const EndpointAdopted uint16 = 1 << 0
 // close their connections with the container as soon as no request is waiting.
 const EndpointLeaves uint16 = 1 << 1
 
+// Flags of EndpointValue that decide about protocols without ports, such as GRE. No policy row does.
+const (
+	EndpointPortless      uint16 = 1 << 2 // the cluster has enabled these protocols
+	EndpointSelected      uint16 = 1 << 3 // a policy selects the endpoint, so they are dropped
+	EndpointAuditSelected uint16 = 1 << 4 // a policy in audit mode selects it, so they are reported
+)
+
 // EndpointValue contains everything that the programs know about a local endpoint.
 type EndpointValue struct {
 	ID       uint32

@@ -47,8 +47,13 @@ const (
 
 	NotEncrypted Reason = 31 // between nodes, and it is or would be in clear text
 
+	// For protocols without ports, such as GRE and VRRP.
+	PortlessPolicy Reason = 32 // a policy selects the endpoint, and no rule can allow them
+	PortlessNode   Reason = 33 // between a container and a node, which might unpack or trust the packet
+	PortlessNAT    Reason = 34 // the programs would have to masquerade it
+
 	// ReasonCount is one more than the highest reason.
-	ReasonCount = 32 //apicheck:varies it grows with each new reason
+	ReasonCount = 35 //apicheck:varies it grows with each new reason
 )
 
 var reasonNames = [ReasonCount]string{
@@ -61,11 +66,12 @@ var reasonNames = [ReasonCount]string{
 	"no backend on this node", "outside the source ranges", "no free port for translation",
 	"not from a node", "source of another node", "forged tunnel", "client address unknown", "not for a service",
 	"destination unknown", "not encrypted",
+	"protocol closed by policy", "protocol closed to nodes", "protocol not masqueraded",
 }
 
 // ByPolicy tells whether policy decided the drop.
 func (r Reason) ByPolicy() bool {
-	return r == PolicyDefaultDeny || r == PolicyDenied || r == PolicyRevoked
+	return r == PolicyDefaultDeny || r == PolicyDenied || r == PolicyRevoked || r == PortlessPolicy
 }
 
 // String returns the reason as text.

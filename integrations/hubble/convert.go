@@ -44,6 +44,10 @@ var reasons = map[abi.Reason]flow.DropReason{
 	abi.UnknownProtocol: flow.DropReason_UNKNOWN_L4_PROTOCOL, abi.CTFull: flow.DropReason_CT_MAP_INSERTION_FAILED,
 	abi.Fragment: flow.DropReason_FIRST_LOGICAL_DATAGRAM_FRAGMENT_NOT_FOUND,
 
+	abi.PortlessPolicy: flow.DropReason_POLICY_DENIED,
+	abi.PortlessNode:   flow.DropReason_UNKNOWN_L4_PROTOCOL,
+	abi.PortlessNAT:    flow.DropReason_UNKNOWN_L4_PROTOCOL,
+
 	abi.NoBackend:    flow.DropReason_SERVICE_BACKEND_NOT_FOUND,
 	abi.OutsideRange: flow.DropReason_DENIED_BY_LB_SRC_RANGE_CHECK,
 }

@@ -7673,8 +7673,10 @@ type Corrections struct {
 	DirectServerReturn bool `protobuf:"varint,9,opt,name=direct_server_return,json=directServerReturn,proto3" json:"direct_server_return,omitempty"`
 	// Pools may contain the addresses of nodes and their gateways, and leave them out.
 	PoolsAroundNodes bool `protobuf:"varint,10,opt,name=pools_around_nodes,json=poolsAroundNodes,proto3" json:"pools_around_nodes,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// Protocols without ports, such as GRE, pass for endpoints that no policy selects.
+	OtherProtocols bool `protobuf:"varint,11,opt,name=other_protocols,json=otherProtocols,proto3" json:"other_protocols,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Corrections) Reset() {
@@ -7773,6 +7775,13 @@ func (x *Corrections) GetDirectServerReturn() bool {
 func (x *Corrections) GetPoolsAroundNodes() bool {
 	if x != nil {
 		return x.PoolsAroundNodes
+	}
+	return false
+}
+
+func (x *Corrections) GetOtherProtocols() bool {
+	if x != nil {
+		return x.OtherProtocols
 	}
 	return false
 }
@@ -14369,7 +14378,7 @@ const file_log_eventpb_event_proto_rawDesc = "" +
 	"vocabulary\"v\n" +
 	"\x12CorrectionsEnabled\x12=\n" +
 	"\vcorrections\x18\x01 \x01(\v2\x1b.varve.event.v1.CorrectionsR\vcorrections\x12!\n" +
-	"\funless_wider\x18\x02 \x01(\bR\vunlessWider\"\xcd\x03\n" +
+	"\funless_wider\x18\x02 \x01(\bR\vunlessWider\"\xf6\x03\n" +
 	"\vCorrections\x12+\n" +
 	"\x11selected_backends\x18\x01 \x01(\bR\x10selectedBackends\x12-\n" +
 	"\x12unchecked_backends\x18\x02 \x01(\bR\x11uncheckedBackends\x12+\n" +
@@ -14382,7 +14391,8 @@ const file_log_eventpb_event_proto_rawDesc = "" +
 	"\x0eservice_limits\x18\b \x01(\bR\rserviceLimits\x120\n" +
 	"\x14direct_server_return\x18\t \x01(\bR\x12directServerReturn\x12,\n" +
 	"\x12pools_around_nodes\x18\n" +
-	" \x01(\bR\x10poolsAroundNodes\"7\n" +
+	" \x01(\bR\x10poolsAroundNodes\x12'\n" +
+	"\x0fother_protocols\x18\v \x01(\bR\x0eotherProtocols\"7\n" +
 	"\x04Pool\x12\x12\n" +
 	"\x04cidr\x18\x01 \x01(\tR\x04cidr\x12\x1b\n" +
 	"\tmask_size\x18\x02 \x01(\rR\bmaskSize\"]\n" +

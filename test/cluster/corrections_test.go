@@ -53,10 +53,11 @@ func TestCorrectionsWaitForEveryNode(t *testing.T) {
 	w.equal()
 	w.corrected(n1)
 	w.restartWith(some, n2)
-	w.corrected(n1, slices.DeleteFunc(fsm.Corrections(), func(x fsm.Correction) bool { return x == fsm.CorrectionServiceAddresses })...)
+	released := fsm.Corrections()[:fsm.CorrectionPoolsAroundNodes] // newer ones wait for the finish of the upgrade
+	w.corrected(n1, slices.DeleteFunc(slices.Clone(released), func(x fsm.Correction) bool { return x == fsm.CorrectionServiceAddresses })...)
 	w.equal()
 	w.restartWith("", n2)
-	w.corrected(n2, fsm.Corrections()...)
+	w.corrected(n2, released...)
 	w.equal()
 	if got, err := corrections(t.Context(), n2, "--at", "1"); err != nil || len(got) != 0 {
 		t.Errorf("revision 1 has the corrections %v: %v", got, err)

@@ -402,13 +402,19 @@ function flow(f: Json): Flow {
     node: f.node ?? "",
     from: end(f.source, asClient),
     to: end(f.destination, asServer),
-    port: `${num(f.port)}${f.lastPort ? `-${f.lastPort}` : ""}/${f.protocol}`.toLowerCase(),
+    port: portText(String(f.protocol).toLowerCase(), `${num(f.port)}${f.lastPort ? `-${f.lastPort}` : ""}`),
     verdict: String(f.verdict).toLowerCase(),
     direction: f.direction ?? "",
     reason: (f.dropReason ?? "") + (f.untracked ? " (no conntrack entry)" : ""),
     subject: r ? r.text + (r.result && ` → ${r.result}`) : "",
     count: num(f.count),
   };
+}
+
+/** portText writes a port as the commands take it: "53/udp". A protocol without ports is "gre" or "253/ip". */
+function portText(protocol: string, ports: string): string {
+  if (["tcp", "udp", "sctp", "icmp", "icmpv6", "no ip"].includes(protocol)) return `${ports}/${protocol}`;
+  return /^\d+$/.test(protocol) ? `${protocol}/ip` : protocol;
 }
 
 async function observe(period: Period, more: object, signal?: AbortSignal): Promise<Flows> {
@@ -418,13 +424,13 @@ async function observe(period: Period, more: object, signal?: AbortSignal): Prom
 
 /** getFlows gets the last flows of all nodes. */
 export async function getFlows(period: Period, { dport, verdict, ...names }: FlowFilter, last: number, signal?: AbortSignal): Promise<Flows> {
-  const port = /^\s*(?:(\d{1,5})(?:\/(\w+))?)?\s*$/.exec(dport);
-  if (!port) throw new CallError("invalid_argument", `"${dport}" is no port. Give a number, or one with its protocol, such as 53/udp.`);
+  const port = /^\s*(?:([a-z]\w*|\d{1,3}\/ip)|(\d{1,5})(?:\/(\w+))?)?\s*$/i.exec(dport);
+  if (!port) throw new CallError("invalid_argument", `"${dport}" is no port. Give a number, one with its protocol such as 53/udp, or a protocol such as gre.`);
   const one = (value?: string) => (value ? [value] : []);
   const map = { ...names, from: apiName(names.from), to: apiName(names.to), source: apiName(names.source), destination: apiName(names.destination) };
   if (map.party === outsideClients) Object.assign(map, { party: "", from: "world" });
   if (map.party === outsideServers) Object.assign(map, { party: "", to: "world" });
-  return observe(period, { last, filter: { map, ports: one(port[1]), protocols: one(port[2]), verdicts: one(verdict) } }, signal);
+  return observe(period, { last, filter: { map, ports: one(port[2]), protocols: one(port[1] ?? port[3]), verdicts: one(verdict) } }, signal);
 }
 
 /** getCoverage says what the records of all nodes cover. It asks for the flows of an identity that nobody has. */

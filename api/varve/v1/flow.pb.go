@@ -348,7 +348,7 @@ type FlowFilter struct {
 	ToIps       []string               `protobuf:"bytes,6,rep,name=to_ips,json=toIps,proto3" json:"to_ips,omitempty"`
 	Ips         []string               `protobuf:"bytes,7,rep,name=ips,proto3" json:"ips,omitempty"`                                     // at either end
 	Ports       []uint32               `protobuf:"varint,8,rep,packed,name=ports,proto3" json:"ports,omitempty"`                         // destination ports
-	Protocols   []string               `protobuf:"bytes,9,rep,name=protocols,proto3" json:"protocols,omitempty"`                         // tcp, udp, sctp, icmp, icmpv6; http, tls or dns for what a proxy has judged
+	Protocols   []string               `protobuf:"bytes,9,rep,name=protocols,proto3" json:"protocols,omitempty"`                         // tcp, udp, sctp, icmp, icmpv6, or one without ports such as gre or 47; http, tls or dns for what a proxy has judged
 	DropReasons []string               `protobuf:"bytes,10,rep,name=drop_reasons,json=dropReasons,proto3" json:"drop_reasons,omitempty"` // "policy denied", ...
 	Identities  []uint32               `protobuf:"varint,11,rep,packed,name=identities,proto3" json:"identities,omitempty"`              // at either end
 	// For HTTP requests, in the form of Hubble's clients: "GET"; a regular expression for a part of the path;

@@ -97,6 +97,10 @@ struct endpoint_key {
 
 #define ENDPOINT_ADOPTED 1U /* somebody else made the interface and forwards its packets */
 #define ENDPOINT_LEAVES 2U  /* for the proxies: the interface will lose its programs soon */
+/* For protocols without ports, see policy/portless.h. */
+#define ENDPOINT_PORTLESS 4U	    /* the cluster has enabled them */
+#define ENDPOINT_SELECTED 8U	    /* a policy selects it */
+#define ENDPOINT_AUDIT_SELECTED 16U /* a policy in audit mode selects it */
 
 struct endpoint_value {
 	__u32 id;
@@ -497,6 +501,9 @@ enum reason {
 	REASON_NO_SERVICE = 29, /* for the address of a service, but not served */
 	REASON_DESTINATION_UNKNOWN = 30, /* it might be a container that the rules deny */
 	REASON_NOT_ENCRYPTED = 31,	 /* between nodes, and it is or would be in clear text */
+	REASON_PORTLESS_POLICY = 32,	 /* a protocol without ports, of an endpoint under policy */
+	REASON_PORTLESS_NODE = 33, /* a protocol without ports, between a container and a node */
+	REASON_PORTLESS_NAT = 34,  /* a protocol without ports, whose source must be translated */
 	REASON_MAX,
 };
 

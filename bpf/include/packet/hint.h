@@ -37,8 +37,8 @@ static __always_inline __u8 ttl_of(const struct __sk_buff *skb, const struct pac
 
 /*
  * Returns CT_UNSURE, CT_RELAYED or 0 for p, which has the address of another node. No host
- * forwards multicast, link-local packets, or protocols that containers cannot use. Global, so
- * verified only once.
+ * forwards multicast, link-local packets, or a container's protocols without ports to a node.
+ * Global, so verified only once.
  */
 __noinline int hint_read(struct __sk_buff *skb, const struct packet *p)
 {

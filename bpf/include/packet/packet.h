@@ -20,18 +20,25 @@ enum {
 	PROTO_HOPOPTS = 0,
 	PROTO_ICMP = 1,
 	PROTO_IGMP = 2,
+	PROTO_IPIP = 4,
 	PROTO_TCP = 6,
 	PROTO_UDP = 17,
+	PROTO_IPV6 = 41,
+	PROTO_GRE = 47,
 	PROTO_ESP = 50,
 	PROTO_ROUTING = 43,
 	PROTO_FRAGMENT = 44,
 	PROTO_AH = 51,
 	PROTO_ICMPV6 = 58,
 	PROTO_DSTOPTS = 60,
+	PROTO_IPCOMP = 108,
+	PROTO_L2TP = 115,
 	PROTO_SCTP = 132,
 	PROTO_MOBILITY = 135,
+	PROTO_MPLS = 137,
 	PROTO_HIP = 139,
 	PROTO_SHIM6 = 140,
+	PROTO_ETHERNET = 143,
 };
 
 enum {
@@ -249,6 +256,27 @@ static __always_inline bool is_icmp(const struct packet *p)
 static __always_inline struct ports ports_of(const struct packet *p)
 {
 	return (struct ports){ p->src_port, p->dst_port };
+}
+
+/*
+ * Reports whether the parser reads nothing but the addresses of a protocol, such as GRE or VRRP.
+ * Both ports of its flows are 0.
+ */
+static __always_inline bool is_portless(__u8 protocol)
+{
+	switch (protocol) {
+	case PROTO_TCP:
+	case PROTO_UDP:
+	case PROTO_SCTP:
+	case PROTO_ICMP:
+	case PROTO_ICMPV6:
+	case PROTO_HOPOPTS: /* these four are headers of IPv6, and no protocols */
+	case PROTO_ROUTING:
+	case PROTO_FRAGMENT:
+	case PROTO_DSTOPTS:
+		return false;
+	}
+	return true;
 }
 
 static __always_inline __be16 echo_request(const struct packet *p)

@@ -22,6 +22,8 @@ static __noinline enum reason cited_flow(struct __sk_buff *skb, struct packet *p
 
 	p->protocol = protocol;
 	p->flags = PKT_RELATED;
+	if (is_portless(protocol))
+		return 0;
 	if (bpf_skb_load_bytes(skb, at, &h, sizeof(h)))
 		return REASON_MALFORMED;
 	if (protocol == PROTO_TCP || protocol == PROTO_UDP || protocol == PROTO_SCTP) {

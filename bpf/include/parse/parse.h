@@ -72,7 +72,7 @@ __noinline enum reason parse_l4(struct __sk_buff *skb, struct packet *p, __u32 a
 			return REASON_UNKNOWN_PROTOCOL;
 		return parse_icmp(skb, p, at);
 	default:
-		return REASON_UNKNOWN_PROTOCOL;
+		return is_portless(p->protocol) ? 0 : REASON_UNKNOWN_PROTOCOL;
 	}
 	p->src_port = ports->src;
 	p->dst_port = ports->dst;

@@ -127,11 +127,13 @@ __noinline int unlisted_flag(struct __sk_buff *skb, const struct packet *p)
 	union addr far;
 	__u32 ifindex;
 
-	if (slaves || !p || !cfg || cfg->ipvs)
+	if (slaves || !p || !cfg || (cfg->ipvs && !is_portless(p->protocol)))
 		return 0;
 	far = p->direction == DIR_EGRESS ? p->dst : p->src;
-	if (is_link_local6(&far) || !is_foreign(ipcache_peer(&far, p->ethertype, &ifindex)))
+	if (!is_foreign(ipcache_peer(&far, p->ethertype, &ifindex)))
 		return 0;
+	if (is_link_local6(&far)) /* no rule applies to these, but the host would unpack them */
+		return is_portless(p->protocol) ? CT_UNLISTED : 0;
 	return host_has(skb, &far) ? CT_UNLISTED : 0;
 }
 
@@ -229,6 +231,17 @@ static __noinline void remember_host(const struct packet *p, struct ct_value *ct
 	}
 	ct_set_judged(ct, (struct judged){ generation, made.flags });
 	ct->expires = made.expires;
+}
+
+/*
+ * Reports whether p is a forwarded packet whose replies look like those for the host's own tunnels,
+ * because it has no ports. The host itself may have put a forwarded packet into ESP.
+ */
+static __always_inline bool lends_address(const struct __sk_buff *skb, const struct packet *p,
+					  enum direction direction)
+{
+	return direction == DIR_EGRESS && skb->ingress_ifindex > LOOPBACK &&
+	       is_portless(p->protocol) && p->protocol != PROTO_ESP;
 }
 
 /*
@@ -368,7 +381,7 @@ __noinline enum result guard_host(struct __sk_buff *skb, const struct packet *p,
 	if (reason)
 		return drop(skb, p, &t, reason == REASON_STALE ? REASON_NO_ENDPOINT : reason);
 	report_audited(skb, p, &t);
-	if (datagram)
+	if (datagram && !lends_address(skb, p, direction))
 		remember_host(p, ct, generation);
 	if (cfg->new_flow_events && !t.audited && t.dst_peer)
 		emit(skb, p, &t, EVENT_NEW_FLOW, REASON_FORWARDED);

@@ -11,6 +11,7 @@
 #include "track/conntrack.h"
 #include "report/event.h"
 #include "track/ipcache.h"
+#include "policy/portless.h"
 #include "peer/sender.h"
 
 /* Returns the class of a peer without a row in the class map. */
@@ -422,6 +423,29 @@ static __always_inline bool is_unknown(const struct packet *p, const struct admi
 }
 
 /*
+ * Continues judge_rows() for a protocol without ports. far may be NULL. Global, so verified only
+ * once.
+ */
+__noinline enum reason judge_portless(const struct packet *p, const struct endpoint_value *own,
+				      const struct endpoint_value *far, bool own_opened,
+				      struct admission *a)
+{
+	enum reason reason;
+	bool by_host;
+
+	if (!p || !own || !a)
+		return REASON_UNKNOWN_PROTOCOL;
+	reason = decide_portless(own, own_opened ? DIR_EGRESS : DIR_INGRESS, &a->t);
+	if (reason)
+		return reason;
+	if (far)
+		return decide_portless(far, own_opened ? DIR_INGRESS : DIR_EGRESS, &a->t);
+	by_host =
+		!own_opened && is_host(p->direction == DIR_EGRESS ? a->t.dst_peer : a->t.src_peer);
+	return endangers_node(p, a->judged.flags & CT_UNLISTED, by_host) ? REASON_PORTLESS_NODE : 0;
+}
+
+/*
  * judge() without its last check. far is the endpoint row of the other side; NULL: not
  * local.
  */
@@ -468,6 +492,8 @@ static __always_inline enum reason judge_rows(const struct packet *p,
 	 */
 	if (other->by_host)
 		a->judged.flags &= ~CT_HOME;
+	if (is_portless(p->protocol))
+		return judge_portless(p, own, *far, forward == egress, a);
 	port = forward ? p->policy_port : is_icmp(p) ? echo_request(p) : p->src_port;
 
 	if (forward == egress) { /* own has opened the flow */

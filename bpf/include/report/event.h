@@ -107,9 +107,13 @@ __noinline int emit(struct __sk_buff *skb, const struct packet *p, const struct 
 static __always_inline void report_audited(struct __sk_buff *skb, const struct packet *p,
 					   const struct trace *t)
 {
-	if (!t->audited)
+	__u32 counted = t->audited;
+
+	if (!counted)
 		return;
-	count(COUNTER_AUDITED((__u32)t->audited, (__u32)t->direction), skb->len);
+	if (counted == REASON_PORTLESS_POLICY)
+		counted = REASON_POLICY_DEFAULT_DENY;
+	count(COUNTER_AUDITED(counted, (__u32)t->direction), skb->len);
 	emit(skb, p, t, EVENT_AUDITED, t->audited);
 }
 

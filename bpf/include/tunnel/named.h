@@ -172,7 +172,7 @@ __noinline int hint_for(struct __sk_buff *skb, const struct packet *p)
 	const struct ipcache_value *from, *to;
 	union addr key;
 
-	if (!p || (p->flags & PKT_RELATED) || !overlay_get() ||
+	if (!p || (p->flags & PKT_RELATED) || is_portless(p->protocol) || !overlay_get() ||
 	    (!slaves && skb->ingress_ifindex <= LOOPBACK && !from_proxy(skb)))
 		return 0;
 	key = p->dst;

@@ -134,6 +134,8 @@ __noinline int open_outside(const struct packet *p)
 		return 0;
 	node = (const union addr *)(p->ethertype == bpf_htons(ETHERTYPE_IPV4) ? source->ipv4 :
 										source->ipv6);
+	if (is_portless(p->protocol)) /* nothing would show whose the replies are */
+		return (node->d[0] | node->d[1]) && leaves_cluster(p) ? -1 : 0;
 	own = addr_equal(&p->src, node);
 	if (nat_may_open(p) && is_node_port(cfg, p->src_port))
 		kept = keep_from_service(p, cfg,
@@ -156,5 +158,5 @@ static __noinline enum result refuse_leaving(struct __sk_buff *skb, const struct
 
 	t.src_peer = ipcache_peer(&p->src, p->ethertype, &ifindex);
 	t.dst_peer = ipcache_peer(&p->dst, p->ethertype, &ifindex);
-	return drop(skb, p, &t, REASON_NAT_FULL);
+	return drop(skb, p, &t, is_portless(p->protocol) ? REASON_PORTLESS_NAT : REASON_NAT_FULL);
 }

@@ -179,3 +179,16 @@ func TestPolicyDiffWithoutDefaultDeny(t *testing.T) {
 		t.Errorf("another policy isolates: %+v", got)
 	}
 }
+
+func TestPolicyDiffNamesProtocolsWithoutPorts(t *testing.T) {
+	t.Parallel()
+	selected := diffShop + policyOfApp("db", "db", "egress: [{toEntities: [all]}]")
+	for want, got := range map[string]result{
+		"close for: default/db": diffOf(t, diffShop, selected),
+		"open for: default/db":  diffOf(t, selected, diffShop),
+	} {
+		if !strings.Contains(got.stdout+got.stderr, want) {
+			t.Errorf("want %q in %+v", want, got)
+		}
+	}
+}

@@ -58,6 +58,7 @@ var Pure = []Purity{
 	{"internal/model/isolation", noWorld},
 	{"internal/model/labelindex", noWorld},
 	{"internal/model/policytext", noWorld},
+	{"internal/model/portless", noWorld},
 	{"internal/model/stored", noWorld},
 	{"internal/view/targetport", noWorld},
 	{"internal/feature/bgp/plan", noWorld},

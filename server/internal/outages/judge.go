@@ -17,7 +17,7 @@ const untrackedProblem = "These packets continue a connection that has no conntr
 
 // logKnows reports whether the reason for a drop follows from the log.
 func logKnows(r abi.Reason) bool {
-	return r.ByPolicy() || r == abi.NoBackend || r == abi.OutsideRange || r == abi.NoService
+	return r.ByPolicy() || r == abi.NoBackend || r == abi.OutsideRange || r == abi.NoService || r == abi.PortlessNode
 }
 
 // Judge returns the log's answer for a flow, at the revision in force at that time. If it has none, problem says why.

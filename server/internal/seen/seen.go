@@ -19,6 +19,7 @@ import (
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/model/portless"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/policy/suggest"
 )
@@ -335,11 +336,16 @@ func contentOf(dns []string, requests string) *suggest.Content {
 // and those that left a client and that no server refused. With a namespace, it returns only the policies there.
 func (c *Cluster) Suggest(view fsm.View, namespace string) (*varvev1.SuggestResponse, error) {
 	var worked []suggest.Flow
+	var cut []string
 	for key, j := range c.connections {
 		if !j.reached && (!j.left || j.refused) {
 			continue
 		}
 		for _, f := range j.flows {
+			if protocol, ok := portless.ParseProtocol(f.Protocol); ok {
+				cut = append(cut, cutWarnings(f, protocol)...)
+				continue
+			}
 			if later, ok := c.moved(key, f); ok {
 				worked = append(worked, later)
 			}
@@ -369,6 +375,24 @@ func (c *Cluster) Suggest(view fsm.View, namespace string) (*varvev1.SuggestResp
 			return nil, fmt.Errorf("policy %s: %w", p.Metadata.Name, err)
 		}
 	}
+	slices.Sort(cut)
+	out.Warnings = append(out.Warnings, slices.Compact(cut)...)
 	out.Manifest = text.String()
 	return out, nil
+}
+
+// cutWarnings names the workloads of a flow whose protocol has no ports.
+func cutWarnings(f suggest.Flow, protocol uint8) (warnings []string) {
+	for _, w := range []*suggest.Workload{f.From.Workload, f.To.Workload} {
+		if w == nil {
+			continue
+		}
+		var labels []string
+		for _, key := range slices.Sorted(maps.Keys(w.Labels)) {
+			labels = append(labels, key+"="+w.Labels[key])
+		}
+		warnings = append(warnings, fmt.Sprintf("the pods {%s} in %s use the protocol %s, which any policy that selects them closes",
+			strings.Join(labels, ", "), w.Namespace, portless.Text(protocol)))
+	}
+	return warnings
 }

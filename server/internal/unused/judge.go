@@ -12,6 +12,7 @@ import (
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/model/datapath"
+	"github.com/varve-net/varve/internal/model/portless"
 	"github.com/varve-net/varve/internal/view/ownprobe"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/projections"
@@ -171,6 +172,9 @@ func (j *Judge) credits(f flows.Key, open bool) (credits, error) {
 		subject, other end
 	}{{policy.Egress, src, dst}, {policy.Ingress, dst, src}} {
 		for _, l := range j.subjects(side.subject, side.other) {
+			if l.workload != nil && portless.Is(f.Protocol) {
+				continue // only the rules of a node decide about these
+			}
 			peers, err := j.peers(l.node, side.subject, side.other)
 			if err != nil {
 				return nil, err

@@ -169,3 +169,13 @@ func TestRulesOfTiers(t *testing.T) {
 		"clnp/p egress[3] (Admin Pass): idle",
 		"clnp/p egress[5] (Admin Accept): shadowed ! it also holds against policies that are written later")
 }
+
+func TestAProtocolWithoutPortsUsesNoRule(t *testing.T) {
+	c := shop(t)
+	c.policy(t, "db", "db", `ingress: [{fromEndpoints: [{matchLabels: {app: web}}]}, `+from("job", 81)+`]`)
+	gre := c.flow("web", "db", 0, 200)
+	gre.Protocol = 47
+	gre.Verdict = flows.Audited
+	gre.Reason = abi.PortlessPolicy
+	expect(t, c.find([]*flows.Flow{gre, c.flow("job", "db", 81, 200)}), "db ingress[0]: idle")
+}

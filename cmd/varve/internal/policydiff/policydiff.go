@@ -156,6 +156,9 @@ type Result struct {
 	Undecided []string
 	// Refused has the changed rules that have no effect because the other end refuses all their connections.
 	Refused []string
+	// PortlessOpened and PortlessClosed name the pods that the last policy stops, or the first one begins, to select.
+	// Only that decides about their protocols without ports.
+	PortlessOpened, PortlessClosed []string
 }
 
 // Compare finds the changes. If there are none, and nothing is undecided, the changed rules have no effect on any pod.
@@ -189,6 +192,7 @@ func (s *standIns) result(c *comparison, probes []*probe, undecided []string) (*
 	for i := range r.Changes {
 		s.ports.restoreNames(&r.Changes[i])
 	}
+	c.addPortless(r)
 	return r, nil
 }
 

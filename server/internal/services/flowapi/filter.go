@@ -10,6 +10,7 @@ import (
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/feature/workload"
+	"github.com/varve-net/varve/internal/model/portless"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/server/internal/apierr"
 )
@@ -57,10 +58,15 @@ func newFlowFilter(view fsm.View, f *varvev1.FlowFilter) (flowFilter, error) {
 			out.kinds = append(out.kinds, kind)
 			continue
 		}
+		if protocol, ok := portless.ParseProtocol(name); ok {
+			out.protocols = append(out.protocols, protocol)
+			continue
+		}
 		all := []uint8{policy.ProtoTCP, policy.ProtoUDP, policy.ProtoSCTP, policy.ProtoICMP, policy.ProtoICMPv6}
 		n := slices.IndexFunc(all, func(known uint8) bool { return strings.EqualFold(policy.ProtocolName(known), name) })
 		if n < 0 {
-			return out, apierr.Invalid("filter.protocols[%d]: %q is not one of tcp, udp, sctp, icmp, icmpv6, http, tls, dns", i, name)
+			return out, apierr.Invalid("filter.protocols[%d]: %q is not one of tcp, udp, sctp, icmp, icmpv6, http, tls, dns, "+
+				"or a protocol without ports, such as gre or 47", i, name)
 		}
 		out.protocols = append(out.protocols, all[n])
 	}

@@ -39,7 +39,7 @@ func addQuestionFlags(conn *connection.Connection, cmd *cobra.Command, from, to,
 	flags := cmd.Flags()
 	flags.StringVar(from, "from", "", "client: [NAMESPACE/]NAME of a pod or workload, node:NAME, an address or reserved:IDENTITY")
 	flags.StringVar(to, "to", "", "server: [NAMESPACE/]NAME of a pod or workload, node:NAME, an address, reserved:IDENTITY, a DNS name, or service:[NAMESPACE/]NAME")
-	flags.StringVar(port, "port", "", "server's port: 80 (TCP), 53/udp, a named port such as http, or a type such as 8/icmp")
+	flags.StringVar(port, "port", "", "server's port: 80 (TCP), 53/udp, a named port such as http, a type such as 8/icmp, or a protocol such as gre or 47/ip")
 	for _, name := range []string{"from", "to", "port"} {
 		_ = cmd.MarkFlagRequired(name)
 	}

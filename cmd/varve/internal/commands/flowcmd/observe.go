@@ -101,7 +101,7 @@ end of the record.`,
 	flags.StringSliceVar(&f.ToIps, "to-ip", nil, "destination address or CIDR")
 	flags.StringSliceVar(&f.Ips, "ip", nil, "address or CIDR at either end")
 	flags.UintSliceVar(&ports, "port", nil, "destination port, or ICMP type")
-	flags.StringSliceVar(&f.Protocols, "protocol", nil, "tcp, udp, sctp, icmp or icmpv6; http, tls or dns for what a proxy has evaluated")
+	flags.StringSliceVar(&f.Protocols, "protocol", nil, "tcp, udp, sctp, icmp, icmpv6, or one without ports such as gre or 47; http, tls or dns for what a proxy has evaluated")
 	flags.UintSliceVar(&identities, "identity", nil, "identity at either end")
 	flags.StringSliceVar(&f.HttpMethods, "http-method", nil, "HTTP requests with this method")
 	flags.StringArrayVar(&f.HttpPaths, "http-path", nil, "HTTP requests whose path contains a match of this regular expression")
@@ -111,7 +111,7 @@ end of the record.`,
 		_ = cmd.RegisterFlagCompletionFunc(flag, cobra.FixedCompletions(values, cobra.ShellCompDirectiveNoFileComp))
 	}
 	fixed("verdict", "FORWARDED", "DROPPED", "AUDIT")
-	fixed("protocol", "tcp", "udp", "sctp", "icmp", "icmpv6", "http", "tls", "dns")
+	fixed("protocol", "tcp", "udp", "sctp", "icmp", "icmpv6", "gre", "esp", "ipip", "vrrp", "http", "tls", "dns")
 	fixed("http-method", cmdline.HTTPMethods...)
 	fixed("http-path")
 	fixed("dns-query")

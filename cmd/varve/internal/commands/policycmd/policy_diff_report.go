@@ -192,6 +192,7 @@ func diffFooter(out *output.Printer, r *diffReport, maxNames int) (lines []strin
 	if names := r.changedWorkloads(); names != nil {
 		lines = append(lines, "Changed workloads: "+phrase.List(names, maxNames))
 	}
+	lines = append(lines, r.portlessLines(maxNames)...)
 	compared := "Compared " + human.Plural(r.count(policydiff.Workload), "workload")
 	if n := r.count(policydiff.StandIn); n > 0 {
 		compared += ", and " + human.Plural(n, "stand-in") + " for pods that are not known; their labels are in {braces}"
@@ -206,6 +207,26 @@ func diffFooter(out *output.Printer, r *diffReport, maxNames int) (lines []strin
 			tested += fmt.Sprintf(" %s could not be compared.", human.Plural(int(n), "event"))
 		}
 		lines = append(append(lines, tested), render.CoverageLines(out, p.Coverage)...)
+	}
+	return lines
+}
+
+// portless returns the pods of all environments for which protocols without ports open, and those for which they close.
+func (r *diffReport) portless() (opened, closed []string) {
+	for _, one := range r.all() {
+		opened = appendNew(opened, one.PortlessOpened)
+		closed = appendNew(closed, one.PortlessClosed)
+	}
+	return opened, closed
+}
+
+func (r *diffReport) portlessLines(maxNames int) (lines []string) {
+	opened, closed := r.portless()
+	if len(opened) > 0 {
+		lines = append(lines, "Protocols without ports, such as GRE, open for: "+phrase.List(opened, maxNames))
+	}
+	if len(closed) > 0 {
+		lines = append(lines, "Protocols without ports, such as GRE, close for: "+phrase.List(closed, maxNames))
 	}
 	return lines
 }
@@ -269,9 +290,12 @@ func (r *diffReport) json() (_ []byte, err error) {
 		Changes   []change        `json:"changes"`
 		Undecided []string        `json:"undecided"`
 		Warnings  []string        `json:"warnings"`
+		Opened    []string        `json:"portlessOpened,omitempty"`
+		Closed    []string        `json:"portlessClosed,omitempty"`
 		Parties   []party         `json:"parties"`
 		Replay    json.RawMessage `json:"replay,omitempty"`
 	}{Differs: r.differs(), Changes: []change{}, Undecided: append([]string{}, r.undecided()...), Warnings: append([]string{}, r.change.Warnings...)}
+	doc.Opened, doc.Closed = r.portless()
 	listed := map[string]bool{}
 	for _, one := range r.all() {
 		for _, p := range one.Parties {

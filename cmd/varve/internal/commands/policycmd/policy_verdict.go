@@ -15,6 +15,7 @@ import (
 	"github.com/varve-net/varve/cmd/varve/internal/exit"
 	"github.com/varve-net/varve/cmd/varve/internal/output"
 	"github.com/varve-net/varve/cmd/varve/internal/render"
+	"github.com/varve-net/varve/internal/model/portless"
 	"github.com/varve-net/varve/verdict"
 )
 
@@ -52,7 +53,8 @@ denied if it reaches no backend, or if the DNS query for a name is refused.`,
   varve policy verdict --log incident.varve --from shop/web --to shop/db --port 5432 --at 4711`,
 		Args: cmdline.NoArgs,
 		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
-			if !strings.Contains(req.Port, "/") {
+			_, isProtocol := portless.Parse(req.Port)
+			if !isProtocol && !strings.Contains(req.Port, "/") {
 				req.Port += "/tcp"
 			}
 			req.Request = cmdline.RequestFromFlags(&about)
@@ -72,7 +74,7 @@ denied if it reaches no backend, or if the DNS query for a name is refused.`,
 	flags := cmd.Flags()
 	flags.StringVar(&req.From, "from", "", "client: [NAMESPACE/]NAME of a pod or workload, node:NAME, an address or reserved:IDENTITY")
 	flags.StringVar(&req.To, "to", "", "server: [NAMESPACE/]NAME of a pod or workload, node:NAME, an address, reserved:IDENTITY, a DNS name, or service:[NAMESPACE/]NAME")
-	flags.StringVar(&req.Port, "port", "", "server's port: 80/tcp, 53/udp, 3868/sctp, or a type: 8/icmp, 128/icmpv6")
+	flags.StringVar(&req.Port, "port", "", "server's port: 80/tcp, 53/udp, 3868/sctp; a type: 8/icmp, 128/icmpv6; or a protocol without ports: gre, 47/ip")
 	cmdline.AddRequestFlags(cmd, &about)
 	for _, name := range []string{"from", "to", "port"} {
 		_ = cmd.MarkFlagRequired(name)
